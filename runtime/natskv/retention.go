@@ -1,0 +1,97 @@
+package natskv
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+// Info reads the log's identity and bounds from its leader.
+func (b *Bucket) Info(ctx context.Context) (kv.LogInfo, error) {
+	if err := b.ready(ctx); err != nil {
+		return kv.LogInfo{}, err
+	}
+	info, err := b.api.streamInfo(ctx, b.stream)
+	if err != nil {
+		return kv.LogInfo{}, fmt.Errorf("log info: %w", asBucketError(b.name, err))
+	}
+	return b.logInfo(info), nil
+}
+
+func (b *Bucket) logInfo(info *jetstream.StreamInfo) kv.LogInfo {
+	maxBytes, maxMessages := limits(&info.Config)
+	return kv.LogInfo{
+		Bucket:   b.name,
+		Created:  info.Created,
+		First:    info.State.FirstSeq,
+		Last:     info.State.LastSeq,
+		Messages: info.State.Msgs,
+		Subjects: info.State.NumSubjects,
+		Bytes:    info.State.Bytes,
+		MaxBytes: maxBytes, MaxMessages: maxMessages,
+		ServerTime: info.TimeStamp,
+		Retention: kv.Retention{
+			EvictsCurrentValues: evictsCurrentValues(&info.Config),
+			EvictsInside:        info.Config.AllowMsgTTL,
+			First:               info.State.FirstSeq,
+			AgeLimit:            ageLimit(&info.Config),
+		},
+		Markers: protocol.MarkerRules{
+			Purge:      !info.Config.DenyPurge,
+			Delete:     !info.Config.DenyDelete,
+			Rollup:     info.Config.AllowRollup,
+			MessageTTL: info.Config.AllowMsgTTL,
+			MarkerTTL:  info.Config.SubjectDeleteMarkerTTL.Nanoseconds(),
+		},
+	}
+}
+
+// evictsCurrentValues reports whether retention can take a key's current value.
+func evictsCurrentValues(c *jetstream.StreamConfig) bool {
+	return c.MaxAge > 0 || c.AllowMsgTTL || evictsByLimit(c)
+}
+
+func evictsByLimit(c *jetstream.StreamConfig) bool {
+	return c.Discard == jetstream.DiscardOld && (c.MaxBytes > 0 || c.MaxMsgs > 0)
+}
+
+// limits are those that make the log discard its oldest messages, where nothing else does.
+func limits(c *jetstream.StreamConfig) (bytes, messages uint64) {
+	if !evictsByLimit(c) || c.MaxAge > 0 || c.AllowMsgTTL {
+		return 0, 0
+	}
+	return uint64(max(c.MaxBytes, 0)), uint64(max(c.MaxMsgs, 0))
+}
+
+// ageOnly reports whether age is the only way in which retention can take a current value.
+func ageOnly(c *jetstream.StreamConfig) bool {
+	return c.MaxAge > 0 && !c.AllowMsgTTL && !evictsByLimit(c)
+}
+
+// ageLimit is how long a message is kept where age is the only way to take one; else 0.
+func ageLimit(c *jetstream.StreamConfig) time.Duration {
+	if !ageOnly(c) {
+		return 0
+	}
+	return c.MaxAge
+}
+
+// gapIsYoung reports whether nothing can have aged out of a gap whose messages were all written after writtenAt, on a log
+// whose age limit was noted, in nanoseconds, when that message was read.
+func gapIsYoung(info *jetstream.StreamInfo, writtenAt, noted int64) bool {
+	if info.TimeStamp.IsZero() {
+		return false
+	}
+	return protocol.GapHoldsNoEviction(protocol.GapAge{
+		AgeOnly:   ageOnly(&info.Config),
+		MaxAge:    info.Config.MaxAge.Nanoseconds(),
+		Noted:     noted,
+		WrittenAt: writtenAt,
+		Now:       info.TimeStamp.UnixNano(),
+	})
+}

@@ -88,3 +88,11 @@ func (h health) Check(ctx context.Context, q *grpchealth.CheckRequest) (*grpchea
 	}
 	return h.StaticChecker.Check(ctx, q)
 }
+
+// Ready returns nil when the server can serve calls, and otherwise the reason. It returns within about 2 s.
+func (s *Server) Ready(ctx context.Context) error {
+	if s.ends() {
+		return errors.New("the server is shutting down")
+	}
+	return s.node.Ready(ctx)
+}

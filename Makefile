@@ -26,6 +26,12 @@ demo: ## Show a fold survive kill -9, on a NATS server inside the process
 test: testtools ## Run every test; they start the servers that they need
 	$(GO) test -timeout $(TIMEOUT) ./...
 
+.PHONY: servers
+servers: export NATS_VERSIONS ?= all
+servers: ## Run the TestServers tests on every minor version of nats-server; NATS_VERSIONS=2.12.4 for others
+	$(GO) run ./internal/natstest/cmd/servers
+	$(GO) test -timeout $(TIMEOUT) -run '^TestServers' $$(git grep -l --untracked '^func TestServers' -- '*_test.go' | sed 's,^,./,; s,/[^/]*$$,,' | sort -u)
+
 .PHONY: test-clouds
 test-clouds: ## Run the object stores' tests against emulators of GCS and Azure (needs node and npm)
 	@mkdir -p .tmp/clouds
@@ -41,6 +47,7 @@ protoc: ## Generate a user's workspace with an installed protoc (32 or newer), c
 
 .PHONY: testtools
 testtools: ## Compile the programs that tests run, so that no test waits for it
+	$(GO) run ./internal/natstest/cmd/servers
 	$(GO) build -o .tmp/nats -modfile=tools/go.mod github.com/nats-io/natscli/nats
 	CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -trimpath -ldflags='-s -w' -buildvcs=false -o .tmp/versitygw github.com/versity/versitygw/cmd/versitygw
 

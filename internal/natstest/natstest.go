@@ -1,5 +1,5 @@
-// Package natstest runs a nats-server with JetStream inside the process, for tests, demos and examples only: nothing
-// that ships may import it.
+// Package natstest runs a nats-server with JetStream inside the process or as a child process. It is for tests, demos
+// and examples only: nothing that ships may import it.
 package natstest
 
 import (

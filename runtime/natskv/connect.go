@@ -1,6 +1,7 @@
 package natskv
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,7 +16,8 @@ import (
 // ErrNotConnected: Connect has not been called, or Shutdown has.
 var ErrNotConnected = errors.New("not connected")
 
-// ConnectOptions say how to reach a server and as whom. Creds go before CredsFile, and both before what the URL holds.
+// ConnectOptions say how to reach a server and as whom. The first of Creds, CredsFile, NKeyFile and the URL's
+// credentials that is set is used.
 // Printed or encoded, they show no secret; only in an unexported field of another struct fmt can't be told.
 type ConnectOptions struct {
 	// URL is one or more server URLs, with commas between; it may hold user:password@ or token@, the same in all.
@@ -24,6 +26,17 @@ type ConnectOptions struct {
 	Creds string
 	// CredsFile is the path of a .creds file, which is read again at each reconnect.
 	CredsFile string
+	// NKeyFile is the path of a file with a user's nkey seed.
+	NKeyFile string
+	// CertFile and KeyFile are the paths of a client certificate and its key in PEM, which are read again at each
+	// reconnect. KeyFile defaults to CertFile.
+	CertFile, KeyFile string
+	// CAFile is the path of the PEM certificates that the server's is checked against; default: the system's.
+	CAFile string
+	// TLSFirst starts TLS before the server's greeting, for a server with handshake_first.
+	TLSFirst bool
+	// InboxPrefix replaces _INBOX in reply subjects, for a user who may subscribe only to a private prefix.
+	InboxPrefix string
 	// Name is what the server's lists show this client as; default "fold".
 	Name string
 	// Domain is the JetStream domain; "" is the server's own.
@@ -35,7 +48,7 @@ type ConnectOptions struct {
 	Timeout time.Duration
 	// Hooks hear of what happens to the connection.
 	Hooks ConnectHooks
-	// Extra are options of nats.go for what the fields above don't name, such as TLS roots.
+	// Extra are options of nats.go for what the fields above don't name, such as a custom dialer.
 	Extra []nats.Option
 }
 
@@ -181,6 +194,7 @@ func (o ConnectOptions) natsOptions() (servers string, options []nats.Option, er
 	options = []nats.Option{
 		nats.Name(name),
 		nats.MaxReconnects(-1),
+		nats.IgnoreAuthErrorAbort(), // a refused login may work again, as when credentials are rotated
 		nats.CustomReconnectDelay(reconnectDelay),
 		nats.PingInterval(10 * time.Second), // a half-dead TCP connection is found within three
 		nats.MaxPingsOutstanding(2),
@@ -195,6 +209,20 @@ func (o ConnectOptions) natsOptions() (servers string, options []nats.Option, er
 	if o.Background {
 		options = append(options, nats.RetryOnFailedConnect(true))
 	}
+	if o.CertFile != "" {
+		options = append(options, nats.ClientCert(o.CertFile, cmp.Or(o.KeyFile, o.CertFile)))
+	} else if o.KeyFile != "" {
+		return "", nil, errors.New("a TLS key is given without its certificate")
+	}
+	if o.CAFile != "" {
+		options = append(options, nats.RootCAs(o.CAFile))
+	}
+	if o.TLSFirst {
+		options = append(options, nats.TLSHandshakeFirst())
+	}
+	if o.InboxPrefix != "" {
+		options = append(options, nats.CustomInboxPrefix(o.InboxPrefix))
+	}
 	options = append(options, o.Extra...)
 	switch {
 	case o.Creds != "":
@@ -205,6 +233,12 @@ func (o ConnectOptions) natsOptions() (servers string, options []nats.Option, er
 		options = append(options, nats.UserCredentialBytes(creds))
 	case o.CredsFile != "":
 		options = append(options, nats.UserCredentials(o.CredsFile))
+	case o.NKeyFile != "":
+		nkey, err := nats.NkeyOptionFromSeed(o.NKeyFile)
+		if err != nil {
+			return "", nil, fmt.Errorf("nkey file: %w", err)
+		}
+		options = append(options, nkey)
 	case fromURL != nil:
 		options = append(options, fromURL)
 	}

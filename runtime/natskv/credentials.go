@@ -112,6 +112,8 @@ func (o ConnectOptions) String() string {
 		creds = "***"
 	case o.CredsFile != "":
 		creds = "file " + o.CredsFile
+	case o.NKeyFile != "":
+		creds = "nkey"
 	case strings.Contains(o.URL, "@"):
 		creds = "of the URL"
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -29,6 +30,12 @@ func (e *OutcomeUnknownError) Unwrap() error { return e.Err }
 func (e *OutcomeUnknownError) Hint() string {
 	return "read the key's entry and compare its revision before writing again"
 }
+
+// PermissionError is a publish or a subscription that the server denied. Subject is what was denied, Subscribe is true
+// for a subscription, and Allow is the entry that the user's permissions lack. It matches nats.ErrPermissionViolation.
+//
+// To see denials, this package wraps the connection's error handler. The handler that was set is still called.
+type PermissionError = natsperm.Error
 
 // APIError is a refusal by the JetStream API. Code is the HTTP-like class, ErrCode the server's own number.
 type APIError struct {

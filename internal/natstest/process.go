@@ -1,0 +1,228 @@
+package natstest
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+)
+
+// processTimeout bounds each wait for a process or a cluster of them.
+const processTimeout = time.Minute
+
+// Process is a nats-server with JetStream that runs as a child process. It is not safe for concurrent use.
+type Process struct {
+	// Name is the server's name, as in a stream's cluster info.
+	Name string
+
+	dir, config, addr string
+	cmd               *exec.Cmd
+	exited            chan struct{}
+}
+
+// NewProcess runs version v until the test ends. config is added to the server's configuration file.
+func NewProcess(tb testing.TB, v Version, config string) *Process {
+	tb.Helper()
+	p := newProcess(tb, "natstest", config)
+	if err := p.Restart(v); err != nil {
+		tb.Fatal(err)
+	}
+	return p
+}
+
+func newProcess(tb testing.TB, name, config string) *Process {
+	p := &Process{Name: name, dir: tb.TempDir(), config: config, addr: "127.0.0.1:-1"}
+	tb.Cleanup(p.Kill)
+	return p
+}
+
+// URL is what a client connects to. It stays the same after Restart.
+func (p *Process) URL() string { return "nats://" + p.addr }
+
+// Connect dials the server.
+func (p *Process) Connect(options ...nats.Option) (*nats.Conn, error) {
+	return nats.Connect(p.URL(), append([]nats.Option{nats.Timeout(processTimeout)}, options...)...)
+}
+
+// Kill ends the server at once, if it runs, and keeps its files.
+func (p *Process) Kill() {
+	if p.cmd != nil {
+		_ = p.cmd.Process.Kill() // fails only if it has exited
+		<-p.exited
+	}
+}
+
+// Stop shuts the server down cleanly, if it runs, and keeps its files.
+func (p *Process) Stop() {
+	if p.cmd != nil && p.cmd.Process.Signal(os.Interrupt) == nil {
+		select {
+		case <-p.exited:
+		case <-time.After(processTimeout):
+		}
+	}
+	p.Kill()
+}
+
+// Restart stops the server if it runs, and starts version v on the same port and files.
+func (p *Process) Restart(v Version) error {
+	binary, err := v.Binary(context.Background())
+	if err != nil {
+		return err
+	}
+	p.Stop()
+	file := filepath.Join(p.dir, "server.conf")
+	config := fmt.Sprintf("server_name: %q\nlisten: %q\nports_file_dir: %q\n%s\n", p.Name, p.addr, p.dir, p.config)
+	if err := os.WriteFile(file, []byte(config), 0o600); err != nil {
+		return fmt.Errorf("natstest: %w", err)
+	}
+	var log strings.Builder
+	cmd, exited := exec.Command(binary, "-c", file, "-js", "-sd", p.dir), make(chan struct{})
+	cmd.Stderr, cmd.SysProcAttr = &log, dieWithParent()
+	if err := cmd.Start(); err != nil {
+		return fmt.Errorf("natstest: %w", err)
+	}
+	p.cmd, p.exited = cmd, exited
+	go func() {
+		_ = cmd.Wait() // the log says why
+		close(exited)
+	}()
+	if err := p.awaitPort(); err != nil {
+		p.Kill()
+		return fmt.Errorf("natstest: nats-server %s: %w\n%s", v, err, log.String())
+	}
+	return nil
+}
+
+// awaitPort reads the address from the file that the server writes once it has all its ports.
+func (p *Process) awaitPort() error {
+	file := filepath.Join(p.dir, fmt.Sprintf("%s_%d.ports", filepath.Base(p.cmd.Path), p.cmd.Process.Pid))
+	for deadline := time.After(processTimeout); ; {
+		var ports struct{ Nats []string }
+		if data, err := os.ReadFile(file); err == nil && json.Unmarshal(data, &ports) == nil && len(ports.Nats) > 0 {
+			_, p.addr, _ = strings.Cut(ports.Nats[0], "://")
+			return nil
+		}
+		select {
+		case <-p.exited:
+			return errors.New("exited")
+		case <-deadline:
+			return fmt.Errorf("not listening after %v", processTimeout)
+		case <-time.After(10 * time.Millisecond):
+		}
+	}
+}
+
+// Processes is a cluster of child processes.
+type Processes []*Process
+
+// NewProcesses runs a cluster of n servers of version v until the test ends, and waits until it can place n replicas.
+// config is added to each server's configuration file; it must allow clients without credentials.
+func NewProcesses(tb testing.TB, v Version, n int, config string) Processes {
+	tb.Helper()
+	c, err := startProcesses(tb, v, n, config)
+	for try := 1; err != nil && try < portTries; try++ {
+		c, err = startProcesses(tb, v, n, config)
+	}
+	if err == nil {
+		err = c.Wait()
+	}
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return c
+}
+
+// startProcesses gives each server routes to those started before it, whose ports are certain, and to itself, since
+// JetStream requires at least one.
+func startProcesses(tb testing.TB, v Version, n int, config string) (Processes, error) {
+	var c Processes
+	var routes []string
+	for i := range n {
+		addr := fmt.Sprintf("127.0.0.1:%d", freePort(tb))
+		routes = append(routes, fmt.Sprintf("%q", "nats://"+addr))
+		cluster := fmt.Sprintf("cluster { name: natstest, listen: %q, routes: [%s] }\n", addr, strings.Join(routes, ", "))
+		c = append(c, newProcess(tb, fmt.Sprint("natstest-", i), cluster+config))
+		if err := c[i].Restart(v); err != nil {
+			for _, p := range c {
+				p.Kill()
+			}
+			return nil, err
+		}
+	}
+	return c, nil
+}
+
+// URL lists all servers, with commas between.
+func (c Processes) URL() string {
+	var urls []string
+	for _, p := range c {
+		urls = append(urls, p.URL())
+	}
+	return strings.Join(urls, ",")
+}
+
+// Wait waits until a stream can be created with a replica on every server.
+func (c Processes) Wait() error {
+	const name = "NATSTEST_READY"
+	if err := c.retry(func(ctx context.Context, js jetstream.JetStream) error {
+		_, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: name, Replicas: len(c), Storage: jetstream.MemoryStorage})
+		return err
+	}); err != nil {
+		return err
+	}
+	return c.retry(func(ctx context.Context, js jetstream.JetStream) error {
+		if err := js.DeleteStream(ctx, name); !errors.Is(err, jetstream.ErrStreamNotFound) {
+			return err
+		}
+		return nil
+	})
+}
+
+// Leader waits until the stream has a leader, and returns it.
+func (c Processes) Leader(stream string) (leader *Process, err error) {
+	err = c.retry(func(ctx context.Context, js jetstream.JetStream) error {
+		s, err := js.Stream(ctx, stream)
+		if err != nil {
+			return err
+		}
+		for _, p := range c {
+			if info := s.CachedInfo().Cluster; info != nil && info.Leader == p.Name {
+				leader = p
+				return nil
+			}
+		}
+		return fmt.Errorf("stream %s has no leader", stream)
+	})
+	return leader, err
+}
+
+// retry calls try until it succeeds.
+func (c Processes) retry(try func(context.Context, jetstream.JetStream) error) error {
+	nc, err := nats.Connect(c.URL(), nats.RetryOnFailedConnect(true))
+	if err != nil {
+		return fmt.Errorf("natstest: %w", err)
+	}
+	defer nc.Close()
+	js, err := jetstream.New(nc)
+	if err != nil {
+		return fmt.Errorf("natstest: %w", err)
+	}
+	for deadline := time.Now().Add(processTimeout); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
+		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+		err = try(ctx, js)
+		cancel()
+		if err == nil {
+			return nil
+		}
+	}
+	return fmt.Errorf("natstest: cluster not ready after %v: %w", processTimeout, err)
+}

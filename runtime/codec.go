@@ -5,7 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
+	"sync/atomic"
 	"unicode/utf8"
 
 	"google.golang.org/protobuf/encoding/protojson"
@@ -32,6 +34,19 @@ type codecs struct {
 	payload protoreflect.FieldDescriptor
 	// contentType is what writers send, "" for no header.
 	contentType string
+	// unknownLog gets one warning about a JSON name that the schema lacks, and holds nil afterwards. It is nil outside a fold.
+	unknownLog *atomic.Pointer[slog.Logger]
+}
+
+// logging returns a copy of c that warns once when it skips a name in a JSON value.
+func (c *compiled) logging(log *slog.Logger) *compiled {
+	if log == nil || !c.codecs.reads(foldv1.Codec_CODEC_PROTOJSON) {
+		return c
+	}
+	own := *c
+	own.codecs.unknownLog = new(atomic.Pointer[slog.Logger])
+	own.codecs.unknownLog.Store(log.With("table", c.name))
+	return &own
 }
 
 func compileCodecs(t *schema.Table, md protoreflect.MessageDescriptor) codecs {
@@ -148,11 +163,32 @@ var errNotUTF8 = errors.New("a string value is not valid UTF-8")
 func (s *codecs) decodeAs(c foldv1.Codec, value []byte, dst proto.Message) error {
 	switch c {
 	case foldv1.Codec_CODEC_PROTOJSON:
-		return protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(value, dst)
+		return s.decodeJSON(value, dst)
 	case foldv1.Codec_CODEC_RAW:
 		return s.decodeRaw(value, dst)
 	}
 	return proto.Unmarshal(value, dst)
+}
+
+// decodeJSON skips unknown names, since a newer writer may have added them. They may as well be the old names of renamed
+// fields, so the first one is logged.
+func (s *codecs) decodeJSON(value []byte, dst proto.Message) error {
+	lenient := protojson.UnmarshalOptions{DiscardUnknown: true}
+	if s.unknownLog == nil || s.unknownLog.Load() == nil {
+		return lenient.Unmarshal(value, dst)
+	}
+	unknown := protojson.Unmarshal(value, dst)
+	if unknown == nil {
+		return nil
+	}
+	if err := lenient.Unmarshal(value, dst); err != nil {
+		return err
+	}
+	if log := s.unknownLog.Swap(nil); log != nil {
+		log.Warn("fold: ignoring names in JSON values that are not in the schema", "first", clip(unknown.Error(), 200),
+			"hint", "harmless if a writer has a newer schema; if a field was renamed, set its json_name to the old name")
+	}
+	return nil
 }
 
 func (s *codecs) decodeRaw(value []byte, dst proto.Message) error {

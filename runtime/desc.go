@@ -56,6 +56,8 @@ type compiled struct {
 	validator Validator
 	// hexText: some key token holds a string's bytes as digits, so that it can be read and yet be no text.
 	hexText bool
+	// unconfirmed: isUnconfirmed is true of some variable.
+	unconfirmed bool
 }
 
 // NewDesc makes a table's description; for generated code. The options are read from V's linked descriptor at the
@@ -80,6 +82,7 @@ func compileTable(md protoreflect.MessageDescriptor) (*compiled, error) {
 	c := &compiled{table: t, name: t.GoName, codecs: compileCodecs(t, md)}
 	for i := range t.Vars {
 		c.hexText = c.hexText || t.Vars[i].Kind == keyenc.KindString && t.Vars[i].Enc == keyenc.EncHex
+		c.unconfirmed = c.unconfirmed || c.isUnconfirmed(&t.Vars[i])
 	}
 	if !c.codecs.reads(foldv1.Codec_CODEC_PROTO) {
 		return c, nil

@@ -27,6 +27,7 @@ type Process struct {
 	dir, config, addr string
 	cmd               *exec.Cmd
 	exited            chan struct{}
+	paused            bool
 }
 
 // NewProcess runs version v until the test ends. config is added to the server's configuration file.
@@ -63,7 +64,7 @@ func (p *Process) Kill() {
 
 // Stop shuts the server down cleanly, if it runs, and keeps its files.
 func (p *Process) Stop() {
-	if p.cmd != nil && p.cmd.Process.Signal(os.Interrupt) == nil {
+	if p.cmd != nil && !p.paused && p.cmd.Process.Signal(os.Interrupt) == nil {
 		select {
 		case <-p.exited:
 		case <-time.After(processTimeout):
@@ -90,7 +91,7 @@ func (p *Process) Restart(v Version) error {
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("natstest: %w", err)
 	}
-	p.cmd, p.exited = cmd, exited
+	p.cmd, p.exited, p.paused = cmd, exited, false
 	go func() {
 		_ = cmd.Wait() // the log says why
 		close(exited)

@@ -1,0 +1,66 @@
+package natsdial
+
+import (
+	"errors"
+	"io"
+	"net"
+	"os"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/nats-io/nats.go"
+)
+
+// pipe is a dialer whose server is the function.
+type pipe func(net.Conn)
+
+func (serve pipe) Dial(string, string) (net.Conn, error) {
+	client, server := net.Pipe()
+	go serve(server)
+	return client, nil
+}
+
+func TestSilentServersAreLeft(t *testing.T) {
+	trickle := func(n int) pipe {
+		return func(c net.Conn) {
+			for range n {
+				_, _ = c.Write([]byte{0})
+				<-time.After(4 * time.Second)
+			}
+		}
+	}
+	for name, c := range map[string]struct {
+		server pipe
+		write  int
+		after  []time.Duration // seconds of virtual time, for each dial
+	}{
+		"no greeting":     {trickle(0), 0, []time.Duration{2, 6, 6}},
+		"hangs later":     {trickle(1), 0, []time.Duration{6, 6}},
+		"slow, but alive": {trickle(11), 0, []time.Duration{46}},
+		"blocked write":   {trickle(1), 1 << 20, []time.Duration{8, 30}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			o := nats.GetDefaultOptions()
+			o.CustomDialer = c.server
+			if err := Option(0, 0)(&o); err != nil {
+				t.Fatal(err)
+			}
+			for _, want := range c.after {
+				began := time.Now()
+				conn, err := o.CustomDialer.Dial("pipe", "server")
+				if err != nil {
+					t.Fatal(err)
+				}
+				if c.write == 0 {
+					_, err = io.ReadAll(conn)
+				} else if _, err = conn.Read(make([]byte, 1)); err == nil {
+					_, err = conn.Write(make([]byte, c.write))
+				}
+				if took := time.Since(began); !errors.Is(err, os.ErrDeadlineExceeded) || took != want*time.Second {
+					t.Errorf("%s: %v after %v, want %d s", name, err, took, want)
+				}
+			}
+		})
+	}
+}

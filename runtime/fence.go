@@ -216,6 +216,7 @@ type fencing struct {
 	mu     sync.Mutex
 	known  protocol.FenceSeen // the record that holds the token, or that there was none
 	looked time.Time          // when it was read; zero: not known
+	fenced bool               // the last record that was known was present; forget keeps this
 }
 
 // write does a write under the fence: send is given the revision of the record to ask for, 0 for none.
@@ -269,18 +270,24 @@ func (f *fencing) write(ctx context.Context, b Bucket, send func(fence uint64) e
 // see is what is known of the record, read if it has to be.
 func (f *fencing) see(ctx context.Context, fencer kv.Fencer) (seenFence, error) {
 	f.mu.Lock()
-	known, looked := f.known, f.looked
+	known, looked, fenced := f.known, f.looked, f.fenced
 	f.mu.Unlock()
 	if !looked.IsZero() && (known.Present || time.Since(looked) < fenceLook) {
 		return seenFence{FenceSeen: known}, nil
 	}
 	began := time.Now()
 	seen, err := seeFence(ctx, fencer, f.token)
+	// An old leader may lack the record. No later write would check that, so it is confirmed here.
+	if c, ok := fencer.(kv.LeaderConfirmer); ok && err == nil && !seen.Readable && (seen.Present || fenced || f.token != "") {
+		if err = c.ConfirmLeader(ctx); err == nil {
+			seen, err = seeFence(ctx, fencer, f.token)
+		}
+	}
 	if err == nil && (seen.Holds || !seen.Present && f.token == "") {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		if seen.Revision >= f.known.Revision {
-			f.known, f.looked = seen.FenceSeen, began
+			f.known, f.looked, f.fenced = seen.FenceSeen, began, seen.Present
 		}
 	}
 	return seen, err

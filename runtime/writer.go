@@ -32,7 +32,8 @@ type writerOption func(*writerOptions)
 
 func (f writerOption) applyWriter(o *writerOptions) { f(o) }
 
-// WithTTL has the server remove each written value after d. It needs a bucket that allows it.
+// WithTTL has the server remove each written value after d. A write returns an *UnsupportedError if the bucket does
+// not allow TTLs, or if its settings would shorten or extend this one.
 func WithTTL(d time.Duration) WriterOption { return writerOption(func(o *writerOptions) { o.ttl = d }) }
 
 // WithLogicalBucket says which logical bucket the given one serves, when that is not its own name.

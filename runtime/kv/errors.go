@@ -125,6 +125,11 @@ type KeyError struct {
 	Detail string
 }
 
-func (e *KeyError) Error() string { return fmt.Sprintf("key %q: %s", e.Key, e.Detail) }
+func (e *KeyError) Error() string {
+	if len(e.Key) > 256 {
+		return fmt.Sprintf("key %.64q...: %s", e.Key, e.Detail)
+	}
+	return fmt.Sprintf("key %q: %s", e.Key, e.Detail)
+}
 
 func (e *KeyError) Is(target error) bool { return target == ErrInvalidKey }

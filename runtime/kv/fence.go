@@ -67,6 +67,13 @@ type Fencer interface {
 	ProveFence(ctx context.Context, revision uint64) (Version, error)
 }
 
+// LeaderConfirmer is implemented by a Bucket whose reads may be answered by a leader that was already replaced.
+type LeaderConfirmer interface {
+	// ConfirmLeader returns once the leader that answers has shown that a majority follows it, by storing a message on a
+	// reserved key. Repeat a read after it to confirm what the read showed.
+	ConfirmLeader(ctx context.Context) error
+}
+
 type fenceValue struct {
 	Format int    `json:"format"`
 	Token  string `json:"token"`

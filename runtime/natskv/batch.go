@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -57,10 +57,19 @@ func (b *Bucket) writeBatch(ctx context.Context, batch kv.Batch) (kv.Version, er
 	if err := b.ready(ctx); err != nil {
 		return kv.Version{}, err
 	}
-	if err := b.takesBatches(ctx); err != nil {
+	if err := b.require(ctx, b.takesBatches); err != nil {
 		return kv.Version{}, err
 	}
-	return b.send(ctx, lookup, &s)
+	for i, op := range batch.Ops {
+		if err := b.checkWrite(ctx, op.Key, op.Put); err != nil {
+			return kv.Version{}, &kv.BatchError{Index: i, Key: op.Key, Err: err}
+		}
+	}
+	expect := s.expect
+	return b.confirmed(ctx, s.name, "", func() (kv.Version, error) {
+		s.expect = slices.Clone(expect)
+		return b.send(ctx, lookup, &s)
+	})
 }
 
 // sending is a batch that is sent until it is stored or refused for good.
@@ -89,8 +98,8 @@ func (s *sending) lead() int {
 
 // send sends the batch to a bucket that is open and takes batches. lookup bounds the look for a batch whose answer is lost.
 func (b *Bucket) send(ctx, lookup context.Context, s *sending) (kv.Version, error) {
-	wait := writeWaitFirst
-	for attempt := 1; ; attempt++ {
+	retry := retries{op: s.name}
+	for {
 		s.check = b.checkOf(s.batch.Fence)
 		last, err := b.publishBatch(ctx, lookup, s)
 		if err == nil {
@@ -101,13 +110,9 @@ func (b *Bucket) send(ctx, lookup context.Context, s *sending) (kv.Version, erro
 		if !again {
 			return kv.Version{}, err
 		}
-		if attempt == writeAttempts {
-			return kv.Version{}, &kv.NotWrittenError{Op: s.name, Attempts: attempt, Err: err}
+		if err := retry.next(ctx, b, err); err != nil {
+			return kv.Version{}, err
 		}
-		if err := pause(ctx, wait); err != nil {
-			return kv.Version{}, fmt.Errorf("nothing stored: %w", err)
-		}
-		wait = min(2*wait, writeWaitMost)
 	}
 }
 
@@ -122,32 +127,19 @@ func decisionOf(op *kv.BatchOp) decision {
 	return atAny
 }
 
-// takesBatches makes sure that the bucket's stream knows batches: a server that does not would store their messages one
-// by one. It asks once for each connection, since the server behind a new one may be another.
-func (b *Bucket) takesBatches(ctx context.Context) error {
-	connection := b.api.nc.Stats().Reconnects + 1
-	if b.batchesOn.Load() == connection {
-		return nil
-	}
-	info, err := b.api.streamInfo(ctx, b.stream)
-	if err != nil {
-		return asBucketError(b.name, err)
-	}
-	if m := info.Config.Mirror; m != nil {
-		return &kv.UnsupportedError{
-			Op: "write batch", Setting: "AtomicPublish", Detail: fmt.Sprintf("bucket %q is a mirror of stream %s", b.name, m.Name),
-			Advice: "write batches to the bucket that it mirrors",
-		}
-	}
-	if !info.Config.AllowAtomicPublish {
+// takesBatches refuses a stream without atomic publish. An old server would store the messages one by one.
+func (b *Bucket) takesBatches(c *jetstream.StreamConfig) error {
+	switch {
+	case c.Mirror != nil:
+		return b.unsupported("write batch", "AtomicPublish", "is a mirror of stream "+c.Mirror.Name, "write batches to the bucket that it mirrors")
+	case !c.AllowAtomicPublish:
 		return b.noBatches("write batch", nil)
 	}
-	b.batchesOn.Store(connection)
 	return nil
 }
 
 func (b *Bucket) noBatches(op string, cause error) error {
-	detail := fmt.Sprintf("bucket %q does not take atomic batches", b.name)
+	detail := fmt.Sprintf("bucket %q does not take atomic batches, which need nats-server 2.12", b.name)
 	if cause != nil {
 		detail += ": " + cause.Error()
 	}
@@ -175,7 +167,7 @@ func (b *Bucket) batchRefused(ctx context.Context, s *sending, err error) (again
 	batch := s.batch
 	var refused *refusedBatch
 	if !errors.As(err, &refused) {
-		return false, err
+		return errors.Is(err, errLeaderChanged) && !errors.Is(err, kv.ErrOutcomeUnknown), err
 	}
 	switch apiCode(err) {
 	case codeWrongLastSeq:
@@ -191,7 +183,6 @@ func (b *Bucket) batchRefused(ctx context.Context, s *sending, err error) (again
 		}
 		return false, fmt.Errorf("%w: %w", kv.ErrBatchAbandoned, err)
 	case codeBatchesOff:
-		b.batchesOn.Store(0)
 		return false, b.noBatches(s.name, err)
 	case codeBatchTooLarge:
 		return false, &kv.BatchSizeError{Ops: len(batch.Ops), Limit: statedLimit(err)}
@@ -200,8 +191,8 @@ func (b *Bucket) batchRefused(ctx context.Context, s *sending, err error) (again
 	case codeRollupRefused:
 		return false, b.blame(batch, err, func(op *kv.BatchOp) bool { return op.Purge })
 	}
-	if errors.Is(err, nats.ErrNoResponders) {
-		return false, fmt.Errorf("nothing stored: no stream listens: %w", errors.Join(kv.ErrBucketNotFound, err))
+	if leaderless(err) {
+		return true, err
 	}
 	if refused.index >= 0 && refused.index < len(batch.Ops)-1 {
 		err = fmt.Errorf("nothing stored: %w", asBucketError(b.name, refused.err))

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nuid"
 
+	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -53,6 +54,14 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *sending) (last uin
 	}
 	ctx, stop := b.api.whileConnected(ctx)
 	defer stop()
+	ctx, stop = b.whileLeading(ctx)
+	defer stop()
+	subjects := []string{o.inbox + "*"}
+	for _, m := range o.msgs {
+		subjects = append(subjects, m.Subject)
+	}
+	ctx, stop = natsperm.Watch(ctx, b.api.nc, subjects...)
+	defer stop()
 	if o.sub, err = b.api.nc.SubscribeSync(o.inbox + "*"); err != nil {
 		return 0, fmt.Errorf("nothing stored: subscribe: %w", err)
 	}
@@ -64,6 +73,12 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *sending) (last uin
 		return 0, err
 	}
 	last, err = o.commit(ctx)
+	if apiCode(err) == codeBatchIncomplete && errors.Is(b.api.nc.LastError(), nats.ErrPermissionViolation) {
+		_ = pause(ctx, recheckEvery) // a denied message leaves a gap, and that refusal can overtake the denial
+	}
+	if denied, ok := natsperm.Cause(ctx, err).(*PermissionError); ok && !denied.Subscribe {
+		return 0, fmt.Errorf("nothing stored: %w", denied)
+	}
 	if !errors.Is(err, kv.ErrOutcomeUnknown) {
 		return last, err
 	}

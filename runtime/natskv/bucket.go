@@ -18,6 +18,13 @@ import (
 const (
 	streamPrefix  = "KV_"
 	subjectPrefix = "$KV."
+
+	// maxBucketName follows from JetStream's limit on the name of a stream.
+	maxBucketName = 255 - len(streamPrefix)
+	// lineOverhead is what a protocol line holds beside a subject and an inbox: the reply's last token and two sizes.
+	lineOverhead = 40
+	// apiOverhead is what an API subject holds beside its prefix and the stream: a verb and a consumer's name.
+	apiOverhead = 64
 )
 
 // Bucket is one JetStream KV bucket. It is safe for concurrent use and implements kv.Bucket.
@@ -34,8 +41,16 @@ type Bucket struct {
 	opened  atomic.Bool
 	opening chan struct{} // holds one token: whoever has it opens
 
-	// batchesOn numbers the connection over which the stream said last that it takes batches; 0 for none.
-	batchesOn atomic.Uint64
+	// creates is whether opening creates the bucket if it is absent.
+	creates bool
+	// maxSubject is the longest subject that can be sent. The server closes the connection on a longer one.
+	maxSubject int
+	// origin is the bucket that this one mirrors. depth counts the mirrors between this one and the caller's.
+	origin atomic.Pointer[Bucket]
+	depth  int
+
+	settings       atomic.Pointer[settings] // not nil once the bucket is open
+	checkingLeader atomic.Bool
 	// checks counts the checks of the fence record that were sent.
 	checks atomic.Uint64
 	// single: the log is one server's, which checks and stores in one step. tail is where a fenced write was last stored.
@@ -91,17 +106,15 @@ func (b *Bucket) ready(ctx context.Context) error {
 		return fmt.Errorf("open: %w", err)
 	}
 	info, err := b.api.streamInfo(ctx, b.stream)
-	if apiCode(err) == codeStreamNotFound {
-		info, err = b.create(ctx, b.js)
+	if apiCode(err) == codeStreamNotFound && b.creates {
+		info, err = b.create(ctx)
 	}
 	if err == nil {
-		info, err = b.turnOn(ctx, info)
+		err = b.adopt(ctx, info)
 	}
 	if err != nil {
 		return fmt.Errorf("open: %w", asBucketError(b.name, err))
 	}
-	b.adopt(info)
-	b.opened.Store(true)
 	return nil
 }
 
@@ -129,6 +142,9 @@ func (b *Bucket) connected(ctx context.Context) error {
 	if nc.IsConnected() {
 		return nil
 	}
+	if err := nc.LastError(); err != nil { // such as a refused login
+		return fmt.Errorf("bucket %q: %w: %v: %v", b.name, ErrNotConnected, nc.Status(), err)
+	}
 	return fmt.Errorf("bucket %q: %w: %v", b.name, ErrNotConnected, nc.Status())
 }
 
@@ -140,13 +156,11 @@ func Bind(ctx context.Context, js jetstream.JetStream, name string, cfg BucketCo
 	}
 	info, err := b.api.streamInfo(ctx, b.stream)
 	if err == nil {
-		info, err = b.turnOn(ctx, info)
+		err = b.adopt(ctx, info)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("bind: %w", asBucketError(name, err))
 	}
-	b.adopt(info)
-	b.opened.Store(true)
 	return b, nil
 }
 
@@ -154,37 +168,48 @@ func newBucket(js jetstream.JetStream, name string, cfg BucketConfig) (*Bucket, 
 	if js == nil || js.Conn() == nil {
 		return nil, errors.New("open bucket: no JetStream; is the connection up?")
 	}
+	if len(name) > maxBucketName {
+		return nil, fmt.Errorf("bucket name %.32q...: %d bytes, at most %d", name, len(name), maxBucketName)
+	}
 	if !bucketName.MatchString(name) {
 		return nil, fmt.Errorf("bucket name %q: allowed are A-Z a-z 0-9 - _", name)
 	}
 	if err := cfg.Validate(); err != nil {
 		return nil, fmt.Errorf("bucket %q: config: %w", name, err)
 	}
-	cfg = cfg.withDefaults()
-	b := &Bucket{api: newAPI(js, cfg.Timeout), name: name, stream: streamPrefix + name, cfg: cfg, js: js, opening: make(chan struct{}, 1)}
-	b.opening <- struct{}{}
+	b := bucketOf(js, streamPrefix+name, cfg.withDefaults())
+	if over := len(b.api.prefix) + len(b.stream) + apiOverhead - b.maxSubject; over > 0 {
+		return nil, fmt.Errorf("bucket %q: its name, the JetStream domain and the inbox prefix are %d bytes too long for the server's max_control_line of %d",
+			name, over, b.cfg.MaxControlLine)
+	}
+	b.creates = true
 	return b, nil
 }
 
-// adopt takes over what the stream says: a mirror keeps its origin's subjects, and is written through it.
-func (b *Bucket) adopt(info *jetstream.StreamInfo) {
-	b.prefix = subjectPrefix + b.name + "."
-	b.putPrefix = b.prefix
-	viaAPI := !b.api.isDefault()
-	if m := info.Config.Mirror; m != nil {
-		origin := strings.TrimPrefix(m.Name, streamPrefix)
-		b.prefix = subjectPrefix + origin + "."
-		b.putPrefix = b.prefix
-		if m.External != nil && m.External.APIPrefix != "" {
-			b.putPrefix = m.External.APIPrefix + "." + b.prefix
-			viaAPI = false
-		}
+func bucketOf(js jetstream.JetStream, stream string, cfg BucketConfig) *Bucket {
+	b := &Bucket{
+		api: newAPI(js, cfg.Timeout), name: strings.TrimPrefix(stream, streamPrefix), stream: stream, cfg: cfg, js: js,
+		maxSubject: cfg.MaxControlLine - len(js.Conn().NewInbox()) - lineOverhead,
+		opening:    make(chan struct{}, 1),
 	}
-	if viaAPI {
-		b.putPrefix = b.api.prefix + b.putPrefix
+	b.opening <- struct{}{}
+	return b
+}
+
+// adopt finishes opening the bucket, given its stream.
+func (b *Bucket) adopt(ctx context.Context, info *jetstream.StreamInfo) error {
+	if err := b.locate(ctx, &info.Config); err != nil {
+		return err
 	}
+	info, err := b.turnOn(ctx, info)
+	if err != nil {
+		return err
+	}
+	b.remember(info)
 	b.single = info.Config.Replicas <= 1
 	b.differences = differences(b.cfg, b.cfg.streamConfig(b.name), info.Config)
+	b.opened.Store(true)
+	return nil
 }
 
 // Name is the bucket's name.

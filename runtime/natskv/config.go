@@ -44,7 +44,7 @@ type BucketConfig struct {
 	History int
 	// MaxAge is how long a message is kept; 0 is for good.
 	MaxAge time.Duration
-	// MaxBytes bounds the bucket; 0 is no limit.
+	// MaxBytes bounds the bucket; 0 is no limit. Some hosted accounts require it.
 	MaxBytes int64
 	// MaxValueSize bounds one value, in bytes; 0 is no limit of the bucket's own.
 	MaxValueSize int32
@@ -56,6 +56,7 @@ type BucketConfig struct {
 	// Compression stores with S2.
 	Compression bool
 	// MarkerTTL, when not 0, makes the server write a marker for a value that ages out, and keep it that long.
+	// MaxAge removes markers too; if it is shorter, Bucket.Differences reports that.
 	MarkerTTL time.Duration
 	// MessageTTL lets a put name its own TTL. A bucket that allows it may lose current values, so it is off by default,
 	// and WhereSupported with a MarkerTTL (docs/adr/0006-supersession-is-no-expiry.md).
@@ -75,6 +76,9 @@ type BucketConfig struct {
 	// MaxBatch is how many operations one batch may have: the server's own limit, which it does not tell; default
 	// kv.MaxBatch, as the server's.
 	MaxBatch int
+	// MaxControlLine is the server's max_control_line, which clients can't read; default 4096, as on the server. A key
+	// that does not fit is refused, since the server would close the connection.
+	MaxControlLine int
 	// EmptyPut is how this process reads puts without bytes.
 	EmptyPut EmptyPut
 	// Timeout bounds each operation; default 30 s.
@@ -119,6 +123,9 @@ func (c BucketConfig) withDefaults() BucketConfig {
 	if c.MaxBatch == 0 {
 		c.MaxBatch = kv.MaxBatch
 	}
+	if c.MaxControlLine == 0 {
+		c.MaxControlLine = 4096
+	}
 	w := &c.Watch
 	if w.Batch == 0 {
 		w.Batch = 10_000
@@ -157,6 +164,8 @@ func (c BucketConfig) Validate() error {
 		return fmt.Errorf("options Sealed and MessageTTL exclude each other: a marker with a TTL leaves the log")
 	case c.TurnOnAtomicPublish && c.AtomicPublish == Off:
 		return fmt.Errorf("option TurnOnAtomicPublish needs AtomicPublish, which is off")
+	case c.MaxControlLine < 0:
+		return fmt.Errorf("option MaxControlLine is %d; the server's max_control_line, or 0 for its default", c.MaxControlLine)
 	case c.MaxBatch < 0:
 		return fmt.Errorf("option MaxBatch is %d; at least 1, or 0 for %d", c.MaxBatch, kv.MaxBatch)
 	case c.Watch.Batch < 0 || c.Watch.MaxBytes < 0:
@@ -167,7 +176,7 @@ func (c BucketConfig) Validate() error {
 	return nil
 }
 
-// streamConfig is the bucket as JetStream stores it.
+// streamConfig is the bucket as JetStream stores it. The duplicate window is left to the server, which may limit it.
 func (c BucketConfig) streamConfig(name string) jetstream.StreamConfig {
 	s := jetstream.StreamConfig{
 		Name:                   streamPrefix + name,
@@ -188,7 +197,6 @@ func (c BucketConfig) streamConfig(name string) jetstream.StreamConfig {
 		DenyDelete:             true,
 		DenyPurge:              c.Sealed,
 		AllowDirect:            true,
-		Duplicates:             2 * time.Minute,
 		AllowMsgTTL:            c.MessageTTL == Required || c.MarkerTTL != 0,
 		AllowAtomicPublish:     c.AtomicPublish == Required,
 		SubjectDeleteMarkerTTL: c.MarkerTTL,
@@ -202,9 +210,6 @@ func (c BucketConfig) streamConfig(name string) jetstream.StreamConfig {
 	}
 	if c.DiscardOld {
 		s.Discard = jetstream.DiscardOld
-	}
-	if c.MaxAge > 0 {
-		s.Duplicates = min(s.Duplicates, c.MaxAge)
 	}
 	if c.Compression {
 		s.Compression = jetstream.S2Compression

@@ -6,11 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/natsdial"
+	"github.com/typedfold/fold/internal/natsperm"
 )
 
 // ErrNotConnected: Connect has not been called, or Shutdown has.
@@ -44,12 +49,31 @@ type ConnectOptions struct {
 	// Background has Connect return without a server, too, and go on trying for good: for a node that must start while
 	// the server is away.
 	Background bool
-	// Timeout bounds one attempt to connect; default 30 s.
+	// Timeout is how long Connect keeps trying servers that do not answer; default 30 s. Each gets 2 s at first.
 	Timeout time.Duration
+	// MaxSilence is how long a server may send nothing, though it is pinged, before the connection moves to the next one;
+	// default 6 s.
+	MaxSilence time.Duration
 	// Hooks hear of what happens to the connection.
 	Hooks ConnectHooks
 	// Extra are options of nats.go for what the fields above don't name, such as a custom dialer.
 	Extra []nats.Option
+}
+
+// Validate checks the options that need no server and no file.
+func (o ConnectOptions) Validate() error {
+	const notInSubject = " \t\r\n*>"
+	switch {
+	case o.Timeout < 0 || o.MaxSilence < 0:
+		return errors.New("options Timeout and MaxSilence must not be negative")
+	case o.KeyFile != "" && o.CertFile == "":
+		return errors.New("a TLS key is given without its certificate")
+	case len(o.Domain) > 255 || strings.ContainsAny(o.Domain, notInSubject):
+		return fmt.Errorf("domain %.64q: want at most 255 bytes without spaces or wildcards", o.Domain)
+	case len(o.InboxPrefix) > 255 || strings.ContainsAny(o.InboxPrefix, notInSubject) || o.InboxPrefix != "" && strings.Contains("."+o.InboxPrefix+".", ".."):
+		return fmt.Errorf("inbox prefix %.64q: want a subject of at most 255 bytes without wildcards, such as _INBOX_app", o.InboxPrefix)
+	}
+	return nil
 }
 
 // ConnectHooks are called from the connection's own goroutine; each may be nil and must not block.
@@ -141,30 +165,28 @@ func (c *Conn) attach(nc *nats.Conn) error {
 	return nil
 }
 
-// connect dials once, within ctx. A dial that ends after ctx is closed.
+// connect dials within ctx. A dial that ends after ctx is closed.
 func (o ConnectOptions) connect(ctx context.Context) (*nats.Conn, error) {
+	if err := cmp.Or(ctx.Err(), o.Validate(), o.checkFiles()); err != nil {
+		return nil, err
+	}
 	servers, options, err := o.natsOptions()
 	if err != nil {
 		return nil, err
 	}
-	timeout := o.Timeout
-	if timeout == 0 {
-		timeout = 30 * time.Second
-	}
-	if d, ok := ctx.Deadline(); ok {
-		timeout = min(timeout, time.Until(d))
-	}
-	if timeout <= 0 {
-		return nil, context.DeadlineExceeded
-	}
-	options = append(options, nats.Timeout(timeout))
+	timeout := cmp.Or(o.Timeout, 30*time.Second)
+	options = append(options, nats.Timeout(timeout), natsdial.Option(0, o.MaxSilence))
 	type dialed struct {
 		nc  *nats.Conn
 		err error
 	}
 	done := make(chan dialed)
 	go func() {
+		began := time.Now()
 		nc, err := nats.Connect(servers, options...)
+		for (os.IsTimeout(err) || errors.Is(err, os.ErrDeadlineExceeded)) && time.Since(began) < timeout && pause(ctx, reconnectDelay(0)) == nil {
+			nc, err = nats.Connect(servers, options...)
+		}
 		select {
 		case done <- dialed{nc, err}:
 		case <-ctx.Done():
@@ -196,23 +218,24 @@ func (o ConnectOptions) natsOptions() (servers string, options []nats.Option, er
 		nats.MaxReconnects(-1),
 		nats.IgnoreAuthErrorAbort(), // a refused login may work again, as when credentials are rotated
 		nats.CustomReconnectDelay(reconnectDelay),
-		nats.PingInterval(10 * time.Second), // a half-dead TCP connection is found within three
-		nats.MaxPingsOutstanding(2),
 		nats.DisconnectErrHandler(func(_ *nats.Conn, err error) { call(o.Hooks.Disconnected, err) }),
 		nats.ReconnectHandler(func(*nats.Conn) {
 			if o.Hooks.Reconnected != nil {
 				o.Hooks.Reconnected()
 			}
 		}),
-		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { call(o.Hooks.Error, err) }),
+		nats.ErrorHandler(func(nc *nats.Conn, _ *nats.Subscription, err error) {
+			if natsperm.DeniesReplies(nc, err) { // only a reconnect subscribes again, and the permission may be back by then
+				time.AfterFunc(recheckEvery, func() { _ = nc.ForceReconnect() }) // fails only on a closed connection
+			}
+			call(o.Hooks.Error, err)
+		}),
 	}
 	if o.Background {
 		options = append(options, nats.RetryOnFailedConnect(true))
 	}
 	if o.CertFile != "" {
 		options = append(options, nats.ClientCert(o.CertFile, cmp.Or(o.KeyFile, o.CertFile)))
-	} else if o.KeyFile != "" {
-		return "", nil, errors.New("a TLS key is given without its certificate")
 	}
 	if o.CAFile != "" {
 		options = append(options, nats.RootCAs(o.CAFile))
@@ -328,7 +351,7 @@ func (c *Conn) Capabilities(ctx context.Context) (Capabilities, error) {
 	if s == nil {
 		return Capabilities{}, fmt.Errorf("capabilities: %w", ErrNotConnected)
 	}
-	level := serverLevel(ctx, s.js, 30*time.Second)
+	level := newAPI(s.js, 30*time.Second).serverLevel(ctx)
 	if err := ctx.Err(); err != nil {
 		return Capabilities{}, fmt.Errorf("capabilities: %w", err)
 	}

@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/runtime/kv"
@@ -22,20 +21,17 @@ const (
 
 // create makes the bucket, or finds it when somebody else was faster. Whatever the answer to the request was, the
 // bucket exists only if the lookup after it says so.
-func (b *Bucket) create(ctx context.Context, js jetstream.JetStream) (*jetstream.StreamInfo, error) {
+func (b *Bucket) create(ctx context.Context) (*jetstream.StreamInfo, error) {
 	cfg := b.cfg.streamConfig(b.name)
-	if err := b.applySwitches(ctx, js, &cfg); err != nil {
+	if err := b.applySwitches(ctx, &cfg); err != nil {
 		return nil, err
 	}
-	create := func() error {
-		ctx, cancel := b.deadline(ctx)
-		defer cancel()
-		_, err := js.CreateStream(ctx, cfg)
-		return err
-	}
-	err := create()
-	if needsRawCreate(ctx, err) {
-		err = b.createRaw(ctx, cfg)
+	// Some providers answer late or in another shape. The request is then sent once more, and the lookup decides.
+	err := b.api.request(ctx, "STREAM.CREATE."+b.stream, cfg, new(jetstream.StreamInfo))
+	if ctx.Err() == nil && (errors.Is(err, errUnparsable) || isNoAnswer(err)) {
+		if err = b.api.request(ctx, "STREAM.CREATE."+b.stream, cfg, nil); errors.Is(err, errUnparsable) {
+			err = nil
+		}
 	}
 	if err != nil && !isAlreadyThere(err) {
 		return nil, b.createRefused(err)
@@ -48,8 +44,8 @@ func (b *Bucket) create(ctx context.Context, js jetstream.JetStream) (*jetstream
 }
 
 // applySwitches turns on what the server has, and refuses what it does not have and was required.
-func (b *Bucket) applySwitches(ctx context.Context, js jetstream.JetStream, cfg *jetstream.StreamConfig) error {
-	level := serverLevel(ctx, js, b.cfg.Timeout)
+func (b *Bucket) applySwitches(ctx context.Context, cfg *jetstream.StreamConfig) error {
+	level := b.api.serverLevel(ctx)
 	if (b.cfg.MessageTTL == Required || b.cfg.MarkerTTL != 0) && level < levelMessageTTL {
 		return &kv.UnsupportedError{Op: "create bucket", Setting: "MessageTTL", Detail: "the server has no per-message TTL; it needs nats-server 2.11"}
 	}
@@ -67,7 +63,7 @@ func (b *Bucket) turnOn(ctx context.Context, info *jetstream.StreamInfo) (*jetst
 	if !b.cfg.TurnOnAtomicPublish || info.Config.AllowAtomicPublish {
 		return info, nil
 	}
-	if level := serverLevel(ctx, b.js, b.cfg.Timeout); level < levelAtomicPublish {
+	if level := b.api.serverLevel(ctx); level < levelAtomicPublish {
 		return nil, &kv.UnsupportedError{Op: "turn on atomic publish", Setting: "AtomicPublish", Detail: "the server has none; it needs nats-server 2.12"}
 	}
 	var reply struct {
@@ -87,53 +83,16 @@ func (b *Bucket) turnOn(ctx context.Context, info *jetstream.StreamInfo) (*jetst
 	return b.api.streamInfo(ctx, b.stream)
 }
 
-// needsRawCreate: some providers answer in shapes that nats.go can't parse, or too late for it.
-func needsRawCreate(ctx context.Context, err error) bool {
-	if err == nil || ctx.Err() != nil {
-		return false
-	}
-	var syntax *json.SyntaxError
-	var shape *json.UnmarshalTypeError
-	return errors.As(err, &syntax) || errors.As(err, &shape) || strings.Contains(err.Error(), "unexpected end of JSON") ||
-		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, nats.ErrTimeout)
-}
-
-// createRaw sends the settings as plain JSON. An answer that can't be parsed counts as created; the caller looks.
-func (b *Bucket) createRaw(ctx context.Context, cfg jetstream.StreamConfig) error {
-	err := b.api.request(ctx, "STREAM.CREATE."+b.stream, cfg, nil)
-	if errors.Is(err, errUnparsable) {
-		return nil
-	}
-	return err
-}
-
-// refusal reads JetStream's code and text from either client's error.
-func refusal(err error) (code int, errCode int, text string) {
-	var ours *APIError
-	if errors.As(err, &ours) {
-		return ours.Code, int(ours.ErrCode), ours.Description
-	}
-	var theirs *jetstream.APIError
-	if errors.As(err, &theirs) {
-		return theirs.Code, int(theirs.ErrorCode), theirs.Description
-	}
-	return 0, 0, ""
-}
-
 // isAlreadyThere reports refusals under which the bucket may exist: it does, with other settings, or the account is at
 // its limit of streams and this may be one of them.
 func isAlreadyThere(err error) bool {
-	if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) {
-		return true
-	}
-	code, errCode, text := refusal(err)
-	return code == codeStreamExists || errCode == codeStreamExists || code >= 400 && strings.Contains(text, "maximum number of streams")
+	e, ok := errors.AsType[*APIError](err)
+	return ok && (e.Code == codeStreamExists || e.ErrCode == codeStreamExists || strings.Contains(e.Description, "maximum number of streams"))
 }
 
 func (b *Bucket) createRefused(err error) error {
-	_, errCode, text := refusal(err)
-	if errCode == codeMaxBytesRequired {
-		return &kv.UnsupportedError{Op: "create bucket", Setting: "MaxBytes", Detail: "the account allows no unlimited bucket, so MaxBytes must be set: " + text}
+	if apiCode(err) == codeMaxBytesRequired {
+		return b.unsupported("create bucket", "MaxBytes", "needs a size limit in this account: "+err.Error(), "set natskv.BucketConfig.MaxBytes")
 	}
 	return fmt.Errorf("create: %w", err)
 }
@@ -163,7 +122,7 @@ func differences(cfg BucketConfig, want, have jetstream.StreamConfig) []Differen
 	add("Replicas", want.Replicas, have.Replicas)
 	add("Placement", placement(want.Placement), placement(have.Placement))
 	add("Compression", want.Compression, have.Compression)
-	add("MarkerTTL", want.SubjectDeleteMarkerTTL, have.SubjectDeleteMarkerTTL)
+	add("MarkerTTL", want.SubjectDeleteMarkerTTL, markerLife(&have))
 	add("Sealed", cfg.Sealed, have.DenyPurge && have.DenyDelete && !have.AllowRollup)
 	switchDiffers := func(setting string, s Switch, have bool) {
 		if s == Off && have || s == Required && !have {

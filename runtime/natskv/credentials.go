@@ -1,11 +1,13 @@
 package natskv
 
 import (
+	"bytes"
 	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
 	"net/url"
+	"os"
 	"strings"
 
 	"github.com/nats-io/nats.go"
@@ -31,6 +33,26 @@ func decodeCreds(text string) ([]byte, error) {
 	}
 	pair.Wipe()
 	return creds, nil
+}
+
+// checkFiles names the mistakes that nats.go would report as a missing key, or by printing a secret.
+func (o ConnectOptions) checkFiles() error {
+	if _, err := nkeys.FromSeed([]byte(strings.TrimSpace(o.NKeyFile))); err == nil {
+		return errors.New("an nkey seed is given in place of the path of its file")
+	}
+	for _, path := range []string{o.CredsFile, o.NKeyFile, o.CertFile, o.KeyFile, o.CAFile} {
+		if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
+			continue
+		}
+		data, _ := os.ReadFile(path) // nats.go reports a file that can't be read
+		switch {
+		case bytes.IndexByte(data, 0) >= 0:
+			return fmt.Errorf("file %s is UTF-16 or binary; save it as UTF-8 text", path)
+		case path != o.CredsFile && bytes.HasPrefix(data, []byte("\xef\xbb\xbf")):
+			return fmt.Errorf("file %s begins with a byte order mark; save it without one", path)
+		}
+	}
+	return nil
 }
 
 // splitCredentials takes the credentials out of a list of URLs, so that no URL that goes on holds any.

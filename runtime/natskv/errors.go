@@ -28,6 +28,9 @@ func (e *OutcomeUnknownError) Unwrap() error { return e.Err }
 
 // Hint says what a person can do.
 func (e *OutcomeUnknownError) Hint() string {
+	if denied, ok := errors.AsType[*PermissionError](e.Err); ok {
+		return denied.Hint()
+	}
 	return "read the key's entry and compare its revision before writing again"
 }
 
@@ -88,6 +91,9 @@ func asBucketError(bucket string, err error) error {
 
 // isNoAnswer reports whether err leaves open what the server did.
 func isNoAnswer(err error) bool {
+	if denied, ok := errors.AsType[*PermissionError](err); ok {
+		return denied.Subscribe // only the reply was denied
+	}
 	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) || errors.Is(err, nats.ErrTimeout) ||
 		errors.Is(err, nats.ErrConnectionClosed) || errors.Is(err, nats.ErrDisconnected)
 }

@@ -81,10 +81,14 @@ func (b *Bucket) checkMoved(ctx context.Context, c fenceCheck) error {
 	return nil
 }
 
-// FenceRecord reads the record from the leader.
+// FenceRecord reads the record from the leader. For a mirror it reads the origin's.
 func (b *Bucket) FenceRecord(ctx context.Context) (kv.FenceRecord, error) {
 	ctx, cancel := b.deadline(ctx)
 	defer cancel()
+	b, err := b.writeTarget(ctx)
+	if err != nil {
+		return kv.FenceRecord{}, fmt.Errorf("fence record: %w", err)
+	}
 	e, err := b.Entry(ctx, kv.FenceKey(0))
 	if err != nil {
 		return kv.FenceRecord{}, fmt.Errorf("fence record: %w", err)
@@ -113,9 +117,9 @@ func (b *Bucket) installFence(ctx context.Context, token string) (kv.Version, er
 	if err := b.ready(ctx); err != nil {
 		return kv.Version{}, err
 	}
-	info, err := b.api.streamInfo(ctx, b.stream)
+	info, err := b.readSettings(ctx)
 	if err != nil {
-		return kv.Version{}, asBucketError(b.name, err)
+		return kv.Version{}, err
 	}
 	if err := b.keepsFence(&info.Config); err != nil {
 		return kv.Version{}, err
@@ -155,7 +159,7 @@ func (b *Bucket) roomForFence(err error) error {
 // keepsFence refuses a bucket that could lose its fence record by itself, or does not store it in one step.
 func (b *Bucket) keepsFence(c *jetstream.StreamConfig) error {
 	refuse := func(setting, detail, advice string) error {
-		return &kv.UnsupportedError{Op: "fence", Setting: setting, Detail: fmt.Sprintf("bucket %q %s", b.name, detail), Advice: advice}
+		return b.unsupported("fence", setting, detail, advice)
 	}
 	edit := "run `nats stream edit " + b.stream
 	switch {
@@ -165,6 +169,8 @@ func (b *Bucket) keepsFence(c *jetstream.StreamConfig) error {
 		return refuse("Sources", "takes messages of other streams, which nobody checks", edit+"` and take its sources out")
 	case c.Retention != jetstream.LimitsPolicy:
 		return refuse("Retention", fmt.Sprintf("has retention %v, which removes what was read", c.Retention), "make the bucket anew with the retention \"limits\"")
+	case !c.AllowAtomicPublish:
+		return b.noBatches("fence", nil)
 	case c.MaxAge > 0 && !c.AllowMsgTTL:
 		return refuse("MessageTTL", fmt.Sprintf("would lose its fence record after %v", c.MaxAge),
 			"open a new bucket with natskv.BucketConfig.MessageTTL, or "+edit+" --allow-msg-ttl`; or set no max age")
@@ -174,10 +180,8 @@ func (b *Bucket) keepsFence(c *jetstream.StreamConfig) error {
 	case c.DiscardNewPerSubject:
 		return refuse("DiscardNewPerSubject", "refuses another value of a key that it holds, so that its first fence would be its last",
 			"make the bucket anew without discard-new-per-subject")
-	case !c.AllowAtomicPublish:
-		return b.noBatches("fence", nil)
 	}
-	return nil
+	return b.storesKey(c, kv.FenceKey(0))
 }
 
 // ProveFence writes a check key under the record's revision.
@@ -185,11 +189,11 @@ func (b *Bucket) ProveFence(ctx context.Context, revision uint64) (kv.Version, e
 	if revision == 0 {
 		return kv.Version{}, errors.New("prove fence: no revision")
 	}
-	key := kv.CheckKey(int(b.checks.Load() % protocol.FenceKeys))
 	ctx, cancel := b.deadline(ctx)
 	defer cancel()
-	if err := b.ready(ctx); err != nil {
+	b, err := b.writeTarget(ctx)
+	if err != nil {
 		return kv.Version{}, fmt.Errorf("prove fence: %w", err)
 	}
-	return b.writeAt(ctx, "prove fence", key, proofValue, nil, atAny, revision)
+	return b.writeCheck(ctx, "prove fence", proofValue, nil, revision)
 }

@@ -36,7 +36,13 @@ func (b *Bucket) storedUnder(fence, seq uint64) {
 
 // writeBoth is a write that asks for its key's revision and for a fence record.
 func (b *Bucket) writeBoth(ctx context.Context, name string, op kv.BatchOp, fence uint64) (kv.Version, error) {
-	v, again, err := b.writeNext(ctx, name, op, fence)
+	bounded, cancel := b.deadline(ctx)
+	defer cancel()
+	b, err := b.admit(bounded, op.Key, op.Put)
+	if err != nil {
+		return kv.Version{}, fmt.Errorf("%s: %w", name, err)
+	}
+	v, again, err := b.writeNext(bounded, name, op, fence)
 	if !again {
 		return v, err
 	}
@@ -53,14 +59,6 @@ func (b *Bucket) writeBoth(ctx context.Context, name string, op kv.BatchOp, fenc
 
 // writeNext tries to write right behind the log's end. again is that nothing is stored and nothing is known to be in the way.
 func (b *Bucket) writeNext(ctx context.Context, name string, op kv.BatchOp, fence uint64) (_ kv.Version, again bool, _ error) {
-	if err := kv.WritableKey(op.Key); err != nil {
-		return kv.Version{}, false, fmt.Errorf("%s: %w", name, err)
-	}
-	ctx, cancel := b.deadline(ctx)
-	defer cancel()
-	if err := b.ready(ctx); err != nil {
-		return kv.Version{}, false, fmt.Errorf("%s: %w", name, err)
-	}
 	if !b.single {
 		return kv.Version{}, true, nil
 	}
@@ -85,6 +83,7 @@ func (b *Bucket) writeNext(ctx context.Context, name string, op kv.BatchOp, fenc
 		case err == nil:
 			b.storedUnder(fence, seq)
 			return kv.Revision(seq), false, nil
+		case leaderless(err): // the proof of the next attempt waits for the stream
 		case apiCode(err) != codeWrongLastSeq && apiCode(err) != codeWrongLastSeqConstant:
 			return kv.Version{}, false, b.writeRefused(name, op.Key, err)
 		}
@@ -110,8 +109,7 @@ func (b *Bucket) endUnder(ctx context.Context, fence uint64, anew bool) (uint64,
 
 // proveAt is ProveFence on a bucket that is open. That its answer is lost says nothing of the write that it is for.
 func (b *Bucket) proveAt(ctx context.Context, fence uint64) (kv.Version, error) {
-	key := kv.CheckKey(int(b.checks.Load() % protocol.FenceKeys))
-	v, err := b.writeAt(ctx, "prove fence", key, proofValue, nil, atAny, fence)
+	v, err := b.writeCheck(ctx, "prove fence", proofValue, nil, fence)
 	var lost *OutcomeUnknownError
 	if errors.As(err, &lost) {
 		return v, fmt.Errorf("nothing stored: what stands can't be proved: %w", lost.Err)

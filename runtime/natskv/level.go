@@ -4,20 +4,20 @@ import (
 	"context"
 	"strconv"
 	"strings"
-	"time"
-
-	"github.com/nats-io/nats.go/jetstream"
 )
 
-// serverLevel is the JetStream API level: as the account says, or, where asking is not allowed, as the version of the
-// server that the connection is with implies.
-func serverLevel(ctx context.Context, js jetstream.JetStream, timeout time.Duration) int {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+// serverLevel returns the JetStream API level of the account. If that request is denied or gets no answer soon, it
+// returns the level of the connected server's version.
+func (a api) serverLevel(ctx context.Context) int {
+	ctx, cancel := context.WithTimeout(ctx, recheckEvery*3/2)
 	defer cancel()
-	if info, err := js.AccountInfo(ctx); err == nil {
+	var info struct {
+		API struct{ Level int }
+	}
+	if err := a.request(ctx, "INFO", nil, &info); err == nil {
 		return info.API.Level
 	}
-	return levelOfVersion(js.Conn().ConnectedServerVersion())
+	return levelOfVersion(a.nc.ConnectedServerVersion())
 }
 
 func levelOfVersion(version string) int {

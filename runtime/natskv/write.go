@@ -6,18 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"time"
 
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/runtime/kv"
-)
-
-// Attempts and waits of a write that the leader did not store for reasons of its own.
-const (
-	writeAttempts  = 10
-	writeWaitFirst = 5 * time.Millisecond
-	writeWaitMost  = 500 * time.Millisecond
 )
 
 // expectAny is a write that does not ask for a revision.
@@ -25,7 +17,7 @@ const expectAny = ^uint64(0)
 
 // Put writes the key's value whatever is there.
 func (b *Bucket) Put(ctx context.Context, key string, value []byte, o kv.PutOptions) (kv.Version, error) {
-	return b.write(ctx, "put", key, value, putHeader(o), atAny, o.Fence)
+	return b.write(ctx, "put", key, value, putHeader(o), atAny, o)
 }
 
 // Create writes only when the key has no value: never written, deleted, purged, or aged out.
@@ -34,7 +26,7 @@ func (b *Bucket) Create(ctx context.Context, key string, value []byte, o kv.PutO
 		o.Fence = 0
 		return b.writeBoth(ctx, "create", kv.BatchOp{Kind: kv.BatchCreate, Key: key, Value: value, Put: o}, fence)
 	}
-	return b.write(ctx, "create", key, value, putHeader(o), createOf(key), 0)
+	return b.write(ctx, "create", key, value, putHeader(o), createOf(key), o)
 }
 
 // Update writes only when the key's version is at; unknown asks that the key was never written.
@@ -43,7 +35,7 @@ func (b *Bucket) Update(ctx context.Context, key string, value []byte, at kv.Ver
 		o.Fence = 0
 		return b.writeBoth(ctx, "update", kv.BatchOp{Kind: kv.BatchUpdate, Key: key, Value: value, At: at, Put: o}, fence)
 	}
-	return b.write(ctx, "update", key, value, putHeader(o), expectAt(key, at), 0)
+	return b.write(ctx, "update", key, value, putHeader(o), expectAt(key, at), o)
 }
 
 // Delete writes a delete marker, under the version that o asks for.
@@ -51,11 +43,11 @@ func (b *Bucket) Delete(ctx context.Context, key string, o kv.DeleteOptions) (kv
 	op, h := deleteHeader(o.Purge)
 	switch {
 	case o.At.IsUnknown():
-		return b.write(ctx, op, key, nil, h, atAny, o.Fence)
+		return b.write(ctx, op, key, nil, h, atAny, kv.PutOptions{Fence: o.Fence})
 	case o.Fence != 0:
 		return b.writeBoth(ctx, op, kv.BatchOp{Kind: kv.BatchDelete, Key: key, At: o.At, Purge: o.Purge}, o.Fence)
 	}
-	return b.write(ctx, op, key, nil, h, expectAt(key, o.At), 0)
+	return b.write(ctx, op, key, nil, h, expectAt(key, o.At), kv.PutOptions{})
 }
 
 // deleteHeader is what a delete is on the wire, and its name.
@@ -106,16 +98,26 @@ func expectAt(key string, at kv.Version) decision {
 // write sends one message until the leader stores it or refuses it for good. A refusal by revision is never believed
 // by itself: the leader is read again, and only a revision that has moved is a conflict. A message asks for one revision at
 // most: that of its key, or with a fence that of the fence record.
-func (b *Bucket) write(ctx context.Context, op, key string, value []byte, h nats.Header, decide decision, fence uint64) (kv.Version, error) {
-	if err := kv.WritableKey(key); err != nil {
-		return kv.Version{}, fmt.Errorf("%s: %w", op, err)
-	}
+func (b *Bucket) write(ctx context.Context, op, key string, value []byte, h nats.Header, decide decision, o kv.PutOptions) (kv.Version, error) {
 	ctx, cancel := b.deadline(ctx)
 	defer cancel()
-	if err := b.ready(ctx); err != nil {
+	b, err := b.admit(ctx, key, o)
+	if err != nil {
 		return kv.Version{}, fmt.Errorf("%s: %w", op, err)
 	}
-	return b.writeAt(ctx, op, key, value, h, decide, fence)
+	return b.confirmed(ctx, op, key, func() (kv.Version, error) { return b.writeAt(ctx, op, key, value, h, decide, o.Fence) })
+}
+
+// admit checks a single write before anything is sent, and returns the bucket to send it to.
+func (b *Bucket) admit(ctx context.Context, key string, o kv.PutOptions) (*Bucket, error) {
+	if err := kv.WritableKey(key); err != nil {
+		return nil, err
+	}
+	b, err := b.writeTarget(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return b, b.checkWrite(ctx, key, o)
 }
 
 // writeAt is write to a bucket that is open, reserved keys too.
@@ -125,8 +127,8 @@ func (b *Bucket) writeAt(ctx context.Context, op, key string, value []byte, h na
 		return kv.Version{}, fmt.Errorf("%s: %w", op, err)
 	}
 	check := b.checkOf(fence)
-	wait := writeWaitFirst
-	for attempt := 1; ; attempt++ {
+	retry := retries{op: op, key: key}
+	for {
 		seq, err := b.publish(ctx, op, key, value, check.header(b, h, expect))
 		if err == nil {
 			b.storedUnder(fence, seq)
@@ -145,15 +147,13 @@ func (b *Bucket) writeAt(ctx context.Context, op, key string, value []byte, h na
 			}
 		case codeWrongLastSeqConstant, codeLastSeqNotReady:
 		default:
-			return kv.Version{}, b.writeRefused(op, key, err)
+			if !leaderless(err) {
+				return kv.Version{}, b.writeRefused(op, key, err)
+			}
 		}
-		if attempt == writeAttempts {
-			return kv.Version{}, &kv.NotWrittenError{Op: op, Key: key, Attempts: attempt, Err: err}
+		if err := retry.next(ctx, b, err); err != nil {
+			return kv.Version{}, err
 		}
-		if err := pause(ctx, wait); err != nil {
-			return kv.Version{}, fmt.Errorf("%s %q: nothing stored: %w", op, key, err)
-		}
-		wait = min(2*wait, writeWaitMost)
 		check = b.checkOf(fence)
 	}
 }
@@ -172,9 +172,14 @@ func (b *Bucket) decideOne(ctx context.Context, key string, decide decision, ref
 
 // publish sends the message once and reads the acknowledgement.
 func (b *Bucket) publish(ctx context.Context, op, key string, value []byte, h nats.Header) (uint64, error) {
+	ctx, stop := b.whileLeading(ctx)
+	defer stop()
 	reply, err := b.api.exchange(ctx, &nats.Msg{Subject: b.putPrefix + key, Data: value, Header: h})
 	if err != nil {
 		if isNoAnswer(err) {
+			if context.Cause(ctx) == errLeaderChanged {
+				err = errLeaderChanged
+			}
 			return 0, &OutcomeUnknownError{Op: op, Key: key, Err: err}
 		}
 		return 0, err
@@ -207,19 +212,14 @@ func (b *Bucket) writeRefused(op, key string, err error) error {
 	case codeRollupRefused:
 		return &kv.UnsupportedError{Op: op, Setting: "Sealed", Detail: fmt.Sprintf("bucket %q refuses purges, use a delete: %v", b.name, err)}
 	}
-	if errors.Is(err, nats.ErrNoResponders) {
-		return fmt.Errorf("%s %q: nothing stored: no stream listens: %w", op, key, errors.Join(kv.ErrBucketNotFound, err))
-	}
 	return fmt.Errorf("%s %q: nothing stored: %w", op, key, asBucketError(b.name, err))
 }
 
-// putHeader is what a put's extras are on the wire; nil for none. The server counts a TTL in whole seconds and cuts the
-// rest off, so it is rounded up here: a value never goes early.
+// putHeader is what a put's extras are on the wire; nil for none.
 func putHeader(o kv.PutOptions) nats.Header {
 	var h nats.Header
 	if o.TTL != 0 {
-		seconds := (o.TTL + time.Second - 1) / time.Second
-		h = nats.Header{headerTTL: {strconv.FormatInt(int64(seconds), 10) + "s"}}
+		h = nats.Header{headerTTL: {strconv.FormatInt(ttlSeconds(o.TTL), 10) + "s"}}
 	}
 	if o.ContentType != "" {
 		if h == nil {

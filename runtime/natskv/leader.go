@@ -1,0 +1,225 @@
+package natskv
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+// This file is what writes do while a stream has no leader, loses it, or has an old one that still answers.
+
+const (
+	// Attempts and waits of a write that a leader refuses for passing reasons.
+	writeAttempts  = 10
+	writeWaitFirst = 5 * time.Millisecond
+	writeWaitMost  = 500 * time.Millisecond
+
+	// recheckEvery is how long a write waits for an answer before it checks on the leader.
+	recheckEvery = 2 * time.Second
+	// followerSilence is between the server's heartbeat (1 s) and its shortest election timeout (4 s).
+	followerSilence = 3 * time.Second
+)
+
+var (
+	errNoLeader      = errors.New("the bucket has no leader that takes writes")
+	errLeaderChanged = errors.New("the bucket's leader changed")
+)
+
+// leaderless reports whether err means that no leader took the message.
+func leaderless(err error) bool {
+	if api, ok := errors.AsType[*APIError](err); ok {
+		return api.Code == 503 && strings.Contains(api.Description, "not leader")
+	}
+	return errors.Is(err, nats.ErrNoResponders)
+}
+
+// retries paces the attempts of one write.
+type retries struct {
+	op, key       string
+	sent, refused int
+	missing       bool // the last lookup found no stream
+}
+
+// next waits before a write that was not stored is sent again, or returns why it is not. A leader's refusals are
+// counted; an election may take until ctx ends.
+func (r *retries) next(ctx context.Context, b *Bucket, why error) error {
+	r.sent++
+	electing := false
+	if leaderless(why) {
+		ask, cancel := context.WithTimeout(ctx, recheckEvery)
+		info, err := b.readSettings(ask)
+		cancel()
+		missing := errors.Is(err, kv.ErrBucketNotFound)
+		if missing && r.missing {
+			return fmt.Errorf("%s: nothing stored: %w: %w", r.op, err, why)
+		}
+		r.missing, electing = missing, err != nil || !hasMajority(info)
+		why = fmt.Errorf("%w: %w", errNoLeader, why)
+	}
+	if !electing {
+		r.refused++
+	}
+	if r.refused < writeAttempts {
+		err := pause(ctx, min(writeWaitFirst<<min(r.sent-1, writeAttempts), writeWaitMost))
+		if err == nil {
+			return nil
+		}
+		why = fmt.Errorf("%w: %w", why, err)
+	}
+	return &kv.NotWrittenError{Op: r.op, Key: r.key, Attempts: r.sent, Err: why}
+}
+
+// hasMajority reports whether info comes from a leader that a majority followed too recently to have elected another.
+func hasMajority(info *jetstream.StreamInfo) bool {
+	if info.Cluster == nil || info.Config.Replicas <= 1 {
+		return true
+	}
+	following := 1
+	for _, peer := range info.Cluster.Replicas {
+		if peer != nil && !peer.Offline && peer.Active < followerSilence && (peer.Active > 0 || peer.Current) {
+			following++
+		}
+	}
+	return info.Cluster.Leader != "" && following > info.Config.Replicas/2
+}
+
+// leaderOf identifies the stream's leader and, from nats-server 2.12 on, its term. It is "" for none.
+func leaderOf(info *jetstream.StreamInfo) string {
+	if c := info.Cluster; c != nil && c.Leader != "" {
+		return fmt.Sprint(c.Leader, " ", c.LeaderSince)
+	}
+	return ""
+}
+
+// whileLeading returns a context that also ends, with errLeaderChanged, when an answer is overdue and the stream has a
+// new leader. The answer of a leader that hung or was cut off would never come.
+func (b *Bucket) whileLeading(ctx context.Context) (_ context.Context, stop func()) {
+	before := b.settings.Load()
+	if before.Config.Replicas <= 1 {
+		return ctx, func() {}
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	overdue := time.AfterFunc(recheckEvery, func() {
+		for ctx.Err() == nil {
+			if b.checkingLeader.CompareAndSwap(false, true) { // one request for all waiting writes
+				_, _ = b.readSettings(ctx) // without an answer the write goes on waiting
+				b.checkingLeader.Store(false)
+			}
+			if now := leaderOf(b.settings.Load().StreamInfo); now != "" && now != leaderOf(before.StreamInfo) {
+				cancel(errLeaderChanged)
+			}
+			_ = pause(ctx, recheckEvery/2)
+		}
+	})
+	return ctx, func() {
+		overdue.Stop()
+		cancel(nil)
+	}
+}
+
+// mayBeStale reports whether an old leader could give the refusal err where the current one would not, and returns the
+// revision that the caller presented. A revision beyond the presented one is a conflict on every later leader too.
+func mayBeStale(err error) (presented uint64, ok bool) {
+	if e, ok := errors.AsType[*kv.ConflictError](err); ok {
+		return e.Expected.Rank(), e.Expected.IsUnknown() || e.Current.Rank() < e.Expected.Rank()
+	}
+	if e, ok := errors.AsType[*kv.MatchError](err); ok {
+		return e.Want, e.Got < e.Want
+	}
+	if e, ok := errors.AsType[*kv.FenceMovedError](err); ok {
+		return e.Want, e.Got < e.Want
+	}
+	return 0, errors.Is(err, kv.ErrKeyExists)
+}
+
+// confirmed runs write, and runs it again if its refusal may have come from an old leader. A leader that lacks the
+// presented revision or a majority must store a message first, which an old one can't.
+func (b *Bucket) confirmed(ctx context.Context, op, key string, write func() (kv.Version, error)) (kv.Version, error) {
+	before := b.settings.Load()
+	v, refusal := write()
+	presented, doubt := mayBeStale(refusal)
+	if !doubt || b.unreplicated() {
+		return v, refusal
+	}
+	info, err := b.readSettings(ctx)
+	switch {
+	case err != nil:
+	case info.Config.Replicas <= 1:
+		return v, refusal
+	case !hasMajority(info) || info.State.LastSeq < presented:
+		err = b.storeProof(ctx)
+	case leaderOf(info) == leaderOf(before.StreamInfo):
+		return v, refusal
+	}
+	if err != nil {
+		return v, unconfirmed(op, key, err)
+	}
+	return write()
+}
+
+func (b *Bucket) unreplicated() bool {
+	s := b.recentSettings()
+	return s != nil && s.Config.Replicas <= 1
+}
+
+func unconfirmed(op, key string, err error) error {
+	if lost, ok := errors.AsType[*OutcomeUnknownError](err); ok { // of the proof, not of the caller's write
+		err = lost.Err
+	}
+	return &kv.NotWrittenError{Op: op, Key: key, Attempts: 1, Err: fmt.Errorf("the server that answered may no longer lead the bucket: %w", err)}
+}
+
+var _ kv.LeaderConfirmer = (*Bucket)(nil)
+
+// ConfirmLeader stores a delete marker on a reserved key if the bucket is replicated. See kv.LeaderConfirmer.
+func (b *Bucket) ConfirmLeader(ctx context.Context) error {
+	ctx, cancel := b.deadline(ctx)
+	defer cancel()
+	b, err := b.writeTarget(ctx)
+	if err != nil || b.unreplicated() {
+		return err
+	}
+	info, err := b.readSettings(ctx)
+	if err == nil && info.Config.Replicas > 1 {
+		err = b.storeProof(ctx)
+	}
+	if err != nil {
+		return unconfirmed("confirm leader", "", err)
+	}
+	return nil
+}
+
+// storeProof writes a delete marker, so that other clients list no new key. If the bucket is full or the key is denied,
+// the leader's own view of its followers has to do.
+func (b *Bucket) storeProof(ctx context.Context) error {
+	_, h := deleteHeader(false)
+	_, err := b.writeCheck(ctx, "confirm leader", nil, h, 0)
+	if apiCode(err) != 0 || errors.Is(err, nats.ErrPermissionViolation) {
+		if info, lookup := b.readSettings(ctx); lookup == nil && hasMajority(info) {
+			return nil
+		}
+	}
+	return err
+}
+
+// writeCheck writes a check key. Storing that twice does no harm, so it is sent again when no answer comes.
+func (b *Bucket) writeCheck(ctx context.Context, op string, value []byte, h nats.Header, fence uint64) (kv.Version, error) {
+	key := kv.CheckKey(int(b.checks.Load() % protocol.FenceKeys))
+	for wait := recheckEvery; ; wait += writeWaitMost { // grows, for a leader that is only slow
+		try, cancel := context.WithTimeout(ctx, wait)
+		v, err := b.writeAt(try, op, key, value, h, atAny, fence)
+		cancel()
+		lost := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, nats.ErrDisconnected) || errors.Is(err, errLeaderChanged)
+		if !lost || pause(ctx, writeWaitFirst) != nil {
+			return v, err
+		}
+	}
+}

@@ -1,0 +1,227 @@
+package natskv
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// A bucket's keys are usually stored under $KV.<bucket>. Mirrors, sources and subject transforms can change that.
+
+// maxMirrors bounds a chain of mirrors, which can form a cycle across domains.
+const maxMirrors = 8
+
+// locate sets the subjects that the bucket's keys are stored under and written to.
+func (b *Bucket) locate(ctx context.Context, c *jetstream.StreamConfig) (err error) {
+	target := b
+	if m := c.Mirror; m == nil {
+		b.prefix, err = b.streamKeys(c)
+	} else if target, err = b.originOf(m); err == nil {
+		b.origin.Store(target)
+		b.prefix, err = b.mirrorKeys(ctx, m, target)
+	}
+	if err != nil {
+		return err
+	}
+	b.putPrefix = target.ownPrefix()
+	if !target.api.isDefault() {
+		b.putPrefix = target.api.prefix + b.putPrefix
+	}
+	return nil
+}
+
+func (b *Bucket) ownPrefix() string { return subjectPrefix + b.name + "." }
+
+// originOf returns the bucket that m mirrors, not yet opened.
+func (b *Bucket) originOf(m *jetstream.StreamSource) (_ *Bucket, err error) {
+	if b.depth == maxMirrors {
+		return nil, fmt.Errorf("more than %d mirrors in a chain", maxMirrors)
+	}
+	js, cfg := b.js, b.cfg
+	cfg.TurnOnAtomicPublish = false
+	if m.External != nil && m.External.APIPrefix != "" {
+		if js, err = jetstream.NewWithAPIPrefix(b.api.nc, m.External.APIPrefix); err != nil {
+			return nil, err
+		}
+	}
+	origin := bucketOf(js, m.Name, cfg)
+	origin.depth = b.depth + 1
+	return origin, nil
+}
+
+// mirrorKeys returns the prefix of a mirror's keys. The origin may be a mirror too, so its name is the last resort.
+func (b *Bucket) mirrorKeys(ctx context.Context, m *jetstream.StreamSource, origin *Bucket) (string, error) {
+	if stored := storedSubjects(m); len(stored) > 0 {
+		return b.commonPrefix("Mirror", stored)
+	}
+	switch msg, found, err := b.api.message(ctx, b.stream, msgGetRequest{LastFor: subjectPrefix + ">"}); {
+	case found:
+		return b.commonPrefix("Mirror", []string{msg.Subject})
+	case err != nil && !errors.Is(err, nats.ErrPermissionViolation):
+		return "", err
+	}
+	ask, cancel := context.WithTimeout(ctx, recheckEvery) // a mirror must open while its origin is away
+	defer cancel()
+	if err := origin.ready(ask); err == nil || errors.Is(err, kv.ErrUnsupported) {
+		return origin.prefix, err
+	}
+	return origin.ownPrefix(), ctx.Err()
+}
+
+// streamKeys returns the prefix of the keys of a stream that is no mirror.
+func (b *Bucket) streamKeys(c *jetstream.StreamConfig) (string, error) {
+	all := b.ownPrefix() + ">"
+	var stored []string
+	if listensTo(c, all) {
+		stored = append(stored, all)
+	}
+	setting := "Subjects"
+	for _, s := range c.Sources {
+		subjects := storedSubjects(s)
+		if name, ok := strings.CutPrefix(s.Name, streamPrefix); ok && len(subjects) == 0 {
+			subjects = []string{subjectPrefix + name + ".>"}
+		}
+		setting, stored = "Sources", append(stored, subjects...)
+	}
+	if len(stored) == 0 {
+		stored = slices.Clone(c.Subjects)
+	}
+	if t := c.SubjectTransform; t != nil && t.Destination != "" {
+		for i, subject := range stored {
+			if overlap(cmp.Or(t.Source, ">"), subject) {
+				setting, stored[i] = "SubjectTransform", t.Destination
+				if _, keys := splitSubject(t.Source); subject == all && keys != "" && keys != ">" { // the other keys stay
+					stored = append(stored, all)
+				}
+			}
+		}
+	}
+	if len(stored) == 0 {
+		return b.ownPrefix(), nil
+	}
+	return b.commonPrefix(setting, stored)
+}
+
+// storedSubjects returns the subjects that a mirror or source stores, as far as its settings name them.
+func storedSubjects(s *jetstream.StreamSource) (subjects []string) {
+	for _, t := range append([]jetstream.SubjectTransformConfig{{Source: s.FilterSubject}}, s.SubjectTransforms...) {
+		if t.Destination != "" && t.Destination != t.Source {
+			subjects = append(subjects, t.Destination)
+		} else if prefix, _ := splitSubject(t.Source); prefix != "" {
+			subjects = append(subjects, t.Source)
+		}
+	}
+	return subjects
+}
+
+// commonPrefix returns the $KV.<bucket>. that all subjects share. Without one, a reader would miss keys.
+func (b *Bucket) commonPrefix(setting string, subjects []string) (string, error) {
+	first, _ := splitSubject(subjects[0])
+	for _, subject := range subjects {
+		if first == "" || !strings.HasPrefix(subject, first) {
+			return "", b.unsupported("find keys", setting, fmt.Sprintf("stores the subjects %q, which are not the keys of one bucket", subjects),
+				fmt.Sprintf("give stream %s subject transforms whose destinations all begin with %q", b.stream, b.ownPrefix()))
+		}
+	}
+	return first, nil
+}
+
+// splitSubject cuts a subject after $KV.<bucket>. Both parts are empty if it does not begin that way.
+func splitSubject(subject string) (prefix, keys string) {
+	rest, isKV := strings.CutPrefix(subject, subjectPrefix)
+	name, keys, ok := strings.Cut(rest, ".")
+	if !isKV || !ok || !bucketName.MatchString(name) {
+		return "", ""
+	}
+	return subjectPrefix + name + ".", keys
+}
+
+// overlap reports whether some subject matches both a and b.
+func overlap(a, b string) bool {
+	for a != "" && b != "" {
+		var x, y string
+		x, a, _ = strings.Cut(a, ".")
+		y, b, _ = strings.Cut(b, ".")
+		if x == ">" || y == ">" {
+			return true
+		}
+		if x != y && x != "*" && y != "*" {
+			return false
+		}
+	}
+	return a == b
+}
+
+func listensTo(c *jetstream.StreamConfig, subject string) bool {
+	for _, s := range c.Subjects {
+		if overlap(s, subject) {
+			return true
+		}
+	}
+	return false
+}
+
+var wildcardRef = regexp.MustCompile(`\{\{\s*[wW]ildcard\s*\(\s*(\d+)\s*\)\s*\}\}`)
+
+// renamesKeys reports whether t changes more of a subject than the bucket's name.
+func renamesKeys(t jetstream.SubjectTransformConfig) bool {
+	if t.Destination == "" || t.Destination == t.Source {
+		return false
+	}
+	_, from := splitSubject(t.Source)
+	_, to := splitSubject(t.Destination)
+	for n := 1; strings.Contains(from, "*"); n++ {
+		from = strings.Replace(from, "*", "$"+strconv.Itoa(n), 1)
+	}
+	return from != wildcardRef.ReplaceAllString(to, "$$$1")
+}
+
+// storesKey refuses a write that could not be read back under its key.
+func (b *Bucket) storesKey(c *jetstream.StreamConfig, key string) error {
+	switch t := c.SubjectTransform; {
+	case c.Mirror != nil:
+		if slices.ContainsFunc(c.Mirror.SubjectTransforms, renamesKeys) {
+			return b.unsupported("write", "Mirror", "renames the keys of stream "+c.Mirror.Name, "write to the bucket that it mirrors")
+		}
+	case len(c.Sources) > 0 && !listensTo(c, b.ownPrefix()+key):
+		return b.unsupported("write", "Sources", "only copies other streams", "write to a bucket that it copies")
+	case t != nil && overlap(cmp.Or(t.Source, ">"), b.ownPrefix()+key) && renamesKeys(*t):
+		return b.unsupported("write", "SubjectTransform", fmt.Sprintf("would store key %q under %s", key, t.Destination), "write the key that the transform gives")
+	}
+	return nil
+}
+
+// writeTarget opens the bucket and returns the one that stores its writes. For a mirror that is the origin: the mirror
+// lags and may be filtered, so it can't decide a conflict or show the fence record. Where the origin's API is denied or
+// not exported, the mirror is all that can be read.
+func (b *Bucket) writeTarget(ctx context.Context) (*Bucket, error) {
+	if err := b.ready(ctx); err != nil {
+		return nil, err
+	}
+	origin := b.origin.Load()
+	if origin == nil || b.storesKey(&b.settings.Load().Config, "") != nil {
+		return b, nil
+	}
+	if !origin.opened.Load() {
+		ask, cancel := context.WithTimeout(ctx, recheckEvery)
+		defer cancel()
+		switch _, err := origin.api.exchange(ask, &nats.Msg{Subject: origin.api.prefix + "STREAM.INFO." + origin.stream}); {
+		case errors.Is(err, nats.ErrPermissionViolation):
+			b.origin.Store(nil)
+			return b, nil
+		case errors.Is(err, nats.ErrNoResponders):
+			return b, nil
+		}
+	}
+	return origin.writeTarget(ctx)
+}

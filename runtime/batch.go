@@ -193,7 +193,7 @@ func (w *Writer[K, V]) RevIn(b *Batch, k K) (Rev[K], bool) {
 
 func (w *Writer[K, V]) putIn(b *Batch, kind kv.BatchKind, v V, keyOf func(V) (K, error)) {
 	_, key, value, err := w.encode(v, keyOf)
-	b.add(w.bucket, w.fence, kv.BatchOp{Kind: kind, Key: key, Value: value, Put: w.putOptions()}, err)
+	b.add(w.bucket, w.fence, kv.BatchOp{Kind: kind, Key: key, Value: value, Put: w.putOptions(key)}, err)
 }
 
 func (w *Writer[K, V]) updateIn(b *Batch, v V, keyOf func(V) (K, error), at Rev[K]) {
@@ -201,7 +201,7 @@ func (w *Writer[K, V]) updateIn(b *Batch, v V, keyOf func(V) (K, error), at Rev[
 	if err == nil && (at.key != k || at.seq == 0) {
 		err = &RevError[K]{Table: w.name(), Key: k, At: at}
 	}
-	b.add(w.bucket, w.fence, kv.BatchOp{Kind: kv.BatchUpdate, Key: key, Value: value, At: kv.Revision(at.seq), Put: w.putOptions()}, err)
+	b.add(w.bucket, w.fence, kv.BatchOp{Kind: kv.BatchUpdate, Key: key, Value: value, At: kv.Revision(at.seq), Put: w.putOptions(key)}, err)
 }
 
 // PutInAt has the batch write the row, whatever is there.

@@ -285,7 +285,7 @@ func (w *Writer[K, V]) write(ctx context.Context, v V, keyOf func(V) (K, error),
 
 // fenced sends a value under the bucket's fence.
 func (w *Writer[K, V]) fenced(ctx context.Context, k K, key string, value []byte, send sender) (Rev[K], error) {
-	o := w.putOptions()
+	o := w.putOptions(key)
 	var version kv.Version
 	err := w.fence.write(ctx, w.bucket, func(fence uint64) (err error) {
 		o.Fence = fence
@@ -298,10 +298,10 @@ func (w *Writer[K, V]) fenced(ctx context.Context, k K, key string, value []byte
 	return Rev[K]{key: k, seq: version.Rank()}, nil
 }
 
-func (w *Writer[K, V]) putOptions() kv.PutOptions {
+func (w *Writer[K, V]) putOptions(key string) kv.PutOptions {
 	o := kv.PutOptions{TTL: w.o.ttl}
 	if c, err := w.desc.compile(); err == nil {
-		o.ContentType = c.codecs.contentType
+		o.ContentType = c.contentTypeFor(key)
 	}
 	return o
 }

@@ -3,11 +3,14 @@ package server
 import (
 	"crypto/sha256"
 	"crypto/subtle"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
+	"slices"
 	"strings"
+	"unicode"
+
+	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/nova/textin"
 )
 
 // Verb is what a token may do in a namespace.
@@ -42,20 +45,22 @@ type grant struct {
 	sum [sha256.Size]byte
 }
 
-// NewAuth checks grants and makes an Auth of them.
+// NewAuth returns an Auth of the grants. It returns an error if two have the same token, or if a token, namespace or verb
+// could never match a request.
 func NewAuth(grants ...Grant) (*Auth, error) {
 	a := &Auth{}
+	seen := map[string]int{}
 	for i, g := range grants {
 		if g.Name == "" || g.Token == "" {
 			return nil, fmt.Errorf("auth: grant %d has no name or no token", i+1)
 		}
-		for namespace, list := range g.Namespaces {
-			for _, v := range list {
-				if !known(v) {
-					return nil, fmt.Errorf("auth: grant %q has verb %q in namespace %q; verbs are read, append, fence and admin", g.Name, v, namespace)
-				}
-			}
+		if err := g.validate(); err != nil {
+			return nil, fmt.Errorf("auth: grant %q has %w", g.Name, err)
 		}
+		if j, ok := seen[g.Token]; ok {
+			return nil, fmt.Errorf("auth: grants %d (%q) and %d (%q) have the same token; give each its own, or merge them", j+1, grants[j].Name, i+1, g.Name)
+		}
+		seen[g.Token] = i
 		a.grants = append(a.grants, grant{g, sha256.Sum256([]byte(g.Token))})
 	}
 	if len(a.grants) == 0 {
@@ -64,28 +69,35 @@ func NewAuth(grants ...Grant) (*Auth, error) {
 	return a, nil
 }
 
-func known(v Verb) bool {
-	for _, k := range verbs {
-		if v == k {
-			return true
+func (g Grant) validate() error {
+	if strings.HasSuffix(g.Token, " ") || strings.ContainsFunc(g.Token, unicode.IsControl) {
+		return errors.New("a token with a control character or a trailing space, which an HTTP header can't carry")
+	}
+	for namespace, list := range g.Namespaces {
+		if namespace != "*" && nova.CheckName("namespace", namespace) != nil {
+			return fmt.Errorf(`namespace %q; write "*" for all, or one name of 1 to 64 characters of A-Z a-z 0-9 - _`, namespace)
+		}
+		for _, v := range list {
+			if !slices.Contains(verbs, v) {
+				return fmt.Errorf("verb %q in namespace %q; verbs are read, append, fence and admin", v, namespace)
+			}
 		}
 	}
-	return false
+	return nil
 }
 
 // LoadAuth reads a JSON file: {"grants":[{"name":…,"token":…,"namespaces":{"demo":["read","append"]}}]}.
+// An error in the JSON names its line and column, but not the text there, which may be a token.
 func LoadAuth(path string) (*Auth, error) {
-	b, err := os.ReadFile(path)
+	b, err := textin.ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("auth: %w", err)
 	}
 	var file struct {
 		Grants []Grant `json:"grants"`
 	}
-	d := json.NewDecoder(strings.NewReader(string(b)))
-	d.DisallowUnknownFields()
-	if err := d.Decode(&file); err != nil {
-		return nil, fmt.Errorf("auth: %s is no table of grants; what is wrong is not shown, since it may be a token", path)
+	if err := (textin.JSON{Map: "namespaces", Secret: true}).Unmarshal(b, &file); err != nil {
+		return nil, fmt.Errorf("auth: %s: %w", path, err)
 	}
 	return NewAuth(file.Grants...)
 }

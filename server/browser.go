@@ -2,11 +2,15 @@ package server
 
 import (
 	"errors"
+	"fmt"
 	"mime"
+	"net"
 	"net/http"
 	"strings"
 
 	"connectrpc.com/connect"
+
+	"github.com/typedfold/fold/internal/nova"
 )
 
 // A browser sends what any page has it send, also to the loopback. So a body has to be called JSON, which a page of another
@@ -32,8 +36,26 @@ func asJSON(q *http.Request) error {
 // sameOrigin refuses what pages of other origins send, but for reads, whose answers a browser keeps from them.
 func sameOrigin(next http.Handler) http.Handler {
 	p := http.NewCrossOriginProtection()
-	p.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { writeProblem(w, errCrossOrigin) }))
+	p.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) { refuse(w, q, errCrossOrigin) }))
 	return p.Handler(next)
+}
+
+// trustedHost refuses DNS rebinding where the loopback is the only protection. A page whose name resolves to the loopback
+// has the server's origin, so it passes sameOrigin and can read responses.
+func (s *Server) trustedHost(next http.Handler) http.Handler {
+	if s.o.Auth != nil {
+		return next
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+		local, ok := q.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
+		if !ok || !local.IP.IsLoopback() || q.TLS != nil || nova.TrustedHost(q.Host, s.o.Hosts) {
+			next.ServeHTTP(w, q)
+			return
+		}
+		p := problemOf(errForbidden)
+		p.text = fmt.Sprintf("a server without auth accepts only localhost and IP addresses as Host; use http://%s, or start it with --allow-host %.255q", local, q.Host)
+		refuse(w, q, p)
+	})
 }
 
 // unknown answers what no route of the mux is for.

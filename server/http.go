@@ -4,9 +4,7 @@ import (
 	"context"
 	_ "embed"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"strconv"
 	"time"
@@ -15,12 +13,16 @@ import (
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/node"
 	"github.com/typedfold/fold/internal/nova/sequencer"
+	"github.com/typedfold/fold/internal/nova/textin"
 )
 
 // routes adds the JSON interface, and openapi.yaml, which describes it.
 func (s *Server) routes(mux *http.ServeMux) {
 	for pattern, h := range s.handlers() {
-		mux.Handle(pattern, s.json(pattern, h))
+		mux.Handle(pattern, s.authenticated(pattern, s.json(pattern, h)))
+	}
+	for pattern, h := range s.probes() {
+		mux.Handle(pattern, h)
 	}
 	mux.HandleFunc("GET /openapi.yaml", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/yaml")
@@ -32,7 +34,7 @@ func (s *Server) routes(mux *http.ServeMux) {
 var openAPI []byte
 
 func (s *Server) handlers() map[string]handler {
-	const stream = "/v1/{namespace}/{stream}"
+	const stream = streamPath
 	return map[string]handler{
 		"POST " + stream + "/records":   s.postRecords,
 		"GET " + stream + "/records":    s.getRecords,
@@ -56,18 +58,17 @@ type handler func(w http.ResponseWriter, q *http.Request) (any, error)
 func (s *Server) json(pattern string, h handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		q.Body = http.MaxBytesReader(w, q.Body, int64(s.o.MaxBody))
-		if q.Method != http.MethodGet { // what is left of a body is read even when the answer is known
-			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(2 * s.o.UnaryTimeout)) // where there is a connection
-		}
 		var body any
 		err := s.call(q.Context(), pattern, q.Header, func(ctx context.Context) (err error) {
-			if err := asJSON(q); err != nil {
+			if err := checkRequest(pattern, q); err != nil {
 				return err
 			}
 			body, err = h(w, q.WithContext(ctx))
 			return err
 		})
 		switch {
+		case err != nil && retriesAsEvent(q, problemOf(err)):
+			eventsTo(w, q).fail(problemOf(err))
 		case err != nil:
 			writeProblem(w, problemOf(err))
 		case body != nil:
@@ -134,23 +135,6 @@ func (s *Server) streamOf(q *http.Request, v Verb) (*node.Stream, error) {
 	return s.node.Stream(q.Context(), a)
 }
 
-// readJSON reads a body that has no fields but those of v.
-func readJSON(q *http.Request, v any) error {
-	d := json.NewDecoder(q.Body)
-	d.DisallowUnknownFields()
-	err := d.Decode(v)
-	if err == nil {
-		if _, more := d.Token(); !errors.Is(more, io.EOF) {
-			err = errors.New("more than one JSON value")
-		}
-	}
-	var tooLarge *http.MaxBytesError
-	if err == nil || errors.As(err, &tooLarge) {
-		return err
-	}
-	return fmt.Errorf("%w: body: %w", nova.ErrInvalid, err)
-}
-
 func (s *Server) unary(q *http.Request) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(q.Context(), s.o.UnaryTimeout)
 }
@@ -161,18 +145,19 @@ func (s *Server) postRecords(_ http.ResponseWriter, q *http.Request) (any, error
 		return nil, err
 	}
 	var body struct {
-		Records []struct {
-			Headers []headerJSON    `json:"headers"`
-			Body    json.RawMessage `json:"body"`
-		} `json:"records"`
-		Match *uint64 `json:"match_seq_num"`
-		Token string  `json:"fencing_token"`
+		Records []textin.Record `json:"records"`
+		Match   *uint64         `json:"match_seq_num"`
+		Token   string          `json:"fencing_token"`
 	}
 	f, err := formatOf(q.URL.Query())
 	if err != nil {
 		return nil, err
 	}
-	if err := readJSON(q, &body); err != nil {
+	rules := batchJSON
+	if f == formatJSON {
+		rules.Raw = "body"
+	}
+	if err := readJSON(q, rules, &body); err != nil {
 		return nil, err
 	}
 	a := sequencer.Append{Records: make([]nova.Record, len(body.Records))}
@@ -181,11 +166,8 @@ func (s *Server) postRecords(_ http.ResponseWriter, q *http.Request) (any, error
 		a.HasMatch, a.Match = true, *body.Match
 	}
 	for i, r := range body.Records {
-		if a.Records[i].Body, err = f.body(r.Body); err != nil {
-			return nil, err
-		}
-		for _, h := range r.Headers {
-			a.Records[i].Headers = append(a.Records[i].Headers, nova.Header(h))
+		if a.Records[i], err = r.Decode(string(f)); err != nil {
+			return nil, fmt.Errorf("%w: record %d: %w", nova.ErrInvalid, i+1, err)
 		}
 	}
 	ctx, cancel := s.unary(q)
@@ -220,10 +202,13 @@ func (s *Server) getFence(_ http.ResponseWriter, q *http.Request) (any, error) {
 }
 
 func (s *Server) putFence(_ http.ResponseWriter, q *http.Request) (any, error) {
+	if err := s.may(q.Context(), VerbFence, addrOf(q).Namespace); err != nil {
+		return nil, err
+	}
 	var body struct {
 		Token *string `json:"fencing_token"`
 	}
-	if err := readJSON(q, &body); err != nil {
+	if err := readJSON(q, textin.JSON{}, &body); err != nil {
 		return nil, err
 	}
 	if body.Token == nil {
@@ -258,8 +243,8 @@ func (s *Server) trimRecords(_ http.ResponseWriter, q *http.Request) (any, error
 	}
 	ctx, cancel := s.unary(q)
 	defer cancel()
-	first, err := st.Trim(ctx, before)
-	return map[string]positionJSON{"first": jsonOf(first)}, changing(err)
+	first, err := s.trim(ctx, st, before)
+	return map[string]positionJSON{"first": jsonOf(first)}, err
 }
 
 // retentionJSON is what is removed from a stream's beginning. An age is text, as "72h".
@@ -303,10 +288,8 @@ func (s *Server) putStream(w http.ResponseWriter, q *http.Request) (any, error) 
 		Memory    bool           `json:"memory"`
 		Retention *retentionJSON `json:"retention"`
 	}
-	if q.ContentLength != 0 {
-		if err := readJSON(q, &body); err != nil {
-			return nil, err
-		}
+	if err := readJSON(q, textin.JSON{}, &body); err != nil {
+		return nil, err
 	}
 	c := jslog.Config{Replicas: body.Replicas, Memory: body.Memory}
 	if r := body.Retention; r != nil {
@@ -321,8 +304,8 @@ func (s *Server) putStream(w http.ResponseWriter, q *http.Request) (any, error) 
 	}
 	ctx, cancel := s.unary(q)
 	defer cancel()
-	if err := s.node.Create(ctx, a, c); err != nil {
-		return nil, changing(err)
+	if err := s.create(ctx, a, c); err != nil {
+		return nil, err
 	}
 	writeJSON(w, http.StatusCreated, map[string]string{"addr": a.String()})
 	return nil, nil
@@ -352,8 +335,8 @@ func (s *Server) deleteStream(w http.ResponseWriter, q *http.Request) (any, erro
 	}
 	ctx, cancel := s.unary(q)
 	defer cancel()
-	if err := s.node.Delete(ctx, a); err != nil {
-		return nil, changing(err)
+	if err := s.delete(ctx, a); err != nil {
+		return nil, err
 	}
 	w.WriteHeader(http.StatusNoContent)
 	return nil, nil

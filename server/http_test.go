@@ -149,6 +149,9 @@ func TestServerSentEvents(t *testing.T) {
 		}
 	}
 	s, stop := events("")
+	if !s.Scan() || s.Text() != "id: 0" || !s.Scan() {
+		t.Fatalf("got %q, want the id of the tail", s.Text())
+	}
 	for i := range 3 {
 		r.want(ctx, 200, "", "POST", records+"?format=text", fmt.Sprintf(`{"records":[{"body":"r%d"}]}`, i))
 		next(s, fmt.Sprint(i+1), fmt.Sprintf(`"body":"r%d"`, i))

@@ -3,13 +3,11 @@ package server
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -55,7 +53,7 @@ func (s *Server) getRecords(w http.ResponseWriter, q *http.Request) (any, error)
 	defer cancel()
 	var out any
 	if r.events {
-		err = s.sendEvents(w, ctx, st, r)
+		err = s.sendEvents(ctx, eventsTo(w, q), st, r)
 	} else {
 		told := Read{Namespace: st.Log().Addr().Namespace}
 		if out, err = s.pollRecords(ctx, st, r, &told); err == nil && told.Records > 0 && s.o.Events.Read != nil {
@@ -102,7 +100,7 @@ func parseRead(q *http.Request) (r readQuery, err error) {
 	if err == nil {
 		r.format, err = formatOf(v)
 	}
-	r.events = strings.Contains(q.Header.Get("Accept"), "text/event-stream")
+	r.events = wantsEvents(q)
 	if err == nil && r.events && (v.Has("bytes") || v.Has("wait")) {
 		err = fmt.Errorf("%w: events are sent as they come; bytes and wait are for JSON", nova.ErrInvalid)
 	}
@@ -194,74 +192,4 @@ func (s *Server) pollRecords(ctx context.Context, st *node.Stream, r readQuery, 
 		out.Next = positionJSON{SeqNum: last.SeqNum + 1, Timestamp: last.Timestamp}
 	}
 	return out, nil
-}
-
-// sendEvents follows the stream: an event for each record, whose id is where a client that comes again goes on.
-func (s *Server) sendEvents(w http.ResponseWriter, ctx context.Context, st *node.Stream, r readQuery) error {
-	e := &events{w: w, out: http.NewResponseController(w), format: r.format}
-	_, err := s.read(ctx, st, r.start, r.count, true, s.counted(st.Log().Addr().Namespace, e))
-	switch {
-	case !e.begun:
-		return err
-	case err == nil, errors.Is(err, context.Canceled):
-		return nil
-	}
-	e.fail(problemOf(ownDeadline(ctx, err)))
-	return nil
-}
-
-// events writes records as server-sent events, and sends them before it waits for more.
-type events struct {
-	w      http.ResponseWriter
-	out    *http.ResponseController
-	format format
-	begun  bool
-}
-
-func (e *events) begin() {
-	if !e.begun {
-		e.begun = true
-		e.w.Header().Set("Content-Type", "text/event-stream")
-		e.w.Header().Set("Cache-Control", "no-store")
-		e.w.WriteHeader(http.StatusOK)
-	}
-}
-
-// Take writes an event for each record; without records, which is the tail, the answer at least begins.
-func (e *events) Take(rs reader.Records) error {
-	for i := range rs.Records {
-		seq := rs.First + uint64(i)
-		one, err := e.format.record(seq, &rs.Records[i])
-		if err != nil {
-			return err
-		}
-		b, err := json.Marshal(one) // without a line break, also where a body had some
-		if err != nil {
-			return err
-		}
-		e.begin()
-		if _, err := fmt.Fprintf(e.w, "id: %d\ndata: %s\n\n", seq+1, b); err != nil {
-			return err
-		}
-	}
-	if len(rs.Records) == 0 {
-		e.begin()
-	}
-	return nil
-}
-
-// fail writes a problem as the last event: the answer has begun, and has no other place for it.
-func (e *events) fail(p problem) {
-	b, err := json.Marshal(p.json(e.w.Header().Get(RequestIDHeader)))
-	if err == nil {
-		_, _ = fmt.Fprintf(e.w, "event: error\ndata: %s\n\n", b) // a client that is gone needs no answer
-	}
-}
-
-// Pause sends what was written.
-func (e *events) Pause() error {
-	if !e.begun {
-		return nil
-	}
-	return e.out.Flush()
 }

@@ -55,30 +55,10 @@ func (f format) record(seq uint64, rec *nova.Record) (recordJSON, error) {
 		out.Body, err = json.Marshal(append([]byte{}, rec.Body...))
 	case f == formatText && utf8.Valid(rec.Body):
 		out.Body, err = json.Marshal(string(rec.Body))
-	case f == formatJSON && json.Valid(rec.Body):
+	case f == formatJSON && utf8.Valid(rec.Body) && json.Valid(rec.Body):
 		out.Body = append(out.Body, rec.Body...)
 	default:
 		out.BodyBase64 = append([]byte{}, rec.Body...)
 	}
 	return out, err
-}
-
-// body is the bytes that a body in JSON stands for; one that is missing is empty.
-func (f format) body(raw json.RawMessage) (b []byte, err error) {
-	switch {
-	case len(raw) == 0:
-		return nil, nil
-	case f == formatJSON:
-		return raw, nil
-	case f == formatText:
-		var s string
-		err = json.Unmarshal(raw, &s)
-		b = []byte(s)
-	default:
-		err = json.Unmarshal(raw, &b)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%w: body of a record: %w", nova.ErrInvalid, err)
-	}
-	return b, nil
 }

@@ -6,17 +6,39 @@ info:
     Streams of records with optimistic and pessimistic concurrency control. A batch may say which number its first record
     must get (match_seq_num), and a fencing token says who may write at all. Every call is one attempt: the server repeats
     nothing. An answer 503 to a write says in `outcome` whether it may have happened; without that nobody knows.
+
+    Unknown or repeated fields and query parameters, and text that is not UTF-8, are refused with 400. Query parameters that
+    begin with an underscore are ignored. A server without auth and TLS answers 403 to a Host that it does not trust.
 security:
   - bearer: []
   - {}
 paths:
+  /livez:
+    get:
+      operationId: live
+      summary: Succeeds as long as the process serves HTTP.
+      security: []
+      responses:
+        "200": {$ref: "#/components/responses/Healthy"}
+        "403": {$ref: "#/components/responses/Problem"}
+  /readyz:
+    get:
+      operationId: ready
+      summary: Succeeds while the node can use its log and is not shutting down.
+      description: It needs no token. With auth, only a token that may read every namespace is shown the reason of a 503.
+      responses:
+        "200": {$ref: "#/components/responses/Healthy"}
+        "403": {$ref: "#/components/responses/Problem"}
+        "503": {$ref: "#/components/responses/Problem"}
   /v1:
     get:
       operationId: listStreams
       summary: The streams that the caller may read.
       responses:
         "200": {$ref: "#/components/responses/Streams"}
+        "400": {$ref: "#/components/responses/Problem"}
         "401": {$ref: "#/components/responses/Problem"}
+        "403": {$ref: "#/components/responses/Problem"}
         "500": {$ref: "#/components/responses/Problem"}
         "503": {$ref: "#/components/responses/Problem"}
   /v1/{namespace}:
@@ -133,14 +155,18 @@ paths:
         or bytes ends at a tail that was proved after it began: every append that had been answered by then is in it.
         A read goes on at `next`. One from a `timestamp` that gave no records is asked for again with that timestamp: what comes at `next`
         may be older.
+
+        An event stream that begins at the tail first sends an id without data. A comment line is sent every 15 seconds. An error
+        after the start is an event named `problem`, followed by a deprecated copy named `error`. With Last-Event-ID, 429 and 503
+        are sent that way too, under status 200, so that EventSource keeps reconnecting.
       parameters:
         - {name: seq_num, in: query, schema: {type: integer, minimum: 0}, description: From this record on; default 0.}
         - {name: tail_offset, in: query, schema: {type: integer, minimum: 0}, description: From so many records before the tail on.}
         - {name: timestamp, in: query, schema: {type: integer, minimum: 0}, description: From the first record on that is not older.}
-        - {name: count, in: query, schema: {type: integer, minimum: 0}, description: The most records; at most 1000 in one answer of JSON.}
+        - {name: count, in: query, schema: {type: integer, minimum: 0}, description: The most records; 0 is no limit. At most 1000 in one answer of JSON.}
         - {name: bytes, in: query, schema: {type: integer, minimum: 0}, description: The most bytes of records; at most 1 MiB. One record always fits. Not for events.}
-        - {name: clamp, in: query, schema: {type: boolean}, description: A start out of range is the first record that is kept, or the tail.}
-        - {name: wait, in: query, schema: {type: integer, minimum: 0, maximum: 60}, description: Seconds to wait for a first record. Not for events.}
+        - {name: clamp, in: query, schema: {type: boolean}, description: "A start out of range is the first record that is kept, or the tail."}
+        - {name: wait, in: query, schema: {type: integer, minimum: 0}, description: Seconds to wait for a first record; more than 60 counts as 60. Not for events.}
         - {name: Last-Event-ID, in: header, schema: {type: integer, minimum: 0}, description: Where a stream of events goes on.}
         - {$ref: "#/components/parameters/format"}
       responses:
@@ -161,6 +187,7 @@ paths:
         "403": {$ref: "#/components/responses/Problem"}
         "404": {$ref: "#/components/responses/Problem"}
         "416": {$ref: "#/components/responses/OutOfRange"}
+        "429": {$ref: "#/components/responses/Problem"}
         "500": {$ref: "#/components/responses/Problem"}
         "503": {$ref: "#/components/responses/Problem"}
     delete:
@@ -252,14 +279,23 @@ components:
   securitySchemes:
     bearer: {type: http, scheme: bearer}
   parameters:
-    namespace: {name: namespace, in: path, required: true, schema: {type: string}}
-    stream: {name: stream, in: path, required: true, schema: {type: string}}
+    namespace: {name: namespace, in: path, required: true, schema: {type: string, pattern: "^[A-Za-z0-9_-]{1,64}$"}}
+    stream: {name: stream, in: path, required: true, schema: {type: string, pattern: "^[A-Za-z0-9_-]{1,64}$"}}
     format:
       name: format
       in: query
-      description: How bodies of records are written. Where a body can't be, it is base64 in body_base64. Values of headers are base64 always.
+      description: The encoding of the field body. A read returns body_base64 for a body that has no such form. The field value of a header is always base64.
       schema: {type: string, enum: [base64, text, json], default: base64}
   responses:
+    Healthy:
+      description: The probe succeeded.
+      content:
+        application/json:
+          schema:
+            type: object
+            required: [status]
+            properties:
+              status: {const: ok}
     Streams:
       description: Streams.
       content:
@@ -302,16 +338,21 @@ components:
         timestamp: {type: integer, description: Milliseconds of Unix time.}
     Header:
       type: object
-      required: [name, value]
+      additionalProperties: false
+      description: An append gives at most one of value and value_text; what is missing is empty. A read returns name and value.
       properties:
-        name: {type: string, description: In UTF-8.}
+        name: {type: string}
         value: {type: string, contentEncoding: base64}
+        value_text: {type: string, writeOnly: true}
     Record:
       type: object
       additionalProperties: false
+      description: It has at most one of body_text, body_base64 and body. Without any, the body is empty.
       properties:
         headers: {type: array, items: {$ref: "#/components/schemas/Header"}}
-        body: {description: As format says; missing is empty.}
+        body_text: {type: string, description: Stored as UTF-8.}
+        body_base64: {type: string, contentEncoding: base64}
+        body: {description: Base64 unless the parameter format says otherwise.}
     SequencedRecord:
       type: object
       required: [seq_num, timestamp]
@@ -328,24 +369,25 @@ components:
       properties:
         records: {type: array, minItems: 1, maxItems: 1000, items: {$ref: "#/components/schemas/Record"}}
         match_seq_num: {type: integer, minimum: 0, description: The number that the first record must get.}
-        fencing_token: {type: string, description: What the writer presents; at most 36 bytes.}
+        fencing_token: {type: string, maxLength: 36, description: What the writer presents; at most 36 bytes.}
     Token:
       type: object
       additionalProperties: false
       required: [fencing_token]
       properties:
-        fencing_token: {type: string, description: At most 36 bytes; empty is none.}
+        fencing_token: {type: string, maxLength: 36, description: At most 36 bytes; empty is none.}
     Retention:
       type: object
+      additionalProperties: false
       properties:
-        max_age: {type: string, examples: ["72h"]}
+        max_age: {type: string, description: "A duration in ns, us, ms, s, m or h; not negative.", examples: ["72h"]}
         max_bytes: {type: integer, minimum: 0}
         max_records: {type: integer, minimum: 0}
     StreamConfig:
       type: object
       additionalProperties: false
       properties:
-        replicas: {type: integer, minimum: 0}
+        replicas: {type: integer, minimum: 0, maximum: 5, description: 0 means 1. More than 1 needs a cluster.}
         memory: {type: boolean}
         retention: {$ref: "#/components/schemas/Retention"}
     Stream:

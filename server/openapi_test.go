@@ -43,9 +43,41 @@ func documented(t *testing.T) map[string][]string {
 }
 
 func TestOpenAPIHasEveryRoute(t *testing.T) {
-	want := slices.Sorted(maps.Keys(newServer(nil, Options{}).handlers()))
+	s := newServer(nil, Options{})
+	want := slices.AppendSeq(slices.Collect(maps.Keys(s.handlers())), maps.Keys(s.probes()))
+	slices.Sort(want)
 	if got := slices.Sorted(maps.Keys(documented(t))); !slices.Equal(got, want) {
 		t.Fatalf("the document has %q, the server %q", got, want)
+	}
+}
+
+// TestOpenAPIInputs compares what the document allows in a request with what the server does.
+func TestOpenAPIInputs(t *testing.T) {
+	find := func(pattern string) (all []string) {
+		for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(string(openAPI), -1) {
+			all = append(all, m[1])
+		}
+		slices.Sort(all)
+		return all
+	}
+	want := slices.Concat(slices.Collect(maps.Values(parameters))...)
+	slices.Sort(want)
+	if got := find(`name: (\w+),?\s+in: query`); !slices.Equal(got, slices.Compact(want)) {
+		t.Errorf("the document has the parameters %q, the server %q", got, want)
+	}
+	want = []string{"Batch", "Header", "Record", "Retention", "StreamConfig", "Token"}
+	if got := find(`(\w+):\s+type: object\s+additionalProperties: false`); !slices.Equal(got, want) {
+		t.Errorf("%q refuse unknown fields, want %q", got, want)
+	}
+	patterns := find(`in: path.*pattern: "(.*)"`)
+	if len(patterns) != 2 || patterns[0] != patterns[1] {
+		t.Fatalf("patterns of names: %q", patterns)
+	}
+	re := regexp.MustCompile(patterns[0])
+	for _, name := range []string{"", "aZ0_-", "a.b", "é", strings.Repeat("a", 64), strings.Repeat("a", 65)} {
+		if err := nova.CheckName("stream", name); re.MatchString(name) != (err == nil) {
+			t.Errorf("the pattern disagrees on %q: %v", name, err)
+		}
 	}
 }
 

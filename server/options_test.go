@@ -65,8 +65,9 @@ func TestAnEventStreamsErrorIsAWholeProblem(t *testing.T) {
 	w.Header().Set(RequestIDHeader, "r1")
 	e := &events{w: w}
 	e.fail(problemOf(&reader.OutOfRangeError{SeqNum: 1, First: nova.Position{SeqNum: 3, Timestamp: 4}, Tail: nova.Position{SeqNum: 7, Timestamp: 8}}))
-	const want = "event: error\ndata: {\"code\":\"out_of_range\",\"message\":\"record 1 is out of range: the stream has records from 3 on, and its tail is 7\"," +
+	const data = "data: {\"code\":\"out_of_range\",\"message\":\"record 1 is out of range: the stream has records from 3 on, and its tail is 7\"," +
 		"\"tail\":{\"seq_num\":7,\"timestamp\":8},\"first\":{\"seq_num\":3,\"timestamp\":4},\"request_id\":\"r1\"}\n\n"
+	const want = "event: problem\n" + data + "event: error\n" + data
 	if got := w.Body.String(); got != want {
 		t.Errorf("%q\nnot\n%q", got, want)
 	}

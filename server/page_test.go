@@ -236,14 +236,14 @@ func TestPagesAllocateNothing(t *testing.T) {
 	}
 	rs := recordsFrom(1_000_000, 1000, 128)
 	n := math.Inf(1)
-	for try := 0; try < 20 && n > 0; try++ { // what else runs in this process allocates, too
+	for try := 0; try < 20 && n > raceAllocs; try++ { // what else runs in this process allocates, too
 		n = testing.AllocsPerRun(20, func() {
 			if err := p.Take(rs); err != nil {
 				t.Fatal(err)
 			}
 		})
 	}
-	if n > 0 {
+	if n > raceAllocs {
 		t.Errorf("%v allocations for 1,000 records", n)
 	}
 }

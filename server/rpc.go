@@ -89,9 +89,9 @@ func (r rpc) Trim(ctx context.Context, q *connect.Request[novav1.TrimRequest]) (
 	if err != nil {
 		return nil, err
 	}
-	first, err := st.Trim(ctx, q.Msg.GetSeqNum())
+	first, err := r.s.trim(ctx, st, q.Msg.GetSeqNum())
 	if err != nil {
-		return nil, changing(err)
+		return nil, err
 	}
 	return connect.NewResponse(&novav1.TrimResponse{First: positionOf(first)}), nil
 }
@@ -102,8 +102,8 @@ func (r rpc) CreateStream(ctx context.Context, q *connect.Request[novav1.CreateS
 		return nil, err
 	}
 	c := jslog.Config{Replicas: int(q.Msg.GetReplicas()), Memory: q.Msg.GetMemory(), Retention: retentionOf(q.Msg.GetRetention())}
-	if err := r.s.node.Create(ctx, a, c); err != nil {
-		return nil, changing(err)
+	if err := r.s.create(ctx, a, c); err != nil {
+		return nil, err
 	}
 	return connect.NewResponse(&novav1.CreateStreamResponse{}), nil
 }
@@ -154,8 +154,8 @@ func (r rpc) DeleteStream(ctx context.Context, q *connect.Request[novav1.DeleteS
 	if err != nil {
 		return nil, err
 	}
-	if err := r.s.node.Delete(ctx, a); err != nil {
-		return nil, changing(err)
+	if err := r.s.delete(ctx, a); err != nil {
+		return nil, err
 	}
 	return connect.NewResponse(&novav1.DeleteStreamResponse{}), nil
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net"
 	"net/http"
 	"sync"
@@ -17,6 +18,7 @@ import (
 	"connectrpc.com/grpcreflect"
 	"github.com/nats-io/nats.go"
 
+	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
 	"github.com/typedfold/fold/gen/go/nova/v1/novav1connect"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
@@ -48,6 +50,9 @@ type Options struct {
 	Events Events
 	// Now is the clock of the records of streams that it leads, and of their retention; default time.Now.
 	Now func() time.Time
+	// Hosts are the names, besides localhost and IP addresses, that a request to the loopback may have in its Host header when
+	// there is neither Auth nor TLS. Other names are refused, because a web page can point its own name at the loopback.
+	Hosts []string
 }
 
 // Validate reports the first option that makes no sense.
@@ -73,6 +78,13 @@ func (o Options) withDefaults() Options {
 		o.Logger = slog.Default()
 	}
 	return o
+}
+
+// maxStreams returns the limit of calls on one HTTP/2 connection. A gRPC channel silently queues calls beyond it, so it is
+// above Reads and Sessions, which are refused with an error, and leaves room for unary calls.
+func (o Options) maxStreams() int {
+	const most, unary = math.MaxInt32 / 4, 1000
+	return int(min(o.Reads, most) + min(o.Sessions, most) + unary)
 }
 
 // Server is one node of the stream plane. It is safe for concurrent use.
@@ -101,17 +113,24 @@ func newServer(n *node.Node, o Options) *Server {
 // Handler serves everything: gRPC, Connect and JSON, health and reflection.
 func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
-	options := []connect.HandlerOption{connect.WithInterceptors(guard{s}), connect.WithReadMaxBytes(s.o.MaxBody), connect.WithCompressMinBytes(compressFrom)}
-	path, service := novav1connect.NewDataPlaneServiceHandler(rpc{s}, options...)
-	mux.Handle(path, together(service))
+	_, service := novav1connect.NewDataPlaneServiceHandler(rpc{s},
+		connect.WithInterceptors(guard{s}), connect.WithReadMaxBytes(s.o.MaxBody), connect.WithCompressMinBytes(compressFrom),
+		connect.WithCodec(codecProto), connect.WithCodec(codecJSON), connect.WithCodec(codecJSONCharset))
+	methods := novav1.File_nova_v1_dataplane_proto.Services().ByName("DataPlaneService").Methods()
+	for i := range methods.Len() {
+		procedure := "/" + novav1connect.DataPlaneServiceName + "/" + string(methods.Get(i).Name())
+		mux.Handle(procedure, s.authenticated(procedure, together(service)))
+	}
+	mux.Handle("/"+novav1connect.DataPlaneServiceName+"/", http.NotFoundHandler()) // which clients read as unimplemented
+	small := connect.WithReadMaxBytes(maxPublicMessage)
 	names := []string{novav1connect.DataPlaneServiceName}
-	mux.Handle(grpchealth.NewHandler(health{s, grpchealth.NewStaticChecker(names...)}))
+	mux.Handle(grpchealth.NewHandler(health{s, grpchealth.NewStaticChecker(names...)}, small))
 	reflector := grpcreflect.NewStaticReflector(names...)
-	mux.Handle(grpcreflect.NewHandlerV1(reflector))
-	mux.Handle(grpcreflect.NewHandlerV1Alpha(reflector))
+	mux.Handle(grpcreflect.NewHandlerV1(reflector, small))
+	mux.Handle(grpcreflect.NewHandlerV1Alpha(reflector, small))
 	s.routes(mux)
 	mux.Handle(anyPath, unknown(mux))
-	return identified(sameOrigin(mux))
+	return identified(s.deadlines(s.trustedHost(sameOrigin(mux))))
 }
 
 // ErrNeedsAuth is a server without Auth that was to listen beyond the loopback.
@@ -129,7 +148,9 @@ func (s *Server) Serve(l net.Listener) error {
 	h := &http.Server{
 		Handler: s.Handler(), TLSConfig: s.o.TLS, Protocols: protocols, MaxHeaderBytes: s.o.MaxHeader,
 		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute,
-		ErrorLog: slog.NewLogLogger(s.o.Logger.Handler(), slog.LevelDebug),
+		DisableGeneralOptionsHandler: true, // it reads a body without a deadline
+		HTTP2:                        &http.HTTP2Config{MaxConcurrentStreams: s.o.maxStreams()},
+		ErrorLog:                     slog.NewLogLogger(s.o.Logger.Handler(), slog.LevelDebug),
 	}
 	s.mu.Lock()
 	select {
@@ -235,6 +256,36 @@ func (s *Server) append(ctx context.Context, st *node.Stream, a sequencer.Append
 	}
 	defer s.bytes.Release(n)
 	return st.Append(ctx, a)
+}
+
+// connected returns an error while there is no connection to NATS. A change refused by it has certainly not happened.
+func (s *Server) connected() error {
+	if s.own != nil && !s.own.IsConnected() {
+		return &sequencer.UnavailableError{Err: errors.New("the server has no connection to NATS")}
+	}
+	return nil
+}
+
+func (s *Server) create(ctx context.Context, a nova.Addr, c jslog.Config) error {
+	if err := cmp.Or(c.Validate(), s.connected()); err != nil {
+		return err
+	}
+	return changing(s.node.Create(ctx, a, c))
+}
+
+func (s *Server) delete(ctx context.Context, a nova.Addr) error {
+	if err := cmp.Or(a.Validate(), s.connected()); err != nil {
+		return err
+	}
+	return changing(s.node.Delete(ctx, a))
+}
+
+func (s *Server) trim(ctx context.Context, st *node.Stream, before uint64) (nova.Position, error) {
+	if err := s.connected(); err != nil {
+		return nova.Position{}, err
+	}
+	first, err := st.Trim(ctx, before)
+	return first, changing(err)
 }
 
 // list are the streams of a namespace that the caller may read.

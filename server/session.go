@@ -23,6 +23,8 @@ func (r rpc) AppendSession(ctx context.Context, c *connect.BidiStream[novav1.App
 	if err != nil {
 		return err
 	}
+	out := heldOf(ctx)
+	out.keepOpen()
 	open := first.GetOpen()
 	if open == nil {
 		return fmt.Errorf("%w: the first message of a session opens it", nova.ErrInvalid)
@@ -46,7 +48,6 @@ func (r rpc) AppendSession(ctx context.Context, c *connect.BidiStream[novav1.App
 	if err != nil {
 		return err
 	}
-	out := heldOf(ctx)
 	out.send()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

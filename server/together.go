@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"time"
 
 	"connectrpc.com/connect"
 
@@ -23,6 +24,7 @@ func together(next http.Handler) http.Handler {
 		switch q.URL.Path {
 		case novav1connect.DataPlaneServiceAppendSessionProcedure:
 		case novav1connect.DataPlaneServiceReadProcedure:
+			w.Header().Set("X-Accel-Buffering", "no") // nginx would hold back the records of a read that follows
 			d := &direct{w: w, c: http.NewResponseController(w)}
 			next.ServeHTTP(w, q.WithContext(context.WithValue(q.Context(), directKey{}, d)))
 			return
@@ -61,6 +63,13 @@ func (h *held) send() {
 	}
 	h.waiting = false
 	_ = h.c.Flush() // of a connection that is lost the request's context ends
+}
+
+// keepOpen lifts the deadline of the request's body: an open session may be idle for any time.
+func (h *held) keepOpen() {
+	if h != nil {
+		_ = h.c.SetReadDeadline(time.Time{}) // where it fails, none was set
+	}
 }
 
 // heldOf is the response of a session's context; nil when it is not held.

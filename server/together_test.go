@@ -83,7 +83,7 @@ func TestAcknowledgmentsAllocateNothing(t *testing.T) {
 		if got := a.of(r); !proto.Equal(got, want) {
 			t.Errorf("%v, not %v", got, want)
 		}
-		if n := testing.AllocsPerRun(100, func() { a.of(r) }); n != 0 {
+		if n := testing.AllocsPerRun(100, func() { a.of(r) }); n > raceAllocs {
 			t.Errorf("%v allocations", n)
 		}
 	}

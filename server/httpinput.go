@@ -1,0 +1,63 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/nova/textin"
+)
+
+const streamPath = "/v1/{namespace}/{stream}"
+
+// parameters lists the query parameters of the routes that have any.
+var parameters = map[string][]string{
+	"POST " + streamPath + "/records":   {"format"},
+	"GET " + streamPath + "/records":    {"seq_num", "tail_offset", "timestamp", "count", "bytes", "clamp", "wait", "format"},
+	"DELETE " + streamPath + "/records": {"before"},
+}
+
+// checkRequest refuses input that the route would ignore, such as a condition in the query of an append. Cache busters, whose
+// names begin with an underscore, and format are harmless on any route.
+func checkRequest(pattern string, q *http.Request) error {
+	if err := asJSON(q); err != nil {
+		return err
+	}
+	query, err := url.ParseQuery(q.URL.RawQuery)
+	if err != nil {
+		return fmt.Errorf("%w: query: %w", nova.ErrInvalid, err)
+	}
+	for name, values := range query {
+		switch known := parameters[pattern]; {
+		case strings.HasPrefix(name, "_"):
+		case name != "format" && !slices.Contains(known, name):
+			return fmt.Errorf("%w: unknown query parameter %.64q; this call takes %v", nova.ErrInvalid, name, known)
+		case len(slices.Compact(values)) > 1:
+			return fmt.Errorf("%w: query parameter %s has more than one value", nova.ErrInvalid, name)
+		}
+	}
+	if q.Method != http.MethodPost && q.Method != http.MethodPut && q.ContentLength != 0 {
+		return readJSON(q, textin.JSON{}, &struct{}{})
+	}
+	return nil
+}
+
+// readJSON decodes the request's body into v. An empty body leaves v as it is.
+func readJSON(q *http.Request, rules textin.JSON, v any) error {
+	b, err := io.ReadAll(q.Body)
+	if err == nil {
+		b, err = textin.Decode(b)
+	}
+	if err == nil && len(b) > 0 {
+		err = rules.Unmarshal(b, v)
+	}
+	if err == nil || errors.As(err, new(*http.MaxBytesError)) {
+		return err
+	}
+	return fmt.Errorf("%w: body: %w", nova.ErrInvalid, err)
+}

@@ -58,7 +58,7 @@ func (c *Client) CreateStream(ctx context.Context, addr string, s StreamConfig) 
 		Addr: addr, Replicas: s.Replicas, Memory: s.Memory,
 		Retention: &novav1.Retention{MaxBytes: s.Retention.MaxBytes, MaxRecords: s.Retention.MaxRecords},
 	}
-	if s.Retention.MaxAge > 0 {
+	if s.Retention.MaxAge != 0 {
 		q.Retention.MaxAge = durationpb.New(s.Retention.MaxAge)
 	}
 	if _, err := c.rpc.CreateStream(ctx, connect.NewRequest(q)); err != nil {

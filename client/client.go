@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
 
 	"connectrpc.com/connect"
@@ -86,11 +87,14 @@ func WithTLS(c *tls.Config) Option { return func(o *options) { o.tls = c } }
 func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = d } }
 
 // New is a client of the server, or of the servers behind a balancer, at target: http://host:port or https://host:port. It
-// connects when it is first used.
+// connects when it is first used. Behind a proxy that speaks only HTTP/1.1, everything but OpenStream works.
 func New(target string, opts ...Option) (*Client, error) {
 	u, err := url.Parse(target)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
 		return nil, fmt.Errorf("client: target %q is not http://host:port or https://host:port", target)
+	}
+	if strings.ContainsAny(target, "?#") {
+		return nil, invalid(errors.New("client: the server's URL can't have a query or a fragment"))
 	}
 	var o options
 	for _, opt := range opts {
@@ -104,13 +108,7 @@ func New(target string, opts ...Option) (*Client, error) {
 	o.timeout = cmp.Or(o.timeout, 30*time.Second)
 	own := o.http == nil
 	if own {
-		protocols := new(http.Protocols)
-		protocols.SetHTTP2(true)
-		protocols.SetUnencryptedHTTP2(true)
-		o.http = &http.Client{Transport: &http.Transport{
-			Protocols: protocols, TLSClientConfig: o.tls, ForceAttemptHTTP2: true,
-			HTTP2: &http.HTTP2Config{SendPingTimeout: 15 * time.Second, PingTimeout: 10 * time.Second, MaxReadFrameSize: readFrame},
-		}}
+		o.http = &http.Client{Transport: newTransport(o.tls)}
 	}
 	c := &Client{o: o}
 	with := []connect.ClientOption{connect.WithInterceptors(bearer(o.bearer)),

@@ -189,7 +189,7 @@ func TestPageAllocs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, most := math.Inf(1), float64(len(b)/(slab-320)+1+4)
+	n, most := math.Inf(1), float64(len(b)/(slab-320)+1+4+raceAllocs)
 	for try := 0; try < 20 && n > most; try++ { // what else runs in this process allocates, too
 		n = testing.AllocsPerRun(20, func() {
 			var p page

@@ -17,6 +17,9 @@ var (
 	// ErrNotFound: there is no such stream. ErrExists: there is one already.
 	ErrNotFound = errors.New("stream not found")
 	ErrExists   = errors.New("stream exists already")
+	// ErrNeedsHTTP2: a producer can't be opened, because a proxy speaks only HTTP/1.1. Client.Append works there. The error also
+	// matches ErrUnavailable.
+	ErrNeedsHTTP2 = errors.New("an append session needs HTTP/2, but the server or a proxy before it speaks only HTTP/1.1")
 )
 
 // SequenceError is a conditional batch whose first record would have got another number.

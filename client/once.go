@@ -24,18 +24,29 @@ func (c once) Do(q *http.Request) (*http.Response, error) {
 		q.Body = m.together(q.Body)
 	}
 	if !c.own {
-		return c.HTTPClient.Do(q)
+		return c.send(q)
 	}
 	var begun atomic.Bool // before the first byte of it is written
 	q = q.WithContext(httptrace.WithClientTrace(q.Context(), &httptrace.ClientTrace{
 		WroteHeaderField: func(string, []string) { begun.Store(true) },
 	}))
-	r, err := c.HTTPClient.Do(q)
+	r, err := c.send(q)
 	if err != nil && !begun.Load() {
 		if within := new(url.Error); errors.As(err, &within) {
 			err = within.Err // Connect leaves out whatever is around it
 		}
 		err = &notSentError{err}
+	}
+	return r, err
+}
+
+// send recognizes the answer to a session that a proxy has passed on as HTTP/1.1.
+func (c once) send(q *http.Request) (*http.Response, error) {
+	r, err := c.HTTPClient.Do(q)
+	if err == nil && r.StatusCode == http.StatusHTTPVersionNotSupported && isSession(q) {
+		_ = q.Body.Close() // closing the response waits for the request
+		_ = r.Body.Close()
+		return nil, ErrNeedsHTTP2
 	}
 	return r, err
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 	"time"
 
 	"connectrpc.com/connect"
@@ -19,12 +20,15 @@ type connection struct {
 	stream  *connect.BidiStreamForClient[novav1.AppendSessionRequest, novav1.AppendSessionResponse]
 	cancel  context.CancelFunc
 	more    *more
+	closed  sync.Once
 	answers int // batches that it has settled
 }
 
 func (c *connection) close() {
-	c.cancel()
-	_ = c.stream.CloseResponse() // the stream is over
+	c.closed.Do(func() {
+		c.cancel()
+		_ = c.stream.CloseResponse() // the stream is over
+	})
 }
 
 // open opens a session; ctx bounds only that.
@@ -157,6 +161,8 @@ const maxReason = 5 * time.Second
 
 // serve sends what is staged and takes answers, until the connection ends.
 func (p *Producer) serve(c *connection) error {
+	// A transport that waits for the server's flow control does not notice the end of the context.
+	defer context.AfterFunc(p.ctx, c.close)()
 	over := make(chan struct{})
 	var received error
 	go func() {

@@ -14,7 +14,7 @@ func TestSubmitAllocs(t *testing.T) {
 	p := &Producer{room: semaphore.NewWeighted(1 << 40), wake: make(chan struct{}, 1), merge: mergeLimit(0)}
 	ctx := context.Background()
 	records := Bodies(make([]byte, 128))
-	if n := testing.AllocsPerRun(5000, func() { p.Submit(ctx, records...) }); n > 3 {
+	if n := testing.AllocsPerRun(5000, func() { p.Submit(ctx, records...) }); n > 3+raceAllocs {
 		t.Fatalf("%v allocations", n)
 	}
 }

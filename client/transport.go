@@ -1,0 +1,156 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// transport uses HTTP/2 where it can and HTTP/1.1 otherwise. TLS negotiates the version. Without TLS it tries HTTP/2, and
+// sends a request again only if the peer answered the connection preface in HTTP/1: such a peer can't have read the request.
+type transport struct {
+	standard *http.Transport // TLS, and HTTP/1.1 without it
+	h2c      *http.Transport
+	version  atomic.Int32 // of the last h2c connection that answered; 0 before the first
+}
+
+func newTransport(c *tls.Config) *transport {
+	config := &http.HTTP2Config{SendPingTimeout: 15 * time.Second, PingTimeout: 10 * time.Second, MaxReadFrameSize: readFrame}
+	t := &transport{standard: &http.Transport{
+		TLSClientConfig: c.Clone(), ForceAttemptHTTP2: true, HTTP2: config, MaxIdleConnsPerHost: 64,
+		IdleConnTimeout: 50 * time.Second, // before a proxy closes it under a write
+	}}
+	t.h2c = &http.Transport{Protocols: new(http.Protocols), HTTP2: config, DialContext: t.dial}
+	t.h2c.Protocols.SetUnencryptedHTTP2(true)
+	return t
+}
+
+func isSession(q *http.Request) bool { return q.Context().Value(moreKey{}) != nil }
+
+func (t *transport) RoundTrip(q *http.Request) (*http.Response, error) {
+	switch secure, version := q.URL.Scheme == "https", t.version.Load(); {
+	case isSession(q) && secure:
+		return t.sessionOverTLS(q)
+	case isSession(q):
+		return t.tryH2C(q, ErrNeedsHTTP2)
+	case secure, version == 1, q.Body == nil: // only a redirect has no body
+		return t.standard.RoundTrip(q)
+	case version == 2:
+		return t.tryH2C(q, errHTTP1)
+	}
+	body, err := io.ReadAll(q.Body)
+	if err = errors.Join(err, q.Body.Close()); err != nil {
+		return nil, err
+	}
+	attempt := func() *http.Request {
+		next := q.WithContext(q.Context())
+		if next.Body = http.NoBody; len(body) > 0 {
+			next.Body = io.NopCloser(bytes.NewReader(body))
+		}
+		return next
+	}
+	r, err := t.tryH2C(attempt(), errHTTP1)
+	if errors.Is(err, errHTTP1) {
+		return t.standard.RoundTrip(attempt())
+	}
+	return r, err
+}
+
+var errHTTP1 = errors.New("the server no longer speaks HTTP/2; the next call uses HTTP/1.1")
+
+// tryH2C sends q over HTTP/2 without TLS. If the peer turns out to speak HTTP/1, the error wraps refusal.
+func (t *transport) tryH2C(q *http.Request, refusal error) (*http.Response, error) {
+	var used atomic.Pointer[atomic.Int32]
+	used.Store(&t.version) // for a connection that fails before the request gets it
+	r, err := t.h2c.RoundTrip(onConn(q, func(c net.Conn) {
+		version := new(atomic.Int32)
+		if c, ok := c.(*sniffedConn); ok {
+			version = &c.version
+		}
+		used.Store(version)
+	}))
+	if err != nil && !notSent(err) && used.Load().Load() == 1 {
+		err = &notSentError{refusal}
+	}
+	return r, err
+}
+
+// sessionOverTLS fails at once if HTTP/1.1 was negotiated, where a proxy would wait for the end of the request.
+func (t *transport) sessionOverTLS(q *http.Request) (*http.Response, error) {
+	var http1 atomic.Bool
+	r, err := t.standard.RoundTrip(onConn(q, func(c net.Conn) {
+		if c, ok := c.(*tls.Conn); ok && c.ConnectionState().NegotiatedProtocol != "h2" {
+			http1.Store(true)
+			_, _ = c.Close(), q.Body.Close() // RoundTrip fails
+		}
+	}))
+	if err != nil && http1.Load() {
+		err = &notSentError{ErrNeedsHTTP2}
+	}
+	return r, err
+}
+
+// onConn returns a copy of q that calls f with its connection before it is written.
+func onConn(q *http.Request, f func(net.Conn)) *http.Request {
+	return q.WithContext(httptrace.WithClientTrace(q.Context(), &httptrace.ClientTrace{GotConn: func(i httptrace.GotConnInfo) { f(i.Conn) }}))
+}
+
+func (t *transport) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	c, err := new(net.Dialer).DialContext(ctx, network, addr)
+	if err != nil {
+		return nil, err
+	}
+	return &sniffedConn{Conn: c, t: t}, nil
+}
+
+// sniffedConn finds the peer's HTTP version from the first bytes that it sends.
+type sniffedConn struct {
+	net.Conn
+	t       *transport
+	version atomic.Int32
+	once    sync.Once
+	head    []byte // sniffed, and not yet returned by Read
+	err     error  // of sniffing
+}
+
+func (c *sniffedConn) sniff() {
+	c.head = make([]byte, len("HTTP/1.")) // shorter than a frame of HTTP/2
+	if _, c.err = io.ReadFull(c.Conn, c.head); c.err != nil {
+		return
+	}
+	version := int32(2)
+	// A server that can't parse the request line may send its HTML error page without a status line.
+	if string(c.head) == "HTTP/1." || c.head[0] == '<' {
+		version, c.err = 1, errors.New("the peer answered HTTP/2 with HTTP/1")
+	}
+	c.version.Store(version)
+	c.t.version.Store(version)
+}
+
+func (c *sniffedConn) Read(b []byte) (int, error) {
+	if c.once.Do(c.sniff); c.err != nil {
+		return 0, c.err
+	}
+	if len(c.head) == 0 {
+		return c.Conn.Read(b)
+	}
+	n := copy(b, c.head)
+	c.head = c.head[n:]
+	return n, nil
+}
+
+func (c *sniffedConn) Write(b []byte) (int, error) {
+	n, err := c.Conn.Write(b)
+	if err != nil {
+		c.once.Do(c.sniff) // the peer may have answered before it closed the connection
+	}
+	return n, err
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/nova"
 )
 
 // appended is what an append has done.
@@ -99,7 +100,7 @@ when it is full or the input ends; with --linger also after that time, for an in
 			told := &progress{to: p.err, every: p.progressAfter}
 			stop := told.start()
 			f.lingers = c.Flags().Changed("linger")
-			a := appending{c: cl, addr: args[0], f: f, in: newRecordReader(in, f.format), told: told}
+			a := appending{c: cl, addr: args[0], f: f, in: newRecordReader(in, f.format, p.err), told: told}
 			if c.Flags().Changed("match-seq-num") {
 				err = a.matching(c.Context(), f.match)
 			} else {
@@ -137,7 +138,9 @@ func (a *appending) matching(ctx context.Context, next uint64) error {
 	view := a.c.Presenting(a.f.token)
 	reading, stop := context.WithCancel(ctx)
 	defer stop()
-	b := batcher{in: readAll(reading, a.in), linger: a.f.linger, lingers: a.f.lingers}
+	late, cancel := withGrace(ctx)
+	defer cancel()
+	b := batcher{in: readAll(reading, a.in), bytes: nova.MaxBatchBytes, linger: a.f.linger, lingers: a.f.lingers}
 	for {
 		batch, err := b.next(ctx)
 		switch {
@@ -150,7 +153,7 @@ func (a *appending) matching(ctx context.Context, next uint64) error {
 		case len(batch) == 0:
 			return nil
 		}
-		r, err := view.AppendMatch(ctx, a.addr, next, batch...)
+		r, err := view.AppendMatch(late, a.addr, next, batch...)
 		if err != nil {
 			return err
 		}
@@ -165,9 +168,14 @@ func (a *appending) plain(ctx context.Context) (err error) {
 	opening, cancel := within(ctx, a.f.timeout)
 	p, err := a.c.OpenStream(opening, a.addr, client.WithFencingToken(a.f.token), client.WithLinger(a.f.linger))
 	cancel()
+	if errors.Is(err, client.ErrNeedsHTTP2) {
+		return a.withoutSession(ctx)
+	}
 	if err != nil {
 		return err
 	}
+	late, cancelLate := withGrace(ctx)
+	defer cancelLate()
 	reading, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	tickets := make(chan *client.Ticket, maxTickets)
@@ -175,7 +183,7 @@ func (a *appending) plain(ctx context.Context) (err error) {
 	var failed error
 	settled.Go(func() {
 		for t := range tickets {
-			if e := a.settle(ctx, t); e != nil && failed == nil {
+			if e := a.settle(late, t); e != nil && failed == nil {
 				failed = e
 				stop(e)
 			}
@@ -183,11 +191,13 @@ func (a *appending) plain(ctx context.Context) (err error) {
 	})
 	readErr := a.submit(reading, p, tickets)
 	close(tickets)
-	closing, cancel := within(context.WithoutCancel(ctx), a.f.timeout)
+	closing, cancel := within(late, a.f.timeout)
 	defer cancel()
 	closeErr := p.Close(closing)
 	settled.Wait()
 	switch {
+	case failed != nil && late.Err() != nil:
+		return fmt.Errorf("%w: %w: the last records were not acknowledged", errInterrupted, client.ErrOutcomeUnknown)
 	case failed != nil:
 		return failed
 	case ctx.Err() != nil:
@@ -198,6 +208,31 @@ func (a *appending) plain(ctx context.Context) (err error) {
 		return cmp.Or(context.Cause(closing), closeErr)
 	}
 	return nil
+}
+
+// withoutSession appends one batch per request, which works over HTTP/1.1. Batches stay well below 1 MiB, the default limit
+// of NATS and of many proxies.
+func (a *appending) withoutSession(ctx context.Context) error {
+	reading, stop := context.WithCancel(ctx)
+	defer stop()
+	late, cancel := withGrace(ctx)
+	defer cancel()
+	b := batcher{in: readAll(reading, a.in), bytes: nova.MaxBatchBytes / 2, linger: a.f.linger, lingers: true, partial: true}
+	for {
+		batch, err := b.next(ctx)
+		if ctx.Err() != nil {
+			return errInterrupted
+		}
+		if len(batch) == 0 {
+			return err
+		}
+		r, err := a.c.Presenting(a.f.token).Append(late, a.addr, batch...)
+		if err != nil {
+			return err
+		}
+		a.done.add(uint64(len(batch)), r)
+		a.told.count(uint64(len(batch)))
+	}
 }
 
 // maxTickets bounds the records that have no answer yet, beside the bytes that a producer holds.
@@ -227,7 +262,7 @@ func (a *appending) submit(ctx context.Context, p *client.Producer, tickets chan
 
 // settle waits for one record's answer.
 func (a *appending) settle(ctx context.Context, t *client.Ticket) error {
-	waiting, cancel := within(context.WithoutCancel(ctx), a.f.timeout)
+	waiting, cancel := within(ctx, a.f.timeout)
 	defer cancel()
 	r, err := t.Wait(waiting)
 	if err != nil {

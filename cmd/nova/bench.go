@@ -68,6 +68,9 @@ they always may; with --match each says which number it must get.`,
 			}
 			addr := ""
 			if len(args) > 0 {
+				if c.Flags().Changed("replicas") || f.memory {
+					fmt.Fprintln(p.err, "nova: --replicas and --memory have no effect on a stream that exists")
+				}
 				addr = args[0]
 			} else {
 				addr = "nova://bench/" + nuid.Next()
@@ -76,7 +79,9 @@ they always may; with --match each says which number it must get.`,
 					return err
 				}
 				defer func() {
-					err = errors.Join(err, cl.DeleteStream(context.WithoutCancel(c.Context()), addr)) // bounded by --timeout
+					late, cancel := withGrace(c.Context())
+					defer cancel()
+					err = errors.Join(err, cl.DeleteStream(late, addr))
 				}()
 			}
 			b, err := f.run(c.Context(), cl, addr)
@@ -128,6 +133,8 @@ func (f *benchFlags) run(ctx context.Context, cl *client.Client, addr string) (b
 	if err != nil {
 		return b, err
 	}
+	late, cancelLate := withGrace(ctx)
+	defer cancelLate()
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	flight, room := make(chan flying, f.flight), make(chan struct{}, f.flight)
@@ -153,7 +160,7 @@ func (f *benchFlags) run(ctx context.Context, cl *client.Client, addr string) (b
 	close(flight)
 	err = <-done
 	seconds := time.Since(began).Seconds()
-	closing, cancelClose := within(context.WithoutCancel(ctx), f.timeout)
+	closing, cancelClose := within(late, f.timeout)
 	defer cancelClose()
 	if err = errors.Join(err, p.Close(closing)); err != nil {
 		return b, err

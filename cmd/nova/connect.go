@@ -3,13 +3,9 @@ package main
 import (
 	"cmp"
 	"crypto/tls"
-	"crypto/x509"
-	"errors"
 	"fmt"
 	"io"
 	"net/url"
-	"os"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -51,15 +47,9 @@ func (f *clientFlags) client(p *program) (*client.Client, error) {
 		return nil, usageError("--server or NOVA_SERVER is http://host:port or https://host:port; a bearer token goes into a file or NOVA_TOKEN",
 			"the server's URL is no http:// or https:// URL of a host without a user")
 	}
-	token := p.env("NOVA_TOKEN")
-	if f.tokenFile != "" {
-		b, err := os.ReadFile(f.tokenFile)
-		if err != nil {
-			return nil, usageError("", "--token-file: %w", err)
-		}
-		if token = strings.TrimSpace(string(b)); token == "" {
-			return nil, usageError("", "--token-file: %s is empty", f.tokenFile)
-		}
+	token, err := bearerToken(f.tokenFile, p.env("NOVA_TOKEN"))
+	if err != nil {
+		return nil, err
 	}
 	opts := []client.Option{client.WithTimeout(f.timeout), client.WithBearerToken(token)}
 	if f.ca != "" || f.cert != "" || f.key != "" {
@@ -87,25 +77,13 @@ func (f *clientFlags) tls() (*tls.Config, error) {
 		return nil, usageError("", "--cert and --key come together")
 	}
 	if f.cert != "" {
-		pair, err := tls.LoadX509KeyPair(f.cert, f.key)
+		pair, err := keyPair(f.cert, f.key)
 		if err != nil {
 			return nil, usageError("", "--cert: %w", err)
 		}
 		t.Certificates = []tls.Certificate{pair}
 	}
 	return t, nil
-}
-
-func authorities(file string) (*x509.CertPool, error) {
-	b, err := os.ReadFile(file)
-	if err != nil {
-		return nil, err
-	}
-	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(b) {
-		return nil, errors.New(file + " has no PEM certificate")
-	}
-	return pool, nil
 }
 
 // position is a place in a stream.

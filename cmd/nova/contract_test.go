@@ -79,7 +79,7 @@ func TestJSONContract(t *testing.T) {
 		}
 		note(args, r.code, r.out)
 	}
-	away := &world{env: map[string]string{"NOVA_SERVER": "http://127.0.0.1:1"}}
+	away := &world{env: map[string]string{"NOVA_SERVER": "http://" + closedPort(t)}}
 	for _, args := range [][]string{{"append", addr, "--match-seq-num", "0", "--json"}, {"read", addr, "--json"}} {
 		r := away.run(t, "x\n", args...)
 		note(args, r.code, r.out)

@@ -2,8 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -45,6 +43,8 @@ func codeOf(err error) int {
 	var bad *client.InvalidError
 	var seq *client.SequenceError
 	switch {
+	case errors.Is(err, errInterrupted):
+		return exitFailed
 	case errors.As(err, &coded):
 		return coded.code
 	case errors.As(err, &seq), errors.Is(err, client.ErrFencedOut):
@@ -66,8 +66,6 @@ func isUnreachable(err error) bool {
 	var said *client.ServerError
 	var dial *net.OpError
 	switch {
-	case errors.Is(err, errInterrupted):
-		return false
 	case errors.As(err, &said):
 		return said.Code == connect.CodeUnauthenticated.String() || said.Code == connect.CodePermissionDenied.String()
 	case errors.As(err, &dial):
@@ -114,7 +112,7 @@ type failure struct {
 }
 
 func failureOf(err error, code int) failure {
-	f := failure{Error: err.Error(), Code: code, Hint: hintOf(err)}
+	f := failure{Error: err.Error(), Code: code}
 	var seq *client.SequenceError
 	var fenced *client.FenceError
 	var outside *client.RangeError
@@ -141,58 +139,4 @@ func failureOf(err error, code int) failure {
 		f.Appended = &part.done
 	}
 	return f
-}
-
-// hintOf is what a person can do about an error; "" when there is nothing to say.
-func hintOf(err error) string {
-	const longer = "a longer --timeout waits longer"
-	hint := hintOfKind(err)
-	late := errors.As(err, new(*timeoutError)) || connect.CodeOf(err) == connect.CodeDeadlineExceeded ||
-		errors.Is(err, client.ErrUnavailable) && errors.Is(err, context.DeadlineExceeded)
-	switch {
-	case !late:
-		return hint
-	case hint == "":
-		return longer
-	}
-	return hint + "; " + longer
-}
-
-func hintOfKind(err error) string {
-	var h interface{ Hint() string }
-	if errors.As(err, &h) {
-		return h.Hint()
-	}
-	var seq *client.SequenceError
-	var fenced *client.FenceError
-	var said *client.ServerError
-	switch {
-	case errors.As(err, new(x509.UnknownAuthorityError)):
-		return "--ca FILE names the authorities that the server's certificate may come from; a certificate that is signed by itself is its own"
-	case errors.As(err, new(x509.HostnameError)):
-		return "the certificate is for other names than that in the server's URL"
-	case errors.As(err, new(tls.AlertError)):
-		return "the server may ask for a certificate of the client's, or take no such one: --cert and --key"
-	case errors.As(err, new(tls.RecordHeaderError)), strings.Contains(err.Error(), "server gave HTTP response to HTTPS client"): // net/http's, which has no type
-		return "the server does not speak TLS: its URL begins with http://"
-	case errors.As(err, &seq) && !seq.Resent:
-		return fmt.Sprintf("others wrote meanwhile: read what they wrote, and try again with --match-seq-num %d", seq.Tail.SeqNum)
-	case errors.As(err, &fenced) && fenced.Installed == "":
-		return "nobody owns the stream; nova fence installs your token, and without --fencing-token you append as long as there is none"
-	case errors.Is(err, client.ErrFencedOut):
-		return "another writer owns the stream; nova token says which token stands, and nova fence with a fresh one takes over"
-	case errors.Is(err, client.ErrNotFound):
-		return "nova ls lists the streams, nova create makes one"
-	case strings.Contains(err.Error(), "not supported in non-clustered mode"): // the log's words, which have no type
-		return "copies need a cluster: nova serve --nats"
-	case errors.As(err, &said) && said.Code == connect.CodeUnauthenticated.String():
-		return "give the bearer token by --token-file or NOVA_TOKEN"
-	case errors.As(err, &said) && said.Code == connect.CodePermissionDenied.String():
-		return "the server's --auth file says what a bearer token may do in which namespace"
-	case notSent(err):
-		return "is nova serve running there? --server or NOVA_SERVER says where"
-	case errors.Is(err, client.ErrOutcomeUnknown):
-		return "it may have happened: read the stream's end before you try again"
-	}
-	return ""
 }

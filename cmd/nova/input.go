@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"io"
 	"time"
 
@@ -25,7 +24,7 @@ func readAll(ctx context.Context, r *recordReader) *input {
 		for {
 			rec, err := r.next()
 			if err != nil {
-				if !errors.Is(err, io.EOF) {
+				if err != io.EOF { // an error that only wraps it is not the end
 					in.err = err
 				}
 				return
@@ -44,12 +43,14 @@ func readAll(ctx context.Context, r *recordReader) *input {
 // batcher cuts an input into batches.
 type batcher struct {
 	in      *input
+	bytes   int // of a batch of several records
 	linger  time.Duration
 	lingers bool           // a batch that is not full is sent after linger; else only when the input ends
+	partial bool           // the records before a bad line are returned before its error
 	held    *client.Record // the first record of the next batch, which had no room in the one before
 }
 
-// next is the next batch; none at the input's end. Of an input that goes wrong, the records before are left out, too.
+// next returns the next batch, or none at the end of the input.
 func (b *batcher) next(ctx context.Context) (batch []client.Record, err error) {
 	size := 0
 	var late <-chan time.Time
@@ -67,12 +68,12 @@ func (b *batcher) next(ctx context.Context) (batch []client.Record, err error) {
 		select {
 		case rec, ok := <-b.in.records:
 			if !ok {
-				if b.in.err != nil {
+				if b.in.err != nil && (!b.partial || len(batch) == 0) {
 					return nil, b.in.err
 				}
 				return batch, nil
 			}
-			if size += rec.Bytes(); len(batch) == nova.MaxBatchRecords || size > nova.MaxBatchBytes {
+			if size += rec.Bytes(); len(batch) == nova.MaxBatchRecords || len(batch) > 0 && size > b.bytes {
 				b.held = &rec
 				return batch, nil
 			}

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/server"
 	"github.com/typedfold/fold/server/novametrics"
 )
@@ -55,11 +56,16 @@ func (f *serveFlags) metricsPage(o server.Options) (*metricsPage, error) {
 			http.Error(w, "a known bearer token is needed", http.StatusUnauthorized)
 			return
 		}
+		if q.TLS == nil && !nova.TrustedHost(q.Host, o.Hosts) && !o.Auth.Knows(q.Header.Get("Authorization")) {
+			http.Error(w, "this Host is not allowed; use "+m.at+", or name it in --allow-host", http.StatusForbidden)
+			return
+		}
 		page.ServeHTTP(w, q)
 	})
 	m.srv = &http.Server{
 		Handler: mux, TLSConfig: o.TLS.Clone(), ErrorLog: slog.NewLogLogger(o.Logger.Handler(), slog.LevelDebug),
 		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: 10 * time.Second, WriteTimeout: time.Minute, IdleTimeout: 2 * time.Minute,
+		MaxHeaderBytes: 64 << 10,
 	}
 	return m, nil
 }

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -22,6 +23,7 @@ type program struct {
 	in            io.Reader
 	out, err      io.Writer
 	progressAfter time.Duration
+	terminal      bool // out is a terminal
 
 	live io.Writer // the output itself, for what can't wait for the end
 	json bool      // the verb that runs was asked for JSON
@@ -32,7 +34,7 @@ func (p *program) run(ctx context.Context, args []string) int {
 	var result bytes.Buffer
 	p.live, p.out = p.out, &result
 	code := p.execute(ctx, args, &result)
-	if _, err := p.live.Write(result.Bytes()); err != nil {
+	if _, err := p.live.Write(result.Bytes()); err != nil && !errors.Is(err, syscall.EPIPE) {
 		fmt.Fprintf(p.err, "nova: print: %v\n", err)
 		if code == exitOK {
 			code = exitFailed
@@ -44,15 +46,18 @@ func (p *program) run(ctx context.Context, args []string) int {
 func (p *program) execute(ctx context.Context, args []string, result *bytes.Buffer) int {
 	root := p.root()
 	root.SetArgs(args)
-	err := root.ExecuteContext(ctx)
+	verb, err := root.ExecuteContextC(ctx)
 	if err == nil {
 		return exitOK
+	}
+	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
+		err = fmt.Errorf("%w: %w", errInterrupted, err)
 	}
 	code := codeOf(err)
 	if p.json = p.json || asksForJSON(args); p.json {
 		result.Reset() // there is one object
 	}
-	p.fail(err, code)
+	p.fail(verb, err, code)
 	return code
 }
 
@@ -83,7 +88,34 @@ func (p *program) root() *cobra.Command {
 	})
 	root.AddCommand(p.serveVerb(), p.createVerb(), p.lsVerb(), p.describeVerb(), p.rmVerb(), p.trimVerb(),
 		p.appendVerb(), p.fenceVerb(), p.tokenVerb(), p.readVerb(), p.tailVerb(), p.benchVerb())
+	for _, verb := range root.Commands() {
+		readDecimals(verb)
+	}
 	return root
+}
+
+// readDecimals makes the verb's numeric flags read 010 as ten. The flag library would take it for octal.
+func readDecimals(verb *cobra.Command) {
+	for name := range strings.FieldsSeq("match-seq-num seq-num tail-offset limit lines replicas max-bytes max-records batches per-batch size in-flight") {
+		if f := verb.Flags().Lookup(name); f != nil {
+			f.Value = decimal{f.Value}
+		}
+	}
+}
+
+type flagValue interface {
+	String() string
+	Set(string) error
+	Type() string
+}
+
+type decimal struct{ flagValue }
+
+func (d decimal) Set(text string) error {
+	if n, err := strconv.ParseUint(text, 10, 64); err == nil {
+		text = strconv.FormatUint(n, 10)
+	}
+	return d.flagValue.Set(text)
 }
 
 // flagText is what is wrong with a flag, without the function that found it.
@@ -119,13 +151,14 @@ func between(low, high int, what string) cobra.PositionalArgs {
 }
 
 // fail says what went wrong: as JSON on the output when that was asked for, else in words.
-func (p *program) fail(err error, code int) {
+func (p *program) fail(verb *cobra.Command, err error, code int) {
 	f := failureOf(err, code)
+	f.Hint = hintOf(verb, err)
 	if p.json {
 		p.printJSON(f)
 		return
 	}
-	fmt.Fprintf(p.err, "nova: %s\n", f.Error)
+	fmt.Fprintf(p.err, "nova: %s\n", escapeLines(f.Error))
 	switch {
 	case f.Appended != nil:
 		fmt.Fprintf(p.err, "before that: %v\n", f.Appended)
@@ -133,17 +166,19 @@ func (p *program) fail(err error, code int) {
 		fmt.Fprintf(p.err, "nothing was appended\n")
 	}
 	if f.Hint != "" {
-		fmt.Fprintf(p.err, "hint: %s\n", f.Hint)
+		fmt.Fprintf(p.err, "hint: %s\n", escapeLines(f.Hint))
 	}
 }
 
 func (p *program) printJSON(v any) {
-	e := json.NewEncoder(p.out)
+	var b strings.Builder
+	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)
 	e.SetIndent("", "  ")
 	if err := e.Encode(v); err != nil {
 		fmt.Fprintf(p.err, "nova: print: %v\n", err)
 	}
+	fmt.Fprint(p.out, escapeJSON(b.String()))
 }
 
 // print is the result of a verb that has ended: as JSON, or in words.
@@ -152,7 +187,9 @@ func (p *program) print(v any, text func(w io.Writer)) {
 		p.printJSON(v)
 		return
 	}
-	text(p.out)
+	var b strings.Builder
+	text(&b)
+	fmt.Fprint(p.out, escapeLines(b.String()))
 }
 
 // printError is an output that takes no more.
@@ -164,6 +201,16 @@ func (e *printError) Unwrap() error { return e.err }
 // within bounds what a verb asks of a server.
 func within(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(ctx, d, &timeoutError{d})
+}
+
+// grace is how long a verb waits after a signal for the answers to what it has sent.
+const grace = time.Second
+
+// withGrace returns a context that ends the grace period after ctx does.
+func withGrace(ctx context.Context) (context.Context, context.CancelFunc) {
+	late, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(grace, cancel) })
+	return late, func() { stop(); cancel() }
 }
 
 // timeoutError is a --timeout that ran out.

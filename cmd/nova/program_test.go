@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"maps"
+	"net"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -25,6 +26,24 @@ func bounded(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), bound)
 	t.Cleanup(cancel)
 	return ctx
+}
+
+// closedPort returns an address that refuses connections. It is the local end of a connection that the test holds, so the
+// port is not handed to another process.
+func closedPort(t *testing.T) string {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = l.Close() })
+	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}}
+	c, err := d.DialContext(t.Context(), "tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = c.Close() })
+	return c.LocalAddr().String()
 }
 
 // result is one run of the command.
@@ -200,7 +219,7 @@ func holds(t *testing.T, text string, parts ...string) {
 
 // TestUsage: what is wrong with the command itself is code 2, and with --json one object.
 func TestUsage(t *testing.T) {
-	w := &world{env: map[string]string{"NOVA_SERVER": "http://127.0.0.1:1"}}
+	w := &world{env: map[string]string{"NOVA_SERVER": "http://" + closedPort(t)}}
 	for _, args := range [][]string{
 		{"create"}, {"create", addr, "more"}, {"rm"}, {"fence"}, {"fence", addr, ""}, {"fence", addr, "a", "b"}, {"token"}, {"read"}, {"tail", addr, "5"}, {"trim", addr},
 		{"trim", addr, "many"}, {"append"}, {"append", addr, "--format", "xml"}, {"append", addr, "--match-seq-num", "-1"}, {"append", addr, "-i", "no/such"},
@@ -246,13 +265,13 @@ func TestSecretsAreNotShown(t *testing.T) {
 		code int
 		args []string
 	}{
-		{exitUsage, []string{"ls", "--server", "http://me:geheim@127.0.0.1:1"}},
-		{exitUsage, []string{"ls", "--server", "ftp://me:geheim@127.0.0.1:1"}},
+		{exitUsage, []string{"ls", "--server", "http://me:geheim@" + closedPort(t)}},
+		{exitUsage, []string{"ls", "--server", "ftp://me:geheim@" + closedPort(t)}},
 		{exitUsage, []string{"ls", "--server", "http://me:geheim@127.0.0.1:port"}},
 		{exitUsage, []string{"serve", "--nats", "nats://me:geheim@127.0.0.1:port"}},
-		{exitUnreachable, []string{"serve", "--listen", "127.0.0.1:0", "--nats", "nats://me:geheim@127.0.0.1:1"}},
+		{exitUnreachable, []string{"serve", "--listen", "127.0.0.1:0", "--nats", "nats://me:geheim@" + closedPort(t)}},
 		{exitUsage, []string{"serve", "--listen", "127.0.0.1:0", "--auth", table}},
-		{exitUnreachable, []string{"ls", "--server", "http://127.0.0.1:1", "--token-file", file}},
+		{exitUnreachable, []string{"ls", "--server", "http://" + closedPort(t), "--token-file", file}},
 	} {
 		for _, args := range [][]string{c.args, append(c.args, "--json")} {
 			w := &world{env: map[string]string{"NOVA_TOKEN": "geheim"}}
@@ -265,7 +284,7 @@ func TestSecretsAreNotShown(t *testing.T) {
 
 // TestUnreachable: a server that is not there is code 3, and nothing was written.
 func TestUnreachable(t *testing.T) {
-	w := &world{env: map[string]string{"NOVA_SERVER": "http://127.0.0.1:1"}}
+	w := &world{env: map[string]string{"NOVA_SERVER": "http://" + closedPort(t)}}
 	for _, args := range [][]string{
 		{"create", addr}, {"ls"}, {"describe", addr}, {"rm", addr}, {"append", addr}, {"append", addr, "--match-seq-num", "0"}, {"fence", addr, "a"},
 		{"token", addr}, {"read", addr}, {"read", addr, "--follow"}, {"tail", addr}, {"trim", addr, "1"}, {"bench"}, {"bench", addr},

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -54,8 +55,21 @@ func (a *away) retrying(err error, _ time.Duration) {
 		a.told = now
 	case now.Sub(a.told) >= a.every:
 		a.told = now
-		fmt.Fprintf(a.to, "nova: the read goes on when the server is back: %v\n", err)
+		fmt.Fprintf(a.to, "nova: the read goes on when the server is back: %s\n", escapeLines(err.Error()))
 	}
 }
 
 func (a *away) back() { a.told = time.Time{} }
+
+// notices prints each text once, with the first place that it applies to. It is used by one goroutine.
+type notices struct {
+	to      io.Writer
+	printed []string
+}
+
+func (n *notices) once(unit string, number uint64, text string) {
+	if !slices.Contains(n.printed, text) {
+		n.printed = append(n.printed, text)
+		fmt.Fprintf(n.to, "nova: %s %d: %s\n", unit, number, text)
+	}
+}

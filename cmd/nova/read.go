@@ -2,10 +2,13 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -113,6 +116,28 @@ func (p *program) read(ctx context.Context, f readFlags, addr string, o client.R
 	if _, err := cl.Tail(ctx, addr); err != nil {
 		return fmt.Errorf("read %s: %w", addr, cmp.Or(errors.Unwrap(err), err)) // what was asked first is not of interest
 	}
+	err = p.printRecords(ctx, cl, f, addr, o)
+	if closed, ok := errors.AsType[*printError](err); ok && errors.Is(closed, syscall.EPIPE) {
+		return nil // as in nova read | head
+	}
+	return err
+}
+
+// untimed is an output that stops the timer of --timeout while it writes: a slow pager is not a slow server.
+type untimed struct {
+	io.Writer
+	timer   *time.Timer
+	timeout time.Duration
+}
+
+func (u untimed) Write(b []byte) (int, error) {
+	u.timer.Stop()
+	defer u.timer.Reset(u.timeout)
+	return u.Writer.Write(b)
+}
+
+func (p *program) printRecords(ctx context.Context, cl *client.Client, f readFlags, addr string, o client.ReadOptions) error {
+	warn := notices{to: p.err}
 	gone := away{to: p.err, every: p.progressAfter}
 	o.Retrying = gone.retrying
 	reading, cancel := context.WithCancelCause(ctx)
@@ -122,6 +147,7 @@ func (p *program) read(ctx context.Context, f readFlags, addr string, o client.R
 	if !o.Follow {
 		late = time.AfterFunc(f.timeout, func() { cancel(&timeoutError{f.timeout}) })
 		defer late.Stop()
+		out.Reset(untimed{p.live, late, f.timeout})
 	}
 	var buf []byte
 	for rec, err := range cl.Read(reading, addr, o) {
@@ -131,6 +157,11 @@ func (p *program) read(ctx context.Context, f readFlags, addr string, o client.R
 		gone.back()
 		if late != nil {
 			late.Reset(f.timeout)
+		}
+		if f.format == formatText && p.terminal {
+			rec.Body = []byte(escape(string(rec.Body), "\t"))
+		} else if f.format == formatText && bytes.IndexByte(rec.Body, '\n') >= 0 {
+			warn.once("record", rec.SeqNum, "the body has a line break; --format json prints one line per record")
 		}
 		if buf, err = appendRecord(buf[:0], rec, f.format); err != nil {
 			return err

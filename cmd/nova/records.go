@@ -2,32 +2,35 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"strings"
+	"unicode/utf8"
 
 	"github.com/typedfold/fold/client"
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/nova/textin"
 )
 
 // Formats of records, one a line.
 const (
 	formatText   = "text"   // the line is the body
+	formatRaw    = "raw"    // like text, with every byte kept
 	formatJSON   = "json"   // an object, as over HTTP
 	formatBase64 = "base64" // the line is the body in base64
 )
 
-const formatHelp = "text: a line is a body; base64: a line is a body in base64; json: a line is a record as over HTTP"
+const formatHelp = "text: a line is a body; raw: the same, byte for byte; base64: a line is a body in base64; json: a line is a record as over HTTP"
 
 func checkFormat(format string) error {
 	switch format {
-	case formatText, formatJSON, formatBase64:
+	case formatText, formatRaw, formatJSON, formatBase64:
 		return nil
 	}
-	return usageError("", "--format is text, json or base64, not %q", format)
+	return usageError("", "--format is text, raw, json or base64, not %q", format)
 }
 
 // recordFacts is a record as JSON; bytes are base64.
@@ -48,10 +51,11 @@ type recordReader struct {
 	r      *bufio.Reader
 	format string
 	lines  uint64
+	warn   notices
 }
 
-func newRecordReader(r io.Reader, format string) *recordReader {
-	return &recordReader{r: bufio.NewReaderSize(r, 64<<10), format: format}
+func newRecordReader(r io.Reader, format string, warnings io.Writer) *recordReader {
+	return &recordReader{r: bufio.NewReaderSize(r, 64<<10), format: format, warn: notices{to: warnings}}
 }
 
 // maxLine bounds a line: no record in any format is longer, since a batch is not.
@@ -70,10 +74,14 @@ func (e *inputError) Unwrap() error { return e.err }
 
 // next is the next record; io.EOF after the last one. The record is the caller's. A line that is none is an *inputError.
 func (r *recordReader) next() (client.Record, error) {
-	text, err := r.line()
+	text, err := r.cleanLine()
+	for err == nil && r.format == formatJSON && len(bytes.TrimSpace(text)) == 0 {
+		r.lines++
+		text, err = r.cleanLine()
+	}
 	if err != nil {
 		switch {
-		case errors.Is(err, errLineTooLong):
+		case errors.Is(err, errLineTooLong), errors.Is(err, textin.ErrEncoding):
 			err = &inputError{r.lines + 1, err}
 		case !errors.Is(err, io.EOF):
 			err = fmt.Errorf("line %d: %w", r.lines+1, err)
@@ -89,6 +97,36 @@ func (r *recordReader) next() (client.Record, error) {
 		return client.Record{}, &inputError{r.lines, err}
 	}
 	return rec, nil
+}
+
+// cleanLine returns the next line without a byte order mark or the CR of a CRLF, unless the format is raw.
+func (r *recordReader) cleanLine() ([]byte, error) {
+	if r.format == formatRaw {
+		return r.line()
+	}
+	if r.lines == 0 {
+		text, encoding, err := textin.Open(r.r)
+		if err != nil {
+			return nil, err
+		}
+		if r.r = bufio.NewReaderSize(text, 64<<10); encoding != "" && r.format == formatText {
+			r.warn.once("line", 1, encoding+" with a byte order mark is stored as plain UTF-8; --format raw keeps every byte")
+		}
+	}
+	text, err := r.line()
+	if r.format != formatText {
+		return bytes.TrimPrefix(text, []byte(textin.BOM)), err // of files that were concatenated
+	}
+	text, crlf := bytes.CutSuffix(text, []byte("\r"))
+	if crlf {
+		r.warn.once("line", r.lines+1, "the CR at the end of a line is not stored; --format raw keeps every byte")
+	}
+	if !utf8.Valid(text) || bytes.IndexByte(text, 0) >= 0 {
+		r.warn.once("line", r.lines+1, "this is not UTF-8 text; it is stored without conversion")
+	} else if bytes.IndexByte(text, '\r') >= 0 {
+		r.warn.once("line", r.lines+1, "a CR without LF does not end a line; it is stored in the body")
+	}
+	return text, err
 }
 
 // line reads a line without its end. The last one needs none.
@@ -114,20 +152,35 @@ func (r *recordReader) line() ([]byte, error) {
 func parseRecord(text []byte, format string) (rec client.Record, err error) {
 	switch format {
 	case formatBase64:
-		rec.Body, err = base64.StdEncoding.DecodeString(strings.TrimSpace(string(text)))
+		rec.Body, err = base64.StdEncoding.DecodeString(string(bytes.TrimSpace(text)))
 	case formatJSON:
-		var in recordFacts
-		d := json.NewDecoder(strings.NewReader(string(text)))
-		d.DisallowUnknownFields()
-		if err = d.Decode(&in); err == nil && d.More() {
-			err = errors.New("more than one JSON value")
-		}
-		rec.Body = in.Body
-		for _, h := range in.Headers {
-			rec.Headers = append(rec.Headers, client.Header{Name: h.Name, Value: h.Value})
-		}
+		return parseJSON(text)
 	default:
 		rec.Body = text
+	}
+	return rec, err
+}
+
+func parseJSON(text []byte) (client.Record, error) {
+	var in *struct {
+		textin.Record
+		// nova read prints these two; the stream assigns new ones.
+		SeqNum    uint64 `json:"seq_num"`
+		Timestamp int64  `json:"timestamp"`
+	}
+	err := textin.JSON{}.Unmarshal(text, &in)
+	if bad, ok := errors.AsType[*textin.JSONError](err); ok {
+		err = fmt.Errorf("column %d: %s", bad.Column, bad.Reason)
+	} else if err == nil && in == nil {
+		err = errors.New("null is not a record")
+	}
+	if err != nil {
+		return client.Record{}, &hintError{err, `each line is one record, such as {"body_text":"hello"}; --format text stores the lines themselves`}
+	}
+	decoded, err := in.Decode(formatBase64)
+	rec := client.Record{Body: decoded.Body}
+	for _, h := range decoded.Headers {
+		rec.Headers = append(rec.Headers, client.Header(h))
 	}
 	return rec, err
 }
@@ -146,7 +199,7 @@ func appendRecord(b []byte, rec client.SequencedRecord, format string) ([]byte, 
 		if err != nil {
 			return b, err
 		}
-		b = append(b, text...)
+		b = append(b, escapeJSON(string(text))...)
 	default:
 		b = append(b, rec.Body...)
 	}

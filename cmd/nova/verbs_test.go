@@ -150,7 +150,7 @@ func TestFormats(t *testing.T) {
 	w.ok(t, "", "create", addr)
 	w.ok(t, `{"body":"AAEK","headers":[{"name":"k","value":"dg=="}]}`+"\n", "append", addr, "--format", "json")
 	w.ok(t, "AAEK\n", "append", addr, "--format", "base64")
-	w.ok(t, "text\r\n", "append", addr)
+	w.ok(t, "text\r\n", "append", addr, "--format", "raw")
 	if got := w.ok(t, "", "read", addr, "--format", "base64"); got != "AAEK\nAAEK\ndGV4dA0=\n" {
 		t.Errorf("base64: %q", got)
 	}

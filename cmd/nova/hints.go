@@ -1,0 +1,118 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+
+	"github.com/typedfold/fold/client"
+)
+
+// hintError adds a hint to an error without deciding its exit code.
+type hintError struct {
+	error
+	hint string
+}
+
+func (e *hintError) Unwrap() error { return e.error }
+func (e *hintError) Hint() string  { return e.hint }
+
+// hintOf returns advice for the error of a verb, or "".
+func hintOf(verb *cobra.Command, err error) string {
+	const longer = "a longer --timeout waits longer"
+	hint := hintOfKind(verb, err)
+	late := errors.As(err, new(*timeoutError)) || connect.CodeOf(err) == connect.CodeDeadlineExceeded ||
+		errors.Is(err, client.ErrUnavailable) && errors.Is(err, context.DeadlineExceeded)
+	switch {
+	case !late:
+		return hint
+	case hint == "":
+		return longer
+	}
+	return hint + "; " + longer
+}
+
+func hintOfKind(verb *cobra.Command, err error) string {
+	var h interface{ Hint() string }
+	if errors.As(err, &h) {
+		return h.Hint()
+	}
+	var seq *client.SequenceError
+	var fenced *client.FenceError
+	var said *client.ServerError
+	var part *partialError
+	addr := verb.Flags().Arg(0)
+	switch {
+	case errors.As(err, new(x509.UnknownAuthorityError)):
+		return "--ca FILE names the authorities that the server's certificate may come from; a certificate that is signed by itself is its own"
+	case errors.As(err, new(x509.HostnameError)):
+		return "the certificate is for other names than that in the server's URL"
+	case errors.As(err, new(tls.AlertError)):
+		return "the server may ask for a certificate of the client's, or take no such one: --cert and --key"
+	case errors.As(err, new(tls.RecordHeaderError)), strings.Contains(err.Error(), "server gave HTTP response to HTTPS client"): // net/http's, which has no type
+		return "the server does not speak TLS: its URL begins with http://"
+	case errors.Is(err, client.ErrNeedsHTTP2):
+		return "turn on HTTP/2 (gRPC) on both sides of the proxy, or give --server the address of nova serve itself"
+	case errors.As(err, &seq) && !seq.Resent && errors.As(err, &part) && part.done.Records > 0:
+		return fmt.Sprintf("others wrote meanwhile: read what they wrote, remove the first %s from the input, and try again with --match-seq-num %d", records(part.done.Records), seq.Tail.SeqNum)
+	case errors.As(err, &seq) && verb.Name() == "bench":
+		return "others write to this stream; without an address, bench uses a stream of its own"
+	case errors.As(err, &seq) && !seq.Resent:
+		return fmt.Sprintf("others wrote meanwhile: read what they wrote, and try again with --match-seq-num %d", seq.Tail.SeqNum)
+	case errors.As(err, &fenced) && fenced.Installed == "" && flagOf(verb, "fencing-token") != "":
+		return "nobody owns the stream: leave out --fencing-token, or install your token with " + commandLine(verb, "fence", addr, flagOf(verb, "fencing-token"))
+	case errors.Is(err, client.ErrFencedOut):
+		return "another writer owns the stream: " + commandLine(verb, "token", addr) + " prints its token; to take over, see `nova fence --help`"
+	case errors.Is(err, client.ErrNotFound) && addr != "":
+		return commandLine(verb, "ls") + " lists the streams, and " + commandLine(verb, "create", addr) + " creates this one"
+	case strings.Contains(err.Error(), "not supported in non-clustered mode"): // the log's words, which have no type
+		return "use --replicas 1; more copies need a server that was started on a cluster (nova serve --nats URL)"
+	case errors.As(err, &said) && said.Code == connect.CodeUnauthenticated.String():
+		return "give the bearer token by --token-file or NOVA_TOKEN"
+	case errors.As(err, &said) && said.Code == connect.CodePermissionDenied.String() && strings.Contains(said.Message, "bearer token"):
+		return "the server's --auth file says what a bearer token may do in which namespace"
+	case notSent(err):
+		return "is nova serve running there? --server or NOVA_SERVER says where"
+	case errors.Is(err, client.ErrOutcomeUnknown):
+		return "it may have happened: read the stream's end before you try again"
+	}
+	return ""
+}
+
+// commandLine returns a command in backquotes that reaches the same server as the verb that failed.
+func commandLine(failed *cobra.Command, verb string, args ...string) string {
+	words := []string{"nova", verb}
+	for _, name := range []string{"server", "token-file", "ca", "cert", "key"} {
+		if value := flagOf(failed, name); value != "" {
+			words = append(words, "--"+name, shellWord(value))
+		}
+	}
+	for _, arg := range args {
+		if strings.HasPrefix(arg, "-") {
+			words = append(words, "--")
+		}
+		words = append(words, shellWord(arg))
+	}
+	return "`" + strings.Join(words, " ") + "`"
+}
+
+func flagOf(verb *cobra.Command, name string) string {
+	value, _ := verb.Flags().GetString(name) // empty if the verb has no such flag
+	return value
+}
+
+var plainWord = regexp.MustCompile(`^[\w./:@%+,-]+$`)
+
+func shellWord(word string) string {
+	if plainWord.MatchString(word) {
+		return word
+	}
+	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+}

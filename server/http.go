@@ -60,7 +60,7 @@ func (s *Server) json(pattern string, h handler) http.Handler {
 		q.Body = http.MaxBytesReader(w, q.Body, int64(s.o.MaxBody))
 		var body any
 		err := s.call(q.Context(), pattern, q.Header, func(ctx context.Context) (err error) {
-			if err := checkRequest(pattern, q); err != nil {
+			if err := asJSON(q); err != nil {
 				return err
 			}
 			body, err = h(w, q.WithContext(ctx))
@@ -120,16 +120,9 @@ func writeProblem(w http.ResponseWriter, p problem) {
 	writeJSON(w, p.status, p.json(w.Header().Get(RequestIDHeader)))
 }
 
-func addrOf(q *http.Request) nova.Addr {
-	return nova.Addr{Namespace: q.PathValue("namespace"), Stream: q.PathValue("stream")}
-}
-
 func (s *Server) streamOf(q *http.Request, v Verb) (*node.Stream, error) {
-	a := addrOf(q)
-	if err := a.Validate(); err != nil {
-		return nil, err
-	}
-	if err := s.may(q.Context(), v, a.Namespace); err != nil {
+	a, err := s.admit(q, v)
+	if err != nil {
 		return nil, err
 	}
 	return s.node.Stream(q.Context(), a)
@@ -202,7 +195,7 @@ func (s *Server) getFence(_ http.ResponseWriter, q *http.Request) (any, error) {
 }
 
 func (s *Server) putFence(_ http.ResponseWriter, q *http.Request) (any, error) {
-	if err := s.may(q.Context(), VerbFence, addrOf(q).Namespace); err != nil {
+	if _, err := s.admit(q, VerbFence); err != nil {
 		return nil, err
 	}
 	var body struct {
@@ -276,11 +269,8 @@ func streamJSONOf(d jslog.Description) streamJSON {
 }
 
 func (s *Server) putStream(w http.ResponseWriter, q *http.Request) (any, error) {
-	a := addrOf(q)
-	if err := a.Validate(); err != nil {
-		return nil, err
-	}
-	if err := s.may(q.Context(), VerbAdmin, a.Namespace); err != nil {
+	a, err := s.admit(q, VerbAdmin)
+	if err != nil {
 		return nil, err
 	}
 	var body struct {
@@ -329,8 +319,8 @@ func (s *Server) getStream(_ http.ResponseWriter, q *http.Request) (any, error) 
 }
 
 func (s *Server) deleteStream(w http.ResponseWriter, q *http.Request) (any, error) {
-	a := addrOf(q)
-	if err := s.may(q.Context(), VerbAdmin, a.Namespace); err != nil {
+	a, err := s.admit(q, VerbAdmin)
+	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := s.unary(q)
@@ -346,6 +336,9 @@ func (s *Server) listStreams(_ http.ResponseWriter, q *http.Request) (any, error
 	ctx, cancel := s.unary(q)
 	defer cancel()
 	all, err := s.list(ctx, q.PathValue("namespace"))
+	if err == nil { // list has checked the caller's right
+		err = checkRequest(q)
+	}
 	out := make([]streamJSON, len(all))
 	for i, d := range all {
 		out[i] = streamJSONOf(d)

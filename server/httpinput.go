@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -22,18 +23,24 @@ var parameters = map[string][]string{
 	"DELETE " + streamPath + "/records": {"before"},
 }
 
+// admit returns the request's address, after it has checked the caller's right and then the request.
+func (s *Server) admit(q *http.Request, v Verb) (nova.Addr, error) {
+	a := nova.Addr{Namespace: q.PathValue("namespace"), Stream: q.PathValue("stream")}
+	if err := cmp.Or(a.Validate(), s.may(q.Context(), v, a.Namespace)); err != nil {
+		return a, err
+	}
+	return a, checkRequest(q)
+}
+
 // checkRequest refuses input that the route would ignore, such as a condition in the query of an append. Cache busters, whose
 // names begin with an underscore, and format are harmless on any route.
-func checkRequest(pattern string, q *http.Request) error {
-	if err := asJSON(q); err != nil {
-		return err
-	}
+func checkRequest(q *http.Request) error {
 	query, err := url.ParseQuery(q.URL.RawQuery)
 	if err != nil {
 		return fmt.Errorf("%w: query: %w", nova.ErrInvalid, err)
 	}
 	for name, values := range query {
-		switch known := parameters[pattern]; {
+		switch known := parameters[q.Pattern]; {
 		case strings.HasPrefix(name, "_"):
 		case name != "format" && !slices.Contains(known, name):
 			return fmt.Errorf("%w: unknown query parameter %.64q; this call takes %v", nova.ErrInvalid, name, known)

@@ -15,7 +15,9 @@ func (m *M) AppendState(out []byte) []byte {
 		bits(m.auditing, m.auditing && m.overtaken, m.auditArmed, m.auditDue, m.unproven, m.caughtUp, m.headKnown))
 	out = appendCursor(appendCursor(out, m.committed), m.seen)
 	out = appendOwed(appendOwed(out, m.owed), m.stored)
-	out = binary.AppendUvarint(out, uint64(m.failures))
+	for _, n := range []int{m.failures, m.transient, m.draining} {
+		out = binary.AppendUvarint(out, uint64(n))
+	}
 	if m.headKnown && !m.caughtUp {
 		out = binary.AppendUvarint(out, m.head)
 	}

@@ -93,16 +93,16 @@ type WatchEnded struct {
 	Err error
 }
 
-// HooksDone answers RunHooks. A fatal error is not retried.
+// HooksDone answers RunHooks. A fatal error is not retried; a transient one does not count towards MaxFailures.
 type HooksDone struct {
-	Err   error
-	Fatal bool
+	Err              error
+	Fatal, Transient bool
 }
 
-// StoreDone answers ApplyStore. A fatal error is not retried.
+// StoreDone answers ApplyStore. Fatal and Transient are as in HooksDone.
 type StoreDone struct {
-	Err   error
-	Fatal bool
+	Err              error
+	Fatal, Transient bool
 }
 
 // Repaired answers Repair: commit Cursor and Owed, then watch on from there, after a re-list where Relist says so; or
@@ -144,6 +144,9 @@ const (
 // TimerFired: an armed timer is over.
 type TimerFired struct{ Timer Timer }
 
+// Drain flushes what was received so far without waiting for its window.
+type Drain struct{}
+
 // Shutdown: flush what was received, then stop.
 type Shutdown struct{}
 
@@ -162,6 +165,7 @@ func (Repaired) isInput()       {}
 func (RepairFailed) isInput()   {}
 func (Audited) isInput()        {}
 func (TimerFired) isInput()     {}
+func (Drain) isInput()          {}
 func (Shutdown) isInput()       {}
 func (DeadlinePassed) isInput() {}
 
@@ -281,9 +285,10 @@ func (e *FailStopError) Unwrap() error { return e.Err }
 // Hint says what a person can do.
 func (e *FailStopError) Hint() string {
 	if e.What == FailedStore {
-		return "reads still serve the fold as of the cursor; check the store's disk, then restart"
+		return "reads still serve the fold as of the cursor; check the store's disk, then restart; with the option KeepRetrying a fold waits for the store"
 	}
-	return "reads still serve the fold as of the cursor; the hook refuses the next batch, fix it, then restart"
+	return "reads still serve the fold as of the cursor; the hook refuses the next batch, fix it, then restart; " +
+		"a table's hook can skip a row with fold.Reject, and with the option KeepRetrying a fold waits for the hook"
 }
 
 // ShutdownError ends a loop whose last flush did not finish before the deadline.

@@ -76,12 +76,14 @@ type M struct {
 	pendingBytes   int
 	windowArmed    bool
 	windowOver     bool
+	draining       int // pending segments that do not wait for a window
 
 	receiving  bool // a Receive is out
 	openTries  int  // since something was last received
 	flush      Flush
 	stage      stage
 	failures   int
+	transient  int // how many of the failures do not count towards MaxFailures
 	retryArmed bool
 
 	ended     bool // no watch without a repair; set until the queue is flushed
@@ -174,6 +176,8 @@ func (m *M) Step(in Input, out []Effect) []Effect {
 		out = m.audited(in, out)
 	case TimerFired:
 		out = m.timer(in.Timer, out)
+	case Drain:
+		m.draining = len(m.pending)
 	case Shutdown:
 		out = m.shutdown(out)
 	case DeadlinePassed:
@@ -244,9 +248,9 @@ func moved(c kv.Cursor, rev uint64, s Segment) kv.Cursor {
 
 func (m *M) hooksDone(in HooksDone, out []Effect) []Effect {
 	if in.Err != nil {
-		return m.failed(in.Err, in.Fatal, out)
+		return m.failed(in.Err, in.Fatal, in.Transient, out)
 	}
-	m.failures = 0
+	m.failures, m.transient = 0, 0
 	if m.cfg.HasStore {
 		m.stage = stageStore
 		return append(out, ApplyStore{Flush: m.flush})
@@ -256,17 +260,20 @@ func (m *M) hooksDone(in HooksDone, out []Effect) []Effect {
 
 func (m *M) storeDone(in StoreDone, out []Effect) []Effect {
 	if in.Err != nil {
-		return m.failed(in.Err, in.Fatal, out)
+		return m.failed(in.Err, in.Fatal, in.Transient, out)
 	}
 	return m.flushDone(out)
 }
 
-func (m *M) failed(err error, fatal bool, out []Effect) []Effect {
+func (m *M) failed(err error, fatal, transient bool, out []Effect) []Effect {
 	m.failures++
+	if transient {
+		m.transient++
+	}
 	if fatal {
 		return m.stop(err, out)
 	}
-	if m.failures >= m.cfg.MaxFailures {
+	if m.failures-m.transient >= m.cfg.MaxFailures {
 		what := FailedHooks
 		if m.stage == stageStore {
 			what = FailedStore
@@ -281,7 +288,7 @@ func (m *M) flushDone(out []Effect) []Effect {
 	moved := m.committed != m.flush.Cursor
 	m.committed, m.stored = m.flush.Cursor, m.flush.Owed
 	m.bulked = m.bulked || m.flush.Bulk
-	m.failures = 0
+	m.failures, m.transient = 0, 0
 	m.stage = stageIdle
 	out = append(out, Committed{Flush: m.flush, Moved: moved})
 	m.flush = Flush{}
@@ -379,7 +386,7 @@ func (m *M) shouldFlush() bool {
 	if m.pendingUpdates >= updates || m.pendingBytes >= bytes || m.phase != PhaseWatching {
 		return true
 	}
-	return !m.cfg.Windowed || m.windowOver
+	return !m.cfg.Windowed || m.windowOver || m.draining > 0
 }
 
 // limits are the bounds of one flush now.
@@ -415,7 +422,7 @@ func (m *M) startFlush(out []Effect) []Effect {
 	m.pending = slices.Delete(m.pending, 0, n)
 	m.pendingUpdates -= f.Updates
 	m.pendingBytes -= f.Bytes
-	m.windowOver = false
+	m.windowOver, m.draining = false, max(m.draining-n, 0)
 	m.flush, m.stage, m.failures = f, stageHooks, 0
 	return append(out, RunHooks{Flush: f})
 }

@@ -46,3 +46,37 @@ func TestReopenBeginsAnewAfterAReceive(t *testing.T) {
 		t.Errorf("after a watch that delivered: armed %+v, want attempt 0", arm)
 	}
 }
+
+func TestTransientFailuresDoNotCount(t *testing.T) {
+	cfg := machine.Config{HasStore: true, MaxUpdates: 10, MaxBytes: 100, BulkUpdates: 10, BulkBytes: 100, MaxFailures: 2}
+	m, effects := machine.New(cfg, kv.CursorAt(5), kv.Owed{})
+	retry := machine.TimerFired{Timer: machine.TimerRetry}
+	flushOnce(t, m, effects, machine.Opened{Head: 6}, machine.Received{Segment: machine.Segment{ID: 1, Updates: 1, High: kv.Revision(6)}},
+		machine.HooksDone{Err: errBoom, Transient: true}, retry, machine.HooksDone{})
+	for range 5 {
+		flushOnce(t, m, nil, machine.StoreDone{Err: errBoom, Transient: true}, retry)
+	}
+	if _, ok := has[machine.ApplyStore](flushOnce(t, m, nil, machine.StoreDone{Err: errBoom}, retry)); !ok {
+		t.Fatal("no retry after the first failure that counts")
+	}
+	if _, ok := has[machine.Stop](flushOnce(t, m, nil, machine.StoreDone{Err: errBoom})); !ok {
+		t.Error("no stop after the second failure that counts")
+	}
+}
+
+func TestDrainSkipsTheWindowOnlyForWhatWasReceived(t *testing.T) {
+	cfg := machine.Config{Windowed: true, MaxUpdates: 3, MaxBytes: 100, QueueUpdates: 10, MaxFailures: 2}
+	m, effects := machine.New(cfg, kv.CursorAt(5), kv.Owed{})
+	received := func(rev uint64, n int) machine.Input {
+		return machine.Received{Segment: machine.Segment{ID: rev, Updates: n, High: kv.Revision(rev)}}
+	}
+	flushOnce(t, m, effects, machine.Opened{Head: 5}, received(8, 3), received(10, 2), received(12, 2), machine.Drain{})
+	for _, want := range []uint64{10, 12} {
+		if run, ok := has[machine.RunHooks](flushOnce(t, m, nil, machine.HooksDone{})); !ok || run.Flush.Cursor.Revision() != want {
+			t.Fatalf("flush %+v, want one up to revision %d", run, want)
+		}
+	}
+	if _, ok := has[machine.RunHooks](flushOnce(t, m, nil, machine.HooksDone{}, received(13, 1))); ok {
+		t.Error("a later update does not wait for its window")
+	}
+}

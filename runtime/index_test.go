@@ -591,6 +591,7 @@ func TestIndexesGoWithTheStore(t *testing.T) {
 // TestIndexReadAllocations: a lookup costs a view, an iterator, the key and the row.
 func TestIndexReadAllocations(t *testing.T) {
 	for i, budget := range []float64{16, 28} {
+		budget *= 1 + poolSlack // under the race detector pools drop items, and Pebble wraps its iterators in checks
 		b := backends[i]
 		t.Run(b.name, func(t *testing.T) {
 			log := newLog()

@@ -136,6 +136,8 @@ func (b *Builder) Start(ctx context.Context) (*Fold, error) {
 	b.started = true
 	f := &Fold{store: b.store, bucket: b.bucket.Name(), o: b.o}
 	f.sink = newTableSink(b.tables, b.store, b.o.Events)
+	f.sink.log = b.o.Logger.With("bucket", f.bucket)
+	f.sink.timers = newStuckTimers(b.o.StuckAfter, f.sink.log)
 	if err := b.prepare(ctx, f); err != nil {
 		return nil, fmt.Errorf("start fold of bucket %q: %w", b.bucket.Name(), err)
 	}
@@ -165,7 +167,7 @@ func (b *Builder) prepare(ctx context.Context, f *Fold) error {
 				return err
 			}
 		}
-		if err := t.load(ctx, b.store); err != nil {
+		if err := t.load(ctx, b.store, &f.sink.timers.worker); err != nil {
 			return err
 		}
 	}

@@ -52,10 +52,22 @@ type Hooks[K Key, V proto.Message] struct {
 	// Load is called once at Start, before anything is applied, with the rows that were on disk.
 	Load func(context.Context, iter.Seq2[Row[K, V], error]) error
 	// Apply is called for each batch that has events of the table, in revision order, before the batch is committed. An
-	// error or a panic has the same batch come again, after a while; after 16 in a row the fold stops. After a crash a
-	// batch may come again too: hooks are at-least-once. The slice is valid until it returns. ctx ends when the fold
-	// stops.
+	// error or a panic repeats the batch after a pause, and 16 in a row stop the fold unless Options.KeepRetrying is set.
+	// To refuse one row and go on with the rest, return Reject. After a crash a batch may be repeated too: hooks are
+	// at-least-once. The slice is valid until Apply returns. ctx ends when the fold stops.
 	Apply func(context.Context, []Event[K, V]) error
+}
+
+// eventBatch is a hookBatch without its types.
+type eventBatch interface {
+	// fill sets the batch to the parts' events and returns their number.
+	fill([]part) int
+	// apply calls the hook with all events.
+	apply(context.Context) error
+	// applyRange calls the hook with a copy of the events from lo up to hi, except those marked in skip.
+	applyRange(ctx context.Context, lo, hi int, skip []bool) error
+	// replacePut turns a put into OpDelete, or with 0 into an event that Old ignores.
+	replacePut(at int, op Op)
 }
 
 // hookBatch is the events of one call to Apply, and what came before each.
@@ -64,6 +76,40 @@ type hookBatch[K Key, V proto.Message] struct {
 	g      store.Getter
 	events []Event[K, V]
 	byKey  map[K][]int
+
+	hydrating bool
+}
+
+func (b *hookBatch[K, V]) fill(parts []part) int {
+	b.events, b.byKey = b.events[:0], nil
+	for _, p := range parts {
+		b.events = append(b.events, p.(*tablePart[K, V]).events...)
+	}
+	for i := range b.events {
+		e := &b.events[i]
+		e.old, e.at, e.Hydrating = b, i, b.hydrating
+	}
+	return len(b.events)
+}
+
+func (b *hookBatch[K, V]) apply(ctx context.Context) error { return b.t.callApply(ctx, b.events) }
+
+func (b *hookBatch[K, V]) applyRange(ctx context.Context, lo, hi int, skip []bool) error {
+	events := make([]Event[K, V], 0, hi-lo)
+	for i := lo; i < hi; i++ {
+		if !skip[i] {
+			events = append(events, b.events[i])
+		}
+	}
+	if len(events) == 0 {
+		return nil
+	}
+	return b.t.callApply(ctx, events)
+}
+
+func (b *hookBatch[K, V]) replacePut(at int, op Op) {
+	var none V
+	b.events[at].Op, b.events[at].New = op, none
 }
 
 func (b *hookBatch[K, V]) oldOf(at int) (V, bool, error) {

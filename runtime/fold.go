@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -40,6 +39,7 @@ type loopView struct {
 	state     State
 	committed kv.Cursor
 	failures  int
+	flushErr  error
 	head      uint64
 	pending   uint64
 	watchErr  error
@@ -60,6 +60,7 @@ func (f *Fold) begin(b kv.Bucket) {
 	user := events.Hydrated
 	events.Hydrated = func(c Cursor) {
 		f.sink.hydrated.Store(true)
+		f.stepped(f.loop) // Status is up to date when WaitHydrated returns
 		close(f.hydrated)
 		if user != nil {
 			user(c)
@@ -68,7 +69,8 @@ func (f *Fold) begin(b kv.Bucket) {
 	f.loop = newLoop(loopConfig{
 		watcher: b, reader: b, repair: f.o.Repair, scope: f.o.Scope, store: f.store, resume: resume, sink: f.sink, fits: f.sink.fits,
 		machine: f.o.Batch.machineConfig(true), window: f.o.Batch.Window, deadline: f.o.ShutdownTimeout,
-		onApplied: f.o.OnApplied, events: events, log: f.o.Logger.With("bucket", f.bucket), onStep: f.stepped,
+		onApplied: f.o.OnApplied, events: events, log: f.sink.log, onStep: f.stepped,
+		timers: f.sink.timers, keepRetrying: f.o.KeepRetrying,
 	})
 	go f.run()
 }
@@ -89,7 +91,9 @@ func (f *Fold) run() {
 		f.o.Logger.Error("fold: stopped", "bucket", f.bucket, "cursor", cursor.String(), "err", err)
 	}
 	if fn := f.o.Events.Stopped; fn != nil {
+		f.sink.timers.callback.start(StuckCallback)
 		fn(cursor, err)
+		f.sink.timers.callback.stop()
 	}
 	close(f.ended)
 }
@@ -99,7 +103,7 @@ func (f *Fold) stepped(l *loop) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	v := loopView{state: stateOf(l.m.Phase(), l.m.Hydrated(), l.lastErr), committed: l.m.Committed(), failures: l.m.Failures(), head: l.head, pending: l.more.Load(),
-		watchErr: l.lastErr, since: f.view.since, lastApply: f.view.lastApply, report: l.mending.report, audit: l.mending.auditReport}
+		watchErr: l.lastErr, flushErr: l.flushErr, since: f.view.since, lastApply: f.view.lastApply, report: l.mending.report, audit: l.mending.auditReport}
 	v.owed, v.unproven = l.m.Owed()
 	if v.state != f.view.state {
 		v.since = time.Now()
@@ -227,27 +231,4 @@ func (f *Fold) closeStore() error {
 		err = f.store.Close()
 	}
 	return err
-}
-
-// Export writes the fold as an artifact to dir, which must be absent or an empty folder, in a folder that is there: best
-// one on the store's file system, where Pebble's files are linked and not copied. Under that name it is whole, or not
-// there. It is exactly consistent with its manifest's cursor. Applies, a first Count and a Watch WithOld wait while the
-// store writes its files, and not while they are checked and hashed.
-func (f *Fold) Export(ctx context.Context, dir string) (artifact.Manifest, error) {
-	p, err := artifact.Begin(dir, artifact.ExportOptions{})
-	if err != nil {
-		return artifact.Manifest{}, err
-	}
-	err = f.checkpoint(ctx, p)
-	var m artifact.Manifest
-	if err == nil {
-		m, err = p.Finish(ctx)
-	}
-	return m, errors.Join(err, p.Abort())
-}
-
-func (f *Fold) checkpoint(ctx context.Context, p *artifact.Pending) error {
-	f.sink.commits.Lock()
-	defer f.sink.commits.Unlock()
-	return p.Checkpoint(ctx, f.store)
 }

@@ -2,11 +2,8 @@ package fold
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -62,6 +59,10 @@ type loopConfig struct {
 	events    Events
 	log       *slog.Logger
 	onStep    func(*loop) // after each step, on the loop's goroutine
+
+	onOpened     func(kv.LogInfo) // may be nil
+	timers       *stuckTimers
+	keepRetrying bool
 }
 
 // loop is the shell of machine.M: one goroutine with one inbox, which turns effects into calls on other goroutines and
@@ -80,19 +81,21 @@ type loop struct {
 	work   chan func() machine.Input
 	idle   chan struct{} // closed when the worker has ended
 
-	watch   *openWatch
-	segs    map[uint64]*segment
-	nextSeg uint64
-	free    segmentPool
-	log     incarnation
-	mending mending
-	applied progress
-	flush   flushWork
-	lastErr error     // why the watch was lost last
-	lostAt  time.Time // when the last watch ended, while there is none
-	stood   kv.Stood  // what the last watch told last
-	head    uint64
-	more    atomic.Uint64 // the log's last word on what is still to come
+	watch    *openWatch
+	segs     map[uint64]*segment
+	lastSeg  atomic.Uint64 // ID of the last segment received
+	flushed  progress      // ID of the last segment committed
+	flushErr error         // of the last attempt at a flush
+	free     segmentPool
+	log      incarnation
+	mending  mending
+	applied  progress
+	flush    flushWork
+	lastErr  error     // why the watch was lost last
+	lostAt   time.Time // when the last watch ended, while there is none
+	stood    kv.Stood  // what the last watch told last
+	head     uint64
+	more     atomic.Uint64 // the log's last word on what is still to come
 }
 
 // event is one entry of the inbox: the machine's input, and what only the shell sees of it.
@@ -108,16 +111,9 @@ type event struct {
 	audit  uint64          // which audit injected this; 0 is the repair
 }
 
-// flushWork is the flush in progress.
-type flushWork struct {
-	segs         []*segment
-	merged       []kv.Update
-	ops          []store.Op
-	owed         kv.Owed // in the store
-	hooks, store time.Duration
-}
-
 func newLoop(cfg loopConfig) *loop {
+	cfg.repair.Chunk = orDefault(cfg.repair.Chunk, cfg.machine.MaxUpdates)
+	cfg.sink = timedSink{cfg.sink, &cfg.timers.parser}
 	l := &loop{
 		cfg:   cfg,
 		inbox: make(chan event, 16),
@@ -141,6 +137,7 @@ func (l *loop) shutdown() { l.once.Do(func() { close(l.quit) }) }
 // run runs the loop until it stops. The cursor is the last committed one.
 func (l *loop) run() (kv.Cursor, error) {
 	defer close(l.done)
+	defer l.cancel()
 	known := l.cfg.known
 	if l.cfg.store != nil {
 		var err error
@@ -167,6 +164,9 @@ func (l *loop) steps() (kv.Cursor, error) {
 	l.m = m
 	quit := l.quit
 	var deadline <-chan time.Time
+	// Only a callback can hold up a step, so timing the step covers all of them.
+	step := &l.cfg.timers.callback
+	defer step.stop()
 	for {
 		for _, e := range effects {
 			if stop, ok := e.(machine.Stop); ok {
@@ -178,8 +178,10 @@ func (l *loop) steps() (kv.Cursor, error) {
 		}
 		l.stepped()
 		effects = effects[:0]
+		step.stop()
 		select {
 		case ev := <-l.inbox:
+			step.start(StuckCallback)
 			if in, ok := l.take(ev); ok {
 				effects = m.Step(in, effects)
 			}
@@ -234,6 +236,9 @@ func (l *loop) take(ev event) (_ machine.Input, ok bool) {
 		l.endAudit()
 		l.lastErr, l.lostAt = nil, time.Time{}
 		l.log.opened(ev.watch.w.Info())
+		if f := l.cfg.onOpened; f != nil {
+			f(ev.watch.w.Info())
+		}
 		l.mending.markers.Store(new(ev.watch.w.Info().Markers))
 		l.mending.evicts.Store(ev.watch.w.Info().Retention.EvictsCurrentValues)
 		if ev.watch.after.IsNone() {
@@ -267,17 +272,17 @@ func (l *loop) take(ev event) (_ machine.Input, ok bool) {
 	case machine.Audited:
 		return l.audited(in, ev), true
 	case machine.HooksDone:
-		l.flushFailed(in.Err)
+		l.attemptDone(in.Err)
 	case machine.StoreDone:
-		l.flushFailed(in.Err)
+		l.attemptDone(in.Err)
 	}
 	return ev.in, true
 }
 
 func (l *loop) register(s *segment) uint64 {
-	l.nextSeg++
-	l.segs[l.nextSeg] = s
-	return l.nextSeg
+	id := l.lastSeg.Add(1)
+	l.segs[id] = s
+	return id
 }
 
 func (l *loop) lost(what string, err error) {
@@ -289,16 +294,6 @@ func (l *loop) lost(what string, err error) {
 		f(err)
 	}
 	l.cfg.log.Warn("fold: "+what, "err", err)
-}
-
-func (l *loop) flushFailed(err error) {
-	if err == nil {
-		return
-	}
-	if f := l.cfg.events.FlushFailed; f != nil {
-		f(err, l.m.Failures()+1)
-	}
-	l.cfg.log.Warn("fold: flush failed", "failures", l.m.Failures()+1, "err", err)
 }
 
 // do carries out one effect.
@@ -388,107 +383,4 @@ func (l *loop) post(ev event) bool {
 	case <-l.ctx.Done():
 		return false
 	}
-}
-
-func (l *loop) worker() {
-	defer close(l.idle)
-	for job := range l.work {
-		l.post(event{in: job()})
-	}
-}
-
-func (l *loop) submit(job func() machine.Input) { l.work <- job }
-
-// startFlush gathers the flush's segments; a retry finds them gathered.
-func (l *loop) startFlush(f machine.Flush) {
-	if len(l.flush.segs) > 0 {
-		return
-	}
-	for _, id := range f.Segments {
-		l.flush.segs = append(l.flush.segs, l.segs[id])
-		delete(l.segs, id)
-	}
-}
-
-func (l *loop) runHooks() (in machine.Input) {
-	began := time.Now()
-	err := l.prepareInjected()
-	if err == nil {
-		err = l.cfg.sink.hooks(l.ctx, l.flush.segs)
-	}
-	l.flush.hooks += time.Since(began)
-	var halt *HaltError
-	return machine.HooksDone{Err: err, Fatal: errors.As(err, &halt) || errors.Is(err, errParsePanicked)}
-}
-
-func (l *loop) applyStore(f machine.Flush) machine.Input {
-	began := time.Now()
-	err := l.apply(f)
-	l.flush.store += time.Since(began)
-	return machine.StoreDone{Err: err, Fatal: errors.Is(err, store.ErrPoisoned) || errors.Is(err, store.ErrClosed) || errors.Is(err, errPanicked)}
-}
-
-var errPanicked = errors.New("panicked")
-
-func (l *loop) apply(f machine.Flush) (err error) {
-	b := store.Batch{Bulk: f.Bulk}
-	switch len(l.flush.segs) {
-	case 0: // a cursor alone
-	case 1:
-		b.Updates = l.flush.segs[0].updates
-	default:
-		l.flush.merged = l.flush.merged[:0]
-		for _, s := range l.flush.segs {
-			l.flush.merged = append(l.flush.merged, s.updates...)
-		}
-		b.Updates = l.flush.merged
-	}
-	ops := l.log.appendOps(l.flush.ops[:0], l.flush.segs)
-	if f.Owed != l.flush.owed {
-		ops = append(ops, store.Op{Key: store.MetaKey(store.MetaOwed), Value: f.Owed.AppendBytes(nil)})
-	}
-	defer func() { l.cfg.sink.applied(err) }()
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("store apply %w: %v\n%s", errPanicked, p, debug.Stack())
-		}
-	}()
-	if ops, err = l.cfg.sink.ops(l.flush.segs, ops); err != nil {
-		return err
-	}
-	l.flush.ops, b.Ops = ops, ops
-	if err := l.cfg.store.Apply(l.ctx, &b, f.Cursor); err != nil {
-		return fmt.Errorf("store apply: %w", err)
-	}
-	l.flush.owed = f.Owed
-	return nil
-}
-
-// flushCommitted reports a flush that is done, and frees what it held.
-func (l *loop) flushCommitted(c machine.Committed) {
-	w := &l.flush
-	l.cfg.sink.committed(w.segs, c.Flush.Cursor)
-	if l.cfg.store == nil {
-		l.log.sample(w.segs)
-	}
-	if f := l.cfg.onApplied; f != nil && c.Moved {
-		a := Applied{Cursor: c.Flush.Cursor, Durable: c.Flush.Cursor, Updates: c.Flush.Updates}
-		if l.cfg.store != nil {
-			a.Durable = l.cfg.store.Durable()
-		} else {
-			a.Log = l.log.get()
-		}
-		f(a)
-	}
-	if f := l.cfg.events.Flushed; f != nil && (c.Moved || c.Flush.Updates > 0) {
-		f(Flushed{Updates: c.Flush.Updates, Bytes: c.Flush.Bytes, Cursor: c.Flush.Cursor, Hooks: w.hooks, Store: w.store})
-	}
-	l.applied.set(c.Flush.Cursor.Revision())
-	for _, s := range w.segs {
-		s.injected.end(nil)
-		l.free.put(s)
-	}
-	clear(w.merged)
-	clear(w.ops)
-	*w = flushWork{segs: w.segs[:0], merged: w.merged[:0], ops: w.ops[:0], owed: w.owed}
 }

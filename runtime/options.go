@@ -20,14 +20,17 @@ const (
 	DefaultWindowMax = 100
 
 	DefaultShutdownTimeout = 10 * time.Second
-	// MaxFailures is how many times in a row one batch's hooks or store apply may fail before a fold stops.
+	DefaultStuckAfter      = 10 * time.Second
+	// MaxFailures is how many times in a row one batch's hooks or store apply may fail before a fold stops. Failures
+	// on a full disk do not count, nor do those that Options.KeepRetrying covers.
 	MaxFailures = 16
 )
 
 // BatchOptions say when received updates are committed together. The zero value is greedy: a batch is whatever
 // arrived while the last one was committed, so it is small when little comes and large when much does.
 type BatchOptions struct {
-	// Max and MaxBytes bound a batch; defaults 4096 updates and 4 MiB of keys and values.
+	// Max and MaxBytes bound a batch; defaults 4096 updates and 4 MiB of keys and values. Max is also the default of
+	// RepairOptions.Chunk.
 	Max      int
 	MaxBytes int
 	// BulkMax and BulkMaxBytes bound a batch while the fold hydrates from at least BulkMax revisions behind; defaults
@@ -107,12 +110,22 @@ type Options struct {
 	Logger *slog.Logger
 	// Events are called at what happens, for metrics and traces.
 	Events Events
+	// KeepRetrying retries a batch whose hooks or commit fail for as long as they do, instead of stopping the fold after
+	// MaxFailures. A full disk is retried that way without it. ON_REJECT_HALT and a store that is corrupt, poisoned,
+	// read-only or closed still stop the fold.
+	KeepRetrying bool
+	// StuckAfter is how long a hook, validator, callback or commit may run before a warning is logged and Status reports
+	// StateStuck; default 10 s. The call is not interrupted.
+	StuckAfter time.Duration
 }
 
 // Validate refuses what can't work.
 func (o Options) Validate() error {
 	if o.ShutdownTimeout < 0 {
 		return fmt.Errorf("option ShutdownTimeout is %v; it is at least 0, and 0 is the default", o.ShutdownTimeout)
+	}
+	if o.StuckAfter < 0 {
+		return fmt.Errorf("option StuckAfter is %v; it is at least 0, and 0 is the default", o.StuckAfter)
 	}
 	if err := o.Repair.Validate(); err != nil {
 		return fmt.Errorf("option Repair: %w", err)

@@ -21,9 +21,9 @@ type anyTable interface {
 	base() *tableBase
 	newPart() part
 	// load fills residents and runs Load hooks from the store as it is on disk.
-	load(context.Context, store.Store) error
-	// runHooks runs Apply on the parts' events.
-	runHooks(ctx context.Context, parts []part, hydrating bool) error
+	load(context.Context, store.Store, *stuckTimer) error
+	// batch returns the parts' events for Apply, or nil if there are none or the table has no such hook.
+	batch(parts []part, hydrating bool) eventBatch
 	// capture notes the rows before the batch for watchers that want them.
 	capture(segs []*segment, parts []part) error
 	// publish hands the parts' changes to residents and watchers, after they are committed.
@@ -40,6 +40,8 @@ type part interface {
 	places() []int32
 	// decoded is the value of the update at a place, in the order of places; nil when the table does not decode.
 	decoded(n int) proto.Message
+	// forgetRejected takes back the events of updates that were marked as rejected after take.
+	forgetRejected([]kv.Update)
 	reset()
 }
 
@@ -163,22 +165,28 @@ func (p *tablePart[K, V]) drop(i int, u *kv.Update) {
 	p.events = append(p.events, Event[K, V]{Op: OpDelete, Reason: u.Reason, Key: k, Rev: Rev[K]{key: k, seq: u.Version.Rank()}, Time: u.Time()})
 }
 
-func (t *tableState[K, V]) runHooks(ctx context.Context, parts []part, hydrating bool) error {
+func (p *tablePart[K, V]) forgetRejected(updates []kv.Update) {
+	at, events := p.at, p.events
+	p.at, p.events = at[:0], events[:0]
+	for n, i := range at {
+		if u := &updates[i]; u.Rejected {
+			p.drop(int(i), u)
+		} else {
+			p.at, p.events = append(p.at, i), append(p.events, events[n])
+		}
+	}
+	clear(events[len(p.events):])
+}
+
+func (t *tableState[K, V]) batch(parts []part, hydrating bool) eventBatch {
 	if t.hooks.Apply == nil {
 		return nil
 	}
-	b := &hookBatch[K, V]{t: t, g: t.store}
-	for _, p := range parts {
-		b.events = append(b.events, p.(*tablePart[K, V]).events...)
-	}
-	if len(b.events) == 0 {
+	b := &hookBatch[K, V]{t: t, g: t.store, hydrating: hydrating}
+	if b.fill(parts) == 0 {
 		return nil
 	}
-	for i := range b.events {
-		e := &b.events[i]
-		e.old, e.at, e.Hydrating = b, i, hydrating
-	}
-	return t.callApply(ctx, b.events)
+	return b
 }
 
 func (t *tableState[K, V]) callApply(ctx context.Context, events []Event[K, V]) (err error) {
@@ -223,7 +231,7 @@ func (t *tableState[K, V]) publishResidents(events []Event[K, V]) {
 
 func (t *tableState[K, V]) stop(err error) { t.feed.stop(err) }
 
-func (t *tableState[K, V]) load(ctx context.Context, s store.Store) error {
+func (t *tableState[K, V]) load(ctx context.Context, s store.Store, timer *stuckTimer) error {
 	t.store = s
 	defer t.ready.Store(true)
 	if t.residents == nil && t.hooks.Load == nil {
@@ -247,6 +255,9 @@ func (t *tableState[K, V]) load(ctx context.Context, s store.Store) error {
 		return nil
 	}
 	t.ready.Store(true) // the hook may read what is on disk
+	timer.start(StuckHook)
+	timer.setTable(t.c.name)
+	defer timer.stop()
 	return t.callLoad(ctx, view)
 }
 

@@ -3,6 +3,7 @@ package fold
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -23,6 +24,8 @@ type tableSink struct {
 	only     anyTable              // when there is one table
 	store    store.Store
 	events   Events
+	log      *slog.Logger
+	timers   *stuckTimers
 	hydrated atomic.Bool
 
 	commits  sync.Mutex // held from the ops of a batch until its outcome is known
@@ -115,7 +118,18 @@ func (k *tableSink) hooks(ctx context.Context, segs []*segment) error {
 		}
 	}
 	for i, t := range k.tables {
-		if err := t.runHooks(ctx, k.parts(segs, i), !k.hydrated.Load()); err != nil {
+		parts := k.parts(segs, i)
+		b := t.batch(parts, !k.hydrated.Load())
+		if b == nil {
+			continue
+		}
+		k.timers.worker.setTable(t.base().c.name)
+		err := b.apply(ctx)
+		if rejected := rejectionsIn(err); rejected != nil {
+			r := redelivery{table: t.base(), batch: b, log: k.log}
+			err = r.run(ctx, segs, parts, rejected)
+		}
+		if err != nil {
 			return err
 		}
 	}

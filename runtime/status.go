@@ -9,6 +9,7 @@ import (
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
+	"github.com/typedfold/fold/runtime/store"
 )
 
 // State is what a fold is doing.
@@ -25,6 +26,8 @@ const (
 	StateRepairing State = "repairing"
 	// StateWaiting: the server is away or the watch was lost; another try follows. Reads serve what is there.
 	StateWaiting State = "waiting"
+	// StateStuck: a call has run for longer than Options.StuckAfter; Status.Stuck says which. Reads serve what is there.
+	StateStuck State = "stuck"
 	// StateStopping: closing.
 	StateStopping State = "stopping"
 	// StateStopped: Err says why. Reads serve what is there until Close.
@@ -52,8 +55,11 @@ type Status struct {
 	RejectedKeys uint64 `json:"rejected_keys"`
 	// Unmatched counts updates of keys of no table by the key's first token; those of tokens past a cap are under "".
 	Unmatched map[string]uint64 `json:"unmatched,omitempty"`
-	// Failures is how many times in a row the current batch has failed.
-	Failures int `json:"failures"`
+	// Failures is how many times in a row the current batch has failed, FlushError the last reason.
+	Failures   int    `json:"failures"`
+	FlushError string `json:"flush_error,omitempty"`
+	// Stuck is the call that has run for longer than Options.StuckAfter, if there is one.
+	Stuck *Stuck `json:"stuck,omitempty"`
 	// Owed says why the fold can't be sure of what it holds, until an audit has found out: "identity", "markers",
 	// "listing", joined by "+". With Unproven no audit can, and only a restore from an artifact does.
 	Owed     string `json:"owed,omitempty"`
@@ -69,12 +75,12 @@ type Status struct {
 	// WatchError is why there is no watch, Error why the fold stopped.
 	WatchError string `json:"watch_error,omitempty"`
 	Error      string `json:"error,omitempty"`
-	// Hint is what a person can do about Error.
+	// Hint is advice for the operator on Error, or else on FlushError.
 	Hint  string      `json:"hint,omitempty"`
 	Store StoreStatus `json:"store"`
 }
 
-// StoreStatus is what Status says of the store.
+// StoreStatus is what Status says of the store. The sizes are 0 while a commit is stuck.
 type StoreStatus struct {
 	Backend     string `json:"backend"`
 	Format      string `json:"format"`
@@ -88,7 +94,11 @@ func (f *Fold) Status() Status {
 	f.mu.Lock()
 	v, stopErr := f.view, f.stopErr
 	f.mu.Unlock()
-	info, stats := f.store.Info(), f.store.Stats()
+	info, stuck := f.store.Info(), f.sink.timers.stuck()
+	var stats store.Stats
+	if stuck == nil || stuck.Part != StuckCommit { // Pebble's figures wait for a write of its manifest
+		stats = f.store.Stats()
+	}
 	s := Status{
 		Bucket: f.bucket, State: v.state, Since: v.since,
 		Applied: v.committed.Revision(), Durable: min(f.store.Durable().Revision(), v.committed.Revision()), Head: max(v.head, v.committed.Revision()),
@@ -109,6 +119,12 @@ func (f *Fold) Status() Status {
 	}
 	if v.watchErr != nil {
 		s.WatchError = v.watchErr.Error()
+	}
+	if v.flushErr != nil {
+		s.FlushError, s.Hint = v.flushErr.Error(), Hint(v.flushErr)
+	}
+	if s.Stuck = stuck; stuck != nil && v.state != StateStopping && v.state != StateStopped {
+		s.State, s.Since = StateStuck, s.Stuck.Since
 	}
 	if stopErr != nil {
 		s.Error, s.Hint = stopErr.Error(), Hint(stopErr)
@@ -154,6 +170,12 @@ func (s Status) progress() string {
 	}
 	if s.WatchError != "" {
 		line += ": " + s.WatchError
+	}
+	if s.Stuck != nil {
+		line += ": " + s.Stuck.String()
+	}
+	if s.FlushError != "" {
+		line += ": " + firstLine(s.FlushError)
 	}
 	return line
 }

@@ -21,7 +21,8 @@ type WatchConfig struct {
 	// Scope narrows what is followed; default the whole bucket.
 	Scope kv.Scope
 	// Store, when there is one, gets every raw update and the cursor, in one atomic commit a batch. Its own cursor is
-	// then the one to resume from, and Resume must be none. The caller closes it.
+	// then the one to resume from, and Resume must be none. The caller closes it. The bucket and Scope are recorded in
+	// it; a store that was filled under a scope which does not cover Scope is refused with a *ScopeError.
 	Store store.Store
 	// Reader, with a Store, lets a cursor that is no resume position any more be repaired as Repair says; a kv.Bucket is
 	// one. Without it the watch ends with ErrCursorExpired, ErrLogReplaced or ErrLogRewound.
@@ -40,6 +41,11 @@ type WatchConfig struct {
 	ShutdownTimeout time.Duration
 	Logger          *slog.Logger
 	Events          Events
+	// KeepRetrying and StuckAfter are as in Options.
+	KeepRetrying bool
+	StuckAfter   time.Duration
+	// Exporter, if set, exports Store while the watch runs.
+	Exporter *Exporter
 }
 
 // Validate refuses what can't work.
@@ -51,6 +57,10 @@ func (c WatchConfig) Validate() error {
 		return errors.New("watch applied: with a store, the store's cursor is what to resume from; leave Resume and Known out")
 	case c.Reader != nil && c.Store == nil:
 		return errors.New("watch applied: a repair compares the bucket with a store, and there is none")
+	case c.Exporter != nil && c.Store == nil:
+		return errors.New("watch applied: an Exporter needs a Store")
+	case c.StuckAfter < 0:
+		return fmt.Errorf("watch applied: StuckAfter is %v; it is at least 0", c.StuckAfter)
 	case c.ShutdownTimeout < 0:
 		return fmt.Errorf("watch applied: ShutdownTimeout is %v; it is at least 0", c.ShutdownTimeout)
 	}
@@ -64,8 +74,9 @@ func (c WatchConfig) Validate() error {
 // commits implies that apply has returned for every update at or below it. parse extracts what apply wants, and false
 // leaves an update out (the cursor covers it all the same); it runs beside apply, on other goroutines, one call at a time.
 // apply gets each batch in revision order, in a slice that is its own until it returns; an error or a panic has the same
-// batch come again after a while, and after 16 in a row the watch stops with a *FailStopError. A panic of parse stops it at
-// once. After a crash a batch may come again.
+// batch come again after a while, and after 16 in a row the watch stops with a *FailStopError.
+// KeepRetrying and a full disk lift that limit. A panic of parse stops the watch at once.
+// After a crash a batch may come again.
 //
 // A lost watch is opened again from where it was. An expired, replaced or rewound log is repaired where WatchConfig.Reader
 // and Repair allow it, and otherwise ends with an error that matches ErrCursorExpired, ErrLogReplaced or ErrLogRewound,
@@ -84,22 +95,42 @@ func WatchApplied[T any](ctx context.Context, c WatchConfig, parse func(*kv.Upda
 		log = slog.Default()
 	}
 	resume := c.Resume
+	labels := &storeLabels{store: c.Store}
 	if c.Store != nil {
 		resume = c.Store.Cursor()
+		if err := labels.load(c.Watcher, c.Scope); err != nil {
+			return resume, fmt.Errorf("watch applied: %w", err)
+		}
 	}
 	l := newLoop(loopConfig{
-		watcher: c.Watcher, scope: c.Scope, store: c.Store, resume: resume, known: c.Known, sink: &applySink[T]{parse: parse, apply: apply},
-		reader: c.Reader, repair: c.Repair,
+		watcher: c.Watcher, scope: c.Scope, store: c.Store, resume: resume, known: c.Known,
+		sink: &applySink[T]{storeLabels: labels, parse: parse, apply: apply}, onOpened: labels.opened,
+		reader: c.Reader, repair: c.Repair, timers: newStuckTimers(c.StuckAfter, log), keepRetrying: c.KeepRetrying,
 		machine: c.Batch.machineConfig(c.Store != nil), window: c.Batch.Window,
 		deadline: cmp.Or(c.ShutdownTimeout, DefaultShutdownTimeout), onApplied: c.OnApplied, events: c.Events, log: log,
 	})
+	if e := c.Exporter; e != nil {
+		if err := e.attach(l, labels); err != nil {
+			return resume, err
+		}
+		defer e.detach()
+	}
 	stop := context.AfterFunc(ctx, l.shutdown)
 	defer stop()
-	return l.run()
+	cursor, err := l.run()
+	if err == nil && c.Store != nil && !cursor.IsNone() {
+		labels.commits.Lock()
+		defer labels.commits.Unlock()
+		if err := labels.write(context.WithoutCancel(ctx)); err != nil {
+			log.Warn("fold: bucket and scope not recorded in the store; the next run tries again", "err", err)
+		}
+	}
+	return cursor, err
 }
 
 // applySink feeds a caller's parse and apply.
 type applySink[T any] struct {
+	*storeLabels
 	parse func(*kv.Update) (T, bool)
 	apply func(context.Context, []T) error
 	batch []T
@@ -157,6 +188,4 @@ func (k *applySink[T]) hooks(ctx context.Context, segs []*segment) (err error) {
 	return nil
 }
 
-func (k *applySink[T]) ops(_ []*segment, ops []store.Op) ([]store.Op, error) { return ops, nil }
-func (k *applySink[T]) applied(error)                                        {}
-func (k *applySink[T]) committed([]*segment, kv.Cursor)                      { clear(k.batch) }
+func (k *applySink[T]) committed([]*segment, kv.Cursor) { clear(k.batch) }

@@ -1,0 +1,120 @@
+package fold_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	ft "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1/foldtestv1fold"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/artifact"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+func TestExportCommitsWhatWasReceived(t *testing.T) {
+	for name, c := range map[string]struct {
+		hook error
+		want uint64
+	}{"open window": {nil, 1}, "failing hook": {errHook, 0}} {
+		inBubble(t, name, func(t *testing.T, log *kvtest.Log, s *faultStore) {
+			o := withRecorder(&recorder{apply: func(context.Context, int, []ft.RouteEvent) error { return c.hook }})
+			o.fold.Batch.Window = time.Hour
+			tb := start(t, log, s, o)
+			tb.hydrated(t)
+			setRoute(t, log, route("t", "a", "1"))
+			synctest.Wait()
+			if m, err := tb.f.Export(bounded(t), filepath.Join(t.TempDir(), "a")); err != nil || m.Cursor.Revision() != c.want {
+				t.Errorf("exported at %v, %v", m.Cursor, err)
+			}
+		})
+	}
+}
+
+// The restore goes through the hooks of the other node in batches of its Max, and they can reject rows.
+func TestExportOfWatchAppliedRestoresAFold(t *testing.T) {
+	inBubble(t, "logstore", func(t *testing.T, log *kvtest.Log, s *faultStore) {
+		log.SetLimits(kvtest.Limits{Evicts: true})
+		dir, exports := t.TempDir(), t.TempDir()
+		setRoute(t, log, route("t", "0", "old"))
+		tb := start(t, log, openStore(t, backends[0], dir), startOptions{})
+		tb.caughtUp(t, log)
+		tb.close(t)
+
+		var e fold.Exporter
+		if _, err := e.Export(bounded(t), exports); !errors.Is(err, fold.ErrNotStarted) {
+			t.Errorf("before the start: %v", err)
+		}
+		c := fold.WatchConfig{Watcher: struct{ kv.Watcher }{log}, Store: s, Exporter: &e, Batch: fold.BatchOptions{Window: time.Hour}}
+		a := apply(c, nil)
+		for i, node := range []string{"bad", "n", "n", "n", "n"} {
+			setRoute(t, log, route("t", fmt.Sprint(i), node))
+		}
+		synctest.Wait()
+		if _, err := apply(c, nil).stop(); err == nil {
+			t.Error("two watches share an Exporter")
+		}
+		if m, err := e.Export(bounded(t), filepath.Join(exports, "1")); err != nil || m.Cursor.Revision() != 6 {
+			t.Errorf("exported at %v, %v", m.Cursor, err)
+		}
+		if _, err := a.stop(); err != nil {
+			t.Error(err)
+		}
+		if _, err := e.Export(bounded(t), t.TempDir()); !errors.Is(err, fold.ErrStopped) {
+			t.Errorf("after the end: %v", err)
+		}
+
+		log.EvictTo(6)
+		o := withRecorder(&recorder{apply: func(ctx context.Context, call int, events []ft.RouteEvent) error {
+			if len(events) > 2 {
+				t.Errorf("a batch of %d events", len(events))
+			}
+			return rejectBad(ctx, call, events)
+		}})
+		o.fold.Batch.Max = 2
+		o.fold.Repair.Source = &artifact.LocalSource{Dir: exports, Scratch: t.TempDir(), Artifact: artifact.Options{Kinds: []store.Kind{s.Kind()}}}
+		tb = start(t, log, openStore(t, backends[0], dir), o)
+		tb.caughtUp(t, log)
+		wantRoute(t, tb, "t", "0", "old")
+		wantRoute(t, tb, "t", "1", "n")
+	})
+}
+
+// A store without a recorded scope gets one even if no update arrives. From then on it can narrow, but not widen.
+func TestWatchAppliedRecordsItsScope(t *testing.T) {
+	inBubble(t, "logstore", func(t *testing.T, log *kvtest.Log, s *faultStore) {
+		log.Set("a.b.c", "1")
+		run := func(prefix string) error {
+			scope, err := kv.Prefixes(prefix)
+			if err != nil {
+				return err
+			}
+			a := apply(fold.WatchConfig{Watcher: log, Store: s, Scope: scope}, nil)
+			synctest.Wait()
+			_, err = a.stop()
+			return err
+		}
+		unlabel := &store.Batch{Ops: []store.Op{{Key: store.MetaKey(store.MetaScope), Delete: true}, {Key: store.MetaKey(store.MetaBucket), Delete: true}}}
+		if err := errors.Join(run("a."), s.Apply(t.Context(), unlabel, s.Cursor())); err != nil {
+			t.Fatal(err)
+		}
+		for _, prefix := range []string{"a.", "a.b."} {
+			if err := run(prefix); err != nil {
+				t.Fatal(err)
+			}
+			m, err := artifact.Export(t.Context(), s, filepath.Join(t.TempDir(), "a"), artifact.ExportOptions{})
+			if err != nil || m.Bucket != "test" || m.Scope.String() != prefix {
+				t.Errorf("exported %+v, %v", m, err)
+			}
+		}
+		var wider *fold.ScopeError
+		if err := run("a."); !errors.As(err, &wider) {
+			t.Errorf("a wider scope: %v", err)
+		}
+	})
+}

@@ -1,0 +1,210 @@
+package fold_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	foldtestv1 "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1"
+	ft "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1/foldtestv1fold"
+	indexedv1 "github.com/typedfold/fold/internal/foldtest/gen/indexed/v1"
+	ix "github.com/typedfold/fold/internal/foldtest/gen/indexed/v1/indexedv1fold"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+)
+
+// rejectBad rejects the first route to node "bad".
+func rejectBad(_ context.Context, _ int, events []ft.RouteEvent) error {
+	for _, e := range events {
+		if e.New.GetNodeId() == "bad" {
+			return fmt.Errorf("wrapped: %w", fold.Reject(e, errHook))
+		}
+	}
+	return nil
+}
+
+func withRecorder(r *recorder) startOptions {
+	return startOptions{routes: []fold.TableOption{ft.WithRouteHooks(r), fold.Resident()}}
+}
+
+func TestHookRejectionKeepsTheOldRow(t *testing.T) {
+	eachBackend(t, func(t *testing.T, b backend) {
+		dir, log := t.TempDir(), newHistoryLog(10)
+		for _, w := range [][2]string{{"a", "1"}, {"a", "bad"}, {"a", "2"}, {"b", "bad"}, {"a", "bad"}, {"c", "3"}} {
+			setRoute(t, log, route("t", w[0], w[1]))
+		}
+		log.Set(routeKey("t", "c").String(), "\xff")
+		r := &recorder{apply: rejectBad}
+		check := func(tb *tables) {
+			t.Helper()
+			wantRoute(t, tb, "t", "a", "2")
+			wantRoute(t, tb, "t", "b", "")
+			if v, _ := tb.routes.Peek(routeKey("t", "a")); v.GetNodeId() != "2" {
+				t.Errorf("Peek returns %v", v)
+			}
+			all := collect(t, tb.routes.Rejected(t.Context()))
+			if len(all) != 3 || all[0].Error() != `table Route: key "route.t.a": revision 5: HOOK: hook says no` || all[2].Code != fold.ValueDecode {
+				t.Errorf("rejections %v", all)
+			}
+		}
+		tb := start(t, resumeFromStart{log}, openStore(t, b, dir), withRecorder(r))
+		tb.caughtUp(t, log)
+		if got := r.take(); got != "put a 1<-, put a 2<1, put c 3<-" {
+			t.Errorf("the hook accepted %q", got)
+		}
+		check(tb)
+		tb.close(t)
+
+		tb = start(t, log, openStore(t, b, dir), withRecorder(r))
+		check(tb)
+		if !slices.Equal(r.loaded, []string{"a", "c"}) {
+			t.Errorf("loaded %v", r.loaded)
+		}
+		setRoute(t, log, route("t", "b", "4"))
+		tb.caughtUp(t, log)
+		wantRoute(t, tb, "t", "b", "4")
+		if n := tb.f.Status().RejectedKeys; n != 2 {
+			t.Errorf("%d rejected keys after a good value", n)
+		}
+	})
+}
+
+// Rows, indexes, the count, a feed and the hook's own state agree, while the hook rejects rows and sometimes fails.
+func TestHookRejectionDropsTheRowEverywhere(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		log, rnd := newHistoryLog(64), rand.New(rand.NewPCG(1, 2))
+		want, hooked, fed := map[ix.TaggedKey]string{}, map[ix.TaggedKey]string{}, map[ix.TaggedKey]string{}
+		record := func(m map[ix.TaggedKey]string, e ix.TaggedEvent) {
+			if m[e.Key] = e.New.GetKind(); e.Op != fold.OpPut {
+				delete(m, e.Key)
+			}
+		}
+		calls := 0
+		hook := ix.TaggedHookFuncs{Apply: func(_ context.Context, events []ix.TaggedEvent) (err error) {
+			if calls++; calls%5 == 0 {
+				return errDevice
+			}
+			for _, e := range events {
+				if e.New.GetKind() == "bad" {
+					err = errors.Join(err, fold.Reject(e, errHook), fold.Reject(e, nil))
+				} else {
+					record(hooked, e)
+				}
+			}
+			clear(events)
+			return err
+		}}
+		o := fold.Options{Batch: fold.BatchOptions{Window: time.Second}}
+		tb, err := startIndexed(t.Context(), log, openStore(t, backends[0], dir), o, ix.WithTaggedHooks(hook))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = tb.f.Close() }()
+		go func() {
+			for e, err := range tb.tagged.Table.Watch(t.Context(), nil) {
+				if err == nil {
+					record(fed, e)
+				}
+			}
+		}()
+		for range 10 {
+			for range 100 {
+				synctest.Wait() // a segment for each write
+				k, kind := ix.TaggedKey{ID: rnd.Uint32N(30)}, []string{"a", "b", "bad", "garbage"}[rnd.IntN(4)]
+				if want[k] = kind; len(kind) > 1 {
+					delete(want, k)
+				}
+				if kind == "garbage" {
+					log.Set(k.String(), "\xff")
+				} else {
+					set(t, log, k.String(), &indexedv1.Tagged{Id: k.ID, Kind: kind, Tags: []string{"x"}})
+				}
+			}
+			tb.caughtUp(t, log)
+			synctest.Wait()
+			all, rows := fold.NewPrefix[ix.TaggedKey]([]byte("tagged."), nil), map[ix.TaggedKey]string{}
+			for _, row := range collect(t, tb.tagged.List(t.Context(), all)) {
+				rows[row.Key] = row.Value.Kind
+			}
+			n, err := tb.tagged.Count(t.Context(), all)
+			if err = errors.Join(err, tb.check(t.Context())); err != nil || int(n) != len(want) || !maps.Equal(rows, want) || !maps.Equal(hooked, want) || !maps.Equal(fed, want) {
+				t.Fatalf("%v, count %d\nwant %v\nrows %v\nhook %v\nfeed %v", err, n, want, rows, hooked, fed)
+			}
+		}
+	})
+}
+
+func TestManyHookRejectionsInTwoTables(t *testing.T) {
+	const n = 2000
+	log, delivered := newLog(), 0
+	for i := range uint32(n) {
+		set(t, log, ft.DroppedKey{ID: i}.String(), &foldtestv1.Dropped{Id: i, Text: "x"})
+		setRoute(t, log, route("t", fmt.Sprint(i), []string{"good", "bad"}[i%2]))
+	}
+	r := &recorder{apply: func(ctx context.Context, call int, events []ft.RouteEvent) error {
+		delivered += len(events)
+		return rejectBad(ctx, call, events)
+	}}
+	o := withRecorder(r)
+	o.drop = []fold.TableOption{ft.WithDroppedHooks(ft.DroppedHookFuncs{Apply: func(_ context.Context, events []ft.DroppedEvent) error {
+		return fold.Reject(events[0], errHook) // also the deletes that replace the puts
+	}})}
+	tb := start(t, resumeFromStart{log}, openStore(t, backends[0], t.TempDir()), o)
+	tb.caughtUp(t, log)
+	if s := tb.f.Status(); s.RejectedKeys != n+n/2 || s.Rejections != n+n/2 || len(r.seen) != n/2 || delivered > 64*n {
+		t.Errorf("%d events accepted of %d delivered, status %+v", len(r.seen), delivered, s)
+	}
+}
+
+func TestHookRejectionHalts(t *testing.T) {
+	log := newLog()
+	set(t, log, ft.HaltedKey{ID: "a"}.String(), &foldtestv1.Halted{Id: []byte("a")})
+	b := fold.NewBuilder(log, openStore(t, backends[0], t.TempDir()), fold.Options{Logger: quiet, KeepRetrying: true})
+	_, err := ft.RegisterHalted(b, ft.WithHaltedHooks(ft.HaltedHookFuncs{Apply: func(_ context.Context, events []ft.HaltedEvent) error {
+		return fold.Reject(events[0], errHook)
+	}}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	f, err := b.Start(bounded(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = f.Close() }()
+	var halt *fold.HaltError
+	if err := f.WaitHydrated(bounded(t)); !errors.As(err, &halt) || halt.Rejection.Code != fold.Hook || !f.Cursor().IsNone() {
+		t.Errorf("at %v: %v", f.Cursor(), err)
+	}
+}
+
+func TestWhatIsNoRejectionFailsTheBatch(t *testing.T) {
+	var first error
+	for name, fail := range map[string]func(ft.RouteEvent) error{
+		"joined with an error": func(e ft.RouteEvent) error { return errors.Join(fold.Reject(e, nil), errHook) },
+		"made-up event":        func(e ft.RouteEvent) error { return fold.Reject(ft.RouteEvent{Op: e.Op, Key: e.Key}, errHook) },
+		"event of an earlier call": func(e ft.RouteEvent) error {
+			if first == nil {
+				first = fold.Reject(e, errHook)
+			}
+			return first
+		},
+	} {
+		inBubble(t, name, func(t *testing.T, log *kvtest.Log, s *faultStore) {
+			setRoute(t, log, route("t", "a", "1"))
+			setRoute(t, log, route("t", "b", "1"))
+			r := &recorder{apply: func(_ context.Context, _ int, events []ft.RouteEvent) error { return fail(events[0]) }}
+			tb := start(t, resumeFromStart{log}, s, withRecorder(r))
+			<-tb.f.Done()
+			if !errors.Is(tb.f.Err(), errHook) || !tb.f.Cursor().IsNone() {
+				t.Errorf("at %v: %v", tb.f.Cursor(), tb.f.Err())
+			}
+		})
+	}
+}

@@ -1,0 +1,95 @@
+package fold
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// storeLabels records bucket and scope in the store of a WatchApplied: no node restores from an artifact without them.
+// They go with the next commit, since a watcher may only name its bucket once a watch is open.
+type storeLabels struct {
+	store  store.Store
+	scope  string
+	bucket atomic.Pointer[string]
+
+	commits      sync.Mutex // held during a commit or a checkpoint; guards the rest
+	stored, next struct{ bucket, scope string }
+}
+
+// load reads the store's labels. It returns a *ScopeError if the store lacks a part of scope.
+func (s *storeLabels) load(w kv.Watcher, scope kv.Scope) error {
+	bucket, err := store.Meta(s.store, store.MetaBucket)
+	if err != nil {
+		return err
+	}
+	text, err := store.Meta(s.store, store.MetaScope)
+	if err != nil {
+		return err
+	}
+	s.scope, s.stored.bucket, s.stored.scope = scope.String(), string(bucket), string(text)
+	name := string(bucket)
+	if named, ok := w.(interface{ Name() string }); ok && name == "" {
+		name = named.Name()
+	}
+	s.bucket.Store(&name)
+	if text == nil {
+		return nil
+	}
+	has, err := kv.ParseScope(s.stored.scope)
+	if err != nil {
+		return fmt.Errorf("%w: %w", store.ErrCorrupt, err)
+	}
+	if !has.Covers(scope) {
+		return &ScopeError{Path: s.store.Info().Path, Stored: s.stored.scope, Want: s.scope}
+	}
+	return nil
+}
+
+func (s *storeLabels) opened(info kv.LogInfo) {
+	if info.Bucket != "" {
+		s.bucket.Store(&info.Bucket)
+	}
+}
+
+// appendMissing appends the labels that differ from the store's. The caller holds commits.
+func (s *storeLabels) appendMissing(ops []store.Op) []store.Op {
+	s.next.bucket, s.next.scope = *s.bucket.Load(), s.scope
+	if s.next.bucket != s.stored.bucket {
+		ops = append(ops, store.Op{Key: store.MetaKey(store.MetaBucket), Value: []byte(s.next.bucket)})
+	}
+	if s.next.scope != s.stored.scope {
+		ops = append(ops, store.Op{Key: store.MetaKey(store.MetaScope), Value: []byte(s.next.scope)})
+	}
+	return ops
+}
+
+// ops locks commits until applied.
+func (s *storeLabels) ops(_ []*segment, ops []store.Op) ([]store.Op, error) {
+	s.commits.Lock()
+	return s.appendMissing(ops), nil
+}
+
+func (s *storeLabels) applied(err error) {
+	if err == nil {
+		s.stored = s.next
+	}
+	s.commits.Unlock()
+}
+
+// write commits the labels if no batch has. The caller holds commits.
+func (s *storeLabels) write(ctx context.Context) error {
+	b := store.Batch{Ops: s.appendMissing(nil)}
+	if len(b.Ops) == 0 {
+		return nil
+	}
+	if err := s.store.Apply(ctx, &b, s.store.Cursor()); err != nil {
+		return fmt.Errorf("record bucket and scope: %w", err)
+	}
+	s.stored = s.next
+	return nil
+}

@@ -1,0 +1,61 @@
+package fold
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+)
+
+// NotReadyReason is why a fold is not ready.
+type NotReadyReason string
+
+// The reasons, in the order in which Ready checks them.
+const (
+	// NotReadyStopped means that the fold has stopped or is closing.
+	NotReadyStopped NotReadyReason = "stopped"
+	// NotReadyStuck means that a call has run for longer than Options.StuckAfter.
+	NotReadyStuck NotReadyReason = "stuck"
+	// NotReadyFailing means that the hooks or the commit of the current batch have failed and are being retried.
+	NotReadyFailing NotReadyReason = "failing"
+	// NotReadyNotHydrated means that the fold has not caught up since Start.
+	NotReadyNotHydrated NotReadyReason = "not hydrated"
+	// NotReadyWatchDown means that the server is unreachable, or that a repair runs.
+	NotReadyWatchDown NotReadyReason = "watch down"
+)
+
+// NotReadyError is the error of Status.Ready.
+type NotReadyError struct {
+	Reason NotReadyReason
+	// Detail is one line for the operator.
+	Detail string
+}
+
+func (e *NotReadyError) Error() string {
+	return fmt.Sprintf("fold not ready: %s: %s", e.Reason, e.Detail)
+}
+
+// Ready returns nil if the fold is hydrated and is applying the bucket's changes, and otherwise a *NotReadyError. A fold
+// that is not ready still serves reads, which may be stale. Ready does not judge lag: compare Applied with Head for that.
+func (s Status) Ready() error {
+	var reason NotReadyReason
+	switch {
+	case s.State == StateStopped || s.State == StateStopping:
+		return &NotReadyError{Reason: NotReadyStopped, Detail: firstLine(cmp.Or(s.Error, s.progress()))}
+	case s.Stuck != nil:
+		reason = NotReadyStuck
+	case s.Failures > 0:
+		reason = NotReadyFailing
+	case !s.Hydrated || s.State == StateHydrating:
+		reason = NotReadyNotHydrated
+	case s.State != StateLive:
+		reason = NotReadyWatchDown
+	default:
+		return nil
+	}
+	return &NotReadyError{Reason: reason, Detail: firstLine(s.progress())}
+}
+
+func firstLine(s string) string {
+	line, _, _ := strings.Cut(s, "\n")
+	return line
+}

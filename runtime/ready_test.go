@@ -1,0 +1,165 @@
+package fold_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	ft "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1/foldtestv1fold"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+var errDevice = errors.New("device does not answer")
+
+// inBubble runs a subtest on virtual time, with an empty log and store.
+func inBubble(t *testing.T, name string, f func(*testing.T, *kvtest.Log, *faultStore)) {
+	t.Run(name, func(t *testing.T) {
+		dir := t.TempDir()
+		synctest.Test(t, func(t *testing.T) {
+			s := &faultStore{Store: openStore(t, backends[0], dir)}
+			t.Cleanup(func() { _ = s.Close() })
+			f(t, newLog(), s)
+		})
+	})
+}
+
+// wantReadiness checks Ready after d of virtual time. The reason "" means ready.
+func wantReadiness(t *testing.T, f *fold.Fold, d time.Duration, reason fold.NotReadyReason, detail string) {
+	t.Helper()
+	time.Sleep(d)
+	synctest.Wait()
+	got := &fold.NotReadyError{}
+	err := f.Status().Ready()
+	if err != nil && !errors.As(err, &got) || got.Reason != reason || !strings.Contains(got.Detail, detail) {
+		t.Errorf("Ready returns %v, want %q with %q", err, reason, detail)
+	}
+}
+
+func TestFailuresThatPass(t *testing.T) {
+	for name, c := range map[string]struct {
+		err               error
+		hook, keep, stops bool
+	}{
+		"full disk":       {err: store.ErrDiskFull},
+		"ENOSPC":          {err: syscall.ENOSPC},
+		"store":           {err: errDevice, keep: true},
+		"hook":            {err: errHook, hook: true, keep: true},
+		"hook by default": {err: errHook, hook: true, stops: true},
+		"corrupt":         {err: store.ErrCorrupt, keep: true, stops: true},
+		"poisoned":        {err: fmt.Errorf("%w: %w", store.ErrPoisoned, store.ErrDiskFull), keep: true, stops: true},
+	} {
+		inBubble(t, name, func(t *testing.T, log *kvtest.Log, s *faultStore) {
+			var broken atomic.Bool
+			fail := func(hook bool) error {
+				if broken.Load() && hook == c.hook {
+					return c.err
+				}
+				return nil
+			}
+			s.apply = func(int, *store.Batch, kv.Cursor) error { return fail(false) }
+			o := withRecorder(&recorder{apply: func(context.Context, int, []ft.RouteEvent) error { return fail(true) }})
+			o.fold.KeepRetrying = c.keep
+			tb := start(t, log, s, o)
+			wantReadiness(t, tb.f, 0, "", "")
+			broken.Store(true)
+			setRoute(t, log, route("t", "a", "1"))
+			if c.stops {
+				wantReadiness(t, tb.f, time.Hour, fold.NotReadyStopped, c.err.Error())
+				return
+			}
+			wantReadiness(t, tb.f, time.Hour, fold.NotReadyFailing, c.err.Error())
+			log.LoseWatches()
+			setRoute(t, log, route("t", "b", "2"))
+			broken.Store(false)
+			wantReadiness(t, tb.f, 10*time.Second, "", "")
+			wantRoute(t, tb, "t", "a", "1")
+			wantRoute(t, tb, "t", "b", "2")
+			if text := tb.f.Status().FlushError; text != "" {
+				t.Errorf("FlushError is still %q", text)
+			}
+		})
+	}
+}
+
+// stuckWarnings counts the warnings about one part in a log.
+type stuckWarnings struct {
+	part fold.StuckPart
+	n    atomic.Int32
+}
+
+func (w *stuckWarnings) Write(line []byte) (int, error) {
+	if strings.Contains(string(line), `WARN msg="fold: stuck"`) && strings.Contains(string(line), "part="+string(w.part)) {
+		w.n.Add(1)
+	}
+	return len(line), nil
+}
+
+func TestStuckCallsAreReported(t *testing.T) {
+	for part, detail := range map[fold.StuckPart]string{fold.StuckHook: "hook of table Route", fold.StuckCommit: "commit running", fold.StuckCallback: "callback running"} {
+		inBubble(t, string(part), func(t *testing.T, log *kvtest.Log, s *faultStore) {
+			var slow atomic.Bool
+			hang := func(p fold.StuckPart) error {
+				if p == part && slow.Swap(false) {
+					time.Sleep(90 * time.Second)
+				}
+				return nil
+			}
+			warnings := &stuckWarnings{part: part}
+			s.apply = func(int, *store.Batch, kv.Cursor) error { return hang(fold.StuckCommit) }
+			o := withRecorder(&recorder{apply: func(context.Context, int, []ft.RouteEvent) error { return hang(fold.StuckHook) }})
+			o.fold = fold.Options{OnApplied: func(fold.Applied) { _ = hang(fold.StuckCallback) }, Logger: slog.New(slog.NewTextHandler(warnings, nil))}
+			tb := start(t, log, s, o)
+			wantReadiness(t, tb.f, time.Hour, "", "")
+			slow.Store(true)
+			setRoute(t, log, route("t", "a", "1"))
+			wantReadiness(t, tb.f, fold.DefaultStuckAfter-1, "", "")
+			wantReadiness(t, tb.f, 1, fold.NotReadyStuck, detail)
+			if state := tb.f.Status().State; state != fold.StateStuck {
+				t.Errorf("state %s", state)
+			}
+			wantReadiness(t, tb.f, time.Hour, "", "")
+			if n := warnings.n.Load(); n != 2 {
+				t.Errorf("%d warnings, want one at the limit and one a minute later", n)
+			}
+		})
+	}
+	inBubble(t, "parse", func(t *testing.T, log *kvtest.Log, _ *faultStore) {
+		log.Set("a", "1")
+		warnings := &stuckWarnings{part: fold.StuckParse}
+		c := fold.WatchConfig{Watcher: log, StuckAfter: time.Second, Logger: slog.New(slog.NewTextHandler(warnings, nil))}
+		parse := func(*kv.Update) (int, bool) { time.Sleep(2 * time.Second); return 0, false }
+		if _, err := fold.WatchApplied(bounded(t), c, parse, func(context.Context, []int) error { return nil }); err != nil || warnings.n.Load() != 1 {
+			t.Errorf("%d warnings, %v", warnings.n.Load(), err)
+		}
+	})
+}
+
+func TestReadinessFollowsTheWatch(t *testing.T) {
+	inBubble(t, "logstore", func(t *testing.T, log *kvtest.Log, s *faultStore) {
+		setRoute(t, log, route("t", "a", "1"))
+		away := kvtest.Fault{At: kvtest.PointOpen, Times: 1000, Err: errDevice}
+		log.Inject(away)
+		tb := start(t, log, s, startOptions{fold: fold.Options{Events: fold.Events{Hydrated: func(fold.Cursor) { time.Sleep(time.Second) }}}})
+		wantReadiness(t, tb.f, time.Minute, fold.NotReadyNotHydrated, errDevice.Error())
+		log.ClearFaults()
+		tb.hydrated(t)
+		wantReadiness(t, tb.f, 0, "", "")
+		log.Inject(away)
+		log.LoseWatches()
+		wantReadiness(t, tb.f, time.Minute, fold.NotReadyWatchDown, errDevice.Error())
+		log.ClearFaults()
+		wantReadiness(t, tb.f, time.Minute, "", "")
+		tb.close(t)
+		wantReadiness(t, tb.f, 0, fold.NotReadyStopped, "")
+	})
+}

@@ -265,3 +265,21 @@ func TestTheNATSToolOnTheSameBucket(t *testing.T) {
 	}
 	nats.Await(watch, "DELETE ring > origin.cdn.o4")
 }
+
+func TestReadinessFollowsNATS(t *testing.T) {
+	srv := natstest.New(t)
+	_, addr := startServe(t, "--server", srv.URL())
+	answers := func(want int) func() bool {
+		return func() bool {
+			code, _ := exampletest.Fetch(t, "http://"+addr+"/readyz", "")
+			return code == want
+		}
+	}
+	exampletest.Eventually(t, "ready", answers(200))
+	srv.Stop()
+	exampletest.Eventually(t, "not ready without NATS", answers(503))
+	if err := srv.Restart(); err != nil {
+		t.Fatal(err)
+	}
+	exampletest.Eventually(t, "ready again", answers(200))
+}

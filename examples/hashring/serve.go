@@ -68,7 +68,7 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) (err er
 			return err
 		}
 	}
-	return serveHTTP(ctx, *listen, n.rings.Handler(), func(addr string) { explain(stdout, addr, session.URL) })
+	return serveHTTP(ctx, *listen, n.handler(), func(addr string) { explain(stdout, addr, session.URL) })
 }
 
 // node is a running fold with its table and its hooks.
@@ -85,7 +85,7 @@ func startNode(ctx context.Context, bucket fold.Bucket, dir string, log *slog.Lo
 		return nil, err
 	}
 	n := &node{rings: ring.NewRings()}
-	b := fold.NewBuilder(bucket, store, fold.Options{Logger: log, ShutdownTimeout: grace})
+	b := fold.NewBuilder(bucket, store, fold.Options{Logger: log, ShutdownTimeout: grace, KeepRetrying: true})
 	if n.origins, err = ringv1fold.RegisterOrigin(b, ringv1fold.WithOriginHooks(n.rings)); err == nil {
 		n.fold, err = b.Start(ctx)
 	}
@@ -93,6 +93,20 @@ func startNode(ctx context.Context, bucket fold.Bucket, dir string, log *slog.Lo
 		return nil, errors.Join(err, store.Close()) // a fold that started owns the store; one that didn't leaves it here
 	}
 	return n, nil
+}
+
+// handler serves the rings, and /readyz.
+func (n *node) handler() http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("/", n.rings.Handler())
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
+		if err := n.fold.Status().Ready(); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		fmt.Fprintln(w, "ready")
+	})
+	return mux
 }
 
 // serveHTTP serves until ctx ends, then lets requests end.

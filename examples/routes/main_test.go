@@ -188,7 +188,7 @@ func TestServeOnAServerOfItsOwn(t *testing.T) {
 	if code, body := exampletest.Fetch(t, "http://"+second.front+"/", "www.example.com"); code != http.StatusServiceUnavailable {
 		t.Errorf("from disk, while NATS is away: %d %q", code, body)
 	}
-	if code, body := exampletest.Fetch(t, "http://"+second.admin+"/readyz", ""); code != http.StatusOK {
+	if code, body := exampletest.Fetch(t, "http://"+second.admin+"/readyz?stale=ok", ""); code != http.StatusOK {
 		t.Errorf("readyz, while NATS is away: %d %q", code, body)
 	}
 	second.end(t)

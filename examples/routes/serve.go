@@ -114,7 +114,7 @@ func (c serveConfig) startRouter(ctx context.Context, session *quickstart.Sessio
 	if err != nil {
 		return nil, nil, errors.Join(err, cleanUp())
 	}
-	r, err := router.Start(ctx, bucket, store, fold.Options{Logger: log, ShutdownTimeout: c.grace})
+	r, err := router.Start(ctx, bucket, store, fold.Options{Logger: log, ShutdownTimeout: c.grace, KeepRetrying: true})
 	if err != nil {
 		return nil, nil, errors.Join(err, store.Close(), cleanUp())
 	}

@@ -2,6 +2,7 @@ package router
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -12,9 +13,9 @@ import (
 func (r *Router) Health() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { writeText(w, http.StatusOK, "live") })
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
-		if ok, why := r.ready(); !ok {
-			writeText(w, http.StatusServiceUnavailable, why)
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, req *http.Request) {
+		if err := r.ready(req.URL.Query().Get("stale") == "ok"); err != nil {
+			writeText(w, http.StatusServiceUnavailable, err.Error())
 			return
 		}
 		writeText(w, http.StatusOK, "ready")
@@ -46,19 +47,16 @@ func (r *Router) node(w http.ResponseWriter, req *http.Request) {
 	writeText(w, http.StatusOK, strings.Join(lines, "\n"))
 }
 
-// ready: old routes are better than none, so a node with a fold on disk serves while NATS is away, and after its fold
-// has stopped; /statusz says how old they are.
-func (r *Router) ready() (ok bool, why string) {
-	switch {
-	case r.draining.Load():
-		return false, "shutting down"
-	case r.local:
-		return true, ""
+// ready returns why the router should get no traffic, or nil. With staleOK it is enough to have routes, however old.
+func (r *Router) ready(staleOK bool) error {
+	if r.draining.Load() {
+		return errors.New("shutting down")
 	}
-	if s := r.fold.Status(); !s.Hydrated {
-		return false, "no routes yet: the fold is " + string(s.State)
+	s := r.fold.Status()
+	if staleOK && (r.local || s.Hydrated) {
+		return nil
 	}
-	return true, ""
+	return s.Ready()
 }
 
 func writeText(w http.ResponseWriter, code int, text string) {

@@ -266,7 +266,10 @@ func TestServesItsDiskWhileNATSIsAway(t *testing.T) {
 	if code, body := get(r, "www.example.com", "/"); code != 200 {
 		t.Errorf("without NATS: %d %q", code, body)
 	}
-	if code, body := get(r.Health(), "admin", "/readyz"); code != 200 {
+	if code, body := get(r.Health(), "admin", "/readyz"); code != 503 {
+		t.Errorf("readyz without NATS: %d %q", code, body)
+	}
+	if code, body := get(r.Health(), "admin", "/readyz?stale=ok"); code != 200 {
 		t.Errorf("readyz without NATS, with a fold on disk: %d %q", code, body)
 	}
 	if err := srv.Restart(); err != nil {
@@ -302,7 +305,7 @@ func TestHealth(t *testing.T) {
 	if code, body := get(h, "admin", "/livez"); code != 200 {
 		t.Errorf("livez: %d %q", code, body)
 	}
-	if code, body := get(h, "admin", "/readyz"); code != 503 || !strings.HasPrefix(body, "no routes yet: the fold is") {
+	if code, body := get(h, "admin", "/readyz?stale=ok"); code != 503 || !strings.Contains(body, "not hydrated") {
 		t.Errorf("readyz with neither disk nor NATS: %d %q", code, body)
 	}
 	if err := srv.Restart(); err != nil {

@@ -69,13 +69,13 @@ func (w *walker) answers() (all []answer) {
 	segment := func(id, rev uint64) machine.Segment {
 		return machine.Segment{ID: id, Updates: 1, High: kv.Revision(rev), Owes: kv.Owes(id) & kv.OwesMarkers, Evicted: rev == 3}
 	}
-	add(-1, machine.RetentionRead{Evicted: true}, machine.RetentionRead{Owes: kv.OwesListing, Head: 2}, machine.RetentionRead{Whole: true})
+	add(-1, machine.Drain{}, machine.RetentionRead{Evicted: true}, machine.RetentionRead{Owes: kv.OwesListing, Head: 2}, machine.RetentionRead{Whole: true})
 	add(outOpen, machine.Opened{Head: 1}, machine.Opened{Head: 3, Backlog: 3, Owes: kv.OwesIdentity})
 	add(outOpen, machine.OpenFailed{End: machine.EndTransient, Err: errBoom}, machine.OpenFailed{End: machine.EndExpired, Err: errBoom})
 	add(outReceive, machine.Received{Segment: segment(1, 1)}, machine.Received{Segment: segment(2, 3)}, machine.Received{Segment: machine.Segment{Frontier: 2}})
 	add(outReceive, machine.WatchEnded{End: machine.EndTransient, Err: errBoom}, machine.WatchEnded{End: machine.EndLogChanged, Err: errBoom})
 	add(outHooks, machine.HooksDone{}, machine.HooksDone{Err: errBoom})
-	add(outStore, machine.StoreDone{}, machine.StoreDone{Err: errBoom})
+	add(outStore, machine.StoreDone{}, machine.StoreDone{Err: errBoom}, machine.StoreDone{Err: errBoom, Transient: true})
 	add(outRepair, machine.Injected{Segment: segment(3, 1)}, machine.RepairFailed{Err: errBoom}, machine.Repaired{Err: errBoom})
 	add(outRepair, machine.Repaired{NewLog: true, Relist: true}, machine.Repaired{Cursor: kv.CursorAt(3), Owed: kv.Owed{Why: kv.OwesMarkers, At: 1}})
 	add(outAudit, machine.Audited{Before: 2}, machine.Audited{Unproven: true}, machine.Audited{Contradiction: errBoom}, machine.Audited{Err: errBoom})
@@ -155,7 +155,7 @@ func TestEqualStatesGoOnAlike(t *testing.T) {
 
 // TestStateHasAllFields: a new field goes into AppendState, or is dead where it is left out.
 func TestStateHasAllFields(t *testing.T) {
-	if n := reflect.TypeFor[machine.M]().NumField(); n != 40 {
+	if n := reflect.TypeFor[machine.M]().NumField(); n != 42 {
 		t.Errorf("the machine has %d fields; see to AppendState, and count again", n)
 	}
 }

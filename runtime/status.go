@@ -96,7 +96,7 @@ func (f *Fold) Status() Status {
 	f.mu.Unlock()
 	info, stuck := f.store.Info(), f.sink.timers.stuck()
 	var stats store.Stats
-	if stuck == nil || stuck.Part != StuckCommit { // Pebble's figures wait for a write of its manifest
+	if stuck == nil || stuck.Part != StuckCommit { // a store's Stats may wait for the write that hangs
 		stats = f.store.Stats()
 	}
 	s := Status{

@@ -213,6 +213,8 @@ type apWorld struct {
 	// asks: a writer opens a session with a token, by asking what stands.
 	asks      bool
 	asksToken uint8
+	// oldServer: the log can't check the epoch.
+	oldServer bool
 	witnesses []apSaw
 	forge     apForge
 }
@@ -230,6 +232,8 @@ type apForge struct {
 	settlesUnled, unknownIsNothing, leadsOn   bool
 	// renewsControl: a renewal is written over the control entry.
 	renewsControl bool
+	// trustsServer: the leader assumes that the log checks the epoch.
+	trustsServer bool
 }
 
 type apVerb uint8
@@ -374,6 +378,10 @@ var (
 		name: "append/strays", window: 2, takes: 1, strays: 1, batches: []apBatch{{}, {matches: true}},
 		witnesses: []apSaw{apSawStray, apSawResent, apSawEpochOnly},
 	}
+	apOldServer = apWorld{
+		name: "append/old server", oldServer: true, window: 2, takes: 2, batches: []apBatch{{}, {matches: true, match: 1}},
+		witnesses: []apSaw{apSawResent, apSawFoundStored, apSawLedBetween},
+	}
 	apPurged = apWorld{
 		name: "append/purges", window: 1, takes: 2, purges: 1, batches: []apBatch{{}}, fences: []uint8{1},
 		witnesses: []apSaw{apSawRemoved, apSawFoundStored, apSawLedBetween},
@@ -400,7 +408,7 @@ func appendModels() (all []modelcheck.Case) {
 		name: "append/three in flight", deep: true, window: 3, takes: 1, batches: []apBatch{{}, {matches: true, match: 1}, {token: 1}}, fences: []uint8{1},
 		witnesses: []apSaw{apSawEpochOnly, apSawResent, apSawFoundStored, apSawProofLost},
 	}
-	for _, w := range []apWorld{apFrames, apFencings, apSessions, apOrder, apStrays, apPurged, apBetween, wide, rivals, three} {
+	for _, w := range []apWorld{apFrames, apFencings, apSessions, apOrder, apStrays, apOldServer, apPurged, apBetween, wide, rivals, three} {
 		all = append(all, modelcheck.CaseOf(w.model(), modelcheck.Options{MaxStates: 20_000_000}))
 		all[len(all)-1].Deep = w.deep
 	}

@@ -81,6 +81,7 @@ func appendMutations() (all []modelcheck.Mutation) {
 	add(apFrames, "an opening frame does not check the last sequence", apEpochs, apForge{noOpeningLast: true})
 	add(apFencings, "a renewal is written over the control entry", apEpochs, apForge{renewsControl: true})
 	// Steps of the leader.
+	add(apOldServer, "frames are pipelined on a log that does not check the epoch", apEpochs, apForge{trustsServer: true})
 	add(apFencings, "a fence is answered before it is acknowledged", apBoundary, apForge{fenceAtOnce: true})
 	add(apFencings, "a refusal is answered without a proof", apFenceTrue, apForge{refusalAtOnce: true})
 	add(apSessions, "what stands is answered without a proof", apStandsOK, apForge{standsAtOnce: true})

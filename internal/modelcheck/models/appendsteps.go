@@ -105,7 +105,7 @@ func (w *apWorld) deliver(s *apState, i uint8) bool {
 		if chain && !check {
 			s.saw |= apSawEpochOnly
 		}
-		chain, check = chain || w.forge.noChain, check || w.forge.noEpoch
+		chain, check = chain || w.forge.noChain, check || w.forge.noEpoch || w.oldServer
 	}
 	if m.reply = apRefused; chain && check {
 		m.reply = apStored
@@ -310,6 +310,14 @@ func (s *apState) over(n uint8) {
 	}
 }
 
+// inFlight is how many frames may be unacknowledged.
+func (w *apWorld) inFlight() int {
+	if protocol.MayPipeline(protocol.LogAbilities{ChecksEpoch: !w.oldServer || w.forge.trustsServer, AtomicTakeover: true}) {
+		return int(w.window)
+	}
+	return 1
+}
+
 // flush sends what the window has room for.
 func (w *apWorld) flush(s *apState, n uint8) {
 	m := &s.nodes[n]
@@ -318,7 +326,7 @@ func (w *apWorld) flush(s *apState, n uint8) {
 		if l.reply != apUnsent {
 			continue
 		}
-		if m.phase != apLeads || m.troubled || i >= int(w.window) {
+		if m.phase != apLeads || m.troubled || i >= w.inFlight() {
 			return
 		}
 		if !s.send(apMessage{kind: l.kind, node: n, last: m.last, check: m.control, epoch: m.epoch, at: l.at, of: l.of}) {

@@ -29,17 +29,18 @@ var lower = map[string][]string{
 	"gen/go/nova/v1/*":        {"gen/go/nova/v1"},
 	"internal/nova":           {},
 	"internal/nova/frame":     {"internal/nova"},
-	"internal/nova/jslog":     {"internal/nova", "internal/nova/frame", "internal/pullbudget", "runtime/protocol"},
-	"internal/nova/reader":    {"internal/nova", "internal/nova/frame", "internal/nova/jslog", "internal/pullbudget", "runtime/protocol"},
-	"internal/nova/sequencer": {"internal/nova", "internal/nova/frame", "internal/nova/jslog", "internal/pullbudget", "runtime/protocol"},
-	"internal/nova/node": {
-		"internal/nova/sequencer", "internal/nova/reader", "internal/nova/jslog", "internal/nova/frame", "internal/nova", "internal/pullbudget", "runtime/protocol",
-	},
-	"client": {"gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nova"},
-	"server": {
-		"gen/go/nova/v1", "gen/go/nova/v1/novav1connect",
-		"internal/nova/node", "internal/nova/sequencer", "internal/nova/reader", "internal/nova/jslog", "internal/nova/frame", "internal/nova", "internal/pullbudget", "runtime/protocol",
-	},
+	"internal/nova/textin":    {"internal/nova"},
+	"internal/nova/jslog":     streamLog,
+	"internal/nova/reader":    streamLog,
+	"internal/nova/sequencer": streamLog,
+	"internal/nova/node":      append([]string{"internal/nova/sequencer", "internal/nova/reader"}, streamLog...),
+	"client":                  {"gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nova"},
+	"server": append([]string{
+		"gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/natsdial",
+		"internal/nova/node", "internal/nova/sequencer", "internal/nova/reader", "internal/nova/textin",
+	}, streamLog...),
+	"internal/natsdial":          {},
+	"internal/natsperm":          {},
 	"internal/machine":           {"runtime/kv", "runtime/protocol"},
 	"internal/pullbudget":        {},
 	"internal/wire":              {},
@@ -48,7 +49,7 @@ var lower = map[string][]string{
 	"runtime/kv":                 {"runtime/protocol"},
 	"runtime/kv/kvtest":          {"runtime/kv", "runtime/protocol"},
 	"runtime/schema":             {"runtime/keyenc", "gen/go/fold/v1"},
-	"runtime/natskv":             {"internal/pullbudget", "runtime/kv", "runtime/protocol"},
+	"runtime/natskv":             {"internal/natsdial", "internal/natsperm", "internal/pullbudget", "runtime/kv", "runtime/protocol"},
 	"runtime/lease":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store/storetest":    {"runtime/store", "runtime/kv", "runtime/protocol"},
@@ -69,6 +70,9 @@ var lower = map[string][]string{
 	validateTest + "/gen/validatetest/v1/*": append([]string{"runtime", validateTest + "/gen/validatetest/v1"}, belowRuntime...),
 	"runtime/*":                             append([]string{"runtime"}, belowRuntime...), // foldvalidate, foldprom, foldotel, foldhttp: hooks on the runtime
 }
+
+// streamLog is jslog and what it depends on.
+var streamLog = []string{"internal/nova/jslog", "internal/nova/frame", "internal/nova", "internal/natsperm", "internal/pullbudget", "runtime/protocol"}
 
 var belowRuntime = []string{
 	"gen/go/fold/v1", "internal/machine", "internal/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",

@@ -21,7 +21,7 @@ func (l *Log) Begun(ctx context.Context) (bool, error) {
 	if l.begun.Load() {
 		return true, nil
 	}
-	now, err := l.newborn(ctx)
+	now, err := l.config(ctx)
 	if err != nil {
 		return false, fmt.Errorf("state of %s: %w", l.addr, err)
 	}
@@ -31,23 +31,11 @@ func (l *Log) Begun(ctx context.Context) (bool, error) {
 	return now.DenyDelete, nil
 }
 
-// newborn is the stream's configuration; ErrNotFound when the stream was made anew.
-func (l *Log) newborn(ctx context.Context) (jetstream.StreamConfig, error) {
-	now, err := asked(ctx, func(ctx context.Context) (*jetstream.StreamInfo, error) { return l.stream.Info(ctx) })
-	if err != nil {
-		return jetstream.StreamConfig{}, translate(err)
-	}
-	if now.Config.Metadata[metaCreation] != l.creation {
-		return jetstream.StreamConfig{}, fmt.Errorf("%w: it was deleted, and made anew", ErrNotFound)
-	}
-	return now.Config, nil
-}
-
 // Begin begins a log whose creation was cut off: it writes the first frame, if the log is empty, and notes it. A log that has
 // begun is left as it is; the answer to Begun may have been older than that, so JetStream is asked to take it back first,
 // which it refuses.
 func (l *Log) Begin(ctx context.Context) error {
-	config, err := l.newborn(ctx)
+	config, err := l.config(ctx)
 	if err != nil {
 		return fmt.Errorf("begin %s: %w", l.addr, err)
 	}
@@ -75,8 +63,10 @@ func (l *Log) begin(ctx context.Context, config jetstream.StreamConfig) error {
 }
 
 func (l *Log) update(ctx context.Context, config jetstream.StreamConfig) error {
-	_, err := asked(ctx, func(ctx context.Context) (jetstream.Stream, error) { return l.js.UpdateStream(ctx, config) })
-	return translate(err)
+	return l.ask(ctx, "STREAM.UPDATE."+l.name, func(ctx context.Context) error {
+		_, err := l.js.UpdateStream(ctx, config)
+		return err
+	})
 }
 
 // first writes the frame that a new log begins with. Only an empty log takes it, whose sequence has never moved.
@@ -84,11 +74,12 @@ func (l *Log) first(ctx context.Context, config jetstream.StreamConfig) error {
 	m := &nats.Msg{Subject: l.record, Data: frame.Append(nil, &frame.Frame{}), Header: nats.Header{
 		hdrStream: {l.name}, hdrLast: {strconv.FormatUint(max(config.FirstSeq, 1)-1, 10)},
 	}}
-	reply, err := asked(ctx, func(ctx context.Context) (*nats.Msg, error) { return l.nc.RequestMsgWithContext(ctx, m) })
-	if err == nil {
-		_, err = parseAck(reply)
-	}
-	if err != nil && !errors.Is(err, ErrRefused) {
+	err := l.retry(ctx, func() error {
+		_, err := l.publish(ctx, m)
+		return err
+	})
+	// A refusal means that the frame is there already, unless a limit caused it.
+	if err != nil && (!errors.Is(err, ErrRefused) || errors.As(err, new(*SetupError))) {
 		return fmt.Errorf("first frame of %s: %w", l.addr, err)
 	}
 	return nil

@@ -1,6 +1,7 @@
 package jslog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nuid"
 
+	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/nova"
 )
 
@@ -88,14 +90,19 @@ var (
 // sequences stay below 2^53, as some readers of JSON need.
 const maxFirstSeq = 1 << 52
 
+// Create is Client.Create on a client that sends each request once.
+func Create(ctx context.Context, nc *nats.Conn, js jetstream.JetStream, a nova.Addr, c Config) (*Log, error) {
+	return NewClient(nc, js, 0).Create(ctx, a, c)
+}
+
 // Create makes a stream and its first frame, which says that the next number is 0, and notes that it has begun. When it fails
 // without ErrMayExist, it has made none.
-func Create(ctx context.Context, nc *nats.Conn, js jetstream.JetStream, a nova.Addr, c Config) (*Log, error) {
-	if err := errors.Join(a.Validate(), c.Validate()); err != nil {
+func (c *Client) Create(ctx context.Context, a nova.Addr, want Config) (*Log, error) {
+	if err := errors.Join(a.Validate(), want.Validate()); err != nil {
 		return nil, fmt.Errorf("create %s: %w", a, err)
 	}
 	storage := jetstream.FileStorage
-	if c.Memory {
+	if want.Memory {
 		storage = jetstream.MemoryStorage
 	}
 	subject := subjectOf(a)
@@ -105,7 +112,7 @@ func Create(ctx context.Context, nc *nats.Conn, js jetstream.JetStream, a nova.A
 		Subjects:           []string{subject + ".r", subject + ".c.*"},
 		Retention:          jetstream.LimitsPolicy,
 		Storage:            storage,
-		Replicas:           max(c.Replicas, 1),
+		Replicas:           max(want.Replicas, 1),
 		MaxMsgs:            -1,
 		MaxBytes:           -1,
 		MaxMsgsPerSubject:  -1,
@@ -113,23 +120,25 @@ func Create(ctx context.Context, nc *nats.Conn, js jetstream.JetStream, a nova.A
 		AllowRollup:        true,
 		AllowMsgTTL:        true,
 		AllowAtomicPublish: true,
-		Metadata:           c.metadata(),
+		Metadata:           want.metadata(),
 		FirstSeq:           rand.Uint64N(maxFirstSeq) + 1,
 	}
 	var s jetstream.Stream
-	err := insist(ctx, func(ctx context.Context) (err error) {
-		s, err = js.CreateStream(ctx, config)
-		return err
+	err := insist(ctx, c.retryFor, func(ctx context.Context) error {
+		return c.once(ctx, func(ctx context.Context) (err error) {
+			s, err = c.js.CreateStream(ctx, config)
+			return err
+		}, c.prefix+"STREAM.CREATE."+config.Name)
 	})
 	if err != nil {
-		return nil, fmt.Errorf("create %s: %w", a, translate(err))
+		return nil, fmt.Errorf("create %s: %w", a, err)
 	}
-	l, err := newLog(nc, js, s, a)
+	l, err := c.newLog(s, a)
 	if err != nil {
 		return nil, err
 	}
 	config = s.CachedInfo().Config
-	if err := insist(ctx, func(ctx context.Context) error { return l.begin(ctx, config) }); err != nil {
+	if err := insist(ctx, 0, func(ctx context.Context) error { return l.begin(ctx, config) }); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrMayExist, err)
 	}
 	return l, nil
@@ -140,15 +149,12 @@ const createFor = 5 * time.Second
 
 // insist does what may be done again, also when the cluster is busy for a moment: the same configuration a second time is no
 // other stream, and its metadata make it unlike any other; the first frame is stored once. So an attempt that has got through
-// without an answer is found by the next.
-func insist(ctx context.Context, f func(context.Context) error) error {
-	within, cancel := context.WithTimeout(ctx, createFor)
-	defer cancel()
+// without an answer is found by the next. An election is waited out for retryFor, if that is longer than createFor.
+func insist(ctx context.Context, retryFor time.Duration, f func(context.Context) error) error {
+	began := time.Now()
 	unanswered := false
 	for wait := 20 * time.Millisecond; ; wait = min(2*wait, 500*time.Millisecond) {
-		asking, done := context.WithTimeout(ctx, requestTimeout)
-		err := f(asking)
-		done()
+		err := f(ctx)
 		if err == nil {
 			return nil
 		}
@@ -158,21 +164,15 @@ func insist(ctx context.Context, f func(context.Context) error) error {
 		if !busy(err) {
 			return err
 		}
-		t := time.NewTimer(wait/2 + rand.N(wait/2))
-		select {
-		case <-t.C:
-		case <-within.Done():
-			t.Stop()
+		limit := createFor
+		if Temporary(err) {
+			limit = max(limit, retryFor)
+		}
+		if time.Since(began)+wait > limit || sleep(ctx, wait/2+rand.N(wait/2)) != nil {
 			return fmt.Errorf("%w: %w", ErrBusy, err)
 		}
 	}
 }
-
-// Codes of the servers' errors: no servers to place a stream on, and a server that leads no more.
-const (
-	codeNoPeers   jetstream.ErrorCode = 10005
-	codeNotLeader jetstream.ErrorCode = 10009
-)
 
 // busy reports whether a cluster may do a moment later what it has just refused, or not answered.
 func busy(err error) bool {
@@ -185,7 +185,7 @@ func busy(err error) bool {
 
 // answered reports whether an attempt that failed did nothing for certain: a server says why, or it has reached none.
 func answered(err error) bool {
-	return errors.As(err, new(*jetstream.APIError)) || errors.Is(err, nats.ErrNoResponders) || errors.Is(err, nats.ErrPermissionViolation)
+	return errors.As(err, new(*jetstream.APIError)) || errors.Is(err, nats.ErrNoResponders) || errors.Is(err, nats.ErrReconnectBufExceeded) || PublishDenied(err)
 }
 
 func (c Config) metadata() map[string]string {
@@ -226,11 +226,33 @@ func retentionOf(m map[string]string) (r Retention, err error) {
 }
 
 // Delete removes the stream and all its records.
-func Delete(ctx context.Context, js jetstream.JetStream, a nova.Addr) error {
-	if err := js.DeleteStream(ctx, StreamName(a)); err != nil {
-		return fmt.Errorf("delete %s: %w", a, translate(err))
+func (c *Client) Delete(ctx context.Context, a nova.Addr) error {
+	var unanswered error
+	var creation string // empty if the stream can't be described, which must not prevent its removal
+	_ = c.once(ctx, func(ctx context.Context) error {
+		s, err := c.js.Stream(ctx, StreamName(a))
+		if err == nil {
+			creation = s.CachedInfo().Config.Metadata[metaCreation]
+		}
+		return err
+	}, c.prefix+"STREAM.INFO."+StreamName(a))
+	err := c.retry(ctx, func() error {
+		if unanswered != nil && creation != "" { // spare a stream that was created since that attempt
+			if s, err := c.lookUp(ctx, StreamName(a)); err != nil || s.CachedInfo().Config.Metadata[metaCreation] != creation {
+				return err
+			}
+		}
+		err := c.once(ctx, func(ctx context.Context) error { return c.js.DeleteStream(ctx, StreamName(a)) }, c.prefix+"STREAM.DELETE."+StreamName(a))
+		if err != nil && !answered(err) {
+			unanswered = err
+		}
+		return err
+	})
+	if err == nil || unanswered != nil && errors.Is(err, ErrNotFound) {
+		return nil
 	}
-	return nil
+	// An attempt without an answer may have deleted the stream, whatever later ones report.
+	return fmt.Errorf("delete %s: %w", a, cmp.Or(unanswered, err))
 }
 
 // Description is what JetStream knows of a stream.
@@ -245,14 +267,17 @@ type Description struct {
 }
 
 // List are the streams of a namespace, or of all for "".
-func List(ctx context.Context, js jetstream.JetStream, namespace string) ([]Description, error) {
+func (c *Client) List(ctx context.Context, namespace string) ([]Description, error) {
 	subject := subjectPrefix + ">"
 	if namespace != "" {
 		subject = subjectPrefix + namespace + ".>"
 	}
-	lister := js.ListStreams(ctx, jetstream.WithStreamListSubject(subject))
+	infos, err := c.list(ctx, subject)
+	if err != nil {
+		return nil, fmt.Errorf("list streams: %w", err)
+	}
 	var all []Description
-	for info := range lister.Info() {
+	for _, info := range infos {
 		d, ok, err := describe(info)
 		if err != nil {
 			return nil, err
@@ -261,19 +286,40 @@ func List(ctx context.Context, js jetstream.JetStream, namespace string) ([]Desc
 			all = append(all, d)
 		}
 	}
-	if err := lister.Err(); err != nil {
-		return nil, fmt.Errorf("list streams: %w", err)
-	}
 	return all, nil
+}
+
+// listTimeout bounds one attempt to list streams. A cluster waits 4 s for streams without a leader before it answers.
+const listTimeout = 5 * time.Second
+
+func (c *Client) list(ctx context.Context, subject string) (infos []*jetstream.StreamInfo, err error) {
+	err = c.retry(ctx, func() error {
+		watched, stop := natsperm.Watch(ctx, c.nc, c.prefix+"STREAM.LIST", c.replies)
+		defer stop()
+		silent := time.AfterFunc(listTimeout, stop)
+		defer silent.Stop()
+		lister := c.js.ListStreams(watched, jetstream.WithStreamListSubject(subject))
+		infos = nil
+		for info := range lister.Info() {
+			infos = append(infos, info)
+			silent.Reset(listTimeout)
+		}
+		err := natsperm.Cause(watched, lister.Err())
+		if errors.Is(err, context.Canceled) && ctx.Err() == nil {
+			return fmt.Errorf("%w: no answer within %v", nats.ErrTimeout, listTimeout)
+		}
+		return translate(err)
+	})
+	return infos, err
 }
 
 // Describe asks JetStream about the stream.
 func (l *Log) Describe(ctx context.Context) (Description, error) {
-	info, err := asked(ctx, func(ctx context.Context) (*jetstream.StreamInfo, error) { return l.stream.Info(ctx) })
+	now, err := l.lookUp(ctx, l.name)
 	if err != nil {
-		return Description{}, fmt.Errorf("describe %s: %w", l.addr, translate(err))
+		return Description{}, fmt.Errorf("describe %s: %w", l.addr, err)
 	}
-	d, _, err := describe(info)
+	d, _, err := describe(now.CachedInfo())
 	return d, err
 }
 
@@ -305,11 +351,16 @@ func (l *Log) PurgeBefore(ctx context.Context, seq uint64) error {
 // purge removes the frames before a sequence of the log, if that is the one that l was opened for: another one of its name
 // has other sequences, of which these may be all.
 func (l *Log) purge(ctx context.Context, seq uint64) error {
-	if err := l.Current(ctx); err != nil {
-		return fmt.Errorf("purge %s: %w", l.addr, err)
-	}
-	if err := l.stream.Purge(ctx, jetstream.WithPurgeSubject(l.record), jetstream.WithPurgeSequence(seq)); err != nil {
-		return fmt.Errorf("purge %s before log sequence %d: %w", l.addr, seq, translate(err))
+	err := l.retry(ctx, func() error {
+		if err := l.Current(ctx); err != nil {
+			return err
+		}
+		return l.once(ctx, func(ctx context.Context) error {
+			return l.stream.Purge(ctx, jetstream.WithPurgeSubject(l.record), jetstream.WithPurgeSequence(seq))
+		}, l.prefix+"STREAM.PURGE."+l.name)
+	})
+	if err != nil {
+		return fmt.Errorf("purge %s before log sequence %d: %w", l.addr, seq, err)
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/internal/nova"
 )
@@ -28,12 +29,12 @@ func TestInsist(t *testing.T) {
 		"nobody listens":  {nats.ErrNoResponders, 5, 6, nil},
 		"no answer":       {context.DeadlineExceeded, 2, 3, nil},
 		"there already":   {jetstream.ErrStreamNameAlreadyInUse, 1, 1, jetstream.ErrStreamNameAlreadyInUse},
-		"not permitted":   {nats.ErrPermissionViolation, 1, 1, nats.ErrPermissionViolation},
+		"not permitted":   {&natsperm.Error{}, 1, 1, nats.ErrPermissionViolation},
 		"busy for always": {&jetstream.APIError{Code: 503, ErrorCode: 10023}, 1 << 20, 0, ErrBusy},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began, tries := time.Now(), 0
-			err := insist(t.Context(), func(context.Context) error {
+			err := insist(t.Context(), 0, func(context.Context) error {
 				if tries++; tries <= c.fails {
 					return c.err
 				}
@@ -65,7 +66,7 @@ func TestInsistRemembersWhatHadNoAnswer(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			tries := 0
-			err := insist(t.Context(), func(context.Context) error {
+			err := insist(t.Context(), 0, func(context.Context) error {
 				if tries++; tries == 1 {
 					return c.first
 				}

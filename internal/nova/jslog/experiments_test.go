@@ -219,7 +219,7 @@ func TestConditionalTakeover(t *testing.T) {
 			t.Fatalf("frame: %v", reply.Err)
 		}
 		r.last++
-		messages, err := r.log.takeover("two")
+		messages, err := r.log.takeover("two", true)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -249,7 +249,7 @@ func TestReplicated(t *testing.T) {
 	}
 	// takeover sends one, and what follows it at once, and waits for its answer.
 	takeover := func(control []uint64, follow func()) error {
-		messages, err := r.log.takeover("two")
+		messages, err := r.log.takeover("two", true)
 		if err != nil {
 			t.Fatal(err)
 		}

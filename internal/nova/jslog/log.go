@@ -17,6 +17,7 @@ import (
 	"github.com/nats-io/nuid"
 
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/runtime/protocol"
 )
 
 var (
@@ -51,12 +52,14 @@ type Epoch struct {
 	Control []uint64
 	// Node is who leads.
 	Node string
+	// Serial is set when the stream lacks what frames in flight rely on: a check of another subject (nats-server 2.11) or an
+	// atomic takeover (2.12). The leader must then wait for each message's acknowledgment before it sends the next.
+	Serial bool
 }
 
 // Log is one stream's log. It is safe for concurrent use.
 type Log struct {
-	nc     *nats.Conn
-	js     jetstream.JetStream
+	*Client
 	stream jetstream.Stream
 	addr   nova.Addr
 	name   string
@@ -70,35 +73,46 @@ type Log struct {
 	maxMessage int
 	begun      atomic.Bool // see Begun
 	replicas   atomic.Int32
+	ttl        atomic.Bool   // the stream accepts a TTL header
+	logGets    chan struct{} // see maxLogGets
 }
 
 // headerRoom is what the server counts of a frame beside its payload.
 const headerRoom = 1024
 
-func newLog(nc *nats.Conn, js jetstream.JetStream, s jetstream.Stream, a nova.Addr) (*Log, error) {
+func (c *Client) newLog(s jetstream.Stream, a nova.Addr) (*Log, error) {
 	k, err := strconv.Atoi(s.CachedInfo().Config.Metadata[metaControls])
 	if err != nil || k < 1 || k > maxControls {
 		return nil, fmt.Errorf("%w: JetStream stream %s has metadata %s=%q", ErrDamaged, StreamName(a), metaControls, s.CachedInfo().Config.Metadata[metaControls])
 	}
-	limit := int(nc.MaxPayload())
+	limit := int(c.nc.MaxPayload())
 	if own := int(s.CachedInfo().Config.MaxMsgSize); own > 0 {
 		limit = min(limit, own)
 	}
-	l := &Log{nc: nc, js: js, stream: s, addr: a, name: StreamName(a), record: subjectOf(a) + ".r", renewal: subjectOf(a) + ".c.renewal", k: k,
-		creation: s.CachedInfo().Config.Metadata[metaCreation], maxMessage: limit - headerRoom}
+	l := &Log{Client: c, stream: s, addr: a, name: StreamName(a), record: subjectOf(a) + ".r", renewal: subjectOf(a) + ".c.renewal", k: k,
+		creation: s.CachedInfo().Config.Metadata[metaCreation], maxMessage: limit - headerRoom, logGets: make(chan struct{}, maxLogGets)}
 	l.begun.Store(s.CachedInfo().Config.DenyDelete)
 	l.replicas.Store(int32(s.CachedInfo().Config.Replicas))
+	l.ttl.Store(s.CachedInfo().Config.AllowMsgTTL)
 	return l, nil
 }
 
-// Open opens the log of a stream that is there.
+// Open is Client.Open on a client that sends each request once.
 func Open(ctx context.Context, nc *nats.Conn, js jetstream.JetStream, a nova.Addr) (*Log, error) {
-	s, err := asked(ctx, func(ctx context.Context) (jetstream.Stream, error) { return js.Stream(ctx, StreamName(a)) })
-	if err != nil {
-		return nil, fmt.Errorf("open %s: %w", a, translate(err))
-	}
-	return newLog(nc, js, s, a)
+	return NewClient(nc, js, 0).Open(ctx, a)
 }
+
+// Open opens the log of an existing stream.
+func (c *Client) Open(ctx context.Context, a nova.Addr) (*Log, error) {
+	s, err := c.lookUp(ctx, StreamName(a))
+	if err != nil {
+		return nil, fmt.Errorf("open %s: %w", a, err)
+	}
+	return c.newLog(s, a)
+}
+
+// Replicated reports whether more than one server holds the log. Only then can a read be answered by a replaced leader.
+func (l *Log) Replicated() bool { return l.replicas.Load() > 1 }
 
 // Addr is the stream's address.
 func (l *Log) Addr() nova.Addr { return l.addr }
@@ -107,7 +121,7 @@ func (l *Log) Addr() nova.Addr { return l.addr }
 // message whose checked subject another one in flight has checked, and one at a time on a single subject, which is what a
 // stream of one server has that was given replicas later. 0 is no bound. Current finds out anew.
 func (l *Log) InFlight() int {
-	if l.replicas.Load() <= 1 {
+	if !l.Replicated() {
 		return 0
 	}
 	return max(l.k/2, 1)
@@ -115,21 +129,6 @@ func (l *Log) InFlight() int {
 
 // MaxMessage is the largest payload that Send takes, in bytes.
 func (l *Log) MaxMessage() int { return l.maxMessage }
-
-// requestTimeout bounds each request to the log: while it has no leader, nobody answers, and asking again is right.
-const requestTimeout = 2 * time.Second
-
-// asked bounds one request to the log. When no answer comes in time, that is nats.ErrTimeout: context.DeadlineExceeded is the
-// caller's deadline, behind which nobody asks again.
-func asked[T any](ctx context.Context, request func(context.Context) (T, error)) (T, error) {
-	asking, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	answer, err := request(asking)
-	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		err = fmt.Errorf("%w: no answer within %v", nats.ErrTimeout, requestTimeout)
-	}
-	return answer, err
-}
 
 func (l *Log) control(i int) string { return subjectOf(l.addr) + ".c." + strconv.Itoa(i) }
 
@@ -152,43 +151,75 @@ const (
 	rollupSubject = "sub"
 )
 
-// TakeOver makes node the leader: an unconditional write of all control subjects, all or none. Whoever led before can
-// store nothing from then on. It expects nothing of the log: a takeover that had to win a race could be starved by a busy leader.
+// TakeOver makes node the leader: an unconditional write of all control subjects, atomic unless the epoch is Serial.
+// Whoever led before can store nothing from then on.
+// It expects nothing of the log: a takeover that had to win a race could be starved by a busy leader.
 func (l *Log) TakeOver(ctx context.Context, node string) (Epoch, error) {
-	messages, err := l.takeover(node)
+	config, err := l.config(ctx)
 	if err != nil {
-		return Epoch{}, err
-	}
-	if err := l.Current(ctx); err != nil {
 		return Epoch{}, fmt.Errorf("take %s over: %w", l.addr, err)
 	}
-	for _, m := range messages[:l.k-1] {
-		if err := l.nc.PublishMsg(m); err != nil {
-			return Epoch{}, fmt.Errorf("take %s over: %w", l.addr, err)
+	batch := l.k > 1 && config.AllowAtomicPublish
+	var last uint64
+	err = l.retry(ctx, func() error {
+		messages, err := l.takeover(node, batch)
+		if err == nil {
+			last, err = l.publish(ctx, messages...)
 		}
+		return err
+	})
+	if errors.Is(err, nats.ErrTimeout) {
+		err = fmt.Errorf("%w; if the disk of a nats-server was full, make room and restart it", err)
 	}
-	reply, err := asked(ctx, func(ctx context.Context) (*nats.Msg, error) { return l.nc.RequestMsgWithContext(ctx, messages[l.k-1]) })
 	if err != nil {
 		return Epoch{}, fmt.Errorf("take %s over: %w", l.addr, err)
 	}
-	last, err := parseAck(reply)
-	if err != nil {
-		return Epoch{}, fmt.Errorf("take %s over: %w", l.addr, err)
+	e := l.epoch(node, last)
+	// Servers drop the settings that they don't know, and TTLs came in the same release as the check of another subject.
+	e.Serial = !protocol.MayPipeline(protocol.LogAbilities{ChecksEpoch: config.AllowMsgTTL, AtomicTakeover: l.k == 1 || batch})
+	return e, nil
+}
+
+// publish sends messages once, and returns the sequence of the last.
+func (l *Log) publish(ctx context.Context, messages ...*nats.Msg) (seq uint64, err error) {
+	subjects := make([]string, len(messages))
+	for i, m := range messages {
+		subjects[i] = m.Subject
 	}
-	return l.epoch(node, last), nil
+	err = l.once(ctx, func(ctx context.Context) error {
+		for _, m := range messages[:len(messages)-1] {
+			if err := l.nc.PublishMsg(m); err != nil {
+				return err
+			}
+		}
+		reply, err := l.nc.RequestMsgWithContext(ctx, messages[len(messages)-1])
+		if err == nil {
+			seq, err = parseAck(reply)
+		}
+		return err
+	}, subjects...)
+	return seq, err
 }
 
 // Current is ErrNotFound when the stream is gone, or was made anew, with other control subjects perhaps.
 func (l *Log) Current(ctx context.Context) error {
-	now, err := asked(ctx, func(ctx context.Context) (jetstream.Stream, error) { return l.js.Stream(ctx, l.name) })
+	_, err := l.config(ctx)
+	return err
+}
+
+// config returns the stream's current configuration, or the error of Current.
+func (l *Log) config(ctx context.Context) (jetstream.StreamConfig, error) {
+	now, err := l.lookUp(ctx, l.name)
 	if err != nil {
-		return translate(err)
+		return jetstream.StreamConfig{}, err
 	}
-	if now.CachedInfo().Config.Metadata[metaCreation] != l.creation {
-		return fmt.Errorf("%w: it was deleted, and made anew", ErrNotFound)
+	config := now.CachedInfo().Config
+	if config.Metadata[metaCreation] != l.creation {
+		return config, fmt.Errorf("%w: it was deleted, and made anew", ErrNotFound)
 	}
-	l.replicas.Store(int32(now.CachedInfo().Config.Replicas))
-	return nil
+	l.replicas.Store(int32(config.Replicas))
+	l.ttl.Store(config.AllowMsgTTL)
+	return config, nil
 }
 
 // epoch is that of a takeover whose last message has this sequence.
@@ -200,8 +231,8 @@ func (l *Log) epoch(node string, last uint64) Epoch {
 	return e
 }
 
-// takeover is one message for each control subject; more than one are a batch, which the last one commits.
-func (l *Log) takeover(node string) ([]*nats.Msg, error) {
+// takeover is one message for each control subject. The last message of a batch commits it.
+func (l *Log) takeover(node string, batch bool) ([]*nats.Msg, error) {
 	body, err := json.Marshal(leaderRecord{Node: node})
 	if err != nil {
 		return nil, err
@@ -210,21 +241,29 @@ func (l *Log) takeover(node string) ([]*nats.Msg, error) {
 	messages := make([]*nats.Msg, l.k)
 	for i := range messages {
 		messages[i] = l.controlMessage(i, body)
-		if l.k > 1 {
+		if batch {
 			messages[i].Header[hdrBatch] = []string{id}
 			messages[i].Header[hdrBatchSeq] = []string{strconv.Itoa(i + 1)}
 		}
 	}
-	if l.k > 1 {
+	if batch {
 		messages[l.k-1].Header[hdrCommit] = []string{"1"}
 	}
 	return messages, nil
 }
 
 func (l *Log) controlMessage(i int, body []byte) *nats.Msg {
-	return &nats.Msg{Subject: l.control(i), Data: body, Header: nats.Header{
-		hdrStream: {l.name}, hdrTTL: {never}, hdrRollup: {rollupSubject},
-	}}
+	m := &nats.Msg{Subject: l.control(i), Data: body, Header: nats.Header{hdrStream: {l.name}}}
+	l.keepNewest(m.Header)
+	return m
+}
+
+// keepNewest makes a message replace the others of its subject and, where the stream allows it, never expire.
+func (l *Log) keepNewest(h nats.Header) {
+	h[hdrRollup] = []string{rollupSubject}
+	if l.ttl.Load() {
+		h[hdrTTL] = []string{never}
+	}
 }
 
 // Leader is who took the log over last. Node is "" when a leader handed it back, or when there never was one. Number is the
@@ -232,22 +271,22 @@ func (l *Log) controlMessage(i int, body []byte) *nats.Msg {
 // it proves nothing: a partitioned server can answer it for seconds after it was replaced.
 func (l *Log) Leader(ctx context.Context) (Epoch, error) {
 	m, err := l.last(ctx, l.control(l.k-1))
-	if errors.Is(err, jetstream.ErrMsgNotFound) {
+	if err != nil {
+		return Epoch{}, fmt.Errorf("leader of %s: %w", l.addr, err)
+	}
+	if m.Seq == 0 {
 		return Epoch{}, nil
 	}
-	if err != nil {
-		return Epoch{}, fmt.Errorf("leader of %s: %w", l.addr, translate(err))
-	}
 	var r leaderRecord
-	if err := json.Unmarshal(m.Data, &r); err != nil {
+	if err := json.Unmarshal(m.Payload, &r); err != nil {
 		return Epoch{}, fmt.Errorf("leader of %s: %w: %w", l.addr, ErrDamaged, err)
 	}
-	return Epoch{Number: m.Sequence, Node: r.Node}, nil
+	return Epoch{Number: m.Seq, Node: r.Node}, nil
 }
 
 // last is the newest message of a subject.
-func (l *Log) last(ctx context.Context, subject string) (*jetstream.RawStreamMsg, error) {
-	return asked(ctx, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
+func (l *Log) last(ctx context.Context, subject string) (Stored, error) {
+	return l.get(ctx, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
 		return l.stream.GetLastMsgForSubject(ctx, subject)
 	})
 }
@@ -262,36 +301,19 @@ type Stored struct {
 // Last is the newest frame; its Seq is 0 when there is none.
 func (l *Log) Last(ctx context.Context) (Stored, error) {
 	m, err := l.last(ctx, l.record)
-	if errors.Is(err, jetstream.ErrMsgNotFound) {
-		return Stored{}, nil
-	}
 	if err != nil {
-		return Stored{}, fmt.Errorf("last frame of %s: %w", l.addr, translate(err))
+		return m, fmt.Errorf("last frame of %s: %w", l.addr, err)
 	}
-	return Stored{Seq: m.Sequence, Payload: m.Data, Time: m.Time}, nil
+	return m, nil
 }
 
 // From is the first frame at or after a sequence of the log; its Seq is 0 when there is none.
 func (l *Log) From(ctx context.Context, seq uint64) (Stored, error) {
-	m, err := asked(ctx, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
+	m, err := l.get(ctx, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
 		return l.stream.GetMsg(ctx, seq, jetstream.WithGetMsgSubject(l.record))
 	})
-	if errors.Is(err, jetstream.ErrMsgNotFound) {
-		return Stored{}, nil
-	}
 	if err != nil {
-		return Stored{}, fmt.Errorf("frame of %s at log sequence %d: %w", l.addr, seq, translate(err))
+		return m, fmt.Errorf("frame of %s at log sequence %d: %w", l.addr, seq, err)
 	}
-	return Stored{Seq: m.Sequence, Payload: m.Data, Time: m.Time}, nil
-}
-
-// translate gives JetStream's errors the names of this package.
-func translate(err error) error {
-	switch {
-	case errors.Is(err, jetstream.ErrStreamNotFound):
-		return fmt.Errorf("%w: %w", ErrNotFound, err)
-	case errors.Is(err, jetstream.ErrStreamNameAlreadyInUse):
-		return fmt.Errorf("%w: %w", ErrExists, err)
-	}
-	return err
+	return m, nil
 }

@@ -1,107 +1,156 @@
 package jslog
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+	"github.com/nats-io/nuid"
+
+	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/pullbudget"
 )
 
 const (
-	// readAhead bounds the bytes of frames that a reader is sent before it asks; a log of large messages has more.
-	readAhead = 4 << 20
-	// aheadMessages bounds their number, and aheadStatuses what a reader that takes nothing is told of its requests: each
-	// has a few heartbeats, and an end. What comes beyond is dropped, which is found by the count of deliveries.
+	// aheadBytes and aheadMessages bound the frames that wait for a reader. Each request is for half of that.
+	aheadBytes    = 8 << 20
 	aheadMessages = 4096
+	// aheadStatuses is further room for status messages. What does not fit is dropped, which the count of deliveries shows.
 	aheadStatuses = 64
 
 	requestExpires = 30 * time.Second
-	heartbeat      = 5 * time.Second
-	// maxQuiet is after how long without a word a consumer is taken for lost.
-	maxQuiet = 2*heartbeat + 2*time.Second
-	// inactive is how long the server keeps a consumer that nobody asks.
-	inactive = 5 * time.Minute
+	heartbeat      = 2 * time.Second
+	// maxQuiet is how long a consumer may be silent before it is replaced.
+	maxQuiet = 2*heartbeat + time.Second
+	// inactive is how long the server keeps a consumer without requests.
+	inactive = time.Minute
 )
 
-// ahead is what was asked for and has not been taken yet, or been told to come no more.
-type ahead struct {
-	most            int // bytes, at least four times the largest message
-	messages, bytes int
-}
-
-func (a *ahead) none() { a.messages, a.bytes = 0, 0 }
-
-// took notes a delivery of so many bytes.
-func (a *ahead) took(n int) { a.gone(1, n) }
-
-func (a *ahead) gone(messages, bytes int) {
-	a.messages = max(a.messages-messages, 0)
-	a.bytes = max(a.bytes-bytes, 0)
-}
-
-// want is what to ask for now; 0 while half of what may be asked for is still to come. It is room for one message at
-// least, a quarter of the most: a request that has less is ended at once. That exceeds the most only where half the messages
-// have come in few bytes, so two such requests are under way at worst, and half more than the most.
-func (a *ahead) want() (messages, bytes int) {
-	if a.messages > aheadMessages/2 && a.bytes > a.most/2 {
-		return 0, 0
-	}
-	return aheadMessages - a.messages, max(a.most-a.bytes, a.most/4)
-}
-
-// ask asks the consumer for more when it is time.
-func (f *Frames) ask() error {
-	messages, bytes := f.want()
-	if messages == 0 {
-		return nil
-	}
-	body := fmt.Appendf(nil, `{"batch":%d,"max_bytes":%d,"expires":%d,"idle_heartbeat":%d}`, messages, bytes, requestExpires, heartbeat)
-	if err := f.l.nc.PublishRequest(f.l.api("CONSUMER.MSG.NEXT", f.consumer), f.sub.Subject, body); err != nil {
+// newConsumer creates a consumer of frames. Each attempt has a new name, since the last may be assigned to a dead server.
+func (l *Log) newConsumer(ctx context.Context, config jetstream.ConsumerConfig) (c jetstream.Consumer, err error) {
+	config.FilterSubject, config.AckPolicy = l.record, jetstream.AckNonePolicy
+	config.MemoryStorage, config.Replicas, config.InactiveThreshold = true, 1, inactive
+	err = l.retry(ctx, func() error {
+		config.Name = nuid.Next()
+		err := l.once(ctx, func(ctx context.Context) (err error) {
+			c, err = l.js.CreateConsumer(ctx, l.name, config)
+			return err
+		}, l.api("CONSUMER.CREATE", config.Name)+"."+l.record)
+		if err != nil && !answered(err) {
+			l.deleteConsumer(config.Name)
+		}
 		return err
-	}
-	f.messages, f.bytes = f.messages+messages, f.bytes+bytes
-	return nil
+	})
+	return c, err
 }
 
-// told takes what the server says of a request; an error says that the consumer is lost. delivered is what has come.
-func (a *ahead) told(m *nats.Msg, status string, delivered uint64) error {
-	switch status {
-	case "100":
-		if sent, err := strconv.ParseUint(m.Header.Get("Nats-Last-Consumer"), 10, 64); err == nil && sent > delivered {
-			return fmt.Errorf("the consumer sent %d messages, %d came", sent, delivered)
-		}
-		return nil
-	case "408", "409":
-		messages, err := strconv.Atoi(m.Header.Get("Nats-Pending-Messages"))
-		if err == nil {
-			bytes, _ := strconv.Atoi(m.Header.Get("Nats-Pending-Bytes")) // none where none were asked for
-			a.gone(messages, bytes)
-			return nil
-		}
-	}
-	return errors.New("status " + status + " " + m.Header.Get("Description"))
+// deleteConsumer does not wait for the answer. If the request is lost, the server removes the consumer once it is inactive.
+func (l *Log) deleteConsumer(name string) {
+	_ = l.nc.PublishRequest(l.api("CONSUMER.DELETE", name), l.nc.NewInbox(), nil)
 }
 
 // api is the subject of a request about a consumer.
 func (l *Log) api(what, consumer string) string {
-	prefix := "$JS.API."
-	switch o := l.js.Options(); {
-	case o.APIPrefix != "":
-		prefix = strings.TrimSuffix(o.APIPrefix, ".") + "."
-	case o.Domain != "":
-		prefix = "$JS." + o.Domain + ".API."
+	return l.prefix + what + "." + l.name + "." + consumer
+}
+
+// inflow queues the messages of one consumer for its reader, and requests more while there is room.
+type inflow struct {
+	consumer string
+	sub      *nats.Subscription
+	puller   *pullbudget.Puller
+	allowed  context.Context // ends when the server denies the requests or the subscription
+	unwatch  func()
+	in       chan *nats.Msg
+
+	mu    sync.Mutex
+	bytes int // of the payloads in the queue
+}
+
+func (l *Log) newInflow(consumer string) (_ *inflow, err error) {
+	c := pullbudget.Config{Subject: l.api("CONSUMER.MSG.NEXT", consumer), Inbox: l.nc.NewInbox(), Expires: requestExpires, Heartbeat: heartbeat}
+	f := &inflow{consumer: consumer, puller: pullbudget.New(l.nc, c), in: make(chan *nats.Msg, aheadMessages+aheadStatuses)}
+	f.allowed, f.unwatch = natsperm.Watch(context.Background(), l.nc, c.Subject, c.Inbox+".*")
+	if f.sub, err = l.nc.Subscribe(c.Inbox+".*", f.arrived); err != nil {
+		f.close()
+		return nil, err
 	}
-	return prefix + what + "." + l.name + "." + consumer
+	f.took(0)
+	return f, nil
+}
+
+// arrived is the subscription's callback.
+func (f *inflow) arrived(m *nats.Msg) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	defer f.pullLocked()
+	switch status := statusOf(m); {
+	case status == "":
+		d, _ := deliveryOf(m.Reply) // the reader reports a bad one
+		f.puller.Delivered(m, d.pending)
+	case f.puller.Status(m), status == statusHeartbeat && len(f.in) > 0:
+		return
+	}
+	select {
+	case f.in <- m:
+		f.bytes += len(m.Data)
+	default:
+	}
+}
+
+// took notes that the reader has taken a payload out of the queue.
+func (f *inflow) took(bytes int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.bytes -= bytes
+	f.pullLocked()
+}
+
+func (f *inflow) pullLocked() {
+	if len(f.in) <= aheadMessages/2 && f.bytes <= aheadBytes/2 {
+		_ = f.puller.Pull(aheadMessages/2, aheadBytes/2) // fails only with the connection, which the reader watches
+	}
+}
+
+func (f *inflow) close() {
+	_ = f.sub.Unsubscribe() // fails only with the connection
+	f.puller.Close()
+	f.unwatch()
+}
+
+const statusHeartbeat = "100"
+
+// statusOf returns the code of a status message, and "" for a delivery.
+func statusOf(m *nats.Msg) string {
+	if len(m.Data) > 0 {
+		return ""
+	}
+	return m.Header.Get("Status")
+}
+
+// lost returns an error unless a status is a heartbeat that agrees with the count of deliveries.
+func lost(m *nats.Msg, delivered uint64) error {
+	if status := statusOf(m); status != statusHeartbeat {
+		return errors.New("status " + status + " " + m.Header.Get("Description"))
+	}
+	if sent, err := strconv.ParseUint(m.Header.Get("Nats-Last-Consumer"), 10, 64); err == nil && sent > delivered {
+		return fmt.Errorf("the consumer sent %d messages, %d came", sent, delivered)
+	}
+	return nil
 }
 
 // delivery is what the reply subject of a message tells.
 type delivery struct {
 	streamSeq, consumerSeq uint64
 	unixNano               int64
+	pending                uint64
 }
 
 // deliveryOf reads $JS.ACK.<stream>.<consumer>.<delivered>.<sseq>.<dseq>.<ts>.<pending>, before whose stream newer servers
@@ -131,5 +180,7 @@ func deliveryOf(reply string) (d delivery, ok bool) {
 		*to = v
 	}
 	d.unixNano = int64(at)
+	rest, _, _ = strings.Cut(rest, ".")
+	d.pending, _ = strconv.ParseUint(rest, 10, 64) // only sizes the next request
 	return d, true
 }

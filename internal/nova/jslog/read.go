@@ -8,7 +8,6 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
-	"github.com/nats-io/nuid"
 )
 
 // Frames are a log's frames in order, from one place on; they go on as long as the log does. A consumer of the log that is
@@ -16,24 +15,30 @@ import (
 type Frames struct {
 	l    *Log
 	next uint64 // the sequence of the log that the next frame has at least
-	ahead
 
 	status chan nats.Status
 	quiet  *time.Timer
+	pause  time.Duration // before the next consumer is created; grows while consumers fail at once
 
-	// The rest is the consumer's at hand.
-	consumer  string
-	sub       *nats.Subscription
-	in        chan *nats.Msg
+	// The current consumer; inflow is nil when there is none.
+	*inflow
 	delivered uint64
+	idle      int  // heartbeats since the last delivery
+	behind    bool // the log had a further frame at the last heartbeat
 }
+
+// checkIdle is after how many heartbeats the log is asked for a further frame. A consumer on a replica that has stopped
+// storing messages still sends heartbeats.
+const checkIdle = 4
+
+var errBehind = errors.New("the consumer's server is behind the log")
 
 // errNotHeard is a consumer that does not say any more that it is there.
 var errNotHeard = errors.New("the consumer is silent")
 
 // Frames reads from a sequence of the log on. Close it.
 func (l *Log) Frames(ctx context.Context, seq uint64) (*Frames, error) {
-	f := &Frames{l: l, next: max(seq, 1), ahead: ahead{most: max(readAhead, 4*l.maxMessage)}, quiet: time.NewTimer(time.Hour)}
+	f := &Frames{l: l, next: max(seq, 1), quiet: time.NewTimer(time.Hour)}
 	f.status = l.nc.StatusChanged(nats.CONNECTED, nats.CLOSED)
 	if err := f.begin(ctx); err != nil {
 		f.Close()
@@ -63,7 +68,11 @@ func (f *Frames) Next(ctx context.Context) (Stored, error) {
 				err = f.again(ctx, nats.ErrDisconnected) // what was asked for over the connection before is gone
 			}
 		case <-f.quiet.C:
-			err = f.again(ctx, errNotHeard)
+			if !f.puller.Waiting() {
+				err = f.again(ctx, errNotHeard)
+			}
+		case <-f.allowed.Done():
+			err = fmt.Errorf("read %s: %w", f.l.addr, translate(context.Cause(f.allowed)))
 		case <-ctx.Done():
 			err = ctx.Err()
 		}
@@ -80,8 +89,8 @@ func (f *Frames) Ready(ctx context.Context) (s Stored, ok bool, err error) {
 		if err := ctx.Err(); err != nil {
 			return s, false, err
 		}
-		if err := f.ask(); err != nil {
-			if err = f.again(ctx, err); err != nil {
+		if f.inflow == nil { // an earlier call ended while it replaced the consumer
+			if err = f.again(ctx, errNotHeard); err != nil {
 				return s, false, err
 			}
 		}
@@ -98,8 +107,9 @@ func (f *Frames) Ready(ctx context.Context) (s Stored, ok bool, err error) {
 
 // message reads one message of the consumer; ok says that it is a frame.
 func (f *Frames) message(ctx context.Context, m *nats.Msg) (s Stored, ok bool, err error) {
-	if status := m.Header["Status"]; len(status) > 0 && len(m.Data) == 0 {
-		if err := f.told(m, status[0], f.delivered); err != nil {
+	f.took(len(m.Data))
+	if statusOf(m) != "" {
+		if err := f.check(ctx, m); err != nil {
 			return s, false, f.again(ctx, err)
 		}
 		return s, false, nil
@@ -112,32 +122,47 @@ func (f *Frames) message(ctx context.Context, m *nats.Msg) (s Stored, ok bool, e
 		return s, false, f.again(ctx, fmt.Errorf("delivery %d comes after %d", d.consumerSeq, f.delivered))
 	}
 	f.delivered, f.next = d.consumerSeq, d.streamSeq+1
-	f.took(m.Size())
+	f.pause, f.idle, f.behind = 0, 0, false
 	return Stored{Seq: d.streamSeq, Payload: m.Data, Time: time.Unix(0, d.unixNano)}, true, nil
+}
+
+// check handles a status message. An error means that the consumer must be replaced.
+func (f *Frames) check(ctx context.Context, m *nats.Msg) error {
+	if err := lost(m, f.delivered); err != nil {
+		return err
+	}
+	if f.behind {
+		return errBehind
+	}
+	f.pause = 0
+	if f.idle++; f.idle%checkIdle == 0 && f.l.Replicated() {
+		ctx, cancel := context.WithTimeout(ctx, heartbeat/2)
+		defer cancel()
+		further, _ := f.l.From(ctx, f.next) // without an answer, the next check decides
+		f.behind = further.Seq > 0
+	}
+	return nil
 }
 
 // begin makes a consumer that begins at the next frame.
 func (f *Frames) begin(ctx context.Context) error {
-	f.consumer, f.delivered, f.in = nuid.Next(), 0, make(chan *nats.Msg, aheadMessages+aheadStatuses)
-	f.none()
-	_, err := asked(ctx, func(ctx context.Context) (jetstream.Consumer, error) {
-		return f.l.js.CreateConsumer(ctx, f.l.name, jetstream.ConsumerConfig{
-			Name: f.consumer, FilterSubject: f.l.record,
-			DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: f.next,
-			AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, Replicas: 1, InactiveThreshold: inactive,
-		})
-	})
+	c, err := f.l.newConsumer(ctx, jetstream.ConsumerConfig{DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: f.next})
 	if err != nil {
-		return translate(err)
+		return err
 	}
-	f.sub, err = f.l.nc.ChanSubscribe(f.l.nc.NewInbox(), f.in)
+	f.delivered, f.idle, f.behind = 0, 0, false
+	f.inflow, err = f.l.newInflow(c.CachedInfo().Name)
 	return err
 }
 
-// again replaces the consumer, which was lost for a reason; it tries until ctx ends, or the log is gone.
+// again replaces the consumer. It tries until ctx ends, the log is gone, or a permission is missing.
 func (f *Frames) again(ctx context.Context, why error) error {
 	f.drop()
-	for pause := 50 * time.Millisecond; ; pause = min(2*pause, 2*time.Second) {
+	for {
+		if err := sleep(ctx, f.pause); err != nil {
+			return err
+		}
+		f.pause = min(2*f.pause+50*time.Millisecond, requestTimeout)
 		err := f.l.Current(ctx)
 		if err == nil {
 			err = f.begin(ctx)
@@ -145,27 +170,18 @@ func (f *Frames) again(ctx context.Context, why error) error {
 		if err == nil {
 			return nil
 		}
-		if errors.Is(err, ErrNotFound) || errors.Is(err, nats.ErrConnectionClosed) {
+		if errors.Is(err, ErrNotFound) || errors.Is(err, nats.ErrConnectionClosed) || errors.Is(err, nats.ErrPermissionViolation) {
 			return fmt.Errorf("read %s: %w; begun again because of: %w", f.l.addr, err, why)
-		}
-		f.quiet.Reset(pause)
-		select {
-		case <-f.quiet.C:
-		case <-ctx.Done():
-			return ctx.Err()
 		}
 	}
 }
 
-// drop gives the consumer up. One that can't be told goes after a while.
+// drop gives the consumer up.
 func (f *Frames) drop() {
-	if f.sub != nil {
-		_ = f.sub.Unsubscribe()
-		f.sub = nil
-	}
-	if f.consumer != "" {
-		_ = f.l.nc.PublishRequest(f.l.api("CONSUMER.DELETE", f.consumer), f.l.nc.NewInbox(), nil)
-		f.consumer = ""
+	if f.inflow != nil {
+		f.inflow.close()
+		f.l.deleteConsumer(f.consumer)
+		f.inflow = nil
 	}
 }
 

@@ -194,7 +194,7 @@ func TestAReaderIsSentWhatItAskedFor(t *testing.T) {
 		t.Fatal("it has something", err)
 	}
 	r.write(aheadMessages + 500)
-	for len(f.in) < aheadMessages {
+	for len(f.in) <= aheadMessages/2 {
 		if r.ctx.Err() != nil {
 			t.Fatalf("%d messages came", len(f.in))
 		}
@@ -262,69 +262,6 @@ func TestFramesEndWithTheirContext(t *testing.T) {
 	}
 }
 
-// TestAhead: what is asked for stays within bounds, whatever comes, and there is always some.
-func TestAhead(t *testing.T) {
-	const most = 4 << 20
-	type request struct{ messages, bytes int }
-	for _, size := range []int{1, 300, 1000, 1500, 5000, 200_000, most / 4} {
-		a := ahead{most: most}
-		var open []request // at the server, which serves one after the other
-		for range 50_000 {
-			if m, b := a.want(); m > 0 {
-				if b < most/4 {
-					t.Fatalf("size %d: asks for %d messages, %d bytes", size, m, b)
-				}
-				a.messages, a.bytes = a.messages+m, a.bytes+b
-				open = append(open, request{m, b})
-			}
-			if a.messages > aheadMessages || a.bytes > most+most/2 || len(open) == 0 {
-				t.Fatalf("size %d: %d messages, %d bytes in %d requests", size, a.messages, a.bytes, len(open))
-			}
-			q := &open[0]
-			if q.bytes < size { // the server ends it
-				a.gone(q.messages, q.bytes)
-				open = open[1:]
-				continue
-			}
-			a.took(size)
-			q.messages, q.bytes = q.messages-1, q.bytes-size
-			if q.messages == 0 {
-				a.gone(0, q.bytes)
-				open = open[1:]
-			}
-		}
-	}
-}
-
-func TestRequestsThatEnd(t *testing.T) {
-	status := func(s string, pairs ...string) *nats.Msg {
-		m := &nats.Msg{Header: nats.Header{"Status": {s}}}
-		for i := 0; i < len(pairs); i += 2 {
-			m.Header[pairs[i]] = []string{pairs[i+1]}
-		}
-		return m
-	}
-	for _, c := range []struct {
-		m               *nats.Msg
-		lost            bool
-		messages, bytes int // that are left
-	}{
-		{status("408", "Nats-Pending-Messages", "10", "Nats-Pending-Bytes", "100"), false, 90, 900},
-		{status("409", "Nats-Pending-Messages", "0", "Nats-Pending-Bytes", "5000"), false, 100, 0},
-		{status("409", "Description", "Consumer Deleted"), true, 100, 1000},
-		{status("503"), true, 100, 1000},
-		{status("100"), false, 100, 1000},
-		{status("100", "Nats-Last-Consumer", "7"), false, 100, 1000},
-		{status("100", "Nats-Last-Consumer", "8"), true, 100, 1000},
-	} {
-		a := ahead{most: 1000, messages: 100, bytes: 1000}
-		err := a.told(c.m, c.m.Header.Get("Status"), 7)
-		if (err != nil) != c.lost || a.messages != c.messages || a.bytes != c.bytes {
-			t.Errorf("%v: %v, %d messages and %d bytes left", c.m.Header, err, a.messages, a.bytes)
-		}
-	}
-}
-
 // TestDeliveries: a reply subject is read in its old and its new form.
 func TestDeliveries(t *testing.T) {
 	for _, s := range []string{
@@ -336,7 +273,7 @@ func TestDeliveries(t *testing.T) {
 	} {
 		d, ok := deliveryOf(s)
 		want := strings.Contains(s, "=events")
-		if ok != want || ok && d != (delivery{12, 3, 1790000000000000000}) {
+		if ok != want || ok && d != (delivery{12, 3, 1790000000000000000, 5}) {
 			t.Errorf("%q is %+v, %v", s, d, ok)
 		}
 	}

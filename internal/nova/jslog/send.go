@@ -1,15 +1,18 @@
 package jslog
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
@@ -32,6 +35,9 @@ type Message struct {
 	// Opens: the first frame of an epoch. It checks that the newest frame has sequence Control, and no control subject:
 	// that its epoch is the newest one, Last says.
 	Opens bool
+	// Serial: the message is of a serial epoch and checks no control subject. Last is the leader's own acknowledged message,
+	// so any takeover since then fails that check.
+	Serial bool
 }
 
 // Reply is the log's answer to one message.
@@ -42,13 +48,20 @@ type Reply struct {
 	Err  error  // when not
 }
 
-// Sender sends one leader's messages, and hands their replies to a function, which is called on one goroutine. Close it.
+// Sender sends one leader's messages, and hands their replies to a function, one call at a time. Close it.
 type Sender struct {
 	l      *Log
 	prefix string
 	node   []byte
 	sub    *nats.Subscription
 	closed atomic.Bool
+
+	allowed context.Context // ends when the server denies one of the Sender's subjects
+	unwatch func()
+	sent    atomic.Uint64 // the highest id
+
+	mu      sync.Mutex // held while replies are handed over
+	replied uint64     // the highest id
 }
 
 // nobody is the control message of a leader that has stopped.
@@ -60,32 +73,50 @@ func (l *Log) Sender(node string, replies func(Reply)) (*Sender, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Sender{l: l, prefix: nats.NewInbox() + ".", node: body}
+	s := &Sender{l: l, prefix: l.nc.NewInbox() + ".", node: body}
+	s.allowed, s.unwatch = natsperm.Watch(context.Background(), l.nc, l.record, l.renewal, s.prefix+"*")
 	s.sub, err = l.nc.Subscribe(s.prefix+"*", func(m *nats.Msg) {
 		id, err := strconv.ParseUint(strings.TrimPrefix(m.Subject, s.prefix), 10, 64)
 		if err != nil || s.closed.Load() {
 			return
 		}
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.replied = max(s.replied, id)
 		replies(replyOf(id, m))
 	})
 	if err != nil {
+		s.unwatch()
 		return nil, fmt.Errorf("replies of %s: %w", l.addr, err)
 	}
 	if err := s.sub.SetPendingLimits(-1, -1); err != nil {
-		return nil, errors.Join(err, s.sub.Unsubscribe())
+		return nil, errors.Join(err, s.Close())
 	}
+	context.AfterFunc(s.allowed, func() { // a denial does not say which message it was for
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		for id := s.replied + 1; id <= s.sent.Load() && !s.closed.Load(); id++ {
+			replies(Reply{ID: id, Kind: protocol.FrameUnknown, Err: translate(context.Cause(s.allowed))})
+		}
+	})
 	return s, nil
 }
 
 // Close ends the replies.
 func (s *Sender) Close() error {
 	s.closed.Store(true)
+	s.unwatch()
 	return s.sub.Unsubscribe()
 }
 
-// Send sends one message. Its reply, if one comes, has the same id. An error says that the message was not sent, and
+// Send sends one message. Its reply, if one comes, has the same id; ids count up.
+// An error says that the message was not sent, and
 // never will be, provided that the connection keeps nothing for later (nats.ReconnectBufSize(-1)).
 func (s *Sender) Send(id uint64, m Message) error {
+	s.sent.Store(id)
+	if s.allowed.Err() != nil {
+		return translate(context.Cause(s.allowed))
+	}
 	if err := s.l.nc.PublishMsg(s.message(id, m)); err != nil {
 		return fmt.Errorf("send to %s: %w", s.l.addr, err)
 	}
@@ -110,7 +141,11 @@ func (s *Sender) message(id uint64, m Message) *nats.Msg {
 		if m.HandsBack {
 			msg.Subject, msg.Data = s.l.control(m.Slot), nobody
 		}
-		msg.Header[hdrTTL], msg.Header[hdrRollup] = []string{never}, []string{rollupSubject}
+		s.l.keepNewest(msg.Header)
+	}
+	if m.Serial {
+		delete(msg.Header, hdrSubject)
+		delete(msg.Header, hdrSubjectOf)
 	}
 	return msg
 }
@@ -121,7 +156,7 @@ func replyOf(id uint64, m *nats.Msg) Reply {
 	case err == nil:
 		return Reply{ID: id, Kind: protocol.FrameStored, Seq: seq}
 	case errors.Is(err, ErrRefused), errors.Is(err, nats.ErrNoResponders):
-		return Reply{ID: id, Kind: protocol.FrameRefused, Err: err}
+		return Reply{ID: id, Kind: protocol.FrameRefused, Err: translate(err)}
 	}
 	return Reply{ID: id, Kind: protocol.FrameUnknown, Err: err}
 }

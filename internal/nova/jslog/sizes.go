@@ -8,6 +8,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/natsperm"
 )
 
 const (
@@ -27,21 +29,18 @@ func (l *Log) ControlBytes() uint64 {
 // Sizes calls take for the frames in their order, with the sequence of each and at least as many bytes as JetStream counts
 // for it, until that is false, or all that the log has now were taken. No payload is read.
 func (l *Log) Sizes(ctx context.Context, take func(seq, bytes uint64) bool) error {
-	c, err := l.js.CreateConsumer(ctx, l.name, jetstream.ConsumerConfig{
-		FilterSubject: l.record, DeliverPolicy: jetstream.DeliverAllPolicy, AckPolicy: jetstream.AckNonePolicy,
-		HeadersOnly: true, MemoryStorage: true, Replicas: 1, InactiveThreshold: inactive,
-	})
+	c, err := l.newConsumer(ctx, jetstream.ConsumerConfig{DeliverPolicy: jetstream.DeliverAllPolicy, HeadersOnly: true})
 	if err != nil {
-		return fmt.Errorf("sizes of %s: %w", l.addr, translate(err))
+		return fmt.Errorf("sizes of %s: %w", l.addr, err)
 	}
 	info := c.CachedInfo()
-	defer func() { // a consumer that can't be told goes after a while
-		_ = l.nc.PublishRequest(l.api("CONSUMER.DELETE", info.Name), l.nc.NewInbox(), nil)
-	}()
+	defer l.deleteConsumer(info.Name)
+	ctx, stop := natsperm.Watch(ctx, l.nc, l.api("CONSUMER.MSG.NEXT", info.Name))
+	defer stop()
 	for left := info.NumPending; left > 0; {
-		n := min(left, sizesAtOnce)
+		n := min(left, sizesAtOnce, uint64(cmp.Or(info.Config.MaxRequestBatch, sizesAtOnce)))
 		if more, err := l.someSizes(ctx, c, int(n), take); err != nil || !more {
-			return err
+			return translate(natsperm.Cause(ctx, err))
 		}
 		left -= n
 	}

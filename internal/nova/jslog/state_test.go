@@ -14,11 +14,11 @@ import (
 
 // LastSeq is the log's last sequence, of whatever message.
 func (l *Log) LastSeq(ctx context.Context) (uint64, error) {
-	info, err := asked(ctx, func(ctx context.Context) (*jetstream.StreamInfo, error) { return l.stream.Info(ctx) })
+	now, err := l.lookUp(ctx, l.name)
 	if err != nil {
-		return 0, fmt.Errorf("state of %s: %w", l.addr, translate(err))
+		return 0, fmt.Errorf("state of %s: %w", l.addr, err)
 	}
-	return info.State.LastSeq, nil
+	return now.CachedInfo().State.LastSeq, nil
 }
 
 // TestPurgeOfALogMadeAnew: what was found out about a stream removes nothing from another one that was made anew under its
@@ -34,7 +34,7 @@ func TestPurgeOfALogMadeAnew(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := Delete(t.Context(), js, a); err != nil {
+	if err := old.Delete(t.Context(), a); err != nil {
 		t.Fatal(err)
 	}
 	log, err := Create(t.Context(), nc, js, a, Config{})

@@ -12,8 +12,10 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nuid"
 
+	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/frame"
+	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/sequencer"
 )
 
@@ -113,13 +115,26 @@ type remote struct {
 func (r remote) ask(caller context.Context, m *nats.Msg) (*answer, error) {
 	ctx, cancel := context.WithTimeout(caller, r.s.n.o.ForwardTimeout)
 	defer cancel()
-	reply, err := r.s.n.nc.RequestMsgWithContext(ctx, m)
+	reply, err := natsperm.Request(ctx, r.s.n.nc, m)
+	if denied, ok := errors.AsType[*natsperm.Error](err); ok {
+		all := *denied
+		if !all.Subscribe {
+			all.Allow = "_NOVA.>" // a node has another name after each start
+		}
+		return nil, &sequencer.UnavailableError{Err: &jslog.SetupError{Err: &all, Remedy: all.Hint()}, Indefinite: all.Subscribe}
+	}
+	if errors.Is(err, nats.ErrReconnectBufExceeded) { // not sent
+		return nil, &sequencer.UnavailableError{Err: err}
+	}
 	if err != nil {
 		if err = nobody(err); errors.Is(err, errNobody) {
 			return nil, err
 		}
 		if caller.Err() == nil {
 			r.s.answers(r.node, false) // a caller that left early says nothing of the node
+			if op := m.Header.Get(hdrOp); op == opStands || op == opOpen {
+				return nil, &sequencer.UnavailableError{Err: fmt.Errorf("%w %s: %w", errUnanswered, r.node, err)}
+			}
 		}
 		return nil, &sequencer.UnavailableError{Err: err, Indefinite: true}
 	}
@@ -180,7 +195,7 @@ func (r remote) Stands(ctx context.Context) (sequencer.Standing, error) {
 
 func (r remote) open(ctx context.Context, token string) (session, error) {
 	f := &forwarded{
-		r: r, id: nuid.Next(), token: token, prefix: nats.NewInbox() + ".", waiting: map[uint64]func(sequencer.Result){}, heard: time.Now(),
+		r: r, id: nuid.Next(), token: token, prefix: r.s.n.nc.NewInbox() + ".", waiting: map[uint64]func(sequencer.Result){}, heard: time.Now(),
 		ended: ended{over: make(chan struct{})},
 	}
 	var err error

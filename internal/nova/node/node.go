@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nuid"
+	"golang.org/x/sync/singleflight"
 
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
@@ -28,6 +29,8 @@ type Options struct {
 	MaxBytes                   int
 	// ForwardTimeout is how long another leader may take to answer before this node looks whether it lives; default 5 s.
 	ForwardTimeout time.Duration
+	// RetryFor is how long a request that NATS does not answer is repeated; default 15 s.
+	RetryFor time.Duration
 	// RetainEvery is how often a leader applies its stream's retention; default 10 s.
 	RetainEvery time.Duration
 	Logger      *slog.Logger // default slog.Default()
@@ -49,8 +52,8 @@ type Events struct {
 
 // Validate reports the first option that makes no sense.
 func (o Options) Validate() error {
-	if o.ForwardTimeout < 0 || o.RetainEvery < 0 {
-		return fmt.Errorf("nova node: a negative time: %v to forward, %v between retentions; 0 is the default", o.ForwardTimeout, o.RetainEvery)
+	if o.ForwardTimeout < 0 || o.RetainEvery < 0 || o.RetryFor < 0 {
+		return fmt.Errorf("nova node: a negative time: %v to forward, %v between retentions, %v to retry; 0 is the default", o.ForwardTimeout, o.RetainEvery, o.RetryFor)
 	}
 	leader := sequencer.Options{Node: "node", Window: o.Window, MaxBytes: o.MaxBytes, AckTimeout: o.AckTimeout, RecoverTimeout: o.RecoverTimeout}
 	if err := leader.Validate(); err != nil {
@@ -61,10 +64,12 @@ func (o Options) Validate() error {
 
 // Node serves streams. It is safe for concurrent use.
 type Node struct {
-	nc *nats.Conn
-	js jetstream.JetStream
-	id string
-	o  Options
+	nc     *nats.Conn
+	logs   *jslog.Client
+	id     string
+	o      Options
+	done   chan struct{}      // closed by Close
+	probes singleflight.Group // of Ready
 
 	mu      sync.Mutex
 	streams map[nova.Addr]*Stream
@@ -86,7 +91,10 @@ func New(nc *nats.Conn, js jetstream.JetStream, o Options) (*Node, error) {
 	if o.Logger == nil {
 		o.Logger = slog.Default()
 	}
-	return &Node{nc: nc, js: js, id: nuid.Next(), o: o, streams: map[nova.Addr]*Stream{}, turns: map[nova.Addr]chan struct{}{}}, nil
+	return &Node{
+		nc: nc, logs: jslog.NewClient(nc, js, cmp.Or(o.RetryFor, 15*time.Second)), id: nuid.Next(), o: o, done: make(chan struct{}),
+		streams: map[nova.Addr]*Stream{}, turns: map[nova.Addr]chan struct{}{},
+	}, nil
 }
 
 // ID names the node in the log. It is another one after each start.
@@ -112,7 +120,7 @@ func (n *Node) Stream(ctx context.Context, a nova.Addr) (*Stream, error) {
 		s.lookAfter(n.o.RetainEvery)
 		return s, nil
 	}
-	log, err := jslog.Open(ctx, n.nc, n.js, a)
+	log, err := n.logs.Open(ctx, a)
 	switch {
 	case errors.Is(err, jslog.ErrNotFound), errors.Is(err, jslog.ErrDamaged):
 		return nil, err
@@ -137,11 +145,11 @@ func (n *Node) Stream(ctx context.Context, a nova.Addr) (*Stream, error) {
 
 // Create makes a stream. It tries for a while where the cluster is busy.
 func (n *Node) Create(ctx context.Context, a nova.Addr, c jslog.Config) error {
-	_, err := jslog.Create(ctx, n.nc, n.js, a, c)
+	_, err := n.logs.Create(ctx, a, c)
 	mayExist := errors.Is(err, jslog.ErrMayExist)
 	if errors.Is(err, jslog.ErrBusy) {
 		err = fmt.Errorf("%w; of %d replicas each needs a server of its own", err, max(c.Replicas, 1))
-	} else if !mayExist {
+	} else if !mayExist && !errors.Is(err, nats.ErrReconnectBufExceeded) {
 		return err
 	}
 	return &sequencer.UnavailableError{Err: err, Indefinite: mayExist}
@@ -152,14 +160,14 @@ func (n *Node) Delete(ctx context.Context, a nova.Addr) error {
 	if err := a.Validate(); err != nil {
 		return err
 	}
-	err := jslog.Delete(ctx, n.js, a)
+	err := n.logs.Delete(ctx, a)
 	n.forget(a)
 	return err
 }
 
 // List lists the streams of a namespace; "" is all.
 func (n *Node) List(ctx context.Context, namespace string) ([]jslog.Description, error) {
-	return jslog.List(ctx, n.js, namespace)
+	return n.logs.List(ctx, namespace)
 }
 
 // forget drops what is known of a stream.
@@ -185,6 +193,9 @@ func (n *Node) drop(s *Stream) {
 // Close hands back every stream that the node leads, within ctx.
 func (n *Node) Close(ctx context.Context) error {
 	n.mu.Lock()
+	if !n.closed {
+		close(n.done)
+	}
 	n.closed = true
 	streams := n.streams
 	n.streams = nil
@@ -230,6 +241,13 @@ func (n *Node) leaderOptions(v *serving) sequencer.Options {
 		v.fenced(token, fence)
 		if told != nil {
 			told(token, fence)
+		}
+	}
+	recovering := e.Recovering
+	e.Recovering = func(err error) {
+		v.s.suspect.Store(true)
+		if recovering != nil {
+			recovering(err)
 		}
 	}
 	return sequencer.Options{

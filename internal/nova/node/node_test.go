@@ -33,7 +33,7 @@ func testNode(t *testing.T, s *natstest.Server) (*Node, *nats.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, err := New(nc, js, Options{ForwardTimeout: 2 * time.Second})
+	n, err := New(nc, js, Options{ForwardTimeout: 2 * time.Second, RetryFor: time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -20,6 +21,8 @@ type Stream struct {
 	n    *Node
 	log  *jslog.Log
 	turn chan struct{} // held by whoever finds the leader or takes over
+	// suspect is set when a request to the leader failed. Ready then checks that the stream accepts writes.
+	suspect atomic.Bool
 
 	mu      sync.Mutex
 	leader  *sequencer.Leader // while it is here
@@ -32,6 +35,18 @@ type Stream struct {
 
 // Log is the stream's log, to read.
 func (s *Stream) Log() *jslog.Log { return s.log }
+
+// LogFor returns the log for a read from start. A start that is counted from the tail, or seems to be beyond it, is confirmed
+// by a write: a server that is cut off from its cluster reports an old tail.
+func (s *Stream) LogFor(start reader.Start) reader.Log {
+	if !s.log.Replicated() {
+		return s.log
+	}
+	return reader.Confirmed(s.log, start, func(ctx context.Context) (uint64, error) {
+		now, err := s.Stands(ctx)
+		return now.Tail.SeqNum, err
+	})
+}
 
 // leading is the leader, if it is here and lives.
 func (s *Stream) leading() (local, bool) {
@@ -50,6 +65,9 @@ func (s *Stream) leading() (local, bool) {
 
 // errNobody is a node that does not answer for a stream: it is gone, or leads it no more. Nothing has reached it.
 var errNobody = errors.New("the leader's node does not answer")
+
+// errUnanswered is a question that the leader's node did not answer in time. It changes nothing, so it can be repeated.
+var errUnanswered = errors.New("no answer from the leader's node")
 
 // plane is who decides on a stream: a leader here, or one elsewhere.
 type plane interface {
@@ -75,6 +93,9 @@ const attempts = 4
 // was superseded before it wrote, and when the stream is gone, but another node has made one of its name.
 func (s *Stream) with(ctx context.Context, f func(plane) error) error {
 	err := s.attempt(ctx, f)
+	if _, away := errors.AsType[*sequencer.UnavailableError](err); away {
+		s.suspect.Store(true)
+	}
 	if away := new(sequencer.UnavailableError); !errors.Is(err, jslog.ErrNotFound) || errors.As(err, &away) && away.Indefinite {
 		return err
 	}
@@ -92,7 +113,7 @@ func (s *Stream) attempt(ctx context.Context, f func(plane) error) error {
 	var lost error
 	for range attempts {
 		p, node, err := s.find(ctx, dead)
-		if errors.Is(err, jslog.ErrRefused) && ctx.Err() == nil {
+		if (errors.Is(err, jslog.ErrRefused) || errors.Is(err, sequencer.ErrTimeout)) && ctx.Err() == nil {
 			lost = err
 			continue
 		}
@@ -103,6 +124,8 @@ func (s *Stream) attempt(ctx context.Context, f func(plane) error) error {
 		switch {
 		case errors.Is(err, errNobody):
 			dead, lost = node, nil
+		case errors.Is(err, errUnanswered):
+			lost = err
 		case superseded(err):
 			lost = err
 			s.gone(node)
@@ -354,7 +377,7 @@ func (s *Stream) Stands(ctx context.Context) (st sequencer.Standing, err error) 
 
 // Trim removes the records before a number, as far as whole frames go, and is the first position that is left.
 func (s *Stream) Trim(ctx context.Context, record uint64) (nova.Position, error) {
-	seq, _, err := reader.FrameOf(ctx, s.log, record)
+	seq, _, err := reader.FrameOf(ctx, s.LogFor(reader.Start{N: record}), record)
 	if err != nil {
 		return nova.Position{}, err
 	}

@@ -47,7 +47,7 @@ func TestStreamMadeAnew(t *testing.T) {
 	if _, err := one.Fence(ctx, "old"); err != nil {
 		t.Fatal(err)
 	}
-	if err := jslog.Delete(ctx, js, addr); err != nil {
+	if err := js.DeleteStream(ctx, jslog.StreamName(addr)); err != nil {
 		t.Fatal(err)
 	}
 	log, two := begin("two")
@@ -75,7 +75,7 @@ func TestLogMadeAnew(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := jslog.Delete(ctx, js, addr); err != nil {
+	if err := js.DeleteStream(ctx, jslog.StreamName(addr)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Start(ctx, OfJetStream(old), Options{Node: "one"}); !errors.Is(err, jslog.ErrNotFound) {

@@ -61,7 +61,7 @@ func TestLogThatLostItsFrames(t *testing.T) {
 		if last, err := log.Last(ctx); err != nil || last.Seq != 0 {
 			t.Errorf("%d replicas: it has a frame again: %+v, %v", replicas, last, err)
 		}
-		if err := jslog.Delete(ctx, js, addr); err != nil {
+		if err := js.DeleteStream(ctx, jslog.StreamName(addr)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -140,7 +140,7 @@ func TestCreationCutOff(t *testing.T) {
 			t.Fatal("its creation did not note that it has begun")
 		}
 		// What is there after JetStream has made the stream.
-		if err := jslog.Delete(ctx, js, addr); err != nil {
+		if err := js.DeleteStream(ctx, jslog.StreamName(addr)); err != nil {
 			t.Fatal(err)
 		}
 		config.DenyDelete = false

@@ -313,7 +313,7 @@ func (l *Leader) sendLink(k *link) {
 	if k.hands {
 		slot = len(l.epoch.Control) - 1
 	}
-	m := jslog.Message{Slot: slot, Control: l.epoch.Control[slot], Last: l.last, Renews: k.renews, HandsBack: k.hands}
+	m := jslog.Message{Slot: slot, Control: l.epoch.Control[slot], Last: l.last, Renews: k.renews, HandsBack: k.hands, Serial: l.epoch.Serial}
 	if !k.renews {
 		k.f.Epoch = l.epoch.Number
 		l.buf = frame.Append(l.buf[:0], &k.f)

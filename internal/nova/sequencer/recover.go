@@ -46,6 +46,9 @@ func (l *Leader) lead(ctx context.Context) (frame.State, error) {
 	if l.window = l.o.Window; l.log.InFlight() > 0 {
 		l.window = min(l.window, l.log.InFlight())
 	}
+	if epoch.Serial {
+		l.window = 1
+	}
 	return state, nil
 }
 
@@ -103,6 +106,9 @@ func (l *Leader) recover() error {
 	if l.stuck.IsZero() {
 		l.stuck = time.Now()
 	}
+	if errors.As(l.troubled, new(*jslog.SetupError)) {
+		return l.troubled // leading anew changes no permission or limit
+	}
 	began := time.Now()
 	if l.o.Events.Recovering != nil {
 		l.o.Events.Recovering(l.troubled)
@@ -128,7 +134,7 @@ func (l *Leader) recover() error {
 				l.o.Events.Recovered(time.Since(began))
 			}
 			return nil
-		case errors.Is(err, ErrSuperseded), errors.Is(err, jslog.ErrDamaged), errors.Is(err, jslog.ErrNotFound):
+		case errors.Is(err, ErrSuperseded), errors.Is(err, jslog.ErrDamaged), errors.Is(err, jslog.ErrNotFound), errors.As(err, new(*jslog.SetupError)):
 			return errors.Join(err, why)
 		}
 		why = errors.Join(err, l.troubled)
@@ -159,7 +165,8 @@ func (l *Leader) retake(ctx context.Context) (frame.State, error) {
 	if err != nil {
 		return frame.State{}, err
 	}
-	if now.Node != l.o.Node {
+	outdated := now.Number > 0 && now.Number < l.epoch.Number // from a server that has not seen this node's takeover
+	if now.Node != l.o.Node && !outdated {
 		return frame.State{}, fmt.Errorf("%w: %q", ErrSuperseded, now.Node)
 	}
 	return l.lead(ctx)

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"time"
 
 	"connectrpc.com/grpchealth"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/node"
 )
 
@@ -25,15 +27,17 @@ type Config struct {
 // options are those of the connection. A link that is dead without a word is noticed by pings alone; the defaults of NATS take
 // minutes. What is sent while there is no connection is not kept: a write is sent now or never.
 func (c Config) options() []nats.Option {
-	opts := []nats.Option{nats.Name("nova"), nats.MaxReconnects(-1), nats.PingInterval(10 * time.Second), nats.MaxPingsOutstanding(2)}
+	opts := []nats.Option{nats.Name("nova"), nats.MaxReconnects(-1), nats.PingInterval(10 * time.Second), nats.MaxPingsOutstanding(2), nats.IgnoreAuthErrorAbort()}
 	return append(append(opts, c.Connect...), nats.ReconnectBufSize(-1))
 }
 
-// openTimeout bounds how long Open waits for JetStream, which is asked again when it has not answered within askAgain: while
-// the cluster chooses a leader nobody answers, and a question from that time stays without an answer.
 const (
+	// openTimeout bounds how long Open waits for NATS and JetStream to answer, and openPause is the time between attempts.
 	openTimeout = 30 * time.Second
-	askAgain    = 2 * time.Second
+	openPause   = 100 * time.Millisecond
+	// pingEvery is how often JetStream is checked. After maxFailedPings in a row the node reconnects.
+	pingEvery      = 2 * time.Second
+	maxFailedPings = 3
 )
 
 // Open connects to NATS, and makes a server that owns the connection.
@@ -41,17 +45,22 @@ func Open(ctx context.Context, c Config, o Options) (*Server, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
-	nc, err := nats.Connect(c.URL, c.options()...)
+	ctx, cancel := context.WithTimeout(ctx, openTimeout)
+	defer cancel()
+	var nc *nats.Conn
+	err := untilAnswered(ctx, func(context.Context) (err error) {
+		nc, err = nats.Connect(c.URL, c.options()...)
+		return err
+	})
 	if err != nil {
 		return nil, fmt.Errorf("server: connect to NATS: %w", err)
 	}
 	js, err := jetstream.New(nc)
-	if err == nil {
-		err = answers(ctx, js)
-	}
 	var n *node.Node
 	if err == nil {
-		n, err = node.New(nc, js, node.Options{Logger: o.Logger, Now: o.Now, Events: o.Events.nodeEvents()})
+		// Half the time of a call leaves room to report the cause before its deadline.
+		retryFor := o.withDefaults().UnaryTimeout / 2
+		n, err = node.New(nc, js, node.Options{RetryFor: retryFor, Logger: o.Logger, Now: o.Now, Events: o.Events.nodeEvents()})
 	}
 	if err != nil {
 		nc.Close()
@@ -59,40 +68,71 @@ func Open(ctx context.Context, c Config, o Options) (*Server, error) {
 	}
 	s := newServer(n, o)
 	s.own = nc
+	if nc.Opts.InProcessServer == nil {
+		go s.watchJetStream()
+	}
+	if err := untilAnswered(ctx, n.Ping); err != nil {
+		return nil, errors.Join(fmt.Errorf("server: %w", err), s.Shutdown(ctx))
+	}
 	return s, nil
 }
 
-// answers waits until JetStream answers, with whatever.
-func answers(ctx context.Context, js jetstream.JetStream) error {
-	within, cancel := context.WithTimeout(ctx, openTimeout)
-	defer cancel()
+// untilAnswered repeats f while it times out or the cluster has no leader.
+func untilAnswered(ctx context.Context, f func(context.Context) error) error {
 	for {
-		asking, done := context.WithTimeout(within, askAgain)
-		_, err := js.AccountInfo(asking)
-		done()
-		if !errors.Is(err, context.DeadlineExceeded) || within.Err() != nil {
+		err := f(ctx)
+		link, isLink := errors.AsType[net.Error](err)
+		if again := isLink && link.Timeout() || jslog.Temporary(err) || errors.Is(err, node.ErrNotConnected); !again || ctx.Err() != nil {
 			return err
+		}
+		select {
+		case <-time.After(openPause):
+		case <-ctx.Done():
+			return fmt.Errorf("%w: %w", ctx.Err(), err)
 		}
 	}
 }
 
-// health says that a server which ends does not serve, so that balancers leave it alone.
+// watchJetStream reconnects when the connection is up but useless: its server is cut off from the cluster, or has denied the
+// subscription for replies, which only a new connection makes again.
+func (s *Server) watchJetStream() {
+	t := time.NewTicker(pingEvery)
+	defer t.Stop()
+	for failed := 0; ; {
+		select {
+		case <-t.C:
+		case <-s.closing:
+			return
+		}
+		err := s.node.Ping(context.Background())
+		helps := len(s.own.Servers()) > 1 || errors.Is(err, nats.ErrPermissionViolation)
+		if err == nil || !helps || !s.own.IsConnected() {
+			failed = 0
+		} else if failed++; failed%maxFailedPings == 0 {
+			s.o.Logger.Warn("nats: JetStream is unavailable on this connection; reconnecting", "err", err)
+			_ = s.own.ForceReconnect() // fails only when the connection is closed
+		}
+	}
+}
+
+// Ready returns nil when the server can serve calls, and otherwise the reason: it is shutting down, NATS is unreachable or
+// refuses the login, JetStream does not answer, or a stream accepts no writes. It returns within 2 s.
+func (s *Server) Ready(ctx context.Context) error {
+	if s.ends() {
+		return errors.New("the server is shutting down")
+	}
+	return s.node.Ready(ctx)
+}
+
+// health reports Ready over gRPC.
 type health struct {
 	s *Server
 	*grpchealth.StaticChecker
 }
 
 func (h health) Check(ctx context.Context, q *grpchealth.CheckRequest) (*grpchealth.CheckResponse, error) {
-	if h.s.ends() {
+	if h.s.Ready(ctx) != nil {
 		return &grpchealth.CheckResponse{Status: grpchealth.StatusNotServing}, nil
 	}
 	return h.StaticChecker.Check(ctx, q)
-}
-
-// Ready returns nil when the server can serve calls, and otherwise the reason. It returns within about 2 s.
-func (s *Server) Ready(ctx context.Context) error {
-	if s.ends() {
-		return errors.New("the server is shutting down")
-	}
-	return s.node.Ready(ctx)
 }

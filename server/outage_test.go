@@ -1,0 +1,135 @@
+//go:build unix
+
+package server_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	natsserver "github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/server"
+)
+
+// outage is a node whose NATS a test disturbs.
+type outage struct {
+	*running
+	ctx context.Context
+}
+
+func newOutage(t *testing.T, url string, options ...nats.Option) outage {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	t.Cleanup(cancel)
+	c := server.Config{URL: url, Connect: append(options, nats.ReconnectWait(10*time.Millisecond), nats.DontRandomize())}
+	srv, err := server.Open(ctx, c, server.Options{Logger: slog.New(slog.DiscardHandler), UnaryTimeout: 6 * time.Second})
+	if err != nil {
+		t.Fatal(err)
+	}
+	h := httptest.NewServer(srv.Handler())
+	o := outage{&running{t: t, at: h.URL, srv: srv}, ctx}
+	t.Cleanup(func() {
+		h.Close()
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		defer cancel()
+		o.must(srv.Shutdown(ctx))
+	})
+	return o
+}
+
+func (o outage) must(err error) {
+	o.t.Helper()
+	if err != nil {
+		o.t.Fatal(err)
+	}
+}
+
+func (o outage) until(ok func(ready error) bool) {
+	o.t.Helper()
+	for err := o.srv.Ready(o.ctx); !ok(err); err = o.srv.Ready(o.ctx) {
+		select {
+		case <-time.After(10 * time.Millisecond):
+		case <-o.ctx.Done():
+			o.t.Fatalf("Ready still returns %v", err)
+		}
+	}
+}
+
+func (o outage) notReady(reason string) {
+	o.t.Helper()
+	o.until(func(err error) bool { return err != nil && strings.Contains(strings.ToLower(err.Error()), reason) })
+	o.want(o.ctx, 200, "NOT_SERVING", "POST", "/grpc.health.v1.Health/Check", "{}")
+}
+
+func (o outage) ready() {
+	o.t.Helper()
+	o.until(func(err error) bool { return err == nil })
+}
+
+func TestOutageOfTheLogin(t *testing.T) {
+	token := "right"
+	s := natstest.New(t, natstest.Options{Tune: func(o *natsserver.Options) { o.Authorization = token }})
+	var refused atomic.Int32
+	o := newOutage(t, s.URL(), nats.Token(token), nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
+		if errors.Is(err, nats.ErrAuthorization) {
+			refused.Add(1)
+		}
+	}))
+	token = "other"
+	o.must(s.Restart())
+	o.notReady("authorization violation")
+	o.until(func(error) bool { return refused.Load() > 3 })
+	token = "right"
+	o.must(s.Restart())
+	o.ready()
+}
+
+func TestOutageOfAFrozenServer(t *testing.T) {
+	p := natstest.NewProcess(t, natstest.Newest, "")
+	o := newOutage(t, p.URL())
+	o.must(p.Pause())
+	o.notReady("nats is unavailable")
+	o.must(p.Resume())
+	o.ready()
+}
+
+func TestOutageOfOneServerAmongSeveral(t *testing.T) {
+	frozen, useless, good := natstest.NewProcess(t, natstest.Newest, ""), natstest.New(t), natstest.New(t)
+	o := newOutage(t, frozen.URL()+","+useless.URL()+","+good.URL())
+	o.must(useless.Server().DisableJetStream())
+	o.must(frozen.Pause())
+	o.until(func(err error) bool { return err == nil && good.Server().NumClients() > 0 })
+}
+
+func TestOutageOfAStream(t *testing.T) {
+	s := natstest.New(t)
+	o := newOutage(t, s.URL())
+	o.want(o.ctx, 201, "", "PUT", "/v1/demo/events", "{}")
+	nc, err := s.Connect()
+	o.must(err)
+	defer nc.Close()
+	js, err := jetstream.New(nc)
+	o.must(err)
+	limit := func(size int32) {
+		stream, err := js.Stream(o.ctx, "NOVA=demo=events")
+		o.must(err)
+		config := stream.CachedInfo().Config
+		config.MaxMsgSize = size
+		_, err = js.UpdateStream(o.ctx, config)
+		o.must(err)
+	}
+	limit(1)
+	o.want(o.ctx, 503, "", "GET", "/v1/demo/events", "")
+	o.notReady("nova://demo/events accepts no writes")
+	limit(-1)
+	o.ready()
+}

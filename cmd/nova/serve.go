@@ -27,6 +27,7 @@ type serveFlags struct {
 	clientCA, metrics               string
 	data, sync, natsListen          string
 	nats, creds, natsCA             string
+	natsCert, natsKey, nkey, inbox  string
 	logFormat, logLevel             string
 	drain                           time.Duration
 	json                            bool
@@ -70,6 +71,10 @@ func (p *program) serveVerb() *cobra.Command {
 	fl.StringVar(&f.nats, "nats", "", "`URLs` of a NATS cluster that holds the log (default $NOVA_NATS, else it runs by itself)")
 	fl.StringVar(&f.creds, "creds", "", "path of a .creds `file` for --nats (default $NATS_CREDS)")
 	fl.StringVar(&f.natsCA, "nats-ca", "", "PEM `file` with the authorities of --nats (default the system's)")
+	fl.StringVar(&f.natsCert, "nats-cert", "", "PEM `file` of the client certificate for --nats")
+	fl.StringVar(&f.natsKey, "nats-key", "", "PEM `file` of its key")
+	fl.StringVar(&f.nkey, "nats-nkey", "", "`file` with an nkey seed for --nats")
+	fl.StringVar(&f.inbox, "nats-inbox-prefix", "", "`prefix` of the reply subjects at --nats (default _INBOX)")
 	fl.StringVar(&f.logFormat, "log-format", "text", "text or json")
 	fl.StringVar(&f.logLevel, "log-level", "info", "debug, info, warn or error")
 	fl.DurationVar(&f.drain, "drain", 30*time.Second, "how long calls under way may take after it was asked to end")
@@ -87,6 +92,10 @@ func (f *serveFlags) validate() error {
 		return usageError("", "--data, --sync and --nats-listen are for a log of its own, and --nats names another")
 	case f.nats == "" && (f.credGiven || f.natsCA != ""):
 		return usageError("", "--creds and --nats-ca are for --nats")
+	case f.nats == "" && f.natsCert+f.natsKey+f.nkey+f.inbox != "":
+		return usageError("", "--nats-cert, --nats-key, --nats-nkey and --nats-inbox-prefix are for --nats")
+	case (f.natsCert == "") != (f.natsKey == ""):
+		return usageError("", "--nats-cert and --nats-key come together")
 	case f.logFormat != "text" && f.logFormat != "json":
 		return usageError("", "--log-format is text or json, not %q", f.logFormat)
 	case f.drain <= 0:
@@ -275,24 +284,40 @@ func (f *serveFlags) log(logger *slog.Logger) (c server.Config, natsAt string, s
 		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { logger.Warn("nats: error", "err", err) }),
 	}
 	if f.nats != "" {
-		c.URL = f.nats
-		if f.creds != "" {
-			c.Connect = append(c.Connect, nats.UserCredentials(f.creds))
-		}
-		if f.natsCA != "" {
-			c.Connect = append(c.Connect, nats.RootCAs(f.natsCA))
-		}
-		return c, "", stop, nil
+		login, err := f.natsLogin()
+		c.URL, c.Connect = f.nats, append(c.Connect, login...)
+		return c, "", stop, err
 	}
 	e, err := startEmbedded(f.data, f.natsListen, f.always, f.every, logger)
 	if err != nil {
 		return c, "", stop, err
 	}
-	c.Connect = append(c.Connect, nats.InProcessServer(e.srv))
-	if f.natsListen != "" {
-		natsAt = e.srv.ClientURL()
+	c.Connect = append(c.Connect, nats.InProcessServer(e), nats.ReconnectWait(100*time.Millisecond))
+	return c, e.url, e.close, nil
+}
+
+// natsLogin returns the connection options for --nats.
+func (f *serveFlags) natsLogin() (options []nats.Option, err error) {
+	if f.creds != "" {
+		options = append(options, nats.UserCredentials(f.creds))
 	}
-	return c, natsAt, e.close, nil
+	if f.natsCA != "" {
+		options = append(options, nats.RootCAs(f.natsCA))
+	}
+	if f.natsCert != "" {
+		options = append(options, nats.ClientCert(f.natsCert, f.natsKey))
+	}
+	if f.inbox != "" {
+		options = append(options, nats.CustomInboxPrefix(f.inbox))
+	}
+	if f.nkey != "" {
+		nkey, err := nats.NkeyOptionFromSeed(f.nkey)
+		if err != nil {
+			return nil, usageError("", "--nats-nkey: %w", err)
+		}
+		options = append(options, nkey)
+	}
+	return options, nil
 }
 
 func (p *program) logger(f serveFlags) *slog.Logger {

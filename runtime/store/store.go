@@ -5,28 +5,8 @@ package store
 
 import (
 	"context"
-	"errors"
 
 	"github.com/typedfold/fold/runtime/kv"
-)
-
-// Sentinels; typed errors below match them.
-var (
-	ErrClosed = errors.New("store closed")
-	// ErrLocked: another process, or another place in this one, has the store open.
-	ErrLocked = errors.New("store is open already")
-	// ErrCorrupt: the files hold what no crash of this program leaves behind.
-	ErrCorrupt = errors.New("store corrupt")
-	// ErrFormat: the files are of a format or generation that this build does not read.
-	ErrFormat = errors.New("store format not supported")
-	// ErrPoisoned: an earlier write failed half-way; reads go on, writes need a re-open.
-	ErrPoisoned = errors.New("store refuses writes after a failed one")
-	// ErrBusy: snapshots, iterators or values are open, so the store can't close; it goes on.
-	ErrBusy = errors.New("store in use")
-	// ErrReadOnly: the store was opened to be read only, which every call that would write says.
-	ErrReadOnly = errors.New("store is read-only")
-	// ErrDiskFull: too little space is left to write safely; reads go on.
-	ErrDiskFull = errors.New("disk full")
 )
 
 // Space is the first byte of every store key: what the key is for.

@@ -124,7 +124,7 @@ func (osFS) SyncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-func (osFS) Lock(name string) (io.Closer, error) { return lockFile(name) }
+func (osFS) Lock(name string) (io.Closer, error) { return lockFile(name, false) }
 
 // realPath follows the symbolic links at name, to a file that need not exist: by whatever name a log is opened, it has
 // one lock, and a rewrite replaces the file and not a link to it.

@@ -57,7 +57,7 @@ type Options struct {
 	CompactBytes int64
 	// ReadOnly opens a log that is there to be read: no file is created, changed or removed, a torn tail is left where it
 	// is and counts for nothing, and whatever would write is store.ErrReadOnly, Sync, Settle and Export too. It takes the
-	// log's lock like any other open, where its file is there; a copy that no store has had open has none, and must not be
+	// log's lock against writers only, where its file is there; a copy that no store has had open has none, and must not be
 	// opened by a writer meanwhile. Durable is what was read: a tail that a killed process wrote may still be lost with
 	// the machine's power.
 	ReadOnly bool

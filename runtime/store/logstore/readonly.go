@@ -26,9 +26,13 @@ func (o *Options) lock(path string) (io.Closer, error) {
 	} else if err := makeDir(o.FS, filepath.Dir(path)); err != nil {
 		return nil, ioError("create the directory of", path, err)
 	}
-	lock, err := o.FS.Lock(path + lockSuffix)
+	take := o.FS.Lock
+	if o.ReadOnly && o.FS == (osFS{}) {
+		take = func(name string) (io.Closer, error) { return lockFile(name, true) }
+	}
+	lock, err := take(path + lockSuffix)
 	if err != nil {
-		return nil, fmt.Errorf("logstore: open %s: %w", path, err)
+		return nil, ioError("open", path, err)
 	}
 	return lock, nil
 }

@@ -60,3 +60,21 @@ func TestReadOnlyLeavesWhatACrashLeft(t *testing.T) {
 		}
 	}
 }
+
+func TestReadersShareTheLock(t *testing.T) {
+	dir := t.TempDir()
+	s, err := logstore.Open(dir, logstore.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+	for range 2 {
+		r, err := logstore.Open(dir, logstore.Options{ReadOnly: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = r.Close() })
+	}
+}

@@ -303,28 +303,43 @@ func (s *Store) ExportV2(path string) error {
 	if own, err := samePath(path, s.path); err != nil || own {
 		return fmt.Errorf("logstore: export to %s: the store's own file: %w", path, errors.Join(os.ErrExist, err))
 	}
-	v, err := s.view()
+	snap, err := s.Snapshot()
 	if err != nil {
 		return err
 	}
-	f := &FileV2{Cursor: v.cursor}
-	v.tree.Ascend(probe([]byte{byte(store.SpaceData)}), func(e entry) bool {
-		if e.key()[0] != byte(store.SpaceData) {
-			return false
-		}
-		var r store.Record
-		if r, err = store.ParseRecord(e.value()); err != nil {
-			err = fmt.Errorf("logstore: export %q: %w", store.NATSKey(e.key()), err)
-			return false
-		}
-		f.Entries = append(f.Entries, EntryV2{Key: store.NATSKey(e.key()), Value: r.Value, Version: r.Version})
-		return true
-	})
-	if err != nil {
+	f, err := NewFileV2(context.Background(), snap)
+	if err = errors.Join(err, snap.Close()); err != nil {
 		return err
+	}
+	return f.WriteV2(path)
+}
+
+// NewFileV2 copies the rows and the cursor of any store into memory, for WriteV2. It leaves out what ExportV2 does.
+func NewFileV2(ctx context.Context, snap store.Snapshot) (_ *FileV2, err error) {
+	rows := []byte{byte(store.SpaceData)}
+	it, err := snap.Iter(store.IterOptions{Lower: rows, Upper: store.PrefixEnd(rows)})
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, it.Close()) }()
+	f := &FileV2{Cursor: snap.Cursor(), Compact: true}
+	for ctx.Err() == nil && it.Next() {
+		value, err := it.Value()
+		if err != nil {
+			return nil, err
+		}
+		key := store.NATSKey(it.Key())
+		r, err := store.ParseRecord(value)
+		if err != nil {
+			return nil, fmt.Errorf("logstore: export %q: %w", key, err)
+		}
+		f.Entries = append(f.Entries, EntryV2{Key: key, Value: bytes.Clone(r.Value), Version: r.Version})
+	}
+	if err := errors.Join(ctx.Err(), it.Err()); err != nil {
+		return nil, err
 	}
 	slices.SortFunc(f.Entries, func(a, b EntryV2) int { return strings.Compare(a.Key, b.Key) })
-	return f.WriteV2(path)
+	return f, nil
 }
 
 func samePath(a, b string) (bool, error) {

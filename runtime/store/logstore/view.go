@@ -25,16 +25,7 @@ func (s *Store) viewLocked() *view {
 	return s.current
 }
 
-func (s *Store) view() (*view, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.closed {
-		return nil, s.closedError()
-	}
-	return s.viewLocked(), nil
-}
-
-// hold is view, counted until release.
+// hold returns the current view, counted until release.
 func (s *Store) hold() (*view, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

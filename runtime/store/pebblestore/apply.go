@@ -53,8 +53,8 @@ func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 	return nil
 }
 
-// setHydrating holds compactions back from the first Bulk batch to the first other one. Pebble looks at that when its
-// tables change, so the end of a hydrate begins a flush.
+// setHydrating holds compactions back from the first Bulk batch to the first other one. The end of a hydrate begins
+// a flush.
 func (s *Store) setHydrating(on bool) error {
 	if s.hydrating.Swap(on) == on || on {
 		return nil
@@ -97,7 +97,13 @@ func (s *Store) mayApply(ctx context.Context, b *store.Batch) (uint64, error) {
 	if size > batchLimit {
 		return 0, fmt.Errorf("batch of %d bytes, at most %d", size, uint64(batchLimit))
 	}
-	return size, s.disk.check(size)
+	if err := s.disk.check(size); err != nil {
+		return 0, err
+	}
+	if s.log.flushFull.Load() { // Pebble would block the write once its memtables are full
+		return 0, fmt.Errorf("%w: no room for a table in %s", store.ErrDiskFull, s.path)
+	}
+	return size, nil
 }
 
 // applyBatch commits the n-th batch.

@@ -27,7 +27,7 @@ func (e *DiskFullError) Is(target error) bool { return target == store.ErrDiskFu
 
 // Hint says what a person can do.
 func (e *DiskFullError) Hint() string {
-	return "free disk space; a fold tries again for a while and then stops, and reads serve what was folded before"
+	return "free disk space, or lower pebblestore.Options.MinFreeBytes on a small disk; a running fold continues by itself once there is room, and serves reads meanwhile"
 }
 
 const (
@@ -35,6 +35,8 @@ const (
 	// diskLookEvery and diskLookBytes bound how stale the known free space is.
 	diskLookEvery = time.Second
 	diskLookBytes = 16 << 20
+	// diskFullPause slows down Pebble, which retries a failed flush or compaction without a pause.
+	diskFullPause = 50 * time.Millisecond
 )
 
 // disk watches the space under one directory.
@@ -99,14 +101,23 @@ func (d *disk) check(size uint64) error {
 	return nil
 }
 
-// releaseBallast is called by the file system when a write finds the disk full, which is then tried once more.
-func (d *disk) releaseBallast() {
+// onFull is called when a write finds the disk full. The write is then tried once more.
+func (d *disk) onFull() {
+	if !d.releaseBallast() {
+		time.Sleep(diskFullPause)
+	}
+}
+
+// releaseBallast removes the ballast and reports whether there was one.
+func (d *disk) releaseBallast() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.full = true
-	if d.hasSpare && d.fs.Remove(d.ballastPath()) == nil {
-		d.hasSpare = false
+	if !d.hasSpare || d.fs.Remove(d.ballastPath()) != nil {
+		return false
 	}
+	d.hasSpare = false
+	return true
 }
 
 // restoreBallast writes the file when there is room for it; a disk without that room is no error here. The caller

@@ -126,6 +126,9 @@ func TestLogFailurePoisons(t *testing.T) {
 		b, c := script.Batch(6)
 		b.Bulk = bulk
 		err := s.Apply(t.Context(), b, c)
+		if !errors.Is(err, store.ErrDiskFull) || hintOf(err) == "" || strings.Contains(hintOf(err), "restart") == bulk {
+			t.Errorf("bulk %v: %v, hint %q", bulk, err, hintOf(err))
+		}
 		if bulk { // the table is beside the database: the batch fails, and nothing else
 			if err == nil || errors.Is(err, store.ErrPoisoned) {
 				t.Fatalf("bulk apply on a failing disk: %v", err)

@@ -25,6 +25,8 @@ type logger struct {
 	opening atomic.Bool
 	// manifest: Pebble has written one since the store was opened.
 	manifest atomic.Bool
+	// flushFull is set while flushes fail on a full disk.
+	flushFull atomic.Bool
 	// patience is how long flushes may fail, one after the other, before they poison the store.
 	patience time.Duration
 
@@ -46,8 +48,19 @@ func (l *logger) Errorf(format string, args ...any) { l.write(slog.LevelError, f
 // Fatalf poisons the store and ends the calling goroutine, with its deferred calls.
 func (l *logger) Fatalf(format string, args ...any) {
 	l.write(slog.LevelError, format, args)
-	l.poison(fmt.Errorf("%w: %s", store.ErrPoisoned, fmt.Sprintf(format, args...)))
+	l.poison(poisonError(format, args...))
 	runtime.Goexit()
+}
+
+// poisonError returns an ErrPoisoned that also matches ErrDiskFull if an argument is the error of a full disk.
+func poisonError(format string, args ...any) error {
+	text := fmt.Sprintf(format, args...)
+	for _, arg := range args {
+		if err, ok := arg.(error); ok && isDiskFull(err) {
+			return fmt.Errorf("%w: %w: %s", store.ErrPoisoned, store.ErrDiskFull, text)
+		}
+	}
+	return fmt.Errorf("%w: %s", store.ErrPoisoned, text)
 }
 
 func (l *logger) write(level slog.Level, format string, args []any) {
@@ -87,7 +100,7 @@ func (l *logger) guard(fn func() error) error {
 		var err error
 		defer func() {
 			if p := recover(); p != nil {
-				err = l.poison(fmt.Errorf("%w: pebble panicked: %v", store.ErrPoisoned, p))
+				err = l.poison(poisonError("pebble panicked: %v", p))
 			} else if !returned {
 				err = l.fatalError()
 			}
@@ -101,7 +114,7 @@ func (l *logger) guard(fn func() error) error {
 		if fatal := l.fatalError(); fatal != nil {
 			return fatal
 		}
-		return err
+		return markDiskFull(err)
 	case <-l.died:
 		return l.fatalError()
 	}
@@ -110,6 +123,14 @@ func (l *logger) guard(fn func() error) error {
 // isDiskFull: a full disk has room again some day, and meanwhile Apply refuses before anything waits.
 func isDiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+}
+
+// markDiskFull makes the system's error of a full disk match store.ErrDiskFull.
+func markDiskFull(err error) error {
+	if isDiskFull(err) && !errors.Is(err, store.ErrDiskFull) {
+		return fmt.Errorf("%w: %w", store.ErrDiskFull, err)
+	}
+	return err
 }
 
 // events is the caller's listener with what Pebble would end the process for taken out: a read that meets corruption
@@ -124,7 +145,7 @@ func (l *logger) events(user *pebble.EventListener) *pebble.EventListener {
 				return
 			}
 			if l.opening.Load() {
-				l.poison(fmt.Errorf("flush what the log holds: %w", err))
+				l.poison(fmt.Errorf("%w: flush the write-ahead log: %w", store.ErrPoisoned, err))
 				runtime.Goexit()
 			}
 			now := time.Now()
@@ -135,12 +156,16 @@ func (l *logger) events(user *pebble.EventListener) *pebble.EventListener {
 			}
 		},
 		DataCorruption: func(i pebble.DataCorruptionInfo) { l.Errorf("corruption: %v", i) },
+		DiskSlow: func(i pebble.DiskSlowInfo) {
+			l.slog.Warn("slow disk", "component", Backend, "path", i.Path, "operation", i.OpType.String(), "duration", i.Duration)
+		},
 		ManifestCreated: func(i pebble.ManifestCreateInfo) {
 			if i.Err == nil {
 				l.manifest.Store(true)
 			}
 		},
 		FlushEnd: func(i pebble.FlushInfo) {
+			l.flushFull.Store(isDiskFull(i.Err))
 			if i.Err != nil {
 				flushed.Store(&i.Err)
 			} else {

@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"os"
+	"regexp"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -43,14 +46,20 @@ func chunkAt(b []byte) (kind byte, size int, ok bool) {
 	return b[6], size, binary.LittleEndian.Uint32(b) == (sum>>15|sum<<17)+0xa282ead8
 }
 
-// checkManifest refuses a store whose manifest has a bad record and a good one behind it. A directory without a store,
-// or with one that Pebble will refuse, is left to Pebble.
+// checkManifest refuses a store whose manifest is missing, or has a bad record and a good one behind it. A directory
+// without a store, or with one that Pebble will refuse, is left to Pebble.
 func checkManifest(fsys vfs.FS, dir string) error {
 	d, err := pebble.Peek(dir, fsys)
-	if err != nil || !d.Exists {
+	if err != nil {
 		return nil // Open says the same
 	}
+	if !d.Exists {
+		return checkNoData(fsys, dir)
+	}
 	f, err := fsys.Open(d.ManifestFilename)
+	if errors.Is(err, os.ErrNotExist) {
+		return &DamageError{Path: dir, Offset: -1, Reason: fsys.PathBase(d.ManifestFilename) + " is missing"}
+	}
 	if err != nil {
 		return err
 	}
@@ -60,6 +69,24 @@ func checkManifest(fsys vfs.FS, dir string) error {
 	}
 	if good >= 0 {
 		return &DamageError{Path: d.ManifestFilename, Offset: bad, Reason: fmt.Sprintf("a record is damaged; the next good one is at %d", good)}
+	}
+	return nil
+}
+
+var dataFile = regexp.MustCompile(`^\d{6,}\.(sst|log)$`)
+
+// checkNoData refuses a directory that has tables or write-ahead logs and no manifest marker. Pebble would create an
+// empty database there and delete the tables.
+func checkNoData(fsys vfs.FS, dir string) error {
+	names, err := fsys.List(dir)
+	if err != nil {
+		return err
+	}
+	if slices.Contains(names, "CURRENT") { // an older format, which Pebble refuses
+		return nil
+	}
+	if i := slices.IndexFunc(names, dataFile.MatchString); i >= 0 {
+		return &DamageError{Path: dir, Offset: -1, Reason: "marker.manifest.* is missing, but there is data such as " + names[i]}
 	}
 	return nil
 }

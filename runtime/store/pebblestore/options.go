@@ -3,7 +3,6 @@ package pebblestore
 import (
 	"fmt"
 	"log/slog"
-	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -73,12 +72,16 @@ type Options struct {
 	ReadOnly bool
 	// FS is where the files are; nil is the operating system's.
 	FS vfs.FS
+	// DiskSlowThreshold is how long a write or sync may be under way before Logger gets a warning and Events.DiskSlow is
+	// called; 0 is 5 s. Pebble checks every 2 s.
+	DiskSlowThreshold time.Duration
 
 	flushPatience time.Duration // 0 is defaultFlushPatience; tests have less
 }
 
 const (
 	defaultFlushInterval = 100 * time.Millisecond
+	defaultDiskSlow      = 5 * time.Second
 	defaultCacheBytes    = 64 << 20
 	defaultMemTableBytes = 16 << 20
 	defaultMinFreeBytes  = 256 << 20
@@ -95,6 +98,8 @@ func (o *Options) Validate() error {
 		return fmt.Errorf("pebblestore: %v is not a durability", o.Durability)
 	case o.FlushInterval < 0:
 		return fmt.Errorf("pebblestore: flush interval %v is negative", o.FlushInterval)
+	case o.DiskSlowThreshold < 0:
+		return fmt.Errorf("pebblestore: slow disk threshold %v is negative", o.DiskSlowThreshold)
 	case o.CacheBytes < 0:
 		return fmt.Errorf("pebblestore: cache of %d bytes is negative", o.CacheBytes)
 	case o.MemTableBytes != 0 && (o.MemTableBytes < 64<<10 || o.MemTableBytes > 1<<30):
@@ -105,6 +110,7 @@ func (o *Options) Validate() error {
 
 func (o Options) withDefaults() Options {
 	orElse(&o.FlushInterval, defaultFlushInterval)
+	orElse(&o.DiskSlowThreshold, defaultDiskSlow)
 	orElse(&o.CacheBytes, defaultCacheBytes)
 	orElse(&o.MemTableBytes, defaultMemTableBytes)
 	orElse(&o.BulkMinUpdates, DefaultBulkMinUpdates)
@@ -133,7 +139,7 @@ const formatVersion = pebble.FormatValueSeparation
 
 // pebbleOptions are the settings of the engine, each with its reason. The measurements are those of a hydrate of a
 // million keys (BenchmarkApply) and of reads from what it leaves.
-func (o *Options) pebbleOptions(fs vfs.FS, hydrating *atomic.Bool) *pebble.Options {
+func (o *Options) pebbleOptions(fs vfs.FS, compactions *scheduler) *pebble.Options {
 	p := &pebble.Options{
 		FS:                 fs,
 		FormatMajorVersion: formatVersion,
@@ -148,16 +154,10 @@ func (o *Options) pebbleOptions(fs vfs.FS, hydrating *atomic.Bool) *pebble.Optio
 		// Compaction starts by the depth of level 0, not by its number of files.
 		L0CompactionFileThreshold: 1000,
 		// Far above hydrateDepth, so that writes are not stopped while a compaction runs.
-		L0StopWritesThreshold: 3 * hydrateDepth,
-		// One compaction at a time, two when there is much to do: the rest of the machine is the fold's. None while it
-		// hydrates, up to hydrateDepth, since what is compacted early is compacted again.
-		CompactionConcurrencyRange: func() (int, int) {
-			if hydrating.Load() {
-				return 0, 2
-			}
-			return 1, 2
-		},
+		L0StopWritesThreshold:      3 * hydrateDepth,
+		CompactionConcurrencyRange: compactions.concurrencyRange,
 	}
+	p.Experimental.CompactionScheduler = compactions
 	p.Experimental.L0CompactionConcurrency = hydrateDepth
 	// 16 MiB tables at level 0, doubling below: few files for manifests and artifacts even of a large fold.
 	for i := range p.TargetFileSizes {

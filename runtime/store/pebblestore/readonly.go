@@ -33,14 +33,20 @@ func (readOnlyFS) MkdirAll(string, os.FileMode) error { return store.ErrReadOnly
 // Lock takes the lock where there is one to take: whoever writes has made its file.
 func (f readOnlyFS) Lock(name string) (io.Closer, error) {
 	if _, err := f.Stat(name); errors.Is(err, os.ErrNotExist) {
-		return noLock{}, nil
+		return nopCloser{}, nil
 	}
-	return f.FS.Lock(name)
+	// Pebble's lock comes first because it also detects a writer in this process. It needs write access to the file.
+	lock, err := f.FS.Lock(name)
+	var open *os.PathError
+	if errors.As(err, &open) && vfs.Root(f.FS) == vfs.Default {
+		return lockShared(name)
+	}
+	return lock, err
 }
 
 // Unwrap is the file system that is read.
 func (f readOnlyFS) Unwrap() vfs.FS { return f.FS }
 
-type noLock struct{}
+type nopCloser struct{}
 
-func (noLock) Close() error { return nil }
+func (nopCloser) Close() error { return nil }

@@ -15,6 +15,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -51,15 +52,18 @@ type position struct {
 
 // Store is a durable fold in a directory. All methods are safe for concurrent use; writers wait for one another.
 type Store struct {
-	db   *pebble.DB
-	dir  string // as it was given
-	fs   vfs.FS
-	path string // the same directory without symbolic links
-	opts Options
-	lock *pebble.Lock
-	disk *disk
-	log  *logger
-	refs refs
+	db    *pebble.DB
+	dir   string // as it was given
+	fs    vfs.FS
+	path  string // the same directory without symbolic links
+	opts  Options
+	lock  *pebble.Lock
+	disk  *disk
+	log   *logger
+	refs  refs
+	stats statsCache
+	// health stops the timing of disk operations.
+	health io.Closer
 
 	write sync.Mutex // held by whoever writes or closes
 	batch *pebble.Batch
@@ -77,7 +81,8 @@ type Store struct {
 	closed  atomic.Bool
 }
 
-// Open opens the store in dir, and creates it when dir is missing or holds none. The errors match store.ErrLocked,
+// Open opens the store in dir, and creates it when dir is missing or holds none. Only the owner can read the
+// directories and data files that it creates. The errors match store.ErrLocked,
 // store.ErrCorrupt and store.ErrFormat where they apply.
 func Open(dir string, o Options) (*Store, error) {
 	if err := o.Validate(); err != nil {
@@ -85,7 +90,7 @@ func Open(dir string, o Options) (*Store, error) {
 	}
 	s := &Store{dir: dir, opts: o.withDefaults(), kick: make(chan struct{}, 1)}
 	if err := s.open(); err != nil {
-		return nil, fmt.Errorf("pebblestore: open %s: %w", dir, err)
+		return nil, fmt.Errorf("pebblestore: open %s: %w", dir, markDiskFull(err))
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	s.stop = cancel
@@ -113,15 +118,22 @@ func (s *Store) open() (err error) {
 		}
 	}()
 	s.log = newLogger(s.opts.Logger, s.opts.flushPatience)
-	if err := s.prepareDisk(); err != nil {
+	events, compactions := s.log.events(s.opts.Events), newScheduler(&s.hydrating)
+	if err := s.prepareDisk(events.DiskSlow); err != nil {
 		return err
 	}
+	defer func() {
+		if err != nil {
+			compactions.stop()
+			_ = s.health.Close() // never fails
+		}
+	}()
 	if err := checkManifest(s.fs, s.path); err != nil {
 		return err
 	}
-	p := s.opts.pebbleOptions(s.fs, &s.hydrating)
+	p := s.opts.pebbleOptions(s.fs, compactions)
 	p.ReadOnly = s.opts.ReadOnly
-	p.Lock, p.Logger, p.EventListener = s.lock, s.log, s.log.events(s.opts.Events)
+	p.Lock, p.Logger, p.EventListener = s.lock, s.log, events
 	if p.Cache = s.opts.Cache; p.Cache == nil {
 		p.Cache = pebble.NewCache(s.opts.CacheBytes)
 		defer p.Cache.Unref() // the database has its own reference
@@ -131,7 +143,7 @@ func (s *Store) open() (err error) {
 	// Pebble's Open waits for the compactions that it begins, which takes seconds where a hydrate ended in a hurry.
 	s.hydrating.Store(true)
 	if err := s.log.guard(func() (err error) { s.db, err = pebble.Open(s.path, p); return err }); err != nil {
-		return openError(err)
+		return openError(s.path, err)
 	}
 	s.log.opening.Store(false)
 	err = s.releaseCompactions()
@@ -150,10 +162,10 @@ func (s *Store) open() (err error) {
 	return nil
 }
 
-// prepareDisk removes what a crash left, and watches the space; neither for a store that is only read.
-func (s *Store) prepareDisk() (err error) {
+// prepareDisk removes what a crash left, and watches space and speed; neither for a store that is only read.
+func (s *Store) prepareDisk(slow func(vfs.DiskSlowInfo)) (err error) {
 	if s.opts.ReadOnly {
-		s.fs = s.opts.FS
+		s.fs, s.health = s.opts.FS, nopCloser{}
 		return nil
 	}
 	if err := removeLeftovers(s.opts.FS, s.path); err != nil {
@@ -162,11 +174,13 @@ func (s *Store) prepareDisk() (err error) {
 	if s.disk, err = newDisk(s.opts.FS, s.path, s.opts.MinFreeBytes, s.opts.BallastBytes); err != nil {
 		return err
 	}
-	s.fs = orderedFS{vfs.OnDiskFull(s.opts.FS, s.disk.releaseBallast)}
+	// Pebble adds these checks only to a file system that it chooses itself.
+	s.fs, s.health = vfs.WithDiskHealthChecks(privateFS{s.opts.FS}, s.opts.DiskSlowThreshold, nil, slow)
+	s.fs = orderedFS{vfs.OnDiskFull(s.fs, s.disk.onFull)}
 	return nil
 }
 
-// releaseCompactions lets those begin that Open held back. Pebble looks for them when its tables change.
+// releaseCompactions lets those begin that Open held back.
 func (s *Store) releaseCompactions() error {
 	s.hydrating.Store(false)
 	if s.opts.ReadOnly || s.db.Metrics().Levels[0].Sublevels <= 1 {
@@ -234,7 +248,7 @@ func makeDir(fsys vfs.FS, dir string) error {
 			return err
 		}
 	}
-	if err := fsys.MkdirAll(dir, 0o755); err != nil {
+	if err := fsys.MkdirAll(dir, dirMode); err != nil {
 		return err
 	}
 	d, err := fsys.OpenDir(parent)
@@ -268,12 +282,14 @@ func lockDirectory(path string, fsys vfs.FS) (*pebble.Lock, error) {
 	return nil, fmt.Errorf("%w: %w", store.ErrLocked, err)
 }
 
-func openError(err error) error {
+func openError(dir string, err error) error {
 	switch {
 	case pebble.IsCorruptionError(err):
 		return fmt.Errorf("%w: %w", store.ErrCorrupt, err)
 	case isOtherTable(err):
-		return fmt.Errorf("%w: %v", store.ErrCorrupt, err) // and not os.ErrNotExist: there is a store
+		return &DamageError{Path: dir, Offset: -1, Reason: "a table is missing or truncated: " + err.Error()}
+	case errors.Is(err, pebble.ErrDBNotPristine):
+		return &DamageError{Path: dir, Offset: -1, Reason: "marker.format-version.* is missing"}
 	case errors.Is(err, pebble.ErrDBDoesNotExist):
 		return fmt.Errorf("%w: %w", os.ErrNotExist, err)
 	case isOtherFormat(err):
@@ -324,19 +340,6 @@ func (s *Store) Info() store.Info {
 	return store.Info{Backend: Backend, Format: Format, Path: s.dir}
 }
 
-// Stats are the engine's figures; zero after Close.
-func (s *Store) Stats() store.Stats {
-	if s.refs.acquire() != nil {
-		return store.Stats{}
-	}
-	defer s.refs.release()
-	m := s.db.Metrics()
-	return store.Stats{
-		DiskBytes:   m.DiskSpaceUsage(),
-		MemoryBytes: m.MemTable.Size + m.MemTable.ZombieSize + uint64(m.BlockCache.Size) + uint64(m.FileCache.Size),
-	}
-}
-
 // Close makes the cursor durable and closes. Open iterators, snapshots and values make it fail, and the store stays
 // open.
 func (s *Store) Close() error {
@@ -347,6 +350,7 @@ func (s *Store) Close() error {
 	}
 	if err := s.log.fatalError(); err != nil {
 		s.stop()
+		_ = s.health.Close() // never fails
 		return fmt.Errorf("pebblestore: close %s: %w", s.dir, err)
 	}
 	if n := s.refs.close(); n > 0 {
@@ -358,6 +362,7 @@ func (s *Store) Close() error {
 	err := s.log.guard(func() error {
 		return errors.Join(s.syncNow(), s.batch.Close(), s.db.Close())
 	})
+	_ = s.health.Close() // never fails
 	if !s.log.isFatal() {
 		err = errors.Join(err, s.lock.Close())
 	}

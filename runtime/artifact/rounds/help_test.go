@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"log/slog"
 	"os"
 	"strings"
 	"sync"
@@ -88,7 +89,7 @@ func (n *node) make(name string) {
 	must(n.t, err)
 	n.store, err = logstore.Open(n.t.TempDir(), logstore.Options{Durability: logstore.None})
 	must(n.t, err)
-	n.round = &Round{Lease: l, TTL: ttl, Export: n.doExport, Transport: tr, Scratch: n.dir, Live: n.info}
+	n.round = &Round{Lease: l, TTL: ttl, Export: n.doExport, Transport: tr, Scratch: n.dir, Live: n.info, Logger: slog.New(slog.DiscardHandler)}
 }
 
 // info is the log's, with the age limit that a server tells.

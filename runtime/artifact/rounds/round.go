@@ -1,9 +1,11 @@
 package rounds
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"path/filepath"
 	"time"
 
@@ -33,6 +35,9 @@ type Round struct {
 	Keep int
 	// Live reads the log from its leader; the Info of the fold's bucket is one.
 	Live transport.Live
+	// Logger gets a warning for each failure that Run does not return as its error, such as that of a prune, and for each
+	// failed round of a Scheduler. Nil is slog.Default().
+	Logger *slog.Logger
 }
 
 // Validate reports what is missing or wrong.
@@ -67,7 +72,7 @@ const (
 	NotHeld
 	// Published: the newest artifact is this round's.
 	Published
-	// Superseded: it was whole, and a newer one was published meanwhile.
+	// Superseded: it was whole, and a newer one was published meanwhile. The lease was given back.
 	Superseded
 )
 
@@ -99,13 +104,18 @@ type Result struct {
 func (r *Result) Problems() error { return errors.Join(r.LeaseErr, r.PruneErr, r.RemoveErr) }
 
 // Run takes the lease and exports, publishes, completes, prunes and cleans up. It is no error when another node holds the
-// lease, or has published something newer. After an error, the lease is given back.
+// lease, or has published something newer. A round that publishes nothing gives the lease back.
 func (r *Round) Run(ctx context.Context) (res Result, err error) {
 	if err := r.Validate(); err != nil {
 		return res, err
 	}
 	began := time.Now()
-	defer func() { res.Took = time.Since(began) }()
+	defer func() {
+		res.Took = time.Since(began)
+		r.warn(ctx, "artifact prune failed; the next round tries again", res.PruneErr)
+		r.warn(ctx, "export lease not updated; it is free when it expires", res.LeaseErr)
+		r.warn(ctx, "export scratch folder not removed; the next round tries again", res.RemoveErr)
+	}()
 	limit, _ := protocol.PruneGrace(r.TTL.Nanoseconds())
 	within, cancel := context.WithTimeoutCause(ctx, time.Duration(limit), errTooLong)
 	defer cancel()
@@ -121,13 +131,27 @@ func (r *Round) Run(ctx context.Context) (res Result, err error) {
 		r.lastWord(ctx, &res, guard.Abandon)
 		return res, fmt.Errorf("export round: %w", causeOf(within, err))
 	}
+	if res.Ending == Superseded {
+		r.lastWord(ctx, &res, guard.Abandon)
+		return res, nil
+	}
 	r.lastWord(ctx, &res, func(ctx context.Context) (lease.Outcome, error) {
 		return guard.Complete(ctx, res.Manifest.Cursor)
 	})
-	if res.Ending == Published {
-		res.Pruned, res.PruneErr = r.Transport.Prune(within, transport.PruneOptions{Keep: r.Keep, TTL: r.TTL, Live: r.Live})
-	}
+	res.Pruned, res.PruneErr = r.Transport.Prune(within, transport.PruneOptions{Keep: r.Keep, TTL: r.TTL, Live: r.Live})
 	return res, nil
+}
+
+// warn logs err, unless it is nil or the caller is shutting down.
+func (r *Round) warn(ctx context.Context, msg string, err error) {
+	if err == nil || ctx.Err() != nil {
+		return
+	}
+	args := []any{"error", err}
+	if hint := hintOf(err); hint != err.Error() {
+		args = append(args, "hint", hint)
+	}
+	cmp.Or(r.Logger, slog.Default()).WarnContext(ctx, msg, args...)
 }
 
 var errTooLong = errors.New("the round took four times its lease's TTL, and what it uploaded may be pruned from now on")

@@ -108,14 +108,13 @@ func TestRoundStates(t *testing.T) {
 					return nil
 				}
 			},
-			ending: Superseded, newest: 4, exports: 1,
+			ending: Superseded, free: true, newest: 4, exports: 1,
 			check: func(t *testing.T, n *node, r Result) {
 				info, err := n.log.Info(bounded(t))
 				must(t, err)
 				if r.By != (protocol.Position{Log: info.Created.UnixNano(), Revision: 4}) || r.Problems() != nil || r.Lease != lease.OutcomeRecorded {
 					t.Errorf("%+v", r)
 				}
-				n.wantCompleted(3)
 				if n.objects.puts != 0 {
 					t.Errorf("%d uploads of what is superseded", n.objects.puts)
 				}

@@ -255,6 +255,7 @@ func (s *Scheduler) atRisk(out Outlook) bool {
 func (s *Scheduler) round(ctx context.Context, period time.Duration) {
 	s.note(func(st *Status) { st.Running, st.Began = true, time.Now() })
 	res, err := s.o.Round.Run(ctx)
+	s.o.Round.warn(ctx, "export round failed", err)
 	pause := s.o.Least
 	switch {
 	case err != nil:

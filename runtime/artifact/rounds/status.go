@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/typedfold/fold/runtime/store"
 )
 
 // Status is what a Scheduler knows and does at one moment.
@@ -26,6 +28,8 @@ type Status struct {
 	Ended time.Time
 	// Failures is how many rounds in a row failed here, not counting those for which another node held the lease.
 	Failures int
+	// PruneErr is the error of this node's last prune. Old artifacts pile up while prunes fail.
+	PruneErr error
 	// Next is when the next round is due here. A newer artifact, of any node, puts it off.
 	Next time.Time
 	// Hint says what a person can do; "" when there is nothing to do.
@@ -53,6 +57,9 @@ func (st *Status) looked(now time.Time, out Outlook, risk bool, err error) {
 
 func (st *Status) ended(res Result, err error, failures int, notBefore time.Time) {
 	st.Running, st.Last, st.Err, st.Failures, st.Next, st.Ended = false, res, err, failures, notBefore, time.Now()
+	if res.Ending == Published {
+		st.PruneErr = res.PruneErr
+	}
 }
 
 func (st *Status) hint() string {
@@ -63,8 +70,13 @@ func (st *Status) hint() string {
 	} else if st.AtRisk {
 		all = append(all, "no node can be restored, since there is no artifact: see that an export succeeds")
 	}
-	if st.Outlook.Newest.Err != nil {
-		all = append(all, "the pointer is no manifest that this build reads, and the next round replaces it: see that all nodes that publish under its key are of one build")
+	if err := st.Outlook.Newest.Err; errors.Is(err, store.ErrFormat) {
+		all = append(all, "the pointer was written by a newer build and is not replaced: upgrade this node")
+	} else if err != nil {
+		all = append(all, "the pointer is no manifest that this build reads, and a round that is not behind it replaces it: see that all nodes that publish under its key are of one build")
+	}
+	if st.PruneErr != nil {
+		all = append(all, "old artifacts were not pruned: "+hintOf(st.PruneErr))
 	}
 	if st.LookErr != nil {
 		all = append(all, "the object store or the log can't be read: "+hintOf(st.LookErr))

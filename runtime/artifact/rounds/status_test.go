@@ -3,7 +3,9 @@ package rounds
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -58,7 +60,9 @@ func TestPauses(t *testing.T) {
 		n.objects.set("put .tar")
 		n.write("a")
 		n.follow()
+		s.mu.Lock()
 		before := len(s.rounds)
+		s.mu.Unlock()
 		settle(90 * time.Minute) // the next one is due after two hours
 		s.close()
 		if len(s.rounds) < before+3 {
@@ -120,9 +124,11 @@ func TestStatusHints(t *testing.T) {
 		n := newNode(t, kvtest.Limits{MaxAge: 8 * time.Hour})
 		n.write("a")
 		n.follow()
-		live, down := n.round.Live, true
+		var down atomic.Bool
+		down.Store(true)
+		live := n.round.Live
 		n.round.Live = func(ctx context.Context) (kv.LogInfo, error) {
-			if down {
+			if down.Load() {
 				return kv.LogInfo{}, hinted{errFault}
 			}
 			return live(ctx)
@@ -144,7 +150,7 @@ func TestStatusHints(t *testing.T) {
 		}
 		settle(time.Minute)
 		wants("no log", func(st Status) bool { return errors.Is(st.LookErr, errFault) && st.Looked.IsZero() && st.Next.IsZero() }, "can't be read: start the server")
-		down = false
+		down.Store(false)
 		settle(10 * time.Minute)
 		wants("rounds fail", func(st Status) bool {
 			return st.LookErr == nil && st.Failures > 1 && errors.Is(st.Err, errFault) && st.Last.Ending == Failed && st.AtRisk &&
@@ -153,10 +159,10 @@ func TestStatusHints(t *testing.T) {
 		n.objects.set("")
 		settle(time.Hour)
 		wants("all is well", func(st Status) bool { return st.Failures == 0 && st.Err == nil && !st.AtRisk && st.Outlook.HasNewest })
-		down = true
+		down.Store(true)
 		settle(10 * time.Minute)
 		wants("no log any more", func(st Status) bool { return st.LookErr != nil && st.Outlook.HasNewest && !st.AtRisk }, "can't be read")
-		down = false
+		down.Store(false)
 		n.objects.set("put .tar")
 		n.write("b")
 		after(6*time.Hour, nil)
@@ -172,3 +178,30 @@ type hinted struct{ error }
 func (h hinted) Hint() string { return "start the server" }
 
 func (h hinted) Unwrap() error { return h.error }
+
+func TestFailedPruneIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		n := newNode(t, kvtest.Limits{})
+		n.round.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		n.write("a")
+		n.follow()
+		n.objects.set("list ")
+		s := schedule(n, SchedulerOptions{Most: time.Hour})
+		settle(time.Minute)
+		if st := s.sch.Status(); st.Last.Ending != Published || !errors.Is(st.PruneErr, errFault) || !strings.Contains(st.Hint, "not pruned") {
+			t.Errorf("after a failed prune: %+v", st)
+		}
+		n.objects.set("")
+		n.write("b")
+		n.follow()
+		settle(2 * time.Hour)
+		s.close()
+		if st := s.sch.Status(); st.PruneErr != nil || st.Hint != "" {
+			t.Errorf("after the next prune: %+v", st)
+		}
+		if got := log.String(); strings.Count(got, "level=WARN") != 1 || !strings.Contains(got, "prune failed") {
+			t.Errorf("the log is %q", got)
+		}
+	})
+}

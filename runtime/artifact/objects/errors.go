@@ -15,6 +15,8 @@ var (
 	ErrConflict = errors.New("another pointer stands there")
 	// ErrUnsupported: the store has no conditional write, or one that does not hold.
 	ErrUnsupported = errors.New("no atomic conditional write")
+	// ErrNotImplemented means that the service answered 501 to a request without a condition.
+	ErrNotImplemented = errors.New("the service does not implement the request")
 	// ErrUnavailable: the store gave no answer, or none that settles anything. A write may have happened or may yet.
 	ErrUnavailable = errors.New("store unavailable")
 	// ErrNoBucket: the bucket or container is not there.
@@ -53,7 +55,12 @@ func (e *Error) Unwrap() error { return e.Err }
 
 // Hint says what a person can do; "" if there is nothing to say.
 func (e *Error) Hint() string {
+	var cause interface{ Hint() string }
 	switch {
+	case errors.As(e.Err, &cause):
+		return cause.Hint()
+	case errors.Is(e.Err, ErrNotImplemented):
+		return "check the endpoint, and remove parameters of the URL that the service lacks, such as those for encryption"
 	case errors.Is(e.Err, ErrUnsupported):
 		return "publish to a store with conditional writes (S3, GCS, Azure, a local directory), or allow the non-atomic fallback where one process alone publishes"
 	case errors.Is(e.Err, ErrDenied):
@@ -72,6 +79,7 @@ func redact(text string) string { return urls.ReplaceAllStringFunc(text, RedactU
 var plain = map[string]bool{
 	"region": true, "prefix": true, "use_path_style": true, "anonymous": true, "protocol": true, "localemu": true,
 	"domain": true, "profile": true, "endpoint": true, "x-id": true,
+	"request_checksum_calculation": true, "response_checksum_validation": true,
 }
 
 // RedactURL is the URL without its user, its fragment and the values of its query, but for those known to be harmless.
@@ -97,7 +105,7 @@ func RedactURL(raw string) string {
 		name, value, _ := strings.Cut(pair, "=")
 		decoded, err := url.QueryUnescape(value)
 		switch {
-		case err != nil || !plain[name]:
+		case err != nil || !plain[name] || strings.Contains(value, ";"): // another parameter may follow a semicolon
 			value = "***"
 		case strings.Contains(decoded, "://"):
 			value = RedactURL(decoded)

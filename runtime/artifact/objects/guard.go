@@ -72,7 +72,7 @@ func attempt(ctx context.Context, limit time.Duration, f func(context.Context) e
 
 // settled reports whether a store's answer, not the lack of one, is the error.
 func settled(err error) bool {
-	for _, final := range []error{ErrNotFound, ErrConflict, ErrUnsupported, ErrNoBucket, ErrDenied, ErrTooLarge, ErrChanged, ErrNoRanges, ErrClosed} {
+	for _, final := range []error{ErrNotFound, ErrConflict, ErrUnsupported, ErrNotImplemented, ErrNoBucket, ErrDenied, ErrTooLarge, ErrChanged, ErrNoRanges, ErrClosed} {
 		if errors.Is(err, final) {
 			return true
 		}

@@ -2,10 +2,12 @@ package objects
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/url"
 	"slices"
+	"strings"
 )
 
 // Opener opens the store that a URL names, with all that its path says. It keeps credentials out of its errors.
@@ -26,6 +28,9 @@ func (openers Openers) Open(ctx context.Context, rawURL string, o Options) (Stor
 	if err != nil {
 		return nil, fmt.Errorf("objects: open %s: not a URL; the stores here are %q", RedactURL(rawURL), known)
 	}
+	if err := CheckURL(rawURL); err != nil {
+		return nil, fmt.Errorf("objects: open %s: %w", RedactURL(rawURL), err)
+	}
 	opener := openers[u.Scheme]
 	if opener == nil {
 		return nil, fmt.Errorf("objects: open %s: no store for scheme %q; the stores here are %q", RedactURL(rawURL), u.Scheme, known)
@@ -35,4 +40,29 @@ func (openers Openers) Open(ctx context.Context, rawURL string, o Options) (Stor
 		return nil, &Error{Op: "open", Store: RedactURL(rawURL), Err: err}
 	}
 	return s, nil
+}
+
+// CheckURL returns an error if a part of a store's URL would be ignored, so that another place would be opened than the one
+// that was meant. The error shows none of the URL's values.
+func CheckURL(rawURL string) error {
+	if strings.Contains(rawURL, "#") {
+		return errors.New(`the URL has a "#", which cuts off the rest; write it as %23`)
+	}
+	u, err := url.Parse(rawURL)
+	if err != nil {
+		return errors.New(`the URL is malformed; write a "%" as %25`)
+	}
+	if u.ForceQuery && u.Scheme == "file" {
+		return errors.New(`the URL ends in "?", which is not part of the path; write it as %3F`)
+	}
+	q, err := url.ParseQuery(u.RawQuery)
+	if err != nil {
+		return errors.New(`the URL's parameters are malformed; separate them with "&", and write ";" as %3B and "%" as %25`)
+	}
+	for name, values := range q {
+		if len(slices.Compact(values)) > 1 {
+			return fmt.Errorf("the URL gives the parameter %q different values; keep one", name)
+		}
+	}
+	return nil
 }

@@ -23,6 +23,12 @@ func SelfTest(ctx context.Context, s Store, prefix string) (err error) {
 		err = t.err
 	}()
 	t.take("creation", "v1", "")
+	if errors.Is(t.err, ErrUnsupported) {
+		// A service answers 501 to any header that it lacks. The condition is the cause only if a write without it works.
+		if err := s.Put(ctx, t.key, bytes.NewReader(t.value("v1"))); err != nil {
+			t.err = fmt.Errorf("objects: self-test: write without a condition: %w", err)
+		}
+	}
 	t.refuse("a second creation", "v2", "")
 	first := t.read("v1")
 	t.take("replacement", "v3", first)

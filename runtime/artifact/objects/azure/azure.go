@@ -32,6 +32,9 @@ func Open(bucket *blob.Bucket, name string, o blobstore.Options) (*objects.Guard
 // AZURE_STORAGE_CONNECTION_STRING, or what azidentity finds. The parameters are those of azureblob.URLOpener:
 // storage_account, domain, protocol, cdn, localemu.
 func OpenURL(ctx context.Context, u *url.URL, o objects.Options) (objects.Store, error) {
+	if err := objects.CheckURL(u.String()); err != nil {
+		return nil, fmt.Errorf("azure: %w", err)
+	}
 	if u.User != nil {
 		return nil, errors.New("azure: credentials don't belong in the URL; set AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN")
 	}

@@ -135,11 +135,14 @@ func (s *store) kind(err error) error {
 	if err == nil || errors.Is(err, objects.ErrUnsupported) {
 		return err
 	}
-	err = s.d.Classify(err)
-	if errors.Is(err, objects.ErrConflict) {
-		return fmt.Errorf("%w: %v", objects.ErrUnavailable, err)
+	classified := s.d.Classify(err)
+	switch {
+	case errors.Is(classified, objects.ErrConflict):
+		return fmt.Errorf("%w: %v", objects.ErrUnavailable, classified)
+	case errors.Is(classified, objects.ErrUnsupported):
+		return fmt.Errorf("%w: %w", objects.ErrNotImplemented, err)
 	}
-	return err
+	return classified
 }
 
 const contentType = "application/octet-stream"

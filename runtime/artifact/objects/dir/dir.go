@@ -30,14 +30,15 @@ type Options struct {
 // ErrNetwork: the directory is on a network file system.
 var ErrNetwork = errors.New("a network file system")
 
-// Open opens the store in the directory at name, and makes the directory where it is missing. A key that is the folder
+// Open opens the store in the directory at name, and makes the directory where it is missing, for its owner only. To
+// share a store between users, create the directory first. A key that is the folder
 // of another key can't be stored beside it. Files that begin with objects.Reserved are the store's own.
 func Open(name string, o Options) (*objects.Guarded, error) {
 	abs, err := filepath.Abs(name)
 	if err != nil {
 		return nil, fmt.Errorf("dir: %w", err)
 	}
-	if err := os.MkdirAll(abs, 0o755); err != nil {
+	if err := os.MkdirAll(abs, 0o700); err != nil {
 		return nil, fmt.Errorf("dir: %w", err)
 	}
 	if kind := network(abs); kind != "" && !o.AllowNetwork {
@@ -56,6 +57,9 @@ func Open(name string, o Options) (*objects.Guarded, error) {
 
 // OpenURL opens the store that file:///path names. The parameter allow_network=true is Options.AllowNetwork.
 func OpenURL(_ context.Context, u *url.URL, o objects.Options) (objects.Store, error) {
+	if err := objects.CheckURL(u.String()); err != nil {
+		return nil, fmt.Errorf("dir: %w", err)
+	}
 	opts := Options{Options: o}
 	for name, values := range u.Query() {
 		if name != "allow_network" || len(values) != 1 || values[0] != "true" {

@@ -31,6 +31,9 @@ func Open(bucket *blob.Bucket, name string, o blobstore.Options) (*objects.Guard
 // anonymous=true, and where STORAGE_EMULATOR_HOST is set, with none. The parameters are those of gcsblob.URLOpener that
 // need no gRPC.
 func OpenURL(ctx context.Context, u *url.URL, o objects.Options) (objects.Store, error) {
+	if err := objects.CheckURL(u.String()); err != nil {
+		return nil, fmt.Errorf("gcs: %w", err)
+	}
 	if u.User != nil {
 		return nil, errors.New("gcs: credentials don't belong in the URL; set GOOGLE_APPLICATION_CREDENTIALS")
 	}

@@ -62,6 +62,9 @@ func Open(client *s3.Client, bucket string, o Options) (*objects.Guarded, error)
 // use_path_style, ssetype, kmskeyid, and those of gocloud.dev/aws.V2ConfigFromURLParams: region, endpoint, profile,
 // anonymous, role, request_checksum_calculation and more.
 func OpenURL(ctx context.Context, u *url.URL, o objects.Options) (objects.Store, error) {
+	if err := objects.CheckURL(u.String()); err != nil {
+		return nil, fmt.Errorf("s3: %w", err)
+	}
 	if u.User != nil {
 		return nil, errors.New("s3: credentials don't belong in the URL; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or a profile")
 	}
@@ -157,6 +160,9 @@ var codes = map[string]error{
 }
 
 func classify(err error) error {
+	if refused := checksumRefusal(err); refused != nil {
+		return refused
+	}
 	var api smithy.APIError
 	if errors.As(err, &api) {
 		if kind := codes[api.ErrorCode()]; kind != nil {

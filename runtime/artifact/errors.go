@@ -48,7 +48,7 @@ func (e *InvalidError) Hint() string {
 	case errors.Is(e.Err, ErrTooLarge):
 		return "raise the limit if the artifact's origin is trusted"
 	case errors.Is(e.Err, store.ErrFormat):
-		return "a build that is as new as the exporter's reads it"
+		return "use a build as new as the exporter's, with the artifact's backend among its Kinds; of slipstream's backends only append-log is read"
 	}
 	return "don't use it: take another artifact, or export again"
 }

@@ -60,6 +60,8 @@ func (o *Options) kind(m *Manifest) (store.Kind, error) {
 
 func (o *Options) expects(m *Manifest) error {
 	switch {
+	case m.Schema < 3 && (o.Bucket != "" || o.Log != 0):
+		return invalidFor(ErrUnexpected, ManifestName, "schema %d records no bucket or log; leave Options.Bucket and Options.Log unset to accept it", m.Schema)
 	case o.Bucket != "" && m.Bucket != o.Bucket:
 		return invalidFor(ErrUnexpected, ManifestName, "bucket %q, not %q", m.Bucket, o.Bucket)
 	case o.Scope != nil && (!m.HasScope || m.Scope.String() != o.Scope.String()):

@@ -29,6 +29,9 @@ type LocalSource struct {
 
 var _ repair.Source = (*LocalSource)(nil)
 
+// ScratchDir returns Scratch. A repair without a scratch folder of its own sorts there.
+func (s *LocalSource) ScratchDir() string { return s.Scratch }
+
 // Candidates describes the artifacts by their manifests, the newest cursor first. One that can't be used comes last, with
 // the reason in its manifest's Err. No Dir, or an empty one, is no candidates.
 func (s *LocalSource) Candidates(ctx context.Context) ([]repair.Manifest, error) {

@@ -135,6 +135,8 @@ func older(schema int, scope string) string {
 
 func TestOlderManifests(t *testing.T) {
 	for _, c := range []struct{ text, scope string }{
+		{older(2, `[""]`), ">"},
+		{older(2, `["w.", "n."]`), "n.,w."},
 		{older(1, ""), "not recorded"},
 		{older(1, "null"), "not recorded"},
 		{older(2, `"All"`), ">"},
@@ -206,7 +208,7 @@ func TestManifestsRefused(t *testing.T) {
 		"schema 2, bucket": strings.Replace(older(2, `"All"`), `"backend":`, `"bucket": "b", "backend":`, 1),
 		"scope unknown":    older(2, `"Everything"`), "scope in small letters": older(2, `"all"`),
 		"scope of nothing": older(2, `{"Prefixes":[]}`), "scope with two forms": older(2, `{"Prefix":"a","Prefixes":["b"]}`),
-		"scope without a form": older(2, `{}`), "scope of no key": older(2, `{"Prefix":"a..b"}`), "scope, list": older(2, `["n."]`),
+		"scope without a form": older(2, `{}`), "scope of no key": older(2, `{"Prefix":"a..b"}`), "scope, empty list": older(2, `[]`),
 		"scope, text":         older(2, `{"Prefixes":"n."}`),
 		"owed unknown":        replaced(t, `"markers"`, `"money"`),
 		"owed twice":          replaced(t, `"markers"`, `"identity"`),

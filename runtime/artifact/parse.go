@@ -153,6 +153,11 @@ func (p *parser) list(read func() error) error {
 	if err := p.delim('['); err != nil {
 		return err
 	}
+	return p.elements(read)
+}
+
+// elements reads a list whose beginning was read.
+func (p *parser) elements(read func() error) error {
 	for i := 0; p.dec.More(); i++ {
 		if err := read(); err != nil {
 			return fmt.Errorf("element %d: %w", i, err)
@@ -286,7 +291,8 @@ func (p *parser) hash(h *Hash) error {
 	return err
 }
 
-// scope reads "All", {"Prefix": "a."} and {"Prefixes": ["a.", "b."]}; null is none.
+// scope reads "All", {"Prefix": "a."} and {"Prefixes": ["a.", "b."]}, and in schema 2 slipstream's list of prefixes, in
+// which "" is the whole bucket. Null is none.
 func (p *parser) scope(m *Manifest) error {
 	tok, err := p.dec.Token()
 	switch {
@@ -295,7 +301,7 @@ func (p *parser) scope(m *Manifest) error {
 	case tok == scopeAll:
 		m.HasScope = true
 		return nil
-	case tok != json.Delim('{'):
+	case tok != json.Delim('{') && (tok != json.Delim('[') || p.schema != 2):
 		return fmt.Errorf("%v is no scope", tok)
 	}
 	var prefixes []string
@@ -303,13 +309,17 @@ func (p *parser) scope(m *Manifest) error {
 		prefixes = append(prefixes, "")
 		return p.text(&prefixes[len(prefixes)-1])
 	}
-	forms := 0
-	err = p.members([]member{
-		{scopePrefix, true, func() error { forms++; return add() }},
-		{scopePrefixes, true, func() error { forms++; return p.list(add) }},
-	})
-	if err == nil && forms != 1 {
-		err = fmt.Errorf("%d forms of scope", forms)
+	if tok == json.Delim('[') {
+		err = p.elements(add)
+	} else {
+		forms := 0
+		err = p.members([]member{
+			{scopePrefix, true, func() error { forms++; return add() }},
+			{scopePrefixes, true, func() error { forms++; return p.list(add) }},
+		})
+		if err == nil && forms != 1 {
+			err = fmt.Errorf("%d forms of scope", forms)
+		}
 	}
 	if err != nil {
 		return err

@@ -13,7 +13,7 @@ import (
 
 // A packed artifact is a tar stream: the manifest, and each file in the manifest's order, as regular files with no owner
 // and no time, so that it is a function of the artifact. It is read by comparing each header with the one that it must
-// have: nothing that an archive can hold beside that gets in.
+// have: nothing that an archive can hold beside that gets in. For schemas 1 and 2 see unpackAnyTar.
 const (
 	tarBlock   = 512
 	tarTrailer = 2 * tarBlock
@@ -21,7 +21,7 @@ const (
 	tarOctal = 1 << 33
 )
 
-// PackedSize is the length of the packed artifact.
+// PackedSize returns the length of what Pack writes. A payload that slipstream packed has another length.
 func (m *Manifest) PackedSize() int64 {
 	n := int64(tarBlock + tarTrailer + len(m.raw) + tarPadding(int64(len(m.raw))))
 	for _, f := range m.Files {
@@ -129,6 +129,9 @@ func ImportPacked(ctx context.Context, r io.Reader, m Manifest, dest string, o O
 
 func (in *intake) unpack(ctx context.Context, r io.Reader, dest string) error {
 	return in.run(ctx, dest, func(into *os.Root) error {
+		if in.m.Schema < 3 {
+			return in.unpackAnyTar(ctx, r, into)
+		}
 		t := tarReader{r: r}
 		if err := t.file(ctx, ManifestName, int64(len(in.m.raw)), func() error { return t.manifest(in.m) }); err != nil {
 			return err

@@ -44,11 +44,12 @@ type Options struct {
 	// AdoptNewLog follows a bucket that was re-created, restored from a backup, or lost writes: what it lists replaces the
 	// fold, as often as that happens. By default such a fold stops and serves what it has, so set it for one start only.
 	AdoptNewLog bool
-	// Scratch is the folder for temporary files, which hold keys; it is made when it is not there. Default os.TempDir().
+	// Scratch is the folder for temporary files, which hold keys; it is made when it is not there. The default is the
+	// Source's folder, if it has a method ScratchDir() string as the sources of this module do, and else os.TempDir().
 	Scratch string
 	// RunBytes bounds what is sorted in memory at a time; default DefaultRunBytes.
 	RunBytes int
-	// Chunk is how many changes are committed together; default DefaultChunk.
+	// Chunk is how many changes are committed together. A fold defaults it to its Batch.Max, New to DefaultChunk.
 	Chunk int
 	// AuditEvery is the least time between two audits of a fold that owes one; the first comes at some time within it, so
 	// that a fleet does not list its bucket at once. Default DefaultAuditEvery; below 0 a fold is never audited, and says
@@ -70,6 +71,9 @@ func (o Options) Validate() error {
 }
 
 func (o Options) withDefaults() Options {
+	if s, ok := o.Source.(interface{ ScratchDir() string }); ok && o.Scratch == "" {
+		o.Scratch = s.ScratchDir()
+	}
 	if o.Scratch == "" {
 		o.Scratch = os.TempDir()
 	}

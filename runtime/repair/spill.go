@@ -19,6 +19,16 @@ const spillBytes = 64 << 10
 // errScratch: a scratch file does not hold what was written to it.
 var errScratch = errors.New("scratch file corrupt")
 
+// scratchError is a failure to create or write a scratch file.
+type scratchError struct{ error }
+
+func (e scratchError) Unwrap() error { return e.error }
+
+// Hint returns advice for the operator.
+func (scratchError) Hint() string {
+	return "set Options.Repair.Scratch (--scratch of the fold command) to a writable folder with room for the bucket's keys"
+}
+
 var scratchSums = crc32.MakeTable(crc32.Castagnoli)
 
 // scratchFile is a temporary file that is written from front to back, and read anywhere. Where the system allows it the
@@ -31,11 +41,11 @@ type scratchFile struct {
 
 func newScratchFile(dir string) (*scratchFile, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("scratch folder: %w", err)
+		return nil, scratchError{fmt.Errorf("scratch folder: %w", err)}
 	}
 	f, err := os.CreateTemp(dir, "fold-repair-*.tmp")
 	if err != nil {
-		return nil, fmt.Errorf("scratch file: %w", err)
+		return nil, scratchError{fmt.Errorf("scratch file: %w", err)}
 	}
 	return &scratchFile{f: f, named: os.Remove(f.Name()) != nil}, nil
 }
@@ -44,7 +54,7 @@ func (s *scratchFile) write(p []byte) error {
 	n, err := s.f.Write(p)
 	s.size += int64(n)
 	if err != nil {
-		return fmt.Errorf("scratch file: %w", err)
+		return scratchError{fmt.Errorf("scratch file: %w", err)}
 	}
 	return nil
 }

@@ -9,5 +9,7 @@
 //	<key>.manifests/<cursor>-<hash>.json       the manifest of each generation
 //	<key>.payloads/<cursor>-<hash>.tar         its packed files
 //
-// with the cursor's revision in 16 hexadecimal digits, and the first 16 of the manifest's hash.
+// with the cursor's revision in 16 hexadecimal digits, and the first 16 of the manifest's hash. The revision lets a
+// prune judge a payload whose manifest was never stored, and slipstream names its payloads the same way. A payload named
+// <hash>.tar is read too, but never written or pruned.
 package transport

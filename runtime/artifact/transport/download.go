@@ -39,7 +39,7 @@ func (t *Transport) downloadFailed(m artifact.Manifest, err error) error {
 // fetch has take read the payload, and tells the store's failures from the artifact's.
 func (t *Transport) fetch(ctx context.Context, m artifact.Manifest, good func() error, take func(io.Reader) error) error {
 	name := Name(m)
-	body, info, err := t.store.Get(ctx, t.payloadKey(name))
+	key, body, info, err := t.openPayload(ctx, m)
 	if errors.Is(err, objects.ErrNotFound) {
 		return t.missing(ctx, &m, err)
 	}
@@ -47,7 +47,7 @@ func (t *Transport) fetch(ctx context.Context, m artifact.Manifest, good func() 
 		return err
 	}
 	defer body.Close()
-	if want := m.PackedSize(); info.Size != want {
+	if want := m.PackedSize(); m.Schema >= 3 && info.Size != want { // slipstream packs differently
 		return &artifact.InvalidError{What: name, Reason: fmt.Sprintf("its payload has %d bytes, its manifest says %d", info.Size, want)}
 	}
 	r := &arriving{body: body, total: info.Size, good: good}
@@ -59,10 +59,26 @@ func (t *Transport) fetch(ctx context.Context, m artifact.Manifest, good func() 
 		return err
 	}
 	// The stream broke off, which says nothing of the artifact, whatever the reader of the stream made of it.
-	if _, err := t.store.Stat(ctx, t.payloadKey(name)); errors.Is(err, objects.ErrNotFound) {
+	if _, err := t.store.Stat(ctx, key); errors.Is(err, objects.ErrNotFound) {
 		return t.missing(ctx, &m, r.failed)
 	}
 	return r.failed
+}
+
+// openPayload opens an artifact's payload under its Name, or else under the first 16 or 8 digits of its hash alone.
+func (t *Transport) openPayload(ctx context.Context, m artifact.Manifest) (key string, body io.ReadCloser, info objects.Info, err error) {
+	var notFound error
+	hash := m.Hash().String()
+	for _, name := range []string{Name(m), hash[:hashDigits], hash[:hashDigits/2]} {
+		key = t.payloadKey(name)
+		if body, info, err = t.store.Get(ctx, key); !errors.Is(err, objects.ErrNotFound) {
+			return key, body, info, err
+		}
+		if notFound == nil {
+			notFound = err
+		}
+	}
+	return "", nil, info, notFound
 }
 
 // missing is the verdict on an artifact without a payload.

@@ -4,6 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+
+	"github.com/typedfold/fold/runtime/artifact"
+	"github.com/typedfold/fold/runtime/store"
 )
 
 var (
@@ -88,6 +91,25 @@ func (e *ForeignError) Hint() string {
 		return "give each scope a key of its own; a fold takes the place of one whose scope it covers"
 	}
 	return "give each bucket a key of its own"
+}
+
+// SchemaError is a publication that was refused because a newer build wrote the pointer. It matches store.ErrFormat.
+type SchemaError struct {
+	// Pointer is the pointer's key in the object store, Schema that of its manifest.
+	Pointer string
+	Schema  int
+}
+
+func (e *SchemaError) Error() string {
+	return fmt.Sprintf("pointer %q has manifest schema %d and is not replaced: this build writes schema %d", e.Pointer, e.Schema, artifact.Schema)
+}
+
+// Is reports whether target is store.ErrFormat.
+func (e *SchemaError) Is(target error) bool { return target == store.ErrFormat }
+
+// Hint returns advice for the operator.
+func (e *SchemaError) Hint() string {
+	return fmt.Sprintf("upgrade this node, or publish under another key; if the newer build was rolled back, delete the object %q", e.Pointer)
 }
 
 // Refusal is why one artifact is not usable.

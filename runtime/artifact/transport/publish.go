@@ -28,7 +28,8 @@ type Outcome struct {
 // payload is streamed. After an error or a crash at any point, the pointer is what it was or names the whole artifact, and
 // Publish can be called again. What of it was removed before the pointer could move is a *LostError; of an artifact that
 // the pointer names already it is uploaded again. A pointer of another bucket, or of a scope that the artifact's does not
-// cover, is a *ForeignError: it is another fold's, and stays.
+// cover, is a *ForeignError: it is another fold's, and stays. So does a pointer of a newer schema: it supersedes
+// the artifact, or is a *SchemaError.
 func (t *Transport) Publish(ctx context.Context, dir string, m artifact.Manifest, live Live) (Outcome, error) {
 	out, err := t.publish(ctx, dir, m, live)
 	if err != nil {
@@ -119,8 +120,15 @@ func (t *Transport) propose(ctx context.Context, m artifact.Manifest, live Live)
 		return p, fatal
 	}
 	p.out.Unread = unread
-	if !protocol.PointerPublishAllowed(state, positionOf(&m), end) {
+	schema := 0
+	if state.Present && !state.Readable {
+		schema, state = peekPointer(raw)
+	}
+	switch {
+	case !protocol.PointerPublishAllowed(state, positionOf(&m), end):
 		p.settled, p.out.By = true, state.At
+	case schema > artifact.Schema:
+		return p, &SchemaError{Pointer: t.pointerKey(), Schema: schema}
 	}
 	return p, nil
 }

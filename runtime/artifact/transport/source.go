@@ -26,6 +26,9 @@ type Source struct {
 
 var _ repair.Source = (*Source)(nil)
 
+// ScratchDir returns Scratch. A repair without a scratch folder of its own sorts there.
+func (s *Source) ScratchDir() string { return s.Scratch }
+
 // Candidates describes all generations, the newest cursor first.
 func (s *Source) Candidates(ctx context.Context) ([]repair.Manifest, error) {
 	all, err := s.Transport.Manifests(ctx, protocol.Position{})

@@ -2,6 +2,8 @@ package transport
 
 import (
 	"context"
+	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strconv"
@@ -147,6 +149,26 @@ func pointerState(raw []byte) protocol.PointerState {
 		return protocol.PointerState{Present: true}
 	}
 	return protocol.PointerState{Present: true, Readable: true, At: positionOf(&m)}
+}
+
+// peekPointer returns the schema and position of a pointer that artifact.Parse refuses, as far as it states them. Another
+// program or a later build may have written it, and an older artifact must not replace it.
+func peekPointer(raw []byte) (schema int, state protocol.PointerState) {
+	var head struct {
+		Schema int    `json:"schema_version"`
+		Cursor string `json:"cursor_hex"`
+		Log    struct {
+			Created int64 `json:"created_unix_nano,string"`
+		} `json:"log"`
+	}
+	_ = json.Unmarshal(raw, &head) // skips members of other types, and sets nothing if raw is not JSON
+	state.Present = true
+	if b, err := hex.DecodeString(head.Cursor); err == nil {
+		if c, err := kv.ParseCursor(b); err == nil && c.Revision() > 0 {
+			state.Readable, state.At = true, protocol.Position{Log: head.Log.Created, Revision: c.Revision()}
+		}
+	}
+	return head.Schema, state
 }
 
 // readPointer returns nothing for a pointer that is not there.

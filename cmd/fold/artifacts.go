@@ -153,11 +153,11 @@ func (p *program) printListing(json bool, l *listing) {
 	fmt.Fprintf(t, "GENERATION\tCURSOR\tAGE\tBYTES\tBACKEND\tBUCKET\tLOG\tSTATE\n")
 	for _, g := range l.Generations {
 		if g.About == nil {
-			fmt.Fprintf(t, "%s\t\t\t\t\t\t\t%s\n", orNone(g.Name), "can't be used: "+g.Error)
+			fmt.Fprintf(t, "%s\t\t\t\t\t\t\t%s\n", orNone(g.Name), "can't be used: "+cell(g.Error))
 			continue
 		}
 		a := g.About
-		fmt.Fprintf(t, "%s\t%s\t%v\t%d\t%s\t%s\t%s\t%s\n", g.Name, revision(a.Cursor), age(g.Age), a.Bytes, a.Backend, orNone(a.Bucket), logText(a.Log), g.state())
+		fmt.Fprintf(t, "%s\t%s\t%v\t%d\t%s\t%s\t%s\t%s\n", g.Name, revision(a.Cursor), age(g.Age), a.Bytes, cell(a.Backend), orNone(a.Bucket), logText(a.Log), g.state())
 	}
 	_ = t.Flush() // what the output does not take can't be said there either
 }

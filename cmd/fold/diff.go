@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"text/tabwriter"
 	"time"
 
@@ -72,11 +73,13 @@ func (p *program) diff(ctx context.Context, f *diffFlags, a, b string, told *pro
 		return lockedError(err)
 	}
 	defer func() { err = errors.Join(err, as.Close()) }()
-	bs, err := openStore(b, storeAuto)
-	if err != nil {
-		return lockedError(err)
+	bs := as
+	if !sameFile(a, b) { // a store can't be locked twice
+		if bs, err = openStore(b, storeAuto); err != nil {
+			return lockedError(err)
+		}
+		defer func() { err = errors.Join(err, bs.Close()) }()
 	}
-	defer func() { err = errors.Join(err, bs.Close()) }()
 	d := &difference{Examples: []rowExample{}}
 	if d.A, err = sideOf(a, as); err != nil {
 		return err
@@ -97,6 +100,12 @@ func (p *program) diff(ctx context.Context, f *diffFlags, a, b string, told *pro
 		return errSaid
 	}
 	return nil
+}
+
+func sameFile(a, b string) bool {
+	ai, aErr := os.Stat(a)
+	bi, bErr := os.Stat(b)
+	return aErr == nil && bErr == nil && os.SameFile(ai, bi)
 }
 
 func sideOf(path string, s store.Store) (side, error) {
@@ -204,7 +213,7 @@ func (d *difference) print(w io.Writer) {
 	fmt.Fprintln(w)
 	fmt.Fprintf(t, "KEY\tREVISION IN A\tREVISION IN B\n")
 	for _, e := range d.Examples {
-		fmt.Fprintf(t, "%s\t%s\t%s\n", e.Key, revision(cursorFacts{Revision: e.A}), revision(cursorFacts{Revision: e.B}))
+		fmt.Fprintf(t, "%s\t%s\t%s\n", quoted(e.Key), revision(cursorFacts{Revision: e.A}), revision(cursorFacts{Revision: e.B}))
 	}
 	_ = t.Flush()
 }

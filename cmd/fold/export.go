@@ -198,6 +198,9 @@ func (f *exportFlags) destination(ctx context.Context, told *progress) (_ *desti
 		}
 	}()
 	s, err := objects.ForPublishing(ctx, opened, f.key, f.nonAtomic)
+	if errors.Is(err, objects.ErrUnsupported) {
+		return nil, &codeError{code: exitFailed, err: err, hint: "publish to a store with conditional writes, or add --allow-non-atomic if nobody else publishes under this key"}
+	}
 	if err != nil {
 		return nil, err
 	}

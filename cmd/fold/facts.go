@@ -203,7 +203,7 @@ func (f *storeFacts) print(w io.Writer) {
 	line(t, "schemas", strings.Join(slices.Sorted(maps.Keys(f.Schemas)), ", "))
 	line(t, "rows", fmt.Sprintf("%d, %d of them rejected", f.Rows, f.Rejected))
 	for _, first := range slices.Sorted(maps.Keys(f.Counts)) {
-		line(t, "  "+first, strconv.FormatUint(f.Counts[first], 10))
+		line(t, "  "+quoted(first), strconv.FormatUint(f.Counts[first], 10))
 	}
 	line(t, "digest", f.Digest)
 	_ = t.Flush() // what the output does not take can't be said there either
@@ -213,7 +213,7 @@ func orNone(text string) string {
 	if text == "" {
 		return "not recorded"
 	}
-	return text
+	return cell(text)
 }
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -176,20 +174,11 @@ func (p *program) printStanding(json bool, s standing) {
 		p.printJSON(s)
 		return
 	}
-	fmt.Fprintln(p.out, tokenText(s.FencingToken))
+	fmt.Fprintln(p.out, quoted(s.FencingToken))
 	switch {
 	case !s.Fenced:
 		fmt.Fprintf(p.err, "note: bucket %q has no fence record: writers without a token write unchecked, and one with a token is refused\n", s.Bucket)
 	case s.FencingToken == "":
 		fmt.Fprintf(p.err, "note: bucket %q has no fencing token, by its fence record of revision %d: its writers are those that present none\n", s.Bucket, s.Revision)
 	}
-}
-
-// tokenText is a token in a line: anybody may have installed it, and a terminal may read it. What begins with a quote is
-// quoted.
-func tokenText(token string) string {
-	if quoted := strconv.Quote(token); quoted != `"`+token+`"` || strings.TrimSpace(token) != token {
-		return quoted
-	}
-	return token
 }

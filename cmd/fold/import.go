@@ -54,7 +54,7 @@ func (p *program) importFrom(ctx context.Context, f *importFlags, from string, t
 		return err
 	}
 	if f.generation != "" && f.asked() {
-		return usageError("leave out --bucket and --server", "--generation takes that one, whatever the log says")
+		return usageError("leave out --bucket, --context and --server", "--generation takes that one, whatever the log says")
 	}
 	done, err := f.take(ctx, p.env, from, told)
 	if err != nil {
@@ -65,8 +65,11 @@ func (p *program) importFrom(ctx context.Context, f *importFlags, from string, t
 		return nil
 	}
 	fmt.Fprintf(p.out, "The artifact %s of bucket %q, at cursor %s, is now the store in %s.\n", done.Artifact.Name, done.Artifact.Bucket, done.Artifact.Cursor, f.to)
+	if a := done.Artifact; a.Schema < 3 {
+		fmt.Fprintf(p.out, "This store records no bucket or scope. Start its fold with those of the exporter (scope: %s).\n", orNone(a.Scope))
+	}
 	for _, r := range done.Refused {
-		fmt.Fprintf(p.out, "not taken: %s\n", r)
+		fmt.Fprintf(p.out, "not taken: %s\n", cell(r))
 	}
 	return nil
 }
@@ -75,8 +78,8 @@ func (f *importFlags) take(ctx context.Context, env func(string) string, from st
 	if isURL(from) {
 		return f.takeRemote(ctx, env, from, told)
 	}
-	if f.key != "" || f.generation != "" || f.bucket != "" || f.server != "" {
-		return done, usageError("leave out --key, --generation, --bucket and --server", "%s is a folder, which is taken as it is", from)
+	if f.key != "" || f.generation != "" || f.asked() {
+		return done, usageError("leave out --key, --generation, --bucket, --context and --server", "%s is a folder, which is taken as it is", from)
 	}
 	told.now("importing")
 	m, err := artifact.Import(ctx, from, f.to, taken())

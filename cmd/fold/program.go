@@ -2,14 +2,17 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"runtime/debug"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -65,7 +68,7 @@ func (p *program) run(ctx context.Context, args []string) int {
 	to := p.out
 	p.out = &result
 	code := p.execute(ctx, args, &result)
-	if _, err := to.Write(result.Bytes()); err != nil {
+	if _, err := io.WriteString(to, printable(result.String())); err != nil {
 		fmt.Fprintf(p.err, "fold: print: %v\n", err)
 		if code == exitOK {
 			code = exitFailed
@@ -120,7 +123,7 @@ func (p *program) root() *cobra.Command {
 		return usageError("see "+c.CommandPath()+" --help", "%w", err)
 	})
 	root.AddCommand(p.repairVerb(), p.inspectVerb(), p.verifyVerb(), p.artifactsVerb(),
-		p.importVerb(), p.exportVerb(), p.diffVerb(), p.fenceVerb(), p.tokenVerb())
+		p.importVerb(), p.exportVerb(), p.convertVerb(), p.diffVerb(), p.fenceVerb(), p.tokenVerb())
 	return root
 }
 
@@ -157,6 +160,9 @@ func (p *program) fail(err error, code int) {
 	if errors.As(err, &h) {
 		hint = h.Hint()
 	}
+	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) {
+		hint = cmp.Or(hint, "run it as the owner of the files, or on a copy; fold export needs write access to the store")
+	}
 	if p.json {
 		outcome := ""
 		if errors.Is(err, kv.ErrOutcomeUnknown) {
@@ -171,9 +177,9 @@ func (p *program) fail(err error, code int) {
 		}{err.Error(), hint, code, outcome})
 		return
 	}
-	fmt.Fprintf(p.err, "fold: %v\n", err)
+	fmt.Fprintf(p.err, "fold: %s\n", printable(err.Error()))
 	if hint != "" {
-		fmt.Fprintf(p.err, "hint: %s\n", hint)
+		fmt.Fprintf(p.err, "hint: %s\n", printable(hint))
 	}
 }
 

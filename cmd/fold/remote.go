@@ -78,6 +78,9 @@ func checkRemote(url, key string) error {
 	case key == "":
 		return usageError("name the artifacts of one fold with --key", "--key is missing")
 	}
+	if err := objects.CheckURL(url); err != nil {
+		return usageError("", "%w", err)
+	}
 	if err := objects.CheckKey(key); err != nil || strings.HasSuffix(key, "/") {
 		err = cmp.Or(err, objects.ErrBadKey)
 		return usageError("take letters, digits, dots and dashes, with slashes between", "--key: %w", err)
@@ -125,7 +128,7 @@ type logFlags struct {
 }
 
 // asked reports whether the log is to be read.
-func (f *logFlags) asked() bool { return f.bucket != "" || f.server != "" }
+func (f *logFlags) asked() bool { return f.bucket != "" || f.server != "" || f.context != "" }
 
 func (f *logFlags) add(c *cobra.Command, what string) {
 	c.Flags().StringVar(&f.bucket, "bucket", "", what)

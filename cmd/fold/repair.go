@@ -50,6 +50,7 @@ refuse or something could not be found out, with 2 when the command is wrong, wi
 	c.Flags().StringVar(&f.mode, "mode", fold.RepairAuto.String(), "the repair `mode`: auto, relist, restore or off")
 	c.Flags().StringArrayVar(&f.artifacts, "artifact", nil, "`folder` of an exported fold to restore from; may be given more than once")
 	c.Flags().BoolVar(&f.adopt, "adopt-new-log", false, "follow a bucket that was re-created, restored or lost writes")
+	c.Flags().BoolVar(&f.emptyPutIsTombstone, "empty-put-is-tombstone", false, "read a put without bytes as a delete, for a bucket that slipstream writes to")
 	c.Flags().StringVar(&f.scratch, "scratch", "", "`folder` for temporary files (default the system's)")
 	c.Flags().DurationVar(&f.timeout, "timeout", 5*time.Minute, "how long all of it may take")
 	c.Flags().BoolVar(&f.json, "json", false, "print JSON")

@@ -13,48 +13,86 @@ import (
 
 // serverFlags say how to reach a server. Secrets come by environment, a file, or the URL, never by a flag of their own.
 type serverFlags struct {
-	server, creds, user, domain string
+	server, context, creds, nkey, user, domain string
+	ca, cert, certKey, inboxPrefix             string
+	tlsFirst, noContext                        bool
+	// emptyPutIsTombstone is a flag of the verbs that read keys.
+	emptyPutIsTombstone bool
 }
 
 func (f *serverFlags) add(c *cobra.Command) {
-	c.Flags().StringVar(&f.server, "server", "", "`URLs` of the server, with commas between (default $NATS_URL, or "+nats.DefaultURL+")")
-	c.Flags().StringVar(&f.creds, "creds", "", "path of a .creds `file` (default $NATS_CREDS; $NATS_CREDS_BASE64 holds the content of one instead)")
-	c.Flags().StringVar(&f.user, "user", "", "user `name` (default $NATS_USER); the password is $NATS_PASSWORD")
-	c.Flags().StringVar(&f.domain, "domain", "", "JetStream `domain` (default $NATS_DOMAIN)")
+	flags := c.Flags()
+	flags.StringVarP(&f.server, "server", "s", "", "`URLs` of the server, with commas between (default $NATS_URL, the context's, or "+nats.DefaultURL+")")
+	flags.StringVar(&f.context, "context", "", "`name` or file of a context of the nats command (default $NATS_CONTEXT, or the selected one if no server is named)")
+	flags.BoolVar(&f.noContext, "no-context", false, "ignore $NATS_CONTEXT and the selected context")
+	flags.StringVar(&f.creds, "creds", "", "path of a .creds `file` (default $NATS_CREDS; $NATS_CREDS_BASE64 holds the content of one instead)")
+	flags.StringVar(&f.nkey, "nkey", "", "`file` with an nkey seed (default $NATS_NKEY)")
+	flags.StringVar(&f.user, "user", "", "user `name` (default $NATS_USER); the password is $NATS_PASSWORD, a token is $NATS_TOKEN")
+	flags.StringVar(&f.ca, "tlsca", "", "`file` of the certificate authorities to trust (default $NATS_CA)")
+	flags.StringVar(&f.cert, "tlscert", "", "`file` of the client certificate (default $NATS_CERT)")
+	flags.StringVar(&f.certKey, "tlskey", "", "`file` of the client certificate's key (default $NATS_KEY)")
+	flags.BoolVar(&f.tlsFirst, "tlsfirst", false, "start TLS before the server's greeting")
+	flags.StringVar(&f.inboxPrefix, "inbox-prefix", "", "`prefix` of reply subjects, instead of _INBOX")
+	flags.StringVar(&f.domain, "domain", "", "JetStream `domain` (default $NATS_DOMAIN)")
+	flags.StringVar(&f.domain, "js-domain", "", "JetStream `domain`, the same as --domain")
 }
 
-func (f *serverFlags) options(env func(string) string) natskv.ConnectOptions {
+// options takes each setting from the flags, else from the environment, else from the context.
+func (f *serverFlags) options(env func(string) string) (natskv.ConnectOptions, error) {
+	c, err := f.loadContext(env)
+	if err != nil {
+		return natskv.ConnectOptions{}, err
+	}
 	o := natskv.ConnectOptions{
-		URL:    cmp.Or(f.server, env("NATS_URL"), nats.DefaultURL),
-		Name:   "fold-cli",
-		Domain: cmp.Or(f.domain, env("NATS_DOMAIN")),
+		URL:         cmp.Or(f.server, env("NATS_URL"), c.URL, nats.DefaultURL),
+		Name:        "fold-cli",
+		Domain:      cmp.Or(f.domain, env("NATS_DOMAIN"), c.Domain),
+		CAFile:      cmp.Or(f.ca, env("NATS_CA"), c.CA),
+		CertFile:    cmp.Or(f.cert, env("NATS_CERT"), c.Cert),
+		KeyFile:     cmp.Or(f.certKey, env("NATS_KEY"), c.Key),
+		TLSFirst:    f.tlsFirst || c.TLSFirst,
+		InboxPrefix: cmp.Or(f.inboxPrefix, c.InboxPrefix),
 	}
-	switch user := cmp.Or(f.user, env("NATS_USER")); {
-	case f.creds != "":
-		o.CredsFile = f.creds
-	case f.user != "":
-		o.Extra = append(o.Extra, nats.UserInfo(user, env("NATS_PASSWORD")))
-	case env("NATS_CREDS_BASE64") != "":
-		o.Creds = env("NATS_CREDS_BASE64")
-	case env("NATS_CREDS") != "":
-		o.CredsFile = env("NATS_CREDS")
-	case user != "":
-		o.Extra = append(o.Extra, nats.UserInfo(user, env("NATS_PASSWORD")))
+	l := cmp.Or(
+		login{Creds: f.creds, NKey: f.nkey, User: f.user},
+		login{credsBase64: env("NATS_CREDS_BASE64"), Creds: env("NATS_CREDS"), NKey: env("NATS_NKEY"), User: env("NATS_USER"), Token: env("NATS_TOKEN")},
+		c.login,
+	)
+	switch {
+	case l.credsBase64 != "":
+		o.Creds = l.credsBase64
+	case l.Creds != "":
+		o.CredsFile = l.Creds
+	case l.NKey != "":
+		o.NKeyFile = l.NKey
+	case l.User != "":
+		o.Extra = append(o.Extra, nats.UserInfo(l.User, cmp.Or(env("NATS_PASSWORD"), c.Password)))
 	}
-	return o
+	if l.Token != "" { // an auth callout may need it beside credentials
+		o.Extra = append(o.Extra, nats.Token(l.Token))
+	}
+	return o, nil
 }
 
 // bind connects and opens a bucket that exists; the connection is the caller's to shut down, also after an error.
 func (f *serverFlags) bind(ctx context.Context, env func(string) string, name string) (*natskv.Conn, *natskv.Bucket, error) {
-	conn := natskv.NewConn(f.options(env))
+	o, err := f.options(env)
+	conn := natskv.NewConn(o)
+	if err != nil {
+		return conn, nil, err
+	}
 	if err := conn.Connect(ctx); err != nil {
-		return conn, nil, &codeError{code: exitUnreachable, err: err, hint: "check --server and the credentials; the server must be reachable, since only it knows what its log holds"}
+		return conn, nil, &codeError{code: exitUnreachable, err: err, hint: "check --server or --context, the credentials, and for TLS --tlsca, --tlscert, --tlskey and --tlsfirst"}
 	}
 	js, err := conn.JetStream()
 	if err != nil {
 		return conn, nil, err
 	}
-	b, err := natskv.Bind(ctx, js, name, natskv.BucketConfig{})
+	var cfg natskv.BucketConfig
+	if f.emptyPutIsTombstone {
+		cfg.EmptyPut = natskv.EmptyPutIsTombstone
+	}
+	b, err := natskv.Bind(ctx, js, name, cfg)
 	if err != nil {
 		return conn, nil, fmt.Errorf("open bucket: %w", err)
 	}

@@ -42,7 +42,7 @@ func storeKind(path string) (string, error) {
 		switch {
 		case f.Name() == logstore.ExportName:
 			return storeLog, nil
-		case strings.HasPrefix(f.Name(), "MANIFEST-"):
+		case strings.HasPrefix(f.Name(), "MANIFEST-"), strings.HasPrefix(f.Name(), "marker.manifest."):
 			return storePebble, nil
 		}
 	}

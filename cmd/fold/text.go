@@ -57,7 +57,7 @@ func printExplanation(w io.Writer, dir string, x *fold.Explanation) {
 
 func line(w io.Writer, name, text string) {
 	if text != "" {
-		fmt.Fprintf(w, "%s:\t%s\n", name, text)
+		fmt.Fprintf(w, "%s:\t%s\n", name, cell(text))
 	}
 }
 
@@ -128,7 +128,7 @@ func printDecisions(w io.Writer, r *fold.RepairReport) {
 		for _, name := range slices.Sorted(maps.Keys(d.Inputs)) {
 			in = append(in, fmt.Sprintf("%s=%v", name, d.Inputs[name]))
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\n", d.Kernel, d.Answer, strings.Join(in, " "))
+		fmt.Fprintf(t, "%s\t%s\t%s\n", d.Kernel, d.Answer, cell(strings.Join(in, " ")))
 	}
 	_ = t.Flush()
 }

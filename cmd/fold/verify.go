@@ -113,8 +113,9 @@ func (p *program) verify(ctx context.Context, f *verifyFlags, at string, told *p
 	if isURL(at) {
 		at = objects.RedactURL(at)
 	}
-	facts.Path = at
-	p.printVerified(f.json, at, verified{artifactOf(&m), facts, indexes})
+	about := artifactOf(&m)
+	facts.Path, facts.Scope = at, about.Scope // slipstream records the scope in the manifest only
+	p.printVerified(f.json, at, verified{about, facts, indexes})
 	return nil
 }
 

@@ -1,0 +1,96 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/typedfold/fold/runtime/store/logstore"
+)
+
+type convertFlags struct {
+	commonFlags
+	to string
+}
+
+// converted describes a snapshot log that was written for slipstream.
+type converted struct {
+	To     string      `json:"to"`
+	Scope  string      `json:"scope"`
+	Cursor cursorFacts `json:"cursor"`
+	Rows   int         `json:"rows"`
+	// Empty counts the rows without bytes, which slipstream would have read from the bucket as deletes.
+	Empty int `json:"empty"`
+	// Owed is a pending audit, which the file can't record.
+	Owed *owedFacts `json:"owed,omitempty"`
+}
+
+func (p *program) convertVerb() *cobra.Command {
+	f := &convertFlags{}
+	c := p.verb("convert DIR --to FILE", "Write a stopped fold, or an artifact, as a snapshot log of the Rust library slipstream",
+		`Reads a store of either kind and writes its keys, values, revisions and cursor as a snapshot log of format 2, which slipstream's
+AppendLogSnapshot opens. The store is not changed. All rows are held in memory.`, 1, &f.json, func(ctx context.Context, args []string) error {
+			return p.work(ctx, &f.commonFlags, func(ctx context.Context, told *progress) error { return p.convert(ctx, f, args[0], told) })
+		})
+	c.Flags().StringVar(&f.to, "to", "", "the `file` to write, which must not exist")
+	f.commonFlags.add(c, time.Hour)
+	return c
+}
+
+func (p *program) convert(ctx context.Context, f *convertFlags, path string, told *progress) error {
+	if f.to == "" {
+		return usageError("name the file to write", "--to is missing")
+	}
+	if err := checkFolders(path, f.to); err != nil {
+		return err
+	}
+	if _, err := os.Lstat(f.to); err == nil {
+		return usageError("name a new file with --to", "%s exists", f.to)
+	}
+	told.now("converting")
+	file, facts, err := readAsV2(ctx, path)
+	if err != nil {
+		return err
+	}
+	if err := file.WriteV2(f.to); err != nil {
+		return err
+	}
+	done := converted{To: f.to, Scope: facts.Scope, Cursor: cursorOf(file.Cursor), Rows: len(file.Entries), Owed: facts.Owed}
+	for _, e := range file.Entries {
+		if len(e.Value) == 0 {
+			done.Empty++
+		}
+	}
+	if f.json {
+		p.printJSON(done)
+		return nil
+	}
+	fmt.Fprintf(p.out, "Wrote %d rows at cursor %s to %s (scope: %s).\n", done.Rows, revision(done.Cursor), done.To, orNone(done.Scope))
+	if done.Empty > 0 {
+		fmt.Fprintf(p.err, "note: %d rows have an empty value; a slipstream node that reads them from the bucket takes them as deleted\n", done.Empty)
+	}
+	if done.Owed != nil {
+		fmt.Fprintf(p.err, "note: an audit is pending (%s), so the file may hold deleted keys; run the fold until it is done and convert again\n", done.Owed.Why)
+	}
+	return nil
+}
+
+func readAsV2(ctx context.Context, path string) (file *logstore.FileV2, facts storeFacts, err error) {
+	s, err := openStore(path, storeAuto)
+	if err != nil {
+		return nil, facts, lockedError(err)
+	}
+	defer func() { err = errors.Join(err, s.Close()) }()
+	snap, err := s.Snapshot()
+	if err != nil {
+		return nil, facts, err
+	}
+	if err = facts.readMeta(snap); err == nil {
+		file, err = logstore.NewFileV2(ctx, snap)
+	}
+	return file, facts, errors.Join(err, snap.Close())
+}

@@ -1,0 +1,108 @@
+package main
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nkeys"
+
+	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+func writeFile(t *testing.T, dir, name, text string) string {
+	t.Helper()
+	path := filepath.Join(dir, name)
+	must(t, os.MkdirAll(filepath.Dir(path), 0o700))
+	must(t, os.WriteFile(path, []byte(text), 0o600))
+	return path
+}
+
+// selfSigned writes a certificate that serves as authority, server and client.
+func selfSigned(t *testing.T, dir string) (cert, key string) {
+	t.Helper()
+	public, private, err := ed25519.GenerateKey(nil)
+	must(t, err)
+	template := &x509.Certificate{NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
+	must(t, err)
+	pkcs8, err := x509.MarshalPKCS8PrivateKey(private)
+	must(t, err)
+	return writeFile(t, dir, "cert.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))),
+		writeFile(t, dir, "key.pem", string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: pkcs8})))
+}
+
+// TestConnectsAsNatsDoes uses a server that requires a client certificate, an nkey and a private inbox prefix.
+func TestConnectsAsNatsDoes(t *testing.T) {
+	dir := t.TempDir()
+	cert, key := selfSigned(t, dir)
+	config, err := server.GenTLSConfig(&server.TLSConfigOpts{CertFile: cert, KeyFile: key, CaFile: cert, Verify: true})
+	must(t, err)
+	user, err := nkeys.CreateUser()
+	must(t, err)
+	public, err := user.PublicKey()
+	must(t, err)
+	seed, err := user.Seed()
+	must(t, err)
+	nkey := writeFile(t, dir, "user.nk", string(seed))
+	url := natstest.New(t, natstest.Options{Tune: func(o *server.Options) {
+		o.TLSConfig, o.TLSVerify, o.TLSTimeout, o.AuthTimeout = config, true, 60, 60
+		o.Nkeys = []*server.NkeyUser{{Nkey: public, Permissions: &server.Permissions{Subscribe: &server.SubjectPermission{Allow: []string{"mine.>"}}}}}
+	}}).URL()
+	conn, err := natskv.Connect(bounded(t), natskv.ConnectOptions{URL: url, CAFile: cert, CertFile: cert, KeyFile: key, NKeyFile: nkey, InboxPrefix: "mine"})
+	must(t, err)
+	defer func() { must(t, conn.Shutdown(bounded(t))) }()
+	js, err := conn.JetStream()
+	must(t, err)
+	(&world{js: js}).create(t, natskv.BucketConfig{})
+
+	succeeds(t, nil, "fence", "test", "one", "-s", url, "--tlsca", cert, "--tlscert", cert, "--tlskey", key, "--nkey", nkey, "--inbox-prefix", "mine")
+	succeeds(t, map[string]string{"NATS_URL": url, "NATS_CA": cert, "NATS_CERT": cert, "NATS_KEY": key, "NATS_NKEY": nkey}, "token", "test", "--inbox-prefix", "mine")
+	writeFile(t, dir, ".config/nats/context/prod.json",
+		fmt.Sprintf(`{"url": %q, "ca": "~/cert.pem", "cert": "$HOME/cert.pem", "key": %q, "nkey": %q, "inbox_prefix": "mine", "nsc": ""}`, url, key, "file://"+nkey))
+	succeeds(t, map[string]string{"HOME": dir}, "token", "test", "--context", "prod", "-s", url)
+	holdsAll(t, run(t, nil, "token", "test", "-s", url).err, "--tlsca")
+}
+
+func TestContexts(t *testing.T) {
+	dir := t.TempDir()
+	writeFile(t, dir, "nats/context.txt", "a\r\n")
+	for name, text := range map[string]string{
+		"a": "\ufeff" + `{"url": "url-a", "creds": "creds-a"}`, "b": `{"url": "url-b", "nkey": "nkey-b"}`,
+		"broken": `{"token": hidden}`, "proxy": `{"socks_proxy": "hidden"}`, "vault": `{"token": "op://hidden"}`,
+	} {
+		writeFile(t, dir, "nats/context/"+name+".json", text)
+	}
+	for _, c := range []struct {
+		flags            serverFlags
+		env, value, want string
+	}{
+		{want: "[url-a creds-a]"},
+		{flags: serverFlags{noContext: true}, want: "4222 ]"},
+		{flags: serverFlags{server: "other"}, want: "[other ]"},
+		{env: "NATS_URL", value: "other", want: "[other ]"},
+		{env: "NATS_CONTEXT", value: "b", want: "[url-b nkey-b]"},
+		{env: "NATS_NKEY", value: "env", want: "[url-a env]"},
+		{flags: serverFlags{nkey: "flag"}, env: "NATS_CREDS", value: "env", want: "[url-a flag]"},
+		{flags: serverFlags{context: filepath.Join(dir, "nats/context/b.json"), server: "other"}, want: "[other nkey-b]"},
+		{flags: serverFlags{context: "absent"}, want: `context "absent"`},
+		{flags: serverFlags{context: "broken"}, want: "invalid JSON at byte 11"},
+		{flags: serverFlags{context: "proxy"}, want: "socks_proxy is not supported"},
+		{flags: serverFlags{context: "vault"}, want: "op:// references"},
+	} {
+		o, err := c.flags.options(func(name string) string { return map[string]string{"XDG_CONFIG_HOME": dir, c.env: c.value}[name] })
+		if got := fmt.Sprint([]string{o.URL, o.CredsFile + o.NKeyFile}, err); !strings.Contains(got, c.want) || strings.Contains(got, "hidden") {
+			t.Errorf("%+v: %s", c, got)
+		}
+	}
+}

@@ -48,11 +48,16 @@ func problemOf(err error) problem {
 	var outside *reader.OutOfRangeError
 	var tooLarge *http.MaxBytesError
 	var refused *jetstream.APIError
+	var setup *jslog.SetupError
 	switch {
 	case errors.As(err, &away) && away.Indefinite: // before what it wraps: that says why, and not what came of the write
 		return problem{
 			code: connect.CodeUnavailable, status: http.StatusServiceUnavailable, name: "unavailable", text: away.Error(),
 			detail: &novav1.OutcomeUnknown{}, outcome: outcomeUnknown,
+		}
+	case errors.As(err, &setup): // without the detail NothingWritten, which makes clients retry
+		return problem{
+			code: connect.CodePermissionDenied, status: http.StatusForbidden, name: "permission_denied", text: setup.Error(), outcome: outcomeNothing,
 		}
 	case errors.As(err, &fenced):
 		return problem{

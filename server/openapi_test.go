@@ -135,6 +135,10 @@ func TestProblems(t *testing.T) {
 		{&sequencer.UnavailableError{Err: jslog.ErrDamaged}, `500 {"code":"data_loss","message":"wrapped: nothing was written: stream damaged"}`},
 		{&sequencer.UnavailableError{Err: jslog.ErrDamaged, Indefinite: true}, `503 {"code":"unavailable","message":"the outcome is unknown: stream damaged","outcome":"unknown"}`},
 		{fmt.Errorf("frame 1: %w", frame.ErrCorrupt), `500 {"code":"data_loss","message":"wrapped: frame 1: corrupt frame"}`},
+		{
+			&sequencer.UnavailableError{Err: &jslog.SetupError{Err: errors.New("too many streams"), Remedy: "raise max_streams"}},
+			`403 {"code":"permission_denied","message":"too many streams; raise max_streams","outcome":"nothing_written"}`,
+		},
 		{errBusy, `429 {"code":"busy","message":"wrapped: the server is busy","outcome":"nothing_written"}`},
 		{fmt.Errorf("frame 1: %w", nats.ErrReconnectBufExceeded), `503 {"code":"unavailable","message":"the log can't be reached"}`},
 		{changing(fmt.Errorf("purge: %w", nats.ErrTimeout)), `503 {"code":"unavailable","message":"the outcome is unknown: the log can't be reached: purge: nats: timeout","outcome":"unknown"}`},

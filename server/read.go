@@ -9,8 +9,6 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/nova"
-	"github.com/typedfold/fold/internal/nova/frame"
-	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/node"
 	"github.com/typedfold/fold/internal/nova/reader"
 	"github.com/typedfold/fold/internal/nova/sequencer"
@@ -25,7 +23,7 @@ var errSilent = fmt.Errorf("%w: the log gives nothing to read", nats.ErrTimeout)
 // UnaryTimeout, that is unavailable.
 func (s *Server) read(ctx context.Context, st *node.Stream, start reader.Start, limit uint64, follow bool, out reader.Out) (nova.Position, error) {
 	if follow {
-		return reader.Read(ctx, st.Log(), start, limit, true, out)
+		return reader.Read(ctx, st.LogFor(start), start, limit, true, out)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -75,7 +73,7 @@ func readProved(
 		if limit > 0 {
 			left -= out.records
 		}
-		next, err = reader.Read(ctx, grown{l, tail.SeqNum}, start, left, false, out)
+		next, err = reader.Read(ctx, reader.AtLeast(l, tail.SeqNum), start, left, false, out)
 		var outside *reader.OutOfRangeError
 		beyond := errors.As(err, &outside) && outside.SeqNum > outside.Tail.SeqNum
 		if proved || err != nil && !beyond || limit > 0 && out.records == limit {
@@ -107,32 +105,6 @@ type taken struct {
 func (t *taken) Take(rs reader.Records) error {
 	t.records += uint64(len(rs.Records))
 	return t.Out.Take(rs)
-}
-
-// grown is a log that is known to have a tail: an answer from before is none, and asked for again.
-type grown struct {
-	reader.Log
-	tail uint64
-}
-
-func (g grown) Last(ctx context.Context) (jslog.Stored, error) {
-	t := time.NewTimer(0)
-	defer t.Stop()
-	for wait := 10 * time.Millisecond; ; wait = min(2*wait, 500*time.Millisecond) {
-		last, err := g.Log.Last(ctx)
-		if err != nil || last.Seq == 0 || g.tail == 0 {
-			return last, err
-		}
-		if f, err := frame.Parse(last.Payload); err != nil || f.After().Next >= g.tail {
-			return last, nil // whoever asked parses it, too
-		}
-		t.Reset(wait)
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			return last, ctx.Err()
-		}
-	}
 }
 
 // ownDeadline is the error of a call. A deadline that is not the caller's was this server's, or the log's: asking again may

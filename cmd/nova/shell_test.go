@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"encoding/pem"
 	"io"
 	"log"
@@ -154,5 +155,34 @@ func TestBehindAnHTTP1Proxy(t *testing.T) {
 				t.Errorf("%+v", f)
 			}
 		})
+	}
+}
+
+func TestTheHintForARefusedHost(t *testing.T) {
+	get := func(w *world, label, path string) (int, string) {
+		t.Helper()
+		q, err := http.NewRequestWithContext(bounded(t), http.MethodGet, w.served.printed(t, label+` (\S+)\n`)[1]+path, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		q.Host, q.Close = "nova.test:8080", true
+		a, err := new(http.Transport).RoundTrip(q)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = a.Body.Close() }()
+		var problem struct{ Message string }
+		_ = json.NewDecoder(a.Body).Decode(&problem) // the metrics are not JSON
+		return a.StatusCode, problem.Message
+	}
+	args := []string{"--metrics", "127.0.0.1:0"}
+	for _, want := range []int{http.StatusForbidden, http.StatusOK} {
+		w := serve(t, args...)
+		status, message := get(w, "serves on", "/v1")
+		if metrics, _ := get(w, "metrics:", ""); status != want || metrics != want {
+			t.Fatalf("%q: %d and %d, want %d", args, status, metrics, want)
+		}
+		_, flags, _ := strings.Cut(message, "start it with ")
+		args = append(args, strings.Fields(shell(t, "echo "+flags))...)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
+	"os"
 	"strings"
 	"unicode"
 
@@ -88,30 +89,67 @@ func keyPair(certFile, keyFile string) (tls.Certificate, error) {
 	return pair, err
 }
 
-// natsAuthorities is nats.RootCAs for a file in any form that readPEM accepts.
-func natsAuthorities(file string) nats.Option {
-	return nats.ClientTLSConfig(nil, func() (*x509.CertPool, error) { return authorities(file) })
+// The options below replace those of nats.go, for files in any form that readArmored accepts. They too read their files at
+// each connect, so that the files can be rotated.
+
+// natsTLS sets the authorities, the client certificate, or both.
+func natsTLS(caFile, certFile, keyFile string) nats.Option {
+	var roots nats.RootCAsHandler
+	var cert nats.TLSCertHandler
+	if caFile != "" {
+		roots = func() (*x509.CertPool, error) { return authorities(caFile) }
+	}
+	if certFile != "" {
+		cert = func() (tls.Certificate, error) { return keyPair(certFile, keyFile) }
+	}
+	return nats.ClientTLSConfig(cert, roots)
 }
 
-// natsCredentials is nats.UserCredentials for a file in any form that readArmored accepts. The file is read at each connect, so
-// it can be rotated.
+// natsCredentials logs in with a .creds file. Like nats.go, it expands variables and ~ in the path.
 func natsCredentials(file string) nats.Option {
+	file = os.ExpandEnv(file)
+	if home, err := os.UserHomeDir(); err == nil && strings.HasPrefix(file, "~") {
+		file = home + "/" + file[1:]
+	}
 	return nats.UserJWT(func() (string, error) {
 		b, err := readArmored(file)
 		if err != nil {
 			return "", err
 		}
 		return nkeys.ParseDecoratedJWT(b)
-	}, func(nonce []byte) ([]byte, error) {
-		b, err := readArmored(file)
+	}, signer(file))
+}
+
+// natsNkey logs in with a seed file.
+func natsNkey(file string) (nats.Option, error) {
+	key, err := readSeed(file)
+	if err != nil {
+		return nil, err
+	}
+	defer key.Wipe()
+	public, err := key.PublicKey()
+	return nats.Nkey(public, signer(file)), err
+}
+
+func signer(file string) nats.SignatureHandler {
+	return func(nonce []byte) ([]byte, error) {
+		key, err := readSeed(file)
 		if err != nil {
 			return nil, err
 		}
-		key, err := nkeys.ParseDecoratedNKey(b)
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", file, err)
-		}
 		defer key.Wipe()
 		return key.Sign(nonce)
-	})
+	}
+}
+
+func readSeed(file string) (nkeys.KeyPair, error) {
+	b, err := readArmored(file)
+	if err != nil {
+		return nil, err
+	}
+	key, err := nkeys.ParseDecoratedUserNKey(b)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+	return key, nil
 }

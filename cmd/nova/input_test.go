@@ -83,10 +83,14 @@ func TestSecretFilesAsPeopleSaveThem(t *testing.T) {
 		func(s string) string { return "\ufeff" + s },
 		func(s string) string { return "  " + strings.ReplaceAll(s, "\n", " \r\n  ") },
 	} {
-		_, err := keyPair(save(form(read(cert))), save(form(read(key))))
+		var o, plain nats.Options
+		must(natsTLS(save(form(read(cert))), save(form(read(cert))), save(form(read(key))))(&o))
+		nkey, err := natsNkey(save(form(string(seed))))
 		must(err)
-		var o nats.Options
-		must(natsAuthorities(save(form(read(cert))))(&o))
+		must(nkey(&plain))
+		if public, _ := user.PublicKey(); plain.Nkey != public || o.TLSCertCB == nil || o.RootCAsCB == nil {
+			t.Error("an option of the connection is missing")
+		}
 		must(natsCredentials(save(form(creds)))(&o))
 		signature, err := o.SignatureCB([]byte("nonce"))
 		must(err)

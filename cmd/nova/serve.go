@@ -29,6 +29,7 @@ type serveFlags struct {
 	nats, creds, natsCA             string
 	natsCert, natsKey, nkey, inbox  string
 	logFormat, logLevel             string
+	hosts                           []string
 	drain                           time.Duration
 	json                            bool
 	dataGiven, syncGiven, credGiven bool
@@ -61,6 +62,7 @@ func (p *program) serveVerb() *cobra.Command {
 	fl := c.Flags()
 	fl.StringVar(&f.listen, "listen", "127.0.0.1:4225", "`address` to serve on; beyond the loopback it needs --auth")
 	fl.StringVar(&f.auth, "auth", "", "JSON `file` of bearer tokens, and what each may do in which namespace")
+	fl.StringSliceVar(&f.hosts, "allow-host", nil, "host `name` that requests may use without --auth, besides localhost and IP addresses")
 	fl.StringVar(&f.cert, "tls-cert", "", "PEM `file` of the certificate")
 	fl.StringVar(&f.key, "tls-key", "", "PEM `file` of its key")
 	fl.StringVar(&f.clientCA, "tls-client-ca", "", "PEM `file` of the authorities that a client's certificate must come from; default none is asked for")
@@ -164,7 +166,7 @@ func (f *serveFlags) durability() durability {
 }
 
 func (p *program) serve(ctx context.Context, f serveFlags) (err error) {
-	o := server.Options{Logger: p.logger(f)}
+	o := server.Options{Logger: p.logger(f), Hosts: f.hosts}
 	if o.Auth, o.TLS, err = f.secrets(); err != nil {
 		return err
 	}
@@ -256,7 +258,7 @@ func (f *serveFlags) secrets() (auth *server.Auth, t *tls.Config, err error) {
 		}
 	}
 	if f.cert != "" {
-		pair, err := tls.LoadX509KeyPair(f.cert, f.key)
+		pair, err := keyPair(f.cert, f.key)
 		if err != nil {
 			return nil, nil, usageError("", "--tls-cert: %w", err)
 		}
@@ -299,19 +301,16 @@ func (f *serveFlags) log(logger *slog.Logger) (c server.Config, natsAt string, s
 // natsLogin returns the connection options for --nats.
 func (f *serveFlags) natsLogin() (options []nats.Option, err error) {
 	if f.creds != "" {
-		options = append(options, nats.UserCredentials(f.creds))
+		options = append(options, natsCredentials(f.creds))
 	}
-	if f.natsCA != "" {
-		options = append(options, nats.RootCAs(f.natsCA))
-	}
-	if f.natsCert != "" {
-		options = append(options, nats.ClientCert(f.natsCert, f.natsKey))
+	if f.natsCA != "" || f.natsCert != "" {
+		options = append(options, natsTLS(f.natsCA, f.natsCert, f.natsKey))
 	}
 	if f.inbox != "" {
 		options = append(options, nats.CustomInboxPrefix(f.inbox))
 	}
 	if f.nkey != "" {
-		nkey, err := nats.NkeyOptionFromSeed(f.nkey)
+		nkey, err := natsNkey(f.nkey)
 		if err != nil {
 			return nil, usageError("", "--nats-nkey: %w", err)
 		}

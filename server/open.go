@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/natsdial"
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/node"
 )
@@ -19,16 +20,16 @@ import (
 type Config struct {
 	// URL is the NATS servers, as nats.Connect takes them.
 	URL string
-	// Connect are further options of the connection: credentials, TLS, a name. A server that does not answer twice within
-	// 10 s each is taken for gone, unless nats.PingInterval or nats.MaxPingsOutstanding say otherwise.
+	// Connect are further options of the connection: credentials, TLS, a name. The node leaves a NATS server that
+	// sends nothing for 6 s, or for three times nats.PingInterval if that is set and longer.
 	Connect []nats.Option
 }
 
-// options are those of the connection. A link that is dead without a word is noticed by pings alone; the defaults of NATS take
-// minutes. What is sent while there is no connection is not kept: a write is sent now or never.
+// options are those of the connection. It reconnects for ever, also after a refused login. Nothing is buffered while it is
+// down: a write is sent now or never.
 func (c Config) options() []nats.Option {
-	opts := []nats.Option{nats.Name("nova"), nats.MaxReconnects(-1), nats.PingInterval(10 * time.Second), nats.MaxPingsOutstanding(2), nats.IgnoreAuthErrorAbort()}
-	return append(append(opts, c.Connect...), nats.ReconnectBufSize(-1))
+	opts := []nats.Option{nats.Name("nova"), nats.MaxReconnects(-1), nats.IgnoreAuthErrorAbort()}
+	return append(append(opts, c.Connect...), nats.ReconnectBufSize(-1), natsdial.Option(0, 0))
 }
 
 const (
@@ -48,8 +49,9 @@ func Open(ctx context.Context, c Config, o Options) (*Server, error) {
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
 	var nc *nats.Conn
+	options := c.options()
 	err := untilAnswered(ctx, func(context.Context) (err error) {
-		nc, err = nats.Connect(c.URL, c.options()...)
+		nc, err = nats.Connect(c.URL, options...)
 		return err
 	})
 	if err != nil {

@@ -20,7 +20,7 @@ func TestALinkThatIsDeadIsNoticed(t *testing.T) {
 		interval time.Duration
 		pings    int
 	}{
-		{nil, 10 * time.Second, 2},
+		{nil, 2 * time.Second, 15},
 		{[]nats.Option{nats.PingInterval(time.Minute), nats.MaxPingsOutstanding(5), nats.ReconnectBufSize(1 << 20)}, time.Minute, 5},
 	} {
 		o := nats.GetDefaultOptions()

@@ -108,6 +108,7 @@ func TestOutageOfOneServerAmongSeveral(t *testing.T) {
 	o.must(useless.Server().DisableJetStream())
 	o.must(frozen.Pause())
 	o.until(func(err error) bool { return err == nil && good.Server().NumClients() > 0 })
+	newOutage(t, frozen.URL()+","+good.URL()).ready()
 }
 
 func TestOutageOfAStream(t *testing.T) {

@@ -60,8 +60,8 @@ func Open(ctx context.Context, c Config, o Options) (*Server, error) {
 	js, err := jetstream.New(nc)
 	var n *node.Node
 	if err == nil {
-		// Half the time of a call leaves room to report the cause before its deadline.
-		retryFor := o.withDefaults().UnaryTimeout / 2
+		// 12 s by default: longer than an election, and short enough that the nova command gets the cause within its 15 s.
+		retryFor := o.withDefaults().UnaryTimeout / 5 * 2
 		n, err = node.New(nc, js, node.Options{RetryFor: retryFor, Logger: o.Logger, Now: o.Now, Events: o.Events.nodeEvents()})
 	}
 	if err != nil {

@@ -168,7 +168,7 @@ func (l *Log) TakeOver(ctx context.Context, node string) (Epoch, error) {
 		}
 		return err
 	})
-	if errors.Is(err, nats.ErrTimeout) {
+	if errors.Is(err, nats.ErrTimeout) || errors.Is(err, context.DeadlineExceeded) {
 		err = fmt.Errorf("%w; if the disk of a nats-server was full, make room and restart it", err)
 	}
 	if err != nil {

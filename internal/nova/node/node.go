@@ -29,7 +29,7 @@ type Options struct {
 	MaxBytes                   int
 	// ForwardTimeout is how long another leader may take to answer before this node looks whether it lives; default 5 s.
 	ForwardTimeout time.Duration
-	// RetryFor is how long a request that NATS does not answer is repeated; default 15 s.
+	// RetryFor is how long a request that NATS does not answer is repeated; default 12 s.
 	RetryFor time.Duration
 	// RetainEvery is how often a leader applies its stream's retention; default 10 s.
 	RetainEvery time.Duration
@@ -92,7 +92,7 @@ func New(nc *nats.Conn, js jetstream.JetStream, o Options) (*Node, error) {
 		o.Logger = slog.Default()
 	}
 	return &Node{
-		nc: nc, logs: jslog.NewClient(nc, js, cmp.Or(o.RetryFor, 15*time.Second)), id: nuid.Next(), o: o, done: make(chan struct{}),
+		nc: nc, logs: jslog.NewClient(nc, js, cmp.Or(o.RetryFor, 12*time.Second)), id: nuid.Next(), o: o, done: make(chan struct{}),
 		streams: map[nova.Addr]*Stream{}, turns: map[nova.Addr]chan struct{}{},
 	}, nil
 }

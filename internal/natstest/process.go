@@ -27,6 +27,7 @@ type Process struct {
 	dir, config, addr string
 	cmd               *exec.Cmd
 	exited            chan struct{}
+	log               strings.Builder // read only after the process has exited
 	paused            bool
 }
 
@@ -42,7 +43,12 @@ func NewProcess(tb testing.TB, v Version, config string) *Process {
 
 func newProcess(tb testing.TB, name, config string) *Process {
 	p := &Process{Name: name, dir: tb.TempDir(), config: config, addr: "127.0.0.1:-1"}
-	tb.Cleanup(p.Kill)
+	tb.Cleanup(func() {
+		if p.Kill(); tb.Failed() {
+			log := p.log.String()
+			tb.Logf("the log of %s ends with:\n%s", name, log[max(len(log)-2000, 0):])
+		}
+	})
 	return p
 }
 
@@ -85,9 +91,8 @@ func (p *Process) Restart(v Version) error {
 	if err := os.WriteFile(file, []byte(config), 0o600); err != nil {
 		return fmt.Errorf("natstest: %w", err)
 	}
-	var log strings.Builder
 	cmd, exited := exec.Command(binary, "-c", file, "-js", "-sd", p.dir), make(chan struct{})
-	cmd.Stderr, cmd.SysProcAttr = &log, dieWithParent()
+	cmd.Stderr, cmd.SysProcAttr = &p.log, dieWithParent()
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("natstest: %w", err)
 	}
@@ -98,7 +103,7 @@ func (p *Process) Restart(v Version) error {
 	}()
 	if err := p.awaitPort(); err != nil {
 		p.Kill()
-		return fmt.Errorf("natstest: nats-server %s: %w\n%s", v, err, log.String())
+		return fmt.Errorf("natstest: nats-server %s: %w\n%s", v, err, p.log.String())
 	}
 	return nil
 }

@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -17,26 +15,9 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// newCluster is three servers that replicate. They find each other through the first one.
-func newCluster(t *testing.T) []*natstest.Server {
-	t.Helper()
-	var servers []*natstest.Server
-	routes := []*url.URL{{Scheme: "nats-route", Host: "127.0.0.1:1"}} // nobody is there; a server without a route is no cluster
-	for i := range 3 {
-		s := natstest.New(t, natstest.Options{StartTimeout: 30 * time.Second, Tune: func(o *server.Options) {
-			o.ServerName = fmt.Sprintf("s%d", i)
-			o.Cluster = server.ClusterOpts{Name: "c", Host: "127.0.0.1", Port: server.RANDOM_PORT}
-			o.Routes = routes
-		}})
-		servers = append(servers, s)
-		routes = []*url.URL{{Scheme: "nats-route", Host: servers[0].Server().ClusterAddr().String()}}
-	}
-	return servers
-}
-
 // On a replicated bucket a batch is one step too, whichever server leads it, and has consecutive revisions.
 func TestBatchOnAReplicatedBucket(t *testing.T) {
-	servers := newCluster(t)
+	servers := natstest.NewCluster(t, 3).Servers
 	nc, err := servers[0].Connect(nats.MaxReconnects(-1))
 	if err != nil {
 		t.Fatal(err)

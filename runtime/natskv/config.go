@@ -89,7 +89,7 @@ type BucketConfig struct {
 
 // WatchConfig tunes a watch. The zero value is the measured default.
 type WatchConfig struct {
-	// Batch is the messages of one pull request, of which two are in flight; default 10,000 (5,000 hydrated
+	// Batch is the messages of one pull request, of which one is open at a time; default 10,000 (5,000 hydrated
 	// a million keys 7 % slower, 20,000 no faster). It bounds what a watch holds.
 	Batch int
 	// MaxBytes bounds one pull request in bytes; default 8 MiB.
@@ -97,7 +97,8 @@ type WatchConfig struct {
 	// Heartbeat is how often a quiet server says that it is there; default 5 s. After two and a half of silence the
 	// watch is lost.
 	Heartbeat time.Duration
-	// ProbeEvery is how often a quiet watch asks how far the log has moved; default 5 s.
+	// ProbeEvery is how often a quiet watch asks how far the log has moved; default 5 s. On a replicated bucket it
+	// asks twice as often.
 	ProbeEvery time.Duration
 	// InactiveThreshold is how long the server keeps the consumer of a process that went away; default 5 min.
 	InactiveThreshold time.Duration

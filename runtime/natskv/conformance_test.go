@@ -29,7 +29,10 @@ func TestConformanceOfAReferenceBucket(t *testing.T) {
 }
 
 func target(t *testing.T, cfg natskv.BucketConfig, can kvtest.Capabilities) kvtest.Target {
-	r := newRig(t, cfg)
+	return targetOf(newRig(t, cfg), cfg, can)
+}
+
+func targetOf(r *rig, cfg natskv.BucketConfig, can kvtest.Capabilities) kvtest.Target {
 	return kvtest.Target{
 		Bucket: r.bucket,
 		Can:    can,

@@ -132,14 +132,7 @@ func TestBorrowedConnectionIsNotClosed(t *testing.T) {
 }
 
 func TestUnreachableServers(t *testing.T) {
-	closed, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	addr := closed.Addr().String()
-	if err := closed.Close(); err != nil {
-		t.Fatal(err)
-	}
+	addr := hangsUp(t)
 	if _, err := natskv.Connect(bounded(t), natskv.ConnectOptions{URL: addr}); err == nil || !strings.Contains(err.Error(), addr) {
 		t.Fatalf("refused: %v", err)
 	}
@@ -176,7 +169,7 @@ func TestCredentialsInTheirOrder(t *testing.T) {
 		"bad creds before file":    {natskv.ConnectOptions{URL: s.URL(), Creds: "AAAA", CredsFile: file}, true},
 		"none where they are due":  {natskv.ConnectOptions{URL: s.URL()}, true},
 		"wrong ones of the URL":    {natskv.ConnectOptions{URL: wrong}, true},
-		"two different in the URL": {natskv.ConnectOptions{URL: wrong + ",nats://other:x@127.0.0.1:1", CredsFile: ""}, true},
+		"two different in the URL": {natskv.ConnectOptions{URL: wrong + ",nats://other:x@" + s.Addr(), CredsFile: ""}, true},
 	} {
 		conn, err := natskv.Connect(bounded(t), c.o)
 		if (err != nil) != c.fail {
@@ -260,16 +253,17 @@ func TestNothingPrintsASecret(t *testing.T) {
 			printed = append(printed, string(data))
 		}
 	}
+	one, two := hangsUp(t), hangsUp(t)
 	for _, o := range []natskv.ConnectOptions{
-		{URL: "nats://t0psecret@127.0.0.1:1"},
-		{URL: "t0psecret@127.0.0.1:1"},
-		{URL: "nats://user:p4ss@127.0.0.1:1,nats://user:p4ss@127.0.0.1:2"},
-		{URL: "nats://user:p4ss@127.0.0.1:1,nats://t0psecret@127.0.0.1:2"},
+		{URL: "nats://t0psecret@" + one},
+		{URL: "t0psecret@" + one},
+		{URL: "nats://user:p4ss@" + one + ",nats://user:p4ss@" + two},
+		{URL: "nats://user:p4ss@" + one + ",nats://t0psecret@" + two},
 		{URL: "nats://user:p4ss%zz@[::1:x"},
-		{URL: "nats://user:half,of@it@127.0.0.1:1"},
-		{URL: "127.0.0.1:1", Creds: encoded},
-		{URL: "127.0.0.1:1", Creds: "AAAAsecret"},
-		{URL: "127.0.0.1:1", Creds: encoded[:len(encoded)-90]},
+		{URL: "nats://user:half,of@it@" + one},
+		{URL: one, Creds: encoded},
+		{URL: one, Creds: "AAAAsecret"},
+		{URL: one, Creds: encoded[:len(encoded)-90]},
 	} {
 		show(o)
 		show(&o)

@@ -49,7 +49,7 @@ func (b *Bucket) applySwitches(ctx context.Context, cfg *jetstream.StreamConfig)
 	if (b.cfg.MessageTTL == Required || b.cfg.MarkerTTL != 0) && level < levelMessageTTL {
 		return &kv.UnsupportedError{Op: "create bucket", Setting: "MessageTTL", Detail: "the server has no per-message TTL; it needs nats-server 2.11"}
 	}
-	if b.cfg.AtomicPublish == Required && level < levelAtomicPublish {
+	if (b.cfg.AtomicPublish == Required || b.cfg.TurnOnAtomicPublish) && level < levelAtomicPublish {
 		return &kv.UnsupportedError{Op: "create bucket", Setting: "AtomicPublish", Detail: "the server has no atomic publish; it needs nats-server 2.12"}
 	}
 	cfg.AllowMsgTTL = b.cfg.MessageTTL != Off && level >= levelMessageTTL

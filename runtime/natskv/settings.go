@@ -91,7 +91,7 @@ func (b *Bucket) keepsTTL(c *jetstream.StreamConfig, ttl time.Duration) error {
 	case c.MaxAge > 0 && ttl > c.MaxAge:
 		return b.unsupported(op, "MaxAge", fmt.Sprintf("removes every value after %v", c.MaxAge),
 			fmt.Sprintf("use a TTL of at most %v, or raise the bucket's max age", c.MaxAge))
-	case c.MaxMsgsPerSubject != 1 && ttlSeconds(ttl) < int64(markerLife(c)/time.Second):
+	case c.MaxMsgsPerSubject != 1 && ttl < markerLife(c)-time.Second: // a TTL is exact to a second anyway
 		return b.unsupported(op, "MarkerTTL", fmt.Sprintf("keeps history and markers, so the server would keep the value for %v", markerLife(c)),
 			fmt.Sprintf("use a TTL of at least %v, or a bucket with a history of 1", markerLife(c)))
 	}

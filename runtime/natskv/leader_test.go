@@ -1,0 +1,90 @@
+package natskv_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+// replicatedOn creates bucket b on three servers.
+func replicatedOn(t *testing.T, v natstest.Version) (leader *natstest.Process, followers natstest.Processes) {
+	t.Helper()
+	c := natstest.NewProcesses(t, v, 3, "")
+	rigOn(t, natskv.ConnectOptions{URL: c.URL()}, natskv.BucketConfig{Replicas: 3}).put(t, "first", "1")
+	leader, err := c.Leader("KV_b")
+	wantErr(t, err, nil)
+	return leader, slices.DeleteFunc(c, func(p *natstest.Process) bool { return p == leader })
+}
+
+func TestServersWriteThroughAnElection(t *testing.T) {
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		t.Parallel()
+		leader, followers := replicatedOn(t, v)
+		r := rigOn(t, natskv.ConnectOptions{URL: followers[0].URL()}, natskv.BucketConfig{Timeout: 2 * time.Minute})
+		leader.Kill()
+		followers[1].Stop()
+		wantErr(t, poll(bounded(t), func() (bool, error) { // until the last server has noticed
+			ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+			defer cancel()
+			_, err := r.bucket.Put(ctx, "early", nil, kv.PutOptions{})
+			if errors.Is(err, kv.ErrBucketNotFound) {
+				return false, err
+			}
+			return errors.Is(err, kv.ErrNotWritten), nil
+		}), nil)
+		var put, batch error
+		var wg sync.WaitGroup
+		wg.Go(func() { _, put = r.bucket.Create(t.Context(), "k", nil, kv.PutOptions{}) })
+		if v.AtLeast(12) {
+			wg.Go(func() { _, batch = r.bucket.WriteBatch(t.Context(), puts("a", "b")) })
+		}
+		wantErr(t, followers[1].Restart(v), nil)
+		wg.Wait()
+		wantErr(t, errors.Join(put, batch), nil)
+	})
+}
+
+// The proxy plays an old leader, whose log ends before the key was written.
+func TestOldLeadersRefusalIsConfirmed(t *testing.T) {
+	c := natstest.NewCluster(t, 3)
+	r := rigOn(t, natskv.ConnectOptions{URL: c.Servers[0].URL()}, natskv.BucketConfig{Replicas: 3})
+	r.Server = c.Servers[0]
+	r.put(t, "first", "1")
+	old, err := r.nc.RequestWithContext(bounded(t), "$JS.API.STREAM.INFO.KV_b", nil)
+	wantErr(t, err, nil)
+	p := newProxy(t, r)
+	b, err := natskv.Bind(bounded(t), p.js, "b", natskv.BucketConfig{})
+	wantErr(t, err, nil)
+	stale := []answer{
+		{subject: "$KV.b.k", reply: wrongLast},
+		{subject: "MSG.GET", reply: `{"error":{"code":404,"err_code":10037}}`},
+		{subject: "STREAM.INFO", reply: string(old.Data)},
+	}
+	at := kv.Revision(r.put(t, "k", "1"))
+
+	ctx, cancel := context.WithCancel(bounded(t))
+	p.then(append(stale, answer{subject: "_fold.check", before: cancel})...)
+	_, err = b.Update(ctx, "k", nil, at, kv.PutOptions{})
+	if !errors.Is(err, kv.ErrNotWritten) || errors.Is(err, kv.ErrConflict) || errors.Is(err, kv.ErrOutcomeUnknown) {
+		t.Fatalf("while nothing can be stored: %v", err)
+	}
+
+	p.then(append(stale, answer{subject: "_fold.check"})...) // the first proof is lost
+	now, err := b.Update(bounded(t), "k", nil, at, kv.PutOptions{})
+	wantErr(t, err, nil)
+
+	_, err = b.Update(bounded(t), "k", nil, at, kv.PutOptions{})
+	wantErr(t, err, kv.ErrConflict)
+	_, err = b.Create(bounded(t), "k", nil, kv.PutOptions{})
+	wantErr(t, err, kv.ErrKeyExists)
+	if last(t, b) != now.Rank() {
+		t.Error("an ordinary conflict wrote to the log")
+	}
+}

@@ -1,0 +1,94 @@
+package natskv_test
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+func TestTTLIsKeptOrRefused(t *testing.T) {
+	r := newRig(t, natskv.BucketConfig{MaxAge: time.Hour, MarkerTTL: time.Minute, History: 2})
+	for ttl, setting := range map[time.Duration]string{
+		-time.Millisecond: "MessageTTL", time.Second: "MarkerTTL", time.Minute: "", time.Hour: "", time.Hour + 1: "MaxAge", math.MaxInt64: "MaxAge",
+	} {
+		before, batch := last(t, r.bucket), puts("a", "b")
+		batch.Ops[1].Put.TTL = ttl
+		_, single := r.bucket.Put(bounded(t), "k", nil, kv.PutOptions{TTL: ttl})
+		_, batched := r.bucket.WriteBatch(bounded(t), batch)
+		if setting == "" {
+			wantErr(t, errors.Join(single, batched), nil)
+			continue
+		}
+		wantUnsupported(t, single, setting)
+		wantUnsupported(t, batched, setting)
+		if last(t, r.bucket) != before {
+			t.Errorf("TTL %v: something was written", ttl)
+		}
+	}
+}
+
+func TestTTLWorksOnceTheBucketAllowsIt(t *testing.T) {
+	r := newRig(t, natskv.BucketConfig{})
+	_, err := r.bucket.Put(bounded(t), "k", nil, kv.PutOptions{TTL: time.Hour})
+	wantUnsupported(t, err, "MessageTTL")
+	s, err := r.js.Stream(bounded(t), "KV_b")
+	wantErr(t, err, nil)
+	cfg := s.CachedInfo().Config
+	cfg.AllowMsgTTL = true
+	_, err = r.js.UpdateStream(bounded(t), cfg)
+	wantErr(t, err, nil)
+	_, err = r.bucket.Put(bounded(t), "k", nil, kv.PutOptions{TTL: time.Hour})
+	wantErr(t, err, nil)
+}
+
+func TestShortenedMarkersAreADifference(t *testing.T) {
+	r := newRig(t, natskv.BucketConfig{MaxAge: time.Minute, MarkerTTL: time.Hour})
+	if got := fmt.Sprint(r.bucket.Differences()); got != "[MarkerTTL: want 1h0m0s, have 1m0s]" {
+		t.Error(got)
+	}
+}
+
+// The server closes the connection for good on a protocol line that is too long.
+func TestLongSubjects(t *testing.T) {
+	for _, line := range []int{1024, 4096, 8192} {
+		cfg := natskv.BucketConfig{MaxControlLine: line}
+		r := newRig(t, cfg, natstest.Options{Tune: func(o *server.Options) { o.MaxControlLine = int32(line) }})
+		ctx, value := bounded(t), make([]byte, 100_000)
+		for n := line - 100; n <= line; n++ {
+			key := strings.Repeat("k", n)
+			_, put := r.bucket.Create(ctx, key, value, kv.PutOptions{})
+			_, del := r.bucket.Delete(ctx, key, kv.DeleteOptions{})
+			_, batch := r.bucket.WriteBatch(ctx, puts("a", key))
+			for _, err := range []error{put, del, batch} {
+				if err != nil && (n == line-100 || !errors.Is(err, kv.ErrInvalidKey)) {
+					t.Fatalf("key of %d bytes: %.200v", n, err)
+				}
+			}
+		}
+		long := strings.Repeat("x", line)
+		_, err := r.bucket.Get(ctx, long)
+		wantErr(t, err, kv.ErrKeyNotFound)
+		for k, err := range r.bucket.Keys(ctx, prefixes(t, long+".")) {
+			t.Errorf("listed %v, %.200v", k, err)
+		}
+		far, err := jetstream.NewWithDomain(r.nc, long)
+		wantErr(t, err, nil)
+		_, domain := natskv.Open(ctx, far, "b", cfg)
+		_, name := natskv.Open(ctx, r.js, long, cfg)
+		_, header := r.bucket.Put(ctx, "k", nil, kv.PutOptions{ContentType: strings.Repeat("x", 70_000)})
+		if domain == nil || name == nil || header == nil {
+			t.Errorf("domain: %v, name: %v, header: %v", domain, name, header)
+		}
+		r.put(t, "still", "connected")
+	}
+}

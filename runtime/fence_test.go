@@ -415,6 +415,7 @@ func TestFoldPassesFencesOver(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		applied(t, node, fold.Seq(rev.Seq())) // or the update could replace it first, which is a gap
 		if _, err := w.Update(ctx, route("t", "a", "2"), rev); err != nil {
 			t.Fatal(err)
 		}

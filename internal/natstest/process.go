@@ -136,10 +136,11 @@ func NewProcesses(tb testing.TB, v Version, n int, config string) Processes {
 	tb.Helper()
 	c, err := startProcesses(tb, v, n, config)
 	for try := 1; err != nil && try < portTries; try++ {
+		tb.Logf("starting another cluster: %v", err)
+		for _, p := range c {
+			p.Kill()
+		}
 		c, err = startProcesses(tb, v, n, config)
-	}
-	if err == nil {
-		err = c.Wait()
 	}
 	if err != nil {
 		tb.Fatal(err)
@@ -147,24 +148,25 @@ func NewProcesses(tb testing.TB, v Version, n int, config string) Processes {
 	return c
 }
 
-// startProcesses gives each server routes to those started before it, whose ports are certain, and to itself, since
-// JetStream requires at least one.
+// startProcesses joins every server through the first, so that none dials a port that the cluster has not bound yet.
+// After a restart a server has routes to all.
 func startProcesses(tb testing.TB, v Version, n int, config string) (Processes, error) {
 	var c Processes
-	var routes []string
+	var addrs []string
+	configOf := func(i int, routes []string) string {
+		return fmt.Sprintf("cluster { name: natstest, listen: %q, routes: [\"nats://%s\"] }\n%s", addrs[i], strings.Join(routes, `", "nats://`), config)
+	}
 	for i := range n {
-		addr := fmt.Sprintf("127.0.0.1:%d", freePort(tb))
-		routes = append(routes, fmt.Sprintf("%q", "nats://"+addr))
-		cluster := fmt.Sprintf("cluster { name: natstest, listen: %q, routes: [%s] }\n", addr, strings.Join(routes, ", "))
-		c = append(c, newProcess(tb, fmt.Sprint("natstest-", i), cluster+config))
+		addrs = append(addrs, fmt.Sprintf("127.0.0.1:%d", freePort(tb)))
+		c = append(c, newProcess(tb, fmt.Sprint("natstest-", i), configOf(i, addrs[:1])))
 		if err := c[i].Restart(v); err != nil {
-			for _, p := range c {
-				p.Kill()
-			}
-			return nil, err
+			return c, err
 		}
 	}
-	return c, nil
+	for i, p := range c {
+		p.config = configOf(i, addrs)
+	}
+	return c, c.Wait()
 }
 
 // URL lists all servers, with commas between.

@@ -10,7 +10,7 @@ const (
 	EventDelete
 	// EventPurge: somebody deleted the key and its history.
 	EventPurge
-	// EventAgedOut: retention removed the key's value; nobody deleted it.
+	// EventAgedOut: retention removed the key's last message, which was a value or a delete marker.
 	EventAgedOut
 )
 

@@ -59,7 +59,26 @@ func ResumeStart(cursor uint64) (start uint64, ok bool) {
 // first one, starts right after cursor. A larger value is JetStream's silent clamp: messages in between are gone.
 func ConsumerStartsAt(cursor, delivered uint64) bool { return delivered == cursor }
 
-// Frontier is what is known when a consumer may have delivered all of its scope.
+// Progress is a consumer's position as one heartbeat reported it, with the client's side of it.
+type Progress struct {
+	// Head is the revision that the frontier should move to.
+	Head uint64
+	// Scanned is the revision up to which the consumer has read the log, and Delivered the number of messages that it had
+	// sent by then. Both must come from the same answer.
+	Scanned, Delivered uint64
+	// Received is the number of deliveries that the client has processed, without a hole.
+	Received uint64
+	// Current is the frontier so far.
+	Current uint64
+}
+
+// FrontierIsProven reports whether everything in scope at or below Head has been received, so that a cursor may move to
+// Head although the last matching message is older. It never moves a frontier back.
+func FrontierIsProven(p Progress) bool {
+	return p.Scanned >= p.Head && p.Received >= p.Delivered && p.Head > p.Current
+}
+
+// Frontier is the input of FrontierMayAdvance.
 type Frontier struct {
 	// Head is the log's last revision, read from the leader before Pending was.
 	Head uint64
@@ -77,6 +96,8 @@ type Frontier struct {
 // FrontierMayAdvance (frontier_may_advance) reports whether everything in scope at or below Head has been received,
 // so that a cursor may name Head though the last matching message is older: the head was read first, later nothing
 // was pending, and every delivery up to then has arrived. It never moves a frontier back.
+//
+// Deprecated: JetStream's pending count lags the log, so this proves nothing there. Use FrontierIsProven.
 func FrontierMayAdvance(f Frontier) bool {
 	return f.Pending == 0 && f.Received >= f.Delivered && f.Head > f.Current
 }

@@ -57,7 +57,7 @@ type appliedForge struct {
 	segment func(s *machine.Segment, of segment, w *appliedState)
 	resume  func(c *kv.Cursor, s *appliedState)
 	opened  func(*machine.Opened)
-	probe   func(*protocol.Frontier)
+	probe   func(*protocol.Progress)
 	// commit changes what a store apply commits.
 	commit func(f *machine.Flush, changes []change) []change
 
@@ -210,11 +210,11 @@ func (w *appliedWorld) deliveries(s appliedState, out []appliedAct) []appliedAct
 // than what has arrived, or nothing more.
 func (w *appliedWorld) progresses(s *appliedState) bool {
 	for sent := s.pos; sent <= s.last; sent++ {
-		f := protocol.Frontier{Head: uint64(s.last), Pending: uint64(s.last - sent), Delivered: uint64(sent), Received: uint64(s.pos), Current: uint64(s.told)}
+		f := protocol.Progress{Head: uint64(s.last), Scanned: uint64(sent), Delivered: uint64(sent), Received: uint64(s.pos), Current: uint64(s.told)}
 		if w.forge.probe != nil {
 			w.forge.probe(&f)
 		}
-		if s.p.watching && protocol.FrontierMayAdvance(f) {
+		if s.p.watching && protocol.FrontierIsProven(f) {
 			return true
 		}
 	}

@@ -123,8 +123,8 @@ func appliedMutations() []modelcheck.Mutation {
 	add("a segment's highest revision is not told", appliedCovers, 20, appliedForge{segment: func(m *machine.Segment, _ segment, _ *appliedState) { m.High = kv.Version{} }})
 	add("a segment's frontier is not told", appliedHead, 20, appliedForge{segment: func(m *machine.Segment, _ segment, _ *appliedState) { m.Frontier = 0 }})
 	add("a segment's frontier is the log's end", appliedAnchored, 20, appliedForge{segment: func(m *machine.Segment, _ segment, s *appliedState) { m.Frontier = uint64(s.last) }})
-	add("the frontier moves while messages are under way", appliedComplete, 20, appliedForge{probe: func(f *protocol.Frontier) { f.Received = f.Delivered }})
-	add("the frontier moves while messages are pending", appliedComplete, 20, appliedForge{probe: func(f *protocol.Frontier) { f.Pending = 0 }})
+	add("the frontier moves while messages are under way", appliedComplete, 20, appliedForge{probe: func(f *protocol.Progress) { f.Received = f.Delivered }})
+	add("the frontier moves while messages are pending", appliedComplete, 20, appliedForge{probe: func(f *protocol.Progress) { f.Scanned = f.Head }})
 	add("a watch does not tell the log's end", appliedHydrated, 20, appliedForge{opened: func(o *machine.Opened) { o.Head = 0 }})
 	add("of a flush of several segments only the last is applied", appliedComplete, 20, appliedForge{commit: func(f *machine.Flush, all []change) []change {
 		if len(f.Segments) > 1 {

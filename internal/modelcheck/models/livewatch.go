@@ -119,6 +119,8 @@ type liveWatch struct {
 	// sent is where the consumer is. Of what it sent, flight is not handed out.
 	sent   uint8
 	flight revs
+	// lag is how many of the log's last revisions the consumer has not counted or read.
+	lag uint8
 	// handed is how far everything is handed out, floor where a re-list began, head where the log ended when the watch
 	// began; 0 once the fold is there.
 	handed, floor, head uint8
@@ -133,7 +135,7 @@ type liveWatch struct {
 
 type liveProbe struct {
 	step                       uint8 // how much of it was read
-	head, pending, sent, first uint8
+	head, scanned, sent, first uint8
 	age                        uint8 // since the head was read
 }
 
@@ -192,7 +194,9 @@ type liveWorld struct {
 	evicts, ages, purges bool
 	// turnsOn: it begins to evict, by a limit. raises: the age limit is raised.
 	turnsOn, raises bool
-	forge           liveForge
+	// lags: the consumer learns of a write in a later step.
+	lags  bool
+	forge liveForge
 }
 
 // liveForge is what a mutation does to it.
@@ -200,7 +204,7 @@ type liveForge struct {
 	gap      func(evicts *bool, base, first *uint64)
 	reopen   func(*protocol.Reopen)
 	age      func(*protocol.GapAge, *liveState)
-	frontier func(*protocol.Frontier, *liveState)
+	frontier func(*protocol.Progress, *liveState)
 	cursor   func(*protocol.CursorStep)
 	hydrated func(cursor, head *uint64)
 	start    func(cursor *uint64)
@@ -209,7 +213,7 @@ type liveForge struct {
 	allowed  func(art, local *protocol.Position, log *protocol.LogBounds)
 
 	guardLate, noGuard, noWindow, noProbeGuard                              bool
-	countsFirst, boundsFirst, receivedResume                                bool
+	countIsProof, boundsFirst, receivedResume                               bool
 	clampIgnored, pollRaises, countUnread, usedEarly, stoodNow, looksRarely bool
 }
 
@@ -230,6 +234,7 @@ const (
 	liveJudge
 	liveCreate
 	liveCreateStale
+	liveCount
 	liveSend
 	liveHand
 	liveHandOne
@@ -241,7 +246,7 @@ const (
 
 var liveNames = [...]string{"put", "delete", "evict", "purge the marker", "a tick passes", "eviction is turned on", "the age limit is raised",
 	"publish", "settings are read", "cut", "crash", "judge the log", "create a consumer", "create a consumer, with old news of the log",
-	"send", "hand out", "hand out one", "hand out without a look", "probe", "use the probe", "repair"}
+	"the consumer catches up", "send", "hand out", "hand out one", "hand out without a look", "probe", "use the probe", "repair"}
 
 type liveAct struct {
 	kind liveKind
@@ -307,6 +312,9 @@ func (w *liveWorld) outside(s *liveState, a liveAct) bool {
 	case livePut, liveDelete:
 		if was := l.latest(a.n); l.last < w.revs && (a.kind == livePut || was != 0 && !l.written[was].deletes()) {
 			l.write(liveMessageOf(a.n, a.kind == liveDelete))
+			if w.lags && s.phase == liveWatching {
+				s.watch.lag++
+			}
 		}
 	case liveEvict:
 		if r := l.after(0); r != 0 && l.evicts && (l.byLimit || l.ages[r] >= l.limit) {
@@ -399,6 +407,10 @@ func (w *liveWorld) inside(s *liveState, kind liveKind) {
 		if s.phase == liveOpening {
 			w.create(s, kind == liveCreateStale)
 		}
+	case liveCount:
+		if s.watch.lag > 0 {
+			s.watch.lag, s.watch.probed = 0, false
+		}
 	case liveSend:
 		if watching {
 			w.send(s)
@@ -458,8 +470,8 @@ func (s liveState) appendState(out []byte) []byte {
 	if s.phase != liveWatching {
 		return out
 	}
-	return append(out, c.sent, byte(c.flight), c.handed, c.floor, c.head, flags(c.gapped, c.evicts, c.probed),
-		c.limit, c.age, p.step, p.head, p.pending, p.sent, p.first, p.age)
+	return append(out, c.sent, c.lag, byte(c.flight), c.handed, c.floor, c.head, flags(c.gapped, c.evicts, c.probed),
+		c.limit, c.age, p.step, p.head, p.scanned, p.sent, p.first, p.age)
 }
 
 func (s liveState) String() string {

@@ -84,17 +84,19 @@ func (w *liveWorld) model() modelcheck.Model[liveState, liveAct] {
 }
 
 var (
-	liveKeeps    = liveWorld{name: "livewatch-keeps", keys: 2, scope: 2, revs: 4, cuts: 1, crashes: 1}
-	livePurges   = liveWorld{name: "livewatch-purges", keys: 2, scope: 2, revs: 3, cuts: 1, crashes: 1, ticks: 3, purges: true}
-	liveEvicts   = liveWorld{name: "livewatch-evicts", keys: 2, scope: 2, revs: 3, cuts: 1, evicts: true}
-	liveAges     = liveWorld{name: "livewatch-ages", keys: 2, scope: 2, revs: 3, cuts: 1, edits: 1, ticks: 3, coarse: true, evicts: true, ages: true, raises: true}
-	liveTurnsOn  = liveWorld{name: "livewatch-turns-on", keys: 2, scope: 2, revs: 3, turnsOn: true}
-	livePrefix   = liveWorld{name: "livewatch-prefix-keeps", keys: 2, scope: 1, revs: 4, cuts: 1, crashes: 1}
-	livePrefixEv = liveWorld{name: "livewatch-prefix-evicts", keys: 2, scope: 1, revs: 4, cuts: 1, evicts: true}
+	liveKeeps      = liveWorld{name: "livewatch-keeps", keys: 2, scope: 2, revs: 4, cuts: 1, crashes: 1}
+	livePurges     = liveWorld{name: "livewatch-purges", keys: 2, scope: 2, revs: 3, cuts: 1, crashes: 1, ticks: 3, purges: true}
+	liveEvicts     = liveWorld{name: "livewatch-evicts", keys: 2, scope: 2, revs: 3, cuts: 1, evicts: true}
+	liveAges       = liveWorld{name: "livewatch-ages", keys: 2, scope: 2, revs: 3, cuts: 1, edits: 1, ticks: 3, coarse: true, evicts: true, ages: true, raises: true}
+	liveTurnsOn    = liveWorld{name: "livewatch-turns-on", keys: 2, scope: 2, revs: 3, turnsOn: true}
+	livePrefix     = liveWorld{name: "livewatch-prefix-keeps", keys: 2, scope: 1, revs: 4, cuts: 1, crashes: 1}
+	liveLags       = liveWorld{name: "livewatch-lags", keys: 2, scope: 2, revs: 3, cuts: 1, crashes: 1, lags: true}
+	livePrefixLags = liveWorld{name: "livewatch-prefix-lags", keys: 2, scope: 1, revs: 4, cuts: 1, crashes: 1, lags: true}
+	livePrefixEv   = liveWorld{name: "livewatch-prefix-evicts", keys: 2, scope: 1, revs: 4, cuts: 1, evicts: true}
 )
 
 func liveModels() (all []modelcheck.Case) {
-	for _, w := range []liveWorld{liveKeeps, livePurges, liveEvicts, liveAges, liveTurnsOn, livePrefix, livePrefixEv} {
+	for _, w := range []liveWorld{liveKeeps, livePurges, liveEvicts, liveAges, liveTurnsOn, livePrefix, livePrefixEv, liveLags, livePrefixLags} {
 		all = append(all, modelcheck.CaseOf(w.model(), modelcheck.Options{}))
 	}
 	deep := liveEvicts
@@ -134,14 +136,14 @@ func liveMutations() (all []modelcheck.Mutation) {
 	add(liveAges, "a watch that is cut off counts as at the log's end until then", liveWhole, liveForge{stoodNow: true})
 	add(liveAges, "a poll raises the age limit that is kept", liveWhole, liveForge{pollRaises: true})
 
-	// FrontierMayAdvance.
-	frontier := func(forge func(*protocol.Frontier, *liveState)) liveForge { return liveForge{frontier: forge} }
-	add(livePrefix, "the head is read with the probe's end", liveCovers, frontier(func(f *protocol.Frontier, s *liveState) { f.Head = uint64(s.log.last) }))
-	add(livePrefix, "what is pending is not asked for", liveCovers, frontier(func(f *protocol.Frontier, _ *liveState) { f.Pending = 0 }))
-	add(livePrefix, "what is on its way counts as there", liveCovers, liveForge{usedEarly: true, frontier: func(f *protocol.Frontier, _ *liveState) { f.Received = f.Delivered }})
+	// FrontierIsProven.
+	frontier := func(forge func(*protocol.Progress, *liveState)) liveForge { return liveForge{frontier: forge} }
+	add(livePrefix, "the position is taken for the log's end", liveCovers, frontier(func(f *protocol.Progress, s *liveState) { f.Head, f.Scanned = uint64(s.log.last), uint64(s.log.last) }))
+	add(livePrefix, "the position is not asked for", liveCovers, frontier(func(f *protocol.Progress, _ *liveState) { f.Scanned = f.Head }))
+	add(livePrefix, "what is on its way counts as there", liveCovers, liveForge{usedEarly: true, frontier: func(f *protocol.Progress, _ *liveState) { f.Received = f.Delivered }})
 	add(livePrefix, "what is delivered is not asked for", liveCovers, liveForge{countUnread: true})
-	add(livePrefix, "the frontier is taken for the head", liveEnds, frontier(func(f *protocol.Frontier, _ *liveState) { f.Current = f.Head }))
-	add(livePrefix, "the head is not read", liveEnds, frontier(func(f *protocol.Frontier, _ *liveState) { f.Head = 0 }))
+	add(livePrefix, "the frontier is taken for the head", liveEnds, frontier(func(f *protocol.Progress, _ *liveState) { f.Current = f.Head }))
+	add(livePrefix, "the head is not read", liveEnds, frontier(func(f *protocol.Progress, _ *liveState) { f.Head = 0 }))
 
 	// NextCursor, Hydrated and ResumeStart.
 	cursor := func(forge func(*protocol.CursorStep)) liveForge { return liveForge{cursor: forge} }
@@ -170,7 +172,8 @@ func liveMutations() (all []modelcheck.Mutation) {
 	add(liveEvicts, "a watch is opened without a look at the log", liveWhole, liveForge{noWindow: true})
 	add(liveEvicts, "a clamped start is not looked at", liveWhole, liveForge{clampIgnored: true})
 	add(liveTurnsOn, "eviction is turned on while the guard does not look", liveCovers, liveForge{looksRarely: true}, liveHydrates)
-	add(livePrefix, "a probe reads what is pending before the head", liveCovers, liveForge{countsFirst: true})
+	add(liveLags, "a pending count of 0 proves the head", liveCovers, liveForge{countIsProof: true})
+	add(livePrefixLags, "a pending count of 0 proves the head of a scope", liveCovers, liveForge{countIsProof: true})
 	add(livePrefixEv, "a probe reads the log's bounds first", liveCovers, liveForge{boundsFirst: true})
 	add(liveKeeps, "a start resumes after what was sent", liveCovers, liveForge{receivedResume: true})
 	return all

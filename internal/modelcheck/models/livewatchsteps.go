@@ -123,6 +123,9 @@ func (w *liveWorld) nextFor(s *liveState) uint8 {
 	for r != 0 && !w.inScope(r, &s.log) {
 		r = s.log.after(r)
 	}
+	if r > s.log.last-s.watch.lag {
+		return 0
+	}
 	return r
 }
 
@@ -268,17 +271,14 @@ func (w *liveWorld) covers(s *liveState, rev uint8) bool {
 	return true
 }
 
-// ask takes a probe's next reading: the head, then the consumer's counts, then the log's bounds.
+// ask takes a probe's next reading: the head, then the consumer's position, then the log's bounds.
 func (w *liveWorld) ask(s *liveState) {
 	c, p := &s.watch, &s.watch.probe
 	if p.step == 3 {
 		return
 	}
 	order := [...]uint8{0, 1, 2}
-	switch {
-	case w.forge.countsFirst:
-		order = [...]uint8{1, 0, 2}
-	case w.forge.boundsFirst:
+	if w.forge.boundsFirst {
 		order = [...]uint8{2, 0, 1}
 	}
 	switch order[p.step] {
@@ -288,9 +288,15 @@ func (w *liveWorld) ask(s *liveState) {
 		if p.sent = c.sent; w.forge.countUnread {
 			p.sent = 0
 		}
-		if w.nextFor(s) != 0 {
-			p.pending = 1
+		switch {
+		case w.nextFor(s) != 0:
+			p.scanned = c.sent
+		case w.forge.countIsProof:
+			p.scanned = p.head
+		default:
+			p.scanned = s.log.last - c.lag
 		}
+		p.scanned = min(p.scanned, p.head) // more makes no difference
 	case 2:
 		c.look(&s.log)
 		p.first = s.log.first()
@@ -301,7 +307,7 @@ func (w *liveWorld) ask(s *liveState) {
 // claim moves the frontier when what the probe saw has all been handed out.
 func (w *liveWorld) claim(s *liveState) {
 	c, p := &s.watch, s.watch.probe
-	f := protocol.Frontier{Head: uint64(p.head), Pending: uint64(p.pending), Delivered: 1, Received: 1, Current: uint64(c.handed)}
+	f := protocol.Progress{Head: uint64(p.head), Scanned: uint64(p.scanned), Delivered: 1, Received: 1, Current: uint64(c.handed)}
 	if late := bits.OnesCount16(uint16(c.flight & upTo(p.sent))); late > 0 {
 		f.Delivered += uint64(late)
 	} else if c.handed > p.sent {
@@ -315,8 +321,8 @@ func (w *liveWorld) claim(s *liveState) {
 		c.age = min(c.age, p.age)
 		return
 	}
-	if !protocol.FrontierMayAdvance(f) {
-		c.probed = c.flight != 0 || w.nextFor(s) != 0
+	if !protocol.FrontierIsProven(f) {
+		c.probed = c.flight != 0 || w.nextFor(s) != 0 || c.lag > 0
 		return
 	}
 	if c.mustGuard(p.head) && !w.forge.noProbeGuard && w.overrun(s, p.first) {

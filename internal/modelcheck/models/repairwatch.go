@@ -156,9 +156,9 @@ func (w *repairWorld) lose(s *repairState) {
 
 // progresses reports whether the watch may name the log's end: nothing is left to hand out.
 func (w *repairWorld) progresses(s *repairState) bool {
-	f := protocol.Frontier{Head: uint64(s.log.last), Current: uint64(s.watch.pos)}
-	if s.log.after(s.watch.pos) != 0 {
-		f.Pending = 1
+	f := protocol.Progress{Head: uint64(s.log.last), Current: uint64(s.watch.pos)}
+	if s.log.after(s.watch.pos) == 0 {
+		f.Scanned = f.Head
 	}
-	return protocol.FrontierMayAdvance(f)
+	return protocol.FrontierIsProven(f)
 }

@@ -18,6 +18,8 @@ type Retention struct {
 	First uint64
 	// AgeLimit is how long a message is kept, where age is the only way in which the log can take a current value; else 0.
 	AgeLimit time.Duration
+	// MaxAge is the log's age limit, also where messages can go sooner for other reasons; 0 is none or unknown.
+	MaxAge time.Duration
 	// Unknown: the log can't say whether it evicts, so nothing is concluded from a key that is not listed.
 	Unknown bool
 }
@@ -108,7 +110,8 @@ type Watcher interface {
 	// Info reads the log's identity and bounds from its leader.
 	Info(ctx context.Context) (LogInfo, error)
 	// Open begins a watch. Every one passes the window and identity kernels of package protocol: an ExpiredError or a
-	// LogChangedError means that nothing was consumed.
+	// LogChangedError means that nothing was consumed. A LogChangedError stops a fold, so it must not rest on one answer
+	// of a replica; see protocol.ChangeConfirmed.
 	Open(ctx context.Context, req OpenRequest) (Watch, error)
 }
 

@@ -12,7 +12,8 @@ const (
 	OpDelete
 	// OpPurge removes the key and, in the bucket, its history.
 	OpPurge
-	// OpAgedOut: retention removed the value from the bucket; nobody deleted the key, so a fold keeps it.
+	// OpAgedOut means that retention removed the key's last message. A fold keeps the row as it is. That message may have
+	// been a delete, so a reader that missed it cannot conclude that the key still exists.
 	OpAgedOut
 )
 

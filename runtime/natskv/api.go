@@ -10,6 +10,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/natsperm"
 )
 
 // api sends JetStream API requests over one connection, each with a deadline.
@@ -17,6 +19,7 @@ type api struct {
 	nc      *nats.Conn
 	prefix  string // ends with a dot
 	timeout time.Duration
+	reach   *reach
 }
 
 func newAPI(js jetstream.JetStream, timeout time.Duration) api {
@@ -31,7 +34,7 @@ func newAPI(js jetstream.JetStream, timeout time.Duration) api {
 			prefix += "."
 		}
 	}
-	return api{nc: js.Conn(), prefix: prefix, timeout: timeout}
+	return api{nc: js.Conn(), prefix: prefix, timeout: timeout, reach: new(reach)}
 }
 
 func (a api) isDefault() bool { return a.prefix == jetstream.DefaultAPIPrefix }
@@ -39,34 +42,50 @@ func (a api) isDefault() bool { return a.prefix == jetstream.DefaultAPIPrefix }
 // errUnparsable is an answer that is not the JSON that was expected.
 var errUnparsable = errors.New("answer can't be parsed")
 
-// request sends body as JSON and reads the answer into out. What the server refuses is an *APIError.
+// request sends body as JSON, again while there is no answer, and reads the answer into out. The request must be
+// idempotent. A refusal by the server is an *APIError.
 func (a api) request(ctx context.Context, subject string, body, out any) error {
-	data, err := json.Marshal(body)
-	if body == nil {
-		data, err = nil, nil
-	}
-	if err != nil {
-		return fmt.Errorf("encode %s: %w", subject, err)
-	}
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	msg, err := a.exchange(ctx, &nats.Msg{Subject: a.prefix + subject, Data: data})
+	answer, err := askAgain(ctx, askEvery, func(ctx context.Context) ([]byte, error) { return a.send(ctx, subject, body, nil) })
 	if err != nil {
-		return fmt.Errorf("request %s: %w", subject, err)
+		return err
+	}
+	return parseAnswer(subject, answer, out)
+}
+
+// send makes one attempt of a request. It returns the answer, and reads it into out unless that is nil.
+func (a api) send(ctx context.Context, subject string, body, out any) (answer []byte, err error) {
+	var data []byte
+	if body != nil {
+		if data, err = json.Marshal(body); err != nil {
+			return nil, fmt.Errorf("encode %s: %w", subject, err)
+		}
+	}
+	msg, err := a.exchange(ctx, &nats.Msg{Subject: a.prefix + subject, Data: data})
+	if errors.Is(err, nats.ErrNoResponders) && a.reach.isReplicated() {
+		err = fmt.Errorf("%w: %w", errNoQuorum, err)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("request %s: %w", subject, err)
 	}
 	var refusal struct {
 		Error *APIError `json:"error"`
 	}
-	if err := json.Unmarshal(msg.Data, &refusal); err != nil {
-		return fmt.Errorf("request %s: %w: %w", subject, errUnparsable, err)
+	if err := parseAnswer(subject, msg.Data, &refusal); err != nil {
+		return nil, err
 	}
 	if refusal.Error != nil {
-		return refusal.Error
+		return nil, refusal.Error
 	}
+	return msg.Data, parseAnswer(subject, msg.Data, out)
+}
+
+func parseAnswer(subject string, answer []byte, out any) error {
 	if out == nil {
 		return nil
 	}
-	if err := json.Unmarshal(msg.Data, out); err != nil {
+	if err := json.Unmarshal(answer, out); err != nil {
 		return fmt.Errorf("request %s: %w: %w", subject, errUnparsable, err)
 	}
 	return nil
@@ -77,7 +96,7 @@ func (a api) request(ctx context.Context, subject string, body, out any) error {
 func (a api) exchange(ctx context.Context, msg *nats.Msg) (*nats.Msg, error) {
 	ctx, stop := a.whileConnected(ctx)
 	defer stop()
-	reply, err := a.nc.RequestMsgWithContext(ctx, msg)
+	reply, err := natsperm.Request(ctx, a.nc, msg)
 	if err != nil && context.Cause(ctx) == nats.ErrDisconnected {
 		err = nats.ErrDisconnected
 	}
@@ -105,12 +124,26 @@ func (a api) whileConnected(ctx context.Context) (_ context.Context, stop func()
 	}
 }
 
+// streamInfo returns the answer of a leader that is in contact with its replicas, through another server if need be.
 func (a api) streamInfo(ctx context.Context, stream string) (*jetstream.StreamInfo, error) {
-	var info jetstream.StreamInfo
-	if err := a.request(ctx, "STREAM.INFO."+stream, nil, &info); err != nil {
-		return nil, err
-	}
-	return &info, nil
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	began := time.Now()
+	defer a.onStall(min(leaderWait, a.timeout*3/4), a.tryAnotherServer)()
+	return askAgain(ctx, askEvery, func(ctx context.Context) (*jetstream.StreamInfo, error) {
+		var info jetstream.StreamInfo
+		_, err := a.send(ctx, "STREAM.INFO."+stream, nil, &info)
+		if (errors.Is(err, nats.ErrDisconnected) || errors.Is(err, nats.ErrReconnectBufExceeded)) && a.reach.movedSince(began) {
+			return nil, errNoQuorum
+		}
+		if err != nil {
+			return nil, err
+		}
+		if a.reach.note(&info); !fromLeader(&info) {
+			return nil, errNoQuorum
+		}
+		return &info, nil
+	})
 }
 
 // storedMsg is a message as STREAM.MSG.GET answers, which only the stream's leader does.
@@ -137,52 +170,4 @@ func (a api) message(ctx context.Context, stream string, req msgGetRequest) (msg
 		return storedMsg{}, false, nil
 	}
 	return reply.Message, err == nil, err
-}
-
-// consumerConfig is the part of a consumer's settings that this package uses.
-type consumerConfig struct {
-	Name              string        `json:"name"`
-	DeliverPolicy     string        `json:"deliver_policy"`
-	OptStartSeq       uint64        `json:"opt_start_seq,omitempty"`
-	AckPolicy         string        `json:"ack_policy"`
-	ReplayPolicy      string        `json:"replay_policy"`
-	FilterSubject     string        `json:"filter_subject,omitempty"`
-	FilterSubjects    []string      `json:"filter_subjects,omitempty"`
-	HeadersOnly       bool          `json:"headers_only,omitempty"`
-	InactiveThreshold time.Duration `json:"inactive_threshold"`
-	Replicas          int           `json:"num_replicas"`
-	MemoryStorage     bool          `json:"mem_storage"`
-}
-
-// consumerState is what is read of a consumer.
-type consumerState struct {
-	Delivered struct {
-		Consumer uint64 `json:"consumer_seq"`
-		Stream   uint64 `json:"stream_seq"`
-	} `json:"delivered"`
-	NumPending uint64 `json:"num_pending"`
-	NumWaiting int    `json:"num_waiting"` // requests that it has not fulfilled
-}
-
-func (a api) createConsumer(ctx context.Context, stream string, c consumerConfig) (state consumerState, err error) {
-	subject := "CONSUMER.CREATE." + stream + "." + c.Name
-	if c.FilterSubject != "" {
-		subject += "." + c.FilterSubject
-	}
-	req := struct {
-		Stream string         `json:"stream_name"`
-		Config consumerConfig `json:"config"`
-		Action string         `json:"action"`
-	}{stream, c, "create"}
-	err = a.request(ctx, subject, req, &state)
-	return state, err
-}
-
-func (a api) consumerInfo(ctx context.Context, stream, name string) (state consumerState, err error) {
-	err = a.request(ctx, "CONSUMER.INFO."+stream+"."+name, nil, &state)
-	return state, err
-}
-
-func (a api) deleteConsumer(ctx context.Context, stream, name string) error {
-	return a.request(ctx, "CONSUMER.DELETE."+stream+"."+name, nil, nil)
 }

@@ -1,7 +1,6 @@
 package natskv_test
 
 import (
-	"encoding/json"
 	"errors"
 	"strings"
 	"testing"
@@ -44,8 +43,8 @@ func TestNothingPendingAfterAnEvictionIsAnExpiry(t *testing.T) {
 	for name, scope := range map[string]kv.Scope{"All": kv.AllKeys(), "Prefix": prefixes(t, "k.")} {
 		t.Run(name, func(t *testing.T) {
 			r := newEvictingRig(t)
-			pull := answer{subject: "CONSUMER.MSG.NEXT"} // both requests get lost, so nothing is delivered
-			p := newProxy(t, r, pull, pull)
+			pull := answer{subject: "CONSUMER.MSG.NEXT"} // the request gets lost, so nothing is delivered
+			p := newProxy(t, r, pull)
 			w := proxied(t, r, p, scope, natskv.WatchConfig{Batch: 10, ProbeEvery: 50 * time.Millisecond})
 			for _, key := range []string{"k.2", "k.3", "k.4", "k.5"} {
 				r.put(t, key, "v")
@@ -69,17 +68,7 @@ func TestNothingPendingAfterAnEvictionIsAnExpiry(t *testing.T) {
 // anotherLog is the stream's info with another creation time.
 func anotherLog(t *testing.T, r *rig) answer {
 	t.Helper()
-	s, err := r.js.Stream(bounded(t), "KV_b")
-	if err != nil {
-		t.Fatal(err)
-	}
-	info := *s.CachedInfo()
-	info.Created = info.Created.Add(time.Nanosecond)
-	data, err := json.Marshal(info)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return answer{subject: "STREAM.INFO", reply: string(data)}
+	return editedInfo(t, r, func(i *jetstream.StreamInfo) { i.Created = i.Created.Add(time.Nanosecond) })
 }
 
 // A bucket that was re-created under a live watch may look as the old one did, but for its creation time. Whoever looks at

@@ -1,7 +1,6 @@
 package natskv
 
 import (
-	"encoding/json"
 	"fmt"
 	"strconv"
 	"time"
@@ -13,21 +12,6 @@ import (
 
 // pullExpires is how long the server keeps a request.
 const pullExpires = 30 * time.Second
-
-type pullRequest struct {
-	Batch     int           `json:"batch"`
-	MaxBytes  int           `json:"max_bytes,omitempty"`
-	Expires   time.Duration `json:"expires"`
-	Heartbeat time.Duration `json:"idle_heartbeat,omitempty"`
-}
-
-func pullBody(batch, maxBytes int, heartbeat time.Duration) []byte {
-	body, err := json.Marshal(pullRequest{Batch: batch, MaxBytes: maxBytes, Expires: max(pullExpires, 3*heartbeat), Heartbeat: heartbeat})
-	if err != nil { // can't be: integers only
-		return nil
-	}
-	return body
-}
 
 // onMessage is called by the connection, one message after the other.
 func (w *watch) onMessage(m *nats.Msg) {
@@ -47,10 +31,13 @@ func (w *watch) onMessage(m *nats.Msg) {
 // deliverLocked takes in one delivery. It must follow the one before: a hole in the consumer's own count is a lost
 // message, and ends the watch before the reader can pass it.
 func (w *watch) deliverLocked(m *nats.Msg, key string) {
-	w.outstanding = max(w.outstanding-1, 0)
-	w.oversized = false
 	w.behind, w.cutAt = w.behind || !w.cutAt.IsZero(), time.Time{}
 	ack, ok := w.parser.parse(m.Reply)
+	if w.snapshot.active() {
+		w.snapshot.delivered(m.Size())
+	} else {
+		w.puller.Delivered(m, ack.pending)
+	}
 	switch {
 	case !ok:
 		w.received++
@@ -80,80 +67,55 @@ func (w *watch) deliverLocked(m *nats.Msg, key string) {
 	w.pullLocked()
 }
 
-// pullLocked keeps two requests' worth of messages in flight, less what waits for the reader.
+// pullLocked keeps a request open unless a full batch waits for the reader.
 func (w *watch) pullLocked() {
 	c := &w.b.cfg.Watch
-	for w.lost == nil && w.outstanding+len(w.in) <= c.Batch && w.inBytes <= c.MaxBytes {
-		body, n := w.pullBody, c.Batch
-		if w.oversized {
-			if w.outstanding > 0 {
-				return
-			}
-			body, n = pullBody(1, 0, c.Heartbeat), 1
-		}
-		reply := w.inbox + "." + strconv.FormatUint(w.epoch, 10)
-		if err := w.b.api.nc.PublishRequest(w.nextSubject, reply, body); err != nil {
-			w.loseLocked("pull", err)
-			return
-		}
-		w.outstanding += n
-		w.activity++
-		w.pulledAt = time.Now()
-	}
-}
-
-// recountLocked begins again with the requests when the server, asked at a time, had none waiting though some were sent
-// well before. A request whose bytes are used up to the last one ends without a status, and what it had left of its
-// messages would be counted for ever.
-func (w *watch) recountLocked(waiting int, asked time.Time) {
-	if waiting > 0 || w.outstanding == 0 || asked.Sub(w.pulledAt) < hydrateProbeEvery {
+	if w.paused = len(w.in) > c.Batch || w.inBytes > c.MaxBytes; w.paused || w.lost != nil {
 		return
 	}
-	w.epoch++
-	w.outstanding = 0
-	w.pullLocked()
+	var err error
+	if w.snapshot.active() {
+		err = w.pullSnapshotLocked()
+	} else {
+		err = w.puller.Pull(c.Batch, c.MaxBytes)
+	}
+	if err != nil {
+		w.loseLocked("pull", err)
+	}
 }
 
-// statusLocked takes in what the server says of a request or of the consumer.
+// statusLocked handles a heartbeat, the end of a request, or the end of the consumer.
 func (w *watch) statusLocked(m *nats.Msg) {
-	current := m.Subject == w.inbox+"."+strconv.FormatUint(w.epoch, 10)
-	text := first(m.Header, headerDescription)
-	switch code := first(m.Header, headerStatus); code {
-	case "100":
-		if n, ok := headerNumber(m.Header, "Nats-Last-Consumer"); ok && n > w.received {
-			w.loseLocked(fmt.Sprintf("the server delivered %d messages, %d arrived", n, w.received), nil)
-		}
-	case "404", "408":
-		w.releaseLocked(m.Header, current)
-	case "409":
-		switch text {
-		case "Message Size Exceeds MaxBytes":
-			left, ok := headerNumber(m.Header, "Nats-Pending-Bytes")
-			w.oversized = ok && left == uint64(w.b.cfg.Watch.MaxBytes)
-			w.releaseLocked(m.Header, current)
-		case "Batch Completed":
-			w.releaseLocked(m.Header, current)
-		default: // consumer deleted, leadership change, server shutdown, ...
-			w.loseLocked(text, nil)
-		}
-	case "503":
+	code, text := first(m.Header, headerStatus), first(m.Header, headerDescription)
+	switch {
+	case code == "100":
+		w.heartbeatLocked(m.Header)
+	case code == "503":
 		w.loseLocked("the consumer is gone", nats.ErrNoResponders)
-	default:
+	case !w.puller.Status(m): // consumer deleted, leadership change, server shutdown, ...
 		w.loseLocked(fmt.Sprintf("status %q %s", code, text), nil)
+	case m.Subject == w.inbox+positionReply:
+		w.messageReady = code == "409"
+	default:
+		w.endSnapshotLocked()
+		w.pullLocked()
 	}
 }
 
-// releaseLocked takes what an ended request had left out of the count, and asks again.
-func (w *watch) releaseLocked(h nats.Header, current bool) {
-	if !current {
+// heartbeatLocked records the consumer's position. Heartbeats arrive in order with deliveries.
+func (w *watch) heartbeatLocked(h nats.Header) {
+	delivered, ok := headerNumber(h, "Nats-Last-Consumer")
+	if !ok {
 		return
 	}
-	left, ok := headerNumber(h, "Nats-Pending-Messages")
-	if !ok || left > uint64(w.outstanding) {
-		left = uint64(w.outstanding)
+	if delivered > w.received {
+		w.loseLocked(fmt.Sprintf("the server delivered %d messages, %d arrived", delivered, w.received), nil)
+		return
 	}
-	w.outstanding -= int(left)
-	w.pullLocked()
+	if scanned, ok := headerNumber(h, "Nats-Last-Stream"); ok && scanned > w.position.scanned {
+		w.position = position{scanned: scanned, delivered: delivered}
+		notify(w.reported)
+	}
 }
 
 func headerNumber(h nats.Header, name string) (uint64, bool) {

@@ -4,21 +4,23 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/pullbudget"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// idleWatch takes in messages without a server: so many are outstanding that it never asks for more.
+// idleWatch takes in messages without a server: its puller is closed, so it never asks for more.
 func idleWatch(cfg BucketConfig, scope kv.Scope) *watch {
 	b := &Bucket{name: "b", stream: "KV_b", prefix: "$KV.b.", cfg: cfg.withDefaults()}
 	w := &watch{b: b, req: kv.OpenRequest{Scope: scope}, inbox: "_INBOX.x", wake: make(chan struct{}, 1), relist: true, listing: true}
 	_, w.exact = scope.Filters()
-	w.outstanding = math.MaxInt
+	w.puller = pullbudget.New(new(nats.Conn), pullbudget.Config{})
+	w.puller.Close()
+	w.probeEvery = time.Hour
 	w.probed = unprobed
 	return w
 }
@@ -99,18 +101,9 @@ func TestHarmlessStatuses(t *testing.T) {
 	w := idleWatch(BucketConfig{}, kv.AllKeys())
 	w.onMessage(delivery(5, 1, 0))
 	w.onMessage(status("100", "Idle Heartbeat", "Nats-Last-Consumer", "1"))
-	before := w.outstanding
 	w.onMessage(status("408", "Request Timeout", "Nats-Pending-Messages", "7"))
 	w.onMessage(status("404", "No Messages", "Nats-Pending-Messages", "2"))
 	w.onMessage(status("409", "Batch Completed", "Nats-Pending-Messages", "1"))
-	if got := before - w.outstanding; got != 10 {
-		t.Fatalf("%d messages were given back, want 10", got)
-	}
-	w.epoch++
-	w.onMessage(status("408", "Request Timeout", "Nats-Pending-Messages", "7")) // of a request before the reconnect
-	if got := before - w.outstanding; got != 10 {
-		t.Fatalf("%d messages were given back, want 10", got)
-	}
 	w.onMessage(delivery(6, 2, 0))
 	if d, err := next(t, w); err != nil || len(d.Updates) != 2 {
 		t.Fatalf("%+v, %v", d, err)
@@ -150,21 +143,22 @@ func TestHeadersDecideTheKind(t *testing.T) {
 
 func TestSilenceEndsTheWatch(t *testing.T) {
 	w := idleWatch(BucketConfig{Watch: WatchConfig{Heartbeat: 20 * time.Millisecond}}, kv.AllKeys())
-	w.heardAt, w.arrivedAt, w.dataAt, w.probedAt = time.Now(), time.Now(), time.Now(), time.Now()
+	w.heardAt, w.dataAt, w.probedAt = time.Now(), time.Now(), time.Now()
 	if _, err := next(t, w); !errors.Is(err, kv.ErrWatchLost) {
 		t.Fatalf("error %v", err)
 	}
 }
 
-func TestDeliveriesThatTheServerCountsMustArrive(t *testing.T) {
-	w := idleWatch(BucketConfig{Watch: WatchConfig{Heartbeat: 20 * time.Millisecond}}, kv.AllKeys())
-	past := time.Now().Add(-time.Minute)
-	w.outstanding = 0
-	w.pullBody = nil
-	w.heardAt, w.arrivedAt, w.dataAt, w.probedAt = past, past, time.Now(), time.Now()
-	w.claim = &claim{head: 9, delivered: 3, at: past}
-	if err := w.checkAlive(); err != nil || !errors.Is(w.lost, kv.ErrWatchLost) {
-		t.Fatalf("lost %v, %v", w.lost, err)
+func TestRequestThatEndsDuringASnapshot(t *testing.T) {
+	for scanned, wantLost := range map[string]bool{"8": true, "9": false} {
+		w := idleWatch(BucketConfig{}, kv.AllKeys())
+		w.snapshot = snapshot{left: 3, open: 3, end: 9}
+		w.onMessage(delivery(5, 1, 2))
+		w.onMessage(status("100", "Idle Heartbeat", "Nats-Last-Consumer", "1", "Nats-Last-Stream", scanned))
+		w.onMessage(status("408", "Request Timeout"))
+		if lost := errors.Is(w.lost, kv.ErrWatchLost); lost != wantLost {
+			t.Errorf("consumer at %s of 9: lost %t, want %t", scanned, lost, wantLost)
+		}
 	}
 }
 
@@ -180,7 +174,7 @@ func BenchmarkTakeIn(b *testing.B) {
 	b.ReportAllocs()
 	defer reportCPU(b, n, cpuTime(b))
 	for b.Loop() {
-		w.inflow = inflow{parser: w.parser, in: w.in, outstanding: math.MaxInt}
+		w.inflow = inflow{parser: w.parser, in: w.in}
 		w.handed, w.told = mark{}, 0
 		for _, m := range msgs {
 			w.onMessage(m)

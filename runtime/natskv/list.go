@@ -51,32 +51,41 @@ func (b *Bucket) Scan(ctx context.Context, scope kv.Scope) iter.Seq2[kv.Entry, e
 	}
 }
 
-// list is a re-list that stops where it is complete: the head was read first, everything up to it was received without
-// a hole, and then nothing was pending. Nothing pending alone never ends it.
-func (b *Bucket) list(ctx context.Context, scope kv.Scope, kind openKind, visit func(*kv.Update) bool) (err error) {
+// list is a re-list that stops once the frontier has reached the log's head and nothing is pending. A key that is
+// overwritten meanwhile moves behind that head, and the pending count may not show it yet, so list then reads the head
+// once more and continues up to it.
+func (b *Bucket) list(ctx context.Context, scope kv.Scope, kind openKind, visit func(*kv.Update) bool) error {
 	w, err := b.open(ctx, kv.OpenRequest{Scope: scope}, kind)
 	if err != nil {
 		return err
 	}
-	defer func() {
-		ctx, cancel := b.deadline(context.WithoutCancel(ctx))
-		defer cancel()
-		err = errors.Join(err, w.Close(ctx))
-	}()
-	var d kv.Delivery
-	for head := w.info.Last; head > 0 && (d.Frontier < head || d.Pending > 0); {
+	defer w.abandon(ctx)
+	if more, err := w.listUpTo(ctx, w.info.Last, visit); err != nil || !more {
+		return err
+	}
+	info, err := w.bounds(ctx)
+	if err != nil {
+		return asBucketError(b.name, err)
+	}
+	_, err = w.listUpTo(ctx, info.State.LastSeq, visit)
+	return err
+}
+
+// listUpTo visits the updates up to head, and returns false if visit did.
+func (w *watch) listUpTo(ctx context.Context, head uint64, visit func(*kv.Update) bool) (more bool, err error) {
+	w.goal, w.probed = head, unprobed
+	for d := (kv.Delivery{Frontier: w.told}); d.Frontier < head || d.Pending > 0; {
 		if d, err = w.listed(ctx, d); err != nil {
-			return err
+			return false, err
 		}
 		for i := range d.Updates {
-			u := &d.Updates[i]
-			if !visit(u) {
-				return nil
+			if !visit(&d.Updates[i]) {
+				return false, nil
 			}
-			*u = kv.Update{}
 		}
+		clear(d.Updates)
 	}
-	return nil
+	return true, nil
 }
 
 // listed is Next with a bound on silence.

@@ -1,16 +1,17 @@
 package natskv
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"strings"
+	"math"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
-	"github.com/nats-io/nuid"
 
+	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/pullbudget"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -43,49 +44,99 @@ func (b *Bucket) open(ctx context.Context, req kv.OpenRequest, kind openKind) (_
 	if err := b.connected(ctx); err != nil {
 		return nil, err
 	}
-	before, err := b.api.streamInfo(ctx, b.stream)
-	if err != nil {
-		return nil, asBucketError(b.name, err)
-	}
-	identity, err := b.judge(ctx, req, before)
+	before, identity, err := b.checkLog(ctx, req)
 	if err != nil {
 		return nil, err
 	}
 	w := b.newWatch(req, before)
 	w.info.Identity = identity
 	w.listing = kind != openWatch
-	nc := b.api.nc
-	// The subscription comes first, so that nothing is delivered before it is there.
-	if w.sub, err = nc.Subscribe(w.inbox+".*", w.onMessage); err != nil {
-		return nil, fmt.Errorf("bucket %q: subscribe: %w", b.name, err)
-	}
-	w.status = nc.StatusChanged(nats.CONNECTED, nats.CLOSED)
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, w.abandon(ctx))
-		}
-	}()
-	if err := w.sub.SetPendingLimits(-1, -1); err != nil { // the requests in flight are the limit
-		return nil, fmt.Errorf("bucket %q: subscribe: %w", b.name, err)
-	}
-	state, err := w.create(ctx, kind == openKeys)
+	state, err := b.api.createConsumer(ctx, &before.Config, w.consumerConfig(&before.Config, kind == openKeys))
 	if err != nil {
 		return nil, fmt.Errorf("create consumer: %w", asBucketError(b.name, err))
+	}
+	defer func() {
+		if err != nil {
+			w.abandon(ctx)
+		}
+	}()
+	if err := w.attach(state.Name); err != nil {
+		return nil, fmt.Errorf("bucket %q: subscribe: %w", b.name, err)
 	}
 	after, err := w.bounds(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("check consumer: %w", asBucketError(b.name, err))
 	}
-	// The consumer's start tells of a clamp that the stream's bounds may not show yet.
-	first := max(after.State.FirstSeq, state.Delivered.Stream+1)
-	if !w.relist && !resumeIsWhole(req, first, after) && !gapIsYoung(after, w.lastNano, req.Known.AgeLimit) {
-		return nil, &kv.ExpiredError{Bucket: b.name, Cursor: req.After, First: first}
+	if !w.relist {
+		// The consumer's start reveals a clamp that the stream's bounds may not show yet.
+		first := max(after.State.FirstSeq, state.Delivered.Stream+1)
+		if !resumeIsWhole(req, first, after) && !gapIsYoung(after, w.lastNano, req.Known.AgeLimit) {
+			return nil, &kv.ExpiredError{Bucket: b.name, Cursor: req.After, First: first}
+		}
+		if err := b.checkPinned(ctx, after, req.After, w.handed.nano); err != nil {
+			return nil, err
+		}
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.pending = state.NumPending
+	if w.relist && (before.Config.MaxMsgsPerSubject != 1 || after.Config.MaxMsgsPerSubject != 1) {
+		w.snapshot = snapshot{
+			left: state.NumPending, end: after.State.LastSeq,
+			size:     messageOverhead + int(after.State.Bytes/max(after.State.Msgs, 1)),
+			maxBatch: min(b.cfg.Watch.Batch, cmp.Or(state.Config.MaxBatch, math.MaxInt)),
+		}
+	}
 	w.pullLocked()
 	return w, nil
+}
+
+// attach subscribes to the deliveries of the watch's new consumer.
+func (w *watch) attach(consumer string) (err error) {
+	nc, heartbeat := w.b.api.nc, w.b.cfg.Watch.Heartbeat
+	w.consumer = consumer
+	w.nextSubject = w.b.api.prefix + "CONSUMER.MSG.NEXT." + w.b.stream + "." + consumer
+	w.puller = pullbudget.New(nc, pullbudget.Config{Subject: w.nextSubject, Inbox: w.inbox, Expires: max(pullExpires, 3*heartbeat), Heartbeat: heartbeat})
+	w.probes, w.stopProbes = natsperm.Watch(context.Background(), nc, w.inbox+".*", w.nextSubject)
+	context.AfterFunc(w.probes, func() { w.lose("pull", context.Cause(w.probes)) })
+	w.status = nc.StatusChanged(nats.CONNECTED, nats.CLOSED)
+	if w.sub, err = nc.Subscribe(w.inbox+".*", w.onMessage); err != nil {
+		return err
+	}
+	return w.sub.SetPendingLimits(-1, -1) // the open request is the limit
+}
+
+// checkLog reads the log and checks that req can resume on it. It reports a changed log only after a second check.
+func (b *Bucket) checkLog(ctx context.Context, req kv.OpenRequest) (*jetstream.StreamInfo, protocol.LogAnswer, error) {
+	var c protocol.Confirmation
+	for {
+		info, err := b.api.streamInfo(ctx, b.stream)
+		if err != nil {
+			return nil, 0, asBucketError(b.name, err)
+		}
+		if c.Again, err = b.judge(ctx, req, info); !c.Again.Changed() || protocol.ChangeConfirmed(c) {
+			return info, c.Again, err
+		}
+		if c.Quorum, err = b.quorumAgrees(ctx, info, req); err != nil {
+			return nil, 0, fmt.Errorf("confirm that the log has changed: %w", asBucketError(b.name, err))
+		}
+	}
+}
+
+// quorumAgrees creates a consumer at the log's end, which needs a quorum and no right to write. It returns false if the
+// consumer's replica has the cursor's revision although info lacks it. It then gives a new leader time to apply its log.
+func (b *Bucket) quorumAgrees(ctx context.Context, info *jetstream.StreamInfo, req kv.OpenRequest) (bool, error) {
+	if info.Config.Replicas <= 1 {
+		return true, nil
+	}
+	state, err := b.api.createConsumer(ctx, &info.Config, b.newConsumerConfig(&info.Config, req.Scope, "new"))
+	if err != nil {
+		return false, err
+	}
+	b.api.discardConsumer(b.stream, state.Name)
+	cursor := req.After.Revision()
+	outdated := info.State.LastSeq < cursor && state.Delivered.Stream >= cursor
+	return !outdated, pause(ctx, min(time.Second, b.cfg.Timeout/4))
 }
 
 // judge puts the identity and window kernels to a log before anything is asked of it.
@@ -194,76 +245,40 @@ func (b *Bucket) newWatch(req kv.OpenRequest, info *jetstream.StreamInfo) *watch
 		info:        b.logInfo(info),
 		createdNano: info.Created.UnixNano(),
 		relist:      req.After.IsNone(),
-		consumer:    "fold-" + nuid.Next(),
 		inbox:       b.api.nc.NewInbox(),
-		pullBody:    pullBody(c.Batch, c.MaxBytes, c.Heartbeat),
+		probeEvery:  c.ProbeEvery,
+		reported:    make(chan struct{}, 1),
 		wake:        make(chan struct{}, 1),
 	}
 	w.evicts.Store(w.info.Retention.EvictsCurrentValues)
 	w.ageLimit.Store(w.info.Retention.AgeLimit.Nanoseconds())
-	w.nextSubject = b.api.prefix + "CONSUMER.MSG.NEXT." + b.stream + "." + w.consumer
-	w.probes, w.stopProbes = context.WithCancel(context.Background())
+	if info.Config.Replicas > 1 { // another replica can take over, so look for failures more often
+		w.probeEvery /= 2
+	}
+	_, w.exact = req.Scope.Filters()
 	w.lastRev, w.lastNano = req.After.Revision(), writtenNano(&req)
 	w.handed.rev, w.handed.nano = w.lastRev, w.lastNano
 	if w.info.Last == w.handed.rev {
 		w.handed.pass(w.info.Last, nanos(w.info.ServerTime))
 	}
-	w.toldNano = nanos(w.info.ServerTime)
-	w.heardAt, w.arrivedAt, w.dataAt, w.probedAt, w.probed = now, now, now, now, unprobed
+	w.goal, w.toldNano = w.info.Last, nanos(w.info.ServerTime)
+	w.heardAt, w.dataAt, w.probedAt, w.probed = now, now, now, unprobed
 	return w
 }
 
-func (w *watch) consumerConfig(headersOnly bool) consumerConfig {
-	c := consumerConfig{
-		Name:              w.consumer,
-		DeliverPolicy:     "last_per_subject",
-		AckPolicy:         "none",
-		ReplayPolicy:      "instant",
-		HeadersOnly:       headersOnly,
-		InactiveThreshold: w.b.cfg.Watch.InactiveThreshold,
-		Replicas:          1,
-		MemoryStorage:     true,
-	}
+func (w *watch) consumerConfig(stream *jetstream.StreamConfig, headersOnly bool) consumerConfig {
+	c := w.b.newConsumerConfig(stream, w.req.Scope, deliverLastPerSubject)
+	c.HeadersOnly = headersOnly
 	if !w.relist {
 		c.DeliverPolicy = "by_start_sequence"
 		c.OptStartSeq, _ = protocol.ResumeStart(w.req.After.Revision()) // judged before
 	}
-	filters, exact := w.req.Scope.Filters()
-	w.exact = exact
-	for i, f := range filters {
-		filters[i] = w.b.prefix + f
-	}
-	if len(filters) == 1 {
-		c.FilterSubject = filters[0]
-	} else {
-		c.FilterSubjects = filters
-	}
 	return c
 }
 
-// create makes the consumer. A caller who gives up still gets the answer to a request that is out, within a bound: the
-// server works on several requests at once, and one to delete the consumer could be done before it is there.
-func (w *watch) create(ctx context.Context, headersOnly bool) (consumerState, error) {
-	later, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	defer cancel()
-	stop := context.AfterFunc(ctx, func() {
-		defer cancel()
-		_ = pause(later, abandonTimeout) // ends early with the answer
-	})
-	defer stop()
-	return w.b.api.createConsumer(later, w.b.stream, w.consumerConfig(headersOnly))
-}
-
-// abandonTimeout bounds the clean-up after an open that failed, which may be one that its caller gave up.
-const abandonTimeout = time.Second
-
-// abandon cleans up after an open that failed; what it can't delete goes by its inactive threshold.
-func (w *watch) abandon(ctx context.Context) error {
+// abandon closes a watch even if ctx has ended. A consumer that it cannot delete goes by its inactive threshold.
+func (w *watch) abandon(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abandonTimeout)
 	defer cancel()
-	err := w.Close(ctx)
-	if err != nil && strings.Contains(err.Error(), nats.ErrNoResponders.Error()) {
-		return nil
-	}
-	return err
+	_ = w.Close(ctx)
 }

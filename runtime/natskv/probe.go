@@ -2,10 +2,13 @@ package natskv
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
+	"sync"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/runtime/kv"
@@ -15,8 +18,13 @@ import (
 const (
 	// hydrateProbeEvery is the pace while the reader does not have all that was there at the beginning.
 	hydrateProbeEvery = 100 * time.Millisecond
-	// deliveryGrace is how long a delivery that the server counts may be on its way.
-	deliveryGrace = 3 * time.Second
+	// consumerWait is how long a consumer that is behind the log may deliver nothing before it is replaced. It doubles each
+	// time, since a consumer may also be busy skipping other keys.
+	consumerWait = 2 * time.Second
+	// positionReply is the last token of the reply subject of a position request.
+	positionReply = ".position"
+	// The heartbeat interval of position requests starts at positionFirst and doubles up to positionLast.
+	positionFirst, positionLast = 2 * time.Millisecond, 64 * time.Millisecond
 	// guardPace limits how often a watch looks at the log's first revision; what came after a gap waits for it.
 	guardPace = 20 * time.Millisecond
 	// settingsPace is how often a busy watch of a log that evicts nothing makes sure that it still does not.
@@ -27,15 +35,17 @@ const (
 	unprobed = math.MaxUint64
 )
 
-// claim is what a probe found out: the head was read first, then the consumer's counts, then the log's bounds.
+// position says that the consumer had sent so many messages when it had read the log up to a revision.
+type position struct{ scanned, delivered uint64 }
+
+// claim is the result of a probe: the head was read first, then the consumer's position, then the log's bounds.
 type claim struct {
-	head      uint64
-	headNano  int64 // the server's time when it was read; 0 is not known
-	pending   uint64
-	delivered uint64
-	waiting   int
-	bounds    *jetstream.StreamInfo // nil when the head needs no guard
-	at        time.Time
+	head     uint64
+	headNano int64 // the server's time when it was read; 0 is not known
+	position
+	idle   bool                  // the consumer had nothing more to deliver
+	bounds *jetstream.StreamInfo // nil when the head needs no guard
+	at     time.Time
 }
 
 // startProbe asks where the log and the consumer are, when the reader has all that came and that does not tell it how
@@ -47,67 +57,150 @@ func (w *watch) startProbe() {
 	if w.probeOn || w.lost != nil || len(w.in) > 0 {
 		return
 	}
-	hydrating := w.told < w.info.Last
+	hydrating, reconnected := w.told < w.goal, w.probedAt.IsZero()
 	since := now.Sub(w.probedAt)
 	switch {
+	case reconnected:
+		hydrating = false
 	case hydrating && w.pending == 0 && w.probed != w.received:
 	case (hydrating || w.pending > 0) && since >= hydrateProbeEvery && now.Sub(w.dataAt) >= hydrateProbeEvery:
-	case since >= w.b.cfg.Watch.ProbeEvery && now.Sub(w.dataAt) >= w.b.cfg.Watch.ProbeEvery, w.probedAt.IsZero():
+	case since >= w.probeEvery && now.Sub(w.dataAt) >= w.probeEvery:
 		hydrating = false
 	default:
 		return
 	}
 	w.probeOn, w.probedAt, w.probed = true, now, w.received
-	head := uint64(0)
+	c := claim{}
 	if hydrating {
-		head = w.info.Last
+		c.head, c.headNano = w.goal, nanos(w.info.ServerTime)
 	}
-	w.probing.Go(func() { w.probe(head, now) })
+	w.probing.Go(func() { w.probe(c, reconnected) })
 }
 
-// probe asks; head is the log's last revision when that was read before, and else 0.
-func (w *watch) probe(head uint64, asked time.Time) {
-	c, err := w.ask(w.probes, head)
+// probe completes c and passes it to the reader. It reads the log's head unless c has one.
+func (w *watch) probe(c claim, reconnected bool) {
+	err := w.ask(w.probes, &c, reconnected)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.probeOn = false
 	switch code := apiCode(err); {
+	case err == nil:
+		w.claim = &c
 	case code == codeStreamNotFound:
 		w.loseLocked("the bucket is gone", kv.ErrBucketNotFound)
 	case code == codeConsumerNotFound:
 		w.loseLocked("the consumer is gone", err)
 	case err == errReplaced:
 		w.loseLocked("the bucket was re-created", nil)
-	case err == nil:
-		w.recountLocked(c.waiting, asked)
-		w.claim = &c
-		w.signal()
+	case err != errDelivering && !errors.Is(err, nats.ErrDisconnected) && w.probes.Err() == nil:
+		w.loseLocked("the log's end can't be checked", err)
+	}
+	w.signal()
+}
+
+var (
+	// errReplaced means that another stream has the bucket's name.
+	errReplaced = errors.New("replaced")
+	// errDelivering ends a probe that deliveries have made unnecessary.
+	errDelivering = errors.New("the consumer has more to deliver")
+)
+
+func (w *watch) ask(ctx context.Context, c *claim, reconnected bool) (err error) {
+	fresh := c.head == 0
+	if fresh {
+		info, err := w.boundsOrLose(ctx)
+		if err != nil {
+			return err
+		}
+		c.head, c.headNano = info.State.LastSeq, nanos(info.TimeStamp)
+	}
+	if c.position, err = w.awaitPosition(ctx, c.head, reconnected); err != nil {
+		return err
+	}
+	c.at = time.Now()
+	if last := w.lastDelivery(); last.scanned >= c.head {
+		c.position, c.idle = last, fresh && last.scanned == c.head
+	} else if c.idle = true; w.mustGuard(c.head) {
+		c.bounds, err = w.boundsOrLose(ctx)
+	}
+	return err
+}
+
+// lastDelivery returns the position that the last delivery proves.
+func (w *watch) lastDelivery() position {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return position{scanned: w.lastRev, delivered: w.received}
+}
+
+// boundsOrLose is bounds, and ends the watch if no leader answers in time.
+func (w *watch) boundsOrLose(ctx context.Context) (*jetstream.StreamInfo, error) {
+	defer w.b.api.onStall(leaderWait, func() {
+		w.b.api.tryAnotherServer()
+		w.lose(fmt.Sprintf("no answer from the bucket's leader for %v", leaderWait), nil)
+	})()
+	return w.bounds(ctx)
+}
+
+// awaitPosition waits until the consumer has read the log up to head. It ends the watch if the consumer does not get
+// there and delivers nothing: its server is down, or its replica is cut off.
+func (w *watch) awaitPosition(ctx context.Context, head uint64, reconnected bool) (position, error) {
+	a, last := w.b.api, w.lastDelivery()
+	patience := doubled(consumerWait, int(a.reach.stalls.Load()))
+	defer a.onStall(patience, sync.OnceFunc(func() {
+		a.reach.stalls.Add(1)
+		w.lose(fmt.Sprintf("the consumer has not reached revision %d within %v", head, patience), nil)
+	}))()
+	if reconnected { // a server that has restarted does not answer pull requests for the consumers that it lost
+		if err := a.request(ctx, "CONSUMER.INFO."+w.b.stream+"."+w.consumer, nil, nil); err != nil {
+			return position{}, err
+		}
+	}
+	for heartbeat := positionFirst; ; heartbeat = min(2*heartbeat, positionLast) {
+		p, err := w.requestPosition(head, last, heartbeat)
+		if err != nil {
+			return position{}, err
+		}
+		if p.scanned >= head {
+			a.reach.stalls.Store(0)
+			return p, nil
+		}
+		select {
+		case <-w.reported:
+		case <-time.After(4 * heartbeat):
+		case <-ctx.Done():
+			return position{}, ctx.Err()
+		}
 	}
 }
 
-// errReplaced is a stream under the same name that is another one.
-var errReplaced = fmt.Errorf("replaced")
-
-func (w *watch) ask(ctx context.Context, head uint64) (c claim, err error) {
-	headTime := w.info.ServerTime
-	if head == 0 {
-		info, err := w.bounds(ctx)
-		if err != nil {
-			return claim{}, err
-		}
-		head, headTime = info.State.LastSeq, info.TimeStamp
+// requestPosition returns the consumer's known position, and asks for a heartbeat if that is below head. Only a heartbeat
+// has the position: CONSUMER.INFO omits what a filter skipped, and its pending count lags the log. The request has room
+// for one byte, so it never takes a message.
+func (w *watch) requestPosition(head uint64, last position, heartbeat time.Duration) (position, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.lost != nil {
+		return position{}, w.lost
 	}
-	state, err := w.b.api.consumerInfo(ctx, w.b.stream, w.consumer)
-	if err != nil {
-		return claim{}, err
+	ready := w.messageReady
+	w.messageReady = false
+	switch {
+	case last.scanned >= head:
+		return last, nil
+	case w.position.scanned >= head:
+		return w.position, nil
+	case w.received != last.delivered:
+		return position{}, errDelivering
+	case w.snapshot.active(): // its request has frequent heartbeats, and must be the only one
+		return w.position, nil
+	case ready && heartbeat == positionLast: // the pull request was lost, or waits for its turn
+		w.puller.Reset()
+		w.pullLocked()
+		return position{}, errDelivering
 	}
-	c = claim{head: head, headNano: nanos(headTime), pending: state.NumPending, delivered: state.Delivered.Consumer, waiting: state.NumWaiting, at: time.Now()}
-	if w.mustGuard(head) {
-		if c.bounds, err = w.bounds(ctx); err != nil {
-			return claim{}, err
-		}
-	}
-	return c, nil
+	body := fmt.Appendf(nil, `{"batch":1,"max_bytes":1,"expires":%d,"idle_heartbeat":%d}`, 4*heartbeat, heartbeat)
+	return w.position, w.b.api.nc.PublishRequest(w.nextSubject, w.inbox+positionReply, body)
 }
 
 // bounds reads the stream, makes sure that it is still the watch's, and remembers whether it evicts.
@@ -129,28 +222,29 @@ func (w *watch) bounds(ctx context.Context) (*jetstream.StreamInfo, error) {
 }
 
 // useClaim moves the frontier when the deliveries that the last probe saw have all been handed out.
-func (w *watch) useClaim() error {
+func (w *watch) useClaim(ctx context.Context) error {
 	w.mu.Lock()
 	c := w.claim
 	if c != nil && w.handed.received >= c.delivered {
 		w.claim = nil
+		if w.received == c.delivered && c.idle { // the last delivery's count is out of date
+			w.pending, w.outEnd.pending = 0, 0
+		}
 	}
 	w.mu.Unlock()
 	if c == nil || w.handed.received < c.delivered {
 		return nil
 	}
-	w.outEnd.pending = c.pending
 	if c.head <= w.handed.rev { // the next one was written after that was read
-		w.handed.pass(w.handed.rev, c.headNano)
+		w.handed.pass(c.head, c.headNano)
 		return nil
 	}
-	// What was received beyond the probe's count is newer than its head, or was pending then, and then nothing moves.
-	f := protocol.Frontier{Head: c.head, Pending: c.pending, Delivered: c.delivered, Received: w.handed.received, Current: w.handed.rev}
-	if !protocol.FrontierMayAdvance(f) {
+	p := protocol.Progress{Head: c.head, Scanned: c.scanned, Delivered: c.delivered, Received: w.handed.received, Current: w.handed.rev}
+	if !protocol.FrontierIsProven(p) {
 		return nil
 	}
 	if c.bounds != nil {
-		if err := w.overrun(c.bounds); err != nil {
+		if err := w.overrun(ctx, c.bounds); err != nil {
 			return err
 		}
 	}
@@ -185,19 +279,19 @@ func (w *watch) guard(ctx context.Context, gapped bool) error {
 		return &lostError{bucket: w.b.name, why: "a gap in the revisions can't be checked", err: err}
 	}
 	w.checkAt = time.Now()
-	return w.overrun(info)
+	return w.overrun(ctx, info)
 }
 
 // overrun is the window kernel on a watch that has everything up to what it handed out. A re-list owes nothing below
 // the head that it began at. Where the log evicts nothing, and where all that may be missing is too young to have aged
 // out, the head moves by supersession only.
-func (w *watch) overrun(now *jetstream.StreamInfo) error {
+func (w *watch) overrun(ctx context.Context, now *jetstream.StreamInfo) error {
 	base := w.handed
 	if w.relist {
 		base.pass(w.info.Last, nanos(w.info.ServerTime))
 	}
 	if !protocol.LiveGapIsExpiry(w.evicts.Load(), base.rev, now.State.FirstSeq) || gapIsYoung(now, base.nano, w.ageLimit.Load()) {
-		return nil
+		return w.b.checkPinned(ctx, now, kv.CursorAt(base.rev), base.nano)
 	}
 	return &kv.ExpiredError{Bucket: w.b.name, Cursor: kv.CursorAt(base.rev), First: now.State.FirstSeq}
 }

@@ -3,8 +3,10 @@ package natskv
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/runtime/kv"
@@ -40,13 +42,14 @@ func (b *Bucket) logInfo(info *jetstream.StreamInfo) kv.LogInfo {
 			EvictsInside:        info.Config.AllowMsgTTL,
 			First:               info.State.FirstSeq,
 			AgeLimit:            ageLimit(&info.Config),
+			MaxAge:              info.Config.MaxAge,
 		},
 		Markers: protocol.MarkerRules{
 			Purge:      !info.Config.DenyPurge,
 			Delete:     !info.Config.DenyDelete,
 			Rollup:     info.Config.AllowRollup,
 			MessageTTL: info.Config.AllowMsgTTL,
-			MarkerTTL:  info.Config.SubjectDeleteMarkerTTL.Nanoseconds(),
+			MarkerTTL:  markerLife(&info.Config).Nanoseconds(),
 		},
 	}
 }
@@ -94,4 +97,39 @@ func gapIsYoung(info *jetstream.StreamInfo, writtenAt, noted int64) bool {
 		WrittenAt: writtenAt,
 		Now:       info.TimeStamp.UnixNano(),
 	})
+}
+
+// checkPinned returns an *kv.ExpiredError if something after the cursor may have aged out behind a permanent message.
+// Nothing after the cursor was written before writtenAt.
+func (b *Bucket) checkPinned(ctx context.Context, info *jetstream.StreamInfo, cursor kv.Cursor, writtenAt int64) (err error) {
+	if info.Config.MaxAge == 0 || !info.Config.AllowMsgTTL {
+		return nil
+	}
+	gap := protocol.PinnedGap(protocol.Pinned{
+		Cursor: cursor.Revision(), First: info.State.FirstSeq, Last: info.State.LastSeq, MaxAge: info.Config.MaxAge.Nanoseconds(),
+		WrittenAt: max(writtenAt, nanos(info.State.FirstTime)), Now: nanos(info.TimeStamp),
+	}, func(rev uint64) (life protocol.Lifetime) {
+		if err == nil && rev != 0 {
+			life, err = b.lifetime(ctx, rev)
+		}
+		return life
+	})
+	switch {
+	case err != nil:
+		return &lostError{bucket: b.name, why: "a gap in the revisions can't be checked", err: err}
+	case gap != 0:
+		return &kv.ExpiredError{Bucket: b.name, Cursor: cursor, First: gap + 1}
+	}
+	return nil
+}
+
+func (b *Bucket) lifetime(ctx context.Context, rev uint64) (protocol.Lifetime, error) {
+	msg, found, err := b.api.message(ctx, b.stream, msgGetRequest{Seq: rev})
+	if !found {
+		return protocol.LifetimeOver, err
+	}
+	if h, _ := nats.DecodeHeadersMsg(msg.Header); strings.EqualFold(first(h, headerTTL), ttlNever) { // no headers, no TTL
+		return protocol.LifetimeForever, nil
+	}
+	return protocol.LifetimeLimited, nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/pullbudget"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -26,7 +27,9 @@ type watch struct {
 	consumer    string
 	inbox       string
 	nextSubject string
-	pullBody    []byte
+	puller      *pullbudget.Puller
+	probeEvery  time.Duration
+	reported    chan struct{} // holds one signal: position has moved
 	sub         *nats.Subscription
 	status      chan nats.Status
 	wake        chan struct{} // holds one signal: there is something for Next
@@ -47,22 +50,22 @@ type watch struct {
 
 // inflow is what has come from the server and not yet gone to the reader; the watch's lock guards it.
 type inflow struct {
-	parser      ackParser
-	in          []kv.Update
-	inBytes     int
-	received    uint64 // deliveries, without a hole
-	lastRev     uint64 // of the last of them whose revision is known; at first the cursor
-	lastNano    int64  // its time
-	pending     uint64 // matching messages that the server had left after it
-	gapped      bool   // a revision was left out since the reader's last look
-	activity    uint64 // goes up with everything heard or asked
-	epoch       uint64 // of the requests in flight; a new connection begins a new one
-	outstanding int    // messages asked for and not yet seen
+	parser   ackParser
+	in       []kv.Update
+	inBytes  int
+	received uint64 // deliveries, without a hole
+	lastRev  uint64 // of the last of them whose revision is known; at first the cursor
+	lastNano int64  // its time
+	pending  uint64 // matching messages that the server had left after it
+	gapped   bool   // a revision was left out since the reader's last look
+	activity uint64 // goes up with everything heard or asked
+	paused   bool   // nothing more is requested until the reader makes room
+	snapshot snapshot
+	position position // from the last heartbeat
 	// cutAt is when the watch began to be given messages again, until one came or the head was read since.
-	cutAt     time.Time
-	behind    bool // what came in begins after a cut
-	pulledAt  time.Time
-	oversized bool // the next message is larger than a request may be
+	cutAt        time.Time
+	behind       bool // what came in begins after a cut
+	messageReady bool // the server answered a position request by saying that it has a message to deliver
 }
 
 // outflow belongs to the reader's goroutine.
@@ -72,14 +75,13 @@ type outflow struct {
 	outEnd    mark
 	outBehind bool   // out, or the frontier after it, comes after a cut
 	handed    mark   // everything up to here has been handed out
+	goal      uint64 // the frontier that the reader is waiting for
 	told      uint64 // the frontier and the pending count that the reader knows
 	toldLeft  uint64
 	toldNano  int64     // the mark's time as the reader knows it
 	checkAt   time.Time // the last look at the log's first revision
 	heard     uint64    // activity as last seen, and since when
 	heardAt   time.Time
-	arrived   uint64 // deliveries as last seen, and since when
-	arrivedAt time.Time
 	dataAt    time.Time
 	probedAt  time.Time
 	probed    uint64        // deliveries received when the last probe began
@@ -154,7 +156,7 @@ func (w *watch) take(ctx context.Context, d kv.Delivery, limit, maxBytes int) (_
 	if w.at == len(w.out) {
 		w.handed.received = w.outEnd.received
 		w.handed.pass(w.outEnd.rev, w.outEnd.nano)
-		if err := w.useClaim(); err != nil && w.at == from {
+		if err := w.useClaim(ctx); err != nil && w.at == from {
 			return d, false, err
 		}
 	}
@@ -189,7 +191,8 @@ func (w *watch) swap() (gapped, held bool, lost error) {
 	}
 	w.out, w.in = w.in, w.out[:0]
 	w.outBehind, w.behind = w.behind, false
-	if w.outstanding == 0 && w.received > 0 {
+	if w.paused {
+		w.activity++
 		w.cutAt = time.Now() // the reader was so slow that nothing more was asked for
 	}
 	w.at, w.inBytes = 0, 0
@@ -202,8 +205,8 @@ func (w *watch) swap() (gapped, held bool, lost error) {
 // await waits for a signal, and does what time and the connection ask for.
 func (w *watch) await(ctx context.Context) error {
 	w.startProbe()
-	wait := min(w.b.cfg.Watch.Heartbeat/2, w.b.cfg.Watch.ProbeEvery, time.Second)
-	if w.told < w.info.Last || w.toldLeft > 0 {
+	wait := min(w.b.cfg.Watch.Heartbeat/2, w.probeEvery, time.Second)
+	if w.told < w.goal || w.toldLeft > 0 {
 		wait = min(wait, hydrateProbeEvery)
 	}
 	if w.hold > 0 {
@@ -218,7 +221,7 @@ func (w *watch) await(ctx context.Context) error {
 	select {
 	case <-w.wake:
 	case <-w.timer.C:
-		return w.checkAlive()
+		w.checkAlive()
 	case s, open := <-w.status:
 		if open {
 			w.onConnection(s)
@@ -229,25 +232,17 @@ func (w *watch) await(ctx context.Context) error {
 	return nil
 }
 
-// checkAlive ends a watch that has requests in flight and hears nothing, and one whose deliveries went missing.
-func (w *watch) checkAlive() error {
+// checkAlive ends a watch whose heartbeats have stopped.
+func (w *watch) checkAlive() {
 	now := time.Now()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.activity != w.heard {
+	if w.activity != w.heard || w.paused || w.puller.Waiting() {
 		w.heard, w.heardAt = w.activity, now
 	}
-	if w.received != w.arrived {
-		w.arrived, w.arrivedAt = w.received, now
+	if quiet := now.Sub(w.heardAt); quiet > 5*w.b.cfg.Watch.Heartbeat/2 {
+		w.loseLocked(fmt.Sprintf("no message or heartbeat for %v", quiet.Round(time.Millisecond)), nil)
 	}
-	quiet := now.Sub(w.heardAt)
-	if w.outstanding > 0 && quiet > 5*w.b.cfg.Watch.Heartbeat/2 {
-		w.loseLocked(fmt.Sprintf("heard nothing for %v", quiet.Round(time.Millisecond)), nil)
-	}
-	if c := w.claim; c != nil && c.delivered > w.received && now.Sub(c.at) > deliveryGrace && now.Sub(w.arrivedAt) > deliveryGrace {
-		w.loseLocked(fmt.Sprintf("the server delivered %d messages, %d arrived", c.delivered, w.received), nil)
-	}
-	return nil
 }
 
 // onConnection begins again with the requests after a reconnect: those in flight are gone, and the probe finds out
@@ -259,8 +254,9 @@ func (w *watch) onConnection(s nats.Status) {
 	case nats.CLOSED:
 		w.loseLocked("connection closed", nats.ErrConnectionClosed)
 	case nats.CONNECTED:
-		w.epoch++
-		w.outstanding = 0
+		w.activity++
+		w.endSnapshotLocked()
+		w.puller.Reset()
 		w.cutAt = time.Now()
 		w.pullLocked()
 		w.probedAt = time.Time{}
@@ -272,6 +268,7 @@ func (w *watch) onConnection(s nats.Status) {
 func (w *watch) loseLocked(why string, cause error) {
 	if w.lost == nil {
 		w.lost = &lostError{bucket: w.b.name, why: why, err: cause}
+		w.puller.Close()
 		w.signal()
 	}
 }
@@ -282,9 +279,11 @@ func (w *watch) lose(why string, cause error) {
 	w.loseLocked(why, cause)
 }
 
-func (w *watch) signal() {
+func (w *watch) signal() { notify(w.wake) }
+
+func notify(c chan<- struct{}) {
 	select {
-	case w.wake <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
 }
@@ -295,9 +294,7 @@ func (w *watch) Close(ctx context.Context) error {
 	w.lose("closed by its reader", errClosed)
 	w.stopProbes()
 	w.probing.Wait()
-	if w.status != nil {
-		w.b.api.nc.RemoveStatusListener(w.status)
-	}
+	w.b.api.nc.RemoveStatusListener(w.status)
 	if err := w.sub.Unsubscribe(); err != nil && !errors.Is(err, nats.ErrConnectionClosed) && !errors.Is(err, nats.ErrBadSubscription) {
 		return fmt.Errorf("bucket %q: close watch: %w", w.b.name, err)
 	}

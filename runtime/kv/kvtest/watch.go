@@ -86,7 +86,31 @@ func (l *Log) judge(req kv.OpenRequest, info kv.LogInfo) (protocol.LogAnswer, er
 	}) {
 		return answer, &kv.ExpiredError{Bucket: l.opts.Bucket, Cursor: req.After, First: info.First}
 	}
-	return answer, nil
+	return answer, l.agedOutAfter(req.After)
+}
+
+// agedOutAfter returns an *kv.ExpiredError if something after the cursor may have aged out behind a fence record.
+func (l *Log) agedOutAfter(c kv.Cursor) error {
+	if l.limits.MaxAge == 0 || !l.limits.AllowTTL {
+		return nil
+	}
+	p := protocol.Pinned{Cursor: c.Revision(), First: l.first, Last: l.last(), MaxAge: l.limits.MaxAge.Nanoseconds(), Now: l.info().ServerTime.UnixNano()}
+	if p.Cursor < p.Last {
+		p.WrittenAt = l.msgs[p.Cursor].update.UnixNano
+	}
+	gap := protocol.PinnedGap(p, func(rev uint64) protocol.Lifetime {
+		switch {
+		case rev == 0 || rev > l.last() || l.msgs[rev-1].fate != alive:
+			return protocol.LifetimeOver
+		case l.msgs[rev-1].forever:
+			return protocol.LifetimeForever
+		}
+		return protocol.LifetimeLimited
+	})
+	if gap == 0 {
+		return nil
+	}
+	return &kv.ExpiredError{Bucket: l.opts.Bucket, Cursor: c, First: gap + 1}
 }
 
 func (l *Log) find(s kv.Sample) protocol.SampleFound {
@@ -153,6 +177,9 @@ func (w *watch) fetch(n int) {
 	l := w.log
 	if w.next <= l.last() && protocol.LiveGapIsExpiry(l.limits.evictsCurrentValues(), w.next-1, l.first) {
 		w.overrun = &kv.ExpiredError{Bucket: l.opts.Bucket, Cursor: kv.CursorAt(w.covered), First: l.first}
+		return
+	}
+	if w.overrun = l.agedOutAfter(kv.CursorAt(w.next - 1)); w.overrun != nil {
 		return
 	}
 	for ; n > 0 && len(w.list) > 0; w.list = w.list[1:] {

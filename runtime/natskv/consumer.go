@@ -1,0 +1,131 @@
+package natskv
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+	"github.com/nats-io/nuid"
+
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// consumerConfig is the part of a consumer's settings that this package uses.
+type consumerConfig struct {
+	Name              string        `json:"name"`
+	DeliverPolicy     string        `json:"deliver_policy"`
+	OptStartSeq       uint64        `json:"opt_start_seq,omitempty"`
+	AckPolicy         string        `json:"ack_policy"`
+	ReplayPolicy      string        `json:"replay_policy"`
+	FilterSubject     string        `json:"filter_subject,omitempty"`
+	FilterSubjects    []string      `json:"filter_subjects,omitempty"`
+	HeadersOnly       bool          `json:"headers_only,omitempty"`
+	InactiveThreshold time.Duration `json:"inactive_threshold"`
+	Replicas          int           `json:"num_replicas"`
+	MemoryStorage     bool          `json:"mem_storage"`
+}
+
+// consumerState is the part of a new consumer's info that this package uses.
+type consumerState struct {
+	Name   string `json:"name"`
+	Config struct {
+		MaxBatch int `json:"max_batch"`
+	} `json:"config"`
+	Delivered struct {
+		Stream uint64 `json:"stream_seq"`
+	} `json:"delivered"`
+	NumPending uint64 `json:"num_pending"`
+}
+
+// maxCreateSubject keeps a request within the server's max_control_line. A filter that does not fit is in the body only.
+const maxCreateSubject = 900
+
+const deliverLastPerSubject = "last_per_subject"
+
+// newConsumerConfig returns the settings of a consumer of this package, within the stream's limits.
+func (b *Bucket) newConsumerConfig(stream *jetstream.StreamConfig, scope kv.Scope, deliver string) consumerConfig {
+	c := consumerConfig{
+		DeliverPolicy: deliver, AckPolicy: "none", ReplayPolicy: "instant",
+		InactiveThreshold: b.cfg.Watch.InactiveThreshold, Replicas: 1, MemoryStorage: true,
+	}
+	if limit := stream.ConsumerLimits.InactiveThreshold; limit > 0 {
+		c.InactiveThreshold = min(c.InactiveThreshold, limit)
+	}
+	filters, _ := scope.Filters()
+	for i, f := range filters {
+		filters[i] = b.prefix + f
+	}
+	if len(filters) == 1 {
+		c.FilterSubject = filters[0]
+	} else {
+		c.FilterSubjects = filters
+	}
+	return c
+}
+
+// abandonTimeout bounds the clean-up after an open that failed or was cancelled.
+const abandonTimeout = time.Second
+
+// createConsumer creates a consumer with a random name. A cluster may place it on a replica that is down, so on a
+// replicated stream each attempt uses a new name, and all but the first to answer are deleted.
+func (a api) createConsumer(ctx context.Context, stream *jetstream.StreamConfig, c consumerConfig) (consumerState, error) {
+	// Wait a little longer than ctx: the server could handle the deletion before the creation.
+	later, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	defer context.AfterFunc(ctx, func() {
+		_ = pause(later, abandonTimeout)
+		cancel()
+	})()
+	every := askEvery
+	if stream.Replicas > 1 && c.DeliverPolicy != deliverLastPerSubject { // such a consumer is cheap to create
+		every /= 2
+	}
+	var mu sync.Mutex
+	var names []string
+	state, err := askAgain(later, every, func(ctx context.Context) (consumerState, error) {
+		mu.Lock()
+		if len(names) == 0 || stream.Replicas > 1 {
+			names = append(names, "fold-"+nuid.Next())
+		}
+		named := c
+		named.Name = names[len(names)-1]
+		mu.Unlock()
+		return a.sendCreate(ctx, stream.Name, named)
+	})
+	for _, name := range names {
+		if name != state.Name {
+			a.discardConsumer(stream.Name, name)
+		}
+	}
+	if err != nil && later.Err() != nil {
+		err = ctx.Err()
+	}
+	return state, err
+}
+
+func (a api) sendCreate(ctx context.Context, stream string, c consumerConfig) (state consumerState, err error) {
+	subject := "CONSUMER.CREATE." + stream + "." + c.Name
+	if c.FilterSubject != "" && len(subject)+len(c.FilterSubject) < maxCreateSubject {
+		subject += "." + c.FilterSubject
+	}
+	req := struct {
+		Stream string         `json:"stream_name"`
+		Config consumerConfig `json:"config"`
+		Action string         `json:"action"`
+	}{stream, c, "create"}
+	if _, err := a.send(ctx, subject, req, &state); err != nil {
+		return consumerState{}, err
+	}
+	state.Name = c.Name
+	return state, nil
+}
+
+// discardConsumer deletes a consumer without waiting. If that fails, its inactive threshold removes it.
+func (a api) discardConsumer(stream, name string) {
+	_ = a.nc.PublishRequest(a.prefix+"CONSUMER.DELETE."+stream+"."+name, a.nc.NewRespInbox(), nil)
+}
+
+func (a api) deleteConsumer(ctx context.Context, stream, name string) error {
+	return a.request(ctx, "CONSUMER.DELETE."+stream+"."+name, nil, nil)
+}

@@ -343,7 +343,8 @@ func TestLinearizable(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		for _, cuts := range []int{0, 3} {
 			t.Run(fmt.Sprintf("%d cuts", cuts), func(t *testing.T) {
-				l := newLive(t, b, natskv.BucketConfig{})
+				// With less history a snapshot may rightly lack a revision that was overwritten before its delivery.
+				l := newLive(t, b, natskv.BucketConfig{History: 64})
 				c := &clerks{t: t, bucket: l.bucket, tables: l.node(t, "node", startOptions{}), began: time.Now()}
 				c.tables.hydrated(t)
 				seed := historySeed(t)

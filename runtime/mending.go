@@ -1,6 +1,7 @@
 package fold
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,6 +31,8 @@ type mending struct {
 	markers  atomic.Pointer[protocol.MarkerRules] // as last read
 	// evicts: the log could evict current values when the last watch was opened, or at a reading since.
 	evicts atomic.Bool
+	// auditing is set while an audit runs. auditNow skips the random delay of the first one.
+	auditing, auditNow atomic.Bool
 
 	// The loop's goroutine has the rest.
 	report      *repair.Report  // of the last repair
@@ -64,6 +67,7 @@ func (l *loop) beginMending() {
 	if m := l.cfg.repair.Mode; m == repair.Auto || m == repair.Relist {
 		l.wg.Go(l.pollRetention)
 	}
+	l.wg.Go(l.detectPurges)
 }
 
 // pollRetention reads the log's settings from time to time, until the loop ends: what they allow retention to take is
@@ -211,16 +215,18 @@ func keepReport(keep **repair.Report, r *repair.Report, tell func(*RepairReport)
 	}
 }
 
+// auditEvery returns the least time between two audits; below 0 there are none.
+func (l *loop) auditEvery() time.Duration {
+	return cmp.Or(l.cfg.repair.AuditEvery, repair.DefaultAuditEvery)
+}
+
 // auditPause is the time until the next audit; below 0 there is none.
 func (l *loop) auditPause() time.Duration {
-	every := l.cfg.repair.AuditEvery
-	if every == 0 {
-		every = repair.DefaultAuditEvery
-	}
+	every := l.auditEvery()
 	if every < 0 {
 		return -1
 	}
-	if l.mending.auditEnded.IsZero() {
+	if l.mending.auditEnded.IsZero() && !l.mending.auditNow.Load() {
 		return time.Duration(rand.Int64N(int64(every) + 1))
 	}
 	next := l.mending.auditEnded.Add(max(every, auditShare*l.mending.auditTook))
@@ -228,6 +234,7 @@ func (l *loop) auditPause() time.Duration {
 }
 
 func (l *loop) startAudit(e machine.Audit) {
+	l.mending.auditing.Store(true)
 	l.mending.audit++
 	l.mending.asked = e.Committed
 	id := l.mending.audit
@@ -265,6 +272,7 @@ func (l *loop) audited(in machine.Audited, ev event) machine.Input {
 		in.Err = errEvictedSince
 	}
 	l.mending.stopAudit = nil
+	l.mending.auditing.Store(false)
 	l.mending.auditEnded = time.Now()
 	if ev.report != nil {
 		l.mending.auditTook = ev.report.Ended.Sub(ev.report.Began)

@@ -219,7 +219,7 @@ func TestAppliedWatchLostGoesOnFromThere(t *testing.T) {
 		c.Watcher = s
 		a := apply(c, nil)
 		time.Sleep(time.Minute)
-		if got := a.seen(); got != "1:a=1 2:b=2 | 2:b=2 3:c=3" || a.reported() != "[2 3]" {
+		if got := a.seen(); got != "1:a=1 2:b=2 | 3:c=3" || a.reported() != "[2 3]" {
 			t.Errorf("applied %s, reported %s", got, a.reported())
 		}
 		checkEnd(t, a, c, 3, nil)

@@ -22,6 +22,7 @@ type openWatch struct {
 	closed   sync.Once
 	err      error  // what ended the watch, told at the next request
 	told     uint64 // how far the machine knows the watch to be
+	newest   uint64 // the highest revision received, or the one that the watch resumed after
 	stood    kv.Stood
 	gaps     gaps
 }
@@ -45,6 +46,7 @@ func (l *loop) open(e machine.OpenWatch) {
 		}
 		ctx, cancel := context.WithCancel(l.ctx)
 		ow := &openWatch{w: w, after: e.After, told: req.After.Revision(), requests: make(chan machine.Receive, 1), cancel: cancel}
+		ow.newest = req.After.Revision()
 		ow.gaps = newGaps(req, w.Info(), l.mending.markersNow)
 		if !l.post(event{in: openedWith(w.Info(), req.After, listed), watch: ow}) {
 			ow.close()
@@ -103,6 +105,7 @@ func (l *loop) next(ctx context.Context, ow *openWatch, r machine.Receive) event
 			}
 			break
 		}
+		d.Updates = ow.withoutOld(d.Updates, from)
 		seg.updates = d.Updates
 		if d.Stood != (kv.Stood{}) {
 			ow.stood = d.Stood
@@ -137,11 +140,29 @@ func (l *loop) next(ctx context.Context, ow *openWatch, r machine.Receive) event
 	return event{in: machine.Received{Segment: s}, seg: seg}
 }
 
+// withoutOld drops the updates in updates[from:] that are not newer than everything received before. A watcher must not
+// deliver them, and applying one would overwrite a newer value.
+func (ow *openWatch) withoutOld(updates []kv.Update, from int) []kv.Update {
+	return keepUpdates(updates, from, func(u *kv.Update) bool {
+		rev, known := u.Version.Uint64()
+		if known && rev <= ow.newest {
+			return false
+		}
+		ow.newest = max(ow.newest, rev)
+		return true
+	})
+}
+
 // withoutReserved leaves out the updates of reserved keys from a place on.
 func withoutReserved(updates []kv.Update, from int) []kv.Update {
+	return keepUpdates(updates, from, func(u *kv.Update) bool { return !kv.Reserved(u.Key) })
+}
+
+// keepUpdates filters updates[from:] in place and in order.
+func keepUpdates(updates []kv.Update, from int, keep func(*kv.Update) bool) []kv.Update {
 	kept := from
 	for i := from; i < len(updates); i++ {
-		if kv.Reserved(updates[i].Key) {
+		if !keep(&updates[i]) {
 			continue
 		}
 		if kept != i {

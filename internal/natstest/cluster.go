@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"strconv"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,7 +17,13 @@ import (
 type Cluster struct {
 	Servers []*Server
 	routes  []int // each server's route port, fixed after its first start
+	proxies []int // the ports through which the others reach it
+
+	isolation atomic.Pointer[isolation]
 }
+
+// serverName is followed by a server's number.
+const serverName = "natstest-"
 
 // portTries is how often a cluster is begun: somebody else may take a port between its choice and its use.
 const portTries = 3
@@ -59,9 +66,10 @@ func (c *Cluster) stop() {
 // start runs n new servers on new ports.
 func (c *Cluster) start(tb testing.TB, n int, o Options) error {
 	tb.Helper()
-	c.Servers, c.routes = nil, nil
+	c.Servers, c.routes, c.proxies = nil, nil, nil
 	for i := range n {
 		c.routes = append(c.routes, freePort(tb))
+		c.proxies = append(c.proxies, c.routeProxy(tb, i, c.routes[i]))
 		own := o
 		own.StoreDir = tb.TempDir()
 		own.Tune = func(s *server.Options) { c.tune(i, s, o.Tune) }
@@ -77,10 +85,10 @@ func (c *Cluster) start(tb testing.TB, n int, o Options) error {
 
 // tune makes server i one of the cluster, and has the caller's tune the last word.
 func (c *Cluster) tune(i int, s *server.Options, tune func(*server.Options)) {
-	s.ServerName = "natstest-" + strconv.Itoa(i)
-	s.Cluster = server.ClusterOpts{Name: "natstest", Host: "127.0.0.1", Port: c.routes[i]}
+	s.ServerName = serverName + strconv.Itoa(i)
+	s.Cluster = server.ClusterOpts{Name: "natstest", Host: "127.0.0.1", Port: c.routes[i], Advertise: "127.0.0.1:" + strconv.Itoa(c.proxies[i])}
 	s.Routes = nil
-	for j, port := range c.routes {
+	for j, port := range c.proxies {
 		if j != i {
 			s.Routes = append(s.Routes, server.RoutesFromStr("nats://127.0.0.1:"+strconv.Itoa(port))...)
 		}

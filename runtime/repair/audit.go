@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,11 +35,17 @@ var ErrArtifactInvalid = errors.New("artifact invalid")
 var errUnproven = errors.New("a listing is not the truth")
 
 // Audit compares a running fold with a listing of its bucket, and deletes what vanished delete markers left behind. A
-// contradiction between the two is a *kv.LogChangedError: the log was rewound, or the fold missed a write, and only a
+// contradiction that a second audit confirms is a *kv.LogChangedError: the log was rewound, or the fold missed a write, and only a
 // repair can follow. Under AuditUnproven nothing was done.
 func (p *Repairer) Audit(ctx context.Context, q AuditRequest, r *Report) (AuditOutcome, error) {
 	*r = Report{Cause: "audit of " + q.Owed.String(), Scope: p.scope.String(), Cursor: q.Cursor.String(), Began: time.Now()}
+	blank := *r
 	out, err := p.audit(ctx, q, r)
+	if isLogChanged(err) { // one replica's listing or read is no proof, and a new listing needs a quorum
+		blank.Evicted = r.Evicted
+		*r = blank
+		out, err = p.audit(ctx, q, r)
+	}
 	p.at.leave()
 	r.end(Outcome{Cursor: q.Cursor}, err, time.Now())
 	if err != nil {
@@ -54,7 +61,7 @@ func (p *Repairer) audit(ctx context.Context, q AuditRequest, r *Report) (AuditO
 	}
 	r.saw(info)
 	if err := sameLog(q, info); err != nil {
-		return AuditOutcome{}, err
+		return AuditOutcome{}, cmp.Or(p.confirmChanged(ctx, q.Cursor, q.Known), err)
 	}
 	retention := info.Retention.Kernel()
 	r.Evicted = protocol.HasEvicted(retention)
@@ -186,9 +193,13 @@ func (a *auditing) readSuspects(ctx context.Context, info kv.LogInfo) error {
 	}
 	for keys.next() {
 		key := store.NATSKey(dataKey(keys.key))
-		value, last, err := a.p.lastMessage(ctx, key)
+		e, value, err := a.p.lastMessage(ctx, key)
 		if err != nil {
 			return err
+		}
+		last := e.Version.Rank()
+		if protocol.SuspectIsMissing(value, last, a.applied) && len(e.Value) == 0 && keys.version.IsUnknown() {
+			return &EmptyValueError{Bucket: info.Bucket, Key: key, Revision: last}
 		}
 		if protocol.SuspectIsMissing(value, last, a.applied) {
 			a.r.decide("suspect_is_missing", "true", "last", last, "applied", a.applied)
@@ -200,14 +211,30 @@ func (a *auditing) readSuspects(ctx context.Context, info kv.LogInfo) error {
 	return keys.err
 }
 
-// lastMessage tells whether the key has a value, and of which revision its last message is; 0 when there is none.
-func (p *Repairer) lastMessage(ctx context.Context, key string) (value bool, last uint64, err error) {
-	e, err := p.log.Entry(ctx, key)
+// lastMessage returns the key's last message, if any, and whether it is a value.
+func (p *Repairer) lastMessage(ctx context.Context, key string) (e kv.Entry, value bool, err error) {
+	e, err = p.log.Entry(ctx, key)
 	switch {
 	case errors.Is(err, kv.ErrKeyNotFound):
-		return false, 0, nil
+		return kv.Entry{}, false, nil
 	case err != nil:
-		return false, 0, fmt.Errorf("read the last message of a key: %w", err)
+		return kv.Entry{}, false, fmt.Errorf("read the last message of a key: %w", err)
 	}
-	return !e.IsTombstone(), e.Version.Rank(), nil
+	return e, !e.IsTombstone(), nil
+}
+
+// EmptyValueError fails an audit that finds an empty value for which the fold has no row. The usual cause is a store
+// written by a reader that treats empty values as deletes. The fold keeps running and the audit stays pending.
+type EmptyValueError struct {
+	Bucket, Key string
+	Revision    uint64
+}
+
+func (e *EmptyValueError) Error() string {
+	return fmt.Sprintf("bucket %q: key %q has an empty value at revision %d and no row in the fold; %s", e.Bucket, e.Key, e.Revision, e.Hint())
+}
+
+// Hint returns advice for the operator.
+func (e *EmptyValueError) Hint() string {
+	return "if slipstream writes this bucket, set BucketConfig.EmptyPut to natskv.EmptyPutIsTombstone; otherwise start with an empty store directory"
 }

@@ -164,7 +164,7 @@ func arrived(m Manifest, a Artifact, snap store.Snapshot, bucket string) (Manife
 	if err != nil {
 		return here, "", err
 	}
-	if string(name) != bucket {
+	if name != nil && string(name) != bucket { // slipstream records no bucket
 		return here, fmt.Sprintf("is of bucket %q, this fold's is %q", name, bucket), nil
 	}
 	scope, err := store.Meta(snap, store.MetaScope)

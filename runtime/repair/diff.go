@@ -262,7 +262,7 @@ func (p *Repairer) delete(ctx context.Context, gone *spill, r *Report) error {
 	for keys.next() {
 		u := kv.Update{Key: store.NATSKey(dataKey(keys.key)), Op: kv.OpDelete, Reason: kv.ReasonRepair}
 		if keys.flags&flagUnsure != 0 {
-			value, _, err := p.lastMessage(ctx, u.Key)
+			_, value, err := p.lastMessage(ctx, u.Key)
 			if err != nil {
 				return err
 			}

@@ -222,7 +222,10 @@ func (p *Repairer) repair(ctx context.Context, q Request, r *Report) (Outcome, e
 		seen := protocol.LogSeen{NotedCreated: q.Known.CreatedUnixNano, Created: created(info), Cursor: q.Cursor.Revision(), Last: info.Last}
 		answer := protocol.LogIsSame(seen)
 		r.decide("log_is_same", answer.String(), "noted_created", seen.NotedCreated, "created", seen.Created, "cursor", seen.Cursor, "last", seen.Last)
-		if answer == protocol.LogReplaced || answer == protocol.LogRewound {
+		if answer.Changed() {
+			if err := p.confirmChanged(ctx, q.Cursor, q.Known); err != nil {
+				return Outcome{}, err
+			}
 			q.Cause = protocol.CauseReplaced
 			if answer == protocol.LogRewound {
 				q.Cause = protocol.CauseRewound

@@ -27,6 +27,9 @@ func (p *Repairer) restore(ctx context.Context, q Request, info kv.LogInfo, r *R
 	var why []CandidateRefusal
 	for _, m := range candidates {
 		if text := p.target(q, x.info).check(m, r); text != "" {
+			if err := x.confirmRefusal(ctx, m); err != nil {
+				return Outcome{}, err
+			}
 			why = append(why, CandidateRefusal{ID: m.ID, Cursor: m.Cursor, Why: text, Err: m.Err})
 			continue
 		}
@@ -186,9 +189,20 @@ func (x *restoring) stillGood(ctx context.Context, here Manifest) error {
 		return err
 	}
 	if text := x.p.target(x.q, x.info).check(here, x.r); text != "" {
+		if err := x.confirmRefusal(ctx, here); err != nil {
+			return err
+		}
 		return &unfit{why: text}
 	}
 	return nil
+}
+
+// confirmRefusal returns an error if the artifact only seemed to be beyond the log's end.
+func (x *restoring) confirmRefusal(ctx context.Context, m Manifest) error {
+	if m.Err != nil || m.Cursor.Revision() <= x.info.Last {
+		return nil
+	}
+	return x.p.confirmChanged(ctx, m.Cursor, m.Log)
 }
 
 // readLog reads the log's bounds again. Another log ends the restore: the next repair is of another cause.

@@ -66,9 +66,9 @@ func (l *looks) turnover(r kv.Retention) protocol.Turnover {
 	case r.AgeLimit > 0:
 		return protocol.Turnover{MaxAge: r.AgeLimit.Nanoseconds()}
 	case !evicts(r) || len(l.all) < 2:
-		return protocol.Turnover{}
+		return protocol.Turnover{MaxAge: r.MaxAge.Nanoseconds()}
 	}
-	var t protocol.Turnover
+	t := protocol.Turnover{MaxAge: r.MaxAge.Nanoseconds()} // a fence record may keep the first revision from moving
 	now := l.all[len(l.all)-1]
 	for _, then := range l.all[:len(l.all)-1] {
 		n, over := now.last-then.last, max(shortest, now.at.Sub(then.at)).Nanoseconds()

@@ -1,0 +1,101 @@
+package fold_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+
+	ft "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+// TestThreeReplicas connects a fold to each server of a cluster and breaks one server under writes. Every fold must
+// apply every acknowledged write while the fault lasts. The longest lag is logged.
+func TestThreeReplicas(t *testing.T) {
+	for name, fault := range map[string]func(t *testing.T, c *natstest.Cluster, leader int){
+		"LeaderKilled":        func(t *testing.T, c *natstest.Cluster, leader int) { c.Kill(t, leader) },
+		"LeaderPartitioned":   func(t *testing.T, c *natstest.Cluster, leader int) { c.Isolate(t, leader) },
+		"FollowerPartitioned": func(t *testing.T, c *natstest.Cluster, leader int) { c.Isolate(t, (leader+2)%3) },
+		"LeaderStepsDown": func(t *testing.T, c *natstest.Cluster, _ int) {
+			if err := c.StepDown("KV_test"); err != nil {
+				t.Fatal(err)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := natstest.NewCluster(t, 3)
+			bucketAt := func(i int) *natskv.Bucket {
+				js := connect(t, c.Servers[i].URL(), natskv.ConnectOptions{})
+				return openBucket(t, js, natskv.BucketConfig{Replicas: 3})
+			}
+			var folds []*tables
+			for i := range c.Servers {
+				folds = append(folds, start(t, bucketAt(i), openStore(t, backends[0], t.TempDir()), startOptions{}))
+				folds[i].hydrated(t)
+			}
+			leader := slices.IndexFunc(c.Servers, func(s *natstest.Server) bool {
+				return s.Server().JetStreamIsStreamLeader(server.DEFAULT_GLOBAL_ACCOUNT, "KV_test")
+			})
+			if leader < 0 {
+				t.Fatal("the bucket has no leader")
+			}
+			healthy := bucketAt((leader + 1) % 3)
+			t.Logf("longest lag: %v", writeThrough(t, healthy, folds, func() { fault(t, c, leader) }))
+
+			folds = append(folds, start(t, healthy, openStore(t, backends[0], t.TempDir()), startOptions{}))
+			last, err := ft.NewRouteWriter(healthy).Put(bounded(t), route("t", "last", "n"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			for i, f := range folds {
+				applied(t, f, last)
+				if digestOf(t, f) != digestOf(t, folds[0]) {
+					t.Errorf("fold %d differs from fold 0", i)
+				}
+			}
+		})
+	}
+}
+
+// writeThrough makes 200 acknowledged writes, with fault in the middle. It returns the longest time that a fold took to
+// apply one.
+func writeThrough(t *testing.T, b *natskv.Bucket, folds []*tables, fault func()) time.Duration {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitBound)
+	defer cancel()
+	lags := make([]time.Duration, 200)
+	var waits sync.WaitGroup
+	for i := 0; i < len(lags) && ctx.Err() == nil; {
+		attempt, done := context.WithTimeout(ctx, 500*time.Millisecond)
+		rev, err := ft.NewRouteWriter(b).Put(attempt, route("t", fmt.Sprint("d", i%150), fmt.Sprint("n", i)))
+		if err != nil {
+			<-attempt.Done()
+			done()
+			continue
+		}
+		done()
+		acked, lag := time.Now(), &lags[i]
+		waits.Go(func() {
+			for _, f := range folds {
+				_ = f.f.WaitApplied(ctx, rev) // checked once, below
+			}
+			*lag = time.Since(acked)
+		})
+		if i++; i == len(lags)/2 {
+			fault()
+		}
+	}
+	waits.Wait()
+	for i, f := range folds {
+		if ctx.Err() != nil || f.f.Err() != nil {
+			t.Errorf("not every write was applied; fold %d: %+v", i, f.f.Status())
+		}
+	}
+	return slices.Max(lags)
+}

@@ -1,0 +1,129 @@
+package fold
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+const (
+	// purgePoll is the time between checks for a purge. A shorter AuditEvery lowers it, down to a second.
+	purgePoll = 10 * time.Second
+	// purgeSample is how many rows one check reads.
+	purgeSample = 256
+)
+
+// purgeDetector finds messages that an operator removed after the fold applied them.
+type purgeDetector struct {
+	l       *loop
+	keys    uint64    // the log's key count at the previous check
+	removed uint64    // the log's count of removed messages when the last audit was requested
+	due     time.Time // of the next routine audit
+}
+
+// detectPurges requests audits until the loop ends: when it sees a purge, and once per AuditEvery while one is possible.
+func (l *loop) detectPurges() {
+	d := purgeDetector{l: l}
+	poll := purgePoll
+	if every := l.auditEvery(); every > 0 {
+		poll = max(min(poll, every), time.Second)
+		d.due = time.Now().Add(rand.N(every))
+	}
+	t := time.NewTicker(poll)
+	defer t.Stop()
+	for {
+		select {
+		case <-t.C:
+			_ = d.check() // the watch and the commits report a server or a store that fails
+		case <-l.ctx.Done():
+			return
+		}
+	}
+}
+
+func (d *purgeDetector) check() error {
+	l := d.l
+	if r := l.mending.markers.Load(); r == nil || !r.Purge && !r.Delete && !r.Rollup {
+		return nil
+	}
+	info, err := l.cfg.watcher.Info(l.ctx)
+	if err != nil || info.Created.UnixNano() != l.log.get().CreatedUnixNano {
+		return err
+	}
+	if err := l.waitCaughtUp(info.Last); err != nil {
+		return err
+	}
+	snap, err := l.cfg.store.Snapshot()
+	if err != nil {
+		return err
+	}
+	keeps := !info.Retention.EvictsCurrentValues && !info.Retention.Unknown && !snap.Cursor().SeenEvicting
+	signs := protocol.PurgeSigns{First: info.First}
+	signs.OldestRow, err = oldestRow(snap, func(r store.Record) bool { return keeps || tooYoungToAgeOut(r, info) })
+	if err = errors.Join(err, snap.Close()); err != nil {
+		return err
+	}
+	if keeps {
+		signs.KeysBefore, signs.Keys = d.keys, info.Subjects
+		signs.RemovedAudited, signs.Removed = d.removed, info.Last-info.Messages
+	}
+	d.keys = signs.Keys
+	d.act(protocol.CheckPurge(signs), signs.Removed, info.Last)
+	return nil
+}
+
+// act requests the audit that a verdict calls for.
+func (d *purgeDetector) act(v protocol.PurgeVerdict, removed, head uint64) {
+	l := d.l
+	routine := v == protocol.PurgePossible && l.auditEvery() > 0 && !time.Now().Before(d.due)
+	// An audit that is under way may have listed the bucket before the purge, and would clear the new mark.
+	if !routine && v != protocol.PurgeSeen || l.mending.auditing.Load() {
+		return
+	}
+	d.removed, d.due = removed, time.Now().Add(l.auditEvery())
+	l.mending.auditNow.Store(routine)
+	l.post(event{in: machine.RetentionRead{Owes: kv.OwesMarkers, Head: head}})
+}
+
+// waitCaughtUp is bounded because the revision may belong to a log that the fold no longer follows.
+func (l *loop) waitCaughtUp(revision uint64) error {
+	ctx, cancel := context.WithTimeout(l.ctx, purgePoll)
+	defer cancel()
+	return l.applied.wait(ctx, revision)
+}
+
+func tooYoungToAgeOut(r store.Record, info kv.LogInfo) bool {
+	limit := info.Retention.AgeLimit.Nanoseconds()
+	return !info.ServerTime.IsZero() && protocol.GapHoldsNoEviction(protocol.GapAge{
+		AgeOnly: limit > 0, MaxAge: limit, Noted: limit, WrittenAt: r.UnixNano, Now: info.ServerTime.UnixNano(),
+	})
+}
+
+// oldestRow returns the lowest revision among the first purgeSample rows for which counts is true, or 0.
+func oldestRow(g store.Getter, counts func(store.Record) bool) (oldest uint64, err error) {
+	it, err := g.Iter(store.IterOptions{Lower: []byte{byte(store.SpaceData)}, Upper: []byte{byte(store.SpaceData) + 1}})
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, it.Close()) }()
+	for n := 0; n < purgeSample && it.Next(); n++ {
+		value, err := it.Value()
+		if err != nil {
+			return 0, err
+		}
+		r, err := store.ParseRecord(value)
+		if err != nil {
+			return 0, err
+		}
+		if rev := r.Version.Rank(); rev != 0 && (oldest == 0 || rev < oldest) && counts(r) {
+			oldest = rev
+		}
+	}
+	return oldest, it.Err()
+}

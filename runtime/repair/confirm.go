@@ -1,0 +1,31 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// errStaleAnswer fails one attempt of a repair or an audit. The fold tries again.
+var errStaleAnswer = errors.New("a server gave an outdated answer about the bucket")
+
+func isLogChanged(err error) bool {
+	return errors.Is(err, kv.ErrLogReplaced) || errors.Is(err, kv.ErrLogRewound)
+}
+
+// confirmChanged returns nil if the log is not the one that the cursor came from. Log.Info is one server's answer, whereas
+// Log.Open confirms such a result with a quorum.
+func (p *Repairer) confirmChanged(ctx context.Context, cursor kv.Cursor, known kv.Incarnation) error {
+	w, err := p.log.Open(ctx, kv.OpenRequest{Scope: p.scope, After: cursor, Known: known})
+	switch {
+	case err == nil:
+		return errors.Join(errStaleAnswer, w.Close(ctx))
+	case isLogChanged(err):
+		return nil
+	case errors.Is(err, kv.ErrCursorExpired):
+		return errStaleAnswer
+	}
+	return fmt.Errorf("confirm that the log has changed: %w", err)
+}

@@ -20,7 +20,7 @@ help: ## Print the targets
 
 .PHONY: demo
 demo: ## Show a fold survive kill -9, on a NATS server inside the process
-	$(GO) run ./internal/demo
+	$(GO) run ./internal/tools/demo
 
 .PHONY: test
 test: testtools ## Run every test; they start the servers that they need
@@ -63,7 +63,7 @@ generate: ## Generate code from the proto files, the plugin's golden outputs, an
 	$(GO) run ./$(VALIDATE)/image $(IMAGE) $(VALIDATE)/proto validatetest/v1/validatetest.proto
 	$(TOOL) buf generate --template $(VALIDATE)/buf.gen.yaml --path validatetest/v1/validatetest.proto $(IMAGE)
 	$(GO) test ./cmd/protoc-gen-fold/internal/foldgen -run '^Test(Golden|Matrix)$$' -update
-	$(GO) run ./internal/optiondoc proto docs/options.md
+	$(GO) run ./internal/tools/optiondoc proto docs/options.md
 
 # Generates into a folder aside and compares with the files as they are now, committed or not. The golden outputs of
 # the plugin and docs/options.md are compared by tests.
@@ -105,54 +105,54 @@ fuzz: ## Run each fuzz target for FUZZTIME (60s)
 
 .PHONY: models
 models: ## Visit every state of the models and judge their properties
-	$(GO) run ./internal/modelcheck/cmd/models
+	$(GO) run ./internal/proof/modelcheck/cmd/models
 
 .PHONY: models-deep
 models-deep: ## The same with the models that take long
-	$(GO) run ./internal/modelcheck/cmd/models -deep
+	$(GO) run ./internal/proof/modelcheck/cmd/models -deep
 
 .PHONY: mutants
 mutants: ## Check that the models catch each of their mutations
-	$(GO) run ./internal/modelcheck/cmd/models -mutants
+	$(GO) run ./internal/proof/modelcheck/cmd/models -mutants
 
 # The test binary runs by itself, so that its sum is the last line.
 .PHONY: dst
 dst: dst-binary ## Play the fault schedules of a test run, with their counts
-	cd internal/dst && ../../.tmp/dst.test -test.run '^TestSchedules$$' -test.timeout $(TIMEOUT)
+	cd internal/proof/dst && ../../../.tmp/dst.test -test.run '^TestSchedules$$' -test.timeout $(TIMEOUT)
 
 .PHONY: dst-deep
 dst-deep: dst-binary ## The same with every pair of faults in every combination, and more: over two million schedules
-	cd internal/dst && ../../.tmp/dst.test -test.run '^TestSchedules$$' -test.timeout 8h -deep
+	cd internal/proof/dst && ../../../.tmp/dst.test -test.run '^TestSchedules$$' -test.timeout 8h -deep
 
 .PHONY: dst-binary
 dst-binary: ## Compile the fault schedules
-	$(GO) test -c -o .tmp/dst.test ./internal/dst
+	$(GO) test -c -o .tmp/dst.test ./internal/proof/dst
 
 .PHONY: crash
 crash: ## Cut the power, kill processes and damage files under the stores and artifacts, far more than the tests do
-	$(GO) build -o .tmp/crash ./internal/crash
+	$(GO) build -o .tmp/crash ./internal/proof/crash
 	.tmp/crash
 
 .PHONY: stream-chaos
 stream-chaos: ## Kill, stall and cut three nats-servers and three nova nodes under load, and judge the log; SEED=n, TIME=2m
-	$(GO) build -o .tmp/streamchaos ./internal/streamchaos/cmd/streamchaos
+	$(GO) build -o .tmp/streamchaos ./internal/proof/streamchaos/cmd/streamchaos
 	.tmp/streamchaos -seed $(or $(SEED),1) -time $(or $(TIME),2m)
 
 .PHONY: bench
 bench: ## Measure what the README and the decisions quote; the last lines are the ratios
-	$(GO) run ./internal/bench
+	$(GO) run ./internal/tools/bench
 
 .PHONY: repair-bench
 repair-bench: ## Measure repairs of 1M and 5M keys beside a full hydrate (needs 6 GB of disk)
-	$(GO) run ./internal/bench -only repair -rounds 3
+	$(GO) run ./internal/tools/bench -only repair -rounds 3
 
 .PHONY: artifact-bench
 artifact-bench: ## Take a fold of 5 GiB through export, publish and import in bounded memory (needs 20 GB of disk)
-	$(GO) run ./internal/bench -only bigartifact
+	$(GO) run ./internal/tools/bench -only bigartifact
 
 .PHONY: stream-bench
 stream-bench: ## Measure streams beside bare JetStream on one nats-server; the last lines are the ratios
-	$(GO) run ./internal/bench/streams
+	$(GO) run ./internal/tools/bench/streams
 
 .PHONY: cover
 cover: ## Run every test and print each function's coverage

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
-	"syscall"
 	"time"
 
 	"github.com/typedfold/fold/internal/machine"
@@ -132,9 +131,6 @@ func (l *loop) flushCommitted(c machine.Committed) {
 
 // transient reports whether a flush that failed with err is retried without limit.
 func (l *loop) transient(err error) bool {
-	if errors.Is(err, store.ErrDiskFull) || errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
-		return true
-	}
 	permanent := errors.Is(err, store.ErrCorrupt) || errors.Is(err, store.ErrFormat) || errors.Is(err, store.ErrReadOnly)
 	return l.cfg.keepRetrying && !permanent
 }

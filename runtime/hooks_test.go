@@ -247,7 +247,7 @@ func TestStoreThatNeverWorksStopsTheFold(t *testing.T) {
 		tb := start(t, log, s, startOptions{})
 		tb.hydrated(t)
 		s.mu.Lock()
-		s.apply = func(int, *store.Batch, kv.Cursor) error { return errDevice }
+		s.apply = func(int, *store.Batch, kv.Cursor) error { return store.ErrDiskFull }
 		s.mu.Unlock()
 		began := time.Now()
 		setRoute(t, log, route("t", "a", "1"))
@@ -256,7 +256,7 @@ func TestStoreThatNeverWorksStopsTheFold(t *testing.T) {
 			t.Errorf("16 failures took %v of backoff", took)
 		}
 		var fs *fold.FailStopError
-		if err := tb.f.Err(); !errors.As(err, &fs) || !errors.Is(err, errDevice) || fs.Cursor != kv.CursorAt(1) || fs.Hint() == "" {
+		if err := tb.f.Err(); !errors.As(err, &fs) || !errors.Is(err, store.ErrDiskFull) || fs.Cursor != kv.CursorAt(1) || fs.Hint() == "" {
 			t.Errorf("stopped with %v", err)
 		}
 		wantRoute(t, tb, "t", "kept", "0")

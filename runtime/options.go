@@ -21,8 +21,8 @@ const (
 
 	DefaultShutdownTimeout = 10 * time.Second
 	DefaultStuckAfter      = 10 * time.Second
-	// MaxFailures is how many times in a row one batch's hooks or store apply may fail before a fold stops. Failures
-	// on a full disk do not count, nor do those that Options.KeepRetrying covers.
+	// MaxFailures is how many times in a row one batch's hooks or store apply may fail before a fold stops, unless
+	// Options.KeepRetrying is set.
 	MaxFailures = 16
 )
 
@@ -111,7 +111,7 @@ type Options struct {
 	// Events are called at what happens, for metrics and traces.
 	Events Events
 	// KeepRetrying retries a batch whose hooks or commit fail for as long as they do, instead of stopping the fold after
-	// MaxFailures. A full disk is retried that way without it. ON_REJECT_HALT and a store that is corrupt, poisoned,
+	// MaxFailures, so that it outlasts a full disk. ON_REJECT_HALT and a store that is corrupt, poisoned,
 	// read-only or closed still stop the fold.
 	KeepRetrying bool
 	// StuckAfter is how long a hook, validator, callback or commit may run before a warning is logged and Status reports

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -50,8 +49,8 @@ func TestFailuresThatPass(t *testing.T) {
 		err               error
 		hook, keep, stops bool
 	}{
-		"full disk":       {err: store.ErrDiskFull},
-		"ENOSPC":          {err: syscall.ENOSPC},
+		"full disk":       {err: store.ErrDiskFull, keep: true},
+		"disk by default": {err: store.ErrDiskFull, stops: true},
 		"store":           {err: errDevice, keep: true},
 		"hook":            {err: errHook, hook: true, keep: true},
 		"hook by default": {err: errHook, hook: true, stops: true},

@@ -75,7 +75,7 @@ func (c WatchConfig) Validate() error {
 // leaves an update out (the cursor covers it all the same); it runs beside apply, on other goroutines, one call at a time.
 // apply gets each batch in revision order, in a slice that is its own until it returns; an error or a panic has the same
 // batch come again after a while, and after 16 in a row the watch stops with a *FailStopError.
-// KeepRetrying and a full disk lift that limit. A panic of parse stops the watch at once.
+// KeepRetrying lifts that limit. A panic of parse stops the watch at once.
 // After a crash a batch may come again.
 //
 // A lost watch is opened again from where it was. An expired, replaced or rewound log is repaired where WatchConfig.Reader

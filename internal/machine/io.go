@@ -285,10 +285,10 @@ func (e *FailStopError) Unwrap() error { return e.Err }
 // Hint says what a person can do.
 func (e *FailStopError) Hint() string {
 	if e.What == FailedStore {
-		return "reads still serve the fold as of the cursor; check the store's disk, then restart; with the option KeepRetrying a fold waits for the store"
+		return "reads still serve the fold as of the cursor; check the store's disk, then restart; with Options.KeepRetrying a fold waits for the store"
 	}
 	return "reads still serve the fold as of the cursor; the hook refuses the next batch, fix it, then restart; " +
-		"a table's hook can skip a row with fold.Reject, and with the option KeepRetrying a fold waits for the hook"
+		"a table's hook can skip a row with fold.Reject, and with Options.KeepRetrying a fold waits for the hook"
 }
 
 // ShutdownError ends a loop whose last flush did not finish before the deadline.

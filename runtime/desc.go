@@ -67,7 +67,15 @@ func NewDesc[K Key, V proto.Message](cfg DescConfig[K, V]) *Desc[K, V] {
 	// A table in its message's own package is described before that package's init has made the message type.
 	d.message = sync.OnceValue(func() protoreflect.MessageType { var zero V; return zero.ProtoReflect().Type() })
 	d.compile = sync.OnceValues(func() (*compiled, error) { return compileTable(d.message().Descriptor()) })
+	upgradeOptions[V]()
 	return d
+}
+
+// upgradeOptions keeps proto.GetExtension working on code that was generated with an older options.proto.
+func upgradeOptions[V proto.Message]() {
+	defer func() { _ = recover() }() // in the message's own package V has no descriptor yet; tables work without the upgrade
+	var zero V
+	schema.UpgradeOptions(zero.ProtoReflect().Descriptor())
 }
 
 func compileTable(md protoreflect.MessageDescriptor) (*compiled, error) {
@@ -132,7 +140,7 @@ func (d *Desc[K, V]) decodeInto(c *compiled, value []byte, contentType string, k
 func (d *Desc[K, V]) parse(c *compiled, u *kv.Update) (k K, v V, rej *Rejection) {
 	k, err := d.cfg.ParseKey(u.Key)
 	if err != nil {
-		return k, v, c.reject(u, KeySegment, err)
+		return k, v, c.rejectKey(u, err)
 	}
 	if rej := c.tooLarge(u); rej != nil {
 		return k, v, rej
@@ -156,6 +164,9 @@ func (d *Desc[K, V]) parse(c *compiled, u *kv.Update) (k K, v V, rej *Rejection)
 // check is parse without decoding: nil says that parse would accept. Anything that it can't accept on sight goes to
 // parse, whose word is final. scratch is used and handed back.
 func (d *Desc[K, V]) check(c *compiled, u *kv.Update, s *checkScratch) *Rejection {
+	if rej := c.rejectPlain(u); rej != nil {
+		return rej
+	}
 	if d.passes(c, u, s) {
 		return nil
 	}
@@ -270,8 +281,11 @@ func (c *compiled) mismatch(u *kv.Update, of Keyer) *Rejection {
 		if i < len(want) && string(tok) == want[i] {
 			continue
 		}
-		if p := c.table.Pattern[min(i, len(c.table.Pattern)-1)]; p.Var >= 0 {
-			rej.Field = c.table.Vars[p.Var].Name
+		if v := c.varAt(i); v != nil {
+			rej.Field = v.Name
+			if i < len(want) && v.Enc == keyenc.EncESC && string(keyenc.AppendESC(nil, want[i])) == string(tok) { // the key was not escaped
+				rej.Err = fmt.Errorf("%w; %s%s", rej.Err, readAs(want[i]), otherEncoding(v, want[i]))
+			}
 		}
 		break
 	}
@@ -297,7 +311,9 @@ func (d *Desc[K, V]) event(c *compiled, u *kv.Update) (Event[K, V], *Rejection) 
 	ev := Event[K, V]{Op: u.Op, Reason: u.Reason, Time: u.Time()}
 	var rej *Rejection
 	if u.Op == kv.OpPut {
-		ev.Key, ev.New, rej = d.parse(c, u)
+		if rej = c.rejectPlain(u); rej == nil {
+			ev.Key, ev.New, rej = d.parse(c, u)
+		}
 	} else {
 		var err error
 		if ev.Key, err = d.cfg.ParseKey(u.Key); err != nil {

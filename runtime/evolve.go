@@ -7,12 +7,17 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
 
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
 )
+
+// metaFields, followed by the full name of a table's message, is the name of its schema.Table.FieldRecord.
+const metaFields = "fields."
 
 // evolution makes what a store says of its tables' schemas, and the judgement of its rows, that of the tables of this
 // run, before anything is folded.
@@ -26,11 +31,13 @@ type evolution struct {
 
 // tablePlan is what is to be done about one table.
 type tablePlan struct {
-	table   anyTable
-	stored  string // its record in the store; "" for none
-	now     string
-	verdict schema.Verdict
-	rows    uint64 // stored values under its keys, counted where they are to be judged again
+	table  anyTable
+	stored string // its record in the store; "" for none
+	now    string
+	// storedFields and fields are the field records; the former is "" if an older version wrote the store.
+	storedFields, fields string
+	verdict              schema.Verdict
+	rows                 uint64 // stored values under its keys, counted where they are to be judged again
 }
 
 func (p *tablePlan) base() *tableBase { return p.table.base() }
@@ -42,26 +49,74 @@ func (p *tablePlan) record(text string) store.Op {
 	return store.Op{Key: store.MetaKey(store.MetaSchema + p.message()), Value: []byte(text)}
 }
 
-// plan judges every table's schema by the records in the store. A schema that does not fit is refused before anything is
-// changed.
-func (e *evolution) plan(ctx context.Context) ([]*tablePlan, error) {
-	var plans []*tablePlan
-	refused, err := renamed(e.store, e.tables)
+// fieldRecord returns the op that stores the table's fields.
+func (p *tablePlan) fieldRecord() store.Op {
+	return store.Op{Key: store.MetaKey(metaFields + p.message()), Value: []byte(p.fields)}
+}
+
+// planTable compares a table with the records that g has for a message.
+func planTable(ctx context.Context, g store.Getter, t anyTable, message string) (*tablePlan, error) {
+	stored, err := store.Meta(g, store.MetaSchema+message)
 	if err != nil {
 		return nil, err
 	}
-	for _, t := range e.tables {
-		p := &tablePlan{table: t, now: t.base().c.table.Record()}
-		stored, err := store.Meta(e.store, store.MetaSchema+p.message())
-		if err != nil {
-			return nil, err
+	fields, err := store.Meta(g, metaFields+message)
+	if err != nil {
+		return nil, err
+	}
+	table := t.base().c.table
+	p := &tablePlan{table: t, stored: string(stored), now: table.Record(), storedFields: string(fields), fields: table.FieldRecord()}
+	p.verdict = schema.ClassifyStored(p.stored+p.storedFields, p.now+p.fields, func(name string) (used bool) {
+		if err == nil {
+			used, err = storesText(ctx, g, table, []byte(`"`+name+`"`))
 		}
-		p.stored = string(stored)
-		p.verdict = schema.Classify(p.stored, p.now)
+		return used
+	})
+	return p, err
+}
+
+// storesText reports whether text occurs in a stored value of the table: a newest one, or a last accepted one.
+func storesText(ctx context.Context, g store.Getter, t *schema.Table, text []byte) (found bool, err error) {
+	err = eachStored(ctx, g, t, nil, func(_ []byte, _ string, at store.Iterator) (bool, error) {
+		value, err := at.Value()
+		found = bytes.Contains(value, text)
+		return !found, err
+	})
+	if err != nil || found {
+		return found, err
+	}
+	err = eachKey(g, store.AppendKey(nil, store.SpaceAccepted, t.Prefix()), func(_, value []byte) { found = found || bytes.Contains(value, text) })
+	return found, err
+}
+
+func (p *tablePlan) refusal() *SchemaError {
+	return &SchemaError{Table: p.message(), Stored: p.stored, Now: p.now, Diff: p.verdict.String(), Verdict: p.verdict}
+}
+
+// planTables compares the tables with the records of a store or an artifact, and returns a refusal for each that does not fit.
+func planTables(ctx context.Context, g store.Getter, tables []anyTable) (plans []*tablePlan, refused []error, err error) {
+	if refused, err = renamed(ctx, g, tables); err != nil {
+		return nil, nil, err
+	}
+	for _, t := range tables {
+		p, err := planTable(ctx, g, t, string(t.base().c.table.Message))
+		if err != nil {
+			return nil, nil, err
+		}
 		if p.verdict.Class == schema.Breaking {
-			refused = append(refused, schemaError(p.message(), p.stored, p.now, p.verdict))
+			refused = append(refused, p.refusal())
 		}
 		plans = append(plans, p)
+	}
+	return plans, refused, nil
+}
+
+// plan judges every table's schema by the records in the store. A schema that does not fit is refused before anything is
+// changed.
+func (e *evolution) plan(ctx context.Context) ([]*tablePlan, error) {
+	plans, refused, err := planTables(ctx, e.store, e.tables)
+	if err != nil {
+		return nil, err
 	}
 	if len(refused) > 0 {
 		return nil, errors.Join(refused...)
@@ -80,30 +135,28 @@ func (e *evolution) plan(ctx context.Context) ([]*tablePlan, error) {
 
 // renamed finds the tables whose keys were those of another message: the store has its record, and it is not among the
 // tables, which could not both be registered.
-func renamed(g store.Getter, tables []anyTable) (refused []error, err error) {
-	have := map[string]bool{}
-	for _, t := range tables {
-		have[string(t.base().c.table.Message)] = true
-	}
+func renamed(ctx context.Context, g store.Getter, tables []anyTable) (refused []error, err error) {
+	records := map[string]string{}
 	prefix := store.MetaKey(store.MetaSchema)
-	err = eachKey(g, prefix, func(key, value []byte) {
-		if have[string(bytes.TrimPrefix(key, prefix))] {
-			return
-		}
-		stored := string(value)
+	if err := eachKey(g, prefix, func(key, value []byte) { records[string(key[len(prefix):])] = string(value) }); err != nil {
+		return nil, err
+	}
+	for _, t := range tables {
+		delete(records, string(t.base().c.table.Message))
+	}
+	for _, message := range slices.Sorted(maps.Keys(records)) {
 		for _, t := range tables {
-			table := t.base().c.table
-			if _, overlap := schema.OverlapRecord(stored, table); overlap {
-				now := table.Record()
-				refused = append(refused, schemaError(string(table.Message), stored, now, schema.Classify(stored, now)))
+			if _, overlap := schema.OverlapRecord(records[message], t.base().c.table); !overlap {
+				continue
 			}
+			p, err := planTable(ctx, g, t, message)
+			if err != nil {
+				return nil, err
+			}
+			refused = append(refused, p.refusal())
 		}
-	})
-	return refused, err
-}
-
-func schemaError(message, stored, now string, v schema.Verdict) *SchemaError {
-	return &SchemaError{Table: message, Stored: stored, Now: now, Diff: v.String(), Verdict: v}
+	}
+	return refused, nil
 }
 
 // ops are the changes that need no look at rows: the records of tables that fit as they are, and a mark on those of
@@ -112,11 +165,11 @@ func (e *evolution) ops(plans []*tablePlan) (ops []store.Op, err error) {
 	have := map[string]bool{}
 	for _, p := range plans {
 		have[p.message()] = true
-		if p.stored == p.now || p.rows > 0 {
+		if p.stored == p.now && p.storedFields == p.fields || p.rows > 0 {
 			continue
 		}
-		ops = append(ops, p.record(p.now))
-		if p.stored != "" {
+		ops = append(ops, p.record(p.now), p.fieldRecord())
+		if p.stored != "" && p.stored != p.now {
 			e.log.Info("fold: schema changed", "table", p.base().c.name, "class", p.verdict.Class.String())
 		}
 	}
@@ -150,22 +203,12 @@ func (e *evolution) refold(ctx context.Context, plans []*tablePlan) error {
 // fits judges the schemas under which an artifact was folded by those of the tables. What a restore takes over of it is
 // judged by the tables then, row by row.
 func (k *tableSink) fits(artifact store.Snapshot) (fit repair.Fit, err error) {
-	refused, err := renamed(artifact, k.tables)
+	plans, refused, err := planTables(context.Background(), artifact, k.tables)
 	if err != nil {
 		return fit, err
 	}
-	for _, t := range k.tables {
-		table := t.base().c.table
-		stored, err := store.Meta(artifact, store.MetaSchema+string(table.Message))
-		if err != nil {
-			return fit, err
-		}
-		now := table.Record()
-		v := schema.Classify(string(stored), now)
-		if v.Class == schema.Breaking {
-			refused = append(refused, schemaError(string(table.Message), string(stored), now, v))
-		}
-		if v.AgedOut && artifact.Cursor().SeenEvicting {
+	for _, p := range plans {
+		if p.verdict.AgedOut && artifact.Cursor().SeenEvicting {
 			fit.Owes |= kv.OwesListing
 		}
 	}

@@ -87,6 +87,12 @@ func (r *refold) row(key string, rec *store.Record) error {
 	rej := r.judge(&u)
 	rejKey := store.AppendKey(nil, store.SpaceRejected, key)
 	accKey := store.AppendKey(nil, store.SpaceAccepted, key)
+	if rej == nil && rec.Rejected { // no hook runs here, so a hook's rejection stays
+		var err error
+		if rej, err = r.hookRejection(rejKey); err != nil {
+			return err
+		}
+	}
 	switch {
 	case rej == nil && !rec.Rejected:
 		return nil
@@ -121,6 +127,20 @@ func (r *refold) row(key string, rec *store.Record) error {
 		r.op(store.Op{Key: rejKey, Value: value})
 	}
 	return r.accepted(key, accKey)
+}
+
+// hookRejection returns the rejection stored at key if a hook made it, and otherwise nil.
+func (r *refold) hookRejection(key []byte) (*Rejection, error) {
+	ok, err := r.store.Get(key, &r.value)
+	if err != nil || !ok {
+		return nil, err
+	}
+	defer r.value.Release()
+	rej, err := parseRejection(r.value.Bytes)
+	if err != nil || rej.Code != Hook {
+		return nil, err
+	}
+	return rej, nil
 }
 
 // accepted takes away the last accepted record of a rejected key when the schema does not serve it.
@@ -218,6 +238,7 @@ func (r *refold) begin(only bool) error {
 // would have dropped such rows but did not, the fold can't be sure of what it holds, and says so.
 func (r *refold) end() error {
 	r.op(r.plan.record(r.plan.now))
+	r.op(r.plan.fieldRecord())
 	cursor := r.store.Cursor()
 	if !r.plan.verdict.AgedOut || !cursor.SeenEvicting {
 		return nil

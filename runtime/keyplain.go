@@ -1,10 +1,14 @@
 package fold
 
 import (
+	"errors"
+	"fmt"
 	"regexp"
+	"strconv"
 	"strings"
 
 	"github.com/typedfold/fold/runtime/keyenc"
+	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/schema"
 )
 
@@ -12,7 +16,7 @@ import (
 // and node_1, are valid tokens of other strings. Under BIND_MATCH the value exposes that. Where only the key holds the
 // variable, a Content-Type header marks the key as one that a Writer encoded.
 var (
-	snakeCase = regexp.MustCompile(`^[0-9A-Za-y]+(_(a[0-9A-Za-y]*|[0-3][0-9]*))+$`)
+	snakeCase = regexp.MustCompile(`^[0-9A-Za-y]+(_(a[0-9A-Za-y]*|[0-3]([a-f]*[0-9][0-9a-f]*)?))+$`)
 	subscript = regexp.MustCompile(`_0[0-9]+_2$`) // items[7]
 )
 
@@ -37,9 +41,9 @@ func (c *compiled) plainToken(key string) (v *schema.Var, token string) {
 	return v, token
 }
 
-// isUnconfirmed reports whether v is an ESC variable that values don't repeat.
+// isUnconfirmed reports whether v is ESC by default only, and values don't repeat it.
 func (c *compiled) isUnconfirmed(v *schema.Var) bool {
-	return v.Enc == keyenc.EncESC && (v.KeyOnly() || c.fills())
+	return v.Enc == keyenc.EncESC && !v.ExplicitEnc && (v.KeyOnly() || c.fills())
 }
 
 // varAt returns the variable of a key's token i, or nil for a literal.
@@ -56,4 +60,85 @@ func (c *compiled) contentTypeFor(key string) string {
 		return contentTypeOf(c.table.Codec)
 	}
 	return c.codecs.contentType
+}
+
+// rejectPlain returns a rejection if the key of a put was probably not encoded, and would be read as another one.
+func (c *compiled) rejectPlain(u *kv.Update) *Rejection {
+	v, token := c.plainToken(u.Key)
+	if v == nil || !c.table.Matches(u.Key) || c.codecs.reads(c.codecs.named(u.ContentType)) {
+		return nil
+	}
+	rej := c.reject(u, KeyNotCanonical, fmt.Errorf("%s (if that is meant, declare %s)%s%s",
+		readAs(token), partWith(v, keyenc.EncESC), properToken(v, token), otherEncoding(v, token)))
+	rej.Field = v.Name
+	return rej
+}
+
+// rejectKey returns the rejection for a key that can't be parsed. The fixes are part of its text, which is all that is stored.
+func (c *compiled) rejectKey(u *kv.Update, err error) *Rejection {
+	rej := c.reject(u, KeySegment, err)
+	var bad *keyenc.TokenError
+	for i := range c.table.Vars {
+		if v := &c.table.Vars[i]; v.Name == rej.Field && errors.As(rej.Err, &bad) {
+			rej.Err = fmt.Errorf("%w%s%s", rej.Err, properToken(v, bad.Token), otherEncoding(v, bad.Token))
+		}
+	}
+	return rej
+}
+
+// readAs describes a valid ESC token.
+func readAs(token string) string {
+	value, _ := keyenc.ParseESC(token)
+	return fmt.Sprintf("ESC reads token %q as %q", token, value)
+}
+
+// properToken returns a clause that says how v's encoding writes the value that text spells, or "".
+func properToken(v *schema.Var, text string) string {
+	var candidates []string
+	n, err := strconv.ParseInt(text, 10, 64)
+	switch {
+	case v.Tail:
+		candidates = []string{string(keyenc.AppendTail(nil, text))}
+	case v.Enc == keyenc.EncESC:
+		candidates = []string{string(keyenc.AppendESC(nil, text))}
+	case v.Enc == keyenc.EncInt && err == nil:
+		signed := string(keyenc.AppendInt(nil, n))
+		candidates = []string{signed, strings.TrimPrefix(signed, "p")}
+	case v.Enc == keyenc.EncDecimal && err == nil:
+		candidates = []string{strconv.FormatInt(n, 10)}
+	case v.Enc == keyenc.EncBool:
+		candidates = []string{map[string]string{"false": "0", "true": "1"}[strings.ToLower(text)]}
+	default:
+		candidates = []string{strings.ToUpper(text), strings.ToLower(text)}
+	}
+	for _, token := range candidates {
+		if keyenc.InImage(v.Enc, v.Kind, token) {
+			return fmt.Sprintf("; the value %q has the token %q", text, token)
+		}
+	}
+	return ""
+}
+
+// otherEncoding returns a clause that names an encoding for v that takes the token as it is, or "".
+func otherEncoding(v *schema.Var, token string) string {
+	for _, enc := range []keyenc.Encoding{keyenc.EncVerbatim, keyenc.EncDecimal, keyenc.EncEnumName} {
+		takes := keyenc.InImage(enc, v.Kind, token)
+		if enc == keyenc.EncEnumName && v.Kind == keyenc.KindEnum {
+			_, err := keyenc.ParseEnumName(v.Field().Enum(), token)
+			takes = err == nil
+		}
+		if takes && enc != v.Enc && !v.Tail {
+			return "; if all keys are plain, declare " + partWith(v, enc) + " and use an empty store"
+		}
+	}
+	return ""
+}
+
+// partWith returns the option that gives v an encoding.
+func partWith(v *schema.Var, enc keyenc.Encoding) string {
+	typ := ""
+	if v.KeyOnly() {
+		typ = " type: KEY_TYPE_" + strings.ToUpper(v.Kind.String())
+	}
+	return fmt.Sprintf("part: {name: %q%s enc: ENCODING_%v}", v.Name, typ, enc)
 }

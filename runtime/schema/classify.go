@@ -38,6 +38,8 @@ type LineChange struct {
 	Reason       string
 	// Unknown: this version knows nothing of such a line, so one that does has written it.
 	Unknown bool
+
+	fix string // how to avoid a Breaking change, if there is a particular way
 }
 
 // String is the old and the new line, and what the change means, each on a line of its own.
@@ -57,7 +59,7 @@ func (l LineChange) String() string {
 type Verdict struct {
 	// Class is the worst of the changes'; Safe without any.
 	Class Class
-	// Changes are in the old record's order, and then the new one's.
+	// Changes are in the old record's order, and then the new one's. Fields come last, and only those that matter.
 	Changes []LineChange
 	// AgedOut: the rows may include some that retention removed from the bucket and that the new schema would not keep.
 	// The store does not tell which.
@@ -73,24 +75,45 @@ func (v Verdict) String() string {
 	return b.String()
 }
 
-// Hint is what a person can do about a verdict of Breaking; "" for any other.
+// Hint returns advice for a verdict of Breaking, and "" for any other.
 func (v Verdict) Hint() string {
-	switch {
-	case v.Class != Breaking:
-		return ""
-	case slices.ContainsFunc(v.Changes, func(c LineChange) bool { return c.Unknown }):
-		return "open the store with the version of fold that wrote it, or a newer one"
-	case !slices.ContainsFunc(v.Changes, func(c LineChange) bool { return c.Class == Breaking && !strings.HasPrefix(c.Name, lineIndex) }):
-		return "give the index a name that is not in retired_index"
+	const emptyStore = "an empty store directory, which folds what the bucket still holds"
+	var fixes []string
+	var keys, moved bool
+	for _, c := range v.Changes {
+		switch {
+		case c.Class != Breaking:
+		case c.Unknown:
+			return "open the store with the version of fold that wrote it, or a newer one"
+		case c.fix != "":
+			fixes = append(fixes, c.fix)
+		case c.Name == lineMessage || c.Name == "bucket":
+			moved = true
+		default:
+			keys = true
+		}
 	}
-	return "take the change back; or declare the new schema as a message of its own, with keys of its own, beside the old one; " +
-		"or start an empty store directory, which folds what the bucket still holds"
+	switch {
+	case keys:
+		return "revert the change, or declare the new schema as a second message with its own keys and copy the rows to it; " +
+			"do not switch to an empty store before the bucket's keys are rewritten for the new schema: rows under the old keys may be missing or misread"
+	case moved && fixes == nil:
+		return "revert the change; or, if the bucket's keys and values fit the new schema, start with " + emptyStore
+	case moved:
+		fixes = append(fixes, "then start with "+emptyStore)
+	}
+	return strings.Join(slices.Compact(fixes), "; ")
 }
 
-// Classify decides what a store with rows of the old record has to do before it serves the new one. Either record may
-// be "": an old one is of a table that the store has not known, a new one of a table that is gone. It is pure, and the
-// only place that decides this: a fold that opens its store, a restore and the buf plugin all ask it.
-func Classify(oldRecord, newRecord string) Verdict {
+// Classify decides what a store with rows of the old record has to do before it serves the new one. A record is a table's
+// Record, optionally followed by its FieldRecord; fields are compared if both have them. Either record may be "": an old
+// one for a table that is new to the store, a new one for a table that is gone. Opening a store, restoring an artifact and
+// the buf plugin all use this one decision.
+func Classify(oldRecord, newRecord string) Verdict { return ClassifyStored(oldRecord, newRecord, nil) }
+
+// ClassifyStored is Classify for a caller that has the stored values. uses reports whether any of them may contain a JSON
+// name: one that none contains can be changed freely.
+func ClassifyStored(oldRecord, newRecord string, uses func(jsonName string) bool) Verdict {
 	before, after := parseLines(oldRecord), parseLines(newRecord)
 	if before.bare() && newRecord != "" {
 		return Verdict{Class: Refold, AgedOut: after.drops(), Changes: []LineChange{{
@@ -99,6 +122,11 @@ func Classify(oldRecord, newRecord string) Verdict {
 		}}}
 	}
 	var v Verdict
+	fields := classifyFields(before, after, uses)
+	if names := renamedVars(before, after); len(names) > 0 {
+		v.Changes = append(v.Changes, classifyRename(before, after, names))
+		before = before.renamed(after.values[lineKey], names)
+	}
 	for _, name := range append(slices.Clone(before.names), after.names...) {
 		if slices.ContainsFunc(v.Changes, func(c LineChange) bool { return c.Name == name }) {
 			continue
@@ -106,11 +134,14 @@ func Classify(oldRecord, newRecord string) Verdict {
 		l := LineChange{Change: Change{Name: name, Old: before.values[name], New: after.values[name]}}
 		l.InOld, l.InNew = before.has(name), after.has(name)
 		twice := before.twice[name] || after.twice[name]
-		if l.Old == l.New && l.InOld == l.InNew && !twice {
+		if l.Old == l.New && l.InOld == l.InNew && !twice || name == lineExplicitESC && len(before.types) == 0 {
 			continue
 		}
-		l.classify(before, twice)
+		l.classify(before, after, twice)
 		v.Changes = append(v.Changes, l)
+	}
+	v.Changes = append(v.Changes, fields...)
+	for _, l := range v.Changes {
 		v.Class = max(v.Class, l.Class)
 	}
 	unjudged := before.has(lineAgain) && before.values[lineAgain] != AgainRefold
@@ -122,6 +153,7 @@ func Classify(oldRecord, newRecord string) Verdict {
 const (
 	lineMessage = "message"
 	lineKey     = "key"
+	lineKeyOnly = "in the key only"
 	lineVar     = "var "
 	lineName    = "name " // "name V of x": the value V of the enum whose names stand in keys as variable x
 	lineIndex   = "index "
@@ -158,7 +190,7 @@ var fixedLines = map[string]struct {
 	lineMessage:       {Breaking, "the values are of another message"},
 	"bucket":          {Breaking, "the rows are of another bucket"},
 	lineKey:           {Breaking, "the keys in the bucket would not be read as they were written"},
-	"in the key only": {Breaking, "the keys in the bucket would be bound to the values in another way"},
+	lineKeyOnly:       {Breaking, "the keys in the bucket would be bound to the values in another way"},
 	"codec":           {Refold, "the stored values are decoded in another way"},
 	"also_read":       {Refold, "other stored values can be decoded"},
 	"bind":            {Refold, "the key fields of the stored values are judged in another way"},
@@ -169,7 +201,7 @@ var fixedLines = map[string]struct {
 	lineAgain:         {Refold, "some rows in the store have not been judged by this schema"},
 }
 
-func (l *LineChange) classify(before recordLines, twice bool) {
+func (l *LineChange) classify(before, after recordLines, twice bool) {
 	fixed, isFixed := fixedLines[l.Name]
 	switch {
 	case twice:
@@ -177,7 +209,9 @@ func (l *LineChange) classify(before recordLines, twice bool) {
 	case isFixed:
 		l.Class, l.Reason = fixed.class, fixed.reason
 	case strings.HasPrefix(l.Name, lineVar):
-		l.Class, l.Reason = Breaking, "the variable's tokens in the bucket's keys would not be read as they were written"
+		l.classifyVar(before, after)
+	case l.Name == lineExplicitESC:
+		l.Class, l.Reason = Refold, "keys that look like plain names are accepted only under an explicit ESC"
 	case strings.HasPrefix(l.Name, lineName):
 		l.classifyName()
 	case strings.HasPrefix(l.Name, lineIndex):
@@ -206,6 +240,7 @@ func (l *LineChange) classifyIndex(before recordLines) {
 	switch {
 	case l.InNew && slices.Contains(strings.Fields(before.values[lineRetired]), name):
 		l.Class, l.Reason = Breaking, "the name is retired, and must not be used again"
+		l.fix = "give the index a name that is not in retired_index"
 	case l.InOld && l.InNew && was == is:
 		l.Class, l.Reason = Safe, "a unique index has the entries of any other"
 	case !l.InOld:
@@ -236,11 +271,15 @@ type recordLines struct {
 	names  []string
 	values map[string]string
 	twice  map[string]bool
+	types  map[string]members // of the field record, by full name; empty without one
 }
 
 func parseLines(record string) recordLines {
-	r := recordLines{values: map[string]string{}, twice: map[string]bool{}}
+	r := recordLines{values: map[string]string{}, twice: map[string]bool{}, types: map[string]members{}}
 	for line := range strings.Lines(record) {
+		if r.parseMember(line) {
+			continue
+		}
 		name, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), ": ")
 		if r.has(name) {
 			r.twice[name] = true

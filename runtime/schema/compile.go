@@ -14,7 +14,7 @@ import (
 // Compile reads the (fold.v1.table) option of a message. It reports all problems at once, in a stable order; the
 // table is nil if there is one.
 func Compile(md protoreflect.MessageDescriptor) (*Table, []Problem) {
-	c := &compiler{md: md, table: &Table{Message: md.FullName()}}
+	c := &compiler{md: md, table: &Table{Message: md.FullName(), descriptor: md}}
 	c.run()
 	if len(c.problems) > 0 {
 		return nil, c.problems
@@ -23,7 +23,7 @@ func Compile(md protoreflect.MessageDescriptor) (*Table, []Problem) {
 }
 
 const (
-	numberHint = "is extension number 50737 used by another option? If so, that one needs another number"
+	numberHint = "copy fold/v1/options.proto again from the module github.com/typedfold/fold, and regenerate"
 	newerHint  = "options.proto is newer than this protoc-gen-fold; upgrade the plugin and the module github.com/typedfold/fold"
 )
 
@@ -86,19 +86,21 @@ func (c *compiler) inKey(offset int, hint, format string, args ...any) {
 }
 
 func (c *compiler) run() {
-	option, ok, err := tableOption(c.md)
+	option := new(foldv1.Table)
+	number, err := readOption(c.md, option, true)
 	if err != nil {
-		c.add(nil, numberHint, "the table option of %s cannot be read: it is no fold.v1.Table", c.md.Name())
+		c.add(nil, numberHint, "the table option of %s cannot be read: %v", c.md.Name(), err)
 		return
 	}
-	if !ok {
-		c.add(nil, `add option (fold.v1.table) = {key: "..."};`, "message %s has no (fold.v1.table) option", c.md.Name())
+	if number == 0 {
+		// Options that once failed to decode as another linked extension look empty afterwards.
+		hint := fmt.Sprintf("add option (fold.v1.table) = {key: %q}; if it is there, %s", c.sampleKey(), numberHint)
+		c.add(nil, hint, "message %s has no (fold.v1.table) option", c.md.Name())
 		return
 	}
-	c.option = option
-	c.file, _, err = fileOption(c.md.ParentFile())
-	if err != nil {
-		c.addAt(c.md.ParentFile(), nil, numberHint, "the (fold.v1.file) option cannot be read: it is no fold.v1.File")
+	c.option, c.file = option, new(foldv1.File)
+	if _, err := readOption(c.md.ParentFile(), c.file, true); err != nil {
+		c.addAt(c.md.ParentFile(), nil, numberHint, "the (fold.v1.file) option cannot be read: %v", err)
 	}
 	if path := unknownField(option.ProtoReflect()); path != nil {
 		c.add(path, newerHint, "the table option of %s has unknown field %d", c.md.Name(), path[len(path)-1])
@@ -175,7 +177,7 @@ func (c *compiler) bucket() {
 	}
 	c.table.Bucket = bucket
 	if bucket == "" {
-		c.add(nil, `write option (fold.v1.file) = {bucket: "..."}; in the file, or bucket: "..." in the table`,
+		c.add(nil, `write option (fold.v1.file) = {bucket: "my-bucket"}; in the file, or bucket: "my-bucket" in the table`,
 			"table %s has no bucket, and its file sets none", c.md.Name())
 		return
 	}
@@ -216,12 +218,15 @@ func (c *compiler) settings() {
 func (c *compiler) key() {
 	parts := c.parts()
 	if c.option.GetKey() == "" {
-		c.add(nil, fmt.Sprintf("add key: %q", strings.ToLower(string(c.md.Name()))+".{...}"), "the table option of %s has no key", c.md.Name())
+		c.add(nil, fmt.Sprintf("add key: %q", c.sampleKey()), "the table option of %s has no key", c.md.Name())
 		return
 	}
 	segs, flaws := parsePattern(c.option.GetKey())
 	slices.SortStableFunc(flaws, func(a, b flaw) int { return cmp.Compare(a.offset, b.offset) })
 	for _, f := range flaws {
+		if fixed := repairPattern(c.option.GetKey(), c.sampleLiteral()); fixed != "" {
+			f.hint += fmt.Sprintf("; write key: %q", fixed)
+		}
 		c.inKey(f.offset, f.hint, "%s", f.message)
 	}
 	if segs == nil {
@@ -247,6 +252,21 @@ func (c *compiler) key() {
 	}
 }
 
+// sampleLiteral returns a first segment for the patterns that hints suggest.
+func (c *compiler) sampleLiteral() string {
+	return cmp.Or(strings.TrimLeft(strings.ToLower(string(c.md.Name())), "_"), "row")
+}
+
+// sampleKey returns a valid pattern with the first field that can be in a key.
+func (c *compiler) sampleKey() string {
+	for i := range c.md.Fields().Len() {
+		if fd := c.md.Fields().Get(i); kindOf(fd) != 0 && !fd.IsList() && (fd.ContainingOneof() == nil || fd.ContainingOneof().IsSynthetic()) {
+			return fmt.Sprintf("%s.{%s}", c.sampleLiteral(), fd.Name())
+		}
+	}
+	return c.sampleLiteral()
+}
+
 func segmentNames(segs []segment) []string {
 	var names []string
 	for _, s := range segs {
@@ -269,7 +289,7 @@ func (c *compiler) parts() map[string]part {
 	parts := map[string]part{}
 	for i, p := range c.option.GetPart() {
 		if p.GetName() == "" {
-			c.add([]int32{tablePart, int32(i)}, `add name: "...", a variable of the key`, "part %d has no name", i+1)
+			c.add([]int32{tablePart, int32(i)}, "set its name to a variable of the key", "part %d has no name", i+1)
 			continue
 		}
 		if _, twice := parts[p.GetName()]; twice {

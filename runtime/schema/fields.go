@@ -68,7 +68,10 @@ func (c *compiler) resolve(seg segment) []protoreflect.FieldDescriptor {
 	path, missing, f := followPath(c.md, seg.variable)
 	if missing {
 		f.message = fmt.Sprintf("{%s}: %s", seg.variable, f.message)
-		if !strings.Contains(seg.variable, ".") && !strings.HasPrefix(f.hint, meant) {
+		switch {
+		case strings.HasPrefix(f.hint, isOneof):
+			f.hint = isOneof + ", and neither it nor its members can be in a key"
+		case !strings.Contains(seg.variable, ".") && !strings.HasPrefix(f.hint, meant):
 			f.hint = fmt.Sprintf("if it is in the key only, give it a type in a part: {name: %q type: KEY_TYPE_STRING}", seg.variable)
 		}
 	}
@@ -113,6 +116,8 @@ func followPath(md protoreflect.MessageDescriptor, text string) (path []protoref
 	return path, false, nil
 }
 
+const isOneof = "it is a oneof"
+
 // fieldHint says which field of the message, or of a message in it, was probably meant by a name that it does not have;
 // if none is like it, which there are.
 func fieldHint(md protoreflect.MessageDescriptor, name string) string {
@@ -130,7 +135,12 @@ func fieldHint(md protoreflect.MessageDescriptor, name string) string {
 		return inner
 	}
 	if o := md.Oneofs().ByName(protoreflect.Name(name)); o != nil && !o.IsSynthetic() {
-		return fmt.Sprintf("it is a oneof; name a member, such as %q", o.Fields().Get(0).Name())
+		for i := range o.Fields().Len() {
+			if fd := o.Fields().Get(i); kindOf(fd) != 0 {
+				return fmt.Sprintf(isOneof+"; name a member, such as %q", fd.Name())
+			}
+		}
+		return isOneof
 	}
 	if hint := didYouMean(name, names); hint != "" || len(all) == 0 {
 		return hint
@@ -159,7 +169,7 @@ func (c *compiler) kind(seg segment, fd protoreflect.FieldDescriptor) (keyenc.Ki
 		return kind, true
 	case isFloat(fd):
 		c.inKey(seg.offset, "use an integer or a string", "field %q is %s; floating point cannot be in a key (NaN, -0)", fd.Name(), fd.Kind())
-	case fd.Kind() == protoreflect.GroupKind:
+	case isGroup(fd.Message()):
 		c.inKey(seg.offset, keyTypesHint, "field %q is a group and cannot be in a key", fd.Name())
 	default:
 		c.inKey(seg.offset, keyTypesHint, "field %q is message %s and cannot be in a key", fd.Name(), fd.Message().FullName())
@@ -190,7 +200,7 @@ func kindOf(fd protoreflect.FieldDescriptor) keyenc.Kind {
 		return keyenc.KindUint64
 	case protoreflect.EnumKind:
 		return keyenc.KindEnum
-	case protoreflect.MessageKind:
+	case protoreflect.MessageKind, protoreflect.GroupKind: // an edition's DELIMITED messages are of GroupKind
 		switch fd.Message().FullName() {
 		case "google.protobuf.Timestamp":
 			return keyenc.KindTimestamp
@@ -249,6 +259,7 @@ func (c *compiler) encoding(seg segment, p part, v *Var) {
 		return
 	}
 	problems := len(c.problems)
+	v.ExplicitEnc = enc != foldv1.Encoding_ENCODING_UNSPECIFIED
 	if enc = enumOption(c, at, sub, enc, foldv1.Encoding(v.Kind.Default())); len(c.problems) > problems {
 		return
 	}
@@ -278,9 +289,9 @@ func (c *compiler) chosen(p part, v *Var) (at protoreflect.Descriptor, sub []int
 
 // fieldEncoding is what the field's own option asks for.
 func (c *compiler) fieldEncoding(fd protoreflect.FieldDescriptor) (foldv1.Encoding, bool) {
-	option, _, err := fieldOption(fd)
-	if err != nil {
-		c.addOnce(fd, nil, numberHint, "the (fold.v1.field) option of %q cannot be read: it is no fold.v1.Field", fd.Name())
+	option := new(foldv1.Field)
+	if _, err := readOption(fd, option, fd.ParentFile() == c.md.ParentFile()); err != nil {
+		c.addOnce(fd, nil, numberHint, "the (fold.v1.field) option of %q cannot be read: %v", fd.Name(), err)
 		return 0, false
 	}
 	if path := unknownField(option.ProtoReflect()); path != nil {

@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -63,7 +64,7 @@ func (c *compiler) indexName(i int) {
 	name, sub := all[i].GetName(), []int32{tableIndex, int32(i), indexName}
 	switch {
 	case name == "":
-		c.add(sub[:2], `add name: "by_..."`, "index %d has no name", i+1)
+		c.add(sub[:2], fmt.Sprintf("add name: %q", cmp.Or(lowerSnake("by_"+strings.Join(all[i].GetFields(), "_")), "by_field")), "index %d has no name", i+1)
 		return
 	case !isLowerSnake(name):
 		hint := indexNameHint
@@ -113,7 +114,7 @@ func (c *compiler) indexFields(i int, ix *Index) {
 	names := c.option.GetIndex()[i].GetFields()
 	switch {
 	case len(names) == 0:
-		c.add([]int32{tableIndex, int32(i)}, `add fields: "..."`, "%s has no fields", ix.what())
+		c.add([]int32{tableIndex, int32(i)}, "add the fields that rows are looked up by", "%s has no fields", ix.what())
 		return
 	case len(names) > maxIndexFields:
 		c.add([]int32{tableIndex, int32(i), indexFields, maxIndexFields}, "leave out what tells rows apart the least", "%s has %d fields; the limit is %d", ix.what(), len(names), maxIndexFields)
@@ -185,7 +186,7 @@ func (c *compiler) indexField(ix *Index, sub []int32, name string) (f IndexField
 	case isFloat(fd):
 		report(at, "use an integer or a string", "field %q is %s; floating point cannot be indexed (NaN, -0)", fd.Name(), fd.Kind())
 		return f, false
-	case fd.Kind() == protoreflect.GroupKind:
+	case f.Kind == 0 && isGroup(fd.Message()):
 		report(at, insideHint(name, fd), "field %q is a group and cannot be indexed", fd.Name())
 		return f, false
 	case f.Kind == 0:

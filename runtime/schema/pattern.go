@@ -2,6 +2,7 @@ package schema
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 )
 
@@ -95,9 +96,8 @@ func parseSegment(text string, offset, number int) (segment, *flaw) {
 	}
 	closing := strings.IndexByte(text, '}')
 	if brace > 0 || closing != len(text)-1 {
-		whole := strings.Trim(text[:brace]+"."+text[brace:closing+1]+"."+strings.ReplaceAll(text[closing+1:], "{", ".{"), ".")
 		return seg, &flaw{offset, fmt.Sprintf("key pattern: segment %q mixes a variable with something else", text),
-			fmt.Sprintf("a segment is one literal or one variable; write %q", strings.ReplaceAll(whole, "..{", ".{"))}
+			"a segment is one literal or one variable"}
 	}
 	name := text[1:closing]
 	seg.variable, seg.tail = strings.CutSuffix(name, "...")
@@ -129,7 +129,7 @@ func checkSegments(segs []segment) []flaw {
 	switch {
 	case first.variable != "":
 		flaws = append(flaws, flaw{0, "key pattern begins with a variable",
-			"begin it with a literal, which is the filter on the server: " + fmt.Sprintf("%q", "name.{"+first.variable+"}")})
+			"begin it with a literal, which is the filter on the server"})
 	case strings.HasPrefix(first.literal, reservedKVPrefix) || strings.HasPrefix(first.literal, reservedFoldPrefix):
 		flaws = append(flaws, flaw{0, fmt.Sprintf("key pattern: the first literal %q begins with a reserved word", first.literal),
 			fmt.Sprintf("%q and %q are kept for NATS and for fold itself", reservedKVPrefix, reservedFoldPrefix)})
@@ -149,4 +149,24 @@ func checkSegments(segs []segment) []flaw {
 		}
 	}
 	return flaws
+}
+
+// patternPiece matches a variable or a literal, without the characters that people use as separators.
+var patternPiece = regexp.MustCompile(`\{[^{}]*\}|[A-Za-z0-9]+([-_/=]+[A-Za-z0-9]+)*`)
+
+// repairPattern returns the valid pattern that s was probably meant to be, or "" if there is no obvious one. If s begins
+// with a variable, the result begins with the literal first.
+func repairPattern(s, first string) string {
+	pieces := patternPiece.FindAllString(s, -1)
+	if len(pieces) == 0 || strings.Trim(patternPiece.ReplaceAllString(s, ""), " .:/-_=|#$@,;+") != "" {
+		return ""
+	}
+	fixed := strings.ReplaceAll(strings.Join(pieces, "."), " ", "")
+	if fixed[0] == '{' {
+		fixed = first + "." + fixed
+	}
+	if _, flaws := parsePattern(fixed); len(flaws) > 0 {
+		return ""
+	}
+	return fixed
 }

@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"cmp"
 	"slices"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -34,12 +35,11 @@ func (p Problem) Error() string {
 	return s
 }
 
-// Numbers of the fields that hold options in descriptor.proto, of the extension, and of fold.v1.Table's fields.
+// Numbers of the fields that hold options in descriptor.proto, and of fold.v1.Table's fields.
 const (
 	fileOptions    = 8
 	messageOptions = 7
 	fieldOptions   = 8
-	extension      = 50737
 
 	fileBucket   = 1
 	fileOnReject = 2
@@ -113,5 +113,6 @@ func OptionPath(d protoreflect.Descriptor, sub ...int32) protoreflect.SourcePath
 	case protoreflect.FieldDescriptor:
 		number = fieldOptions
 	}
-	return append(append(PathOf(d), number, extension), sub...)
+	extension, _ := readOption(d, extensionFor(d).New().Message().Interface(), true)
+	return append(append(PathOf(d), number, int32(cmp.Or(extension, OptionNumber))), sub...)
 }

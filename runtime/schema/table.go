@@ -36,6 +36,8 @@ type Table struct {
 	// Indexes are the secondary indexes, in the option's order. RetiredIndexes are names that none of them may have.
 	Indexes        []Index
 	RetiredIndexes []string
+
+	descriptor protoreflect.MessageDescriptor
 }
 
 // Token is one segment of a key pattern: a literal, or the variable Vars[Var].
@@ -66,6 +68,8 @@ type Var struct {
 	Tail bool
 	// Presence: the field, or a message on the way to it, can be unset.
 	Presence bool
+	// ExplicitEnc is true if the schema names Enc, and false if Enc is the default of the type.
+	ExplicitEnc bool
 }
 
 // KeyOnly reports whether no field of the message holds the variable.

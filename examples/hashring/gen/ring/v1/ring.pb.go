@@ -101,13 +101,13 @@ var File_ring_v1_ring_proto protoreflect.FileDescriptor
 
 const file_ring_v1_ring_proto_rawDesc = "" +
 	"\n" +
-	"\x12ring/v1/ring.proto\x12\aring.v1\x1a\x15fold/v1/options.proto\"\x8c\x01\n" +
+	"\x12ring/v1/ring.proto\x12\aring.v1\x1a\x15fold/v1/options.proto\"\x8e\x01\n" +
 	"\x06Origin\x12\x12\n" +
 	"\x04ring\x18\x01 \x01(\tR\x04ring\x12\x1b\n" +
 	"\torigin_id\x18\x02 \x01(\tR\boriginId\x12\x18\n" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x16\n" +
-	"\x06weight\x18\x04 \x01(\rR\x06weight:\x1f\x8a\xe3\x18\x1b\n" +
-	"\x19origin.{ring}.{origin_id}BJ\x8a\xe3\x18\x06\n" +
+	"\x06weight\x18\x04 \x01(\rR\x06weight:!\xca\xc8\xf2\xb7\f\x1b\n" +
+	"\x19origin.{ring}.{origin_id}BL\xca\xc8\xf2\xb7\f\x06\n" +
 	"\x04ringZ>github.com/typedfold/fold/examples/hashring/gen/ring/v1;ringv1b\x06proto3"
 
 var (

@@ -81,11 +81,11 @@ var File_foldtest_v2_foldtest_proto protoreflect.FileDescriptor
 
 const file_foldtest_v2_foldtest_proto_rawDesc = "" +
 	"\n" +
-	"\x1afoldtest/v2/foldtest.proto\x12\vfoldtest.v2\x1a\x15fold/v1/options.proto\">\n" +
+	"\x1afoldtest/v2/foldtest.proto\x12\vfoldtest.v2\x1a\x15fold/v1/options.proto\"@\n" +
 	"\x05Route\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
-	"\x04text\x18\x02 \x01(\tR\x04text:\x11\x8a\xe3\x18\r\n" +
-	"\vroute2.{id}BR\x8a\xe3\x18\x06\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text:\x13\xca\xc8\xf2\xb7\f\r\n" +
+	"\vroute2.{id}BT\xca\xc8\xf2\xb7\f\x06\n" +
 	"\x04testZFgithub.com/typedfold/fold/internal/foldtest/gen/foldtest/v2;foldtestv2b\x06proto3"
 
 var (

@@ -181,22 +181,22 @@ var File_indexed_v1_bench_proto protoreflect.FileDescriptor
 const file_indexed_v1_bench_proto_rawDesc = "" +
 	"\n" +
 	"\x16indexed/v1/bench.proto\x12\n" +
-	"indexed.v1\x1a\x15fold/v1/options.proto\"\xb4\x01\n" +
+	"indexed.v1\x1a\x15fold/v1/options.proto\"\xb6\x01\n" +
 	"\bRouteOne\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
 	"\x06domain\x18\x02 \x01(\tR\x06domain\x12\x17\n" +
 	"\anode_id\x18\x03 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04port\x18\x04 \x01(\rR\x04port\x12\x12\n" +
-	"\x04tags\x18\x05 \x03(\tR\x04tags:7\x8a\xe3\x183\n" +
+	"\x04tags\x18\x05 \x03(\tR\x04tags:9\xca\xc8\xf2\xb7\f3\n" +
 	"\x17route.{tenant}.{domain}\x1a\x03one2\x13\n" +
-	"\tby_domain\x12\x06domain\"\xe9\x01\n" +
+	"\tby_domain\x12\x06domain\"\xeb\x01\n" +
 	"\n" +
 	"RouteThree\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
 	"\x06domain\x18\x02 \x01(\tR\x06domain\x12\x17\n" +
 	"\anode_id\x18\x03 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04port\x18\x04 \x01(\rR\x04port\x12\x12\n" +
-	"\x04tags\x18\x05 \x03(\tR\x04tags:j\x8a\xe3\x18f\n" +
+	"\x04tags\x18\x05 \x03(\tR\x04tags:l\xca\xc8\xf2\xb7\ff\n" +
 	"\x17route.{tenant}.{domain}\x1a\x05three2\x13\n" +
 	"\tby_domain\x12\x06domain2\x0f\n" +
 	"\aby_port\x12\x04port2\x1e\n" +

@@ -196,14 +196,14 @@ var File_indexed_v1_legacy_proto protoreflect.FileDescriptor
 const file_indexed_v1_legacy_proto_rawDesc = "" +
 	"\n" +
 	"\x17indexed/v1/legacy.proto\x12\n" +
-	"indexed.v1\x1a\x15fold/v1/options.proto\"\xa5\x02\n" +
+	"indexed.v1\x1a\x15fold/v1/options.proto\"\xab\x02\n" +
 	"\x06Legacy\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\aR\x02id\x124\n" +
 	"\x05shade\x18\x02 \x01(\x0e2\x11.indexed.v1.Shade:\vSHADE_LIGHTR\x05shade\x125\n" +
-	"\x05inner\x18\x03 \x01(\v2\x18.indexed.v1.Legacy.InnerB\x05\xaa\x01\x02(\x02R\x05inner\x12!\n" +
-	"\x05plain\x18\x04 \x01(\x10B\v\x8a\xe3\x18\x02\b\x05\xaa\x01\x02\b\x02R\x05plain\x1a#\n" +
-	"\x05Inner\x12\x1a\n" +
-	"\x04code\x18\x01 \x01(\fB\x06\x8a\xe3\x18\x02\b\x01R\x04code:V\x8a\xe3\x18R\n" +
+	"\x05inner\x18\x03 \x01(\v2\x18.indexed.v1.Legacy.InnerB\x05\xaa\x01\x02(\x02R\x05inner\x12#\n" +
+	"\x05plain\x18\x04 \x01(\x10B\r\xca\xc8\xf2\xb7\f\x02\b\x05\xaa\x01\x02\b\x02R\x05plain\x1a%\n" +
+	"\x05Inner\x12\x1c\n" +
+	"\x04code\x18\x01 \x01(\fB\b\xca\xc8\xf2\xb7\f\x02\b\x01R\x04code:X\xca\xc8\xf2\xb7\fR\n" +
 	"\x13legacy.{shard}.{id}\x12\t\n" +
 	"\x05shard\x10\x062\x11\n" +
 	"\bby_shade\x12\x05shade2\x1d\n" +
@@ -213,7 +213,7 @@ const file_indexed_v1_legacy_proto_rawDesc = "" +
 	"\x11SHADE_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
 	"SHADE_DARK\x10\x01\x12\x0f\n" +
-	"\vSHADE_LIGHT\x10\x02BU\x8a\xe3\x18\x06\n" +
+	"\vSHADE_LIGHT\x10\x02BW\xca\xc8\xf2\xb7\f\x06\n" +
 	"\x04testZDgithub.com/typedfold/fold/internal/foldtest/gen/indexed/v1;indexedv1\x92\x03\x02\x10\x02b\beditionsp\xe8\a"
 
 var (

@@ -452,7 +452,7 @@ var File_judge_v1_judge_proto protoreflect.FileDescriptor
 
 const file_judge_v1_judge_proto_rawDesc = "" +
 	"\n" +
-	"\x14judge/v1/judge.proto\x12\bjudge.v1\x1a\x15fold/v1/options.proto\"\xc9\x02\n" +
+	"\x14judge/v1/judge.proto\x12\bjudge.v1\x1a\x15fold/v1/options.proto\"\xcb\x02\n" +
 	"\x05Texts\x12\x10\n" +
 	"\x03esc\x18\x01 \x01(\tR\x03esc\x12\x1a\n" +
 	"\bverbatim\x18\x02 \x01(\tR\bverbatim\x12\x10\n" +
@@ -463,27 +463,27 @@ const file_judge_v1_judge_proto_rawDesc = "" +
 	"\x06counts\x18\a \x03(\v2\x1b.judge.v1.Texts.CountsEntryR\x06counts\x1a9\n" +
 	"\vCountsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x05R\x05value:\x028\x01:X\x8a\xe3\x18T\n" +
+	"\x05value\x18\x02 \x01(\x05R\x05value:\x028\x01:Z\xca\xc8\xf2\xb7\fT\n" +
 	"2texts.{esc}.{verbatim}.{hex}.{bin}.{raw}.{tail...}\x12\f\n" +
 	"\bverbatim\x18\x02\x12\a\n" +
 	"\x03hex\x18\x05\x12\a\n" +
-	"\x03raw\x18\x01\"\xe2\x01\n" +
+	"\x03raw\x18\x01\"\xe4\x01\n" +
 	"\vFilledTexts\x12\x10\n" +
 	"\x03esc\x18\x01 \x01(\tR\x03esc\x12\x1a\n" +
 	"\bverbatim\x18\x02 \x01(\tR\bverbatim\x12\x10\n" +
 	"\x03hex\x18\x03 \x01(\tR\x03hex\x12\x10\n" +
 	"\x03bin\x18\x04 \x01(\fR\x03bin\x12\x10\n" +
 	"\x03raw\x18\x05 \x01(\fR\x03raw\x12\x12\n" +
-	"\x04tail\x18\x06 \x01(\tR\x04tail:[\x8a\xe3\x18W\n" +
+	"\x04tail\x18\x06 \x01(\tR\x04tail:]\xca\xc8\xf2\xb7\fW\n" +
 	"3filled.{esc}.{verbatim}.{hex}.{bin}.{raw}.{tail...}\x12\f\n" +
 	"\bverbatim\x18\x02\x12\a\n" +
 	"\x03hex\x18\x05\x12\a\n" +
-	"\x03raw\x18\x01(\x02\"S\n" +
+	"\x03raw\x18\x01(\x02\"U\n" +
 	"\tFilledHex\x12\x10\n" +
 	"\x03hex\x18\x01 \x01(\tR\x03hex\x12\x12\n" +
-	"\x04note\x18\x02 \x01(\tR\x04note: \x8a\xe3\x18\x1c\n" +
+	"\x04note\x18\x02 \x01(\tR\x04note:\"\xca\xc8\xf2\xb7\f\x1c\n" +
 	"\rfillhex.{hex}\x12\a\n" +
-	"\x03hex\x18\x05(\x02@\x02\"\xe8\x02\n" +
+	"\x03hex\x18\x05(\x02@\x02\"\xea\x02\n" +
 	"\aNumbers\x12\x0e\n" +
 	"\x02on\x18\x01 \x01(\bR\x02on\x12\"\n" +
 	"\x04mode\x18\x02 \x01(\x0e2\x0e.judge.v1.ModeR\x04mode\x12\x10\n" +
@@ -495,7 +495,7 @@ const file_judge_v1_judge_proto_rawDesc = "" +
 	"\x05hmode\x18\b \x01(\x0e2\x0e.judge.v1.ModeR\x05hmode\x12\x14\n" +
 	"\x04name\x18\t \x01(\tH\x00R\x04name\x12)\n" +
 	"\x05inner\x18\n" +
-	" \x01(\v2\x11.judge.v1.NumbersH\x00R\x05inner:^\x8a\xe3\x18Z\n" +
+	" \x01(\v2\x11.judge.v1.NumbersH\x00R\x05inner:`\xca\xc8\xf2\xb7\fZ\n" +
 	"9numbers.{on}.{mode}.{i32}.{s64}.{u64}.{h32}.{h64}.{hmode}\x12\a\n" +
 	"\x03h32\x18\x05\x12\a\n" +
 	"\x03h64\x18\x05\x12\t\n" +
@@ -503,7 +503,7 @@ const file_judge_v1_judge_proto_rawDesc = "" +
 	"\x06choice*)\n" +
 	"\x04Mode\x12\x14\n" +
 	"\x10MODE_UNSPECIFIED\x10\x00\x12\v\n" +
-	"\aMODE_ON\x10\x01BL\x8a\xe3\x18\x06\n" +
+	"\aMODE_ON\x10\x01BN\xca\xc8\xf2\xb7\f\x06\n" +
 	"\x04testZ@github.com/typedfold/fold/internal/foldtest/gen/judge/v1;judgev1b\x06proto3"
 
 var (

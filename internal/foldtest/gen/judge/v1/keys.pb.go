@@ -642,24 +642,24 @@ var File_judge_v1_keys_proto protoreflect.FileDescriptor
 
 const file_judge_v1_keys_proto_rawDesc = "" +
 	"\n" +
-	"\x13judge/v1/keys.proto\x12\bjudge.v1\x1a\x15fold/v1/options.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xec\x01\n" +
+	"\x13judge/v1/keys.proto\x12\bjudge.v1\x1a\x15fold/v1/options.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xee\x01\n" +
 	"\x05Times\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12+\n" +
 	"\x05inner\x18\x02 \x01(\v2\x15.judge.v1.Times.InnerR\x05inner\x12\x12\n" +
 	"\x04note\x18\x03 \x01(\tR\x04note\x1aJ\n" +
 	"\x05Inner\x12-\n" +
 	"\x04took\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x04took\x12\x12\n" +
-	"\x04note\x18\x02 \x01(\tR\x04note:*\x8a\xe3\x18&\n" +
-	"$times.{at}.{inner.took}.{at.seconds}\"\x9c\x01\n" +
+	"\x04note\x18\x02 \x01(\tR\x04note:,\xca\xc8\xf2\xb7\f&\n" +
+	"$times.{at}.{inner.took}.{at.seconds}\"\x9e\x01\n" +
 	"\x05Uuids\x12\x1b\n" +
 	"\tuuid_text\x18\x01 \x01(\tR\buuidText\x12\x1d\n" +
 	"\n" +
 	"uuid_bytes\x18\x02 \x01(\fR\tuuidBytes\x12\x12\n" +
-	"\x04note\x18\x03 \x01(\tR\x04note:C\x8a\xe3\x18?\n" +
+	"\x04note\x18\x03 \x01(\tR\x04note:E\xca\xc8\xf2\xb7\f?\n" +
 	"\x1euuids.{uuid_text}.{uuid_bytes}\x12\r\n" +
 	"\tuuid_text\x10\b\x12\x0e\n" +
 	"\n" +
-	"uuid_bytes\x18\a\"\xaa\x02\n" +
+	"uuid_bytes\x18\a\"\xac\x02\n" +
 	"\x05Plain\x12$\n" +
 	"\x04mode\x18\x01 \x01(\x0e2\x10.judge.v1.AnswerR\x04mode\x12\x10\n" +
 	"\x03s32\x18\x02 \x01(\x11R\x03s32\x12\x15\n" +
@@ -667,7 +667,7 @@ const file_judge_v1_keys_proto_rawDesc = "" +
 	"\x03u32\x18\x04 \x01(\aR\x03u32\x12\x10\n" +
 	"\x03u64\x18\x05 \x01(\x04R\x03u64\x12/\n" +
 	"\n" +
-	"plain_mode\x18\x06 \x01(\x0e2\x10.judge.v1.AnswerR\tplainMode:u\x8a\xe3\x18q\n" +
+	"plain_mode\x18\x06 \x01(\x0e2\x10.judge.v1.AnswerR\tplainMode:w\xca\xc8\xf2\xb7\fq\n" +
 	"1plain.{mode}.{s32}.{i64}.{u32}.{u64}.{plain_mode}\x12\b\n" +
 	"\x04mode\x18\t\x12\a\n" +
 	"\x03s32\x18\x04\x12\a\n" +
@@ -676,7 +676,7 @@ const file_judge_v1_keys_proto_rawDesc = "" +
 	"\x03u64\x18\x04\x12\x0e\n" +
 	"\n" +
 	"plain_mode\x18\x04B\x06\n" +
-	"\x04_i64\"\xb4\x03\n" +
+	"\x04_i64\"\xb6\x03\n" +
 	"\n" +
 	"FilledKeys\x12\x1b\n" +
 	"\tuuid_text\x18\x01 \x01(\tR\buuidText\x12\x1d\n" +
@@ -689,30 +689,30 @@ const file_judge_v1_keys_proto_rawDesc = "" +
 	"\x04note\x18\a \x01(\tR\x04note\x1aJ\n" +
 	"\x05Inner\x12-\n" +
 	"\x04took\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x04took\x12\x12\n" +
-	"\x04note\x18\x02 \x01(\tR\x04note:x\x8a\xe3\x18t\n" +
+	"\x04note\x18\x02 \x01(\tR\x04note:z\xca\xc8\xf2\xb7\ft\n" +
 	"@filledkeys.{uuid_text}.{uuid_bytes}.{at}.{inner.took}.{mode}.{n}\x12\r\n" +
 	"\tuuid_text\x10\b\x12\x0e\n" +
 	"\n" +
 	"uuid_bytes\x10\b\x12\b\n" +
 	"\x04mode\x18\t\x12\x05\n" +
-	"\x01n\x18\x04(\x02\"\x97\x01\n" +
+	"\x01n\x18\x04(\x02\"\x99\x01\n" +
 	"\x06Leases\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tH\x00R\x06tenant\x88\x01\x01\x12\f\n" +
 	"\x01n\x18\x02 \x01(\rR\x01n\x12\x12\n" +
-	"\x04note\x18\x03 \x01(\tR\x04note:C\x8a\xe3\x18?\n" +
+	"\x04note\x18\x03 \x01(\tR\x04note:E\xca\xc8\xf2\xb7\f?\n" +
 	"$leases.{region}.{tenant}.{since}.{n}\x12\n" +
 	"\n" +
 	"\x06region\x10\x01\x12\t\n" +
 	"\x05since\x10\t@\x02B\t\n" +
-	"\a_tenant\"n\n" +
+	"\a_tenant\"p\n" +
 	"\fFilledLeases\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
-	"\x04note\x18\x02 \x01(\tR\x04note:2\x8a\xe3\x18.\n" +
+	"\x04note\x18\x02 \x01(\tR\x04note:4\xca\xc8\xf2\xb7\f.\n" +
 	"\x1efilledleases.{region}.{tenant}\x12\n" +
 	"\n" +
-	"\x06region\x10\x02(\x02\"W\n" +
+	"\x06region\x10\x02(\x02\"Y\n" +
 	"\aKeyOnly\x12\x12\n" +
-	"\x04note\x18\x01 \x01(\tR\x04note:8\x8a\xe3\x184\n" +
+	"\x04note\x18\x01 \x01(\tR\x04note::\xca\xc8\xf2\xb7\f4\n" +
 	"\x1akeyonly.{region}.{path...}\x12\f\n" +
 	"\x06region\x10\x01\x18\x05\x12\b\n" +
 	"\x04path\x10\x01*?\n" +
@@ -720,7 +720,7 @@ const file_judge_v1_keys_proto_rawDesc = "" +
 	"\x12ANSWER_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
 	"ANSWER_YES\x10\x01\x12\r\n" +
-	"\tANSWER_NO\x10\aBL\x8a\xe3\x18\x06\n" +
+	"\tANSWER_NO\x10\aBN\xca\xc8\xf2\xb7\f\x06\n" +
 	"\x04testZ@github.com/typedfold/fold/internal/foldtest/gen/judge/v1;judgev1b\x06proto3"
 
 var (

@@ -302,7 +302,7 @@ var File_judge_v1_lazy_proto protoreflect.FileDescriptor
 
 const file_judge_v1_lazy_proto_rawDesc = "" +
 	"\n" +
-	"\x13judge/v1/lazy.proto\x12\bjudge.v1\x1a\x15fold/v1/options.proto\x1a!google/protobuf/go_features.proto\"\x9b\x02\n" +
+	"\x13judge/v1/lazy.proto\x12\bjudge.v1\x1a\x15fold/v1/options.proto\x1a!google/protobuf/go_features.proto\"\x9d\x02\n" +
 	"\x04Lazy\x12\x15\n" +
 	"\x02id\x18\x01 \x01(\x05B\x05\xaa\x01\x02\b\x02R\x02id\x12'\n" +
 	"\x04spec\x18\x02 \x01(\v2\x13.judge.v1.Lazy.SpecR\x04spec\x12+\n" +
@@ -310,8 +310,8 @@ const file_judge_v1_lazy_proto_rawDesc = "" +
 	"\x04Spec\x12\x19\n" +
 	"\x04name\x18\x01 \x01(\tB\x05\xaa\x01\x02 \x03R\x04name\x12+\n" +
 	"\x04more\x18\x02 \x01(\v2\x13.judge.v1.Lazy.SpecB\x02(\x01R\x04more\x128\n" +
-	"\tdelimited\x18\x03 \x01(\v2\x13.judge.v1.Lazy.SpecB\x05\xaa\x01\x02(\x02R\tdelimited:\x1b\x8a\xe3\x18\x17\n" +
-	"\x15lazy.{id}.{spec.name}BT\x8a\xe3\x18\x06\n" +
+	"\tdelimited\x18\x03 \x01(\v2\x13.judge.v1.Lazy.SpecB\x05\xaa\x01\x02(\x02R\tdelimited:\x1d\xca\xc8\xf2\xb7\f\x17\n" +
+	"\x15lazy.{id}.{spec.name}BV\xca\xc8\xf2\xb7\f\x06\n" +
 	"\x04testZ@github.com/typedfold/fold/internal/foldtest/gen/judge/v1;judgev1\x92\x03\x05\xd2>\x02\x10\x03b\beditionsp\xe8\a"
 
 var file_judge_v1_lazy_proto_msgTypes = make([]protoimpl.MessageInfo, 2)

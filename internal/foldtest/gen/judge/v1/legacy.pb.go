@@ -426,7 +426,7 @@ var File_judge_v1_legacy_proto protoreflect.FileDescriptor
 
 const file_judge_v1_legacy_proto_rawDesc = "" +
 	"\n" +
-	"\x15judge/v1/legacy.proto\x12\bjudge.v1\x1a\x15fold/v1/options.proto\"\x9d\x03\n" +
+	"\x15judge/v1/legacy.proto\x12\bjudge.v1\x1a\x15fold/v1/options.proto\"\x9f\x03\n" +
 	"\x06Legacy\x12\x12\n" +
 	"\x04name\x18\x01 \x02(\tR\x04name\x120\n" +
 	"\x05grade\x18\x02 \x01(\x0e2\x0f.judge.v1.Grade:\tGRADE_LOWR\x05grade\x12)\n" +
@@ -441,18 +441,18 @@ const file_judge_v1_legacy_proto_rawDesc = "" +
 	"\x06target\x18\x02 \x01(\v2\x17.judge.v1.Legacy.TargetR\x06target\x12&\n" +
 	"\x05again\x18\x03 \x03(\v2\x10.judge.v1.LegacyR\x05again\x1a\x1a\n" +
 	"\x04Part\x12\x12\n" +
-	"\x04text\x18\x05 \x01(\tR\x04text:7\x8a\xe3\x183\n" +
-	"1legacy.{name}.{grade}.{spec.id}.{spec.target.u32}\"\xb5\x01\n" +
+	"\x04text\x18\x05 \x01(\tR\x04text:9\xca\xc8\xf2\xb7\f3\n" +
+	"1legacy.{name}.{grade}.{spec.id}.{spec.target.u32}\"\xb7\x01\n" +
 	"\fLegacyFilled\x12%\n" +
 	"\x05grade\x18\x01 \x01(\x0e2\x0f.judge.v1.GradeR\x05grade\x12/\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1b.judge.v1.LegacyFilled.SpecR\x04spec\x1a*\n" +
 	"\x04Spec\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
-	"\x04note\x18\x02 \x01(\tR\x04note:!\x8a\xe3\x18\x1d\n" +
+	"\x04note\x18\x02 \x01(\tR\x04note:#\xca\xc8\xf2\xb7\f\x1d\n" +
 	"\x19legfill.{grade}.{spec.id}(\x02*6\n" +
 	"\x05Grade\x12\x15\n" +
 	"\x11GRADE_UNSPECIFIED\x10\x00\x12\x16\n" +
-	"\tGRADE_LOW\x10\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01BL\x8a\xe3\x18\x06\n" +
+	"\tGRADE_LOW\x10\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01BN\xca\xc8\xf2\xb7\f\x06\n" +
 	"\x04testZ@github.com/typedfold/fold/internal/foldtest/gen/judge/v1;judgev1"
 
 var (

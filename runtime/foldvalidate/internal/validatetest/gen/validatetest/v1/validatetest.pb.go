@@ -405,7 +405,7 @@ var File_validatetest_v1_validatetest_proto protoreflect.FileDescriptor
 
 const file_validatetest_v1_validatetest_proto_rawDesc = "" +
 	"\n" +
-	"\"validatetest/v1/validatetest.proto\x12\x0fvalidatetest.v1\x1a\x1bbuf/validate/validate.proto\x1a\x15fold/v1/options.proto\"\xab\x04\n" +
+	"\"validatetest/v1/validatetest.proto\x12\x0fvalidatetest.v1\x1a\x1bbuf/validate/validate.proto\x1a\x15fold/v1/options.proto\"\xad\x04\n" +
 	"\aAccount\x12\x17\n" +
 	"\x02id\x18\x01 \x01(\tB\a\xbaH\x04r\x02\x10\x03R\x02id\x12\x1c\n" +
 	"\x03age\x18\x02 \x01(\x05B\n" +
@@ -421,12 +421,12 @@ const file_validatetest_v1_validatetest_proto_rawDesc = "" +
 	"\n" +
 	"NamedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
-	"\x05value\x18\x02 \x01(\v2\x15.validatetest.v1.PartR\x05value:\x028\x01:Q\xbaH8\x1a6\n" +
-	"\faccount.span\x12\x10from is after to\x1a\x14this.from <= this.to\x8a\xe3\x18\x12\n" +
+	"\x05value\x18\x02 \x01(\v2\x15.validatetest.v1.PartR\x05value:\x028\x01:S\xbaH8\x1a6\n" +
+	"\faccount.span\x12\x10from is after to\x1a\x14this.from <= this.to\xca\xc8\xf2\xb7\f\x12\n" +
 	"\faccount.{id}(\x028\x01\"P\n" +
 	"\x04Part\x12\x1b\n" +
 	"\x04size\x18\x01 \x01(\x05B\a\xbaH\x04\x1a\x02 \x00R\x04size\x12+\n" +
-	"\x05inner\x18\x02 \x01(\v2\x15.validatetest.v1.PartR\x05inner\"\xa3\x05\n" +
+	"\x05inner\x18\x02 \x01(\v2\x15.validatetest.v1.PartR\x05inner\"\xa5\x05\n" +
 	"\x06Secret\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12d\n" +
 	"\bpassword\x18\x02 \x01(\tBH\xbaHB\xba\x01?\n" +
@@ -444,16 +444,16 @@ const file_validatetest_v1_validatetest_proto_rawDesc = "" +
 	"\x05Inner\x12K\n" +
 	"\x04text\x18\x01 \x01(\tB7\xbaH4\xba\x011\n" +
 	"\n" +
-	"inner.text\x1a#this == 'hush' ? 'not ' + this : ''R\x04text:w\xbaHa\x1a_\n" +
-	"\rsecret.length\x1aNthis.password.size() != 1 ? '' : 'password ' + this.password + ' is too short'\x8a\xe3\x18\x0f\n" +
-	"\vsecret.{id}8\x01\"\x94\x01\n" +
+	"inner.text\x1a#this == 'hush' ? 'not ' + this : ''R\x04text:y\xbaHa\x1a_\n" +
+	"\rsecret.length\x1aNthis.password.size() != 1 ? '' : 'password ' + this.password + ' is too short'\xca\xc8\xf2\xb7\f\x0f\n" +
+	"\vsecret.{id}8\x01\"\x96\x01\n" +
 	"\x06Broken\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x04deep\x18\x02 \x03(\v2\x1c.validatetest.v1.Broken.DeepR\x04deep\x1a3\n" +
 	"\x04Deep\x12+\n" +
 	"\x01n\x18\x01 \x01(\x05B\x1d\xbaH\x1a\xba\x01\x17\n" +
-	"\x01n\x1a\x12this.nothing > 'x'R\x01n:\x13\x8a\xe3\x18\x0f\n" +
-	"\vbroken.{id}8\x01Bx\x8a\xe3\x18\x06\n" +
+	"\x01n\x1a\x12this.nothing > 'x'R\x01n:\x15\xca\xc8\xf2\xb7\f\x0f\n" +
+	"\vbroken.{id}8\x01Bz\xca\xc8\xf2\xb7\f\x06\n" +
 	"\x04testZggithub.com/typedfold/fold/runtime/foldvalidate/internal/validatetest/gen/validatetest/v1;validatetestv1\x92\x03\x02\b\x02b\beditionsp\xe8\a"
 
 var (

@@ -1,0 +1,46 @@
+package schema
+
+import (
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/runtime/protoimpl"
+	"google.golang.org/protobuf/types/descriptorpb"
+	"google.golang.org/protobuf/types/dynamicpb"
+
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+)
+
+// A table with the old number is decoded as whichever extension the program links under it. It is read whole or refused.
+func TestOldNumberLinkedAsAnotherOption(t *testing.T) {
+	option, err := proto.Marshal(&foldv1.Table{Key: "row", Bucket: "b", RetiredIndex: []string{"a", "b"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	options := new(descriptorpb.MessageOptions)
+	options.ProtoReflect().SetUnknown(protowire.AppendBytes(protowire.AppendTag(nil, LegacyOptionNumber, protowire.BytesType), option))
+	raw, err := proto.Marshal(&descriptorpb.FileDescriptorProto{Name: new("row.proto"), Dependency: []string{optionsFile},
+		MessageType: []*descriptorpb.DescriptorProto{{Name: new("Row"), Options: options, Field: []*descriptorpb.FieldDescriptorProto{{
+			Name: new("id"), Number: new(int32(1)), Type: descriptorpb.FieldDescriptorProto_TYPE_STRING.Enum(),
+		}}}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for field, readable := range map[string]bool{"string team = 1;": true, "int32 n = 1;": true, "string last = 11;": false, "Owner boss = 1;": false} {
+		other := compileFile(t, `import "google/protobuf/descriptor.proto"; message Owner {`+field+`}
+			extend google.protobuf.MessageOptions { Owner owner = 50737; }`)
+		var types protoregistry.Types
+		if err := types.RegisterExtension(dynamicpb.NewExtensionType(other.Extensions().Get(0))); err != nil {
+			t.Fatal(err)
+		}
+		md := protoimpl.DescBuilder{RawDescriptor: raw, TypeResolver: &types, FileRegistry: new(protoregistry.Files)}.Build().File.Messages().Get(0)
+		UpgradeOptions(md)
+		table, problems := Compile(md)
+		if readable && (table == nil || len(table.RetiredIndexes) != 2) || !readable && (table != nil || !strings.Contains(problems[0].Hint, "regenerate")) {
+			t.Errorf("beside %s: %+v, %v", field, table, problems)
+		}
+	}
+}

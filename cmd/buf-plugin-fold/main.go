@@ -20,6 +20,7 @@
 //	FOLD_KEY_PATTERN_SAME    its key pattern stays, and which variables are in the key only
 //	FOLD_PART_ENCODING_SAME  its variables keep type and encoding, and enum values whose names stand in keys stay
 //	FOLD_RETIRED_INDEX       an index that goes leaves its name in retired_index, and such a name is not used again
+//	FOLD_VALUES_READABLE     fields and enum values keep the names, numbers and types that its codecs read
 //	FOLD_NO_REFOLD           nothing changes for which a store judges its rows again; off unless it is named
 //
 // The lint rule FOLD_SCHEMA reports what protoc-gen-fold would refuse.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"flag"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -69,10 +71,12 @@ func runBuf(t *testing.T, dir string, args ...string) string {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
+	proxy := httptest.NewServer(http.NotFoundHandler())
+	defer proxy.Close()
 	cmd := exec.CommandContext(ctx, pair[1], args...)
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "PATH="+pair[0]+string(os.PathListSeparator)+os.Getenv("PATH"), "BUF_CACHE_DIR="+t.TempDir(),
-		"HTTPS_PROXY=http://127.0.0.1:1", "HTTP_PROXY=http://127.0.0.1:1")
+		"HTTPS_PROXY="+proxy.URL, "HTTP_PROXY="+proxy.URL)
 	out, err := cmd.CombinedOutput()
 	var exit *exec.ExitError
 	if found := errors.As(err, &exit) && exit.ExitCode() == 100; found == (len(out) == 0) || err != nil && !found {

@@ -4,9 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/types/descriptorpb"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 	"github.com/typedfold/fold/runtime/schema"
@@ -33,10 +31,13 @@ func optionOf(md protoreflect.MessageDescriptor, line string) []int32 {
 		return partOf(md, name)
 	}
 	if name, ok := strings.CutPrefix(line, "index "); ok {
-		if i := slices.IndexFunc(optionsOf(md).GetIndex(), func(ix *foldv1.Index) bool { return ix.GetName() == name }); i >= 0 {
+		if i := slices.IndexFunc(schema.TableOption(md).GetIndex(), func(ix *foldv1.Index) bool { return ix.GetName() == name }); i >= 0 {
 			return []int32{tableIndex, int32(i)}
 		}
 		return []int32{tableIndex}
+	}
+	if isMember(line) {
+		return nil
 	}
 	if number, ok := tableFields[line]; ok {
 		return []int32{number}
@@ -52,21 +53,10 @@ func optionOf(md protoreflect.MessageDescriptor, line string) []int32 {
 
 // partOf is where a key variable is declared: its part, or else the key.
 func partOf(md protoreflect.MessageDescriptor, name string) []int32 {
-	if i := slices.IndexFunc(optionsOf(md).GetPart(), func(p *foldv1.Part) bool { return p.GetName() == name }); i >= 0 {
+	if i := slices.IndexFunc(schema.TableOption(md).GetPart(), func(p *foldv1.Part) bool { return p.GetName() == name }); i >= 0 {
 		return []int32{tablePart, int32(i)}
 	}
 	return []int32{tableKey}
-}
-
-// optionsOf is the table's option, whatever built its descriptor.
-func optionsOf(md protoreflect.MessageDescriptor) *foldv1.Table {
-	wire, err := proto.Marshal(md.Options())
-	options := &descriptorpb.MessageOptions{}
-	if err != nil || proto.Unmarshal(wire, options) != nil {
-		return nil
-	}
-	table, _ := proto.GetExtension(options, foldv1.E_Table).(*foldv1.Table)
-	return table
 }
 
 // place is the source path of a part of the table's option, or of the smallest thing around it that has a position.

@@ -36,8 +36,15 @@ func ruleOf(l schema.LineChange) string {
 		return "FOLD_PART_ENCODING_SAME"
 	case strings.HasPrefix(l.Name, "index "):
 		return "FOLD_RETIRED_INDEX"
+	case isMember(l.Name):
+		return "FOLD_VALUES_READABLE"
 	}
 	return "FOLD_KEY_PATTERN_SAME"
+}
+
+// isMember reports whether a line is about a field or an enum value.
+func isMember(line string) bool {
+	return strings.HasPrefix(line, "field ") || strings.HasPrefix(line, "value ")
 }
 
 func breaks(id string) func(schema.LineChange) bool {
@@ -64,6 +71,10 @@ var rules = []rule{
 	{
 		id: "FOLD_RETIRED_INDEX", line: breaks("FOLD_RETIRED_INDEX"), table: unretired,
 		purpose: "Checks that the names of removed indexes are retired, and not used again.",
+	},
+	{
+		id: "FOLD_VALUES_READABLE", line: breaks("FOLD_VALUES_READABLE"),
+		purpose: "Checks that fields and enum values keep the names, numbers and types that the codecs of their tables read.",
 	},
 	{
 		id: "FOLD_NO_REFOLD", optIn: true, line: func(l schema.LineChange) bool { return l.Class == schema.Refold },
@@ -111,7 +122,7 @@ func (r *rule) run(w check.ResponseWriter, q check.Request) {
 
 func (r *rule) compare(w check.ResponseWriter, p *pair) {
 	if r.line != nil {
-		for _, l := range schema.Classify(p.before.Record(), p.after.Record()).Changes {
+		for _, l := range schema.Classify(p.before.Record()+p.before.FieldRecord(), p.after.Record()+p.after.FieldRecord()).Changes {
 			if r.line(l) {
 				p.note(w, optionOf(p.is, l.Name), "%s", text(l))
 			}

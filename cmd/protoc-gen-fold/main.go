@@ -20,6 +20,8 @@
 //
 //	package_suffix  appended to the Go package's name; the code goes into a package and folder of that name.
 //	                Default "fold". Empty: the code goes into the message's own package.
+//	keep_underscore true keeps an underscore at the start of that name, as in _typefold. By default it is removed,
+//	                since go build ./... skips such folders.
 //	paths, module, M…  as for protoc-gen-go.
 package main
 

@@ -3,7 +3,9 @@ package foldgen
 import (
 	"fmt"
 	"go/token"
+	"regexp"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/compiler/protogen"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -18,7 +20,6 @@ const (
 	goPackage      = 11
 	tableKey       = 1
 	tableGoName    = 9
-	optionsNumber  = 50737
 )
 
 // check finds what is wrong between tables that are each right.
@@ -29,16 +30,31 @@ func (m *model) check(d *diagnostics) {
 	m.checkPackages(d)
 }
 
-// checkPackages finds packages that Go can't compile or import.
+// importPath matches what a module can import: no relative or absolute path, and no empty element.
+var importPath = regexp.MustCompile(`^([-\w.~+]*[-\w~+]/)*[-\w.~+]*[-\w~+]$`)
+
+// checkPackages finds packages that Go can't compile or import, and files that would overwrite each other.
 func (m *model) checkPackages(d *diagnostics) {
+	outputs := map[string]*file{} // in lower case: Go refuses files that differ in case only
 	for _, f := range m.files {
 		add := func(hint, format string, args ...any) {
 			d.add(schema.Problem{
 				File: f.proto.Desc, Path: protoreflect.SourcePath{fileOptions, goPackage}, Message: fmt.Sprintf(format, args...), Hint: hint,
 			})
 		}
+		if other := outputs[strings.ToLower(f.name)]; other != nil {
+			add("rename one of the two files, or give it another go_package", "the tables of this file and of %s would both be written to %s",
+				other.proto.Desc.Path(), f.name)
+		}
+		outputs[strings.ToLower(f.name)] = f
 		switch {
 		case f.samePackage:
+		case !importPath.MatchString(string(f.proto.GoImportPath)):
+			add(`write the module path and the folder, as in option go_package = "example.com/app/pb"; `+
+				"or generate into the package of the messages with the plugin option package_suffix= (protoc: --fold_opt=package_suffix=)",
+				"go_package %s is not a full Go import path, so the package of the tables can't import it", f.proto.GoImportPath)
+		case !importPath.MatchString(string(f.importPath)):
+			add("choose a package name of ASCII letters and digits", "the package of the tables would have the invalid import path %s", f.importPath)
 		case f.proto.GoPackageName == "main":
 			add("give the file a go_package of its own, or set an empty package_suffix", "Go package main can't be imported by the package of its tables")
 		case token.IsKeyword(string(f.packageName)) || f.packageName == "main":

@@ -73,7 +73,7 @@ func position(p schema.Problem) (line, column int) {
 // listed is the problem's path as far as the request's places can be trusted. In a list, [a, b], buf has a place for the
 // whole, and numbers it and what follows as one element each. Then an element is found only if no other place can be its.
 func listed(p schema.Problem) protoreflect.SourcePath {
-	option := slices.Index(p.Path, optionsNumber)
+	option := slices.IndexFunc(p.Path, isOption)
 	if p.Elements == 0 || option < 0 || len(p.Path) < option+3 {
 		return p.Path
 	}
@@ -113,13 +113,17 @@ func literalOffset(p schema.Problem, loc protoreflect.SourceLocation) int {
 
 // inAggregate reports whether the problem's option, at loc, stands inside an aggregate, which has a place of its own.
 func inAggregate(p schema.Problem, loc protoreflect.SourceLocation) bool {
-	option := slices.Index(p.Path, optionsNumber)
+	option := slices.IndexFunc(p.Path, isOption)
 	for n := len(p.Path) - 1; n > option; n-- {
 		if outer := p.File.SourceLocations().ByPath(p.Path[:n]); len(outer.Path) > 0 && encloses(outer, loc) {
 			return true
 		}
 	}
 	return false
+}
+
+func isOption(number int32) bool {
+	return number == schema.OptionNumber || number == schema.LegacyOptionNumber
 }
 
 func encloses(outer, inner protoreflect.SourceLocation) bool {

@@ -95,9 +95,11 @@ func sanitize(s string) string {
 	}
 	return strings.Map(func(r rune) rune {
 		switch {
-		case r == '\t':
+		case unicode.IsSpace(r) && !unicode.Is(unicode.Zs, r): // tabs and line separators
 			return ' '
-		case r == unicode.ReplacementChar || !unicode.IsPrint(r):
+		case r == '\uFEFF', r >= '\u202A' && unicode.Is(unicode.Bidi_Control, r):
+			return -1 // Go refuses a byte order mark, and an unclosed override reorders what an editor shows
+		case r == unicode.ReplacementChar || unicode.IsControl(r):
 			return '?'
 		}
 		return r

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"go/doc"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/dave/jennifer/jen"
 )
@@ -41,14 +42,27 @@ func (e *emitter) types(g *jen.Group) {
 	g.Add(e.id("Unimplemented*Hooks")).Struct()
 }
 
-// synopsis is the first sentence of the message's comment, if it is no longer than a line.
+// synopsis returns the first sentence of the message's comment, wrapped at spaces.
 func (e *emitter) synopsis() string {
-	text := strings.ReplaceAll("\n"+string(e.message.Comments.Leading), "\n ", "\n") // an indented line would be code
-	text = new(doc.Package).Synopsis(text)
-	if len(text) > lineWidth {
-		return ""
+	words := []string{"x"}                                                                                          // Synopsis returns nothing for a heading, a list, or text that begins with "Author"
+	for line := range strings.Lines(strings.TrimSpace(strings.TrimLeft(string(e.message.Comments.Leading), "*"))) { // of /** */
+		if strings.TrimSpace(line) == "" {
+			break
+		}
+		words = append(words, strings.Fields(line)...)
 	}
-	return text
+	var text strings.Builder
+	width := 0
+	for _, word := range strings.Fields(new(doc.Package).Synopsis(strings.Join(words, " ")))[1:] {
+		n := utf8.RuneCountInString(word)
+		if width > 0 && width+n > lineWidth {
+			text.WriteByte('\n')
+			width = 0
+		}
+		text.WriteString(word + " ")
+		width += n + 1
+	}
+	return text.String()
 }
 
 // keyStruct is the type of the key; variables of one type that stand side by side share a line.

@@ -70,10 +70,10 @@ func FuzzOptions(f *testing.F) {
 		req := with(base, "package_suffix="+strings.NewReplacer(",", "", "=", "").Replace(valid(suffix)))
 		file := req.ProtoFile[slices.IndexFunc(req.ProtoFile, func(f *descriptorpb.FileDescriptorProto) bool { return f.GetName() == "z/v1/z.proto" })]
 		row := file.MessageType[0]
-		setRaw(row.Options, 50737, append(wire, rawTable...))
+		setRaw(row.Options, 417305737, append(wire, rawTable...))
 		for _, field := range row.Field[:4] {
 			field.Options = new(descriptorpb.FieldOptions)
-			setRaw(field.Options, 50737, rawField)
+			setRaw(field.Options, 417305737, rawField)
 		}
 		got, text := generate(throughWire(t, req))
 		if strings.Contains(text, "internal error") {

@@ -63,10 +63,10 @@ func FuzzIndexes(f *testing.F) {
 		req := with(base, "")
 		file := req.ProtoFile[slices.IndexFunc(req.ProtoFile, func(f *descriptorpb.FileDescriptorProto) bool { return f.GetName() == "z/v1/z.proto" })]
 		row := file.MessageType[0]
-		setRaw(row.Options, 50737, append(wire, rawTable...))
+		setRaw(row.Options, 417305737, append(wire, rawTable...))
 		for _, field := range row.Field[:6] {
 			field.Options = new(descriptorpb.FieldOptions)
-			setRaw(field.Options, 50737, rawField)
+			setRaw(field.Options, 417305737, rawField)
 		}
 		edit(file, edits)
 		got, text := generate(throughWire(t, req))
@@ -123,7 +123,7 @@ func edit(file *descriptorpb.FileDescriptorProto, edits []byte) {
 			})
 		case 7: // places in the table option, which are numbered otherwise, and are odd
 			file.SourceCodeInfo.Location = append(file.SourceCodeInfo.Location, &descriptorpb.SourceCodeInfo_Location{
-				Path: []int32{4, 0, 7, 50737, int32(how % 14), int32(edits[0] % 4)}, Span: []int32{int32(how), int32(edits[0]), int32(how) / 2},
+				Path: []int32{4, 0, 7, 417305737, int32(how % 14), int32(edits[0] % 4)}, Span: []int32{int32(how), int32(edits[0]), int32(how) / 2},
 			})
 		}
 	}

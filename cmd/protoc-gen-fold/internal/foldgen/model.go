@@ -48,17 +48,18 @@ type table struct {
 	fields [][]*protogen.Field
 }
 
-func newModel(plugin *protogen.Plugin, suffix string, d *diagnostics) *model {
+func newModel(plugin *protogen.Plugin, o options, d *diagnostics) *model {
 	m := &model{plugin: plugin}
+	isTable := tableFinder(plugin.Request)
 	packageNames := map[protogen.GoImportPath]protogen.GoPackageName{}
 	for _, pf := range plugin.Files {
 		packageNames[pf.GoImportPath] = pf.GoPackageName
 	}
 	for _, pf := range plugin.Files {
-		f := newFile(pf, suffix)
+		f := newFile(pf, o)
 		f.packageNames = packageNames
 		for message := range allMessages(pf.Messages) {
-			if !schema.IsTable(message.Desc) {
+			if !isTable(message.Desc) {
 				continue
 			}
 			compiled, problems := schema.Compile(message.Desc)
@@ -84,16 +85,16 @@ func newModel(plugin *protogen.Plugin, suffix string, d *diagnostics) *model {
 	return m
 }
 
-func newFile(pf *protogen.File, suffix string) *file {
+func newFile(pf *protogen.File, o options) *file {
 	f := &file{
 		proto:       pf,
 		name:        pf.GeneratedFilenamePrefix + ".fold.go",
 		importPath:  pf.GoImportPath,
 		packageName: pf.GoPackageName,
-		samePackage: suffix == "",
+		samePackage: o.suffix == "",
 	}
 	if !f.samePackage {
-		f.packageName += protogen.GoPackageName(suffix)
+		f.packageName = o.packageName(pf.GoPackageName)
 		f.importPath = protogen.GoImportPath(path.Join(string(pf.GoImportPath), string(f.packageName)))
 		dir, base := path.Split(pf.GeneratedFilenamePrefix)
 		f.name = path.Join(dir, string(f.packageName), base+".fold.go")

@@ -22,18 +22,23 @@ func Run(req *pluginpb.CodeGeneratorRequest) (res *pluginpb.CodeGeneratorRespons
 		}
 	}()
 	var flags flag.FlagSet
-	suffix := flags.String("package_suffix", "fold", "")
+	var o options
+	flags.StringVar(&o.suffix, "package_suffix", "fold", "")
+	flags.BoolVar(&o.keepUnderscore, "keep_underscore", false, "")
 	opts := protogen.Options{ParamFunc: func(name, value string) error {
 		if flags.Lookup(name) == nil {
-			return fmt.Errorf("unknown option %q; known are package_suffix, paths, module and M<file>", name)
+			return fmt.Errorf("unknown option %q; known are package_suffix, keep_underscore, paths, module and M<file>", name)
 		}
-		return flags.Set(name, value)
+		if flags.Set(name, value) != nil {
+			return fmt.Errorf("option %s is %q; write true or false", name, value)
+		}
+		return nil
 	}}
 	plugin, err := opts.New(req)
 	if err != nil {
 		return refuse(err)
 	}
-	if err := generate(plugin, *suffix); err != nil {
+	if err := generate(plugin, o); err != nil {
 		return refuse(err)
 	}
 	res = plugin.Response()
@@ -41,6 +46,24 @@ func Run(req *pluginpb.CodeGeneratorRequest) (res *pluginpb.CodeGeneratorRespons
 		declareFeatures(res)
 	}
 	return res
+}
+
+// options are the plugin's own parameters.
+type options struct {
+	suffix         string
+	keepUnderscore bool
+}
+
+// packageName returns the name and folder of the tables' package. protoc-gen-go puts an underscore before a keyword or a
+// digit, and the go command skips such folders in ./...
+func (o options) packageName(messages protogen.GoPackageName) protogen.GoPackageName {
+	name := string(messages) + o.suffix
+	if !o.keepUnderscore {
+		if name = strings.TrimLeft(name, "_"); name == "" || name[0] >= '0' && name[0] <= '9' {
+			name = "x" + name
+		}
+	}
+	return protogen.GoPackageName(name)
 }
 
 func declareFeatures(res *pluginpb.CodeGeneratorResponse) {
@@ -57,12 +80,12 @@ func refuse(err error) *pluginpb.CodeGeneratorResponse {
 }
 
 // generate adds the files of all tables to the plugin, or returns all that is wrong with them.
-func generate(plugin *protogen.Plugin, suffix string) error {
-	if err := checkSuffix(suffix); err != nil {
+func generate(plugin *protogen.Plugin, o options) error {
+	if err := checkSuffix(o.suffix); err != nil {
 		return err
 	}
 	var d diagnostics
-	m := newModel(plugin, suffix, &d)
+	m := newModel(plugin, o, &d)
 	m.check(&d)
 	if err := d.err(); err != nil {
 		return err

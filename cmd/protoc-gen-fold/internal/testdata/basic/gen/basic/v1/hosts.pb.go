@@ -239,23 +239,23 @@ var File_basic_v1_hosts_proto protoreflect.FileDescriptor
 
 const file_basic_v1_hosts_proto_rawDesc = "" +
 	"\n" +
-	"\x14basic/v1/hosts.proto\x12\bbasic.v1\x1a\x15fold/v1/options.proto\"\xc4\x01\n" +
+	"\x14basic/v1/hosts.proto\x12\bbasic.v1\x1a\x15fold/v1/options.proto\"\xc8\x01\n" +
 	"\x04Host\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x17\n" +
 	"\ahost_id\x18\x02 \x01(\tR\x06hostId\x12\x12\n" +
-	"\x04port\x18\x03 \x01(\rR\x04port\x1aX\n" +
+	"\x04port\x18\x03 \x01(\rR\x04port\x1aZ\n" +
 	"\x04Slot\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\rR\x05index:!\x8a\xe3\x18\x1d\n" +
-	"\x16slot.{host_id}.{index}@\x03P\x80\x04:\x1d\x8a\xe3\x18\x19\n" +
-	"\x17host.{region}.{host_id}\"q\n" +
+	"\x05index\x18\x02 \x01(\rR\x05index:#\xca\xc8\xf2\xb7\f\x1d\n" +
+	"\x16slot.{host_id}.{index}@\x03P\x80\x04:\x1f\xca\xc8\xf2\xb7\f\x19\n" +
+	"\x17host.{region}.{host_id}\"s\n" +
 	"\vhttp_origin\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
-	"\vcertificate\x18\x02 \x01(\fR\vcertificate:,\x8a\xe3\x18(\n" +
+	"\vcertificate\x18\x02 \x01(\fR\vcertificate:.\xca\xc8\xf2\xb7\f(\n" +
 	"\rorigin.{name}\x12\r\n" +
 	"\x04name\"\x05LabelJ\x06Originh\x02\"+\n" +
 	"\x05Plain\x12\"\n" +
-	"\x04host\x18\x01 \x01(\v2\x0e.basic.v1.HostR\x04hostBh\x8a\xe3\x18\b\n" +
+	"\x04host\x18\x01 \x01(\v2\x0e.basic.v1.HostR\x04hostBj\xca\xc8\xf2\xb7\f\b\n" +
 	"\x04edge\x10\x02ZZgithub.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/basic/gen/basic/v1;basicv1b\x06proto3"
 
 var (

@@ -78,10 +78,10 @@ var File_basic_v1_users_proto protoreflect.FileDescriptor
 
 const file_basic_v1_users_proto_rawDesc = "" +
 	"\n" +
-	"\x14basic/v1/users.proto\x12\bbasic.v1\x1a\x14basic/v1/hosts.proto\x1a\x15fold/v1/options.proto\"c\n" +
+	"\x14basic/v1/users.proto\x12\bbasic.v1\x1a\x14basic/v1/hosts.proto\x1a\x15fold/v1/options.proto\"e\n" +
 	"\x04User\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\x04R\x06userId\x12\"\n" +
-	"\x04home\x18\x02 \x01(\v2\x0e.basic.v1.HostR\x04home:\x1e\x8a\xe3\x18\x1a\n" +
+	"\x04home\x18\x02 \x01(\v2\x0e.basic.v1.HostR\x04home: \xca\xc8\xf2\xb7\f\x1a\n" +
 	"\x0euser.{user_id}\x1a\baccountsB\\ZZgithub.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/basic/gen/basic/v1;basicv1b\x06proto3"
 
 var (

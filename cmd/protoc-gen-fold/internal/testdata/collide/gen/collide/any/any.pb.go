@@ -124,14 +124,14 @@ var File_collide_any_any_proto protoreflect.FileDescriptor
 
 const file_collide_any_any_proto_rawDesc = "" +
 	"\n" +
-	"\x15collide/any/any.proto\x12\x0ecollide_any.v1\x1a\x15fold/v1/options.proto\"]\n" +
+	"\x15collide/any/any.proto\x12\x0ecollide_any.v1\x1a\x15fold/v1/options.proto\"_\n" +
 	"\x04Item\x12(\n" +
 	"\x04mode\x18\x01 \x01(\x0e2\x14.collide_any.v1.ModeR\x04mode\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name:\x17\x8a\xe3\x18\x13\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name:\x19\xca\xc8\xf2\xb7\f\x13\n" +
 	"\x11any.{mode}.{name}*)\n" +
 	"\x04Mode\x12\x14\n" +
 	"\x10MODE_UNSPECIFIED\x10\x00\x12\v\n" +
-	"\aMODE_ON\x10\x01Bf\x8a\xe3\x18\t\n" +
+	"\aMODE_ON\x10\x01Bh\xca\xc8\xf2\xb7\f\t\n" +
 	"\acollideZWgithub.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/collide/gen/collide/anyb\x06proto3"
 
 var (

@@ -124,14 +124,14 @@ var File_collide_context_context_proto protoreflect.FileDescriptor
 
 const file_collide_context_context_proto_rawDesc = "" +
 	"\n" +
-	"\x1dcollide/context/context.proto\x12\x12collide_context.v1\x1a\x15fold/v1/options.proto\"e\n" +
+	"\x1dcollide/context/context.proto\x12\x12collide_context.v1\x1a\x15fold/v1/options.proto\"g\n" +
 	"\x04Item\x12,\n" +
 	"\x04mode\x18\x01 \x01(\x0e2\x18.collide_context.v1.ModeR\x04mode\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name:\x1b\x8a\xe3\x18\x17\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name:\x1d\xca\xc8\xf2\xb7\f\x17\n" +
 	"\x15context.{mode}.{name}*)\n" +
 	"\x04Mode\x12\x14\n" +
 	"\x10MODE_UNSPECIFIED\x10\x00\x12\v\n" +
-	"\aMODE_ON\x10\x01Bj\x8a\xe3\x18\t\n" +
+	"\aMODE_ON\x10\x01Bl\xca\xc8\xf2\xb7\f\t\n" +
 	"\acollideZ[github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/collide/gen/collide/contextb\x06proto3"
 
 var (

@@ -124,14 +124,14 @@ var File_collide_fold_fold_proto protoreflect.FileDescriptor
 
 const file_collide_fold_fold_proto_rawDesc = "" +
 	"\n" +
-	"\x17collide/fold/fold.proto\x12\x0fcollide_fold.v1\x1a\x15fold/v1/options.proto\"_\n" +
+	"\x17collide/fold/fold.proto\x12\x0fcollide_fold.v1\x1a\x15fold/v1/options.proto\"a\n" +
 	"\x04Item\x12)\n" +
 	"\x04mode\x18\x01 \x01(\x0e2\x15.collide_fold.v1.ModeR\x04mode\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name:\x18\x8a\xe3\x18\x14\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name:\x1a\xca\xc8\xf2\xb7\f\x14\n" +
 	"\x12fold.{mode}.{name}*)\n" +
 	"\x04Mode\x12\x14\n" +
 	"\x10MODE_UNSPECIFIED\x10\x00\x12\v\n" +
-	"\aMODE_ON\x10\x01Bg\x8a\xe3\x18\t\n" +
+	"\aMODE_ON\x10\x01Bi\xca\xc8\xf2\xb7\f\t\n" +
 	"\acollideZXgithub.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/collide/gen/collide/foldb\x06proto3"
 
 var (

@@ -296,35 +296,35 @@ var File_collide_keywords_keywords_proto protoreflect.FileDescriptor
 
 const file_collide_keywords_keywords_proto_rawDesc = "" +
 	"\n" +
-	"\x1fcollide/keywords/keywords.proto\x12\x13collide_keywords.v1\x1a\x15collide/any/any.proto\x1a\x1dcollide/context/context.proto\x1a\x17collide/fold/fold.proto\x1a\x15fold/v1/options.proto\"\xa8\x01\n" +
+	"\x1fcollide/keywords/keywords.proto\x12\x13collide_keywords.v1\x1a\x15collide/any/any.proto\x1a\x1dcollide/context/context.proto\x1a\x17collide/fold/fold.proto\x1a\x15fold/v1/options.proto\"\xaa\x01\n" +
 	"\x04Word\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x14\n" +
 	"\x05range\x18\x02 \x01(\tR\x05range\x12\x12\n" +
 	"\x04func\x18\x03 \x01(\tR\x04func\x12\x10\n" +
 	"\x03err\x18\x04 \x01(\tR\x03err\x12\x10\n" +
-	"\x03dst\x18\x05 \x01(\tR\x03dst:>\x8a\xe3\x18:\n" +
+	"\x03dst\x18\x05 \x01(\tR\x03dst:@\xca\xc8\xf2\xb7\f:\n" +
 	"&word.{type}.{range}.{func}.{err}.{dst}\x12\a\n" +
 	"\x03err\x18\x02\x12\a\n" +
-	"\x03dst\x18\x02\"\x88\x01\n" +
+	"\x03dst\x18\x02\"\x8a\x01\n" +
 	"\x04Name\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x13\n" +
 	"\x02iD\x18\x02 \x01(\tR\aotherID\x12\x0f\n" +
 	"\x03x_1\x18\x03 \x01(\tR\x02x1\x12\x19\n" +
-	"\burl_path\x18\x04 \x01(\tR\aurlPath:/\x8a\xe3\x18+\n" +
+	"\burl_path\x18\x04 \x01(\tR\aurlPath:1\xca\xc8\xf2\xb7\f+\n" +
 	"\x1fname.{id}.{iD}.{x_1}.{url_path}\x12\b\n" +
-	"\x02iD\"\x02Id\"\xcf\x01\n" +
+	"\x02iD\"\x02Id\"\xd1\x01\n" +
 	"\x06Import\x12)\n" +
 	"\x04fold\x18\x01 \x01(\x0e2\x15.collide_fold.v1.ModeR\x04fold\x122\n" +
 	"\acontext\x18\x02 \x01(\x0e2\x18.collide_context.v1.ModeR\acontext\x12&\n" +
 	"\x03any\x18\x03 \x01(\x0e2\x14.collide_any.v1.ModeR\x03any\x12\x12\n" +
-	"\x04last\x18\x04 \x01(\tR\x04last:*\x8a\xe3\x18&\n" +
-	"$import.{fold}.{context}.{any}.{last}\"[\n" +
+	"\x04last\x18\x04 \x01(\tR\x04last:,\xca\xc8\xf2\xb7\f&\n" +
+	"$import.{fold}.{context}.{any}.{last}\"]\n" +
 	"\x03Get\x12\x14\n" +
 	"\x05reset\x18\x01 \x01(\tR\x05reset\x12\x1e\n" +
 	"\n" +
 	"descriptor\x18\x02 \x01(\tR\n" +
-	"descriptor:\x1e\x8a\xe3\x18\x1a\n" +
-	"\x18get.{reset}.{descriptor}Bo\x8a\xe3\x18\t\n" +
+	"descriptor: \xca\xc8\xf2\xb7\f\x1a\n" +
+	"\x18get.{reset}.{descriptor}Bq\xca\xc8\xf2\xb7\f\t\n" +
 	"\acollideZ`github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/collide/gen/collide/keywords;errb\x06proto3"
 
 var (

@@ -260,7 +260,7 @@ var File_fill_v1_fill_proto protoreflect.FileDescriptor
 
 const file_fill_v1_fill_proto_rawDesc = "" +
 	"\n" +
-	"\x12fill/v1/fill.proto\x12\afill.v1\x1a\x15fold/v1/options.proto\"\xf8\x02\n" +
+	"\x12fill/v1/fill.proto\x12\afill.v1\x1a\x15fold/v1/options.proto\"\xfa\x02\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12*\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x14.fill.v1.Entry.StateR\x05state\x12'\n" +
@@ -274,12 +274,12 @@ const file_fill_v1_fill_proto_rawDesc = "" +
 	"\x04note\x18\x03 \x01(\tR\x04note\",\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\f\n" +
-	"\bSTATE_UP\x10\x01:C\x8a\xe3\x18?\n" +
+	"\bSTATE_UP\x10\x01:E\xca\xc8\xf2\xb7\f?\n" +
 	";entry.{name}.{state}.{spec.digest}.{spec.port}.{live}.{opt}(\x02B\x06\n" +
-	"\x04_opt\".\n" +
+	"\x04_opt\"0\n" +
 	"\x04Only\x12\x18\n" +
-	"\apayload\x18\x01 \x01(\tR\apayload:\f\x8a\xe3\x18\b\n" +
-	"\x04only(\x02Bc\x8a\xe3\x18\x06\n" +
+	"\apayload\x18\x01 \x01(\tR\apayload:\x0e\xca\xc8\xf2\xb7\f\b\n" +
+	"\x04only(\x02Be\xca\xc8\xf2\xb7\f\x06\n" +
 	"\x04fillZWgithub.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/fill/gen/fill/v1;fillv1b\x06proto3"
 
 var (

@@ -130,14 +130,14 @@ var File_presence_v1_edition_proto protoreflect.FileDescriptor
 
 const file_presence_v1_edition_proto_rawDesc = "" +
 	"\n" +
-	"\x19presence/v1/edition.proto\x12\vpresence.v1\x1a\x15fold/v1/options.proto\"\xca\x01\n" +
+	"\x19presence/v1/edition.proto\x12\vpresence.v1\x1a\x15fold/v1/options.proto\"\xcc\x01\n" +
 	"\aEdition\x12\x1a\n" +
 	"\bexplicit\x18\x01 \x01(\tR\bexplicit\x12!\n" +
 	"\bimplicit\x18\x02 \x01(\tB\x05\xaa\x01\x02\b\x02R\bimplicit\x127\n" +
 	"\x05inner\x18\x03 \x01(\v2\x1a.presence.v1.Edition.InnerB\x05\xaa\x01\x02(\x02R\x05inner\x1a\x17\n" +
 	"\x05Inner\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x04R\x02id:.\x8a\xe3\x18*\n" +
-	"(edition.{explicit}.{implicit}.{inner.id}Bs\x8a\xe3\x18\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id:0\xca\xc8\xf2\xb7\f*\n" +
+	"(edition.{explicit}.{implicit}.{inner.id}Bu\xca\xc8\xf2\xb7\f\n" +
 	"\n" +
 	"\bpresenceZcgithub.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/presence/gen/presence/v1;presencev1b\beditionsp\xe8\a"
 

@@ -237,14 +237,14 @@ var File_presence_v1_opaque_proto protoreflect.FileDescriptor
 
 const file_presence_v1_opaque_proto_rawDesc = "" +
 	"\n" +
-	"\x18presence/v1/opaque.proto\x12\vpresence.v1\x1a\x15fold/v1/options.proto\x1a!google/protobuf/go_features.proto\"\xa2\x01\n" +
+	"\x18presence/v1/opaque.proto\x12\vpresence.v1\x1a\x15fold/v1/options.proto\x1a!google/protobuf/go_features.proto\"\xa4\x01\n" +
 	"\x06Opaque\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12/\n" +
 	"\x05inner\x18\x02 \x01(\v2\x19.presence.v1.Opaque.InnerR\x05inner\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\tR\apayload\x1a\x17\n" +
 	"\x05Inner\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x04R\x02id: \x8a\xe3\x18\x1c\n" +
-	"\x18opaque.{name}.{inner.id}(\x02B{\x8a\xe3\x18\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id:\"\xca\xc8\xf2\xb7\f\x1c\n" +
+	"\x18opaque.{name}.{inner.id}(\x02B}\xca\xc8\xf2\xb7\f\n" +
 	"\n" +
 	"\bpresenceZcgithub.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/presence/gen/presence/v1;presencev1\x92\x03\x05\xd2>\x02\x10\x03b\beditionsp\xe8\a"
 

@@ -78,12 +78,12 @@ var File_presence_v1_three_proto protoreflect.FileDescriptor
 
 const file_presence_v1_three_proto_rawDesc = "" +
 	"\n" +
-	"\x17presence/v1/three.proto\x12\vpresence.v1\x1a\x15fold/v1/options.proto\"W\n" +
+	"\x17presence/v1/three.proto\x12\vpresence.v1\x1a\x15fold/v1/options.proto\"Y\n" +
 	"\x05Three\x12\x14\n" +
 	"\x05plain\x18\x01 \x01(\tR\x05plain\x12\x15\n" +
-	"\x03opt\x18\x02 \x01(\fH\x00R\x03opt\x88\x01\x01:\x19\x8a\xe3\x18\x15\n" +
+	"\x03opt\x18\x02 \x01(\fH\x00R\x03opt\x88\x01\x01:\x1b\xca\xc8\xf2\xb7\f\x15\n" +
 	"\x13three.{plain}.{opt}B\x06\n" +
-	"\x04_optBs\x8a\xe3\x18\n" +
+	"\x04_optBu\xca\xc8\xf2\xb7\f\n" +
 	"\n" +
 	"\bpresenceZcgithub.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/presence/gen/presence/v1;presencev1b\x06proto3"
 

@@ -147,7 +147,7 @@ var File_presence_v1_two_proto protoreflect.FileDescriptor
 
 const file_presence_v1_two_proto_rawDesc = "" +
 	"\n" +
-	"\x15presence/v1/two.proto\x12\vpresence.v1\x1a\x15fold/v1/options.proto\"\x98\x01\n" +
+	"\x15presence/v1/two.proto\x12\vpresence.v1\x1a\x15fold/v1/options.proto\"\x9a\x01\n" +
 	"\x03Two\x12\x12\n" +
 	"\x04need\x18\x01 \x02(\tR\x04need\x12\x13\n" +
 	"\x03opt\x18\x02 \x01(\x05:\x017R\x03opt\x12)\n" +
@@ -156,8 +156,8 @@ const file_presence_v1_two_proto_rawDesc = "" +
 	"\n" +
 	"\x06KIND_A\x10\x01\x12\n" +
 	"\n" +
-	"\x06KIND_B\x10\x02:\x1d\x8a\xe3\x18\x19\n" +
-	"\x17two.{need}.{opt}.{kind}Bs\x8a\xe3\x18\n" +
+	"\x06KIND_B\x10\x02:\x1f\xca\xc8\xf2\xb7\f\x19\n" +
+	"\x17two.{need}.{opt}.{kind}Bu\xca\xc8\xf2\xb7\f\n" +
 	"\n" +
 	"\bpresenceZcgithub.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/presence/gen/presence/v1;presencev1"
 

@@ -122,13 +122,13 @@ var File_samepkg_v1_samepkg_proto protoreflect.FileDescriptor
 const file_samepkg_v1_samepkg_proto_rawDesc = "" +
 	"\n" +
 	"\x18samepkg/v1/samepkg.proto\x12\n" +
-	"samepkg.v1\x1a\x15fold/v1/options.proto\"\\\n" +
+	"samepkg.v1\x1a\x15fold/v1/options.proto\"^\n" +
 	"\x05Thing\x12$\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x10.samepkg.v1.KindR\x04kind\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name:\x19\x8a\xe3\x18\x15\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name:\x1b\xca\xc8\xf2\xb7\f\x15\n" +
 	"\x13thing.{kind}.{name}*\x1c\n" +
 	"\x04Kind\x12\x14\n" +
-	"\x10KIND_UNSPECIFIED\x10\x00Bl\x8a\xe3\x18\x06\n" +
+	"\x10KIND_UNSPECIFIED\x10\x00Bn\xca\xc8\xf2\xb7\f\x06\n" +
 	"\x04sameZ`github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/samepkg/gen/samepkg/v1;samepkgv1b\x06proto3"
 
 var (

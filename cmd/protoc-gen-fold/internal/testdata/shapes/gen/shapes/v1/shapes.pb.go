@@ -376,22 +376,22 @@ var File_shapes_v1_shapes_proto protoreflect.FileDescriptor
 
 const file_shapes_v1_shapes_proto_rawDesc = "" +
 	"\n" +
-	"\x16shapes/v1/shapes.proto\x12\tshapes.v1\x1a\x15fold/v1/options.proto\"5\n" +
+	"\x16shapes/v1/shapes.proto\x12\tshapes.v1\x1a\x15fold/v1/options.proto\"7\n" +
 	"\bSettings\x12\x12\n" +
-	"\x04motd\x18\x01 \x01(\tR\x04motd:\x15\x8a\xe3\x18\x11\n" +
-	"\x0fsettings.global\"T\n" +
+	"\x04motd\x18\x01 \x01(\tR\x04motd:\x17\xca\xc8\xf2\xb7\f\x11\n" +
+	"\x0fsettings.global\"V\n" +
 	"\x04Blob\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\tR\x04path:\"\x8a\xe3\x18\x1e\n" +
-	"\x1cblob.{owner}.files.{path...}\"0\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path:$\xca\xc8\xf2\xb7\f\x1e\n" +
+	"\x1cblob.{owner}.files.{path...}\"2\n" +
 	"\x04Tree\x12\x12\n" +
-	"\x04path\x18\x01 \x01(\tR\x04path:\x14\x8a\xe3\x18\x10\n" +
-	"\x0etree.{path...}\"o\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path:\x16\xca\xc8\xf2\xb7\f\x10\n" +
+	"\x0etree.{path...}\"q\n" +
 	"\x04Meta\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x12\n" +
-	"\x04name\x18\x03 \x01(\tR\x04name:)\x8a\xe3\x18%\n" +
-	"#meta.x.{owner}.{kind}.v1.{name}.end\"\xf4\x01\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name:+\xca\xc8\xf2\xb7\f%\n" +
+	"#meta.x.{owner}.{kind}.v1.{name}.end\"\xf6\x01\n" +
 	"\x04Leaf\x12(\n" +
 	"\x04spec\x18\x01 \x01(\v2\x14.shapes.v1.Leaf.SpecR\x04spec\x12#\n" +
 	"\x04next\x18\x02 \x01(\v2\x0f.shapes.v1.LeafR\x04next\x1ap\n" +
@@ -399,8 +399,8 @@ const file_shapes_v1_shapes_proto_rawDesc = "" +
 	"\x06target\x18\x01 \x01(\v2\x1b.shapes.v1.Leaf.Spec.TargetR\x06target\x12\x10\n" +
 	"\x03url\x18\x02 \x01(\tR\x03url\x1a!\n" +
 	"\x06Target\x12\x17\n" +
-	"\ahost_id\x18\x01 \x01(\x04R\x06hostId:+\x8a\xe3\x18'\n" +
-	"%leaf.{spec.target.host_id}.{spec.url}Bk\x8a\xe3\x18\b\n" +
+	"\ahost_id\x18\x01 \x01(\x04R\x06hostId:-\xca\xc8\xf2\xb7\f'\n" +
+	"%leaf.{spec.target.host_id}.{spec.url}Bm\xca\xc8\xf2\xb7\f\b\n" +
 	"\x06shapesZ]github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/shapes/gen/shapes/v1;shapesv1b\x06proto3"
 
 var (

@@ -74,7 +74,7 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *sending) (last uin
 	}
 	last, err = o.commit(ctx)
 	if apiCode(err) == codeBatchIncomplete && errors.Is(b.api.nc.LastError(), nats.ErrPermissionViolation) {
-		_ = pause(ctx, recheckEvery) // a denied message leaves a gap, and that refusal can overtake the denial
+		_ = pause(ctx, askEvery) // a denied message leaves a gap, and that refusal can overtake the denial
 	}
 	if denied, ok := natsperm.Cause(ctx, err).(*PermissionError); ok && !denied.Subscribe {
 		return 0, fmt.Errorf("nothing stored: %w", denied)

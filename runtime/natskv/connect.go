@@ -226,7 +226,7 @@ func (o ConnectOptions) natsOptions() (servers string, options []nats.Option, er
 		}),
 		nats.ErrorHandler(func(nc *nats.Conn, _ *nats.Subscription, err error) {
 			if natsperm.DeniesReplies(nc, err) { // only a reconnect subscribes again, and the permission may be back by then
-				time.AfterFunc(recheckEvery, func() { _ = nc.ForceReconnect() }) // fails only on a closed connection
+				time.AfterFunc(askEvery, func() { _ = nc.ForceReconnect() }) // fails only on a closed connection
 			}
 			call(o.Hooks.Error, err)
 		}),

@@ -21,11 +21,6 @@ const (
 	writeAttempts  = 10
 	writeWaitFirst = 5 * time.Millisecond
 	writeWaitMost  = 500 * time.Millisecond
-
-	// recheckEvery is how long a write waits for an answer before it checks on the leader.
-	recheckEvery = 2 * time.Second
-	// followerSilence is between the server's heartbeat (1 s) and its shortest election timeout (4 s).
-	followerSilence = 3 * time.Second
 )
 
 var (
@@ -54,14 +49,14 @@ func (r *retries) next(ctx context.Context, b *Bucket, why error) error {
 	r.sent++
 	electing := false
 	if leaderless(why) {
-		ask, cancel := context.WithTimeout(ctx, recheckEvery)
-		info, err := b.readSettings(ask)
+		ask, cancel := context.WithTimeout(ctx, leaderWait+time.Second) // long enough to try another server
+		_, err := b.readSettings(ask)
 		cancel()
 		missing := errors.Is(err, kv.ErrBucketNotFound)
 		if missing && r.missing {
 			return fmt.Errorf("%s: nothing stored: %w: %w", r.op, err, why)
 		}
-		r.missing, electing = missing, err != nil || !hasMajority(info)
+		r.missing, electing = missing, err != nil
 		why = fmt.Errorf("%w: %w", errNoLeader, why)
 	}
 	if !electing {
@@ -75,20 +70,6 @@ func (r *retries) next(ctx context.Context, b *Bucket, why error) error {
 		why = fmt.Errorf("%w: %w", why, err)
 	}
 	return &kv.NotWrittenError{Op: r.op, Key: r.key, Attempts: r.sent, Err: why}
-}
-
-// hasMajority reports whether info comes from a leader that a majority followed too recently to have elected another.
-func hasMajority(info *jetstream.StreamInfo) bool {
-	if info.Cluster == nil || info.Config.Replicas <= 1 {
-		return true
-	}
-	following := 1
-	for _, peer := range info.Cluster.Replicas {
-		if peer != nil && !peer.Offline && peer.Active < followerSilence && (peer.Active > 0 || peer.Current) {
-			following++
-		}
-	}
-	return info.Cluster.Leader != "" && following > info.Config.Replicas/2
 }
 
 // leaderOf identifies the stream's leader and, from nats-server 2.12 on, its term. It is "" for none.
@@ -107,7 +88,7 @@ func (b *Bucket) whileLeading(ctx context.Context) (_ context.Context, stop func
 		return ctx, func() {}
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
-	overdue := time.AfterFunc(recheckEvery, func() {
+	overdue := time.AfterFunc(askEvery, func() {
 		for ctx.Err() == nil {
 			if b.checkingLeader.CompareAndSwap(false, true) { // one request for all waiting writes
 				_, _ = b.readSettings(ctx) // without an answer the write goes on waiting
@@ -116,7 +97,7 @@ func (b *Bucket) whileLeading(ctx context.Context) (_ context.Context, stop func
 			if now := leaderOf(b.settings.Load().StreamInfo); now != "" && now != leaderOf(before.StreamInfo) {
 				cancel(errLeaderChanged)
 			}
-			_ = pause(ctx, recheckEvery/2)
+			_ = pause(ctx, askEvery/2)
 		}
 	})
 	return ctx, func() {
@@ -140,8 +121,8 @@ func mayBeStale(err error) (presented uint64, ok bool) {
 	return 0, errors.Is(err, kv.ErrKeyExists)
 }
 
-// confirmed runs write, and runs it again if its refusal may have come from an old leader. A leader that lacks the
-// presented revision or a majority must store a message first, which an old one can't.
+// confirmed runs write, and runs it again if its refusal may have come from an old leader. Only a leader in contact
+// with its majority answers readSettings. One that lacks the presented revision must also store a message.
 func (b *Bucket) confirmed(ctx context.Context, op, key string, write func() (kv.Version, error)) (kv.Version, error) {
 	before := b.settings.Load()
 	v, refusal := write()
@@ -154,7 +135,7 @@ func (b *Bucket) confirmed(ctx context.Context, op, key string, write func() (kv
 	case err != nil:
 	case info.Config.Replicas <= 1:
 		return v, refusal
-	case !hasMajority(info) || info.State.LastSeq < presented:
+	case info.State.LastSeq < presented:
 		err = b.storeProof(ctx)
 	case leaderOf(info) == leaderOf(before.StreamInfo):
 		return v, refusal
@@ -203,7 +184,7 @@ func (b *Bucket) storeProof(ctx context.Context) error {
 	_, h := deleteHeader(false)
 	_, err := b.writeCheck(ctx, "confirm leader", nil, h, 0)
 	if apiCode(err) != 0 || errors.Is(err, nats.ErrPermissionViolation) {
-		if info, lookup := b.readSettings(ctx); lookup == nil && hasMajority(info) {
+		if _, lookup := b.readSettings(ctx); lookup == nil {
 			return nil
 		}
 	}
@@ -213,7 +194,7 @@ func (b *Bucket) storeProof(ctx context.Context) error {
 // writeCheck writes a check key. Storing that twice does no harm, so it is sent again when no answer comes.
 func (b *Bucket) writeCheck(ctx context.Context, op string, value []byte, h nats.Header, fence uint64) (kv.Version, error) {
 	key := kv.CheckKey(int(b.checks.Load() % protocol.FenceKeys))
-	for wait := recheckEvery; ; wait += writeWaitMost { // grows, for a leader that is only slow
+	for wait := askEvery; ; wait += writeWaitMost { // grows, for a leader that is only slow
 		try, cancel := context.WithTimeout(ctx, wait)
 		v, err := b.writeAt(try, op, key, value, h, atAny, fence)
 		cancel()

@@ -70,7 +70,7 @@ func (b *Bucket) mirrorKeys(ctx context.Context, m *jetstream.StreamSource, orig
 	case err != nil && !errors.Is(err, nats.ErrPermissionViolation):
 		return "", err
 	}
-	ask, cancel := context.WithTimeout(ctx, recheckEvery) // a mirror must open while its origin is away
+	ask, cancel := context.WithTimeout(ctx, askEvery) // a mirror must open while its origin is away
 	defer cancel()
 	if err := origin.ready(ask); err == nil || errors.Is(err, kv.ErrUnsupported) {
 		return origin.prefix, err
@@ -213,7 +213,7 @@ func (b *Bucket) writeTarget(ctx context.Context) (*Bucket, error) {
 		return b, nil
 	}
 	if !origin.opened.Load() {
-		ask, cancel := context.WithTimeout(ctx, recheckEvery)
+		ask, cancel := context.WithTimeout(ctx, askEvery)
 		defer cancel()
 		switch _, err := origin.api.exchange(ask, &nats.Msg{Subject: origin.api.prefix + "STREAM.INFO." + origin.stream}); {
 		case errors.Is(err, nats.ErrPermissionViolation):

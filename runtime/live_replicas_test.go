@@ -16,7 +16,8 @@ import (
 )
 
 // TestThreeReplicas connects a fold to each server of a cluster and breaks one server under writes. Every fold must
-// apply every acknowledged write while the fault lasts. The longest lag is logged.
+// apply every acknowledged write while the fault lasts. The longest lag is logged; a wait for one write is bounded
+// below the time-out of a request, so a fold that sits one out fails.
 func TestThreeReplicas(t *testing.T) {
 	for name, fault := range map[string]func(t *testing.T, c *natstest.Cluster, leader int){
 		"LeaderKilled":        func(t *testing.T, c *natstest.Cluster, leader int) { c.Kill(t, leader) },
@@ -82,8 +83,12 @@ func writeThrough(t *testing.T, b *natskv.Bucket, folds []*tables, fault func())
 		done()
 		acked, lag := time.Now(), &lags[i]
 		waits.Go(func() {
+			wait, done := context.WithTimeout(ctx, 25*time.Second)
+			defer done()
 			for _, f := range folds {
-				_ = f.f.WaitApplied(ctx, rev) // checked once, below
+				if f.f.WaitApplied(wait, rev) != nil {
+					cancel() // reported once, below
+				}
 			}
 			*lag = time.Since(acked)
 		})

@@ -40,7 +40,7 @@ func TestFrontierWaitsForTheConsumer(t *testing.T) {
 			r := newEvictingRig(t)
 			p := newProxy(t, r)
 			w := proxied(t, r, p, scope, natskv.WatchConfig{ProbeEvery: 10 * time.Millisecond})
-			p.then(editedInfo(t, r, func(i *jetstream.StreamInfo) { i.State.LastSeq = 2 }))
+			p.then(editedInfo(t, r, func(i *jetstream.StreamInfo) { i.State.LastSeq, i.Config.Replicas, i.Cluster = 2, 3, nil }))
 			d, err := w.Next(bounded(t), kv.Delivery{}, 100, 1<<20)
 			if !errors.Is(err, kv.ErrWatchLost) || !strings.Contains(err.Error(), "has not reached revision 2") {
 				t.Fatalf("frontier %d, %v", d.Frontier, err)
@@ -74,9 +74,9 @@ func TestOpenSurvivesBadAnswers(t *testing.T) {
 		"info lost":           {[]answer{{subject: "STREAM.INFO"}}, 1},
 		"creation lost":       {[]answer{{subject: "CONSUMER.CREATE", forward: true}}, 2},
 		"cluster unavailable": {[]answer{{subject: "STREAM.INFO", reply: `{"error":{"code":503,"err_code":10008}}`}}, 1},
-		"no leader":           {[]answer{old("", 0), old("", 0)}, 1},
+		"no leader":           {[]answer{old("", 1), old("", 1)}, 1},
 		"leader cut off":      {[]answer{old("a", 5*time.Second), old("a", 5*time.Second)}, 1},
-		"leader was paused":   {[]answer{old("a", 0), old("a", 0)}, 3},
+		"leader was paused":   {[]answer{old("a", 1), old("a", 1)}, 3},
 		"another log":         {[]answer{anotherLog(t, r)}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {

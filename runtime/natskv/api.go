@@ -47,7 +47,7 @@ var errUnparsable = errors.New("answer can't be parsed")
 func (a api) request(ctx context.Context, subject string, body, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	answer, err := askAgain(ctx, askEvery, func(ctx context.Context) ([]byte, error) { return a.send(ctx, subject, body, nil) })
+	answer, err := askAgain(ctx, a, askEvery, func(ctx context.Context) ([]byte, error) { return a.send(ctx, subject, body, nil) })
 	if err != nil {
 		return err
 	}
@@ -76,6 +76,9 @@ func (a api) send(ctx context.Context, subject string, body, out any) (answer []
 		return nil, err
 	}
 	if refusal.Error != nil {
+		if refusal.Error.ErrCode == codeClusterUnavailable {
+			a.reach.noteCutOff()
+		}
 		return nil, refusal.Error
 	}
 	return msg.Data, parseAnswer(subject, msg.Data, out)
@@ -130,7 +133,7 @@ func (a api) streamInfo(ctx context.Context, stream string) (*jetstream.StreamIn
 	defer cancel()
 	began := time.Now()
 	defer a.onStall(min(leaderWait, a.timeout*3/4), a.tryAnotherServer)()
-	return askAgain(ctx, askEvery, func(ctx context.Context) (*jetstream.StreamInfo, error) {
+	return askAgain(ctx, a, askEvery, func(ctx context.Context) (*jetstream.StreamInfo, error) {
 		var info jetstream.StreamInfo
 		_, err := a.send(ctx, "STREAM.INFO."+stream, nil, &info)
 		if (errors.Is(err, nats.ErrDisconnected) || errors.Is(err, nats.ErrReconnectBufExceeded)) && a.reach.movedSince(began) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,8 +30,9 @@ const (
 var errNoQuorum = errors.New("the bucket has no leader that is in contact with a majority of its replicas")
 
 // askAgain calls try, and again at each interval, until a call returns a result or ctx ends. Earlier calls keep waiting,
-// so a slow answer is not lost. All calls have returned when askAgain does.
-func askAgain[T any](ctx context.Context, every time.Duration, try func(context.Context) (T, error)) (T, error) {
+// so a slow answer is not lost, and no copy is sent while the link is congested.
+// All calls have returned when askAgain does.
+func askAgain[T any](ctx context.Context, a api, every time.Duration, try func(context.Context) (T, error)) (T, error) {
 	type result struct {
 		value T
 		err   error
@@ -54,7 +56,11 @@ func askAgain[T any](ctx context.Context, every time.Duration, try func(context.
 	for {
 		select {
 		case <-next.C:
-			calls.Go(call)
+			calls.Go(func() {
+				if a.pingWithin(ctx, askEvery/2) {
+					call()
+				}
+			})
 			next.Reset(every)
 		case last = <-results:
 			if !errors.Is(last.err, errNoQuorum) && apiCode(last.err) != codeClusterUnavailable {
@@ -74,26 +80,31 @@ func fromLeader(info *jetstream.StreamInfo) bool {
 	}
 	var silences []int64
 	for _, r := range info.Cluster.Replicas {
-		silences = append(silences, r.Active.Nanoseconds())
+		silence := r.Active.Nanoseconds()
+		if silence == 0 && !r.Current { // never in contact
+			silence = math.MaxInt64
+		}
+		silences = append(silences, silence)
 	}
 	return protocol.LeaderInContact(info.Cluster.Leader != "", silences)
 }
 
-// onStall calls f every d until stop is called. It skips a call while the connection is congested, that is, while
-// data arrives and a ping gets no answer: the awaited reply may be queued behind that data.
+// pingWithin reports whether the server answers a ping within d. If it does not, an awaited reply may be queued behind
+// other data on a slow link.
+func (a api) pingWithin(ctx context.Context, d time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, d)
+	defer cancel()
+	return a.nc.FlushWithContext(ctx) == nil
+}
+
+// onStall calls f every d until stop is called, except while the link itself is slow or down.
 func (a api) onStall(d time.Duration, f func()) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	t := time.AfterFunc(d/2, func() {
 		for {
-			received := a.nc.Stats().InBytes
-			ping, done := context.WithTimeout(ctx, d/2)
-			err := a.nc.FlushWithContext(ping)
-			<-ping.Done()
-			done()
-			if ctx.Err() != nil {
-				return
-			}
-			if err == nil || a.nc.Stats().InBytes == received {
+			due := time.Now().Add(d / 2)
+			linkIsClear := a.pingWithin(ctx, d/2)
+			if _ = pause(ctx, time.Until(due)); linkIsClear && ctx.Err() == nil {
 				f()
 			}
 			if pause(ctx, d/2) != nil {
@@ -113,7 +124,8 @@ type reach struct {
 
 	mu         sync.Mutex
 	replicated bool
-	moves      int // forced reconnects since the leader last answered
+	cutOff     bool // the server said that it has no contact with its cluster's leader
+	moves      int  // forced reconnects since the leader last answered
 	movedAt    time.Time
 }
 
@@ -122,17 +134,17 @@ func (r *reach) note(info *jetstream.StreamInfo) {
 	defer r.mu.Unlock()
 	r.replicated = info.Config.Replicas > 1
 	if fromLeader(info) {
-		r.moves = 0
+		r.moves, r.cutOff = 0, false
 	}
 }
 
-// tryAnotherServer reconnects if the bucket is replicated and the connection knows other servers. A server that is cut
+// tryAnotherServer reconnects if another known server may reach the bucket's leader. A server that is cut
 // off from its cluster keeps its clients, so nothing else would move them. Repeated moves back off to one a minute.
 func (a api) tryAnotherServer() {
 	r := a.reach
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.replicated || !a.nc.Opts.AllowReconnect || !a.nc.IsConnected() || len(a.nc.Servers()) < 2 {
+	if !r.replicated && !r.cutOff || !a.nc.Opts.AllowReconnect || !a.nc.IsConnected() || len(a.nc.Servers()) < 2 {
 		return
 	}
 	if time.Since(r.movedAt) < doubled(time.Second, r.moves) {
@@ -140,6 +152,12 @@ func (a api) tryAnotherServer() {
 	}
 	r.moves, r.movedAt = r.moves+1, time.Now()
 	_ = a.nc.ForceReconnect() // fails only on a closed connection
+}
+
+func (r *reach) noteCutOff() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.cutOff = true
 }
 
 func (r *reach) isReplicated() bool {

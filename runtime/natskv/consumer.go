@@ -2,6 +2,7 @@ package natskv
 
 import (
 	"context"
+	"math"
 	"sync"
 	"time"
 
@@ -77,15 +78,19 @@ func (a api) createConsumer(ctx context.Context, stream *jetstream.StreamConfig,
 		_ = pause(later, abandonTimeout)
 		cancel()
 	})()
-	every := askEvery
-	if stream.Replicas > 1 && c.DeliverPolicy != deliverLastPerSubject { // such a consumer is cheap to create
-		every /= 2
+	every, maxNames := askEvery, 1
+	switch {
+	case stream.Replicas <= 1:
+	case c.DeliverPolicy == deliverLastPerSubject && stream.MaxMsgsPerSubject != 1:
+		maxNames = 4 // the server builds a list of all keys for each
+	default:
+		every, maxNames = askEvery/2, math.MaxInt
 	}
 	var mu sync.Mutex
 	var names []string
-	state, err := askAgain(later, every, func(ctx context.Context) (consumerState, error) {
+	state, err := askAgain(later, a, every, func(ctx context.Context) (consumerState, error) {
 		mu.Lock()
-		if len(names) == 0 || stream.Replicas > 1 {
+		if len(names) < maxNames {
 			names = append(names, "fold-"+nuid.Next())
 		}
 		named := c

@@ -82,7 +82,7 @@ func (b *Bucket) open(ctx context.Context, req kv.OpenRequest, kind openKind) (_
 	w.pending = state.NumPending
 	if w.relist && (before.Config.MaxMsgsPerSubject != 1 || after.Config.MaxMsgsPerSubject != 1) {
 		w.snapshot = snapshot{
-			left: state.NumPending, end: after.State.LastSeq,
+			left: state.NumPending, end: after.State.LastSeq, window: 1,
 			size:     messageOverhead + int(after.State.Bytes/max(after.State.Msgs, 1)),
 			maxBatch: min(b.cfg.Watch.Batch, cmp.Or(state.Config.MaxBatch, math.MaxInt)),
 		}

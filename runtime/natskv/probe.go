@@ -133,8 +133,11 @@ func (w *watch) lastDelivery() position {
 	return position{scanned: w.lastRev, delivered: w.received}
 }
 
-// boundsOrLose is bounds, and ends the watch if no leader answers in time.
+// boundsOrLose is bounds, and ends the watch of a replicated bucket if no leader answers in time.
 func (w *watch) boundsOrLose(ctx context.Context) (*jetstream.StreamInfo, error) {
+	if !w.b.api.reach.isReplicated() {
+		return w.bounds(ctx)
+	}
 	defer w.b.api.onStall(leaderWait, func() {
 		w.b.api.tryAnotherServer()
 		w.lose(fmt.Sprintf("no answer from the bucket's leader for %v", leaderWait), nil)
@@ -147,6 +150,9 @@ func (w *watch) boundsOrLose(ctx context.Context) (*jetstream.StreamInfo, error)
 func (w *watch) awaitPosition(ctx context.Context, head uint64, reconnected bool) (position, error) {
 	a, last := w.b.api, w.lastDelivery()
 	patience := doubled(consumerWait, int(a.reach.stalls.Load()))
+	if w.listing || !a.reach.isReplicated() { // a new consumer would start over, or be on the same server
+		patience = max(patience, listStall/2)
+	}
 	defer a.onStall(patience, sync.OnceFunc(func() {
 		a.reach.stalls.Add(1)
 		w.lose(fmt.Sprintf("the consumer has not reached revision %d within %v", head, patience), nil)

@@ -24,6 +24,7 @@ type snapshot struct {
 	end      uint64 // no listed revision is above it
 	open     int    // messages that the open request has left
 	size     int    // estimated bytes of a message
+	window   int    // messages of the next request at most; it starts small, since the first estimate may be far off
 	maxBatch int    // the most messages that one request may ask for
 }
 
@@ -42,7 +43,8 @@ func (w *watch) pullSnapshotLocked() error {
 		return nil
 	}
 	fit := min(w.b.cfg.Watch.MaxBytes, w.puller.Share()) / s.size
-	s.open = int(min(uint64(max(fit, 1)), uint64(s.maxBatch), s.left))
+	s.open = int(min(uint64(max(fit, 1)), uint64(s.window), s.left))
+	s.window = min(4*s.window, s.maxBatch)
 	body := fmt.Appendf(nil, `{"batch":%d,"expires":%d,"idle_heartbeat":%d}`, s.open, pullExpires, snapshotHeartbeat)
 	return w.b.api.nc.PublishRequest(w.nextSubject, w.inbox+snapshotReply, body)
 }

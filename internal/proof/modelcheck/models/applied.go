@@ -14,12 +14,6 @@ import (
 //
 // Each revision is of a key of its own, so that what was lost stays lost: what the store holds is a set of revisions.
 
-// revs has a bit for each revision.
-type revs uint16
-
-func upTo(rev uint8) revs           { return revs(2)<<rev - 2 }
-func (r revs) covers(all revs) bool { return all&^r == 0 }
-
 type appliedState struct {
 	p process
 	// last is the log's last revision, pos what the watch has delivered, told what it has said of that, head where the log

@@ -24,9 +24,6 @@ const (
 	auditTell
 )
 
-// auditInfo is one reading of the log's settings.
-type auditInfo struct{ created, last, keys uint8 }
-
 // auditing is an audit or a repair under way. It lists one key after the other.
 type auditing struct {
 	step   auditStep
@@ -36,7 +33,7 @@ type auditing struct {
 	owed   kv.Owed
 	cursor kv.Cursor
 
-	planned, before, after auditInfo
+	planned, before, after logInfo
 	again                  bool
 	list                   auditRows // the last message of each key; 0 is none
 	values                 uint8     // those that are a value
@@ -53,16 +50,17 @@ func (m *auditing) appendState(out []byte) []byte {
 	}
 	out = append(out, byte(m.step), flags(m.repair, m.adopts, m.again, m.aged, m.settles, m.cursor.SeenEvicting), byte(m.end), byte(m.owed.Why), byte(m.owed.At), byte(m.cursor.Revision()),
 		m.values, m.applied, m.stale|m.unsure<<2|m.suspect<<4)
-	for _, i := range []auditInfo{m.planned, m.before, m.after} {
+	for _, i := range []logInfo{m.planned, m.before, m.after} {
 		out = append(out, i.created, i.last, i.keys)
 	}
 	return appendRows(appendRows(out, m.list), m.rows)
 }
 
-func (w *auditWorld) info(l *auditLog) (i auditInfo) {
-	i = auditInfo{created: l.created, last: l.last}
-	for r := l.after(0); r != 0 && !w.uncounted; r = l.after(r) {
-		i.keys++
+// info returns the part of the stream info that an audit reads.
+func (w *auditWorld) info(l *simLog) logInfo {
+	i := logInfo{created: l.created, last: l.last}
+	if !w.uncounted {
+		i.keys = l.retained.count()
 	}
 	return i
 }
@@ -186,9 +184,9 @@ func (w *auditWorld) list(s *auditState, short bool) {
 	m := &s.mend
 	key := uint8(m.step - auditListA)
 	m.list[key], m.values = auditRow{}, m.values&^(1<<key)
-	if r := s.log.latest(key); r != 0 && s.log.there>>r&1 == 1 && !short {
+	if r := s.log.latest(key); s.log.holds(r) && !short {
 		m.list[key] = s.log.row(r)
-		switch w.decode(s.log.written[r].kind) {
+		switch w.decode(s.log.written[r].kind()) {
 		case protocol.EventPut:
 			m.values |= 1 << key
 		case protocol.EventAgedOut:
@@ -210,14 +208,9 @@ func (w *auditWorld) fails(s *auditState) {
 func (w *auditWorld) judgeListing(s *auditState) {
 	m := &s.mend
 	m.after = w.info(&s.log)
-	seen := protocol.Listing{CreatedPlanned: int64(m.planned.created), CreatedAfter: int64(m.after.created), HeadBefore: uint64(m.before.last), HeadAfter: uint64(m.after.last),
-		KeysBefore: uint64(m.before.keys), KeysAfter: uint64(m.after.keys)}
-	for _, at := range m.list {
-		if at.rev != 0 {
-			seen.Listed++
-		}
-		seen.Highest = max(seen.Highest, uint64(at.rev))
-	}
+	a, b := m.list[0].rev, m.list[1].rev
+	seen := listingBetween(m.before, m.after, asUint8(a != 0)+asUint8(b != 0), max(a, b))
+	seen.CreatedPlanned = int64(m.planned.created)
 	if w.forge.listing != nil {
 		w.forge.listing(&seen)
 	}
@@ -253,7 +246,7 @@ func (w *auditWorld) compare(s *auditState) {
 	}
 	m.applied = uint8(s.disk.cursor.Revision())
 	var rows, contradict uint8
-	for k := range uint8(auditKeys) {
+	for k := range uint8(rowKeys) {
 		row, listed := m.rows[k], m.values>>k&1 == 1
 		if row.rev != 0 {
 			rows++
@@ -317,7 +310,7 @@ func (w *auditWorld) contradicts(s *auditState) {
 // readSuspects reads the last message of each key whose value the fold lacks.
 func (w *auditWorld) readSuspects(s *auditState) {
 	m := &s.mend
-	for k := range uint8(auditKeys) {
+	for k := range uint8(rowKeys) {
 		if m.suspect>>k&1 == 0 {
 			continue
 		}
@@ -345,10 +338,10 @@ func (w *auditWorld) readSuspects(s *auditState) {
 
 func (w *auditWorld) lastMessage(s *auditState, key uint8) (value bool, last uint64) {
 	r := s.log.latest(key)
-	if r == 0 || s.log.there>>r&1 == 0 {
+	if !s.log.holds(r) {
 		return false, 0
 	}
-	return w.decode(s.log.written[r].kind) == protocol.EventPut, uint64(r)
+	return w.decode(s.log.written[r].kind()) == protocol.EventPut, uint64(r)
 }
 
 // brake asks for a second listing.
@@ -359,7 +352,7 @@ func (w *auditWorld) brake(s *auditState, rows uint8) {
 		each = 11
 	}
 	deletes, all := uint64(0), each*uint64(rows)
-	for k := range auditKeys {
+	for k := range rowKeys {
 		deletes += each * uint64(m.stale>>k&1)
 	}
 	if w.forge.brake != nil {
@@ -383,7 +376,7 @@ func (w *auditWorld) deleted(s *auditState) {
 // deleteNext has the first key that is left deleted.
 func (w *auditWorld) deleteNext(s *auditState) {
 	m := &s.mend
-	for k := range uint8(auditKeys) {
+	for k := range uint8(rowKeys) {
 		if m.stale>>k&1 == 0 {
 			continue
 		}

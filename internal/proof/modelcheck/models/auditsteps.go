@@ -65,7 +65,7 @@ func (w *auditWorld) apply(s *auditState) {
 			continue
 		}
 		at := s.log.row(c.rev())
-		switch w.decode(s.log.written[c.rev()].kind) {
+		switch w.decode(s.log.written[c.rev()].kind()) {
 		case protocol.EventPut:
 			*row = at
 		case protocol.EventDelete, protocol.EventPurge:
@@ -108,21 +108,21 @@ func (w *auditWorld) inside(s *auditState, verb auditVerb) {
 }
 
 // evicts: a log whose messages can have a TTL can evict, and no bound shows it.
-func (w *auditWorld) retention(l *auditLog) protocol.Retention {
+func (w *auditWorld) retention(l *simLog) protocol.Retention {
 	return protocol.Retention{Known: true, Evicts: w.rules.MessageTTL, Inside: w.rules.MessageTTL, First: uint64(l.first())}
 }
 
 // lookUp reads a noted message back.
-func (l *auditLog) lookUp(sample auditRow) protocol.SampleFound {
-	at := l.written[min(sample.rev, auditRevs)]
+func (l *simLog) lookUp(sample auditRow) protocol.SampleFound {
+	at := l.written[sample.rev]
 	switch {
 	case sample.rev == 0 || sample.rev > l.last:
 		return protocol.SampleAbsent
-	case sample.rev == l.last && at.era == sample.era: // the time of the last message is known when it is gone, too
+	case sample.rev == l.last && at.era() == sample.era: // the time of the last message is known when it is gone, too
 		return protocol.SampleMatches
-	case l.there>>sample.rev&1 == 0:
+	case !l.holds(sample.rev):
 		return protocol.SampleAbsent
-	case at.era == sample.era:
+	case at.era() == sample.era:
 		return protocol.SampleMatches
 	}
 	return protocol.SampleDiffers
@@ -236,8 +236,8 @@ func (w *auditWorld) deliver(s *auditState) {
 		return
 	}
 	m := s.log.written[rev]
-	seg := segmentOf(changeOf(m.key, rev, false)).received()
-	if seg.Evicted = m.kind == auditAged; rev > s.watch.floor {
+	seg := segmentOf(changeOf(m.key(), rev, false)).received()
+	if seg.Evicted = m.kind() == msgAged; rev > s.watch.floor {
 		if seg.Owes = w.owes(s, missing, seg.Evicted); missing && seg.Owes == 0 {
 			s.saw |= auditSawStayed
 		}

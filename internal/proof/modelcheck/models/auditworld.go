@@ -2,8 +2,6 @@ package models
 
 import (
 	"fmt"
-	"math/bits"
-	"strings"
 
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
@@ -18,133 +16,53 @@ import (
 // Hooks and store answer at once. The watch hands out one message at a time, and its guard and frontier have a model of
 // their own. Left out are scopes, restores and rejected updates.
 
-const (
-	auditRevs = 5
-	auditKeys = 2
-)
-
-// auditKind is what a message is on the wire.
-type auditKind uint8
-
-const (
-	auditPut auditKind = iota
-	auditEmptyPut
-	auditDel
-	auditPurgeOp
-	auditAged    // the server's marker of what aged out
-	auditRemoved // the server's marker of what was removed
-	auditPurged  // and of what was purged
-	auditKindsEnd
-)
-
-// auditMessage is one message: its key and kind, and in which writing of the log's past it was written. A log that lost its
-// end, or was created anew, is in another one from then on. With its revision that is its time.
-type auditMessage struct {
-	kind     auditKind
-	key, era uint8
-}
-
-type auditLog struct {
-	written [auditRevs + 1]auditMessage
-	there   revs
-	last    uint8
-	// created numbers the logs under this name, era the writings of its past.
-	created, era uint8
-	// ages are in ticks.
-	ages [auditRevs + 1]uint8
-}
-
 // auditRow is a row: the revision and the era of its message; 0 is none.
 type auditRow struct{ rev, era uint8 }
 
-type auditRows [auditKeys]auditRow
+type auditRows [rowKeys]auditRow
 
-func (l *auditLog) latest(key uint8) uint8 {
-	for r := l.last; r > 0; r-- {
-		if l.written[r].key == key {
-			return r
-		}
-	}
-	return 0
-}
-
-func (l *auditLog) write(key uint8, kind auditKind) {
-	if was := l.latest(key); was != 0 {
-		l.there &^= 1 << was
-	}
-	l.last++
-	l.written[l.last] = auditMessage{kind, key, l.era}
-	l.there |= 1 << l.last
-}
-
-// rewind takes the log's end away: a backup of it is put back.
-func (l *auditLog) rewind(to uint8) {
-	clear(l.written[to+1:])
-	clear(l.ages[to+1:])
-	l.last, l.there, l.era = to, 0, l.era+1
-	for k := range uint8(auditKeys) {
-		if r := l.latest(k); r != 0 {
-			l.there |= 1 << r
-		}
-	}
-}
-
-func (l *auditLog) after(rev uint8) uint8 {
-	if rest := l.there >> (rev + 1); rest != 0 {
-		return rev + 1 + uint8(bits.TrailingZeros16(uint16(rest)))
-	}
-	return 0
-}
-
-func (l *auditLog) first() uint8 {
-	if l.there == 0 && l.last > 0 {
-		return l.last + 1
-	}
-	return l.after(0)
-}
-
-func (l *auditLog) row(rev uint8) auditRow { return auditRow{rev, l.written[rev].era} }
+func (l *simLog) row(rev uint8) auditRow { return auditRow{rev, l.written[rev].era()} }
 
 // means is what the writer of a message meant: a value, a delete, or nothing.
-func (w *auditWorld) means(k auditKind) (value, deletes bool) {
+func (w *auditWorld) means(k msgKind) (value, deletes bool) {
 	switch k {
-	case auditPut:
+	case msgPut:
 		return true, false
-	case auditEmptyPut:
+	case msgEmptyPut:
 		return !w.emptyDeletes, w.emptyDeletes
-	case auditAged:
+	case msgAged:
 		return false, false
 	}
 	return false, true
 }
 
 // truth is every write minus every delete, of the log as it is now.
-func (w *auditWorld) truth(l *auditLog) (t auditRows) {
+func (w *auditWorld) truth(l *simLog) (t auditRows) {
 	for r := uint8(1); r <= l.last; r++ {
 		m := l.written[r]
-		switch value, deletes := w.means(m.kind); {
+		switch value, deletes := w.means(m.kind()); {
 		case value:
-			t[m.key] = l.row(r)
+			t[m.key()] = l.row(r)
 		case deletes:
-			t[m.key] = auditRow{}
+			t[m.key()] = auditRow{}
 		}
 	}
 	return t
 }
 
 // decode is what the client makes of a message.
-func (w *auditWorld) decode(k auditKind) protocol.EventKind {
-	op, reason, empty, tombstone := protocol.KVOperationNone, protocol.MarkerNone, k != auditPut, w.emptyDeletes
+func (w *auditWorld) decode(k msgKind) protocol.EventKind {
+	op, reason, empty, tombstone := protocol.KVOperationNone, protocol.MarkerNone, k != msgPut, w.emptyDeletes
 	switch k {
-	case auditDel:
+	case msgDel:
 		op = protocol.KVOperationDel
-	case auditPurgeOp:
+	case msgPurgeOp:
 		op = protocol.KVOperationPurge
-	case auditAged:
+	case msgAged:
 		reason = protocol.MarkerMaxAge
-	case auditRemoved:
+	case msgRemoved:
 		reason = protocol.MarkerRemove
-	case auditPurged:
+	case msgPurged:
 		reason = protocol.MarkerPurge
 	}
 	if w.forge.event != nil {
@@ -174,7 +92,7 @@ type auditWatch struct {
 }
 
 type auditState struct {
-	log   auditLog
+	log   simLog
 	p     process
 	disk  auditDisk
 	known auditKnown // of the process; what a repair makes of it waits in takes
@@ -218,7 +136,7 @@ const (
 type auditWorld struct {
 	name   string
 	revs   uint8
-	kinds  []auditKind
+	kinds  []msgKind
 	rules  protocol.MarkerRules
 	bounds auditState // how much may happen
 	adopts bool
@@ -277,13 +195,13 @@ var auditNames = [...]string{"write", "the marker vanishes", "age out", "a tick 
 type auditAct struct {
 	verb auditVerb
 	n    uint8
-	kind auditKind
+	kind msgKind
 }
 
 func (a auditAct) String() string {
 	switch a.verb {
 	case auditWrite:
-		return fmt.Sprintf("write %c as %d", 'a'+a.n, a.kind)
+		return fmt.Sprintf("write %c as %v", 'a'+a.n, a.kind)
 	case auditVanish, auditAgeOut, auditRewind:
 		return fmt.Sprintf("%s %d", auditNames[a.verb], a.n)
 	}
@@ -298,7 +216,7 @@ func (w *auditWorld) machine() machine.Config {
 
 func (w *auditWorld) actions(s auditState, out []auditAct) []auditAct {
 	l := &s.log
-	for k := uint8(0); k < auditKeys && l.last < w.revs && s.writes > 0; k++ {
+	for k := uint8(0); k < rowKeys && l.last < w.revs && s.writes > 0; k++ {
 		for _, kind := range w.kinds {
 			if value, _ := w.means(kind); value || w.truth(l)[k].rev != 0 {
 				out = append(out, auditAct{auditWrite, k, kind})
@@ -306,14 +224,14 @@ func (w *auditWorld) actions(s auditState, out []auditAct) []auditAct {
 		}
 	}
 	for r := uint8(1); r <= l.last; r++ {
-		there := l.there>>r&1 == 1
-		if _, deletes := w.means(l.written[r].kind); there && s.purges > 0 && deletes && (w.rules.Purge || w.rules.Delete || w.rules.Rollup) {
+		there := l.holds(r)
+		if _, deletes := w.means(l.written[r].kind()); there && s.purges > 0 && deletes && (w.rules.Purge || w.rules.Delete || w.rules.Rollup) {
 			out = append(out, auditAct{verb: auditVanish, n: r})
 		}
-		if there && l.written[r].kind == auditAged && l.ages[r] >= uint8(w.rules.MarkerTTL) && w.rules.MarkerTTL > 0 {
+		if there && l.written[r].kind() == msgAged && l.ages[r] >= uint8(w.rules.MarkerTTL) && w.rules.MarkerTTL > 0 {
 			out = append(out, auditAct{verb: auditVanish, n: r})
 		}
-		if there && s.ageOuts > 0 && l.written[r].kind != auditAged && l.last < w.revs {
+		if there && s.ageOuts > 0 && l.written[r].kind() != msgAged && l.last < w.revs {
 			out = append(out, auditAct{verb: auditAgeOut, n: r})
 		}
 	}
@@ -366,27 +284,25 @@ func (w *auditWorld) next(s auditState, a auditAct) (auditState, bool) {
 	switch a.verb {
 	case auditWrite:
 		s.writes--
-		l.write(a.n, a.kind)
+		l.write(messageOf(a.n, a.kind))
 	case auditVanish:
-		if l.written[a.n].kind != auditAged {
+		if l.written[a.n].kind() != msgAged {
 			s.purges--
 		}
-		l.there &^= 1 << a.n
+		l.remove(a.n)
 	case auditAgeOut:
 		s.ageOuts--
-		l.write(l.written[a.n].key, auditAged)
+		l.write(messageOf(l.written[a.n].key(), msgAged))
 	case auditTick:
 		s.ticks--
-		for r := uint8(1); r <= l.last; r++ {
-			l.ages[r]++
-		}
+		l.tick(w.bounds.ticks)
 		s.away++
 	case auditRewind:
 		s.rewinds, s.same, s.watch.dead = s.rewinds-1, false, true
 		l.rewind(a.n)
 	case auditRecreate:
 		s.recreates, s.same, s.watch.dead = s.recreates-1, false, true
-		s.log = auditLog{created: l.created + 1, era: l.era + 1}
+		l.recreate()
 	case auditCut:
 		s.cuts--
 		s.watch.dead = true
@@ -419,12 +335,7 @@ func (s *auditState) gone() {
 }
 
 func (s auditState) appendState(out []byte) []byte {
-	l := &s.log
-	for r := uint8(1); r <= l.last; r++ {
-		out = append(out, byte(l.written[r].kind)|l.written[r].key<<3|l.written[r].era<<4, l.ages[r])
-	}
-	out = append(out, byte(l.there), l.last, l.created, l.era)
-	out = appendRows(out, s.disk.rows)
+	out = appendRows(s.log.appendState(out), s.disk.rows)
 	out = append(out, byte(s.disk.cursor.Revision()), byte(s.disk.owed.Why), byte(s.disk.owed.At), flags(s.disk.cursor.SeenEvicting, s.relist, s.same, s.watch.dead))
 	for _, k := range []*auditKnown{&s.disk.known, &s.known, &s.takes} {
 		out = append(out, k.created, k.samples[0].rev|k.samples[0].era<<4, k.samples[1].rev|k.samples[1].era<<4)
@@ -442,24 +353,15 @@ func appendRows(out []byte, rows auditRows) []byte {
 }
 
 func (s auditState) String() string {
-	var b strings.Builder
-	for r := uint8(1); r <= s.log.last; r++ {
-		m := s.log.written[r]
-		format := " %c%d@%d.%d"
-		if s.log.there>>r&1 == 0 {
-			format = " (%c%d@%d.%d)"
-		}
-		fmt.Fprintf(&b, format, 'a'+m.key, m.kind, r, m.era)
-	}
-	return fmt.Sprintf("log %d:%s, fold %v at %v owes %v, knows %v, watch at %d dead %v, %v, %v", s.log.created, b.String(), s.disk.rows, s.disk.cursor, s.disk.owed,
+	return fmt.Sprintf("%v, fold %v at %v owes %v, knows %v, watch at %d dead %v, %v, %v", s.log, s.disk.rows, s.disk.cursor, s.disk.owed,
 		s.known, s.watch.pos, s.watch.dead, &s.p, s.mend)
 }
 
 func (w *auditWorld) model(properties []modelcheck.Property[auditState]) modelcheck.Model[auditState, auditAct] {
 	first := w.bounds
 	first.same = true
-	first.log.created, first.log.era = 1, 0
-	first.log.write(0, auditPut)
+	first.log.created = 1
+	first.log.write(messageOf(0, msgPut))
 	first.disk = auditDisk{cursor: kv.CursorAt(1), known: auditKnown{created: 1, samples: [2]auditRow{{1, 0}, {1, 0}}}}
 	if w.young {
 		first.disk.known.samples[0] = auditRow{}

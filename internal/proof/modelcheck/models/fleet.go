@@ -3,7 +3,6 @@ package models
 import (
 	"bytes"
 	"fmt"
-	"math/bits"
 	"slices"
 
 	"github.com/typedfold/fold/internal/proof/modelcheck"
@@ -29,26 +28,26 @@ const (
 
 type fleetNode struct {
 	phase  fleetPhase
-	rows   histRows
+	rows   rows
 	cursor uint8
 	// base is what the watch goes on after, relist what it has to deliver of a re-list before.
-	base, relist uint8
-	evicts       bool // retention could take values when the watch began
-	memo, owed   bool
-	restored     bool
+	base       uint8
+	relist     revs
+	evicts     bool // retention could take values when the watch began
+	memo, owed bool
+	restored   bool
 }
 
 // fleetArtifact is what a node exported; without a cursor it is none.
 type fleetArtifact struct {
-	rows                 histRows
+	rows                 rows
 	cursor               uint8
 	memo, owed, restored bool
 }
 
 type fleetState struct {
-	h      history
-	evicts bool // retention may take values now
-	ended  bool // and did, and no longer may
+	log   simLog
+	ended bool // eviction removed values and was then turned off
 	// cuts is how often a watch was cut, torn that a cursor was lost, once.
 	cuts      uint8
 	torn      bool
@@ -109,7 +108,7 @@ type fleetAction struct {
 }
 
 func (a fleetAction) String() string {
-	name := [...]string{"put k", "put l", "del k", "the oldest message ages out", "the oldest marker is purged", "retention is turned off",
+	name := [...]string{"put a", "put b", "del a", "the oldest message ages out", "the oldest marker is purged", "retention is turned off",
 		"receives", "is cut off", "loses its cursor", "starts", "bootstraps", "is repaired", "is restored", "publishes"}[a.verb]
 	if a.verb < fleetDeliver {
 		return name
@@ -147,7 +146,7 @@ func (w *fleetWorld) next(s fleetState, a fleetAction) (fleetState, bool) {
 		s.cuts++
 		n.phase, n.base, n.relist, n.evicts = fleetDown, 0, 0, false
 	case fleetTear:
-		if s.torn || n.phase != fleetLive || n.cursor == 0 || n.rows == (histRows{}) {
+		if s.torn || n.phase != fleetLive || n.cursor == 0 || n.rows == (rows{}) {
 			return s, false
 		}
 		s.torn = true
@@ -156,7 +155,7 @@ func (w *fleetWorld) next(s fleetState, a fleetAction) (fleetState, bool) {
 		if n.phase != fleetDown || n.cursor == 0 || !w.windowOK(&s, n.cursor) {
 			return s, false
 		}
-		n.phase, n.base, n.evicts = fleetLive, n.cursor, s.evicts
+		n.phase, n.base, n.evicts = fleetLive, n.cursor, s.log.evicts
 		w.remember(&s, n)
 	case fleetBootstrap:
 		ok = n.phase == fleetOff && slices.ContainsFunc(s.artifacts[:], func(a fleetArtifact) bool { return w.restore(&s, n, a) })
@@ -172,36 +171,36 @@ func (w *fleetWorld) next(s fleetState, a fleetAction) (fleetState, bool) {
 
 // outside is what happens to the log.
 func (w *fleetWorld) outside(s fleetState, v fleetVerb) (fleetState, bool) {
-	first := s.h.next(0)
+	first := s.log.after(0)
 	switch v {
 	case fleetPut, fleetOther, fleetDelete:
-		m := [...]histMsg{histPut(0), histPut(1), histDelete(0)}[v]
-		if s.h.last >= w.revs || m.isMarker() && s.h.latest(0) == 0 {
+		m := [...]message{messageOf(0, msgPut), messageOf(1, msgPut), messageOf(0, msgDel)}[v]
+		if s.log.last >= w.revs || m.deletes() && s.log.latest(0) == 0 {
 			return s, false
 		}
-		s.h.write(m)
+		s.log.write(m)
 		return s, true
 	case fleetEnd:
 		// What follows the log has read what retention takes, while it did, and nothing older is left. Without that, nobody
 		// could tell.
 		unread := slices.ContainsFunc(s.nodes[:], func(n fleetNode) bool { return n.phase == fleetDown }) ||
 			slices.ContainsFunc(s.artifacts[:], func(a fleetArtifact) bool { return a.cursor != 0 && !a.memo })
-		if !w.ends || !s.evicts || s.h.first() <= 1 || unread {
+		if !w.ends || !s.log.evicts || s.log.first() <= 1 || unread {
 			return s, false
 		}
-		s.evicts, s.ended = false, true
+		s.log.evicts, s.ended = false, true
 		return s, true
 	case fleetEvict:
-		if !s.evicts || first == 0 {
+		if !s.log.evicts || first == 0 {
 			return s, false
 		}
 	case fleetPurge:
 		late := func(n fleetNode) bool { return n.phase == fleetLive && (n.cursor < first || n.relist != 0) }
-		if w.evicts || first == 0 || s.h.isValue(first) || slices.ContainsFunc(s.nodes[:], late) {
+		if w.evicts || first == 0 || s.log.written[first].isValue() || slices.ContainsFunc(s.nodes[:], late) {
 			return s, false
 		}
 	}
-	s.h.lose(first)
+	s.log.remove(first)
 	for i := range s.nodes {
 		if n := &s.nodes[i]; n.phase == fleetLive {
 			w.remember(&s, n)
@@ -210,13 +209,9 @@ func (w *fleetWorld) outside(s fleetState, v fleetVerb) (fleetState, bool) {
 	return s, true
 }
 
-func (s *fleetState) retention() protocol.Retention {
-	return protocol.Retention{Known: true, Evicts: s.evicts, First: uint64(s.h.first())}
-}
-
 // remember has the node read the log's settings.
 func (w *fleetWorld) remember(s *fleetState, n *fleetNode) {
-	r := s.retention()
+	r := s.log.retention()
 	if w.forge.memo != nil {
 		w.forge.memo(&r)
 	}
@@ -224,7 +219,7 @@ func (w *fleetWorld) remember(s *fleetState, n *fleetNode) {
 }
 
 func (w *fleetWorld) windowOK(s *fleetState, cursor uint8) bool {
-	at, first := uint64(cursor), uint64(s.h.first())
+	at, first := uint64(cursor), uint64(s.log.first())
 	if w.forge.window != nil {
 		w.forge.window(&at, &first)
 	}
@@ -237,9 +232,9 @@ func (w *fleetWorld) deliver(s *fleetState, n *fleetNode) bool {
 		return false
 	}
 	if n.relist != 0 {
-		rev := uint8(bits.TrailingZeros8(n.relist)) + 1
+		rev := n.relist.lowest()
 		n.relist &= n.relist - 1
-		if s.h.holds(rev) {
+		if s.log.holds(rev) {
 			n.take(s, rev)
 		}
 		if n.relist == 0 {
@@ -248,7 +243,7 @@ func (w *fleetWorld) deliver(s *fleetState, n *fleetNode) bool {
 		}
 		return true
 	}
-	evicts, base, first := s.evicts || n.evicts, uint64(n.base), uint64(s.h.first())
+	evicts, base, first := s.log.evicts || n.evicts, uint64(n.base), uint64(s.log.first())
 	if w.forge.gap != nil {
 		w.forge.gap(&evicts, &base, &first)
 	}
@@ -256,7 +251,7 @@ func (w *fleetWorld) deliver(s *fleetState, n *fleetNode) bool {
 		n.phase, n.base, n.evicts = fleetDown, 0, false
 		return true
 	}
-	rev := s.h.next(n.base)
+	rev := s.log.after(n.base)
 	if rev == 0 {
 		return false
 	}
@@ -266,13 +261,13 @@ func (w *fleetWorld) deliver(s *fleetState, n *fleetNode) bool {
 }
 
 func (n *fleetNode) take(s *fleetState, rev uint8) {
-	n.rows.apply(s.h.at(rev), rev)
+	n.rows.apply(s.log.written[rev], rev)
 	n.cursor = max(n.cursor, rev)
 }
 
 // whole settles what a re-list owes where retention has taken nothing by now.
 func (w *fleetWorld) whole(s *fleetState, n *fleetNode) {
-	if n.owed && !n.memo && protocol.ListingTruth(s.retention(), false) == protocol.TruthYes {
+	if n.owed && !n.memo && protocol.ListingTruth(s.log.retention(), false) == protocol.TruthYes {
 		n.owed = false
 	}
 }
@@ -283,14 +278,14 @@ func (w *fleetWorld) repair(s *fleetState, n *fleetNode, mode protocol.RepairMod
 		return false
 	}
 	w.remember(s, n)
-	r, seen := s.retention(), n.memo
+	r, seen := s.log.retention(), n.memo
 	if w.forge.truth != nil {
 		w.forge.truth(&r, &seen)
 	}
 	in := protocol.PlanInput{Cause: protocol.CauseExpired, Mode: mode, Source: true, Truth: protocol.ListingTruth(r, seen)}
 	if n.cursor == 0 {
 		in.Cause = protocol.CauseNoCursor
-		m, source, hasData, t := mode, true, n.rows != (histRows{}), in.Truth
+		m, source, hasData, t := mode, true, n.rows != (rows{}), in.Truth
 		if w.forge.cursorless != nil {
 			w.forge.cursorless(&m, &source, &hasData, &t)
 		}
@@ -304,7 +299,7 @@ func (w *fleetWorld) repair(s *fleetState, n *fleetNode, mode protocol.RepairMod
 	}
 	switch protocol.PlanRepair(in) {
 	case protocol.PlanRelist:
-		listed := s.h.listing()
+		listed := s.log.values()
 		for k := range n.rows {
 			if listed[k] == 0 {
 				n.rows[k] = 0
@@ -324,24 +319,21 @@ func (w *fleetWorld) repair(s *fleetState, n *fleetNode, mode protocol.RepairMod
 
 // beginRelist opens the watch that begins with every current value. Where retention can come in between, that is owed.
 func (n *fleetNode) beginRelist(s *fleetState) {
-	n.phase, n.base, n.relist, n.evicts = fleetLive, s.h.last, 0, s.evicts
-	n.owed = n.owed || s.evicts
-	for rev := s.h.next(0); rev != 0; rev = s.h.next(rev) {
-		n.relist |= 1 << (rev - 1)
-	}
+	n.phase, n.base, n.relist, n.evicts = fleetLive, s.log.last, s.log.retained, s.log.evicts
+	n.owed = n.owed || s.log.evicts
 }
 
 // restore takes over an artifact; taken is false where it is no good.
 func (w *fleetWorld) restore(s *fleetState, n *fleetNode, a fleetArtifact) (taken bool) {
 	at, local := protocol.Position{Log: 1, Revision: uint64(a.cursor)}, protocol.Position{Log: 1, Revision: uint64(n.cursor)}
-	log := protocol.LogBounds{Log: 1, First: uint64(s.h.first()), Last: uint64(s.h.last)}
+	log := protocol.LogBounds{Log: 1, First: uint64(s.log.first()), Last: uint64(s.log.last)}
 	if w.forge.allowed != nil {
 		w.forge.allowed(&at, &local, &log)
 	}
 	if a.cursor == 0 || !protocol.RestoreAllowed(at, local, log) {
 		return false
 	}
-	listed, rows := s.h.listing(), n.rows
+	listed, rows := s.log.values(), n.rows
 	for k := range rows {
 		if n.rows[k] != 0 && a.rows[k] == 0 && listed[k] > n.rows[k] && listed[k] <= a.cursor {
 			return false // it lacks what the resume would not deliver either
@@ -366,7 +358,7 @@ func (w *fleetWorld) restore(s *fleetState, n *fleetNode, a fleetArtifact) (take
 func (w *fleetWorld) publish(s *fleetState, n *fleetNode) (ok bool) {
 	newest := s.artifacts[0]
 	current := protocol.PointerState{Present: newest.cursor != 0, Readable: newest.cursor != 0, At: protocol.Position{Log: 1, Revision: uint64(newest.cursor)}}
-	at, live := protocol.Position{Log: 1, Revision: uint64(n.cursor)}, protocol.Position{Log: 1, Revision: uint64(s.h.last)}
+	at, live := protocol.Position{Log: 1, Revision: uint64(n.cursor)}, protocol.Position{Log: 1, Revision: uint64(s.log.last)}
 	if w.forge.publish != nil {
 		w.forge.publish(&current, &at)
 	}
@@ -380,7 +372,7 @@ func (w *fleetWorld) publish(s *fleetState, n *fleetNode) (ok bool) {
 }
 
 func (w *fleetWorld) model() modelcheck.Model[fleetState, fleetAction] {
-	begin := fleetState{evicts: w.evicts}
+	begin := fleetState{log: simLog{evicts: w.evicts}}
 	for i := range w.synced {
 		begin.nodes[i].phase, begin.nodes[i].evicts = fleetLive, w.evicts
 	}
@@ -393,14 +385,14 @@ const fleetNodeBytes = 7
 
 // fleetEncode takes nodes as alike.
 func fleetEncode(s fleetState, out []byte) []byte {
-	out = s.h.encode(out)
-	out = append(out, asUint8(s.evicts)|asUint8(s.ended)<<1|asUint8(s.torn)<<2, s.cuts)
+	out = s.log.appendState(out)
+	out = append(out, flags(s.ended, s.torn), s.cuts)
 	for _, a := range s.artifacts {
 		out = append(out, a.rows[0], a.rows[1], a.cursor, asUint8(a.memo)|asUint8(a.owed)<<1|asUint8(a.restored)<<2)
 	}
 	var nodes [3][fleetNodeBytes]byte
 	for i, n := range s.nodes {
-		nodes[i] = [...]byte{byte(n.phase), n.rows[0], n.rows[1], n.cursor, n.base, n.relist, asUint8(n.memo) | asUint8(n.owed)<<1 | asUint8(n.restored)<<2 | asUint8(n.evicts)<<3}
+		nodes[i] = [...]byte{byte(n.phase), n.rows[0], n.rows[1], n.cursor, n.base, byte(n.relist), asUint8(n.memo) | asUint8(n.owed)<<1 | asUint8(n.restored)<<2 | asUint8(n.evicts)<<3}
 	}
 	slices.SortFunc(nodes[:], func(a, b [fleetNodeBytes]byte) int { return bytes.Compare(a[:], b[:]) })
 	for _, n := range nodes {
@@ -410,7 +402,7 @@ func fleetEncode(s fleetState, out []byte) []byte {
 }
 
 func fleetShow(s fleetState) string {
-	out := fmt.Sprintf("%v", s.h)
+	out := s.log.String()
 	for i, n := range s.nodes {
 		if n == (fleetNode{}) {
 			continue

@@ -13,7 +13,7 @@ func TestFleetNodesAreAlike(t *testing.T) {
 	alike, apart := w.model(), w.model()
 	apart.Encode = func(s fleetState, out []byte) []byte {
 		for _, n := range s.nodes {
-			out = append(out, byte(n.phase), n.rows[0], n.rows[1], n.cursor, n.base, n.relist, asUint8(n.memo)|asUint8(n.owed)<<1|asUint8(n.restored)<<2|asUint8(n.evicts)<<3)
+			out = append(out, byte(n.phase), n.rows[0], n.rows[1], n.cursor, n.base, byte(n.relist), asUint8(n.memo)|asUint8(n.owed)<<1|asUint8(n.restored)<<2|asUint8(n.evicts)<<3)
 		}
 		s.nodes = [3]fleetNode{}
 		return fleetEncode(s, out)
@@ -42,7 +42,7 @@ func TestFleetArtifactThatOwes(t *testing.T) {
 		}
 		s = next
 	}
-	if n := s.nodes[0]; n.rows != (histRows{0, 3}) || n.cursor != 3 || !n.owed || s.h.truth(3) != (histRows{1, 3}) {
+	if n := s.nodes[0]; n.rows != (rows{0, 3}) || n.cursor != 3 || !n.owed || s.log.truthAt(3) != (rows{1, 3}) {
 		t.Errorf("%s", fleetShow(s))
 	}
 }

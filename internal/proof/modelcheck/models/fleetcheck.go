@@ -11,12 +11,12 @@ const (
 	fleetArtifacts = "each artifact that can be resumed is the truth with what the log still has after its cursor"
 	fleetForward   = "no row and no cursor goes back"
 	fleetNoPhantom = "no repair deletes a key that has a value, but by an artifact that owes a listing"
-	fleetSeeds     = "no node begins with a listing that lacks values where an artifact has them"
+	fleetStarts    = "no node begins with a listing that lacks values where an artifact has them"
 	fleetConverges = "every run ends with all nodes at the truth, or with no fold and no artifact that holds the log's end"
 )
 
-func (s *fleetState) isWhole(rows histRows, cursor uint8) bool {
-	return !s.h.begins(cursor) || s.h.replay(rows, cursor) == s.h.truth(s.h.last)
+func (s *fleetState) isWhole(held rows, cursor uint8) bool {
+	return !s.log.resumable(cursor) || s.log.replay(held, cursor) == s.log.truth()
 }
 
 func (w *fleetWorld) properties() []modelcheck.Property[fleetState] {
@@ -26,7 +26,7 @@ func (w *fleetWorld) properties() []modelcheck.Property[fleetState] {
 			if a.verb != fleetRepair && a.verb != fleetRestore {
 				return true
 			}
-			truth := s.h.truth(s.h.last)
+			truth := s.log.truth()
 			for k, row := range s.nodes[a.n].rows {
 				n := to.nodes[a.n]
 				if row != 0 && n.rows[k] == 0 && truth[k] != 0 && (n.phase == fleetLive || !n.owed) {
@@ -35,12 +35,12 @@ func (w *fleetWorld) properties() []modelcheck.Property[fleetState] {
 			}
 			return true
 		}),
-		modelcheck.Step(fleetSeeds, func(s fleetState, a fleetAction, to fleetState) bool {
-			if a.verb != fleetRepair && a.verb != fleetRestore || s.h.listing() == s.h.truth(s.h.last) || to.nodes[a.n].phase == fleetDown {
+		modelcheck.Step(fleetStarts, func(s fleetState, a fleetAction, to fleetState) bool {
+			if a.verb != fleetRepair && a.verb != fleetRestore || s.log.values() == s.log.truth() || to.nodes[a.n].phase == fleetDown {
 				return true
 			}
 			return !slices.ContainsFunc(s.artifacts[:], func(a fleetArtifact) bool {
-				return a.cursor != 0 && !a.owed && s.h.begins(a.cursor)
+				return a.cursor != 0 && !a.owed && s.log.resumable(a.cursor)
 			})
 		}),
 		modelcheck.Step(fleetForward, w.forward),
@@ -49,7 +49,7 @@ func (w *fleetWorld) properties() []modelcheck.Property[fleetState] {
 				if n.phase != fleetLive || n.owed {
 					continue
 				}
-				if n.relist != 0 && s.h.replay(n.rows, 0) != s.h.truth(s.h.last) || n.relist == 0 && !s.isWhole(n.rows, n.cursor) {
+				if n.relist != 0 && s.log.replay(n.rows, 0) != s.log.truth() || n.relist == 0 && !s.isWhole(n.rows, n.cursor) {
 					return false
 				}
 			}
@@ -75,7 +75,7 @@ func (w *fleetWorld) properties() []modelcheck.Property[fleetState] {
 	}
 	return append(all,
 		sometimes("a node re-lists with rows that it holds", func(s fleetState) bool {
-			return slices.ContainsFunc(s.nodes[:], func(n fleetNode) bool { return n.relist != 0 && n.cursor > 0 && n.rows != histRows{} })
+			return slices.ContainsFunc(s.nodes[:], func(n fleetNode) bool { return n.relist != 0 && n.cursor > 0 && n.rows != rows{} })
 		}),
 		sometimes("a node publishes in the middle of a re-list", func(s fleetState) bool {
 			return slices.ContainsFunc(s.nodes[:], func(n fleetNode) bool { return n.relist != 0 && n.cursor > 0 && n.cursor == s.artifacts[0].cursor })
@@ -88,21 +88,21 @@ func (w *fleetWorld) evicting() []modelcheck.Property[fleetState] {
 	return []modelcheck.Property[fleetState]{
 		sometimes("a node is restored past a key that aged out", func(s fleetState) bool {
 			return some(s, func(n fleetNode) bool {
-				return n.restored && n.phase == fleetLive && n.rows[0] != 0 && !s.h.holds(n.rows[0])
+				return n.restored && n.phase == fleetLive && n.rows[0] != 0 && !s.log.holds(n.rows[0])
 			})
 		}),
 		sometimes("a restore recovers a write that aged out before its node had it", func(s fleetState) bool {
 			return some(s, func(n fleetNode) bool {
-				return n.restored && n.phase == fleetDown && n.cursor == s.h.last && n.rows[0] == n.cursor && !s.h.holds(n.cursor)
+				return n.restored && n.phase == fleetDown && n.cursor == s.log.last && n.rows[0] == n.cursor && !s.log.holds(n.cursor)
 			})
 		}),
 		sometimes("a restored node publishes", func(s fleetState) bool { return s.artifacts[0].restored }),
 		sometimes("a write ages out before any node folds it", func(s fleetState) bool {
-			return s.h.first() > 1 && !some(s, func(n fleetNode) bool { return n.cursor+1 >= s.h.first() })
+			return s.log.first() > 1 && !some(s, func(n fleetNode) bool { return n.cursor+1 >= s.log.first() })
 		}),
 		sometimes("a fresh node bootstraps, and is at the log's end", func(s fleetState) bool {
 			n := s.nodes[w.synced+w.fresh-1]
-			return n.phase == fleetLive && n.restored && n.cursor == s.h.last && !n.owed
+			return n.phase == fleetLive && n.restored && n.cursor == s.log.last && !n.owed
 		}),
 		sometimes("the older artifact is taken", func(s fleetState) bool {
 			return some(s, func(n fleetNode) bool { return n.phase == fleetDown && n.restored && n.cursor < s.artifacts[0].cursor })
@@ -129,15 +129,15 @@ func (w *fleetWorld) forward(s fleetState, a fleetAction, to fleetState) bool {
 }
 
 func (w *fleetWorld) converges(s fleetState) bool {
-	truth := s.h.truth(s.h.last)
-	helps, stuck := s.artifacts[0].cursor == s.h.last && s.h.last > 0, false
+	truth := s.log.truth()
+	helps, stuck := s.artifacts[0].cursor == s.log.last && s.log.last > 0, false
 	for _, n := range s.nodes[:w.synced+w.fresh] {
 		switch {
 		case n.phase != fleetLive:
 			stuck = true
 		case !n.owed && n.rows != truth || n.relist != 0:
 			return false
-		case n.cursor == s.h.last:
+		case n.cursor == s.log.last:
 			helps = true
 		}
 	}

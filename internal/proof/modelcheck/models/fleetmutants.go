@@ -36,10 +36,10 @@ func fleetMutations() []modelcheck.Mutation {
 
 	type cursorless = func(m *protocol.RepairMode, source, hasData *bool, t *protocol.Truth)
 	start := func(f cursorless) fleetForge { return fleetForge{cursorless: f} }
-	add(fleetEvicts, "FreshStartRelist: a new node takes the listing for the truth", fleetSeeds, 12,
+	add(fleetEvicts, "FreshStartRelist: a new node takes the listing for the truth", fleetStarts, 12,
 		start(func(_ *protocol.RepairMode, _, _ *bool, t *protocol.Truth) { *t = protocol.TruthYes }))
-	add(fleetEvicts, "a new node takes its source for none", fleetSeeds, 12, start(func(_ *protocol.RepairMode, source, _ *bool, _ *protocol.Truth) { *source = false }))
-	add(fleetEvicts, "a new node takes repairs to be off", fleetSeeds, 12, start(func(m *protocol.RepairMode, _, _ *bool, _ *protocol.Truth) { *m = protocol.RepairOff }))
+	add(fleetEvicts, "a new node takes its source for none", fleetStarts, 12, start(func(_ *protocol.RepairMode, source, _ *bool, _ *protocol.Truth) { *source = false }))
+	add(fleetEvicts, "a new node takes repairs to be off", fleetStarts, 12, start(func(m *protocol.RepairMode, _, _ *bool, _ *protocol.Truth) { *m = protocol.RepairOff }))
 	add(fleetKeeps, "a node that lost its cursor is taken for a new one", fleetFolds, 12, start(func(_ *protocol.RepairMode, _, has *bool, _ *protocol.Truth) { *has = false }))
 
 	plan := func(f func(*protocol.PlanInput)) fleetForge { return fleetForge{plan: f} }

@@ -2,8 +2,6 @@ package models
 
 import (
 	"fmt"
-	"math/bits"
-	"strings"
 
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -16,94 +14,11 @@ import (
 // here. A watch's buffer is handed out whole.
 
 const (
-	liveRevs = 5
-	liveKeys = 3
 	// liveOld is the age in ticks of 15 minutes from which on a purge of markers takes one.
 	liveOld = 2
 	// liveOldest is an age that is no longer told apart from older ones.
 	liveOldest = 4
 )
-
-// liveLog is a bucket of history 1. It remembers what it no longer holds.
-type liveLog struct {
-	written [liveRevs + 1]liveMessage
-	ages    [liveRevs + 1]uint8
-	there   revs
-	last    uint8
-	// evicts: retention can take current values. byLimit: by a limit, so at any age; else when they are limit old.
-	evicts, byLimit bool
-	limit           uint8
-}
-
-// liveMessage is one revision of the log: a key from 1, and whether it is a delete marker.
-type liveMessage uint8
-
-func liveMessageOf(key uint8, del bool) liveMessage {
-	if del {
-		return liveMessage(key+1) | 8
-	}
-	return liveMessage(key + 1)
-}
-
-func (m liveMessage) key() uint8    { return uint8(m&7) - 1 }
-func (m liveMessage) deletes() bool { return m&8 != 0 }
-
-// liveRows are the revisions of the values; 0 is none.
-type liveRows [liveKeys]uint8
-
-func (l *liveLog) write(m liveMessage) {
-	if was := l.latest(m.key()); was != 0 {
-		l.there &^= 1 << was
-	}
-	l.last++
-	l.written[l.last] = m
-	l.there |= 1 << l.last
-}
-
-func (l *liveLog) latest(key uint8) uint8 {
-	for r := l.last; r > 0; r-- {
-		if l.written[r].key() == key {
-			return r
-		}
-	}
-	return 0
-}
-
-// truth is every write minus every delete.
-func (l *liveLog) truth() liveRows { return l.truthAt(l.last) }
-
-func (l *liveLog) truthAt(last uint8) (t liveRows) {
-	for r := uint8(1); r <= last; r++ {
-		t.take(r, l.written[r])
-	}
-	return t
-}
-
-func (t *liveRows) take(rev uint8, m liveMessage) {
-	if t[m.key()] = rev; m.deletes() {
-		t[m.key()] = 0
-	}
-}
-
-// first is the log's first retained revision, as the server tells it.
-func (l *liveLog) first() uint8 {
-	if l.there == 0 && l.last > 0 {
-		return l.last + 1
-	}
-	return l.after(0)
-}
-
-// after is the next revision that the log holds; 0 is none.
-func (l *liveLog) after(rev uint8) uint8 {
-	if rest := l.there >> (rev + 1); rest != 0 {
-		return rev + 1 + uint8(bits.TrailingZeros16(uint16(rest)))
-	}
-	return 0
-}
-
-func (l *liveLog) retention() protocol.Retention {
-	return protocol.Retention{Known: true, Evicts: l.evicts, First: uint64(l.first())}
-}
 
 type livePhase uint8
 
@@ -140,8 +55,8 @@ type liveProbe struct {
 }
 
 type liveState struct {
-	log    liveLog
-	rows   liveRows
+	log    simLog
+	rows   rows
 	cursor uint8
 	owed   bool
 	// noted is the age limit that is kept beside the cursor, age that of the last message that was applied.
@@ -293,7 +208,7 @@ func (w *liveWorld) next(s liveState, a liveAct) (liveState, bool) {
 		w.inside(&s, a.kind)
 	}
 	for r := uint8(1); r <= s.log.last; r++ {
-		if (s.log.there|s.watch.flight)>>r&1 == 0 {
+		if !(s.log.retained | s.watch.flight).has(r) {
 			s.log.ages[r] = 0 // which counts for nothing from now on
 		}
 	}
@@ -311,18 +226,18 @@ func (w *liveWorld) outside(s *liveState, a liveAct) bool {
 	switch a.kind {
 	case livePut, liveDelete:
 		if was := l.latest(a.n); l.last < w.revs && (a.kind == livePut || was != 0 && !l.written[was].deletes()) {
-			l.write(liveMessageOf(a.n, a.kind == liveDelete))
+			l.write(putOrDelete(a.n, a.kind == liveDelete))
 			if w.lags && s.phase == liveWatching {
 				s.watch.lag++
 			}
 		}
 	case liveEvict:
-		if r := l.after(0); r != 0 && l.evicts && (l.byLimit || l.ages[r] >= l.limit) {
-			l.there &^= 1 << r
+		if r := l.after(0); r != 0 && l.evicts && (l.byLimit || l.ages[r] >= l.maxAge) {
+			l.remove(r)
 		}
 	case livePurge:
 		if l.written[a.n].deletes() && l.ages[a.n] >= liveOld {
-			l.there &^= 1 << a.n
+			l.remove(a.n)
 		}
 	case liveTick:
 		if s.ticks > 0 {
@@ -334,8 +249,8 @@ func (w *liveWorld) outside(s *liveState, a liveAct) bool {
 			l.evicts, l.byLimit = true, true
 		}
 	case liveRaise:
-		if w.raises && l.limit == 2 && s.edits > 0 {
-			l.limit, s.edits = 4, s.edits-1
+		if w.raises && l.maxAge == 2 && s.edits > 0 {
+			l.maxAge, s.edits = 4, s.edits-1
 		}
 	case livePublish:
 		if l.evicts && (!w.coarse || s.phase == liveExpired) {
@@ -353,9 +268,7 @@ func (w *liveWorld) tick(s *liveState) {
 	if w.ages {
 		oldest = liveOldest
 	}
-	for r := uint8(1); r <= s.log.last; r++ {
-		s.log.ages[r] = min(s.log.ages[r]+1, oldest)
-	}
+	s.log.tick(oldest)
 	if s.warm && w.purges {
 		s.lost = min(s.lost+1, 2)
 	}
@@ -443,9 +356,9 @@ func (w *liveWorld) inside(s *liveState, kind liveKind) {
 func (w *liveWorld) poll(s *liveState) {
 	if w.raises && s.noted != 0 {
 		if w.forge.pollRaises {
-			s.noted = s.log.limit
+			s.noted = s.log.maxAge
 		}
-		s.noted = min(s.noted, s.log.limit)
+		s.noted = min(s.noted, s.log.maxAge)
 	}
 }
 
@@ -460,11 +373,8 @@ func (w *liveWorld) expire(s *liveState) {
 }
 
 func (s liveState) appendState(out []byte) []byte {
-	l, c, p := &s.log, &s.watch, &s.watch.probe
-	for r := uint8(1); r <= l.last; r++ {
-		out = append(out, byte(l.written[r])|l.ages[r]<<4)
-	}
-	out = append(out, byte(l.there), l.last, l.limit, flags(l.evicts, l.byLimit, s.owed, s.warm, s.whole, s.relist), s.cursor, s.noted, s.age, s.art,
+	c, p := &s.watch, &s.watch.probe
+	out = append(s.log.appendState(out), flags(s.owed, s.warm, s.whole, s.relist), s.cursor, s.noted, s.age, s.art,
 		byte(s.phase), s.lost, s.stood, s.before, s.listed, s.cuts, s.crashes, s.edits, s.ticks, byte(s.saw), byte(s.saw>>8))
 	out = append(out, s.rows[:]...)
 	if s.phase != liveWatching {
@@ -475,16 +385,7 @@ func (s liveState) appendState(out []byte) []byte {
 }
 
 func (s liveState) String() string {
-	var b strings.Builder
-	for r := uint8(1); r <= s.log.last; r++ {
-		c := changeOf(s.log.written[r].key(), r, s.log.written[r].deletes())
-		if s.log.there>>r&1 == 1 {
-			fmt.Fprintf(&b, " %v", c)
-		} else {
-			fmt.Fprintf(&b, " (%v)", c)
-		}
-	}
 	c := &s.watch
-	return fmt.Sprintf("log%s, fold %v at %d, owed %v, %s, watch: sent %d, under way %b, handed out %d, probe %+v, saw %b", b.String(), s.rows, s.cursor, s.owed,
+	return fmt.Sprintf("%v, fold %v at %d, owed %v, %s, watch: sent %d, under way %b, handed out %d, probe %+v, saw %b", s.log, s.rows, s.cursor, s.owed,
 		[...]string{"away", "opening", "watching", "expired"}[s.phase], c.sent, c.flight, c.handed, c.probe, s.saw)
 }

@@ -65,9 +65,9 @@ func (w *liveWorld) first() (all []liveState) {
 		s := liveState{cuts: w.cuts, crashes: w.crashes, edits: w.edits, ticks: w.ticks}
 		s.log.evicts, s.log.byLimit = w.evicts, byLimit
 		if w.ages && !byLimit {
-			s.log.limit, s.noted = 2, 2
+			s.log.maxAge, s.noted = 2, 2
 		}
-		s.log.write(liveMessageOf(0, false))
+		s.log.write(messageOf(0, msgPut))
 		s.rows[0], s.cursor = 1, 1
 		all = append(all, s)
 	}

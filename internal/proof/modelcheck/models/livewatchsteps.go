@@ -1,8 +1,6 @@
 package models
 
 import (
-	"math/bits"
-
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
@@ -43,7 +41,7 @@ func (s *liveState) since() uint8 {
 
 // young reports whether nothing can have aged out after what has this age.
 func (w *liveWorld) young(s *liveState, age, noted uint8) bool {
-	g := protocol.GapAge{AgeOnly: s.log.evicts && !s.log.byLimit, MaxAge: int64(s.log.limit), Noted: int64(noted), WrittenAt: liveNow - int64(age), Now: liveNow}
+	g := protocol.GapAge{AgeOnly: s.log.evicts && !s.log.byLimit, MaxAge: int64(s.log.maxAge), Noted: int64(noted), WrittenAt: liveNow - int64(age), Now: liveNow}
 	if w.forge.age != nil {
 		w.forge.age(&g, s)
 	}
@@ -57,7 +55,7 @@ func (w *liveWorld) create(s *liveState, stale bool) {
 		first = s.before
 	}
 	s.before = 0
-	c := liveWatch{evicts: s.log.evicts, limit: s.log.limit, head: s.log.last, age: s.since()}
+	c := liveWatch{evicts: s.log.evicts, limit: s.log.maxAge, head: s.log.last, age: s.since()}
 	if s.relist {
 		c.floor = s.log.last
 		gap := protocol.Gap{Missing: s.listed != 0 && s.log.last > s.listed, Markers: w.markers()}
@@ -66,7 +64,7 @@ func (w *liveWorld) create(s *liveState, stale bool) {
 		w.expire(s)
 		return
 	}
-	s.noted = s.log.limit
+	s.noted = s.log.maxAge
 	s.phase, s.watch, s.warm, s.whole, s.lost, s.stood, s.relist, s.listed = liveWatching, c, false, false, 0, 0, false, 0
 	w.catchUp(s)
 }
@@ -104,10 +102,7 @@ func (w *liveWorld) continues(s *liveState) {
 	case s.warm:
 		s.saw |= sawContinuation
 	}
-	rows, truth := s.rows, s.log.truth()
-	for r := s.log.after(s.cursor); r != 0; r = s.log.after(r) {
-		rows.take(r, s.log.written[r])
-	}
+	rows, truth := s.log.replay(s.rows, s.cursor), s.log.truth()
 	for k := range w.scope {
 		if rows[k] != truth[k] && (!s.warm || s.whole || !w.purges) {
 			s.saw |= sawBrokenContinuation
@@ -115,7 +110,7 @@ func (w *liveWorld) continues(s *liveState) {
 	}
 }
 
-func (w *liveWorld) inScope(rev uint8, l *liveLog) bool { return l.written[rev].key() < w.scope }
+func (w *liveWorld) inScope(rev uint8, l *simLog) bool { return l.written[rev].key() < w.scope }
 
 // nextFor is the next revision that the consumer will send; 0 is none.
 func (w *liveWorld) nextFor(s *liveState) uint8 {
@@ -139,8 +134,8 @@ func (w *liveWorld) send(s *liveState) {
 func (c *liveWatch) mustGuard(rev uint8) bool { return rev > c.floor }
 
 // look reads the log's settings for the watch.
-func (c *liveWatch) look(l *liveLog) {
-	c.evicts, c.limit = c.evicts || l.evicts, min(c.limit, l.limit)
+func (c *liveWatch) look(l *simLog) {
+	c.evicts, c.limit = c.evicts || l.evicts, min(c.limit, l.maxAge)
 }
 
 // overrun reports whether the log has lost something that the watch was not given.
@@ -168,7 +163,7 @@ func (w *liveWorld) hand(s *liveState, kind liveKind) {
 	var batch []uint8
 	gapped, due := c.gapped, c.handed+1
 	for rest := c.flight; rest != 0 && (kind != liveHandOne || len(batch) == 0); rest &= rest - 1 {
-		r := uint8(bits.TrailingZeros16(uint16(rest)))
+		r := rest.lowest()
 		batch = append(batch, r)
 		gapped, due = gapped || r != due, r+1
 	}
@@ -222,7 +217,7 @@ func (w *liveWorld) apply(s *liveState, rev uint8) {
 	if m.deletes() && s.rows[m.key()] != 0 {
 		s.saw |= sawMarker
 	}
-	s.rows.take(rev, m)
+	s.rows.apply(m, rev)
 	s.age = s.log.ages[rev]
 }
 
@@ -308,7 +303,7 @@ func (w *liveWorld) ask(s *liveState) {
 func (w *liveWorld) claim(s *liveState) {
 	c, p := &s.watch, s.watch.probe
 	f := protocol.Progress{Head: uint64(p.head), Scanned: uint64(p.scanned), Delivered: 1, Received: 1, Current: uint64(c.handed)}
-	if late := bits.OnesCount16(uint16(c.flight & upTo(p.sent))); late > 0 {
+	if late := (c.flight & upTo(p.sent)).count(); late > 0 {
 		f.Delivered += uint64(late)
 	} else if c.handed > p.sent {
 		f.Received++
@@ -350,7 +345,7 @@ func (w *liveWorld) repair(s *liveState) {
 	case protocol.PlanRelist:
 		truth := s.log.truth()
 		for k := range w.scope {
-			if s.rows[k] != 0 && !s.log.lists(k) {
+			if s.rows[k] != 0 && s.log.values()[k] == 0 {
 				if s.rows[k] == truth[k] {
 					s.saw |= sawPhantom
 				}
@@ -361,12 +356,6 @@ func (w *liveWorld) repair(s *liveState) {
 	case protocol.PlanRestore:
 		w.restore(s)
 	}
-}
-
-// lists reports whether the log has a value of the key.
-func (l *liveLog) lists(key uint8) bool {
-	r := l.latest(key)
-	return r != 0 && l.there>>r&1 == 1 && !l.written[r].deletes()
 }
 
 func (w *liveWorld) restore(s *liveState) {
@@ -381,12 +370,12 @@ func (w *liveWorld) restore(s *liveState) {
 	rows := s.log.truthAt(s.art)
 	for k := range w.scope {
 		l, a := protocol.KeyState{Present: s.rows[k] != 0, Revision: uint64(s.rows[k])}, protocol.KeyState{Present: rows[k] != 0, Revision: uint64(rows[k])}
-		switch protocol.RestoreKey(l, a, l == a && l.Present, s.log.lists(k)) {
+		switch protocol.RestoreKey(l, a, l == a && l.Present, s.log.values()[k] != 0) {
 		case protocol.RestoreTake:
 			if rows[k] < s.rows[k] {
 				s.saw |= sawBackward
 			}
-			if r := rows[k]; s.log.there>>r&1 == 0 && s.log.latest(k) == r {
+			if r := rows[k]; !s.log.holds(r) && s.log.latest(k) == r {
 				s.saw |= sawRestoredPast
 			}
 			s.rows[k] = rows[k]

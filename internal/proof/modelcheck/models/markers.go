@@ -31,7 +31,7 @@ func (w *auditWorld) isSound(s *auditState) bool {
 		return true
 	}
 	truth := w.truth(&s.log)
-	for k := range uint8(auditKeys) {
+	for k := range uint8(rowKeys) {
 		if r := s.log.latest(k); uint64(r) <= s.disk.cursor.Revision() && s.disk.rows[k] != truth[k] {
 			return false
 		}
@@ -97,7 +97,7 @@ var auditWitnesses = map[auditSaw]string{
 var (
 	auditUnsealed  = protocol.MarkerRules{Purge: true, Delete: true, Rollup: true}
 	auditLongLived = protocol.MarkerRules{MessageTTL: true, MarkerTTL: 2}
-	auditValues    = []auditKind{auditPut, auditDel}
+	auditValues    = []msgKind{msgPut, msgDel}
 
 	markersVanish = auditWorld{
 		name: "markers-vanish", revs: 4, kinds: auditValues, rules: auditUnsealed, bounds: auditState{writes: 3, purges: 1, cuts: 1},
@@ -120,7 +120,7 @@ var (
 		witnesses: []auditSaw{auditSawStayed},
 	}
 	markersKinds = auditWorld{
-		name: "markers-kinds", revs: 3, kinds: []auditKind{auditPut, auditEmptyPut, auditDel, auditPurgeOp, auditRemoved, auditPurged}, rules: auditUnsealed,
+		name: "markers-kinds", revs: 3, kinds: []msgKind{msgPut, msgEmptyPut, msgDel, msgPurgeOp, msgRemoved, msgPurged}, rules: auditUnsealed,
 		bounds: auditState{writes: 2, ageOuts: 1},
 	}
 	markersSealed = auditWorld{name: "markers-sealed", revs: 4, kinds: auditValues, bounds: auditState{writes: 3, cuts: 1, crashes: 1}, witnesses: []auditSaw{auditSawSettled}}

@@ -25,7 +25,7 @@ const (
 
 // orderItem is one update that is received and not committed; the zero value is none.
 type orderItem struct {
-	msg    histMsg
+	msg    message
 	rev    uint8 // 0: a repair's delete
 	expect uint8 // the row that it was decided on
 }
@@ -43,20 +43,15 @@ const (
 	orderStopped // and says why
 )
 
-// orderInfo is a reading of the log.
-type orderInfo struct {
-	log, first, last, keys uint8
-}
-
 // orderListing has the values that are listed, and how many keys are, those with a marker too.
 type orderListing struct {
-	rows      histRows
+	rows      rows
 	keys, top uint8
 }
 
 // orderNode is the process. Rows, cursor and noted are what its store has, owed too.
 type orderNode struct {
-	rows   histRows
+	rows   rows
 	cursor uint8
 	noted  uint8 // the log that it follows
 	owed   bool
@@ -64,10 +59,11 @@ type orderNode struct {
 	phase orderPhase
 	lost  bool // there was no cursor
 	// seen is what was received, base what the watch goes on after, relist what it has to deliver of a re-list before.
-	seen, base, relist uint8
-	queue              [3]orderItem
+	seen, base uint8
+	relist     revs
+	queue      [3]orderItem
 
-	info   orderInfo
+	info   logInfo
 	listed orderListing
 	of     uint8 // the log that was listed
 	again  bool  // the second listing
@@ -75,10 +71,8 @@ type orderNode struct {
 }
 
 type orderState struct {
-	h      history
-	log    uint8
-	before histRows // the truth of the log that is gone
-	evicts bool
+	log    simLog
+	before rows // the truth of the log that is gone
 	// Once each: purged markers, a lost cursor, a crash, a listing that came out empty.
 	purged, lost, crashed, lied bool
 	cuts                        uint8
@@ -131,7 +125,7 @@ const (
 	orderVerbs
 )
 
-var orderNames = [...]string{"put k", "put l", "del k", "a marker is purged", "retention is set", "a value ages out", "the bucket is re-created",
+var orderNames = [...]string{"put a", "put b", "del a", "a marker is purged", "retention is set", "a value ages out", "the bucket is re-created",
 	"receive", "commit", "the watch is cut", "the cursor is lost", "crash", "next step", "a listing comes out empty"}
 
 type orderAction struct {
@@ -152,7 +146,7 @@ func (w *orderWorld) actions(s orderState, out []orderAction) []orderAction {
 			out = append(out, orderAction{verb: v})
 			continue
 		}
-		for rev := s.h.next(0); s.evicts && rev != 0; rev = s.h.next(rev) {
+		for rev := s.log.after(0); s.log.evicts && rev != 0; rev = s.log.after(rev) {
 			if out = append(out, orderAction{v, rev}); !w.inside {
 				break
 			}
@@ -170,24 +164,25 @@ func (w *orderWorld) next(s orderState, a orderAction) (orderState, bool) {
 	case orderPut, orderOther, orderDelete:
 		return w.write(s, a.verb)
 	case orderPurge:
-		first := s.h.next(0)
-		if s.purged || first == 0 || s.h.isValue(first) {
+		first := s.log.after(0)
+		if s.purged || first == 0 || s.log.written[first].isValue() {
 			return s, false
 		}
 		s.purged = true
-		s.h.lose(first)
+		s.log.remove(first)
 	case orderEvictOn:
-		if !w.evicts || s.evicts {
+		if !w.evicts || s.log.evicts {
 			return s, false
 		}
-		s.evicts = true
+		s.log.evicts = true
 	case orderEvict:
-		s.h.lose(a.rev)
+		s.log.remove(a.rev)
 	case orderRecreate:
-		if !w.recreated || s.log > 1 || s.h.last == 0 {
+		if !w.recreated || s.log.created > 1 || s.log.last == 0 {
 			return s, false
 		}
-		s.log, s.before, s.h = 2, s.h.truth(s.h.last), history{}
+		s.before = s.log.truth()
+		s.log.recreate()
 	case orderReceive:
 		return w.receive(s)
 	case orderCommit:
@@ -196,13 +191,13 @@ func (w *orderWorld) next(s orderState, a orderAction) (orderState, bool) {
 		}
 		n.commit()
 	case orderCut:
-		if n.phase != orderWatching || s.cuts == orderCuts && s.log == n.noted {
+		if n.phase != orderWatching || s.cuts == orderCuts && s.log.created == n.noted {
 			return s, false
 		}
 		s.cuts = min(s.cuts+1, orderCuts)
 		n.phase, n.relist = orderDown, 0
 	case orderLose:
-		if s.lost || n.phase != orderWatching || n.queue[0] != (orderItem{}) || n.rows == (histRows{}) {
+		if s.lost || n.phase != orderWatching || n.queue[0] != (orderItem{}) || n.rows == (rows{}) {
 			return s, false
 		}
 		s.lost, n.cursor, n.seen, n.phase, n.relist = true, 0, 0, orderDown, 0
@@ -216,7 +211,7 @@ func (w *orderWorld) next(s orderState, a orderAction) (orderState, bool) {
 		if !w.lies || s.lied || n.phase != orderPlanned {
 			return s, false
 		}
-		s.lied, n.listed, n.phase, n.of = true, orderListing{}, orderListed, s.log
+		s.lied, n.listed, n.phase, n.of = true, orderListing{}, orderListed, s.log.created
 	case orderRepair:
 		return w.repairOn(s)
 	}
@@ -224,11 +219,11 @@ func (w *orderWorld) next(s orderState, a orderAction) (orderState, bool) {
 }
 
 func (w *orderWorld) write(s orderState, v orderVerb) (orderState, bool) {
-	m := [...]histMsg{histPut(0), histPut(1), histDelete(0)}[v]
-	if s.h.last >= w.revs || m.isMarker() && s.h.latest(0) == 0 {
+	m := [...]message{messageOf(0, msgPut), messageOf(1, msgPut), messageOf(0, msgDel)}[v]
+	if s.log.last >= w.revs || m.deletes() && s.log.latest(0) == 0 {
 		return s, false
 	}
-	s.h.write(m)
+	s.log.write(m)
 	return s, true
 }
 
@@ -246,27 +241,27 @@ func (n *orderNode) room() (at int, ok bool) {
 func (w *orderWorld) receive(s orderState) (orderState, bool) {
 	n := &s.node
 	at, ok := n.room()
-	if n.phase != orderWatching || !ok || at == len(n.queue)-1 || s.log != n.noted {
+	if n.phase != orderWatching || !ok || at == len(n.queue)-1 || s.log.created != n.noted {
 		return s, false
 	}
 	rev := uint8(0)
 	for n.relist != 0 && rev == 0 {
-		if r := uint8(bits.TrailingZeros8(n.relist)) + 1; s.h.holds(r) {
+		if r := n.relist.lowest(); s.log.holds(r) {
 			rev = r
 		}
 		n.relist &= n.relist - 1
 	}
 	if rev == 0 {
-		if rev = s.h.next(n.base); rev == 0 {
+		if rev = s.log.after(n.base); rev == 0 {
 			return s, s.node.relist != 0
 		}
-		if protocol.LiveGapIsExpiry(s.evicts, uint64(n.base), uint64(s.h.first())) {
+		if protocol.LiveGapIsExpiry(s.log.evicts, uint64(n.base), uint64(s.log.first())) {
 			n.phase = orderEnded
 			return s, true
 		}
 		n.base = rev
 	}
-	n.queue[at] = orderItem{msg: s.h.at(rev), rev: rev}
+	n.queue[at] = orderItem{msg: s.log.written[rev], rev: rev}
 	n.seen = max(n.seen, rev)
 	return s, true
 }
@@ -294,11 +289,11 @@ func (n *orderNode) begin() {
 func (w *orderWorld) open(s *orderState) {
 	n := &s.node
 	n.base, n.relist = n.seen, 0
-	first, cursor := uint64(s.h.first()), uint64(n.seen)
+	first, cursor := uint64(s.log.first()), uint64(n.seen)
 	if w.forge.window != nil {
 		w.forge.window(&cursor, &first)
 	}
-	log := protocol.LogIsSame(protocol.LogSeen{NotedCreated: int64(n.noted), Created: int64(s.log), Cursor: uint64(n.seen), Last: uint64(s.h.last)})
+	log := protocol.LogIsSame(protocol.LogSeen{NotedCreated: int64(n.noted), Created: int64(s.log.created), Cursor: uint64(n.seen), Last: uint64(s.log.last)})
 	switch {
 	case n.seen == 0:
 		n.phase, n.lost = orderEnded, true
@@ -308,16 +303,12 @@ func (w *orderWorld) open(s *orderState) {
 		n.phase, n.lost = orderEnded, false
 	default:
 		n.phase = orderWatching
-		n.owed = n.owed || w.inside && s.evicts // a gap may be one of these
+		n.owed = n.owed || w.inside && s.log.evicts // a gap may be one of these
 	}
 }
 
-func (s *orderState) info() orderInfo {
-	return orderInfo{log: s.log, first: s.h.first(), last: s.h.last, keys: s.h.keys()}
-}
-
-func (w *orderWorld) truth(s *orderState, i orderInfo) protocol.Truth {
-	r := protocol.Retention{Known: true, Evicts: s.evicts, Inside: s.evicts && w.inside, First: uint64(i.first)}
+func (w *orderWorld) truth(s *orderState, i logInfo) protocol.Truth {
+	r := protocol.Retention{Known: true, Evicts: s.log.evicts, Inside: s.log.evicts && w.inside, First: uint64(i.first)}
 	if w.forge.retention != nil {
 		w.forge.retention(&r)
 	}
@@ -325,13 +316,13 @@ func (w *orderWorld) truth(s *orderState, i orderInfo) protocol.Truth {
 }
 
 // plan is what the repair may do by a reading of the log. The first one compares the logs.
-func (w *orderWorld) plan(s *orderState, i orderInfo, compare bool) protocol.Plan {
+func (w *orderWorld) plan(s *orderState, i logInfo, compare bool) protocol.Plan {
 	in := protocol.PlanInput{Cause: protocol.CauseExpired, Truth: w.truth(s, i)}
 	if s.node.lost {
 		in.Cause = protocol.CauseNoCursor
 	}
 	// No watch has compared the logs, or one has before this one was there.
-	seen := protocol.LogSeen{NotedCreated: int64(s.node.noted), Created: int64(i.log), Cursor: uint64(s.node.cursor), Last: uint64(i.last)}
+	seen := protocol.LogSeen{NotedCreated: int64(s.node.noted), Created: int64(i.created), Cursor: uint64(s.node.cursor), Last: uint64(i.last)}
 	if log := protocol.LogIsSame(seen); compare && log == protocol.LogReplaced && !w.forge.compareNot {
 		in.Cause = protocol.CauseReplaced
 	}
@@ -347,7 +338,7 @@ func (w *orderWorld) planned(s *orderState, p protocol.Plan) (ok bool) {
 	case protocol.PlanRelist:
 		return true
 	case protocol.PlanAdopt:
-		s.node.noted = s.log
+		s.node.noted = s.log.created
 		return true
 	}
 	s.node.stop()
@@ -368,7 +359,7 @@ func (w *orderWorld) repairOn(s orderState) (orderState, bool) {
 		if n.queue[0] != (orderItem{}) && !w.forge.noDrain {
 			return s, false
 		}
-		n.info, n.phase = s.info(), orderPlanned
+		n.info, n.phase = s.log.info(), orderPlanned
 		plan := w.plan(&s, n.info, true)
 		if n.lost && plan != protocol.PlanStop && !w.cursorlessNeedsRepair(&s) {
 			n.info.last = 0
@@ -377,13 +368,8 @@ func (w *orderWorld) repairOn(s orderState) (orderState, bool) {
 		}
 		w.planned(&s, plan)
 	case orderPlanned:
-		n.phase, n.of = orderListed, s.log
-		n.listed = orderListing{rows: s.h.listing(), keys: s.h.keys()}
-		for k := range uint8(histKeys) {
-			if rev := s.h.latest(k); s.h.holds(rev) {
-				n.listed.top = max(n.listed.top, rev)
-			}
-		}
+		n.phase, n.of = orderListed, s.log.created
+		n.listed = orderListing{rows: s.log.values(), keys: s.log.retained.count(), top: s.log.retained.highest()}
 	case orderListed:
 		w.judge(&s)
 	case orderJudged:
@@ -410,7 +396,7 @@ func (n *orderNode) stop() {
 }
 
 func (w *orderWorld) cursorlessNeedsRepair(s *orderState) bool {
-	hasData := s.node.rows != (histRows{})
+	hasData := s.node.rows != (rows{})
 	if w.forge.hasData != nil {
 		w.forge.hasData(&hasData)
 	}
@@ -420,11 +406,10 @@ func (w *orderWorld) cursorlessNeedsRepair(s *orderState) bool {
 // judge takes the listing as evidence or not, and decides what is stale by it.
 func (w *orderWorld) judge(s *orderState) {
 	n := &s.node
-	after := s.info()
-	l := protocol.Listing{CreatedPlanned: int64(n.info.log), CreatedAfter: int64(after.log), HeadBefore: uint64(n.info.last), HeadAfter: uint64(after.last),
-		Highest: uint64(n.listed.top), Listed: uint64(n.listed.keys)}
-	if !w.filtered {
-		l.KeysBefore, l.KeysAfter = uint64(n.info.keys), uint64(after.keys)
+	after := s.log.info()
+	l := listingBetween(n.info, after, n.listed.keys, n.listed.top)
+	if w.filtered {
+		l.KeysBefore, l.KeysAfter = 0, 0
 	}
 	if w.forge.listing != nil {
 		w.forge.listing(&l)
@@ -461,7 +446,7 @@ func (w *orderWorld) judge(s *orderState) {
 
 func (w *orderWorld) queueDeletes(s orderState) (orderState, bool) {
 	n := &s.node
-	for k := range uint8(histKeys) {
+	for k := range uint8(rowKeys) {
 		if n.stale>>k&1 == 0 {
 			continue
 		}
@@ -469,7 +454,7 @@ func (w *orderWorld) queueDeletes(s orderState) (orderState, bool) {
 		if !ok {
 			return s, false
 		}
-		n.queue[at] = orderItem{msg: histDelete(k), expect: n.rows[k]}
+		n.queue[at] = orderItem{msg: messageOf(k, msgDel), expect: n.rows[k]}
 		if w.forge.noBarrier {
 			n.queue[at].expect = 0
 		}
@@ -483,17 +468,14 @@ func (w *orderWorld) queueDeletes(s orderState) (orderState, bool) {
 // relist opens the watch that begins with every current value.
 func (w *orderWorld) relist(s *orderState) {
 	n := &s.node
-	if protocol.LogIsSame(protocol.LogSeen{NotedCreated: int64(n.noted), Created: int64(s.log), Last: uint64(s.h.last)}) == protocol.LogReplaced {
+	if protocol.LogIsSame(protocol.LogSeen{NotedCreated: int64(n.noted), Created: int64(s.log.created), Last: uint64(s.log.last)}) == protocol.LogReplaced {
 		n.stop()
 		return
 	}
-	gap := protocol.Gap{Missing: n.info.last != 0 && s.h.last > n.info.last, Markers: protocol.MarkersUnsealed}
+	gap := protocol.Gap{Missing: n.info.last != 0 && s.log.last > n.info.last, Markers: protocol.MarkersUnsealed}
 	if w.forge.gap != nil {
 		w.forge.gap(&gap)
 	}
-	owed := n.owed || protocol.GapNeedsAudit(gap) || s.evicts
-	*n = orderNode{rows: n.rows, cursor: n.cursor, noted: n.noted, owed: owed, seen: n.cursor, base: s.h.last, queue: n.queue}
-	for rev := s.h.next(0); rev != 0; rev = s.h.next(rev) {
-		n.relist |= 1 << (rev - 1)
-	}
+	owed := n.owed || protocol.GapNeedsAudit(gap) || s.log.evicts
+	*n = orderNode{rows: n.rows, cursor: n.cursor, noted: n.noted, owed: owed, seen: n.cursor, base: s.log.last, relist: s.log.retained, queue: n.queue}
 }

@@ -17,7 +17,7 @@ const (
 )
 
 func (w *orderWorld) model() modelcheck.Model[orderState, orderAction] {
-	begin := orderState{log: 1, node: orderNode{noted: 1}}
+	begin := orderState{log: simLog{created: 1}, node: orderNode{noted: 1}}
 	return modelcheck.Model[orderState, orderAction]{
 		Name: w.name, Init: []orderState{begin}, Actions: w.actions, Next: w.next, Encode: orderEncode, Properties: w.properties(), ShowState: orderShow,
 	}
@@ -25,11 +25,9 @@ func (w *orderWorld) model() modelcheck.Model[orderState, orderAction] {
 
 func orderEncode(s orderState, out []byte) []byte {
 	n := &s.node
-	out = s.h.encode(out)
-	flags := asUint8(s.evicts) | asUint8(s.purged)<<1 | asUint8(s.lost)<<2 | asUint8(s.crashed)<<3 | asUint8(s.lied)<<4 |
-		asUint8(n.owed)<<5 | asUint8(n.lost)<<6 | asUint8(n.again)<<7
-	out = append(out, s.log, flags, s.cuts, n.cursor, n.noted, byte(n.phase), n.seen, n.base, n.relist, n.stale, n.listed.keys, n.listed.top, n.of)
-	out = append(out, n.info.log, n.info.first, n.info.last, n.info.keys)
+	out = s.log.appendState(out)
+	out = append(out, flags(s.purged, s.lost, s.crashed, s.lied, n.owed, n.lost, n.again), s.cuts, n.cursor, n.noted, byte(n.phase), n.seen, n.base, byte(n.relist), n.stale, n.listed.keys, n.listed.top, n.of)
+	out = append(out, n.info.created, n.info.first, n.info.last, n.info.keys)
 	for k := range n.rows {
 		out = append(out, s.before[k], n.rows[k], n.listed.rows[k])
 	}
@@ -43,7 +41,7 @@ func orderShow(s orderState) string {
 	var b strings.Builder
 	n := &s.node
 	phase := [...]string{"watching", "down", "ended", "planned", "listed", "judged", "deletes", "stopped"}[n.phase]
-	fmt.Fprintf(&b, "%d: %v; %s, rows %v cursor %d seen %d", s.log, s.h, phase, n.rows, n.cursor, n.seen)
+	fmt.Fprintf(&b, "%v; %s, rows %v cursor %d seen %d", s.log, phase, n.rows, n.cursor, n.seen)
 	if n.queue[0] != (orderItem{}) {
 		fmt.Fprintf(&b, " queue %v", n.queue)
 	}
@@ -67,12 +65,12 @@ func (w *orderWorld) properties() []modelcheck.Property[orderState] {
 		modelcheck.Always(orderOneLog, func(s orderState) bool { return s.node.noted == 1 }),
 		modelcheck.Always(orderComplete, func(s orderState) bool {
 			n := &s.node
-			follows := n.phase == orderWatching && s.log == n.noted && !n.owed && n.cursor > 0
-			return !follows || !s.h.begins(n.cursor) || s.h.replay(n.rows, n.cursor) == s.h.truth(s.h.last)
+			follows := n.phase == orderWatching && s.log.created == n.noted && !n.owed && n.cursor > 0
+			return !follows || !s.log.resumable(n.cursor) || s.log.replay(n.rows, n.cursor) == s.log.truth()
 		}),
 		modelcheck.Terminal(orderEnds, func(s orderState) bool {
 			n := &s.node
-			return n.phase == orderStopped || n.queue[0] == (orderItem{}) && n.phase == orderWatching && (n.owed || n.rows == s.h.truth(s.h.last))
+			return n.phase == orderStopped || n.queue[0] == (orderItem{}) && n.phase == orderWatching && (n.owed || n.rows == s.log.truth())
 		}),
 		sometimes("a repair drains a backlog", func(s orderState) bool { return s.node.phase == orderEnded && s.node.queue[0] != (orderItem{}) }),
 	}
@@ -81,13 +79,13 @@ func (w *orderWorld) properties() []modelcheck.Property[orderState] {
 	}
 	if w.recreated {
 		all = append(all, sometimes("a bucket is re-created behind a listing", func(s orderState) bool {
-			return s.node.phase == orderListed && s.node.info.log != s.log
+			return s.node.phase == orderListed && s.node.info.created != s.log.created
 		}))
 	}
 	if w.evicts {
 		all = append(all, sometimes("retention takes a value behind a listing", func(s orderState) bool {
 			n := &s.node
-			return n.phase == orderListed && n.listed.rows == (histRows{}) && n.rows[1] != 0 && n.rows[1] == s.h.latest(1) && s.evicts
+			return n.phase == orderListed && n.listed.rows == (rows{}) && n.rows[1] != 0 && n.rows[1] == s.log.latest(1) && s.log.evicts
 		}))
 	}
 	switch {
@@ -95,7 +93,7 @@ func (w *orderWorld) properties() []modelcheck.Property[orderState] {
 		all = append(all, sometimes("an empty listing is not used", func(s orderState) bool { return s.lied && s.node.phase == orderDown && s.cuts == 0 && !s.crashed }))
 	case w.lies:
 		all = append(all, sometimes("a second listing has what the first one lacks", func(s orderState) bool {
-			return s.node.again && s.node.phase == orderListed && s.node.listed.rows != (histRows{})
+			return s.node.again && s.node.phase == orderListed && s.node.listed.rows != (rows{})
 		}))
 	}
 	return all
@@ -106,7 +104,7 @@ func (w *orderWorld) relists() []modelcheck.Property[orderState] {
 	return []modelcheck.Property[orderState]{
 		sometimes("a key is re-created after the listing", func(s orderState) bool {
 			n := &s.node
-			return n.phase == orderJudged && n.stale&1 == 1 && s.log == 1 && s.h.truth(s.h.last)[0] != 0
+			return n.phase == orderJudged && n.stale&1 == 1 && s.log.created == 1 && s.log.truth()[0] != 0
 		}),
 		sometimes("a key is re-created before the listing", func(s orderState) bool {
 			n := &s.node
@@ -114,11 +112,11 @@ func (w *orderWorld) relists() []modelcheck.Property[orderState] {
 		}),
 		sometimes("a key is deleted for good, and its marker is gone", func(s orderState) bool {
 			n := &s.node
-			return n.phase == orderDeleted && n.queue[0].expect != 0 && s.log == 1 && !s.h.holds(s.h.latest(0))
+			return n.phase == orderDeleted && n.queue[0].expect != 0 && s.log.created == 1 && !s.log.holds(s.log.latest(0))
 		}),
 		sometimes("a marker goes between the listing and the re-list", func(s orderState) bool {
 			n := &s.node
-			return n.owed && n.phase == orderWatching && n.relist == 0 && n.rows[0] != 0 && s.h.truth(s.h.last)[0] == 0 && !s.h.holds(s.h.latest(0))
+			return n.owed && n.phase == orderWatching && n.relist == 0 && n.rows[0] != 0 && s.log.truth()[0] == 0 && !s.log.holds(s.log.latest(0))
 		}),
 	}
 }
@@ -129,8 +127,8 @@ func (w *orderWorld) noPhantom(s orderState, a orderAction, to orderState) bool 
 		return true
 	}
 	truth := s.before
-	if s.log == 1 {
-		truth = s.h.truth(s.h.last)
+	if s.log.created == 1 {
+		truth = s.log.truth()
 	}
 	k := s.node.queue[0].msg.key()
 	return to.node.rows[k] == s.node.rows[k] || s.node.rows[k] != truth[k]

@@ -1,8 +1,6 @@
 package models
 
 import (
-	"math/bits"
-
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -16,17 +14,18 @@ const (
 	removalPrompt  = "a purge of the whole log is seen without a routine audit"
 	removalCounted = "a purge is seen by the key count alone"
 
-	removalFenceKey = 2
+	removalRevs     = 5
+	removalFenceKey = rowKeys // has no row
 	removalMaxAge   = 2
 )
 
 type removalState struct {
-	log             liveLog
-	markers, purged revs // age-out markers, and messages that an operator removed
-	rows            liveRows
-	cursor          uint8
-	keys, removed   uint8 // the purge detector's memory
-	verdict         protocol.PurgeVerdict
+	log           simLog
+	purged        revs // messages that an operator removed
+	rows          rows
+	cursor        uint8
+	keys, removed uint8 // the purge detector's memory
+	verdict       protocol.PurgeVerdict
 	// checked: the detector has run since the log last changed.
 	checked, pending, expired bool
 }
@@ -48,17 +47,15 @@ type removalWorld struct {
 	trustsMarkers bool
 }
 
-func (s *removalState) has(rev uint8) bool { return s.log.there>>rev&1 == 1 }
-
-func (s *removalState) apply(rows *liveRows, rev uint8) {
-	if m := s.log.written[rev]; m.key() != removalFenceKey && s.markers>>rev&1 == 0 {
-		rows.take(rev, m)
+func (s *removalState) apply(rows *rows, rev uint8) {
+	if m := s.log.written[rev]; m.key() != removalFenceKey {
+		rows.apply(m, rev)
 	}
 }
 
-func (s *removalState) truth() (rows liveRows) {
+func (s *removalState) truth() (rows rows) {
 	for rev := uint8(1); rev <= s.log.last; rev++ {
-		if s.apply(&rows, rev); s.purged>>rev&1 == 1 {
+		if s.apply(&rows, rev); s.purged.has(rev) {
 			rows[s.log.written[rev].key()] = 0
 		}
 	}
@@ -84,24 +81,22 @@ func (w removalWorld) next(was removalState, a removalAct) (removalState, bool) 
 	l, caughtUp := &s.log, s.cursor == s.log.last
 	switch {
 	case s.expired:
-	case (a.Do == "put" || a.Do == "delete") && l.last < liveRevs:
-		l.write(liveMessageOf(a.N, a.Do == "delete"))
+	case (a.Do == "put" || a.Do == "delete") && l.last < removalRevs:
+		l.write(putOrDelete(a.N, a.Do == "delete"))
 	case a.Do == "tick":
-		for rev := uint8(1); rev <= l.last; rev++ {
-			l.ages[rev] = min(l.ages[rev]+1, removalMaxAge)
-		}
+		l.tick(removalMaxAge)
 	case a.Do == "age out":
 		s.ageOut(a.N == 1)
-	case a.Do == "purge" && s.has(l.latest(a.N)):
+	case a.Do == "purge" && l.holds(l.latest(a.N)):
 		s.purged |= 1 << l.latest(a.N)
-		l.there &^= s.purged
+		l.retained &^= s.purged
 	case a.Do == "deliver" && !caughtUp:
 		w.deliver(&s)
 	case a.Do == "check" && caughtUp:
 		w.check(&s)
 	case a.Do == "audit" && caughtUp && s.pending:
 		for k := range uint8(removalFenceKey) {
-			if !l.lists(k) {
+			if l.values()[k] == 0 {
 				s.rows[k] = 0
 			}
 		}
@@ -125,16 +120,15 @@ func (s *removalState) ageOut(marker bool) {
 	if rev == 0 || l.ages[rev] < removalMaxAge {
 		return
 	}
-	l.there &^= 1 << rev
-	if marker && l.last < liveRevs && s.markers>>rev&1 == 0 {
-		l.write(liveMessageOf(l.written[rev].key(), false))
-		s.markers |= 1 << l.last
+	l.remove(rev)
+	if m := l.written[rev]; marker && l.last < removalRevs && m.kind() != msgAged {
+		l.write(messageOf(m.key(), msgAged))
 	}
 }
 
 func (w removalWorld) deliver(s *removalState) {
 	rev := s.log.after(s.cursor)
-	explained := w.trustsMarkers && s.markers>>rev&1 == 1
+	explained := w.trustsMarkers && s.log.written[rev].kind() == msgAged
 	switch {
 	case w.ages && !explained && w.agedOut(s):
 		s.expired = true
@@ -157,7 +151,7 @@ func (w removalWorld) agedOut(s *removalState) bool {
 	}
 	return protocol.PinnedGap(p, func(rev uint64) protocol.Lifetime {
 		life := protocol.LifetimeLimited
-		if !s.has(uint8(rev)) {
+		if !l.holds(uint8(rev)) {
 			life = protocol.LifetimeOver
 		} else if l.written[rev].key() == removalFenceKey {
 			life = protocol.LifetimeForever
@@ -179,7 +173,7 @@ func (s *removalState) oldestRow() (oldest uint8) {
 }
 
 func (w removalWorld) check(s *removalState) {
-	keys := uint8(bits.OnesCount16(uint16(s.log.there)))
+	keys := s.log.retained.count()
 	signs := protocol.PurgeSigns{
 		First: uint64(s.log.first()), OldestRow: uint64(s.oldestRow()), KeysBefore: uint64(s.keys), Keys: uint64(keys),
 		RemovedAudited: uint64(s.removed), Removed: uint64(s.log.last - keys),
@@ -195,20 +189,20 @@ func (w removalWorld) check(s *removalState) {
 
 func (w removalWorld) model() modelcheck.Model[removalState, removalAct] {
 	type state = removalState
-	first := state{rows: liveRows{1}, cursor: 1}
-	first.log.write(liveMessageOf(0, false))
+	first := state{rows: rows{1}, cursor: 1}
+	first.log.write(messageOf(0, msgPut))
 	properties := []modelcheck.Property[state]{
 		modelcheck.Always(removalTrue, func(s state) bool {
 			return s.cursor < s.log.last || w.purges && !s.checked || s.pending || s.rows == s.truth()
 		}),
 		modelcheck.Always(removalCalm, func(s state) bool {
-			return !s.expired || bits.OnesCount16(uint16(s.log.there>>(s.cursor+1))) < int(s.log.last-s.cursor)
+			return !s.expired || !s.log.retained.covers(upTo(s.log.last)&^upTo(s.cursor))
 		}),
 	}
 	if w.purges {
 		properties = append(properties,
 			modelcheck.Always(removalPrompt, func(s state) bool {
-				return !s.checked || s.log.there != 0 || s.oldestRow() == 0 || s.verdict == protocol.PurgeSeen
+				return !s.checked || s.log.retained != 0 || s.oldestRow() == 0 || s.verdict == protocol.PurgeSeen
 			}),
 			modelcheck.Sometimes(removalCounted, func(s state) bool {
 				return s.verdict == protocol.PurgeSeen && s.pending && s.oldestRow() >= s.log.first()
@@ -217,8 +211,7 @@ func (w removalWorld) model() modelcheck.Model[removalState, removalAct] {
 	return modelcheck.Model[state, removalAct]{
 		Name: w.name, Init: []state{first}, Actions: w.actions, Next: w.next, Properties: properties,
 		Encode: func(s state, out []byte) []byte {
-			out = liveState{log: s.log, rows: s.rows, cursor: s.cursor}.appendState(out)
-			return append(out, byte(s.markers), byte(s.purged), s.keys, s.removed, byte(s.verdict), flags(s.checked, s.pending, s.expired))
+			return append(s.log.appendState(out), s.rows[0], s.rows[1], s.cursor, byte(s.purged), s.keys, s.removed, byte(s.verdict), flags(s.checked, s.pending, s.expired))
 		},
 	}
 }

@@ -21,8 +21,8 @@ func (w *repairWorld) properties() []modelcheck.Property[repairState] {
 	all := []modelcheck.Property[state]{
 		modelcheck.Always(repairTail, func(s state) bool {
 			at := uint8(s.disk.cursor.Revision())
-			return at == 0 || !s.log.begins(at) || s.disk.owed.Why != 0 ||
-				s.log.fold(s.disk.rows, at) == s.log.truth(s.log.last)
+			return at == 0 || !s.log.resumable(at) || s.disk.owed.Why != 0 ||
+				s.log.replay(s.disk.rows, at) == s.log.truth()
 		}),
 		modelcheck.Always(repairWatching, w.watchIsWhole),
 		modelcheck.Step(repairForward, func(before state, _ repairAct, after state) bool {
@@ -38,7 +38,7 @@ func (w *repairWorld) properties() []modelcheck.Property[repairState] {
 			if !s.p.up() || s.disk.owed.Why != 0 {
 				return s.p.up()
 			}
-			truth := s.log.truth(s.log.last)
+			truth := s.log.truth()
 			return s.disk.rows == truth && s.domain == truth
 		}),
 	}
@@ -51,7 +51,7 @@ func (w *repairWorld) watchIsWhole(s repairState) bool {
 	if !s.p.watching || w.vanish || w.evicts && w.synced == 0 {
 		return true
 	}
-	if (s.watch.evicts || s.log.evicts) && !s.log.begins(s.watch.base()) {
+	if (s.watch.evicts || s.log.evicts) && !s.log.resumable(s.watch.base()) {
 		return true // it is to find out that it has missed something
 	}
 	held := s.disk.rows
@@ -62,7 +62,7 @@ func (w *repairWorld) watchIsWhole(s repairState) bool {
 			}
 		}
 	}
-	return s.log.fold(held, s.watch.pos) == s.log.truth(s.log.last)
+	return s.log.replay(held, s.watch.pos) == s.log.truth()
 }
 
 func (w *repairWorld) witnesses() []modelcheck.Property[repairState] {
@@ -89,7 +89,7 @@ func (w *repairWorld) witnesses() []modelcheck.Property[repairState] {
 	if w.evicts && w.source {
 		all = append(all,
 			modelcheck.Sometimes("a restore takes a value that the log no longer has", func(s state) bool {
-				return folds(s, false) && s.log.there>>s.p.changes()[0].rev()&1 == 0
+				return folds(s, false) && !s.log.holds(s.p.changes()[0].rev())
 			}),
 			modelcheck.Sometimes("a restore deletes a key", func(s state) bool { return folds(s, true) }),
 			modelcheck.Sometimes("a refused fold is there for an artifact to come", func(s state) bool { return s.p.stop == stoppedFinal }))
@@ -98,7 +98,7 @@ func (w *repairWorld) witnesses() []modelcheck.Property[repairState] {
 		all = append(all,
 			modelcheck.Sometimes("a re-list is opened", func(s state) bool { return s.p.has(askedOpen) && s.p.opening.Relist }),
 			modelcheck.Sometimes("a re-list deletes a key that is written again meanwhile", func(s state) bool {
-				return folds(s, true) && s.log.truth(s.log.last)[s.p.changes()[0].key()] != 0
+				return folds(s, true) && s.log.truth()[s.p.changes()[0].key()] != 0
 			}))
 	}
 	return all

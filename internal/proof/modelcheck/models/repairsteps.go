@@ -18,7 +18,7 @@ import (
 // at once: nothing but the flush waits for them. So do the timers.
 
 type repairState struct {
-	log  repairLog
+	log  simLog
 	art  repairArtifact
 	p    process
 	disk repairDisk
@@ -33,8 +33,8 @@ type repairState struct {
 	lost lostFor
 	// relisting: a re-list is to be opened. reread: the log's settings are to be read after one.
 	relisting, reread bool
-	// noted: a commit had the memo.
-	noted bool
+	// evicted is set once retention has removed a message, and noted once a commit has recorded that.
+	evicted, noted bool
 	// tried is where the artifact ends that the last process was refused with, and one more.
 	tried uint8
 
@@ -190,7 +190,7 @@ func (w *repairWorld) actions(s repairState, out []repairAct) []repairAct {
 
 // outside is what others do.
 func (w *repairWorld) outside(s *repairState, out []repairAct) []repairAct {
-	live := s.log.truth(s.log.last)
+	live := s.log.truth()
 	for k := uint8(0); k < w.keys && s.log.last < w.revs; k++ {
 		out = append(out, repairAct{kind: repPut, n: k})
 		if live[k] != 0 {
@@ -200,7 +200,7 @@ func (w *repairWorld) outside(s *repairState, out []repairAct) []repairAct {
 	if w.mayEvict(s) {
 		out = append(out, repairAct{kind: repEvict})
 	}
-	if w.turnsOff && s.log.evicts && (s.noted || !s.log.evicted) {
+	if w.turnsOff && s.log.evicts && (s.noted || !s.evicted) {
 		out = append(out, repairAct{kind: repTurnOff})
 	}
 	if !w.source {
@@ -208,7 +208,7 @@ func (w *repairWorld) outside(s *repairState, out []repairAct) []repairAct {
 	}
 	// One that ends before the log and has all of it was there for publishing before.
 	for c := s.art.cursor + 1; c < s.log.last; c++ {
-		whole, lists, again := s.log.export(c, exporterWhole), s.log.export(c, exporterLists), s.log.export(c, exporterListsAgain)
+		whole, lists, again := s.export(c, exporterWhole), s.export(c, exporterLists), s.export(c, exporterListsAgain)
 		if lists != whole {
 			out = append(out, repairAct{kind: repPublish, n: c, by: exporterLists})
 		}
@@ -241,13 +241,14 @@ func (w *repairWorld) next(s repairState, a repairAct) (repairState, bool) {
 	}
 	switch a.kind {
 	case repPut, repDelete:
-		s.log.write(a.n, a.kind == repDelete)
+		s.log.write(putOrDelete(a.n, a.kind == repDelete))
 	case repEvict:
-		s.log.evict()
+		s.evicted = s.evicted || s.log.evicts
+		s.log.remove(s.log.after(0))
 	case repTurnOff:
 		s.log.evicts = false
 	case repPublish:
-		s.art = s.log.export(a.n, a.by)
+		s.art = s.export(a.n, a.by)
 	case repStart:
 		s.domain, s.newest = s.disk.rows, s.disk.rows
 		resume, owed := s.disk.cursor, s.disk.owed
@@ -397,12 +398,12 @@ func (s repairState) appendState(out []byte) []byte {
 	out = append(out, s.art.cursor, s.art.rows[0], s.art.rows[1], s.disk.rows[0], s.disk.rows[1],
 		byte(s.disk.cursor.Revision()), byte(s.disk.owed.Why), byte(s.disk.owed.At), s.domain[0], s.domain[1], s.newest[0], s.newest[1],
 		s.watch.pos, s.watch.floor, s.listed, s.tried, s.crashes, s.faults, byte(s.broken), byte(s.lost),
-		flags(s.art.memo, s.disk.cursor.SeenEvicting, s.watch.evicts, s.relisting, s.reread, s.noted))
+		flags(s.art.memo, s.disk.cursor.SeenEvicting, s.watch.evicts, s.relisting, s.reread, s.evicted, s.noted))
 	return s.mend.appendState(out)
 }
 
 func (s repairState) String() string {
-	return fmt.Sprintf("log %v, artifact %v at %d, store %v at %v owes %v, domain %v, watch at %d, %v%v",
+	return fmt.Sprintf("%v, artifact %v at %d, store %v at %v owes %v, domain %v, watch at %d, %v%v",
 		&s.log, s.art.rows, s.art.cursor, s.disk.rows, s.disk.cursor, s.disk.owed, s.domain, s.watch.pos, &s.p, &s.mend)
 }
 
@@ -417,15 +418,15 @@ func (w *repairWorld) model() modelcheck.Model[repairState, repairAct] {
 
 // first are the folds that are synced with every log of so many revisions, or have nothing.
 func (w *repairWorld) first() (all []repairState) {
-	logs := []repairLog{{evicts: w.evicts}}
+	logs := []simLog{{evicts: w.evicts}}
 	for range w.synced {
-		var longer []repairLog
+		var longer []simLog
 		for _, l := range logs {
-			live := l.truth(l.last)
+			live := l.truth()
 			for k := range w.keys {
 				for _, del := range []bool{false, true} {
 					if n := l; !del || live[k] != 0 {
-						n.write(k, del)
+						n.write(putOrDelete(k, del))
 						longer = append(longer, n)
 					}
 				}
@@ -435,7 +436,7 @@ func (w *repairWorld) first() (all []repairState) {
 	}
 	for _, l := range logs {
 		s := repairState{log: l, crashes: w.crashes, faults: w.faults}
-		s.disk.rows, s.disk.cursor = l.truth(l.last), kv.CursorAt(uint64(l.last))
+		s.disk.rows, s.disk.cursor = l.truth(), kv.CursorAt(uint64(l.last))
 		all = append(all, s)
 	}
 	return all

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Check searches the model, until a property is violated or every state was visited.
+// Check explores m until a property is violated or every state has been visited.
 func Check[S, A any](m Model[S, A], o Options) Report {
 	begin := time.Now()
 	r := Report{Name: m.Name}
@@ -29,11 +29,11 @@ func validate[S, A any](m Model[S, A], o Options) error {
 	names := map[string]bool{}
 	for _, p := range m.Properties {
 		if p.Name == "" || names[p.Name] {
-			return fmt.Errorf("property %q has no name, or one that another has", p.Name)
+			return fmt.Errorf("property %q has an empty or duplicate name", p.Name)
 		}
 		names[p.Name] = true
 		if holds, ok := p.step.(func(S, A, S) bool); p.kind == step && (!ok || holds == nil) {
-			return fmt.Errorf("property %q is a %T; it takes the model's states and actions", p.Name, p.step)
+			return fmt.Errorf("property %q is a %T; it must take the model's states and actions", p.Name, p.step)
 		}
 		if p.kind != step && p.holds == nil {
 			return fmt.Errorf("property %q has no function", p.Name)
@@ -82,7 +82,7 @@ func (s *search[S, A]) witnesses(r *Report) {
 	for i, p := range s.props {
 		switch {
 		case p.kind == terminal && !s.ended:
-			r.Unjudged = append(r.Unjudged, p.Name)
+			r.Vacuous = append(r.Vacuous, p.Name)
 		case p.kind != sometimes:
 		case s.met[i] < 0:
 			r.Unwitnessed = append(r.Unwitnessed, p.Name)

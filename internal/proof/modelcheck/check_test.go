@@ -59,7 +59,7 @@ func TestATerminalWithoutEndsFails(t *testing.T) {
 		return next(s, a)
 	}
 	r := modelcheck.Check(endless, modelcheck.Options{})
-	if err := r.Err(); err == nil || !strings.Contains(err.Error(), `"ends" judges nothing`) {
+	if err := r.Err(); err == nil || !strings.Contains(err.Error(), `"ends" is vacuous`) {
 		t.Errorf("without an end: %v", err)
 	}
 	if _, err := r.Caught("ends"); err == nil {

@@ -1,31 +1,33 @@
-// Package modelcheck visits every state that a model can come to, breadth first, and judges its properties. The first
-// counterexample is a shortest one; it prints as a trace and as a line that replays it in a test.
+// Package modelcheck is an explicit-state model checker. It visits every reachable state breadth first and checks the
+// model's properties, so the first counterexample is a shortest one. A counterexample prints as a trace and as a call that
+// replays it in a test.
 //
-// A model calls the functions that ship for its decisions, so what is proved is proved of them.
+// Models are written in Go and call production code for their decisions, so the results apply to that code.
 package modelcheck
 
-// Model is a state machine with its properties. Its functions are called from several goroutines at once, so they
-// share nothing that changes, and what they return depends on nothing but their arguments.
+// Model is a state machine and its properties. Its functions are called concurrently: they must share no mutable state, and
+// their results must depend only on their arguments.
 type Model[S, A any] struct {
 	Name string
-	// Init are the states that it begins in.
+	// Init lists the initial states.
 	Init []S
-	// Actions appends to out what can happen in s, always in the same order.
+	// Actions appends the actions possible in s to out, always in the same order.
 	Actions func(s S, out []A) []A
-	// Next is the state after a. It leaves s as it was. With ok false, a cannot happen after all and is no transition.
+	// Next returns the state after a, or false if a is not enabled in s. It must not modify s.
 	Next func(s S, a A) (next S, ok bool)
-	// Encode appends bytes that are equal for equal states and differ for different ones. States that are alike up to
-	// a symmetry are one state when it encodes their canonical form; properties then judge them alike.
+	// Encode appends bytes that identify s. Encoding a canonical form merges symmetric states; every property must then give
+	// the same result for all of them.
 	Encode     func(s S, out []byte) []byte
 	Properties []Property[S]
-	// Fair reports whether a belongs to the world where nothing fails any more; nil: every action does.
+	// Fair reports whether a can still happen once faults have stopped. If nil, every action is fair.
 	Fair func(a A) bool
-	// ShowState and ShowAction print for people; nil: %+v.
+	// ShowState and ShowAction format traces. If nil, %+v is used.
 	ShowState  func(S) string
 	ShowAction func(A) string
 }
 
-// Property is what a model promises, made by one of the functions below.
+// Property is a condition to check. Create one with [Always], [Step], [Sometimes], [Terminal], [Reachable] or
+// [FairEventually].
 type Property[S any] struct {
 	Name  string
 	kind  kind
@@ -44,34 +46,35 @@ const (
 	fairEventually
 )
 
-// Always holds in every state.
+// Always returns a property that must hold in every state.
 func Always[S any](name string, holds func(S) bool) Property[S] {
 	return Property[S]{Name: name, kind: always, holds: holds}
 }
 
-// Step holds of every transition. Its A is the model's.
+// Step returns a property that must hold for every transition. A must be the model's action type.
 func Step[S, A any](name string, holds func(before S, a A, after S) bool) Property[S] {
 	return Property[S]{Name: name, kind: step, step: holds}
 }
 
-// Sometimes holds in at least one state. A search that meets none fails: what the model is to show never happens in it.
+// Sometimes returns a property that must hold in at least one state. It shows that the model reaches the situation it was
+// written for.
 func Sometimes[S any](name string, holds func(S) bool) Property[S] {
 	return Property[S]{Name: name, kind: sometimes, holds: holds}
 }
 
-// Terminal holds in every state that no transition leaves. One that leads back to the state itself leaves it too, so a
-// Next without an effect says ok false. A search that meets no such state fails, since it judges nothing.
+// Terminal returns a property that must hold in every state without outgoing transitions. A self-loop counts as a
+// transition, so Next should return false for an action with no effect. The check fails if there is no terminal state.
 func Terminal[S any](name string, holds func(S) bool) Property[S] {
 	return Property[S]{Name: name, kind: terminal, holds: holds}
 }
 
-// Reachable: from every state, one where goal holds can be reached.
+// Reachable returns the property that a goal state can be reached from every state.
 func Reachable[S any](name string, goal func(S) bool) Property[S] {
 	return Property[S]{Name: name, kind: reachable, holds: goal}
 }
 
-// FairEventually: from every state, once only fair actions happen, goal comes to hold whichever they are. No cycle of
-// them avoids it, and no state without them.
+// FairEventually returns the property that every run of fair actions, from any state, reaches goal: no fair cycle avoids
+// it, and it holds wherever no fair action is enabled.
 func FairEventually[S any](name string, goal func(S) bool) Property[S] {
 	return Property[S]{Name: name, kind: fairEventually, holds: goal}
 }

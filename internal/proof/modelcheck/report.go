@@ -8,22 +8,22 @@ import (
 	"time"
 )
 
-// Options bound a search.
+// Options configures a search.
 type Options struct {
-	// Workers is how many goroutines search; 0: as many as there are processors. The report does not depend on it.
+	// Workers is the number of goroutines; 0 means GOMAXPROCS. It does not affect the result.
 	Workers int
-	// MaxStates: a search that meets more is truncated, which is an error; 0: 5,000,000.
+	// MaxStates limits the search; 0 means 5,000,000. Exceeding it is an error.
 	MaxStates int
-	// Exact keeps each state's encoding. Else a hash of 64 bits stands for it: at ten million states, the odds that
-	// two of them share one and a state is missed are three in a million.
+	// Exact stores each state's full encoding instead of a 64-bit hash. With hashes and ten million states, the chance that a
+	// collision hides a state is three in a million.
 	Exact bool
-	// Ignore names properties that are not judged.
+	// Ignore lists the names of properties to skip.
 	Ignore []string
 }
 
 const defaultMaxStates = 5_000_000
 
-// Validate says what is wrong with the options.
+// Validate returns an error if an option is out of range.
 func (o Options) Validate() error {
 	if o.Workers < 0 || o.MaxStates < 0 || o.MaxStates > maxID {
 		return fmt.Errorf("modelcheck options: %d workers, at most %d states; 0 to %d states can be searched", o.Workers, o.MaxStates, maxID)
@@ -45,45 +45,45 @@ func (o Options) maxStates() int {
 	return o.MaxStates
 }
 
-// Violation is a property that does not hold, and a shortest way there.
+// Violation is a violated property with a shortest counterexample.
 type Violation struct {
 	Property string
 	Trace    Trace
 }
 
-// Witness is a Sometimes property that was met, first after Steps actions.
+// Witness records that a Sometimes property first held after Steps actions.
 type Witness struct {
 	Property string
 	Steps    int
 }
 
-// Report is what a search came to.
+// Report is the result of a search.
 type Report struct {
 	Name string
-	// States are the different ones, Transitions all that lead from one to another, Depth the most actions that the
-	// shortest way to a state has.
+	// States and Transitions count the distinct states and the transitions between them. Depth is the length of the longest
+	// shortest path from an initial state.
 	States, Transitions, Depth int
 	Elapsed                    time.Duration
-	// Violations are one a property, in a fixed order. A search ends at the first depth with any, and they all have
-	// that length. When it has none, every state is known, and Reachable and FairEventually are judged.
+	// Violations has at most one entry per property, in a fixed order. A search stops at the first depth with a violation, so
+	// the traces have equal length. Reachable and FairEventually are checked only after a complete search without violations.
 	Violations []Violation
-	// Unwitnessed are the Sometimes properties that a whole search met nowhere.
+	// Unwitnessed lists the Sometimes properties that never held in a complete search.
 	Unwitnessed []string
 	Witnesses   []Witness
-	// Unjudged are the Terminal properties of a whole search that met no end.
-	Unjudged []string
-	// Truncated: there are more than MaxStates states. States counts the levels that were searched whole.
+	// Vacuous lists the Terminal properties if a complete search found no terminal state.
+	Vacuous []string
+	// Truncated is set if the model has more than MaxStates states. States then counts only the completed levels.
 	Truncated bool
-	// Invalid: the model or the options are no good, so nothing is shown.
+	// Invalid is set if the model or the options are invalid. The report then proves nothing.
 	Invalid error
 }
 
-// String is one line.
+// String returns a one-line summary.
 func (r Report) String() string {
 	return fmt.Sprintf("model %s states %d transitions %d depth %d", r.Name, r.States, r.Transitions, r.Depth)
 }
 
-// Err is nil for a whole search in which all properties hold, each Sometimes was met, and each Terminal judged an end.
+// Err returns nil if the search was complete and no property is violated, unwitnessed or vacuous.
 func (r Report) Err() error {
 	var errs []error
 	if r.Invalid != nil {
@@ -95,8 +95,8 @@ func (r Report) Err() error {
 	for _, name := range r.Unwitnessed {
 		errs = append(errs, fmt.Errorf("model %s: %q never happens in %d states", r.Name, name, r.States))
 	}
-	for _, name := range r.Unjudged {
-		errs = append(errs, fmt.Errorf("model %s: %q judges nothing: none of %d states is an end", r.Name, name, r.States))
+	for _, name := range r.Vacuous {
+		errs = append(errs, fmt.Errorf("model %s: %q is vacuous: none of %d states is terminal", r.Name, name, r.States))
 	}
 	if r.Truncated {
 		errs = append(errs, fmt.Errorf("model %s: truncated after %d states, depth %d; raise MaxStates or make the model smaller", r.Name, r.States, r.Depth))
@@ -104,9 +104,8 @@ func (r Report) Err() error {
 	return errors.Join(errs...)
 }
 
-// Caught is how many steps show that the property is violated. A Sometimes is caught when a whole search met it
-// nowhere; steps is that search's depth. Anything else that is wrong with the report is an error: another property
-// violated first, a truncated search, or nothing violated at all.
+// Caught returns the length of the counterexample to property or, for a Sometimes property that never held, the depth of
+// the search. It returns an error if another property failed first, the search was truncated, or nothing failed.
 func (r Report) Caught(property string) (steps int, err error) {
 	for _, v := range r.Violations {
 		if v.Property == property {

@@ -2,7 +2,7 @@ package modelcheck
 
 import "fmt"
 
-// TB is what the helpers need of a test.
+// TB is the part of testing.TB that the Require functions use.
 type TB interface {
 	Helper()
 	Logf(format string, args ...any)
@@ -20,13 +20,13 @@ func RequireOK[S, A any](t TB, m Model[S, A], o Options) Report {
 	return r
 }
 
-// RequireCaught checks a model that is wrong on purpose, and fails the test unless the property is violated, in at most
-// maxSteps steps, and no other one before it.
+// RequireCaught checks a deliberately broken model. It fails the test unless property is violated within maxSteps steps and
+// no other property is violated earlier.
 func RequireCaught[S, A any](t TB, m Model[S, A], o Options, property string, maxSteps int) Report {
 	t.Helper()
 	mutation := MutationOf(m.Name, m, o, property, maxSteps)
 	r := mutation.Run(o.Workers)
-	line, err := mutation.Judge(r)
+	line, err := mutation.Verify(r)
 	if err != nil {
 		t.Fatalf("%v", err)
 	}
@@ -34,7 +34,7 @@ func RequireCaught[S, A any](t TB, m Model[S, A], o Options, property string, ma
 	return r
 }
 
-// RequireReplay replays a trace and fails the test if it violates a property, or can't be taken.
+// RequireReplay replays steps and fails the test if one is not enabled or a property is violated.
 func RequireReplay[S, A any](t TB, m Model[S, A], steps []int) Trace {
 	t.Helper()
 	trace, err := Replay(m, steps)
@@ -50,12 +50,12 @@ func RequireReplay[S, A any](t TB, m Model[S, A], steps []int) Trace {
 // Case is a model to check.
 type Case struct {
 	Name string
-	// Deep: it takes too long for every run.
+	// Deep marks a model that is too slow for the default run.
 	Deep bool
 	Run  func(workers int) Report
 }
 
-// CaseOf is a model as a case.
+// CaseOf returns a Case that checks m.
 func CaseOf[S, A any](m Model[S, A], o Options) Case {
 	return Case{Name: m.Name, Run: func(workers int) Report {
 		o := o
@@ -64,29 +64,28 @@ func CaseOf[S, A any](m Model[S, A], o Options) Case {
 	}}
 }
 
-// DeepCaseOf is a model that is checked when asked for only.
+// DeepCaseOf is like [CaseOf] but sets Deep.
 func DeepCaseOf[S, A any](m Model[S, A], o Options) Case {
 	c := CaseOf(m, o)
 	c.Deep = true
 	return c
 }
 
-// Mutation is a model that is wrong on purpose, and the property that has to show it.
+// Mutation is a deliberately broken model and the property that must detect the bug.
 type Mutation struct {
 	Name, Model, Property string
-	// MaxSteps is how long the shortest counterexample may be.
+	// MaxSteps limits the length of the shortest counterexample.
 	MaxSteps int
 	Run      func(workers int) Report
 }
 
-// MutationOf is a model that is wrong on purpose as a mutation. Properties that the mistake may violate earlier are named
-// in o.Ignore.
+// MutationOf returns a Mutation for the broken model m. List in o.Ignore the properties that the bug may violate earlier.
 func MutationOf[S, A any](name string, m Model[S, A], o Options, property string, maxSteps int) Mutation {
 	return Mutation{Name: name, Model: m.Name, Property: property, MaxSteps: maxSteps, Run: CaseOf(m, o).Run}
 }
 
-// Judge is the line that says how it was caught, or why it was not.
-func (m Mutation) Judge(r Report) (line string, err error) {
+// Verify returns a line that describes how r caught the mutation, or an error if it did not.
+func (m Mutation) Verify(r Report) (line string, err error) {
 	steps, err := r.Caught(m.Property)
 	if err != nil {
 		return "", fmt.Errorf("mutation %s: %w", m.Name, err)

@@ -8,29 +8,29 @@ import (
 	"strings"
 )
 
-// Trace is a way through a model.
+// Trace is a path through a model.
 type Trace struct {
 	Model string
-	// Steps begins with a first state, which has no action.
+	// Steps starts with an initial state, which has no action.
 	Steps []TraceStep
-	// LoopsTo is the step whose state the last one is again, for a cycle; else -1.
+	// LoopsTo is the index of the step that the last state repeats, or -1 if the trace is not a cycle.
 	LoopsTo int
-	// Violated are the properties that it violates, in the model's order.
+	// Violated lists the properties that the trace violates, in the model's order.
 	Violated []string
 }
 
-// TraceStep is one action and the state after it, printed. Index is the action's place among what Actions gave; of the
-// first step, the state's place in Init.
+// TraceStep is a formatted action and the state after it. Index is the action's index in the result of Actions or, for the
+// first step, the state's index in Init.
 type TraceStep struct {
 	Index  int
 	Action string
 	State  string
 }
 
-// Len is how many actions it has.
+// Len returns the number of actions.
 func (t Trace) Len() int { return max(len(t.Steps)-1, 0) }
 
-// Indices are what Replay takes.
+// Indices returns the steps in the form that [Replay] takes.
 func (t Trace) Indices() []int {
 	var all []int
 	for _, s := range t.Steps {
@@ -39,7 +39,7 @@ func (t Trace) Indices() []int {
 	return all
 }
 
-// String is one line a step, and at the end the Go call that replays it.
+// String returns one line per step, followed by the call that replays the trace.
 func (t Trace) String() string {
 	var b strings.Builder
 	for i, s := range t.Steps {
@@ -56,7 +56,7 @@ func (t Trace) String() string {
 	return b.String()
 }
 
-// Snippet is the call that replays it in a test, where m is the model.
+// Snippet returns the Go call that replays the trace in a test, where m is the model.
 func (t Trace) Snippet() string {
 	var list []string
 	for _, i := range t.Indices() {
@@ -65,8 +65,8 @@ func (t Trace) Snippet() string {
 	return "modelcheck.RequireReplay(t, m, []int{" + strings.Join(list, ", ") + "}) // m: " + t.Model
 }
 
-// Replay takes the given steps: first the place of a state in Init, then each action's place among what Actions gives.
-// The trace says what it violates. A Reachable property is judged by a search from the last state on.
+// Replay runs steps and returns their trace with the properties it violates. The first step is an index into Init, the
+// others are indices into the result of Actions. Reachable properties are checked by a search from the last state.
 func Replay[S, A any](m Model[S, A], steps []int) (Trace, error) {
 	return replay(m, steps, m.Properties, defaultMaxStates)
 }

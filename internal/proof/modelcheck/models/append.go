@@ -5,15 +5,14 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// The leader of a stream: nodes that take one log over from each other, chain frames into it with several in flight, and
-// answer writers, in the order of internal/nova/sequencer. The log does what JetStream was seen to do: it stores a message
-// only if its last sequence, and the newest message of one subject, are those that the message names. The network delays
-// and reorders messages without end, and whatever never arrives is lost. Reads are answered by a log of any age, since a
-// partitioned leader of the log answers them.
+// The append model follows internal/nova/sequencer: nodes take over one stream's log from each other, append chained frames
+// with several in flight, and reply to writers. Like JetStream, the log stores a message only if its expected last sequence
+// and expected last subject sequence match. The network delays, reorders and drops messages without limit. Reads can be
+// arbitrarily stale, because a partitioned JetStream leader still serves them.
 //
-// One control entry stands for all control subjects, and one record for a batch. Begins with node 0 that leads.
+// One control entry represents all control subjects, and one record a batch. Node 0 is the initial leader.
 //
-// Left out: frames of several batches, timestamps, and the bytes that a leader holds.
+// Not modelled: frames with several batches, timestamps, and the bytes that a leader buffers.
 
 const (
 	apNodes    = 2

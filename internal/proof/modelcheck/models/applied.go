@@ -9,10 +9,11 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// Cursor authority: one fold of a log that only grows, under a machine that is the one that ships. Hooks and store applies
-// fail, or end the process before, after or amid what they do; watches are lost; versions can't be read.
+// The applied model checks that the durable cursor never passes what was applied. One fold follows an append-only log with
+// the production state machine. Hooks and store writes can fail, the process can crash before, during or after them,
+// watches can be lost, and versions can be unreadable.
 //
-// Each revision is of a key of its own, so that what was lost stays lost: what the store holds is a set of revisions.
+// Each revision has its own key, so no later write hides a lost update, and the store is a set of revisions.
 
 type appliedState struct {
 	p process

@@ -9,12 +9,13 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// A fold whose log may turn out to be another one, and whose delete markers may vanish before it sees them: it owes audits,
-// and settles them beside what goes on. The machine is the one that ships; identity, gaps, audits and the adoption of
-// another log come in the order of package natskv, of package fold's shell and of package repair.
+// The audit model has a fold whose log can be replaced or rewound (incarnation.go) and whose delete markers can be removed
+// before it reads them (markers.go). The fold records pending audits and runs them while it follows the log. It uses the
+// production state machine, and handles log identity, gaps, audits and adoption of a new log in the same order as package
+// natskv, the follower and package repair.
 //
-// Hooks and store answer at once. The watch hands out one message at a time, and its guard and frontier have a model of
-// their own. Left out are scopes, restores and rejected updates.
+// Hooks and the store return immediately. The watch delivers one message at a time; livewatch.go covers its gap check and
+// frontier. Not modelled: scopes, restores and rejected updates.
 
 // auditRow is a row: the revision and the era of its message; 0 is none.
 type auditRow struct{ rev, era uint8 }

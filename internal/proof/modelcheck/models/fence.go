@@ -5,16 +5,16 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// The fence of a bucket: writers that present a token, or none, and Fences, in the order of fold's writers. The log does
-// what a replicated JetStream stream was seen to do: a leader proposes messages, which are applied later and in order, or
-// discarded when another one takes over; a check of a key looks at what is applied, and is refused while a message that
-// writes or checks the same key is proposed. Messages to it arrive in any order and as late as it pleases. Reads are answered
-// from a log of any age, since a leader that is cut off answers them.
+// The fence model follows package fold's writers: writes with or without a token race with Fence calls on one bucket. The
+// log behaves like a replicated JetStream stream. Its leader proposes messages, which are applied later in order or
+// discarded when the leader changes. A conditional write is checked against applied messages, and is rejected while a
+// proposal writes or checks the same key. Requests are delayed and reordered without limit. Reads can be arbitrarily stale,
+// because a partitioned leader still serves them.
 //
-// A record is one entry of the log, as it is written in one batch; its keys have consecutive revisions. Two of the keys are
-// told apart.
+// A fence record is written in one batch, so it is one log entry whose keys have consecutive revisions. The model
+// distinguishes two of those keys.
 //
-// Left out: revisions of rows, batches of several rows, and records that can't be read.
+// Not modelled: row revisions, batches of several rows, and unreadable records.
 
 const (
 	fcLog      = 8

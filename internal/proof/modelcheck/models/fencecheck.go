@@ -9,13 +9,13 @@ import (
 
 const (
 	fcTokens   = "no write lies in the log under another token than it presented"
-	fcTrue     = "who is told that it is fenced out was locked out at some moment since it came"
-	fcToldTrue = "the token that a writer is told stood at some moment since it came"
-	fcSameTrue = "a Fence that changed nothing found its token installed at some moment since it came"
+	fcTrue     = "a request rejected as fenced was fenced out at some point after it began"
+	fcToldTrue = "a token reported to a writer was current at some point after its request began"
+	fcSameTrue = "a Fence that changed nothing found its token installed at some point after it began"
 	fcNever    = "what was refused is not in the log"
 	fcIn       = "what was acknowledged is in the log"
 	fcInstalls = "a Fence that comes to the log is never refused"
-	fcNoFence  = "who is told that there is no fence has read none"
+	fcNoFence  = "a missing fence is reported only after a read that found none"
 )
 
 // wrote is where the log has a request's message; 0 is nowhere. What is only proposed counts.

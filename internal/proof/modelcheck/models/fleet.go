@@ -9,14 +9,14 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// A fleet on one bucket: nodes that follow its log, publish what they hold, and are repaired from the bucket's listing or
-// from each other's artifacts. They begin, and begin again, by what Start and Bootstrap ask the kernels; a node that
-// bootstraps and one that seeds its empty store by a repair take the same artifact by the same rules. Keys are written and
-// deleted; the log keeps its values, but for what an administrator purges, or loses them from its head.
+// The fleet model has several nodes on one bucket. They follow its log, publish artifacts, and are repaired from a listing
+// or from each other's artifacts. They start and restart with the decisions of Start and Bootstrap; bootstrapping and
+// repairing an empty store select the same artifact by the same rules. Keys are written and deleted. The log either keeps
+// its values, apart from an operator's purges, or evicts its oldest messages.
 //
-// Left out: the steps within a publication (publish.go), within a repair (the repair's own model and relistorder.go), and
-// of flushes: what is received is committed. Only an administrator's purge waits for the nodes that watch. A node that
-// can't be repaired waits, and tries again when something changes.
+// Not modelled: the steps within a publish (publish.go), a repair (repairsteps.go, relistorder.go) or a flush, so updates
+// commit on receipt. Only an operator's purge waits for the watching nodes. A node that cannot be repaired retries when
+// something changes.
 
 type fleetPhase uint8
 

@@ -10,7 +10,7 @@ const (
 	fleetFolds     = "each fold that follows is the truth with what the log still has after its cursor"
 	fleetArtifacts = "each artifact that can be resumed is the truth with what the log still has after its cursor"
 	fleetForward   = "no row and no cursor goes back"
-	fleetNoPhantom = "no repair deletes a key that has a value, but by an artifact that owes a listing"
+	fleetNoPhantom = "no repair deletes a key that has a value, unless its artifact has an audit pending"
 	fleetStarts    = "no node begins with a listing that lacks values where an artifact has them"
 	fleetConverges = "every run ends with all nodes at the truth, or with no fold and no artifact that holds the log's end"
 )

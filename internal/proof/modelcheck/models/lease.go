@@ -9,12 +9,12 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// The export lease: nodes that take turns by a key with conditional writes, in the order of lease.TryAcquire and of
-// rounds.Round.Run, and prunes with PruneGrace. Time goes by in whole seconds, which is what a record counts, and is told
-// from now, so it has no end. A node may stop at any step, for ever too, and die. Answers that are lost are deaths: nobody
-// has the lease then until it expires.
+// The lease model follows lease.TryAcquire and rounds.Round.Run: nodes take turns to export through conditional writes to
+// one key, and prune with PruneGrace. Time advances in whole seconds, the resolution of a lease record, and is stored
+// relative to now, so runs can be infinite. A node can pause indefinitely or crash at any step. A lost reply counts as a
+// crash: no node holds the lease until it expires.
 //
-// Left out: what is exported, and the pointer (see publish.go); the scheduler's pauses.
+// Not modelled: the exported data, the pointer (see publish.go), and the scheduler's pauses.
 
 // leasePhase is where a node's round is.
 type leasePhase uint8
@@ -276,10 +276,10 @@ func (w *leaseWorld) write(s *leaseState, n uint8) {
 
 const (
 	leaseOne    = "at most one node holds the lease within its TTL"
-	leaseWords  = "a last word touches nobody else's lease"
+	leaseWords  = "a holder's final write never changes another node's lease"
 	leaseFree   = "the lease can always be taken again"
 	leaseUnhurt = "no round publishes what was pruned"
-	leaseOver   = "a lease that has lain there for its TTL holds nobody up, whatever its holder's clock said"
+	leaseOver   = "a lease unchanged for its TTL blocks nobody, whatever its holder's clock said"
 )
 
 // holds reports whether the node's belief is one that its TTL vouches for, by clocks that differ by as much as they may.

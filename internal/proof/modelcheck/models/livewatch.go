@@ -6,12 +6,12 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// A live watch and the fold behind it, in the order of package natskv: a consumer whose messages are under way, a look at
-// the log before what follows a gap, a frontier by probe, a watch that is lost and opened again. Beside them the log is
-// written, loses messages by age, by a limit, or by an administrator, and has its settings changed.
+// The live-watch model follows package natskv: a consumer has messages in flight, the watch reads the stream info before it
+// delivers past a gap, probes advance the frontier, and a lost watch is reopened. Meanwhile the log is written to, is
+// reconfigured, and loses messages to age, limits or an operator.
 //
-// What is handed out is committed at once: the loop has models of its own, and so have the steps of a repair, which is one
-// here. A watch's buffer is handed out whole.
+// Deliveries commit immediately and a repair is one step; applied.go and repairsteps.go model those in detail. A watch
+// delivers its whole buffer at once.
 
 const (
 	// liveOld is the age in ticks of 15 minutes from which on a purge of markers takes one.

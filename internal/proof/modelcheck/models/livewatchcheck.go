@@ -6,12 +6,12 @@ import (
 )
 
 const (
-	liveCovers     = "each key whose last message is at or below the cursor stands as that left it, or an audit is owed"
+	liveCovers     = "each key whose last message is at or below the cursor reflects that message, or an audit is pending"
 	livePhantoms   = "no repair deletes a key's current value"
 	liveForward    = "the cursor never goes back"
 	liveRowsOn     = "no row goes back"
-	liveHydrates   = "caught up is having all that the log held when the watch began"
-	liveWhole      = "what a watch is opened past was superseded"
+	liveHydrates   = "a caught-up fold has all that the log held when the watch began"
+	liveWhole      = "a reopened watch skips only superseded messages"
 	liveEnds       = "the watch comes to the head, and the fold to the truth"
 	liveOwesLittle = "a log that evicts nothing, and whose markers stay, has nothing audited"
 )

@@ -155,9 +155,9 @@ func (w *liveWorld) overrun(s *liveState, first uint8) bool {
 	return true
 }
 
-// hand hands out what is under way, or the first of it, and the fold commits it. Package natskv leaves the look out for up to
-// a second on a log that evicted nothing at the last one. The axiom: eviction that is turned on takes nothing undelivered
-// within it. A mutation shows what it is for.
+// hand delivers the messages in flight, or only the first, and commits them. Package natskv skips the stream info request
+// for up to a second if the last one showed no eviction. That assumes that newly enabled eviction removes no undelivered
+// message within that second; the looksRarely mutation shows what happens otherwise.
 func (w *liveWorld) hand(s *liveState, kind liveKind) {
 	c := &s.watch
 	var batch []uint8

@@ -5,9 +5,9 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// The beginning of a stream's log, in the order of internal/nova/jslog and sequencer: a creation that may be cut off between
-// any two steps, nodes that begin and lead the log, and servers that lose all its messages and keep its settings. Who leads,
-// of several nodes, is the model of the leader's matter.
+// The log-start model follows internal/nova/jslog and sequencer as they create a stream's log. Creation can be interrupted
+// between any two steps, nodes initialize and lead the log, and servers can lose all its messages but keep its
+// configuration. Competing leaders are covered in append.go.
 
 const (
 	lgNodes   = 2

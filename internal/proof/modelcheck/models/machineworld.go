@@ -10,10 +10,10 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// A process of a fold: the machine that ships, and a shell around it that does what its effects ask for, one answer at a
-// time. Crashes drop it whole. It is a value: stepping it leaves a copy as it was.
+// This file simulates a fold's process for several models: the production state machine and a driver that completes its
+// effects one at a time. A crash discards both. A process is a value, so stepping it does not change its copies.
 //
-// Left out are times. A timer fires when the model says so, and how long it was armed for counts for nothing.
+// Durations are not modelled: a timer fires when the model chooses.
 
 var (
 	errWatch = errors.New("the watch is lost")

@@ -8,13 +8,13 @@ import (
 )
 
 const (
-	auditTruth    = "a fold that is caught up and owes nothing is the log's truth"
+	auditTruth    = "a fold that is caught up with no audit pending holds the truth"
 	auditNoDelete = "no audit and no repair deletes a key's current value"
 	auditCalm     = "a log that nothing happened to is not taken for another one"
 	auditForward  = "the cursor goes back where another log is adopted only"
-	auditEnds     = "a fold comes to the truth, to a debt that nothing settles, or stops"
-	auditSound    = "each key whose last message is at or below the cursor stands as that left it, or an audit is owed"
-	auditNoMarks  = "nobody owes an audit for the markers of a sealed log"
+	auditEnds     = "a fold reaches the truth, has an audit pending that cannot complete, or stops"
+	auditSound    = "each key whose last message is at or below the cursor reflects that message, or an audit is pending"
+	auditNoMarks  = "no audit is pending for the markers of a sealed log"
 )
 
 // caughtUp: the fold has all that the log has, as far as it knows.

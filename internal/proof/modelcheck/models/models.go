@@ -1,5 +1,8 @@
-// Package models holds the models of the log side and of the fleet. They call the functions that ship: the kernels of
-// runtime/protocol and the machine's Step. Each file gives its cases and its mutations to the two lists here.
+// Package models contains the models of folds, artifacts, fences and append streams. They call production code for their
+// decisions: the pure functions of runtime/protocol (the kernels) and machine.M.Step.
+//
+// A world is one configuration of a model. Its forge holds the hooks with which a mutation injects a bug. The truth is the
+// result of applying every put and delete ever written, whether or not the log still retains them.
 package models
 
 import (
@@ -8,7 +11,7 @@ import (
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 )
 
-// All are the models, in the order they are run and printed.
+// All returns the models in the order in which they run.
 func All() []modelcheck.Case {
 	return slices.Concat(
 		appliedModels(),
@@ -28,7 +31,7 @@ func All() []modelcheck.Case {
 	)
 }
 
-// Mutations are models that are wrong on purpose: a kernel's input is forged, or a step of the machine undone.
+// Mutations returns the deliberately broken models. Each falsifies one input of a decision or undoes one step.
 func Mutations() []modelcheck.Mutation {
 	return slices.Concat(
 		appliedMutations(),

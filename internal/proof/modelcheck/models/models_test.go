@@ -34,7 +34,7 @@ func TestMutationsAreCaught(t *testing.T) {
 		}
 		names[m.Name] = true
 		t.Run(m.Name, func(t *testing.T) {
-			line, err := m.Judge(m.Run(0))
+			line, err := m.Verify(m.Run(0))
 			if err != nil {
 				t.Fatal(err)
 			}

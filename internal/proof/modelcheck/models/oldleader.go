@@ -5,8 +5,8 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// A fold opens watches on a replicated log whose old leader is cut off and still answers. The fold's connection may move
-// between the two sides; a move fails the open that is under way.
+// In the old-leader model a fold opens watches on a replicated log whose old leader is partitioned but still replies. The
+// fold's connection can move between the two sides, which fails an open in progress.
 
 const (
 	leaderCalm  = "a fold stops only if the log has lost writes"

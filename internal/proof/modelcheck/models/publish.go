@@ -8,13 +8,12 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// The life around one pointer: two exporters that publish, in the order of transport.Publish, a prune in the order of
-// transport.Prune, and a node that bootstraps, in the order of transport.Bootstrap. Each stops at any of its requests for
-// as long as it likes, or for good, and no lease keeps the exporters apart. The log is written, and re-created under its
-// name; in one world it loses its end. The pointer may be damaged to begin with.
+// The publish model runs two exporters (transport.Publish), a prune (transport.Prune) and a new node (transport.Bootstrap)
+// against one artifact pointer. Each can pause indefinitely at any request, and no lease separates the exporters. The log
+// is written to, re-created under the same name and, in one configuration, rewound. The pointer can start out corrupt.
 //
-// Left out: what an artifact holds (the bootstrap and the fleet have that; a name stands for it here, as the hash in it
-// does), the log's first revision, and time: see pubWorld.graced.
+// Not modelled: an artifact's contents (see fleet.go; here its name identifies them, as the hash in a real name does), the
+// log's first revision, and time (see pubWorld.graced).
 
 // pubID is an artifact by its log, revision and exporter, from 1. One exporter's artifacts of one position are one.
 type pubID uint8

@@ -7,16 +7,15 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// The order of a re-list, as the machine and the Repairer have it: what was received is committed; the log is read and the
-// repair planned; the bucket is listed and the log read again; rows that are not listed are deleted, each while it still
-// has the version that was judged; then a watch begins with every current value. Around it keys are written and deleted,
-// markers are purged from the log's head, the bucket is re-created, and the process dies. In some worlds retention takes
-// values, or a listing comes out empty. What is lost under a live watch, or within the log, is for the model of the live
-// watch, so markers go from the log's head, and only where there is no watch.
+// The re-list model checks the order in which the state machine and the Repairer work: commit what was received; read the
+// stream info and plan; list the bucket and read the info again; delete each unlisted row if its version is unchanged; open
+// a watch that starts with every current value. Meanwhile keys are written and deleted, markers are purged, the bucket is
+// re-created and the process crashes. Some configurations add eviction or a wrongly empty listing. Markers are purged only
+// from the front of the log and while no watch is open; livewatch.go covers the other cases. One key can count as twelve,
+// so that the mass-delete check triggers.
 //
-// Left out: chunks and failures of the store (the repair's own model has them), the audit that what is owed leads to, and
-// restores: where a re-list is not allowed the fold stops and says so. Where a key stands for twelve, the brake on
-// mass deletes has something to brake.
+// Not modelled: chunks and store failures (see repairsteps.go), running a pending audit, and restores. If a re-list is not
+// allowed, the fold stops with an error.
 
 const (
 	// orderCuts is how often the watch is cut at most.

@@ -13,7 +13,7 @@ const (
 	orderUntouched = "nothing is deleted by what another log lists"
 	orderOneLog    = "no other log is followed unasked"
 	orderComplete  = "the store and what the log still has after its cursor are the truth"
-	orderEnds      = "every run ends with the bucket's truth, with an audit owed, or stopped"
+	orderEnds      = "every run ends with the bucket's truth, with an audit pending, or stopped"
 )
 
 func (w *orderWorld) model() modelcheck.Model[orderState, orderAction] {

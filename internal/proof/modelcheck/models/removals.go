@@ -5,8 +5,9 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// Messages that leave a log without moving its first revision past a fold's cursor: they age out behind a permanent fence
-// record, or an operator purges them after the fold has read them. A delivery, a check and an audit are one step each.
+// The removals model covers messages that leave a log without moving its first revision past a fold's cursor: they age out
+// behind a permanent fence record, or an operator purges them after the fold has read them. A delivery, a check and an
+// audit are one step each.
 
 const (
 	removalTrue    = "a fold that is caught up and checked holds every write minus every delete, or has an audit pending"

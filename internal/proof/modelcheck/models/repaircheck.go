@@ -6,14 +6,14 @@ import (
 )
 
 const (
-	repairTail     = "while the cursor can be resumed, the store and what comes after it are the truth, or an audit is owed"
+	repairTail     = "while the cursor can be resumed, the store and what comes after it are the truth, or an audit is pending"
 	repairWatching = "the store, what is queued and what the watch is to deliver are the truth"
 	repairForward  = "the store's cursor never goes back"
 	repairDomain   = "the domain never sees a key go back"
 	repairPhantom  = "a repair never deletes what nobody deleted"
 	repairListed   = "a log that was seen to evict is not listed anew where there are artifacts"
 	repairSame     = "between flushes the domain is what the store holds"
-	repairEnds     = "store and domain come to the truth, or an audit is owed"
+	repairEnds     = "store and domain come to the truth, or an audit is pending"
 )
 
 func (w *repairWorld) properties() []modelcheck.Property[repairState] {

@@ -4,7 +4,7 @@ import "github.com/typedfold/fold/runtime/protocol"
 
 // This file holds the two sources of a repair: a listing of the bucket, and an artifact.
 
-// listing is the bucket's keys with their last messages: by key, the revision; those in values are a value's.
+// listing holds the revision of each key's last message. values has a bit for each key whose last message is a value.
 type listing struct {
 	rank   rows
 	values uint8
@@ -37,7 +37,7 @@ func (l *simLog) deletedSince(key, rev uint8) bool {
 	return false
 }
 
-// exporter is how the exporter of an artifact came to what it holds. It never missed anything.
+// exporter is the state of the node that exported an artifact. It has missed no update.
 type exporter uint8
 
 const (
@@ -48,7 +48,7 @@ const (
 	exporterListsAgain
 )
 
-// repairArtifact is what was published last.
+// repairArtifact is the most recently published artifact.
 type repairArtifact struct {
 	cursor uint8 // 0: there is none
 	rows   rows
@@ -70,7 +70,7 @@ func (s *repairState) export(cursor uint8, by exporter) repairArtifact {
 	return a
 }
 
-// oldest is the key's first value up to a revision; 0 is none.
+// oldest returns the revision of the first value of key, up to revision to.
 func (l *simLog) oldest(key, to uint8) uint8 {
 	for r := uint8(1); r <= to; r++ {
 		if l.written[r].key() == key && !l.written[r].deletes() {

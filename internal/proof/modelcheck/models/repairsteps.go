@@ -9,13 +9,13 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// A fold that has to be repaired, step by step, under the machine that ships: its watch falls behind the log, its process
-// ends anywhere, its store fails, and meanwhile the log is written, loses its oldest messages, and others publish what they
-// have folded of it.
+// The repair model takes one fold through a repair, step by step, with the production state machine. The watch falls
+// behind, the process crashes at any point and the store fails. Meanwhile the log is written to and drops its oldest
+// messages, and other nodes publish artifacts. Decisions come from runtime/protocol, in the order in which package repair
+// and the follower call it.
 //
-// The decisions are those of runtime/protocol, asked in the order of package repair and of package fold's shell. Left out
-// are several artifacts at a time, rejected updates, and audits: what is owed stays owed. Hooks never fail here, and return
-// at once: nothing but the flush waits for them. So do the timers.
+// Not modelled: several artifacts at once, rejected updates, and audits, which stay pending. Hooks succeed immediately,
+// since only the flush waits for them, and timers fire immediately.
 
 type repairState struct {
 	log  simLog

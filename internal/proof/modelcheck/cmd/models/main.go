@@ -1,6 +1,6 @@
-// Command models searches the models, one line each, and ends "models N states N wrong N". With -mutants it searches
-// those that are wrong on purpose, says what caught each, and ends "mutations N caught N". It exits 1 if a model is wrong
-// or a mutation survives.
+// Command models checks the models, prints one line for each, and ends with "models N states N wrong N". With -mutants it
+// checks the mutations, prints the property that caught each, and ends with "mutations N caught N". It exits with status 1
+// if a model fails or a mutation survives.
 package main
 
 import (
@@ -26,11 +26,11 @@ type options struct {
 
 func main() {
 	var o options
-	flag.StringVar(&o.only, "run", "", "only those whose name matches this regular expression")
-	flag.IntVar(&o.workers, "workers", 0, "goroutines that search (default: as many as processors)")
-	flag.BoolVar(&o.mutants, "mutants", false, "search the mutations")
-	flag.BoolVar(&o.deep, "deep", false, "search the models that take long too")
-	flag.BoolVar(&o.witnesses, "witnesses", false, "print how soon each thing happens that has to happen")
+	flag.StringVar(&o.only, "run", "", "check only names that match this regular expression")
+	flag.IntVar(&o.workers, "workers", 0, "number of search goroutines (default GOMAXPROCS)")
+	flag.BoolVar(&o.mutants, "mutants", false, "check the mutations instead of the models")
+	flag.BoolVar(&o.deep, "deep", false, "also check the slow models")
+	flag.BoolVar(&o.witnesses, "witnesses", false, "print the depth at which each Sometimes property first holds")
 	flag.Parse()
 	var err error
 	if o.mutants {
@@ -85,7 +85,7 @@ func runMutations(w io.Writer, o options, all []modelcheck.Mutation) error {
 			continue
 		}
 		run++
-		line, err := m.Judge(m.Run(o.workers))
+		line, err := m.Verify(m.Run(o.workers))
 		if err != nil {
 			fmt.Fprintf(w, "not caught: %v\n", err)
 			continue

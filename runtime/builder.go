@@ -12,6 +12,7 @@ import (
 
 	"github.com/puzpuzpuz/xsync/v4"
 
+	"github.com/typedfold/fold/internal/follower"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
@@ -138,7 +139,7 @@ func (b *Builder) Start(ctx context.Context) (*Fold, error) {
 	f := &Fold{store: b.store, bucket: b.bucket.Name(), o: b.o}
 	f.sink = newTableSink(b.tables, b.store, b.o.Events)
 	f.sink.log = b.o.Logger.With("bucket", f.bucket)
-	f.sink.timers = newStuckTimers(b.o.StuckAfter, f.sink.log)
+	f.sink.timers = follower.NewWatchdog(cmp.Or(b.o.StuckAfter, DefaultStuckAfter), f.sink.log)
 	if err := b.prepare(ctx, f); err != nil {
 		return nil, fmt.Errorf("start fold of bucket %q: %w", b.bucket.Name(), err)
 	}
@@ -168,7 +169,7 @@ func (b *Builder) prepare(ctx context.Context, f *Fold) error {
 				return err
 			}
 		}
-		if err := t.load(ctx, b.store, &f.sink.timers.worker); err != nil {
+		if err := t.load(ctx, b.store, &f.sink.timers.Worker); err != nil {
 			return err
 		}
 	}

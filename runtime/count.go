@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/typedfold/fold/internal/follower"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -69,7 +70,7 @@ func (c *rowCounter) get(s store.Store, scan func(store.Getter) (uint64, error))
 }
 
 // ops works out what the segments do to the number, and appends the record to commit. It is called under commits.
-func (c *rowCounter) ops(g store.Getter, segs []*segment, places func(i int) []int32, ops []store.Op) ([]store.Op, error) {
+func (c *rowCounter) ops(g store.Getter, segs []*follower.Batch, places func(i int) []int32, ops []store.Op) ([]store.Op, error) {
 	c.delta = 0
 	if !c.counting {
 		return ops, nil
@@ -77,7 +78,7 @@ func (c *rowCounter) ops(g store.Getter, segs []*segment, places func(i int) []i
 	batch := map[string]bool{} // whether the key has a row after the updates so far
 	for i, s := range segs {
 		for _, at := range places(i) {
-			u := &s.updates[at]
+			u := &s.Updates[at]
 			had, seen := batch[u.Key]
 			if !seen {
 				old, err := acceptedRecord(g, u.Key)

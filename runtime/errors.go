@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/schema"
@@ -113,6 +114,24 @@ func (e *StoppedError) Error() string {
 func (e *StoppedError) Is(target error) bool { return target == ErrStopped }
 
 func (e *StoppedError) Unwrap() error { return e.Err }
+
+// FailStopError stops a fold whose hooks or commit failed [MaxFailures] times in a row. Its fields are:
+//
+//	What     Failed // a string: "hooks" or "store apply"
+//	Failures int    // consecutive failures
+//	Cursor   Cursor // the committed cursor, which covers none of the failed batch
+//	Err      error  // the last failure
+//
+// *FailStopError has the methods Error, Hint and Unwrap.
+type FailStopError = machine.FailStopError
+
+// ShutdownError reports that the last commit did not finish within ShutdownTimeout. Its fields are:
+//
+//	Committed Cursor // the committed cursor
+//	Pending   int    // updates received but not committed; the next start receives them again
+//
+// *ShutdownError has the method Error.
+type ShutdownError = machine.ShutdownError
 
 // HaltError stops a fold whose table asks to halt on a rejection. The update is not applied.
 type HaltError struct {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/typedfold/fold/internal/follower"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
@@ -190,7 +191,7 @@ func (x *explainer) run(ctx context.Context) error {
 		return x.repair(ctx, repair.Request{Cause: cause, Err: err})
 	}
 	x.Verdict, x.First, x.Last = WouldResume, info.First, info.Last
-	owes := x.owed.Add(openedWith(info, x.cursor, 0).Owes, info.Last)
+	owes := x.owed.Add(follower.OpenedInput(info, x.cursor, 0).Owes, info.Last)
 	x.ThenOwed = owedAudit(owes)
 	x.MayOwe = protocol.GapNeedsAudit(protocol.Gap{
 		Missing: x.cursor.Revision() < info.Last, Markers: protocol.MarkersCanVanish(info.Markers, 0),
@@ -207,11 +208,8 @@ func (x *explainer) open(ctx context.Context) (kv.LogInfo, error) {
 	if err != nil {
 		return kv.LogInfo{}, err
 	}
-	info := w.Info()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
-	defer cancel()
-	_ = w.Close(ctx) // the server drops an idle consumer by itself
-	return info, nil
+	defer follower.CloseWatch(ctx, w)
+	return w.Info(), nil
 }
 
 // causeOf is what an error of a watch means to a repair; false for one that may be gone at the next try.
@@ -247,7 +245,7 @@ func (x *explainer) repair(ctx context.Context, q repair.Request) error {
 		if err != nil {
 			return err
 		}
-		out.Owed = out.Owed.Add(openedWith(info, kv.Cursor{}, out.Listed).Owes, info.Last)
+		out.Owed = out.Owed.Add(follower.OpenedInput(info, kv.Cursor{}, out.Listed).Owes, info.Last)
 	}
 	x.ThenOwed = owedAudit(out.Owed)
 	return nil

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/internal/follower"
 	"github.com/typedfold/fold/runtime/artifact"
 )
 
@@ -18,68 +18,55 @@ import (
 // Export writes what is committed. A hook or callback that calls Export holds up that commit, so use another goroutine.
 // Commits, a first Count and a Watch WithOld wait while the store writes its files, but not while those are hashed.
 func (f *Fold) Export(ctx context.Context, dir string) (artifact.Manifest, error) {
-	return f.loop.export(ctx, dir, func(p *artifact.Pending) error {
+	return export(ctx, f.follower, dir, func(p *artifact.Pending) error {
 		f.sink.commits.Lock()
 		defer f.sink.commits.Unlock()
 		return p.Checkpoint(ctx, f.store)
 	})
 }
 
-func (l *loop) export(ctx context.Context, dir string, checkpoint func(*artifact.Pending) error) (m artifact.Manifest, err error) {
+func export(ctx context.Context, f *follower.Follower, dir string, checkpoint func(*artifact.Pending) error) (m artifact.Manifest, err error) {
 	p, err := artifact.Begin(dir, artifact.ExportOptions{})
 	if err != nil {
 		return m, err
 	}
-	l.drain(ctx)
+	f.Drain(ctx) // if it gives up, an export of an earlier commit is consistent too
 	if err = checkpoint(p); err == nil {
 		m, err = p.Finish(ctx)
 	}
 	return m, errors.Join(err, p.Abort())
 }
 
-// drain waits until what was received is committed, or ctx or the loop ends, for at most StuckAfter.
-func (l *loop) drain(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, l.cfg.timers.worker.limit)
-	defer cancel()
-	stop := context.AfterFunc(l.ctx, cancel)
-	defer stop()
-	last := l.lastSeg.Load()
-	select {
-	case l.inbox <- event{in: machine.Drain{}}:
-		_ = l.flushed.wait(ctx, last) // an export of an earlier commit is consistent too
-	case <-ctx.Done():
-	}
-}
-
 // Exporter exports the store of a running WatchApplied; see WatchConfig.Exporter. The zero value is ready to use. It serves
 // one WatchApplied at a time and is safe for concurrent use.
 type Exporter struct {
-	started progress // 1 from the first attach on
+	create, start sync.Once
+	started       chan struct{} // closed by the first attach; use startedChan
 
-	mu     sync.Mutex // held during a checkpoint, so that WatchApplied does not return while the store is in use
-	loop   *loop
-	labels *storeLabels
+	mu       sync.Mutex // held during a checkpoint, so that WatchApplied does not return while the store is in use
+	follower *follower.Follower
+	labels   *storeLabels
 }
 
 // Export is like Fold.Export. It waits for WatchApplied to start, and fails with ErrStopped once that has returned:
 // artifact.Export exports the store then.
 func (e *Exporter) Export(ctx context.Context, dir string) (artifact.Manifest, error) {
-	if e.started.wait(ctx, 1) != nil {
+	if !e.waitStarted(ctx) {
 		return artifact.Manifest{}, fmt.Errorf("export to %s: %w: %w", dir, ErrNotStarted, ctx.Err())
 	}
 	e.mu.Lock()
-	l, labels := e.loop, e.labels
+	f, labels := e.follower, e.labels
 	e.mu.Unlock()
 	stopped := fmt.Errorf("export to %s: %w", dir, ErrStopped)
-	if l == nil {
+	if f == nil {
 		return artifact.Manifest{}, stopped
 	}
-	return l.export(ctx, dir, func(p *artifact.Pending) error {
+	return export(ctx, f, dir, func(p *artifact.Pending) error {
 		labels.commits.Lock()
 		defer labels.commits.Unlock()
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		if e.loop != l {
+		if e.follower != f {
 			return stopped
 		}
 		if err := labels.write(ctx); err != nil {
@@ -89,19 +76,38 @@ func (e *Exporter) Export(ctx context.Context, dir string) (artifact.Manifest, e
 	})
 }
 
-func (e *Exporter) attach(l *loop, labels *storeLabels) error {
+func (e *Exporter) startedChan() chan struct{} {
+	e.create.Do(func() { e.started = make(chan struct{}) })
+	return e.started
+}
+
+// waitStarted waits for the first attach or the end of ctx, and reports whether there has been an attach.
+func (e *Exporter) waitStarted(ctx context.Context) bool {
+	select {
+	case <-e.startedChan():
+	case <-ctx.Done():
+	}
+	select {
+	case <-e.startedChan():
+		return true
+	default:
+		return false
+	}
+}
+
+func (e *Exporter) attach(f *follower.Follower, labels *storeLabels) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.loop != nil {
+	if e.follower != nil {
 		return errors.New("watch applied: the Exporter is in use by another WatchApplied")
 	}
-	e.loop, e.labels = l, labels
-	e.started.set(1)
+	e.follower, e.labels = f, labels
+	e.start.Do(func() { close(e.startedChan()) })
 	return nil
 }
 
 func (e *Exporter) detach() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.loop, e.labels = nil, nil
+	e.follower, e.labels = nil, nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/follower"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -369,7 +370,7 @@ func (o *keptOld[K, V]) oldOf(int) (V, bool, error) {
 
 // capture notes, for each update of the parts, the row before it: as the store has it, or as an earlier update of the
 // same batch leaves it.
-func (t *tableState[K, V]) capture(segs []*segment, parts []part) error {
+func (t *tableState[K, V]) capture(segs []*follower.Batch, parts []part) error {
 	if !t.feed.wantsOld() {
 		return nil
 	}
@@ -378,7 +379,7 @@ func (t *tableState[K, V]) capture(segs []*segment, parts []part) error {
 		p := p.(*tablePart[K, V])
 		p.olds = p.olds[:0]
 		for _, i := range p.at {
-			u := &segs[n].updates[i]
+			u := &segs[n].Updates[i]
 			old, seen := batch[u.Key]
 			if !seen {
 				var err error

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+	"github.com/typedfold/fold/internal/follower"
 )
 
 // Reject returns the error with which an Apply hook refuses the value of one of its events. The update becomes a Rejection
@@ -71,7 +72,7 @@ type redelivery struct {
 
 // run takes the rejections of the first call, delivers the rest, and then marks the rejected updates in the segments. On an
 // error it leaves them unchanged.
-func (r *redelivery) run(ctx context.Context, segs []*segment, parts []part, first []*rejectedEvent) error {
+func (r *redelivery) run(ctx context.Context, segs []*follower.Batch, parts []part, first []*rejectedEvent) error {
 	n := r.batch.fill(parts) // the hook may have reordered or filtered its slice
 	r.rejected, r.skip = make([]*Rejection, n), make([]bool, n)
 	if err := r.again(ctx, 0, n, first); err != nil {
@@ -84,13 +85,13 @@ func (r *redelivery) run(ctx context.Context, segs []*segment, parts []part, fir
 	for i, s := range segs {
 		for _, at := range parts[i].places() {
 			if rej := rest[0]; rej != nil {
-				s.updates[at].Rejected = true
-				s.rejected = append(s.rejected, rejectedUpdate{at: at, table: r.table, rej: rej})
+				s.Updates[at].Rejected = true
+				parsedOf(s).rejected = append(parsedOf(s).rejected, rejectedUpdate{at: at, table: r.table, rej: rej})
 			}
 			rest = rest[1:]
 		}
-		slices.SortFunc(s.rejected, func(a, b rejectedUpdate) int { return cmp.Compare(a.at, b.at) })
-		parts[i].forgetRejected(s.updates)
+		slices.SortFunc(parsedOf(s).rejected, func(a, b rejectedUpdate) int { return cmp.Compare(a.at, b.at) })
+		parts[i].forgetRejected(s.Updates)
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/follower"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -60,7 +61,7 @@ func newIndexWriter(x *tableIndexes) *indexWriter {
 // ops appends what the segments do to the entries: for each key, the difference between those of the row in the store
 // and those of the row after the batch. It depends on nothing but the store and the segments, so a batch that failed
 // can come again. The ops are valid until the next call.
-func (w *indexWriter) ops(g store.Getter, segs []*segment, parts []part, ops []store.Op) ([]store.Op, error) {
+func (w *indexWriter) ops(g store.Getter, segs []*follower.Batch, parts []part, ops []store.Op) ([]store.Op, error) {
 	w.collect(segs, parts)
 	w.arena = w.arena[:0]
 	for i := range w.changes {
@@ -110,12 +111,12 @@ func (w *indexWriter) begin(g store.Getter) error {
 }
 
 // collect finds the last change of each key, in the order of the first.
-func (w *indexWriter) collect(segs []*segment, parts []part) {
+func (w *indexWriter) collect(segs []*follower.Batch, parts []part) {
 	clear(w.keys)
 	w.changes = w.changes[:0]
 	for i, s := range segs {
 		for n, at := range parts[i].places() {
-			u := &s.updates[at]
+			u := &s.Updates[at]
 			if effectOf(u.Op, u.Rejected) == rowStays {
 				continue
 			}

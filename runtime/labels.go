@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/typedfold/fold/internal/follower"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -68,13 +69,13 @@ func (s *storeLabels) appendMissing(ops []store.Op) []store.Op {
 	return ops
 }
 
-// ops locks commits until applied.
-func (s *storeLabels) ops(_ []*segment, ops []store.Op) ([]store.Op, error) {
+// BeginCommit locks commits until EndCommit.
+func (s *storeLabels) BeginCommit(_ []*follower.Batch, ops []store.Op) ([]store.Op, error) {
 	s.commits.Lock()
 	return s.appendMissing(ops), nil
 }
 
-func (s *storeLabels) applied(err error) {
+func (s *storeLabels) EndCommit(err error) {
 	if err == nil {
 		s.stored = s.next
 	}

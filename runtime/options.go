@@ -1,6 +1,7 @@
 package fold
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"time"
@@ -65,27 +66,18 @@ func (b BatchOptions) Validate() error {
 	return nil
 }
 
-func (b BatchOptions) machineConfig(hasStore bool) machine.Config {
+func (b BatchOptions) limits() machine.Config {
 	c := machine.Config{
-		HasStore:     hasStore,
-		Windowed:     b.Window > 0,
-		MaxUpdates:   orDefault(b.Max, DefaultBatchMax),
-		MaxBytes:     orDefault(b.MaxBytes, DefaultBatchMaxBytes),
-		BulkUpdates:  orDefault(b.BulkMax, DefaultBulkMax),
-		BulkBytes:    orDefault(b.BulkMaxBytes, DefaultBulkMaxBytes),
+		MaxUpdates:   cmp.Or(b.Max, DefaultBatchMax),
+		MaxBytes:     cmp.Or(b.MaxBytes, DefaultBatchMaxBytes),
+		BulkUpdates:  cmp.Or(b.BulkMax, DefaultBulkMax),
+		BulkBytes:    cmp.Or(b.BulkMaxBytes, DefaultBulkMaxBytes),
 		QueueUpdates: b.Queue,
 		MaxFailures:  MaxFailures,
 	}
-	c.QueueUpdates = orDefault(c.QueueUpdates, c.MaxUpdates)
+	c.QueueUpdates = cmp.Or(c.QueueUpdates, c.MaxUpdates)
 	c.QueueBytes = c.MaxBytes
 	return c
-}
-
-func orDefault(v, def int) int {
-	if v == 0 {
-		return def
-	}
-	return v
 }
 
 // Options shape a fold. The zero value follows the whole bucket, greedily.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/puzpuzpuz/xsync/v4" // the concurrent map of Resident tables: reads without locks
 
+	"github.com/typedfold/fold/internal/follower"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 
@@ -21,13 +22,13 @@ type anyTable interface {
 	base() *tableBase
 	newPart() part
 	// load fills residents and runs Load hooks from the store as it is on disk.
-	load(context.Context, store.Store, *stuckTimer) error
+	load(context.Context, store.Store, *follower.CallTimer) error
 	// batch returns the parts' events for Apply, or nil if there are none or the table has no such hook.
 	batch(parts []part, hydrating bool) eventBatch
 	// capture notes the rows before the batch for watchers that want them.
-	capture(segs []*segment, parts []part) error
+	capture(segs []*follower.Batch, parts []part) error
 	// publish hands the parts' changes to residents and watchers, after they are committed.
-	publish(segs []*segment, parts []part, hydrating bool)
+	publish(segs []*follower.Batch, parts []part, hydrating bool)
 	// stop ends the watchers.
 	stop(error)
 }
@@ -204,7 +205,7 @@ func (t *tableState[K, V]) callApply(ctx context.Context, events []Event[K, V]) 
 	return nil
 }
 
-func (t *tableState[K, V]) publish(segs []*segment, parts []part, hydrating bool) {
+func (t *tableState[K, V]) publish(segs []*follower.Batch, parts []part, hydrating bool) {
 	if t.residents != nil {
 		for _, p := range parts {
 			t.publishResidents(p.(*tablePart[K, V]).events)
@@ -213,7 +214,7 @@ func (t *tableState[K, V]) publish(segs []*segment, parts []part, hydrating bool
 	if t.feed.active() {
 		for i, p := range parts {
 			p := p.(*tablePart[K, V])
-			t.feed.publish(segs[i].updates, p.at, p.olds, hydrating)
+			t.feed.publish(segs[i].Updates, p.at, p.olds, hydrating)
 		}
 	}
 }
@@ -231,7 +232,7 @@ func (t *tableState[K, V]) publishResidents(events []Event[K, V]) {
 
 func (t *tableState[K, V]) stop(err error) { t.feed.stop(err) }
 
-func (t *tableState[K, V]) load(ctx context.Context, s store.Store, timer *stuckTimer) error {
+func (t *tableState[K, V]) load(ctx context.Context, s store.Store, timer *follower.CallTimer) error {
 	t.store = s
 	defer t.ready.Store(true)
 	if t.residents == nil && t.hooks.Load == nil {
@@ -255,9 +256,9 @@ func (t *tableState[K, V]) load(ctx context.Context, s store.Store, timer *stuck
 		return nil
 	}
 	t.ready.Store(true) // the hook may read what is on disk
-	timer.start(StuckHook)
-	timer.setTable(t.c.name)
-	defer timer.stop()
+	timer.Start(follower.CallHook)
+	timer.SetTable(t.c.name)
+	defer timer.Stop()
 	return t.callLoad(ctx, view)
 }
 

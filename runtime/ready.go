@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"strings"
+	"time"
 )
 
 // NotReadyReason is why a fold is not ready.
@@ -53,6 +54,36 @@ func (s Status) Ready() error {
 		return nil
 	}
 	return &NotReadyError{Reason: reason, Detail: firstLine(s.progress())}
+}
+
+// StuckPart is a kind of call that can hold a fold up.
+type StuckPart string
+
+const (
+	// StuckHook is a table's Load or Apply, or the apply of WatchApplied.
+	StuckHook StuckPart = "hook"
+	// StuckCommit is a write to the store.
+	StuckCommit StuckPart = "commit"
+	// StuckCallback is OnApplied or one of Events.
+	StuckCallback StuckPart = "callback"
+	// StuckParse is a validator, or the parse of WatchApplied.
+	StuckParse StuckPart = "parse"
+)
+
+// Stuck is a call that has run for longer than Options.StuckAfter.
+type Stuck struct {
+	Part StuckPart `json:"part"`
+	// Table is set for a table's hook.
+	Table string    `json:"table,omitempty"`
+	Since time.Time `json:"since"`
+}
+
+func (s Stuck) String() string {
+	what := string(s.Part)
+	if s.Table != "" {
+		what += " of table " + s.Table
+	}
+	return what + " running since " + s.Since.UTC().Format(time.RFC3339)
 }
 
 func firstLine(s string) string {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync/atomic"
 
+	"github.com/typedfold/fold/internal/follower"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 
@@ -56,12 +57,12 @@ type keyFate struct {
 // ops appends what is committed beside the raw updates about rejections: the rejection of each key whose newest
 // message was refused, with the last accepted record beside it under KEEP_OLD, and the end of both for a key whose
 // newest message is accepted again.
-func (r *rejectedKeys) ops(g store.Getter, segs []*segment, ops []store.Op) ([]store.Op, error) {
+func (r *rejectedKeys) ops(g store.Getter, segs []*follower.Batch, ops []store.Op) ([]store.Op, error) {
 	r.delta = 0
 	refused := map[string]bool{}
 	for _, s := range segs {
-		for _, x := range s.rejected {
-			refused[s.updates[x.at].Key] = true
+		for _, x := range parsedOf(s).rejected {
+			refused[s.Updates[x.at].Key] = true
 		}
 	}
 	if len(refused) == 0 && r.n.Load() == 0 {
@@ -70,9 +71,9 @@ func (r *rejectedKeys) ops(g store.Getter, segs []*segment, ops []store.Op) ([]s
 	fates := map[string]*keyFate{}
 	var order []string
 	for _, s := range segs {
-		next := s.rejected
-		for i := range s.updates {
-			u := &s.updates[i]
+		next := parsedOf(s).rejected
+		for i := range s.Updates {
+			u := &s.Updates[i]
 			var x *rejectedUpdate
 			if len(next) > 0 && int(next[0].at) == i {
 				x, next = &next[0], next[1:]

@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"strings"
 	"sync"
 	"sync/atomic"
 
+	"github.com/typedfold/fold/internal/follower"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 
@@ -25,7 +27,7 @@ type tableSink struct {
 	store    store.Store
 	events   Events
 	log      *slog.Logger
-	timers   *stuckTimers
+	timers   *follower.Watchdog
 	hydrated atomic.Bool
 
 	commits  sync.Mutex // held from the ops of a batch until its outcome is known
@@ -78,40 +80,61 @@ func firstToken(key string) string {
 	return key
 }
 
-func (k *tableSink) prepare(seg *segment, from int) {
-	for len(seg.parts) < len(k.tables) {
-		seg.parts = append(seg.parts, k.tables[len(seg.parts)].newPart())
+// parsedBatch is what the tables made of one batch.
+type parsedBatch struct {
+	parts     []part
+	rejected  []rejectedUpdate // in batch order
+	unmatched []int32          // positions of keys that match no table
+}
+
+func parsedOf(b *follower.Batch) *parsedBatch { return b.Parsed.(*parsedBatch) }
+
+func (p *parsedBatch) Reset() {
+	clear(p.rejected)
+	p.rejected, p.unmatched = p.rejected[:0], p.unmatched[:0]
+	for _, part := range p.parts {
+		part.reset()
 	}
-	for i := from; i < len(seg.updates); i++ {
-		u := &seg.updates[i]
+}
+
+func (k *tableSink) Parse(seg *follower.Batch, from int) {
+	if seg.Parsed == nil {
+		seg.Parsed = &parsedBatch{}
+	}
+	p := parsedOf(seg)
+	for len(p.parts) < len(k.tables) {
+		p.parts = append(p.parts, k.tables[len(p.parts)].newPart())
+	}
+	for i := from; i < len(seg.Updates); i++ {
+		u := &seg.Updates[i]
 		t := k.table(u.Key)
 		if t == nil {
-			seg.unmatched = append(seg.unmatched, int32(i))
+			p.unmatched = append(p.unmatched, int32(i))
 			continue
 		}
 		b := t.base()
-		rej := seg.parts[b.index].take(i, u)
+		rej := p.parts[b.index].take(i, u)
 		switch {
 		case rej != nil && u.Op == kv.OpPut:
 			u.Rejected = true
-			seg.rejected = append(seg.rejected, rejectedUpdate{at: int32(i), table: b, rej: rej})
+			p.rejected = append(p.rejected, rejectedUpdate{at: int32(i), table: b, rej: rej})
 		case u.Op == kv.OpAgedOut && b.dropsAgedOut():
 			u.Op = kv.OpDelete // its reason still says what it was
 		}
 	}
 }
 
-func (k *tableSink) parts(segs []*segment, table int) []part {
+func (k *tableSink) parts(segs []*follower.Batch, table int) []part {
 	parts := make([]part, len(segs))
 	for i, s := range segs {
-		parts[i] = s.parts[table]
+		parts[i] = parsedOf(s).parts[table]
 	}
 	return parts
 }
 
-func (k *tableSink) hooks(ctx context.Context, segs []*segment) error {
+func (k *tableSink) RunHooks(ctx context.Context, segs []*follower.Batch) error {
 	for _, s := range segs {
-		for _, r := range s.rejected {
+		for _, r := range parsedOf(s).rejected {
 			if r.table.c.table.OnReject == foldv1.OnReject_ON_REJECT_HALT {
 				return &HaltError{Rejection: r.rej}
 			}
@@ -123,7 +146,7 @@ func (k *tableSink) hooks(ctx context.Context, segs []*segment) error {
 		if b == nil {
 			continue
 		}
-		k.timers.worker.setTable(t.base().c.name)
+		k.timers.Worker.SetTable(t.base().c.name)
 		err := b.apply(ctx)
 		if rejected := rejectionsIn(err); rejected != nil {
 			r := redelivery{table: t.base(), batch: b, log: k.log}
@@ -136,8 +159,8 @@ func (k *tableSink) hooks(ctx context.Context, segs []*segment) error {
 	return nil
 }
 
-// ops locks commits until applied.
-func (k *tableSink) ops(segs []*segment, ops []store.Op) (_ []store.Op, err error) {
+// BeginCommit locks commits until EndCommit.
+func (k *tableSink) BeginCommit(segs []*follower.Batch, ops []store.Op) (_ []store.Op, err error) {
 	k.commits.Lock()
 	for i, t := range k.tables {
 		parts := k.parts(segs, i)
@@ -162,7 +185,7 @@ func (k *tableSink) ops(segs []*segment, ops []store.Op) (_ []store.Op, err erro
 	return k.rejected.ops(k.store, segs, ops)
 }
 
-func (k *tableSink) applied(err error) {
+func (k *tableSink) EndCommit(err error) {
 	if err == nil {
 		for _, t := range k.tables {
 			t.base().count.applied()
@@ -172,14 +195,14 @@ func (k *tableSink) applied(err error) {
 	k.commits.Unlock()
 }
 
-func (k *tableSink) committed(segs []*segment, _ kv.Cursor) {
+func (k *tableSink) Publish(segs []*follower.Batch) {
 	hydrating := !k.hydrated.Load()
 	for i, t := range k.tables {
 		t.publish(segs, k.parts(segs, i), hydrating)
 	}
 	if f := k.events.Rejected; f != nil {
 		for _, s := range segs {
-			for _, r := range s.rejected {
+			for _, r := range parsedOf(s).rejected {
 				f(r.rej)
 			}
 		}
@@ -187,10 +210,10 @@ func (k *tableSink) committed(segs []*segment, _ kv.Cursor) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, s := range segs {
-		k.stats.updates += uint64(len(s.updates))
-		k.stats.rejections += uint64(len(s.rejected))
-		for _, i := range s.unmatched {
-			k.stats.countUnmatched(firstToken(s.updates[i].Key))
+		k.stats.updates += uint64(len(s.Updates))
+		k.stats.rejections += uint64(len(parsedOf(s).rejected))
+		for _, i := range parsedOf(s).unmatched {
+			k.stats.countUnmatched(firstToken(s.Updates[i].Key))
 		}
 	}
 }
@@ -200,4 +223,28 @@ func (s *sinkStats) countUnmatched(token string) {
 		token = ""
 	}
 	s.unmatched[strings.Clone(token)]++
+}
+
+// addStats fills in the counters of a status.
+func (k *tableSink) addStats(s *Status) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	s.Updates, s.Rejections, s.RejectedKeys = k.stats.updates, k.stats.rejections, k.rejected.n.Load()
+	if len(k.stats.unmatched) > 0 {
+		s.Unmatched = maps.Clone(k.stats.unmatched)
+	}
+}
+
+// stop ends every Watch with err.
+func (k *tableSink) stop(err error) {
+	for _, t := range k.tables {
+		t.stop(err)
+	}
+}
+
+// shut makes new reads fail.
+func (k *tableSink) shut() {
+	for _, t := range k.tables {
+		t.base().shut.Store(true)
+	}
 }

@@ -2,10 +2,10 @@ package fold
 
 import (
 	"fmt"
-	"maps"
 	"strconv"
 	"time"
 
+	"github.com/typedfold/fold/internal/follower"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
@@ -91,61 +91,53 @@ type StoreStatus struct {
 
 // Status is the fold's state now. It does no I/O to the server.
 func (f *Fold) Status() Status {
-	f.mu.Lock()
-	v, stopErr := f.view, f.stopErr
-	f.mu.Unlock()
-	info, stuck := f.store.Info(), f.sink.timers.stuck()
+	v, info := f.follower.Status(), f.store.Info()
+	// The loop cannot publish that it is stuck, so that comes from the watchdog.
+	stuck := f.sink.timers.Stuck()
 	var stats store.Stats
-	if stuck == nil || stuck.Part != StuckCommit { // a store's Stats may wait for the write that hangs
+	if stuck == nil || stuck.Kind != follower.CallCommit { // a store's Stats may wait for the write that hangs
 		stats = f.store.Stats()
 	}
 	s := Status{
-		Bucket: f.bucket, State: v.state, Since: v.since,
-		Applied: v.committed.Revision(), Durable: min(f.store.Durable().Revision(), v.committed.Revision()), Head: max(v.head, v.committed.Revision()),
-		Pending: v.pending, Hydrated: f.sink.hydrated.Load(), LastApply: v.lastApply, Failures: v.failures, Repair: v.report, Audit: v.audit,
+		Bucket: f.bucket, State: stateOf(v.Phase, v.Hydrated), Since: v.Since,
+		Applied: v.Cursor.Revision(), Durable: min(f.store.Durable().Revision(), v.Cursor.Revision()), Head: max(v.Head, v.Cursor.Revision()),
+		Pending: v.Pending, Hydrated: v.Hydrated, LastApply: v.LastApply, Failures: v.Failures, Repair: v.Repair, Audit: v.Audit,
 		Store: StoreStatus{Backend: info.Backend, Format: info.Format, Path: info.Path, DiskBytes: stats.DiskBytes, MemoryBytes: stats.MemoryBytes},
 	}
-	if p, ok := f.loop.mending.repairer.Progress(); ok && v.state != StateStopped {
+	if p, ok := f.follower.RepairProgress(); ok && s.State != StateStopped {
 		s.Progress = &p
-		if v.state == StateOpening { // a start without a cursor that turned out to need one
+		if s.State == StateOpening { // a start without a cursor that turned out to need one
 			s.State = StateRepairing
 		}
 	}
-	if v.owed.Why != 0 {
-		s.Owed, s.Unproven = v.owed.Why.String(), v.unproven
+	if v.PendingAudit.Why != 0 {
+		s.Owed, s.Unproven = v.PendingAudit.Why.String(), v.Unproven
 	}
-	if r := f.loop.mending.markers.Load(); r != nil {
+	if r := v.Markers; r != nil {
 		s.Markers = protocol.MarkersCanVanish(*r, 0).String()
 	}
-	if v.watchErr != nil {
-		s.WatchError = v.watchErr.Error()
+	if v.WatchErr != nil {
+		s.WatchError = v.WatchErr.Error()
 	}
-	if v.flushErr != nil {
-		s.FlushError, s.Hint = v.flushErr.Error(), Hint(v.flushErr)
+	if v.FlushErr != nil {
+		s.FlushError, s.Hint = v.FlushErr.Error(), Hint(v.FlushErr)
 	}
-	if s.Stuck = stuck; stuck != nil && v.state != StateStopping && v.state != StateStopped {
-		s.State, s.Since = StateStuck, s.Stuck.Since
+	if stuck != nil {
+		s.Stuck = &Stuck{Part: StuckPart(stuck.Kind), Table: stuck.Table, Since: stuck.Since}
+		if s.State != StateStopping && s.State != StateStopped {
+			s.State, s.Since = StateStuck, stuck.Since
+		}
 	}
-	if stopErr != nil {
-		s.Error, s.Hint = stopErr.Error(), Hint(stopErr)
+	if v.Err != nil {
+		s.Error, s.Hint = v.Err.Error(), Hint(v.Err)
 	}
-	f.sink.mu.Lock()
-	s.Updates, s.Rejections = f.sink.stats.updates, f.sink.stats.rejections
-	if len(f.sink.stats.unmatched) > 0 {
-		s.Unmatched = maps.Clone(f.sink.stats.unmatched)
-	}
-	f.sink.mu.Unlock()
-	s.RejectedKeys = f.sink.rejected.n.Load()
+	f.sink.addStats(&s)
 	return s
 }
 
-// stateOf is what a phase means to a user. A retry is no news: the state stays waiting until there is a watch.
-func stateOf(p machine.Phase, hydrated bool, watchErr error) State {
+func stateOf(p machine.Phase, hydrated bool) State {
 	switch p {
 	case machine.PhaseOpening:
-		if watchErr != nil {
-			return StateWaiting
-		}
 		return StateOpening
 	case machine.PhaseWaiting:
 		return StateWaiting

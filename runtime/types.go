@@ -5,7 +5,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
@@ -48,10 +47,6 @@ type (
 	RepairReport = repair.Report
 	// RefusedError is a repair that could not be proved safe; it matches ErrRepairRefused and what ended the watch.
 	RefusedError = repair.RefusedError
-	// FailStopError ends a fold whose hooks or store failed too many times in a row.
-	FailStopError = machine.FailStopError
-	// ShutdownError is a Close whose last flush did not finish before the deadline.
-	ShutdownError = machine.ShutdownError
 )
 
 // What a fold may do when its cursor is no resume position any more (RepairOptions.Mode).

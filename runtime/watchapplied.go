@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/follower"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -90,10 +91,7 @@ func WatchApplied[T any](ctx context.Context, c WatchConfig, parse func(*kv.Upda
 	if parse == nil || apply == nil {
 		return c.Resume, errors.New("watch applied: parse and apply are required")
 	}
-	log := c.Logger
-	if log == nil {
-		log = slog.Default()
-	}
+	c.Logger = cmp.Or(c.Logger, slog.Default())
 	resume := c.Resume
 	labels := &storeLabels{store: c.Store}
 	if c.Store != nil {
@@ -102,34 +100,77 @@ func WatchApplied[T any](ctx context.Context, c WatchConfig, parse func(*kv.Upda
 			return resume, fmt.Errorf("watch applied: %w", err)
 		}
 	}
-	l := newLoop(loopConfig{
-		watcher: c.Watcher, scope: c.Scope, store: c.Store, resume: resume, known: c.Known,
-		sink: &applySink[T]{storeLabels: labels, parse: parse, apply: apply}, onOpened: labels.opened,
-		reader: c.Reader, repair: c.Repair, timers: newStuckTimers(c.StuckAfter, log), keepRetrying: c.KeepRetrying,
-		machine: c.Batch.machineConfig(c.Store != nil), window: c.Batch.Window,
-		deadline: cmp.Or(c.ShutdownTimeout, DefaultShutdownTimeout), onApplied: c.OnApplied, events: c.Events, log: log,
-	})
+	handler := &applyHandler[T]{storeLabels: labels, parse: parse, apply: apply}
+	cfg := c.followerConfig(handler, follower.NewWatchdog(cmp.Or(c.StuckAfter, DefaultStuckAfter), c.Logger))
+	opened := cfg.Events.WatchOpened
+	cfg.Events.WatchOpened = func(after Cursor, info kv.LogInfo) {
+		labels.opened(info)
+		opened(after, info)
+	}
+	f := follower.New(cfg)
 	if e := c.Exporter; e != nil {
-		if err := e.attach(l, labels); err != nil {
+		if err := e.attach(f, labels); err != nil {
 			return resume, err
 		}
 		defer e.detach()
 	}
-	stop := context.AfterFunc(ctx, l.shutdown)
+	stop := context.AfterFunc(ctx, f.Shutdown)
 	defer stop()
-	cursor, err := l.run()
+	cursor, err := f.Run()
 	if err == nil && c.Store != nil && !cursor.IsNone() {
 		labels.commits.Lock()
 		defer labels.commits.Unlock()
 		if err := labels.write(context.WithoutCancel(ctx)); err != nil {
-			log.Warn("fold: bucket and scope not recorded in the store; the next run tries again", "err", err)
+			c.Logger.Warn("fold: bucket and scope not recorded in the store; the next run tries again", "err", err)
 		}
 	}
 	return cursor, err
 }
 
-// applySink feeds a caller's parse and apply.
-type applySink[T any] struct {
+// followerConfig translates the configuration of WatchApplied, or of a Fold, for the follower.
+func (c WatchConfig) followerConfig(h follower.Handler, w *follower.Watchdog) follower.Config {
+	e := c.Events
+	return follower.Config{
+		Watcher: c.Watcher, Scope: c.Scope, Handler: h, Store: c.Store, Resume: c.Resume, Identity: c.Known,
+		Reader: c.Reader, Repair: c.Repair, Limits: c.Batch.limits(), Window: c.Batch.Window,
+		ShutdownTimeout: cmp.Or(c.ShutdownTimeout, DefaultShutdownTimeout),
+		Fatal:           isFatal, KeepRetrying: c.KeepRetrying, Logger: c.Logger, Watchdog: w,
+		Events: follower.Events{
+			WatchOpened: c.watchOpened, WatchLost: e.WatchLost, Committed: c.committed, FlushFailed: e.FlushFailed,
+			Hydrated: e.Hydrated, RepairStarted: e.RepairStarted, RepairDone: e.RepairDone, AuditDone: e.AuditDone,
+		},
+	}
+}
+
+func (c WatchConfig) watchOpened(after Cursor, info kv.LogInfo) {
+	if fn := c.Events.WatchOpened; fn != nil {
+		fn(after, info.Last)
+	}
+}
+
+func (c WatchConfig) committed(commit follower.Commit) {
+	if c.OnApplied != nil && commit.Moved {
+		a := Applied{Cursor: commit.Cursor, Durable: commit.Cursor, Updates: commit.Updates}
+		if c.Store != nil {
+			a.Durable = c.Store.Durable()
+		} else {
+			a.Log = commit.Identity
+		}
+		c.OnApplied(a)
+	}
+	if fn := c.Events.Flushed; fn != nil && (commit.Moved || commit.Updates > 0) {
+		fn(Flushed{Updates: commit.Updates, Bytes: commit.Bytes, Cursor: commit.Cursor, Hooks: commit.Hooks, Store: commit.Store})
+	}
+}
+
+// isFatal reports whether retrying hooks that failed with err is pointless.
+func isFatal(err error) bool {
+	var halt *HaltError
+	return errors.As(err, &halt) || errors.Is(err, errParsePanicked)
+}
+
+// applyHandler feeds a caller's parse and apply.
+type applyHandler[T any] struct {
 	*storeLabels
 	parse func(*kv.Update) (T, bool)
 	apply func(context.Context, []T) error
@@ -138,54 +179,58 @@ type applySink[T any] struct {
 	parsing sync.Mutex // an audit's changes are parsed beside what is received
 }
 
-// parsed is what parse made of one segment, or its panic.
+// parsed is what parse made of one batch, or its panic.
 type parsed[T any] struct {
 	items []T
 	err   error
 }
 
+func (p *parsed[T]) Reset() { *p = parsed[T]{} }
+
 // errParsePanicked is fatal: parse is a function of the update, and the same one would come again.
 var errParsePanicked = errors.New("parse panicked")
 
-func (k *applySink[T]) prepare(seg *segment, from int) {
-	k.parsing.Lock()
-	defer k.parsing.Unlock()
-	p, _ := seg.parsed.(parsed[T])
+func (h *applyHandler[T]) Parse(b *follower.Batch, from int) {
+	h.parsing.Lock()
+	defer h.parsing.Unlock()
+	if b.Parsed == nil {
+		b.Parsed = &parsed[T]{}
+	}
+	p := b.Parsed.(*parsed[T])
 	defer func() {
 		if r := recover(); r != nil {
 			p.err = fmt.Errorf("%w: %v\n%s", errParsePanicked, r, debug.Stack())
 		}
-		seg.parsed = p
 	}()
-	for i := from; p.err == nil && i < len(seg.updates); i++ {
-		if item, ok := k.parse(&seg.updates[i]); ok {
+	for i := from; p.err == nil && i < len(b.Updates); i++ {
+		if item, ok := h.parse(&b.Updates[i]); ok {
 			p.items = append(p.items, item)
 		}
 	}
 }
 
-func (k *applySink[T]) hooks(ctx context.Context, segs []*segment) (err error) {
-	k.batch = k.batch[:0]
-	for _, s := range segs {
-		p := s.parsed.(parsed[T])
+func (h *applyHandler[T]) RunHooks(ctx context.Context, batches []*follower.Batch) (err error) {
+	h.batch = h.batch[:0]
+	for _, b := range batches {
+		p := b.Parsed.(*parsed[T])
 		if p.err != nil {
 			return p.err
 		}
-		k.batch = append(k.batch, p.items...)
+		h.batch = append(h.batch, p.items...)
 	}
-	items := k.batch
+	items := h.batch
 	if len(items) == 0 {
 		return nil
 	}
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("apply %w: %v\n%s", errPanicked, p, debug.Stack())
+			err = fmt.Errorf("apply panicked: %v\n%s", p, debug.Stack())
 		}
 	}()
-	if err := k.apply(ctx, items); err != nil {
+	if err := h.apply(ctx, items); err != nil {
 		return fmt.Errorf("apply of %d updates: %w", len(items), err)
 	}
 	return nil
 }
 
-func (k *applySink[T]) committed([]*segment, kv.Cursor) { clear(k.batch) }
+func (h *applyHandler[T]) Publish([]*follower.Batch) { clear(h.batch) }

@@ -42,6 +42,7 @@ var lower = map[string][]string{
 	"internal/natsdial":          {},
 	"internal/natsperm":          {},
 	"internal/machine":           {"runtime/kv", "runtime/protocol"},
+	"internal/follower":          {"internal/machine", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/pullbudget":        {},
 	"internal/wire":              {},
 	"runtime/protocol":           {},
@@ -75,7 +76,7 @@ var lower = map[string][]string{
 var streamLog = []string{"internal/nova/jslog", "internal/nova/frame", "internal/nova", "internal/natsperm", "internal/pullbudget", "runtime/protocol"}
 
 var belowRuntime = []string{
-	"gen/go/fold/v1", "internal/machine", "internal/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
+	"gen/go/fold/v1", "internal/follower", "internal/machine", "internal/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
 	"runtime/schema", "runtime/store", "runtime/artifact", "runtime/artifact/objects", "runtime/repair",
 }
 

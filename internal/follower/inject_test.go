@@ -1,11 +1,8 @@
-package fold
+package follower
 
 import (
 	"context"
 	"path/filepath"
-	"runtime"
-	"sync"
-	"sync/atomic"
 	"testing"
 
 	"github.com/typedfold/fold/runtime/kv"
@@ -14,8 +11,8 @@ import (
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
 
-// TestChangeHoldsWhileItsRowIsTheOneItWasDecidedOn: a repair's change is left out once the row has moved on.
-func TestChangeHoldsWhileItsRowIsTheOneItWasDecidedOn(t *testing.T) {
+// TestChangeAppliesOnlyToTheExpectedVersion: a repair's change is left out once the row has moved on.
+func TestChangeAppliesOnlyToTheExpectedVersion(t *testing.T) {
 	s, err := logstore.Open(filepath.Join(t.TempDir(), "fold.log"), logstore.Options{Durability: logstore.None})
 	if err != nil {
 		t.Fatal(err)
@@ -25,7 +22,7 @@ func TestChangeHoldsWhileItsRowIsTheOneItWasDecidedOn(t *testing.T) {
 	if err := s.Apply(context.Background(), &b, kv.CursorAt(7)); err != nil {
 		t.Fatal(err)
 	}
-	l := &loop{cfg: loopConfig{store: s}}
+	f := &Follower{cfg: Config{Store: s}}
 	for _, c := range []struct {
 		key     string
 		expect  kv.Version
@@ -42,34 +39,9 @@ func TestChangeHoldsWhileItsRowIsTheOneItWasDecidedOn(t *testing.T) {
 		{"none", kv.Version{}, true, false},
 		{"none", kv.Version{}, false, true},
 	} {
-		got, err := l.holds(&repair.Change{Update: kv.Update{Key: c.key, Op: kv.OpDelete}, Expect: c.expect, ExpectUnknown: c.unknown})
+		got, err := f.stillApplies(&repair.Change{Update: kv.Update{Key: c.key, Op: kv.OpDelete}, Expect: c.expect, ExpectUnknown: c.unknown})
 		if err != nil || got != c.want {
 			t.Errorf("%s, expect %v %t: %t, err %v", c.key, c.expect, c.unknown, got, err)
 		}
-	}
-}
-
-// TestParseIsCalledOnceAtATime: an audit's changes are parsed while others are received.
-func TestParseIsCalledOnceAtATime(t *testing.T) {
-	var within, most atomic.Int32
-	k := &applySink[string]{parse: func(u *kv.Update) (string, bool) {
-		if n := within.Add(1); n > most.Load() {
-			most.Store(n)
-		}
-		runtime.Gosched()
-		within.Add(-1)
-		return u.Key, true
-	}}
-	var both sync.WaitGroup
-	for range 2 {
-		both.Go(func() {
-			for range 100 {
-				k.prepare(&segment{updates: make([]kv.Update, 1000)}, 0)
-			}
-		})
-	}
-	both.Wait()
-	if most.Load() != 1 {
-		t.Errorf("%d calls of parse at a time", most.Load())
 	}
 }

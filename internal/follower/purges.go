@@ -1,4 +1,4 @@
-package fold
+package follower
 
 import (
 	"context"
@@ -21,45 +21,36 @@ const (
 
 // purgeDetector finds messages that an operator removed after the fold applied them.
 type purgeDetector struct {
-	l       *loop
+	f       *Follower
 	keys    uint64    // the log's key count at the previous check
 	removed uint64    // the log's count of removed messages when the last audit was requested
 	due     time.Time // of the next routine audit
 }
 
 // detectPurges requests audits until the loop ends: when it sees a purge, and once per AuditEvery while one is possible.
-func (l *loop) detectPurges() {
-	d := purgeDetector{l: l}
+func (f *Follower) detectPurges() {
+	d := purgeDetector{f: f}
 	poll := purgePoll
-	if every := l.auditEvery(); every > 0 {
+	if every := f.auditEvery(); every > 0 {
 		poll = max(min(poll, every), time.Second)
 		d.due = time.Now().Add(rand.N(every))
 	}
-	t := time.NewTicker(poll)
-	defer t.Stop()
-	for {
-		select {
-		case <-t.C:
-			_ = d.check() // the watch and the commits report a server or a store that fails
-		case <-l.ctx.Done():
-			return
-		}
-	}
+	f.every(poll, func() { _ = d.check() }) // the watch and the commits report a failing server or store
 }
 
 func (d *purgeDetector) check() error {
-	l := d.l
-	if r := l.mending.markers.Load(); r == nil || !r.Purge && !r.Delete && !r.Rollup {
+	f := d.f
+	if r := f.log.markers.Load(); r == nil || !r.Purge && !r.Delete && !r.Rollup {
 		return nil
 	}
-	info, err := l.cfg.watcher.Info(l.ctx)
-	if err != nil || info.Created.UnixNano() != l.log.get().CreatedUnixNano {
+	info, err := f.cfg.Watcher.Info(f.ctx)
+	if err != nil || info.Created.UnixNano() != f.log.getIdentity().CreatedUnixNano {
 		return err
 	}
-	if err := l.waitCaughtUp(info.Last); err != nil {
+	if err := f.waitCaughtUp(info.Last); err != nil {
 		return err
 	}
-	snap, err := l.cfg.store.Snapshot()
+	snap, err := f.cfg.Store.Snapshot()
 	if err != nil {
 		return err
 	}
@@ -80,22 +71,22 @@ func (d *purgeDetector) check() error {
 
 // act requests the audit that a verdict calls for.
 func (d *purgeDetector) act(v protocol.PurgeVerdict, removed, head uint64) {
-	l := d.l
-	routine := v == protocol.PurgePossible && l.auditEvery() > 0 && !time.Now().Before(d.due)
+	f := d.f
+	routine := v == protocol.PurgePossible && f.auditEvery() > 0 && !time.Now().Before(d.due)
 	// An audit that is under way may have listed the bucket before the purge, and would clear the new mark.
-	if !routine && v != protocol.PurgeSeen || l.mending.auditing.Load() {
+	if !routine && v != protocol.PurgeSeen || f.repairs.auditing.Load() {
 		return
 	}
-	d.removed, d.due = removed, time.Now().Add(l.auditEvery())
-	l.mending.auditNow.Store(routine)
-	l.post(event{in: machine.RetentionRead{Owes: kv.OwesMarkers, Head: head}})
+	d.removed, d.due = removed, time.Now().Add(f.auditEvery())
+	f.repairs.auditNow.Store(routine)
+	f.post(event{in: machine.RetentionRead{Owes: kv.OwesMarkers, Head: head}})
 }
 
 // waitCaughtUp is bounded because the revision may belong to a log that the fold no longer follows.
-func (l *loop) waitCaughtUp(revision uint64) error {
-	ctx, cancel := context.WithTimeout(l.ctx, purgePoll)
+func (f *Follower) waitCaughtUp(revision uint64) error {
+	ctx, cancel := context.WithTimeout(f.ctx, purgePoll)
 	defer cancel()
-	return l.applied.wait(ctx, revision)
+	return f.WaitApplied(ctx, revision)
 }
 
 func tooYoungToAgeOut(r store.Record, info kv.LogInfo) bool {

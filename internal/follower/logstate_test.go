@@ -1,4 +1,4 @@
-package fold
+package follower
 
 import (
 	"testing"
@@ -14,7 +14,7 @@ func TestAReadingRaisesNoAgeLimit(t *testing.T) {
 	info := func(created time.Time, limit time.Duration) kv.LogInfo {
 		return kv.LogInfo{Created: created, Retention: kv.Retention{EvictsCurrentValues: true, AgeLimit: limit}}
 	}
-	var l incarnation
+	var l logState
 	for _, step := range []struct {
 		tell func(kv.LogInfo)
 		i    kv.LogInfo
@@ -29,7 +29,7 @@ func TestAReadingRaisesNoAgeLimit(t *testing.T) {
 		{l.read, info(created, 4*time.Hour), 0},
 	} {
 		step.tell(step.i)
-		if got := time.Duration(l.get().AgeLimit); got != step.want {
+		if got := time.Duration(l.getIdentity().AgeLimit); got != step.want {
 			t.Fatalf("after %v the limit is %v, not %v", step.i.Retention.AgeLimit, got, step.want)
 		}
 	}

@@ -1,4 +1,4 @@
-package fold
+package follower
 
 import (
 	"testing"
@@ -30,11 +30,11 @@ func TestGapsOfAScope(t *testing.T) {
 		"cut":          {5, kv.Delivery{Frontier: 9, Behind: true}, kv.OwesMarkers},
 		"more to come": {5, kv.Delivery{Frontier: 9, Pending: 1}, kv.OwesMarkers},
 	} {
-		g := newGaps(kv.OpenRequest{Scope: scope, After: kv.CursorAt(5)}, kv.LogInfo{Last: c.last}, unsealed)
-		if got := g.note(changed(9, time.Now()), &c.d); got != c.owes {
+		g := newGapDetector(kv.OpenRequest{Scope: scope, After: kv.CursorAt(5)}, kv.LogInfo{Last: c.last}, unsealed)
+		if got := g.observe(changed(9, time.Now()), &c.d); got != c.owes {
 			t.Errorf("%s: owes %v, want %v", name, got, c.owes)
 		}
-		if got := g.note(changed(12, time.Now()), &kv.Delivery{Frontier: 12}); got != 0 {
+		if got := g.observe(changed(12, time.Now()), &kv.Delivery{Frontier: 12}); got != 0 {
 			t.Errorf("%s, and then at the head: owes %v", name, got)
 		}
 	}
@@ -49,8 +49,8 @@ func TestGapsAreAsOldAsWhatCameBefore(t *testing.T) {
 	}
 	for away, owes := range map[time.Duration]kv.Owes{time.Minute: 0, 2 * time.Hour: kv.OwesMarkers} {
 		known := kv.Incarnation{Samples: []kv.Sample{{Revision: 5, UnixNano: now.Add(-away).UnixNano()}, {Revision: 6, UnixNano: now.UnixNano()}}}
-		g := newGaps(kv.OpenRequest{After: kv.CursorAt(5), Known: known}, kv.LogInfo{Last: 9}, stay)
-		if got := g.note(changed(9, now), &kv.Delivery{Frontier: 9}); got != owes {
+		g := newGapDetector(kv.OpenRequest{After: kv.CursorAt(5), Known: known}, kv.LogInfo{Last: 9}, stay)
+		if got := g.observe(changed(9, now), &kv.Delivery{Frontier: 9}); got != owes {
 			t.Errorf("away for %v: owes %v, want %v", away, got, owes)
 		}
 	}

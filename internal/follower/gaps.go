@@ -1,4 +1,4 @@
-package fold
+package follower
 
 import (
 	"time"
@@ -8,19 +8,19 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// gaps notes which revisions a watch left out, on its receive goroutine. In a filtered watch every other key is a gap,
-// so there only a lag counts: a watch that has all that came was given each message as the log's last one.
-type gaps struct {
+// gapDetector finds revisions that a watch skipped: each may have been a delete marker that is gone. A filtered watch
+// skips all other keys, so there only lag counts: a watch that keeps up gets each message while it is the log's last.
+type gapDetector struct {
 	filtered bool
-	floor    uint64 // a re-list has gaps up to here by its nature
-	next     uint64 // the revision that is due
-	behind   bool   // a filtered watch resumed behind the head, and has told nothing yet
+	floor    uint64 // gaps up to here are normal in a re-list
+	next     uint64 // the revision expected next
+	behind   bool   // a filtered watch resumed behind the head and has delivered nothing yet
 	lastNano int64  // the time of the last message before a gap, as far as it is known
 	markers  func() protocol.MarkerRules
 }
 
-func newGaps(req kv.OpenRequest, info kv.LogInfo, markers func() protocol.MarkerRules) gaps {
-	g := gaps{filtered: !req.Scope.IsAll(), next: req.After.Revision() + 1, markers: markers}
+func newGapDetector(req kv.OpenRequest, info kv.LogInfo, markers func() protocol.MarkerRules) gapDetector {
+	g := gapDetector{filtered: !req.Scope.IsAll(), next: req.After.Revision() + 1, markers: markers}
 	if req.After.IsNone() {
 		g.floor, g.next = info.Last, info.Last+1
 		return g
@@ -34,17 +34,17 @@ func newGaps(req kv.OpenRequest, info kv.LogInfo, markers func() protocol.Marker
 	return g
 }
 
-// note says what a delivery, and the updates that it appended, has the fold owe.
-func (g *gaps) note(updates []kv.Update, d *kv.Delivery) kv.Owes {
+// observe returns the reasons for an audit that a delivery and its updates give.
+func (g *gapDetector) observe(updates []kv.Update, d *kv.Delivery) kv.Owes {
 	missing, agedOut := false, false
-	owes := kv.Owes(0)
+	reasons := kv.Owes(0)
 	since := g.lastNano
 	for i := range updates {
 		u := &updates[i]
 		rev, known := u.Version.Uint64()
 		if known && rev <= g.floor {
 			if u.Op == kv.OpAgedOut { // a value that this re-list does not have
-				owes |= kv.OwesListing
+				reasons |= kv.OwesListing
 			}
 			continue
 		}
@@ -63,16 +63,16 @@ func (g *gaps) note(updates []kv.Update, d *kv.Delivery) kv.Owes {
 		g.behind = false
 	}
 	if !missing {
-		return owes
+		return reasons
 	}
 	gap := protocol.Gap{Missing: true, Markers: protocol.MarkersCanVanish(g.markers(), sinceNano(since)), AgedOut: agedOut}
 	if protocol.GapNeedsAudit(gap) {
-		owes |= kv.OwesMarkers
+		reasons |= kv.OwesMarkers
 	}
-	return owes
+	return reasons
 }
 
-// sinceNano is how long ago a server's time was by this machine's clock; 0 when it is not known.
+// sinceNano returns the age of a server timestamp by the local clock, or 0 if t is unknown.
 func sinceNano(t int64) int64 {
 	if t == 0 {
 		return 0
@@ -80,16 +80,16 @@ func sinceNano(t int64) int64 {
 	return max(time.Now().UnixNano()-t, 1)
 }
 
-// openedWith is what a watch's beginning means to the machine. listed is where the listing began that a repair compared
-// the fold with before this re-list; 0 when there was none. A marker written since may have vanished before the re-list:
-// the seed takes it as an axiom that none does (axiom 6), here it is a gap like any other.
-func openedWith(info kv.LogInfo, after kv.Cursor, listed uint64) machine.Opened {
+// OpenedInput returns the machine's input for a newly opened watch. If a repair listed the bucket before this re-list,
+// listed is the revision at which that listing began, and otherwise 0. A delete marker written since may already be gone,
+// so that range counts as a gap.
+func OpenedInput(info kv.LogInfo, after kv.Cursor, listed uint64) machine.Opened {
 	o := machine.Opened{Head: info.Last, Evicted: protocol.HasEvicted(info.Retention.Kernel())}
 	switch {
 	case after.IsNone():
 		o.Backlog = info.Subjects
-		if !listingIsWhole(info) || info.Retention.EvictsCurrentValues {
-			// What retention takes before it is delivered shows in nothing else once the watch is lost, or the process.
+		if !listingComplete(info) || info.Retention.EvictsCurrentValues {
+			// Recorded now: after a lost watch or a crash, a value that was evicted before its delivery leaves no trace.
 			o.Owes = kv.OwesListing
 		}
 		gap := protocol.Gap{Missing: listed != 0 && info.Last > listed, Markers: protocol.MarkersCanVanish(info.Markers, 0)}
@@ -105,15 +105,15 @@ func openedWith(info kv.LogInfo, after kv.Cursor, listed uint64) machine.Opened 
 	return o
 }
 
-// owesListing is what a re-list leaves owed: where retention has taken current values, some may be missing from it.
-func owesListing(info kv.LogInfo) kv.Owes {
-	if !listingIsWhole(info) {
+// listingAudit returns the reason to audit a re-list that may lack evicted values, or 0.
+func listingAudit(info kv.LogInfo) kv.Owes {
+	if !listingComplete(info) {
 		return kv.OwesListing
 	}
 	return 0
 }
 
-// listingIsWhole reports whether retention has not taken a current value by now.
-func listingIsWhole(info kv.LogInfo) bool {
+// listingComplete reports whether the log has not evicted any current value so far.
+func listingComplete(info kv.LogInfo) bool {
 	return protocol.ListingTruth(info.Retention.Kernel(), false) == protocol.TruthYes
 }

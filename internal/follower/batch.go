@@ -1,0 +1,97 @@
+package follower
+
+import (
+	"context"
+	"sync"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// Batch is a group of updates: what one receive returned, or a chunk of a repair's changes.
+type Batch struct {
+	Updates []kv.Update
+	// Parsed belongs to the Handler. It is nil in a new batch. After the commit it is Reset, and reused with the batch.
+	Parsed interface{ Reset() }
+
+	reserved kv.Sample  // the last message of a reserved key, which Updates omits
+	injected *injection // nil for a batch from the watch
+}
+
+// Handler consumes batches: it is a fold's tables, or the parse and apply of WatchApplied. Each batch goes through the
+// methods in the order below. BeginCommit and EndCommit are called only if there is a store.
+type Handler interface {
+	// Parse parses b.Updates[from:]. It runs concurrently with all methods on other batches, itself included.
+	Parse(b *Batch, from int)
+	// RunHooks runs the user's hooks, on the worker. After an error it is called again with the same batches.
+	RunHooks(ctx context.Context, batches []*Batch) error
+	// BeginCommit appends the operations to commit along with the raw updates, on the worker.
+	BeginCommit(batches []*Batch, ops []store.Op) ([]store.Op, error)
+	// EndCommit is called with the result after every BeginCommit, even a failed one, on the same goroutine.
+	EndCommit(err error)
+	// Publish is called on the loop's goroutine once the batches are committed, before the cursor is reported.
+	Publish(batches []*Batch)
+}
+
+// lastSample returns the batch's last message with a known revision and time, or the zero Sample.
+func (b *Batch) lastSample() kv.Sample {
+	for i := len(b.Updates) - 1; i >= 0; i-- {
+		u := &b.Updates[i]
+		if rev, ok := u.Version.Uint64(); ok && u.UnixNano > 0 {
+			if rev < b.reserved.Revision {
+				break
+			}
+			return kv.Sample{Revision: rev, UnixNano: u.UnixNano}
+		}
+	}
+	return b.reserved
+}
+
+// filter removes from Updates[from:] those for which keep is false, preserving their order.
+func (b *Batch) filter(from int, keep func(*kv.Update) bool) {
+	updates, kept := b.Updates, from
+	for i := from; i < len(updates); i++ {
+		if !keep(&updates[i]) {
+			continue
+		}
+		if kept != i {
+			updates[kept] = updates[i]
+		}
+		kept++
+	}
+	clear(updates[kept:])
+	b.Updates = updates[:kept]
+}
+
+// batchPool keeps batches for reuse. It returns the most recent first, so that few of them grow large.
+type batchPool struct {
+	mu   sync.Mutex
+	free []*Batch
+}
+
+// maxFreeBatches is about how many batches can be in flight at once.
+const maxFreeBatches = 8
+
+func (p *batchPool) get() *Batch {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if n := len(p.free); n > 0 {
+		b := p.free[n-1]
+		p.free = p.free[:n-1]
+		return b
+	}
+	return &Batch{}
+}
+
+func (p *batchPool) put(b *Batch) {
+	clear(b.Updates)
+	*b = Batch{Updates: b.Updates[:0], Parsed: b.Parsed}
+	if b.Parsed != nil {
+		b.Parsed.Reset()
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.free) < maxFreeBatches {
+		p.free = append(p.free, b)
+	}
+}

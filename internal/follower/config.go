@@ -1,0 +1,72 @@
+package follower
+
+import (
+	"log/slog"
+	"time"
+
+	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/repair"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// Config configures a Follower. The caller validates it and fills in the defaults.
+type Config struct {
+	Watcher kv.Watcher
+	Scope   kv.Scope
+	Handler Handler
+	// Store is optional. It supplies the position to resume from; without it Resume and Identity do.
+	Store    store.Store
+	Resume   kv.Cursor
+	Identity kv.Incarnation
+
+	// Reader, together with Store, enables repairs and audits.
+	Reader repair.Log
+	Repair repair.Options
+	// Fits checks an artifact before it is restored; nil accepts any.
+	Fits func(store.Snapshot) (repair.Fit, error)
+
+	// Limits bounds batches and retries. New sets its HasStore, Windowed and CanRepair.
+	Limits machine.Config
+	// Window, if not 0, is how long a flush waits for more updates.
+	Window time.Duration
+	// ShutdownTimeout bounds the last flush.
+	ShutdownTimeout time.Duration
+	// Fatal reports whether an error of Handler.RunHooks stops the follower without a retry.
+	Fatal func(error) bool
+	// KeepRetrying lifts Limits.MaxFailures for errors that may pass.
+	KeepRetrying bool
+
+	Events   Events
+	Logger   *slog.Logger
+	Watchdog *Watchdog
+}
+
+// Events are optional callbacks. All run on the loop's goroutine.
+type Events struct {
+	WatchOpened func(after kv.Cursor, info kv.LogInfo)
+	WatchLost   func(error)
+	// Committed is called after Handler.Publish, before Status shows the new cursor.
+	Committed   func(Commit)
+	FlushFailed func(err error, failures int)
+	// BeforeHydrated is called just before Status.Hydrated becomes true, and Hydrated just after.
+	BeforeHydrated func()
+	Hydrated       func(kv.Cursor)
+	RepairStarted  func(reason error)
+	RepairDone     func(*repair.Report)
+	AuditDone      func(*repair.Report)
+	// Stopped is called after the final status is published, before Done is closed.
+	Stopped func(kv.Cursor, error)
+}
+
+// Commit describes a flush that has succeeded.
+type Commit struct {
+	Cursor kv.Cursor
+	// Moved reports whether the cursor changed.
+	Moved bool
+	// Identity identifies the log that Cursor belongs to.
+	Identity       kv.Incarnation
+	Updates, Bytes int
+	// Hooks and Store are the time spent in each, over all attempts.
+	Hooks, Store time.Duration
+}

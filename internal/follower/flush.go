@@ -1,0 +1,148 @@
+package follower
+
+import (
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"time"
+
+	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// flushState is the flush in progress.
+type flushState struct {
+	batches      []*Batch
+	merged       []kv.Update
+	ops          []store.Op
+	pendingAudit kv.Owed // as last committed
+	hooks, store time.Duration
+}
+
+func (f *Follower) worker() {
+	defer close(f.workerDone)
+	for job := range f.work {
+		f.post(event{in: job()})
+	}
+}
+
+// startFlush takes the flush's batches from the queue. It does nothing on a retry.
+func (f *Follower) startFlush(flush machine.Flush) {
+	if len(f.flush.batches) > 0 {
+		return
+	}
+	for _, id := range flush.Segments {
+		f.flush.batches = append(f.flush.batches, f.batches[id])
+		delete(f.batches, id)
+	}
+}
+
+func (f *Follower) runHooks() machine.Input {
+	began := f.cfg.Watchdog.Worker.Start(CallHook)
+	err := f.prepareInjected()
+	if err == nil {
+		err = f.cfg.Handler.RunHooks(f.ctx, f.flush.batches)
+	}
+	f.flush.hooks += time.Since(began)
+	f.cfg.Watchdog.Worker.Stop()
+	return machine.HooksDone{Err: err, Fatal: err != nil && f.cfg.Fatal(err), Transient: f.transient(err)}
+}
+
+func (f *Follower) applyStore(flush machine.Flush) machine.Input {
+	began := f.cfg.Watchdog.Worker.Start(CallCommit)
+	err := f.apply(flush)
+	f.flush.store += time.Since(began)
+	f.cfg.Watchdog.Worker.Stop()
+	fatal := errors.Is(err, store.ErrPoisoned) || errors.Is(err, store.ErrClosed) || errors.Is(err, errPanicked)
+	return machine.StoreDone{Err: err, Fatal: fatal, Transient: f.transient(err)}
+}
+
+var errPanicked = errors.New("panicked")
+
+func (f *Follower) apply(flush machine.Flush) (err error) {
+	b := store.Batch{Bulk: flush.Bulk}
+	switch len(f.flush.batches) {
+	case 0: // a cursor alone
+	case 1:
+		b.Updates = f.flush.batches[0].Updates
+	default:
+		f.flush.merged = f.flush.merged[:0]
+		for _, batch := range f.flush.batches {
+			f.flush.merged = append(f.flush.merged, batch.Updates...)
+		}
+		b.Updates = f.flush.merged
+	}
+	ops := f.log.appendOps(f.flush.ops[:0], f.flush.batches)
+	if flush.Owed != f.flush.pendingAudit {
+		ops = append(ops, store.Op{Key: store.MetaKey(store.MetaOwed), Value: flush.Owed.AppendBytes(nil)})
+	}
+	defer func() { f.cfg.Handler.EndCommit(err) }()
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("store apply %w: %v\n%s", errPanicked, p, debug.Stack())
+		}
+	}()
+	if ops, err = f.cfg.Handler.BeginCommit(f.flush.batches, ops); err != nil {
+		return err
+	}
+	f.flush.ops, b.Ops = ops, ops
+	if err := f.cfg.Store.Apply(f.ctx, &b, flush.Cursor); err != nil {
+		return fmt.Errorf("store apply: %w", err)
+	}
+	f.flush.pendingAudit = flush.Owed
+	return nil
+}
+
+// flushCommitted reports a committed flush and recycles its batches.
+func (f *Follower) flushCommitted(c machine.Committed) {
+	w := &f.flush
+	if ids := c.Flush.Segments; len(ids) > 0 {
+		f.draft.flushed = ids[len(ids)-1]
+	}
+	f.cfg.Handler.Publish(w.batches)
+	if f.cfg.Store == nil {
+		f.log.sample(w.batches)
+	}
+	if fn := f.cfg.Events.Committed; fn != nil {
+		fn(Commit{
+			Cursor: c.Flush.Cursor, Moved: c.Moved, Identity: f.log.getIdentity(),
+			Updates: c.Flush.Updates, Bytes: c.Flush.Bytes, Hooks: w.hooks, Store: w.store,
+		})
+	}
+	for _, batch := range w.batches {
+		batch.injected.end(nil)
+		f.pool.put(batch)
+	}
+	clear(w.merged)
+	clear(w.ops)
+	*w = flushState{batches: w.batches[:0], merged: w.merged[:0], ops: w.ops[:0], pendingAudit: w.pendingAudit}
+}
+
+// transient reports whether a flush that failed with err is retried without limit.
+func (f *Follower) transient(err error) bool {
+	permanent := errors.Is(err, store.ErrCorrupt) || errors.Is(err, store.ErrFormat) || errors.Is(err, store.ErrReadOnly)
+	return f.cfg.KeepRetrying && !permanent
+}
+
+// logFailureEvery thins out the log of a flush that keeps failing to about one line a minute.
+const logFailureEvery = 10
+
+// attemptDone reports the result of one attempt at a flush's hooks or commit.
+func (f *Follower) attemptDone(err error) {
+	f.draft.FlushErr = err
+	n := f.m.Failures()
+	if err == nil {
+		if n > 0 {
+			f.cfg.Logger.Info("fold: flush recovered", "failures", n)
+		}
+		return
+	}
+	n++
+	if fn := f.cfg.Events.FlushFailed; fn != nil {
+		fn(err, n)
+	}
+	if n <= f.cfg.Limits.MaxFailures || n%logFailureEvery == 0 {
+		f.cfg.Logger.Warn("fold: flush failed", "failures", n, "err", err)
+	}
+}

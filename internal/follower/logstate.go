@@ -1,0 +1,105 @@
+package follower
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+const (
+	maxSamples = 4
+	// sampleEvery is the number of flushes between the older samples; the newest is always kept.
+	sampleEvery = 64
+)
+
+// logState holds the settings and the identity of the log that the cursor belongs to. Each flush commits the identity.
+type logState struct {
+	markers atomic.Pointer[protocol.MarkerRules] // as last read
+	evicts  atomic.Bool                          // the log could evict current values when the last watch opened, or at a poll since
+
+	mu       sync.Mutex
+	identity kv.Incarnation // its slice is replaced, never written to
+	flushes  int
+}
+
+func (l *logState) getIdentity() kv.Incarnation {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.identity
+}
+
+func (l *logState) setIdentity(i kv.Incarnation) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.identity = i
+}
+
+// markerRules returns the log's rules for delete markers. Until they are read it assumes that any marker can vanish.
+func (l *logState) markerRules() protocol.MarkerRules {
+	if r := l.markers.Load(); r != nil {
+		return *r
+	}
+	return protocol.MarkerRules{Purge: true, Delete: true, Rollup: true, MessageTTL: true}
+}
+
+// opened records the log of a new watch, which has passed the identity check.
+func (l *logState) opened(i kv.LogInfo) {
+	l.markers.Store(new(i.Markers))
+	l.evicts.Store(i.Retention.EvictsCurrentValues)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.identity.CreatedUnixNano == 0 {
+		l.identity.CreatedUnixNano = i.Created.UnixNano()
+	}
+	l.identity.AgeLimit = i.Retention.AgeLimit.Nanoseconds()
+}
+
+// read records polled settings. Only the next watch may raise the age limit: the lower one may have evicted messages
+// that were not delivered yet.
+func (l *logState) read(i kv.LogInfo) {
+	l.markers.Store(new(i.Markers))
+	if i.Retention.EvictsCurrentValues {
+		l.evicts.Store(true)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.identity.CreatedUnixNano == i.Created.UnixNano() {
+		l.identity.AgeLimit = min(l.identity.AgeLimit, i.Retention.AgeLimit.Nanoseconds())
+	}
+}
+
+// appendOps samples the batches and appends the identity record. A retry adds no second sample.
+func (l *logState) appendOps(ops []store.Op, batches []*Batch) []store.Op {
+	l.sample(batches)
+	return append(ops, store.Op{Key: store.MetaKey(store.MetaLog), Value: l.getIdentity().AppendBytes(nil)})
+}
+
+// sample records the last message of the batches, even one of a reserved key: the cursor may point at it.
+func (l *logState) sample(batches []*Batch) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i := len(batches) - 1; i >= 0; i-- {
+		if last := batches[i].lastSample(); last.Revision > 0 {
+			l.addSample(last)
+			return
+		}
+	}
+}
+
+func (l *logState) addSample(s kv.Sample) {
+	samples := slices.Clone(l.identity.Samples)
+	n := len(samples)
+	if n > 0 && samples[n-1].Revision >= s.Revision {
+		return
+	}
+	if l.flushes++; n > 0 && l.flushes%sampleEvery != 0 {
+		samples[n-1] = s
+	} else {
+		samples = append(samples, s)
+	}
+	l.identity.Samples = samples[max(0, len(samples)-maxSamples):]
+}

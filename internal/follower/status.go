@@ -1,0 +1,145 @@
+package follower
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/repair"
+)
+
+// Status is the follower's state after one step of its loop. Nothing that it points to is modified afterwards.
+type Status struct {
+	// Phase stays PhaseWaiting across retries, until a watch is open. Since is when it began, or when hydration ended.
+	Phase    machine.Phase
+	Since    time.Time
+	Hydrated bool
+	// Cursor is the committed cursor, and LastApply when it last changed.
+	Cursor    kv.Cursor
+	LastApply time.Time
+	// Head is the log's highest known revision, and Pending the server's latest count of undelivered updates.
+	Head, Pending uint64
+	// Markers is nil until the log's settings have been read.
+	Markers *protocol.MarkerRules
+	// PendingAudit is the committed one. Unproven means that no audit can clear it.
+	PendingAudit kv.Owed
+	Unproven     bool
+	// Repair and Audit are the latest reports.
+	Repair, Audit *repair.Report
+	// Failures counts the consecutive failures of the current flush; FlushErr is the last of them.
+	Failures int
+	FlushErr error
+	// WatchErr is why no watch is open, and Err why the follower stopped.
+	WatchErr, Err error
+
+	flushed uint64 // ID of the last committed batch
+}
+
+// published holds the status that other goroutines read. It is copied in and out, so publishing allocates nothing.
+type published struct {
+	mu       sync.Mutex
+	status   Status
+	advanced chan struct{} // closed when a wait may be over; nil while nobody waits
+}
+
+// Status returns the latest status. It does not wait for the loop.
+func (f *Follower) Status() Status {
+	f.published.mu.Lock()
+	defer f.published.mu.Unlock()
+	return f.published.status
+}
+
+// updateStatus completes the loop's draft with the machine's state, and publishes it.
+func (f *Follower) updateStatus() {
+	s := &f.draft
+	s.Phase, s.Hydrated, s.Cursor, s.Failures = f.m.Phase(), f.m.Hydrated(), f.m.Committed(), f.m.Failures()
+	if s.Phase == machine.PhaseOpening && s.WatchErr != nil {
+		s.Phase = machine.PhaseWaiting
+	}
+	s.PendingAudit, s.Unproven = f.m.Owed()
+	s.Pending, s.Markers = f.pending.Load(), f.log.markers.Load()
+	f.published.set(*s)
+}
+
+// set fills in the times of s, publishes it and wakes the waiters.
+func (p *published) set(s Status) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	old := &p.status
+	s.Since, s.LastApply = old.Since, old.LastApply
+	if s.Phase != old.Phase || s.Phase == machine.PhaseWatching && s.Hydrated != old.Hydrated {
+		s.Since = time.Now()
+	}
+	if s.Cursor != old.Cursor {
+		s.LastApply = time.Now()
+	}
+	if p.advanced != nil && (s.Cursor != old.Cursor || s.Hydrated != old.Hydrated || s.flushed != old.flushed) {
+		close(p.advanced)
+		p.advanced = nil
+	}
+	p.status = s
+}
+
+// check returns nil if reached is true of the status, and otherwise a channel that is closed when it may have become so.
+func (p *published) check(reached func(*Status) bool) <-chan struct{} {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if reached(&p.status) {
+		return nil
+	}
+	if p.advanced == nil {
+		p.advanced = make(chan struct{})
+	}
+	return p.advanced
+}
+
+// ErrStopped ends a wait for something that the follower did not reach before it stopped.
+var ErrStopped = errors.New("follower stopped")
+
+// wait blocks until reached is true, which may depend on Cursor, Hydrated and flushed only.
+func (f *Follower) wait(ctx context.Context, reached func(*Status) bool) error {
+	for {
+		advanced := f.published.check(reached)
+		if advanced == nil {
+			return nil
+		}
+		select {
+		case <-advanced:
+		case <-f.done:
+			if f.published.check(reached) != nil {
+				return ErrStopped
+			}
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// WaitHydrated blocks until Status.Hydrated is true. It fails with ErrStopped or the error of ctx.
+func (f *Follower) WaitHydrated(ctx context.Context) error {
+	return f.wait(ctx, func(s *Status) bool { return s.Hydrated })
+}
+
+// WaitApplied blocks until the committed cursor has reached rev. It fails with ErrStopped or the error of ctx.
+func (f *Follower) WaitApplied(ctx context.Context, rev uint64) error {
+	return f.wait(ctx, func(s *Status) bool { return s.Cursor.Revision() >= rev })
+}
+
+// Drain flushes what was received and waits for the commit. It gives up when ctx or the loop ends, or at the watchdog's
+// limit.
+func (f *Follower) Drain(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, f.cfg.Watchdog.Worker.limit)
+	defer cancel()
+	stop := context.AfterFunc(f.ctx, cancel)
+	defer stop()
+	last := f.lastID.Load()
+	select {
+	case f.inbox <- event{in: machine.Drain{}}:
+		_ = f.wait(ctx, func(s *Status) bool { return s.flushed >= last })
+	case <-ctx.Done():
+	}
+}

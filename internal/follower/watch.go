@@ -1,0 +1,178 @@
+package follower
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// closeTimeout bounds the deletion of a watch's consumer.
+const closeTimeout = 2 * time.Second
+
+// openWatch is one open watch and its receive goroutine.
+type openWatch struct {
+	w         kv.Watch
+	after     kv.Cursor
+	requests  chan machine.Receive // at most one is outstanding
+	cancel    context.CancelFunc
+	err       error  // why the watch ended; reported at the next request
+	reported  uint64 // the highest revision reported to the machine
+	newest    uint64 // the highest revision received, or the one that the watch resumed after
+	watermark kv.Stood
+	gaps      gapDetector
+}
+
+// open starts a receiver, which opens a watch and posts the result.
+func (f *Follower) open(e machine.OpenWatch) {
+	req := kv.OpenRequest{Scope: f.cfg.Scope, After: e.After, Known: f.log.getIdentity(), Stood: f.watermark}
+	// Lost stays 0 if the log could evict: evicted values are gone even if its settings have changed since.
+	if !f.lostAt.IsZero() && !f.log.evicts.Load() {
+		req.Lost = max(time.Since(f.lostAt), 1)
+	}
+	if e.Relist {
+		req.After = kv.Cursor{}
+	}
+	listed := f.repairs.listed
+	f.wg.Go(func() {
+		w, err := f.cfg.Watcher.Open(f.ctx, req)
+		if err != nil {
+			f.post(event{in: machine.OpenFailed{End: endOf(err), Err: err}})
+			return
+		}
+		ctx, cancel := context.WithCancel(f.ctx)
+		ow := &openWatch{w: w, after: e.After, reported: req.After.Revision(), requests: make(chan machine.Receive, 1), cancel: cancel}
+		ow.newest = req.After.Revision()
+		ow.gaps = newGapDetector(req, w.Info(), f.log.markerRules)
+		if !f.post(event{in: OpenedInput(w.Info(), req.After, listed), watch: ow}) {
+			ow.close()
+			return
+		}
+		f.receive(ctx, ow)
+	})
+}
+
+func endOf(err error) machine.End {
+	switch {
+	case errors.Is(err, kv.ErrCursorExpired):
+		return machine.EndExpired
+	case errors.Is(err, kv.ErrLogReplaced), errors.Is(err, kv.ErrLogRewound):
+		return machine.EndLogChanged
+	}
+	return machine.EndTransient
+}
+
+// receive answers the machine's requests until the watch ends or is closed.
+func (f *Follower) receive(ctx context.Context, ow *openWatch) {
+	defer ow.close()
+	for {
+		select {
+		case r := <-ow.requests:
+			ev := f.next(ctx, ow, r)
+			if _, ended := ev.in.(machine.WatchEnded); !f.post(ev) || ended {
+				return
+			}
+		case <-ctx.Done():
+			// An outstanding request is still answered.
+			select {
+			case <-ow.requests:
+				f.post(event{in: machine.WatchEnded{Err: ctx.Err()}, watermark: ow.watermark})
+			default:
+			}
+			return
+		}
+	}
+}
+
+// next answers one request: it collects deliveries into a batch and parses each as it arrives. If an error follows a
+// delivery, next returns the batch and reports the error at the next request.
+func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) event {
+	if ow.err != nil {
+		return event{in: machine.WatchEnded{End: endOf(ow.err), Err: ow.err}, watermark: ow.watermark}
+	}
+	batch := f.pool.get()
+	var s machine.Segment
+	for {
+		from := len(batch.Updates)
+		d, err := ow.w.Next(ctx, kv.Delivery{Updates: batch.Updates}, r.Max-from, r.MaxBytes-s.Bytes)
+		if err != nil {
+			if ow.err = err; from == 0 && s.Frontier == 0 {
+				return event{in: machine.WatchEnded{End: endOf(err), Err: err}, watermark: ow.watermark}
+			}
+			break
+		}
+		batch.Updates = d.Updates
+		ow.dropOld(batch, from)
+		if d.Stood != (kv.Stood{}) {
+			ow.watermark = d.Stood
+		}
+		s.Owes |= ow.gaps.observe(batch.Updates[from:], &d)
+		for i := range batch.Updates[from:] {
+			u := &batch.Updates[from+i]
+			if u.Version.Rank() > s.High.Rank() {
+				s.High, s.HighMillis = u.Version, uint64(max(u.UnixNano, 0))/1e6
+			}
+			if kv.Reserved(u.Key) { // only advances the cursor
+				s.Frontier = max(s.Frontier, u.Version.Rank())
+				if u.Version.Rank() > 0 && u.UnixNano > 0 {
+					batch.reserved = kv.Sample{Revision: u.Version.Rank(), UnixNano: u.UnixNano}
+				}
+				continue
+			}
+			s.Bytes += u.Size()
+			s.Evicted = s.Evicted || u.Op == kv.OpAgedOut
+		}
+		batch.filter(from, func(u *kv.Update) bool { return !kv.Reserved(u.Key) })
+		s.Frontier = max(s.Frontier, d.Frontier)
+		f.parse(batch, from)
+		f.pending.Store(d.Pending)
+		enough := len(batch.Updates) >= r.Max || s.Bytes >= r.MaxBytes || d.Pending == 0
+		if (len(batch.Updates) > 0 || s.Frontier > ow.reported) && (!r.Gather || enough) {
+			break
+		}
+	}
+	ow.reported = max(ow.reported, s.High.Rank(), s.Frontier)
+	s.Updates = len(batch.Updates)
+	return event{in: machine.Received{Segment: s}, batch: batch}
+}
+
+func (f *Follower) parse(b *Batch, from int) {
+	f.cfg.Watchdog.Parser.Start(CallParse)
+	defer f.cfg.Watchdog.Parser.Stop()
+	f.cfg.Handler.Parse(b, from)
+}
+
+// dropOld drops the updates in b.Updates[from:] that are not newer than everything received before. A watcher must not
+// deliver them, and applying one would overwrite a newer value.
+func (ow *openWatch) dropOld(b *Batch, from int) {
+	b.filter(from, func(u *kv.Update) bool {
+		rev, known := u.Version.Uint64()
+		if known && rev <= ow.newest {
+			return false
+		}
+		ow.newest = max(ow.newest, rev)
+		return true
+	})
+}
+
+func (f *Follower) closeWatch() {
+	if f.watch == nil {
+		return
+	}
+	f.watch.cancel()
+	f.watch = nil
+}
+
+func (ow *openWatch) close() {
+	ow.cancel()
+	CloseWatch(context.Background(), ow.w)
+}
+
+// CloseWatch closes w within closeTimeout, even if ctx has ended.
+func CloseWatch(ctx context.Context, w kv.Watch) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
+	defer cancel()
+	_ = w.Close(ctx) // the server deletes an idle consumer by itself
+}

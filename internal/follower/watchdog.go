@@ -1,0 +1,113 @@
+package follower
+
+import (
+	"cmp"
+	"log/slog"
+	"sync"
+	"time"
+)
+
+// CallKind is a kind of call that can hold up a follower.
+type CallKind string
+
+// The kinds of calls, which fold.StuckPart documents.
+const (
+	CallHook     CallKind = "hook"
+	CallCommit   CallKind = "commit"
+	CallCallback CallKind = "callback"
+	CallParse    CallKind = "parse"
+)
+
+// Call is a running call.
+type Call struct {
+	Kind  CallKind
+	Table string
+	Since time.Time
+}
+
+// Watchdog has a timer for each goroutine that runs the user's code or writes to the store.
+type Watchdog struct{ Worker, Callback, Parser CallTimer }
+
+// NewWatchdog returns a Watchdog that reports calls which run for longer than limit. It never interrupts them.
+func NewWatchdog(limit time.Duration, log *slog.Logger) *Watchdog {
+	w := &Watchdog{}
+	for _, t := range []*CallTimer{&w.Worker, &w.Callback, &w.Parser} {
+		t.limit, t.log = limit, log
+	}
+	return w
+}
+
+// Stuck returns a call that is over the limit, or nil.
+func (w *Watchdog) Stuck() *Call {
+	return cmp.Or(w.Worker.stuck(), w.Callback.stuck(), w.Parser.stuck())
+}
+
+// stuckWarnEvery is the pause between warnings about one call.
+const stuckWarnEvery = time.Minute
+
+// CallTimer times one call after the other, and logs those that exceed the limit. Only the first Start allocates.
+type CallTimer struct {
+	limit time.Duration
+	log   *slog.Logger
+
+	mu    sync.Mutex
+	timer *time.Timer
+	call  Call // zero between calls
+	over  bool // the call has exceeded the limit
+}
+
+// Start begins to time a call, and returns the current time.
+func (t *CallTimer) Start(kind CallKind) time.Time {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.call = Call{Kind: kind, Since: time.Now()}
+	if t.timer == nil {
+		t.timer = time.AfterFunc(t.limit, t.warn)
+	} else {
+		t.timer.Reset(t.limit)
+	}
+	return t.call.Since
+}
+
+// SetTable names the table whose hook is running.
+func (t *CallTimer) SetTable(name string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.call.Table = name
+}
+
+// Stop ends the timing of a call.
+func (t *CallTimer) Stop() {
+	t.mu.Lock()
+	call, over := t.call, t.over
+	t.call, t.over = Call{}, false
+	if t.timer != nil {
+		t.timer.Stop()
+	}
+	t.mu.Unlock()
+	if over {
+		t.log.Info("fold: no longer stuck", "part", call.Kind, "table", call.Table, "took", time.Since(call.Since))
+	}
+}
+
+func (t *CallTimer) warn() {
+	t.mu.Lock()
+	call := t.call
+	if call.Kind == "" || time.Since(call.Since) < t.limit { // fired for a call that has returned since
+		t.mu.Unlock()
+		return
+	}
+	t.over = true
+	t.timer.Reset(stuckWarnEvery)
+	t.mu.Unlock()
+	t.log.Warn("fold: stuck", "part", call.Kind, "table", call.Table, "running", time.Since(call.Since))
+}
+
+func (t *CallTimer) stuck() *Call {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.over {
+		return nil
+	}
+	return new(t.call)
+}

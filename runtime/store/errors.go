@@ -24,7 +24,7 @@ var (
 	ErrReadOnly = errors.New("store is read-only")
 	// ErrDiskFull means that too little space is left to write. Reads still work. The same call succeeds once there is
 	// room, unless the error also matches ErrPoisoned.
-	ErrDiskFull = withHint("disk full", "free disk space; a running fold then continues by itself, and serves reads meanwhile")
+	ErrDiskFull = withHint("disk full", "free disk space; a fold stops after 16 tries unless Options.KeepRetrying is set, and serves reads either way")
 )
 
 type hintedError struct{ text, hint string }

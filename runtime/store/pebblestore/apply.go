@@ -191,16 +191,20 @@ func (s *Store) syncNow() error {
 	if err := s.db.LogData(nil, pebble.Sync); err != nil {
 		return err
 	}
-	s.markDurable(now)
-	return nil
+	return s.markDurable(now)
 }
 
-func (s *Store) markDurable(p position) {
+// markDurable records a sync that Pebble reported as done, unless walFile has hidden its failure.
+func (s *Store) markDurable(p position) error {
+	if err := s.log.fatalError(); err != nil {
+		return err
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if p.n > s.durable.n {
 		s.durable = p
 	}
+	return nil
 }
 
 // showPoisoned keeps Cursor what reads see: a batch whose log could not be synced may be visible all the same, whole.

@@ -27,7 +27,7 @@ func (e *DiskFullError) Is(target error) bool { return target == store.ErrDiskFu
 
 // Hint says what a person can do.
 func (e *DiskFullError) Hint() string {
-	return "free disk space, or lower pebblestore.Options.MinFreeBytes on a small disk; a running fold continues by itself once there is room, and serves reads meanwhile"
+	return "free disk space, or lower pebblestore.Options.MinFreeBytes on a small disk; a fold stops after 16 tries unless Options.KeepRetrying is set, and serves reads either way"
 }
 
 const (

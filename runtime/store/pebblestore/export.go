@@ -36,6 +36,7 @@ func (s *Store) export(ctx context.Context, dir string) error {
 	if err := s.clearTarget(dir); err != nil {
 		return err
 	}
+	applied := s.applied
 	return s.log.guard(func() error {
 		// Pebble opens its manifest for writing with the first change to its tables, and a checkpoint has nothing of the
 		// manifest before that. A flush is a change, even one of nothing.
@@ -47,10 +48,7 @@ func (s *Store) export(ctx context.Context, dir string) error {
 		if err := s.db.Checkpoint(dir, pebble.WithFlushedWAL()); err != nil {
 			return err
 		}
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.durable = s.applied
-		return nil
+		return s.markDurable(applied)
 	})
 }
 

@@ -30,13 +30,15 @@ type logger struct {
 	// patience is how long flushes may fail, one after the other, before they poison the store.
 	patience time.Duration
 
-	mu    sync.Mutex
-	fatal error
-	died  chan struct{} // closed with fatal set
+	mu     sync.Mutex
+	fatal  error
+	died   chan struct{} // closed by giveUp, after fatal is set
+	giveUp func()
 }
 
 func newLogger(l *slog.Logger, patience time.Duration) *logger {
-	return &logger{slog: l, patience: patience, died: make(chan struct{})}
+	died := make(chan struct{})
+	return &logger{slog: l, patience: patience, died: died, giveUp: sync.OnceFunc(func() { close(died) })}
 }
 
 // Infof is Pebble's account of what it does; debugging matter to anyone else.
@@ -69,12 +71,26 @@ func (l *logger) write(level slog.Level, format string, args []any) {
 	}
 }
 
+// poison refuses all further writes and gives up those under way. It returns the first cause.
 func (l *logger) poison(err error) error {
+	defer l.giveUp()
+	return l.setFatal(err)
+}
+
+// poisonGrace is how long poisonGently lets writes go on.
+const poisonGrace = 5 * time.Second
+
+// poisonGently is poison, but lets a commit that is under way finish, so that reads don't change after its Apply returns.
+func (l *logger) poisonGently(err error) {
+	l.setFatal(err)
+	time.AfterFunc(poisonGrace, l.giveUp)
+}
+
+func (l *logger) setFatal(err error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.fatal == nil {
 		l.fatal = err
-		close(l.died)
 	}
 	return l.fatal
 }

@@ -7,8 +7,8 @@
 // of Pebble's log or manifest fails all the same, Pebble can't go on: it asks its logger to end the process. This
 // store does not, nor does it wait for ever for a flush that fails for ten seconds on end: it refuses all further writes
 // with ErrPoisoned and keeps serving reads; the directory stays locked until the process ends, since the rest of Pebble
-// may still be at work in it. What is left in Pebble that ends the process is a failure to close or rotate its log, which
-// is a panic under a lock.
+// may still be at work in it. What is left in Pebble that ends the process is a failure to sync the directory for a new
+// log, which is a panic under a lock.
 package pebblestore
 
 import (
@@ -176,7 +176,7 @@ func (s *Store) prepareDisk(slow func(vfs.DiskSlowInfo)) (err error) {
 	}
 	// Pebble adds these checks only to a file system that it chooses itself.
 	s.fs, s.health = vfs.WithDiskHealthChecks(privateFS{s.opts.FS}, s.opts.DiskSlowThreshold, nil, slow)
-	s.fs = orderedFS{vfs.OnDiskFull(s.fs, s.disk.onFull)}
+	s.fs = walFS{orderedFS{vfs.OnDiskFull(s.fs, s.disk.onFull)}, s.log}
 	return nil
 }
 

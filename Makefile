@@ -56,17 +56,17 @@ build: ## Compile everything
 	$(GO) build ./...
 
 .PHONY: generate
-generate: ## Generate code from the proto files, the plugin's golden outputs, and docs/options.md
+generate: ## Generate code from the proto files, the plugin's golden outputs, and docs/reference/options.md
 	$(TOOL) buf generate
 	$(TOOL) buf generate --template internal/wire/internal/wiretest/buf.gen.yaml
 	@mkdir -p .tmp
 	$(GO) run ./$(VALIDATE)/image $(IMAGE) $(VALIDATE)/proto validatetest/v1/validatetest.proto
 	$(TOOL) buf generate --template $(VALIDATE)/buf.gen.yaml --path validatetest/v1/validatetest.proto $(IMAGE)
 	$(GO) test ./cmd/protoc-gen-fold/internal/foldgen -run '^Test(Golden|Matrix)$$' -update
-	$(GO) run ./internal/tools/optiondoc proto docs/options.md
+	$(GO) run ./internal/tools/optiondoc proto docs/reference/options.md
 
 # Generates into a folder aside and compares with the files as they are now, committed or not. The golden outputs of
-# the plugin and docs/options.md are compared by tests.
+# the plugin and docs/reference/options.md are compared by tests.
 .PHONY: checkgenerate
 checkgenerate: ## Check that generated code is what the proto files give
 	@rm -rf $(SCRATCH) && mkdir -p $(SCRATCH)/want $(SCRATCH)/have

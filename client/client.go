@@ -1,5 +1,5 @@
 // Package client appends to streams and reads them. Writers that collide are kept apart in two ways: a batch may say which
-// number its first record must get, and a fencing token says who may write at all. docs/streams.md tells when to use which.
+// number its first record must get, and a fencing token says who may write at all. docs/guides/streams.md tells when to use which.
 package client
 
 import (

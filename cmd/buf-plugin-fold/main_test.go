@@ -171,14 +171,14 @@ func file(archive *txtar.Archive, name string) string {
 
 // TestDocumentedConfig runs buf with the buf.yaml that the documents show.
 func TestDocumentedConfig(t *testing.T) {
-	doc, err := os.ReadFile(filepath.Join(root, "docs/evolution.md"))
+	doc, err := os.ReadFile(filepath.Join(root, "docs/guides/schema-changes.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, rest, ok := strings.Cut(string(doc), "```yaml\n")
 	config, _, _ := strings.Cut(rest, "```")
 	if !ok {
-		t.Fatal("docs/evolution.md shows no buf.yaml")
+		t.Fatal("docs/guides/schema-changes.md shows no buf.yaml")
 	}
 	table := func(option, more string) string {
 		return "message Route {\n  option (fold.v1.table) = {" + option + "};\n  string tenant = 1;\n  string domain = 2;\n" + more + "}\n"

@@ -11,7 +11,7 @@ import (
 
 // TestDocumentOfArtifacts: the document shows what the verbs for artifacts print.
 func TestDocumentOfArtifacts(t *testing.T) {
-	text, err := os.ReadFile("../../docs/cli.md")
+	text, err := os.ReadFile("../../docs/reference/fold.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,7 +14,7 @@ import (
 
 // TestDocumentOfFences: the document shows what the verbs for fences print.
 func TestDocumentOfFences(t *testing.T) {
-	text, err := os.ReadFile("../../docs/cli.md")
+	text, err := os.ReadFile("../../docs/reference/fold.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,16 +34,16 @@ func TestDocumentOfFences(t *testing.T) {
 	}
 }
 
-// TestDocumentOfWriters does what docs/writers.md says of the shell, with the example's own program. A line ends with what
+// TestDocumentOfWriters does what docs/guides/writers.md says of the shell, with the example's own program. A line ends with what
 // it prints, where that is told, and with "refused" if it has to fail.
 func TestDocumentOfWriters(t *testing.T) {
-	text, err := os.ReadFile("../../docs/writers.md")
+	text, err := os.ReadFile("../../docs/guides/writers.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	block := regexp.MustCompile("(?s)\n```sh\n(.*?)```\n").FindSubmatch(text)
 	if block == nil {
-		t.Fatal("docs/writers.md has no commands")
+		t.Fatal("docs/guides/writers.md has no commands")
 	}
 	routes := filepath.Join(t.TempDir(), "routes")
 	if out, err := exec.CommandContext(bounded(t), "go", "build", "-o", routes, "../../examples/routes").CombinedOutput(); err != nil {

@@ -456,13 +456,13 @@ func shows(t *testing.T, document, out string, pairs ...string) {
 		out = regexp.MustCompile(v.pattern).ReplaceAllString(out, v.stands)
 	}
 	if !strings.Contains(document, "\n"+out+"```\n") {
-		t.Errorf("docs/cli.md does not show\n%s", out)
+		t.Errorf("docs/reference/fold.md does not show\n%s", out)
 	}
 }
 
 // TestDocument: the document shows what is printed.
 func TestDocument(t *testing.T) {
-	text, err := os.ReadFile("../../docs/cli.md")
+	text, err := os.ReadFile("../../docs/reference/fold.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -475,14 +475,14 @@ func TestDocument(t *testing.T) {
 	}
 	r := run(t, nil, "repair", "--json")
 	if !strings.Contains(string(text), "\n"+r.out+"```\n") {
-		t.Errorf("docs/cli.md does not show\n%s", r.out)
+		t.Errorf("docs/reference/fold.md does not show\n%s", r.out)
 	}
 	for _, c := range (&program{}).root().Commands() {
 		if name := c.Name(); name != "help" && name != "completion" && !strings.Contains(string(text), "fold "+name) {
-			t.Errorf("docs/cli.md does not tell of fold %s", name)
+			t.Errorf("docs/reference/fold.md does not tell of fold %s", name)
 		}
 	}
 	if !strings.Contains(string(text), "NATS_PASSWORD") {
-		t.Error("docs/cli.md does not name the environment")
+		t.Error("docs/reference/fold.md does not name the environment")
 	}
 }

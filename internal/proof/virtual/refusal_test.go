@@ -45,7 +45,7 @@ func (s *story) refusal(n *node, err error) error {
 }
 
 // expired reports whether a cold start can't go on from a cursor. Where values only age out, it can from one that is younger
-// than half of the age, whatever became of the writes after it (docs/failure-modes.md). A cursor has its message's time in whole
+// than half of the age, whatever became of the writes after it (docs/reference/failure-modes.md). A cursor has its message's time in whole
 // milliseconds.
 func (s *story) expired(at, first uint64, when time.Time) bool {
 	w, ok := s.history.at(at)

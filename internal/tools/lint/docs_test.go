@@ -37,7 +37,7 @@ func blocksOf(file, text string) (all []block) {
 }
 
 // tutorial has a module of its own, with its own schema. The test in internal/tools/tutorial does all that the page says.
-const tutorial = "docs/tutorial.md"
+const tutorial = "docs/start.md"
 
 // documents are the repository's documents, and blocks their fenced blocks in some languages.
 func documents(t *testing.T) (files []string) {

@@ -1,4 +1,4 @@
-// Command optiondoc writes docs/options.md: the comments of options.proto as a page.
+// Command optiondoc writes docs/reference/options.md: the comments of options.proto as a page.
 package main
 
 import (

@@ -11,9 +11,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestPageIsCurrent compares docs/options.md with the comments of options.proto as they are now.
+// TestPageIsCurrent compares docs/reference/options.md with the comments of options.proto as they are now.
 func TestPageIsCurrent(t *testing.T) {
-	have, err := os.ReadFile("../../../docs/options.md")
+	have, err := os.ReadFile("../../../docs/reference/options.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -26,7 +26,7 @@ func TestPageIsCurrent(t *testing.T) {
 		t.Fatal(err)
 	}
 	if d := cmp.Diff(string(want), string(have)); d != "" {
-		t.Errorf("docs/options.md is not what options.proto says; run make generate. -want +have:\n%s", d)
+		t.Errorf("docs/reference/options.md is not what options.proto says; run make generate. -want +have:\n%s", d)
 	}
 }
 

@@ -1,4 +1,4 @@
-// Package tutorial has the test of docs/tutorial.md: it writes every file of the page and runs every command, in the
+// Package tutorial has the test of docs/start.md: it writes every file of the page and runs every command, in the
 // page's order and in one shell, and compares what they print.
 //
 // Three commands are not the real ones, since a test takes no fixed port, asks no registry, and installs nothing:

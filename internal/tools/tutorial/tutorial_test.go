@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	page = "../../../docs/tutorial.md"
+	page = "../../../docs/start.md"
 	// folder is the one that the page's first command makes and goes to.
 	folder = "edge"
 	// shownAddr is where the router of the page listens.

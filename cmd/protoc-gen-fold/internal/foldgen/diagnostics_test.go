@@ -145,10 +145,10 @@ type noKey struct{}
 
 func (noKey) AppendKey(b []byte) ([]byte, error) { return b, nil }
 
-// TestDocs: what docs/schema.md shows of a schema is one. A block without a message is the option of a message that has
+// TestDocs: what docs/guides/schema.md shows of a schema is one. A block without a message is the option of a message that has
 // the fields it names.
 func TestDocs(t *testing.T) {
-	text, err := os.ReadFile(filepath.Join(root, "docs/schema.md"))
+	text, err := os.ReadFile(filepath.Join(root, "docs/guides/schema.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,5 +1,5 @@
-// The options with which a proto message becomes a table of a fold. docs/tutorial.md has a first table, docs/schema.md the
-// rules and examples, docs/options.md what stands here as a page. protoc-gen-fold reads the options at generation, the
+// The options with which a proto message becomes a table of a fold. docs/start.md has a first table, docs/guides/schema.md the
+// rules and examples, docs/reference/options.md what stands here as a page. protoc-gen-fold reads the options at generation, the
 // runtime reads them from the linked descriptor.
 //
 // A store keeps the schema by which its rows were judged. When a fold opens it with another one, each change has a class,
@@ -787,7 +787,7 @@ type Index struct {
 	//
 	// Default: none; one is required.
 	// Changed: REINDEX. So is another encoding that the index can use. For another number or type of a field see
-	// docs/evolution.md.
+	// docs/guides/schema-changes.md.
 	Fields []string `protobuf:"bytes,2,rep,name=fields,proto3" json:"fields,omitempty"`
 	// Reads expect at most one row: there is GetBy, which gives the row, or an error with the keys of several. It keeps no
 	// second row out, since a fold can't refuse what is in the bucket.

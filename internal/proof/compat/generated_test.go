@@ -1,0 +1,172 @@
+//lint:file-ignore SA1019 These tests keep the names of the first release.
+
+package compat
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/typedfold/fold/internal/proof/compat/testdata/old"
+	"github.com/typedfold/fold/internal/proof/compat/testdata/old/oldfold"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+)
+
+const (
+	uuid          = "00000000-0000-0000-0000-000000000001"
+	sampleKeyText = "sample.v1.eu-1.00FF.1.nz4.b42.-7.8.hex.7FFFFFFF.8000000000000003.0000002A.00000000000000FF.MODE_ON." +
+		uuid + ".pj1796040000500000000.pa1500000000.end"
+)
+
+// The only rows of their tables, in the fixtures too.
+var (
+	id        = [16]byte{15: 1}
+	at, took  = time.Unix(1796040000, 5e8), 1500 * time.Millisecond
+	sampleKey = oldfold.SampleKey{
+		SourceName: "eu-1", Blob: "\x00\xff", On: true, I: -5, U: 42, Di: -7, Du: 8, Hi: -1, Hl: 3, Hu: 42, Hul: 255,
+		Mode: old.Mode_MODE_ON, ID: id, At: fold.TimeOf(at), Took: fold.SpanOf(took),
+	}
+	sample = &old.Sample{
+		Source: &old.Sample_Source{Name: "eu-1"}, Blob: []byte{0, 0xFF}, On: new(true), I: -5, U: 42, Di: -7, Du: 8, Hi: -1, Hl: 3, Hu: 42, Hul: 255,
+		Mode: old.Mode_MODE_ON, Id: id[:], At: timestamppb.New(at), Took: durationpb.New(took), Tags: []string{"x", "y"},
+	}
+	pageKey  = oldfold.PageKey{Site: id, Path: "etc/app.conf"}
+	page     = &old.Page{Site: uuid, Body: []byte("hello")}
+	settings = &old.Settings{MaxConns: 9}
+)
+
+// checkOtherTables reads the tables other than Route by key, prefix and index.
+func checkOtherTables(t *testing.T, n node) {
+	ctx := bounded(t)
+	s := must(n.Snapshot())(t)
+	defer s.Close()
+	equalProto(t, found(n.samples.At(s).Get(ctx, sampleKey))(t), sample)
+	resident, _ := n.samples.Peek(sampleKey)
+	equalProto(t, resident, sample)
+	equal(t, join(n.samples.Keys(ctx, oldfold.SampleBySourceName("eu-1")), oldfold.SampleKey.String), sampleKeyText)
+	equal(t, join(n.samples.ListByNumbers(ctx, true, -5, -7, 42, "y"), func(r oldfold.SampleRow) string { return r.Key.String() }), sampleKeyText)
+	equal(t, must(n.samples.CountByStart(ctx, sampleKey.At, sampleKey.Took))(t), 1)
+	equal(t, must(n.samples.CountByStart(ctx, sampleKey.At, fold.Span{}))(t), 0)
+	equal(t, found(n.samples.GetByLength(ctx, sampleKey.Took, sampleKey.At))(t).Key, sampleKey)
+	row := found(n.pages.First(ctx, oldfold.PageBySite(id)))(t)
+	equal(t, row.Key, pageKey)
+	equalProto(t, row.Value, page)
+	equalProto(t, found(n.settings.Last(ctx, oldfold.SettingsAll()))(t).Value, settings)
+}
+
+// The exact keys and values matter: nodes of the first release may read the same bucket.
+func TestGeneratedEncodings(t *testing.T) {
+	ctx, bucket := bounded(t), kvtest.NewLog(kvtest.Options{Bucket: "edge"})
+	must(oldfold.NewSampleWriter(bucket).Put(ctx, sample))(t)
+	must(oldfold.NewPageWriter(bucket).CreateAt(ctx, pageKey, page))(t)
+	must(oldfold.NewSettingsWriter(bucket).Put(ctx, settings))(t)
+	entry := func(key string) fold.RawEntry { return must(bucket.Entry(ctx, key))(t).Update }
+	equal(t, string(entry(sampleKeyText).Value), "\x0a\x00\x82\x01\x01x\x82\x01\x01y") // an empty source, and the tags
+	equal(t, string(entry("page."+uuid+".etc.app/2Econf").Value), "hello")
+	equal(t, string(entry("settings.global").Value), `{"maxConns":9}`)
+	checkOtherTables(t, start(t, bucket, emptyStore(t), fold.Options{}))
+
+	event, rejection := oldfold.ParseSample(entry(sampleKeyText))
+	equal(t, rejection, nil)
+	equal(t, event.Key, sampleKey)
+	equalProto(t, event.New, sample)
+
+	code := func(_ any, err error) fold.RejectCode {
+		if r, ok := errors.AsType[*fold.Rejection](err); ok {
+			return r.Code
+		}
+		return 0
+	}
+	equal(t, code(oldfold.ParseSampleKey(strings.TrimSuffix(sampleKeyText, ".end"))), fold.KeyNoPattern)
+	equal(t, code(oldfold.SampleKeyOf(&old.Sample{})), fold.KeyFieldUnset)
+	equal(t, code(oldfold.NewPageWriter(bucket).PutAt(ctx, oldfold.PageKey{Path: "p"}, page)), fold.KeyValueMismatch)
+}
+
+func TestGeneratedReadsAndWrites(t *testing.T) {
+	ctx, bucket := bounded(t), kvtest.NewLog(kvtest.Options{Bucket: "edge"})
+	n, w := start(t, bucket, emptyStore(t), fold.Options{}), oldfold.NewRouteWriter(bucket)
+	key := func(domain string) oldfold.RouteKey { return oldfold.RouteKey{Tenant: "t", Domain: domain} }
+	row := func(domain, node string) *old.Route { return &old.Route{Tenant: "t", Domain: domain, Node: node} }
+
+	first := must(w.Create(ctx, row("a", "n1")))(t)
+	check(t, n.WaitApplied(ctx, first))
+	before := must(n.Snapshot())(t)
+	defer before.Close()
+	next, stop := iter.Pull2(n.routes.Watch(ctx, []oldfold.RoutePrefix{oldfold.RouteByTenant("t")}, fold.WithInitial(), fold.WithOld()))
+	defer stop()
+	event, err, _ := next()
+	check(t, err)
+	equal(t, event.Rev, first)
+
+	must(w.Update(ctx, row("a", "n2"), first))(t)
+	event, err, _ = next()
+	check(t, err)
+	equalProto(t, event.New, row("a", "n2"))
+	equalProto(t, found(event.Old())(t), row("a", "n1"))
+	if err := w.Delete(ctx, key("a"), fold.At(first)); !errors.As(err, new(*fold.ConflictError)) {
+		t.Errorf("delete at an old revision: %v", err)
+	}
+
+	batch := fold.NewBatch(bucket)
+	w.PutIn(batch, row("c", "n1"))
+	w.CreateIn(batch, row("e", "n1"))
+	oldfold.NewPageWriter(bucket).PutInAt(batch, pageKey, page)
+	check(t, batch.Commit(ctx))
+	rev, _ := w.RevIn(batch, key("e"))
+	equal(t, rev, fold.NewRev(key("e"), 4))
+	check(t, n.WaitApplied(ctx, must(w.Mutate(ctx, key("c"), func(r *old.Route, _ bool) (*old.Route, error) {
+		return row("c", r.GetNode()+"0"), nil
+	}))(t)))
+
+	all := oldfold.RouteAll()
+	equal(t, join(n.routes.At(before).List(ctx, all), route), "t/a=n1@1")
+	equal(t, join(n.routes.List(ctx, all, fold.Reverse(), fold.Limit(2)), route), "t/e=n1@4, t/c=n10@6")
+	equal(t, join(n.routes.Range(ctx, fold.Excl(key("a")), fold.Incl(key("c"))), route), "t/c=n10@6")
+	equal(t, route(found(n.routes.Floor(ctx, all, key("b")))(t)), "t/a=n2@2")
+	equal(t, route(found(n.routes.Ceil(ctx, all, key("d")))(t)), "t/e=n1@4")
+	equal(t, must(n.routes.Has(ctx, key("b")))(t), false)
+	var into old.Page
+	equal(t, must(n.pages.GetInto(ctx, pageKey, &into))(t), true)
+	equalProto(t, &into, page)
+}
+
+// recorder implements only the Apply hook.
+type recorder struct {
+	oldfold.UnimplementedRouteHooks
+	applied []string
+}
+
+func (r *recorder) ApplyRoute(_ context.Context, events []oldfold.RouteEvent) error {
+	for _, e := range events {
+		r.applied = append(r.applied, fmt.Sprintf("%v %v=%s@%d", e.Op, e.Key, e.New.GetNode(), e.Rev.Seq()))
+	}
+	return nil
+}
+
+func TestGeneratedHooks(t *testing.T) {
+	ctx, bucket, path := bounded(t), kvtest.NewLog(kvtest.Options{Bucket: "edge"}), t.TempDir()
+	run := func(hooks oldfold.RouteHooks, domain string) {
+		n := start(t, bucket, openStore(t, "pebble", path), fold.Options{}, oldfold.WithRouteHooks(hooks))
+		check(t, n.WaitApplied(ctx, must(oldfold.NewRouteWriter(bucket).Put(ctx, &old.Route{Tenant: "t", Domain: domain, Node: "n1"}))(t)))
+		check(t, n.Close())
+	}
+	var r recorder
+	var loaded string
+	run(&r, "a")
+	run(oldfold.RouteHookFuncs{Apply: r.ApplyRoute}, "b")
+	// A pointer is called through the generated methods, a value through its fields.
+	run(&oldfold.RouteHookFuncs{Load: func(_ context.Context, rows oldfold.RouteRows) error {
+		loaded = join(rows, route)
+		return nil
+	}}, "c")
+	equal(t, strings.Join(r.applied, ", "), "put route.t.a=n1@1, put route.t.b=n1@2")
+	equal(t, loaded, "t/a=n1@1, t/b=n1@2")
+}

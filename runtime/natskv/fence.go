@@ -68,6 +68,9 @@ func (c fenceCheck) set(b *Bucket, h nats.Header, expect uint64) {
 func (b *Bucket) checkMoved(ctx context.Context, c fenceCheck) error {
 	key := kv.FenceKey(c.key)
 	now, found, err := b.entry(ctx, key)
+	for b.readAgain(ctx, err) {
+		now, found, err = b.entry(ctx, key)
+	}
 	if err != nil {
 		return fmt.Errorf("refused by revision, and the fence record can't be read: %w", err)
 	}
@@ -90,6 +93,9 @@ func (b *Bucket) FenceRecord(ctx context.Context) (kv.FenceRecord, error) {
 		return kv.FenceRecord{}, fmt.Errorf("fence record: %w", err)
 	}
 	e, err := b.Entry(ctx, kv.FenceKey(0))
+	for b.readAgain(ctx, err) {
+		e, err = b.Entry(ctx, kv.FenceKey(0))
+	}
 	if err != nil {
 		return kv.FenceRecord{}, fmt.Errorf("fence record: %w", err)
 	}

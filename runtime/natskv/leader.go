@@ -72,6 +72,11 @@ func (r *retries) next(ctx context.Context, b *Bucket, why error) error {
 	return &kv.NotWrittenError{Op: r.op, Key: r.key, Attempts: r.sent, Err: why}
 }
 
+// readAgain reports whether a write's read failed only because the connection moved to another server.
+func (b *Bucket) readAgain(ctx context.Context, err error) bool {
+	return errors.Is(err, nats.ErrDisconnected) && ctx.Err() == nil && b.connected(ctx) == nil
+}
+
 // leaderOf identifies the stream's leader and, from nats-server 2.12 on, its term. It is "" for none.
 func leaderOf(info *jetstream.StreamInfo) string {
 	if c := info.Cluster; c != nil && c.Leader != "" {

@@ -88,3 +88,18 @@ func TestOldLeadersRefusalIsConfirmed(t *testing.T) {
 		t.Error("an ordinary conflict wrote to the log")
 	}
 }
+
+func TestWritersReadAgainAfterAReconnect(t *testing.T) {
+	r := newRig(t, natskv.BucketConfig{})
+	r.put(t, "k", "1")
+	p := newProxy(t, r)
+	b, err := natskv.Bind(bounded(t), p.js, "b", natskv.BucketConfig{})
+	wantErr(t, err, nil)
+	reconnect := answer{subject: "MSG.GET", before: func() { _ = r.nc.ForceReconnect() }}
+	p.then(reconnect)
+	_, err = b.FenceRecord(bounded(t))
+	wantErr(t, err, kv.ErrKeyNotFound)
+	p.then(reconnect)
+	_, err = b.Create(bounded(t), "k", nil, kv.PutOptions{})
+	wantErr(t, err, kv.ErrKeyExists)
+}

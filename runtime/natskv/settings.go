@@ -35,6 +35,9 @@ func (b *Bucket) recentSettings() *settings {
 
 func (b *Bucket) readSettings(ctx context.Context) (*jetstream.StreamInfo, error) {
 	info, err := b.api.streamInfo(ctx, b.stream)
+	for b.readAgain(ctx, err) {
+		info, err = b.api.streamInfo(ctx, b.stream)
+	}
 	if err != nil {
 		return nil, asBucketError(b.name, err)
 	}

@@ -161,6 +161,9 @@ func (b *Bucket) writeAt(ctx context.Context, op, key string, value []byte, h na
 // decideOne reads the key that a write was refused on, and has the write decided anew.
 func (b *Bucket) decideOne(ctx context.Context, key string, decide decision, refused uint64) (expect uint64, err error) {
 	now, found, err := b.entry(ctx, key)
+	for b.readAgain(ctx, err) {
+		now, found, err = b.entry(ctx, key)
+	}
 	switch {
 	case err != nil:
 		return refused, fmt.Errorf("refused by revision, and the key can't be read: %w", err)

@@ -27,10 +27,9 @@ test: testtools ## Run every test; they start the servers that they need
 	$(GO) test -timeout $(TIMEOUT) ./...
 
 .PHONY: servers
-servers: export NATS_VERSIONS ?= all
 servers: ## Run the TestServers tests on every minor version of nats-server; NATS_VERSIONS=2.12.4 for others
-	$(GO) run ./internal/natstest/cmd/servers
-	$(GO) test -timeout $(TIMEOUT) -run '^TestServers' $$(git grep -l --untracked '^func TestServers' -- '*_test.go' | sed 's,^,./,; s,/[^/]*$$,,' | sort -u)
+	NATS_VERSIONS=$(or $(NATS_VERSIONS),all) $(GO) run ./internal/natstest/cmd/servers
+	NATS_VERSIONS=$(or $(NATS_VERSIONS),all) $(GO) test -timeout $(TIMEOUT) -run '^TestServers' $$(git grep -l --untracked '^func TestServers' -- '*_test.go' | sed 's,^,./,; s,/[^/]*$$,,' | sort -u)
 
 .PHONY: test-clouds
 test-clouds: ## Run the object stores' tests against emulators of GCS and Azure (needs node and npm)

@@ -149,12 +149,12 @@ func NewProcesses(tb testing.TB, v Version, n int, config string) Processes {
 }
 
 // startProcesses joins every server through the first, so that none dials a port that the cluster has not bound yet.
-// After a restart a server has routes to all.
+// After a restart a server has routes to all. Two servers share one route, so they are either fully connected or not.
 func startProcesses(tb testing.TB, v Version, n int, config string) (Processes, error) {
 	var c Processes
 	var addrs []string
 	configOf := func(i int, routes []string) string {
-		return fmt.Sprintf("cluster { name: natstest, listen: %q, routes: [\"nats://%s\"] }\n%s", addrs[i], strings.Join(routes, `", "nats://`), config)
+		return fmt.Sprintf("cluster { name: natstest, pool_size: -1, listen: %q, routes: [\"nats://%s\"] }\n%s", addrs[i], strings.Join(routes, `", "nats://`), config)
 	}
 	for i := range n {
 		addrs = append(addrs, fmt.Sprintf("127.0.0.1:%d", freePort(tb)))
@@ -162,11 +162,24 @@ func startProcesses(tb testing.TB, v Version, n int, config string) (Processes, 
 		if err := c[i].Restart(v); err != nil {
 			return c, err
 		}
+		if err := c[i].awaitPeers(i); err != nil {
+			return c, err
+		}
 	}
 	for i, p := range c {
 		p.config = configOf(i, addrs)
 	}
 	return c, c.Wait()
+}
+
+// awaitPeers waits until the server has routes to n others. Servers that join at the same time can miss each other.
+func (p *Process) awaitPeers(n int) error {
+	return Processes{p}.retry(func(_ context.Context, js jetstream.JetStream) error {
+		if got := len(js.Conn().DiscoveredServers()); got < n {
+			return fmt.Errorf("%s has %d of %d peers", p.Name, got, n)
+		}
+		return nil
+	})
 }
 
 // URL lists all servers, with commas between.

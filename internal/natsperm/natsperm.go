@@ -40,7 +40,7 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return nats.ErrPermissionViolation }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *Error) Hint() string {
 	hint := fmt.Sprintf("allow %q in the %s permissions of the NATS user", e.Allow, e.verb())
 	if e.Subscribe {

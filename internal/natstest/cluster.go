@@ -13,7 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// Cluster is servers that replicate JetStream among each other, on the loopback.
+// Cluster is an in-process JetStream cluster on the loopback interface.
 type Cluster struct {
 	Servers []*Server
 	routes  []int // each server's route port, fixed after its first start
@@ -25,10 +25,10 @@ type Cluster struct {
 // serverName is followed by a server's number.
 const serverName = "natstest-"
 
-// portTries is how often a cluster is begun: somebody else may take a port between its choice and its use.
+// portTries limits the attempts to start a cluster. Another process may take a port before a server binds it.
 const portTries = 3
 
-// NewCluster runs n servers, and waits until they can make replicated streams.
+// NewCluster starts n servers and waits until they can create replicated streams.
 func NewCluster(tb testing.TB, n int, options ...Options) *Cluster {
 	tb.Helper()
 	var o Options
@@ -39,7 +39,7 @@ func NewCluster(tb testing.TB, n int, options ...Options) *Cluster {
 		o.StartTimeout = 10 * time.Second
 	}
 	c := &Cluster{}
-	tb.TempDir() // has the folders' removal registered before, so that it comes after the servers have stopped
+	tb.TempDir() // register directory cleanup first, so that it runs after the servers stop
 	tb.Cleanup(func() { c.stop() })
 	var err error
 	for range portTries {
@@ -83,7 +83,7 @@ func (c *Cluster) start(tb testing.TB, n int, o Options) error {
 	return nil
 }
 
-// tune makes server i one of the cluster, and has the caller's tune the last word.
+// tune configures server i as a cluster member, then applies the caller's tune.
 func (c *Cluster) tune(i int, s *server.Options, tune func(*server.Options)) {
 	s.ServerName = serverName + strconv.Itoa(i)
 	s.Cluster = server.ClusterOpts{Name: "natstest", Host: "127.0.0.1", Port: c.routes[i], Advertise: "127.0.0.1:" + strconv.Itoa(c.proxies[i])}
@@ -98,7 +98,7 @@ func (c *Cluster) tune(i int, s *server.Options, tune func(*server.Options)) {
 	}
 }
 
-// freePort is a port that was free a moment ago: routes must be known before the servers that they lead to run.
+// freePort returns a port that was just free. Route ports must be known before the servers start.
 func freePort(tb testing.TB) int {
 	tb.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -109,8 +109,8 @@ func freePort(tb testing.TB) int {
 	return l.Addr().(*net.TCPAddr).Port
 }
 
-// Wait waits until JetStream has a leader that all running servers follow, and that has heard from each of them what it has room
-// for: until then it places no replica there.
+// Wait waits until all running servers follow a JetStream leader and have reported their capacity to it. Until then it
+// places no replica on them.
 func (c *Cluster) Wait(timeout time.Duration) error {
 	for deadline := time.Now().Add(timeout); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
 		if c.ready() {
@@ -137,7 +137,7 @@ func (c *Cluster) ready() bool {
 	return known >= max(running, 1)
 }
 
-// Connect dials the servers, in this order beginning with one of them.
+// Connect dials the servers in order, starting at index first.
 func (c *Cluster) Connect(first int, options ...nats.Option) (*nats.Conn, error) {
 	var urls string
 	for i := range c.Servers {
@@ -149,7 +149,7 @@ func (c *Cluster) Connect(first int, options ...nats.Option) (*nats.Conn, error)
 	return nats.Connect(urls, append([]nats.Option{nats.DontRandomize()}, options...)...)
 }
 
-// StepDown has the leader of a stream give its lead up.
+// StepDown makes the stream's leader step down.
 func (c *Cluster) StepDown(stream string) error {
 	for _, s := range c.Servers {
 		if srv := s.Server(); srv != nil && srv.JetStreamIsStreamLeader(server.DEFAULT_GLOBAL_ACCOUNT, stream) {

@@ -15,11 +15,11 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// Options make a Server. The zero value serves any client of the loopback, with its files in a temporary folder.
+// Options configures a Server. The zero value accepts any loopback client and uses a temporary directory.
 type Options struct {
 	// StoreDir holds JetStream's files; "" makes a temporary folder, which Shutdown removes.
 	StoreDir string
-	// Token, or User and Password, is what clients must present; none by default.
+	// Token, or User and Password, are the required credentials. By default there are none.
 	Token          string
 	User, Password string
 	// Domain is the JetStream domain; none by default.
@@ -28,7 +28,7 @@ type Options struct {
 	MaxPayload int32
 	// StartTimeout bounds the wait until the server accepts clients; default 10 s.
 	StartTimeout time.Duration
-	// Tune changes the server's own options before each start; for what the fields above don't name.
+	// Tune modifies the nats-server options before each start.
 	Tune func(*server.Options)
 }
 
@@ -120,10 +120,10 @@ func (s *Server) run() error {
 	return nil
 }
 
-// Addr is the host and port, the same after a restart.
+// Addr returns the host and port, which are stable across restarts.
 func (s *Server) Addr() string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(s.port)) }
 
-// URL is what a client connects to, without credentials.
+// URL returns the client URL, without credentials.
 func (s *Server) URL() string { return "nats://" + s.Addr() }
 
 // Stop shuts the server down and keeps its port and files, so that Restart finds them. Stopping a stopped server does
@@ -143,7 +143,8 @@ func (s *Server) Restart() error {
 	return s.run()
 }
 
-// DropClients cuts every client's connection as a broken network does, bytes in flight included; the server goes on.
+// DropClients closes all client connections as a network failure would, losing data in flight. The server keeps
+// running.
 func (s *Server) DropClients() error {
 	if s.srv == nil {
 		return errors.New("natstest: server is stopped")
@@ -160,7 +161,7 @@ func (s *Server) DropClients() error {
 	return nil
 }
 
-// Server is the server itself, nil while it is stopped, for what this package does not wrap.
+// Server returns the underlying server, or nil while it is stopped.
 func (s *Server) Server() *server.Server { return s.srv }
 
 // Connect dials the server with its own credentials.
@@ -174,7 +175,7 @@ func (s *Server) Connect(options ...nats.Option) (*nats.Conn, error) {
 	return nats.Connect(s.URL(), options...)
 }
 
-// Shutdown stops the server for good and removes its folder if it made it.
+// Shutdown stops the server and removes its directory if Start created it.
 func (s *Server) Shutdown() error {
 	s.Stop()
 	return s.removeDir()

@@ -19,7 +19,7 @@ func (c *Cluster) Isolate(tb testing.TB, i int) (heal func()) {
 	return heal
 }
 
-// Kill stops server i so that the others get no farewell and must notice by themselves.
+// Kill isolates and stops server i, so that the others must detect the failure by timeout.
 func (c *Cluster) Kill(tb testing.TB, i int) {
 	c.Isolate(tb, i)
 	c.Servers[i].Stop()

@@ -52,7 +52,7 @@ func newProcess(tb testing.TB, name, config string) *Process {
 	return p
 }
 
-// URL is what a client connects to. It stays the same after Restart.
+// URL returns the client URL, which is stable across restarts.
 func (p *Process) URL() string { return "nats://" + p.addr }
 
 // Connect dials the server.
@@ -182,7 +182,7 @@ func (p *Process) awaitPeers(n int) error {
 	})
 }
 
-// URL lists all servers, with commas between.
+// URL returns the comma-separated URLs of all servers.
 func (c Processes) URL() string {
 	var urls []string
 	for _, p := range c {

@@ -6,18 +6,18 @@ import (
 	"fmt"
 )
 
-// MaxBatch is how many operations a server takes in one batch, unless its configuration says otherwise.
+// MaxBatch is the server's default limit on the number of operations in a batch.
 const MaxBatch = 1000
 
-// BatchKind is what one operation of a batch does.
+// BatchKind is the type of a batch operation.
 type BatchKind uint8
 
 const (
-	// BatchPut writes the key's value, whatever is there.
+	// BatchPut writes the value unconditionally.
 	BatchPut BatchKind = iota + 1
-	// BatchCreate writes only when the key has no value: else an *ExistsError.
+	// BatchCreate writes the value, or fails with an *ExistsError if the key has one.
 	BatchCreate
-	// BatchUpdate writes only when the key's version is At: else a *ConflictError.
+	// BatchUpdate writes the value, or fails with a *ConflictError if the key's version is not At.
 	BatchUpdate
 	// BatchDelete removes the key, as Writer.Delete does.
 	BatchDelete
@@ -27,42 +27,44 @@ const (
 type BatchOp struct {
 	Kind BatchKind
 	Key  string
-	// Value is what is written; it is neither kept nor changed.
+	// Value is the value to write. It is not retained or modified.
 	Value []byte
-	// At is the version that an update expects; unknown means that the key was never written. A delete expects it too, unless
-	// it is unknown.
+	// At is the expected version. If it is unknown, an update expects a key that was never written, and a delete is
+	// unconditional.
 	At Version
-	// Put are the extras of all but a delete.
+	// Put holds the write options. It must be zero for a delete.
 	Put PutOptions
-	// Purge has a delete remove the key's history too.
+	// Purge makes a delete remove the key's history too.
 	Purge bool
 }
 
-// Batch is several writes that are done as one. Each key is written once.
+// Batch is a set of writes that are applied atomically. A key may appear only once.
 type Batch struct {
 	Ops []BatchOp
-	// Match, when not nil, is the revision that the log's last message must have, of whatever key: else a *MatchError.
-	// 0 is a log that never held a message.
+	// Match, if not nil, is the expected last revision of the whole log, 0 for a log that never held a message. A
+	// mismatch fails the batch with a *MatchError.
 	Match *uint64
-	// Fence, when not 0, is the revision of the fence record that has to stand: else a *FenceMovedError, before anything
-	// else that is refused. It needs a Fencer. The operations have none of their own.
+	// Fence, if not 0, is the expected revision of the fence record. A mismatch fails the batch with a
+	// *FenceMovedError, which takes precedence over other conflicts. It requires a Fencer. Operations must not set a
+	// fence of their own.
 	Fence uint64
 }
 
-// Batcher writes batches. A Bucket that can do so has it too; it is not a part of Bucket, since not each can.
+// Batcher is an optional interface of a Bucket that supports atomic batches.
 type Batcher interface {
-	// WriteBatch writes all operations or none. They get consecutive revisions in their order, with nothing else between
-	// them, and the last one's is returned. A reader that follows the log may for a moment have the first of them and not yet
-	// the last. An operation that can't be done gives a *BatchError, which says which one it was. Unless an error matches
-	// ErrOutcomeUnknown, nothing was written. A batch without operations writes nothing, and its Match is not checked.
+	// WriteBatch writes all operations or none, in order and at consecutive revisions, and returns the last revision. A
+	// watcher may briefly see only the first part of a batch.
+	//
+	// A *BatchError identifies the operation that failed. After an error nothing was written, unless it matches
+	// ErrOutcomeUnknown. An empty batch writes nothing, and its Match is not checked.
 	WriteBatch(ctx context.Context, b Batch) (Version, error)
 }
 
-// ErrBatchAbandoned: the server gave up a batch before its end came, since it waited too long for it, a message was lost
-// on the way, or another server took over. Nothing was written.
+// ErrBatchAbandoned means that the server dropped an incomplete batch because of a timeout, a lost message or a leader
+// change. Nothing was written.
 var ErrBatchAbandoned = errors.New("batch abandoned by the server")
 
-// Validate checks what can be known without the bucket. Its errors are *BatchError.
+// Validate returns a *BatchError if an operation is invalid or a key appears twice.
 func (b Batch) Validate() error {
 	at := make(map[string]int, len(b.Ops))
 	for i := range b.Ops {
@@ -84,30 +86,30 @@ func (o *BatchOp) validate() error {
 		return err
 	}
 	if o.Put.Fence != 0 {
-		return errors.New("a fence is the batch's, not an operation's")
+		return errors.New("a fence must be set on the batch, not on an operation")
 	}
 	switch o.Kind {
 	case BatchPut, BatchCreate, BatchUpdate:
 		if o.Purge {
-			return errors.New("only a delete purges")
+			return errors.New("only a delete can set Purge")
 		}
 	case BatchDelete:
 		if o.Value != nil || o.Put != (PutOptions{}) {
-			return errors.New("a delete has no value")
+			return errors.New("a delete cannot have a value or put options")
 		}
 	default:
-		return fmt.Errorf("no such kind of operation: %d", o.Kind)
+		return fmt.Errorf("unknown operation kind %d", o.Kind)
 	}
 	return nil
 }
 
-// BatchError is the operation for which nothing of a batch was written.
+// BatchError identifies the operation that made a batch fail. Nothing was written.
 type BatchError struct {
-	// Index counts the batch's operations from 0.
+	// Index is the operation's index in Batch.Ops.
 	Index int
-	// Key is the operation's; "" when it has none that can be written.
+	// Key is the operation's key, or "" if it has no valid one.
 	Key string
-	// Err is why: an *ExistsError, a *ConflictError, or what else was wrong with it.
+	// Err is the cause, such as an *ExistsError or a *ConflictError.
 	Err error
 }
 
@@ -120,10 +122,10 @@ func (e *BatchError) Error() string {
 
 func (e *BatchError) Unwrap() error { return e.Err }
 
-// DuplicateKeyError is a batch that writes a key twice.
+// DuplicateKeyError is returned for a batch that writes a key twice.
 type DuplicateKeyError struct {
 	Key string
-	// First and Second are the operations, counted from 0.
+	// First and Second are indexes into Batch.Ops.
 	First, Second int
 }
 
@@ -131,38 +133,38 @@ func (e *DuplicateKeyError) Error() string {
 	return fmt.Sprintf("key %q is written by operation %d already; a batch writes each key once", e.Key, e.First)
 }
 
-// BatchSizeError is a batch of more operations than the server takes. Nothing was written.
+// BatchSizeError is returned for a batch that exceeds the server's limit. Nothing was written.
 type BatchSizeError struct {
-	// Ops is how many there are. Limit is how many there may be; 0 when the server refused it and did not say.
+	// Ops is the number of operations. Limit is the maximum, or 0 if the server did not report it.
 	Ops, Limit int
 }
 
 func (e *BatchSizeError) Error() string {
 	if e.Limit == 0 {
-		return fmt.Sprintf("batch of %d operations is more than the server takes", e.Ops)
+		return fmt.Sprintf("batch of %d operations exceeds the server's limit", e.Ops)
 	}
 	return fmt.Sprintf("batch of %d operations: at most %d", e.Ops, e.Limit)
 }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *BatchSizeError) Hint() string {
-	return "split it, if it need not be one; or raise the server's limit (jetstream { limits { batch { max_msgs } } }) and the bucket's BucketConfig.MaxBatch with it"
+	return "split the batch if it need not be atomic, or raise the server's limit (jetstream { limits { batch { max_msgs } } }) and the bucket's BucketConfig.MaxBatch with it"
 }
 
-// MatchError is a batch that was to follow one revision of the log and would have followed another. Nothing was written.
+// MatchError is returned if the log's last revision differs from Batch.Match. Nothing was written.
 type MatchError struct {
 	Bucket string
-	// Want is the revision that the batch asked for, Got the log's last one as its leader showed it afterwards.
+	// Want is the expected revision. Got is the last revision, read from the leader after the failure.
 	Want, Got uint64
 }
 
 func (e *MatchError) Error() string {
-	return fmt.Sprintf("bucket %q: the batch was to follow revision %d, the log is at %d", e.Bucket, e.Want, e.Got)
+	return fmt.Sprintf("bucket %q: batch expected last revision %d, the log is at %d", e.Bucket, e.Want, e.Got)
 }
 
 func (e *MatchError) Is(target error) bool { return target == ErrConflict }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *MatchError) Hint() string {
-	return "read what was written since and decide anew; in a bucket that was fenced it may be no row at all, but what a writer that was locked out left with its refused write"
+	return "read the newer writes and try again; in a fenced bucket no row may have changed, because a locked-out writer's rejected write also advances the revision"
 }

@@ -12,12 +12,12 @@ func TestBatchIsCheckedBeforeItIsSent(t *testing.T) {
 		op   BatchOp
 		want string
 	}{
-		"no kind":              {BatchOp{Key: "b"}, "no such kind"},
-		"unknown kind":         {BatchOp{Kind: 9, Key: "b"}, "no such kind of operation: 9"},
+		"no kind":              {BatchOp{Key: "b"}, "unknown operation kind"},
+		"unknown kind":         {BatchOp{Kind: 9, Key: "b"}, "unknown operation kind 9"},
 		"bad key":              {BatchOp{Kind: BatchPut, Key: "b."}, `key "b."`},
-		"purging put":          {BatchOp{Kind: BatchUpdate, Key: "b", Purge: true}, "only a delete purges"},
-		"delete with a value":  {BatchOp{Kind: BatchDelete, Key: "b", Value: []byte{}}, "no value"},
-		"delete with a TTL":    {BatchOp{Kind: BatchDelete, Key: "b", Put: PutOptions{TTL: 1}}, "no value"},
+		"purging put":          {BatchOp{Kind: BatchUpdate, Key: "b", Purge: true}, "only a delete can set Purge"},
+		"delete with a value":  {BatchOp{Kind: BatchDelete, Key: "b", Value: []byte{}}, "cannot have a value"},
+		"delete with a TTL":    {BatchOp{Kind: BatchDelete, Key: "b", Put: PutOptions{TTL: 1}}, "cannot have a value"},
 		"a key that was there": {BatchOp{Kind: BatchDelete, Key: "a"}, `key "a" is written by operation 0 already`},
 	} {
 		err := Batch{Ops: []BatchOp{good, c.op}}.Validate()
@@ -44,7 +44,7 @@ func TestBatchErrorsMatchWhatTheyAre(t *testing.T) {
 	if got, want := (&BatchError{Index: 1, Err: errors.New("x")}).Error(), "operation 1: x"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
-	if m := (&MatchError{Bucket: "b", Want: 1, Got: 2}); !errors.Is(m, ErrConflict) || !strings.Contains(m.Error(), "follow revision 1, the log is at 2") {
+	if m := (&MatchError{Bucket: "b", Want: 1, Got: 2}); !errors.Is(m, ErrConflict) || !strings.Contains(m.Error(), "expected last revision 1, the log is at 2") {
 		t.Error(m)
 	}
 	if e := (&BatchSizeError{Ops: 3, Limit: 2}); e.Error() != "batch of 3 operations: at most 2" || e.Hint() == "" {

@@ -6,27 +6,28 @@ import (
 	"time"
 )
 
-// Cursor is a resume position in a watch: everything at or below Version has been applied. It also carries the
-// fold's memo, which is kept for good once set. The zero value means "no cursor". Cursors are comparable with ==.
+// Cursor is a resume position: every update at or below Version has been applied. The zero value means no cursor.
+// Cursors are comparable with ==.
 type Cursor struct {
 	Version Version
-	// SeenEvicting: while this fold watched, retention could evict current values and had evicted something, so a
-	// listing of the bucket is never the truth for it again.
+	// SeenEvicting is the eviction flag. It is set once the fold has seen retention remove messages from a log that can
+	// evict current values, and is never cleared: from then on, a key missing from a listing may have aged out.
 	SeenEvicting bool
-	// WrittenAt is the server's time of the cursor's message, in Unix milliseconds; kept only with the memo, 0 is none.
+	// WrittenAt is the server time of the cursor's message in Unix milliseconds, or 0 if unknown. It is stored only
+	// with SeenEvicting.
 	WrittenAt uint64
 }
 
-// CursorAt is the cursor of a JetStream stream sequence, without a memo; CursorAt(0) is no cursor.
+// CursorAt returns the cursor at a JetStream stream sequence. CursorAt(0) is the zero Cursor.
 func CursorAt(seq uint64) Cursor { return Cursor{Version: Revision(seq)} }
 
-// IsNone reports whether c is no resume position. A cursor can be none and still carry the memo.
+// IsNone reports whether c has no position. SeenEvicting may still be set.
 func (c Cursor) IsNone() bool { return c.Version.IsUnknown() }
 
-// Revision is the cursor as a stream sequence; 0 when there is none.
-func (c Cursor) Revision() uint64 { return c.Version.Rank() }
+// Revision returns the cursor's stream sequence, or 0 if it has none.
+func (c Cursor) Revision() uint64 { return c.Version.Seq() }
 
-// Written is WrittenAt as a time; the zero time when it is not known.
+// Written returns WrittenAt as a time, or the zero time if it is unknown.
 func (c Cursor) Written() time.Time {
 	if c.WrittenAt == 0 {
 		return time.Time{}
@@ -46,16 +47,16 @@ func (c Cursor) String() string {
 }
 
 const (
-	cursorMemoLen  = 12
-	cursorTimedLen = 20
+	cursorFlaggedLen = 12
+	cursorTimedLen   = 20
 
 	cursorFlagEvicting = 1 << 0
 	cursorFlagWritten  = 1 << 1
 )
 
-// AppendBytes appends the cursor's encoding, which is the seed's byte for byte: the bare version without a memo;
-// with it 12 bytes (the version zero-padded to 10, its length, the flags), and 8 more, little-endian Unix
-// milliseconds, when the message's time is known.
+// AppendBytes appends the cursor's encoding, which is identical to that of the Rust library slipstream. Without
+// SeenEvicting it is the bare version. Otherwise it is 12 bytes (the version zero-padded to 10, its length, flags),
+// followed by WrittenAt in 8 little-endian bytes if that is known.
 func (c Cursor) AppendBytes(dst []byte) []byte {
 	if !c.SeenEvicting {
 		return c.Version.AppendBytes(dst)
@@ -74,21 +75,21 @@ func (c Cursor) AppendBytes(dst []byte) []byte {
 	return dst
 }
 
-// ParseCursor reads what AppendBytes writes, and refuses everything else.
+// ParseCursor decodes the output of [Cursor.AppendBytes]. Any other input is an error.
 func ParseCursor(b []byte) (Cursor, error) {
 	if len(b) <= MaxVersionLen {
 		v, err := ParseVersion(b)
 		return Cursor{Version: v}, err
 	}
-	if len(b) != cursorMemoLen && len(b) != cursorTimedLen {
-		return Cursor{}, fmt.Errorf("kv: cursor of %d bytes; a cursor has at most %d, or %d, or %d", len(b), MaxVersionLen, cursorMemoLen, cursorTimedLen)
+	if len(b) != cursorFlaggedLen && len(b) != cursorTimedLen {
+		return Cursor{}, fmt.Errorf("kv: cursor of %d bytes; want at most %d, or exactly %d or %d", len(b), MaxVersionLen, cursorFlaggedLen, cursorTimedLen)
 	}
 	size, flags := b[10], b[11]
 	if size > MaxVersionLen {
 		return Cursor{}, fmt.Errorf("kv: cursor version length %d, at most %d", size, MaxVersionLen)
 	}
 	if flags&^(cursorFlagEvicting|cursorFlagWritten) != 0 || flags&cursorFlagEvicting == 0 {
-		return Cursor{}, fmt.Errorf("kv: cursor flags %#x are not known", flags)
+		return Cursor{}, fmt.Errorf("kv: unknown cursor flags %#x", flags)
 	}
 	for _, p := range b[size:MaxVersionLen] {
 		if p != 0 {
@@ -105,8 +106,8 @@ func ParseCursor(b []byte) (Cursor, error) {
 		return Cursor{}, fmt.Errorf("kv: cursor of %d bytes with flags %#x", len(b), flags)
 	}
 	if timed {
-		if c.WrittenAt = binary.LittleEndian.Uint64(b[cursorMemoLen:]); c.WrittenAt == 0 {
-			return Cursor{}, fmt.Errorf("kv: cursor time is flagged and zero")
+		if c.WrittenAt = binary.LittleEndian.Uint64(b[cursorFlaggedLen:]); c.WrittenAt == 0 {
+			return Cursor{}, fmt.Errorf("kv: cursor has the time flag but a zero time")
 		}
 	}
 	return c, nil

@@ -144,8 +144,8 @@ func TestVersion(t *testing.T) {
 		{version(t, "0102030405060708090a"), 0, false, "0x0102030405060708090a"},
 	} {
 		seq, ok := c.v.Uint64()
-		if ok != c.ok || ok && seq != c.rank || c.v.Rank() != c.rank || c.v.String() != c.text {
-			t.Errorf("%v: %d %v, rank %d", c.v, seq, ok, c.v.Rank())
+		if ok != c.ok || ok && seq != c.rank || c.v.Seq() != c.rank || c.v.String() != c.text {
+			t.Errorf("%v: %d %v, rank %d", c.v, seq, ok, c.v.Seq())
 		}
 		if c.v.IsUnknown() != (c.v == Version{}) {
 			t.Errorf("%v: unknown is the zero version", c.v)

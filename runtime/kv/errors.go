@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Sentinels for the branches that callers take; the typed errors below match them and carry the numbers.
+// Sentinel errors for errors.Is. The error types of this package match them and carry the details.
 var (
 	ErrKeyNotFound   = errors.New("key not found")
 	ErrKeyExists     = errors.New("key exists")
@@ -15,22 +15,22 @@ var (
 	ErrCursorExpired = errors.New("cursor expired")
 	ErrLogReplaced   = errors.New("log replaced")
 	ErrLogRewound    = errors.New("log rewound")
-	// ErrWatchLost: this watch has ended, for a reason that a new one may not have. It is never the end of the data.
+	// ErrWatchLost means that a watch failed and a new one may succeed. It never marks the end of the data.
 	ErrWatchLost = errors.New("watch lost")
-	// ErrBucketNotFound: there is no bucket of that name.
+	// ErrBucketNotFound means that the bucket does not exist.
 	ErrBucketNotFound = errors.New("bucket not found")
-	// ErrUnsupported: the server or the bucket's settings can't do this.
+	// ErrUnsupported means that the server or the bucket's configuration does not support the operation.
 	ErrUnsupported = errors.New("unsupported")
-	// ErrOutcomeUnknown: a write was sent and no answer came, so it may or may not have been stored.
+	// ErrOutcomeUnknown means that a write got no reply, so it may or may not have been stored.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
 )
 
-// ConflictError is a write that was refused because the key's version was not the expected one. Nothing was written.
+// ConflictError is returned if a key's version is not the expected one. Nothing was written.
 type ConflictError struct {
 	Key string
-	// Expected is the version that the write asked for; unknown means "the key is absent".
+	// Expected is the expected version, or unknown if the key was expected to be absent.
 	Expected Version
-	// Current is the version that the leader showed afterwards; unknown when the key had never been written.
+	// Current is the version read from the leader after the failure, or unknown if the key was never written.
 	Current Version
 }
 
@@ -40,7 +40,7 @@ func (e *ConflictError) Error() string {
 
 func (e *ConflictError) Is(target error) bool { return target == ErrConflict }
 
-// ExistsError is a create of a key that has a value. Nothing was written.
+// ExistsError is returned by a create of a key that has a value. Nothing was written.
 type ExistsError struct {
 	Key     string
 	Current Version
@@ -52,7 +52,7 @@ func (e *ExistsError) Error() string {
 
 func (e *ExistsError) Is(target error) bool { return target == ErrKeyExists || target == ErrConflict }
 
-// ExpiredError: the log no longer holds everything after the cursor.
+// ExpiredError means that the log no longer holds every message after the cursor.
 type ExpiredError struct {
 	Bucket string
 	Cursor Cursor
@@ -66,27 +66,27 @@ func (e *ExpiredError) Error() string {
 
 func (e *ExpiredError) Is(target error) bool { return target == ErrCursorExpired }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *ExpiredError) Hint() string {
-	return "the log moved on while this reader was away; a fold repairs that by itself where its options allow it (fold.Options.Repair), and messages should be kept for longer than readers are away"
+	return "messages were removed before this reader received them; a fold repairs itself if fold.Options.Repair allows it; retain messages for longer than readers stay offline"
 }
 
-// LogChangedError: the bucket's log is not the one that the cursor came from. It matches ErrLogReplaced or
+// LogChangedError means that the cursor does not belong to the bucket's current log. It matches ErrLogReplaced or
 // ErrLogRewound.
 type LogChangedError struct {
 	Bucket string
-	// Replaced: another log under the same name; else the same log lost its end.
+	// Replaced is true if the log was re-created, and false if it lost its latest messages.
 	Replaced bool
 	Cursor   Cursor
 	// Last is the log's last revision.
 	Last uint64
-	// NotedCreated and Created are the log's creation times, beside the cursor and now.
+	// NotedCreated is the log's creation time as stored with the cursor, and Created the current one.
 	NotedCreated, Created time.Time
 }
 
 func (e *LogChangedError) Error() string {
 	if e.Replaced {
-		return fmt.Sprintf("bucket %q: log replaced: cursor %v is of the log created %s, now there is one created %s, at revision %d",
+		return fmt.Sprintf("bucket %q: log replaced: cursor %v belongs to the log created %s; the current log was created %s and is at revision %d",
 			e.Bucket, e.Cursor, e.NotedCreated.UTC().Format(time.RFC3339Nano), e.Created.UTC().Format(time.RFC3339Nano), e.Last)
 	}
 	return fmt.Sprintf("bucket %q: log rewound: cursor %v, log ends at revision %d or holds other messages before the cursor", e.Bucket, e.Cursor, e.Last)
@@ -96,9 +96,9 @@ func (e *LogChangedError) Is(target error) bool {
 	return e.Replaced && target == ErrLogReplaced || !e.Replaced && target == ErrLogRewound
 }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *LogChangedError) Hint() string {
-	return "the bucket was re-created, restored from a backup, or lost writes; reads still serve what was folded before; to follow the bucket as it is now, start once with fold.Options.Repair.AdoptNewLog"
+	return "the bucket was re-created, restored from a backup, or lost writes; reads still serve the local data; to follow the bucket as it is now, start once with fold.Options.Repair.AdoptNewLog"
 }
 
 // UnsupportedError names the setting or the capability that is missing.
@@ -106,7 +106,7 @@ type UnsupportedError struct {
 	Op      string
 	Setting string
 	Detail  string
-	// Advice is what a person can do; "" when the text says all.
+	// Advice is the optional text that Hint returns.
 	Advice string
 }
 
@@ -116,10 +116,10 @@ func (e *UnsupportedError) Error() string {
 
 func (e *UnsupportedError) Is(target error) bool { return target == ErrUnsupported }
 
-// Hint says what a person can do; "" for nothing.
+// Hint returns advice for the operator, or "" if there is none.
 func (e *UnsupportedError) Hint() string { return e.Advice }
 
-// KeyError is a key that the bucket can't have.
+// KeyError describes an invalid key. It matches ErrInvalidKey.
 type KeyError struct {
 	Key    string
 	Detail string

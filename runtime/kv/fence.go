@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// MaxFencingToken is how long a fencing token may be, in bytes.
+// MaxFencingToken is the maximum length of a fencing token in bytes.
 const MaxFencingToken = 36
 
 const (
@@ -22,48 +22,49 @@ const (
 )
 
 var (
-	// ErrFencingToken: a fencing token is UTF-8 of at most MaxFencingToken bytes.
+	// ErrFencingToken means that a token is not UTF-8 or is longer than MaxFencingToken.
 	ErrFencingToken = errors.New("invalid fencing token")
-	// ErrFenceMoved: a write asked for a fence record that stands no more.
+	// ErrFenceMoved means that the fence record that a write expected has been replaced.
 	ErrFenceMoved = errors.New("fence record moved")
-	// ErrFenceRecord: a bucket's fence record can't be read.
+	// ErrFenceRecord means that a bucket's fence record cannot be parsed.
 	ErrFenceRecord = errors.New("unreadable fence record")
-	// ErrNotWritten: a log refused a write again and again, though all that the write asked for was as it asked.
+	// ErrNotWritten means that the server repeatedly rejected a write whose preconditions held.
 	ErrNotWritten = errors.New("not written")
 )
 
-// Reserved reports whether a key belongs to this library: its first token is "_fold". Such keys are messages of a bucket's
-// log, so watches deliver them and LastVersions lists them. Keys and Scan leave them out, a fold passes them over, and a
-// Writer refuses them.
+// Reserved reports whether key is reserved for this library, that is, its first token is "_fold". Watches and
+// LastVersions include reserved keys, since they are messages in the log. Keys, Scan and folds skip them, and a Writer
+// rejects them.
 func Reserved(key string) bool {
 	return strings.HasPrefix(key, reservedToken) && (len(key) == len(reservedToken) || key[len(reservedToken)] == '.')
 }
 
-// FenceKey is the ith of the keys of a bucket's fence record, of which there are protocol.FenceKeys.
+// FenceKey returns key i of the protocol.FenceKeys keys that hold the fence record.
 func FenceKey(i int) string { return fencePrefix + strconv.Itoa(i) }
 
-// CheckKey is the ith of the keys that are written when a write has nothing to say but that a fence record stands.
+// CheckKey returns key i of those used by writes that only verify the fence record.
 func CheckKey(i int) string { return checkKeyPrefix + strconv.Itoa(i) }
 
-// FenceRecord is what a bucket's fence record says.
+// FenceRecord is a bucket's decoded fence record.
 type FenceRecord struct {
-	// Token is the installed one; "" is none.
+	// Token is the installed token, or "" for none.
 	Token string
-	// Revision is that of FenceKey(0). The others follow it.
+	// Revision is the revision of FenceKey(0). The other keys have the following revisions.
 	Revision uint64
 }
 
-// Fencer fences a bucket. A Bucket that can do so has it too; where it has, its writes and its batches take the Fence of
-// their options. Fence in package fold is the way to use it.
+// Fencer is an optional interface of a Bucket that supports fencing. Such a bucket honours the Fence option of writes
+// and batches. Applications use it through fold.Fence.
 type Fencer interface {
-	// FenceRecord reads the record from the leader. A bucket that never had one gives ErrKeyNotFound, one that can't be read
-	// a *FenceRecordError. A read proves nothing; see ProveFence.
+	// FenceRecord reads the record from the leader. It returns ErrKeyNotFound if the bucket never had one, and a
+	// *FenceRecordError if it is invalid. The result may be stale; see ProveFence.
 	FenceRecord(ctx context.Context) (FenceRecord, error)
-	// InstallFence writes the record, whatever stands, and gives the log's last revision after it. A bucket that could lose
-	// the record is an *UnsupportedError. Unless an error matches ErrOutcomeUnknown, nothing was written.
+	// InstallFence writes the record unconditionally and returns the log's last revision after the write. It returns an
+	// *UnsupportedError if the bucket could lose the record. After an error nothing was written, unless it matches
+	// ErrOutcomeUnknown.
 	InstallFence(ctx context.Context, token string) (Version, error)
-	// ProveFence writes nothing but that the record of this revision stands, and gives the log's last revision then: else a
-	// *FenceMovedError.
+	// ProveFence verifies with a conditional write that the record at revision is current, and returns the log's last
+	// revision after the write. It returns a *FenceMovedError if the record was replaced.
 	ProveFence(ctx context.Context, revision uint64) (Version, error)
 }
 
@@ -80,10 +81,10 @@ type fenceValue struct {
 	Keys   int    `json:"keys"`
 }
 
-// fenceFormat is the format of the record that is written, and the only one that is read.
+// fenceFormat is the only record format that is written and read.
 const fenceFormat = 1
 
-// FenceValue is what each of the record's keys holds.
+// FenceValue returns the value stored at each fence key for token.
 func FenceValue(token string) ([]byte, error) {
 	if err := ValidFencingToken(token); err != nil {
 		return nil, err
@@ -91,10 +92,10 @@ func FenceValue(token string) ([]byte, error) {
 	return json.Marshal(fenceValue{Format: fenceFormat, Token: token, Keys: protocol.FenceKeys})
 }
 
-// ReadFenceRecord is the record that the last message of FenceKey(0) says.
+// ReadFenceRecord decodes the fence record from e, the last message of FenceKey(0).
 func ReadFenceRecord(bucket string, e *Entry) (FenceRecord, error) {
 	bad := func(err error) (FenceRecord, error) {
-		return FenceRecord{}, &FenceRecordError{Bucket: bucket, Revision: e.Version.Rank(), Err: err}
+		return FenceRecord{}, &FenceRecordError{Bucket: bucket, Revision: e.Version.Seq(), Err: err}
 	}
 	var v fenceValue
 	if e.IsTombstone() {
@@ -104,16 +105,16 @@ func ReadFenceRecord(bucket string, e *Entry) (FenceRecord, error) {
 		return bad(err)
 	}
 	if v.Format != fenceFormat || v.Keys != protocol.FenceKeys {
-		return bad(fmt.Errorf("format %d on %d keys; known is %d on %d", v.Format, v.Keys, fenceFormat, protocol.FenceKeys))
+		return bad(fmt.Errorf("format %d on %d keys; want format %d on %d", v.Format, v.Keys, fenceFormat, protocol.FenceKeys))
 	}
 	if err := ValidFencingToken(v.Token); err != nil {
 		return bad(err)
 	}
-	return FenceRecord{Token: v.Token, Revision: e.Version.Rank()}, nil
+	return FenceRecord{Token: v.Token, Revision: e.Version.Seq()}, nil
 }
 
-// ValidFencingToken is a *FencingTokenError unless the token is UTF-8 of at most MaxFencingToken bytes; the empty one is
-// valid, and is none.
+// ValidFencingToken returns a *FencingTokenError unless token is UTF-8 of at most MaxFencingToken bytes. The empty
+// string is valid and means no token.
 func ValidFencingToken(token string) error {
 	switch {
 	case len(token) > MaxFencingToken:
@@ -124,29 +125,29 @@ func ValidFencingToken(token string) error {
 	return nil
 }
 
-// FencingTokenError is a token that none can be. It matches ErrFencingToken.
+// FencingTokenError describes an invalid token. It matches ErrFencingToken.
 type FencingTokenError struct{ Detail string }
 
 func (e *FencingTokenError) Error() string { return "fencing token: " + e.Detail }
 
 func (e *FencingTokenError) Is(target error) bool { return target == ErrFencingToken }
 
-// FenceMovedError is a write that asked for a fence record that stands no more. Nothing was written. It matches
+// FenceMovedError means that the fence record that a write expected has been replaced. Nothing was written. It matches
 // ErrFenceMoved.
 type FenceMovedError struct {
 	Bucket string
-	// Key was checked. Want is the revision that it was to have, Got the one that it has; 0 for none.
+	// Key is the fence key that was checked. Want is its expected revision and Got the actual one, 0 if it is absent.
 	Key       string
 	Want, Got uint64
 }
 
 func (e *FenceMovedError) Error() string {
-	return fmt.Sprintf("bucket %q: fence key %q was to be at revision %d, is at %d", e.Bucket, e.Key, e.Want, e.Got)
+	return fmt.Sprintf("bucket %q: fence key %q: expected revision %d, got %d", e.Bucket, e.Key, e.Want, e.Got)
 }
 
 func (e *FenceMovedError) Is(target error) bool { return target == ErrFenceMoved }
 
-// FenceRecordError is a fence record that can't be read. It matches ErrFenceRecord.
+// FenceRecordError describes a fence record that cannot be parsed. It matches ErrFenceRecord.
 type FenceRecordError struct {
 	Bucket   string
 	Revision uint64
@@ -161,20 +162,20 @@ func (e *FenceRecordError) Is(target error) bool { return target == ErrFenceReco
 
 func (e *FenceRecordError) Unwrap() error { return e.Err }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *FenceRecordError) Hint() string {
-	return "something other than fold.Fence wrote to the keys _fold.fence.*, or a later version of it; install a token with fold.Fence, which writes them all anew"
+	return "another program or a newer version of fold wrote the keys _fold.fence.*; install a token with fold.Fence, which rewrites them all"
 }
 
-// NotWrittenError is a write that a log refused again and again, though all that it asked for was as it asked: a spurious
-// conflict. Nothing was written, and the same write may be done again. It matches ErrNotWritten.
+// NotWrittenError reports a spurious conflict: the server repeatedly rejected a write whose preconditions held. Nothing
+// was written, and it is safe to retry. It matches ErrNotWritten.
 type NotWrittenError struct {
 	Op string
-	// Key is the write's; "" for a batch.
+	// Key is the key of the write, or "" for a batch.
 	Key string
-	// Attempts is how often it was sent.
+	// Attempts is the number of times the write was sent.
 	Attempts int
-	// Err is the last refusal.
+	// Err is the error of the last attempt.
 	Err error
 }
 
@@ -190,7 +191,7 @@ func (e *NotWrittenError) Is(target error) bool { return target == ErrNotWritten
 
 func (e *NotWrittenError) Unwrap() error { return e.Err }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *NotWrittenError) Hint() string {
-	return "do the same write again: nothing of it was stored, and nothing that it asked for had moved"
+	return "retry the write: nothing was stored, and its preconditions still held"
 }

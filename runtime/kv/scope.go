@@ -6,17 +6,17 @@ import (
 	"strings"
 )
 
-// Scope is the part of a bucket that is watched or listed: the whole bucket (the zero value), or the keys that begin
-// with one of some prefixes. Any string is a prefix; the server filters by whole tokens and Contains does the rest.
+// Scope selects the keys to watch or list: the whole bucket (the zero value) or a set of prefixes. A prefix need not
+// end at a token boundary: the server filters by whole tokens, and Contains does the rest.
 type Scope struct {
 	prefixes []string // sorted, disjoint, none empty
 }
 
-// AllKeys is the whole bucket.
+// AllKeys returns the scope of the whole bucket.
 func AllKeys() Scope { return Scope{} }
 
-// Prefixes is the union of the keys that begin with one of the prefixes; an empty prefix is the whole bucket. A
-// prefix that no key can have is refused, since a listing under it would show every key as deleted.
+// Prefixes returns the scope of the keys that begin with any of the prefixes. An empty prefix selects the whole bucket.
+// A prefix that no key can match is an error, since its listing would show every key as deleted.
 func Prefixes(prefixes ...string) (Scope, error) {
 	if len(prefixes) == 0 {
 		return Scope{}, fmt.Errorf("scope: no prefixes; the zero scope is the whole bucket")
@@ -43,14 +43,14 @@ func checkPrefix(p string) error {
 		return &KeyError{Key: p, Detail: "a key can't begin with '.', so this prefix matches nothing"}
 	}
 	if strings.HasPrefix(p, reservedToken+".") {
-		return &KeyError{Key: p, Detail: "these keys are kept for fold itself, so this prefix matches nothing"}
+		return &KeyError{Key: p, Detail: "these keys are reserved for fold, so this prefix matches nothing"}
 	}
 	for i := range len(p) {
 		if !isKeyByte(p[i]) {
-			return &KeyError{Key: p, Detail: fmt.Sprintf("%q can't stand in a key, so this prefix matches nothing", p[i])}
+			return &KeyError{Key: p, Detail: fmt.Sprintf("%q is not allowed in a key, so this prefix matches nothing", p[i])}
 		}
 		if p[i] == '.' && i > 0 && p[i-1] == '.' {
-			return &KeyError{Key: p, Detail: `a key can't hold "..", so this prefix matches nothing`}
+			return &KeyError{Key: p, Detail: `a key can't contain "..", so this prefix matches nothing`}
 		}
 	}
 	return nil
@@ -59,8 +59,7 @@ func checkPrefix(p string) error {
 // IsAll reports whether s is the whole bucket.
 func (s Scope) IsAll() bool { return len(s.prefixes) == 0 }
 
-// List is the scope's prefixes: sorted, none of them a prefix of another; nil for the whole bucket. The caller may
-// keep the copy.
+// List returns a sorted copy of the scope's non-overlapping prefixes, or nil for the whole bucket.
 func (s Scope) List() []string { return slices.Clone(s.prefixes) }
 
 // Contains reports whether key is in scope.
@@ -72,8 +71,8 @@ func (s Scope) Contains(key string) bool {
 	return found || i > 0 && strings.HasPrefix(key, s.prefixes[i-1])
 }
 
-// Filters is the server-side part of the scope: subject filters over whole tokens, sorted, none overlapping another
-// (the server refuses those), that together match at least the scope. exact says that they match nothing else.
+// Filters returns sorted subject filters that match at least the scope. They do not overlap, which the server would
+// reject. exact is true if they match no other keys.
 func (s Scope) Filters() (filters []string, exact bool) {
 	if len(s.prefixes) == 0 {
 		return []string{">"}, true
@@ -103,7 +102,7 @@ func (s Scope) Filters() (filters []string, exact bool) {
 // allText can't be a prefix of a key.
 const allText = ">"
 
-// String is the scope's text, which ParseScope reads: ">" for the whole bucket, else the prefixes joined by ",".
+// String returns ">" for the whole bucket, and otherwise the prefixes joined by ",".
 func (s Scope) String() string {
 	if s.IsAll() {
 		return allText
@@ -111,7 +110,7 @@ func (s Scope) String() string {
 	return strings.Join(s.prefixes, ",")
 }
 
-// ParseScope reads what String writes.
+// ParseScope parses the output of [Scope.String].
 func ParseScope(text string) (Scope, error) {
 	if text == allText {
 		return Scope{}, nil
@@ -135,32 +134,32 @@ func (s Scope) Covers(other Scope) bool {
 	return true
 }
 
-// ValidKey checks a key as NATS does: tokens of [-/_=a-zA-Z0-9] joined by single dots.
+// ValidKey returns a *KeyError unless key is a valid NATS key: tokens of [-/_=a-zA-Z0-9] joined by single dots.
 func ValidKey(key string) error {
 	if key == "" {
-		return &KeyError{Key: key, Detail: "a key is not empty"}
+		return &KeyError{Key: key, Detail: "a key can't be empty"}
 	}
 	if key[0] == '.' || key[len(key)-1] == '.' {
-		return &KeyError{Key: key, Detail: "a key neither begins nor ends with '.'"}
+		return &KeyError{Key: key, Detail: "a key can't begin or end with '.'"}
 	}
 	for i := range len(key) {
 		if !isKeyByte(key[i]) {
-			return &KeyError{Key: key, Detail: fmt.Sprintf("%q can't stand in a key; allowed: A-Z a-z 0-9 - _ / = .", key[i])}
+			return &KeyError{Key: key, Detail: fmt.Sprintf("%q is not allowed in a key; allowed: A-Z a-z 0-9 - _ / = .", key[i])}
 		}
 		if key[i] == '.' && key[i-1] == '.' {
-			return &KeyError{Key: key, Detail: `a key can't hold ".."`}
+			return &KeyError{Key: key, Detail: `a key can't contain ".."`}
 		}
 	}
 	return nil
 }
 
-// WritableKey checks a key as ValidKey does, and that it is not Reserved.
+// WritableKey is like ValidKey, but also rejects reserved keys.
 func WritableKey(key string) error {
 	if err := ValidKey(key); err != nil {
 		return err
 	}
 	if Reserved(key) {
-		return &KeyError{Key: key, Detail: fmt.Sprintf("keys that begin with the token %q are kept for fold itself", reservedToken)}
+		return &KeyError{Key: key, Detail: fmt.Sprintf("keys that begin with the token %q are reserved for fold", reservedToken)}
 	}
 	return nil
 }

@@ -2,7 +2,7 @@ package kv
 
 import "time"
 
-// Op is what an update does to its key.
+// Op is the type of an update.
 type Op uint8
 
 const (
@@ -34,19 +34,19 @@ func (o Op) String() string {
 // Removes reports whether the key is gone after the update.
 func (o Op) Removes() bool { return o == OpDelete || o == OpPurge }
 
-// Reason is why an update came to be.
+// Reason is the origin of an update.
 type Reason uint8
 
 const (
-	// ReasonUser: a writer asked for it.
+	// ReasonUser marks a write by a client.
 	ReasonUser Reason = iota + 1
-	// ReasonMaxAge: the server's marker for a value that aged out.
+	// ReasonMaxAge is set on the server's marker for a message that aged out.
 	ReasonMaxAge
-	// ReasonPurge: the server's marker for a purge.
+	// ReasonPurge is set on the server's marker for a purge.
 	ReasonPurge
-	// ReasonRemove: the server's marker for a removed message.
+	// ReasonRemove is set on the server's marker for a removed message.
 	ReasonRemove
-	// ReasonRepair: a repair found that the key had been deleted.
+	// ReasonRepair marks a delete that a repair detected.
 	ReasonRepair
 )
 
@@ -66,23 +66,23 @@ func (r Reason) String() string {
 	return "unknown"
 }
 
-// Update is one change of one key, as the log delivered it. Key and Value are immutable and may be kept; nobody
-// writes to Value after the update was handed over.
+// Update is a change to one key, as delivered by the log. Key and Value may be retained, and Value must not be
+// modified.
 type Update struct {
 	Key   string
 	Value []byte
-	// ContentType is the message's Content-Type header, "" for almost all.
+	// ContentType is the message's Content-Type header, usually "".
 	ContentType string
 	Version     Version
-	// UnixNano is the server's time of the message; 0 when it is not known.
+	// UnixNano is the server time of the message, or 0 if unknown.
 	UnixNano int64
 	Op       Op
 	Reason   Reason
-	// Rejected is set by a fold whose table refused the update, and kept with the row in its store.
+	// Rejected is set by a fold whose table rejected the update. It is stored with the row.
 	Rejected bool
 }
 
-// Time is UnixNano as a time; the zero time when it is not known.
+// Time returns UnixNano as a time, or the zero time if it is unknown.
 func (u *Update) Time() time.Time {
 	if u.UnixNano == 0 {
 		return time.Time{}
@@ -90,13 +90,13 @@ func (u *Update) Time() time.Time {
 	return time.Unix(0, u.UnixNano)
 }
 
-// Size is what the update holds of payload, in bytes: the measure of queue and batch limits.
+// Size returns the length of the key plus that of the value. Queue and batch limits count these bytes.
 func (u *Update) Size() int { return len(u.Key) + len(u.Value) }
 
-// Entry is one key's current state as a read found it, tombstones included.
+// Entry is a key's last message, which may be a tombstone.
 type Entry struct {
 	Update
 }
 
-// IsTombstone reports whether the entry says that the key is gone from the bucket: deleted, purged, or aged out.
+// IsTombstone reports whether the key was deleted, was purged or aged out.
 func (e *Entry) IsTombstone() bool { return e.Op != OpPut }

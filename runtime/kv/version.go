@@ -1,6 +1,8 @@
-// Package kv holds the values and the ports between a fold and the bucket that it follows: updates, entries,
-// versions, cursors, scopes and the small interfaces that an adapter implements (runtime/natskv is the JetStream
-// one, runtime/kv/kvtest a simulated one with the conformance suite for all).
+// Package kv defines the types and interfaces between a fold and its bucket: updates, versions, cursors, scopes and
+// [Bucket]. The "log" of a bucket is the stream behind it, and a "revision" is a sequence in that stream.
+//
+// Package natskv implements Bucket on JetStream. Package kvtest has an in-memory implementation and a conformance
+// suite.
 package kv
 
 import (
@@ -10,18 +12,19 @@ import (
 	"strconv"
 )
 
-// MaxVersionLen is the longest version, in bytes: a versionstamp of 10.
+// MaxVersionLen is the maximum length of a version in bytes, enough for a versionstamp.
 const MaxVersionLen = 10
 
-// Version is one key's or one log position's opaque version: for JetStream the 8-byte big-endian stream sequence,
-// elsewhere up to 10 bytes. The zero value is "unknown": it never moves a cursor. Versions are comparable with ==.
+// Version is the opaque version of a key or log position. In JetStream it is the 8-byte big-endian stream sequence;
+// other logs may use up to 10 bytes. The zero value is "unknown" and never advances a cursor. Versions are comparable
+// with ==.
 type Version struct {
 	head uint64 // the first 8 bytes, big-endian, left-aligned
 	tail uint16 // bytes 9 and 10
 	size uint8
 }
 
-// Revision is the version of a JetStream stream sequence. Revision(0) is the unknown version.
+// Revision returns the version of a JetStream stream sequence. Revision(0) is the unknown version.
 func Revision(seq uint64) Version {
 	if seq == 0 {
 		return Version{}
@@ -29,7 +32,7 @@ func Revision(seq uint64) Version {
 	return Version{head: seq, size: 8}
 }
 
-// ParseVersion reads version bytes as a store keeps them; an empty slice is the unknown version.
+// ParseVersion decodes the output of [Version.AppendBytes]. An empty slice is the unknown version.
 func ParseVersion(b []byte) (Version, error) {
 	if len(b) > MaxVersionLen {
 		return Version{}, fmt.Errorf("kv: version of %d bytes, at most %d", len(b), MaxVersionLen)
@@ -43,24 +46,24 @@ func ParseVersion(b []byte) (Version, error) {
 	}, nil
 }
 
-// IsUnknown reports whether v names no position at all.
+// IsUnknown reports whether v is the zero Version.
 func (v Version) IsUnknown() bool { return v.size == 0 }
 
-// Len is the version's length in bytes.
+// Len returns the version's length in bytes.
 func (v Version) Len() int { return int(v.size) }
 
-// Uint64 is the version as a JetStream revision; ok is false for any other kind of version.
+// Uint64 returns v as a stream sequence. ok is false for any other kind of version.
 func (v Version) Uint64() (seq uint64, ok bool) { return v.head, v.size == 8 }
 
-// Rank is Uint64, or 0 where the version is not a revision: the one place where that is decided.
-func (v Version) Rank() uint64 {
+// Seq returns v as a stream sequence, or 0 for any other kind of version.
+func (v Version) Seq() uint64 {
 	if v.size != 8 {
 		return 0
 	}
 	return v.head
 }
 
-// AppendBytes appends the version's own bytes, without a length.
+// AppendBytes appends the version's bytes, without a length prefix.
 func (v Version) AppendBytes(dst []byte) []byte {
 	var buf [MaxVersionLen]byte
 	binary.BigEndian.PutUint64(buf[:8], v.head)

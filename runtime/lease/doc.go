@@ -1,8 +1,8 @@
-// Package lease elects who exports: one node of a fleet takes the lease for a round, and the others leave the work to it.
+// Package lease elects the node that exports an artifact in each round.
 //
-// A lease saves work, it is never a lock. Its expiry is compared with the wall clock of whoever reads it, so two nodes can
-// hold it at once, and then there is one artifact too many. What is correct rests on the artifact's pointer, which never
-// goes back (protocol.PointerPublishAllowed).
+// A lease avoids duplicate work; it is not a lock. Each node checks expiry against its own clock, so two can hold it at
+// once, at the cost of an extra artifact. Correctness depends only on the artifact pointer, which never moves back
+// (protocol.PointerPublishAllowed).
 //
-// The record is the one of the Rust library slipstream, byte for byte, so nodes of both take turns.
+// The record is identical to that of the Rust library slipstream, so nodes of both can share a lease.
 package lease

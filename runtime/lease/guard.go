@@ -9,26 +9,26 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// ErrResolved is a second Complete or Abandon of one guard.
+// ErrResolved is returned by a guard that was already completed or abandoned.
 var ErrResolved = errors.New("lease is resolved")
 
-// Outcome is what became of a guard's last word.
+// Outcome is the result of Complete or Abandon.
 type Outcome uint8
 
 const (
-	// OutcomeUnknown: it was not written, or nobody knows; the error says which.
+	// OutcomeUnknown means that the write failed or may have failed. The error shows which.
 	OutcomeUnknown Outcome = iota
-	// OutcomeRecorded: it is written.
+	// OutcomeRecorded means that the write succeeded.
 	OutcomeRecorded
-	// OutcomeTaken: somebody else has taken the lease over meanwhile, and nothing was written. The round took longer than
-	// the lease's TTL, or the clocks differ. An artifact that was published stays published.
+	// OutcomeTaken means that another node has taken the lease, because the round outlasted the TTL or the clocks
+	// differ. Nothing was written. A published artifact stays published.
 	OutcomeTaken
 )
 
 func (o Outcome) String() string { return [...]string{"unknown", "recorded", "taken"}[o] }
 
-// Guard is a round that was won. One that is dropped without Complete or Abandon holds the others up until it expires, and
-// needs no more than that. It is used by one goroutine.
+// Guard is an acquired lease. Dropping it without Complete or Abandon only blocks other nodes until it expires. It is
+// not safe for concurrent use.
 type Guard struct {
 	lease    *Lease
 	record   Record
@@ -36,11 +36,11 @@ type Guard struct {
 	resolved bool
 }
 
-// Record is what the lease's key holds of this round.
+// Record returns the stored record of this round.
 func (g *Guard) Record() Record { return g.record }
 
-// Complete records that the round published an artifact at cursor, for the fleet to see. The lease stays held until it
-// expires, so that the next round is a period away. After an error it can be tried again.
+// Complete records that the round published an artifact at cursor. The lease stays held until it expires, which spaces
+// the rounds. Complete can be retried after an error.
 func (g *Guard) Complete(ctx context.Context, cursor kv.Cursor) (Outcome, error) {
 	if g.resolved {
 		return OutcomeUnknown, fmt.Errorf("lease %q: complete: %w", g.lease.key, ErrResolved)
@@ -57,8 +57,8 @@ func (g *Guard) Complete(ctx context.Context, cursor kv.Cursor) (Outcome, error)
 	return g.resolve(stored), nil
 }
 
-// Abandon frees the lease of a round that failed, so that the next one can begin at once. After an error it can be tried
-// again.
+// Abandon releases the lease after a failed round, so that the next can start at once. It can be retried after an
+// error.
 func (g *Guard) Abandon(ctx context.Context) (Outcome, error) {
 	l := g.lease
 	if g.resolved {

@@ -13,11 +13,11 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// ErrTTLTooShort is a TTL below a second.
+// ErrTTLTooShort means that a TTL is below one second.
 var ErrTTLTooShort = errors.New("lease ttl too short")
 
-// Bucket is what a lease needs of a bucket: reads from its leader, and conditional writes. A kv.Bucket is one. It should
-// not be the bucket that is exported, whose folds would see the key.
+// Bucket is the part of kv.Bucket that a lease uses: leader reads and conditional writes. Don't use the exported
+// bucket, whose folds would see the lease's key.
 type Bucket interface {
 	Entry(ctx context.Context, key string) (kv.Entry, error)
 	Create(ctx context.Context, key string, value []byte, o kv.PutOptions) (kv.Version, error)
@@ -25,20 +25,20 @@ type Bucket interface {
 	Delete(ctx context.Context, key string, o kv.DeleteOptions) (kv.Version, error)
 }
 
-// Options make a Lease.
+// Options configures a Lease.
 type Options struct {
 	Bucket Bucket
-	// Key is the lease's key, the same on every node that takes turns.
+	// Key is the lease's key. It must be the same on all nodes.
 	Key string
-	// Holder names this node, and no other one: at most 256 bytes of printable text.
+	// Holder is this node's unique name: at most 256 bytes of printable text.
 	Holder string
-	// Now is the clock; default time.Now.
+	// Now returns the current time. The default is time.Now.
 	Now func() time.Time
 }
 
 const maxHolder = 256
 
-// Validate reports what is missing or wrong.
+// Validate returns an error if an option is missing or invalid.
 func (o Options) Validate() error {
 	switch {
 	case o.Bucket == nil:
@@ -56,7 +56,7 @@ func (o Options) Validate() error {
 	return nil
 }
 
-// printable text is what every JSON encoder writes alike.
+// printable reports whether s is printable UTF-8, which all JSON encoders write identically.
 func printable(s string) bool {
 	if !utf8.ValidString(s) {
 		return false
@@ -77,7 +77,7 @@ type Lease struct {
 	now    func() time.Time
 }
 
-// New makes a lease. It does not touch the bucket.
+// New returns a Lease. It does not access the bucket.
 func New(o Options) (*Lease, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -88,7 +88,7 @@ func New(o Options) (*Lease, error) {
 	return &Lease{bucket: o.Bucket, key: o.Key, holder: o.Holder, now: o.Now}, nil
 }
 
-// CorruptError is a lease's value that is no record. TryAcquire replaces it.
+// CorruptError means that the lease's value is not a valid record. TryAcquire replaces such a value.
 type CorruptError struct {
 	Key     string
 	Version kv.Version
@@ -96,32 +96,32 @@ type CorruptError struct {
 }
 
 func (e *CorruptError) Error() string {
-	return fmt.Sprintf("lease %q: revision %v is no record: %v", e.Key, e.Version, e.Err)
+	return fmt.Sprintf("lease %q: revision %v is not a valid record: %v", e.Key, e.Version, e.Err)
 }
 
 func (e *CorruptError) Unwrap() error { return e.Err }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *CorruptError) Hint() string {
-	return "nothing is needed: the next export round replaces it; see that no other program writes this key"
+	return "the next export round replaces the record; check that no other program writes this key"
 }
 
-// TTLError is a TTL that a record, which counts whole seconds, can't hold. It matches ErrTTLTooShort.
+// TTLError reports a TTL below one second, the resolution of a record. It matches ErrTTLTooShort.
 type TTLError struct{ TTL time.Duration }
 
 func (e *TTLError) Error() string {
-	return fmt.Sprintf("lease ttl %v is below 1s: it would have expired when it is taken", e.TTL)
+	return fmt.Sprintf("lease ttl %v is below 1s: it would expire immediately", e.TTL)
 }
 
 func (e *TTLError) Is(target error) bool { return target == ErrTTLTooShort }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *TTLError) Hint() string {
-	return "give the lease the time that an export and its upload take, in minutes"
+	return "set a TTL that covers an export and its upload, usually minutes"
 }
 
-// Current is the record that is stored, be it live or not; ok is false when there is none. A value that is no record is a
-// *CorruptError.
+// Current returns the stored record, even if it has expired, or false if there is none. It returns a *CorruptError for
+// an invalid record.
 func (l *Lease) Current(ctx context.Context) (r Record, ok bool, err error) {
 	e, found, err := l.read(ctx)
 	if err != nil {
@@ -136,9 +136,9 @@ func (l *Lease) Current(ctx context.Context) (r Record, ok bool, err error) {
 	return r, true, nil
 }
 
-// TryAcquire takes the lease for ttl, of which a fraction of a second is cut off. won is false, without an error, when
-// somebody else holds it or was faster. An error leaves open whether it was taken only if it matches
-// kv.ErrOutcomeUnknown; then it is nobody's until it expires.
+// TryAcquire tries to take the lease for ttl, truncated to seconds. It returns false and no error if another node holds
+// the lease or wins the race. After an error that matches kv.ErrOutcomeUnknown the record may have been written, and
+// then blocks all nodes until it expires. After any other error it was not.
 func (l *Lease) TryAcquire(ctx context.Context, ttl time.Duration) (g *Guard, won bool, err error) {
 	if ttl < time.Second {
 		return nil, false, &TTLError{TTL: ttl}
@@ -168,10 +168,10 @@ func (l *Lease) TryAcquire(ctx context.Context, ttl time.Duration) (g *Guard, wo
 	return &Guard{lease: l, record: r, at: at}, true, nil
 }
 
-// seconds is the clock in Unix seconds; never below 0, which the record can't hold.
+// seconds returns the time in Unix seconds, clamped at 0 because the record is unsigned.
 func (l *Lease) seconds() uint64 { return uint64(max(l.now().Unix(), 0)) }
 
-// read is the key's last message, with a tombstone's version; found is false when there is no message at all.
+// read returns the key's last message, which may be a tombstone, or false if there is none.
 func (l *Lease) read(ctx context.Context) (e kv.Entry, found bool, err error) {
 	e, err = l.bucket.Entry(ctx, l.key)
 	if errors.Is(err, kv.ErrKeyNotFound) {
@@ -180,8 +180,7 @@ func (l *Lease) read(ctx context.Context) (e kv.Entry, found bool, err error) {
 	return e, err == nil, err
 }
 
-// store writes the record in the place of what was seen, unknown for a key that was never written; stored is false when
-// somebody was faster.
+// store writes r if the key is at version seen, which is unknown for a new key. stored is false after a conflict.
 func (l *Lease) store(ctx context.Context, r Record, seen kv.Version) (at kv.Version, stored bool, err error) {
 	value, err := r.Encode()
 	if err != nil {
@@ -198,12 +197,12 @@ func (l *Lease) store(ctx context.Context, r Record, seen kv.Version) (at kv.Ver
 	})
 }
 
-// sendAttempts is how often a write is sent whose answer is lost.
+// sendAttempts limits the attempts of a write that gets no reply.
 const sendAttempts = 3
 
-// settle sends a write under the version that was seen until it is known whether it was stored. When an answer is lost,
-// the leader is asked: mine judges what it shows. A key that shows another version, and is not mine, was never written
-// here and never will be; one that still shows the version that was seen is written again.
+// settle sends a conditional write until its outcome is known. After a lost reply it reads the key from the leader. If
+// the version is still seen, it retries. Otherwise the write can no longer succeed, and mine reports whether it already
+// did.
 func (l *Lease) settle(ctx context.Context, seen kv.Version, send func() (kv.Version, error), mine func(kv.Entry, bool) bool) (at kv.Version, stored bool, err error) {
 	for attempt := 1; ; attempt++ {
 		at, sent := send()
@@ -230,5 +229,5 @@ func (l *Lease) settle(ctx context.Context, seen kv.Version, send func() (kv.Ver
 	}
 }
 
-// refused reports whether the write was not stored since the key's version was another one.
+// refused reports whether err is a version conflict.
 func refused(err error) bool { return errors.Is(err, kv.ErrConflict) }

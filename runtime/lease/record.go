@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// maxRecord is the longest value that is read as a record, in bytes.
+// maxRecord is the maximum size of a record in bytes.
 const maxRecord = 64 << 10
 
 // Record is the value of a lease's key. Times are Unix seconds.
@@ -20,13 +20,13 @@ type Record struct {
 	HolderID       string `json:"holder_id"`
 	AcquiredAtUnix uint64 `json:"acquired_at_unix"`
 	ExpiresAtUnix  uint64 `json:"expires_at_unix"`
-	// CompletedCursorHex and CompletedAtUnix are there once the round was completed; see Completed.
+	// CompletedCursorHex and CompletedAtUnix are set when the round completes; see Completed.
 	CompletedCursorHex *string `json:"completed_cursor_hex,omitempty"`
 	CompletedAtUnix    *uint64 `json:"completed_at_unix,omitempty"`
 }
 
-// Completed is the cursor of the artifact that the record's round published, and when that was; ok is false for a round
-// that was not completed. An error is a cursor that can't be read.
+// Completed returns the cursor and time of the artifact that the round published, or false if the round did not
+// complete. It returns an error if the cursor is invalid.
 func (r Record) Completed() (cursor kv.Cursor, at time.Time, ok bool, err error) {
 	if r.CompletedCursorHex == nil || r.CompletedAtUnix == nil {
 		return kv.Cursor{}, time.Time{}, false, nil
@@ -41,7 +41,7 @@ func (r Record) Completed() (cursor kv.Cursor, at time.Time, ok bool, err error)
 	return cursor, time.Unix(int64(*r.CompletedAtUnix), 0), true, nil
 }
 
-// ParseRecord reads a record. Fields that it does not know are ignored, and a completed_* field that is null is absent.
+// ParseRecord decodes a record. It ignores unknown fields, and treats a null completed_* field as absent.
 func ParseRecord(value []byte) (Record, error) {
 	if len(value) > maxRecord {
 		return Record{}, fmt.Errorf("lease: record of %d bytes, at most %d", len(value), maxRecord)
@@ -49,7 +49,7 @@ func ParseRecord(value []byte) (Record, error) {
 	if !utf8.Valid(value) {
 		return Record{}, errors.New("lease: record is not UTF-8")
 	}
-	// By their exact names: encoding/json would take HOLDER_ID too.
+	// Match names exactly. Decoding into a struct would also accept HOLDER_ID.
 	var fields map[string]json.RawMessage
 	if err := json.Unmarshal(value, &fields); err != nil {
 		return Record{}, fmt.Errorf("lease: record: %w", err)
@@ -80,7 +80,7 @@ func ParseRecord(value []byte) (Record, error) {
 	return r, nil
 }
 
-// Encode is the record as it is stored: without spaces, and without the fields that are absent.
+// Encode returns the stored form of r: compact JSON without absent fields.
 func (r Record) Encode() ([]byte, error) {
 	var out bytes.Buffer
 	e := json.NewEncoder(&out)

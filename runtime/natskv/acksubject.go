@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// ackInfo is what a delivery's reply subject says of it. The zero value is "not known".
+// ackInfo is the metadata in a delivery's reply subject. The zero value means unknown.
 type ackInfo struct {
 	streamSeq   uint64 // the revision
 	consumerSeq uint64
@@ -21,14 +21,14 @@ const (
 	ackPrefix       = "$JS.ACK."
 )
 
-// ackParser reads the reply subjects of one consumer. It keeps the part that its deliveries share, so that a delivery
-// costs one comparison and five numbers. The zero value is ready; it never allocates.
+// ackParser parses the reply subjects of one consumer. It caches their common prefix, so a delivery costs one
+// comparison and five numbers. The zero value is ready to use. It never allocates.
 type ackParser struct {
-	head   string // up to and including the dot before <delivered>; a part of a subject that was parsed whole
+	head   string // prefix of a valid subject, through the dot before <delivered>
 	modern bool
 }
 
-// parse reads one reply subject; ok is false for anything that is not a delivery's, which never gets a position.
+// parse parses a reply subject. It returns false and no position if reply is not an ack subject.
 func (p *ackParser) parse(reply string) (info ackInfo, ok bool) {
 	if n := len(p.head); n > 0 && len(reply) > n && reply[:n] == p.head {
 		return parseAckNumbers(reply, n, p.modern)
@@ -67,7 +67,7 @@ func splitAckHead(reply string) (head string, modern, ok bool) {
 	return reply[:at], modern, true
 }
 
-// parseAckNumbers reads <delivered>.<sseq>.<dseq>.<ts>.<pending> from at on. Only the modern form may go on after it.
+// parseAckNumbers parses <delivered>.<sseq>.<dseq>.<ts>.<pending> at s[at:]. Only the modern form allows more tokens.
 func parseAckNumbers(s string, at int, modern bool) (info ackInfo, ok bool) {
 	r := numbers{s: s, at: at, ok: true}
 	if len(s)-at > 2 && s[at] == '1' && s[at+1] == '.' {
@@ -88,20 +88,20 @@ func parseAckNumbers(s string, at int, modern bool) (info ackInfo, ok bool) {
 // maxDigits is how many digits always fit in 64 bits.
 const maxDigits = 19
 
-// fits reports whether the n digits that begin with first, read as v, fit in 64 bits. Of 20 they do only when they begin
-// with 1, and then v has not wrapped around if it is as large as a number of 20 digits.
+// fits reports whether an n-digit number, parsed as v, fits in 64 bits. A 20-digit number does only if its first digit
+// is 1 and v has not wrapped around below 1e19.
 func fits(n int, first byte, v uint64) bool {
 	return n > 0 && (n <= maxDigits || n == maxDigits+1 && first == '1' && v >= 1e19)
 }
 
-// numbers reads numbers with dots between them; ok is false once one was none.
+// numbers parses dot-separated numbers. ok is false after an invalid one.
 type numbers struct {
 	s  string
 	at int
 	ok bool
 }
 
-// next is the number at hand and passes the dot after it.
+// next returns the next number and skips the dot after it.
 func (r *numbers) next() uint64 {
 	v, end := digits(r.s, r.at)
 	if end >= len(r.s) || r.s[end] != '.' || !fits(end-r.at, r.s[r.at], v) {
@@ -111,7 +111,7 @@ func (r *numbers) next() uint64 {
 	return v
 }
 
-// last is the number at hand, which nothing follows, or in the modern form a dot.
+// last returns the final number. Only in the modern form may a dot follow it.
 func (r *numbers) last(modern bool) uint64 {
 	v, end := digits(r.s, r.at)
 	if end == r.at || !fits(end-r.at, r.s[r.at], v) || end < len(r.s) && (!modern || r.s[end] != '.') {
@@ -120,7 +120,8 @@ func (r *numbers) last(modern bool) uint64 {
 	return v
 }
 
-// time is next for a number that has 19 digits until the year 2286, of which 16 are read eight at a time.
+// time is a faster next for timestamps, which have 19 digits until the year 2286. It parses 16 of them, eight at a
+// time.
 func (r *numbers) time() uint64 {
 	if len(r.s)-r.at <= maxDigits || r.s[r.at+maxDigits] != '.' {
 		return r.next()
@@ -136,8 +137,8 @@ func (r *numbers) time() uint64 {
 	return (hi*1e8+lo)*1e3 + rest
 }
 
-// digits reads the digits from at on; end is where they end, which may be at once, also for an at past the end of s. The
-// value means something where it fits.
+// digits parses the digits at s[at:] and returns the index after them. There may be none, and at may be past the end of
+// s. The caller checks for overflow with fits.
 func digits(s string, at int) (v uint64, end int) {
 	for end = at; end < len(s); end++ {
 		d := uint64(s[end]) - '0'
@@ -149,7 +150,7 @@ func digits(s string, at int) (v uint64, end int) {
 	return v, end
 }
 
-// eightDigits reads 8 bytes in one word: pairs, fours and eights are added up in its lanes.
+// eightDigits parses 8 digits in one 64-bit word (SWAR), combining pairs, then fours, then all eight.
 func eightDigits(s string) (v uint64, ok bool) {
 	_ = s[7]
 	x := uint64(s[0]) | uint64(s[1])<<8 | uint64(s[2])<<16 | uint64(s[3])<<24 |

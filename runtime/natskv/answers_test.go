@@ -91,7 +91,7 @@ func TestOpenSurvivesBadAnswers(t *testing.T) {
 				t.Fatal(err)
 			}
 			p.then(c.answers...)
-			w, err := b.Open(bounded(t), kv.OpenRequest{After: kv.CursorAt(1), Known: kv.Incarnation{CreatedUnixNano: info.Created.UnixNano()}})
+			w, err := b.Open(bounded(t), kv.OpenRequest{After: kv.CursorAt(1), Known: kv.LogIdentity{CreatedUnixNano: info.Created.UnixNano()}})
 			if err != nil {
 				t.Fatal(err)
 			}

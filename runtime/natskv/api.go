@@ -39,15 +39,15 @@ func newAPI(js jetstream.JetStream, timeout time.Duration) api {
 
 func (a api) isDefault() bool { return a.prefix == jetstream.DefaultAPIPrefix }
 
-// errUnparsable is an answer that is not the JSON that was expected.
+// errUnparsable means that a reply is not the expected JSON.
 var errUnparsable = errors.New("answer can't be parsed")
 
-// request sends body as JSON, again while there is no answer, and reads the answer into out. The request must be
-// idempotent. A refusal by the server is an *APIError.
+// request sends body as JSON until there is a reply, and decodes it into out. The request must be idempotent. An error
+// response is returned as an *APIError.
 func (a api) request(ctx context.Context, subject string, body, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	answer, err := askAgain(ctx, a, askEvery, func(ctx context.Context) ([]byte, error) { return a.send(ctx, subject, body, nil) })
+	answer, err := resend(ctx, a, resendEvery, func(ctx context.Context) ([]byte, error) { return a.send(ctx, subject, body, nil) })
 	if err != nil {
 		return err
 	}
@@ -94,8 +94,8 @@ func parseAnswer(subject string, answer []byte, out any) error {
 	return nil
 }
 
-// exchange sends one message and waits for its answer. A connection that breaks meanwhile ends the wait, since an answer
-// is lost with it: without that, a server's restart would cost the whole deadline.
+// exchange sends one message and waits for the reply. It returns early on a disconnect, which loses the reply.
+// Otherwise a server restart would cost the whole timeout.
 func (a api) exchange(ctx context.Context, msg *nats.Msg) (*nats.Msg, error) {
 	ctx, stop := a.whileConnected(ctx)
 	defer stop()
@@ -106,7 +106,8 @@ func (a api) exchange(ctx context.Context, msg *nats.Msg) (*nats.Msg, error) {
 	return reply, err
 }
 
-// whileConnected is ctx, which also ends when the connection breaks, with nats.ErrDisconnected as its cause. stop frees it.
+// whileConnected returns a context that is also cancelled on a disconnect, with the cause nats.ErrDisconnected. Call
+// stop to release it.
 func (a api) whileConnected(ctx context.Context) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	broken := a.nc.StatusChanged(nats.RECONNECTING, nats.CLOSED)
@@ -133,7 +134,7 @@ func (a api) streamInfo(ctx context.Context, stream string) (*jetstream.StreamIn
 	defer cancel()
 	began := time.Now()
 	defer a.onStall(min(leaderWait, a.timeout*3/4), a.tryAnotherServer)()
-	return askAgain(ctx, a, askEvery, func(ctx context.Context) (*jetstream.StreamInfo, error) {
+	return resend(ctx, a, resendEvery, func(ctx context.Context) (*jetstream.StreamInfo, error) {
 		var info jetstream.StreamInfo
 		_, err := a.send(ctx, "STREAM.INFO."+stream, nil, &info)
 		if (errors.Is(err, nats.ErrDisconnected) || errors.Is(err, nats.ErrReconnectBufExceeded)) && a.reach.movedSince(began) {
@@ -149,7 +150,7 @@ func (a api) streamInfo(ctx context.Context, stream string) (*jetstream.StreamIn
 	})
 }
 
-// storedMsg is a message as STREAM.MSG.GET answers, which only the stream's leader does.
+// storedMsg is the message in a STREAM.MSG.GET response, which only the stream leader sends.
 type storedMsg struct {
 	Subject string    `json:"subject"`
 	Seq     uint64    `json:"seq"`

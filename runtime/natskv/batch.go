@@ -16,12 +16,14 @@ import (
 
 var _ kv.Batcher = (*Bucket)(nil)
 
-// batchReads is how many keys are read at once after a refusal by revision.
+// batchReads limits the concurrent key reads after a wrong-sequence error.
 const batchReads = 16
 
-// WriteBatch writes all operations or none, with the server's atomic publish. What a server of several refuses for
-// reasons of its own is tried again, as with a single write. A batch whose answer is lost is looked up by its id while
-// ctx lasts; where that finds nothing the error is an *OutcomeUnknownError.
+// WriteBatch writes all operations or none, using atomic publish (nats-server 2.12), and returns the last revision. See
+// [kv.Batcher].
+//
+// Transient cluster errors are retried, as for a single write. If the reply is lost, WriteBatch looks the batch up by
+// its ID within ctx, and returns an *OutcomeUnknownError if it is not found.
 func (b *Bucket) WriteBatch(ctx context.Context, batch kv.Batch) (kv.Version, error) {
 	last, err := b.writeBatch(ctx, batch)
 	if err != nil {
@@ -38,10 +40,10 @@ func (b *Bucket) writeBatch(ctx context.Context, batch kv.Batch) (kv.Version, er
 		return kv.Version{}, err
 	}
 	n := len(batch.Ops)
-	s := sending{name: "write batch", batch: batch, expect: make([]uint64, n)}
+	s := batchWrite{name: "write batch", batch: batch, expect: make([]uint64, n)}
 	for i := range batch.Ops {
 		var err error
-		if s.expect[i], err = decisionOf(&batch.Ops[i])(expectAny, nil); err != nil {
+		if s.expect[i], err = preconditionOf(&batch.Ops[i])(expectAny, nil); err != nil {
 			return kv.Version{}, &kv.BatchError{Index: i, Key: batch.Ops[i].Key, Err: err}
 		}
 	}
@@ -57,7 +59,7 @@ func (b *Bucket) writeBatch(ctx context.Context, batch kv.Batch) (kv.Version, er
 	if err := b.ready(ctx); err != nil {
 		return kv.Version{}, err
 	}
-	if err := b.require(ctx, b.takesBatches); err != nil {
+	if err := b.require(ctx, b.checkAtomicPublish); err != nil {
 		return kv.Version{}, err
 	}
 	for i, op := range batch.Ops {
@@ -72,38 +74,39 @@ func (b *Bucket) writeBatch(ctx context.Context, batch kv.Batch) (kv.Version, er
 	})
 }
 
-// sending is a batch that is sent until it is stored or refused for good.
-type sending struct {
+// batchWrite is the state of a batch across attempts.
+type batchWrite struct {
 	name  string
 	batch kv.Batch
 	// expect is the revision that each operation's key must have, or expectAny.
 	expect []uint64
 	check  fenceCheck
-	// forever: the messages outlive the bucket's max age.
+	// forever exempts the messages from the bucket's max age.
 	forever bool
 }
 
-// carrier is the operation whose message carries the check of the fence: one that asks for no revision of its key, since
-// a message asks for one at most. -1 is that all do.
-func (s *sending) carrier() int { return slices.Index(s.expect, expectAny) }
+// carrier returns the index of the operation that carries the fence check, or -1. It must be an unconditional one,
+// since a message can expect the sequence of only one subject.
+func (s *batchWrite) carrier() int { return slices.Index(s.expect, expectAny) }
 
-// lead is how many messages come before those of the operations: one that carries the check where none of them can. It is
-// written to a key of its own, that nobody reads.
-func (s *sending) lead() int {
+// lead returns the number of messages before the operations: 1 if no operation can carry the fence check, which then
+// goes on a write to a check key.
+func (s *batchWrite) lead() int {
 	if s.batch.Fence != 0 && len(s.batch.Ops) > 0 && s.carrier() < 0 {
 		return 1
 	}
 	return 0
 }
 
-// send sends the batch to a bucket that is open and takes batches. lookup bounds the look for a batch whose answer is lost.
-func (b *Bucket) send(ctx, lookup context.Context, s *sending) (kv.Version, error) {
+// send publishes a batch with retries. The bucket must be open and allow atomic publish. lookup bounds the search for a
+// batch whose reply was lost.
+func (b *Bucket) send(ctx, lookup context.Context, s *batchWrite) (kv.Version, error) {
 	retry := retries{op: s.name}
 	for {
 		s.check = b.checkOf(s.batch.Fence)
 		last, err := b.publishBatch(ctx, lookup, s)
 		if err == nil {
-			b.storedUnder(s.batch.Fence, last)
+			b.recordTail(s.batch.Fence, last)
 			return kv.Revision(last), nil
 		}
 		again, err := b.batchRefused(ctx, s, err)
@@ -116,8 +119,8 @@ func (b *Bucket) send(ctx, lookup context.Context, s *sending) (kv.Version, erro
 	}
 }
 
-// decisionOf is under which revision an operation writes.
-func decisionOf(op *kv.BatchOp) decision {
+// preconditionOf returns the precondition of a batch operation.
+func preconditionOf(op *kv.BatchOp) precondition {
 	switch {
 	case op.Kind == kv.BatchCreate:
 		return createOf(op.Key)
@@ -127,8 +130,9 @@ func decisionOf(op *kv.BatchOp) decision {
 	return atAny
 }
 
-// takesBatches refuses a stream without atomic publish. An old server would store the messages one by one.
-func (b *Bucket) takesBatches(c *jetstream.StreamConfig) error {
+// checkAtomicPublish returns an error unless the stream allows atomic publish. An old server would store the messages
+// one by one.
+func (b *Bucket) checkAtomicPublish(c *jetstream.StreamConfig) error {
 	switch {
 	case c.Mirror != nil:
 		return b.unsupported("write batch", "AtomicPublish", "is a mirror of stream "+c.Mirror.Name, "write batches to the bucket that it mirrors")
@@ -139,7 +143,7 @@ func (b *Bucket) takesBatches(c *jetstream.StreamConfig) error {
 }
 
 func (b *Bucket) noBatches(op string, cause error) error {
-	detail := fmt.Sprintf("bucket %q does not take atomic batches, which need nats-server 2.12", b.name)
+	detail := fmt.Sprintf("bucket %q does not allow atomic batches, which need nats-server 2.12", b.name)
 	if cause != nil {
 		detail += ": " + cause.Error()
 	}
@@ -150,10 +154,10 @@ func (b *Bucket) noBatches(op string, cause error) error {
 	}
 }
 
-// refusedBatch is an answer that says that nothing of a batch was stored.
+// refusedBatch is an error response to a message of a batch.
 type refusedBatch struct {
-	index int  // of the operation whose message it was; -1 is the one before them
-	begun bool // the server had taken the first message
+	index int  // of the message's operation, or -1 for the leading fence check
+	begun bool // the server had accepted the first message
 	err   error
 }
 
@@ -161,9 +165,9 @@ func (e *refusedBatch) Error() string { return e.err.Error() }
 
 func (e *refusedBatch) Unwrap() error { return e.err }
 
-// batchRefused says what became of a batch, and whether to send it again, under the revisions that it sets in s.expect. A
-// refusal by revision is never believed by itself, see Bucket.write.
-func (b *Bucket) batchRefused(ctx context.Context, s *sending, err error) (again bool, _ error) {
+// batchRefused classifies a failed attempt and reports whether to retry, in which case it may update s.expect. A
+// wrong-sequence error is verified by a read; see Bucket.write.
+func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (again bool, _ error) {
 	batch := s.batch
 	var refused *refusedBatch
 	if !errors.As(err, &refused) {
@@ -171,14 +175,14 @@ func (b *Bucket) batchRefused(ctx context.Context, s *sending, err error) (again
 	}
 	switch apiCode(err) {
 	case codeWrongLastSeq:
-		if now := b.decideAgain(ctx, s); now != nil {
+		if now := b.recheckBatch(ctx, s); now != nil {
 			return false, now
 		}
 		return true, err
 	case codeWrongLastSeqConstant, codeLastSeqNotReady, codeTooManyBatches:
 		return true, err
 	case codeBatchIncomplete:
-		if !refused.begun { // 2.12 says so when too many are in flight
+		if !refused.begun { // 2.12 returns this code when too many batches are in flight
 			return true, err
 		}
 		return false, fmt.Errorf("%w: %w", kv.ErrBatchAbandoned, err)
@@ -198,15 +202,15 @@ func (b *Bucket) batchRefused(ctx context.Context, s *sending, err error) (again
 		err = fmt.Errorf("nothing stored: %w", asBucketError(b.name, refused.err))
 		return false, &kv.BatchError{Index: refused.index, Key: batch.Ops[refused.index].Key, Err: err}
 	}
-	// The answer to the last message is about all of them.
+	// The reply to the last message applies to the whole batch.
 	if refused.index >= 0 && refused.mayBeStored() {
 		return false, outcomeUnknown(batch.Ops, asBucketError(b.name, refused.err))
 	}
 	return false, fmt.Errorf("nothing stored: %w", asBucketError(b.name, refused.err))
 }
 
-// mayBeStored reports whether the server may have failed while it stored a batch that it had accepted, which it may go on
-// with when it starts again. A log that is full it finds out before.
+// mayBeStored reports whether the server may have failed while storing an accepted batch, which it can complete after a
+// restart. A full stream is detected before anything is stored.
 func (e *refusedBatch) mayBeStored() bool {
 	code := apiCode(e.err)
 	return e.begun && (code == codeInsufficient || code == codeStoreFailed && !strings.Contains(e.err.Error(), "maximum"))
@@ -220,7 +224,7 @@ func outcomeUnknown(ops []kv.BatchOp, err error) error {
 	return &OutcomeUnknownError{Op: what, Key: ops[0].Key, Err: err}
 }
 
-// blame is a refusal whose operation the server does not name: the first of the kind that it checks for.
+// blame attributes err to the first operation that satisfies is, since the server does not name one.
 func (b *Bucket) blame(batch kv.Batch, err error, is func(*kv.BatchOp) bool) error {
 	for i := range batch.Ops {
 		if op := &batch.Ops[i]; is(op) {
@@ -230,7 +234,7 @@ func (b *Bucket) blame(batch kv.Batch, err error, is func(*kv.BatchOp) bool) err
 	return fmt.Errorf("nothing stored: %w", asBucketError(b.name, err))
 }
 
-// statedLimit is the number at the end of the server's text; 0 for none.
+// statedLimit returns the number at the end of the server's error text, or 0.
 func statedLimit(err error) int {
 	var api *APIError
 	if !errors.As(err, &api) {
@@ -243,10 +247,10 @@ func statedLimit(err error) int {
 	return n
 }
 
-// decideAgain reads what the batch asked of the log and of its keys. An error says what has moved; nil is that the batch
-// may be sent again. The fence comes first: who is locked out is never told to try another revision.
-func (b *Bucket) decideAgain(ctx context.Context, s *sending) error {
-	if s.check.asked() {
+// recheckBatch reads the current state and returns the failed precondition, or nil if the batch may be retried. It
+// checks the fence first, so that a locked-out writer never gets a conflict that invites a retry.
+func (b *Bucket) recheckBatch(ctx context.Context, s *batchWrite) error {
+	if s.check.enabled() {
 		if err := b.checkMoved(ctx, s.check); err != nil {
 			return err
 		}
@@ -255,7 +259,7 @@ func (b *Bucket) decideAgain(ctx context.Context, s *sending) error {
 	if want := s.batch.Match; want != nil {
 		info, err := b.api.streamInfo(ctx, b.stream)
 		if err != nil {
-			return fmt.Errorf("refused by revision, and the log can't be read: %w", asBucketError(b.name, err))
+			return fmt.Errorf("read the log after a revision mismatch: %w", asBucketError(b.name, err))
 		}
 		if got := info.State.LastSeq; got != *want {
 			return &kv.MatchError{Bucket: b.name, Want: *want, Got: got}
@@ -271,7 +275,7 @@ func (b *Bucket) decideAgain(ctx context.Context, s *sending) error {
 		free <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-free }()
-			s.expect[i], errs[i] = b.decideOne(ctx, ops[i].Key, decisionOf(&ops[i]), s.expect[i])
+			s.expect[i], errs[i] = b.recheckKey(ctx, ops[i].Key, preconditionOf(&ops[i]), s.expect[i])
 		})
 	}
 	wg.Wait()

@@ -43,12 +43,12 @@ func stored(t *testing.T, b *natskv.Bucket, v kv.Version, err error, batch kv.Ba
 	if err != nil {
 		t.Fatal(err)
 	}
-	if end := last(t, b); v.Rank() != end {
+	if end := last(t, b); v.Seq() != end {
 		t.Errorf("the batch is at %v, the log at %d", v, end)
 	}
 	for i, op := range batch.Ops {
 		e, err := b.Get(bounded(t), op.Key)
-		if want := v.Rank() - uint64(len(batch.Ops)-1-i); err != nil || e.Version.Rank() != want || !bytes.Equal(e.Value, op.Value) {
+		if want := v.Seq() - uint64(len(batch.Ops)-1-i); err != nil || e.Version.Seq() != want || !bytes.Equal(e.Value, op.Value) {
 			t.Errorf("operation %d: %+v, %v; want revision %d", i, e, err, want)
 		}
 	}
@@ -186,7 +186,7 @@ func TestBatchOfAClientThatDies(t *testing.T) {
 	batch := puts("b", "c")
 	v, err := r.bucket.WriteBatch(bounded(t), batch)
 	stored(t, r.bucket, v, err, batch)
-	if v.Rank() != 3 {
+	if v.Seq() != 3 {
 		t.Errorf("the next batch is at %v", v)
 	}
 	if e, err := r.bucket.Get(bounded(t), "a"); err != nil || string(e.Value) != "1" {

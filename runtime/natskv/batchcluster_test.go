@@ -39,14 +39,14 @@ func TestBatchOnAReplicatedBucket(t *testing.T) {
 	batch := puts("a", "b", "c")
 	v, err := b.WriteBatch(ctx, batch)
 	stored(t, b, v, err, batch)
-	batch.Ops[1] = kv.BatchOp{Kind: kv.BatchUpdate, Key: "b", Value: []byte("2"), At: kv.Revision(v.Rank())} // of c
+	batch.Ops[1] = kv.BatchOp{Kind: kv.BatchUpdate, Key: "b", Value: []byte("2"), At: kv.Revision(v.Seq())} // of c
 	_, err = b.WriteBatch(ctx, batch)
 	var of *kv.BatchError
-	if !errors.As(err, &of) || of.Index != 1 || !errors.Is(err, kv.ErrConflict) || last(t, b) != v.Rank() {
+	if !errors.As(err, &of) || of.Index != 1 || !errors.Is(err, kv.ErrConflict) || last(t, b) != v.Seq() {
 		t.Fatalf("%v", err)
 	}
-	batch.Ops[1].At = kv.Revision(v.Rank() - 1)
-	tail := v.Rank()
+	batch.Ops[1].At = kv.Revision(v.Seq() - 1)
+	tail := v.Seq()
 	batch.Match = &tail
 	v, err = b.WriteBatch(ctx, batch)
 	stored(t, b, v, err, batch)

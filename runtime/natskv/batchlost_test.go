@@ -38,7 +38,7 @@ func TestBatchWhoseAnswerIsLost(t *testing.T) {
 		p.then(answer{subject: "$KV.b.end", forward: true}, answer{subject: "STREAM.MSG.GET", before: func() { r.put(t, batch.Ops[0].Key, "later") }})
 		at := last(t, r.bucket)
 		v, err = b.WriteBatch(bounded(t), batch)
-		if n > 1 && (err != nil || v.Rank() != at+uint64(n)) {
+		if n > 1 && (err != nil || v.Seq() != at+uint64(n)) {
 			t.Errorf("%v, %v; want revision %d", v, err, at+uint64(n))
 		}
 		if n == 1 { // there is no other

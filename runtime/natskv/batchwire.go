@@ -16,8 +16,8 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// How a batch stands on the wire: messages of one id, numbered from 1, of which the last one has the server check and
-// store them all. It keeps these headers with what it stores.
+// Headers of an atomic batch. Its messages share an ID and are numbered from 1. The last one makes the server check and
+// store them all, including these headers.
 const (
 	headerBatchID      = "Nats-Batch-Id"
 	headerBatchSeq     = "Nats-Batch-Sequence"
@@ -27,15 +27,15 @@ const (
 	batchCommit = "1"
 )
 
-// Looking up a batch whose answer is lost.
+// Limits for looking up a batch whose reply was lost.
 const (
 	lookupTimeout = 5 * time.Second
 	lookupReads   = 5
 	lookupPause   = 50 * time.Millisecond
 )
 
-// outgoing is a batch on its way.
-type outgoing struct {
+// batchAttempt is one attempt to publish a batch.
+type batchAttempt struct {
 	b     *Bucket
 	id    string
 	ops   []kv.BatchOp
@@ -45,10 +45,10 @@ type outgoing struct {
 	sub   *nats.Subscription
 }
 
-// publishBatch sends the batch once and reads the acknowledgement, which is the last operation's revision. What the
-// server refused is a *refusedBatch. lookup bounds the look for a batch whose answer is lost.
-func (b *Bucket) publishBatch(ctx, lookup context.Context, s *sending) (last uint64, err error) {
-	o := &outgoing{b: b, id: nuid.Next(), ops: s.batch.Ops, lead: s.lead(), inbox: b.api.nc.NewInbox() + "."}
+// publishBatch sends the batch once and returns the last operation's revision. An error response is returned as a
+// *refusedBatch. lookup bounds the search for a batch whose reply was lost.
+func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last uint64, err error) {
+	o := &batchAttempt{b: b, id: nuid.Next(), ops: s.batch.Ops, lead: s.lead(), inbox: b.api.nc.NewInbox() + "."}
 	if err := o.build(s); err != nil {
 		return 0, err
 	}
@@ -65,8 +65,8 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *sending) (last uin
 	if o.sub, err = b.api.nc.SubscribeSync(o.inbox + "*"); err != nil {
 		return 0, fmt.Errorf("nothing stored: subscribe: %w", err)
 	}
-	defer func() { _ = o.sub.Unsubscribe() }()             // it fails only where the connection has ended, and the subscription with it
-	if err := o.sub.SetPendingLimits(-1, -1); err != nil { // an answer for each message at most
+	defer func() { _ = o.sub.Unsubscribe() }()             // fails only on a closed connection
+	if err := o.sub.SetPendingLimits(-1, -1); err != nil { // at most one reply per message
 		return 0, fmt.Errorf("nothing stored: subscribe: %w", err)
 	}
 	if err := o.begin(ctx); err != nil {
@@ -74,7 +74,7 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *sending) (last uin
 	}
 	last, err = o.commit(ctx)
 	if apiCode(err) == codeBatchIncomplete && errors.Is(b.api.nc.LastError(), nats.ErrPermissionViolation) {
-		_ = pause(ctx, askEvery) // a denied message leaves a gap, and that refusal can overtake the denial
+		_ = pause(ctx, resendEvery) // a denied message leaves a gap, and that refusal can overtake the denial
 	}
 	if denied, ok := natsperm.Cause(ctx, err).(*PermissionError); ok && !denied.Subscribe {
 		return 0, fmt.Errorf("nothing stored: %w", denied)
@@ -88,8 +88,8 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *sending) (last uin
 	return 0, err
 }
 
-// build makes all messages, so that nothing is sent of a batch that has one too large.
-func (o *outgoing) build(s *sending) error {
+// build creates all messages up front, so that nothing is sent if one is too large.
+func (o *batchAttempt) build(s *batchWrite) error {
 	limit := o.b.api.nc.MaxPayload()
 	n := o.lead + len(o.ops)
 	carrier := s.carrier()
@@ -121,14 +121,14 @@ func (o *outgoing) build(s *sending) error {
 			h[headerBatchCommit] = []string{batchCommit}
 		}
 		if size := headerSize(h) + int64(len(value)); size > limit {
-			return &kv.BatchError{Index: i, Key: key, Err: fmt.Errorf("message of %d bytes, the server takes %d: %w", size, limit, nats.ErrMaxPayload)}
+			return &kv.BatchError{Index: i, Key: key, Err: fmt.Errorf("message of %d bytes, the server's limit is %d: %w", size, limit, nats.ErrMaxPayload)}
 		}
 		o.msgs = append(o.msgs, &nats.Msg{Subject: o.b.putPrefix + key, Reply: o.inbox + strconv.Itoa(number), Header: h, Data: value})
 	}
 	return nil
 }
 
-// opHeader is what an operation is on the wire, without what it asks for.
+// opHeader returns the headers of an operation, without its preconditions.
 func opHeader(op *kv.BatchOp) nats.Header {
 	h := putHeader(op.Put)
 	if op.Kind == kv.BatchDelete {
@@ -140,7 +140,7 @@ func opHeader(op *kv.BatchOp) nats.Header {
 	return h
 }
 
-// headerSize is what a header takes of a message.
+// headerSize returns the encoded size of h.
 func headerSize(h nats.Header) int64 {
 	n := len("NATS/1.0\r\n") + len("\r\n")
 	for name, values := range h {
@@ -151,9 +151,9 @@ func headerSize(h nats.Header) int64 {
 	return int64(n)
 }
 
-// begin sends all but the last message. The others follow only when the server has taken the first one, as of a batch:
-// one that does not know batches has then stored that message at most. Until the last message is sent nothing is stored.
-func (o *outgoing) begin(ctx context.Context) error {
+// begin sends all but the last message, which commits the batch. It waits until the first is accepted as part of a
+// batch, so a server without batches stores at most that one.
+func (o *batchAttempt) begin(ctx context.Context) error {
 	n := len(o.msgs)
 	for i, m := range o.msgs[:n-1] {
 		if err := o.send(ctx, m); err != nil {
@@ -169,7 +169,7 @@ func (o *outgoing) begin(ctx context.Context) error {
 	return nil
 }
 
-func (o *outgoing) send(ctx context.Context, m *nats.Msg) error {
+func (o *batchAttempt) send(ctx context.Context, m *nats.Msg) error {
 	err := context.Cause(ctx)
 	if err == nil {
 		err = o.b.api.nc.PublishMsg(m)
@@ -180,8 +180,8 @@ func (o *outgoing) send(ctx context.Context, m *nats.Msg) error {
 	return nil
 }
 
-// notStored is why the last message was not sent.
-func (o *outgoing) notStored(err error) error {
+// notStored wraps an error that occurred before the commit message was sent.
+func (o *batchAttempt) notStored(err error) error {
 	var refused *refusedBatch
 	switch {
 	case errors.As(err, &refused):
@@ -192,8 +192,8 @@ func (o *outgoing) notStored(err error) error {
 	return fmt.Errorf("nothing stored: %w", err)
 }
 
-// commit sends the last message and waits for what the server says of the batch.
-func (o *outgoing) commit(ctx context.Context) (uint64, error) {
+// commit sends the last message and waits for the batch's acknowledgement.
+func (o *batchAttempt) commit(ctx context.Context) (uint64, error) {
 	n := len(o.msgs)
 	if err := o.send(ctx, o.msgs[n-1]); err != nil {
 		return 0, err
@@ -209,12 +209,11 @@ func (o *outgoing) commit(ctx context.Context) (uint64, error) {
 	return 0, outcomeUnknown(o.ops, err)
 }
 
-// answer reads answers up to that of message number until, or the first refusal. The server answers a message that it has
-// put aside without a word.
-func (o *outgoing) answer(ctx context.Context, until int) (seq uint64, err error) {
+// answer reads replies up to that of message number until, or the first error. A staged message gets an empty reply.
+func (o *batchAttempt) answer(ctx context.Context, until int) (seq uint64, err error) {
 	for {
 		msg, err := o.sub.NextMsgWithContext(ctx)
-		if errors.Is(err, nats.ErrNoResponders) { // to one of the messages, and without it the batch is not whole
+		if errors.Is(err, nats.ErrNoResponders) { // a message was dropped, so the batch is incomplete
 			return 0, &refusedBatch{index: until - 1 - o.lead, begun: until > 1, err: err}
 		}
 		if err != nil {
@@ -234,7 +233,7 @@ func (o *outgoing) answer(ctx context.Context, until int) (seq uint64, err error
 	}
 }
 
-func (o *outgoing) read(number int, msg *nats.Msg) (uint64, error) {
+func (o *batchAttempt) read(number int, msg *nats.Msg) (uint64, error) {
 	last := number == len(o.msgs)
 	refused := &refusedBatch{index: number - 1 - o.lead, begun: number > 1}
 	if len(msg.Data) == 0 && !last {
@@ -254,17 +253,17 @@ func (o *outgoing) read(number int, msg *nats.Msg) (uint64, error) {
 		refused.err = ack.Error
 		return 0, refused
 	case !last || ack.Batch != o.id || ack.Count != len(o.msgs) || ack.Seq < uint64(len(o.msgs)):
-		return 0, fmt.Errorf("%w: the server stored message %d at revision %d, and not as one of a batch", errNoBatch, number, ack.Seq)
+		return 0, fmt.Errorf("%w: the server stored message %d at revision %d, outside the batch", errNoBatch, number, ack.Seq)
 	}
 	return ack.Seq, nil
 }
 
-// errNoBatch is a server that does not know batches, though the bucket's settings say that it does.
+// errNoBatch means that the server ignored the batch headers, although the stream allows atomic publish.
 var errNoBatch = errors.New("no batch")
 
-// lookUp looks for a batch whose answer is lost. Where one of its messages is stored all are, since nobody sees some of
-// them only. Where none is found it may have been overwritten, or still be on its way.
-func (o *outgoing) lookUp(ctx context.Context) (last uint64, found bool) {
+// lookUp searches for a batch whose reply was lost. Batches are atomic, so one stored message proves them all. Finding
+// none proves nothing: they may have been overwritten or still be in flight.
+func (o *batchAttempt) lookUp(ctx context.Context) (last uint64, found bool) {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	n := len(o.ops)
@@ -282,8 +281,8 @@ func (o *outgoing) lookUp(ctx context.Context) (last uint64, found bool) {
 	return 0, false
 }
 
-// owns reports whether a stored message is the batch's operation.
-func (o *outgoing) owns(msg storedMsg, index int) bool {
+// owns reports whether msg is operation index of this batch.
+func (o *batchAttempt) owns(msg storedMsg, index int) bool {
 	if len(msg.Header) == 0 {
 		return false
 	}

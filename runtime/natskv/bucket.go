@@ -21,13 +21,14 @@ const (
 
 	// maxBucketName follows from JetStream's limit on the name of a stream.
 	maxBucketName = 255 - len(streamPrefix)
-	// lineOverhead is what a protocol line holds beside a subject and an inbox: the reply's last token and two sizes.
+	// lineOverhead is the size of a protocol line without subject and inbox: the reply's last token and two sizes.
 	lineOverhead = 40
-	// apiOverhead is what an API subject holds beside its prefix and the stream: a verb and a consumer's name.
+	// apiOverhead is the size of an API subject without prefix and stream: a verb and a consumer name.
 	apiOverhead = 64
 )
 
-// Bucket is one JetStream KV bucket. It is safe for concurrent use and implements kv.Bucket.
+// Bucket is a JetStream key-value bucket, obtained from [Open], [Bind] or [Lazy]. It implements [kv.Bucket],
+// [kv.Batcher] and [kv.Fencer], and is safe for concurrent use.
 type Bucket struct {
 	api         api
 	name        string
@@ -39,7 +40,7 @@ type Bucket struct {
 
 	js      jetstream.JetStream
 	opened  atomic.Bool
-	opening chan struct{} // holds one token: whoever has it opens
+	opening chan struct{} // cancellable lock, held while opening
 
 	// creates is whether opening creates the bucket if it is absent.
 	creates bool
@@ -53,14 +54,15 @@ type Bucket struct {
 	checkingLeader atomic.Bool
 	// checks counts the checks of the fence record that were sent.
 	checks atomic.Uint64
-	// single: the log is one server's, which checks and stores in one step. tail is where a fenced write was last stored.
+	// single is true for an unreplicated stream, which checks and stores atomically. tail is the last acknowledged
+	// fenced write.
 	single bool
 	tail   atomic.Pointer[protocol.FenceTail]
 }
 
 var _ kv.Bucket = (*Bucket)(nil)
 
-// Difference is one setting that an existing bucket has otherwise than asked.
+// Difference is a setting in which an existing bucket differs from the BucketConfig.
 type Difference struct {
 	Setting    string
 	Want, Have string
@@ -70,7 +72,8 @@ func (d Difference) String() string {
 	return fmt.Sprintf("%s: want %s, have %s", d.Setting, d.Want, d.Have)
 }
 
-// Open opens a bucket, and creates it with cfg if it is absent. An existing one is used as it is; see Differences.
+// Open opens a bucket, creating it with cfg if it does not exist. An existing bucket keeps its settings; see
+// [Bucket.Differences].
 func Open(ctx context.Context, js jetstream.JetStream, name string, cfg BucketConfig) (*Bucket, error) {
 	b, err := newBucket(js, name, cfg)
 	if err != nil {
@@ -82,8 +85,8 @@ func Open(ctx context.Context, js jetstream.JetStream, name string, cfg BucketCo
 	return b, nil
 }
 
-// Lazy is a bucket that its first use opens, and creates with cfg if it is absent: for a node that has to start, and
-// to serve what it holds, while the server is away. Until then every use fails, and tries again.
+// Lazy is like [Open], but does not contact the server until the bucket is first used. Use it for a node that must
+// start and serve local data while the server is down. Each operation tries to open the bucket until one succeeds.
 func Lazy(js jetstream.JetStream, name string, cfg BucketConfig) (*Bucket, error) {
 	return newBucket(js, name, cfg)
 }
@@ -118,11 +121,10 @@ func (b *Bucket) ready(ctx context.Context) error {
 	return nil
 }
 
-// connectWait is how long a use waits for a connection that is being made, before it says that there is none.
+// connectWait is how long an operation waits for a connection before it fails with ErrNotConnected.
 const connectWait = time.Second
 
-// connected waits a little for the connection, so that a server that is away is said so at once, and not when an
-// operation's deadline has passed.
+// connected waits briefly for the connection, so that an outage is reported well before the operation's deadline.
 func (b *Bucket) connected(ctx context.Context) error {
 	nc := b.api.nc
 	if nc.IsConnected() {
@@ -148,7 +150,7 @@ func (b *Bucket) connected(ctx context.Context) error {
 	return fmt.Errorf("bucket %q: %w: %v", b.name, ErrNotConnected, nc.Status())
 }
 
-// Bind opens a bucket that exists: else an error that matches kv.ErrBucketNotFound.
+// Bind is like [Open], but returns kv.ErrBucketNotFound instead of creating the bucket.
 func Bind(ctx context.Context, js jetstream.JetStream, name string, cfg BucketConfig) (*Bucket, error) {
 	b, err := newBucket(js, name, cfg)
 	if err != nil {
@@ -172,7 +174,7 @@ func newBucket(js jetstream.JetStream, name string, cfg BucketConfig) (*Bucket, 
 		return nil, fmt.Errorf("bucket name %.32q...: %d bytes, at most %d", name, len(name), maxBucketName)
 	}
 	if !bucketName.MatchString(name) {
-		return nil, fmt.Errorf("bucket name %q: allowed are A-Z a-z 0-9 - _", name)
+		return nil, fmt.Errorf("bucket name %q: allowed characters are A-Z a-z 0-9 - _", name)
 	}
 	if err := cfg.Validate(); err != nil {
 		return nil, fmt.Errorf("bucket %q: config: %w", name, err)
@@ -201,22 +203,22 @@ func (b *Bucket) adopt(ctx context.Context, info *jetstream.StreamInfo) error {
 	if err := b.locate(ctx, &info.Config); err != nil {
 		return err
 	}
-	info, err := b.turnOn(ctx, info)
+	info, err := b.enableAtomicPublish(ctx, info)
 	if err != nil {
 		return err
 	}
-	b.remember(info)
+	b.cacheSettings(info)
 	b.single = info.Config.Replicas <= 1
 	b.differences = differences(b.cfg, b.cfg.streamConfig(b.name), info.Config)
 	b.opened.Store(true)
 	return nil
 }
 
-// Name is the bucket's name.
+// Name returns the bucket's name.
 func (b *Bucket) Name() string { return b.name }
 
-// Differences are the settings that the bucket had otherwise than the config when it was opened.
-// There are none to tell of a Lazy bucket that has not been used.
+// Differences returns the settings in which the bucket differed from its BucketConfig when it was opened. It returns
+// nil for a [Lazy] bucket that is not open yet.
 func (b *Bucket) Differences() []Difference {
 	if !b.opened.Load() {
 		return nil
@@ -224,7 +226,7 @@ func (b *Bucket) Differences() []Difference {
 	return append([]Difference(nil), b.differences...)
 }
 
-// kindToOp is the update that an event of the log is.
+// kindToOp converts an event kind to the update's operation.
 func kindToOp(k protocol.EventKind) kv.Op {
 	switch k {
 	case protocol.EventDelete:

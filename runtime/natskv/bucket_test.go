@@ -62,7 +62,7 @@ func (r *rig) put(t testing.TB, key, value string) uint64 {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return v.Rank()
+	return v.Seq()
 }
 
 func (r *rig) delete(t testing.TB, key string) uint64 {
@@ -71,7 +71,7 @@ func (r *rig) delete(t testing.TB, key string) uint64 {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return v.Rank()
+	return v.Seq()
 }
 
 // fill puts n keys without waiting for each.

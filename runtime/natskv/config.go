@@ -10,76 +10,78 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// EmptyPut is what a message without KV headers and without bytes means.
+// EmptyPut selects how to interpret an empty message without KV headers.
 type EmptyPut uint8
 
 const (
-	// EmptyPutIsValue: a value of no bytes, which a message of defaults is on the wire.
+	// EmptyPutIsValue reads it as an empty value, which is the encoding of a protobuf message of default values.
 	EmptyPutIsValue EmptyPut = iota
-	// EmptyPutIsTombstone: a delete, in buckets that the Rust library slipstream writes.
+	// EmptyPutIsTombstone reads it as a delete. Use it for buckets written by the Rust library slipstream.
 	EmptyPutIsTombstone
 )
 
-// Switch is a setting that a server may not have.
+// Switch controls a feature that not every server version supports.
 type Switch uint8
 
 const (
-	// Unset is the setting's own default.
+	// Unset selects the setting's default.
 	Unset Switch = iota
-	// WhereSupported turns it on if the server has it.
+	// WhereSupported enables the feature if the server supports it.
 	WhereSupported
-	// Off leaves it off.
+	// Off disables the feature.
 	Off
-	// Required refuses to create the bucket on a server without it.
+	// Required enables the feature, and fails bucket creation if the server lacks it.
 	Required
 )
 
-// BucketConfig says how a bucket is created, and how this process reads it. The first group applies at creation only:
-// an existing bucket is used as it is, and Bucket.Differences tells what it has instead.
+// BucketConfig configures a bucket and this process's access to it. The zero value is valid.
+//
+// The fields from Description to Metadata apply only when the bucket is created. For an existing bucket,
+// [Bucket.Differences] reports the settings that differ.
 type BucketConfig struct {
 	Description string
 	// Storage is file (the zero value) or memory.
 	Storage jetstream.StorageType
-	// History is how many messages of a key are kept, 1 to 64; 0 is 1.
+	// History is the number of messages kept per key, from 1 (the default) to 64.
 	History int
-	// MaxAge is how long a message is kept; 0 is for good.
+	// MaxAge is the maximum age of a message, or 0 for no limit.
 	MaxAge time.Duration
-	// MaxBytes bounds the bucket; 0 is no limit. Some hosted accounts require it.
+	// MaxBytes is the maximum size of the bucket, or 0 for no limit. Some hosted accounts require it.
 	MaxBytes int64
-	// MaxValueSize bounds one value, in bytes; 0 is no limit of the bucket's own.
+	// MaxValueSize is the maximum size of a value in bytes. If it is 0, only the server's limit applies.
 	MaxValueSize int32
-	// DiscardOld evicts the oldest messages of a full bucket. The default refuses new ones.
+	// DiscardOld makes a full bucket evict its oldest messages. By default it rejects new ones.
 	DiscardOld bool
-	// Replicas is 1 to 5; 0 is 1.
+	// Replicas is the number of replicas, from 1 (the default) to 5.
 	Replicas  int
 	Placement *jetstream.Placement
-	// Compression stores with S2.
+	// Compression enables S2 compression on the server.
 	Compression bool
 	// MarkerTTL, when not 0, makes the server write a marker for a value that ages out, and keep it that long.
 	// MaxAge removes markers too; if it is shorter, Bucket.Differences reports that.
 	MarkerTTL time.Duration
-	// MessageTTL lets a put name its own TTL. A bucket that allows it may lose current values, so it is off by default,
-	// and WhereSupported with a MarkerTTL (docs/adr/0006-supersession-is-no-expiry.md).
+	// MessageTTL allows a TTL per put. Such a bucket can evict current values, so the default is Off, or WhereSupported
+	// if MarkerTTL is set (docs/adr/0006-supersession-is-no-expiry.md).
 	MessageTTL Switch
-	// AtomicPublish lets several messages be stored as one, which batches need; by default WhereSupported.
+	// AtomicPublish allows atomic publish, which batches and fences need. The default is WhereSupported.
 	AtomicPublish Switch
-	// Sealed refuses, for good, everything that could take a delete marker out of the log: purges, rollups and per-message
-	// TTLs.
+	// Sealed permanently denies purges, rollups and per-message TTLs, all of which can remove delete markers. It is not
+	// JetStream's "sealed" flag: the bucket stays writable.
 	Sealed   bool
 	Metadata map[string]string
 
-	// TurnOnAtomicPublish also lets an existing bucket that does not take batches take them from now on: the only setting of
-	// one that is ever changed. It needs the right to update the stream, and a server that has it; else opening fails. An
-	// edit of other settings by somebody else in the same moment may be lost.
+	// TurnOnAtomicPublish enables atomic publish on an existing bucket too. No other setting is ever updated. Opening
+	// fails if the server lacks the feature or the user may not update the stream. A concurrent edit of the stream's
+	// configuration may be overwritten.
 	TurnOnAtomicPublish bool
 
-	// MaxBatch is how many operations one batch may have: the server's own limit, which it does not tell; default
-	// kv.MaxBatch, as the server's.
+	// MaxBatch is the server's limit on operations per batch, which clients can't read. The default is kv.MaxBatch, as
+	// on the server.
 	MaxBatch int
 	// MaxControlLine is the server's max_control_line, which clients can't read; default 4096, as on the server. A key
 	// that does not fit is refused, since the server would close the connection.
 	MaxControlLine int
-	// EmptyPut is how this process reads puts without bytes.
+	// EmptyPut selects how this process interprets empty puts.
 	EmptyPut EmptyPut
 	// Timeout bounds each operation; default 30 s.
 	Timeout time.Duration
@@ -87,20 +89,19 @@ type BucketConfig struct {
 	Watch WatchConfig
 }
 
-// WatchConfig tunes a watch. The zero value is the measured default.
+// WatchConfig tunes watches and listings. Zero fields select defaults that were chosen by benchmark.
 type WatchConfig struct {
-	// Batch is the messages of one pull request, of which one is open at a time; default 10,000 (5,000 hydrated
-	// a million keys 7 % slower, 20,000 no faster). It bounds what a watch holds.
+	// Batch is the number of messages per pull request. One request is open at a time, so it bounds a watch's buffer.
+	// The default is 10,000: 5,000 hydrated a million keys 7% slower, and 20,000 was no faster.
 	Batch int
 	// MaxBytes bounds one pull request in bytes; default 8 MiB.
 	MaxBytes int
-	// Heartbeat is how often a quiet server says that it is there; default 5 s. After two and a half of silence the
-	// watch is lost.
+	// Heartbeat is the idle heartbeat interval; default 5 s. A watch is lost after 2.5 intervals of silence.
 	Heartbeat time.Duration
-	// ProbeEvery is how often a quiet watch asks how far the log has moved; default 5 s. On a replicated bucket it
-	// asks twice as often.
+	// ProbeEvery is the interval at which an idle watch reads the log's last revision; default 5 s. It is halved for a
+	// replicated bucket.
 	ProbeEvery time.Duration
-	// InactiveThreshold is how long the server keeps the consumer of a process that went away; default 5 min.
+	// InactiveThreshold is how long the server keeps an abandoned consumer; default 5 min.
 	InactiveThreshold time.Duration
 }
 
@@ -146,38 +147,39 @@ func (c BucketConfig) withDefaults() BucketConfig {
 	return c
 }
 
-// Validate checks the settings that need no server.
+// Validate returns an error if a setting is invalid. It does not contact the server.
 func (c BucketConfig) Validate() error {
 	switch {
 	case c.History < 0 || c.History > jetstream.KeyValueMaxHistory:
-		return fmt.Errorf("option History is %d; 1 to %d", c.History, jetstream.KeyValueMaxHistory)
+		return fmt.Errorf("option History is %d; want 1 to %d", c.History, jetstream.KeyValueMaxHistory)
 	case c.Replicas < 0 || c.Replicas > 5:
-		return fmt.Errorf("option Replicas is %d; 1 to 5", c.Replicas)
+		return fmt.Errorf("option Replicas is %d; want 1 to 5", c.Replicas)
 	case c.MaxAge < 0 || c.MaxBytes < 0 || c.MaxValueSize < 0 || c.Timeout < 0:
-		return fmt.Errorf("options MaxAge, MaxBytes, MaxValueSize and Timeout are not negative")
+		return fmt.Errorf("options MaxAge, MaxBytes, MaxValueSize and Timeout must not be negative")
 	case c.MarkerTTL != 0 && c.MarkerTTL < time.Second:
-		return fmt.Errorf("option MarkerTTL is %v; at least 1s, or 0 for no markers", c.MarkerTTL)
+		return fmt.Errorf("option MarkerTTL is %v; want at least 1s, or 0 for no markers", c.MarkerTTL)
 	case c.MarkerTTL != 0 && c.MessageTTL == Off:
 		return fmt.Errorf("option MarkerTTL needs MessageTTL, which is off")
 	case c.Sealed && c.MarkerTTL != 0:
-		return fmt.Errorf("options Sealed and MarkerTTL exclude each other: a marker with a TTL leaves the log")
+		return fmt.Errorf("options Sealed and MarkerTTL are mutually exclusive: a TTL can remove a delete marker")
 	case c.Sealed && c.MessageTTL != Off && c.MessageTTL != Unset:
-		return fmt.Errorf("options Sealed and MessageTTL exclude each other: a marker with a TTL leaves the log")
+		return fmt.Errorf("options Sealed and MessageTTL are mutually exclusive: a TTL can remove a delete marker")
 	case c.TurnOnAtomicPublish && c.AtomicPublish == Off:
 		return fmt.Errorf("option TurnOnAtomicPublish needs AtomicPublish, which is off")
 	case c.MaxControlLine < 0:
-		return fmt.Errorf("option MaxControlLine is %d; the server's max_control_line, or 0 for its default", c.MaxControlLine)
+		return fmt.Errorf("option MaxControlLine is %d; want the server's max_control_line, or 0 for its default", c.MaxControlLine)
 	case c.MaxBatch < 0:
-		return fmt.Errorf("option MaxBatch is %d; at least 1, or 0 for %d", c.MaxBatch, kv.MaxBatch)
+		return fmt.Errorf("option MaxBatch is %d; want at least 1, or 0 for %d", c.MaxBatch, kv.MaxBatch)
 	case c.Watch.Batch < 0 || c.Watch.MaxBytes < 0:
-		return fmt.Errorf("options Watch.Batch and Watch.MaxBytes are not negative")
+		return fmt.Errorf("options Watch.Batch and Watch.MaxBytes must not be negative")
 	case c.Watch.Heartbeat < 0 || c.Watch.Heartbeat > 30*time.Second:
-		return fmt.Errorf("option Watch.Heartbeat is %v; at most 30s", c.Watch.Heartbeat)
+		return fmt.Errorf("option Watch.Heartbeat is %v; want 0 to 30s", c.Watch.Heartbeat)
 	}
 	return nil
 }
 
-// streamConfig is the bucket as JetStream stores it. The duplicate window is left to the server, which may limit it.
+// streamConfig returns the bucket's stream configuration. The duplicate window is left to the server, which may limit
+// it.
 func (c BucketConfig) streamConfig(name string) jetstream.StreamConfig {
 	s := jetstream.StreamConfig{
 		Name:                   streamPrefix + name,

@@ -18,14 +18,17 @@ import (
 	"github.com/typedfold/fold/internal/natsperm"
 )
 
-// ErrNotConnected: Connect has not been called, or Shutdown has.
+// ErrNotConnected is returned before Connect, after Shutdown, and when a bucket or watch is opened while the connection
+// is down.
 var ErrNotConnected = errors.New("not connected")
 
-// ConnectOptions say how to reach a server and as whom. The first of Creds, CredsFile, NKeyFile and the URL's
-// credentials that is set is used.
-// Printed or encoded, they show no secret; only in an unexported field of another struct fmt can't be told.
+// ConnectOptions configures a connection. Credentials come from the first of Creds, CredsFile, NKeyFile and URL that
+// has them.
+//
+// Secrets are redacted when the options are printed or encoded. The exception is an unexported field of another struct,
+// whose methods fmt does not call.
 type ConnectOptions struct {
-	// URL is one or more server URLs, with commas between; it may hold user:password@ or token@, the same in all.
+	// URL is a comma-separated list of server URLs. They may include user:password@ or token@, which must not differ.
 	URL string
 	// Creds is the content of a .creds file in base64.
 	Creds string
@@ -42,25 +45,24 @@ type ConnectOptions struct {
 	TLSFirst bool
 	// InboxPrefix replaces _INBOX in reply subjects, for a user who may subscribe only to a private prefix.
 	InboxPrefix string
-	// Name is what the server's lists show this client as; default "fold".
+	// Name is the client name shown in server monitoring; default "fold".
 	Name string
 	// Domain is the JetStream domain; "" is the server's own.
 	Domain string
-	// Background has Connect return without a server, too, and go on trying for good: for a node that must start while
-	// the server is away.
+	// Background makes Connect succeed even if no server is reachable, and retry indefinitely in the background.
 	Background bool
 	// Timeout is how long Connect keeps trying servers that do not answer; default 30 s. Each gets 2 s at first.
 	Timeout time.Duration
 	// MaxSilence is how long a server may send nothing, though it is pinged, before the connection moves to the next one;
 	// default 6 s.
 	MaxSilence time.Duration
-	// Hooks hear of what happens to the connection.
+	// Hooks are called on connection events.
 	Hooks ConnectHooks
-	// Extra are options of nats.go for what the fields above don't name, such as a custom dialer.
+	// Extra holds additional nats.go options, such as a custom dialer.
 	Extra []nats.Option
 }
 
-// Validate checks the options that need no server and no file.
+// Validate returns an error if an option is invalid. It does not read files or contact the server.
 func (o ConnectOptions) Validate() error {
 	const notInSubject = " \t\r\n*>"
 	switch {
@@ -76,21 +78,21 @@ func (o ConnectOptions) Validate() error {
 	return nil
 }
 
-// ConnectHooks are called from the connection's own goroutine; each may be nil and must not block.
+// ConnectHooks holds optional callbacks. They run on the connection's goroutine and must not block.
 type ConnectHooks struct {
-	Disconnected func(err error) // err is nil when it was asked for
+	Disconnected func(err error) // err is nil after a deliberate disconnect
 	Reconnected  func()
 	Error        func(err error)
 }
 
-// Conn is a connection that can be shut down and made again. It is safe for concurrent use.
+// Conn is a NATS connection that can be connected again after Shutdown. It is safe for concurrent use.
 type Conn struct {
-	about  string                // the options without secrets
-	secret func() ConnectOptions // a function, so that no way of printing a Conn reaches them
-	domain string
-	lent   *nats.Conn    // a connection that belongs to somebody else
-	dial   chan struct{} // holds one token: whoever has it dials or shuts down
-	active atomic.Pointer[session]
+	about    string                // the options without secrets
+	secret   func() ConnectOptions // a closure, so that printing a Conn cannot reveal secrets
+	domain   string
+	borrowed *nats.Conn    // set by FromConn; owned by the caller
+	dial     chan struct{} // cancellable lock, held while dialing or shutting down
+	active   atomic.Pointer[session]
 }
 
 type session struct {
@@ -98,14 +100,14 @@ type session struct {
 	js jetstream.JetStream
 }
 
-// NewConn is a connection that is not up yet.
+// NewConn returns an unconnected Conn. Call [Conn.Connect] to connect it.
 func NewConn(o ConnectOptions) *Conn {
 	c := &Conn{about: o.String(), secret: func() ConnectOptions { return o }, domain: o.Domain, dial: make(chan struct{}, 1)}
 	c.dial <- struct{}{}
 	return c
 }
 
-// Connect makes a connection.
+// Connect returns a connected Conn. It reconnects automatically until [Conn.Shutdown].
 func Connect(ctx context.Context, o ConnectOptions) (*Conn, error) {
 	c := NewConn(o)
 	if err := c.Connect(ctx); err != nil {
@@ -114,15 +116,14 @@ func Connect(ctx context.Context, o ConnectOptions) (*Conn, error) {
 	return c, nil
 }
 
-// FromConn uses a connection that stays its owner's: Shutdown lets go of it and does not close it.
+// FromConn wraps a connection that the caller owns. Shutdown does not close nc.
 func FromConn(nc *nats.Conn) (*Conn, error) {
 	c := NewConn(ConnectOptions{})
-	c.lent = nc
+	c.borrowed = nc
 	return c, c.attach(nc)
 }
 
-// Connect brings the connection up. It does nothing on one that is up, so concurrent calls make one connection, and it
-// works after Shutdown.
+// Connect connects c, also after Shutdown. It does nothing if c has a connection, so concurrent calls create only one.
 func (c *Conn) Connect(ctx context.Context) error {
 	select {
 	case <-c.dial:
@@ -133,8 +134,8 @@ func (c *Conn) Connect(ctx context.Context) error {
 	if s := c.active.Load(); s != nil && !s.nc.IsClosed() {
 		return nil
 	}
-	if c.lent != nil {
-		return c.attach(c.lent)
+	if c.borrowed != nil {
+		return c.attach(c.borrowed)
 	}
 	nc, err := c.secret().connect(ctx)
 	if err != nil {
@@ -165,7 +166,7 @@ func (c *Conn) attach(nc *nats.Conn) error {
 	return nil
 }
 
-// connect dials within ctx. A dial that ends after ctx is closed.
+// connect dials within ctx. A connection that completes after ctx is done is closed.
 func (o ConnectOptions) connect(ctx context.Context) (*nats.Conn, error) {
 	if err := cmp.Or(ctx.Err(), o.Validate(), o.checkFiles()); err != nil {
 		return nil, err
@@ -203,7 +204,7 @@ func (o ConnectOptions) connect(ctx context.Context) (*nats.Conn, error) {
 	}
 }
 
-// natsOptions are the servers without credentials, and everything else.
+// natsOptions returns the server list without credentials, and the options for nats.Connect.
 func (o ConnectOptions) natsOptions() (servers string, options []nats.Option, err error) {
 	servers, fromURL, err := splitCredentials(o.URL)
 	if err != nil {
@@ -226,7 +227,7 @@ func (o ConnectOptions) natsOptions() (servers string, options []nats.Option, er
 		}),
 		nats.ErrorHandler(func(nc *nats.Conn, _ *nats.Subscription, err error) {
 			if natsperm.DeniesReplies(nc, err) { // only a reconnect subscribes again, and the permission may be back by then
-				time.AfterFunc(askEvery, func() { _ = nc.ForceReconnect() }) // fails only on a closed connection
+				time.AfterFunc(resendEvery, func() { _ = nc.ForceReconnect() }) // fails only on a closed connection
 			}
 			call(o.Hooks.Error, err)
 		}),
@@ -274,13 +275,13 @@ func call(hook func(error), err error) {
 	}
 }
 
-// reconnectDelay grows from 50 ms to 5 s, with jitter, so that a fleet does not come back in one moment.
+// reconnectDelay backs off from 50 ms to 5 s, with jitter so that nodes don't all reconnect at once.
 func reconnectDelay(attempts int) time.Duration {
 	d := min(50*time.Millisecond<<min(attempts, 7), 5*time.Second)
 	return d/2 + rand.N(d/2)
 }
 
-// JetStream is the connection's JetStream; ErrNotConnected when it is down for good.
+// JetStream returns the JetStream handle, or ErrNotConnected before Connect and after Shutdown.
 func (c *Conn) JetStream() (jetstream.JetStream, error) {
 	s := c.active.Load()
 	if s == nil {
@@ -289,13 +290,13 @@ func (c *Conn) JetStream() (jetstream.JetStream, error) {
 	return s.js, nil
 }
 
-// Healthy reports whether the connection is up at this moment; it asks nobody.
+// Healthy reports whether the connection is currently up. It does no I/O.
 func (c *Conn) Healthy() bool {
 	s := c.active.Load()
 	return s != nil && s.nc.IsConnected()
 }
 
-// Ping asks the server and waits for its answer.
+// Ping makes a round trip to the server.
 func (c *Conn) Ping(ctx context.Context) error {
 	s := c.active.Load()
 	if s == nil {
@@ -307,8 +308,8 @@ func (c *Conn) Ping(ctx context.Context) error {
 	return nil
 }
 
-// Shutdown sends what is buffered, within ctx, and closes the connection; watches on it end. Connect works again after
-// it. A second Shutdown does nothing.
+// Shutdown flushes within ctx and closes the connection, which ends its watches. It is idempotent, and Connect may be
+// called afterwards.
 func (c *Conn) Shutdown(ctx context.Context) error {
 	select {
 	case <-c.dial:
@@ -317,7 +318,7 @@ func (c *Conn) Shutdown(ctx context.Context) error {
 	}
 	defer func() { c.dial <- struct{}{} }()
 	s := c.active.Swap(nil)
-	if s == nil || c.lent != nil {
+	if s == nil || c.borrowed != nil {
 		return nil
 	}
 	defer s.nc.Close()
@@ -332,20 +333,20 @@ func (c *Conn) Shutdown(ctx context.Context) error {
 	return nil
 }
 
-// Capabilities are what a server can do, to branch on.
+// Capabilities lists the features that a server supports.
 type Capabilities struct {
 	ServerVersion string
-	// StreamingWatch, PrefixWatch, Purge and CompareAndSet hold on every server with JetStream.
+	// StreamingWatch, PrefixWatch, Purge and CompareAndSet are true for every server with JetStream.
 	StreamingWatch, PrefixWatch, Purge, CompareAndSet bool
-	// MessageTTL: a put can name a TTL, in a bucket that allows it.
+	// MessageTTL is true if buckets can allow per-message TTLs.
 	MessageTTL bool
-	// AtomicPublish: several messages can be stored as one, in a bucket that allows it.
+	// AtomicPublish is true if buckets can allow atomic batches.
 	AtomicPublish bool
 	// MaxMessageSize is the largest message, in bytes.
 	MaxMessageSize int64
 }
 
-// Capabilities asks the server what it can do.
+// Capabilities queries the server's features.
 func (c *Conn) Capabilities(ctx context.Context) (Capabilities, error) {
 	s := c.active.Load()
 	if s == nil {

@@ -78,17 +78,17 @@ func (a api) createConsumer(ctx context.Context, stream *jetstream.StreamConfig,
 		_ = pause(later, abandonTimeout)
 		cancel()
 	})()
-	every, maxNames := askEvery, 1
+	every, maxNames := resendEvery, 1
 	switch {
 	case stream.Replicas <= 1:
 	case c.DeliverPolicy == deliverLastPerSubject && stream.MaxMsgsPerSubject != 1:
 		maxNames = 4 // the server builds a list of all keys for each
 	default:
-		every, maxNames = askEvery/2, math.MaxInt
+		every, maxNames = resendEvery/2, math.MaxInt
 	}
 	var mu sync.Mutex
 	var names []string
-	state, err := askAgain(later, a, every, func(ctx context.Context) (consumerState, error) {
+	state, err := resend(later, a, every, func(ctx context.Context) (consumerState, error) {
 		mu.Lock()
 		if len(names) < maxNames {
 			names = append(names, "fold-"+nuid.Next())

@@ -13,20 +13,20 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// API levels of the server that the switches need.
+// Minimum JetStream API levels of the optional features.
 const (
 	levelMessageTTL    = 1 // 2.11
 	levelAtomicPublish = 2 // 2.12
 )
 
-// create makes the bucket, or finds it when somebody else was faster. Whatever the answer to the request was, the
-// bucket exists only if the lookup after it says so.
+// create creates the bucket, or finds one that was created concurrently. It relies on a lookup afterwards rather than
+// on the create response.
 func (b *Bucket) create(ctx context.Context) (*jetstream.StreamInfo, error) {
 	cfg := b.cfg.streamConfig(b.name)
 	if err := b.applySwitches(ctx, &cfg); err != nil {
 		return nil, err
 	}
-	// Some providers answer late or in another shape. The request is then sent once more, and the lookup decides.
+	// Some providers reply late or in another format. Send the request once more, and let the lookup decide.
 	err := b.api.request(ctx, "STREAM.CREATE."+b.stream, cfg, new(jetstream.StreamInfo))
 	if ctx.Err() == nil && (errors.Is(err, errUnparsable) || isNoAnswer(err)) {
 		if err = b.api.request(ctx, "STREAM.CREATE."+b.stream, cfg, nil); errors.Is(err, errUnparsable) {
@@ -43,7 +43,7 @@ func (b *Bucket) create(ctx context.Context) (*jetstream.StreamInfo, error) {
 	return info, lookup
 }
 
-// applySwitches turns on what the server has, and refuses what it does not have and was required.
+// applySwitches enables the features that the server supports, and fails if a required one is missing.
 func (b *Bucket) applySwitches(ctx context.Context, cfg *jetstream.StreamConfig) error {
 	level := b.api.serverLevel(ctx)
 	if (b.cfg.MessageTTL == Required || b.cfg.MarkerTTL != 0) && level < levelMessageTTL {
@@ -57,14 +57,14 @@ func (b *Bucket) applySwitches(ctx context.Context, cfg *jetstream.StreamConfig)
 	return nil
 }
 
-// turnOn has an existing stream take batches where that is asked for. The other settings go back as they came, so that
-// those which this client does not know stay too.
-func (b *Bucket) turnOn(ctx context.Context, info *jetstream.StreamInfo) (*jetstream.StreamInfo, error) {
+// enableAtomicPublish implements TurnOnAtomicPublish. It sends the other settings back as raw JSON, to preserve those
+// unknown to this client.
+func (b *Bucket) enableAtomicPublish(ctx context.Context, info *jetstream.StreamInfo) (*jetstream.StreamInfo, error) {
 	if !b.cfg.TurnOnAtomicPublish || info.Config.AllowAtomicPublish {
 		return info, nil
 	}
 	if level := b.api.serverLevel(ctx); level < levelAtomicPublish {
-		return nil, &kv.UnsupportedError{Op: "turn on atomic publish", Setting: "AtomicPublish", Detail: "the server has none; it needs nats-server 2.12"}
+		return nil, &kv.UnsupportedError{Op: "turn on atomic publish", Setting: "AtomicPublish", Detail: "the server has no atomic publish; it needs nats-server 2.12"}
 	}
 	var reply struct {
 		Config map[string]json.RawMessage `json:"config"`
@@ -83,8 +83,8 @@ func (b *Bucket) turnOn(ctx context.Context, info *jetstream.StreamInfo) (*jetst
 	return b.api.streamInfo(ctx, b.stream)
 }
 
-// isAlreadyThere reports refusals under which the bucket may exist: it does, with other settings, or the account is at
-// its limit of streams and this may be one of them.
+// isAlreadyThere reports whether the bucket may exist despite a create error: the name is in use with other settings,
+// or the account is at its stream limit.
 func isAlreadyThere(err error) bool {
 	e, ok := errors.AsType[*APIError](err)
 	return ok && (e.Code == codeStreamExists || e.ErrCode == codeStreamExists || strings.Contains(e.Description, "maximum number of streams"))
@@ -97,7 +97,7 @@ func (b *Bucket) createRefused(err error) error {
 	return fmt.Errorf("create: %w", err)
 }
 
-// differences lists what have has otherwise than asked. A switch that was left to the server differs never.
+// differences returns the settings in which have differs from want. A WhereSupported switch never differs.
 func differences(cfg BucketConfig, want, have jetstream.StreamConfig) []Difference {
 	var out []Difference
 	add := func(setting string, want, have any) {

@@ -14,10 +14,10 @@ import (
 	"github.com/nats-io/nkeys"
 )
 
-// errCreds never says what was in them.
+// errCreds omits the cause, which could reveal the credentials.
 var errCreds = errors.New("the Creds option is not the base64 of a .creds file")
 
-// decodeCreds reads the content of a .creds file from base64 and checks both its halves.
+// decodeCreds decodes a base64 .creds file and validates its JWT and its nkey.
 func decodeCreds(text string) ([]byte, error) {
 	text = strings.TrimRight(strings.Join(strings.Fields(text), ""), "=")
 	creds, err := base64.RawStdEncoding.DecodeString(text)
@@ -55,7 +55,7 @@ func (o ConnectOptions) checkFiles() error {
 	return nil
 }
 
-// splitCredentials takes the credentials out of a list of URLs, so that no URL that goes on holds any.
+// splitCredentials separates the credentials from a list of URLs, so that the URLs are safe to pass on.
 func splitCredentials(list string) (servers string, credentials nats.Option, err error) {
 	var plain []string
 	var seen *url.Userinfo
@@ -66,7 +66,7 @@ func splitCredentials(list string) (servers string, credentials nats.Option, err
 		}
 		if u.User != nil {
 			if seen != nil && seen.String() != u.User.String() {
-				return "", nil, errors.New("the server URLs hold different credentials; they must be the same, or come as Creds")
+				return "", nil, errors.New("the server URLs have different credentials; make them the same, or use Creds")
 			}
 			seen, u.User = u.User, nil
 		}
@@ -102,8 +102,8 @@ func parseServerURL(text string) (*url.URL, error) {
 	return url.Parse(text)
 }
 
-// redactURLs is a list of URLs with whatever may be credentials left out, parsable or not: from each scheme to the last
-// @ before the next one, and what comes behind a question mark.
+// redactURLs masks possible credentials in a list of URLs, even invalid ones: the text from each scheme to the last @
+// before the next scheme, and any query.
 func redactURLs(list string) string {
 	parts := strings.Split(list, "://")
 	for i, part := range parts {
@@ -126,7 +126,7 @@ func redactURLs(list string) string {
 	return strings.Join(parts, "://")
 }
 
-// String shows the options without secrets.
+// String returns a summary of the options with secrets redacted.
 func (o ConnectOptions) String() string {
 	creds := "none"
 	switch {
@@ -137,18 +137,18 @@ func (o ConnectOptions) String() string {
 	case o.NKeyFile != "":
 		creds = "nkey"
 	case strings.Contains(o.URL, "@"):
-		creds = "of the URL"
+		creds = "from the URL"
 	}
 	return fmt.Sprintf("{URL:%s Name:%s Domain:%s Creds:%s}", redactURLs(o.URL), o.Name, o.Domain, creds)
 }
 
-// Format makes every verb show what String does.
+// Format implements fmt.Formatter. Every verb prints the result of String.
 func (o ConnectOptions) Format(f fmt.State, _ rune) { formatAs(f, o.String()) }
 
-// MarshalText makes encoders show what String does.
+// MarshalText implements encoding.TextMarshaler. It returns the result of String.
 func (o ConnectOptions) MarshalText() ([]byte, error) { return []byte(o.String()), nil }
 
-// Format makes every verb show the options without secrets.
+// Format implements fmt.Formatter. Every verb prints the options with secrets redacted.
 func (c *Conn) Format(f fmt.State, _ rune) { formatAs(f, "natskv.Conn"+c.about) }
 
 func formatAs(w io.Writer, text string) {

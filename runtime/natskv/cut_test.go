@@ -54,7 +54,7 @@ func TestAFrontierAfterACutSaysSo(t *testing.T) {
 			w.onMessage(delivery(5, 1, 0))
 			wantBehind(t, w, 5, false)
 			w.cutAt = time.Now()
-			w.claim = &claim{head: 9, position: position{scanned: 9, delivered: 1}, at: w.cutAt.Add(c.read)}
+			w.probeResult = &probeResult{head: 9, position: position{scanned: 9, delivered: 1}, at: w.cutAt.Add(c.read)}
 			wantBehind(t, w, 9, true)
 			w.onMessage(delivery(10, 2, 0))
 			wantBehind(t, w, 10, c.next)
@@ -66,7 +66,7 @@ func TestAFrontierAfterACutSaysSo(t *testing.T) {
 func TestAProbeWaitsForTheDeliveriesThatItCounts(t *testing.T) {
 	w := idleWatch(BucketConfig{}, kv.AllKeys())
 	w.onMessage(delivery(5, 1, 0))
-	w.claim = &claim{head: 9, position: position{scanned: 9, delivered: 2}, at: time.Now()}
+	w.probeResult = &probeResult{head: 9, position: position{scanned: 9, delivered: 2}, at: time.Now()}
 	wantBehind(t, w, 5, false)
 	if d, ok, err := w.take(t.Context(), kv.Delivery{}, 100, 1<<20); ok || err != nil {
 		t.Errorf("with a delivery on its way: frontier %d, %v", d.Frontier, err)

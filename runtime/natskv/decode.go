@@ -9,7 +9,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// Headers of a bucket's messages, spelled as they stand on the wire.
+// Message headers, in their wire spelling.
 const (
 	headerOperation    = "KV-Operation"
 	headerMarkerReason = "Nats-Marker-Reason"
@@ -27,8 +27,8 @@ const (
 	rollupSubject  = "sub"
 )
 
-// applyHeaders sets what a message's headers and size say of it: its operation, reason and content type. A message
-// without headers is the common case and costs nothing here.
+// applyHeaders sets u's operation, reason and content type from a message's headers and size. The common case of no
+// headers is fast.
 func applyHeaders(u *kv.Update, h nats.Header, size int, emptyPut EmptyPut) {
 	u.Op, u.Reason = kv.OpPut, kv.ReasonUser
 	if len(h) == 0 {
@@ -57,7 +57,7 @@ func applyHeaders(u *kv.Update, h nats.Header, size int, emptyPut EmptyPut) {
 	u.Op = kindToOp(protocol.EventKindOf(op, marker, size == 0, emptyPut == EmptyPutIsTombstone))
 }
 
-// first is a header's first value. The map is read as it is: these names are not canonical in Go's sense.
+// first returns a header's first value. It indexes the map directly, since the names are not in canonical MIME form.
 func first(h nats.Header, name string) string {
 	if v := h[name]; len(v) > 0 {
 		return v[0]
@@ -65,7 +65,7 @@ func first(h nats.Header, name string) string {
 	return ""
 }
 
-// statedSize is the size of a value that a headers-only delivery left out, and otherwise the data's own.
+// statedSize returns the size of the value, even for a headers-only delivery.
 func statedSize(h nats.Header, data []byte) int {
 	if s := first(h, headerMsgSize); s != "" && len(data) == 0 {
 		if n, err := strconv.Atoi(s); err == nil {

@@ -1,7 +1,49 @@
-// Package natskv is the JetStream adapter of package kv: a bucket's reads, writes, listings and watches over a
-// nats.go connection.
+// Package natskv implements [kv.Bucket] on a NATS JetStream key-value bucket. Most programs open a bucket and pass it
+// to fold.NewBuilder or to a generated writer:
 //
-// It reads a bucket with consumers of its own, never with nats.go's KV watcher: that one skips messages that it can't
-// parse, re-creates its consumer without a window check and says nothing when its bucket is gone. Reads and checks go
-// to the stream's leader. What is decided is decided by package protocol; this package only asks and obeys.
+//	bucket, err := natskv.Open(ctx, js, "edge", natskv.BucketConfig{})
+//
+// # Connecting
+//
+// js can be any jetstream.JetStream from nats.go. [Connect] and [Conn.JetStream] provide one that reconnects
+// indefinitely and moves away from a server that stops responding. [ConnectOptions] holds credentials and TLS settings.
+// Close folds before calling [Conn.Shutdown].
+//
+// # Opening a bucket
+//
+//   - [Open] creates the bucket if it does not exist.
+//   - [Bind] fails if it does not exist.
+//   - [Lazy] opens or creates it on first use. With ConnectOptions.Background, a node can start while the server is
+//     down.
+//
+// An existing bucket keeps its settings, and [Bucket.Differences] compares them with the [BucketConfig]. Per-message
+// TTLs need nats-server 2.11; batches and fences need 2.12. A mirror can be opened too: reads use the mirror, and
+// single writes go to its origin.
+//
+// # Reading and watching
+//
+// [Bucket.Get] and [Bucket.Entry] read from the stream leader, never by direct get. [Bucket.Keys], [Bucket.Scan] and
+// [Bucket.LastVersions] list a scope. [Bucket.Open] starts a watch, after checking with package protocol that its
+// cursor can be resumed without a gap.
+//
+// Each watch and listing has its own pull consumer. The KV watcher of nats.go is not used, because it skips messages
+// that it can't parse, re-creates its consumer without checking for a gap, and does not report a deleted bucket.
+//
+// # Writing
+//
+// [Bucket.Put], [Bucket.Create], [Bucket.Update] and [Bucket.Delete] write one key, and [Bucket.WriteBatch] writes
+// several atomically. Writes that the server rejects for a transient reason, such as an election, are retried within
+// BucketConfig.Timeout.
+//
+// # Errors
+//
+// Errors are wrapped, so test them with errors.Is or errors.As. Many have a Hint method with advice for the operator.
+//
+//   - [kv.ErrConflict]: a precondition failed. Read again before retrying.
+//   - [kv.ErrNotWritten]: the retries ran out. It is safe to repeat the write.
+//   - [kv.ErrOutcomeUnknown]: there was no reply, so the write may have been stored.
+//   - [kv.ErrUnsupported]: the server or the bucket lacks a feature.
+//   - [kv.ErrWatchLost]: open a new watch from the cursor.
+//   - [kv.ErrCursorExpired], [kv.ErrLogReplaced], [kv.ErrLogRewound]: the cursor can't be resumed; see package repair.
+//   - [PermissionError]: the NATS user lacks a permission.
 package natskv

@@ -11,7 +11,8 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// OutcomeUnknownError is a write whose answer did not come. It matches kv.ErrOutcomeUnknown and its cause.
+// OutcomeUnknownError means that a write got no usable reply, so it may or may not have been stored. It matches
+// kv.ErrOutcomeUnknown and wraps the cause.
 type OutcomeUnknownError struct {
 	Op  string
 	Key string
@@ -26,7 +27,7 @@ func (e *OutcomeUnknownError) Is(target error) bool { return target == kv.ErrOut
 
 func (e *OutcomeUnknownError) Unwrap() error { return e.Err }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *OutcomeUnknownError) Hint() string {
 	if denied, ok := errors.AsType[*PermissionError](e.Err); ok {
 		return denied.Hint()
@@ -40,7 +41,8 @@ func (e *OutcomeUnknownError) Hint() string {
 // To see denials, this package wraps the connection's error handler. The handler that was set is still called.
 type PermissionError = natsperm.Error
 
-// APIError is a refusal by the JetStream API. Code is the HTTP-like class, ErrCode the server's own number.
+// APIError is an error response from the JetStream API. Code is the HTTP-like status and ErrCode the JetStream error
+// code.
 type APIError struct {
 	Code        int    `json:"code"`
 	ErrCode     uint16 `json:"err_code"`
@@ -51,7 +53,7 @@ func (e *APIError) Error() string {
 	return fmt.Sprintf("%s (%d, %d)", e.Description, e.Code, e.ErrCode)
 }
 
-// JetStream's error numbers that this package acts on.
+// JetStream error codes that this package handles.
 const (
 	codeStreamExists         = 10058
 	codeStreamNotFound       = 10059
@@ -81,7 +83,7 @@ func apiCode(err error) uint16 {
 	return 0
 }
 
-// asBucketError makes "no such stream" the port's sentinel.
+// asBucketError adds the bucket's name to err, and maps "stream not found" to kv.ErrBucketNotFound.
 func asBucketError(bucket string, err error) error {
 	if apiCode(err) == codeStreamNotFound {
 		return fmt.Errorf("bucket %q: %w", bucket, kv.ErrBucketNotFound)
@@ -89,7 +91,7 @@ func asBucketError(bucket string, err error) error {
 	return fmt.Errorf("bucket %q: %w", bucket, err)
 }
 
-// isNoAnswer reports whether err leaves open what the server did.
+// isNoAnswer reports whether the server may have processed the request despite err.
 func isNoAnswer(err error) bool {
 	if denied, ok := errors.AsType[*PermissionError](err); ok {
 		return denied.Subscribe // only the reply was denied
@@ -98,7 +100,7 @@ func isNoAnswer(err error) bool {
 		errors.Is(err, nats.ErrConnectionClosed) || errors.Is(err, nats.ErrDisconnected)
 }
 
-// lostError is the end of one watch for a reason that a new one may not have.
+// lostError ends a watch that can be reopened. It matches kv.ErrWatchLost.
 type lostError struct {
 	bucket string
 	why    string

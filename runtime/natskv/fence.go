@@ -16,19 +16,19 @@ import (
 
 var _ kv.Fencer = (*Bucket)(nil)
 
-// ttlNever keeps a message though the bucket has a max age.
+// ttlNever exempts a message from the bucket's max age.
 const ttlNever = "never"
 
-// proofValue is what a check key holds: nobody reads it.
+// proofValue is the value written to check keys. It is never read.
 var proofValue = []byte("0")
 
-// fenceCheck is what one message asks of the fence record; the zero value asks nothing.
+// fenceCheck is a fence key and its expected revision. The zero value means no check.
 type fenceCheck struct {
 	key    int
 	expect uint64
 }
 
-// checkOf is the next check of the record at a revision; 0 is none. The process's writes take the keys in turn.
+// checkOf returns a check of the record at revision fence, or none if that is 0. It rotates through the fence keys.
 func (b *Bucket) checkOf(fence uint64) fenceCheck {
 	if fence == 0 {
 		return fenceCheck{}
@@ -37,11 +37,12 @@ func (b *Bucket) checkOf(fence uint64) fenceCheck {
 	return fenceCheck{key: key, expect: expect}
 }
 
-func (c fenceCheck) asked() bool { return c.expect != 0 }
+func (c fenceCheck) enabled() bool { return c.expect != 0 }
 
-// header is h, and what the message asks for: the fence record's revision where there is one to check, else its own key's.
+// header returns h with the expected sequence added: that of the fence key if c is enabled, and otherwise expect, for
+// the message's own key. It does not modify h.
 func (c fenceCheck) header(b *Bucket, h nats.Header, expect uint64) nats.Header {
-	if !c.asked() && expect == expectAny {
+	if !c.enabled() && expect == expectAny {
 		return h
 	}
 	out := make(nats.Header, len(h)+2)
@@ -52,11 +53,11 @@ func (c fenceCheck) header(b *Bucket, h nats.Header, expect uint64) nats.Header 
 	return out
 }
 
-// set is header in place. The checked subject is a whole one: with a wildcard, a server of several lets pass what a Fence
-// on its way is about to refuse.
+// set is like header, but modifies h. The checked subject must be literal: with a wildcard, a replicated stream accepts
+// writes that an in-flight Fence should block.
 func (c fenceCheck) set(b *Bucket, h nats.Header, expect uint64) {
 	switch {
-	case c.asked():
+	case c.enabled():
 		h[headerExpectedSeq] = []string{strconv.FormatUint(c.expect, 10)}
 		h[headerExpectedOf] = []string{b.prefix + kv.FenceKey(c.key)}
 	case expect != expectAny:
@@ -64,7 +65,7 @@ func (c fenceCheck) set(b *Bucket, h nats.Header, expect uint64) {
 	}
 }
 
-// checkMoved looks into a refusal of a write with a check: nil is that the same write may be sent again.
+// checkMoved reads the fence key after a wrong-sequence error. It returns nil if the write may be retried.
 func (b *Bucket) checkMoved(ctx context.Context, c fenceCheck) error {
 	key := kv.FenceKey(c.key)
 	now, found, err := b.entry(ctx, key)
@@ -72,11 +73,11 @@ func (b *Bucket) checkMoved(ctx context.Context, c fenceCheck) error {
 		now, found, err = b.entry(ctx, key)
 	}
 	if err != nil {
-		return fmt.Errorf("refused by revision, and the fence record can't be read: %w", err)
+		return fmt.Errorf("read the fence record after a revision mismatch: %w", err)
 	}
 	refused := protocol.CheckRefused{Expected: c.expect}
 	if found {
-		refused.Found = now.Version.Rank()
+		refused.Found = now.Version.Seq()
 	}
 	if protocol.CheckMoved(refused) {
 		return &kv.FenceMovedError{Bucket: b.name, Key: key, Want: c.expect, Got: refused.Found}
@@ -84,7 +85,7 @@ func (b *Bucket) checkMoved(ctx context.Context, c fenceCheck) error {
 	return nil
 }
 
-// FenceRecord reads the record from the leader. For a mirror it reads the origin's.
+// FenceRecord reads the fence record from the leader, or for a mirror from its origin. See [kv.Fencer].
 func (b *Bucket) FenceRecord(ctx context.Context) (kv.FenceRecord, error) {
 	ctx, cancel := b.deadline(ctx)
 	defer cancel()
@@ -102,8 +103,8 @@ func (b *Bucket) FenceRecord(ctx context.Context) (kv.FenceRecord, error) {
 	return kv.ReadFenceRecord(b.name, &e)
 }
 
-// InstallFence writes the record in one batch, whatever stands. A bucket that could lose it is refused, and so is one
-// that does not take batches.
+// InstallFence writes the fence record unconditionally, in one batch. It returns a *kv.UnsupportedError if the bucket
+// could lose the record or does not allow atomic publish. Applications call fold.Fence instead.
 func (b *Bucket) InstallFence(ctx context.Context, token string) (kv.Version, error) {
 	last, err := b.installFence(ctx, token)
 	if err != nil {
@@ -127,23 +128,23 @@ func (b *Bucket) installFence(ctx context.Context, token string) (kv.Version, er
 	if err != nil {
 		return kv.Version{}, err
 	}
-	if err := b.keepsFence(&info.Config); err != nil {
+	if err := b.checkFenceable(&info.Config); err != nil {
 		return kv.Version{}, err
 	}
 	if protocol.FenceKeys > b.cfg.MaxBatch {
 		return kv.Version{}, &kv.BatchSizeError{Ops: protocol.FenceKeys, Limit: b.cfg.MaxBatch}
 	}
-	s := sending{name: "install fence", forever: info.Config.AllowMsgTTL, expect: make([]uint64, protocol.FenceKeys)}
+	s := batchWrite{name: "install fence", forever: info.Config.AllowMsgTTL, expect: make([]uint64, protocol.FenceKeys)}
 	for i := range s.expect {
 		s.expect[i] = expectAny
 		s.batch.Ops = append(s.batch.Ops, kv.BatchOp{Kind: kv.BatchPut, Key: kv.FenceKey(i), Value: value})
 	}
 	last, err := b.send(ctx, lookup, &s)
-	return last, b.roomForFence(err)
+	return last, b.fenceLimitError(err)
 }
 
-// roomForFence says of a refused record which limit of the bucket it is that refuses it.
-func (b *Bucket) roomForFence(err error) error {
+// fenceLimitError returns an error that names the bucket limit that the record exceeded, or else err.
+func (b *Bucket) fenceLimitError(err error) error {
 	var api *APIError
 	if !errors.As(err, &api) {
 		return err
@@ -162,8 +163,8 @@ func (b *Bucket) roomForFence(err error) error {
 	return no
 }
 
-// keepsFence refuses a bucket that could lose its fence record by itself, or does not store it in one step.
-func (b *Bucket) keepsFence(c *jetstream.StreamConfig) error {
+// checkFenceable returns an error if the bucket could lose its fence record or cannot store it atomically.
+func (b *Bucket) checkFenceable(c *jetstream.StreamConfig) error {
 	refuse := func(setting, detail, advice string) error {
 		return b.unsupported("fence", setting, detail, advice)
 	}
@@ -172,9 +173,9 @@ func (b *Bucket) keepsFence(c *jetstream.StreamConfig) error {
 	case c.Mirror != nil:
 		return refuse("Mirror", "is a mirror of stream "+c.Mirror.Name, "fence the bucket that it mirrors")
 	case len(c.Sources) > 0:
-		return refuse("Sources", "takes messages of other streams, which nobody checks", edit+"` and take its sources out")
+		return refuse("Sources", "sources messages from other streams, which bypass the fence", edit+"` and remove its sources")
 	case c.Retention != jetstream.LimitsPolicy:
-		return refuse("Retention", fmt.Sprintf("has retention %v, which removes what was read", c.Retention), "make the bucket anew with the retention \"limits\"")
+		return refuse("Retention", fmt.Sprintf("has retention %v, which removes consumed messages", c.Retention), "re-create the bucket with the retention \"limits\"")
 	case !c.AllowAtomicPublish:
 		return b.noBatches("fence", nil)
 	case c.MaxAge > 0 && !c.AllowMsgTTL:
@@ -184,13 +185,14 @@ func (b *Bucket) keepsFence(c *jetstream.StreamConfig) error {
 		return refuse("DiscardOld", fmt.Sprintf("discards its oldest messages at %d bytes or %d messages, its fence record among them", c.MaxBytes, c.MaxMsgs),
 			edit+" --discard new`, or set no limit")
 	case c.DiscardNewPerSubject:
-		return refuse("DiscardNewPerSubject", "refuses another value of a key that it holds, so that its first fence would be its last",
-			"make the bucket anew without discard-new-per-subject")
+		return refuse("DiscardNewPerSubject", "rejects updates to existing keys, so its fence could never be replaced",
+			"re-create the bucket without discard-new-per-subject")
 	}
-	return b.storesKey(c, kv.FenceKey(0))
+	return b.checkKeyStored(c, kv.FenceKey(0))
 }
 
-// ProveFence writes a check key under the record's revision.
+// ProveFence verifies that the fence record at revision is current, by a conditional write to a reserved key. See
+// [kv.Fencer].
 func (b *Bucket) ProveFence(ctx context.Context, revision uint64) (kv.Version, error) {
 	if revision == 0 {
 		return kv.Version{}, errors.New("prove fence: no revision")

@@ -32,7 +32,7 @@ func TestFenceRefused(t *testing.T) {
 		"discard old, no limit": {natskv.BucketConfig{DiscardOld: true}, nil, "", ""},
 		"a limit":               {natskv.BucketConfig{MaxBytes: 1 << 20}, nil, "", ""},
 		"discard new per subject": {natskv.BucketConfig{}, func(c *jetstream.StreamConfig) { c.DiscardNewPerSubject = true },
-			"DiscardNewPerSubject", "make the bucket anew"},
+			"DiscardNewPerSubject", "re-create the bucket"},
 		"room for a few messages": {natskv.BucketConfig{}, func(c *jetstream.StreamConfig) { c.MaxMsgs = 50 }, "MaxMsgs", "--max-msgs"},
 		"room for a few bytes":    {natskv.BucketConfig{MaxBytes: 5000}, nil, "MaxBytes", "--max-bytes"},
 		"small values":            {natskv.BucketConfig{MaxValueSize: 40}, nil, "MaxValueSize", "--max-msg-size"},
@@ -104,7 +104,7 @@ func TestFenceOutlivesMaxAge(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if now, err := r.bucket.FenceRecord(ctx); err != nil || now != rec || rec.Revision+63 != lastOf.Rank() {
+	if now, err := r.bucket.FenceRecord(ctx); err != nil || now != rec || rec.Revision+63 != lastOf.Seq() {
 		t.Errorf("%+v after %+v, %v", now, rec, err)
 	}
 }
@@ -141,7 +141,7 @@ func TestFenceOverADomain(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	at := end.Rank() - 63
+	at := end.Seq() - 63
 	if _, err := b.Create(bounded(t), "k", []byte("1"), kv.PutOptions{Fence: at}); err != nil {
 		t.Fatal(err)
 	}

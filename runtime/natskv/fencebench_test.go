@@ -46,7 +46,7 @@ func benchFence(b *testing.B, bucket *natskv.Bucket) {
 		b.Fatal(err)
 	}
 	value := make([]byte, 128)
-	for _, fence := range []uint64{0, end.Rank() - (protocol.FenceKeys - 1)} {
+	for _, fence := range []uint64{0, end.Seq() - (protocol.FenceKeys - 1)} {
 		name := "plain"
 		if fence != 0 {
 			name = "fenced"

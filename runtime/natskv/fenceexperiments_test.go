@@ -56,7 +56,7 @@ func (r *fenceRig) install() {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	r.record = last.Rank() - (protocol.FenceKeys - 1)
+	r.record = last.Seq() - (protocol.FenceKeys - 1)
 }
 
 func (r *fenceRig) send(m *nats.Msg) {

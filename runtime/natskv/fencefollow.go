@@ -10,15 +10,16 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// A write that asks for its key's revision and for a fence record has one place in its message for two checks. Where the
-// log is one server's, it asks that nothing was written since a write of this process under the same record: one message,
-// and it succeeds while nobody else writes in between. Else, and after some misses, it is a batch of two messages.
+// A fenced compare-and-set must check two subjects, but a message can check only one. On an unreplicated stream it
+// replaces the fence check with an expected last stream sequence: that of this process's previous write under the same
+// record. That takes one message, and succeeds unless another client writes in between. On a replicated stream, or
+// after a few misses, it is sent as a batch of two messages.
 
-// followTries is how often a write asks for the log's end before it becomes a batch: others write all the time then.
+// followTries is the number of misses after which the stream counts as contended and the write becomes a batch.
 const followTries = 3
 
-// storedUnder notes where a write under a record was stored.
-func (b *Bucket) storedUnder(fence, seq uint64) {
+// recordTail records that a write under the record at revision fence was stored at seq.
+func (b *Bucket) recordTail(fence, seq uint64) {
 	if fence == 0 || !b.single {
 		return
 	}
@@ -34,15 +35,15 @@ func (b *Bucket) storedUnder(fence, seq uint64) {
 	}
 }
 
-// writeBoth is a write that asks for its key's revision and for a fence record.
-func (b *Bucket) writeBoth(ctx context.Context, name string, op kv.BatchOp, fence uint64) (kv.Version, error) {
+// writeFencedCAS writes on condition of both the key's revision and the fence record.
+func (b *Bucket) writeFencedCAS(ctx context.Context, name string, op kv.BatchOp, fence uint64) (kv.Version, error) {
 	bounded, cancel := b.deadline(ctx)
 	defer cancel()
 	b, err := b.admit(bounded, op.Key, op.Put)
 	if err != nil {
 		return kv.Version{}, fmt.Errorf("%s: %w", name, err)
 	}
-	v, again, err := b.writeNext(bounded, name, op, fence)
+	v, again, err := b.writeAtTail(bounded, name, op, fence)
 	if !again {
 		return v, err
 	}
@@ -57,20 +58,21 @@ func (b *Bucket) writeBoth(ctx context.Context, name string, op kv.BatchOp, fenc
 	return kv.Version{}, fmt.Errorf("%s: %w", name, err)
 }
 
-// writeNext tries to write right behind the log's end. again is that nothing is stored and nothing is known to be in the way.
-func (b *Bucket) writeNext(ctx context.Context, name string, op kv.BatchOp, fence uint64) (_ kv.Version, again bool, _ error) {
+// writeAtTail tries the write with an expected last stream sequence. again is true if nothing was stored and no
+// precondition is known to have failed.
+func (b *Bucket) writeAtTail(ctx context.Context, name string, op kv.BatchOp, fence uint64) (_ kv.Version, again bool, _ error) {
 	if !b.single {
 		return kv.Version{}, true, nil
 	}
-	decide := decisionOf(&op)
+	decide := preconditionOf(&op)
 	expect, err := decide(expectAny, nil)
 	if err != nil {
 		return kv.Version{}, false, fmt.Errorf("%s: %w", name, err)
 	}
 	for attempt := range followTries {
-		tail, err := b.endUnder(ctx, fence, attempt > 0)
-		if err == nil && attempt > 0 { // the fence stands, so it is the key, or somebody else has written
-			expect, err = b.decideOne(ctx, op.Key, decide, expect)
+		tail, err := b.fencedTail(ctx, fence, attempt > 0)
+		if err == nil && attempt > 0 { // the fence is current, so this key or another was written
+			expect, err = b.recheckKey(ctx, op.Key, decide, expect)
 		}
 		if err != nil {
 			return kv.Version{}, false, fmt.Errorf("%s: %w", name, err)
@@ -81,7 +83,7 @@ func (b *Bucket) writeNext(ctx context.Context, name string, op kv.BatchOp, fenc
 		seq, err := b.publish(ctx, name, op.Key, op.Value, h)
 		switch {
 		case err == nil:
-			b.storedUnder(fence, seq)
+			b.recordTail(fence, seq)
 			return kv.Revision(seq), false, nil
 		case leaderless(err): // the proof of the next attempt waits for the stream
 		case apiCode(err) != codeWrongLastSeq && apiCode(err) != codeWrongLastSeqConstant:
@@ -91,28 +93,29 @@ func (b *Bucket) writeNext(ctx context.Context, name string, op kv.BatchOp, fenc
 	return kv.Version{}, true, nil
 }
 
-// endUnder is a revision at which a write under the record was stored, the log's end if nobody has written since: one that is
-// known, or a new one, by a write of nothing.
-func (b *Bucket) endUnder(ctx context.Context, fence uint64, anew bool) (uint64, error) {
-	if t := b.tail.Load(); !anew && t != nil && protocol.FenceFollows(*t, fence) {
+// fencedTail returns the revision of the latest known write under the fence record, which is the log's last if there
+// was no write since. If none is known or fresh is set, it writes a check key.
+func (b *Bucket) fencedTail(ctx context.Context, fence uint64, fresh bool) (uint64, error) {
+	if t := b.tail.Load(); !fresh && t != nil && protocol.FenceFollows(*t, fence) {
 		return t.Tail, nil
 	}
 	v, err := b.proveAt(ctx, fence)
 	if err != nil {
 		return 0, err
 	}
-	if t := (protocol.FenceTail{Fence: fence, Tail: v.Rank()}); !protocol.FenceFollows(t, fence) {
-		return 0, fmt.Errorf("a write under fence record %d was stored at %d: %w", fence, v.Rank(), kv.ErrFenceRecord)
+	if t := (protocol.FenceTail{Fence: fence, Tail: v.Seq()}); !protocol.FenceFollows(t, fence) {
+		return 0, fmt.Errorf("a write under fence record %d was stored at %d: %w", fence, v.Seq(), kv.ErrFenceRecord)
 	}
-	return v.Rank(), nil
+	return v.Seq(), nil
 }
 
-// proveAt is ProveFence on a bucket that is open. That its answer is lost says nothing of the write that it is for.
+// proveAt is ProveFence for an open bucket. A lost reply is not reported as an unknown outcome, since the caller's
+// write was not sent.
 func (b *Bucket) proveAt(ctx context.Context, fence uint64) (kv.Version, error) {
 	v, err := b.writeCheck(ctx, "prove fence", proofValue, nil, fence)
 	var lost *OutcomeUnknownError
 	if errors.As(err, &lost) {
-		return v, fmt.Errorf("nothing stored: what stands can't be proved: %w", lost.Err)
+		return v, fmt.Errorf("nothing stored: can't verify the fence record: %w", lost.Err)
 	}
 	return v, err
 }

@@ -13,7 +13,7 @@ import (
 // pullExpires is how long the server keeps a request.
 const pullExpires = 30 * time.Second
 
-// onMessage is called by the connection, one message after the other.
+// onMessage is the subscription's handler. Calls are serialized.
 func (w *watch) onMessage(m *nats.Msg) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -28,8 +28,8 @@ func (w *watch) onMessage(m *nats.Msg) {
 	}
 }
 
-// deliverLocked takes in one delivery. It must follow the one before: a hole in the consumer's own count is a lost
-// message, and ends the watch before the reader can pass it.
+// deliverLocked buffers one delivery. A gap in the consumer sequence means a lost message, and ends the watch before
+// the reader can move past it.
 func (w *watch) deliverLocked(m *nats.Msg, key string) {
 	w.behind, w.cutAt = w.behind || !w.cutAt.IsZero(), time.Time{}
 	ack, ok := w.parser.parse(m.Reply)
@@ -114,7 +114,7 @@ func (w *watch) heartbeatLocked(h nats.Header) {
 	}
 	if scanned, ok := headerNumber(h, "Nats-Last-Stream"); ok && scanned > w.position.scanned {
 		w.position = position{scanned: scanned, delivered: delivered}
-		notify(w.reported)
+		notify(w.positionMoved)
 	}
 }
 

@@ -143,7 +143,7 @@ func TestHeadersDecideTheKind(t *testing.T) {
 
 func TestSilenceEndsTheWatch(t *testing.T) {
 	w := idleWatch(BucketConfig{Watch: WatchConfig{Heartbeat: 20 * time.Millisecond}}, kv.AllKeys())
-	w.heardAt, w.dataAt, w.probedAt = time.Now(), time.Now(), time.Now()
+	w.lastActivityAt, w.dataAt, w.probedAt = time.Now(), time.Now(), time.Now()
 	if _, err := next(t, w); !errors.Is(err, kv.ErrWatchLost) {
 		t.Fatalf("error %v", err)
 	}
@@ -175,7 +175,7 @@ func BenchmarkTakeIn(b *testing.B) {
 	defer reportCPU(b, n, cpuTime(b))
 	for b.Loop() {
 		w.inflow = inflow{parser: w.parser, in: w.in}
-		w.handed, w.told = mark{}, 0
+		w.returned, w.reportedRev = mark{}, 0
 		for _, m := range msgs {
 			w.onMessage(m)
 		}

@@ -14,21 +14,21 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// This file is what writes do while a stream has no leader, loses it, or has an old one that still answers.
+// This file handles writes during elections and leader changes, and replies from a stale leader.
 
 const (
-	// Attempts and waits of a write that a leader refuses for passing reasons.
+	// Retry limit and backoff for transient rejections.
 	writeAttempts  = 10
 	writeWaitFirst = 5 * time.Millisecond
 	writeWaitMost  = 500 * time.Millisecond
 )
 
 var (
-	errNoLeader      = errors.New("the bucket has no leader that takes writes")
+	errNoLeader      = errors.New("the bucket has no leader that accepts writes")
 	errLeaderChanged = errors.New("the bucket's leader changed")
 )
 
-// leaderless reports whether err means that no leader took the message.
+// leaderless reports whether err means that no leader received the message.
 func leaderless(err error) bool {
 	if api, ok := errors.AsType[*APIError](err); ok {
 		return api.Code == 503 && strings.Contains(api.Description, "not leader")
@@ -43,8 +43,8 @@ type retries struct {
 	missing       bool // the last lookup found no stream
 }
 
-// next waits before a write that was not stored is sent again, or returns why it is not. A leader's refusals are
-// counted; an election may take until ctx ends.
+// next waits before the retry of a write that was not stored, or returns an error to give up. Rejections by a leader
+// count towards writeAttempts; an election may last until ctx is done.
 func (r *retries) next(ctx context.Context, b *Bucket, why error) error {
 	r.sent++
 	electing := false
@@ -93,7 +93,7 @@ func (b *Bucket) whileLeading(ctx context.Context) (_ context.Context, stop func
 		return ctx, func() {}
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
-	overdue := time.AfterFunc(askEvery, func() {
+	overdue := time.AfterFunc(resendEvery, func() {
 		for ctx.Err() == nil {
 			if b.checkingLeader.CompareAndSwap(false, true) { // one request for all waiting writes
 				_, _ = b.readSettings(ctx) // without an answer the write goes on waiting
@@ -102,7 +102,7 @@ func (b *Bucket) whileLeading(ctx context.Context) (_ context.Context, stop func
 			if now := leaderOf(b.settings.Load().StreamInfo); now != "" && now != leaderOf(before.StreamInfo) {
 				cancel(errLeaderChanged)
 			}
-			_ = pause(ctx, askEvery/2)
+			_ = pause(ctx, resendEvery/2)
 		}
 	})
 	return ctx, func() {
@@ -115,7 +115,7 @@ func (b *Bucket) whileLeading(ctx context.Context) (_ context.Context, stop func
 // revision that the caller presented. A revision beyond the presented one is a conflict on every later leader too.
 func mayBeStale(err error) (presented uint64, ok bool) {
 	if e, ok := errors.AsType[*kv.ConflictError](err); ok {
-		return e.Expected.Rank(), e.Expected.IsUnknown() || e.Current.Rank() < e.Expected.Rank()
+		return e.Expected.Seq(), e.Expected.IsUnknown() || e.Current.Seq() < e.Expected.Seq()
 	}
 	if e, ok := errors.AsType[*kv.MatchError](err); ok {
 		return e.Want, e.Got < e.Want
@@ -199,7 +199,7 @@ func (b *Bucket) storeProof(ctx context.Context) error {
 // writeCheck writes a check key. Storing that twice does no harm, so it is sent again when no answer comes.
 func (b *Bucket) writeCheck(ctx context.Context, op string, value []byte, h nats.Header, fence uint64) (kv.Version, error) {
 	key := kv.CheckKey(int(b.checks.Load() % protocol.FenceKeys))
-	for wait := askEvery; ; wait += writeWaitMost { // grows, for a leader that is only slow
+	for wait := resendEvery; ; wait += writeWaitMost { // grows, for a leader that is only slow
 		try, cancel := context.WithTimeout(ctx, wait)
 		v, err := b.writeAt(try, op, key, value, h, atAny, fence)
 		cancel()

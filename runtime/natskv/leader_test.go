@@ -84,7 +84,7 @@ func TestOldLeadersRefusalIsConfirmed(t *testing.T) {
 	wantErr(t, err, kv.ErrConflict)
 	_, err = b.Create(bounded(t), "k", nil, kv.PutOptions{})
 	wantErr(t, err, kv.ErrKeyExists)
-	if last(t, b) != now.Rank() {
+	if last(t, b) != now.Seq() {
 		t.Error("an ordinary conflict wrote to the log")
 	}
 }

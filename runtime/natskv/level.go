@@ -9,7 +9,7 @@ import (
 // serverLevel returns the JetStream API level of the account. If that request is denied or gets no answer soon, it
 // returns the level of the connected server's version.
 func (a api) serverLevel(ctx context.Context) int {
-	ctx, cancel := context.WithTimeout(ctx, askEvery*3/2)
+	ctx, cancel := context.WithTimeout(ctx, resendEvery*3/2)
 	defer cancel()
 	var info struct {
 		API struct{ Level int }

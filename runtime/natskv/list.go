@@ -10,11 +10,11 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// listStall is how long a listing waits for its next delivery or word of the server.
+// listStall is how long a listing may make no progress before it fails.
 const listStall = 30 * time.Second
 
-// Keys lists the keys in scope that have a value and are not kv.Reserved, without their values. A key that is written while it is listed may
-// come again, with the later version later.
+// Keys lists the keys in scope that have a value, except reserved keys. It does not fetch values. A key written during
+// the listing may be repeated, in version order.
 func (b *Bucket) Keys(ctx context.Context, scope kv.Scope) iter.Seq2[kv.KeyVersion, error] {
 	return func(yield func(kv.KeyVersion, error) bool) {
 		err := b.list(ctx, scope, openKeys, func(u *kv.Update) bool {
@@ -26,7 +26,8 @@ func (b *Bucket) Keys(ctx context.Context, scope kv.Scope) iter.Seq2[kv.KeyVersi
 	}
 }
 
-// LastVersions lists the last message of each key in scope, tombstones too, without values.
+// LastVersions lists the last message of each key in scope, including tombstones and reserved keys. It does not fetch
+// values.
 func (b *Bucket) LastVersions(ctx context.Context, scope kv.Scope) iter.Seq2[kv.KeyVersion, error] {
 	return func(yield func(kv.KeyVersion, error) bool) {
 		err := b.list(ctx, scope, openKeys, func(u *kv.Update) bool {
@@ -38,8 +39,7 @@ func (b *Bucket) LastVersions(ctx context.Context, scope kv.Scope) iter.Seq2[kv.
 	}
 }
 
-// Scan lists the entries in scope that have a value and are not kv.Reserved. A key that is written while it is listed may come again, with the
-// later version later.
+// Scan is like [Bucket.Keys], but also returns the values.
 func (b *Bucket) Scan(ctx context.Context, scope kv.Scope) iter.Seq2[kv.Entry, error] {
 	return func(yield func(kv.Entry, error) bool) {
 		err := b.list(ctx, scope, openEntries, func(u *kv.Update) bool {
@@ -74,7 +74,7 @@ func (b *Bucket) list(ctx context.Context, scope kv.Scope, kind openKind, visit 
 // listUpTo visits the updates up to head, and returns false if visit did.
 func (w *watch) listUpTo(ctx context.Context, head uint64, visit func(*kv.Update) bool) (more bool, err error) {
 	w.goal, w.probed = head, unprobed
-	for d := (kv.Delivery{Frontier: w.told}); d.Frontier < head || d.Pending > 0; {
+	for d := (kv.Delivery{Frontier: w.reportedRev}); d.Frontier < head || d.Pending > 0; {
 		if d, err = w.listed(ctx, d); err != nil {
 			return false, err
 		}
@@ -88,7 +88,7 @@ func (w *watch) listUpTo(ctx context.Context, head uint64, visit func(*kv.Update
 	return true, nil
 }
 
-// listed is Next with a bound on silence.
+// listed is Next with the timeout listStall.
 func (w *watch) listed(ctx context.Context, d kv.Delivery) (kv.Delivery, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, listStall, fmt.Errorf("no delivery for %v", listStall))
 	defer cancel()

@@ -39,7 +39,7 @@ func TestListingsUnderRewriteMissNoKey(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if old, ok := seen[k.Key]; ok && old.Rank() >= k.Version.Rank() {
+			if old, ok := seen[k.Key]; ok && old.Seq() >= k.Version.Seq() {
 				t.Fatalf("%s came at %v, then at %v", k.Key, old, k.Version)
 			}
 			seen[k.Key] = k.Version

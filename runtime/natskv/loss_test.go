@@ -33,7 +33,7 @@ func (r *rig) follow(t *testing.T, w *watched, cursor, rev uint64) (lost int) {
 	for {
 		got, err := w.read(ctx, rev)
 		for _, u := range got {
-			if u.Version.Rank() != cursor+1 {
+			if u.Version.Seq() != cursor+1 {
 				t.Fatalf("revision %v came after %d", u.Version, cursor)
 			}
 			cursor++
@@ -145,7 +145,7 @@ func TestSlowReaderLosesNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, u := range d.Updates {
-			if cursor++; u.Version.Rank() != cursor {
+			if cursor++; u.Version.Seq() != cursor {
 				t.Fatalf("revision %v, want %d", u.Version, cursor)
 			}
 		}
@@ -225,7 +225,7 @@ func TestOverrunAfterTheSettingsWereEdited(t *testing.T) {
 		t.Fatalf("after %d updates: %v", len(got), err)
 	}
 	for i, u := range got {
-		if u.Version.Rank() != uint64(i)+2 {
+		if u.Version.Seq() != uint64(i)+2 {
 			t.Fatalf("revision %v handed out after a hole", u.Version)
 		}
 	}
@@ -245,7 +245,7 @@ func TestOverrunIsAnExpiry(t *testing.T) {
 				t.Fatalf("after %d updates: %v", len(got), err)
 			}
 			for i, u := range got {
-				if u.Version.Rank() != uint64(i)+2 {
+				if u.Version.Seq() != uint64(i)+2 {
 					t.Fatalf("revision %v handed out after a hole", u.Version)
 				}
 			}

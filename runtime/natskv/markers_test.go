@@ -144,7 +144,7 @@ func TestAgeingFromInsideIsEviction(t *testing.T) {
 	if err != nil || info.First != 1 || info.Last != 2 {
 		t.Fatalf("%+v, %v", info, err)
 	}
-	if got := protocol.ListingTruth(info.Retention.Kernel(), false); got != protocol.TruthNo || !protocol.HasEvicted(info.Retention.Kernel()) {
+	if got := protocol.ListingTruth(info.Retention.Protocol(), false); got != protocol.TruthNo || !protocol.HasEvicted(info.Retention.Protocol()) {
 		t.Errorf("the listing is the truth: %v", got)
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// openKind is what a consumer is for.
+// openKind is the purpose of a consumer.
 type openKind uint8
 
 const (
@@ -25,8 +25,8 @@ const (
 	openKeys // without values
 )
 
-// Open begins a watch with a consumer of its own. What can't be resumed without a hole is an *kv.ExpiredError or a
-// *kv.LogChangedError, and nothing was consumed.
+// Open starts a watch with its own consumer. The caller must close it. If the cursor cannot be resumed without a gap,
+// Open returns a *kv.ExpiredError or a *kv.LogChangedError and consumes nothing.
 func (b *Bucket) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) {
 	w, err := b.open(ctx, req, openWatch)
 	if err != nil {
@@ -73,7 +73,7 @@ func (b *Bucket) open(ctx context.Context, req kv.OpenRequest, kind openKind) (_
 		if !resumeIsWhole(req, first, after) && !gapIsYoung(after, w.lastNano, req.Known.AgeLimit) {
 			return nil, &kv.ExpiredError{Bucket: b.name, Cursor: req.After, First: first}
 		}
-		if err := b.checkPinned(ctx, after, req.After, w.handed.nano); err != nil {
+		if err := b.checkPinned(ctx, after, req.After, w.returned.nano); err != nil {
 			return nil, err
 		}
 	}
@@ -114,7 +114,7 @@ func (b *Bucket) checkLog(ctx context.Context, req kv.OpenRequest) (*jetstream.S
 		if err != nil {
 			return nil, 0, asBucketError(b.name, err)
 		}
-		if c.Again, err = b.judge(ctx, req, info); !c.Again.Changed() || protocol.ChangeConfirmed(c) {
+		if c.Again, err = b.checkResume(ctx, req, info); !c.Again.Changed() || protocol.ChangeConfirmed(c) {
 			return info, c.Again, err
 		}
 		if c.Quorum, err = b.quorumAgrees(ctx, info, req); err != nil {
@@ -139,8 +139,8 @@ func (b *Bucket) quorumAgrees(ctx context.Context, info *jetstream.StreamInfo, r
 	return !outdated, pause(ctx, min(time.Second, b.cfg.Timeout/4))
 }
 
-// judge puts the identity and window kernels to a log before anything is asked of it.
-func (b *Bucket) judge(ctx context.Context, req kv.OpenRequest, info *jetstream.StreamInfo) (protocol.LogAnswer, error) {
+// checkResume checks the log's identity and retention window before the watch's consumer is created.
+func (b *Bucket) checkResume(ctx context.Context, req kv.OpenRequest, info *jetstream.StreamInfo) (protocol.LogAnswer, error) {
 	cursor := req.After.Revision()
 	if _, ok := req.After.Version.Uint64(); !ok && !req.After.IsNone() {
 		return 0, &kv.UnsupportedError{Op: "open watch", Setting: "cursor", Detail: fmt.Sprintf("%v is not a stream revision", req.After)}
@@ -151,7 +151,7 @@ func (b *Bucket) judge(ctx context.Context, req kv.OpenRequest, info *jetstream.
 		Cursor:       cursor,
 		Last:         info.State.LastSeq,
 	}
-	if protocol.LogIsSame(seen) == protocol.LogUnknown { // samples can only tell more
+	if protocol.LogIsSame(seen) == protocol.LogUnknown { // samples matter only if the result is still open
 		if err := b.lookUp(ctx, &seen, req.Known.Samples, info.State); err != nil {
 			return 0, fmt.Errorf("look up samples: %w", asBucketError(b.name, err))
 		}
@@ -183,9 +183,8 @@ func resumeIsWhole(req kv.OpenRequest, first uint64, info *jetstream.StreamInfo)
 	})
 }
 
-// writtenNano is a time of the server before which nothing after the cursor was written: the last at which a watch of this
-// process stood there, or that of the cursor's message. A cursor that has none has that of the last sample before it, which
-// is earlier and so proves less; 0 when there is none either.
+// writtenNano returns a server time before which nothing after the cursor was written: the later of the watermark and
+// the time of the cursor's message. It falls back to the last sample up to the cursor, a weaker bound, and then to 0.
 func writtenNano(req *kv.OpenRequest) int64 {
 	at := nanos(req.After.Written())
 	if req.Stood.Revision == req.After.Revision() {
@@ -203,7 +202,7 @@ func writtenNano(req *kv.OpenRequest) int64 {
 	return last.UnixNano
 }
 
-// lookUp reads noted messages back from the leader. The time of the last one is known also when it is gone.
+// lookUp reads the sampled messages from the leader. Stream info has the last message's time even if it was removed.
 func (b *Bucket) lookUp(ctx context.Context, seen *protocol.LogSeen, samples []kv.Sample, log jetstream.StreamState) error {
 	for _, s := range samples {
 		found, err := b.find(ctx, s, log)
@@ -240,15 +239,15 @@ func (b *Bucket) newWatch(req kv.OpenRequest, info *jetstream.StreamInfo) *watch
 	c := &b.cfg.Watch
 	now := time.Now()
 	w := &watch{
-		b:           b,
-		req:         req,
-		info:        b.logInfo(info),
-		createdNano: info.Created.UnixNano(),
-		relist:      req.After.IsNone(),
-		inbox:       b.api.nc.NewInbox(),
-		probeEvery:  c.ProbeEvery,
-		reported:    make(chan struct{}, 1),
-		wake:        make(chan struct{}, 1),
+		b:             b,
+		req:           req,
+		info:          b.logInfo(info),
+		createdNano:   info.Created.UnixNano(),
+		relist:        req.After.IsNone(),
+		inbox:         b.api.nc.NewInbox(),
+		probeEvery:    c.ProbeEvery,
+		positionMoved: make(chan struct{}, 1),
+		wake:          make(chan struct{}, 1),
 	}
 	w.evicts.Store(w.info.Retention.EvictsCurrentValues)
 	w.ageLimit.Store(w.info.Retention.AgeLimit.Nanoseconds())
@@ -257,12 +256,12 @@ func (b *Bucket) newWatch(req kv.OpenRequest, info *jetstream.StreamInfo) *watch
 	}
 	_, w.exact = req.Scope.Filters()
 	w.lastRev, w.lastNano = req.After.Revision(), writtenNano(&req)
-	w.handed.rev, w.handed.nano = w.lastRev, w.lastNano
-	if w.info.Last == w.handed.rev {
-		w.handed.pass(w.info.Last, nanos(w.info.ServerTime))
+	w.returned.rev, w.returned.nano = w.lastRev, w.lastNano
+	if w.info.Last == w.returned.rev {
+		w.returned.advance(w.info.Last, nanos(w.info.ServerTime))
 	}
-	w.goal, w.toldNano = w.info.Last, nanos(w.info.ServerTime)
-	w.heardAt, w.dataAt, w.probedAt, w.probed = now, now, now, unprobed
+	w.goal, w.reportedNano = w.info.Last, nanos(w.info.ServerTime)
+	w.lastActivityAt, w.dataAt, w.probedAt, w.probed = now, now, now, unprobed
 	return w
 }
 
@@ -271,12 +270,12 @@ func (w *watch) consumerConfig(stream *jetstream.StreamConfig, headersOnly bool)
 	c.HeadersOnly = headersOnly
 	if !w.relist {
 		c.DeliverPolicy = "by_start_sequence"
-		c.OptStartSeq, _ = protocol.ResumeStart(w.req.After.Revision()) // judged before
+		c.OptStartSeq, _ = protocol.ResumeStart(w.req.After.Revision()) // checked by checkResume
 	}
 	return c
 }
 
-// abandon closes a watch even if ctx has ended. A consumer that it cannot delete goes by its inactive threshold.
+// abandon closes a watch even if ctx is done. If the consumer cannot be deleted, its inactive threshold removes it.
 func (w *watch) abandon(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abandonTimeout)
 	defer cancel()

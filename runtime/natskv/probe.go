@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// hydrateProbeEvery is the pace while the reader does not have all that was there at the beginning.
+	// hydrateProbeEvery is the probe interval until the reader has the log's initial contents.
 	hydrateProbeEvery = 100 * time.Millisecond
 	// consumerWait is how long a consumer that is behind the log may deliver nothing before it is replaced. It doubles each
 	// time, since a consumer may also be busy skipping other keys.
@@ -25,31 +25,32 @@ const (
 	positionReply = ".position"
 	// The heartbeat interval of position requests starts at positionFirst and doubles up to positionLast.
 	positionFirst, positionLast = 2 * time.Millisecond, 64 * time.Millisecond
-	// guardPace limits how often a watch looks at the log's first revision; what came after a gap waits for it.
+	// guardPace is the minimum interval between checks of the log's first revision. Updates after a gap wait for one.
 	guardPace = 20 * time.Millisecond
-	// settingsPace is how often a busy watch of a log that evicts nothing makes sure that it still does not.
+	// settingsPace is the interval at which a busy watch checks that a non-evicting log is still configured that way.
 	settingsPace = time.Second
-	// standEvery is how often a quiet watch tells that what it has is still all.
-	standEvery = time.Minute
-	// unprobed is a count of deliveries that no probe has seen.
+	// watermarkEvery is the interval at which an idle watch delivers a watermark.
+	watermarkEvery = time.Minute
+	// unprobed is a delivery count that matches no probe.
 	unprobed = math.MaxUint64
 )
 
-// position says that the consumer had sent so many messages when it had read the log up to a revision.
+// position records that the consumer had sent delivered messages when it had read the log up to scanned.
 type position struct{ scanned, delivered uint64 }
 
-// claim is the result of a probe: the head was read first, then the consumer's position, then the log's bounds.
-type claim struct {
+// probeResult holds the log's head, the consumer's position and the log's bounds, read in that order.
+type probeResult struct {
 	head     uint64
-	headNano int64 // the server's time when it was read; 0 is not known
+	headNano int64 // server time when head was read, or 0 if unknown
 	position
 	idle   bool                  // the consumer had nothing more to deliver
 	bounds *jetstream.StreamInfo // nil when the head needs no guard
 	at     time.Time
 }
 
-// startProbe asks where the log and the consumer are, when the reader has all that came and that does not tell it how
-// far it is: at once when nothing is pending, and otherwise from time to time.
+// startProbe starts reading the positions of the log and the consumer, if the buffer is empty and deliveries alone
+// don't establish the frontier. It does so at once if a hydrating watch has nothing pending, and otherwise
+// periodically.
 func (w *watch) startProbe() {
 	now := time.Now()
 	w.mu.Lock()
@@ -57,7 +58,7 @@ func (w *watch) startProbe() {
 	if w.probeOn || w.lost != nil || len(w.in) > 0 {
 		return
 	}
-	hydrating, reconnected := w.told < w.goal, w.probedAt.IsZero()
+	hydrating, reconnected := w.reportedRev < w.goal, w.probedAt.IsZero()
 	since := now.Sub(w.probedAt)
 	switch {
 	case reconnected:
@@ -70,7 +71,7 @@ func (w *watch) startProbe() {
 		return
 	}
 	w.probeOn, w.probedAt, w.probed = true, now, w.received
-	c := claim{}
+	c := probeResult{}
 	if hydrating {
 		c.head, c.headNano = w.goal, nanos(w.info.ServerTime)
 	}
@@ -78,14 +79,14 @@ func (w *watch) startProbe() {
 }
 
 // probe completes c and passes it to the reader. It reads the log's head unless c has one.
-func (w *watch) probe(c claim, reconnected bool) {
+func (w *watch) probe(c probeResult, reconnected bool) {
 	err := w.ask(w.probes, &c, reconnected)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.probeOn = false
 	switch code := apiCode(err); {
 	case err == nil:
-		w.claim = &c
+		w.probeResult = &c
 	case code == codeStreamNotFound:
 		w.loseLocked("the bucket is gone", kv.ErrBucketNotFound)
 	case code == codeConsumerNotFound:
@@ -105,7 +106,7 @@ var (
 	errDelivering = errors.New("the consumer has more to deliver")
 )
 
-func (w *watch) ask(ctx context.Context, c *claim, reconnected bool) (err error) {
+func (w *watch) ask(ctx context.Context, c *probeResult, reconnected bool) (err error) {
 	fresh := c.head == 0
 	if fresh {
 		info, err := w.boundsOrLose(ctx)
@@ -172,7 +173,7 @@ func (w *watch) awaitPosition(ctx context.Context, head uint64, reconnected bool
 			return p, nil
 		}
 		select {
-		case <-w.reported:
+		case <-w.positionMoved:
 		case <-time.After(4 * heartbeat):
 		case <-ctx.Done():
 			return position{}, ctx.Err()
@@ -209,7 +210,7 @@ func (w *watch) requestPosition(head uint64, last position, heartbeat time.Durat
 	return w.position, w.b.api.nc.PublishRequest(w.nextSubject, w.inbox+positionReply, body)
 }
 
-// bounds reads the stream, makes sure that it is still the watch's, and remembers whether it evicts.
+// bounds reads the stream info, checks that the stream was not replaced, and records its retention.
 func (w *watch) bounds(ctx context.Context) (*jetstream.StreamInfo, error) {
 	info, err := w.b.api.streamInfo(ctx, w.b.stream)
 	if err != nil {
@@ -227,25 +228,25 @@ func (w *watch) bounds(ctx context.Context) (*jetstream.StreamInfo, error) {
 	return info, nil
 }
 
-// useClaim moves the frontier when the deliveries that the last probe saw have all been handed out.
-func (w *watch) useClaim(ctx context.Context) error {
+// applyProbe advances the frontier once the reader has every delivery that the last probe counted.
+func (w *watch) applyProbe(ctx context.Context) error {
 	w.mu.Lock()
-	c := w.claim
-	if c != nil && w.handed.received >= c.delivered {
-		w.claim = nil
+	c := w.probeResult
+	if c != nil && w.returned.received >= c.delivered {
+		w.probeResult = nil
 		if w.received == c.delivered && c.idle { // the last delivery's count is out of date
 			w.pending, w.outEnd.pending = 0, 0
 		}
 	}
 	w.mu.Unlock()
-	if c == nil || w.handed.received < c.delivered {
+	if c == nil || w.returned.received < c.delivered {
 		return nil
 	}
-	if c.head <= w.handed.rev { // the next one was written after that was read
-		w.handed.pass(c.head, c.headNano)
+	if c.head <= w.returned.rev { // any later message was written after the head was read
+		w.returned.advance(c.head, c.headNano)
 		return nil
 	}
-	p := protocol.Progress{Head: c.head, Scanned: c.scanned, Delivered: c.delivered, Received: w.handed.received, Current: w.handed.rev}
+	p := protocol.Progress{Head: c.head, Scanned: c.scanned, Delivered: c.delivered, Received: w.returned.received, Current: w.returned.rev}
 	if !protocol.FrontierIsProven(p) {
 		return nil
 	}
@@ -254,7 +255,7 @@ func (w *watch) useClaim(ctx context.Context) error {
 			return err
 		}
 	}
-	w.handed.pass(c.head, c.headNano)
+	w.returned.advance(c.head, c.headNano)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.outBehind = w.outBehind || !w.cutAt.IsZero()
@@ -264,13 +265,13 @@ func (w *watch) useClaim(ctx context.Context) error {
 	return nil
 }
 
-// mustGuard reports whether a gap before rev may be a loss: a re-list has gaps up to the head that it began at, and what
-// goes while a listing runs is rightly not listed.
+// mustGuard reports whether a gap before rev may be a loss. Gaps are expected in a re-list up to its initial head, and
+// a listing may omit messages that are removed while it runs.
 func (w *watch) mustGuard(rev uint64) bool { return !w.listing && (!w.relist || rev > w.info.Last) }
 
-// guard looks at the log's first revision before revisions after a gap are handed out: what retention took from the
-// head before it was delivered is an expiry, never a silent skip. It is exact for the whole bucket. In a filtered watch
-// every other key is a gap, so a head that passed the last revision handed out counts as a loss there.
+// guard checks the log's first revision before updates after a gap are returned, so that evicted messages cause an
+// expiry instead of being skipped. The check is exact for the whole bucket. In a filtered watch other keys leave gaps
+// too, so it assumes a loss whenever the first revision has passed the last one returned.
 func (w *watch) guard(ctx context.Context, gapped bool) error {
 	if !gapped || !w.mustGuard(w.outEnd.rev) {
 		return nil
@@ -288,13 +289,13 @@ func (w *watch) guard(ctx context.Context, gapped bool) error {
 	return w.overrun(ctx, info)
 }
 
-// overrun is the window kernel on a watch that has everything up to what it handed out. A re-list owes nothing below
-// the head that it began at. Where the log evicts nothing, and where all that may be missing is too young to have aged
-// out, the head moves by supersession only.
+// overrun returns a *kv.ExpiredError if retention may have evicted messages after the last revision returned, or for a
+// re-list after its initial head. If the log evicts nothing, or the gap is too recent to have aged out, the missing
+// messages were only superseded.
 func (w *watch) overrun(ctx context.Context, now *jetstream.StreamInfo) error {
-	base := w.handed
+	base := w.returned
 	if w.relist {
-		base.pass(w.info.Last, nanos(w.info.ServerTime))
+		base.advance(w.info.Last, nanos(w.info.ServerTime))
 	}
 	if !protocol.LiveGapIsExpiry(w.evicts.Load(), base.rev, now.State.FirstSeq) || gapIsYoung(now, base.nano, w.ageLimit.Load()) {
 		return w.b.checkPinned(ctx, now, kv.CursorAt(base.rev), base.nano)
@@ -302,7 +303,7 @@ func (w *watch) overrun(ctx context.Context, now *jetstream.StreamInfo) error {
 	return &kv.ExpiredError{Bucket: w.b.name, Cursor: kv.CursorAt(base.rev), First: now.State.FirstSeq}
 }
 
-// nanos is a time of the server; 0 when it is not known.
+// nanos returns t in Unix nanoseconds, or 0 for the zero time.
 func nanos(t time.Time) int64 {
 	if t.IsZero() {
 		return 0

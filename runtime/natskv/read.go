@@ -10,7 +10,7 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// Get is the key's value, read from the leader; kv.ErrKeyNotFound when it has none.
+// Get reads the key's value from the leader. It returns kv.ErrKeyNotFound if the key has none.
 func (b *Bucket) Get(ctx context.Context, key string) (kv.Entry, error) {
 	e, found, err := b.entry(ctx, key)
 	if err != nil {
@@ -22,7 +22,8 @@ func (b *Bucket) Get(ctx context.Context, key string) (kv.Entry, error) {
 	return e, nil
 }
 
-// Entry is the key's last message, tombstones included, read from the leader; kv.ErrKeyNotFound when there is none.
+// Entry reads the key's last message from the leader, even if it is a tombstone. It returns kv.ErrKeyNotFound if there
+// is none.
 func (b *Bucket) Entry(ctx context.Context, key string) (kv.Entry, error) {
 	e, found, err := b.entry(ctx, key)
 	if err != nil {

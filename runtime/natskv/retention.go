@@ -54,7 +54,7 @@ func (b *Bucket) logInfo(info *jetstream.StreamInfo) kv.LogInfo {
 	}
 }
 
-// evictsCurrentValues reports whether retention can take a key's current value.
+// evictsCurrentValues reports whether retention can remove a key's current value.
 func evictsCurrentValues(c *jetstream.StreamConfig) bool {
 	return c.MaxAge > 0 || c.AllowMsgTTL || evictsByLimit(c)
 }
@@ -63,7 +63,7 @@ func evictsByLimit(c *jetstream.StreamConfig) bool {
 	return c.Discard == jetstream.DiscardOld && (c.MaxBytes > 0 || c.MaxMsgs > 0)
 }
 
-// limits are those that make the log discard its oldest messages, where nothing else does.
+// limits returns the size limits if they are the only cause of eviction, and otherwise zeros.
 func limits(c *jetstream.StreamConfig) (bytes, messages uint64) {
 	if !evictsByLimit(c) || c.MaxAge > 0 || c.AllowMsgTTL {
 		return 0, 0
@@ -71,12 +71,12 @@ func limits(c *jetstream.StreamConfig) (bytes, messages uint64) {
 	return uint64(max(c.MaxBytes, 0)), uint64(max(c.MaxMsgs, 0))
 }
 
-// ageOnly reports whether age is the only way in which retention can take a current value.
+// ageOnly reports whether only the max age can evict a current value.
 func ageOnly(c *jetstream.StreamConfig) bool {
 	return c.MaxAge > 0 && !c.AllowMsgTTL && !evictsByLimit(c)
 }
 
-// ageLimit is how long a message is kept where age is the only way to take one; else 0.
+// ageLimit returns the max age if ageOnly holds, and otherwise 0.
 func ageLimit(c *jetstream.StreamConfig) time.Duration {
 	if !ageOnly(c) {
 		return 0
@@ -84,8 +84,8 @@ func ageLimit(c *jetstream.StreamConfig) time.Duration {
 	return c.MaxAge
 }
 
-// gapIsYoung reports whether nothing can have aged out of a gap whose messages were all written after writtenAt, on a log
-// whose age limit was noted, in nanoseconds, when that message was read.
+// gapIsYoung reports whether no message written after writtenAt can have aged out. noted is the age limit, in
+// nanoseconds, that was recorded when the message before the gap was read.
 func gapIsYoung(info *jetstream.StreamInfo, writtenAt, noted int64) bool {
 	if info.TimeStamp.IsZero() {
 		return false

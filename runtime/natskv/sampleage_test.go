@@ -36,7 +36,7 @@ func TestCursorWithoutATimeIsAsYoungAsItsLastSample(t *testing.T) {
 		"TheCursorHasATime": {kv.Cursor{Version: kv.Revision(2), SeenEvicting: true, WrittenAt: uint64(old / 1e6)}, []kv.Sample{young(2)}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w, err := r.bucket.Open(bounded(t), kv.OpenRequest{After: c.after, Known: kv.Incarnation{Samples: c.samples, AgeLimit: time.Hour.Nanoseconds()}})
+			w, err := r.bucket.Open(bounded(t), kv.OpenRequest{After: c.after, Known: kv.LogIdentity{Samples: c.samples, AgeLimit: time.Hour.Nanoseconds()}})
 			if !c.resumes {
 				wantErr(t, err, kv.ErrCursorExpired)
 				return
@@ -71,7 +71,7 @@ func TestLastMessageIsKnownByItsTimeWhenItIsGone(t *testing.T) {
 		}
 	}
 	for nano, want := range map[int64]protocol.LogAnswer{last.UnixNano: protocol.LogSame, last.UnixNano + 1: protocol.LogUnknown} {
-		known := kv.Incarnation{Samples: []kv.Sample{{Revision: 1, UnixNano: nano}}}
+		known := kv.LogIdentity{Samples: []kv.Sample{{Revision: 1, UnixNano: nano}}}
 		w, err := r.bucket.Open(ctx, kv.OpenRequest{After: kv.CursorAt(1), Known: known})
 		if err != nil {
 			t.Fatal(err)

@@ -14,14 +14,14 @@ import (
 // settingsLife is how long writes rely on the stream's settings before they read them again.
 const settingsLife = 5 * time.Second
 
-// settings is the stream as writes last read it.
+// settings is the cached stream info that writes use.
 type settings struct {
 	*jetstream.StreamInfo
 	read       time.Time
 	reconnects uint64 // after a reconnect the server may be another version
 }
 
-func (b *Bucket) remember(info *jetstream.StreamInfo) {
+func (b *Bucket) cacheSettings(info *jetstream.StreamInfo) {
 	b.settings.Store(&settings{info, time.Now(), b.api.nc.Stats().Reconnects})
 }
 
@@ -41,7 +41,7 @@ func (b *Bucket) readSettings(ctx context.Context) (*jetstream.StreamInfo, error
 	if err != nil {
 		return nil, asBucketError(b.name, err)
 	}
-	b.remember(info)
+	b.cacheSettings(info)
 	return info, nil
 }
 
@@ -61,7 +61,7 @@ func (b *Bucket) require(ctx context.Context, check func(*jetstream.StreamConfig
 // maxContentType leaves room for the other headers in the 64 KiB that JetStream allows.
 const maxContentType = 60 << 10
 
-// checkWrite refuses a write that the server would not store as asked.
+// checkWrite returns an error if the server would not store the write as requested.
 func (b *Bucket) checkWrite(ctx context.Context, key string, o kv.PutOptions) error {
 	switch limit := b.maxSubject - len(b.putPrefix); {
 	case len(key) > limit:
@@ -70,20 +70,20 @@ func (b *Bucket) checkWrite(ctx context.Context, key string, o kv.PutOptions) er
 	case len(o.ContentType) > maxContentType || strings.ContainsAny(o.ContentType, "\r\n"):
 		return fmt.Errorf("content type of %d bytes: it must be one line of at most %d", len(o.ContentType), maxContentType)
 	case o.TTL < 0:
-		return &kv.UnsupportedError{Op: "TTL " + o.TTL.String(), Setting: "MessageTTL", Detail: "a TTL is positive, or 0 for none"}
-	case o.TTL == 0 && b.storesKey(&b.settings.Load().Config, key) == nil:
+		return &kv.UnsupportedError{Op: "TTL " + o.TTL.String(), Setting: "MessageTTL", Detail: "a TTL must be positive, or 0 for none"}
+	case o.TTL == 0 && b.checkKeyStored(&b.settings.Load().Config, key) == nil:
 		return nil
 	}
 	return b.require(ctx, func(c *jetstream.StreamConfig) error {
-		if err := b.storesKey(c, key); err != nil || o.TTL == 0 {
+		if err := b.checkKeyStored(c, key); err != nil || o.TTL == 0 {
 			return err
 		}
-		return b.keepsTTL(c, o.TTL)
+		return b.checkTTL(c, o.TTL)
 	})
 }
 
-// keepsTTL refuses a TTL that the server would ignore, shorten or extend.
-func (b *Bucket) keepsTTL(c *jetstream.StreamConfig, ttl time.Duration) error {
+// checkTTL returns an error if the server would ignore, shorten or extend ttl.
+func (b *Bucket) checkTTL(c *jetstream.StreamConfig, ttl time.Duration) error {
 	op := "TTL " + ttl.String()
 	switch {
 	case c.Mirror != nil && levelOfVersion(b.api.nc.ConnectedServerVersion()) >= levelMessageTTL:
@@ -104,7 +104,7 @@ func (b *Bucket) keepsTTL(c *jetstream.StreamConfig, ttl time.Duration) error {
 // ttlSeconds rounds a positive TTL up. The server would round down, and remove the value early.
 func ttlSeconds(ttl time.Duration) int64 { return int64((ttl-1)/time.Second) + 1 }
 
-// markerLife is how long the server keeps the marker of a value that aged out. The max age removes markers too.
+// markerLife returns how long the server keeps an age-out marker. The max age removes markers too.
 func markerLife(c *jetstream.StreamConfig) time.Duration {
 	if c.MaxAge > 0 {
 		return min(c.MaxAge, c.SubjectDeleteMarkerTTL)

@@ -70,7 +70,7 @@ func (b *Bucket) mirrorKeys(ctx context.Context, m *jetstream.StreamSource, orig
 	case err != nil && !errors.Is(err, nats.ErrPermissionViolation):
 		return "", err
 	}
-	ask, cancel := context.WithTimeout(ctx, askEvery) // a mirror must open while its origin is away
+	ask, cancel := context.WithTimeout(ctx, resendEvery) // a mirror must open while its origin is away
 	defer cancel()
 	if err := origin.ready(ask); err == nil || errors.Is(err, kv.ErrUnsupported) {
 		return origin.prefix, err
@@ -78,7 +78,7 @@ func (b *Bucket) mirrorKeys(ctx context.Context, m *jetstream.StreamSource, orig
 	return origin.ownPrefix(), ctx.Err()
 }
 
-// streamKeys returns the prefix of the keys of a stream that is no mirror.
+// streamKeys returns the key prefix of a stream that is not a mirror.
 func (b *Bucket) streamKeys(c *jetstream.StreamConfig) (string, error) {
 	all := b.ownPrefix() + ">"
 	var stored []string
@@ -186,8 +186,8 @@ func renamesKeys(t jetstream.SubjectTransformConfig) bool {
 	return from != wildcardRef.ReplaceAllString(to, "$$$1")
 }
 
-// storesKey refuses a write that could not be read back under its key.
-func (b *Bucket) storesKey(c *jetstream.StreamConfig, key string) error {
+// checkKeyStored returns an error if a write could not be read back under its key.
+func (b *Bucket) checkKeyStored(c *jetstream.StreamConfig, key string) error {
 	switch t := c.SubjectTransform; {
 	case c.Mirror != nil:
 		if slices.ContainsFunc(c.Mirror.SubjectTransforms, renamesKeys) {
@@ -209,11 +209,11 @@ func (b *Bucket) writeTarget(ctx context.Context) (*Bucket, error) {
 		return nil, err
 	}
 	origin := b.origin.Load()
-	if origin == nil || b.storesKey(&b.settings.Load().Config, "") != nil {
+	if origin == nil || b.checkKeyStored(&b.settings.Load().Config, "") != nil {
 		return b, nil
 	}
 	if !origin.opened.Load() {
-		ask, cancel := context.WithTimeout(ctx, askEvery)
+		ask, cancel := context.WithTimeout(ctx, resendEvery)
 		defer cancel()
 		switch _, err := origin.api.exchange(ask, &nats.Msg{Subject: origin.api.prefix + "STREAM.INFO." + origin.stream}); {
 		case errors.Is(err, nats.ErrPermissionViolation):

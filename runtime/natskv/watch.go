@@ -14,90 +14,90 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// watch is one consumer's generation: whatever ends it, the next one begins at the reader's cursor. The connection's
-// goroutine puts deliveries into in; the reader's goroutine hands them out from out.
+// watch implements kv.Watch with one consumer, which it never re-creates: after any failure the reader opens a new
+// watch at its cursor. The subscription's goroutine appends deliveries to in, and Next returns them from out.
 type watch struct {
-	b           *Bucket
-	req         kv.OpenRequest
-	info        kv.LogInfo
-	createdNano int64
-	exact       bool // the server's filter is the whole scope
-	relist      bool
-	listing     bool // a re-list that is read to its end and no further
-	consumer    string
-	inbox       string
-	nextSubject string
-	puller      *pullbudget.Puller
-	probeEvery  time.Duration
-	reported    chan struct{} // holds one signal: position has moved
-	sub         *nats.Subscription
-	status      chan nats.Status
-	wake        chan struct{} // holds one signal: there is something for Next
-	probes      context.Context
-	stopProbes  context.CancelFunc
-	probing     sync.WaitGroup
-	ageLimit    atomic.Int64 // the lowest age limit that was read, as kv.Retention has it
-	evicts      atomic.Bool  // the log could evict current values when it was last looked at, or at any time before
+	b             *Bucket
+	req           kv.OpenRequest
+	info          kv.LogInfo
+	createdNano   int64
+	exact         bool // the server's filter matches exactly the scope
+	relist        bool
+	listing       bool // a re-list without live updates
+	consumer      string
+	inbox         string
+	nextSubject   string
+	puller        *pullbudget.Puller
+	probeEvery    time.Duration
+	positionMoved chan struct{} // buffered signal
+	sub           *nats.Subscription
+	status        chan nats.Status
+	wake          chan struct{} // buffered signal that wakes Next
+	probes        context.Context
+	stopProbes    context.CancelFunc
+	probing       sync.WaitGroup
+	ageLimit      atomic.Int64 // the lowest kv.Retention.AgeLimit seen
+	evicts        atomic.Bool  // the log could evict current values at any check so far
 
 	mu sync.Mutex
 	inflow
-	claim   *claim
-	probeOn bool
-	lost    error
+	probeResult *probeResult
+	probeOn     bool
+	lost        error
 
 	outflow
 }
 
-// inflow is what has come from the server and not yet gone to the reader; the watch's lock guards it.
+// inflow is the receiving side of a watch. It is guarded by watch.mu.
 type inflow struct {
 	parser   ackParser
 	in       []kv.Update
 	inBytes  int
-	received uint64 // deliveries, without a hole
-	lastRev  uint64 // of the last of them whose revision is known; at first the cursor
+	received uint64 // consecutive deliveries
+	lastRev  uint64 // last known revision delivered; initially the cursor
 	lastNano int64  // its time
 	pending  uint64 // matching messages that the server had left after it
-	gapped   bool   // a revision was left out since the reader's last look
-	activity uint64 // goes up with everything heard or asked
+	gapped   bool   // a revision was skipped since the last gap check
+	activity uint64 // incremented on each message and when pulling restarts
 	paused   bool   // nothing more is requested until the reader makes room
 	snapshot snapshot
 	position position // from the last heartbeat
-	// cutAt is when the watch began to be given messages again, until one came or the head was read since.
+	// cutAt is when pulling restarted after an interruption. The next delivery, or a later probe, clears it.
 	cutAt        time.Time
-	behind       bool // what came in begins after a cut
-	messageReady bool // the server answered a position request by saying that it has a message to deliver
+	behind       bool // in follows an interruption
+	messageReady bool // a position request found a message ready for delivery
 }
 
 // outflow belongs to the reader's goroutine.
 type outflow struct {
-	out       []kv.Update
-	at        int // what is left is out[at:]
-	outEnd    mark
-	outBehind bool   // out, or the frontier after it, comes after a cut
-	handed    mark   // everything up to here has been handed out
-	goal      uint64 // the frontier that the reader is waiting for
-	told      uint64 // the frontier and the pending count that the reader knows
-	toldLeft  uint64
-	toldNano  int64     // the mark's time as the reader knows it
-	checkAt   time.Time // the last look at the log's first revision
-	heard     uint64    // activity as last seen, and since when
-	heardAt   time.Time
-	dataAt    time.Time
-	probedAt  time.Time
-	probed    uint64        // deliveries received when the last probe began
-	hold      time.Duration // until what came in may be looked at
-	timer     *time.Timer
-	err       error // the watch's last word
+	out             []kv.Update
+	at              int // out[at:] is not returned yet
+	outEnd          mark
+	outBehind       bool   // out, or the frontier after it, follows an interruption
+	returned        mark   // Next has returned every update up to here
+	goal            uint64 // the frontier that the reader is waiting for
+	reportedRev     uint64 // the last Frontier returned
+	reportedPending uint64
+	reportedNano    int64     // the time of the last watermark returned
+	checkAt         time.Time // when the log's first revision was last checked
+	lastActivity    uint64    // activity at the last liveness check
+	lastActivityAt  time.Time
+	dataAt          time.Time
+	probedAt        time.Time
+	probed          uint64        // deliveries received when the last probe began
+	hold            time.Duration // time until the next gap check is allowed
+	timer           *time.Timer
+	err             error // sticky error of Next
 }
 
-// mark is a place in the deliveries.
+// mark is a position in the sequence of deliveries.
 type mark struct {
 	received, rev, pending uint64
-	nano                   int64 // a server time before the next one was written; 0 is not known
+	nano                   int64 // a server time before the next revision was written, or 0 if unknown
 }
 
-// pass moves the mark to a later revision, or tells it a later time at which its revision was still the last one.
-func (m *mark) pass(rev uint64, nano int64) {
+// advance moves the mark to a later revision, or to a later time at the same revision.
+func (m *mark) advance(rev uint64, nano int64) {
 	if rev > m.rev || rev == m.rev && nano > m.nano {
 		m.rev, m.nano = rev, nano
 	}
@@ -105,10 +105,10 @@ func (m *mark) pass(rev uint64, nano int64) {
 
 var errClosed = errors.New("closed")
 
-// Info is the log as it was when the watch began.
+// Info implements kv.Watch.
 func (w *watch) Info() kv.LogInfo { return w.info }
 
-// Next blocks until there is something to tell; see kv.Watch.
+// Next implements kv.Watch.
 func (w *watch) Next(ctx context.Context, into kv.Delivery, limit, maxBytes int) (kv.Delivery, error) {
 	if w.err != nil {
 		return into, w.err
@@ -129,7 +129,7 @@ func (w *watch) Next(ctx context.Context, into kv.Delivery, limit, maxBytes int)
 	}
 }
 
-// take hands out what is there; ok is false when there is neither an update nor a new frontier.
+// take returns the buffered updates, or false if there is neither an update nor progress to report.
 func (w *watch) take(ctx context.Context, d kv.Delivery, limit, maxBytes int) (_ kv.Delivery, ok bool, err error) {
 	if w.at == len(w.out) {
 		gapped, held, lost := w.swap()
@@ -150,33 +150,33 @@ func (w *watch) take(ctx context.Context, d kv.Delivery, limit, maxBytes int) (_
 			break
 		}
 		d.Updates = append(d.Updates, *u)
-		w.handed.pass(u.Version.Rank(), u.UnixNano)
+		w.returned.advance(u.Version.Seq(), u.UnixNano)
 		*u = kv.Update{}
 	}
 	if w.at == len(w.out) {
-		w.handed.received = w.outEnd.received
-		w.handed.pass(w.outEnd.rev, w.outEnd.nano)
-		if err := w.useClaim(ctx); err != nil && w.at == from {
+		w.returned.received = w.outEnd.received
+		w.returned.advance(w.outEnd.rev, w.outEnd.nano)
+		if err := w.applyProbe(ctx); err != nil && w.at == from {
 			return d, false, err
 		}
 	}
 	d.Pending = w.outEnd.pending + uint64(len(w.out)-w.at)
-	stands := w.handed.nano-w.toldNano >= standEvery.Nanoseconds()
-	if w.at == from && w.handed.rev <= w.told && !stands && (d.Pending > 0 || w.toldLeft == 0) {
+	watermarkDue := w.returned.nano-w.reportedNano >= watermarkEvery.Nanoseconds()
+	if w.at == from && w.returned.rev <= w.reportedRev && !watermarkDue && (d.Pending > 0 || w.reportedPending == 0) {
 		return d, false, nil
 	}
 	if w.at > from {
 		w.dataAt = time.Now()
 	}
-	w.told, w.toldLeft, w.toldNano = w.handed.rev, d.Pending, w.handed.nano
-	d.Stood = kv.Stood{Revision: w.handed.rev, UnixNano: w.handed.nano}
+	w.reportedRev, w.reportedPending, w.reportedNano = w.returned.rev, d.Pending, w.returned.nano
+	d.Stood = kv.Watermark{Revision: w.returned.rev, UnixNano: w.returned.nano}
 	d.Behind = w.outBehind
-	d.Frontier = w.told
+	d.Frontier = w.reportedRev
 	return d, true, nil
 }
 
-// swap takes over what came in, and asks for more now that there is room. On a log that evicts, what came after a gap
-// is held until the next look at the log is due; on any other a gap loses nothing, and the look waits for its time.
+// swap moves in to out and pulls more messages. If the log evicts, updates after a gap are held until the next gap
+// check is due. Otherwise a gap loses nothing, so they pass and the check happens later.
 func (w *watch) swap() (gapped, held bool, lost error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -193,7 +193,7 @@ func (w *watch) swap() (gapped, held bool, lost error) {
 	w.outBehind, w.behind = w.behind, false
 	if w.paused {
 		w.activity++
-		w.cutAt = time.Now() // the reader was so slow that nothing more was asked for
+		w.cutAt = time.Now() // pulling had stopped for a slow reader
 	}
 	w.at, w.inBytes = 0, 0
 	w.outEnd = mark{received: w.received, rev: w.lastRev, pending: w.pending, nano: w.lastNano}
@@ -202,11 +202,11 @@ func (w *watch) swap() (gapped, held bool, lost error) {
 	return look, false, w.lost
 }
 
-// await waits for a signal, and does what time and the connection ask for.
+// await waits for a signal, a timer tick or a connection event, and handles it.
 func (w *watch) await(ctx context.Context) error {
 	w.startProbe()
 	wait := min(w.b.cfg.Watch.Heartbeat/2, w.probeEvery, time.Second)
-	if w.told < w.goal || w.toldLeft > 0 {
+	if w.reportedRev < w.goal || w.reportedPending > 0 {
 		wait = min(wait, hydrateProbeEvery)
 	}
 	if w.hold > 0 {
@@ -237,16 +237,16 @@ func (w *watch) checkAlive() {
 	now := time.Now()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.activity != w.heard || w.paused || w.puller.Waiting() {
-		w.heard, w.heardAt = w.activity, now
+	if w.activity != w.lastActivity || w.paused || w.puller.Waiting() {
+		w.lastActivity, w.lastActivityAt = w.activity, now
 	}
-	if quiet := now.Sub(w.heardAt); quiet > 5*w.b.cfg.Watch.Heartbeat/2 {
+	if quiet := now.Sub(w.lastActivityAt); quiet > 5*w.b.cfg.Watch.Heartbeat/2 {
 		w.loseLocked(fmt.Sprintf("no message or heartbeat for %v", quiet.Round(time.Millisecond)), nil)
 	}
 }
 
-// onConnection begins again with the requests after a reconnect: those in flight are gone, and the probe finds out
-// whether deliveries went with them.
+// onConnection handles a status change. A reconnect drops the open pull requests, so it pulls again and schedules a
+// probe to detect lost deliveries.
 func (w *watch) onConnection(s nats.Status) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -264,7 +264,7 @@ func (w *watch) onConnection(s nats.Status) {
 	}
 }
 
-// loseLocked ends the watch after what is still in the buffer.
+// loseLocked ends the watch. Buffered updates are still returned.
 func (w *watch) loseLocked(why string, cause error) {
 	if w.lost == nil {
 		w.lost = &lostError{bucket: w.b.name, why: why, err: cause}

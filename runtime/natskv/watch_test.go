@@ -245,7 +245,7 @@ func TestReplacedAndRewoundLogs(t *testing.T) {
 			}
 			r.bucket = r.open(t, natskv.BucketConfig{})
 			r.fill(t, c.puts, key)
-			known := kv.Incarnation{CreatedUnixNano: info.Created.UnixNano()}
+			known := kv.LogIdentity{CreatedUnixNano: info.Created.UnixNano()}
 			_, err = r.bucket.Open(bounded(t), kv.OpenRequest{After: kv.CursorAt(10), Known: known})
 			wantErr(t, err, kv.ErrLogReplaced)
 			var changed *kv.LogChangedError
@@ -267,7 +267,7 @@ func TestSamplesTellARewoundLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	open := func(after uint64, samples ...kv.Sample) error {
-		known := kv.Incarnation{CreatedUnixNano: info.Created.UnixNano(), Samples: samples}
+		known := kv.LogIdentity{CreatedUnixNano: info.Created.UnixNano(), Samples: samples}
 		w, err := r.bucket.Open(bounded(t), kv.OpenRequest{After: kv.CursorAt(after), Known: known})
 		if err != nil {
 			return err
@@ -383,12 +383,12 @@ func TestNextKeepsItsLimits(t *testing.T) {
 			t.Fatalf("%d updates", n)
 		}
 		for _, u := range d.Updates[before:] {
-			if u.Version.Rank() != want {
+			if u.Version.Seq() != want {
 				t.Fatalf("revision %v, want %d", u.Version, want)
 			}
 			want++
 		}
-		if d.Frontier != d.Updates[len(d.Updates)-1].Version.Rank() {
+		if d.Frontier != d.Updates[len(d.Updates)-1].Version.Seq() {
 			t.Fatalf("frontier %d after %v", d.Frontier, d.Updates[len(d.Updates)-1].Version)
 		}
 	}
@@ -407,7 +407,7 @@ func TestSupersessionIsNoExpiryWhileNothingCanHaveAged(t *testing.T) {
 		r.put(t, "a", "new")
 	}
 	fresh := kv.Cursor{Version: kv.Revision(1), SeenEvicting: true, WrittenAt: uint64(first.UnixNano / 1e6)}
-	known := kv.Incarnation{AgeLimit: time.Hour.Nanoseconds()}
+	known := kv.LogIdentity{AgeLimit: time.Hour.Nanoseconds()}
 	if s := r.watch(t, kv.OpenRequest{After: fresh, Known: known}).until(t, 4).text(); s != "a=new@4 put" {
 		t.Error(s)
 	}
@@ -419,7 +419,7 @@ func TestSupersessionIsNoExpiryWhileNothingCanHaveAged(t *testing.T) {
 	}
 	// Under a shorter limit, or one that nobody noted, messages may have aged out before it was raised.
 	for _, limit := range []time.Duration{0, time.Millisecond} {
-		_, err := r.bucket.Open(bounded(t), kv.OpenRequest{After: fresh, Known: kv.Incarnation{AgeLimit: limit.Nanoseconds()}})
+		_, err := r.bucket.Open(bounded(t), kv.OpenRequest{After: fresh, Known: kv.LogIdentity{AgeLimit: limit.Nanoseconds()}})
 		wantErr(t, err, kv.ErrCursorExpired)
 	}
 }

@@ -12,45 +12,48 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// expectAny is a write that does not ask for a revision.
+// expectAny is the expected revision of an unconditional write.
 const expectAny = ^uint64(0)
 
-// Put writes the key's value whatever is there.
+// Put writes the key's value and returns its new version.
 func (b *Bucket) Put(ctx context.Context, key string, value []byte, o kv.PutOptions) (kv.Version, error) {
 	return b.write(ctx, "put", key, value, putHeader(o), atAny, o)
 }
 
-// Create writes only when the key has no value: never written, deleted, purged, or aged out.
+// Create is like [Bucket.Put], but returns a *kv.ExistsError if the key has a value. A key that was deleted, was purged
+// or aged out can be created again.
 func (b *Bucket) Create(ctx context.Context, key string, value []byte, o kv.PutOptions) (kv.Version, error) {
 	if fence := o.Fence; fence != 0 {
 		o.Fence = 0
-		return b.writeBoth(ctx, "create", kv.BatchOp{Kind: kv.BatchCreate, Key: key, Value: value, Put: o}, fence)
+		return b.writeFencedCAS(ctx, "create", kv.BatchOp{Kind: kv.BatchCreate, Key: key, Value: value, Put: o}, fence)
 	}
 	return b.write(ctx, "create", key, value, putHeader(o), createOf(key), o)
 }
 
-// Update writes only when the key's version is at; unknown asks that the key was never written.
+// Update is like [Bucket.Put], but returns a *kv.ConflictError if the key's version is not at. The zero version expects
+// a key that was never written.
 func (b *Bucket) Update(ctx context.Context, key string, value []byte, at kv.Version, o kv.PutOptions) (kv.Version, error) {
 	if fence := o.Fence; fence != 0 {
 		o.Fence = 0
-		return b.writeBoth(ctx, "update", kv.BatchOp{Kind: kv.BatchUpdate, Key: key, Value: value, At: at, Put: o}, fence)
+		return b.writeFencedCAS(ctx, "update", kv.BatchOp{Kind: kv.BatchUpdate, Key: key, Value: value, At: at, Put: o}, fence)
 	}
 	return b.write(ctx, "update", key, value, putHeader(o), expectAt(key, at), o)
 }
 
-// Delete writes a delete marker, under the version that o asks for.
+// Delete writes a delete marker and returns its version. It returns a *kv.ConflictError if o.At is set and is not the
+// key's version.
 func (b *Bucket) Delete(ctx context.Context, key string, o kv.DeleteOptions) (kv.Version, error) {
 	op, h := deleteHeader(o.Purge)
 	switch {
 	case o.At.IsUnknown():
 		return b.write(ctx, op, key, nil, h, atAny, kv.PutOptions{Fence: o.Fence})
 	case o.Fence != 0:
-		return b.writeBoth(ctx, op, kv.BatchOp{Kind: kv.BatchDelete, Key: key, At: o.At, Purge: o.Purge}, o.Fence)
+		return b.writeFencedCAS(ctx, op, kv.BatchOp{Kind: kv.BatchDelete, Key: key, At: o.At, Purge: o.Purge}, o.Fence)
 	}
 	return b.write(ctx, op, key, nil, h, expectAt(key, o.At), kv.PutOptions{})
 }
 
-// deleteHeader is what a delete is on the wire, and its name.
+// deleteHeader returns the operation name and headers of a delete or purge.
 func deleteHeader(purge bool) (op string, h nats.Header) {
 	if purge {
 		return "purge", nats.Header{headerOperation: {operationPurge}, headerRollup: {rollupSubject}}
@@ -58,15 +61,15 @@ func deleteHeader(purge bool) (op string, h nats.Header) {
 	return "delete", nats.Header{headerOperation: {operationDel}}
 }
 
-// decision says under which revision to write, given the one that was refused and what the leader then showed (nil for
-// no message at all; both are zero at first). An error ends the write: nothing was stored.
-type decision func(refused uint64, now *kv.Entry) (expect uint64, err error)
+// precondition returns the revision that a write should expect, given the one just rejected and the key's last message
+// (nil if there is none). The first call passes expectAny and nil. An error ends the write with nothing stored.
+type precondition func(refused uint64, now *kv.Entry) (expect uint64, err error)
 
-// atAny writes whatever is there.
-var atAny decision = func(uint64, *kv.Entry) (uint64, error) { return expectAny, nil }
+// atAny is the precondition of an unconditional write.
+var atAny precondition = func(uint64, *kv.Entry) (uint64, error) { return expectAny, nil }
 
-// createOf writes where there is no value: on nothing, or on the tombstone that is there.
-func createOf(key string) decision {
+// createOf returns the precondition of a create: the key has no message, or a tombstone.
+func createOf(key string) precondition {
 	return func(_ uint64, now *kv.Entry) (uint64, error) {
 		if now == nil {
 			return 0, nil
@@ -74,13 +77,13 @@ func createOf(key string) decision {
 		if !now.IsTombstone() {
 			return 0, &kv.ExistsError{Key: key, Current: now.Version}
 		}
-		return now.Version.Rank(), nil
+		return now.Version.Seq(), nil
 	}
 }
 
-func expectAt(key string, at kv.Version) decision {
+func expectAt(key string, at kv.Version) precondition {
 	return func(refused uint64, now *kv.Entry) (uint64, error) {
-		want := at.Rank()
+		want := at.Seq()
 		if want == 0 && !at.IsUnknown() {
 			return 0, fmt.Errorf("key %q: version %v is not a revision of this bucket", key, at)
 		}
@@ -95,10 +98,10 @@ func expectAt(key string, at kv.Version) decision {
 	}
 }
 
-// write sends one message until the leader stores it or refuses it for good. A refusal by revision is never believed
-// by itself: the leader is read again, and only a revision that has moved is a conflict. A message asks for one revision at
-// most: that of its key, or with a fence that of the fence record.
-func (b *Bucket) write(ctx context.Context, op, key string, value []byte, h nats.Header, decide decision, o kv.PutOptions) (kv.Version, error) {
+// write publishes one message, retrying until it is stored or fails permanently. A wrong-sequence error can be
+// spurious, so it counts as a conflict only if a read from the leader shows another revision. The message checks either
+// its own key or the fence record, not both.
+func (b *Bucket) write(ctx context.Context, op, key string, value []byte, h nats.Header, decide precondition, o kv.PutOptions) (kv.Version, error) {
 	ctx, cancel := b.deadline(ctx)
 	defer cancel()
 	b, err := b.admit(ctx, key, o)
@@ -120,8 +123,8 @@ func (b *Bucket) admit(ctx context.Context, key string, o kv.PutOptions) (*Bucke
 	return b, b.checkWrite(ctx, key, o)
 }
 
-// writeAt is write to a bucket that is open, reserved keys too.
-func (b *Bucket) writeAt(ctx context.Context, op, key string, value []byte, h nats.Header, decide decision, fence uint64) (kv.Version, error) {
+// writeAt is the retry loop of write. The bucket must be open, and reserved keys are allowed.
+func (b *Bucket) writeAt(ctx context.Context, op, key string, value []byte, h nats.Header, decide precondition, fence uint64) (kv.Version, error) {
 	expect, err := decide(expectAny, nil)
 	if err != nil {
 		return kv.Version{}, fmt.Errorf("%s: %w", op, err)
@@ -131,16 +134,16 @@ func (b *Bucket) writeAt(ctx context.Context, op, key string, value []byte, h na
 	for {
 		seq, err := b.publish(ctx, op, key, value, check.header(b, h, expect))
 		if err == nil {
-			b.storedUnder(fence, seq)
+			b.recordTail(fence, seq)
 			return kv.Revision(seq), nil
 		}
 		switch apiCode(err) {
 		case codeWrongLastSeq:
 			var stop error
-			if check.asked() {
+			if check.enabled() {
 				stop = b.checkMoved(ctx, check)
 			} else {
-				expect, stop = b.decideOne(ctx, key, decide, expect)
+				expect, stop = b.recheckKey(ctx, key, decide, expect)
 			}
 			if stop != nil {
 				return kv.Version{}, fmt.Errorf("%s: %w", op, stop)
@@ -158,15 +161,15 @@ func (b *Bucket) writeAt(ctx context.Context, op, key string, value []byte, h na
 	}
 }
 
-// decideOne reads the key that a write was refused on, and has the write decided anew.
-func (b *Bucket) decideOne(ctx context.Context, key string, decide decision, refused uint64) (expect uint64, err error) {
+// recheckKey reads the key after a wrong-sequence error and evaluates the precondition again.
+func (b *Bucket) recheckKey(ctx context.Context, key string, decide precondition, refused uint64) (expect uint64, err error) {
 	now, found, err := b.entry(ctx, key)
 	for b.readAgain(ctx, err) {
 		now, found, err = b.entry(ctx, key)
 	}
 	switch {
 	case err != nil:
-		return refused, fmt.Errorf("refused by revision, and the key can't be read: %w", err)
+		return refused, fmt.Errorf("read the key after a revision mismatch: %w", err)
 	case !found:
 		return decide(refused, nil)
 	}
@@ -218,7 +221,7 @@ func (b *Bucket) writeRefused(op, key string, err error) error {
 	return fmt.Errorf("%s %q: nothing stored: %w", op, key, asBucketError(b.name, err))
 }
 
-// putHeader is what a put's extras are on the wire; nil for none.
+// putHeader returns the headers for o, or nil if there are none.
 func putHeader(o kv.PutOptions) nats.Header {
 	var h nats.Header
 	if o.TTL != 0 {

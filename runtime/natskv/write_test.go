@@ -50,7 +50,7 @@ func TestWrongSequenceErrors(t *testing.T) {
 	t.Run("AConflictShowsTheTrueRevision", func(t *testing.T) {
 		b, _ := open(t, answer{subject: "$KV.", reply: notReady, before: func() { last = kv.Revision(r.put(t, "k", "moved")) }})
 		var conflict *kv.ConflictError
-		if _, err := b.Delete(bounded(t), "k", kv.DeleteOptions{At: kv.Revision(last.Rank())}); !errors.As(err, &conflict) || conflict.Current != last {
+		if _, err := b.Delete(bounded(t), "k", kv.DeleteOptions{At: kv.Revision(last.Seq())}); !errors.As(err, &conflict) || conflict.Current != last {
 			t.Fatalf("%v, last %v", err, last)
 		}
 	})

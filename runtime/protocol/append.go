@@ -1,47 +1,47 @@
 package protocol
 
-// Append is what one batch asks of the leader of its stream.
+// Append holds the preconditions of one batch of records.
 type Append struct {
-	// Token is what the writer presents; "" is none.
+	// Token is the writer's fencing token, or "" for none.
 	Token string
-	// InSession: the batch came over a session, which was opened under fence SessionFence and lives no longer than that
-	// fence. A one-shot has none.
+	// InSession is false for a one-shot append. A session is valid only while SessionFence, the fence that it was
+	// opened under, is current.
 	InSession    bool
 	SessionFence uint64
-	// HasMatch: the batch's first record must get number Match.
+	// HasMatch is true if the batch's first record must get the number Match.
 	HasMatch bool
 	Match    uint64
 }
 
-// AppendSeen is what the leader knows at its assignment cursor, the one point where batches are admitted.
+// AppendSeen is the leader's state at its assignment cursor, the single point where batches are admitted.
 type AppendSeen struct {
-	// Leads: the log has acknowledged a write under this leader's epoch, and the leader has neither ended nor been asked to.
-	// While it is in trouble it admits still: what it admits is answered only when the log has it.
+	// Leads is true if the log has acknowledged a write in this leader's epoch, and the leader has not stopped or been
+	// asked to. A leader with failing writes still admits batches, since it acknowledges them only once stored.
 	Leads bool
-	// Installed is the token as of the cursor, Fence the number of the fence that put it there, acknowledged or not.
+	// Installed is the token as of the cursor. Fence is the number of the fence that installed it, acknowledged or not.
 	Installed string
 	Fence     uint64
-	// Cursor is the number that the next record gets, records in flight counted.
+	// Cursor is the number of the next record, counting records in flight.
 	Cursor uint64
 }
 
-// Admission is the decision on one batch.
+// Admission is the result of AdmitAppend.
 type Admission uint8
 
 const (
-	// AppendUnavailable: this node can't decide.
+	// AppendUnavailable means that this node is not the leader.
 	AppendUnavailable Admission = iota
-	// AppendFenced: another token is installed, or a fence ended the session.
+	// AppendFenced means that another token is installed, or a fence ended the session.
 	AppendFenced
-	// AppendMissed: the first record would get another number.
+	// AppendMissed means that the first record would not get the number Match.
 	AppendMissed
-	// AppendAdmitted: the batch's records get the numbers from Cursor on.
+	// AppendAdmitted means that the records are numbered from Cursor on.
 	AppendAdmitted
 )
 
-// AdmitAppend decides on a batch. The token comes before the match, so that a writer that was locked out is never told
-// to try another number. A session stays superseded when its token is installed again: only its one-shot siblings are
-// admitted then, since equality is all that they state.
+// AdmitAppend decides whether to accept a batch. It checks the token before Match, so that a locked-out writer is never
+// led to retry with another number. A fenced session stays fenced if its token is installed again; one-shot appends,
+// which only require an equal token, are then admitted.
 func AdmitAppend(a Append, s AppendSeen) Admission {
 	switch {
 	case !s.Leads:
@@ -54,73 +54,74 @@ func AdmitAppend(a Append, s AppendSeen) Admission {
 	return AppendAdmitted
 }
 
-// FenceInstalls reports whether a Fence with this token writes anything. An equal token is an idempotent no-op, the empty
-// one on a stream without a token too.
+// FenceInstalls reports whether fencing with token needs a write. Installing the current token, even the empty one, is
+// a no-op.
 func FenceInstalls(token, installed string) bool { return token != installed }
 
-// Proof is a write of a leader that the log acknowledged: Sent is the leader's own count of events when it was sent.
+// Proof is a leader's write that the log acknowledged. Sent is the leader's event counter when it was sent.
 type Proof struct {
 	Sent uint64
 }
 
-// ProofCovers reports whether an answer that is true for this leader's state, to a request that came at the leader's event
-// count requested, may be given: the leader led at some moment after the request came. A read proves no leadership, since
-// a partitioned leader of the log answers reads for seconds.
+// ProofCovers reports whether p shows that the node was leader after a request arrived at event count requested, so
+// that it may reply from its own state. A read would not prove this: a partitioned JetStream leader keeps serving reads
+// for seconds.
 func ProofCovers(p Proof, requested uint64) bool { return p.Sent > requested }
 
-// FrameReply is what came of one frame.
+// FrameReply is the result of publishing a frame.
 type FrameReply uint8
 
 const (
-	// FrameUnknown: no answer came; it may be stored.
+	// FrameUnknown means that there was no reply. The frame may be stored.
 	FrameUnknown FrameReply = iota
-	// FrameStored: the log acknowledged it.
+	// FrameStored means that the log acknowledged the frame.
 	FrameStored
-	// FrameRefused: the log refused it, and nothing of it is stored, now or later.
+	// FrameRefused means that the log rejected the frame and will never store it.
 	FrameRefused
 )
 
-// PendingFrame is a frame whose fate is to be settled after its leader took the log over anew: from then on no frame of an
-// earlier epoch can be stored any more.
+// PendingFrame is a frame to resolve after its leader has taken over the log again. By then no frame of an earlier
+// epoch can be stored.
 type PendingFrame struct {
 	Reply FrameReply
-	// Place is where in the log it is if it is stored: the sequence that its chain check names, and one.
+	// Place is the frame's log sequence if it was stored: its expected last sequence plus one.
 	Place uint64
-	// Epoch and Base are the frame's own.
+	// Epoch and Base are copied from the frame.
 	Epoch, Base uint64
-	// Fences: it is a fence frame, the one that installed fence Fence. Any other holds records, from Base on.
+	// Fences is true for the frame that installs the fence numbered Fence. Other frames hold records from Base on.
 	Fences bool
 	Fence  uint64
 }
 
-// PlaceSeen is what a read found from a frame's place on, after the takeover. The read proves nothing by itself: a
-// partitioned leader of the log answers from an older log.
+// PlaceSeen is the result of reading from a pending frame's Place after the takeover. It may be stale, since a
+// partitioned JetStream leader still serves reads.
 type PlaceSeen struct {
 	// Opened is the log sequence of the frame that opened the new epoch.
 	Opened uint64
-	// Found is the log sequence of the first frame at the place or behind it; 0 when the read failed, or found none.
+	// Found is the log sequence of the first frame at or after Place, or 0 if the read failed or found none.
 	Found uint64
-	// Epoch, Base and Fence are that frame's: the leader who wrote it, and the state before its records.
+	// Epoch, Base and Fence come from that frame. They identify its leader and the state before its records.
 	Epoch, Base, Fence uint64
 }
 
-// FrameFate is where a pending frame stands.
+// FrameFate is the result of SettleFrame.
 type FrameFate uint8
 
 const (
-	// FateUnknown: it may be stored.
+	// FateUnknown means that the frame may be stored.
 	FateUnknown FrameFate = iota
-	// FateStored: its batches are acknowledged.
+	// FateStored means that the frame is stored and its batches can be acknowledged.
 	FateStored
-	// FateAbsent: it is not stored and never will be.
+	// FateAbsent means that the frame is not stored and never will be.
 	FateAbsent
 )
 
-// SettleFrame decides what became of a pending frame. A frame's place, epoch and base name it: a chain gives a place only
-// once, and an epoch is one leader's. A place at the opening frame or behind it was never reached. Before it, a frame is
-// always found, the opening one at the latest: a read that finds none is of an older log, and says nothing. A frame
-// that is found behind the place says that the place is empty if the pending one's records, or its fence, are still to
-// come there; else retention may have removed it.
+// SettleFrame decides whether a pending frame was stored. Place, epoch and base identify a frame, because a chain
+// assigns each place once and an epoch has one leader.
+//
+// A place at or after the opening frame was never reached. A read from an earlier place finds at least the opening
+// frame, so one that finds nothing is stale. A frame found after the place proves it empty if that frame's state
+// precedes the pending records or fence. Otherwise retention may have removed the pending frame.
 func SettleFrame(f PendingFrame, at PlaceSeen) FrameFate {
 	switch {
 	case f.Reply == FrameStored:

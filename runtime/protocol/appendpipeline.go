@@ -1,10 +1,10 @@
 package protocol
 
-// LogAbilities is what the servers of a stream's log can do.
+// LogAbilities lists the features that the servers of a stream's log support.
 type LogAbilities struct {
-	// ChecksEpoch: a frame can be made conditional on the newest control entry.
+	// ChecksEpoch is true if a frame can be made conditional on the newest control entry.
 	ChecksEpoch bool
-	// AtomicTakeover: a takeover writes all control entries or none.
+	// AtomicTakeover is true if a takeover writes all control entries or none.
 	AtomicTakeover bool
 }
 

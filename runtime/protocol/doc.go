@@ -1,6 +1,6 @@
-// Package protocol holds every decision that a fold's correctness rests on, each as one pure function: no I/O, no
-// clock, no context. Production and the models call the same functions, so a model run speaks of the code that
-// ships (docs/adr/0001-pure-decisions.md).
+// Package protocol implements each decision that correctness depends on as a pure function, without I/O, clock or
+// context. The model checker calls the same functions as production code (docs/adr/0001-pure-decisions.md). Repair
+// reports name them in snake case, such as plan_repair for [PlanRepair].
 //
-// Revisions are JetStream stream sequences: they start at 1, and 0 means "none". Times are Unix nanoseconds.
+// Revisions are JetStream stream sequences: they start at 1, and 0 means none. Times are Unix nanoseconds.
 package protocol

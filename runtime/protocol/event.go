@@ -1,16 +1,16 @@
 package protocol
 
-// EventKind is what one message of a bucket's log means for its key.
+// EventKind is the effect of a message on its key.
 type EventKind uint8
 
 const (
-	// EventPut: a value, which may be empty.
+	// EventPut sets a value, which may be empty.
 	EventPut EventKind = iota
-	// EventDelete: somebody deleted the key.
+	// EventDelete deletes the key.
 	EventDelete
-	// EventPurge: somebody deleted the key and its history.
+	// EventPurge deletes the key and its history.
 	EventPurge
-	// EventAgedOut: retention removed the key's last message, which was a value or a delete marker.
+	// EventAgedOut means that retention removed the key's last message, a value or a delete marker.
 	EventAgedOut
 )
 
@@ -33,9 +33,9 @@ const (
 	MarkerRemove
 )
 
-// EventKindOf (event_kind) tells a value from a delete from retention's own removal. A server marker outranks the
-// KV header. A message with neither is a value even when it has no bytes, since a message of defaults is empty on
-// the wire; only in a bucket that the Rust library slipstream writes (emptyIsTombstone) an empty one is a delete.
+// EventKindOf classifies a message. A server marker takes precedence over the KV-Operation header. A message with
+// neither is a put even if it is empty, since a protobuf message of default values encodes to nothing. With
+// emptyIsTombstone, for buckets written by the Rust library slipstream, it is a delete.
 func EventKindOf(op KVOperation, reason MarkerReason, empty, emptyIsTombstone bool) EventKind {
 	switch reason {
 	case MarkerMaxAge:

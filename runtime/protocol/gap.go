@@ -1,21 +1,20 @@
 package protocol
 
-// GapAge is what is known of a gap between a known revision and the log's first retained one.
+// GapAge describes a gap between a known revision and the log's first retained one.
 type GapAge struct {
-	// AgeOnly: MaxAge is the log's only way to take a current value, so no per-message TTLs and no limit that discards
-	// the oldest.
+	// AgeOnly is true if only MaxAge can evict a current value: there are no per-message TTLs and no discarding limits.
 	AgeOnly bool
-	// MaxAge is the log's age limit now, in nanoseconds; Noted is the one that it had when the known revision was read, 0
-	// when age was not its only way then, or nobody noted it. A limit that was raised since took by the lower one.
+	// MaxAge is the current age limit in nanoseconds. Noted is the limit when the known revision was read, or 0 if it
+	// was not recorded or AgeOnly was false then. The lower one applies, in case the limit was raised.
 	MaxAge, Noted int64
-	// WrittenAt is the server's time of the known revision's message, or any later time before the first message that
-	// may be missing was written; 0 is not known. Now is the server's time now; 0 is not known.
+	// WrittenAt is the server time of the known revision, or any later time before the first possibly missing message.
+	// Now is the current server time. 0 means unknown.
 	WrittenAt, Now int64
 }
 
-// GapHoldsNoEviction (gap_holds_no_eviction) reports whether every message that the gap may have held is too young to
-// have aged out, so that what is missing was superseded by a message that is still to come. Half of the limit is
-// headroom for clock steps and leader changes; a clock that stands before WrittenAt proves nothing.
+// GapHoldsNoEviction reports whether every message in the gap is too young to have aged out, and so was superseded by
+// one still to be delivered. Half of the age limit is a margin for clock steps and leader changes. It returns false if
+// Now is before WrittenAt.
 func GapHoldsNoEviction(g GapAge) bool {
 	limit := min(g.MaxAge, g.Noted)
 	if !g.AgeOnly || limit <= 0 || g.WrittenAt <= 0 || g.Now < g.WrittenAt {

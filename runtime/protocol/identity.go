@@ -2,18 +2,18 @@ package protocol
 
 import "slices"
 
-// LogAnswer is what can be said of a log that a cursor is about to be resumed on.
+// LogAnswer is the result of LogIsSame.
 type LogAnswer uint8
 
 const (
-	// LogUnknown: nothing contradicts that it is the same log, and nothing proves it. It resumes, and owes an audit.
+	// LogUnknown means that there is no evidence either way. The fold resumes with a pending audit.
 	LogUnknown LogAnswer = iota
-	// LogSame: the cursor's message is where it was, with its time.
+	// LogSame means that the cursor's message is present with its recorded time.
 	LogSame
-	// LogReplaced: the log was created at another time, so it is another log under the same name.
+	// LogReplaced means that the creation time differs, so this is another log of the same name.
 	LogReplaced
-	// LogRewound: the same log lost its end (a restored backup, acknowledged writes lost): it ends before the cursor,
-	// or holds another message at a sampled revision.
+	// LogRewound means that the log lost its tail, through a restored backup or lost writes. It ends before the cursor,
+	// or has a different message at a sampled revision.
 	LogRewound
 )
 
@@ -30,21 +30,21 @@ func (a LogAnswer) String() string {
 	}
 }
 
-// SampleFound is what reading one sampled message back gave.
+// SampleFound is the result of reading back a sampled message.
 type SampleFound uint8
 
 const (
-	// SampleAbsent: no message at that revision; it may have been superseded or evicted.
+	// SampleAbsent means that there is no message at the revision. It may have been superseded or evicted.
 	SampleAbsent SampleFound = iota
-	// SampleMatches: there, with the time that was noted.
+	// SampleMatches means that the message has the recorded time.
 	SampleMatches
-	// SampleDiffers: there, with another time.
+	// SampleDiffers means that the message has a different time.
 	SampleDiffers
 )
 
-// LogSeen is what is known of a log at a resume.
+// LogSeen is the input of LogIsSame.
 type LogSeen struct {
-	// NotedCreated is the creation time kept beside the cursor; 0 when none was kept.
+	// NotedCreated is the creation time stored with the cursor, or 0 for none.
 	NotedCreated int64
 	// Created is the log's creation time now.
 	Created int64
@@ -52,16 +52,15 @@ type LogSeen struct {
 	Cursor uint64
 	// Last is the log's last revision now.
 	Last uint64
-	// AtCursor is the reading of the message at Cursor; SampleAbsent when none was noted.
+	// AtCursor is the result for the message at Cursor, or SampleAbsent if it was not sampled.
 	AtCursor SampleFound
-	// Samples are the readings of the other noted messages, in any order. One that is where it was says nothing of what
-	// came after it, and a log that lost its end may have been written again from there.
+	// Samples holds the results for the other samples, in any order. A match proves nothing about later revisions,
+	// which may have been lost and rewritten.
 	Samples []SampleFound
 }
 
-// LogIsSame (log_is_same) judges whether the log that a cursor came from is the one that is there now. JetStream
-// resumes on another log without an error and then delivers nothing, or the wrong part (reliability: bucket deleted
-// and re-created, backup restored, writes lost).
+// LogIsSame decides whether a cursor belongs to the current log. After a bucket is re-created, is restored from a
+// backup or loses writes, JetStream resumes without an error and delivers nothing or the wrong messages.
 func LogIsSame(s LogSeen) LogAnswer {
 	if s.NotedCreated != 0 && s.NotedCreated != s.Created {
 		return LogReplaced

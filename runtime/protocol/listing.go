@@ -1,53 +1,52 @@
 package protocol
 
-// Listing is what is known of a listing of a bucket's keys, and of the log before and after it was taken.
+// Listing describes a listing of a bucket's keys, and the log before and after it.
 type Listing struct {
 	// CreatedPlanned is the log's creation time when the plan was made, CreatedAfter the one after the listing.
 	CreatedPlanned, CreatedAfter int64
 	// HeadBefore and HeadAfter are the log's last revision around the listing; Highest is the highest one listed.
 	HeadBefore, HeadAfter, Highest uint64
-	// Listed counts the keys of the listing, those whose last message is a tombstone too.
+	// Listed is the number of listed keys, including tombstones.
 	Listed uint64
-	// KeysBefore and KeysAfter are how many keys the log said it held around the listing; 0 when it was not asked about
-	// this scope.
+	// KeysBefore and KeysAfter are the log's key counts around the listing, or 0 if not available for this scope.
 	KeysBefore, KeysAfter uint64
 }
 
-// ListingPlausible (listing_plausible) reports whether a listing may be used as evidence: it is of the log that the plan
-// was made for, the log did not go back meanwhile, and it has at least as many keys as the log says it holds.
+// ListingPlausible reports whether a listing can be trusted: the log was neither replaced since the plan nor rewound
+// during the listing, and at least as many keys were listed as the log reports.
 func ListingPlausible(l Listing) bool {
 	return l.CreatedPlanned == l.CreatedAfter &&
 		l.HeadAfter >= l.HeadBefore && l.Highest <= l.HeadAfter &&
 		l.Listed >= min(l.KeysBefore, l.KeysAfter)
 }
 
-// massDeleteFloor is how many deletions a repair may decide from one listing, however small the fold is.
+// massDeleteFloor is the number of deletes for which one listing is always enough.
 const massDeleteFloor = 10
 
-// NeedsSecondListing is the mass-delete brake: where a repair would delete more than ten keys and more than a fifth of
-// the fold, a second listing is taken, and only what is missing from both goes.
+// NeedsSecondListing guards against mass deletion. It reports whether deletes exceeds both ten and a fifth of rows, in
+// which case a repair lists again and deletes only keys missing from both listings.
 func NeedsSecondListing(deletes, rows uint64) bool { return deletes > max(massDeleteFloor, rows/5) }
 
-// MarkerRules are a log's settings that decide how long a delete marker stays in it.
+// MarkerRules holds the stream settings that determine how long delete markers are retained.
 type MarkerRules struct {
-	// Purge: subjects can be purged; Delete: single messages can be deleted; Rollup: a message can take its key's others
-	// with it, and be given a TTL of its own where MessageTTL allows it.
+	// Purge, Delete and Rollup are true if the stream allows subject purges, message deletes and rollups. A rollup
+	// removes the key's other messages and, with MessageTTL, can itself expire.
 	Purge, Delete, Rollup bool
-	// MessageTTL: messages, markers among them, can have a TTL of their own.
+	// MessageTTL is true if messages, including markers, can have their own TTL.
 	MessageTTL bool
-	// MarkerTTL is how long the server keeps the markers that it writes itself, in nanoseconds; 0 is that it writes none.
+	// MarkerTTL is the lifetime of server-written markers in nanoseconds, or 0 if the server writes none.
 	MarkerTTL int64
 }
 
-// MarkerSafety is how far a log can be trusted to deliver each delete marker.
+// MarkerSafety classifies how reliably a log delivers delete markers.
 type MarkerSafety uint8
 
 const (
-	// MarkersUnsealed: a marker can vanish from inside the log at any time.
+	// MarkersUnsealed means that a marker can be removed from inside the log at any time.
 	MarkersUnsealed MarkerSafety = iota
-	// MarkersLongLived: one can vanish, and leaves a marker of the server that stays for longer than the reader was away.
+	// MarkersLongLived means that a removed marker is replaced by a server marker that outlasts the reader's absence.
 	MarkersLongLived
-	// MarkersSealed: one only leaves from the log's head, which the window rule sees.
+	// MarkersSealed means that markers are removed only from the start of the log, which ResumeWindowOK detects.
 	MarkersSealed
 )
 
@@ -55,8 +54,8 @@ func (m MarkerSafety) String() string {
 	return [...]string{"unsealed", "long-lived", "sealed"}[m]
 }
 
-// MarkersCanVanish (markers_can_vanish) classifies a log whose reader may have missed what was written in the last away
-// nanoseconds; 0 is not known. JetStream never takes DenyPurge back, so a sealed log stays sealed.
+// MarkersCanVanish classifies a log for a reader that may have missed the last away nanoseconds, 0 if unknown.
+// JetStream does not allow DenyPurge to be unset, so a sealed log stays sealed.
 func MarkersCanVanish(r MarkerRules, away int64) MarkerSafety {
 	switch {
 	case r.Purge || r.Delete || r.Rollup:
@@ -69,18 +68,17 @@ func MarkersCanVanish(r MarkerRules, away int64) MarkerSafety {
 	return MarkersUnsealed
 }
 
-// Gap is what is known of revisions that a watch was not given.
+// Gap describes revisions that a watch did not receive.
 type Gap struct {
-	// Missing: a revision in scope may have been left out.
+	// Missing is true if a revision in scope may have been skipped.
 	Missing bool
 	Markers MarkerSafety
-	// AgedOut: an age-out marker was delivered with it. The server writes one for a delete marker that ages out, too, so
-	// behind a gap it does not say that the key was not deleted.
+	// AgedOut is true if an age-out marker followed the gap. The server also writes one when a delete marker ages out,
+	// so the key may have been deleted.
 	AgedOut bool
 }
 
-// GapNeedsAudit (gap_needs_audit) reports whether a delete marker may have vanished from the gap, so that the fold may
-// hold a key that was deleted and owes an audit.
+// GapNeedsAudit reports whether the gap may have held a delete marker, so that the fold may hold a deleted key.
 func GapNeedsAudit(g Gap) bool {
 	switch {
 	case !g.Missing || g.Markers == MarkersSealed:
@@ -91,23 +89,23 @@ func GapNeedsAudit(g Gap) bool {
 	return true
 }
 
-// AuditPlan is what can be done about an audit that is owed.
+// AuditPlan is the result of PlanAudit.
 type AuditPlan uint8
 
 const (
 	AuditNone AuditPlan = iota
-	// AuditList: a listing settles it.
+	// AuditList means that a listing resolves the pending audit.
 	AuditList
-	// AuditUnproven: only a restore settles it, since a key that is not listed may have aged out.
+	// AuditUnproven means that only a restore resolves it, since an unlisted key may have aged out.
 	AuditUnproven
 )
 
 func (p AuditPlan) String() string { return [...]string{"none", "list", "unproven"}[p] }
 
-// PlanAudit decides how an owed audit is settled.
-func PlanAudit(owed bool, t Truth) AuditPlan {
+// PlanAudit decides how to resolve a pending audit.
+func PlanAudit(pending bool, t Truth) AuditPlan {
 	switch {
-	case !owed:
+	case !pending:
 		return AuditNone
 	case t == TruthYes:
 		return AuditList
@@ -115,40 +113,38 @@ func PlanAudit(owed bool, t Truth) AuditPlan {
 	return AuditUnproven
 }
 
-// AuditSeen is one key as an audit sees it. The listing was taken while the log's last revision went from Before to
-// After, and the fold had applied everything up to After when its row was read.
+// AuditSeen is the input of AuditKey. Before and After are the log's last revision around the listing. The fold must
+// have applied After before its row is read.
 type AuditSeen struct {
 	Before, After uint64
-	// Row is the revision of the fold's row, Listed the one of the value that the listing has; 0 is none. A row of unknown
-	// revision is given as 0 with HasRow.
+	// Row is the revision of the fold's row and Listed that of the listed value, 0 for none. A row of unknown revision
+	// has Row 0 and HasRow set.
 	Row, Listed uint64
 	HasRow      bool
-	// RowTime and ListedTime are the server's times of the two messages, in Unix nanoseconds; 0 is not known.
+	// RowTime and ListedTime are the server times of the two messages in Unix nanoseconds, or 0 if unknown.
 	RowTime, ListedTime int64
 }
 
-// sameRevisionTwice reports whether one revision was seen with two messages, which happens only where a log went back and
-// was written anew.
+// sameRevisionTwice reports whether two different messages had one revision, which means that the log was rewound.
 func (s AuditSeen) sameRevisionTwice() bool {
 	return s.HasRow && s.Row == s.Listed && s.RowTime != 0 && s.ListedTime != 0 && s.RowTime != s.ListedTime
 }
 
-// AuditVerdict is what an audit makes of one key.
+// AuditVerdict is the result of AuditKey.
 type AuditVerdict uint8
 
 const (
-	// AuditAgrees: nothing speaks against the row, or against there being none.
+	// AuditAgrees means that the fold is consistent with the listing.
 	AuditAgrees AuditVerdict = iota
-	// AuditStale: the key was deleted, and its marker vanished before the fold saw it.
+	// AuditStale means that the key was deleted and its marker removed before the fold received it.
 	AuditStale
-	// AuditSuspect: the bucket listed a value that the fold does not have, or has an older one of. It may have been deleted
-	// since; a read of the key's last message tells.
+	// AuditSuspect means that the fold lacks the listed value. The key may have been deleted since, so its last message
+	// must be read.
 	AuditSuspect
-	// AuditContradicts: the fold has a later value than the log had after it, so they can't be of one history: the log was
-	// rewound.
+	// AuditContradicts means that the fold has a value that the later listing should have shown: the log was rewound.
 	AuditContradicts
-	// AuditUnsure: a row of unknown revision is not listed. It may have been written since; it is stale unless a read of the
-	// key's last message gives a value.
+	// AuditUnsure means that a row of unknown revision is not listed. It may have been written since, so it is stale
+	// only if the key's last message is not a value.
 	AuditUnsure
 )
 
@@ -156,8 +152,8 @@ func (v AuditVerdict) String() string {
 	return [...]string{"agrees", "stale", "suspect", "contradicts", "unsure"}[v]
 }
 
-// AuditKey judges one key of an audit. A row is judged only by what was there before the listing began, and nothing by
-// what was written after it.
+// AuditKey compares a row with the listing. It disregards rows written after the listing began, and listed values
+// written after it ended.
 func AuditKey(s AuditSeen) AuditVerdict {
 	switch {
 	case s.Listed > s.After, !s.HasRow && s.Listed == 0:
@@ -178,12 +174,12 @@ func AuditKey(s AuditSeen) AuditVerdict {
 	return AuditContradicts
 }
 
-// AuditSettles reports whether an audit whose listing began at revision before settles what is owed since revision owed:
-// a marker that went missing later is not in its evidence.
-func AuditSettles(before, owed uint64) bool { return owed <= before }
+// AuditSettles reports whether a listing that began at revision before resolves an audit that is pending up to revision
+// pending. It cannot detect markers that were lost later.
+func AuditSettles(before, pending uint64) bool { return pending <= before }
 
-// SuspectIsMissing decides a suspect after its key's last message was read from the leader: the fold, which had applied
-// everything up to applied when its row was read, should have had it. Either it missed a write or the log was rewound.
+// SuspectIsMissing resolves an AuditSuspect, given the key's last message from the leader. It reports whether a fold at
+// revision applied should have had the value, in which case it missed a write or the log was rewound.
 func SuspectIsMissing(lastIsValue bool, last, applied uint64) bool {
 	return lastIsValue && last <= applied
 }

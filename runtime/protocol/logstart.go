@@ -1,29 +1,29 @@
 package protocol
 
-// LogStartSeen is what a node has found of the log that it is to lead.
+// LogStartSeen is the state of a log that a node is about to lead.
 type LogStartSeen struct {
-	// Begun: the log is known to have begun. That is noted when it has its first frame, and before anything in it is
-	// acknowledged; it is not taken back, and not lost with the log's messages.
+	// Begun is true if the log is marked as initialized. The mark is set after the first frame and before any
+	// acknowledgement. It is never cleared, and survives the loss of the log's messages.
 	Begun bool
-	// HasFrame: a frame was found in it. While it has begun, one that is not found in time is not there.
+	// HasFrame is true if a frame was found. In an initialized log, a frame not found in time counts as absent.
 	HasFrame bool
 }
 
-// LogStart is what a node does with a log before it leads it.
+// LogStart is the result of StartLog.
 type LogStart uint8
 
 const (
-	// LogDamaged: nobody can say which number comes next, nor which token is installed.
+	// LogDamaged means that the next record number and the installed token are lost.
 	LogDamaged LogStart = iota
-	// LogBegins: its creation was cut off. It gets its first frame, unless it has one, and then it is noted that it has begun.
+	// LogBegins means that creation was interrupted. The node writes the first frame if needed, then sets the mark.
 	LogBegins
-	// LogLeads: it is led.
+	// LogLeads means that the node can lead the log.
 	LogLeads
 )
 
-// StartLog decides what to do with a log. An empty one that has begun has lost what it held: servers that keep messages in
-// memory make it anew when all of them have been restarted, with every setting that it had. If it began again at number 0,
-// numbers would be given twice, and a fence would be forgotten.
+// StartLog decides what a node must do before it leads a log. An initialized log that is empty has lost its messages: a
+// memory stream is re-created with its configuration when all its servers restart. Starting again at 0 would reuse
+// record numbers and drop the fence.
 func StartLog(s LogStartSeen) LogStart {
 	switch {
 	case !s.Begun:

@@ -1,10 +1,10 @@
 package protocol
 
-// RepairMode is what a fold may do when its cursor is no resume position any more (the seed's ExpiryRepair).
+// RepairMode selects how a fold recovers when it cannot resume from its cursor.
 type RepairMode uint8
 
 const (
-	// RepairAuto re-lists where the listing is the truth, and otherwise restores from an artifact.
+	// RepairAuto re-lists if the listing is authoritative, and otherwise restores from an artifact.
 	RepairAuto RepairMode = iota
 	// RepairRelist only re-lists.
 	RepairRelist
@@ -27,17 +27,17 @@ func (m RepairMode) String() string {
 	}
 }
 
-// Cause is why a fold's cursor is no resume position.
+// Cause is the reason why a fold cannot resume.
 type Cause uint8
 
 const (
-	// CauseExpired: the log no longer holds everything after the cursor.
+	// CauseExpired means that the log no longer holds every message after the cursor.
 	CauseExpired Cause = iota
-	// CauseNoCursor: there is none.
+	// CauseNoCursor means that the fold has no cursor.
 	CauseNoCursor
-	// CauseReplaced: the log was deleted and created anew.
+	// CauseReplaced means that the log was deleted and re-created.
 	CauseReplaced
-	// CauseRewound: the log lost its end.
+	// CauseRewound means that the log lost its latest messages.
 	CauseRewound
 )
 
@@ -54,19 +54,19 @@ func (c Cause) String() string {
 	}
 }
 
-// Retention is what is known of what a log can take away by itself.
+// Retention describes what a log can evict.
 type Retention struct {
-	// Known is false when the log can't say.
+	// Known is false if the retention cannot be determined.
 	Known bool
-	// Evicts: it can take a key's current value.
+	// Evicts is true if the log can evict a key's current value.
 	Evicts bool
-	// Inside: it can take one from inside the log (a per-message TTL), so that First does not show what it took.
+	// Inside is true if it can do so without advancing First, through a per-message TTL.
 	Inside bool
 	// First is the first retained revision; 0 for a log that never held a message.
 	First uint64
 }
 
-// Truth answers whether a key that is not listed was deleted.
+// Truth states whether a listing is authoritative, that is, whether an unlisted key is known to be deleted.
 type Truth uint8
 
 const (
@@ -86,16 +86,15 @@ func (t Truth) String() string {
 	}
 }
 
-// ListingIsTruth (listing_is_truth) reports whether "not listed" means "deleted": retention never takes current values,
-// or it can and has taken nothing yet; never once the fold has seen it take some, since a key that aged out then is
-// missing from every later listing, whatever the settings say by now.
+// ListingIsTruth reports whether a listing is authoritative: retention cannot evict current values, or has removed
+// nothing yet. It is always false once the fold has seen an eviction, since an evicted key stays missing even if the
+// settings change.
 func ListingIsTruth(evicts bool, first uint64, seenEvicting bool) bool {
 	return !seenEvicting && (!evicts || first <= 1)
 }
 
-// ListingTruth (listing_truth) is ListingIsTruth for a retention that may not be known, or may have taken values where
-// the first revision does not show it. A log that never held a message has lost none, whatever it may take: the first node
-// of a new bucket needs no artifact to begin with.
+// ListingTruth extends ListingIsTruth to unknown retention and to evictions that don't advance the first revision. A
+// log that never held a message has evicted nothing, so the first node of a new bucket needs no artifact.
 func ListingTruth(r Retention, seenEvicting bool) Truth {
 	switch {
 	case seenEvicting:
@@ -110,27 +109,26 @@ func ListingTruth(r Retention, seenEvicting bool) Truth {
 	return TruthNo
 }
 
-// HasEvicted reports whether a reading of retention has to be remembered for good (the memo of kv.Cursor): it has taken
-// current values, or may have from inside the log.
+// HasEvicted reports whether the log may have evicted current values, so that kv.Cursor.SeenEvicting must be set.
 func HasEvicted(r Retention) bool {
 	return r.Known && r.Evicts && (r.First > 1 || r.Inside && r.First > 0)
 }
 
-// Plan is what a repair does.
+// Plan is the result of PlanRepair.
 type Plan uint8
 
 const (
-	// PlanStop: nothing; the fold stops as it is.
+	// PlanStop stops the fold without changing it.
 	PlanStop Plan = iota
-	// PlanRelist: delete what the bucket no longer lists, then read its current values anew.
+	// PlanRelist deletes the rows that the bucket no longer lists, then reads all current values again.
 	PlanRelist
-	// PlanRestore: take over the newest artifact that is good for it, then resume from its cursor.
+	// PlanRestore applies the newest usable artifact, then resumes from its cursor.
 	PlanRestore
-	// PlanAdopt: the listing of another log replaces everything.
+	// PlanAdopt replaces all rows with the listing of a changed log.
 	PlanAdopt
-	// PlanRefuseRelist: a re-list was asked for where it would delete valid keys.
+	// PlanRefuseRelist means that the requested re-list would delete valid keys.
 	PlanRefuseRelist
-	// PlanNoSource: only an artifact can settle it, and there is no source of any.
+	// PlanNoSource means that an artifact is required and no source is configured.
 	PlanNoSource
 )
 
@@ -138,19 +136,19 @@ func (p Plan) String() string {
 	return [...]string{"stop", "relist", "restore", "adopt", "refuse relist", "no restore source"}[p]
 }
 
-// PlanInput is what a repair is planned from.
+// PlanInput is the input of PlanRepair.
 type PlanInput struct {
 	Cause Cause
 	Mode  RepairMode
-	// Source: there is a source of artifacts.
+	// Source is true if an artifact source is configured.
 	Source bool
-	// Adopt: the caller asked to follow a log that is not the one the fold came from.
+	// Adopt is true if the caller allows following a replaced or rewound log.
 	Adopt bool
 	Truth Truth
 }
 
-// PlanRepair (plan_repair) chooses the repair. Another log is never followed unasked. A re-list is refused where it is
-// known to delete valid keys, and chosen by itself only where it is known not to.
+// PlanRepair chooses the repair. A changed log is adopted only on request. A re-list is refused if it is known to
+// delete valid keys, and chosen automatically only if it is known not to.
 func PlanRepair(p PlanInput) Plan {
 	switch {
 	case p.Mode >= RepairOff:
@@ -170,9 +168,9 @@ func PlanRepair(p PlanInput) Plan {
 	return PlanRestore
 }
 
-// CursorlessStartNeedsRepair (cursorless_start_needs_repair) reports whether a start without a cursor can't simply read
-// the bucket: the fold holds data, of which a re-list removes nothing; or the listing is not the truth, and there is an
-// artifact to begin with instead. The seed goes on without a repair when none is armed; here that is PlanStop.
+// CursorlessStartNeedsRepair reports whether a fold without a cursor must do more than read the bucket. That is so if
+// it has rows, which reading alone would never remove, or if the listing is not authoritative and an artifact can be
+// used instead. With repairs off, a fold with rows gets PlanStop, whereas slipstream continues.
 func CursorlessStartNeedsRepair(m RepairMode, source, hasData bool, t Truth) bool {
 	if hasData {
 		return true
@@ -180,18 +178,17 @@ func CursorlessStartNeedsRepair(m RepairMode, source, hasData bool, t Truth) boo
 	return (m == RepairAuto || m == RepairRestore) && source && t != TruthYes
 }
 
-// Position is a revision and the log that it belongs to, named by its creation time in Unix nanoseconds; 0 is a log
-// that was not noted.
+// Position is a revision in a log. Log is the log's creation time in Unix nanoseconds, or 0 if not recorded.
 type Position struct {
 	Log      int64
 	Revision uint64
 }
 
-// comparable reports whether the positions may be of one log.
+// comparable reports whether p may belong to log.
 func (p Position) comparable(log int64) bool { return p.Log == 0 || log == 0 || p.Log == log }
 
-// RestoreAhead (restore_ahead) reports whether an artifact is strictly ahead of a fold, so that a restore never moves
-// it back. Positions of two logs have no order; a fold without a cursor is behind every artifact.
+// RestoreAhead reports whether an artifact is strictly ahead of a fold, so that a restore never moves it back.
+// Positions in different logs are unordered. A fold without a cursor is behind every artifact.
 func RestoreAhead(artifact, local Position) bool {
 	if artifact.Revision <= local.Revision {
 		return false
@@ -205,20 +202,20 @@ type LogBounds struct {
 	First, Last uint64
 }
 
-// RestoreAllowed (restore_allowed) reports whether a fold may be replaced by an artifact: it is ahead of the fold, both
-// are of the log that is there, and the resume from it will have no gap.
+// RestoreAllowed reports whether a fold may be restored from an artifact: the artifact is ahead, both belong to the
+// current log, and resuming from the artifact leaves no gap.
 func RestoreAllowed(artifact, local Position, log LogBounds) bool {
 	return RestoreAhead(artifact, local) && artifact.comparable(log.Log) && local.comparable(log.Log) &&
 		artifact.Revision <= log.Last && ResumeWindowOK(artifact.Revision, log.First)
 }
 
-// KeyState is one side of a key; Revision is 0 when it is not known.
+// KeyState is the state of a key in the fold or in the artifact. Revision is 0 if unknown.
 type KeyState struct {
 	Present  bool
 	Revision uint64
 }
 
-// KeyRestore is what a restore does with a key.
+// KeyRestore is the result of RestoreKey.
 type KeyRestore uint8
 
 const (
@@ -229,11 +226,10 @@ const (
 
 func (k KeyRestore) String() string { return [...]string{"keep", "take", "delete"}[k] }
 
-// RestoreKey (restore_key) decides one key of a restore: the artifact's entry is taken unless the local one is known to
-// be newer, and a key that the artifact lacks is deleted unless the bucket lists it. In both cases that keep the local
-// entry the key's latest message is after the artifact's cursor, so the resume delivers it. An artifact's entry of
-// unknown revision is no older than its cursor's fold, so it is taken too. Two entries are identical when their revisions
-// are, too.
+// RestoreKey decides how to restore one key. The artifact's entry wins unless the local one is known to be newer, and a
+// key missing from the artifact is deleted unless the bucket lists it. In both exceptions the key's last message is
+// after the artifact's cursor, so the resumed watch delivers it. An artifact entry of unknown revision is current as of
+// that cursor, so it wins too. identical requires equal revisions as well as equal values.
 func RestoreKey(local, artifact KeyState, identical, listed bool) KeyRestore {
 	switch {
 	case !artifact.Present && (!local.Present || listed):

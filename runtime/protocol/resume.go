@@ -2,9 +2,9 @@ package protocol
 
 import "math"
 
-// ResumeWindowOK (resume_window_ok) reports whether a log whose first retained revision is first still holds
-// everything after cursor. JetStream does not refuse a start below its first revision, it silently starts later,
-// so the check is the client's. A log that never held a message has first 0.
+// ResumeWindowOK reports whether a log whose first retained revision is first still holds every message after cursor.
+// The client must check this, because JetStream silently starts a consumer later instead of failing. first is 0 for a
+// log that never held a message.
 func ResumeWindowOK(cursor, first uint64) bool {
 	if cursor == math.MaxUint64 {
 		return true
@@ -12,33 +12,32 @@ func ResumeWindowOK(cursor, first uint64) bool {
 	return first <= cursor+1
 }
 
-// LiveGapIsExpiry reports whether a live watch that has everything up to base, on a log whose first retained revision is
-// now first, must have lost something that nobody will deliver. A log that evicts no current values moves its head by
-// supersession only: each message that is missing has a later one of its key, which is still to come; what an
-// administrator took out by hand is for the audit of unsealed logs, as it is inside the log. Without this a burst over a
-// few keys would end every watch that lags by one message (docs/adr/0006-supersession-is-no-expiry.md).
+// LiveGapIsExpiry reports whether a live watch at revision base has lost updates, given the log's first retained
+// revision. If the log evicts no current values, each missing message was superseded by one still to be delivered;
+// manual removals are left to the audit of unsealed logs. Without this exception, a burst on a few keys would end every
+// watch that lags by one message (docs/adr/0006-supersession-is-no-expiry.md).
 func LiveGapIsExpiry(evicts bool, base, first uint64) bool {
 	return evicts && !ResumeWindowOK(base, first)
 }
 
-// ReopenGrace is how long after the end of a live watch, in nanoseconds, its successor is a continuation: 15 minutes,
-// half of the age below which NATS's purge of delete markers leaves them alone by default.
+// ReopenGrace is the time, in nanoseconds, within which a reopened watch continues the previous one. It is 15 minutes,
+// half the default age at which NATS clients purge delete markers.
 const ReopenGrace = 15 * 60 * 1_000_000_000
 
-// Reopen is what is known when a watch that was lost is opened again.
+// Reopen is the input of ReopenIsWhole.
 type Reopen struct {
 	Cursor uint64
 	// First is the log's first retained revision now.
 	First uint64
-	// Evicts: the log can evict current values.
+	// Evicts is true if the log can evict current values.
 	Evicts bool
-	// Lost is how long ago a live watch of the same process stood at Cursor, in nanoseconds; 0 when there was none.
+	// Lost is the time since a live watch of this process was at Cursor, in nanoseconds, or 0 if there was none.
 	Lost int64
 }
 
-// ReopenIsWhole reports whether a watch after Cursor will deliver all that is missing. Besides the window rule it is so for
-// the successor of a live watch, within ReopenGrace, on a log that evicts nothing: what LiveGapIsExpiry says of a lag
-// holds for a cut. A cold start has only the window rule: it does not know what happened to the log meanwhile.
+// ReopenIsWhole reports whether a watch resumed after Cursor delivers every missing update. That holds if
+// ResumeWindowOK does, or if a live watch is reopened within ReopenGrace on a log that evicts nothing, for the reason
+// given at LiveGapIsExpiry. A cold start gets no such exception, since anything may have happened to the log.
 func ReopenIsWhole(r Reopen) bool {
 	if ResumeWindowOK(r.Cursor, r.First) {
 		return true
@@ -46,8 +45,7 @@ func ReopenIsWhole(r Reopen) bool {
 	return !r.Evicts && r.Lost > 0 && r.Lost <= ReopenGrace
 }
 
-// ResumeStart (resume_start_sequence) is the revision that a resume after cursor asks for; ok is false when there
-// is none, which never wraps to the start of the log.
+// ResumeStart returns the first revision after cursor, or false if that would overflow.
 func ResumeStart(cursor uint64) (start uint64, ok bool) {
 	if cursor == math.MaxUint64 {
 		return 0, false
@@ -55,8 +53,8 @@ func ResumeStart(cursor uint64) (start uint64, ok bool) {
 	return cursor + 1, true
 }
 
-// ConsumerStartsAt reports whether a new consumer, whose creation reply names delivered as the revision before its
-// first one, starts right after cursor. A larger value is JetStream's silent clamp: messages in between are gone.
+// ConsumerStartsAt reports whether a new consumer starts right after cursor. delivered is the delivered stream sequence
+// in the create response. A larger value means that JetStream silently skipped removed messages.
 func ConsumerStartsAt(cursor, delivered uint64) bool { return delivered == cursor }
 
 // Progress is a consumer's position as one heartbeat reported it, with the client's side of it.
@@ -84,18 +82,16 @@ type Frontier struct {
 	Head uint64
 	// Pending is the consumer's count of matching messages not yet delivered, from its leader.
 	Pending uint64
-	// Delivered is the consumer's own delivery count (the last consumer sequence that it handed out).
+	// Delivered is the last consumer sequence that the server sent.
 	Delivered uint64
-	// Received is how many deliveries of this consumer the client has taken in, without a hole; what came after Delivered
-	// was read may be among them.
+	// Received is the number of consecutive deliveries that the client has processed. It may exceed Delivered.
 	Received uint64
 	// Current is the frontier so far.
 	Current uint64
 }
 
-// FrontierMayAdvance (frontier_may_advance) reports whether everything in scope at or below Head has been received,
-// so that a cursor may name Head though the last matching message is older: the head was read first, later nothing
-// was pending, and every delivery up to then has arrived. It never moves a frontier back.
+// FrontierMayAdvance reports whether the cursor may advance to Head, past the last matching message: nothing was
+// pending after Head was read, and every delivery until then has arrived. It never moves a frontier back.
 //
 // Deprecated: JetStream's pending count lags the log, so this proves nothing there. Use FrontierIsProven.
 func FrontierMayAdvance(f Frontier) bool {

@@ -52,8 +52,8 @@ func TestAdoptMakesTheFoldWhatTheNewLogLists(t *testing.T) {
 				}
 				q := g.request(cause)
 				q.Cursor.SeenEvicting = c.seen
-				q.Known = kv.Incarnation{CreatedUnixNano: 5, Samples: []kv.Sample{{Revision: 1, UnixNano: 1}}}
-				q.Owed = kv.Owed{}.Add(kv.OwesMarkers, 7)
+				q.Known = kv.LogIdentity{CreatedUnixNano: 5, Samples: []kv.Sample{{Revision: 1, UnixNano: 1}}}
+				q.Owed = kv.PendingAudit{}.Add(kv.AuditMarkers, 7)
 				out, err := g.repair(t, q)
 				if err != nil {
 					t.Fatal(err)
@@ -62,9 +62,9 @@ func TestAdoptMakesTheFoldWhatTheNewLogLists(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				want := Outcome{Cursor: kv.Cursor{SeenEvicting: c.memo}, Known: kv.Incarnation{CreatedUnixNano: info.Created.UnixNano()}, Relist: true, Listed: info.Last}
+				want := Outcome{Cursor: kv.Cursor{SeenEvicting: c.memo}, Known: kv.LogIdentity{CreatedUnixNano: info.Created.UnixNano()}, Relist: true, Listed: info.Last}
 				if c.owes {
-					want.Owed = kv.Owed{}.Add(kv.OwesListing, info.Last)
+					want.Owed = kv.PendingAudit{}.Add(kv.AuditListing, info.Last)
 				}
 				if fmt.Sprint(out) != fmt.Sprint(want) {
 					t.Errorf("outcome %+v, want %+v", out, want)
@@ -103,7 +103,7 @@ func TestAdoptRemembersAMarkerOfTheFirstListing(t *testing.T) {
 	if err != nil || g.log.lists != 2 {
 		t.Fatalf("%d listings: %v", g.log.lists, err)
 	}
-	if want := (kv.Owed{}).Add(kv.OwesListing, head(t, g.sim)); !out.Cursor.SeenEvicting || !g.report.Evicted || out.Owed != want {
+	if want := (kv.PendingAudit{}).Add(kv.AuditListing, head(t, g.sim)); !out.Cursor.SeenEvicting || !g.report.Evicted || out.Owed != want {
 		t.Errorf("outcome %+v, evicted %t", out, g.report.Evicted)
 	}
 }
@@ -156,7 +156,7 @@ func TestExpiredOnAnotherLog(t *testing.T) {
 			changeLog(t, g, cause, 60, kept)
 			before := contents(t, g.store)
 			q := g.request(protocol.CauseExpired)
-			q.Known = kv.Incarnation{CreatedUnixNano: was}
+			q.Known = kv.LogIdentity{CreatedUnixNano: was}
 			q.Err = kv.ErrCursorExpired
 			_, err := g.repair(t, q)
 			want := kv.ErrLogReplaced
@@ -183,7 +183,7 @@ func TestNoCursorOnAnotherLog(t *testing.T) {
 	changeLog(t, g, protocol.CauseReplaced, 60, 20)
 	before := contents(t, g.store)
 	q := g.request(protocol.CauseNoCursor)
-	q.Cursor, q.Known = kv.Cursor{}, kv.Incarnation{CreatedUnixNano: 5}
+	q.Cursor, q.Known = kv.Cursor{}, kv.LogIdentity{CreatedUnixNano: 5}
 	_, err := g.repair(t, q)
 	if !errors.Is(err, ErrRefused) || !errors.Is(err, kv.ErrLogReplaced) {
 		t.Errorf("repair: %v", err)

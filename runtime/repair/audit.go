@@ -12,31 +12,31 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// AuditRequest is what a running fold owes.
+// AuditRequest describes a running fold and its pending audit.
 type AuditRequest struct {
 	Cursor kv.Cursor
-	Known  kv.Incarnation
-	Owed   kv.Owed
+	Known  kv.LogIdentity
+	Owed   kv.PendingAudit
 	// WaitApplied waits until the fold has applied everything up to a revision.
 	WaitApplied func(ctx context.Context, revision uint64) error
 }
 
-// AuditOutcome is what an audit settled.
+// AuditOutcome is the result of an audit.
 type AuditOutcome struct {
 	Plan protocol.AuditPlan
-	// Before is the log's last revision when the listing began: what is owed up to there is settled.
+	// Before is the log's last revision when the listing began. Audits pending up to it are resolved.
 	Before uint64
 }
 
-// ErrArtifactInvalid: an artifact is not what it says it is.
+// ErrArtifactInvalid means that an artifact failed verification.
 var ErrArtifactInvalid = errors.New("artifact invalid")
 
-// errUnproven: a listing shows nothing of what is owed.
-var errUnproven = errors.New("a listing is not the truth")
+// errUnproven means that a listing cannot resolve the pending audit.
+var errUnproven = errors.New("listing is not authoritative")
 
-// Audit compares a running fold with a listing of its bucket, and deletes what vanished delete markers left behind. A
-// contradiction that a second audit confirms is a *kv.LogChangedError: the log was rewound, or the fold missed a write, and only a
-// repair can follow. Under AuditUnproven nothing was done.
+// Audit compares a running fold with a listing of its bucket, and deletes the rows whose delete markers the fold
+// missed. If a second pass confirms a contradiction, it returns a *kv.LogChangedError: the log was rewound or the fold
+// missed a write, and a repair is needed. If the outcome's plan is AuditUnproven, nothing was changed.
 func (p *Repairer) Audit(ctx context.Context, q AuditRequest, r *Report) (AuditOutcome, error) {
 	*r = Report{Cause: "audit of " + q.Owed.String(), Scope: p.scope.String(), Cursor: q.Cursor.String(), Began: time.Now()}
 	blank := *r
@@ -63,7 +63,7 @@ func (p *Repairer) audit(ctx context.Context, q AuditRequest, r *Report) (AuditO
 	if err := sameLog(q, info); err != nil {
 		return AuditOutcome{}, cmp.Or(p.confirmChanged(ctx, q.Cursor, q.Known), err)
 	}
-	retention := info.Retention.Kernel()
+	retention := info.Retention.Protocol()
 	r.Evicted = protocol.HasEvicted(retention)
 	q.Cursor.SeenEvicting = q.Cursor.SeenEvicting || r.Evicted
 	truth := protocol.ListingTruth(retention, q.Cursor.SeenEvicting)
@@ -74,7 +74,7 @@ func (p *Repairer) audit(ctx context.Context, q AuditRequest, r *Report) (AuditO
 	if plan != protocol.AuditList {
 		return AuditOutcome{Plan: plan}, nil
 	}
-	a := &auditing{p: p, q: q, r: r, stale: newSpill(p.o.Scratch), suspects: newSpill(p.o.Scratch)}
+	a := &auditRun{p: p, q: q, r: r, stale: newSpill(p.o.Scratch), suspects: newSpill(p.o.Scratch)}
 	err = errors.Join(a.run(ctx, info), a.stale.close(), a.suspects.close())
 	if errors.Is(err, errUnproven) {
 		r.Plan = "audit: " + protocol.AuditUnproven.String()
@@ -83,7 +83,7 @@ func (p *Repairer) audit(ctx context.Context, q AuditRequest, r *Report) (AuditO
 	return AuditOutcome{Plan: plan, Before: info.Last}, err
 }
 
-// sameLog refuses a log that is not the fold's.
+// sameLog returns a *kv.LogChangedError if the fold's cursor does not belong to the log.
 func sameLog(q AuditRequest, info kv.LogInfo) error {
 	answer := protocol.LogIsSame(protocol.LogSeen{NotedCreated: q.Known.CreatedUnixNano, Created: created(info), Cursor: q.Cursor.Revision(), Last: info.Last})
 	if answer == protocol.LogReplaced || answer == protocol.LogRewound {
@@ -97,21 +97,21 @@ func logChanged(q AuditRequest, info kv.LogInfo, replaced bool) error {
 		NotedCreated: time.Unix(0, q.Known.CreatedUnixNano), Created: info.Created}
 }
 
-// auditing is one audit under AuditList.
-type auditing struct {
+// auditRun is the state of one audit with the plan AuditList.
+type auditRun struct {
 	p *Repairer
 	q AuditRequest
 	r *Report
 
 	stale, suspects *spill
-	unsure          uint64 // of the stale ones, those to be read before they go
+	unsure          uint64 // stale keys that must be read before they are deleted
 	contradicts     uint64
 	contradiction   error  // the first one
-	applied         uint64 // what the fold had applied when it was read
+	applied         uint64 // the cursor of the compared snapshot
 }
 
-func (a *auditing) run(ctx context.Context, info kv.LogInfo) error {
-	first, err := a.p.list(ctx, created(info), info, a.judge)
+func (a *auditRun) run(ctx context.Context, info kv.LogInfo) error {
+	first, err := a.p.list(ctx, created(info), info, a.check)
 	if err != nil {
 		return err
 	}
@@ -132,22 +132,22 @@ func (a *auditing) run(ctx context.Context, info kv.LogInfo) error {
 	if a.contradiction != nil {
 		return a.contradiction
 	}
-	gone, err := a.p.confirm(ctx, a.stale, first, a.r, a.judge)
+	gone, err := a.p.confirm(ctx, a.stale, first, a.r, a.check)
 	if err != nil {
 		return err
 	}
 	return errors.Join(a.p.delete(ctx, gone, a.r), gone.close())
 }
 
-func (a *auditing) judge(l *listing) error {
+func (a *auditRun) check(l *listing) error {
 	if l.truth(&a.q.Cursor, a.r) != protocol.TruthYes {
 		return errUnproven
 	}
 	return nil
 }
 
-// compare judges each key of the fold and of the listing.
-func (a *auditing) compare(ctx context.Context, l *listing) (err error) {
+// compare classifies each key of the fold and of the listing.
+func (a *auditRun) compare(ctx context.Context, l *listing) (err error) {
 	snap, err := a.p.fold.Snapshot()
 	if err != nil {
 		return errors.Join(fmt.Errorf("read the fold: %w", err), l.keys.close())
@@ -157,13 +157,13 @@ func (a *auditing) compare(ctx context.Context, l *listing) (err error) {
 	return a.p.walk(ctx, snap, l, a.r, func(k pair) error { return a.key(l, k) })
 }
 
-func (a *auditing) key(l *listing, k pair) error {
-	seen := protocol.AuditSeen{Before: l.before.Last, After: l.after.Last, Row: k.row.Rank(), HasRow: k.hasRow, RowTime: k.rowNano, ListedTime: k.nano}
+func (a *auditRun) key(l *listing, k pair) error {
+	seen := protocol.AuditSeen{Before: l.before.Last, After: l.after.Last, Row: k.row.Seq(), HasRow: k.hasRow, RowTime: k.rowNano, ListedTime: k.nano}
 	if seen.Row > a.applied {
-		seen.Row = 0 // left by the log before an adoption: its revision says nothing of this one
+		seen.Row = 0 // the row predates an adoption, so its revision belongs to another log
 	}
 	if k.listed {
-		if seen.Listed = k.rank; k.rank == 0 {
+		if seen.Listed = k.seq; k.seq == 0 {
 			return fmt.Errorf("key %q is listed without a revision", store.NATSKey(dataKey(k.key)))
 		}
 	}
@@ -185,8 +185,8 @@ func (a *auditing) key(l *listing, k pair) error {
 	return nil
 }
 
-// readSuspects reads the last message of each key whose value the fold lacks, up to the first that it should have.
-func (a *auditing) readSuspects(ctx context.Context, info kv.LogInfo) error {
+// readSuspects reads the last message of each suspect key, and stops at the first value that the fold has missed.
+func (a *auditRun) readSuspects(ctx context.Context, info kv.LogInfo) error {
 	keys, err := a.suspects.read()
 	if err != nil {
 		return err
@@ -197,14 +197,14 @@ func (a *auditing) readSuspects(ctx context.Context, info kv.LogInfo) error {
 		if err != nil {
 			return err
 		}
-		last := e.Version.Rank()
+		last := e.Version.Seq()
 		if protocol.SuspectIsMissing(value, last, a.applied) && len(e.Value) == 0 && keys.version.IsUnknown() {
 			return &EmptyValueError{Bucket: info.Bucket, Key: key, Revision: last}
 		}
 		if protocol.SuspectIsMissing(value, last, a.applied) {
 			a.r.decide("suspect_is_missing", "true", "last", last, "applied", a.applied)
 			a.contradiction = fmt.Errorf("key %q: the bucket has a value of revision %d, and the fold, which has applied revision %d, has revision %d: %w",
-				key, last, a.applied, keys.version.Rank(), logChanged(a.q, info, false))
+				key, last, a.applied, keys.version.Seq(), logChanged(a.q, info, false))
 			return nil
 		}
 	}

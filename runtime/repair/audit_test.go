@@ -26,7 +26,7 @@ func (g *rig) audit(t *testing.T, q AuditRequest) (AuditOutcome, error) {
 func (g *rig) owes(t *testing.T) AuditRequest {
 	return AuditRequest{
 		Cursor:      g.store.Cursor(),
-		Owed:        kv.Owed{}.Add(kv.OwesMarkers, g.store.Cursor().Revision()),
+		Owed:        kv.PendingAudit{}.Add(kv.AuditMarkers, g.store.Cursor().Revision()),
 		WaitApplied: func(_ context.Context, rev uint64) error { follow(t, g.store, g.sim, rev); return nil },
 	}
 }
@@ -71,7 +71,7 @@ func TestAuditPlans(t *testing.T) {
 		bend func(g *rig, q *AuditRequest)
 		plan protocol.AuditPlan
 	}{
-		"NothingOwed": {func(_ *rig, q *AuditRequest) { q.Owed = kv.Owed{} }, protocol.AuditNone},
+		"NothingOwed": {func(_ *rig, q *AuditRequest) { q.Owed = kv.PendingAudit{} }, protocol.AuditNone},
 		"Evicted": {func(g *rig, _ *AuditRequest) {
 			g.sim.SetLimits(kvtest.Limits{Evicts: true})
 			g.sim.EvictTo(10)
@@ -496,7 +496,7 @@ func TestAuditRandom(t *testing.T) {
 func (g *rig) follow(t *testing.T, to uint64) {
 	var updates []kv.Update
 	for _, u := range g.sim.Retained() {
-		if rev := u.Version.Rank(); g.scope.Contains(u.Key) && rev > g.store.Cursor().Revision() && rev <= to {
+		if rev := u.Version.Seq(); g.scope.Contains(u.Key) && rev > g.store.Cursor().Revision() && rev <= to {
 			updates = append(updates, u)
 		}
 	}

@@ -10,13 +10,13 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// CandidateRefusal is why one artifact was not restored.
+// CandidateRefusal explains why an artifact was not restored.
 type CandidateRefusal struct {
-	// ID and Cursor are the artifact's.
+	// ID and Cursor identify the artifact.
 	ID     string
 	Cursor kv.Cursor
 	Why    string
-	// Err is what made it unreadable, when that was it.
+	// Err is the underlying error, if any.
 	Err error
 }
 
@@ -28,11 +28,11 @@ func (c CandidateRefusal) String() string {
 	return s
 }
 
-// RestoreRefusedError: none of the artifacts is good for this fold, so nothing was changed. It matches ErrRefused and
-// is a *RefusedError too.
+// RestoreRefusedError means that no artifact is usable for this fold. Nothing was changed. It wraps a *RefusedError and
+// matches ErrRefused.
 type RestoreRefusedError struct {
 	Refused *RefusedError
-	// Candidates are the artifacts that there were, in the order of their source.
+	// Candidates lists the rejected artifacts in the source's order.
 	Candidates []CandidateRefusal
 }
 
@@ -40,31 +40,31 @@ func (e *RestoreRefusedError) Error() string { return e.Refused.Error() }
 
 func (e *RestoreRefusedError) Unwrap() error { return e.Refused }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *RestoreRefusedError) Hint() string { return e.Refused.Hint() }
 
 const (
-	hintExport = "fix the export pipeline: another node has to export more often than the bucket's log turns over; reads still serve what was folded"
-	hintSeed   = "export an artifact from a node that is caught up; the first node of all has none to begin with: " +
+	hintExport    = "fix the export pipeline: another node has to export more often than the bucket's log turns over; reads still serve the local data"
+	hintFirstNode = "export an artifact from a node that is caught up; if this is the first node: " +
 		"start it once with an empty store directory and without a Source (Options.Repair.Source), " +
 		"which reads what the bucket still lists and accepts that aged-out keys are gone, and export from it"
 	hintScope = "export from a fold whose Options.Scope covers this fold's"
 )
 
-// refuseRestore is the refusal of a restore that no candidate was good for.
+// refuseRestore returns the error for a restore without a usable candidate.
 func (p *Repairer) refuseRestore(q Request, info kv.LogInfo, why []CandidateRefusal) *RestoreRefusedError {
 	e := &RefusedError{Bucket: info.Bucket, Plan: protocol.PlanRestore, Cause: q.Cause, Cursor: q.Cursor, First: info.First, Last: info.Last, Err: q.Err}
 	e.What = hintExport
 	if len(why) == 0 {
 		e.Why = "the source has no artifact"
 	} else {
-		e.Why = "no artifact is good for it: " + join(why)
+		e.Why = "no usable artifact: " + join(why)
 	}
 	switch {
 	case len(why) > 0 && all(why, whyScope):
 		e.What = hintScope
 	case q.Cursor.IsNone():
-		e.What = hintSeed
+		e.What = hintFirstNode
 	}
 	return &RestoreRefusedError{Refused: e, Candidates: why}
 }
@@ -88,7 +88,7 @@ func all(why []CandidateRefusal, begin string) bool {
 
 const whyScope = "does not cover"
 
-// target is what an artifact is judged against: the fold, and the log as it was read last.
+// target holds the state of the fold and the log that an artifact is checked against.
 type target struct {
 	scope kv.Scope
 	local protocol.Position
@@ -103,7 +103,7 @@ func (p *Repairer) target(q Request, info kv.LogInfo) target {
 	}
 }
 
-// created is the log's creation time in Unix nanoseconds; 0 when it is not known.
+// created returns the log's creation time in Unix nanoseconds, or 0 if unknown.
 func created(info kv.LogInfo) int64 {
 	if info.Created.IsZero() {
 		return 0
@@ -111,8 +111,8 @@ func created(info kv.LogInfo) int64 {
 	return info.Created.UnixNano()
 }
 
-// check judges an artifact, scope first, and tells why it must not be restored; "" is that it may. The decisions go
-// into r.
+// check returns the reason why an artifact cannot be restored, or "" if it can. It checks the scope first, and records
+// its decisions in r.
 func (t target) check(m Manifest, r *Report) string {
 	if m.Err != nil {
 		return "can't be read"
@@ -123,11 +123,11 @@ func (t target) check(m Manifest, r *Report) string {
 		return "has no key scope on record, so it may lack keys that were never deleted"
 	}
 	if !covers {
-		return fmt.Sprintf("%s the fold's scope %q: it was folded under %q", whyScope, t.scope, m.Scope)
+		return fmt.Sprintf("%s the fold's scope %q: its scope is %q", whyScope, t.scope, m.Scope)
 	}
 	at := protocol.Position{Log: m.Log.CreatedUnixNano, Revision: m.Cursor.Revision()}
 	if at.Log != 0 && t.log.Log != 0 && at.Log != t.log.Log {
-		return fmt.Sprintf("is of another log: that one was created %s, this one %s", stamp(at.Log), stamp(t.log.Log))
+		return fmt.Sprintf("belongs to another log: that one was created %s, this one %s", stamp(at.Log), stamp(t.log.Log))
 	}
 	ahead := protocol.RestoreAhead(at, t.local)
 	r.decide("restore_ahead", fmt.Sprint(ahead), "artifact", m.ID, "artifact_log", at.Log, "artifact_revision", at.Revision,
@@ -142,50 +142,50 @@ func (t target) check(m Manifest, r *Report) string {
 	case allowed:
 		return ""
 	case at.Revision > t.log.Last:
-		return fmt.Sprintf("is beyond the log's end at revision %d: the log lost writes, or is another one", t.log.Last)
+		return fmt.Sprintf("is beyond the log's end at revision %d: the log lost writes or was replaced", t.log.Last)
 	}
 	return fmt.Sprintf("is outside the log's retention window, which starts at revision %d: a resume from it would have a gap", t.log.First)
 }
 
 func stamp(unixNano int64) string { return time.Unix(0, unixNano).UTC().Format(time.RFC3339Nano) }
 
-// arrived is the manifest of a fetched artifact as its own contents have it. A text says where it is not what was
-// announced; that one is no good.
-func arrived(m Manifest, a Artifact, snap store.Snapshot, bucket string) (Manifest, string, error) {
-	here := a.Manifest()
-	here.ID = m.ID
-	if c := snap.Cursor(); c != m.Cursor || here.Cursor != c {
-		return here, fmt.Sprintf("arrived with cursor %v", c), nil
+// verifyFetched returns the manifest derived from a fetched artifact's contents. If they differ from m, it also returns
+// the reason to reject the artifact.
+func verifyFetched(m Manifest, a Artifact, snap store.Snapshot, bucket string) (Manifest, string, error) {
+	fetched := a.Manifest()
+	fetched.ID = m.ID
+	if c := snap.Cursor(); c != m.Cursor || fetched.Cursor != c {
+		return fetched, fmt.Sprintf("arrived with cursor %v", c), nil
 	}
-	if here.HasScope != m.HasScope || here.Scope.String() != m.Scope.String() {
-		return here, fmt.Sprintf("arrived with scope %q, announced was %q", here.Scope, m.Scope), nil
+	if fetched.HasScope != m.HasScope || fetched.Scope.String() != m.Scope.String() {
+		return fetched, fmt.Sprintf("arrived with scope %q, expected %q", fetched.Scope, m.Scope), nil
 	}
 	name, err := store.Meta(snap, store.MetaBucket)
 	if err != nil {
-		return here, "", err
+		return fetched, "", err
 	}
 	if name != nil && string(name) != bucket { // slipstream records no bucket
-		return here, fmt.Sprintf("is of bucket %q, this fold's is %q", name, bucket), nil
+		return fetched, fmt.Sprintf("belongs to bucket %q, expected %q", name, bucket), nil
 	}
 	scope, err := store.Meta(snap, store.MetaScope)
 	if err != nil {
-		return here, "", err
+		return fetched, "", err
 	}
-	if scope != nil && string(scope) != here.Scope.String() {
-		return here, fmt.Sprintf("arrived with a store of scope %q, announced was %q", scope, here.Scope), nil
+	if scope != nil && string(scope) != fetched.Scope.String() {
+		return fetched, fmt.Sprintf("arrived with a store of scope %q, expected %q", scope, fetched.Scope), nil
 	}
 	log, err := store.LogOf(snap)
 	if err != nil {
-		return here, "", err
+		return fetched, "", err
 	}
-	if was := here.Log.CreatedUnixNano; was != 0 && log.CreatedUnixNano != 0 && was != log.CreatedUnixNano ||
+	if was := fetched.Log.CreatedUnixNano; was != 0 && log.CreatedUnixNano != 0 && was != log.CreatedUnixNano ||
 		m.Log.CreatedUnixNano != was {
-		return here, fmt.Sprintf("arrived from a log created %s, announced was %s", stamp(log.CreatedUnixNano), stamp(m.Log.CreatedUnixNano)), nil
+		return fetched, fmt.Sprintf("arrived from a log created %s, expected %s", stamp(log.CreatedUnixNano), stamp(m.Log.CreatedUnixNano)), nil
 	}
 	if log.CreatedUnixNano != 0 {
-		here.Log = log
+		fetched.Log = log
 	}
-	owed, err := store.OwedOf(snap)
-	here.Owed = owed.Add(here.Owed.Why, here.Owed.At)
-	return here, "", err
+	pending, err := store.OwedOf(snap)
+	fetched.Owed = pending.Add(fetched.Owed.Why, fetched.Owed.At)
+	return fetched, "", err
 }

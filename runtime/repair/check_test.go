@@ -70,7 +70,7 @@ func TestCheckOrder(t *testing.T) {
 	seen := map[string]int{}
 	for n := range 2 * 2 * 3 * 6 * 2 * 5 * 2 * 6 * 5 {
 		pick := func(k int) int { d := n % k; n /= k; return d }
-		m := Manifest{ID: "x", HasScope: pick(2) == 0, Scope: []kv.Scope{a, b}[pick(2)], Log: kv.Incarnation{CreatedUnixNano: int64(pick(3))}, Cursor: kv.CursorAt(uint64(pick(6)))}
+		m := Manifest{ID: "x", HasScope: pick(2) == 0, Scope: []kv.Scope{a, b}[pick(2)], Log: kv.LogIdentity{CreatedUnixNano: int64(pick(3))}, Cursor: kv.CursorAt(uint64(pick(6)))}
 		at := target{scope: a, local: protocol.Position{Log: int64(pick(2)), Revision: uint64(pick(5))},
 			log: protocol.LogBounds{Log: int64(pick(2)), First: uint64(pick(6)), Last: uint64(pick(5))}}
 		art, local := m.Cursor.Revision(), at.local.Revision

@@ -17,7 +17,7 @@ func isLogChanged(err error) bool {
 
 // confirmChanged returns nil if the log is not the one that the cursor came from. Log.Info is one server's answer, whereas
 // Log.Open confirms such a result with a quorum.
-func (p *Repairer) confirmChanged(ctx context.Context, cursor kv.Cursor, known kv.Incarnation) error {
+func (p *Repairer) confirmChanged(ctx context.Context, cursor kv.Cursor, known kv.LogIdentity) error {
 	w, err := p.log.Open(ctx, kv.OpenRequest{Scope: p.scope, After: cursor, Known: known})
 	switch {
 	case err == nil:

@@ -5,7 +5,7 @@ import (
 	"strconv"
 )
 
-// MarshalJSON gives whole numbers among the inputs as decimal strings: they may be revisions or times past 2^53.
+// MarshalJSON encodes integer inputs as decimal strings, since revisions and times may exceed 2^53.
 func (d Decision) MarshalJSON() ([]byte, error) {
 	in := make(map[string]any, len(d.Inputs))
 	for name, value := range d.Inputs {

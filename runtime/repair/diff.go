@@ -11,8 +11,8 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// ImplausibleListingError is a listing that is not used, since it is not of the log that it was planned for, or is short
-// of keys. Nothing was changed; the next one may be whole.
+// ImplausibleListingError means that a listing was discarded because it was incomplete or the log changed. Nothing was
+// changed, and a retry may succeed.
 type ImplausibleListingError struct {
 	Bucket string
 	protocol.Listing
@@ -21,37 +21,37 @@ type ImplausibleListingError struct {
 func (e *ImplausibleListingError) Error() string {
 	l := &e.Listing
 	if l.CreatedPlanned != l.CreatedAfter {
-		return fmt.Sprintf("bucket %q: listing not usable: the bucket was re-created meanwhile", e.Bucket)
+		return fmt.Sprintf("bucket %q: listing not usable: the bucket was re-created during the repair", e.Bucket)
 	}
 	return fmt.Sprintf("bucket %q: listing not usable: %d keys up to revision %d, while the log held %d and then %d keys and ended at revision %d and then %d",
 		e.Bucket, l.Listed, l.Highest, l.KeysBefore, l.KeysAfter, l.HeadBefore, l.HeadAfter)
 }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *ImplausibleListingError) Hint() string {
-	return "it is tried again; if it stays, check that the node may read all of the bucket's subjects, and that no replica of its stream is behind or damaged"
+	return "the listing is retried; if the error persists, check that the node may read all of the bucket's subjects, and that no replica of its stream is behind or damaged"
 }
 
 // listing is one listing of the bucket: the last message of each key in scope, and the log before and after.
 type listing struct {
 	planned       int64
-	whole         bool // it is of all keys
+	whole         bool // the scope is the whole bucket
 	before, after kv.LogInfo
 	keys          *sorter
-	// reserved are the listed keys that no fold has, though the log counts them.
+	// reserved holds the listed reserved keys, which the log counts but folds don't store.
 	reserved map[string]struct{}
 	highest  uint64
-	// agedOut: a key's last message says that retention took its value.
+	// agedOut is true if an age-out marker was listed.
 	agedOut bool
 }
 
-// list takes a listing of the log that was created at planned, and was seen as before last. judge then decides whether
-// what it shows of the log still allows what is being done. The caller closes the listing's keys.
-func (p *Repairer) list(ctx context.Context, planned int64, before kv.LogInfo, judge func(*listing) error) (*listing, error) {
+// list lists the bucket. planned is the log's expected creation time and before its latest known state. check returns
+// an error if the result no longer allows the operation. The caller must close the listing's keys.
+func (p *Repairer) list(ctx context.Context, planned int64, before kv.LogInfo, check func(*listing) error) (*listing, error) {
 	l := &listing{planned: planned, whole: p.scope.IsAll(), before: before, keys: newSorter(p.o.Scratch, p.o.RunBytes), reserved: map[string]struct{}{}}
 	err := p.fillListing(ctx, l)
 	if err == nil {
-		err = judge(l)
+		err = check(l)
 	}
 	if err != nil {
 		return nil, errors.Join(err, l.keys.close())
@@ -68,7 +68,7 @@ func (p *Repairer) fillListing(ctx context.Context, l *listing) (err error) {
 		if !p.scope.Contains(k.Key) {
 			continue
 		}
-		l.highest = max(l.highest, k.Version.Rank())
+		l.highest = max(l.highest, k.Version.Seq())
 		if kv.Reserved(k.Key) {
 			l.reserved[k.Key] = struct{}{}
 			continue
@@ -85,14 +85,14 @@ func (p *Repairer) fillListing(ctx context.Context, l *listing) (err error) {
 	if l.after, err = p.log.Info(ctx); err != nil {
 		return fmt.Errorf("read the log's settings after the listing: %w", err)
 	}
-	// Equal keys count more than once here. A listing that is too short all the same needs no more work.
+	// This count includes duplicates. If it is still too low, fail without sorting.
 	if seen := l.seen(l.keys.added()); !protocol.ListingPlausible(seen) {
 		return &ImplausibleListingError{Bucket: l.after.Bucket, Listing: seen}
 	}
 	return nil
 }
 
-// seen is the listing as the kernel takes it.
+// seen returns the input for protocol.ListingPlausible.
 func (l *listing) seen(listed uint64) protocol.Listing {
 	s := protocol.Listing{CreatedPlanned: l.planned, CreatedAfter: created(l.after), HeadBefore: l.before.Last, HeadAfter: l.after.Last,
 		Highest: l.highest, Listed: listed}
@@ -103,7 +103,7 @@ func (l *listing) seen(listed uint64) protocol.Listing {
 	return s
 }
 
-// plausible judges the listing once its keys are counted.
+// plausible checks the listing against its number of distinct keys.
 func (l *listing) plausible(listed uint64, r *Report) error {
 	s := l.seen(listed)
 	ok := protocol.ListingPlausible(s)
@@ -115,10 +115,10 @@ func (l *listing) plausible(listed uint64, r *Report) error {
 	return nil
 }
 
-// truth is what "not listed" means by now. A listed marker of an aged-out value is as good as having seen retention take
-// one: from inside the log it leaves no other trace.
+// truth returns whether the listing is authoritative. A listed age-out marker counts as an eviction, since one from
+// inside the log leaves no other trace.
 func (l *listing) truth(c *kv.Cursor, r *Report) protocol.Truth {
-	k := l.after.Retention.Kernel()
+	k := l.after.Retention.Protocol()
 	if protocol.HasEvicted(k) || l.agedOut {
 		c.SeenEvicting, r.Evicted = true, true
 	}
@@ -128,21 +128,21 @@ func (l *listing) truth(c *kv.Cursor, r *Report) protocol.Truth {
 	return truth
 }
 
-// pair is what the fold and a listing have of one key.
+// pair is the state of one key in the fold and in a listing.
 type pair struct {
 	key []byte // in ordered form, without a space byte; valid until the next pair
-	// hasRow: the fold has a row, of version row.
+	// hasRow is true if the fold has a row, and row is its version.
 	hasRow bool
 	row    kv.Version
-	// listed: the key's last message, of revision rank, is a value.
+	// listed is true if the key's last message, at revision seq, is a value.
 	listed bool
-	rank   uint64
-	// The server's times of the row's message and of the listed one; 0 is not known.
+	seq    uint64
+	// Server times of the row's message and of the listed one, or 0 if unknown.
 	rowNano, nano int64
 }
 
-// walk shows each key that a view of the fold or the listing has, in key order, and counts both. It closes the listing's
-// keys.
+// walk calls visit for each key of the snapshot or the listing, in key order, and counts both in r. It closes the
+// listing's keys.
 func (p *Repairer) walk(ctx context.Context, snap store.Snapshot, l *listing, r *Report, visit func(pair) error) (err error) {
 	defer func() { err = errors.Join(err, l.keys.close()) }()
 	keys, err := l.keys.sorted(ctx)
@@ -174,7 +174,7 @@ func (p *Repairer) walk(ctx context.Context, snap store.Snapshot, l *listing, r 
 			r.Rows++
 		}
 		if order >= 0 {
-			k.key, k.listed, k.rank, k.nano = keys.key, keys.hasValue(), keys.rank, keys.nano
+			k.key, k.listed, k.seq, k.nano = keys.key, keys.hasValue(), keys.seq, keys.nano
 		}
 		if err := visit(k); err != nil {
 			return err
@@ -193,15 +193,15 @@ func (p *Repairer) walk(ctx context.Context, snap store.Snapshot, l *listing, r 
 	return l.plausible(keys.n, r)
 }
 
-// confirm is the mass-delete brake: of what a first listing lacks it leaves what may be deleted, which are the keys that a
-// second listing lacks as well where that is asked for. The caller closes both sequences, which may be the same.
-func (p *Repairer) confirm(ctx context.Context, stale *spill, first *listing, r *Report, judge func(*listing) error) (*spill, error) {
+// confirm guards against mass deletion. It returns the stale keys that may be deleted: all of them or, if a second
+// listing is required, those missing from it too. The caller must close both spills, which may be the same.
+func (p *Repairer) confirm(ctx context.Context, stale *spill, first *listing, r *Report, check func(*listing) error) (*spill, error) {
 	again := protocol.NeedsSecondListing(stale.len(), r.Rows)
 	r.decide("needs_second_listing", fmt.Sprint(again), "deletes", stale.len(), "rows", r.Rows)
 	if !again {
 		return stale, nil
 	}
-	second, err := p.list(ctx, first.planned, first.after, judge)
+	second, err := p.list(ctx, first.planned, first.after, check)
 	if err != nil {
 		return nil, fmt.Errorf("second listing: %w", err)
 	}
@@ -217,7 +217,7 @@ func (p *Repairer) confirm(ctx context.Context, stale *spill, first *listing, r 
 	return gone, nil
 }
 
-// missing copies those of the stale keys that this listing has no value of, too, and counts all that it has.
+// missing copies to gone the stale keys that have no value in l, and returns the number of keys in l.
 func (l *listing) missing(ctx context.Context, stale, gone *spill) (listed uint64, err error) {
 	keys, err := l.keys.sorted(ctx)
 	if err != nil {
@@ -248,10 +248,10 @@ func (l *listing) missing(ctx context.Context, stale, gone *spill) (listed uint6
 	return keys.n, errors.Join(rows.err, keys.err)
 }
 
-// flagUnsure marks a key whose row is stale unless a read of the key's last message gives a value.
+// flagUnsure marks a row that is stale unless the key's last message is a value.
 const flagUnsure = 1
 
-// delete hands the keys to the folder, each to be deleted while its row is the one that was judged.
+// delete passes the Folder a delete for each key, conditional on the row version that was compared.
 func (p *Repairer) delete(ctx context.Context, gone *spill, r *Report) error {
 	keys, err := gone.read()
 	if err != nil {

@@ -1,9 +1,13 @@
-// Package repair brings a fold whose cursor is no resume position any more back to the truth, which is every write minus
-// every real delete, or refuses with a reason. A re-list deletes what the bucket no longer lists, where that means
-// "deleted"; a restore takes over an artifact, where it does not; an audit finds out, beside a fold that runs, what
-// vanished delete markers left behind. Memory is bounded whatever the size of fold and bucket: both are walked in key
-// order, and what has to be sorted goes through files.
+// Package repair recovers a fold that cannot resume from its cursor, so that it again holds every key that was written
+// and not deleted. If that cannot be done safely, it returns an error with the reason.
 //
-// Nothing here writes to a store. Changes go through the Folder that the caller gives, and so through the fold's parse,
-// hooks and store like everything else, and the cursor moves only with the outcome.
+//   - A re-list deletes the rows that the bucket no longer lists. It requires an authoritative listing, one in which a
+//     missing key was deleted rather than evicted.
+//   - A restore applies an artifact. It is used if the listing is not authoritative.
+//   - An audit runs alongside the fold and removes rows whose delete markers it missed.
+//
+// Memory use is bounded: fold and bucket are compared in key order, with an external sort.
+//
+// The package never writes to a store. Changes go to the caller's [Folder], and so through the fold's validation, hooks
+// and store. The cursor moves only when the caller commits the [Outcome].
 package repair

@@ -21,8 +21,8 @@ func TestRestoreAsksForTheSchemas(t *testing.T) {
 		want string
 	}{
 		{"fits", Fit{}, nil, ""},
-		{"fits and owes", Fit{Owes: kv.OwesListing}, nil, ""},
-		{"refused", Fit{Refused: other}, nil, "was folded under other schemas: the keys are others"},
+		{"fits and owes", Fit{Owes: kv.AuditListing}, nil, ""},
+		{"refused", Fit{Refused: other}, nil, "was built under other schemas: the keys are others"},
 		{"damaged", Fit{}, store.ErrCorrupt, "is damaged"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

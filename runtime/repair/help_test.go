@@ -57,7 +57,7 @@ func fill(t testing.TB, s store.Store, log *kvtest.Log, scope kv.Scope, at uint6
 	for _, e := range log.Truth(scope, at) {
 		b.Updates = append(b.Updates, e.Update)
 	}
-	slices.SortFunc(b.Updates, func(x, y kv.Update) int { return cmp.Compare(x.Version.Rank(), y.Version.Rank()) })
+	slices.SortFunc(b.Updates, func(x, y kv.Update) int { return cmp.Compare(x.Version.Seq(), y.Version.Seq()) })
 	apply(t, s, kv.CursorAt(at), b.Updates...)
 }
 
@@ -234,7 +234,7 @@ func follow(t testing.TB, s store.Store, log *kvtest.Log, to uint64) {
 	t.Helper()
 	var updates []kv.Update
 	for _, u := range log.Retained() {
-		if rev := u.Version.Rank(); rev > s.Cursor().Revision() && rev <= to {
+		if rev := u.Version.Seq(); rev > s.Cursor().Revision() && rev <= to {
 			updates = append(updates, u)
 		}
 	}

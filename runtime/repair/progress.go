@@ -2,7 +2,7 @@ package repair
 
 import "sync/atomic"
 
-// Stages of a repair or an audit, in the words of Progress.
+// Values of Progress.Stage.
 const (
 	stageListing   = "listing the bucket"
 	stageFetching  = "fetching an artifact"
@@ -11,7 +11,7 @@ const (
 	stageFolding   = "folding changes"
 )
 
-// Progress is how far a repair or an audit is: Keys counts within the stage.
+// Progress holds the current stage of a repair or audit, and the number of keys processed in that stage.
 type Progress struct {
 	Stage string `json:"stage"`
 	Keys  uint64 `json:"keys"`
@@ -30,7 +30,7 @@ func (p *progress) enter(stage string) {
 
 func (p *progress) leave() { p.stage.Store(nil) }
 
-// Progress tells how far the repair or audit that runs now is; false when none runs past its planning. It is safe for
+// Progress returns the progress of the running repair or audit, or false if none is past planning. It is safe for
 // concurrent use.
 func (p *Repairer) Progress() (Progress, bool) {
 	stage := p.at.stage.Load()

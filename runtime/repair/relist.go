@@ -9,11 +9,11 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// errOtherPlan: what a listing showed of the log asks for another repair.
+// errOtherPlan means that the state of the log after a listing requires a different repair.
 var errOtherPlan = errors.New("the plan has changed")
 
-// relist deletes what the bucket does not list, after which the fold reads the bucket's current values anew. Retention is
-// read again after each listing: where that no longer allows a re-list, it is the repair that is allowed then.
+// relist deletes the rows that the bucket does not list. The fold then reads all current values again. Retention is
+// checked after each listing, and the plan changes if a re-list is no longer allowed.
 func (p *Repairer) relist(ctx context.Context, q Request, info kv.LogInfo, r *Report) (Outcome, error) {
 	truth, plan, after := protocol.TruthUnknown, protocol.PlanRelist, info
 	err := p.deleteUnlisted(ctx, info, r, func(l *listing) error {
@@ -36,20 +36,20 @@ func (p *Repairer) relist(ctx context.Context, q Request, info kv.LogInfo, r *Re
 		return Outcome{}, err
 	}
 	out := Outcome{Cursor: q.Cursor, Known: q.Known, Owed: q.Owed, Relist: true, Listed: info.Last}
-	if out.Known.CreatedUnixNano == 0 { // so that the re-list is of no other log than what the rows were compared with
+	if out.Known.CreatedUnixNano == 0 { // tie the re-list to the log that the rows were compared with
 		out.Known.CreatedUnixNano = created(after)
 	}
 	if q.Owed.Why != 0 {
 		settled := truth == protocol.TruthYes && protocol.AuditSettles(info.Last, q.Owed.At)
 		r.decide("audit_settles", fmt.Sprint(settled), "owed", q.Owed.String(), "before", info.Last, "truth", truth.String())
 		if settled {
-			out.Owed = kv.Owed{}
+			out.Owed = kv.PendingAudit{}
 		}
 	}
 	return out, nil
 }
 
-// adopt makes the fold what another log lists: by decree, whatever its retention may have taken.
+// adopt makes the fold match the listing of a changed log, even if that log has evicted values.
 func (p *Repairer) adopt(ctx context.Context, q Request, info kv.LogInfo, r *Report) (Outcome, error) {
 	after, agedOut := info, false
 	err := p.deleteUnlisted(ctx, info, r, func(l *listing) error {
@@ -59,23 +59,22 @@ func (p *Repairer) adopt(ctx context.Context, q Request, info kv.LogInfo, r *Rep
 	if err != nil {
 		return Outcome{}, err
 	}
-	retention := after.Retention.Kernel()
-	out := Outcome{Known: kv.Incarnation{CreatedUnixNano: created(after)}, Relist: true, Listed: info.Last}
+	retention := after.Retention.Protocol()
+	out := Outcome{Known: kv.LogIdentity{CreatedUnixNano: created(after)}, Relist: true, Listed: info.Last}
 	r.Evicted = r.Evicted || protocol.HasEvicted(retention) || agedOut
 	out.Cursor.SeenEvicting = q.Cursor.SeenEvicting || r.Evicted
 	truth := protocol.ListingTruth(retention, agedOut)
 	r.decide("listing_truth", truth.String(), "evicts", retention.Evicts, "known", retention.Known, "first", retention.First,
 		"listed_aged_out", agedOut, "when", "of the new log")
 	if truth != protocol.TruthYes {
-		out.Owed = out.Owed.Add(kv.OwesListing, after.Last)
+		out.Owed = out.Owed.Add(kv.AuditListing, after.Last)
 	}
 	return out, nil
 }
 
-// deleteUnlisted deletes the rows in scope whose key the bucket does not list with a value. Nothing is deleted before
-// everything is decided.
-func (p *Repairer) deleteUnlisted(ctx context.Context, info kv.LogInfo, r *Report, judge func(*listing) error) (err error) {
-	first, err := p.list(ctx, created(info), info, judge)
+// deleteUnlisted deletes the rows in scope that have no value in the bucket, once the comparison is complete.
+func (p *Repairer) deleteUnlisted(ctx context.Context, info kv.LogInfo, r *Report, check func(*listing) error) (err error) {
+	first, err := p.list(ctx, created(info), info, check)
 	if err != nil {
 		return err
 	}
@@ -84,7 +83,7 @@ func (p *Repairer) deleteUnlisted(ctx context.Context, info kv.LogInfo, r *Repor
 	if err := p.unlisted(ctx, first, stale, r); err != nil {
 		return err
 	}
-	gone, err := p.confirm(ctx, stale, first, r, judge)
+	gone, err := p.confirm(ctx, stale, first, r, check)
 	if err != nil {
 		return err
 	}
@@ -92,7 +91,7 @@ func (p *Repairer) deleteUnlisted(ctx context.Context, info kv.LogInfo, r *Repor
 	return p.delete(ctx, gone, r)
 }
 
-// unlisted notes the rows that the listing has no value of.
+// unlisted adds to stale the rows that have no value in the listing.
 func (p *Repairer) unlisted(ctx context.Context, l *listing, stale *spill, r *Report) (err error) {
 	snap, err := p.fold.Snapshot()
 	if err != nil {

@@ -95,8 +95,8 @@ func TestRelistDeletesWhatTheBucketNoLongerLists(t *testing.T) {
 		g.sim.Remove("gone.marker")
 
 		q := g.request(protocol.CauseExpired)
-		q.Known = kv.Incarnation{CreatedUnixNano: createdOf(t, g)}
-		q.Owed = kv.Owed{}.Add(kv.OwesMarkers, at)
+		q.Known = kv.LogIdentity{CreatedUnixNano: createdOf(t, g)}
+		q.Owed = kv.PendingAudit{}.Add(kv.AuditMarkers, at)
 		out, err := g.repair(t, q)
 		if err != nil {
 			t.Fatal(err)
@@ -141,9 +141,9 @@ func TestRelistKeepsWhatIsOwedWhenItsListingCanNotTell(t *testing.T) {
 			g.log.info = func(_ int, i kv.LogInfo) (kv.LogInfo, error) { i.Retention.Unknown = c.unknown; return i, nil }
 			fill(t, g.store, g.sim, g.scope, 2)
 			q := g.request(protocol.CauseExpired)
-			q.Owed = kv.Owed{}.Add(kv.OwesMarkers, c.at)
+			q.Owed = kv.PendingAudit{}.Add(kv.AuditMarkers, c.at)
 			out, err := g.repair(t, q)
-			if err != nil || (out.Owed == kv.Owed{}) != c.settled || !c.settled && out.Owed != q.Owed {
+			if err != nil || (out.Owed == kv.PendingAudit{}) != c.settled || !c.settled && out.Owed != q.Owed {
 				t.Errorf("owed %v, err %v", out.Owed, err)
 			}
 		})

@@ -75,7 +75,7 @@ var listingFaults = map[string]struct {
 		l.list = func(_ int, k iter.Seq2[kv.KeyVersion, error]) iter.Seq2[kv.KeyVersion, error] {
 			return func(yield func(kv.KeyVersion, error) bool) {
 				for k, err := range k {
-					k.Version = kv.Revision(k.Version.Rank() + 1000)
+					k.Version = kv.Revision(k.Version.Seq() + 1000)
 					yield(k, err)
 				}
 			}

@@ -14,7 +14,7 @@ func TestRelistNotesItsLog(t *testing.T) {
 	g := newRig(t, "logstore", kvtest.Options{})
 	changeLog(t, g, protocol.CauseReplaced, 20, 0)
 	q := g.request(protocol.CauseNoCursor)
-	q.Cursor, q.Known = kv.Cursor{}, kv.Incarnation{}
+	q.Cursor, q.Known = kv.Cursor{}, kv.LogIdentity{}
 	out, err := g.repair(t, q)
 	if err != nil || !out.Relist || out.Known.CreatedUnixNano != createdOf(t, g) {
 		t.Errorf("repair: %+v, %v", out, err)

@@ -13,13 +13,13 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// Mode is what a fold may do when its cursor is no resume position any more.
+// Mode selects how a fold recovers when it cannot resume from its cursor.
 type Mode = protocol.RepairMode
 
 const (
-	// Auto re-lists where "not listed" means "deleted", and otherwise restores from an artifact.
+	// Auto re-lists if an unlisted key is known to be deleted, and otherwise restores from an artifact.
 	Auto = protocol.RepairAuto
-	// Relist only re-lists, and refuses where that would delete valid keys.
+	// Relist only re-lists, and fails if that would delete valid keys.
 	Relist = protocol.RepairRelist
 	// Restore only restores from an artifact.
 	Restore = protocol.RepairRestore
@@ -28,44 +28,44 @@ const (
 )
 
 const (
-	// DefaultRunBytes is how much of a listing is sorted in memory at a time.
+	// DefaultRunBytes is the default of Options.RunBytes.
 	DefaultRunBytes = 64 << 20
-	// DefaultChunk is how many changes are committed together.
+	// DefaultChunk is the default of Options.Chunk.
 	DefaultChunk = 4096
-	// DefaultAuditEvery is the least time between two audits.
+	// DefaultAuditEvery is the default of Options.AuditEvery.
 	DefaultAuditEvery = 10 * time.Minute
 )
 
-// Options shape repairs. The zero value is Auto without artifacts.
+// Options configures repairs. The zero value selects Auto without an artifact source.
 type Options struct {
 	Mode Mode
-	// Source has the artifacts to restore from; nil is none.
+	// Source supplies the artifacts to restore from. It may be nil.
 	Source Source
-	// AdoptNewLog follows a bucket that was re-created, restored from a backup, or lost writes: what it lists replaces the
-	// fold, as often as that happens. By default such a fold stops and serves what it has, so set it for one start only.
+	// AdoptNewLog replaces the fold's rows with the bucket's whenever the bucket was re-created, was restored from a
+	// backup or lost writes. By default the fold stops and keeps serving its rows. Set it for one start only.
 	AdoptNewLog bool
-	// Scratch is the folder for temporary files, which hold keys; it is made when it is not there. The default is the
-	// Source's folder, if it has a method ScratchDir() string as the sources of this module do, and else os.TempDir().
+	// Scratch is the directory for temporary files, which contain keys. It is created if needed. The default is the
+	// result of the Source's method ScratchDir() string, which this module's sources have, or else os.TempDir().
 	Scratch string
-	// RunBytes bounds what is sorted in memory at a time; default DefaultRunBytes.
+	// RunBytes limits the memory used to sort a listing. The default is DefaultRunBytes.
 	RunBytes int
-	// Chunk is how many changes are committed together. A fold defaults it to its Batch.Max, New to DefaultChunk.
+	// Chunk is the number of changes per commit. The default is Batch.Max in a fold, and DefaultChunk in New.
 	Chunk int
-	// AuditEvery is the least time between two audits of a fold that owes one; the first comes at some time within it, so
-	// that a fleet does not list its bucket at once. Default DefaultAuditEvery; below 0 a fold is never audited, and says
-	// what it owes.
+	// AuditEvery is the minimum interval between audits. The first starts at a random time within it, so that nodes
+	// don't all list the bucket at once. The default is DefaultAuditEvery. If it is negative, pending audits are
+	// reported but never run.
 	AuditEvery time.Duration
 }
 
-// Validate refuses what can't work.
+// Validate returns an error if an option is invalid.
 func (o Options) Validate() error {
 	switch {
 	case o.Mode > Off:
-		return fmt.Errorf("repair mode %d is none", o.Mode)
+		return fmt.Errorf("unknown repair mode %d", o.Mode)
 	case o.Mode == Restore && o.Source == nil:
 		return errors.New("repair mode restore needs a Source of artifacts")
 	case o.RunBytes < 0 || o.Chunk < 0:
-		return fmt.Errorf("repair options RunBytes %d and Chunk %d are at least 0, and 0 is the default", o.RunBytes, o.Chunk)
+		return fmt.Errorf("repair options RunBytes %d and Chunk %d must not be negative; 0 selects the default", o.RunBytes, o.Chunk)
 	}
 	return nil
 }
@@ -86,70 +86,71 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Log is what a repair asks the bucket; kv.Bucket is one.
+// Log is the part of kv.Bucket that a repair uses.
 type Log interface {
 	Info(ctx context.Context) (kv.LogInfo, error)
 	LastVersions(ctx context.Context, scope kv.Scope) iter.Seq2[kv.KeyVersion, error]
 	Entry(ctx context.Context, key string) (kv.Entry, error)
-	// Open is asked whether a watch would resume from an artifact; what it opens is closed at once.
+	// Open is called to check that a watch can resume from a cursor. The watch is closed immediately.
 	Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error)
 }
 
-// Fold is the fold's own data, in views that stay as they are.
+// Fold provides snapshots of the fold's store.
 type Fold interface {
 	Snapshot() (store.Snapshot, error)
 }
 
-// Change is one change that a repair decided. A delete carries the unknown version, so it never moves a cursor.
+// Change is an update made by a repair. A delete has the unknown version, so it never advances a cursor.
 type Change struct {
 	kv.Update
-	// Expect is the version of the row that the change was decided on: a row that has another one by the time of the
-	// commit is left as it is. Unknown expects nothing.
+	// Expect is the row version that the change is based on. The change is skipped if the row has another version at
+	// commit. If Expect is unknown, there is no check.
 	Expect kv.Version
-	// ExpectUnknown: the row had no known version, and one that has is left as it is. Expect is unknown then.
+	// ExpectUnknown skips the change if the row has a known version at commit. Expect must be unknown.
 	ExpectUnknown bool
 }
 
-// Folder takes changes into the fold: through parse, hooks and store, in order, under the fold's cursor as it is. It
-// returns once they are committed, and keeps nothing of the slice. An error is the end of the repair.
+// Folder applies changes in order through the fold's validation, hooks and store, without moving the cursor. Fold
+// returns once they are committed and must not retain the slice. An error ends the repair.
 type Folder interface {
 	Fold(ctx context.Context, changes []Change) error
 }
 
-// Request is what a fold needs repaired. Everything that it received is in the store.
+// Request describes the fold to repair. Every update that it received must be committed.
 type Request struct {
 	Cause protocol.Cause
-	// Cursor is the fold's committed cursor, Known the log that it came from, Owed the audit that it owes.
+	// Cursor, Known and Owed are the fold's committed cursor, log identity and pending audit.
 	Cursor kv.Cursor
-	Known  kv.Incarnation
-	Owed   kv.Owed
-	// Err is what ended the watch; nil at a start without a cursor.
+	Known  kv.LogIdentity
+	Owed   kv.PendingAudit
+	// Err is the error that ended the watch, or nil at a start without a cursor.
 	Err error
-	// Fits is asked about an artifact before it is restored; nil takes any. An error is one of reading the artifact.
+	// Fits checks an artifact before it is restored, and returns an error only if it cannot read it. If Fits is nil,
+	// every artifact is accepted.
 	Fits func(artifact store.Snapshot) (Fit, error)
 }
 
-// Fit is how an artifact's rows and the fold's tables go together.
+// Fit describes whether an artifact is compatible with the fold's tables.
 type Fit struct {
-	// Refused is why they don't; nil when they do, and the fold judges what it takes over.
+	// Refused is the reason why it is not. If it is nil, the fold validates each restored row.
 	Refused error
-	// Owes is what taking the artifact over leaves owed.
-	Owes kv.Owes
+	// Owes holds the reasons for an audit after the restore.
+	Owes kv.AuditReason
 }
 
-// Outcome is how the fold goes on after a repair: it commits Cursor, Known and Owed in one step, then watches on from
-// Cursor, or begins with every current value under Relist.
+// Outcome is the result of a repair. The fold commits Cursor, Known and Owed atomically. It then resumes from Cursor
+// or, if Relist is set, reads all current values.
 type Outcome struct {
 	Cursor kv.Cursor
-	Known  kv.Incarnation
-	Owed   kv.Owed
+	Known  kv.LogIdentity
+	Owed   kv.PendingAudit
 	Relist bool
-	// Listed, under Relist, is the log's last revision before the listing that rows were compared with. A key that was
-	// deleted after it is known by its marker only; 0 is that there were no rows.
+	// Listed, with Relist, is the log's last revision before the listing, or 0 if there were no rows to compare. Later
+	// deletes can be detected only by their markers.
 	Listed uint64
 }
 
-// Repairer repairs one fold. It is used by one goroutine at a time.
+// Repairer repairs and audits one fold. Only Progress may be called concurrently.
 type Repairer struct {
 	log   Log
 	fold  Fold
@@ -159,16 +160,16 @@ type Repairer struct {
 	at    progress
 }
 
-// New makes a Repairer of a fold with this scope. The options have been validated.
+// New returns a Repairer for a fold with the given scope. The options must be valid.
 func New(log Log, fold Fold, to Folder, scope kv.Scope, o Options) *Repairer {
 	return &Repairer{log: log, fold: fold, to: to, scope: scope, o: o.withDefaults()}
 }
 
-// ErrRefused: the repair can't be proved safe, and nothing was changed. Typed errors that match it say why. Any other
-// error of a repair may be gone at the next try, except those of the store.
+// ErrRefused means that no repair is provably safe. Nothing was changed, and the matching error type has the reason.
+// Other repair errors may be transient, except those from the store.
 var ErrRefused = errors.New("repair refused")
 
-// RefusedError is a repair that was not done.
+// RefusedError explains why a repair was refused. It matches ErrRefused.
 type RefusedError struct {
 	Bucket string
 	Plan   protocol.Plan
@@ -176,9 +177,9 @@ type RefusedError struct {
 	Cursor kv.Cursor
 	// First and Last are the log's bounds.
 	First, Last uint64
-	// Why says what was missing, and What to do about it.
+	// Why is the reason, and What the advice that Hint returns.
 	Why, What string
-	// Err is what ended the watch, when something did; it is matched too.
+	// Err is the wrapped error that ended the watch, if any.
 	Err error
 }
 
@@ -194,12 +195,11 @@ func (e *RefusedError) Is(target error) bool { return target == ErrRefused }
 
 func (e *RefusedError) Unwrap() error { return e.Err }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *RefusedError) Hint() string { return e.What }
 
-// Repair plans and does one repair, and writes down in r what it decided and why. It changes the fold only through the
-// Folder, and the outcome is the caller's to commit. It is idempotent: after a crash or an error it is begun again from
-// the fold as it is then.
+// Repair plans and runs one repair, and records its decisions in r. It changes the fold only through the Folder; the
+// caller commits the outcome. It is idempotent, so it can be run again after a crash or an error.
 func (p *Repairer) Repair(ctx context.Context, q Request, r *Report) (Outcome, error) {
 	r.begin(q, p.scope, time.Now())
 	out, err := p.repair(ctx, q, r)
@@ -218,7 +218,7 @@ func (p *Repairer) repair(ctx context.Context, q Request, r *Report) (Outcome, e
 	}
 	r.saw(info)
 	if q.Cause == protocol.CauseNoCursor || q.Cause == protocol.CauseExpired {
-		// No watch has compared the logs, or one has before this one was there.
+		// No watch has checked the log's identity, or the log may have changed since one did.
 		seen := protocol.LogSeen{NotedCreated: q.Known.CreatedUnixNano, Created: created(info), Cursor: q.Cursor.Revision(), Last: info.Last}
 		answer := protocol.LogIsSame(seen)
 		r.decide("log_is_same", answer.String(), "noted_created", seen.NotedCreated, "created", seen.Created, "cursor", seen.Cursor, "last", seen.Last)
@@ -234,10 +234,10 @@ func (p *Repairer) repair(ctx context.Context, q Request, r *Report) (Outcome, e
 				NotedCreated: time.Unix(0, q.Known.CreatedUnixNano), Created: info.Created}
 		}
 	}
-	if r.Evicted = protocol.HasEvicted(info.Retention.Kernel()); r.Evicted {
+	if r.Evicted = protocol.HasEvicted(info.Retention.Protocol()); r.Evicted {
 		q.Cursor.SeenEvicting = true
 	}
-	truth := protocol.ListingTruth(info.Retention.Kernel(), q.Cursor.SeenEvicting)
+	truth := protocol.ListingTruth(info.Retention.Protocol(), q.Cursor.SeenEvicting)
 	r.decide("listing_truth", truth.String(), "evicts", info.Retention.EvictsCurrentValues, "known", !info.Retention.Unknown,
 		"first", info.Retention.First, "seen_evicting", q.Cursor.SeenEvicting)
 	if q.Cause == protocol.CauseNoCursor {
@@ -267,8 +267,8 @@ func (p *Repairer) repair(ctx context.Context, q Request, r *Report) (Outcome, e
 	return Outcome{}, p.refuse(plan, q, info)
 }
 
-// planCause is the cause that a repair is planned for. A fold that has no cursor, and does have a log, was left between an
-// adoption and the first of what the log delivers: the adoption is gone through again while it is still asked for.
+// planCause returns the cause to plan for. A fold with a log identity but no cursor was interrupted between an adoption
+// and its first update, so the adoption is repeated if it is still enabled.
 func planCause(q Request, adopt bool) protocol.Cause {
 	if q.Cause == protocol.CauseNoCursor && adopt && q.Known.CreatedUnixNano != 0 {
 		return protocol.CauseReplaced
@@ -276,22 +276,22 @@ func planCause(q Request, adopt bool) protocol.Cause {
 	return q.Cause
 }
 
-// refuse is the reason of a plan that does nothing.
+// refuse returns the error for a plan that does not repair.
 func (p *Repairer) refuse(plan protocol.Plan, q Request, info kv.LogInfo) *RefusedError {
 	e := &RefusedError{Bucket: info.Bucket, Plan: plan, Cause: q.Cause, Cursor: q.Cursor, First: info.First, Last: info.Last, Err: q.Err}
 	switch {
 	case plan == protocol.PlanRefuseRelist:
 		e.Why = "the bucket evicts current values, or did, so a key that is not listed may have aged out, and a re-list would delete it"
-		e.What = "give the fold an artifact source (Options.Repair.Source, mode Auto); reads still serve what was folded"
+		e.What = "give the fold an artifact source (Options.Repair.Source, mode Auto); reads still serve the local data"
 	case plan == protocol.PlanNoSource:
-		e.Why = "the bucket evicts current values, or did, so only an artifact can tell deleted keys from aged-out ones, and there is no source of artifacts"
-		e.What = "give the fold an artifact source (Options.Repair.Source), or start an empty store directory and accept that aged-out keys are gone"
+		e.Why = "the bucket evicts current values, or did, so only an artifact can distinguish deleted keys from aged-out ones, and there is no source of artifacts"
+		e.What = "give the fold an artifact source (Options.Repair.Source), or start with an empty store directory and accept that aged-out keys are gone"
 	case p.o.Mode != Off && (q.Cause == protocol.CauseReplaced || q.Cause == protocol.CauseRewound):
 		e.Why = "the bucket's log is not the one that the fold came from"
-		e.What = "if the bucket as it is now is right, start once with Options.Repair.AdoptNewLog, which replaces the fold by what the bucket lists; reads still serve what was folded"
+		e.What = "if the bucket's current contents are correct, start once with Options.Repair.AdoptNewLog, which replaces the fold's rows with them; reads still serve the local data"
 	default:
 		e.Why = "repairs are off"
-		e.What = "choose a repair mode (Options.Repair.Mode), or start an empty store directory"
+		e.What = "choose a repair mode (Options.Repair.Mode), or start with an empty store directory"
 	}
 	return e
 }

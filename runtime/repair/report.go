@@ -9,31 +9,31 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// Decision is one kernel's answer and what it was asked.
+// Decision records one check, usually a function of package protocol: its name (Kernel), inputs and result.
 type Decision struct {
 	Kernel string         `json:"kernel"`
 	Inputs map[string]any `json:"inputs"`
 	Answer string         `json:"answer"`
 }
 
-// Report is what one repair or audit saw, decided and did. Counts are of keys.
+// Report records the inputs, decisions and changes of one repair or audit. All counts are numbers of keys.
 type Report struct {
 	Cause string `json:"cause"`
 	Scope string `json:"scope"`
-	// Cursor is where the fold was, NewCursor where it goes on.
+	// Cursor and NewCursor are the fold's cursor before and after.
 	Cursor    string `json:"cursor"`
 	NewCursor string `json:"new_cursor,omitempty"`
 	Plan      string `json:"plan,omitempty"`
 	Artifact  string `json:"artifact,omitempty"`
 	First     uint64 `json:"first,string"`
 	Last      uint64 `json:"last,string"`
-	// Evicted: the log can evict current values, and has.
+	// Evicted is true if the log may have evicted current values.
 	Evicted   bool       `json:"evicted"`
 	Decisions []Decision `json:"decisions"`
-	// Rows is how many rows of the fold were compared, Listed how many keys the bucket listed.
+	// Rows counts the rows compared, and Listed the keys listed.
 	Rows   uint64 `json:"rows"`
 	Listed uint64 `json:"listed"`
-	// Deleted and Put are the changes; in a dry run those that would have been made.
+	// Deleted and Put count the changes, or in a dry run those that would be made.
 	Deleted uint64 `json:"deleted"`
 	Put     uint64 `json:"put"`
 	// Examples are a few of the changed keys.
@@ -53,7 +53,7 @@ func (r *Report) saw(info kv.LogInfo) { r.First, r.Last = info.First, info.Last 
 
 func (r *Report) plan(p protocol.Plan) { r.Plan = p.String() }
 
-// decide writes down a decision; inputs are names and values in turn.
+// decide records a decision. inputs alternates names and values.
 func (r *Report) decide(kernel, answer string, inputs ...any) {
 	d := Decision{Kernel: kernel, Answer: answer, Inputs: map[string]any{}}
 	for i := 0; i+1 < len(inputs); i += 2 {
@@ -62,7 +62,7 @@ func (r *Report) decide(kernel, answer string, inputs ...any) {
 	r.Decisions = append(r.Decisions, d)
 }
 
-// changed counts changes that were handed to the folder.
+// changed counts changes that were passed to the Folder.
 func (r *Report) changed(changes []Change) {
 	for i := range changes {
 		c := &changes[i]
@@ -86,7 +86,7 @@ func (r *Report) end(out Outcome, err error, now time.Time) {
 	r.NewCursor = out.Cursor.String()
 }
 
-// LogValue is the report as one structured log line. It names no keys.
+// LogValue implements slog.LogValuer. It omits the example keys.
 func (r *Report) LogValue() slog.Value {
 	attrs := []slog.Attr{
 		slog.String("cause", r.Cause), slog.String("plan", r.Plan), slog.String("scope", r.Scope),

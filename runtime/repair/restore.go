@@ -11,15 +11,15 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// restore takes over the first artifact that is good for the fold. The cursor moves to the artifact's with the outcome;
-// until then every change is folded under the old one, so a restore that was cut short is begun again.
+// restore applies the first usable artifact. Changes are committed under the old cursor, which moves only with the
+// outcome, so an interrupted restore starts over.
 func (p *Repairer) restore(ctx context.Context, q Request, info kv.LogInfo, r *Report) (Outcome, error) {
 	candidates, err := p.o.Source.Candidates(ctx)
 	if err != nil {
 		return Outcome{}, fmt.Errorf("list artifacts: %w", err)
 	}
-	x := &restoring{p: p, q: q, info: info, r: r}
-	if len(candidates) > 0 { // one may have been published since, and end after what the log held then
+	x := &restoreRun{p: p, q: q, info: info, r: r}
+	if len(candidates) > 0 { // a newly published artifact may be past the last revision read earlier
 		if err := x.readLog(ctx); err != nil {
 			return Outcome{}, err
 		}
@@ -34,7 +34,7 @@ func (p *Repairer) restore(ctx context.Context, q Request, info kv.LogInfo, r *R
 			continue
 		}
 		out, err := x.from(ctx, m)
-		var no *unfit
+		var no *unusableError
 		if !errors.As(err, &no) {
 			return out, err
 		}
@@ -44,40 +44,40 @@ func (p *Repairer) restore(ctx context.Context, q Request, info kv.LogInfo, r *R
 	return Outcome{}, p.refuseRestore(q, x.info, why)
 }
 
-// unfit is why an artifact is no good after all, though its manifest was; nothing was folded.
-type unfit struct {
+// unusableError rejects an artifact whose manifest passed the checks. Nothing was applied.
+type unusableError struct {
 	why string
 	err error
 }
 
-func (u *unfit) Error() string {
+func (u *unusableError) Error() string {
 	if u.err != nil {
 		return u.why + ": " + u.err.Error()
 	}
 	return u.why
 }
 
-// restoring is one restore. info is the log as it was read last.
-type restoring struct {
-	p    *Repairer
-	q    Request
-	info kv.LogInfo
-	r    *Report
-	owes kv.Owes // of the artifact's schemas
+// restoreRun is the state of one restore. info is the latest known state of the log.
+type restoreRun struct {
+	p            *Repairer
+	q            Request
+	info         kv.LogInfo
+	r            *Report
+	auditReasons kv.AuditReason // from Request.Fits
 }
 
-// from restores from one artifact, or says with *unfit that it can't be.
-func (x *restoring) from(ctx context.Context, m Manifest) (out Outcome, err error) {
+// from restores from one artifact, or returns an *unusableError.
+func (x *restoreRun) from(ctx context.Context, m Manifest) (out Outcome, err error) {
 	x.p.at.enter(stageFetching)
 	a, err := x.p.o.Source.Fetch(ctx, m)
 	if errors.Is(err, ErrArtifactInvalid) {
-		return Outcome{}, &unfit{why: "can't be used", err: err}
+		return Outcome{}, &unusableError{why: "can't be used", err: err}
 	}
 	if err != nil {
 		return Outcome{}, fmt.Errorf("fetch artifact %q: %w", m.ID, err)
 	}
 	defer func() {
-		if closeErr := a.Close(); closeErr != nil { // what is left in the scratch folder makes no restore wrong
+		if closeErr := a.Close(); closeErr != nil { // leftover scratch files don't invalidate the restore
 			x.r.decide("artifact", "not removed", "artifact", m.ID, "err", closeErr.Error())
 		}
 	}()
@@ -86,93 +86,93 @@ func (x *restoring) from(ctx context.Context, m Manifest) (out Outcome, err erro
 		return Outcome{}, fmt.Errorf("read artifact %q: %w", m.ID, err)
 	}
 	defer func() { _ = remote.Close() }()
-	here, text, err := arrived(m, a, remote, x.info.Bucket)
+	fetched, text, err := verifyFetched(m, a, remote, x.info.Bucket)
 	if err != nil {
-		return Outcome{}, ofArtifact(err)
+		return Outcome{}, artifactError(err)
 	}
 	if text != "" {
-		return Outcome{}, &unfit{why: text}
+		return Outcome{}, &unusableError{why: text}
 	}
-	if err := x.fits(here, remote); err != nil {
+	if err := x.fits(fetched, remote); err != nil {
 		return Outcome{}, err
 	}
-	if err := x.stillGood(ctx, here); err != nil {
+	if err := x.recheck(ctx, fetched); err != nil {
 		return Outcome{}, err
 	}
-	if err := x.take(ctx, here, remote); err != nil {
+	if err := x.apply(ctx, fetched, remote); err != nil {
 		return Outcome{}, err
 	}
 	x.r.Artifact = m.ID
-	return x.outcome(here), nil
+	return x.outcome(fetched), nil
 }
 
-// fits asks the fold whether the artifact's rows are ones that it can judge.
-func (x *restoring) fits(here Manifest, remote store.Snapshot) error {
-	x.owes = 0
+// fits checks that the artifact is compatible with the fold's tables.
+func (x *restoreRun) fits(fetched Manifest, remote store.Snapshot) error {
+	x.auditReasons = 0
 	if x.q.Fits == nil {
 		return nil
 	}
 	fit, err := x.q.Fits(remote)
 	if err != nil {
-		return ofArtifact(err)
+		return artifactError(err)
 	}
 	if fit.Refused != nil || fit.Owes != 0 {
-		x.r.decide("schemas_fit", fmt.Sprint(fit.Refused == nil), "artifact", here.ID, "owes", fit.Owes.String())
+		x.r.decide("schemas_fit", fmt.Sprint(fit.Refused == nil), "artifact", fetched.ID, "owes", fit.Owes.String())
 	}
 	if fit.Refused != nil {
-		return &unfit{why: "was folded under other schemas", err: fit.Refused}
+		return &unusableError{why: "was built under other schemas", err: fit.Refused}
 	}
-	x.owes = fit.Owes
+	x.auditReasons = fit.Owes
 	return nil
 }
 
-// ofArtifact is an error of reading an artifact: damage is the artifact's fault, the rest may be gone at the next try.
-func ofArtifact(err error) error {
+// artifactError classifies a read error. Corruption makes the artifact unusable; other errors may be transient.
+func artifactError(err error) error {
 	if errors.Is(err, store.ErrCorrupt) || errors.Is(err, store.ErrFormat) {
-		return &unfit{why: "is damaged", err: err}
+		return &unusableError{why: "is damaged", err: err}
 	}
 	return fmt.Errorf("read artifact: %w", err)
 }
 
-// take folds what the artifact has otherwise than the fold. Nothing is folded before all of it is decided.
-func (x *restoring) take(ctx context.Context, here Manifest, remote store.Snapshot) (err error) {
+// apply compares the artifact with the fold, and applies the differences once the comparison is complete.
+func (x *restoreRun) apply(ctx context.Context, fetched Manifest, remote store.Snapshot) (err error) {
 	local, err := x.p.fold.Snapshot()
 	if err != nil {
 		return fmt.Errorf("read the fold: %w", err)
 	}
 	defer func() { _ = local.Close() }()
-	x.r.Rows, x.r.Listed = 0, 0 // of an artifact that was no good
+	x.r.Rows, x.r.Listed = 0, 0 // discard the counts of a rejected artifact
 	d := newDifference(x.p.scope, x.p.o.Scratch, x.r, &x.p.at)
 	defer func() { err = errors.Join(err, d.close()) }()
 	if err := d.compare(ctx, local, remote); err != nil {
 		return err
 	}
 	if d.vanished.len() > 0 {
-		if err := x.spareListed(ctx, here, d); err != nil {
+		if err := x.spareListed(ctx, fetched, d); err != nil {
 			return err
 		}
 	}
-	// The log vouches for every write after the artifact's cursor only while it still holds them all.
-	if err := x.stillGood(ctx, here); err != nil {
+	// The log must still hold every write after the artifact's cursor.
+	if err := x.recheck(ctx, fetched); err != nil {
 		return err
 	}
-	if err := x.resumes(ctx, here); err != nil {
+	if err := x.resumes(ctx, fetched); err != nil {
 		return err
 	}
 	return x.fold(ctx, d, local, remote)
 }
 
-// resumes asks the log what the watch after the restore will ask it: that one compares the messages that the artifact
-// remembers as well, so an artifact of an end that the log has lost is known before anything of it is folded.
-func (x *restoring) resumes(ctx context.Context, here Manifest) error {
-	w, err := x.p.log.Open(ctx, kv.OpenRequest{Scope: x.p.scope, After: here.Cursor, Known: here.Log})
+// resumes opens the watch that would follow the restore. This checks the artifact's samples too, so an artifact from a
+// lost tail of the log is rejected before any of it is applied.
+func (x *restoreRun) resumes(ctx context.Context, fetched Manifest) error {
+	w, err := x.p.log.Open(ctx, kv.OpenRequest{Scope: x.p.scope, After: fetched.Cursor, Known: fetched.Log})
 	answer := "yes"
 	if err != nil {
 		answer = err.Error()
 	}
-	x.r.decide("artifact_resumes", answer, "artifact", here.ID, "cursor", here.Cursor.String())
+	x.r.decide("artifact_resumes", answer, "artifact", fetched.ID, "cursor", fetched.Cursor.String())
 	if errors.Is(err, kv.ErrCursorExpired) || errors.Is(err, kv.ErrLogReplaced) || errors.Is(err, kv.ErrLogRewound) {
-		return &unfit{why: "is no resume position", err: err}
+		return &unusableError{why: "can't be resumed from", err: err}
 	}
 	if err != nil {
 		return fmt.Errorf("open a watch after the artifact: %w", err)
@@ -183,30 +183,30 @@ func (x *restoring) resumes(ctx context.Context, here Manifest) error {
 	return nil
 }
 
-// stillGood reads the log again and judges the artifact by it.
-func (x *restoring) stillGood(ctx context.Context, here Manifest) error {
+// recheck checks the artifact against the current state of the log.
+func (x *restoreRun) recheck(ctx context.Context, fetched Manifest) error {
 	if err := x.readLog(ctx); err != nil {
 		return err
 	}
-	if text := x.p.target(x.q, x.info).check(here, x.r); text != "" {
-		if err := x.confirmRefusal(ctx, here); err != nil {
+	if text := x.p.target(x.q, x.info).check(fetched, x.r); text != "" {
+		if err := x.confirmRefusal(ctx, fetched); err != nil {
 			return err
 		}
-		return &unfit{why: text}
+		return &unusableError{why: text}
 	}
 	return nil
 }
 
 // confirmRefusal returns an error if the artifact only seemed to be beyond the log's end.
-func (x *restoring) confirmRefusal(ctx context.Context, m Manifest) error {
+func (x *restoreRun) confirmRefusal(ctx context.Context, m Manifest) error {
 	if m.Err != nil || m.Cursor.Revision() <= x.info.Last {
 		return nil
 	}
 	return x.p.confirmChanged(ctx, m.Cursor, m.Log)
 }
 
-// readLog reads the log's bounds again. Another log ends the restore: the next repair is of another cause.
-func (x *restoring) readLog(ctx context.Context) error {
+// readLog refreshes x.info. It fails if the log was replaced, which needs a different repair.
+func (x *restoreRun) readLog(ctx context.Context) error {
 	info, err := x.p.log.Info(ctx)
 	if err != nil {
 		return fmt.Errorf("read the log's settings: %w", err)
@@ -216,21 +216,21 @@ func (x *restoring) readLog(ctx context.Context) error {
 			NotedCreated: time.Unix(0, was), Created: info.Created}
 	}
 	x.info = info
-	x.sawEvicted(protocol.HasEvicted(info.Retention.Kernel()))
+	x.sawEvicted(protocol.HasEvicted(info.Retention.Protocol()))
 	return nil
 }
 
-// sawEvicted remembers that retention took values, also where the restore comes to nothing.
-func (x *restoring) sawEvicted(evicted bool) {
+// sawEvicted sets the eviction flag, which is kept even if the restore fails.
+func (x *restoreRun) sawEvicted(evicted bool) {
 	x.q.Cursor.SeenEvicting = x.q.Cursor.SeenEvicting || evicted
 	x.r.Evicted = x.r.Evicted || evicted
 }
 
-// outcome resumes where the artifact ends. The memo of either side stays; what the fold owed is settled, and what the
-// artifact owes, and its rows leave open, is owed now.
-func (x *restoring) outcome(here Manifest) Outcome {
-	out := Outcome{Cursor: here.Cursor, Known: here.Log, Owed: here.Owed.Add(x.owes, here.Cursor.Revision())}
-	out.Cursor.SeenEvicting = here.Cursor.SeenEvicting || x.q.Cursor.SeenEvicting
+// outcome resumes at the artifact's cursor, and keeps the eviction flag of either side. The fold's pending audit is
+// replaced by the artifact's, plus the reasons from Request.Fits.
+func (x *restoreRun) outcome(fetched Manifest) Outcome {
+	out := Outcome{Cursor: fetched.Cursor, Known: fetched.Log, Owed: fetched.Owed.Add(x.auditReasons, fetched.Cursor.Revision())}
+	out.Cursor.SeenEvicting = fetched.Cursor.SeenEvicting || x.q.Cursor.SeenEvicting
 	if out.Known.CreatedUnixNano == 0 {
 		out.Known.CreatedUnixNano = created(x.info)
 	}

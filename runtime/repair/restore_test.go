@@ -87,7 +87,7 @@ func (f *fleet) stamp(t *testing.T, s store.Store, scope kv.Scope) {
 	}
 	setMeta(t, s, store.MetaBucket, []byte("sim"))
 	setMeta(t, s, store.MetaScope, []byte(scope.String()))
-	setMeta(t, s, store.MetaLog, kv.Incarnation{CreatedUnixNano: info.Created.UnixNano()}.AppendBytes(nil))
+	setMeta(t, s, store.MetaLog, kv.LogIdentity{CreatedUnixNano: info.Created.UnixNano()}.AppendBytes(nil))
 }
 
 func setMeta(t *testing.T, s store.Store, name string, value []byte) {
@@ -446,7 +446,7 @@ func TestRestoreRefusals(t *testing.T) {
 			f.sim.EvictTo(4)
 			f.sim.Rewind(4)
 			f.write("n.x", "n.y")
-		}, "no resume position", 1},
+		}, "can't be resumed from", 1},
 		"beyond the log's end": {func(t *testing.T, f *fleet) {
 			f.write("n.a")
 			f.bothAt(t)
@@ -459,7 +459,7 @@ func TestRestoreRefusals(t *testing.T) {
 		"of another bucket": {func(t *testing.T, f *fleet) {
 			setMeta(t, f.exporter, store.MetaBucket, []byte("other"))
 			f.aged(t)
-		}, `of bucket "other"`, 1},
+		}, `to bucket "other"`, 1},
 		"not what its manifest says": {func(t *testing.T, f *fleet) {
 			f.aged(t)
 			f.source.bend = func(m Manifest) Manifest { m.Cursor.Version = kv.Revision(9); return m }
@@ -471,7 +471,7 @@ func TestRestoreRefusals(t *testing.T) {
 		}, `arrived with scope ">"`, 1},
 		"of another log than its manifest says": {func(t *testing.T, f *fleet) {
 			f.aged(t)
-			f.source.bend = func(m Manifest) Manifest { m.Log = kv.Incarnation{}; return m }
+			f.source.bend = func(m Manifest) Manifest { m.Log = kv.LogIdentity{}; return m }
 		}, "arrived from a log", 1},
 		"overtaken while it was fetched": {func(t *testing.T, f *fleet) {
 			f.aged(t)

@@ -11,13 +11,13 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// difference is what a restore would change, as files of keys in key order.
+// difference holds the keys that a restore would change, in key order.
 type difference struct {
 	scope kv.Scope
 	r     *Report
 	at    *progress
-	// taken are the keys whose entry the artifact has, vanished those that it lacks: in ordered form, without the space
-	// byte, each with the version of the fold's row, on which the decision rests.
+	// taken holds the keys to copy from the artifact, and vanished those that it lacks. Keys are in ordered form
+	// without the space byte, each with the version of the local row that was compared.
 	taken, vanished *spill
 	spills          []*spill // all to close
 }
@@ -35,12 +35,12 @@ func (d *difference) close() (err error) {
 	return err
 }
 
-// state is this side's of a key; at says that it stands on it.
+// state returns the state of the key being compared. at is true if s is positioned on that key.
 func (s *side) state(at bool) protocol.KeyState {
 	if !at {
 		return protocol.KeyState{}
 	}
-	return protocol.KeyState{Present: true, Revision: s.record.Version.Rank()}
+	return protocol.KeyState{Present: true, Revision: s.record.Version.Seq()}
 }
 
 // compare walks both folds once, in key order.
@@ -62,7 +62,7 @@ func (d *difference) compareRange(ctx context.Context, local, remote store.Snaps
 	defer func() { err = errors.Join(err, l.it.Close()) }()
 	a, err := openSide(remote, in)
 	if err != nil {
-		return ofArtifact(err)
+		return artifactError(err)
 	}
 	defer func() { err = errors.Join(err, a.it.Close()) }()
 	for n := 0; l.has || a.has; n++ {
@@ -82,14 +82,14 @@ func (d *difference) compareRange(ctx context.Context, local, remote store.Snaps
 		}
 		if order >= 0 {
 			if err := a.next(); err != nil {
-				return ofArtifact(err)
+				return artifactError(err)
 			}
 		}
 	}
 	return nil
 }
 
-// keyOrder tells which side's key is next: below 0 the first's, above 0 the second's, 0 is both.
+// keyOrder compares the current keys of a and b. An exhausted side sorts last.
 func keyOrder(a, b *side) int {
 	switch {
 	case !b.has:
@@ -100,15 +100,15 @@ func keyOrder(a, b *side) int {
 	return bytes.Compare(a.it.Key(), b.it.Key())
 }
 
-// row decides the key that is next, as if the bucket did not list it.
+// row classifies the next key, assuming that the bucket does not list it.
 func (d *difference) row(l, a *side, order int, artifact store.Getter) error {
 	local, remote := l.state(order <= 0), a.state(order >= 0)
 	same := order == 0 && identical(&l.record, &a.record)
 	switch protocol.RestoreKey(local, remote, same, false) {
 	case protocol.RestoreTake:
-		if a.record.Rejected { // its accepted record is folded too, so its damage has to be known before
+		if a.record.Rejected { // the accepted record is applied too, so detect corruption now
 			if _, _, err := acceptedOf(artifact, a.it.Key()); err != nil {
-				return ofArtifact(err)
+				return artifactError(err)
 			}
 		}
 		expect := kv.Version{}
@@ -122,7 +122,7 @@ func (d *difference) row(l, a *side, order int, artifact store.Getter) error {
 	return nil
 }
 
-// identical tells whether two records are of the same message. Whether a table refused it is each node's own.
+// identical reports whether two records hold the same message. It ignores Rejected, which each node decides itself.
 func identical(a, b *store.Record) bool {
 	return a.Version == b.Version && a.UnixNano == b.UnixNano && a.ContentType == b.ContentType && bytes.Equal(a.Value, b.Value)
 }

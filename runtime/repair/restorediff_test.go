@@ -80,7 +80,7 @@ func (v mapView) revs() map[string]uint64 {
 	all := map[string]uint64{}
 	for k, b := range v.rows {
 		if r, err := store.ParseRecord(b); err == nil && k[0] == byte(store.SpaceData) {
-			all[store.NATSKey([]byte(k))] = r.Version.Rank()
+			all[store.NATSKey([]byte(k))] = r.Version.Seq()
 		}
 	}
 	return all
@@ -120,7 +120,7 @@ func (f *mapFold) Fold(_ context.Context, changes []Change) error {
 			delete(f.rows, string(store.AppendKey(nil, store.SpaceData, c.Key)))
 			continue
 		}
-		if c.Version.Rank() < before[c.Key] {
+		if c.Version.Seq() < before[c.Key] {
 			f.bad = append(f.bad, fmt.Sprintf("%s goes back from %d to %v", c.Key, before[c.Key], c.Version))
 		}
 		f.rows[string(store.AppendKey(nil, store.SpaceData, c.Key))] = store.AppendRecord(nil, &c.Update)
@@ -406,7 +406,7 @@ func TestRestoreFindsAnArtifactThatLacksAWrite(t *testing.T) {
 		src.m.Cursor = kv.CursorAt(x.cursor)
 		src.view = mapView{rows: src.view.(mapView).rows, cursor: src.m.Cursor}
 		_, err := c.run(t, f, src, log, &Report{})
-		if x.ok && err != nil || !x.ok && (!errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "since revision 15")) {
+		if x.ok && err != nil || !x.ok && (!errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "has at revision 15")) {
 			t.Errorf("cursor %d, row %d, listed at 15: %v", x.cursor, x.row, err)
 		}
 		if f.calls != 0 || src.open != 0 || !maps.Equal(f.revs(), c.local) {

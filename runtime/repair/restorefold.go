@@ -8,11 +8,11 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// chunkBytes is how much of keys and values is folded together at most, but for a single key.
+// chunkBytes limits the keys and values in one commit. A single key may exceed it.
 const chunkBytes = 4 << 20
 
-// fold makes the changes: the puts first, then the deletes.
-func (x *restoring) fold(ctx context.Context, d *difference, local, remote store.Snapshot) error {
+// fold applies the puts, then the deletes.
+func (x *restoreRun) fold(ctx context.Context, d *difference, local, remote store.Snapshot) error {
 	x.p.at.enter(stageFolding)
 	c := &chunks{to: x.p.to, r: x.r, at: &x.p.at, max: x.p.o.Chunk}
 	rows, err := d.taken.read()
@@ -46,8 +46,8 @@ func (x *restoring) fold(ctx context.Context, d *difference, local, remote store
 	return c.flush(ctx)
 }
 
-// putsOf appends the changes that take over one key: its newest message, and before it the last accepted one where the
-// artifact refused the newest and has a later accepted one than the fold. A fold then refuses or takes either for itself.
+// putsOf appends the changes that restore one key: its newest message and, if that was rejected, first the last
+// accepted one, provided it is newer than the fold's. The fold validates both again.
 func putsOf(puts []Change, ordered []byte, expect kv.Version, local, remote store.Snapshot) ([]Change, error) {
 	key := dataKey(ordered)
 	newest, ok, err := recordOf(remote, key)
@@ -55,18 +55,18 @@ func putsOf(puts []Change, ordered []byte, expect kv.Version, local, remote stor
 		return puts, fmt.Errorf("read artifact: %w", err)
 	}
 	if !ok {
-		return puts, fmt.Errorf("read artifact: %w: a key is gone from a view", store.ErrCorrupt)
+		return puts, fmt.Errorf("read artifact: %w: key missing from snapshot", store.ErrCorrupt)
 	}
 	if newest.Rejected {
 		accepted, ok, err := acceptedOf(remote, key)
 		if err != nil {
 			return puts, fmt.Errorf("read artifact: %w", err)
 		}
-		served, err := servedRank(local, key)
+		served, err := servedSeq(local, key)
 		if err != nil {
 			return puts, fmt.Errorf("read the fold: %w", err)
 		}
-		if ok && accepted.Version.Rank() > served {
+		if ok && accepted.Version.Seq() > served {
 			puts = append(puts, Change{Update: putOf(key, accepted), Expect: expect})
 		}
 	}
@@ -78,7 +78,7 @@ func putOf(key []byte, r store.Record) kv.Update {
 		Op: kv.OpPut, Reason: kv.ReasonUser}
 }
 
-// recordOf reads a record, with a value of its own.
+// recordOf returns a copy of the record at key.
 func recordOf(g store.Getter, key []byte) (r store.Record, ok bool, err error) {
 	var v store.Value
 	if ok, err = g.Get(key, &v); err != nil || !ok {
@@ -89,14 +89,14 @@ func recordOf(g store.Getter, key []byte) (r store.Record, ok bool, err error) {
 	return r, err == nil, err
 }
 
-// acceptedOf reads the last accepted record of a key whose newest one was refused.
+// acceptedOf returns the last accepted record of a key whose newest one was rejected.
 func acceptedOf(g store.Getter, key []byte) (store.Record, bool, error) {
 	in := append([]byte{byte(store.SpaceAccepted)}, key[1:]...)
 	return recordOf(g, in)
 }
 
-// servedRank is the revision of the value that a fold serves of a key; 0 is none.
-func servedRank(g store.Getter, key []byte) (uint64, error) {
+// servedSeq returns the revision of the value that reads of key return, or 0 if there is none.
+func servedSeq(g store.Getter, key []byte) (uint64, error) {
 	r, ok, err := recordOf(g, key)
 	if err == nil && ok && r.Rejected {
 		r, ok, err = acceptedOf(g, key)
@@ -104,10 +104,10 @@ func servedRank(g store.Getter, key []byte) (uint64, error) {
 	if err != nil || !ok {
 		return 0, err
 	}
-	return r.Version.Rank(), nil
+	return r.Version.Seq(), nil
 }
 
-// chunks hands changes over, so many at a time.
+// chunks passes changes to a Folder in groups of limited size.
 type chunks struct {
 	to      Folder
 	r       *Report
@@ -117,7 +117,7 @@ type chunks struct {
 	bytes   int
 }
 
-// add takes the changes of one key, which are never parted: the fold judges what they expect by one and the same row.
+// add adds the changes of one key. They stay in one chunk, so that Expect is checked against the same row for all.
 func (c *chunks) add(ctx context.Context, changes ...Change) error {
 	size := 0
 	for i := range changes {
@@ -143,7 +143,7 @@ func (c *chunks) flush(ctx context.Context) error {
 		return fmt.Errorf("fold the artifact: %w", err)
 	}
 	c.at.keys.Add(uint64(len(c.changes)))
-	for i := range c.changes { // of two changes of a key the last one counts
+	for i := range c.changes { // count only the last change of each key
 		if i+1 == len(c.changes) || c.changes[i].Key != c.changes[i+1].Key {
 			c.r.changed(c.changes[i : i+1])
 		}

@@ -196,12 +196,12 @@ func TestRestoreKeepsOldRows(t *testing.T) {
 				calls++
 				byKey := map[string][]uint64{}
 				for _, x := range chunk {
-					if x.Expect != kv.Revision(c.local.newest) || x.Rejected || x.Op != kv.OpPut || string(x.Value) != x.Version.String() || x.UnixNano != int64(x.Version.Rank()) {
+					if x.Expect != kv.Revision(c.local.newest) || x.Rejected || x.Op != kv.OpPut || string(x.Value) != x.Version.String() || x.UnixNano != int64(x.Version.Seq()) {
 						t.Errorf("%+v: change %+v", c, x)
 					}
-					byKey[x.Key] = append(byKey[x.Key], x.Version.Rank())
+					byKey[x.Key] = append(byKey[x.Key], x.Version.Seq())
 					if x.Key == "b" {
-						revs = append(revs, x.Version.Rank())
+						revs = append(revs, x.Version.Seq())
 					}
 				}
 				for key, got := range byKey {

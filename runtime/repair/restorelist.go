@@ -10,17 +10,17 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// spareListed lists the bucket, and takes the keys that it lists with a value out of the vanished ones.
-func (x *restoring) spareListed(ctx context.Context, here Manifest, d *difference) (err error) {
+// spareListed lists the bucket and removes the keys that have a value from d.vanished.
+func (x *restoreRun) spareListed(ctx context.Context, fetched Manifest, d *difference) (err error) {
 	if err := x.readLog(ctx); err != nil {
 		return err
 	}
-	// What the log shows after a listing is judged once, after the last of them.
-	judge := func(l *listing) error {
+	// The state of the log is checked once, after the last listing.
+	check := func(l *listing) error {
 		x.sawEvicted(l.agedOut)
 		return nil
 	}
-	l, err := x.p.list(ctx, created(x.info), x.info, judge)
+	l, err := x.p.list(ctx, created(x.info), x.info, check)
 	if err != nil {
 		return err
 	}
@@ -31,14 +31,14 @@ func (x *restoring) spareListed(ctx context.Context, here Manifest, d *differenc
 	}
 	left := newSpill(x.p.o.Scratch)
 	d.spills = append(d.spills, left)
-	if err := x.sift(ctx, here, keys, d.vanished, left); err != nil {
+	if err := x.sift(ctx, fetched, keys, d.vanished, left); err != nil {
 		return err
 	}
 	x.r.Listed = keys.n
 	if err := l.plausible(keys.n, x.r); err != nil {
 		return err
 	}
-	gone, err := x.p.confirm(ctx, left, l, x.r, judge)
+	gone, err := x.p.confirm(ctx, left, l, x.r, check)
 	if err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ func (x *restoring) spareListed(ctx context.Context, here Manifest, d *differenc
 }
 
 // sift copies into left the vanished keys that the bucket does not list with a value. Both sequences are in key order.
-func (x *restoring) sift(ctx context.Context, here Manifest, keys *sortedKeys, vanished, left *spill) error {
+func (x *restoreRun) sift(ctx context.Context, fetched Manifest, keys *sortedKeys, vanished, left *spill) error {
 	rows, err := vanished.read()
 	if err != nil {
 		return err
@@ -64,10 +64,10 @@ func (x *restoring) sift(ctx context.Context, here Manifest, keys *sortedKeys, v
 			}
 		}
 		listed := more && order == 0 && keys.hasValue()
-		if listed && missed(keys.rank, rows.version, here.Cursor) {
-			return &unfit{why: fmt.Sprintf("lacks what the bucket has had of a key since revision %d, and the fold has revision %v of it", keys.rank, rows.version)}
+		if listed && missed(keys.seq, rows.version, fetched.Cursor) {
+			return &unusableError{why: fmt.Sprintf("lacks a key that the bucket has at revision %d and the fold at revision %v", keys.seq, rows.version)}
 		}
-		local := protocol.KeyState{Present: true, Revision: rows.version.Rank()}
+		local := protocol.KeyState{Present: true, Revision: rows.version.Seq()}
 		if protocol.RestoreKey(local, protocol.KeyState{}, false, listed) != protocol.RestoreDelete {
 			continue
 		}
@@ -83,8 +83,8 @@ func (x *restoring) sift(ctx context.Context, here Manifest, keys *sortedKeys, v
 	return errors.Join(rows.err, keys.err)
 }
 
-// missed reports whether an artifact at this cursor that lacks the key is not complete: the listed value is later than the
-// fold's row, and no resume from the cursor will deliver it.
+// missed reports whether an artifact that lacks a listed key is incomplete: the listed value is newer than the fold's
+// row, and a watch from cursor would not deliver it.
 func missed(listed uint64, row kv.Version, cursor kv.Cursor) bool {
-	return listed > row.Rank() && listed <= cursor.Revision()
+	return listed > row.Seq() && listed <= cursor.Revision()
 }

@@ -199,20 +199,20 @@ func TestRestoreOutcome(t *testing.T) {
 	for name, c := range map[string]struct {
 		local, artifact kv.Cursor
 		evicts          bool
-		log             kv.Incarnation
-		owed, says      kv.Owed
+		log             kv.LogIdentity
+		owed, says      kv.PendingAudit
 		want            Outcome
 	}{
-		"the artifact's memo and time": {kv.CursorAt(5), kv.Cursor{Version: at, SeenEvicting: true, WrittenAt: 77}, false, kv.Incarnation{}, kv.Owed{}, kv.Owed{},
-			Outcome{Cursor: kv.Cursor{Version: at, SeenEvicting: true, WrittenAt: 77}, Known: kv.Incarnation{CreatedUnixNano: 1e9}}},
-		"the fold's memo": {kv.Cursor{Version: kv.Revision(5), SeenEvicting: true, WrittenAt: 66}, kv.CursorAt(10), false, kv.Incarnation{}, kv.Owed{}, kv.Owed{},
-			Outcome{Cursor: kv.Cursor{Version: at, SeenEvicting: true}, Known: kv.Incarnation{CreatedUnixNano: 1e9}}},
-		"what the log shows": {kv.CursorAt(5), kv.CursorAt(10), true, kv.Incarnation{}, kv.Owed{}, kv.Owed{},
-			Outcome{Cursor: kv.Cursor{Version: at, SeenEvicting: true}, Known: kv.Incarnation{CreatedUnixNano: 1e9}}},
-		"no memo": {kv.CursorAt(5), kv.CursorAt(10), false, kv.Incarnation{CreatedUnixNano: 1e9, Samples: []kv.Sample{{Revision: 9, UnixNano: 8}}}, kv.Owed{}, kv.Owed{},
-			Outcome{Cursor: kv.CursorAt(10), Known: kv.Incarnation{CreatedUnixNano: 1e9, Samples: []kv.Sample{{Revision: 9, UnixNano: 8}}}}},
-		"what is owed": {kv.CursorAt(5), kv.CursorAt(10), false, kv.Incarnation{}, kv.Owed{Why: kv.OwesMarkers, At: 8}, kv.Owed{Why: kv.OwesListing, At: 9},
-			Outcome{Cursor: kv.CursorAt(10), Known: kv.Incarnation{CreatedUnixNano: 1e9}, Owed: kv.Owed{Why: kv.OwesMarkers | kv.OwesListing, At: 9}}},
+		"the artifact's memo and time": {kv.CursorAt(5), kv.Cursor{Version: at, SeenEvicting: true, WrittenAt: 77}, false, kv.LogIdentity{}, kv.PendingAudit{}, kv.PendingAudit{},
+			Outcome{Cursor: kv.Cursor{Version: at, SeenEvicting: true, WrittenAt: 77}, Known: kv.LogIdentity{CreatedUnixNano: 1e9}}},
+		"the fold's memo": {kv.Cursor{Version: kv.Revision(5), SeenEvicting: true, WrittenAt: 66}, kv.CursorAt(10), false, kv.LogIdentity{}, kv.PendingAudit{}, kv.PendingAudit{},
+			Outcome{Cursor: kv.Cursor{Version: at, SeenEvicting: true}, Known: kv.LogIdentity{CreatedUnixNano: 1e9}}},
+		"what the log shows": {kv.CursorAt(5), kv.CursorAt(10), true, kv.LogIdentity{}, kv.PendingAudit{}, kv.PendingAudit{},
+			Outcome{Cursor: kv.Cursor{Version: at, SeenEvicting: true}, Known: kv.LogIdentity{CreatedUnixNano: 1e9}}},
+		"no memo": {kv.CursorAt(5), kv.CursorAt(10), false, kv.LogIdentity{CreatedUnixNano: 1e9, Samples: []kv.Sample{{Revision: 9, UnixNano: 8}}}, kv.PendingAudit{}, kv.PendingAudit{},
+			Outcome{Cursor: kv.CursorAt(10), Known: kv.LogIdentity{CreatedUnixNano: 1e9, Samples: []kv.Sample{{Revision: 9, UnixNano: 8}}}}},
+		"what is owed": {kv.CursorAt(5), kv.CursorAt(10), false, kv.LogIdentity{}, kv.PendingAudit{Why: kv.AuditMarkers, At: 8}, kv.PendingAudit{Why: kv.AuditListing, At: 9},
+			Outcome{Cursor: kv.CursorAt(10), Known: kv.LogIdentity{CreatedUnixNano: 1e9}, Owed: kv.PendingAudit{Why: kv.AuditMarkers | kv.AuditListing, At: 9}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			src, view := artifactOf(kv.AllKeys(), c.artifact)
@@ -228,7 +228,7 @@ func TestRestoreOutcome(t *testing.T) {
 			}
 			f := &mapFold{mapView: mapView{rows: map[string][]byte{}, cursor: c.local}}
 			p := New(log, f, f, kv.AllKeys(), Options{Mode: Restore, Source: src})
-			q := Request{Cause: protocol.CauseExpired, Cursor: c.local, Owed: kv.Owed{Why: kv.OwesIdentity, At: 4}}
+			q := Request{Cause: protocol.CauseExpired, Cursor: c.local, Owed: kv.PendingAudit{Why: kv.AuditIdentity, At: 4}}
 			var r Report
 			got, err := p.Repair(t.Context(), q, &r)
 			if err != nil || got.Cursor != c.want.Cursor || got.Owed != c.want.Owed || got.Known.CreatedUnixNano != c.want.Known.CreatedUnixNano ||

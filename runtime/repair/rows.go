@@ -13,8 +13,7 @@ import (
 // keyRange is a half-open range of store keys.
 type keyRange struct{ lower, upper []byte }
 
-// ranges are the scope's parts of SpaceData, disjoint and in the order of the store: a scope sorts "-" before ".",
-// a store after it.
+// ranges returns the scope's disjoint ranges of SpaceData in store order. A scope sorts "-" before ".", a store after.
 func ranges(scope kv.Scope) []keyRange {
 	if scope.IsAll() {
 		return []keyRange{{lower: []byte{byte(store.SpaceData)}, upper: []byte{byte(store.SpaceData) + 1}}}
@@ -28,7 +27,7 @@ func ranges(scope kv.Scope) []keyRange {
 	return all
 }
 
-// side is one of the two folds that are compared, at one of its rows.
+// side iterates over one of the two stores being compared.
 type side struct {
 	it     store.Iterator
 	has    bool
@@ -68,7 +67,7 @@ type rowStream struct {
 
 func (s *rowStream) key() []byte { return s.at.it.Key()[1:] }
 
-// next moves to the next row; false at the end.
+// next advances to the next row, and returns false at the end.
 func (s *rowStream) next() (bool, error) {
 	err := error(nil)
 	if s.at != nil {
@@ -97,5 +96,5 @@ func (s *rowStream) close() error {
 	return at.it.Close()
 }
 
-// dataKey is the store key of a key in ordered form.
+// dataKey returns the store key for a key in ordered form.
 func dataKey(ordered []byte) []byte { return append([]byte{byte(store.SpaceData)}, ordered...) }

@@ -13,17 +13,17 @@ import (
 )
 
 const (
-	// maxFanIn is how many runs are merged at a time; more are merged into fewer first.
+	// maxFanIn is the number of runs merged at once. More runs take several passes.
 	maxFanIn = 64
 	// entryBytes is the size of a sortEntry.
 	entryBytes = 32
-	// checkEvery is how many keys pass between two looks at the context.
+	// checkEvery is the number of keys between context checks.
 	checkEvery = 4096
 )
 
-// sorter sorts listed keys in the order of the store. runBytes bounds the keys and the index that it holds while keys are
-// added; what is more goes to a file of the scratch folder as sorted runs, which are merged as they are read. Of
-// equal keys the one with the highest revision is left, and of those the last added. Close it.
+// sorter is an external merge sort of listed keys, in store order. It holds up to runBytes of keys and index in memory,
+// and spills sorted runs to a scratch file. Among duplicates it keeps the highest revision, then the last added. It
+// must be closed.
 type sorter struct {
 	dir      string
 	runBytes int
@@ -33,7 +33,7 @@ type sorter struct {
 	used   int      // blocks in use; the last one is being filled
 	index  []sortEntry
 	held   int // bytes of blocks and index, by capacity
-	peak   int // the most that held ever was, growth counted
+	peak   int // maximum of held, including copies while growing
 
 	file *scratchFile
 	ends []int64 // where each run ends in file
@@ -41,9 +41,9 @@ type sorter struct {
 	n    uint64
 }
 
-// sortEntry is one key. Of two equal ones that were added in turn, the later is further on in the blocks.
+// sortEntry locates one key. Keys added later have a higher block and offset.
 type sortEntry struct {
-	rank       uint64
+	seq        uint64
 	nano       int64
 	block, off uint32
 	size       uint32
@@ -54,12 +54,12 @@ func newSorter(dir string, runBytes int) *sorter {
 	return &sorter{dir: dir, runBytes: runBytes, fanIn: maxFanIn}
 }
 
-// added is how many keys were added, equal ones each.
+// added returns the number of keys added, including duplicates.
 func (s *sorter) added() uint64 { return s.n }
 
 func (s *sorter) blockBytes() int { return min(max(s.runBytes/16, 256), 1<<20) }
 
-// add takes one listed key. A single key is taken whatever runBytes is.
+// add adds a key, even one that is larger than runBytes.
 func (s *sorter) add(k kv.KeyVersion) error {
 	fits := s.growIndex() && s.growKeys(len(k.Key))
 	if !fits {
@@ -74,13 +74,12 @@ func (s *sorter) add(k kv.KeyVersion) error {
 	b = append(b, k.Key...)
 	store.Ordered(b[from:])
 	s.blocks[at] = b
-	s.index = append(s.index, sortEntry{rank: k.Version.Rank(), nano: k.UnixNano, block: uint32(at), off: uint32(from), size: uint32(len(k.Key)), op: k.Op})
+	s.index = append(s.index, sortEntry{seq: k.Version.Seq(), nano: k.UnixNano, block: uint32(at), off: uint32(from), size: uint32(len(k.Key)), op: k.Op})
 	s.n++
 	return nil
 }
 
-// growIndex makes room for one more entry, unless that is past the bound: while it grows, both the old and the new index
-// are held.
+// growIndex makes room for an entry, or returns false if the old and new index together would exceed runBytes.
 func (s *sorter) growIndex() bool {
 	if len(s.index) < cap(s.index) {
 		return true
@@ -101,7 +100,7 @@ func (s *sorter) setIndex(n int) {
 	s.index = grown
 }
 
-// growKeys makes room for one more key, unless that is past the bound.
+// growKeys makes room for a key, or returns false if that would exceed runBytes.
 func (s *sorter) growKeys(size int) bool {
 	if s.used > 0 && s.free(s.used-1) >= size {
 		return true
@@ -144,24 +143,24 @@ func (s *sorter) force(size int) {
 		return
 	}
 	if s.held+max(s.blockBytes(), size) > s.runBytes {
-		s.blocks = nil // a key that no block can hold beside the others
+		s.blocks = nil // free the other blocks for an oversized key
 	}
 	s.addBlock(size)
 }
 
 func (s *sorter) key(e sortEntry) []byte { return s.blocks[e.block][e.off : e.off+e.size] }
 
-// sortRun sorts what is held: keys up, and of equal ones first the one that counts.
+// sortRun sorts the keys in memory. Among duplicates, the one to keep comes first.
 func (s *sorter) sortRun() {
 	slices.SortFunc(s.index, func(a, b sortEntry) int {
 		if c := bytes.Compare(s.key(a), s.key(b)); c != 0 {
 			return c
 		}
-		return cmp.Or(cmp.Compare(b.rank, a.rank), cmp.Compare(b.block, a.block), cmp.Compare(b.off, a.off))
+		return cmp.Or(cmp.Compare(b.seq, a.seq), cmp.Compare(b.block, a.block), cmp.Compare(b.off, a.off))
 	})
 }
 
-// spillRun writes what is held as one run.
+// spillRun writes the keys in memory as one run.
 func (s *sorter) spillRun() error {
 	if len(s.index) == 0 {
 		return nil
@@ -179,7 +178,7 @@ func (s *sorter) spillRun() error {
 		if i > 0 && bytes.Equal(s.key(e), s.key(s.index[i-1])) {
 			continue
 		}
-		if err := w.add(s.key(e), e.rank, e.nano, e.op); err != nil {
+		if err := w.add(s.key(e), e.seq, e.nano, e.op); err != nil {
 			return err
 		}
 	}
@@ -201,8 +200,8 @@ type runWriter struct {
 	out []byte
 }
 
-func (w *runWriter) add(key []byte, rank uint64, nano int64, op kv.Op) error {
-	w.out = appendScratch(w.out, key, kv.Revision(rank), nano, byte(op))
+func (w *runWriter) add(key []byte, seq uint64, nano int64, op kv.Op) error {
+	w.out = appendScratch(w.out, key, kv.Revision(seq), nano, byte(op))
 	if len(w.out) < spillBytes {
 		return nil
 	}
@@ -215,8 +214,7 @@ func (w *runWriter) flush() error {
 	return err
 }
 
-// sorted ends the adding, and begins to read at the first key. It is called once. The reading ends with an error when ctx
-// does.
+// sorted returns an iterator that fails when ctx is done. Call it once, after the last add.
 func (s *sorter) sorted(ctx context.Context) (*sortedKeys, error) {
 	if s.file == nil {
 		s.sortRun()
@@ -235,7 +233,7 @@ func (s *sorter) sorted(ctx context.Context) (*sortedKeys, error) {
 	return &sortedKeys{ctx: ctx, merge: m}, err
 }
 
-// mergePass merges neighbouring runs, so that their order stays the one in which they were added.
+// mergePass merges adjacent runs, which preserves their order.
 func (s *sorter) mergePass(ctx context.Context) error {
 	to, err := newScratchFile(s.dir)
 	if err != nil {
@@ -261,7 +259,7 @@ func (s *sorter) mergeRuns(ctx context.Context, from, to int, into *scratchFile)
 	keys := &sortedKeys{ctx: ctx, merge: m}
 	w := runWriter{f: into, out: s.out[:0]}
 	for keys.next() {
-		if err := w.add(keys.key, keys.rank, keys.nano, keys.op); err != nil {
+		if err := w.add(keys.key, keys.seq, keys.nano, keys.op); err != nil {
 			return err
 		}
 	}
@@ -269,7 +267,7 @@ func (s *sorter) mergeRuns(ctx context.Context, from, to int, into *scratchFile)
 	return errors.Join(keys.err, w.flush())
 }
 
-// merge reads runs from and up to to, of which each gets its part of runBytes as a buffer.
+// merge returns a merger of the runs [from, to). Each gets a share of runBytes as its buffer.
 func (s *sorter) merge(from, to int) (*merger, error) {
 	buffer := min(max(s.runBytes/s.fanIn, 512), spillBytes)
 	m := &merger{}
@@ -283,7 +281,7 @@ func (s *sorter) merge(from, to int) (*merger, error) {
 	return m, m.err
 }
 
-// close removes the files. It may be called more than once; what reads the sorter ends with it.
+// close removes the files and invalidates the iterator. It is idempotent.
 func (s *sorter) close() error {
 	f := s.file
 	s.file, s.ends, s.blocks, s.index, s.out = nil, nil, nil, nil, nil
@@ -298,8 +296,8 @@ type sortedKeys struct {
 	merge *merger
 
 	key  []byte
-	rank uint64
-	nano int64 // the server's time of the message; 0 is not known
+	seq  uint64
+	nano int64 // server time of the message, or 0 if unknown
 	op   kv.Op
 	n    uint64 // keys so far, the current one included
 	err  error
@@ -308,7 +306,7 @@ type sortedKeys struct {
 // hasValue reports whether the key's last message is a value.
 func (k *sortedKeys) hasValue() bool { return k.op == kv.OpPut }
 
-// next moves to the next key; false at the end or on an error.
+// next advances to the next key, and returns false at the end or on an error.
 func (k *sortedKeys) next() bool {
 	if k.err == nil && k.n%checkEvery == 0 {
 		k.err = k.ctx.Err()
@@ -328,7 +326,7 @@ func (k *sortedKeys) nextHeld() bool {
 		if k.n > 0 && bytes.Equal(key, k.key) {
 			continue
 		}
-		k.key, k.rank, k.nano, k.op = key, e.rank, e.nano, e.op
+		k.key, k.seq, k.nano, k.op = key, e.seq, e.nano, e.op
 		return true
 	}
 	return false
@@ -344,7 +342,7 @@ func (k *sortedKeys) nextMerged() bool {
 		same := k.n > 0 && bytes.Equal(r.key, k.key)
 		if !same {
 			k.key = append(k.key[:0], r.key...)
-			k.rank, k.nano, k.op = r.version.Rank(), r.nano, kv.Op(r.flags)
+			k.seq, k.nano, k.op = r.version.Seq(), r.nano, kv.Op(r.flags)
 		}
 		k.merge.advance()
 		if !same {
@@ -353,18 +351,18 @@ func (k *sortedKeys) nextMerged() bool {
 	}
 }
 
-// run is one sorted run as it is read.
+// run reads one sorted run.
 type run struct {
 	*scratchReader
 	at int
 }
 
-// before is the order of sortRun.
+// before orders runs as sortRun orders keys.
 func (r *run) before(o *run) bool {
 	if c := bytes.Compare(r.key, o.key); c != 0 {
 		return c < 0
 	}
-	return cmp.Or(cmp.Compare(o.version.Rank(), r.version.Rank()), cmp.Compare(o.at, r.at)) < 0
+	return cmp.Or(cmp.Compare(o.version.Seq(), r.version.Seq()), cmp.Compare(o.at, r.at)) < 0
 }
 
 // merger is a heap of runs by their current keys.
@@ -390,7 +388,7 @@ func (m *merger) push(r *run) {
 	}
 }
 
-// top is the run with the first key; nil at the end or on an error.
+// top returns the run with the lowest key, or nil at the end or on an error.
 func (m *merger) top() *run {
 	if m.err != nil || len(m.runs) == 0 {
 		return nil
@@ -398,7 +396,7 @@ func (m *merger) top() *run {
 	return m.runs[0]
 }
 
-// advance moves the top run on.
+// advance moves the top run to its next key.
 func (m *merger) advance() {
 	if r := m.runs[0]; !r.next() {
 		m.err = r.err

@@ -43,7 +43,7 @@ func drain(t *testing.T, s *sorter) []string {
 	}
 	var got []string
 	for keys.next() {
-		got = append(got, fmt.Sprintf("%q %d %v", keys.key, keys.rank, keys.op))
+		got = append(got, fmt.Sprintf("%q %d %v", keys.key, keys.seq, keys.op))
 	}
 	if keys.err != nil {
 		t.Fatal(keys.err)
@@ -59,13 +59,13 @@ func sortedModel(in []kv.KeyVersion) []string {
 	last := map[string]kv.KeyVersion{}
 	for _, k := range in {
 		o := ordered(k.Key)
-		if had, ok := last[o]; !ok || k.Version.Rank() >= had.Version.Rank() {
+		if had, ok := last[o]; !ok || k.Version.Seq() >= had.Version.Seq() {
 			last[o] = k
 		}
 	}
 	var want []string
 	for _, o := range slices.Sorted(maps.Keys(last)) {
-		want = append(want, fmt.Sprintf("%q %d %v", o, last[o].Version.Rank(), last[o].Op))
+		want = append(want, fmt.Sprintf("%q %d %v", o, last[o].Version.Seq(), last[o].Op))
 	}
 	return want
 }

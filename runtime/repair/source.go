@@ -10,37 +10,36 @@ import (
 
 // Source supplies artifacts to restore from.
 type Source interface {
-	// Candidates describes the artifacts that can be had, the one to prefer first, without their payload. None is no
-	// error.
+	// Candidates returns the manifests of the available artifacts, best first. An empty list is not an error.
 	Candidates(ctx context.Context) ([]Manifest, error)
-	// Fetch brings an artifact here, checks it, and opens it. An error that matches ErrArtifactInvalid says that this one
-	// is no good; any other may be gone at the next try.
+	// Fetch downloads, verifies and opens an artifact. An error that matches ErrArtifactInvalid rules this artifact
+	// out; any other may be transient.
 	Fetch(ctx context.Context, m Manifest) (Artifact, error)
 }
 
-// Manifest is what an artifact says of itself before it is fetched.
+// Manifest describes an artifact.
 type Manifest struct {
-	// ID names it to its source, and in logs and reports.
+	// ID identifies the artifact in its source, in logs and in reports.
 	ID      string
 	Created time.Time
 	// Cursor is the position that its contents are exactly consistent with.
 	Cursor kv.Cursor
-	// Scope is what its fold followed; HasScope is false when that was not recorded.
+	// Scope is the exporting fold's scope. HasScope is false if it was not recorded.
 	Scope    kv.Scope
 	HasScope bool
-	// Log is the log that it was folded from, Owed the audit that it owes.
-	Log  kv.Incarnation
-	Owed kv.Owed
-	// Err, when not nil, is why its source can't read it. It is refused with that.
+	// Log and Owed are the exporting fold's log identity and pending audit.
+	Log  kv.LogIdentity
+	Owed kv.PendingAudit
+	// Err is set if the source cannot read the artifact, which is then rejected with this error.
 	Err error
 }
 
-// Artifact is a fetched artifact, opened.
+// Artifact is an open, fetched artifact.
 type Artifact interface {
-	// Snapshot reads it. Its cursor is what has arrived, whatever the manifest said.
+	// Snapshot returns the contents. Its cursor is the actual one, which may differ from the manifest's.
 	Snapshot() (store.Snapshot, error)
-	// Manifest is what it says of itself now that it is here.
+	// Manifest returns the manifest of the fetched copy.
 	Manifest() Manifest
-	// Close closes it and removes what Fetch brought.
+	// Close closes the artifact and removes the fetched files.
 	Close() error
 }

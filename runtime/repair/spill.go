@@ -13,10 +13,10 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// spillBytes is what a spill, or the writer of a sorter's run, holds in memory before it goes to its file.
+// spillBytes is the write buffer size of a spill or a runWriter.
 const spillBytes = 64 << 10
 
-// errScratch: a scratch file does not hold what was written to it.
+// errScratch means that a scratch file is corrupt.
 var errScratch = errors.New("scratch file corrupt")
 
 // scratchError is a failure to create or write a scratch file.
@@ -31,8 +31,8 @@ func (scratchError) Hint() string {
 
 var scratchSums = crc32.MakeTable(crc32.Castagnoli)
 
-// scratchFile is a temporary file that is written from front to back, and read anywhere. Where the system allows it the
-// file has no name any more, so that not even a crash leaves it behind.
+// scratchFile is an append-only temporary file with random reads. It is unlinked at once if the system allows it, so
+// that a crash does not leave it behind.
 type scratchFile struct {
 	f     *os.File
 	size  int64
@@ -100,14 +100,14 @@ func newScratchReader(at io.ReaderAt, from, to int64, buffer int) *scratchReader
 	return &scratchReader{r: bufio.NewReaderSize(io.NewSectionReader(at, from, to-from), buffer), left: uint64(to - from)}
 }
 
-// next moves to the next record; false at the end or on an error.
+// next advances to the next record, and returns false at the end or on an error.
 func (r *scratchReader) next() bool {
 	if r.err != nil || r.left == 0 {
 		return false
 	}
 	if err := r.read(); err != nil {
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-			err = fmt.Errorf("%w: it ends early", errScratch)
+			err = fmt.Errorf("%w: truncated", errScratch)
 		}
 		r.err = fmt.Errorf("read back: %w", err)
 		return false
@@ -152,9 +152,8 @@ func uvarintLen(x uint64) int {
 	return len(binary.AppendUvarint(make([]byte, 0, binary.MaxVarintLen64), x))
 }
 
-// spill is a sequence of keys, each with a version and flags, that is written once and read back in order, any number of
-// times. A short one stays in memory, a longer one is in a file of the scratch folder, of which spillBytes are held.
-// Close it.
+// spill is a sequence of keys with versions and flags, written once and read in order any number of times. It moves to
+// a scratch file when it exceeds spillBytes. It must be closed.
 type spill struct {
 	dir    string
 	held   []byte
@@ -165,7 +164,7 @@ type spill struct {
 
 func newSpill(dir string) *spill { return &spill{dir: dir} }
 
-// add appends a key; the spill keeps none of its bytes. Nothing is added after the first read.
+// add appends a copy of key. It fails after the first read.
 func (s *spill) add(key []byte, v kv.Version, flags byte) error {
 	if s.sealed {
 		return errors.New("spill: add after read")
@@ -191,10 +190,10 @@ func (s *spill) flush() error {
 	return err
 }
 
-// len is how many keys were added.
+// len returns the number of keys added.
 func (s *spill) len() uint64 { return s.n }
 
-// read begins at the first key. Readers are independent of each other, and end with the spill's close.
+// read returns an independent reader at the first key, valid until the spill is closed.
 func (s *spill) read() (*scratchReader, error) {
 	if !s.sealed && s.file != nil && len(s.held) > 0 {
 		if err := s.flush(); err != nil {

@@ -11,43 +11,42 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// ErrListingNotTruth: a key that is not listed may have aged out instead of having been deleted.
+// ErrListingNotTruth means that a listing is not authoritative: an unlisted key may have aged out.
 var ErrListingNotTruth = errors.New("a key that is not listed may have aged out")
 
-// ListingNotTruthError says why a listing can't tell deleted keys. It matches ErrListingNotTruth.
+// ListingNotTruthError explains why a listing cannot identify deleted keys. It matches ErrListingNotTruth.
 type ListingNotTruthError struct {
 	Truth     protocol.Truth
 	Retention kv.Retention
-	// SeenEvicting is the cursor's memo.
+	// SeenEvicting is the cursor's eviction flag.
 	SeenEvicting bool
 }
 
 func (e *ListingNotTruthError) Error() string {
 	switch {
 	case e.SeenEvicting:
-		return "stale keys: " + ErrListingNotTruth.Error() + ": the cursor remembers that retention took current values"
+		return "stale keys: " + ErrListingNotTruth.Error() + ": the cursor records that retention evicted current values"
 	case e.Truth == protocol.TruthUnknown:
-		return "stale keys: " + ErrListingNotTruth.Error() + ": the bucket can't say whether its retention takes current values"
+		return "stale keys: " + ErrListingNotTruth.Error() + ": it is unknown whether the bucket evicts current values"
 	}
-	return fmt.Sprintf("stale keys: %v: the bucket's retention takes current values, and the log begins at revision %d", ErrListingNotTruth, e.Retention.First)
+	return fmt.Sprintf("stale keys: %v: the bucket evicts current values, and the log begins at revision %d", ErrListingNotTruth, e.Retention.First)
 }
 
 func (e *ListingNotTruthError) Is(target error) bool { return target == ErrListingNotTruth }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *ListingNotTruthError) Hint() string { return "restore from an artifact instead" }
 
-// StaleKeys is for callers that follow a log by themselves, whose cursor has expired: the keys that they hold and that the
-// bucket does not list with a value, sorted. They were deleted meanwhile, so remove them, then begin anew with every
-// current value. live is a whole listing (Reader.Keys) that ended without an error, taken in the scope of held after the
-// watch had ended; r is the log's retention, read after the listing; c is the cursor with its memo.
+// StaleKeys returns the keys in held that are not in live, sorted. It is for callers that run their own watch and whose
+// cursor c has expired: they should remove these keys, then read all current values again. live must be a complete,
+// error-free listing (Reader.Keys) of the same scope, taken after the watch ended. r must be read after the listing.
 //
-// Unless "not listed" is known to mean "deleted" it is a *ListingNotTruthError, also where the bucket can't say: a key may
-// have aged out then, and nothing but an artifact tells. A re-list by a Repairer asks for no less by itself.
+// Like a Repairer in mode Auto, it requires an authoritative listing. It returns a *ListingNotTruthError if a key may
+// have aged out or the retention is unknown; only an artifact can help then.
 //
-// It holds all of held in memory. A Repairer does not.
+// Unlike a Repairer, it keeps all of held in memory.
 func StaleKeys(held, live iter.Seq[string], r kv.Retention, c kv.Cursor) ([]string, error) {
-	if truth := protocol.ListingTruth(r.Kernel(), c.SeenEvicting); truth != protocol.TruthYes {
+	if truth := protocol.ListingTruth(r.Protocol(), c.SeenEvicting); truth != protocol.TruthYes {
 		return nil, &ListingNotTruthError{Truth: truth, Retention: r, SeenEvicting: c.SeenEvicting}
 	}
 	stale := map[string]struct{}{}

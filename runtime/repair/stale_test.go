@@ -43,7 +43,7 @@ func TestStaleKeysAreRefusedWhereTheListingIsNotTheTruth(t *testing.T) {
 						r := kv.Retention{Unknown: unknown, EvictsCurrentValues: evicts, EvictsInside: inside, First: first}
 						keys, err := StaleKeys(slices.Values([]string{"a"}), slices.Values([]string(nil)), r, kv.Cursor{SeenEvicting: seen})
 						var not *ListingNotTruthError
-						if protocol.ListingTruth(r.Kernel(), seen) == protocol.TruthYes {
+						if protocol.ListingTruth(r.Protocol(), seen) == protocol.TruthYes {
 							if err != nil || len(keys) != 1 {
 								t.Errorf("%+v, memo %t: %v, err %v", r, seen, keys, err)
 							}

@@ -7,7 +7,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// Set writes a value past all faults and checks, and returns its revision.
+// Set writes a value, bypassing faults and checks, and returns its revision.
 func (l *Log) Set(key, value string) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -15,7 +15,7 @@ func (l *Log) Set(key, value string) uint64 {
 	return l.write(key, []byte(value), header{})
 }
 
-// Remove writes a delete marker past all faults and checks, and returns its revision.
+// Remove writes a delete marker, bypassing faults and checks, and returns its revision.
 func (l *Log) Remove(key string) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -31,8 +31,7 @@ func (l *Log) WriteMarker(key string, reason protocol.MarkerReason) uint64 {
 	return l.write(key, nil, header{marker: reason, rollup: true, ttl: l.limits.MarkerTTL})
 }
 
-// EvictTo removes every message below rev, as a limit with "discard old", an age, or a purge up to a sequence does.
-// Nobody is told.
+// EvictTo removes every message below rev without a marker, as a size limit, an age limit or a purge would.
 func (l *Log) EvictTo(rev uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -42,8 +41,8 @@ func (l *Log) EvictTo(rev uint64) {
 	l.wake()
 }
 
-// AgeOut removes the key's messages as their age would; with marker it leaves the server's MaxAge marker, and returns
-// the marker's revision.
+// AgeOut removes the key's messages as if they had expired. If marker is set, it writes a MaxAge marker and returns its
+// revision.
 func (l *Log) AgeOut(key string, marker bool) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -61,8 +60,8 @@ func (l *Log) dropKey(key string) {
 	}
 }
 
-// PurgeMarkers removes every tombstone that is its key's last message, with the key's history, from inside the log
-// (PurgeDeletes, or a marker TTL), and returns how many keys that were.
+// PurgeMarkers removes all messages of each key whose last one is a tombstone, as PurgeDeletes or a marker TTL would.
+// It returns the number of keys.
 func (l *Log) PurgeMarkers() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -89,8 +88,8 @@ func (l *Log) RemoveMessage(rev uint64) bool {
 	return true
 }
 
-// Recreate deletes the bucket and makes another of the same name and settings: revisions begin again, the creation
-// time is another, and every watch is lost.
+// Recreate deletes and re-creates the bucket with the same settings. Revisions restart, the creation time changes, and
+// every watch is lost.
 func (l *Log) Recreate() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -98,8 +97,8 @@ func (l *Log) Recreate() {
 	l.loseWatches("the bucket was deleted")
 }
 
-// Rewind makes the log what it was when rev was its last revision, as a restored backup or lost writes do: messages
-// that were superseded since are back, evicted ones are not. The creation time stays, and every watch is lost.
+// Rewind truncates the log after rev, as a restored backup or lost writes would. Messages superseded since then return,
+// evicted ones do not. The creation time is unchanged, and every watch is lost.
 func (l *Log) Rewind(rev uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -115,7 +114,7 @@ func (l *Log) Rewind(rev uint64) {
 	l.loseWatches("the log was restored")
 }
 
-// replay puts a message of the past back, and supersedes what it had superseded then.
+// replay restores a message and supersedes its predecessors again.
 func (l *Log) replay(m *message) {
 	if m.fate == removed {
 		return
@@ -155,7 +154,7 @@ func (l *Log) SetLimits(s Limits) {
 	l.wake()
 }
 
-// Tick ages out what is due now and wakes whoever waits for it.
+// Tick removes expired messages and wakes blocked watches.
 func (l *Log) Tick() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -163,7 +162,7 @@ func (l *Log) Tick() {
 	l.wake()
 }
 
-// LoseWatches ends every open watch, as a lost leader or consumer does. The log stays.
+// LoseWatches ends every open watch, as a lost leader or consumer would. The log is unchanged.
 func (l *Log) LoseWatches() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -177,7 +176,7 @@ func (l *Log) loseWatches(why string) {
 	l.wake()
 }
 
-// OpenWatches is how many watches are open: tests use it to show that none leaks.
+// OpenWatches returns the number of open watches, for leak checks.
 func (l *Log) OpenWatches() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()

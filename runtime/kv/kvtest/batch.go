@@ -10,8 +10,7 @@ import (
 
 var _ kv.Batcher = (*Log)(nil)
 
-// WriteBatch writes all operations or none, in one step of the log for reads and writes. A watch may be given the first of
-// them before the last one is there.
+// WriteBatch implements kv.Batcher. A batch is atomic for reads and writes, but a watch may receive it in parts.
 func (l *Log) WriteBatch(ctx context.Context, b kv.Batch) (kv.Version, error) {
 	v, err := l.writeBatch(ctx, b)
 	if err != nil {
@@ -63,12 +62,12 @@ func (l *Log) writeBatch(ctx context.Context, b kv.Batch) (kv.Version, error) {
 	return kv.Revision(rev), nil
 }
 
-// allows is why an operation can't be done; nil when it can.
+// allows returns the error that op would fail with, or nil.
 func (l *Log) allows(op *kv.BatchOp) error {
 	last := l.lastOf(op.Key)
 	switch {
 	case op.Put.TTL > 0 && !l.limits.AllowTTL:
-		return &kv.UnsupportedError{Op: "write batch", Setting: "allow_msg_ttl", Detail: "the bucket does not take a TTL per message"}
+		return &kv.UnsupportedError{Op: "write batch", Setting: "allow_msg_ttl", Detail: "the bucket does not allow per-message TTLs"}
 	case op.Purge && l.limits.Sealed:
 		return &kv.UnsupportedError{Op: "write batch", Setting: "Sealed", Detail: fmt.Sprintf("bucket %q refuses purges, use a delete", l.opts.Bucket)}
 	case op.Kind == kv.BatchCreate && last != nil && last.update.Op == kv.OpPut:

@@ -10,7 +10,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// Get is the key's value.
+// Get returns the key's value.
 func (l *Log) Get(ctx context.Context, key string) (kv.Entry, error) {
 	e, err := l.read(ctx, "get", key)
 	if err == nil && e.IsTombstone() {
@@ -19,7 +19,7 @@ func (l *Log) Get(ctx context.Context, key string) (kv.Entry, error) {
 	return e, err
 }
 
-// Entry is the key's last message, tombstones included.
+// Entry returns the key's last message, even if it is a tombstone.
 func (l *Log) Entry(ctx context.Context, key string) (kv.Entry, error) {
 	return l.read(ctx, "entry", key)
 }
@@ -172,7 +172,7 @@ func expect(key string, at kv.Version, last *message) error {
 	return nil
 }
 
-// change checks a write, decides it on the key's last message, and does it, in one step of the log.
+// change validates a write and calls do with the key's last message, under the log's lock.
 func (l *Log) change(ctx context.Context, op, key string, o kv.PutOptions, do func(last *message) (uint64, error)) (kv.Version, error) {
 	if err := kv.WritableKey(key); err != nil {
 		return kv.Version{}, fmt.Errorf("%s: %w", op, err)
@@ -185,7 +185,7 @@ func (l *Log) change(ctx context.Context, op, key string, o kv.PutOptions, do fu
 	defer l.mu.Unlock()
 	l.expire()
 	if o.TTL > 0 && !l.limits.AllowTTL {
-		return kv.Version{}, &kv.UnsupportedError{Op: op, Setting: "allow_msg_ttl", Detail: "the bucket does not take a TTL per message"}
+		return kv.Version{}, &kv.UnsupportedError{Op: op, Setting: "allow_msg_ttl", Detail: "the bucket does not allow per-message TTLs"}
 	}
 	if err := l.checkFence(o.Fence); err != nil {
 		return kv.Version{}, fmt.Errorf("%s: %w", op, err)
@@ -200,8 +200,8 @@ func (l *Log) change(ctx context.Context, op, key string, o kv.PutOptions, do fu
 	return kv.Revision(rev), nil
 }
 
-// Truth is what a complete fold holds at revision at: every write minus every real delete, whatever retention took
-// since. Values that aged out are there.
+// Truth returns the rows that a correct fold holds at revision at: every key written and not deleted, including those
+// that retention has evicted.
 func (l *Log) Truth(scope kv.Scope, at uint64) map[string]kv.Entry {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -218,7 +218,7 @@ func (l *Log) Truth(scope kv.Scope, at uint64) map[string]kv.Entry {
 	return out
 }
 
-// Retained are the log's messages, oldest first.
+// Retained returns the log's messages, oldest first.
 func (l *Log) Retained() []kv.Update {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -7,8 +7,8 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// Clone is an independent log that holds the same messages under the same settings and creation time, without open
-// watches, faults and counted calls. It may belong to another synctest bubble.
+// Clone returns an independent log with the same messages, settings and creation time, but no watches, faults or call
+// counts. It may be used in another synctest bubble.
 func (l *Log) Clone() *Log {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -28,7 +28,7 @@ func (l *Log) Clone() *Log {
 	return c
 }
 
-// Bounds is what Info answers, past all faults, and not counted as a call.
+// Bounds is like Info, but bypasses faults and is not counted as a call.
 func (l *Log) Bounds() kv.LogInfo {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// batches is whether a bucket writes batches, which the suite checks where it does.
+// batches reports whether the batch cases apply to the target.
 func batches(g *Target) bool {
 	_, ok := g.Bucket.(kv.Batcher)
 	return ok
@@ -78,7 +78,7 @@ func (s *suite) blames(err error, index int, key string, last uint64) {
 func batchWrites(s *suite) {
 	a := s.put("a", "1")
 	b := s.put("b", "1")
-	c := s.put("c", "1").Rank()
+	c := s.put("c", "1").Seq()
 	v, err := s.batch(updateOp("a", "2", a), putOp("new", "x"), createOp("d", "1"), deleteOp("b", b), deleteOp("never", kv.Version{}),
 		kv.BatchOp{Kind: kv.BatchPut, Key: "c", Value: []byte("{}"), Put: kv.PutOptions{ContentType: "application/json"}})
 	s.must(err)
@@ -94,7 +94,7 @@ func batchWrites(s *suite) {
 	equal(s, "content type", e.ContentType, "application/json")
 	v, err = s.batch(putOp("a", "3"))
 	s.must(err)
-	s.has("a", "3", v.Rank())
+	s.has("a", "3", v.Seq())
 	v, err = s.batch()
 	s.must(err)
 	equal(s, "version of an empty batch", v, kv.Version{})
@@ -105,7 +105,7 @@ func batchConflict(s *suite) {
 	old := s.put("a", "1")
 	current := s.put("a", "2")
 	b := s.put("b", "1")
-	last := b.Rank()
+	last := b.Seq()
 	_, err := s.batch(putOp("x", "1"), updateOp("b", "2", b), updateOp("a", "3", old), putOp("y", "1"))
 	s.conflict(err, "a", old, current, last)
 	s.blames(err, 2, "a", last)
@@ -116,10 +116,10 @@ func batchConflict(s *suite) {
 	s.conflict(err, "never", old, kv.Version{}, last)
 	_, err = s.batch(updateOp("a", "3", kv.Version{}), putOp("b", "2"))
 	s.conflict(err, "a", kv.Version{}, current, last)
-	_, err = s.batch(updateOp("a", "3", old), updateOp("b", "3", old)) // both; the first one is told
+	_, err = s.batch(updateOp("a", "3", old), updateOp("b", "3", old)) // both conflict; the first is reported
 	s.blames(err, 0, "a", last)
-	s.has("a", "2", current.Rank())
-	s.has("b", "1", b.Rank())
+	s.has("a", "2", current.Seq())
+	s.has("b", "1", b.Seq())
 	_, err = s.Entry(s.ctx, "x")
 	s.is(err, kv.ErrKeyNotFound)
 }
@@ -127,7 +127,7 @@ func batchConflict(s *suite) {
 func batchCreate(s *suite) {
 	a := s.put("a", "1")
 	s.put("gone", "1")
-	last := s.del("gone").Rank()
+	last := s.del("gone").Seq()
 	_, err := s.batch(createOp("new", "1"), createOp("gone", "2"), createOp("a", "2"))
 	s.blames(err, 2, "a", last)
 	equal(s, "current", as[*kv.ExistsError](s, err).Current, a)
@@ -138,7 +138,7 @@ func batchCreate(s *suite) {
 	s.has("gone", "2", last+2)
 	_, err = s.batch(createOp("new", "1"))
 	s.is(err, kv.ErrKeyExists)
-	s.must(s.target.Admin.EvictTo(s.ctx, last+4)) // aged out, and no marker tells of it
+	s.must(s.target.Admin.EvictTo(s.ctx, last+4)) // aged out without a marker
 	_, err = s.batch(createOp("new", "3"), createOp("gone", "3"))
 	s.must(err)
 	s.has("new", "3", last+4)
@@ -182,12 +182,12 @@ func batchPurge(s *suite) {
 	s.put("b", "1")
 	v, err := s.batch(kv.BatchOp{Kind: kv.BatchDelete, Key: "a", At: at, Purge: true}, kv.BatchOp{Kind: kv.BatchDelete, Key: "b", Purge: true}, putOp("c", "1"))
 	s.must(err)
-	s.gone("a", kv.OpPurge, kv.Revision(v.Rank()-2))
-	s.gone("b", kv.OpPurge, kv.Revision(v.Rank()-1))
+	s.gone("a", kv.OpPurge, kv.Revision(v.Seq()-2))
+	s.gone("b", kv.OpPurge, kv.Revision(v.Seq()-1))
 }
 
 func batchPurgeRefused(s *suite) {
-	last := s.put("a", "1").Rank()
+	last := s.put("a", "1").Seq()
 	_, err := s.batch(putOp("b", "1"), kv.BatchOp{Kind: kv.BatchDelete, Key: "a", Purge: true})
 	s.is(err, kv.ErrUnsupported)
 	s.blames(err, 1, "a", last)
@@ -200,14 +200,14 @@ func batchTTL(s *suite) {
 }
 
 func batchTTLRefused(s *suite) {
-	last := s.put("a", "1").Rank()
+	last := s.put("a", "1").Seq()
 	_, err := s.batch(putOp("a", "2"), kv.BatchOp{Kind: kv.BatchPut, Key: "b", Value: []byte("1"), Put: kv.PutOptions{TTL: time.Hour}})
 	s.is(err, kv.ErrUnsupported)
 	s.blames(err, 1, "b", last)
 }
 
 func batchRefusedLocally(s *suite) {
-	last := s.put("a", "1").Rank()
+	last := s.put("a", "1").Seq()
 	_, err := s.batch(putOp("b", "1"), putOp("a..b", "1"))
 	s.is(err, kv.ErrInvalidKey)
 	s.blames(err, 1, "a..b", last)
@@ -258,9 +258,9 @@ func batchWatched(s *suite) {
 	s.expect(r.to(4), "b@2 put", "z@3 delete", "a@4 put")
 }
 
-// batchesKeepASum has writers move amounts between accounts by batches of two updates. What they were told makes up the
-// log: every revision belongs to one of them, its half of a move is next to the other, each update follows the one that it
-// expected, and so the sum is the same after every move. A new watch sees nothing else.
+// batchesKeepASum runs concurrent transfers between accounts, each a batch of two updates. It rebuilds the log from the
+// acknowledgements and checks that every revision is accounted for, the halves of a transfer are adjacent, each update
+// follows the revision it expected, and the sum is constant. A new watch must agree.
 func batchesKeepASum(s *suite) {
 	const accounts, writers, each, amount = 4, 6, 8, 100
 	b := &bank{s: s, log: map[uint64]kv.BatchOp{}}
@@ -286,16 +286,16 @@ func batchesKeepASum(s *suite) {
 	equal(s, "last revision", s.info().Last, last)
 	b.check(accounts, accounts*amount, last)
 	for _, u := range s.open(kv.OpenRequest{}).to(last) {
-		equal(s, "key that the watch has", u.Key, b.log[u.Version.Rank()].Key)
-		equal(s, "value that the watch has", string(u.Value), string(b.log[u.Version.Rank()].Value))
+		equal(s, "key that the watch has", u.Key, b.log[u.Version.Seq()].Key)
+		equal(s, "value that the watch has", string(u.Value), string(b.log[u.Version.Seq()].Value))
 	}
 	for key, e := range s.scan(kv.AllKeys()) {
-		equal(s, "value at the end", string(e.Value), string(b.log[e.Version.Rank()].Value))
-		equal(s, "key at the end", key, b.log[e.Version.Rank()].Key)
+		equal(s, "value at the end", string(e.Value), string(b.log[e.Version.Seq()].Value))
+		equal(s, "key at the end", key, b.log[e.Version.Seq()].Key)
 	}
 }
 
-// bank is accounts, and the log as the writers were told of it.
+// bank holds the accounts and the log as acknowledged to the writers.
 type bank struct {
 	s   *suite
 	mu  sync.Mutex
@@ -306,11 +306,11 @@ func (b *bank) note(last kv.Version, ops []kv.BatchOp) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for i, op := range ops {
-		b.log[last.Rank()-uint64(len(ops)-1-i)] = op
+		b.log[last.Seq()-uint64(len(ops)-1-i)] = op
 	}
 }
 
-// move moves an amount from one account to another, however often others are faster.
+// move transfers an amount between two accounts, retrying on conflicts.
 func (b *bank) move(from, to, amount int) error {
 	for {
 		var ops []kv.BatchOp
@@ -343,10 +343,10 @@ func (b *bank) check(opened, want int, last uint64) {
 	for rev := uint64(1); rev <= last; rev++ {
 		op, ok := b.log[rev]
 		if !ok {
-			s.Fatalf("revision %d is of no batch that a writer was told of", rev)
+			s.Fatalf("revision %d belongs to no acknowledged batch", rev)
 		}
 		if op.Kind == kv.BatchUpdate {
-			equal(s, fmt.Sprintf("revision that revision %d expected", rev), op.At.Rank(), at[op.Key])
+			equal(s, fmt.Sprintf("revision that revision %d expected", rev), op.At.Seq(), at[op.Key])
 		}
 		n, err := strconv.Atoi(string(op.Value))
 		s.must(err)

@@ -9,7 +9,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// fences is whether a bucket can be fenced, which the suite checks where it can.
+// fences reports whether the fence cases apply to the target.
 func fences(g *Target) bool {
 	_, ok := g.Bucket.(kv.Fencer)
 	return ok
@@ -29,20 +29,20 @@ var fenceCases = []conformanceCase{
 
 func (s *suite) fencer() kv.Fencer { return s.Bucket.(kv.Fencer) }
 
-// fence installs a token, and gives the revision of its record.
+// fence installs a token and returns the revision of its record.
 func (s *suite) fence(token string) uint64 {
 	s.Helper()
 	last, err := s.fencer().InstallFence(s.ctx, token)
 	s.must(err)
 	rec, err := s.fencer().FenceRecord(s.ctx)
 	s.must(err)
-	if rec.Token != token || rec.Revision+protocol.FenceKeys-1 != last.Rank() || s.info().Last != last.Rank() {
+	if rec.Token != token || rec.Revision+protocol.FenceKeys-1 != last.Seq() || s.info().Last != last.Seq() {
 		s.Fatalf("record %+v, the fence is at %v, the log at %d", rec, last, s.info().Last)
 	}
 	return rec.Revision
 }
 
-// moved fails unless the error is of a fence that moved, and the log has not.
+// moved checks that the error reports a moved fence and that nothing was written.
 func (s *suite) moved(last uint64, err error) {
 	s.Helper()
 	var moved *kv.FenceMovedError
@@ -58,7 +58,7 @@ func fenceRecords(s *suite) {
 	if _, err := s.fencer().FenceRecord(s.ctx); !errors.Is(err, kv.ErrKeyNotFound) {
 		s.Fatalf("the record of a bucket without one: %v", err)
 	}
-	before := s.put("k", "1").Rank()
+	before := s.put("k", "1").Seq()
 	first := s.fence("")
 	if first != before+1 {
 		s.Fatalf("the record is at %d, the log was at %d", first, before)
@@ -75,7 +75,7 @@ func fenceRecords(s *suite) {
 		}
 	}
 	if now := s.info().Last; now != last {
-		s.Fatalf("a token that none can be moved the log from %d to %d", last, now)
+		s.Fatalf("an invalid token moved the log from %d to %d", last, now)
 	}
 }
 
@@ -83,7 +83,7 @@ func fencedWrites(s *suite) {
 	old := s.fence("a")
 	at := s.fence("b")
 	put := kv.PutOptions{Fence: at}
-	for range 3 * protocol.FenceKeys { // each of the keys is asked
+	for range 3 * protocol.FenceKeys { // check every fence key
 		_, err := s.Put(s.ctx, "put", []byte("1"), put)
 		s.must(err)
 	}
@@ -91,18 +91,18 @@ func fencedWrites(s *suite) {
 	s.must(err)
 	var exists *kv.ExistsError
 	if _, err := s.Create(s.ctx, "k", []byte("2"), put); !errors.As(err, &exists) || exists.Current != v {
-		s.Fatalf("create of what is there: %v", err)
+		s.Fatalf("create of an existing key: %v", err)
 	}
 	var conflict *kv.ConflictError
-	if _, err := s.Update(s.ctx, "k", []byte("2"), kv.Revision(v.Rank()-1), put); !errors.As(err, &conflict) || conflict.Current != v {
+	if _, err := s.Update(s.ctx, "k", []byte("2"), kv.Revision(v.Seq()-1), put); !errors.As(err, &conflict) || conflict.Current != v {
 		s.Fatalf("update at another revision: %v", err)
 	}
 	v, err = s.Update(s.ctx, "k", []byte("2"), v, put)
 	s.must(err)
-	if e, err := s.Get(s.ctx, "k"); err != nil || string(e.Value) != "2" || e.Version != v || s.info().Last != v.Rank() {
-		s.Fatalf("the update is %v %q at the log's %d, %v; it said %v", e.Version, e.Value, s.info().Last, err, v)
+	if e, err := s.Get(s.ctx, "k"); err != nil || string(e.Value) != "2" || e.Version != v || s.info().Last != v.Seq() {
+		s.Fatalf("the update is %v %q at the log's %d, %v; Update returned %v", e.Version, e.Value, s.info().Last, err, v)
 	}
-	if _, err := s.Delete(s.ctx, "k", kv.DeleteOptions{At: kv.Revision(v.Rank() - 1), Fence: at}); !errors.As(err, &conflict) {
+	if _, err := s.Delete(s.ctx, "k", kv.DeleteOptions{At: kv.Revision(v.Seq() - 1), Fence: at}); !errors.As(err, &conflict) {
 		s.Fatalf("delete at another revision: %v", err)
 	}
 	_, err = s.Delete(s.ctx, "k", kv.DeleteOptions{At: v, Fence: at})
@@ -111,7 +111,7 @@ func fencedWrites(s *suite) {
 	s.must(err)
 	v, err = s.Delete(s.ctx, "k", kv.DeleteOptions{Fence: at})
 	s.must(err)
-	last := v.Rank()
+	last := v.Seq()
 	for _, fence := range []uint64{old, at - 1, 1} {
 		put := kv.PutOptions{Fence: fence}
 		_, err := s.Put(s.ctx, "put", []byte("9"), put)
@@ -132,23 +132,23 @@ func fencedWrites(s *suite) {
 func fencedBatches(s *suite) {
 	w, ok := s.Bucket.(kv.Batcher)
 	if !ok {
-		s.Fatal("a bucket that can be fenced writes batches")
+		s.Fatal("a kv.Fencer must also be a kv.Batcher")
 	}
 	old := s.fence("a")
 	at := s.fence("b")
 	commit := func(fence uint64, ops ...kv.BatchOp) (kv.Version, error) {
 		return w.WriteBatch(s.ctx, kv.Batch{Ops: ops, Fence: fence})
 	}
-	v, err := commit(at, createOp("a", "1"), createOp("b", "1")) // each asks for its key's revision
+	v, err := commit(at, createOp("a", "1"), createOp("b", "1")) // each expects its key's revision
 	s.must(err)
-	v, err = commit(at, updateOp("a", "2", kv.Revision(v.Rank()-1)), putOp("c", "2"), updateOp("b", "2", v), deleteOp("d", kv.Version{}))
+	v, err = commit(at, updateOp("a", "2", kv.Revision(v.Seq()-1)), putOp("c", "2"), updateOp("b", "2", v), deleteOp("d", kv.Version{}))
 	s.must(err)
 	for i, key := range []string{"a", "c", "b"} {
-		if e, err := s.Get(s.ctx, key); err != nil || string(e.Value) != "2" || e.Version.Rank() != v.Rank()-3+uint64(i) {
+		if e, err := s.Get(s.ctx, key); err != nil || string(e.Value) != "2" || e.Version.Seq() != v.Seq()-3+uint64(i) {
 			s.Fatalf("%s is %q at %v, %v; the batch ended at %v", key, e.Value, e.Version, err, v)
 		}
 	}
-	tail := v.Rank()
+	tail := v.Seq()
 	matched := func(fence, tail uint64, ops ...kv.BatchOp) (kv.Version, error) {
 		return w.WriteBatch(s.ctx, kv.Batch{Ops: ops, Fence: fence, Match: &tail})
 	}
@@ -164,28 +164,28 @@ func fencedBatches(s *suite) {
 	}
 	var of *kv.BatchError
 	if _, err := commit(at, createOp("x", "9"), createOp("a", "9")); !errors.As(err, &of) || of.Index != 1 || !errors.Is(err, kv.ErrKeyExists) {
-		s.Fatalf("a batch that creates what is there: %v", err)
+		s.Fatalf("a batch that creates an existing key: %v", err)
 	}
 	v, err = matched(at, tail, createOp("x", "3"), createOp("y", "3"))
 	s.must(err)
-	v, err = matched(at, v.Rank(), putOp("x", "4"))
+	v, err = matched(at, v.Seq(), putOp("x", "4"))
 	s.must(err)
-	// The most that a batch may have, with and without an operation that has no revision to ask for.
+	// The largest batch, with and without an unconditional operation.
 	full := make([]kv.BatchOp, kv.MaxBatch)
 	for i := range full {
 		full[i] = createOp("many."+string(rune('a'+i%26))+"."+strings.Repeat("i", i/26+1), "1")
 	}
 	var size *kv.BatchSizeError
-	if _, err := commit(at, full...); err != nil && (!errors.As(err, &size) || size.Limit != kv.MaxBatch-1 || s.info().Last != v.Rank()) {
-		s.Fatalf("a full batch in which each operation asks for a revision: %v", err)
+	if _, err := commit(at, full...); err != nil && (!errors.As(err, &size) || size.Limit != kv.MaxBatch-1 || s.info().Last != v.Seq()) {
+		s.Fatalf("a full batch of conditional operations: %v", err)
 	} else if err == nil {
-		return // this bucket can ask for more at once
+		return // this bucket needs no extra message for the fence check
 	}
 	full[7].Kind = kv.BatchPut
 	_, err = commit(at, full...)
 	s.must(err)
 	if _, err := commit(0, kv.BatchOp{Kind: kv.BatchPut, Key: "k", Put: kv.PutOptions{Fence: at}}); err == nil {
-		s.Fatal("an operation has a fence of its own")
+		s.Fatal("an operation with its own fence was accepted")
 	}
 }
 
@@ -199,7 +199,7 @@ func fencedPurge(s *suite) {
 	last, err := s.Delete(s.ctx, "k", kv.DeleteOptions{Purge: true, Fence: at})
 	s.must(err)
 	_, err = s.Delete(s.ctx, "k", kv.DeleteOptions{Purge: true, Fence: old})
-	s.moved(last.Rank(), err)
+	s.moved(last.Seq(), err)
 }
 
 func fencedTTL(s *suite) {
@@ -219,7 +219,7 @@ func fenceProof(s *suite) {
 	for range 2 * protocol.FenceKeys {
 		v, err := s.fencer().ProveFence(s.ctx, at)
 		s.must(err)
-		if last := s.info().Last; v.Rank() != last {
+		if last := s.info().Last; v.Seq() != last {
 			s.Fatalf("the proof is at %v, the log at %d", v, last)
 		}
 	}
@@ -231,7 +231,7 @@ func fenceProof(s *suite) {
 	s.must(err)
 }
 
-// A record of another log, which was longer: a read that shows an older record than was refused may be an old one.
+// A record from another, longer log. A read that shows an older record than the rejected one may be stale.
 func fenceOfLater(s *suite) {
 	last := s.fence("a") + protocol.FenceKeys - 1
 	_, err := s.Put(s.ctx, "k", []byte("1"), kv.PutOptions{Fence: last + 1})
@@ -240,7 +240,7 @@ func fenceOfLater(s *suite) {
 	}
 }
 
-// What a record that can't be read is told as is not that of a bucket without one.
+// An unreadable record and a missing one must give different errors.
 func fenceUnreadable(s *suite) {
 	for _, value := range []string{"", "x", `{"format":2,"token":"a","keys":64}`, `{"format":1,"token":"a","keys":3}`} {
 		_, err := kv.ReadFenceRecord("b", &kv.Entry{Update: kv.Update{Op: kv.OpPut, Value: []byte(value), Version: kv.Revision(7)}})
@@ -251,8 +251,8 @@ func fenceUnreadable(s *suite) {
 	}
 }
 
-// reservedKeys: nobody writes them, and who asks for keys is not shown them. The log's own listings have them, since a
-// listing that is shorter than the log's count is refused.
+// reservedKeys checks that writers reject reserved keys and key listings omit them. LastVersions includes them, since a
+// listing shorter than the log's key count is rejected.
 func reservedKeys(s *suite) {
 	s.put("k", "1")
 	s.put("_folded.k", "1")

@@ -20,7 +20,7 @@ var lastCases = []conformanceCase{
 	{name: "Sealed", applies: func(c Capabilities) bool { return c.Sealed }, run: sealed},
 }
 
-// lastVersions lists a bucket that may be written meanwhile: a key that comes again has a later version.
+// lastVersions lists a bucket under concurrent writes. A repeated key must have a later version.
 func (s *suite) lastVersions(scope kv.Scope) map[string]kv.KeyVersion {
 	s.Helper()
 	out := map[string]kv.KeyVersion{}
@@ -33,7 +33,7 @@ func (s *suite) lastVersions(scope kv.Scope) map[string]kv.KeyVersion {
 
 func (s *suite) take(into map[string]kv.KeyVersion, scope kv.Scope, k kv.KeyVersion) {
 	s.Helper()
-	if old, twice := into[k.Key]; twice && old.Version.Rank() >= k.Version.Rank() {
+	if old, twice := into[k.Key]; twice && old.Version.Seq() >= k.Version.Seq() {
 		s.Fatalf("key %q was listed at %v, then at %v", k.Key, old.Version, k.Version)
 	}
 	if !scope.Contains(k.Key) {
@@ -46,7 +46,7 @@ func (s *suite) take(into map[string]kv.KeyVersion, scope kv.Scope, k kv.KeyVers
 	into[k.Key] = k
 }
 
-// last checks what is listed of a scope.
+// last checks the result of LastVersions for a scope.
 func (s *suite) last(scope kv.Scope, want map[string]kv.KeyVersion) {
 	s.Helper()
 	if got := s.lastVersions(scope); !maps.Equal(got, want) {
@@ -90,7 +90,7 @@ func lastVersions(s *suite) {
 	s.last(kv.AllKeys(), want)
 }
 
-// Beyond what one answer of a server may hold, and with every tenth a tombstone.
+// More keys than fit in one server reply, every tenth of them deleted.
 func lastVersionsOfManyKeys(s *suite) {
 	want := map[string]kv.KeyVersion{}
 	for key, v := range s.putMany(1500, func(i int) string { return fmt.Sprintf("k%d.%d", i%3, i) }) {
@@ -105,7 +105,7 @@ func lastVersionsOfManyKeys(s *suite) {
 	s.last(s.scope("k1"), want)
 }
 
-// Any prefixes, those that end inside a token too; a tombstone is in scope as a value is.
+// Prefixes may end inside a token, and apply to tombstones as to values.
 func lastVersionsInScope(s *suite) {
 	all := map[string]kv.KeyVersion{}
 	for i, key := range []string{"n", "no", "node", "node.1", "node.10", "node.1.x", "nodes.1", "a.b", "a.b.c", "a.bc", "b"} {
@@ -122,7 +122,7 @@ func lastVersionsInScope(s *suite) {
 	}
 }
 
-// Whatever is deleted while the listing goes on, each key that was there is listed, as its value or as its tombstone.
+// A key that is deleted during the listing is still listed, with its value or its tombstone.
 func lastVersionsUnderDeletes(s *suite) {
 	const n = 1200
 	key := func(i int) string { return fmt.Sprintf("k.%d", i) }
@@ -149,7 +149,7 @@ func lastVersionsUnderDeletes(s *suite) {
 	}
 }
 
-// A listing that its caller stops leaves nothing behind, and one whose context ends says so once, last.
+// A stopped listing leaks nothing, and a cancelled one ends with exactly one error.
 func lastVersionsStop(s *suite) {
 	s.putMany(30, func(i int) string { return fmt.Sprintf("k.%d", i) })
 	for _, err := range s.LastVersions(s.ctx, kv.AllKeys()) {

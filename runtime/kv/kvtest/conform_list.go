@@ -102,7 +102,7 @@ func listTombstones(s *suite) {
 	s.listed(kv.AllKeys(), want)
 }
 
-// A listing is whole beyond the thousand or so that one answer of a server may hold.
+// A listing is complete beyond the thousand or so keys that fit in one server reply.
 func listManyKeys(s *suite) {
 	want := s.putMany(2500, func(i int) string { return fmt.Sprintf("k%d.%d", i%3, i) })
 	for key := range want {
@@ -149,7 +149,7 @@ func (s *suite) putMany(n int, key func(int) string) map[string]kv.Version {
 	return out
 }
 
-// A caller that stops a listing leaves nothing behind that would spoil the next.
+// Stopping a listing early does not affect the next one.
 func listStopsEarly(s *suite) {
 	want := s.putMany(50, func(i int) string { return fmt.Sprintf("k.%d", i) })
 	for range 5 {
@@ -168,7 +168,7 @@ func listStopsEarly(s *suite) {
 	s.listed(kv.AllKeys(), want)
 }
 
-// Keys, Scan and a watch agree with Scope.Contains, whatever the server's own filters can say.
+// Keys, Scan and watches agree with Scope.Contains, even if subject filters cannot express the scope.
 func scopes(s *suite) {
 	all := map[string]kv.Version{}
 	last := uint64(0)
@@ -176,7 +176,7 @@ func scopes(s *suite) {
 		"node", "node.1", "node.10", "node.1.x", "nodes.1", "no", "n", "a", "a.b", "a.b.c", "a.bc", "a.B", "a/b.c", "b.a", "b", "z=_-", "Z.1",
 	} {
 		all[key] = s.put(key, valueOf(key))
-		last = all[key].Rank()
+		last = all[key].Seq()
 	}
 	for _, prefixes := range [][]string{
 		nil, {"node."}, {"node"}, {"nod"}, {"node.1"}, {"node.1."}, {"a.b"}, {"a.b."}, {"a."}, {"a"}, {"node.1.x"}, {"a.b.c"},
@@ -221,8 +221,8 @@ func infos(s *suite) {
 	}
 	s.put("a", "1")
 	s.put("a", "2")
-	last := s.put("b", "1").Rank()
-	at := s.del("c").Rank()
+	last := s.put("b", "1").Seq()
+	at := s.del("c").Seq()
 	equal(s, "revisions count up", at, last+1)
 	full := s.info()
 	equal(s, "created", full.Created.UnixNano(), empty.Created.UnixNano())
@@ -233,7 +233,7 @@ func infos(s *suite) {
 	equal(s, "first of retention", full.Retention.First, 2)
 	equal(s, "eviction from inside", full.Retention.EvictsInside, s.target.Can.TTL)
 	equal(s, "markers", full.Markers, s.target.Markers)
-	equal(s, "identity without a question", full.Identity, protocol.LogUnknown)
+	equal(s, "identity outside a watch", full.Identity, protocol.LogUnknown)
 	watched := s.open(kv.OpenRequest{}).w.Info()
 	equal(s, "bucket of the watch", watched.Bucket, s.Name())
 	equal(s, "created of the watch", watched.Created.UnixNano(), full.Created.UnixNano())

@@ -25,7 +25,7 @@ var resumeCases = []conformanceCase{
 	{name: "Rewound", applies: func(c Capabilities) bool { return c.Rewind }, run: rewound},
 }
 
-// refused opens a watch that must not open, and returns why.
+// refused checks that opening a watch fails, and returns the error.
 func (s *suite) refused(req kv.OpenRequest) error {
 	s.Helper()
 	w, err := s.Open(s.ctx, req)
@@ -36,7 +36,7 @@ func (s *suite) refused(req kv.OpenRequest) error {
 	return err
 }
 
-// changed checks a refusal for another log.
+// changed checks for a *kv.LogChangedError.
 func (s *suite) changed(err error, kind error, cursor kv.Cursor, last uint64) *kv.LogChangedError {
 	s.Helper()
 	s.is(err, kind)
@@ -85,7 +85,7 @@ func resumeScoped(s *suite) {
 	s.expect(s.open(kv.OpenRequest{Scope: s.scope("n."), After: kv.CursorAt(14)}).to(16))
 }
 
-// The memo is the fold's own: it changes nothing about where a watch begins.
+// The eviction flag does not affect where a watch starts.
 func resumeIgnoresMemo(s *suite) {
 	s.put("a", "1")
 	s.put("b", "1")
@@ -100,7 +100,7 @@ func expired(s *suite) {
 		s.put(fmt.Sprintf("k.%d", i), "x")
 	}
 	s.must(s.target.Admin.EvictTo(s.ctx, 5))
-	known := kv.Incarnation{CreatedUnixNano: s.info().Created.UnixNano()}
+	known := kv.LogIdentity{CreatedUnixNano: s.info().Created.UnixNano()}
 	for _, scope := range []kv.Scope{kv.AllKeys(), s.scope("k.7"), s.scope("k.", "absent.")} {
 		for after := uint64(1); after <= 3; after++ {
 			err := s.refused(kv.OpenRequest{Scope: scope, After: kv.CursorAt(after), Known: known})
@@ -115,7 +115,7 @@ func expired(s *suite) {
 	equal(s, "state", len(s.open(kv.OpenRequest{Known: known}).to(8)), 4)
 }
 
-// A log that lost all its messages still knows where it ended.
+// A log that lost all its messages keeps its last revision.
 func emptiedLog(s *suite) {
 	s.put("a", "1")
 	s.put("b", "1")
@@ -136,7 +136,7 @@ func replaced(s *suite) {
 	for i := range 6 {
 		s.put(fmt.Sprintf("old.%d", i), "x")
 	}
-	known := kv.Incarnation{CreatedUnixNano: s.info().Created.UnixNano()}
+	known := kv.LogIdentity{CreatedUnixNano: s.info().Created.UnixNano()}
 	s.open(kv.OpenRequest{After: kv.CursorAt(6), Known: known})
 	s.must(s.target.Admin.Recreate(s.ctx))
 	s.put("new.1", "x")
@@ -152,13 +152,13 @@ func replaced(s *suite) {
 	}
 	known.CreatedUnixNano = now.UnixNano()
 	s.expect(s.open(kv.OpenRequest{Known: known}).to(2), "new.1@1 put", "new.2@2 put")
-	// Another log outranks an expired window.
+	// A replaced log takes precedence over an expired cursor.
 	s.must(s.target.Admin.EvictTo(s.ctx, 3))
 	known.CreatedUnixNano--
 	s.changed(s.refused(kv.OpenRequest{After: kv.CursorAt(1), Known: known}), kv.ErrLogReplaced, kv.CursorAt(1), 2)
 }
 
-// With nothing remembered, a shorter log is still seen for what it is.
+// A shorter log is detected even without a stored identity.
 func replacedUnknown(s *suite) {
 	for i := range 6 {
 		s.put(fmt.Sprintf("old.%d", i), "x")
@@ -175,24 +175,24 @@ func samples(s *suite) {
 	s.put("a", "1")
 	s.put("a", "2")
 	s.put("b", "1")
-	known := kv.Incarnation{CreatedUnixNano: s.info().Created.UnixNano()}
+	known := kv.LogIdentity{CreatedUnixNano: s.info().Created.UnixNano()}
 	for _, u := range s.open(kv.OpenRequest{}).to(4) {
-		known.Samples = append(known.Samples, kv.Sample{Revision: u.Version.Rank(), UnixNano: u.UnixNano})
+		known.Samples = append(known.Samples, kv.Sample{Revision: u.Version.Seq(), UnixNano: u.UnixNano})
 	}
 	gone := kv.Sample{Revision: 2, UnixNano: known.Samples[0].UnixNano}
 	s.expect(s.open(kv.OpenRequest{After: kv.CursorAt(3), Known: known}).to(4), "b@4 put")
-	absent := kv.Incarnation{CreatedUnixNano: known.CreatedUnixNano, Samples: []kv.Sample{gone}}
+	absent := kv.LogIdentity{CreatedUnixNano: known.CreatedUnixNano, Samples: []kv.Sample{gone}}
 	s.expect(s.open(kv.OpenRequest{After: kv.CursorAt(3), Known: absent}).to(4), "b@4 put")
 	for i := range known.Samples {
-		forged := kv.Incarnation{Samples: append([]kv.Sample{gone}, known.Samples...)}
+		forged := kv.LogIdentity{Samples: append([]kv.Sample{gone}, known.Samples...)}
 		forged.Samples[i+1].UnixNano++
 		s.changed(s.refused(kv.OpenRequest{After: kv.CursorAt(3), Known: forged}), kv.ErrLogRewound, kv.CursorAt(3), 4)
 		s.changed(s.refused(kv.OpenRequest{Known: forged}), kv.ErrLogRewound, kv.Cursor{}, 4)
 	}
 }
 
-// A watch says what its open could prove of the log: a sample that is where it was proves it, and one that is not there
-// says nothing.
+// A watch reports the result of its identity check. A matching sample proves the identity; a missing one proves
+// nothing.
 func identity(s *suite) {
 	s.put("anchor", "x")
 	s.put("a", "1")
@@ -201,15 +201,15 @@ func identity(s *suite) {
 	s.put("b", "1")
 	created := s.info().Created.UnixNano()
 	for _, c := range []struct {
-		known kv.Incarnation
+		known kv.LogIdentity
 		same  uint64 // the cursor that is known to be of this log
 	}{
-		{kv.Incarnation{}, 99},
-		{kv.Incarnation{CreatedUnixNano: created}, 99},
-		{kv.Incarnation{Samples: []kv.Sample{superseded}}, 99},
-		{kv.Incarnation{CreatedUnixNano: created, Samples: []kv.Sample{superseded, {Revision: 900, UnixNano: 1}}}, 99},
-		{kv.Incarnation{CreatedUnixNano: created, Samples: []kv.Sample{superseded, s.sampleOf(4)}}, 4},
-		{kv.Incarnation{Samples: []kv.Sample{s.sampleOf(1)}}, 1},
+		{kv.LogIdentity{}, 99},
+		{kv.LogIdentity{CreatedUnixNano: created}, 99},
+		{kv.LogIdentity{Samples: []kv.Sample{superseded}}, 99},
+		{kv.LogIdentity{CreatedUnixNano: created, Samples: []kv.Sample{superseded, {Revision: 900, UnixNano: 1}}}, 99},
+		{kv.LogIdentity{CreatedUnixNano: created, Samples: []kv.Sample{superseded, s.sampleOf(4)}}, 4},
+		{kv.LogIdentity{Samples: []kv.Sample{s.sampleOf(1)}}, 1},
 	} {
 		for _, after := range []uint64{0, 1, 4} {
 			want := protocol.LogUnknown
@@ -224,11 +224,11 @@ func identity(s *suite) {
 	}
 }
 
-// sampleOf is the sample of a message that the log holds.
+// sampleOf returns the sample of a retained message.
 func (s *suite) sampleOf(rev uint64) kv.Sample {
 	s.Helper()
 	for _, u := range s.open(kv.OpenRequest{}).to(rev) {
-		if u.Version.Rank() == rev {
+		if u.Version.Seq() == rev {
 			return kv.Sample{Revision: rev, UnixNano: u.UnixNano}
 		}
 	}
@@ -243,7 +243,7 @@ func cursorPastTheEnd(s *suite) {
 	}
 }
 
-// A cursor that is no revision names no place in this log; it must not be taken for "from the beginning".
+// A cursor that is not a revision must be rejected, not treated as the start of the log.
 func cursorOfAnotherKind(s *suite) {
 	s.put("a", "1")
 	for _, n := range []int{1, 7, 9, 10} {
@@ -257,16 +257,16 @@ func rewound(s *suite) {
 	for i := 1; i <= 6; i++ {
 		s.put(fmt.Sprintf("k.%d", i), "x")
 	}
-	known := kv.Incarnation{CreatedUnixNano: s.info().Created.UnixNano()}
+	known := kv.LogIdentity{CreatedUnixNano: s.info().Created.UnixNano()}
 	for _, u := range s.open(kv.OpenRequest{}).to(6) {
-		known.Samples = append(known.Samples, kv.Sample{Revision: u.Version.Rank(), UnixNano: u.UnixNano})
+		known.Samples = append(known.Samples, kv.Sample{Revision: u.Version.Seq(), UnixNano: u.UnixNano})
 	}
 	s.must(s.target.Admin.Rewind(s.ctx, 3))
 	equal(s, "last", s.info().Last, 3)
 	equal(s, "created", s.info().Created.UnixNano(), known.CreatedUnixNano)
 	s.changed(s.refused(kv.OpenRequest{After: kv.CursorAt(6), Known: known}), kv.ErrLogRewound, kv.CursorAt(6), 3)
-	s.expect(s.open(kv.OpenRequest{After: kv.CursorAt(2), Known: kv.Incarnation{CreatedUnixNano: known.CreatedUnixNano, Samples: known.Samples[:3]}}).to(3), "k.3@3 put")
-	// Once other messages stand at the sampled revisions, the end alone no longer shows it.
+	s.expect(s.open(kv.OpenRequest{After: kv.CursorAt(2), Known: kv.LogIdentity{CreatedUnixNano: known.CreatedUnixNano, Samples: known.Samples[:3]}}).to(3), "k.3@3 put")
+	// Once the sampled revisions have been rewritten, the last revision alone no longer shows the rewind.
 	for i := range 5 {
 		s.put(fmt.Sprintf("other.%d", i), "x")
 	}

@@ -78,7 +78,7 @@ func watchStateThenLive(s *suite) {
 	s.expect(live[len(live)-1:], "d@10 put")
 }
 
-// Where a log never held a message there is no frontier to tell; Info().Last says so, and what comes is delivered.
+// A log that never held a message has no frontier and Info().Last is 0. Later writes are delivered.
 func watchNeverWritten(s *suite) {
 	r := s.open(kv.OpenRequest{})
 	equal(s, "last", r.w.Info().Last, 0)
@@ -86,7 +86,7 @@ func watchNeverWritten(s *suite) {
 	s.expect(r.to(1), "a@1 put")
 }
 
-// Nothing in scope is an answer too: the frontier reaches the head that the watch began with.
+// The frontier reaches the initial head even if no key is in scope.
 func watchScopeWithoutKeys(s *suite) {
 	s.put("x.1", "1")
 	s.put("x.2", "1")
@@ -114,7 +114,7 @@ func watchLimits(s *suite) {
 	}
 }
 
-// Next appends: what the caller's slice already holds stays, and does not count.
+// Next appends to the caller's slice. Existing elements don't count towards the limits.
 func watchAppends(s *suite) {
 	s.put("a", "1")
 	s.put("b", "1")
@@ -126,7 +126,7 @@ func watchAppends(s *suite) {
 		d, err = s.boundedNext(s.ctx, r.w, d, 1, 1<<20)
 		s.must(err)
 		if len(d.Updates) > had+1 {
-			s.Fatal("more than one update where one was asked for")
+			s.Fatal("Next returned more than one update with a limit of 1")
 		}
 	}
 	equal(s, "updates", len(d.Updates), 3)
@@ -152,13 +152,13 @@ func nextHonoursContext(s *suite) {
 	ctx, cancel := context.WithTimeout(s.ctx, 20*time.Millisecond)
 	defer cancel()
 	_, err := s.boundedNext(ctx, r.w, kv.Delivery{}, 10, 1<<20)
-	for err == nil { // a frontier may be told once more
+	for err == nil { // a frontier may be repeated
 		_, err = s.boundedNext(ctx, r.w, kv.Delivery{}, 10, 1<<20)
 	}
 	s.is(err, context.DeadlineExceeded)
 	s.put("a", "2")
 	if _, err := s.boundedNext(s.ctx, r.w, kv.Delivery{}, 10, 1<<20); err == nil {
-		s.Fatal("an error ends a watch, and this one went on")
+		s.Fatal("the watch continued after an error")
 	}
 }
 
@@ -179,7 +179,7 @@ func closeEndsNext(s *suite) {
 	select {
 	case <-ended:
 	case <-s.ctx.Done():
-		s.Fatal("Next went on after Close")
+		s.Fatal("Next did not return after Close")
 	}
 	if _, err := s.boundedNext(s.ctx, r.w, kv.Delivery{}, 10, 1<<20); err == nil {
 		s.Fatal("Next after Close gave no error")
@@ -211,7 +211,8 @@ func watchLost(s *suite) {
 	s.expect(got)
 }
 
-// A re-list under fire ends in the bucket's state, and so does a resume from any frontier on the way.
+// Under concurrent writes, a re-list converges to the bucket's state, and so does a resume from an intermediate
+// frontier.
 func writesDuringRelist(s *suite) {
 	const keys = 150
 	s.put("anchor", "keeps the log's first revision where it is")
@@ -242,7 +243,7 @@ func writesDuringRelist(s *suite) {
 		s.Fatalf("the watch folded to %d keys, the bucket has %d", len(state), len(want))
 	}
 	if halfway == nil {
-		s.Fatal("there was no frontier on the way")
+		s.Fatal("no intermediate frontier was delivered")
 	}
 	fold(halfway, s.open(kv.OpenRequest{After: cursor}).to(last))
 	if !maps.Equal(halfway, want) {
@@ -250,8 +251,8 @@ func writesDuringRelist(s *suite) {
 	}
 }
 
-// What retention takes from under a live watch has been delivered before, or is an expiry: never a silent hole. On a log
-// that evicts nothing the head moves by supersession, and a watch goes on.
+// A message evicted during a live watch is either delivered first or causes an expiry; it is never skipped silently. If
+// the log evicts nothing, messages are only superseded and the watch continues.
 func watchOverrun(s *suite) {
 	if !s.info().Retention.EvictsCurrentValues {
 		watchBurst(s)
@@ -280,7 +281,7 @@ func watchOverrun(s *suite) {
 			return
 		}
 		for _, u := range d.Updates {
-			equal(s, "revision, none left out", u.Version.Rank(), next)
+			equal(s, "revision, none left out", u.Version.Seq(), next)
 			next++
 		}
 		if d.Frontier >= next {
@@ -306,7 +307,7 @@ func watchBurst(s *suite) {
 	}
 }
 
-// Superseded messages leave holes inside the log, and those are no loss.
+// Gaps left by superseded messages are not a loss.
 func watchInteriorGap(s *suite) {
 	s.put("anchor", "x")
 	r := s.open(kv.OpenRequest{})
@@ -347,8 +348,8 @@ func agedOut(s *suite) {
 	s.must(err)
 }
 
-// Markers that vanish from the inside leave no trace at the log's first revision: the window check passes, and a
-// resume does not tell of the delete. This is what an audit is for; an adapter must not hide it.
+// Removing a marker from inside the log does not advance its first revision, so a resume succeeds and misses the
+// delete. Audits exist for this case, and an adapter must not hide it.
 func purgedMarkers(s *suite) {
 	s.put("anchor", "x")
 	s.put("a", "1")

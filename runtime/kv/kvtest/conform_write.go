@@ -39,7 +39,7 @@ func putGet(s *suite) {
 	var last kv.Version
 	for _, value := range []string{"1", "2", "\x00\xff", large} {
 		v := s.put("a.b/c=_-", value)
-		if v.Rank() <= last.Rank() {
+		if v.Seq() <= last.Seq() {
 			s.Fatalf("version %v after %v", v, last)
 		}
 		last = v
@@ -78,7 +78,7 @@ func contentType(s *suite) {
 		s.must(err)
 		equal(s, "content type of a read", e.ContentType, want)
 	}
-	got := s.open(kv.OpenRequest{}).to(plain.Rank())
+	got := s.open(kv.OpenRequest{}).to(plain.Seq())
 	equal(s, "updates", len(got), 2)
 	equal(s, "content type of an update", got[0].ContentType, "application/json")
 	equal(s, "content type of the other", got[1].ContentType, "")
@@ -126,7 +126,7 @@ func emptyValue(s *suite) {
 	equal(s, "entries", len(s.scan(kv.AllKeys())), 1)
 	_, err := s.Create(s.ctx, "a", nil, kv.PutOptions{})
 	s.is(err, kv.ErrKeyExists)
-	got := s.open(kv.OpenRequest{}).to(v.Rank())
+	got := s.open(kv.OpenRequest{}).to(v.Seq())
 	equal(s, "updates", len(got), 1)
 	equal(s, "op of the update", got[0].Op, kv.OpPut)
 }
@@ -158,7 +158,7 @@ func (s *suite) gone(key string, op kv.Op, at kv.Version) {
 func deletes(s *suite) {
 	put := s.put("a", "x")
 	v := s.del("a")
-	if v.Rank() <= put.Rank() {
+	if v.Seq() <= put.Seq() {
 		s.Fatalf("delete at %v after put at %v", v, put)
 	}
 	s.gone("a", kv.OpDelete, v)
@@ -183,7 +183,7 @@ func (s *suite) conflict(err error, key string, expected, current kv.Version, la
 func deleteAt(s *suite) {
 	old := s.put("a", "1")
 	current := s.put("a", "2")
-	last := s.put("other", "x").Rank()
+	last := s.put("other", "x").Seq()
 	for _, purges := range []bool{false, true} {
 		_, err := s.Delete(s.ctx, "a", kv.DeleteOptions{At: old, Purge: purges})
 		s.conflict(err, "a", old, current, last)
@@ -194,7 +194,7 @@ func deleteAt(s *suite) {
 	s.must(err)
 	s.gone("a", kv.OpDelete, v)
 	_, err = s.Delete(s.ctx, "a", kv.DeleteOptions{At: current})
-	s.conflict(err, "a", current, v, v.Rank())
+	s.conflict(err, "a", current, v, v.Seq())
 }
 
 func purge(s *suite) {
@@ -214,7 +214,7 @@ func purge(s *suite) {
 func creates(s *suite) {
 	v, err := s.Create(s.ctx, "a", []byte("1"), kv.PutOptions{})
 	s.must(err)
-	last := s.put("other", "x").Rank()
+	last := s.put("other", "x").Seq()
 	_, err = s.Create(s.ctx, "a", []byte("2"), kv.PutOptions{})
 	s.is(err, kv.ErrKeyExists)
 	s.is(err, kv.ErrConflict)
@@ -237,7 +237,7 @@ func updates(s *suite) {
 	first := s.put("a", "1")
 	second, err := s.Update(s.ctx, "a", []byte("2"), first, kv.PutOptions{})
 	s.must(err)
-	last := s.put("other", "x").Rank()
+	last := s.put("other", "x").Seq()
 	for _, at := range []kv.Version{first, {}, kv.Revision(last), kv.Revision(last + 100)} {
 		_, err = s.Update(s.ctx, "a", []byte("3"), at, kv.PutOptions{})
 		s.conflict(err, "a", at, second, last)
@@ -249,7 +249,7 @@ func updates(s *suite) {
 	s.must(err)
 	gone := s.del("new")
 	_, err = s.Update(s.ctx, "new", []byte("2"), made, kv.PutOptions{})
-	s.conflict(err, "new", made, gone, gone.Rank())
+	s.conflict(err, "new", made, gone, gone.Seq())
 	_, err = s.Update(s.ctx, "new", []byte("2"), gone, kv.PutOptions{})
 	s.must(err)
 	e, err := s.Get(s.ctx, "new")
@@ -276,7 +276,7 @@ func invalidKeys(s *suite) {
 }
 
 func endedContext(s *suite) {
-	last := s.put("a", "1").Rank()
+	last := s.put("a", "1").Seq()
 	ctx, cancel := context.WithCancel(s.ctx)
 	cancel()
 	_, err := s.Put(ctx, "a", nil, kv.PutOptions{})

@@ -11,25 +11,25 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// Target is one bucket under test: empty, never written, with history 1, and nobody else writes to it.
+// Target is a bucket under test. It must be new, have history 1, and have no other writers.
 type Target struct {
 	Bucket kv.Bucket
 	Can    Capabilities
 	Admin  Admin
-	// Markers is what the log says of its delete markers.
+	// Markers is the expected value of LogInfo.Markers.
 	Markers protocol.MarkerRules
-	// Wait bounds each wait for what must come; default a minute.
+	// Wait is the timeout of each case. The default is one minute.
 	Wait time.Duration
 }
 
-// Capabilities are what not every target has. The suite checks what is claimed, and the refusal of a TTL where it is
-// not; a claim whose Admin function is missing fails.
+// Capabilities lists a target's optional features. The suite tests those that are set, and fails if one lacks its Admin
+// function.
 type Capabilities struct {
-	// TTL: a put may name one.
+	// TTL is true if puts may have a TTL. Otherwise the suite checks that one is rejected.
 	TTL bool
-	// EmptyPutIsTombstone: the bucket was opened to read a put without bytes as a delete.
+	// EmptyPutIsTombstone is true if the bucket reads an empty put as a delete.
 	EmptyPutIsTombstone bool
-	// Sealed: the bucket refuses whatever could take a delete marker out of its log, purges too.
+	// Sealed is true if the bucket denies purges and anything else that could remove a delete marker.
 	Sealed bool
 	// AgeOut needs Admin.PutAgedOut.
 	AgeOut bool
@@ -39,17 +39,17 @@ type Capabilities struct {
 	Rewind bool
 }
 
-// Admin is what a test does to the bucket past the port. EvictTo and Recreate are required.
+// Admin holds operations that kv.Bucket does not offer. EvictTo and Recreate are required.
 type Admin struct {
 	// EvictTo removes every message below rev; rev may be one past the last.
 	EvictTo func(ctx context.Context, rev uint64) error
-	// Recreate deletes the bucket and makes it anew, under the same name and settings.
+	// Recreate deletes and re-creates the bucket with the same name and settings.
 	Recreate func(ctx context.Context) error
-	// PutAgedOut puts a value and returns once its age has removed it and the server's MaxAge marker is there.
+	// PutAgedOut puts a value and waits until it has expired and the server has written a MaxAge marker.
 	PutAgedOut func(ctx context.Context, key string, value []byte) error
 	// PurgeMarkers removes all tombstones from inside the log.
 	PurgeMarkers func(ctx context.Context) error
-	// Rewind takes the log back to when rev was its last revision; its creation time stays.
+	// Rewind restores the log to its state at revision rev, keeping its creation time.
 	Rewind func(ctx context.Context, rev uint64) error
 }
 
@@ -61,7 +61,8 @@ type conformanceCase struct {
 
 func unsealed(c Capabilities) bool { return !c.Sealed }
 
-// RunConformance checks that a bucket keeps what package kv promises, batches too where it is a kv.Batcher, and fences where it is a kv.Fencer. Each case gets a target of its own.
+// RunConformance tests an implementation of kv.Bucket, and of kv.Batcher and kv.Fencer if it has them. It calls
+// newTarget for each case.
 func RunConformance(t *testing.T, newTarget func(t *testing.T) Target) {
 	first := newTarget(t)
 	can := first.Can
@@ -127,7 +128,7 @@ func newSuite(t *testing.T, g Target) *suite {
 	return &suite{T: t, Bucket: g.Bucket, target: g, wait: wait, ctx: ctx}
 }
 
-// Name is the bucket's, not the test's.
+// Name returns the bucket's name, not the test's.
 func (s *suite) Name() string { return s.Bucket.Name() }
 
 func (s *suite) must(err error) {
@@ -193,7 +194,7 @@ func (s *suite) scope(prefixes ...string) kv.Scope {
 	return scope
 }
 
-// reader reads one watch and checks, with every delivery, what the port promises of all of them.
+// reader reads a watch and checks the guarantees of kv.Watch on every delivery.
 type reader struct {
 	s        *suite
 	w        kv.Watch
@@ -218,7 +219,7 @@ func (s *suite) open(req kv.OpenRequest) *reader {
 	return &reader{s: s, w: w, scope: req.Scope, newest: req.After.Revision(), max: 100, maxBytes: 1 << 20}
 }
 
-// boundedNext is one Next call, which fails the test when it goes on after its context.
+// boundedNext calls Next, and fails the test if it keeps blocking after ctx is done.
 func (s *suite) boundedNext(ctx context.Context, w kv.Watch, into kv.Delivery, limit, maxBytes int) (kv.Delivery, error) {
 	s.Helper()
 	type result struct {
@@ -239,12 +240,12 @@ func (s *suite) boundedNext(ctx context.Context, w kv.Watch, into kv.Delivery, l
 	case r := <-done:
 		return r.d, r.err
 	case <-time.After(10 * time.Second):
-		s.Fatal("Next goes on after its context has ended")
+		s.Fatal("Next did not return after its context ended")
 		return kv.Delivery{}, nil
 	}
 }
 
-// next is one Next call.
+// next calls Next once and checks the result.
 func (r *reader) next() (kv.Delivery, error) {
 	s := r.s
 	s.Helper()
@@ -253,7 +254,7 @@ func (r *reader) next() (kv.Delivery, error) {
 		return d, err
 	}
 	if len(d.Updates) == 0 && d.Frontier == 0 {
-		s.Fatal("a Next told nothing")
+		s.Fatal("Next returned neither updates nor a frontier")
 	}
 	size := 0
 	for i := range d.Updates {

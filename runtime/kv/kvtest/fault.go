@@ -10,7 +10,7 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// ErrInjected is what a failing Fault returns when it names no error of its own.
+// ErrInjected is the error of a Fault with Fail set.
 var ErrInjected = errors.New("injected fault")
 
 // Point is a kind of call where a Fault takes effect.
@@ -35,52 +35,51 @@ const (
 	pointCount
 )
 
-// Shape is how a delivery is bent.
+// Shape selects how a fault alters a delivery.
 type Shape uint8
 
 const (
 	// ShapeTrue leaves the delivery as it is.
 	ShapeTrue Shape = iota
-	// ShapeDuplicate delivers again what the watch delivered last, before the new updates; on the first delivery its
-	// own first update comes twice.
+	// ShapeDuplicate repeats the previous update before the new ones. The first delivery repeats its own first update.
 	ShapeDuplicate
-	// ShapeUnknownVersion takes the version off the delivery's last update, and the frontier stays before it.
+	// ShapeUnknownVersion clears the version of the last update, and keeps the frontier before it.
 	ShapeUnknownVersion
-	// ShapeGap loses the delivery's first update without a word.
+	// ShapeGap silently drops the delivery's first update.
 	ShapeGap
 )
 
 // Fault is one scripted misbehaviour. Its effects happen in the order of the fields.
 type Fault struct {
-	// At is where; Skip is how many calls of that point pass first, counted from Inject; Times is how many calls it
-	// then hits, default 1.
+	// At selects the kind of call. After Inject, Skip such calls pass, and the next Times (default 1) are affected.
 	At    Point
 	Skip  int
 	Times int
 
-	// Do runs first, with no lock held: for a writer, an eviction or an edit that comes in between.
+	// Do runs first, with no lock held. Use it to interleave a write, an eviction or a settings change.
 	Do func(l *Log)
-	// Delay holds the call that long, or until its context ends; negative is until its context ends. A write held till
-	// then was not done, and its caller is told that it can't know.
+	// Delay blocks the call for that long, or if negative until its context is done. A write whose context ends first
+	// is not stored, but returns kv.ErrOutcomeUnknown.
 	Delay time.Duration
-	// Err fails the call; nothing was done. Fail is the same with ErrInjected (at PointNext: kv.ErrWatchLost).
+	// Err fails the call without any effect. Fail does the same with ErrInjected, which at PointNext also matches
+	// kv.ErrWatchLost.
 	Err  error
 	Fail bool
 
-	// After (PointList): the fault takes effect once this many of the keys' last messages have been listed, tombstones
-	// included; on a listing of fewer it has none. Short ends the listing there without a word, as one that misses the rest.
+	// After, at PointList, defers the fault until that many keys were listed, including tombstones. A shorter listing
+	// is unaffected. Short silently truncates the listing there.
 	After int
 	Short bool
-	// AnswerLost (PointWrite): the write is done, and the caller gets kv.ErrOutcomeUnknown.
+	// AnswerLost, at PointWrite, stores the write but returns kv.ErrOutcomeUnknown.
 	AnswerLost bool
-	// Unchecked (PointOpen): the window and identity checks are left out, as JetStream does: a start below the first
-	// revision is clamped and one past the end waits, both without a word.
+	// Unchecked, at PointOpen, skips the window and identity checks. As in plain JetStream, a start below the first
+	// revision is silently clamped, and one past the end waits.
 	Unchecked bool
-	// Stale (PointInfo): the answer of the Info call before.
+	// Stale, at PointInfo, returns the result of the previous Info call.
 	Stale bool
-	// Limit (PointNext): at most this many updates, when not 0.
+	// Limit, at PointNext, caps the number of updates unless it is 0.
 	Limit int
-	// Shape (PointDelivery) bends the delivery.
+	// Shape, at PointDelivery, alters the delivery.
 	Shape Shape
 }
 
@@ -99,7 +98,7 @@ func (l *Log) Inject(faults ...Fault) {
 	}
 }
 
-// Calls is how many calls of a point there were, for tests that place a fault at each of them in turn.
+// Calls returns the number of calls at p so far, for tests that inject a fault at each in turn.
 func (l *Log) Calls(p Point) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -113,16 +112,16 @@ func (l *Log) ClearFaults() {
 	l.faults = nil
 }
 
-// effects are what is left of a call's faults once Do, Delay and Err have had their turn.
+// effects holds the faults that remain to be applied to a call after Do, Delay and Err.
 type effects struct {
 	answerLost, unchecked, stale bool
 	limit                        int
 	shape                        Shape
 	short                        bool
-	later                        []Fault // of a listing that has begun
+	later                        []Fault // deferred by Fault.After
 }
 
-// enter counts a call and lets its faults act; an error is what the call returns.
+// enter counts a call and applies its faults. The call must fail with the returned error.
 func (l *Log) enter(ctx context.Context, p Point, op string) (effects, error) {
 	var e effects
 	if err := ctx.Err(); err != nil {
@@ -138,7 +137,7 @@ func (l *Log) enter(ctx context.Context, p Point, op string) (effects, error) {
 	return e, nil
 }
 
-// act lets one fault act; an error is what the call fails with.
+// act applies one fault.
 func (l *Log) act(ctx context.Context, f Fault, e *effects) error {
 	if f.Do != nil {
 		f.Do(l)
@@ -162,7 +161,7 @@ func (l *Log) act(ctx context.Context, f Fault, e *effects) error {
 	return nil
 }
 
-// listed lets the faults of a listing act that wait for n of its messages.
+// listed applies the faults that were deferred until n keys are listed.
 func (l *Log) listed(ctx context.Context, n int, e *effects) error {
 	for _, f := range e.later {
 		if f.After == n {

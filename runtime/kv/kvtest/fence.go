@@ -19,7 +19,7 @@ func (l *Log) FenceRecord(ctx context.Context) (kv.FenceRecord, error) {
 	return kv.ReadFenceRecord(l.opts.Bucket, &e)
 }
 
-// InstallFence writes the record in one step of the log.
+// InstallFence writes the fence record atomically.
 func (l *Log) InstallFence(ctx context.Context, token string) (kv.Version, error) {
 	const op = "install fence"
 	value, err := kv.FenceValue(token)
@@ -40,7 +40,7 @@ func (l *Log) InstallFence(ctx context.Context, token string) (kv.Version, error
 	})
 }
 
-// ProveFence writes a check key, if the record of this revision stands.
+// ProveFence writes a check key if the record at revision is current.
 func (l *Log) ProveFence(ctx context.Context, revision uint64) (kv.Version, error) {
 	return l.reserved(ctx, "prove fence", func() (uint64, error) {
 		if err := l.checkFence(revision); err != nil {
@@ -50,7 +50,7 @@ func (l *Log) ProveFence(ctx context.Context, revision uint64) (kv.Version, erro
 	})
 }
 
-// reserved writes keys that nobody else may, in one step of the log.
+// reserved runs do, which writes reserved keys, under the log's lock.
 func (l *Log) reserved(ctx context.Context, op string, do func() (uint64, error)) (kv.Version, error) {
 	e, err := l.enter(ctx, PointWrite, op)
 	if err != nil {
@@ -69,14 +69,14 @@ func (l *Log) reserved(ctx context.Context, op string, do func() (uint64, error)
 	return kv.Revision(rev), nil
 }
 
-// checkFence refuses a write that asks for a fence record that does not stand; 0 asks for none.
+// checkFence returns an error unless revision is 0 or that of the current fence record.
 func (l *Log) checkFence(revision uint64) error {
 	if revision == 0 {
 		return nil
 	}
 	var now uint64
 	if m := l.lastOf(kv.FenceKey(0)); m != nil {
-		now = m.update.Version.Rank()
+		now = m.update.Version.Seq()
 	}
 	if now != revision {
 		return &kv.FenceMovedError{Bucket: l.opts.Bucket, Key: kv.FenceKey(0), Want: revision, Got: now}

@@ -45,7 +45,7 @@ func drain(t *testing.T, w kv.Watch) string {
 func (w *watch) ready() bool {
 	l := w.log
 	return w.lost != nil || w.overrun != nil || len(w.buf)+len(w.list) > 0 || w.next <= l.last() ||
-		w.covered > 0 && (!w.began || w.told != w.covered)
+		w.covered > 0 && (!w.began || w.reported != w.covered)
 }
 
 func render(d kv.Delivery) string {

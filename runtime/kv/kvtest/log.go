@@ -1,6 +1,8 @@
-// Package kvtest is for tests of what follows a bucket: a simulated evicting log that behaves as a JetStream KV
-// bucket does, its traps included (Log); a watcher that hands out exactly what a test wrote down (Script); and the
-// conformance suite of the port, which every adapter passes (RunConformance).
+// Package kvtest provides test doubles and a conformance suite for package kv.
+//
+//   - [Log] simulates a JetStream KV bucket, with its retention, its pitfalls and injected faults.
+//   - [Script] is a watcher that returns scripted deliveries.
+//   - [RunConformance] tests an implementation of kv.Bucket.
 package kvtest
 
 import (
@@ -15,19 +17,18 @@ import (
 
 // Limits are a log's retention settings. They can be edited while it is in use (Log.SetLimits).
 type Limits struct {
-	// MaxAge is how long a message is kept; 0 is for good.
+	// MaxAge is the maximum age of a message, or 0 for no limit.
 	MaxAge time.Duration
 	// MaxMessages discards the oldest messages beyond this many; 0 is no limit.
 	MaxMessages int
-	// AllowTTL lets a put name a TTL.
+	// AllowTTL allows a TTL per put.
 	AllowTTL bool
 	// MarkerTTL, when not 0, writes a marker for a key whose last value ages out, and keeps it that long.
 	MarkerTTL time.Duration
-	// Evicts says that the settings can evict current values though none of the above is set: for tests that evict by
-	// hand (Log.EvictTo, Log.AgeOut).
+	// Evicts makes the log report that it evicts current values even without a limit, for tests that call Log.EvictTo
+	// or Log.AgeOut.
 	Evicts bool
-	// Sealed says that nothing can take a delete marker out of the log's inside, and refuses purges. A test still can
-	// (Log.PurgeMarkers).
+	// Sealed makes the log deny purges and report that delete markers are safe. Log.PurgeMarkers still works.
 	Sealed bool
 }
 
@@ -39,7 +40,7 @@ func (s Limits) evictsCurrentValues() bool {
 	return s.Evicts || s.MaxAge > 0 || s.MaxMessages > 0 || s.AllowTTL
 }
 
-// Options make a Log. The zero value is a bucket "sim" with history 1 that never evicts.
+// Options configures a Log. The zero value is a bucket "sim" with history 1 that never evicts.
 type Options struct {
 	// Bucket is the bucket's name; default "sim".
 	Bucket string
@@ -48,12 +49,12 @@ type Options struct {
 	// Now is the server's clock; default time.Now, which is virtual inside a synctest bubble. With another clock a
 	// blocked Next does not wake by itself when something ages out: call Log.Tick.
 	Now func() time.Time
-	// EmptyPutIsTombstone reads a put without bytes as a delete, for buckets that the Rust library slipstream writes.
+	// EmptyPutIsTombstone reads an empty put as a delete, as the Rust library slipstream does.
 	EmptyPutIsTombstone bool
-	// Limits are the first retention settings.
+	// Limits are the initial retention settings.
 	Limits Limits
-	// Prefetch is how many messages a watch takes from the log ahead of its reader, as a pull consumer with requests in
-	// flight does. 0 reads the log only inside Next, so whatever is superseded or evicted before is never seen.
+	// Prefetch is the number of messages that a watch buffers ahead of its reader, like a pull consumer. If it is 0,
+	// the log is read only in Next, so messages superseded or evicted before then are never seen.
 	Prefetch int
 }
 
@@ -62,7 +63,7 @@ type fate uint8
 const (
 	alive fate = iota
 	superseded
-	removed // by retention or an administrator: nothing brings it back
+	removed // by retention or an administrator; Rewind does not restore it
 )
 
 type message struct {
@@ -74,9 +75,9 @@ type message struct {
 	fate    fate
 }
 
-// Log is a simulated JetStream KV bucket in memory. It implements kv.Bucket, is safe for concurrent use, has no
-// goroutine of its own, and gives the same answers for the same calls. Every message has its own time: a clock that
-// stands still moves by a nanosecond a message.
+// Log is an in-memory simulation of a JetStream KV bucket. It implements kv.Bucket, is deterministic and safe for
+// concurrent use, and starts no goroutines. Message times are unique: if the clock has not advanced, each is a
+// nanosecond after the last.
 type Log struct {
 	opts Options
 
@@ -84,8 +85,8 @@ type Log struct {
 	changed chan struct{} // closed and replaced at each change
 	limits  Limits
 	created int64
-	stamp   int64      // the newest time handed out
-	due     int64      // when not 0, the time at which what is being done should have been done
+	stamp   int64      // the last time that tick returned
+	due     int64      // if not 0, the deadline of the expiry being processed
 	msgs    []*message // by revision-1, dead ones too
 	first   uint64
 	live    int
@@ -100,7 +101,7 @@ type Log struct {
 
 var _ kv.Bucket = (*Log)(nil)
 
-// NewLog makes an empty log.
+// NewLog returns an empty log.
 func NewLog(o Options) *Log {
 	if o.Bucket == "" {
 		o.Bucket = "sim"
@@ -113,7 +114,7 @@ func NewLog(o Options) *Log {
 	return l
 }
 
-// Name is the bucket's name.
+// Name returns the bucket's name.
 func (l *Log) Name() string { return l.opts.Bucket }
 
 func (l *Log) now() time.Time {
@@ -123,7 +124,7 @@ func (l *Log) now() time.Time {
 	return time.Now()
 }
 
-// tick hands out a server time that nobody had before.
+// tick returns a strictly increasing server time.
 func (l *Log) tick() int64 {
 	now := l.due
 	if now == 0 {
@@ -161,7 +162,7 @@ func (l *Log) info() kv.LogInfo {
 	}
 }
 
-// lastOf is the key's newest message, nil when the log holds none.
+// lastOf returns the key's last message, or nil.
 func (l *Log) lastOf(key string) *message {
 	revs := l.byKey[key]
 	if len(revs) == 0 {
@@ -182,7 +183,7 @@ type header struct {
 // write appends one message and applies the limits, as the stream's leader does in one step.
 func (l *Log) write(key string, value []byte, h header) uint64 {
 	u := kv.Update{Key: key, Value: slices.Clone(value), ContentType: h.contentType, Version: kv.Revision(l.last() + 1), UnixNano: l.tick()}
-	u.Op, u.Reason = meaning(h, len(value) == 0, l.opts.EmptyPutIsTombstone)
+	u.Op, u.Reason = classify(h, len(value) == 0, l.opts.EmptyPutIsTombstone)
 	m := &message{update: u, rev: l.last() + 1, forever: h.forever}
 	l.msgs = append(l.msgs, m)
 	if l.live++; l.first == 0 {
@@ -205,7 +206,7 @@ func (l *Log) write(key string, value []byte, h header) uint64 {
 	return m.rev
 }
 
-func meaning(h header, empty, emptyIsTombstone bool) (kv.Op, kv.Reason) {
+func classify(h header, empty, emptyIsTombstone bool) (kv.Op, kv.Reason) {
 	reason := kv.ReasonUser
 	switch h.marker {
 	case protocol.MarkerMaxAge:
@@ -227,7 +228,7 @@ func meaning(h header, empty, emptyIsTombstone bool) (kv.Op, kv.Reason) {
 	}
 }
 
-// drop takes a message out of the log; the revisions of the others stay.
+// drop removes a message. Other revisions are unchanged.
 func (l *Log) drop(m *message, how fate) {
 	if m.fate != alive {
 		return
@@ -259,7 +260,7 @@ func (l *Log) setExpiry(m *message, ttl time.Duration) {
 	}
 }
 
-// expire ages out what is due, oldest deadline first, and writes the markers for it.
+// expire removes expired messages in deadline order, and writes their markers.
 func (l *Log) expire() {
 	now := l.now().UnixNano()
 	defer func() { l.due = 0 }()
@@ -273,8 +274,8 @@ func (l *Log) expire() {
 	}
 }
 
-// ageOut removes a message as its age does. The server leaves a marker for any last message but its own markers and a
-// KV purge, so for a KV delete too: a reader that missed the delete is then told of an aged-out value.
+// ageOut removes an expired message. The server writes a marker for any last message except its own markers and KV
+// purges. That includes KV deletes, so a reader that missed the delete sees only an age-out.
 func (l *Log) ageOut(m *message, marker bool) {
 	isMarker := m.update.Reason != kv.ReasonUser || m.update.Op == kv.OpPurge
 	l.drop(m, removed)
@@ -285,7 +286,7 @@ func (l *Log) ageOut(m *message, marker bool) {
 	l.wake()
 }
 
-// nextExpiry is the live message that ages out first; nil when none will.
+// nextExpiry returns the retained message that expires first, or nil.
 func (l *Log) nextExpiry() *message {
 	var next *message
 	l.soonest = math.MaxInt64

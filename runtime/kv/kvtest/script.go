@@ -10,42 +10,42 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// ErrScriptOver is what an open past the end of the script returns.
+// ErrScriptOver is returned by Open when no Opening is left.
 var ErrScriptOver = errors.New("the script is over")
 
-// Turn is what one Next call does.
+// Turn scripts one call to Next.
 type Turn struct {
-	// Wait, when not nil, is waited for first, or until the context ends.
+	// Wait, if not nil, blocks the call until it is ready or the context is done.
 	Wait <-chan struct{}
-	// Delivery is handed out as it is, whatever the caller's limits are.
+	// Delivery is returned regardless of the caller's limits.
 	Delivery kv.Delivery
-	// Err, when not nil, is returned instead; the watch has ended then.
+	// Err, if not nil, is returned instead and ends the watch.
 	Err error
 }
 
-// Deliver is a turn that hands out these updates, with the last one's revision as the frontier.
+// Deliver returns a Turn that delivers updates, with the last revision as the frontier.
 func Deliver(updates ...kv.Update) Turn {
 	d := kv.Delivery{Updates: updates}
 	if len(updates) > 0 {
-		d.Frontier = updates[len(updates)-1].Version.Rank()
+		d.Frontier = updates[len(updates)-1].Version.Seq()
 	}
 	return Turn{Delivery: d}
 }
 
-// Opening is one answer to Open.
+// Opening scripts one call to Open.
 type Opening struct {
-	// Err, when not nil, is what Open returns.
+	// Err, if not nil, is returned by Open.
 	Err error
 	// Info is the watch's Info.
 	Info kv.LogInfo
-	// Turns are what Next does, in order.
+	// Turns scripts the calls to Next, in order.
 	Turns []Turn
-	// End, when not nil, is what Next returns after the last turn; else it waits until its context ends or the watch is
+	// End is returned by Next after the last turn. If it is nil, Next blocks until its context is done or the watch is
 	// closed.
 	End error
 }
 
-// Script is a kv.Watcher that does what a test wrote down and notes what it was asked. It is safe for concurrent use.
+// Script is a kv.Watcher that returns scripted results and records its requests. It is safe for concurrent use.
 type Script struct {
 	mu       sync.Mutex
 	info     kv.LogInfo
@@ -57,40 +57,40 @@ type Script struct {
 
 var _ kv.Watcher = (*Script)(nil)
 
-// NewScript is a watcher whose opens get these answers, in order. Further opens fail with ErrScriptOver.
+// NewScript returns a Script that uses the openings in order. Further calls to Open return ErrScriptOver.
 func NewScript(info kv.LogInfo, openings ...Opening) *Script {
 	return &Script{info: info, openings: openings}
 }
 
-// Then adds answers.
+// Then appends openings to the script.
 func (s *Script) Then(openings ...Opening) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.openings = append(s.openings, openings...)
 }
 
-// SetInfo changes the answer of Info.
+// SetInfo sets the result of Info.
 func (s *Script) SetInfo(info kv.LogInfo, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.info, s.infoErr = info, err
 }
 
-// Opens are the requests so far.
+// Opens returns the requests passed to Open so far.
 func (s *Script) Opens() []kv.OpenRequest {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.opens)
 }
 
-// Closed is how many of the watches were closed.
+// Closed returns the number of closed watches.
 func (s *Script) Closed() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.closed
 }
 
-// Info is the scripted answer.
+// Info returns the scripted result.
 func (s *Script) Info(ctx context.Context) (kv.LogInfo, error) {
 	if err := ctx.Err(); err != nil {
 		return kv.LogInfo{}, fmt.Errorf("read log info: %w", err)
@@ -100,7 +100,7 @@ func (s *Script) Info(ctx context.Context) (kv.LogInfo, error) {
 	return s.info, s.infoErr
 }
 
-// Open notes the request and gives the next answer.
+// Open records the request and plays the next Opening.
 func (s *Script) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("open watch: %w", err)

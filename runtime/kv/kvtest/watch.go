@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// Info is the log's identity and bounds.
+// Info returns the log's identity and bounds.
 func (l *Log) Info(ctx context.Context) (kv.LogInfo, error) {
 	e, err := l.enter(ctx, PointInfo, "read log info")
 	if err != nil {
@@ -27,7 +27,7 @@ func (l *Log) Info(ctx context.Context) (kv.LogInfo, error) {
 	return l.lastInfo, nil
 }
 
-// Open begins a watch, after the window and identity kernels.
+// Open checks the log's identity and retention window, and starts a watch.
 func (l *Log) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) {
 	e, err := l.enter(ctx, PointOpen, "open watch")
 	if err != nil {
@@ -38,7 +38,7 @@ func (l *Log) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) {
 	l.expire()
 	info := l.info()
 	if !e.unchecked {
-		if info.Identity, err = l.judge(req, info); err != nil {
+		if info.Identity, err = l.checkResume(req, info); err != nil {
 			return nil, err
 		}
 	}
@@ -48,15 +48,15 @@ func (l *Log) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) {
 		w.next = l.last() + 1
 	} else {
 		w.next = max(req.After.Revision()+1, l.first)
-		w.covered, w.told = w.next-1, w.next-1
+		w.covered, w.reported = w.next-1, w.next-1
 	}
 	l.watches = append(l.watches, w)
 	w.fetch(l.opts.Prefetch)
 	return w, nil
 }
 
-// judge is what an adapter owes every open: JetStream itself refuses none of these.
-func (l *Log) judge(req kv.OpenRequest, info kv.LogInfo) (protocol.LogAnswer, error) {
+// checkResume does the checks that every adapter must do on Open, because JetStream does not.
+func (l *Log) checkResume(req kv.OpenRequest, info kv.LogInfo) (protocol.LogAnswer, error) {
 	cursor := req.After.Revision()
 	if _, ok := req.After.Version.Uint64(); !ok && !req.After.IsNone() {
 		return 0, &kv.UnsupportedError{Op: "open watch", Setting: "cursor", Detail: fmt.Sprintf("%v is not a stream revision", req.After)}
@@ -117,7 +117,7 @@ func (l *Log) find(s kv.Sample) protocol.SampleFound {
 	if s.Revision == 0 || s.Revision > l.last() {
 		return protocol.SampleAbsent
 	}
-	// The time of the last message is known also when it is gone.
+	// The last message's time is available even if the message was removed.
 	if l.msgs[s.Revision-1].fate != alive && (s.Revision != l.last() || l.msgs[s.Revision-1].update.UnixNano != s.UnixNano) {
 		return protocol.SampleAbsent
 	}
@@ -127,7 +127,7 @@ func (l *Log) find(s kv.Sample) protocol.SampleFound {
 	return protocol.SampleMatches
 }
 
-// currentRevisions are those of the keys in scope, tombstones too, in revision order.
+// currentRevisions returns the sorted last revisions of the keys in scope, including tombstones.
 func (l *Log) currentRevisions(scope kv.Scope) []uint64 {
 	var out []uint64
 	for key, revs := range l.byKey {
@@ -139,7 +139,7 @@ func (l *Log) currentRevisions(scope kv.Scope) []uint64 {
 	return out
 }
 
-// prefetch lets every watch take what its requests in flight would have got by now.
+// prefetch fills each watch's buffer, as its open pull requests would.
 func (l *Log) prefetch() {
 	if l.opts.Prefetch == 0 {
 		return
@@ -149,27 +149,27 @@ func (l *Log) prefetch() {
 	}
 }
 
-// watch reads its log under the log's lock; buf, list and the rest belong to it.
+// watch implements kv.Watch. Its fields are guarded by the log's lock.
 type watch struct {
 	log   *Log
 	scope kv.Scope
 	info  kv.LogInfo
 
-	list    []uint64 // what is left of the re-list, in revision order
-	next    uint64   // the next revision of the live tail
-	covered uint64   // everything at or below it is in buf or was handed out
-	buf     []*message
-	told    uint64    // the frontier that the reader knows
-	began   bool      // the reader was told something
-	prev    kv.Update // the last update handed out
-	lost    error     // the watch is over
-	overrun error     // the watch is over once buf is handed out
+	list     []uint64 // what is left of the re-list, in revision order
+	next     uint64   // the next revision of the live tail
+	covered  uint64   // every update up to here is in buf or was returned
+	buf      []*message
+	reported uint64    // the last Frontier returned
+	began    bool      // Next has returned a delivery
+	prev     kv.Update // the last update returned
+	lost     error     // ends the watch immediately
+	overrun  error     // ends the watch once buf is drained
 }
 
 func (w *watch) Info() kv.LogInfo { return w.info }
 
-// fetch takes up to n messages in scope. The guard comes first: what retention took from the tail's head before the
-// watch saw it is an expiry, never a silent skip.
+// fetch buffers up to n messages in scope. It first checks for evicted messages, which cause an expiry instead of being
+// skipped.
 func (w *watch) fetch(n int) {
 	if w.lost != nil || w.overrun != nil || n <= 0 {
 		return
@@ -201,7 +201,7 @@ func (w *watch) fetch(n int) {
 	w.covered = w.next - 1
 }
 
-// Next hands out what is there; it waits only when there is neither an update nor a new frontier.
+// Next implements kv.Watch. It blocks only if there is neither an update nor a new frontier.
 func (w *watch) Next(ctx context.Context, into kv.Delivery, limit, maxBytes int) (kv.Delivery, error) {
 	e, err := w.log.enter(ctx, PointNext, "watch")
 	if err != nil {
@@ -217,7 +217,7 @@ func (w *watch) Next(ctx context.Context, into kv.Delivery, limit, maxBytes int)
 			return into, w.end(err)
 		}
 		if wait == nil {
-			return w.hand(ctx, len(into.Updates), d)
+			return w.applyFaults(ctx, len(into.Updates), d)
 		}
 		if err := wait.until(ctx); err != nil {
 			return into, w.end(fmt.Errorf("watch: %w", err))
@@ -225,7 +225,7 @@ func (w *watch) Next(ctx context.Context, into kv.Delivery, limit, maxBytes int)
 	}
 }
 
-// pause is what a Next with nothing to tell waits for.
+// pause holds the events that an idle Next waits for.
 type pause struct {
 	changed <-chan struct{}
 	expiry  time.Duration // 0 is none
@@ -269,13 +269,13 @@ func (w *watch) take(d kv.Delivery, limit, maxBytes int) (kv.Delivery, *pause, e
 		frontier = w.buf[n-1].rev
 	}
 	w.buf = slices.Delete(w.buf, 0, n)
-	if news := frontier != w.told || !w.began && w.overrun == nil; n == 0 && (frontier == 0 || !news) {
+	if news := frontier != w.reported || !w.began && w.overrun == nil; n == 0 && (frontier == 0 || !news) {
 		if w.overrun != nil {
 			return d, nil, w.overrun
 		}
 		return d, w.pause(), nil
 	}
-	w.began, w.told = true, frontier
+	w.began, w.reported = true, frontier
 	d.Frontier = frontier
 	d.Pending = uint64(len(w.buf)+len(w.list)) + l.last() + 1 - min(w.next, l.last()+1)
 	return d, nil, nil
@@ -289,8 +289,8 @@ func (w *watch) pause() *pause {
 	return p
 }
 
-// hand lets the delivery faults bend what is handed out; updates from had on are this call's.
-func (w *watch) hand(ctx context.Context, had int, d kv.Delivery) (kv.Delivery, error) {
+// applyFaults applies delivery faults to d.Updates[had:], the updates of this call.
+func (w *watch) applyFaults(ctx context.Context, had int, d kv.Delivery) (kv.Delivery, error) {
 	if len(d.Updates) == had {
 		return d, nil
 	}
@@ -309,7 +309,7 @@ func (w *watch) hand(ctx context.Context, had int, d kv.Delivery) (kv.Delivery, 
 		d.Updates = slices.Insert(d.Updates, had, prev)
 	case ShapeUnknownVersion:
 		last := &fresh[len(fresh)-1]
-		d.Frontier = last.Version.Rank() - 1
+		d.Frontier = last.Version.Seq() - 1
 		last.Version = kv.Version{}
 	case ShapeGap:
 		d.Updates = slices.Delete(d.Updates, had, had+1)
@@ -323,7 +323,7 @@ func (w *watch) Close(context.Context) error {
 	return nil
 }
 
-// end makes err the watch's last word, unless it already has one, and returns that.
+// end ends the watch with err unless it has already ended, and returns the first error.
 func (w *watch) end(err error) error {
 	w.log.mu.Lock()
 	defer w.log.mu.Unlock()

@@ -15,7 +15,7 @@ func TestRetentionKernel(t *testing.T) {
 		{EvictsInside: true}:        {Known: true, Inside: true},
 		{First: 7}:                  {Known: true, First: 7},
 	} {
-		if got := have.Kernel(); got != want {
+		if got := have.Protocol(); got != want {
 			t.Errorf("%+v is %+v, want %+v", have, got, want)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func sameIncarnation(a, b Incarnation) bool {
+func sameIncarnation(a, b LogIdentity) bool {
 	return a.CreatedUnixNano == b.CreatedUnixNano && a.AgeLimit == b.AgeLimit && slices.Equal(a.Samples, b.Samples)
 }
 
@@ -18,31 +18,31 @@ func sameIncarnation(a, b Incarnation) bool {
 func TestIncarnationGolden(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		i     Incarnation
+		i     LogIdentity
 		bytes string
 	}{
-		{"nothing remembered", Incarnation{}, "01" + "00" + "00"},
-		{"a creation time", Incarnation{CreatedUnixNano: 150}, "01" + "ac02" + "00"},
-		{"before 1970", Incarnation{CreatedUnixNano: -1}, "01" + "01" + "00"},
-		{"samples", Incarnation{CreatedUnixNano: 1, Samples: []Sample{{300, 2}, {301, -2}}}, "01" + "02" + "02" + "ac0204" + "ad0203"},
-		{"an age limit", Incarnation{CreatedUnixNano: 1, AgeLimit: 300}, "02" + "02" + "ac02" + "00"},
-		{"the longest age limit", Incarnation{AgeLimit: math.MaxInt64}, "02" + "00" + "ffffffffffffffff7f" + "00"},
-		{"the ends", Incarnation{CreatedUnixNano: math.MinInt64, Samples: []Sample{{math.MaxUint64, math.MaxInt64}}},
+		{"nothing remembered", LogIdentity{}, "01" + "00" + "00"},
+		{"a creation time", LogIdentity{CreatedUnixNano: 150}, "01" + "ac02" + "00"},
+		{"before 1970", LogIdentity{CreatedUnixNano: -1}, "01" + "01" + "00"},
+		{"samples", LogIdentity{CreatedUnixNano: 1, Samples: []Sample{{300, 2}, {301, -2}}}, "01" + "02" + "02" + "ac0204" + "ad0203"},
+		{"an age limit", LogIdentity{CreatedUnixNano: 1, AgeLimit: 300}, "02" + "02" + "ac02" + "00"},
+		{"the longest age limit", LogIdentity{AgeLimit: math.MaxInt64}, "02" + "00" + "ffffffffffffffff7f" + "00"},
+		{"the ends", LogIdentity{CreatedUnixNano: math.MinInt64, Samples: []Sample{{math.MaxUint64, math.MaxInt64}}},
 			"01" + "ffffffffffffffffff01" + "01" + "ffffffffffffffffff01" + "feffffffffffffffff01"},
 	} {
 		b := c.i.AppendBytes([]byte("x"))
 		if got := hex.EncodeToString(b[1:]); b[0] != 'x' || got != c.bytes {
 			t.Errorf("%s: %s, want %s", c.name, got, c.bytes)
 		}
-		if back, err := ParseIncarnation(b[1:]); err != nil || !sameIncarnation(back, c.i) {
+		if back, err := ParseLogIdentity(b[1:]); err != nil || !sameIncarnation(back, c.i) {
 			t.Errorf("%s: read as %+v, %v", c.name, back, err)
 		}
 	}
 }
 
 func TestIncarnationRefusals(t *testing.T) {
-	full := Incarnation{Samples: make([]Sample, maxSamplesRead)}
-	if back, err := ParseIncarnation(full.AppendBytes(nil)); err != nil || len(back.Samples) != maxSamplesRead {
+	full := LogIdentity{Samples: make([]Sample, maxSamplesRead)}
+	if back, err := ParseLogIdentity(full.AppendBytes(nil)); err != nil || len(back.Samples) != maxSamplesRead {
 		t.Errorf("%d samples: %v", maxSamplesRead, err)
 	}
 	full.Samples = append(full.Samples, Sample{})
@@ -64,7 +64,7 @@ func TestIncarnationRefusals(t *testing.T) {
 		"a time in too many bytes":   "\x01\x80\x00\x00",
 		"a count in too many bytes":  "\x01\x00\x80\x00",
 	} {
-		if i, err := ParseIncarnation([]byte(b)); err == nil || !sameIncarnation(i, Incarnation{}) {
+		if i, err := ParseLogIdentity([]byte(b)); err == nil || !sameIncarnation(i, LogIdentity{}) {
 			t.Errorf("%s: %+v, %v", name, i, err)
 		}
 	}
@@ -75,13 +75,13 @@ func TestIncarnationRoundTrip(t *testing.T) {
 		return Sample{Revision: rapid.Uint64().Draw(t, "revision"), UnixNano: rapid.Int64().Draw(t, "time")}
 	})
 	rapid.Check(t, func(t *rapid.T) {
-		i := Incarnation{CreatedUnixNano: rapid.Int64().Draw(t, "created"), AgeLimit: rapid.Int64Range(0, math.MaxInt64).Draw(t, "limit"), Samples: rapid.SliceOfN(sample, 0, maxSamplesRead).Draw(t, "samples")}
+		i := LogIdentity{CreatedUnixNano: rapid.Int64().Draw(t, "created"), AgeLimit: rapid.Int64Range(0, math.MaxInt64).Draw(t, "limit"), Samples: rapid.SliceOfN(sample, 0, maxSamplesRead).Draw(t, "samples")}
 		b := i.AppendBytes(nil)
-		if back, err := ParseIncarnation(b); err != nil || !sameIncarnation(back, i) {
+		if back, err := ParseLogIdentity(b); err != nil || !sameIncarnation(back, i) {
 			t.Fatalf("%+v became %+v, %v", i, back, err)
 		}
 		cut := rapid.IntRange(0, len(b)-1).Draw(t, "cut")
-		if back, err := ParseIncarnation(b[:cut]); err == nil {
+		if back, err := ParseLogIdentity(b[:cut]); err == nil {
 			t.Fatalf("%d of %d bytes were read as %+v", cut, len(b), back)
 		}
 	})
@@ -89,11 +89,11 @@ func TestIncarnationRoundTrip(t *testing.T) {
 
 // Whatever parses is written back byte for byte: there is one encoding.
 func FuzzParseIncarnation(f *testing.F) {
-	f.Add(Incarnation{}.AppendBytes(nil))
+	f.Add(LogIdentity{}.AppendBytes(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		i, err := ParseIncarnation(b)
+		i, err := ParseLogIdentity(b)
 		if err != nil {
-			if !sameIncarnation(i, Incarnation{}) {
+			if !sameIncarnation(i, LogIdentity{}) {
 				t.Fatalf("%x was refused, and gave %+v", b, i)
 			}
 			return
@@ -106,24 +106,24 @@ func FuzzParseIncarnation(f *testing.F) {
 
 func TestOwedGolden(t *testing.T) {
 	for _, c := range []struct {
-		o           Owed
+		o           PendingAudit
 		bytes, text string
 	}{
-		{Owed{}, "01" + "00" + "00", "none"},
-		{Owed{OwesIdentity, 7}, "01" + "01" + "07", "identity up to revision 7"},
-		{Owed{OwesMarkers, 300}, "01" + "02" + "ac02", "markers up to revision 300"},
-		{Owed{OwesListing | OwesIdentity, 1}, "01" + "05" + "01", "identity+listing up to revision 1"},
-		{Owed{owesAll, math.MaxUint64}, "01" + "07" + "ffffffffffffffffff01", "identity+markers+listing up to revision 18446744073709551615"},
+		{PendingAudit{}, "01" + "00" + "00", "none"},
+		{PendingAudit{AuditIdentity, 7}, "01" + "01" + "07", "identity up to revision 7"},
+		{PendingAudit{AuditMarkers, 300}, "01" + "02" + "ac02", "markers up to revision 300"},
+		{PendingAudit{AuditListing | AuditIdentity, 1}, "01" + "05" + "01", "identity+listing up to revision 1"},
+		{PendingAudit{allAuditReasons, math.MaxUint64}, "01" + "07" + "ffffffffffffffffff01", "identity+markers+listing up to revision 18446744073709551615"},
 	} {
 		b := c.o.AppendBytes([]byte("x"))
 		if got := hex.EncodeToString(b[1:]); b[0] != 'x' || got != c.bytes || c.o.String() != c.text {
 			t.Errorf("%v: bytes %s, want %s, text %q", c.o, got, c.bytes, c.text)
 		}
-		if back, err := ParseOwed(b[1:]); err != nil || back != c.o {
+		if back, err := ParsePendingAudit(b[1:]); err != nil || back != c.o {
 			t.Errorf("%v: read as %v, %v", c.o, back, err)
 		}
 	}
-	if got := Owes(0).String() + " " + owesAll.String(); got != "none identity+markers+listing" {
+	if got := AuditReason(0).String() + " " + allAuditReasons.String(); got != "none identity+markers+listing" {
 		t.Error(got)
 	}
 }
@@ -141,7 +141,7 @@ func TestOwedRefusals(t *testing.T) {
 		"revision in too many bytes": "\x01\x01\x81\x00",
 		"more than one revision":     "\x01\x01\x01\x01",
 	} {
-		if o, err := ParseOwed([]byte(b)); err == nil || o != (Owed{}) {
+		if o, err := ParsePendingAudit([]byte(b)); err == nil || o != (PendingAudit{}) {
 			t.Errorf("%s: %v, %v", name, o, err)
 		}
 	}
@@ -149,20 +149,20 @@ func TestOwedRefusals(t *testing.T) {
 
 // However marks are added up, every reason is in the sum, and no revision above the highest is owed.
 func TestOwedAdd(t *testing.T) {
-	for why := Owes(0); why <= owesAll; why++ {
-		for more := Owes(0); more <= owesAll; more++ {
+	for why := AuditReason(0); why <= allAuditReasons; why++ {
+		for more := AuditReason(0); more <= allAuditReasons; more++ {
 			for at := range uint64(4) {
 				for later := range uint64(4) {
-					o := Owed{}.Add(why, at)
+					o := PendingAudit{}.Add(why, at)
 					got := o.Add(more, later)
 					switch {
-					case why == 0 && o != (Owed{}):
+					case why == 0 && o != (PendingAudit{}):
 						t.Errorf("no reason owes %v", o)
 					case more == 0 && got != o:
 						t.Errorf("%v and no reason is %v", o, got)
 					case more != 0 && (got.Why != why|more || got.At < o.At || got.At < later || got.At != o.At && got.At != later):
 						t.Errorf("%v and %v at %d is %v", o, more, later, got)
-					case got != (Owed{}).Add(more, later).Add(why, at):
+					case got != (PendingAudit{}).Add(more, later).Add(why, at):
 						t.Errorf("%v and %v at %d: the order matters", o, more, later)
 					}
 				}
@@ -172,16 +172,16 @@ func TestOwedAdd(t *testing.T) {
 }
 
 func FuzzParseOwed(f *testing.F) {
-	f.Add(Owed{}.AppendBytes(nil))
+	f.Add(PendingAudit{}.AppendBytes(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		o, err := ParseOwed(b)
+		o, err := ParsePendingAudit(b)
 		if err != nil {
-			if o != (Owed{}) {
+			if o != (PendingAudit{}) {
 				t.Fatalf("%x was refused, and gave %v", b, o)
 			}
 			return
 		}
-		if got := o.AppendBytes(nil); !bytes.Equal(got, b) || o.Why > owesAll {
+		if got := o.AppendBytes(nil); !bytes.Equal(got, b) || o.Why > allAuditReasons {
 			t.Fatalf("%x was read as %v and written as %x", b, o, got)
 		}
 	})

@@ -15,24 +15,24 @@ import (
 )
 
 const (
-	// askEvery is the time between copies of an unanswered request. A request sent during an election is never answered.
-	askEvery = 2 * time.Second
-	// askSoon is the pause after an answer that says there is no leader.
-	askSoon = 250 * time.Millisecond
+	// resendEvery is the time between copies of an unanswered request. A request sent during an election is never answered.
+	resendEvery = 2 * time.Second
+	// noLeaderPause is the pause after an answer that says there is no leader.
+	noLeaderPause = 250 * time.Millisecond
 	// leaderWait is how long a bucket's leader may be unreachable before a watch is down and another server is tried.
 	leaderWait = 4 * time.Second
-	// maxPatience caps the waits that double after each failure.
-	maxPatience = time.Minute
+	// maxBackoff caps the waits that double after each failure.
+	maxBackoff = time.Minute
 
 	codeClusterUnavailable = 10008
 )
 
 var errNoQuorum = errors.New("the bucket has no leader that is in contact with a majority of its replicas")
 
-// askAgain calls try, and again at each interval, until a call returns a result or ctx ends. Earlier calls keep waiting,
+// resend calls try, and again at each interval, until a call returns a result or ctx ends. Earlier calls keep waiting,
 // so a slow answer is not lost, and no copy is sent while the link is congested.
-// All calls have returned when askAgain does.
-func askAgain[T any](ctx context.Context, a api, every time.Duration, try func(context.Context) (T, error)) (T, error) {
+// All calls have returned when resend does.
+func resend[T any](ctx context.Context, a api, every time.Duration, try func(context.Context) (T, error)) (T, error) {
 	type result struct {
 		value T
 		err   error
@@ -57,7 +57,7 @@ func askAgain[T any](ctx context.Context, a api, every time.Duration, try func(c
 		select {
 		case <-next.C:
 			calls.Go(func() {
-				if a.pingWithin(ctx, askEvery/2) {
+				if a.pingWithin(ctx, resendEvery/2) {
 					call()
 				}
 			})
@@ -66,7 +66,7 @@ func askAgain[T any](ctx context.Context, a api, every time.Duration, try func(c
 			if !errors.Is(last.err, errNoQuorum) && apiCode(last.err) != codeClusterUnavailable {
 				return last.value, last.err
 			}
-			next.Reset(askSoon)
+			next.Reset(noLeaderPause)
 		case <-ctx.Done():
 			return last.value, fmt.Errorf("%w: %w", last.err, ctx.Err())
 		}
@@ -124,7 +124,7 @@ type reach struct {
 
 	mu         sync.Mutex
 	replicated bool
-	cutOff     bool // the server said that it has no contact with its cluster's leader
+	cutOff     bool // the server reported no contact with its cluster's leader
 	moves      int  // forced reconnects since the leader last answered
 	movedAt    time.Time
 }
@@ -172,5 +172,5 @@ func (r *reach) movedSince(t time.Time) bool {
 	return r.movedAt.After(t)
 }
 
-// doubled returns d doubled n times, up to maxPatience.
-func doubled(d time.Duration, n int) time.Duration { return min(d<<min(n, 8), maxPatience) }
+// doubled returns d doubled n times, up to maxBackoff.
+func doubled(d time.Duration, n int) time.Duration { return min(d<<min(n, 8), maxBackoff) }

@@ -1,0 +1,190 @@
+package kv
+
+import (
+	"context"
+	"iter"
+	"time"
+
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+// Retention describes what a log can evict under the stream's current configuration.
+type Retention struct {
+	// EvictsCurrentValues is true with max_age, per-message TTLs, or a limit with the discard policy "old".
+	EvictsCurrentValues bool
+	// EvictsInside is true if per-message TTLs can evict values without advancing First.
+	EvictsInside bool
+	// First is the first retained revision; 0 for a log that never held a message.
+	First uint64
+	// AgeLimit is the maximum message age if age is the only way to evict a current value, and otherwise 0.
+	AgeLimit time.Duration
+	// MaxAge is the log's age limit, also where messages can go sooner for other reasons; 0 is none or unknown.
+	MaxAge time.Duration
+	// Unknown is true if the retention cannot be determined. A key missing from a listing then proves nothing.
+	Unknown bool
+}
+
+// Protocol converts r to the form that package protocol uses.
+func (r Retention) Protocol() protocol.Retention {
+	return protocol.Retention{Known: !r.Unknown, Evicts: r.EvictsCurrentValues, Inside: r.EvictsInside, First: r.First}
+}
+
+// LogInfo holds a log's identity and bounds, as reported by its leader.
+type LogInfo struct {
+	// Bucket is the bucket's name.
+	Bucket string
+	// Created is the log's creation time. A different time means a different log.
+	Created time.Time
+	First   uint64
+	Last    uint64
+	// Messages and Subjects count the retained messages and their subjects.
+	Messages uint64
+	Subjects uint64
+	// Bytes is the size of the messages on the server. MaxBytes and MaxMessages are the limits at which the log
+	// discards its oldest messages, 0 for no limit. Both are 0 if it may discard messages for another reason, or if
+	// that is unknown.
+	Bytes, MaxBytes, MaxMessages uint64
+	// ServerTime is the server's clock at the time of the reply, or zero if not reported.
+	ServerTime time.Time
+	Retention  Retention
+	// Markers holds the settings that determine how long delete markers are retained.
+	Markers protocol.MarkerRules
+	// Identity is the result of comparing the log with OpenRequest.Known. Only Watch.Info sets it. LogUnknown requires
+	// an audit.
+	Identity protocol.LogAnswer
+}
+
+// OpenRequest holds the parameters of a watch.
+type OpenRequest struct {
+	Scope Scope
+	// After is the cursor to resume after. Without one, the watch delivers the current value of each key in scope in
+	// revision order (a re-list), then live updates.
+	After Cursor
+	// Known is the stored identity of the log. It is checked before anything is delivered.
+	Known LogIdentity
+	// Lost is the time since the caller's previous live watch of this log ended at After, or 0 if this process had
+	// none. See protocol.ReopenIsWhole.
+	Lost time.Duration
+	// Stood is the last watermark delivered in this process. It is used only if its revision is that of After.
+	Stood Watermark
+}
+
+// Watermark states that no message after Revision was written before the server time UnixNano. The time is that of the
+// message at Revision, or a later one at which it was still the last. The zero value means unknown.
+type Watermark struct {
+	Revision uint64
+	UnixNano int64
+}
+
+// Delivery is the result of one call to Watch.Next.
+type Delivery struct {
+	// Updates are in revision order. Keys and values stay valid; the slice belongs to the caller.
+	Updates []Update
+	// Frontier, if not 0, is a revision at or below which every update in scope has been delivered, in Updates or
+	// earlier. It may be past the last update.
+	Frontier uint64
+	// Pending is the server's estimate of matching messages still to come.
+	Pending uint64
+	// Behind is true if delivery was interrupted for a while before these updates. A scoped watch cannot detect
+	// messages that were written and removed in that time.
+	Behind bool
+	// Stood is the watermark of Frontier. An idle watch delivers it periodically, without updates.
+	Stood Watermark
+}
+
+// Watch delivers the updates of one consumer. Only Close may be called concurrently with other methods. Calls return
+// when their context is done.
+type Watch interface {
+	// Info returns the state of the log when the watch began. Revisions up to Info().Last predate the watch.
+	Info() LogInfo
+	// Next blocks until there are updates or progress to report, appends the available updates to into.Updates and
+	// returns the result. It appends at most max updates and maxBytes of keys and values, but always one if one is
+	// available, even if max is below 1.
+	//
+	// Once the log's initial contents, if any, are delivered, Next reports a Frontier of at least Info().Last without
+	// waiting for another write. A log that never held a message has no frontier.
+	//
+	// Any error ends the watch. It is ErrWatchLost, an *ExpiredError if retention overtook the watch, or the context's
+	// error.
+	Next(ctx context.Context, into Delivery, max, maxBytes int) (Delivery, error)
+	// Close ends the watch and releases its resources on the server.
+	Close(ctx context.Context) error
+}
+
+// Watcher opens watches.
+type Watcher interface {
+	// Info reads the log's identity and bounds from its leader.
+	Info(ctx context.Context) (LogInfo, error)
+	// Open starts a watch, after applying the retention window and log identity checks of package protocol. If it
+	// returns an *ExpiredError or a *LogChangedError, nothing was consumed. The latter stops a fold, so it must not be
+	// based on a single reply from a replica; see protocol.ChangeConfirmed.
+	Open(ctx context.Context, req OpenRequest) (Watch, error)
+}
+
+// KeyVersion is one listed key.
+type KeyVersion struct {
+	Key     string
+	Version Version
+	// Op is the operation of the key's last message: OpPut if the key has a value.
+	Op Op
+	// UnixNano is the server time of that message, or 0 if unknown.
+	UnixNano int64
+}
+
+// Reader reads a bucket's current state from its leader. Its iterators are unordered and stop after the first error.
+type Reader interface {
+	// Get returns the key's value, or ErrKeyNotFound if it was never written, was deleted or aged out.
+	Get(ctx context.Context, key string) (Entry, error)
+	// Entry returns the key's last message even if it is a tombstone, for writers that need its version. It returns
+	// ErrKeyNotFound if the log holds none.
+	Entry(ctx context.Context, key string) (Entry, error)
+	// Keys lists the keys in scope that have a value, except reserved keys.
+	Keys(ctx context.Context, scope Scope) iter.Seq2[KeyVersion, error]
+	// LastVersions lists the last message of each key in scope, with tombstones and without values. It includes every
+	// message that was last at the start and is still retained. A key written during the listing may be repeated, in
+	// version order.
+	LastVersions(ctx context.Context, scope Scope) iter.Seq2[KeyVersion, error]
+	// Scan lists the entries in scope that have a value, except those of reserved keys.
+	Scan(ctx context.Context, scope Scope) iter.Seq2[Entry, error]
+}
+
+// PutOptions configures a write.
+type PutOptions struct {
+	// TTL is how long the server keeps the value, or 0 for no TTL. The bucket must allow per-message TTLs.
+	TTL time.Duration
+	// ContentType is sent as the message's Content-Type header when not "".
+	ContentType string
+	// Fence, if not 0, is the expected revision of the fence record. A mismatch fails the write with a
+	// *FenceMovedError. It requires a Fencer.
+	Fence uint64
+}
+
+// DeleteOptions configures a delete.
+type DeleteOptions struct {
+	// At is the key's expected version. If it is unknown, the delete is unconditional.
+	At Version
+	// Purge removes the key's history too.
+	Purge bool
+	// Fence has the same meaning as PutOptions.Fence.
+	Fence uint64
+}
+
+// Writer writes to a bucket. Each call publishes one message and waits for the leader's acknowledgement. After a
+// timeout the error matches ErrOutcomeUnknown. Reserved keys are rejected.
+type Writer interface {
+	Put(ctx context.Context, key string, value []byte, o PutOptions) (Version, error)
+	// Create writes the value, or returns an *ExistsError if the key has one.
+	Create(ctx context.Context, key string, value []byte, o PutOptions) (Version, error)
+	// Update writes the value, or returns a *ConflictError if the key's version is not at.
+	Update(ctx context.Context, key string, value []byte, at Version, o PutOptions) (Version, error)
+	// Delete removes the key. It writes a delete marker even if the key is absent.
+	Delete(ctx context.Context, key string, o DeleteOptions) (Version, error)
+}
+
+// Bucket is a named key-value bucket that can be read, watched and written.
+type Bucket interface {
+	Name() string
+	Reader
+	Watcher
+	Writer
+}

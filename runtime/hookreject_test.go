@@ -208,3 +208,28 @@ func TestWhatIsNoRejectionFailsTheBatch(t *testing.T) {
 		})
 	}
 }
+
+// A run without the table makes the next one check all stored values again, without hooks.
+func TestHookRejectionSurvivesARefold(t *testing.T) {
+	dir, log := t.TempDir(), newLog()
+	setRoute(t, log, route("t", "a", "bad"))
+	r := &recorder{apply: rejectBad}
+	o := withRecorder(r)
+	tb := start(t, log, openStore(t, backends[0], dir), o)
+	tb.caughtUp(t, log)
+	tb.close(t)
+	f, err := fold.NewBuilder(log, openStore(t, backends[0], dir), fold.Options{Logger: quiet}).Start(bounded(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := f.Close(); err != nil {
+		t.Fatal(err)
+	}
+	refolded := false
+	o.fold.Events.Rebuild = func(fold.RebuildProgress) { refolded = true }
+	tb = start(t, log, openStore(t, backends[0], dir), o)
+	wantRoute(t, tb, "t", "a", "")
+	if !refolded || len(r.loaded) > 0 {
+		t.Errorf("refolded %v, loaded %v", refolded, r.loaded)
+	}
+}

@@ -10,10 +10,10 @@ import (
 )
 
 type (
-	// BatchError is the operation for which nothing of a batch was written, and why: a *ConflictError, an *ExistsError, a
-	// *Rejection, or what else was wrong with it.
+	// BatchError names the operation that made a batch fail, and wraps the cause, such as a *ConflictError, an *ExistsError or
+	// a *Rejection.
 	BatchError = kv.BatchError
-	// BatchSizeError is a batch of more operations than the server takes.
+	// BatchSizeError reports a batch with more operations than the server allows.
 	BatchSizeError = kv.BatchSizeError
 	// DuplicateKeyError is a batch that writes a row twice.
 	DuplicateKeyError = kv.DuplicateKeyError
@@ -24,25 +24,24 @@ type (
 )
 
 var (
-	// ErrBatchUsed: the batch was committed before, whatever came of it.
+	// ErrBatchUsed means that Commit was called before, successfully or not.
 	ErrBatchUsed = errors.New("batch was committed before")
-	// ErrBatchAbandoned: the server gave up the batch before it had all of it. Nothing was written.
+	// ErrBatchAbandoned means that the server discarded an incomplete batch. Nothing was written.
 	ErrBatchAbandoned = kv.ErrBatchAbandoned
-	// ErrOutcomeUnknown: no answer came to a write, so it may or may not have been stored.
+	// ErrOutcomeUnknown means that a write got no reply, so it may or may not have been stored.
 	ErrOutcomeUnknown = kv.ErrOutcomeUnknown
 
-	errBatchBucket = errors.New("the writer's bucket is another one than the batch's")
+	errBatchBucket = errors.New("the writer's bucket differs from the batch's")
 	errEmptyMatch  = errors.New("commit batch: a batch with Match has nothing to write, so nothing would check it")
 	errNilTail     = errors.New("Match was given no revision")
 )
 
-// Batch gathers writes of several rows, of one table or several of one bucket, that are done as one: all of them or none.
-// Writers put operations in (Writer.PutIn and the others), Commit sends them. What is wrong with an operation is noted
-// and given by Commit, which then sends nothing. A batch is for one goroutine, and is committed once.
+// Batch writes several rows of one bucket atomically, in one table or several. Add operations with Writer.PutIn and the
+// like, and send them with Commit. If an operation is invalid, Commit returns the error and sends nothing. A batch is for
+// one goroutine and one Commit.
 //
-// All or none is what the bucket's log and reads of the bucket promise. A fold applies the operations as the updates that
-// they are, in their order and with nothing else in between, but it may show the first of them a moment before the last:
-// after WaitApplied with the batch's Revision it shows all.
+// The batch is atomic in the bucket. A fold applies its operations in order with nothing in between, but may show the
+// first shortly before the last. After WaitApplied with the batch's Revision it shows all of them.
 type Batch struct {
 	bucket kv.Bucket
 	batch  kv.Batch
@@ -56,12 +55,12 @@ type Batch struct {
 	last      uint64
 }
 
-// NewBatch is an empty batch for the bucket. The bucket has to be able to store batches, as natskv's are on nats-server
-// 2.12 and later; Commit says so when it is not.
+// NewBatch returns an empty batch. The bucket must support atomic batches, as natskv does on nats-server 2.12 and later;
+// otherwise Commit returns an error.
 func NewBatch(b Bucket) *Batch { return &Batch{bucket: b, index: map[string]int{}} }
 
-// Match has the batch written only when the log's last revision is tail, so when nobody has written anything to the bucket
-// since, be it of another table: else Commit gives a *MatchError. Seq(0) is a bucket that was never written.
+// Match makes the batch conditional on tail being the last revision of the whole bucket, whatever the table. If it is not,
+// Commit returns a *MatchError. Seq(0) matches a bucket that was never written.
 func (b *Batch) Match(tail Revision) {
 	if tail == nil {
 		b.errs = append(b.errs, errNilTail)
@@ -71,21 +70,20 @@ func (b *Batch) Match(tail Revision) {
 	b.batch.Match = &seq
 }
 
-// Len is how many operations were put in.
+// Len returns the number of operations added.
 func (b *Batch) Len() int { return b.count }
 
-// Commit writes all operations, or none and says why.
+// Commit writes all operations or none.
 //
-// Each operation that can't be done by itself, such as a value that the table refuses, is a *BatchError, and all of them
-// are given; the bucket is not asked then. Of operations that the bucket refuses the first one is given, as a *BatchError
-// with a *ConflictError or an *ExistsError in it. Other errors are a *MatchError, a *BatchSizeError, an *UnsupportedError,
-// and ErrBatchAbandoned. Nothing was written after any of them. After an error that matches ErrOutcomeUnknown the batch
-// may have been written, all of it, or not.
+// If operations are invalid, Commit returns a *BatchError for each without contacting the server. If the server refuses
+// operations, it returns a *BatchError for the first, wrapping a *ConflictError or an *ExistsError. Other errors are
+// *MatchError, *BatchSizeError, *UnsupportedError and ErrBatchAbandoned. After any of these, nothing was written. After an
+// error that matches ErrOutcomeUnknown, the whole batch may or may not have been written.
 //
-// Under a fence it is a *FencedError when another token is installed than the batch's writers present, which comes before all
-// else that the bucket may refuse; see Fence for the other errors of fenced writes.
+// If the writers' fencing token is not the installed one, a *FencedError takes precedence over the server's other
+// refusals; see Writer for the other errors of fenced writes.
 //
-// A batch without operations is done without asking the bucket; with Match it is an error.
+// An empty batch succeeds without a request, unless it has a Match, which is an error.
 func (b *Batch) Commit(ctx context.Context) error {
 	switch {
 	case b.used:
@@ -121,14 +119,14 @@ func (b *Batch) Commit(ctx context.Context) error {
 	return nil
 }
 
-// Revision is that of the last operation, once the batch is committed; before, and of an empty batch, it is Seq(0). A fold
-// that has applied it has applied the whole batch.
+// Revision returns the revision of the last operation, or Seq(0) if the batch is empty or not committed. A fold that has
+// applied it has applied the whole batch.
 func (b *Batch) Revision() Revision { return Seq(b.last) }
 
-// add puts an operation in, or notes what is wrong with it.
+// add adds an operation, or records its error.
 func (b *Batch) add(of kv.Bucket, by *fencing, op kv.BatchOp, err error) {
 	if b.used {
-		return // Commit will say so
+		return // Commit returns ErrBatchUsed
 	}
 	i := b.count
 	b.count++
@@ -156,71 +154,10 @@ func (b *Batch) add(of kv.Bucket, by *fencing, op kv.BatchOp, err error) {
 	b.batch.Ops = append(b.batch.Ops, op)
 }
 
-// sameBucket reports whether the two are one bucket: the same value, or of the same name where that can't be told.
+// sameBucket reports whether a and b are equal or, if they are not comparable, have the same name.
 func sameBucket(a, b kv.Bucket) bool {
 	if a == nil || b == nil || !reflect.ValueOf(a).Comparable() || !reflect.ValueOf(b).Comparable() {
 		return a != nil && b != nil && a.Name() == b.Name()
 	}
 	return a == b
 }
-
-// PutIn has the batch write the row, whatever is there.
-func (w *Writer[K, V]) PutIn(b *Batch, v V) { w.putIn(b, kv.BatchPut, v, w.keyOfValue) }
-
-// CreateIn has the batch write the row when it does not exist; else Commit gives an *ExistsError. A row whose message in the
-// bucket was deleted, or aged out, does not exist.
-func (w *Writer[K, V]) CreateIn(b *Batch, v V) { w.putIn(b, kv.BatchCreate, v, w.keyOfValue) }
-
-// UpdateIn has the batch write the row when its revision is at; else Commit gives a *ConflictError.
-func (w *Writer[K, V]) UpdateIn(b *Batch, v V, at Rev[K]) { w.updateIn(b, v, w.keyOfValue, at) }
-
-// DeleteIn has the batch remove the row. Deleting what is not there is no error, except with At.
-func (w *Writer[K, V]) DeleteIn(b *Batch, k K, opts ...DeleteOption) {
-	key, do, err := w.deletion(k, opts)
-	b.add(w.bucket, w.fence, kv.BatchOp{Kind: kv.BatchDelete, Key: key, At: do.At, Purge: do.Purge}, err)
-}
-
-// RevIn is the revision that a committed batch has given the row, by a write or a delete; false when the batch is not
-// committed, or has no operation on the row.
-func (w *Writer[K, V]) RevIn(b *Batch, k K) (Rev[K], bool) {
-	key, err := w.key(k)
-	i, ok := b.index[key]
-	if err != nil || !ok || !b.committed {
-		return Rev[K]{}, false
-	}
-	return Rev[K]{key: k, seq: b.last - uint64(len(b.batch.Ops)-1-i)}, true
-}
-
-func (w *Writer[K, V]) putIn(b *Batch, kind kv.BatchKind, v V, keyOf func(V) (K, error)) {
-	_, key, value, err := w.encode(v, keyOf)
-	b.add(w.bucket, w.fence, kv.BatchOp{Kind: kind, Key: key, Value: value, Put: w.putOptions(key)}, err)
-}
-
-func (w *Writer[K, V]) updateIn(b *Batch, v V, keyOf func(V) (K, error), at Rev[K]) {
-	k, key, value, err := w.encode(v, keyOf)
-	if err == nil && (at.key != k || at.seq == 0) {
-		err = &RevError[K]{Table: w.name(), Key: k, At: at}
-	}
-	b.add(w.bucket, w.fence, kv.BatchOp{Kind: kv.BatchUpdate, Key: key, Value: value, At: kv.Revision(at.seq), Put: w.putOptions(key)}, err)
-}
-
-// PutInAt has the batch write the row, whatever is there.
-func (w *KeyedWriter[K, V]) PutInAt(b *Batch, k K, v V) { w.w.putIn(b, kv.BatchPut, v, w.keyed(k)) }
-
-// CreateInAt has the batch write the row when it does not exist; else Commit gives an *ExistsError.
-func (w *KeyedWriter[K, V]) CreateInAt(b *Batch, k K, v V) {
-	w.w.putIn(b, kv.BatchCreate, v, w.keyed(k))
-}
-
-// UpdateInAt has the batch write the row when its revision is at; else Commit gives a *ConflictError.
-func (w *KeyedWriter[K, V]) UpdateInAt(b *Batch, k K, v V, at Rev[K]) {
-	w.w.updateIn(b, v, w.keyed(k), at)
-}
-
-// DeleteIn has the batch remove the row. Deleting what is not there is no error, except with At.
-func (w *KeyedWriter[K, V]) DeleteIn(b *Batch, k K, opts ...DeleteOption) {
-	w.w.DeleteIn(b, k, opts...)
-}
-
-// RevIn is the revision that a committed batch has given the row, as Writer.RevIn.
-func (w *KeyedWriter[K, V]) RevIn(b *Batch, k K) (Rev[K], bool) { return w.w.RevIn(b, k) }

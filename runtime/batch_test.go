@@ -198,7 +198,7 @@ func TestBatchIsRefusedLocally(t *testing.T) {
 		},
 		7:  func(err error) bool { return errors.Is(err, fold.ErrWrongBucket) },
 		8:  func(err error) bool { return errors.Is(err, fold.ErrWrongBucket) },
-		9:  func(err error) bool { return strings.Contains(err.Error(), "another one") },
+		9:  func(err error) bool { return strings.Contains(err.Error(), "differs from") },
 		10: rejects(fold.KeyFieldUnset),
 		11: rejects(fold.KeyTooLong),
 		12: func(err error) bool { return strings.Contains(err.Error(), "no bucket") },

@@ -5,35 +5,37 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"log/slog"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/puzpuzpuz/xsync/v4"
-
 	"github.com/typedfold/fold/internal/follower"
+	"github.com/typedfold/fold/internal/index"
+	"github.com/typedfold/fold/internal/migrate"
+	"github.com/typedfold/fold/internal/resident"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// Builder gathers the tables of one bucket's fold. It is used by one goroutine, and once.
+// Builder collects the tables of one bucket's fold. It is for one goroutine and one Start.
 type Builder struct {
 	bucket  kv.Bucket
 	store   store.Store
 	o       Options
 	logical string
-	tables  []anyTable
+	tables  []*table
 	started bool
 	errs    []error
-	// refoldRows is how many rows a refold looks at in one batch.
+	// refoldRows is the number of rows that a migration checks per batch.
 	refoldRows int
 }
 
-// NewBuilder begins a fold of the bucket in the store. What is wrong with the options is reported by Start.
+// NewBuilder returns a builder for a fold of the bucket into the store. Start reports invalid options.
 func NewBuilder(bucket Bucket, s Store, o Options) *Builder {
-	b := &Builder{bucket: bucket, store: s, o: o, refoldRows: refoldRows}
+	b := &Builder{bucket: bucket, store: s, o: o, refoldRows: migrate.DefaultBatchRows}
 	if err := o.Validate(); err != nil {
 		b.errs = append(b.errs, err)
 	}
@@ -52,24 +54,33 @@ func NewBuilder(bucket Bucket, s Store, o Options) *Builder {
 	return b
 }
 
-// Register adds a table; generated code wraps it. A table of another logical bucket, one that was registered already,
-// and one whose pattern overlaps another's are refused.
+// Register adds a table. Generated code wraps it. It returns an error if the table belongs to another logical bucket, is
+// already registered, or has a key pattern that overlaps another table's.
+//
+//go:noinline
 func Register[K Key, V proto.Message](b *Builder, d *Desc[K, V], opts ...TableOption) (*Table[K, V], error) {
+	v, err := b.register(&d.d, opts)
+	if err != nil {
+		return nil, err
+	}
+	return &Table[K, V]{v}, nil
+}
+
+func (b *Builder) register(d *desc, opts []TableOption) (*view, error) {
 	c, err := d.compile()
 	if err != nil {
 		return nil, err
 	}
 	if b.started {
-		return nil, fmt.Errorf("register table %s: the fold has been started", c.name)
+		return nil, fmt.Errorf("register table %s: the fold has been started", c.Name)
 	}
-	if err := b.admits(c.table); err != nil {
-		return nil, fmt.Errorf("register table %s: %w", c.name, err)
+	if err := b.checkTable(c.Schema); err != nil {
+		return nil, fmt.Errorf("register table %s: %w", c.Name, err)
 	}
 	var o tableOptions
 	o.apply(opts)
-	hooks, err := hooksOf[K, V](o, c.name)
-	if err != nil {
-		return nil, err
+	if of := o.hooks.types; of.key != nil && of != d.types {
+		return nil, fmt.Errorf("register table %s: hooks are of another table: %T", c.Name, of.value)
 	}
 	if isNil(o.validator) {
 		o.validator = b.o.Validator
@@ -77,31 +88,31 @@ func Register[K Key, V proto.Message](b *Builder, d *Desc[K, V], opts ...TableOp
 	if c, err = c.validating(o.validator, hintTableValidator); err != nil {
 		return nil, fmt.Errorf("register: %w", err)
 	}
-	c = c.logging(b.o.Logger)
-	if err := c.prepare(func() proto.Message { return d.newValue() }); err != nil {
-		return nil, fmt.Errorf("register table %s: its validator: %w", c.name, err)
+	if err := c.prepare(); err != nil {
+		return nil, fmt.Errorf("register table %s: its validator: %w", c.Name, err)
 	}
-	t := &tableState[K, V]{tableBase: tableBase{c: c, index: len(b.tables)}, desc: d, hooks: hooks}
-	if err := t.compileIndexes(); err != nil {
-		return nil, fmt.Errorf("register table %s: %w", c.name, err)
+	t := &table{codec: *c, position: len(b.tables), hooks: o.hooks}
+	t.Table = c.WithLogger(b.o.Logger)
+	if t.indexes, err = index.Compile(t.Table, &t.codec); err != nil {
+		return nil, fmt.Errorf("register table %s: %w", c.Name, err)
 	}
 	if o.resident {
-		t.residents = xsync.NewMap[K, V]()
+		t.residents, t.seed = resident.New(c.equalKeys), maphash.MakeSeed()
 	}
 	b.tables = append(b.tables, t)
-	return &Table[K, V]{t: t}, nil
+	return &view{t: t}, nil
 }
 
-// admits says why a table can't join, if it can't.
-func (b *Builder) admits(t *schema.Table) error {
+// checkTable returns an error if t can't be added.
+func (b *Builder) checkTable(t *schema.Table) error {
 	if t.Bucket != b.logical {
 		return &BucketError{What: "table " + t.GoName, Has: t.Bucket, Want: b.logical, hint: hintTableOfFold}
 	}
-	if !scopeMeets(b.o.Scope, t) {
-		return fmt.Errorf("its keys %q all lie outside of the fold's scope %v", t.Key(), b.o.Scope)
+	if !scopeIntersects(b.o.Scope, t) {
+		return fmt.Errorf("its keys %q are all outside of the fold's scope %v", t.Key(), b.o.Scope)
 	}
 	for _, other := range b.tables {
-		have := other.base().c.table
+		have := other.Schema
 		if have.Message == t.Message {
 			return fmt.Errorf("it is registered already")
 		}
@@ -112,7 +123,7 @@ func (b *Builder) admits(t *schema.Table) error {
 	return nil
 }
 
-func scopeMeets(s kv.Scope, t *schema.Table) bool {
+func scopeIntersects(s kv.Scope, t *schema.Table) bool {
 	if s.IsAll() {
 		return true
 	}
@@ -124,10 +135,11 @@ func scopeMeets(s kv.Scope, t *schema.Table) bool {
 	return false
 }
 
-// Start checks the store against the bucket and the schemas, brings in line with them what was stored under others, loads
-// resident tables, runs Load hooks, and then folds in the background: it returns before the fold has reached the server,
-// so that a node serves what it has on disk while the server is away. ctx bounds only Start itself. The fold owns the
-// store from then on: Close closes it. When Start fails, the store is the caller's to close.
+// Start checks the store against the bucket and the schemas, migrates it if they have changed, loads resident tables, runs
+// Load hooks, and then follows the bucket in the background. It does not wait for the server, so a node serves what it has
+// on disk while the server is unreachable. ctx bounds only Start itself.
+//
+// On success the fold owns the store, and Close closes it. On an error the caller must close the store.
 func (b *Builder) Start(ctx context.Context) (*Fold, error) {
 	if b.started {
 		return nil, errors.New("start fold: started already")
@@ -151,21 +163,21 @@ func (b *Builder) prepare(ctx context.Context, f *Fold) error {
 	if err := b.checkStore(ctx); err != nil {
 		return err
 	}
-	build := indexBuild{store: b.store, tables: b.tables, log: b.o.Logger, told: b.o.Events.Rebuild}
-	if err := build.run(ctx); err != nil {
+	if err := b.indexBuild().Run(ctx); err != nil {
 		return err
 	}
 	if err := f.sink.rejected.load(b.store); err != nil {
 		return err
 	}
 	for _, t := range b.tables {
-		c := &t.base().count
-		c.commits, c.allowed, c.table = &f.sink.commits, f.sink.hydrated.Load, string(t.base().c.table.Message)
+		c := &t.count
+		c.commits, c.allowed, c.table = &f.sink.commits, f.sink.hydrated.Load, string(t.Schema.Message)
 		if err := c.load(b.store); err != nil {
 			return err
 		}
-		if w := t.base().entries; w != nil {
-			if err := w.begin(b.store); err != nil {
+		if t.indexes != nil {
+			var err error
+			if t.entries, err = index.NewWriter(ctx, b.store, t.indexes); err != nil {
 				return err
 			}
 		}
@@ -174,4 +186,23 @@ func (b *Builder) prepare(ctx context.Context, f *Fold) error {
 		}
 	}
 	return nil
+}
+
+func (b *Builder) indexBuild() *index.Build {
+	return &index.Build{Store: b.store, Tables: indexesOf(b.tables), Log: b.o.Logger, OnProgress: b.onProgress}
+}
+
+func (b *Builder) onProgress(p index.Progress) {
+	if f := b.o.Events.Rebuild; f != nil {
+		f(RebuildProgress(p))
+	}
+}
+
+func indexesOf(tables []*table) (all []*index.Table) {
+	for _, t := range tables {
+		if t.indexes != nil {
+			all = append(all, t.indexes)
+		}
+	}
+	return all
 }

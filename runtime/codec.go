@@ -1,241 +1,123 @@
 package fold
 
 import (
-	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
-	"strings"
-	"sync/atomic"
-	"unicode/utf8"
 
-	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/typedfold/fold/runtime/schema"
-
-	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+	"github.com/typedfold/fold/internal/rowcodec"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
 )
 
-// The Content-Type headers that writers send.
-const (
-	contentTypeProto = "application/protobuf"
-	contentTypeJSON  = "application/json"
-	contentTypeRaw   = "application/octet-stream"
-)
-
-// codecs are a table's value codecs. They are immutable.
-type codecs struct {
-	// all are those that are read: the written one, then also_read in its order.
-	all []foldv1.Codec
-	// payload is the field that holds a RAW value; nil when no codec is RAW.
-	payload protoreflect.FieldDescriptor
-	// contentType is what writers send, "" for no header.
-	contentType string
-	// unknownLog gets one warning about a JSON name that the schema lacks, and holds nil afterwards. It is nil outside a fold.
-	unknownLog *atomic.Pointer[slog.Logger]
+// codec combines a table's row codec with its key functions and a validator. It decides which updates are rejected.
+type codec struct {
+	*rowcodec.Table
+	*keyFuncs
+	validator Validator // nil except in the copy of a table or writer that validates
 }
 
-// logging returns a copy of c that warns once when it skips a name in a JSON value.
-func (c *compiled) logging(log *slog.Logger) *compiled {
-	if log == nil || !c.codecs.reads(foldv1.Codec_CODEC_PROTOJSON) {
-		return c
-	}
-	own := *c
-	own.codecs.unknownLog = new(atomic.Pointer[slog.Logger])
-	own.codecs.unknownLog.Store(log.With("table", c.name))
-	return &own
-}
+// ValidKey reports whether key can be parsed.
+func (c *codec) ValidKey(key string) bool { return c.parseKey(key, nil) == nil }
 
-func compileCodecs(t *schema.Table, md protoreflect.MessageDescriptor) codecs {
-	s := codecs{all: append([]foldv1.Codec{t.Codec}, t.AlsoRead...)}
-	if len(s.all) > 1 || t.Codec != foldv1.Codec_CODEC_PROTO {
-		s.contentType = contentTypeOf(t.Codec)
-	}
-	if s.reads(foldv1.Codec_CODEC_RAW) {
-		s.payload = payloadField(t, md)
-	}
-	return s
-}
-
-func contentTypeOf(c foldv1.Codec) string {
-	switch c {
-	case foldv1.Codec_CODEC_PROTOJSON:
-		return contentTypeJSON
-	case foldv1.Codec_CODEC_RAW:
-		return contentTypeRaw
-	}
-	return contentTypeProto
-}
-
-// payloadField is the one field of a RAW table's message that is not in its key.
-func payloadField(t *schema.Table, md protoreflect.MessageDescriptor) protoreflect.FieldDescriptor {
-	inKey := map[protoreflect.FieldNumber]bool{}
-	for i := range t.Vars {
-		if v := &t.Vars[i]; !v.KeyOnly() {
-			inKey[v.Path[0].Number()] = true
+// DecodeRecord returns the message of a stored record.
+func (c *codec) DecodeRecord(key string, rec store.Record) (proto.Message, error) {
+	var k anyKey
+	if c.Fills() {
+		k = c.newKey()
+		if err := c.parseKey(key, k); err != nil {
+			return nil, err
 		}
 	}
-	fields := md.Fields()
-	for i := range fields.Len() {
-		if fd := fields.Get(i); !inKey[fd.Number()] {
-			return fd
-		}
+	m := c.New()
+	if err := c.decodeInto(rec.Value, rec.ContentType, k, m); err != nil {
+		return nil, fmt.Errorf("revision %v: %w", rec.Version, err)
 	}
-	return nil
+	return m, nil
 }
 
-func (s *codecs) reads(c foldv1.Codec) bool {
-	for _, have := range s.all {
-		if have == c {
-			return true
-		}
-	}
-	return false
-}
-
-// chosen is the codec that reads a value with this header. sure is false when the header decides nothing: then c is the
-// first of those that are tried.
-func (s *codecs) chosen(contentType string) (c foldv1.Codec, sure bool) {
-	if len(s.all) == 1 {
-		return s.all[0], true
-	}
-	if c := s.named(contentType); c != foldv1.Codec_CODEC_UNSPECIFIED && s.reads(c) {
-		return c, true
-	}
-	return s.all[0], false
-}
-
-// named is the codec that a Content-Type header names, whatever its parameters say.
-func (s *codecs) named(contentType string) foldv1.Codec {
-	if contentType == "" {
-		return foldv1.Codec_CODEC_UNSPECIFIED
-	}
-	media, _, _ := strings.Cut(contentType, ";")
-	media = strings.TrimSpace(media)
-	is := func(names ...string) bool {
-		for _, n := range names {
-			if strings.EqualFold(media, n) {
-				return true
-			}
-		}
-		return false
-	}
-	switch {
-	case is(contentTypeProto, "application/x-protobuf", "application/vnd.google.protobuf"):
-		return foldv1.Codec_CODEC_PROTO
-	case is(contentTypeJSON, "text/json", "application/x-json"):
-		return foldv1.Codec_CODEC_PROTOJSON
-	case is(contentTypeRaw), s.rawText() && is("text/plain"):
-		return foldv1.Codec_CODEC_RAW
-	}
-	return foldv1.Codec_CODEC_UNSPECIFIED
-}
-
-// rawText reports whether a RAW value is text.
-func (s *codecs) rawText() bool {
-	return s.payload != nil && s.payload.Kind() == protoreflect.StringKind
-}
-
-// decode decodes a value into dst, which is reset first. It keeps nothing of value.
-func (s *codecs) decode(value []byte, contentType string, dst proto.Message) error {
-	if c, sure := s.chosen(contentType); sure {
-		return s.decodeAs(c, value, dst)
-	}
-	var text strings.Builder
-	for i, c := range s.all {
-		err := s.decodeAs(c, value, dst)
-		if err == nil {
-			return nil
-		}
-		if i > 0 {
-			text.WriteString("; ")
-		}
-		fmt.Fprintf(&text, "%s: %v", strings.TrimPrefix(c.String(), "CODEC_"), err)
-	}
-	return fmt.Errorf("no codec of the table reads it, and its content type %q names none: %s", contentType, text.String())
-}
-
-var errNotUTF8 = errors.New("a string value is not valid UTF-8")
-
-func (s *codecs) decodeAs(c foldv1.Codec, value []byte, dst proto.Message) error {
-	switch c {
-	case foldv1.Codec_CODEC_PROTOJSON:
-		return s.decodeJSON(value, dst)
-	case foldv1.Codec_CODEC_RAW:
-		return s.decodeRaw(value, dst)
-	}
-	return proto.Unmarshal(value, dst)
-}
-
-// decodeJSON skips unknown names, since a newer writer may have added them. They may as well be the old names of renamed
-// fields, so the first one is logged.
-func (s *codecs) decodeJSON(value []byte, dst proto.Message) error {
-	lenient := protojson.UnmarshalOptions{DiscardUnknown: true}
-	if s.unknownLog == nil || s.unknownLog.Load() == nil {
-		return lenient.Unmarshal(value, dst)
-	}
-	unknown := protojson.Unmarshal(value, dst)
-	if unknown == nil {
-		return nil
-	}
-	if err := lenient.Unmarshal(value, dst); err != nil {
+// decodeInto resets dst, decodes a value into it, and under BIND_FILL sets its key fields.
+func (c *codec) decodeInto(value []byte, contentType string, k anyKey, dst proto.Message) error {
+	if err := c.Decode(value, contentType, dst); err != nil || !c.Fills() {
 		return err
 	}
-	if log := s.unknownLog.Swap(nil); log != nil {
-		log.Warn("fold: ignoring names in JSON values that are not in the schema", "first", clip(unknown.Error(), 200),
-			"hint", "harmless if a writer has a newer schema; if a field was renamed, set its json_name to the old name")
-	}
-	return nil
+	return c.fill(dst, k)
 }
 
-func (s *codecs) decodeRaw(value []byte, dst proto.Message) error {
-	if !s.isRaw(value) {
-		return errNotUTF8
+// parse parses an update's key into k, and returns its value if it is a put.
+func (c *codec) parse(u *kv.Update, k anyKey) (proto.Message, *Rejection) {
+	if u.Op != kv.OpPut {
+		return nil, c.reject(u, KeySegment, c.parseKey(u.Key, k))
 	}
-	proto.Reset(dst)
-	if s.rawText() {
-		dst.ProtoReflect().Set(s.payload, protoreflect.ValueOfString(string(value)))
-	} else {
-		dst.ProtoReflect().Set(s.payload, protoreflect.ValueOfBytes(append([]byte{}, value...)))
+	if field, err := c.CheckPlainKey(u); err != nil {
+		return nil, c.reject(u, KeyNotCanonical, &Rejection{Code: KeyNotCanonical, Field: field, Err: err})
 	}
-	return nil
+	return c.parsePut(u, k)
 }
 
-// isRaw reports whether RAW reads the value: any bytes do for a bytes field.
-func (s *codecs) isRaw(value []byte) bool { return !s.rawText() || utf8.Valid(value) }
-
-// encode is m's value as the written codec has it. The caller owns it: nothing in it is m's.
-func (s *codecs) encode(m proto.Message) ([]byte, error) {
-	switch s.all[0] {
-	case foldv1.Codec_CODEC_PROTOJSON:
-		return encodeJSON(m)
-	case foldv1.Codec_CODEC_RAW:
-		v := m.ProtoReflect().Get(s.payload)
-		if !s.rawText() {
-			return append([]byte{}, v.Bytes()...), nil
+// parsePut checks the key, the value, that they agree, and that the validator accepts the value.
+func (c *codec) parsePut(u *kv.Update, k anyKey) (proto.Message, *Rejection) {
+	if err := c.parseKey(u.Key, k); err != nil {
+		rej := c.reject(u, KeySegment, err)
+		rej.Err = c.WithFixes(rej.Field, rej.Err)
+		return nil, rej
+	}
+	if err := c.CheckSize(u.Value); err != nil {
+		return nil, c.reject(u, ValueTooLarge, err)
+	}
+	m := c.New()
+	if err := c.decodeInto(u.Value, u.ContentType, k, m); err != nil {
+		return nil, c.reject(u, ValueDecode, err)
+	}
+	if !c.Fills() {
+		own, err := c.keyOf(m, k)
+		if err == nil && own != k {
+			err = c.mismatch(u.Key, own)
 		}
-		if !utf8.ValidString(v.String()) {
-			return nil, errNotUTF8
+		if err != nil {
+			return nil, c.reject(u, KeyValueMismatch, err)
 		}
-		return []byte(v.String()), nil
 	}
-	return proto.Marshal(m)
+	return m, c.validate(u, m)
 }
 
-// encodeJSON is m in protojson's canonical form: fields in the order of their declaration, map entries by key, and no
-// space between tokens, which protojson by itself puts there or not, by the build of the program.
-func encodeJSON(m proto.Message) ([]byte, error) {
-	spaced, err := protojson.Marshal(m)
+// check returns the same rejection as parse, but decodes only values that the wire check can't accept. It may overwrite k.
+func (c *codec) check(u *kv.Update, k anyKey, s *rowcodec.Scratch) *Rejection {
+	if u.Op == kv.OpPut && c.validator == nil && c.Passes(u, s, c.ValidKey) {
+		if _, err := c.CheckPlainKey(u); err == nil {
+			return nil
+		}
+	}
+	_, rej := c.parse(u, k)
+	return rej
+}
+
+// reject returns the rejection of u for err, or nil if err is nil. If err wraps a Rejection, its code and field are kept.
+func (c *codec) reject(u *kv.Update, code RejectCode, err error) *Rejection {
+	if err == nil {
+		return nil
+	}
+	out := Rejection{Code: code, Err: err}
+	if rej, _ := errors.AsType[*Rejection](err); rej != nil {
+		out = *rej
+	}
+	out.Table, out.Key, out.Revision = c.Name, u.Key, u.Version.Rank()
+	return &out
+}
+
+// mismatch returns the error for a value at key whose fields give the key own.
+func (c *codec) mismatch(key string, own anyKey) error {
+	text, err := c.keyText(own)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	var out bytes.Buffer
-	out.Grow(len(spaced))
-	if err := json.Compact(&out, spaced); err != nil {
-		return nil, err
-	}
-	return out.Bytes(), nil
+	field, err := c.Mismatch(key, text)
+	return &Rejection{Code: KeyValueMismatch, Field: field, Err: err}
+}
+
+// keyText returns the NATS key of k.
+func (c *codec) keyText(k anyKey) (string, error) {
+	buf := getKeyBuffer()
+	return buf.text(c.appendKey(buf.b, k))
 }

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/typedfold/fold/runtime/store"
+	"github.com/typedfold/fold/runtime/kv"
 )
 
 // Event is one accepted change of one row.
@@ -16,38 +16,72 @@ type Event[K Key, V proto.Message] struct {
 	Op     Op
 	Reason Reason
 	Key    K
-	// New is the row's new value; nil unless Op is OpPut. It is shared with other readers, and the row's index entries are
-	// made of it after the hooks: don't change it.
+	// New is the row's new value, or nil unless Op is OpPut. It must not be changed: other readers share it, and index entries
+	// are computed from it after the hooks.
 	New V
 	Rev Rev[K]
 	// Time is the server's time of the change.
 	Time time.Time
-	// Hydrating: the fold had not yet caught up for the first time.
+	// Hydrating is set if the fold had not yet caught up for the first time.
 	Hydrating bool
 
-	old oldSource[K, V]
+	old oldSource
 	at  int
 }
 
-// ErrNoOld: this event was not asked to know the row's earlier value; Watch does so under WithOld.
+// ErrNoOld is returned by Event.Old if the earlier value was not kept; see WithOld.
 var ErrNoOld = errors.New("old value not kept")
 
-// Old is the row's value before this event; false when it had none. In a hook it may be called until the hook
-// returns, and reads the store as it was before the batch, plus the batch so far. In a Watch it needs WithOld.
+// Old returns the row's value before this event, or false if there was none. In a hook it may be called until the hook
+// returns, and takes earlier events of the batch into account. In a Watch it requires WithOld.
 func (e Event[K, V]) Old() (V, bool, error) {
-	if e.old == nil {
-		var zero V
-		return zero, false, ErrNoOld
+	m, err := oldValue(e.old, e.at)
+	v, ok := m.(V)
+	return v, ok, err
+}
+
+// oldSource returns the value before the event at a position of its batch, or nil if there was none.
+type oldSource interface {
+	oldOf(at int) (proto.Message, error)
+}
+
+//go:noinline
+func oldValue(s oldSource, at int) (any, error) {
+	if s == nil {
+		return nil, ErrNoOld
 	}
-	return e.old.oldOf(e.at)
+	return s.oldOf(at)
 }
 
-// oldSource finds the value before the event at a place of its batch.
-type oldSource[K Key, V proto.Message] interface {
-	oldOf(at int) (V, bool, error)
+// rawEvent is an Event without type parameters.
+type rawEvent struct {
+	op        Op
+	reason    Reason
+	hydrating bool
+	at        int32
+	key       anyKey
+	value     any // a V, or nil
+	seq       uint64
+	time      time.Time
+	old       oldSource
 }
 
-// Hooks are what a table calls in the fold's own order. Each func may be nil.
+func newRawEvent(u *kv.Update, op Op, k anyKey, m proto.Message) rawEvent {
+	return rawEvent{op: op, reason: u.Reason, key: k, value: m, seq: u.Version.Rank(), time: u.Time()}
+}
+
+//go:noinline
+func eventOf[K Key, V proto.Message](raw *rawEvent) (e Event[K, V]) {
+	if k, ok := raw.key.(*K); ok {
+		e.Key, e.Rev.key = *k, *k
+	}
+	e.New, _ = raw.value.(V)
+	e.Op, e.Reason, e.Rev.seq, e.Time, e.Hydrating = raw.op, raw.reason, raw.seq, raw.time, raw.hydrating
+	e.old, e.at = raw.old, int(raw.at)
+	return e
+}
+
+// Hooks are the functions that a fold calls for a table, one at a time. Each may be nil.
 type Hooks[K Key, V proto.Message] struct {
 	// Load is called once at Start, before anything is applied, with the rows that were on disk.
 	Load func(context.Context, iter.Seq2[Row[K, V], error]) error
@@ -56,87 +90,4 @@ type Hooks[K Key, V proto.Message] struct {
 	// To refuse one row and go on with the rest, return Reject. After a crash a batch may be repeated too: hooks are
 	// at-least-once. The slice is valid until Apply returns. ctx ends when the fold stops.
 	Apply func(context.Context, []Event[K, V]) error
-}
-
-// eventBatch is a hookBatch without its types.
-type eventBatch interface {
-	// fill sets the batch to the parts' events and returns their number.
-	fill([]part) int
-	// apply calls the hook with all events.
-	apply(context.Context) error
-	// applyRange calls the hook with a copy of the events from lo up to hi, except those marked in skip.
-	applyRange(ctx context.Context, lo, hi int, skip []bool) error
-	// replacePut turns a put into OpDelete, or with 0 into an event that Old ignores.
-	replacePut(at int, op Op)
-}
-
-// hookBatch is the events of one call to Apply, and what came before each.
-type hookBatch[K Key, V proto.Message] struct {
-	t      *tableState[K, V]
-	g      store.Getter
-	events []Event[K, V]
-	byKey  map[K][]int
-
-	hydrating bool
-}
-
-func (b *hookBatch[K, V]) fill(parts []part) int {
-	b.events, b.byKey = b.events[:0], nil
-	for _, p := range parts {
-		b.events = append(b.events, p.(*tablePart[K, V]).events...)
-	}
-	for i := range b.events {
-		e := &b.events[i]
-		e.old, e.at, e.Hydrating = b, i, b.hydrating
-	}
-	return len(b.events)
-}
-
-func (b *hookBatch[K, V]) apply(ctx context.Context) error { return b.t.callApply(ctx, b.events) }
-
-func (b *hookBatch[K, V]) applyRange(ctx context.Context, lo, hi int, skip []bool) error {
-	events := make([]Event[K, V], 0, hi-lo)
-	for i := lo; i < hi; i++ {
-		if !skip[i] {
-			events = append(events, b.events[i])
-		}
-	}
-	if len(events) == 0 {
-		return nil
-	}
-	return b.t.callApply(ctx, events)
-}
-
-func (b *hookBatch[K, V]) replacePut(at int, op Op) {
-	var none V
-	b.events[at].Op, b.events[at].New = op, none
-}
-
-func (b *hookBatch[K, V]) oldOf(at int) (V, bool, error) {
-	k := b.events[at].Key
-	if b.byKey == nil {
-		b.byKey = make(map[K][]int, len(b.events))
-		for i := range b.events {
-			b.byKey[b.events[i].Key] = append(b.byKey[b.events[i].Key], i)
-		}
-	}
-	places := b.byKey[k]
-	for i := len(places) - 1; i >= 0; i-- {
-		if places[i] >= at {
-			continue
-		}
-		switch e := &b.events[places[i]]; {
-		case e.Op == OpPut:
-			return proto.Clone(e.New).(V), true, nil
-		case b.t.removes(e.Op):
-			var zero V
-			return zero, false, nil
-		}
-	}
-	if b.g == nil {
-		var zero V
-		return zero, false, nil
-	}
-	row, ok, err := b.t.readRow(b.g, k)
-	return row.Value, ok, err
 }

@@ -4,46 +4,15 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"iter"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 
-	"google.golang.org/protobuf/proto"
-
-	"github.com/typedfold/fold/internal/follower"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// DefaultWatchBuffer is how many events a Watch may be behind before it ends with ErrLagged.
-const DefaultWatchBuffer = 4096
-
-// WatchOption shapes one Watch.
-type WatchOption interface{ applyWatch(*watchOptions) }
-
-type watchOptions struct {
-	buffer  int
-	old     bool
-	initial bool
-}
-
-type watchOption func(*watchOptions)
-
-func (f watchOption) applyWatch(o *watchOptions) { f(o) }
-
-// WithOld keeps each row's earlier value for Event.Old, at the cost of a read for each change of the table.
-func WithOld() WatchOption { return watchOption(func(o *watchOptions) { o.old = true }) }
-
-// WithInitial begins with the rows there are, as OpPut events with Hydrating set, and goes on with every change after
-// them.
-func WithInitial() WatchOption { return watchOption(func(o *watchOptions) { o.initial = true }) }
-
-// WithBuffer is how many events the watch may be behind; default 4096.
-func WithBuffer(n int) WatchOption { return watchOption(func(o *watchOptions) { o.buffer = n }) }
-
-// feed hands a table's committed changes to its watchers.
+// feed passes a table's committed events to its watchers.
 type feed struct {
 	mu      sync.Mutex
 	subs    map[*subscription]struct{}
@@ -53,16 +22,9 @@ type feed struct {
 	err     error
 }
 
-// oldRow is a row before an update.
-type oldRow struct {
-	record []byte // encoded
-	ok     bool
-}
-
 type feedItem struct {
-	u         kv.Update
-	old       oldRow
-	hasOld    bool
+	u         kv.Update // with the op of the event
+	old       *oldRow
 	hydrating bool
 }
 
@@ -114,7 +76,7 @@ func (f *feed) remove(s *subscription) {
 	}
 }
 
-// stop ends every watcher, those to come too.
+// stop ends all current and future watchers.
 func (f *feed) stop(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -124,22 +86,22 @@ func (f *feed) stop(err error) {
 	}
 }
 
-func (f *feed) publish(updates []kv.Update, at []int32, olds []oldRow, hydrating bool) {
+func (f *feed) publish(updates []kv.Update, events []rowEvent, hydrating bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for s := range f.subs {
-		s.push(updates, at, olds, hydrating)
+		s.push(updates, events, hydrating)
 	}
 }
 
-func (s *subscription) push(updates []kv.Update, at []int32, olds []oldRow, hydrating bool) {
+func (s *subscription) push(updates []kv.Update, events []rowEvent, hydrating bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ended {
 		return
 	}
-	for n, i := range at {
-		u := &updates[i]
+	for _, e := range events {
+		u := &updates[e.at]
 		if !s.wants(u.Key) {
 			continue
 		}
@@ -148,8 +110,8 @@ func (s *subscription) push(updates []kv.Update, at []int32, olds []oldRow, hydr
 			break
 		}
 		it := feedItem{u: *u, hydrating: hydrating}
-		if s.old && n < len(olds) {
-			it.old, it.hasOld = olds[n], true
+		if it.u.Op = e.op; s.old {
+			it.old = e.old
 		}
 		s.queue = append(s.queue, it)
 	}
@@ -177,7 +139,7 @@ func (s *subscription) finish(err error) {
 	s.signal()
 }
 
-// cause is err, or what ended the watch when err is only that the fold's store was closed after it.
+// cause returns err, or the reason that the watch ended if err only says that the store has been closed since.
 func (s *subscription) cause(err error) error {
 	if !errors.Is(err, store.ErrClosed) {
 		return err
@@ -194,7 +156,7 @@ func (s *subscription) signal() {
 	}
 }
 
-// next waits for what is queued, and takes it; after the last of it, the error that ended the watch.
+// next waits for queued items and returns them. Once the queue is drained, it returns the error that ended the watch.
 func (s *subscription) next(ctx context.Context, into []feedItem) ([]feedItem, error) {
 	for {
 		if err := ctx.Err(); err != nil {
@@ -216,207 +178,4 @@ func (s *subscription) next(ctx context.Context, into []feedItem) ([]feedItem, e
 			return into, ctx.Err()
 		}
 	}
-}
-
-// Watch yields each accepted change of the rows in the prefixes (none given: the whole table), after it is committed,
-// in revision order. It ends with the context's error, with ErrLagged when the reader is too slow, or with ErrStopped
-// when the fold stops. What was committed before the range began is not in it, except under WithInitial. A table got
-// by At has no changes to watch.
-func (t *Table[K, V]) Watch(ctx context.Context, prefixes []Prefix[K], opts ...WatchOption) iter.Seq2[Event[K, V], error] {
-	o := watchOptions{buffer: DefaultWatchBuffer}
-	for _, opt := range opts {
-		if opt != nil {
-			opt.applyWatch(&o)
-		}
-	}
-	return func(yield func(Event[K, V], error) bool) {
-		sub := &subscription{table: t.t.c.name, old: o.old, limit: max(o.buffer, 1), wake: make(chan struct{}, 1)}
-		for _, p := range prefixes {
-			if p.err != nil {
-				yield(Event[K, V]{}, p.err)
-				return
-			}
-			sub.prefixes = append(sub.prefixes, string(p.bytes))
-		}
-		sub.prefixes = disjoint(sub.prefixes)
-		if t.snapshot() {
-			yield(Event[K, V]{}, errors.New("watch: a table of a snapshot does not change"))
-			return
-		}
-		if err := t.t.started(); err != nil {
-			yield(Event[K, V]{}, err)
-			return
-		}
-		after, ok := t.subscribe(sub), true
-		defer t.t.feed.remove(sub)
-		if o.initial {
-			if after, ok = t.yieldInitial(ctx, sub, yield); !ok {
-				return
-			}
-		}
-		t.yieldFeed(ctx, sub, after, yield)
-	}
-}
-
-// disjoint leaves out the prefixes that begin with another one of them.
-func disjoint(prefixes []string) []string {
-	slices.Sort(prefixes)
-	var kept []string
-	for _, p := range prefixes {
-		if len(kept) == 0 || !strings.HasPrefix(p, kept[len(kept)-1]) {
-			kept = append(kept, p)
-		}
-	}
-	return kept
-}
-
-// subscribe adds the watcher, and gives the revision up to which everything was committed before. One that wants old
-// values does not begin within a commit, which may have found nobody to note them for.
-func (t *Table[K, V]) subscribe(sub *subscription) (after uint64) {
-	if sub.old {
-		t.t.count.commits.Lock()
-		defer t.t.count.commits.Unlock()
-	}
-	t.t.feed.add(sub)
-	return t.t.store.Cursor().Revision()
-}
-
-// yieldInitial yields the rows of one moment, and gives the revision that they are as of.
-func (t *Table[K, V]) yieldInitial(ctx context.Context, sub *subscription, yield func(Event[K, V], error) bool) (uint64, bool) {
-	snap, err := t.t.store.Snapshot()
-	if err != nil {
-		yield(Event[K, V]{}, sub.cause(err))
-		return 0, false
-	}
-	defer func() { _ = snap.Close() }()
-	view := &Table[K, V]{t: t.t, view: snap}
-	prefixes := sub.prefixes
-	if len(prefixes) == 0 {
-		prefixes = []string{view.all().String()}
-	}
-	for _, p := range prefixes {
-		for row, err := range view.List(ctx, NewPrefix[K]([]byte(p), nil)) {
-			ev := Event[K, V]{Op: OpPut, Reason: ReasonUser, Key: row.Key, New: row.Value, Rev: row.Rev, Time: row.Time, Hydrating: true}
-			if sub.old {
-				ev.old = &keptOld[K, V]{t: t.t, key: row.Key} // the first that is told of the row
-			}
-			if !yield(ev, sub.cause(err)) || err != nil {
-				return 0, false
-			}
-		}
-	}
-	return snap.Cursor().Revision(), true
-}
-
-func (t *Table[K, V]) yieldFeed(ctx context.Context, sub *subscription, after uint64, yield func(Event[K, V], error) bool) {
-	var items []feedItem
-	for {
-		var err error
-		if items, err = sub.next(ctx, items); err != nil {
-			yield(Event[K, V]{}, err)
-			return
-		}
-		for i := range items {
-			it := &items[i]
-			if rev := it.u.Version.Rank(); rev != 0 && rev <= after {
-				continue
-			}
-			ev, err := t.feedEvent(it)
-			if !yield(ev, err) || err != nil {
-				return
-			}
-		}
-		clear(items)
-	}
-}
-
-func (t *Table[K, V]) feedEvent(it *feedItem) (Event[K, V], error) {
-	u := it.u
-	switch {
-	case u.Rejected: // the row was dropped
-		u.Op, u.Value = kv.OpDelete, nil
-	case u.Op == kv.OpDelete && u.Reason == kv.ReasonMaxAge:
-		u.Op = kv.OpAgedOut
-	}
-	ev, rej := ParseEvent(t.t.desc, RawEntry(u)) // the fold's validator has judged it
-	if rej != nil {
-		return ev, rej
-	}
-	ev.Hydrating = it.hydrating
-	if it.hasOld {
-		ev.old = &keptOld[K, V]{t: t.t, key: ev.Key, row: it.old}
-	}
-	return ev, nil
-}
-
-// keptOld is a row that was noted before its change.
-type keptOld[K Key, V proto.Message] struct {
-	t   *tableState[K, V]
-	key K
-	row oldRow
-}
-
-func (o *keptOld[K, V]) oldOf(int) (V, bool, error) {
-	var row Row[K, V]
-	if !o.row.ok {
-		return row.Value, false, nil
-	}
-	rec, err := store.ParseRecord(o.row.record)
-	if err == nil {
-		err = o.t.fillRow(&rec, o.key, readNew, &row)
-	}
-	return row.Value, err == nil, err
-}
-
-// capture notes, for each update of the parts, the row before it: as the store has it, or as an earlier update of the
-// same batch leaves it.
-func (t *tableState[K, V]) capture(segs []*follower.Batch, parts []part) error {
-	if !t.feed.wantsOld() {
-		return nil
-	}
-	batch := map[string]oldRow{}
-	for n, p := range parts {
-		p := p.(*tablePart[K, V])
-		p.olds = p.olds[:0]
-		for _, i := range p.at {
-			u := &segs[n].Updates[i]
-			old, seen := batch[u.Key]
-			if !seen {
-				var err error
-				if old, err = acceptedRecord(t.store, u.Key); err != nil {
-					return err
-				}
-			}
-			p.olds = append(p.olds, old)
-			switch {
-			case endsRow(u):
-				old = oldRow{}
-			case u.Op == kv.OpPut:
-				old = oldRow{record: store.AppendRecord(nil, u), ok: true}
-			}
-			batch[u.Key] = old
-		}
-	}
-	return nil
-}
-
-// acceptedRecord is a copy of the record that reads of the key see, if there is one.
-func acceptedRecord(g store.Getter, key string) (oldRow, error) {
-	for _, space := range []store.Space{store.SpaceData, store.SpaceAccepted} {
-		var v store.Value
-		ok, err := g.Get(store.AppendKey(nil, space, key), &v)
-		if err != nil || !ok {
-			return oldRow{}, err
-		}
-		b := append([]byte(nil), v.Bytes...)
-		v.Release()
-		rec, err := store.ParseRecord(b)
-		if err != nil {
-			return oldRow{}, err
-		}
-		if space == store.SpaceAccepted || !rec.Rejected {
-			return oldRow{record: b, ok: true}, nil
-		}
-	}
-	return oldRow{}, nil
 }

@@ -12,44 +12,43 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// MaxFencingToken is how long a fencing token may be, in bytes.
+// MaxFencingToken is the maximum length of a fencing token in bytes.
 const MaxFencingToken = kv.MaxFencingToken
 
-// fenceAttempts is how often a write, or a Fence, that the fence record moved under begins again.
+// fenceAttempts limits the attempts of a write or a Fence while the fence record keeps changing.
 const fenceAttempts = 8
 
-// fenceLook is how long a writer without a token believes that its bucket was never fenced.
-const fenceLook = 5 * time.Second
+// unfencedTTL is how long a writer without a token caches the absence of a fence record.
+const unfencedTTL = 5 * time.Second
 
 var (
-	// ErrFencedOut: another token is installed than the writer presents.
+	// ErrFencedOut means that the writer's token is not the installed one.
 	ErrFencedOut = errors.New("fenced out")
-	// ErrNoFence: the bucket was never fenced, so there is nothing to present a token to.
+	// ErrNoFence means that the writer has a token, but the bucket was never fenced.
 	ErrNoFence = errors.New("no fence")
-	// ErrFencingToken: a fencing token is UTF-8 of at most MaxFencingToken bytes.
+	// ErrFencingToken means that a token is not valid UTF-8, or is longer than MaxFencingToken.
 	ErrFencingToken = kv.ErrFencingToken
-	// ErrFenceRecord: the bucket's fence record can't be read.
+	// ErrFenceRecord means that the bucket's fence record can't be parsed.
 	ErrFenceRecord = kv.ErrFenceRecord
-	// ErrNotWritten: the bucket refused a write for reasons of its own: a spurious conflict. Nothing was written, and the same
-	// write may be done again.
+	// ErrNotWritten means a spurious conflict. Nothing was written, and the write may be retried.
 	ErrNotWritten = kv.ErrNotWritten
 
-	errMixedTokens = errors.New("the writer presents another fencing token than the batch's first one")
+	errMixedTokens = errors.New("the writer's fencing token differs from that of the batch's first writer")
 )
 
 type (
-	// FencingTokenError is a token that none can be; it matches ErrFencingToken.
+	// FencingTokenError reports an invalid token. It matches ErrFencingToken.
 	FencingTokenError = kv.FencingTokenError
 	// FenceRecordError is a fence record that can't be read; it matches ErrFenceRecord.
 	FenceRecordError = kv.FenceRecordError
-	// NotWrittenError is a write that was refused though all was as it asked; it matches ErrNotWritten.
+	// NotWrittenError reports a write that was refused although its conditions held. It matches ErrNotWritten.
 	NotWrittenError = kv.NotWrittenError
 )
 
-// FencedError is a write that was refused since another token is installed. Nothing was written. It is permanent: only
-// another Fence changes what is installed. It matches ErrFencedOut.
+// FencedError reports a write that was refused because another token is installed. Nothing was written, and retrying does
+// not help until the next Fence. It matches ErrFencedOut.
 //
-// It is told only with proof: the record that it names stood in the bucket's log at a moment since the write began.
+// It is returned only after confirming that the fence record it names was current at some moment since the write began.
 type FencedError struct {
 	Bucket string
 	// Presented is the writer's token, Installed the bucket's; "" is none.
@@ -70,12 +69,12 @@ func (e *FencedError) Error() string {
 
 func (e *FencedError) Is(target error) bool { return target == ErrFencedOut }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *FencedError) Hint() string {
 	if e.Installed == "" {
-		return "nobody owns the bucket; to own it, pick a fresh token, install it with fold.Fence, and write with fold.WithFencingToken of it"
+		return "nobody owns the bucket; to own it, pick a fresh token, install it with fold.Fence, and pass it to fold.WithFencingToken"
 	}
-	return "another writer has taken over; to take over from it, pick a fresh token, install it with fold.Fence, and write with fold.WithFencingToken of it"
+	return "another writer has taken over; to take over from it, pick a fresh token, install it with fold.Fence, and pass it to fold.WithFencingToken"
 }
 
 // NoFenceError is a writer with a token on a bucket without a fence record. Nothing was written. It matches ErrNoFence.
@@ -87,31 +86,31 @@ func (e *NoFenceError) Error() string {
 
 func (e *NoFenceError) Is(target error) bool { return target == ErrNoFence }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *NoFenceError) Hint() string {
-	return "install the token with fold.Fence before the first write; a bucket that was made anew has lost its fence"
+	return "install the token with fold.Fence before the first write; a bucket that was recreated has lost its fence"
 }
 
-// WithFencingToken has the writer present a token: each of its writes is stored only while that token is installed, which
-// Fence does. Presenting installs nothing. "" is no token, as without the option.
+// WithFencingToken makes each write conditional on token being installed. It does not install the token; Fence does. The
+// default is "", no token.
 func WithFencingToken(token string) WriterOption {
 	return writerOption(func(o *writerOptions) { o.token = token })
 }
 
-// Fence installs a token on the bucket, whatever is installed: from then on its writers are those that present this token,
-// see WithFencingToken. The empty token takes it away: then the writers are those that present none. It returns the log's
-// last revision right after: each write of the fold's writers at or below it was stored under the token before, and none
-// above it will be. To take over is to install a fresh token and to write under it; nobody needs to read the one before.
+// Fence installs a token on the bucket, replacing any other. From then on only writers with that token can write; see
+// WithFencingToken. The empty token admits only writers without one. To take over, install a fresh token and write with
+// it; there is no need to read the old one.
 //
-// A token that is installed already changes nothing, and the revision is one at which that is proved. Of several Fences at
-// once the last one in the log stands. The first Fence of a bucket takes in the writers that present no token: until then
-// they don't ask, and one that wrote before may write on for some seconds (see the writers' page in the documentation).
+// Fence returns the bucket's last revision right after the change. Writes at or below it were stored under an earlier
+// token, and none above it will be. If the token is already installed, nothing changes, and the revision is one at which
+// that was confirmed. Of concurrent calls, the last in the log wins. Before a bucket's first Fence, writers without a
+// token write unconditionally, and one that is already writing may continue for a few seconds after it.
 //
-// Errors: a *FencingTokenError; an *UnsupportedError, which names the setting, for a bucket that could lose its fence or that
-// does not take batches; a *NotWrittenError. Nothing was changed after any of them. After an error that matches
-// ErrOutcomeUnknown the token may be installed or not; the same Fence may be done again.
+// Fence returns a *FencingTokenError for an invalid token, an *UnsupportedError naming the setting if the bucket could
+// lose its fence record or does not allow batches, or a *NotWrittenError. After these nothing has changed. After an error
+// that matches ErrOutcomeUnknown the token may or may not be installed, and the call may be repeated.
 //
-// It is concurrency control and no authorization: whoever may write the bucket without this package is not held back.
+// Fencing is concurrency control, not authorization: it does not stop clients that write without this package.
 func Fence(ctx context.Context, b Bucket, token string) (Seq, error) {
 	last, err := installFence(ctx, b, token)
 	if err != nil {
@@ -129,7 +128,7 @@ func installFence(ctx context.Context, b Bucket, token string) (kv.Version, erro
 		return kv.Version{}, err
 	}
 	for attempt := 0; ; attempt++ {
-		seen, err := seeFence(ctx, fencer, token)
+		seen, err := readFence(ctx, fencer, token)
 		if err != nil {
 			return kv.Version{}, err
 		}
@@ -140,7 +139,7 @@ func installFence(ctx context.Context, b Bucket, token string) (kv.Version, erro
 		if err != nil || moved == nil {
 			return last, err
 		}
-		if err := fenceAgain(ctx, "fence", attempt, moved); err != nil {
+		if err := fenceBackoff(ctx, "fence", attempt, moved); err != nil {
 			return kv.Version{}, err
 		}
 	}
@@ -157,38 +156,37 @@ func fencerOf(b Bucket, op string) (kv.Fencer, error) {
 	return fencer, nil
 }
 
-// seenFence is a read of the fence record.
-type seenFence struct {
+// fenceRead is a read of the fence record.
+type fenceRead struct {
 	protocol.FenceSeen
 	token string // of a readable record
-	bad   error  // why it is not
+	bad   error  // why it is unreadable
 }
 
-// seeFence reads the record for who presents a token.
-func seeFence(ctx context.Context, f kv.Fencer, token string) (seenFence, error) {
+// readFence reads the fence record and compares it with token.
+func readFence(ctx context.Context, f kv.Fencer, token string) (fenceRead, error) {
 	rec, err := f.FenceRecord(ctx)
 	switch {
 	case errors.Is(err, kv.ErrKeyNotFound):
-		return seenFence{}, nil
+		return fenceRead{}, nil
 	case errors.Is(err, kv.ErrFenceRecord):
-		return seenFence{FenceSeen: protocol.FenceSeen{Present: true}, bad: err}, nil
+		return fenceRead{FenceSeen: protocol.FenceSeen{Present: true}, bad: err}, nil
 	case err != nil:
-		return seenFence{}, err
+		return fenceRead{}, err
 	}
 	seen := protocol.FenceSeen{Present: true, Readable: true, Holds: rec.Token == token, Revision: rec.Revision}
-	return seenFence{FenceSeen: seen, token: rec.Token}, nil
+	return fenceRead{FenceSeen: seen, token: rec.Token}, nil
 }
 
-// prove proves that the record that was seen stands, at the revision that it gives; moved is that it does not. An error is
-// neither yes nor no. Whether a proof is stored whose answer did not come does not matter to anybody, so that is none of an
-// unknown outcome.
-func prove(ctx context.Context, f kv.Fencer, seen seenFence) (last kv.Version, moved, err error) {
+// prove confirms that the record read is still current, as of the revision it returns. moved is set if it is not, and err
+// if that is unknown. A lost reply is not ErrOutcomeUnknown, since it does not matter whether the proof was stored.
+func prove(ctx context.Context, f kv.Fencer, seen fenceRead) (last kv.Version, moved, err error) {
 	last, err = f.ProveFence(ctx, seen.Revision)
 	switch {
 	case errors.Is(err, kv.ErrFenceMoved):
 		return kv.Version{}, err, nil
 	case errors.Is(err, kv.ErrOutcomeUnknown):
-		return kv.Version{}, nil, fmt.Errorf("nothing stored: what is installed can't be proved: %v: %w", err, cmp.Or(ctx.Err(), ErrNotWritten))
+		return kv.Version{}, nil, fmt.Errorf("nothing stored: cannot confirm the installed token: %v: %w", err, cmp.Or(ctx.Err(), ErrNotWritten))
 	case err != nil:
 		return kv.Version{}, nil, fmt.Errorf("nothing stored: %w", err)
 	}
@@ -198,8 +196,8 @@ func prove(ctx context.Context, f kv.Fencer, seen seenFence) (last kv.Version, m
 	return last, nil, nil
 }
 
-// fenceAgain waits before the next try, or is the error after the last one.
-func fenceAgain(ctx context.Context, op string, attempt int, last error) error {
+// fenceBackoff waits before the next attempt, or returns an error after the last.
+func fenceBackoff(ctx context.Context, op string, attempt int, last error) error {
 	if attempt+1 >= fenceAttempts {
 		return &kv.NotWrittenError{Op: op, Attempts: attempt + 1, Err: last}
 	}
@@ -209,17 +207,17 @@ func fenceAgain(ctx context.Context, op string, attempt int, last error) error {
 	return nil
 }
 
-// fencing is what one writer knows of its bucket's fence. It is safe for concurrent use.
+// fencing is one writer's token and cached fence record. It is safe for concurrent use.
 type fencing struct {
 	token string
 
 	mu     sync.Mutex
 	known  protocol.FenceSeen // the record that holds the token, or that there was none
-	looked time.Time          // when it was read; zero: not known
+	readAt time.Time          // when it was read; zero: not known
 	fenced bool               // the last record that was known was present; forget keeps this
 }
 
-// write does a write under the fence: send is given the revision of the record to ask for, 0 for none.
+// write calls send with the fence record's revision to expect, or 0 for none, and retries if the record has changed.
 func (f *fencing) write(ctx context.Context, b Bucket, send func(fence uint64) error) error {
 	fencer, err := fencerOf(b, "write")
 	if err != nil && f.token == "" {
@@ -232,7 +230,7 @@ func (f *fencing) write(ctx context.Context, b Bucket, send func(fence uint64) e
 		return err
 	}
 	for attempt := 0; ; attempt++ {
-		seen, err := f.see(ctx, fencer)
+		seen, err := f.current(ctx, fencer)
 		if err != nil {
 			return fmt.Errorf("nothing stored: %w", err)
 		}
@@ -261,43 +259,43 @@ func (f *fencing) write(ctx context.Context, b Bucket, send func(fence uint64) e
 		default:
 			return fmt.Errorf("nothing stored: %w", seen.bad)
 		}
-		if err := fenceAgain(ctx, "write", attempt, moved); err != nil {
+		if err := fenceBackoff(ctx, "write", attempt, moved); err != nil {
 			return err
 		}
 	}
 }
 
-// see is what is known of the record, read if it has to be.
-func (f *fencing) see(ctx context.Context, fencer kv.Fencer) (seenFence, error) {
+// current returns the cached record, or reads it.
+func (f *fencing) current(ctx context.Context, fencer kv.Fencer) (fenceRead, error) {
 	f.mu.Lock()
-	known, looked, fenced := f.known, f.looked, f.fenced
+	known, readAt, fenced := f.known, f.readAt, f.fenced
 	f.mu.Unlock()
-	if !looked.IsZero() && (known.Present || time.Since(looked) < fenceLook) {
-		return seenFence{FenceSeen: known}, nil
+	if !readAt.IsZero() && (known.Present || time.Since(readAt) < unfencedTTL) {
+		return fenceRead{FenceSeen: known}, nil
 	}
 	began := time.Now()
-	seen, err := seeFence(ctx, fencer, f.token)
+	seen, err := readFence(ctx, fencer, f.token)
 	// An old leader may lack the record. No later write would check that, so it is confirmed here.
 	if c, ok := fencer.(kv.LeaderConfirmer); ok && err == nil && !seen.Readable && (seen.Present || fenced || f.token != "") {
 		if err = c.ConfirmLeader(ctx); err == nil {
-			seen, err = seeFence(ctx, fencer, f.token)
+			seen, err = readFence(ctx, fencer, f.token)
 		}
 	}
 	if err == nil && (seen.Holds || !seen.Present && f.token == "") {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		if seen.Revision >= f.known.Revision {
-			f.known, f.looked, f.fenced = seen.FenceSeen, began, seen.Present
+			f.known, f.readAt, f.fenced = seen.FenceSeen, began, seen.Present
 		}
 	}
 	return seen, err
 }
 
-// forget has the record read anew, if it still is the one that is known.
+// forget drops the cached record if it is still seen.
 func (f *fencing) forget(seen protocol.FenceSeen) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.known == seen {
-		f.known, f.looked = protocol.FenceSeen{}, time.Time{}
+		f.known, f.readAt = protocol.FenceSeen{}, time.Time{}
 	}
 }

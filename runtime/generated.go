@@ -1,7 +1,6 @@
 package fold
 
 import (
-	"bytes"
 	"context"
 	"iter"
 
@@ -11,22 +10,22 @@ import (
 	"github.com/typedfold/fold/runtime/keyenc"
 )
 
-// What generated code is made of, so that it says only what differs from table to table.
+// This file holds the building blocks of generated code.
 
-// Rows are the rows of a read: at most one error, and that last.
+// Rows is the result of a scan. An error, if any, is its last element.
 type Rows[K Key, V proto.Message] = iter.Seq2[Row[K, V], error]
 
-// KeyWriter writes a key, part by part. It is a value: each method gives back the writer for the next part. After a part
-// that can't be written it leaves out all further ones, and End tells.
+// KeyWriter encodes a key part by part. Each method returns the writer for the next part. After an error the remaining
+// parts are skipped, and End returns it. It is for generated code.
 type KeyWriter struct {
 	b   []byte
-	rej *Rejection // no error, so that the writer is small enough for registers
+	rej *Rejection // not an interface, so that the writer fits in registers
 }
 
-// WriteKey appends a key to dst that begins with literals, which dots may join.
+// WriteKey returns a writer that appends a key to dst, beginning with dot-separated literals. It is for generated code.
 func WriteKey(dst []byte, literals string) KeyWriter { return KeyWriter{b: append(dst, literals...)} }
 
-// End is what was written. With an error, a *Rejection KEY_SEGMENT, it ends before the part that the error names.
+// End returns the key. On an error, a KEY_SEGMENT *Rejection, the key ends before the part that failed.
 func (w KeyWriter) End() ([]byte, error) {
 	if w.rej != nil {
 		return w.b, w.rej
@@ -34,7 +33,7 @@ func (w KeyWriter) End() ([]byte, error) {
 	return w.b, nil
 }
 
-// Lit writes literals, which dots may join.
+// Lit writes dot-separated literals.
 func (w KeyWriter) Lit(literals string) KeyWriter {
 	if w.rej == nil {
 		w.b = append(append(w.b, '.'), literals...)
@@ -50,7 +49,7 @@ func (w KeyWriter) ESC(s string) KeyWriter {
 	return w
 }
 
-// Verbatim writes a string as it is, if that is a token.
+// Verbatim writes a string unchanged. It must be a valid token.
 func (w KeyWriter) Verbatim(field, s string) KeyWriter {
 	if w.rej == nil {
 		out, err := keyenc.AppendVerbatim(append(w.b, '.'), s)
@@ -151,7 +150,7 @@ func (w KeyWriter) Time(field string, t Time) KeyWriter {
 	return w
 }
 
-// Span writes a length of time whose nanoseconds are in 0..999999999.
+// Span writes a duration whose nanoseconds are in 0..999999999.
 func (w KeyWriter) Span(field string, s Span) KeyWriter {
 	if w.rej == nil {
 		out, err := keyenc.AppendTime(append(w.b, '.'), s.Seconds, s.Nanos)
@@ -160,7 +159,7 @@ func (w KeyWriter) Span(field string, s Span) KeyWriter {
 	return w
 }
 
-// EnumName writes the name that an enum has for a number, if it has one.
+// EnumName writes the name of an enum value. The number must have one.
 func (w KeyWriter) EnumName(field string, e protoreflect.EnumDescriptor, n protoreflect.EnumNumber) KeyWriter {
 	if w.rej == nil {
 		out, err := keyenc.AppendEnumName(append(w.b, '.'), e, n)
@@ -169,7 +168,7 @@ func (w KeyWriter) EnumName(field string, e protoreflect.EnumDescriptor, n proto
 	return w
 }
 
-// checked goes on with out, or ends at the part that an encoder has refused.
+// checked continues with out, or records the encoder's error.
 func (w KeyWriter) checked(out []byte, field string, err error) KeyWriter {
 	if err != nil {
 		return KeyWriter{b: append(w.b, '.'), rej: &Rejection{Code: KeySegment, Field: field, Err: err}}
@@ -177,27 +176,14 @@ func (w KeyWriter) checked(out []byte, field string, err error) KeyWriter {
 	return KeyWriter{b: out}
 }
 
-// PrefixOf is the rows whose key has the same first tokens as k. A later part of k may be one that can't be written.
+// PrefixOf returns the prefix made of the first tokens of k. Later parts of k need not be valid. It is for generated code.
 func PrefixOf[K Key](k K, tokens int) Prefix[K] {
-	buf := readBufs.Get().(*readBuf)
-	defer readBufs.Put(buf)
-	b, err := k.AppendKey(buf.key[:0])
-	buf.key = b
-	for i, c := range b {
-		if c != '.' {
-			continue
-		}
-		if tokens--; tokens == 0 {
-			return Prefix[K]{bytes: bytes.Clone(b[:i+1])}
-		}
-	}
-	if err != nil {
-		return Prefix[K]{err: err}
-	}
-	return Prefix[K]{bytes: bytes.Clone(b)} // the whole key
+	buf := getKeyBuffer()
+	key, err := k.AppendKey(buf.b)
+	return Prefix[K]{buf.prefix(key, err, tokens)}
 }
 
-// ParsedKey is the key whose parts were read by r, if the literals are all that is left. Its error is a *Rejection.
+// ParsedKey consumes the trailing literals and returns k, or r's error, a *Rejection. It is for generated code.
 func ParsedKey[K Key](r *KeyReader, k K, literals ...string) (K, error) {
 	for _, token := range literals {
 		r.Lit(token)
@@ -209,12 +195,12 @@ func ParsedKey[K Key](r *KeyReader, k K, literals ...string) (K, error) {
 	return k, nil
 }
 
-// RequiredFields reads the key fields of a message, of which those at the paths have to be set; see RequireKeyFields.
+// RequiredFields returns a KeyFields that starts with the error of RequireKeyFields. It is for generated code.
 func RequiredFields(m proto.Message, paths ...string) KeyFields {
 	return KeyFields{err: RequireKeyFields(m, paths...)}
 }
 
-// FieldsKey is the key whose parts were read by f. Its error is a *Rejection.
+// FieldsKey returns k, or f's error, a *Rejection. It is for generated code.
 func FieldsKey[K Key](f *KeyFields, k K) (K, error) {
 	if f.err != nil {
 		var none K
@@ -223,16 +209,17 @@ func FieldsKey[K Key](f *KeyFields, k K) (K, error) {
 	return k, nil
 }
 
-// KeyFiller sets the key fields of a message, one by one. After one that can't be set it leaves the rest, and End tells.
+// KeyFiller sets the key fields of a message. After an error it skips the rest, and End returns it. It is for generated
+// code.
 type KeyFiller struct {
 	m   proto.Message
 	err error
 }
 
-// FillKey sets fields of m.
+// FillKey returns a KeyFiller for m.
 func FillKey(m proto.Message) KeyFiller { return KeyFiller{m: m} }
 
-// Set sets the field that the numbers lead to; see SetKeyField.
+// Set sets the field at a path of field numbers; see SetKeyField.
 func (f KeyFiller) Set(value any, path ...int32) KeyFiller {
 	if f.err == nil {
 		f.err = SetKeyField(f.m, value, path...)
@@ -240,35 +227,34 @@ func (f KeyFiller) Set(value any, path ...int32) KeyFiller {
 	return f
 }
 
-// End is the error of the first field that could not be set.
+// End returns the first error.
 func (f KeyFiller) End() error { return f.err }
 
-// DescOf is the description of a table whose values carry their whole key.
+// DescOf is NewDesc for a table whose values hold their whole key. It is for generated code.
 func DescOf[K Key, V proto.Message](parseKey func(string) (K, error), keyOf func(V) (K, error)) *Desc[K, V] {
 	return NewDesc(DescConfig[K, V]{ParseKey: parseKey, KeyOf: keyOf})
 }
 
-// FillDescOf is the description of a table whose values get their key fields from the key, by fill.
+// FillDescOf is NewDesc for a BIND_FILL table. It is for generated code.
 func FillDescOf[K Key, V proto.Message](parseKey func(string) (K, error), keyOf func(V) (K, error), fill func(V, K) error) *Desc[K, V] {
 	return NewDesc(DescConfig[K, V]{ParseKey: parseKey, KeyOf: keyOf, Fill: fill})
 }
 
-// Parse is the judgement of one message by the table; see ParseEvent.
-func (d *Desc[K, V]) Parse(e RawEntry) (Event[K, V], *Rejection) { return ParseEvent(d, e) }
-
-// RegisterAs is Register with a generated type for the table.
+// RegisterAs is Register with the result wrapped in T. It is for generated code.
 func RegisterAs[T ~struct{ *Table[K, V] }, K Key, V proto.Message](b *Builder, d *Desc[K, V], opts ...TableOption) (T, error) {
 	t, err := Register(b, d, opts...)
 	return T{t}, err
 }
 
-// RegisterUnorderedAs is RegisterUnordered with a generated type for the table.
+// RegisterUnorderedAs is RegisterUnordered with the result wrapped in T. It is for generated code.
 func RegisterUnorderedAs[T ~struct{ *UnorderedTable[K, V] }, K Key, V proto.Message](b *Builder, d *Desc[K, V], opts ...TableOption) (T, error) {
 	t, err := RegisterUnordered(b, d, opts...)
 	return T{t}, err
 }
 
-// CallHook calls a hook that may be nil.
+// CallHook calls hook unless it is nil. It is for generated code.
+//
+//go:noinline
 func CallHook[T any](ctx context.Context, hook func(context.Context, T) error, arg T) error {
 	if hook == nil {
 		return nil
@@ -276,19 +262,18 @@ func CallHook[T any](ctx context.Context, hook func(context.Context, T) error, a
 	return hook(ctx, arg)
 }
 
-// HooksOf has a table call the methods load and apply of h, or the functions of h if it is an F. A nil h is no hooks.
+// HooksOf is WithHooks for h's methods load and apply, or for its funcs if h is an F. A nil h sets no hooks. It is for
+// generated code.
 func HooksOf[F ~struct {
 	Load  func(context.Context, Rows[K, V]) error
 	Apply func(context.Context, []Event[K, V]) error
 }, H any, K Key, V proto.Message](h H, load func(H, context.Context, Rows[K, V]) error, apply func(H, context.Context, []Event[K, V]) error) TableOption {
-	switch f := any(h).(type) {
-	case nil:
-		return WithHooks(Hooks[K, V]{})
-	case F:
-		return WithHooks(Hooks[K, V](f)) // without the hook that is nil
+	f, ok := any(h).(F)
+	if !ok && any(h) != nil {
+		f = F{
+			Load:  func(ctx context.Context, rows Rows[K, V]) error { return load(h, ctx, rows) },
+			Apply: func(ctx context.Context, events []Event[K, V]) error { return apply(h, ctx, events) },
+		}
 	}
-	return WithHooks(Hooks[K, V]{
-		Load:  func(ctx context.Context, rows Rows[K, V]) error { return load(h, ctx, rows) },
-		Apply: func(ctx context.Context, events []Event[K, V]) error { return apply(h, ctx, events) },
-	})
+	return WithHooks(Hooks[K, V](f))
 }

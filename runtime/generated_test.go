@@ -25,10 +25,10 @@ func (f hopFuncs) apply(ctx context.Context, events []Event[hopKey, *wrapperspb.
 
 // A func that is nil is no hook, so that a table without it need not make its arguments; a method always is one.
 func TestHooksOf(t *testing.T) {
-	hooks := func(h hopHooks) Hooks[hopKey, *wrapperspb.StringValue] {
+	hooks := func(h hopHooks) rawHooks {
 		var o tableOptions
 		o.apply([]TableOption{HooksOf[hopFuncs](h, hopHooks.load, hopHooks.apply)})
-		return o.hooks.(Hooks[hopKey, *wrapperspb.StringValue])
+		return o.hooks
 	}
 	want := errors.New("called")
 	apply := func(context.Context, []Event[hopKey, *wrapperspb.StringValue]) error { return want }
@@ -43,13 +43,13 @@ func TestHooksOf(t *testing.T) {
 		{"methods", struct{ hopFuncs }{hopFuncs{Apply: apply}}, true, true},
 	} {
 		h := hooks(c.hooks)
-		if (h.Load != nil) != c.load || (h.Apply != nil) != c.apply {
-			t.Errorf("%s: Load %v, Apply %v", c.name, h.Load != nil, h.Apply != nil)
+		if (h.load != nil) != c.load || (h.apply != nil) != c.apply {
+			t.Errorf("%s: Load %v, Apply %v", c.name, h.load != nil, h.apply != nil)
 		}
-		if h.Load != nil && h.Load(t.Context(), nil) != nil {
+		if h.load != nil && h.load(t.Context(), nil) != nil {
 			t.Errorf("%s: Load fails", c.name)
 		}
-		if h.Apply != nil && h.Apply(t.Context(), nil) != want {
+		if h.apply != nil && h.apply(t.Context(), nil) != want {
 			t.Errorf("%s: Apply is another", c.name)
 		}
 	}

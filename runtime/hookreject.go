@@ -9,8 +9,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 	"github.com/typedfold/fold/internal/follower"
+
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
 // Reject returns the error with which an Apply hook refuses the value of one of its events. The update becomes a Rejection
@@ -21,15 +22,15 @@ import (
 // Only an OpPut can be refused: any other event is left out of the next call, but is applied to the table, with a warning.
 func Reject[K Key, V proto.Message](e Event[K, V], err error) error {
 	rej := &Rejection{Code: Hook, Key: KeyString(e.Key), Revision: e.Rev.seq, Err: err}
-	return &rejectedEvent{rej: rej, batch: e.old, at: e.at, put: e.Op == OpPut}
+	return &rejectedEvent{rej: rej, run: e.old, at: e.at, put: e.Op == OpPut}
 }
 
 // rejectedEvent is the error of Reject.
 type rejectedEvent struct {
-	rej   *Rejection
-	batch any // the event's hookBatch
-	at    int
-	put   bool
+	rej *Rejection
+	run oldSource
+	at  int
+	put bool
 }
 
 func (e *rejectedEvent) Error() string { return e.rej.Error() }
@@ -61,37 +62,38 @@ const redeliverWhole = 64
 
 // redelivery calls a hook that has rejected events until it has accepted all others.
 type redelivery struct {
-	table *tableBase
-	batch eventBatch
-	log   *slog.Logger
+	*hookRun
+	log *slog.Logger
 
 	rejected []*Rejection // by event
 	skip     []bool       // by event: not delivered again
-	removals int          // rejected events that were no puts
+	removals int          // rejected events that were not puts
 }
 
-// run takes the rejections of the first call, delivers the rest, and then marks the rejected updates in the segments. On an
+// run takes the rejections of the first call, delivers the rest, and then marks the rejected updates in the batches. On an
 // error it leaves them unchanged.
-func (r *redelivery) run(ctx context.Context, segs []*follower.Batch, parts []part, first []*rejectedEvent) error {
-	n := r.batch.fill(parts) // the hook may have reordered or filtered its slice
-	r.rejected, r.skip = make([]*Rejection, n), make([]bool, n)
-	if err := r.again(ctx, 0, n, first); err != nil {
+func (r *redelivery) run(ctx context.Context, batches []*follower.Batch, first []*rejectedEvent) error {
+	if err := r.again(ctx, 0, len(r.events), first); err != nil {
 		return err
 	}
 	if r.removals > 0 {
-		r.log.Warn("fold: hook rejected events that are not puts; they are applied", "table", r.table.c.name, "events", r.removals)
+		r.log.Warn("fold: hook rejected events that are not puts; they are applied", "table", r.t.Name, "events", r.removals)
 	}
 	rest := r.rejected
-	for i, s := range segs {
-		for _, at := range parts[i].places() {
-			if rej := rest[0]; rej != nil {
-				s.Updates[at].Rejected = true
-				parsedOf(s).rejected = append(parsedOf(s).rejected, rejectedUpdate{at: at, table: r.table, rej: rej})
+	for _, b := range batches {
+		part := r.t.partOf(b)
+		events := part.events
+		part.events = events[:0]
+		for i, e := range events {
+			if rest[i] == nil {
+				part.events = append(part.events, e)
+			} else {
+				r.t.markRejected(b, e, rest[i])
 			}
-			rest = rest[1:]
 		}
-		slices.SortFunc(parsedOf(s).rejected, func(a, b rejectedUpdate) int { return cmp.Compare(a.at, b.at) })
-		parts[i].forgetRejected(s.Updates)
+		clear(events[len(part.events):])
+		rest = rest[len(events):]
+		slices.SortFunc(parsedOf(b).rejected, func(x, y rejectedUpdate) int { return cmp.Compare(x.at, y.at) })
 	}
 	return nil
 }
@@ -101,7 +103,7 @@ func (r *redelivery) deliver(ctx context.Context, lo, hi int) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	err := r.batch.applyRange(ctx, lo, hi, r.skip)
+	err := r.apply(ctx, slices.DeleteFunc(slices.Clone(r.events[lo:hi]), func(e rawEvent) bool { return r.skip[e.at] }))
 	if rejected := rejectionsIn(err); rejected != nil {
 		return r.again(ctx, lo, hi, rejected)
 	}
@@ -111,8 +113,8 @@ func (r *redelivery) deliver(ctx context.Context, lo, hi int) error {
 // again takes the rejections of a call with the events from lo up to hi, and delivers what is left of those.
 func (r *redelivery) again(ctx context.Context, lo, hi int, rejected []*rejectedEvent) error {
 	for _, e := range rejected {
-		if e.batch != r.batch || e.at < lo || e.at >= hi || r.taken(e) {
-			return &HookError{Table: r.table.c.name, First: e.rej.Revision, Last: e.rej.Revision,
+		if e.run != r.hookRun || e.at < lo || e.at >= hi || r.taken(e) {
+			return &HookError{Table: r.t.Name, First: e.rej.Revision, Last: e.rej.Revision,
 				Err: fmt.Errorf("rejected an event that was not passed to this call: %w", e.rej)}
 		}
 	}
@@ -146,15 +148,15 @@ func (r *redelivery) take(e *rejectedEvent) error {
 		return nil
 	}
 	rej := *e.rej
-	rej.Table = r.table.c.name
+	rej.Table = r.t.Name
 	r.rejected[e.at] = &rej
-	switch r.table.c.table.OnReject {
+	switch r.t.Schema.OnReject {
 	case foldv1.OnReject_ON_REJECT_HALT:
 		return &HaltError{Rejection: &rej}
 	case foldv1.OnReject_ON_REJECT_DROP_ROW:
-		r.batch.replacePut(e.at, OpDelete)
+		r.events[e.at].op, r.events[e.at].value = OpDelete, nil
 	default:
-		r.batch.replacePut(e.at, 0)
+		r.events[e.at].op = 0 // Old ignores it
 		r.skip[e.at] = true
 	}
 	return nil

@@ -1,209 +1,116 @@
 package fold
 
 import (
-	"errors"
-	"fmt"
-	"slices"
+	"cmp"
+	"context"
+	"iter"
 
-	"github.com/zeebo/blake3"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/typedfold/fold/internal/wire"
-	"github.com/typedfold/fold/runtime/schema"
+	"github.com/typedfold/fold/internal/index"
 	"github.com/typedfold/fold/runtime/store"
-
-	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
-// tableIndexes are the secondary indexes of one table: which entries a row has. It is immutable, and safe for
-// concurrent use.
+// MaxNotUniqueKeys is the most keys that a NotUniqueError lists.
+const MaxNotUniqueKeys = 16
+
+// IndexKey is a tuple to look up in an index. It is for generated code.
+type IndexKey struct {
+	tokens []byte
+	err    error
+}
+
+// NewIndexKey returns the tuple for dot-separated tokens, and takes ownership of them. If err is not nil, reads with the
+// tuple return it. It is for generated code.
 //
-// An entry stands for the row that reads see, the accepted record of its key. Its store key is SpaceIndex, the table's
-// prefix, 16 digits that name the index's key space, the tuple's tokens, and what follows the prefix in the row's key,
-// with 0x00 between them; its value is empty. A long token stands there as its hash.
-type tableIndexes struct {
-	table *schema.Table
-	name  string
-	list  []tableIndex
-	// checker reads the fields of a value that is encoded as a message; nil where values have to be decoded.
-	checker *wire.Checker
-	codecs  *codecs
-	rows    indexedRows
-	// cut is how much of a NATS key is the table's prefix.
-	cut int
+//go:noinline
+func NewIndexKey(tokens []byte, err error) IndexKey {
+	return IndexKey{tokens: index.Tuple(tokens), err: err}
 }
 
-// indexedRows is what entries need to know of a table's Go types.
-type indexedRows interface {
-	// isKey reports whether a NATS key of the table's shape can be read: without that there is no row.
-	isKey(key string) bool
-	// decodeRow makes a message of a stored value. Fields that the key fills may be left unset.
-	decodeRow(*indexedRow) (proto.Message, error)
-}
-
-// tableIndex is one index.
-type tableIndex struct {
-	*schema.Index
-	space  string // the 16 digits
-	prefix []byte // what the store keys of its entries begin with
-	fields []indexField
-	// elements is the field that is repeated; -1 for none.
-	elements int
-}
-
-// newTableIndexes compiles the indexes of a table; nil when it has none.
-func newTableIndexes(c *compiled, md protoreflect.MessageDescriptor, rows indexedRows) (*tableIndexes, error) {
-	t := c.table
-	if len(t.Indexes) == 0 {
-		return nil, nil
+// ThenTime appends a dot and an instant to a tuple, unless err is not nil. It is for generated code.
+func ThenTime(dst []byte, err error, field string, t Time) ([]byte, error) {
+	if err != nil {
+		return dst, err
 	}
-	x := &tableIndexes{table: t, name: t.GoName, codecs: &c.codecs, rows: rows, cut: len(t.Prefix())}
-	var paths keyPaths
-	onWire := c.codecs.reads(foldv1.Codec_CODEC_PROTO)
-	for i := range t.Indexes {
-		ix := tableIndex{Index: &t.Indexes[i], elements: -1}
-		for j := range ix.Fields {
-			f := newIndexField(t, &ix.Fields[j], &paths)
-			if f.Repeated {
-				ix.elements, onWire = j, false
-			}
-			ix.fields = append(ix.fields, f)
-		}
-		ix.space = indexSpace(string(t.Message), ix.Index)
-		ix.prefix = store.AppendKey(nil, store.SpaceIndex, t.Prefix())
-		ix.prefix = append(append(ix.prefix, ix.space...), 0)
-		x.list = append(x.list, ix)
+	return AppendTime(append(dst, '.'), field, t)
+}
+
+// ThenSpan is ThenTime for a duration.
+func ThenSpan(dst []byte, err error, field string, s Span) ([]byte, error) {
+	if err != nil {
+		return dst, err
 	}
-	if onWire {
-		checker, err := wire.Compile(md, paths)
-		if err != nil && !errors.Is(err, wire.ErrUncheckable) {
-			return nil, fmt.Errorf("indexes of %s: %w", t.Message, err)
-		}
-		x.checker = checker
-	}
-	return x, nil
+	return AppendSpan(append(dst, '.'), field, s)
 }
 
-// indexSpace names the key space of an index: 16 digits of a hash of its definition, and of the message's name, since two
-// tables may share a prefix.
-func indexSpace(message string, ix *schema.Index) string {
-	sum := blake3.Sum256([]byte(message + "\n" + ix.Definition()))
-	return fmt.Sprintf("%016X", sum[:8])
+// IndexedTable is a *Table or an *UnorderedTable. It is for generated code.
+type IndexedTable[K Key, V proto.Message] interface{ whole() *Table[K, V] }
+
+func (t *Table[K, V]) whole() *Table[K, V] { return t }
+
+func (t *UnorderedTable[K, V]) whole() *Table[K, V] { return t.t }
+
+// ListIndex yields the rows that have a tuple in the named index, in key order and from one snapshot. It is for generated
+// code.
+func ListIndex[K Key, V proto.Message](ctx context.Context, t IndexedTable[K, V], index string, key IndexKey, opts ...ReadOption) iter.Seq2[Row[K, V], error] {
+	return rowsOf[K, V](t.whole().v.lookup(ctx, index, key, opts))
 }
 
-// mark is the store key of the record that says that the index is built.
-func (x *tableIndexes) mark(ix *tableIndex) []byte {
-	return store.MetaKey(store.IndexMark(string(x.table.Message), ix.space))
+// CountIndex returns the number of rows that have a tuple in the named index, without reading them. It is for generated
+// code.
+func CountIndex[K Key, V proto.Message](ctx context.Context, t IndexedTable[K, V], index string, key IndexKey) (n uint64, err error) {
+	return t.whole().v.lookup(ctx, index, key, nil).countEntries()
 }
 
-// byName is the index of that name.
-func (x *tableIndexes) byName(name string) (*tableIndex, error) {
-	if x != nil {
-		if i := slices.IndexFunc(x.list, func(ix tableIndex) bool { return ix.Name == name }); i >= 0 {
-			return &x.list[i], nil
-		}
-		return nil, fmt.Errorf("table %s has no index %q", x.name, name)
-	}
-	return nil, fmt.Errorf("no index %q: the table has none", name)
+// GetIndex returns the row that has a tuple in the named unique index, false if there is none, and a *NotUniqueError if
+// there are several. It is for generated code.
+func GetIndex[K Key, V proto.Message](ctx context.Context, t IndexedTable[K, V], index string, key IndexKey) (row Row[K, V], ok bool, err error) {
+	return oneRow[K, V](t.whole().v.lookup(ctx, index, key, nil).unique())
 }
 
-// rowKey is the NATS key of the row that an entry stands for. tuple is the length of what precedes the row's part of the
-// key.
-func (x *tableIndexes) rowKey(entry []byte, tuple int) string {
-	b := make([]byte, 0, x.cut+len(entry)-tuple)
-	b = append(b, x.table.Prefix()...)
-	for _, c := range entry[tuple:] {
-		if c == 0 {
-			c = '.'
-		}
-		b = append(b, c)
-	}
-	return string(b)
+func (v *view) lookup(ctx context.Context, name string, key IndexKey, opts []ReadOption) *query {
+	prefix, err := v.t.indexes.Lookup(name, key.tokens)
+	q := &query{view: v, ctx: ctx, index: name, bounds: store.WithPrefix(prefix), err: cmp.Or(ctx.Err(), err, key.err)}
+	q.apply(opts)
+	return q
 }
 
-// tupleLen is how much of an entry of the index precedes the row's part of the key; false when it is cut short.
-func (ix *tableIndex) tupleLen(entry []byte) (int, bool) {
-	n := len(ix.prefix)
-	for range ix.fields {
-		for n < len(entry) && entry[n] != 0 {
-			n++
-		}
-		if n++; n > len(entry) {
-			return 0, false
+// indexedKey returns the NATS key that the entry under the iterator refers to.
+func (q *query) indexedKey(it store.Iterator) string {
+	return q.t.indexes.RowKey(it.Key(), len(q.bounds.Lower))
+}
+
+// loadIndexed reads the row of an entry, which must exist.
+func (q *query) loadIndexed(r *reader, g store.Getter, key string) error {
+	if q.t.parseKey(key, r.key) == nil {
+		if found, err := r.load(g); err != nil || found {
+			return err
 		}
 	}
-	return n, true
+	return &IndexError{Table: q.t.Name, Index: q.index, Key: key, Problem: IndexExtra}
 }
 
-// indexScratch is one goroutine's working memory for entries.
-type indexScratch struct{ fields []wire.Field }
-
-// indexedRow is what entries are worked out from.
-type indexedRow struct {
-	key         string
-	value       []byte
-	contentType string
-	// message is the decoded value where somebody has decoded it already.
-	message proto.Message
+//go:noinline
+func (q *query) countEntries() (n uint64, err error) {
+	err = q.scan(func(store.Getter, store.Iterator) (bool, error) { n++; return true, nil })
+	return n, err
 }
 
-// entries fills the set with a row's entries. A value that can't be decoded has none.
-func (x *tableIndexes) entries(set *entrySet, s *indexScratch, row *indexedRow) {
-	set.reset()
-	if codec, _ := x.codecs.chosen(row.contentType); codec == foldv1.Codec_CODEC_PROTO && x.checker != nil {
-		if n := x.checker.Keys(); cap(s.fields) < n {
-			s.fields = make([]wire.Field, n)
-		} else {
-			s.fields = s.fields[:n]
+// unique returns the row of the only entry.
+func (q *query) unique() (*reader, error) {
+	r, found := q.reader(), false
+	err := q.scan(func(g store.Getter, it store.Iterator) (bool, error) {
+		found = true
+		first := q.indexedKey(it)
+		if err := q.loadIndexed(r, g, first); err != nil || !it.Next() {
+			return false, err
 		}
-		if x.checker.Check(row.value, s.fields) == nil {
-			for i := range x.list {
-				x.entry(set, &x.list[i], row, valueSource{fields: s.fields}, -1)
-			}
-			set.sort()
-			return
+		e := &NotUniqueError{Table: q.t.Name, Index: q.index, Keys: []string{first}}
+		for e.More = true; e.More && len(e.Keys) < MaxNotUniqueKeys; e.More = it.Next() {
+			e.Keys = append(e.Keys, q.indexedKey(it))
 		}
-	}
-	m := row.message
-	if m == nil {
-		var err error
-		if m, err = x.rows.decodeRow(row); err != nil {
-			return
-		}
-	}
-	source := valueSource{message: m.ProtoReflect()}
-	for i := range x.list {
-		ix := &x.list[i]
-		if ix.elements < 0 {
-			x.entry(set, ix, row, source, -1)
-			continue
-		}
-		for e := range ix.fields[ix.elements].elements(source.message) {
-			x.entry(set, ix, row, source, e)
-		}
-	}
-	set.sort()
-}
-
-// entry adds a row's entry of one index, unless a field is unset or has no token. element is the place in the repeated
-// field, where the index has one.
-func (x *tableIndexes) entry(set *entrySet, ix *tableIndex, row *indexedRow, source valueSource, element int) {
-	b := append(set.begin(), ix.prefix...)
-	for i := range ix.fields {
-		f := &ix.fields[i]
-		v, ok := f.read(row.key, source, element)
-		if !ok {
-			return
-		}
-		n := len(b)
-		if b, ok = f.append(b, v); !ok {
-			return
-		}
-		b = append(shortToken(b, n), 0)
-	}
-	n := len(b)
-	b = append(b, row.key[x.cut:]...)
-	store.Ordered(b[n:])
-	set.end(b)
+		return false, cmp.Or(it.Err(), error(e))
+	})
+	return r.result(found, err)
 }

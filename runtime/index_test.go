@@ -22,63 +22,6 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// TestEffectOfUpdates: among the updates that a part takes to change rows, a refused one and a remove end the row, and
-// a value that ages out where the table keeps it leaves it.
-func TestEffectOfUpdates(t *testing.T) {
-	want := map[fold.Op][2]string{
-		fold.OpPut: {"set", "ends"}, fold.OpDelete: {"ends", "ends"}, fold.OpPurge: {"ends", "ends"}, fold.OpAgedOut: {"stays", "ends"},
-	}
-	for op := fold.OpPut; op <= fold.OpAgedOut; op++ {
-		for i, rejected := range []bool{false, true} {
-			if got := fold.EffectOf(op, rejected); got != want[op][i] {
-				t.Errorf("%v, rejected %v: %s, want %s", op, rejected, got, want[op][i])
-			}
-		}
-	}
-}
-
-// TestEntryDifferences tries every pair of sets of four entries, each added twice and out of order.
-func TestEntryDifferences(t *testing.T) {
-	names := []string{"b", "a", "ab", ""}
-	set := func(bits int) *fold.EntrySet {
-		s := &fold.EntrySet{}
-		for range 2 {
-			for i, name := range names {
-				if bits>>i&1 != 0 {
-					s.Add(name)
-				}
-			}
-		}
-		return s
-	}
-	only := func(in, notIn int) (list []string) {
-		for i, name := range names {
-			if in&^notIn>>i&1 != 0 {
-				list = append(list, name)
-			}
-		}
-		slices.Sort(list)
-		return list
-	}
-	for before := range 1 << len(names) {
-		for after := range 1 << len(names) {
-			gone, came := set(before).Diff(set(after))
-			if !slices.Equal(gone, only(before, after)) || !slices.Equal(came, only(after, before)) {
-				t.Errorf("%04b to %04b: %q gone, %q came", before, after, gone, came)
-			}
-		}
-		s := set(before)
-		if list := s.List(); !slices.Equal(list, only(before, 0)) {
-			t.Errorf("%04b is %q", before, list)
-		}
-		for i, name := range names {
-			if s.Has(name) != (before>>i&1 != 0) {
-				t.Errorf("%04b has %q: %v", before, name, s.Has(name))
-			}
-		}
-	}
-}
-
 func setHost(t testing.TB, log *kvtest.Log, h *indexedv1.Host) {
 	t.Helper()
 	set(t, log, ix.HostKey{Region: h.Region, Name: h.Name}.String(), h)
@@ -613,37 +556,6 @@ func TestIndexReadAllocations(t *testing.T) {
 			}
 			t.Logf("a unique lookup has %v allocations", n)
 		})
-	}
-}
-
-// TestNewKeysAreNeverOldOnes: a key that was added is not new, in whichever part of the filter it is, and few that were
-// not are taken for old ones.
-func TestNewKeysAreNeverOldOnes(t *testing.T) {
-	k := fold.MakeNewKeys()
-	if !k.IsNew("") || !k.Add("") || k.IsNew("") {
-		t.Error("the empty key")
-	}
-	const n = fold.NewKeysBlock + 1000
-	for i := range n {
-		if !k.Add(fmt.Sprint("key.", i)) {
-			t.Fatal("no more room")
-		}
-	}
-	wrong := 0
-	for i := range n {
-		if k.IsNew(fmt.Sprint("key.", i)) {
-			t.Fatalf("key %d is new", i)
-		}
-		if i < 100_000 && !k.IsNew(fmt.Sprint("other.", i)) {
-			wrong++
-		}
-	}
-	if wrong > 1000 {
-		t.Errorf("%d of 100000 keys are taken for old ones", wrong)
-	}
-	full := fold.MakeNewKeys()
-	if full.Fill(fold.NewKeysRoom - 1); !full.Add("a") || full.Add("b") {
-		t.Error("a full filter takes more, or one with room does not")
 	}
 }
 

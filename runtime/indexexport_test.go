@@ -13,52 +13,25 @@ import (
 
 // WithIndexes is a table's description with other indexes, as a later version of its schema has them.
 func WithIndexes[K Key, V proto.Message](d *Desc[K, V], edit func([]schema.Index) []schema.Index) *Desc[K, V] {
-	e := &Desc[K, V]{cfg: d.cfg, message: d.message}
-	e.compile = sync.OnceValues(func() (*compiled, error) {
-		c, err := d.compile()
+	e := &Desc[K, V]{d.d}
+	e.d.compile = sync.OnceValues(func() (*codec, error) {
+		c, err := d.d.compile()
 		if err != nil {
 			return nil, err
 		}
-		edited, table := *c, *c.table
+		edited, table := *c.Table, *c.Schema
 		table.Indexes = edit(slices.Clone(table.Indexes))
-		edited.table = &table
-		return &edited, nil
+		edited.Schema = &table
+		return &codec{Table: &edited, keyFuncs: c.keyFuncs}, nil
 	})
 	return e
 }
 
 // BuildIndexes is the part of the builder's Start that makes the indexes, in batches of so many ops.
 func BuildIndexes(ctx context.Context, b *Builder, limit int, told func(RebuildProgress)) error {
-	build := indexBuild{store: b.store, tables: b.tables, log: b.o.Logger, told: told, limit: limit}
-	return build.run(ctx)
-}
-
-// EntrySet is a set of entries, for tests of their difference.
-type EntrySet struct{ s entrySet }
-
-func (e *EntrySet) Add(entry string) { e.s.end(append(e.s.begin(), entry...)) }
-
-func (e *EntrySet) List() (list []string) {
-	e.s.sort()
-	for i := range e.s.len() {
-		list = append(list, string(e.s.at(i)))
-	}
-	return list
-}
-
-func (e *EntrySet) Has(entry string) bool { return e.s.has([]byte(entry)) }
-
-// Diff is what diffEntries tells.
-func (e *EntrySet) Diff(after *EntrySet) (gone, came []string) {
-	e.s.sort()
-	after.s.sort()
-	diffEntries(&e.s, &after.s, func(b []byte) { gone = append(gone, string(b)) }, func(b []byte) { came = append(came, string(b)) })
-	return gone, came
-}
-
-// EffectOf is effectOf in words.
-func EffectOf(op Op, rejected bool) string {
-	return map[rowEffect]string{rowStays: "stays", rowSet: "set", rowEnds: "ends"}[effectOf(op, rejected)]
+	build := b.indexBuild()
+	b.o.Events.Rebuild, build.MaxOps = told, limit
+	return build.Run(ctx)
 }
 
 // IndexKeys are the store keys of all index entries.
@@ -72,27 +45,4 @@ func IndexKeys(g store.Getter) (keys []string, err error) {
 		keys = append(keys, string(it.Key()))
 	}
 	return keys, it.Close()
-}
-
-// NewKeys is the filter of keys that the store need not be asked for.
-type NewKeys struct{ k *newKeys }
-
-func MakeNewKeys() *NewKeys { return &NewKeys{newNewKeys()} }
-
-func (k *NewKeys) Add(key string) bool { return k.k.add(key) }
-
-func (k *NewKeys) IsNew(key string) bool { return k.k.isNew(key) }
-
-// NewKeysRoom is how many keys fit into the filter, NewKeysBlock how many into a part of it.
-const (
-	NewKeysRoom  = newKeysBlock * newKeysBlocks
-	NewKeysBlock = newKeysBlock
-)
-
-// Fill makes the filter as if so many keys had been added.
-func (k *NewKeys) Fill(n int) {
-	for len(k.k.blocks) < (n+newKeysBlock-1)/newKeysBlock {
-		k.k.blocks = append(k.k.blocks, make([]uint64, newKeysWords))
-	}
-	k.k.n = n - (len(k.k.blocks)-1)*newKeysBlock
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -16,31 +17,55 @@ type Key interface {
 	AppendKey([]byte) ([]byte, error)
 }
 
-// KeyString is the NATS key of k as text, for String methods. A key that can't be written is "!(why)".
+// KeyString returns the NATS key of k, or "!(reason)" if k can't be encoded.
 func KeyString[K Key](k K) string {
-	text, err := keyText(k)
+	buf := getKeyBuffer()
+	return buf.display(k.AppendKey(buf.b))
+}
+
+// keyBuffer is pooled memory to encode a key in. Each method takes the results of AppendKey, and releases the buffer.
+type keyBuffer struct{ b []byte }
+
+var keyBuffers = sync.Pool{New: func() any { return &keyBuffer{make([]byte, 0, 128)} }}
+
+//go:noinline
+func getKeyBuffer() *keyBuffer { return keyBuffers.Get().(*keyBuffer) }
+
+func (buf *keyBuffer) text(key []byte, err error) (string, error) {
+	defer keyBuffers.Put(buf)
+	buf.b = key[:0]
+	return string(key), err
+}
+
+func (buf *keyBuffer) display(key []byte, err error) string {
+	text, err := buf.text(key, err)
 	if err != nil {
 		return "!(" + err.Error() + ")"
 	}
 	return text
 }
 
-// keyText is the NATS key of k, with one allocation.
-func keyText[K Key](k K) (string, error) {
-	buf := readBufs.Get().(*readBuf)
-	defer readBufs.Put(buf)
-	b, err := k.AppendKey(buf.key[:0])
-	if err != nil {
-		return "", err
+func (buf *keyBuffer) prefix(key []byte, err error, tokens int) rawPrefix {
+	for i, c := range key {
+		if c != '.' {
+			continue
+		}
+		if tokens--; tokens == 0 {
+			key, err = key[:i+1], nil
+			break
+		}
 	}
-	buf.key = b
-	return string(b), nil
+	text, err := buf.text(key, err)
+	if err != nil {
+		return rawPrefix{err: err}
+	}
+	return rawPrefix{text: text}
 }
 
 // AppendESC appends a string or bytes in ESC.
 func AppendESC(dst []byte, s string) []byte { return keyenc.AppendESC(dst, s) }
 
-// AppendVerbatim appends a string as it is. A value that is no token is a *Rejection KEY_SEGMENT.
+// AppendVerbatim appends a string unchanged. It returns a KEY_SEGMENT *Rejection if s is not a valid token.
 func AppendVerbatim(dst []byte, field, s string) ([]byte, error) {
 	out, err := keyenc.AppendVerbatim(dst, s)
 	return appended(dst, out, field, err)
@@ -64,13 +89,13 @@ func AppendDecimal[T keyenc.Integer](dst []byte, v T) []byte { return keyenc.App
 // AppendUUID appends the 36 lower-case characters of a UUID.
 func AppendUUID(dst []byte, id [16]byte) []byte { return keyenc.AppendUUID(dst, id) }
 
-// AppendTime appends an instant. Nanoseconds that are not in 0..999999999 are a *Rejection KEY_SEGMENT.
+// AppendTime appends an instant. It returns a KEY_SEGMENT *Rejection if Nanos is outside 0..999999999.
 func AppendTime(dst []byte, field string, t Time) ([]byte, error) {
 	out, err := keyenc.AppendTime(dst, t.Seconds, t.Nanos)
 	return appended(dst, out, field, err)
 }
 
-// AppendSpan appends a length of time. Nanoseconds that are not in 0..999999999 are a *Rejection KEY_SEGMENT.
+// AppendSpan appends a duration. It returns a KEY_SEGMENT *Rejection if Nanos is outside 0..999999999.
 func AppendSpan(dst []byte, field string, s Span) ([]byte, error) {
 	out, err := keyenc.AppendTime(dst, s.Seconds, s.Nanos)
 	return appended(dst, out, field, err)
@@ -82,13 +107,13 @@ type EnumValue interface {
 	protoreflect.Enum
 }
 
-// AppendEnumName appends the name of an enum's value. A number without a name is a *Rejection KEY_SEGMENT.
+// AppendEnumName appends the name of an enum value. It returns a KEY_SEGMENT *Rejection if the number has no name.
 func AppendEnumName[E EnumValue](dst []byte, field string, v E) ([]byte, error) {
 	out, err := keyenc.AppendEnumName(dst, v.Descriptor(), protoreflect.EnumNumber(v))
 	return appended(dst, out, field, err)
 }
 
-// appended is what an encoder that can refuse has made of dst.
+// appended returns out, or dst and a rejection if the encoder failed.
 func appended(dst, out []byte, field string, err error) ([]byte, error) {
 	if err != nil {
 		return dst, &Rejection{Code: KeySegment, Field: field, Err: err}
@@ -99,9 +124,9 @@ func appended(dst, out []byte, field string, err error) ([]byte, error) {
 // AppendTail appends the tokens of a tail, joined by dots.
 func AppendTail(dst []byte, s string) []byte { return keyenc.AppendTail(dst, s) }
 
-// KeyReader reads a key token by token. Its methods return zero values after a failure, and End tells: a pattern that
-// does not fit goes before a token that does not, whichever comes first in the key, since such a key is another
-// table's. It is a value for the stack of one call; the strings that it returns alias the key where nothing was escaped.
+// KeyReader parses a key token by token. It is for generated code. A method that fails returns a zero value, and End
+// returns the error. A pattern mismatch takes precedence over an invalid token, since such a key belongs to another table.
+// Strings without escapes alias the key.
 type KeyReader struct {
 	key   string
 	rest  string
@@ -109,7 +134,7 @@ type KeyReader struct {
 	rej   *Rejection
 }
 
-// ReadKey begins with the first token of key, or the one after the literals.
+// ReadKey returns a reader positioned after the given leading literals.
 func ReadKey(key string, literals ...string) KeyReader {
 	r := KeyReader{key: key, rest: key, ended: key == ""}
 	for _, token := range literals {
@@ -118,7 +143,7 @@ func ReadKey(key string, literals ...string) KeyReader {
 	return r
 }
 
-// Lit passes a token that must be the literal, and is r.
+// Lit consumes a token that must equal the literal, and returns r.
 func (r *KeyReader) Lit(token string) *KeyReader {
 	if got, ok := r.next(); ok && got != token {
 		r.noPattern("token %q, want %q", got, token)
@@ -197,7 +222,7 @@ func (r *KeyReader) Time(field string) Time {
 	return Time{Seconds: seconds, Nanos: nanos}
 }
 
-// Span reads a length of time.
+// Span reads a duration.
 func (r *KeyReader) Span(field string) Span {
 	seconds, nanos := r.seconds(field)
 	return Span{Seconds: seconds, Nanos: nanos}
@@ -281,8 +306,8 @@ func ReadEnumName[E EnumValue](r *KeyReader, field string) (v E) {
 	return E(n)
 }
 
-// End is nil when the whole key was read, else a *Rejection with the key, but no table and no revision. The values read
-// must not be used then.
+// End returns nil if the whole key was parsed. Otherwise it returns a *Rejection without table or revision, and the values
+// read must not be used.
 func (r *KeyReader) End() error {
 	if !r.ended {
 		r.noPattern("tokens %q after the pattern's end", r.rest)
@@ -311,7 +336,7 @@ func (r *KeyReader) next() (string, bool) {
 
 func (r *KeyReader) tooFew() { r.noPattern("too few tokens") }
 
-// noPattern notes that the key is not the pattern's and ends the reading.
+// noPattern records a pattern mismatch and stops reading.
 func (r *KeyReader) noPattern(format string, args ...any) {
 	r.rest, r.ended = "", true
 	if r.rej == nil || r.rej.Code != KeyNoPattern {
@@ -319,7 +344,7 @@ func (r *KeyReader) noPattern(format string, args ...any) {
 	}
 }
 
-// fail notes a token that was refused; the first one is kept.
+// fail records an invalid token, unless there is an error already.
 func (r *KeyReader) fail(field string, err error) {
 	if r.rej != nil {
 		return

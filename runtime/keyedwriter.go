@@ -8,59 +8,64 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// KeyedWriter writes rows of a table that has a variable in the key only, so that each write is given the key beside
-// the value. What the value says of the key too has to agree with it, else it is a *Rejection KEY_VALUE_MISMATCH and
-// nothing is sent. In all else it is as Writer.
-type KeyedWriter[K Key, V proto.Message] struct{ w *Writer[K, V] }
+// KeyedWriter is the Writer of a table with a key-only variable: each write takes the key as well as the value. If the
+// value's key fields differ from the key, nothing is sent, and the error is a KEY_VALUE_MISMATCH *Rejection.
+type KeyedWriter[K Key, V proto.Message] struct{ w *writer }
 
-// NewKeyedWriter is a writer of the table; generated code wraps it. What does not fit, such as a table of another
-// logical bucket, is reported by each write.
+// NewKeyedWriter is NewWriter for a KeyedWriter. Generated code wraps it.
 func NewKeyedWriter[K Key, V proto.Message](b Bucket, d *Desc[K, V], opts ...WriterOption) *KeyedWriter[K, V] {
-	return &KeyedWriter[K, V]{w: NewWriter(b, d, opts...)}
+	return &KeyedWriter[K, V]{newWriter(b, &d.d, opts, newRevError[K])}
 }
 
-// CreateAt writes the row when it does not exist; else it is an *ExistsError.
+// CreateAt writes the row, or returns an *ExistsError if it exists.
 func (w *KeyedWriter[K, V]) CreateAt(ctx context.Context, k K, v V) (Rev[K], error) {
-	return w.w.write(ctx, v, w.keyed(k), w.w.create(ctx))
+	return revOf[K](w.w.write(ctx, kv.BatchCreate, &k, v, nil, 0))
 }
 
-// PutAt writes the row, whatever is there.
+// PutAt writes the row unconditionally.
 func (w *KeyedWriter[K, V]) PutAt(ctx context.Context, k K, v V) (Rev[K], error) {
-	return w.w.write(ctx, v, w.keyed(k), w.w.put(ctx))
+	return revOf[K](w.w.write(ctx, kv.BatchPut, &k, v, nil, 0))
 }
 
-// UpdateAt writes the row when its revision is at; else it is a *ConflictError, and nothing was written. A revision of
-// another key is refused without asking the server.
+// UpdateAt writes the row if its current revision is at; see Writer.Update.
 func (w *KeyedWriter[K, V]) UpdateAt(ctx context.Context, k K, v V, at Rev[K]) (Rev[K], error) {
-	return w.w.update(ctx, v, w.keyed(k), at)
+	return revOf[K](w.w.write(ctx, kv.BatchUpdate, &k, v, &at.key, at.seq))
 }
 
-// Delete removes the row. Deleting what is not there is no error, except with At.
+// Delete removes the row. Deleting a row that does not exist is not an error, except with At.
 func (w *KeyedWriter[K, V]) Delete(ctx context.Context, k K, opts ...DeleteOption) error {
-	return w.w.Delete(ctx, k, opts...)
+	return w.w.delete(ctx, &k, opts)
 }
 
-// Mutate reads the row from the bucket's leader, has f make its new value, and writes that if nobody else wrote
-// meanwhile; else it begins again, as Writer.Mutate does.
+// Mutate reads, changes and conditionally writes the row; see Writer.Mutate.
 func (w *KeyedWriter[K, V]) Mutate(ctx context.Context, k K, f func(V, bool) (V, error)) (Rev[K], error) {
-	return w.w.Mutate(ctx, k, f)
+	return revOf[K](w.w.mutate(ctx, &k, func(m any, exists bool) (proto.Message, error) { return f(m.(V), exists) }))
 }
 
-// keyed takes the key that the caller gave, if the value does not gainsay it.
-func (w *KeyedWriter[K, V]) keyed(k K) func(V) (K, error) {
-	return func(v V) (K, error) {
-		of, err := w.w.desc.keyOf(v, k)
-		if err != nil || of == k {
-			return k, err
-		}
-		key, err := w.w.key(k)
-		if err != nil {
-			return k, err
-		}
-		c, err := w.w.desc.compile()
-		if err != nil {
-			return k, err
-		}
-		return k, c.mismatch(&kv.Update{Key: key}, of)
-	}
+// PutInAt adds a PutAt to the batch.
+func (w *KeyedWriter[K, V]) PutInAt(b *Batch, k K, v V) {
+	w.w.writeIn(b, kv.BatchPut, &k, v, nil, 0)
+}
+
+// CreateInAt adds a CreateAt to the batch. Commit returns an *ExistsError if the row exists.
+func (w *KeyedWriter[K, V]) CreateInAt(b *Batch, k K, v V) {
+	w.w.writeIn(b, kv.BatchCreate, &k, v, nil, 0)
+}
+
+// UpdateInAt adds an UpdateAt to the batch. Commit returns a *ConflictError if the row's revision is not at.
+func (w *KeyedWriter[K, V]) UpdateInAt(b *Batch, k K, v V, at Rev[K]) {
+	w.w.writeIn(b, kv.BatchUpdate, &k, v, &at.key, at.seq)
+}
+
+// DeleteIn adds a Delete to the batch.
+func (w *KeyedWriter[K, V]) DeleteIn(b *Batch, k K, opts ...DeleteOption) {
+	w.w.deleteIn(b, &k, opts)
+}
+
+// RevIn returns the revision that a committed batch gave the row, by a write or a delete. It returns false if the batch is
+// not committed or has no operation on the row.
+func (w *KeyedWriter[K, V]) RevIn(b *Batch, k K) (Rev[K], bool) {
+	key, seq := w.w.revIn(b, &k)
+	rev, _ := revOf[K](key, seq, nil)
+	return rev, key != nil
 }

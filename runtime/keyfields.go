@@ -8,12 +8,14 @@ import (
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/typedfold/fold/internal/rowcodec"
 )
 
-var errKeyFieldUnset = errors.New("not set, and it is in the key")
+var errKeyFieldUnset = errors.New("key field is not set")
 
-// RequireKeyFields checks that key fields with presence are set, and the messages on the way to them; for generated
-// code. A path is field names joined by dots. The error is a *Rejection KEY_FIELD_UNSET that names the first path.
+// RequireKeyFields checks that key fields with presence, and the messages that contain them, are set. A path is field
+// names joined by dots. The error is a KEY_FIELD_UNSET *Rejection for the first unset path. It is for generated code.
 func RequireKeyFields(m proto.Message, paths ...string) error {
 	for _, path := range paths {
 		if !hasPath(m.ProtoReflect(), path) {
@@ -37,10 +39,9 @@ func hasPath(m protoreflect.Message, path string) bool {
 	}
 }
 
-// SetKeyField sets the field that the field numbers lead to, creating the messages on the way; for generated code.
-// Value is what key structs hold: a string also for a bytes field, an enum as its Go type, [16]byte for a UUID in a
-// string or bytes field, and Time or Span for a Timestamp or Duration. The error is a
-// *Rejection KEY_SEGMENT when the field can't hold the value.
+// SetKeyField sets the field at a path of field numbers, creating the messages along it. value has the type used in key
+// structs: string for a string or bytes field, the Go type of an enum, [16]byte for a UUID, and Time or Span for a
+// Timestamp or Duration. It returns a KEY_SEGMENT *Rejection if the field can't hold the value. It is for generated code.
 func SetKeyField(m proto.Message, value any, path ...int32) error {
 	msg := m.ProtoReflect()
 	for i, number := range path {
@@ -50,7 +51,7 @@ func SetKeyField(m proto.Message, value any, path ...int32) error {
 		}
 		if i < len(path)-1 {
 			if fd.Message() == nil {
-				return fmt.Errorf("set key field: %s is no message", fd.FullName())
+				return fmt.Errorf("set key field: %s is not a message", fd.FullName())
 			}
 			msg = msg.Mutable(fd).Message()
 			continue
@@ -67,19 +68,19 @@ func SetKeyField(m proto.Message, value any, path ...int32) error {
 	return nil
 }
 
-// setMessageField sets a field whose value is a message, if it is such a field's.
+// setMessageField sets a Timestamp or Duration field, and reports whether fd and value were of that type.
 func setMessageField(m protoreflect.Message, fd protoreflect.FieldDescriptor, value any) bool {
 	switch v := value.(type) {
 	case Time:
 		return setSeconds(m, fd, "google.protobuf.Timestamp", v.Seconds, v.Nanos)
 	case Span:
-		seconds, nanos := v.parts()
+		seconds, nanos := rowcodec.SignedSpan(v.Seconds, v.Nanos)
 		return setSeconds(m, fd, "google.protobuf.Duration", seconds, nanos)
 	}
 	return false
 }
 
-// keyFieldValue is the value as the field's kind wants it.
+// keyFieldValue converts value to the field's kind.
 func keyFieldValue(fd protoreflect.FieldDescriptor, value any) (protoreflect.Value, error) {
 	switch v := value.(type) {
 	case string:
@@ -125,5 +126,5 @@ func keyFieldValue(fd protoreflect.FieldDescriptor, value any) (protoreflect.Val
 			return protoreflect.ValueOfUint64(v), nil
 		}
 	}
-	return protoreflect.Value{}, fmt.Errorf("a %T does not go into %s field %s", value, fd.Kind(), fd.Name())
+	return protoreflect.Value{}, fmt.Errorf("cannot assign %T to %s field %s", value, fd.Kind(), fd.Name())
 }

@@ -1,6 +1,7 @@
 package fold
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -10,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/typedfold/fold/internal/rowcodec"
 	"github.com/typedfold/fold/runtime/keyenc"
 )
 
@@ -20,14 +22,16 @@ type Time struct {
 	Nanos   int32
 }
 
-// TimeOf is the instant of t, without its location and monotonic clock.
+// TimeOf converts t, dropping its location and monotonic clock reading.
 func TimeOf(t time.Time) Time { return Time{Seconds: t.Unix(), Nanos: int32(t.Nanosecond())} }
 
-// AsTime is the instant in UTC.
+// AsTime returns the instant in UTC.
 func (t Time) AsTime() time.Time { return time.Unix(t.Seconds, int64(t.Nanos)).UTC() }
 
-// Compare is -1, 0 or 1, as t is before, at or after u: the order of keys.
-func (t Time) Compare(u Time) int { return compareSeconds(t.Seconds, u.Seconds, t.Nanos, u.Nanos) }
+// Compare returns -1, 0 or 1 if t is before, equal to or after u. Keys sort in this order.
+func (t Time) Compare(u Time) int {
+	return cmp.Or(cmp.Compare(t.Seconds, u.Seconds), cmp.Compare(t.Nanos, u.Nanos))
+}
 
 // Span is a Duration in a key struct: whole seconds, rounded down, and nanoseconds that count forward from them, 0 to
 // 999,999,999. Minus half a second is {-1, 500000000}. Two are equal when they are as long.
@@ -36,14 +40,14 @@ type Span struct {
 	Nanos   int32
 }
 
-// SpanOf is the length of d.
+// SpanOf converts d.
 func SpanOf(d time.Duration) Span {
 	seconds, nanos := int64(d/time.Second), int32(d%time.Second)
-	seconds, nanos, _ = keyenc.FloorTime(seconds, nanos) // a time.Duration is far from the ends
+	seconds, nanos, _ = keyenc.FloorTime(seconds, nanos) // a time.Duration can't overflow
 	return Span{Seconds: seconds, Nanos: nanos}
 }
 
-// AsDuration is the length, or the nearest that a time.Duration holds.
+// AsDuration returns the nearest time.Duration.
 func (s Span) AsDuration() time.Duration {
 	switch {
 	case s.Compare(SpanOf(math.MinInt64)) <= 0:
@@ -51,39 +55,21 @@ func (s Span) AsDuration() time.Duration {
 	case s.Compare(SpanOf(math.MaxInt64)) >= 0:
 		return math.MaxInt64
 	}
-	seconds, nanos := s.parts()
+	seconds, nanos := rowcodec.SignedSpan(s.Seconds, s.Nanos)
 	return time.Duration(seconds)*time.Second + time.Duration(nanos)
 }
 
-// Compare is -1, 0 or 1, as s is shorter than, as long as or longer than u: the order of keys.
-func (s Span) Compare(u Span) int { return compareSeconds(s.Seconds, u.Seconds, s.Nanos, u.Nanos) }
+// Compare returns -1, 0 or 1 if s is less than, equal to or greater than u. Keys sort in this order.
+func (s Span) Compare(u Span) int { return Time(s).Compare(Time(u)) }
 
-// parts are seconds and nanoseconds of one sign, as a Duration has them.
-func (s Span) parts() (seconds int64, nanos int32) {
-	if s.Seconds < 0 && s.Nanos > 0 {
-		return s.Seconds + 1, s.Nanos - int32(time.Second)
-	}
-	return s.Seconds, s.Nanos
-}
-
-func compareSeconds(s, t int64, n, m int32) int {
-	switch {
-	case s < t || s == t && n < m:
-		return -1
-	case s == t && n == m:
-		return 0
-	}
-	return 1
-}
-
-// KeyFields reads those key fields of a message that may hold what is no value of the key's type; for generated code.
-// It keeps the first failure, a *Rejection that names the field.
+// KeyFields converts key fields whose value may be invalid in a key, and keeps the first error, a *Rejection that names
+// the field. It is for generated code.
 type KeyFields struct{ err error }
 
-// Err is the first failure.
+// Err returns the first error.
 func (f *KeyFields) Err() error { return f.err }
 
-// UUID reads a string field: 36 lower-case characters, the one form of the value.
+// UUID reads a string field in canonical form: 36 lower-case characters.
 func (f *KeyFields) UUID(field, text string) [16]byte {
 	id, err := keyenc.ParseUUID(text)
 	f.fail(field, err)
@@ -110,19 +96,11 @@ func (f *KeyFields) Time(field string, t *timestamppb.Timestamp) Time {
 
 // Span reads a Duration, whose seconds and nanoseconds have one sign.
 func (f *KeyFields) Span(field string, d *durationpb.Duration) Span {
-	seconds, nanos, ok := floorSpan(d.GetSeconds(), d.GetNanos())
+	seconds, nanos, ok := rowcodec.FloorSpan(d.GetSeconds(), d.GetNanos())
 	if !ok {
 		f.fail(field, fmt.Errorf("a Duration of %d seconds and %d nanoseconds, want the same sign and less than a second of the latter", d.GetSeconds(), d.GetNanos()))
 	}
 	return Span{Seconds: seconds, Nanos: nanos}
-}
-
-// floorSpan is the key's form of a Duration; false when the Duration is not valid.
-func floorSpan(seconds int64, nanos int32) (int64, int32, bool) {
-	if seconds > 0 && nanos < 0 || seconds < 0 && nanos > 0 {
-		return 0, 0, false
-	}
-	return keyenc.FloorTime(seconds, nanos)
 }
 
 func (f *KeyFields) fail(field string, err error) {
@@ -136,7 +114,7 @@ func (f *KeyFields) fail(field string, err error) {
 	f.err = &Rejection{Code: code, Field: field, Err: err}
 }
 
-// uuidFieldValue is a UUID as a string or bytes field holds it.
+// uuidFieldValue converts a UUID for a string or bytes field.
 func uuidFieldValue(fd protoreflect.FieldDescriptor, id [16]byte) (v protoreflect.Value, ok bool) {
 	switch fd.Kind() {
 	case protoreflect.StringKind:
@@ -147,7 +125,7 @@ func uuidFieldValue(fd protoreflect.FieldDescriptor, id [16]byte) (v protoreflec
 	return v, false
 }
 
-// setSeconds sets a Timestamp or Duration field, whose two fields have the same numbers; false when fd is no name's.
+// setSeconds sets a Timestamp or Duration field. It returns false if fd's type is not name.
 func setSeconds(m protoreflect.Message, fd protoreflect.FieldDescriptor, name protoreflect.FullName, seconds int64, nanos int32) bool {
 	if fd.Message() == nil || fd.Message().FullName() != name {
 		return false

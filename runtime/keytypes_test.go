@@ -1,6 +1,7 @@
 package fold
 
 import (
+	"cmp"
 	"errors"
 	"math"
 	"testing"
@@ -49,7 +50,7 @@ func TestTimesRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		d, e := time.Duration(rapid.Int64().Draw(t, "d")), time.Duration(rapid.Int64().Draw(t, "e"))
 		s := SpanOf(d)
-		if s.AsDuration() != d || s.Nanos < 0 || s.Compare(SpanOf(e)) != compareSeconds(int64(d), int64(e), 0, 0) {
+		if s.AsDuration() != d || s.Nanos < 0 || s.Compare(SpanOf(e)) != cmp.Compare(int64(d), int64(e)) {
 			t.Fatalf("%v is %+v, and compares with %v as %d", d, s, e, s.Compare(SpanOf(e)))
 		}
 		var f KeyFields

@@ -5,34 +5,34 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"unicode/utf8"
 
+	"github.com/typedfold/fold/internal/rowcodec"
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// RejectCode is why a key or a value was refused. The numbers are stored and never change.
+// RejectCode is the reason for a Rejection. The numbers are stored and never change.
 type RejectCode uint8
 
 const (
-	// KeyNoPattern: a literal or the number of tokens is not the pattern's; the key is of no such table.
+	// KeyNoPattern means that a literal or the number of tokens does not match the table's pattern.
 	KeyNoPattern RejectCode = iota + 1
-	// KeySegment: a token, or on write a field, is not of its encoding's form or range.
+	// KeySegment means that a token, or on write a field, is invalid or out of range for its encoding.
 	KeySegment
-	// KeyNotCanonical: a token can be read, but would be written otherwise.
+	// KeyNotCanonical means that a token can be parsed, but is not in canonical form.
 	KeyNotCanonical
-	// KeyFieldUnset: a key field with presence is not set.
+	// KeyFieldUnset means that a key field with presence is not set.
 	KeyFieldUnset
-	// KeyTooLong: the key is longer than the server's limit for a subject.
+	// KeyTooLong means that the key exceeds the server's limit for a subject.
 	KeyTooLong
-	// KeyValueMismatch: the value's key fields are not those of its key.
+	// KeyValueMismatch means that the value's key fields differ from its key.
 	KeyValueMismatch
-	// ValueDecode: the value is not one of its codec and type.
+	// ValueDecode means that the value can't be decoded.
 	ValueDecode
-	// ValueTooLarge: the value is longer than the table allows.
+	// ValueTooLarge means that the value exceeds the table's limit.
 	ValueTooLarge
-	// Validation: the registered validator refused the value.
+	// Validation means that the validator rejected the value.
 	Validation
-	// Hook: a hook refused the value.
+	// Hook means that a hook rejected the value.
 	Hook
 )
 
@@ -51,15 +51,15 @@ func (c RejectCode) String() string {
 	return rejectNames[c]
 }
 
-// MarshalText is the code's name.
+// MarshalText returns the code's name.
 func (c RejectCode) MarshalText() ([]byte, error) {
 	if !c.known() {
-		return nil, fmt.Errorf("marshal reject code: no code has the number %d", uint8(c))
+		return nil, fmt.Errorf("marshal reject code: unknown code %d", uint8(c))
 	}
 	return []byte(rejectNames[c]), nil
 }
 
-// UnmarshalText reads a code's name.
+// UnmarshalText parses a code's name.
 func (c *RejectCode) UnmarshalText(text []byte) error {
 	for i, name := range rejectNames {
 		if name != "" && name == string(text) {
@@ -67,16 +67,16 @@ func (c *RejectCode) UnmarshalText(text []byte) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("unmarshal reject code: no code has the name %q", text)
+	return fmt.Errorf("unmarshal reject code: unknown name %q", text)
 }
 
-// Rejection is a key or a value that a table refused, and why. It is an error. Fields that are not known where it
-// arose are empty: an encoder knows no table, a reader of keys no revision.
+// Rejection is the error for a key or a value that a table does not accept. Fields that don't apply are empty: AppendKey
+// sets no Table, and a key parser no Revision.
 type Rejection struct {
 	Code     RejectCode
 	Table    string
 	Key      string // the NATS key
-	Field    string // the key variable or field that decided
+	Field    string // the key variable or field at fault
 	Revision uint64
 	Err      error
 }
@@ -114,13 +114,13 @@ const (
 // each as [uvarint length][bytes]. Of Err only the text is kept, up to 4096 bytes.
 func (r *Rejection) AppendBinary(dst []byte) ([]byte, error) {
 	if !r.Code.known() {
-		return dst, fmt.Errorf("encode rejection: no code has the number %d", uint8(r.Code))
+		return dst, fmt.Errorf("encode rejection: unknown code %d", uint8(r.Code))
 	}
 	dst = append(dst, rejectionFormat, byte(r.Code))
 	dst = binary.AppendUvarint(dst, r.Revision)
 	text := ""
 	if r.Err != nil {
-		text = clip(r.Err.Error(), maxRejectionText)
+		text = rowcodec.Clip(r.Err.Error(), maxRejectionText)
 	}
 	for _, s := range [...]string{r.Table, r.Key, r.Field, text} {
 		dst = binary.AppendUvarint(dst, uint64(len(s)))
@@ -129,7 +129,7 @@ func (r *Rejection) AppendBinary(dst []byte) ([]byte, error) {
 	return dst, nil
 }
 
-// parseRejection reads the stored form. It keeps nothing of b. Err is nil or has the text of the one that was stored.
+// parseRejection decodes the stored form without retaining b. Err has only the text of the original error.
 func parseRejection(b []byte) (*Rejection, error) {
 	if len(b) < 2 || b[0] != rejectionFormat || !RejectCode(b[1]).known() {
 		return nil, fmt.Errorf("%w: rejection head %x in %d bytes", store.ErrCorrupt, b[:min(len(b), 2)], len(b))
@@ -156,15 +156,4 @@ func parseRejection(b []byte) (*Rejection, error) {
 		r.Err = errors.New(text)
 	}
 	return r, nil
-}
-
-// clip is s cut to at most n bytes, not within a character.
-func clip(s string, n int) string {
-	if len(s) <= n {
-		return s
-	}
-	for n > 0 && !utf8.RuneStart(s[n]) {
-		n--
-	}
-	return s[:n]
 }

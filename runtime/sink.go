@@ -2,7 +2,6 @@ package fold
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"maps"
 	"strings"
@@ -10,45 +9,45 @@ import (
 	"sync/atomic"
 
 	"github.com/typedfold/fold/internal/follower"
-	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
-// maxUnmatched is how many first tokens of keys of no table are told apart.
+// maxUnmatched limits the distinct first tokens that Status.Unmatched counts.
 const maxUnmatched = 64
 
-// tableSink feeds a fold's tables.
+// tableSink is the follower.Handler that passes updates to a fold's tables.
 type tableSink struct {
-	tables   []anyTable
-	byToken  map[string][]anyTable // by the first token of their keys
-	only     anyTable              // when there is one table
+	tables   []*table
+	byToken  map[string][]*table // by the first token of their keys
+	only     *table              // when there is one table
 	store    store.Store
 	events   Events
 	log      *slog.Logger
 	timers   *follower.Watchdog
 	hydrated atomic.Bool
 
-	commits  sync.Mutex // held from the ops of a batch until its outcome is known
+	commits  sync.Mutex // held from BeginCommit to EndCommit
 	rejected rejectedKeys
+	changes  changeSet
 
 	mu    sync.Mutex
 	stats sinkStats
 }
 
-// sinkStats are what Status tells of updates.
+// sinkStats are the update counters of Status.
 type sinkStats struct {
 	updates    uint64
 	rejections uint64
 	unmatched  map[string]uint64 // by first token; "" for those past the cap
 }
 
-func newTableSink(tables []anyTable, s store.Store, ev Events) *tableSink {
-	k := &tableSink{tables: tables, store: s, events: ev, byToken: map[string][]anyTable{}}
-	k.stats.unmatched = map[string]uint64{}
+func newTableSink(tables []*table, s store.Store, ev Events) *tableSink {
+	k := &tableSink{tables: tables, store: s, events: ev, byToken: map[string][]*table{}}
+	k.stats.unmatched, k.changes.byKey = map[string]uint64{}, map[string]int{}
 	for _, t := range tables {
-		first := t.base().c.table.Pattern[0].Literal
+		first := t.Schema.Pattern[0].Literal
 		k.byToken[first] = append(k.byToken[first], t)
 	}
 	if len(tables) == 1 {
@@ -57,16 +56,16 @@ func newTableSink(tables []anyTable, s store.Store, ev Events) *tableSink {
 	return k
 }
 
-// table is the table that the key has the shape of, if there is one; patterns don't overlap, so there is at most one.
-func (k *tableSink) table(key string) anyTable {
+// table returns the table whose pattern matches key, or nil. Patterns don't overlap.
+func (k *tableSink) table(key string) *table {
 	if k.only != nil {
-		if k.only.base().c.table.Matches(key) {
+		if k.only.Schema.Matches(key) {
 			return k.only
 		}
 		return nil
 	}
 	for _, t := range k.byToken[firstToken(key)] {
-		if t.base().c.table.Matches(key) {
+		if t.Schema.Matches(key) {
 			return t
 		}
 	}
@@ -80,9 +79,9 @@ func firstToken(key string) string {
 	return key
 }
 
-// parsedBatch is what the tables made of one batch.
+// parsedBatch holds the results of Parse for one batch.
 type parsedBatch struct {
-	parts     []part
+	tables    []tableBatch
 	rejected  []rejectedUpdate // in batch order
 	unmatched []int32          // positions of keys that match no table
 }
@@ -92,128 +91,91 @@ func parsedOf(b *follower.Batch) *parsedBatch { return b.Parsed.(*parsedBatch) }
 func (p *parsedBatch) Reset() {
 	clear(p.rejected)
 	p.rejected, p.unmatched = p.rejected[:0], p.unmatched[:0]
-	for _, part := range p.parts {
-		part.reset()
+	for i := range p.tables {
+		p.tables[i].reset()
 	}
 }
 
-func (k *tableSink) Parse(seg *follower.Batch, from int) {
-	if seg.Parsed == nil {
-		seg.Parsed = &parsedBatch{}
+// Parse checks the updates of b from a position on, each with its table.
+func (k *tableSink) Parse(b *follower.Batch, from int) {
+	if b.Parsed == nil {
+		b.Parsed = &parsedBatch{tables: make([]tableBatch, len(k.tables))}
 	}
-	p := parsedOf(seg)
-	for len(p.parts) < len(k.tables) {
-		p.parts = append(p.parts, k.tables[len(p.parts)].newPart())
-	}
-	for i := from; i < len(seg.Updates); i++ {
-		u := &seg.Updates[i]
-		t := k.table(u.Key)
-		if t == nil {
+	p := parsedOf(b)
+	for i := from; i < len(b.Updates); i++ {
+		if t := k.table(b.Updates[i].Key); t != nil {
+			t.receive(b, i)
+		} else {
 			p.unmatched = append(p.unmatched, int32(i))
-			continue
-		}
-		b := t.base()
-		rej := p.parts[b.index].take(i, u)
-		switch {
-		case rej != nil && u.Op == kv.OpPut:
-			u.Rejected = true
-			p.rejected = append(p.rejected, rejectedUpdate{at: int32(i), table: b, rej: rej})
-		case u.Op == kv.OpAgedOut && b.dropsAgedOut():
-			u.Op = kv.OpDelete // its reason still says what it was
 		}
 	}
 }
 
-func (k *tableSink) parts(segs []*follower.Batch, table int) []part {
-	parts := make([]part, len(segs))
-	for i, s := range segs {
-		parts[i] = parsedOf(s).parts[table]
-	}
-	return parts
-}
-
-func (k *tableSink) RunHooks(ctx context.Context, segs []*follower.Batch) error {
-	for _, s := range segs {
-		for _, r := range parsedOf(s).rejected {
-			if r.table.c.table.OnReject == foldv1.OnReject_ON_REJECT_HALT {
+// RunHooks calls the Apply hooks, unless a rejection halts the fold.
+func (k *tableSink) RunHooks(ctx context.Context, batches []*follower.Batch) error {
+	for _, b := range batches {
+		for _, r := range parsedOf(b).rejected {
+			if r.table.Schema.OnReject == foldv1.OnReject_ON_REJECT_HALT {
 				return &HaltError{Rejection: r.rej}
 			}
 		}
 	}
-	for i, t := range k.tables {
-		parts := k.parts(segs, i)
-		b := t.batch(parts, !k.hydrated.Load())
-		if b == nil {
+	for _, t := range k.tables {
+		if t.hooks.apply == nil {
 			continue
 		}
-		k.timers.Worker.SetTable(t.base().c.name)
-		err := b.apply(ctx)
-		if rejected := rejectionsIn(err); rejected != nil {
-			r := redelivery{table: t.base(), batch: b, log: k.log}
-			err = r.run(ctx, segs, parts, rejected)
-		}
-		if err != nil {
+		k.timers.Worker.SetTable(t.Name)
+		if err := t.runHook(ctx, batches, !k.hydrated.Load(), k.log); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// BeginCommit locks commits until EndCommit.
-func (k *tableSink) BeginCommit(segs []*follower.Batch, ops []store.Op) (_ []store.Op, err error) {
+// BeginCommit appends the ops that are committed with the updates. It locks commits until EndCommit.
+func (k *tableSink) BeginCommit(batches []*follower.Batch, ops []store.Op) (_ []store.Op, err error) {
 	k.commits.Lock()
-	for i, t := range k.tables {
-		parts := k.parts(segs, i)
-		if err := t.capture(segs, parts); err != nil {
+	ops, rejected, err := k.rejected.appendOps(ops, k.store, batches)
+	if err != nil {
+		return ops, err
+	}
+	for _, t := range k.tables {
+		if ops, err = k.changes.appendOps(ops, t, batches, rejected[t], k.hydrated.Load()); err != nil {
 			return ops, err
-		}
-		b := t.base()
-		places := func(n int) []int32 { return parts[n].places() }
-		if ops, err = b.count.ops(k.store, segs, places, ops); err != nil {
-			return ops, err
-		}
-		if b.entries == nil {
-			continue
-		}
-		if k.hydrated.Load() {
-			b.entries.fresh = nil // few keys are new from now on
-		}
-		if ops, err = b.entries.ops(k.store, segs, parts, ops); err != nil {
-			return ops, fmt.Errorf("indexes of table %s: %w", b.c.name, err)
 		}
 	}
-	return k.rejected.ops(k.store, segs, ops)
+	return ops, nil
 }
 
 func (k *tableSink) EndCommit(err error) {
 	if err == nil {
 		for _, t := range k.tables {
-			t.base().count.applied()
+			t.count.applied()
 		}
 		k.rejected.applied()
 	}
 	k.commits.Unlock()
 }
 
-func (k *tableSink) Publish(segs []*follower.Batch) {
+func (k *tableSink) Publish(batches []*follower.Batch) {
 	hydrating := !k.hydrated.Load()
-	for i, t := range k.tables {
-		t.publish(segs, k.parts(segs, i), hydrating)
+	for _, t := range k.tables {
+		t.publish(batches, hydrating)
 	}
 	if f := k.events.Rejected; f != nil {
-		for _, s := range segs {
-			for _, r := range parsedOf(s).rejected {
+		for _, b := range batches {
+			for _, r := range parsedOf(b).rejected {
 				f(r.rej)
 			}
 		}
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, s := range segs {
-		k.stats.updates += uint64(len(s.Updates))
-		k.stats.rejections += uint64(len(parsedOf(s).rejected))
-		for _, i := range parsedOf(s).unmatched {
-			k.stats.countUnmatched(firstToken(s.Updates[i].Key))
+	for _, b := range batches {
+		k.stats.updates += uint64(len(b.Updates))
+		k.stats.rejections += uint64(len(parsedOf(b).rejected))
+		for _, i := range parsedOf(b).unmatched {
+			k.stats.countUnmatched(firstToken(b.Updates[i].Key))
 		}
 	}
 }
@@ -238,13 +200,13 @@ func (k *tableSink) addStats(s *Status) {
 // stop ends every Watch with err.
 func (k *tableSink) stop(err error) {
 	for _, t := range k.tables {
-		t.stop(err)
+		t.feed.stop(err)
 	}
 }
 
 // shut makes new reads fail.
 func (k *tableSink) shut() {
 	for _, t := range k.tables {
-		t.base().shut.Store(true)
+		t.shut.Store(true)
 	}
 }

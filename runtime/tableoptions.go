@@ -1,18 +1,17 @@
 package fold
 
 import (
-	"fmt"
+	"context"
 
 	"google.golang.org/protobuf/proto"
 )
 
-// TableOption shapes one table at Register. Options that carry a table's types, such as generated hooks, are refused by
-// any other table.
+// TableOption configures a table at Register. Register returns an error for hooks of another table.
 type TableOption interface{ applyTable(*tableOptions) }
 
 type tableOptions struct {
 	resident  bool
-	hooks     any // Hooks[K, V] of the table
+	hooks     rawHooks
 	validator Validator
 }
 
@@ -20,13 +19,28 @@ type tableOption func(*tableOptions)
 
 func (f tableOption) applyTable(o *tableOptions) { f(o) }
 
-// Resident keeps every row of the table decoded in memory, for Peek: reads without I/O and without allocation, at the
-// cost of the decoded messages.
+// Resident keeps every row of the table decoded in memory, so that Peek can read it without I/O or allocation.
 func Resident() TableOption { return tableOption(func(o *tableOptions) { o.resident = true }) }
 
-// WithHooks has the table call hooks; generated code wraps it with the table's own types.
+// WithHooks sets the table's hooks. Generated code wraps it.
+//
+//go:noinline
 func WithHooks[K Key, V proto.Message](h Hooks[K, V]) TableOption {
-	return tableOption(func(o *tableOptions) { o.hooks = h })
+	var zero V
+	raw := &rawHooks{types: tableTypes{(*K)(nil), zero}}
+	if h.Load != nil {
+		raw.load = func(ctx context.Context, q *query) error { return h.Load(ctx, rowsOf[K, V](q)) }
+	}
+	if h.Apply != nil {
+		raw.apply = func(ctx context.Context, raw []rawEvent) error {
+			events := make([]Event[K, V], len(raw))
+			for i := range raw {
+				events[i] = eventOf[K, V](&raw[i])
+			}
+			return h.Apply(ctx, events)
+		}
+	}
+	return raw
 }
 
 func (o *tableOptions) apply(opts []TableOption) {
@@ -37,18 +51,7 @@ func (o *tableOptions) apply(opts []TableOption) {
 	}
 }
 
-func hooksOf[K Key, V proto.Message](o tableOptions, table string) (Hooks[K, V], error) {
-	if o.hooks == nil {
-		return Hooks[K, V]{}, nil
-	}
-	h, ok := o.hooks.(Hooks[K, V])
-	if !ok {
-		return h, fmt.Errorf("register table %s: hooks are of another table: %T", table, o.hooks)
-	}
-	return h, nil
-}
-
-// ReadOption shapes one List, Range or Keys.
+// ReadOption configures List, Range or Keys.
 type ReadOption interface{ applyRead(*readOptions) }
 
 type readOptions struct {
@@ -61,21 +64,19 @@ type readOption func(*readOptions)
 
 func (f readOption) applyRead(o *readOptions) { f(o) }
 
-// Reverse goes from the last key to the first.
+// Reverse iterates from the last key to the first.
 func Reverse() ReadOption { return readOption(func(o *readOptions) { o.reverse = true }) }
 
-// Limit ends after n rows; n below 1 is no limit.
+// Limit stops after n rows. If n is less than 1, there is no limit.
 func Limit(n int) ReadOption { return readOption(func(o *readOptions) { o.limit = n }) }
 
 // KeysOnly leaves Row.Value nil, and decodes nothing.
 func KeysOnly() ReadOption { return readOption(func(o *readOptions) { o.keysOnly = true }) }
 
-func readOptionsOf(opts []ReadOption) readOptions {
-	var o readOptions
+func (o *readOptions) apply(opts []ReadOption) {
 	for _, opt := range opts {
 		if opt != nil {
-			opt.applyRead(&o)
+			opt.applyRead(o)
 		}
 	}
-	return o
 }

@@ -10,46 +10,46 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// SupportsGen1 is what code of the first generator generation refers to: it compiles against every runtime that
-// still serves it.
+// SupportsGen1 is referenced by generated code, so that it compiles only against a runtime that supports it.
 const SupportsGen1 = true
 
-// The ports and values that users meet, under this package's name.
+// Aliases of the types of lower packages that most programs need.
 type (
-	// Bucket is a bucket to follow and to write: natskv.Open gives one.
+	// Bucket is a KV bucket to follow and write to. natskv.Open returns one.
 	Bucket = kv.Bucket
-	// Store is a durable fold's storage: pebblestore.Open and logstore.Open give one.
+	// Store is a fold's local storage. pebblestore.Open and logstore.Open return one.
 	Store = store.Store
 	// Cursor is a resume position.
 	Cursor = kv.Cursor
 	// Scope is the part of a bucket that a fold follows.
 	Scope = kv.Scope
-	// RawEntry is one message of the bucket, before any table looked at it.
+	// RawEntry is one unparsed message of the bucket.
 	RawEntry = kv.Update
 	// Op is what an update did to its key.
 	Op = kv.Op
-	// Reason is why an update came to be.
+	// Reason is the cause of an update.
 	Reason = kv.Reason
 
 	// ConflictError is a write refused because the key's revision was not the expected one.
 	ConflictError = kv.ConflictError
 	// ExistsError is a create of a key that has a value.
 	ExistsError = kv.ExistsError
-	// ExpiredError is a cursor that the log has moved past; it matches ErrCursorExpired.
+	// ExpiredError reports that messages after the cursor have been evicted. It matches ErrCursorExpired.
 	ExpiredError = kv.ExpiredError
 	// LogChangedError is a log that is not the one the cursor came from; it matches ErrLogReplaced or ErrLogRewound.
 	LogChangedError = kv.LogChangedError
-	// RepairOptions shape the repair of a cursor that is no resume position any more.
+	// RepairOptions configure the repair of a fold that can't resume from its cursor.
 	RepairOptions = repair.Options
-	// RepairLog is what a repair asks the bucket; every Bucket is one.
+	// RepairLog is the part of Bucket that a repair uses.
 	RepairLog = repair.Log
-	// RepairReport is what one repair or audit saw, decided and did.
+	// RepairReport describes one repair or audit.
 	RepairReport = repair.Report
-	// RefusedError is a repair that could not be proved safe; it matches ErrRepairRefused and what ended the watch.
+	// RefusedError reports a repair that could not be proved safe. It matches ErrRepairRefused and the error that ended the
+	// watch.
 	RefusedError = repair.RefusedError
 )
 
-// What a fold may do when its cursor is no resume position any more (RepairOptions.Mode).
+// The values of RepairOptions.Mode.
 const (
 	RepairAuto    = repair.Auto
 	RepairRelist  = repair.Relist
@@ -70,10 +70,10 @@ const (
 	ReasonRepair = kv.ReasonRepair
 )
 
-// AllKeys is the whole bucket, the default scope.
+// AllKeys returns the default scope, the whole bucket.
 func AllKeys() Scope { return kv.AllKeys() }
 
-// Prefixes is the union of the keys that begin with one of the prefixes.
+// Prefixes returns the scope of the keys that begin with any of the prefixes.
 func Prefixes(prefixes ...string) (Scope, error) { return kv.Prefixes(prefixes...) }
 
 // Revision is a position in the bucket's log.
@@ -82,28 +82,28 @@ type Revision interface{ Seq() uint64 }
 // Seq is a bare stream sequence as a Revision.
 type Seq uint64
 
-// Seq is the sequence itself.
+// Seq returns s as an integer.
 func (s Seq) Seq() uint64 { return uint64(s) }
 
-// Rev is one key's revision: what an Update or a Delete at a revision expects to find. The zero value is no revision.
+// Rev is the revision of one key, as a conditional Update or Delete takes it. The zero value is no revision.
 type Rev[K Key] struct {
 	key K
 	seq uint64
 }
 
-// NewRev is the revision of a key at a stream sequence.
+// NewRev returns the revision of key at a stream sequence.
 func NewRev[K Key](key K, seq uint64) Rev[K] { return Rev[K]{key: key, seq: seq} }
 
-// Key is the key that the revision belongs to.
+// Key returns the key that the revision belongs to.
 func (r Rev[K]) Key() K { return r.key }
 
-// Seq is the stream sequence; 0 for no revision.
+// Seq returns the stream sequence, or 0 for no revision.
 func (r Rev[K]) Seq() uint64 { return r.seq }
 
-// Row is one row as a read found it.
+// Row is a row with its metadata.
 type Row[K Key, V proto.Message] struct {
 	Key K
-	// Value is the caller's own message; nil under KeysOnly.
+	// Value belongs to the caller. It is nil under KeysOnly.
 	Value V
 	// Rev is the revision of Value.
 	Rev Rev[K]
@@ -113,20 +113,23 @@ type Row[K Key, V proto.Message] struct {
 	Stale *Rejection
 }
 
-// Prefix is the rows of a table whose key begins with some of its parts. Generated functions make them.
-type Prefix[K Key] struct {
-	bytes []byte
-	err   error
+// Prefix selects the rows whose key begins with given parts. Generated functions such as RouteByTenant return one.
+type Prefix[K Key] struct{ raw rawPrefix }
+
+type rawPrefix struct {
+	_    [0]func() // not comparable
+	text string
+	err  error
 }
 
-// NewPrefix is a prefix of NATS keys, which ends in '.' except for a table with only one key; for generated code. An
-// error is given back by the first use.
+// NewPrefix returns a prefix of NATS keys, which must end in '.' unless the table has only one key. If err is not nil,
+// reads with the prefix return it. It is for generated code.
 func NewPrefix[K Key](natsKeyPrefix []byte, err error) Prefix[K] {
-	return Prefix[K]{bytes: natsKeyPrefix, err: err}
+	return Prefix[K]{rawPrefix{text: string(natsKeyPrefix), err: err}}
 }
 
-// String is the prefix of NATS keys.
-func (p Prefix[K]) String() string { return string(p.bytes) }
+// String returns the prefix of NATS keys.
+func (p Prefix[K]) String() string { return p.raw.text }
 
 // Bound is one end of a Range.
 type Bound[K Key] struct {
@@ -142,11 +145,11 @@ const (
 	boundExcl
 )
 
-// Incl is a bound at k, k included.
+// Incl returns a bound that includes k.
 func Incl[K Key](k K) Bound[K] { return Bound[K]{key: k, kind: boundIncl} }
 
-// Excl is a bound at k, k not included.
+// Excl returns a bound that excludes k.
 func Excl[K Key](k K) Bound[K] { return Bound[K]{key: k, kind: boundExcl} }
 
-// Unbounded is no bound.
+// Unbounded returns an open bound.
 func Unbounded[K Key]() Bound[K] { return Bound[K]{} }

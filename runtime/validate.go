@@ -11,56 +11,56 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// Validator judges the values of tables that say validate: true; foldvalidate makes one of protovalidate.
+// Validator checks the values of tables that have validate: true. Package foldvalidate implements it with protovalidate.
 //
-// Validate returns nil for a value that is good. Any error refuses it, with code VALIDATION. One that is a *Rejection
-// says with its Field which field decided, and with its Err why. A panic refuses the value too, as a *PanicError.
+// Validate returns nil for a valid value. Any error rejects the value with code VALIDATION; a *Rejection also supplies
+// Field and Err. A panic rejects the value with a *PanicError.
 //
-// The value is decoded, and filled from its key where the table says so. Validate must not change or keep it, and is
-// called from several goroutines at once. It should be a function of the value alone: every node judges for itself, and
-// nodes whose validators disagree serve different rows.
+// The value is decoded and, under BIND_FILL, filled from its key. Validate is called concurrently, and must not change or
+// retain the value. It should depend on the value alone: each node validates for itself, and nodes whose validators
+// disagree serve different rows.
 type Validator interface {
 	Validate(proto.Message) error
 }
 
-// Preparer is a Validator that can get ready for the messages of a table, and says what is wrong with their rules. Register
-// calls it with an empty message; an error refuses the table.
+// Preparer is a Validator that can compile a message's rules in advance. Register calls Prepare with an empty message, and
+// fails if it returns an error.
 type Preparer interface {
 	Prepare(proto.Message) error
 }
 
-// ValidatorOption gives a validator to a table or to a writer.
+// ValidatorOption is both a TableOption and a WriterOption.
 type ValidatorOption struct{ v Validator }
 
-// WithValidator has a table, or a writer, judge values with v. A table that does not say validate: true makes no use of
-// it. A table's own validator comes before Options.Validator.
+// WithValidator sets the validator of a table or a writer. It overrides Options.Validator, and has no effect unless the
+// table has validate: true.
 func WithValidator(v Validator) ValidatorOption { return ValidatorOption{v: v} }
 
 func (o ValidatorOption) applyTable(t *tableOptions)   { t.validator = o.v }
 func (o ValidatorOption) applyWriter(w *writerOptions) { w.validator = o.v }
 
-// ErrNoValidator: a table says validate: true, and nobody gave a validator.
+// ErrNoValidator means that a table has validate: true, but no validator was given.
 var ErrNoValidator = errors.New("no validator")
 
-// NoValidatorError is a table, or a writer of one, that validates and has no validator. It matches ErrNoValidator.
+// NoValidatorError reports a table or writer that needs a validator and has none. It matches ErrNoValidator.
 type NoValidatorError struct {
 	Table string
 	hint  string
 }
 
 func (e *NoValidatorError) Error() string {
-	return fmt.Sprintf("table %s says validate: true, and no validator was given", e.Table)
+	return fmt.Sprintf("table %s has validate: true, but no validator was given", e.Table)
 }
 
 func (e *NoValidatorError) Is(target error) bool { return target == ErrNoValidator }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *NoValidatorError) Hint() string { return e.hint }
 
-// What a person can do about a table, and about a writer, without a validator.
+// The hints of NoValidatorError.
 const (
 	hintTableValidator  = "set Options.Validator, or register the table with WithValidator; package foldvalidate has one for protovalidate"
-	hintWriterValidator = "make the writer with WithValidator; package foldvalidate has one for protovalidate"
+	hintWriterValidator = "create the writer with WithValidator; package foldvalidate has one for protovalidate"
 )
 
 // PanicError is a validator's panic.
@@ -80,35 +80,35 @@ func isNil(v Validator) bool {
 	return r.Kind() == reflect.Pointer && r.IsNil()
 }
 
-// validating is c for values that v has to judge; c itself when the table does not validate.
-func (c *compiled) validating(v Validator, hint string) (*compiled, error) {
-	if !c.table.Validate {
+// validating returns a copy of c that validates with v, or c itself if the table does not validate.
+func (c *codec) validating(v Validator, hint string) (*codec, error) {
+	if !c.Schema.Validate {
 		return c, nil
 	}
 	if isNil(v) {
-		return nil, &NoValidatorError{Table: c.name, hint: hint}
+		return nil, &NoValidatorError{Table: c.Name, hint: hint}
 	}
 	own := *c
 	own.validator = v
 	return &own, nil
 }
 
-// prepare has the validator get ready, if it can.
-func (c *compiled) prepare(message func() proto.Message) error {
+// prepare calls the validator's Prepare, if it has one.
+func (c *codec) prepare() error {
 	p, ok := c.validator.(Preparer)
 	if !ok {
 		return nil
 	}
-	return guarded(func() error { return p.Prepare(message()) })
+	return guarded(func() error { return p.Prepare(c.New()) })
 }
 
-// validate is the validator's word on a decoded value, nil for a good one and where there is no validator.
-func (c *compiled) validate(u *kv.Update, m proto.Message) *Rejection {
+// validate returns the validator's rejection of m, or nil.
+func (c *codec) validate(u *kv.Update, m proto.Message) *Rejection {
 	if c.validator == nil {
 		return nil
 	}
 	err := guarded(func() error { return c.validator.Validate(m) })
-	if rej, ok := err.(*Rejection); err == nil || ok && rej == nil { // a nil pointer in the interface is no refusal
+	if rej, ok := err.(*Rejection); err == nil || ok && rej == nil { // a nil *Rejection is no error
 		return nil
 	}
 	rej := c.reject(u, Validation, err)

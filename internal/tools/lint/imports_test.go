@@ -44,6 +44,10 @@ var lower = map[string][]string{
 	"internal/machine":           {"runtime/kv", "runtime/protocol"},
 	"internal/follower":          {"internal/machine", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/pullbudget":        {},
+	"internal/resident":          {},
+	"internal/rowcodec":          belowRowCodec,
+	"internal/index":             append([]string{"internal/rowcodec"}, belowRowCodec...),
+	"internal/migrate":           append([]string{"internal/index", "internal/rowcodec"}, belowRowCodec...),
 	"internal/wire":              {},
 	"runtime/protocol":           {},
 	"runtime/keyenc":             {},
@@ -75,7 +79,10 @@ var lower = map[string][]string{
 // streamLog is jslog and what it depends on.
 var streamLog = []string{"internal/nova/jslog", "internal/nova/frame", "internal/nova", "internal/natsperm", "internal/pullbudget", "runtime/protocol"}
 
+var belowRowCodec = []string{"gen/go/fold/v1", "internal/wire", "runtime/keyenc", "runtime/schema", "runtime/store", "runtime/kv", "runtime/protocol"}
+
 var belowRuntime = []string{
+	"internal/index", "internal/migrate", "internal/resident", "internal/rowcodec",
 	"gen/go/fold/v1", "internal/follower", "internal/machine", "internal/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
 	"runtime/schema", "runtime/store", "runtime/artifact", "runtime/artifact/objects", "runtime/repair",
 }

@@ -22,7 +22,7 @@ const (
 	tableGoName    = 9
 )
 
-// check finds what is wrong between tables that are each right.
+// check finds conflicts between tables that are valid on their own.
 func (m *model) check(d *diagnostics) {
 	m.checkOptions(d)
 	m.checkOverlaps(d)
@@ -93,7 +93,7 @@ func (m *model) checkOptions(d *diagnostics) {
 	}
 }
 
-// dependency is the index of the import of path in the file, or -1.
+// dependency returns the index of the import of path in the file, or -1.
 func dependency(fd protoreflect.FileDescriptor, path string) int {
 	for i := range fd.Imports().Len() {
 		if fd.Imports().Get(i).Path() == path {
@@ -180,7 +180,7 @@ func (m *model) checkNames(d *diagnostics) {
 	}
 }
 
-// declared calls f for each name that protoc-gen-go declares in the file's package and that could meet one of ours.
+// declared calls f for each name that protoc-gen-go declares in the file's package and that could clash with one of ours.
 func declared(pf *protogen.File, f func(protogen.GoIdent, protoreflect.Descriptor)) {
 	enums := func(enums []*protogen.Enum) {
 		for _, e := range enums {
@@ -205,7 +205,8 @@ func declared(pf *protogen.File, f func(protogen.GoIdent, protoreflect.Descripto
 	}
 }
 
-// sourcePath is the path of a descriptor in its file; for enums and their values that of what they stand in.
+// sourcePath returns the path of a descriptor in its file. For enums and their values it is that of the enclosing
+// declaration.
 func sourcePath(d protoreflect.Descriptor) protoreflect.SourcePath {
 	switch d.(type) {
 	case protoreflect.MessageDescriptor, protoreflect.FieldDescriptor:

@@ -13,7 +13,7 @@ import (
 	"github.com/typedfold/fold/runtime/schema"
 )
 
-// diagnostics collects what is wrong with the schemas of a request.
+// diagnostics collects the schema errors of a request.
 type diagnostics struct{ list []diagnostic }
 
 type diagnostic struct {
@@ -35,8 +35,8 @@ func (d *diagnostics) add(p schema.Problem) {
 	d.list = append(d.list, diagnostic{p.File.Path(), line, column, p.Message, p.Hint})
 }
 
-// err is all diagnostics, sorted by place, or nil. Its text begins with a newline: callers put words of their own
-// before it, and the first line should still be clickable.
+// err returns all diagnostics sorted by position, or nil. The text begins with a newline, so that the first line stays
+// clickable after the caller's prefix.
 func (d *diagnostics) err() error {
 	if len(d.list) == 0 {
 		return nil
@@ -52,8 +52,8 @@ func (d *diagnostics) err() error {
 	return errors.New(b.String())
 }
 
-// position is the place of a problem, as far as the request tells: compilers differ in how deep into an option they
-// note places. Lines and columns count from 1.
+// position returns a problem's line and column, from 1. Its precision depends on how deep into an option the compiler
+// records locations.
 func position(p schema.Problem) (line, column int) {
 	locations := p.File.SourceLocations()
 	for path := listed(p); len(path) > 0; path = path[:len(path)-1] {
@@ -70,8 +70,9 @@ func position(p schema.Problem) (line, column int) {
 	return 1, 1
 }
 
-// listed is the problem's path as far as the request's places can be trusted. In a list, [a, b], buf has a place for the
-// whole, and numbers it and what follows as one element each. Then an element is found only if no other place can be its.
+// listed returns the part of the problem's path whose locations are reliable. For a list, [a, b], buf records one
+// location, and numbers it and what follows as one element each. An element is then found only if its location is
+// unambiguous.
 func listed(p schema.Problem) protoreflect.SourcePath {
 	option := slices.IndexFunc(p.Path, isOption)
 	if p.Elements == 0 || option < 0 || len(p.Path) < option+3 {
@@ -93,10 +94,9 @@ func listed(p schema.Problem) protoreflect.SourcePath {
 	return append(field, int32(first))
 }
 
-// literalOffset is how far the problem is behind the start of its option's span, when it is inside a literal. Spans end
-// with the literal inside an aggregate, {key: "..."}, and with a semicolon in a statement of its own. A literal that is
-// split or holds escapes can't be told apart, so it is looked for only where a plain one fits; else the option's start
-// is all that is known.
+// literalOffset returns the offset of a problem inside a literal from the start of its option's span. A span ends with the
+// literal inside an aggregate, {key: "..."}, and with a semicolon in a statement. If the literal may be split or hold
+// escapes, only the option's start is known.
 func literalOffset(p schema.Problem, loc protoreflect.SourceLocation) int {
 	if p.Literal == "" || loc.StartLine != loc.EndLine || strconv.Quote(p.Literal) != `"`+p.Literal+`"` {
 		return 0
@@ -111,7 +111,7 @@ func literalOffset(p schema.Problem, loc protoreflect.SourceLocation) int {
 	return start + p.Offset
 }
 
-// inAggregate reports whether the problem's option, at loc, stands inside an aggregate, which has a place of its own.
+// inAggregate reports whether the problem's option, at loc, is inside an aggregate with its own location.
 func inAggregate(p schema.Problem, loc protoreflect.SourceLocation) bool {
 	option := slices.IndexFunc(p.Path, isOption)
 	for n := len(p.Path) - 1; n > option; n-- {
@@ -132,7 +132,7 @@ func encloses(outer, inner protoreflect.SourceLocation) bool {
 	return before && after
 }
 
-// place is where a descriptor stands, as file:line:column.
+// place returns a descriptor's position as file:line:column.
 func place(d protoreflect.Descriptor, path protoreflect.SourcePath) string {
 	line, column := position(schema.Problem{File: d.ParentFile(), Path: path})
 	return fmt.Sprintf("%s:%d:%d", d.ParentFile().Path(), line, column)

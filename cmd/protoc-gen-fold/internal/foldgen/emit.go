@@ -37,7 +37,7 @@ func emitFile(plugin *protogen.Plugin, f *file) error {
 			}
 		})
 	}
-	for _, e := range tables { // functions that belong together stand together, without blank lines
+	for _, e := range tables { // related functions have no blank line between them
 		e.key()
 		e.prefixes()
 		e.handles()
@@ -64,7 +64,7 @@ func fold(name string) *jen.Statement { return jen.Qual(string(foldImport), name
 // ident is a name that protoc-gen-go declares.
 func ident(id protogen.GoIdent) *jen.Statement { return jen.Qual(string(id.GoImportPath), id.GoName) }
 
-// id is a name of the table: the parts joined, "*" standing for the table's own name.
+// id returns an identifier: pattern with the table's name in place of "*".
 func (e *emitter) id(pattern string) *jen.Statement { return jen.Id(e.name(pattern)) }
 
 func (e *emitter) name(pattern string) string { return strings.Replace(pattern, "*", e.GoName, 1) }

@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/runtime/schema"
 )
 
-// indexEnums are the enums that index methods take.
+// indexEnums returns the enums that index methods take.
 func (t *table) indexEnums() (enums []*protogen.Enum) {
 	for i := range t.Indexes {
 		for j := range t.Indexes[i].Fields {
@@ -24,7 +24,7 @@ func (t *table) indexEnums() (enums []*protogen.Enum) {
 	return enums
 }
 
-// indexEnum is the type of an index field that is an enum, else nil.
+// indexEnum returns the enum of an index field, or nil.
 func (t *table) indexEnum(f *schema.IndexField) *protogen.Enum {
 	fields := fieldsOn(t.message, f.Path)
 	return fields[len(fields)-1].Enum
@@ -37,11 +37,11 @@ func (e *emitter) indexes() {
 		params := indexParams(ix)
 		what := indexFieldList(ix)
 		if ix.Unique {
-			e.indexMethod(ix, params, "GetIndex", fmt.Sprintf("Get%s is the row with this %s; a *fold.NotUniqueError names the rows when there are more.", ix.GoName, what))
+			e.indexMethod(ix, params, "GetIndex", fmt.Sprintf("Get%s returns the row with this %s, or a *fold.NotUniqueError if there are several.", ix.GoName, what))
 			continue
 		}
 		e.indexMethod(ix, params, "ListIndex", fmt.Sprintf("List%s yields the rows with this %s, in key order.", ix.GoName, what))
-		e.indexMethod(ix, params, "CountIndex", fmt.Sprintf("Count%s is how many they are.", ix.GoName))
+		e.indexMethod(ix, params, "CountIndex", fmt.Sprintf("Count%s returns the number of rows with this %s.", ix.GoName, what))
 	}
 }
 
@@ -79,8 +79,8 @@ func (e *emitter) indexMethod(ix *schema.Index, params []string, function, doc s
 // maxTokenLines is how many lines the encoding of a tuple may take, for an index's code to be 25 lines at most.
 const maxTokenLines = 7
 
-// indexTokens is the tuple's tokens and the error of encoding them. Where there are several they are statements in g, or,
-// where those would be too many lines, as few as can be.
+// indexTokens returns the expressions for a tuple's tokens and their encoding error. It adds a statement to g per token,
+// or as few as possible if that would exceed maxTokenLines.
 func indexTokens(g *jen.Group, ix *schema.Index, params []string) []jen.Code {
 	spread := len(ix.Fields) > 1 && len(ix.Fields) <= maxTokenLines
 	dst, declared, failing := jen.Nil(), false, false
@@ -114,7 +114,7 @@ func indexTokens(g *jen.Group, ix *schema.Index, params []string) []jen.Code {
 	return []jen.Code{dst, jen.Err()}
 }
 
-// indexToken is the call that appends the field's token to dst.
+// indexToken returns the call that appends the field's token to dst.
 func indexToken(f *schema.IndexField, dst *jen.Statement, param string) *jen.Statement {
 	args := []jen.Code{dst}
 	if f.Enc == keyenc.EncTime {
@@ -123,7 +123,7 @@ func indexToken(f *schema.IndexField, dst *jen.Statement, param string) *jen.Sta
 	return fold(indexEncoder(f)).Call(append(args, indexArgument(f, param))...)
 }
 
-// indexArgument is the parameter as its encoder takes it.
+// indexArgument converts a parameter for its encoder.
 func indexArgument(f *schema.IndexField, param string) *jen.Statement {
 	if f.Kind == keyenc.KindBytes {
 		return jen.String().Call(jen.Id(param))
@@ -131,7 +131,7 @@ func indexArgument(f *schema.IndexField, param string) *jen.Statement {
 	return jen.Id(param)
 }
 
-// indexEncoder is the runtime's function that appends the field's token.
+// indexEncoder returns the name of the runtime function that appends the field's token.
 func indexEncoder(f *schema.IndexField) string {
 	switch {
 	case f.Enc == keyenc.EncHex && f.Kind != keyenc.KindBytes && f.Kind != keyenc.KindString:
@@ -145,7 +145,7 @@ func indexEncoder(f *schema.IndexField) string {
 	}[f.Enc]
 }
 
-// indexType is the type of a field's parameter.
+// indexType returns the type of a field's parameter.
 func (e *emitter) indexType(f *schema.IndexField) *jen.Statement {
 	switch f.Kind {
 	case keyenc.KindBytes:
@@ -173,7 +173,7 @@ func (e *emitter) indexType(f *schema.IndexField) *jen.Statement {
 // indexOptions is the parameter of ReadOptions.
 const indexOptions = "opts_"
 
-// indexParams are the parameter names of an index: lower-case first, '_' last, no two alike, nor one that is taken.
+// indexParams returns distinct parameter names for an index, in lower camel case with a trailing '_'.
 func indexParams(ix *schema.Index) (params []string) {
 	for i := range ix.Fields {
 		name := lowerFirst(ix.Fields[i].GoName())

@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/runtime/schema"
 )
 
-// desc is the variable of the table's description.
+// desc returns the declaration of the table's Desc variable.
 func (e *emitter) desc() *jen.Statement {
 	fills := e.Bind == foldv1.Bind_BIND_FILL && e.Bound()
 	desc := e.id("*Desc").Op("=")
@@ -36,7 +36,7 @@ func (e *emitter) desc() *jen.Statement {
 	}))
 }
 
-// key writes how a key is written, read, and taken from a message.
+// key writes the functions that encode a key, parse it, and take it from a message.
 func (e *emitter) key() {
 	c := newChain(fold("WriteKey").Call(jen.Id("dst"), jen.Lit(strings.Join(e.literals(-1), "."))))
 	for i, v := range e.Vars {
@@ -96,7 +96,7 @@ func (e *emitter) goType(i int) *jen.Statement {
 	return jen.String()
 }
 
-// runs are the first n variables in runs of one Go type.
+// runs groups the first n variables into runs of one Go type.
 func (e *emitter) runs(n int) iter.Seq[[]int] {
 	return func(yield func([]int) bool) {
 		var run []int
@@ -115,7 +115,7 @@ func (e *emitter) runs(n int) iter.Seq[[]int] {
 	}
 }
 
-// typeName is goType as text that tells types apart.
+// typeName returns goType as text, for comparing types.
 func (e *emitter) typeName(i int) string {
 	if e.Vars[i].Kind == keyenc.KindEnum {
 		return e.fields[i][len(e.fields[i])-1].Enum.GoIdent.String()
@@ -249,7 +249,8 @@ func (e *emitter) bound() *jen.Statement {
 	})
 }
 
-// fieldReader declares f, which reads fields that may hold no value of the key; false when there are none.
+// fieldReader declares f, the fold.KeyFields for fields whose value may be invalid in a key. It returns false if there are
+// none.
 func (e *emitter) fieldReader(g *jen.Group) bool {
 	required := []jen.Code{jen.Id("m")}
 	checked := false
@@ -270,7 +271,7 @@ func (e *emitter) fieldReader(g *jen.Group) bool {
 	return true
 }
 
-// checkedBy is the method of fold.KeyFields that reads the variable's field; "" when any content will do.
+// checkedBy returns the method of fold.KeyFields that reads the variable's field, or "" if every value is valid.
 func checkedBy(v *schema.Var) string {
 	switch {
 	case v.Kind == keyenc.KindUUID && v.Field().Kind() == protoreflect.BytesKind:
@@ -322,9 +323,9 @@ func (e *emitter) fill() *jen.Statement {
 // prefixes writes a function for each leading part of the key, on a line each while that is possible.
 func (e *emitter) prefixes() {
 	e.Line()
-	doc := e.name("*All") + " is every row of the table"
+	doc := e.name("*All") + " selects every row of the table"
 	if len(e.Vars) > 1 {
-		doc += "; " + e.byName(1) + " and the like are the rows whose key begins so"
+		doc += "; " + e.byName(1) + " and the like select by leading key parts"
 	}
 	comment(e.Group, doc+".")
 	e.prefix(e.name("*All"), 0)

@@ -9,7 +9,7 @@ import (
 // lineWidth is where lines are broken, without the indentation; gofmt breaks none.
 const lineWidth = 116
 
-// width is about how long an expression is on a line. The names of packages are not known yet.
+// width estimates an expression's length. Package names are not known yet.
 func width(code ...jen.Code) int {
 	n := 0
 	for _, c := range code {
@@ -27,7 +27,7 @@ type pair struct {
 	value *jen.Statement
 }
 
-// composite is a literal of a struct, on one line if used, which is what else stands there, leaves room for that.
+// composite returns a struct literal, on one line if it fits beside the used columns.
 func composite(typ *jen.Statement, used int, pairs []pair) *jen.Statement {
 	used += width(typ)
 	for _, p := range pairs {

@@ -9,13 +9,13 @@ import (
 	"github.com/dave/jennifer/jen"
 )
 
-// types writes the table's types. Their comments also say what the functions are for that make or take them.
+// types writes the table's types. Their comments also cover the functions that return or take them.
 func (e *emitter) types(g *jen.Group) {
 	key, hooks := e.name("*Key"), e.name("*Hooks")
 	comment(g, fmt.Sprintf("%s is the key %q in bucket %q.", key, e.Key(), e.Bucket))
 	g.Id(key).Add(e.keyStruct())
 
-	comment(g, fmt.Sprintf("%s reads the rows of a fold; %s adds it to a builder, before its Start.", e.name("*Table"), e.name("Register*")))
+	comment(g, fmt.Sprintf("%s reads rows from a fold. Call %s before Builder.Start to get one.", e.name("*Table"), e.name("Register*")))
 	if text := e.synopsis(); text != "" {
 		comment(g, text)
 	}
@@ -30,12 +30,12 @@ func (e *emitter) types(g *jen.Group) {
 	g.Add(e.id("*Prefix")).Op("=").Add(e.keyed("Prefix"))
 	g.Add(e.id("*Option")).Op("=").Add(fold("TableOption"))
 
-	comment(g, fmt.Sprintf("%s follow the fold. Embed %s, or use %s, whose funcs may be nil.",
+	comment(g, fmt.Sprintf("%s are called by the fold. Embed %s, or use %s, whose funcs may be nil.",
 		hooks, e.name("Unimplemented*Hooks"), e.name("*HookFuncs")))
 	ctx := jen.Qual("context", "Context")
 	g.Id(hooks).Interface(
-		e.id("Load*").Params(ctx, e.id("*Rows")).Error().Comment("// once, before the first apply: the rows as they were on disk"),
-		e.id("Apply*").Params(ctx, jen.Index().Add(e.id("*Event"))).Error().Comment("// each batch, by revision, before it is durable"),
+		e.id("Load*").Params(ctx, e.id("*Rows")).Error().Comment("// once, before the first apply: the rows on disk"),
+		e.id("Apply*").Params(ctx, jen.Index().Add(e.id("*Event"))).Error().Comment("// each batch, in revision order, before its commit"),
 		e.id("mustEmbedUnimplemented*Hooks").Params(),
 	)
 	g.Add(e.id("*HookFuncs")).Add(e.keyedValue("Hooks"))
@@ -65,7 +65,7 @@ func (e *emitter) synopsis() string {
 	return text.String()
 }
 
-// keyStruct is the type of the key; variables of one type that stand side by side share a line.
+// keyStruct returns the type of the key. Adjacent variables of one type share a line.
 func (e *emitter) keyStruct() *jen.Statement {
 	var lines []jen.Code
 	for run := range e.runs(len(e.Vars)) {
@@ -81,7 +81,7 @@ func (e *emitter) keyStruct() *jen.Statement {
 	return jen.Struct(lines...)
 }
 
-// tableType and writerType are the runtime's types behind the table's.
+// tableType and writerType return the names of the embedded runtime types.
 func (e *emitter) tableType() string {
 	if !e.Ordered() {
 		return "UnorderedTable"
@@ -96,16 +96,16 @@ func (e *emitter) writerType() string {
 	return "Writer"
 }
 
-// handles writes the functions that make a table's handles.
+// handles writes the functions that return a table and a writer.
 func (e *emitter) handles() {
-	register := "RegisterAs"
+	register := "Register" // not RegisterAs: for its type parameter the compiler generates every method of the table twice more
 	if !e.Ordered() {
-		register = "RegisterUnorderedAs"
+		register = "RegisterUnordered"
 	}
-	e.Line()
 	e.Func().Add(e.id("Register*")).Params(jen.Id("b").Op("*").Add(fold("Builder")), jen.Id("opts_").Op("...").Add(e.id("*Option"))).
 		Params(e.id("*Table"), jen.Error()).Block(
-		jen.Return(fold(register).Types(e.id("*Table")).Call(jen.Id("b"), e.id("*Desc"), jen.Id("opts_").Op("..."))),
+		jen.List(jen.Id("t"), jen.Err()).Op(":=").Add(fold(register)).Call(jen.Id("b"), e.id("*Desc"), jen.Id("opts_").Op("...")),
+		jen.Return(e.id("*Table").Values(jen.Id("t")), jen.Err()),
 	)
 	e.Func().Add(e.id("New*Writer")).Params(jen.Id("b").Add(fold("Bucket")), jen.Id("opts_").Op("...").Add(fold("WriterOption"))).
 		Add(e.id("*Writer")).Block(
@@ -121,7 +121,7 @@ func (e *emitter) hooks() {
 	)
 }
 
-// hookFunc writes the method that calls one function of the hook functions.
+// hookFunc writes the method of the HookFuncs type that calls one of its funcs.
 func (e *emitter) hookFunc(field, arg string, argType *jen.Statement) {
 	e.Func().Params(jen.Id("h").Add(e.id("*HookFuncs"))).Add(e.id(field+"*")).
 		Params(jen.Id("ctx").Qual("context", "Context"), jen.Id(arg).Add(argType)).Error().Block(
@@ -129,10 +129,10 @@ func (e *emitter) hookFunc(field, arg string, argType *jen.Statement) {
 	)
 }
 
-// methods writes the short ones, most of which fit on a line.
+// methods writes the short methods, most of which fit on a line.
 func (e *emitter) methods() {
 	e.Line()
-	comment(e.Group, e.name("Parse*")+" reads one entry of the bucket; it needs no fold and keeps nothing.")
+	comment(e.Group, e.name("Parse*")+" parses one entry of the bucket. It needs no fold.")
 	e.Func().Add(e.id("Parse*")).Params(jen.Id("r").Add(fold("RawEntry"))).Params(e.id("*Event"), jen.Op("*").Add(fold("Rejection"))).
 		Add(oneLine(jen.Return(e.id("*Desc").Dot("Parse").Call(jen.Id("r")))))
 	e.Func().Params(jen.Id("k").Add(e.id("*Key"))).Id("String").Params().String().Add(oneLine(jen.Return(fold("KeyString").Call(jen.Id("k")))))

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/types/pluginpb"
 )
 
-// Run answers a request. What is wrong with it, schema or parameter, is in the response's error; Run never panics.
+// Run returns the response to a request. Invalid schemas and parameters are reported in its error field; Run never panics.
 func Run(req *pluginpb.CodeGeneratorRequest) (res *pluginpb.CodeGeneratorResponse) {
 	defer func() {
 		if v := recover(); v != nil {
@@ -79,7 +79,7 @@ func refuse(err error) *pluginpb.CodeGeneratorResponse {
 	return res
 }
 
-// generate adds the files of all tables to the plugin, or returns all that is wrong with them.
+// generate adds the files of all tables to the plugin, or returns all their errors.
 func generate(plugin *protogen.Plugin, o options) error {
 	if err := checkSuffix(o.suffix); err != nil {
 		return err

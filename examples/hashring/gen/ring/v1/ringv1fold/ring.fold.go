@@ -14,7 +14,7 @@ const _ = fold.SupportsGen1
 type (
 	// OriginKey is the key "origin.{ring}.{origin_id}" in bucket "ring".
 	OriginKey struct{ Ring, OriginID string }
-	// OriginTable reads the rows of a fold; RegisterOrigin adds it to a builder, before its Start.
+	// OriginTable reads rows from a fold. Call RegisterOrigin before Builder.Start to get one.
 	// Origin is one member of a ring.
 	OriginTable struct {
 		*fold.Table[OriginKey, *ringv1.Origin]
@@ -29,10 +29,10 @@ type (
 	OriginRev    = fold.Rev[OriginKey]
 	OriginPrefix = fold.Prefix[OriginKey]
 	OriginOption = fold.TableOption
-	// OriginHooks follow the fold. Embed UnimplementedOriginHooks, or use OriginHookFuncs, whose funcs may be nil.
+	// OriginHooks are called by the fold. Embed UnimplementedOriginHooks, or use OriginHookFuncs, whose funcs may be nil.
 	OriginHooks interface {
-		LoadOrigin(context.Context, OriginRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyOrigin(context.Context, []OriginEvent) error // each batch, by revision, before it is durable
+		LoadOrigin(context.Context, OriginRows) error     // once, before the first apply: the rows on disk
+		ApplyOrigin(context.Context, []OriginEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedOriginHooks()
 	}
 	OriginHookFuncs          fold.Hooks[OriginKey, *ringv1.Origin]
@@ -52,12 +52,12 @@ func OriginKeyOf(m *ringv1.Origin) (OriginKey, error) {
 	return OriginKey{Ring: m.GetRing(), OriginID: m.GetOriginId()}, nil
 }
 
-// OriginAll is every row of the table; OriginByRing and the like are the rows whose key begins so.
+// OriginAll selects every row of the table; OriginByRing and the like select by leading key parts.
 func OriginAll() OriginPrefix                { return fold.PrefixOf(OriginKey{}, 1) }
 func OriginByRing(ring_ string) OriginPrefix { return fold.PrefixOf(OriginKey{Ring: ring_}, 2) }
-
 func RegisterOrigin(b *fold.Builder, opts_ ...OriginOption) (OriginTable, error) {
-	return fold.RegisterAs[OriginTable](b, OriginDesc, opts_...)
+	t, err := fold.Register(b, OriginDesc, opts_...)
+	return OriginTable{t}, err
 }
 func NewOriginWriter(b fold.Bucket, opts_ ...fold.WriterOption) OriginWriter {
 	return OriginWriter{fold.NewWriter(b, OriginDesc, opts_...)}
@@ -66,7 +66,7 @@ func WithOriginHooks(h OriginHooks) OriginOption {
 	return fold.HooksOf[OriginHookFuncs](h, OriginHooks.LoadOrigin, OriginHooks.ApplyOrigin)
 }
 
-// ParseOrigin reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseOrigin parses one entry of the bucket. It needs no fold.
 func ParseOrigin(r fold.RawEntry) (OriginEvent, *fold.Rejection)                  { return OriginDesc.Parse(r) }
 func (k OriginKey) String() string                                                { return fold.KeyString(k) }
 func (t OriginTable) At(s *fold.Snapshot) OriginTable                             { return OriginTable{t.Table.At(s)} }

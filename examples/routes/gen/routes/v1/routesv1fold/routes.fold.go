@@ -15,7 +15,7 @@ const _ = fold.SupportsGen1
 type (
 	// RouteKey is the key "route.{tenant}.{domain}" in bucket "edge".
 	RouteKey struct{ Tenant, Domain string }
-	// RouteTable reads the rows of a fold; RegisterRoute adds it to a builder, before its Start.
+	// RouteTable reads rows from a fold. Call RegisterRoute before Builder.Start to get one.
 	// Route sends the requests for one domain of a tenant to an origin.
 	RouteTable struct {
 		*fold.Table[RouteKey, *routesv1.Route]
@@ -30,10 +30,10 @@ type (
 	RouteRev    = fold.Rev[RouteKey]
 	RoutePrefix = fold.Prefix[RouteKey]
 	RouteOption = fold.TableOption
-	// RouteHooks follow the fold. Embed UnimplementedRouteHooks, or use RouteHookFuncs, whose funcs may be nil.
+	// RouteHooks are called by the fold. Embed UnimplementedRouteHooks, or use RouteHookFuncs, whose funcs may be nil.
 	RouteHooks interface {
-		LoadRoute(context.Context, RouteRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyRoute(context.Context, []RouteEvent) error // each batch, by revision, before it is durable
+		LoadRoute(context.Context, RouteRows) error     // once, before the first apply: the rows on disk
+		ApplyRoute(context.Context, []RouteEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedRouteHooks()
 	}
 	RouteHookFuncs          fold.Hooks[RouteKey, *routesv1.Route]
@@ -53,12 +53,12 @@ func RouteKeyOf(m *routesv1.Route) (RouteKey, error) {
 	return RouteKey{Tenant: m.GetTenant(), Domain: m.GetDomain()}, nil
 }
 
-// RouteAll is every row of the table; RouteByTenant and the like are the rows whose key begins so.
+// RouteAll selects every row of the table; RouteByTenant and the like select by leading key parts.
 func RouteAll() RoutePrefix                    { return fold.PrefixOf(RouteKey{}, 1) }
 func RouteByTenant(tenant_ string) RoutePrefix { return fold.PrefixOf(RouteKey{Tenant: tenant_}, 2) }
-
 func RegisterRoute(b *fold.Builder, opts_ ...RouteOption) (RouteTable, error) {
-	return fold.RegisterAs[RouteTable](b, RouteDesc, opts_...)
+	t, err := fold.Register(b, RouteDesc, opts_...)
+	return RouteTable{t}, err
 }
 func NewRouteWriter(b fold.Bucket, opts_ ...fold.WriterOption) RouteWriter {
 	return RouteWriter{fold.NewWriter(b, RouteDesc, opts_...)}
@@ -67,7 +67,7 @@ func WithRouteHooks(h RouteHooks) RouteOption {
 	return fold.HooksOf[RouteHookFuncs](h, RouteHooks.LoadRoute, RouteHooks.ApplyRoute)
 }
 
-// ParseRoute reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseRoute parses one entry of the bucket. It needs no fold.
 func ParseRoute(r fold.RawEntry) (RouteEvent, *fold.Rejection)                 { return RouteDesc.Parse(r) }
 func (k RouteKey) String() string                                              { return fold.KeyString(k) }
 func (t RouteTable) At(s *fold.Snapshot) RouteTable                            { return RouteTable{t.Table.At(s)} }
@@ -87,12 +87,12 @@ func (t RouteTable) ListByNode(ctx context.Context, nodeID_ string, opts_ ...fol
 	return fold.ListIndex[RouteKey, *routesv1.Route](ctx, t.Table, "by_node", fold.NewIndexKey(fold.AppendESC(nil, nodeID_), nil), opts_...)
 }
 
-// CountByNode is how many they are.
+// CountByNode returns the number of rows with this node_id.
 func (t RouteTable) CountByNode(ctx context.Context, nodeID_ string) (uint64, error) {
 	return fold.CountIndex[RouteKey, *routesv1.Route](ctx, t.Table, "by_node", fold.NewIndexKey(fold.AppendESC(nil, nodeID_), nil))
 }
 
-// GetByCert is the row with this cert; a *fold.NotUniqueError names the rows when there are more.
+// GetByCert returns the row with this cert, or a *fold.NotUniqueError if there are several.
 func (t RouteTable) GetByCert(ctx context.Context, cert_ []byte) (RouteRow, bool, error) {
 	return fold.GetIndex[RouteKey, *routesv1.Route](ctx, t.Table, "by_cert", fold.NewIndexKey(fold.AppendHex(nil, string(cert_)), nil))
 }

@@ -14,7 +14,7 @@ const _ = fold.SupportsGen1
 type (
 	// BinaryKey is the key "binary.{id}" in bucket "test".
 	BinaryKey struct{ ID string }
-	// BinaryTable reads the rows of a fold; RegisterBinary adds it to a builder, before its Start.
+	// BinaryTable reads rows from a fold. Call RegisterBinary before Builder.Start to get one.
 	// Binary is the usual table, with a rich value.
 	BinaryTable struct {
 		*fold.Table[BinaryKey, *codecv1.Binary]
@@ -29,10 +29,10 @@ type (
 	BinaryRev    = fold.Rev[BinaryKey]
 	BinaryPrefix = fold.Prefix[BinaryKey]
 	BinaryOption = fold.TableOption
-	// BinaryHooks follow the fold. Embed UnimplementedBinaryHooks, or use BinaryHookFuncs, whose funcs may be nil.
+	// BinaryHooks are called by the fold. Embed UnimplementedBinaryHooks, or use BinaryHookFuncs, whose funcs may be nil.
 	BinaryHooks interface {
-		LoadBinary(context.Context, BinaryRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyBinary(context.Context, []BinaryEvent) error // each batch, by revision, before it is durable
+		LoadBinary(context.Context, BinaryRows) error     // once, before the first apply: the rows on disk
+		ApplyBinary(context.Context, []BinaryEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedBinaryHooks()
 	}
 	BinaryHookFuncs          fold.Hooks[BinaryKey, *codecv1.Binary]
@@ -42,7 +42,7 @@ type (
 		ID string
 		N  int64
 	}
-	// JsonTable reads the rows of a fold; RegisterJson adds it to a builder, before its Start.
+	// JsonTable reads rows from a fold. Call RegisterJson before Builder.Start to get one.
 	// Json has the key fields in its values, and a bound on their length.
 	JsonTable struct {
 		*fold.Table[JsonKey, *codecv1.Json]
@@ -57,10 +57,10 @@ type (
 	JsonRev    = fold.Rev[JsonKey]
 	JsonPrefix = fold.Prefix[JsonKey]
 	JsonOption = fold.TableOption
-	// JsonHooks follow the fold. Embed UnimplementedJsonHooks, or use JsonHookFuncs, whose funcs may be nil.
+	// JsonHooks are called by the fold. Embed UnimplementedJsonHooks, or use JsonHookFuncs, whose funcs may be nil.
 	JsonHooks interface {
-		LoadJson(context.Context, JsonRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyJson(context.Context, []JsonEvent) error // each batch, by revision, before it is durable
+		LoadJson(context.Context, JsonRows) error     // once, before the first apply: the rows on disk
+		ApplyJson(context.Context, []JsonEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedJsonHooks()
 	}
 	JsonHookFuncs          fold.Hooks[JsonKey, *codecv1.Json]
@@ -70,7 +70,7 @@ type (
 		ID string
 		At fold.Time
 	}
-	// JsonFilledTable reads the rows of a fold; RegisterJsonFilled adds it to a builder, before its Start.
+	// JsonFilledTable reads rows from a fold. Call RegisterJsonFilled before Builder.Start to get one.
 	// JsonFilled takes its key fields from the key.
 	JsonFilledTable struct {
 		*fold.Table[JsonFilledKey, *codecv1.JsonFilled]
@@ -85,10 +85,10 @@ type (
 	JsonFilledRev    = fold.Rev[JsonFilledKey]
 	JsonFilledPrefix = fold.Prefix[JsonFilledKey]
 	JsonFilledOption = fold.TableOption
-	// JsonFilledHooks follow the fold. Embed UnimplementedJsonFilledHooks, or use JsonFilledHookFuncs, whose funcs may be nil.
+	// JsonFilledHooks are called by the fold. Embed UnimplementedJsonFilledHooks, or use JsonFilledHookFuncs, whose funcs may be nil.
 	JsonFilledHooks interface {
-		LoadJsonFilled(context.Context, JsonFilledRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyJsonFilled(context.Context, []JsonFilledEvent) error // each batch, by revision, before it is durable
+		LoadJsonFilled(context.Context, JsonFilledRows) error     // once, before the first apply: the rows on disk
+		ApplyJsonFilled(context.Context, []JsonFilledEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedJsonFilledHooks()
 	}
 	JsonFilledHookFuncs          fold.Hooks[JsonFilledKey, *codecv1.JsonFilled]
@@ -98,7 +98,7 @@ type (
 		ID   string
 		Part uint32
 	}
-	// RawBytesTable reads the rows of a fold; RegisterRawBytes adds it to a builder, before its Start.
+	// RawBytesTable reads rows from a fold. Call RegisterRawBytes before Builder.Start to get one.
 	// RawBytes is nothing but its bytes.
 	RawBytesTable struct {
 		*fold.Table[RawBytesKey, *codecv1.RawBytes]
@@ -113,17 +113,17 @@ type (
 	RawBytesRev    = fold.Rev[RawBytesKey]
 	RawBytesPrefix = fold.Prefix[RawBytesKey]
 	RawBytesOption = fold.TableOption
-	// RawBytesHooks follow the fold. Embed UnimplementedRawBytesHooks, or use RawBytesHookFuncs, whose funcs may be nil.
+	// RawBytesHooks are called by the fold. Embed UnimplementedRawBytesHooks, or use RawBytesHookFuncs, whose funcs may be nil.
 	RawBytesHooks interface {
-		LoadRawBytes(context.Context, RawBytesRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyRawBytes(context.Context, []RawBytesEvent) error // each batch, by revision, before it is durable
+		LoadRawBytes(context.Context, RawBytesRows) error     // once, before the first apply: the rows on disk
+		ApplyRawBytes(context.Context, []RawBytesEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedRawBytesHooks()
 	}
 	RawBytesHookFuncs          fold.Hooks[RawBytesKey, *codecv1.RawBytes]
 	UnimplementedRawBytesHooks struct{}
 	// RawTextKey is the key "text.{name}" in bucket "test".
 	RawTextKey struct{ Name string }
-	// RawTextTable reads the rows of a fold; RegisterRawText adds it to a builder, before its Start.
+	// RawTextTable reads rows from a fold. Call RegisterRawText before Builder.Start to get one.
 	// RawText is text, and its key is in no field.
 	RawTextTable struct {
 		*fold.Table[RawTextKey, *codecv1.RawText]
@@ -138,17 +138,17 @@ type (
 	RawTextRev    = fold.Rev[RawTextKey]
 	RawTextPrefix = fold.Prefix[RawTextKey]
 	RawTextOption = fold.TableOption
-	// RawTextHooks follow the fold. Embed UnimplementedRawTextHooks, or use RawTextHookFuncs, whose funcs may be nil.
+	// RawTextHooks are called by the fold. Embed UnimplementedRawTextHooks, or use RawTextHookFuncs, whose funcs may be nil.
 	RawTextHooks interface {
-		LoadRawText(context.Context, RawTextRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyRawText(context.Context, []RawTextEvent) error // each batch, by revision, before it is durable
+		LoadRawText(context.Context, RawTextRows) error     // once, before the first apply: the rows on disk
+		ApplyRawText(context.Context, []RawTextEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedRawTextHooks()
 	}
 	RawTextHookFuncs          fold.Hooks[RawTextKey, *codecv1.RawText]
 	UnimplementedRawTextHooks struct{}
 	// RawOneKey is the key "rawone" in bucket "test".
 	RawOneKey struct{}
-	// RawOneTable reads the rows of a fold; RegisterRawOne adds it to a builder, before its Start.
+	// RawOneTable reads rows from a fold. Call RegisterRawOne before Builder.Start to get one.
 	// RawOne has one row.
 	RawOneTable struct {
 		*fold.Table[RawOneKey, *codecv1.RawOne]
@@ -163,17 +163,17 @@ type (
 	RawOneRev    = fold.Rev[RawOneKey]
 	RawOnePrefix = fold.Prefix[RawOneKey]
 	RawOneOption = fold.TableOption
-	// RawOneHooks follow the fold. Embed UnimplementedRawOneHooks, or use RawOneHookFuncs, whose funcs may be nil.
+	// RawOneHooks are called by the fold. Embed UnimplementedRawOneHooks, or use RawOneHookFuncs, whose funcs may be nil.
 	RawOneHooks interface {
-		LoadRawOne(context.Context, RawOneRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyRawOne(context.Context, []RawOneEvent) error // each batch, by revision, before it is durable
+		LoadRawOne(context.Context, RawOneRows) error     // once, before the first apply: the rows on disk
+		ApplyRawOne(context.Context, []RawOneEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedRawOneHooks()
 	}
 	RawOneHookFuncs          fold.Hooks[RawOneKey, *codecv1.RawOne]
 	UnimplementedRawOneHooks struct{}
 	// AnyRawKey is the key "anyraw.{id}" in bucket "test".
 	AnyRawKey struct{ ID string }
-	// AnyRawTable reads the rows of a fold; RegisterAnyRaw adds it to a builder, before its Start.
+	// AnyRawTable reads rows from a fold. Call RegisterAnyRaw before Builder.Start to get one.
 	// AnyRaw reads whatever its header says, and any bytes as they are without one.
 	AnyRawTable struct {
 		*fold.Table[AnyRawKey, *codecv1.AnyRaw]
@@ -188,17 +188,17 @@ type (
 	AnyRawRev    = fold.Rev[AnyRawKey]
 	AnyRawPrefix = fold.Prefix[AnyRawKey]
 	AnyRawOption = fold.TableOption
-	// AnyRawHooks follow the fold. Embed UnimplementedAnyRawHooks, or use AnyRawHookFuncs, whose funcs may be nil.
+	// AnyRawHooks are called by the fold. Embed UnimplementedAnyRawHooks, or use AnyRawHookFuncs, whose funcs may be nil.
 	AnyRawHooks interface {
-		LoadAnyRaw(context.Context, AnyRawRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyAnyRaw(context.Context, []AnyRawEvent) error // each batch, by revision, before it is durable
+		LoadAnyRaw(context.Context, AnyRawRows) error     // once, before the first apply: the rows on disk
+		ApplyAnyRaw(context.Context, []AnyRawEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedAnyRawHooks()
 	}
 	AnyRawHookFuncs          fold.Hooks[AnyRawKey, *codecv1.AnyRaw]
 	UnimplementedAnyRawHooks struct{}
 	// AnyJsonKey is the key "anyjson.{id}" in bucket "test".
 	AnyJsonKey struct{ ID string }
-	// AnyJsonTable reads the rows of a fold; RegisterAnyJson adds it to a builder, before its Start.
+	// AnyJsonTable reads rows from a fold. Call RegisterAnyJson before Builder.Start to get one.
 	// AnyJson tries JSON first.
 	AnyJsonTable struct {
 		*fold.Table[AnyJsonKey, *codecv1.AnyJson]
@@ -213,17 +213,17 @@ type (
 	AnyJsonRev    = fold.Rev[AnyJsonKey]
 	AnyJsonPrefix = fold.Prefix[AnyJsonKey]
 	AnyJsonOption = fold.TableOption
-	// AnyJsonHooks follow the fold. Embed UnimplementedAnyJsonHooks, or use AnyJsonHookFuncs, whose funcs may be nil.
+	// AnyJsonHooks are called by the fold. Embed UnimplementedAnyJsonHooks, or use AnyJsonHookFuncs, whose funcs may be nil.
 	AnyJsonHooks interface {
-		LoadAnyJson(context.Context, AnyJsonRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyAnyJson(context.Context, []AnyJsonEvent) error // each batch, by revision, before it is durable
+		LoadAnyJson(context.Context, AnyJsonRows) error     // once, before the first apply: the rows on disk
+		ApplyAnyJson(context.Context, []AnyJsonEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedAnyJsonHooks()
 	}
 	AnyJsonHookFuncs          fold.Hooks[AnyJsonKey, *codecv1.AnyJson]
 	UnimplementedAnyJsonHooks struct{}
 	// AnyBinaryKey is the key "anybinary.{id}" in bucket "test".
 	AnyBinaryKey struct{ ID string }
-	// AnyBinaryTable reads the rows of a fold; RegisterAnyBinary adds it to a builder, before its Start.
+	// AnyBinaryTable reads rows from a fold. Call RegisterAnyBinary before Builder.Start to get one.
 	// AnyBinary tries binary first, and loses its row when the newest value is rejected.
 	AnyBinaryTable struct {
 		*fold.Table[AnyBinaryKey, *codecv1.AnyBinary]
@@ -238,17 +238,17 @@ type (
 	AnyBinaryRev    = fold.Rev[AnyBinaryKey]
 	AnyBinaryPrefix = fold.Prefix[AnyBinaryKey]
 	AnyBinaryOption = fold.TableOption
-	// AnyBinaryHooks follow the fold. Embed UnimplementedAnyBinaryHooks, or use AnyBinaryHookFuncs, whose funcs may be nil.
+	// AnyBinaryHooks are called by the fold. Embed UnimplementedAnyBinaryHooks, or use AnyBinaryHookFuncs, whose funcs may be nil.
 	AnyBinaryHooks interface {
-		LoadAnyBinary(context.Context, AnyBinaryRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyAnyBinary(context.Context, []AnyBinaryEvent) error // each batch, by revision, before it is durable
+		LoadAnyBinary(context.Context, AnyBinaryRows) error     // once, before the first apply: the rows on disk
+		ApplyAnyBinary(context.Context, []AnyBinaryEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedAnyBinaryHooks()
 	}
 	AnyBinaryHookFuncs          fold.Hooks[AnyBinaryKey, *codecv1.AnyBinary]
 	UnimplementedAnyBinaryHooks struct{}
 	// CheckedKey is the key "checked.{id}" in bucket "test".
 	CheckedKey struct{ ID string }
-	// CheckedTable reads the rows of a fold; RegisterChecked adds it to a builder, before its Start.
+	// CheckedTable reads rows from a fold. Call RegisterChecked before Builder.Start to get one.
 	// Checked is judged by a validator.
 	CheckedTable struct {
 		*fold.Table[CheckedKey, *codecv1.Checked]
@@ -263,17 +263,17 @@ type (
 	CheckedRev    = fold.Rev[CheckedKey]
 	CheckedPrefix = fold.Prefix[CheckedKey]
 	CheckedOption = fold.TableOption
-	// CheckedHooks follow the fold. Embed UnimplementedCheckedHooks, or use CheckedHookFuncs, whose funcs may be nil.
+	// CheckedHooks are called by the fold. Embed UnimplementedCheckedHooks, or use CheckedHookFuncs, whose funcs may be nil.
 	CheckedHooks interface {
-		LoadChecked(context.Context, CheckedRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyChecked(context.Context, []CheckedEvent) error // each batch, by revision, before it is durable
+		LoadChecked(context.Context, CheckedRows) error     // once, before the first apply: the rows on disk
+		ApplyChecked(context.Context, []CheckedEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedCheckedHooks()
 	}
 	CheckedHookFuncs          fold.Hooks[CheckedKey, *codecv1.Checked]
 	UnimplementedCheckedHooks struct{}
 	// CheckedFilledKey is the key "checkedfilled.{id}" in bucket "test".
 	CheckedFilledKey struct{ ID string }
-	// CheckedFilledTable reads the rows of a fold; RegisterCheckedFilled adds it to a builder, before its Start.
+	// CheckedFilledTable reads rows from a fold. Call RegisterCheckedFilled before Builder.Start to get one.
 	// CheckedFilled is judged after it was filled.
 	CheckedFilledTable struct {
 		*fold.Table[CheckedFilledKey, *codecv1.CheckedFilled]
@@ -288,17 +288,17 @@ type (
 	CheckedFilledRev    = fold.Rev[CheckedFilledKey]
 	CheckedFilledPrefix = fold.Prefix[CheckedFilledKey]
 	CheckedFilledOption = fold.TableOption
-	// CheckedFilledHooks follow the fold. Embed UnimplementedCheckedFilledHooks, or use CheckedFilledHookFuncs, whose funcs may be nil.
+	// CheckedFilledHooks are called by the fold. Embed UnimplementedCheckedFilledHooks, or use CheckedFilledHookFuncs, whose funcs may be nil.
 	CheckedFilledHooks interface {
-		LoadCheckedFilled(context.Context, CheckedFilledRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyCheckedFilled(context.Context, []CheckedFilledEvent) error // each batch, by revision, before it is durable
+		LoadCheckedFilled(context.Context, CheckedFilledRows) error     // once, before the first apply: the rows on disk
+		ApplyCheckedFilled(context.Context, []CheckedFilledEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedCheckedFilledHooks()
 	}
 	CheckedFilledHookFuncs          fold.Hooks[CheckedFilledKey, *codecv1.CheckedFilled]
 	UnimplementedCheckedFilledHooks struct{}
 	// CheckedHaltKey is the key "checkedhalt.{id}" in bucket "test".
 	CheckedHaltKey struct{ ID string }
-	// CheckedHaltTable reads the rows of a fold; RegisterCheckedHalt adds it to a builder, before its Start.
+	// CheckedHaltTable reads rows from a fold. Call RegisterCheckedHalt before Builder.Start to get one.
 	// CheckedHalt stops the fold at a value that the validator refuses.
 	CheckedHaltTable struct {
 		*fold.Table[CheckedHaltKey, *codecv1.CheckedHalt]
@@ -313,10 +313,10 @@ type (
 	CheckedHaltRev    = fold.Rev[CheckedHaltKey]
 	CheckedHaltPrefix = fold.Prefix[CheckedHaltKey]
 	CheckedHaltOption = fold.TableOption
-	// CheckedHaltHooks follow the fold. Embed UnimplementedCheckedHaltHooks, or use CheckedHaltHookFuncs, whose funcs may be nil.
+	// CheckedHaltHooks are called by the fold. Embed UnimplementedCheckedHaltHooks, or use CheckedHaltHookFuncs, whose funcs may be nil.
 	CheckedHaltHooks interface {
-		LoadCheckedHalt(context.Context, CheckedHaltRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyCheckedHalt(context.Context, []CheckedHaltEvent) error // each batch, by revision, before it is durable
+		LoadCheckedHalt(context.Context, CheckedHaltRows) error     // once, before the first apply: the rows on disk
+		ApplyCheckedHalt(context.Context, []CheckedHaltEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedCheckedHaltHooks()
 	}
 	CheckedHaltHookFuncs          fold.Hooks[CheckedHaltKey, *codecv1.CheckedHalt]
@@ -359,11 +359,11 @@ func BinaryKeyOf(m *codecv1.Binary) (BinaryKey, error) {
 	return BinaryKey{ID: m.GetId()}, nil
 }
 
-// BinaryAll is every row of the table.
+// BinaryAll selects every row of the table.
 func BinaryAll() BinaryPrefix { return fold.PrefixOf(BinaryKey{}, 1) }
-
 func RegisterBinary(b *fold.Builder, opts_ ...BinaryOption) (BinaryTable, error) {
-	return fold.RegisterAs[BinaryTable](b, BinaryDesc, opts_...)
+	t, err := fold.Register(b, BinaryDesc, opts_...)
+	return BinaryTable{t}, err
 }
 func NewBinaryWriter(b fold.Bucket, opts_ ...fold.WriterOption) BinaryWriter {
 	return BinaryWriter{fold.NewWriter(b, BinaryDesc, opts_...)}
@@ -372,7 +372,7 @@ func WithBinaryHooks(h BinaryHooks) BinaryOption {
 	return fold.HooksOf[BinaryHookFuncs](h, BinaryHooks.LoadBinary, BinaryHooks.ApplyBinary)
 }
 
-// ParseBinary reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseBinary parses one entry of the bucket. It needs no fold.
 func ParseBinary(r fold.RawEntry) (BinaryEvent, *fold.Rejection)                  { return BinaryDesc.Parse(r) }
 func (k BinaryKey) String() string                                                { return fold.KeyString(k) }
 func (t BinaryTable) At(s *fold.Snapshot) BinaryTable                             { return BinaryTable{t.Table.At(s)} }
@@ -398,12 +398,12 @@ func JsonKeyOf(m *codecv1.Json) (JsonKey, error) {
 	return JsonKey{ID: m.GetId(), N: m.GetN()}, nil
 }
 
-// JsonAll is every row of the table; JsonByID and the like are the rows whose key begins so.
+// JsonAll selects every row of the table; JsonByID and the like select by leading key parts.
 func JsonAll() JsonPrefix            { return fold.PrefixOf(JsonKey{}, 1) }
 func JsonByID(id_ string) JsonPrefix { return fold.PrefixOf(JsonKey{ID: id_}, 2) }
-
 func RegisterJson(b *fold.Builder, opts_ ...JsonOption) (JsonTable, error) {
-	return fold.RegisterAs[JsonTable](b, JsonDesc, opts_...)
+	t, err := fold.Register(b, JsonDesc, opts_...)
+	return JsonTable{t}, err
 }
 func NewJsonWriter(b fold.Bucket, opts_ ...fold.WriterOption) JsonWriter {
 	return JsonWriter{fold.NewWriter(b, JsonDesc, opts_...)}
@@ -412,7 +412,7 @@ func WithJsonHooks(h JsonHooks) JsonOption {
 	return fold.HooksOf[JsonHookFuncs](h, JsonHooks.LoadJson, JsonHooks.ApplyJson)
 }
 
-// ParseJson reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseJson parses one entry of the bucket. It needs no fold.
 func ParseJson(r fold.RawEntry) (JsonEvent, *fold.Rejection)                { return JsonDesc.Parse(r) }
 func (k JsonKey) String() string                                            { return fold.KeyString(k) }
 func (t JsonTable) At(s *fold.Snapshot) JsonTable                           { return JsonTable{t.Table.At(s)} }
@@ -439,12 +439,12 @@ func JsonFilledKeyOf(m *codecv1.JsonFilled) (JsonFilledKey, error) {
 	return fold.FieldsKey(&f, JsonFilledKey{ID: m.GetId(), At: f.Time("at", m.GetAt())})
 }
 
-// JsonFilledAll is every row of the table; JsonFilledByID and the like are the rows whose key begins so.
+// JsonFilledAll selects every row of the table; JsonFilledByID and the like select by leading key parts.
 func JsonFilledAll() JsonFilledPrefix            { return fold.PrefixOf(JsonFilledKey{}, 1) }
 func JsonFilledByID(id_ string) JsonFilledPrefix { return fold.PrefixOf(JsonFilledKey{ID: id_}, 2) }
-
 func RegisterJsonFilled(b *fold.Builder, opts_ ...JsonFilledOption) (JsonFilledTable, error) {
-	return fold.RegisterAs[JsonFilledTable](b, JsonFilledDesc, opts_...)
+	t, err := fold.Register(b, JsonFilledDesc, opts_...)
+	return JsonFilledTable{t}, err
 }
 func NewJsonFilledWriter(b fold.Bucket, opts_ ...fold.WriterOption) JsonFilledWriter {
 	return JsonFilledWriter{fold.NewWriter(b, JsonFilledDesc, opts_...)}
@@ -453,7 +453,7 @@ func WithJsonFilledHooks(h JsonFilledHooks) JsonFilledOption {
 	return fold.HooksOf[JsonFilledHookFuncs](h, JsonFilledHooks.LoadJsonFilled, JsonFilledHooks.ApplyJsonFilled)
 }
 
-// ParseJsonFilled reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseJsonFilled parses one entry of the bucket. It needs no fold.
 func ParseJsonFilled(r fold.RawEntry) (JsonFilledEvent, *fold.Rejection) {
 	return JsonFilledDesc.Parse(r)
 }
@@ -483,12 +483,12 @@ func RawBytesKeyOf(m *codecv1.RawBytes) (RawBytesKey, error) {
 	return RawBytesKey{ID: m.GetId(), Part: m.GetPart()}, nil
 }
 
-// RawBytesAll is every row of the table; RawBytesByID and the like are the rows whose key begins so.
+// RawBytesAll selects every row of the table; RawBytesByID and the like select by leading key parts.
 func RawBytesAll() RawBytesPrefix            { return fold.PrefixOf(RawBytesKey{}, 1) }
 func RawBytesByID(id_ string) RawBytesPrefix { return fold.PrefixOf(RawBytesKey{ID: id_}, 2) }
-
 func RegisterRawBytes(b *fold.Builder, opts_ ...RawBytesOption) (RawBytesTable, error) {
-	return fold.RegisterAs[RawBytesTable](b, RawBytesDesc, opts_...)
+	t, err := fold.Register(b, RawBytesDesc, opts_...)
+	return RawBytesTable{t}, err
 }
 func NewRawBytesWriter(b fold.Bucket, opts_ ...fold.WriterOption) RawBytesWriter {
 	return RawBytesWriter{fold.NewWriter(b, RawBytesDesc, opts_...)}
@@ -497,7 +497,7 @@ func WithRawBytesHooks(h RawBytesHooks) RawBytesOption {
 	return fold.HooksOf[RawBytesHookFuncs](h, RawBytesHooks.LoadRawBytes, RawBytesHooks.ApplyRawBytes)
 }
 
-// ParseRawBytes reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseRawBytes parses one entry of the bucket. It needs no fold.
 func ParseRawBytes(r fold.RawEntry) (RawBytesEvent, *fold.Rejection)                    { return RawBytesDesc.Parse(r) }
 func (k RawBytesKey) String() string                                                    { return fold.KeyString(k) }
 func (t RawBytesTable) At(s *fold.Snapshot) RawBytesTable                               { return RawBytesTable{t.Table.At(s)} }
@@ -520,11 +520,11 @@ func ParseRawTextKey(key string) (RawTextKey, error) {
 	return fold.ParsedKey(&r, RawTextKey{Name: r.ESC("name")})
 }
 
-// RawTextAll is every row of the table.
+// RawTextAll selects every row of the table.
 func RawTextAll() RawTextPrefix { return fold.PrefixOf(RawTextKey{}, 1) }
-
 func RegisterRawText(b *fold.Builder, opts_ ...RawTextOption) (RawTextTable, error) {
-	return fold.RegisterAs[RawTextTable](b, RawTextDesc, opts_...)
+	t, err := fold.Register(b, RawTextDesc, opts_...)
+	return RawTextTable{t}, err
 }
 func NewRawTextWriter(b fold.Bucket, opts_ ...fold.WriterOption) RawTextWriter {
 	return RawTextWriter{fold.NewKeyedWriter(b, RawTextDesc, opts_...)}
@@ -533,7 +533,7 @@ func WithRawTextHooks(h RawTextHooks) RawTextOption {
 	return fold.HooksOf[RawTextHookFuncs](h, RawTextHooks.LoadRawText, RawTextHooks.ApplyRawText)
 }
 
-// ParseRawText reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseRawText parses one entry of the bucket. It needs no fold.
 func ParseRawText(r fold.RawEntry) (RawTextEvent, *fold.Rejection)                   { return RawTextDesc.Parse(r) }
 func (k RawTextKey) String() string                                                  { return fold.KeyString(k) }
 func (t RawTextTable) At(s *fold.Snapshot) RawTextTable                              { return RawTextTable{t.Table.At(s)} }
@@ -559,11 +559,11 @@ func RawOneKeyOf(m *codecv1.RawOne) (RawOneKey, error) {
 	return RawOneKey{}, nil
 }
 
-// RawOneAll is every row of the table.
+// RawOneAll selects every row of the table.
 func RawOneAll() RawOnePrefix { return fold.PrefixOf(RawOneKey{}, 1) }
-
 func RegisterRawOne(b *fold.Builder, opts_ ...RawOneOption) (RawOneTable, error) {
-	return fold.RegisterAs[RawOneTable](b, RawOneDesc, opts_...)
+	t, err := fold.Register(b, RawOneDesc, opts_...)
+	return RawOneTable{t}, err
 }
 func NewRawOneWriter(b fold.Bucket, opts_ ...fold.WriterOption) RawOneWriter {
 	return RawOneWriter{fold.NewWriter(b, RawOneDesc, opts_...)}
@@ -572,7 +572,7 @@ func WithRawOneHooks(h RawOneHooks) RawOneOption {
 	return fold.HooksOf[RawOneHookFuncs](h, RawOneHooks.LoadRawOne, RawOneHooks.ApplyRawOne)
 }
 
-// ParseRawOne reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseRawOne parses one entry of the bucket. It needs no fold.
 func ParseRawOne(r fold.RawEntry) (RawOneEvent, *fold.Rejection)                  { return RawOneDesc.Parse(r) }
 func (k RawOneKey) String() string                                                { return fold.KeyString(k) }
 func (t RawOneTable) At(s *fold.Snapshot) RawOneTable                             { return RawOneTable{t.Table.At(s)} }
@@ -598,11 +598,11 @@ func AnyRawKeyOf(m *codecv1.AnyRaw) (AnyRawKey, error) {
 	return AnyRawKey{ID: m.GetId()}, nil
 }
 
-// AnyRawAll is every row of the table.
+// AnyRawAll selects every row of the table.
 func AnyRawAll() AnyRawPrefix { return fold.PrefixOf(AnyRawKey{}, 1) }
-
 func RegisterAnyRaw(b *fold.Builder, opts_ ...AnyRawOption) (AnyRawTable, error) {
-	return fold.RegisterAs[AnyRawTable](b, AnyRawDesc, opts_...)
+	t, err := fold.Register(b, AnyRawDesc, opts_...)
+	return AnyRawTable{t}, err
 }
 func NewAnyRawWriter(b fold.Bucket, opts_ ...fold.WriterOption) AnyRawWriter {
 	return AnyRawWriter{fold.NewWriter(b, AnyRawDesc, opts_...)}
@@ -611,7 +611,7 @@ func WithAnyRawHooks(h AnyRawHooks) AnyRawOption {
 	return fold.HooksOf[AnyRawHookFuncs](h, AnyRawHooks.LoadAnyRaw, AnyRawHooks.ApplyAnyRaw)
 }
 
-// ParseAnyRaw reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseAnyRaw parses one entry of the bucket. It needs no fold.
 func ParseAnyRaw(r fold.RawEntry) (AnyRawEvent, *fold.Rejection)                  { return AnyRawDesc.Parse(r) }
 func (k AnyRawKey) String() string                                                { return fold.KeyString(k) }
 func (t AnyRawTable) At(s *fold.Snapshot) AnyRawTable                             { return AnyRawTable{t.Table.At(s)} }
@@ -637,11 +637,11 @@ func AnyJsonKeyOf(m *codecv1.AnyJson) (AnyJsonKey, error) {
 	return AnyJsonKey{ID: m.GetId()}, nil
 }
 
-// AnyJsonAll is every row of the table.
+// AnyJsonAll selects every row of the table.
 func AnyJsonAll() AnyJsonPrefix { return fold.PrefixOf(AnyJsonKey{}, 1) }
-
 func RegisterAnyJson(b *fold.Builder, opts_ ...AnyJsonOption) (AnyJsonTable, error) {
-	return fold.RegisterAs[AnyJsonTable](b, AnyJsonDesc, opts_...)
+	t, err := fold.Register(b, AnyJsonDesc, opts_...)
+	return AnyJsonTable{t}, err
 }
 func NewAnyJsonWriter(b fold.Bucket, opts_ ...fold.WriterOption) AnyJsonWriter {
 	return AnyJsonWriter{fold.NewWriter(b, AnyJsonDesc, opts_...)}
@@ -650,7 +650,7 @@ func WithAnyJsonHooks(h AnyJsonHooks) AnyJsonOption {
 	return fold.HooksOf[AnyJsonHookFuncs](h, AnyJsonHooks.LoadAnyJson, AnyJsonHooks.ApplyAnyJson)
 }
 
-// ParseAnyJson reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseAnyJson parses one entry of the bucket. It needs no fold.
 func ParseAnyJson(r fold.RawEntry) (AnyJsonEvent, *fold.Rejection)                   { return AnyJsonDesc.Parse(r) }
 func (k AnyJsonKey) String() string                                                  { return fold.KeyString(k) }
 func (t AnyJsonTable) At(s *fold.Snapshot) AnyJsonTable                              { return AnyJsonTable{t.Table.At(s)} }
@@ -676,11 +676,11 @@ func AnyBinaryKeyOf(m *codecv1.AnyBinary) (AnyBinaryKey, error) {
 	return AnyBinaryKey{ID: m.GetId()}, nil
 }
 
-// AnyBinaryAll is every row of the table.
+// AnyBinaryAll selects every row of the table.
 func AnyBinaryAll() AnyBinaryPrefix { return fold.PrefixOf(AnyBinaryKey{}, 1) }
-
 func RegisterAnyBinary(b *fold.Builder, opts_ ...AnyBinaryOption) (AnyBinaryTable, error) {
-	return fold.RegisterAs[AnyBinaryTable](b, AnyBinaryDesc, opts_...)
+	t, err := fold.Register(b, AnyBinaryDesc, opts_...)
+	return AnyBinaryTable{t}, err
 }
 func NewAnyBinaryWriter(b fold.Bucket, opts_ ...fold.WriterOption) AnyBinaryWriter {
 	return AnyBinaryWriter{fold.NewWriter(b, AnyBinaryDesc, opts_...)}
@@ -689,7 +689,7 @@ func WithAnyBinaryHooks(h AnyBinaryHooks) AnyBinaryOption {
 	return fold.HooksOf[AnyBinaryHookFuncs](h, AnyBinaryHooks.LoadAnyBinary, AnyBinaryHooks.ApplyAnyBinary)
 }
 
-// ParseAnyBinary reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseAnyBinary parses one entry of the bucket. It needs no fold.
 func ParseAnyBinary(r fold.RawEntry) (AnyBinaryEvent, *fold.Rejection)                 { return AnyBinaryDesc.Parse(r) }
 func (k AnyBinaryKey) String() string                                                  { return fold.KeyString(k) }
 func (t AnyBinaryTable) At(s *fold.Snapshot) AnyBinaryTable                            { return AnyBinaryTable{t.Table.At(s)} }
@@ -717,11 +717,11 @@ func CheckedKeyOf(m *codecv1.Checked) (CheckedKey, error) {
 	return CheckedKey{ID: m.GetId()}, nil
 }
 
-// CheckedAll is every row of the table.
+// CheckedAll selects every row of the table.
 func CheckedAll() CheckedPrefix { return fold.PrefixOf(CheckedKey{}, 1) }
-
 func RegisterChecked(b *fold.Builder, opts_ ...CheckedOption) (CheckedTable, error) {
-	return fold.RegisterAs[CheckedTable](b, CheckedDesc, opts_...)
+	t, err := fold.Register(b, CheckedDesc, opts_...)
+	return CheckedTable{t}, err
 }
 func NewCheckedWriter(b fold.Bucket, opts_ ...fold.WriterOption) CheckedWriter {
 	return CheckedWriter{fold.NewWriter(b, CheckedDesc, opts_...)}
@@ -730,7 +730,7 @@ func WithCheckedHooks(h CheckedHooks) CheckedOption {
 	return fold.HooksOf[CheckedHookFuncs](h, CheckedHooks.LoadChecked, CheckedHooks.ApplyChecked)
 }
 
-// ParseChecked reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseChecked parses one entry of the bucket. It needs no fold.
 func ParseChecked(r fold.RawEntry) (CheckedEvent, *fold.Rejection)                   { return CheckedDesc.Parse(r) }
 func (k CheckedKey) String() string                                                  { return fold.KeyString(k) }
 func (t CheckedTable) At(s *fold.Snapshot) CheckedTable                              { return CheckedTable{t.Table.At(s)} }
@@ -756,11 +756,11 @@ func CheckedFilledKeyOf(m *codecv1.CheckedFilled) (CheckedFilledKey, error) {
 	return CheckedFilledKey{ID: m.GetId()}, nil
 }
 
-// CheckedFilledAll is every row of the table.
+// CheckedFilledAll selects every row of the table.
 func CheckedFilledAll() CheckedFilledPrefix { return fold.PrefixOf(CheckedFilledKey{}, 1) }
-
 func RegisterCheckedFilled(b *fold.Builder, opts_ ...CheckedFilledOption) (CheckedFilledTable, error) {
-	return fold.RegisterAs[CheckedFilledTable](b, CheckedFilledDesc, opts_...)
+	t, err := fold.Register(b, CheckedFilledDesc, opts_...)
+	return CheckedFilledTable{t}, err
 }
 func NewCheckedFilledWriter(b fold.Bucket, opts_ ...fold.WriterOption) CheckedFilledWriter {
 	return CheckedFilledWriter{fold.NewWriter(b, CheckedFilledDesc, opts_...)}
@@ -769,7 +769,7 @@ func WithCheckedFilledHooks(h CheckedFilledHooks) CheckedFilledOption {
 	return fold.HooksOf[CheckedFilledHookFuncs](h, CheckedFilledHooks.LoadCheckedFilled, CheckedFilledHooks.ApplyCheckedFilled)
 }
 
-// ParseCheckedFilled reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseCheckedFilled parses one entry of the bucket. It needs no fold.
 func ParseCheckedFilled(r fold.RawEntry) (CheckedFilledEvent, *fold.Rejection) {
 	return CheckedFilledDesc.Parse(r)
 }
@@ -803,11 +803,11 @@ func CheckedHaltKeyOf(m *codecv1.CheckedHalt) (CheckedHaltKey, error) {
 	return CheckedHaltKey{ID: m.GetId()}, nil
 }
 
-// CheckedHaltAll is every row of the table.
+// CheckedHaltAll selects every row of the table.
 func CheckedHaltAll() CheckedHaltPrefix { return fold.PrefixOf(CheckedHaltKey{}, 1) }
-
 func RegisterCheckedHalt(b *fold.Builder, opts_ ...CheckedHaltOption) (CheckedHaltTable, error) {
-	return fold.RegisterAs[CheckedHaltTable](b, CheckedHaltDesc, opts_...)
+	t, err := fold.Register(b, CheckedHaltDesc, opts_...)
+	return CheckedHaltTable{t}, err
 }
 func NewCheckedHaltWriter(b fold.Bucket, opts_ ...fold.WriterOption) CheckedHaltWriter {
 	return CheckedHaltWriter{fold.NewWriter(b, CheckedHaltDesc, opts_...)}
@@ -816,7 +816,7 @@ func WithCheckedHaltHooks(h CheckedHaltHooks) CheckedHaltOption {
 	return fold.HooksOf[CheckedHaltHookFuncs](h, CheckedHaltHooks.LoadCheckedHalt, CheckedHaltHooks.ApplyCheckedHalt)
 }
 
-// ParseCheckedHalt reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseCheckedHalt parses one entry of the bucket. It needs no fold.
 func ParseCheckedHalt(r fold.RawEntry) (CheckedHaltEvent, *fold.Rejection) {
 	return CheckedHaltDesc.Parse(r)
 }

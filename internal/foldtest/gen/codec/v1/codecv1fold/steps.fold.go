@@ -14,7 +14,7 @@ const _ = fold.SupportsGen1
 type (
 	// StepOneKey is the key "step.{id}" in bucket "one".
 	StepOneKey struct{ ID string }
-	// StepOneTable reads the rows of a fold; RegisterStepOne adds it to a builder, before its Start.
+	// StepOneTable reads rows from a fold. Call RegisterStepOne before Builder.Start to get one.
 	StepOneTable struct {
 		*fold.Table[StepOneKey, *codecv1.StepOne]
 	}
@@ -28,17 +28,17 @@ type (
 	StepOneRev    = fold.Rev[StepOneKey]
 	StepOnePrefix = fold.Prefix[StepOneKey]
 	StepOneOption = fold.TableOption
-	// StepOneHooks follow the fold. Embed UnimplementedStepOneHooks, or use StepOneHookFuncs, whose funcs may be nil.
+	// StepOneHooks are called by the fold. Embed UnimplementedStepOneHooks, or use StepOneHookFuncs, whose funcs may be nil.
 	StepOneHooks interface {
-		LoadStepOne(context.Context, StepOneRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyStepOne(context.Context, []StepOneEvent) error // each batch, by revision, before it is durable
+		LoadStepOne(context.Context, StepOneRows) error     // once, before the first apply: the rows on disk
+		ApplyStepOne(context.Context, []StepOneEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedStepOneHooks()
 	}
 	StepOneHookFuncs          fold.Hooks[StepOneKey, *codecv1.StepOne]
 	UnimplementedStepOneHooks struct{}
 	// StepTwoKey is the key "step.{id}" in bucket "two".
 	StepTwoKey struct{ ID string }
-	// StepTwoTable reads the rows of a fold; RegisterStepTwo adds it to a builder, before its Start.
+	// StepTwoTable reads rows from a fold. Call RegisterStepTwo before Builder.Start to get one.
 	StepTwoTable struct {
 		*fold.Table[StepTwoKey, *codecv1.StepTwo]
 	}
@@ -52,17 +52,17 @@ type (
 	StepTwoRev    = fold.Rev[StepTwoKey]
 	StepTwoPrefix = fold.Prefix[StepTwoKey]
 	StepTwoOption = fold.TableOption
-	// StepTwoHooks follow the fold. Embed UnimplementedStepTwoHooks, or use StepTwoHookFuncs, whose funcs may be nil.
+	// StepTwoHooks are called by the fold. Embed UnimplementedStepTwoHooks, or use StepTwoHookFuncs, whose funcs may be nil.
 	StepTwoHooks interface {
-		LoadStepTwo(context.Context, StepTwoRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyStepTwo(context.Context, []StepTwoEvent) error // each batch, by revision, before it is durable
+		LoadStepTwo(context.Context, StepTwoRows) error     // once, before the first apply: the rows on disk
+		ApplyStepTwo(context.Context, []StepTwoEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedStepTwoHooks()
 	}
 	StepTwoHookFuncs          fold.Hooks[StepTwoKey, *codecv1.StepTwo]
 	UnimplementedStepTwoHooks struct{}
 	// StepThreeKey is the key "step.{id}" in bucket "three".
 	StepThreeKey struct{ ID string }
-	// StepThreeTable reads the rows of a fold; RegisterStepThree adds it to a builder, before its Start.
+	// StepThreeTable reads rows from a fold. Call RegisterStepThree before Builder.Start to get one.
 	StepThreeTable struct {
 		*fold.Table[StepThreeKey, *codecv1.StepThree]
 	}
@@ -76,17 +76,17 @@ type (
 	StepThreeRev    = fold.Rev[StepThreeKey]
 	StepThreePrefix = fold.Prefix[StepThreeKey]
 	StepThreeOption = fold.TableOption
-	// StepThreeHooks follow the fold. Embed UnimplementedStepThreeHooks, or use StepThreeHookFuncs, whose funcs may be nil.
+	// StepThreeHooks are called by the fold. Embed UnimplementedStepThreeHooks, or use StepThreeHookFuncs, whose funcs may be nil.
 	StepThreeHooks interface {
-		LoadStepThree(context.Context, StepThreeRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyStepThree(context.Context, []StepThreeEvent) error // each batch, by revision, before it is durable
+		LoadStepThree(context.Context, StepThreeRows) error     // once, before the first apply: the rows on disk
+		ApplyStepThree(context.Context, []StepThreeEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedStepThreeHooks()
 	}
 	StepThreeHookFuncs          fold.Hooks[StepThreeKey, *codecv1.StepThree]
 	UnimplementedStepThreeHooks struct{}
 	// StepFourKey is the key "step.{id}" in bucket "four".
 	StepFourKey struct{ ID string }
-	// StepFourTable reads the rows of a fold; RegisterStepFour adds it to a builder, before its Start.
+	// StepFourTable reads rows from a fold. Call RegisterStepFour before Builder.Start to get one.
 	StepFourTable struct {
 		*fold.Table[StepFourKey, *codecv1.StepFour]
 	}
@@ -100,10 +100,10 @@ type (
 	StepFourRev    = fold.Rev[StepFourKey]
 	StepFourPrefix = fold.Prefix[StepFourKey]
 	StepFourOption = fold.TableOption
-	// StepFourHooks follow the fold. Embed UnimplementedStepFourHooks, or use StepFourHookFuncs, whose funcs may be nil.
+	// StepFourHooks are called by the fold. Embed UnimplementedStepFourHooks, or use StepFourHookFuncs, whose funcs may be nil.
 	StepFourHooks interface {
-		LoadStepFour(context.Context, StepFourRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyStepFour(context.Context, []StepFourEvent) error // each batch, by revision, before it is durable
+		LoadStepFour(context.Context, StepFourRows) error     // once, before the first apply: the rows on disk
+		ApplyStepFour(context.Context, []StepFourEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedStepFourHooks()
 	}
 	StepFourHookFuncs          fold.Hooks[StepFourKey, *codecv1.StepFour]
@@ -128,11 +128,11 @@ func StepOneKeyOf(m *codecv1.StepOne) (StepOneKey, error) {
 	return StepOneKey{ID: m.GetId()}, nil
 }
 
-// StepOneAll is every row of the table.
+// StepOneAll selects every row of the table.
 func StepOneAll() StepOnePrefix { return fold.PrefixOf(StepOneKey{}, 1) }
-
 func RegisterStepOne(b *fold.Builder, opts_ ...StepOneOption) (StepOneTable, error) {
-	return fold.RegisterAs[StepOneTable](b, StepOneDesc, opts_...)
+	t, err := fold.Register(b, StepOneDesc, opts_...)
+	return StepOneTable{t}, err
 }
 func NewStepOneWriter(b fold.Bucket, opts_ ...fold.WriterOption) StepOneWriter {
 	return StepOneWriter{fold.NewWriter(b, StepOneDesc, opts_...)}
@@ -141,7 +141,7 @@ func WithStepOneHooks(h StepOneHooks) StepOneOption {
 	return fold.HooksOf[StepOneHookFuncs](h, StepOneHooks.LoadStepOne, StepOneHooks.ApplyStepOne)
 }
 
-// ParseStepOne reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseStepOne parses one entry of the bucket. It needs no fold.
 func ParseStepOne(r fold.RawEntry) (StepOneEvent, *fold.Rejection)                   { return StepOneDesc.Parse(r) }
 func (k StepOneKey) String() string                                                  { return fold.KeyString(k) }
 func (t StepOneTable) At(s *fold.Snapshot) StepOneTable                              { return StepOneTable{t.Table.At(s)} }
@@ -167,11 +167,11 @@ func StepTwoKeyOf(m *codecv1.StepTwo) (StepTwoKey, error) {
 	return StepTwoKey{ID: m.GetId()}, nil
 }
 
-// StepTwoAll is every row of the table.
+// StepTwoAll selects every row of the table.
 func StepTwoAll() StepTwoPrefix { return fold.PrefixOf(StepTwoKey{}, 1) }
-
 func RegisterStepTwo(b *fold.Builder, opts_ ...StepTwoOption) (StepTwoTable, error) {
-	return fold.RegisterAs[StepTwoTable](b, StepTwoDesc, opts_...)
+	t, err := fold.Register(b, StepTwoDesc, opts_...)
+	return StepTwoTable{t}, err
 }
 func NewStepTwoWriter(b fold.Bucket, opts_ ...fold.WriterOption) StepTwoWriter {
 	return StepTwoWriter{fold.NewWriter(b, StepTwoDesc, opts_...)}
@@ -180,7 +180,7 @@ func WithStepTwoHooks(h StepTwoHooks) StepTwoOption {
 	return fold.HooksOf[StepTwoHookFuncs](h, StepTwoHooks.LoadStepTwo, StepTwoHooks.ApplyStepTwo)
 }
 
-// ParseStepTwo reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseStepTwo parses one entry of the bucket. It needs no fold.
 func ParseStepTwo(r fold.RawEntry) (StepTwoEvent, *fold.Rejection)                   { return StepTwoDesc.Parse(r) }
 func (k StepTwoKey) String() string                                                  { return fold.KeyString(k) }
 func (t StepTwoTable) At(s *fold.Snapshot) StepTwoTable                              { return StepTwoTable{t.Table.At(s)} }
@@ -206,11 +206,11 @@ func StepThreeKeyOf(m *codecv1.StepThree) (StepThreeKey, error) {
 	return StepThreeKey{ID: m.GetId()}, nil
 }
 
-// StepThreeAll is every row of the table.
+// StepThreeAll selects every row of the table.
 func StepThreeAll() StepThreePrefix { return fold.PrefixOf(StepThreeKey{}, 1) }
-
 func RegisterStepThree(b *fold.Builder, opts_ ...StepThreeOption) (StepThreeTable, error) {
-	return fold.RegisterAs[StepThreeTable](b, StepThreeDesc, opts_...)
+	t, err := fold.Register(b, StepThreeDesc, opts_...)
+	return StepThreeTable{t}, err
 }
 func NewStepThreeWriter(b fold.Bucket, opts_ ...fold.WriterOption) StepThreeWriter {
 	return StepThreeWriter{fold.NewWriter(b, StepThreeDesc, opts_...)}
@@ -219,7 +219,7 @@ func WithStepThreeHooks(h StepThreeHooks) StepThreeOption {
 	return fold.HooksOf[StepThreeHookFuncs](h, StepThreeHooks.LoadStepThree, StepThreeHooks.ApplyStepThree)
 }
 
-// ParseStepThree reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseStepThree parses one entry of the bucket. It needs no fold.
 func ParseStepThree(r fold.RawEntry) (StepThreeEvent, *fold.Rejection)                 { return StepThreeDesc.Parse(r) }
 func (k StepThreeKey) String() string                                                  { return fold.KeyString(k) }
 func (t StepThreeTable) At(s *fold.Snapshot) StepThreeTable                            { return StepThreeTable{t.Table.At(s)} }
@@ -247,11 +247,11 @@ func StepFourKeyOf(m *codecv1.StepFour) (StepFourKey, error) {
 	return StepFourKey{ID: m.GetId()}, nil
 }
 
-// StepFourAll is every row of the table.
+// StepFourAll selects every row of the table.
 func StepFourAll() StepFourPrefix { return fold.PrefixOf(StepFourKey{}, 1) }
-
 func RegisterStepFour(b *fold.Builder, opts_ ...StepFourOption) (StepFourTable, error) {
-	return fold.RegisterAs[StepFourTable](b, StepFourDesc, opts_...)
+	t, err := fold.Register(b, StepFourDesc, opts_...)
+	return StepFourTable{t}, err
 }
 func NewStepFourWriter(b fold.Bucket, opts_ ...fold.WriterOption) StepFourWriter {
 	return StepFourWriter{fold.NewWriter(b, StepFourDesc, opts_...)}
@@ -260,7 +260,7 @@ func WithStepFourHooks(h StepFourHooks) StepFourOption {
 	return fold.HooksOf[StepFourHookFuncs](h, StepFourHooks.LoadStepFour, StepFourHooks.ApplyStepFour)
 }
 
-// ParseStepFour reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseStepFour parses one entry of the bucket. It needs no fold.
 func ParseStepFour(r fold.RawEntry) (StepFourEvent, *fold.Rejection)                    { return StepFourDesc.Parse(r) }
 func (k StepFourKey) String() string                                                    { return fold.KeyString(k) }
 func (t StepFourTable) At(s *fold.Snapshot) StepFourTable                               { return StepFourTable{t.Table.At(s)} }

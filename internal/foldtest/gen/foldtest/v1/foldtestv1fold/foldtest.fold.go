@@ -14,7 +14,7 @@ const _ = fold.SupportsGen1
 type (
 	// RouteKey is the key "route.{tenant}.{domain}" in bucket "test".
 	RouteKey struct{ Tenant, Domain string }
-	// RouteTable reads the rows of a fold; RegisterRoute adds it to a builder, before its Start.
+	// RouteTable reads rows from a fold. Call RegisterRoute before Builder.Start to get one.
 	// Route is the usual table: two strings in the key, the value carries them too.
 	RouteTable struct {
 		*fold.Table[RouteKey, *foldtestv1.Route]
@@ -29,17 +29,17 @@ type (
 	RouteRev    = fold.Rev[RouteKey]
 	RoutePrefix = fold.Prefix[RouteKey]
 	RouteOption = fold.TableOption
-	// RouteHooks follow the fold. Embed UnimplementedRouteHooks, or use RouteHookFuncs, whose funcs may be nil.
+	// RouteHooks are called by the fold. Embed UnimplementedRouteHooks, or use RouteHookFuncs, whose funcs may be nil.
 	RouteHooks interface {
-		LoadRoute(context.Context, RouteRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyRoute(context.Context, []RouteEvent) error // each batch, by revision, before it is durable
+		LoadRoute(context.Context, RouteRows) error     // once, before the first apply: the rows on disk
+		ApplyRoute(context.Context, []RouteEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedRouteHooks()
 	}
 	RouteHookFuncs          fold.Hooks[RouteKey, *foldtestv1.Route]
 	UnimplementedRouteHooks struct{}
 	// RouteMetaKey is the key "route.{tenant}.{domain}.meta" in bucket "test".
 	RouteMetaKey struct{ Tenant, Domain string }
-	// RouteMetaTable reads the rows of a fold; RegisterRouteMeta adds it to a builder, before its Start.
+	// RouteMetaTable reads rows from a fold. Call RegisterRouteMeta before Builder.Start to get one.
 	// RouteMeta lies between the keys of Route.
 	RouteMetaTable struct {
 		*fold.Table[RouteMetaKey, *foldtestv1.RouteMeta]
@@ -54,17 +54,17 @@ type (
 	RouteMetaRev    = fold.Rev[RouteMetaKey]
 	RouteMetaPrefix = fold.Prefix[RouteMetaKey]
 	RouteMetaOption = fold.TableOption
-	// RouteMetaHooks follow the fold. Embed UnimplementedRouteMetaHooks, or use RouteMetaHookFuncs, whose funcs may be nil.
+	// RouteMetaHooks are called by the fold. Embed UnimplementedRouteMetaHooks, or use RouteMetaHookFuncs, whose funcs may be nil.
 	RouteMetaHooks interface {
-		LoadRouteMeta(context.Context, RouteMetaRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyRouteMeta(context.Context, []RouteMetaEvent) error // each batch, by revision, before it is durable
+		LoadRouteMeta(context.Context, RouteMetaRows) error     // once, before the first apply: the rows on disk
+		ApplyRouteMeta(context.Context, []RouteMetaEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedRouteMetaHooks()
 	}
 	RouteMetaHookFuncs          fold.Hooks[RouteMetaKey, *foldtestv1.RouteMeta]
 	UnimplementedRouteMetaHooks struct{}
 	// SettingsKey is the key "settings" in bucket "test".
 	SettingsKey struct{}
-	// SettingsTable reads the rows of a fold; RegisterSettings adds it to a builder, before its Start.
+	// SettingsTable reads rows from a fold. Call RegisterSettings before Builder.Start to get one.
 	// Settings has one row.
 	SettingsTable struct {
 		*fold.Table[SettingsKey, *foldtestv1.Settings]
@@ -79,10 +79,10 @@ type (
 	SettingsRev    = fold.Rev[SettingsKey]
 	SettingsPrefix = fold.Prefix[SettingsKey]
 	SettingsOption = fold.TableOption
-	// SettingsHooks follow the fold. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs, whose funcs may be nil.
+	// SettingsHooks are called by the fold. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs, whose funcs may be nil.
 	SettingsHooks interface {
-		LoadSettings(context.Context, SettingsRows) error     // once, before the first apply: the rows as they were on disk
-		ApplySettings(context.Context, []SettingsEvent) error // each batch, by revision, before it is durable
+		LoadSettings(context.Context, SettingsRows) error     // once, before the first apply: the rows on disk
+		ApplySettings(context.Context, []SettingsEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedSettingsHooks()
 	}
 	SettingsHookFuncs          fold.Hooks[SettingsKey, *foldtestv1.Settings]
@@ -92,7 +92,7 @@ type (
 		Region string
 		ID     int64
 	}
-	// SessionTable reads the rows of a fold; RegisterSession adds it to a builder, before its Start.
+	// SessionTable reads rows from a fold. Call RegisterSession before Builder.Start to get one.
 	// Session is filled from its key, and goes when its value ages out.
 	SessionTable struct {
 		*fold.Table[SessionKey, *foldtestv1.Session]
@@ -107,17 +107,17 @@ type (
 	SessionRev    = fold.Rev[SessionKey]
 	SessionPrefix = fold.Prefix[SessionKey]
 	SessionOption = fold.TableOption
-	// SessionHooks follow the fold. Embed UnimplementedSessionHooks, or use SessionHookFuncs, whose funcs may be nil.
+	// SessionHooks are called by the fold. Embed UnimplementedSessionHooks, or use SessionHookFuncs, whose funcs may be nil.
 	SessionHooks interface {
-		LoadSession(context.Context, SessionRows) error     // once, before the first apply: the rows as they were on disk
-		ApplySession(context.Context, []SessionEvent) error // each batch, by revision, before it is durable
+		LoadSession(context.Context, SessionRows) error     // once, before the first apply: the rows on disk
+		ApplySession(context.Context, []SessionEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedSessionHooks()
 	}
 	SessionHookFuncs          fold.Hooks[SessionKey, *foldtestv1.Session]
 	UnimplementedSessionHooks struct{}
 	// DroppedKey is the key "dropped.{id}" in bucket "test".
 	DroppedKey struct{ ID uint32 }
-	// DroppedTable reads the rows of a fold; RegisterDropped adds it to a builder, before its Start.
+	// DroppedTable reads rows from a fold. Call RegisterDropped before Builder.Start to get one.
 	// Dropped loses its row when the newest value is rejected.
 	DroppedTable struct {
 		*fold.Table[DroppedKey, *foldtestv1.Dropped]
@@ -132,17 +132,17 @@ type (
 	DroppedRev    = fold.Rev[DroppedKey]
 	DroppedPrefix = fold.Prefix[DroppedKey]
 	DroppedOption = fold.TableOption
-	// DroppedHooks follow the fold. Embed UnimplementedDroppedHooks, or use DroppedHookFuncs, whose funcs may be nil.
+	// DroppedHooks are called by the fold. Embed UnimplementedDroppedHooks, or use DroppedHookFuncs, whose funcs may be nil.
 	DroppedHooks interface {
-		LoadDropped(context.Context, DroppedRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyDropped(context.Context, []DroppedEvent) error // each batch, by revision, before it is durable
+		LoadDropped(context.Context, DroppedRows) error     // once, before the first apply: the rows on disk
+		ApplyDropped(context.Context, []DroppedEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedDroppedHooks()
 	}
 	DroppedHookFuncs          fold.Hooks[DroppedKey, *foldtestv1.Dropped]
 	UnimplementedDroppedHooks struct{}
 	// HaltedKey is the key "halted.{id}" in bucket "test".
 	HaltedKey struct{ ID string }
-	// HaltedTable reads the rows of a fold; RegisterHalted adds it to a builder, before its Start.
+	// HaltedTable reads rows from a fold. Call RegisterHalted before Builder.Start to get one.
 	// Halted stops the fold when a value is rejected.
 	HaltedTable struct {
 		*fold.Table[HaltedKey, *foldtestv1.Halted]
@@ -157,17 +157,17 @@ type (
 	HaltedRev    = fold.Rev[HaltedKey]
 	HaltedPrefix = fold.Prefix[HaltedKey]
 	HaltedOption = fold.TableOption
-	// HaltedHooks follow the fold. Embed UnimplementedHaltedHooks, or use HaltedHookFuncs, whose funcs may be nil.
+	// HaltedHooks are called by the fold. Embed UnimplementedHaltedHooks, or use HaltedHookFuncs, whose funcs may be nil.
 	HaltedHooks interface {
-		LoadHalted(context.Context, HaltedRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyHalted(context.Context, []HaltedEvent) error // each batch, by revision, before it is durable
+		LoadHalted(context.Context, HaltedRows) error     // once, before the first apply: the rows on disk
+		ApplyHalted(context.Context, []HaltedEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedHaltedHooks()
 	}
 	HaltedHookFuncs          fold.Hooks[HaltedKey, *foldtestv1.Halted]
 	UnimplementedHaltedHooks struct{}
 	// DocKey is the key "doc.{path...}" in bucket "test".
 	DocKey struct{ Path string }
-	// DocTable reads the rows of a fold; RegisterDoc adds it to a builder, before its Start.
+	// DocTable reads rows from a fold. Call RegisterDoc before Builder.Start to get one.
 	// Doc has a tail in its key, and small values.
 	DocTable struct {
 		*fold.Table[DocKey, *foldtestv1.Doc]
@@ -182,17 +182,17 @@ type (
 	DocRev    = fold.Rev[DocKey]
 	DocPrefix = fold.Prefix[DocKey]
 	DocOption = fold.TableOption
-	// DocHooks follow the fold. Embed UnimplementedDocHooks, or use DocHookFuncs, whose funcs may be nil.
+	// DocHooks are called by the fold. Embed UnimplementedDocHooks, or use DocHookFuncs, whose funcs may be nil.
 	DocHooks interface {
-		LoadDoc(context.Context, DocRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyDoc(context.Context, []DocEvent) error // each batch, by revision, before it is durable
+		LoadDoc(context.Context, DocRows) error     // once, before the first apply: the rows on disk
+		ApplyDoc(context.Context, []DocEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedDocHooks()
 	}
 	DocHookFuncs          fold.Hooks[DocKey, *foldtestv1.Doc]
 	UnimplementedDocHooks struct{}
 	// UnsetKey is the key "unset.{id}" in bucket "test".
 	UnsetKey struct{ ID uint32 }
-	// UnsetTable reads the rows of a fold; RegisterUnset adds it to a builder, before its Start.
+	// UnsetTable reads rows from a fold. Call RegisterUnset before Builder.Start to get one.
 	// Unset has a key field that can be left unset.
 	UnsetTable struct {
 		*fold.Table[UnsetKey, *foldtestv1.Unset]
@@ -207,17 +207,17 @@ type (
 	UnsetRev    = fold.Rev[UnsetKey]
 	UnsetPrefix = fold.Prefix[UnsetKey]
 	UnsetOption = fold.TableOption
-	// UnsetHooks follow the fold. Embed UnimplementedUnsetHooks, or use UnsetHookFuncs, whose funcs may be nil.
+	// UnsetHooks are called by the fold. Embed UnimplementedUnsetHooks, or use UnsetHookFuncs, whose funcs may be nil.
 	UnsetHooks interface {
-		LoadUnset(context.Context, UnsetRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyUnset(context.Context, []UnsetEvent) error // each batch, by revision, before it is durable
+		LoadUnset(context.Context, UnsetRows) error     // once, before the first apply: the rows on disk
+		ApplyUnset(context.Context, []UnsetEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedUnsetHooks()
 	}
 	UnsetHookFuncs          fold.Hooks[UnsetKey, *foldtestv1.Unset]
 	UnimplementedUnsetHooks struct{}
 	// ForeignKey is the key "foreign.{id}" in bucket "elsewhere".
 	ForeignKey struct{ ID string }
-	// ForeignTable reads the rows of a fold; RegisterForeign adds it to a builder, before its Start.
+	// ForeignTable reads rows from a fold. Call RegisterForeign before Builder.Start to get one.
 	// Foreign is a table of another bucket.
 	ForeignTable struct {
 		*fold.Table[ForeignKey, *foldtestv1.Foreign]
@@ -232,17 +232,17 @@ type (
 	ForeignRev    = fold.Rev[ForeignKey]
 	ForeignPrefix = fold.Prefix[ForeignKey]
 	ForeignOption = fold.TableOption
-	// ForeignHooks follow the fold. Embed UnimplementedForeignHooks, or use ForeignHookFuncs, whose funcs may be nil.
+	// ForeignHooks are called by the fold. Embed UnimplementedForeignHooks, or use ForeignHookFuncs, whose funcs may be nil.
 	ForeignHooks interface {
-		LoadForeign(context.Context, ForeignRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyForeign(context.Context, []ForeignEvent) error // each batch, by revision, before it is durable
+		LoadForeign(context.Context, ForeignRows) error     // once, before the first apply: the rows on disk
+		ApplyForeign(context.Context, []ForeignEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedForeignHooks()
 	}
 	ForeignHookFuncs          fold.Hooks[ForeignKey, *foldtestv1.Foreign]
 	UnimplementedForeignHooks struct{}
 	// OverlappingKey is the key "route.{a}.{b}" in bucket "test2".
 	OverlappingKey struct{ A, B string }
-	// OverlappingTable reads the rows of a fold; RegisterOverlapping adds it to a builder, before its Start.
+	// OverlappingTable reads rows from a fold. Call RegisterOverlapping before Builder.Start to get one.
 	// Overlapping can match keys of Route.
 	OverlappingTable struct {
 		*fold.Table[OverlappingKey, *foldtestv1.Overlapping]
@@ -257,10 +257,10 @@ type (
 	OverlappingRev    = fold.Rev[OverlappingKey]
 	OverlappingPrefix = fold.Prefix[OverlappingKey]
 	OverlappingOption = fold.TableOption
-	// OverlappingHooks follow the fold. Embed UnimplementedOverlappingHooks, or use OverlappingHookFuncs, whose funcs may be nil.
+	// OverlappingHooks are called by the fold. Embed UnimplementedOverlappingHooks, or use OverlappingHookFuncs, whose funcs may be nil.
 	OverlappingHooks interface {
-		LoadOverlapping(context.Context, OverlappingRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyOverlapping(context.Context, []OverlappingEvent) error // each batch, by revision, before it is durable
+		LoadOverlapping(context.Context, OverlappingRows) error     // once, before the first apply: the rows on disk
+		ApplyOverlapping(context.Context, []OverlappingEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedOverlappingHooks()
 	}
 	OverlappingHookFuncs          fold.Hooks[OverlappingKey, *foldtestv1.Overlapping]
@@ -293,12 +293,12 @@ func RouteKeyOf(m *foldtestv1.Route) (RouteKey, error) {
 	return RouteKey{Tenant: m.GetTenant(), Domain: m.GetDomain()}, nil
 }
 
-// RouteAll is every row of the table; RouteByTenant and the like are the rows whose key begins so.
+// RouteAll selects every row of the table; RouteByTenant and the like select by leading key parts.
 func RouteAll() RoutePrefix                    { return fold.PrefixOf(RouteKey{}, 1) }
 func RouteByTenant(tenant_ string) RoutePrefix { return fold.PrefixOf(RouteKey{Tenant: tenant_}, 2) }
-
 func RegisterRoute(b *fold.Builder, opts_ ...RouteOption) (RouteTable, error) {
-	return fold.RegisterAs[RouteTable](b, RouteDesc, opts_...)
+	t, err := fold.Register(b, RouteDesc, opts_...)
+	return RouteTable{t}, err
 }
 func NewRouteWriter(b fold.Bucket, opts_ ...fold.WriterOption) RouteWriter {
 	return RouteWriter{fold.NewWriter(b, RouteDesc, opts_...)}
@@ -307,7 +307,7 @@ func WithRouteHooks(h RouteHooks) RouteOption {
 	return fold.HooksOf[RouteHookFuncs](h, RouteHooks.LoadRoute, RouteHooks.ApplyRoute)
 }
 
-// ParseRoute reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseRoute parses one entry of the bucket. It needs no fold.
 func ParseRoute(r fold.RawEntry) (RouteEvent, *fold.Rejection)                 { return RouteDesc.Parse(r) }
 func (k RouteKey) String() string                                              { return fold.KeyString(k) }
 func (t RouteTable) At(s *fold.Snapshot) RouteTable                            { return RouteTable{t.Table.At(s)} }
@@ -333,14 +333,14 @@ func RouteMetaKeyOf(m *foldtestv1.RouteMeta) (RouteMetaKey, error) {
 	return RouteMetaKey{Tenant: m.GetTenant(), Domain: m.GetDomain()}, nil
 }
 
-// RouteMetaAll is every row of the table; RouteMetaByTenant and the like are the rows whose key begins so.
+// RouteMetaAll selects every row of the table; RouteMetaByTenant and the like select by leading key parts.
 func RouteMetaAll() RouteMetaPrefix { return fold.PrefixOf(RouteMetaKey{}, 1) }
 func RouteMetaByTenant(tenant_ string) RouteMetaPrefix {
 	return fold.PrefixOf(RouteMetaKey{Tenant: tenant_}, 2)
 }
-
 func RegisterRouteMeta(b *fold.Builder, opts_ ...RouteMetaOption) (RouteMetaTable, error) {
-	return fold.RegisterAs[RouteMetaTable](b, RouteMetaDesc, opts_...)
+	t, err := fold.Register(b, RouteMetaDesc, opts_...)
+	return RouteMetaTable{t}, err
 }
 func NewRouteMetaWriter(b fold.Bucket, opts_ ...fold.WriterOption) RouteMetaWriter {
 	return RouteMetaWriter{fold.NewWriter(b, RouteMetaDesc, opts_...)}
@@ -349,7 +349,7 @@ func WithRouteMetaHooks(h RouteMetaHooks) RouteMetaOption {
 	return fold.HooksOf[RouteMetaHookFuncs](h, RouteMetaHooks.LoadRouteMeta, RouteMetaHooks.ApplyRouteMeta)
 }
 
-// ParseRouteMeta reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseRouteMeta parses one entry of the bucket. It needs no fold.
 func ParseRouteMeta(r fold.RawEntry) (RouteMetaEvent, *fold.Rejection)                 { return RouteMetaDesc.Parse(r) }
 func (k RouteMetaKey) String() string                                                  { return fold.KeyString(k) }
 func (t RouteMetaTable) At(s *fold.Snapshot) RouteMetaTable                            { return RouteMetaTable{t.Table.At(s)} }
@@ -377,11 +377,11 @@ func SettingsKeyOf(m *foldtestv1.Settings) (SettingsKey, error) {
 	return SettingsKey{}, nil
 }
 
-// SettingsAll is every row of the table.
+// SettingsAll selects every row of the table.
 func SettingsAll() SettingsPrefix { return fold.PrefixOf(SettingsKey{}, 1) }
-
 func RegisterSettings(b *fold.Builder, opts_ ...SettingsOption) (SettingsTable, error) {
-	return fold.RegisterAs[SettingsTable](b, SettingsDesc, opts_...)
+	t, err := fold.Register(b, SettingsDesc, opts_...)
+	return SettingsTable{t}, err
 }
 func NewSettingsWriter(b fold.Bucket, opts_ ...fold.WriterOption) SettingsWriter {
 	return SettingsWriter{fold.NewWriter(b, SettingsDesc, opts_...)}
@@ -390,7 +390,7 @@ func WithSettingsHooks(h SettingsHooks) SettingsOption {
 	return fold.HooksOf[SettingsHookFuncs](h, SettingsHooks.LoadSettings, SettingsHooks.ApplySettings)
 }
 
-// ParseSettings reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseSettings parses one entry of the bucket. It needs no fold.
 func ParseSettings(r fold.RawEntry) (SettingsEvent, *fold.Rejection)                    { return SettingsDesc.Parse(r) }
 func (k SettingsKey) String() string                                                    { return fold.KeyString(k) }
 func (t SettingsTable) At(s *fold.Snapshot) SettingsTable                               { return SettingsTable{t.Table.At(s)} }
@@ -416,14 +416,14 @@ func SessionKeyOf(m *foldtestv1.Session) (SessionKey, error) {
 	return SessionKey{Region: m.GetRegion(), ID: m.GetId()}, nil
 }
 
-// SessionAll is every row of the table; SessionByRegion and the like are the rows whose key begins so.
+// SessionAll selects every row of the table; SessionByRegion and the like select by leading key parts.
 func SessionAll() SessionPrefix { return fold.PrefixOf(SessionKey{}, 1) }
 func SessionByRegion(region_ string) SessionPrefix {
 	return fold.PrefixOf(SessionKey{Region: region_}, 2)
 }
-
 func RegisterSession(b *fold.Builder, opts_ ...SessionOption) (SessionTable, error) {
-	return fold.RegisterAs[SessionTable](b, SessionDesc, opts_...)
+	t, err := fold.Register(b, SessionDesc, opts_...)
+	return SessionTable{t}, err
 }
 func NewSessionWriter(b fold.Bucket, opts_ ...fold.WriterOption) SessionWriter {
 	return SessionWriter{fold.NewWriter(b, SessionDesc, opts_...)}
@@ -432,7 +432,7 @@ func WithSessionHooks(h SessionHooks) SessionOption {
 	return fold.HooksOf[SessionHookFuncs](h, SessionHooks.LoadSession, SessionHooks.ApplySession)
 }
 
-// ParseSession reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseSession parses one entry of the bucket. It needs no fold.
 func ParseSession(r fold.RawEntry) (SessionEvent, *fold.Rejection)                   { return SessionDesc.Parse(r) }
 func (k SessionKey) String() string                                                  { return fold.KeyString(k) }
 func (t SessionTable) At(s *fold.Snapshot) SessionTable                              { return SessionTable{t.Table.At(s)} }
@@ -458,11 +458,11 @@ func DroppedKeyOf(m *foldtestv1.Dropped) (DroppedKey, error) {
 	return DroppedKey{ID: m.GetId()}, nil
 }
 
-// DroppedAll is every row of the table.
+// DroppedAll selects every row of the table.
 func DroppedAll() DroppedPrefix { return fold.PrefixOf(DroppedKey{}, 1) }
-
 func RegisterDropped(b *fold.Builder, opts_ ...DroppedOption) (DroppedTable, error) {
-	return fold.RegisterAs[DroppedTable](b, DroppedDesc, opts_...)
+	t, err := fold.Register(b, DroppedDesc, opts_...)
+	return DroppedTable{t}, err
 }
 func NewDroppedWriter(b fold.Bucket, opts_ ...fold.WriterOption) DroppedWriter {
 	return DroppedWriter{fold.NewWriter(b, DroppedDesc, opts_...)}
@@ -471,7 +471,7 @@ func WithDroppedHooks(h DroppedHooks) DroppedOption {
 	return fold.HooksOf[DroppedHookFuncs](h, DroppedHooks.LoadDropped, DroppedHooks.ApplyDropped)
 }
 
-// ParseDropped reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseDropped parses one entry of the bucket. It needs no fold.
 func ParseDropped(r fold.RawEntry) (DroppedEvent, *fold.Rejection)                   { return DroppedDesc.Parse(r) }
 func (k DroppedKey) String() string                                                  { return fold.KeyString(k) }
 func (t DroppedTable) At(s *fold.Snapshot) DroppedTable                              { return DroppedTable{t.Table.At(s)} }
@@ -497,11 +497,11 @@ func HaltedKeyOf(m *foldtestv1.Halted) (HaltedKey, error) {
 	return HaltedKey{ID: string(m.GetId())}, nil
 }
 
-// HaltedAll is every row of the table.
+// HaltedAll selects every row of the table.
 func HaltedAll() HaltedPrefix { return fold.PrefixOf(HaltedKey{}, 1) }
-
 func RegisterHalted(b *fold.Builder, opts_ ...HaltedOption) (HaltedTable, error) {
-	return fold.RegisterAs[HaltedTable](b, HaltedDesc, opts_...)
+	t, err := fold.Register(b, HaltedDesc, opts_...)
+	return HaltedTable{t}, err
 }
 func NewHaltedWriter(b fold.Bucket, opts_ ...fold.WriterOption) HaltedWriter {
 	return HaltedWriter{fold.NewWriter(b, HaltedDesc, opts_...)}
@@ -510,7 +510,7 @@ func WithHaltedHooks(h HaltedHooks) HaltedOption {
 	return fold.HooksOf[HaltedHookFuncs](h, HaltedHooks.LoadHalted, HaltedHooks.ApplyHalted)
 }
 
-// ParseHalted reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseHalted parses one entry of the bucket. It needs no fold.
 func ParseHalted(r fold.RawEntry) (HaltedEvent, *fold.Rejection)                  { return HaltedDesc.Parse(r) }
 func (k HaltedKey) String() string                                                { return fold.KeyString(k) }
 func (t HaltedTable) At(s *fold.Snapshot) HaltedTable                             { return HaltedTable{t.Table.At(s)} }
@@ -536,11 +536,11 @@ func DocKeyOf(m *foldtestv1.Doc) (DocKey, error) {
 	return DocKey{Path: m.GetPath()}, nil
 }
 
-// DocAll is every row of the table.
+// DocAll selects every row of the table.
 func DocAll() DocPrefix { return fold.PrefixOf(DocKey{}, 1) }
-
 func RegisterDoc(b *fold.Builder, opts_ ...DocOption) (DocTable, error) {
-	return fold.RegisterAs[DocTable](b, DocDesc, opts_...)
+	t, err := fold.Register(b, DocDesc, opts_...)
+	return DocTable{t}, err
 }
 func NewDocWriter(b fold.Bucket, opts_ ...fold.WriterOption) DocWriter {
 	return DocWriter{fold.NewWriter(b, DocDesc, opts_...)}
@@ -549,7 +549,7 @@ func WithDocHooks(h DocHooks) DocOption {
 	return fold.HooksOf[DocHookFuncs](h, DocHooks.LoadDoc, DocHooks.ApplyDoc)
 }
 
-// ParseDoc reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseDoc parses one entry of the bucket. It needs no fold.
 func ParseDoc(r fold.RawEntry) (DocEvent, *fold.Rejection)               { return DocDesc.Parse(r) }
 func (k DocKey) String() string                                          { return fold.KeyString(k) }
 func (t DocTable) At(s *fold.Snapshot) DocTable                          { return DocTable{t.Table.At(s)} }
@@ -576,11 +576,11 @@ func UnsetKeyOf(m *foldtestv1.Unset) (UnsetKey, error) {
 	return fold.FieldsKey(&f, UnsetKey{ID: m.GetId()})
 }
 
-// UnsetAll is every row of the table.
+// UnsetAll selects every row of the table.
 func UnsetAll() UnsetPrefix { return fold.PrefixOf(UnsetKey{}, 1) }
-
 func RegisterUnset(b *fold.Builder, opts_ ...UnsetOption) (UnsetTable, error) {
-	return fold.RegisterAs[UnsetTable](b, UnsetDesc, opts_...)
+	t, err := fold.Register(b, UnsetDesc, opts_...)
+	return UnsetTable{t}, err
 }
 func NewUnsetWriter(b fold.Bucket, opts_ ...fold.WriterOption) UnsetWriter {
 	return UnsetWriter{fold.NewWriter(b, UnsetDesc, opts_...)}
@@ -589,7 +589,7 @@ func WithUnsetHooks(h UnsetHooks) UnsetOption {
 	return fold.HooksOf[UnsetHookFuncs](h, UnsetHooks.LoadUnset, UnsetHooks.ApplyUnset)
 }
 
-// ParseUnset reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseUnset parses one entry of the bucket. It needs no fold.
 func ParseUnset(r fold.RawEntry) (UnsetEvent, *fold.Rejection)                 { return UnsetDesc.Parse(r) }
 func (k UnsetKey) String() string                                              { return fold.KeyString(k) }
 func (t UnsetTable) At(s *fold.Snapshot) UnsetTable                            { return UnsetTable{t.Table.At(s)} }
@@ -615,11 +615,11 @@ func ForeignKeyOf(m *foldtestv1.Foreign) (ForeignKey, error) {
 	return ForeignKey{ID: m.GetId()}, nil
 }
 
-// ForeignAll is every row of the table.
+// ForeignAll selects every row of the table.
 func ForeignAll() ForeignPrefix { return fold.PrefixOf(ForeignKey{}, 1) }
-
 func RegisterForeign(b *fold.Builder, opts_ ...ForeignOption) (ForeignTable, error) {
-	return fold.RegisterAs[ForeignTable](b, ForeignDesc, opts_...)
+	t, err := fold.Register(b, ForeignDesc, opts_...)
+	return ForeignTable{t}, err
 }
 func NewForeignWriter(b fold.Bucket, opts_ ...fold.WriterOption) ForeignWriter {
 	return ForeignWriter{fold.NewWriter(b, ForeignDesc, opts_...)}
@@ -628,7 +628,7 @@ func WithForeignHooks(h ForeignHooks) ForeignOption {
 	return fold.HooksOf[ForeignHookFuncs](h, ForeignHooks.LoadForeign, ForeignHooks.ApplyForeign)
 }
 
-// ParseForeign reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseForeign parses one entry of the bucket. It needs no fold.
 func ParseForeign(r fold.RawEntry) (ForeignEvent, *fold.Rejection)                   { return ForeignDesc.Parse(r) }
 func (k ForeignKey) String() string                                                  { return fold.KeyString(k) }
 func (t ForeignTable) At(s *fold.Snapshot) ForeignTable                              { return ForeignTable{t.Table.At(s)} }
@@ -654,12 +654,12 @@ func OverlappingKeyOf(m *foldtestv1.Overlapping) (OverlappingKey, error) {
 	return OverlappingKey{A: m.GetA(), B: m.GetB()}, nil
 }
 
-// OverlappingAll is every row of the table; OverlappingByA and the like are the rows whose key begins so.
+// OverlappingAll selects every row of the table; OverlappingByA and the like select by leading key parts.
 func OverlappingAll() OverlappingPrefix          { return fold.PrefixOf(OverlappingKey{}, 1) }
 func OverlappingByA(a_ string) OverlappingPrefix { return fold.PrefixOf(OverlappingKey{A: a_}, 2) }
-
 func RegisterOverlapping(b *fold.Builder, opts_ ...OverlappingOption) (OverlappingTable, error) {
-	return fold.RegisterAs[OverlappingTable](b, OverlappingDesc, opts_...)
+	t, err := fold.Register(b, OverlappingDesc, opts_...)
+	return OverlappingTable{t}, err
 }
 func NewOverlappingWriter(b fold.Bucket, opts_ ...fold.WriterOption) OverlappingWriter {
 	return OverlappingWriter{fold.NewWriter(b, OverlappingDesc, opts_...)}
@@ -668,7 +668,7 @@ func WithOverlappingHooks(h OverlappingHooks) OverlappingOption {
 	return fold.HooksOf[OverlappingHookFuncs](h, OverlappingHooks.LoadOverlapping, OverlappingHooks.ApplyOverlapping)
 }
 
-// ParseOverlapping reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseOverlapping parses one entry of the bucket. It needs no fold.
 func ParseOverlapping(r fold.RawEntry) (OverlappingEvent, *fold.Rejection) {
 	return OverlappingDesc.Parse(r)
 }

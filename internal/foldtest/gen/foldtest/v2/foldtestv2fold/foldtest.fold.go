@@ -14,7 +14,7 @@ const _ = fold.SupportsGen1
 type (
 	// RouteKey is the key "route2.{id}" in bucket "test".
 	RouteKey struct{ ID uint32 }
-	// RouteTable reads the rows of a fold; RegisterRoute adds it to a builder, before its Start.
+	// RouteTable reads rows from a fold. Call RegisterRoute before Builder.Start to get one.
 	// Route shares nothing with the other Route but the name and the bucket.
 	RouteTable struct {
 		*fold.Table[RouteKey, *foldtestv2.Route]
@@ -29,10 +29,10 @@ type (
 	RouteRev    = fold.Rev[RouteKey]
 	RoutePrefix = fold.Prefix[RouteKey]
 	RouteOption = fold.TableOption
-	// RouteHooks follow the fold. Embed UnimplementedRouteHooks, or use RouteHookFuncs, whose funcs may be nil.
+	// RouteHooks are called by the fold. Embed UnimplementedRouteHooks, or use RouteHookFuncs, whose funcs may be nil.
 	RouteHooks interface {
-		LoadRoute(context.Context, RouteRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyRoute(context.Context, []RouteEvent) error // each batch, by revision, before it is durable
+		LoadRoute(context.Context, RouteRows) error     // once, before the first apply: the rows on disk
+		ApplyRoute(context.Context, []RouteEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedRouteHooks()
 	}
 	RouteHookFuncs          fold.Hooks[RouteKey, *foldtestv2.Route]
@@ -52,11 +52,11 @@ func RouteKeyOf(m *foldtestv2.Route) (RouteKey, error) {
 	return RouteKey{ID: m.GetId()}, nil
 }
 
-// RouteAll is every row of the table.
+// RouteAll selects every row of the table.
 func RouteAll() RoutePrefix { return fold.PrefixOf(RouteKey{}, 1) }
-
 func RegisterRoute(b *fold.Builder, opts_ ...RouteOption) (RouteTable, error) {
-	return fold.RegisterAs[RouteTable](b, RouteDesc, opts_...)
+	t, err := fold.Register(b, RouteDesc, opts_...)
+	return RouteTable{t}, err
 }
 func NewRouteWriter(b fold.Bucket, opts_ ...fold.WriterOption) RouteWriter {
 	return RouteWriter{fold.NewWriter(b, RouteDesc, opts_...)}
@@ -65,7 +65,7 @@ func WithRouteHooks(h RouteHooks) RouteOption {
 	return fold.HooksOf[RouteHookFuncs](h, RouteHooks.LoadRoute, RouteHooks.ApplyRoute)
 }
 
-// ParseRoute reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseRoute parses one entry of the bucket. It needs no fold.
 func ParseRoute(r fold.RawEntry) (RouteEvent, *fold.Rejection)                 { return RouteDesc.Parse(r) }
 func (k RouteKey) String() string                                              { return fold.KeyString(k) }
 func (t RouteTable) At(s *fold.Snapshot) RouteTable                            { return RouteTable{t.Table.At(s)} }

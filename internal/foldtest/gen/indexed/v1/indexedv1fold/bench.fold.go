@@ -15,7 +15,7 @@ const _ = fold.SupportsGen1
 type (
 	// RouteOneKey is the key "route.{tenant}.{domain}" in bucket "one".
 	RouteOneKey struct{ Tenant, Domain string }
-	// RouteOneTable reads the rows of a fold; RegisterRouteOne adds it to a builder, before its Start.
+	// RouteOneTable reads rows from a fold. Call RegisterRouteOne before Builder.Start to get one.
 	RouteOneTable struct {
 		*fold.Table[RouteOneKey, *indexedv1.RouteOne]
 	}
@@ -29,17 +29,17 @@ type (
 	RouteOneRev    = fold.Rev[RouteOneKey]
 	RouteOnePrefix = fold.Prefix[RouteOneKey]
 	RouteOneOption = fold.TableOption
-	// RouteOneHooks follow the fold. Embed UnimplementedRouteOneHooks, or use RouteOneHookFuncs, whose funcs may be nil.
+	// RouteOneHooks are called by the fold. Embed UnimplementedRouteOneHooks, or use RouteOneHookFuncs, whose funcs may be nil.
 	RouteOneHooks interface {
-		LoadRouteOne(context.Context, RouteOneRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyRouteOne(context.Context, []RouteOneEvent) error // each batch, by revision, before it is durable
+		LoadRouteOne(context.Context, RouteOneRows) error     // once, before the first apply: the rows on disk
+		ApplyRouteOne(context.Context, []RouteOneEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedRouteOneHooks()
 	}
 	RouteOneHookFuncs          fold.Hooks[RouteOneKey, *indexedv1.RouteOne]
 	UnimplementedRouteOneHooks struct{}
 	// RouteThreeKey is the key "route.{tenant}.{domain}" in bucket "three".
 	RouteThreeKey struct{ Tenant, Domain string }
-	// RouteThreeTable reads the rows of a fold; RegisterRouteThree adds it to a builder, before its Start.
+	// RouteThreeTable reads rows from a fold. Call RegisterRouteThree before Builder.Start to get one.
 	RouteThreeTable struct {
 		*fold.Table[RouteThreeKey, *indexedv1.RouteThree]
 	}
@@ -53,10 +53,10 @@ type (
 	RouteThreeRev    = fold.Rev[RouteThreeKey]
 	RouteThreePrefix = fold.Prefix[RouteThreeKey]
 	RouteThreeOption = fold.TableOption
-	// RouteThreeHooks follow the fold. Embed UnimplementedRouteThreeHooks, or use RouteThreeHookFuncs, whose funcs may be nil.
+	// RouteThreeHooks are called by the fold. Embed UnimplementedRouteThreeHooks, or use RouteThreeHookFuncs, whose funcs may be nil.
 	RouteThreeHooks interface {
-		LoadRouteThree(context.Context, RouteThreeRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyRouteThree(context.Context, []RouteThreeEvent) error // each batch, by revision, before it is durable
+		LoadRouteThree(context.Context, RouteThreeRows) error     // once, before the first apply: the rows on disk
+		ApplyRouteThree(context.Context, []RouteThreeEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedRouteThreeHooks()
 	}
 	RouteThreeHookFuncs          fold.Hooks[RouteThreeKey, *indexedv1.RouteThree]
@@ -79,14 +79,14 @@ func RouteOneKeyOf(m *indexedv1.RouteOne) (RouteOneKey, error) {
 	return RouteOneKey{Tenant: m.GetTenant(), Domain: m.GetDomain()}, nil
 }
 
-// RouteOneAll is every row of the table; RouteOneByTenant and the like are the rows whose key begins so.
+// RouteOneAll selects every row of the table; RouteOneByTenant and the like select by leading key parts.
 func RouteOneAll() RouteOnePrefix { return fold.PrefixOf(RouteOneKey{}, 1) }
 func RouteOneByTenant(tenant_ string) RouteOnePrefix {
 	return fold.PrefixOf(RouteOneKey{Tenant: tenant_}, 2)
 }
-
 func RegisterRouteOne(b *fold.Builder, opts_ ...RouteOneOption) (RouteOneTable, error) {
-	return fold.RegisterAs[RouteOneTable](b, RouteOneDesc, opts_...)
+	t, err := fold.Register(b, RouteOneDesc, opts_...)
+	return RouteOneTable{t}, err
 }
 func NewRouteOneWriter(b fold.Bucket, opts_ ...fold.WriterOption) RouteOneWriter {
 	return RouteOneWriter{fold.NewWriter(b, RouteOneDesc, opts_...)}
@@ -95,7 +95,7 @@ func WithRouteOneHooks(h RouteOneHooks) RouteOneOption {
 	return fold.HooksOf[RouteOneHookFuncs](h, RouteOneHooks.LoadRouteOne, RouteOneHooks.ApplyRouteOne)
 }
 
-// ParseRouteOne reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseRouteOne parses one entry of the bucket. It needs no fold.
 func ParseRouteOne(r fold.RawEntry) (RouteOneEvent, *fold.Rejection)                    { return RouteOneDesc.Parse(r) }
 func (k RouteOneKey) String() string                                                    { return fold.KeyString(k) }
 func (t RouteOneTable) At(s *fold.Snapshot) RouteOneTable                               { return RouteOneTable{t.Table.At(s)} }
@@ -115,7 +115,7 @@ func (t RouteOneTable) ListByDomain(ctx context.Context, domain_ string, opts_ .
 	return fold.ListIndex[RouteOneKey, *indexedv1.RouteOne](ctx, t.Table, "by_domain", fold.NewIndexKey(fold.AppendESC(nil, domain_), nil), opts_...)
 }
 
-// CountByDomain is how many they are.
+// CountByDomain returns the number of rows with this domain.
 func (t RouteOneTable) CountByDomain(ctx context.Context, domain_ string) (uint64, error) {
 	return fold.CountIndex[RouteOneKey, *indexedv1.RouteOne](ctx, t.Table, "by_domain", fold.NewIndexKey(fold.AppendESC(nil, domain_), nil))
 }
@@ -131,14 +131,14 @@ func RouteThreeKeyOf(m *indexedv1.RouteThree) (RouteThreeKey, error) {
 	return RouteThreeKey{Tenant: m.GetTenant(), Domain: m.GetDomain()}, nil
 }
 
-// RouteThreeAll is every row of the table; RouteThreeByTenant and the like are the rows whose key begins so.
+// RouteThreeAll selects every row of the table; RouteThreeByTenant and the like select by leading key parts.
 func RouteThreeAll() RouteThreePrefix { return fold.PrefixOf(RouteThreeKey{}, 1) }
 func RouteThreeByTenant(tenant_ string) RouteThreePrefix {
 	return fold.PrefixOf(RouteThreeKey{Tenant: tenant_}, 2)
 }
-
 func RegisterRouteThree(b *fold.Builder, opts_ ...RouteThreeOption) (RouteThreeTable, error) {
-	return fold.RegisterAs[RouteThreeTable](b, RouteThreeDesc, opts_...)
+	t, err := fold.Register(b, RouteThreeDesc, opts_...)
+	return RouteThreeTable{t}, err
 }
 func NewRouteThreeWriter(b fold.Bucket, opts_ ...fold.WriterOption) RouteThreeWriter {
 	return RouteThreeWriter{fold.NewWriter(b, RouteThreeDesc, opts_...)}
@@ -147,7 +147,7 @@ func WithRouteThreeHooks(h RouteThreeHooks) RouteThreeOption {
 	return fold.HooksOf[RouteThreeHookFuncs](h, RouteThreeHooks.LoadRouteThree, RouteThreeHooks.ApplyRouteThree)
 }
 
-// ParseRouteThree reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseRouteThree parses one entry of the bucket. It needs no fold.
 func ParseRouteThree(r fold.RawEntry) (RouteThreeEvent, *fold.Rejection) {
 	return RouteThreeDesc.Parse(r)
 }
@@ -171,7 +171,7 @@ func (t RouteThreeTable) ListByDomain(ctx context.Context, domain_ string, opts_
 	return fold.ListIndex[RouteThreeKey, *indexedv1.RouteThree](ctx, t.Table, "by_domain", fold.NewIndexKey(fold.AppendESC(nil, domain_), nil), opts_...)
 }
 
-// CountByDomain is how many they are.
+// CountByDomain returns the number of rows with this domain.
 func (t RouteThreeTable) CountByDomain(ctx context.Context, domain_ string) (uint64, error) {
 	return fold.CountIndex[RouteThreeKey, *indexedv1.RouteThree](ctx, t.Table, "by_domain", fold.NewIndexKey(fold.AppendESC(nil, domain_), nil))
 }
@@ -181,7 +181,7 @@ func (t RouteThreeTable) ListByPort(ctx context.Context, port_ uint32, opts_ ...
 	return fold.ListIndex[RouteThreeKey, *indexedv1.RouteThree](ctx, t.Table, "by_port", fold.NewIndexKey(fold.AppendInt(nil, port_), nil), opts_...)
 }
 
-// CountByPort is how many they are.
+// CountByPort returns the number of rows with this port.
 func (t RouteThreeTable) CountByPort(ctx context.Context, port_ uint32) (uint64, error) {
 	return fold.CountIndex[RouteThreeKey, *indexedv1.RouteThree](ctx, t.Table, "by_port", fold.NewIndexKey(fold.AppendInt(nil, port_), nil))
 }
@@ -193,7 +193,7 @@ func (t RouteThreeTable) ListByPortDomain(ctx context.Context, port_ uint32, dom
 	return fold.ListIndex[RouteThreeKey, *indexedv1.RouteThree](ctx, t.Table, "by_port_domain", fold.NewIndexKey(dst, nil), opts_...)
 }
 
-// CountByPortDomain is how many they are.
+// CountByPortDomain returns the number of rows with this port and domain.
 func (t RouteThreeTable) CountByPortDomain(ctx context.Context, port_ uint32, domain_ string) (uint64, error) {
 	dst := fold.AppendInt(nil, port_)
 	dst = fold.AppendESC(append(dst, '.'), domain_)

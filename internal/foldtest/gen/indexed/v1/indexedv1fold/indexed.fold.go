@@ -15,7 +15,7 @@ const _ = fold.SupportsGen1
 type (
 	// HostKey is the key "host.{region}.{name}" in bucket "test".
 	HostKey struct{ Region, Name string }
-	// HostTable reads the rows of a fold; RegisterHost adds it to a builder, before its Start.
+	// HostTable reads rows from a fold. Call RegisterHost before Builder.Start to get one.
 	// Host has an index of every kind that is read without decoding.
 	HostTable struct {
 		*fold.Table[HostKey, *indexedv1.Host]
@@ -30,17 +30,17 @@ type (
 	HostRev    = fold.Rev[HostKey]
 	HostPrefix = fold.Prefix[HostKey]
 	HostOption = fold.TableOption
-	// HostHooks follow the fold. Embed UnimplementedHostHooks, or use HostHookFuncs, whose funcs may be nil.
+	// HostHooks are called by the fold. Embed UnimplementedHostHooks, or use HostHookFuncs, whose funcs may be nil.
 	HostHooks interface {
-		LoadHost(context.Context, HostRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyHost(context.Context, []HostEvent) error // each batch, by revision, before it is durable
+		LoadHost(context.Context, HostRows) error     // once, before the first apply: the rows on disk
+		ApplyHost(context.Context, []HostEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedHostHooks()
 	}
 	HostHookFuncs          fold.Hooks[HostKey, *indexedv1.Host]
 	UnimplementedHostHooks struct{}
 	// HostNoteKey is the key "host.{region}.{name}.note" in bucket "test".
 	HostNoteKey struct{ Region, Name string }
-	// HostNoteTable reads the rows of a fold; RegisterHostNote adds it to a builder, before its Start.
+	// HostNoteTable reads rows from a fold. Call RegisterHostNote before Builder.Start to get one.
 	// HostNote lies between the keys of Host, and has an index of the same definition.
 	HostNoteTable struct {
 		*fold.Table[HostNoteKey, *indexedv1.HostNote]
@@ -55,17 +55,17 @@ type (
 	HostNoteRev    = fold.Rev[HostNoteKey]
 	HostNotePrefix = fold.Prefix[HostNoteKey]
 	HostNoteOption = fold.TableOption
-	// HostNoteHooks follow the fold. Embed UnimplementedHostNoteHooks, or use HostNoteHookFuncs, whose funcs may be nil.
+	// HostNoteHooks are called by the fold. Embed UnimplementedHostNoteHooks, or use HostNoteHookFuncs, whose funcs may be nil.
 	HostNoteHooks interface {
-		LoadHostNote(context.Context, HostNoteRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyHostNote(context.Context, []HostNoteEvent) error // each batch, by revision, before it is durable
+		LoadHostNote(context.Context, HostNoteRows) error     // once, before the first apply: the rows on disk
+		ApplyHostNote(context.Context, []HostNoteEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedHostNoteHooks()
 	}
 	HostNoteHookFuncs          fold.Hooks[HostNoteKey, *indexedv1.HostNote]
 	UnimplementedHostNoteHooks struct{}
 	// TaggedKey is the key "tagged.{id}" in bucket "test".
 	TaggedKey struct{ ID uint32 }
-	// TaggedTable reads the rows of a fold; RegisterTagged adds it to a builder, before its Start.
+	// TaggedTable reads rows from a fold. Call RegisterTagged before Builder.Start to get one.
 	// Tagged has an index of a repeated field, which is read by decoding.
 	TaggedTable struct {
 		*fold.Table[TaggedKey, *indexedv1.Tagged]
@@ -80,10 +80,10 @@ type (
 	TaggedRev    = fold.Rev[TaggedKey]
 	TaggedPrefix = fold.Prefix[TaggedKey]
 	TaggedOption = fold.TableOption
-	// TaggedHooks follow the fold. Embed UnimplementedTaggedHooks, or use TaggedHookFuncs, whose funcs may be nil.
+	// TaggedHooks are called by the fold. Embed UnimplementedTaggedHooks, or use TaggedHookFuncs, whose funcs may be nil.
 	TaggedHooks interface {
-		LoadTagged(context.Context, TaggedRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyTagged(context.Context, []TaggedEvent) error // each batch, by revision, before it is durable
+		LoadTagged(context.Context, TaggedRows) error     // once, before the first apply: the rows on disk
+		ApplyTagged(context.Context, []TaggedEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedTaggedHooks()
 	}
 	TaggedHookFuncs          fold.Hooks[TaggedKey, *indexedv1.Tagged]
@@ -94,7 +94,7 @@ type (
 		ID       [16]byte
 		At       fold.Span
 	}
-	// LeaseTable reads the rows of a fold; RegisterLease adds it to a builder, before its Start.
+	// LeaseTable reads rows from a fold. Call RegisterLease before Builder.Start to get one.
 	// Lease has fields in its index that the key fills, and goes when its value ages out.
 	LeaseTable struct {
 		*fold.UnorderedTable[LeaseKey, *indexedv1.Lease]
@@ -109,17 +109,17 @@ type (
 	LeaseRev    = fold.Rev[LeaseKey]
 	LeasePrefix = fold.Prefix[LeaseKey]
 	LeaseOption = fold.TableOption
-	// LeaseHooks follow the fold. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs, whose funcs may be nil.
+	// LeaseHooks are called by the fold. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs, whose funcs may be nil.
 	LeaseHooks interface {
-		LoadLease(context.Context, LeaseRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyLease(context.Context, []LeaseEvent) error // each batch, by revision, before it is durable
+		LoadLease(context.Context, LeaseRows) error     // once, before the first apply: the rows on disk
+		ApplyLease(context.Context, []LeaseEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedLeaseHooks()
 	}
 	LeaseHookFuncs          fold.Hooks[LeaseKey, *indexedv1.Lease]
 	UnimplementedLeaseHooks struct{}
 	// ModeKey is the key "mode" in bucket "test".
 	ModeKey struct{}
-	// ModeTable reads the rows of a fold; RegisterMode adds it to a builder, before its Start.
+	// ModeTable reads rows from a fold. Call RegisterMode before Builder.Start to get one.
 	// Mode has one row, and an index all the same.
 	ModeTable struct {
 		*fold.Table[ModeKey, *indexedv1.Mode]
@@ -134,17 +134,17 @@ type (
 	ModeRev    = fold.Rev[ModeKey]
 	ModePrefix = fold.Prefix[ModeKey]
 	ModeOption = fold.TableOption
-	// ModeHooks follow the fold. Embed UnimplementedModeHooks, or use ModeHookFuncs, whose funcs may be nil.
+	// ModeHooks are called by the fold. Embed UnimplementedModeHooks, or use ModeHookFuncs, whose funcs may be nil.
 	ModeHooks interface {
-		LoadMode(context.Context, ModeRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyMode(context.Context, []ModeEvent) error // each batch, by revision, before it is durable
+		LoadMode(context.Context, ModeRows) error     // once, before the first apply: the rows on disk
+		ApplyMode(context.Context, []ModeEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedModeHooks()
 	}
 	ModeHookFuncs          fold.Hooks[ModeKey, *indexedv1.Mode]
 	UnimplementedModeHooks struct{}
 	// PlainKey is the key "plain.{id}" in bucket "test".
 	PlainKey struct{ ID uint32 }
-	// PlainTable reads the rows of a fold; RegisterPlain adds it to a builder, before its Start.
+	// PlainTable reads rows from a fold. Call RegisterPlain before Builder.Start to get one.
 	// Plain has no index.
 	PlainTable struct {
 		*fold.Table[PlainKey, *indexedv1.Plain]
@@ -159,17 +159,17 @@ type (
 	PlainRev    = fold.Rev[PlainKey]
 	PlainPrefix = fold.Prefix[PlainKey]
 	PlainOption = fold.TableOption
-	// PlainHooks follow the fold. Embed UnimplementedPlainHooks, or use PlainHookFuncs, whose funcs may be nil.
+	// PlainHooks are called by the fold. Embed UnimplementedPlainHooks, or use PlainHookFuncs, whose funcs may be nil.
 	PlainHooks interface {
-		LoadPlain(context.Context, PlainRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyPlain(context.Context, []PlainEvent) error // each batch, by revision, before it is durable
+		LoadPlain(context.Context, PlainRows) error     // once, before the first apply: the rows on disk
+		ApplyPlain(context.Context, []PlainEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedPlainHooks()
 	}
 	PlainHookFuncs          fold.Hooks[PlainKey, *indexedv1.Plain]
 	UnimplementedPlainHooks struct{}
 	// DocKey is the key "record.{id}" in bucket "test".
 	DocKey struct{ ID string }
-	// DocTable reads the rows of a fold; RegisterDoc adds it to a builder, before its Start.
+	// DocTable reads rows from a fold. Call RegisterDoc before Builder.Start to get one.
 	// Doc is written as JSON, and read as an encoded message too.
 	DocTable struct {
 		*fold.Table[DocKey, *indexedv1.Doc]
@@ -184,17 +184,17 @@ type (
 	DocRev    = fold.Rev[DocKey]
 	DocPrefix = fold.Prefix[DocKey]
 	DocOption = fold.TableOption
-	// DocHooks follow the fold. Embed UnimplementedDocHooks, or use DocHookFuncs, whose funcs may be nil.
+	// DocHooks are called by the fold. Embed UnimplementedDocHooks, or use DocHookFuncs, whose funcs may be nil.
 	DocHooks interface {
-		LoadDoc(context.Context, DocRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyDoc(context.Context, []DocEvent) error // each batch, by revision, before it is durable
+		LoadDoc(context.Context, DocRows) error     // once, before the first apply: the rows on disk
+		ApplyDoc(context.Context, []DocEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedDocHooks()
 	}
 	DocHookFuncs          fold.Hooks[DocKey, *indexedv1.Doc]
 	UnimplementedDocHooks struct{}
 	// BlobKey is the key "blob.{id}" in bucket "test".
 	BlobKey struct{ ID string }
-	// BlobTable reads the rows of a fold; RegisterBlob adds it to a builder, before its Start.
+	// BlobTable reads rows from a fold. Call RegisterBlob before Builder.Start to get one.
 	// Blob holds text, and nothing around it.
 	BlobTable struct {
 		*fold.Table[BlobKey, *indexedv1.Blob]
@@ -209,10 +209,10 @@ type (
 	BlobRev    = fold.Rev[BlobKey]
 	BlobPrefix = fold.Prefix[BlobKey]
 	BlobOption = fold.TableOption
-	// BlobHooks follow the fold. Embed UnimplementedBlobHooks, or use BlobHookFuncs, whose funcs may be nil.
+	// BlobHooks are called by the fold. Embed UnimplementedBlobHooks, or use BlobHookFuncs, whose funcs may be nil.
 	BlobHooks interface {
-		LoadBlob(context.Context, BlobRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyBlob(context.Context, []BlobEvent) error // each batch, by revision, before it is durable
+		LoadBlob(context.Context, BlobRows) error     // once, before the first apply: the rows on disk
+		ApplyBlob(context.Context, []BlobEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedBlobHooks()
 	}
 	BlobHookFuncs          fold.Hooks[BlobKey, *indexedv1.Blob]
@@ -245,12 +245,12 @@ func HostKeyOf(m *indexedv1.Host) (HostKey, error) {
 	return HostKey{Region: m.GetRegion(), Name: m.GetName()}, nil
 }
 
-// HostAll is every row of the table; HostByRegion and the like are the rows whose key begins so.
+// HostAll selects every row of the table; HostByRegion and the like select by leading key parts.
 func HostAll() HostPrefix                    { return fold.PrefixOf(HostKey{}, 1) }
 func HostByRegion(region_ string) HostPrefix { return fold.PrefixOf(HostKey{Region: region_}, 2) }
-
 func RegisterHost(b *fold.Builder, opts_ ...HostOption) (HostTable, error) {
-	return fold.RegisterAs[HostTable](b, HostDesc, opts_...)
+	t, err := fold.Register(b, HostDesc, opts_...)
+	return HostTable{t}, err
 }
 func NewHostWriter(b fold.Bucket, opts_ ...fold.WriterOption) HostWriter {
 	return HostWriter{fold.NewWriter(b, HostDesc, opts_...)}
@@ -259,7 +259,7 @@ func WithHostHooks(h HostHooks) HostOption {
 	return fold.HooksOf[HostHookFuncs](h, HostHooks.LoadHost, HostHooks.ApplyHost)
 }
 
-// ParseHost reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseHost parses one entry of the bucket. It needs no fold.
 func ParseHost(r fold.RawEntry) (HostEvent, *fold.Rejection)                { return HostDesc.Parse(r) }
 func (k HostKey) String() string                                            { return fold.KeyString(k) }
 func (t HostTable) At(s *fold.Snapshot) HostTable                           { return HostTable{t.Table.At(s)} }
@@ -279,7 +279,7 @@ func (t HostTable) ListByNode(ctx context.Context, nodeID_ string, opts_ ...fold
 	return fold.ListIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_node", fold.NewIndexKey(fold.AppendESC(nil, nodeID_), nil), opts_...)
 }
 
-// CountByNode is how many they are.
+// CountByNode returns the number of rows with this node_id.
 func (t HostTable) CountByNode(ctx context.Context, nodeID_ string) (uint64, error) {
 	return fold.CountIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_node", fold.NewIndexKey(fold.AppendESC(nil, nodeID_), nil))
 }
@@ -291,7 +291,7 @@ func (t HostTable) ListByRackState(ctx context.Context, rack_ uint32, state_ ind
 	return fold.ListIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_rack_state", fold.NewIndexKey(dst, nil), opts_...)
 }
 
-// CountByRackState is how many they are.
+// CountByRackState returns the number of rows with this rack and state.
 func (t HostTable) CountByRackState(ctx context.Context, rack_ uint32, state_ indexedv1.State) (uint64, error) {
 	dst := fold.AppendInt(nil, rack_)
 	dst = fold.AppendInt(append(dst, '.'), state_)
@@ -303,7 +303,7 @@ func (t HostTable) ListByOwner(ctx context.Context, specOwner_ string, opts_ ...
 	return fold.ListIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_owner", fold.NewIndexKey(fold.AppendESC(nil, specOwner_), nil), opts_...)
 }
 
-// CountByOwner is how many they are.
+// CountByOwner returns the number of rows with this spec.owner.
 func (t HostTable) CountByOwner(ctx context.Context, specOwner_ string) (uint64, error) {
 	return fold.CountIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_owner", fold.NewIndexKey(fold.AppendESC(nil, specOwner_), nil))
 }
@@ -315,14 +315,14 @@ func (t HostTable) ListBySeen(ctx context.Context, seen_ fold.Time, drain_ fold.
 	return fold.ListIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_seen", fold.NewIndexKey(dst, err), opts_...)
 }
 
-// CountBySeen is how many they are.
+// CountBySeen returns the number of rows with this seen and drain.
 func (t HostTable) CountBySeen(ctx context.Context, seen_ fold.Time, drain_ fold.Span) (uint64, error) {
 	dst, err := fold.AppendTime(nil, "seen", seen_)
 	dst, err = fold.ThenSpan(dst, err, "drain", drain_)
 	return fold.CountIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_seen", fold.NewIndexKey(dst, err))
 }
 
-// GetByCert is the row with this cert; a *fold.NotUniqueError names the rows when there are more.
+// GetByCert returns the row with this cert, or a *fold.NotUniqueError if there are several.
 func (t HostTable) GetByCert(ctx context.Context, cert_ []byte) (HostRow, bool, error) {
 	return fold.GetIndex[HostKey, *indexedv1.Host](ctx, t.Table, "cert", fold.NewIndexKey(fold.AppendHex(nil, string(cert_)), nil))
 }
@@ -332,7 +332,7 @@ func (t HostTable) ListByChoice(ctx context.Context, word_ string, opts_ ...fold
 	return fold.ListIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_choice", fold.NewIndexKey(fold.AppendESC(nil, word_), nil), opts_...)
 }
 
-// CountByChoice is how many they are.
+// CountByChoice returns the number of rows with this word.
 func (t HostTable) CountByChoice(ctx context.Context, word_ string) (uint64, error) {
 	return fold.CountIndex[HostKey, *indexedv1.Host](ctx, t.Table, "by_choice", fold.NewIndexKey(fold.AppendESC(nil, word_), nil))
 }
@@ -348,14 +348,14 @@ func HostNoteKeyOf(m *indexedv1.HostNote) (HostNoteKey, error) {
 	return HostNoteKey{Region: m.GetRegion(), Name: m.GetName()}, nil
 }
 
-// HostNoteAll is every row of the table; HostNoteByRegion and the like are the rows whose key begins so.
+// HostNoteAll selects every row of the table; HostNoteByRegion and the like select by leading key parts.
 func HostNoteAll() HostNotePrefix { return fold.PrefixOf(HostNoteKey{}, 1) }
 func HostNoteByRegion(region_ string) HostNotePrefix {
 	return fold.PrefixOf(HostNoteKey{Region: region_}, 2)
 }
-
 func RegisterHostNote(b *fold.Builder, opts_ ...HostNoteOption) (HostNoteTable, error) {
-	return fold.RegisterAs[HostNoteTable](b, HostNoteDesc, opts_...)
+	t, err := fold.Register(b, HostNoteDesc, opts_...)
+	return HostNoteTable{t}, err
 }
 func NewHostNoteWriter(b fold.Bucket, opts_ ...fold.WriterOption) HostNoteWriter {
 	return HostNoteWriter{fold.NewWriter(b, HostNoteDesc, opts_...)}
@@ -364,7 +364,7 @@ func WithHostNoteHooks(h HostNoteHooks) HostNoteOption {
 	return fold.HooksOf[HostNoteHookFuncs](h, HostNoteHooks.LoadHostNote, HostNoteHooks.ApplyHostNote)
 }
 
-// ParseHostNote reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseHostNote parses one entry of the bucket. It needs no fold.
 func ParseHostNote(r fold.RawEntry) (HostNoteEvent, *fold.Rejection)                    { return HostNoteDesc.Parse(r) }
 func (k HostNoteKey) String() string                                                    { return fold.KeyString(k) }
 func (t HostNoteTable) At(s *fold.Snapshot) HostNoteTable                               { return HostNoteTable{t.Table.At(s)} }
@@ -384,7 +384,7 @@ func (t HostNoteTable) ListByNode(ctx context.Context, nodeID_ string, opts_ ...
 	return fold.ListIndex[HostNoteKey, *indexedv1.HostNote](ctx, t.Table, "by_node", fold.NewIndexKey(fold.AppendESC(nil, nodeID_), nil), opts_...)
 }
 
-// CountByNode is how many they are.
+// CountByNode returns the number of rows with this node_id.
 func (t HostNoteTable) CountByNode(ctx context.Context, nodeID_ string) (uint64, error) {
 	return fold.CountIndex[HostNoteKey, *indexedv1.HostNote](ctx, t.Table, "by_node", fold.NewIndexKey(fold.AppendESC(nil, nodeID_), nil))
 }
@@ -400,11 +400,11 @@ func TaggedKeyOf(m *indexedv1.Tagged) (TaggedKey, error) {
 	return TaggedKey{ID: m.GetId()}, nil
 }
 
-// TaggedAll is every row of the table.
+// TaggedAll selects every row of the table.
 func TaggedAll() TaggedPrefix { return fold.PrefixOf(TaggedKey{}, 1) }
-
 func RegisterTagged(b *fold.Builder, opts_ ...TaggedOption) (TaggedTable, error) {
-	return fold.RegisterAs[TaggedTable](b, TaggedDesc, opts_...)
+	t, err := fold.Register(b, TaggedDesc, opts_...)
+	return TaggedTable{t}, err
 }
 func NewTaggedWriter(b fold.Bucket, opts_ ...fold.WriterOption) TaggedWriter {
 	return TaggedWriter{fold.NewWriter(b, TaggedDesc, opts_...)}
@@ -413,7 +413,7 @@ func WithTaggedHooks(h TaggedHooks) TaggedOption {
 	return fold.HooksOf[TaggedHookFuncs](h, TaggedHooks.LoadTagged, TaggedHooks.ApplyTagged)
 }
 
-// ParseTagged reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseTagged parses one entry of the bucket. It needs no fold.
 func ParseTagged(r fold.RawEntry) (TaggedEvent, *fold.Rejection)                  { return TaggedDesc.Parse(r) }
 func (k TaggedKey) String() string                                                { return fold.KeyString(k) }
 func (t TaggedTable) At(s *fold.Snapshot) TaggedTable                             { return TaggedTable{t.Table.At(s)} }
@@ -435,7 +435,7 @@ func (t TaggedTable) ListByTag(ctx context.Context, kind_ string, tags_ string, 
 	return fold.ListIndex[TaggedKey, *indexedv1.Tagged](ctx, t.Table, "by_tag", fold.NewIndexKey(dst, nil), opts_...)
 }
 
-// CountByTag is how many they are.
+// CountByTag returns the number of rows with this kind and element of tags.
 func (t TaggedTable) CountByTag(ctx context.Context, kind_ string, tags_ string) (uint64, error) {
 	dst := fold.AppendESC(nil, kind_)
 	dst = fold.AppendESC(append(dst, '.'), tags_)
@@ -447,7 +447,7 @@ func (t TaggedTable) ListByPort(ctx context.Context, ports_ int32, opts_ ...fold
 	return fold.ListIndex[TaggedKey, *indexedv1.Tagged](ctx, t.Table, "by_port", fold.NewIndexKey(fold.AppendInt(nil, ports_), nil), opts_...)
 }
 
-// CountByPort is how many they are.
+// CountByPort returns the number of rows with this element of ports.
 func (t TaggedTable) CountByPort(ctx context.Context, ports_ int32) (uint64, error) {
 	return fold.CountIndex[TaggedKey, *indexedv1.Tagged](ctx, t.Table, "by_port", fold.NewIndexKey(fold.AppendInt(nil, ports_), nil))
 }
@@ -468,7 +468,7 @@ func LeaseKeyOf(m *indexedv1.Lease) (LeaseKey, error) {
 	})
 }
 
-// LeaseAll is every row of the table; LeaseBySpecZone and the like are the rows whose key begins so.
+// LeaseAll selects every row of the table; LeaseBySpecZone and the like select by leading key parts.
 func LeaseAll() LeasePrefix { return fold.PrefixOf(LeaseKey{}, 1) }
 func LeaseBySpecZone(specZone_ int64) LeasePrefix {
 	return fold.PrefixOf(LeaseKey{SpecZone: specZone_}, 2)
@@ -476,9 +476,9 @@ func LeaseBySpecZone(specZone_ int64) LeasePrefix {
 func LeaseBySpecZoneID(specZone_ int64, id_ [16]byte) LeasePrefix {
 	return fold.PrefixOf(LeaseKey{SpecZone: specZone_, ID: id_}, 3)
 }
-
 func RegisterLease(b *fold.Builder, opts_ ...LeaseOption) (LeaseTable, error) {
-	return fold.RegisterUnorderedAs[LeaseTable](b, LeaseDesc, opts_...)
+	t, err := fold.RegisterUnordered(b, LeaseDesc, opts_...)
+	return LeaseTable{t}, err
 }
 func NewLeaseWriter(b fold.Bucket, opts_ ...fold.WriterOption) LeaseWriter {
 	return LeaseWriter{fold.NewWriter(b, LeaseDesc, opts_...)}
@@ -487,7 +487,7 @@ func WithLeaseHooks(h LeaseHooks) LeaseOption {
 	return fold.HooksOf[LeaseHookFuncs](h, LeaseHooks.LoadLease, LeaseHooks.ApplyLease)
 }
 
-// ParseLease reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseLease parses one entry of the bucket. It needs no fold.
 func ParseLease(r fold.RawEntry) (LeaseEvent, *fold.Rejection)                 { return LeaseDesc.Parse(r) }
 func (k LeaseKey) String() string                                              { return fold.KeyString(k) }
 func (t LeaseTable) At(s *fold.Snapshot) LeaseTable                            { return LeaseTable{t.UnorderedTable.At(s)} }
@@ -509,7 +509,7 @@ func (t LeaseTable) ListByID(ctx context.Context, id_ []byte, user_ string, opts
 	return fold.ListIndex[LeaseKey, *indexedv1.Lease](ctx, t.UnorderedTable, "by_id", fold.NewIndexKey(dst, nil), opts_...)
 }
 
-// CountByID is how many they are.
+// CountByID returns the number of rows with this id and user.
 func (t LeaseTable) CountByID(ctx context.Context, id_ []byte, user_ string) (uint64, error) {
 	dst := fold.AppendHex(nil, string(id_))
 	dst = fold.AppendESC(append(dst, '.'), user_)
@@ -522,7 +522,7 @@ func (t LeaseTable) ListByAt(ctx context.Context, at_ fold.Span, opts_ ...fold.R
 	return fold.ListIndex[LeaseKey, *indexedv1.Lease](ctx, t.UnorderedTable, "by_at", fold.NewIndexKey(dst, err), opts_...)
 }
 
-// CountByAt is how many they are.
+// CountByAt returns the number of rows with this at.
 func (t LeaseTable) CountByAt(ctx context.Context, at_ fold.Span) (uint64, error) {
 	dst, err := fold.AppendSpan(nil, "at", at_)
 	return fold.CountIndex[LeaseKey, *indexedv1.Lease](ctx, t.UnorderedTable, "by_at", fold.NewIndexKey(dst, err))
@@ -533,7 +533,7 @@ func (t LeaseTable) ListByShelf(ctx context.Context, specShelf_ string, opts_ ..
 	return fold.ListIndex[LeaseKey, *indexedv1.Lease](ctx, t.UnorderedTable, "by_shelf", fold.NewIndexKey(fold.AppendESC(nil, specShelf_), nil), opts_...)
 }
 
-// CountByShelf is how many they are.
+// CountByShelf returns the number of rows with this spec.shelf.
 func (t LeaseTable) CountByShelf(ctx context.Context, specShelf_ string) (uint64, error) {
 	return fold.CountIndex[LeaseKey, *indexedv1.Lease](ctx, t.UnorderedTable, "by_shelf", fold.NewIndexKey(fold.AppendESC(nil, specShelf_), nil))
 }
@@ -549,11 +549,11 @@ func ModeKeyOf(m *indexedv1.Mode) (ModeKey, error) {
 	return ModeKey{}, nil
 }
 
-// ModeAll is every row of the table.
+// ModeAll selects every row of the table.
 func ModeAll() ModePrefix { return fold.PrefixOf(ModeKey{}, 1) }
-
 func RegisterMode(b *fold.Builder, opts_ ...ModeOption) (ModeTable, error) {
-	return fold.RegisterAs[ModeTable](b, ModeDesc, opts_...)
+	t, err := fold.Register(b, ModeDesc, opts_...)
+	return ModeTable{t}, err
 }
 func NewModeWriter(b fold.Bucket, opts_ ...fold.WriterOption) ModeWriter {
 	return ModeWriter{fold.NewWriter(b, ModeDesc, opts_...)}
@@ -562,7 +562,7 @@ func WithModeHooks(h ModeHooks) ModeOption {
 	return fold.HooksOf[ModeHookFuncs](h, ModeHooks.LoadMode, ModeHooks.ApplyMode)
 }
 
-// ParseMode reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseMode parses one entry of the bucket. It needs no fold.
 func ParseMode(r fold.RawEntry) (ModeEvent, *fold.Rejection)                { return ModeDesc.Parse(r) }
 func (k ModeKey) String() string                                            { return fold.KeyString(k) }
 func (t ModeTable) At(s *fold.Snapshot) ModeTable                           { return ModeTable{t.Table.At(s)} }
@@ -582,7 +582,7 @@ func (t ModeTable) ListByOn(ctx context.Context, on_ bool, opts_ ...fold.ReadOpt
 	return fold.ListIndex[ModeKey, *indexedv1.Mode](ctx, t.Table, "by_on", fold.NewIndexKey(fold.AppendBool(nil, on_), nil), opts_...)
 }
 
-// CountByOn is how many they are.
+// CountByOn returns the number of rows with this on.
 func (t ModeTable) CountByOn(ctx context.Context, on_ bool) (uint64, error) {
 	return fold.CountIndex[ModeKey, *indexedv1.Mode](ctx, t.Table, "by_on", fold.NewIndexKey(fold.AppendBool(nil, on_), nil))
 }
@@ -598,11 +598,11 @@ func PlainKeyOf(m *indexedv1.Plain) (PlainKey, error) {
 	return PlainKey{ID: m.GetId()}, nil
 }
 
-// PlainAll is every row of the table.
+// PlainAll selects every row of the table.
 func PlainAll() PlainPrefix { return fold.PrefixOf(PlainKey{}, 1) }
-
 func RegisterPlain(b *fold.Builder, opts_ ...PlainOption) (PlainTable, error) {
-	return fold.RegisterAs[PlainTable](b, PlainDesc, opts_...)
+	t, err := fold.Register(b, PlainDesc, opts_...)
+	return PlainTable{t}, err
 }
 func NewPlainWriter(b fold.Bucket, opts_ ...fold.WriterOption) PlainWriter {
 	return PlainWriter{fold.NewWriter(b, PlainDesc, opts_...)}
@@ -611,7 +611,7 @@ func WithPlainHooks(h PlainHooks) PlainOption {
 	return fold.HooksOf[PlainHookFuncs](h, PlainHooks.LoadPlain, PlainHooks.ApplyPlain)
 }
 
-// ParsePlain reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParsePlain parses one entry of the bucket. It needs no fold.
 func ParsePlain(r fold.RawEntry) (PlainEvent, *fold.Rejection)                 { return PlainDesc.Parse(r) }
 func (k PlainKey) String() string                                              { return fold.KeyString(k) }
 func (t PlainTable) At(s *fold.Snapshot) PlainTable                            { return PlainTable{t.Table.At(s)} }
@@ -637,11 +637,11 @@ func DocKeyOf(m *indexedv1.Doc) (DocKey, error) {
 	return DocKey{ID: m.GetId()}, nil
 }
 
-// DocAll is every row of the table.
+// DocAll selects every row of the table.
 func DocAll() DocPrefix { return fold.PrefixOf(DocKey{}, 1) }
-
 func RegisterDoc(b *fold.Builder, opts_ ...DocOption) (DocTable, error) {
-	return fold.RegisterAs[DocTable](b, DocDesc, opts_...)
+	t, err := fold.Register(b, DocDesc, opts_...)
+	return DocTable{t}, err
 }
 func NewDocWriter(b fold.Bucket, opts_ ...fold.WriterOption) DocWriter {
 	return DocWriter{fold.NewWriter(b, DocDesc, opts_...)}
@@ -650,7 +650,7 @@ func WithDocHooks(h DocHooks) DocOption {
 	return fold.HooksOf[DocHookFuncs](h, DocHooks.LoadDoc, DocHooks.ApplyDoc)
 }
 
-// ParseDoc reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseDoc parses one entry of the bucket. It needs no fold.
 func ParseDoc(r fold.RawEntry) (DocEvent, *fold.Rejection)               { return DocDesc.Parse(r) }
 func (k DocKey) String() string                                          { return fold.KeyString(k) }
 func (t DocTable) At(s *fold.Snapshot) DocTable                          { return DocTable{t.Table.At(s)} }
@@ -670,7 +670,7 @@ func (t DocTable) ListByOwner(ctx context.Context, owner_ string, opts_ ...fold.
 	return fold.ListIndex[DocKey, *indexedv1.Doc](ctx, t.Table, "by_owner", fold.NewIndexKey(fold.AppendESC(nil, owner_), nil), opts_...)
 }
 
-// CountByOwner is how many they are.
+// CountByOwner returns the number of rows with this owner.
 func (t DocTable) CountByOwner(ctx context.Context, owner_ string) (uint64, error) {
 	return fold.CountIndex[DocKey, *indexedv1.Doc](ctx, t.Table, "by_owner", fold.NewIndexKey(fold.AppendESC(nil, owner_), nil))
 }
@@ -680,7 +680,7 @@ func (t DocTable) ListBySize(ctx context.Context, size_ int64, opts_ ...fold.Rea
 	return fold.ListIndex[DocKey, *indexedv1.Doc](ctx, t.Table, "by_size", fold.NewIndexKey(fold.AppendInt(nil, size_), nil), opts_...)
 }
 
-// CountBySize is how many they are.
+// CountBySize returns the number of rows with this size.
 func (t DocTable) CountBySize(ctx context.Context, size_ int64) (uint64, error) {
 	return fold.CountIndex[DocKey, *indexedv1.Doc](ctx, t.Table, "by_size", fold.NewIndexKey(fold.AppendInt(nil, size_), nil))
 }
@@ -693,11 +693,11 @@ func ParseBlobKey(key string) (BlobKey, error) {
 	return fold.ParsedKey(&r, BlobKey{ID: r.ESC("id")})
 }
 
-// BlobAll is every row of the table.
+// BlobAll selects every row of the table.
 func BlobAll() BlobPrefix { return fold.PrefixOf(BlobKey{}, 1) }
-
 func RegisterBlob(b *fold.Builder, opts_ ...BlobOption) (BlobTable, error) {
-	return fold.RegisterAs[BlobTable](b, BlobDesc, opts_...)
+	t, err := fold.Register(b, BlobDesc, opts_...)
+	return BlobTable{t}, err
 }
 func NewBlobWriter(b fold.Bucket, opts_ ...fold.WriterOption) BlobWriter {
 	return BlobWriter{fold.NewKeyedWriter(b, BlobDesc, opts_...)}
@@ -706,7 +706,7 @@ func WithBlobHooks(h BlobHooks) BlobOption {
 	return fold.HooksOf[BlobHookFuncs](h, BlobHooks.LoadBlob, BlobHooks.ApplyBlob)
 }
 
-// ParseBlob reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseBlob parses one entry of the bucket. It needs no fold.
 func ParseBlob(r fold.RawEntry) (BlobEvent, *fold.Rejection)                { return BlobDesc.Parse(r) }
 func (k BlobKey) String() string                                            { return fold.KeyString(k) }
 func (t BlobTable) At(s *fold.Snapshot) BlobTable                           { return BlobTable{t.Table.At(s)} }
@@ -721,7 +721,7 @@ func (h BlobHookFuncs) ApplyBlob(ctx context.Context, events []BlobEvent) error 
 	return fold.CallHook(ctx, h.Apply, events)
 }
 
-// GetByText is the row with this text; a *fold.NotUniqueError names the rows when there are more.
+// GetByText returns the row with this text, or a *fold.NotUniqueError if there are several.
 func (t BlobTable) GetByText(ctx context.Context, text_ string) (BlobRow, bool, error) {
 	return fold.GetIndex[BlobKey, *indexedv1.Blob](ctx, t.Table, "by_text", fold.NewIndexKey(fold.AppendESC(nil, text_), nil))
 }

@@ -15,7 +15,7 @@ const _ = fold.SupportsGen1
 type (
 	// LegacyKey is the key "legacy.{shard}.{id}" in bucket "test".
 	LegacyKey struct{ Shard, ID uint32 }
-	// LegacyTable reads the rows of a fold; RegisterLegacy adds it to a builder, before its Start.
+	// LegacyTable reads rows from a fold. Call RegisterLegacy before Builder.Start to get one.
 	// Legacy has delimited messages, a closed enum with a default, and implicit and explicit presence.
 	LegacyTable struct {
 		*fold.Table[LegacyKey, *indexedv1.Legacy]
@@ -30,10 +30,10 @@ type (
 	LegacyRev    = fold.Rev[LegacyKey]
 	LegacyPrefix = fold.Prefix[LegacyKey]
 	LegacyOption = fold.TableOption
-	// LegacyHooks follow the fold. Embed UnimplementedLegacyHooks, or use LegacyHookFuncs, whose funcs may be nil.
+	// LegacyHooks are called by the fold. Embed UnimplementedLegacyHooks, or use LegacyHookFuncs, whose funcs may be nil.
 	LegacyHooks interface {
-		LoadLegacy(context.Context, LegacyRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyLegacy(context.Context, []LegacyEvent) error // each batch, by revision, before it is durable
+		LoadLegacy(context.Context, LegacyRows) error     // once, before the first apply: the rows on disk
+		ApplyLegacy(context.Context, []LegacyEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedLegacyHooks()
 	}
 	LegacyHookFuncs          fold.Hooks[LegacyKey, *indexedv1.Legacy]
@@ -59,12 +59,12 @@ func ParseLegacyKey(key string) (LegacyKey, error) {
 	})
 }
 
-// LegacyAll is every row of the table; LegacyByShard and the like are the rows whose key begins so.
+// LegacyAll selects every row of the table; LegacyByShard and the like select by leading key parts.
 func LegacyAll() LegacyPrefix                  { return fold.PrefixOf(LegacyKey{}, 1) }
 func LegacyByShard(shard_ uint32) LegacyPrefix { return fold.PrefixOf(LegacyKey{Shard: shard_}, 2) }
-
 func RegisterLegacy(b *fold.Builder, opts_ ...LegacyOption) (LegacyTable, error) {
-	return fold.RegisterAs[LegacyTable](b, LegacyDesc, opts_...)
+	t, err := fold.Register(b, LegacyDesc, opts_...)
+	return LegacyTable{t}, err
 }
 func NewLegacyWriter(b fold.Bucket, opts_ ...fold.WriterOption) LegacyWriter {
 	return LegacyWriter{fold.NewKeyedWriter(b, LegacyDesc, opts_...)}
@@ -73,7 +73,7 @@ func WithLegacyHooks(h LegacyHooks) LegacyOption {
 	return fold.HooksOf[LegacyHookFuncs](h, LegacyHooks.LoadLegacy, LegacyHooks.ApplyLegacy)
 }
 
-// ParseLegacy reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseLegacy parses one entry of the bucket. It needs no fold.
 func ParseLegacy(r fold.RawEntry) (LegacyEvent, *fold.Rejection)                  { return LegacyDesc.Parse(r) }
 func (k LegacyKey) String() string                                                { return fold.KeyString(k) }
 func (t LegacyTable) At(s *fold.Snapshot) LegacyTable                             { return LegacyTable{t.Table.At(s)} }
@@ -93,7 +93,7 @@ func (t LegacyTable) ListByShade(ctx context.Context, shade_ indexedv1.Shade, op
 	return fold.ListIndex[LegacyKey, *indexedv1.Legacy](ctx, t.Table, "by_shade", fold.NewIndexKey(fold.AppendInt(nil, shade_), nil), opts_...)
 }
 
-// CountByShade is how many they are.
+// CountByShade returns the number of rows with this shade.
 func (t LegacyTable) CountByShade(ctx context.Context, shade_ indexedv1.Shade) (uint64, error) {
 	return fold.CountIndex[LegacyKey, *indexedv1.Legacy](ctx, t.Table, "by_shade", fold.NewIndexKey(fold.AppendInt(nil, shade_), nil))
 }
@@ -105,7 +105,7 @@ func (t LegacyTable) ListByInner(ctx context.Context, innerCode_ []byte, plain_ 
 	return fold.ListIndex[LegacyKey, *indexedv1.Legacy](ctx, t.Table, "by_inner", fold.NewIndexKey(dst, nil), opts_...)
 }
 
-// CountByInner is how many they are.
+// CountByInner returns the number of rows with this inner.code and plain.
 func (t LegacyTable) CountByInner(ctx context.Context, innerCode_ []byte, plain_ int64) (uint64, error) {
 	dst := fold.AppendESC(nil, string(innerCode_))
 	dst = fold.AppendHexInt(append(dst, '.'), plain_)

@@ -14,7 +14,7 @@ const _ = fold.SupportsGen1
 type (
 	// TextsKey is the key "texts.{esc}.{verbatim}.{hex}.{bin}.{raw}.{tail...}" in bucket "test".
 	TextsKey struct{ Esc, Verbatim, Hex, Bin, Raw, Tail string }
-	// TextsTable reads the rows of a fold; RegisterTexts adds it to a builder, before its Start.
+	// TextsTable reads rows from a fold. Call RegisterTexts before Builder.Start to get one.
 	// Texts has a string in each encoding, in its value too.
 	TextsTable struct {
 		*fold.Table[TextsKey, *judgev1.Texts]
@@ -29,17 +29,17 @@ type (
 	TextsRev    = fold.Rev[TextsKey]
 	TextsPrefix = fold.Prefix[TextsKey]
 	TextsOption = fold.TableOption
-	// TextsHooks follow the fold. Embed UnimplementedTextsHooks, or use TextsHookFuncs, whose funcs may be nil.
+	// TextsHooks are called by the fold. Embed UnimplementedTextsHooks, or use TextsHookFuncs, whose funcs may be nil.
 	TextsHooks interface {
-		LoadTexts(context.Context, TextsRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyTexts(context.Context, []TextsEvent) error // each batch, by revision, before it is durable
+		LoadTexts(context.Context, TextsRows) error     // once, before the first apply: the rows on disk
+		ApplyTexts(context.Context, []TextsEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedTextsHooks()
 	}
 	TextsHookFuncs          fold.Hooks[TextsKey, *judgev1.Texts]
 	UnimplementedTextsHooks struct{}
 	// FilledTextsKey is the key "filled.{esc}.{verbatim}.{hex}.{bin}.{raw}.{tail...}" in bucket "test".
 	FilledTextsKey struct{ Esc, Verbatim, Hex, Bin, Raw, Tail string }
-	// FilledTextsTable reads the rows of a fold; RegisterFilledTexts adds it to a builder, before its Start.
+	// FilledTextsTable reads rows from a fold. Call RegisterFilledTexts before Builder.Start to get one.
 	// FilledTexts are the same, in the key only.
 	FilledTextsTable struct {
 		*fold.Table[FilledTextsKey, *judgev1.FilledTexts]
@@ -54,17 +54,17 @@ type (
 	FilledTextsRev    = fold.Rev[FilledTextsKey]
 	FilledTextsPrefix = fold.Prefix[FilledTextsKey]
 	FilledTextsOption = fold.TableOption
-	// FilledTextsHooks follow the fold. Embed UnimplementedFilledTextsHooks, or use FilledTextsHookFuncs, whose funcs may be nil.
+	// FilledTextsHooks are called by the fold. Embed UnimplementedFilledTextsHooks, or use FilledTextsHookFuncs, whose funcs may be nil.
 	FilledTextsHooks interface {
-		LoadFilledTexts(context.Context, FilledTextsRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyFilledTexts(context.Context, []FilledTextsEvent) error // each batch, by revision, before it is durable
+		LoadFilledTexts(context.Context, FilledTextsRows) error     // once, before the first apply: the rows on disk
+		ApplyFilledTexts(context.Context, []FilledTextsEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedFilledTextsHooks()
 	}
 	FilledTextsHookFuncs          fold.Hooks[FilledTextsKey, *judgev1.FilledTexts]
 	UnimplementedFilledTextsHooks struct{}
 	// FilledHexKey is the key "fillhex.{hex}" in bucket "test".
 	FilledHexKey struct{ Hex string }
-	// FilledHexTable reads the rows of a fold; RegisterFilledHex adds it to a builder, before its Start.
+	// FilledHexTable reads rows from a fold. Call RegisterFilledHex before Builder.Start to get one.
 	// FilledHex is filled with text that its key holds as digits.
 	FilledHexTable struct {
 		*fold.Table[FilledHexKey, *judgev1.FilledHex]
@@ -79,10 +79,10 @@ type (
 	FilledHexRev    = fold.Rev[FilledHexKey]
 	FilledHexPrefix = fold.Prefix[FilledHexKey]
 	FilledHexOption = fold.TableOption
-	// FilledHexHooks follow the fold. Embed UnimplementedFilledHexHooks, or use FilledHexHookFuncs, whose funcs may be nil.
+	// FilledHexHooks are called by the fold. Embed UnimplementedFilledHexHooks, or use FilledHexHookFuncs, whose funcs may be nil.
 	FilledHexHooks interface {
-		LoadFilledHex(context.Context, FilledHexRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyFilledHex(context.Context, []FilledHexEvent) error // each batch, by revision, before it is durable
+		LoadFilledHex(context.Context, FilledHexRows) error     // once, before the first apply: the rows on disk
+		ApplyFilledHex(context.Context, []FilledHexEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedFilledHexHooks()
 	}
 	FilledHexHookFuncs          fold.Hooks[FilledHexKey, *judgev1.FilledHex]
@@ -98,7 +98,7 @@ type (
 		H64   uint64
 		Hmode judgev1.Mode
 	}
-	// NumbersTable reads the rows of a fold; RegisterNumbers adds it to a builder, before its Start.
+	// NumbersTable reads rows from a fold. Call RegisterNumbers before Builder.Start to get one.
 	// Numbers has every kind of number, and a choice.
 	NumbersTable struct {
 		*fold.Table[NumbersKey, *judgev1.Numbers]
@@ -113,10 +113,10 @@ type (
 	NumbersRev    = fold.Rev[NumbersKey]
 	NumbersPrefix = fold.Prefix[NumbersKey]
 	NumbersOption = fold.TableOption
-	// NumbersHooks follow the fold. Embed UnimplementedNumbersHooks, or use NumbersHookFuncs, whose funcs may be nil.
+	// NumbersHooks are called by the fold. Embed UnimplementedNumbersHooks, or use NumbersHookFuncs, whose funcs may be nil.
 	NumbersHooks interface {
-		LoadNumbers(context.Context, NumbersRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyNumbers(context.Context, []NumbersEvent) error // each batch, by revision, before it is durable
+		LoadNumbers(context.Context, NumbersRows) error     // once, before the first apply: the rows on disk
+		ApplyNumbers(context.Context, []NumbersEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedNumbersHooks()
 	}
 	NumbersHookFuncs          fold.Hooks[NumbersKey, *judgev1.Numbers]
@@ -153,7 +153,7 @@ func TextsKeyOf(m *judgev1.Texts) (TextsKey, error) {
 	}, nil
 }
 
-// TextsAll is every row of the table; TextsByEsc and the like are the rows whose key begins so.
+// TextsAll selects every row of the table; TextsByEsc and the like select by leading key parts.
 func TextsAll() TextsPrefix              { return fold.PrefixOf(TextsKey{}, 1) }
 func TextsByEsc(esc_ string) TextsPrefix { return fold.PrefixOf(TextsKey{Esc: esc_}, 2) }
 func TextsByEscVerbatim(esc_, verbatim_ string) TextsPrefix {
@@ -168,9 +168,9 @@ func TextsByEscVerbatimHexBin(esc_, verbatim_, hex_, bin_ string) TextsPrefix {
 func TextsByEscVerbatimHexBinRaw(esc_, verbatim_, hex_, bin_, raw_ string) TextsPrefix {
 	return fold.PrefixOf(TextsKey{Esc: esc_, Verbatim: verbatim_, Hex: hex_, Bin: bin_, Raw: raw_}, 6)
 }
-
 func RegisterTexts(b *fold.Builder, opts_ ...TextsOption) (TextsTable, error) {
-	return fold.RegisterAs[TextsTable](b, TextsDesc, opts_...)
+	t, err := fold.Register(b, TextsDesc, opts_...)
+	return TextsTable{t}, err
 }
 func NewTextsWriter(b fold.Bucket, opts_ ...fold.WriterOption) TextsWriter {
 	return TextsWriter{fold.NewWriter(b, TextsDesc, opts_...)}
@@ -179,7 +179,7 @@ func WithTextsHooks(h TextsHooks) TextsOption {
 	return fold.HooksOf[TextsHookFuncs](h, TextsHooks.LoadTexts, TextsHooks.ApplyTexts)
 }
 
-// ParseTexts reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseTexts parses one entry of the bucket. It needs no fold.
 func ParseTexts(r fold.RawEntry) (TextsEvent, *fold.Rejection)                 { return TextsDesc.Parse(r) }
 func (k TextsKey) String() string                                              { return fold.KeyString(k) }
 func (t TextsTable) At(s *fold.Snapshot) TextsTable                            { return TextsTable{t.Table.At(s)} }
@@ -212,7 +212,7 @@ func FilledTextsKeyOf(m *judgev1.FilledTexts) (FilledTextsKey, error) {
 	}, nil
 }
 
-// FilledTextsAll is every row of the table; FilledTextsByEsc and the like are the rows whose key begins so.
+// FilledTextsAll selects every row of the table; FilledTextsByEsc and the like select by leading key parts.
 func FilledTextsAll() FilledTextsPrefix { return fold.PrefixOf(FilledTextsKey{}, 1) }
 func FilledTextsByEsc(esc_ string) FilledTextsPrefix {
 	return fold.PrefixOf(FilledTextsKey{Esc: esc_}, 2)
@@ -229,9 +229,9 @@ func FilledTextsByEscVerbatimHexBin(esc_, verbatim_, hex_, bin_ string) FilledTe
 func FilledTextsByEscVerbatimHexBinRaw(esc_, verbatim_, hex_, bin_, raw_ string) FilledTextsPrefix {
 	return fold.PrefixOf(FilledTextsKey{Esc: esc_, Verbatim: verbatim_, Hex: hex_, Bin: bin_, Raw: raw_}, 6)
 }
-
 func RegisterFilledTexts(b *fold.Builder, opts_ ...FilledTextsOption) (FilledTextsTable, error) {
-	return fold.RegisterAs[FilledTextsTable](b, FilledTextsDesc, opts_...)
+	t, err := fold.Register(b, FilledTextsDesc, opts_...)
+	return FilledTextsTable{t}, err
 }
 func NewFilledTextsWriter(b fold.Bucket, opts_ ...fold.WriterOption) FilledTextsWriter {
 	return FilledTextsWriter{fold.NewWriter(b, FilledTextsDesc, opts_...)}
@@ -240,7 +240,7 @@ func WithFilledTextsHooks(h FilledTextsHooks) FilledTextsOption {
 	return fold.HooksOf[FilledTextsHookFuncs](h, FilledTextsHooks.LoadFilledTexts, FilledTextsHooks.ApplyFilledTexts)
 }
 
-// ParseFilledTexts reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseFilledTexts parses one entry of the bucket. It needs no fold.
 func ParseFilledTexts(r fold.RawEntry) (FilledTextsEvent, *fold.Rejection) {
 	return FilledTextsDesc.Parse(r)
 }
@@ -274,11 +274,11 @@ func FilledHexKeyOf(m *judgev1.FilledHex) (FilledHexKey, error) {
 	return FilledHexKey{Hex: m.GetHex()}, nil
 }
 
-// FilledHexAll is every row of the table.
+// FilledHexAll selects every row of the table.
 func FilledHexAll() FilledHexPrefix { return fold.PrefixOf(FilledHexKey{}, 1) }
-
 func RegisterFilledHex(b *fold.Builder, opts_ ...FilledHexOption) (FilledHexTable, error) {
-	return fold.RegisterAs[FilledHexTable](b, FilledHexDesc, opts_...)
+	t, err := fold.Register(b, FilledHexDesc, opts_...)
+	return FilledHexTable{t}, err
 }
 func NewFilledHexWriter(b fold.Bucket, opts_ ...fold.WriterOption) FilledHexWriter {
 	return FilledHexWriter{fold.NewWriter(b, FilledHexDesc, opts_...)}
@@ -287,7 +287,7 @@ func WithFilledHexHooks(h FilledHexHooks) FilledHexOption {
 	return fold.HooksOf[FilledHexHookFuncs](h, FilledHexHooks.LoadFilledHex, FilledHexHooks.ApplyFilledHex)
 }
 
-// ParseFilledHex reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseFilledHex parses one entry of the bucket. It needs no fold.
 func ParseFilledHex(r fold.RawEntry) (FilledHexEvent, *fold.Rejection)                 { return FilledHexDesc.Parse(r) }
 func (k FilledHexKey) String() string                                                  { return fold.KeyString(k) }
 func (t FilledHexTable) At(s *fold.Snapshot) FilledHexTable                            { return FilledHexTable{t.Table.At(s)} }
@@ -324,7 +324,7 @@ func NumbersKeyOf(m *judgev1.Numbers) (NumbersKey, error) {
 	}, nil
 }
 
-// NumbersAll is every row of the table; NumbersByOn and the like are the rows whose key begins so.
+// NumbersAll selects every row of the table; NumbersByOn and the like select by leading key parts.
 func NumbersAll() NumbersPrefix          { return fold.PrefixOf(NumbersKey{}, 1) }
 func NumbersByOn(on_ bool) NumbersPrefix { return fold.PrefixOf(NumbersKey{On: on_}, 2) }
 func NumbersByOnMode(on_ bool, mode_ judgev1.Mode) NumbersPrefix {
@@ -345,9 +345,9 @@ func NumbersByOnModeI32S64U64H32(on_ bool, mode_ judgev1.Mode, i32_ int32, s64_ 
 func NumbersByOnModeI32S64U64H32H64(on_ bool, mode_ judgev1.Mode, i32_ int32, s64_ int64, u64_ uint64, h32_ int32, h64_ uint64) NumbersPrefix {
 	return fold.PrefixOf(NumbersKey{On: on_, Mode: mode_, I32: i32_, S64: s64_, U64: u64_, H32: h32_, H64: h64_}, 8)
 }
-
 func RegisterNumbers(b *fold.Builder, opts_ ...NumbersOption) (NumbersTable, error) {
-	return fold.RegisterAs[NumbersTable](b, NumbersDesc, opts_...)
+	t, err := fold.Register(b, NumbersDesc, opts_...)
+	return NumbersTable{t}, err
 }
 func NewNumbersWriter(b fold.Bucket, opts_ ...fold.WriterOption) NumbersWriter {
 	return NumbersWriter{fold.NewWriter(b, NumbersDesc, opts_...)}
@@ -356,7 +356,7 @@ func WithNumbersHooks(h NumbersHooks) NumbersOption {
 	return fold.HooksOf[NumbersHookFuncs](h, NumbersHooks.LoadNumbers, NumbersHooks.ApplyNumbers)
 }
 
-// ParseNumbers reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseNumbers parses one entry of the bucket. It needs no fold.
 func ParseNumbers(r fold.RawEntry) (NumbersEvent, *fold.Rejection)                   { return NumbersDesc.Parse(r) }
 func (k NumbersKey) String() string                                                  { return fold.KeyString(k) }
 func (t NumbersTable) At(s *fold.Snapshot) NumbersTable                              { return NumbersTable{t.Table.At(s)} }

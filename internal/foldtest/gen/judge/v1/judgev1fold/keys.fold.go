@@ -18,7 +18,7 @@ type (
 		InnerTook fold.Span
 		AtSeconds int64
 	}
-	// TimesTable reads the rows of a fold; RegisterTimes adds it to a builder, before its Start.
+	// TimesTable reads rows from a fold. Call RegisterTimes before Builder.Start to get one.
 	// Times has an instant and a length of time, and a field inside the instant that is in the key too.
 	TimesTable struct {
 		*fold.Table[TimesKey, *judgev1.Times]
@@ -33,17 +33,17 @@ type (
 	TimesRev    = fold.Rev[TimesKey]
 	TimesPrefix = fold.Prefix[TimesKey]
 	TimesOption = fold.TableOption
-	// TimesHooks follow the fold. Embed UnimplementedTimesHooks, or use TimesHookFuncs, whose funcs may be nil.
+	// TimesHooks are called by the fold. Embed UnimplementedTimesHooks, or use TimesHookFuncs, whose funcs may be nil.
 	TimesHooks interface {
-		LoadTimes(context.Context, TimesRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyTimes(context.Context, []TimesEvent) error // each batch, by revision, before it is durable
+		LoadTimes(context.Context, TimesRows) error     // once, before the first apply: the rows on disk
+		ApplyTimes(context.Context, []TimesEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedTimesHooks()
 	}
 	TimesHookFuncs          fold.Hooks[TimesKey, *judgev1.Times]
 	UnimplementedTimesHooks struct{}
 	// UuidsKey is the key "uuids.{uuid_text}.{uuid_bytes}" in bucket "test".
 	UuidsKey struct{ UUIDText, UUIDBytes [16]byte }
-	// UuidsTable reads the rows of a fold; RegisterUuids adds it to a builder, before its Start.
+	// UuidsTable reads rows from a fold. Call RegisterUuids before Builder.Start to get one.
 	// Uuids has one as text and one as bytes.
 	UuidsTable struct {
 		*fold.Table[UuidsKey, *judgev1.Uuids]
@@ -58,10 +58,10 @@ type (
 	UuidsRev    = fold.Rev[UuidsKey]
 	UuidsPrefix = fold.Prefix[UuidsKey]
 	UuidsOption = fold.TableOption
-	// UuidsHooks follow the fold. Embed UnimplementedUuidsHooks, or use UuidsHookFuncs, whose funcs may be nil.
+	// UuidsHooks are called by the fold. Embed UnimplementedUuidsHooks, or use UuidsHookFuncs, whose funcs may be nil.
 	UuidsHooks interface {
-		LoadUuids(context.Context, UuidsRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyUuids(context.Context, []UuidsEvent) error // each batch, by revision, before it is durable
+		LoadUuids(context.Context, UuidsRows) error     // once, before the first apply: the rows on disk
+		ApplyUuids(context.Context, []UuidsEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedUuidsHooks()
 	}
 	UuidsHookFuncs          fold.Hooks[UuidsKey, *judgev1.Uuids]
@@ -75,7 +75,7 @@ type (
 		U64       uint64
 		PlainMode judgev1.Answer
 	}
-	// PlainTable reads the rows of a fold; RegisterPlain adds it to a builder, before its Start.
+	// PlainTable reads rows from a fold. Call RegisterPlain before Builder.Start to get one.
 	// Plain has the encodings that don't keep the order of values.
 	PlainTable struct {
 		*fold.UnorderedTable[PlainKey, *judgev1.Plain]
@@ -90,10 +90,10 @@ type (
 	PlainRev    = fold.Rev[PlainKey]
 	PlainPrefix = fold.Prefix[PlainKey]
 	PlainOption = fold.TableOption
-	// PlainHooks follow the fold. Embed UnimplementedPlainHooks, or use PlainHookFuncs, whose funcs may be nil.
+	// PlainHooks are called by the fold. Embed UnimplementedPlainHooks, or use PlainHookFuncs, whose funcs may be nil.
 	PlainHooks interface {
-		LoadPlain(context.Context, PlainRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyPlain(context.Context, []PlainEvent) error // each batch, by revision, before it is durable
+		LoadPlain(context.Context, PlainRows) error     // once, before the first apply: the rows on disk
+		ApplyPlain(context.Context, []PlainEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedPlainHooks()
 	}
 	PlainHookFuncs          fold.Hooks[PlainKey, *judgev1.Plain]
@@ -106,7 +106,7 @@ type (
 		Mode                judgev1.Answer
 		N                   int64
 	}
-	// FilledKeysTable reads the rows of a fold; RegisterFilledKeys adds it to a builder, before its Start.
+	// FilledKeysTable reads rows from a fold. Call RegisterFilledKeys before Builder.Start to get one.
 	// FilledKeys has one of each, in the key and not in the value.
 	FilledKeysTable struct {
 		*fold.UnorderedTable[FilledKeysKey, *judgev1.FilledKeys]
@@ -121,10 +121,10 @@ type (
 	FilledKeysRev    = fold.Rev[FilledKeysKey]
 	FilledKeysPrefix = fold.Prefix[FilledKeysKey]
 	FilledKeysOption = fold.TableOption
-	// FilledKeysHooks follow the fold. Embed UnimplementedFilledKeysHooks, or use FilledKeysHookFuncs, whose funcs may be nil.
+	// FilledKeysHooks are called by the fold. Embed UnimplementedFilledKeysHooks, or use FilledKeysHookFuncs, whose funcs may be nil.
 	FilledKeysHooks interface {
-		LoadFilledKeys(context.Context, FilledKeysRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyFilledKeys(context.Context, []FilledKeysEvent) error // each batch, by revision, before it is durable
+		LoadFilledKeys(context.Context, FilledKeysRows) error     // once, before the first apply: the rows on disk
+		ApplyFilledKeys(context.Context, []FilledKeysEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedFilledKeysHooks()
 	}
 	FilledKeysHookFuncs          fold.Hooks[FilledKeysKey, *judgev1.FilledKeys]
@@ -135,7 +135,7 @@ type (
 		Since          fold.Time
 		N              uint32
 	}
-	// LeasesTable reads the rows of a fold; RegisterLeases adds it to a builder, before its Start.
+	// LeasesTable reads rows from a fold. Call RegisterLeases before Builder.Start to get one.
 	// Leases has some of its key in the key only.
 	LeasesTable struct {
 		*fold.Table[LeasesKey, *judgev1.Leases]
@@ -150,17 +150,17 @@ type (
 	LeasesRev    = fold.Rev[LeasesKey]
 	LeasesPrefix = fold.Prefix[LeasesKey]
 	LeasesOption = fold.TableOption
-	// LeasesHooks follow the fold. Embed UnimplementedLeasesHooks, or use LeasesHookFuncs, whose funcs may be nil.
+	// LeasesHooks are called by the fold. Embed UnimplementedLeasesHooks, or use LeasesHookFuncs, whose funcs may be nil.
 	LeasesHooks interface {
-		LoadLeases(context.Context, LeasesRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyLeases(context.Context, []LeasesEvent) error // each batch, by revision, before it is durable
+		LoadLeases(context.Context, LeasesRows) error     // once, before the first apply: the rows on disk
+		ApplyLeases(context.Context, []LeasesEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedLeasesHooks()
 	}
 	LeasesHookFuncs          fold.Hooks[LeasesKey, *judgev1.Leases]
 	UnimplementedLeasesHooks struct{}
 	// FilledLeasesKey is the key "filledleases.{region}.{tenant}" in bucket "test".
 	FilledLeasesKey struct{ Region, Tenant string }
-	// FilledLeasesTable reads the rows of a fold; RegisterFilledLeases adds it to a builder, before its Start.
+	// FilledLeasesTable reads rows from a fold. Call RegisterFilledLeases before Builder.Start to get one.
 	// FilledLeases are the same, bound by the key.
 	FilledLeasesTable struct {
 		*fold.Table[FilledLeasesKey, *judgev1.FilledLeases]
@@ -175,17 +175,17 @@ type (
 	FilledLeasesRev    = fold.Rev[FilledLeasesKey]
 	FilledLeasesPrefix = fold.Prefix[FilledLeasesKey]
 	FilledLeasesOption = fold.TableOption
-	// FilledLeasesHooks follow the fold. Embed UnimplementedFilledLeasesHooks, or use FilledLeasesHookFuncs, whose funcs may be nil.
+	// FilledLeasesHooks are called by the fold. Embed UnimplementedFilledLeasesHooks, or use FilledLeasesHookFuncs, whose funcs may be nil.
 	FilledLeasesHooks interface {
-		LoadFilledLeases(context.Context, FilledLeasesRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyFilledLeases(context.Context, []FilledLeasesEvent) error // each batch, by revision, before it is durable
+		LoadFilledLeases(context.Context, FilledLeasesRows) error     // once, before the first apply: the rows on disk
+		ApplyFilledLeases(context.Context, []FilledLeasesEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedFilledLeasesHooks()
 	}
 	FilledLeasesHookFuncs          fold.Hooks[FilledLeasesKey, *judgev1.FilledLeases]
 	UnimplementedFilledLeasesHooks struct{}
 	// KeyOnlyKey is the key "keyonly.{region}.{path...}" in bucket "test".
 	KeyOnlyKey struct{ Region, Path string }
-	// KeyOnlyTable reads the rows of a fold; RegisterKeyOnly adds it to a builder, before its Start.
+	// KeyOnlyTable reads rows from a fold. Call RegisterKeyOnly before Builder.Start to get one.
 	// KeyOnly has no field in its key.
 	KeyOnlyTable struct {
 		*fold.Table[KeyOnlyKey, *judgev1.KeyOnly]
@@ -200,10 +200,10 @@ type (
 	KeyOnlyRev    = fold.Rev[KeyOnlyKey]
 	KeyOnlyPrefix = fold.Prefix[KeyOnlyKey]
 	KeyOnlyOption = fold.TableOption
-	// KeyOnlyHooks follow the fold. Embed UnimplementedKeyOnlyHooks, or use KeyOnlyHookFuncs, whose funcs may be nil.
+	// KeyOnlyHooks are called by the fold. Embed UnimplementedKeyOnlyHooks, or use KeyOnlyHookFuncs, whose funcs may be nil.
 	KeyOnlyHooks interface {
-		LoadKeyOnly(context.Context, KeyOnlyRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyKeyOnly(context.Context, []KeyOnlyEvent) error // each batch, by revision, before it is durable
+		LoadKeyOnly(context.Context, KeyOnlyRows) error     // once, before the first apply: the rows on disk
+		ApplyKeyOnly(context.Context, []KeyOnlyEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedKeyOnlyHooks()
 	}
 	KeyOnlyHookFuncs          fold.Hooks[KeyOnlyKey, *judgev1.KeyOnly]
@@ -259,15 +259,15 @@ func TimesKeyOf(m *judgev1.Times) (TimesKey, error) {
 	})
 }
 
-// TimesAll is every row of the table; TimesByAt and the like are the rows whose key begins so.
+// TimesAll selects every row of the table; TimesByAt and the like select by leading key parts.
 func TimesAll() TimesPrefix               { return fold.PrefixOf(TimesKey{}, 1) }
 func TimesByAt(at_ fold.Time) TimesPrefix { return fold.PrefixOf(TimesKey{At: at_}, 2) }
 func TimesByAtInnerTook(at_ fold.Time, innerTook_ fold.Span) TimesPrefix {
 	return fold.PrefixOf(TimesKey{At: at_, InnerTook: innerTook_}, 3)
 }
-
 func RegisterTimes(b *fold.Builder, opts_ ...TimesOption) (TimesTable, error) {
-	return fold.RegisterAs[TimesTable](b, TimesDesc, opts_...)
+	t, err := fold.Register(b, TimesDesc, opts_...)
+	return TimesTable{t}, err
 }
 func NewTimesWriter(b fold.Bucket, opts_ ...fold.WriterOption) TimesWriter {
 	return TimesWriter{fold.NewWriter(b, TimesDesc, opts_...)}
@@ -276,7 +276,7 @@ func WithTimesHooks(h TimesHooks) TimesOption {
 	return fold.HooksOf[TimesHookFuncs](h, TimesHooks.LoadTimes, TimesHooks.ApplyTimes)
 }
 
-// ParseTimes reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseTimes parses one entry of the bucket. It needs no fold.
 func ParseTimes(r fold.RawEntry) (TimesEvent, *fold.Rejection)                 { return TimesDesc.Parse(r) }
 func (k TimesKey) String() string                                              { return fold.KeyString(k) }
 func (t TimesTable) At(s *fold.Snapshot) TimesTable                            { return TimesTable{t.Table.At(s)} }
@@ -305,14 +305,14 @@ func UuidsKeyOf(m *judgev1.Uuids) (UuidsKey, error) {
 	})
 }
 
-// UuidsAll is every row of the table; UuidsByUUIDText and the like are the rows whose key begins so.
+// UuidsAll selects every row of the table; UuidsByUUIDText and the like select by leading key parts.
 func UuidsAll() UuidsPrefix { return fold.PrefixOf(UuidsKey{}, 1) }
 func UuidsByUUIDText(uuidText_ [16]byte) UuidsPrefix {
 	return fold.PrefixOf(UuidsKey{UUIDText: uuidText_}, 2)
 }
-
 func RegisterUuids(b *fold.Builder, opts_ ...UuidsOption) (UuidsTable, error) {
-	return fold.RegisterAs[UuidsTable](b, UuidsDesc, opts_...)
+	t, err := fold.Register(b, UuidsDesc, opts_...)
+	return UuidsTable{t}, err
 }
 func NewUuidsWriter(b fold.Bucket, opts_ ...fold.WriterOption) UuidsWriter {
 	return UuidsWriter{fold.NewWriter(b, UuidsDesc, opts_...)}
@@ -321,7 +321,7 @@ func WithUuidsHooks(h UuidsHooks) UuidsOption {
 	return fold.HooksOf[UuidsHookFuncs](h, UuidsHooks.LoadUuids, UuidsHooks.ApplyUuids)
 }
 
-// ParseUuids reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseUuids parses one entry of the bucket. It needs no fold.
 func ParseUuids(r fold.RawEntry) (UuidsEvent, *fold.Rejection)                 { return UuidsDesc.Parse(r) }
 func (k UuidsKey) String() string                                              { return fold.KeyString(k) }
 func (t UuidsTable) At(s *fold.Snapshot) UuidsTable                            { return UuidsTable{t.Table.At(s)} }
@@ -355,7 +355,7 @@ func PlainKeyOf(m *judgev1.Plain) (PlainKey, error) {
 	})
 }
 
-// PlainAll is every row of the table; PlainByMode and the like are the rows whose key begins so.
+// PlainAll selects every row of the table; PlainByMode and the like select by leading key parts.
 func PlainAll() PlainPrefix                        { return fold.PrefixOf(PlainKey{}, 1) }
 func PlainByMode(mode_ judgev1.Answer) PlainPrefix { return fold.PrefixOf(PlainKey{Mode: mode_}, 2) }
 func PlainByModeS32(mode_ judgev1.Answer, s32_ int32) PlainPrefix {
@@ -370,9 +370,9 @@ func PlainByModeS32I64U32(mode_ judgev1.Answer, s32_ int32, i64_ int64, u32_ uin
 func PlainByModeS32I64U32U64(mode_ judgev1.Answer, s32_ int32, i64_ int64, u32_ uint32, u64_ uint64) PlainPrefix {
 	return fold.PrefixOf(PlainKey{Mode: mode_, S32: s32_, I64: i64_, U32: u32_, U64: u64_}, 6)
 }
-
 func RegisterPlain(b *fold.Builder, opts_ ...PlainOption) (PlainTable, error) {
-	return fold.RegisterUnorderedAs[PlainTable](b, PlainDesc, opts_...)
+	t, err := fold.RegisterUnordered(b, PlainDesc, opts_...)
+	return PlainTable{t}, err
 }
 func NewPlainWriter(b fold.Bucket, opts_ ...fold.WriterOption) PlainWriter {
 	return PlainWriter{fold.NewWriter(b, PlainDesc, opts_...)}
@@ -381,7 +381,7 @@ func WithPlainHooks(h PlainHooks) PlainOption {
 	return fold.HooksOf[PlainHookFuncs](h, PlainHooks.LoadPlain, PlainHooks.ApplyPlain)
 }
 
-// ParsePlain reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParsePlain parses one entry of the bucket. It needs no fold.
 func ParsePlain(r fold.RawEntry) (PlainEvent, *fold.Rejection)                 { return PlainDesc.Parse(r) }
 func (k PlainKey) String() string                                              { return fold.KeyString(k) }
 func (t PlainTable) At(s *fold.Snapshot) PlainTable                            { return PlainTable{t.UnorderedTable.At(s)} }
@@ -416,7 +416,7 @@ func FilledKeysKeyOf(m *judgev1.FilledKeys) (FilledKeysKey, error) {
 	})
 }
 
-// FilledKeysAll is every row of the table; FilledKeysByUUIDText and the like are the rows whose key begins so.
+// FilledKeysAll selects every row of the table; FilledKeysByUUIDText and the like select by leading key parts.
 func FilledKeysAll() FilledKeysPrefix { return fold.PrefixOf(FilledKeysKey{}, 1) }
 func FilledKeysByUUIDText(uuidText_ [16]byte) FilledKeysPrefix {
 	return fold.PrefixOf(FilledKeysKey{UUIDText: uuidText_}, 2)
@@ -439,9 +439,9 @@ func FilledKeysByUUIDTextUUIDBytesAtInnerTookMode(
 		UUIDText: uuidText_, UUIDBytes: uuidBytes_, At: at_, InnerTook: innerTook_, Mode: mode_,
 	}, 6)
 }
-
 func RegisterFilledKeys(b *fold.Builder, opts_ ...FilledKeysOption) (FilledKeysTable, error) {
-	return fold.RegisterUnorderedAs[FilledKeysTable](b, FilledKeysDesc, opts_...)
+	t, err := fold.RegisterUnordered(b, FilledKeysDesc, opts_...)
+	return FilledKeysTable{t}, err
 }
 func NewFilledKeysWriter(b fold.Bucket, opts_ ...fold.WriterOption) FilledKeysWriter {
 	return FilledKeysWriter{fold.NewWriter(b, FilledKeysDesc, opts_...)}
@@ -450,7 +450,7 @@ func WithFilledKeysHooks(h FilledKeysHooks) FilledKeysOption {
 	return fold.HooksOf[FilledKeysHookFuncs](h, FilledKeysHooks.LoadFilledKeys, FilledKeysHooks.ApplyFilledKeys)
 }
 
-// ParseFilledKeys reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseFilledKeys parses one entry of the bucket. It needs no fold.
 func ParseFilledKeys(r fold.RawEntry) (FilledKeysEvent, *fold.Rejection) {
 	return FilledKeysDesc.Parse(r)
 }
@@ -481,7 +481,7 @@ func ParseLeasesKey(key string) (LeasesKey, error) {
 	})
 }
 
-// LeasesAll is every row of the table; LeasesByRegion and the like are the rows whose key begins so.
+// LeasesAll selects every row of the table; LeasesByRegion and the like select by leading key parts.
 func LeasesAll() LeasesPrefix                    { return fold.PrefixOf(LeasesKey{}, 1) }
 func LeasesByRegion(region_ string) LeasesPrefix { return fold.PrefixOf(LeasesKey{Region: region_}, 2) }
 func LeasesByRegionTenant(region_, tenant_ string) LeasesPrefix {
@@ -490,9 +490,9 @@ func LeasesByRegionTenant(region_, tenant_ string) LeasesPrefix {
 func LeasesByRegionTenantSince(region_, tenant_ string, since_ fold.Time) LeasesPrefix {
 	return fold.PrefixOf(LeasesKey{Region: region_, Tenant: tenant_, Since: since_}, 4)
 }
-
 func RegisterLeases(b *fold.Builder, opts_ ...LeasesOption) (LeasesTable, error) {
-	return fold.RegisterAs[LeasesTable](b, LeasesDesc, opts_...)
+	t, err := fold.Register(b, LeasesDesc, opts_...)
+	return LeasesTable{t}, err
 }
 func NewLeasesWriter(b fold.Bucket, opts_ ...fold.WriterOption) LeasesWriter {
 	return LeasesWriter{fold.NewKeyedWriter(b, LeasesDesc, opts_...)}
@@ -501,7 +501,7 @@ func WithLeasesHooks(h LeasesHooks) LeasesOption {
 	return fold.HooksOf[LeasesHookFuncs](h, LeasesHooks.LoadLeases, LeasesHooks.ApplyLeases)
 }
 
-// ParseLeases reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseLeases parses one entry of the bucket. It needs no fold.
 func ParseLeases(r fold.RawEntry) (LeasesEvent, *fold.Rejection)                  { return LeasesDesc.Parse(r) }
 func (k LeasesKey) String() string                                                { return fold.KeyString(k) }
 func (t LeasesTable) At(s *fold.Snapshot) LeasesTable                             { return LeasesTable{t.Table.At(s)} }
@@ -524,14 +524,14 @@ func ParseFilledLeasesKey(key string) (FilledLeasesKey, error) {
 	return fold.ParsedKey(&r, FilledLeasesKey{Region: r.Hex("region"), Tenant: r.ESC("tenant")})
 }
 
-// FilledLeasesAll is every row of the table; FilledLeasesByRegion and the like are the rows whose key begins so.
+// FilledLeasesAll selects every row of the table; FilledLeasesByRegion and the like select by leading key parts.
 func FilledLeasesAll() FilledLeasesPrefix { return fold.PrefixOf(FilledLeasesKey{}, 1) }
 func FilledLeasesByRegion(region_ string) FilledLeasesPrefix {
 	return fold.PrefixOf(FilledLeasesKey{Region: region_}, 2)
 }
-
 func RegisterFilledLeases(b *fold.Builder, opts_ ...FilledLeasesOption) (FilledLeasesTable, error) {
-	return fold.RegisterAs[FilledLeasesTable](b, FilledLeasesDesc, opts_...)
+	t, err := fold.Register(b, FilledLeasesDesc, opts_...)
+	return FilledLeasesTable{t}, err
 }
 func NewFilledLeasesWriter(b fold.Bucket, opts_ ...fold.WriterOption) FilledLeasesWriter {
 	return FilledLeasesWriter{fold.NewKeyedWriter(b, FilledLeasesDesc, opts_...)}
@@ -540,7 +540,7 @@ func WithFilledLeasesHooks(h FilledLeasesHooks) FilledLeasesOption {
 	return fold.HooksOf[FilledLeasesHookFuncs](h, FilledLeasesHooks.LoadFilledLeases, FilledLeasesHooks.ApplyFilledLeases)
 }
 
-// ParseFilledLeases reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseFilledLeases parses one entry of the bucket. It needs no fold.
 func ParseFilledLeases(r fold.RawEntry) (FilledLeasesEvent, *fold.Rejection) {
 	return FilledLeasesDesc.Parse(r)
 }
@@ -571,14 +571,14 @@ func ParseKeyOnlyKey(key string) (KeyOnlyKey, error) {
 	return fold.ParsedKey(&r, KeyOnlyKey{Region: r.Hex("region"), Path: r.Tail("path")})
 }
 
-// KeyOnlyAll is every row of the table; KeyOnlyByRegion and the like are the rows whose key begins so.
+// KeyOnlyAll selects every row of the table; KeyOnlyByRegion and the like select by leading key parts.
 func KeyOnlyAll() KeyOnlyPrefix { return fold.PrefixOf(KeyOnlyKey{}, 1) }
 func KeyOnlyByRegion(region_ string) KeyOnlyPrefix {
 	return fold.PrefixOf(KeyOnlyKey{Region: region_}, 2)
 }
-
 func RegisterKeyOnly(b *fold.Builder, opts_ ...KeyOnlyOption) (KeyOnlyTable, error) {
-	return fold.RegisterAs[KeyOnlyTable](b, KeyOnlyDesc, opts_...)
+	t, err := fold.Register(b, KeyOnlyDesc, opts_...)
+	return KeyOnlyTable{t}, err
 }
 func NewKeyOnlyWriter(b fold.Bucket, opts_ ...fold.WriterOption) KeyOnlyWriter {
 	return KeyOnlyWriter{fold.NewKeyedWriter(b, KeyOnlyDesc, opts_...)}
@@ -587,7 +587,7 @@ func WithKeyOnlyHooks(h KeyOnlyHooks) KeyOnlyOption {
 	return fold.HooksOf[KeyOnlyHookFuncs](h, KeyOnlyHooks.LoadKeyOnly, KeyOnlyHooks.ApplyKeyOnly)
 }
 
-// ParseKeyOnly reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseKeyOnly parses one entry of the bucket. It needs no fold.
 func ParseKeyOnly(r fold.RawEntry) (KeyOnlyEvent, *fold.Rejection)                   { return KeyOnlyDesc.Parse(r) }
 func (k KeyOnlyKey) String() string                                                  { return fold.KeyString(k) }
 func (t KeyOnlyTable) At(s *fold.Snapshot) KeyOnlyTable                              { return KeyOnlyTable{t.Table.At(s)} }

@@ -17,7 +17,7 @@ type (
 		ID       int32
 		SpecName string
 	}
-	// LazyTable reads the rows of a fold; RegisterLazy adds it to a builder, before its Start.
+	// LazyTable reads rows from a fold. Call RegisterLazy before Builder.Start to get one.
 	// Lazy has a part of its key beside a message that is decoded when it is asked for.
 	LazyTable struct {
 		*fold.Table[LazyKey, *judgev1.Lazy]
@@ -32,10 +32,10 @@ type (
 	LazyRev    = fold.Rev[LazyKey]
 	LazyPrefix = fold.Prefix[LazyKey]
 	LazyOption = fold.TableOption
-	// LazyHooks follow the fold. Embed UnimplementedLazyHooks, or use LazyHookFuncs, whose funcs may be nil.
+	// LazyHooks are called by the fold. Embed UnimplementedLazyHooks, or use LazyHookFuncs, whose funcs may be nil.
 	LazyHooks interface {
-		LoadLazy(context.Context, LazyRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyLazy(context.Context, []LazyEvent) error // each batch, by revision, before it is durable
+		LoadLazy(context.Context, LazyRows) error     // once, before the first apply: the rows on disk
+		ApplyLazy(context.Context, []LazyEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedLazyHooks()
 	}
 	LazyHookFuncs          fold.Hooks[LazyKey, *judgev1.Lazy]
@@ -56,12 +56,12 @@ func LazyKeyOf(m *judgev1.Lazy) (LazyKey, error) {
 	return fold.FieldsKey(&f, LazyKey{ID: m.GetId(), SpecName: m.GetSpec().GetName()})
 }
 
-// LazyAll is every row of the table; LazyByID and the like are the rows whose key begins so.
+// LazyAll selects every row of the table; LazyByID and the like select by leading key parts.
 func LazyAll() LazyPrefix           { return fold.PrefixOf(LazyKey{}, 1) }
 func LazyByID(id_ int32) LazyPrefix { return fold.PrefixOf(LazyKey{ID: id_}, 2) }
-
 func RegisterLazy(b *fold.Builder, opts_ ...LazyOption) (LazyTable, error) {
-	return fold.RegisterAs[LazyTable](b, LazyDesc, opts_...)
+	t, err := fold.Register(b, LazyDesc, opts_...)
+	return LazyTable{t}, err
 }
 func NewLazyWriter(b fold.Bucket, opts_ ...fold.WriterOption) LazyWriter {
 	return LazyWriter{fold.NewWriter(b, LazyDesc, opts_...)}
@@ -70,7 +70,7 @@ func WithLazyHooks(h LazyHooks) LazyOption {
 	return fold.HooksOf[LazyHookFuncs](h, LazyHooks.LoadLazy, LazyHooks.ApplyLazy)
 }
 
-// ParseLazy reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseLazy parses one entry of the bucket. It needs no fold.
 func ParseLazy(r fold.RawEntry) (LazyEvent, *fold.Rejection)                { return LazyDesc.Parse(r) }
 func (k LazyKey) String() string                                            { return fold.KeyString(k) }
 func (t LazyTable) At(s *fold.Snapshot) LazyTable                           { return LazyTable{t.Table.At(s)} }

@@ -19,7 +19,7 @@ type (
 		SpecID        int64
 		SpecTargetU32 uint32
 	}
-	// LegacyTable reads the rows of a fold; RegisterLegacy adds it to a builder, before its Start.
+	// LegacyTable reads rows from a fold. Call RegisterLegacy before Builder.Start to get one.
 	// Legacy has its key in fields with presence, two levels down.
 	LegacyTable struct {
 		*fold.Table[LegacyKey, *judgev1.Legacy]
@@ -34,10 +34,10 @@ type (
 	LegacyRev    = fold.Rev[LegacyKey]
 	LegacyPrefix = fold.Prefix[LegacyKey]
 	LegacyOption = fold.TableOption
-	// LegacyHooks follow the fold. Embed UnimplementedLegacyHooks, or use LegacyHookFuncs, whose funcs may be nil.
+	// LegacyHooks are called by the fold. Embed UnimplementedLegacyHooks, or use LegacyHookFuncs, whose funcs may be nil.
 	LegacyHooks interface {
-		LoadLegacy(context.Context, LegacyRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyLegacy(context.Context, []LegacyEvent) error // each batch, by revision, before it is durable
+		LoadLegacy(context.Context, LegacyRows) error     // once, before the first apply: the rows on disk
+		ApplyLegacy(context.Context, []LegacyEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedLegacyHooks()
 	}
 	LegacyHookFuncs          fold.Hooks[LegacyKey, *judgev1.Legacy]
@@ -47,7 +47,7 @@ type (
 		Grade  judgev1.Grade
 		SpecID string
 	}
-	// LegacyFilledTable reads the rows of a fold; RegisterLegacyFilled adds it to a builder, before its Start.
+	// LegacyFilledTable reads rows from a fold. Call RegisterLegacyFilled before Builder.Start to get one.
 	// LegacyFilled has its key on the way to required fields.
 	LegacyFilledTable struct {
 		*fold.Table[LegacyFilledKey, *judgev1.LegacyFilled]
@@ -62,10 +62,10 @@ type (
 	LegacyFilledRev    = fold.Rev[LegacyFilledKey]
 	LegacyFilledPrefix = fold.Prefix[LegacyFilledKey]
 	LegacyFilledOption = fold.TableOption
-	// LegacyFilledHooks follow the fold. Embed UnimplementedLegacyFilledHooks, or use LegacyFilledHookFuncs, whose funcs may be nil.
+	// LegacyFilledHooks are called by the fold. Embed UnimplementedLegacyFilledHooks, or use LegacyFilledHookFuncs, whose funcs may be nil.
 	LegacyFilledHooks interface {
-		LoadLegacyFilled(context.Context, LegacyFilledRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyLegacyFilled(context.Context, []LegacyFilledEvent) error // each batch, by revision, before it is durable
+		LoadLegacyFilled(context.Context, LegacyFilledRows) error     // once, before the first apply: the rows on disk
+		ApplyLegacyFilled(context.Context, []LegacyFilledEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedLegacyFilledHooks()
 	}
 	LegacyFilledHookFuncs          fold.Hooks[LegacyFilledKey, *judgev1.LegacyFilled]
@@ -98,7 +98,7 @@ func LegacyKeyOf(m *judgev1.Legacy) (LegacyKey, error) {
 	})
 }
 
-// LegacyAll is every row of the table; LegacyByName and the like are the rows whose key begins so.
+// LegacyAll selects every row of the table; LegacyByName and the like select by leading key parts.
 func LegacyAll() LegacyPrefix                { return fold.PrefixOf(LegacyKey{}, 1) }
 func LegacyByName(name_ string) LegacyPrefix { return fold.PrefixOf(LegacyKey{Name: name_}, 2) }
 func LegacyByNameGrade(name_ string, grade_ judgev1.Grade) LegacyPrefix {
@@ -107,9 +107,9 @@ func LegacyByNameGrade(name_ string, grade_ judgev1.Grade) LegacyPrefix {
 func LegacyByNameGradeSpecID(name_ string, grade_ judgev1.Grade, specID_ int64) LegacyPrefix {
 	return fold.PrefixOf(LegacyKey{Name: name_, Grade: grade_, SpecID: specID_}, 4)
 }
-
 func RegisterLegacy(b *fold.Builder, opts_ ...LegacyOption) (LegacyTable, error) {
-	return fold.RegisterAs[LegacyTable](b, LegacyDesc, opts_...)
+	t, err := fold.Register(b, LegacyDesc, opts_...)
+	return LegacyTable{t}, err
 }
 func NewLegacyWriter(b fold.Bucket, opts_ ...fold.WriterOption) LegacyWriter {
 	return LegacyWriter{fold.NewWriter(b, LegacyDesc, opts_...)}
@@ -118,7 +118,7 @@ func WithLegacyHooks(h LegacyHooks) LegacyOption {
 	return fold.HooksOf[LegacyHookFuncs](h, LegacyHooks.LoadLegacy, LegacyHooks.ApplyLegacy)
 }
 
-// ParseLegacy reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseLegacy parses one entry of the bucket. It needs no fold.
 func ParseLegacy(r fold.RawEntry) (LegacyEvent, *fold.Rejection)                  { return LegacyDesc.Parse(r) }
 func (k LegacyKey) String() string                                                { return fold.KeyString(k) }
 func (t LegacyTable) At(s *fold.Snapshot) LegacyTable                             { return LegacyTable{t.Table.At(s)} }
@@ -145,14 +145,14 @@ func LegacyFilledKeyOf(m *judgev1.LegacyFilled) (LegacyFilledKey, error) {
 	return fold.FieldsKey(&f, LegacyFilledKey{Grade: m.GetGrade(), SpecID: m.GetSpec().GetId()})
 }
 
-// LegacyFilledAll is every row of the table; LegacyFilledByGrade and the like are the rows whose key begins so.
+// LegacyFilledAll selects every row of the table; LegacyFilledByGrade and the like select by leading key parts.
 func LegacyFilledAll() LegacyFilledPrefix { return fold.PrefixOf(LegacyFilledKey{}, 1) }
 func LegacyFilledByGrade(grade_ judgev1.Grade) LegacyFilledPrefix {
 	return fold.PrefixOf(LegacyFilledKey{Grade: grade_}, 2)
 }
-
 func RegisterLegacyFilled(b *fold.Builder, opts_ ...LegacyFilledOption) (LegacyFilledTable, error) {
-	return fold.RegisterAs[LegacyFilledTable](b, LegacyFilledDesc, opts_...)
+	t, err := fold.Register(b, LegacyFilledDesc, opts_...)
+	return LegacyFilledTable{t}, err
 }
 func NewLegacyFilledWriter(b fold.Bucket, opts_ ...fold.WriterOption) LegacyFilledWriter {
 	return LegacyFilledWriter{fold.NewWriter(b, LegacyFilledDesc, opts_...)}
@@ -161,7 +161,7 @@ func WithLegacyFilledHooks(h LegacyFilledHooks) LegacyFilledOption {
 	return fold.HooksOf[LegacyFilledHookFuncs](h, LegacyFilledHooks.LoadLegacyFilled, LegacyFilledHooks.ApplyLegacyFilled)
 }
 
-// ParseLegacyFilled reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseLegacyFilled parses one entry of the bucket. It needs no fold.
 func ParseLegacyFilled(r fold.RawEntry) (LegacyFilledEvent, *fold.Rejection) {
 	return LegacyFilledDesc.Parse(r)
 }

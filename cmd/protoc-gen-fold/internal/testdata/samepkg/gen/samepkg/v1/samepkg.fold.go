@@ -16,7 +16,7 @@ type (
 		Kind Kind
 		Name string
 	}
-	// ThingTable reads the rows of a fold; RegisterThing adds it to a builder, before its Start.
+	// ThingTable reads rows from a fold. Call RegisterThing before Builder.Start to get one.
 	ThingTable struct {
 		*fold.Table[ThingKey, *Thing]
 	}
@@ -30,10 +30,10 @@ type (
 	ThingRev    = fold.Rev[ThingKey]
 	ThingPrefix = fold.Prefix[ThingKey]
 	ThingOption = fold.TableOption
-	// ThingHooks follow the fold. Embed UnimplementedThingHooks, or use ThingHookFuncs, whose funcs may be nil.
+	// ThingHooks are called by the fold. Embed UnimplementedThingHooks, or use ThingHookFuncs, whose funcs may be nil.
 	ThingHooks interface {
-		LoadThing(context.Context, ThingRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyThing(context.Context, []ThingEvent) error // each batch, by revision, before it is durable
+		LoadThing(context.Context, ThingRows) error     // once, before the first apply: the rows on disk
+		ApplyThing(context.Context, []ThingEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedThingHooks()
 	}
 	ThingHookFuncs          fold.Hooks[ThingKey, *Thing]
@@ -53,12 +53,12 @@ func ThingKeyOf(m *Thing) (ThingKey, error) {
 	return ThingKey{Kind: m.GetKind(), Name: m.GetName()}, nil
 }
 
-// ThingAll is every row of the table; ThingByKind and the like are the rows whose key begins so.
+// ThingAll selects every row of the table; ThingByKind and the like select by leading key parts.
 func ThingAll() ThingPrefix              { return fold.PrefixOf(ThingKey{}, 1) }
 func ThingByKind(kind_ Kind) ThingPrefix { return fold.PrefixOf(ThingKey{Kind: kind_}, 2) }
-
 func RegisterThing(b *fold.Builder, opts_ ...ThingOption) (ThingTable, error) {
-	return fold.RegisterAs[ThingTable](b, ThingDesc, opts_...)
+	t, err := fold.Register(b, ThingDesc, opts_...)
+	return ThingTable{t}, err
 }
 func NewThingWriter(b fold.Bucket, opts_ ...fold.WriterOption) ThingWriter {
 	return ThingWriter{fold.NewWriter(b, ThingDesc, opts_...)}
@@ -67,7 +67,7 @@ func WithThingHooks(h ThingHooks) ThingOption {
 	return fold.HooksOf[ThingHookFuncs](h, ThingHooks.LoadThing, ThingHooks.ApplyThing)
 }
 
-// ParseThing reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseThing parses one entry of the bucket. It needs no fold.
 func ParseThing(r fold.RawEntry) (ThingEvent, *fold.Rejection)                 { return ThingDesc.Parse(r) }
 func (k ThingKey) String() string                                              { return fold.KeyString(k) }
 func (t ThingTable) At(s *fold.Snapshot) ThingTable                            { return ThingTable{t.Table.At(s)} }

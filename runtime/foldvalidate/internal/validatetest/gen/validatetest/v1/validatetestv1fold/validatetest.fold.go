@@ -14,7 +14,7 @@ const _ = fold.SupportsGen1
 type (
 	// AccountKey is the key "account.{id}" in bucket "test".
 	AccountKey struct{ ID string }
-	// AccountTable reads the rows of a fold; RegisterAccount adds it to a builder, before its Start.
+	// AccountTable reads rows from a fold. Call RegisterAccount before Builder.Start to get one.
 	AccountTable struct {
 		*fold.Table[AccountKey, *validatetestv1.Account]
 	}
@@ -28,17 +28,17 @@ type (
 	AccountRev    = fold.Rev[AccountKey]
 	AccountPrefix = fold.Prefix[AccountKey]
 	AccountOption = fold.TableOption
-	// AccountHooks follow the fold. Embed UnimplementedAccountHooks, or use AccountHookFuncs, whose funcs may be nil.
+	// AccountHooks are called by the fold. Embed UnimplementedAccountHooks, or use AccountHookFuncs, whose funcs may be nil.
 	AccountHooks interface {
-		LoadAccount(context.Context, AccountRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyAccount(context.Context, []AccountEvent) error // each batch, by revision, before it is durable
+		LoadAccount(context.Context, AccountRows) error     // once, before the first apply: the rows on disk
+		ApplyAccount(context.Context, []AccountEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedAccountHooks()
 	}
 	AccountHookFuncs          fold.Hooks[AccountKey, *validatetestv1.Account]
 	UnimplementedAccountHooks struct{}
 	// SecretKey is the key "secret.{id}" in bucket "test".
 	SecretKey struct{ ID string }
-	// SecretTable reads the rows of a fold; RegisterSecret adds it to a builder, before its Start.
+	// SecretTable reads rows from a fold. Call RegisterSecret before Builder.Start to get one.
 	// Secret has fields that are not to be told.
 	SecretTable struct {
 		*fold.Table[SecretKey, *validatetestv1.Secret]
@@ -53,17 +53,17 @@ type (
 	SecretRev    = fold.Rev[SecretKey]
 	SecretPrefix = fold.Prefix[SecretKey]
 	SecretOption = fold.TableOption
-	// SecretHooks follow the fold. Embed UnimplementedSecretHooks, or use SecretHookFuncs, whose funcs may be nil.
+	// SecretHooks are called by the fold. Embed UnimplementedSecretHooks, or use SecretHookFuncs, whose funcs may be nil.
 	SecretHooks interface {
-		LoadSecret(context.Context, SecretRows) error     // once, before the first apply: the rows as they were on disk
-		ApplySecret(context.Context, []SecretEvent) error // each batch, by revision, before it is durable
+		LoadSecret(context.Context, SecretRows) error     // once, before the first apply: the rows on disk
+		ApplySecret(context.Context, []SecretEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedSecretHooks()
 	}
 	SecretHookFuncs          fold.Hooks[SecretKey, *validatetestv1.Secret]
 	UnimplementedSecretHooks struct{}
 	// BrokenKey is the key "broken.{id}" in bucket "test".
 	BrokenKey struct{ ID string }
-	// BrokenTable reads the rows of a fold; RegisterBroken adds it to a builder, before its Start.
+	// BrokenTable reads rows from a fold. Call RegisterBroken before Builder.Start to get one.
 	// Broken has a rule that does not compile, one message down.
 	BrokenTable struct {
 		*fold.Table[BrokenKey, *validatetestv1.Broken]
@@ -78,10 +78,10 @@ type (
 	BrokenRev    = fold.Rev[BrokenKey]
 	BrokenPrefix = fold.Prefix[BrokenKey]
 	BrokenOption = fold.TableOption
-	// BrokenHooks follow the fold. Embed UnimplementedBrokenHooks, or use BrokenHookFuncs, whose funcs may be nil.
+	// BrokenHooks are called by the fold. Embed UnimplementedBrokenHooks, or use BrokenHookFuncs, whose funcs may be nil.
 	BrokenHooks interface {
-		LoadBroken(context.Context, BrokenRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyBroken(context.Context, []BrokenEvent) error // each batch, by revision, before it is durable
+		LoadBroken(context.Context, BrokenRows) error     // once, before the first apply: the rows on disk
+		ApplyBroken(context.Context, []BrokenEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedBrokenHooks()
 	}
 	BrokenHookFuncs          fold.Hooks[BrokenKey, *validatetestv1.Broken]
@@ -107,11 +107,11 @@ func AccountKeyOf(m *validatetestv1.Account) (AccountKey, error) {
 	return AccountKey{ID: m.GetId()}, nil
 }
 
-// AccountAll is every row of the table.
+// AccountAll selects every row of the table.
 func AccountAll() AccountPrefix { return fold.PrefixOf(AccountKey{}, 1) }
-
 func RegisterAccount(b *fold.Builder, opts_ ...AccountOption) (AccountTable, error) {
-	return fold.RegisterAs[AccountTable](b, AccountDesc, opts_...)
+	t, err := fold.Register(b, AccountDesc, opts_...)
+	return AccountTable{t}, err
 }
 func NewAccountWriter(b fold.Bucket, opts_ ...fold.WriterOption) AccountWriter {
 	return AccountWriter{fold.NewWriter(b, AccountDesc, opts_...)}
@@ -120,7 +120,7 @@ func WithAccountHooks(h AccountHooks) AccountOption {
 	return fold.HooksOf[AccountHookFuncs](h, AccountHooks.LoadAccount, AccountHooks.ApplyAccount)
 }
 
-// ParseAccount reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseAccount parses one entry of the bucket. It needs no fold.
 func ParseAccount(r fold.RawEntry) (AccountEvent, *fold.Rejection)                   { return AccountDesc.Parse(r) }
 func (k AccountKey) String() string                                                  { return fold.KeyString(k) }
 func (t AccountTable) At(s *fold.Snapshot) AccountTable                              { return AccountTable{t.Table.At(s)} }
@@ -146,11 +146,11 @@ func SecretKeyOf(m *validatetestv1.Secret) (SecretKey, error) {
 	return SecretKey{ID: m.GetId()}, nil
 }
 
-// SecretAll is every row of the table.
+// SecretAll selects every row of the table.
 func SecretAll() SecretPrefix { return fold.PrefixOf(SecretKey{}, 1) }
-
 func RegisterSecret(b *fold.Builder, opts_ ...SecretOption) (SecretTable, error) {
-	return fold.RegisterAs[SecretTable](b, SecretDesc, opts_...)
+	t, err := fold.Register(b, SecretDesc, opts_...)
+	return SecretTable{t}, err
 }
 func NewSecretWriter(b fold.Bucket, opts_ ...fold.WriterOption) SecretWriter {
 	return SecretWriter{fold.NewWriter(b, SecretDesc, opts_...)}
@@ -159,7 +159,7 @@ func WithSecretHooks(h SecretHooks) SecretOption {
 	return fold.HooksOf[SecretHookFuncs](h, SecretHooks.LoadSecret, SecretHooks.ApplySecret)
 }
 
-// ParseSecret reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseSecret parses one entry of the bucket. It needs no fold.
 func ParseSecret(r fold.RawEntry) (SecretEvent, *fold.Rejection)                  { return SecretDesc.Parse(r) }
 func (k SecretKey) String() string                                                { return fold.KeyString(k) }
 func (t SecretTable) At(s *fold.Snapshot) SecretTable                             { return SecretTable{t.Table.At(s)} }
@@ -185,11 +185,11 @@ func BrokenKeyOf(m *validatetestv1.Broken) (BrokenKey, error) {
 	return BrokenKey{ID: m.GetId()}, nil
 }
 
-// BrokenAll is every row of the table.
+// BrokenAll selects every row of the table.
 func BrokenAll() BrokenPrefix { return fold.PrefixOf(BrokenKey{}, 1) }
-
 func RegisterBroken(b *fold.Builder, opts_ ...BrokenOption) (BrokenTable, error) {
-	return fold.RegisterAs[BrokenTable](b, BrokenDesc, opts_...)
+	t, err := fold.Register(b, BrokenDesc, opts_...)
+	return BrokenTable{t}, err
 }
 func NewBrokenWriter(b fold.Bucket, opts_ ...fold.WriterOption) BrokenWriter {
 	return BrokenWriter{fold.NewWriter(b, BrokenDesc, opts_...)}
@@ -198,7 +198,7 @@ func WithBrokenHooks(h BrokenHooks) BrokenOption {
 	return fold.HooksOf[BrokenHookFuncs](h, BrokenHooks.LoadBroken, BrokenHooks.ApplyBroken)
 }
 
-// ParseBroken reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseBroken parses one entry of the bucket. It needs no fold.
 func ParseBroken(r fold.RawEntry) (BrokenEvent, *fold.Rejection)                  { return BrokenDesc.Parse(r) }
 func (k BrokenKey) String() string                                                { return fold.KeyString(k) }
 func (t BrokenTable) At(s *fold.Snapshot) BrokenTable                             { return BrokenTable{t.Table.At(s)} }

@@ -14,7 +14,7 @@ const _ = fold.SupportsGen1
 type (
 	// HostKey is the key "host.{region}.{host_id}" in bucket "edge".
 	HostKey struct{ Region, HostID string }
-	// HostTable reads the rows of a fold; RegisterHost adds it to a builder, before its Start.
+	// HostTable reads rows from a fold. Call RegisterHost before Builder.Start to get one.
 	// Host is one machine.
 	HostTable struct {
 		*fold.Table[HostKey, *basicv1.Host]
@@ -29,10 +29,10 @@ type (
 	HostRev    = fold.Rev[HostKey]
 	HostPrefix = fold.Prefix[HostKey]
 	HostOption = fold.TableOption
-	// HostHooks follow the fold. Embed UnimplementedHostHooks, or use HostHookFuncs, whose funcs may be nil.
+	// HostHooks are called by the fold. Embed UnimplementedHostHooks, or use HostHookFuncs, whose funcs may be nil.
 	HostHooks interface {
-		LoadHost(context.Context, HostRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyHost(context.Context, []HostEvent) error // each batch, by revision, before it is durable
+		LoadHost(context.Context, HostRows) error     // once, before the first apply: the rows on disk
+		ApplyHost(context.Context, []HostEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedHostHooks()
 	}
 	HostHookFuncs          fold.Hooks[HostKey, *basicv1.Host]
@@ -42,7 +42,7 @@ type (
 		HostID string
 		Index  uint32
 	}
-	// Host_SlotTable reads the rows of a fold; RegisterHost_Slot adds it to a builder, before its Start.
+	// Host_SlotTable reads rows from a fold. Call RegisterHost_Slot before Builder.Start to get one.
 	// Slot is inside Host.
 	Host_SlotTable struct {
 		*fold.Table[Host_SlotKey, *basicv1.Host_Slot]
@@ -57,17 +57,17 @@ type (
 	Host_SlotRev    = fold.Rev[Host_SlotKey]
 	Host_SlotPrefix = fold.Prefix[Host_SlotKey]
 	Host_SlotOption = fold.TableOption
-	// Host_SlotHooks follow the fold. Embed UnimplementedHost_SlotHooks, or use Host_SlotHookFuncs, whose funcs may be nil.
+	// Host_SlotHooks are called by the fold. Embed UnimplementedHost_SlotHooks, or use Host_SlotHookFuncs, whose funcs may be nil.
 	Host_SlotHooks interface {
-		LoadHost_Slot(context.Context, Host_SlotRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyHost_Slot(context.Context, []Host_SlotEvent) error // each batch, by revision, before it is durable
+		LoadHost_Slot(context.Context, Host_SlotRows) error     // once, before the first apply: the rows on disk
+		ApplyHost_Slot(context.Context, []Host_SlotEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedHost_SlotHooks()
 	}
 	Host_SlotHookFuncs          fold.Hooks[Host_SlotKey, *basicv1.Host_Slot]
 	UnimplementedHost_SlotHooks struct{}
 	// OriginKey is the key "origin.{name}" in bucket "edge".
 	OriginKey struct{ Label string }
-	// OriginTable reads the rows of a fold; RegisterOrigin adds it to a builder, before its Start.
+	// OriginTable reads rows from a fold. Call RegisterOrigin before Builder.Start to get one.
 	OriginTable struct {
 		*fold.Table[OriginKey, *basicv1.HttpOrigin]
 	}
@@ -81,10 +81,10 @@ type (
 	OriginRev    = fold.Rev[OriginKey]
 	OriginPrefix = fold.Prefix[OriginKey]
 	OriginOption = fold.TableOption
-	// OriginHooks follow the fold. Embed UnimplementedOriginHooks, or use OriginHookFuncs, whose funcs may be nil.
+	// OriginHooks are called by the fold. Embed UnimplementedOriginHooks, or use OriginHookFuncs, whose funcs may be nil.
 	OriginHooks interface {
-		LoadOrigin(context.Context, OriginRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyOrigin(context.Context, []OriginEvent) error // each batch, by revision, before it is durable
+		LoadOrigin(context.Context, OriginRows) error     // once, before the first apply: the rows on disk
+		ApplyOrigin(context.Context, []OriginEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedOriginHooks()
 	}
 	OriginHookFuncs          fold.Hooks[OriginKey, *basicv1.HttpOrigin]
@@ -108,12 +108,12 @@ func HostKeyOf(m *basicv1.Host) (HostKey, error) {
 	return HostKey{Region: m.GetRegion(), HostID: m.GetHostId()}, nil
 }
 
-// HostAll is every row of the table; HostByRegion and the like are the rows whose key begins so.
+// HostAll selects every row of the table; HostByRegion and the like select by leading key parts.
 func HostAll() HostPrefix                    { return fold.PrefixOf(HostKey{}, 1) }
 func HostByRegion(region_ string) HostPrefix { return fold.PrefixOf(HostKey{Region: region_}, 2) }
-
 func RegisterHost(b *fold.Builder, opts_ ...HostOption) (HostTable, error) {
-	return fold.RegisterAs[HostTable](b, HostDesc, opts_...)
+	t, err := fold.Register(b, HostDesc, opts_...)
+	return HostTable{t}, err
 }
 func NewHostWriter(b fold.Bucket, opts_ ...fold.WriterOption) HostWriter {
 	return HostWriter{fold.NewWriter(b, HostDesc, opts_...)}
@@ -122,7 +122,7 @@ func WithHostHooks(h HostHooks) HostOption {
 	return fold.HooksOf[HostHookFuncs](h, HostHooks.LoadHost, HostHooks.ApplyHost)
 }
 
-// ParseHost reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseHost parses one entry of the bucket. It needs no fold.
 func ParseHost(r fold.RawEntry) (HostEvent, *fold.Rejection)                { return HostDesc.Parse(r) }
 func (k HostKey) String() string                                            { return fold.KeyString(k) }
 func (t HostTable) At(s *fold.Snapshot) HostTable                           { return HostTable{t.Table.At(s)} }
@@ -148,14 +148,14 @@ func Host_SlotKeyOf(m *basicv1.Host_Slot) (Host_SlotKey, error) {
 	return Host_SlotKey{HostID: m.GetHostId(), Index: m.GetIndex()}, nil
 }
 
-// Host_SlotAll is every row of the table; Host_SlotByHostID and the like are the rows whose key begins so.
+// Host_SlotAll selects every row of the table; Host_SlotByHostID and the like select by leading key parts.
 func Host_SlotAll() Host_SlotPrefix { return fold.PrefixOf(Host_SlotKey{}, 1) }
 func Host_SlotByHostID(hostID_ string) Host_SlotPrefix {
 	return fold.PrefixOf(Host_SlotKey{HostID: hostID_}, 2)
 }
-
 func RegisterHost_Slot(b *fold.Builder, opts_ ...Host_SlotOption) (Host_SlotTable, error) {
-	return fold.RegisterAs[Host_SlotTable](b, Host_SlotDesc, opts_...)
+	t, err := fold.Register(b, Host_SlotDesc, opts_...)
+	return Host_SlotTable{t}, err
 }
 func NewHost_SlotWriter(b fold.Bucket, opts_ ...fold.WriterOption) Host_SlotWriter {
 	return Host_SlotWriter{fold.NewWriter(b, Host_SlotDesc, opts_...)}
@@ -164,7 +164,7 @@ func WithHost_SlotHooks(h Host_SlotHooks) Host_SlotOption {
 	return fold.HooksOf[Host_SlotHookFuncs](h, Host_SlotHooks.LoadHost_Slot, Host_SlotHooks.ApplyHost_Slot)
 }
 
-// ParseHost_Slot reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseHost_Slot parses one entry of the bucket. It needs no fold.
 func ParseHost_Slot(r fold.RawEntry) (Host_SlotEvent, *fold.Rejection)                 { return Host_SlotDesc.Parse(r) }
 func (k Host_SlotKey) String() string                                                  { return fold.KeyString(k) }
 func (t Host_SlotTable) At(s *fold.Snapshot) Host_SlotTable                            { return Host_SlotTable{t.Table.At(s)} }
@@ -192,11 +192,11 @@ func OriginKeyOf(m *basicv1.HttpOrigin) (OriginKey, error) {
 	return OriginKey{Label: m.GetName()}, nil
 }
 
-// OriginAll is every row of the table.
+// OriginAll selects every row of the table.
 func OriginAll() OriginPrefix { return fold.PrefixOf(OriginKey{}, 1) }
-
 func RegisterOrigin(b *fold.Builder, opts_ ...OriginOption) (OriginTable, error) {
-	return fold.RegisterAs[OriginTable](b, OriginDesc, opts_...)
+	t, err := fold.Register(b, OriginDesc, opts_...)
+	return OriginTable{t}, err
 }
 func NewOriginWriter(b fold.Bucket, opts_ ...fold.WriterOption) OriginWriter {
 	return OriginWriter{fold.NewWriter(b, OriginDesc, opts_...)}
@@ -205,7 +205,7 @@ func WithOriginHooks(h OriginHooks) OriginOption {
 	return fold.HooksOf[OriginHookFuncs](h, OriginHooks.LoadOrigin, OriginHooks.ApplyOrigin)
 }
 
-// ParseOrigin reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseOrigin parses one entry of the bucket. It needs no fold.
 func ParseOrigin(r fold.RawEntry) (OriginEvent, *fold.Rejection)                  { return OriginDesc.Parse(r) }
 func (k OriginKey) String() string                                                { return fold.KeyString(k) }
 func (t OriginTable) At(s *fold.Snapshot) OriginTable                             { return OriginTable{t.Table.At(s)} }

@@ -14,7 +14,7 @@ const _ = fold.SupportsGen1
 type (
 	// UserKey is the key "user.{user_id}" in bucket "accounts".
 	UserKey struct{ UserID uint64 }
-	// UserTable reads the rows of a fold; RegisterUser adds it to a builder, before its Start.
+	// UserTable reads rows from a fold. Call RegisterUser before Builder.Start to get one.
 	UserTable struct {
 		*fold.Table[UserKey, *basicv1.User]
 	}
@@ -28,10 +28,10 @@ type (
 	UserRev    = fold.Rev[UserKey]
 	UserPrefix = fold.Prefix[UserKey]
 	UserOption = fold.TableOption
-	// UserHooks follow the fold. Embed UnimplementedUserHooks, or use UserHookFuncs, whose funcs may be nil.
+	// UserHooks are called by the fold. Embed UnimplementedUserHooks, or use UserHookFuncs, whose funcs may be nil.
 	UserHooks interface {
-		LoadUser(context.Context, UserRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyUser(context.Context, []UserEvent) error // each batch, by revision, before it is durable
+		LoadUser(context.Context, UserRows) error     // once, before the first apply: the rows on disk
+		ApplyUser(context.Context, []UserEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedUserHooks()
 	}
 	UserHookFuncs          fold.Hooks[UserKey, *basicv1.User]
@@ -51,11 +51,11 @@ func UserKeyOf(m *basicv1.User) (UserKey, error) {
 	return UserKey{UserID: m.GetUserId()}, nil
 }
 
-// UserAll is every row of the table.
+// UserAll selects every row of the table.
 func UserAll() UserPrefix { return fold.PrefixOf(UserKey{}, 1) }
-
 func RegisterUser(b *fold.Builder, opts_ ...UserOption) (UserTable, error) {
-	return fold.RegisterAs[UserTable](b, UserDesc, opts_...)
+	t, err := fold.Register(b, UserDesc, opts_...)
+	return UserTable{t}, err
 }
 func NewUserWriter(b fold.Bucket, opts_ ...fold.WriterOption) UserWriter {
 	return UserWriter{fold.NewWriter(b, UserDesc, opts_...)}
@@ -64,7 +64,7 @@ func WithUserHooks(h UserHooks) UserOption {
 	return fold.HooksOf[UserHookFuncs](h, UserHooks.LoadUser, UserHooks.ApplyUser)
 }
 
-// ParseUser reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseUser parses one entry of the bucket. It needs no fold.
 func ParseUser(r fold.RawEntry) (UserEvent, *fold.Rejection)                { return UserDesc.Parse(r) }
 func (k UserKey) String() string                                            { return fold.KeyString(k) }
 func (t UserTable) At(s *fold.Snapshot) UserTable                           { return UserTable{t.Table.At(s)} }

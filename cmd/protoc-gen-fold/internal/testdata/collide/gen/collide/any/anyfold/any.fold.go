@@ -17,7 +17,7 @@ type (
 		Mode anypb.Mode
 		Name string
 	}
-	// ItemTable reads the rows of a fold; RegisterItem adds it to a builder, before its Start.
+	// ItemTable reads rows from a fold. Call RegisterItem before Builder.Start to get one.
 	ItemTable struct {
 		*fold.Table[ItemKey, *anypb.Item]
 	}
@@ -31,10 +31,10 @@ type (
 	ItemRev    = fold.Rev[ItemKey]
 	ItemPrefix = fold.Prefix[ItemKey]
 	ItemOption = fold.TableOption
-	// ItemHooks follow the fold. Embed UnimplementedItemHooks, or use ItemHookFuncs, whose funcs may be nil.
+	// ItemHooks are called by the fold. Embed UnimplementedItemHooks, or use ItemHookFuncs, whose funcs may be nil.
 	ItemHooks interface {
-		LoadItem(context.Context, ItemRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyItem(context.Context, []ItemEvent) error // each batch, by revision, before it is durable
+		LoadItem(context.Context, ItemRows) error     // once, before the first apply: the rows on disk
+		ApplyItem(context.Context, []ItemEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedItemHooks()
 	}
 	ItemHookFuncs          fold.Hooks[ItemKey, *anypb.Item]
@@ -54,12 +54,12 @@ func ItemKeyOf(m *anypb.Item) (ItemKey, error) {
 	return ItemKey{Mode: m.GetMode(), Name: m.GetName()}, nil
 }
 
-// ItemAll is every row of the table; ItemByMode and the like are the rows whose key begins so.
+// ItemAll selects every row of the table; ItemByMode and the like select by leading key parts.
 func ItemAll() ItemPrefix                    { return fold.PrefixOf(ItemKey{}, 1) }
 func ItemByMode(mode_ anypb.Mode) ItemPrefix { return fold.PrefixOf(ItemKey{Mode: mode_}, 2) }
-
 func RegisterItem(b *fold.Builder, opts_ ...ItemOption) (ItemTable, error) {
-	return fold.RegisterAs[ItemTable](b, ItemDesc, opts_...)
+	t, err := fold.Register(b, ItemDesc, opts_...)
+	return ItemTable{t}, err
 }
 func NewItemWriter(b fold.Bucket, opts_ ...fold.WriterOption) ItemWriter {
 	return ItemWriter{fold.NewWriter(b, ItemDesc, opts_...)}
@@ -68,7 +68,7 @@ func WithItemHooks(h ItemHooks) ItemOption {
 	return fold.HooksOf[ItemHookFuncs](h, ItemHooks.LoadItem, ItemHooks.ApplyItem)
 }
 
-// ParseItem reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseItem parses one entry of the bucket. It needs no fold.
 func ParseItem(r fold.RawEntry) (ItemEvent, *fold.Rejection)                { return ItemDesc.Parse(r) }
 func (k ItemKey) String() string                                            { return fold.KeyString(k) }
 func (t ItemTable) At(s *fold.Snapshot) ItemTable                           { return ItemTable{t.Table.At(s)} }

@@ -17,7 +17,7 @@ const _ = fold.SupportsGen1
 type (
 	// WordKey is the key "word.{type}.{range}.{func}.{err}.{dst}" in bucket "collide".
 	WordKey struct{ Type, Range, Func, Err, Dst string }
-	// WordTable reads the rows of a fold; RegisterWord adds it to a builder, before its Start.
+	// WordTable reads rows from a fold. Call RegisterWord before Builder.Start to get one.
 	// Word has key fields that are Go keywords and our own variables.
 	WordTable struct {
 		*fold.Table[WordKey, *errpb.Word]
@@ -32,17 +32,17 @@ type (
 	WordRev    = fold.Rev[WordKey]
 	WordPrefix = fold.Prefix[WordKey]
 	WordOption = fold.TableOption
-	// WordHooks follow the fold. Embed UnimplementedWordHooks, or use WordHookFuncs, whose funcs may be nil.
+	// WordHooks are called by the fold. Embed UnimplementedWordHooks, or use WordHookFuncs, whose funcs may be nil.
 	WordHooks interface {
-		LoadWord(context.Context, WordRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyWord(context.Context, []WordEvent) error // each batch, by revision, before it is durable
+		LoadWord(context.Context, WordRows) error     // once, before the first apply: the rows on disk
+		ApplyWord(context.Context, []WordEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedWordHooks()
 	}
 	WordHookFuncs          fold.Hooks[WordKey, *errpb.Word]
 	UnimplementedWordHooks struct{}
 	// NameKey is the key "name.{id}.{iD}.{x_1}.{url_path}" in bucket "collide".
 	NameKey struct{ ID, Id, X1, URLPath string }
-	// NameTable reads the rows of a fold; RegisterName adds it to a builder, before its Start.
+	// NameTable reads rows from a fold. Call RegisterName before Builder.Start to get one.
 	// Name has key fields whose names differ by case only, or not at all in Go.
 	NameTable struct {
 		*fold.Table[NameKey, *errpb.Name]
@@ -57,10 +57,10 @@ type (
 	NameRev    = fold.Rev[NameKey]
 	NamePrefix = fold.Prefix[NameKey]
 	NameOption = fold.TableOption
-	// NameHooks follow the fold. Embed UnimplementedNameHooks, or use NameHookFuncs, whose funcs may be nil.
+	// NameHooks are called by the fold. Embed UnimplementedNameHooks, or use NameHookFuncs, whose funcs may be nil.
 	NameHooks interface {
-		LoadName(context.Context, NameRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyName(context.Context, []NameEvent) error // each batch, by revision, before it is durable
+		LoadName(context.Context, NameRows) error     // once, before the first apply: the rows on disk
+		ApplyName(context.Context, []NameEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedNameHooks()
 	}
 	NameHookFuncs          fold.Hooks[NameKey, *errpb.Name]
@@ -72,7 +72,7 @@ type (
 		Any     anypb.Mode
 		Last    string
 	}
-	// ImportTable reads the rows of a fold; RegisterImport adds it to a builder, before its Start.
+	// ImportTable reads rows from a fold. Call RegisterImport before Builder.Start to get one.
 	// Import has key fields that are named as the packages of their types, which are named as ours.
 	ImportTable struct {
 		*fold.Table[ImportKey, *errpb.Import]
@@ -87,17 +87,17 @@ type (
 	ImportRev    = fold.Rev[ImportKey]
 	ImportPrefix = fold.Prefix[ImportKey]
 	ImportOption = fold.TableOption
-	// ImportHooks follow the fold. Embed UnimplementedImportHooks, or use ImportHookFuncs, whose funcs may be nil.
+	// ImportHooks are called by the fold. Embed UnimplementedImportHooks, or use ImportHookFuncs, whose funcs may be nil.
 	ImportHooks interface {
-		LoadImport(context.Context, ImportRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyImport(context.Context, []ImportEvent) error // each batch, by revision, before it is durable
+		LoadImport(context.Context, ImportRows) error     // once, before the first apply: the rows on disk
+		ApplyImport(context.Context, []ImportEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedImportHooks()
 	}
 	ImportHookFuncs          fold.Hooks[ImportKey, *errpb.Import]
 	UnimplementedImportHooks struct{}
 	// GetKey is the key "get.{reset}.{descriptor}" in bucket "collide".
 	GetKey struct{ Reset, Descriptor string }
-	// GetTable reads the rows of a fold; RegisterGet adds it to a builder, before its Start.
+	// GetTable reads rows from a fold. Call RegisterGet before Builder.Start to get one.
 	GetTable struct {
 		*fold.Table[GetKey, *errpb.Get]
 	}
@@ -111,10 +111,10 @@ type (
 	GetRev    = fold.Rev[GetKey]
 	GetPrefix = fold.Prefix[GetKey]
 	GetOption = fold.TableOption
-	// GetHooks follow the fold. Embed UnimplementedGetHooks, or use GetHookFuncs, whose funcs may be nil.
+	// GetHooks are called by the fold. Embed UnimplementedGetHooks, or use GetHookFuncs, whose funcs may be nil.
 	GetHooks interface {
-		LoadGet(context.Context, GetRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyGet(context.Context, []GetEvent) error // each batch, by revision, before it is durable
+		LoadGet(context.Context, GetRows) error     // once, before the first apply: the rows on disk
+		ApplyGet(context.Context, []GetEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedGetHooks()
 	}
 	GetHookFuncs          fold.Hooks[GetKey, *errpb.Get]
@@ -144,7 +144,7 @@ func WordKeyOf(m *errpb.Word) (WordKey, error) {
 	}, nil
 }
 
-// WordAll is every row of the table; WordByType and the like are the rows whose key begins so.
+// WordAll selects every row of the table; WordByType and the like select by leading key parts.
 func WordAll() WordPrefix                { return fold.PrefixOf(WordKey{}, 1) }
 func WordByType(type_ string) WordPrefix { return fold.PrefixOf(WordKey{Type: type_}, 2) }
 func WordByTypeRange(type_, range_ string) WordPrefix {
@@ -156,9 +156,9 @@ func WordByTypeRangeFunc(type_, range_, func_ string) WordPrefix {
 func WordByTypeRangeFuncErr(type_, range_, func_, err_ string) WordPrefix {
 	return fold.PrefixOf(WordKey{Type: type_, Range: range_, Func: func_, Err: err_}, 5)
 }
-
 func RegisterWord(b *fold.Builder, opts_ ...WordOption) (WordTable, error) {
-	return fold.RegisterAs[WordTable](b, WordDesc, opts_...)
+	t, err := fold.Register(b, WordDesc, opts_...)
+	return WordTable{t}, err
 }
 func NewWordWriter(b fold.Bucket, opts_ ...fold.WriterOption) WordWriter {
 	return WordWriter{fold.NewWriter(b, WordDesc, opts_...)}
@@ -167,7 +167,7 @@ func WithWordHooks(h WordHooks) WordOption {
 	return fold.HooksOf[WordHookFuncs](h, WordHooks.LoadWord, WordHooks.ApplyWord)
 }
 
-// ParseWord reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseWord parses one entry of the bucket. It needs no fold.
 func ParseWord(r fold.RawEntry) (WordEvent, *fold.Rejection)                { return WordDesc.Parse(r) }
 func (k WordKey) String() string                                            { return fold.KeyString(k) }
 func (t WordTable) At(s *fold.Snapshot) WordTable                           { return WordTable{t.Table.At(s)} }
@@ -193,16 +193,16 @@ func NameKeyOf(m *errpb.Name) (NameKey, error) {
 	return NameKey{ID: m.GetId(), Id: m.GetID(), X1: m.GetX_1(), URLPath: m.GetUrlPath()}, nil
 }
 
-// NameAll is every row of the table; NameByID and the like are the rows whose key begins so.
+// NameAll selects every row of the table; NameByID and the like select by leading key parts.
 func NameAll() NamePrefix                    { return fold.PrefixOf(NameKey{}, 1) }
 func NameByID(id_ string) NamePrefix         { return fold.PrefixOf(NameKey{ID: id_}, 2) }
 func NameByIDId(id_, id2_ string) NamePrefix { return fold.PrefixOf(NameKey{ID: id_, Id: id2_}, 3) }
 func NameByIDIdX1(id_, id2_, x1_ string) NamePrefix {
 	return fold.PrefixOf(NameKey{ID: id_, Id: id2_, X1: x1_}, 4)
 }
-
 func RegisterName(b *fold.Builder, opts_ ...NameOption) (NameTable, error) {
-	return fold.RegisterAs[NameTable](b, NameDesc, opts_...)
+	t, err := fold.Register(b, NameDesc, opts_...)
+	return NameTable{t}, err
 }
 func NewNameWriter(b fold.Bucket, opts_ ...fold.WriterOption) NameWriter {
 	return NameWriter{fold.NewWriter(b, NameDesc, opts_...)}
@@ -211,7 +211,7 @@ func WithNameHooks(h NameHooks) NameOption {
 	return fold.HooksOf[NameHookFuncs](h, NameHooks.LoadName, NameHooks.ApplyName)
 }
 
-// ParseName reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseName parses one entry of the bucket. It needs no fold.
 func ParseName(r fold.RawEntry) (NameEvent, *fold.Rejection)                { return NameDesc.Parse(r) }
 func (k NameKey) String() string                                            { return fold.KeyString(k) }
 func (t NameTable) At(s *fold.Snapshot) NameTable                           { return NameTable{t.Table.At(s)} }
@@ -240,7 +240,7 @@ func ImportKeyOf(m *errpb.Import) (ImportKey, error) {
 	return ImportKey{Fold: m.GetFold(), Context: m.GetContext(), Any: m.GetAny(), Last: m.GetLast()}, nil
 }
 
-// ImportAll is every row of the table; ImportByFold and the like are the rows whose key begins so.
+// ImportAll selects every row of the table; ImportByFold and the like select by leading key parts.
 func ImportAll() ImportPrefix                     { return fold.PrefixOf(ImportKey{}, 1) }
 func ImportByFold(fold_ foldpb.Mode) ImportPrefix { return fold.PrefixOf(ImportKey{Fold: fold_}, 2) }
 func ImportByFoldContext(fold_ foldpb.Mode, context_ contextpb.Mode) ImportPrefix {
@@ -249,9 +249,9 @@ func ImportByFoldContext(fold_ foldpb.Mode, context_ contextpb.Mode) ImportPrefi
 func ImportByFoldContextAny(fold_ foldpb.Mode, context_ contextpb.Mode, any_ anypb.Mode) ImportPrefix {
 	return fold.PrefixOf(ImportKey{Fold: fold_, Context: context_, Any: any_}, 4)
 }
-
 func RegisterImport(b *fold.Builder, opts_ ...ImportOption) (ImportTable, error) {
-	return fold.RegisterAs[ImportTable](b, ImportDesc, opts_...)
+	t, err := fold.Register(b, ImportDesc, opts_...)
+	return ImportTable{t}, err
 }
 func NewImportWriter(b fold.Bucket, opts_ ...fold.WriterOption) ImportWriter {
 	return ImportWriter{fold.NewWriter(b, ImportDesc, opts_...)}
@@ -260,7 +260,7 @@ func WithImportHooks(h ImportHooks) ImportOption {
 	return fold.HooksOf[ImportHookFuncs](h, ImportHooks.LoadImport, ImportHooks.ApplyImport)
 }
 
-// ParseImport reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseImport parses one entry of the bucket. It needs no fold.
 func ParseImport(r fold.RawEntry) (ImportEvent, *fold.Rejection)                  { return ImportDesc.Parse(r) }
 func (k ImportKey) String() string                                                { return fold.KeyString(k) }
 func (t ImportTable) At(s *fold.Snapshot) ImportTable                             { return ImportTable{t.Table.At(s)} }
@@ -286,12 +286,12 @@ func GetKeyOf(m *errpb.Get) (GetKey, error) {
 	return GetKey{Reset: m.GetReset_(), Descriptor: m.GetDescriptor_()}, nil
 }
 
-// GetAll is every row of the table; GetByReset and the like are the rows whose key begins so.
+// GetAll selects every row of the table; GetByReset and the like select by leading key parts.
 func GetAll() GetPrefix                  { return fold.PrefixOf(GetKey{}, 1) }
 func GetByReset(reset_ string) GetPrefix { return fold.PrefixOf(GetKey{Reset: reset_}, 2) }
-
 func RegisterGet(b *fold.Builder, opts_ ...GetOption) (GetTable, error) {
-	return fold.RegisterAs[GetTable](b, GetDesc, opts_...)
+	t, err := fold.Register(b, GetDesc, opts_...)
+	return GetTable{t}, err
 }
 func NewGetWriter(b fold.Bucket, opts_ ...fold.WriterOption) GetWriter {
 	return GetWriter{fold.NewWriter(b, GetDesc, opts_...)}
@@ -300,7 +300,7 @@ func WithGetHooks(h GetHooks) GetOption {
 	return fold.HooksOf[GetHookFuncs](h, GetHooks.LoadGet, GetHooks.ApplyGet)
 }
 
-// ParseGet reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseGet parses one entry of the bucket. It needs no fold.
 func ParseGet(r fold.RawEntry) (GetEvent, *fold.Rejection)               { return GetDesc.Parse(r) }
 func (k GetKey) String() string                                          { return fold.KeyString(k) }
 func (t GetTable) At(s *fold.Snapshot) GetTable                          { return GetTable{t.Table.At(s)} }

@@ -15,7 +15,7 @@ const _ = fold.SupportsGen1
 type (
 	// RunKey is the key "run.{at}" in bucket "edge".
 	RunKey struct{ At fold.Time }
-	// RunTable reads the rows of a fold; RegisterRun adds it to a builder, before its Start.
+	// RunTable reads rows from a fold. Call RegisterRun before Builder.Start to get one.
 	RunTable struct {
 		*fold.Table[RunKey, *delimitedv1.Run]
 	}
@@ -29,10 +29,10 @@ type (
 	RunRev    = fold.Rev[RunKey]
 	RunPrefix = fold.Prefix[RunKey]
 	RunOption = fold.TableOption
-	// RunHooks follow the fold. Embed UnimplementedRunHooks, or use RunHookFuncs, whose funcs may be nil.
+	// RunHooks are called by the fold. Embed UnimplementedRunHooks, or use RunHookFuncs, whose funcs may be nil.
 	RunHooks interface {
-		LoadRun(context.Context, RunRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyRun(context.Context, []RunEvent) error // each batch, by revision, before it is durable
+		LoadRun(context.Context, RunRows) error     // once, before the first apply: the rows on disk
+		ApplyRun(context.Context, []RunEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedRunHooks()
 	}
 	RunHookFuncs          fold.Hooks[RunKey, *delimitedv1.Run]
@@ -53,11 +53,11 @@ func RunKeyOf(m *delimitedv1.Run) (RunKey, error) {
 	return fold.FieldsKey(&f, RunKey{At: f.Time("at", m.GetAt())})
 }
 
-// RunAll is every row of the table.
+// RunAll selects every row of the table.
 func RunAll() RunPrefix { return fold.PrefixOf(RunKey{}, 1) }
-
 func RegisterRun(b *fold.Builder, opts_ ...RunOption) (RunTable, error) {
-	return fold.RegisterAs[RunTable](b, RunDesc, opts_...)
+	t, err := fold.Register(b, RunDesc, opts_...)
+	return RunTable{t}, err
 }
 func NewRunWriter(b fold.Bucket, opts_ ...fold.WriterOption) RunWriter {
 	return RunWriter{fold.NewWriter(b, RunDesc, opts_...)}
@@ -66,7 +66,7 @@ func WithRunHooks(h RunHooks) RunOption {
 	return fold.HooksOf[RunHookFuncs](h, RunHooks.LoadRun, RunHooks.ApplyRun)
 }
 
-// ParseRun reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseRun parses one entry of the bucket. It needs no fold.
 func ParseRun(r fold.RawEntry) (RunEvent, *fold.Rejection)               { return RunDesc.Parse(r) }
 func (k RunKey) String() string                                          { return fold.KeyString(k) }
 func (t RunTable) At(s *fold.Snapshot) RunTable                          { return RunTable{t.Table.At(s)} }
@@ -87,7 +87,7 @@ func (t RunTable) ListByTook(ctx context.Context, took_ fold.Span, opts_ ...fold
 	return fold.ListIndex[RunKey, *delimitedv1.Run](ctx, t.Table, "by_took", fold.NewIndexKey(dst, err), opts_...)
 }
 
-// CountByTook is how many they are.
+// CountByTook returns the number of rows with this took.
 func (t RunTable) CountByTook(ctx context.Context, took_ fold.Span) (uint64, error) {
 	dst, err := fold.AppendSpan(nil, "took", took_)
 	return fold.CountIndex[RunKey, *delimitedv1.Run](ctx, t.Table, "by_took", fold.NewIndexKey(dst, err))
@@ -99,7 +99,7 @@ func (t RunTable) ListByRetry(ctx context.Context, retries_ fold.Time, opts_ ...
 	return fold.ListIndex[RunKey, *delimitedv1.Run](ctx, t.Table, "by_retry", fold.NewIndexKey(dst, err), opts_...)
 }
 
-// CountByRetry is how many they are.
+// CountByRetry returns the number of rows with this element of retries.
 func (t RunTable) CountByRetry(ctx context.Context, retries_ fold.Time) (uint64, error) {
 	dst, err := fold.AppendTime(nil, "retries", retries_)
 	return fold.CountIndex[RunKey, *delimitedv1.Run](ctx, t.Table, "by_retry", fold.NewIndexKey(dst, err))

@@ -21,7 +21,7 @@ type (
 		Live       bool
 		Opt        int64
 	}
-	// EntryTable reads the rows of a fold; RegisterEntry adds it to a builder, before its Start.
+	// EntryTable reads rows from a fold. Call RegisterEntry before Builder.Start to get one.
 	EntryTable struct {
 		*fold.Table[EntryKey, *fillv1.Entry]
 	}
@@ -35,17 +35,17 @@ type (
 	EntryRev    = fold.Rev[EntryKey]
 	EntryPrefix = fold.Prefix[EntryKey]
 	EntryOption = fold.TableOption
-	// EntryHooks follow the fold. Embed UnimplementedEntryHooks, or use EntryHookFuncs, whose funcs may be nil.
+	// EntryHooks are called by the fold. Embed UnimplementedEntryHooks, or use EntryHookFuncs, whose funcs may be nil.
 	EntryHooks interface {
-		LoadEntry(context.Context, EntryRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyEntry(context.Context, []EntryEvent) error // each batch, by revision, before it is durable
+		LoadEntry(context.Context, EntryRows) error     // once, before the first apply: the rows on disk
+		ApplyEntry(context.Context, []EntryEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedEntryHooks()
 	}
 	EntryHookFuncs          fold.Hooks[EntryKey, *fillv1.Entry]
 	UnimplementedEntryHooks struct{}
 	// OnlyKey is the key "only" in bucket "fill".
 	OnlyKey struct{}
-	// OnlyTable reads the rows of a fold; RegisterOnly adds it to a builder, before its Start.
+	// OnlyTable reads rows from a fold. Call RegisterOnly before Builder.Start to get one.
 	OnlyTable struct {
 		*fold.Table[OnlyKey, *fillv1.Only]
 	}
@@ -59,10 +59,10 @@ type (
 	OnlyRev    = fold.Rev[OnlyKey]
 	OnlyPrefix = fold.Prefix[OnlyKey]
 	OnlyOption = fold.TableOption
-	// OnlyHooks follow the fold. Embed UnimplementedOnlyHooks, or use OnlyHookFuncs, whose funcs may be nil.
+	// OnlyHooks are called by the fold. Embed UnimplementedOnlyHooks, or use OnlyHookFuncs, whose funcs may be nil.
 	OnlyHooks interface {
-		LoadOnly(context.Context, OnlyRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyOnly(context.Context, []OnlyEvent) error // each batch, by revision, before it is durable
+		LoadOnly(context.Context, OnlyRows) error     // once, before the first apply: the rows on disk
+		ApplyOnly(context.Context, []OnlyEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedOnlyHooks()
 	}
 	OnlyHookFuncs          fold.Hooks[OnlyKey, *fillv1.Only]
@@ -96,7 +96,7 @@ func EntryKeyOf(m *fillv1.Entry) (EntryKey, error) {
 	})
 }
 
-// EntryAll is every row of the table; EntryByName and the like are the rows whose key begins so.
+// EntryAll selects every row of the table; EntryByName and the like select by leading key parts.
 func EntryAll() EntryPrefix                { return fold.PrefixOf(EntryKey{}, 1) }
 func EntryByName(name_ string) EntryPrefix { return fold.PrefixOf(EntryKey{Name: name_}, 2) }
 func EntryByNameState(name_ string, state_ fillv1.Entry_State) EntryPrefix {
@@ -115,9 +115,9 @@ func EntryByNameStateSpecDigestSpecPortLive(
 		Name: name_, State: state_, SpecDigest: specDigest_, SpecPort: specPort_, Live: live_,
 	}, 6)
 }
-
 func RegisterEntry(b *fold.Builder, opts_ ...EntryOption) (EntryTable, error) {
-	return fold.RegisterAs[EntryTable](b, EntryDesc, opts_...)
+	t, err := fold.Register(b, EntryDesc, opts_...)
+	return EntryTable{t}, err
 }
 func NewEntryWriter(b fold.Bucket, opts_ ...fold.WriterOption) EntryWriter {
 	return EntryWriter{fold.NewWriter(b, EntryDesc, opts_...)}
@@ -126,7 +126,7 @@ func WithEntryHooks(h EntryHooks) EntryOption {
 	return fold.HooksOf[EntryHookFuncs](h, EntryHooks.LoadEntry, EntryHooks.ApplyEntry)
 }
 
-// ParseEntry reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseEntry parses one entry of the bucket. It needs no fold.
 func ParseEntry(r fold.RawEntry) (EntryEvent, *fold.Rejection)                 { return EntryDesc.Parse(r) }
 func (k EntryKey) String() string                                              { return fold.KeyString(k) }
 func (t EntryTable) At(s *fold.Snapshot) EntryTable                            { return EntryTable{t.Table.At(s)} }
@@ -152,11 +152,11 @@ func OnlyKeyOf(m *fillv1.Only) (OnlyKey, error) {
 	return OnlyKey{}, nil
 }
 
-// OnlyAll is every row of the table.
+// OnlyAll selects every row of the table.
 func OnlyAll() OnlyPrefix { return fold.PrefixOf(OnlyKey{}, 1) }
-
 func RegisterOnly(b *fold.Builder, opts_ ...OnlyOption) (OnlyTable, error) {
-	return fold.RegisterAs[OnlyTable](b, OnlyDesc, opts_...)
+	t, err := fold.Register(b, OnlyDesc, opts_...)
+	return OnlyTable{t}, err
 }
 func NewOnlyWriter(b fold.Bucket, opts_ ...fold.WriterOption) OnlyWriter {
 	return OnlyWriter{fold.NewWriter(b, OnlyDesc, opts_...)}
@@ -165,7 +165,7 @@ func WithOnlyHooks(h OnlyHooks) OnlyOption {
 	return fold.HooksOf[OnlyHookFuncs](h, OnlyHooks.LoadOnly, OnlyHooks.ApplyOnly)
 }
 
-// ParseOnly reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseOnly parses one entry of the bucket. It needs no fold.
 func ParseOnly(r fold.RawEntry) (OnlyEvent, *fold.Rejection)                { return OnlyDesc.Parse(r) }
 func (k OnlyKey) String() string                                            { return fold.KeyString(k) }
 func (t OnlyTable) At(s *fold.Snapshot) OnlyTable                           { return OnlyTable{t.Table.At(s)} }

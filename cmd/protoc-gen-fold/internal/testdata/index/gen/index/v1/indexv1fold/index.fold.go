@@ -16,7 +16,7 @@ const _ = fold.SupportsGen1
 type (
 	// ItemKey is the key "item.{tenant}.{domain}" in bucket "index".
 	ItemKey struct{ Tenant, Domain string }
-	// ItemTable reads the rows of a fold; RegisterItem adds it to a builder, before its Start.
+	// ItemTable reads rows from a fold. Call RegisterItem before Builder.Start to get one.
 	// Item has indexes of every type.
 	ItemTable struct {
 		*fold.Table[ItemKey, *indexv1.Item]
@@ -31,10 +31,10 @@ type (
 	ItemRev    = fold.Rev[ItemKey]
 	ItemPrefix = fold.Prefix[ItemKey]
 	ItemOption = fold.TableOption
-	// ItemHooks follow the fold. Embed UnimplementedItemHooks, or use ItemHookFuncs, whose funcs may be nil.
+	// ItemHooks are called by the fold. Embed UnimplementedItemHooks, or use ItemHookFuncs, whose funcs may be nil.
 	ItemHooks interface {
-		LoadItem(context.Context, ItemRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyItem(context.Context, []ItemEvent) error // each batch, by revision, before it is durable
+		LoadItem(context.Context, ItemRows) error     // once, before the first apply: the rows on disk
+		ApplyItem(context.Context, []ItemEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedItemHooks()
 	}
 	ItemHookFuncs          fold.Hooks[ItemKey, *indexv1.Item]
@@ -44,7 +44,7 @@ type (
 		Shard uint32
 		ID    int32
 	}
-	// UnorderedTable reads the rows of a fold; RegisterUnordered adds it to a builder, before its Start.
+	// UnorderedTable reads rows from a fold. Call RegisterUnordered before Builder.Start to get one.
 	// Unordered has a key without an order, some of which is in the key only.
 	UnorderedTable struct {
 		*fold.UnorderedTable[UnorderedKey, *indexv1.Unordered]
@@ -59,10 +59,10 @@ type (
 	UnorderedRev    = fold.Rev[UnorderedKey]
 	UnorderedPrefix = fold.Prefix[UnorderedKey]
 	UnorderedOption = fold.TableOption
-	// UnorderedHooks follow the fold. Embed UnimplementedUnorderedHooks, or use UnorderedHookFuncs, whose funcs may be nil.
+	// UnorderedHooks are called by the fold. Embed UnimplementedUnorderedHooks, or use UnorderedHookFuncs, whose funcs may be nil.
 	UnorderedHooks interface {
-		LoadUnordered(context.Context, UnorderedRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyUnordered(context.Context, []UnorderedEvent) error // each batch, by revision, before it is durable
+		LoadUnordered(context.Context, UnorderedRows) error     // once, before the first apply: the rows on disk
+		ApplyUnordered(context.Context, []UnorderedEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedUnorderedHooks()
 	}
 	UnorderedHookFuncs          fold.Hooks[UnorderedKey, *indexv1.Unordered]
@@ -91,12 +91,12 @@ func ItemKeyOf(m *indexv1.Item) (ItemKey, error) {
 	return ItemKey{Tenant: m.GetTenant(), Domain: m.GetDomain()}, nil
 }
 
-// ItemAll is every row of the table; ItemByTenant and the like are the rows whose key begins so.
+// ItemAll selects every row of the table; ItemByTenant and the like select by leading key parts.
 func ItemAll() ItemPrefix                    { return fold.PrefixOf(ItemKey{}, 1) }
 func ItemByTenant(tenant_ string) ItemPrefix { return fold.PrefixOf(ItemKey{Tenant: tenant_}, 2) }
-
 func RegisterItem(b *fold.Builder, opts_ ...ItemOption) (ItemTable, error) {
-	return fold.RegisterAs[ItemTable](b, ItemDesc, opts_...)
+	t, err := fold.Register(b, ItemDesc, opts_...)
+	return ItemTable{t}, err
 }
 func NewItemWriter(b fold.Bucket, opts_ ...fold.WriterOption) ItemWriter {
 	return ItemWriter{fold.NewWriter(b, ItemDesc, opts_...)}
@@ -105,7 +105,7 @@ func WithItemHooks(h ItemHooks) ItemOption {
 	return fold.HooksOf[ItemHookFuncs](h, ItemHooks.LoadItem, ItemHooks.ApplyItem)
 }
 
-// ParseItem reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseItem parses one entry of the bucket. It needs no fold.
 func ParseItem(r fold.RawEntry) (ItemEvent, *fold.Rejection)                { return ItemDesc.Parse(r) }
 func (k ItemKey) String() string                                            { return fold.KeyString(k) }
 func (t ItemTable) At(s *fold.Snapshot) ItemTable                           { return ItemTable{t.Table.At(s)} }
@@ -125,12 +125,12 @@ func (t ItemTable) ListByNode(ctx context.Context, nodeID_ string, opts_ ...fold
 	return fold.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_node", fold.NewIndexKey(fold.AppendESC(nil, nodeID_), nil), opts_...)
 }
 
-// CountByNode is how many they are.
+// CountByNode returns the number of rows with this node_id.
 func (t ItemTable) CountByNode(ctx context.Context, nodeID_ string) (uint64, error) {
 	return fold.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_node", fold.NewIndexKey(fold.AppendESC(nil, nodeID_), nil))
 }
 
-// GetByCert is the row with this cert; a *fold.NotUniqueError names the rows when there are more.
+// GetByCert returns the row with this cert, or a *fold.NotUniqueError if there are several.
 func (t ItemTable) GetByCert(ctx context.Context, cert_ []byte) (ItemRow, bool, error) {
 	return fold.GetIndex[ItemKey, *indexv1.Item](ctx, t.Table, "cert", fold.NewIndexKey(fold.AppendHex(nil, string(cert_)), nil))
 }
@@ -143,7 +143,7 @@ func (t ItemTable) ListByTimes(ctx context.Context, seen_ fold.Time, nodeID_ str
 	return fold.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_times", fold.NewIndexKey(dst, err), opts_...)
 }
 
-// CountByTimes is how many they are.
+// CountByTimes returns the number of rows with this seen, node_id and left.
 func (t ItemTable) CountByTimes(ctx context.Context, seen_ fold.Time, nodeID_ string, left_ fold.Span) (uint64, error) {
 	dst, err := fold.AppendTime(nil, "seen", seen_)
 	dst = fold.AppendESC(append(dst, '.'), nodeID_)
@@ -158,7 +158,7 @@ func (t ItemTable) ListByTint(ctx context.Context, tint_ contextpb.Tint, on_ boo
 	return fold.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_tint", fold.NewIndexKey(dst, nil), opts_...)
 }
 
-// CountByTint is how many they are.
+// CountByTint returns the number of rows with this tint and on.
 func (t ItemTable) CountByTint(ctx context.Context, tint_ contextpb.Tint, on_ bool) (uint64, error) {
 	dst := fold.AppendInt(nil, tint_)
 	dst = fold.AppendBool(append(dst, '.'), on_)
@@ -174,7 +174,7 @@ func (t ItemTable) ListByNumbers(ctx context.Context, i32_ int32, i64_ int64, u3
 	return fold.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_numbers", fold.NewIndexKey(dst, nil), opts_...)
 }
 
-// CountByNumbers is how many they are.
+// CountByNumbers returns the number of rows with this i32, i64, u32 and u64.
 func (t ItemTable) CountByNumbers(ctx context.Context, i32_ int32, i64_ int64, u32_ uint32, u64_ uint64) (uint64, error) {
 	dst := fold.AppendHexInt(nil, i32_)
 	dst = fold.AppendDecimal(append(dst, '.'), i64_)
@@ -188,7 +188,7 @@ func (t ItemTable) ListByTag(ctx context.Context, tags_ string, opts_ ...fold.Re
 	return fold.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_tag", fold.NewIndexKey(fold.AppendESC(nil, tags_), nil), opts_...)
 }
 
-// CountByTag is how many they are.
+// CountByTag returns the number of rows with this element of tags.
 func (t ItemTable) CountByTag(ctx context.Context, tags_ string) (uint64, error) {
 	return fold.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_tag", fold.NewIndexKey(fold.AppendESC(nil, tags_), nil))
 }
@@ -200,14 +200,14 @@ func (t ItemTable) ListBySame(ctx context.Context, specID_ string, specID2_ stri
 	return fold.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_same", fold.NewIndexKey(dst, nil), opts_...)
 }
 
-// CountBySame is how many they are.
+// CountBySame returns the number of rows with this spec.id and spec_id.
 func (t ItemTable) CountBySame(ctx context.Context, specID_ string, specID2_ string) (uint64, error) {
 	dst := fold.AppendESC(nil, specID_)
 	dst = fold.AppendESC(append(dst, '.'), specID2_)
 	return fold.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_same", fold.NewIndexKey(dst, nil))
 }
 
-// GetByRaw is the row with this spec.raw; a *fold.NotUniqueError names the rows when there are more.
+// GetByRaw returns the row with this spec.raw, or a *fold.NotUniqueError if there are several.
 func (t ItemTable) GetByRaw(ctx context.Context, specRaw_ []byte) (ItemRow, bool, error) {
 	return fold.GetIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_raw", fold.NewIndexKey(fold.AppendESC(nil, string(specRaw_)), nil))
 }
@@ -219,7 +219,7 @@ func (t ItemTable) ListByAll(ctx context.Context, nodeID_ string, cert_ []byte, 
 	return fold.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_all", fold.NewIndexKey(fold.AppendESC(append(fold.AppendHexInt(append(fold.AppendBool(append(fold.AppendInt(append(dst, '.'), tint_), '.'), on_), '.'), i32_), '.'), tags_), err), opts_...)
 }
 
-// CountByAll is how many they are.
+// CountByAll returns the number of rows with this node_id, cert, seen, left, tint, on, i32 and element of tags.
 func (t ItemTable) CountByAll(ctx context.Context, nodeID_ string, cert_ []byte, seen_ fold.Time, left_ fold.Span, tint_ contextpb.Tint, on_ bool, i32_ int32, tags_ string) (uint64, error) {
 	dst, err := fold.AppendTime(append(fold.AppendHex(append(fold.AppendESC(nil, nodeID_), '.'), string(cert_)), '.'), "seen", seen_)
 	dst, err = fold.ThenSpan(dst, err, "left", left_)
@@ -231,7 +231,7 @@ func (t ItemTable) ListByRank(ctx context.Context, rank_ contextpb.Tint, opts_ .
 	return fold.ListIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_rank", fold.NewIndexKey(fold.AppendHexInt(nil, rank_), nil), opts_...)
 }
 
-// CountByRank is how many they are.
+// CountByRank returns the number of rows with this rank.
 func (t ItemTable) CountByRank(ctx context.Context, rank_ contextpb.Tint) (uint64, error) {
 	return fold.CountIndex[ItemKey, *indexv1.Item](ctx, t.Table, "by_rank", fold.NewIndexKey(fold.AppendHexInt(nil, rank_), nil))
 }
@@ -246,14 +246,14 @@ func ParseUnorderedKey(key string) (UnorderedKey, error) {
 	})
 }
 
-// UnorderedAll is every row of the table; UnorderedByShard and the like are the rows whose key begins so.
+// UnorderedAll selects every row of the table; UnorderedByShard and the like select by leading key parts.
 func UnorderedAll() UnorderedPrefix { return fold.PrefixOf(UnorderedKey{}, 1) }
 func UnorderedByShard(shard_ uint32) UnorderedPrefix {
 	return fold.PrefixOf(UnorderedKey{Shard: shard_}, 2)
 }
-
 func RegisterUnordered(b *fold.Builder, opts_ ...UnorderedOption) (UnorderedTable, error) {
-	return fold.RegisterUnorderedAs[UnorderedTable](b, UnorderedDesc, opts_...)
+	t, err := fold.RegisterUnordered(b, UnorderedDesc, opts_...)
+	return UnorderedTable{t}, err
 }
 func NewUnorderedWriter(b fold.Bucket, opts_ ...fold.WriterOption) UnorderedWriter {
 	return UnorderedWriter{fold.NewKeyedWriter(b, UnorderedDesc, opts_...)}
@@ -262,7 +262,7 @@ func WithUnorderedHooks(h UnorderedHooks) UnorderedOption {
 	return fold.HooksOf[UnorderedHookFuncs](h, UnorderedHooks.LoadUnordered, UnorderedHooks.ApplyUnordered)
 }
 
-// ParseUnordered reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseUnordered parses one entry of the bucket. It needs no fold.
 func ParseUnordered(r fold.RawEntry) (UnorderedEvent, *fold.Rejection) { return UnorderedDesc.Parse(r) }
 func (k UnorderedKey) String() string                                  { return fold.KeyString(k) }
 func (t UnorderedTable) At(s *fold.Snapshot) UnorderedTable {
@@ -286,12 +286,12 @@ func (t UnorderedTable) ListByOwner(ctx context.Context, owner_ string, opts_ ..
 	return fold.ListIndex[UnorderedKey, *indexv1.Unordered](ctx, t.UnorderedTable, "by_owner", fold.NewIndexKey(fold.AppendESC(nil, owner_), nil), opts_...)
 }
 
-// CountByOwner is how many they are.
+// CountByOwner returns the number of rows with this owner.
 func (t UnorderedTable) CountByOwner(ctx context.Context, owner_ string) (uint64, error) {
 	return fold.CountIndex[UnorderedKey, *indexv1.Unordered](ctx, t.UnorderedTable, "by_owner", fold.NewIndexKey(fold.AppendESC(nil, owner_), nil))
 }
 
-// GetByOwnerAndID is the row with this owner and id; a *fold.NotUniqueError names the rows when there are more.
+// GetByOwnerAndID returns the row with this owner and id, or a *fold.NotUniqueError if there are several.
 func (t UnorderedTable) GetByOwnerAndID(ctx context.Context, owner_ string, id_ int32) (UnorderedRow, bool, error) {
 	dst := fold.AppendESC(nil, owner_)
 	dst = fold.AppendInt(append(dst, '.'), id_)

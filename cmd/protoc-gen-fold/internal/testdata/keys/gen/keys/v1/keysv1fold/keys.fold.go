@@ -20,7 +20,7 @@ type (
 		U64         uint64
 		Color, Name keysv1.Color
 	}
-	// PlainTable reads the rows of a fold; RegisterPlain adds it to a builder, before its Start.
+	// PlainTable reads rows from a fold. Call RegisterPlain before Builder.Start to get one.
 	// Unordered keys: no Range.
 	PlainTable struct {
 		*fold.UnorderedTable[PlainKey, *keysv1.Plain]
@@ -35,10 +35,10 @@ type (
 	PlainRev    = fold.Rev[PlainKey]
 	PlainPrefix = fold.Prefix[PlainKey]
 	PlainOption = fold.TableOption
-	// PlainHooks follow the fold. Embed UnimplementedPlainHooks, or use PlainHookFuncs, whose funcs may be nil.
+	// PlainHooks are called by the fold. Embed UnimplementedPlainHooks, or use PlainHookFuncs, whose funcs may be nil.
 	PlainHooks interface {
-		LoadPlain(context.Context, PlainRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyPlain(context.Context, []PlainEvent) error // each batch, by revision, before it is durable
+		LoadPlain(context.Context, PlainRows) error     // once, before the first apply: the rows on disk
+		ApplyPlain(context.Context, []PlainEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedPlainHooks()
 	}
 	PlainHookFuncs          fold.Hooks[PlainKey, *keysv1.Plain]
@@ -49,7 +49,7 @@ type (
 		At        fold.Time
 		InnerTook fold.Span
 	}
-	// MomentTable reads the rows of a fold; RegisterMoment adds it to a builder, before its Start.
+	// MomentTable reads rows from a fold. Call RegisterMoment before Builder.Start to get one.
 	MomentTable struct {
 		*fold.Table[MomentKey, *keysv1.Moment]
 	}
@@ -63,10 +63,10 @@ type (
 	MomentRev    = fold.Rev[MomentKey]
 	MomentPrefix = fold.Prefix[MomentKey]
 	MomentOption = fold.TableOption
-	// MomentHooks follow the fold. Embed UnimplementedMomentHooks, or use MomentHookFuncs, whose funcs may be nil.
+	// MomentHooks are called by the fold. Embed UnimplementedMomentHooks, or use MomentHookFuncs, whose funcs may be nil.
 	MomentHooks interface {
-		LoadMoment(context.Context, MomentRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyMoment(context.Context, []MomentEvent) error // each batch, by revision, before it is durable
+		LoadMoment(context.Context, MomentRows) error     // once, before the first apply: the rows on disk
+		ApplyMoment(context.Context, []MomentEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedMomentHooks()
 	}
 	MomentHookFuncs          fold.Hooks[MomentKey, *keysv1.Moment]
@@ -79,7 +79,7 @@ type (
 		Name    keysv1.Color
 		N       int64
 	}
-	// FilledTable reads the rows of a fold; RegisterFilled adds it to a builder, before its Start.
+	// FilledTable reads rows from a fold. Call RegisterFilled before Builder.Start to get one.
 	FilledTable struct {
 		*fold.UnorderedTable[FilledKey, *keysv1.Filled]
 	}
@@ -93,10 +93,10 @@ type (
 	FilledRev    = fold.Rev[FilledKey]
 	FilledPrefix = fold.Prefix[FilledKey]
 	FilledOption = fold.TableOption
-	// FilledHooks follow the fold. Embed UnimplementedFilledHooks, or use FilledHookFuncs, whose funcs may be nil.
+	// FilledHooks are called by the fold. Embed UnimplementedFilledHooks, or use FilledHookFuncs, whose funcs may be nil.
 	FilledHooks interface {
-		LoadFilled(context.Context, FilledRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyFilled(context.Context, []FilledEvent) error // each batch, by revision, before it is durable
+		LoadFilled(context.Context, FilledRows) error     // once, before the first apply: the rows on disk
+		ApplyFilled(context.Context, []FilledEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedFilledHooks()
 	}
 	FilledHookFuncs          fold.Hooks[FilledKey, *keysv1.Filled]
@@ -108,7 +108,7 @@ type (
 		TTL                    fold.Span
 		Path                   string
 	}
-	// LeaseTable reads the rows of a fold; RegisterLease adds it to a builder, before its Start.
+	// LeaseTable reads rows from a fold. Call RegisterLease before Builder.Start to get one.
 	// Some of the key is in the key only.
 	LeaseTable struct {
 		*fold.Table[LeaseKey, *keysv1.Lease]
@@ -123,10 +123,10 @@ type (
 	LeaseRev    = fold.Rev[LeaseKey]
 	LeasePrefix = fold.Prefix[LeaseKey]
 	LeaseOption = fold.TableOption
-	// LeaseHooks follow the fold. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs, whose funcs may be nil.
+	// LeaseHooks are called by the fold. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs, whose funcs may be nil.
 	LeaseHooks interface {
-		LoadLease(context.Context, LeaseRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyLease(context.Context, []LeaseEvent) error // each batch, by revision, before it is durable
+		LoadLease(context.Context, LeaseRows) error     // once, before the first apply: the rows on disk
+		ApplyLease(context.Context, []LeaseEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedLeaseHooks()
 	}
 	LeaseHookFuncs          fold.Hooks[LeaseKey, *keysv1.Lease]
@@ -141,7 +141,7 @@ type (
 		U64  uint64
 		Text string
 	}
-	// BlobTable reads the rows of a fold; RegisterBlob adds it to a builder, before its Start.
+	// BlobTable reads rows from a fold. Call RegisterBlob before Builder.Start to get one.
 	// All of the key is in the key only.
 	BlobTable struct {
 		*fold.UnorderedTable[BlobKey, *keysv1.Blob]
@@ -156,10 +156,10 @@ type (
 	BlobRev    = fold.Rev[BlobKey]
 	BlobPrefix = fold.Prefix[BlobKey]
 	BlobOption = fold.TableOption
-	// BlobHooks follow the fold. Embed UnimplementedBlobHooks, or use BlobHookFuncs, whose funcs may be nil.
+	// BlobHooks are called by the fold. Embed UnimplementedBlobHooks, or use BlobHookFuncs, whose funcs may be nil.
 	BlobHooks interface {
-		LoadBlob(context.Context, BlobRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyBlob(context.Context, []BlobEvent) error // each batch, by revision, before it is durable
+		LoadBlob(context.Context, BlobRows) error     // once, before the first apply: the rows on disk
+		ApplyBlob(context.Context, []BlobEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedBlobHooks()
 	}
 	BlobHookFuncs          fold.Hooks[BlobKey, *keysv1.Blob]
@@ -170,7 +170,7 @@ type (
 		Owner string
 		Since fold.Time
 	}
-	// MixedTable reads the rows of a fold; RegisterMixed adds it to a builder, before its Start.
+	// MixedTable reads rows from a fold. Call RegisterMixed before Builder.Start to get one.
 	MixedTable struct {
 		*fold.Table[MixedKey, *keysv1.Mixed]
 	}
@@ -184,10 +184,10 @@ type (
 	MixedRev    = fold.Rev[MixedKey]
 	MixedPrefix = fold.Prefix[MixedKey]
 	MixedOption = fold.TableOption
-	// MixedHooks follow the fold. Embed UnimplementedMixedHooks, or use MixedHookFuncs, whose funcs may be nil.
+	// MixedHooks are called by the fold. Embed UnimplementedMixedHooks, or use MixedHookFuncs, whose funcs may be nil.
 	MixedHooks interface {
-		LoadMixed(context.Context, MixedRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyMixed(context.Context, []MixedEvent) error // each batch, by revision, before it is durable
+		LoadMixed(context.Context, MixedRows) error     // once, before the first apply: the rows on disk
+		ApplyMixed(context.Context, []MixedEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedMixedHooks()
 	}
 	MixedHookFuncs          fold.Hooks[MixedKey, *keysv1.Mixed]
@@ -244,7 +244,7 @@ func PlainKeyOf(m *keysv1.Plain) (PlainKey, error) {
 	}, nil
 }
 
-// PlainAll is every row of the table; PlainByI32 and the like are the rows whose key begins so.
+// PlainAll selects every row of the table; PlainByI32 and the like select by leading key parts.
 func PlainAll() PlainPrefix             { return fold.PrefixOf(PlainKey{}, 1) }
 func PlainByI32(i32_ int32) PlainPrefix { return fold.PrefixOf(PlainKey{I32: i32_}, 2) }
 func PlainByI32I64(i32_ int32, i64_ int64) PlainPrefix {
@@ -259,9 +259,9 @@ func PlainByI32I64U32U64(i32_ int32, i64_ int64, u32_ uint32, u64_ uint64) Plain
 func PlainByI32I64U32U64Color(i32_ int32, i64_ int64, u32_ uint32, u64_ uint64, color_ keysv1.Color) PlainPrefix {
 	return fold.PrefixOf(PlainKey{I32: i32_, I64: i64_, U32: u32_, U64: u64_, Color: color_}, 6)
 }
-
 func RegisterPlain(b *fold.Builder, opts_ ...PlainOption) (PlainTable, error) {
-	return fold.RegisterUnorderedAs[PlainTable](b, PlainDesc, opts_...)
+	t, err := fold.RegisterUnordered(b, PlainDesc, opts_...)
+	return PlainTable{t}, err
 }
 func NewPlainWriter(b fold.Bucket, opts_ ...fold.WriterOption) PlainWriter {
 	return PlainWriter{fold.NewWriter(b, PlainDesc, opts_...)}
@@ -270,7 +270,7 @@ func WithPlainHooks(h PlainHooks) PlainOption {
 	return fold.HooksOf[PlainHookFuncs](h, PlainHooks.LoadPlain, PlainHooks.ApplyPlain)
 }
 
-// ParsePlain reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParsePlain parses one entry of the bucket. It needs no fold.
 func ParsePlain(r fold.RawEntry) (PlainEvent, *fold.Rejection)                 { return PlainDesc.Parse(r) }
 func (k PlainKey) String() string                                              { return fold.KeyString(k) }
 func (t PlainTable) At(s *fold.Snapshot) PlainTable                            { return PlainTable{t.UnorderedTable.At(s)} }
@@ -303,7 +303,7 @@ func MomentKeyOf(m *keysv1.Moment) (MomentKey, error) {
 	})
 }
 
-// MomentAll is every row of the table; MomentByID and the like are the rows whose key begins so.
+// MomentAll selects every row of the table; MomentByID and the like select by leading key parts.
 func MomentAll() MomentPrefix              { return fold.PrefixOf(MomentKey{}, 1) }
 func MomentByID(id_ [16]byte) MomentPrefix { return fold.PrefixOf(MomentKey{ID: id_}, 2) }
 func MomentByIDRaw(id_, raw_ [16]byte) MomentPrefix {
@@ -312,9 +312,9 @@ func MomentByIDRaw(id_, raw_ [16]byte) MomentPrefix {
 func MomentByIDRawAt(id_, raw_ [16]byte, at_ fold.Time) MomentPrefix {
 	return fold.PrefixOf(MomentKey{ID: id_, Raw: raw_, At: at_}, 4)
 }
-
 func RegisterMoment(b *fold.Builder, opts_ ...MomentOption) (MomentTable, error) {
-	return fold.RegisterAs[MomentTable](b, MomentDesc, opts_...)
+	t, err := fold.Register(b, MomentDesc, opts_...)
+	return MomentTable{t}, err
 }
 func NewMomentWriter(b fold.Bucket, opts_ ...fold.WriterOption) MomentWriter {
 	return MomentWriter{fold.NewWriter(b, MomentDesc, opts_...)}
@@ -323,7 +323,7 @@ func WithMomentHooks(h MomentHooks) MomentOption {
 	return fold.HooksOf[MomentHookFuncs](h, MomentHooks.LoadMoment, MomentHooks.ApplyMoment)
 }
 
-// ParseMoment reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseMoment parses one entry of the bucket. It needs no fold.
 func ParseMoment(r fold.RawEntry) (MomentEvent, *fold.Rejection)                  { return MomentDesc.Parse(r) }
 func (k MomentKey) String() string                                                { return fold.KeyString(k) }
 func (t MomentTable) At(s *fold.Snapshot) MomentTable                             { return MomentTable{t.Table.At(s)} }
@@ -357,7 +357,7 @@ func FilledKeyOf(m *keysv1.Filled) (FilledKey, error) {
 	})
 }
 
-// FilledAll is every row of the table; FilledByID and the like are the rows whose key begins so.
+// FilledAll selects every row of the table; FilledByID and the like select by leading key parts.
 func FilledAll() FilledPrefix              { return fold.PrefixOf(FilledKey{}, 1) }
 func FilledByID(id_ [16]byte) FilledPrefix { return fold.PrefixOf(FilledKey{ID: id_}, 2) }
 func FilledByIDRaw(id_, raw_ [16]byte) FilledPrefix {
@@ -372,9 +372,9 @@ func FilledByIDRawAtTook(id_, raw_ [16]byte, at_ fold.Time, took_ fold.Span) Fil
 func FilledByIDRawAtTookName(id_, raw_ [16]byte, at_ fold.Time, took_ fold.Span, name_ keysv1.Color) FilledPrefix {
 	return fold.PrefixOf(FilledKey{ID: id_, Raw: raw_, At: at_, Took: took_, Name: name_}, 6)
 }
-
 func RegisterFilled(b *fold.Builder, opts_ ...FilledOption) (FilledTable, error) {
-	return fold.RegisterUnorderedAs[FilledTable](b, FilledDesc, opts_...)
+	t, err := fold.RegisterUnordered(b, FilledDesc, opts_...)
+	return FilledTable{t}, err
 }
 func NewFilledWriter(b fold.Bucket, opts_ ...fold.WriterOption) FilledWriter {
 	return FilledWriter{fold.NewWriter(b, FilledDesc, opts_...)}
@@ -383,7 +383,7 @@ func WithFilledHooks(h FilledHooks) FilledOption {
 	return fold.HooksOf[FilledHookFuncs](h, FilledHooks.LoadFilled, FilledHooks.ApplyFilled)
 }
 
-// ParseFilled reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseFilled parses one entry of the bucket. It needs no fold.
 func ParseFilled(r fold.RawEntry) (FilledEvent, *fold.Rejection)                  { return FilledDesc.Parse(r) }
 func (k FilledKey) String() string                                                { return fold.KeyString(k) }
 func (t FilledTable) At(s *fold.Snapshot) FilledTable                             { return FilledTable{t.UnorderedTable.At(s)} }
@@ -410,7 +410,7 @@ func ParseLeaseKey(key string) (LeaseKey, error) {
 	})
 }
 
-// LeaseAll is every row of the table; LeaseByRegion and the like are the rows whose key begins so.
+// LeaseAll selects every row of the table; LeaseByRegion and the like select by leading key parts.
 func LeaseAll() LeasePrefix                    { return fold.PrefixOf(LeaseKey{}, 1) }
 func LeaseByRegion(region_ string) LeasePrefix { return fold.PrefixOf(LeaseKey{Region: region_}, 2) }
 func LeaseByRegionTenant(region_, tenant_ string) LeasePrefix {
@@ -425,9 +425,9 @@ func LeaseByRegionTenantDigestSince(region_, tenant_, digest_ string, since_ fol
 func LeaseByRegionTenantDigestSinceTTL(region_, tenant_, digest_ string, since_ fold.Time, ttl_ fold.Span) LeasePrefix {
 	return fold.PrefixOf(LeaseKey{Region: region_, Tenant: tenant_, Digest: digest_, Since: since_, TTL: ttl_}, 6)
 }
-
 func RegisterLease(b *fold.Builder, opts_ ...LeaseOption) (LeaseTable, error) {
-	return fold.RegisterAs[LeaseTable](b, LeaseDesc, opts_...)
+	t, err := fold.Register(b, LeaseDesc, opts_...)
+	return LeaseTable{t}, err
 }
 func NewLeaseWriter(b fold.Bucket, opts_ ...fold.WriterOption) LeaseWriter {
 	return LeaseWriter{fold.NewKeyedWriter(b, LeaseDesc, opts_...)}
@@ -436,7 +436,7 @@ func WithLeaseHooks(h LeaseHooks) LeaseOption {
 	return fold.HooksOf[LeaseHookFuncs](h, LeaseHooks.LoadLease, LeaseHooks.ApplyLease)
 }
 
-// ParseLease reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseLease parses one entry of the bucket. It needs no fold.
 func ParseLease(r fold.RawEntry) (LeaseEvent, *fold.Rejection)                 { return LeaseDesc.Parse(r) }
 func (k LeaseKey) String() string                                              { return fold.KeyString(k) }
 func (t LeaseTable) At(s *fold.Snapshot) LeaseTable                            { return LeaseTable{t.Table.At(s)} }
@@ -464,7 +464,7 @@ func ParseBlobKey(key string) (BlobKey, error) {
 	})
 }
 
-// BlobAll is every row of the table; BlobByID and the like are the rows whose key begins so.
+// BlobAll selects every row of the table; BlobByID and the like select by leading key parts.
 func BlobAll() BlobPrefix              { return fold.PrefixOf(BlobKey{}, 1) }
 func BlobByID(id_ [16]byte) BlobPrefix { return fold.PrefixOf(BlobKey{ID: id_}, 2) }
 func BlobByIDOn(id_ [16]byte, on_ bool) BlobPrefix {
@@ -482,9 +482,9 @@ func BlobByIDOnI32I64U32(id_ [16]byte, on_ bool, i32_ int32, i64_ int64, u32_ ui
 func BlobByIDOnI32I64U32U64(id_ [16]byte, on_ bool, i32_ int32, i64_ int64, u32_ uint32, u64_ uint64) BlobPrefix {
 	return fold.PrefixOf(BlobKey{ID: id_, On: on_, I32: i32_, I64: i64_, U32: u32_, U64: u64_}, 7)
 }
-
 func RegisterBlob(b *fold.Builder, opts_ ...BlobOption) (BlobTable, error) {
-	return fold.RegisterUnorderedAs[BlobTable](b, BlobDesc, opts_...)
+	t, err := fold.RegisterUnordered(b, BlobDesc, opts_...)
+	return BlobTable{t}, err
 }
 func NewBlobWriter(b fold.Bucket, opts_ ...fold.WriterOption) BlobWriter {
 	return BlobWriter{fold.NewKeyedWriter(b, BlobDesc, opts_...)}
@@ -493,7 +493,7 @@ func WithBlobHooks(h BlobHooks) BlobOption {
 	return fold.HooksOf[BlobHookFuncs](h, BlobHooks.LoadBlob, BlobHooks.ApplyBlob)
 }
 
-// ParseBlob reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseBlob parses one entry of the bucket. It needs no fold.
 func ParseBlob(r fold.RawEntry) (BlobEvent, *fold.Rejection)                { return BlobDesc.Parse(r) }
 func (k BlobKey) String() string                                            { return fold.KeyString(k) }
 func (t BlobTable) At(s *fold.Snapshot) BlobTable                           { return BlobTable{t.UnorderedTable.At(s)} }
@@ -518,15 +518,15 @@ func ParseMixedKey(key string) (MixedKey, error) {
 	})
 }
 
-// MixedAll is every row of the table; MixedByShard and the like are the rows whose key begins so.
+// MixedAll selects every row of the table; MixedByShard and the like select by leading key parts.
 func MixedAll() MixedPrefix                  { return fold.PrefixOf(MixedKey{}, 1) }
 func MixedByShard(shard_ uint32) MixedPrefix { return fold.PrefixOf(MixedKey{Shard: shard_}, 2) }
 func MixedByShardOwner(shard_ uint32, owner_ string) MixedPrefix {
 	return fold.PrefixOf(MixedKey{Shard: shard_, Owner: owner_}, 3)
 }
-
 func RegisterMixed(b *fold.Builder, opts_ ...MixedOption) (MixedTable, error) {
-	return fold.RegisterAs[MixedTable](b, MixedDesc, opts_...)
+	t, err := fold.Register(b, MixedDesc, opts_...)
+	return MixedTable{t}, err
 }
 func NewMixedWriter(b fold.Bucket, opts_ ...fold.WriterOption) MixedWriter {
 	return MixedWriter{fold.NewKeyedWriter(b, MixedDesc, opts_...)}
@@ -535,7 +535,7 @@ func WithMixedHooks(h MixedHooks) MixedOption {
 	return fold.HooksOf[MixedHookFuncs](h, MixedHooks.LoadMixed, MixedHooks.ApplyMixed)
 }
 
-// ParseMixed reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseMixed parses one entry of the bucket. It needs no fold.
 func ParseMixed(r fold.RawEntry) (MixedEvent, *fold.Rejection)                 { return MixedDesc.Parse(r) }
 func (k MixedKey) String() string                                              { return fold.KeyString(k) }
 func (t MixedTable) At(s *fold.Snapshot) MixedTable                            { return MixedTable{t.Table.At(s)} }

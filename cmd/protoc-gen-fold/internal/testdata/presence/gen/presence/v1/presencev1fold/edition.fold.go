@@ -17,7 +17,7 @@ type (
 		Explicit, Implicit string
 		InnerID            uint64
 	}
-	// EditionTable reads the rows of a fold; RegisterEdition adds it to a builder, before its Start.
+	// EditionTable reads rows from a fold. Call RegisterEdition before Builder.Start to get one.
 	EditionTable struct {
 		*fold.Table[EditionKey, *presencev1.Edition]
 	}
@@ -31,10 +31,10 @@ type (
 	EditionRev    = fold.Rev[EditionKey]
 	EditionPrefix = fold.Prefix[EditionKey]
 	EditionOption = fold.TableOption
-	// EditionHooks follow the fold. Embed UnimplementedEditionHooks, or use EditionHookFuncs, whose funcs may be nil.
+	// EditionHooks are called by the fold. Embed UnimplementedEditionHooks, or use EditionHookFuncs, whose funcs may be nil.
 	EditionHooks interface {
-		LoadEdition(context.Context, EditionRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyEdition(context.Context, []EditionEvent) error // each batch, by revision, before it is durable
+		LoadEdition(context.Context, EditionRows) error     // once, before the first apply: the rows on disk
+		ApplyEdition(context.Context, []EditionEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedEditionHooks()
 	}
 	EditionHookFuncs          fold.Hooks[EditionKey, *presencev1.Edition]
@@ -59,7 +59,7 @@ func EditionKeyOf(m *presencev1.Edition) (EditionKey, error) {
 	})
 }
 
-// EditionAll is every row of the table; EditionByExplicit and the like are the rows whose key begins so.
+// EditionAll selects every row of the table; EditionByExplicit and the like select by leading key parts.
 func EditionAll() EditionPrefix { return fold.PrefixOf(EditionKey{}, 1) }
 func EditionByExplicit(explicit_ string) EditionPrefix {
 	return fold.PrefixOf(EditionKey{Explicit: explicit_}, 2)
@@ -67,9 +67,9 @@ func EditionByExplicit(explicit_ string) EditionPrefix {
 func EditionByExplicitImplicit(explicit_, implicit_ string) EditionPrefix {
 	return fold.PrefixOf(EditionKey{Explicit: explicit_, Implicit: implicit_}, 3)
 }
-
 func RegisterEdition(b *fold.Builder, opts_ ...EditionOption) (EditionTable, error) {
-	return fold.RegisterAs[EditionTable](b, EditionDesc, opts_...)
+	t, err := fold.Register(b, EditionDesc, opts_...)
+	return EditionTable{t}, err
 }
 func NewEditionWriter(b fold.Bucket, opts_ ...fold.WriterOption) EditionWriter {
 	return EditionWriter{fold.NewWriter(b, EditionDesc, opts_...)}
@@ -78,7 +78,7 @@ func WithEditionHooks(h EditionHooks) EditionOption {
 	return fold.HooksOf[EditionHookFuncs](h, EditionHooks.LoadEdition, EditionHooks.ApplyEdition)
 }
 
-// ParseEdition reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseEdition parses one entry of the bucket. It needs no fold.
 func ParseEdition(r fold.RawEntry) (EditionEvent, *fold.Rejection)                   { return EditionDesc.Parse(r) }
 func (k EditionKey) String() string                                                  { return fold.KeyString(k) }
 func (t EditionTable) At(s *fold.Snapshot) EditionTable                              { return EditionTable{t.Table.At(s)} }

@@ -17,7 +17,7 @@ type (
 		Name    string
 		InnerID uint64
 	}
-	// OpaqueTable reads the rows of a fold; RegisterOpaque adds it to a builder, before its Start.
+	// OpaqueTable reads rows from a fold. Call RegisterOpaque before Builder.Start to get one.
 	OpaqueTable struct {
 		*fold.Table[OpaqueKey, *presencev1.Opaque]
 	}
@@ -31,10 +31,10 @@ type (
 	OpaqueRev    = fold.Rev[OpaqueKey]
 	OpaquePrefix = fold.Prefix[OpaqueKey]
 	OpaqueOption = fold.TableOption
-	// OpaqueHooks follow the fold. Embed UnimplementedOpaqueHooks, or use OpaqueHookFuncs, whose funcs may be nil.
+	// OpaqueHooks are called by the fold. Embed UnimplementedOpaqueHooks, or use OpaqueHookFuncs, whose funcs may be nil.
 	OpaqueHooks interface {
-		LoadOpaque(context.Context, OpaqueRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyOpaque(context.Context, []OpaqueEvent) error // each batch, by revision, before it is durable
+		LoadOpaque(context.Context, OpaqueRows) error     // once, before the first apply: the rows on disk
+		ApplyOpaque(context.Context, []OpaqueEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedOpaqueHooks()
 	}
 	OpaqueHookFuncs          fold.Hooks[OpaqueKey, *presencev1.Opaque]
@@ -57,12 +57,12 @@ func OpaqueKeyOf(m *presencev1.Opaque) (OpaqueKey, error) {
 	return fold.FieldsKey(&f, OpaqueKey{Name: m.GetName(), InnerID: m.GetInner().GetId()})
 }
 
-// OpaqueAll is every row of the table; OpaqueByName and the like are the rows whose key begins so.
+// OpaqueAll selects every row of the table; OpaqueByName and the like select by leading key parts.
 func OpaqueAll() OpaquePrefix                { return fold.PrefixOf(OpaqueKey{}, 1) }
 func OpaqueByName(name_ string) OpaquePrefix { return fold.PrefixOf(OpaqueKey{Name: name_}, 2) }
-
 func RegisterOpaque(b *fold.Builder, opts_ ...OpaqueOption) (OpaqueTable, error) {
-	return fold.RegisterAs[OpaqueTable](b, OpaqueDesc, opts_...)
+	t, err := fold.Register(b, OpaqueDesc, opts_...)
+	return OpaqueTable{t}, err
 }
 func NewOpaqueWriter(b fold.Bucket, opts_ ...fold.WriterOption) OpaqueWriter {
 	return OpaqueWriter{fold.NewWriter(b, OpaqueDesc, opts_...)}
@@ -71,7 +71,7 @@ func WithOpaqueHooks(h OpaqueHooks) OpaqueOption {
 	return fold.HooksOf[OpaqueHookFuncs](h, OpaqueHooks.LoadOpaque, OpaqueHooks.ApplyOpaque)
 }
 
-// ParseOpaque reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseOpaque parses one entry of the bucket. It needs no fold.
 func ParseOpaque(r fold.RawEntry) (OpaqueEvent, *fold.Rejection)                  { return OpaqueDesc.Parse(r) }
 func (k OpaqueKey) String() string                                                { return fold.KeyString(k) }
 func (t OpaqueTable) At(s *fold.Snapshot) OpaqueTable                             { return OpaqueTable{t.Table.At(s)} }

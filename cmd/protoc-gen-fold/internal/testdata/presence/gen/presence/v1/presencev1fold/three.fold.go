@@ -14,7 +14,7 @@ const _ = fold.SupportsGen1
 type (
 	// ThreeKey is the key "three.{plain}.{opt}" in bucket "presence".
 	ThreeKey struct{ Plain, Opt string }
-	// ThreeTable reads the rows of a fold; RegisterThree adds it to a builder, before its Start.
+	// ThreeTable reads rows from a fold. Call RegisterThree before Builder.Start to get one.
 	ThreeTable struct {
 		*fold.Table[ThreeKey, *presencev1.Three]
 	}
@@ -28,10 +28,10 @@ type (
 	ThreeRev    = fold.Rev[ThreeKey]
 	ThreePrefix = fold.Prefix[ThreeKey]
 	ThreeOption = fold.TableOption
-	// ThreeHooks follow the fold. Embed UnimplementedThreeHooks, or use ThreeHookFuncs, whose funcs may be nil.
+	// ThreeHooks are called by the fold. Embed UnimplementedThreeHooks, or use ThreeHookFuncs, whose funcs may be nil.
 	ThreeHooks interface {
-		LoadThree(context.Context, ThreeRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyThree(context.Context, []ThreeEvent) error // each batch, by revision, before it is durable
+		LoadThree(context.Context, ThreeRows) error     // once, before the first apply: the rows on disk
+		ApplyThree(context.Context, []ThreeEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedThreeHooks()
 	}
 	ThreeHookFuncs          fold.Hooks[ThreeKey, *presencev1.Three]
@@ -52,12 +52,12 @@ func ThreeKeyOf(m *presencev1.Three) (ThreeKey, error) {
 	return fold.FieldsKey(&f, ThreeKey{Plain: m.GetPlain(), Opt: string(m.GetOpt())})
 }
 
-// ThreeAll is every row of the table; ThreeByPlain and the like are the rows whose key begins so.
+// ThreeAll selects every row of the table; ThreeByPlain and the like select by leading key parts.
 func ThreeAll() ThreePrefix                  { return fold.PrefixOf(ThreeKey{}, 1) }
 func ThreeByPlain(plain_ string) ThreePrefix { return fold.PrefixOf(ThreeKey{Plain: plain_}, 2) }
-
 func RegisterThree(b *fold.Builder, opts_ ...ThreeOption) (ThreeTable, error) {
-	return fold.RegisterAs[ThreeTable](b, ThreeDesc, opts_...)
+	t, err := fold.Register(b, ThreeDesc, opts_...)
+	return ThreeTable{t}, err
 }
 func NewThreeWriter(b fold.Bucket, opts_ ...fold.WriterOption) ThreeWriter {
 	return ThreeWriter{fold.NewWriter(b, ThreeDesc, opts_...)}
@@ -66,7 +66,7 @@ func WithThreeHooks(h ThreeHooks) ThreeOption {
 	return fold.HooksOf[ThreeHookFuncs](h, ThreeHooks.LoadThree, ThreeHooks.ApplyThree)
 }
 
-// ParseThree reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseThree parses one entry of the bucket. It needs no fold.
 func ParseThree(r fold.RawEntry) (ThreeEvent, *fold.Rejection)                 { return ThreeDesc.Parse(r) }
 func (k ThreeKey) String() string                                              { return fold.KeyString(k) }
 func (t ThreeTable) At(s *fold.Snapshot) ThreeTable                            { return ThreeTable{t.Table.At(s)} }

@@ -18,7 +18,7 @@ type (
 		Opt  int32
 		Kind presencev1.Two_Kind
 	}
-	// TwoTable reads the rows of a fold; RegisterTwo adds it to a builder, before its Start.
+	// TwoTable reads rows from a fold. Call RegisterTwo before Builder.Start to get one.
 	TwoTable struct {
 		*fold.Table[TwoKey, *presencev1.Two]
 	}
@@ -32,10 +32,10 @@ type (
 	TwoRev    = fold.Rev[TwoKey]
 	TwoPrefix = fold.Prefix[TwoKey]
 	TwoOption = fold.TableOption
-	// TwoHooks follow the fold. Embed UnimplementedTwoHooks, or use TwoHookFuncs, whose funcs may be nil.
+	// TwoHooks are called by the fold. Embed UnimplementedTwoHooks, or use TwoHookFuncs, whose funcs may be nil.
 	TwoHooks interface {
-		LoadTwo(context.Context, TwoRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyTwo(context.Context, []TwoEvent) error // each batch, by revision, before it is durable
+		LoadTwo(context.Context, TwoRows) error     // once, before the first apply: the rows on disk
+		ApplyTwo(context.Context, []TwoEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedTwoHooks()
 	}
 	TwoHookFuncs          fold.Hooks[TwoKey, *presencev1.Two]
@@ -58,15 +58,15 @@ func TwoKeyOf(m *presencev1.Two) (TwoKey, error) {
 	return fold.FieldsKey(&f, TwoKey{Need: m.GetNeed(), Opt: m.GetOpt(), Kind: m.GetKind()})
 }
 
-// TwoAll is every row of the table; TwoByNeed and the like are the rows whose key begins so.
+// TwoAll selects every row of the table; TwoByNeed and the like select by leading key parts.
 func TwoAll() TwoPrefix                { return fold.PrefixOf(TwoKey{}, 1) }
 func TwoByNeed(need_ string) TwoPrefix { return fold.PrefixOf(TwoKey{Need: need_}, 2) }
 func TwoByNeedOpt(need_ string, opt_ int32) TwoPrefix {
 	return fold.PrefixOf(TwoKey{Need: need_, Opt: opt_}, 3)
 }
-
 func RegisterTwo(b *fold.Builder, opts_ ...TwoOption) (TwoTable, error) {
-	return fold.RegisterAs[TwoTable](b, TwoDesc, opts_...)
+	t, err := fold.Register(b, TwoDesc, opts_...)
+	return TwoTable{t}, err
 }
 func NewTwoWriter(b fold.Bucket, opts_ ...fold.WriterOption) TwoWriter {
 	return TwoWriter{fold.NewWriter(b, TwoDesc, opts_...)}
@@ -75,7 +75,7 @@ func WithTwoHooks(h TwoHooks) TwoOption {
 	return fold.HooksOf[TwoHookFuncs](h, TwoHooks.LoadTwo, TwoHooks.ApplyTwo)
 }
 
-// ParseTwo reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseTwo parses one entry of the bucket. It needs no fold.
 func ParseTwo(r fold.RawEntry) (TwoEvent, *fold.Rejection)               { return TwoDesc.Parse(r) }
 func (k TwoKey) String() string                                          { return fold.KeyString(k) }
 func (t TwoTable) At(s *fold.Snapshot) TwoTable                          { return TwoTable{t.Table.At(s)} }

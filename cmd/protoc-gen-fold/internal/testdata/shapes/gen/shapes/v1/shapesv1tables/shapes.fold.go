@@ -14,7 +14,7 @@ const _ = fold.SupportsGen1
 type (
 	// SettingsKey is the key "settings.global" in bucket "shapes".
 	SettingsKey struct{}
-	// SettingsTable reads the rows of a fold; RegisterSettings adds it to a builder, before its Start.
+	// SettingsTable reads rows from a fold. Call RegisterSettings before Builder.Start to get one.
 	SettingsTable struct {
 		*fold.Table[SettingsKey, *shapesv1.Settings]
 	}
@@ -28,17 +28,17 @@ type (
 	SettingsRev    = fold.Rev[SettingsKey]
 	SettingsPrefix = fold.Prefix[SettingsKey]
 	SettingsOption = fold.TableOption
-	// SettingsHooks follow the fold. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs, whose funcs may be nil.
+	// SettingsHooks are called by the fold. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs, whose funcs may be nil.
 	SettingsHooks interface {
-		LoadSettings(context.Context, SettingsRows) error     // once, before the first apply: the rows as they were on disk
-		ApplySettings(context.Context, []SettingsEvent) error // each batch, by revision, before it is durable
+		LoadSettings(context.Context, SettingsRows) error     // once, before the first apply: the rows on disk
+		ApplySettings(context.Context, []SettingsEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedSettingsHooks()
 	}
 	SettingsHookFuncs          fold.Hooks[SettingsKey, *shapesv1.Settings]
 	UnimplementedSettingsHooks struct{}
 	// BlobKey is the key "blob.{owner}.files.{path...}" in bucket "shapes".
 	BlobKey struct{ Owner, Path string }
-	// BlobTable reads the rows of a fold; RegisterBlob adds it to a builder, before its Start.
+	// BlobTable reads rows from a fold. Call RegisterBlob before Builder.Start to get one.
 	BlobTable struct {
 		*fold.Table[BlobKey, *shapesv1.Blob]
 	}
@@ -52,17 +52,17 @@ type (
 	BlobRev    = fold.Rev[BlobKey]
 	BlobPrefix = fold.Prefix[BlobKey]
 	BlobOption = fold.TableOption
-	// BlobHooks follow the fold. Embed UnimplementedBlobHooks, or use BlobHookFuncs, whose funcs may be nil.
+	// BlobHooks are called by the fold. Embed UnimplementedBlobHooks, or use BlobHookFuncs, whose funcs may be nil.
 	BlobHooks interface {
-		LoadBlob(context.Context, BlobRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyBlob(context.Context, []BlobEvent) error // each batch, by revision, before it is durable
+		LoadBlob(context.Context, BlobRows) error     // once, before the first apply: the rows on disk
+		ApplyBlob(context.Context, []BlobEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedBlobHooks()
 	}
 	BlobHookFuncs          fold.Hooks[BlobKey, *shapesv1.Blob]
 	UnimplementedBlobHooks struct{}
 	// TreeKey is the key "tree.{path...}" in bucket "shapes".
 	TreeKey struct{ Path string }
-	// TreeTable reads the rows of a fold; RegisterTree adds it to a builder, before its Start.
+	// TreeTable reads rows from a fold. Call RegisterTree before Builder.Start to get one.
 	TreeTable struct {
 		*fold.Table[TreeKey, *shapesv1.Tree]
 	}
@@ -76,17 +76,17 @@ type (
 	TreeRev    = fold.Rev[TreeKey]
 	TreePrefix = fold.Prefix[TreeKey]
 	TreeOption = fold.TableOption
-	// TreeHooks follow the fold. Embed UnimplementedTreeHooks, or use TreeHookFuncs, whose funcs may be nil.
+	// TreeHooks are called by the fold. Embed UnimplementedTreeHooks, or use TreeHookFuncs, whose funcs may be nil.
 	TreeHooks interface {
-		LoadTree(context.Context, TreeRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyTree(context.Context, []TreeEvent) error // each batch, by revision, before it is durable
+		LoadTree(context.Context, TreeRows) error     // once, before the first apply: the rows on disk
+		ApplyTree(context.Context, []TreeEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedTreeHooks()
 	}
 	TreeHookFuncs          fold.Hooks[TreeKey, *shapesv1.Tree]
 	UnimplementedTreeHooks struct{}
 	// MetaKey is the key "meta.x.{owner}.{kind}.v1.{name}.end" in bucket "shapes".
 	MetaKey struct{ Owner, Kind, Name string }
-	// MetaTable reads the rows of a fold; RegisterMeta adds it to a builder, before its Start.
+	// MetaTable reads rows from a fold. Call RegisterMeta before Builder.Start to get one.
 	MetaTable struct {
 		*fold.Table[MetaKey, *shapesv1.Meta]
 	}
@@ -100,10 +100,10 @@ type (
 	MetaRev    = fold.Rev[MetaKey]
 	MetaPrefix = fold.Prefix[MetaKey]
 	MetaOption = fold.TableOption
-	// MetaHooks follow the fold. Embed UnimplementedMetaHooks, or use MetaHookFuncs, whose funcs may be nil.
+	// MetaHooks are called by the fold. Embed UnimplementedMetaHooks, or use MetaHookFuncs, whose funcs may be nil.
 	MetaHooks interface {
-		LoadMeta(context.Context, MetaRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyMeta(context.Context, []MetaEvent) error // each batch, by revision, before it is durable
+		LoadMeta(context.Context, MetaRows) error     // once, before the first apply: the rows on disk
+		ApplyMeta(context.Context, []MetaEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedMetaHooks()
 	}
 	MetaHookFuncs          fold.Hooks[MetaKey, *shapesv1.Meta]
@@ -113,7 +113,7 @@ type (
 		SpecTargetHostID uint64
 		SpecURL          string
 	}
-	// LeafTable reads the rows of a fold; RegisterLeaf adds it to a builder, before its Start.
+	// LeafTable reads rows from a fold. Call RegisterLeaf before Builder.Start to get one.
 	// Leaf has its key two messages down.
 	LeafTable struct {
 		*fold.Table[LeafKey, *shapesv1.Leaf]
@@ -128,10 +128,10 @@ type (
 	LeafRev    = fold.Rev[LeafKey]
 	LeafPrefix = fold.Prefix[LeafKey]
 	LeafOption = fold.TableOption
-	// LeafHooks follow the fold. Embed UnimplementedLeafHooks, or use LeafHookFuncs, whose funcs may be nil.
+	// LeafHooks are called by the fold. Embed UnimplementedLeafHooks, or use LeafHookFuncs, whose funcs may be nil.
 	LeafHooks interface {
-		LoadLeaf(context.Context, LeafRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyLeaf(context.Context, []LeafEvent) error // each batch, by revision, before it is durable
+		LoadLeaf(context.Context, LeafRows) error     // once, before the first apply: the rows on disk
+		ApplyLeaf(context.Context, []LeafEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedLeafHooks()
 	}
 	LeafHookFuncs          fold.Hooks[LeafKey, *shapesv1.Leaf]
@@ -157,11 +157,11 @@ func SettingsKeyOf(m *shapesv1.Settings) (SettingsKey, error) {
 	return SettingsKey{}, nil
 }
 
-// SettingsAll is every row of the table.
+// SettingsAll selects every row of the table.
 func SettingsAll() SettingsPrefix { return fold.PrefixOf(SettingsKey{}, 2) }
-
 func RegisterSettings(b *fold.Builder, opts_ ...SettingsOption) (SettingsTable, error) {
-	return fold.RegisterAs[SettingsTable](b, SettingsDesc, opts_...)
+	t, err := fold.Register(b, SettingsDesc, opts_...)
+	return SettingsTable{t}, err
 }
 func NewSettingsWriter(b fold.Bucket, opts_ ...fold.WriterOption) SettingsWriter {
 	return SettingsWriter{fold.NewWriter(b, SettingsDesc, opts_...)}
@@ -170,7 +170,7 @@ func WithSettingsHooks(h SettingsHooks) SettingsOption {
 	return fold.HooksOf[SettingsHookFuncs](h, SettingsHooks.LoadSettings, SettingsHooks.ApplySettings)
 }
 
-// ParseSettings reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseSettings parses one entry of the bucket. It needs no fold.
 func ParseSettings(r fold.RawEntry) (SettingsEvent, *fold.Rejection)                    { return SettingsDesc.Parse(r) }
 func (k SettingsKey) String() string                                                    { return fold.KeyString(k) }
 func (t SettingsTable) At(s *fold.Snapshot) SettingsTable                               { return SettingsTable{t.Table.At(s)} }
@@ -196,12 +196,12 @@ func BlobKeyOf(m *shapesv1.Blob) (BlobKey, error) {
 	return BlobKey{Owner: m.GetOwner(), Path: m.GetPath()}, nil
 }
 
-// BlobAll is every row of the table; BlobByOwner and the like are the rows whose key begins so.
+// BlobAll selects every row of the table; BlobByOwner and the like select by leading key parts.
 func BlobAll() BlobPrefix                  { return fold.PrefixOf(BlobKey{}, 1) }
 func BlobByOwner(owner_ string) BlobPrefix { return fold.PrefixOf(BlobKey{Owner: owner_}, 3) }
-
 func RegisterBlob(b *fold.Builder, opts_ ...BlobOption) (BlobTable, error) {
-	return fold.RegisterAs[BlobTable](b, BlobDesc, opts_...)
+	t, err := fold.Register(b, BlobDesc, opts_...)
+	return BlobTable{t}, err
 }
 func NewBlobWriter(b fold.Bucket, opts_ ...fold.WriterOption) BlobWriter {
 	return BlobWriter{fold.NewWriter(b, BlobDesc, opts_...)}
@@ -210,7 +210,7 @@ func WithBlobHooks(h BlobHooks) BlobOption {
 	return fold.HooksOf[BlobHookFuncs](h, BlobHooks.LoadBlob, BlobHooks.ApplyBlob)
 }
 
-// ParseBlob reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseBlob parses one entry of the bucket. It needs no fold.
 func ParseBlob(r fold.RawEntry) (BlobEvent, *fold.Rejection)                { return BlobDesc.Parse(r) }
 func (k BlobKey) String() string                                            { return fold.KeyString(k) }
 func (t BlobTable) At(s *fold.Snapshot) BlobTable                           { return BlobTable{t.Table.At(s)} }
@@ -236,11 +236,11 @@ func TreeKeyOf(m *shapesv1.Tree) (TreeKey, error) {
 	return TreeKey{Path: m.GetPath()}, nil
 }
 
-// TreeAll is every row of the table.
+// TreeAll selects every row of the table.
 func TreeAll() TreePrefix { return fold.PrefixOf(TreeKey{}, 1) }
-
 func RegisterTree(b *fold.Builder, opts_ ...TreeOption) (TreeTable, error) {
-	return fold.RegisterAs[TreeTable](b, TreeDesc, opts_...)
+	t, err := fold.Register(b, TreeDesc, opts_...)
+	return TreeTable{t}, err
 }
 func NewTreeWriter(b fold.Bucket, opts_ ...fold.WriterOption) TreeWriter {
 	return TreeWriter{fold.NewWriter(b, TreeDesc, opts_...)}
@@ -249,7 +249,7 @@ func WithTreeHooks(h TreeHooks) TreeOption {
 	return fold.HooksOf[TreeHookFuncs](h, TreeHooks.LoadTree, TreeHooks.ApplyTree)
 }
 
-// ParseTree reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseTree parses one entry of the bucket. It needs no fold.
 func ParseTree(r fold.RawEntry) (TreeEvent, *fold.Rejection)                { return TreeDesc.Parse(r) }
 func (k TreeKey) String() string                                            { return fold.KeyString(k) }
 func (t TreeTable) At(s *fold.Snapshot) TreeTable                           { return TreeTable{t.Table.At(s)} }
@@ -275,15 +275,15 @@ func MetaKeyOf(m *shapesv1.Meta) (MetaKey, error) {
 	return MetaKey{Owner: m.GetOwner(), Kind: m.GetKind(), Name: m.GetName()}, nil
 }
 
-// MetaAll is every row of the table; MetaByOwner and the like are the rows whose key begins so.
+// MetaAll selects every row of the table; MetaByOwner and the like select by leading key parts.
 func MetaAll() MetaPrefix                  { return fold.PrefixOf(MetaKey{}, 2) }
 func MetaByOwner(owner_ string) MetaPrefix { return fold.PrefixOf(MetaKey{Owner: owner_}, 3) }
 func MetaByOwnerKind(owner_, kind_ string) MetaPrefix {
 	return fold.PrefixOf(MetaKey{Owner: owner_, Kind: kind_}, 5)
 }
-
 func RegisterMeta(b *fold.Builder, opts_ ...MetaOption) (MetaTable, error) {
-	return fold.RegisterAs[MetaTable](b, MetaDesc, opts_...)
+	t, err := fold.Register(b, MetaDesc, opts_...)
+	return MetaTable{t}, err
 }
 func NewMetaWriter(b fold.Bucket, opts_ ...fold.WriterOption) MetaWriter {
 	return MetaWriter{fold.NewWriter(b, MetaDesc, opts_...)}
@@ -292,7 +292,7 @@ func WithMetaHooks(h MetaHooks) MetaOption {
 	return fold.HooksOf[MetaHookFuncs](h, MetaHooks.LoadMeta, MetaHooks.ApplyMeta)
 }
 
-// ParseMeta reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseMeta parses one entry of the bucket. It needs no fold.
 func ParseMeta(r fold.RawEntry) (MetaEvent, *fold.Rejection)                { return MetaDesc.Parse(r) }
 func (k MetaKey) String() string                                            { return fold.KeyString(k) }
 func (t MetaTable) At(s *fold.Snapshot) MetaTable                           { return MetaTable{t.Table.At(s)} }
@@ -323,14 +323,14 @@ func LeafKeyOf(m *shapesv1.Leaf) (LeafKey, error) {
 	})
 }
 
-// LeafAll is every row of the table; LeafBySpecTargetHostID and the like are the rows whose key begins so.
+// LeafAll selects every row of the table; LeafBySpecTargetHostID and the like select by leading key parts.
 func LeafAll() LeafPrefix { return fold.PrefixOf(LeafKey{}, 1) }
 func LeafBySpecTargetHostID(specTargetHostID_ uint64) LeafPrefix {
 	return fold.PrefixOf(LeafKey{SpecTargetHostID: specTargetHostID_}, 2)
 }
-
 func RegisterLeaf(b *fold.Builder, opts_ ...LeafOption) (LeafTable, error) {
-	return fold.RegisterAs[LeafTable](b, LeafDesc, opts_...)
+	t, err := fold.Register(b, LeafDesc, opts_...)
+	return LeafTable{t}, err
 }
 func NewLeafWriter(b fold.Bucket, opts_ ...fold.WriterOption) LeafWriter {
 	return LeafWriter{fold.NewWriter(b, LeafDesc, opts_...)}
@@ -339,7 +339,7 @@ func WithLeafHooks(h LeafHooks) LeafOption {
 	return fold.HooksOf[LeafHookFuncs](h, LeafHooks.LoadLeaf, LeafHooks.ApplyLeaf)
 }
 
-// ParseLeaf reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseLeaf parses one entry of the bucket. It needs no fold.
 func ParseLeaf(r fold.RawEntry) (LeafEvent, *fold.Rejection)                { return LeafDesc.Parse(r) }
 func (k LeafKey) String() string                                            { return fold.KeyString(k) }
 func (t LeafTable) At(s *fold.Snapshot) LeafTable                           { return LeafTable{t.Table.At(s)} }

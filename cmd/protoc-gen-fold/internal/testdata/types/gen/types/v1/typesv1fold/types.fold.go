@@ -15,7 +15,7 @@ const _ = fold.SupportsGen1
 type (
 	// TextKey is the key "text.{esc}.{verbatim}.{hex}.{digest}.{raw}" in bucket "types".
 	TextKey struct{ Esc, Verbatim, Hex, Digest, Raw string }
-	// TextTable reads the rows of a fold; RegisterText adds it to a builder, before its Start.
+	// TextTable reads rows from a fold. Call RegisterText before Builder.Start to get one.
 	TextTable struct {
 		*fold.Table[TextKey, *typesv1.Text]
 	}
@@ -29,10 +29,10 @@ type (
 	TextRev    = fold.Rev[TextKey]
 	TextPrefix = fold.Prefix[TextKey]
 	TextOption = fold.TableOption
-	// TextHooks follow the fold. Embed UnimplementedTextHooks, or use TextHookFuncs, whose funcs may be nil.
+	// TextHooks are called by the fold. Embed UnimplementedTextHooks, or use TextHookFuncs, whose funcs may be nil.
 	TextHooks interface {
-		LoadText(context.Context, TextRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyText(context.Context, []TextEvent) error // each batch, by revision, before it is durable
+		LoadText(context.Context, TextRows) error     // once, before the first apply: the rows on disk
+		ApplyText(context.Context, []TextEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedTextHooks()
 	}
 	TextHookFuncs          fold.Hooks[TextKey, *typesv1.Text]
@@ -44,7 +44,7 @@ type (
 		U32, X32      uint32
 		U64, X64      uint64
 	}
-	// NumberTable reads the rows of a fold; RegisterNumber adds it to a builder, before its Start.
+	// NumberTable reads rows from a fold. Call RegisterNumber before Builder.Start to get one.
 	NumberTable struct {
 		*fold.Table[NumberKey, *typesv1.Number]
 	}
@@ -58,10 +58,10 @@ type (
 	NumberRev    = fold.Rev[NumberKey]
 	NumberPrefix = fold.Prefix[NumberKey]
 	NumberOption = fold.TableOption
-	// NumberHooks follow the fold. Embed UnimplementedNumberHooks, or use NumberHookFuncs, whose funcs may be nil.
+	// NumberHooks are called by the fold. Embed UnimplementedNumberHooks, or use NumberHookFuncs, whose funcs may be nil.
 	NumberHooks interface {
-		LoadNumber(context.Context, NumberRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyNumber(context.Context, []NumberEvent) error // each batch, by revision, before it is durable
+		LoadNumber(context.Context, NumberRows) error     // once, before the first apply: the rows on disk
+		ApplyNumber(context.Context, []NumberEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedNumberHooks()
 	}
 	NumberHookFuncs          fold.Hooks[NumberKey, *typesv1.Number]
@@ -73,7 +73,7 @@ type (
 		U32 uint32
 		U64 uint64
 	}
-	// WideTable reads the rows of a fold; RegisterWide adds it to a builder, before its Start.
+	// WideTable reads rows from a fold. Call RegisterWide before Builder.Start to get one.
 	WideTable struct {
 		*fold.Table[WideKey, *typesv1.Wide]
 	}
@@ -87,10 +87,10 @@ type (
 	WideRev    = fold.Rev[WideKey]
 	WidePrefix = fold.Prefix[WideKey]
 	WideOption = fold.TableOption
-	// WideHooks follow the fold. Embed UnimplementedWideHooks, or use WideHookFuncs, whose funcs may be nil.
+	// WideHooks are called by the fold. Embed UnimplementedWideHooks, or use WideHookFuncs, whose funcs may be nil.
 	WideHooks interface {
-		LoadWide(context.Context, WideRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyWide(context.Context, []WideEvent) error // each batch, by revision, before it is durable
+		LoadWide(context.Context, WideRows) error     // once, before the first apply: the rows on disk
+		ApplyWide(context.Context, []WideEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedWideHooks()
 	}
 	WideHookFuncs          fold.Hooks[WideKey, *typesv1.Wide]
@@ -102,7 +102,7 @@ type (
 		Size  typesv1.Choice_Size
 		Hue   palettev1.Color
 	}
-	// ChoiceTable reads the rows of a fold; RegisterChoice adds it to a builder, before its Start.
+	// ChoiceTable reads rows from a fold. Call RegisterChoice before Builder.Start to get one.
 	ChoiceTable struct {
 		*fold.Table[ChoiceKey, *typesv1.Choice]
 	}
@@ -116,10 +116,10 @@ type (
 	ChoiceRev    = fold.Rev[ChoiceKey]
 	ChoicePrefix = fold.Prefix[ChoiceKey]
 	ChoiceOption = fold.TableOption
-	// ChoiceHooks follow the fold. Embed UnimplementedChoiceHooks, or use ChoiceHookFuncs, whose funcs may be nil.
+	// ChoiceHooks are called by the fold. Embed UnimplementedChoiceHooks, or use ChoiceHookFuncs, whose funcs may be nil.
 	ChoiceHooks interface {
-		LoadChoice(context.Context, ChoiceRows) error     // once, before the first apply: the rows as they were on disk
-		ApplyChoice(context.Context, []ChoiceEvent) error // each batch, by revision, before it is durable
+		LoadChoice(context.Context, ChoiceRows) error     // once, before the first apply: the rows on disk
+		ApplyChoice(context.Context, []ChoiceEvent) error // each batch, in revision order, before its commit
 		mustEmbedUnimplementedChoiceHooks()
 	}
 	ChoiceHookFuncs          fold.Hooks[ChoiceKey, *typesv1.Choice]
@@ -150,7 +150,7 @@ func TextKeyOf(m *typesv1.Text) (TextKey, error) {
 	}, nil
 }
 
-// TextAll is every row of the table; TextByEsc and the like are the rows whose key begins so.
+// TextAll selects every row of the table; TextByEsc and the like select by leading key parts.
 func TextAll() TextPrefix              { return fold.PrefixOf(TextKey{}, 1) }
 func TextByEsc(esc_ string) TextPrefix { return fold.PrefixOf(TextKey{Esc: esc_}, 2) }
 func TextByEscVerbatim(esc_, verbatim_ string) TextPrefix {
@@ -162,9 +162,9 @@ func TextByEscVerbatimHex(esc_, verbatim_, hex_ string) TextPrefix {
 func TextByEscVerbatimHexDigest(esc_, verbatim_, hex_, digest_ string) TextPrefix {
 	return fold.PrefixOf(TextKey{Esc: esc_, Verbatim: verbatim_, Hex: hex_, Digest: digest_}, 5)
 }
-
 func RegisterText(b *fold.Builder, opts_ ...TextOption) (TextTable, error) {
-	return fold.RegisterAs[TextTable](b, TextDesc, opts_...)
+	t, err := fold.Register(b, TextDesc, opts_...)
+	return TextTable{t}, err
 }
 func NewTextWriter(b fold.Bucket, opts_ ...fold.WriterOption) TextWriter {
 	return TextWriter{fold.NewWriter(b, TextDesc, opts_...)}
@@ -173,7 +173,7 @@ func WithTextHooks(h TextHooks) TextOption {
 	return fold.HooksOf[TextHookFuncs](h, TextHooks.LoadText, TextHooks.ApplyText)
 }
 
-// ParseText reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseText parses one entry of the bucket. It needs no fold.
 func ParseText(r fold.RawEntry) (TextEvent, *fold.Rejection)                { return TextDesc.Parse(r) }
 func (k TextKey) String() string                                            { return fold.KeyString(k) }
 func (t TextTable) At(s *fold.Snapshot) TextTable                           { return TextTable{t.Table.At(s)} }
@@ -209,7 +209,7 @@ func NumberKeyOf(m *typesv1.Number) (NumberKey, error) {
 	}, nil
 }
 
-// NumberAll is every row of the table; NumberByI32 and the like are the rows whose key begins so.
+// NumberAll selects every row of the table; NumberByI32 and the like select by leading key parts.
 func NumberAll() NumberPrefix             { return fold.PrefixOf(NumberKey{}, 1) }
 func NumberByI32(i32_ int32) NumberPrefix { return fold.PrefixOf(NumberKey{I32: i32_}, 2) }
 func NumberByI32S32(i32_, s32_ int32) NumberPrefix {
@@ -240,9 +240,9 @@ func NumberByI32S32F32I64S64F64U32X32U64(i32_, s32_, f32_ int32, i64_, s64_, f64
 		I32: i32_, S32: s32_, F32: f32_, I64: i64_, S64: s64_, F64: f64_, U32: u32_, X32: x32_, U64: u64_,
 	}, 10)
 }
-
 func RegisterNumber(b *fold.Builder, opts_ ...NumberOption) (NumberTable, error) {
-	return fold.RegisterAs[NumberTable](b, NumberDesc, opts_...)
+	t, err := fold.Register(b, NumberDesc, opts_...)
+	return NumberTable{t}, err
 }
 func NewNumberWriter(b fold.Bucket, opts_ ...fold.WriterOption) NumberWriter {
 	return NumberWriter{fold.NewWriter(b, NumberDesc, opts_...)}
@@ -251,7 +251,7 @@ func WithNumberHooks(h NumberHooks) NumberOption {
 	return fold.HooksOf[NumberHookFuncs](h, NumberHooks.LoadNumber, NumberHooks.ApplyNumber)
 }
 
-// ParseNumber reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseNumber parses one entry of the bucket. It needs no fold.
 func ParseNumber(r fold.RawEntry) (NumberEvent, *fold.Rejection)                  { return NumberDesc.Parse(r) }
 func (k NumberKey) String() string                                                { return fold.KeyString(k) }
 func (t NumberTable) At(s *fold.Snapshot) NumberTable                             { return NumberTable{t.Table.At(s)} }
@@ -280,7 +280,7 @@ func WideKeyOf(m *typesv1.Wide) (WideKey, error) {
 	return WideKey{I32: m.GetI32(), I64: m.GetI64(), U32: m.GetU32(), U64: m.GetU64()}, nil
 }
 
-// WideAll is every row of the table; WideByI32 and the like are the rows whose key begins so.
+// WideAll selects every row of the table; WideByI32 and the like select by leading key parts.
 func WideAll() WidePrefix             { return fold.PrefixOf(WideKey{}, 1) }
 func WideByI32(i32_ int32) WidePrefix { return fold.PrefixOf(WideKey{I32: i32_}, 2) }
 func WideByI32I64(i32_ int32, i64_ int64) WidePrefix {
@@ -289,9 +289,9 @@ func WideByI32I64(i32_ int32, i64_ int64) WidePrefix {
 func WideByI32I64U32(i32_ int32, i64_ int64, u32_ uint32) WidePrefix {
 	return fold.PrefixOf(WideKey{I32: i32_, I64: i64_, U32: u32_}, 4)
 }
-
 func RegisterWide(b *fold.Builder, opts_ ...WideOption) (WideTable, error) {
-	return fold.RegisterAs[WideTable](b, WideDesc, opts_...)
+	t, err := fold.Register(b, WideDesc, opts_...)
+	return WideTable{t}, err
 }
 func NewWideWriter(b fold.Bucket, opts_ ...fold.WriterOption) WideWriter {
 	return WideWriter{fold.NewWriter(b, WideDesc, opts_...)}
@@ -300,7 +300,7 @@ func WithWideHooks(h WideHooks) WideOption {
 	return fold.HooksOf[WideHookFuncs](h, WideHooks.LoadWide, WideHooks.ApplyWide)
 }
 
-// ParseWide reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseWide parses one entry of the bucket. It needs no fold.
 func ParseWide(r fold.RawEntry) (WideEvent, *fold.Rejection)                { return WideDesc.Parse(r) }
 func (k WideKey) String() string                                            { return fold.KeyString(k) }
 func (t WideTable) At(s *fold.Snapshot) WideTable                           { return WideTable{t.Table.At(s)} }
@@ -330,7 +330,7 @@ func ChoiceKeyOf(m *typesv1.Choice) (ChoiceKey, error) {
 	return ChoiceKey{On: m.GetOn(), Color: m.GetColor(), Size: m.GetSize(), Hue: m.GetHue()}, nil
 }
 
-// ChoiceAll is every row of the table; ChoiceByOn and the like are the rows whose key begins so.
+// ChoiceAll selects every row of the table; ChoiceByOn and the like select by leading key parts.
 func ChoiceAll() ChoicePrefix          { return fold.PrefixOf(ChoiceKey{}, 1) }
 func ChoiceByOn(on_ bool) ChoicePrefix { return fold.PrefixOf(ChoiceKey{On: on_}, 2) }
 func ChoiceByOnColor(on_ bool, color_ palettev1.Color) ChoicePrefix {
@@ -339,9 +339,9 @@ func ChoiceByOnColor(on_ bool, color_ palettev1.Color) ChoicePrefix {
 func ChoiceByOnColorSize(on_ bool, color_ palettev1.Color, size_ typesv1.Choice_Size) ChoicePrefix {
 	return fold.PrefixOf(ChoiceKey{On: on_, Color: color_, Size: size_}, 4)
 }
-
 func RegisterChoice(b *fold.Builder, opts_ ...ChoiceOption) (ChoiceTable, error) {
-	return fold.RegisterAs[ChoiceTable](b, ChoiceDesc, opts_...)
+	t, err := fold.Register(b, ChoiceDesc, opts_...)
+	return ChoiceTable{t}, err
 }
 func NewChoiceWriter(b fold.Bucket, opts_ ...fold.WriterOption) ChoiceWriter {
 	return ChoiceWriter{fold.NewWriter(b, ChoiceDesc, opts_...)}
@@ -350,7 +350,7 @@ func WithChoiceHooks(h ChoiceHooks) ChoiceOption {
 	return fold.HooksOf[ChoiceHookFuncs](h, ChoiceHooks.LoadChoice, ChoiceHooks.ApplyChoice)
 }
 
-// ParseChoice reads one entry of the bucket; it needs no fold and keeps nothing.
+// ParseChoice parses one entry of the bucket. It needs no fold.
 func ParseChoice(r fold.RawEntry) (ChoiceEvent, *fold.Rejection)                  { return ChoiceDesc.Parse(r) }
 func (k ChoiceKey) String() string                                                { return fold.KeyString(k) }
 func (t ChoiceTable) At(s *fold.Snapshot) ChoiceTable                             { return ChoiceTable{t.Table.At(s)} }

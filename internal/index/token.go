@@ -1,27 +1,33 @@
-package fold
+package index
 
 import (
 	"bytes"
 	"encoding/hex"
 
 	"github.com/zeebo/blake3"
+
+	"github.com/typedfold/fold/runtime/store"
 )
 
-// maxIndexToken is the longest token that stands in an entry as it is. A longer one is replaced by its hash, since a
-// value may be longer than a store's longest key. Entries are only asked for by whole tokens, so nothing is lost.
-const maxIndexToken = 4096
+// maxToken is the longest token that an entry holds unchanged. A longer one is hashed, since a value may exceed a store's
+// key limit. Lookups compare whole tokens, so nothing is lost.
+const maxToken = 4096
 
 // shortToken replaces the token that is at b[from:] by its hash when it is long. No encoding writes a "#".
 func shortToken(b []byte, from int) []byte {
-	if len(b)-from <= maxIndexToken {
+	if len(b)-from <= maxToken {
 		return b
 	}
 	sum := blake3.Sum256(b[from:])
 	return hex.AppendEncode(append(b[:from], '#'), sum[:])
 }
 
-// shortTokens is shortToken for each of the tokens of a tuple, with 0x00 between them. It may write over them.
-func shortTokens(tokens []byte) []byte {
+// Tuple converts dot-separated tokens, in place, to their form in an entry.
+func Tuple(tokens []byte) []byte {
+	store.Ordered(tokens)
+	if len(tokens) <= maxToken {
+		return tokens
+	}
 	short := tokens[:0]
 	for i, token := range bytes.Split(tokens, []byte{0}) {
 		if i > 0 {

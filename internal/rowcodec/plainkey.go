@@ -1,4 +1,4 @@
-package fold
+package rowcodec
 
 import (
 	"errors"
@@ -22,7 +22,7 @@ var (
 
 // plainToken returns the first token of key that looks like a plain name, that ESC reads as another string, and that the
 // value can't confirm. It returns nil if there is none, or if other escapes show that the key was encoded.
-func (c *compiled) plainToken(key string) (v *schema.Var, token string) {
+func (c *Table) plainToken(key string) (v *schema.Var, token string) {
 	if !c.unconfirmed || strings.IndexByte(key, '_') < 0 {
 		return nil, ""
 	}
@@ -42,48 +42,66 @@ func (c *compiled) plainToken(key string) (v *schema.Var, token string) {
 }
 
 // isUnconfirmed reports whether v is ESC by default only, and values don't repeat it.
-func (c *compiled) isUnconfirmed(v *schema.Var) bool {
-	return v.Enc == keyenc.EncESC && !v.ExplicitEnc && (v.KeyOnly() || c.fills())
+func (c *Table) isUnconfirmed(v *schema.Var) bool {
+	return v.Enc == keyenc.EncESC && !v.ExplicitEnc && (v.KeyOnly() || c.Fills())
 }
 
 // varAt returns the variable of a key's token i, or nil for a literal.
-func (c *compiled) varAt(i int) *schema.Var {
-	if p := c.table.Pattern[min(i, len(c.table.Pattern)-1)]; p.Var >= 0 {
-		return &c.table.Vars[p.Var]
+func (c *Table) varAt(i int) *schema.Var {
+	if p := c.Schema.Pattern[min(i, len(c.Schema.Pattern)-1)]; p.Var >= 0 {
+		return &c.Schema.Vars[p.Var]
 	}
 	return nil
 }
 
-// contentTypeFor returns the Content-Type header that a writer sends with key, or "" for none.
-func (c *compiled) contentTypeFor(key string) string {
+// ContentType returns the Content-Type header that a writer sends with key, or "" for none.
+func (c *Table) ContentType(key string) string {
 	if v, _ := c.plainToken(key); v != nil {
-		return contentTypeOf(c.table.Codec)
+		return contentTypeOf(c.Schema.Codec)
 	}
 	return c.codecs.contentType
 }
 
-// rejectPlain returns a rejection if the key of a put was probably not encoded, and would be read as another one.
-func (c *compiled) rejectPlain(u *kv.Update) *Rejection {
+// CheckPlainKey returns an error, with the variable's name, if the key of a put was probably not encoded and would be
+// read as another one.
+func (c *Table) CheckPlainKey(u *kv.Update) (field string, err error) {
 	v, token := c.plainToken(u.Key)
-	if v == nil || !c.table.Matches(u.Key) || c.codecs.reads(c.codecs.named(u.ContentType)) {
-		return nil
+	if v == nil || !c.Schema.Matches(u.Key) || c.codecs.reads(c.codecs.named(u.ContentType)) {
+		return "", nil
 	}
-	rej := c.reject(u, KeyNotCanonical, fmt.Errorf("%s (if that is meant, declare %s)%s%s",
-		readAs(token), partWith(v, keyenc.EncESC), properToken(v, token), otherEncoding(v, token)))
-	rej.Field = v.Name
-	return rej
+	return v.Name, fmt.Errorf("%s (if that is meant, declare %s)%s%s",
+		readAs(token), partWith(v, keyenc.EncESC), properToken(v, token), otherEncoding(v, token))
 }
 
-// rejectKey returns the rejection for a key that can't be parsed. The fixes are part of its text, which is all that is stored.
-func (c *compiled) rejectKey(u *kv.Update, err error) *Rejection {
-	rej := c.reject(u, KeySegment, err)
+// WithFixes adds the possible fixes to the error of parsing a variable. They go into its text, which is all that is stored.
+func (c *Table) WithFixes(field string, err error) error {
 	var bad *keyenc.TokenError
-	for i := range c.table.Vars {
-		if v := &c.table.Vars[i]; v.Name == rej.Field && errors.As(rej.Err, &bad) {
-			rej.Err = fmt.Errorf("%w%s%s", rej.Err, properToken(v, bad.Token), otherEncoding(v, bad.Token))
+	for i := range c.Schema.Vars {
+		if v := &c.Schema.Vars[i]; v.Name == field && errors.As(err, &bad) {
+			return fmt.Errorf("%w%s%s", err, properToken(v, bad.Token), otherEncoding(v, bad.Token))
 		}
 	}
-	return rej
+	return err
+}
+
+// Mismatch returns the error for a value at key whose fields give the key own, and the first variable that differs.
+func (c *Table) Mismatch(key, own string) (field string, err error) {
+	err = fmt.Errorf("the value belongs to key %q", own)
+	want := strings.Split(key, ".")
+	for i, token := range strings.Split(own, ".") {
+		if i < len(want) && token == want[i] {
+			continue
+		}
+		v := c.varAt(i)
+		if v == nil {
+			break
+		}
+		if i < len(want) && v.Enc == keyenc.EncESC && string(keyenc.AppendESC(nil, want[i])) == token { // the key was not escaped
+			err = fmt.Errorf("%w; %s%s", err, readAs(want[i]), otherEncoding(v, want[i]))
+		}
+		return v.Name, err
+	}
+	return "", err
 }
 
 // readAs describes a valid ESC token.

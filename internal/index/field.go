@@ -1,4 +1,4 @@
-package fold
+package index
 
 import (
 	"slices"
@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/typedfold/fold/internal/rowcodec"
 	"github.com/typedfold/fold/internal/wire"
 	"github.com/typedfold/fold/runtime/keyenc"
 	"github.com/typedfold/fold/runtime/schema"
@@ -13,29 +14,29 @@ import (
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
-// indexField is one field of an index, and where its value is found.
-type indexField struct {
+// field is one field of an index, and where its value is found.
+type field struct {
 	*schema.IndexField
-	slots keySlots
-	// present are the places, among the fields that the wire checker reads, of those that have to be set.
+	slots rowcodec.Slots
+	// present are the positions, among the fields that the wire checker reads, of those that must be set.
 	present []int
-	// bound is the key variable that says the value, since the stored message does not; nil for none.
+	// bound is the key variable that holds the value if the stored message does not, and otherwise nil.
 	bound *schema.Var
-	// segment is where the variable is in the pattern.
+	// segment is that variable's position in the pattern.
 	segment int
-	// filled is how many messages on the way to the field are always set, since the key fills a field in them.
+	// filled is the number of messages on the field's path that are always set, because the key fills a field in them.
 	filled int
 }
 
-// indexValue is a field's value: a number in two's complement, or a text, or seconds in number and nanoseconds.
-type indexValue struct {
+// value is a field's value: a number in two's complement, or a text, or seconds in number and nanoseconds.
+type value struct {
 	number uint64
 	nanos  int32
 	text   string // may alias the row
 }
 
-func newIndexField(t *schema.Table, in *schema.IndexField, paths *keyPaths) indexField {
-	f := indexField{IndexField: in}
+func newField(t *schema.Table, in *schema.IndexField, paths *rowcodec.Paths) field {
+	f := field{IndexField: in}
 	if t.Bind == foldv1.Bind_BIND_FILL {
 		if f.fill(t); f.bound != nil {
 			return f
@@ -44,22 +45,17 @@ func newIndexField(t *schema.Table, in *schema.IndexField, paths *keyPaths) inde
 	if in.Repeated {
 		return f
 	}
-	f.slots.own = paths.add(in.Path)
+	f.slots = paths.AddField(in.Path, in.Enc)
 	for i, fd := range in.Path {
 		if fd.HasPresence() && i >= f.filled {
-			f.present = append(f.present, paths.add(in.Path[:i+1]))
+			f.present = append(f.present, paths.Add(in.Path[:i+1]))
 		}
-	}
-	if in.Enc == keyenc.EncTime {
-		fields := in.Field().Message().Fields()
-		f.slots.seconds = paths.add(append(slices.Clone(in.Path), fields.ByNumber(1)))
-		f.slots.nanos = paths.add(append(slices.Clone(in.Path), fields.ByNumber(2)))
 	}
 	return f
 }
 
-// fill finds what the key says of the field, and of the messages on the way to it.
-func (f *indexField) fill(t *schema.Table) {
+// fill sets bound, segment and filled for a BIND_FILL table.
+func (f *field) fill(t *schema.Table) {
 	for i, token := range t.Pattern {
 		if token.Var < 0 || t.Vars[token.Var].KeyOnly() {
 			continue
@@ -83,8 +79,8 @@ type valueSource struct {
 	message protoreflect.Message
 }
 
-// read is the field's value in a row; false when it is unset.
-func (f *indexField) read(key string, s valueSource, element int) (indexValue, bool) {
+// read returns the field's value in a row, or false if it is unset.
+func (f *field) read(key string, s valueSource, element int) (value, bool) {
 	switch {
 	case f.bound != nil:
 		return f.fromKey(key)
@@ -93,20 +89,20 @@ func (f *indexField) read(key string, s valueSource, element int) (indexValue, b
 	}
 	m, ok := f.owner(s.message)
 	if !ok {
-		return indexValue{}, false
+		return value{}, false
 	}
 	fd := f.Field()
 	switch {
 	case f.Repeated:
 		return f.fromValue(m.Get(fd).List().Get(element)), true
 	case fd.HasPresence() && !m.Has(fd):
-		return indexValue{}, false
+		return value{}, false
 	}
 	return f.fromValue(m.Get(fd)), true
 }
 
-// owner is the message that has the field; false when it, or one on the way to it, is unset.
-func (f *indexField) owner(m protoreflect.Message) (protoreflect.Message, bool) {
+// owner returns the message that contains the field, or false if a message on the path is unset.
+func (f *field) owner(m protoreflect.Message) (protoreflect.Message, bool) {
 	for i, fd := range f.Path[:len(f.Path)-1] {
 		if i >= f.filled && !m.Has(fd) {
 			return nil, false
@@ -116,53 +112,53 @@ func (f *indexField) owner(m protoreflect.Message) (protoreflect.Message, bool) 
 	return m, true
 }
 
-// elements is how many elements the repeated field has.
-func (f *indexField) elements(m protoreflect.Message) int {
+// elements returns the length of the repeated field.
+func (f *field) elements(m protoreflect.Message) int {
 	if m, ok := f.owner(m); ok {
 		return m.Get(f.Field()).List().Len()
 	}
 	return 0
 }
 
-func (f *indexField) fromWire(fields []wire.Field) (indexValue, bool) {
+func (f *field) fromWire(fields []wire.Field) (value, bool) {
 	for _, i := range f.present {
 		if !fields[i].Present {
-			return indexValue{}, false
+			return value{}, false
 		}
 	}
 	if f.Enc == keyenc.EncTime {
-		return indexValue{number: fields[f.slots.seconds].Num, nanos: int32(fields[f.slots.nanos].Int())}, true
+		return value{number: fields[f.slots.Seconds].Num, nanos: int32(fields[f.slots.Nanos].Int())}, true
 	}
-	own := &fields[f.slots.own]
-	return indexValue{number: own.Num, text: bytesAsString(own.Bytes)}, true
+	own := &fields[f.slots.Own]
+	return value{number: own.Num, text: rowcodec.AsString(own.Bytes)}, true
 }
 
-func (f *indexField) fromValue(v protoreflect.Value) indexValue {
+func (f *field) fromValue(v protoreflect.Value) value {
 	switch f.Kind {
 	case keyenc.KindString:
-		return indexValue{text: v.String()}
+		return value{text: v.String()}
 	case keyenc.KindBytes:
-		return indexValue{text: bytesAsString(v.Bytes())}
+		return value{text: rowcodec.AsString(v.Bytes())}
 	case keyenc.KindBool:
 		if v.Bool() {
-			return indexValue{number: 1}
+			return value{number: 1}
 		}
 	case keyenc.KindInt32, keyenc.KindInt64:
-		return indexValue{number: uint64(v.Int())}
+		return value{number: uint64(v.Int())}
 	case keyenc.KindUint32, keyenc.KindUint64:
-		return indexValue{number: v.Uint()}
+		return value{number: v.Uint()}
 	case keyenc.KindEnum:
-		return indexValue{number: uint64(int64(v.Enum()))}
+		return value{number: uint64(int64(v.Enum()))}
 	case keyenc.KindTimestamp, keyenc.KindDuration:
 		m := v.Message()
 		fields := m.Descriptor().Fields()
-		return indexValue{number: uint64(m.Get(fields.ByNumber(1)).Int()), nanos: int32(m.Get(fields.ByNumber(2)).Int())}
+		return value{number: uint64(m.Get(fields.ByNumber(1)).Int()), nanos: int32(m.Get(fields.ByNumber(2)).Int())}
 	}
-	return indexValue{}
+	return value{}
 }
 
-// append encodes a value; false for a Timestamp or Duration that is none.
-func (f *indexField) append(dst []byte, v indexValue) ([]byte, bool) {
+// append encodes a value. It returns false for an invalid Timestamp or Duration.
+func (f *field) append(dst []byte, v value) ([]byte, bool) {
 	switch f.Enc {
 	case keyenc.EncESC:
 		return keyenc.AppendESC(dst, v.text), true
@@ -181,16 +177,16 @@ func (f *indexField) append(dst []byte, v indexValue) ([]byte, bool) {
 	case keyenc.EncHex:
 		return f.appendHex(dst, v)
 	case keyenc.EncTime:
-		return appendTimeField(dst, f.Kind, int64(v.number), v.nanos)
+		return rowcodec.AppendTime(dst, f.Kind, int64(v.number), v.nanos)
 	}
 	return dst, false
 }
 
-func (f *indexField) unsigned() bool {
+func (f *field) unsigned() bool {
 	return f.Kind == keyenc.KindUint32 || f.Kind == keyenc.KindUint64
 }
 
-func (f *indexField) appendHex(dst []byte, v indexValue) ([]byte, bool) {
+func (f *field) appendHex(dst []byte, v value) ([]byte, bool) {
 	switch f.Kind {
 	case keyenc.KindString, keyenc.KindBytes:
 		return keyenc.AppendHex(dst, v.text), true
@@ -206,21 +202,21 @@ func (f *indexField) appendHex(dst []byte, v indexValue) ([]byte, bool) {
 	return dst, false
 }
 
-// fromKey reads a field that the key fills; false for a key that can't be read, which has no row.
-func (f *indexField) fromKey(key string) (indexValue, bool) {
+// fromKey returns a field that the key fills, or false if the key can't be parsed.
+func (f *field) fromKey(key string) (value, bool) {
 	for range f.segment {
 		_, key, _ = strings.Cut(key, ".")
 	}
 	if f.bound.Tail {
 		text, err := keyenc.ParseTail(key)
-		return indexValue{text: text}, err == nil
+		return value{text: text}, err == nil
 	}
 	token, _, _ := strings.Cut(key, ".")
 	v, err := parseBound(f.bound, token)
 	return v, err == nil
 }
 
-func parseBound(b *schema.Var, token string) (v indexValue, err error) {
+func parseBound(b *schema.Var, token string) (v value, err error) {
 	switch b.Kind {
 	case keyenc.KindInt32:
 		return parseNumber[int32](b.Enc, token)
@@ -246,12 +242,12 @@ func parseBound(b *schema.Var, token string) (v indexValue, err error) {
 		if id, err = keyenc.ParseUUID(token); !b.KeyOnly() && b.Field().Kind() == protoreflect.BytesKind {
 			v.text = string(id[:])
 		} else {
-			v.text = token // its one form
+			v.text = token // canonical
 		}
 	case keyenc.EncTime:
 		var seconds int64
 		if seconds, v.nanos, err = keyenc.ParseTime(token); b.Kind == keyenc.KindDuration {
-			seconds, v.nanos = Span{Seconds: seconds, Nanos: v.nanos}.parts()
+			seconds, v.nanos = rowcodec.SignedSpan(seconds, v.nanos)
 		}
 		v.number = uint64(seconds)
 	case keyenc.EncEnumName:
@@ -269,7 +265,7 @@ func parseBound(b *schema.Var, token string) (v indexValue, err error) {
 	return v, err
 }
 
-func parseNumber[T keyenc.FixedInteger](enc keyenc.Encoding, token string) (indexValue, error) {
+func parseNumber[T keyenc.FixedInteger](enc keyenc.Encoding, token string) (value, error) {
 	var n T
 	var err error
 	switch enc {
@@ -280,5 +276,5 @@ func parseNumber[T keyenc.FixedInteger](enc keyenc.Encoding, token string) (inde
 	default:
 		n, err = keyenc.ParseInt[T](token)
 	}
-	return indexValue{number: uint64(n)}, err
+	return value{number: uint64(n)}, err
 }

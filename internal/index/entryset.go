@@ -1,4 +1,4 @@
-package fold
+package index
 
 import (
 	"bytes"
@@ -15,7 +15,7 @@ type entrySpan struct{ from, to int }
 
 func (s *entrySet) reset() { s.buf, s.spans = s.buf[:0], s.spans[:0] }
 
-// begin is where an entry is appended to; end keeps it. One that is not ended is forgotten.
+// begin returns the buffer to append an entry to. The entry is added only if the result is passed to end.
 func (s *entrySet) begin() []byte { return s.buf }
 
 func (s *entrySet) end(b []byte) {
@@ -27,7 +27,7 @@ func (s *entrySet) len() int { return len(s.spans) }
 
 func (s *entrySet) at(i int) []byte { return s.buf[s.spans[i].from:s.spans[i].to] }
 
-// sort puts the entries in order, each once.
+// sort sorts the entries and removes duplicates.
 func (s *entrySet) sort() {
 	if len(s.spans) < 2 {
 		return
@@ -42,8 +42,8 @@ func (s *entrySet) has(entry []byte) bool {
 	return ok
 }
 
-// diffEntries calls gone with each entry that only before has, and came with each that only after has.
-func diffEntries(before, after *entrySet, gone, came func([]byte)) {
+// diffEntries calls removed with each entry that only before has, and added with each that only after has.
+func diffEntries(before, after *entrySet, removed, added func([]byte)) {
 	i, j := 0, 0
 	for i < before.len() || j < after.len() {
 		c := 0
@@ -56,10 +56,10 @@ func diffEntries(before, after *entrySet, gone, came func([]byte)) {
 			c = bytes.Compare(before.at(i), after.at(j))
 		}
 		if c < 0 {
-			gone(before.at(i))
+			removed(before.at(i))
 		}
 		if c > 0 {
-			came(after.at(j))
+			added(after.at(j))
 		}
 		if c <= 0 {
 			i++

@@ -1,0 +1,193 @@
+package fold
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+
+	"github.com/typedfold/fold/internal/rowcodec"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// query is a scan of a table's rows or index entries. It can be run more than once.
+type query struct {
+	*view
+	readOptions
+	ctx    context.Context
+	bounds store.IterOptions
+	index  string // "" for a scan of the rows
+	err    error  // set if the arguments are invalid
+}
+
+func (v *view) list(ctx context.Context, p rawPrefix, opts []ReadOption) *query {
+	q := &query{view: v, ctx: ctx, bounds: v.t.Bounds(p.text), err: p.err}
+	q.apply(opts)
+	return q
+}
+
+func (v *view) all(ctx context.Context, opts ...ReadOption) *query {
+	return v.list(ctx, rawPrefix{text: v.t.Schema.Prefix()}, opts)
+}
+
+func (v *view) between(ctx context.Context, lo anyKey, loKind boundKind, hi anyKey, hiKind boundKind, opts []ReadOption) *query {
+	q := v.all(ctx, opts...)
+	q.narrow(lo, loKind, false)
+	q.narrow(hi, hiKind, true)
+	return q
+}
+
+// narrow adds a lower or an upper bound.
+func (q *query) narrow(k anyKey, kind boundKind, upper bool) {
+	for i := range q.t.Schema.Vars {
+		if v := &q.t.Schema.Vars[i]; q.err == nil && !v.Enc.Ordered() {
+			q.err = fmt.Errorf("table %s: keys have no order: {%s} is encoded as %v, which does not preserve it", q.t.Name, v.Name, v.Enc)
+		}
+	}
+	if q.err != nil || kind == boundNone {
+		return
+	}
+	var edge []byte
+	if edge, q.err = q.t.dataKey(make([]byte, 0, 64), k); upper == (kind == boundIncl) {
+		edge = append(edge, 0) // the first key after k
+	}
+	switch {
+	case upper && bytes.Compare(edge, q.bounds.Upper) < 0:
+		q.bounds.Upper = edge
+	case !upper && bytes.Compare(edge, q.bounds.Lower) > 0:
+		q.bounds.Lower = edge
+	}
+}
+
+// nearest returns the first row of a prefix in one direction, starting at k if that is not nil.
+func (v *view) nearest(ctx context.Context, p rawPrefix, k anyKey, reverse bool) (*reader, error) {
+	q := v.list(ctx, p, nil)
+	if q.reverse = reverse; k != nil {
+		q.narrow(k, boundIncl, reverse)
+	}
+	r, found := v.reader(), false
+	err := q.scan(func(g store.Getter, it store.Iterator) (_ bool, err error) {
+		found, err = q.loadAt(r, g, it)
+		return !found, err
+	})
+	return r.result(found, err)
+}
+
+// each yields the rows. An error comes last, with an empty row.
+func (q *query) each(yield func(*reader, error) bool) {
+	r := q.reader()
+	defer r.release()
+	r.keysOnly = q.keysOnly
+	n, more := 0, true
+	err := q.scan(func(g store.Getter, it store.Iterator) (bool, error) {
+		if found, err := q.loadAt(r, g, it); err != nil || !found {
+			return true, err
+		}
+		n++
+		more = yield(r, nil)
+		return more && n != q.limit, nil
+	})
+	if err != nil && more {
+		yield(&reader{key: q.t.newKey()}, err)
+	}
+}
+
+// scan calls f at each store key within the bounds, with the snapshot that it iterates over.
+func (q *query) scan(f func(store.Getter, store.Iterator) (more bool, err error)) (err error) {
+	if q.err != nil || bytes.Compare(q.bounds.Lower, q.bounds.Upper) >= 0 {
+		return q.err
+	}
+	defer func() {
+		switch {
+		case err == nil || err == q.ctx.Err():
+		case q.index != "":
+			err = fmt.Errorf("read index %s of table %s: %w", q.index, q.t.Name, err)
+		default:
+			err = fmt.Errorf("scan table %s: %w", q.t.Name, err)
+		}
+	}()
+	g, o := q.snap, q.bounds
+	if o.Reverse = q.reverse; g == nil {
+		s, err := q.t.live()
+		if err != nil {
+			return err
+		}
+		snap, err := s.Snapshot()
+		if err != nil {
+			return err
+		}
+		defer func() { _ = snap.Close() }()
+		g = snap
+	}
+	return store.Each(q.ctx, g, o, func(it store.Iterator) (bool, error) { return f(g, it) })
+}
+
+// loadAt reads the row under the iterator into r. It returns false for a key of another table, or one without a row.
+func (q *query) loadAt(r *reader, g store.Getter, it store.Iterator) (bool, error) {
+	if q.index != "" {
+		return true, q.loadIndexed(r, g, q.indexedKey(it))
+	}
+	if key := store.NATSKey(it.Key()); !q.t.Schema.Matches(key) || q.t.parseKey(key, r.key) != nil {
+		return false, nil
+	}
+	rec, err := rowcodec.RecordAt(it)
+	switch {
+	case err != nil:
+		return false, err
+	case rec.Rejected:
+		return r.load(g)
+	}
+	return true, r.setRow(&rec)
+}
+
+func (v *view) count(ctx context.Context, p rawPrefix) (uint64, error) {
+	if err := cmp.Or(p.err, ctx.Err()); err != nil {
+		return 0, err
+	}
+	scan := func(g store.Getter) (n uint64, _ error) {
+		for _, err := range v.at(g).list(ctx, p, []ReadOption{KeysOnly()}).each {
+			if err != nil {
+				return 0, err
+			}
+			n++
+		}
+		return n, nil
+	}
+	if v.snap != nil || p.text != v.t.Schema.Prefix() {
+		return scan(v.snap)
+	}
+	s, err := v.t.live()
+	if err != nil {
+		return 0, err
+	}
+	return v.t.count.get(s, scan)
+}
+
+//go:noinline
+func (v *view) rejected(ctx context.Context) iter.Seq2[*Rejection, error] {
+	return func(yield func(*Rejection, error) bool) {
+		more := true
+		visit := func(it store.Iterator) (bool, error) {
+			if !v.t.Schema.Matches(store.NATSKey(it.Key())) {
+				return true, nil
+			}
+			value, err := it.Value()
+			if err != nil {
+				return false, err
+			}
+			rej, err := parseRejection(value)
+			if err == nil {
+				more = yield(rej, nil)
+			}
+			return more, err
+		}
+		g, err := v.getter()
+		if err == nil {
+			err = store.Each(ctx, g, store.WithPrefix(store.AppendKey(nil, store.SpaceRejected, v.t.Schema.Prefix())), visit)
+		}
+		if err != nil && more {
+			yield(nil, fmt.Errorf("rejections of table %s: %w", v.t.Name, err))
+		}
+	}
+}

@@ -1,0 +1,183 @@
+package fold
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// view is a Table without type parameters.
+type view struct {
+	t    *table
+	snap store.Getter // nil for the live store
+}
+
+//go:noinline
+func (v *view) at(snap store.Getter) *view { return &view{v.t, snap} }
+
+func (v *view) getter() (store.Getter, error) {
+	if v.snap != nil {
+		return v.snap, nil
+	}
+	return v.t.live()
+}
+
+//go:noinline
+func (v *view) peekMisuse() string {
+	if v.t.residents == nil || v.snap != nil {
+		return "fold: Peek of table " + v.t.Name + ", which is not resident: register it with fold.Resident(), or use Get"
+	}
+	return "fold: Peek of table " + v.t.Name + " before its fold was started"
+}
+
+// reader holds the current row of a read, and its working memory. Each table has a pool of them.
+type reader struct {
+	*view
+	key   anyKey
+	value any // a V, or nil
+	seq   uint64
+	time  time.Time
+	stale *Rejection
+
+	keysOnly bool          // values are not decoded
+	dst      proto.Message // if not nil, values are decoded into it
+	storeKey []byte
+	stored   store.Value
+}
+
+func (v *view) reader() *reader {
+	r, ok := v.t.readers.Get().(*reader)
+	if !ok {
+		r = &reader{key: v.t.newKey(), storeKey: make([]byte, 0, 128)}
+	}
+	r.view = v
+	return r
+}
+
+//go:noinline
+func (r *reader) release() {
+	pool := &r.t.readers
+	r.view, r.value, r.stale, r.dst, r.keysOnly = nil, nil, nil, nil, false
+	pool.Put(r)
+}
+
+// result returns r if it has a row, and otherwise releases it.
+func (r *reader) result(found bool, err error) (*reader, error) {
+	if found && err == nil {
+		return r, nil
+	}
+	r.release()
+	return nil, err
+}
+
+// getRow reads the row at r.key, and returns as result does.
+func (r *reader) getRow(ctx context.Context) (*reader, error) {
+	if err := ctx.Err(); err != nil {
+		return r.result(false, err)
+	}
+	g, err := r.getter()
+	if err != nil {
+		return r.result(false, err)
+	}
+	return r.result(r.load(g))
+}
+
+// getValue returns the value at r.key, or nil, and releases r.
+//
+//go:noinline
+func (r *reader) getValue(ctx context.Context) (value any, err error) {
+	if r, err = r.getRow(ctx); r != nil {
+		value = r.value
+		r.release()
+	}
+	return value, err
+}
+
+// getInto decodes the value at r.key into dst unless that is nil, and releases r.
+//
+//go:noinline
+func (r *reader) getInto(ctx context.Context, dst proto.Message) (found bool, err error) {
+	r.dst, r.keysOnly = dst, dst == nil
+	if r, err = r.getRow(ctx); r != nil {
+		r.release()
+	}
+	return r != nil, err
+}
+
+// dataKey overwrites buf with the store key of k.
+func (c *codec) dataKey(buf []byte, k anyKey) ([]byte, error) {
+	key, err := c.appendKey(append(buf[:0], byte(store.SpaceData)), k)
+	if err != nil {
+		return buf, err
+	}
+	store.Ordered(key[1:])
+	return key, nil
+}
+
+// load reads the row at r.key. If its newest value was rejected, it reads the last accepted one and the rejection.
+func (r *reader) load(g store.Getter) (found bool, err error) {
+	if r.storeKey, err = r.t.dataKey(r.storeKey, r.key); err != nil {
+		return false, err
+	}
+	rejected := false
+	record := func(b []byte) error {
+		rec, err := store.ParseRecord(b)
+		if rejected = rec.Rejected; err != nil || rejected {
+			return err
+		}
+		return r.setRow(&rec)
+	}
+	if found, err = r.read(g, store.SpaceData, record); !rejected {
+		return found, err
+	}
+	if live, ok := g.(store.Store); ok { // the three reads must see the same state
+		snap, err := live.Snapshot()
+		if err != nil {
+			return false, err
+		}
+		defer func() { _ = snap.Close() }()
+		return r.load(snap)
+	}
+	if found, err = r.read(g, store.SpaceAccepted, record); !found {
+		return false, err
+	}
+	return r.read(g, store.SpaceRejected, func(b []byte) (err error) {
+		r.stale, err = parseRejection(b)
+		return err
+	})
+}
+
+// read calls f with the value of r.storeKey in a space, if there is one.
+func (r *reader) read(g store.Getter, space store.Space, f func([]byte) error) (found bool, err error) {
+	r.storeKey[0] = byte(space)
+	if found, err = g.Get(r.storeKey, &r.stored); err != nil || !found {
+		return false, err
+	}
+	defer r.stored.Release()
+	if err := f(r.stored.Bytes); err != nil {
+		return false, fmt.Errorf("table %s: %w", r.t.Name, err)
+	}
+	return true, nil
+}
+
+// setRow makes an accepted record of r.key the current row.
+func (r *reader) setRow(rec *store.Record) error {
+	r.seq, r.time, r.stale = rec.Version.Rank(), (&kv.Update{UnixNano: rec.UnixNano}).Time(), nil
+	if r.keysOnly {
+		return nil
+	}
+	m := r.dst
+	if m == nil {
+		m = r.t.New()
+	}
+	if err := r.t.decodeInto(rec.Value, rec.ContentType, r.key, m); err != nil {
+		return fmt.Errorf("revision %v: %w", rec.Version, err)
+	}
+	r.value = m
+	return nil
+}

@@ -1,0 +1,196 @@
+package fold
+
+import (
+	"context"
+	"fmt"
+	"hash/maphash"
+	"iter"
+	"reflect"
+	"sync"
+	"sync/atomic"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/typedfold/fold/internal/follower"
+	"github.com/typedfold/fold/internal/index"
+	"github.com/typedfold/fold/internal/resident"
+	"github.com/typedfold/fold/internal/rowcodec"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
+
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+)
+
+// table is the state of a registered table.
+type table struct {
+	codec
+	position int // among the fold's tables
+	hooks    rawHooks
+	indexes  *index.Table // nil if there are none
+	readers  sync.Pool
+
+	residents *resident.Map // nil unless Resident
+	seed      maphash.Seed
+	store     store.Store // set before ready
+	ready     atomic.Bool // the store can be read
+	shut      atomic.Bool // the fold is closing its store
+
+	entries *index.Writer // nil without indexes
+	count   rowCounter
+	feed    feed
+}
+
+// started returns ErrNotStarted until the fold has been started.
+func (t *table) started() error {
+	if !t.ready.Load() {
+		return fmt.Errorf("table %s: %w", t.Name, ErrNotStarted)
+	}
+	return nil
+}
+
+// live returns the store, or an error before Start and after Close.
+func (t *table) live() (store.Store, error) {
+	if t.shut.Load() {
+		return nil, fmt.Errorf("table %s: %w", t.Name, store.ErrClosed)
+	}
+	if err := t.started(); err != nil {
+		return nil, err
+	}
+	return t.store, nil
+}
+
+// load fills the residents and calls the Load hook with the rows on disk.
+func (t *table) load(ctx context.Context, s store.Store, timer *follower.CallTimer) error {
+	t.store = s
+	defer t.ready.Store(true)
+	if t.residents == nil && t.hooks.load == nil {
+		return nil
+	}
+	snap, err := s.Snapshot()
+	if err != nil {
+		return fmt.Errorf("load table %s: %w", t.Name, err)
+	}
+	defer func() { _ = snap.Close() }()
+	rows := (&view{t, snap}).all(ctx)
+	if t.residents != nil {
+		for r, err := range rows.each {
+			if err != nil {
+				return fmt.Errorf("load table %s: %w", t.Name, err)
+			}
+			t.setResident(r.key, r.value)
+		}
+	}
+	if t.hooks.load == nil {
+		return nil
+	}
+	t.ready.Store(true) // the hook may read the table
+	timer.Start(follower.CallHook)
+	timer.SetTable(t.Name)
+	defer timer.Stop()
+	return t.callHook(0, 0, func() error { return t.hooks.load(ctx, rows) })
+}
+
+// setResident sets the resident row at k, or deletes it if value is nil.
+func (t *table) setResident(k anyKey, value any) {
+	hash, e := t.newEntry(t.seed, k)
+	e.Value = value
+	t.residents.Store(hash, e)
+}
+
+// tableBatch is one table's part of a batch.
+type tableBatch struct {
+	events  []rowEvent
+	keys    []anyKey // reused for the keys of events
+	used    int      // of keys
+	scratch rowcodec.Scratch
+}
+
+// rowEvent is an update as hooks, watchers and indexes see it. A rejected put is an OpDelete under DROP_ROW, and no
+// event otherwise.
+type rowEvent struct {
+	at    int32 // position in the batch
+	op    Op
+	key   anyKey        // valid if the table decodes
+	value proto.Message // of a put, if the table decodes
+	old   *oldRow       // set at the commit if a watcher needs it
+}
+
+func (p *tableBatch) reset() {
+	for _, k := range p.keys[:p.used] {
+		reflect.ValueOf(k).Elem().SetZero() // its strings may alias a whole message
+	}
+	clear(p.events)
+	p.events, p.used = p.events[:0], 0
+}
+
+func (t *table) partOf(b *follower.Batch) *tableBatch { return &parsedOf(b).tables[t.position] }
+
+// events yields the table's events in the batches, each with its update.
+func (t *table) events(batches []*follower.Batch) iter.Seq2[*kv.Update, *rowEvent] {
+	return func(yield func(*kv.Update, *rowEvent) bool) {
+		for _, b := range batches {
+			events := t.partOf(b).events
+			for i := range events {
+				if !yield(&b.Updates[events[i].at], &events[i]) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// changesRow reports whether an event sets or removes its row. OpPut sets it; the others remove it.
+func (t *table) changesRow(op Op) bool {
+	return op == OpPut || op.Removes() || op == OpAgedOut && t.Schema.OnAgeOut == foldv1.OnAgeOut_ON_AGE_OUT_DROP
+}
+
+// receive checks the update at a position of b, whose key matches the pattern, and records its event or rejection. It
+// decodes the value only for residents and hooks.
+func (t *table) receive(b *follower.Batch, at int) {
+	p, u := t.partOf(b), &b.Updates[at]
+	if p.used == len(p.keys) {
+		p.keys = append(p.keys, t.newKey())
+	}
+	e := rowEvent{at: int32(at), op: u.Op, key: p.keys[p.used]}
+	var rej *Rejection
+	if t.residents != nil || t.hooks.apply != nil {
+		p.used++
+		e.value, rej = t.parse(u, e.key)
+	} else {
+		rej = t.check(u, e.key, &p.scratch)
+	}
+	if rej == nil {
+		p.events = append(p.events, e)
+	} else if u.Op == OpPut {
+		t.markRejected(b, e, rej)
+	}
+	if u.Op == OpAgedOut && t.changesRow(u.Op) {
+		u.Op = OpDelete // for the store, which would keep the record
+	}
+}
+
+// markRejected records the rejection of a put, and under DROP_ROW appends the event that removes the row.
+func (t *table) markRejected(b *follower.Batch, e rowEvent, rej *Rejection) {
+	parsed, p, u := parsedOf(b), t.partOf(b), &b.Updates[e.at]
+	u.Rejected = true
+	parsed.rejected = append(parsed.rejected, rejectedUpdate{at: e.at, table: t, rej: rej})
+	if t.Schema.OnReject == foldv1.OnReject_ON_REJECT_DROP_ROW && t.parseKey(u.Key, e.key) == nil {
+		p.events = append(p.events, rowEvent{at: e.at, op: OpDelete, key: e.key})
+	}
+}
+
+// publish passes committed events to the residents and the watchers.
+func (t *table) publish(batches []*follower.Batch, hydrating bool) {
+	if t.residents != nil {
+		for _, e := range t.events(batches) {
+			if t.changesRow(e.op) {
+				t.setResident(e.key, e.value)
+			}
+		}
+	}
+	if t.feed.active() {
+		for _, b := range batches {
+			t.feed.publish(b.Updates, t.partOf(b).events, hydrating)
+		}
+	}
+}

@@ -1,0 +1,312 @@
+package fold
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+var (
+	errNilMessage = errors.New("nil message")
+	errKeyOnly    = errors.New("the message does not hold the whole key; use a KeyedWriter")
+)
+
+// writer is a Writer or a KeyedWriter without type parameters.
+type writer struct {
+	bucket   kv.Bucket
+	desc     *desc
+	o        writerOptions
+	fence    *fencing
+	revError revErrorFunc
+}
+
+// revErrorFunc returns a *RevError[K].
+type revErrorFunc func(table string, k, at anyKey, seq uint64) error
+
+func newWriter(b Bucket, d *desc, opts []WriterOption, revError revErrorFunc) *writer {
+	w := &writer{bucket: b, desc: d, revError: revError}
+	for _, opt := range opts {
+		if opt != nil {
+			opt.applyWriter(&w.o)
+		}
+	}
+	w.o.attempts = cmp.Or(max(w.o.attempts, 0), DefaultMutateAttempts)
+	w.fence = &fencing{token: w.o.token}
+	return w
+}
+
+func (w *writer) name() string { return string(w.desc.types.value.ProtoReflect().Descriptor().Name()) }
+
+// codec returns the table's codec without a validator, or an error if the table does not belong to the bucket.
+func (w *writer) codec() (*codec, error) {
+	c, err := w.desc.compile()
+	if err != nil {
+		return nil, err
+	}
+	if w.bucket == nil {
+		return nil, fmt.Errorf("write %s: no bucket", c.Name)
+	}
+	if logical := cmp.Or(w.o.bucket, w.bucket.Name()); c.Schema.Bucket != logical {
+		return nil, &BucketError{What: "table " + c.Name, Has: c.Schema.Bucket, Want: logical, hint: hintTableOfWriter}
+	}
+	return c, nil
+}
+
+// validating returns the codec with the writer's validator.
+func (w *writer) validating() (*codec, error) {
+	c, err := w.codec()
+	if err != nil {
+		return nil, err
+	}
+	return c.validating(w.o.validator, hintWriterValidator)
+}
+
+// write writes m and returns its key and revision. The arguments are those of putOp.
+func (w *writer) write(ctx context.Context, kind kv.BatchKind, k anyKey, m proto.Message, at anyKey, seq uint64) (anyKey, uint64, error) {
+	k, op, err := w.putOp(kind, k, m, at, seq)
+	if err != nil {
+		return nil, 0, err
+	}
+	return w.send(ctx, k, op)
+}
+
+func (w *writer) writeIn(b *Batch, kind kv.BatchKind, k anyKey, m proto.Message, at anyKey, seq uint64) {
+	_, op, err := w.putOp(kind, k, m, at, seq)
+	b.add(w.bucket, w.fence, op, err)
+}
+
+// putOp returns the key of m and the operation that writes it. If k is not nil, m must agree with it. at and seq are the
+// expected revision of an update.
+func (w *writer) putOp(kind kv.BatchKind, k anyKey, m proto.Message, at anyKey, seq uint64) (own anyKey, op kv.BatchOp, err error) {
+	c, err := w.validating()
+	if err != nil {
+		return nil, op, err
+	}
+	if own, err = c.keyToWrite(m, k); err != nil {
+		return nil, op, err
+	}
+	if k != nil && own != k {
+		key, err := c.encodeKey(k)
+		if err == nil {
+			err = c.refuse(KeyValueMismatch, c.mismatch(key, own))
+		}
+		return nil, op, err
+	}
+	op, err = w.encode(c, own, m)
+	if op.Kind = kind; err == nil && kind == kv.BatchUpdate {
+		op.At, err = w.expect(own, at, seq)
+	}
+	return own, op, err
+}
+
+// expect returns the version for a conditional write of k, or a *RevError if the revision is not one of k.
+func (w *writer) expect(k, at anyKey, seq uint64) (kv.Version, error) {
+	if seq == 0 || reflect.TypeOf(at) != reflect.TypeOf(k) || !w.desc.equalKeys(k, at) {
+		return kv.Version{}, w.revError(w.name(), k, at, seq)
+	}
+	return kv.Revision(seq), nil
+}
+
+// encode returns an operation with the key and the value as a fold accepts them. Its error is a *Rejection.
+func (w *writer) encode(c *codec, k anyKey, m proto.Message) (op kv.BatchOp, err error) {
+	if op.Key, err = c.encodeKey(k); err != nil {
+		return op, err
+	}
+	u := &kv.Update{Key: op.Key}
+	if c.Fills() { // a valid key may still not fit the message's fields
+		if err := c.fill(c.New(), k); err != nil {
+			return op, c.reject(u, KeySegment, err)
+		}
+	}
+	if op.Value, err = c.Encode(m); err != nil {
+		return op, c.reject(u, ValueDecode, err)
+	}
+	if err := c.CheckSize(op.Value); err != nil {
+		return op, c.reject(u, ValueTooLarge, err)
+	}
+	if rej := c.validate(u, m); rej != nil {
+		return op, rej
+	}
+	op.Put = kv.PutOptions{TTL: w.o.ttl, ContentType: c.ContentType(op.Key)}
+	return op, nil
+}
+
+// send sends a put, create or update under the bucket's fence, and returns k and its new revision.
+func (w *writer) send(ctx context.Context, k anyKey, op kv.BatchOp) (anyKey, uint64, error) {
+	var version kv.Version
+	err := w.fence.write(ctx, w.bucket, func(fence uint64) (err error) {
+		switch op.Put.Fence = fence; op.Kind {
+		case kv.BatchCreate:
+			version, err = w.bucket.Create(ctx, op.Key, op.Value, op.Put)
+		case kv.BatchUpdate:
+			version, err = w.bucket.Update(ctx, op.Key, op.Value, op.At, op.Put)
+		default:
+			version, err = w.bucket.Put(ctx, op.Key, op.Value, op.Put)
+		}
+		return err
+	})
+	if err != nil {
+		return nil, 0, fmt.Errorf("write %s: %w", w.name(), err)
+	}
+	return k, version.Rank(), nil
+}
+
+func (w *writer) delete(ctx context.Context, k anyKey, opts []DeleteOption) error {
+	op, err := w.deleteOp(k, opts)
+	if err != nil {
+		return err
+	}
+	err = w.fence.write(ctx, w.bucket, func(fence uint64) error {
+		_, err := w.bucket.Delete(ctx, op.Key, kv.DeleteOptions{At: op.At, Purge: op.Purge, Fence: fence})
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("delete %s: %w", w.name(), err)
+	}
+	return nil
+}
+
+func (w *writer) deleteIn(b *Batch, k anyKey, opts []DeleteOption) {
+	op, err := w.deleteOp(k, opts)
+	b.add(w.bucket, w.fence, op, err)
+}
+
+func (w *writer) deleteOp(k anyKey, opts []DeleteOption) (op kv.BatchOp, err error) {
+	c, err := w.codec()
+	if err != nil {
+		return op, err
+	}
+	var o deleteOptions
+	for _, opt := range opts {
+		if opt != nil {
+			opt.applyDelete(&o)
+		}
+	}
+	op.Kind, op.Purge = kv.BatchDelete, o.purge
+	if op.Key, err = c.encodeKey(k); err == nil && o.key != nil {
+		op.At, err = w.expect(k, o.key, o.seq)
+	}
+	return op, err
+}
+
+// revIn returns k and the revision that b gave it, or nil.
+func (w *writer) revIn(b *Batch, k anyKey) (anyKey, uint64) {
+	buf := getKeyBuffer()
+	key, err := buf.text(w.desc.appendKey(buf.b, k))
+	i, ok := b.index[key]
+	if err != nil || !ok || !b.committed {
+		return nil, 0
+	}
+	return k, b.last - uint64(len(b.batch.Ops)-1-i)
+}
+
+type mutateFunc func(current any, exists bool) (proto.Message, error)
+
+func (w *writer) mutate(ctx context.Context, k anyKey, f mutateFunc) (anyKey, uint64, error) {
+	c, err := w.validating()
+	if err != nil {
+		return nil, 0, err
+	}
+	for attempt := 0; ; attempt++ {
+		op, err := w.mutateOp(ctx, c, k, f)
+		if err != nil {
+			return nil, 0, err
+		}
+		written, seq, err := w.send(ctx, k, op)
+		if !errors.Is(err, kv.ErrConflict) {
+			return written, seq, err
+		}
+		if attempt+1 >= w.o.attempts {
+			return nil, 0, fmt.Errorf("mutate %s: lost %d races: %w", w.name(), attempt+1, err)
+		}
+		if err := pause(ctx, attempt); err != nil {
+			return nil, 0, fmt.Errorf("mutate %s: %w", w.name(), err)
+		}
+	}
+}
+
+// mutateOp reads the row, calls f, and returns the conditional write of its result.
+func (w *writer) mutateOp(ctx context.Context, c *codec, k anyKey, f mutateFunc) (op kv.BatchOp, err error) {
+	key, err := c.encodeKey(k)
+	if err != nil {
+		return op, err
+	}
+	entry, err := w.bucket.Entry(ctx, key)
+	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
+		return op, fmt.Errorf("mutate %s: %w", w.name(), err)
+	}
+	m, exists := c.New(), err == nil && !entry.IsTombstone()
+	if exists {
+		unvalidated := codec{Table: c.Table, keyFuncs: c.keyFuncs}
+		var rej *Rejection
+		if m, rej = unvalidated.parsePut(&entry.Update, c.newKey()); rej != nil {
+			return op, fmt.Errorf("mutate %s: the current value: %w", w.name(), rej)
+		}
+	}
+	if m, err = f(m, exists); err != nil {
+		return op, err
+	}
+	own, err := c.keyToWrite(m, k)
+	if err != nil {
+		return op, err
+	}
+	if op, err = w.encode(c, own, m); err == nil && own != k {
+		err = fmt.Errorf("mutate %s: the new value belongs to key %q, not to %q", w.name(), op.Key, key)
+	}
+	if op.Kind = kv.BatchCreate; exists {
+		op.Kind, op.At = kv.BatchUpdate, entry.Version
+	}
+	return op, err
+}
+
+// pause waits before a retry, with exponential backoff and jitter.
+func pause(ctx context.Context, attempt int) error {
+	t := time.NewTimer(rand.N(time.Millisecond << min(attempt, 7)))
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// keyToWrite is keyOf for a caller's message. k is nil if the caller gave no key.
+func (c *codec) keyToWrite(m proto.Message, k anyKey) (anyKey, error) {
+	switch {
+	case !m.ProtoReflect().IsValid():
+		return nil, c.refuse(ValueDecode, errNilMessage)
+	case k == nil && !c.keyInValues:
+		return nil, c.refuse(KeySegment, errKeyOnly)
+	case k == nil:
+		k = c.newKey()
+	}
+	own, err := c.keyOf(m, k)
+	if err != nil {
+		return nil, c.refuse(KeySegment, err)
+	}
+	return own, nil
+}
+
+// encodeKey returns the NATS key to write k at.
+func (c *codec) encodeKey(k anyKey) (string, error) {
+	key, err := c.keyText(k)
+	if err != nil {
+		return "", c.refuse(KeySegment, err)
+	}
+	if len(key) > MaxKeyBytes {
+		return "", c.refuse(KeyTooLong, fmt.Errorf("%d bytes, at most %d", len(key), MaxKeyBytes))
+	}
+	return key, nil
+}
+
+// refuse returns the rejection of a write that has no valid key.
+func (c *codec) refuse(code RejectCode, err error) error { return c.reject(&kv.Update{}, code, err) }

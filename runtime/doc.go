@@ -1,20 +1,54 @@
-// Package fold holds the state of a NATS JetStream KV bucket locally, durable and typed.
+// Package fold keeps a local, durable, typed copy of a NATS JetStream key-value bucket.
 //
-// A Fold follows one bucket from a cursor: it receives updates, runs the hooks of their tables, and commits raw
-// values and cursor to a store in one atomic step. Its first rule is that a cursor follows the apply:
+// A table is a protobuf message with the options of fold/v1/options.proto. For each table, protoc-gen-fold generates a
+// key type, a table, a writer and a Register function on top of the generic types of this package.
 //
-//	A cursor C that is persisted or reported implies that the hooks have returned for every update at or below C,
-//	and that the store holds their outcome.
+// # Starting a fold
 //
-// so that a restart resumes right after C, and only the delta arrives.
+// Open a [Bucket] with natskv.Open, and a [Store] with pebblestore.Open or logstore.Open. Pass both to [NewBuilder], call
+// the generated Register function of each table, then [Builder.Start]. The resulting [Fold] serves what is on disk at
+// once, and follows the bucket in the background until [Fold.Close]. [Fold.WaitHydrated] waits until it has caught up.
 //
-//	JetStream → natskv → kv.Update → receive goroutine (dispatch, parse or wire check)
-//	          → worker goroutine (hooks → store.Apply(batch, cursor)) → committed cursor
-//	          → Resident tables, Watch feeds, WaitApplied, OnApplied → reads
+// A fold receives updates in batches, runs the tables' hooks, and commits the raw values together with its [Cursor],
+// its position in the bucket's stream. A cursor is stored or reported only after the hooks have returned for every
+// update up to it and the store holds the result. A restart therefore receives only what came after the cursor.
 //
-// Schemas are proto messages with the options of fold/v1/options.proto; protoc-gen-fold emits small typed names over
-// the generic types of this package. Users write fold.NewBuilder, Register each table, Start, and then read: Get and
-// List from the store, Peek from memory for tables registered with Resident.
+// # Reading
 //
-// WatchApplied is the same loop without tables, for any kv.Watcher and the caller's own parse and apply.
+// Reads are local. [Table.Get], [Table.List] and [Table.Range] read the store. [Table.Peek] reads memory, for tables
+// registered with [Resident]. [Fold.Snapshot] gives a consistent view of all tables.
+//
+// # Writing
+//
+// A [Writer] writes to the bucket and needs no fold. To read your own write, pass its revision to [Fold.WaitApplied].
+// A [Batch] writes several keys atomically, and [Fence] shuts out writers with another token.
+//
+// # Reacting to changes
+//
+// [Hooks] run before a batch is committed, at least once for each update. [Table.Watch] delivers changes after the
+// commit. A value that does not decode, fails a [Validator] or is refused with [Reject] becomes a [Rejection].
+//
+// [WatchApplied] follows any kv.Watcher with the same guarantees, but calls your own parse and apply instead of tables.
+//
+// # Operating
+//
+// [Fold.Status], [Status.Ready] and [Events] serve health checks and metrics. If the bucket no longer holds everything
+// after the cursor, the fold repairs itself as far as [RepairOptions] allow; [Explain] is a dry run of that.
+// [Fold.Export] writes an artifact from which other nodes can start.
+//
+// # Errors
+//
+// Match sentinels such as [ErrStopped] with errors.Is, and get the details with errors.As. [Hint] returns advice for the
+// operator. A fold that stops closes [Fold.Done], reports the cause in [Fold.Err], and serves reads until it is closed.
+//
+// # For generated code
+//
+// The following names are exported for the output of protoc-gen-fold. Programs use the generated wrappers instead.
+//
+//   - Table descriptions: [Desc], [DescConfig], [NewDesc], [DescOf], [FillDescOf] and the SupportsGen constants.
+//   - Registration: the Register functions, [HooksOf] and [CallHook].
+//   - Key encoding: the Append, Read and Then functions, [KeyWriter], [WriteKey], [KeyReader], [ParsedKey], [EnumValue],
+//     [NewPrefix] and [PrefixOf].
+//   - Key fields: [KeyFields], [RequiredFields], [RequireKeyFields], [FieldsKey], [KeyFiller], [FillKey] and [SetKeyField].
+//   - Indexes: [IndexKey], [NewIndexKey], [IndexedTable], [GetIndex], [ListIndex] and [CountIndex].
 package fold

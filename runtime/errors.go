@@ -12,33 +12,33 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// Sentinels for the branches that callers take; typed errors that match them carry the numbers.
+// Sentinel errors for errors.Is. The typed errors that match them carry the details.
 var (
-	// ErrCursorExpired: the bucket's log no longer holds everything after the fold's cursor.
+	// ErrCursorExpired means that the bucket's stream no longer holds everything after the fold's cursor.
 	ErrCursorExpired = kv.ErrCursorExpired
-	// ErrLogReplaced: the bucket was deleted and created anew.
+	// ErrLogReplaced means that the bucket was deleted and re-created.
 	ErrLogReplaced = kv.ErrLogReplaced
-	// ErrLogRewound: the bucket's log lost its end.
+	// ErrLogRewound means that the bucket's stream has lost its latest messages.
 	ErrLogRewound = kv.ErrLogRewound
-	// ErrRepairRefused: what ended the watch can't be repaired safely; the error says what is missing.
+	// ErrRepairRefused means that no safe repair is possible. The error names what is missing.
 	ErrRepairRefused = repair.ErrRefused
-	// ErrStopped: the fold has stopped; reads still serve what it holds until Close.
+	// ErrStopped means that the fold has stopped. Reads keep working until Close.
 	ErrStopped = errors.New("fold stopped")
-	// ErrSchemaChanged: the store holds rows of another schema.
+	// ErrSchemaChanged means that the store was written with an incompatible schema.
 	ErrSchemaChanged = errors.New("schema changed")
-	// ErrWrongBucket: the store, or the table, belongs to another bucket.
+	// ErrWrongBucket means that a store or a table belongs to another bucket.
 	ErrWrongBucket = errors.New("wrong bucket")
-	// ErrNotStarted: the table's fold has not been started, so there is nothing to read yet.
+	// ErrNotStarted means that the fold has not been started yet.
 	ErrNotStarted = errors.New("fold not started")
-	// ErrLagged: a Watch fell further behind than its buffer.
+	// ErrLagged means that a Watch overflowed its buffer.
 	ErrLagged = errors.New("watch lagged")
-	// ErrOverlap: two tables of a bucket can match one key.
+	// ErrOverlap means that two tables of a bucket can match the same key.
 	ErrOverlap = errors.New("tables overlap")
-	// ErrNotUnique: several rows have the same values in a unique index.
+	// ErrNotUnique means that several rows have the same values in a unique index.
 	ErrNotUnique = errors.New("not unique")
 )
 
-// BucketError is a store or a table of another bucket.
+// BucketError reports a store or a table that belongs to another bucket. It matches [ErrWrongBucket].
 type BucketError struct {
 	// What is the store's path, or the table's name.
 	What string
@@ -54,24 +54,24 @@ func (e *BucketError) Error() string {
 
 func (e *BucketError) Is(target error) bool { return target == ErrWrongBucket }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *BucketError) Hint() string { return e.hint }
 
-// What a person can do about a table, and about a store, of another bucket.
+// The hints of BucketError.
 const (
-	hintTableOfFold   = "give each bucket its own builder, or say with Options.Bucket which logical bucket this one serves"
-	hintTableOfWriter = "write to the table's bucket, or say with WithLogicalBucket which logical bucket this one serves"
+	hintTableOfFold   = "give each bucket its own builder, or set Options.Bucket to the bucket name in the table's schema"
+	hintTableOfWriter = "write to the table's bucket, or pass WithLogicalBucket with the bucket name in the table's schema"
 	hintStore         = "give each bucket its own store directory"
 )
 
-// SchemaError is a store whose rows were folded under another schema of a table.
+// SchemaError reports a store that was written with an incompatible schema of a table. It matches [ErrSchemaChanged].
 type SchemaError struct {
 	Table string
 	// Stored and Now are the canonical records of the two schemas.
 	Stored, Now string
-	// Diff is what changed line by line, '-' for the stored one and '+' for now, each with its class and the reason.
+	// Diff lists the changed lines, '-' for stored and '+' for current, each with its class and reason.
 	Diff string
-	// Verdict has the lines that changed.
+	// Verdict holds the same changes as data.
 	Verdict schema.Verdict
 }
 
@@ -81,10 +81,10 @@ func (e *SchemaError) Error() string {
 
 func (e *SchemaError) Is(target error) bool { return target == ErrSchemaChanged }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *SchemaError) Hint() string { return e.Verdict.Hint() }
 
-// OverlapError is two tables that can match one key.
+// OverlapError reports two tables whose patterns both match the key Witness. It matches [ErrOverlap].
 type OverlapError struct {
 	A, B               string
 	PatternA, PatternB string
@@ -97,7 +97,7 @@ func (e *OverlapError) Error() string {
 
 func (e *OverlapError) Is(target error) bool { return target == ErrOverlap }
 
-// StoppedError says that the fold has stopped, and why. It matches ErrStopped and its cause.
+// StoppedError reports that the fold has stopped. It matches [ErrStopped] and wraps the cause.
 type StoppedError struct {
 	Cursor Cursor
 	// Err is the cause; nil after Close.
@@ -133,10 +133,10 @@ type FailStopError = machine.FailStopError
 // *ShutdownError has the method Error.
 type ShutdownError = machine.ShutdownError
 
-// HaltError stops a fold whose table asks to halt on a rejection. The update is not applied.
+// HaltError stops a fold when a table with ON_REJECT_HALT rejects an update. The update is not applied.
 type HaltError struct {
 	Rejection *Rejection
-	// Stored: the value was in the store already, and Start judged it by another schema than the fold did.
+	// Stored is true if the value was already in the store and Start rejected it under a changed schema.
 	Stored bool
 }
 
@@ -149,20 +149,20 @@ func (e *HaltError) Error() string {
 
 func (e *HaltError) Unwrap() error { return e.Rejection }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *HaltError) Hint() string {
 	if e.Stored {
-		return "set on_reject to KEEP_OLD or DROP_ROW; or start with the earlier schema, write a valid value to the key, and change the schema then"
+		return "set on_reject to KEEP_OLD or DROP_ROW; or start with the earlier schema, write a valid value to the key, then change the schema"
 	}
-	return "set on_reject to KEEP_OLD or DROP_ROW; in a bucket of history 1, writing a valid value to the key and a restart will do"
+	return "set on_reject to KEEP_OLD or DROP_ROW; or, if the bucket's history is 1, write a valid value to the key and restart"
 }
 
-// HookError is a hook that returned an error, or panicked.
+// HookError reports a hook that returned an error or panicked.
 type HookError struct {
 	Table string
 	// First and Last are the revisions of the batch's events.
 	First, Last uint64
-	// Panicked: Err is the panic's value and stack.
+	// Panicked is true if Err holds a panic's value and stack.
 	Panicked bool
 	Err      error
 }
@@ -189,16 +189,16 @@ func (e *LaggedError) Error() string {
 
 func (e *LaggedError) Is(target error) bool { return target == ErrLagged }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *LaggedError) Hint() string {
-	return "read the table again and watch anew, or give the watch a larger buffer (WithBuffer)"
+	return "read the table again and start a new watch, or give the watch a larger buffer (WithBuffer)"
 }
 
-// NotUniqueError is a tuple that several rows have in an index which is declared unique: a fold can't refuse a write that
-// the bucket took. It matches ErrNotUnique.
+// NotUniqueError reports rows with the same values in a unique index. A fold cannot prevent that, since the bucket has
+// already accepted the writes. It matches [ErrNotUnique].
 type NotUniqueError struct {
 	Table, Index string
-	// Keys are the NATS keys of the rows, in order, MaxNotUniqueKeys at most; More says that there are others.
+	// Keys holds up to MaxNotUniqueKeys of the rows' NATS keys, in order. More is true if there are others.
 	Keys []string
 	More bool
 }
@@ -213,23 +213,23 @@ func (e *NotUniqueError) Error() string {
 
 func (e *NotUniqueError) Is(target error) bool { return target == ErrNotUnique }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *NotUniqueError) Hint() string {
-	return "give all of these rows but one another value, or declare the index without unique"
+	return "change the value in all but one of these rows, or declare the index without unique"
 }
 
 // IndexProblem is how an index and the rows disagree.
 type IndexProblem string
 
 const (
-	// IndexMissing: the row has no entry, or not this one. IndexExtra: the entry stands for no row that has its values.
+	// IndexMissing means that a row lacks an entry, IndexExtra that an entry matches no row.
 	IndexMissing IndexProblem = "missing"
 	IndexExtra   IndexProblem = "extra"
-	// IndexUnbuilt: the store does not say that the index is built.
+	// IndexUnbuilt means that the index is not marked as built in the store.
 	IndexUnbuilt IndexProblem = "unbuilt"
 )
 
-// IndexError is an index that disagrees with the rows, which no crash leads to. It matches store.ErrCorrupt.
+// IndexError reports an index that disagrees with the rows. A crash cannot cause that. It matches store.ErrCorrupt.
 type IndexError struct {
 	Table, Index string
 	// Key is the row's NATS key; "" for the index as a whole.
@@ -243,22 +243,22 @@ func (e *IndexError) Error() string {
 	case IndexMissing:
 		return fmt.Sprintf("%s: row %q lacks an entry", text, e.Key)
 	case IndexExtra:
-		return fmt.Sprintf("%s: an entry stands for row %q, which is not there or has other values", text, e.Key)
+		return fmt.Sprintf("%s: an entry points to row %q, which is missing or has other values", text, e.Key)
 	}
 	return text + ": not built"
 }
 
 func (e *IndexError) Is(target error) bool { return target == store.ErrCorrupt }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *IndexError) Hint() string {
 	if e.Problem == IndexUnbuilt {
-		return "start a fold with the table, which builds it"
+		return "start a fold with the table registered to build the index"
 	}
-	return "fold the bucket into an empty store, or restore an artifact, and keep this store to find out why"
+	return "fold the bucket into an empty store, or restore an artifact; keep this store for diagnosis"
 }
 
-// Hint is what a person can do about an error: the first hint among it and what it wraps; "" when there is none.
+// Hint returns advice for the operator from the first error in err's tree that has a Hint method, or "".
 func Hint(err error) string {
 	var h interface{ Hint() string }
 	if errors.As(err, &h) {

@@ -12,11 +12,11 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// ExplainOptions shape Explain.
+// ExplainOptions configure [Explain].
 type ExplainOptions struct {
-	// Repair is what the fold will be started with.
+	// Repair holds the options that the fold will be started with.
 	Repair RepairOptions
-	// Audit asks, too, what an audit would find where the fold would resume.
+	// Audit adds a dry run of an audit if the fold would resume.
 	Audit bool
 }
 
@@ -24,29 +24,29 @@ type ExplainOptions struct {
 type Verdict string
 
 const (
-	// WouldResume: the cursor is a resume position.
+	// WouldResume means that the watch can resume at the cursor.
 	WouldResume Verdict = "resume"
-	// WouldBegin: there is no cursor, and no repair comes first: the fold reads every current value.
+	// WouldBegin means that there is no cursor and no need for a repair: the fold would read all current values.
 	WouldBegin Verdict = "begin"
-	// WouldRepair: a repair comes first.
+	// WouldRepair means that the fold would run a repair first.
 	WouldRepair Verdict = "repair"
-	// WouldRefuse: no repair can be proved safe, so the fold stops, and serves what it holds.
+	// WouldRefuse means that no repair is provably safe: the fold would stop and keep serving reads.
 	WouldRefuse Verdict = "refuse"
 )
 
-// AuditVerdict is what an audit would come to.
+// AuditVerdict is the result that an audit would have.
 type AuditVerdict string
 
 const (
-	// AuditNone: nothing is owed.
+	// AuditNone means that no audit is pending.
 	AuditNone AuditVerdict = "none"
-	// AuditSettles: it deletes what its report counts, and nothing is owed up to there any more.
+	// AuditSettles means that the audit would succeed, deleting the rows that its report counts.
 	AuditSettles AuditVerdict = "settle"
-	// AuditUnproven: the listing is not the truth, so only a restore from an artifact settles it.
+	// AuditUnproven means that the bucket's listing may be incomplete, so only a restore clears the pending audit.
 	AuditUnproven AuditVerdict = "unproven"
-	// AuditBehind: the bucket is ahead of the fold, so only a fold that runs can tell.
+	// AuditBehind means that the bucket is ahead of the store, so only a running fold can be audited.
 	AuditBehind AuditVerdict = "behind"
-	// AuditContradicts: the fold and the bucket can't both be right, and a repair follows as after a rewound log.
+	// AuditContradicts means that the store contradicts the bucket. A repair would follow, as for a rewound log.
 	AuditContradicts AuditVerdict = "contradict"
 )
 
@@ -55,37 +55,37 @@ const (
 type Explanation struct {
 	Bucket string `json:"bucket"`
 	Scope  string `json:"scope"`
-	// Cursor is the store's; 0 is none. SeenEvicting is its memo.
+	// Cursor is the store's cursor, or 0. SeenEvicting is true if the bucket was ever seen to evict current values.
 	Cursor       uint64 `json:"cursor,string"`
 	SeenEvicting bool   `json:"seen_evicting"`
 	// First and Last are the log's bounds.
 	First   uint64  `json:"first,string"`
 	Last    uint64  `json:"last,string"`
 	Verdict Verdict `json:"verdict"`
-	// Cause is why the fold would not simply resume, Reason what the bucket said of the cursor.
+	// Cause is why the fold would not resume, and Reason the error from opening the watch.
 	Cause  string `json:"cause,omitempty"`
 	Reason string `json:"reason,omitempty"`
 	// Refusal is set under WouldRefuse.
 	Refusal *Refusal `json:"refusal,omitempty"`
-	// Repair is what was decided, and what would be changed; nil under WouldResume.
+	// Repair reports the plan and the changes that it would make; nil under WouldResume.
 	Repair *RepairReport `json:"repair,omitempty"`
-	// Owed is the audit that the store owes, ThenOwed the one that the fold will owe once it has started.
+	// Owed is the audit that is pending now, and ThenOwed the one that would be pending after the start.
 	Owed     *OwedAudit `json:"owed,omitempty"`
 	ThenOwed *OwedAudit `json:"then_owed,omitempty"`
-	// MayOwe: the bucket is ahead, and can lose delete markers, so the fold will owe an audit too if a revision in between is
-	// missing. Only reading them tells.
+	// MayOwe is true if the bucket is ahead and can lose delete markers. An audit is then needed if a revision in
+	// between is missing, which only shows when the fold reads them.
 	MayOwe bool `json:"may_owe,omitempty"`
 	// Audit is set when it was asked for and the fold would resume.
 	Audit *ExplainedAudit `json:"audit,omitempty"`
 }
 
-// Refusal is why a repair would not be done, and what a person can do about it.
+// Refusal is why a repair would be refused, with advice for the operator.
 type Refusal struct {
 	Error string `json:"error"`
 	Hint  string `json:"hint,omitempty"`
 }
 
-// OwedAudit is an audit that is owed.
+// OwedAudit describes a pending audit.
 type OwedAudit struct {
 	// Why is "identity", "markers" and "listing", joined by "+"; see Status.Owed.
 	Why string `json:"why"`
@@ -93,22 +93,21 @@ type OwedAudit struct {
 	UpTo uint64 `json:"up_to,string"`
 }
 
-// ExplainedAudit is what an audit would come to.
+// ExplainedAudit is the result of an audit's dry run.
 type ExplainedAudit struct {
 	Verdict AuditVerdict `json:"verdict"`
 	// Reason is set under AuditBehind and AuditContradicts.
 	Reason string `json:"reason,omitempty"`
-	// Report is nil when the audit was not begun.
+	// Report is nil if the audit could not run.
 	Report *RepairReport `json:"report,omitempty"`
 }
 
-// Explain tells what a stopped fold would do about its cursor at its next start with these options: nothing is written to
-// the store, which may be open read-only, nor to the bucket. The scope and the log's identity are the store's own record.
-// A repair is planned and gone through as a fold does it, listings and artifacts included, with its changes only counted.
+// Explain reports whether a stopped fold would resume, repair or refuse at its next start. It writes neither to the
+// bucket nor to the store, which may be read-only, and uses the scope and log identity recorded in the store. A repair
+// runs in full, listings and artifacts included, but its changes are only counted.
 //
-// The store belongs to the caller. The bucket is one that exists, as natskv.Bind gives it: one that is opened lazily would
-// be created by the first question. An error says that nothing could be found out: a *BucketError for a store of another
-// bucket, the server's or the store's own else, which may be gone at the next try.
+// The caller closes the store. Get the bucket from natskv.Bind: one that is opened lazily would be created by the first
+// request. The error is a [*BucketError] for a store of another bucket; errors of the server or the store may be temporary.
 func Explain(ctx context.Context, bucket Bucket, s Store, o ExplainOptions) (*Explanation, error) {
 	if err := o.Repair.Validate(); err != nil {
 		return nil, fmt.Errorf("explain: option Repair: %w", err)
@@ -126,13 +125,13 @@ func Explain(ctx context.Context, bucket Bucket, s Store, o ExplainOptions) (*Ex
 // explainer gathers one explanation.
 type explainer struct {
 	Explanation
-	bucket Bucket
-	store  Store
-	o      ExplainOptions
-	scope  kv.Scope
-	cursor kv.Cursor
-	known  kv.Incarnation
-	owed   kv.Owed
+	bucket  Bucket
+	store   Store
+	o       ExplainOptions
+	scope   kv.Scope
+	cursor  kv.Cursor
+	known   kv.Incarnation
+	pending kv.Owed
 }
 
 func newExplainer(bucket Bucket, s Store, o ExplainOptions) (*explainer, error) {
@@ -156,12 +155,12 @@ func newExplainer(bucket Bucket, s Store, o ExplainOptions) (*explainer, error) 
 	if x.known, err = store.LogOf(s); err != nil {
 		return nil, err
 	}
-	if x.owed, err = store.OwedOf(s); err != nil {
+	if x.pending, err = store.OwedOf(s); err != nil {
 		return nil, err
 	}
 	x.Bucket, x.Scope = bucket.Name(), x.scope.String()
 	x.Cursor, x.SeenEvicting = x.cursor.Revision(), x.cursor.SeenEvicting
-	x.Owed = owedAudit(x.owed)
+	x.Owed = owedAudit(x.pending)
 	return x, nil
 }
 
@@ -191,18 +190,18 @@ func (x *explainer) run(ctx context.Context) error {
 		return x.repair(ctx, repair.Request{Cause: cause, Err: err})
 	}
 	x.Verdict, x.First, x.Last = WouldResume, info.First, info.Last
-	owes := x.owed.Add(follower.OpenedInput(info, x.cursor, 0).Owes, info.Last)
-	x.ThenOwed = owedAudit(owes)
+	pending := x.pending.Add(follower.OpenedInput(info, x.cursor, 0).Owes, info.Last)
+	x.ThenOwed = owedAudit(pending)
 	x.MayOwe = protocol.GapNeedsAudit(protocol.Gap{
 		Missing: x.cursor.Revision() < info.Last, Markers: protocol.MarkersCanVanish(info.Markers, 0),
 	})
 	if x.o.Audit {
-		return x.audit(ctx, owes)
+		return x.audit(ctx, pending)
 	}
 	return nil
 }
 
-// open asks the bucket whether a watch resumes at the cursor. The log is as the watch saw it.
+// open checks that a watch can resume at the cursor, and returns that watch's view of the log.
 func (x *explainer) open(ctx context.Context) (kv.LogInfo, error) {
 	w, err := x.bucket.Open(ctx, kv.OpenRequest{Scope: x.scope, After: x.cursor, Known: x.known})
 	if err != nil {
@@ -212,7 +211,7 @@ func (x *explainer) open(ctx context.Context) (kv.LogInfo, error) {
 	return w.Info(), nil
 }
 
-// causeOf is what an error of a watch means to a repair; false for one that may be gone at the next try.
+// causeOf returns the repair cause for a watch's error, or false if the error may be temporary.
 func causeOf(err error) (protocol.Cause, bool) {
 	switch {
 	case errors.Is(err, kv.ErrCursorExpired):
@@ -226,7 +225,7 @@ func causeOf(err error) (protocol.Cause, bool) {
 }
 
 func (x *explainer) repair(ctx context.Context, q repair.Request) error {
-	q.Cursor, q.Known, q.Owed = x.cursor, x.known, x.owed
+	q.Cursor, q.Known, q.Owed = x.cursor, x.known, x.pending
 	x.Cause, x.Repair = q.Cause.String(), &RepairReport{}
 	out, err := x.repairer().Repair(ctx, q, x.Repair)
 	switch {
@@ -255,8 +254,7 @@ func (x *explainer) repairer() *repair.Repairer {
 	return repair.New(x.bucket, x.store, dryFolder{}, x.scope, x.o.Repair)
 }
 
-// dryFolder folds nothing. A stopped fold's rows stay what they were decided on, so what it is handed is what would be
-// changed.
+// dryFolder discards changes. A stopped fold's rows do not change meanwhile, so a real repair would apply them all.
 type dryFolder struct{}
 
 func (dryFolder) Fold(ctx context.Context, _ []repair.Change) error { return ctx.Err() }
@@ -265,22 +263,22 @@ func (dryFolder) Fold(ctx context.Context, _ []repair.Change) error { return ctx
 type behindError struct{ cursor, last uint64 }
 
 func (e *behindError) Error() string {
-	return fmt.Sprintf("the fold is stopped at revision %d and the bucket is at revision %d, so only a fold that runs can be audited", e.cursor, e.last)
+	return fmt.Sprintf("the fold is stopped at revision %d and the bucket is at revision %d, so only a running fold can be audited", e.cursor, e.last)
 }
 
-func (x *explainer) audit(ctx context.Context, owed kv.Owed) error {
+func (x *explainer) audit(ctx context.Context, pending kv.Owed) error {
 	wait := func(_ context.Context, rev uint64) error {
 		if at := x.cursor.Revision(); at < rev {
 			return &behindError{cursor: at, last: rev}
 		}
 		return nil
 	}
-	if err := wait(ctx, x.Last); err != nil && (owed.Why != 0 || x.MayOwe) {
+	if err := wait(ctx, x.Last); err != nil && (pending.Why != 0 || x.MayOwe) {
 		x.Audit = &ExplainedAudit{Verdict: AuditBehind, Reason: err.Error()}
 		return nil
 	}
 	x.Audit = &ExplainedAudit{Report: &RepairReport{}}
-	q := repair.AuditRequest{Cursor: x.cursor, Known: x.known, Owed: owed, WaitApplied: wait}
+	q := repair.AuditRequest{Cursor: x.cursor, Known: x.known, Owed: pending, WaitApplied: wait}
 	out, err := x.repairer().Audit(ctx, q, x.Audit.Report)
 	var behind *behindError
 	switch {

@@ -10,9 +10,9 @@ import (
 	"github.com/typedfold/fold/runtime/artifact"
 )
 
-// Export writes the fold as an artifact to dir, which must be absent or an empty folder, in a folder that exists: best
-// one on the store's file system, where Pebble's files are linked and not copied. The artifact appears whole or not at all,
-// and is exactly consistent with its manifest's cursor.
+// Export writes the fold as an artifact to dir, which must be absent or empty and whose parent must exist. On the
+// store's file system Pebble's files are linked instead of copied. The artifact appears atomically, and is consistent
+// with the cursor in its manifest.
 //
 // Updates that were received are committed first. If that takes longer than Options.StuckAfter, or the fold has stopped,
 // Export writes what is committed. A hook or callback that calls Export holds up that commit, so use another goroutine.

@@ -13,7 +13,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// Fold is a running fold of one bucket. It is safe for concurrent use.
+// Fold follows one bucket and keeps its tables up to date. [Builder.Start] creates it. It is safe for concurrent use.
 type Fold struct {
 	store    store.Store
 	bucket   string
@@ -23,7 +23,7 @@ type Fold struct {
 
 	closing  sync.Once
 	closeErr error
-	shut     atomic.Bool // no read begins any more
+	shut     atomic.Bool // new reads fail
 }
 
 // begin starts following the bucket.
@@ -84,13 +84,15 @@ func (f *Fold) Done() <-chan struct{} { return f.follower.Done() }
 // everything received.
 func (f *Fold) Err() error { return f.follower.Status().Err }
 
-// Cursor is the committed cursor: what reads see.
+// Cursor returns the committed cursor, which is what reads see.
 func (f *Fold) Cursor() Cursor { return f.store.Cursor() }
 
-// Close commits what was received, within Options.ShutdownTimeout, and closes the store. It returns a *ShutdownError
-// when that did not finish in time; what is missing comes again at the next start. What stopped the fold earlier is
-// not repeated here: Err has it. Reads that are under way get ShutdownTimeout to end, and none begins any more; a Snapshot
-// that is left open makes the closing of the store fail. A second call returns what the first did.
+// Close commits the updates received so far and closes the store. If the commit takes longer than
+// Options.ShutdownTimeout, Close returns a [*ShutdownError] and the next start receives those updates again. An error that
+// stopped the fold earlier is returned by [Fold.Err], not by Close.
+//
+// Reads in progress get another ShutdownTimeout to finish, and new reads fail. Closing the store fails if a [Snapshot] is
+// still open. Later calls return the result of the first.
 func (f *Fold) Close() error {
 	f.closing.Do(func() {
 		f.follower.Shutdown()
@@ -108,7 +110,7 @@ func (f *Fold) Close() error {
 	return f.closeErr
 }
 
-// closeStore closes the store, which refuses while reads are under way: those get as long as the last flush did.
+// closeStore closes the store, retrying for up to ShutdownTimeout while reads keep it busy.
 func (f *Fold) closeStore() error {
 	f.shut.Store(true)
 	f.sink.shut()

@@ -16,7 +16,7 @@ const (
 	DefaultBatchMaxBytes = 4 << 20
 	DefaultBulkMax       = 50_000
 	DefaultBulkMaxBytes  = 32 << 20
-	// DefaultWindow and DefaultWindowMax are what SeedWindow asks for.
+	// DefaultWindow and DefaultWindowMax are the values that SeedWindow uses.
 	DefaultWindow    = 10 * time.Millisecond
 	DefaultWindowMax = 100
 
@@ -27,41 +27,41 @@ const (
 	MaxFailures = 16
 )
 
-// BatchOptions say when received updates are committed together. The zero value is greedy: a batch is whatever
-// arrived while the last one was committed, so it is small when little comes and large when much does.
+// BatchOptions control which updates are committed together. The zero value is greedy: a batch is whatever arrived
+// during the previous commit, so it grows with the load.
 type BatchOptions struct {
 	// Max and MaxBytes bound a batch; defaults 4096 updates and 4 MiB of keys and values. Max is also the default of
 	// RepairOptions.Chunk.
 	Max      int
 	MaxBytes int
-	// BulkMax and BulkMaxBytes bound a batch while the fold hydrates from at least BulkMax revisions behind; defaults
-	// 50,000 and 32 MiB, from which a store gains by taking many keys at once (see pebblestore).
+	// BulkMax and BulkMaxBytes replace them while the fold catches up from at least BulkMax revisions behind; defaults
+	// 50,000 and 32 MiB, large enough for a store's bulk loading to pay off (see pebblestore).
 	BulkMax      int
 	BulkMaxBytes int
-	// Window, when not 0, holds a batch open for so long, or until it has Max updates, instead of being greedy.
+	// Window, if not 0, keeps a batch open for that long or until it has Max updates.
 	Window time.Duration
-	// Queue is how many updates may wait, received and not yet in a batch; default Max.
+	// Queue is how many received updates may wait for a batch; default Max.
 	Queue int
 }
 
-// SeedWindow batches by time instead of greedily: a window of 10 ms, at most 100 updates, as the Rust library slipstream
-// does, whose logs logstore reads.
+// SeedWindow returns options that batch by time, with a window of 10 ms and at most 100 updates. These are the settings
+// of the Rust library slipstream, whose logs logstore can read.
 func SeedWindow() BatchOptions {
 	return BatchOptions{Window: DefaultWindow, Max: DefaultWindowMax, Queue: 256}
 }
 
-// Validate refuses what can't work.
+// Validate returns an error if an option is invalid.
 func (b BatchOptions) Validate() error {
 	for _, f := range []struct {
 		name  string
 		value int
 	}{{"Max", b.Max}, {"MaxBytes", b.MaxBytes}, {"BulkMax", b.BulkMax}, {"BulkMaxBytes", b.BulkMaxBytes}, {"Queue", b.Queue}} {
 		if f.value < 0 {
-			return fmt.Errorf("batch option %s is %d; it is at least 0, and 0 is the default", f.name, f.value)
+			return fmt.Errorf("batch option %s is %d; it must not be negative (0 selects the default)", f.name, f.value)
 		}
 	}
 	if b.Window < 0 {
-		return fmt.Errorf("batch option Window is %v; it is at least 0, and 0 is greedy", b.Window)
+		return fmt.Errorf("batch option Window is %v; it must not be negative (0 commits without waiting)", b.Window)
 	}
 	return nil
 }
@@ -80,27 +80,26 @@ func (b BatchOptions) limits() machine.Config {
 	return c
 }
 
-// Options shape a fold. The zero value follows the whole bucket, greedily.
+// Options configure a fold. The zero value follows the whole bucket with greedy batching.
 type Options struct {
-	// Bucket is the logical bucket whose tables this fold holds; default the bucket's own name.
+	// Bucket is the logical bucket: the name that the tables' schemas declare. It defaults to the bucket's actual name.
 	Bucket string
-	// Scope narrows what is followed; default the whole bucket. A table whose keys all lie outside of it is refused.
+	// Scope selects the keys to follow; default all. Registering a table that lies entirely outside it fails.
 	Scope kv.Scope
-	// Repair says what the fold does when its cursor is no resume position any more. By default it re-lists a bucket that
-	// keeps its values, and stops on any other, and on one that was re-created, with reads still served.
+	// Repair controls what happens when the watch cannot resume at the cursor. By default the fold re-lists a bucket
+	// that keeps its values. If the bucket evicts values or was re-created, the fold stops and keeps serving reads.
 	Repair RepairOptions
 	Batch  BatchOptions
-	// Validator judges the values of all tables that say validate: true and were not given their own.
+	// Validator checks the values of every table that sets validate: true and has no validator of its own.
 	Validator Validator
-	// OnApplied is told of each commit that moved the cursor, on the fold's own goroutine: it must not block for long, and
-	// not call Close.
+	// OnApplied is called after each commit that advances the cursor. It runs on the fold's goroutine, and must not
+	// block for long or call Close.
 	OnApplied func(Applied)
-	// ShutdownTimeout is how long Close may take to commit what was received, and again how long reads that are under way
-	// may take to end; default 10 s.
+	// ShutdownTimeout bounds Close's wait for the last commit, and separately its wait for reads; default 10 s.
 	ShutdownTimeout time.Duration
 	// Logger gets state changes and failures, never keys or values; default slog.Default().
 	Logger *slog.Logger
-	// Events are called at what happens, for metrics and traces.
+	// Events are callbacks for metrics and tracing.
 	Events Events
 	// KeepRetrying retries a batch whose hooks or commit fail for as long as they do, instead of stopping the fold after
 	// MaxFailures, so that it outlasts a full disk. ON_REJECT_HALT and a store that is corrupt, poisoned,
@@ -111,13 +110,13 @@ type Options struct {
 	StuckAfter time.Duration
 }
 
-// Validate refuses what can't work.
+// Validate returns an error if an option is invalid.
 func (o Options) Validate() error {
 	if o.ShutdownTimeout < 0 {
-		return fmt.Errorf("option ShutdownTimeout is %v; it is at least 0, and 0 is the default", o.ShutdownTimeout)
+		return fmt.Errorf("option ShutdownTimeout is %v; it must not be negative (0 selects the default)", o.ShutdownTimeout)
 	}
 	if o.StuckAfter < 0 {
-		return fmt.Errorf("option StuckAfter is %v; it is at least 0, and 0 is the default", o.StuckAfter)
+		return fmt.Errorf("option StuckAfter is %v; it must not be negative (0 selects the default)", o.StuckAfter)
 	}
 	if err := o.Repair.Validate(); err != nil {
 		return fmt.Errorf("option Repair: %w", err)
@@ -125,49 +124,48 @@ func (o Options) Validate() error {
 	return o.Batch.Validate()
 }
 
-// Applied is one commit.
+// Applied describes one commit.
 type Applied struct {
 	// Cursor is the committed cursor: hooks have returned, and reads see everything up to it.
 	Cursor Cursor
 	// Durable is the cursor that survives a crash of this process and of the machine. It is behind Cursor when the
 	// store does not sync each commit, and it is Cursor when there is no store.
 	Durable Cursor
-	// Log is what is remembered of the log that Cursor belongs to. It is given only without a store, which keeps it.
+	// Log identifies the stream that Cursor belongs to. It is set only without a store; a store records it itself.
 	Log kv.Incarnation
 	// Updates is how many updates the commit held, rejected ones included.
 	Updates int
 }
 
-// Events are nil-safe hooks on a fold's running. Each is called on the goroutine that it happens on, and must neither
-// block nor call Close; none is called after Close has returned.
+// Events are optional callbacks for metrics and tracing. They are called synchronously, and must not block or call
+// Close. None is called after Close has returned.
 type Events struct {
-	// WatchOpened: a watch began, after the cursor, at the log's head.
+	// WatchOpened is called when a watch opens, with the cursor it resumes after and the bucket's last revision.
 	WatchOpened func(after Cursor, head uint64)
-	// WatchLost: the watch ended, or none could be opened; another try follows unless the error is final.
+	// WatchLost is called when a watch ends or fails to open. The fold retries unless the error is permanent.
 	WatchLost func(err error)
-	// Flushed: a batch was committed.
+	// Flushed is called after a batch is committed.
 	Flushed func(Flushed)
-	// FlushFailed: a batch's hooks or store apply failed, for the nth time in a row.
+	// FlushFailed is called when a batch's hooks or commit fail, with the number of consecutive failures.
 	FlushFailed func(err error, failures int)
-	// Hydrated: for the first time the fold has all that the log held when its watch began.
+	// Hydrated is called once, when the fold has applied everything that the bucket held when its watch opened.
 	Hydrated func(Cursor)
-	// Rebuild: within Start, so much of a table's indexes is built, or so many of its rows are judged anew. It is called
-	// after each batch, on Start's goroutine.
+	// Rebuild is called by Start after each batch while it builds a table's indexes or rechecks its rows.
 	Rebuild func(RebuildProgress)
-	// RepairStarted: the cursor is no resume position any more, for this reason, and a repair begins. One of a fold that has
-	// no cursor has no reason, and begins without it.
+	// RepairStarted is called when a repair starts, with the reason why the watch cannot resume. It is not called for
+	// a fold that has no cursor yet.
 	RepairStarted func(reason error)
-	// RepairDone and AuditDone: a repair or an audit that had something to decide has ended, well or not; one that failed
-	// for now is tried again, and told of again. The report is shared: don't change it.
+	// RepairDone and AuditDone are called after each attempt, failed or not, unless it had nothing to do. The report
+	// is shared and must not be modified.
 	RepairDone func(*RepairReport)
 	AuditDone  func(*RepairReport)
-	// Rejected: a table refused an update.
+	// Rejected is called for each update that a table rejects.
 	Rejected func(*Rejection)
-	// Stopped: the fold has stopped; err is nil after Close.
+	// Stopped is called when the fold has stopped; err is nil after a clean Close.
 	Stopped func(cursor Cursor, err error)
 }
 
-// Flushed is one committed batch's figures.
+// Flushed describes a committed batch.
 type Flushed struct {
 	Updates, Bytes int
 	Cursor         Cursor
@@ -175,10 +173,10 @@ type Flushed struct {
 	Hooks, Store time.Duration
 }
 
-// RebuildProgress is how far a rebuild within Start is.
+// RebuildProgress reports the progress of an index build or a recheck of rows during Start.
 type RebuildProgress struct {
 	Table string
-	// Index names the indexes that are built in this pass, joined by commas; "" when rows are judged anew.
+	// Index names the indexes built in this pass, joined by commas. It is empty while rows are rechecked.
 	Index string
 	// Done and Total are rows.
 	Done, Total uint64

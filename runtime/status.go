@@ -12,29 +12,29 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// State is what a fold is doing.
+// State is what a fold is doing. In every state, reads serve the committed data until Close.
 type State string
 
 const (
-	// StateOpening: no watch yet.
+	// StateOpening means that no watch is open yet.
 	StateOpening State = "opening"
-	// StateHydrating: watching, and not yet caught up for the first time.
+	// StateHydrating means that the fold is catching up for the first time since Start.
 	StateHydrating State = "hydrating"
-	// StateLive: caught up once, and watching.
+	// StateLive means that the fold has caught up once and is watching the bucket.
 	StateLive State = "live"
-	// StateRepairing: the cursor is no resume position any more, and is being repaired. Reads serve what is there.
+	// StateRepairing means that the watch cannot resume at the cursor and a repair is running.
 	StateRepairing State = "repairing"
-	// StateWaiting: the server is away or the watch was lost; another try follows. Reads serve what is there.
+	// StateWaiting means that the server is unreachable or the watch was lost. The fold keeps retrying.
 	StateWaiting State = "waiting"
-	// StateStuck: a call has run for longer than Options.StuckAfter; Status.Stuck says which. Reads serve what is there.
+	// StateStuck means that the call in Status.Stuck has run for longer than Options.StuckAfter.
 	StateStuck State = "stuck"
-	// StateStopping: closing.
+	// StateStopping means that the fold is shutting down.
 	StateStopping State = "stopping"
-	// StateStopped: Err says why. Reads serve what is there until Close.
+	// StateStopped means that the fold has stopped; Fold.Err returns the reason.
 	StateStopped State = "stopped"
 )
 
-// Status is a fold's state at one moment. Revisions are strings in JSON, since they may pass 2^53.
+// Status is a fold's state at one moment. Revisions are strings in JSON, since they may exceed 2^53.
 type Status struct {
 	Bucket string    `json:"bucket"`
 	State  State     `json:"state"`
@@ -42,34 +42,35 @@ type Status struct {
 	// Applied is the committed cursor, Durable the one that survives a crash.
 	Applied uint64 `json:"applied,string"`
 	Durable uint64 `json:"durable,string"`
-	// Head is the log's last revision as far as it is known here.
+	// Head is the highest revision that the bucket is known to have.
 	Head uint64 `json:"head,string"`
-	// Pending is the server's last word on how many updates were still to come.
+	// Pending is the server's latest count of undelivered updates.
 	Pending   uint64    `json:"pending"`
 	Hydrated  bool      `json:"hydrated"`
 	LastApply time.Time `json:"last_apply,omitzero"`
 	// Updates and Rejections count what was committed since Start.
 	Updates    uint64 `json:"updates"`
 	Rejections uint64 `json:"rejections"`
-	// RejectedKeys is how many keys have a rejected newest message now.
+	// RejectedKeys is the number of keys whose latest value is rejected.
 	RejectedKeys uint64 `json:"rejected_keys"`
-	// Unmatched counts updates of keys of no table by the key's first token; those of tokens past a cap are under "".
+	// Unmatched counts the updates that match no table, by the key's first token. The number of tokens is capped;
+	// the rest are counted under "".
 	Unmatched map[string]uint64 `json:"unmatched,omitempty"`
 	// Failures is how many times in a row the current batch has failed, FlushError the last reason.
 	Failures   int    `json:"failures"`
 	FlushError string `json:"flush_error,omitempty"`
 	// Stuck is the call that has run for longer than Options.StuckAfter, if there is one.
 	Stuck *Stuck `json:"stuck,omitempty"`
-	// Owed says why the fold can't be sure of what it holds, until an audit has found out: "identity", "markers",
-	// "listing", joined by "+". With Unproven no audit can, and only a restore from an artifact does.
+	// Owed lists the reasons for a pending audit, joined by "+": "identity" (the stream could not be confirmed to be
+	// the same), "markers" (a delete may have been missed) and "listing" (a re-list may lack evicted values).
+	// Unproven means that no audit can clear them, only a restore from an artifact.
 	Owed     string `json:"owed,omitempty"`
 	Unproven bool   `json:"unproven,omitempty"`
-	// Markers is whether the bucket can be trusted to deliver each delete, however long a fold was away: "sealed" is yes,
-	// "unsealed" no.
+	// Markers is "sealed" if the bucket delivers every delete however long a fold was offline, and "unsealed" if not.
 	Markers string `json:"markers,omitempty"`
-	// Progress is how far the repair that runs now is.
+	// Progress is set while a repair runs.
 	Progress *repair.Progress `json:"progress,omitempty"`
-	// Repair and Audit are the last ones that had something to decide.
+	// Repair and Audit are the latest reports, not counting runs that had nothing to do.
 	Repair *RepairReport `json:"repair,omitempty"`
 	Audit  *RepairReport `json:"audit,omitempty"`
 	// WatchError is why there is no watch, Error why the fold stopped.
@@ -80,7 +81,7 @@ type Status struct {
 	Store StoreStatus `json:"store"`
 }
 
-// StoreStatus is what Status says of the store. The sizes are 0 while a commit is stuck.
+// StoreStatus describes a fold's store. The sizes are 0 while a commit is stuck.
 type StoreStatus struct {
 	Backend     string `json:"backend"`
 	Format      string `json:"format"`
@@ -89,7 +90,7 @@ type StoreStatus struct {
 	MemoryBytes uint64 `json:"memory_bytes"`
 }
 
-// Status is the fold's state now. It does no I/O to the server.
+// Status returns the fold's current state. It does not contact the server.
 func (f *Fold) Status() Status {
 	v, info := f.follower.Status(), f.store.Info()
 	// The loop cannot publish that it is stuck, so that comes from the watchdog.
@@ -106,7 +107,7 @@ func (f *Fold) Status() Status {
 	}
 	if p, ok := f.follower.RepairProgress(); ok && s.State != StateStopped {
 		s.Progress = &p
-		if s.State == StateOpening { // a start without a cursor that turned out to need one
+		if s.State == StateOpening { // a start without a cursor that needs a repair
 			s.State = StateRepairing
 		}
 	}
@@ -154,11 +155,11 @@ func stateOf(p machine.Phase, hydrated bool) State {
 	return StateHydrating
 }
 
-// progress is one line on how far the fold is, for errors of those who waited.
+// progress summarizes the status in one line, for error messages.
 func (s Status) progress() string {
 	line := fmt.Sprintf("fold is %s at revision %d of %d", s.State, s.Applied, s.Head)
 	if s.Pending > 0 {
-		line += ", " + strconv.FormatUint(s.Pending, 10) + " to come"
+		line += ", " + strconv.FormatUint(s.Pending, 10) + " pending"
 	}
 	if s.WatchError != "" {
 		line += ": " + s.WatchError

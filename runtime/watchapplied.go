@@ -15,28 +15,28 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// WatchConfig shapes a WatchApplied.
+// WatchConfig configures [WatchApplied].
 type WatchConfig struct {
 	// Watcher is the log to follow. Required.
 	Watcher kv.Watcher
-	// Scope narrows what is followed; default the whole bucket.
+	// Scope selects the keys to follow; default all.
 	Scope kv.Scope
-	// Store, when there is one, gets every raw update and the cursor, in one atomic commit a batch. Its own cursor is
-	// then the one to resume from, and Resume must be none. The caller closes it. The bucket and Scope are recorded in
-	// it; a store that was filled under a scope which does not cover Scope is refused with a *ScopeError.
+	// Store, if set, receives each batch's raw updates and cursor in one atomic commit. The watch resumes from the
+	// store's cursor, so Resume must be zero. The bucket and Scope are recorded in it; a store whose recorded scope
+	// does not cover Scope is refused with a *ScopeError. The caller closes it.
 	Store store.Store
-	// Reader, with a Store, lets a cursor that is no resume position any more be repaired as Repair says; a kv.Bucket is
-	// one. Without it the watch ends with ErrCursorExpired, ErrLogReplaced or ErrLogRewound.
+	// Reader enables the repairs that Repair allows, and needs a Store. Any Bucket is a Reader. Without one, a watch
+	// that cannot resume fails with ErrCursorExpired, ErrLogReplaced or ErrLogRewound.
 	Reader RepairLog
 	Repair RepairOptions
-	// Resume is the cursor to resume after, when there is no store; none begins with every current value.
+	// Resume is the cursor to resume after when there is no store. The zero value starts with all current values.
 	Resume Cursor
-	// Known is what is remembered of the log that Resume belongs to: the Applied.Log that came with it. Without it a
-	// bucket that was re-created, and has grown past Resume since, passes for the same one.
+	// Known is the Applied.Log that came with Resume. Without it, a bucket that was re-created and has grown past
+	// Resume is mistaken for the original.
 	Known kv.Incarnation
 	Batch BatchOptions
-	// OnApplied is told of each commit that moved the cursor. Without a store, Applied.Cursor and Applied.Log are what to
-	// persist for the next Resume and Known; with one, the store has them already.
+	// OnApplied is called after each commit that advances the cursor. Without a store, persist Applied.Cursor and
+	// Applied.Log for the next run's Resume and Known.
 	OnApplied func(Applied)
 	// ShutdownTimeout is how long the last flush may take after ctx has ended; default 10 s.
 	ShutdownTimeout time.Duration
@@ -49,21 +49,21 @@ type WatchConfig struct {
 	Exporter *Exporter
 }
 
-// Validate refuses what can't work.
+// Validate returns an error if the configuration is invalid.
 func (c WatchConfig) Validate() error {
 	switch {
 	case c.Watcher == nil:
 		return errors.New("watch applied: no watcher")
 	case c.Store != nil && (!c.Resume.IsNone() || c.Known.CreatedUnixNano != 0):
-		return errors.New("watch applied: with a store, the store's cursor is what to resume from; leave Resume and Known out")
+		return errors.New("watch applied: a Store resumes from its own cursor; leave Resume and Known out")
 	case c.Reader != nil && c.Store == nil:
-		return errors.New("watch applied: a repair compares the bucket with a store, and there is none")
+		return errors.New("watch applied: a Reader needs a Store to repair")
 	case c.Exporter != nil && c.Store == nil:
 		return errors.New("watch applied: an Exporter needs a Store")
 	case c.StuckAfter < 0:
-		return fmt.Errorf("watch applied: StuckAfter is %v; it is at least 0", c.StuckAfter)
+		return fmt.Errorf("watch applied: StuckAfter is %v; it must not be negative", c.StuckAfter)
 	case c.ShutdownTimeout < 0:
-		return fmt.Errorf("watch applied: ShutdownTimeout is %v; it is at least 0", c.ShutdownTimeout)
+		return fmt.Errorf("watch applied: ShutdownTimeout is %v; it must not be negative", c.ShutdownTimeout)
 	}
 	if err := c.Repair.Validate(); err != nil {
 		return fmt.Errorf("watch applied: %w", err)
@@ -71,19 +71,23 @@ func (c WatchConfig) Validate() error {
 	return c.Batch.Validate()
 }
 
-// WatchApplied follows a log with the caller's own parse and apply, until ctx ends. A cursor that it reports or
-// commits implies that apply has returned for every update at or below it. parse extracts what apply wants, and false
-// leaves an update out (the cursor covers it all the same); it runs beside apply, on other goroutines, one call at a time.
-// apply gets each batch in revision order, in a slice that is its own until it returns; an error or a panic has the same
-// batch come again after a while, and after 16 in a row the watch stops with a *FailStopError.
-// KeepRetrying lifts that limit. A panic of parse stops the watch at once.
-// After a crash a batch may come again.
+// WatchApplied follows a log with the caller's parse and apply until ctx ends, and returns the last committed cursor.
+// A cursor is reported or committed only after apply has returned for every update up to it.
 //
-// A lost watch is opened again from where it was. An expired, replaced or rewound log is repaired where WatchConfig.Reader
-// and Repair allow it, and otherwise ends with an error that matches ErrCursorExpired, ErrLogReplaced or ErrLogRewound,
-// with everything received applied. What a repair or an audit changes comes to parse and apply like all else, a delete with
-// ReasonRepair and an unknown version. When ctx ends, what was received is applied and committed within ShutdownTimeout, and
-// the error is nil, or a *ShutdownError. The cursor is the last one committed.
+// parse converts an update, or returns false to skip it; the cursor advances either way. It runs concurrently with
+// apply, one call at a time. A panic in parse stops the watch.
+//
+// apply receives each batch in revision order, and may use the slice until it returns. After an error or a panic the
+// batch is retried with backoff. [MaxFailures] consecutive failures stop the watch with a [*FailStopError], unless
+// KeepRetrying is set. After a crash a batch may be delivered again.
+//
+// A lost watch is reopened at its position. An expired, replaced or rewound log is repaired if Reader and Repair allow
+// it. Otherwise WatchApplied applies what it has received and returns an error matching [ErrCursorExpired],
+// [ErrLogReplaced] or [ErrLogRewound]. The changes of repairs and audits also go through parse and apply; their deletes
+// have [ReasonRepair] and an unknown version.
+//
+// When ctx ends, the updates received so far are applied and committed. The error is then nil, or a [*ShutdownError] if
+// that takes longer than ShutdownTimeout.
 func WatchApplied[T any](ctx context.Context, c WatchConfig, parse func(*kv.Update) (T, bool), apply func(context.Context, []T) error) (Cursor, error) {
 	if err := c.Validate(); err != nil {
 		return c.Resume, err
@@ -169,17 +173,17 @@ func isFatal(err error) bool {
 	return errors.As(err, &halt) || errors.Is(err, errParsePanicked)
 }
 
-// applyHandler feeds a caller's parse and apply.
+// applyHandler is the follower.Handler that calls the user's parse and apply.
 type applyHandler[T any] struct {
 	*storeLabels
 	parse func(*kv.Update) (T, bool)
 	apply func(context.Context, []T) error
 	batch []T
 
-	parsing sync.Mutex // an audit's changes are parsed beside what is received
+	parsing sync.Mutex // an audit's changes are parsed concurrently with the watch's
 }
 
-// parsed is what parse made of one batch, or its panic.
+// parsed holds the results of parse for one batch, or its panic.
 type parsed[T any] struct {
 	items []T
 	err   error
@@ -187,7 +191,7 @@ type parsed[T any] struct {
 
 func (p *parsed[T]) Reset() { *p = parsed[T]{} }
 
-// errParsePanicked is fatal: parse is a function of the update, and the same one would come again.
+// errParsePanicked is fatal, since a retry would parse the same update.
 var errParsePanicked = errors.New("parse panicked")
 
 func (h *applyHandler[T]) Parse(b *follower.Batch, from int) {

@@ -6,15 +6,15 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// AppendState appends the machine's state: equal for two machines with the same Config that go on alike, but for how long
-// their timers run and for which errors they stop with.
+// AppendState appends an encoding of the state. Machines with the same Config and encoding behave alike, except for
+// timer durations and the errors that they stop with.
 func (m *M) AppendState(out []byte) []byte {
 	out = append(out, byte(m.phase), byte(m.stage),
-		bits(m.memo, m.relisting, m.hydrated, m.bulk, m.bulked, m.windowArmed, m.windowOver, m.receiving),
+		bits(m.seenEvicting, m.relisting, m.hydrated, m.bulk, m.bulked, m.windowArmed, m.windowOver, m.receiving),
 		bits(m.retryArmed, m.ended, m.ended && m.end != nil, m.repairing, m.decided, m.reopen, m.newLog, m.stopWith != nil),
-		bits(m.auditing, m.auditing && m.overtaken, m.auditArmed, m.auditDue, m.unproven, m.caughtUp, m.headKnown))
+		bits(m.auditing, m.auditing && m.auditStale, m.auditArmed, m.auditDue, m.unproven, m.caughtUp, m.headKnown))
 	out = appendCursor(appendCursor(out, m.committed), m.seen)
-	out = appendOwed(appendOwed(out, m.owed), m.stored)
+	out = appendAudit(appendAudit(out, m.pendingAudit), m.storedAudit)
 	for _, n := range []int{m.failures, m.transient, m.draining} {
 		out = binary.AppendUvarint(out, uint64(n))
 	}
@@ -25,11 +25,11 @@ func (m *M) AppendState(out []byte) []byte {
 		out = append(out, byte(m.endKind))
 	}
 	if m.repairing || m.decided {
-		out = appendOwed(out, m.since)
+		out = appendAudit(out, m.since)
 	}
 	if m.decided || m.reopen {
 		o := &m.outcome
-		out = appendOwed(appendCursor(append(out, bits(o.Relist, o.NewLog)), o.Cursor), o.Owed)
+		out = appendAudit(appendCursor(append(out, bits(o.Relist, o.NewLog)), o.Cursor), o.Owed)
 	}
 	out = binary.AppendUvarint(out, uint64(len(m.pending)))
 	for i := range m.pending {
@@ -55,7 +55,7 @@ func appendCursor(out []byte, c kv.Cursor) []byte {
 	return binary.AppendUvarint(append(out, bits(c.SeenEvicting)), c.WrittenAt)
 }
 
-func appendOwed(out []byte, o kv.Owed) []byte {
+func appendAudit(out []byte, o kv.Owed) []byte {
 	return binary.AppendUvarint(append(out, byte(o.Why)), o.At)
 }
 
@@ -68,7 +68,7 @@ func appendSegment(out []byte, s *Segment) []byte {
 }
 
 func appendFlush(out []byte, f *Flush) []byte {
-	out = appendOwed(appendCursor(append(out, bits(f.Bulk)), f.Cursor), f.Owed)
+	out = appendAudit(appendCursor(append(out, bits(f.Bulk)), f.Cursor), f.Owed)
 	for _, n := range []int{f.Updates, f.Bytes, len(f.Segments)} {
 		out = binary.AppendUvarint(out, uint64(n))
 	}

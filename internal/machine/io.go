@@ -7,7 +7,7 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// Segment is one receive's updates, as the machine sees them: the shell keeps the updates under ID.
+// Segment summarizes a group of updates. The follower keeps the updates themselves under ID.
 type Segment struct {
 	ID      uint64
 	Updates int
@@ -18,67 +18,67 @@ type Segment struct {
 	HighMillis uint64
 	// Frontier is the delivery's frontier; 0 when it had none.
 	Frontier uint64
-	// Owes says why the fold can't be sure of what it holds once this is in it.
+	// Owes holds the reasons for an audit that these updates give.
 	Owes kv.Owes
-	// Evicted: it shows that the log has evicted current values.
+	// Evicted is true if the updates show that the log has evicted current values.
 	Evicted bool
-	// Alone: it is flushed by itself, after all that is before it.
+	// Alone gives the batch a flush of its own, after all earlier batches.
 	Alone bool
 }
 
-// Flush is what goes through hooks and store together.
+// Flush is one run of the hooks and one commit, for any number of batches.
 type Flush struct {
 	Segments []uint64
 	Updates  int
 	Bytes    int
-	// Cursor is what its commit moves the cursor to, Owed the audit mark that stands beside it.
+	// Cursor and the pending audit Owed are committed with the updates.
 	Cursor kv.Cursor
 	Owed   kv.Owed
-	// Bulk: the fold is hydrating, from far behind.
+	// Bulk is true while the fold catches up from far behind.
 	Bulk bool
 }
 
 // Input is something that happened.
 type Input interface{ isInput() }
 
-// Opened: the watch asked for is there.
+// Opened answers OpenWatch when the watch is open.
 type Opened struct {
-	// Head is the log's last revision when it began, Backlog about how many updates are to come until then.
+	// Head is the log's last revision at that time; Backlog estimates the number of updates up to it.
 	Head, Backlog uint64
-	// Evicted: the log can evict current values, and has.
+	// Evicted is true if the log has evicted current values.
 	Evicted bool
-	// Owes says why the fold can't be sure of what it holds when it has this watch's updates.
+	// Owes holds the reasons for an audit that opening this watch gives.
 	Owes kv.Owes
 }
 
-// RetentionRead: the log's settings were read again.
+// RetentionRead reports a new reading of the log's settings.
 type RetentionRead struct {
 	Evicted bool
-	// Owes is what follows from them, up to the log's last revision Head.
+	// Owes holds the reasons for an audit up to Head, the log's last revision.
 	Owes kv.Owes
 	Head uint64
-	// Whole: the log has never evicted anything, so no re-list of it can have lacked a value.
+	// Whole is true if the log has never evicted anything, so that every re-list was complete.
 	Whole bool
 }
 
-// Injected: a repair or an audit adds changes, which move no cursor. Its commit is reported like every other.
+// Injected queues changes of a repair or an audit. They are flushed like any batch, but do not move the cursor.
 type Injected struct{ Segment Segment }
 
-// End is how a watch, or the attempt to open one, came to its end.
+// End classifies why a watch ended or failed to open.
 type End uint8
 
 const (
-	// EndTransient: another try may work.
+	// EndTransient means that a retry may succeed.
 	EndTransient End = iota
-	// EndExpired: the log no longer holds everything after the cursor.
+	// EndExpired means that the log no longer holds everything after the cursor.
 	EndExpired
-	// EndLogChanged: the log is not the one that the cursor came from.
+	// EndLogChanged means that the log was replaced or rewound.
 	EndLogChanged
-	// EndNoCursor: there is no cursor to begin after.
+	// EndNoCursor means that there is no cursor to resume from.
 	EndNoCursor
 )
 
-// OpenFailed: no watch came of the last OpenWatch.
+// OpenFailed answers OpenWatch on an error.
 type OpenFailed struct {
 	End End
 	Err error
@@ -105,29 +105,29 @@ type StoreDone struct {
 	Fatal, Transient bool
 }
 
-// Repaired answers Repair: commit Cursor and Owed, then watch on from there, after a re-list where Relist says so; or
-// stop with Err.
+// Repaired answers Repair. The machine commits Cursor and Owed and opens a watch there, as a re-list if Relist is set.
+// If Err is set, it stops instead.
 type Repaired struct {
 	Cursor kv.Cursor
 	Owed   kv.Owed
 	Relist bool
-	// NewLog: what is remembered of the log has changed, so there is something to commit in any case.
+	// NewLog is true if the log's identity has changed, which forces a commit.
 	NewLog bool
 	Err    error
 }
 
-// RepairFailed answers Repair: another try may work.
+// RepairFailed answers Repair when a retry may succeed.
 type RepairFailed struct{ Err error }
 
 // Audited answers Audit.
 type Audited struct {
-	// Before is the log's last revision when the audit began: what is owed up to there is settled.
+	// Before is the log's last revision when the audit began. The audit covers everything up to it.
 	Before uint64
-	// Unproven: no listing can settle it.
+	// Unproven is true if no listing can clear the pending audit.
 	Unproven bool
-	// Contradiction: the log and the fold are not of one history.
+	// Contradiction is set if the log and the store have different histories.
 	Contradiction error
-	// Err: it did not come to its end; another follows.
+	// Err is set if the audit did not finish. It is retried.
 	Err error
 }
 
@@ -141,16 +141,16 @@ const (
 	TimerAudit
 )
 
-// TimerFired: an armed timer is over.
+// TimerFired answers Arm.
 type TimerFired struct{ Timer Timer }
 
 // Drain flushes what was received so far without waiting for its window.
 type Drain struct{}
 
-// Shutdown: flush what was received, then stop.
+// Shutdown flushes what was received, then stops the machine.
 type Shutdown struct{}
 
-// DeadlinePassed: stop now, and say what was left.
+// DeadlinePassed stops the machine at once with a ShutdownError.
 type DeadlinePassed struct{}
 
 func (Opened) isInput()         {}
@@ -172,48 +172,48 @@ func (DeadlinePassed) isInput() {}
 // Effect is something to do.
 type Effect interface{ isEffect() }
 
-// OpenWatch: open a watch after the cursor; with Relist, one that delivers every current value first. It is answered
+// OpenWatch opens a watch after the cursor, or with Relist one that delivers all current values first. It is answered
 // by Opened or OpenFailed.
 type OpenWatch struct {
 	After  kv.Cursor
 	Relist bool
 }
 
-// CloseWatch: close the watch if there is one. A Receive that is out is still answered.
+// CloseWatch closes the watch, if there is one. An outstanding Receive is still answered.
 type CloseWatch struct{}
 
-// Receive: take what the watch has, at most so much. With Gather, go on taking until it is that much, or the log says
-// that nothing more is to come. Answered by Received or WatchEnded.
+// Receive reads the available updates up to the limits. With Gather it reads on until it reaches a limit or the log has
+// none pending. It is answered by Received or WatchEnded.
 type Receive struct {
 	Max, MaxBytes int
 	Gather        bool
 }
 
-// RunHooks: run the flush's hooks. Answered by HooksDone.
+// RunHooks runs the flush's hooks. It is answered by HooksDone.
 type RunHooks struct{ Flush Flush }
 
-// ApplyStore: commit the flush, its cursor and its mark. Answered by StoreDone.
+// ApplyStore commits the flush. It is answered by StoreDone.
 type ApplyStore struct{ Flush Flush }
 
-// Committed: the flush is done; Moved says that the cursor moved.
+// Committed reports a finished flush, and whether it moved the cursor.
 type Committed struct {
 	Flush Flush
 	Moved bool
 }
 
-// CaughtUp: the fold has all that the log held when the watch began.
+// CaughtUp reports that everything the log held when the watch opened is committed.
 type CaughtUp struct {
 	Cursor kv.Cursor
-	// First: it has so for the first time, and is hydrated.
+	// First is true the first time: the fold is now hydrated.
 	First bool
-	// Bulk: it came there by bulk flushes, after which a store may want to settle.
+	// Bulk is true if bulk flushes were used, after which the store may need compacting.
 	Bulk bool
-	// Relisted: the watch began with every current value, or one before it did and what it lacked is not known yet.
+	// Relisted is true if this watch was a re-list, or an earlier re-list may have been incomplete.
 	Relisted bool
 }
 
-// Repair: the watch ended for good, or there is no cursor to begin one after, and everything received is flushed.
-// Injected changes are committed under the cursor as it is. Answered by Repaired or RepairFailed.
+// Repair starts a repair: the watch cannot resume or there is no cursor, and everything received is committed.
+// It is answered by Repaired or RepairFailed.
 type Repair struct {
 	Committed kv.Cursor
 	Owed      kv.Owed
@@ -221,7 +221,7 @@ type Repair struct {
 	Err       error
 }
 
-// Audit: find out whether the fold holds what was deleted, beside what goes on. Answered by Audited.
+// Audit starts a background search for rows that were deleted from the log. It is answered by Audited.
 type Audit struct {
 	Committed kv.Cursor
 	Owed      kv.Owed
@@ -233,7 +233,7 @@ type Arm struct {
 	Attempt int
 }
 
-// Stop: the loop is over. Err is nil after a clean shutdown.
+// Stop ends the loop. Err is nil after a clean shutdown.
 type Stop struct {
 	Cursor kv.Cursor
 	Err    error
@@ -251,7 +251,7 @@ func (Audit) isEffect()      {}
 func (Arm) isEffect()        {}
 func (Stop) isEffect()       {}
 
-// Backoff is the time before retry number attempt (from 0), without jitter: 50 ms doubling to 5 s.
+// Backoff returns the delay before retry number attempt (from 0), without jitter: 50 ms doubling to 5 s.
 func Backoff(attempt int) time.Duration {
 	const first, most = 50 * time.Millisecond, 5 * time.Second
 	if attempt >= 7 {
@@ -282,22 +282,22 @@ func (e *FailStopError) Error() string {
 
 func (e *FailStopError) Unwrap() error { return e.Err }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *FailStopError) Hint() string {
 	if e.What == FailedStore {
-		return "reads still serve the fold as of the cursor; check the store's disk, then restart; with Options.KeepRetrying a fold waits for the store"
+		return "reads still serve the data up to the cursor; check the store's disk, then restart; with Options.KeepRetrying a fold waits for the store"
 	}
-	return "reads still serve the fold as of the cursor; the hook refuses the next batch, fix it, then restart; " +
+	return "reads still serve the data up to the cursor; fix the hook that fails on the next batch, then restart; " +
 		"a table's hook can skip a row with fold.Reject, and with Options.KeepRetrying a fold waits for the hook"
 }
 
 // ShutdownError ends a loop whose last flush did not finish before the deadline.
 type ShutdownError struct {
 	Committed kv.Cursor
-	// Pending is how many received updates are not committed. They come again at the next start.
+	// Pending counts the updates received but not committed. The next start receives them again.
 	Pending int
 }
 
 func (e *ShutdownError) Error() string {
-	return fmt.Sprintf("shutdown deadline passed with %d updates after cursor %v not committed; they come again at the next start", e.Pending, e.Committed)
+	return fmt.Sprintf("shutdown deadline passed with %d updates after cursor %v not committed; the next start receives them again", e.Pending, e.Committed)
 }

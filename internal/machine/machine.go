@@ -1,10 +1,12 @@
-// Package machine is the watch loop as a pure state machine: Step takes one input and says what to do next. It has
-// no goroutine, clock or I/O, and does not see keys or values, so the model checker runs the very code that ships.
-// The shell in package fold turns effects into calls and their results into inputs.
+// Package machine is the watch loop as a pure state machine: Step takes one input and returns the effects to carry out.
+// It has no goroutines, clock or I/O and sees no keys or values, so the model checker runs the code that ships.
+// Package follower turns effects into calls and their results into inputs.
 //
-// What it holds to: a flush's hooks return before its store apply begins, the store apply before the cursor is
-// reported; one flush at a time, in delivery order; a flush that failed is retried as it was, before anything newer,
-// and hooks that have returned are not run again; the cursor goes back only where a repair says so.
+// Its invariants:
+//   - A flush's hooks return before its commit begins, and the commit before the cursor is reported.
+//   - Flushes run one at a time, in delivery order.
+//   - A failed flush is retried unchanged before anything newer; hooks that have succeeded do not run again.
+//   - Only a repair moves the cursor back.
 package machine
 
 import (
@@ -16,22 +18,22 @@ import (
 
 // Config is the machine's fixed part.
 type Config struct {
-	// HasStore: flushes are committed to a store; without one, hooks are all there is.
+	// HasStore is true if flushes are committed to a store. Otherwise a flush only runs hooks.
 	HasStore bool
-	// Windowed: a flush waits for its window or for MaxUpdates; else it begins as soon as the last one is done.
+	// Windowed makes a flush wait for its window or for MaxUpdates, instead of starting right after the previous one.
 	Windowed bool
 	// MaxUpdates and MaxBytes bound one receive, and so one flush of one receive; at least 1.
 	MaxUpdates, MaxBytes int
-	// BulkUpdates and BulkBytes take their place until the fold is hydrated, when it begins at least BulkUpdates
-	// revisions behind. A receive then gathers that much, as long as the log says that more is to come.
+	// BulkUpdates and BulkBytes replace them while a watch catches up from at least BulkUpdates revisions behind.
+	// A receive then collects that much, as long as the log has updates pending.
 	BulkUpdates, BulkBytes int
-	// QueueUpdates and QueueBytes bound what is received and not yet in a flush: a receive is only asked for below them.
-	// A flush's own bound takes their place where it is larger.
+	// QueueUpdates and QueueBytes pause receiving while that much waits for a flush. The limits of a flush apply
+	// instead if they are larger.
 	QueueUpdates, QueueBytes int
 	// MaxFailures is how many times in a row one flush's hooks or store apply may fail before the loop stops.
 	MaxFailures int
-	// CanRepair: a watch that ended for good goes to Repair, as does a start without a cursor, and what is owed is
-	// audited. Else the loop stops with the watch's error. It needs a store.
+	// CanRepair enables audits, and repairs for a watch that cannot resume or a start without a cursor. It needs a
+	// store. Without it such a watch stops the loop with its error.
 	CanRepair bool
 }
 
@@ -41,9 +43,9 @@ type Phase uint8
 const (
 	PhaseOpening Phase = iota
 	PhaseWatching
-	// PhaseWaiting: no watch, a new one is tried after a while.
+	// PhaseWaiting is the backoff before the next attempt to open a watch.
 	PhaseWaiting
-	// PhaseRepairing: the cursor is no resume position any more.
+	// PhaseRepairing means that the watch cannot resume at the cursor.
 	PhaseRepairing
 	PhaseStopping
 	PhaseStopped
@@ -58,27 +60,27 @@ type M struct {
 	cfg   Config
 	phase Phase
 
-	committed kv.Cursor // in the store, or, without one, hooks returned
-	seen      kv.Cursor // received: what a re-opened watch resumes after
-	memo      bool      // cursors carry SeenEvicting from now on
-	owed      kv.Owed   // with what was received; what is committed is in stored
-	stored    kv.Owed
-	head      uint64 // the log's end when the current watch began
-	headKnown bool
-	relisting bool // the current watch began with every current value
-	caughtUp  bool // with the current watch's head
-	hydrated  bool // it was so once
-	bulk      bool // far behind, until caught up
-	bulked    bool // a bulk flush is committed since it was caught up last
+	committed    kv.Cursor // in the store, or, without one, hooks returned
+	seen         kv.Cursor // received: what a re-opened watch resumes after
+	seenEvicting bool      // cursors carry SeenEvicting from now on
+	pendingAudit kv.Owed   // the pending audit, including what is not committed yet; storedAudit is the committed one
+	storedAudit  kv.Owed
+	head         uint64 // the log's end when the current watch began
+	headKnown    bool
+	relisting    bool // the current watch began with every current value
+	caughtUp     bool // with the current watch's head
+	hydrated     bool // has caught up at least once
+	bulk         bool // far behind, until caught up
+	bulked       bool // a bulk flush was committed since it last caught up
 
 	pending        []Segment
 	pendingUpdates int
 	pendingBytes   int
 	windowArmed    bool
 	windowOver     bool
-	draining       int // pending segments that do not wait for a window
+	draining       int // pending batches that do not wait for a window
 
-	receiving  bool // a Receive is out
+	receiving  bool // a Receive is outstanding
 	openTries  int  // since something was last received
 	flush      Flush
 	stage      stage
@@ -89,19 +91,19 @@ type M struct {
 	ended     bool // no watch without a repair; set until the queue is flushed
 	end       error
 	endKind   End
-	repairing bool     // a Repair is out
-	since     kv.Owed  // told since it was asked for
-	decided   bool     // outcome waits for the flush in progress, to be taken over
-	outcome   Repaired // what the last repair came to
+	repairing bool     // a Repair is outstanding
+	since     kv.Owed  // audit reasons that arose since the repair started
+	decided   bool     // outcome is adopted after the flush in progress
+	outcome   Repaired // of the last repair
 	reopen    bool     // a watch opens there once it is committed
-	newLog    bool     // what is remembered of the log is to be committed with it
-	stopWith  error    // what a stop that waits for a commit stops with
+	newLog    bool     // the log's identity must be committed with it
+	stopWith  error    // the error to stop with after the last commit
 
-	auditing   bool // an Audit is out
-	overtaken  bool // a repair or a watch that owes began since, so it settles and tells nothing any more
+	auditing   bool // an Audit is outstanding
+	auditStale bool // a repair or a new watch started since, so the audit's result is ignored
 	auditArmed bool
 	auditDue   bool
-	unproven   bool // no audit settles what is owed
+	unproven   bool // no listing can clear the pending audit
 }
 
 type stage uint8
@@ -112,14 +114,13 @@ const (
 	stageStore
 )
 
-// New is a machine that resumes after the given cursor, with the mark that was committed beside it, and its first
-// effects.
-func New(cfg Config, resume kv.Cursor, owed kv.Owed) (*M, []Effect) {
-	m := &M{cfg: cfg, committed: resume, seen: resume, memo: resume.SeenEvicting, owed: owed, stored: owed}
+// New returns a machine that resumes from a committed cursor and pending audit, and its first effects.
+func New(cfg Config, resume kv.Cursor, pendingAudit kv.Owed) (*M, []Effect) {
+	m := &M{cfg: cfg, committed: resume, seen: resume, seenEvicting: resume.SeenEvicting, pendingAudit: pendingAudit, storedAudit: pendingAudit}
 	return m, m.proceed(m.begin(nil))
 }
 
-// Clone is an independent copy.
+// Clone returns an independent copy.
 func (m *M) Clone() *M {
 	c := *m
 	c.pending = slices.Clone(m.pending)
@@ -127,19 +128,19 @@ func (m *M) Clone() *M {
 	return &c
 }
 
-// Phase is where the loop is.
+// Phase returns the current phase.
 func (m *M) Phase() Phase { return m.phase }
 
-// Committed is the cursor of the last flush that is done.
+// Committed returns the cursor of the last finished flush.
 func (m *M) Committed() kv.Cursor { return m.committed }
 
-// Hydrated reports whether the fold once had all that the log held when a watch began.
+// Hydrated reports whether the fold has caught up at least once.
 func (m *M) Hydrated() bool { return m.hydrated }
 
-// Failures is the current flush's failures in a row.
+// Failures returns the number of consecutive failures of the current flush.
 func (m *M) Failures() int { return m.failures }
 
-// Step takes one input and appends what to do to out. After a Stop effect it does nothing more.
+// Step handles one input and appends the effects to out. After a Stop effect it does nothing.
 func (m *M) Step(in Input, out []Effect) []Effect {
 	if m.phase == PhaseStopped {
 		return out
@@ -159,7 +160,7 @@ func (m *M) Step(in Input, out []Effect) []Effect {
 		}
 	case RetentionRead:
 		m.retention(in.Evicted)
-		m.owes(in.Owes, in.Head)
+		m.needAudit(in.Owes, in.Head)
 		m.listed(in.Whole)
 	case Injected:
 		m.injected(in.Segment)
@@ -193,13 +194,13 @@ func (m *M) opened(in Opened, out []Effect) []Effect {
 	m.phase = PhaseWatching
 	m.head, m.headKnown, m.caughtUp = in.Head, true, false
 	m.retention(in.Evicted)
-	m.owes(in.Owes, in.Head)
-	m.overtaken = true // the log may have lost its end meanwhile, and have been written again
+	m.needAudit(in.Owes, in.Head)
+	m.auditStale = true // the log may have been rewound and rewritten meanwhile
 	m.bulk = !m.cfg.Windowed && in.Backlog >= uint64(m.cfg.BulkUpdates)
 	return m.noteCaughtUp(out)
 }
 
-// watchGone takes the end of a watch, or of the attempt to open one.
+// watchGone handles a watch that ended or failed to open.
 func (m *M) watchGone(end End, err error, out []Effect) []Effect {
 	if m.phase == PhaseStopping {
 		return out
@@ -221,7 +222,7 @@ func (m *M) received(s Segment) {
 	rev := protocol.NextCursor(protocol.CursorStep{Current: m.seen.Revision(), High: s.High.Rank(), Frontier: s.Frontier})
 	m.seen = moved(m.seen, rev, s)
 	m.retention(s.Evicted)
-	m.owes(s.Owes, rev)
+	m.needAudit(s.Owes, rev)
 	m.enqueue(s)
 }
 
@@ -231,7 +232,7 @@ func (m *M) enqueue(s Segment) {
 	m.pendingBytes += s.Bytes
 }
 
-// moved is c at revision rev, with the time of the segment's last message when that is what moved it.
+// moved returns c at revision rev, with the time of the batch's last message if that is at rev.
 func moved(c kv.Cursor, rev uint64, s Segment) kv.Cursor {
 	if rev == c.Revision() {
 		return c
@@ -286,7 +287,7 @@ func (m *M) failed(err error, fatal, transient bool, out []Effect) []Effect {
 
 func (m *M) flushDone(out []Effect) []Effect {
 	moved := m.committed != m.flush.Cursor
-	m.committed, m.stored = m.flush.Cursor, m.flush.Owed
+	m.committed, m.storedAudit = m.flush.Cursor, m.flush.Owed
 	m.bulked = m.bulked || m.flush.Bulk
 	m.failures, m.transient = 0, 0
 	m.stage = stageIdle
@@ -299,7 +300,7 @@ func (m *M) noteCaughtUp(out []Effect) []Effect {
 	if m.caughtUp || !m.headKnown || !protocol.Hydrated(m.committed.Revision(), m.head) {
 		return out
 	}
-	relisted := m.relisting || m.owed.Why&kv.OwesListing != 0
+	relisted := m.relisting || m.pendingAudit.Why&kv.OwesListing != 0
 	out = append(out, CaughtUp{Cursor: m.committed, First: !m.hydrated, Bulk: m.bulked, Relisted: relisted})
 	m.caughtUp, m.hydrated, m.bulk, m.bulked = true, true, false, false
 	return out
@@ -352,7 +353,7 @@ func (m *M) proceed(out []Effect) []Effect {
 		out = m.startFlush(out)
 	}
 	if m.stage == stageIdle && len(m.pending) == 0 {
-		out = m.settle(out)
+		out = m.commitState(out)
 	}
 	if m.cfg.Windowed && len(m.pending) > 0 && !m.windowArmed && !m.windowOver && m.phase != PhaseStopping {
 		m.windowArmed = true
@@ -389,7 +390,7 @@ func (m *M) shouldFlush() bool {
 	return !m.cfg.Windowed || m.windowOver || m.draining > 0
 }
 
-// limits are the bounds of one flush now.
+// limits returns the current bounds of one flush.
 func (m *M) limits() (updates, bytes int) {
 	if m.bulk {
 		return m.cfg.BulkUpdates, m.cfg.BulkBytes
@@ -402,11 +403,11 @@ func (m *M) queueHasRoom() bool {
 	return m.pendingUpdates < max(updates, m.cfg.QueueUpdates) && m.pendingBytes < max(bytes, m.cfg.QueueBytes)
 }
 
-// startFlush takes from the queue, in order, what fits one flush; at least one segment.
+// startFlush dequeues as many batches as fit in one flush, and at least one.
 func (m *M) startFlush(out []Effect) []Effect {
 	updates, bytes := m.limits()
-	f := Flush{Cursor: m.committed, Owed: m.owed, Bulk: m.bulk}
-	f.Cursor.SeenEvicting = m.memo
+	f := Flush{Cursor: m.committed, Owed: m.pendingAudit, Bulk: m.bulk}
+	f.Cursor.SeenEvicting = m.seenEvicting
 	n := 0
 	for _, s := range m.pending {
 		if n > 0 && (s.Alone || m.pending[n-1].Alone || f.Updates+s.Updates > updates || f.Bytes+s.Bytes > bytes) {

@@ -5,19 +5,21 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// Repairing reports whether a Repair is out.
+// Repairing reports whether a Repair is outstanding.
 func (m *M) Repairing() bool { return m.repairing }
 
-// TakingOver reports whether the store apply that is out commits what a repair came to.
+// TakingOver reports whether the outstanding ApplyStore commits a repair's outcome.
 func (m *M) TakingOver() bool { return m.reopen }
 
-// SeenEvicting reports whether the fold has been told that the log evicted current values, committed or not.
-func (m *M) SeenEvicting() bool { return m.memo }
+// SeenEvicting reports whether an eviction of current values has been seen, even if that is not committed yet.
+func (m *M) SeenEvicting() bool { return m.seenEvicting }
 
-// Owed is the audit mark that is committed, and whether no audit can settle it.
-func (m *M) Owed() (owed kv.Owed, unproven bool) { return m.stored, m.unproven && m.stored.Why != 0 }
+// Owed returns the committed pending audit, and whether no listing can clear it.
+func (m *M) Owed() (pendingAudit kv.Owed, unproven bool) {
+	return m.storedAudit, m.unproven && m.storedAudit.Why != 0
+}
 
-// begin opens a watch after what was received; without a cursor the repair is asked first.
+// begin opens a watch after the last revision received. Without a cursor a repair runs first.
 func (m *M) begin(out []Effect) []Effect {
 	if m.seen.IsNone() && m.cfg.CanRepair {
 		m.ended, m.end, m.endKind = true, nil, EndNoCursor
@@ -27,8 +29,8 @@ func (m *M) begin(out []Effect) []Effect {
 }
 
 func (m *M) repair(out []Effect) []Effect {
-	m.repairing, m.since, m.overtaken = true, kv.Owed{}, true
-	return append(out, Repair{Committed: m.committed, Owed: m.owed, End: m.endKind, Err: m.end})
+	m.repairing, m.since, m.auditStale = true, kv.Owed{}, true
+	return append(out, Repair{Committed: m.committed, Owed: m.pendingAudit, End: m.endKind, Err: m.end})
 }
 
 func (m *M) openWatch(w OpenWatch, out []Effect) []Effect {
@@ -36,29 +38,29 @@ func (m *M) openWatch(w OpenWatch, out []Effect) []Effect {
 	return append(out, w)
 }
 
-// retention remembers for good that the log evicted current values.
+// retention records, permanently, that the log has evicted current values.
 func (m *M) retention(evicted bool) {
-	m.memo = m.memo || evicted
-	m.seen.SeenEvicting = m.memo
+	m.seenEvicting = m.seenEvicting || evicted
+	m.seen.SeenEvicting = m.seenEvicting
 }
 
-// owes adds to the mark. What a repair was not told of outlives it.
-func (m *M) owes(why kv.Owes, at uint64) {
-	m.owed = m.owed.Add(why, at)
+// needAudit adds reasons to the pending audit. Those that arise during a repair remain after it.
+func (m *M) needAudit(why kv.Owes, at uint64) {
+	m.pendingAudit = m.pendingAudit.Add(why, at)
 	m.since = m.since.Add(why, at)
 }
 
-// listed settles what was owed of a re-list while nobody knew whether retention would come in between.
+// listed clears OwesListing once a re-list has finished without any eviction.
 func (m *M) listed(whole bool) {
-	if !whole || m.memo || m.phase != PhaseWatching || !m.caughtUp {
+	if !whole || m.seenEvicting || m.phase != PhaseWatching || !m.caughtUp {
 		return
 	}
-	if m.owed.Why &^= kv.OwesListing; m.owed.Why == 0 {
-		m.owed = kv.Owed{}
+	if m.pendingAudit.Why &^= kv.OwesListing; m.pendingAudit.Why == 0 {
+		m.pendingAudit = kv.Owed{}
 	}
 }
 
-// repaired takes what a repair came to. A flush may be in progress, so it is taken over by settle.
+// repaired records a repair's outcome. A flush may be in progress, so commitState adopts it later.
 func (m *M) repaired(in Repaired, out []Effect) []Effect {
 	m.repairing = false
 	if m.phase == PhaseStopping {
@@ -76,24 +78,24 @@ func (m *M) repaired(in Repaired, out []Effect) []Effect {
 	return out
 }
 
-// takeOver makes what a repair came to the fold's own, to be committed in one step before a watch opens there. Only here
-// a cursor may go back: to none, when the fold moves to another log.
+// takeOver adopts a repair's outcome, which is committed atomically before the next watch opens. Only here can the
+// cursor go back: to none, when the fold moves to another log.
 func (m *M) takeOver() {
 	m.seen = m.outcome.Cursor
-	m.seen.SeenEvicting = m.memo
-	m.owed = m.outcome.Owed.Add(m.since.Why, m.since.At)
+	m.seen.SeenEvicting = m.seenEvicting
+	m.pendingAudit = m.outcome.Owed.Add(m.since.Why, m.since.At)
 	m.decided, m.reopen, m.newLog = false, true, m.outcome.NewLog
 }
 
-// injected queues changes that go alone and move no cursor, whatever versions they carry.
+// injected queues changes for a flush of their own. They never move the cursor, whatever their versions.
 func (m *M) injected(s Segment) {
 	s.High, s.HighMillis, s.Frontier, s.Alone = kv.Version{}, 0, 0, true
 	m.enqueue(s)
 }
 
-// settle commits a cursor and a mark that are not, though there are no updates to go with them, and then opens the watch
-// that a repair asked for.
-func (m *M) settle(out []Effect) []Effect {
+// commitState commits a changed cursor or pending audit when there are no updates to carry it, and then opens the watch
+// that follows a repair.
+func (m *M) commitState(out []Effect) []Effect {
 	if m.phase != PhaseOpening {
 		m.decided, m.reopen = false, false
 	}
@@ -104,11 +106,11 @@ func (m *M) settle(out []Effect) []Effect {
 	if m.reopen {
 		want = m.seen
 	}
-	want.SeenEvicting = m.memo
+	want.SeenEvicting = m.seenEvicting
 	switch {
-	case want != m.committed || m.owed != m.stored || m.newLog:
+	case want != m.committed || m.pendingAudit != m.storedAudit || m.newLog:
 		m.newLog = false
-		m.flush, m.stage = Flush{Cursor: want, Owed: m.owed}, stageStore
+		m.flush, m.stage = Flush{Cursor: want, Owed: m.pendingAudit}, stageStore
 		if m.cfg.HasStore {
 			return append(out, ApplyStore{Flush: m.flush})
 		}
@@ -123,7 +125,7 @@ func (m *M) settle(out []Effect) []Effect {
 func (m *M) audited(in Audited, out []Effect) []Effect {
 	m.auditing = false
 	switch {
-	case m.overtaken:
+	case m.auditStale:
 	case in.Contradiction != nil:
 		if m.phase == PhaseWatching {
 			out = append(out, CloseWatch{})
@@ -131,21 +133,21 @@ func (m *M) audited(in Audited, out []Effect) []Effect {
 		}
 	case in.Unproven:
 		m.unproven = true
-	case in.Err == nil && protocol.AuditSettles(in.Before, m.owed.At):
-		m.owed = kv.Owed{}
+	case in.Err == nil && protocol.AuditSettles(in.Before, m.pendingAudit.At):
+		m.pendingAudit = kv.Owed{}
 	}
 	return out
 }
 
-// audit arms the timer of an audit that is owed, and begins it when it is due.
+// audit arms the timer of a pending audit, and starts the audit when it is due.
 func (m *M) audit(out []Effect) []Effect {
-	wanted := m.cfg.CanRepair && m.stored.Why != 0 && !m.unproven && m.phase == PhaseWatching && m.caughtUp
-	m.auditDue = m.auditDue && m.stored.Why != 0 // a mark that comes later waits its own time
+	wanted := m.cfg.CanRepair && m.storedAudit.Why != 0 && !m.unproven && m.phase == PhaseWatching && m.caughtUp
+	m.auditDue = m.auditDue && m.storedAudit.Why != 0 // a later audit waits for its own timer
 	switch {
 	case !wanted || m.auditing || m.auditArmed:
 	case m.auditDue:
-		m.auditing, m.auditDue, m.overtaken = true, false, false
-		out = append(out, Audit{Committed: m.committed, Owed: m.stored})
+		m.auditing, m.auditDue, m.auditStale = true, false, false
+		out = append(out, Audit{Committed: m.committed, Owed: m.storedAudit})
 	default:
 		m.auditArmed = true
 		out = append(out, Arm{Timer: TimerAudit})

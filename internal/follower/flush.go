@@ -32,7 +32,7 @@ func (f *Follower) startFlush(flush machine.Flush) {
 	if len(f.flush.batches) > 0 {
 		return
 	}
-	for _, id := range flush.Segments {
+	for _, id := range flush.Batches {
 		f.flush.batches = append(f.flush.batches, f.batches[id])
 		delete(f.batches, id)
 	}
@@ -97,7 +97,7 @@ func (f *Follower) apply(flush machine.Flush) (err error) {
 // flushCommitted reports a committed flush and recycles its batches.
 func (f *Follower) flushCommitted(c machine.Committed) {
 	w := &f.flush
-	if ids := c.Flush.Segments; len(ids) > 0 {
+	if ids := c.Flush.Batches; len(ids) > 0 {
 		f.draft.flushed = ids[len(ids)-1]
 	}
 	f.cfg.Handler.Publish(w.batches)

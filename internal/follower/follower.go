@@ -227,15 +227,15 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 		f.lostAt, f.watermark = time.Now(), ev.watermark
 		f.lost("watch lost", in.Err)
 	case machine.Received:
-		in.Segment.ID = f.register(ev.batch)
-		f.draft.Head = max(f.draft.Head, in.Segment.High.Rank(), in.Segment.Frontier)
+		in.Batch.ID = f.register(ev.batch)
+		f.draft.Head = max(f.draft.Head, in.Batch.High.Rank(), in.Batch.Frontier)
 		return in, true
 	case machine.Injected:
 		if err := f.superseded(ev.audit); err != nil {
 			ev.batch.injected.end(err)
 			return nil, false
 		}
-		in.Segment.ID = f.register(ev.batch)
+		in.Batch.ID = f.register(ev.batch)
 		return in, true
 	case machine.Repaired:
 		return f.repaired(in, ev), true

@@ -119,8 +119,8 @@ func TestFrontierBeforeErrorCounts(t *testing.T) {
 	ow := &openWatch{w: w, reported: 5, gaps: newGapDetector(kv.OpenRequest{After: kv.CursorAt(5)}, w.info, unsealed)}
 	ask := machine.Receive{Max: 100, MaxBytes: 1 << 20, Gather: true}
 	in, ok := f.next(t.Context(), ow, ask).in.(machine.Received)
-	if !ok || in.Segment.Frontier != 9 || in.Segment.Owes != kv.OwesMarkers {
-		t.Errorf("received: %t, %+v", ok, in.Segment)
+	if !ok || in.Batch.Frontier != 9 || in.Batch.Owes != kv.OwesMarkers {
+		t.Errorf("received: %t, %+v", ok, in.Batch)
 	}
 	if end, ok := f.next(t.Context(), ow, ask).in.(machine.WatchEnded); !ok || !errors.Is(end.Err, kv.ErrWatchLost) {
 		t.Errorf("ended: %t, %v", ok, end.Err)

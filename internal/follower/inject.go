@@ -34,11 +34,11 @@ func (in injector) Fold(ctx context.Context, changes []repair.Change) error {
 	batch := f.pool.get()
 	batch.injected = &injection{changes: changes, done: make(chan error, 1)}
 	done := batch.injected.done
-	s := machine.Segment{Updates: len(changes), Alone: true}
+	s := machine.Batch{Updates: len(changes), Alone: true}
 	for i := range changes {
 		s.Bytes += changes[i].Size()
 	}
-	if !f.post(event{in: machine.Injected{Segment: s}, batch: batch, audit: in.audit}) {
+	if !f.post(event{in: machine.Injected{Batch: s}, batch: batch, audit: in.audit}) {
 		return f.ctx.Err()
 	}
 	// Ignore ctx: the loop uses the changes until it answers or ends.

@@ -93,7 +93,7 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 		return event{in: machine.WatchEnded{End: endOf(ow.err), Err: ow.err}, watermark: ow.watermark}
 	}
 	batch := f.pool.get()
-	var s machine.Segment
+	var s machine.Batch
 	for {
 		from := len(batch.Updates)
 		d, err := ow.w.Next(ctx, kv.Delivery{Updates: batch.Updates}, r.Max-from, r.MaxBytes-s.Bytes)
@@ -135,7 +135,7 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 	}
 	ow.reported = max(ow.reported, s.High.Rank(), s.Frontier)
 	s.Updates = len(batch.Updates)
-	return event{in: machine.Received{Segment: s}, batch: batch}
+	return event{in: machine.Received{Batch: s}, batch: batch}
 }
 
 func (f *Follower) parse(b *Batch, from int) {

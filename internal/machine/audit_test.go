@@ -31,8 +31,8 @@ func TestAuditOfWhatCameLater(t *testing.T) {
 	m := auditing(t)
 	later := kv.Owed{Why: kv.OwesMarkers, At: 6}
 	f := one(1, kv.CursorAt(6), later)
-	s := machine.Segment{ID: 1, Updates: 1, High: kv.Revision(6), Owes: kv.OwesMarkers}
-	does(t, m, machine.Received{Segment: s}, machine.RunHooks{Flush: f}, room)
+	s := machine.Batch{ID: 1, Updates: 1, High: kv.Revision(6), Owes: kv.OwesMarkers}
+	does(t, m, machine.Received{Batch: s}, machine.RunHooks{Flush: f}, room)
 	does(t, m, machine.Audited{Before: 5}, hold)
 	does(t, m, hooksOK, machine.ApplyStore{Flush: f})
 	does(t, m, storeOK, machine.Committed{Flush: f, Moved: true})

@@ -33,7 +33,7 @@ func (m *M) AppendState(out []byte) []byte {
 	}
 	out = binary.AppendUvarint(out, uint64(len(m.pending)))
 	for i := range m.pending {
-		out = appendSegment(out, &m.pending[i])
+		out = appendBatch(out, &m.pending[i])
 	}
 	if m.stage == stageIdle {
 		return out
@@ -59,9 +59,9 @@ func appendAudit(out []byte, o kv.Owed) []byte {
 	return binary.AppendUvarint(append(out, byte(o.Why)), o.At)
 }
 
-func appendSegment(out []byte, s *Segment) []byte {
-	out = append(out, bits(s.Alone))
-	for _, n := range []uint64{s.ID, uint64(s.Updates), uint64(s.Bytes), s.High.Rank(), s.HighMillis, s.Frontier} {
+func appendBatch(out []byte, b *Batch) []byte {
+	out = append(out, bits(b.Alone))
+	for _, n := range []uint64{b.ID, uint64(b.Updates), uint64(b.Bytes), b.High.Rank(), b.HighMillis, b.Frontier} {
 		out = binary.AppendUvarint(out, n)
 	}
 	return out
@@ -69,10 +69,10 @@ func appendSegment(out []byte, s *Segment) []byte {
 
 func appendFlush(out []byte, f *Flush) []byte {
 	out = appendAudit(appendCursor(append(out, bits(f.Bulk)), f.Cursor), f.Owed)
-	for _, n := range []int{f.Updates, f.Bytes, len(f.Segments)} {
+	for _, n := range []int{f.Updates, f.Bytes, len(f.Batches)} {
 		out = binary.AppendUvarint(out, uint64(n))
 	}
-	for _, id := range f.Segments {
+	for _, id := range f.Batches {
 		out = binary.AppendUvarint(out, id)
 	}
 	return out

@@ -66,17 +66,17 @@ func (w *walker) answers() (all []answer) {
 			}
 		}
 	}
-	segment := func(id, rev uint64) machine.Segment {
-		return machine.Segment{ID: id, Updates: 1, High: kv.Revision(rev), Owes: kv.Owes(id) & kv.OwesMarkers, Evicted: rev == 3}
+	batch := func(id, rev uint64) machine.Batch {
+		return machine.Batch{ID: id, Updates: 1, High: kv.Revision(rev), Owes: kv.Owes(id) & kv.OwesMarkers, Evicted: rev == 3}
 	}
 	add(-1, machine.Drain{}, machine.RetentionRead{Evicted: true}, machine.RetentionRead{Owes: kv.OwesListing, Head: 2}, machine.RetentionRead{Whole: true})
 	add(outOpen, machine.Opened{Head: 1}, machine.Opened{Head: 3, Backlog: 3, Owes: kv.OwesIdentity})
 	add(outOpen, machine.OpenFailed{End: machine.EndTransient, Err: errBoom}, machine.OpenFailed{End: machine.EndExpired, Err: errBoom})
-	add(outReceive, machine.Received{Segment: segment(1, 1)}, machine.Received{Segment: segment(2, 3)}, machine.Received{Segment: machine.Segment{Frontier: 2}})
+	add(outReceive, machine.Received{Batch: batch(1, 1)}, machine.Received{Batch: batch(2, 3)}, machine.Received{Batch: machine.Batch{Frontier: 2}})
 	add(outReceive, machine.WatchEnded{End: machine.EndTransient, Err: errBoom}, machine.WatchEnded{End: machine.EndLogChanged, Err: errBoom})
 	add(outHooks, machine.HooksDone{}, machine.HooksDone{Err: errBoom})
 	add(outStore, machine.StoreDone{}, machine.StoreDone{Err: errBoom}, machine.StoreDone{Err: errBoom, Transient: true})
-	add(outRepair, machine.Injected{Segment: segment(3, 1)}, machine.RepairFailed{Err: errBoom}, machine.Repaired{Err: errBoom})
+	add(outRepair, machine.Injected{Batch: batch(3, 1)}, machine.RepairFailed{Err: errBoom}, machine.Repaired{Err: errBoom})
 	add(outRepair, machine.Repaired{NewLog: true, Relist: true}, machine.Repaired{Cursor: kv.CursorAt(3), Owed: kv.Owed{Why: kv.OwesMarkers, At: 1}})
 	add(outAudit, machine.Audited{Before: 2}, machine.Audited{Unproven: true}, machine.Audited{Contradiction: errBoom}, machine.Audited{Err: errBoom})
 	for t := machine.TimerOpen; t <= machine.TimerAudit; t++ {

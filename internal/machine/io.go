@@ -7,8 +7,8 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// Segment summarizes a group of updates. The follower keeps the updates themselves under ID.
-type Segment struct {
+// Batch summarizes a group of updates. The follower keeps the updates themselves under ID.
+type Batch struct {
 	ID      uint64
 	Updates int
 	Bytes   int
@@ -28,9 +28,9 @@ type Segment struct {
 
 // Flush is one run of the hooks and one commit, for any number of batches.
 type Flush struct {
-	Segments []uint64
-	Updates  int
-	Bytes    int
+	Batches []uint64
+	Updates int
+	Bytes   int
 	// Cursor and the pending audit Owed are committed with the updates.
 	Cursor kv.Cursor
 	Owed   kv.Owed
@@ -62,7 +62,7 @@ type RetentionRead struct {
 }
 
 // Injected queues changes of a repair or an audit. They are flushed like any batch, but do not move the cursor.
-type Injected struct{ Segment Segment }
+type Injected struct{ Batch Batch }
 
 // End classifies why a watch ended or failed to open.
 type End uint8
@@ -85,7 +85,7 @@ type OpenFailed struct {
 }
 
 // Received answers a Receive.
-type Received struct{ Segment Segment }
+type Received struct{ Batch Batch }
 
 // WatchEnded answers a Receive when there is nothing more to receive from this watch.
 type WatchEnded struct {

@@ -27,11 +27,11 @@ func TestListingIsOwedUntilTheLogIsReadAgain(t *testing.T) {
 	does(t, m, whole)
 }
 
-// TestEvictionIsRememberedFromASegment: what was received says that values aged out.
-func TestEvictionIsRememberedFromASegment(t *testing.T) {
+// TestEvictionIsRememberedFromABatch: what was received says that values aged out.
+func TestEvictionIsRememberedFromABatch(t *testing.T) {
 	m := watching(t, mending())
 	s := received(1, 6)
-	s.Segment.Evicted = true
+	s.Batch.Evicted = true
 	f := one(1, kv.Cursor{Version: kv.Revision(6), SeenEvicting: true}, kv.Owed{})
 	does(t, m, s, machine.RunHooks{Flush: f}, room)
 }

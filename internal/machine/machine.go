@@ -73,7 +73,7 @@ type M struct {
 	bulk         bool // far behind, until caught up
 	bulked       bool // a bulk flush was committed since it last caught up
 
-	pending        []Segment
+	pending        []Batch
 	pendingUpdates int
 	pendingBytes   int
 	windowArmed    bool
@@ -124,7 +124,7 @@ func New(cfg Config, resume kv.Cursor, pendingAudit kv.Owed) (*M, []Effect) {
 func (m *M) Clone() *M {
 	c := *m
 	c.pending = slices.Clone(m.pending)
-	c.flush.Segments = slices.Clone(m.flush.Segments)
+	c.flush.Batches = slices.Clone(m.flush.Batches)
 	return &c
 }
 
@@ -151,7 +151,7 @@ func (m *M) Step(in Input, out []Effect) []Effect {
 	case OpenFailed:
 		out = m.watchGone(in.End, in.Err, out)
 	case Received:
-		m.received(in.Segment)
+		m.received(in.Batch)
 	case WatchEnded:
 		m.receiving = false
 		if m.phase == PhaseWatching {
@@ -163,7 +163,7 @@ func (m *M) Step(in Input, out []Effect) []Effect {
 		m.needAudit(in.Owes, in.Head)
 		m.listed(in.Whole)
 	case Injected:
-		m.injected(in.Segment)
+		m.injected(in.Batch)
 	case HooksDone:
 		out = m.hooksDone(in, out)
 	case StoreDone:
@@ -216,32 +216,32 @@ func (m *M) watchGone(end End, err error, out []Effect) []Effect {
 	return out
 }
 
-func (m *M) received(s Segment) {
+func (m *M) received(b Batch) {
 	m.receiving = false
 	m.openTries = 0
-	rev := protocol.NextCursor(protocol.CursorStep{Current: m.seen.Revision(), High: s.High.Rank(), Frontier: s.Frontier})
-	m.seen = moved(m.seen, rev, s)
-	m.retention(s.Evicted)
-	m.needAudit(s.Owes, rev)
-	m.enqueue(s)
+	rev := protocol.NextCursor(protocol.CursorStep{Current: m.seen.Revision(), High: b.High.Rank(), Frontier: b.Frontier})
+	m.seen = moved(m.seen, rev, b)
+	m.retention(b.Evicted)
+	m.needAudit(b.Owes, rev)
+	m.enqueue(b)
 }
 
-func (m *M) enqueue(s Segment) {
-	m.pending = append(m.pending, s)
-	m.pendingUpdates += s.Updates
-	m.pendingBytes += s.Bytes
+func (m *M) enqueue(b Batch) {
+	m.pending = append(m.pending, b)
+	m.pendingUpdates += b.Updates
+	m.pendingBytes += b.Bytes
 }
 
 // moved returns c at revision rev, with the time of the batch's last message if that is at rev.
-func moved(c kv.Cursor, rev uint64, s Segment) kv.Cursor {
+func moved(c kv.Cursor, rev uint64, b Batch) kv.Cursor {
 	if rev == c.Revision() {
 		return c
 	}
 	c.Version = kv.Revision(rev)
 	if c.SeenEvicting {
 		c.WrittenAt = 0
-		if rev == s.High.Rank() {
-			c.WrittenAt = s.HighMillis
+		if rev == b.High.Rank() {
+			c.WrittenAt = b.HighMillis
 		}
 	}
 	return c
@@ -409,16 +409,16 @@ func (m *M) startFlush(out []Effect) []Effect {
 	f := Flush{Cursor: m.committed, Owed: m.pendingAudit, Bulk: m.bulk}
 	f.Cursor.SeenEvicting = m.seenEvicting
 	n := 0
-	for _, s := range m.pending {
-		if n > 0 && (s.Alone || m.pending[n-1].Alone || f.Updates+s.Updates > updates || f.Bytes+s.Bytes > bytes) {
+	for _, b := range m.pending {
+		if n > 0 && (b.Alone || m.pending[n-1].Alone || f.Updates+b.Updates > updates || f.Bytes+b.Bytes > bytes) {
 			break
 		}
 		n++
-		f.Segments = append(f.Segments, s.ID)
-		f.Updates += s.Updates
-		f.Bytes += s.Bytes
-		rev := protocol.NextCursor(protocol.CursorStep{Current: f.Cursor.Revision(), High: s.High.Rank(), Frontier: s.Frontier})
-		f.Cursor = moved(f.Cursor, rev, s)
+		f.Batches = append(f.Batches, b.ID)
+		f.Updates += b.Updates
+		f.Bytes += b.Bytes
+		rev := protocol.NextCursor(protocol.CursorStep{Current: f.Cursor.Revision(), High: b.High.Rank(), Frontier: b.Frontier})
+		f.Cursor = moved(f.Cursor, rev, b)
 	}
 	m.pending = slices.Delete(m.pending, 0, n)
 	m.pendingUpdates -= f.Updates

@@ -50,8 +50,8 @@ func TestCatchesUp(t *testing.T) {
 						continue // blocks: there is nothing
 					}
 					at, id = at+k, id+1
-					s := machine.Segment{ID: id, Updates: int(k), High: kv.Revision(at)}
-					inputs = append(inputs, machine.Received{Segment: s})
+					s := machine.Batch{ID: id, Updates: int(k), High: kv.Revision(at)}
+					inputs = append(inputs, machine.Received{Batch: s})
 				case machine.RunHooks:
 					inputs = append(inputs, machine.HooksDone{})
 				case machine.ApplyStore:
@@ -96,7 +96,7 @@ func has[E machine.Effect](effects []machine.Effect) (e E, ok bool) {
 func TestFailStop(t *testing.T) {
 	cfg := machine.Config{HasStore: true, MaxUpdates: 10, MaxBytes: 100, BulkUpdates: 10, BulkBytes: 100, QueueUpdates: 10, QueueBytes: 100, MaxFailures: 16}
 	m, effects := machine.New(cfg, kv.CursorAt(5), kv.Owed{})
-	effects = flushOnce(t, m, effects, machine.Opened{Head: 6}, machine.Received{Segment: machine.Segment{ID: 1, Updates: 1, High: kv.Revision(6)}}, machine.HooksDone{})
+	effects = flushOnce(t, m, effects, machine.Opened{Head: 6}, machine.Received{Batch: machine.Batch{ID: 1, Updates: 1, High: kv.Revision(6)}}, machine.HooksDone{})
 	for n := 1; ; n++ {
 		if _, ok := has[machine.ApplyStore](effects); !ok {
 			t.Fatalf("no store apply before failure %d: %v", n, effects)
@@ -128,8 +128,8 @@ func TestBulkEndsWithTheHydrate(t *testing.T) {
 	if r, ok := has[machine.Receive](effects); !ok || r != (machine.Receive{Max: 4, MaxBytes: 400, Gather: true}) {
 		t.Fatalf("far behind: %+v", r)
 	}
-	flushOnce(t, m, effects, machine.Received{Segment: machine.Segment{ID: 1, Updates: 4, High: kv.Revision(9)}}, machine.HooksDone{})
-	effects = m.Step(machine.Received{Segment: machine.Segment{ID: 2, Updates: 1, High: kv.Revision(10)}}, nil)
+	flushOnce(t, m, effects, machine.Received{Batch: machine.Batch{ID: 1, Updates: 4, High: kv.Revision(9)}}, machine.HooksDone{})
+	effects = m.Step(machine.Received{Batch: machine.Batch{ID: 2, Updates: 1, High: kv.Revision(10)}}, nil)
 	if r, ok := has[machine.RunHooks](effects); !ok || r.Flush.Bulk {
 		t.Errorf("caught up: %+v", r)
 	}
@@ -142,15 +142,15 @@ func TestBulkEndsWithTheHydrate(t *testing.T) {
 func TestAFullFlushWaitsForNoWindow(t *testing.T) {
 	cfg := machine.Config{Windowed: true, MaxUpdates: 2, MaxBytes: 100, BulkUpdates: 10, BulkBytes: 100, QueueUpdates: 10, QueueBytes: 1000, MaxFailures: 16}
 	for _, c := range []struct {
-		s    machine.Segment
+		s    machine.Batch
 		full bool
 	}{
-		{machine.Segment{ID: 1, Updates: 1, Bytes: 99}, false}, {machine.Segment{ID: 1, Updates: 1, Bytes: 100}, true},
-		{machine.Segment{ID: 1, Updates: 2, Bytes: 9}, true},
+		{machine.Batch{ID: 1, Updates: 1, Bytes: 99}, false}, {machine.Batch{ID: 1, Updates: 1, Bytes: 100}, true},
+		{machine.Batch{ID: 1, Updates: 2, Bytes: 9}, true},
 	} {
 		m, effects := machine.New(cfg, kv.CursorAt(5), kv.Owed{})
 		c.s.High = kv.Revision(6)
-		effects = flushOnce(t, m, effects, machine.Opened{Head: 9}, machine.Received{Segment: c.s})
+		effects = flushOnce(t, m, effects, machine.Opened{Head: 9}, machine.Received{Batch: c.s})
 		if _, ok := has[machine.RunHooks](effects); ok != c.full {
 			t.Errorf("%+v: it is flushed: %v", c.s, ok)
 		}
@@ -161,7 +161,7 @@ func TestAFullFlushWaitsForNoWindow(t *testing.T) {
 func TestUnknownRevision(t *testing.T) {
 	cfg := machine.Config{MaxUpdates: 10, MaxBytes: 100, BulkUpdates: 10, BulkBytes: 100, QueueUpdates: 10, QueueBytes: 100, MaxFailures: 16}
 	m, effects := machine.New(cfg, kv.CursorAt(5), kv.Owed{})
-	effects = flushOnce(t, m, effects, machine.Opened{Head: 5}, machine.Received{Segment: machine.Segment{ID: 1, Updates: 1}}, machine.HooksDone{})
+	effects = flushOnce(t, m, effects, machine.Opened{Head: 5}, machine.Received{Batch: machine.Batch{ID: 1, Updates: 1}}, machine.HooksDone{})
 	c, ok := has[machine.Committed](effects)
 	if !ok || c.Moved || m.Committed() != kv.CursorAt(5) {
 		t.Fatalf("committed %+v, cursor %v", c, m.Committed())
@@ -173,11 +173,11 @@ func TestMemoSurvives(t *testing.T) {
 	cfg := machine.Config{MaxUpdates: 10, MaxBytes: 100, BulkUpdates: 10, BulkBytes: 100, QueueUpdates: 10, QueueBytes: 100, MaxFailures: 16}
 	resume := kv.Cursor{Version: kv.Revision(5), SeenEvicting: true, WrittenAt: 1}
 	m, effects := machine.New(cfg, resume, kv.Owed{})
-	effects = flushOnce(t, m, effects, machine.Opened{Head: 9}, machine.Received{Segment: machine.Segment{ID: 1, Updates: 1, High: kv.Revision(6), HighMillis: 77}}, machine.HooksDone{})
+	effects = flushOnce(t, m, effects, machine.Opened{Head: 9}, machine.Received{Batch: machine.Batch{ID: 1, Updates: 1, High: kv.Revision(6), HighMillis: 77}}, machine.HooksDone{})
 	if want := (kv.Cursor{Version: kv.Revision(6), SeenEvicting: true, WrittenAt: 77}); m.Committed() != want {
 		t.Fatalf("cursor %+v, want %+v", m.Committed(), want)
 	}
-	flushOnce(t, m, effects, machine.Received{Segment: machine.Segment{ID: 2, Updates: 1, High: kv.Revision(7), HighMillis: 78, Frontier: 9}}, machine.HooksDone{})
+	flushOnce(t, m, effects, machine.Received{Batch: machine.Batch{ID: 2, Updates: 1, High: kv.Revision(7), HighMillis: 78, Frontier: 9}}, machine.HooksDone{})
 	if want := (kv.Cursor{Version: kv.Revision(9), SeenEvicting: true}); m.Committed() != want {
 		t.Fatalf("cursor %+v after a frontier, want %+v", m.Committed(), want)
 	}

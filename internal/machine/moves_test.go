@@ -80,15 +80,15 @@ func (w *world) inject() {
 	w.nextID++
 	w.injects++
 	n := rapid.IntRange(1, 3).Draw(w.t, "injected")
-	s := machine.Segment{ID: w.nextID, Updates: n, Bytes: n * 10, Alone: rapid.Bool().Draw(w.t, "alone")}
+	s := machine.Batch{ID: w.nextID, Updates: n, Bytes: n * 10, Alone: rapid.Bool().Draw(w.t, "alone")}
 	if rapid.Bool().Draw(w.t, "versions") {
 		s.High, s.Frontier = kv.Revision(w.log+1), w.log+2
 	}
-	w.segments[s.ID], w.injected[s.ID] = s, true
+	w.batches[s.ID], w.injected[s.ID] = s, true
 	w.note(len(w.order) > w.flushed, "injected changes are queued behind others")
 	w.note(w.audit != nil && w.open, "an audit injects beside a watch")
 	w.order = append(w.order, s.ID)
-	w.step(machine.Injected{Segment: s})
+	w.step(machine.Injected{Batch: s})
 }
 
 // ended takes down why a watch ended for good.
@@ -148,7 +148,7 @@ func (w *world) answerReceive() {
 	w.note(!w.open && !w.stopping, "a watch that was closed delivers")
 	w.nextID++
 	n := rapid.IntRange(0, min(r.Max, max(r.MaxBytes/10, 1))).Draw(w.t, "n")
-	s := machine.Segment{ID: w.nextID, Updates: int(min(w.log-w.watchAt, uint64(n)))}
+	s := machine.Batch{ID: w.nextID, Updates: int(min(w.log-w.watchAt, uint64(n)))}
 	if s.Updates > 0 {
 		w.watchAt += uint64(s.Updates)
 		s.High, s.Bytes = kv.Revision(w.watchAt), s.Updates*10
@@ -163,11 +163,11 @@ func (w *world) answerReceive() {
 		s.Alone = w.rarely(8, "alone")
 		s.Owes = drawOwes(w.t)
 	}
-	w.segments[s.ID] = s
+	w.batches[s.ID] = s
 	w.order = append(w.order, s.ID)
 	w.seen = max(w.seen, s.High.Rank(), s.Frontier)
 	w.owes(s.Owes, w.seen)
-	w.step(machine.Received{Segment: s})
+	w.step(machine.Received{Batch: s})
 }
 
 // fails is how hooks or a store apply went.

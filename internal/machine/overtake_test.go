@@ -14,7 +14,7 @@ func TestRepairForWantOfACursorWaits(t *testing.T) {
 	does(t, m, machine.Repaired{Relist: true}, machine.OpenWatch{Relist: true})
 	does(t, m, machine.Opened{Head: 3, Backlog: 3}, room)
 	f := one(1, kv.Cursor{}, kv.Owed{})
-	does(t, m, machine.Received{Segment: machine.Segment{ID: 1, Updates: 1}}, machine.RunHooks{Flush: f}, room)
+	does(t, m, machine.Received{Batch: machine.Batch{ID: 1, Updates: 1}}, machine.RunHooks{Flush: f}, room)
 	does(t, m, lost, closed, machine.Arm{Timer: machine.TimerOpen})
 	does(t, m, openDue)
 	does(t, m, hooksOK, machine.ApplyStore{Flush: f})
@@ -48,8 +48,8 @@ func TestOutcomeBesideInjected(t *testing.T) {
 	m := begin(t, mending(), at5, marked, machine.OpenWatch{After: at5})
 	does(t, m, machine.OpenFailed{End: machine.EndExpired, Err: errBoom}, machine.Repair{Committed: at5, Owed: marked, End: machine.EndExpired, Err: errBoom})
 	f, next := one(1, at5, marked), one(2, at5, marked)
-	does(t, m, machine.Injected{Segment: machine.Segment{ID: 1, Updates: 1}}, machine.RunHooks{Flush: f})
-	does(t, m, machine.Injected{Segment: machine.Segment{ID: 2, Updates: 1}})
+	does(t, m, machine.Injected{Batch: machine.Batch{ID: 1, Updates: 1}}, machine.RunHooks{Flush: f})
+	does(t, m, machine.Injected{Batch: machine.Batch{ID: 2, Updates: 1}})
 	does(t, m, machine.Repaired{Cursor: kv.CursorAt(9)})
 	does(t, m, hooksOK, machine.ApplyStore{Flush: f})
 	does(t, m, storeOK, machine.Committed{Flush: f}, machine.RunHooks{Flush: next})
@@ -113,10 +113,10 @@ func TestAuditIsOvertakenByAWatchThatOwes(t *testing.T) {
 func TestBulkAcrossWatches(t *testing.T) {
 	m := begin(t, mending(), at5, kv.Owed{}, machine.OpenWatch{After: at5})
 	does(t, m, machine.Opened{Head: 16, Backlog: 11}, machine.Receive{Max: 10, MaxBytes: 100, Gather: true})
-	f := flush{Segments: []uint64{1}, Updates: 10, Cursor: kv.CursorAt(15), Bulk: true}
-	bulk := machine.Segment{ID: 1, Updates: 10, High: kv.Revision(15)}
+	f := flush{Batches: []uint64{1}, Updates: 10, Cursor: kv.CursorAt(15), Bulk: true}
+	bulk := machine.Batch{ID: 1, Updates: 10, High: kv.Revision(15)}
 	gather := machine.Receive{Max: 10, MaxBytes: 100, Gather: true}
-	does(t, m, machine.Received{Segment: bulk}, machine.RunHooks{Flush: f}, gather)
+	does(t, m, machine.Received{Batch: bulk}, machine.RunHooks{Flush: f}, gather)
 	does(t, m, hooksOK, machine.ApplyStore{Flush: f})
 	does(t, m, storeOK, machine.Committed{Flush: f, Moved: true})
 	does(t, m, lost, closed, machine.Arm{Timer: machine.TimerOpen})

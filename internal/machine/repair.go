@@ -88,9 +88,9 @@ func (m *M) takeOver() {
 }
 
 // injected queues changes for a flush of their own. They never move the cursor, whatever their versions.
-func (m *M) injected(s Segment) {
-	s.High, s.HighMillis, s.Frontier, s.Alone = kv.Version{}, 0, 0, true
-	m.enqueue(s)
+func (m *M) injected(b Batch) {
+	b.High, b.HighMillis, b.Frontier, b.Alone = kv.Version{}, 0, 0, true
+	m.enqueue(b)
 }
 
 // commitState commits a changed cursor or pending audit when there are no updates to carry it, and then opens the watch

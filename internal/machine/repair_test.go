@@ -60,13 +60,13 @@ func same(t *testing.T, in any, got, want fx) {
 }
 
 func received(id, rev uint64) machine.Received {
-	return machine.Received{Segment: machine.Segment{ID: id, Updates: 1, High: kv.Revision(rev)}}
+	return machine.Received{Batch: machine.Batch{ID: id, Updates: 1, High: kv.Revision(rev)}}
 }
 
 func alone(c kv.Cursor, o kv.Owed) machine.Flush { return machine.Flush{Cursor: c, Owed: o} }
 
 func one(id uint64, c kv.Cursor, o kv.Owed) machine.Flush {
-	return machine.Flush{Segments: []uint64{id}, Updates: 1, Cursor: c, Owed: o}
+	return machine.Flush{Batches: []uint64{id}, Updates: 1, Cursor: c, Owed: o}
 }
 
 // watching is a machine that has caught up at revision 5.
@@ -241,10 +241,10 @@ func TestMarksAreCommitted(t *testing.T) {
 	identity := kv.Owed{Why: kv.OwesIdentity, At: 7}
 	does(t, m, machine.Opened{Head: 7, Owes: kv.OwesIdentity}, machine.ApplyStore{Flush: alone(at5, identity)}, room)
 	does(t, m, storeOK, machine.Committed{Flush: alone(at5, identity)})
-	gap := machine.Segment{ID: 1, Updates: 1, High: kv.Revision(6), Frontier: 8, Owes: kv.OwesMarkers}
+	gap := machine.Batch{ID: 1, Updates: 1, High: kv.Revision(6), Frontier: 8, Owes: kv.OwesMarkers}
 	both := kv.Owed{Why: kv.OwesIdentity | kv.OwesMarkers, At: 8}
 	f := one(1, kv.CursorAt(8), both)
-	does(t, m, machine.Received{Segment: gap}, machine.RunHooks{Flush: f}, room)
+	does(t, m, machine.Received{Batch: gap}, machine.RunHooks{Flush: f}, room)
 	does(t, m, machine.RetentionRead{Owes: kv.OwesListing, Head: 12})
 	does(t, m, hooksOK, machine.ApplyStore{Flush: f})
 	all := alone(f.Cursor, kv.Owed{Why: both.Why | kv.OwesListing, At: 12})
@@ -275,29 +275,29 @@ func TestInjectedGoesAlone(t *testing.T) {
 	first, injected, last := one(1, six, kv.Owed{}), one(3, six, kv.Owed{}), one(4, kv.CursorAt(8), kv.Owed{})
 	does(t, m, received(1, 6), machine.RunHooks{Flush: first}, room)
 	does(t, m, received(2, 6), room)
-	does(t, m, machine.Injected{Segment: machine.Segment{ID: 3, Updates: 1, High: kv.Revision(20), HighMillis: 7, Frontier: 30}})
+	does(t, m, machine.Injected{Batch: machine.Batch{ID: 3, Updates: 1, High: kv.Revision(20), HighMillis: 7, Frontier: 30}})
 	does(t, m, received(4, 8), room)
 	for _, next := range []machine.Flush{one(2, six, kv.Owed{}), injected, last} {
 		does(t, m, hooksOK, machine.ApplyStore{Flush: first})
-		does(t, m, storeOK, machine.Committed{Flush: first, Moved: first.Segments[0] == 1}, machine.RunHooks{Flush: next})
+		does(t, m, storeOK, machine.Committed{Flush: first, Moved: first.Batches[0] == 1}, machine.RunHooks{Flush: next})
 		first = next
 	}
 }
 
-// TestAloneSegment: a received segment that goes alone does.
-func TestAloneSegment(t *testing.T) {
+// TestAloneBatch: a received batch that goes alone does.
+func TestAloneBatch(t *testing.T) {
 	m := watching(t, mending())
 	f := one(1, kv.CursorAt(6), kv.Owed{})
 	does(t, m, received(1, 6), machine.RunHooks{Flush: f}, room)
-	s := machine.Segment{ID: 2, Updates: 1, High: kv.Revision(7), Alone: true}
-	does(t, m, machine.Received{Segment: s}, room)
+	s := machine.Batch{ID: 2, Updates: 1, High: kv.Revision(7), Alone: true}
+	does(t, m, machine.Received{Batch: s}, room)
 	does(t, m, received(3, 8), room)
 	does(t, m, received(4, 9), room)
 	does(t, m, hooksOK, machine.ApplyStore{Flush: f})
 	next := one(2, kv.CursorAt(7), kv.Owed{})
 	does(t, m, storeOK, machine.Committed{Flush: f, Moved: true}, machine.RunHooks{Flush: next})
 	does(t, m, hooksOK, machine.ApplyStore{Flush: next})
-	rest := flush{Segments: []uint64{3, 4}, Updates: 2, Cursor: kv.CursorAt(9)}
+	rest := flush{Batches: []uint64{3, 4}, Updates: 2, Cursor: kv.CursorAt(9)}
 	does(t, m, storeOK, machine.Committed{Flush: next, Moved: true}, machine.RunHooks{Flush: rest})
 }
 
@@ -305,7 +305,7 @@ func TestAloneSegment(t *testing.T) {
 func TestRepairInjects(t *testing.T) {
 	m := repairing(t)
 	f := one(1, at5, kv.Owed{})
-	does(t, m, machine.Injected{Segment: machine.Segment{ID: 1, Updates: 1}}, machine.RunHooks{Flush: f})
+	does(t, m, machine.Injected{Batch: machine.Batch{ID: 1, Updates: 1}}, machine.RunHooks{Flush: f})
 	does(t, m, hooksOK, machine.ApplyStore{Flush: f})
 	does(t, m, storeOK, machine.Committed{Flush: f})
 }
@@ -317,7 +317,7 @@ func TestShutdownBesideARepair(t *testing.T) {
 	for _, answer := range []machine.Input{machine.Repaired{Cursor: kv.CursorAt(9), Relist: true, NewLog: true}, machine.Repaired{Err: errFinal}, machine.RepairFailed{Err: errBoom}} {
 		m = repairing(t)
 		f := one(1, at5, kv.Owed{})
-		does(t, m, machine.Injected{Segment: machine.Segment{ID: 1, Updates: 1}}, machine.RunHooks{Flush: f})
+		does(t, m, machine.Injected{Batch: machine.Batch{ID: 1, Updates: 1}}, machine.RunHooks{Flush: f})
 		does(t, m, machine.Shutdown{}, closed)
 		does(t, m, answer)
 		does(t, m, hooksOK, machine.ApplyStore{Flush: f})
@@ -325,7 +325,7 @@ func TestShutdownBesideARepair(t *testing.T) {
 	}
 
 	m = repairing(t)
-	does(t, m, machine.Injected{Segment: machine.Segment{ID: 1, Updates: 4}}, machine.RunHooks{Flush: flush{Segments: []uint64{1}, Updates: 4, Cursor: at5}})
+	does(t, m, machine.Injected{Batch: machine.Batch{ID: 1, Updates: 4}}, machine.RunHooks{Flush: flush{Batches: []uint64{1}, Updates: 4, Cursor: at5}})
 	does(t, m, machine.DeadlinePassed{}, closed, machine.Stop{Cursor: at5, Err: &machine.ShutdownError{Committed: at5, Pending: 4}})
 }
 

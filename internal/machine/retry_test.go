@@ -11,7 +11,7 @@ import (
 func TestFailuresCountOneStage(t *testing.T) {
 	cfg := machine.Config{HasStore: true, MaxUpdates: 10, MaxBytes: 100, BulkUpdates: 10, BulkBytes: 100, QueueUpdates: 10, QueueBytes: 100, MaxFailures: 3}
 	m, effects := machine.New(cfg, kv.CursorAt(5), kv.Owed{})
-	effects = flushOnce(t, m, effects, machine.Opened{Head: 6}, machine.Received{Segment: machine.Segment{ID: 1, Updates: 1, High: kv.Revision(6)}})
+	effects = flushOnce(t, m, effects, machine.Opened{Head: 6}, machine.Received{Batch: machine.Batch{ID: 1, Updates: 1, High: kv.Revision(6)}})
 	for range 2 {
 		effects = flushOnce(t, m, effects, machine.HooksDone{Err: errBoom}, machine.TimerFired{Timer: machine.TimerRetry})
 	}
@@ -40,7 +40,7 @@ func TestReopenBeginsAnewAfterAReceive(t *testing.T) {
 	for attempt := range 3 {
 		fails(attempt)
 	}
-	received := machine.Received{Segment: machine.Segment{ID: 1, Updates: 1, High: kv.Revision(6)}}
+	received := machine.Received{Batch: machine.Batch{ID: 1, Updates: 1, High: kv.Revision(6)}}
 	effects = flushOnce(t, m, effects, machine.Opened{Head: 6}, received, machine.HooksDone{}, machine.WatchEnded{Err: errBoom})
 	if arm, ok := has[machine.Arm](effects); !ok || arm.Attempt != 0 {
 		t.Errorf("after a watch that delivered: armed %+v, want attempt 0", arm)
@@ -51,7 +51,7 @@ func TestTransientFailuresDoNotCount(t *testing.T) {
 	cfg := machine.Config{HasStore: true, MaxUpdates: 10, MaxBytes: 100, BulkUpdates: 10, BulkBytes: 100, MaxFailures: 2}
 	m, effects := machine.New(cfg, kv.CursorAt(5), kv.Owed{})
 	retry := machine.TimerFired{Timer: machine.TimerRetry}
-	flushOnce(t, m, effects, machine.Opened{Head: 6}, machine.Received{Segment: machine.Segment{ID: 1, Updates: 1, High: kv.Revision(6)}},
+	flushOnce(t, m, effects, machine.Opened{Head: 6}, machine.Received{Batch: machine.Batch{ID: 1, Updates: 1, High: kv.Revision(6)}},
 		machine.HooksDone{Err: errBoom, Transient: true}, retry, machine.HooksDone{})
 	for range 5 {
 		flushOnce(t, m, nil, machine.StoreDone{Err: errBoom, Transient: true}, retry)
@@ -68,7 +68,7 @@ func TestDrainSkipsTheWindowOnlyForWhatWasReceived(t *testing.T) {
 	cfg := machine.Config{Windowed: true, MaxUpdates: 3, MaxBytes: 100, QueueUpdates: 10, MaxFailures: 2}
 	m, effects := machine.New(cfg, kv.CursorAt(5), kv.Owed{})
 	received := func(rev uint64, n int) machine.Input {
-		return machine.Received{Segment: machine.Segment{ID: rev, Updates: n, High: kv.Revision(rev)}}
+		return machine.Received{Batch: machine.Batch{ID: rev, Updates: n, High: kv.Revision(rev)}}
 	}
 	flushOnce(t, m, effects, machine.Opened{Head: 5}, received(8, 3), received(10, 2), received(12, 2), machine.Drain{})
 	for _, want := range []uint64{10, 12} {

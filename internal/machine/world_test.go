@@ -29,9 +29,9 @@ type world struct {
 	store   bool // out
 	timers  map[machine.Timer]bool
 
-	segments map[uint64]machine.Segment
+	batches  map[uint64]machine.Batch
 	injected map[uint64]bool
-	order    []uint64 // segment IDs as they came
+	order    []uint64 // batch IDs as they came
 	seen     uint64   // the revision that the received ones reach
 	flushed  int      // how many of them are committed
 	nextID   uint64
@@ -73,7 +73,7 @@ func newWorld(t *rapid.T, saw map[string]int) *world {
 	resume.SeenEvicting = rapid.IntRange(0, 4).Draw(t, "memo") == 0
 	owed := kv.Owed{}.Add(drawOwes(t), resume.Revision())
 	w := &world{
-		t: t, cfg: cfg, saw: saw, timers: map[machine.Timer]bool{}, segments: map[uint64]machine.Segment{}, injected: map[uint64]bool{},
+		t: t, cfg: cfg, saw: saw, timers: map[machine.Timer]bool{}, batches: map[uint64]machine.Batch{}, injected: map[uint64]bool{},
 		committed: resume, log: resume.Revision(), seen: resume.Revision(), memo: resume.SeenEvicting, owed: owed, stored: owed, end: machine.EndNoCursor,
 	}
 	m, effects := machine.New(cfg, resume, owed)
@@ -140,12 +140,12 @@ func (w *world) one(e machine.Effect) {
 		w.receive = &e
 	case machine.RunHooks:
 		w.must(!w.hooks && !w.store && !w.hooksDone, "hooks run beside another flush, or again")
-		w.must(len(e.Flush.Segments) > 0, "hooks run for nothing")
+		w.must(len(e.Flush.Batches) > 0, "hooks run for nothing")
 		w.flushBegins(e.Flush)
 		w.hooks = true
 	case machine.ApplyStore:
 		w.must(w.cfg.HasStore && !w.hooks && !w.store, "a store apply beside another flush, or without a store")
-		w.must(w.hooksDone || len(e.Flush.Segments) == 0, "a store apply before the hooks have returned")
+		w.must(w.hooksDone || len(e.Flush.Batches) == 0, "a store apply before the hooks have returned")
 		w.flushBegins(e.Flush)
 		w.store = true
 	case machine.Committed:
@@ -211,7 +211,7 @@ func (w *world) flushBegins(f machine.Flush) {
 	}
 	w.flush, w.takes = &f, false
 	from := w.committed
-	if len(f.Segments) == 0 {
+	if len(f.Batches) == 0 {
 		w.must(w.flushed == len(w.order), "a cursor is committed alone before what was queued")
 		newLog := false
 		if w.outcome != nil {
@@ -230,50 +230,50 @@ func (w *world) flushBegins(f machine.Flush) {
 	}
 	w.must(f.Owed == w.owed, "a flush has another mark than what is owed")
 	w.must(f.Cursor.SeenEvicting == w.memo, "a flush is without the memo")
-	w.must(f.Bulk == (w.bulk && len(f.Segments) > 0), "a flush is bulk, or is not, at the wrong time")
-	w.checkSegments(f)
+	w.must(f.Bulk == (w.bulk && len(f.Batches) > 0), "a flush is bulk, or is not, at the wrong time")
+	w.checkBatches(f)
 }
 
-// checkSegments: a flush holds the next segments that are not committed, in order and within its bounds.
-func (w *world) checkSegments(f machine.Flush) {
+// checkBatches: a flush holds the next batches that are not committed, in order and within its bounds.
+func (w *world) checkBatches(f machine.Flush) {
 	updates, bytes, to := 0, 0, w.committed.Revision()
-	for i, id := range f.Segments {
+	for i, id := range f.Batches {
 		w.must(w.flushed+i < len(w.order) && w.order[w.flushed+i] == id, "a flush is out of order")
-		s := w.segments[id]
-		w.must(!s.Alone && !w.injected[id] || len(f.Segments) == 1, "a segment that goes alone does not")
+		s := w.batches[id]
+		w.must(!s.Alone && !w.injected[id] || len(f.Batches) == 1, "a batch that goes alone does not")
 		w.note(w.injected[id], "injected changes are flushed")
 		updates, bytes = updates+s.Updates, bytes+s.Bytes
 		if !w.injected[id] {
 			to = max(to, s.High.Rank(), s.Frontier)
 		}
 	}
-	w.must(len(f.Segments) == 0 || f.Cursor.Revision() == to, "a flush moves the cursor to where it does not reach")
+	w.must(len(f.Batches) == 0 || f.Cursor.Revision() == to, "a flush moves the cursor to where it does not reach")
 	w.must(f.Updates == updates && f.Bytes == bytes, "a flush counts wrong")
 	most, mostBytes := w.cfg.MaxUpdates, w.cfg.MaxBytes
 	if f.Bulk {
 		most, mostBytes = w.cfg.BulkUpdates, w.cfg.BulkBytes
 	}
-	w.must(len(f.Segments) <= 1 || f.Updates <= most && f.Bytes <= mostBytes, "a flush is larger than its bound")
+	w.must(len(f.Batches) <= 1 || f.Updates <= most && f.Bytes <= mostBytes, "a flush is larger than its bound")
 }
 
 func (w *world) commit(e machine.Committed) {
-	if len(e.Flush.Segments) == 0 && !w.cfg.HasStore {
+	if len(e.Flush.Batches) == 0 && !w.cfg.HasStore {
 		w.flushBegins(e.Flush)
 	} else {
 		w.must(w.flush != nil && reflect.DeepEqual(*w.flush, e.Flush), "another flush is committed than was begun")
-		w.must(!w.hooks && !w.store && (w.hooksDone || len(e.Flush.Segments) == 0), "committed before hooks and store have returned")
+		w.must(!w.hooks && !w.store && (w.hooksDone || len(e.Flush.Batches) == 0), "committed before hooks and store have returned")
 	}
 	w.must(w.takes || e.Flush.Cursor.Revision() >= w.committed.Revision(), "the cursor goes back, and no repair said so")
 	w.must(e.Moved == (e.Flush.Cursor != w.committed), "Moved is wrong")
 	w.note(e.Flush.Cursor.IsNone() && !w.committed.IsNone(), "the cursor goes back to none")
 	w.note(w.takes && w.failures > 0, "a repair's cursor is committed after a failure")
-	w.note(!w.takes && len(e.Flush.Segments) == 0 && w.failures > 0, "a cursor alone is committed after a failure")
+	w.note(!w.takes && len(e.Flush.Batches) == 0 && w.failures > 0, "a cursor alone is committed after a failure")
 	w.committed, w.stored = e.Flush.Cursor, e.Flush.Owed
-	w.flushed += len(e.Flush.Segments)
+	w.flushed += len(e.Flush.Batches)
 	w.bulked = w.bulked || e.Flush.Bulk
 	w.flush, w.hooksDone, w.takes, w.failures = nil, false, false, 0
 	for _, id := range w.order[w.flushed:] {
-		if s := w.segments[id]; !w.injected[id] && s.High.Rank() != 0 {
+		if s := w.batches[id]; !w.injected[id] && s.High.Rank() != 0 {
 			w.must(s.High.Rank() > w.committed.Revision(), "the cursor covers an update that is not committed")
 		}
 	}
@@ -289,10 +289,10 @@ func (w *world) checkRoom(r machine.Receive) {
 func (w *world) waiting() (updates, bytes int) {
 	first := w.flushed
 	if w.flush != nil {
-		first += len(w.flush.Segments)
+		first += len(w.flush.Batches)
 	}
 	for _, id := range w.order[first:] {
-		updates, bytes = updates+w.segments[id].Updates, bytes+w.segments[id].Bytes
+		updates, bytes = updates+w.batches[id].Updates, bytes+w.batches[id].Bytes
 	}
 	return updates, bytes
 }
@@ -334,15 +334,15 @@ func (w *world) stop(e machine.Stop) {
 		}
 		w.must(errors.As(e.Err, &late) && late.Pending == waiting && late.Committed == w.committed, "a deadline counts wrong")
 		w.note(w.repair, "a deadline beside a repair")
-		w.note(w.flush != nil && len(w.flush.Segments) == 0, "a deadline beside a commit of a cursor alone")
+		w.note(w.flush != nil && len(w.flush.Batches) == 0, "a deadline beside a commit of a cursor alone")
 		return
 	case errors.As(e.Err, &failed):
 		w.must(failed.Failures == w.cfg.MaxFailures && w.failures == w.cfg.MaxFailures, "a fail-stop counts wrong")
-		w.note(len(w.flush.Segments) == 0, "a commit of a cursor alone fails too often")
+		w.note(len(w.flush.Batches) == 0, "a commit of a cursor alone fails too often")
 		w.note(w.takes, "a repair's cursor can't be committed")
 		return
 	case errors.Is(e.Err, errFatal):
-		w.note(len(w.flush.Segments) == 0, "a commit of a cursor alone fails for good")
+		w.note(len(w.flush.Batches) == 0, "a commit of a cursor alone fails for good")
 		return
 	}
 	w.must(w.flushed == len(w.order) && w.flush == nil && w.settled(), "a stop leaves something behind")

@@ -49,10 +49,10 @@ type appliedWorld struct {
 
 // appliedForge is what a mutation does to it.
 type appliedForge struct {
-	segment func(s *machine.Segment, of segment, w *appliedState)
-	resume  func(c *kv.Cursor, s *appliedState)
-	opened  func(*machine.Opened)
-	probe   func(*protocol.Progress)
+	batch  func(s *machine.Batch, of batch, w *appliedState)
+	resume func(c *kv.Cursor, s *appliedState)
+	opened func(*machine.Opened)
+	probe  func(*protocol.Progress)
 	// commit changes what a store apply commits.
 	commit func(f *machine.Flush, changes []change) []change
 
@@ -270,7 +270,7 @@ func (w *appliedWorld) watch(s *appliedState, a appliedAct) {
 			}
 			all = append(all, c)
 		}
-		w.received(s, segmentOf(all...), 0)
+		w.received(s, batchOf(all...), 0)
 	case actProgress:
 		w.received(s, 0, s.last)
 	case actWatchLost, actReceiveEnds:
@@ -278,14 +278,14 @@ func (w *appliedWorld) watch(s *appliedState, a appliedAct) {
 	}
 }
 
-func (w *appliedWorld) received(s *appliedState, of segment, frontier uint8) {
+func (w *appliedWorld) received(s *appliedState, of batch, frontier uint8) {
 	m := of.received()
 	m.Frontier = uint64(frontier)
-	if w.forge.segment != nil {
-		w.forge.segment(&m, of, s)
+	if w.forge.batch != nil {
+		w.forge.batch(&m, of, s)
 	}
 	s.told = max(s.told, uint8(m.High.Rank()), frontier)
-	w.step(s, machine.Received{Segment: m})
+	w.step(s, machine.Received{Batch: m})
 }
 
 // flush answers what hooks and store were asked for.
@@ -328,10 +328,10 @@ func (w *appliedWorld) storeFails(s *appliedState) {
 	case w.forge.dropsFailed:
 		w.step(s, machine.StoreDone{})
 	case w.forge.requeuesFailed:
-		again := s.p.flush.Segments
+		again := s.p.flush.Batches
 		w.step(s, machine.StoreDone{})
 		for _, id := range again {
-			w.step(s, machine.Injected{Segment: segment(id).received()})
+			w.step(s, machine.Injected{Batch: batch(id).received()})
 		}
 	default:
 		w.step(s, machine.StoreDone{Err: errFlush})

@@ -37,7 +37,7 @@ func (w *appliedWorld) properties() []modelcheck.Property[appliedState] {
 		modelcheck.FairEventually(appliedHead, func(s state) bool { return s.p.up() && s.durable(w) == s.last }),
 
 		modelcheck.Sometimes("a failed flush waits while more is queued behind it", func(s state) bool {
-			return s.p.has(askedTimer(machine.TimerRetry)) && int(s.p.queued) > len(s.p.flush.Segments)
+			return s.p.has(askedTimer(machine.TimerRetry)) && int(s.p.queued) > len(s.p.flush.Batches)
 		}),
 		modelcheck.Sometimes("the watch is two updates ahead of the durable cursor", func(s state) bool { return s.p.watching && s.pos >= s.durable(w)+2 }),
 		modelcheck.Sometimes("an update without a version is held past the cursor", func(s state) bool {
@@ -60,7 +60,7 @@ func (w *appliedWorld) properties() []modelcheck.Property[appliedState] {
 	return all
 }
 
-// The sizes of a segment and of the queue are small, so that they are all met.
+// The sizes of a batch and of the queue are small, so that they are all met.
 func appliedConfig() machine.Config {
 	return machine.Config{HasStore: true, MaxUpdates: 2, MaxBytes: 1, BulkUpdates: 100, BulkBytes: 1, QueueUpdates: 3, QueueBytes: 1, MaxFailures: 2}
 }
@@ -113,22 +113,22 @@ func appliedMutations() []modelcheck.Mutation {
 		}
 		return all
 	}}, appliedReported, appliedCovers)
-	add("an unknown version counts as one", appliedComplete, 20, appliedForge{segment: func(m *machine.Segment, of segment, s *appliedState) {
+	add("an unknown version counts as one", appliedComplete, 20, appliedForge{batch: func(m *machine.Batch, of batch, s *appliedState) {
 		for _, c := range of.changes() {
 			if c.isUnknown() {
 				m.High = kv.Revision(uint64(s.pos) + 1)
 			}
 		}
 	}})
-	add("a segment's highest revision is not told", appliedCovers, 20, appliedForge{segment: func(m *machine.Segment, _ segment, _ *appliedState) { m.High = kv.Version{} }})
-	add("a segment's frontier is not told", appliedHead, 20, appliedForge{segment: func(m *machine.Segment, _ segment, _ *appliedState) { m.Frontier = 0 }})
-	add("a segment's frontier is the log's end", appliedAnchored, 20, appliedForge{segment: func(m *machine.Segment, _ segment, s *appliedState) { m.Frontier = uint64(s.last) }})
+	add("a batch's highest revision is not told", appliedCovers, 20, appliedForge{batch: func(m *machine.Batch, _ batch, _ *appliedState) { m.High = kv.Version{} }})
+	add("a batch's frontier is not told", appliedHead, 20, appliedForge{batch: func(m *machine.Batch, _ batch, _ *appliedState) { m.Frontier = 0 }})
+	add("a batch's frontier is the log's end", appliedAnchored, 20, appliedForge{batch: func(m *machine.Batch, _ batch, s *appliedState) { m.Frontier = uint64(s.last) }})
 	add("the frontier moves while messages are under way", appliedComplete, 20, appliedForge{probe: func(f *protocol.Progress) { f.Received = f.Delivered }})
 	add("the frontier moves while messages are pending", appliedComplete, 20, appliedForge{probe: func(f *protocol.Progress) { f.Scanned = f.Head }})
 	add("a watch does not tell the log's end", appliedHydrated, 20, appliedForge{opened: func(o *machine.Opened) { o.Head = 0 }})
-	add("of a flush of several segments only the last is applied", appliedComplete, 20, appliedForge{commit: func(f *machine.Flush, all []change) []change {
-		if len(f.Segments) > 1 {
-			return segment(f.Segments[len(f.Segments)-1]).changes()
+	add("of a flush of several batches only the last is applied", appliedComplete, 20, appliedForge{commit: func(f *machine.Flush, all []change) []change {
+		if len(f.Batches) > 1 {
+			return batch(f.Batches[len(f.Batches)-1]).changes()
 		}
 		return all
 	}})

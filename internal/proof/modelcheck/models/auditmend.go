@@ -386,8 +386,8 @@ func (w *auditWorld) deleteNext(s *auditState) {
 		if value, _ := w.lastMessage(s, k); unsure && value {
 			return
 		}
-		in := machine.Injected{Segment: segmentOf(changeOf(k, 0, true).repair(m.rows[k].rev)).received()}
-		in.Segment.Alone = true
+		in := machine.Injected{Batch: batchOf(changeOf(k, 0, true).repair(m.rows[k].rev)).received()}
+		in.Batch.Alone = true
 		w.step(s, in)
 		return
 	}

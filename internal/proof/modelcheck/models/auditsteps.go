@@ -236,7 +236,7 @@ func (w *auditWorld) deliver(s *auditState) {
 		return
 	}
 	m := s.log.written[rev]
-	seg := segmentOf(changeOf(m.key(), rev, false)).received()
+	seg := batchOf(changeOf(m.key(), rev, false)).received()
 	if seg.Evicted = m.kind() == msgAged; rev > s.watch.floor {
 		if seg.Owes = w.owes(s, missing, seg.Evicted); missing && seg.Owes == 0 {
 			s.saw |= auditSawStayed
@@ -245,7 +245,7 @@ func (w *auditWorld) deliver(s *auditState) {
 		seg.Owes = kv.OwesListing
 	}
 	s.watch.pos = rev
-	w.step(s, machine.Received{Segment: seg})
+	w.step(s, machine.Received{Batch: seg})
 }
 
 func (w *auditWorld) progress(s *auditState) {
@@ -253,7 +253,7 @@ func (w *auditWorld) progress(s *auditState) {
 	if missing && w.overrun(s) {
 		return
 	}
-	in := machine.Received{Segment: machine.Segment{Frontier: uint64(s.log.last), Owes: w.owes(s, missing, false)}}
+	in := machine.Received{Batch: machine.Batch{Frontier: uint64(s.log.last), Owes: w.owes(s, missing, false)}}
 	s.watch.pos = s.log.last
 	w.step(s, in)
 }

@@ -21,7 +21,7 @@ var (
 	errFinal = errors.New("a repair is refused")
 )
 
-// change is one update as a segment has it. The zero change is none.
+// change is one update as a batch has it. The zero change is none.
 type change uint16
 
 func changeOf(key, rev uint8, del bool) change {
@@ -55,27 +55,27 @@ func (c change) repair(row uint8) change {
 	return c
 }
 
-// segment is the ID of a receive's updates, which says what they are: up to four, in order. So equal segments have equal
+// batch is the ID of a receive's updates, which says what they are: up to four, in order. So equal batches have equal
 // IDs, and the machine looks into none.
-type segment uint64
+type batch uint64
 
-func segmentOf(changes ...change) (s segment) {
+func batchOf(changes ...change) (s batch) {
 	for i, c := range changes {
-		s |= segment(c) << (16 * i)
+		s |= batch(c) << (16 * i)
 	}
 	return s
 }
 
-func (s segment) changes() (all []change) {
+func (s batch) changes() (all []change) {
 	for ; s != 0; s >>= 16 {
 		all = append(all, change(s))
 	}
 	return all
 }
 
-// received is the segment as the machine gets it, as the shell in package fold counts it.
-func (s segment) received() machine.Segment {
-	m := machine.Segment{ID: uint64(s)}
+// received is the batch as the machine gets it, as the shell in package fold counts it.
+func (s batch) received() machine.Batch {
+	m := machine.Batch{ID: uint64(s)}
 	for _, c := range s.changes() {
 		m.Updates++
 		if v := kv.Revision(uint64(c.rev())); !c.isUnknown() && v.Rank() > m.High.Rank() {
@@ -100,7 +100,7 @@ const (
 
 func askedTimer(t machine.Timer) asked { return askedTimers << t }
 
-// maxQueued is how many segments can be received and not committed.
+// maxQueued is how many batches can be received and not committed.
 const maxQueued = 6
 
 type process struct {
@@ -115,7 +115,7 @@ type process struct {
 	flush   machine.Flush
 	repair  machine.Repair
 	// queue is what was received and is not committed, in order.
-	queue  [maxQueued]segment
+	queue  [maxQueued]batch
 	queued uint8
 	stop   stopped
 }
@@ -167,12 +167,12 @@ func (p *process) answered(in machine.Input) {
 		p.asked &^= askedOpen
 	case machine.Received:
 		p.asked &^= askedReceive
-		p.enqueue(segment(in.Segment.ID))
+		p.enqueue(batch(in.Batch.ID))
 	case machine.WatchEnded:
 		p.asked &^= askedReceive
 		p.watching = false
 	case machine.Injected:
-		p.enqueue(segment(in.Segment.ID))
+		p.enqueue(batch(in.Batch.ID))
 	case machine.HooksDone:
 		p.asked &^= askedHooks
 		p.hooked = in.Err == nil
@@ -187,7 +187,7 @@ func (p *process) answered(in machine.Input) {
 	}
 }
 
-func (p *process) enqueue(s segment) {
+func (p *process) enqueue(s batch) {
 	p.queue[p.queued] = s
 	p.queued++
 }
@@ -210,7 +210,7 @@ func (p *process) carry(effects []machine.Effect) {
 			p.asked |= askedStore
 			p.flush = e.Flush
 		case machine.Committed:
-			p.committed(len(e.Flush.Segments))
+			p.committed(len(e.Flush.Batches))
 		case machine.Repair:
 			p.asked |= askedRepair
 			p.repair = e
@@ -224,8 +224,8 @@ func (p *process) carry(effects []machine.Effect) {
 	}
 }
 
-func (p *process) committed(segments int) {
-	n := copy(p.queue[:], p.queue[segments:p.queued])
+func (p *process) committed(batches int) {
+	n := copy(p.queue[:], p.queue[batches:p.queued])
 	clear(p.queue[n:])
 	p.queued = uint8(n)
 	p.hooked, p.flush = false, machine.Flush{}
@@ -247,8 +247,8 @@ func stopOf(err error) stopped {
 
 // changes are those of the flush in progress, in order.
 func (p *process) changes() (all []change) {
-	for _, id := range p.flush.Segments {
-		all = append(all, segment(id).changes()...)
+	for _, id := range p.flush.Batches {
+		all = append(all, batch(id).changes()...)
 	}
 	return all
 }
@@ -300,7 +300,7 @@ func (p *process) String() string {
 	return b.String()
 }
 
-func (s segment) String() string { return fmt.Sprint(s.changes()) }
+func (s batch) String() string { return fmt.Sprint(s.changes()) }
 
 func (c change) String() string {
 	s := fmt.Sprintf("%c@%d", 'a'+c.key(), c.rev())

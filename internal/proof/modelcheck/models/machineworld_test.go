@@ -9,14 +9,14 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// TestSegmentsSayWhatTheyHold: a segment's ID gives back its changes, and what the machine gets of it.
-func TestSegmentsSayWhatTheyHold(t *testing.T) {
+// TestBatchesSayWhatTheyHold: a batch's ID gives back its changes, and what the machine gets of it.
+func TestBatchesSayWhatTheyHold(t *testing.T) {
 	all := []change{changeOf(2, 9, false), changeOf(1, 15, true).unknown(), changeOf(3, 0, true).repair(7), changeOf(0, 4, false).repair(0)}
-	s := segmentOf(all...)
+	s := batchOf(all...)
 	if got := s.changes(); !slices.Equal(got, all) {
 		t.Fatalf("%v gives back %v", all, got)
 	}
-	if m := s.received(); m.Updates != 4 || m.High != kv.Revision(9) || segment(m.ID) != s {
+	if m := s.received(); m.Updates != 4 || m.High != kv.Revision(9) || batch(m.ID) != s {
 		t.Errorf("the machine gets %+v", m)
 	}
 	c := all[2]
@@ -36,8 +36,8 @@ func TestStepLeavesACopy(t *testing.T) {
 	var p process
 	p.start(appliedConfig(), kv.CursorAt(1), kv.Owed{})
 	for _, in := range []machine.Input{
-		machine.Opened{Head: 3}, machine.Received{Segment: segmentOf(changeOf(0, 2, false)).received()},
-		machine.Received{Segment: segmentOf(changeOf(0, 3, false)).received()}, machine.HooksDone{}, machine.StoreDone{Err: errFlush},
+		machine.Opened{Head: 3}, machine.Received{Batch: batchOf(changeOf(0, 2, false)).received()},
+		machine.Received{Batch: batchOf(changeOf(0, 3, false)).received()}, machine.HooksDone{}, machine.StoreDone{Err: errFlush},
 		machine.TimerFired{Timer: machine.TimerRetry}, machine.StoreDone{}, machine.Shutdown{}, machine.HooksDone{}, machine.StoreDone{},
 	} {
 		was := p

@@ -14,7 +14,7 @@ type repairForge struct {
 	onCommit     func(*machine.Flush)
 	onRead       func(*machine.RetentionRead)
 	onOpened     func(*machine.Opened)
-	onSegment    func(*machine.Segment)
+	onBatch      func(*machine.Batch)
 	onOutcome    func(*machine.Repaired, *mending)
 	onReopen     func(*protocol.Reopen)
 	onLive       func(evicts *bool, base, first *uint64)
@@ -92,7 +92,7 @@ func (f *repairForge) repair(r *machine.Repair)      { forged(f.onRepair, r) }
 func (f *repairForge) commit(fl *machine.Flush)      { forged(f.onCommit, fl) }
 func (f *repairForge) read(r *machine.RetentionRead) { forged(f.onRead, r) }
 func (f *repairForge) opened(o *machine.Opened)      { forged(f.onOpened, o) }
-func (f *repairForge) segment(s *machine.Segment)    { forged(f.onSegment, s) }
+func (f *repairForge) batch(s *machine.Batch)        { forged(f.onBatch, s) }
 func (f *repairForge) reopen(r *protocol.Reopen)     { forged(f.onReopen, r) }
 func (f *repairForge) listed(rev *uint64)            { forged(f.onListed, rev) }
 func (f *repairForge) plan(p *protocol.PlanInput)    { forged(f.onPlan, p) }

@@ -41,7 +41,7 @@ type mending struct {
 	before  logInfo // around the listing that is under way
 	list    listing
 	art     repairArtifact
-	changes segment // to be folded
+	changes batch // to be folded
 	relist  bool
 	refused bool
 	listed  uint8
@@ -49,7 +49,7 @@ type mending struct {
 	// Only of a repair that is wrong on purpose.
 	early, late bool
 	rows        rows
-	back        segment
+	back        batch
 }
 
 func (m *mending) appendState(out []byte) []byte {
@@ -193,7 +193,7 @@ func (w *repairWorld) mendJudge(s *repairState) {
 			m.owed = kv.Owed{}
 		}
 	}
-	m.changes = segmentOf(stale...)
+	m.changes = batchOf(stale...)
 	w.decided(s)
 }
 
@@ -250,7 +250,7 @@ func (w *repairWorld) mendArrived(s *repairState) {
 			deletes = append(deletes, changeOf(uint8(k), 0, true).repair(row))
 		}
 	}
-	if m.changes = segmentOf(append(puts, deletes...)...); len(deletes) > 0 {
+	if m.changes = batchOf(append(puts, deletes...)...); len(deletes) > 0 {
 		m.step = mendSpare
 	}
 }
@@ -275,7 +275,7 @@ func (w *repairWorld) mendSift(s *repairState) {
 			left = append(left, c)
 		}
 	}
-	m.changes, m.before = segmentOf(left...), after
+	m.changes, m.before = batchOf(left...), after
 	if m.step = mendResumes; !w.forge.looksOnce {
 		w.fit(s, after, mendResumes)
 	}
@@ -306,8 +306,8 @@ func (w *repairWorld) mendFold(s *repairState) {
 	if m.late && m.changes == 0 {
 		s.mend = mending{}
 	}
-	in := machine.Injected{Segment: segmentOf(c).received()}
-	in.Segment.Alone = true
+	in := machine.Injected{Batch: batchOf(c).received()}
+	in.Batch.Alone = true
 	w.step(s, in)
 }
 
@@ -340,7 +340,7 @@ func (w *repairWorld) mendEnd(s *repairState) {
 	w.forge.outcome(&out, &m)
 	w.step(s, out)
 	if m.back != 0 {
-		w.step(s, machine.Injected{Segment: m.back.received()})
+		w.step(s, machine.Injected{Batch: m.back.received()})
 	}
 	if w.forge.toldFirst && m.changes != 0 {
 		s.mend = mending{step: mendFold, changes: m.changes, late: true}

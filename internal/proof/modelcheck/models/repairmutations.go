@@ -156,7 +156,7 @@ func repairMachineMutations() []repairMutation {
 		{name: "a start forgets what is owed", world: "repair-markers-vanish", property: repairTail, hard: true, steps: 40,
 			forge: repairForge{onStart: func(_ *kv.Cursor, owed *kv.Owed, _ *repairState) { *owed = kv.Owed{} }}},
 		{name: "a gap is not told as one", world: "repair-markers-vanish", property: repairTail, steps: 30,
-			forge: repairForge{onSegment: func(s *machine.Segment) { s.Owes = 0 }}},
+			forge: repairForge{onBatch: func(s *machine.Batch) { s.Owes = 0 }}},
 		{name: "a start resumes after what was received", world: keeps, property: repairWatching, hard: true, steps: 30,
 			forge: repairForge{onStart: func(c *kv.Cursor, _ *kv.Owed, s *repairState) {
 				if rev := uint64(s.watch.pos); rev > c.Revision() {

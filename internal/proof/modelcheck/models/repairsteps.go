@@ -307,7 +307,7 @@ func (w *repairWorld) carry(s *repairState, effects []machine.Effect) {
 				s.lost = lostNot
 			}
 		case machine.Committed:
-			for _, id := range e.Flush.Segments {
+			for _, id := range e.Flush.Batches {
 				if change(id).repairs() {
 					s.mend.waits = false
 				}
@@ -360,8 +360,8 @@ func (w *repairWorld) stored(s *repairState, kind repairKind) {
 		w.apply(s, true)
 		w.step(s, machine.StoreDone{})
 	case repStoreFails:
-		if w.forge.requeuesBacklog && s.p.m.Phase() == machine.PhaseRepairing && !s.p.has(askedRepair) && s.mend.back == 0 && len(s.p.flush.Segments) > 0 {
-			s.mend.back = segment(s.p.flush.Segments[0])
+		if w.forge.requeuesBacklog && s.p.m.Phase() == machine.PhaseRepairing && !s.p.has(askedRepair) && s.mend.back == 0 && len(s.p.flush.Batches) > 0 {
+			s.mend.back = batch(s.p.flush.Batches[0])
 			w.step(s, machine.StoreDone{})
 			return
 		}

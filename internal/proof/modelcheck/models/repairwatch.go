@@ -53,8 +53,8 @@ func (w *repairWorld) watched(s *repairState, kind repairKind) {
 			return
 		}
 		rev := s.log.last
-		in := machine.Received{Segment: machine.Segment{Frontier: uint64(rev), Owes: w.gap(rev >= s.watch.base()+1)}}
-		w.forge.segment(&in.Segment)
+		in := machine.Received{Batch: machine.Batch{Frontier: uint64(rev), Owes: w.gap(rev >= s.watch.base()+1)}}
+		w.forge.batch(&in.Batch)
 		s.watch.pos = rev
 		w.step(s, in)
 	case repWatchLost:
@@ -123,13 +123,13 @@ func (w *repairWorld) deliver(s *repairState) {
 	}
 	m := s.log.written[rev]
 	c := changeOf(m.key(), rev, m.deletes())
-	seg := segmentOf(c).received()
+	seg := batchOf(c).received()
 	if rev > s.watch.floor {
 		seg.Owes = w.gap(rev != s.watch.base()+1)
 	}
-	w.forge.segment(&seg)
+	w.forge.batch(&seg)
 	s.watch.pos = rev
-	w.step(s, machine.Received{Segment: seg})
+	w.step(s, machine.Received{Batch: seg})
 }
 
 func (w *repairWorld) overrun(s *repairState) bool {

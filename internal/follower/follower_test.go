@@ -4,12 +4,16 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
+	"github.com/typedfold/fold/runtime/store/logstore"
 )
 
 // notRunning returns a follower that the test steps by hand.
@@ -124,5 +128,61 @@ func TestFrontierBeforeErrorCounts(t *testing.T) {
 	}
 	if end, ok := f.next(t.Context(), ow, ask).in.(machine.WatchEnded); !ok || !errors.Is(end.Err, kv.ErrWatchLost) {
 		t.Errorf("ended: %t, %v", ok, end.Err)
+	}
+}
+
+func TestLateUpdateNeedsAudit(t *testing.T) {
+	for rev, want := range map[uint64]kv.Owes{4: 0, 5: 0, 6: 0, 7: kv.OwesIdentity, 8: 0} {
+		var logged strings.Builder
+		f := notRunning(kv.CursorAt(5))
+		f.cfg.Logger = slog.New(slog.NewTextHandler(&logged, nil))
+		at := time.Unix(9, 0)
+		w := &scriptedWatch{deliveries: []kv.Delivery{{Updates: append(changed(6, at), changed(8, at)...)}, {Updates: changed(rev, at)}}}
+		ow := &openWatch{w: w, order: orderFilter{after: 5}, gaps: newGapDetector(kv.OpenRequest{After: kv.CursorAt(5)}, w.info, f.log.markerRules)}
+		ask := machine.Receive{Max: 100, MaxBytes: 1 << 20}
+		f.next(t.Context(), ow, ask)
+		in, _ := f.next(t.Context(), ow, ask).in.(machine.Received)
+		if in.Batch.Updates != 0 || in.Batch.Owes != want || strings.Contains(logged.String(), "out of order") != (want != 0) {
+			t.Errorf("revision %d after 6 and 8: %+v, logged %q", rev, in.Batch, &logged)
+		}
+	}
+}
+
+// fixedInfo is a watcher that only answers Info.
+type fixedInfo struct {
+	kv.Watcher
+	info kv.LogInfo
+}
+
+func (w fixedInfo) Info(context.Context) (kv.LogInfo, error) { return w.info, nil }
+
+// A row written two hours ago has left a log whose age limit is a day. That is a purge unless the limit used to be lower.
+func TestRaisedAgeLimitIsNoPurge(t *testing.T) {
+	s, err := logstore.Open(filepath.Join(t.TempDir(), "fold.log"), logstore.Options{Durability: logstore.None})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = s.Close() }()
+	at := time.Unix(9, 0)
+	if err := s.Apply(t.Context(), &store.Batch{Updates: changed(1, at)}, kv.CursorAt(2)); err != nil {
+		t.Fatal(err)
+	}
+	for earlier, audits := range map[time.Duration]int{time.Hour: 0, 24 * time.Hour: 1, 0: 1} {
+		info := kv.LogInfo{
+			Created: at, ServerTime: at.Add(2 * time.Hour), First: 2, Last: 2, Markers: protocol.MarkerRules{Purge: true},
+			Retention: kv.Retention{EvictsCurrentValues: true, AgeLimit: 24 * time.Hour},
+		}
+		d := purgeDetector{f: New(Config{Store: s, Watcher: fixedInfo{info: info}})}
+		info.Retention.AgeLimit = earlier
+		d.f.log.opened(info)
+		if err := d.check(); err != nil || len(d.f.inbox) != audits {
+			t.Errorf("earlier limit %v: %d audits requested, want %d (%v)", earlier, len(d.f.inbox), audits, err)
+		}
+	}
+}
+
+func TestPublishingDoesNotAllocate(t *testing.T) {
+	if n := testing.AllocsPerRun(10, notRunning(kv.CursorAt(5)).updateStatus); n != 0 {
+		t.Errorf("%v allocations per step", n)
 	}
 }

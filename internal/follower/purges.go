@@ -25,11 +25,14 @@ type purgeDetector struct {
 	keys    uint64    // the log's key count at the previous check
 	removed uint64    // the log's count of removed messages when the last audit was requested
 	due     time.Time // of the next routine audit
+	// ageLimit is the lowest one seen, in nanoseconds, or 0. Rows that it evicted stay evicted when the limit is raised.
+	ageLimit int64
 }
 
 // detectPurges requests audits until the loop ends: when it sees a purge, and once per AuditEvery while one is possible.
 func (f *Follower) detectPurges() {
 	d := purgeDetector{f: f}
+	d.noteAgeLimit(f.log.getIdentity().AgeLimit)
 	poll := purgePoll
 	if every := f.auditEvery(); every > 0 {
 		poll = max(min(poll, every), time.Second)
@@ -47,6 +50,8 @@ func (d *purgeDetector) check() error {
 	if err != nil || info.Created.UnixNano() != f.log.getIdentity().CreatedUnixNano {
 		return err
 	}
+	d.noteAgeLimit(f.log.getIdentity().AgeLimit)
+	d.noteAgeLimit(info.Retention.AgeLimit.Nanoseconds())
 	if err := f.waitCaughtUp(info.Last); err != nil {
 		return err
 	}
@@ -56,7 +61,7 @@ func (d *purgeDetector) check() error {
 	}
 	keeps := !info.Retention.EvictsCurrentValues && !info.Retention.Unknown && !snap.Cursor().SeenEvicting
 	signs := protocol.PurgeSigns{First: info.First}
-	signs.OldestRow, err = oldestRow(snap, func(r store.Record) bool { return keeps || tooYoungToAgeOut(r, info) })
+	signs.OldestRow, err = oldestRow(snap, func(r store.Record) bool { return keeps || d.tooYoungToAgeOut(r, info) })
 	if err = errors.Join(err, snap.Close()); err != nil {
 		return err
 	}
@@ -89,10 +94,16 @@ func (f *Follower) waitCaughtUp(revision uint64) error {
 	return f.WaitApplied(ctx, revision)
 }
 
-func tooYoungToAgeOut(r store.Record, info kv.LogInfo) bool {
+func (d *purgeDetector) noteAgeLimit(limit int64) {
+	if limit > 0 && (d.ageLimit == 0 || limit < d.ageLimit) {
+		d.ageLimit = limit
+	}
+}
+
+func (d *purgeDetector) tooYoungToAgeOut(r store.Record, info kv.LogInfo) bool {
 	limit := info.Retention.AgeLimit.Nanoseconds()
 	return !info.ServerTime.IsZero() && protocol.GapHoldsNoEviction(protocol.GapAge{
-		AgeOnly: limit > 0, MaxAge: limit, Noted: limit, WrittenAt: r.UnixNano, Now: info.ServerTime.UnixNano(),
+		AgeOnly: limit > 0, MaxAge: limit, Noted: d.ageLimit, WrittenAt: r.UnixNano, Now: info.ServerTime.UnixNano(),
 	})
 }
 

@@ -20,7 +20,8 @@ type openWatch struct {
 	cancel    context.CancelFunc
 	err       error  // why the watch ended; reported at the next request
 	reported  uint64 // the highest revision reported to the machine
-	newest    uint64 // the highest revision received, or the one that the watch resumed after
+	order     orderFilter
+	warned    bool // about updates out of order
 	watermark kv.Stood
 	gaps      gapDetector
 }
@@ -44,7 +45,7 @@ func (f *Follower) open(e machine.OpenWatch) {
 		}
 		ctx, cancel := context.WithCancel(f.ctx)
 		ow := &openWatch{w: w, after: e.After, reported: req.After.Revision(), requests: make(chan machine.Receive, 1), cancel: cancel}
-		ow.newest = req.After.Revision()
+		ow.order.after = req.After.Revision()
 		ow.gaps = newGapDetector(req, w.Info(), f.log.markerRules)
 		if !f.post(event{in: OpenedInput(w.Info(), req.After, listed), watch: ow}) {
 			ow.close()
@@ -98,13 +99,13 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 		from := len(batch.Updates)
 		d, err := ow.w.Next(ctx, kv.Delivery{Updates: batch.Updates}, r.Max-from, r.MaxBytes-s.Bytes)
 		if err != nil {
-			if ow.err = err; from == 0 && s.Frontier == 0 {
+			if ow.err = err; from == 0 && s.Frontier == 0 && s.Owes == 0 {
 				return event{in: machine.WatchEnded{End: endOf(err), Err: err}, watermark: ow.watermark}
 			}
 			break
 		}
 		batch.Updates = d.Updates
-		ow.dropOld(batch, from)
+		s.Owes |= f.dropOld(ow, batch, from)
 		if d.Stood != (kv.Stood{}) {
 			ow.watermark = d.Stood
 		}
@@ -129,7 +130,7 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 		f.parse(batch, from)
 		f.pending.Store(d.Pending)
 		enough := len(batch.Updates) >= r.Max || s.Bytes >= r.MaxBytes || d.Pending == 0
-		if (len(batch.Updates) > 0 || s.Frontier > ow.reported) && (!r.Gather || enough) {
+		if (len(batch.Updates) > 0 || s.Frontier > ow.reported || s.Owes&kv.OwesIdentity != 0) && (!r.Gather || enough) {
 			break
 		}
 	}
@@ -144,17 +145,17 @@ func (f *Follower) parse(b *Batch, from int) {
 	f.cfg.Handler.Parse(b, from)
 }
 
-// dropOld drops the updates in b.Updates[from:] that are not newer than everything received before. A watcher must not
-// deliver them, and applying one would overwrite a newer value.
-func (ow *openWatch) dropOld(b *Batch, from int) {
-	b.filter(from, func(u *kv.Update) bool {
-		rev, known := u.Version.Uint64()
-		if known && rev <= ow.newest {
-			return false
-		}
-		ow.newest = max(ow.newest, rev)
-		return true
-	})
+// dropOld applies the watch's orderFilter, and returns a reason for an audit if that may have lost an update.
+func (f *Follower) dropOld(ow *openWatch, b *Batch, from int) kv.Owes {
+	late := ow.order.apply(b, from)
+	if late == 0 {
+		return 0
+	}
+	if !ow.warned {
+		ow.warned = true
+		f.cfg.Logger.Warn("fold: dropped an update that arrived out of order; an audit is pending", "revision", late, "newest", ow.order.newest)
+	}
+	return kv.OwesIdentity
 }
 
 func (f *Follower) closeWatch() {

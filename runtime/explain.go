@@ -130,8 +130,8 @@ type explainer struct {
 	o       ExplainOptions
 	scope   kv.Scope
 	cursor  kv.Cursor
-	known   kv.Incarnation
-	pending kv.Owed
+	known   kv.LogIdentity
+	pending kv.PendingAudit
 }
 
 func newExplainer(bucket Bucket, s Store, o ExplainOptions) (*explainer, error) {
@@ -164,7 +164,7 @@ func newExplainer(bucket Bucket, s Store, o ExplainOptions) (*explainer, error) 
 	return x, nil
 }
 
-func owedAudit(o kv.Owed) *OwedAudit {
+func owedAudit(o kv.PendingAudit) *OwedAudit {
 	if o.Why == 0 {
 		return nil
 	}
@@ -266,7 +266,7 @@ func (e *behindError) Error() string {
 	return fmt.Sprintf("the fold is stopped at revision %d and the bucket is at revision %d, so only a running fold can be audited", e.cursor, e.last)
 }
 
-func (x *explainer) audit(ctx context.Context, pending kv.Owed) error {
+func (x *explainer) audit(ctx context.Context, pending kv.PendingAudit) error {
 	wait := func(_ context.Context, rev uint64) error {
 		if at := x.cursor.Revision(); at < rev {
 			return &behindError{cursor: at, last: rev}

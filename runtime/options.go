@@ -132,7 +132,7 @@ type Applied struct {
 	// store does not sync each commit, and it is Cursor when there is no store.
 	Durable Cursor
 	// Log identifies the stream that Cursor belongs to. It is set only without a store; a store records it itself.
-	Log kv.Incarnation
+	Log kv.LogIdentity
 	// Updates is how many updates the commit held, rejected ones included.
 	Updates int
 }

@@ -33,7 +33,7 @@ type WatchConfig struct {
 	Resume Cursor
 	// Known is the Applied.Log that came with Resume. Without it, a bucket that was re-created and has grown past
 	// Resume is mistaken for the original.
-	Known kv.Incarnation
+	Known kv.LogIdentity
 	Batch BatchOptions
 	// OnApplied is called after each commit that advances the cursor. Without a store, persist Applied.Cursor and
 	// Applied.Log for the next run's Resume and Known.

@@ -18,7 +18,7 @@ type Config struct {
 	// Store is optional. It supplies the position to resume from; without it Resume and Identity do.
 	Store    store.Store
 	Resume   kv.Cursor
-	Identity kv.Incarnation
+	Identity kv.LogIdentity
 
 	// Reader, together with Store, enables repairs and audits.
 	Reader repair.Log
@@ -65,7 +65,7 @@ type Commit struct {
 	// Moved reports whether the cursor changed.
 	Moved bool
 	// Identity identifies the log that Cursor belongs to.
-	Identity       kv.Incarnation
+	Identity       kv.LogIdentity
 	Updates, Bytes int
 	// Hooks and Store are the time spent in each, over all attempts.
 	Hooks, Store time.Duration

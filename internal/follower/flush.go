@@ -16,7 +16,7 @@ type flushState struct {
 	batches      []*Batch
 	merged       []kv.Update
 	ops          []store.Op
-	pendingAudit kv.Owed // as last committed
+	pendingAudit kv.PendingAudit // as last committed
 	hooks, store time.Duration
 }
 

@@ -53,7 +53,7 @@ type Follower struct {
 	draft     Status // the next status to publish
 	watch     *openWatch
 	lostAt    time.Time         // when the last watch ended; zero while one is open
-	watermark kv.Stood          // the last one of that watch
+	watermark kv.Watermark      // the last one of that watch
 	batches   map[uint64]*Batch // queued, by ID
 	flush     flushState        // lent to the worker for each job
 	repairs   repairState
@@ -62,12 +62,12 @@ type Follower struct {
 // event is an input of the machine, with the data that the machine does not see.
 type event struct {
 	in        machine.Input
-	batch     *Batch     // with Received and Injected
-	watch     *openWatch // with Opened
-	watermark kv.Stood   // with WatchEnded
+	batch     *Batch       // with Received and Injected
+	watch     *openWatch   // with Opened
+	watermark kv.Watermark // with WatchEnded
 
 	report   *repair.Report  // of a repair or an audit that has ended
-	identity *kv.Incarnation // with Repaired
+	identity *kv.LogIdentity // with Repaired
 	listed   uint64          // with Repaired: see repair.Outcome
 	audit    uint64          // with Injected: the audit's ID, or 0 for a repair
 }
@@ -228,7 +228,7 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 		f.lost("watch lost", in.Err)
 	case machine.Received:
 		in.Batch.ID = f.register(ev.batch)
-		f.draft.Head = max(f.draft.Head, in.Batch.High.Rank(), in.Batch.Frontier)
+		f.draft.Head = max(f.draft.Head, in.Batch.High.Seq(), in.Batch.Frontier)
 		return in, true
 	case machine.Injected:
 		if err := f.superseded(ev.audit); err != nil {

@@ -20,7 +20,7 @@ import (
 func notRunning(resume kv.Cursor) *Follower {
 	log := slog.New(slog.DiscardHandler)
 	f := New(Config{Resume: resume, Handler: nopHandler{}, Logger: log, Watchdog: NewWatchdog(time.Hour, log)})
-	f.m, _ = machine.New(machine.Config{HasStore: true, CanRepair: true, MaxUpdates: 1, MaxBytes: 1}, resume, kv.Owed{})
+	f.m, _ = machine.New(machine.Config{HasStore: true, CanRepair: true, MaxUpdates: 1, MaxBytes: 1}, resume, kv.PendingAudit{})
 	return f
 }
 
@@ -85,15 +85,15 @@ func TestEvictionFailsRunningAudit(t *testing.T) {
 // The last watch's position does not apply to the cursor that a repair moves to.
 func TestRepairDropsWatermark(t *testing.T) {
 	f := notRunning(kv.CursorAt(5))
-	lost, watermark := time.Unix(7, 0), kv.Stood{Revision: 5, UnixNano: 8}
+	lost, watermark := time.Unix(7, 0), kv.Watermark{Revision: 5, UnixNano: 8}
 	f.lostAt, f.watermark = lost, watermark
 	f.adoptIdentity()
 	if f.lostAt != lost || f.watermark != watermark {
 		t.Error("forgotten, and no repair is taken over")
 	}
-	f.repairs.identity = &kv.Incarnation{CreatedUnixNano: 9}
+	f.repairs.identity = &kv.LogIdentity{CreatedUnixNano: 9}
 	f.adoptIdentity()
-	if !f.lostAt.IsZero() || f.watermark != (kv.Stood{}) || f.log.getIdentity().CreatedUnixNano != 9 || f.repairs.identity != nil {
+	if !f.lostAt.IsZero() || f.watermark != (kv.Watermark{}) || f.log.getIdentity().CreatedUnixNano != 9 || f.repairs.identity != nil {
 		t.Errorf("lost %v, watermark %+v, log %+v", f.lostAt, f.watermark, f.log.getIdentity())
 	}
 }
@@ -123,7 +123,7 @@ func TestFrontierBeforeErrorCounts(t *testing.T) {
 	ow := &openWatch{w: w, reported: 5, gaps: newGapDetector(kv.OpenRequest{After: kv.CursorAt(5)}, w.info, unsealed)}
 	ask := machine.Receive{Max: 100, MaxBytes: 1 << 20, Gather: true}
 	in, ok := f.next(t.Context(), ow, ask).in.(machine.Received)
-	if !ok || in.Batch.Frontier != 9 || in.Batch.Owes != kv.OwesMarkers {
+	if !ok || in.Batch.Frontier != 9 || in.Batch.Owes != kv.AuditMarkers {
 		t.Errorf("received: %t, %+v", ok, in.Batch)
 	}
 	if end, ok := f.next(t.Context(), ow, ask).in.(machine.WatchEnded); !ok || !errors.Is(end.Err, kv.ErrWatchLost) {
@@ -132,7 +132,7 @@ func TestFrontierBeforeErrorCounts(t *testing.T) {
 }
 
 func TestLateUpdateNeedsAudit(t *testing.T) {
-	for rev, want := range map[uint64]kv.Owes{4: 0, 5: 0, 6: 0, 7: kv.OwesIdentity, 8: 0} {
+	for rev, want := range map[uint64]kv.AuditReason{4: 0, 5: 0, 6: 0, 7: kv.AuditIdentity, 8: 0} {
 		var logged strings.Builder
 		f := notRunning(kv.CursorAt(5))
 		f.cfg.Logger = slog.New(slog.NewTextHandler(&logged, nil))

@@ -35,16 +35,16 @@ func newGapDetector(req kv.OpenRequest, info kv.LogInfo, markers func() protocol
 }
 
 // observe returns the reasons for an audit that a delivery and its updates give.
-func (g *gapDetector) observe(updates []kv.Update, d *kv.Delivery) kv.Owes {
+func (g *gapDetector) observe(updates []kv.Update, d *kv.Delivery) kv.AuditReason {
 	missing, agedOut := false, false
-	reasons := kv.Owes(0)
+	reasons := kv.AuditReason(0)
 	since := g.lastNano
 	for i := range updates {
 		u := &updates[i]
 		rev, known := u.Version.Uint64()
 		if known && rev <= g.floor {
 			if u.Op == kv.OpAgedOut { // a value that this re-list does not have
-				reasons |= kv.OwesListing
+				reasons |= kv.AuditListing
 			}
 			continue
 		}
@@ -67,7 +67,7 @@ func (g *gapDetector) observe(updates []kv.Update, d *kv.Delivery) kv.Owes {
 	}
 	gap := protocol.Gap{Missing: true, Markers: protocol.MarkersCanVanish(g.markers(), sinceNano(since)), AgedOut: agedOut}
 	if protocol.GapNeedsAudit(gap) {
-		reasons |= kv.OwesMarkers
+		reasons |= kv.AuditMarkers
 	}
 	return reasons
 }
@@ -84,36 +84,36 @@ func sinceNano(t int64) int64 {
 // listed is the revision at which that listing began, and otherwise 0. A delete marker written since may already be gone,
 // so that range counts as a gap.
 func OpenedInput(info kv.LogInfo, after kv.Cursor, listed uint64) machine.Opened {
-	o := machine.Opened{Head: info.Last, Evicted: protocol.HasEvicted(info.Retention.Kernel())}
+	o := machine.Opened{Head: info.Last, Evicted: protocol.HasEvicted(info.Retention.Protocol())}
 	switch {
 	case after.IsNone():
 		o.Backlog = info.Subjects
 		if !listingComplete(info) || info.Retention.EvictsCurrentValues {
 			// Recorded now: after a lost watch or a crash, a value that was evicted before its delivery leaves no trace.
-			o.Owes = kv.OwesListing
+			o.Owes = kv.AuditListing
 		}
 		gap := protocol.Gap{Missing: listed != 0 && info.Last > listed, Markers: protocol.MarkersCanVanish(info.Markers, 0)}
 		if protocol.GapNeedsAudit(gap) {
-			o.Owes |= kv.OwesMarkers
+			o.Owes |= kv.AuditMarkers
 		}
 	default:
 		o.Backlog = info.Last - min(info.Last, after.Revision())
 		if info.Identity != protocol.LogSame {
-			o.Owes = kv.OwesIdentity
+			o.Owes = kv.AuditIdentity
 		}
 	}
 	return o
 }
 
 // listingAudit returns the reason to audit a re-list that may lack evicted values, or 0.
-func listingAudit(info kv.LogInfo) kv.Owes {
+func listingAudit(info kv.LogInfo) kv.AuditReason {
 	if !listingComplete(info) {
-		return kv.OwesListing
+		return kv.AuditListing
 	}
 	return 0
 }
 
 // listingComplete reports whether the log has not evicted any current value so far.
 func listingComplete(info kv.LogInfo) bool {
-	return protocol.ListingTruth(info.Retention.Kernel(), false) == protocol.TruthYes
+	return protocol.ListingTruth(info.Retention.Protocol(), false) == protocol.TruthYes
 }

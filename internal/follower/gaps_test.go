@@ -23,12 +23,12 @@ func TestGapsOfAScope(t *testing.T) {
 	for name, c := range map[string]struct {
 		last uint64 // of the log, when a watch after 5 begins
 		d    kv.Delivery
-		owes kv.Owes
+		owes kv.AuditReason
 	}{
 		"at the head":  {5, kv.Delivery{Frontier: 9}, 0},
-		"resumed late": {6, kv.Delivery{Frontier: 9}, kv.OwesMarkers},
-		"cut":          {5, kv.Delivery{Frontier: 9, Behind: true}, kv.OwesMarkers},
-		"more to come": {5, kv.Delivery{Frontier: 9, Pending: 1}, kv.OwesMarkers},
+		"resumed late": {6, kv.Delivery{Frontier: 9}, kv.AuditMarkers},
+		"cut":          {5, kv.Delivery{Frontier: 9, Behind: true}, kv.AuditMarkers},
+		"more to come": {5, kv.Delivery{Frontier: 9, Pending: 1}, kv.AuditMarkers},
 	} {
 		g := newGapDetector(kv.OpenRequest{Scope: scope, After: kv.CursorAt(5)}, kv.LogInfo{Last: c.last}, unsealed)
 		if got := g.observe(changed(9, time.Now()), &c.d); got != c.owes {
@@ -47,8 +47,8 @@ func TestGapsAreAsOldAsWhatCameBefore(t *testing.T) {
 	stay := func() protocol.MarkerRules {
 		return protocol.MarkerRules{MessageTTL: true, MarkerTTL: int64(time.Hour)}
 	}
-	for away, owes := range map[time.Duration]kv.Owes{time.Minute: 0, 2 * time.Hour: kv.OwesMarkers} {
-		known := kv.Incarnation{Samples: []kv.Sample{{Revision: 5, UnixNano: now.Add(-away).UnixNano()}, {Revision: 6, UnixNano: now.UnixNano()}}}
+	for away, owes := range map[time.Duration]kv.AuditReason{time.Minute: 0, 2 * time.Hour: kv.AuditMarkers} {
+		known := kv.LogIdentity{Samples: []kv.Sample{{Revision: 5, UnixNano: now.Add(-away).UnixNano()}, {Revision: 6, UnixNano: now.UnixNano()}}}
 		g := newGapDetector(kv.OpenRequest{After: kv.CursorAt(5), Known: known}, kv.LogInfo{Last: 9}, stay)
 		if got := g.observe(changed(9, now), &kv.Delivery{Frontier: 9}); got != owes {
 			t.Errorf("away for %v: owes %v, want %v", away, got, owes)

@@ -22,17 +22,17 @@ type logState struct {
 	evicts  atomic.Bool                          // the log could evict current values when the last watch opened, or at a poll since
 
 	mu       sync.Mutex
-	identity kv.Incarnation // its slice is replaced, never written to
+	identity kv.LogIdentity // its slice is replaced, never written to
 	flushes  int
 }
 
-func (l *logState) getIdentity() kv.Incarnation {
+func (l *logState) getIdentity() kv.LogIdentity {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.identity
 }
 
-func (l *logState) setIdentity(i kv.Incarnation) {
+func (l *logState) setIdentity(i kv.LogIdentity) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.identity = i

@@ -84,7 +84,7 @@ func (d *purgeDetector) act(v protocol.PurgeVerdict, removed, head uint64) {
 	}
 	d.removed, d.due = removed, time.Now().Add(f.auditEvery())
 	f.repairs.auditNow.Store(routine)
-	f.post(event{in: machine.RetentionRead{Owes: kv.OwesMarkers, Head: head}})
+	f.post(event{in: machine.RetentionRead{Owes: kv.AuditMarkers, Head: head}})
 }
 
 // waitCaughtUp is bounded because the revision may belong to a log that the fold no longer follows.
@@ -123,7 +123,7 @@ func oldestRow(g store.Getter, counts func(store.Record) bool) (oldest uint64, e
 		if err != nil {
 			return 0, err
 		}
-		if rev := r.Version.Rank(); rev != 0 && (oldest == 0 || rev < oldest) && counts(r) {
+		if rev := r.Version.Seq(); rev != 0 && (oldest == 0 || rev < oldest) && counts(r) {
 			oldest = rev
 		}
 	}

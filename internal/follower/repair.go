@@ -28,7 +28,7 @@ type repairState struct {
 	// Shared with the purge detector. auditing is set while an audit runs; auditNow skips the random delay of the first.
 	auditing, auditNow atomic.Bool
 
-	identity   *kv.Incarnation // the last repair's result, until it is committed
+	identity   *kv.LogIdentity // the last repair's result, until it is committed
 	listed     uint64          // repair.Outcome.Listed of the last repair
 	startedAt  kv.Cursor       // the cursor at which the last repair or audit started
 	audit      uint64          // ID of the running audit; changes from any other are refused
@@ -86,7 +86,7 @@ func (f *Follower) readRetention(relisted bool) {
 		return
 	}
 	f.log.read(info)
-	in := machine.RetentionRead{Evicted: protocol.HasEvicted(info.Retention.Kernel()), Head: info.Last}
+	in := machine.RetentionRead{Evicted: protocol.HasEvicted(info.Retention.Protocol()), Head: info.Last}
 	if relisted {
 		in.Owes, in.Whole = listingAudit(info), listingComplete(info)
 	}
@@ -178,7 +178,7 @@ func (f *Follower) superseded(audit uint64) error {
 func (f *Follower) adoptIdentity() {
 	if f.repairs.identity != nil {
 		f.log.setIdentity(*f.repairs.identity)
-		f.repairs.identity, f.lostAt, f.watermark = nil, time.Time{}, kv.Stood{}
+		f.repairs.identity, f.lostAt, f.watermark = nil, time.Time{}, kv.Watermark{}
 	}
 }
 

@@ -26,7 +26,7 @@ type Status struct {
 	// Markers is nil until the log's settings have been read.
 	Markers *protocol.MarkerRules
 	// PendingAudit is the committed one. Unproven means that no audit can clear it.
-	PendingAudit kv.Owed
+	PendingAudit kv.PendingAudit
 	Unproven     bool
 	// Repair and Audit are the latest reports.
 	Repair, Audit *repair.Report

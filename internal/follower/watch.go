@@ -22,7 +22,7 @@ type openWatch struct {
 	reported  uint64 // the highest revision reported to the machine
 	order     orderFilter
 	warned    bool // about updates out of order
-	watermark kv.Stood
+	watermark kv.Watermark
 	gaps      gapDetector
 }
 
@@ -106,19 +106,19 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 		}
 		batch.Updates = d.Updates
 		s.Owes |= f.dropOld(ow, batch, from)
-		if d.Stood != (kv.Stood{}) {
+		if d.Stood != (kv.Watermark{}) {
 			ow.watermark = d.Stood
 		}
 		s.Owes |= ow.gaps.observe(batch.Updates[from:], &d)
 		for i := range batch.Updates[from:] {
 			u := &batch.Updates[from+i]
-			if u.Version.Rank() > s.High.Rank() {
+			if u.Version.Seq() > s.High.Seq() {
 				s.High, s.HighMillis = u.Version, uint64(max(u.UnixNano, 0))/1e6
 			}
 			if kv.Reserved(u.Key) { // only advances the cursor
-				s.Frontier = max(s.Frontier, u.Version.Rank())
-				if u.Version.Rank() > 0 && u.UnixNano > 0 {
-					batch.reserved = kv.Sample{Revision: u.Version.Rank(), UnixNano: u.UnixNano}
+				s.Frontier = max(s.Frontier, u.Version.Seq())
+				if u.Version.Seq() > 0 && u.UnixNano > 0 {
+					batch.reserved = kv.Sample{Revision: u.Version.Seq(), UnixNano: u.UnixNano}
 				}
 				continue
 			}
@@ -130,11 +130,11 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 		f.parse(batch, from)
 		f.pending.Store(d.Pending)
 		enough := len(batch.Updates) >= r.Max || s.Bytes >= r.MaxBytes || d.Pending == 0
-		if (len(batch.Updates) > 0 || s.Frontier > ow.reported || s.Owes&kv.OwesIdentity != 0) && (!r.Gather || enough) {
+		if (len(batch.Updates) > 0 || s.Frontier > ow.reported || s.Owes&kv.AuditIdentity != 0) && (!r.Gather || enough) {
 			break
 		}
 	}
-	ow.reported = max(ow.reported, s.High.Rank(), s.Frontier)
+	ow.reported = max(ow.reported, s.High.Seq(), s.Frontier)
 	s.Updates = len(batch.Updates)
 	return event{in: machine.Received{Batch: s}, batch: batch}
 }
@@ -146,7 +146,7 @@ func (f *Follower) parse(b *Batch, from int) {
 }
 
 // dropOld applies the watch's orderFilter, and returns a reason for an audit if that may have lost an update.
-func (f *Follower) dropOld(ow *openWatch, b *Batch, from int) kv.Owes {
+func (f *Follower) dropOld(ow *openWatch, b *Batch, from int) kv.AuditReason {
 	late := ow.order.apply(b, from)
 	if late == 0 {
 		return 0
@@ -155,7 +155,7 @@ func (f *Follower) dropOld(ow *openWatch, b *Batch, from int) kv.Owes {
 		ow.warned = true
 		f.cfg.Logger.Warn("fold: dropped an update that arrived out of order; an audit is pending", "revision", late, "newest", ow.order.newest)
 	}
-	return kv.OwesIdentity
+	return kv.AuditIdentity
 }
 
 func (f *Follower) closeWatch() {

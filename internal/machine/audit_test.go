@@ -9,7 +9,7 @@ import (
 
 func TestAuditSettles(t *testing.T) {
 	m := auditing(t)
-	f := alone(at5, kv.Owed{})
+	f := alone(at5, kv.PendingAudit{})
 	does(t, m, machine.Audited{Before: 5}, machine.ApplyStore{Flush: f}, hold)
 	does(t, m, storeOK, machine.Committed{Flush: f})
 	if owed, _ := m.Owed(); owed != f.Owed {
@@ -29,24 +29,24 @@ func TestAuditThatSettlesNothing(t *testing.T) {
 // TestAuditOfWhatCameLater: a mark beyond the audit's beginning stays.
 func TestAuditOfWhatCameLater(t *testing.T) {
 	m := auditing(t)
-	later := kv.Owed{Why: kv.OwesMarkers, At: 6}
+	later := kv.PendingAudit{Why: kv.AuditMarkers, At: 6}
 	f := one(1, kv.CursorAt(6), later)
-	s := machine.Batch{ID: 1, Updates: 1, High: kv.Revision(6), Owes: kv.OwesMarkers}
+	s := machine.Batch{ID: 1, Updates: 1, High: kv.Revision(6), Owes: kv.AuditMarkers}
 	does(t, m, machine.Received{Batch: s}, machine.RunHooks{Flush: f}, room)
 	does(t, m, machine.Audited{Before: 5}, hold)
 	does(t, m, hooksOK, machine.ApplyStore{Flush: f})
 	does(t, m, storeOK, machine.Committed{Flush: f, Moved: true})
 	does(t, m, auditDue, machine.Audit{Committed: f.Cursor, Owed: later})
-	does(t, m, machine.Audited{Before: 6}, machine.ApplyStore{Flush: alone(f.Cursor, kv.Owed{})}, hold)
+	does(t, m, machine.Audited{Before: 6}, machine.ApplyStore{Flush: alone(f.Cursor, kv.PendingAudit{})}, hold)
 }
 
 // TestAuditTimerOfAMarkThatIsGone: a timer that ends when nothing is owed any more begins no audit of a later mark.
 func TestAuditTimerOfAMarkThatIsGone(t *testing.T) {
 	m := auditing(t)
-	does(t, m, machine.Audited{Before: 5}, machine.ApplyStore{Flush: alone(at5, kv.Owed{})}, hold)
-	does(t, m, storeOK, machine.Committed{Flush: alone(at5, kv.Owed{})})
+	does(t, m, machine.Audited{Before: 5}, machine.ApplyStore{Flush: alone(at5, kv.PendingAudit{})}, hold)
+	does(t, m, storeOK, machine.Committed{Flush: alone(at5, kv.PendingAudit{})})
 	does(t, m, auditDue)
-	does(t, m, machine.RetentionRead{Owes: kv.OwesMarkers, Head: 5}, machine.ApplyStore{Flush: alone(at5, marked)})
+	does(t, m, machine.RetentionRead{Owes: kv.AuditMarkers, Head: 5}, machine.ApplyStore{Flush: alone(at5, marked)})
 	does(t, m, storeOK, machine.Committed{Flush: alone(at5, marked)}, hold)
 }
 
@@ -93,7 +93,7 @@ func TestAuditBesideANewWatch(t *testing.T) {
 	does(t, m, opened5, machine.CaughtUp{Cursor: at5}, room)
 	does(t, m, machine.Audited{Before: 5}, hold)
 	does(t, m, auditDue, machine.Audit{Committed: at5, Owed: marked})
-	does(t, m, machine.Audited{Before: 5}, machine.ApplyStore{Flush: alone(at5, kv.Owed{})}, hold)
+	does(t, m, machine.Audited{Before: 5}, machine.ApplyStore{Flush: alone(at5, kv.PendingAudit{})}, hold)
 }
 
 // TestAuditWaits: for a watch that has caught up, for a commit of the mark, and only where audits are.
@@ -110,7 +110,7 @@ func TestAuditWaits(t *testing.T) {
 	does(t, m, machine.Opened{Head: 6}, machine.CaughtUp{Cursor: f.Cursor}, machine.Audit{Committed: f.Cursor, Owed: marked}, room)
 
 	m = watching(t, mending())
-	does(t, m, machine.RetentionRead{Owes: kv.OwesMarkers, Head: 5}, machine.ApplyStore{Flush: alone(at5, marked)})
+	does(t, m, machine.RetentionRead{Owes: kv.AuditMarkers, Head: 5}, machine.ApplyStore{Flush: alone(at5, marked)})
 	does(t, m, storeOK, machine.Committed{Flush: alone(at5, marked)}, hold)
 
 	cfg := mending()
@@ -122,7 +122,7 @@ func TestAuditWaits(t *testing.T) {
 func TestShutdownBesideAnAudit(t *testing.T) {
 	m := auditing(t)
 	does(t, m, machine.Shutdown{}, closed)
-	does(t, m, machine.Audited{Before: 5}, machine.ApplyStore{Flush: alone(at5, kv.Owed{})})
+	does(t, m, machine.Audited{Before: 5}, machine.ApplyStore{Flush: alone(at5, kv.PendingAudit{})})
 	does(t, m, lost)
-	does(t, m, storeOK, machine.Committed{Flush: alone(at5, kv.Owed{})}, closed, machine.Stop{Cursor: at5})
+	does(t, m, storeOK, machine.Committed{Flush: alone(at5, kv.PendingAudit{})}, closed, machine.Stop{Cursor: at5})
 }

@@ -55,13 +55,13 @@ func appendCursor(out []byte, c kv.Cursor) []byte {
 	return binary.AppendUvarint(append(out, bits(c.SeenEvicting)), c.WrittenAt)
 }
 
-func appendAudit(out []byte, o kv.Owed) []byte {
+func appendAudit(out []byte, o kv.PendingAudit) []byte {
 	return binary.AppendUvarint(append(out, byte(o.Why)), o.At)
 }
 
 func appendBatch(out []byte, b *Batch) []byte {
 	out = append(out, bits(b.Alone))
-	for _, n := range []uint64{b.ID, uint64(b.Updates), uint64(b.Bytes), b.High.Rank(), b.HighMillis, b.Frontier} {
+	for _, n := range []uint64{b.ID, uint64(b.Updates), uint64(b.Bytes), b.High.Seq(), b.HighMillis, b.Frontier} {
 		out = binary.AppendUvarint(out, n)
 	}
 	return out

@@ -19,7 +19,7 @@ type Batch struct {
 	// Frontier is the delivery's frontier; 0 when it had none.
 	Frontier uint64
 	// Owes holds the reasons for an audit that these updates give.
-	Owes kv.Owes
+	Owes kv.AuditReason
 	// Evicted is true if the updates show that the log has evicted current values.
 	Evicted bool
 	// Alone gives the batch a flush of its own, after all earlier batches.
@@ -33,7 +33,7 @@ type Flush struct {
 	Bytes   int
 	// Cursor and the pending audit Owed are committed with the updates.
 	Cursor kv.Cursor
-	Owed   kv.Owed
+	Owed   kv.PendingAudit
 	// Bulk is true while the fold catches up from far behind.
 	Bulk bool
 }
@@ -48,14 +48,14 @@ type Opened struct {
 	// Evicted is true if the log has evicted current values.
 	Evicted bool
 	// Owes holds the reasons for an audit that opening this watch gives.
-	Owes kv.Owes
+	Owes kv.AuditReason
 }
 
 // RetentionRead reports a new reading of the log's settings.
 type RetentionRead struct {
 	Evicted bool
 	// Owes holds the reasons for an audit up to Head, the log's last revision.
-	Owes kv.Owes
+	Owes kv.AuditReason
 	Head uint64
 	// Whole is true if the log has never evicted anything, so that every re-list was complete.
 	Whole bool
@@ -109,7 +109,7 @@ type StoreDone struct {
 // If Err is set, it stops instead.
 type Repaired struct {
 	Cursor kv.Cursor
-	Owed   kv.Owed
+	Owed   kv.PendingAudit
 	Relist bool
 	// NewLog is true if the log's identity has changed, which forces a commit.
 	NewLog bool
@@ -216,7 +216,7 @@ type CaughtUp struct {
 // It is answered by Repaired or RepairFailed.
 type Repair struct {
 	Committed kv.Cursor
-	Owed      kv.Owed
+	Owed      kv.PendingAudit
 	End       End
 	Err       error
 }
@@ -224,7 +224,7 @@ type Repair struct {
 // Audit starts a background search for rows that were deleted from the log. It is answered by Audited.
 type Audit struct {
 	Committed kv.Cursor
-	Owed      kv.Owed
+	Owed      kv.PendingAudit
 }
 
 // Arm starts a timer; Attempt counts from 0 and makes it longer (Backoff).

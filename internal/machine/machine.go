@@ -60,11 +60,11 @@ type M struct {
 	cfg   Config
 	phase Phase
 
-	committed    kv.Cursor // in the store, or, without one, hooks returned
-	seen         kv.Cursor // received: what a re-opened watch resumes after
-	seenEvicting bool      // cursors carry SeenEvicting from now on
-	pendingAudit kv.Owed   // the pending audit, including what is not committed yet; storedAudit is the committed one
-	storedAudit  kv.Owed
+	committed    kv.Cursor       // in the store, or, without one, hooks returned
+	seen         kv.Cursor       // received: what a re-opened watch resumes after
+	seenEvicting bool            // cursors carry SeenEvicting from now on
+	pendingAudit kv.PendingAudit // the pending audit, including what is not committed yet; storedAudit is the committed one
+	storedAudit  kv.PendingAudit
 	head         uint64 // the log's end when the current watch began
 	headKnown    bool
 	relisting    bool // the current watch began with every current value
@@ -91,13 +91,13 @@ type M struct {
 	ended     bool // no watch without a repair; set until the queue is flushed
 	end       error
 	endKind   End
-	repairing bool     // a Repair is outstanding
-	since     kv.Owed  // audit reasons that arose since the repair started
-	decided   bool     // outcome is adopted after the flush in progress
-	outcome   Repaired // of the last repair
-	reopen    bool     // a watch opens there once it is committed
-	newLog    bool     // the log's identity must be committed with it
-	stopWith  error    // the error to stop with after the last commit
+	repairing bool            // a Repair is outstanding
+	since     kv.PendingAudit // audit reasons that arose since the repair started
+	decided   bool            // outcome is adopted after the flush in progress
+	outcome   Repaired        // of the last repair
+	reopen    bool            // a watch opens there once it is committed
+	newLog    bool            // the log's identity must be committed with it
+	stopWith  error           // the error to stop with after the last commit
 
 	auditing   bool // an Audit is outstanding
 	auditStale bool // a repair or a new watch started since, so the audit's result is ignored
@@ -115,7 +115,7 @@ const (
 )
 
 // New returns a machine that resumes from a committed cursor and pending audit, and its first effects.
-func New(cfg Config, resume kv.Cursor, pendingAudit kv.Owed) (*M, []Effect) {
+func New(cfg Config, resume kv.Cursor, pendingAudit kv.PendingAudit) (*M, []Effect) {
 	m := &M{cfg: cfg, committed: resume, seen: resume, seenEvicting: resume.SeenEvicting, pendingAudit: pendingAudit, storedAudit: pendingAudit}
 	return m, m.proceed(m.begin(nil))
 }
@@ -219,7 +219,7 @@ func (m *M) watchGone(end End, err error, out []Effect) []Effect {
 func (m *M) received(b Batch) {
 	m.receiving = false
 	m.openTries = 0
-	rev := protocol.NextCursor(protocol.CursorStep{Current: m.seen.Revision(), High: b.High.Rank(), Frontier: b.Frontier})
+	rev := protocol.NextCursor(protocol.CursorStep{Current: m.seen.Revision(), High: b.High.Seq(), Frontier: b.Frontier})
 	m.seen = moved(m.seen, rev, b)
 	m.retention(b.Evicted)
 	m.needAudit(b.Owes, rev)
@@ -240,7 +240,7 @@ func moved(c kv.Cursor, rev uint64, b Batch) kv.Cursor {
 	c.Version = kv.Revision(rev)
 	if c.SeenEvicting {
 		c.WrittenAt = 0
-		if rev == b.High.Rank() {
+		if rev == b.High.Seq() {
 			c.WrittenAt = b.HighMillis
 		}
 	}
@@ -300,7 +300,7 @@ func (m *M) noteCaughtUp(out []Effect) []Effect {
 	if m.caughtUp || !m.headKnown || !protocol.Hydrated(m.committed.Revision(), m.head) {
 		return out
 	}
-	relisted := m.relisting || m.pendingAudit.Why&kv.OwesListing != 0
+	relisted := m.relisting || m.pendingAudit.Why&kv.AuditListing != 0
 	out = append(out, CaughtUp{Cursor: m.committed, First: !m.hydrated, Bulk: m.bulked, Relisted: relisted})
 	m.caughtUp, m.hydrated, m.bulk, m.bulked = true, true, false, false
 	return out
@@ -417,7 +417,7 @@ func (m *M) startFlush(out []Effect) []Effect {
 		f.Batches = append(f.Batches, b.ID)
 		f.Updates += b.Updates
 		f.Bytes += b.Bytes
-		rev := protocol.NextCursor(protocol.CursorStep{Current: f.Cursor.Revision(), High: b.High.Rank(), Frontier: b.Frontier})
+		rev := protocol.NextCursor(protocol.CursorStep{Current: f.Cursor.Revision(), High: b.High.Seq(), Frontier: b.Frontier})
 		f.Cursor = moved(f.Cursor, rev, b)
 	}
 	m.pending = slices.Delete(m.pending, 0, n)

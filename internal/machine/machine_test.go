@@ -32,7 +32,7 @@ func config(t *rapid.T) machine.Config {
 func TestCatchesUp(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		cfg := config(t)
-		m, effects := machine.New(cfg, kv.Cursor{}, kv.Owed{})
+		m, effects := machine.New(cfg, kv.Cursor{}, kv.PendingAudit{})
 		head := uint64(rapid.IntRange(0, 40).Draw(t, "head"))
 		at, id, hydrated := uint64(0), uint64(0), false
 		for n := 0; m.Committed().Revision() < head || !hydrated; n++ {
@@ -95,7 +95,7 @@ func has[E machine.Effect](effects []machine.Effect) (e E, ok bool) {
 // TestFailStop: the 16th failure in a row of one flush's store apply stops with a typed error, hooks not run again.
 func TestFailStop(t *testing.T) {
 	cfg := machine.Config{HasStore: true, MaxUpdates: 10, MaxBytes: 100, BulkUpdates: 10, BulkBytes: 100, QueueUpdates: 10, QueueBytes: 100, MaxFailures: 16}
-	m, effects := machine.New(cfg, kv.CursorAt(5), kv.Owed{})
+	m, effects := machine.New(cfg, kv.CursorAt(5), kv.PendingAudit{})
 	effects = flushOnce(t, m, effects, machine.Opened{Head: 6}, machine.Received{Batch: machine.Batch{ID: 1, Updates: 1, High: kv.Revision(6)}}, machine.HooksDone{})
 	for n := 1; ; n++ {
 		if _, ok := has[machine.ApplyStore](effects); !ok {
@@ -123,7 +123,7 @@ func TestFailStop(t *testing.T) {
 // TestBulkEndsWithTheHydrate: what is far behind is gathered, and nothing after it has caught up.
 func TestBulkEndsWithTheHydrate(t *testing.T) {
 	cfg := machine.Config{MaxUpdates: 1, MaxBytes: 100, BulkUpdates: 4, BulkBytes: 400, QueueUpdates: 1, QueueBytes: 100, MaxFailures: 16}
-	m, effects := machine.New(cfg, kv.CursorAt(5), kv.Owed{})
+	m, effects := machine.New(cfg, kv.CursorAt(5), kv.PendingAudit{})
 	effects = flushOnce(t, m, effects, machine.Opened{Head: 9, Backlog: 4})
 	if r, ok := has[machine.Receive](effects); !ok || r != (machine.Receive{Max: 4, MaxBytes: 400, Gather: true}) {
 		t.Fatalf("far behind: %+v", r)
@@ -148,7 +148,7 @@ func TestAFullFlushWaitsForNoWindow(t *testing.T) {
 		{machine.Batch{ID: 1, Updates: 1, Bytes: 99}, false}, {machine.Batch{ID: 1, Updates: 1, Bytes: 100}, true},
 		{machine.Batch{ID: 1, Updates: 2, Bytes: 9}, true},
 	} {
-		m, effects := machine.New(cfg, kv.CursorAt(5), kv.Owed{})
+		m, effects := machine.New(cfg, kv.CursorAt(5), kv.PendingAudit{})
 		c.s.High = kv.Revision(6)
 		effects = flushOnce(t, m, effects, machine.Opened{Head: 9}, machine.Received{Batch: c.s})
 		if _, ok := has[machine.RunHooks](effects); ok != c.full {
@@ -160,7 +160,7 @@ func TestAFullFlushWaitsForNoWindow(t *testing.T) {
 // TestUnknownRevision: an update of unknown revision is flushed and moves nothing.
 func TestUnknownRevision(t *testing.T) {
 	cfg := machine.Config{MaxUpdates: 10, MaxBytes: 100, BulkUpdates: 10, BulkBytes: 100, QueueUpdates: 10, QueueBytes: 100, MaxFailures: 16}
-	m, effects := machine.New(cfg, kv.CursorAt(5), kv.Owed{})
+	m, effects := machine.New(cfg, kv.CursorAt(5), kv.PendingAudit{})
 	effects = flushOnce(t, m, effects, machine.Opened{Head: 5}, machine.Received{Batch: machine.Batch{ID: 1, Updates: 1}}, machine.HooksDone{})
 	c, ok := has[machine.Committed](effects)
 	if !ok || c.Moved || m.Committed() != kv.CursorAt(5) {
@@ -172,7 +172,7 @@ func TestUnknownRevision(t *testing.T) {
 func TestMemoSurvives(t *testing.T) {
 	cfg := machine.Config{MaxUpdates: 10, MaxBytes: 100, BulkUpdates: 10, BulkBytes: 100, QueueUpdates: 10, QueueBytes: 100, MaxFailures: 16}
 	resume := kv.Cursor{Version: kv.Revision(5), SeenEvicting: true, WrittenAt: 1}
-	m, effects := machine.New(cfg, resume, kv.Owed{})
+	m, effects := machine.New(cfg, resume, kv.PendingAudit{})
 	effects = flushOnce(t, m, effects, machine.Opened{Head: 9}, machine.Received{Batch: machine.Batch{ID: 1, Updates: 1, High: kv.Revision(6), HighMillis: 77}}, machine.HooksDone{})
 	if want := (kv.Cursor{Version: kv.Revision(6), SeenEvicting: true, WrittenAt: 77}); m.Committed() != want {
 		t.Fatalf("cursor %+v, want %+v", m.Committed(), want)

@@ -54,7 +54,7 @@ func (w *world) rarely(n int, what string) bool {
 	return !w.calm && rapid.IntRange(0, n-1).Draw(w.t, what) == (n+1)/2
 }
 
-func (w *world) owes(why kv.Owes, at uint64) {
+func (w *world) owes(why kv.AuditReason, at uint64) {
 	w.owed = w.owed.Add(why, at)
 	if w.repair || w.outcome != nil {
 		w.since = w.since.Add(why, at)
@@ -66,9 +66,9 @@ func (w *world) readRetention() {
 	w.memo = w.memo || in.Evicted
 	w.owes(in.Owes, in.Head)
 	if in.Whole && !w.memo && w.open && w.caught && w.m.Phase() == machine.PhaseWatching {
-		w.note(w.owed.Why == kv.OwesListing, "a re-list turns out to be whole")
-		if w.owed.Why &^= kv.OwesListing; w.owed.Why == 0 {
-			w.owed = kv.Owed{}
+		w.note(w.owed.Why == kv.AuditListing, "a re-list turns out to be whole")
+		if w.owed.Why &^= kv.AuditListing; w.owed.Why == 0 {
+			w.owed = kv.PendingAudit{}
 		}
 	}
 	w.note(in.Evicted && w.repair, "retention is read beside a repair")
@@ -165,7 +165,7 @@ func (w *world) answerReceive() {
 	}
 	w.batches[s.ID] = s
 	w.order = append(w.order, s.ID)
-	w.seen = max(w.seen, s.High.Rank(), s.Frontier)
+	w.seen = max(w.seen, s.High.Seq(), s.Frontier)
 	w.owes(s.Owes, w.seen)
 	w.step(machine.Received{Batch: s})
 }
@@ -218,7 +218,7 @@ func (w *world) answerRepair() {
 		in = machine.Repaired{Relist: true, NewLog: true}
 	case 1:
 		in.Cursor = kv.CursorAt(uint64(rapid.IntRange(int(w.committed.Revision()), int(w.log)).Draw(w.t, "to")))
-		in.Owed = kv.Owed{}.Add(drawOwes(w.t), in.Cursor.Revision())
+		in.Owed = kv.PendingAudit{}.Add(drawOwes(w.t), in.Cursor.Revision())
 		in.Cursor.SeenEvicting = rapid.IntRange(0, 5).Draw(w.t, "memo") == 0
 	}
 	w.note(w.stopping, "a repair ends while stopping")
@@ -250,7 +250,7 @@ func (w *world) answerAudit() {
 		w.note(w.overtake && w.open, "a contradiction that counts no more")
 	case protocol.AuditSettles(in.Before, w.owed.At) && !w.overtake:
 		w.note(w.owed.Why != 0, "an audit settles what is owed")
-		w.owed = kv.Owed{}
+		w.owed = kv.PendingAudit{}
 	default:
 		w.note(!w.overtake, "an audit does not settle what came later")
 		w.note(w.overtake && protocol.AuditSettles(in.Before, w.owed.At), "an audit counts no more")

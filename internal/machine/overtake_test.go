@@ -10,10 +10,10 @@ import (
 // TestRepairForWantOfACursorWaits: a watch without a cursor delivered, and was lost before anything moved one. What it
 // delivered is committed before the next repair is asked for.
 func TestRepairForWantOfACursorWaits(t *testing.T) {
-	m := begin(t, mending(), kv.Cursor{}, kv.Owed{}, machine.Repair{End: machine.EndNoCursor})
+	m := begin(t, mending(), kv.Cursor{}, kv.PendingAudit{}, machine.Repair{End: machine.EndNoCursor})
 	does(t, m, machine.Repaired{Relist: true}, machine.OpenWatch{Relist: true})
 	does(t, m, machine.Opened{Head: 3, Backlog: 3}, room)
-	f := one(1, kv.Cursor{}, kv.Owed{})
+	f := one(1, kv.Cursor{}, kv.PendingAudit{})
 	does(t, m, machine.Received{Batch: machine.Batch{ID: 1, Updates: 1}}, machine.RunHooks{Flush: f}, room)
 	does(t, m, lost, closed, machine.Arm{Timer: machine.TimerOpen})
 	does(t, m, openDue)
@@ -24,7 +24,7 @@ func TestRepairForWantOfACursorWaits(t *testing.T) {
 // TestOutcomeWaitsForTheFlush: what a repair came to is committed whole, and after the flush that it found in progress.
 func TestOutcomeWaitsForTheFlush(t *testing.T) {
 	m := repairing(t)
-	memo, moved := alone(at5memo, kv.Owed{}), alone(kv.Cursor{Version: kv.Revision(9), SeenEvicting: true}, marked)
+	memo, moved := alone(at5memo, kv.PendingAudit{}), alone(kv.Cursor{Version: kv.Revision(9), SeenEvicting: true}, marked)
 	does(t, m, evicted, machine.ApplyStore{Flush: memo})
 	does(t, m, machine.Repaired{Cursor: kv.CursorAt(9), Owed: marked, Relist: true})
 	does(t, m, storeOK, machine.Committed{Flush: memo, Moved: true}, machine.ApplyStore{Flush: moved})
@@ -54,17 +54,17 @@ func TestOutcomeBesideInjected(t *testing.T) {
 	does(t, m, hooksOK, machine.ApplyStore{Flush: f})
 	does(t, m, storeOK, machine.Committed{Flush: f}, machine.RunHooks{Flush: next})
 	does(t, m, hooksOK, machine.ApplyStore{Flush: next})
-	does(t, m, storeOK, machine.Committed{Flush: next}, machine.ApplyStore{Flush: alone(kv.CursorAt(9), kv.Owed{})})
+	does(t, m, storeOK, machine.Committed{Flush: next}, machine.ApplyStore{Flush: alone(kv.CursorAt(9), kv.PendingAudit{})})
 }
 
 // TestMarkBesideARepair: a repair settles what it was asked about, and nothing that was told since.
 func TestMarkBesideARepair(t *testing.T) {
 	m := begin(t, mending(), at5, marked, machine.OpenWatch{After: at5})
 	does(t, m, machine.OpenFailed{End: machine.EndExpired, Err: errBoom}, machine.Repair{Committed: at5, Owed: marked, End: machine.EndExpired, Err: errBoom})
-	told := alone(at5, kv.Owed{Why: kv.OwesMarkers | kv.OwesListing, At: 7})
-	does(t, m, machine.RetentionRead{Owes: kv.OwesListing, Head: 7}, machine.ApplyStore{Flush: told})
+	told := alone(at5, kv.PendingAudit{Why: kv.AuditMarkers | kv.AuditListing, At: 7})
+	does(t, m, machine.RetentionRead{Owes: kv.AuditListing, Head: 7}, machine.ApplyStore{Flush: told})
 	does(t, m, machine.Repaired{Cursor: kv.CursorAt(9)})
-	f := alone(kv.CursorAt(9), kv.Owed{Why: kv.OwesListing, At: 7})
+	f := alone(kv.CursorAt(9), kv.PendingAudit{Why: kv.AuditListing, At: 7})
 	does(t, m, storeOK, machine.Committed{Flush: told}, machine.ApplyStore{Flush: f})
 }
 
@@ -73,7 +73,7 @@ func overtaken(t *testing.T) *machine.M {
 	t.Helper()
 	m := auditing(t)
 	does(t, m, expired, closed, machine.Repair{Committed: at5, Owed: marked, End: machine.EndExpired, Err: errBoom})
-	f := alone(kv.CursorAt(3), kv.Owed{Why: kv.OwesListing, At: 3})
+	f := alone(kv.CursorAt(3), kv.PendingAudit{Why: kv.AuditListing, At: 3})
 	does(t, m, machine.Repaired{Cursor: f.Cursor, Owed: f.Owed, NewLog: true}, machine.ApplyStore{Flush: f})
 	does(t, m, storeOK, machine.Committed{Flush: f, Moved: true}, machine.OpenWatch{After: f.Cursor})
 	does(t, m, machine.Opened{Head: 3}, machine.CaughtUp{Cursor: f.Cursor, Relisted: true}, room)
@@ -86,12 +86,12 @@ func TestAuditIsOvertakenByARepair(t *testing.T) {
 	for _, in := range []machine.Audited{{Before: 5}, {Before: 5, Unproven: true}, {Contradiction: errBoom}, {Err: errBoom}} {
 		m := overtaken(t)
 		does(t, m, in, hold)
-		if owed, unproven := m.Owed(); owed.Why != kv.OwesListing || unproven {
+		if owed, unproven := m.Owed(); owed.Why != kv.AuditListing || unproven {
 			t.Errorf("after %+v: owed %v, unproven %v", in, owed, unproven)
 		}
 		c := kv.CursorAt(3)
-		does(t, m, auditDue, machine.Audit{Committed: c, Owed: kv.Owed{Why: kv.OwesListing, At: 3}})
-		does(t, m, machine.Audited{Before: 3}, machine.ApplyStore{Flush: alone(c, kv.Owed{})}, hold)
+		does(t, m, auditDue, machine.Audit{Committed: c, Owed: kv.PendingAudit{Why: kv.AuditListing, At: 3}})
+		does(t, m, machine.Audited{Before: 3}, machine.ApplyStore{Flush: alone(c, kv.PendingAudit{})}, hold)
 	}
 }
 
@@ -100,9 +100,9 @@ func TestAuditIsOvertakenByAWatchThatOwes(t *testing.T) {
 	m := auditing(t)
 	does(t, m, lost, closed, machine.Arm{Timer: machine.TimerOpen})
 	does(t, m, openDue, machine.OpenWatch{After: at5})
-	both := kv.Owed{Why: kv.OwesMarkers | kv.OwesIdentity, At: 5}
+	both := kv.PendingAudit{Why: kv.AuditMarkers | kv.AuditIdentity, At: 5}
 	f := alone(at5, both)
-	does(t, m, machine.Opened{Head: 5, Owes: kv.OwesIdentity}, machine.CaughtUp{Cursor: at5}, machine.ApplyStore{Flush: f}, room)
+	does(t, m, machine.Opened{Head: 5, Owes: kv.AuditIdentity}, machine.CaughtUp{Cursor: at5}, machine.ApplyStore{Flush: f}, room)
 	does(t, m, storeOK, machine.Committed{Flush: f})
 	does(t, m, machine.Audited{Before: 5}, hold)
 	does(t, m, auditDue, machine.Audit{Committed: at5, Owed: both})
@@ -111,7 +111,7 @@ func TestAuditIsOvertakenByAWatchThatOwes(t *testing.T) {
 // TestBulkAcrossWatches: bulk flushes are told of at the next time that the fold has caught up, whichever watch that is
 // with, and only then.
 func TestBulkAcrossWatches(t *testing.T) {
-	m := begin(t, mending(), at5, kv.Owed{}, machine.OpenWatch{After: at5})
+	m := begin(t, mending(), at5, kv.PendingAudit{}, machine.OpenWatch{After: at5})
 	does(t, m, machine.Opened{Head: 16, Backlog: 11}, machine.Receive{Max: 10, MaxBytes: 100, Gather: true})
 	f := flush{Batches: []uint64{1}, Updates: 10, Cursor: kv.CursorAt(15), Bulk: true}
 	bulk := machine.Batch{ID: 1, Updates: 10, High: kv.Revision(15)}
@@ -122,7 +122,7 @@ func TestBulkAcrossWatches(t *testing.T) {
 	does(t, m, lost, closed, machine.Arm{Timer: machine.TimerOpen})
 	does(t, m, openDue, machine.OpenWatch{After: f.Cursor})
 	does(t, m, machine.Opened{Head: 16, Backlog: 1}, room)
-	last := one(2, kv.CursorAt(16), kv.Owed{})
+	last := one(2, kv.CursorAt(16), kv.PendingAudit{})
 	does(t, m, received(2, 16), machine.RunHooks{Flush: last}, room)
 	does(t, m, hooksOK, machine.ApplyStore{Flush: last})
 	does(t, m, storeOK, machine.Committed{Flush: last, Moved: true}, machine.CaughtUp{Cursor: last.Cursor, First: true, Bulk: true})

@@ -15,7 +15,7 @@ func (m *M) TakingOver() bool { return m.reopen }
 func (m *M) SeenEvicting() bool { return m.seenEvicting }
 
 // Owed returns the committed pending audit, and whether no listing can clear it.
-func (m *M) Owed() (pendingAudit kv.Owed, unproven bool) {
+func (m *M) Owed() (pendingAudit kv.PendingAudit, unproven bool) {
 	return m.storedAudit, m.unproven && m.storedAudit.Why != 0
 }
 
@@ -29,7 +29,7 @@ func (m *M) begin(out []Effect) []Effect {
 }
 
 func (m *M) repair(out []Effect) []Effect {
-	m.repairing, m.since, m.auditStale = true, kv.Owed{}, true
+	m.repairing, m.since, m.auditStale = true, kv.PendingAudit{}, true
 	return append(out, Repair{Committed: m.committed, Owed: m.pendingAudit, End: m.endKind, Err: m.end})
 }
 
@@ -45,18 +45,18 @@ func (m *M) retention(evicted bool) {
 }
 
 // needAudit adds reasons to the pending audit. Those that arise during a repair remain after it.
-func (m *M) needAudit(why kv.Owes, at uint64) {
+func (m *M) needAudit(why kv.AuditReason, at uint64) {
 	m.pendingAudit = m.pendingAudit.Add(why, at)
 	m.since = m.since.Add(why, at)
 }
 
-// listed clears OwesListing once a re-list has finished without any eviction.
+// listed clears AuditListing once a re-list has finished without any eviction.
 func (m *M) listed(whole bool) {
 	if !whole || m.seenEvicting || m.phase != PhaseWatching || !m.caughtUp {
 		return
 	}
-	if m.pendingAudit.Why &^= kv.OwesListing; m.pendingAudit.Why == 0 {
-		m.pendingAudit = kv.Owed{}
+	if m.pendingAudit.Why &^= kv.AuditListing; m.pendingAudit.Why == 0 {
+		m.pendingAudit = kv.PendingAudit{}
 	}
 }
 
@@ -134,7 +134,7 @@ func (m *M) audited(in Audited, out []Effect) []Effect {
 	case in.Unproven:
 		m.unproven = true
 	case in.Err == nil && protocol.AuditSettles(in.Before, m.pendingAudit.At):
-		m.pendingAudit = kv.Owed{}
+		m.pendingAudit = kv.PendingAudit{}
 	}
 	return out
 }

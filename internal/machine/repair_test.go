@@ -17,7 +17,7 @@ type (
 var (
 	at5      = kv.CursorAt(5)
 	at5memo  = kv.Cursor{Version: kv.Revision(5), SeenEvicting: true}
-	marked   = kv.Owed{Why: kv.OwesMarkers, At: 5}
+	marked   = kv.PendingAudit{Why: kv.AuditMarkers, At: 5}
 	room     = machine.Receive{Max: 10, MaxBytes: 100}
 	closed   = machine.CloseWatch{}
 	hooksOK  = machine.HooksDone{}
@@ -39,7 +39,7 @@ func mending() machine.Config {
 }
 
 // begin makes a machine, whose first effects are the given ones.
-func begin(t *testing.T, cfg machine.Config, c kv.Cursor, owed kv.Owed, want ...machine.Effect) *machine.M {
+func begin(t *testing.T, cfg machine.Config, c kv.Cursor, owed kv.PendingAudit, want ...machine.Effect) *machine.M {
 	t.Helper()
 	m, got := machine.New(cfg, c, owed)
 	same(t, "New", got, want)
@@ -63,16 +63,16 @@ func received(id, rev uint64) machine.Received {
 	return machine.Received{Batch: machine.Batch{ID: id, Updates: 1, High: kv.Revision(rev)}}
 }
 
-func alone(c kv.Cursor, o kv.Owed) machine.Flush { return machine.Flush{Cursor: c, Owed: o} }
+func alone(c kv.Cursor, o kv.PendingAudit) machine.Flush { return machine.Flush{Cursor: c, Owed: o} }
 
-func one(id uint64, c kv.Cursor, o kv.Owed) machine.Flush {
+func one(id uint64, c kv.Cursor, o kv.PendingAudit) machine.Flush {
 	return machine.Flush{Batches: []uint64{id}, Updates: 1, Cursor: c, Owed: o}
 }
 
 // watching is a machine that has caught up at revision 5.
 func watching(t *testing.T, cfg machine.Config) *machine.M {
 	t.Helper()
-	m := begin(t, cfg, at5, kv.Owed{}, machine.OpenWatch{After: at5})
+	m := begin(t, cfg, at5, kv.PendingAudit{}, machine.OpenWatch{After: at5})
 	does(t, m, opened5, machine.CaughtUp{Cursor: at5, First: true}, room)
 	return m
 }
@@ -114,14 +114,14 @@ func TestStartWithoutACursor(t *testing.T) {
 func TestStartWithoutACursorOrARepair(t *testing.T) {
 	cfg := mending()
 	cfg.HasStore, cfg.CanRepair = false, false
-	m := begin(t, cfg, kv.Cursor{}, kv.Owed{}, machine.OpenWatch{})
+	m := begin(t, cfg, kv.Cursor{}, kv.PendingAudit{}, machine.OpenWatch{})
 	does(t, m, machine.Opened{Head: 0}, machine.CaughtUp{First: true, Relisted: true}, room)
 }
 
 // TestRepairComesAfterTheFlush: what was received is committed before the repair, its outcome before the next watch.
 func TestRepairComesAfterTheFlush(t *testing.T) {
 	m := watching(t, mending())
-	f := one(1, kv.CursorAt(6), kv.Owed{})
+	f := one(1, kv.CursorAt(6), kv.PendingAudit{})
 	does(t, m, received(1, 6), machine.RunHooks{Flush: f}, room)
 	does(t, m, expired, closed)
 	if m.Phase() != machine.PhaseRepairing {
@@ -129,7 +129,7 @@ func TestRepairComesAfterTheFlush(t *testing.T) {
 	}
 	does(t, m, hooksOK, machine.ApplyStore{Flush: f})
 	does(t, m, storeOK, machine.Committed{Flush: f, Moved: true}, machine.Repair{Committed: f.Cursor, End: machine.EndExpired, Err: errBoom})
-	moved := alone(kv.CursorAt(9), kv.Owed{Why: kv.OwesListing, At: 9})
+	moved := alone(kv.CursorAt(9), kv.PendingAudit{Why: kv.AuditListing, At: 9})
 	does(t, m, machine.Repaired{Cursor: moved.Cursor, Owed: moved.Owed, Relist: true}, machine.ApplyStore{Flush: moved})
 	does(t, m, machine.StoreDone{Err: errBoom}, machine.Arm{Timer: machine.TimerRetry})
 	does(t, m, machine.TimerFired{Timer: machine.TimerRetry}, machine.ApplyStore{Flush: moved})
@@ -140,10 +140,10 @@ func TestRepairComesAfterTheFlush(t *testing.T) {
 // TestAdoptGoesBackToNone: only a repair moves the cursor back, and the watch is not caught up with the old log's head.
 func TestAdoptGoesBackToNone(t *testing.T) {
 	m := repairing(t)
-	none := alone(kv.Cursor{}, kv.Owed{})
+	none := alone(kv.Cursor{}, kv.PendingAudit{})
 	does(t, m, machine.Repaired{Relist: true, NewLog: true}, machine.ApplyStore{Flush: none})
 	does(t, m, storeOK, machine.Committed{Flush: none, Moved: true}, machine.OpenWatch{Relist: true})
-	f := one(1, kv.CursorAt(2), kv.Owed{})
+	f := one(1, kv.CursorAt(2), kv.PendingAudit{})
 	does(t, m, machine.Opened{Head: 2, Backlog: 1}, room)
 	does(t, m, received(1, 2), machine.RunHooks{Flush: f}, room)
 	does(t, m, hooksOK, machine.ApplyStore{Flush: f})
@@ -156,8 +156,8 @@ func TestAdoptGoesBackToNone(t *testing.T) {
 // TestNewLogAlone: the log's identity is committed though cursor and mark stay, and once.
 func TestNewLogAlone(t *testing.T) {
 	m := repairing(t)
-	does(t, m, machine.Repaired{Cursor: at5, NewLog: true}, machine.ApplyStore{Flush: alone(at5, kv.Owed{})})
-	does(t, m, storeOK, machine.Committed{Flush: alone(at5, kv.Owed{})}, machine.OpenWatch{After: at5})
+	does(t, m, machine.Repaired{Cursor: at5, NewLog: true}, machine.ApplyStore{Flush: alone(at5, kv.PendingAudit{})})
+	does(t, m, storeOK, machine.Committed{Flush: alone(at5, kv.PendingAudit{})}, machine.OpenWatch{After: at5})
 }
 
 func TestRepairFails(t *testing.T) {
@@ -168,7 +168,7 @@ func TestRepairFails(t *testing.T) {
 	}
 	does(t, m, openDue, machine.OpenWatch{After: at5})
 
-	m = begin(t, mending(), kv.Cursor{}, kv.Owed{}, machine.Repair{End: machine.EndNoCursor})
+	m = begin(t, mending(), kv.Cursor{}, kv.PendingAudit{}, machine.Repair{End: machine.EndNoCursor})
 	does(t, m, machine.RepairFailed{Err: errBoom}, machine.Arm{Timer: machine.TimerOpen})
 	does(t, m, openDue, machine.Repair{End: machine.EndNoCursor})
 	does(t, m, machine.RepairFailed{Err: errBoom}, machine.Arm{Timer: machine.TimerOpen, Attempt: 1})
@@ -178,8 +178,8 @@ func TestRepairFails(t *testing.T) {
 func TestWithoutRepairs(t *testing.T) {
 	cfg := mending()
 	cfg.CanRepair = false
-	m := begin(t, cfg, at5, kv.Owed{}, machine.OpenWatch{After: at5})
-	f := alone(at5memo, kv.Owed{})
+	m := begin(t, cfg, at5, kv.PendingAudit{}, machine.OpenWatch{After: at5})
+	f := alone(at5memo, kv.PendingAudit{})
 	does(t, m, machine.Opened{Head: 5, Evicted: true}, machine.CaughtUp{Cursor: at5, First: true}, machine.ApplyStore{Flush: f}, room)
 	does(t, m, expired, closed)
 	does(t, m, storeOK, machine.Committed{Flush: f, Moved: true}, closed, machine.Stop{Cursor: at5memo, Err: errBoom})
@@ -197,7 +197,7 @@ func TestRefusedRepairLeavesTheMemo(t *testing.T) {
 	does(t, m, machine.Repaired{Err: errFinal}, closed, machine.Stop{Cursor: at5, Err: errFinal})
 
 	m = repairing(t)
-	f := alone(at5memo, kv.Owed{})
+	f := alone(at5memo, kv.PendingAudit{})
 	does(t, m, evicted, machine.ApplyStore{Flush: f})
 	does(t, m, machine.Repaired{Err: errFinal})
 	if m.Phase() != machine.PhaseStopping {
@@ -210,7 +210,7 @@ func TestRefusedRepairLeavesTheMemo(t *testing.T) {
 
 func TestMemoAlone(t *testing.T) {
 	m := watching(t, mending())
-	f := alone(at5memo, kv.Owed{})
+	f := alone(at5memo, kv.PendingAudit{})
 	does(t, m, evicted, machine.ApplyStore{Flush: f})
 	does(t, m, storeOK, machine.Committed{Flush: f, Moved: true})
 	does(t, m, evicted)
@@ -228,26 +228,26 @@ func TestMemoAlone(t *testing.T) {
 func TestMemoInARepairsCursor(t *testing.T) {
 	m := repairing(t)
 	nine := kv.Cursor{Version: kv.Revision(9), SeenEvicting: true, WrittenAt: 90}
-	does(t, m, machine.Repaired{Cursor: nine}, machine.ApplyStore{Flush: alone(nine, kv.Owed{})})
-	does(t, m, storeOK, machine.Committed{Flush: alone(nine, kv.Owed{}), Moved: true}, machine.OpenWatch{After: nine})
+	does(t, m, machine.Repaired{Cursor: nine}, machine.ApplyStore{Flush: alone(nine, kv.PendingAudit{})})
+	does(t, m, storeOK, machine.Committed{Flush: alone(nine, kv.PendingAudit{}), Moved: true}, machine.OpenWatch{After: nine})
 	does(t, m, machine.OpenFailed{End: machine.EndExpired, Err: errBoom}, machine.Repair{Committed: nine, End: machine.EndExpired, Err: errBoom})
 	ten := kv.Cursor{Version: kv.Revision(10), SeenEvicting: true}
-	does(t, m, machine.Repaired{Cursor: kv.CursorAt(10)}, machine.ApplyStore{Flush: alone(ten, kv.Owed{})})
+	does(t, m, machine.Repaired{Cursor: kv.CursorAt(10)}, machine.ApplyStore{Flush: alone(ten, kv.PendingAudit{})})
 }
 
 // TestMarksAreCommitted: alone where no update comes, else with the flush that is next.
 func TestMarksAreCommitted(t *testing.T) {
-	m := begin(t, mending(), at5, kv.Owed{}, machine.OpenWatch{After: at5})
-	identity := kv.Owed{Why: kv.OwesIdentity, At: 7}
-	does(t, m, machine.Opened{Head: 7, Owes: kv.OwesIdentity}, machine.ApplyStore{Flush: alone(at5, identity)}, room)
+	m := begin(t, mending(), at5, kv.PendingAudit{}, machine.OpenWatch{After: at5})
+	identity := kv.PendingAudit{Why: kv.AuditIdentity, At: 7}
+	does(t, m, machine.Opened{Head: 7, Owes: kv.AuditIdentity}, machine.ApplyStore{Flush: alone(at5, identity)}, room)
 	does(t, m, storeOK, machine.Committed{Flush: alone(at5, identity)})
-	gap := machine.Batch{ID: 1, Updates: 1, High: kv.Revision(6), Frontier: 8, Owes: kv.OwesMarkers}
-	both := kv.Owed{Why: kv.OwesIdentity | kv.OwesMarkers, At: 8}
+	gap := machine.Batch{ID: 1, Updates: 1, High: kv.Revision(6), Frontier: 8, Owes: kv.AuditMarkers}
+	both := kv.PendingAudit{Why: kv.AuditIdentity | kv.AuditMarkers, At: 8}
 	f := one(1, kv.CursorAt(8), both)
 	does(t, m, machine.Received{Batch: gap}, machine.RunHooks{Flush: f}, room)
-	does(t, m, machine.RetentionRead{Owes: kv.OwesListing, Head: 12})
+	does(t, m, machine.RetentionRead{Owes: kv.AuditListing, Head: 12})
 	does(t, m, hooksOK, machine.ApplyStore{Flush: f})
-	all := alone(f.Cursor, kv.Owed{Why: both.Why | kv.OwesListing, At: 12})
+	all := alone(f.Cursor, kv.PendingAudit{Why: both.Why | kv.AuditListing, At: 12})
 	does(t, m, storeOK, machine.Committed{Flush: f, Moved: true}, machine.CaughtUp{Cursor: f.Cursor, First: true, Relisted: true}, machine.ApplyStore{Flush: all}, hold)
 	does(t, m, storeOK, machine.Committed{Flush: all})
 	if owed, unproven := m.Owed(); owed != all.Owed || unproven {
@@ -258,7 +258,7 @@ func TestMarksAreCommitted(t *testing.T) {
 // TestCursorAloneFailsToCommit: it is retried like every flush, and stops the loop like every flush.
 func TestCursorAloneFailsToCommit(t *testing.T) {
 	m := watching(t, mending())
-	apply := machine.ApplyStore{Flush: alone(at5memo, kv.Owed{})}
+	apply := machine.ApplyStore{Flush: alone(at5memo, kv.PendingAudit{})}
 	does(t, m, evicted, apply)
 	for n := range 2 {
 		does(t, m, machine.StoreDone{Err: errBoom}, machine.Arm{Timer: machine.TimerRetry, Attempt: n})
@@ -272,12 +272,12 @@ func TestCursorAloneFailsToCommit(t *testing.T) {
 func TestInjectedGoesAlone(t *testing.T) {
 	m := watching(t, mending())
 	six := kv.CursorAt(6)
-	first, injected, last := one(1, six, kv.Owed{}), one(3, six, kv.Owed{}), one(4, kv.CursorAt(8), kv.Owed{})
+	first, injected, last := one(1, six, kv.PendingAudit{}), one(3, six, kv.PendingAudit{}), one(4, kv.CursorAt(8), kv.PendingAudit{})
 	does(t, m, received(1, 6), machine.RunHooks{Flush: first}, room)
 	does(t, m, received(2, 6), room)
 	does(t, m, machine.Injected{Batch: machine.Batch{ID: 3, Updates: 1, High: kv.Revision(20), HighMillis: 7, Frontier: 30}})
 	does(t, m, received(4, 8), room)
-	for _, next := range []machine.Flush{one(2, six, kv.Owed{}), injected, last} {
+	for _, next := range []machine.Flush{one(2, six, kv.PendingAudit{}), injected, last} {
 		does(t, m, hooksOK, machine.ApplyStore{Flush: first})
 		does(t, m, storeOK, machine.Committed{Flush: first, Moved: first.Batches[0] == 1}, machine.RunHooks{Flush: next})
 		first = next
@@ -287,14 +287,14 @@ func TestInjectedGoesAlone(t *testing.T) {
 // TestAloneBatch: a received batch that goes alone does.
 func TestAloneBatch(t *testing.T) {
 	m := watching(t, mending())
-	f := one(1, kv.CursorAt(6), kv.Owed{})
+	f := one(1, kv.CursorAt(6), kv.PendingAudit{})
 	does(t, m, received(1, 6), machine.RunHooks{Flush: f}, room)
 	s := machine.Batch{ID: 2, Updates: 1, High: kv.Revision(7), Alone: true}
 	does(t, m, machine.Received{Batch: s}, room)
 	does(t, m, received(3, 8), room)
 	does(t, m, received(4, 9), room)
 	does(t, m, hooksOK, machine.ApplyStore{Flush: f})
-	next := one(2, kv.CursorAt(7), kv.Owed{})
+	next := one(2, kv.CursorAt(7), kv.PendingAudit{})
 	does(t, m, storeOK, machine.Committed{Flush: f, Moved: true}, machine.RunHooks{Flush: next})
 	does(t, m, hooksOK, machine.ApplyStore{Flush: next})
 	rest := flush{Batches: []uint64{3, 4}, Updates: 2, Cursor: kv.CursorAt(9)}
@@ -304,7 +304,7 @@ func TestAloneBatch(t *testing.T) {
 // TestRepairInjects: a repair's changes are committed under the cursor as it is, while it is out.
 func TestRepairInjects(t *testing.T) {
 	m := repairing(t)
-	f := one(1, at5, kv.Owed{})
+	f := one(1, at5, kv.PendingAudit{})
 	does(t, m, machine.Injected{Batch: machine.Batch{ID: 1, Updates: 1}}, machine.RunHooks{Flush: f})
 	does(t, m, hooksOK, machine.ApplyStore{Flush: f})
 	does(t, m, storeOK, machine.Committed{Flush: f})
@@ -316,7 +316,7 @@ func TestShutdownBesideARepair(t *testing.T) {
 
 	for _, answer := range []machine.Input{machine.Repaired{Cursor: kv.CursorAt(9), Relist: true, NewLog: true}, machine.Repaired{Err: errFinal}, machine.RepairFailed{Err: errBoom}} {
 		m = repairing(t)
-		f := one(1, at5, kv.Owed{})
+		f := one(1, at5, kv.PendingAudit{})
 		does(t, m, machine.Injected{Batch: machine.Batch{ID: 1, Updates: 1}}, machine.RunHooks{Flush: f})
 		does(t, m, machine.Shutdown{}, closed)
 		does(t, m, answer)
@@ -332,7 +332,7 @@ func TestShutdownBesideARepair(t *testing.T) {
 // TestShutdownBesideARepairsCommit: what a repair came to is committed, and no watch opens there.
 func TestShutdownBesideARepairsCommit(t *testing.T) {
 	m := repairing(t)
-	f := alone(kv.CursorAt(9), kv.Owed{})
+	f := alone(kv.CursorAt(9), kv.PendingAudit{})
 	does(t, m, machine.Repaired{Cursor: f.Cursor, Relist: true}, machine.ApplyStore{Flush: f})
 	does(t, m, machine.Shutdown{}, closed)
 	does(t, m, storeOK, machine.Committed{Flush: f, Moved: true}, closed, machine.Stop{Cursor: f.Cursor})

@@ -10,7 +10,7 @@ import (
 // TestFailuresCountOneStage: what hooks failed before they returned is not held against the store.
 func TestFailuresCountOneStage(t *testing.T) {
 	cfg := machine.Config{HasStore: true, MaxUpdates: 10, MaxBytes: 100, BulkUpdates: 10, BulkBytes: 100, QueueUpdates: 10, QueueBytes: 100, MaxFailures: 3}
-	m, effects := machine.New(cfg, kv.CursorAt(5), kv.Owed{})
+	m, effects := machine.New(cfg, kv.CursorAt(5), kv.PendingAudit{})
 	effects = flushOnce(t, m, effects, machine.Opened{Head: 6}, machine.Received{Batch: machine.Batch{ID: 1, Updates: 1, High: kv.Revision(6)}})
 	for range 2 {
 		effects = flushOnce(t, m, effects, machine.HooksDone{Err: errBoom}, machine.TimerFired{Timer: machine.TimerRetry})
@@ -28,7 +28,7 @@ func TestFailuresCountOneStage(t *testing.T) {
 // that did.
 func TestReopenBeginsAnewAfterAReceive(t *testing.T) {
 	cfg := machine.Config{MaxUpdates: 10, MaxBytes: 100, BulkUpdates: 10, BulkBytes: 100, QueueUpdates: 10, QueueBytes: 100, MaxFailures: 3}
-	m, effects := machine.New(cfg, kv.CursorAt(5), kv.Owed{})
+	m, effects := machine.New(cfg, kv.CursorAt(5), kv.PendingAudit{})
 	fails := func(attempt int) {
 		t.Helper()
 		effects = flushOnce(t, m, effects, machine.OpenFailed{Err: errBoom})
@@ -49,7 +49,7 @@ func TestReopenBeginsAnewAfterAReceive(t *testing.T) {
 
 func TestTransientFailuresDoNotCount(t *testing.T) {
 	cfg := machine.Config{HasStore: true, MaxUpdates: 10, MaxBytes: 100, BulkUpdates: 10, BulkBytes: 100, MaxFailures: 2}
-	m, effects := machine.New(cfg, kv.CursorAt(5), kv.Owed{})
+	m, effects := machine.New(cfg, kv.CursorAt(5), kv.PendingAudit{})
 	retry := machine.TimerFired{Timer: machine.TimerRetry}
 	flushOnce(t, m, effects, machine.Opened{Head: 6}, machine.Received{Batch: machine.Batch{ID: 1, Updates: 1, High: kv.Revision(6)}},
 		machine.HooksDone{Err: errBoom, Transient: true}, retry, machine.HooksDone{})
@@ -66,7 +66,7 @@ func TestTransientFailuresDoNotCount(t *testing.T) {
 
 func TestDrainSkipsTheWindowOnlyForWhatWasReceived(t *testing.T) {
 	cfg := machine.Config{Windowed: true, MaxUpdates: 3, MaxBytes: 100, QueueUpdates: 10, MaxFailures: 2}
-	m, effects := machine.New(cfg, kv.CursorAt(5), kv.Owed{})
+	m, effects := machine.New(cfg, kv.CursorAt(5), kv.PendingAudit{})
 	received := func(rev uint64, n int) machine.Input {
 		return machine.Received{Batch: machine.Batch{ID: rev, Updates: n, High: kv.Revision(rev)}}
 	}

@@ -42,8 +42,8 @@ type world struct {
 	takes     bool           // it commits what a repair came to
 
 	committed kv.Cursor
-	stored    kv.Owed
-	owed      kv.Owed // what has to be committed
+	stored    kv.PendingAudit
+	owed      kv.PendingAudit // what has to be committed
 	memo      bool
 
 	head              uint64
@@ -54,7 +54,7 @@ type world struct {
 
 	repair   bool // out
 	end      machine.End
-	since    kv.Owed           // told since the repair was asked for
+	since    kv.PendingAudit   // told since the repair was asked for
 	outcome  *machine.Repaired // not taken over yet
 	reopen   *machine.Repaired // taken over, and its watch is to come
 	injects  int               // of the repair or audit that is out
@@ -71,7 +71,7 @@ func newWorld(t *rapid.T, saw map[string]int) *world {
 	cfg := config(t)
 	resume := kv.CursorAt(uint64(rapid.IntRange(0, 3).Draw(t, "resume")))
 	resume.SeenEvicting = rapid.IntRange(0, 4).Draw(t, "memo") == 0
-	owed := kv.Owed{}.Add(drawOwes(t), resume.Revision())
+	owed := kv.PendingAudit{}.Add(drawOwes(t), resume.Revision())
 	w := &world{
 		t: t, cfg: cfg, saw: saw, timers: map[machine.Timer]bool{}, batches: map[uint64]machine.Batch{}, injected: map[uint64]bool{},
 		committed: resume, log: resume.Revision(), seen: resume.Revision(), memo: resume.SeenEvicting, owed: owed, stored: owed, end: machine.EndNoCursor,
@@ -83,8 +83,8 @@ func newWorld(t *rapid.T, saw map[string]int) *world {
 	return w
 }
 
-func drawOwes(t *rapid.T) kv.Owes {
-	return rapid.SampledFrom([]kv.Owes{0, 0, 0, kv.OwesIdentity, kv.OwesMarkers, kv.OwesListing}).Draw(t, "owes")
+func drawOwes(t *rapid.T) kv.AuditReason {
+	return rapid.SampledFrom([]kv.AuditReason{0, 0, 0, kv.AuditIdentity, kv.AuditMarkers, kv.AuditListing}).Draw(t, "owes")
 }
 
 func (w *world) must(ok bool, what string) {
@@ -152,7 +152,7 @@ func (w *world) one(e machine.Effect) {
 		w.commit(e)
 	case machine.CaughtUp:
 		w.must(w.headKnown && !w.caught && w.committed.Revision() >= w.head, "caught up, and it is not so")
-		w.must(e == machine.CaughtUp{Cursor: w.committed, First: !w.hydrated, Bulk: w.bulked, Relisted: w.relisted || w.owed.Why&kv.OwesListing != 0}, "CaughtUp is wrong")
+		w.must(e == machine.CaughtUp{Cursor: w.committed, First: !w.hydrated, Bulk: w.bulked, Relisted: w.relisted || w.owed.Why&kv.AuditListing != 0}, "CaughtUp is wrong")
 		w.note(!e.First, "caught up again")
 		w.note(!e.First && e.Bulk, "bulk flushes after the first hydrate")
 		w.note(!e.First && e.Relisted, "caught up with a re-list that a repair asked for")
@@ -244,7 +244,7 @@ func (w *world) checkBatches(f machine.Flush) {
 		w.note(w.injected[id], "injected changes are flushed")
 		updates, bytes = updates+s.Updates, bytes+s.Bytes
 		if !w.injected[id] {
-			to = max(to, s.High.Rank(), s.Frontier)
+			to = max(to, s.High.Seq(), s.Frontier)
 		}
 	}
 	w.must(len(f.Batches) == 0 || f.Cursor.Revision() == to, "a flush moves the cursor to where it does not reach")
@@ -273,8 +273,8 @@ func (w *world) commit(e machine.Committed) {
 	w.bulked = w.bulked || e.Flush.Bulk
 	w.flush, w.hooksDone, w.takes, w.failures = nil, false, false, 0
 	for _, id := range w.order[w.flushed:] {
-		if s := w.batches[id]; !w.injected[id] && s.High.Rank() != 0 {
-			w.must(s.High.Rank() > w.committed.Revision(), "the cursor covers an update that is not committed")
+		if s := w.batches[id]; !w.injected[id] && s.High.Seq() != 0 {
+			w.must(s.High.Seq() > w.committed.Revision(), "the cursor covers an update that is not committed")
 		}
 	}
 }
@@ -310,7 +310,7 @@ func (w *world) repairBegins(e machine.Repair) {
 	w.note(e.End == machine.EndExpired, "a repair of an expired cursor")
 	w.note(e.End == machine.EndLogChanged, "a repair of a log that changed")
 	w.note(w.audit != nil, "a repair overtakes an audit")
-	w.repair, w.since, w.injects, w.overtake = true, kv.Owed{}, 0, true
+	w.repair, w.since, w.injects, w.overtake = true, kv.PendingAudit{}, 0, true
 }
 
 func (w *world) auditBegins(e machine.Audit) {

@@ -62,8 +62,10 @@ func (a api) send(ctx context.Context, subject string, body, out any) (answer []
 			return nil, fmt.Errorf("encode %s: %w", subject, err)
 		}
 	}
+	began := time.Now()
 	msg, err := a.exchange(ctx, &nats.Msg{Subject: a.prefix + subject, Data: data})
-	if errors.Is(err, nats.ErrNoResponders) && a.reach.isReplicated() {
+	moved := errors.Is(err, nats.ErrDisconnected) && a.reach.movedSince(began)
+	if moved || errors.Is(err, nats.ErrNoResponders) && a.reach.isReplicated() {
 		err = fmt.Errorf("%w: %w", errNoQuorum, err)
 	}
 	if err != nil {
@@ -132,14 +134,10 @@ func (a api) whileConnected(ctx context.Context) (_ context.Context, stop func()
 func (a api) streamInfo(ctx context.Context, stream string) (*jetstream.StreamInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	began := time.Now()
 	defer a.onStall(min(leaderWait, a.timeout*3/4), a.tryAnotherServer)()
 	return resend(ctx, a, resendEvery, func(ctx context.Context) (*jetstream.StreamInfo, error) {
 		var info jetstream.StreamInfo
 		_, err := a.send(ctx, "STREAM.INFO."+stream, nil, &info)
-		if (errors.Is(err, nats.ErrDisconnected) || errors.Is(err, nats.ErrReconnectBufExceeded)) && a.reach.movedSince(began) {
-			return nil, errNoQuorum
-		}
 		if err != nil {
 			return nil, err
 		}

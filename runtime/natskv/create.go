@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -40,7 +42,21 @@ func (b *Bucket) create(ctx context.Context) (*jetstream.StreamInfo, error) {
 	if lookup != nil && err != nil {
 		return nil, errors.Join(b.createRefused(err), lookup)
 	}
+	if lookup == nil {
+		b.awaitReplicas(ctx, info)
+	}
 	return info, lookup
+}
+
+// awaitReplicas gives the replicas of a new bucket up to leaderWait to join it. A majority is enough to create a bucket,
+// but the clients of a server that is still rejoining its cluster would not find it.
+func (b *Bucket) awaitReplicas(ctx context.Context, info *jetstream.StreamInfo) {
+	ctx, cancel := context.WithTimeout(ctx, leaderWait)
+	defer cancel()
+	missing := func(r *jetstream.PeerInfo) bool { return r.Offline || !r.Current }
+	for info != nil && info.Cluster != nil && slices.ContainsFunc(info.Cluster.Replicas, missing) && pause(ctx, 50*time.Millisecond) == nil {
+		info, _ = b.api.streamInfo(ctx, b.stream) // the bucket exists either way
+	}
 }
 
 // applySwitches enables the features that the server supports, and fails if a required one is missing.

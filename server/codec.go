@@ -19,7 +19,7 @@ const maxHeaders = nova.MaxBatchBytes / nova.HeaderBytes
 var batchJSON = textin.JSON{MaxItems: map[string]int{"records": nova.MaxBatchRecords, "headers": maxHeaders}}
 
 // codec replaces Connect's codec of that name. It counts records and headers before it decodes them, because two bytes on the
-// wire become about a hundred in memory. In JSON it refuses unknown fields: a misspelled condition must not be ignored.
+// wire become about a hundred in memory.
 type codec string
 
 const (
@@ -56,7 +56,7 @@ func (c codec) Unmarshal(b []byte, v any) error {
 		if err := batchJSON.Check(b); err != nil {
 			return err
 		}
-		return protojson.Unmarshal(b, m)
+		return unmarshalJSON(b, m)
 	}
 	switch m.(type) {
 	case *novav1.AppendRequest, *novav1.AppendSessionRequest:

@@ -35,6 +35,7 @@ func (g guard) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 		if err != nil {
 			return nil, rpcError(ctx, err)
 		}
+		reportIgnored(q.Any(), q.Header(), out.Header())
 		return out, nil
 	}
 }

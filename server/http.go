@@ -120,8 +120,8 @@ func writeProblem(w http.ResponseWriter, p problem) {
 	writeJSON(w, p.status, p.json(w.Header().Get(RequestIDHeader)))
 }
 
-func (s *Server) streamOf(q *http.Request, v Verb) (*node.Stream, error) {
-	a, err := s.admit(q, v)
+func (s *Server) streamOf(w http.ResponseWriter, q *http.Request, v Verb) (*node.Stream, error) {
+	a, err := s.admit(w, q, v)
 	if err != nil {
 		return nil, err
 	}
@@ -132,8 +132,8 @@ func (s *Server) unary(q *http.Request) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(q.Context(), s.o.UnaryTimeout)
 }
 
-func (s *Server) postRecords(_ http.ResponseWriter, q *http.Request) (any, error) {
-	st, err := s.streamOf(q, VerbAppend)
+func (s *Server) postRecords(w http.ResponseWriter, q *http.Request) (any, error) {
+	st, err := s.streamOf(w, q, VerbAppend)
 	if err != nil {
 		return nil, err
 	}
@@ -172,8 +172,8 @@ func (s *Server) postRecords(_ http.ResponseWriter, q *http.Request) (any, error
 	return map[string]positionJSON{"start": jsonOf(r.Start), "end": jsonOf(r.End), "tail": jsonOf(r.Tail)}, nil
 }
 
-func (s *Server) getTail(_ http.ResponseWriter, q *http.Request) (any, error) {
-	st, err := s.streamOf(q, VerbRead)
+func (s *Server) getTail(w http.ResponseWriter, q *http.Request) (any, error) {
+	st, err := s.streamOf(w, q, VerbRead)
 	if err != nil {
 		return nil, err
 	}
@@ -183,8 +183,8 @@ func (s *Server) getTail(_ http.ResponseWriter, q *http.Request) (any, error) {
 	return map[string]positionJSON{"tail": jsonOf(now.Tail)}, err
 }
 
-func (s *Server) getFence(_ http.ResponseWriter, q *http.Request) (any, error) {
-	st, err := s.streamOf(q, VerbRead)
+func (s *Server) getFence(w http.ResponseWriter, q *http.Request) (any, error) {
+	st, err := s.streamOf(w, q, VerbRead)
 	if err != nil {
 		return nil, err
 	}
@@ -194,8 +194,8 @@ func (s *Server) getFence(_ http.ResponseWriter, q *http.Request) (any, error) {
 	return map[string]string{"fencing_token": now.Token}, err
 }
 
-func (s *Server) putFence(_ http.ResponseWriter, q *http.Request) (any, error) {
-	if _, err := s.admit(q, VerbFence); err != nil {
+func (s *Server) putFence(w http.ResponseWriter, q *http.Request) (any, error) {
+	if _, err := s.admit(w, q, VerbFence); err != nil {
 		return nil, err
 	}
 	var body struct {
@@ -207,15 +207,15 @@ func (s *Server) putFence(_ http.ResponseWriter, q *http.Request) (any, error) {
 	if body.Token == nil {
 		return nil, fmt.Errorf("%w: fencing_token is missing; DELETE clears the token", nova.ErrInvalid)
 	}
-	return s.fence(q, *body.Token)
+	return s.fence(w, q, *body.Token)
 }
 
-func (s *Server) deleteFence(_ http.ResponseWriter, q *http.Request) (any, error) {
-	return s.fence(q, "")
+func (s *Server) deleteFence(w http.ResponseWriter, q *http.Request) (any, error) {
+	return s.fence(w, q, "")
 }
 
-func (s *Server) fence(q *http.Request, token string) (any, error) {
-	st, err := s.streamOf(q, VerbFence)
+func (s *Server) fence(w http.ResponseWriter, q *http.Request, token string) (any, error) {
+	st, err := s.streamOf(w, q, VerbFence)
 	if err != nil {
 		return nil, err
 	}
@@ -225,8 +225,8 @@ func (s *Server) fence(q *http.Request, token string) (any, error) {
 	return map[string]positionJSON{"tail": jsonOf(tail)}, err
 }
 
-func (s *Server) trimRecords(_ http.ResponseWriter, q *http.Request) (any, error) {
-	st, err := s.streamOf(q, VerbAdmin)
+func (s *Server) trimRecords(w http.ResponseWriter, q *http.Request) (any, error) {
+	st, err := s.streamOf(w, q, VerbAdmin)
 	if err != nil {
 		return nil, err
 	}
@@ -269,7 +269,7 @@ func streamJSONOf(d jslog.Description) streamJSON {
 }
 
 func (s *Server) putStream(w http.ResponseWriter, q *http.Request) (any, error) {
-	a, err := s.admit(q, VerbAdmin)
+	a, err := s.admit(w, q, VerbAdmin)
 	if err != nil {
 		return nil, err
 	}
@@ -301,8 +301,8 @@ func (s *Server) putStream(w http.ResponseWriter, q *http.Request) (any, error) 
 	return nil, nil
 }
 
-func (s *Server) getStream(_ http.ResponseWriter, q *http.Request) (any, error) {
-	st, err := s.streamOf(q, VerbRead)
+func (s *Server) getStream(w http.ResponseWriter, q *http.Request) (any, error) {
+	st, err := s.streamOf(w, q, VerbRead)
 	if err != nil {
 		return nil, err
 	}
@@ -319,7 +319,7 @@ func (s *Server) getStream(_ http.ResponseWriter, q *http.Request) (any, error) 
 }
 
 func (s *Server) deleteStream(w http.ResponseWriter, q *http.Request) (any, error) {
-	a, err := s.admit(q, VerbAdmin)
+	a, err := s.admit(w, q, VerbAdmin)
 	if err != nil {
 		return nil, err
 	}
@@ -332,12 +332,12 @@ func (s *Server) deleteStream(w http.ResponseWriter, q *http.Request) (any, erro
 	return nil, nil
 }
 
-func (s *Server) listStreams(_ http.ResponseWriter, q *http.Request) (any, error) {
+func (s *Server) listStreams(w http.ResponseWriter, q *http.Request) (any, error) {
 	ctx, cancel := s.unary(q)
 	defer cancel()
 	all, err := s.list(ctx, q.PathValue("namespace"))
 	if err == nil { // list has checked the caller's right
-		err = checkRequest(q)
+		err = checkRequest(w, q)
 	}
 	out := make([]streamJSON, len(all))
 	for i, d := range all {

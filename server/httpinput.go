@@ -6,9 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
-	"slices"
-	"strings"
 
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/textin"
@@ -24,32 +21,31 @@ var parameters = map[string][]string{
 }
 
 // admit returns the request's address, after it has checked the caller's right and then the request.
-func (s *Server) admit(q *http.Request, v Verb) (nova.Addr, error) {
+func (s *Server) admit(w http.ResponseWriter, q *http.Request, v Verb) (nova.Addr, error) {
 	a := nova.Addr{Namespace: q.PathValue("namespace"), Stream: q.PathValue("stream")}
 	if err := cmp.Or(a.Validate(), s.may(q.Context(), v, a.Namespace)); err != nil {
 		return a, err
 	}
-	return a, checkRequest(q)
+	return a, checkRequest(w, q)
 }
 
-// checkRequest refuses input that the route would ignore, such as a condition in the query of an append. Cache busters, whose
-// names begin with an underscore, and format are harmless on any route.
-func checkRequest(q *http.Request) error {
-	query, err := url.ParseQuery(q.URL.RawQuery)
-	if err != nil {
-		return fmt.Errorf("%w: query: %w", nova.ErrInvalid, err)
-	}
-	for name, values := range query {
-		switch known := parameters[q.Pattern]; {
-		case strings.HasPrefix(name, "_"):
-		case name != "format" && !slices.Contains(known, name):
-			return fmt.Errorf("%w: unknown query parameter %.64q; this call takes %v", nova.ErrInvalid, name, known)
-		case len(slices.Compact(values)) > 1:
-			return fmt.Errorf("%w: query parameter %s has more than one value", nova.ErrInvalid, name)
+// checkRequest checks the input that the route does not use, and lists it in IgnoredHeader.
+func checkRequest(w http.ResponseWriter, q *http.Request) error {
+	var ig ignored
+	err := ig.query(q.URL.RawQuery, parameters[q.Pattern])
+	if err == nil && q.Method != http.MethodPost && q.Method != http.MethodPut && q.ContentLength != 0 {
+		const maxUnusedBody = 64 << 10 // a longer one is ignored as a whole
+		b, readErr := io.ReadAll(io.LimitReader(q.Body, maxUnusedBody))
+		if readErr == nil {
+			_, readErr = io.Copy(io.Discard, q.Body) // the end of the body lifts the read deadline
 		}
+		err = cmp.Or(readErr, ig.body(b))
 	}
-	if q.Method != http.MethodPost && q.Method != http.MethodPut && q.ContentLength != 0 {
-		return readJSON(q, textin.JSON{}, &struct{}{})
+	if err != nil {
+		return fmt.Errorf("%w: %w", nova.ErrInvalid, err)
+	}
+	if len(ig) > 0 {
+		w.Header().Set(IgnoredHeader, ig.String())
 	}
 	return nil
 }

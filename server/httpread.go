@@ -38,7 +38,7 @@ type readQuery struct {
 }
 
 func (s *Server) getRecords(w http.ResponseWriter, q *http.Request) (any, error) {
-	st, err := s.streamOf(q, VerbRead)
+	st, err := s.streamOf(w, q, VerbRead)
 	if err != nil {
 		return nil, err
 	}

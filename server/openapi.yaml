@@ -7,8 +7,9 @@ info:
     must get (match_seq_num), and a fencing token says who may write at all. Every call is one attempt: the server repeats
     nothing. An answer 503 to a write says in `outcome` whether it may have happened; without that nobody knows.
 
-    Unknown or repeated fields and query parameters, and text that is not UTF-8, are refused with 400. Query parameters that
-    begin with an underscore are ignored. A server without auth and TLS answers 403 to a Host that it does not trust.
+    Repeated fields, unknown fields in the body of a POST or PUT, and text that is not UTF-8 are refused with 400. Other unknown
+    input is ignored and listed in the response header Nova-Ignored, unless it is a misplaced or misspelled name of this API,
+    which is refused too. A server without auth and TLS answers 403 to a Host that it does not trust.
 security:
   - bearer: []
   - {}

@@ -165,6 +165,7 @@ func (r rpc) Read(ctx context.Context, q *connect.Request[novav1.ReadRequest], o
 	if err != nil {
 		return err
 	}
+	reportIgnored(q.Msg, q.Header(), out.ResponseHeader())
 	start := reader.Start{Clamp: q.Msg.GetClamp()}
 	switch from := q.Msg.GetStart().(type) {
 	case *novav1.ReadRequest_SeqNum:

@@ -23,6 +23,7 @@ func (r rpc) AppendSession(ctx context.Context, c *connect.BidiStream[novav1.App
 	if err != nil {
 		return err
 	}
+	reportIgnored(first, c.RequestHeader(), c.ResponseHeader())
 	out := heldOf(ctx)
 	out.keepOpen()
 	open := first.GetOpen()

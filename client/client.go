@@ -181,7 +181,7 @@ func (c *Client) append(ctx context.Context, addr string, match *uint64, records
 // writing bounds a call that writes. Under a context that has ended nothing is sent.
 func (c *Client) writing(ctx context.Context) (context.Context, context.CancelFunc, error) {
 	if err := ctx.Err(); err != nil {
-		return ctx, func() {}, said(ErrUnavailable, nova.NothingWritten+": "+err.Error(), err)
+		return ctx, func() {}, withKind(ErrUnavailable, nova.NotWritten(err).Error(), err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.o.timeout)
 	return ctx, cancel, nil

@@ -30,13 +30,14 @@ func TestWords(t *testing.T) {
 		"unavailable: nothing was written: leader stopped": writeError(
 			server(connect.CodeUnavailable, "nothing was written: leader stopped", &novav1.NothingWritten{}), false),
 		"outcome unknown: no answer from the log within 5s": writeError(
-			server(connect.CodeUnavailable, "the outcome is unknown: no answer from the log within 5s", &novav1.OutcomeUnknown{}), false),
+			server(connect.CodeUnavailable, "the outcome is unknown: no answer from the log within 5s", &novav1.OutcomeUnknown{Reason: "no answer from the log within 5s"}), false),
 		"outcome unknown: the connection is lost": writeError(connect.NewError(connect.CodeUnavailable, errors.New("the connection is lost")), false),
-		"unavailable: leader stopped":             readError(server(connect.CodeUnavailable, "nothing was written: leader stopped", &novav1.NothingWritten{})),
+		"unavailable: leader stopped":             readError(server(connect.CodeUnavailable, "nothing was written: leader stopped", &novav1.NothingWritten{Reason: "leader stopped"})),
+		"unavailable: from an older server":       readError(server(connect.CodeUnavailable, "from an older server", &novav1.NothingWritten{})),
 		"unavailable: nothing was written: no way there": writeError(
 			connect.NewError(connect.CodeUnavailable, &notSentError{errors.New("no way there")}), false),
 		"outcome unknown: no way there": writeError(connect.NewError(connect.CodeUnavailable, &notSentError{errors.New("no way there")}), true),
-		"unavailable":                   said(ErrUnavailable, "", nil),
+		"unavailable":                   withKind(ErrUnavailable, "", nil),
 	} {
 		if err.Error() != want {
 			t.Errorf("%q, not %q", err, want)

@@ -62,7 +62,7 @@ func (c *Client) Read(ctx context.Context, addr string, o ReadOptions) iter.Seq2
 				yield(SequencedRecord{}, ctx.Err())
 				return
 			}
-			if !again(err) {
+			if !resumable(err) {
 				yield(SequencedRecord{}, fmt.Errorf("read %s: %w", addr, readError(err)))
 				return
 			}

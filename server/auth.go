@@ -150,8 +150,3 @@ func (c caller) may(v Verb, namespace string) bool {
 	}
 	return false
 }
-
-var (
-	errUnauthenticated = errors.New("a known bearer token is needed")
-	errForbidden       = errors.New("the bearer token does not allow this")
-)

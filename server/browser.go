@@ -1,25 +1,12 @@
 package server
 
 import (
-	"errors"
-	"fmt"
 	"mime"
 	"net"
 	"net/http"
 	"strings"
 
-	"connectrpc.com/connect"
-
 	"github.com/typedfold/fold/internal/nova"
-)
-
-// A browser sends what any page has it send, also to the loopback. So a body has to be called JSON, which a page of another
-// origin may not do unasked, and what changes something is refused where the browser says that it comes from one.
-var (
-	errNotJSON     = errors.New("the body has to have Content-Type: application/json")
-	errCrossOrigin = problem{
-		code: connect.CodePermissionDenied, status: http.StatusForbidden, name: "permission_denied", text: "a page of another origin sends this",
-	}
 )
 
 // asJSON checks what a request says of its body.
@@ -52,9 +39,8 @@ func (s *Server) trustedHost(next http.Handler) http.Handler {
 			next.ServeHTTP(w, q)
 			return
 		}
-		p := problemOf(errForbidden)
-		p.text = fmt.Sprintf("a server without auth accepts only localhost and IP addresses as Host; use http://%s, or start it with --allow-host %.255q", local, q.Host)
-		refuse(w, q, p)
+		refuse(w, q, nova.Errorf(nova.CodePermissionDenied,
+			"a server without auth accepts only localhost and IP addresses as Host; use http://%s, or start it with --allow-host %.255q", local, q.Host))
 	})
 }
 
@@ -69,12 +55,12 @@ func unknown(mux *http.ServeMux) http.Handler {
 				allowed = append(allowed, method)
 			}
 		}
-		p := problem{code: connect.CodeUnimplemented, status: http.StatusNotFound, name: "not_found", text: "there is no such path"}
+		e := nova.Errorf(nova.CodeNotFound, "there is no such path")
 		if len(allowed) > 0 {
 			w.Header().Set("Allow", strings.Join(allowed, ", "))
-			p.status, p.name, p.text = http.StatusMethodNotAllowed, "method_not_allowed", "the path has no method "+q.Method
+			e = nova.Errorf(nova.CodeMethod, "the path has no method %s", q.Method)
 		}
-		writeProblem(w, p)
+		writeProblem(w, e)
 	})
 }
 

@@ -9,8 +9,6 @@ import (
 
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/node"
-	"github.com/typedfold/fold/internal/nova/reader"
-	"github.com/typedfold/fold/internal/nova/sequencer"
 )
 
 // Events tell what a server does; any of them may be nil. They are called from many goroutines at once, on the way of what
@@ -92,18 +90,18 @@ func (e Events) nodeEvents() node.Events {
 				e.LeadEnded(a.Namespace, why)
 			}
 		},
-		Leader: func(a nova.Addr) sequencer.Events { return e.leaderEvents(a.Namespace) },
+		Leader: func(a nova.Addr) node.LeaderEvents { return e.leaderEvents(a.Namespace) },
 	}
 }
 
-func (e Events) leaderEvents(namespace string) sequencer.Events {
-	out := sequencer.Events{
+func (e Events) leaderEvents(namespace string) node.LeaderEvents {
+	out := node.LeaderEvents{
 		Missed:  func() { tell(e.Missed, namespace) },
 		Refused: func() { tell(e.FencedOut, namespace) },
 		Fenced:  func(string, uint64) { tell(e.Fenced, namespace) },
 	}
 	if e.Committed != nil {
-		out.Committed = func(c sequencer.Committed) {
+		out.Committed = func(c node.Committed) {
 			e.Committed(Committed{Namespace: namespace, Batches: c.Batches, Records: c.Records, Bytes: c.Bytes, Took: c.Took})
 		}
 	}
@@ -127,20 +125,20 @@ func tell(f func(string), namespace string) {
 
 // counted is an Out that tells of what it has taken.
 type counted struct {
-	reader.Out
+	node.Out
 	tell      func(Read)
 	namespace string
 }
 
 // counted tells of what a read sends; without Events.Read the Out is left as it is.
-func (s *Server) counted(namespace string, out reader.Out) reader.Out {
+func (s *Server) counted(namespace string, out node.Out) node.Out {
 	if s.o.Events.Read == nil {
 		return out
 	}
 	return &counted{Out: out, tell: s.o.Events.Read, namespace: namespace}
 }
 
-func (c *counted) Take(rs reader.Records) error {
+func (c *counted) Take(rs node.Records) error {
 	told := Read{Namespace: c.namespace, Records: len(rs.Records), Bytes: int64(nova.BatchBytes(rs.Records))} // they are not its own behind Take
 	err := c.Out.Take(rs)
 	if err == nil && told.Records > 0 {

@@ -7,6 +7,10 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+
+	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/nova/node"
+	"github.com/typedfold/fold/internal/nova/rpcerr"
 )
 
 // Limits of requests that need no token, or have none.
@@ -52,18 +56,18 @@ func (s *Server) authenticated(method string, next http.Handler) http.Handler {
 			next.ServeHTTP(w, q)
 			return
 		}
-		refuse(w, q, problemOf(s.call(q.Context(), method, q.Header, func(context.Context) error { return errUnauthenticated })))
+		refuse(w, q, node.ErrorOf(s.call(q.Context(), method, q.Header, func(context.Context) error { return errUnauthenticated })))
 	})
 }
 
 // refuse answers in the request's protocol without waiting for its body.
-func refuse(w http.ResponseWriter, q *http.Request, p problem) {
+func refuse(w http.ResponseWriter, q *http.Request, e *nova.Error) {
 	if q.ProtoMajor == 1 && q.ContentLength != 0 {
 		w.Header().Set("Connection", "close") // otherwise net/http reads the body before it sends the response
 	}
 	if strings.HasPrefix(q.URL.Path, "/nova.") || strings.HasPrefix(q.URL.Path, "/grpc.") {
-		_ = connect.NewErrorWriter().Write(w, q, p.rpc(requestID(q.Context()))) // a client that is gone needs no answer
+		_ = connect.NewErrorWriter().Write(w, q, rpcerr.Encode(e, requestID(q.Context()))) // a client that is gone needs no answer
 		return
 	}
-	writeProblem(w, p)
+	writeProblem(w, e)
 }

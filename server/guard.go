@@ -10,7 +10,9 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/typedfold/fold/gen/go/nova/v1/novav1connect"
-	"github.com/typedfold/fold/internal/nova/sequencer"
+	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/nova/node"
+	"github.com/typedfold/fold/internal/nova/rpcerr"
 )
 
 type callerKey struct{}
@@ -73,7 +75,7 @@ func rpcError(ctx context.Context, err error) error {
 	if errors.As(err, &already) {
 		return already
 	}
-	return problemOf(err).rpc(requestID(ctx))
+	return rpcerr.Encode(node.ErrorOf(err), requestID(ctx))
 }
 
 // call runs one call for its caller, and tells of it.
@@ -88,8 +90,8 @@ func (s *Server) call(ctx context.Context, method string, header http.Header, f 
 	}
 	c := Call{Method: method, Code: "ok", RequestID: requestID(ctx), Took: time.Since(began)}
 	if err != nil {
-		p := problemOf(err)
-		c.Code, c.Outcome = codeOf(err, p).String(), p.outcome
+		e := node.ErrorOf(err)
+		c.Code, c.Outcome = codeOf(err, e).String(), e.Outcome
 	}
 	if s.o.Events.Call != nil {
 		s.o.Events.Call(c)
@@ -106,16 +108,16 @@ func (s *Server) call(ctx context.Context, method string, header http.Header, f 
 
 // logged is an error as the log has it: without the fencing token that stands, by which any client could append.
 func logged(err error) any {
-	if errors.As(err, new(*sequencer.FencedError)) {
+	if nova.As(err, nova.CodeFenced) != nil {
 		return "fenced out"
 	}
 	return err
 }
 
-func codeOf(err error, p problem) connect.Code {
+func codeOf(err error, e *nova.Error) connect.Code {
 	var already *connect.Error
 	if errors.As(err, &already) {
 		return already.Code()
 	}
-	return p.code
+	return rpcerr.Code(e.Code)
 }

@@ -10,9 +10,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/nova"
-	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/node"
-	"github.com/typedfold/fold/internal/nova/sequencer"
 	"github.com/typedfold/fold/internal/nova/textin"
 )
 
@@ -67,10 +65,10 @@ func (s *Server) json(pattern string, h handler) http.Handler {
 			return err
 		})
 		switch {
-		case err != nil && retriesAsEvent(q, problemOf(err)):
-			eventsTo(w, q).fail(problemOf(err))
+		case err != nil && retriesAsEvent(q, node.ErrorOf(err)):
+			eventsTo(w, q).fail(node.ErrorOf(err))
 		case err != nil:
-			writeProblem(w, problemOf(err))
+			writeProblem(w, node.ErrorOf(err))
 		case body != nil:
 			writeJSON(w, http.StatusOK, body)
 		}
@@ -90,35 +88,6 @@ type positionJSON struct {
 }
 
 func jsonOf(p nova.Position) positionJSON { return positionJSON(p) }
-
-// problemJSON is every answer that is no success.
-type problemJSON struct {
-	Code         string        `json:"code"`
-	Message      string        `json:"message"`
-	Tail         *positionJSON `json:"tail,omitempty"`
-	First        *positionJSON `json:"first,omitempty"`
-	FencingToken *string       `json:"fencing_token,omitempty"`
-	Outcome      string        `json:"outcome,omitempty"`
-	RequestID    string        `json:"request_id,omitempty"`
-}
-
-func (p problem) json(request string) problemJSON {
-	out := problemJSON{Code: p.name, Message: p.text, FencingToken: p.installed, Outcome: p.outcome, RequestID: request}
-	if p.tail != nil {
-		out.Tail = new(jsonOf(*p.tail))
-	}
-	if p.first != nil {
-		out.First = new(jsonOf(*p.first))
-	}
-	return out
-}
-
-func writeProblem(w http.ResponseWriter, p problem) {
-	if p.status == http.StatusUnauthorized {
-		w.Header().Set("WWW-Authenticate", "Bearer")
-	}
-	writeJSON(w, p.status, p.json(w.Header().Get(RequestIDHeader)))
-}
 
 func (s *Server) streamOf(w http.ResponseWriter, q *http.Request, v Verb) (*node.Stream, error) {
 	a, err := s.admit(w, q, v)
@@ -153,7 +122,7 @@ func (s *Server) postRecords(w http.ResponseWriter, q *http.Request) (any, error
 	if err := readJSON(q, rules, &body); err != nil {
 		return nil, err
 	}
-	a := sequencer.Append{Records: make([]nova.Record, len(body.Records))}
+	a := node.Append{Records: make([]nova.Record, len(body.Records))}
 	a.Token = body.Token
 	if body.Match != nil {
 		a.HasMatch, a.Match = true, *body.Match
@@ -236,7 +205,7 @@ func (s *Server) trimRecords(w http.ResponseWriter, q *http.Request) (any, error
 	}
 	ctx, cancel := s.unary(q)
 	defer cancel()
-	first, err := s.trim(ctx, st, before)
+	first, err := st.Trim(ctx, before)
 	return map[string]positionJSON{"first": jsonOf(first)}, err
 }
 
@@ -257,9 +226,9 @@ type streamJSON struct {
 	Bytes     uint64         `json:"bytes"`
 }
 
-func streamJSONOf(d jslog.Description) streamJSON {
+func streamJSONOf(d node.Description) streamJSON {
 	s := streamJSON{Addr: d.Addr.String(), Created: d.Created, Replicas: d.Replicas, Memory: d.Memory, Bytes: d.Bytes}
-	if r := d.Retention; r != (jslog.Retention{}) {
+	if r := d.Retention; r != (node.Retention{}) {
 		s.Retention = &retentionJSON{MaxBytes: r.MaxBytes, MaxRecords: r.MaxRecords}
 		if r.MaxAge > 0 {
 			s.Retention.MaxAge = r.MaxAge.String()
@@ -281,7 +250,7 @@ func (s *Server) putStream(w http.ResponseWriter, q *http.Request) (any, error) 
 	if err := readJSON(q, textin.JSON{}, &body); err != nil {
 		return nil, err
 	}
-	c := jslog.Config{Replicas: body.Replicas, Memory: body.Memory}
+	c := node.Config{Replicas: body.Replicas, Memory: body.Memory}
 	if r := body.Retention; r != nil {
 		c.Retention.MaxBytes, c.Retention.MaxRecords = r.MaxBytes, r.MaxRecords
 		if r.MaxAge != "" {
@@ -294,7 +263,7 @@ func (s *Server) putStream(w http.ResponseWriter, q *http.Request) (any, error) 
 	}
 	ctx, cancel := s.unary(q)
 	defer cancel()
-	if err := s.create(ctx, a, c); err != nil {
+	if err := s.node.Create(ctx, a, c); err != nil {
 		return nil, err
 	}
 	writeJSON(w, http.StatusCreated, map[string]string{"addr": a.String()})
@@ -308,14 +277,14 @@ func (s *Server) getStream(w http.ResponseWriter, q *http.Request) (any, error) 
 	}
 	ctx, cancel := s.unary(q)
 	defer cancel()
-	d, err := describe(ctx, st)
+	d, err := st.Describe(ctx)
 	return struct {
 		streamJSON
 		First        positionJSON `json:"first"`
 		Tail         positionJSON `json:"tail"`
 		FencingToken string       `json:"fencing_token"`
 		Leader       string       `json:"leader"`
-	}{streamJSONOf(d.Description), jsonOf(d.first), jsonOf(d.tail), d.token, d.leader}, err
+	}{streamJSONOf(d.Description), jsonOf(d.First), jsonOf(d.Tail), d.Token, d.Leader}, err
 }
 
 func (s *Server) deleteStream(w http.ResponseWriter, q *http.Request) (any, error) {
@@ -325,7 +294,7 @@ func (s *Server) deleteStream(w http.ResponseWriter, q *http.Request) (any, erro
 	}
 	ctx, cancel := s.unary(q)
 	defer cancel()
-	if err := s.delete(ctx, a); err != nil {
+	if err := s.node.Delete(ctx, a); err != nil {
 		return nil, err
 	}
 	w.WriteHeader(http.StatusNoContent)

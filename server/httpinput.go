@@ -59,8 +59,11 @@ func readJSON(q *http.Request, rules textin.JSON, v any) error {
 	if err == nil && len(b) > 0 {
 		err = rules.Unmarshal(b, v)
 	}
-	if err == nil || errors.As(err, new(*http.MaxBytesError)) {
-		return err
+	switch {
+	case err == nil:
+		return nil
+	case errors.As(err, new(*http.MaxBytesError)):
+		return &nova.Error{Code: nova.CodeTooLarge, Err: err}
 	}
 	return fmt.Errorf("%w: body: %w", nova.ErrInvalid, err)
 }

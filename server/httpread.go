@@ -14,7 +14,6 @@ import (
 
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/node"
-	"github.com/typedfold/fold/internal/nova/reader"
 )
 
 // Limits of one JSON answer, and of a long poll.
@@ -29,7 +28,7 @@ var errFull = errors.New("answer is full")
 
 // readQuery is where a read begins, and how much it reads.
 type readQuery struct {
-	start  reader.Start
+	start  node.Start
 	count  uint64
 	bytes  int
 	wait   time.Duration
@@ -55,7 +54,7 @@ func (s *Server) getRecords(w http.ResponseWriter, q *http.Request) (any, error)
 	if r.events {
 		err = s.sendEvents(ctx, eventsTo(w, q), st, r)
 	} else {
-		told := Read{Namespace: st.Log().Addr().Namespace}
+		told := Read{Namespace: st.Addr().Namespace}
 		if out, err = s.pollRecords(ctx, st, r, &told); err == nil && told.Records > 0 && s.o.Events.Read != nil {
 			s.o.Events.Read(told)
 		}
@@ -81,7 +80,7 @@ func parseRead(q *http.Request) (r readQuery, err error) {
 	starts := 0
 	for i, name := range []string{"seq_num", "tail_offset", "timestamp"} {
 		if n, there := number(name); there {
-			r.start.Kind, r.start.N = reader.StartKind(i), n
+			r.start.Kind, r.start.N = node.StartKind(i), n
 			starts++
 		}
 	}
@@ -109,7 +108,7 @@ func parseRead(q *http.Request) (r readQuery, err error) {
 		if parseErr != nil {
 			return r, fmt.Errorf("%w: Last-Event-ID %q is no number", nova.ErrInvalid, last)
 		}
-		r.start = reader.Start{N: n, Clamp: r.start.Clamp}
+		r.start = node.Start{N: n, Clamp: r.start.Clamp}
 	}
 	return r, err
 }
@@ -137,7 +136,7 @@ type recordsJSON struct {
 
 // polling is where the records of one answer go.
 type polling struct {
-	reader.Each
+	node.Each
 	pause func() error
 }
 
@@ -149,7 +148,7 @@ func (s *Server) pollRecords(ctx context.Context, st *node.Stream, r readQuery, 
 	limit := min(cmp.Or(r.count, maxJSONRecords), maxJSONRecords)
 	out := recordsJSON{Records: []recordJSON{}}
 	size, reached := 0, false
-	take := func(rs reader.Records) error {
+	take := func(rs node.Records) error {
 		reached = true // also by none, which is the tail
 		for i := range rs.Records {
 			rec := &rs.Records[i]
@@ -178,7 +177,7 @@ func (s *Server) pollRecords(ctx context.Context, st *node.Stream, r readQuery, 
 		reading, cancel = context.WithTimeout(ctx, r.wait)
 		defer cancel()
 	}
-	next, err := s.read(reading, st, r.start, limit, r.wait > 0, polling{take, pause})
+	next, err := st.Read(reading, r.start, limit, r.wait > 0, polling{take, pause})
 	waited := errors.Is(err, context.DeadlineExceeded) && reading.Err() != nil && ctx.Err() == nil
 	switch {
 	case waited && !reached:

@@ -12,7 +12,6 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/natsdial"
-	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/node"
 )
 
@@ -62,7 +61,7 @@ func Open(ctx context.Context, c Config, o Options) (*Server, error) {
 	if err == nil {
 		// 12 s by default: longer than an election, and short enough that the nova command gets the cause within its 15 s.
 		retryFor := o.withDefaults().UnaryTimeout / 5 * 2
-		n, err = node.New(nc, js, node.Options{RetryFor: retryFor, Logger: o.Logger, Now: o.Now, Events: o.Events.nodeEvents()})
+		n, err = node.New(nc, js, node.Options{RetryFor: retryFor, ReadTimeout: o.withDefaults().UnaryTimeout, Logger: o.Logger, Now: o.Now, Events: o.Events.nodeEvents()})
 	}
 	if err != nil {
 		nc.Close()
@@ -84,7 +83,7 @@ func untilAnswered(ctx context.Context, f func(context.Context) error) error {
 	for {
 		err := f(ctx)
 		link, isLink := errors.AsType[net.Error](err)
-		if again := isLink && link.Timeout() || jslog.Temporary(err) || errors.Is(err, node.ErrNotConnected); !again || ctx.Err() != nil {
+		if again := isLink && link.Timeout() || node.Temporary(err); !again || ctx.Err() != nil {
 			return err
 		}
 		select {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"net/http/httptest"
 	"regexp"
 	"slices"
@@ -17,7 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/frame"
 	"github.com/typedfold/fold/internal/nova/jslog"
-	"github.com/typedfold/fold/internal/nova/reader"
+	"github.com/typedfold/fold/internal/nova/node"
 	"github.com/typedfold/fold/internal/nova/sequencer"
 )
 
@@ -85,14 +84,14 @@ func TestOpenAPIInputs(t *testing.T) {
 func TestOpenAPIHasEveryStatus(t *testing.T) {
 	statuses := map[string]bool{}
 	for _, err := range []error{
-		&sequencer.FencedError{}, &sequencer.MissedError{}, &sequencer.UnavailableError{}, &sequencer.UnavailableError{Indefinite: true},
-		nova.ErrInvalid, &http.MaxBytesError{}, errNotJSON, errUnauthenticated, errForbidden, jslog.ErrNotFound, jslog.ErrExists,
-		&reader.OutOfRangeError{}, errBusy, jslog.ErrDamaged, nats.ErrTimeout, context.DeadlineExceeded, errors.New("any"),
+		nova.Fenced(""), &nova.Error{Code: nova.CodeMissed}, nova.NotWritten(nil), nova.MaybeWritten(nil),
+		nova.ErrInvalid, &nova.Error{Code: nova.CodeTooLarge}, errNotJSON, errUnauthenticated, errForbidden, jslog.ErrNotFound, jslog.ErrExists,
+		&nova.Error{Code: nova.CodeOutOfRange}, busy(1, "read"), jslog.ErrDamaged, nats.ErrTimeout, context.DeadlineExceeded, errors.New("any"),
 	} {
-		p := problemOf(err)
-		statuses[fmt.Sprint(p.status)] = true
-		if !strings.Contains(string(openAPI), p.name) {
-			t.Errorf("the document does not name code %s", p.name)
+		p := node.ErrorOf(err)
+		statuses[fmt.Sprint(statusOf(p))] = true
+		if !strings.Contains(string(openAPI), string(p.Code)) {
+			t.Errorf("the document does not name code %s", p.Code)
 		}
 	}
 	inDocument := map[string]bool{}
@@ -118,40 +117,36 @@ func TestProblems(t *testing.T) {
 		err  error
 		want string
 	}{
-		{&sequencer.MissedError{Match: 3, Tail: at}, `412 {"code":"seq_num_mismatch","message":"match_seq_num 3 missed: the tail is 7","tail":{"seq_num":7,"timestamp":9}}`},
-		{&sequencer.FencedError{Installed: "t"}, `412 {"code":"fencing_token_mismatch","message":"fenced out: the installed fencing token is \"t\"","fencing_token":"t"}`},
-		{&sequencer.FencedError{}, `412 {"code":"fencing_token_mismatch","message":"fenced out: no fencing token is installed","fencing_token":""}`},
+		{nova.Missed(3, at), `412 {"code":"seq_num_mismatch","message":"match_seq_num 3 missed: the tail is 7","tail":{"seq_num":7,"timestamp":9}}`},
+		{nova.Fenced("t"), `412 {"code":"fencing_token_mismatch","message":"fenced out: the installed fencing token is \"t\"","fencing_token":"t"}`},
+		{nova.Fenced(""), `412 {"code":"fencing_token_mismatch","message":"fenced out: no fencing token is installed","fencing_token":""}`},
 		{
-			&reader.OutOfRangeError{SeqNum: 9, First: nova.Position{SeqNum: 2, Timestamp: 1}, Tail: at},
-			`416 {"code":"out_of_range","message":"record 9 is out of range: the stream has records from 2 on, and its tail is 7","tail":{"seq_num":7,"timestamp":9},"first":{"seq_num":2,"timestamp":1}}`,
+			nova.OutOfRange(9, nova.Position{SeqNum: 2, Timestamp: 1}, at),
+			`416 {"code":"out_of_range","message":"record 9 is out of range: the stream starts at 2 and its tail is 7","tail":{"seq_num":7,"timestamp":9},"first":{"seq_num":2,"timestamp":1}}`,
 		},
-		{&sequencer.UnavailableError{Err: sequencer.ErrTimeout, Indefinite: true}, `503 {"code":"unavailable","message":"the outcome is unknown: no answer from the log","outcome":"unknown"}`},
-		{&sequencer.UnavailableError{Err: sequencer.ErrStopped}, `503 {"code":"unavailable","message":"nothing was written: leader stopped","outcome":"nothing_written"}`},
+		{nova.MaybeWritten(sequencer.ErrTimeout), `503 {"code":"unavailable","message":"the outcome is unknown: no answer from the log","outcome":"unknown"}`},
+		{nova.NotWritten(sequencer.ErrStopped), `503 {"code":"unavailable","message":"nothing was written: leader stopped","outcome":"nothing_written"}`},
 		{
-			&sequencer.UnavailableError{Err: fmt.Errorf("append: %w", jslog.ErrNotFound), Indefinite: true},
+			nova.MaybeWritten(fmt.Errorf("append: %w", jslog.ErrNotFound)),
 			`503 {"code":"unavailable","message":"the outcome is unknown: append: stream not found","outcome":"unknown"}`,
 		},
-		{&sequencer.UnavailableError{Err: nova.ErrInvalid, Indefinite: true}, `503 {"code":"unavailable","message":"the outcome is unknown: invalid argument","outcome":"unknown"}`},
-		{&sequencer.UnavailableError{Err: jslog.ErrDamaged}, `500 {"code":"data_loss","message":"wrapped: nothing was written: stream damaged"}`},
-		{&sequencer.UnavailableError{Err: jslog.ErrDamaged, Indefinite: true}, `503 {"code":"unavailable","message":"the outcome is unknown: stream damaged","outcome":"unknown"}`},
+		{nova.MaybeWritten(nova.ErrInvalid), `503 {"code":"unavailable","message":"the outcome is unknown: invalid argument","outcome":"unknown"}`},
+		{nova.NotWritten(jslog.ErrDamaged), `500 {"code":"data_loss","message":"wrapped: nothing was written: stream damaged"}`},
+		{nova.MaybeWritten(jslog.ErrDamaged), `503 {"code":"unavailable","message":"the outcome is unknown: stream damaged","outcome":"unknown"}`},
 		{fmt.Errorf("frame 1: %w", frame.ErrCorrupt), `500 {"code":"data_loss","message":"wrapped: frame 1: corrupt frame"}`},
 		{
-			&sequencer.UnavailableError{Err: &jslog.SetupError{Err: errors.New("too many streams"), Remedy: "raise max_streams"}},
+			nova.NotWritten(&jslog.SetupError{Err: errors.New("too many streams"), Remedy: "raise max_streams"}),
 			`403 {"code":"permission_denied","message":"too many streams; raise max_streams","outcome":"nothing_written"}`,
 		},
-		{errBusy, `429 {"code":"busy","message":"wrapped: the server is busy","outcome":"nothing_written"}`},
+		{busy(1, "read"), `429 {"code":"busy","message":"the server is busy: its limit is 1 read","outcome":"nothing_written"}`},
 		{fmt.Errorf("frame 1: %w", nats.ErrReconnectBufExceeded), `503 {"code":"unavailable","message":"the log can't be reached"}`},
-		{changing(fmt.Errorf("purge: %w", nats.ErrTimeout)), `503 {"code":"unavailable","message":"the outcome is unknown: the log can't be reached: purge: nats: timeout","outcome":"unknown"}`},
-		{changing(context.DeadlineExceeded), `503 {"code":"unavailable","message":"the outcome is unknown: the log can't be reached: context deadline exceeded","outcome":"unknown"}`},
-		{changing(nats.ErrNoResponders), `503 {"code":"unavailable","message":"the log can't be reached"}`},
-		{changing(&sequencer.UnavailableError{Err: nats.ErrTimeout}), `503 {"code":"unavailable","message":"nothing was written: nats: timeout","outcome":"nothing_written"}`},
-		{changing(jslog.ErrNotFound), `404 {"code":"not_found","message":"stream not found"}`},
+		{jslog.ErrNotFound, `404 {"code":"not_found","message":"stream not found"}`},
 		{errors.New("secret"), `500 {"code":"internal","message":"internal error"}`},
-		{errUnauthenticated, `401 {"code":"unauthenticated","message":"wrapped: a known bearer token is needed"}`},
-		{errForbidden, `403 {"code":"permission_denied","message":"wrapped: the bearer token does not allow this"}`},
+		{errUnauthenticated, `401 {"code":"unauthenticated","message":"a known bearer token is needed"}`},
+		{errForbidden, `403 {"code":"permission_denied","message":"the bearer token does not allow this"}`},
 	} {
 		w := httptest.NewRecorder()
-		writeProblem(w, problemOf(fmt.Errorf("wrapped: %w", c.err)))
+		writeProblem(w, node.ErrorOf(fmt.Errorf("wrapped: %w", c.err)))
 		if got := fmt.Sprint(w.Code, " ", strings.TrimSpace(w.Body.String())); got != c.want {
 			t.Errorf("%s\nnot\n%s", got, c.want)
 		}

@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/nova"
-	"github.com/typedfold/fold/internal/nova/reader"
+	"github.com/typedfold/fold/internal/nova/node"
 )
 
 // TestALinkThatIsDeadIsNoticed: the connection is asked often, unless whoever opens the server wants it otherwise; and nothing is
@@ -64,8 +64,8 @@ func TestAnEventStreamsErrorIsAWholeProblem(t *testing.T) {
 	w := httptest.NewRecorder()
 	w.Header().Set(RequestIDHeader, "r1")
 	e := &events{w: w}
-	e.fail(problemOf(&reader.OutOfRangeError{SeqNum: 1, First: nova.Position{SeqNum: 3, Timestamp: 4}, Tail: nova.Position{SeqNum: 7, Timestamp: 8}}))
-	const data = "data: {\"code\":\"out_of_range\",\"message\":\"record 1 is out of range: the stream has records from 3 on, and its tail is 7\"," +
+	e.fail(node.ErrorOf(nova.OutOfRange(1, nova.Position{SeqNum: 3, Timestamp: 4}, nova.Position{SeqNum: 7, Timestamp: 8})))
+	const data = "data: {\"code\":\"out_of_range\",\"message\":\"record 1 is out of range: the stream starts at 3 and its tail is 7\"," +
 		"\"tail\":{\"seq_num\":7,\"timestamp\":8},\"first\":{\"seq_num\":3,\"timestamp\":4},\"request_id\":\"r1\"}\n\n"
 	const want = "event: problem\n" + data + "event: error\n" + data
 	if got := w.Body.String(); got != want {

@@ -13,7 +13,7 @@ import (
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
 	"github.com/typedfold/fold/internal/nova"
-	"github.com/typedfold/fold/internal/nova/reader"
+	"github.com/typedfold/fold/internal/nova/node"
 )
 
 // pageBytes is how many bytes of records make a message while more of them are at hand. A larger record is one by itself. A
@@ -54,7 +54,7 @@ func pagesTo(out *connect.ServerStream[novav1.ReadResponse], direct *direct, bri
 }
 
 // Take writes records, and sends what is full. That the tail is reached is sent at once.
-func (p *pages) Take(rs reader.Records) error {
+func (p *pages) Take(rs node.Records) error {
 	switch {
 	case len(rs.Records) == 0:
 		if err := p.Pause(); err != nil {
@@ -231,7 +231,7 @@ func appendRecord(dst []byte, size int, seq uint64, r *nova.Record) ([]byte, err
 }
 
 // readResponse is a message for a peer that reads another form.
-func readResponse(rs reader.Records) *novav1.ReadResponse {
+func readResponse(rs node.Records) *novav1.ReadResponse {
 	out := &novav1.ReadResponse{Next: &novav1.Position{SeqNum: rs.First + uint64(len(rs.Records))}}
 	for i := range rs.Records {
 		rec := &rs.Records[i]

@@ -1,6 +1,10 @@
 package server
 
-import "net/http"
+import (
+	"net/http"
+
+	"github.com/typedfold/fold/internal/nova"
+)
 
 // probes returns the routes for orchestrators and balancers. They need no token.
 func (s *Server) probes() map[string]http.HandlerFunc {
@@ -19,9 +23,9 @@ func (s *Server) readyz(w http.ResponseWriter, q *http.Request) {
 		livez(w, q)
 		return
 	}
-	p := problem{status: http.StatusServiceUnavailable, name: "unavailable", text: "not ready"}
+	text := "not ready"
 	if who, _ := s.o.Auth.who(q.Header.Get("Authorization")); s.o.Auth == nil || who.may(VerbRead, "*") {
-		p.text += ": " + err.Error() // it may name any stream
+		text += ": " + err.Error() // it may name any stream
 	}
-	writeProblem(w, p)
+	writeProblem(w, nova.Errorf(nova.CodeUnavailable, "%s", text))
 }

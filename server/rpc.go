@@ -9,9 +9,7 @@ import (
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
 	"github.com/typedfold/fold/internal/nova"
-	"github.com/typedfold/fold/internal/nova/jslog"
-	"github.com/typedfold/fold/internal/nova/reader"
-	"github.com/typedfold/fold/internal/nova/sequencer"
+	"github.com/typedfold/fold/internal/nova/node"
 )
 
 // rpc is the service over gRPC and Connect. Errors become Connect errors in guard.
@@ -22,7 +20,7 @@ func (r rpc) Append(ctx context.Context, q *connect.Request[novav1.AppendRequest
 	if err != nil {
 		return nil, err
 	}
-	a := sequencer.Append{Records: recordsOf(q.Msg.GetBatch())}
+	a := node.Append{Records: recordsOf(q.Msg.GetBatch())}
 	a.Token = q.Msg.GetFencingToken()
 	if b := q.Msg.GetBatch(); b != nil && b.MatchSeqNum != nil {
 		a.HasMatch, a.Match = true, b.GetMatchSeqNum()
@@ -89,7 +87,7 @@ func (r rpc) Trim(ctx context.Context, q *connect.Request[novav1.TrimRequest]) (
 	if err != nil {
 		return nil, err
 	}
-	first, err := r.s.trim(ctx, st, q.Msg.GetSeqNum())
+	first, err := st.Trim(ctx, q.Msg.GetSeqNum())
 	if err != nil {
 		return nil, err
 	}
@@ -101,15 +99,15 @@ func (r rpc) CreateStream(ctx context.Context, q *connect.Request[novav1.CreateS
 	if err != nil {
 		return nil, err
 	}
-	c := jslog.Config{Replicas: int(q.Msg.GetReplicas()), Memory: q.Msg.GetMemory(), Retention: retentionOf(q.Msg.GetRetention())}
-	if err := r.s.create(ctx, a, c); err != nil {
+	c := node.Config{Replicas: int(q.Msg.GetReplicas()), Memory: q.Msg.GetMemory(), Retention: retentionOf(q.Msg.GetRetention())}
+	if err := r.s.node.Create(ctx, a, c); err != nil {
 		return nil, err
 	}
 	return connect.NewResponse(&novav1.CreateStreamResponse{}), nil
 }
 
-func retentionOf(r *novav1.Retention) jslog.Retention {
-	return jslog.Retention{MaxAge: r.GetMaxAge().AsDuration(), MaxBytes: r.GetMaxBytes(), MaxRecords: r.GetMaxRecords()}
+func retentionOf(r *novav1.Retention) node.Retention {
+	return node.Retention{MaxAge: r.GetMaxAge().AsDuration(), MaxBytes: r.GetMaxBytes(), MaxRecords: r.GetMaxRecords()}
 }
 
 func (r rpc) ListStreams(ctx context.Context, q *connect.Request[novav1.ListStreamsRequest]) (*connect.Response[novav1.ListStreamsResponse], error) {
@@ -124,7 +122,7 @@ func (r rpc) ListStreams(ctx context.Context, q *connect.Request[novav1.ListStre
 	return connect.NewResponse(out), nil
 }
 
-func streamOf(d jslog.Description) *novav1.Stream {
+func streamOf(d node.Description) *novav1.Stream {
 	s := &novav1.Stream{
 		Addr: d.Addr.String(), Created: timestamppb.New(d.Created), Replicas: uint32(max(d.Replicas, 0)), Memory: d.Memory, Bytes: d.Bytes,
 		Retention: &novav1.Retention{MaxBytes: d.Retention.MaxBytes, MaxRecords: d.Retention.MaxRecords},
@@ -140,12 +138,12 @@ func (r rpc) DescribeStream(ctx context.Context, q *connect.Request[novav1.Descr
 	if err != nil {
 		return nil, err
 	}
-	d, err := describe(ctx, st)
+	d, err := st.Describe(ctx)
 	if err != nil {
 		return nil, err
 	}
 	return connect.NewResponse(&novav1.DescribeStreamResponse{
-		Stream: streamOf(d.Description), First: positionOf(d.first), Tail: positionOf(d.tail), FencingToken: d.token, Leader: d.leader,
+		Stream: streamOf(d.Description), First: positionOf(d.First), Tail: positionOf(d.Tail), FencingToken: d.Token, Leader: d.Leader,
 	}), nil
 }
 
@@ -154,7 +152,7 @@ func (r rpc) DeleteStream(ctx context.Context, q *connect.Request[novav1.DeleteS
 	if err != nil {
 		return nil, err
 	}
-	if err := r.s.delete(ctx, a); err != nil {
+	if err := r.s.node.Delete(ctx, a); err != nil {
 		return nil, err
 	}
 	return connect.NewResponse(&novav1.DeleteStreamResponse{}), nil
@@ -166,20 +164,24 @@ func (r rpc) Read(ctx context.Context, q *connect.Request[novav1.ReadRequest], o
 		return err
 	}
 	reportIgnored(q.Msg, q.Header(), out.ResponseHeader())
-	start := reader.Start{Clamp: q.Msg.GetClamp()}
+	start := node.Start{Clamp: q.Msg.GetClamp()}
 	switch from := q.Msg.GetStart().(type) {
 	case *novav1.ReadRequest_SeqNum:
 		start.N = from.SeqNum
 	case *novav1.ReadRequest_TailOffset:
-		start.Kind, start.N = reader.FromTail, from.TailOffset
+		start.Kind, start.N = node.FromTail, from.TailOffset
 	case *novav1.ReadRequest_Timestamp:
-		start.Kind, start.N = reader.FromTime, uint64(max(from.Timestamp, 0))
+		start.Kind, start.N = node.FromTime, uint64(max(from.Timestamp, 0))
 	}
 	p := pagesTo(out, directOf(ctx), q.Msg.GetBrief())
-	next, err := r.s.read(ctx, st, start, q.Msg.GetLimit(), q.Msg.GetFollow(), r.s.counted(st.Log().Addr().Namespace, p))
+	next, err := st.Read(ctx, start, q.Msg.GetLimit(), q.Msg.GetFollow(), r.s.counted(st.Addr().Namespace, p))
 	if err != nil {
 		_ = p.Pause() // what was read before counts; of why it ended the other error tells more
 		return err
 	}
 	return p.end(next)
+}
+
+func positionOf(p nova.Position) *novav1.Position {
+	return &novav1.Position{SeqNum: p.SeqNum, Timestamp: p.Timestamp}
 }

@@ -21,10 +21,7 @@ import (
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
 	"github.com/typedfold/fold/gen/go/nova/v1/novav1connect"
 	"github.com/typedfold/fold/internal/nova"
-	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/node"
-	"github.com/typedfold/fold/internal/nova/reader"
-	"github.com/typedfold/fold/internal/nova/sequencer"
 )
 
 // Options shape a Server. Zero values are the defaults.
@@ -204,7 +201,7 @@ func (s *Server) ends() bool {
 // cut short would have an outcome that nobody knows.
 func (s *Server) ending(ctx context.Context) (context.Context, context.CancelFunc, error) {
 	if !s.reads.TryAcquire(1) {
-		return nil, nil, fmt.Errorf("%w: %d reads are open", errBusy, s.o.Reads)
+		return nil, nil, busy(s.o.Reads, "open reads")
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := make(chan struct{})
@@ -221,8 +218,6 @@ func (s *Server) ending(ctx context.Context) (context.Context, context.CancelFun
 		s.reads.Release(1)
 	}), nil
 }
-
-var errEnding = &sequencer.UnavailableError{Err: errors.New("this node ends; another one answers")}
 
 // stream is the stream of an address, for a caller that may do this with it.
 func (s *Server) stream(ctx context.Context, v Verb, addr string) (*node.Stream, error) {
@@ -249,47 +244,17 @@ func (s *Server) may(ctx context.Context, v Verb, namespace string) error {
 }
 
 // append is one attempt. It counts in the server's bytes while it lasts.
-func (s *Server) append(ctx context.Context, st *node.Stream, a sequencer.Append) (sequencer.Result, error) {
+func (s *Server) append(ctx context.Context, st *node.Stream, a node.Append) (node.Result, error) {
 	n := min(int64(nova.BatchBytes(a.Records)), s.o.Bytes)
 	if !s.bytes.TryAcquire(n) {
-		return sequencer.Result{}, errBusy
+		return node.Result{}, busy(s.o.Bytes, "bytes in flight")
 	}
 	defer s.bytes.Release(n)
 	return st.Append(ctx, a)
 }
 
-// connected returns an error while there is no connection to NATS. A change refused by it has certainly not happened.
-func (s *Server) connected() error {
-	if s.own != nil && !s.own.IsConnected() {
-		return &sequencer.UnavailableError{Err: errors.New("the server has no connection to NATS")}
-	}
-	return nil
-}
-
-func (s *Server) create(ctx context.Context, a nova.Addr, c jslog.Config) error {
-	if err := cmp.Or(c.Validate(), s.connected()); err != nil {
-		return err
-	}
-	return changing(s.node.Create(ctx, a, c))
-}
-
-func (s *Server) delete(ctx context.Context, a nova.Addr) error {
-	if err := cmp.Or(a.Validate(), s.connected()); err != nil {
-		return err
-	}
-	return changing(s.node.Delete(ctx, a))
-}
-
-func (s *Server) trim(ctx context.Context, st *node.Stream, before uint64) (nova.Position, error) {
-	if err := s.connected(); err != nil {
-		return nova.Position{}, err
-	}
-	first, err := st.Trim(ctx, before)
-	return first, changing(err)
-}
-
 // list are the streams of a namespace that the caller may read.
-func (s *Server) list(ctx context.Context, namespace string) ([]jslog.Description, error) {
+func (s *Server) list(ctx context.Context, namespace string) ([]node.Description, error) {
 	if namespace != "" {
 		if err := nova.CheckName("namespace", namespace); err != nil {
 			return nil, err
@@ -309,27 +274,4 @@ func (s *Server) list(ctx context.Context, namespace string) ([]jslog.Descriptio
 		}
 	}
 	return kept, nil
-}
-
-// description is all that is told of a stream.
-type description struct {
-	jslog.Description
-	first, tail   nova.Position
-	token, leader string
-}
-
-func describe(ctx context.Context, st *node.Stream) (d description, err error) {
-	now, err := st.Stands(ctx)
-	if err != nil {
-		return d, err
-	}
-	d.tail, d.token = now.Tail, now.Token
-	if d.Description, err = st.Log().Describe(ctx); err != nil {
-		return d, err
-	}
-	if d.first, _, err = reader.Bounds(ctx, st.Log()); err != nil {
-		return d, err
-	}
-	d.leader, err = st.Leader(ctx)
-	return d, err
 }

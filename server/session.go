@@ -11,9 +11,7 @@ import (
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
 	"github.com/typedfold/fold/internal/nova"
-	"github.com/typedfold/fold/internal/nova/frame"
 	"github.com/typedfold/fold/internal/nova/node"
-	"github.com/typedfold/fold/internal/nova/sequencer"
 )
 
 // AppendSession reads batches and answers them, each in its own goroutine, so that many are in flight. What is in flight is
@@ -35,7 +33,7 @@ func (r rpc) AppendSession(ctx context.Context, c *connect.BidiStream[novav1.App
 		return err
 	}
 	if !r.s.sessions.TryAcquire(1) {
-		return errBusy
+		return busy(r.s.o.Sessions, "open sessions")
 	}
 	defer r.s.sessions.Release(1)
 	opened, err := st.OpenSession(ctx, open.GetFencingToken())
@@ -44,7 +42,7 @@ func (r rpc) AppendSession(ctx context.Context, c *connect.BidiStream[novav1.App
 	}
 	defer opened.Close()
 	err = c.Send(&novav1.AppendSessionResponse{Message: &novav1.AppendSessionResponse_Opened_{
-		Opened: &novav1.AppendSessionResponse_Opened{Tail: positionOf(opened.Tail()), MaxBatchBytes: uint64(frame.MaxBatch(st.Log().MaxMessage()))},
+		Opened: &novav1.AppendSessionResponse_Opened{Tail: positionOf(opened.Tail()), MaxBatchBytes: uint64(st.MaxBatchBytes())},
 	}})
 	if err != nil {
 		return err
@@ -87,7 +85,7 @@ func newAcknowledgment() *acknowledgment {
 	return a
 }
 
-func (a *acknowledgment) of(r sequencer.Result) *novav1.AppendSessionResponse {
+func (a *acknowledgment) of(r node.Result) *novav1.AppendSessionResponse {
 	a.start.SeqNum, a.start.Timestamp = r.Start.SeqNum, r.Start.Timestamp
 	a.end.SeqNum, a.end.Timestamp = r.End.SeqNum, r.End.Timestamp
 	a.tail.SeqNum, a.tail.Timestamp = r.Tail.SeqNum, r.Tail.Timestamp
@@ -97,7 +95,7 @@ func (a *acknowledgment) of(r sequencer.Result) *novav1.AppendSessionResponse {
 // flight is one batch, or, as the last one, why there are no more.
 type flight struct {
 	size int64
-	done chan sequencer.Result
+	done chan node.Result
 }
 
 // receive submits what the client sends, until it has sent all, or something goes wrong, which is the last answer.
@@ -114,7 +112,7 @@ func (p *pipeline) receive(ctx context.Context) {
 		if err == nil && q.GetBatch() == nil {
 			err = fmt.Errorf("%w: a session is opened once, and then takes batches", nova.ErrInvalid)
 		}
-		f := &flight{done: make(chan sequencer.Result, 1)}
+		f := &flight{done: make(chan node.Result, 1)}
 		select {
 		case p.queue <- f: // before it is submitted, so that whoever sees the session's end after it sees what is admitted
 		case <-ctx.Done():
@@ -127,7 +125,7 @@ func (p *pipeline) receive(ctx context.Context) {
 			err = p.submit(ctx, q.GetBatch(), f)
 		}
 		if err != nil {
-			f.done <- sequencer.Result{Err: err}
+			f.done <- node.Result{Err: err}
 			return
 		}
 	}
@@ -144,7 +142,7 @@ func (p *pipeline) submit(ctx context.Context, b *novav1.Batch, f *flight) error
 		return err
 	}
 	f.size = size
-	return p.session.Submit(ctx, records, b.MatchSeqNum, func(r sequencer.Result) { f.done <- r })
+	return p.session.Submit(ctx, records, b.MatchSeqNum, func(r node.Result) { f.done <- r })
 }
 
 // answer sends the answers in the order of the batches. The first that is neither an acknowledgment nor a miss ends the
@@ -171,7 +169,7 @@ func (p *pipeline) answer(ctx context.Context) (err error) {
 }
 
 // result waits for what came of a batch. What was written is sent before it waits.
-func (p *pipeline) result(ctx context.Context, f *flight) (sequencer.Result, error) {
+func (p *pipeline) result(ctx context.Context, f *flight) (node.Result, error) {
 	select {
 	case r := <-f.done:
 		return r, nil
@@ -183,7 +181,7 @@ func (p *pipeline) result(ctx context.Context, f *flight) (sequencer.Result, err
 		return r, nil
 	case <-ctx.Done():
 		go func() { <-f.done; p.release(f) }()
-		return sequencer.Result{}, context.Cause(ctx)
+		return node.Result{}, context.Cause(ctx)
 	}
 }
 
@@ -217,19 +215,16 @@ func (p *pipeline) left(why error) (*flight, error) {
 	}
 }
 
-func (p *pipeline) send(r sequencer.Result) error {
+func (p *pipeline) send(r node.Result) error {
 	if r.Err == nil {
 		return p.c.Send(p.ack.of(r))
 	}
-	out := &novav1.AppendSessionResponse{}
-	var missed *sequencer.MissedError
-	switch {
-	case errors.As(r.Err, &missed):
-		out.Message = &novav1.AppendSessionResponse_Miss{Miss: &novav1.SequenceMismatch{Tail: positionOf(missed.Tail)}}
-	default:
+	missed := nova.As(r.Err, nova.CodeMissed)
+	if missed == nil {
 		return r.Err
 	}
-	return p.c.Send(out)
+	miss := &novav1.SequenceMismatch{Tail: positionOf(missed.Tail)}
+	return p.c.Send(&novav1.AppendSessionResponse{Message: &novav1.AppendSessionResponse_Miss{Miss: miss}})
 }
 
 func (p *pipeline) release(f *flight) {

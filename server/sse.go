@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/node"
-	"github.com/typedfold/fold/internal/nova/reader"
 )
 
 // keepAlive is the longest time between two comment lines, which keep proxies from closing an idle event stream.
@@ -23,23 +23,23 @@ func wantsEvents(q *http.Request) bool {
 
 // retriesAsEvent reports whether a problem must be sent as an event: it is temporary, and the request is the reconnect of an
 // EventSource, which gives up for good on any status but 200.
-func retriesAsEvent(q *http.Request, p problem) bool {
-	temporary := p.status == http.StatusServiceUnavailable || p.status == http.StatusTooManyRequests
+func retriesAsEvent(q *http.Request, e *nova.Error) bool {
+	temporary := statusOf(e) == http.StatusServiceUnavailable || statusOf(e) == http.StatusTooManyRequests
 	return temporary && wantsEvents(q) && q.Header.Get("Last-Event-ID") != ""
 }
 
 // sendEvents follows the stream and sends an event for each record. An id is the number of the next record.
 func (s *Server) sendEvents(ctx context.Context, e *events, st *node.Stream, r readQuery) error {
 	// A read from a time resumes by that time until it has a record: those after the tail may still be too old.
-	e.format, e.needsID = r.format, r.start.Kind != reader.FromTime
+	e.format, e.needsID = r.format, r.start.Kind != node.FromTime
 	stop := e.keepAlive(min(keepAlive, s.o.UnaryTimeout))
-	_, err := s.read(ctx, st, r.start, r.count, true, s.counted(st.Log().Addr().Namespace, e))
+	_, err := st.Read(ctx, r.start, r.count, true, s.counted(st.Addr().Namespace, e))
 	stop()
 	if !e.begun {
 		return err
 	}
 	if err != nil && !errors.Is(err, context.Canceled) {
-		e.fail(problemOf(ownDeadline(ctx, err)))
+		e.fail(node.ErrorOf(ownDeadline(ctx, err)))
 	}
 	return nil
 }
@@ -74,7 +74,7 @@ func (e *events) printf(format string, args ...any) error {
 
 // Take writes an event for each record. A read that begins at the tail gets an id without data, which sets the client's
 // Last-Event-ID and fires no event.
-func (e *events) Take(rs reader.Records) error {
+func (e *events) Take(rs node.Records) error {
 	needsID := e.needsID
 	e.needsID = false
 	switch {
@@ -102,8 +102,8 @@ func (e *events) Take(rs reader.Records) error {
 
 // fail ends the response with an event named problem. A copy follows under the deprecated name error, which EventSource also
 // uses for a lost connection.
-func (e *events) fail(p problem) {
-	b, err := json.Marshal(p.json(e.w.Header().Get(RequestIDHeader)))
+func (e *events) fail(problem *nova.Error) {
+	b, err := json.Marshal(problemJSONOf(e.w, problem))
 	if err != nil {
 		return
 	}

@@ -91,8 +91,8 @@ func notSent(err error) bool {
 
 // Outcomes of a write that failed.
 const (
-	outcomeNothing = nova.OutcomeIsNothing
-	outcomeUnknown = nova.OutcomeIsUnknown
+	outcomeNothing = nova.NothingWritten
+	outcomeUnknown = nova.OutcomeUnknown
 )
 
 // failure is an error as scripts read it.

@@ -9,7 +9,6 @@ import (
 	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
-	"github.com/typedfold/fold/internal/nova/sequencer"
 )
 
 // TestStreamMadeAnew: a node that has served a stream, or knows who did, serves the one that another node made anew under
@@ -114,7 +113,7 @@ func TestDeletedByAnotherNode(t *testing.T) {
 				}
 			}
 			for i, s := range sessions {
-				if err := over(ctx, t, s); !errors.As(err, new(*sequencer.UnavailableError)) {
+				if err := over(ctx, t, s); nova.As(err, nova.CodeUnavailable) == nil {
 					t.Errorf("session %d: %v", i, err)
 				}
 			}

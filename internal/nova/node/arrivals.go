@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/sequencer"
 )
 
@@ -87,7 +88,7 @@ func (v *serving) hold(m *nats.Msg) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.held > 0 && v.held+m.Size() > most {
-		return &sequencer.UnavailableError{Err: fmt.Errorf("batches of other nodes, %d bytes, wait for room already; %d may", v.held, most)}
+		return nova.NotWritten(fmt.Errorf("batches of other nodes, %d bytes, wait for room already; %d may", v.held, most))
 	}
 	v.held += m.Size()
 	return nil

@@ -10,8 +10,8 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
-	"github.com/typedfold/fold/internal/nova/sequencer"
 )
 
 // TestALogThatIsAwayIsUnavailable: a node that has not served a stream yet, and can't ask for its log, says that nothing was
@@ -32,8 +32,8 @@ func TestALogThatIsAwayIsUnavailable(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := n.Stream(ctx, addr)
-	var away *sequencer.UnavailableError
-	if !errors.As(err, &away) || away.Indefinite {
+	var away *nova.Error
+	if !errors.As(err, &away) || away.Code != nova.CodeUnavailable || away.Indefinite() {
 		t.Errorf("a log that does not answer: %v", err)
 	}
 }

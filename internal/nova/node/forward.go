@@ -62,26 +62,22 @@ const (
 
 func answerOf(r sequencer.Result, err error) answer {
 	a := answer{Start: r.Start, End: r.End, Tail: r.Tail}
-	var fenced *sequencer.FencedError
-	var missed *sequencer.MissedError
-	var away *sequencer.UnavailableError
-	switch {
+	switch e, coded := errors.AsType[*nova.Error](err); {
 	case err == nil:
-		return a
-	case errors.As(err, &fenced):
-		a.Kind, a.Token = kindFenced, fenced.Installed
-	case errors.As(err, &missed):
-		a.Kind, a.Match, a.Tail = kindMissed, missed.Match, missed.Tail
 	case errors.Is(err, nova.ErrInvalid):
 		a.Kind, a.Text = kindInvalid, err.Error()
-	case superseded(err):
-		a.Kind = kindSuperseded
-	case errors.As(err, &away) && !away.Indefinite:
-		a.Kind, a.Text = kindNothing, away.Err.Error()
-	case away != nil:
-		a.Kind, a.Text = kindIndefinite, away.Err.Error()
-	default:
+	case !coded:
 		a.Kind, a.Text = kindIndefinite, err.Error()
+	case e.Code == nova.CodeFenced:
+		a.Kind, a.Token = kindFenced, e.Installed
+	case e.Code == nova.CodeMissed:
+		a.Kind, a.Match, a.Tail = kindMissed, e.SeqNum, e.Tail
+	case superseded(e):
+		a.Kind = kindSuperseded
+	case e.Outcome == nova.NothingWritten:
+		a.Kind, a.Text = kindNothing, e.Err.Error()
+	default:
+		a.Kind, a.Text = kindIndefinite, e.Err.Error()
 	}
 	return a
 }
@@ -91,17 +87,17 @@ func (a *answer) result() (sequencer.Result, error) {
 	switch a.Kind {
 	case "":
 	case kindFenced:
-		r.Err = &sequencer.FencedError{Installed: a.Token}
+		r.Err = nova.Fenced(a.Token)
 	case kindMissed:
-		r.Err = &sequencer.MissedError{Match: a.Match, Tail: a.Tail}
+		r.Err = nova.Missed(a.Match, a.Tail)
 	case kindInvalid:
 		r.Err = fmt.Errorf("%w: %s", nova.ErrInvalid, a.Text)
 	case kindSuperseded:
-		r.Err = &sequencer.UnavailableError{Err: sequencer.ErrSuperseded}
+		r.Err = nova.NotWritten(sequencer.ErrSuperseded)
 	case kindNothing:
-		r.Err = &sequencer.UnavailableError{Err: errors.New(a.Text)}
+		r.Err = nova.NotWritten(errors.New(a.Text))
 	default:
-		r.Err = &sequencer.UnavailableError{Err: errors.New(a.Text), Indefinite: true}
+		r.Err = nova.MaybeWritten(errors.New(a.Text))
 	}
 	return r, r.Err
 }
@@ -121,10 +117,10 @@ func (r remote) ask(caller context.Context, m *nats.Msg) (*answer, error) {
 		if !all.Subscribe {
 			all.Allow = "_NOVA.>" // a node has another name after each start
 		}
-		return nil, &sequencer.UnavailableError{Err: &jslog.SetupError{Err: &all, Remedy: all.Hint()}, Indefinite: all.Subscribe}
+		return nil, nova.Unavailable(&jslog.SetupError{Err: &all, Remedy: all.Hint()}, all.Subscribe)
 	}
 	if errors.Is(err, nats.ErrReconnectBufExceeded) { // not sent
-		return nil, &sequencer.UnavailableError{Err: err}
+		return nil, nova.NotWritten(err)
 	}
 	if err != nil {
 		if err = nobody(err); errors.Is(err, errNobody) {
@@ -133,15 +129,15 @@ func (r remote) ask(caller context.Context, m *nats.Msg) (*answer, error) {
 		if caller.Err() == nil {
 			r.s.answers(r.node, false) // a caller that left early says nothing of the node
 			if op := m.Header.Get(hdrOp); op == opStands || op == opOpen {
-				return nil, &sequencer.UnavailableError{Err: fmt.Errorf("%w %s: %w", errUnanswered, r.node, err)}
+				return nil, nova.NotWritten(fmt.Errorf("%w %s: %w", errUnanswered, r.node, err))
 			}
 		}
-		return nil, &sequencer.UnavailableError{Err: err, Indefinite: true}
+		return nil, nova.MaybeWritten(err)
 	}
 	r.s.answers(r.node, true)
 	var a answer
 	if err := json.Unmarshal(reply.Data, &a); err != nil {
-		return nil, &sequencer.UnavailableError{Err: fmt.Errorf("answer of node %s: %w", r.node, err), Indefinite: true}
+		return nil, nova.MaybeWritten(fmt.Errorf("answer of node %s: %w", r.node, err))
 	}
 	return &a, nil
 }
@@ -183,9 +179,8 @@ func (r remote) Fence(ctx context.Context, token string) (nova.Position, error) 
 func (r remote) Stands(ctx context.Context) (sequencer.Standing, error) {
 	got, err := r.ask(ctx, r.message(opStands, nil))
 	if err != nil {
-		var away *sequencer.UnavailableError
-		if errors.As(err, &away) {
-			err = &sequencer.UnavailableError{Err: away.Err} // a question changes nothing
+		if e := nova.As(err, nova.CodeUnavailable); e != nil {
+			err = nova.NotWritten(e.Err) // a question changes nothing
 		}
 		return sequencer.Standing{}, err
 	}
@@ -200,7 +195,7 @@ func (r remote) open(ctx context.Context, token string) (session, error) {
 	}
 	var err error
 	if f.sub, err = r.s.n.nc.Subscribe(f.prefix+"*", f.answered); err != nil {
-		return nil, &sequencer.UnavailableError{Err: err}
+		return nil, nova.NotWritten(err)
 	}
 	m := r.message(opOpen, []byte(token))
 	m.Header[hdrSession], m.Header[hdrInbox] = []string{f.id}, []string{f.prefix + tellsOver}
@@ -259,7 +254,7 @@ func (f *forwarded) Submit(_ context.Context, records []nova.Record, match *uint
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.err != nil {
-		return &sequencer.UnavailableError{Err: f.err}
+		return nova.NotWritten(f.err)
 	}
 	m, err := f.r.batch(opBatch, &b)
 	if err != nil {
@@ -270,7 +265,7 @@ func (f *forwarded) Submit(_ context.Context, records []nova.Record, match *uint
 	m.Header[hdrSession], m.Header[hdrIndex], m.Reply = []string{f.id}, []string{index}, f.prefix+index
 	if err := f.r.s.n.nc.PublishMsg(m); err != nil {
 		f.err = errNotHandedOver
-		return &sequencer.UnavailableError{Err: err}
+		return nova.NotWritten(err)
 	}
 	if len(f.waiting) == 0 {
 		f.moved = time.Now()
@@ -346,9 +341,9 @@ func (f *forwarded) fail(err error, indefinite bool) {
 	f.timer.Stop()
 	f.mu.Unlock()
 	for _, done := range waiting {
-		done(sequencer.Result{Err: &sequencer.UnavailableError{Err: err, Indefinite: indefinite}})
+		done(sequencer.Result{Err: nova.Unavailable(err, indefinite)})
 	}
-	f.end(&sequencer.UnavailableError{Err: err}) // all that was submitted has its answer
+	f.end(nova.NotWritten(err)) // all that was submitted has its answer
 }
 
 func (f *forwarded) Close() {

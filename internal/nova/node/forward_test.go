@@ -60,9 +60,9 @@ func TestTokensAreBytes(t *testing.T) {
 func admitted(ctx context.Context, t *testing.T, s *Stream, installed, presented string) {
 	t.Helper()
 	session, err := s.OpenSession(ctx, presented)
-	var out *sequencer.FencedError
+	var out *nova.Error
 	switch {
-	case presented == installed && err != nil, presented != installed && (!errors.As(err, &out) || out.Installed != installed):
+	case presented == installed && err != nil, presented != installed && (!errors.As(err, &out) || out.Code != nova.CodeFenced || out.Installed != installed):
 		t.Errorf("a session with %q while %q is installed: %v", presented, installed, err)
 	case err == nil:
 		session.Close()
@@ -70,7 +70,7 @@ func admitted(ctx context.Context, t *testing.T, s *Stream, installed, presented
 	a := one("x")
 	a.Token = presented
 	_, err = s.Append(ctx, a)
-	if presented == installed && err != nil || presented != installed && (!errors.As(err, &out) || out.Installed != installed) {
+	if presented == installed && err != nil || presented != installed && (!errors.As(err, &out) || out.Code != nova.CodeFenced || out.Installed != installed) {
 		t.Errorf("an append with %q while %q is installed: %v", presented, installed, err)
 	}
 }
@@ -101,9 +101,9 @@ func TestABatchThatTheLogDoesNotTake(t *testing.T) {
 			if err := session.Submit(ctx, records, nil, unexpected); !errors.Is(err, nova.ErrInvalid) {
 				t.Errorf("%s, %s: %v", name, what, err)
 			}
-			var away *sequencer.UnavailableError
+			var away *nova.Error
 			err = session.Submit(ctx, one("behind").Records, nil, unexpected)
-			if !errors.As(err, &away) || away.Indefinite || errors.Is(err, nova.ErrInvalid) {
+			if !errors.As(err, &away) || away.Code != nova.CodeUnavailable || away.Indefinite() || errors.Is(err, nova.ErrInvalid) {
 				t.Errorf("%s, behind %s: %v", name, what, err)
 			}
 			if r := <-told; r.Err != nil {

@@ -67,7 +67,7 @@ func (h *here) Tail() nova.Position { return h.st.Tail }
 
 func (h *here) Submit(ctx context.Context, records []nova.Record, match *uint64, done func(sequencer.Result)) error {
 	if h.failed {
-		return &sequencer.UnavailableError{Err: errNotHandedOver}
+		return nova.NotWritten(errNotHandedOver)
 	}
 	a := sequencer.Append{Flow: h.flow, Records: records}
 	a.Token, a.InSession, a.SessionFence = h.token, true, h.st.Fence

@@ -64,8 +64,8 @@ func TestABatchThatCantBeSentLeavesNoneWithoutAnAnswer(t *testing.T) {
 	}
 	select {
 	case r := <-told:
-		var away *sequencer.UnavailableError
-		if !errors.As(r.Err, &away) || !away.Indefinite {
+		var away *nova.Error
+		if !errors.As(r.Err, &away) || away.Code != nova.CodeUnavailable || !away.Indefinite() {
 			t.Errorf("%v", r.Err)
 		}
 	case <-ctx.Done():

@@ -18,7 +18,30 @@ import (
 
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
+	"github.com/typedfold/fold/internal/nova/reader"
 	"github.com/typedfold/fold/internal/nova/sequencer"
+)
+
+// These types of lower packages are part of the node's API, so that its callers import none of those packages.
+type (
+	Append       = sequencer.Append
+	Result       = sequencer.Result
+	LeaderEvents = sequencer.Events
+	Committed    = sequencer.Committed
+	Config       = jslog.Config
+	Retention    = jslog.Retention
+	Description  = jslog.Description
+	Start        = reader.Start
+	StartKind    = reader.StartKind
+	Records      = reader.Records
+	Out          = reader.Out
+	Each         = reader.Each
+)
+
+// The kinds of Start besides the default, a sequence number.
+const (
+	FromTail = reader.FromTail
+	FromTime = reader.FromTime
 )
 
 // Options shape a node. Zero values are the defaults.
@@ -31,6 +54,8 @@ type Options struct {
 	ForwardTimeout time.Duration
 	// RetryFor is how long a request that NATS does not answer is repeated; default 12 s.
 	RetryFor time.Duration
+	// ReadTimeout is how long a read that does not follow waits for the log; default 30 s.
+	ReadTimeout time.Duration
 	// RetainEvery is how often a leader applies its stream's retention; default 10 s.
 	RetainEvery time.Duration
 	Logger      *slog.Logger // default slog.Default()
@@ -52,8 +77,8 @@ type Events struct {
 
 // Validate reports the first option that makes no sense.
 func (o Options) Validate() error {
-	if o.ForwardTimeout < 0 || o.RetainEvery < 0 || o.RetryFor < 0 {
-		return fmt.Errorf("nova node: a negative time: %v to forward, %v between retentions, %v to retry; 0 is the default", o.ForwardTimeout, o.RetainEvery, o.RetryFor)
+	if d := min(o.ForwardTimeout, o.RetainEvery, o.RetryFor, o.ReadTimeout); d < 0 {
+		return fmt.Errorf("nova node: negative duration %v; use 0 for the default", d)
 	}
 	leader := sequencer.Options{Node: "node", Window: o.Window, MaxBytes: o.MaxBytes, AckTimeout: o.AckTimeout, RecoverTimeout: o.RecoverTimeout}
 	if err := leader.Validate(); err != nil {
@@ -87,6 +112,7 @@ func New(nc *nats.Conn, js jetstream.JetStream, o Options) (*Node, error) {
 		return nil, err
 	}
 	o.ForwardTimeout = cmp.Or(o.ForwardTimeout, 5*time.Second)
+	o.ReadTimeout = cmp.Or(o.ReadTimeout, 30*time.Second)
 	o.RetainEvery = cmp.Or(o.RetainEvery, 10*time.Second)
 	if o.Logger == nil {
 		o.Logger = slog.Default()
@@ -115,7 +141,7 @@ func (n *Node) Stream(ctx context.Context, a nova.Addr) (*Stream, error) {
 	n.mu.Unlock()
 	switch {
 	case closed:
-		return nil, &sequencer.UnavailableError{Err: ErrClosed}
+		return nil, nova.NotWritten(ErrClosed)
 	case ok:
 		s.lookAfter(n.o.RetainEvery)
 		return s, nil
@@ -125,12 +151,12 @@ func (n *Node) Stream(ctx context.Context, a nova.Addr) (*Stream, error) {
 	case errors.Is(err, jslog.ErrNotFound), errors.Is(err, jslog.ErrDamaged):
 		return nil, err
 	case err != nil:
-		return nil, &sequencer.UnavailableError{Err: err} // nothing was asked of the stream yet
+		return nil, nova.NotWritten(err) // nothing was asked of the stream yet
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.closed {
-		return nil, &sequencer.UnavailableError{Err: ErrClosed}
+		return nil, nova.NotWritten(ErrClosed)
 	}
 	if s, ok := n.streams[a]; ok {
 		return s, nil
@@ -145,6 +171,13 @@ func (n *Node) Stream(ctx context.Context, a nova.Addr) (*Stream, error) {
 
 // Create makes a stream. It tries for a while where the cluster is busy.
 func (n *Node) Create(ctx context.Context, a nova.Addr, c jslog.Config) error {
+	if err := c.Validate(); err != nil {
+		return err
+	}
+	return n.change(func() error { return n.create(ctx, a, c) })
+}
+
+func (n *Node) create(ctx context.Context, a nova.Addr, c jslog.Config) error {
 	_, err := n.logs.Create(ctx, a, c)
 	mayExist := errors.Is(err, jslog.ErrMayExist)
 	if errors.Is(err, jslog.ErrBusy) {
@@ -152,7 +185,7 @@ func (n *Node) Create(ctx context.Context, a nova.Addr, c jslog.Config) error {
 	} else if !mayExist && !errors.Is(err, nats.ErrReconnectBufExceeded) {
 		return err
 	}
-	return &sequencer.UnavailableError{Err: err, Indefinite: mayExist}
+	return nova.Unavailable(err, mayExist)
 }
 
 // Delete removes a stream. A leader of it at another node ends at its next write, or when it looks after the stream.
@@ -160,9 +193,10 @@ func (n *Node) Delete(ctx context.Context, a nova.Addr) error {
 	if err := a.Validate(); err != nil {
 		return err
 	}
-	err := n.logs.Delete(ctx, a)
-	n.forget(a)
-	return err
+	return n.change(func() error {
+		defer n.forget(a)
+		return n.logs.Delete(ctx, a)
+	})
 }
 
 // List lists the streams of a namespace; "" is all.

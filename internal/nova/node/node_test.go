@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -111,7 +110,7 @@ func TestForward(t *testing.T) {
 	match.HasMatch, match.Match = true, 1
 	if _, err := stream(t, b).Append(ctx, match); err == nil {
 		t.Fatal("a miss through another node was no error")
-	} else if miss := new(sequencer.MissedError); !errors.As(err, &miss) || miss.Tail.SeqNum != 2 {
+	} else if miss := nova.As(err, nova.CodeMissed); miss == nil || miss.Tail.SeqNum != 2 {
 		t.Fatalf("a miss through another node: %v", err)
 	}
 	if tail, err := stream(t, b).Fence(ctx, "g1"); err != nil || tail.SeqNum != 2 {
@@ -119,7 +118,7 @@ func TestForward(t *testing.T) {
 	}
 	if _, err := stream(t, b).OpenSession(ctx, "other"); err == nil {
 		t.Fatal("a session with another token was opened")
-	} else if out := new(sequencer.FencedError); !errors.As(err, &out) || out.Installed != "g1" {
+	} else if out := nova.As(err, nova.CodeFenced); out == nil || out.Installed != "g1" {
 		t.Fatal(err)
 	}
 	session, err := stream(t, b).OpenSession(ctx, "g1")
@@ -143,7 +142,7 @@ func TestForward(t *testing.T) {
 	if err := session.Submit(ctx, one("stale").Records, nil, func(r sequencer.Result) { results <- r }); err != nil {
 		t.Fatal(err)
 	}
-	if r := <-results; !errors.As(r.Err, new(*sequencer.FencedError)) {
+	if r := <-results; nova.As(r.Err, nova.CodeFenced) == nil {
 		t.Fatalf("an append of a superseded session: %+v", r)
 	}
 	session.Close()
@@ -152,7 +151,7 @@ func TestForward(t *testing.T) {
 	g2 := one("102")
 	g2.Token = "g2"
 	g2.HasMatch, g2.Match = true, 102
-	for r, err = stream(t, c).Append(ctx, g2); errors.As(err, new(*sequencer.UnavailableError)) && ctx.Err() == nil; {
+	for r, err = stream(t, c).Append(ctx, g2); nova.As(err, nova.CodeUnavailable) != nil && ctx.Err() == nil; {
 		r, err = stream(t, c).Append(ctx, g2) // asked while the server still took the leader's node for connected
 	}
 	if err != nil || r.Start.SeqNum != 102 {
@@ -306,7 +305,7 @@ func TestSessionEndsWithABatch(t *testing.T) {
 	if err := submit(left, one("b").Records); err == nil {
 		t.Error("a batch is handed over though its caller has left")
 	}
-	if err := submit(ctx, one("c").Records); !errors.As(err, new(*sequencer.UnavailableError)) {
+	if err := submit(ctx, one("c").Records); nova.As(err, nova.CodeUnavailable) == nil {
 		t.Errorf("a batch behind one that was not handed over: %v", err)
 	}
 

@@ -2,11 +2,11 @@ package node
 
 import (
 	"context"
-	"errors"
 	"testing"
 	"time"
 
 	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/sequencer"
 )
@@ -57,7 +57,7 @@ func TestAnOpeningThatFencesOvertake(t *testing.T) {
 			var fence uint64
 			st, err := l.v.opening(ctx, &overtaken{l.Leader, c.fences}, "mine", func(st sequencer.Standing) { fence = st.Fence })
 			if c.refused {
-				if out := new(sequencer.FencedError); !errors.As(err, &out) || out.Installed != "other" || fence != 0 {
+				if out := nova.As(err, nova.CodeFenced); out == nil || out.Installed != "other" || fence != 0 {
 					t.Errorf("%v, under fence %d", err, fence)
 				}
 				return

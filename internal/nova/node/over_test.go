@@ -56,14 +56,14 @@ func TestAFenceEndsIdleSessions(t *testing.T) {
 		}
 		next := []*Session{open(ctx, t, a, token), open(ctx, t, b, token)}
 		for i, s := range old {
-			var out *sequencer.FencedError
-			if err := over(ctx, t, s); !errors.As(err, &out) || out.Installed != token {
+			var out *nova.Error
+			if err := over(ctx, t, s); !errors.As(err, &out) || out.Code != nova.CodeFenced || out.Installed != token {
 				t.Errorf("fence %q, session %d: %v", token, i, err)
 			}
 			done := make(chan sequencer.Result, 1)
 			if err := s.Submit(ctx, one("stale").Records, nil, func(r sequencer.Result) { done <- r }); err != nil {
 				t.Error(err)
-			} else if r := <-done; !errors.As(r.Err, &out) {
+			} else if r := <-done; !errors.As(r.Err, &out) || out.Code != nova.CodeFenced {
 				t.Errorf("an append of a session that is over: %+v", r)
 			}
 		}
@@ -105,8 +105,8 @@ func TestALeadersEndEndsIdleSessions(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i, s := range sessions {
-		var away *sequencer.UnavailableError
-		if err := over(ctx, t, s); !errors.As(err, &away) || away.Indefinite {
+		var away *nova.Error
+		if err := over(ctx, t, s); !errors.As(err, &away) || away.Code != nova.CodeUnavailable || away.Indefinite() {
 			t.Errorf("session %d: %v", i, err)
 		}
 	}
@@ -161,7 +161,7 @@ func TestAnIdleSessionOfADeadLeader(t *testing.T) {
 			continue // or taken for dead
 		}
 		connA.Close() // as if its process were killed
-		if err := over(ctx, t, idle); !errors.As(err, new(*sequencer.UnavailableError)) {
+		if err := over(ctx, t, idle); nova.As(err, nova.CodeUnavailable) == nil {
 			t.Error(err)
 		}
 		idle.Close()

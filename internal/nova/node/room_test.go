@@ -101,8 +101,8 @@ func TestWhatWaitsIsBounded(t *testing.T) {
 	results := make(chan int, 16)
 	for i := range 8 {
 		err := session.Submit(ctx, big(i), nil, func(r sequencer.Result) {
-			var away *sequencer.UnavailableError
-			if !errors.As(r.Err, &away) || away.Indefinite {
+			var away *nova.Error
+			if !errors.As(r.Err, &away) || away.Code != nova.CodeUnavailable || away.Indefinite() {
 				t.Errorf("batch %d: %+v", i, r)
 			}
 			results <- i

@@ -20,7 +20,6 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/reader"
-	"github.com/typedfold/fold/internal/nova/sequencer"
 )
 
 func must(t *testing.T, err error) {
@@ -89,7 +88,7 @@ func exercise(ctx context.Context, t *testing.T, url string, a nova.Addr) {
 	}
 	tail, err := streams[0].Fence(ctx, "owner")
 	must(t, err)
-	if _, err := streams[1].Append(ctx, one("late")); !errors.As(err, new(*sequencer.FencedError)) {
+	if _, err := streams[1].Append(ctx, one("late")); nova.As(err, nova.CodeFenced) == nil {
 		t.Errorf("append without the token: %v", err)
 	}
 	var got []string

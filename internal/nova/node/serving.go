@@ -73,7 +73,7 @@ func (v *serving) close() {
 	local, sessions := v.local, v.sessions
 	v.local, v.sessions = nil, nil
 	v.mu.Unlock()
-	gone := &sequencer.UnavailableError{Err: sequencer.ErrSuperseded}
+	gone := nova.NotWritten(sequencer.ErrSuperseded)
 	for h := range local {
 		h.end(gone)
 	}
@@ -88,7 +88,7 @@ func (v *serving) fenced(token string, fence uint64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.token, v.fence = token, fence
-	why := &sequencer.FencedError{Installed: token}
+	why := nova.Fenced(token)
 	for h := range v.local {
 		if h.st.Fence < fence {
 			h.end(why)
@@ -113,9 +113,9 @@ func (v *serving) tell(s *served, why error) {
 func (v *serving) standsUnder(fence uint64) error {
 	switch {
 	case v.over:
-		return &sequencer.UnavailableError{Err: sequencer.ErrSuperseded}
+		return nova.NotWritten(sequencer.ErrSuperseded)
 	case fence < v.fence:
-		return &sequencer.FencedError{Installed: v.token}
+		return nova.Fenced(v.token)
 	}
 	return nil
 }
@@ -139,7 +139,7 @@ func (v *serving) handle(m *nats.Msg) {
 	<-v.ready
 	l := v.leader
 	if l == nil {
-		respond(m, answerOf(sequencer.Result{}, &sequencer.UnavailableError{Err: sequencer.ErrSuperseded}))
+		respond(m, answerOf(sequencer.Result{}, nova.NotWritten(sequencer.ErrSuperseded)))
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), v.s.n.o.ForwardTimeout)
@@ -171,7 +171,7 @@ func (v *serving) handle(m *nats.Msg) {
 }
 
 // errNoSession is a session that its leader does not know, or not any more.
-var errNoSession = &sequencer.UnavailableError{Err: errors.New("the leader does not know the session")}
+var errNoSession = nova.NotWritten(errors.New("the leader does not know the session"))
 
 // keep notes that the session's node lives.
 func (v *serving) keep(m *nats.Msg) error {
@@ -251,7 +251,7 @@ func (v *serving) opening(ctx context.Context, l stander, token string, take fun
 func admits(st sequencer.Standing, token string) error {
 	seen := protocol.AppendSeen{Leads: true, Installed: st.Token, Fence: st.Fence, Cursor: st.Tail.SeqNum}
 	if protocol.AdmitAppend(protocol.Append{Token: token}, seen) != protocol.AppendAdmitted {
-		return &sequencer.FencedError{Installed: st.Token}
+		return nova.Fenced(st.Token)
 	}
 	return nil
 }
@@ -286,7 +286,7 @@ func (v *serving) parse(m *nats.Msg) (a sequencer.Append, err error) {
 	s := v.sessions[m.Header.Get(hdrSession)]
 	if s == nil || s.next != index {
 		delete(v.sessions, m.Header.Get(hdrSession))
-		return a, &sequencer.UnavailableError{Err: errors.New("a batch of the session is missing")}
+		return a, nova.NotWritten(errors.New("a batch of the session is missing"))
 	}
 	s.next++
 	s.heard = time.Now()

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/nova/frame"
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/reader"
 	"github.com/typedfold/fold/internal/nova/sequencer"
@@ -36,17 +37,11 @@ type Stream struct {
 // Log is the stream's log, to read.
 func (s *Stream) Log() *jslog.Log { return s.log }
 
-// LogFor returns the log for a read from start. A start that is counted from the tail, or seems to be beyond it, is confirmed
-// by a write: a server that is cut off from its cluster reports an old tail.
-func (s *Stream) LogFor(start reader.Start) reader.Log {
-	if !s.log.Replicated() {
-		return s.log
-	}
-	return reader.Confirmed(s.log, start, func(ctx context.Context) (uint64, error) {
-		now, err := s.Stands(ctx)
-		return now.Tail.SeqNum, err
-	})
-}
+// Addr returns the stream's address.
+func (s *Stream) Addr() nova.Addr { return s.log.Addr() }
+
+// MaxBatchBytes returns the size up to which every batch fits into a message of the log.
+func (s *Stream) MaxBatchBytes() int { return frame.MaxBatch(s.log.MaxMessage()) }
 
 // leading is the leader, if it is here and lives.
 func (s *Stream) leading() (local, bool) {
@@ -93,10 +88,11 @@ const attempts = 4
 // was superseded before it wrote, and when the stream is gone, but another node has made one of its name.
 func (s *Stream) with(ctx context.Context, f func(plane) error) error {
 	err := s.attempt(ctx, f)
-	if _, away := errors.AsType[*sequencer.UnavailableError](err); away {
+	e := nova.As(err, nova.CodeUnavailable)
+	if e != nil {
 		s.suspect.Store(true)
 	}
-	if away := new(sequencer.UnavailableError); !errors.Is(err, jslog.ErrNotFound) || errors.As(err, &away) && away.Indefinite {
+	if !errors.Is(err, jslog.ErrNotFound) || e != nil && e.Indefinite() {
 		return err
 	}
 	s.n.drop(s)
@@ -143,13 +139,13 @@ func (s *Stream) attempt(ctx context.Context, f func(plane) error) error {
 	if lost != nil {
 		return lost
 	}
-	return &sequencer.UnavailableError{Err: fmt.Errorf("%w: node %s", errNobody, dead)}
+	return nova.NotWritten(fmt.Errorf("%w: node %s", errNobody, dead))
 }
 
 // superseded reports whether a leader has lost its lead before it wrote what it was asked to.
 func superseded(err error) bool {
-	var away *sequencer.UnavailableError
-	return errors.As(err, &away) && !away.Indefinite && errors.Is(away.Err, sequencer.ErrSuperseded)
+	e := nova.As(err, nova.CodeUnavailable)
+	return e != nil && !e.Indefinite() && errors.Is(e.Err, sequencer.ErrSuperseded)
 }
 
 // maxSilent is after how many requests in a row that a leader's node did not answer it is taken for dead. To take a stream
@@ -174,7 +170,7 @@ func (s *Stream) find(ctx context.Context, dead string) (plane, string, error) {
 	case s.turn <- struct{}{}:
 		defer func() { <-s.turn }()
 	case <-ctx.Done():
-		return nil, "", &sequencer.UnavailableError{Err: ctx.Err()}
+		return nil, "", nova.NotWritten(ctx.Err())
 	}
 	if l, here := s.leading(); here {
 		return l, s.n.id, nil
@@ -208,10 +204,10 @@ func (s *Stream) unavailable(err error) error {
 	if errors.Is(err, jslog.ErrNotFound) || errors.Is(err, nova.ErrInvalid) {
 		return err
 	}
-	if away := new(sequencer.UnavailableError); errors.As(err, &away) {
-		err = away.Err // it says so once
+	if e := nova.As(err, nova.CodeUnavailable); e != nil {
+		err = e.Err // it says so once
 	}
-	return &sequencer.UnavailableError{Err: err}
+	return nova.NotWritten(err)
 }
 
 // lead takes the stream over. Whoever looks for the leader finds it answering: it serves before the log names it.
@@ -377,15 +373,41 @@ func (s *Stream) Stands(ctx context.Context) (st sequencer.Standing, err error) 
 
 // Trim removes the records before a number, as far as whole frames go, and is the first position that is left.
 func (s *Stream) Trim(ctx context.Context, record uint64) (nova.Position, error) {
-	seq, _, err := reader.FrameOf(ctx, s.LogFor(reader.Start{N: record}), record)
-	if err != nil {
-		return nova.Position{}, err
-	}
-	if err := s.log.PurgeBefore(ctx, seq); err != nil {
-		return nova.Position{}, err
-	}
-	first, _, err := reader.Bounds(ctx, s.log)
+	var first nova.Position
+	err := s.n.change(func() error {
+		seq, _, err := reader.FrameOf(ctx, s.logFor(Start{N: record}), record)
+		if err == nil {
+			err = s.log.PurgeBefore(ctx, seq)
+		}
+		if err == nil {
+			first, _, err = reader.Bounds(ctx, s.log)
+		}
+		return err
+	})
 	return first, err
+}
+
+// Details is a stream's configuration and current state.
+type Details struct {
+	Description
+	sequencer.Standing
+	First  nova.Position
+	Leader string
+}
+
+// Describe returns the stream's configuration and current state.
+func (s *Stream) Describe(ctx context.Context) (d Details, err error) {
+	if d.Standing, err = s.Stands(ctx); err != nil {
+		return d, err
+	}
+	if d.Description, err = s.log.Describe(ctx); err != nil {
+		return d, err
+	}
+	if d.First, _, err = reader.Bounds(ctx, s.log); err != nil {
+		return d, err
+	}
+	d.Leader, err = s.Leader(ctx)
+	return d, err
 }
 
 // Leader is the node that leads the stream as the log says, which may be outdated; "" is none.

@@ -23,7 +23,7 @@ func place(ctx context.Context, l Log, b bounds, s Start) (seq uint64, at nova.P
 	}
 	if want < first.Next || want > tail.Next {
 		if !s.Clamp {
-			return 0, at, &OutOfRangeError{SeqNum: want, First: first.Position(), Tail: tail.Position()}
+			return 0, at, nova.OutOfRange(want, first.Position(), tail.Position())
 		}
 		want = min(max(want, first.Next), tail.Next)
 	}
@@ -47,7 +47,7 @@ func FrameOf(ctx context.Context, l Log, record uint64) (seq, first uint64, err 
 	case record <= b.first.state.Next:
 		return b.first.seq, b.first.state.Next, nil
 	case record > b.last.state.Next:
-		return 0, 0, &OutOfRangeError{SeqNum: record, First: b.first.state.Position(), Tail: b.last.state.Position()}
+		return 0, 0, nova.OutOfRange(record, b.first.state.Position(), b.last.state.Position())
 	}
 	e, err := search(ctx, l, b, func(f frame.State) bool { return f.Next <= record })
 	return e.seq, e.state.Next, err

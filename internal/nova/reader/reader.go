@@ -29,16 +29,6 @@ const (
 	FromTime
 )
 
-// OutOfRangeError is a read that begins where there is no record, or where one was removed.
-type OutOfRangeError struct {
-	SeqNum      uint64
-	First, Tail nova.Position
-}
-
-func (e *OutOfRangeError) Error() string {
-	return fmt.Sprintf("record %d is out of range: the stream has records from %d on, and its tail is %d", e.SeqNum, e.First.SeqNum, e.Tail.SeqNum)
-}
-
 // Records is a run of records, the first of which has number First.
 type Records struct {
 	First   uint64
@@ -228,7 +218,7 @@ func (r *run) gap(stored jslog.Stored) error {
 	if err != nil {
 		return damaged(stored, err)
 	}
-	return &OutOfRangeError{SeqNum: r.next.SeqNum, First: f.State.Position(), Tail: f.After().Position()}
+	return nova.OutOfRange(r.next.SeqNum, f.State.Position(), f.After().Position())
 }
 
 // batch hands over records, the first of which has number seq, without those before the start.

@@ -57,7 +57,7 @@ func TestStreamMadeAnew(t *testing.T) {
 	if st, err := one.Stands(ctx); err == nil {
 		t.Errorf("the leader of the stream that is gone stands at %+v", st)
 	}
-	if _, err := one.Append(ctx, Append{Records: bodies("b")}); !errors.As(err, new(*UnavailableError)) {
+	if _, err := one.Append(ctx, Append{Records: bodies("b")}); nova.As(err, nova.CodeUnavailable) == nil {
 		t.Errorf("it appends: %v", err)
 	}
 	if _, err := two.Append(ctx, Append{Records: bodies("c")}); err != nil {

@@ -120,7 +120,7 @@ func TestAFenceWaitsForAWindow(t *testing.T) {
 			err := w.l.Submit(w.t.Context(), a, func(r Result) {
 				if r.Err == nil {
 					stored++
-				} else if _, ok := r.Err.(*FencedError); ok {
+				} else if nova.As(r.Err, nova.CodeFenced) != nil {
 					fenced++
 				}
 			})

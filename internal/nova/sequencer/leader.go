@@ -259,7 +259,7 @@ func (l *Leader) Submit(ctx context.Context, a Append, done func(Result)) error 
 	}
 	h := held{room: room, size: min(int64(nova.BatchBytes(a.Records)), int64(most))}
 	if err := room.Acquire(ctx, h.size); err != nil {
-		return &UnavailableError{Err: fmt.Errorf("wait for room for %d bytes: %w", h.size, err)}
+		return nova.NotWritten(fmt.Errorf("wait for room for %d bytes: %w", h.size, err))
 	}
 	return l.enqueue(item{append: &a, appended: done, held: h})
 }
@@ -315,7 +315,7 @@ func (l *Leader) Append(ctx context.Context, a Append) (Result, error) {
 	case r := <-got:
 		return r, r.Err
 	case <-ctx.Done():
-		return Result{}, &UnavailableError{Err: ctx.Err(), Indefinite: true}
+		return Result{}, nova.MaybeWritten(ctx.Err())
 	}
 }
 
@@ -346,7 +346,7 @@ func (l *Leader) ask(ctx context.Context, it item) (Standing, error) {
 	case a := <-got:
 		return a.s, a.err
 	case <-ctx.Done():
-		return Standing{}, &UnavailableError{Err: ctx.Err(), Indefinite: it.fence != nil}
+		return Standing{}, nova.Unavailable(ctx.Err(), it.fence != nil)
 	}
 }
 
@@ -368,7 +368,7 @@ func (l *Leader) enqueue(it item) error {
 	defer l.mu.Unlock()
 	if l.closed {
 		it.release()
-		return &UnavailableError{Err: l.err}
+		return nova.NotWritten(l.err)
 	}
 	l.submitted++
 	it.number = l.submitted

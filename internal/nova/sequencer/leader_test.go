@@ -106,7 +106,7 @@ func TestLeader(t *testing.T) {
 				t.Fatalf("%+v, %v", r, err)
 			}
 			_, err = l.Append(ctx, Append{Append: protocol.Append{HasMatch: true, Match: 1}, Records: bodies("x")})
-			if miss := new(MissedError); !errors.As(err, &miss) || miss.Tail.SeqNum != 2 {
+			if miss := nova.As(err, nova.CodeMissed); miss == nil || miss.Tail.SeqNum != 2 {
 				t.Fatalf("a miss: %v", err)
 			}
 			tail, err := l.Fence(ctx, "gen-1")
@@ -114,7 +114,7 @@ func TestLeader(t *testing.T) {
 				t.Fatalf("fence: %+v, %v", tail, err)
 			}
 			_, err = l.Append(ctx, Append{Records: bodies("x")})
-			if out := new(FencedError); !errors.As(err, &out) || out.Installed != "gen-1" {
+			if out := nova.As(err, nova.CodeFenced); out == nil || out.Installed != "gen-1" {
 				t.Fatalf("a writer without token: %v", err)
 			}
 			r, err = l.Append(ctx, Append{Append: protocol.Append{Token: "gen-1", HasMatch: true, Match: 2}, Records: bodies("c")})
@@ -127,7 +127,7 @@ func TestLeader(t *testing.T) {
 				t.Fatalf("the next leader stands at %+v, %v", s, err)
 			}
 			_, err = l.Append(ctx, Append{Append: protocol.Append{Token: "gen-1"}, Records: bodies("stale")})
-			if away := new(UnavailableError); !errors.As(err, &away) || away.Indefinite {
+			if away := nova.As(err, nova.CodeUnavailable); away == nil || away.Indefinite() {
 				t.Fatalf("the first leader after the second: %v", err)
 			}
 			if r, err = two.Append(ctx, Append{Append: protocol.Append{Token: "gen-1"}, Records: bodies("d")}); err != nil || r.Start.SeqNum != 3 {
@@ -200,11 +200,11 @@ func TestReplicas(t *testing.T) {
 		}
 		for i := range n {
 			r := <-results[i]
-			var away *UnavailableError
+			var away *nova.Error
 			switch {
 			case r.Err == nil:
 				acked[fmt.Sprintf("%d.%d", round, i)] = r.Start.SeqNum
-			case errors.As(r.Err, &away) && away.Indefinite:
+			case errors.As(r.Err, &away) && away.Code == nova.CodeUnavailable && away.Indefinite():
 				unknown++
 			default:
 				misses++

@@ -157,7 +157,7 @@ func (l *Leader) admit(it *item) {
 	case it.append != nil:
 		l.admitAppend(it)
 	case l.stopping:
-		l.refuse(it, &UnavailableError{Err: ErrStopped})
+		l.refuse(it, nova.NotWritten(ErrStopped))
 	case it.fence != nil && protocol.FenceInstalls(*it.fence, l.cursor.Token):
 		l.admitFence(it)
 	default:
@@ -191,20 +191,20 @@ func (l *Leader) admitAppend(it *item) {
 		match := a.Match
 		it.release()
 		l.afterAdmitted(func() {
-			done(Result{Err: &MissedError{Match: match, Tail: l.committed.Position()}})
+			done(Result{Err: nova.Missed(match, l.committed.Position())})
 			call(l.o.Events.Missed)
 		})
 	case protocol.AppendFenced:
 		it.release()
 		l.prove(func(s frame.State, err error) {
 			if err == nil {
-				err = &FencedError{Installed: s.Token}
+				err = nova.Fenced(s.Token)
 				call(l.o.Events.Refused)
 			}
 			done(Result{Err: err})
 		})
 	default:
-		l.refuse(it, &UnavailableError{Err: ErrStopped})
+		l.refuse(it, nova.NotWritten(ErrStopped))
 	}
 }
 
@@ -369,7 +369,7 @@ func (l *Leader) complete() {
 	for _, p := range k.after {
 		var err error
 		if !protocol.ProofCovers(protocol.Proof{Sent: k.sent}, p.asked) {
-			err = &UnavailableError{Err: ErrUnproved}
+			err = nova.NotWritten(ErrUnproved)
 		}
 		p.f(l.committed, err)
 	}
@@ -379,13 +379,13 @@ func (l *Leader) complete() {
 func (l *Leader) abandon(k *link, indefinite bool, why error) {
 	for _, w := range k.appends {
 		w.release()
-		w.done(Result{Err: &UnavailableError{Err: why, Indefinite: indefinite}})
+		w.done(Result{Err: nova.Unavailable(why, indefinite)})
 	}
 	if indefinite && len(k.appends) > 0 && l.o.Events.Indefinite != nil {
 		l.o.Events.Indefinite(len(k.appends))
 	}
 	for _, p := range k.after {
-		p.f(l.committed, &UnavailableError{Err: why, Indefinite: indefinite && p.writes})
+		p.f(l.committed, nova.Unavailable(why, indefinite && p.writes))
 	}
 }
 
@@ -404,10 +404,10 @@ func (l *Leader) end(err error) {
 	l.queue = nil
 	l.mu.Unlock()
 	for it, ok := l.waiting.next(); ok; it, ok = l.waiting.next() {
-		l.refuse(&it, &UnavailableError{Err: err})
+		l.refuse(&it, nova.NotWritten(err))
 	}
 	for i := range queue {
-		l.refuse(&queue[i], &UnavailableError{Err: err})
+		l.refuse(&queue[i], nova.NotWritten(err))
 	}
 	_ = l.chain.Close() // its replies are of no use any more
 	close(l.ended)

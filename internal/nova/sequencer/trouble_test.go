@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -133,10 +134,10 @@ func TestAwayForLong(t *testing.T) {
 			t.Errorf("it ended with %v", err)
 		}
 		err := w.l.Submit(w.t.Context(), Append{Records: bodies("after")}, func(Result) { t.Error("answered twice") })
-		if away := new(UnavailableError); !errors.As(err, &away) || away.Indefinite {
+		if away := nova.As(err, nova.CodeUnavailable); away == nil || away.Indefinite() {
 			t.Errorf("a batch after the end: %v", err)
 		}
-		if _, err := w.l.Stands(w.t.Context()); !errors.As(err, new(*UnavailableError)) {
+		if _, err := w.l.Stands(w.t.Context()); nova.As(err, nova.CodeUnavailable) == nil {
 			t.Errorf("a question after the end: %v", err)
 		}
 	})
@@ -272,7 +273,7 @@ func TestFenceLost(t *testing.T) {
 		w.submit(protocol.Append{}, "old")
 		w.after(30 * time.Second)
 		_, err := answer()
-		if away := new(UnavailableError); !errors.As(err, &away) || !away.Indefinite {
+		if away := nova.As(err, nova.CodeUnavailable); away == nil || !away.Indefinite() {
 			t.Errorf("the fence: %v", err)
 		}
 		w.want("nothing", "old")
@@ -431,7 +432,7 @@ func TestMissDuringTrouble(t *testing.T) {
 		w.want("waits", "x")
 		w.after(10 * time.Second)
 		w.want("missed", "x")
-		if miss := new(MissedError); !errors.As(w.results["x"].Err, &miss) || miss.Tail.SeqNum != 1 {
+		if miss := nova.As(w.results["x"].Err, nova.CodeMissed); miss == nil || miss.Tail.SeqNum != 1 {
 			t.Errorf("%v", w.results["x"].Err)
 		}
 	})

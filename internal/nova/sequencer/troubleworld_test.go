@@ -105,18 +105,18 @@ func (w *troubled) want(want string, names ...string) {
 	for _, name := range names {
 		r, ok := w.results[name]
 		got := "waits"
-		var away *UnavailableError
+		var away *nova.Error
 		switch {
 		case !ok:
 		case r.Err == nil:
 			got = fmt.Sprint(r.Start.SeqNum)
-		case errors.As(r.Err, &away) && away.Indefinite:
+		case errors.As(r.Err, &away) && away.Code == nova.CodeUnavailable && away.Indefinite():
 			got = "indefinite"
-		case errors.As(r.Err, &away):
+		case errors.As(r.Err, &away) && away.Code == nova.CodeUnavailable:
 			got = "nothing"
-		case errors.As(r.Err, new(*FencedError)):
+		case nova.As(r.Err, nova.CodeFenced) != nil:
 			got = "fenced"
-		case errors.As(r.Err, new(*MissedError)):
+		case nova.As(r.Err, nova.CodeMissed) != nil:
 			got = "missed"
 		}
 		if got != want {

@@ -67,11 +67,11 @@ func TestAFenceOutlastsTime(t *testing.T) {
 			t.Helper()
 			for _, n := range nodes {
 				for _, token := range []string{"", "old", "other"} {
-					var out *sequencer.FencedError
-					if _, err := append(n, token); !errors.As(err, &out) || out.Installed != "t" {
+					var out *nova.Error
+					if _, err := append(n, token); !errors.As(err, &out) || out.Code != nova.CodeFenced || out.Installed != "t" {
 						t.Errorf("%s, %q is presented: %v", when, token, err)
 					}
-					if _, err := s(n).OpenSession(bounded(t), token); !errors.As(err, &out) {
+					if _, err := s(n).OpenSession(bounded(t), token); !errors.As(err, &out) || out.Code != nova.CodeFenced {
 						t.Errorf("%s, %q opens a session: %v", when, token, err)
 					}
 				}
@@ -96,7 +96,7 @@ func TestAFenceOutlastsTime(t *testing.T) {
 		_, err = s(b).Trim(bounded(t), next)
 		must(t, err)
 		stands("after a trim", a, b)
-		if err := idle.Err(); !errors.As(err, new(*sequencer.FencedError)) {
+		if err := idle.Err(); nova.As(err, nova.CodeFenced) == nil {
 			t.Errorf("a session of before: %v", err)
 		}
 		idle.Close()

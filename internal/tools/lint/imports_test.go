@@ -30,13 +30,14 @@ var lower = map[string][]string{
 	"internal/nova":           {},
 	"internal/nova/frame":     {"internal/nova"},
 	"internal/nova/textin":    {"internal/nova"},
+	"internal/nova/rpcerr":    {"gen/go/nova/v1", "internal/nova"},
 	"internal/nova/jslog":     streamLog,
 	"internal/nova/reader":    streamLog,
 	"internal/nova/sequencer": streamLog,
 	"internal/nova/node":      append([]string{"internal/nova/sequencer", "internal/nova/reader"}, streamLog...),
-	"client":                  {"gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nova"},
+	"client":                  {"gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nova", "internal/nova/rpcerr"},
 	"server": append([]string{
-		"gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/natsdial",
+		"gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/natsdial", "internal/nova/rpcerr",
 		"internal/nova/node", "internal/nova/sequencer", "internal/nova/reader", "internal/nova/textin",
 	}, streamLog...),
 	"internal/natsdial":          {},
@@ -210,6 +211,15 @@ func TestUsersGetNoForeignWeight(t *testing.T) {
 	}
 	if checked < 10 {
 		t.Errorf("only %d packages were checked", checked)
+	}
+}
+
+// TestServerUsesOnlyTheNode checks direct imports. The table above must allow what the node itself depends on.
+func TestServerUsesOnlyTheNode(t *testing.T) {
+	for _, path := range packages(t)["server"].Imports {
+		if name, ok := strings.CutPrefix(path, module+"/internal/nova/"); ok && !slices.Contains([]string{"node", "rpcerr", "textin"}, name) {
+			t.Errorf("server imports %s; it must reach streams through package node", path)
+		}
 	}
 }
 

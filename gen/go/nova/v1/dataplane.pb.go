@@ -709,7 +709,9 @@ func (x *FencingTokenMismatch) GetInstalled() string {
 
 // NothingWritten is the detail of an append or a fence that has not happened, and never will.
 type NothingWritten struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The cause: the error's message without the statement of the outcome. Older servers leave it empty.
+	Reason        string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -744,9 +746,18 @@ func (*NothingWritten) Descriptor() ([]byte, []int) {
 	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{11}
 }
 
+func (x *NothingWritten) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 // OutcomeUnknown is the detail of an append or a fence that may have happened.
 type OutcomeUnknown struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The cause: the error's message without the statement of the outcome. Older servers leave it empty.
+	Reason        string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -779,6 +790,13 @@ func (x *OutcomeUnknown) ProtoReflect() protoreflect.Message {
 // Deprecated: Use OutcomeUnknown.ProtoReflect.Descriptor instead.
 func (*OutcomeUnknown) Descriptor() ([]byte, []int) {
 	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *OutcomeUnknown) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
 }
 
 // OutOfRange is the detail of a read that begins beyond the tail, or before the first record that is kept.
@@ -2169,9 +2187,11 @@ const file_nova_v1_dataplane_proto_rawDesc = "" +
 	"\x10SequenceMismatch\x12%\n" +
 	"\x04tail\x18\x01 \x01(\v2\x11.nova.v1.PositionR\x04tail\"4\n" +
 	"\x14FencingTokenMismatch\x12\x1c\n" +
-	"\tinstalled\x18\x01 \x01(\tR\tinstalled\"\x10\n" +
-	"\x0eNothingWritten\"\x10\n" +
-	"\x0eOutcomeUnknown\"\\\n" +
+	"\tinstalled\x18\x01 \x01(\tR\tinstalled\"(\n" +
+	"\x0eNothingWritten\x12\x16\n" +
+	"\x06reason\x18\x01 \x01(\tR\x06reason\"(\n" +
+	"\x0eOutcomeUnknown\x12\x16\n" +
+	"\x06reason\x18\x01 \x01(\tR\x06reason\"\\\n" +
 	"\n" +
 	"OutOfRange\x12'\n" +
 	"\x05first\x18\x01 \x01(\v2\x11.nova.v1.PositionR\x05first\x12%\n" +

@@ -97,8 +97,8 @@ func TestWhatErrorsMean(t *testing.T) {
 				t.Errorf("%s: %s is %q, not %q", name, what, is[0], is[1])
 			}
 		}
-		if again(c.err) != c.again || permanent(opened) != c.ends {
-			t.Errorf("%s: again %v, ends %v", name, again(c.err), permanent(opened))
+		if resumable(c.err) != c.again || permanent(opened) != c.ends {
+			t.Errorf("%s: again %v, ends %v", name, resumable(c.err), permanent(opened))
 		}
 	}
 }

@@ -1,56 +1,22 @@
-package server
+package node
 
 import (
 	"context"
 	"errors"
 	"testing"
-	"time"
-
-	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
-	"github.com/typedfold/fold/internal/nova/node"
 	"github.com/typedfold/fold/internal/nova/reader"
 	"github.com/typedfold/fold/internal/nova/sequencer"
 )
 
-// stale is a log of which a server that is cut off from the others answers at first.
-type stale struct {
-	reader.Log
-	old  jslog.Stored
-	left int // answers as of before
-}
-
-func (s *stale) Last(ctx context.Context) (jslog.Stored, error) {
-	if s.left > 0 {
-		s.left--
-		return s.old, nil
-	}
-	return s.Log.Last(ctx)
-}
-
 // TestAReadReachesWhatWasAnswered: a read that begins after an append was answered has it, also when the log's first answers
 // are from before.
 func TestAReadReachesWhatWasAnswered(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	nc, err := natstest.New(t).Connect(nats.ReconnectBufSize(-1))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(nc.Close)
-	js, err := jetstream.New(nc)
-	if err != nil {
-		t.Fatal(err)
-	}
-	n, err := node.New(nc, js, node.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	addr := nova.Addr{Namespace: "demo", Stream: "events"}
+	ctx := bounded(t)
+	n, _ := testNode(t, natstest.New(t))
 	if err := n.Create(ctx, addr, jslog.Config{Memory: true}); err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +56,7 @@ func TestAReadReachesWhatWasAnswered(t *testing.T) {
 		"from a time, and not so many": {start: reader.Start{Kind: reader.FromTime, N: 1}, limit: 1, next: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := &stale{Log: st.Log(), old: old, left: 3}
+			l := &oldTail{Log: st.Log(), old: old, left: 3}
 			asked, got := uint64(0), c.first
 			stands := func(ctx context.Context) (sequencer.Standing, error) {
 				asked++
@@ -103,10 +69,10 @@ func TestAReadReachesWhatWasAnswered(t *testing.T) {
 				got += uint64(len(rs.Records))
 				return nil
 			}))
-			var outside *reader.OutOfRangeError
+			var outside *nova.Error
 			switch {
 			case c.outside:
-				if !errors.As(err, &outside) || outside.Tail.SeqNum != 3 {
+				if !errors.As(err, &outside) || outside.Code != nova.CodeOutOfRange || outside.Tail.SeqNum != 3 {
 					t.Errorf("%v", err)
 				}
 			case err != nil || next.SeqNum != c.next || got != c.next:

@@ -1,4 +1,4 @@
-package server
+package node
 
 import (
 	"context"
@@ -9,7 +9,6 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/nova"
-	"github.com/typedfold/fold/internal/nova/node"
 	"github.com/typedfold/fold/internal/nova/reader"
 	"github.com/typedfold/fold/internal/nova/sequencer"
 )
@@ -21,19 +20,31 @@ var errSilent = fmt.Errorf("%w: the log gives nothing to read", nats.ErrTimeout)
 // tail is: every append that was answered before it began is in it, or behind its limit. The log's own word would not do, since
 // a server of its that is cut off from the others answers questions as of before. When the log gives it nothing for
 // UnaryTimeout, that is unavailable.
-func (s *Server) read(ctx context.Context, st *node.Stream, start reader.Start, limit uint64, follow bool, out reader.Out) (nova.Position, error) {
+func (s *Stream) Read(ctx context.Context, start reader.Start, limit uint64, follow bool, out reader.Out) (nova.Position, error) {
 	if follow {
-		return reader.Read(ctx, st.LogFor(start), start, limit, true, out)
+		return reader.Read(ctx, s.logFor(start), start, limit, true, out)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	p := &patient{Out: out, most: s.o.UnaryTimeout, timer: time.AfterFunc(s.o.UnaryTimeout, func() { cancel(errSilent) })}
+	p := &patient{Out: out, most: s.n.o.ReadTimeout, timer: time.AfterFunc(s.n.o.ReadTimeout, func() { cancel(errSilent) })}
 	defer p.timer.Stop()
-	next, err := readProved(ctx, st.Log(), st.Stands, start, limit, p)
+	next, err := readProved(ctx, s.log, s.Stands, start, limit, p)
 	if err != nil && errors.Is(context.Cause(ctx), errSilent) {
 		err = errSilent
 	}
 	return next, err
+}
+
+// logFor returns the log for a read from start. A start that is counted from the tail, or seems to be beyond it, is confirmed
+// by a write: a server that is cut off from its cluster reports an old tail.
+func (s *Stream) logFor(start reader.Start) reader.Log {
+	if !s.log.Replicated() {
+		return s.log
+	}
+	return reader.Confirmed(s.log, start, func(ctx context.Context) (uint64, error) {
+		now, err := s.Stands(ctx)
+		return now.Tail.SeqNum, err
+	})
 }
 
 // patient is an Out whose timer runs while the read waits for the log.
@@ -74,8 +85,8 @@ func readProved(
 			left -= out.records
 		}
 		next, err = reader.Read(ctx, reader.AtLeast(l, tail.SeqNum), start, left, false, out)
-		var outside *reader.OutOfRangeError
-		beyond := errors.As(err, &outside) && outside.SeqNum > outside.Tail.SeqNum
+		outside := nova.As(err, nova.CodeOutOfRange)
+		beyond := outside != nil && outside.SeqNum > outside.Tail.SeqNum
 		if proved || err != nil && !beyond || limit > 0 && out.records == limit {
 			return next, err
 		}
@@ -86,8 +97,7 @@ func readProved(
 		proved, tail = true, now.Tail
 		switch {
 		case beyond && outside.SeqNum > tail.SeqNum:
-			outside.Tail = tail
-			return next, err
+			return next, nova.OutOfRange(outside.SeqNum, outside.First, tail)
 		case !beyond && next.SeqNum >= tail.SeqNum:
 			return next, nil
 		case out.records > 0:
@@ -105,13 +115,4 @@ type taken struct {
 func (t *taken) Take(rs reader.Records) error {
 	t.records += uint64(len(rs.Records))
 	return t.Out.Take(rs)
-}
-
-// ownDeadline is the error of a call. A deadline that is not the caller's was this server's, or the log's: asking again may
-// help.
-func ownDeadline(caller context.Context, err error) error {
-	if errors.Is(err, context.DeadlineExceeded) && caller.Err() == nil {
-		return fmt.Errorf("%w: %w", nats.ErrTimeout, err)
-	}
-	return err
 }

@@ -11,45 +11,45 @@ import (
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
 )
 
-// Retention is what is removed from a stream's beginning. Zero removes nothing.
+// Retention limits how much of a stream is kept. The oldest records are removed first. Zero values mean no limit.
 type Retention struct {
 	MaxAge     time.Duration
 	MaxBytes   uint64
 	MaxRecords uint64
 }
 
-// StreamConfig makes a stream.
+// StreamConfig configures a new stream.
 type StreamConfig struct {
-	// Replicas are copies in the cluster; 0 is 1.
+	// Replicas is the number of copies in the NATS cluster; default 1.
 	Replicas uint32
-	// Memory keeps the stream in memory; else it is on disk.
+	// Memory stores the stream in memory instead of on disk.
 	Memory    bool
 	Retention Retention
 }
 
-// Stream is what servers tell of a stream.
+// Stream is a stream's configuration and size.
 type Stream struct {
 	Addr    string
 	Created time.Time
 	StreamConfig
-	// Bytes are what the log holds.
+	// Bytes is the size of the stream in JetStream.
 	Bytes uint64
 }
 
-// Description is all that is told of one stream.
+// Description is a stream's configuration and current state.
 type Description struct {
 	Stream
-	// First is the first record that is kept.
+	// First is the position of the oldest retained record, and Tail that of the next one.
 	First, Tail  Tail
 	FencingToken string
-	// Leader is the node that leads the stream; "" for none.
+	// Leader is the ID of the node that leads the stream, or "".
 	Leader string
 }
 
-// CreateStream makes the stream nova://namespace/stream. One that is there already is ErrExists: so it
-// may be after ErrOutcomeUnknown, of an attempt before.
+// CreateStream creates the stream at addr, or returns [ErrExists]. On a retry after [ErrOutcomeUnknown], ErrExists may mean
+// that the earlier attempt succeeded.
 func (c *Client) CreateStream(ctx context.Context, addr string, s StreamConfig) error {
-	ctx, cancel, err := c.writing(ctx)
+	ctx, cancel, err := c.writeContext(ctx)
 	defer cancel()
 	if err != nil {
 		return fmt.Errorf("create %s: %w", addr, err)
@@ -67,7 +67,7 @@ func (c *Client) CreateStream(ctx context.Context, addr string, s StreamConfig) 
 	return nil
 }
 
-// ListStreams are the streams of a namespace, or of all for "".
+// ListStreams returns the streams of a namespace, or of all namespaces if it is "".
 func (c *Client) ListStreams(ctx context.Context, namespace string) ([]Stream, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.o.timeout)
 	defer cancel()
@@ -92,7 +92,7 @@ func streamOf(s *novav1.Stream) Stream {
 	}
 }
 
-// DescribeStream tells of one stream.
+// DescribeStream returns a stream's configuration and current state.
 func (c *Client) DescribeStream(ctx context.Context, addr string) (*Description, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.o.timeout)
 	defer cancel()
@@ -106,9 +106,10 @@ func (c *Client) DescribeStream(ctx context.Context, addr string) (*Description,
 	}, nil
 }
 
-// DeleteStream removes a stream and all its records. After ErrOutcomeUnknown, ErrNotFound may be of an attempt before.
+// DeleteStream deletes a stream and all its records. On a retry after [ErrOutcomeUnknown], [ErrNotFound] may mean that the
+// earlier attempt succeeded.
 func (c *Client) DeleteStream(ctx context.Context, addr string) error {
-	ctx, cancel, err := c.writing(ctx)
+	ctx, cancel, err := c.writeContext(ctx)
 	defer cancel()
 	if err != nil {
 		return fmt.Errorf("delete %s: %w", addr, err)

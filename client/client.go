@@ -1,5 +1,38 @@
-// Package client appends to streams and reads them. Writers that collide are kept apart in two ways: a batch may say which
-// number its first record must get, and a fencing token says who may write at all. docs/guides/streams.md tells when to use which.
+// Package client appends to and reads from the streams of a nova server.
+//
+// A stream is a sequence of records, numbered from 0 without gaps. Its address is nova://namespace/stream.
+//
+//	c, err := client.New("http://127.0.0.1:4225")
+//	...
+//	_, err = c.Append(ctx, "nova://demo/events", client.Record{Body: []byte("hello")})
+//	...
+//	for record, err := range c.Read(ctx, "nova://demo/events", client.ReadOptions{}) {
+//		...
+//	}
+//
+// # Appending
+//
+// Create the stream with [Client.CreateStream]. [Client.Append] then appends one batch atomically and never retries. For
+// throughput, [Client.OpenStream] returns a [Producer], which pipelines batches and resends them after a lost connection. A
+// batch has 1 to 1,000 records and at most 1 MiB.
+//
+// # Concurrent writers
+//
+// [Client.AppendMatch] is optimistic: it succeeds only if the tail is the expected one, and otherwise returns a
+// [*SequenceError].
+//
+// [Client.Fence] is pessimistic: it installs a token, and writers that do not present it get a [*FenceError]. Present a
+// token with [Client.Presenting] or [WithFencingToken]. docs/guides/streams.md explains when to use which.
+//
+// # Reading
+//
+// [Client.Read] starts at a sequence number, a time, or an offset from the tail. It can follow new records, and it resumes
+// after a lost connection.
+//
+// # Errors
+//
+// A failed write may have happened if its error matches [ErrOutcomeUnknown] or has Resent set. Read the stream to find out.
+// After any other error nothing was written. Of those, [ErrUnavailable] is worth a retry.
 package client
 
 import (
@@ -20,26 +53,26 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 )
 
-// Tail is the end of a stream: the number that the next record gets, and the time of the last one in milliseconds of Unix
-// time.
+// Tail is a position in a stream. At the end of a stream, SeqNum is the sequence number of the next record and Timestamp is
+// the time of the last one, in Unix milliseconds.
 type Tail struct {
 	SeqNum    uint64
 	Timestamp int64
 }
 
-// Header is one name and value of a record. A name is UTF-8. Names may repeat.
+// Header is a name-value pair of a record. Names must be UTF-8 and may repeat.
 type Header struct {
 	Name  string
 	Value []byte
 }
 
-// Record is what is appended. Its bytes must not change until the append has returned, or its ticket is settled.
+// Record is a record to append. Do not modify its bytes until the append has returned or its [Ticket] has a result.
 type Record struct {
 	Body    []byte
 	Headers []Header
 }
 
-// Bodies are records without headers.
+// Bodies returns a record without headers for each body.
 func Bodies(bodies ...[]byte) []Record {
 	records := make([]Record, len(bodies))
 	for i, b := range bodies {
@@ -48,19 +81,19 @@ func Bodies(bodies ...[]byte) []Record {
 	return records
 }
 
-// AppendResult is where a batch lies.
+// AppendResult is the position of an appended batch.
 type AppendResult struct {
-	// Start is the number and time of its first record; End.SeqNum is one past its last one.
+	// Start is the position of the first record. End.SeqNum is one past the last record.
 	Start, End Tail
-	// Tail is the committed tail, which is not before End.
+	// Tail is the committed tail, at or after End.
 	Tail Tail
 }
 
-// Client talks to the servers of streams. It is safe for concurrent use.
+// Client is a client of a nova server. It is safe for concurrent use.
 type Client struct {
 	rpc   novav1connect.DataPlaneServiceClient
 	reads *reads
-	token string // that one-shots present
+	token string // fencing token; see Presenting
 	o     options
 }
 
@@ -71,23 +104,24 @@ type options struct {
 	timeout time.Duration
 }
 
-// Option shapes a Client.
+// Option configures a [Client].
 type Option func(*options)
 
-// WithHTTPClient takes another HTTP client, which has to speak HTTP/2 for producers. Default: one of its own.
+// WithHTTPClient replaces the default HTTP client. Producers need one that supports HTTP/2.
 func WithHTTPClient(c connect.HTTPClient) Option { return func(o *options) { o.http = c } }
 
-// WithBearerToken authenticates every call.
+// WithBearerToken sets the token that authenticates every call.
 func WithBearerToken(token string) Option { return func(o *options) { o.bearer = token } }
 
-// WithTLS is the TLS configuration for an https target.
+// WithTLS sets the TLS configuration for an https target.
 func WithTLS(c *tls.Config) Option { return func(o *options) { o.tls = c } }
 
-// WithTimeout bounds every call that is no producer and no read, and whose context has no earlier deadline; default 30 s.
+// WithTimeout limits each call other than reads and a producer's appends; default 30 s. An earlier context deadline still
+// applies.
 func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = d } }
 
-// New is a client of the server, or of the servers behind a balancer, at target: http://host:port or https://host:port. It
-// connects when it is first used. Behind a proxy that speaks only HTTP/1.1, everything but OpenStream works.
+// New returns a client of the server or load balancer at target, which is http://host:port or https://host:port. It connects
+// on first use. Behind an HTTP/1.1 proxy, everything but [Client.OpenStream] works.
 func New(target string, opts ...Option) (*Client, error) {
 	u, err := url.Parse(target)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
@@ -103,7 +137,7 @@ func New(target string, opts ...Option) (*Client, error) {
 		}
 	}
 	if o.timeout < 0 {
-		return nil, invalid(fmt.Errorf("client: a negative timeout of %v", o.timeout))
+		return nil, invalid(fmt.Errorf("client: negative timeout %v", o.timeout))
 	}
 	o.timeout = cmp.Or(o.timeout, 30*time.Second)
 	own := o.http == nil
@@ -112,17 +146,17 @@ func New(target string, opts ...Option) (*Client, error) {
 	}
 	c := &Client{o: o}
 	with := []connect.ClientOption{connect.WithInterceptors(bearer(o.bearer)),
-		connect.WithCodec(codec{}), connect.WithAcceptCompression("gzip", nil, nil)} // it would cost more than all the rest
-	c.rpc = novav1connect.NewDataPlaneServiceClient(once{o.http, own}, target, with...)
-	c.reads = readsOf(once{o.http, own}, target, with...)
+		connect.WithCodec(codec{}), connect.WithAcceptCompression("gzip", nil, nil)} // gzip would dominate the CPU time
+	c.rpc = novav1connect.NewDataPlaneServiceClient(singleAttempt{o.http, own}, target, with...)
+	c.reads = readsOf(singleAttempt{o.http, own}, target, with...)
 	return c, nil
 }
 
-// readFrame is how many bytes of a read a server sends at once: by the default of 16 KiB each of them costs it a system call,
-// and the client one more to give room again.
+// readFrame is the maximum HTTP/2 frame size. With the default of 16 KiB, each frame costs the server a system call and the
+// client another for the window update.
 const readFrame = 512 << 10
 
-// bearer puts the token into every call.
+// bearer is an interceptor that sets the Authorization header.
 type bearer string
 
 func (b bearer) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
@@ -148,14 +182,14 @@ func (b bearer) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.
 	return next
 }
 
-// Append appends one batch to nova://namespace/stream, all of it or nothing. It is one attempt: nothing is sent twice. An
-// error that matches ErrOutcomeUnknown says that the batch may have been appended; any other one, that it was not.
+// Append appends the records to the stream at addr as one atomic batch. It never retries. If the error matches
+// [ErrOutcomeUnknown], the batch may have been appended. After any other error it was not.
 func (c *Client) Append(ctx context.Context, addr string, records ...Record) (*AppendResult, error) {
 	return c.append(ctx, addr, nil, records)
 }
 
-// AppendMatch appends one batch whose first record must get the number expected; else it is a *SequenceError with Resent
-// false, and nothing was appended. It is one attempt, as Append is.
+// AppendMatch is like [Client.Append], but succeeds only if the first record gets the sequence number expected. Otherwise it
+// appends nothing and returns a [*SequenceError] with Resent false.
 func (c *Client) AppendMatch(ctx context.Context, addr string, expected uint64, records ...Record) (*AppendResult, error) {
 	return c.append(ctx, addr, &expected, records)
 }
@@ -164,7 +198,7 @@ func (c *Client) append(ctx context.Context, addr string, match *uint64, records
 	if err := checkAppend(addr, c.token, records); err != nil {
 		return nil, fmt.Errorf("append to %s: %w", addr, err)
 	}
-	ctx, cancel, err := c.writing(ctx)
+	ctx, cancel, err := c.writeContext(ctx)
 	defer cancel()
 	if err != nil {
 		return nil, fmt.Errorf("append to %s: %w", addr, err)
@@ -178,8 +212,8 @@ func (c *Client) append(ctx context.Context, addr string, match *uint64, records
 	return &AppendResult{Start: tailOf(out.Msg.GetStart()), End: tailOf(out.Msg.GetEnd()), Tail: tailOf(out.Msg.GetTail())}, nil
 }
 
-// writing bounds a call that writes. Under a context that has ended nothing is sent.
-func (c *Client) writing(ctx context.Context) (context.Context, context.CancelFunc, error) {
+// writeContext applies the timeout to a write. If ctx is already done it returns ErrUnavailable, since nothing is sent.
+func (c *Client) writeContext(ctx context.Context) (context.Context, context.CancelFunc, error) {
 	if err := ctx.Err(); err != nil {
 		return ctx, func() {}, withKind(ErrUnavailable, nova.NotWritten(err).Error(), err)
 	}
@@ -211,7 +245,7 @@ func checkRecords(records []Record) error {
 	return nil
 }
 
-// Bytes is what the record counts for in the limits of batches: 8, two for each header, and the lengths of all its parts.
+// Bytes returns the record's size as batch limits count it: its body, header names and values, plus 8, plus 2 per header.
 func (r *Record) Bytes() int {
 	n := nova.RecordBytes + len(r.Body)
 	for i := range r.Headers {
@@ -245,7 +279,7 @@ func tailOf(p *novav1.Position) Tail {
 	return Tail{SeqNum: p.GetSeqNum(), Timestamp: p.GetTimestamp()}
 }
 
-// Tail is the stream's tail. It sees every append that has returned.
+// Tail returns the stream's tail. It reflects every append that returned before the call.
 func (c *Client) Tail(ctx context.Context, addr string) (Tail, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.o.timeout)
 	defer cancel()
@@ -256,10 +290,10 @@ func (c *Client) Tail(ctx context.Context, addr string) (Tail, error) {
 	return tailOf(out.Msg.GetTail()), nil
 }
 
-// Trim removes the records before a number, as far as whole frames of the log go, and answers the first one that is left. It
-// may be called again.
+// Trim removes the records before a sequence number and returns the position of the oldest remaining one. Records that share
+// a JetStream message are removed only together, so some earlier ones may remain. Trim is idempotent.
 func (c *Client) Trim(ctx context.Context, addr string, before uint64) (first Tail, err error) {
-	ctx, cancel, err := c.writing(ctx)
+	ctx, cancel, err := c.writeContext(ctx)
 	defer cancel()
 	if err != nil {
 		return Tail{}, fmt.Errorf("trim %s: %w", addr, err)

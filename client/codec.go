@@ -16,11 +16,10 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 )
 
-// codec is the binary form of messages. It keeps the messages of a read as they are, in pages, whose records are read one by
-// one.
+// codec is the protobuf codec, except that it keeps a read's messages encoded, as pages whose records are decoded lazily.
 type codec struct{}
 
-// Name is that of the codec which it replaces.
+// Name returns the name of the codec that this one replaces.
 func (codec) Name() string { return "proto" }
 
 func (c codec) Marshal(m any) ([]byte, error) { return c.MarshalAppend(nil, m) }
@@ -28,7 +27,7 @@ func (c codec) Marshal(m any) ([]byte, error) { return c.MarshalAppend(nil, m) }
 func (codec) MarshalAppend(dst []byte, m any) ([]byte, error) {
 	p, ok := m.(proto.Message)
 	if !ok {
-		return nil, fmt.Errorf("%T is no message", m)
+		return nil, fmt.Errorf("%T is not a protobuf message", m)
 	}
 	b, err := proto.MarshalOptions{}.MarshalAppend(dst, p)
 	if err != nil {
@@ -40,14 +39,14 @@ func (codec) MarshalAppend(dst []byte, m any) ([]byte, error) {
 func (codec) Unmarshal(b []byte, m any) error {
 	switch m := m.(type) {
 	case *page:
-		return m.of(b)
+		return m.load(b)
 	case proto.Message:
 		return proto.Unmarshal(b, m)
 	}
-	return fmt.Errorf("%T is no message", m)
+	return fmt.Errorf("%T is not a protobuf message", m)
 }
 
-// reads asks for the records of streams, and receives them in pages.
+// reads is a client for the Read RPC that receives pages.
 type reads = connect.Client[novav1.ReadRequest, page]
 
 func readsOf(transport connect.HTTPClient, target string, with ...connect.ClientOption) *reads {
@@ -56,15 +55,14 @@ func readsOf(transport connect.HTTPClient, target string, with ...connect.Client
 		connect.WithSchema(method), connect.WithClientOptions(with...))
 }
 
-// page is one message of a read: whole fields of it in slabs of their own, which the records that are read from them point
-// into.
+// page is an encoded ReadResponse, split into slabs at field boundaries. Decoded records point into the slabs.
 type page struct{ slabs [][]byte }
 
-// slab is how many bytes of a page share an allocation: a record that is kept keeps no more than that alive.
+// slab is the size of one allocation, and so the most memory that a retained record pins.
 const slab = 32 << 10
 
-// of copies a novav1.ReadResponse into the page. One in a form that this server does not write comes by way of the library.
-func (p *page) of(b []byte) error {
+// load copies a ReadResponse into the page. It normalizes an unusual encoding with the protobuf library first.
+func (p *page) load(b []byte) error {
 	if p.split(b) {
 		return nil
 	}
@@ -75,12 +73,12 @@ func (p *page) of(b []byte) error {
 	m.ProtoReflect().SetUnknown(nil)
 	b, err := proto.Marshal(&m)
 	if err == nil && !p.split(b) {
-		err = errors.New("a message of a read can't be read")
+		err = errors.New("malformed read response")
 	}
 	return err
 }
 
-// split copies a message in slabs of whole fields; false is one with a field that is not known, or that can't be read.
+// split copies a message into slabs. It returns false if a field is unknown or malformed.
 func (p *page) split(b []byte) bool {
 	p.slabs = make([][]byte, 0, len(b)/(slab/2)+1)
 	for n := 0; len(b) > 0; {
@@ -91,7 +89,7 @@ func (p *page) split(b []byte) bool {
 			}
 		}
 		if n > 0 && (size == 0 || n+size > slab) {
-			p.slabs = append(p.slabs, append([]byte(nil), b[:n]...)) // memory that is not cleared first
+			p.slabs = append(p.slabs, append([]byte(nil), b[:n]...)) // append avoids zeroing the memory
 			b, n = b[n:], 0
 			continue
 		}
@@ -100,8 +98,8 @@ func (p *page) split(b []byte) bool {
 	return true
 }
 
-// each calls f with each record, which is f's from then on. It ends when f returns false. next is where the message says that the
-// next record is read. What the message leaves out of a record follows from the one before: novav1.ReadRequest says how.
+// each calls f for each record until f returns false, and returns the message's next sequence number. f may retain the
+// records. Omitted fields are filled in as ReadRequest.brief describes.
 func (p *page) each(f func(SequencedRecord) bool) (next uint64, err error) {
 	first, seq, at := true, uint64(0), int64(0)
 	for _, b := range p.slabs {
@@ -109,7 +107,7 @@ func (p *page) each(f func(SequencedRecord) bool) (next uint64, err error) {
 			inner, size := field(b)
 			if b[0] == tagRecord {
 				var r SequencedRecord
-				if err := r.of(inner); err != nil {
+				if err := r.decode(inner); err != nil {
 					return next, err
 				}
 				if !first && r.SeqNum == 0 {
@@ -130,17 +128,17 @@ func (p *page) each(f func(SequencedRecord) bool) (next uint64, err error) {
 	return next, nil
 }
 
-// position is the number in a novav1.Position, or what it was.
+// position returns the sequence number of an encoded Position, or was if it has none.
 func position(b []byte, was uint64) (uint64, error) {
 	p := novav1.Position{SeqNum: was}
 	err := proto.UnmarshalOptions{Merge: true}.Unmarshal(b, &p)
 	return p.GetSeqNum(), err
 }
 
-// of reads a novav1.SequencedRecord into r, which is empty, and keeps b. One in a form that this server does not write is read
-// by the library.
-func (r *SequencedRecord) of(b []byte) error {
-	if r.read(b) {
+// decode decodes a SequencedRecord into the empty r, which retains b. It falls back to the protobuf library for unusual
+// encodings.
+func (r *SequencedRecord) decode(b []byte) error {
+	if r.decodeFast(b) {
 		return nil
 	}
 	var m novav1.SequencedRecord
@@ -154,7 +152,7 @@ func (r *SequencedRecord) of(b []byte) error {
 	return nil
 }
 
-// Fields of a message of a read, of a record, of a header, and of a position: the number and the kind of what follows.
+// Protobuf tags of ReadResponse, SequencedRecord and Header.
 const (
 	tagRecord    = 1<<3 | 2
 	tagNext      = 2<<3 | 2
@@ -166,8 +164,8 @@ const (
 	tagValue     = 2<<3 | 2
 )
 
-// field is the value of the field that b begins with, whose tag has one byte and whose kind is bytes, and the size of both; -1
-// is none.
+// field returns the value and total size of the length-delimited field with a one-byte tag at the start of b. The size is -1
+// if the field is malformed.
 func field(b []byte) (value []byte, size int) {
 	if len(b) < 2 {
 		return nil, -1
@@ -187,7 +185,7 @@ func field(b []byte) (value []byte, size int) {
 	return b[head:end:end], end
 }
 
-// number is field for a number.
+// number is like field, for a varint.
 func number(b []byte) (value uint64, size int) {
 	if len(b) > 1 && b[1] < 0x80 {
 		return uint64(b[1]), 2
@@ -199,9 +197,8 @@ func number(b []byte) (value uint64, size int) {
 	return v, 1 + n
 }
 
-// read reads a record; false is one with a field that is not known, that can't be read, or whose tag has another form than the
-// shortest one.
-func (r *SequencedRecord) read(b []byte) bool {
+// decodeFast is the fast path of decode. It returns false for a field that is unknown, malformed or has a non-minimal tag.
+func (r *SequencedRecord) decodeFast(b []byte) bool {
 	for len(b) > 0 {
 		var size int
 		var inner []byte
@@ -233,7 +230,7 @@ func (r *SequencedRecord) read(b []byte) bool {
 	return true
 }
 
-// readHeader reads one header. It keeps b.
+// readHeader decodes a header, which retains b.
 func readHeader(b []byte) (h Header, ok bool) {
 	for len(b) > 0 {
 		value, size := field(b)

@@ -45,7 +45,7 @@ func TestABriefPage(t *testing.T) {
 			t.Fatal(err)
 		}
 		var p page
-		if err := p.of(b); err != nil {
+		if err := p.load(b); err != nil {
 			t.Fatal(err)
 		}
 		var got []string
@@ -148,7 +148,7 @@ func TestPagesAreReadByHand(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if !new(SequencedRecord).read(b) {
+			if !new(SequencedRecord).decodeFast(b) {
 				t.Errorf("record %v is not read", r)
 			}
 		}
@@ -164,7 +164,7 @@ func TestARecordKeepsASlab(t *testing.T) {
 		t.Fatal(err)
 	}
 	var p page
-	if err := p.of(b); err != nil {
+	if err := p.load(b); err != nil {
 		t.Fatal(err)
 	}
 	total, large := 0, 0

@@ -5,29 +5,29 @@ import (
 	"fmt"
 )
 
-// Sentinels; typed errors below match them.
+// Errors to test for with [errors.Is].
 var (
-	// ErrFencedOut: another writer owns the stream, or none does and a token was presented. Only another Fence changes that, so don't
-	// try again.
+	// ErrFencedOut means that the presented fencing token is not the installed one. Do not retry: only [Client.Fence]
+	// changes that.
 	ErrFencedOut = errors.New("fenced out")
-	// ErrOutcomeUnknown: the write may have happened.
+	// ErrOutcomeUnknown means that the write may have happened.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
-	// ErrUnavailable: nothing was written, and trying again may help.
+	// ErrUnavailable means that nothing was written and a retry may succeed.
 	ErrUnavailable = errors.New("unavailable")
-	// ErrNotFound: there is no such stream. ErrExists: there is one already.
+	// ErrNotFound means that the stream does not exist, and ErrExists that it already does.
 	ErrNotFound = errors.New("stream not found")
 	ErrExists   = errors.New("stream exists already")
-	// ErrNeedsHTTP2: a producer can't be opened, because a proxy speaks only HTTP/1.1. Client.Append works there. The error also
-	// matches ErrUnavailable.
+	// ErrNeedsHTTP2 means that a producer can't be opened through an HTTP/1.1 proxy. [Client.Append] works there. The error
+	// also matches ErrUnavailable.
 	ErrNeedsHTTP2 = errors.New("an append session needs HTTP/2, but the server or a proxy before it speaks only HTTP/1.1")
 )
 
-// SequenceError is a conditional batch whose first record would have got another number.
+// SequenceError is returned for a conditional batch if the tail is not the expected one.
 type SequenceError struct {
 	// Tail is the committed tail: Tail.SeqNum is the next number to try.
 	Tail Tail
-	// Resent: the batch was sent again after the connection was lost, and an earlier attempt may have been appended. Read
-	// back to decide, by a Read that does not follow. When it is false, nothing was appended.
+	// Resent reports that the batch was sent again after a lost connection, so an earlier attempt may have been appended. A
+	// Read without Follow shows whether it was. If Resent is false, nothing was appended.
 	Resent bool
 }
 
@@ -38,7 +38,7 @@ func (e *SequenceError) Error() string {
 	return fmt.Sprintf("the tail is %d; nothing was appended", e.Tail.SeqNum)
 }
 
-// InvalidError is input that no retry makes valid.
+// InvalidError is returned for invalid input. Retrying does not help.
 type InvalidError struct{ Err error }
 
 func (e *InvalidError) Error() string { return e.Err.Error() }
@@ -46,17 +46,17 @@ func (e *InvalidError) Unwrap() error { return e.Err }
 
 func invalid(err error) error { return &InvalidError{Err: err} }
 
-// RangeError is a read that begins where there is no record, or where one was removed.
+// RangeError is returned for a position that is beyond the tail or whose record was removed.
 type RangeError struct {
-	// First is the first record that is kept.
+	// First is the position of the oldest retained record, and Tail that of the next one.
 	First, Tail Tail
 }
 
 func (e *RangeError) Error() string {
-	return fmt.Sprintf("out of range: the stream has records from %d on, and its tail is %d", e.First.SeqNum, e.Tail.SeqNum)
+	return fmt.Sprintf("out of range: the stream starts at %d and its tail is %d", e.First.SeqNum, e.Tail.SeqNum)
 }
 
-// ServerError is any other answer of a server.
+// ServerError is a rejection by the server that has no more specific type.
 type ServerError struct {
 	// Code is the name of the Connect code, such as "permission_denied".
 	Code    string

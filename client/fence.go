@@ -10,11 +10,11 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 )
 
-// FenceError is a writer that was locked out. It matches ErrFencedOut.
+// FenceError is returned to a writer that is fenced out. It matches [ErrFencedOut].
 type FenceError struct {
-	// Installed is the token that stands; "" is none.
+	// Installed is the installed token, or "".
 	Installed string
-	// Resent: an earlier attempt of this batch, before the fence, may have been appended.
+	// Resent reports that an earlier attempt of this batch may have been appended before the fence.
 	Resent bool
 }
 
@@ -29,27 +29,31 @@ func (e *FenceError) Error() string {
 	return text
 }
 
-// Is makes it match ErrFencedOut.
+// Is reports whether target is [ErrFencedOut].
 func (e *FenceError) Is(target error) bool { return target == ErrFencedOut }
 
-// Presenting is a view of the client whose one-shots present the token; "" is none. The client itself stays as it is.
+// Presenting returns a copy of c that presents the fencing token with its appends, or none if it is "". The copy shares the
+// connections of c.
 func (c *Client) Presenting(token string) *Client {
 	view := *c
 	view.token = token
 	return &view
 }
 
-// Fence installs, rotates or, with "", clears the stream's token, and answers the tail. Where the token changes, every record
-// below the tail was admitted under earlier tokens, and every other one will have been under this one or a later one. By the time it
-// returns, every session that presents another token is superseded. It has no condition, and an equal token changes nothing: then
-// the tail is that of some moment after the call, and records below it may have been admitted under this very token. So it may be
-// called again after an error that matches ErrOutcomeUnknown, and whoever presents a token that nobody else has still learns where to
-// go on.
+// Fence installs or rotates the stream's fencing token, or clears it if token is "". It is unconditional. When it returns,
+// every producer with another token is fenced out.
+//
+// It returns the tail. If the token changed, all records before the tail were admitted under earlier tokens, and all others
+// under this token or a later one.
+//
+// If the token is already installed, nothing changes. The tail is then from some moment after the call began, and records
+// before it may have been admitted under this token. So Fence can be retried after [ErrOutcomeUnknown], and a writer with a
+// unique token still learns where to continue.
 func (c *Client) Fence(ctx context.Context, addr, token string) (Tail, error) {
 	if err := nova.CheckToken(token); err != nil {
 		return Tail{}, fmt.Errorf("fence %s: %w", addr, invalid(err))
 	}
-	ctx, cancel, err := c.writing(ctx)
+	ctx, cancel, err := c.writeContext(ctx)
 	defer cancel()
 	if err != nil {
 		return Tail{}, fmt.Errorf("fence %s: %w", addr, err)
@@ -61,7 +65,7 @@ func (c *Client) Fence(ctx context.Context, addr, token string) (Tail, error) {
 	return tailOf(out.Msg.GetTail()), nil
 }
 
-// FencingToken is the installed token; "" is none. It sees every Fence that has returned.
+// FencingToken returns the installed token, or "". It reflects every Fence that returned before the call.
 func (c *Client) FencingToken(ctx context.Context, addr string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.o.timeout)
 	defer cancel()

@@ -11,29 +11,29 @@ import (
 	"connectrpc.com/connect"
 )
 
-// once keeps the transport from sending a request a second time, as it does by itself where it holds that to be safe: one
-// call is one attempt. Of the client's own transport it notes whether the request has left.
-type once struct {
+// singleAttempt disables the automatic retries of net/http, so that a call is one attempt. With the default transport it also detects
+// requests that were never sent.
+type singleAttempt struct {
 	connect.HTTPClient
 	own bool
 }
 
-func (c once) Do(q *http.Request) (*http.Response, error) {
+func (c singleAttempt) Do(q *http.Request) (*http.Response, error) {
 	q.GetBody = nil
-	if m, ok := q.Context().Value(moreKey{}).(*more); ok {
-		q.Body = m.together(q.Body)
+	if m, ok := q.Context().Value(corkKey{}).(*cork); ok {
+		q.Body = m.coalesce(q.Body)
 	}
 	if !c.own {
 		return c.send(q)
 	}
-	var begun atomic.Bool // before the first byte of it is written
+	var begun atomic.Bool // set before the first byte is written
 	q = q.WithContext(httptrace.WithClientTrace(q.Context(), &httptrace.ClientTrace{
 		WroteHeaderField: func(string, []string) { begun.Store(true) },
 	}))
 	r, err := c.send(q)
 	if err != nil && !begun.Load() {
 		if within := new(url.Error); errors.As(err, &within) {
-			err = within.Err // Connect leaves out whatever is around it
+			err = within.Err // Connect drops any wrapper around a url.Error
 		}
 		err = &notSentError{err}
 	}
@@ -41,7 +41,7 @@ func (c once) Do(q *http.Request) (*http.Response, error) {
 }
 
 // send recognizes the answer to a session that a proxy has passed on as HTTP/1.1.
-func (c once) send(q *http.Request) (*http.Response, error) {
+func (c singleAttempt) send(q *http.Request) (*http.Response, error) {
 	r, err := c.HTTPClient.Do(q)
 	if err == nil && r.StatusCode == http.StatusHTTPVersionNotSupported && isSession(q) {
 		_ = q.Body.Close() // closing the response waits for the request
@@ -51,14 +51,13 @@ func (c once) send(q *http.Request) (*http.Response, error) {
 	return r, err
 }
 
-// notSentError is a request of which nothing was sent.
+// notSentError marks a request of which no byte was sent.
 type notSentError struct{ err error }
 
 func (e *notSentError) Error() string { return e.err.Error() }
 func (e *notSentError) Unwrap() error { return e.err }
 
-// notSent reports whether a request has reached nobody. Of a transport that is not the client's own, only a failed dial
-// says so.
+// notSent reports whether a request certainly reached no server. With a custom HTTP client, only a failed dial proves that.
 func notSent(err error) bool {
 	var dial *net.OpError
 	return errors.As(err, new(*notSentError)) || errors.As(err, &dial) && dial.Op == "dial"

@@ -9,12 +9,12 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/semaphore" // bytes that are staged or in flight, with a context
+	"golang.org/x/sync/semaphore"
 
 	"github.com/typedfold/fold/internal/nova"
 )
 
-// StreamOption shapes a producer.
+// StreamOption configures a [Producer].
 type StreamOption func(*streamOptions)
 
 type streamOptions struct {
@@ -27,35 +27,37 @@ type streamOptions struct {
 func (o *streamOptions) validate() error {
 	switch {
 	case o.linger < 0:
-		return fmt.Errorf("a negative linger of %v", o.linger)
+		return fmt.Errorf("negative linger %v", o.linger)
 	case o.maxBytes < 0:
-		return fmt.Errorf("%d bytes in flight; 0 is the default of 8 MiB", o.maxBytes)
+		return fmt.Errorf("negative limit of %d bytes in flight; use 0 for the default of 8 MiB", o.maxBytes)
 	case o.maxPause < 0:
-		return fmt.Errorf("a negative pause of %v; 0 is the default of 5 s", o.maxPause)
+		return fmt.Errorf("negative pause %v; use 0 for the default of 5 s", o.maxPause)
 	}
 	return nil
 }
 
-// WithFencingToken presents a token with every append; "" is none. Presenting installs nothing.
+// WithFencingToken presents a token with every append, or none if it is "". It does not install the token; [Client.Fence]
+// does.
 func WithFencingToken(token string) StreamOption { return func(o *streamOptions) { o.token = token } }
 
-// WithLinger is how long a plain batch waits for others to be sent with it; default 0: they join only while earlier ones
-// are on their way.
+// WithLinger sets how long an unconditional batch waits to be merged with later ones. With the default of 0, batches are
+// merged only while earlier ones are being sent.
 func WithLinger(d time.Duration) StreamOption { return func(o *streamOptions) { o.linger = d } }
 
-// WithMaxInFlight bounds the bytes of records that a producer holds, staged or in flight; default 8 MiB. Submit waits for
-// room.
+// WithMaxInFlight limits the bytes of queued and unacknowledged records; default 8 MiB. Submit blocks at the limit.
 func WithMaxInFlight(bytes int) StreamOption { return func(o *streamOptions) { o.maxBytes = bytes } }
 
-// WithMaxPause bounds the growing pause between attempts to reconnect; default 5 s.
+// WithMaxPause limits the backoff between attempts to reconnect; default 5 s.
 func WithMaxPause(d time.Duration) StreamOption { return func(o *streamOptions) { o.maxPause = d } }
 
-// maxUnanswered bounds the batches that are in flight.
-const maxUnanswered = 2048
+// maxUnacked bounds the batches that are in flight.
+const maxUnacked = 2048
 
-// Producer appends to one stream, in the order of its calls, with many batches in flight. When the connection is lost it
-// reconnects and sends again, in order, what has no answer yet: a plain batch is appended at least once, a conditional one at
-// most once. It is safe for concurrent use. Close it.
+// Producer appends to one stream in call order, with many batches in flight. After a lost connection it reconnects and
+// resends the unacknowledged batches in order. So an unconditional batch is appended at least once, and a conditional one at
+// most once.
+//
+// A Producer is safe for concurrent use. The caller must close it.
 type Producer struct {
 	c    *Client
 	addr string
@@ -67,24 +69,24 @@ type Producer struct {
 	ended  chan struct{}
 	wake   chan struct{} // something was staged, or Close was called
 
-	mu      sync.Mutex
-	queue   []*batch // not sent on this connection, in order
-	flying  []*batch // sent on it, in order
-	err     error    // why it takes nothing any more
-	merge   int      // what a batch that is made of several may count for
-	closing bool
-	idle    chan struct{} // closed when nothing is left, while closing
+	mu       sync.Mutex
+	queue    []*batch // not sent on this connection, in order
+	inFlight []*batch // sent on it, in order
+	err      error    // why the producer has stopped
+	merge    int      // size limit of a merged batch
+	closing  bool
+	idle     chan struct{} // closed when nothing is left, while closing
 }
 
-// batch is what is appended as one.
+// batch is a group of records that is appended atomically.
 type batch struct {
 	records []Record
-	own     bool // records is no caller's slice
+	own     bool // records is a copy, and may be appended to
 	match   *uint64
 	bytes   int
 	parts   []part
-	due     time.Time // when it is to be sent at the latest; zero is at once
-	tried   bool      // it was sent on an earlier connection
+	due     time.Time // end of the linger; zero means now
+	resent  bool      // it was sent on an earlier connection
 }
 
 // part is one call's share of a batch.
@@ -95,14 +97,14 @@ type part struct {
 	bytes  int64
 }
 
-// Ticket is a submitted batch. It is safe for concurrent use.
+// Ticket is the pending result of a submitted batch. It is safe for concurrent use.
 type Ticket struct {
 	done   chan struct{}
 	result *AppendResult
 	err    error
 }
 
-// Wait waits for the batch's result. When ctx ends first, the batch goes on.
+// Wait returns the batch's result. If ctx is done first, it returns [ErrOutcomeUnknown] and the batch is not canceled.
 func (t *Ticket) Wait(ctx context.Context) (*AppendResult, error) {
 	select {
 	case <-t.done:
@@ -122,8 +124,8 @@ func (t *Ticket) settle(r *AppendResult, err error) {
 	close(t.done)
 }
 
-// OpenStream opens a producer on nova://namespace/stream. A fencing token that is not the installed one is a *FenceError. ctx
-// bounds only the opening.
+// OpenStream opens a producer for the stream at addr. It returns a [*FenceError] if the fencing token is not the installed
+// one. ctx applies only to opening.
 func (c *Client) OpenStream(ctx context.Context, addr string, opts ...StreamOption) (*Producer, error) {
 	o := streamOptions{token: c.token}
 	for _, opt := range opts {
@@ -156,13 +158,12 @@ func (c *Client) OpenStream(ctx context.Context, addr string, opts ...StreamOpti
 	return p, nil
 }
 
-// Append appends the records as one batch, or as part of one, and waits for the result.
+// Append calls [Producer.Submit] and waits for the result.
 func (p *Producer) Append(ctx context.Context, records ...Record) (*AppendResult, error) {
 	return p.wait(ctx, p.Submit(ctx, records...))
 }
 
-// AppendMatch appends the records as one batch whose first record must get the number expected, and waits for the result. A
-// miss is a *SequenceError, and leaves the producer as it is.
+// AppendMatch calls [Producer.SubmitMatch] and waits for the result.
 func (p *Producer) AppendMatch(ctx context.Context, expected uint64, records ...Record) (*AppendResult, error) {
 	return p.wait(ctx, p.SubmitMatch(ctx, expected, records...))
 }
@@ -175,13 +176,14 @@ func (p *Producer) wait(ctx context.Context, t *Ticket) (*AppendResult, error) {
 	return r, nil
 }
 
-// Submit stages a plain batch behind all earlier ones. It may be sent as part of a larger one. It waits, within ctx, for
-// room; an error is the ticket's.
+// Submit queues an unconditional batch, which may be merged with its neighbors. At the limit of [WithMaxInFlight] it blocks
+// until there is space or ctx is done. The ticket reports any error.
 func (p *Producer) Submit(ctx context.Context, records ...Record) *Ticket {
 	return p.submit(ctx, nil, records)
 }
 
-// SubmitMatch stages a conditional batch behind all earlier ones. It is sent by itself.
+// SubmitMatch queues a batch whose first record must get the sequence number expected. It is never merged. On a mismatch the
+// ticket reports a [*SequenceError], and the producer remains usable.
 func (p *Producer) SubmitMatch(ctx context.Context, expected uint64, records ...Record) *Ticket {
 	return p.submit(ctx, &expected, records)
 }
@@ -205,11 +207,11 @@ func (p *Producer) submit(ctx context.Context, match *uint64, records []Record) 
 		t.settle(nil, cmp.Or(p.err, fmt.Errorf("%w: %w", ErrUnavailable, errClosed)))
 		return t
 	}
-	p.stage(match, records, n, part{t: t, count: uint64(len(records)), bytes: room})
+	p.enqueue(match, records, n, part{t: t, count: uint64(len(records)), bytes: room})
 	return t
 }
 
-// acquire waits for room, for ctx and for the producer's end.
+// acquire reserves n bytes. It fails if ctx is done or the producer stops.
 func (p *Producer) acquire(ctx context.Context, n int64) error {
 	if p.room.TryAcquire(n) {
 		return nil
@@ -221,17 +223,16 @@ func (p *Producer) acquire(ctx context.Context, n int64) error {
 	if err := p.room.Acquire(ctx, n); err != nil {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		return cmp.Or(p.err, fmt.Errorf("%w: wait for room for %d bytes: %w", ErrUnavailable, n, err))
+		return cmp.Or(p.err, fmt.Errorf("%w: wait for %d bytes of buffer space: %w", ErrUnavailable, n, err))
 	}
 	return nil
 }
 
-// stage puts records at the queue's end: into the last batch if that is a plain one which was never sent, else as a batch of
-// their own.
-func (p *Producer) stage(match *uint64, records []Record, n int, s part) {
+// enqueue queues records. It merges them into the last batch if both are unconditional and that batch was never sent.
+func (p *Producer) enqueue(match *uint64, records []Record, n int, s part) {
 	if last := len(p.queue) - 1; match == nil && last >= 0 {
 		b := p.queue[last]
-		if b.match == nil && !b.tried && b.bytes+n <= p.merge && len(b.records)+len(records) <= nova.MaxBatchRecords {
+		if b.match == nil && !b.resent && b.bytes+n <= p.merge && len(b.records)+len(records) <= nova.MaxBatchRecords {
 			s.offset = uint64(len(b.records))
 			if !b.own {
 				b.own, b.records = true, slices.Clone(b.records)
@@ -245,13 +246,13 @@ func (p *Producer) stage(match *uint64, records []Record, n int, s part) {
 			p.signal()
 			return
 		}
-		b.due = time.Time{} // nothing joins it any more
+		b.due = time.Time{} // nothing more can be merged into it
 	}
 	b := &batch{records: records, match: match, bytes: n, parts: []part{s}}
 	if match == nil && p.o.linger > 0 {
 		b.due = time.Now().Add(p.o.linger)
 	} else if last := len(p.queue) - 1; last >= 0 {
-		p.queue[last].due = time.Time{} // a conditional batch waits for nobody, nor for those before it
+		p.queue[last].due = time.Time{} // a conditional batch ends the linger of the one before it
 	}
 	p.queue = append(p.queue, b)
 	p.signal()
@@ -264,8 +265,8 @@ func (p *Producer) signal() {
 	}
 }
 
-// Close sends what is staged, waits within ctx for the results, and ends the producer. What has no result by then fails with
-// ErrOutcomeUnknown if it was sent. Of a producer that was fenced out it is inert: nothing is sent, and it is no error.
+// Close sends the queued batches, waits for their results until ctx is done, and stops the producer. Batches that were sent
+// but not acknowledged by then fail with [ErrOutcomeUnknown]. Closing a fenced-out producer sends nothing and returns nil.
 func (p *Producer) Close(ctx context.Context) error {
 	p.mu.Lock()
 	begun := p.closing
@@ -273,7 +274,7 @@ func (p *Producer) Close(ctx context.Context) error {
 	for _, b := range p.queue {
 		b.due = time.Time{}
 	}
-	if !begun && len(p.queue) == 0 && len(p.flying) == 0 {
+	if !begun && len(p.queue) == 0 && len(p.inFlight) == 0 {
 		close(p.idle)
 	}
 	p.signal()
@@ -290,11 +291,12 @@ func (p *Producer) Close(ctx context.Context) error {
 	return err
 }
 
-// Done is closed when the producer takes nothing any more: after Close, or for what Err says. A producer that a fence has
-// superseded hears of it without an append, as long as it has a connection.
+// Done returns a channel that is closed when the producer stops, by Close or with an error. A connected producer stops as
+// soon as it is fenced out, even if it is idle.
 func (p *Producer) Done() <-chan struct{} { return p.ended }
 
-// Err is why the producer has ended by itself, such as a *FenceError; nil while it lives, and after a Close that ended it.
+// Err returns the error that stopped the producer, such as a [*FenceError]. It returns nil if the producer is running or was
+// stopped by Close.
 func (p *Producer) Err() error {
 	select {
 	case <-p.ended:
@@ -309,26 +311,26 @@ func (p *Producer) Err() error {
 	return p.err
 }
 
-// settled takes the oldest batch in flight, and gives out its result.
-func (p *Producer) settled(r *AppendResult, err error) bool {
+// completeOldest delivers the result of the oldest batch in flight.
+func (p *Producer) completeOldest(r *AppendResult, err error) bool {
 	p.mu.Lock()
-	if len(p.flying) == 0 {
+	if len(p.inFlight) == 0 {
 		p.mu.Unlock()
 		return false
 	}
-	b := p.flying[0]
-	p.flying[0] = nil
-	p.flying = p.flying[1:]
+	b := p.inFlight[0]
+	p.inFlight[0] = nil
+	p.inFlight = p.inFlight[1:]
 	p.finishIdle()
 	p.mu.Unlock()
 	p.signal() // there is room in the window
-	p.give(b, r, err)
+	p.deliver(b, r, err)
 	return true
 }
 
-// finishIdle tells Close that nothing is left. It is called under mu.
+// finishIdle wakes Close if no batch is left. The caller must hold mu.
 func (p *Producer) finishIdle() {
-	if !p.closing || len(p.queue)+len(p.flying) > 0 {
+	if !p.closing || len(p.queue)+len(p.inFlight) > 0 {
 		return
 	}
 	select {
@@ -338,7 +340,7 @@ func (p *Producer) finishIdle() {
 	}
 }
 
-func (p *Producer) give(b *batch, r *AppendResult, err error) {
+func (p *Producer) deliver(b *batch, r *AppendResult, err error) {
 	for _, s := range b.parts {
 		p.room.Release(s.bytes)
 		if err != nil {

@@ -14,41 +14,43 @@ import (
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
 )
 
-// SequencedRecord is a record as it is read. It is the caller's. While it is kept, up to 32 KiB are kept that it shares with others.
+// SequencedRecord is a record read from a stream. The caller may keep it, which pins up to 32 KiB shared with other records.
 type SequencedRecord struct {
 	Record
 	SeqNum uint64
-	// Timestamp is in milliseconds of Unix time, and never less than that of the record before.
+	// Timestamp is in Unix milliseconds. It never decreases within a stream.
 	Timestamp int64
 }
 
-// ReadOptions say where a read begins and ends. The zero value reads everything, from record 0 to the tail; where records were
-// removed from the beginning, by Trim or by retention, that is a *RangeError unless Clamp is set.
+// ReadOptions selects the records of a read. The zero value reads from record 0 to the tail. If Trim or retention has
+// removed record 0, that fails with a [*RangeError] unless Clamp is set.
 type ReadOptions struct {
 	// SeqNum is the first record, unless TailOffset or Since is set.
 	SeqNum uint64
-	// TailOffset begins so many records before the tail, or with the first one that is kept; Since begins with the first record that is not older.
+	// TailOffset starts this many records before the tail, or at the oldest retained record if there are fewer. Since starts
+	// at the first record at or after that time.
 	TailOffset *uint64
 	Since      time.Time
-	// Limit is the most records; 0 is all.
+	// Limit is the maximum number of records; 0 means no limit.
 	Limit uint64
-	// Follow goes on with records as they come.
+	// Follow waits for new records at the tail.
 	Follow bool
-	// Retrying is called when the connection was lost, or none was made, before the pause until the next attempt; may be nil.
-	// It is called by whoever ranges over the read.
+	// Retrying, if set, is called before each backoff after a failed or lost connection. It runs on the goroutine that
+	// ranges over the read.
 	Retrying func(err error, pause time.Duration)
-	// Clamp begins at the first record that is kept, or at the tail, where the start is out of range; else that is a
-	// *RangeError.
+	// Clamp moves a start that is out of range to the oldest retained record or the tail, instead of failing with a
+	// [*RangeError].
 	Clamp bool
 }
 
-// Read yields records in order, without a gap. When the connection is lost it goes on behind the last record that it
-// yielded, as long as ctx lasts. It yields at most one error, last. One that does not follow ends at a tail which the stream's
-// leader has proved after the read began: what it has not yielded by then, below its limit, was not appended before, so a read decides
-// about an outcome that is unknown.
+// Read returns an iterator over the stream's records, in order and without gaps. After a lost connection it resumes at the
+// next record, until ctx is done. An error ends the iteration.
+//
+// Without Follow, the read ends at a tail that the stream's leader confirmed after the read began. So, up to Limit, it
+// includes everything appended before the call, and can resolve an [ErrOutcomeUnknown].
 func (c *Client) Read(ctx context.Context, addr string, o ReadOptions) iter.Seq2[SequencedRecord, error] {
 	return func(yield func(SequencedRecord, error) bool) {
-		r := &reading{c: c, addr: addr, o: o, clamp: o.Clamp, yield: yield}
+		r := &readState{c: c, addr: addr, o: o, clamp: o.Clamp, yield: yield}
 		for attempt := 0; ; attempt++ {
 			got := r.count
 			err := r.once(ctx)
@@ -66,11 +68,11 @@ func (c *Client) Read(ctx context.Context, addr string, o ReadOptions) iter.Seq2
 				yield(SequencedRecord{}, fmt.Errorf("read %s: %w", addr, readError(err)))
 				return
 			}
-			pause := pauseOf(attempt, maxReadPause)
+			pause := backoff(attempt, maxReadPause)
 			if o.Retrying != nil {
 				o.Retrying(readError(err), pause)
 			}
-			if !pauseFor(ctx, pause) {
+			if !sleep(ctx, pause) {
 				yield(SequencedRecord{}, fmt.Errorf("read %s: %w: %w", addr, ctx.Err(), readError(err)))
 				return
 			}
@@ -78,16 +80,16 @@ func (c *Client) Read(ctx context.Context, addr string, o ReadOptions) iter.Seq2
 	}
 }
 
-// maxReadPause bounds the pauses of a read.
+// maxReadPause limits the backoff of a read.
 const maxReadPause = 5 * time.Second
 
-// pauseOf is how long to wait before another attempt, which grows to about the most.
-func pauseOf(attempt int, most time.Duration) time.Duration {
+// backoff returns an exponential backoff with jitter.
+func backoff(attempt int, most time.Duration) time.Duration {
 	d := min(10*time.Millisecond<<min(attempt, 12), most)
 	return d/2 + rand.N(d/2+1)
 }
 
-func pauseFor(ctx context.Context, d time.Duration) bool {
+func sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
@@ -98,23 +100,23 @@ func pauseFor(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// reading is one Read under way. Once it has a record, or has reached the tail, it begins at a number. Of one from a time on
-// the tail is no number yet: the records that come next may be older.
-type reading struct {
+// readState is the state of one Read. Once it has a record or has reached the tail, it resumes by sequence number. A read from
+// a time needs a record for that, since the records after the tail may still be too old.
+type readState struct {
 	c       *Client
 	addr    string
-	o       ReadOptions // Limit is what is left of it, SeqNum where it goes on
-	begun   bool        // it goes on at SeqNum, whatever o says
+	o       ReadOptions // Limit and SeqNum advance with each record
+	begun   bool        // resume at SeqNum, ignoring TailOffset and Since
 	clamp   bool        // the next record may be a later one
 	yield   func(SequencedRecord, error) bool
 	count   uint64
 	stopped bool
 }
 
-var errGap = errors.New("the server left records out")
+var errGap = errors.New("the server skipped records")
 
-// once reads over one connection, until it ends or nothing is left.
-func (r *reading) once(ctx context.Context) error {
+// once reads over one connection until the read is complete or fails.
+func (r *readState) once(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := r.c.reads.CallServerStream(ctx, connect.NewRequest(r.request()))
@@ -138,7 +140,7 @@ func (r *reading) once(ctx context.Context) error {
 	return stream.Err()
 }
 
-func (r *reading) request() *novav1.ReadRequest {
+func (r *readState) request() *novav1.ReadRequest {
 	q := &novav1.ReadRequest{Addr: r.addr, Limit: r.o.Limit, Follow: r.o.Follow, Clamp: r.clamp, Brief: true}
 	switch {
 	case !r.begun && r.o.TailOffset != nil:
@@ -151,26 +153,26 @@ func (r *reading) request() *novav1.ReadRequest {
 	return q
 }
 
-// waitsForTime reports whether the next record is the first one that is not older than a time.
-func (r *reading) waitsForTime() bool {
+// waitsForTime reports whether the start of the read is still given by Since.
+func (r *readState) waitsForTime() bool {
 	return !r.begun && r.o.TailOffset == nil && !r.o.Since.IsZero()
 }
 
-// counts reports whether the number of the next record is known.
-func (r *reading) counts() bool {
+// nextIsKnown reports whether the number of the next record is known.
+func (r *readState) nextIsKnown() bool {
 	return !r.clamp && (r.begun || r.o.TailOffset == nil && r.o.Since.IsZero())
 }
 
-// take yields a record, and notes where a read that begins again goes on.
-func (r *reading) take(rec SequencedRecord) error {
-	if rec.SeqNum != r.o.SeqNum && r.counts() {
-		return fmt.Errorf("%w: after %d comes %d", errGap, r.o.SeqNum, rec.SeqNum)
+// take yields a record and advances the resume position.
+func (r *readState) take(rec SequencedRecord) error {
+	if rec.SeqNum != r.o.SeqNum && r.nextIsKnown() {
+		return fmt.Errorf("%w: expected %d, got %d", errGap, r.o.SeqNum, rec.SeqNum)
 	}
 	r.begun, r.clamp, r.o.SeqNum = true, false, rec.SeqNum+1 // from here on, a record that is missing is an error
 	r.count++
 	if r.o.Limit > 0 {
 		if r.o.Limit--; r.o.Limit == 0 {
-			r.stopped = true // all there is; 0 would be no limit
+			r.stopped = true // a Limit of 0 would mean no limit
 		}
 	}
 	if !r.yield(rec, nil) {

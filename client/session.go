@@ -19,9 +19,9 @@ import (
 type connection struct {
 	stream  *connect.BidiStreamForClient[novav1.AppendSessionRequest, novav1.AppendSessionResponse]
 	cancel  context.CancelFunc
-	more    *more
+	more    *cork
 	closed  sync.Once
-	answers int // batches that it has settled
+	answers int // results received
 }
 
 func (c *connection) close() {
@@ -31,14 +31,14 @@ func (c *connection) close() {
 	})
 }
 
-// open opens a session; ctx bounds only that.
+// open opens a session. ctx applies only to opening.
 func (p *Producer) open(ctx context.Context) (*connection, error) {
-	m := &more{}
-	session, cancel := context.WithCancel(context.WithValue(p.ctx, moreKey{}, m))
+	m := &cork{}
+	session, cancel := context.WithCancel(context.WithValue(p.ctx, corkKey{}, m))
 	c := &connection{stream: p.c.rpc.AppendSession(session), more: m}
 	c.cancel = func() {
 		cancel()
-		_ = c.stream.CloseRequest() // a transport that waits for more to send does not see that the context has ended
+		_ = c.stream.CloseRequest() // a transport blocked on the request body does not notice the cancellation
 	}
 	stop := context.AfterFunc(ctx, c.cancel)
 	timer := time.AfterFunc(p.c.o.timeout, c.cancel)
@@ -50,7 +50,7 @@ func (p *Producer) open(ctx context.Context) (*connection, error) {
 		first, err = c.stream.Receive()
 	}
 	if err == nil && first.GetOpened() == nil {
-		err = &protocolError{"the first answer opens no session"}
+		err = &protocolError{"the first response does not open the session"}
 	}
 	if !stop() || !timer.Stop() {
 		err = cmp.Or(ctx.Err(), error(context.DeadlineExceeded))
@@ -65,68 +65,67 @@ func (p *Producer) open(ctx context.Context) (*connection, error) {
 	return c, nil
 }
 
-// mergeLimit is what a batch that is made of several may count for, in bytes. A server that does not say is taken to have a
-// log of messages of 1 MiB, which is the default of NATS.
-func mergeLimit(said uint64) int {
-	const unsaid = 1_000_000
-	return int(min(cmp.Or(said, unsaid), nova.MaxBatchBytes))
+// mergeLimit returns the size limit of a merged batch. If the server advertises none, it assumes NATS's default max_payload
+// of 1 MiB.
+func mergeLimit(advertised uint64) int {
+	const fallback = 1_000_000
+	return int(min(cmp.Or(advertised, fallback), nova.MaxBatchBytes))
 }
 
-// run sends and receives until the producer ends, over one connection after another.
+// run sends and receives until the producer stops, reconnecting as needed.
 func (p *Producer) run(c *connection) {
 	defer close(p.ended)
 	for attempt := 0; ; {
 		err := p.serve(c)
 		c.close()
 		if p.ctx.Err() != nil {
-			p.end(context.Cause(p.ctx))
+			p.failAll(context.Cause(p.ctx))
 			return
 		}
-		if err = p.lost(err); err != nil {
-			p.end(err)
+		if err = p.requeue(err); err != nil {
+			p.failAll(err)
 			return
 		}
 		if c.answers > 0 {
-			attempt = 0 // a connection that settled nothing is no progress
+			attempt = 0 // only a result resets the backoff
 		}
 		for c = nil; c == nil; attempt++ {
-			if !pauseFor(p.ctx, pauseOf(attempt, p.o.maxPause)) {
-				p.end(context.Cause(p.ctx))
+			if !sleep(p.ctx, backoff(attempt, p.o.maxPause)) {
+				p.failAll(context.Cause(p.ctx))
 				return
 			}
 			if c, err = p.open(p.ctx); err != nil && permanent(err) {
-				p.end(err)
+				p.failAll(err)
 				return
 			}
 		}
 	}
 }
 
-// lost is called when a connection has ended. What was sent on it has to be sent again. The result is why the producer
-// ends, if it does.
-func (p *Producer) lost(err error) error {
+// requeue queues the unacknowledged batches of a lost connection again. It returns an error if the producer must stop instead.
+func (p *Producer) requeue(err error) error {
 	why := openError(err)
 	if errors.As(why, new(*InvalidError)) {
 		p.mu.Lock()
-		resent := len(p.flying) > 0 && p.flying[0].tried
+		resent := len(p.inFlight) > 0 && p.inFlight[0].resent
 		p.mu.Unlock()
-		p.settled(nil, writeError(err, resent)) // it is the first that had no answer; the others go on
+		p.completeOldest(nil, writeError(err, resent)) // only the oldest batch is invalid; the others are resent
 	} else if permanent(why) {
 		return why
 	}
 	p.mu.Lock()
-	for _, b := range p.flying {
-		b.tried = true
+	for _, b := range p.inFlight {
+		b.resent = true
 	}
-	p.queue = append(p.flying, p.queue...)
-	p.flying = nil
+	p.queue = append(p.inFlight, p.queue...)
+	p.inFlight = nil
 	p.mu.Unlock()
 	return nil
 }
 
-// end fails all that is left. What was never sent was not written; what was sent may have been. A fence is told for the
-// first batch that has no answer, and holds for all behind it on that connection: of those nothing was written by it.
-func (p *Producer) end(err error) {
+// failAll fails all remaining batches. Those that were sent have an unknown outcome, except after a fence: it applies to the
+// oldest unacknowledged batch and all later ones, so this connection wrote none of them.
+func (p *Producer) failAll(err error) {
 	p.mu.Lock()
 	var fenced *FenceError
 	switch {
@@ -137,29 +136,29 @@ func (p *Producer) end(err error) {
 	default:
 		p.err = err
 	}
-	left := append(p.flying, p.queue...)
-	sent := len(p.flying)
-	p.flying, p.queue = nil, nil
+	left := append(p.inFlight, p.queue...)
+	sent := len(p.inFlight)
+	p.inFlight, p.queue = nil, nil
 	p.finishIdle()
 	p.mu.Unlock()
 	p.cancel(err)
 	for i, b := range left {
-		tried := b.tried || i < sent
+		tried := b.resent || i < sent
 		switch {
 		case fenced != nil:
-			p.give(b, nil, &FenceError{Installed: fenced.Installed, Resent: b.tried})
+			p.deliver(b, nil, &FenceError{Installed: fenced.Installed, Resent: b.resent})
 		case tried:
-			p.give(b, nil, fmt.Errorf("%w: %w", ErrOutcomeUnknown, err))
+			p.deliver(b, nil, fmt.Errorf("%w: %w", ErrOutcomeUnknown, err))
 		default:
-			p.give(b, nil, p.err)
+			p.deliver(b, nil, p.err)
 		}
 	}
 }
 
-// maxReason is how long a session that takes no more may take to say why.
-const maxReason = 5 * time.Second
+// errorWait is how long to wait for the server's error after a send has failed.
+const errorWait = 5 * time.Second
 
-// serve sends what is staged and takes answers, until the connection ends.
+// serve sends queued batches and receives results until the connection ends.
 func (p *Producer) serve(c *connection) error {
 	// A transport that waits for the server's flow control does not notice the end of the context.
 	defer context.AfterFunc(p.ctx, c.close)()
@@ -170,10 +169,10 @@ func (p *Producer) serve(c *connection) error {
 		received = p.receive(c)
 	}()
 	sent := p.send(c, over)
-	late := time.NewTimer(maxReason)
+	late := time.NewTimer(errorWait)
 	defer late.Stop()
 	select {
-	case <-over: // a server that ends a session takes no more, and says why: that comes first
+	case <-over: // prefer the server's error to that of the failed send
 	case <-p.ctx.Done():
 	case <-late.C:
 	}
@@ -181,17 +180,17 @@ func (p *Producer) serve(c *connection) error {
 	<-over
 	var wrong *protocolError
 	if errors.Is(sent, io.EOF) || connect.IsWireError(received) || errors.As(received, &wrong) {
-		return received // the receiver knows why
+		return received // it has the cause
 	}
 	return sent
 }
 
-// protocolError is a server that breaks the protocol. What it says can't be trusted, so nothing is sent to it again.
+// protocolError is a protocol violation by the server. Its responses can't be trusted, so nothing is resent.
 type protocolError struct{ what string }
 
-func (e *protocolError) Error() string { return "the server breaks the protocol: " + e.what }
+func (e *protocolError) Error() string { return "protocol violation by the server: " + e.what }
 
-// receive gives out answers.
+// receive delivers results to their tickets.
 func (p *Producer) receive(c *connection) error {
 	for {
 		m, err := c.stream.Receive()
@@ -202,48 +201,48 @@ func (p *Producer) receive(c *connection) error {
 		switch m := m.GetMessage().(type) {
 		case *novav1.AppendSessionResponse_Ack_:
 			r := &AppendResult{Start: tailOf(m.Ack.GetStart()), End: tailOf(m.Ack.GetEnd()), Tail: tailOf(m.Ack.GetTail())}
-			if err := p.fits(r); err != nil {
+			if err := p.checkAck(r); err != nil {
 				c.cancel()
 				return err
 			}
-			p.settled(r, nil)
+			p.completeOldest(r, nil)
 		case *novav1.AppendSessionResponse_Miss:
 			p.mu.Lock()
-			missed := len(p.flying) > 0 && p.flying[0].match != nil
-			resent := missed && p.flying[0].tried
+			missed := len(p.inFlight) > 0 && p.inFlight[0].match != nil
+			resent := missed && p.inFlight[0].resent
 			p.mu.Unlock()
 			if !missed {
 				c.cancel()
-				return &protocolError{"a miss of a batch that has no condition, or was not sent"}
+				return &protocolError{"sequence mismatch for a batch that is unconditional or was not sent"}
 			}
-			p.settled(nil, &SequenceError{Tail: tailOf(m.Miss.GetTail()), Resent: resent})
+			p.completeOldest(nil, &SequenceError{Tail: tailOf(m.Miss.GetTail()), Resent: resent})
 		default:
 			c.cancel()
-			return &protocolError{fmt.Sprintf("unknown answer %T", m)}
+			return &protocolError{fmt.Sprintf("unknown response %T", m)}
 		}
 		c.answers++
 	}
 }
 
-// fits checks an acknowledgment against the batch that it is for.
-func (p *Producer) fits(r *AppendResult) error {
+// checkAck checks an acknowledgment against the oldest batch in flight.
+func (p *Producer) checkAck(r *AppendResult) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.flying) == 0 {
-		return &protocolError{"it answers more batches than it was sent"}
+	if len(p.inFlight) == 0 {
+		return &protocolError{"more acknowledgments than batches"}
 	}
-	b := p.flying[0]
+	b := p.inFlight[0]
 	switch n := uint64(len(b.records)); {
 	case r.End.SeqNum-r.Start.SeqNum != n || r.Tail.SeqNum < r.End.SeqNum:
-		return &protocolError{fmt.Sprintf("a batch of %d records lies from %d to %d, and the tail is %d", n, r.Start.SeqNum, r.End.SeqNum, r.Tail.SeqNum)}
+		return &protocolError{fmt.Sprintf("a batch of %d records was acknowledged from %d to %d with tail %d", n, r.Start.SeqNum, r.End.SeqNum, r.Tail.SeqNum)}
 	case b.match != nil && *b.match != r.Start.SeqNum:
-		return &protocolError{fmt.Sprintf("a batch that must begin at %d begins at %d", *b.match, r.Start.SeqNum)}
+		return &protocolError{fmt.Sprintf("a batch expected at %d was acknowledged at %d", *b.match, r.Start.SeqNum)}
 	}
 	return nil
 }
 
-// send sends batches in order as they come due. It returns when the connection or the producer ends; io.EOF when the
-// receiver knows why.
+// send sends batches in order as they become due, until the connection or the producer ends. It returns io.EOF if receive
+// has the cause.
 func (p *Producer) send(c *connection, over <-chan struct{}) error {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
@@ -271,8 +270,8 @@ func (p *Producer) send(c *connection, over <-chan struct{}) error {
 	}
 }
 
-// next takes the first batch that is due into flight, and says whether another one is due already; without one, it says how
-// long to wait for it.
+// next moves the first batch into flight if it is due, and reports whether another is due. Otherwise it returns how long to
+// wait.
 func (p *Producer) next() (b *batch, wait time.Duration, more bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -282,13 +281,13 @@ func (p *Producer) next() (b *batch, wait time.Duration, more bool) {
 	b = p.queue[0]
 	p.queue[0] = nil
 	p.queue = p.queue[1:]
-	p.flying = append(p.flying, b)
+	p.inFlight = append(p.inFlight, b)
 	return b, 0, p.untilNext() == 0
 }
 
-// untilNext is how long the next batch is not to be sent; 0 is now. It is called under mu.
+// untilNext returns the time until the next batch may be sent. The caller must hold mu.
 func (p *Producer) untilNext() time.Duration {
-	if len(p.queue) == 0 || len(p.flying) >= maxUnanswered {
+	if len(p.queue) == 0 || len(p.inFlight) >= maxUnacked {
 		return time.Hour
 	}
 	if due := p.queue[0].due; !due.IsZero() && !p.closing {

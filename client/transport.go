@@ -33,7 +33,7 @@ func newTransport(c *tls.Config) *transport {
 	return t
 }
 
-func isSession(q *http.Request) bool { return q.Context().Value(moreKey{}) != nil }
+func isSession(q *http.Request) bool { return q.Context().Value(corkKey{}) != nil }
 
 func (t *transport) RoundTrip(q *http.Request) (*http.Response, error) {
 	switch secure, version := q.URL.Scheme == "https", t.version.Load(); {

@@ -13,29 +13,29 @@ import (
 	"github.com/typedfold/fold/internal/nova/textin"
 )
 
-// Verb is what a token may do in a namespace.
+// Verb is a permission that a bearer token has in a namespace.
 type Verb string
 
 const (
-	VerbRead   Verb = "read"   // records, tails, and which token fences a stream
-	VerbAppend Verb = "append" // records
+	VerbRead   Verb = "read"   // read records, tails and the installed fencing token
+	VerbAppend Verb = "append" // append records
 	VerbFence  Verb = "fence"  // install, rotate and clear fencing tokens
 	VerbAdmin  Verb = "admin"  // create, trim and delete streams
 )
 
 var verbs = []Verb{VerbRead, VerbAppend, VerbFence, VerbAdmin}
 
-// Grant is what one bearer token may do.
+// Grant gives permissions to one bearer token.
 type Grant struct {
-	// Name stands for the token in logs.
+	// Name identifies the token in logs.
 	Name string `json:"name"`
-	// Token is what clients send. It is never logged.
+	// Token is the secret that clients send. It is never logged.
 	Token string `json:"token"`
 	// Namespaces maps a namespace to verbs; "*" is every namespace.
 	Namespaces map[string][]Verb `json:"namespaces"`
 }
 
-// Auth is the tokens that a server knows. It is immutable, and safe for concurrent use.
+// Auth is the set of bearer tokens that a server accepts. It is immutable and safe for concurrent use.
 type Auth struct {
 	grants []grant
 }
@@ -64,7 +64,7 @@ func NewAuth(grants ...Grant) (*Auth, error) {
 		a.grants = append(a.grants, grant{g, sha256.Sum256([]byte(g.Token))})
 	}
 	if len(a.grants) == 0 {
-		return nil, errors.New("auth: no grant, so nobody could do anything")
+		return nil, errors.New("auth: no grants, so every request would be denied")
 	}
 	return a, nil
 }
@@ -102,14 +102,14 @@ func LoadAuth(path string) (*Auth, error) {
 	return NewAuth(file.Grants...)
 }
 
-// caller is who sent a request; the zero one is nobody known, who may do nothing where there is an Auth.
+// caller is the sender of a request. The zero value is anonymous, and has no permissions if the server has an Auth.
 type caller struct {
 	name  string
 	grant *grant
 }
 
-// who finds the caller of an Authorization header.
-func (a *Auth) who(header string) (caller, error) {
+// authenticate returns the caller that an Authorization header identifies.
+func (a *Auth) authenticate(header string) (caller, error) {
 	if a == nil {
 		return caller{}, nil
 	}
@@ -130,13 +130,13 @@ func (a *Auth) who(header string) (caller, error) {
 	return caller{name: found.Name, grant: found}, nil
 }
 
-// Knows reports whether an Authorization header has a token of the table.
+// Knows reports whether an Authorization header carries the token of a grant.
 func (a *Auth) Knows(header string) bool {
-	_, err := a.who(header)
+	_, err := a.authenticate(header)
 	return a != nil && err == nil
 }
 
-// may reports whether the caller may do something in a namespace; namespace "" is all of them.
+// may reports whether the caller has a permission in a namespace. The namespace "" means all of them.
 func (c caller) may(v Verb, namespace string) bool {
 	if c.grant == nil {
 		return false

@@ -9,8 +9,9 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 )
 
-// asJSON checks what a request says of its body.
-func asJSON(q *http.Request) error {
+// requireJSON requires a body to be declared as JSON. Any web page can make a browser send requests to the loopback, but a
+// cross-origin request with that content type needs a preflight.
+func requireJSON(q *http.Request) error {
 	if q.ContentLength == 0 {
 		return nil
 	}
@@ -20,7 +21,7 @@ func asJSON(q *http.Request) error {
 	return nil
 }
 
-// sameOrigin refuses what pages of other origins send, but for reads, whose answers a browser keeps from them.
+// sameOrigin rejects cross-origin requests, except reads, whose responses the browser withholds from the page.
 func sameOrigin(next http.Handler) http.Handler {
 	p := http.NewCrossOriginProtection()
 	p.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) { refuse(w, q, errCrossOrigin) }))
@@ -44,8 +45,8 @@ func (s *Server) trustedHost(next http.Handler) http.Handler {
 	})
 }
 
-// unknown answers what no route of the mux is for.
-func unknown(mux *http.ServeMux) http.Handler {
+// noRoute responds with 404 or 405 to requests that match no route.
+func noRoute(mux *http.ServeMux) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		var allowed []string
 		for _, method := range []string{http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodDelete} {
@@ -64,5 +65,5 @@ func unknown(mux *http.ServeMux) http.Handler {
 	})
 }
 
-// anyPath is the pattern of what no other one takes.
+// anyPath is the catch-all pattern.
 const anyPath = "/"

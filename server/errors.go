@@ -17,7 +17,7 @@ var (
 	errForbidden       = nova.Errorf(nova.CodePermissionDenied, "the bearer token does not allow this")
 	errCrossOrigin     = nova.Errorf(nova.CodePermissionDenied, "cross-origin request denied")
 	errNotJSON         = nova.Errorf(nova.CodeMediaType, "the body must have Content-Type: application/json")
-	errEnding          = nova.NotWritten(errors.New("this node is shutting down; try another"))
+	errShutdown        = nova.NotWritten(errors.New("this node is shutting down; try another"))
 )
 
 // busy returns the error for a request that would exceed a limit of the server.
@@ -25,8 +25,7 @@ func busy(limit int64, unit string) error {
 	return &nova.Error{Code: nova.CodeBusy, Outcome: nova.NothingWritten, Err: fmt.Errorf("the server is busy: its limit is %d %s", limit, unit)}
 }
 
-// ownDeadline is the error of a call. A deadline that is not the caller's was this server's, or the log's: asking again may
-// help.
+// ownDeadline marks a deadline that is not the caller's as a NATS timeout, which clients may retry.
 func ownDeadline(caller context.Context, err error) error {
 	if errors.Is(err, context.DeadlineExceeded) && caller.Err() == nil {
 		return fmt.Errorf("%w: %w", nats.ErrTimeout, err)
@@ -54,7 +53,7 @@ var httpStatus = map[nova.Code]int{
 
 func statusOf(e *nova.Error) int { return cmp.Or(httpStatus[e.Code], http.StatusInternalServerError) }
 
-// problemJSON is every answer that is no success.
+// problemJSON is the body of every error response.
 type problemJSON struct {
 	Code         string        `json:"code"`
 	Message      string        `json:"message"`

@@ -11,80 +11,79 @@ import (
 	"github.com/typedfold/fold/internal/nova/node"
 )
 
-// Events tell what a server does; any of them may be nil. They are called from many goroutines at once, on the way of what
-// they tell of, and must not block. What is told of a stream is told by the node that leads it. Package novametrics makes
-// metrics of them.
+// Events are optional callbacks for a server's activity. They run concurrently on the request path and must not block.
+// Events about writes fire on the node that leads the stream. Package novametrics turns them into metrics.
 type Events struct {
-	// Call: a call has ended, a session and a read too.
+	// Call is called when a call ends, including a session or a read.
 	Call func(Call)
-	// Committed: batches are in a stream's log, in one frame.
+	// Committed is called when the log has acknowledged a frame of batches.
 	Committed func(Committed)
-	// Missed and FencedOut: a batch was refused for its number, or for its token.
+	// Missed is called when a batch is rejected for its expected sequence number, and FencedOut when for its token.
 	Missed, FencedOut func(namespace string)
-	// Indefinite: so many batches were given up, and may be in the log.
+	// Indefinite is called when batches fail with an unknown outcome.
 	Indefinite func(namespace string, batches int)
-	// Fenced: a token was installed or cleared.
+	// Fenced is called when a fencing token is installed or cleared.
 	Fenced func(namespace string)
-	// Led: this node has taken a stream over. LeadEnded: it leads it no more.
+	// Led is called when this node becomes a stream's leader, and LeadEnded when it stops being the leader.
 	Led       func(namespace string)
 	LeadEnded func(namespace string, why error)
-	// Recovering: the log refused a leader's message, or did not answer; it finds out what became of it. Recovered: it goes
-	// on, after so long.
+	// Recovering is called when the log rejects or does not acknowledge a message, and the leader starts to determine what
+	// was stored. Recovered is called when the leader resumes.
 	Recovering func(namespace string, why error)
 	Recovered  func(namespace string, took time.Duration)
-	// Read: records were sent to a reader.
+	// Read is called when records have been sent to a reader.
 	Read func(Read)
 }
 
-// Call is one call that has ended.
+// Call describes a finished call.
 type Call struct {
 	// Method is the procedure, or the method and pattern of the route.
 	Method string
 	// Code is the Connect code's name, or "ok".
 	Code string
-	// Outcome says of an error what came of a write: "nothing_written", "unknown", or "" where it does not say.
+	// Outcome is "nothing_written" or "unknown" for a failed write, and "" if the error makes no claim.
 	Outcome string
-	// RequestID is the one of the log's line, and of the answer's header.
+	// RequestID is the ID in the log line and in the response header.
 	RequestID string
 	Took      time.Duration
 }
 
-// Committed is one frame of batches in a stream's log.
+// Committed describes a committed frame: one JetStream message with one or more batches.
 type Committed struct {
 	Namespace        string
 	Batches, Records int
-	// Bytes are what the records count for in limits.
+	// Bytes is the size of the records, as limits count it.
 	Bytes int64
-	// Took is from sending the frame to the log's acknowledgment.
+	// Took is the time from sending the frame to its acknowledgment.
 	Took time.Duration
 }
 
-// Read is what was sent to a reader at once.
+// Read describes a group of records sent to a reader.
 type Read struct {
 	Namespace string
 	Records   int
 	Bytes     int64
 }
 
-// Stats is what a server holds at a moment.
+// Stats is a snapshot of a server's load.
 type Stats struct {
-	// Sessions are the append sessions, Reads the reads, that are open.
+	// Sessions and Reads count the open append sessions and reads.
 	Sessions, Reads int64
-	// Bytes are the records of batches that have no answer yet.
+	// Bytes is the size of the unacknowledged batches.
 	Bytes int64
-	// Leads are the streams that this node leads.
+	// Leads is the number of streams that this node leads.
 	Leads int
 }
 
-// Stats is what the server holds now.
+// Stats returns the server's current load.
 func (s *Server) Stats() Stats {
 	return Stats{Sessions: s.sessions.held.Load(), Reads: s.reads.held.Load(), Bytes: s.bytes.held.Load(), Leads: s.node.Leads()}
 }
 
-// nodeEvents are the events as the node takes them.
+// nodeEvents adapts e to the node's callbacks.
 func (e Events) nodeEvents() node.Events {
 	return node.Events{
-		Led: func(a nova.Addr) { tell(e.Led, a.Namespace) },
+		Led: func(a nova.Addr) { notify(e.Led, a.Namespace) },
 		LeadEnded: func(a nova.Addr, why error) {
 			if e.LeadEnded != nil {
 				e.LeadEnded(a.Namespace, why)
@@ -96,9 +95,9 @@ func (e Events) nodeEvents() node.Events {
 
 func (e Events) leaderEvents(namespace string) node.LeaderEvents {
 	out := node.LeaderEvents{
-		Missed:  func() { tell(e.Missed, namespace) },
-		Refused: func() { tell(e.FencedOut, namespace) },
-		Fenced:  func(string, uint64) { tell(e.Fenced, namespace) },
+		Missed:  func() { notify(e.Missed, namespace) },
+		Refused: func() { notify(e.FencedOut, namespace) },
+		Fenced:  func(string, uint64) { notify(e.Fenced, namespace) },
 	}
 	if e.Committed != nil {
 		out.Committed = func(c node.Committed) {
@@ -117,45 +116,45 @@ func (e Events) leaderEvents(namespace string) node.LeaderEvents {
 	return out
 }
 
-func tell(f func(string), namespace string) {
+func notify(f func(string), namespace string) {
 	if f != nil {
 		f(namespace)
 	}
 }
 
-// counted is an Out that tells of what it has taken.
-type counted struct {
+// countingOut is an Out that reports the records that pass through it.
+type countingOut struct {
 	node.Out
-	tell      func(Read)
+	report    func(Read)
 	namespace string
 }
 
-// counted tells of what a read sends; without Events.Read the Out is left as it is.
-func (s *Server) counted(namespace string, out node.Out) node.Out {
+// countReads wraps out to call Events.Read, if that is set.
+func (s *Server) countReads(namespace string, out node.Out) node.Out {
 	if s.o.Events.Read == nil {
 		return out
 	}
-	return &counted{Out: out, tell: s.o.Events.Read, namespace: namespace}
+	return &countingOut{Out: out, report: s.o.Events.Read, namespace: namespace}
 }
 
-func (c *counted) Take(rs node.Records) error {
-	told := Read{Namespace: c.namespace, Records: len(rs.Records), Bytes: int64(nova.BatchBytes(rs.Records))} // they are not its own behind Take
+func (c *countingOut) Take(rs node.Records) error {
+	stats := Read{Namespace: c.namespace, Records: len(rs.Records), Bytes: int64(nova.BatchBytes(rs.Records))} // invalid after Take
 	err := c.Out.Take(rs)
-	if err == nil && told.Records > 0 {
-		c.tell(told)
+	if err == nil && stats.Records > 0 {
+		c.report(stats)
 	}
 	return err
 }
 
-// room is a semaphore that knows how much of it is held.
-type room struct {
+// limiter is a semaphore that tracks its usage.
+type limiter struct {
 	of   *semaphore.Weighted
 	held atomic.Int64
 }
 
-func newRoom(n int64) *room { return &room{of: semaphore.NewWeighted(n)} }
+func newLimiter(n int64) *limiter { return &limiter{of: semaphore.NewWeighted(n)} }
 
-func (r *room) Acquire(ctx context.Context, n int64) error {
+func (r *limiter) Acquire(ctx context.Context, n int64) error {
 	err := r.of.Acquire(ctx, n)
 	if err == nil {
 		r.held.Add(n)
@@ -163,7 +162,7 @@ func (r *room) Acquire(ctx context.Context, n int64) error {
 	return err
 }
 
-func (r *room) TryAcquire(n int64) bool {
+func (r *limiter) TryAcquire(n int64) bool {
 	ok := r.of.TryAcquire(n)
 	if ok {
 		r.held.Add(n)
@@ -171,7 +170,7 @@ func (r *room) TryAcquire(n int64) bool {
 	return ok
 }
 
-func (r *room) Release(n int64) {
+func (r *limiter) Release(n int64) {
 	r.held.Add(-n)
 	r.of.Release(n)
 }

@@ -23,9 +23,9 @@ const (
 // deadlines bounds the time that a request's body may take and, without a known token, the time of its response. A
 // ResponseWriter that is not a connection has no deadlines, so errors are ignored.
 func (s *Server) deadlines(next http.Handler) http.Handler {
-	watches := newRoom(maxHealthWatches)
+	watches := newLimiter(maxHealthWatches)
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-		c, limit, known := http.NewResponseController(w), 2*s.o.UnaryTimeout, s.knows(q)
+		c, limit, known := http.NewResponseController(w), 2*s.o.UnaryTimeout, s.hasValidToken(q)
 		if !known {
 			limit = min(limit, anonymousTimeout)
 			if q.URL.Path == "/grpc.health.v1.Health/Watch" && watches.TryAcquire(1) {
@@ -43,8 +43,8 @@ func (s *Server) deadlines(next http.Handler) http.Handler {
 	})
 }
 
-// knows reports whether the request has a known token, or the server needs none.
-func (s *Server) knows(q *http.Request) bool {
+// hasValidToken reports whether the request has a known token, or the server needs none.
+func (s *Server) hasValidToken(q *http.Request) bool {
 	return s.o.Auth == nil || s.o.Auth.Knows(q.Header.Get("Authorization"))
 }
 
@@ -52,7 +52,7 @@ func (s *Server) knows(q *http.Request) bool {
 // request first.
 func (s *Server) authenticated(method string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-		if s.knows(q) {
+		if s.hasValidToken(q) {
 			next.ServeHTTP(w, q)
 			return
 		}

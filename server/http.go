@@ -49,16 +49,16 @@ func (s *Server) handlers() map[string]handler {
 	}
 }
 
-// handler answers one request; its value becomes JSON, unless it has written an answer of its own (nil, nil).
+// handler handles one request and returns a value to send as JSON, or (nil, nil) if it wrote the response itself.
 type handler func(w http.ResponseWriter, q *http.Request) (any, error)
 
-// json runs a handler as guard runs a procedure.
+// json wraps a handler as the interceptor wraps an RPC.
 func (s *Server) json(pattern string, h handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		q.Body = http.MaxBytesReader(w, q.Body, int64(s.o.MaxBody))
 		var body any
 		err := s.call(q.Context(), pattern, q.Header, func(ctx context.Context) (err error) {
-			if err := asJSON(q); err != nil {
+			if err := requireJSON(q); err != nil {
 				return err
 			}
 			body, err = h(w, q.WithContext(ctx))
@@ -81,7 +81,7 @@ func writeJSON(w http.ResponseWriter, status int, body any) {
 	_ = json.NewEncoder(w).Encode(body) // a client that is gone needs no answer
 }
 
-// positionJSON is a place in a stream.
+// positionJSON is a position in a stream.
 type positionJSON struct {
 	SeqNum    uint64 `json:"seq_num"`
 	Timestamp int64  `json:"timestamp"`
@@ -148,7 +148,7 @@ func (s *Server) getTail(w http.ResponseWriter, q *http.Request) (any, error) {
 	}
 	ctx, cancel := s.unary(q)
 	defer cancel()
-	now, err := st.Stands(ctx)
+	now, err := st.ReadState(ctx)
 	return map[string]positionJSON{"tail": jsonOf(now.Tail)}, err
 }
 
@@ -159,7 +159,7 @@ func (s *Server) getFence(w http.ResponseWriter, q *http.Request) (any, error) {
 	}
 	ctx, cancel := s.unary(q)
 	defer cancel()
-	now, err := st.Stands(ctx)
+	now, err := st.ReadState(ctx)
 	return map[string]string{"fencing_token": now.Token}, err
 }
 
@@ -201,7 +201,7 @@ func (s *Server) trimRecords(w http.ResponseWriter, q *http.Request) (any, error
 	}
 	before, err := strconv.ParseUint(q.URL.Query().Get("before"), 10, 64)
 	if err != nil {
-		return nil, fmt.Errorf("%w: before is the number of the first record that is kept", nova.ErrInvalid)
+		return nil, fmt.Errorf("%w: before must be the sequence number of the first record to keep", nova.ErrInvalid)
 	}
 	ctx, cancel := s.unary(q)
 	defer cancel()
@@ -209,14 +209,14 @@ func (s *Server) trimRecords(w http.ResponseWriter, q *http.Request) (any, error
 	return map[string]positionJSON{"first": jsonOf(first)}, err
 }
 
-// retentionJSON is what is removed from a stream's beginning. An age is text, as "72h".
+// retentionJSON is a stream's retention. MaxAge is a Go duration, such as "72h".
 type retentionJSON struct {
 	MaxAge     string `json:"max_age,omitempty"`
 	MaxBytes   uint64 `json:"max_bytes,omitempty"`
 	MaxRecords uint64 `json:"max_records,omitempty"`
 }
 
-// streamJSON is a stream as lists have it.
+// streamJSON is an entry in a list of streams.
 type streamJSON struct {
 	Addr      string         `json:"addr"`
 	Created   time.Time      `json:"created"`

@@ -47,7 +47,7 @@ func TestHTTP(t *testing.T) {
 	r.want(ctx, 200, `"fencing_token":"","leader":"`, "GET", "/v1/demo/events", "")
 	r.want(ctx, 413, `{"code":"too_large"`, "POST", records, `{"records":[{"body":"`+strings.Repeat("A", 9<<20)+`"}]}`)
 	r.want(ctx, 400, `at most 1048576 are allowed`, "POST", records, `{"records":[{"body":"`+strings.Repeat("A", 2<<20)+`"}]}`)
-	r.want(ctx, 400, `a batch has 1 to 1000 records`, "POST", records, `{"records":[]}`)
+	r.want(ctx, 400, `a batch must have 1 to 1000 records`, "POST", records, `{"records":[]}`)
 	r.want(ctx, 200, `{"first":{"seq_num":`, "DELETE", records+"?before=2", "")
 	r.want(ctx, 400, `before is`, "DELETE", records, "")
 	r.want(ctx, 200, `openapi: 3.1.0`, "GET", "/openapi.yaml", "")

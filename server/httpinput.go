@@ -23,7 +23,7 @@ var parameters = map[string][]string{
 // admit returns the request's address, after it has checked the caller's right and then the request.
 func (s *Server) admit(w http.ResponseWriter, q *http.Request, v Verb) (nova.Addr, error) {
 	a := nova.Addr{Namespace: q.PathValue("namespace"), Stream: q.PathValue("stream")}
-	if err := cmp.Or(a.Validate(), s.may(q.Context(), v, a.Namespace)); err != nil {
+	if err := cmp.Or(a.Validate(), s.authorize(q.Context(), v, a.Namespace)); err != nil {
 		return a, err
 	}
 	return a, checkRequest(w, q)

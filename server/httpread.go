@@ -16,17 +16,17 @@ import (
 	"github.com/typedfold/fold/internal/nova/node"
 )
 
-// Limits of one JSON answer, and of a long poll.
+// Limits of one JSON response and of a long poll.
 const (
 	maxJSONRecords = 1000
 	maxJSONBytes   = 1 << 20
 	maxWait        = time.Minute
 )
 
-// errFull ends a read whose answer is full.
-var errFull = errors.New("answer is full")
+// errFull ends a read whose response is complete.
+var errFull = errors.New("response is full")
 
-// readQuery is where a read begins, and how much it reads.
+// readQuery holds the parameters of a read.
 type readQuery struct {
 	start  node.Start
 	count  uint64
@@ -45,7 +45,7 @@ func (s *Server) getRecords(w http.ResponseWriter, q *http.Request) (any, error)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel, err := s.ending(q.Context())
+	ctx, cancel, err := s.startRead(q.Context())
 	if err != nil {
 		return nil, err
 	}
@@ -54,13 +54,13 @@ func (s *Server) getRecords(w http.ResponseWriter, q *http.Request) (any, error)
 	if r.events {
 		err = s.sendEvents(ctx, eventsTo(w, q), st, r)
 	} else {
-		told := Read{Namespace: st.Addr().Namespace}
-		if out, err = s.pollRecords(ctx, st, r, &told); err == nil && told.Records > 0 && s.o.Events.Read != nil {
-			s.o.Events.Read(told)
+		stats := Read{Namespace: st.Addr().Namespace}
+		if out, err = s.pollRecords(ctx, st, r, &stats); err == nil && stats.Records > 0 && s.o.Events.Read != nil {
+			s.o.Events.Read(stats)
 		}
 	}
-	if err != nil && errors.Is(context.Cause(ctx), errEnding) {
-		err = errEnding
+	if err != nil && errors.Is(context.Cause(ctx), errShutdown) {
+		err = errShutdown
 	}
 	return out, err
 }
@@ -73,7 +73,7 @@ func parseRead(q *http.Request) (r readQuery, err error) {
 			return 0, false
 		}
 		if n, err = strconv.ParseUint(text, 10, 63); err != nil {
-			err = fmt.Errorf("%w: %s=%q is no number", nova.ErrInvalid, name, text)
+			err = fmt.Errorf("%w: %s=%q is not a number", nova.ErrInvalid, name, text)
 		}
 		return n, err == nil
 	}
@@ -88,7 +88,7 @@ func parseRead(q *http.Request) (r readQuery, err error) {
 	bytes, _ := number("bytes")
 	seconds, _ := number("wait")
 	if err == nil && starts > 1 {
-		err = fmt.Errorf("%w: a read begins at one of seq_num, tail_offset and timestamp", nova.ErrInvalid)
+		err = fmt.Errorf("%w: give only one of seq_num, tail_offset and timestamp", nova.ErrInvalid)
 	}
 	if err != nil {
 		return r, err
@@ -101,12 +101,12 @@ func parseRead(q *http.Request) (r readQuery, err error) {
 	}
 	r.events = wantsEvents(q)
 	if err == nil && r.events && (v.Has("bytes") || v.Has("wait")) {
-		err = fmt.Errorf("%w: events are sent as they come; bytes and wait are for JSON", nova.ErrInvalid)
+		err = fmt.Errorf("%w: bytes and wait do not apply to an event stream", nova.ErrInvalid)
 	}
 	if last := q.Header.Get("Last-Event-ID"); r.events && last != "" && err == nil {
 		n, parseErr := strconv.ParseUint(last, 10, 64)
 		if parseErr != nil {
-			return r, fmt.Errorf("%w: Last-Event-ID %q is no number", nova.ErrInvalid, last)
+			return r, fmt.Errorf("%w: Last-Event-ID %q is not a number", nova.ErrInvalid, last)
 		}
 		r.start = node.Start{N: n, Clamp: r.start.Clamp}
 	}
@@ -128,28 +128,28 @@ func flag(v url.Values, name string) (bool, error) {
 	return b, nil
 }
 
-// recordsJSON is the answer of a read: the next one begins at Next.
+// recordsJSON is the response to a read. The next read starts at Next.
 type recordsJSON struct {
 	Records []recordJSON `json:"records"`
 	Next    positionJSON `json:"next"`
 }
 
-// polling is where the records of one answer go.
-type polling struct {
+// pollOut collects the records of one response.
+type pollOut struct {
 	node.Each
 	pause func() error
 }
 
-// Pause says whether the read goes on, now that it would wait.
-func (p polling) Pause() error { return p.pause() }
+// Pause ends the read if it should not wait for more records.
+func (p pollOut) Pause() error { return p.pause() }
 
-// pollRecords reads one answer's worth, which it counts, and waits for the first record if there is none.
-func (s *Server) pollRecords(ctx context.Context, st *node.Stream, r readQuery, told *Read) (any, error) {
+// pollRecords reads the records of one response and counts them in stats. If there are none, it waits up to r.wait.
+func (s *Server) pollRecords(ctx context.Context, st *node.Stream, r readQuery, stats *Read) (any, error) {
 	limit := min(cmp.Or(r.count, maxJSONRecords), maxJSONRecords)
 	out := recordsJSON{Records: []recordJSON{}}
 	size, reached := 0, false
 	take := func(rs node.Records) error {
-		reached = true // also by none, which is the tail
+		reached = true // an empty call means that the tail was reached
 		for i := range rs.Records {
 			rec := &rs.Records[i]
 			if size += rec.Bytes(); size > r.bytes && len(out.Records) > 0 {
@@ -160,14 +160,14 @@ func (s *Server) pollRecords(ctx context.Context, st *node.Stream, r readQuery, 
 				return err
 			}
 			out.Records = append(out.Records, one)
-			told.Records++
-			told.Bytes += int64(rec.Bytes())
+			stats.Records++
+			stats.Bytes += int64(rec.Bytes())
 		}
 		return nil
 	}
 	pause := func() error {
 		if r.wait > 0 && len(out.Records) > 0 {
-			return errFull // whoever waits wants to know soon
+			return errFull // a long poll returns as soon as it has a record
 		}
 		return nil
 	}
@@ -177,11 +177,11 @@ func (s *Server) pollRecords(ctx context.Context, st *node.Stream, r readQuery, 
 		reading, cancel = context.WithTimeout(ctx, r.wait)
 		defer cancel()
 	}
-	next, err := st.Read(reading, r.start, limit, r.wait > 0, polling{take, pause})
+	next, err := st.Read(reading, r.start, limit, r.wait > 0, pollOut{take, pause})
 	waited := errors.Is(err, context.DeadlineExceeded) && reading.Err() != nil && ctx.Err() == nil
 	switch {
 	case waited && !reached:
-		return nil, fmt.Errorf("%w: the log said nothing for as long as the read may wait", nats.ErrTimeout) // next is not known
+		return nil, fmt.Errorf("%w: no response from the log within the wait time", nats.ErrTimeout) // next is not known
 	case err != nil && !errors.Is(err, errFull) && !waited:
 		return nil, err
 	}

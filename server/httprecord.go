@@ -9,7 +9,7 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 )
 
-// format is how bodies of records are written in JSON. Values of headers are base64 always.
+// format is the encoding of record bodies in JSON. Header values are always base64.
 type format string
 
 const (
@@ -25,7 +25,7 @@ func formatOf(v url.Values) (format, error) {
 	case formatBase64, formatText, formatJSON:
 		return f, nil
 	default:
-		return f, fmt.Errorf("%w: format=%q is none of base64, text and json", nova.ErrInvalid, f)
+		return f, fmt.Errorf("%w: format=%q must be base64, text or json", nova.ErrInvalid, f)
 	}
 }
 
@@ -43,7 +43,7 @@ type headerJSON struct {
 	Value []byte `json:"value"`
 }
 
-// record is the record in JSON. Its bytes are its own.
+// record returns a copy of rec in its JSON form.
 func (f format) record(seq uint64, rec *nova.Record) (recordJSON, error) {
 	out := recordJSON{SeqNum: seq, Timestamp: rec.Timestamp}
 	for _, h := range rec.Headers {

@@ -15,17 +15,17 @@ import (
 	"github.com/typedfold/fold/internal/nova/node"
 )
 
-// Config says how a server reaches NATS.
+// Config configures the connection to NATS.
 type Config struct {
-	// URL is the NATS servers, as nats.Connect takes them.
+	// URL lists the NATS servers, as for nats.Connect.
 	URL string
-	// Connect are further options of the connection: credentials, TLS, a name. The node leaves a NATS server that
-	// sends nothing for 6 s, or for three times nats.PingInterval if that is set and longer.
+	// Connect holds further connection options, such as credentials and TLS. The node leaves a NATS server that sends
+	// nothing for 6 s, or for three times nats.PingInterval if that is set and longer.
 	Connect []nats.Option
 }
 
-// options are those of the connection. It reconnects for ever, also after a refused login. Nothing is buffered while it is
-// down: a write is sent now or never.
+// options returns the connection options. The connection reconnects forever, even after a rejected login. It buffers nothing
+// while it is down, so a write is sent immediately or never.
 func (c Config) options() []nats.Option {
 	opts := []nats.Option{nats.Name("nova"), nats.MaxReconnects(-1), nats.IgnoreAuthErrorAbort()}
 	return append(append(opts, c.Connect...), nats.ReconnectBufSize(-1), natsdial.Option(0, 0))
@@ -40,7 +40,7 @@ const (
 	maxFailedPings = 3
 )
 
-// Open connects to NATS, and makes a server that owns the connection.
+// Open connects to NATS and returns a server that owns the connection. It waits up to 30 s for JetStream.
 func Open(ctx context.Context, c Config, o Options) (*Server, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -68,7 +68,7 @@ func Open(ctx context.Context, c Config, o Options) (*Server, error) {
 		return nil, fmt.Errorf("server: %w", err)
 	}
 	s := newServer(n, o)
-	s.own = nc
+	s.nc = nc
 	if nc.Opts.InProcessServer == nil {
 		go s.watchJetStream()
 	}
@@ -106,12 +106,12 @@ func (s *Server) watchJetStream() {
 			return
 		}
 		err := s.node.Ping(context.Background())
-		helps := len(s.own.Servers()) > 1 || errors.Is(err, nats.ErrPermissionViolation)
-		if err == nil || !helps || !s.own.IsConnected() {
+		helps := len(s.nc.Servers()) > 1 || errors.Is(err, nats.ErrPermissionViolation)
+		if err == nil || !helps || !s.nc.IsConnected() {
 			failed = 0
 		} else if failed++; failed%maxFailedPings == 0 {
 			s.o.Logger.Warn("nats: JetStream is unavailable on this connection; reconnecting", "err", err)
-			_ = s.own.ForceReconnect() // fails only when the connection is closed
+			_ = s.nc.ForceReconnect() // fails only when the connection is closed
 		}
 	}
 }
@@ -119,7 +119,7 @@ func (s *Server) watchJetStream() {
 // Ready returns nil when the server can serve calls, and otherwise the reason: it is shutting down, NATS is unreachable or
 // refuses the login, JetStream does not answer, or a stream accepts no writes. It returns within 2 s.
 func (s *Server) Ready(ctx context.Context) error {
-	if s.ends() {
+	if s.shuttingDown() {
 		return errors.New("the server is shutting down")
 	}
 	return s.node.Ready(ctx)

@@ -5,7 +5,7 @@ info:
   description: |
     Streams of records with optimistic and pessimistic concurrency control. A batch may say which number its first record
     must get (match_seq_num), and a fencing token says who may write at all. Every call is one attempt: the server repeats
-    nothing. An answer 503 to a write says in `outcome` whether it may have happened; without that nobody knows.
+    nothing. A 503 for a write reports in `outcome` whether it may have happened. Without that field, assume that it may have.
 
     Repeated fields, unknown fields in the body of a POST or PUT, and text that is not UTF-8 are refused with 400. Other unknown
     input is ignored and listed in the response header Nova-Ignored, unless it is a misplaced or misspelled name of this API,
@@ -61,7 +61,7 @@ paths:
       - {$ref: "#/components/parameters/stream"}
     put:
       operationId: createStream
-      summary: Makes a stream.
+      summary: Creates a stream.
       requestBody:
         required: false
         content:
@@ -69,7 +69,7 @@ paths:
             schema: {$ref: "#/components/schemas/StreamConfig"}
       responses:
         "201":
-          description: It is there now.
+          description: The stream was created.
           content:
             application/json:
               schema:
@@ -87,7 +87,7 @@ paths:
         "503": {$ref: "#/components/responses/Problem"}
     get:
       operationId: describeStream
-      summary: All that is told of one stream.
+      summary: A stream's configuration and current state.
       responses:
         "200":
           description: The stream.
@@ -104,7 +104,7 @@ paths:
       operationId: deleteStream
       summary: Removes a stream and all its records.
       responses:
-        "204": {description: It is gone.}
+        "204": {description: The stream was deleted.}
         "400": {$ref: "#/components/responses/Problem"}
         "401": {$ref: "#/components/responses/Problem"}
         "403": {$ref: "#/components/responses/Problem"}
@@ -117,7 +117,7 @@ paths:
       - {$ref: "#/components/parameters/stream"}
     post:
       operationId: appendRecords
-      summary: Appends one batch, all of it or nothing.
+      summary: Appends one batch atomically.
       parameters:
         - {$ref: "#/components/parameters/format"}
       requestBody:
@@ -127,7 +127,7 @@ paths:
             schema: {$ref: "#/components/schemas/Batch"}
       responses:
         "200":
-          description: Where the batch lies.
+          description: The position of the batch.
           content:
             application/json:
               schema:
@@ -149,10 +149,10 @@ paths:
         "503": {$ref: "#/components/responses/Problem"}
     get:
       operationId: readRecords
-      summary: Reads records in order, from a place on.
+      summary: Reads records in order.
       description: |
         With `Accept: text/event-stream` it goes on with records as they come, one event for each. The event's id is the number
-        of the next record, so that Last-Event-ID goes on there. Without events and without `wait`, a read that is not ended by count
+        of the next record, so that Last-Event-ID resumes there. Without events and without `wait`, a read that is not ended by count
         or bytes ends at a tail that was proved after it began: every append that had been answered by then is in it.
         A read goes on at `next`. One from a `timestamp` that gave no records is asked for again with that timestamp: what comes at `next`
         may be older.
@@ -161,14 +161,14 @@ paths:
         after the start is an event named `problem`, followed by a deprecated copy named `error`. With Last-Event-ID, 429 and 503
         are sent that way too, under status 200, so that EventSource keeps reconnecting.
       parameters:
-        - {name: seq_num, in: query, schema: {type: integer, minimum: 0}, description: From this record on; default 0.}
-        - {name: tail_offset, in: query, schema: {type: integer, minimum: 0}, description: From so many records before the tail on.}
-        - {name: timestamp, in: query, schema: {type: integer, minimum: 0}, description: From the first record on that is not older.}
-        - {name: count, in: query, schema: {type: integer, minimum: 0}, description: The most records; 0 is no limit. At most 1000 in one answer of JSON.}
-        - {name: bytes, in: query, schema: {type: integer, minimum: 0}, description: The most bytes of records; at most 1 MiB. One record always fits. Not for events.}
+        - {name: seq_num, in: query, schema: {type: integer, minimum: 0}, description: Start at this record; default 0.}
+        - {name: tail_offset, in: query, schema: {type: integer, minimum: 0}, description: Start this many records before the tail.}
+        - {name: timestamp, in: query, schema: {type: integer, minimum: 0}, description: Start at the first record at or after this time.}
+        - {name: count, in: query, schema: {type: integer, minimum: 0}, description: Maximum number of records; 0 is no limit. At most 1000 in one JSON response.}
+        - {name: bytes, in: query, schema: {type: integer, minimum: 0}, description: Maximum bytes of records; at most 1 MiB. One record always fits. Not for events.}
         - {name: clamp, in: query, schema: {type: boolean}, description: "A start out of range is the first record that is kept, or the tail."}
         - {name: wait, in: query, schema: {type: integer, minimum: 0}, description: Seconds to wait for a first record; more than 60 counts as 60. Not for events.}
-        - {name: Last-Event-ID, in: header, schema: {type: integer, minimum: 0}, description: Where a stream of events goes on.}
+        - {name: Last-Event-ID, in: header, schema: {type: integer, minimum: 0}, description: Where an event stream resumes.}
         - {$ref: "#/components/parameters/format"}
       responses:
         "200":
@@ -193,12 +193,12 @@ paths:
         "503": {$ref: "#/components/responses/Problem"}
     delete:
       operationId: trimRecords
-      summary: Removes the records before a number, as far as whole frames of the log go.
+      summary: Removes the records before a sequence number, in whole frames.
       parameters:
         - {name: before, in: query, required: true, schema: {type: integer, minimum: 0}, description: The first record that is kept.}
       responses:
         "200":
-          description: The first record that is there now.
+          description: The oldest remaining record.
           content:
             application/json:
               schema:
@@ -249,7 +249,7 @@ paths:
         "503": {$ref: "#/components/responses/Problem"}
     put:
       operationId: fence
-      summary: Installs or rotates the token, and answers the tail; every record below it was admitted under the token before.
+      summary: Installs or rotates the token, and returns the tail; every record below it was admitted under the token before.
       requestBody:
         required: true
         content:
@@ -267,7 +267,7 @@ paths:
         "503": {$ref: "#/components/responses/Problem"}
     delete:
       operationId: clearFence
-      summary: Clears the token, and answers the tail.
+      summary: Clears the token, and returns the tail.
       responses:
         "200": {$ref: "#/components/responses/Tail"}
         "400": {$ref: "#/components/responses/Problem"}
@@ -316,17 +316,17 @@ components:
             properties:
               tail: {$ref: "#/components/schemas/Position"}
     Problem:
-      description: It was refused, or went wrong.
+      description: The request was rejected or failed.
       content:
         application/json:
           schema: {$ref: "#/components/schemas/Problem"}
     Mismatch:
-      description: The tail is another one (code seq_num_mismatch, with tail), or the token is (code fencing_token_mismatch, with fencing_token). Nothing was appended.
+      description: The tail does not match (code seq_num_mismatch, with tail), or the token does not (code fencing_token_mismatch, with fencing_token). Nothing was appended.
       content:
         application/json:
           schema: {$ref: "#/components/schemas/Problem"}
     OutOfRange:
-      description: There is no such record; first and tail say which there are.
+      description: There is no such record; first and tail give the valid range.
       content:
         application/json:
           schema: {$ref: "#/components/schemas/Problem"}
@@ -361,7 +361,7 @@ components:
         seq_num: {type: integer, minimum: 0}
         timestamp: {type: integer}
         headers: {type: array, items: {$ref: "#/components/schemas/Header"}}
-        body: {description: As format says.}
+        body: {description: Encoded according to format.}
         body_base64: {type: string, contentEncoding: base64}
     Batch:
       type: object
@@ -370,7 +370,7 @@ components:
       properties:
         records: {type: array, minItems: 1, maxItems: 1000, items: {$ref: "#/components/schemas/Record"}}
         match_seq_num: {type: integer, minimum: 0, description: The number that the first record must get.}
-        fencing_token: {type: string, maxLength: 36, description: What the writer presents; at most 36 bytes.}
+        fencing_token: {type: string, maxLength: 36, description: The writer's token; at most 36 bytes.}
     Token:
       type: object
       additionalProperties: false
@@ -421,4 +421,4 @@ components:
         first: {$ref: "#/components/schemas/Position"}
         fencing_token: {type: string}
         outcome: {type: string, enum: [nothing_written, unknown]}
-        request_id: {type: string, description: "that of the header X-Request-Id, which every answer has; a client may choose it"}
+        request_id: {type: string, description: "The value of the response header X-Request-Id. A client may choose it."}

@@ -42,18 +42,18 @@ func TestACallerThatNobodyNamedMayDoNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	guarded, open := newServer(nil, Options{Auth: a}), newServer(nil, Options{})
-	known, err := a.who("Bearer t")
+	known, err := a.authenticate("Bearer t")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, v := range verbs {
-		if guarded.may(context.Background(), v, "demo") == nil || (caller{}).may(v, "demo") {
+		if guarded.authorize(context.Background(), v, "demo") == nil || (caller{}).may(v, "demo") {
 			t.Errorf("nobody may %s", v)
 		}
-		if err := guarded.may(context.WithValue(context.Background(), callerKey{}, known), v, "demo"); err != nil {
+		if err := guarded.authorize(context.WithValue(context.Background(), callerKey{}, known), v, "demo"); err != nil {
 			t.Errorf("%s: %v", v, err)
 		}
-		if err := open.may(context.Background(), v, "demo"); err != nil {
+		if err := open.authorize(context.Background(), v, "demo"); err != nil {
 			t.Errorf("without Auth, %s: %v", v, err)
 		}
 	}

@@ -16,24 +16,23 @@ import (
 	"github.com/typedfold/fold/internal/nova/node"
 )
 
-// pageBytes is how many bytes of records make a message while more of them are at hand. A larger record is one by itself. A
-// message costs as much by itself as some hundred records.
+// pageBytes is the target size of a read's messages, each of which costs as much as a few hundred records. A larger record
+// is sent alone.
 const pageBytes = 512<<10 - 128
 
-// idlePage is the largest buffer that a read keeps which does not fill it any more.
+// idlePage is the largest buffer that a read keeps once it no longer fills it.
 const idlePage = 64 << 10
 
-// pages sends the records of a read, as many in a message as are at hand. It writes their binary form as it goes, from the
-// bytes of the log. A message that out sends has that as bytes which it does not know, and one that is sent directly has them as they
-// are: on the wire there is no difference.
-type pages struct {
+// pageWriter packs the available records of a read into messages, encoding them straight from the log's bytes. The encoded
+// records are either written directly or passed to out as unknown fields. The bytes on the wire are the same.
+type pageWriter struct {
 	out     sender
-	direct  *direct // nil is by out alone
-	began   bool    // out has sent something
+	direct  *directWriter // nil: use only out
+	began   bool          // out has sent something
 	binary  bool
-	brief   bool          // the reader knows what follows from the record before
+	brief   bool          // the client accepts omitted sequence numbers and timestamps
 	buf     []byte        // room for the envelope, and records; empty when there are none
-	next    nova.Position // behind the records in buf
+	next    nova.Position // after the records in buf
 	message novav1.ReadResponse
 }
 
@@ -42,19 +41,19 @@ type sender interface {
 	Send(*novav1.ReadResponse) error
 }
 
-func pagesTo(out *connect.ServerStream[novav1.ReadResponse], direct *direct, brief bool) *pages {
+func newPageWriter(out *connect.ServerStream[novav1.ReadResponse], direct *directWriter, brief bool) *pageWriter {
 	asked := out.Conn().RequestHeader()
 	kind := asked.Get("Content-Type")
 	if asked.Get("Connect-Accept-Encoding") != "" || asked.Get("Grpc-Accept-Encoding") != "" {
 		direct = nil // the library compresses
 	}
-	return &pages{
+	return &pageWriter{
 		out: out, direct: direct, binary: !strings.Contains(kind, "json"), brief: brief, message: novav1.ReadResponse{Next: &novav1.Position{}},
 	}
 }
 
-// Take writes records, and sends what is full. That the tail is reached is sent at once.
-func (p *pages) Take(rs node.Records) error {
+// Take encodes records and sends each full message. It reports reaching the tail immediately.
+func (p *pageWriter) Take(rs node.Records) error {
 	switch {
 	case len(rs.Records) == 0:
 		if err := p.Pause(); err != nil {
@@ -67,7 +66,7 @@ func (p *pages) Take(rs node.Records) error {
 	for i := range rs.Records {
 		r := &rs.Records[i]
 		seq := rs.First + uint64(i)
-		if p.plain(seq, r) {
+		if p.appendFast(seq, r) {
 			continue
 		}
 		size := recordSize(seq, r)
@@ -81,7 +80,7 @@ func (p *pages) Take(rs node.Records) error {
 		}
 		b, err := appendRecord(p.buf, size, seq, r)
 		if err != nil {
-			return err // what is in the buffer is whole
+			return err // the buffer holds only complete records
 		}
 		p.buf = b
 		p.next.SeqNum, p.next.Timestamp = seq+1, r.Timestamp
@@ -89,9 +88,9 @@ func (p *pages) Take(rs node.Records) error {
 	return nil
 }
 
-// plain writes what nearly every record is: one without headers, whose body is neither empty nor large, that fits into the
-// message and its buffer. Of any other one it reports false.
-func (p *pages) plain(seq uint64, r *nova.Record) bool {
+// appendFast is the fast path for a record that has no headers and a small, non-empty body, and fits the message and the buffer.
+// It returns false for any other record.
+func (p *pageWriter) appendFast(seq uint64, r *nova.Record) bool {
 	const head = tagAndLength + 2*(1+binary.MaxVarintLen64) + 3
 	n, at := len(r.Body), len(p.buf)
 	if at == 0 || n == 0 || n >= 1<<14 || len(r.Headers) > 0 || at+head+n > min(cap(p.buf), pageBytes) {
@@ -123,8 +122,8 @@ func (p *pages) plain(seq uint64, r *nova.Record) bool {
 	return true
 }
 
-// Pause sends what was written.
-func (p *pages) Pause() error {
+// Pause sends the buffered records.
+func (p *pageWriter) Pause() error {
 	if len(p.buf) <= envelope {
 		return nil
 	}
@@ -147,15 +146,15 @@ func (p *pages) Pause() error {
 	return err
 }
 
-// end sends what was written, and where the next record is read.
-func (p *pages) end(next nova.Position) error {
+// end sends the buffered records and the position of the next one.
+func (p *pageWriter) end(next nova.Position) error {
 	if err := p.Pause(); err != nil {
 		return err
 	}
 	return p.out.Send(&novav1.ReadResponse{Next: positionOf(next)})
 }
 
-// Fields of a message of a read, of a record, and of a header: the number and the kind of what follows.
+// Protobuf tags of ReadResponse, SequencedRecord and Header.
 const (
 	tagRecord    = 1<<3 | 2
 	tagSeq       = 1 << 3
@@ -170,7 +169,7 @@ const (
 
 var errNotUTF8 = errors.New("a record has a header whose name is not UTF-8")
 
-// recordSize is the size of a record's message, without its own tag and length.
+// recordSize returns the encoded size of a record, without its tag and length.
 func recordSize(seq uint64, r *nova.Record) int {
 	n := 0
 	if seq != 0 {
@@ -199,8 +198,7 @@ func headerSize(h *nova.Header) int {
 	return n
 }
 
-// appendRecord appends a record whose message has this size, as a field of ReadResponse. As everywhere in this form, what
-// is zero or empty is left out.
+// appendRecord appends a record of the given encoded size as a field of ReadResponse. It omits zero values, as proto3 does.
 func appendRecord(dst []byte, size int, seq uint64, r *nova.Record) ([]byte, error) {
 	dst = slices.Grow(dst, tagAndLength+size)
 	dst = append(dst, tagRecord)
@@ -230,7 +228,7 @@ func appendRecord(dst []byte, size int, seq uint64, r *nova.Record) ([]byte, err
 	return dst, nil
 }
 
-// readResponse is a message for a peer that reads another form.
+// readResponse builds the message for a client that uses JSON.
 func readResponse(rs node.Records) *novav1.ReadResponse {
 	out := &novav1.ReadResponse{Next: &novav1.Position{SeqNum: rs.First + uint64(len(rs.Records))}}
 	for i := range rs.Records {

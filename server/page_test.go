@@ -39,8 +39,8 @@ func FuzzAppendRecord(f *testing.F) {
 		if err == nil && !bytes.Equal(got, wire) {
 			t.Fatalf("wrote\n%x, the library\n%x", got, wire)
 		}
-		p := &pages{buf: make([]byte, 3, 100+len(body))}
-		if p.plain(seq, &r) && (err != nil || !bytes.Equal(p.buf[3:], wire) || p.next.SeqNum != seq+1 || p.next.Timestamp != at) {
+		p := &pageWriter{buf: make([]byte, 3, 100+len(body))}
+		if p.appendFast(seq, &r) && (err != nil || !bytes.Equal(p.buf[3:], wire) || p.next.SeqNum != seq+1 || p.next.Timestamp != at) {
 			t.Fatalf("wrote\n%x, the library\n%x", p.buf[3:], wire)
 		}
 	})
@@ -81,10 +81,10 @@ func (s *sent) Write(b []byte) (int, error) {
 func (s *sent) Flush() { s.flushed++ }
 
 // pages are those that send to s.
-func (s *sent) pages(directly bool) *pages {
-	p := &pages{out: s, binary: true, message: novav1.ReadResponse{Next: &novav1.Position{}}}
+func (s *sent) pages(directly bool) *pageWriter {
+	p := &pageWriter{out: s, binary: true, message: novav1.ReadResponse{Next: &novav1.Position{}}}
 	if directly {
-		p.direct = &direct{w: s, c: http.NewResponseController(s)}
+		p.direct = &directWriter{w: s, c: http.NewResponseController(s)}
 	}
 	return p
 }
@@ -101,22 +101,22 @@ func recordsFrom(first, n, size int) reader.Records {
 func TestPages(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		do   func(p *pages) error
+		do   func(p *pageWriter) error
 		want string // first:count of each message
 	}{
-		{"a pause", func(p *pages) error {
+		{"a pause", func(p *pageWriter) error {
 			return firstOf(p.Take(recordsFrom(0, 3, 10)), p.Take(recordsFrom(3, 2, 10)), p.Pause(), p.Pause())
 		}, "0:5"},
-		{"the tail", func(p *pages) error {
+		{"the tail", func(p *pageWriter) error {
 			return firstOf(p.Take(recordsFrom(5, 2, 10)), p.Take(reader.Records{First: 7}))
 		}, "5:2 7:0"},
-		{"the end", func(p *pages) error {
+		{"the end", func(p *pageWriter) error {
 			return firstOf(p.Take(recordsFrom(5, 1, 10)), p.end(nova.Position{SeqNum: 6}))
 		}, "5:1 6:0"},
-		{"full", func(p *pages) error {
+		{"full", func(p *pageWriter) error {
 			return firstOf(p.Take(recordsFrom(0, 5, pageBytes/4)), p.Pause())
 		}, "0:3 3:2"},
-		{"a large record", func(p *pages) error {
+		{"a large record", func(p *pageWriter) error {
 			return firstOf(p.Take(recordsFrom(0, 1, 10)), p.Take(recordsFrom(1, 1, 2*pageBytes)), p.Take(recordsFrom(2, 1, 10)), p.Pause())
 		}, "0:1 1:1 2:1"},
 	} {
@@ -196,7 +196,7 @@ func TestBriefPages(t *testing.T) {
 // TestARecordThatCantBeSent ends the read. What was read before it is sent, and can be read.
 func TestARecordThatCantBeSent(t *testing.T) {
 	s := &sent{}
-	p := &pages{out: s, binary: true, brief: true, message: novav1.ReadResponse{Next: &novav1.Position{}}}
+	p := &pageWriter{out: s, binary: true, brief: true, message: novav1.ReadResponse{Next: &novav1.Position{}}}
 	rs := recordsFrom(5, 3, 10)
 	rs.Records[2].Headers = []nova.Header{{Name: "good"}, {Name: "\xff"}}
 	if err := p.Take(rs); !errors.Is(err, errNotUTF8) {
@@ -230,8 +230,8 @@ func (nowhere) Write(b []byte) (int, error) { return len(b), nil }
 
 // TestPagesAllocateNothing: not for a record, and not for a message.
 func TestPagesAllocateNothing(t *testing.T) {
-	p := &pages{
-		out: nowhere{}, direct: &direct{w: nowhere{}, c: http.NewResponseController(nowhere{})}, binary: true,
+	p := &pageWriter{
+		out: nowhere{}, direct: &directWriter{w: nowhere{}, c: http.NewResponseController(nowhere{})}, binary: true,
 		message: novav1.ReadResponse{Next: &novav1.Position{}},
 	}
 	rs := recordsFrom(1_000_000, 1000, 128)
@@ -250,7 +250,7 @@ func TestPagesAllocateNothing(t *testing.T) {
 
 // TestAnIdleReadKeepsLittle: a follower that has caught up gives its buffer back.
 func TestAnIdleReadKeepsLittle(t *testing.T) {
-	p := &pages{out: nowhere{}, binary: true, message: novav1.ReadResponse{Next: &novav1.Position{}}}
+	p := &pageWriter{out: nowhere{}, binary: true, message: novav1.ReadResponse{Next: &novav1.Position{}}}
 	for _, rs := range []reader.Records{recordsFrom(0, 3000, 128), recordsFrom(3000, 1, 128)} {
 		if err := firstOf(p.Take(rs), p.Pause()); err != nil {
 			t.Fatal(err)
@@ -262,7 +262,7 @@ func TestAnIdleReadKeepsLittle(t *testing.T) {
 }
 
 func BenchmarkPages(b *testing.B) {
-	p := &pages{out: nowhere{}, binary: true, message: novav1.ReadResponse{Next: &novav1.Position{}}}
+	p := &pageWriter{out: nowhere{}, binary: true, message: novav1.ReadResponse{Next: &novav1.Position{}}}
 	rs := recordsFrom(1_000_000, 1000, 128)
 	b.SetBytes(128 * 1000)
 	for b.Loop() {

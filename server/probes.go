@@ -24,7 +24,7 @@ func (s *Server) readyz(w http.ResponseWriter, q *http.Request) {
 		return
 	}
 	text := "not ready"
-	if who, _ := s.o.Auth.who(q.Header.Get("Authorization")); s.o.Auth == nil || who.may(VerbRead, "*") {
+	if who, _ := s.o.Auth.authenticate(q.Header.Get("Authorization")); s.o.Auth == nil || who.may(VerbRead, "*") {
 		text += ": " + err.Error() // it may name any stream
 	}
 	writeProblem(w, nova.Errorf(nova.CodeUnavailable, "%s", text))

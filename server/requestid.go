@@ -7,16 +7,17 @@ import (
 	"github.com/nats-io/nuid"
 )
 
-// RequestIDHeader names a request: of the client's choice if that has 1 to 64 characters of A-Z a-z 0-9 . _ - : / + =, else of
-// the server's. It is in the answer's header, in the log, and in the text of errors that a person may have to look into.
+// RequestIDHeader is the header that identifies a request. The server keeps a client's ID of 1 to 64 characters of A-Z a-z
+// 0-9 . _ - : / + =, and otherwise generates one. The ID appears in the response header, in the log, and in errors that an
+// operator may need to look up.
 const RequestIDHeader = "X-Request-Id"
 
 const maxRequestID = 64
 
 type requestIDKey struct{}
 
-// identified gives each request its name.
-func identified(next http.Handler) http.Handler {
+// withRequestID assigns each request its ID.
+func withRequestID(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		id := q.Header.Get(RequestIDHeader)
 		if !isRequestID(id) {
@@ -27,13 +28,13 @@ func identified(next http.Handler) http.Handler {
 	})
 }
 
-// requestID is the name of a context's request; "" where there is none.
+// requestID returns the ID of the context's request, or "".
 func requestID(ctx context.Context) string {
 	id, _ := ctx.Value(requestIDKey{}).(string)
 	return id
 }
 
-// isRequestID reports whether a name is fit for a log line and a header.
+// isRequestID reports whether id is safe in a log line and a header.
 func isRequestID(id string) bool {
 	if id == "" || len(id) > maxRequestID {
 		return false

@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/nova/node"
 )
 
-// rpc is the service over gRPC and Connect. Errors become Connect errors in guard.
+// rpc implements the gRPC and Connect service. The interceptor converts its errors.
 type rpc struct{ s *Server }
 
 func (r rpc) Append(ctx context.Context, q *connect.Request[novav1.AppendRequest]) (*connect.Response[novav1.AppendResponse], error) {
@@ -51,7 +51,7 @@ func (r rpc) Tail(ctx context.Context, q *connect.Request[novav1.TailRequest]) (
 	if err != nil {
 		return nil, err
 	}
-	now, err := st.Stands(ctx)
+	now, err := st.ReadState(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +75,7 @@ func (r rpc) FencingToken(ctx context.Context, q *connect.Request[novav1.Fencing
 	if err != nil {
 		return nil, err
 	}
-	now, err := st.Stands(ctx)
+	now, err := st.ReadState(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -173,10 +173,10 @@ func (r rpc) Read(ctx context.Context, q *connect.Request[novav1.ReadRequest], o
 	case *novav1.ReadRequest_Timestamp:
 		start.Kind, start.N = node.FromTime, uint64(max(from.Timestamp, 0))
 	}
-	p := pagesTo(out, directOf(ctx), q.Msg.GetBrief())
-	next, err := st.Read(ctx, start, q.Msg.GetLimit(), q.Msg.GetFollow(), r.s.counted(st.Addr().Namespace, p))
+	p := newPageWriter(out, directOf(ctx), q.Msg.GetBrief())
+	next, err := st.Read(ctx, start, q.Msg.GetLimit(), q.Msg.GetFollow(), r.s.countReads(st.Addr().Namespace, p))
 	if err != nil {
-		_ = p.Pause() // what was read before counts; of why it ended the other error tells more
+		_ = p.Pause() // deliver the records read so far; err is the more useful error
 		return err
 	}
 	return p.end(next)

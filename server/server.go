@@ -24,41 +24,42 @@ import (
 	"github.com/typedfold/fold/internal/nova/node"
 )
 
-// Options shape a Server. Zero values are the defaults.
+// Options configures a Server. Zero values select the defaults.
 type Options struct {
-	// Auth is the bearer tokens that it knows; nil lets anybody do anything, and then it listens on the loopback only.
+	// Auth is the set of accepted bearer tokens. If nil, every request is allowed and Serve is limited to the loopback.
 	Auth *Auth
-	// TLS is its certificate; nil is HTTP without TLS.
+	// TLS holds the server's certificate. If nil, the server uses plain HTTP.
 	TLS *tls.Config
 	// MaxBody bounds a request's body in bytes; default 8 MiB. MaxHeader bounds its header; default 64 KiB.
 	MaxBody, MaxHeader int
-	// SessionBytes bounds what one session, and Bytes what all requests together, have in flight; default 8 and 256 MiB.
+	// SessionBytes limits the bytes in flight per session; default 8 MiB. Bytes limits them for all requests; default 256
+	// MiB.
 	SessionBytes, Bytes int64
-	// Sessions bounds the append sessions that are open; default 10,000.
+	// Sessions limits the open append sessions; default 10,000.
 	Sessions int64
-	// Reads bounds the reads that are open; default 10,000.
+	// Reads limits the open reads; default 10,000.
 	Reads int64
-	// UnaryTimeout bounds a call that is no session and no read, and how long the log may give nothing to a read that does not
-	// follow; default 30 s.
+	// UnaryTimeout limits each call other than sessions and reads. It also limits how long a read that does not follow waits
+	// for data from NATS. The default is 30 s.
 	UnaryTimeout time.Duration
 	// Logger gets a line for each call; default slog.Default().
 	Logger *slog.Logger
-	// Events tell what the server does.
+	// Events holds optional callbacks for monitoring.
 	Events Events
-	// Now is the clock of the records of streams that it leads, and of their retention; default time.Now.
+	// Now is the clock for record timestamps and retention; default time.Now.
 	Now func() time.Time
 	// Hosts are the names, besides localhost and IP addresses, that a request to the loopback may have in its Host header when
 	// there is neither Auth nor TLS. Other names are refused, because a web page can point its own name at the loopback.
 	Hosts []string
 }
 
-// Validate reports the first option that makes no sense.
+// Validate returns an error if an option is invalid.
 func (o Options) Validate() error {
 	switch {
 	case o.MaxBody < 0 || o.MaxHeader < 0 || o.SessionBytes < 0 || o.Bytes < 0 || o.Sessions < 0 || o.Reads < 0:
-		return errors.New("server: a negative limit")
+		return errors.New("server: limits must not be negative")
 	case o.UnaryTimeout < 0:
-		return errors.New("server: a negative timeout")
+		return errors.New("server: UnaryTimeout must not be negative")
 	}
 	return nil
 }
@@ -84,18 +85,18 @@ func (o Options) maxStreams() int {
 	return int(min(o.Reads, most) + min(o.Sessions, most) + unary)
 }
 
-// Server is one node of the stream plane. It is safe for concurrent use.
+// Server is one node that serves streams. It is safe for concurrent use.
 type Server struct {
 	node     *node.Node
 	o        Options
-	own      *nats.Conn // closed with the server; nil when it is not its own
-	bytes    *room
-	sessions *room
-	reads    *room
+	nc       *nats.Conn // closed by Shutdown; may be nil
+	bytes    *limiter
+	sessions *limiter
+	reads    *limiter
 
 	mu       sync.Mutex
 	http     []*http.Server
-	closing  chan struct{} // closed when the server ends
+	closing  chan struct{} // closed by Shutdown
 	once     sync.Once
 	closeErr error
 }
@@ -103,20 +104,20 @@ type Server struct {
 func newServer(n *node.Node, o Options) *Server {
 	o = o.withDefaults()
 	return &Server{
-		node: n, o: o, bytes: newRoom(o.Bytes), sessions: newRoom(o.Sessions), reads: newRoom(o.Reads), closing: make(chan struct{}),
+		node: n, o: o, bytes: newLimiter(o.Bytes), sessions: newLimiter(o.Sessions), reads: newLimiter(o.Reads), closing: make(chan struct{}),
 	}
 }
 
-// Handler serves everything: gRPC, Connect and JSON, health and reflection.
+// Handler returns the handler for gRPC, Connect, the HTTP API, health checks and reflection.
 func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
 	_, service := novav1connect.NewDataPlaneServiceHandler(rpc{s},
-		connect.WithInterceptors(guard{s}), connect.WithReadMaxBytes(s.o.MaxBody), connect.WithCompressMinBytes(compressFrom),
+		connect.WithInterceptors(interceptor{s}), connect.WithReadMaxBytes(s.o.MaxBody), connect.WithCompressMinBytes(minCompressBytes),
 		connect.WithCodec(codecProto), connect.WithCodec(codecJSON), connect.WithCodec(codecJSONCharset))
 	methods := novav1.File_nova_v1_dataplane_proto.Services().ByName("DataPlaneService").Methods()
 	for i := range methods.Len() {
 		procedure := "/" + novav1connect.DataPlaneServiceName + "/" + string(methods.Get(i).Name())
-		mux.Handle(procedure, s.authenticated(procedure, together(service)))
+		mux.Handle(procedure, s.authenticated(procedure, withStreamWriters(service)))
 	}
 	mux.Handle("/"+novav1connect.DataPlaneServiceName+"/", http.NotFoundHandler()) // which clients read as unimplemented
 	small := connect.WithReadMaxBytes(maxPublicMessage)
@@ -126,17 +127,17 @@ func (s *Server) Handler() http.Handler {
 	mux.Handle(grpcreflect.NewHandlerV1(reflector, small))
 	mux.Handle(grpcreflect.NewHandlerV1Alpha(reflector, small))
 	s.routes(mux)
-	mux.Handle(anyPath, unknown(mux))
-	return identified(s.deadlines(s.trustedHost(sameOrigin(mux))))
+	mux.Handle(anyPath, noRoute(mux))
+	return withRequestID(s.deadlines(s.trustedHost(sameOrigin(mux))))
 }
 
-// ErrNeedsAuth is a server without Auth that was to listen beyond the loopback.
+// ErrNeedsAuth is returned by Serve if the server has no Auth and the listener is not on the loopback.
 var ErrNeedsAuth = errors.New("server: without auth it listens on the loopback only")
 
-// Serve answers on a listener until Shutdown, which makes it return http.ErrServerClosed.
+// Serve accepts connections on l. After Shutdown it returns http.ErrServerClosed.
 func (s *Server) Serve(l net.Listener) error {
 	if addr, ok := l.Addr().(*net.TCPAddr); s.o.Auth == nil && ok && !addr.IP.IsLoopback() {
-		return fmt.Errorf("%w: %s; give it a table of tokens, or listen on 127.0.0.1", ErrNeedsAuth, addr)
+		return fmt.Errorf("%w: %s; set Options.Auth, or listen on 127.0.0.1", ErrNeedsAuth, addr)
 	}
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
@@ -164,8 +165,8 @@ func (s *Server) Serve(l net.Listener) error {
 	return h.Serve(l)
 }
 
-// Shutdown refuses new calls, has sessions and reads end, hands the streams that it leads to other nodes, and closes the
-// connection that it owns. Within ctx, what was submitted is answered. A second call returns what the first did.
+// Shutdown rejects new calls, ends sessions and reads, releases the streams that this node leads, and closes the NATS
+// connection. It waits for the results of submitted batches until ctx is done. Later calls return the result of the first.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.once.Do(func() {
 		close(s.closing)
@@ -179,16 +180,16 @@ func (s *Server) Shutdown(ctx context.Context) error {
 			}
 		}
 		errs = append(errs, s.node.Close(ctx))
-		if s.own != nil {
-			s.own.Close()
+		if s.nc != nil {
+			s.nc.Close()
 		}
 		s.closeErr = errors.Join(errs...)
 	})
 	return s.closeErr
 }
 
-// ends reports whether the server ends.
-func (s *Server) ends() bool {
+// shuttingDown reports whether Shutdown was called.
+func (s *Server) shuttingDown() bool {
 	select {
 	case <-s.closing:
 		return true
@@ -197,9 +198,9 @@ func (s *Server) ends() bool {
 	}
 }
 
-// ending is a context that ends with the server too, for as long as one of its reads is open. It is for reads: a write that is
-// cut short would have an outcome that nobody knows.
-func (s *Server) ending(ctx context.Context) (context.Context, context.CancelFunc, error) {
+// startRead reserves one of Options.Reads and returns a context that Shutdown cancels. Writes must not use it, because a
+// canceled write has an unknown outcome.
+func (s *Server) startRead(ctx context.Context) (context.Context, context.CancelFunc, error) {
 	if !s.reads.TryAcquire(1) {
 		return nil, nil, busy(s.o.Reads, "open reads")
 	}
@@ -208,7 +209,7 @@ func (s *Server) ending(ctx context.Context) (context.Context, context.CancelFun
 	go func() {
 		select {
 		case <-s.closing:
-			cancel(errEnding)
+			cancel(errShutdown)
 		case <-stop:
 		}
 	}()
@@ -219,7 +220,7 @@ func (s *Server) ending(ctx context.Context) (context.Context, context.CancelFun
 	}), nil
 }
 
-// stream is the stream of an address, for a caller that may do this with it.
+// stream checks the caller's permission and returns the stream at addr.
 func (s *Server) stream(ctx context.Context, v Verb, addr string) (*node.Stream, error) {
 	a, err := s.allowed(ctx, v, addr)
 	if err != nil {
@@ -233,17 +234,17 @@ func (s *Server) allowed(ctx context.Context, v Verb, addr string) (nova.Addr, e
 	if err != nil {
 		return a, err
 	}
-	return a, s.may(ctx, v, a.Namespace)
+	return a, s.authorize(ctx, v, a.Namespace)
 }
 
-func (s *Server) may(ctx context.Context, v Verb, namespace string) error {
+func (s *Server) authorize(ctx context.Context, v Verb, namespace string) error {
 	if s.o.Auth == nil || callerOf(ctx).may(v, namespace) {
 		return nil
 	}
 	return errForbidden
 }
 
-// append is one attempt. It counts in the server's bytes while it lasts.
+// append makes one attempt, during which the batch counts toward Options.Bytes.
 func (s *Server) append(ctx context.Context, st *node.Stream, a node.Append) (node.Result, error) {
 	n := min(int64(nova.BatchBytes(a.Records)), s.o.Bytes)
 	if !s.bytes.TryAcquire(n) {
@@ -253,13 +254,13 @@ func (s *Server) append(ctx context.Context, st *node.Stream, a node.Append) (no
 	return st.Append(ctx, a)
 }
 
-// list are the streams of a namespace that the caller may read.
+// list returns the streams of a namespace that the caller may read.
 func (s *Server) list(ctx context.Context, namespace string) ([]node.Description, error) {
 	if namespace != "" {
 		if err := nova.CheckName("namespace", namespace); err != nil {
 			return nil, err
 		}
-		if err := s.may(ctx, VerbRead, namespace); err != nil {
+		if err := s.authorize(ctx, VerbRead, namespace); err != nil {
 			return nil, err
 		}
 	}
@@ -269,7 +270,7 @@ func (s *Server) list(ctx context.Context, namespace string) ([]node.Description
 	}
 	kept := all[:0]
 	for _, d := range all {
-		if s.may(ctx, VerbRead, d.Addr.Namespace) == nil {
+		if s.authorize(ctx, VerbRead, d.Addr.Namespace) == nil {
 			kept = append(kept, d)
 		}
 	}

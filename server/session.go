@@ -14,19 +14,19 @@ import (
 	"github.com/typedfold/fold/internal/nova/node"
 )
 
-// AppendSession reads batches and answers them, each in its own goroutine, so that many are in flight. What is in flight is
-// bounded in bytes: the reading waits, and with it, by the transport's own flow control, the client.
+// AppendSession receives batches on one goroutine and acknowledges them on another, so that many can be in flight. At the
+// byte limit it stops receiving, and the transport's flow control blocks the client.
 func (r rpc) AppendSession(ctx context.Context, c *connect.BidiStream[novav1.AppendSessionRequest, novav1.AppendSessionResponse]) error {
 	first, err := c.Receive()
 	if err != nil {
 		return err
 	}
 	reportIgnored(first, c.RequestHeader(), c.ResponseHeader())
-	out := heldOf(ctx)
+	out := bufferedOf(ctx)
 	out.keepOpen()
 	open := first.GetOpen()
 	if open == nil {
-		return fmt.Errorf("%w: the first message of a session opens it", nova.ErrInvalid)
+		return fmt.Errorf("%w: the first message of a session must be open", nova.ErrInvalid)
 	}
 	st, err := r.s.stream(ctx, VerbAppend, open.GetAddr())
 	if err != nil {
@@ -51,29 +51,29 @@ func (r rpc) AppendSession(ctx context.Context, c *connect.BidiStream[novav1.App
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	p := &pipeline{
-		s: r.s, session: opened, c: c, out: out, room: semaphore.NewWeighted(r.s.o.SessionBytes), queue: make(chan *flight, maxFlights), cancel: cancel,
+		s: r.s, session: opened, c: c, out: out, room: semaphore.NewWeighted(r.s.o.SessionBytes), queue: make(chan *pendingBatch, maxPending), cancel: cancel,
 		ack: newAcknowledgment(),
 	}
 	go p.receive(ctx)
-	return p.answer(ctx)
+	return p.respond(ctx)
 }
 
-// maxFlights bounds the batches of a session that have no answer yet.
-const maxFlights = 4096
+// maxPending limits the unacknowledged batches of a session.
+const maxPending = 4096
 
-// pipeline is one session under way.
+// pipeline is the state of an open session.
 type pipeline struct {
 	s       *Server
 	session *node.Session
 	c       *connect.BidiStream[novav1.AppendSessionRequest, novav1.AppendSessionResponse]
-	out     *held // what c writes to
+	out     *bufferedResponse // what c writes to
 	room    *semaphore.Weighted
-	queue   chan *flight // in order; closed by receive
+	queue   chan *pendingBatch // in order; closed by receive
 	cancel  context.CancelCauseFunc
 	ack     *acknowledgment
 }
 
-// acknowledgment is a message that is written again and again: when Send returns, nothing of it is kept.
+// acknowledgment is a reusable message. Send does not retain it.
 type acknowledgment struct {
 	message          novav1.AppendSessionResponse
 	start, end, tail *novav1.Position
@@ -92,13 +92,13 @@ func (a *acknowledgment) of(r node.Result) *novav1.AppendSessionResponse {
 	return &a.message
 }
 
-// flight is one batch, or, as the last one, why there are no more.
-type flight struct {
+// pendingBatch is a batch in flight, or the error that ends the session.
+type pendingBatch struct {
 	size int64
 	done chan node.Result
 }
 
-// receive submits what the client sends, until it has sent all, or something goes wrong, which is the last answer.
+// receive submits the client's batches until the end of the request or an error, which it queues as the last result.
 func (p *pipeline) receive(ctx context.Context) {
 	defer close(p.queue)
 	for {
@@ -110,16 +110,16 @@ func (p *pipeline) receive(ctx context.Context) {
 			err = fmt.Errorf("%w: %w", nova.ErrInvalid, err)
 		}
 		if err == nil && q.GetBatch() == nil {
-			err = fmt.Errorf("%w: a session is opened once, and then takes batches", nova.ErrInvalid)
+			err = fmt.Errorf("%w: every message after open must be a batch", nova.ErrInvalid)
 		}
-		f := &flight{done: make(chan node.Result, 1)}
+		f := &pendingBatch{done: make(chan node.Result, 1)}
 		select {
-		case p.queue <- f: // before it is submitted, so that whoever sees the session's end after it sees what is admitted
+		case p.queue <- f: // before Submit, so that every admitted batch is queued when the session ends
 		case <-ctx.Done():
 			return
 		}
-		if err == nil && p.s.ends() {
-			err = errEnding
+		if err == nil && p.s.shuttingDown() {
+			err = errShutdown
 		}
 		if err == nil {
 			err = p.submit(ctx, q.GetBatch(), f)
@@ -131,7 +131,7 @@ func (p *pipeline) receive(ctx context.Context) {
 	}
 }
 
-func (p *pipeline) submit(ctx context.Context, b *novav1.Batch, f *flight) error {
+func (p *pipeline) submit(ctx context.Context, b *novav1.Batch, f *pendingBatch) error {
 	records := recordsOf(b)
 	size := min(int64(nova.BatchBytes(records)), p.s.o.SessionBytes, p.s.o.Bytes)
 	if err := p.room.Acquire(ctx, size); err != nil {
@@ -145,9 +145,9 @@ func (p *pipeline) submit(ctx context.Context, b *novav1.Batch, f *flight) error
 	return p.session.Submit(ctx, records, b.MatchSeqNum, func(r node.Result) { f.done <- r })
 }
 
-// answer sends the answers in the order of the batches. The first that is neither an acknowledgment nor a miss ends the
-// session, and so does the server's end, or a fence, when nothing is left to answer.
-func (p *pipeline) answer(ctx context.Context) (err error) {
+// respond sends the results in the order of the batches. Any error but a miss ends the session. So does a shutdown or a
+// fence, once no batch is pending.
+func (p *pipeline) respond(ctx context.Context) (err error) {
 	defer func() {
 		p.cancel(err) // receive ends, and closes the queue
 		go p.drain()
@@ -168,8 +168,8 @@ func (p *pipeline) answer(ctx context.Context) (err error) {
 	}
 }
 
-// result waits for what came of a batch. What was written is sent before it waits.
-func (p *pipeline) result(ctx context.Context, f *flight) (node.Result, error) {
+// result waits for a batch's result. It flushes the response before it blocks.
+func (p *pipeline) result(ctx context.Context, f *pendingBatch) (node.Result, error) {
 	select {
 	case r := <-f.done:
 		return r, nil
@@ -185,8 +185,8 @@ func (p *pipeline) result(ctx context.Context, f *flight) (node.Result, error) {
 	}
 }
 
-// next is the oldest batch without an answer; nil when the session ends. What was written is sent before it waits.
-func (p *pipeline) next(ctx context.Context) (*flight, error) {
+// next returns the oldest pending batch, or nil when the session ends. It flushes the response before it blocks.
+func (p *pipeline) next(ctx context.Context) (*pendingBatch, error) {
 	select {
 	case f := <-p.queue:
 		return f, nil
@@ -197,16 +197,16 @@ func (p *pipeline) next(ctx context.Context) (*flight, error) {
 	case f := <-p.queue:
 		return f, nil
 	case <-p.session.Over():
-		return p.left(p.session.Err())
+		return p.remaining(p.session.Err())
 	case <-p.s.closing:
-		return p.left(errEnding)
+		return p.remaining(errShutdown)
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
 }
 
-// left is what came before the session's end; what comes to the queue from now on is not admitted.
-func (p *pipeline) left(why error) (*flight, error) {
+// remaining returns a batch that was queued before the session ended, or else the error. Later batches are not admitted.
+func (p *pipeline) remaining(why error) (*pendingBatch, error) {
 	select {
 	case f := <-p.queue:
 		return f, nil
@@ -227,14 +227,14 @@ func (p *pipeline) send(r node.Result) error {
 	return p.c.Send(&novav1.AppendSessionResponse{Message: &novav1.AppendSessionResponse_Miss{Miss: miss}})
 }
 
-func (p *pipeline) release(f *flight) {
+func (p *pipeline) release(f *pendingBatch) {
 	if f.size > 0 {
 		p.room.Release(f.size)
 		p.s.bytes.Release(f.size)
 	}
 }
 
-// drain gives back the room of what has no answer any more.
+// drain releases the bytes of batches whose results will not be sent.
 func (p *pipeline) drain() {
 	for f := range p.queue {
 		<-f.done

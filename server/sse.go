@@ -33,7 +33,7 @@ func (s *Server) sendEvents(ctx context.Context, e *events, st *node.Stream, r r
 	// A read from a time resumes by that time until it has a record: those after the tail may still be too old.
 	e.format, e.needsID = r.format, r.start.Kind != node.FromTime
 	stop := e.keepAlive(min(keepAlive, s.o.UnaryTimeout))
-	_, err := st.Read(ctx, r.start, r.count, true, s.counted(st.Addr().Namespace, e))
+	_, err := st.Read(ctx, r.start, r.count, true, s.countReads(st.Addr().Namespace, e))
 	stop()
 	if !e.begun {
 		return err
@@ -114,7 +114,7 @@ func (e *events) fail(problem *nova.Error) {
 	_ = e.printf("%sevent: problem\ndata: %s\n\nevent: error\ndata: %s\n\n", id, b, b) // a client that is gone needs no answer
 }
 
-// Pause sends what was written.
+// Pause flushes the response.
 func (e *events) Pause() error { return e.flush("") }
 
 // flush writes text and sends it, if the response has begun.

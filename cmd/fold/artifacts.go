@@ -21,10 +21,10 @@ type artifactsFlags struct {
 	key string
 }
 
-// listing is what is under a key, the newest generation first and those that can't be read last.
+// listing holds the generations under a key: newest first, unreadable ones last.
 type listing struct {
 	Key string `json:"key"`
-	// Log is there where it was asked.
+	// Log is set if the bucket was queried.
 	Log         *logBounds   `json:"log,omitempty"`
 	Generations []generation `json:"generations"`
 }
@@ -49,9 +49,9 @@ type generation struct {
 func (p *program) artifactsVerb() *cobra.Command {
 	f := &artifactsFlags{}
 	c := p.verb("artifacts URL --key KEY", "List the generations of a fold's artifacts in an object store",
-		`Lists the artifacts of one fold, the newest first. With --server or --bucket it asks the log, too, whether a fold can go on from each
-of them without a gap, and exits with 1 when it can from none.`, 1, &f.json, func(ctx context.Context, args []string) error {
-			return p.work(ctx, &f.commonFlags, func(ctx context.Context, told *progress) error { return p.artifacts(ctx, f, args[0], told) })
+		`List the artifacts of one fold, newest first. With --server or --bucket, also check whether a fold can resume
+from each without a gap, and exit with 1 if it can from none.`, 1, &f.json, func(ctx context.Context, args []string) error {
+			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.artifacts(ctx, f, args[0], prog) })
 		})
 	addKey(c, &f.key)
 	f.logFlags.add(c, "the bucket's `name` (default that of the newest artifact, with --server)")
@@ -59,22 +59,22 @@ of them without a gap, and exits with 1 when it can from none.`, 1, &f.json, fun
 	return c
 }
 
-func (p *program) artifacts(ctx context.Context, f *artifactsFlags, url string, told *progress) (err error) {
-	t, s, err := remote(ctx, url, f.key, told)
+func (p *program) artifacts(ctx context.Context, f *artifactsFlags, url string, prog *progress) (err error) {
+	t, s, err := remote(ctx, url, f.key, prog)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
-	told.now("listing the artifacts")
+	prog.step("listing the artifacts")
 	all, err := t.Manifests(ctx, protocol.Position{})
 	if err != nil {
 		return err
 	}
-	log, err := f.read(ctx, p.env, all, told)
+	log, err := f.read(ctx, p.env, all, prog)
 	if err != nil {
 		return err
 	}
-	if log != nil { // by which artifacts of logs that are gone come last
+	if log != nil { // list again, to sort the artifacts of earlier logs last
 		if all, err = t.Manifests(ctx, transport.End(*log)); err != nil {
 			return err
 		}
@@ -82,18 +82,18 @@ func (p *program) artifacts(ctx context.Context, f *artifactsFlags, url string, 
 	l := list(f.key, all, log, time.Now())
 	p.printListing(f.json, l)
 	if f.asked() && !l.anyFresh() {
-		return errSaid
+		return errReported
 	}
 	return nil
 }
 
-// read is the log as it is now; nil when it is not asked for, and where nothing says which one it is since there are no
-// artifacts.
-func (f *artifactsFlags) read(ctx context.Context, env func(string) string, all []transport.Generation, told *progress) (*kv.LogInfo, error) {
+// read returns the log's current state. It returns nil if that was not requested, or if no flag or artifact names the
+// bucket.
+func (f *artifactsFlags) read(ctx context.Context, env func(string) string, all []transport.Generation, prog *progress) (*kv.LogInfo, error) {
 	if len(all) == 0 && f.bucket == "" {
 		return nil, nil
 	}
-	live, err := f.live(ctx, env, bucketOf(all), told)
+	live, err := f.live(ctx, env, bucketOf(all), prog)
 	if live == nil || err != nil {
 		return nil, err
 	}
@@ -111,7 +111,7 @@ func list(key string, all []transport.Generation, log *kv.LogInfo, now time.Time
 		l.Log = &logBounds{Bucket: log.Bucket, Created: log.Created.UTC(), First: log.First, Last: log.Last}
 	}
 	for _, g := range all {
-		one := generation{Name: g.Name, Current: g.Current, Stored: someTime(g.Stored)}
+		one := generation{Name: g.Name, Current: g.Current, Stored: optionalTime(g.Stored)}
 		if g.Err != nil {
 			one.Error = g.Err.Error()
 			l.Generations = append(l.Generations, one)
@@ -159,7 +159,7 @@ func (p *program) printListing(json bool, l *listing) {
 		a := g.About
 		fmt.Fprintf(t, "%s\t%s\t%v\t%d\t%s\t%s\t%s\t%s\n", g.Name, revision(a.Cursor), age(g.Age), a.Bytes, cell(a.Backend), orNone(a.Bucket), logText(a.Log), g.state())
 	}
-	_ = t.Flush() // what the output does not take can't be said there either
+	_ = t.Flush() // to a buffer
 }
 
 func revision(c cursorFacts) string {

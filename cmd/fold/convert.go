@@ -26,7 +26,7 @@ type converted struct {
 	// Empty counts the rows without bytes, which slipstream would have read from the bucket as deletes.
 	Empty int `json:"empty"`
 	// Owed is a pending audit, which the file can't record.
-	Owed *owedFacts `json:"owed,omitempty"`
+	Owed *pendingAudit `json:"owed,omitempty"`
 }
 
 func (p *program) convertVerb() *cobra.Command {
@@ -34,14 +34,14 @@ func (p *program) convertVerb() *cobra.Command {
 	c := p.verb("convert DIR --to FILE", "Write a stopped fold, or an artifact, as a snapshot log of the Rust library slipstream",
 		`Reads a store of either kind and writes its keys, values, revisions and cursor as a snapshot log of format 2, which slipstream's
 AppendLogSnapshot opens. The store is not changed. All rows are held in memory.`, 1, &f.json, func(ctx context.Context, args []string) error {
-			return p.work(ctx, &f.commonFlags, func(ctx context.Context, told *progress) error { return p.convert(ctx, f, args[0], told) })
+			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.convert(ctx, f, args[0], prog) })
 		})
 	c.Flags().StringVar(&f.to, "to", "", "the `file` to write, which must not exist")
 	f.commonFlags.add(c, time.Hour)
 	return c
 }
 
-func (p *program) convert(ctx context.Context, f *convertFlags, path string, told *progress) error {
+func (p *program) convert(ctx context.Context, f *convertFlags, path string, prog *progress) error {
 	if f.to == "" {
 		return usageError("name the file to write", "--to is missing")
 	}
@@ -51,7 +51,7 @@ func (p *program) convert(ctx context.Context, f *convertFlags, path string, tol
 	if _, err := os.Lstat(f.to); err == nil {
 		return usageError("name a new file with --to", "%s exists", f.to)
 	}
-	told.now("converting")
+	prog.step("converting")
 	file, facts, err := readAsV2(ctx, path)
 	if err != nil {
 		return err

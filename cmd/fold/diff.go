@@ -20,11 +20,11 @@ type diffFlags struct {
 	examples int
 }
 
-// difference is what two stores hold that is not the same. A row is a key with its newest value and revision.
+// difference is the result of comparing two stores. A row is a key with its latest value and revision.
 type difference struct {
 	A side `json:"a"`
 	B side `json:"b"`
-	// Same: the rows are the same, whatever the cursors are.
+	// Same reports whether the rows are equal, regardless of the cursors.
 	Same     bool         `json:"same"`
 	Equal    uint64       `json:"equal"`
 	OnlyA    uint64       `json:"only_a"`
@@ -51,23 +51,23 @@ type rowExample struct {
 func (p *program) diffVerb() *cobra.Command {
 	f := &diffFlags{}
 	c := p.verb("diff A B", "Compare two stopped folds, or a fold and an artifact",
-		`Opens two stores, or artifacts, to read them only, and compares their rows: each key with its newest value and revision, which is what
-the digest hashes. It exits with 1 when they differ.`, 2, &f.json, func(ctx context.Context, args []string) error {
-			return p.work(ctx, &f.commonFlags, func(ctx context.Context, told *progress) error { return p.diff(ctx, f, args[0], args[1], told) })
+		`Open two stores or artifacts read-only and compare their rows: each key with its latest value and revision,
+as the digest covers them. Exit with 1 if they differ.`, 2, &f.json, func(ctx context.Context, args []string) error {
+			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.diff(ctx, f, args[0], args[1], prog) })
 		})
-	c.Flags().IntVar(&f.examples, "examples", 10, "the most keys to name of each sort")
+	c.Flags().IntVar(&f.examples, "examples", 10, "maximum keys to list for each kind of difference")
 	f.commonFlags.add(c, 30*time.Minute)
 	return c
 }
 
-func (p *program) diff(ctx context.Context, f *diffFlags, a, b string, told *progress) (err error) {
+func (p *program) diff(ctx context.Context, f *diffFlags, a, b string, prog *progress) (err error) {
 	if f.examples < 0 {
-		return usageError("0 names none", "--examples %d is no number of keys", f.examples)
+		return usageError("use 0 to list no keys", "--examples must not be negative, got %d", f.examples)
 	}
 	if err := checkFolders(a, b); err != nil {
 		return err
 	}
-	told.now("opening the stores")
+	prog.step("opening the stores")
 	as, err := openStore(a, storeAuto)
 	if err != nil {
 		return lockedError(err)
@@ -87,8 +87,8 @@ func (p *program) diff(ctx context.Context, f *diffFlags, a, b string, told *pro
 	if d.B, err = sideOf(b, bs); err != nil {
 		return err
 	}
-	told.now("comparing")
-	if err := d.compare(ctx, as, bs, uint64(f.examples), told); err != nil {
+	prog.step("comparing")
+	if err := d.compare(ctx, as, bs, uint64(f.examples), prog); err != nil {
 		return err
 	}
 	if f.json {
@@ -97,7 +97,7 @@ func (p *program) diff(ctx context.Context, f *diffFlags, a, b string, told *pro
 		d.print(p.out)
 	}
 	if !d.Same {
-		return errSaid
+		return errReported
 	}
 	return nil
 }
@@ -145,7 +145,7 @@ func (r *rows) next() error {
 
 func (r *rows) revision() uint64 { return r.rec.Version.Rank() }
 
-func (d *difference) compare(ctx context.Context, as, bs store.Getter, most uint64, told *progress) (err error) {
+func (d *difference) compare(ctx context.Context, as, bs store.Getter, most uint64, prog *progress) (err error) {
 	a, err := rowsOf(as)
 	if err != nil {
 		return err
@@ -158,7 +158,7 @@ func (d *difference) compare(ctx context.Context, as, bs store.Getter, most uint
 	defer func() { err = errors.Join(err, b.it.Close()) }()
 	err = errors.Join(a.next(), b.next())
 	for err == nil && (a.key != nil || b.key != nil) {
-		told.rows.Add(1)
+		prog.rows.Add(1)
 		if err = ctx.Err(); err == nil {
 			err = d.step(a, b, most)
 		}
@@ -167,7 +167,7 @@ func (d *difference) compare(ctx context.Context, as, bs store.Getter, most uint
 	return err
 }
 
-// step takes the first key of both, or of the one that alone has it.
+// step compares and advances past the smaller of the two current keys.
 func (d *difference) step(a, b *rows, most uint64) error {
 	order := bytes.Compare(a.key, b.key)
 	switch {
@@ -205,7 +205,7 @@ func (d *difference) print(w io.Writer) {
 	pair("cursor", d.A.Cursor.String(), d.B.Cursor.String())
 	pair("log", d.A.Log.String(), d.B.Log.String())
 	pair("rows only there", fmt.Sprint(d.OnlyA), fmt.Sprint(d.OnlyB))
-	_ = t.Flush() // what the output does not take can't be said there either
+	_ = t.Flush() // to a buffer
 	fmt.Fprintf(w, "\n%d rows are the same, and %d differ.\n", d.Equal, d.Differ)
 	if len(d.Examples) == 0 {
 		return

@@ -25,7 +25,7 @@ type exportFlags struct {
 	nonAtomic                        bool
 }
 
-// exported is an export, and its publication if there was one.
+// exported is the result of fold export.
 type exported struct {
 	To        string        `json:"to,omitempty"`
 	Artifact  artifactFacts `json:"artifact"`
@@ -35,7 +35,7 @@ type exported struct {
 type published struct {
 	URL string `json:"url"`
 	Key string `json:"key"`
-	// Newest: the artifact is the newest one now. Else Superseded is the revision of the one that is.
+	// Newest reports whether the artifact is now the newest. If not, Superseded is the revision of the newest.
 	Newest     bool   `json:"newest"`
 	Superseded uint64 `json:"superseded_by,string,omitempty"`
 }
@@ -43,19 +43,19 @@ type published struct {
 func (p *program) exportVerb() *cobra.Command {
 	f := &exportFlags{}
 	c := p.verb("export DIR", "Export a stopped fold as an artifact, and publish it",
-		`Opens a stopped fold's store under its lock and exports it, exactly as it is at its cursor, to a folder, into an object store, or both. A
-fold that runs exports itself.
+		`Lock a stopped fold's store and export it at its cursor to a folder, an object store, or both.
+A running fold must export itself.
 
-It exits with 4 when the object store has a newer artifact, which stays the newest.`, 1, &f.json, func(ctx context.Context, args []string) error {
-			return p.work(ctx, &f.commonFlags, func(ctx context.Context, told *progress) error { return p.export(ctx, f, args[0], told) })
+Exit with 4 if the object store has a newer artifact, which remains the newest.`, 1, &f.json, func(ctx context.Context, args []string) error {
+			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.export(ctx, f, args[0], prog) })
 		})
 	c.Flags().StringVar(&f.to, "to", "", "the artifact's `folder`, which must be absent or empty")
 	c.Flags().StringVar(&f.publish, "publish", "", "`URL` of an object store to publish the artifact to")
 	addKey(c, &f.key)
 	c.Flags().StringVar(&f.store, "store", storeAuto, "the store's `kind`: auto, pebble or log")
 	c.Flags().StringVar(&f.scratch, "scratch", "", "without --to, the `folder` for the artifact until it is published (default beside the store)")
-	c.Flags().BoolVar(&f.nonAtomic, "allow-non-atomic", false, "publish where the object store has no conditional write, and nobody else publishes")
-	f.logFlags.add(c, "the bucket's `name`, whose log decides what is newer (default the store's own record)")
+	c.Flags().BoolVar(&f.nonAtomic, "allow-non-atomic", false, "publish to an object store without conditional writes; safe only with a single publisher")
+	f.logFlags.add(c, "`name` of the bucket whose log orders the artifacts (default the one recorded in the store)")
 	f.commonFlags.add(c, time.Hour)
 	return c
 }
@@ -63,24 +63,24 @@ It exits with 4 when the object store has a newer artifact, which stays the newe
 func (f *exportFlags) check() error {
 	switch {
 	case f.to == "" && f.publish == "":
-		return usageError("name a folder with --to, or an object store with --publish", "there is nowhere to export to")
+		return usageError("name a folder with --to, or an object store with --publish", "no destination given")
 	case f.publish == "" && f.key != "":
-		return usageError("name the object store with --publish", "--key is for publishing")
+		return usageError("name the object store with --publish", "--key requires --publish")
 	case !knownStore(f.store):
-		return usageError("it is auto, pebble or log", "--store %q is none", f.store)
+		return usageError("use auto, pebble or log", "invalid --store %q", f.store)
 	case f.publish != "":
 		return checkRemote(f.publish, f.key)
 	}
 	return nil
 }
 
-func (p *program) export(ctx context.Context, f *exportFlags, dir string, told *progress) (err error) {
+func (p *program) export(ctx context.Context, f *exportFlags, dir string, prog *progress) (err error) {
 	if err := errors.Join(f.check(), checkFolders(dir, f.to, f.scratch)); err != nil {
 		return err
 	}
 	var d *destination
 	if f.publish != "" {
-		if d, err = f.destination(ctx, told); err != nil {
+		if d, err = f.destination(ctx, prog); err != nil {
 			return err
 		}
 		defer func() { err = errors.Join(err, d.close()) }()
@@ -100,13 +100,13 @@ func (p *program) export(ctx context.Context, f *exportFlags, dir string, told *
 		defer func() { err = errors.Join(err, scratch.Remove()) }()
 		to = filepath.Join(scratch.Dir(), "artifact")
 	}
-	m, err := f.exportStore(ctx, p.env, dir, to, d, told)
+	m, err := f.exportStore(ctx, p.env, dir, to, d, prog)
 	if err != nil {
 		return err
 	}
 	done := exported{To: f.to, Artifact: artifactOf(&m)}
 	if d != nil {
-		if done.Published, err = f.send(ctx, to, m, d, told); err != nil {
+		if done.Published, err = f.send(ctx, to, m, d, prog); err != nil {
 			return err
 		}
 	}
@@ -117,15 +117,15 @@ func (p *program) export(ctx context.Context, f *exportFlags, dir string, told *
 	return nil
 }
 
-// folderOf is the folder that a path is in, also where the path is the working folder.
+// folderOf returns the parent directory of path, even if path is ".".
 func folderOf(path string) (string, error) {
 	abs, err := filepath.Abs(path)
 	return filepath.Dir(abs), err
 }
 
-// exportStore opens a store under its lock and exports it, once the server can be reached if d needs it.
-func (f *exportFlags) exportStore(ctx context.Context, env func(string) string, dir, to string, d *destination, told *progress) (m artifact.Manifest, err error) {
-	told.now("opening the store")
+// exportStore locks and exports a store. Before it exports for publishing, it checks that NATS is reachable.
+func (f *exportFlags) exportStore(ctx context.Context, env func(string) string, dir, to string, d *destination, prog *progress) (m artifact.Manifest, err error) {
+	prog.step("opening the store")
 	s, err := openWritable(dir, f.store)
 	if err != nil {
 		return m, lockedError(err)
@@ -136,21 +136,21 @@ func (f *exportFlags) exportStore(ctx context.Context, env func(string) string, 
 		if err != nil {
 			return m, err
 		}
-		if d.log, err = f.connect(ctx, env, string(bucket), told); err != nil {
+		if d.log, err = f.connect(ctx, env, string(bucket), prog); err != nil {
 			return m, err
 		}
 		if _, err := d.log.Live(ctx); err != nil {
 			return m, err
 		}
 	}
-	told.now("exporting")
+	prog.step("exporting")
 	return artifact.Export(ctx, s, to, artifact.ExportOptions{})
 }
 
-// openWritable opens a store that is there as its fold would.
+// openWritable opens an existing store for writing.
 func openWritable(dir, kind string) (store.Store, error) {
 	if _, err := os.Stat(filepath.Join(dir, artifact.ManifestName)); err == nil {
-		return nil, usageError("fold import makes a store of it", "%s is an artifact already", dir)
+		return nil, usageError("fold import turns it into a store", "%s is an artifact already", dir)
 	}
 	kind, err := checkedKind(dir, kind)
 	if err != nil {
@@ -170,7 +170,7 @@ func openWritable(dir, kind string) (store.Store, error) {
 	return s, nil
 }
 
-// ballastIn is the option that leaves a Pebble store's reserve of disk space as it is.
+// ballastIn returns the BallastBytes that leave a Pebble store's ballast file unchanged.
 func ballastIn(dir string) int64 {
 	if i, err := os.Stat(filepath.Join(dir, "ballast")); err == nil && i.Size() > 0 {
 		return i.Size()
@@ -185,9 +185,9 @@ type destination struct {
 	log   *liveLog // nil until the bucket is known
 }
 
-// destination opens the object store and proves its conditional write.
-func (f *exportFlags) destination(ctx context.Context, told *progress) (_ *destination, err error) {
-	told.now("opening the object store")
+// destination opens the object store and checks that it supports conditional writes.
+func (f *exportFlags) destination(ctx context.Context, prog *progress) (_ *destination, err error) {
+	prog.step("opening the object store")
 	opened, err := openers.Open(ctx, f.publish, objects.Options{})
 	if err != nil {
 		return nil, err
@@ -204,7 +204,7 @@ func (f *exportFlags) destination(ctx context.Context, told *progress) (_ *desti
 	if err != nil {
 		return nil, err
 	}
-	t, err := transportOf(s, f.key, told)
+	t, err := transportOf(s, f.key, prog)
 	if err != nil {
 		return nil, err
 	}
@@ -219,8 +219,8 @@ func (d *destination) close() error {
 }
 
 // send publishes the artifact in a folder.
-func (f *exportFlags) send(ctx context.Context, dir string, m artifact.Manifest, d *destination, told *progress) (*published, error) {
-	told.now("publishing")
+func (f *exportFlags) send(ctx context.Context, dir string, m artifact.Manifest, d *destination, prog *progress) (*published, error) {
+	prog.step("publishing")
 	out, err := d.Publish(ctx, dir, m, d.log.Live)
 	if err != nil {
 		return nil, err

@@ -17,7 +17,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// cursorFacts are a cursor with its memo.
+// cursorFacts is the JSON form of a cursor.
 type cursorFacts struct {
 	Revision     uint64     `json:"revision,string"`
 	SeenEvicting bool       `json:"seen_evicting"`
@@ -25,7 +25,7 @@ type cursorFacts struct {
 }
 
 func cursorOf(c kv.Cursor) cursorFacts {
-	return cursorFacts{Revision: c.Revision(), SeenEvicting: c.SeenEvicting, WrittenAt: someTime(c.Written())}
+	return cursorFacts{Revision: c.Revision(), SeenEvicting: c.SeenEvicting, WrittenAt: optionalTime(c.Written())}
 }
 
 func (c cursorFacts) String() string {
@@ -42,10 +42,10 @@ func (c cursorFacts) String() string {
 	return text
 }
 
-// logFacts name the log that a fold came from.
+// logFacts identifies the log that a fold was built from.
 type logFacts struct {
 	Created time.Time `json:"created"`
-	// UnixNano is the same, as the identity is compared.
+	// UnixNano is Created in the form in which identities are compared.
 	UnixNano int64 `json:"created_unix_nano,string"`
 	AgeLimit int64 `json:"age_limit_nanos,string"`
 	Samples  int   `json:"samples"`
@@ -71,19 +71,19 @@ func (l *logFacts) String() string {
 	return text
 }
 
-type owedFacts struct {
+type pendingAudit struct {
 	Why  string `json:"why"`
 	UpTo uint64 `json:"up_to,string"`
 }
 
-func owedOf(o kv.Owed) *owedFacts {
+func pendingAuditOf(o kv.Owed) *pendingAudit {
 	if o == (kv.Owed{}) {
 		return nil
 	}
-	return &owedFacts{Why: o.Why.String(), UpTo: o.At}
+	return &pendingAudit{Why: o.Why.String(), UpTo: o.At}
 }
 
-// storeFacts are what a store says of itself and of the fold in it.
+// storeFacts describes a store and the fold in it.
 type storeFacts struct {
 	Path    string            `json:"path"`
 	Backend string            `json:"backend"`
@@ -93,9 +93,9 @@ type storeFacts struct {
 	Scope   string            `json:"scope"`
 	Cursor  cursorFacts       `json:"cursor"`
 	Log     *logFacts         `json:"log,omitempty"`
-	Owed    *owedFacts        `json:"owed,omitempty"`
+	Owed    *pendingAudit     `json:"owed,omitempty"`
 	Schemas map[string]string `json:"schemas"`
-	// Rows are all keys, Rejected those among them whose newest value a table refused, and Counts the rows by the first
+	// Rows counts all keys, and Rejected those whose latest value a table rejected. Counts groups the rows by the first
 	// token of their key.
 	Rows     uint64            `json:"rows"`
 	Rejected uint64            `json:"rejected"`
@@ -103,8 +103,8 @@ type storeFacts struct {
 	Digest   string            `json:"digest"`
 }
 
-// readStore reads all of a store.
-func readStore(ctx context.Context, path string, s store.Store, told *progress) (f storeFacts, err error) {
+// readStore scans a whole store.
+func readStore(ctx context.Context, path string, s store.Store, prog *progress) (f storeFacts, err error) {
 	snap, err := s.Snapshot()
 	if err != nil {
 		return f, err
@@ -115,11 +115,11 @@ func readStore(ctx context.Context, path string, s store.Store, told *progress) 
 	if err := f.readMeta(snap); err != nil {
 		return f, err
 	}
-	told.now("counting the rows")
-	if err := f.count(ctx, snap, told); err != nil {
+	prog.step("counting the rows")
+	if err := f.count(ctx, snap, prog); err != nil {
 		return f, err
 	}
-	told.now("hashing the rows")
+	prog.step("hashing the rows")
 	digest, err := fold.DigestOf(ctx, snap)
 	f.Digest = digest.String()
 	return f, err
@@ -142,7 +142,7 @@ func (f *storeFacts) readMeta(g store.Getter) error {
 	if err != nil {
 		return err
 	}
-	f.Bucket, f.Scope, f.Log, f.Owed, f.Schemas = string(bucket), string(scope), logOf(log), owedOf(owed), map[string]string{}
+	f.Bucket, f.Scope, f.Log, f.Owed, f.Schemas = string(bucket), string(scope), logOf(log), pendingAuditOf(owed), map[string]string{}
 	prefix := store.MetaKey(store.MetaSchema)
 	return each(g, prefix, func(key, value []byte) error {
 		f.Schemas[string(key[len(prefix):])] = string(value)
@@ -150,7 +150,7 @@ func (f *storeFacts) readMeta(g store.Getter) error {
 	})
 }
 
-func (f *storeFacts) count(ctx context.Context, g store.Getter, told *progress) error {
+func (f *storeFacts) count(ctx context.Context, g store.Getter, prog *progress) error {
 	f.Counts = map[string]uint64{}
 	return each(g, []byte{byte(store.SpaceData)}, func(key, value []byte) error {
 		if err := ctx.Err(); err != nil {
@@ -163,7 +163,7 @@ func (f *storeFacts) count(ctx context.Context, g store.Getter, told *progress) 
 		first, _, _ := strings.Cut(store.NATSKey(key), ".")
 		f.Counts[first]++
 		f.Rows++
-		told.rows.Add(1)
+		prog.rows.Add(1)
 		if rec.Rejected {
 			f.Rejected++
 		}
@@ -171,7 +171,7 @@ func (f *storeFacts) count(ctx context.Context, g store.Getter, told *progress) 
 	})
 }
 
-// each calls do with what begins with a prefix, in order. The bytes are do's until it returns.
+// each calls do for each entry with the prefix, in order. The bytes are valid only during the call.
 func each(g store.Getter, prefix []byte, do func(key, value []byte) error) (err error) {
 	it, err := g.Iter(store.IterOptions{Lower: prefix, Upper: store.PrefixEnd(prefix)})
 	if err != nil {
@@ -206,7 +206,7 @@ func (f *storeFacts) print(w io.Writer) {
 		line(t, "  "+quoted(first), strconv.FormatUint(f.Counts[first], 10))
 	}
 	line(t, "digest", f.Digest)
-	_ = t.Flush() // what the output does not take can't be said there either
+	_ = t.Flush() // to a buffer
 }
 
 func orNone(text string) string {
@@ -218,7 +218,7 @@ func orNone(text string) string {
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-func someTime(t time.Time) *time.Time {
+func optionalTime(t time.Time) *time.Time {
 	if t.IsZero() {
 		return nil
 	}

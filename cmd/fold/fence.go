@@ -13,7 +13,7 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// bucketFlags are those of each verb that works on a bucket and on no store.
+// bucketFlags are the flags of commands that use a bucket and no store.
 type bucketFlags struct {
 	commonFlags
 	serverFlags
@@ -24,13 +24,13 @@ func (f *bucketFlags) add(c *cobra.Command) {
 	f.commonFlags.add(c, time.Minute)
 }
 
-// onBucket has a verb work on a bucket that exists.
+// onBucket opens an existing bucket and calls do with it.
 func (p *program) onBucket(ctx context.Context, f *bucketFlags, name string, do func(context.Context, *natskv.Bucket, *progress) error) error {
 	if name == "" {
 		return usageError("nats kv ls lists the buckets", "the bucket's name is empty")
 	}
-	return p.work(ctx, &f.commonFlags, func(ctx context.Context, told *progress) error {
-		told.now("connecting")
+	return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
+		prog.step("connecting")
 		conn, b, err := f.bind(ctx, p.env, name)
 		defer func() { _ = conn.Shutdown(context.WithoutCancel(ctx)) }()
 		if errors.Is(err, kv.ErrBucketNotFound) {
@@ -39,7 +39,7 @@ func (p *program) onBucket(ctx context.Context, f *bucketFlags, name string, do 
 		if err != nil {
 			return err
 		}
-		return do(ctx, b, told)
+		return do(ctx, b, prog)
 	})
 }
 
@@ -51,9 +51,9 @@ type fenceFlags struct {
 // fenced is the result of a fence.
 type fenced struct {
 	Bucket string `json:"bucket"`
-	// FencingToken is the installed one; "" is none.
+	// FencingToken is the installed token, or "".
 	FencingToken string `json:"fencing_token"`
-	// Tail is the log's last revision right after.
+	// Tail is the log's last revision right after the fence.
 	Tail uint64 `json:"tail,string"`
 }
 
@@ -61,36 +61,37 @@ func (p *program) fenceVerb() *cobra.Command {
 	const use = "fence BUCKET TOKEN|--clear"
 	f := &fenceFlags{}
 	c := p.verb(use, "Install or rotate a bucket's fencing token, or clear it",
-		`Installs a fencing token on a bucket, whatever is installed: from then on the fold's writers of the bucket are those that present
-this token (fold.WithFencingToken), and every other one is refused. With --clear they are those that present none. Pick a fresh
-token for each owner: UTF-8, at most 36 bytes. One that is installed already changes nothing.
+		`Install a fencing token on a bucket, replacing any other. Afterwards only fold writers that present this token
+(fold.WithFencingToken) can write; after --clear, only those that present none. Use a new token for each owner:
+UTF-8, at most 36 bytes. Installing the current token changes nothing.
 
-It prints the log's last revision right after: what the fold's writers wrote up to it was let in under the token before, and
-nothing above it will be. It is concurrency control and no authorization.`, 2, &f.json, func(ctx context.Context, args []string) error {
+The command prints the log's last revision after the fence. Writes up to it were admitted under the previous token,
+and no later write will be. Fencing is concurrency control, not authorization.`, 2, &f.json, func(ctx context.Context, args []string) error {
 			return p.fence(ctx, f, args)
 		})
 	c.Args = func(c *cobra.Command, args []string) error {
 		if len(args) < 1 || len(args) > 2 {
-			return usageError("see "+c.CommandPath()+" --help", "it is called as fold %s, got %d arguments", use, len(args))
+			return usageError("see "+c.CommandPath()+" --help", "usage: fold %s, got %d arguments", use, len(args))
 		}
 		return nil
 	}
-	c.Flags().BoolVar(&f.clear, "clear", false, "take the token away: the writers are those that present none")
+	c.Flags().BoolVar(&f.clear, "clear", false, "clear the token, so that only writers without one can write")
 	f.bucketFlags.add(c)
 	return c
 }
 
-// token is the one to install. An empty one is what a variable that is not set gives, so only --clear takes a token away.
+// token returns the token to install. Clearing requires --clear, because an empty argument is probably an unset shell
+// variable.
 func (f *fenceFlags) token(args []string) (string, error) {
 	switch {
 	case f.clear && len(args) == 2:
-		return "", usageError("leave out one of the two", "a token and --clear are both given")
+		return "", usageError("give only one of them", "a token and --clear are both given")
 	case f.clear:
 		return "", nil
 	case len(args) < 2:
-		return "", usageError("give the token to install, or --clear to take away the one that stands", "the token is missing")
+		return "", usageError("give the token to install, or --clear to remove the installed one", "the token is missing")
 	case args[1] == "":
-		return "", usageError("--clear takes away the one that stands", "the token is empty")
+		return "", usageError("use --clear to remove the installed token", "the token is empty")
 	}
 	if err := kv.ValidFencingToken(args[1]); err != nil {
 		return "", usageError("any short text will do, such as a counter or a UUID, as long as no earlier owner had it", "%w", err)
@@ -103,12 +104,12 @@ func (p *program) fence(ctx context.Context, f *fenceFlags, args []string) error
 	if err != nil {
 		return err
 	}
-	return p.onBucket(ctx, &f.bucketFlags, args[0], func(ctx context.Context, b *natskv.Bucket, told *progress) error {
-		told.now("fencing")
+	return p.onBucket(ctx, &f.bucketFlags, args[0], func(ctx context.Context, b *natskv.Bucket, prog *progress) error {
+		prog.step("fencing")
 		tail, err := fold.Fence(ctx, b, token)
 		switch {
 		case errors.Is(err, kv.ErrOutcomeUnknown):
-			return &codeError{code: exitUnreachable, err: err, hint: "do the same again: if it is installed, nothing changes"}
+			return &codeError{code: exitUnreachable, err: err, hint: "run the command again; if the token is installed, nothing changes"}
 		case err != nil:
 			return err
 		case f.json:
@@ -122,12 +123,12 @@ func (p *program) fence(ctx context.Context, f *fenceFlags, args []string) error
 	})
 }
 
-// standing is which token stands.
-type standing struct {
+// tokenState is the result of fold token.
+type tokenState struct {
 	Bucket string `json:"bucket"`
-	// Fenced: there is a fence record. Without one nobody asks for a token, and writers that present one are refused.
+	// Fenced reports whether there is a fence record. Without one, only writers without a token are accepted.
 	Fenced bool `json:"fenced"`
-	// FencingToken is the installed one; "" is none.
+	// FencingToken is the installed token, or "".
 	FencingToken string `json:"fencing_token"`
 	// Revision is that of the fence record.
 	Revision uint64 `json:"revision,omitempty,string"`
@@ -135,20 +136,19 @@ type standing struct {
 
 func (p *program) tokenVerb() *cobra.Command {
 	f := &bucketFlags{}
-	c := p.verb("token BUCKET", "Print a bucket's fencing token; an empty line is none",
-		`Reads which fencing token is installed on a bucket, and writes nothing. The token is a line of its own, and an empty line is none;
-whether the bucket is fenced at all is then said on the standard error. A token with characters that don't print, with quotes or
-backslashes, or with spaces at an end is printed as a quoted text of Go.
+	c := p.verb("token BUCKET", "Print a bucket's fencing token, or an empty line if there is none",
+		`Print the fencing token installed on a bucket, without writing anything. If there is none, print an empty line,
+and report on the standard error whether the bucket has a fence record. A token with unprintable characters, quotes,
+backslashes or surrounding spaces is printed as a quoted Go string.
 
-It is what the leader of the bucket's stream answers. One that is cut off from the others answers for some seconds from an
-older log.`, 1, &f.json, func(ctx context.Context, args []string) error {
-			return p.onBucket(ctx, f, args[0], func(ctx context.Context, b *natskv.Bucket, told *progress) error {
-				told.now("reading the token")
-				s, err := standingOf(ctx, b)
+The result comes from the stream's leader. A partitioned leader may return a stale token for some seconds.`, 1, &f.json, func(ctx context.Context, args []string) error {
+			return p.onBucket(ctx, f, args[0], func(ctx context.Context, b *natskv.Bucket, prog *progress) error {
+				prog.step("reading the token")
+				s, err := readToken(ctx, b)
 				if err != nil {
 					return err
 				}
-				p.printStanding(f.json, s)
+				p.printToken(f.json, s)
 				return nil
 			})
 		})
@@ -156,20 +156,20 @@ older log.`, 1, &f.json, func(ctx context.Context, args []string) error {
 	return c
 }
 
-func standingOf(ctx context.Context, b *natskv.Bucket) (standing, error) {
+func readToken(ctx context.Context, b *natskv.Bucket) (tokenState, error) {
 	rec, err := b.FenceRecord(ctx)
 	switch {
 	case errors.Is(err, kv.ErrKeyNotFound):
-		return standing{Bucket: b.Name()}, nil
+		return tokenState{Bucket: b.Name()}, nil
 	case errors.Is(err, kv.ErrFenceRecord):
-		return standing{}, &codeError{code: exitFailed, err: err, hint: "something other than a fence wrote to the keys _fold.fence.*, or a later version of it; fold fence writes them all anew"}
+		return tokenState{}, &codeError{code: exitFailed, err: err, hint: "another program or a newer version wrote to the keys _fold.fence.*; fold fence rewrites them"}
 	case err != nil:
-		return standing{}, err
+		return tokenState{}, err
 	}
-	return standing{Bucket: b.Name(), Fenced: true, FencingToken: rec.Token, Revision: rec.Revision}, nil
+	return tokenState{Bucket: b.Name(), Fenced: true, FencingToken: rec.Token, Revision: rec.Revision}, nil
 }
 
-func (p *program) printStanding(json bool, s standing) {
+func (p *program) printToken(json bool, s tokenState) {
 	if json {
 		p.printJSON(s)
 		return

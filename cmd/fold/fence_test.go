@@ -58,7 +58,7 @@ func TestFenceFromTheShell(t *testing.T) {
 	if r.code != exitOK || r.out != "\n" || !strings.Contains(r.err, `"test" has no fence record`) {
 		t.Errorf("never fenced: code %d, %q and %q", r.code, r.out, r.err)
 	}
-	if s := read[standing](t, w.on(t, "token", "test", "--json")); s != (standing{Bucket: "test"}) {
+	if s := read[tokenState](t, w.on(t, "token", "test", "--json")); s != (tokenState{Bucket: "test"}) {
 		t.Errorf("never fenced: %+v", s)
 	}
 	if err := w.write(t, "gen-1"); !errors.Is(err, fold.ErrNoFence) {
@@ -78,8 +78,8 @@ func TestFenceFromTheShell(t *testing.T) {
 		if err != nil || rec.Token != token || rec.Revision <= before {
 			t.Errorf("record %+v, %v, after revision %d", rec, err, before)
 		}
-		want := standing{Bucket: "test", Fenced: true, FencingToken: token, Revision: rec.Revision}
-		if s := read[standing](t, w.on(t, "token", "test", "--json")); s != want {
+		want := tokenState{Bucket: "test", Fenced: true, FencingToken: token, Revision: rec.Revision}
+		if s := read[tokenState](t, w.on(t, "token", "test", "--json")); s != want {
 			t.Errorf("standing %+v, want %+v", s, want)
 		}
 		for _, presented := range []string{"", "gen-1", "gen-2"} {
@@ -115,7 +115,7 @@ func TestFenceFromTheShell(t *testing.T) {
 	if r.code != exitOK || r.out != "\n" || !strings.Contains(r.err, "its writers are those that present none") {
 		t.Errorf("cleared: code %d, %q and %q", r.code, r.out, r.err)
 	}
-	if s := read[standing](t, w.on(t, "token", "test", "--json")); !s.Fenced || s.FencingToken != "" || s.Revision == 0 {
+	if s := read[tokenState](t, w.on(t, "token", "test", "--json")); !s.Fenced || s.FencingToken != "" || s.Revision == 0 {
 		t.Errorf("cleared: %+v", s)
 	}
 	f = read[fenced](t, w.on(t, "fence", "test", "--clear", "--json"))
@@ -161,7 +161,7 @@ func TestTokensArePrintedSafely(t *testing.T) {
 		if got := w.ok(t, "token", "test"); got != want+"\n" {
 			t.Errorf("%q: printed %q, want %q", token, got, want)
 		}
-		if s := read[standing](t, w.on(t, "token", "test", "--json")); s.FencingToken != token {
+		if s := read[tokenState](t, w.on(t, "token", "test", "--json")); s.FencingToken != token {
 			t.Errorf("%q: JSON says %q", token, s.FencingToken)
 		}
 	}
@@ -337,7 +337,7 @@ func TestFenceWithoutAnAnswer(t *testing.T) {
 	m.wg.Go(func() { m.serve(l) })
 	t.Cleanup(func() { l.Close(); m.wg.Wait() })
 	f := run(t, nil, "fence", "test", "a", "--server", "nats://"+l.Addr().String(), "--timeout", "3s", "--json").failed(t)
-	if f.Code != exitUnreachable || f.Outcome != "unknown" || !strings.Contains(f.Hint, "do the same again") {
+	if f.Code != exitUnreachable || f.Outcome != "unknown" || !strings.Contains(f.Hint, "run the command again") {
 		t.Errorf("%+v", f)
 	}
 	rec, err := w.bucket.FenceRecord(bounded(t))

@@ -21,32 +21,32 @@ type importFlags struct {
 	key, generation, to string
 }
 
-// imported is an import that succeeded.
+// imported is the result of fold import.
 type imported struct {
 	From     string        `json:"from"`
 	To       string        `json:"to"`
 	Artifact artifactFacts `json:"artifact"`
-	// Refused are generations that are newer and no good.
+	// Refused lists the newer generations that were unusable.
 	Refused []string `json:"refused,omitempty"`
 }
 
 func (p *program) importVerb() *cobra.Command {
 	f := &importFlags{}
-	c := p.verb("import DIR|URL --to DIR", "Make an artifact the store of a fold",
-		`Checks an artifact and makes a copy of its store, for a fold that starts there. Of an object store it takes the newest generation that is
-good; with --server or --bucket the newest that the log can be followed from without a gap. Nothing is at the destination after a
-failure.`, 1, &f.json, func(ctx context.Context, args []string) error {
-			return p.work(ctx, &f.commonFlags, func(ctx context.Context, told *progress) error { return p.importFrom(ctx, f, args[0], told) })
+	c := p.verb("import DIR|URL --to DIR", "Create a fold's store from an artifact",
+		`Verify an artifact and copy its store for a new fold. From an object store, import the newest valid generation;
+with --server or --bucket, the newest from which the log continues without a gap. A failure leaves nothing at
+the destination.`, 1, &f.json, func(ctx context.Context, args []string) error {
+			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.importFrom(ctx, f, args[0], prog) })
 		})
 	c.Flags().StringVar(&f.to, "to", "", "the `folder` of the new store, which must be absent or empty")
 	addKey(c, &f.key)
-	c.Flags().StringVar(&f.generation, "generation", "", "the `name` of the generation to take, whatever is newer")
-	f.logFlags.add(c, "the bucket's `name`, whose log the artifact must be good for (default that of the newest artifact, with --server)")
+	c.Flags().StringVar(&f.generation, "generation", "", "`name` of the generation to import instead of the newest")
+	f.logFlags.add(c, "`name` of the bucket whose log must continue the artifact (default that of the newest artifact, with --server)")
 	f.commonFlags.add(c, time.Hour)
 	return c
 }
 
-func (p *program) importFrom(ctx context.Context, f *importFlags, from string, told *progress) error {
+func (p *program) importFrom(ctx context.Context, f *importFlags, from string, prog *progress) error {
 	if f.to == "" {
 		return usageError("name the folder of the new store", "--to is missing")
 	}
@@ -54,9 +54,9 @@ func (p *program) importFrom(ctx context.Context, f *importFlags, from string, t
 		return err
 	}
 	if f.generation != "" && f.asked() {
-		return usageError("leave out --bucket, --context and --server", "--generation takes that one, whatever the log says")
+		return usageError("leave out --bucket, --context and --server", "--generation imports that generation without checking the log")
 	}
-	done, err := f.take(ctx, p.env, from, told)
+	done, err := f.take(ctx, p.env, from, prog)
 	if err != nil {
 		return err
 	}
@@ -74,26 +74,26 @@ func (p *program) importFrom(ctx context.Context, f *importFlags, from string, t
 	return nil
 }
 
-func (f *importFlags) take(ctx context.Context, env func(string) string, from string, told *progress) (done imported, err error) {
+func (f *importFlags) take(ctx context.Context, env func(string) string, from string, prog *progress) (done imported, err error) {
 	if isURL(from) {
-		return f.takeRemote(ctx, env, from, told)
+		return f.takeRemote(ctx, env, from, prog)
 	}
 	if f.key != "" || f.generation != "" || f.asked() {
-		return done, usageError("leave out --key, --generation, --bucket, --context and --server", "%s is a folder, which is taken as it is", from)
+		return done, usageError("leave out --key, --generation, --bucket, --context and --server", "%s is a folder, which is imported as it is", from)
 	}
-	told.now("importing")
-	m, err := artifact.Import(ctx, from, f.to, taken())
+	prog.step("importing")
+	m, err := artifact.Import(ctx, from, f.to, anyStoreKind())
 	return imported{From: from, To: f.to, Artifact: artifactOf(&m)}, err
 }
 
-func (f *importFlags) takeRemote(ctx context.Context, env func(string) string, url string, told *progress) (done imported, err error) {
-	t, s, err := remote(ctx, url, f.key, told)
+func (f *importFlags) takeRemote(ctx context.Context, env func(string) string, url string, prog *progress) (done imported, err error) {
+	t, s, err := remote(ctx, url, f.key, prog)
 	if err != nil {
 		return done, err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
 	done = imported{From: objects.RedactURL(url), To: f.to}
-	told.now("listing the artifacts")
+	prog.step("listing the artifacts")
 	all, err := t.Manifests(ctx, protocol.Position{})
 	if err != nil {
 		return done, err
@@ -101,36 +101,36 @@ func (f *importFlags) takeRemote(ctx context.Context, env func(string) string, u
 	var m artifact.Manifest
 	switch {
 	case f.generation != "":
-		m, err = f.takeNamed(ctx, t, told)
+		m, err = f.takeNamed(ctx, t, prog)
 	case f.asked() && (f.bucket != "" || len(all) > 0):
-		m, err = f.takeFollowed(ctx, env, t, all, told)
+		m, err = f.takeFollowed(ctx, env, t, all, prog)
 	default:
-		m, done.Refused, err = takeNewest(ctx, t, all, f, told)
+		m, done.Refused, err = takeNewest(ctx, t, all, f, prog)
 	}
 	done.Artifact = artifactOf(&m)
 	return done, err
 }
 
-func (f *importFlags) takeNamed(ctx context.Context, t *transport.Transport, told *progress) (artifact.Manifest, error) {
-	g, err := chosen(ctx, t, f.key, f.generation)
+func (f *importFlags) takeNamed(ctx context.Context, t *transport.Transport, prog *progress) (artifact.Manifest, error) {
+	g, err := findGeneration(ctx, t, f.key, f.generation)
 	if err != nil {
 		return g.Manifest, err
 	}
-	told.now("importing " + g.Name)
-	return g.Manifest, t.Import(ctx, g.Manifest, f.to, taken())
+	prog.step("importing " + g.Name)
+	return g.Manifest, t.Import(ctx, g.Manifest, f.to, anyStoreKind())
 }
 
-func (f *importFlags) takeFollowed(ctx context.Context, env func(string) string, t *transport.Transport, all []transport.Generation, told *progress) (artifact.Manifest, error) {
-	live, err := f.live(ctx, env, bucketOf(all), told)
+func (f *importFlags) takeFollowed(ctx context.Context, env func(string) string, t *transport.Transport, all []transport.Generation, prog *progress) (artifact.Manifest, error) {
+	live, err := f.live(ctx, env, bucketOf(all), prog)
 	if err != nil {
 		return artifact.Manifest{}, err
 	}
 	defer live.close()
-	told.now("importing")
-	return t.Bootstrap(ctx, f.to, live.Live, taken())
+	prog.step("importing")
+	return t.Bootstrap(ctx, f.to, live.Live, anyStoreKind())
 }
 
-// bucketOf is the bucket of the newest artifact that says it.
+// bucketOf returns the bucket of the newest artifact that records one.
 func bucketOf(all []transport.Generation) string {
 	for _, g := range all {
 		if g.Err == nil && g.Manifest.Bucket != "" {
@@ -140,12 +140,12 @@ func bucketOf(all []transport.Generation) string {
 	return ""
 }
 
-// takeNewest imports the newest generation that is good.
-func takeNewest(ctx context.Context, t *transport.Transport, all []transport.Generation, f *importFlags, told *progress) (m artifact.Manifest, refused []string, err error) {
+// takeNewest imports the newest valid generation.
+func takeNewest(ctx context.Context, t *transport.Transport, all []transport.Generation, f *importFlags, prog *progress) (m artifact.Manifest, refused []string, err error) {
 	for _, g := range all {
 		if err = g.Err; err == nil {
-			told.now("importing " + g.Name)
-			err = t.Import(ctx, g.Manifest, f.to, taken())
+			prog.step("importing " + g.Name)
+			err = t.Import(ctx, g.Manifest, f.to, anyStoreKind())
 		}
 		if err == nil {
 			return g.Manifest, refused, nil
@@ -157,7 +157,7 @@ func takeNewest(ctx context.Context, t *transport.Transport, all []transport.Gen
 	}
 	text := fmt.Sprintf("there is no artifact under %q", f.key)
 	if len(refused) > 0 {
-		text = fmt.Sprintf("no artifact under %q is good: %s", f.key, strings.Join(refused, "; "))
+		text = fmt.Sprintf("no artifact under %q is valid: %s", f.key, strings.Join(refused, "; "))
 	}
-	return m, refused, &codeError{code: exitFailed, err: errors.New(text), hint: "fold artifacts lists what is there; a fold that runs can export again"}
+	return m, refused, &codeError{code: exitFailed, err: errors.New(text), hint: "fold artifacts lists the generations; a running fold can export a new one"}
 }

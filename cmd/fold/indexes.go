@@ -18,13 +18,13 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// indexFacts are what was checked of a store's secondary indexes.
+// indexFacts is the result of checking a store's secondary indexes.
 type indexFacts struct {
 	Indexes uint64 `json:"indexes"`
 	Entries uint64 `json:"entries"`
-	// Unmarked are entries of no index that is complete; the next start removes them.
+	// Unmarked counts the entries of incomplete indexes, which the next start removes.
 	Unmarked uint64 `json:"unmarked"`
-	// Typed: entries were compared with the rows' values, for Tables.
+	// Typed reports whether the entries of Tables were compared with the rows' values.
 	Typed  bool     `json:"typed"`
 	Tables []string `json:"tables,omitempty"`
 	Rows   uint64   `json:"rows,omitempty"`
@@ -47,8 +47,8 @@ func (f indexFacts) print(w io.Writer) {
 }
 
 // checkIndexes compares a store's indexes with its keys, and with its values where the tables' descriptors are given.
-func checkIndexes(ctx context.Context, path string, tables []protoreflect.MessageDescriptor, told *progress) (f indexFacts, err error) {
-	told.now("checking the indexes")
+func checkIndexes(ctx context.Context, path string, tables []protoreflect.MessageDescriptor, prog *progress) (f indexFacts, err error) {
+	prog.step("checking the indexes")
 	s, err := openStore(path, storeAuto)
 	if err != nil {
 		return f, lockedError(err)
@@ -87,8 +87,8 @@ func checkIndexes(ctx context.Context, path string, tables []protoreflect.Messag
 	return f, r.Err()
 }
 
-// sameSchema reports whether the store's indexes are those of the table. A store without the table has none, and neither has
-// one whose rows are to be judged again. One that was folded under another schema has others, which is no damage.
+// sameSchema reports whether the store has the table's indexes. It has none if it lacks the table or must revalidate its
+// rows. A different schema is a usage error, not corruption.
 func sameSchema(record string, md protoreflect.MessageDescriptor) (bool, error) {
 	if record == "" || record == schema.Again(record, schema.AgainUnregistered) {
 		return false, nil
@@ -98,13 +98,13 @@ func sameSchema(record string, md protoreflect.MessageDescriptor) (bool, error) 
 		return false, usageError(problems[0].Hint, "table %s: %s", md.FullName(), problems[0].Message)
 	}
 	if v := schema.Classify(record, table.Record()); v.Class != schema.Safe {
-		return false, usageError("give the descriptors of the schema under which it was folded last",
-			"table %s was folded under another schema than that of --schema:\n%s", md.FullName(), strings.TrimSuffix(v.String(), "\n"))
+		return false, usageError("pass the descriptors of the schema that the fold last ran with",
+			"table %s was stored under a schema other than --schema:\n%s", md.FullName(), strings.TrimSuffix(v.String(), "\n"))
 	}
 	return true, nil
 }
 
-// tablesOf reads the tables of a file of descriptors, as buf build and protoc --descriptor_set_out write it; nil for none.
+// tablesOf returns the tables of a descriptor set from buf build or protoc --descriptor_set_out, or nil if path is empty.
 func tablesOf(path string) ([]protoreflect.MessageDescriptor, error) {
 	if path == "" {
 		return nil, nil
@@ -116,11 +116,11 @@ func tablesOf(path string) ([]protoreflect.MessageDescriptor, error) {
 	const hint = "make it with buf build -o FILE, or protoc --include_imports --descriptor_set_out=FILE"
 	var set descriptorpb.FileDescriptorSet
 	if err := proto.Unmarshal(b, &set); err != nil {
-		return nil, usageError(hint, "%s is no file of descriptors: %v", path, err)
+		return nil, usageError(hint, "%s is not a descriptor set: %v", path, err)
 	}
 	files, err := protodesc.NewFiles(&set)
 	if err != nil {
-		return nil, usageError(hint, "%s is no whole set of descriptors: %v", path, err)
+		return nil, usageError(hint, "%s is not a complete descriptor set: %v", path, err)
 	}
 	var tables []protoreflect.MessageDescriptor
 	files.RangeFiles(func(fd protoreflect.FileDescriptor) bool {

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// commonFlags are those of each verb that works on folders.
+// commonFlags are the flags that all commands have.
 type commonFlags struct {
 	json    bool
 	timeout time.Duration
@@ -17,28 +17,28 @@ type commonFlags struct {
 
 func (f *commonFlags) add(c *cobra.Command, timeout time.Duration) {
 	c.Flags().BoolVar(&f.json, "json", false, "print JSON")
-	c.Flags().DurationVar(&f.timeout, "timeout", timeout, "how long all of it may take")
+	c.Flags().DurationVar(&f.timeout, "timeout", timeout, "time limit for the whole command")
 }
 
-// work runs a verb: within its time, with progress told.
+// work runs do with --timeout and progress reports.
 func (p *program) work(ctx context.Context, f *commonFlags, do func(context.Context, *progress) error) error {
 	if f.timeout <= 0 {
-		return usageError("give it a time, such as 1m", "--timeout %v is none", f.timeout)
+		return usageError("use a duration such as 1m", "--timeout must be positive, got %v", f.timeout)
 	}
 	ctx, cancel := context.WithTimeout(ctx, f.timeout)
 	defer cancel()
-	told := &progress{to: p.err, every: p.progressAfter}
-	defer told.start()()
-	return do(ctx, told)
+	prog := &progress{to: p.err, every: p.progressAfter}
+	defer prog.start()()
+	return do(ctx, prog)
 }
 
-// verb is a command with n arguments, called as its use says.
+// verb returns a subcommand that takes n arguments.
 func (p *program) verb(use, short, long string, n int, json *bool, run func(ctx context.Context, args []string) error) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short, Long: long,
 		Args: func(c *cobra.Command, args []string) error {
 			if len(args) != n {
-				return usageError("see "+c.CommandPath()+" --help", "it is called as fold %s, got %d arguments", use, len(args))
+				return usageError("see "+c.CommandPath()+" --help", "usage: fold %s, got %d arguments", use, len(args))
 			}
 			return nil
 		},
@@ -56,24 +56,23 @@ type inspectFlags struct {
 
 func (p *program) inspectVerb() *cobra.Command {
 	f := &inspectFlags{}
-	c := p.verb("inspect DIR", "Tell what a stopped fold, or an artifact, holds",
-		`Opens a stopped fold's store to read it only, and tells what it is a fold of, up to where, and what is in it. No file is
-changed.`, 1, &f.json, func(ctx context.Context, args []string) error {
-			return p.work(ctx, &f.commonFlags, func(ctx context.Context, told *progress) error { return p.inspect(ctx, f, args[0], told) })
+	c := p.verb("inspect DIR", "Show the contents of a stopped fold or an artifact",
+		`Open a stopped fold's store read-only and show its bucket, cursor and contents. No file is changed.`, 1, &f.json, func(ctx context.Context, args []string) error {
+			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.inspect(ctx, f, args[0], prog) })
 		})
-	c.Flags().StringVar(&f.store, "store", storeAuto, "its `kind`: auto, pebble or log")
+	c.Flags().StringVar(&f.store, "store", storeAuto, "the store's `kind`: auto, pebble or log")
 	f.commonFlags.add(c, 30*time.Minute)
 	return c
 }
 
-func (p *program) inspect(ctx context.Context, f *inspectFlags, path string, told *progress) error {
+func (p *program) inspect(ctx context.Context, f *inspectFlags, path string, prog *progress) error {
 	if !knownStore(f.store) {
-		return usageError("it is auto, pebble or log", "--store %q is none", f.store)
+		return usageError("use auto, pebble or log", "invalid --store %q", f.store)
 	}
 	if err := checkFolders(path); err != nil {
 		return err
 	}
-	facts, err := inspected(ctx, path, f.store, told)
+	facts, err := inspectStore(ctx, path, f.store, prog)
 	if err != nil {
 		return err
 	}
@@ -90,13 +89,13 @@ func knownStore(kind string) bool {
 	return kind == storeAuto || kind == storePebble || kind == storeLog
 }
 
-// inspected opens a store to read it only, and reads all of it.
-func inspected(ctx context.Context, path, kind string, told *progress) (f storeFacts, err error) {
-	told.now("opening the store")
+// inspectStore opens a store read-only and scans it.
+func inspectStore(ctx context.Context, path, kind string, prog *progress) (f storeFacts, err error) {
+	prog.step("opening the store")
 	s, err := openStore(path, kind)
 	if err != nil {
 		return f, lockedError(err)
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
-	return readStore(ctx, path, s, told)
+	return readStore(ctx, path, s, prog)
 }

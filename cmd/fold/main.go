@@ -1,5 +1,5 @@
-// Command fold looks at folds from outside: what a stopped one holds, what it would do at its next start, and why. It moves
-// folds as artifacts, too: to folders, to object stores, and back. And it fences their buckets.
+// Command fold inspects stopped folds and explains what they would do at their next start. It also exports and imports them
+// as artifacts, and fences their buckets.
 package main
 
 import (

@@ -26,10 +26,10 @@ import (
 // The exit codes of every verb.
 const (
 	exitOK          = 0
-	exitFailed      = 1 // what was checked is not well, or could not be checked
+	exitFailed      = 1 // a check failed or could not run
 	exitUsage       = 2
 	exitUnreachable = 3
-	exitSuperseded  = 4 // an artifact was not published, since there is a newer one
+	exitSuperseded  = 4 // an artifact was not published because a newer one exists
 )
 
 // program is one run of the command.
@@ -56,10 +56,10 @@ func usageError(hint, format string, args ...any) error {
 	return &codeError{code: exitUsage, err: fmt.Errorf(format, args...), hint: hint}
 }
 
-// errSaid ends the program with exitFailed after the verb has said why.
-var errSaid = errors.New("said")
+// errReported exits with exitFailed after the command has printed the reason.
+var errReported = errors.New("said")
 
-// errSuperseded ends the program with exitSuperseded after the verb has said by what.
+// errSuperseded exits with exitSuperseded after the command has printed the result.
 var errSuperseded = errors.New("superseded")
 
 // run prints the result at the end, when nothing is left to be removed or to fail.
@@ -84,7 +84,7 @@ func (p *program) execute(ctx context.Context, args []string, result *bytes.Buff
 	switch {
 	case err == nil:
 		return exitOK
-	case errors.Is(err, errSaid):
+	case errors.Is(err, errReported):
 		return exitFailed
 	case errors.Is(err, errSuperseded):
 		return exitSuperseded
@@ -108,7 +108,7 @@ func asksForJSON(args []string) bool {
 func (p *program) root() *cobra.Command {
 	root := &cobra.Command{
 		Use:               "fold",
-		Short:             "Look at the folds of NATS KV buckets, move them as artifacts, and fence the buckets",
+		Short:             "Inspect, export and import the folds of NATS KV buckets, and fence the buckets",
 		Version:           version(),
 		SilenceErrors:     true,
 		SilenceUsage:      true,
@@ -127,7 +127,7 @@ func (p *program) root() *cobra.Command {
 	return root
 }
 
-// codeOf is the exit code of an error.
+// codeOf returns the exit code for an error.
 func codeOf(err error) int {
 	var coded *codeError
 	switch {
@@ -141,8 +141,7 @@ func codeOf(err error) int {
 	return exitFailed
 }
 
-// isUnreachable reports whether the server, JetStream on it, or an object store was not there, did not let us in, or did not
-// answer in time.
+// isUnreachable reports whether NATS, JetStream or an object store was unavailable, denied access or timed out.
 func isUnreachable(err error) bool {
 	for _, e := range []error{natskv.ErrNotConnected, nats.ErrNoServers, nats.ErrNoResponders, nats.ErrTimeout, nats.ErrAuthorization,
 		nats.ErrConnectionClosed, nats.ErrDisconnected, context.DeadlineExceeded, objects.ErrUnavailable, objects.ErrDenied} {
@@ -172,7 +171,7 @@ func (p *program) fail(err error, code int) {
 			Error string `json:"error"`
 			Hint  string `json:"hint,omitempty"`
 			Code  int    `json:"code"`
-			// Outcome says that a write may have happened.
+			// Outcome is "unknown" if a write may have happened.
 			Outcome string `json:"outcome,omitempty"`
 		}{err.Error(), hint, code, outcome})
 		return

@@ -415,7 +415,7 @@ func TestProgress(t *testing.T) {
 		var out bytes.Buffer
 		p := &progress{to: &out, every: progressAfter}
 		stop := p.start()
-		p.now("listing the bucket")
+		p.step("listing the bucket")
 		time.Sleep(progressAfter - 1)
 		synctest.Wait()
 		if out.Len() != 0 {

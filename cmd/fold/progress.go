@@ -16,17 +16,17 @@ import (
 // progressAfter is how long a verb works before it says that it does, and how often it says so then.
 const progressAfter = 2 * time.Second
 
-// progress tells now and then how far a verb is, for as long as it works.
+// progress periodically reports what a running command is doing.
 type progress struct {
 	to     io.Writer
 	every  time.Duration
 	doing  atomic.Pointer[string]
 	listed atomic.Uint64 // keys of a bucket
 	rows   atomic.Uint64 // of a store
-	bytes  atomic.Int64  // that were moved
+	bytes  atomic.Int64  // transferred
 }
 
-// start begins; the function that it returns ends it, after which nothing more is told.
+// start reports progress until stop is called.
 func (p *progress) start() (stop func()) {
 	done := make(chan struct{})
 	var wg sync.WaitGroup
@@ -37,7 +37,7 @@ func (p *progress) start() (stop func()) {
 		for {
 			select {
 			case <-t.C:
-				p.tell(time.Since(began))
+				p.report(time.Since(began))
 			case <-done:
 				return
 			}
@@ -46,9 +46,9 @@ func (p *progress) start() (stop func()) {
 	return func() { close(done); wg.Wait() }
 }
 
-func (p *progress) now(what string) { p.doing.Store(&what) }
+func (p *progress) step(what string) { p.doing.Store(&what) }
 
-func (p *progress) tell(since time.Duration) {
+func (p *progress) report(since time.Duration) {
 	what := "working"
 	if d := p.doing.Load(); d != nil {
 		what = *d
@@ -65,7 +65,7 @@ func (p *progress) tell(since time.Duration) {
 	fmt.Fprintf(p.to, "fold: %s (%v)\n", what, since.Round(time.Second))
 }
 
-// watchedBucket counts what is listed.
+// watchedBucket counts listed keys for the progress report.
 type watchedBucket struct {
 	fold.Bucket
 	p *progress
@@ -73,7 +73,7 @@ type watchedBucket struct {
 
 func (b watchedBucket) LastVersions(ctx context.Context, scope kv.Scope) iter.Seq2[kv.KeyVersion, error] {
 	return func(yield func(kv.KeyVersion, error) bool) {
-		b.p.now("listing the bucket")
+		b.p.step("listing the bucket")
 		for k, err := range b.Bucket.LastVersions(ctx, scope) {
 			if !kv.Reserved(k.Key) {
 				b.p.listed.Add(1)
@@ -82,6 +82,6 @@ func (b watchedBucket) LastVersions(ctx context.Context, scope kv.Scope) iter.Se
 				return
 			}
 		}
-		b.p.now("comparing")
+		b.p.step("comparing")
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// serverFlags say how to reach a server. Secrets come by environment, a file, or the URL, never by a flag of their own.
+// serverFlags configure the NATS connection. Secrets come from the environment, a file or the URL, and have no flags.
 type serverFlags struct {
 	server, context, creds, nkey, user, domain string
 	ca, cert, certKey, inboxPrefix             string
@@ -22,7 +22,7 @@ type serverFlags struct {
 
 func (f *serverFlags) add(c *cobra.Command) {
 	flags := c.Flags()
-	flags.StringVarP(&f.server, "server", "s", "", "`URLs` of the server, with commas between (default $NATS_URL, the context's, or "+nats.DefaultURL+")")
+	flags.StringVarP(&f.server, "server", "s", "", "comma-separated server `URLs` (default $NATS_URL, the context's, or "+nats.DefaultURL+")")
 	flags.StringVar(&f.context, "context", "", "`name` or file of a context of the nats command (default $NATS_CONTEXT, or the selected one if no server is named)")
 	flags.BoolVar(&f.noContext, "no-context", false, "ignore $NATS_CONTEXT and the selected context")
 	flags.StringVar(&f.creds, "creds", "", "path of a .creds `file` (default $NATS_CREDS; $NATS_CREDS_BASE64 holds the content of one instead)")
@@ -74,7 +74,7 @@ func (f *serverFlags) options(env func(string) string) (natskv.ConnectOptions, e
 	return o, nil
 }
 
-// bind connects and opens a bucket that exists; the connection is the caller's to shut down, also after an error.
+// bind connects and opens an existing bucket. The caller must shut the connection down, even after an error.
 func (f *serverFlags) bind(ctx context.Context, env func(string) string, name string) (*natskv.Conn, *natskv.Bucket, error) {
 	o, err := f.options(env)
 	conn := natskv.NewConn(o)

@@ -22,7 +22,7 @@ const (
 	storeLog    = "log"
 )
 
-// storeKind looks at what is at a path.
+// storeKind detects the kind of the store at path.
 func storeKind(path string) (string, error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -31,7 +31,7 @@ func storeKind(path string) (string, error) {
 	switch {
 	case info.Mode().IsRegular():
 		return storeLog, nil
-	case !info.IsDir(): // a pipe would be waited for
+	case !info.IsDir(): // opening a pipe would block
 		return "", fmt.Errorf("%s: %w: it is neither a file nor a folder, but %v", path, store.ErrFormat, info.Mode().Type())
 	}
 	files, err := os.ReadDir(path)
@@ -49,16 +49,16 @@ func storeKind(path string) (string, error) {
 	return "", fmt.Errorf("%s: %w: it is neither a log file, nor a folder with %s or with a Pebble database", path, store.ErrFormat, logstore.ExportName)
 }
 
-// checkedKind is the kind of the store at a path, which must be the one that was asked for.
+// checkedKind returns the kind of the store at path, or an error if another kind was requested.
 func checkedKind(path, kind string) (string, error) {
 	found, err := storeKind(path)
 	if err == nil && kind != storeAuto && kind != found {
-		return "", usageError("leave out --store", "%s is no store of kind %s, but one of kind %s", path, kind, found)
+		return "", usageError("leave out --store", "%s is not a %s store but a %s store", path, kind, found)
 	}
 	return found, err
 }
 
-// openStore opens a store, or that in an artifact, to read it only.
+// openStore opens a store, or an artifact's store, read-only.
 func openStore(path, kind string) (_ store.Store, err error) {
 	if _, err := os.Stat(filepath.Join(path, artifact.ManifestName)); err == nil {
 		path = filepath.Join(path, artifact.DataName)
@@ -80,7 +80,7 @@ func openStore(path, kind string) (_ store.Store, err error) {
 	return s, nil
 }
 
-// artifacts are folders that are an artifact each, by their path.
+// artifacts is a repair.Source of artifact directories, identified by path.
 type artifacts struct {
 	dirs    []string
 	scratch string
@@ -88,7 +88,7 @@ type artifacts struct {
 
 var _ repair.Source = (*artifacts)(nil)
 
-// at is a source in which Fetch finds the folder by its base name.
+// at returns a source for the parent of dir, and the name of dir in it.
 func (a *artifacts) at(dir string) (*artifact.LocalSource, string, error) {
 	abs, err := filepath.Abs(dir)
 	if err != nil {
@@ -117,7 +117,7 @@ func (a *artifacts) Candidates(context.Context) ([]repair.Manifest, error) {
 	return all, nil
 }
 
-// Fetch opens a copy of the folder of that path.
+// Fetch opens a copy of the directory m.ID.
 func (a *artifacts) Fetch(ctx context.Context, m repair.Manifest) (repair.Artifact, error) {
 	source, name, err := a.at(m.ID)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	fold "github.com/typedfold/fold/runtime"
 )
 
-// printExplanation says in a few lines what a fold would do, and why.
+// printExplanation prints what a fold would do, and why.
 func printExplanation(w io.Writer, dir string, x *fold.Explanation) {
 	cursor := fmt.Sprint(x.Cursor)
 	if x.Cursor == 0 {
@@ -46,7 +46,7 @@ func printExplanation(w io.Writer, dir string, x *fold.Explanation) {
 		line(t, "owed too", "an audit, if revisions after the cursor are missing from the bucket, which only reading them tells")
 	}
 	printAudit(t, x.Audit)
-	_ = t.Flush() // what the output does not take can't be said there either
+	_ = t.Flush() // to a buffer
 	if x.Repair != nil {
 		printDecisions(w, x.Repair)
 	}
@@ -115,7 +115,7 @@ func printAudit(w io.Writer, a *fold.ExplainedAudit) {
 	}
 }
 
-// printDecisions is a table of what was asked and answered.
+// printDecisions prints each decision of a repair with its inputs.
 func printDecisions(w io.Writer, r *fold.RepairReport) {
 	if len(r.Decisions) == 0 {
 		return

@@ -407,10 +407,10 @@ func TestS3GoesRound(t *testing.T) {
 func TestProgressTellsCounts(t *testing.T) {
 	var out bytes.Buffer
 	p := &progress{to: &out}
-	p.now("importing x")
+	p.step("importing x")
 	p.rows.Add(3)
 	p.bytes.Store(70)
-	p.tell(4 * time.Second)
+	p.report(4 * time.Second)
 	if out.String() != "fold: importing x, 3 rows read, 70 bytes moved (4s)\n" {
 		t.Errorf("told %q", &out)
 	}

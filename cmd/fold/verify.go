@@ -29,26 +29,26 @@ type verified struct {
 	Indexes  indexFacts    `json:"indexes"`
 }
 
-// artifactFacts are what a manifest says.
+// artifactFacts is the JSON summary of a manifest.
 type artifactFacts struct {
-	Name    string      `json:"name"`
-	Schema  int         `json:"schema"`
-	Backend string      `json:"backend"`
-	Format  string      `json:"format"`
-	Bucket  string      `json:"bucket"`
-	Scope   string      `json:"scope"`
-	Cursor  cursorFacts `json:"cursor"`
-	Log     *logFacts   `json:"log,omitempty"`
-	Owed    *owedFacts  `json:"owed,omitempty"`
-	Created time.Time   `json:"created"`
-	Files   int         `json:"files"`
-	Bytes   int64       `json:"bytes"`
+	Name    string        `json:"name"`
+	Schema  int           `json:"schema"`
+	Backend string        `json:"backend"`
+	Format  string        `json:"format"`
+	Bucket  string        `json:"bucket"`
+	Scope   string        `json:"scope"`
+	Cursor  cursorFacts   `json:"cursor"`
+	Log     *logFacts     `json:"log,omitempty"`
+	Owed    *pendingAudit `json:"owed,omitempty"`
+	Created time.Time     `json:"created"`
+	Files   int           `json:"files"`
+	Bytes   int64         `json:"bytes"`
 }
 
 func artifactOf(m *artifact.Manifest) artifactFacts {
 	f := artifactFacts{
 		Name: transport.Name(*m), Schema: m.Schema, Backend: m.Backend, Format: m.Format, Bucket: m.Bucket, Cursor: cursorOf(m.Cursor),
-		Log: logOf(m.Log), Owed: owedOf(m.Owed), Created: m.Created.UTC(), Files: len(m.Files), Bytes: m.Size(),
+		Log: logOf(m.Log), Owed: pendingAuditOf(m.Owed), Created: m.Created.UTC(), Files: len(m.Files), Bytes: m.Size(),
 	}
 	if m.HasScope {
 		f.Scope = m.Scope.String()
@@ -59,14 +59,14 @@ func artifactOf(m *artifact.Manifest) artifactFacts {
 func (p *program) verifyVerb() *cobra.Command {
 	f := &verifyFlags{}
 	c := p.verb("verify DIR|URL", "Check an artifact, in a folder or in an object store",
-		`Checks every file of an artifact against its manifest, opens it to be read only, and reads all of it. Of an object store it takes
-the newest generation, or the one that --generation names, and downloads it into a folder that is removed again.
+		`Check every file of an artifact against its manifest, then open its store read-only and scan it. From an object
+store, download the newest generation, or --generation, to a temporary folder.
 
-Each entry of a secondary index must be of a key that has a row. With --schema, a file of the descriptors of the tables, the
-indexes are compared with the rows' values too, both ways.
+Each secondary index entry must refer to an existing row. With --schema, a descriptor set of the tables, the indexes
+are also compared with the rows' values in both directions.
 
-It exits with 1 when the artifact is no good.`, 1, &f.json, func(ctx context.Context, args []string) error {
-			return p.work(ctx, &f.commonFlags, func(ctx context.Context, told *progress) error { return p.verify(ctx, f, args[0], told) })
+Exit with 1 if the artifact is invalid.`, 1, &f.json, func(ctx context.Context, args []string) error {
+			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.verify(ctx, f, args[0], prog) })
 		})
 	addKey(c, &f.key)
 	c.Flags().StringVar(&f.generation, "generation", "", "the `name` of a generation, as fold artifacts lists it (default the newest)")
@@ -76,7 +76,7 @@ It exits with 1 when the artifact is no good.`, 1, &f.json, func(ctx context.Con
 	return c
 }
 
-func (p *program) verify(ctx context.Context, f *verifyFlags, at string, told *progress) (err error) {
+func (p *program) verify(ctx context.Context, f *verifyFlags, at string, prog *progress) (err error) {
 	if err := checkFolders(f.scratch); err != nil {
 		return err
 	}
@@ -91,22 +91,22 @@ func (p *program) verify(ctx context.Context, f *verifyFlags, at string, told *p
 			return scratchErr
 		}
 		defer func() { err = errors.Join(err, scratch.Remove()) }()
-		if where, err = f.download(ctx, at, filepath.Join(scratch.Dir(), "artifact"), told); err != nil {
+		if where, err = f.download(ctx, at, filepath.Join(scratch.Dir(), "artifact"), prog); err != nil {
 			return err
 		}
 	} else if f.key != "" || f.generation != "" {
 		return usageError("leave out --key and --generation", "%s is a folder, which is one artifact", at)
 	}
-	told.now("verifying")
-	m, err := artifact.Verify(ctx, where, taken())
+	prog.step("verifying")
+	m, err := artifact.Verify(ctx, where, anyStoreKind())
 	if err != nil {
 		return err
 	}
-	facts, err := inspected(ctx, filepath.Join(where, artifact.DataName), storeAuto, told)
+	facts, err := inspectStore(ctx, filepath.Join(where, artifact.DataName), storeAuto, prog)
 	if err != nil {
 		return err
 	}
-	indexes, err := checkIndexes(ctx, filepath.Join(where, artifact.DataName), tables, told)
+	indexes, err := checkIndexes(ctx, filepath.Join(where, artifact.DataName), tables, prog)
 	if err != nil {
 		return err
 	}
@@ -130,24 +130,24 @@ func (p *program) printVerified(json bool, at string, v verified) {
 	v.Indexes.print(p.out)
 }
 
-// download brings one generation to a folder.
-func (f *verifyFlags) download(ctx context.Context, url, to string, told *progress) (_ string, err error) {
-	t, s, err := remote(ctx, url, f.key, told)
+// download downloads one generation to a directory.
+func (f *verifyFlags) download(ctx context.Context, url, to string, prog *progress) (_ string, err error) {
+	t, s, err := remote(ctx, url, f.key, prog)
 	if err != nil {
 		return "", err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
-	told.now("listing the artifacts")
-	g, err := chosen(ctx, t, f.key, f.generation)
+	prog.step("listing the artifacts")
+	g, err := findGeneration(ctx, t, f.key, f.generation)
 	if err != nil {
 		return "", err
 	}
-	told.now("downloading " + g.Name)
-	return to, t.Download(ctx, g.Manifest, to, taken())
+	prog.step("downloading " + g.Name)
+	return to, t.Download(ctx, g.Manifest, to, anyStoreKind())
 }
 
-// chosen is the generation of that name, or the one that the pointer names.
-func chosen(ctx context.Context, t *transport.Transport, key, name string) (g transport.Generation, err error) {
+// findGeneration returns the named generation, or the current one if name is empty.
+func findGeneration(ctx context.Context, t *transport.Transport, key, name string) (g transport.Generation, err error) {
 	ok := false
 	if name == "" {
 		if g, ok, err = t.Pointer(ctx); err != nil {
@@ -165,7 +165,7 @@ func chosen(ctx context.Context, t *transport.Transport, key, name string) (g tr
 		}
 	}
 	if !ok {
-		return g, &codeError{code: exitFailed, err: fmt.Errorf("no %s under %q", cmp.Or(name, "artifact"), key), hint: "fold artifacts lists what is there"}
+		return g, &codeError{code: exitFailed, err: fmt.Errorf("no %s under %q", cmp.Or(name, "artifact"), key), hint: "fold artifacts lists the generations"}
 	}
 	return g, g.Err
 }

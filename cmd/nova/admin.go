@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/client"
 )
 
-// unknownHint says what to do about a write that may have happened.
+// unknownHint adds a hint to err if the write may have happened.
 func unknownHint(err error, hint string) error {
 	if errors.Is(err, client.ErrOutcomeUnknown) {
 		return &codeError{code: exitUnreachable, err: err, hint: hint}
@@ -24,7 +24,7 @@ func unknownHint(err error, hint string) error {
 
 const addrIs = "an address, nova://namespace/stream"
 
-// streamFacts are what is told of a stream.
+// streamFacts is the JSON form of a stream.
 type streamFacts struct {
 	Addr       string    `json:"addr"`
 	Created    time.Time `json:"created"`
@@ -60,7 +60,7 @@ func (p *program) createVerb() *cobra.Command {
 	var ifAbsent bool
 	c := &cobra.Command{
 		Use:   "create ADDR",
-		Short: "Make a stream",
+		Short: "Create a stream",
 		Args:  exactly(1, addrIs),
 		RunE: func(c *cobra.Command, args []string) error {
 			cl, err := f.client(p)
@@ -71,7 +71,7 @@ func (p *program) createVerb() *cobra.Command {
 			created := err == nil
 			if errors.Is(err, client.ErrExists) {
 				if !ifAbsent {
-					return &codeError{code: exitFailed, err: err, hint: "with --if-absent that is no error"}
+					return &codeError{code: exitFailed, err: err, hint: "use --if-absent to accept an existing stream"}
 				}
 				err = nil
 			}
@@ -92,12 +92,12 @@ func (p *program) createVerb() *cobra.Command {
 		},
 	}
 	f.add(c)
-	c.Flags().Uint32Var(&s.Replicas, "replicas", 1, "copies in the cluster")
-	c.Flags().BoolVar(&s.Memory, "memory", false, "keep it in memory, not on disk")
-	c.Flags().DurationVar(&s.Retention.MaxAge, "max-age", 0, "remove records that are older; 0 keeps them")
-	c.Flags().Uint64Var(&s.Retention.MaxBytes, "max-bytes", 0, "remove the oldest records beyond so many `bytes`; 0 keeps them")
-	c.Flags().Uint64Var(&s.Retention.MaxRecords, "max-records", 0, "remove the oldest records beyond this `number`; 0 keeps them")
-	c.Flags().BoolVar(&ifAbsent, "if-absent", false, "a stream that is there already is no error")
+	c.Flags().Uint32Var(&s.Replicas, "replicas", 1, "number of copies in the NATS cluster")
+	c.Flags().BoolVar(&s.Memory, "memory", false, "store the stream in memory instead of on disk")
+	c.Flags().DurationVar(&s.Retention.MaxAge, "max-age", 0, "remove records older than this; 0 means no limit")
+	c.Flags().Uint64Var(&s.Retention.MaxBytes, "max-bytes", 0, "remove the oldest records beyond this many `bytes`; 0 means no limit")
+	c.Flags().Uint64Var(&s.Retention.MaxRecords, "max-records", 0, "remove the oldest records beyond this `number`; 0 means no limit")
+	c.Flags().BoolVar(&ifAbsent, "if-absent", false, "succeed if the stream already exists")
 	return c
 }
 
@@ -105,8 +105,8 @@ func (p *program) lsVerb() *cobra.Command {
 	var f clientFlags
 	c := &cobra.Command{
 		Use:   "ls [NAMESPACE]",
-		Short: "List the streams of a namespace, or all",
-		Args:  between(0, 1, "a namespace at most"),
+		Short: "List all streams, or those of a namespace",
+		Args:  between(0, 1, "at most one namespace"),
 		RunE: func(c *cobra.Command, args []string) error {
 			cl, err := f.client(p)
 			if err != nil {
@@ -145,7 +145,7 @@ func (p *program) describeVerb() *cobra.Command {
 	var f clientFlags
 	c := &cobra.Command{
 		Use:   "describe ADDR",
-		Short: "Say what there is to say of a stream: its range, its token, its leader",
+		Short: "Show a stream's range, fencing token, leader and configuration",
 		Args:  exactly(1, addrIs),
 		RunE: func(c *cobra.Command, args []string) error {
 			cl, err := f.client(p)
@@ -226,7 +226,7 @@ func (p *program) rmVerb() *cobra.Command {
 				return err
 			}
 			if err := cl.DeleteStream(c.Context(), args[0]); err != nil {
-				return unknownHint(err, "remove it again: where it is gone already, there is no such stream")
+				return unknownHint(err, "remove it again; if the stream is not found, it was removed")
 			}
 			p.print(struct {
 				Addr string `json:"addr"`
@@ -242,7 +242,7 @@ func (p *program) trimVerb() *cobra.Command {
 	var f clientFlags
 	c := &cobra.Command{
 		Use:   "trim ADDR SEQ_NUM",
-		Short: "Remove the records before a number, as far as whole frames of the log go",
+		Short: "Remove the records before a sequence number, in whole frames",
 		Args:  exactly(2, addrIs+", and a number"),
 		RunE: func(c *cobra.Command, args []string) error {
 			cl, err := f.client(p)
@@ -251,14 +251,14 @@ func (p *program) trimVerb() *cobra.Command {
 			}
 			before, err := strconv.ParseUint(args[1], 10, 64)
 			if err != nil {
-				return usageError("", "%q is no sequence number", args[1])
+				return usageError("", "%q is not a sequence number", args[1])
 			}
 			first, err := cl.Trim(c.Context(), args[0], before)
 			if outside := new(client.RangeError); errors.As(err, &outside) {
-				return &codeError{code: exitFailed, err: err, hint: fmt.Sprintf("the tail, %d, is the highest number that it takes", outside.Tail.SeqNum)}
+				return &codeError{code: exitFailed, err: err, hint: fmt.Sprintf("use a sequence number up to the tail, %d", outside.Tail.SeqNum)}
 			}
 			if err != nil {
-				return unknownHint(err, "trim it again: that changes nothing more")
+				return unknownHint(err, "trim it again; repeating a trim is safe")
 			}
 			p.print(struct {
 				Addr  string   `json:"addr"`

@@ -16,10 +16,10 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 )
 
-// appended is what an append has done.
+// appended is the result of nova append.
 type appended struct {
 	Records uint64 `json:"records"`
-	// Start is the first record; End is one past the last one. Records of others may lie between.
+	// Start is the first record and End is one past the last. Other writers' records may be in between.
 	Start *position `json:"start,omitempty"`
 	End   *position `json:"end,omitempty"`
 	Tail  *position `json:"tail,omitempty"`
@@ -47,7 +47,7 @@ func (a *appended) String() string {
 	return fmt.Sprintf("%s; the tail is %d.", text, a.Tail.SeqNum)
 }
 
-// partialError is an append that has done a part.
+// partialError is a failed append, with the part that succeeded.
 type partialError struct {
 	done appended
 	err  error
@@ -70,12 +70,13 @@ func (p *program) appendVerb() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "append ADDR",
 		Short: "Append the lines of the standard input, or of a file",
-		Long: `Append the lines of the standard input, or of a file, one record a line.
+		Long: `Append each line of the standard input, or of a file, as a record.
 
-Plain records are appended at least once: what has no answer when the connection is lost is sent again. With --match-seq-num
-the first record must get that number, each one after it the next, and nothing is sent twice: the input is cut into
-batches of 1,000 records or 1 MiB, each of which is appended whole or not at all, after the one before it. A batch is sent
-when it is full or the input ends; with --linger also after that time, for an input that goes on and has pauses.`,
+By default records are appended at least once: unacknowledged ones are resent after a lost connection.
+
+With --match-seq-num the records must get consecutive sequence numbers from that one, and nothing is resent.
+The input is split into batches of up to 1,000 records or 1 MiB, which are appended atomically, one at a time.
+A batch is sent when it is full or the input ends. For an input with pauses, --linger sends it after that time.`,
 		Args: exactly(1, addrIs),
 		RunE: func(c *cobra.Command, args []string) error {
 			cl, err := f.client(p)
@@ -86,7 +87,7 @@ when it is full or the input ends; with --linger also after that time, for an in
 				return err
 			}
 			if f.linger < 0 {
-				return usageError("", "a negative --linger of %v", f.linger)
+				return usageError("", "--linger must not be negative, got %v", f.linger)
 			}
 			in := p.in
 			if f.input != "" && f.input != "-" {
@@ -97,10 +98,10 @@ when it is full or the input ends; with --linger also after that time, for an in
 				defer func() { _ = file.Close() }() // it was only read
 				in = file
 			}
-			told := &progress{to: p.err, every: p.progressAfter}
-			stop := told.start()
+			prog := &progress{to: p.err, every: p.progressAfter}
+			stop := prog.start()
 			f.lingers = c.Flags().Changed("linger")
-			a := appending{c: cl, addr: args[0], f: f, in: newRecordReader(in, f.format, p.err), told: told}
+			a := appender{c: cl, addr: args[0], f: f, in: newRecordReader(in, f.format, p.err), prog: prog}
 			if c.Flags().Changed("match-seq-num") {
 				err = a.matching(c.Context(), f.match)
 			} else {
@@ -117,24 +118,24 @@ when it is full or the input ends; with --linger also after that time, for an in
 	f.add(c)
 	c.Flags().Uint64Var(&f.match, "match-seq-num", 0, "the `number` that the first record must get")
 	c.Flags().StringVar(&f.token, "fencing-token", "", "the fencing `token` to present")
-	c.Flags().DurationVar(&f.linger, "linger", 5*time.Millisecond, "how long a record waits for others to be sent with it; with --match-seq-num until the batch is full or the input ends, unless it is given")
+	c.Flags().DurationVar(&f.linger, "linger", 5*time.Millisecond, "how long to wait for more records before sending a batch; with --match-seq-num it applies only if given")
 	c.Flags().StringVar(&f.format, "format", formatText, formatHelp)
 	c.Flags().StringVarP(&f.input, "input", "i", "", "`file` to read instead of the standard input")
 	return c
 }
 
-// appending is an append under way.
-type appending struct {
+// appender is the state of one nova append.
+type appender struct {
 	c    *client.Client
 	addr string
 	f    appendFlags
 	in   *recordReader
-	told *progress
+	prog *progress
 	done appended
 }
 
-// matching appends batch after batch, each at the number that the one before it ends with.
-func (a *appending) matching(ctx context.Context, next uint64) error {
+// matching appends conditional batches one at a time, each expecting the end of the previous one.
+func (a *appender) matching(ctx context.Context, next uint64) error {
 	view := a.c.Presenting(a.f.token)
 	reading, stop := context.WithCancel(ctx)
 	defer stop()
@@ -158,13 +159,13 @@ func (a *appending) matching(ctx context.Context, next uint64) error {
 			return err
 		}
 		a.done.add(uint64(len(batch)), r)
-		a.told.count(uint64(len(batch)))
+		a.prog.count(uint64(len(batch)))
 		next = r.End.SeqNum
 	}
 }
 
 // plain appends records as they are read, with many in flight.
-func (a *appending) plain(ctx context.Context) (err error) {
+func (a *appender) plain(ctx context.Context) (err error) {
 	opening, cancel := within(ctx, a.f.timeout)
 	p, err := a.c.OpenStream(opening, a.addr, client.WithFencingToken(a.f.token), client.WithLinger(a.f.linger))
 	cancel()
@@ -212,7 +213,7 @@ func (a *appending) plain(ctx context.Context) (err error) {
 
 // withoutSession appends one batch per request, which works over HTTP/1.1. Batches stay well below 1 MiB, the default limit
 // of NATS and of many proxies.
-func (a *appending) withoutSession(ctx context.Context) error {
+func (a *appender) withoutSession(ctx context.Context) error {
 	reading, stop := context.WithCancel(ctx)
 	defer stop()
 	late, cancel := withGrace(ctx)
@@ -231,15 +232,15 @@ func (a *appending) withoutSession(ctx context.Context) error {
 			return err
 		}
 		a.done.add(uint64(len(batch)), r)
-		a.told.count(uint64(len(batch)))
+		a.prog.count(uint64(len(batch)))
 	}
 }
 
-// maxTickets bounds the records that have no answer yet, beside the bytes that a producer holds.
+// maxTickets limits the unacknowledged records. The producer limits their bytes.
 const maxTickets = 16 << 10
 
-// submit stages what is read, until the input ends, or ctx does. A read of the input that hangs then is left alone.
-func (a *appending) submit(ctx context.Context, p *client.Producer, tickets chan<- *client.Ticket) error {
+// submit queues records until the input ends or ctx is done. It does not wait for a blocked read of the input.
+func (a *appender) submit(ctx context.Context, p *client.Producer, tickets chan<- *client.Ticket) error {
 	in := readAll(ctx, a.in)
 	for {
 		select {
@@ -252,7 +253,7 @@ func (a *appending) submit(ctx context.Context, p *client.Producer, tickets chan
 			case <-ctx.Done():
 				return ctx.Err()
 			}
-		case <-p.Done(): // another writer owns the stream: that is told before the next record too
+		case <-p.Done(): // report a fence without waiting for more input
 			return p.Err()
 		case <-ctx.Done():
 			return ctx.Err()
@@ -260,8 +261,8 @@ func (a *appending) submit(ctx context.Context, p *client.Producer, tickets chan
 	}
 }
 
-// settle waits for one record's answer.
-func (a *appending) settle(ctx context.Context, t *client.Ticket) error {
+// settle waits for one record's result.
+func (a *appender) settle(ctx context.Context, t *client.Ticket) error {
 	waiting, cancel := within(ctx, a.f.timeout)
 	defer cancel()
 	r, err := t.Wait(waiting)
@@ -272,6 +273,6 @@ func (a *appending) settle(ctx context.Context, t *client.Ticket) error {
 		return err
 	}
 	a.done.add(1, r)
-	a.told.count(1)
+	a.prog.count(1)
 	return nil
 }

@@ -24,20 +24,20 @@ type benchFlags struct {
 	duration                   time.Duration
 }
 
-// benched is what a measurement found.
-type benched struct {
+// benchResult is the result of nova bench.
+type benchResult struct {
 	Addr    string `json:"addr"`
 	Match   bool   `json:"match"`
 	Records int    `json:"records"`
 	Batches int    `json:"batches"`
-	// Size is a record's, in bytes.
+	// Size is the size of a record in bytes.
 	Size     int `json:"size"`
 	InFlight int `json:"in_flight"`
-	// Seconds is from the first submit to the last answer.
+	// Seconds is the time from the first submit to the last acknowledgment.
 	Seconds          float64 `json:"seconds"`
 	RecordsPerSecond float64 `json:"records_per_second"`
 	BytesPerSecond   float64 `json:"bytes_per_second"`
-	// Latency is from a batch's submit to its answer, in microseconds.
+	// Latency is the time from a batch's submit to its acknowledgment, in microseconds.
 	Latency latencies `json:"latency_micros"`
 }
 
@@ -53,11 +53,12 @@ func (p *program) benchVerb() *cobra.Command {
 	var f benchFlags
 	c := &cobra.Command{
 		Use:   "bench [ADDR]",
-		Short: "Measure appends: records a second, and how long an answer takes",
-		Long: `Append batches with one producer, as many in flight as --in-flight says, and measure. Without an address it makes a stream of its own
-in the namespace bench, and removes it at the end; with one, the records stay there. Plain batches in flight may be sent together, as
-they always may; with --match each says which number it must get.`,
-		Args: between(0, 1, "an address at most"),
+		Short: "Measure the throughput and latency of appends",
+		Long: `Append batches with one producer and measure throughput and latency.
+
+Without an address, bench creates a temporary stream in the namespace bench. With one, the records remain in that stream.
+Batches may be merged, as with any producer, unless --match makes them conditional.`,
+		Args: between(0, 1, "at most one address"),
 		RunE: func(c *cobra.Command, args []string) (err error) {
 			cl, err := f.client(p)
 			if err != nil {
@@ -94,35 +95,35 @@ they always may; with --match each says which number it must get.`,
 	}
 	f.add(c)
 	fl := c.Flags()
-	fl.IntVar(&f.batches, "batches", 20_000, "at most so many `batches`")
-	fl.DurationVar(&f.duration, "duration", 10*time.Second, "at most so long")
-	fl.IntVar(&f.per, "per-batch", 10, "`records` a batch")
-	fl.IntVar(&f.size, "size", 128, "`bytes` a record")
-	fl.IntVar(&f.flight, "in-flight", 64, "`batches` that have no answer yet; 1 waits for each")
-	fl.BoolVar(&f.match, "match", false, "append under match")
-	fl.Uint32Var(&f.replicas, "replicas", 1, "copies of the stream that it makes")
-	fl.BoolVar(&f.memory, "memory", false, "the stream that it makes is in memory")
+	fl.IntVar(&f.batches, "batches", 20_000, "stop after this many `batches`")
+	fl.DurationVar(&f.duration, "duration", 10*time.Second, "stop after this time")
+	fl.IntVar(&f.per, "per-batch", 10, "`records` per batch")
+	fl.IntVar(&f.size, "size", 128, "`bytes` per record")
+	fl.IntVar(&f.flight, "in-flight", 64, "maximum unacknowledged `batches`; 1 waits for each")
+	fl.BoolVar(&f.match, "match", false, "use conditional appends")
+	fl.Uint32Var(&f.replicas, "replicas", 1, "replicas of the temporary stream")
+	fl.BoolVar(&f.memory, "memory", false, "store the temporary stream in memory")
 	return c
 }
 
 func (f *benchFlags) validate() error {
 	switch {
 	case f.batches < 1 || f.per < 1 || f.flight < 1 || f.size < 0 || f.duration <= 0:
-		return usageError("", "--batches, --per-batch, --in-flight and --duration are more than 0, and --size is not less")
+		return usageError("", "--batches, --per-batch, --in-flight and --duration must be positive, and --size must not be negative")
 	case f.per > nova.MaxBatchRecords || f.per*(f.size+nova.RecordBytes) > nova.MaxBatchBytes:
-		return usageError("", "a batch has at most %d records and %d bytes, and each record counts for 8 more than its size", nova.MaxBatchRecords, nova.MaxBatchBytes)
+		return usageError("", "a batch has at most %d records and %d bytes, including 8 bytes of overhead per record", nova.MaxBatchRecords, nova.MaxBatchBytes)
 	}
 	return nil
 }
 
-// flying is a batch that has no answer yet.
-type flying struct {
+// pendingBatch is an unacknowledged batch.
+type pendingBatch struct {
 	t     *client.Ticket
 	began time.Time
 }
 
-// run appends, with a second goroutine that takes the answers, which come in order.
-func (f *benchFlags) run(ctx context.Context, cl *client.Client, addr string) (b benched, err error) {
+// run submits batches while a second goroutine collects their results in order.
+func (f *benchFlags) run(ctx context.Context, cl *client.Client, addr string) (b benchResult, err error) {
 	opening, cancel := within(ctx, f.timeout)
 	defer cancel()
 	tail, err := cl.Tail(opening, addr)
@@ -137,7 +138,7 @@ func (f *benchFlags) run(ctx context.Context, cl *client.Client, addr string) (b
 	defer cancelLate()
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	flight, room := make(chan flying, f.flight), make(chan struct{}, f.flight)
+	flight, room := make(chan pendingBatch, f.flight), make(chan struct{}, f.flight)
 	took := make([]time.Duration, 0, min(f.batches, 1<<20))
 	done := make(chan error, 1)
 	go func() {
@@ -169,12 +170,12 @@ func (f *benchFlags) run(ctx context.Context, cl *client.Client, addr string) (b
 		if ctx.Err() != nil {
 			return b, errInterrupted
 		}
-		return b, &codeError{code: exitFailed, err: fmt.Errorf("no batch was appended within %v", f.duration), hint: "--duration is to be longer"}
+		return b, &codeError{code: exitFailed, err: fmt.Errorf("no batch was appended within %v", f.duration), hint: "use a longer --duration"}
 	}
 	return f.sum(addr, took, seconds), nil
 }
 
-func (f *benchFlags) submit(ctx context.Context, p *client.Producer, next uint64, flight chan<- flying, room chan<- struct{}) {
+func (f *benchFlags) submit(ctx context.Context, p *client.Producer, next uint64, flight chan<- pendingBatch, room chan<- struct{}) {
 	bodies := make([][]byte, f.per)
 	for i := range bodies {
 		bodies[i] = make([]byte, f.size)
@@ -190,7 +191,7 @@ func (f *benchFlags) submit(ctx context.Context, p *client.Producer, next uint64
 		if now.After(end) {
 			return
 		}
-		one := flying{began: now}
+		one := pendingBatch{began: now}
 		if f.match {
 			one.t = p.SubmitMatch(ctx, next, records...)
 		} else {
@@ -201,11 +202,11 @@ func (f *benchFlags) submit(ctx context.Context, p *client.Producer, next uint64
 	}
 }
 
-func (f *benchFlags) sum(addr string, took []time.Duration, seconds float64) benched {
+func (f *benchFlags) sum(addr string, took []time.Duration, seconds float64) benchResult {
 	slices.Sort(took)
 	at := func(q float64) int64 { return took[min(int(q*float64(len(took))), len(took)-1)].Microseconds() }
 	records := len(took) * f.per
-	b := benched{
+	b := benchResult{
 		Addr: addr, Match: f.match, Records: records, Batches: len(took), Size: f.size, InFlight: f.flight, Seconds: seconds,
 		RecordsPerSecond: float64(records) / seconds, BytesPerSecond: float64(records*f.size) / seconds,
 	}
@@ -213,7 +214,7 @@ func (f *benchFlags) sum(addr string, took []time.Duration, seconds float64) ben
 	return b
 }
 
-func (b *benched) text(w io.Writer) {
+func (b *benchResult) text(w io.Writer) {
 	kind := "append"
 	if b.Match {
 		kind = "append with match"

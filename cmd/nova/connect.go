@@ -15,8 +15,8 @@ import (
 
 const defaultServer = "http://127.0.0.1:4225"
 
-// clientFlags say how to reach a server. The bearer token comes by environment or by a file, never by a flag of its own:
-// other users of a machine can read a command's flags.
+// clientFlags configure the connection to a server. The bearer token comes from the environment or a file, because other
+// users of a machine can read a command's flags.
 type clientFlags struct {
 	server, tokenFile, ca string
 	cert, key             string
@@ -27,25 +27,25 @@ type clientFlags struct {
 func (f *clientFlags) add(c *cobra.Command) {
 	c.Flags().StringVar(&f.server, "server", "", "`URL` of the server (default $NOVA_SERVER, or "+defaultServer+")")
 	c.Flags().StringVar(&f.tokenFile, "token-file", "", "`file` with the bearer token (default the token in $NOVA_TOKEN)")
-	c.Flags().StringVar(&f.ca, "ca", "", "PEM `file` with the authorities that the server's certificate may come from (default the system's)")
-	c.Flags().StringVar(&f.cert, "cert", "", "PEM `file` of a certificate, for a server that asks for one")
-	c.Flags().StringVar(&f.key, "key", "", "PEM `file` of its key")
-	c.Flags().DurationVar(&f.timeout, "timeout", 15*time.Second, "how long the server may take to answer")
+	c.Flags().StringVar(&f.ca, "ca", "", "PEM `file` of the certificate authorities to trust (default the system's)")
+	c.Flags().StringVar(&f.cert, "cert", "", "PEM `file` of the client certificate")
+	c.Flags().StringVar(&f.key, "key", "", "PEM `file` of the certificate's private key")
+	c.Flags().DurationVar(&f.timeout, "timeout", 15*time.Second, "how long to wait for a response")
 	c.Flags().BoolVar(&f.json, "json", false, "print JSON")
 }
 
-// client is a client of the server. Nothing is sent yet.
+// client returns a client without connecting.
 func (f *clientFlags) client(p *program) (*client.Client, error) {
 	p.json = f.json
 	if f.timeout <= 0 {
-		return nil, usageError("", "a --timeout of %v leaves no time", f.timeout)
+		return nil, usageError("", "--timeout must be positive, got %v", f.timeout)
 	}
 	target := cmp.Or(f.server, p.env("NOVA_SERVER"), defaultServer)
 	u, err := url.Parse(target)
 	if err != nil || u.User != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-		// What is wrong is not shown: it may hold a password.
-		return nil, usageError("--server or NOVA_SERVER is http://host:port or https://host:port; a bearer token goes into a file or NOVA_TOKEN",
-			"the server's URL is no http:// or https:// URL of a host without a user")
+		// The URL is not shown because it may contain a password.
+		return nil, usageError("set --server or NOVA_SERVER to http://host:port or https://host:port; pass a bearer token by --token-file or NOVA_TOKEN",
+			"the server's URL must be http:// or https://, with a host and without a user")
 	}
 	token, err := bearerToken(f.tokenFile, p.env("NOVA_TOKEN"))
 	if err != nil {
@@ -58,7 +58,7 @@ func (f *clientFlags) client(p *program) (*client.Client, error) {
 			return nil, err
 		}
 		if u.Scheme != "https" {
-			return nil, usageError("--server or NOVA_SERVER is https://host:port then", "--ca, --cert and --key are for TLS, and the server's URL is http://")
+			return nil, usageError("set --server or NOVA_SERVER to https://host:port", "--ca, --cert and --key are for TLS, and the server's URL is http://")
 		}
 		opts = append(opts, client.WithTLS(secure))
 	}
@@ -74,7 +74,7 @@ func (f *clientFlags) tls() (*tls.Config, error) {
 		}
 	}
 	if (f.cert == "") != (f.key == "") {
-		return nil, usageError("", "--cert and --key come together")
+		return nil, usageError("", "--cert and --key must be given together")
 	}
 	if f.cert != "" {
 		pair, err := keyPair(f.cert, f.key)
@@ -86,7 +86,7 @@ func (f *clientFlags) tls() (*tls.Config, error) {
 	return t, nil
 }
 
-// position is a place in a stream.
+// position is the JSON form of a position in a stream.
 type position struct {
 	SeqNum uint64 `json:"seq_num"`
 	// Timestamp is in milliseconds of Unix time.

@@ -24,7 +24,7 @@ const maxPayload = 8 << 20
 
 const startTimeout = 30 * time.Second
 
-// embedded is a nats-server with JetStream inside the process. Nobody else reaches it, unless it was told to listen.
+// embedded is an in-process nats-server with JetStream. It listens only if --nats-listen is given.
 type embedded struct {
 	options *natsserver.Options
 	log     *slog.Logger
@@ -49,7 +49,7 @@ func startEmbedded(dir, listen string, always bool, every time.Duration, log *sl
 	}
 	lock, err := vfs.Default.Lock(filepath.Join(dir, "LOCK"))
 	if err != nil {
-		return nil, &codeError{code: exitFailed, err: fmt.Errorf("lock %s: %w", dir, err), hint: "another nova serve has this folder; each needs its own"}
+		return nil, &codeError{code: exitFailed, err: fmt.Errorf("lock %s: %w", dir, err), hint: "another nova serve is using this folder; choose another with --data"}
 	}
 	defer func() {
 		if err != nil {
@@ -140,7 +140,7 @@ func (e *embedded) close() error {
 	return e.lock.Close()
 }
 
-// natsLog takes the embedded server's log. Its notices are of interest to whoever looks for a fault in it.
+// natsLog forwards the embedded server's log, with notices at debug level.
 type natsLog struct {
 	log         *slog.Logger
 	writeFailed *atomic.Bool

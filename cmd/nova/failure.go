@@ -18,7 +18,7 @@ const (
 	exitOK          = 0
 	exitFailed      = 1
 	exitUsage       = 2
-	exitUnreachable = 3 // the server was not reached, did not let us in, or did not answer in time
+	exitUnreachable = 3 // the server was unreachable, denied access or timed out
 	exitLost        = 4 // a lost race, or a fencing token that is not the installed one
 )
 
@@ -37,7 +37,7 @@ func usageError(hint, format string, args ...any) error {
 	return &codeError{code: exitUsage, err: fmt.Errorf(format, args...), hint: hint}
 }
 
-// codeOf is the exit code of an error.
+// codeOf returns the exit code for an error.
 func codeOf(err error) int {
 	var coded *codeError
 	var bad *client.InvalidError
@@ -63,11 +63,11 @@ func codeOf(err error) int {
 }
 
 func isUnreachable(err error) bool {
-	var said *client.ServerError
+	var rejected *client.ServerError
 	var dial *net.OpError
 	switch {
-	case errors.As(err, &said):
-		return said.Code == connect.CodeUnauthenticated.String() || said.Code == connect.CodePermissionDenied.String()
+	case errors.As(err, &rejected):
+		return rejected.Code == connect.CodeUnauthenticated.String() || rejected.Code == connect.CodePermissionDenied.String()
 	case errors.As(err, &dial):
 		return true
 	}
@@ -95,19 +95,19 @@ const (
 	outcomeUnknown = nova.OutcomeUnknown
 )
 
-// failure is an error as scripts read it.
+// failure is the JSON form of an error.
 type failure struct {
 	Error string `json:"error"`
 	Hint  string `json:"hint,omitempty"`
 	Code  int    `json:"code"`
-	// Tail is where a lost race stands: its number is the next one to try. Of a read out of range, First is the first record.
+	// Tail is the next sequence number to try after a mismatch. First and Tail are the valid range after a range error.
 	Tail  *position `json:"tail,omitempty"`
 	First *position `json:"first,omitempty"`
 	// FencingToken is the installed one, when another was presented.
 	FencingToken *string `json:"fencing_token,omitempty"`
-	// Outcome says of a write whether it may have happened.
+	// Outcome reports whether a write may have happened.
 	Outcome string `json:"outcome,omitempty"`
-	// Appended is what is known to be appended before the error.
+	// Appended is what was acknowledged before the error.
 	Appended *appended `json:"appended,omitempty"`
 }
 

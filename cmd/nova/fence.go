@@ -14,12 +14,12 @@ func (p *program) fenceVerb() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "fence ADDR [TOKEN]",
 		Short: "Install or rotate the fencing token; without a token, clear it",
-		Args:  between(1, 2, addrIs+", and a token or none"),
+		Args:  between(1, 2, addrIs+", and optionally a token"),
 		RunE: func(c *cobra.Command, args []string) error {
 			token := ""
 			if len(args) > 1 {
-				if token = args[1]; token == "" { // what a variable that is not set gives
-					return usageError("leave it out to clear the one that is installed", "the token is empty")
+				if token = args[1]; token == "" { // probably an unset shell variable
+					return usageError("omit the argument to clear the installed token", "the token is empty")
 				}
 			}
 			cl, err := f.client(p)
@@ -52,7 +52,7 @@ func (p *program) tokenVerb() *cobra.Command {
 	var f clientFlags
 	c := &cobra.Command{
 		Use:   "token ADDR",
-		Short: "Print the installed fencing token; an empty line is none",
+		Short: "Print the installed fencing token, or an empty line if there is none",
 		Args:  exactly(1, addrIs),
 		RunE: func(c *cobra.Command, args []string) error {
 			cl, err := f.client(p)

@@ -26,7 +26,7 @@ func (e *hintError) Hint() string  { return e.hint }
 
 // hintOf returns advice for the error of a verb, or "".
 func hintOf(verb *cobra.Command, err error) string {
-	const longer = "a longer --timeout waits longer"
+	const longer = "try a longer --timeout"
 	hint := hintOfKind(verb, err)
 	late := errors.As(err, new(*timeoutError)) || connect.CodeOf(err) == connect.CodeDeadlineExceeded ||
 		errors.Is(err, client.ErrUnavailable) && errors.Is(err, context.DeadlineExceeded)
@@ -46,18 +46,18 @@ func hintOfKind(verb *cobra.Command, err error) string {
 	}
 	var seq *client.SequenceError
 	var fenced *client.FenceError
-	var said *client.ServerError
+	var rejected *client.ServerError
 	var part *partialError
 	addr := verb.Flags().Arg(0)
 	switch {
 	case errors.As(err, new(x509.UnknownAuthorityError)):
-		return "--ca FILE names the authorities that the server's certificate may come from; a certificate that is signed by itself is its own"
+		return "pass the server's certificate authority with --ca FILE, or the certificate itself if it is self-signed"
 	case errors.As(err, new(x509.HostnameError)):
-		return "the certificate is for other names than that in the server's URL"
+		return "the certificate is not valid for the host in the server's URL"
 	case errors.As(err, new(tls.AlertError)):
-		return "the server may ask for a certificate of the client's, or take no such one: --cert and --key"
+		return "the server may require a client certificate, or reject this one; check --cert and --key"
 	case errors.As(err, new(tls.RecordHeaderError)), strings.Contains(err.Error(), "server gave HTTP response to HTTPS client"): // net/http's, which has no type
-		return "the server does not speak TLS: its URL begins with http://"
+		return "the server does not use TLS; use a URL with http://"
 	case errors.Is(err, client.ErrNeedsHTTP2):
 		return "turn on HTTP/2 (gRPC) on both sides of the proxy, or give --server the address of nova serve itself"
 	case errors.As(err, &seq) && !seq.Resent && errors.As(err, &part) && part.done.Records > 0:
@@ -72,16 +72,16 @@ func hintOfKind(verb *cobra.Command, err error) string {
 		return "another writer owns the stream: " + commandLine(verb, "token", addr) + " prints its token; to take over, see `nova fence --help`"
 	case errors.Is(err, client.ErrNotFound) && addr != "":
 		return commandLine(verb, "ls") + " lists the streams, and " + commandLine(verb, "create", addr) + " creates this one"
-	case strings.Contains(err.Error(), "not supported in non-clustered mode"): // the log's words, which have no type
+	case strings.Contains(err.Error(), "not supported in non-clustered mode"): // NATS's error reaches the client only as text
 		return "use --replicas 1; more copies need a server that was started on a cluster (nova serve --nats URL)"
-	case errors.As(err, &said) && said.Code == connect.CodeUnauthenticated.String():
+	case errors.As(err, &rejected) && rejected.Code == connect.CodeUnauthenticated.String():
 		return "give the bearer token by --token-file or NOVA_TOKEN"
-	case errors.As(err, &said) && said.Code == connect.CodePermissionDenied.String() && strings.Contains(said.Message, "bearer token"):
-		return "the server's --auth file says what a bearer token may do in which namespace"
+	case errors.As(err, &rejected) && rejected.Code == connect.CodePermissionDenied.String() && strings.Contains(rejected.Message, "bearer token"):
+		return "check the token's permissions for this namespace in the server's --auth file"
 	case notSent(err):
-		return "is nova serve running there? --server or NOVA_SERVER says where"
+		return "is nova serve running there? Set its URL with --server or NOVA_SERVER"
 	case errors.Is(err, client.ErrOutcomeUnknown):
-		return "it may have happened: read the stream's end before you try again"
+		return "the write may have happened: read the end of the stream before you retry"
 	}
 	return ""
 }

@@ -9,13 +9,13 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 )
 
-// input is what a recordReader reads, as it comes.
+// input delivers the records of a recordReader on a channel.
 type input struct {
 	records <-chan client.Record // closed at the end
-	err     error                // why it ended, nil at the input's end; to be looked at when records is closed
+	err     error                // nil at EOF; valid once records is closed
 }
 
-// readAll reads until the input ends, or ctx does. A read of the input that hangs then is left alone.
+// readAll reads in the background until the input ends or ctx is done. A blocked read is abandoned.
 func readAll(ctx context.Context, r *recordReader) *input {
 	records := make(chan client.Record, 256)
 	in := &input{records: records}
@@ -47,7 +47,7 @@ type batcher struct {
 	linger  time.Duration
 	lingers bool           // a batch that is not full is sent after linger; else only when the input ends
 	partial bool           // the records before a bad line are returned before its error
-	held    *client.Record // the first record of the next batch, which had no room in the one before
+	held    *client.Record // a record that did not fit into the previous batch
 }
 
 // next returns the next batch, or none at the end of the input.

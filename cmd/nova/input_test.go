@@ -38,17 +38,17 @@ func TestInputAsPeopleSaveIt(t *testing.T) {
 		{formatText, "a\rb", "a\rb", "CR without LF"},
 		{formatRaw, "\ufeffa\r\n\xff", "\ufeffa\r|\xff", ""},
 	} {
-		var said bytes.Buffer
+		var rejected bytes.Buffer
 		var bodies []string
-		in := readAll(bounded(t), newRecordReader(strings.NewReader(c.in), c.format, &said))
+		in := readAll(bounded(t), newRecordReader(strings.NewReader(c.in), c.format, &rejected))
 		for rec := range in.records {
 			bodies = append(bodies, string(rec.Body))
 		}
 		if in.err != nil {
-			said.WriteString(in.err.Error())
+			rejected.WriteString(in.err.Error())
 		}
-		if strings.Join(bodies, "|") != c.bodies || strings.Count(said.String(), c.message) != 1 {
-			t.Errorf("%s %q: got %q and %q", c.format, c.in, bodies, &said)
+		if strings.Join(bodies, "|") != c.bodies || strings.Count(rejected.String(), c.message) != 1 {
+			t.Errorf("%s %q: got %q and %q", c.format, c.in, bodies, &rejected)
 		}
 	}
 }

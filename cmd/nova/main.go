@@ -1,4 +1,4 @@
-// Command nova serves streams, and works with them: it appends, fences, reads, trims and measures.
+// Command nova serves streams, and appends to, fences, reads, trims and benchmarks them.
 package main
 
 import (

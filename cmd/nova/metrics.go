@@ -17,7 +17,7 @@ import (
 	"github.com/typedfold/fold/server/novametrics"
 )
 
-// metricsPage answers GET /metrics on a listener of its own. A nil one is none.
+// metricsPage serves GET /metrics on a separate listener.
 type metricsPage struct {
 	metrics *novametrics.Metrics
 	l       net.Listener
@@ -26,19 +26,19 @@ type metricsPage struct {
 	ended   chan error
 }
 
-// metricsPage listens on --metrics. Beyond the loopback it needs --auth, as the server does, and then a bearer token from the
-// table.
+// metricsPage listens on --metrics, or returns nil without that flag. A non-loopback address requires --auth and a bearer
+// token.
 func (f *serveFlags) metricsPage(o server.Options) (*metricsPage, error) {
 	if f.metrics == "" {
 		return nil, nil
 	}
 	l, err := net.Listen("tcp", f.metrics)
 	if err != nil {
-		return nil, &codeError{code: exitFailed, err: err, hint: "--metrics takes another address"}
+		return nil, &codeError{code: exitFailed, err: err, hint: "choose another address with --metrics"}
 	}
 	beyond := !onLoopback(l)
 	if beyond && o.Auth == nil {
-		return nil, errors.Join(usageError("--auth FILE says whose bearer token may read them", "without --auth metrics are on the loopback only, and %s is beyond", f.metrics), l.Close())
+		return nil, errors.Join(usageError("list the accepted bearer tokens with --auth FILE", "without --auth, metrics are served on the loopback only, not on %s", f.metrics), l.Close())
 	}
 	m := &metricsPage{metrics: novametrics.New(), l: l, at: urlOf(l, o.TLS != nil) + "/metrics", ended: make(chan error, 1)}
 	registry := prometheus.NewRegistry()
@@ -70,7 +70,7 @@ func (f *serveFlags) metricsPage(o server.Options) (*metricsPage, error) {
 	return m, nil
 }
 
-// begin answers, with the figures of a server.
+// begin starts serving the metrics of s.
 func (m *metricsPage) begin(s *server.Server) {
 	m.metrics.Watch(s)
 	go func() {
@@ -82,7 +82,7 @@ func (m *metricsPage) begin(s *server.Server) {
 	}()
 }
 
-// end ends what begin has begun.
+// end shuts the metrics server down.
 func (m *metricsPage) end(ctx context.Context) error {
 	err := m.srv.Shutdown(ctx)
 	if err != nil {

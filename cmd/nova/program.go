@@ -72,7 +72,7 @@ func asksForJSON(args []string) bool {
 func (p *program) root() *cobra.Command {
 	root := &cobra.Command{
 		Use:               "nova",
-		Short:             "Serve streams, append to them under match and fence, and read them",
+		Short:             "Serve, append to, fence and read streams",
 		Version:           version(),
 		SilenceErrors:     true,
 		SilenceUsage:      true,
@@ -124,12 +124,12 @@ func flagText(err error) string {
 	if !errors.As(err, &bad) {
 		return err.Error()
 	}
-	why := "a whole number from 0 on is needed"
+	why := "expected a non-negative whole number"
 	switch {
 	case bad.Func == "ParseBool":
-		why = "it is true or false"
+		why = "expected true or false"
 	case bad.Func == "ParseInt":
-		why = "a whole number is needed"
+		why = "expected a whole number"
 	case errors.Is(bad, strconv.ErrRange):
 		why = "the number is too large"
 	}
@@ -144,7 +144,7 @@ func exactly(n int, what string) cobra.PositionalArgs {
 func between(low, high int, what string) cobra.PositionalArgs {
 	return func(c *cobra.Command, args []string) error {
 		if len(args) < low || len(args) > high {
-			return usageError("see "+c.CommandPath()+" --help", "it takes %s, and got %d arguments", what, len(args))
+			return usageError("see "+c.CommandPath()+" --help", "expected %s, got %d arguments", what, len(args))
 		}
 		return nil
 	}
@@ -181,7 +181,7 @@ func (p *program) printJSON(v any) {
 	fmt.Fprint(p.out, escapeJSON(b.String()))
 }
 
-// print is the result of a verb that has ended: as JSON, or in words.
+// print writes a command's result as JSON or text.
 func (p *program) print(v any, text func(w io.Writer)) {
 	if p.json {
 		p.printJSON(v)
@@ -192,18 +192,18 @@ func (p *program) print(v any, text func(w io.Writer)) {
 	fmt.Fprint(p.out, escapeLines(b.String()))
 }
 
-// printError is an output that takes no more.
+// printError is a failed write to the standard output.
 type printError struct{ err error }
 
 func (e *printError) Error() string { return fmt.Sprintf("print: %v", e.err) }
 func (e *printError) Unwrap() error { return e.err }
 
-// within bounds what a verb asks of a server.
+// within applies --timeout to a request.
 func within(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(ctx, d, &timeoutError{d})
 }
 
-// grace is how long a verb waits after a signal for the answers to what it has sent.
+// grace is how long a command waits for pending acknowledgments after a signal.
 const grace = time.Second
 
 // withGrace returns a context that ends the grace period after ctx does.
@@ -213,7 +213,7 @@ func withGrace(ctx context.Context) (context.Context, context.CancelFunc) {
 	return late, func() { stop(); cancel() }
 }
 
-// timeoutError is a --timeout that ran out.
+// timeoutError means that --timeout expired.
 type timeoutError struct{ after time.Duration }
 
 func (e *timeoutError) Error() string {
@@ -221,7 +221,7 @@ func (e *timeoutError) Error() string {
 }
 func (e *timeoutError) Unwrap() error { return context.DeadlineExceeded }
 
-// errInterrupted is a verb that was ended by a signal before it was done.
+// errInterrupted means that a signal ended the command early.
 var errInterrupted = errors.New("interrupted")
 
 func version() string {

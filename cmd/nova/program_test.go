@@ -235,12 +235,12 @@ func TestUsage(t *testing.T) {
 		}
 	}
 	for want, args := range map[string][]string{
-		"from 0 on": {"append", addr, "--match-seq-num", "-1"},
-		"too large": {"create", addr, "--replicas", "99999999999"},
-		"a whole":   {"bench", "--size", "x"},
-		"--format":  {"read", addr, "--json", "--format", "text"},
-		"base64":    {"tail", addr, "--json", "--format", "base64"},
-		"true or":   {"ls", "--json=maybe"},
+		"non-negative": {"append", addr, "--match-seq-num", "-1"},
+		"too large":    {"create", addr, "--replicas", "99999999999"},
+		"a whole":      {"bench", "--size", "x"},
+		"--format":     {"read", addr, "--json", "--format", "text"},
+		"base64":       {"tail", addr, "--json", "--format", "base64"},
+		"true or":      {"ls", "--json=maybe"},
 	} {
 		if r := w.run(t, "", args...); r.code != exitUsage || strings.Contains(r.out+r.err, "strconv") || !strings.Contains(r.out+r.err, want) {
 			t.Errorf("%q: code %d, %s%s", args, r.code, r.out, r.err)

@@ -41,25 +41,25 @@ func (p *progress) start() (stop func()) {
 
 func (p *progress) count(n uint64) { p.records.Add(n) }
 
-// away tells now and then that a read has lost its server. It is used by one goroutine.
-type away struct {
-	to    io.Writer
-	every time.Duration
-	told  time.Time // when it was told last, or the server was lost; zero while it is there
+// reconnectReporter periodically reports that a read is reconnecting. It is not safe for concurrent use.
+type reconnectReporter struct {
+	to       io.Writer
+	every    time.Duration
+	reported time.Time // last report, or loss of the connection; zero while connected
 }
 
-func (a *away) retrying(err error, _ time.Duration) {
+func (a *reconnectReporter) retrying(err error, _ time.Duration) {
 	now := time.Now()
 	switch {
-	case a.told.IsZero():
-		a.told = now
-	case now.Sub(a.told) >= a.every:
-		a.told = now
-		fmt.Fprintf(a.to, "nova: the read goes on when the server is back: %s\n", escapeLines(err.Error()))
+	case a.reported.IsZero():
+		a.reported = now
+	case now.Sub(a.reported) >= a.every:
+		a.reported = now
+		fmt.Fprintf(a.to, "nova: the read will resume when the server is back: %s\n", escapeLines(err.Error()))
 	}
 }
 
-func (a *away) back() { a.told = time.Time{} }
+func (a *reconnectReporter) back() { a.reported = time.Time{} }
 
 // notices prints each text once, with the first place that it applies to. It is used by one goroutine.
 type notices struct {

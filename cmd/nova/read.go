@@ -28,9 +28,9 @@ func (p *program) readVerb() *cobra.Command {
 	var f readFlags
 	c := &cobra.Command{
 		Use:   "read ADDR",
-		Short: "Print records, from a place on",
-		Long: `Print records, one a line: from --seq-num, --tail-offset or --since on, to the tail, or on and on with --follow. With --json the
-format is json, and an error is a line of its own, the last one.`,
+		Short: "Print a stream's records",
+		Long: `Print one record per line, from --seq-num, --tail-offset or --since to the tail. With --follow, wait for new records.
+With --json the format is json, and an error is printed last.`,
 		Args: exactly(1, addrIs),
 		RunE: func(c *cobra.Command, args []string) error {
 			places := 0
@@ -40,7 +40,7 @@ format is json, and an error is a line of its own, the last one.`,
 				}
 			}
 			if places > 1 {
-				return usageError("", "--seq-num, --tail-offset and --since are three ways to say where to begin; give one")
+				return usageError("", "give only one of --seq-num, --tail-offset and --since")
 			}
 			o := client.ReadOptions{SeqNum: f.seq, Limit: f.limit, Follow: f.follow, Clamp: f.clamp}
 			if c.Flags().Changed("tail-offset") {
@@ -48,7 +48,7 @@ format is json, and an error is a line of its own, the last one.`,
 			}
 			var err error
 			if f.since != "" {
-				if o.Since, err = moment(f.since, time.Now()); err != nil {
+				if o.Since, err = parseSince(f.since, time.Now()); err != nil {
 					return err
 				}
 			}
@@ -57,12 +57,12 @@ format is json, and an error is a line of its own, the last one.`,
 		},
 	}
 	f.add(c)
-	c.Flags().Uint64Var(&f.seq, "seq-num", 0, "begin with this `number`")
-	c.Flags().Uint64Var(&f.offset, "tail-offset", 0, "begin so many `records` before the tail")
-	c.Flags().StringVar(&f.since, "since", "", "begin with what is not older than this `time`: as in 2006-01-02T15:04:05Z, or so long ago, as in 10m")
-	c.Flags().Uint64VarP(&f.limit, "limit", "n", 0, "print at most so many `records`; 0 is all")
-	c.Flags().BoolVarP(&f.follow, "follow", "f", false, "go on with records as they come")
-	c.Flags().BoolVar(&f.clamp, "clamp", false, "begin at the first record that is kept, or at the tail, where the start is out of range")
+	c.Flags().Uint64Var(&f.seq, "seq-num", 0, "start at this sequence `number`")
+	c.Flags().Uint64Var(&f.offset, "tail-offset", 0, "start this many `records` before the tail")
+	c.Flags().StringVar(&f.since, "since", "", "start at this `time`, such as 2006-01-02T15:04:05Z, or this long ago, such as 10m")
+	c.Flags().Uint64VarP(&f.limit, "limit", "n", 0, "print at most this many `records`; 0 means no limit")
+	c.Flags().BoolVarP(&f.follow, "follow", "f", false, "wait for new records at the tail")
+	c.Flags().BoolVar(&f.clamp, "clamp", false, "if the start is out of range, start at the oldest record or at the tail")
 	c.Flags().StringVar(&f.format, "format", formatText, formatHelp)
 	return c
 }
@@ -79,25 +79,25 @@ func (p *program) tailVerb() *cobra.Command {
 		},
 	}
 	f.add(c)
-	c.Flags().Uint64VarP(&f.offset, "lines", "n", 10, "how many `records`")
-	c.Flags().BoolVarP(&f.follow, "follow", "f", false, "go on with records as they come")
+	c.Flags().Uint64VarP(&f.offset, "lines", "n", 10, "number of `records` to print")
+	c.Flags().BoolVarP(&f.follow, "follow", "f", false, "wait for new records at the tail")
 	c.Flags().StringVar(&f.format, "format", formatText, formatHelp)
 	return c
 }
 
-// moment is a time, or a time so long ago.
-func moment(text string, now time.Time) (time.Time, error) {
+// parseSince parses an RFC 3339 time, or a duration before now.
+func parseSince(text string, now time.Time) (time.Time, error) {
 	if d, err := time.ParseDuration(text); err == nil && d >= 0 {
 		return now.Add(-d), nil
 	}
 	t, err := time.Parse(time.RFC3339Nano, text)
 	if err != nil {
-		return t, usageError("", "--since is a time as in 2006-01-02T15:04:05Z, or a duration as in 10m, not %q", text)
+		return t, usageError("", "--since must be a time such as 2006-01-02T15:04:05Z or a duration such as 10m, not %q", text)
 	}
 	return t, nil
 }
 
-// read prints records as they come. What ends by a signal while it follows has done what it was asked to.
+// read prints records as they arrive. With --follow, a signal is a normal end.
 func (p *program) read(ctx context.Context, f readFlags, addr string, o client.ReadOptions) error {
 	cl, err := f.client(p)
 	if err != nil {
@@ -108,13 +108,13 @@ func (p *program) read(ctx context.Context, f readFlags, addr string, o client.R
 	}
 	if p.json {
 		if f.formatGiven && f.format != formatJSON {
-			return usageError("", "--json prints records as JSON, and --format asks for %s", f.format)
+			return usageError("", "--json conflicts with --format %s", f.format)
 		}
 		f.format = formatJSON
 	}
-	// A read goes on by itself when the connection is lost, for as long as it takes. So first comes a question that does not.
+	// Read retries forever, so call Tail first to fail quickly on an unreachable server.
 	if _, err := cl.Tail(ctx, addr); err != nil {
-		return fmt.Errorf("read %s: %w", addr, cmp.Or(errors.Unwrap(err), err)) // what was asked first is not of interest
+		return fmt.Errorf("read %s: %w", addr, cmp.Or(errors.Unwrap(err), err)) // drop the "tail of" prefix
 	}
 	err = p.printRecords(ctx, cl, f, addr, o)
 	if closed, ok := errors.AsType[*printError](err); ok && errors.Is(closed, syscall.EPIPE) {
@@ -138,7 +138,7 @@ func (u untimed) Write(b []byte) (int, error) {
 
 func (p *program) printRecords(ctx context.Context, cl *client.Client, f readFlags, addr string, o client.ReadOptions) error {
 	warn := notices{to: p.err}
-	gone := away{to: p.err, every: p.progressAfter}
+	gone := reconnectReporter{to: p.err, every: p.progressAfter}
 	o.Retrying = gone.retrying
 	reading, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -185,7 +185,7 @@ func flush(out interface{ Flush() error }) error {
 	return nil
 }
 
-// readFailure is why a read ended; nil if that is what it was asked to.
+// readFailure returns the error of a read, or nil if it ended as requested.
 func readFailure(ctx, reading context.Context, err error, o client.ReadOptions) error {
 	outside := new(client.RangeError)
 	switch {
@@ -201,7 +201,7 @@ func readFailure(ctx, reading context.Context, err error, o client.ReadOptions) 
 	return err
 }
 
-// clampHint says where a read out of range would begin with --clamp.
+// clampHint explains where an out-of-range read would start with --clamp.
 func clampHint(seq uint64, e *client.RangeError) string {
 	if seq > e.Tail.SeqNum {
 		return fmt.Sprintf("--clamp begins at the tail, %d", e.Tail.SeqNum)

@@ -15,7 +15,7 @@ import (
 	"github.com/typedfold/fold/internal/nova/textin"
 )
 
-// Formats of records, one a line.
+// Record formats. Each has one record per line.
 const (
 	formatText   = "text"   // the line is the body
 	formatRaw    = "raw"    // like text, with every byte kept
@@ -30,7 +30,7 @@ func checkFormat(format string) error {
 	case formatText, formatRaw, formatJSON, formatBase64:
 		return nil
 	}
-	return usageError("", "--format is text, raw, json or base64, not %q", format)
+	return usageError("", "--format must be text, raw, json or base64, not %q", format)
 }
 
 // recordFacts is a record as JSON; bytes are base64.
@@ -46,7 +46,7 @@ type headerFacts struct {
 	Value []byte `json:"value"`
 }
 
-// recordReader reads records, one a line.
+// recordReader reads one record per line.
 type recordReader struct {
 	r      *bufio.Reader
 	format string
@@ -58,12 +58,12 @@ func newRecordReader(r io.Reader, format string, warnings io.Writer) *recordRead
 	return &recordReader{r: bufio.NewReaderSize(r, 64<<10), format: format, warn: notices{to: warnings}}
 }
 
-// maxLine bounds a line: no record in any format is longer, since a batch is not.
+// maxLine limits a line. It fits the largest batch in any format.
 const maxLine = 2 * nova.MaxBatchBytes
 
 var errLineTooLong = fmt.Errorf("the line has more than %d bytes; a batch has at most %d", maxLine, nova.MaxBatchBytes)
 
-// inputError is a line that is no record.
+// inputError is a line that is not a valid record.
 type inputError struct {
 	line uint64
 	err  error
@@ -72,7 +72,7 @@ type inputError struct {
 func (e *inputError) Error() string { return fmt.Sprintf("line %d: %v", e.line, e.err) }
 func (e *inputError) Unwrap() error { return e.err }
 
-// next is the next record; io.EOF after the last one. The record is the caller's. A line that is none is an *inputError.
+// next returns the next record, which the caller may keep, or io.EOF. An invalid line is an *inputError.
 func (r *recordReader) next() (client.Record, error) {
 	text, err := r.cleanLine()
 	for err == nil && r.format == formatJSON && len(bytes.TrimSpace(text)) == 0 {
@@ -91,7 +91,7 @@ func (r *recordReader) next() (client.Record, error) {
 	r.lines++
 	rec, err := parseRecord(text, r.format)
 	if err == nil && rec.Bytes() > nova.MaxBatchBytes {
-		err = fmt.Errorf("the record counts for %d bytes, at most %d are allowed", rec.Bytes(), nova.MaxBatchBytes)
+		err = fmt.Errorf("the record has %d bytes with overhead, at most %d are allowed", rec.Bytes(), nova.MaxBatchBytes)
 	}
 	if err != nil {
 		return client.Record{}, &inputError{r.lines, err}
@@ -129,7 +129,7 @@ func (r *recordReader) cleanLine() ([]byte, error) {
 	return text, err
 }
 
-// line reads a line without its end. The last one needs none.
+// line reads a line without its newline, which the last line may lack.
 func (r *recordReader) line() ([]byte, error) {
 	var text []byte
 	for {

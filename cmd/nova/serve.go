@@ -21,7 +21,7 @@ import (
 	"github.com/typedfold/fold/server"
 )
 
-// serveFlags say what a server is.
+// serveFlags are the flags of nova serve.
 type serveFlags struct {
 	listen, auth, cert, key         string
 	clientCA, metrics               string
@@ -46,7 +46,7 @@ func (p *program) serveVerb() *cobra.Command {
 	var f serveFlags
 	c := &cobra.Command{
 		Use:   "serve",
-		Short: "Serve streams: with a log of its own in --data, or with that of a NATS cluster at --nats",
+		Short: "Serve streams from an embedded nats-server (--data) or a NATS cluster (--nats)",
 		Args:  exactly(0, "no argument"),
 		RunE: func(c *cobra.Command, _ []string) error {
 			p.json = f.json
@@ -60,26 +60,26 @@ func (p *program) serveVerb() *cobra.Command {
 		},
 	}
 	fl := c.Flags()
-	fl.StringVar(&f.listen, "listen", "127.0.0.1:4225", "`address` to serve on; beyond the loopback it needs --auth")
-	fl.StringVar(&f.auth, "auth", "", "JSON `file` of bearer tokens, and what each may do in which namespace")
+	fl.StringVar(&f.listen, "listen", "127.0.0.1:4225", "`address` to serve on; a non-loopback address requires --auth")
+	fl.StringVar(&f.auth, "auth", "", "JSON `file` of bearer tokens and their permissions by namespace")
 	fl.StringSliceVar(&f.hosts, "allow-host", nil, "host `name` that requests may use without --auth, besides localhost and IP addresses")
 	fl.StringVar(&f.cert, "tls-cert", "", "PEM `file` of the certificate")
-	fl.StringVar(&f.key, "tls-key", "", "PEM `file` of its key")
-	fl.StringVar(&f.clientCA, "tls-client-ca", "", "PEM `file` of the authorities that a client's certificate must come from; default none is asked for")
-	fl.StringVar(&f.metrics, "metrics", "", "`address` of /metrics for Prometheus; beyond the loopback it needs --auth; default none")
-	fl.StringVar(&f.data, "data", "nova-data", "`folder` of the log, when it runs by itself")
+	fl.StringVar(&f.key, "tls-key", "", "PEM `file` of the certificate's private key")
+	fl.StringVar(&f.clientCA, "tls-client-ca", "", "require client certificates from the authorities in this PEM `file`")
+	fl.StringVar(&f.metrics, "metrics", "", "serve Prometheus /metrics on this `address`; a non-loopback address requires --auth")
+	fl.StringVar(&f.data, "data", "nova-data", "data `folder` of the embedded nats-server")
 	fl.StringVar(&f.sync, "sync", defaultSync.String(), "how often the log is synced to the disk: an `interval`, or always, before each acknowledgement")
-	fl.StringVar(&f.natsListen, "nats-listen", "", "loopback `address` on which the log's own nats-server can be reached, without a password; default none")
-	fl.StringVar(&f.nats, "nats", "", "`URLs` of a NATS cluster that holds the log (default $NOVA_NATS, else it runs by itself)")
+	fl.StringVar(&f.natsListen, "nats-listen", "", "expose the embedded nats-server, without a password, on this loopback `address`")
+	fl.StringVar(&f.nats, "nats", "", "`URLs` of the NATS cluster that stores the streams (default $NOVA_NATS, or an embedded server)")
 	fl.StringVar(&f.creds, "creds", "", "path of a .creds `file` for --nats (default $NATS_CREDS)")
 	fl.StringVar(&f.natsCA, "nats-ca", "", "PEM `file` with the authorities of --nats (default the system's)")
 	fl.StringVar(&f.natsCert, "nats-cert", "", "PEM `file` of the client certificate for --nats")
-	fl.StringVar(&f.natsKey, "nats-key", "", "PEM `file` of its key")
+	fl.StringVar(&f.natsKey, "nats-key", "", "PEM `file` of the certificate's private key")
 	fl.StringVar(&f.nkey, "nats-nkey", "", "`file` with an nkey seed for --nats")
 	fl.StringVar(&f.inbox, "nats-inbox-prefix", "", "`prefix` of the reply subjects at --nats (default _INBOX)")
 	fl.StringVar(&f.logFormat, "log-format", "text", "text or json")
 	fl.StringVar(&f.logLevel, "log-level", "info", "debug, info, warn or error")
-	fl.DurationVar(&f.drain, "drain", 30*time.Second, "how long calls under way may take after it was asked to end")
+	fl.DurationVar(&f.drain, "drain", 30*time.Second, "how long to wait for running calls at shutdown")
 	fl.BoolVar(&f.json, "json", false, "print JSON")
 	return c
 }
@@ -87,31 +87,31 @@ func (p *program) serveVerb() *cobra.Command {
 func (f *serveFlags) validate() error {
 	switch {
 	case (f.cert == "") != (f.key == ""):
-		return usageError("", "--tls-cert and --tls-key come together")
+		return usageError("", "--tls-cert and --tls-key must be given together")
 	case f.clientCA != "" && f.cert == "":
-		return usageError("", "--tls-client-ca asks for certificates over TLS, which needs --tls-cert and --tls-key")
+		return usageError("", "--tls-client-ca requires --tls-cert and --tls-key")
 	case f.nats != "" && (f.dataGiven || f.syncGiven || f.natsListen != ""):
-		return usageError("", "--data, --sync and --nats-listen are for a log of its own, and --nats names another")
+		return usageError("", "--data, --sync and --nats-listen configure the embedded server and conflict with --nats")
 	case f.nats == "" && (f.credGiven || f.natsCA != ""):
-		return usageError("", "--creds and --nats-ca are for --nats")
+		return usageError("", "--creds and --nats-ca require --nats")
 	case f.nats == "" && f.natsCert+f.natsKey+f.nkey+f.inbox != "":
-		return usageError("", "--nats-cert, --nats-key, --nats-nkey and --nats-inbox-prefix are for --nats")
+		return usageError("", "--nats-cert, --nats-key, --nats-nkey and --nats-inbox-prefix require --nats")
 	case (f.natsCert == "") != (f.natsKey == ""):
-		return usageError("", "--nats-cert and --nats-key come together")
+		return usageError("", "--nats-cert and --nats-key must be given together")
 	case f.logFormat != "text" && f.logFormat != "json":
-		return usageError("", "--log-format is text or json, not %q", f.logFormat)
+		return usageError("", "--log-format must be text or json, not %q", f.logFormat)
 	case f.drain <= 0:
-		return usageError("", "a --drain of %v leaves no time", f.drain)
+		return usageError("", "--drain must be positive, got %v", f.drain)
 	case f.level.UnmarshalText([]byte(f.logLevel)) != nil:
-		return usageError("", "--log-level is debug, info, warn or error, not %q", f.logLevel)
+		return usageError("", "--log-level must be debug, info, warn or error, not %q", f.logLevel)
 	}
 	for part := range strings.SplitSeq(f.nats, ",") {
 		if u, err := url.Parse(part); f.nats != "" && (err != nil || u.Host == "") {
-			return usageError("such as nats://host:4222, with commas between several", "--nats has something that is no URL") // it may hold a password
+			return usageError("use comma-separated URLs such as nats://host:4222", "--nats contains an invalid URL") // it may hold a password
 		}
 	}
 	if f.natsListen != "" && !loopback(f.natsListen) {
-		return usageError("a NATS cluster of your own has users and passwords: give its URL by --nats", "--nats-listen is on the loopback only, such as 127.0.0.1:4222")
+		return usageError("for remote access, run a NATS cluster with authentication and use --nats", "--nats-listen must be on the loopback, such as 127.0.0.1:4222")
 	}
 	if f.always = f.sync == "always"; f.always {
 		f.every = defaultSync
@@ -119,7 +119,7 @@ func (f *serveFlags) validate() error {
 	}
 	var err error
 	if f.every, err = time.ParseDuration(f.sync); err != nil || f.every <= 0 {
-		return usageError("such as 2m, 1s or always", "--sync is an interval or always, not %q", f.sync)
+		return usageError("such as 2m, 1s or always", "--sync must be an interval or always, not %q", f.sync)
 	}
 	return nil
 }
@@ -131,15 +131,15 @@ func loopback(addr string) bool {
 	return err == nil && (host == "localhost" || ip != nil && ip.IsLoopback())
 }
 
-// durability is what an acknowledged record survives.
+// durability describes which failures an acknowledged record survives.
 type durability struct {
 	// Log is "embedded" or "cluster".
 	Log string `json:"log"`
-	// Copies says how many servers hold a record.
+	// Copies is the number of servers that store a record.
 	Copies string `json:"copies"`
 	// Sync is how often the log's files are synced to the disk: "always", an interval, or "unproven".
 	Sync string `json:"sync"`
-	// PowerLoss is what a loss of power can take: "nothing", or "unsynced".
+	// PowerLoss is what a power failure can lose: "nothing" or "unsynced".
 	PowerLoss string `json:"power_loss"`
 	Text      string `json:"text"`
 }
@@ -172,7 +172,7 @@ func (p *program) serve(ctx context.Context, f serveFlags) (err error) {
 	}
 	l, err := net.Listen("tcp", f.listen)
 	if err != nil {
-		return &codeError{code: exitFailed, err: err, hint: "--listen takes another address"}
+		return &codeError{code: exitFailed, err: err, hint: "choose another address with --listen"}
 	}
 	served := false
 	defer func() {
@@ -181,10 +181,10 @@ func (p *program) serve(ctx context.Context, f serveFlags) (err error) {
 		}
 	}()
 	if o.Auth == nil && !onLoopback(l) {
-		return usageError("--auth FILE says who may do what", "without --auth it serves on the loopback only, and %s is beyond", f.listen)
+		return usageError("list the accepted bearer tokens with --auth FILE", "without --auth, nova listens on the loopback only, not on %s", f.listen)
 	}
 	if !onLoopback(l) && o.TLS == nil {
-		o.Logger.Warn("nova: bearer tokens and records go over the network as they are; --tls-cert and --tls-key protect them")
+		o.Logger.Warn("nova: bearer tokens and records are sent unencrypted; use --tls-cert and --tls-key")
 	}
 	page, err := f.metricsPage(o)
 	if err != nil {
@@ -218,13 +218,13 @@ func (p *program) serve(ctx context.Context, f serveFlags) (err error) {
 		metricsAt = page.at
 	}
 	d := f.durability()
-	o.Logger.Info("nova: serves", "listen", l.Addr().String(), "tls", o.TLS != nil, "auth", o.Auth != nil,
+	o.Logger.Info("nova: serving", "listen", l.Addr().String(), "tls", o.TLS != nil, "auth", o.Auth != nil,
 		"log", d.Log, "copies", d.Copies, "sync", d.Sync, "power_loss", d.PowerLoss)
-	err = p.sayServing(urlOf(l, o.TLS != nil), natsAt, metricsAt, d)
+	err = p.printServing(urlOf(l, o.TLS != nil), natsAt, metricsAt, d)
 	if err == nil {
 		select {
 		case <-ctx.Done():
-			o.Logger.Info("nova: ends; calls under way are finished, and streams handed over", "drain", f.drain)
+			o.Logger.Info("nova: shutting down; finishing calls and releasing streams", "drain", f.drain)
 		case err = <-ended:
 			ended <- err
 		}
@@ -232,7 +232,7 @@ func (p *program) serve(ctx context.Context, f serveFlags) (err error) {
 	draining, cancelDrain := context.WithTimeout(context.WithoutCancel(ctx), f.drain)
 	defer cancelDrain()
 	if e := s.Shutdown(draining); e != nil {
-		err = errors.Join(err, fmt.Errorf("not everything was finished within --drain: %w", e))
+		err = errors.Join(err, fmt.Errorf("shutdown did not finish within --drain: %w", e))
 	}
 	if page != nil {
 		err = errors.Join(err, page.end(draining))
@@ -250,7 +250,7 @@ func openError(err error, cluster bool) error {
 	return &codeError{code: exitUnreachable, err: err, hint: "check --nats and the credentials; the account needs JetStream"}
 }
 
-// secrets reads the table of bearer tokens and the certificate.
+// secrets loads the bearer tokens and the TLS configuration.
 func (f *serveFlags) secrets() (auth *server.Auth, t *tls.Config, err error) {
 	if f.auth != "" {
 		if auth, err = server.LoadAuth(f.auth); err != nil {
@@ -273,7 +273,7 @@ func (f *serveFlags) secrets() (auth *server.Auth, t *tls.Config, err error) {
 	return auth, t, nil
 }
 
-// log is how to reach the log, where its own nats-server listens if it does, and how to end it.
+// log returns the NATS configuration. Without --nats it starts the embedded server, and returns its URL if it listens.
 func (f *serveFlags) log(logger *slog.Logger) (c server.Config, natsAt string, stop func() error, err error) {
 	stop = func() error { return nil }
 	c.Connect = []nats.Option{
@@ -282,7 +282,7 @@ func (f *serveFlags) log(logger *slog.Logger) (c server.Config, natsAt string, s
 				logger.Warn("nats: disconnected", "err", err)
 			}
 		}),
-		nats.ReconnectHandler(func(*nats.Conn) { logger.Info("nats: connected again") }),
+		nats.ReconnectHandler(func(*nats.Conn) { logger.Info("nats: reconnected") }),
 		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { logger.Warn("nats: error", "err", err) }),
 	}
 	if f.nats != "" {
@@ -327,8 +327,8 @@ func (p *program) logger(f serveFlags) *slog.Logger {
 	return slog.New(slog.NewTextHandler(p.err, o))
 }
 
-// sayServing prints where it serves, at once: scripts wait for it.
-func (p *program) sayServing(at, natsAt, metricsAt string, d durability) error {
+// printServing prints the server's URL unbuffered, because scripts wait for it.
+func (p *program) printServing(at, natsAt, metricsAt string, d durability) error {
 	var err error
 	if p.json {
 		err = json.NewEncoder(p.live).Encode(struct {

@@ -76,18 +76,18 @@ func TestServeSaysItsDurability(t *testing.T) {
 	} {
 		r := start(t, nil, nil, append([]string{"serve", "--listen", "127.0.0.1:0", "--json", "--log-format", "json"}, c.args...)...)
 		r.printed(t, `\n`)
-		var said struct {
+		var rejected struct {
 			URL        string
 			Durability durability
 		}
-		if err := json.Unmarshal([]byte(r.out.String()), &said); err != nil {
+		if err := json.Unmarshal([]byte(r.out.String()), &rejected); err != nil {
 			t.Fatal(err)
 		}
-		if said.Durability.Text == "" {
+		if rejected.Durability.Text == "" {
 			t.Errorf("%v: no text", c.args)
 		}
-		if said.Durability.Text = ""; said.Durability != c.want {
-			t.Errorf("%v: %+v, not %+v", c.args, said.Durability, c.want)
+		if rejected.Durability.Text = ""; rejected.Durability != c.want {
+			t.Errorf("%v: %+v, not %+v", c.args, rejected.Durability, c.want)
 		}
 		if code := r.end(t); code != exitOK {
 			t.Errorf("%v: code %d: %s", c.args, code, &r.err)

@@ -111,7 +111,7 @@ func TestAFollowerSaysThatTheServerIsAway(t *testing.T) {
 		t.Fatalf("code %d: %s", code, &w.served.err)
 	}
 	eventually(t, "told", func() bool {
-		return strings.Contains(errs.String(), "nova: the read goes on when the server is back: ")
+		return strings.Contains(errs.String(), "nova: the read will resume when the server is back: ")
 	})
 	w.begin(t, "--listen", at)
 	w.ok(t, "b\n", "append", addr)

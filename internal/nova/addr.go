@@ -1,4 +1,4 @@
-// Package nova holds what client and server of the stream plane share: addresses, limits, and the rules of tokens.
+// Package nova defines what the client and server of streams share: addresses, records, limits and errors.
 package nova
 
 import (
@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 )
 
-// Limits of the plane. MaxBatchBytes is counted as BatchBytes does.
+// Limits of the API. MaxBatchBytes applies to the result of BatchBytes.
 const (
 	MaxTokenBytes   = 36
 	MaxBatchRecords = 1000
@@ -16,7 +16,7 @@ const (
 	MaxNameBytes    = 64
 )
 
-// ErrInvalid is input that no retry makes valid; every error of this package matches it.
+// ErrInvalid matches every validation error of this package.
 var ErrInvalid = errors.New("invalid argument")
 
 // Addr names a stream.
@@ -24,7 +24,7 @@ type Addr struct{ Namespace, Stream string }
 
 const scheme = "nova://"
 
-// ParseAddr reads nova://<namespace>/<stream>.
+// ParseAddr parses nova://<namespace>/<stream>.
 func ParseAddr(s string) (Addr, error) {
 	rest, ok := strings.CutPrefix(s, scheme)
 	if !ok {
@@ -41,10 +41,10 @@ func ParseAddr(s string) (Addr, error) {
 	return a, nil
 }
 
-// String is nova://<namespace>/<stream>.
+// String returns nova://<namespace>/<stream>.
 func (a Addr) String() string { return scheme + a.Namespace + "/" + a.Stream }
 
-// Validate checks both names.
+// Validate returns an error if either name is invalid.
 func (a Addr) Validate() error {
 	if err := CheckName("namespace", a.Namespace); err != nil {
 		return err
@@ -55,7 +55,7 @@ func (a Addr) Validate() error {
 // CheckName checks the name of a namespace or a stream: 1 to 64 characters of A-Z a-z 0-9 - and _.
 func CheckName(what, name string) error {
 	if name == "" || len(name) > MaxNameBytes {
-		return fmt.Errorf("%w: the name of a %s has 1 to %d characters, not %d", ErrInvalid, what, MaxNameBytes, len(name))
+		return fmt.Errorf("%w: a %s name must have 1 to %d characters, not %d", ErrInvalid, what, MaxNameBytes, len(name))
 	}
 	for _, c := range []byte(name) {
 		switch {
@@ -67,7 +67,7 @@ func CheckName(what, name string) error {
 	return nil
 }
 
-// CheckToken checks a fencing token: at most 36 bytes of UTF-8. The empty one stands for none.
+// CheckToken checks that a fencing token is at most 36 bytes of UTF-8. The empty token means none.
 func CheckToken(token string) error {
 	switch {
 	case len(token) > MaxTokenBytes:

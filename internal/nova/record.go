@@ -5,13 +5,13 @@ import (
 	"unicode/utf8"
 )
 
-// Header is one name and value of a record. A name is UTF-8. Names may repeat.
+// Header is a name-value pair of a record. Names must be UTF-8 and may repeat.
 type Header struct {
 	Name  string
 	Value []byte
 }
 
-// Record is what a stream holds under one number.
+// Record is one entry of a stream.
 type Record struct {
 	Body    []byte
 	Headers []Header
@@ -19,13 +19,13 @@ type Record struct {
 	Timestamp int64
 }
 
-// What a record, and each of its headers, count for in limits beside the lengths of their parts, in bytes.
+// The overhead in bytes that limits count for each record and each header.
 const (
 	RecordBytes = 8
 	HeaderBytes = 2
 )
 
-// Bytes is what the record counts for in limits: 8, two for each header, and the lengths of all its parts.
+// Bytes returns the record's size as limits count it, including the overhead.
 func (r *Record) Bytes() int {
 	n := RecordBytes + len(r.Body)
 	for i := range r.Headers {
@@ -34,7 +34,7 @@ func (r *Record) Bytes() int {
 	return n
 }
 
-// BatchBytes is what the records of a batch count for together.
+// BatchBytes returns the sum of the records' Bytes.
 func BatchBytes(records []Record) int {
 	n := 0
 	for i := range records {
@@ -66,18 +66,18 @@ func CheckHeaderName(name string) error {
 	return nil
 }
 
-// CheckSizes checks a batch of so many records that counts for n bytes, as CheckBatch does.
+// CheckSizes checks a batch's number of records and its size n.
 func CheckSizes(records, n, maxBytes int) error {
 	if records == 0 || records > MaxBatchRecords {
-		return fmt.Errorf("%w: a batch has 1 to %d records, not %d", ErrInvalid, MaxBatchRecords, records)
+		return fmt.Errorf("%w: a batch must have 1 to %d records, not %d", ErrInvalid, MaxBatchRecords, records)
 	}
 	if n > maxBytes {
-		return fmt.Errorf("%w: the batch counts for %d bytes, at most %d are allowed", ErrInvalid, n, maxBytes)
+		return fmt.Errorf("%w: the batch has %d bytes with overhead, at most %d are allowed", ErrInvalid, n, maxBytes)
 	}
 	return nil
 }
 
-// Position is a place in a stream: the number that a record has or gets, and a time in milliseconds of Unix time.
+// Position is a sequence number in a stream, with a time in Unix milliseconds.
 type Position struct {
 	SeqNum    uint64
 	Timestamp int64

@@ -1,5 +1,5 @@
-// Package novametrics makes Prometheus metrics of a server's events. Series have the namespace of a stream at most as a label:
-// a stream's own name would make as many of them as there are streams.
+// Package novametrics exports a server's events as Prometheus metrics. Series are labeled by namespace and never by stream,
+// to keep their cardinality low.
 //
 //	m := novametrics.New()
 //	s, err := server.Open(ctx, config, server.Options{Events: m.Events()})
@@ -17,7 +17,7 @@ import (
 	"github.com/typedfold/fold/server"
 )
 
-// Metrics are the metrics of one server. It is a prometheus.Collector, to be registered once, and safe for concurrent use.
+// Metrics is a prometheus.Collector for one server. Register it once. It is safe for concurrent use.
 type Metrics struct {
 	requests   *prometheus.CounterVec // method, code
 	latency    *prometheus.HistogramVec
@@ -35,41 +35,41 @@ type Metrics struct {
 	all     []prometheus.Collector
 }
 
-// gauge is a figure of a server's Stats.
+// gauge exports one field of server.Stats.
 type gauge struct {
 	desc *prometheus.Desc
 	of   func(server.Stats) float64
 }
 
-// seconds are the bounds of latencies: from an acknowledgment in memory to a call's deadline.
+// seconds are the latency buckets, from an in-memory acknowledgment to a call's deadline.
 var seconds = []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30}
 
-// New are the metrics of a server that is yet to be opened.
+// New returns the metrics for one server. Call it before server.Open.
 func New() *Metrics {
 	m := &Metrics{}
-	m.requests = m.counter("requests_total", "Calls that have ended, by their code; a session and a read are one call each.", "method", "code")
-	m.latency = m.histogramOf("request_duration_seconds", "How long calls took; those of sessions and reads that follow last as long as these.", "method")
+	m.requests = m.counter("requests_total", "Finished calls by code. A session or a read is one call.", "method", "code")
+	m.latency = m.histogramOf("request_duration_seconds", "Duration of calls, including whole sessions and following reads.", "method")
 	m.indefinite = m.counter("requests_indefinite_total", "Calls that have ended with an unknown outcome.", "method")
 	m.records = m.counter("append_records_total", "Records that the log has acknowledged.", "namespace")
-	m.bytes = m.counter("append_bytes_total", "Bytes of those records, as limits count them.", "namespace")
+	m.bytes = m.counter("append_bytes_total", "Bytes of acknowledged records, as limits count them.", "namespace")
 	m.batches = m.counter("append_batches_total", "Batches that the log has acknowledged.", "namespace")
-	m.frames = m.counter("frames_total", "Messages of the log with batches.", "namespace")
-	m.misses = m.counter("misses_total", "Batches that were refused for their number.", "namespace")
-	m.refusals = m.counter("fenced_out_total", "Batches that were refused for their token.", "namespace")
+	m.frames = m.counter("frames_total", "JetStream messages written with batches.", "namespace")
+	m.misses = m.counter("misses_total", "Batches rejected for their expected sequence number.", "namespace")
+	m.refusals = m.counter("fenced_out_total", "Batches rejected for their fencing token.", "namespace")
 	m.fences = m.counter("fences_total", "Fencing tokens that were installed or cleared.", "namespace")
-	m.givenUp = m.counter("append_indefinite_total", "Batches that were given up, and may be in the log.", "namespace")
+	m.givenUp = m.counter("append_indefinite_total", "Batches that failed with an unknown outcome.", "namespace")
 	m.takeovers = m.counter("takeovers_total", "Streams that this node has taken over.", "namespace")
-	m.lost = m.counter("leads_ended_total", "Streams that this node leads no more.", "namespace")
-	m.recoveries = m.counter("recoveries_total", "Times that a leader had to find out what became of its messages.", "namespace")
+	m.lost = m.counter("leads_ended_total", "Times that this node stopped leading a stream.", "namespace")
+	m.recoveries = m.counter("recoveries_total", "Recoveries started after a rejected or unacknowledged write.", "namespace")
 	m.readRecords = m.counter("read_records_total", "Records that were sent to readers.", "namespace")
-	m.readBytes = m.counter("read_bytes_total", "Bytes of those records, as limits count them.", "namespace")
-	m.frameBatches = m.histogram("frame_batches", "Batches of a message of the log.", prometheus.ExponentialBuckets(1, 2, 11))
-	m.frameBytes = m.histogram("frame_bytes", "Bytes of the records of a message of the log.", prometheus.ExponentialBuckets(64, 4, 8))
-	m.commit = m.histogram("commit_duration_seconds", "From a message with batches to the log's acknowledgment.", seconds)
-	m.recovery = m.histogram("recovery_duration_seconds", "How long leaders that went on took to do so.", seconds)
+	m.readBytes = m.counter("read_bytes_total", "Bytes of records sent to readers, as limits count them.", "namespace")
+	m.frameBatches = m.histogram("frame_batches", "Batches per JetStream message.", prometheus.ExponentialBuckets(1, 2, 11))
+	m.frameBytes = m.histogram("frame_bytes", "Bytes of records per JetStream message.", prometheus.ExponentialBuckets(64, 4, 8))
+	m.commit = m.histogram("commit_duration_seconds", "Time from publishing a frame to its acknowledgment.", seconds)
+	m.recovery = m.histogram("recovery_duration_seconds", "Duration of successful recoveries.", seconds)
 	m.gauge("sessions", "Append sessions that are open.", func(s server.Stats) float64 { return float64(s.Sessions) })
 	m.gauge("reads", "Reads that are open.", func(s server.Stats) float64 { return float64(s.Reads) })
-	m.gauge("in_flight_bytes", "Bytes of batches that have no answer yet.", func(s server.Stats) float64 { return float64(s.Bytes) })
+	m.gauge("in_flight_bytes", "Bytes of unacknowledged batches.", func(s server.Stats) float64 { return float64(s.Bytes) })
 	m.gauge("streams_led", "Streams that this node leads.", func(s server.Stats) float64 { return float64(s.Leads) })
 	return m
 }
@@ -98,10 +98,10 @@ func (m *Metrics) gauge(name, help string, of func(server.Stats) float64) {
 	m.gauges = append(m.gauges, gauge{prometheus.NewDesc(prometheus.BuildFQName(namespace, "", name), help, nil, nil), of})
 }
 
-// Watch has the gauges show what a server holds, from then on.
+// Watch makes the gauges report the Stats of s.
 func (m *Metrics) Watch(s *server.Server) { m.watched.Store(s) }
 
-// Describe is part of prometheus.Collector.
+// Describe implements prometheus.Collector.
 func (m *Metrics) Describe(out chan<- *prometheus.Desc) {
 	for _, c := range m.all {
 		c.Describe(out)
@@ -111,7 +111,7 @@ func (m *Metrics) Describe(out chan<- *prometheus.Desc) {
 	}
 }
 
-// Collect is part of prometheus.Collector.
+// Collect implements prometheus.Collector.
 func (m *Metrics) Collect(out chan<- prometheus.Metric) {
 	for _, c := range m.all {
 		c.Collect(out)
@@ -130,7 +130,7 @@ func (m *Metrics) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-// Events are what the server is to tell to.
+// Events returns the callbacks to set as server.Options.Events.
 func (m *Metrics) Events() server.Events {
 	of := func(c *prometheus.CounterVec) func(string) { return func(ns string) { c.WithLabelValues(ns).Inc() } }
 	return server.Events{

@@ -1,5 +1,5 @@
-// Package frame is how records lie in the log of a stream: one message of the log is one frame, which holds the batches
-// that were admitted together, and the whole state of the stream before them.
+// Package frame defines the storage format of a stream. Each JetStream message is one frame, which holds the batches that
+// were admitted together and the stream's complete state before them.
 package frame
 
 import (
@@ -11,16 +11,16 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 )
 
-// ErrCorrupt is bytes that no writer of this format leaves.
+// ErrCorrupt is returned for a malformed frame.
 var ErrCorrupt = errors.New("corrupt frame")
 
-// ErrVersion is a frame of a later format.
+// ErrVersion is returned for a frame of a newer format.
 var ErrVersion = errors.New("frame of an unknown version")
 
 const version = 1
 
-// State is what a leader must know to go on after a frame. Each frame carries the one before its batches; Frame.After is
-// the one behind them.
+// State is all that a leader needs to continue a stream. A frame stores the state before its batches, and Frame.After
+// returns the state after them.
 type State struct {
 	// Next is the number of the next record.
 	Next uint64
@@ -31,17 +31,16 @@ type State struct {
 	Timestamp int64
 }
 
-// Position is the tail at the state: the next record's number, and the last one's time.
+// Position returns the tail in this state.
 func (s State) Position() nova.Position {
 	return nova.Position{SeqNum: s.Next, Timestamp: s.Timestamp}
 }
 
 // Batch is one admitted batch.
 type Batch struct {
-	// Token is what its writer presented. It is kept beside the installed one, so that the log itself tells whether a
-	// writer was admitted that should not have been.
+	// Token is the token that the writer presented. It is stored so that a wrongly admitted batch is visible in the log.
 	Token string
-	// HasMatch and Match are the number that the writer asked for.
+	// Match is the sequence number that the writer expected, if HasMatch is set.
 	HasMatch bool
 	Match    uint64
 	Records  []nova.Record
@@ -56,7 +55,7 @@ type Frame struct {
 	Batches []Batch
 }
 
-// Count is the number of records.
+// Count returns the number of records.
 func (f *Frame) Count() uint64 {
 	n := uint64(0)
 	for i := range f.Batches {
@@ -65,7 +64,7 @@ func (f *Frame) Count() uint64 {
 	return n
 }
 
-// After is the state behind the frame.
+// After returns the state after the frame.
 func (f *Frame) After() State {
 	s := f.State
 	s.Next += f.Count()
@@ -84,7 +83,7 @@ const (
 // Head is the length of the largest head that AppendHead writes.
 const Head = 1 + 4*binary.MaxVarintLen64 + 1 + nova.MaxTokenBytes
 
-// AppendHead appends what stands before the batches.
+// AppendHead appends the frame header, which precedes the batches.
 func AppendHead(dst []byte, epoch uint64, s State) []byte {
 	dst = append(dst, version)
 	dst = binary.AppendUvarint(dst, epoch)
@@ -95,7 +94,7 @@ func AppendHead(dst []byte, epoch uint64, s State) []byte {
 	return append(dst, s.Token...)
 }
 
-// BatchSize is at least as many bytes as AppendBatch needs for the batch.
+// BatchSize returns an upper bound for the bytes that AppendBatch appends.
 func BatchSize(b *Batch) int {
 	n := 1 + 1 + len(b.Token) + 2*binary.MaxVarintLen64
 	for i := range b.Records {
@@ -109,7 +108,7 @@ func BatchSize(b *Batch) int {
 	return n
 }
 
-// AppendBatch appends one batch of a frame with this installed token, whose records' timestamps do not fall below last.
+// AppendBatch appends a batch to a frame with the given installed token. No timestamp may be less than last.
 func AppendBatch(dst []byte, b *Batch, installed string, last int64) []byte {
 	flags := byte(0)
 	if b.Token != installed {
@@ -184,7 +183,7 @@ func Parse(b []byte) (Frame, error) {
 	return f, nil
 }
 
-// reader consumes b; after the first error it gives zero values.
+// reader consumes b. After the first error it returns zero values.
 type reader struct {
 	b   []byte
 	err error
@@ -259,7 +258,7 @@ func (r *reader) head() (epoch uint64, s State) {
 	return epoch, s
 }
 
-// batchHead reads what stands before the records of a batch, the first of which has number next, and how many there are.
+// batchHead reads the header and record count of a batch that starts at sequence number next.
 func (r *reader) batchHead(installed string, next uint64) (b Batch, n int) {
 	b.Token = installed
 	flags := r.byte("flags")
@@ -287,7 +286,7 @@ func (r *reader) batchHead(installed string, next uint64) (b Batch, n int) {
 	return b, int(count)
 }
 
-// record reads one record, which is no earlier than last, and its time.
+// record reads one record and returns its timestamp. last is the previous timestamp.
 func (r *reader) record(rec *nova.Record, last int64) int64 {
 	if r.plain(rec, last) {
 		return last
@@ -295,8 +294,8 @@ func (r *reader) record(rec *nova.Record, last int64) int64 {
 	return r.any(rec, last)
 }
 
-// plain reads what nearly every record is: one of the time of the one before, without headers, of less than 16 KiB. Of
-// any other one it reports false, and has read nothing.
+// plain is the fast path for a record under 16 KiB with no headers and an unchanged timestamp. For any other it consumes
+// nothing and returns false.
 func (r *reader) plain(rec *nova.Record, last int64) bool {
 	b := r.b
 	if len(b) < 4 || b[0] != 0 || b[1] != 0 {

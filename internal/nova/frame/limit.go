@@ -6,18 +6,16 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 )
 
-// uvarint is how many bytes the number needs.
+// uvarint returns the encoded size of n.
 func uvarint(n int) int { return (bits.Len64(uint64(n)|1) + 6) / 7 }
 
-// Beyond what nova.BatchBytes counts, a frame has its head, its batch's, and for each record at most so many bytes; and the
-// length of every part, which grows by a byte with each 7 bits: by less than a 64th of the part.
+// The maximum overhead of a batch and of a record beyond nova.BatchBytes. Length prefixes add less than a 64th of the data.
 const (
 	batchHead  = 2 + nova.MaxTokenBytes + 20
 	recordHead = 12
 )
 
-// MaxBatch is what a batch may count for in any case, in bytes as nova.BatchBytes counts them, where a message has at most so
-// many bytes: no batch up to it makes a frame that is larger.
+// MaxBatch returns the size, as nova.BatchBytes counts it, up to which every batch fits into a message of the given size.
 func MaxBatch(message int) int {
 	n := (message - Head - batchHead - nova.MaxBatchRecords*recordHead) / 65 * 64
 	return max(0, min(n, nova.MaxBatchBytes))

@@ -6,11 +6,11 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 )
 
-// scanned is how many records a Scanner gives at once: few enough that they stay in the processor's cache until they are used.
+// scanned is the number of records that a Scanner returns at once, few enough to stay in the CPU cache.
 const scanned = 32
 
-// Scanner reads the records of one frame after the other, some at a time, into the same memory. Its zero value is ready. It is used by one
-// goroutine.
+// Scanner decodes the records of successive frames into a reused buffer. The zero value is ready to use. It is not safe for
+// concurrent use.
 type Scanner struct {
 	r     reader
 	state State // before the next record
@@ -18,15 +18,15 @@ type Scanner struct {
 	buf   []nova.Record
 }
 
-// Begin begins with a frame, and is its state. Bodies and header values of its records alias b.
+// Begin starts on a frame and returns its initial state. The bodies and header values of its records alias b.
 func (s *Scanner) Begin(b []byte) (State, error) {
 	s.r, s.left = reader{b: b}, 0
 	_, s.state = s.r.head()
 	return s.state, s.r.err
 }
 
-// Next is the next records of the frame, at most 32, which are valid until the next call; none is its end. Those in front of
-// damage are given before ErrCorrupt, as far as others were asked for before.
+// Next returns up to 32 records, which are valid until the next call, or none at the end of the frame. Earlier calls may
+// have returned records of a frame that then fails with ErrCorrupt.
 func (s *Scanner) Next() ([]nova.Record, error) {
 	s.buf = s.buf[:0]
 	for len(s.buf) < scanned && s.r.err == nil {

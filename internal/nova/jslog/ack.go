@@ -8,13 +8,13 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// ack is what the log answers a message.
+// ack is JetStream's response to a publish.
 type ack struct {
 	Seq   uint64              `json:"seq"`
 	Error *jetstream.APIError `json:"error"`
 }
 
-// readAck reads an answer. Nearly every one has the form that storedSeq reads.
+// readAck parses an ack, with a fast path for the usual form.
 func readAck(b []byte) (ack, error) {
 	if seq, ok := storedSeq(b); ok {
 		return ack{Seq: seq}, nil
@@ -24,13 +24,13 @@ func readAck(b []byte) (ack, error) {
 
 func readAnyAck(b []byte) (a ack, err error) {
 	if err := json.Unmarshal(b, &a); err != nil {
-		return ack{}, fmt.Errorf("answer of the log: %w", err)
+		return ack{}, fmt.Errorf("decode JetStream response: %w", err)
 	}
 	return a, nil
 }
 
-// storedSeq is the sequence in an answer of exactly the form {"stream":"S","seq":N} or {"stream":"S","domain":"D","seq":N},
-// with names that need no unquoting.
+// storedSeq returns the sequence of an ack of exactly the form {"stream":"S","seq":N} or
+// {"stream":"S","domain":"D","seq":N}, with names that need no unquoting.
 func storedSeq(b []byte) (seq uint64, ok bool) {
 	b, ok = afterName(b, `{"stream":"`)
 	if !ok {
@@ -56,7 +56,7 @@ func storedSeq(b []byte) (seq uint64, ok bool) {
 	return seq, true
 }
 
-// afterName is what follows head, a name, and `",`.
+// afterName returns the bytes after head, a name, and `",`.
 func afterName(b []byte, head string) ([]byte, bool) {
 	if len(b) < len(head) || string(b[:len(head)]) != head {
 		return nil, false

@@ -12,11 +12,11 @@ import (
 	"github.com/typedfold/fold/internal/nova/frame"
 )
 
-// A log has begun when it has its first frame; its stream denies from then on that messages are deleted. JetStream never
-// takes that back, its cluster's leader decides about it, and it is kept in files also where the messages are not. The next
-// one who finds the log empty knows by it that the log has lost them.
+// A log has begun once it has its first frame. DenyDelete is then set on its stream as a marker: JetStream never clears it,
+// the meta leader decides it, and it is stored on disk even for a memory stream. An empty log with the marker has lost its
+// messages.
 
-// Begun reports whether the log has begun. It may say that it has not when another node has just begun it.
+// Begun reports whether the log has begun. A false result may be stale.
 func (l *Log) Begun(ctx context.Context) (bool, error) {
 	if l.begun.Load() {
 		return true, nil
@@ -31,9 +31,8 @@ func (l *Log) Begun(ctx context.Context) (bool, error) {
 	return now.DenyDelete, nil
 }
 
-// Begin begins a log whose creation was cut off: it writes the first frame, if the log is empty, and notes it. A log that has
-// begun is left as it is; the answer to Begun may have been older than that, so JetStream is asked to take it back first,
-// which it refuses.
+// Begin completes an interrupted creation: it writes the first frame if the log is empty, and sets the marker. Since Begun
+// may be stale, it first updates the stream without the marker, which JetStream rejects if the log has begun.
 func (l *Log) Begin(ctx context.Context) error {
 	config, err := l.config(ctx)
 	if err != nil {
@@ -44,12 +43,12 @@ func (l *Log) Begin(ctx context.Context) error {
 		return nil
 	}
 	if err := l.update(ctx, config); err != nil {
-		return fmt.Errorf("begin %s: is it newborn: %w", l.addr, err)
+		return fmt.Errorf("begin %s: check that it is new: %w", l.addr, err)
 	}
 	return l.begin(ctx, config)
 }
 
-// begin writes the first frame of a log that has not begun, and notes that it has.
+// begin writes the first frame and sets the marker.
 func (l *Log) begin(ctx context.Context, config jetstream.StreamConfig) error {
 	if err := l.first(ctx, config); err != nil {
 		return err
@@ -69,7 +68,7 @@ func (l *Log) update(ctx context.Context, config jetstream.StreamConfig) error {
 	})
 }
 
-// first writes the frame that a new log begins with. Only an empty log takes it, whose sequence has never moved.
+// first writes the first frame. Only a log that never stored a message accepts it.
 func (l *Log) first(ctx context.Context, config jetstream.StreamConfig) error {
 	m := &nats.Msg{Subject: l.record, Data: frame.Append(nil, &frame.Frame{}), Header: nats.Header{
 		hdrStream: {l.name}, hdrLast: {strconv.FormatUint(max(config.FirstSeq, 1)-1, 10)},

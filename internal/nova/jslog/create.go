@@ -22,7 +22,7 @@ import (
 // Keys of a stream's metadata in JetStream.
 const (
 	metaControls = "nova.controls"
-	metaCreation = "nova.creation" // unlike any other: JetStream takes a second creation that says the same for none
+	metaCreation = "nova.creation" // unique, because JetStream accepts a second create with an identical config
 	metaMaxAge   = "nova.max_age"
 	metaMaxBytes = "nova.max_bytes"
 	metaMaxCount = "nova.max_records"
@@ -31,15 +31,15 @@ const (
 // maxControls is bounded by the largest atomic batch of the server.
 const maxControls = 1000
 
-// Retention is what a stream's leader removes from its beginning. Zero values remove nothing. It is not JetStream's own,
-// which could remove a control message, or the frame that says which number comes next.
+// Retention limits how much of a stream is kept. Zero values mean no limit. The leader applies it, because JetStream's own
+// limits could remove a control message or the last frame, which holds the next sequence number.
 type Retention struct {
 	MaxAge     time.Duration
 	MaxBytes   uint64 // of frames
 	MaxRecords uint64
 }
 
-// Config makes a stream.
+// Config configures a new stream.
 type Config struct {
 	Replicas int  // default 1
 	Memory   bool // else files
@@ -65,7 +65,7 @@ func (c Config) window() int {
 	return DefaultWindow
 }
 
-// Validate reports the first setting that makes no stream.
+// Validate returns an error if a setting is invalid.
 func (c Config) Validate() error {
 	switch r := c.Retention; {
 	case c.Replicas < 0 || c.Replicas > 5:
@@ -73,21 +73,20 @@ func (c Config) Validate() error {
 	case c.Window < 0 || c.controls() > maxControls:
 		return fmt.Errorf("%w: a window of %d messages; at most %d are possible", nova.ErrInvalid, c.Window, maxControls/2)
 	case r.MaxAge < 0:
-		return fmt.Errorf("%w: a negative age of %v", nova.ErrInvalid, r.MaxAge)
+		return fmt.Errorf("%w: negative max age %v", nova.ErrInvalid, r.MaxAge)
 	}
 	return nil
 }
 
 var (
-	// ErrBusy is a cluster that had no leader, or not enough servers, for a new stream.
+	// ErrBusy means that the cluster had no leader or too few servers for a new stream.
 	ErrBusy = errors.New("the cluster has no room for the stream now")
-	// ErrMayExist is a creation that failed, of which an attempt had no answer, or only the first frame was not stored.
+	// ErrMayExist means that Create failed, but an attempt got no response or only the first frame is missing.
 	ErrMayExist = errors.New("the stream may exist now")
 )
 
-// maxFirstSeq bounds the sequence that a log begins with. It is drawn, so that a leader of a stream that was deleted and
-// made anew finds none of the sequences in the new log that it expects: their names are all that the two share. All
-// sequences stay below 2^53, as some readers of JSON need.
+// maxFirstSeq bounds a log's first sequence. That is random, so that the leader of a deleted stream can't match its expected
+// sequences in a recreated one. All sequences stay below 2^53, as some JSON parsers require.
 const maxFirstSeq = 1 << 52
 
 // Create is Client.Create on a client that sends each request once.
@@ -95,8 +94,8 @@ func Create(ctx context.Context, nc *nats.Conn, js jetstream.JetStream, a nova.A
 	return NewClient(nc, js, 0).Create(ctx, a, c)
 }
 
-// Create makes a stream and its first frame, which says that the next number is 0, and notes that it has begun. When it fails
-// without ErrMayExist, it has made none.
+// Create creates a stream, writes its first frame and marks it as begun. An error other than ErrMayExist means that no
+// stream was created.
 func (c *Client) Create(ctx context.Context, a nova.Addr, want Config) (*Log, error) {
 	if err := errors.Join(a.Validate(), want.Validate()); err != nil {
 		return nil, fmt.Errorf("create %s: %w", a, err)
@@ -124,7 +123,7 @@ func (c *Client) Create(ctx context.Context, a nova.Addr, want Config) (*Log, er
 		FirstSeq:           rand.Uint64N(maxFirstSeq) + 1,
 	}
 	var s jetstream.Stream
-	err := insist(ctx, c.retryFor, func(ctx context.Context) error {
+	err := retryBusy(ctx, c.retryFor, func(ctx context.Context) error {
 		return c.once(ctx, func(ctx context.Context) (err error) {
 			s, err = c.js.CreateStream(ctx, config)
 			return err
@@ -138,19 +137,19 @@ func (c *Client) Create(ctx context.Context, a nova.Addr, want Config) (*Log, er
 		return nil, err
 	}
 	config = s.CachedInfo().Config
-	if err := insist(ctx, 0, func(ctx context.Context) error { return l.begin(ctx, config) }); err != nil {
+	if err := retryBusy(ctx, 0, func(ctx context.Context) error { return l.begin(ctx, config) }); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrMayExist, err)
 	}
 	return l, nil
 }
 
-// createFor bounds the attempts to create a stream in a cluster that has no leader or no room for it just then.
+// createFor is how long Create retries while the cluster has no leader or no capacity.
 const createFor = 5 * time.Second
 
-// insist does what may be done again, also when the cluster is busy for a moment: the same configuration a second time is no
-// other stream, and its metadata make it unlike any other; the first frame is stored once. So an attempt that has got through
-// without an answer is found by the next. An election is waited out for retryFor, if that is longer than createFor.
-func insist(ctx context.Context, retryFor time.Duration, f func(context.Context) error) error {
+// retryBusy retries an idempotent step of Create while the cluster is busy. The configuration is unique and the first frame is
+// stored only once, so a retry recognizes an attempt whose response was lost. An election is waited out for retryFor, if
+// that is longer than createFor.
+func retryBusy(ctx context.Context, retryFor time.Duration, f func(context.Context) error) error {
 	began := time.Now()
 	unanswered := false
 	for wait := 20 * time.Millisecond; ; wait = min(2*wait, 500*time.Millisecond) {
@@ -158,7 +157,7 @@ func insist(ctx context.Context, retryFor time.Duration, f func(context.Context)
 		if err == nil {
 			return nil
 		}
-		if unanswered = unanswered || !answered(err); unanswered && !errors.Is(err, ErrMayExist) {
+		if unanswered = unanswered || !hadNoEffect(err); unanswered && !errors.Is(err, ErrMayExist) {
 			err = fmt.Errorf("%w: %w", ErrMayExist, err)
 		}
 		if !busy(err) {
@@ -174,7 +173,7 @@ func insist(ctx context.Context, retryFor time.Duration, f func(context.Context)
 	}
 }
 
-// busy reports whether a cluster may do a moment later what it has just refused, or not answered.
+// busy reports whether a retry may succeed shortly.
 func busy(err error) bool {
 	var refused *jetstream.APIError
 	if errors.As(err, &refused) {
@@ -183,8 +182,8 @@ func busy(err error) bool {
 	return errors.Is(err, nats.ErrNoResponders) || errors.Is(err, nats.ErrTimeout) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// answered reports whether an attempt that failed did nothing for certain: a server says why, or it has reached none.
-func answered(err error) bool {
+// hadNoEffect reports whether a failed attempt certainly had no effect: a server rejected it, or none received it.
+func hadNoEffect(err error) bool {
 	return errors.As(err, new(*jetstream.APIError)) || errors.Is(err, nats.ErrNoResponders) || errors.Is(err, nats.ErrReconnectBufExceeded) || PublishDenied(err)
 }
 
@@ -202,7 +201,7 @@ func (c Config) metadata() map[string]string {
 	return m
 }
 
-// Retention is what the stream's metadata say.
+// Retention returns the retention from the stream's metadata.
 func (l *Log) Retention() (Retention, error) {
 	return retentionOf(l.stream.CachedInfo().Config.Metadata)
 }
@@ -243,7 +242,7 @@ func (c *Client) Delete(ctx context.Context, a nova.Addr) error {
 			}
 		}
 		err := c.once(ctx, func(ctx context.Context) error { return c.js.DeleteStream(ctx, StreamName(a)) }, c.prefix+"STREAM.DELETE."+StreamName(a))
-		if err != nil && !answered(err) {
+		if err != nil && !hadNoEffect(err) {
 			unanswered = err
 		}
 		return err
@@ -255,7 +254,7 @@ func (c *Client) Delete(ctx context.Context, a nova.Addr) error {
 	return fmt.Errorf("delete %s: %w", a, cmp.Or(unanswered, err))
 }
 
-// Description is what JetStream knows of a stream.
+// Description is a stream's configuration and size in JetStream.
 type Description struct {
 	Addr      nova.Addr
 	Created   time.Time
@@ -266,7 +265,7 @@ type Description struct {
 	Frames    uint64
 }
 
-// List are the streams of a namespace, or of all for "".
+// List returns the streams of a namespace, or of all namespaces if it is "".
 func (c *Client) List(ctx context.Context, namespace string) ([]Description, error) {
 	subject := subjectPrefix + ">"
 	if namespace != "" {
@@ -313,7 +312,7 @@ func (c *Client) list(ctx context.Context, subject string) (infos []*jetstream.S
 	return infos, err
 }
 
-// Describe asks JetStream about the stream.
+// Describe returns the stream's current Description.
 func (l *Log) Describe(ctx context.Context) (Description, error) {
 	now, err := l.lookUp(ctx, l.name)
 	if err != nil {
@@ -348,8 +347,8 @@ func (l *Log) PurgeBefore(ctx context.Context, seq uint64) error {
 	return l.purge(ctx, seq)
 }
 
-// purge removes the frames before a sequence of the log, if that is the one that l was opened for: another one of its name
-// has other sequences, of which these may be all.
+// purge removes the frames before a log sequence. It first checks that the stream was not recreated, since all sequences of
+// a new one might be lower.
 func (l *Log) purge(ctx context.Context, seq uint64) error {
 	err := l.retry(ctx, func() error {
 		if err := l.Current(ctx); err != nil {

@@ -34,7 +34,7 @@ func TestInsist(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began, tries := time.Now(), 0
-			err := insist(t.Context(), 0, func(context.Context) error {
+			err := retryBusy(t.Context(), 0, func(context.Context) error {
 				if tries++; tries <= c.fails {
 					return c.err
 				}
@@ -66,7 +66,7 @@ func TestInsistRemembersWhatHadNoAnswer(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			tries := 0
-			err := insist(t.Context(), 0, func(context.Context) error {
+			err := retryBusy(t.Context(), 0, func(context.Context) error {
 				if tries++; tries == 1 {
 					return c.first
 				}

@@ -1,6 +1,6 @@
-// Package jslog keeps one Nova stream in one JetStream stream. Frames lie on one subject, and the leader's epoch on K
-// control subjects, whose newest messages every frame checks in turn: a leader that another one has replaced can store
-// nothing any more. Only the servers' own credentials may publish to these subjects.
+// Package jslog stores one nova stream in one JetStream stream. Frames go to one subject, and the leader's epoch to K
+// control subjects. Each frame expects the last sequence of one control subject, in rotation, so a replaced leader can store
+// nothing. Only the nova servers' credentials may publish to these subjects.
 package jslog
 
 import (
@@ -21,20 +21,19 @@ import (
 )
 
 var (
-	// ErrNotFound: there is no such stream.
+	// ErrNotFound means that the stream does not exist.
 	ErrNotFound = errors.New("stream not found")
-	// ErrExists: a stream of that name is there already.
+	// ErrExists means that the stream already exists.
 	ErrExists = errors.New("stream exists already")
-	// ErrDamaged: the stream's messages are not what its servers leave; its numbers can't be continued.
+	// ErrDamaged means that the log has contents that no nova server writes, so its numbering can't be continued.
 	ErrDamaged = errors.New("stream damaged")
-	// ErrNewborn: the stream is being created, or its creation was cut off before its first frame. The next who leads it
-	// finishes that.
+	// ErrNewborn means that the stream is being created, or its creation was interrupted. The next leader completes it.
 	ErrNewborn = errors.New("the stream has no first frame yet")
-	// ErrRefused: the log refused a message because of what it expected; nothing of it is stored.
+	// ErrRefused means that JetStream rejected a message for a failed expectation and did not store it.
 	ErrRefused = errors.New("refused by the log")
 )
 
-// StreamName is the JetStream stream of an address. '=' is in no name, so two addresses never share one.
+// StreamName returns the JetStream stream name for an address. It is unique because names can't contain '='.
 func StreamName(a nova.Addr) string { return streamPrefix + a.Namespace + "=" + a.Stream }
 
 const (
@@ -44,13 +43,13 @@ const (
 
 func subjectOf(a nova.Addr) string { return subjectPrefix + a.Namespace + "." + a.Stream }
 
-// Epoch is one leader's time: from its takeover to the next.
+// Epoch is a leader's term, from its takeover to the next.
 type Epoch struct {
-	// Number is the sequence of the last message of the takeover; epochs of a stream go up.
+	// Number is the sequence of the takeover's last message. It increases with each epoch.
 	Number uint64
-	// Control are the sequences of the newest message of each control subject.
+	// Control holds the last sequence of each control subject.
 	Control []uint64
-	// Node is who leads.
+	// Node is the leader's node.
 	Node string
 	// Serial is set when the stream lacks what frames in flight rely on: a check of another subject (nats-server 2.11) or an
 	// atomic takeover (2.12). The leader must then wait for each message's acknowledgment before it sends the next.
@@ -64,12 +63,12 @@ type Log struct {
 	addr   nova.Addr
 	name   string
 	record string // subject of frames
-	// renewal is the subject of messages that prove a lead, of which the newest one is kept.
+	// renewal is the subject of messages that confirm the leadership. Only the newest is kept.
 	renewal string
 	k       int
-	// creation tells the stream from one that was made anew under its name.
+	// creation distinguishes the stream from a recreated one.
 	creation string
-	// MaxMessage is the largest payload of a frame, in bytes.
+	// maxMessage is the largest payload of a frame, in bytes.
 	maxMessage int
 	begun      atomic.Bool // see Begun
 	replicas   atomic.Int32
@@ -77,7 +76,7 @@ type Log struct {
 	logGets    chan struct{} // see maxLogGets
 }
 
-// headerRoom is what the server counts of a frame beside its payload.
+// headerRoom is the part of max_payload reserved for a frame's headers.
 const headerRoom = 1024
 
 func (c *Client) newLog(s jetstream.Stream, a nova.Addr) (*Log, error) {
@@ -114,12 +113,12 @@ func (c *Client) Open(ctx context.Context, a nova.Addr) (*Log, error) {
 // Replicated reports whether more than one server holds the log. Only then can a read be answered by a replaced leader.
 func (l *Log) Replicated() bool { return l.replicas.Load() > 1 }
 
-// Addr is the stream's address.
+// Addr returns the stream's address.
 func (l *Log) Addr() nova.Addr { return l.addr }
 
-// InFlight is how many messages of a leader may be in flight: on replicas half the control subjects, since the log refuses a
-// message whose checked subject another one in flight has checked, and one at a time on a single subject, which is what a
-// stream of one server has that was given replicas later. 0 is no bound. Current finds out anew.
+// InFlight returns how many messages a leader may have in flight, or 0 for no limit. A replicated stream rejects a message
+// that checks the same subject as another in flight, so the limit is half the control subjects. It is 1 for a stream that
+// was scaled up from one replica. Current refreshes it.
 func (l *Log) InFlight() int {
 	if !l.Replicated() {
 		return 0
@@ -127,7 +126,7 @@ func (l *Log) InFlight() int {
 	return max(l.k/2, 1)
 }
 
-// MaxMessage is the largest payload that Send takes, in bytes.
+// MaxMessage returns the largest payload that Send accepts, in bytes.
 func (l *Log) MaxMessage() int { return l.maxMessage }
 
 func (l *Log) control(i int) string { return subjectOf(l.addr) + ".c." + strconv.Itoa(i) }
@@ -151,9 +150,8 @@ const (
 	rollupSubject = "sub"
 )
 
-// TakeOver makes node the leader: an unconditional write of all control subjects, atomic unless the epoch is Serial.
-// Whoever led before can store nothing from then on.
-// It expects nothing of the log: a takeover that had to win a race could be starved by a busy leader.
+// TakeOver makes node the leader by writing all control subjects, atomically unless the epoch is Serial. The previous leader
+// can store nothing afterwards. The write is unconditional, because a busy leader could starve a conditional one.
 func (l *Log) TakeOver(ctx context.Context, node string) (Epoch, error) {
 	config, err := l.config(ctx)
 	if err != nil {
@@ -201,7 +199,7 @@ func (l *Log) publish(ctx context.Context, messages ...*nats.Msg) (seq uint64, e
 	return seq, err
 }
 
-// Current is ErrNotFound when the stream is gone, or was made anew, with other control subjects perhaps.
+// Current returns ErrNotFound if the stream was deleted or recreated since it was opened.
 func (l *Log) Current(ctx context.Context) error {
 	_, err := l.config(ctx)
 	return err
@@ -215,14 +213,14 @@ func (l *Log) config(ctx context.Context) (jetstream.StreamConfig, error) {
 	}
 	config := now.CachedInfo().Config
 	if config.Metadata[metaCreation] != l.creation {
-		return config, fmt.Errorf("%w: it was deleted, and made anew", ErrNotFound)
+		return config, fmt.Errorf("%w: it was deleted and recreated", ErrNotFound)
 	}
 	l.replicas.Store(int32(config.Replicas))
 	l.ttl.Store(config.AllowMsgTTL)
 	return config, nil
 }
 
-// epoch is that of a takeover whose last message has this sequence.
+// epoch returns the epoch of a takeover that ended at sequence last.
 func (l *Log) epoch(node string, last uint64) Epoch {
 	e := Epoch{Number: last, Node: node, Control: make([]uint64, l.k)}
 	for i := range e.Control {
@@ -231,7 +229,7 @@ func (l *Log) epoch(node string, last uint64) Epoch {
 	return e
 }
 
-// takeover is one message for each control subject. The last message of a batch commits it.
+// takeover returns one message per control subject. The last message of a batch commits it.
 func (l *Log) takeover(node string, batch bool) ([]*nats.Msg, error) {
 	body, err := json.Marshal(leaderRecord{Node: node})
 	if err != nil {
@@ -266,9 +264,8 @@ func (l *Log) keepNewest(h nats.Header) {
 	}
 }
 
-// Leader is who took the log over last. Node is "" when a leader handed it back, or when there never was one. Number is the
-// sequence of the last control subject's message; Control is not filled. It is a read, so
-// it proves nothing: a partitioned server can answer it for seconds after it was replaced.
+// Leader returns the latest epoch, without Control. Node is "" if the leader released the stream or there never was one. The
+// result may be stale: a partitioned server responds for seconds after it was replaced.
 func (l *Log) Leader(ctx context.Context) (Epoch, error) {
 	m, err := l.last(ctx, l.control(l.k-1))
 	if err != nil {
@@ -284,21 +281,21 @@ func (l *Log) Leader(ctx context.Context) (Epoch, error) {
 	return Epoch{Number: m.Seq, Node: r.Node}, nil
 }
 
-// last is the newest message of a subject.
+// last returns the newest message of a subject.
 func (l *Log) last(ctx context.Context, subject string) (Stored, error) {
 	return l.get(ctx, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
 		return l.stream.GetLastMsgForSubject(ctx, subject)
 	})
 }
 
-// Stored is one frame as it lies in the log.
+// Stored is an encoded frame read from the log.
 type Stored struct {
 	Seq     uint64 // of the log
 	Payload []byte
 	Time    time.Time
 }
 
-// Last is the newest frame; its Seq is 0 when there is none.
+// Last returns the newest frame. Its Seq is 0 if there is none.
 func (l *Log) Last(ctx context.Context) (Stored, error) {
 	m, err := l.last(ctx, l.record)
 	if err != nil {
@@ -307,7 +304,7 @@ func (l *Log) Last(ctx context.Context) (Stored, error) {
 	return m, nil
 }
 
-// From is the first frame at or after a sequence of the log; its Seq is 0 when there is none.
+// From returns the first frame at or after a log sequence. Its Seq is 0 if there is none.
 func (l *Log) From(ctx context.Context, seq uint64) (Stored, error) {
 	m, err := l.get(ctx, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
 		return l.stream.GetMsg(ctx, seq, jetstream.WithGetMsgSubject(l.record))

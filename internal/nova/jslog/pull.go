@@ -43,7 +43,7 @@ func (l *Log) newConsumer(ctx context.Context, config jetstream.ConsumerConfig) 
 			c, err = l.js.CreateConsumer(ctx, l.name, config)
 			return err
 		}, l.api("CONSUMER.CREATE", config.Name)+"."+l.record)
-		if err != nil && !answered(err) {
+		if err != nil && !hadNoEffect(err) {
 			l.deleteConsumer(config.Name)
 		}
 		return err
@@ -56,7 +56,7 @@ func (l *Log) deleteConsumer(name string) {
 	_ = l.nc.PublishRequest(l.api("CONSUMER.DELETE", name), l.nc.NewInbox(), nil)
 }
 
-// api is the subject of a request about a consumer.
+// api returns the API subject of a request about a consumer.
 func (l *Log) api(what, consumer string) string {
 	return l.prefix + what + "." + l.name + "." + consumer
 }
@@ -141,20 +141,20 @@ func lost(m *nats.Msg, delivered uint64) error {
 		return errors.New("status " + status + " " + m.Header.Get("Description"))
 	}
 	if sent, err := strconv.ParseUint(m.Header.Get("Nats-Last-Consumer"), 10, 64); err == nil && sent > delivered {
-		return fmt.Errorf("the consumer sent %d messages, %d came", sent, delivered)
+		return fmt.Errorf("the consumer sent %d messages, but %d arrived", sent, delivered)
 	}
 	return nil
 }
 
-// delivery is what the reply subject of a message tells.
+// delivery is the metadata in a message's reply subject.
 type delivery struct {
 	streamSeq, consumerSeq uint64
 	unixNano               int64
 	pending                uint64
 }
 
-// deliveryOf reads $JS.ACK.<stream>.<consumer>.<delivered>.<sseq>.<dseq>.<ts>.<pending>, before whose stream newer servers
-// have a domain and an account, and behind whose end they may have more.
+// deliveryOf parses $JS.ACK.<stream>.<consumer>.<delivered>.<sseq>.<dseq>.<ts>.<pending>. Newer servers put a domain and an
+// account before the stream, and may append tokens.
 func deliveryOf(reply string) (d delivery, ok bool) {
 	rest, ok := strings.CutPrefix(reply, "$JS.ACK.")
 	if !ok {

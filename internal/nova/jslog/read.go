@@ -10,11 +10,11 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// Frames are a log's frames in order, from one place on; they go on as long as the log does. A consumer of the log that is
-// lost, or that left something out, is replaced by one that begins behind the last frame. It is used by one goroutine.
+// Frames iterates over a log's frames and waits for new ones. If its consumer is lost or skips a message, it creates another
+// after the last frame. It is not safe for concurrent use.
 type Frames struct {
 	l    *Log
-	next uint64 // the sequence of the log that the next frame has at least
+	next uint64 // lowest possible log sequence of the next frame
 
 	status chan nats.Status
 	quiet  *time.Timer
@@ -33,10 +33,10 @@ const checkIdle = 4
 
 var errBehind = errors.New("the consumer's server is behind the log")
 
-// errNotHeard is a consumer that does not say any more that it is there.
-var errNotHeard = errors.New("the consumer is silent")
+// errNoHeartbeat means that a consumer's heartbeats have stopped.
+var errNoHeartbeat = errors.New("missed consumer heartbeats")
 
-// Frames reads from a sequence of the log on. Close it.
+// Frames returns an iterator that starts at a log sequence. The caller must close it.
 func (l *Log) Frames(ctx context.Context, seq uint64) (*Frames, error) {
 	f := &Frames{l: l, next: max(seq, 1), quiet: time.NewTimer(time.Hour)}
 	f.status = l.nc.StatusChanged(nats.CONNECTED, nats.CLOSED)
@@ -65,11 +65,11 @@ func (f *Frames) Next(ctx context.Context) (Stored, error) {
 			case !open || status == nats.CLOSED:
 				err = fmt.Errorf("read %s: %w", f.l.addr, nats.ErrConnectionClosed)
 			default:
-				err = f.again(ctx, nats.ErrDisconnected) // what was asked for over the connection before is gone
+				err = f.replaceConsumer(ctx, nats.ErrDisconnected) // pull requests do not survive a reconnect
 			}
 		case <-f.quiet.C:
 			if !f.puller.Waiting() {
-				err = f.again(ctx, errNotHeard)
+				err = f.replaceConsumer(ctx, errNoHeartbeat)
 			}
 		case <-f.allowed.Done():
 			err = fmt.Errorf("read %s: %w", f.l.addr, translate(context.Cause(f.allowed)))
@@ -82,15 +82,15 @@ func (f *Frames) Next(ctx context.Context) (Stored, error) {
 	}
 }
 
-// Ready is the next frame, if it is here already; it does not wait for the log, unless the consumer has to be replaced. It
-// gives none any more once ctx has ended, however many are here.
+// Ready returns the next frame if one is buffered. It blocks only to replace the consumer. Once ctx is done it returns an
+// error, even if frames are buffered.
 func (f *Frames) Ready(ctx context.Context) (s Stored, ok bool, err error) {
 	for {
 		if err := ctx.Err(); err != nil {
 			return s, false, err
 		}
 		if f.inflow == nil { // an earlier call ended while it replaced the consumer
-			if err = f.again(ctx, errNotHeard); err != nil {
+			if err = f.replaceConsumer(ctx, errNoHeartbeat); err != nil {
 				return s, false, err
 			}
 		}
@@ -105,12 +105,12 @@ func (f *Frames) Ready(ctx context.Context) (s Stored, ok bool, err error) {
 	}
 }
 
-// message reads one message of the consumer; ok says that it is a frame.
+// message handles one message of the consumer. ok reports whether it is a frame.
 func (f *Frames) message(ctx context.Context, m *nats.Msg) (s Stored, ok bool, err error) {
 	f.took(len(m.Data))
 	if statusOf(m) != "" {
 		if err := f.check(ctx, m); err != nil {
-			return s, false, f.again(ctx, err)
+			return s, false, f.replaceConsumer(ctx, err)
 		}
 		return s, false, nil
 	}
@@ -119,7 +119,7 @@ func (f *Frames) message(ctx context.Context, m *nats.Msg) (s Stored, ok bool, e
 		return s, false, fmt.Errorf("read %s: %w: a delivery has the reply subject %q", f.l.addr, ErrDamaged, m.Reply)
 	}
 	if d.consumerSeq != f.delivered+1 || d.streamSeq < f.next {
-		return s, false, f.again(ctx, fmt.Errorf("delivery %d comes after %d", d.consumerSeq, f.delivered))
+		return s, false, f.replaceConsumer(ctx, fmt.Errorf("delivery %d comes after %d", d.consumerSeq, f.delivered))
 	}
 	f.delivered, f.next = d.consumerSeq, d.streamSeq+1
 	f.pause, f.idle, f.behind = 0, 0, false
@@ -144,7 +144,7 @@ func (f *Frames) check(ctx context.Context, m *nats.Msg) error {
 	return nil
 }
 
-// begin makes a consumer that begins at the next frame.
+// begin creates a consumer that starts at the next frame.
 func (f *Frames) begin(ctx context.Context) error {
 	c, err := f.l.newConsumer(ctx, jetstream.ConsumerConfig{DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: f.next})
 	if err != nil {
@@ -155,8 +155,8 @@ func (f *Frames) begin(ctx context.Context) error {
 	return err
 }
 
-// again replaces the consumer. It tries until ctx ends, the log is gone, or a permission is missing.
-func (f *Frames) again(ctx context.Context, why error) error {
+// replaceConsumer replaces the consumer. It tries until ctx ends, the log is gone, or a permission is missing.
+func (f *Frames) replaceConsumer(ctx context.Context, why error) error {
 	f.drop()
 	for {
 		if err := sleep(ctx, f.pause); err != nil {
@@ -171,12 +171,12 @@ func (f *Frames) again(ctx context.Context, why error) error {
 			return nil
 		}
 		if errors.Is(err, ErrNotFound) || errors.Is(err, nats.ErrConnectionClosed) || errors.Is(err, nats.ErrPermissionViolation) {
-			return fmt.Errorf("read %s: %w; begun again because of: %w", f.l.addr, err, why)
+			return fmt.Errorf("read %s: %w; while replacing the consumer after: %w", f.l.addr, err, why)
 		}
 	}
 }
 
-// drop gives the consumer up.
+// drop deletes the consumer.
 func (f *Frames) drop() {
 	if f.inflow != nil {
 		f.inflow.close()
@@ -185,7 +185,7 @@ func (f *Frames) drop() {
 	}
 }
 
-// Close ends the reading.
+// Close releases the consumer and the subscription.
 func (f *Frames) Close() {
 	f.quiet.Stop()
 	f.l.nc.RemoveStatusListener(f.status)

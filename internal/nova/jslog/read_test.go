@@ -210,7 +210,7 @@ func TestAReaderIsSentWhatItAskedFor(t *testing.T) {
 func TestClosedFramesLeaveNoConsumer(t *testing.T) {
 	r := newReadable(t)
 	f := r.frames()
-	if err := f.again(r.ctx, errNotHeard); err != nil {
+	if err := f.replaceConsumer(r.ctx, errNoHeartbeat); err != nil {
 		t.Fatal(err)
 	}
 	f.Close()

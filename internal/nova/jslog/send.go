@@ -16,7 +16,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// Message is one link of a leader's chain.
+// Message is a leader's write, conditional on its previous one.
 type Message struct {
 	// Slot is the control subject that is checked; Control is the sequence that its newest message must have.
 	Slot    int
@@ -25,22 +25,22 @@ type Message struct {
 	Last uint64
 	// Payload is the frame. Send does not keep it.
 	Payload []byte
-	// Renews: the message is no frame, and only proves that this leader leads. It lies on a subject that nothing checks. On
-	// a control subject it would have a sequence that another node's takeover may get as well, and a frame behind it, that
-	// names this sequence, would pass both checks after that takeover.
+	// Renews marks a message without a frame that only confirms the leadership. It goes to a subject that nothing checks. On
+	// a control subject, another node's takeover could get the sequence predicted for it, and a following frame that expects
+	// this sequence would pass both checks.
 	Renews bool
-	// HandsBack: the message is the last control subject's own written again, and says that nobody leads any more. Nothing
-	// may be sent behind it.
+	// HandsBack marks a message that releases the leadership by rewriting the last control subject. Nothing may be sent
+	// after it.
 	HandsBack bool
-	// Opens: the first frame of an epoch. It checks that the newest frame has sequence Control, and no control subject:
-	// that its epoch is the newest one, Last says.
+	// Opens marks the first frame of an epoch. It expects Control to be the sequence of the newest frame instead of a
+	// control message. Last ensures that its epoch is the latest.
 	Opens bool
-	// Serial: the message is of a serial epoch and checks no control subject. Last is the leader's own acknowledged message,
-	// so any takeover since then fails that check.
+	// Serial marks a message of a serial epoch, which checks no control subject. Last is the leader's own acknowledged
+	// message, so any takeover since then fails that check.
 	Serial bool
 }
 
-// Reply is the log's answer to one message.
+// Reply is the result of one message.
 type Reply struct {
 	ID   uint64
 	Kind protocol.FrameReply
@@ -48,7 +48,7 @@ type Reply struct {
 	Err  error  // when not
 }
 
-// Sender sends one leader's messages, and hands their replies to a function, one call at a time. Close it.
+// Sender publishes a leader's messages and passes their replies to a callback, one at a time. The caller must close it.
 type Sender struct {
 	l      *Log
 	prefix string
@@ -64,10 +64,10 @@ type Sender struct {
 	replied uint64     // the highest id
 }
 
-// nobody is the control message of a leader that has stopped.
-var nobody = []byte(`{"node":""}`)
+// noLeader is the control message of a leader that has stopped.
+var noLeader = []byte(`{"node":""}`)
 
-// Sender begins one for the node. replies must not block for long.
+// Sender returns a Sender for node. replies must not block for long.
 func (l *Log) Sender(node string, replies func(Reply)) (*Sender, error) {
 	body, err := json.Marshal(leaderRecord{Node: node})
 	if err != nil {
@@ -102,16 +102,15 @@ func (l *Log) Sender(node string, replies func(Reply)) (*Sender, error) {
 	return s, nil
 }
 
-// Close ends the replies.
+// Close stops the delivery of replies.
 func (s *Sender) Close() error {
 	s.closed.Store(true)
 	s.unwatch()
 	return s.sub.Unsubscribe()
 }
 
-// Send sends one message. Its reply, if one comes, has the same id; ids count up.
-// An error says that the message was not sent, and
-// never will be, provided that the connection keeps nothing for later (nats.ReconnectBufSize(-1)).
+// Send publishes one message. Its reply, if any, has the same id, and ids must increase. An error means that the message was
+// not sent and never will be, provided that the connection has nats.ReconnectBufSize(-1).
 func (s *Sender) Send(id uint64, m Message) error {
 	s.sent.Store(id)
 	if s.allowed.Err() != nil {
@@ -139,7 +138,7 @@ func (s *Sender) message(id uint64, m Message) *nats.Msg {
 	case m.Renews, m.HandsBack:
 		msg.Subject, msg.Data = s.l.renewal, s.node
 		if m.HandsBack {
-			msg.Subject, msg.Data = s.l.control(m.Slot), nobody
+			msg.Subject, msg.Data = s.l.control(m.Slot), noLeader
 		}
 		s.l.keepNewest(msg.Header)
 	}
@@ -161,9 +160,9 @@ func replyOf(id uint64, m *nats.Msg) Reply {
 	return Reply{ID: id, Kind: protocol.FrameUnknown, Err: err}
 }
 
-// parseAck is the sequence of a stored message, or why it was not stored. ErrRefused is said only where the server says
-// that it stored nothing: with code 400, as for 10071 (another last sequence than expected), 10164 (the checked subject is in
-// flight, on replicas) and 10060 (another stream).
+// parseAck returns the sequence of a stored message. It returns ErrRefused only if the server certainly stored nothing,
+// which is status 400, as for 10071 (wrong last sequence), 10164 (the checked subject is in flight) and 10060 (wrong
+// stream).
 func parseAck(m *nats.Msg) (uint64, error) {
 	if len(m.Data) == 0 && m.Header.Get("Status") == "503" {
 		return 0, nats.ErrNoResponders
@@ -178,7 +177,7 @@ func parseAck(m *nats.Msg) (uint64, error) {
 	case ack.Error != nil:
 		return 0, ack.Error
 	case ack.Seq == 0:
-		return 0, errors.New("the log's answer has no sequence")
+		return 0, errors.New("the publish acknowledgment has no sequence")
 	}
 	return ack.Seq, nil
 }

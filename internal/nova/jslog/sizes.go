@@ -13,21 +13,21 @@ import (
 )
 
 const (
-	// kept is what JetStream counts for a message beside its parts: 34 bytes in files, 16 in memory.
-	kept = 34
-	// headOfMost bounds the headers of a control message, beside the names in them.
-	headOfMost = 512
-	// sizesAtOnce is how many messages are asked for together.
+	// messageOverhead is JetStream's overhead per message: 34 bytes in files, 16 in memory.
+	messageOverhead = 34
+	// maxControlHeaders bounds the headers of a control message, excluding the names in them.
+	maxControlHeaders = 512
+	// sizesAtOnce is the number of messages per fetch.
 	sizesAtOnce = 512
 )
 
-// ControlBytes bounds what JetStream counts for the messages of the log that are no frames.
+// ControlBytes returns an upper bound for the stored size of the messages that are not frames.
 func (l *Log) ControlBytes() uint64 {
-	return uint64((l.k + 1) * (kept + headOfMost + len(l.name) + 3*len(l.control(l.k))))
+	return uint64((l.k + 1) * (messageOverhead + maxControlHeaders + len(l.name) + 3*len(l.control(l.k))))
 }
 
-// Sizes calls take for the frames in their order, with the sequence of each and at least as many bytes as JetStream counts
-// for it, until that is false, or all that the log has now were taken. No payload is read.
+// Sizes calls take with each frame's sequence and an upper bound for its stored size, until take returns false or the log's
+// current end. It reads no payloads.
 func (l *Log) Sizes(ctx context.Context, take func(seq, bytes uint64) bool) error {
 	c, err := l.newConsumer(ctx, jetstream.ConsumerConfig{DeliverPolicy: jetstream.DeliverAllPolicy, HeadersOnly: true})
 	if err != nil {
@@ -47,7 +47,7 @@ func (l *Log) Sizes(ctx context.Context, take func(seq, bytes uint64) bool) erro
 	return nil
 }
 
-// someSizes takes the sizes of n messages.
+// someSizes fetches the sizes of n messages.
 func (l *Log) someSizes(ctx context.Context, c jetstream.Consumer, n int, take func(seq, bytes uint64) bool) (more bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -63,7 +63,7 @@ func (l *Log) someSizes(ctx context.Context, c jetstream.Consumer, n int, take f
 		}
 	}
 	if n > 0 {
-		return false, fmt.Errorf("sizes of %s: %d messages did not come: %w", l.addr, n, cmp.Or(batch.Error(), ctx.Err(), nats.ErrTimeout))
+		return false, fmt.Errorf("sizes of %s: %d messages did not arrive: %w", l.addr, n, cmp.Or(batch.Error(), ctx.Err(), nats.ErrTimeout))
 	}
 	return true, nil
 }
@@ -77,10 +77,10 @@ func (l *Log) sizeOf(m jetstream.Msg) (seq, bytes uint64, err error) {
 	if err != nil {
 		return 0, 0, fmt.Errorf("sizes of %s: log sequence %d: %w", l.addr, at.Sequence.Stream, err)
 	}
-	return at.Sequence.Stream, kept + uint64(len(l.record)) + headerBytes(m.Headers()) + payload, nil
+	return at.Sequence.Stream, messageOverhead + uint64(len(l.record)) + headerBytes(m.Headers()) + payload, nil
 }
 
-// headerBytes are those of encoded headers.
+// headerBytes returns the encoded size of the headers.
 func headerBytes(h nats.Header) uint64 {
 	n := len("NATS/1.0\r\n\r\n")
 	for name, values := range h {

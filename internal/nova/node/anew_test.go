@@ -21,7 +21,7 @@ func TestStreamMadeAnew(t *testing.T) {
 		for call, f := range map[string]func(s *Stream) error{
 			"append":  func(s *Stream) error { _, err := s.Append(t.Context(), one("a")); return err },
 			"fence":   func(s *Stream) error { _, err := s.Fence(t.Context(), "new"); return err },
-			"tail":    func(s *Stream) error { _, err := s.Stands(t.Context()); return err },
+			"tail":    func(s *Stream) error { _, err := s.ReadState(t.Context()); return err },
 			"session": func(s *Stream) error { _, err := s.OpenSession(t.Context(), ""); return err },
 		} {
 			t.Run(name+"/"+call, func(t *testing.T) {
@@ -57,7 +57,7 @@ func TestStreamMadeAnew(t *testing.T) {
 				if call == "fence" {
 					want = "new"
 				}
-				if st, err := stream(t, second).Stands(t.Context()); err != nil || st.Token != want {
+				if st, err := stream(t, second).ReadState(t.Context()); err != nil || st.Token != want {
 					t.Errorf("the new stream stands at %+v, %v", st, err)
 				}
 			})
@@ -90,7 +90,7 @@ func TestStreamThatIsGone(t *testing.T) {
 // TestDeletedByAnotherNode: a leader whose stream was deleted through another node ends without being asked for anything,
 // and its idle sessions are told.
 func TestDeletedByAnotherNode(t *testing.T) {
-	for name, anew := range map[string]bool{"gone": false, "made anew": true} {
+	for name, reopenErr := range map[string]bool{"gone": false, "made anew": true} {
 		t.Run(name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
@@ -107,7 +107,7 @@ func TestDeletedByAnotherNode(t *testing.T) {
 			if err := b.Delete(ctx, addr); err != nil {
 				t.Fatal(err)
 			}
-			if anew {
+			if reopenErr {
 				if err := b.Create(ctx, addr, jslog.Config{Memory: true}); err != nil {
 					t.Fatal(err)
 				}

@@ -12,23 +12,23 @@ import (
 	"github.com/typedfold/fold/internal/nova/sequencer"
 )
 
-// Batches of other nodes wait while the leader has no room for them. Nothing else waits with them: a fence, an opening, and
-// the word that a session is still known come in the same subscription.
+// Forwarded batches wait while the leader is at its byte limit. They must not block the subscription, which also carries
+// fences, session openings and keep-alives.
 
-// shot has a batch of no session submitted.
-func (v *serving) shot(m *nats.Msg) {
+// handleAppend submits a batch that belongs to no session.
+func (v *leaderHost) handleAppend(m *nats.Msg) {
 	if err := v.hold(m); err != nil {
-		respond(m, answerOf(sequencer.Result{}, err))
+		respond(m, responseOf(sequencer.Result{}, err))
 		return
 	}
 	go func() {
-		// Its node is told in time that it was not handed over, and does not take this one for dead.
+		// Fail before the forwarding node times out and considers this one dead.
 		v.submit(m, v.s.n.o.ForwardTimeout/2)
 	}()
 }
 
-// arrived has what belongs into a session's order done behind what came before it: a batch, or the session's end.
-func (v *serving) arrived(m *nats.Msg) {
+// enqueue queues a batch or the close of a session after that session's earlier messages.
+func (v *leaderHost) enqueue(m *nats.Msg) {
 	id := m.Header.Get(hdrSession)
 	v.mu.Lock()
 	s := v.sessions[id]
@@ -37,28 +37,28 @@ func (v *serving) arrived(m *nats.Msg) {
 	if err == nil && s != nil {
 		v.mu.Lock()
 		s.waiting = append(s.waiting, m)
-		works := s.works
-		s.works = true
+		works := s.draining
+		s.draining = true
 		v.mu.Unlock()
 		if !works {
-			go v.work(s)
+			go v.drain(s)
 		}
 		return
 	}
 	if err == nil {
-		v.submit(m, 0) // which says that the session is not known
+		v.submit(m, 0) // responds that the session is unknown
 		return
 	}
 	v.drop(m)
-	respond(m, answerOf(sequencer.Result{}, err))
+	respond(m, responseOf(sequencer.Result{}, err))
 }
 
-// work does what has arrived of a session, until nothing is left.
-func (v *serving) work(s *served) {
+// drain processes a session's queue until it is empty.
+func (v *leaderHost) drain(s *hostedSession) {
 	for {
 		v.mu.Lock()
 		if len(s.waiting) == 0 {
-			s.waiting, s.works = nil, false
+			s.waiting, s.draining = nil, false
 			v.mu.Unlock()
 			return
 		}
@@ -70,8 +70,8 @@ func (v *serving) work(s *served) {
 	}
 }
 
-// submit does what a message asks for, within the time that the leader may have no room for it.
-func (v *serving) submit(m *nats.Msg, within time.Duration) {
+// submit processes one message, waiting a limited time for capacity at the leader.
+func (v *leaderHost) submit(m *nats.Msg, within time.Duration) {
 	defer v.unhold(m)
 	if m.Header.Get(hdrOp) == opClose {
 		v.drop(m)
@@ -82,19 +82,19 @@ func (v *serving) submit(m *nats.Msg, within time.Duration) {
 	v.append(ctx, v.leader, m)
 }
 
-// hold counts a message that waits, if there is room for it.
-func (v *serving) hold(m *nats.Msg) error {
+// hold counts a waiting message toward the byte limit, or returns an error if it does not fit.
+func (v *leaderHost) hold(m *nats.Msg) error {
 	most := cmp.Or(v.s.n.o.MaxBytes, sequencer.DefaultMaxBytes)
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.held > 0 && v.held+m.Size() > most {
-		return nova.NotWritten(fmt.Errorf("batches of other nodes, %d bytes, wait for room already; %d may", v.held, most))
+		return nova.NotWritten(fmt.Errorf("the leader's queue of forwarded batches is full: %d of %d bytes", v.held, most))
 	}
 	v.held += m.Size()
 	return nil
 }
 
-func (v *serving) unhold(m *nats.Msg) {
+func (v *leaderHost) unhold(m *nats.Msg) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.held -= m.Size()

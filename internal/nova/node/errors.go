@@ -41,7 +41,7 @@ func ErrorOf(err error) *nova.Error {
 		return e
 	case errors.Is(err, jslog.ErrNewborn):
 		return &nova.Error{Code: nova.CodeUnavailable, Err: err}
-	case awayFromLog(err):
+	case natsUnreachable(err):
 		return nova.Errorf(nova.CodeUnavailable, "the log can't be reached")
 	case errors.Is(err, context.Canceled):
 		return nova.Errorf(nova.CodeCanceled, "canceled")
@@ -54,8 +54,8 @@ func ErrorOf(err error) *nova.Error {
 // Temporary reports whether an election or a reconnect may end the failure.
 func Temporary(err error) bool { return jslog.Temporary(err) || errors.Is(err, ErrNotConnected) }
 
-// awayFromLog reports whether the log's servers did not answer: it may help to ask again, or elsewhere.
-func awayFromLog(err error) bool {
+// natsUnreachable reports whether NATS did not respond. A retry, perhaps on another node, may succeed.
+func natsUnreachable(err error) bool {
 	for _, away := range []error{
 		nats.ErrReconnectBufExceeded, nats.ErrConnectionClosed, nats.ErrConnectionReconnecting, nats.ErrDisconnected, nats.ErrTimeout,
 		nats.ErrNoResponders, nats.ErrNoServers, jetstream.ErrNoStreamResponse, jetstream.ErrNoHeartbeat, jetstream.ErrConnectionClosed,
@@ -75,7 +75,7 @@ func (n *Node) change(request func() error) error {
 		return nova.NotWritten(errors.New("the server has no connection to NATS"))
 	}
 	err := request()
-	lost := awayFromLog(err) && !errors.Is(err, nats.ErrNoResponders) || errors.Is(err, context.DeadlineExceeded)
+	lost := natsUnreachable(err) && !errors.Is(err, nats.ErrNoResponders) || errors.Is(err, context.DeadlineExceeded)
 	if !lost || nova.As(err, nova.CodeUnavailable) != nil {
 		return err
 	}

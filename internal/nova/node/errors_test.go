@@ -39,7 +39,7 @@ func TestForwardedErrors(t *testing.T) {
 		`"Kind":"unavailable","Text":"leader stopped"}`:                nova.NotWritten(sequencer.ErrStopped),
 		`"Kind":"indefinite","Text":"another node leads the stream"}`:  nova.MaybeWritten(sequencer.ErrSuperseded),
 	} {
-		a := answerOf(Result{}, e)
+		a := responseOf(Result{}, e)
 		b, err := json.Marshal(a)
 		must(t, err)
 		if _, got := a.result(); !strings.HasSuffix(string(b), suffix) || nova.As(got, e.Code) == nil || got.Error() != e.Error() {

@@ -19,21 +19,22 @@ import (
 	"github.com/typedfold/fold/internal/nova/sequencer"
 )
 
-// Headers of what one node asks another one. What a user gives is in the body, since a header does not keep spaces at its
-// ends, nor line ends: that of an append is a frame with one batch, of a fence or an opening the token.
+// Headers and operations of requests between nodes. Nodes of different versions exchange these values. User input goes in
+// the body, because headers lose line breaks and surrounding spaces: a frame with one batch for an append, and the token for
+// a fence or an open.
 const (
 	hdrOp      = "Nova-Op"
 	hdrSession = "Nova-Session"
 	hdrIndex   = "Nova-Index"
 	hdrInbox   = "Nova-Inbox"
 
-	opAppend = "append"
-	opFence  = "fence"
-	opStands = "stands"
-	opOpen   = "open"
-	opBatch  = "batch"
-	opKeep   = "keep"
-	opClose  = "close"
+	opAppend    = "append"
+	opFence     = "fence"
+	opReadState = "stands"
+	opOpen      = "open"
+	opBatch     = "batch"
+	opKeep      = "keep"
+	opClose     = "close"
 )
 
 func (s *Stream) subject(node string) string {
@@ -41,8 +42,8 @@ func (s *Stream) subject(node string) string {
 	return "_NOVA." + node + "." + a.Namespace + "." + a.Stream
 }
 
-// answer is what a leader's node answers another one. Kind is what the error is; "" is none.
-type answer struct {
+// response is the JSON response to a forwarded request. Kind identifies the error, and is empty on success.
+type response struct {
 	Start, End, Tail nova.Position
 	Token            string `json:",omitempty"`
 	Fence            uint64 `json:",omitempty"`
@@ -60,8 +61,8 @@ const (
 	kindIndefinite = "indefinite"
 )
 
-func answerOf(r sequencer.Result, err error) answer {
-	a := answer{Start: r.Start, End: r.End, Tail: r.Tail}
+func responseOf(r sequencer.Result, err error) response {
+	a := response{Start: r.Start, End: r.End, Tail: r.Tail}
 	switch e, coded := errors.AsType[*nova.Error](err); {
 	case err == nil:
 	case errors.Is(err, nova.ErrInvalid):
@@ -82,7 +83,7 @@ func answerOf(r sequencer.Result, err error) answer {
 	return a
 }
 
-func (a *answer) result() (sequencer.Result, error) {
+func (a *response) result() (sequencer.Result, error) {
 	r := sequencer.Result{Start: a.Start, End: a.End, Tail: a.Tail}
 	switch a.Kind {
 	case "":
@@ -102,13 +103,13 @@ func (a *answer) result() (sequencer.Result, error) {
 	return r, r.Err
 }
 
-// remote is a leader at another node.
+// remote is a leader on another node.
 type remote struct {
 	s    *Stream
 	node string
 }
 
-func (r remote) ask(caller context.Context, m *nats.Msg) (*answer, error) {
+func (r remote) request(caller context.Context, m *nats.Msg) (*response, error) {
 	ctx, cancel := context.WithTimeout(caller, r.s.n.o.ForwardTimeout)
 	defer cancel()
 	reply, err := natsperm.Request(ctx, r.s.n.nc, m)
@@ -123,21 +124,21 @@ func (r remote) ask(caller context.Context, m *nats.Msg) (*answer, error) {
 		return nil, nova.NotWritten(err)
 	}
 	if err != nil {
-		if err = nobody(err); errors.Is(err, errNobody) {
+		if err = mapNoResponders(err); errors.Is(err, errNoLeader) {
 			return nil, err
 		}
 		if caller.Err() == nil {
-			r.s.answers(r.node, false) // a caller that left early says nothing of the node
-			if op := m.Header.Get(hdrOp); op == opStands || op == opOpen {
+			r.s.recordResponse(r.node, false) // only a full timeout counts against the node
+			if op := m.Header.Get(hdrOp); op == opReadState || op == opOpen {
 				return nil, nova.NotWritten(fmt.Errorf("%w %s: %w", errUnanswered, r.node, err))
 			}
 		}
 		return nil, nova.MaybeWritten(err)
 	}
-	r.s.answers(r.node, true)
-	var a answer
+	r.s.recordResponse(r.node, true)
+	var a response
 	if err := json.Unmarshal(reply.Data, &a); err != nil {
-		return nil, nova.MaybeWritten(fmt.Errorf("answer of node %s: %w", r.node, err))
+		return nil, nova.MaybeWritten(fmt.Errorf("decode response of node %s: %w", r.node, err))
 	}
 	return &a, nil
 }
@@ -146,8 +147,8 @@ func (r remote) message(op string, body []byte) *nats.Msg {
 	return &nats.Msg{Subject: r.s.subject(r.node), Header: nats.Header{hdrOp: {op}}, Data: body}
 }
 
-// batch is a message with a batch, if the log takes one of that size: the leader would refuse it, and this node's connection
-// does not send it.
+// batch builds the request for a batch. It checks the size here, because the connection would not send an oversized message
+// for the leader to reject.
 func (r remote) batch(op string, b *frame.Batch) (*nats.Msg, error) {
 	if err := sequencer.CheckBatch(b, r.s.log.MaxMessage()); err != nil {
 		return nil, err
@@ -160,7 +161,7 @@ func (r remote) Append(ctx context.Context, a sequencer.Append) (sequencer.Resul
 	if err != nil {
 		return sequencer.Result{}, err
 	}
-	got, err := r.ask(ctx, m)
+	got, err := r.request(ctx, m)
 	if err != nil {
 		return sequencer.Result{}, err
 	}
@@ -168,7 +169,7 @@ func (r remote) Append(ctx context.Context, a sequencer.Append) (sequencer.Resul
 }
 
 func (r remote) Fence(ctx context.Context, token string) (nova.Position, error) {
-	got, err := r.ask(ctx, r.message(opFence, []byte(token)))
+	got, err := r.request(ctx, r.message(opFence, []byte(token)))
 	if err != nil {
 		return nova.Position{}, err
 	}
@@ -176,30 +177,30 @@ func (r remote) Fence(ctx context.Context, token string) (nova.Position, error) 
 	return result.Tail, err
 }
 
-func (r remote) Stands(ctx context.Context) (sequencer.Standing, error) {
-	got, err := r.ask(ctx, r.message(opStands, nil))
+func (r remote) ReadState(ctx context.Context) (sequencer.State, error) {
+	got, err := r.request(ctx, r.message(opReadState, nil))
 	if err != nil {
 		if e := nova.As(err, nova.CodeUnavailable); e != nil {
-			err = nova.NotWritten(e.Err) // a question changes nothing
+			err = nova.NotWritten(e.Err) // reading the state changes nothing
 		}
-		return sequencer.Standing{}, err
+		return sequencer.State{}, err
 	}
 	result, err := got.result()
-	return sequencer.Standing{Tail: result.Tail, Token: got.Token, Fence: got.Fence}, err
+	return sequencer.State{Tail: result.Tail, Token: got.Token, Fence: got.Fence}, err
 }
 
 func (r remote) open(ctx context.Context, token string) (session, error) {
-	f := &forwarded{
-		r: r, id: nuid.Next(), token: token, prefix: r.s.n.nc.NewInbox() + ".", waiting: map[uint64]func(sequencer.Result){}, heard: time.Now(),
-		ended: ended{over: make(chan struct{})},
+	f := &remoteSession{
+		r: r, id: nuid.Next(), token: token, prefix: r.s.n.nc.NewInbox() + ".", waiting: map[uint64]func(sequencer.Result){}, lastSeen: time.Now(),
+		sessionEnd: sessionEnd{over: make(chan struct{})},
 	}
 	var err error
-	if f.sub, err = r.s.n.nc.Subscribe(f.prefix+"*", f.answered); err != nil {
+	if f.sub, err = r.s.n.nc.Subscribe(f.prefix+"*", f.onResponse); err != nil {
 		return nil, nova.NotWritten(err)
 	}
 	m := r.message(opOpen, []byte(token))
-	m.Header[hdrSession], m.Header[hdrInbox] = []string{f.id}, []string{f.prefix + tellsOver}
-	got, err := r.ask(ctx, m)
+	m.Header[hdrSession], m.Header[hdrInbox] = []string{f.id}, []string{f.prefix + inboxEnded}
+	got, err := r.request(ctx, m)
 	var result sequencer.Result
 	if err == nil {
 		result, err = got.result()
@@ -210,43 +211,43 @@ func (r remote) open(ctx context.Context, token string) (session, error) {
 	}
 	f.tail = result.Tail
 	f.mu.Lock()
-	f.timer = time.AfterFunc(r.s.n.o.ForwardTimeout, f.look)
+	f.timer = time.AfterFunc(r.s.n.o.ForwardTimeout, f.checkAlive)
 	f.mu.Unlock()
 	return f, nil
 }
 
-// forwarded is a session whose leader is at another node.
-type forwarded struct {
+// remoteSession is a session whose leader is on another node.
+type remoteSession struct {
 	r      remote
 	id     string
 	token  string
 	tail   nova.Position
 	prefix string
 	sub    *nats.Subscription
-	ended
+	sessionEnd
 
-	mu      sync.Mutex
-	next    uint64
-	waiting map[uint64]func(sequencer.Result)
-	err     error
-	moved   time.Time // when an answer came last, or a batch was sent to a session without any under way
-	heard   time.Time // when anything came of the leader's node last
-	asked   time.Time // when that was asked whether it knows the session; zero when it has answered
-	timer   *time.Timer
+	mu           sync.Mutex
+	next         uint64
+	waiting      map[uint64]func(sequencer.Result)
+	err          error
+	lastProgress time.Time // last batch result, or first batch after being idle
+	lastSeen     time.Time // last message from the leader's node
+	pinged       time.Time // when the pending keep-alive was sent; zero if there is none
+	timer        *time.Timer
 }
 
-// What comes to a session's inbox beside the answers to its batches, which are named by their number.
+// Suffixes of a session's inbox. The results of batches use the batch's index instead.
 const (
-	tellsOver = "over" // the session is over
-	tellsKept = "kept" // or not
+	inboxEnded = "over" // the session has ended
+	inboxAlive = "kept" // response to a keep-alive
 )
 
-// errNotHandedOver is a batch of a session behind one that was not handed over: they must not get into the log without it.
-var errNotHandedOver = errors.New("a batch of the session before this one was not handed over")
+// errNotSubmitted rejects the batches after one that could not be submitted. They must not be stored without it.
+var errNotSubmitted = errors.New("an earlier batch of the session was not submitted")
 
-func (f *forwarded) Tail() nova.Position { return f.tail }
+func (f *remoteSession) Tail() nova.Position { return f.tail }
 
-func (f *forwarded) Submit(_ context.Context, records []nova.Record, match *uint64, done func(sequencer.Result)) error {
+func (f *remoteSession) Submit(_ context.Context, records []nova.Record, match *uint64, done func(sequencer.Result)) error {
 	b := frame.Batch{Token: f.token, Records: records}
 	if match != nil {
 		b.HasMatch, b.Match = true, *match
@@ -258,36 +259,36 @@ func (f *forwarded) Submit(_ context.Context, records []nova.Record, match *uint
 	}
 	m, err := f.r.batch(opBatch, &b)
 	if err != nil {
-		f.err = errNotHandedOver
+		f.err = errNotSubmitted
 		return err
 	}
 	index := strconv.FormatUint(f.next, 10)
 	m.Header[hdrSession], m.Header[hdrIndex], m.Reply = []string{f.id}, []string{index}, f.prefix+index
 	if err := f.r.s.n.nc.PublishMsg(m); err != nil {
-		f.err = errNotHandedOver
+		f.err = errNotSubmitted
 		return nova.NotWritten(err)
 	}
 	if len(f.waiting) == 0 {
-		f.moved = time.Now()
+		f.lastProgress = time.Now()
 	}
 	f.waiting[f.next] = done
 	f.next++
 	return nil
 }
 
-func (f *forwarded) answered(m *nats.Msg) {
-	var a answer
+func (f *remoteSession) onResponse(m *nats.Msg) {
+	var a response
 	if len(m.Data) == 0 && m.Header.Get("Status") == "503" {
-		a = answer{Kind: kindNothing, Text: errNobody.Error()}
-		f.r.s.gone(f.r.node)
+		a = response{Kind: kindNothing, Text: errNoLeader.Error()}
+		f.r.s.forgetLeader(f.r.node)
 	} else if err := json.Unmarshal(m.Data, &a); err != nil {
-		a = answer{Kind: kindIndefinite, Text: err.Error()}
+		a = response{Kind: kindIndefinite, Text: err.Error()}
 	}
 	r, err := a.result()
 	name := m.Subject[len(f.prefix):]
-	if name == tellsOver || name == tellsKept {
+	if name == inboxEnded || name == inboxAlive {
 		f.mu.Lock()
-		f.asked, f.heard = time.Time{}, time.Now()
+		f.pinged, f.lastSeen = time.Time{}, time.Now()
 		f.mu.Unlock()
 		if err != nil {
 			f.end(err)
@@ -301,37 +302,37 @@ func (f *forwarded) answered(m *nats.Msg) {
 	f.mu.Lock()
 	done := f.waiting[index]
 	delete(f.waiting, index)
-	f.moved = time.Now()
-	f.heard = f.moved
+	f.lastProgress = time.Now()
+	f.lastSeen = f.lastProgress
 	f.mu.Unlock()
 	if done != nil {
 		done(r)
 	}
 }
 
-// look ends a session whose leader has answered nothing for too long, and asks after an idle one now and then: its leader's
-// node may be gone, and with it the word of a fence.
-func (f *forwarded) look() {
+// checkAlive ends the session if the leader has not responded for too long. It sends keep-alives while the session is idle,
+// because a dead leader can't report a fence.
+func (f *remoteSession) checkAlive() {
 	timeout := f.r.s.n.o.ForwardTimeout
 	f.mu.Lock()
-	late := len(f.waiting) > 0 && time.Since(f.moved) > 2*timeout || !f.asked.IsZero() && time.Since(f.asked) > 2*timeout
-	if len(f.waiting) == 0 && f.asked.IsZero() && time.Since(f.heard) > 2*timeout && f.Err() == nil {
-		f.asked = time.Now()
+	late := len(f.waiting) > 0 && time.Since(f.lastProgress) > 2*timeout || !f.pinged.IsZero() && time.Since(f.pinged) > 2*timeout
+	if len(f.waiting) == 0 && f.pinged.IsZero() && time.Since(f.lastSeen) > 2*timeout && f.Err() == nil {
+		f.pinged = time.Now()
 		m := f.r.message(opKeep, nil)
-		m.Header[hdrSession], m.Reply = []string{f.id}, f.prefix+tellsKept
-		_ = f.r.s.n.nc.PublishMsg(m) // without an answer it is late
+		m.Header[hdrSession], m.Reply = []string{f.id}, f.prefix+inboxAlive
+		_ = f.r.s.n.nc.PublishMsg(m) // a failure ends in the timeout above
 	}
-	if !late && (f.err == nil || len(f.waiting) > 0) { // a batch that can't be sent does not answer those before it
+	if !late && (f.err == nil || len(f.waiting) > 0) { // after a failed send, earlier batches still need the timeout
 		f.timer.Reset(timeout)
 	}
 	f.mu.Unlock()
 	if late {
-		f.r.s.answers(f.r.node, false)
+		f.r.s.recordResponse(f.r.node, false)
 		f.fail(fmt.Errorf("node %s has not answered for %v", f.r.node, 2*timeout), true)
 	}
 }
 
-func (f *forwarded) fail(err error, indefinite bool) {
+func (f *remoteSession) fail(err error, indefinite bool) {
 	f.mu.Lock()
 	if f.err == nil {
 		f.err = err
@@ -343,13 +344,13 @@ func (f *forwarded) fail(err error, indefinite bool) {
 	for _, done := range waiting {
 		done(sequencer.Result{Err: nova.Unavailable(err, indefinite)})
 	}
-	f.end(nova.NotWritten(err)) // all that was submitted has its answer
+	f.end(nova.NotWritten(err)) // every submitted batch has its result
 }
 
-func (f *forwarded) Close() {
+func (f *remoteSession) Close() {
 	f.fail(errors.New("session closed"), true)
 	_ = f.sub.Unsubscribe()
 	m := f.r.message(opClose, nil)
 	m.Header[hdrSession] = []string{f.id}
-	_ = f.r.s.n.nc.PublishMsg(m) // the leader forgets the session with its lead at the latest
+	_ = f.r.s.n.nc.PublishMsg(m) // otherwise the leader drops the session later
 }

@@ -22,7 +22,7 @@ func pair(ctx context.Context, t *testing.T) (leader, other *Stream) {
 		t.Fatal(err)
 	}
 	leader, other = stream(t, a), stream(t, b)
-	if _, err := leader.Stands(ctx); err != nil { // it leads
+	if _, err := leader.ReadState(ctx); err != nil { // it leads
 		t.Fatal(err)
 	}
 	return leader, other
@@ -43,7 +43,7 @@ func TestTokensAreBytes(t *testing.T) {
 				t.Fatalf("%q: %v", installed, err)
 			}
 			for _, s := range []*Stream{leader, other} {
-				if st, err := s.Stands(ctx); err != nil || st.Token != installed {
+				if st, err := s.ReadState(ctx); err != nil || st.Token != installed {
 					t.Fatalf("%q was installed, and %q stands, %v", installed, st.Token, err)
 				}
 			}
@@ -93,8 +93,8 @@ func TestABatchThatTheLogDoesNotTake(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			told := make(chan sequencer.Result, 1)
-			if err := session.Submit(ctx, one("before").Records, nil, func(r sequencer.Result) { told <- r }); err != nil {
+			onFenced := make(chan sequencer.Result, 1)
+			if err := session.Submit(ctx, one("before").Records, nil, func(r sequencer.Result) { onFenced <- r }); err != nil {
 				t.Fatal(err)
 			}
 			unexpected := func(r sequencer.Result) { t.Errorf("%s, %s: %+v", name, what, r) }
@@ -106,13 +106,13 @@ func TestABatchThatTheLogDoesNotTake(t *testing.T) {
 			if !errors.As(err, &away) || away.Code != nova.CodeUnavailable || away.Indefinite() || errors.Is(err, nova.ErrInvalid) {
 				t.Errorf("%s, behind %s: %v", name, what, err)
 			}
-			if r := <-told; r.Err != nil {
+			if r := <-onFenced; r.Err != nil {
 				t.Errorf("%s, before %s: %v", name, what, r.Err)
 			}
 			session.Close()
 		}
 	}
-	if st, err := leader.Stands(ctx); err != nil || st.Tail.SeqNum != 6 {
+	if st, err := leader.ReadState(ctx); err != nil || st.Tail.SeqNum != 6 {
 		t.Errorf("the stream stands at %+v, %v", st, err)
 	}
 }

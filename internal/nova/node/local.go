@@ -8,15 +8,15 @@ import (
 	"github.com/typedfold/fold/internal/nova/sequencer"
 )
 
-// local is a leader here.
+// local is a leader on this node.
 type local struct {
 	*sequencer.Leader
-	v *serving
+	v *leaderHost
 }
 
 func (l local) open(ctx context.Context, token string) (session, error) {
-	h := &here{v: l.v, l: l.Leader, token: token, ended: ended{over: make(chan struct{})}}
-	_, err := l.v.opening(ctx, l.Leader, token, func(st sequencer.Standing) {
+	h := &localSession{v: l.v, l: l.Leader, token: token, sessionEnd: sessionEnd{over: make(chan struct{})}}
+	_, err := l.v.admitSession(ctx, l.Leader, token, func(st sequencer.State) {
 		h.flow, h.st = l.NewFlow(), st
 		l.v.local[h] = struct{}{}
 	})
@@ -26,23 +26,23 @@ func (l local) open(ctx context.Context, token string) (session, error) {
 	return h, nil
 }
 
-// ended says that a session is over, and why.
-type ended struct {
+// sessionEnd records the end of a session and its cause.
+type sessionEnd struct {
 	once sync.Once
 	over chan struct{}
 	why  error // written before over is closed
 }
 
-func (e *ended) end(why error) {
+func (e *sessionEnd) end(why error) {
 	e.once.Do(func() {
 		e.why = why
 		close(e.over)
 	})
 }
 
-func (e *ended) Over() <-chan struct{} { return e.over }
+func (e *sessionEnd) Over() <-chan struct{} { return e.over }
 
-func (e *ended) Err() error {
+func (e *sessionEnd) Err() error {
 	select {
 	case <-e.over:
 		return e.why
@@ -51,23 +51,23 @@ func (e *ended) Err() error {
 	}
 }
 
-// here is a session whose leader is at this node.
-type here struct {
-	v     *serving
+// localSession is a session whose leader is on this node.
+type localSession struct {
+	v     *leaderHost
 	l     *sequencer.Leader
 	flow  sequencer.Flow
 	token string
-	st    sequencer.Standing
-	// failed: a batch was not handed over.
+	st    sequencer.State
+	// failed is set once a batch could not be submitted.
 	failed bool
-	ended
+	sessionEnd
 }
 
-func (h *here) Tail() nova.Position { return h.st.Tail }
+func (h *localSession) Tail() nova.Position { return h.st.Tail }
 
-func (h *here) Submit(ctx context.Context, records []nova.Record, match *uint64, done func(sequencer.Result)) error {
+func (h *localSession) Submit(ctx context.Context, records []nova.Record, match *uint64, done func(sequencer.Result)) error {
 	if h.failed {
-		return nova.NotWritten(errNotHandedOver)
+		return nova.NotWritten(errNotSubmitted)
 	}
 	a := sequencer.Append{Flow: h.flow, Records: records}
 	a.Token, a.InSession, a.SessionFence = h.token, true, h.st.Fence
@@ -79,7 +79,7 @@ func (h *here) Submit(ctx context.Context, records []nova.Record, match *uint64,
 	return err
 }
 
-func (h *here) Close() {
+func (h *localSession) Close() {
 	h.v.mu.Lock()
 	defer h.v.mu.Unlock()
 	delete(h.v.local, h)

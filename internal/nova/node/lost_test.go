@@ -25,7 +25,7 @@ func TestABatchThatCantBeSentLeavesNoneWithoutAnAnswer(t *testing.T) {
 	if err := a.Create(ctx, addr, jslog.Config{Memory: true}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := stream(t, a).Stands(ctx); err != nil { // it leads
+	if _, err := stream(t, a).ReadState(ctx); err != nil { // it leads
 		t.Fatal(err)
 	}
 	nc, err := srv.Connect(nats.ReconnectBufSize(-1))
@@ -46,16 +46,16 @@ func TestABatchThatCantBeSentLeavesNoneWithoutAnAnswer(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(s.Close)
-	f, ok := s.s.(*forwarded)
+	f, ok := s.s.(*remoteSession)
 	if !ok {
 		t.Fatalf("the session is a %T", s.s)
 	}
 	if err := f.sub.Unsubscribe(); err != nil { // the answer is lost
 		t.Fatal(err)
 	}
-	told := make(chan sequencer.Result, 1)
+	onFenced := make(chan sequencer.Result, 1)
 	one := []nova.Record{{Body: []byte("a")}}
-	if err := s.Submit(ctx, one, nil, func(r sequencer.Result) { told <- r }); err != nil {
+	if err := s.Submit(ctx, one, nil, func(r sequencer.Result) { onFenced <- r }); err != nil {
 		t.Fatal(err)
 	}
 	nc.Close()
@@ -63,7 +63,7 @@ func TestABatchThatCantBeSentLeavesNoneWithoutAnAnswer(t *testing.T) {
 		t.Fatal("a batch was sent over a connection that is closed")
 	}
 	select {
-	case r := <-told:
+	case r := <-onFenced:
 		var away *nova.Error
 		if !errors.As(r.Err, &away) || away.Code != nova.CodeUnavailable || !away.Indefinite() {
 			t.Errorf("%v", r.Err)

@@ -1,5 +1,5 @@
-// Package node is one server of the stream plane: it leads streams, and forwards to the nodes that lead others, over the
-// connection to the log's servers that it has anyway.
+// Package node implements the operations on streams for one server. A node leads some streams, and forwards requests for the
+// others to their leaders over NATS. [ErrorOf] converts its errors for clients.
 package node
 
 import (
@@ -44,13 +44,13 @@ const (
 	FromTime = reader.FromTime
 )
 
-// Options shape a node. Zero values are the defaults.
+// Options configures a node. Zero values select the defaults.
 type Options struct {
-	// Window, AckTimeout, RecoverTimeout and MaxBytes are those of its leaders.
+	// Window, AckTimeout, RecoverTimeout and MaxBytes are passed to sequencer.Options.
 	Window                     int
 	AckTimeout, RecoverTimeout time.Duration
 	MaxBytes                   int
-	// ForwardTimeout is how long another leader may take to answer before this node looks whether it lives; default 5 s.
+	// ForwardTimeout limits the wait for a leader on another node; default 5 s.
 	ForwardTimeout time.Duration
 	// RetryFor is how long a request that NATS does not answer is repeated; default 12 s.
 	RetryFor time.Duration
@@ -59,23 +59,23 @@ type Options struct {
 	// RetainEvery is how often a leader applies its stream's retention; default 10 s.
 	RetainEvery time.Duration
 	Logger      *slog.Logger // default slog.Default()
-	// Now is the clock of records, and of their retention; default time.Now.
+	// Now is the clock for record timestamps and retention; default time.Now.
 	Now func() time.Time
-	// Events tell what the node does.
+	// Events holds optional callbacks.
 	Events Events
 }
 
-// Events tell what a node does; any of them may be nil. They must not block.
+// Events are optional callbacks for a node's activity. They must not block.
 type Events struct {
-	// Led: the node has taken a stream over.
+	// Led is called when the node becomes a stream's leader.
 	Led func(nova.Addr)
-	// LeadEnded: it leads the stream no more; why says whether another node does, or it was handed back.
+	// LeadEnded is called when the node loses or releases the leadership.
 	LeadEnded func(a nova.Addr, why error)
-	// Leader is asked, before it leads a stream, for what its leader is to tell to.
+	// Leader is called before a takeover, and returns the callbacks for the new leader.
 	Leader func(nova.Addr) sequencer.Events
 }
 
-// Validate reports the first option that makes no sense.
+// Validate returns an error if an option is invalid.
 func (o Options) Validate() error {
 	if d := min(o.ForwardTimeout, o.RetainEvery, o.RetryFor, o.ReadTimeout); d < 0 {
 		return fmt.Errorf("nova node: negative duration %v; use 0 for the default", d)
@@ -98,15 +98,15 @@ type Node struct {
 
 	mu      sync.Mutex
 	streams map[nova.Addr]*Stream
-	turns   map[nova.Addr]chan struct{} // of streams that were there once, too
+	turns   map[nova.Addr]chan struct{} // takeover locks, which outlive a deleted stream
 	closed  bool
 }
 
-// New is a node on a connection, which has to be made with nats.ReconnectBufSize(-1), so that a write is sent now or
-// never. The node does not close it.
+// New returns a node on nc, which it does not close. nc must have nats.ReconnectBufSize(-1), so that a write is sent
+// immediately or never.
 func New(nc *nats.Conn, js jetstream.JetStream, o Options) (*Node, error) {
 	if nc.Opts.ReconnectBufSize >= 0 {
-		return nil, errors.New("nova node: the connection keeps writes while it is away; make it with nats.ReconnectBufSize(-1)")
+		return nil, errors.New("nova node: the connection buffers writes while reconnecting; use nats.ReconnectBufSize(-1)")
 	}
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -123,14 +123,14 @@ func New(nc *nats.Conn, js jetstream.JetStream, o Options) (*Node, error) {
 	}, nil
 }
 
-// ID names the node in the log. It is another one after each start.
+// ID returns the node's name in the log. It changes with each start.
 func (n *Node) ID() string { return n.id }
 
-// ErrClosed is a node that has been closed.
+// ErrClosed is returned after Close.
 var ErrClosed = errors.New("node closed")
 
-// Stream is a stream of the log, by way of whoever leads it. It is ErrNotFound when there is none, and
-// *sequencer.UnavailableError when the log can't be reached.
+// Stream returns the stream at an address. It fails with jslog.ErrNotFound if there is none, and with nova.CodeUnavailable
+// if NATS is unreachable.
 func (n *Node) Stream(ctx context.Context, a nova.Addr) (*Stream, error) {
 	if err := a.Validate(); err != nil {
 		return nil, err
@@ -143,7 +143,7 @@ func (n *Node) Stream(ctx context.Context, a nova.Addr) (*Stream, error) {
 	case closed:
 		return nil, nova.NotWritten(ErrClosed)
 	case ok:
-		s.lookAfter(n.o.RetainEvery)
+		s.checkIfDue(n.o.RetainEvery)
 		return s, nil
 	}
 	log, err := n.logs.Open(ctx, a)
@@ -151,7 +151,7 @@ func (n *Node) Stream(ctx context.Context, a nova.Addr) (*Stream, error) {
 	case errors.Is(err, jslog.ErrNotFound), errors.Is(err, jslog.ErrDamaged):
 		return nil, err
 	case err != nil:
-		return nil, nova.NotWritten(err) // nothing was asked of the stream yet
+		return nil, nova.NotWritten(err)
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -169,7 +169,7 @@ func (n *Node) Stream(ctx context.Context, a nova.Addr) (*Stream, error) {
 	return s, nil
 }
 
-// Create makes a stream. It tries for a while where the cluster is busy.
+// Create creates a stream. It retries for a while if the cluster is busy.
 func (n *Node) Create(ctx context.Context, a nova.Addr, c jslog.Config) error {
 	if err := c.Validate(); err != nil {
 		return err
@@ -181,14 +181,14 @@ func (n *Node) create(ctx context.Context, a nova.Addr, c jslog.Config) error {
 	_, err := n.logs.Create(ctx, a, c)
 	mayExist := errors.Is(err, jslog.ErrMayExist)
 	if errors.Is(err, jslog.ErrBusy) {
-		err = fmt.Errorf("%w; of %d replicas each needs a server of its own", err, max(c.Replicas, 1))
+		err = fmt.Errorf("%w; each of the %d replicas needs its own server", err, max(c.Replicas, 1))
 	} else if !mayExist && !errors.Is(err, nats.ErrReconnectBufExceeded) {
 		return err
 	}
 	return nova.Unavailable(err, mayExist)
 }
 
-// Delete removes a stream. A leader of it at another node ends at its next write, or when it looks after the stream.
+// Delete deletes a stream. A leader on another node stops at its next write or periodic check.
 func (n *Node) Delete(ctx context.Context, a nova.Addr) error {
 	if err := a.Validate(); err != nil {
 		return err
@@ -199,12 +199,12 @@ func (n *Node) Delete(ctx context.Context, a nova.Addr) error {
 	})
 }
 
-// List lists the streams of a namespace; "" is all.
+// List returns the streams of a namespace, or of all namespaces if it is "".
 func (n *Node) List(ctx context.Context, namespace string) ([]jslog.Description, error) {
 	return n.logs.List(ctx, namespace)
 }
 
-// forget drops what is known of a stream.
+// forget drops the cached stream at an address.
 func (n *Node) forget(a nova.Addr) {
 	n.mu.Lock()
 	s := n.streams[a]
@@ -214,7 +214,7 @@ func (n *Node) forget(a nova.Addr) {
 	}
 }
 
-// drop forgets a stream that is gone, and ends its leader if it is here.
+// drop removes a deleted stream from the cache and stops its local leader.
 func (n *Node) drop(s *Stream) {
 	s.retire()
 	n.mu.Lock()
@@ -224,7 +224,7 @@ func (n *Node) drop(s *Stream) {
 	}
 }
 
-// Close hands back every stream that the node leads, within ctx.
+// Close releases every stream that the node leads, waiting until ctx is done.
 func (n *Node) Close(ctx context.Context) error {
 	n.mu.Lock()
 	if !n.closed {
@@ -239,7 +239,7 @@ func (n *Node) Close(ctx context.Context) error {
 	for a, s := range streams {
 		wg.Go(func() {
 			if err := s.close(ctx); err != nil {
-				errs <- fmt.Errorf("hand %s back: %w", a, err)
+				errs <- fmt.Errorf("release %s: %w", a, err)
 			}
 		})
 	}
@@ -252,7 +252,7 @@ func (n *Node) Close(ctx context.Context) error {
 	return errors.Join(all...)
 }
 
-// Leads is how many streams the node leads.
+// Leads returns the number of streams that the node leads.
 func (n *Node) Leads() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -265,16 +265,16 @@ func (n *Node) Leads() int {
 	return leads
 }
 
-func (n *Node) leaderOptions(v *serving) sequencer.Options {
+func (n *Node) leaderOptions(v *leaderHost) sequencer.Options {
 	var e sequencer.Events
 	if n.o.Events.Leader != nil {
 		e = n.o.Events.Leader(v.s.log.Addr())
 	}
-	told := e.Fenced
+	onFenced := e.Fenced
 	e.Fenced = func(token string, fence uint64) {
 		v.fenced(token, fence)
-		if told != nil {
-			told(token, fence)
+		if onFenced != nil {
+			onFenced(token, fence)
 		}
 	}
 	recovering := e.Recovering

@@ -186,7 +186,7 @@ func TestImpatientCallers(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.remote = "silent"
-	for range maxSilent {
+	for range maxTimeouts {
 		left, leave := context.WithCancel(t.Context())
 		defer leave()
 		go func() {
@@ -194,22 +194,22 @@ func TestImpatientCallers(t *testing.T) {
 				leave()
 			}
 		}()
-		if _, err := (remote{s, "silent"}).Stands(left); err == nil {
+		if _, err := (remote{s, "silent"}).ReadState(left); err == nil {
 			t.Fatal("nobody answers")
 		}
 	}
-	if s.silent != 0 {
-		t.Errorf("%d callers that left count", s.silent)
+	if s.timeouts != 0 {
+		t.Errorf("%d callers that left count", s.timeouts)
 	}
-	for i := range maxSilent {
-		if _, err := (remote{s, "silent"}).Stands(t.Context()); err == nil {
+	for i := range maxTimeouts {
+		if _, err := (remote{s, "silent"}).ReadState(t.Context()); err == nil {
 			t.Fatal("nobody answers")
 		}
-		if s.silent != i+1 {
-			t.Errorf("%d of %d requests without an answer count", s.silent, i+1)
+		if s.timeouts != i+1 {
+			t.Errorf("%d of %d requests without an answer count", s.timeouts, i+1)
 		}
 	}
-	if st, err := s.Stands(t.Context()); err != nil || !leads(s) {
+	if st, err := s.ReadState(t.Context()); err != nil || !leads(s) {
 		t.Errorf("the node that doesn't answer is not followed: %+v, %v", st, err)
 	}
 }
@@ -327,13 +327,13 @@ func TestSessionEndsWithABatch(t *testing.T) {
 		"invalid":         func() { v.append(ctx, l, invalid) },
 	} {
 		v.mu.Lock()
-		v.sessions["x"] = &served{}
+		v.sessions["x"] = &hostedSession{}
 		v.mu.Unlock()
 		first()
 		for _, index := range []string{"0", "1"} {
 			v.append(ctx, l, batch(index))
 		}
-		if st, err := s.Stands(ctx); err != nil || st.Tail.SeqNum != 1 {
+		if st, err := s.ReadState(ctx); err != nil || st.Tail.SeqNum != 1 {
 			t.Errorf("behind a batch that was %s: the tail is %d, %v", what, st.Tail.SeqNum, err)
 		}
 	}

@@ -17,8 +17,8 @@ type overtaken struct {
 	fences []string
 }
 
-func (o *overtaken) Stands(ctx context.Context) (sequencer.Standing, error) {
-	st, err := o.Leader.Stands(ctx)
+func (o *overtaken) ReadState(ctx context.Context) (sequencer.State, error) {
+	st, err := o.Leader.ReadState(ctx)
 	for _, token := range o.fences {
 		if err == nil {
 			_, err = o.Fence(ctx, token)
@@ -55,14 +55,14 @@ func TestAnOpeningThatFencesOvertake(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var fence uint64
-			st, err := l.v.opening(ctx, &overtaken{l.Leader, c.fences}, "mine", func(st sequencer.Standing) { fence = st.Fence })
+			st, err := l.v.admitSession(ctx, &overtaken{l.Leader, c.fences}, "mine", func(st sequencer.State) { fence = st.Fence })
 			if c.refused {
 				if out := nova.As(err, nova.CodeFenced); out == nil || out.Installed != "other" || fence != 0 {
 					t.Errorf("%v, under fence %d", err, fence)
 				}
 				return
 			}
-			now, errNow := l.Stands(ctx)
+			now, errNow := l.ReadState(ctx)
 			if err != nil || errNow != nil || fence == 0 || fence != st.Fence || fence != now.Fence {
 				t.Errorf("opened under fence %d, told %+v, %v; it is %+v, %v", fence, st, err, now, errNow)
 			}

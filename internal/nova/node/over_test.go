@@ -150,14 +150,14 @@ func TestAnIdleSessionOfADeadLeader(t *testing.T) {
 			}
 			return s
 		}
-		if _, err := of(a).Stands(ctx); err != nil {
+		if _, err := of(a).ReadState(ctx); err != nil {
 			t.Fatal(err)
 		}
 		idle, err := of(b).OpenSession(ctx, "")
 		if err != nil {
 			continue // on a busy machine the leader's node is too slow for so short a time
 		}
-		if _, other := idle.s.(*forwarded); !other {
+		if _, other := idle.s.(*remoteSession); !other {
 			continue // or taken for dead
 		}
 		connA.Close() // as if its process were killed
@@ -178,12 +178,12 @@ func TestSessionsOfDeadNodes(t *testing.T) {
 	if err := n.Create(ctx, addr, jslog.Config{Memory: true}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := stream(t, n).Stands(ctx); err != nil {
+	if _, err := stream(t, n).ReadState(ctx); err != nil {
 		t.Fatal(err)
 	}
 	v := stream(t, n).serves
 	v.mu.Lock()
-	v.sessions["lost"] = &served{heard: time.Now().Add(-(silence + 1) * n.o.ForwardTimeout)}
+	v.sessions["lost"] = &hostedSession{lastSeen: time.Now().Add(-(sessionTTL + 1) * n.o.ForwardTimeout)}
 	v.mu.Unlock()
 	there := func() bool {
 		v.mu.Lock()
@@ -211,11 +211,11 @@ func TestASessionThatIsAskedForIsKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := stream(t, n)
-	if _, err := s.Stands(t.Context()); err != nil {
+	if _, err := s.ReadState(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	long := time.Now().Add(-(silence + 1) * n.o.ForwardTimeout)
-	s.serves.sessions["kept"], s.serves.sessions["lost"] = &served{heard: long}, &served{heard: long}
+	long := time.Now().Add(-(sessionTTL + 1) * n.o.ForwardTimeout)
+	s.serves.sessions["kept"], s.serves.sessions["lost"] = &hostedSession{lastSeen: long}, &hostedSession{lastSeen: long}
 	m := remote{s, n.id}.message(opKeep, nil)
 	m.Header[hdrSession] = []string{"kept"}
 	if err := s.serves.keep(m); err != nil {

@@ -13,24 +13,25 @@ import (
 	"github.com/typedfold/fold/internal/nova/sequencer"
 )
 
-// errSilent is a log that gave nothing to a read for too long.
-var errSilent = fmt.Errorf("%w: the log gives nothing to read", nats.ErrTimeout)
+// errReadTimeout means that a read received nothing from the log for ReadTimeout.
+var errReadTimeout = fmt.Errorf("%w: the read received no data from the log", nats.ErrTimeout)
 
-// read is reader.Read. One that does not follow ends where the stream's leader has proved, after the read began, that the
-// tail is: every append that was answered before it began is in it, or behind its limit. The log's own word would not do, since
-// a server of its that is cut off from the others answers questions as of before. When the log gives it nothing for
-// UnaryTimeout, that is unavailable.
+// Read passes the records from start to out, and returns the position of the next one. A limit of 0 means no limit.
+//
+// Without follow, it ends at a tail that the leader confirmed after the read began, so it includes every append acknowledged
+// before the call, up to the limit. The tail that JetStream reports is not enough, because a partitioned server returns
+// stale state. Such a read fails if the log delivers nothing for Options.ReadTimeout.
 func (s *Stream) Read(ctx context.Context, start reader.Start, limit uint64, follow bool, out reader.Out) (nova.Position, error) {
 	if follow {
 		return reader.Read(ctx, s.logFor(start), start, limit, true, out)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	p := &patient{Out: out, most: s.n.o.ReadTimeout, timer: time.AfterFunc(s.n.o.ReadTimeout, func() { cancel(errSilent) })}
+	p := &idleTimer{Out: out, timeout: s.n.o.ReadTimeout, timer: time.AfterFunc(s.n.o.ReadTimeout, func() { cancel(errReadTimeout) })}
 	defer p.timer.Stop()
-	next, err := readProved(ctx, s.log, s.Stands, start, limit, p)
-	if err != nil && errors.Is(context.Cause(ctx), errSilent) {
-		err = errSilent
+	next, err := readProved(ctx, s.log, s.ReadState, start, limit, p)
+	if err != nil && errors.Is(context.Cause(ctx), errReadTimeout) {
+		err = errReadTimeout
 	}
 	return next, err
 }
@@ -42,39 +43,39 @@ func (s *Stream) logFor(start reader.Start) reader.Log {
 		return s.log
 	}
 	return reader.Confirmed(s.log, start, func(ctx context.Context) (uint64, error) {
-		now, err := s.Stands(ctx)
+		now, err := s.ReadState(ctx)
 		return now.Tail.SeqNum, err
 	})
 }
 
-// patient is an Out whose timer runs while the read waits for the log.
-type patient struct {
+// idleTimer is an Out whose timer runs only while the read waits for the log.
+type idleTimer struct {
 	reader.Out
-	most  time.Duration
-	timer *time.Timer
+	timeout time.Duration
+	timer   *time.Timer
 }
 
-func (p *patient) Take(rs reader.Records) error {
+func (p *idleTimer) Take(rs reader.Records) error {
 	p.timer.Stop()
-	defer p.timer.Reset(p.most)
+	defer p.timer.Reset(p.timeout)
 	return p.Out.Take(rs)
 }
 
-func (p *patient) Pause() error {
+func (p *idleTimer) Pause() error {
 	p.timer.Stop()
-	defer p.timer.Reset(p.most)
+	defer p.timer.Reset(p.timeout)
 	return p.Out.Pause()
 }
 
-// readProved reads up to a tail that stands has proved after the read began.
+// readProved reads up to a tail that readState confirmed after the read began.
 func readProved(
-	ctx context.Context, l reader.Log, stands func(context.Context) (sequencer.Standing, error), start reader.Start, limit uint64, to reader.Out,
+	ctx context.Context, l reader.Log, readState func(context.Context) (sequencer.State, error), start reader.Start, limit uint64, to reader.Out,
 ) (next nova.Position, err error) {
-	out := &taken{Out: to}
+	out := &countingOut{Out: to}
 	proved, tail := false, nova.Position{}
 	for {
 		if !proved && start.Kind == reader.FromTail {
-			now, err := stands(ctx)
+			now, err := readState(ctx)
 			if err != nil {
 				return next, err
 			}
@@ -90,7 +91,7 @@ func readProved(
 		if proved || err != nil && !beyond || limit > 0 && out.records == limit {
 			return next, err
 		}
-		now, proof := stands(ctx)
+		now, proof := readState(ctx)
 		if proof != nil {
 			return next, proof
 		}
@@ -106,13 +107,13 @@ func readProved(
 	}
 }
 
-// taken counts records.
-type taken struct {
+// countingOut counts records.
+type countingOut struct {
 	reader.Out
 	records uint64
 }
 
-func (t *taken) Take(rs reader.Records) error {
+func (t *countingOut) Take(rs reader.Records) error {
 	t.records += uint64(len(rs.Records))
 	return t.Out.Take(rs)
 }

@@ -58,11 +58,11 @@ func TestAReadReachesWhatWasAnswered(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			l := &oldTail{Log: st.Log(), old: old, left: 3}
 			asked, got := uint64(0), c.first
-			stands := func(ctx context.Context) (sequencer.Standing, error) {
+			readState := func(ctx context.Context) (sequencer.State, error) {
 				asked++
-				return st.Stands(ctx)
+				return st.ReadState(ctx)
 			}
-			next, err := readProved(ctx, l, stands, c.start, c.limit, reader.Each(func(rs reader.Records) error {
+			next, err := readProved(ctx, l, readState, c.start, c.limit, reader.Each(func(rs reader.Records) error {
 				if len(rs.Records) > 0 && rs.First != got {
 					t.Errorf("record %d comes where %d was due", rs.First, got)
 				}

@@ -30,7 +30,7 @@ func (n *Node) Ping(ctx context.Context) error {
 	return ErrNotConnected
 }
 
-// ErrNotConnected is a node whose connection to NATS is down.
+// ErrNotConnected means that the connection to NATS is down.
 var ErrNotConnected = errors.New("not connected")
 
 // Ready returns nil when JetStream answers and every stream on which a request failed accepts writes again. It tests
@@ -76,7 +76,7 @@ func await(ctx context.Context, result <-chan singleflight.Result) error {
 
 // writable has the leader write to the log. A stream that is gone, damaged or forbidden is no outage, and does not count.
 func (s *Stream) writable(ctx context.Context) error {
-	_, err := s.Stands(ctx)
+	_, err := s.ReadState(ctx)
 	if err != nil && !errors.Is(err, jslog.ErrNotFound) && !errors.Is(err, jslog.ErrDamaged) && !jslog.PublishDenied(err) {
 		return err
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/typedfold/fold/internal/nova/reader"
 )
 
-// retain removes from the stream's beginning what its retention does not keep, in whole frames, and never the last one.
+// retain applies the stream's retention. It removes whole frames, and never the last one.
 func (s *Stream) retain(ctx context.Context) error {
 	r, err := s.log.Retention()
 	if err != nil {
@@ -54,8 +54,7 @@ func (s *Stream) now() time.Time {
 	return time.Now()
 }
 
-// overBytes is the log sequence before which frames go when the log holds too many bytes: as many of the oldest ones as leave
-// limit bytes at least.
+// overBytes returns the log sequence before which frames can be removed so that at least limit bytes remain.
 func (s *Stream) overBytes(ctx context.Context, limit uint64) (uint64, error) {
 	d, err := s.log.Describe(ctx)
 	if err != nil {

@@ -42,7 +42,7 @@ func full(ctx context.Context, t *testing.T) (leader, other *Stream, session *Se
 			}
 		}
 		s := stream(t, n)
-		if _, err := s.Stands(ctx); err != nil { // the first one leads
+		if _, err := s.ReadState(ctx); err != nil { // the first one leads
 			t.Fatal(err)
 		}
 		streams = append(streams, s)
@@ -77,13 +77,13 @@ func TestWaitingForRoomHoldsNothingUp(t *testing.T) {
 			_, _ = other.Append(ctx, sequencer.Append{Records: big(0)})
 		}()
 	}
-	f, ok := session.s.(*forwarded)
+	f, ok := session.s.(*remoteSession)
 	if !ok {
 		t.Fatalf("the session is a %T", session.s)
 	}
 	m := f.r.message(opKeep, nil)
 	m.Header[hdrSession] = []string{f.id}
-	a, err := f.r.ask(ctx, m)
+	a, err := f.r.request(ctx, m)
 	if err != nil {
 		t.Fatalf("is the session known: %v", err)
 	}

@@ -175,7 +175,7 @@ func lifeCycle(ctx context.Context, t *testing.T, url string, options ...nats.Op
 		func() { err = n.Create(ctx, addr, jslog.Config{}) },
 		func() { s, err = n.Stream(ctx, addr) },
 		func() { _, err = s.Append(ctx, one("a")) },
-		func() { _, err = s.Stands(ctx) },
+		func() { _, err = s.ReadState(ctx) },
 		func() { _, err = stream(t, other).Append(ctx, one("b")) },
 		func() { _, err = reader.Read(ctx, s.Log(), reader.Start{}, 0, false, discard) },
 		func() { err = s.Log().Sizes(ctx, func(_, _ uint64) bool { return true }) },

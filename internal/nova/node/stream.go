@@ -17,24 +17,24 @@ import (
 	"github.com/typedfold/fold/internal/nova/sequencer"
 )
 
-// Stream is one stream as a node serves it. It is safe for concurrent use.
+// Stream is a node's handle for one stream. It is safe for concurrent use.
 type Stream struct {
 	n    *Node
 	log  *jslog.Log
-	turn chan struct{} // held by whoever finds the leader or takes over
+	turn chan struct{} // lock for looking up the leader or taking over
 	// suspect is set when a request to the leader failed. Ready then checks that the stream accepts writes.
 	suspect atomic.Bool
 
-	mu      sync.Mutex
-	leader  *sequencer.Leader // while it is here
-	serves  *serving
-	retired bool      // the log is gone; another stream of the node may serve one of the same name
-	checked time.Time // when somebody began to look whether it is
-	remote  string    // the node that led when somebody looked last; "" when nobody knows
-	silent  int       // how often in a row it has not answered in time
+	mu       sync.Mutex
+	leader   *sequencer.Leader // nil unless this node leads
+	serves   *leaderHost
+	retired  bool      // the log was deleted; a new Stream may have the same address
+	checked  time.Time // start of the last check for deletion
+	remote   string    // the last known leader, or ""
+	timeouts int       // its consecutive timeouts
 }
 
-// Log is the stream's log, to read.
+// Log returns the stream's log, for tests that inspect it.
 func (s *Stream) Log() *jslog.Log { return s.log }
 
 // Addr returns the stream's address.
@@ -43,7 +43,7 @@ func (s *Stream) Addr() nova.Addr { return s.log.Addr() }
 // MaxBatchBytes returns the size up to which every batch fits into a message of the log.
 func (s *Stream) MaxBatchBytes() int { return frame.MaxBatch(s.log.MaxMessage()) }
 
-// leading is the leader, if it is here and lives.
+// leading returns the leader if it is running on this node.
 func (s *Stream) leading() (local, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -58,21 +58,21 @@ func (s *Stream) leading() (local, bool) {
 	}
 }
 
-// errNobody is a node that does not answer for a stream: it is gone, or leads it no more. Nothing has reached it.
-var errNobody = errors.New("the leader's node does not answer")
+// errNoLeader means that a forwarded request had no responders: the node is down or no longer leads. Nothing was delivered.
+var errNoLeader = errors.New("the leader's node does not answer")
 
-// errUnanswered is a question that the leader's node did not answer in time. It changes nothing, so it can be repeated.
+// errUnanswered is a timeout of a forwarded request that changes nothing, and so can be retried.
 var errUnanswered = errors.New("no answer from the leader's node")
 
-// plane is who decides on a stream: a leader here, or one elsewhere.
-type plane interface {
+// leaderClient is a stream's leader, on this node or another.
+type leaderClient interface {
 	Append(ctx context.Context, a sequencer.Append) (sequencer.Result, error)
 	Fence(ctx context.Context, token string) (nova.Position, error)
-	Stands(ctx context.Context) (sequencer.Standing, error)
+	ReadState(ctx context.Context) (sequencer.State, error)
 	open(ctx context.Context, token string) (session, error)
 }
 
-// session is where batches of one session go, in order.
+// session is a local or forwarded append session.
 type session interface {
 	Submit(ctx context.Context, records []nova.Record, match *uint64, done func(sequencer.Result)) error
 	Tail() nova.Position
@@ -81,12 +81,12 @@ type session interface {
 	Close()
 }
 
-// attempts is how often a request looks for the leader; only such requests begin again as have reached nobody.
+// attempts limits how often a request looks for the leader. Only requests that wrote nothing are retried.
 const attempts = 4
 
-// with has f ask the stream's leader. f is called again only when nothing was written: after errNobody, when the leader
-// was superseded before it wrote, and when the stream is gone, but another node has made one of its name.
-func (s *Stream) with(ctx context.Context, f func(plane) error) error {
+// withLeader calls f with the stream's leader. It retries only if nothing was written: the leader was absent or superseded, or
+// another node has recreated the stream.
+func (s *Stream) withLeader(ctx context.Context, f func(leaderClient) error) error {
 	err := s.attempt(ctx, f)
 	e := nova.As(err, nova.CodeUnavailable)
 	if e != nil {
@@ -96,15 +96,15 @@ func (s *Stream) with(ctx context.Context, f func(plane) error) error {
 		return err
 	}
 	s.n.drop(s)
-	again, anew := s.n.Stream(ctx, s.log.Addr())
-	if anew != nil {
+	again, reopenErr := s.n.Stream(ctx, s.log.Addr())
+	if reopenErr != nil {
 		return err
 	}
 	return again.attempt(ctx, f)
 }
 
-// attempt has f ask the leader. Where several nodes take over at once, all but one of them look again.
-func (s *Stream) attempt(ctx context.Context, f func(plane) error) error {
+// attempt finds the leader and calls f. If several nodes take over at once, the losers retry.
+func (s *Stream) attempt(ctx context.Context, f func(leaderClient) error) error {
 	var dead string
 	var lost error
 	for range attempts {
@@ -118,13 +118,13 @@ func (s *Stream) attempt(ctx context.Context, f func(plane) error) error {
 		}
 		err = f(p)
 		switch {
-		case errors.Is(err, errNobody):
+		case errors.Is(err, errNoLeader):
 			dead, lost = node, nil
 		case errors.Is(err, errUnanswered):
 			lost = err
 		case superseded(err):
 			lost = err
-			s.gone(node)
+			s.forgetLeader(node)
 			if l, here := p.(local); here {
 				select {
 				case <-l.Done():
@@ -139,27 +139,27 @@ func (s *Stream) attempt(ctx context.Context, f func(plane) error) error {
 	if lost != nil {
 		return lost
 	}
-	return nova.NotWritten(fmt.Errorf("%w: node %s", errNobody, dead))
+	return nova.NotWritten(fmt.Errorf("%w: node %s", errNoLeader, dead))
 }
 
-// superseded reports whether a leader has lost its lead before it wrote what it was asked to.
+// superseded reports whether a leader was replaced before it wrote the request.
 func superseded(err error) bool {
 	e := nova.As(err, nova.CodeUnavailable)
 	return e != nil && !e.Indefinite() && errors.Is(e.Err, sequencer.ErrSuperseded)
 }
 
-// maxSilent is after how many requests in a row that a leader's node did not answer it is taken for dead. To take a stream
-// over from a node that lives is safe, and costs its sessions.
-const maxSilent = 2
+// maxTimeouts is the number of consecutive timeouts after which a leader is considered dead. Taking over from a live leader is
+// safe, but ends its sessions.
+const maxTimeouts = 2
 
-// find is the stream's leader. dead is a node that has just not answered: if the log still names it, this node takes over.
-func (s *Stream) find(ctx context.Context, dead string) (plane, string, error) {
+// find returns the stream's leader and its node. If the log names no leader, or names dead, this node takes over.
+func (s *Stream) find(ctx context.Context, dead string) (leaderClient, string, error) {
 	if l, here := s.leading(); here {
 		return l, s.n.id, nil
 	}
 	s.mu.Lock()
 	known := s.remote
-	if dead == "" && s.silent >= maxSilent {
+	if dead == "" && s.timeouts >= maxTimeouts {
 		dead = known
 	}
 	s.mu.Unlock()
@@ -184,7 +184,7 @@ func (s *Stream) find(ctx context.Context, dead string) (plane, string, error) {
 	}
 	if now.Node != "" && now.Node != dead && now.Node != s.n.id {
 		s.mu.Lock()
-		s.remote, s.silent = now.Node, 0
+		s.remote, s.timeouts = now.Node, 0
 		s.mu.Unlock()
 		return remote{s, now.Node}, now.Node, nil
 	}
@@ -195,8 +195,8 @@ func (s *Stream) find(ctx context.Context, dead string) (plane, string, error) {
 	return l, s.n.id, nil
 }
 
-// unavailable keeps what a caller can act on, and makes everything else an error that says that nothing was written. A
-// stream that is gone is forgotten, since one that is made anew under its name is another one.
+// unavailable wraps err in nova.NotWritten unless the caller can act on it. It drops a deleted stream from the cache,
+// because a recreated one is a different stream.
 func (s *Stream) unavailable(err error) error {
 	if errors.Is(err, jslog.ErrNotFound) {
 		s.n.drop(s)
@@ -205,18 +205,18 @@ func (s *Stream) unavailable(err error) error {
 		return err
 	}
 	if e := nova.As(err, nova.CodeUnavailable); e != nil {
-		err = e.Err // it says so once
+		err = e.Err // avoid a second prefix
 	}
 	return nova.NotWritten(err)
 }
 
-// lead takes the stream over. Whoever looks for the leader finds it answering: it serves before the log names it.
+// lead takes the stream over. It subscribes first, so that the node responds as soon as the log names it.
 func (s *Stream) lead(ctx context.Context) (local, error) {
 	s.mu.Lock()
 	ended := s.serves
 	s.mu.Unlock()
 	if ended != nil {
-		ended.close() // both would answer the same request, and the one that has ended would say that nothing was written
+		ended.close() // otherwise both would respond, and the old one would claim that nothing was written
 	}
 	v, err := s.serve()
 	if err != nil {
@@ -229,9 +229,9 @@ func (s *Stream) lead(ctx context.Context) (local, error) {
 	}
 	v.begin(l)
 	s.mu.Lock()
-	s.leader, s.serves, s.remote, s.silent = l, v, "", 0
+	s.leader, s.serves, s.remote, s.timeouts = l, v, "", 0
 	s.mu.Unlock()
-	s.n.o.Logger.Info("nova: leads", "stream", s.log.Addr().String(), "node", s.n.id)
+	s.n.o.Logger.Info("nova: became stream leader", "stream", s.log.Addr().String(), "node", s.n.id)
 	if s.n.o.Events.Led != nil {
 		s.n.o.Events.Led(s.log.Addr())
 	}
@@ -239,14 +239,14 @@ func (s *Stream) lead(ctx context.Context) (local, error) {
 	return local{l, v}, nil
 }
 
-// watch applies retention while the leader leads, has it end when the stream is gone, and cleans up after it.
-func (s *Stream) watch(l *sequencer.Leader, v *serving) {
+// watch runs the periodic maintenance of a leader, and cleans up when it stops.
+func (s *Stream) watch(l *sequencer.Leader, v *leaderHost) {
 	t := time.NewTicker(s.n.o.RetainEvery)
 	defer t.Stop()
 	for {
 		select {
 		case <-t.C:
-			until(l.Done(), s.n.o.RetainEvery, s.tend)
+			until(l.Done(), s.n.o.RetainEvery, s.maintain)
 			v.expire()
 		case <-l.Done():
 			v.close()
@@ -255,7 +255,7 @@ func (s *Stream) watch(l *sequencer.Leader, v *serving) {
 				s.leader, s.serves = nil, nil
 			}
 			s.mu.Unlock()
-			s.n.o.Logger.Info("nova: leads no more", "stream", s.log.Addr().String(), "node", s.n.id, "why", l.Err())
+			s.n.o.Logger.Info("nova: no longer stream leader", "stream", s.log.Addr().String(), "node", s.n.id, "why", l.Err())
 			if s.n.o.Events.LeadEnded != nil {
 				s.n.o.Events.LeadEnded(s.log.Addr(), l.Err())
 			}
@@ -264,7 +264,7 @@ func (s *Stream) watch(l *sequencer.Leader, v *serving) {
 	}
 }
 
-// until runs f with a context that ends after a time, and when done is closed.
+// until runs f with a context that is canceled after a timeout or when done is closed.
 func until(done <-chan struct{}, after time.Duration, f func(context.Context)) {
 	ctx, cancel := context.WithTimeout(context.Background(), after)
 	defer cancel()
@@ -278,18 +278,17 @@ func until(done <-chan struct{}, after time.Duration, f func(context.Context)) {
 	f(ctx)
 }
 
-// tend does what is due now and then while the leader is here.
-func (s *Stream) tend(ctx context.Context) {
+// maintain checks that the stream exists and applies its retention.
+func (s *Stream) maintain(ctx context.Context) {
 	if !s.check(ctx) {
 		return
 	}
 	if err := s.retain(ctx); err != nil && ctx.Err() == nil {
-		s.n.o.Logger.Warn("nova: retention", "stream", s.log.Addr().String(), "err", err)
+		s.n.o.Logger.Warn("nova: applying retention failed", "stream", s.log.Addr().String(), "err", err)
 	}
 }
 
-// check looks whether the stream is still the one that was opened, and forgets it if it is not. A log that does not answer
-// says nothing.
+// check drops the stream and returns false if it was deleted or recreated. It returns true if NATS does not respond.
 func (s *Stream) check(ctx context.Context) (there bool) {
 	there = !errors.Is(s.log.Current(ctx), jslog.ErrNotFound)
 	if !there {
@@ -298,8 +297,8 @@ func (s *Stream) check(ctx context.Context) (there bool) {
 	return there
 }
 
-// retire has the stream be served no more: the node may serve another one of its name under the same subject, and only one
-// of them may answer there. A leader that is left ends by itself, since its log is gone.
+// retire stops serving a deleted stream, because a recreated one uses the same subject. It does not wait for the leader,
+// which fails without its log.
 func (s *Stream) retire() {
 	s.mu.Lock()
 	s.retired = true
@@ -311,12 +310,12 @@ func (s *Stream) retire() {
 	if l != nil {
 		left, leave := context.WithCancel(context.Background())
 		leave()
-		_ = l.Stop(left) // nobody waits for it
+		_ = l.Stop(left) // does not wait
 	}
 }
 
-// lookAfter has the stream looked at now and then while it is used, and no leader here does so.
-func (s *Stream) lookAfter(every time.Duration) {
+// checkIfDue starts a check for deletion if one is due and no local leader does it.
+func (s *Stream) checkIfDue(every time.Duration) {
 	s.mu.Lock()
 	due := s.leader == nil && time.Since(s.checked) > every
 	if due {
@@ -343,7 +342,7 @@ func (s *Stream) close(ctx context.Context) error {
 
 // Append appends one batch; see sequencer.Leader. It is one attempt.
 func (s *Stream) Append(ctx context.Context, a sequencer.Append) (r sequencer.Result, err error) {
-	err = s.with(ctx, func(p plane) error {
+	err = s.withLeader(ctx, func(p leaderClient) error {
 		r, err = p.Append(ctx, a)
 		return err
 	})
@@ -355,23 +354,23 @@ func (s *Stream) Fence(ctx context.Context, token string) (tail nova.Position, e
 	if err := nova.CheckToken(token); err != nil {
 		return tail, err
 	}
-	err = s.with(ctx, func(p plane) error {
+	err = s.withLeader(ctx, func(p leaderClient) error {
 		tail, err = p.Fence(ctx, token)
 		return err
 	})
 	return tail, err
 }
 
-// Stands is the stream's state at some moment after the call.
-func (s *Stream) Stands(ctx context.Context) (st sequencer.Standing, err error) {
-	err = s.with(ctx, func(p plane) error {
-		st, err = p.Stands(ctx)
+// ReadState returns the stream's state at some moment after the call began.
+func (s *Stream) ReadState(ctx context.Context) (st sequencer.State, err error) {
+	err = s.withLeader(ctx, func(p leaderClient) error {
+		st, err = p.ReadState(ctx)
 		return err
 	})
 	return st, err
 }
 
-// Trim removes the records before a number, as far as whole frames go, and is the first position that is left.
+// Trim removes the whole frames before a record, and returns the position of the oldest remaining record.
 func (s *Stream) Trim(ctx context.Context, record uint64) (nova.Position, error) {
 	var first nova.Position
 	err := s.n.change(func() error {
@@ -390,14 +389,14 @@ func (s *Stream) Trim(ctx context.Context, record uint64) (nova.Position, error)
 // Details is a stream's configuration and current state.
 type Details struct {
 	Description
-	sequencer.Standing
+	sequencer.State
 	First  nova.Position
 	Leader string
 }
 
 // Describe returns the stream's configuration and current state.
 func (s *Stream) Describe(ctx context.Context) (d Details, err error) {
-	if d.Standing, err = s.Stands(ctx); err != nil {
+	if d.State, err = s.ReadState(ctx); err != nil {
 		return d, err
 	}
 	if d.Description, err = s.log.Describe(ctx); err != nil {
@@ -410,38 +409,38 @@ func (s *Stream) Describe(ctx context.Context) (d Details, err error) {
 	return d, err
 }
 
-// Leader is the node that leads the stream as the log says, which may be outdated; "" is none.
+// Leader returns the node that the log names as leader, or "". The result may be stale.
 func (s *Stream) Leader(ctx context.Context) (string, error) {
 	e, err := s.log.Leader(ctx)
 	return e.Node, err
 }
 
-// answers notes whether the leader's node has answered in time.
-func (s *Stream) answers(node string, yes bool) {
+// recordResponse records whether the leader's node responded in time.
+func (s *Stream) recordResponse(node string, yes bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
 	case s.remote != node:
 	case yes:
-		s.silent = 0
+		s.timeouts = 0
 	default:
-		s.silent++
+		s.timeouts++
 	}
 }
 
-// gone forgets a node that nobody answers for.
-func (s *Stream) gone(node string) {
+// forgetLeader clears the cached leader if it is node.
+func (s *Stream) forgetLeader(node string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.remote == node {
-		s.remote, s.silent = "", 0
+		s.remote, s.timeouts = "", 0
 	}
 }
 
-// nobody turns the errors that say that a request reached no one into errNobody.
-func nobody(err error) error {
+// mapNoResponders maps nats.ErrNoResponders to errNoLeader.
+func mapNoResponders(err error) error {
 	if errors.Is(err, nats.ErrNoResponders) {
-		return errNobody
+		return errNoLeader
 	}
 	return err
 }

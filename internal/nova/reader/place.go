@@ -9,9 +9,9 @@ import (
 	"github.com/typedfold/fold/internal/nova/jslog"
 )
 
-// place finds the frame that a read begins in: its sequence in the log, and the position of the first record that is read.
-// For a time that is the frame's first record; those that are older are left out later.
-func place(ctx context.Context, l Log, b bounds, s Start) (seq uint64, at nova.Position, err error) {
+// locate returns the log sequence of the frame in which a read starts, and the position of its first record. For a start by
+// time that is the frame's first record, and the read skips older ones.
+func locate(ctx context.Context, l Log, b bounds, s Start) (seq uint64, at nova.Position, err error) {
 	first, tail := b.first.state, b.last.state
 	want := s.N
 	switch s.Kind {
@@ -37,7 +37,7 @@ func place(ctx context.Context, l Log, b bounds, s Start) (seq uint64, at nova.P
 	return e.seq, nova.Position{SeqNum: want}, err
 }
 
-// FrameOf is the sequence in the log of the frame that holds a record, and the number of that frame's first one.
+// FrameOf returns the log sequence of the frame that holds a record, and the number of that frame's first record.
 func FrameOf(ctx context.Context, l Log, record uint64) (seq, first uint64, err error) {
 	b, err := boundsOf(ctx, l)
 	if err != nil {
@@ -53,8 +53,8 @@ func FrameOf(ctx context.Context, l Log, record uint64) (seq, first uint64, err 
 	return e.seq, e.state.Next, err
 }
 
-// search finds the last frame whose state before it has the property, which every frame before that one has too; the
-// first frame if none has.
+// search returns the last frame whose initial state satisfies before, or the first frame if none does. before must hold for
+// a prefix of the log.
 func search(ctx context.Context, l Log, b bounds, before func(frame.State) bool) (edge, error) {
 	best, low, high := b.first, b.first.seq+1, b.last.seq
 	for low <= high {
@@ -80,8 +80,8 @@ func search(ctx context.Context, l Log, b bounds, before func(frame.State) bool)
 	return best, nil
 }
 
-// FrameAt is the sequence in the log of the frame that holds the first record that is not older than a time in
-// milliseconds of Unix time; the last frame when all are older.
+// FrameAt returns the log sequence of the frame with the first record at or after a time, or of the last frame if all are
+// older.
 func FrameAt(ctx context.Context, l Log, unixMilli int64) (uint64, error) {
 	b, err := boundsOf(ctx, l)
 	if err != nil {

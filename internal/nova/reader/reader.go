@@ -11,16 +11,16 @@ import (
 	"github.com/typedfold/fold/internal/nova/jslog"
 )
 
-// Start is where a read begins: at a record, at so many records before the tail, or at a time.
+// Start is the start of a read: a sequence number, an offset from the tail, or a time.
 type Start struct {
 	Kind StartKind
 	// N is the record's number, the number of records before the tail, or milliseconds of Unix time.
 	N uint64
-	// Clamp: a record that is not kept any more, or not there yet, is the first one that is kept, or the tail.
+	// Clamp moves a start that is out of range to the oldest retained record or the tail.
 	Clamp bool
 }
 
-// StartKind says what a Start counts.
+// StartKind selects the meaning of Start.N.
 type StartKind uint8
 
 const (
@@ -35,16 +35,16 @@ type Records struct {
 	Records []nova.Record
 }
 
-// Out is where a read's records go. An error ends the read.
+// Out receives the records of a read. An error ends the read.
 type Out interface {
-	// Take is called with records in order, 1,000 at most, which are its own until it returns, and their bytes too. With
-	// none, the tail is reached, of a read that follows.
+	// Take receives up to 1,000 records in order. They and their bytes are valid only during the call. A call without
+	// records means that a following read has reached the tail.
 	Take(Records) error
-	// Pause is called before the read waits for the log: nothing may be taken for a while.
+	// Pause is called before the read blocks on the log.
 	Pause() error
 }
 
-// Each is an Out that is called for records, and does nothing in a pause.
+// Each adapts a function to Out.
 type Each func(Records) error
 
 // Take calls the function.
@@ -53,7 +53,7 @@ func (f Each) Take(r Records) error { return f(r) }
 // Pause does nothing.
 func (Each) Pause() error { return nil }
 
-// Log is what a reader needs; *jslog.Log is one.
+// Log is the part of *jslog.Log that a reader uses.
 type Log interface {
 	Last(ctx context.Context) (jslog.Stored, error)
 	From(ctx context.Context, seq uint64) (jslog.Stored, error)
@@ -61,19 +61,19 @@ type Log interface {
 	Begun(ctx context.Context) (bool, error)
 }
 
-// Bounds are the first record that is kept, and the tail.
+// Bounds returns the position of the oldest retained record, and the tail.
 func Bounds(ctx context.Context, l Log) (first, tail nova.Position, err error) {
 	b, err := boundsOf(ctx, l)
 	return b.first.state.Position(), b.last.state.Position(), err
 }
 
-// edge is one frame's place and a state beside it.
+// edge is a frame's log sequence with the state before or after it.
 type edge struct {
 	seq   uint64 // of the log
 	state frame.State
 }
 
-// bounds are the log's ends: the state before its first frame, and behind its last.
+// bounds holds the states before the log's first frame and after its last.
 type bounds struct{ first, last edge }
 
 func boundsOf(ctx context.Context, l Log) (b bounds, err error) {
@@ -107,15 +107,15 @@ func boundsOf(ctx context.Context, l Log) (b bounds, err error) {
 	return b, nil
 }
 
-// Read hands out the records from a place on, in order, and returns where the next record is read. Without follow it
-// ends at the tail that the stream had when it began. With follow, out is told when that tail is reached, and the read ends
-// with the context. limit bounds the number of records; 0 is no limit.
+// Read passes the records from start to out, and returns the position of the next one. Without follow it ends at the tail
+// that the log reported when it began. With follow it signals that tail to out and continues until ctx is done. A limit of 0
+// means no limit.
 func Read(ctx context.Context, l Log, start Start, limit uint64, follow bool, out Out) (next nova.Position, err error) {
 	b, err := boundsOf(ctx, l)
 	if err != nil {
 		return next, err
 	}
-	at, next, err := place(ctx, l, b, start)
+	at, next, err := locate(ctx, l, b, start)
 	if err != nil {
 		return next, err
 	}
@@ -148,7 +148,7 @@ func Read(ctx context.Context, l Log, start Start, limit uint64, follow bool, ou
 	return r.next, nil
 }
 
-// wait is the next frame. Out is told before it waits for one.
+// wait returns the next frame. It calls Pause before it blocks.
 func (r *run) wait(ctx context.Context, frames *jslog.Frames) (jslog.Stored, error) {
 	stored, ok, err := frames.Ready(ctx)
 	if err != nil || ok {
@@ -160,29 +160,29 @@ func (r *run) wait(ctx context.Context, frames *jslog.Frames) (jslog.Stored, err
 	return frames.Next(ctx)
 }
 
-// run is one read under way.
+// run is the state of one read.
 type run struct {
-	next   nova.Position
-	left   uint64
-	tail   uint64
-	follow bool
-	told   bool  // that the tail was reached
-	since  int64 // records before this time are left out; 0 is none
-	out    Out
-	frames frame.Scanner
+	next     nova.Position
+	left     uint64
+	tail     uint64
+	follow   bool
+	reported bool  // that the tail was reached
+	since    int64 // records before this time are left out; 0 is none
+	out      Out
+	frames   frame.Scanner
 }
 
 func (r *run) done() bool { return r.left == 0 || !r.follow && r.next.SeqNum >= r.tail }
 
 func (r *run) atTail() error {
-	if r.told || !r.follow {
+	if r.reported || !r.follow {
 		return nil
 	}
-	r.told = true
+	r.reported = true
 	return r.out.Take(Records{First: r.next.SeqNum})
 }
 
-// frame hands over the records of one frame that are wanted.
+// frame delivers the requested records of one frame.
 func (r *run) frame(stored jslog.Stored) error {
 	before, err := r.frames.Begin(stored.Payload)
 	switch {
@@ -212,7 +212,7 @@ func damaged(stored jslog.Stored, err error) error {
 	return fmt.Errorf("frame at log sequence %d: %w", stored.Seq, err)
 }
 
-// gap is a frame that does not begin where the one before ended: what was there is removed.
+// gap returns the error for a frame that does not continue the previous one, because records were removed in between.
 func (r *run) gap(stored jslog.Stored) error {
 	f, err := frame.Parse(stored.Payload)
 	if err != nil {
@@ -221,7 +221,7 @@ func (r *run) gap(stored jslog.Stored) error {
 	return nova.OutOfRange(r.next.SeqNum, f.State.Position(), f.After().Position())
 }
 
-// batch hands over records, the first of which has number seq, without those before the start.
+// batch delivers records numbered from seq, skipping those before the start.
 func (r *run) batch(seq uint64, records []nova.Record) error {
 	skip := min(r.next.SeqNum-seq, uint64(len(records)))
 	records = records[skip:]

@@ -54,7 +54,7 @@ func TestStreamMadeAnew(t *testing.T) {
 	if _, err := two.Append(ctx, Append{Records: bodies("a")}); err != nil {
 		t.Fatal(err)
 	}
-	if st, err := one.Stands(ctx); err == nil {
+	if st, err := one.ReadState(ctx); err == nil {
 		t.Errorf("the leader of the stream that is gone stands at %+v", st)
 	}
 	if _, err := one.Append(ctx, Append{Records: bodies("b")}); nova.As(err, nova.CodeUnavailable) == nil {

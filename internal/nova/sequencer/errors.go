@@ -3,12 +3,12 @@ package sequencer
 import "errors"
 
 var (
-	// ErrSuperseded: another node leads the stream.
+	// ErrSuperseded means that another node has taken the stream over.
 	ErrSuperseded = errors.New("another node leads the stream")
-	// ErrStopped: this leader was asked to stop.
+	// ErrStopped means that Stop was called.
 	ErrStopped = errors.New("leader stopped")
-	// ErrUnproved: what the log acknowledged was sent before the question came.
+	// ErrUnproved means that the acknowledged write was sent before the request that it should confirm.
 	ErrUnproved = errors.New("the lead is not proved")
-	// ErrTimeout: the log did not answer.
+	// ErrTimeout means that the log did not respond in time.
 	ErrTimeout = errors.New("no answer from the log")
 )

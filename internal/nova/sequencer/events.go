@@ -2,35 +2,35 @@ package sequencer
 
 import "time"
 
-// Events tell what a leader does; any of them may be nil. They are called on the leader's goroutine, in the order of the log,
-// and must not block.
+// Events are optional callbacks for a leader's activity. They run on the leader's goroutine in log order, and must not
+// block.
 type Events struct {
-	// Committed: a frame with batches is in the log. It is called when their writers have been answered.
+	// Committed is called for each stored frame of batches, after their results were delivered.
 	Committed func(Committed)
-	// Missed: a batch was refused because its first record would have got another number.
+	// Missed is called when a batch is rejected for its expected sequence number.
 	Missed func()
-	// Refused: a batch was refused because of its token, or of a fence that ended its session.
+	// Refused is called when a batch is rejected for its token, or because a fence ended its session.
 	Refused func()
-	// Fenced: a fence is in the log, and is not answered yet. What was admitted before it has been answered.
+	// Fenced is called when a fence is stored: after the results of earlier batches, and before its own.
 	Fenced func(token string, fence uint64)
-	// Indefinite: so many batches were given up, and may be in the log.
+	// Indefinite is called when batches fail with an unknown outcome.
 	Indefinite func(batches int)
-	// Recovering: the log refused a message, or did not answer, and is led anew.
+	// Recovering is called when the log rejects or does not acknowledge a message, before the leader starts a new epoch.
 	Recovering func(err error)
-	// Recovered: the leader goes on after so long.
+	// Recovered is called when the leader resumes.
 	Recovered func(took time.Duration)
 }
 
 // Committed is one frame of batches.
 type Committed struct {
 	Batches, Records int
-	// Bytes are what the records count for in limits.
+	// Bytes is the size of the records, as limits count it.
 	Bytes int64
-	// Took is from sending the frame to the log's acknowledgment.
+	// Took is the time from sending the frame to its acknowledgment.
 	Took time.Duration
 }
 
-func (l *Leader) tellCommitted(k *link) {
+func (l *Leader) reportCommitted(k *link) {
 	if l.o.Events.Committed == nil || len(k.appends) == 0 {
 		return
 	}

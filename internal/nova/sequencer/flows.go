@@ -1,27 +1,27 @@
 package sequencer
 
-// Flow says which batches are admitted in the order of their submission: those of one session, as NewFlow gives it out, or, for
-// the zero value, all one-shots. Batches of a flow come after all that were submitted before it was given out, so that what is
-// left of a connection that was lost does not come after what is sent over the next one.
+// Flow identifies batches that are admitted in submission order: those of one session or, for the zero value, all unary
+// appends. A flow's batches come after everything submitted before NewFlow, so that the remains of a lost connection can't
+// follow what is resent on the next one.
 type Flow struct{ id, after uint64 }
 
-// flows are the appends that wait to be admitted. Those of one flow come out in order, and flows come out in turn, so that
-// each has its share of the bytes however much the others ask for. The zero value is empty.
+// flows queues appends for admission. It is FIFO within a flow and deficit round robin across flows, so that each gets a
+// fair share of the bytes. The zero value is empty.
 type flows struct {
 	of   map[uint64]*flow
-	turn fifo[*flow] // those that have something; the first one's turn it is
-	idle *flow       // one that had something, to be used again
-	past uint64      // everything that was submitted up to here is out
+	turn fifo[*flow] // non-empty flows, the current one first
+	idle *flow       // an empty flow to reuse
+	past uint64      // all submissions up to this number are dequeued
 }
 
-// flow is what one session has waiting, or all one-shots together.
+// flow is the queue of one Flow.
 type flow struct {
 	Flow
 	items  fifo[item]
-	credit int64 // bytes that it may still have in this turn
+	credit int64 // bytes left in this turn
 }
 
-// turnBytes is what a flow may have admitted in a turn. A larger batch waits for several.
+// turnBytes is a flow's credit per turn. A larger batch waits several turns.
 const turnBytes = 64 << 10
 
 func (f *flows) add(it item) {
@@ -40,17 +40,17 @@ func (f *flows) add(it item) {
 	w.items.push(it)
 }
 
-// next takes out the append whose turn it is.
+// next dequeues the next append.
 func (f *flows) next() (it item, ok bool) {
 	for looked := false; f.turn.len() > 0; {
 		w := f.turn.first()
 		if w.after > f.past && !looked {
 			looked = true
-			f.look()
+			f.updatePast()
 		}
 		if w.after > f.past {
 			f.turn.pop()
-			f.turn.push(w) // what was there before is another flow's, whose turn comes
+			f.turn.push(w) // another flow still holds an earlier submission
 			continue
 		}
 		if it = w.items.first(); it.size > w.credit {
@@ -71,8 +71,8 @@ func (f *flows) next() (it item, ok bool) {
 	return item{}, false
 }
 
-// look finds up to where everything that was submitted is out.
-func (f *flows) look() {
+// updatePast recomputes past.
+func (f *flows) updatePast() {
 	oldest := f.turn.first().items.first().number
 	for _, w := range f.turn.all[f.turn.at:] {
 		oldest = min(oldest, w.items.first().number)
@@ -80,10 +80,10 @@ func (f *flows) look() {
 	f.past = oldest - 1
 }
 
-// fifo is a queue that keeps its memory.
+// fifo is a queue that reuses its memory.
 type fifo[T any] struct {
 	all []T
-	at  int // those before are out
+	at  int // index of the head
 }
 
 func (q *fifo[T]) len() int { return len(q.all) - q.at }

@@ -10,7 +10,7 @@ import (
 )
 
 func waits(flow uint64, n int, size int64) item {
-	return item{append: &Append{Flow: Flow{id: flow}, Records: make([]nova.Record, n)}, held: held{size: size}}
+	return item{append: &Append{Flow: Flow{id: flow}, Records: make([]nova.Record, n)}, reservation: reservation{size: size}}
 }
 
 // TestFlowsTakeTurns: by bytes, and each in its own order.

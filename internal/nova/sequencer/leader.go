@@ -1,5 +1,5 @@
-// Package sequencer leads one stream: it admits batches at one cursor, chains frames into the log with several in flight,
-// and answers nobody before the log has.
+// Package sequencer implements the leader of one stream. It assigns sequence numbers to batches, pipelines frames into the
+// log, and acknowledges a batch only after the log has.
 package sequencer
 
 import (
@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/semaphore" // bytes in flight, with a context
+	"golang.org/x/sync/semaphore"
 
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/frame"
@@ -18,7 +18,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// Log is what a leader needs of its stream's log; OfJetStream makes one.
+// Log is the storage that a leader writes to. See OfJetStream.
 type Log interface {
 	TakeOver(ctx context.Context, node string) (jslog.Epoch, error)
 	Leader(ctx context.Context) (jslog.Epoch, error)
@@ -37,7 +37,7 @@ type Chain interface {
 	Close() error
 }
 
-// OfJetStream is the log in JetStream.
+// OfJetStream adapts a JetStream log to Log.
 func OfJetStream(l *jslog.Log) Log { return jetStream{l} }
 
 type jetStream struct{ *jslog.Log }
@@ -46,48 +46,47 @@ func (l jetStream) Chain(node string, replies func(jslog.Reply)) (Chain, error) 
 	return l.Sender(node, replies)
 }
 
-// Options shape a leader. Zero values are the defaults.
+// Options configures a leader. Zero values select the defaults.
 type Options struct {
-	// Node names this leader's process in the log; it must be another one after each start.
+	// Node identifies the leader's process in the log. It must change with each start.
 	Node string
 	// Window is how many frames may be in flight; default 32, and at most what the log allows.
 	Window int
 	// AckTimeout is how long the log may take for one frame; default 5 s.
 	AckTimeout time.Duration
-	// RecoverTimeout bounds the time to find out what became of frames after trouble, and to get one into the log again;
-	// default 20 s.
+	// RecoverTimeout limits the time from a failed write to the next stored frame; default 20 s.
 	RecoverTimeout time.Duration
-	// MaxBytes bounds the records that are held: queued, or in flight; default 64 MiB. An eighth of it is for one-shots alone.
+	// MaxBytes limits the records that are queued or in flight; default 64 MiB. An eighth is reserved for unary appends.
 	MaxBytes int
-	// WindowBytes bounds the frames in flight in bytes; default 2 MiB. One may be in flight in any case.
+	// WindowBytes limits the bytes of frames in flight; default 2 MiB. One frame is always allowed.
 	WindowBytes int
 	// Now is the clock of timestamps; default time.Now.
 	Now func() time.Time
-	// Events tell what the leader does.
+	// Events holds optional callbacks.
 	Events Events
 }
 
-// Validate reports the first option that makes no sense.
+// Validate returns an error if an option is invalid.
 func (o Options) Validate() error {
 	switch {
 	case o.Node == "":
 		return errors.New("a leader needs a node name")
 	case o.Window < 0:
-		return fmt.Errorf("a window of %d frames; 0 is the default of %d", o.Window, jslog.DefaultWindow)
+		return fmt.Errorf("negative Window %d; use 0 for the default of %d", o.Window, jslog.DefaultWindow)
 	case o.WindowBytes < 0:
-		return fmt.Errorf("a window of %d bytes; 0 is the default of %d", o.WindowBytes, DefaultWindowBytes)
+		return fmt.Errorf("negative WindowBytes %d; use 0 for the default of %d", o.WindowBytes, DefaultWindowBytes)
 	case o.MaxBytes < 0:
-		return fmt.Errorf("room for %d bytes; 0 is the default of %d", o.MaxBytes, DefaultMaxBytes)
+		return fmt.Errorf("negative MaxBytes %d; use 0 for the default of %d", o.MaxBytes, DefaultMaxBytes)
 	case o.AckTimeout < 0 || o.RecoverTimeout < 0:
-		return fmt.Errorf("a negative timeout: %v for one frame, %v to recover; 0 is the default", o.AckTimeout, o.RecoverTimeout)
+		return fmt.Errorf("negative timeout: AckTimeout %v, RecoverTimeout %v; use 0 for the default", o.AckTimeout, o.RecoverTimeout)
 	}
 	return nil
 }
 
-// DefaultMaxBytes bounds the records that one leader holds.
+// DefaultMaxBytes is the default of Options.MaxBytes.
 const DefaultMaxBytes = 64 << 20
 
-// DefaultWindowBytes bounds the frames that one leader has in flight. What comes newly waits for as much.
+// DefaultWindowBytes is the default of Options.WindowBytes. A new batch may queue behind this many bytes.
 const DefaultWindowBytes = 2 << 20
 
 func (o Options) withDefaults() Options {
@@ -102,20 +101,20 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// shots is how many bytes are for one-shots alone.
-func (o *Options) shots() int { return max(o.MaxBytes/8, 1) }
+// unaryBytes returns the bytes reserved for unary appends.
+func (o *Options) unaryBytes() int { return max(o.MaxBytes/8, 1) }
 
 // Append is one batch to be admitted.
 type Append struct {
 	protocol.Append
-	// Flow is whose batch it is. Flows take turns.
+	// Flow is the batch's session. Flows take turns.
 	Flow Flow
-	// Records are the leader's from then on: it sets their timestamps.
+	// Records are owned by the leader once submitted. It sets their timestamps.
 	Records []nova.Record
 }
 
-// Result is what came of a batch: Start and End, which is one past its last record, or Err: *FencedError, *MissedError,
-// *UnavailableError.
+// Result is the outcome of a batch. End is one past its last record. Err is nil, or a *nova.Error with CodeFenced,
+// CodeMissed or CodeUnavailable.
 type Result struct {
 	Start, End nova.Position
 	// Tail is the committed tail.
@@ -123,8 +122,8 @@ type Result struct {
 	Err  error
 }
 
-// Standing is a stream's state that this leader has proved to be current after it was asked.
-type Standing struct {
+// State is a stream's state, confirmed by a write that was sent after it was requested.
+type State struct {
 	Tail  nova.Position
 	Token string
 	Fence uint64
@@ -135,8 +134,8 @@ type Leader struct {
 	log   Log
 	o     Options
 	chain Chain
-	bytes *semaphore.Weighted // of flows
-	shots *semaphore.Weighted // bytes of one-shots
+	bytes *semaphore.Weighted // for sessions
+	unary *semaphore.Weighted // for unary appends
 	wake  chan struct{}
 	ended chan struct{}
 	limit int // of a frame's payload
@@ -150,23 +149,23 @@ type Leader struct {
 	closed    bool
 	err       error
 
-	// The rest is the loop's own.
+	// Only the loop's goroutine uses the fields below.
 	epoch     jslog.Epoch
 	window    int
 	slot      int
-	last      uint64 // the sequence that the log's last message has after all that was sent
+	last      uint64 // expected log sequence of the last message sent
 	nextID    uint64
-	events    uint64      // counts what happens, so that a proof can be told from an earlier write
-	cursor    frame.State // behind everything that was admitted
+	events    uint64      // logical clock that orders requests and the writes that confirm them
+	cursor    frame.State // after all admitted batches
 	committed frame.State
 	waiting   flows   // to be admitted
 	pending   []*link // sent, in order
 	unsent    []*link
-	troubled  error     // why nothing may be sent
-	stuck     time.Time // when the trouble began, if nothing was stored since
-	tries     int       // how often the log was led anew since something was stored
+	failure   error     // the failure that blocks sending until recovery
+	failedAt  time.Time // first failure since a message was stored
+	tries     int       // recovery attempts since a message was stored
 	stopping  bool
-	handed    bool
+	released  bool
 	buf       []byte
 }
 
@@ -175,19 +174,19 @@ type item struct {
 	append   *Append
 	appended func(Result)
 	fence    *string
-	stands   func(Standing, error)
+	onState  func(State, error)
 	stop     bool
 	number   uint64 // in the order of submission, from 1
-	held
+	reservation
 }
 
-// Start takes the stream over and proves it. ctx bounds only the start.
+// Start takes the stream over and confirms the leadership. ctx applies only to starting.
 func Start(ctx context.Context, log Log, o Options) (*Leader, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
 	l := &Leader{log: log, o: o.withDefaults(), wake: make(chan struct{}, 1), ended: make(chan struct{}), nextID: 1}
-	l.bytes, l.shots = semaphore.NewWeighted(int64(l.o.MaxBytes-l.o.shots())), semaphore.NewWeighted(int64(l.o.shots()))
+	l.bytes, l.unary = semaphore.NewWeighted(int64(l.o.MaxBytes-l.o.unaryBytes())), semaphore.NewWeighted(int64(l.o.unaryBytes()))
 	l.limit = frameLimit(log.MaxMessage())
 	var err error
 	if l.chain, err = log.Chain(l.o.Node, l.replied); err != nil {
@@ -202,10 +201,10 @@ func Start(ctx context.Context, log Log, o Options) (*Leader, error) {
 	return l, nil
 }
 
-// begin leads a log, which gets its first frame if its creation was cut off before.
+// begin takes the log over, after completing an interrupted creation.
 func (l *Leader) begin(ctx context.Context) (frame.State, error) {
 	for {
-		seen, err := l.look(ctx)
+		seen, err := l.inspect(ctx)
 		if err != nil {
 			return frame.State{}, err
 		}
@@ -217,54 +216,54 @@ func (l *Leader) begin(ctx context.Context) (frame.State, error) {
 				return frame.State{}, err
 			}
 		default:
-			return frame.State{}, fmt.Errorf("%w: it has begun, and lost all its frames; a log in memory does when all its servers are restarted", jslog.ErrDamaged)
+			return frame.State{}, fmt.Errorf("%w: it has lost all its frames, as a memory stream does when all its servers restart", jslog.ErrDamaged)
 		}
 	}
 }
 
-// look finds out how to start with the log.
-func (l *Leader) look(ctx context.Context) (seen protocol.LogStartSeen, err error) {
+// inspect gathers the input of protocol.StartLog.
+func (l *Leader) inspect(ctx context.Context) (seen protocol.LogStartSeen, err error) {
 	if seen.Begun, err = l.log.Begun(ctx); err != nil || !seen.Begun {
 		return seen, err
 	}
 	_, err = l.newest(ctx)
-	if seen.HasFrame = err == nil; errors.Is(err, errOutdated) && ctx.Err() == nil {
+	if seen.HasFrame = err == nil; errors.Is(err, errStaleRead) && ctx.Err() == nil {
 		err = nil
 	}
 	return seen, err
 }
 
-// Done is closed when the leader has ended; Err says why.
+// Done returns a channel that is closed when the leader has stopped.
 func (l *Leader) Done() <-chan struct{} { return l.ended }
 
-// Err is why the leader ended; nil while it leads.
+// Err returns why the leader stopped, or nil while it runs.
 func (l *Leader) Err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.err
 }
 
-// Node is the name that the log knows this leader by.
+// Node returns the leader's name in the log.
 func (l *Leader) Node() string { return l.o.Node }
 
-// Submit hands a batch over. done is called once, on the leader's goroutine, for the batches of a flow in the order of
-// submissions where those are acknowledged; it must not block. Submit itself waits while too many bytes are held.
+// Submit queues a batch, and blocks while the leader is at MaxBytes. done is called once, on the leader's goroutine, and
+// must not block. A flow's acknowledgments arrive in submission order.
 func (l *Leader) Submit(ctx context.Context, a Append, done func(Result)) error {
 	if err := l.check(&a); err != nil {
 		return err
 	}
-	room, most := l.bytes, l.o.MaxBytes-l.o.shots()
+	room, most := l.bytes, l.o.MaxBytes-l.o.unaryBytes()
 	if a.Flow.id == 0 {
-		room, most = l.shots, l.o.shots()
+		room, most = l.unary, l.o.unaryBytes()
 	}
-	h := held{room: room, size: min(int64(nova.BatchBytes(a.Records)), int64(most))}
+	h := reservation{room: room, size: min(int64(nova.BatchBytes(a.Records)), int64(most))}
 	if err := room.Acquire(ctx, h.size); err != nil {
-		return nova.NotWritten(fmt.Errorf("wait for room for %d bytes: %w", h.size, err))
+		return nova.NotWritten(fmt.Errorf("wait for %d bytes of buffer space: %w", h.size, err))
 	}
-	return l.enqueue(item{append: &a, appended: done, held: h})
+	return l.enqueue(item{append: &a, appended: done, reservation: h})
 }
 
-// NewFlow is a flow for the batches of one session.
+// NewFlow returns the flow for a new session.
 func (l *Leader) NewFlow() Flow {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -272,13 +271,13 @@ func (l *Leader) NewFlow() Flow {
 	return Flow{id: l.flow, after: l.submitted}
 }
 
-// held are bytes that count in one of the leader's bounds until they are released.
-type held struct {
+// reservation is a share of one of the leader's byte limits.
+type reservation struct {
 	room *semaphore.Weighted
 	size int64
 }
 
-func (h held) release() {
+func (h reservation) release() {
 	if h.size > 0 {
 		h.room.Release(h.size)
 	}
@@ -288,7 +287,7 @@ func (l *Leader) check(a *Append) error {
 	return CheckBatch(&frame.Batch{Token: a.Token, Records: a.Records}, l.limit)
 }
 
-// CheckBatch is what a batch has to be for a leader whose log takes messages of so many bytes; else it is nova.ErrInvalid.
+// CheckBatch returns nova.ErrInvalid if a batch is invalid or does not fit into a message of maxMessage bytes.
 func CheckBatch(b *frame.Batch, maxMessage int) error {
 	if err := nova.CheckToken(b.Token); err != nil {
 		return err
@@ -297,15 +296,15 @@ func CheckBatch(b *frame.Batch, maxMessage int) error {
 		return err
 	}
 	if n, most := frame.Head+frame.BatchSize(b), frameLimit(maxMessage); n > most {
-		return fmt.Errorf("%w: the batch makes a message of %d bytes, the log takes %d", nova.ErrInvalid, n, most)
+		return fmt.Errorf("%w: the batch needs a NATS message of %d bytes, at most %d are allowed", nova.ErrInvalid, n, most)
 	}
 	return nil
 }
 
-// frameLimit is the largest payload of a frame in a log that takes messages of so many bytes.
+// frameLimit returns the largest frame for a log with the given message limit.
 func frameLimit(maxMessage int) int { return min(maxMessage, nova.MaxBatchBytes+nova.MaxBatchBytes/8) }
 
-// Append submits a batch and waits for its result. When ctx ends first, the batch may still come to be.
+// Append submits a batch and waits for its result. If ctx is done first, the batch may still be stored.
 func (l *Leader) Append(ctx context.Context, a Append) (Result, error) {
 	got := make(chan Result, 1)
 	if err := l.Submit(ctx, a, func(r Result) { got <- r }); err != nil {
@@ -319,8 +318,8 @@ func (l *Leader) Append(ctx context.Context, a Append) (Result, error) {
 	}
 }
 
-// Fence installs, rotates or clears the token, and answers the tail when that is in the log: every record below it was
-// admitted under the token before. An equal token changes nothing.
+// Fence installs, rotates or clears the token, and returns the tail once that is stored. All records before the tail were
+// admitted under earlier tokens. An equal token changes nothing.
 func (l *Leader) Fence(ctx context.Context, token string) (nova.Position, error) {
 	if err := nova.CheckToken(token); err != nil {
 		return nova.Position{}, err
@@ -329,28 +328,28 @@ func (l *Leader) Fence(ctx context.Context, token string) (nova.Position, error)
 	return s.Tail, err
 }
 
-// Stands is the stream's state at some moment after the call.
-func (l *Leader) Stands(ctx context.Context) (Standing, error) { return l.ask(ctx, item{}) }
+// ReadState returns the stream's state at some moment after the call began.
+func (l *Leader) ReadState(ctx context.Context) (State, error) { return l.ask(ctx, item{}) }
 
-func (l *Leader) ask(ctx context.Context, it item) (Standing, error) {
+func (l *Leader) ask(ctx context.Context, it item) (State, error) {
 	type answer struct {
-		s   Standing
+		s   State
 		err error
 	}
 	got := make(chan answer, 1)
-	it.stands = func(s Standing, err error) { got <- answer{s, err} }
+	it.onState = func(s State, err error) { got <- answer{s, err} }
 	if err := l.enqueue(it); err != nil {
-		return Standing{}, err
+		return State{}, err
 	}
 	select {
 	case a := <-got:
 		return a.s, a.err
 	case <-ctx.Done():
-		return Standing{}, nova.Unavailable(ctx.Err(), it.fence != nil)
+		return State{}, nova.Unavailable(ctx.Err(), it.fence != nil)
 	}
 }
 
-// Stop refuses what comes from now on, commits what was admitted, hands the stream back, and ends the leader.
+// Stop rejects new requests, commits the admitted batches, releases the stream and stops the leader.
 func (l *Leader) Stop(ctx context.Context) error {
 	if err := l.enqueue(item{stop: true}); err != nil {
 		return nil // it has ended

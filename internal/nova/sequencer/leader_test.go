@@ -123,7 +123,7 @@ func TestLeader(t *testing.T) {
 			}
 
 			two := start(t, log, "two")
-			if s, err := two.Stands(ctx); err != nil || s.Token != "gen-1" || s.Tail.SeqNum != 3 || s.Fence != 1 {
+			if s, err := two.ReadState(ctx); err != nil || s.Token != "gen-1" || s.Tail.SeqNum != 3 || s.Fence != 1 {
 				t.Fatalf("the next leader stands at %+v, %v", s, err)
 			}
 			_, err = l.Append(ctx, Append{Append: protocol.Append{Token: "gen-1"}, Records: bodies("stale")})

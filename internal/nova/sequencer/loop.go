@@ -13,14 +13,14 @@ import (
 // link is one message of the chain: a frame, or a renewal.
 type link struct {
 	f        frame.Frame
-	fence    bool // nothing may join it
+	fence    bool // takes no batches
 	renews   bool
-	hands    bool
+	releases bool
 	size     int
 	appends  []waiter
 	after    []proof
 	id       uint64
-	place    uint64 // where it is in the log, if it is
+	place    uint64 // expected log sequence
 	sent     uint64 // the event count when it was sent
 	deadline time.Time
 	answered bool
@@ -32,14 +32,14 @@ type link struct {
 type waiter struct {
 	start nova.Position
 	end   nova.Position
-	held
+	reservation
 	done func(Result)
 }
 
-// proof is an answer that waits for a link to be in the log.
+// proof is a response that is delayed until a link is stored.
 type proof struct {
 	asked  uint64 // the event count when it was asked for
-	writes bool   // it is the answer to a fence, whose own link this is
+	writes bool   // the link is this request's own fence
 	f      func(frame.State, error)
 }
 
@@ -75,18 +75,18 @@ func (l *Leader) loop() error {
 		}
 		clear(queue)
 		l.proceed()
-		if l.troubled != nil && l.allAnswered() {
+		if l.failure != nil && l.allAnswered() {
 			if err := l.recover(); err != nil {
 				return err
 			}
 			l.proceed()
 		}
-		if l.stopping && len(l.pending) == 0 && len(l.unsent) == 0 && l.troubled == nil {
-			if l.handed {
+		if l.stopping && len(l.pending) == 0 && len(l.unsent) == 0 && l.failure == nil {
+			if l.released {
 				return ErrStopped
 			}
-			l.handed = true
-			l.unsent = append(l.unsent, &link{renews: true, hands: true})
+			l.released = true
+			l.unsent = append(l.unsent, &link{renews: true, releases: true})
 			l.send()
 		}
 	}
@@ -109,7 +109,7 @@ func (l *Leader) allAnswered() bool {
 	return true
 }
 
-// expire gives up waiting for answers that are late. All that was sent after the oldest of them depends on it.
+// expire times out the oldest pending link and all later ones, which depend on it.
 func (l *Leader) expire() {
 	if len(l.pending) == 0 || time.Now().Before(l.pending[0].deadline) {
 		return
@@ -119,21 +119,21 @@ func (l *Leader) expire() {
 			k.answered, k.reply, k.err = true, protocol.FrameUnknown, ErrTimeout
 		}
 	}
-	l.troubled = fmt.Errorf("%w within %v", ErrTimeout, l.o.AckTimeout)
+	l.failure = fmt.Errorf("%w within %v", ErrTimeout, l.o.AckTimeout)
 }
 
-// proceed admits and sends, as far as the window has room.
+// proceed admits and sends until the window is full.
 func (l *Leader) proceed() {
 	for {
 		for len(l.unsent) < 2 && l.admitNext() { // one frame is being filled
 		}
-		if l.troubled != nil || !l.send() {
+		if l.failure != nil || !l.send() {
 			return
 		}
 	}
 }
 
-// admitNext decides on the append whose turn it is.
+// admitNext admits or rejects the next queued append.
 func (l *Leader) admitNext() bool {
 	it, ok := l.waiting.next()
 	if ok {
@@ -143,8 +143,8 @@ func (l *Leader) admitNext() bool {
 	return ok
 }
 
-// admit decides on one request at the cursor. An append waits for its turn; a fence and a question do not, and neither need
-// they: appends that have no answer yet may come before or after them.
+// admit handles one request. Appends queue for their turn. Fences and state reads skip the queue, which is correct because
+// unacknowledged appends may be ordered before or after them.
 func (l *Leader) admit(it *item) {
 	l.events++
 	switch {
@@ -161,7 +161,7 @@ func (l *Leader) admit(it *item) {
 	case it.fence != nil && protocol.FenceInstalls(*it.fence, l.cursor.Token):
 		l.admitFence(it)
 	default:
-		l.prove(standing(it.stands))
+		l.prove(withState(it.onState))
 	}
 }
 
@@ -169,24 +169,24 @@ func (l *Leader) refuse(it *item, err error) {
 	it.release()
 	if it.append != nil {
 		it.appended(Result{Err: err})
-	} else if it.stands != nil {
-		it.stands(Standing{}, err)
+	} else if it.onState != nil {
+		it.onState(State{}, err)
 	}
 }
 
-func standing(f func(Standing, error)) func(frame.State, error) {
+func withState(f func(State, error)) func(frame.State, error) {
 	return func(s frame.State, err error) {
-		f(Standing{Tail: s.Position(), Token: s.Token, Fence: s.Fence}, err)
+		f(State{Tail: s.Position(), Token: s.Token, Fence: s.Fence}, err)
 	}
 }
 
 func (l *Leader) admitAppend(it *item) {
 	a, done := it.append, it.appended
-	// A leader that was started has proved its lead, and one that has lost it takes nothing more out of its queue.
+	// Start has confirmed the leadership, and a leader that has lost it dequeues nothing more.
 	seen := protocol.AppendSeen{Leads: !l.stopping, Installed: l.cursor.Token, Fence: l.cursor.Fence, Cursor: l.cursor.Next}
 	switch protocol.AdmitAppend(a.Append, seen) {
 	case protocol.AppendAdmitted:
-		l.join(a, waiter{held: it.held, done: done})
+		l.join(a, waiter{reservation: it.reservation, done: done})
 	case protocol.AppendMissed:
 		match := a.Match
 		it.release()
@@ -208,7 +208,7 @@ func (l *Leader) admitAppend(it *item) {
 	}
 }
 
-// join puts an admitted batch into the frame that is sent next, or into one behind it.
+// join numbers an admitted batch and adds it to an unsent frame.
 func (l *Leader) join(a *Append, w waiter) {
 	now := max(l.o.Now().UnixMilli(), l.cursor.Timestamp)
 	for i := range a.Records {
@@ -226,7 +226,7 @@ func (l *Leader) join(a *Append, w waiter) {
 	k.appends = append(k.appends, w)
 }
 
-// open is the last unsent frame, if so many bytes fit into it, or a new one.
+// open returns the last unsent frame if size more bytes fit, and otherwise a new one.
 func (l *Leader) open(size int) *link {
 	if n := len(l.unsent); n > 0 {
 		if k := l.unsent[n-1]; !k.fence && !k.renews && k.size+size <= min(l.limit, fullFrame) {
@@ -242,7 +242,7 @@ func (l *Leader) admitFence(it *item) {
 	l.cursor.Token = *it.fence
 	l.cursor.Fence++
 	k := &link{f: frame.Frame{State: l.cursor}, fence: true}
-	done := standing(it.stands)
+	done := withState(it.onState)
 	k.after = append(k.after, proof{asked: l.events, writes: true, f: func(s frame.State, err error) {
 		if err == nil && l.o.Events.Fenced != nil {
 			l.o.Events.Fenced(s.Token, s.Fence)
@@ -252,7 +252,7 @@ func (l *Leader) admitFence(it *item) {
 	l.unsent = append(l.unsent, k)
 }
 
-// prove calls f when this leader's lead was confirmed by a write that is sent after now, with the state behind it.
+// prove calls f with the committed state once a write sent after this call has confirmed the leadership.
 func (l *Leader) prove(f func(frame.State, error)) {
 	if len(l.unsent) == 0 {
 		l.unsent = append(l.unsent, &link{f: frame.Frame{State: l.cursor}, renews: true})
@@ -261,7 +261,7 @@ func (l *Leader) prove(f func(frame.State, error)) {
 	k.after = append(k.after, proof{asked: l.events, f: f})
 }
 
-// afterAdmitted calls f when everything that was admitted before has been settled, however that went.
+// afterAdmitted calls f once every batch admitted so far has succeeded or failed.
 func (l *Leader) afterAdmitted(f func()) {
 	settled := proof{asked: l.events, f: func(frame.State, error) { f() }}
 	switch {
@@ -277,16 +277,16 @@ func (l *Leader) afterAdmitted(f func()) {
 	}
 }
 
-// fullFrame is the size in bytes from which on nothing more joins a frame. A larger batch is a frame by itself.
+// fullFrame is the size limit for combining batches in a frame. A larger batch gets its own frame.
 const fullFrame = 256 << 10
 
-// send sends what the window has room for, and says whether it sent something.
+// send fills the window, and reports whether it sent anything.
 func (l *Leader) send() (sent bool) {
 	flying := 0
 	for _, k := range l.pending {
 		flying += k.size
 	}
-	for len(l.unsent) > 0 && len(l.pending) < l.window && l.troubled == nil {
+	for len(l.unsent) > 0 && len(l.pending) < l.window && l.failure == nil {
 		if flying += l.unsent[0].size; flying > l.o.WindowBytes && len(l.pending) > 0 {
 			break
 		}
@@ -310,10 +310,10 @@ func (l *Leader) sendLink(k *link) {
 	k.answered, k.reply, k.err = false, protocol.FrameUnknown, nil
 	l.nextID++
 	slot := l.slot
-	if k.hands {
+	if k.releases {
 		slot = len(l.epoch.Control) - 1
 	}
-	m := jslog.Message{Slot: slot, Control: l.epoch.Control[slot], Last: l.last, Renews: k.renews, HandsBack: k.hands, Serial: l.epoch.Serial}
+	m := jslog.Message{Slot: slot, Control: l.epoch.Control[slot], Last: l.last, Renews: k.renews, HandsBack: k.releases, Serial: l.epoch.Serial}
 	if !k.renews {
 		k.f.Epoch = l.epoch.Number
 		l.buf = frame.Append(l.buf[:0], &k.f)
@@ -321,18 +321,18 @@ func (l *Leader) sendLink(k *link) {
 	}
 	if err := l.chain.Send(k.id, m); err != nil {
 		k.answered, k.reply, k.err = true, protocol.FrameRefused, err
-		l.troubled = err
+		l.failure = err
 		return
 	}
 	l.last++
 	l.slot = (l.slot + 1) % len(l.epoch.Control)
 }
 
-// reply notes an answer of the log, and gives out what it settles, in order.
+// reply records a reply of the log and completes the stored links in order.
 func (l *Leader) reply(r jslog.Reply) error {
 	l.events++
 	if len(l.pending) == 0 || r.ID < l.pending[0].id || r.ID-l.pending[0].id >= uint64(len(l.pending)) {
-		return nil // of a message that was settled without it
+		return nil // a late reply to a message that is no longer pending
 	}
 	k := l.pending[r.ID-l.pending[0].id]
 	if k.answered {
@@ -342,8 +342,8 @@ func (l *Leader) reply(r jslog.Reply) error {
 		return fmt.Errorf("%w: a frame is at log sequence %d and not at %d", jslog.ErrDamaged, r.Seq, k.place)
 	}
 	k.answered, k.reply, k.err = true, r.Kind, r.Err
-	if r.Kind != protocol.FrameStored && l.troubled == nil {
-		l.troubled = r.Err
+	if r.Kind != protocol.FrameStored && l.failure == nil {
+		l.failure = r.Err
 	}
 	for len(l.pending) > 0 && l.pending[0].answered && l.pending[0].reply == protocol.FrameStored {
 		l.complete()
@@ -351,12 +351,12 @@ func (l *Leader) reply(r jslog.Reply) error {
 	return nil
 }
 
-// complete gives out what waited for the oldest pending link, which is in the log.
+// complete delivers the results of the oldest pending link, which is stored.
 func (l *Leader) complete() {
 	k := l.pending[0]
 	l.pending[0] = nil
 	l.pending = l.pending[1:]
-	l.moved()
+	l.resetRecovery()
 	if !k.renews {
 		l.committed = k.f.After()
 	}
@@ -365,7 +365,7 @@ func (l *Leader) complete() {
 		w.release()
 		w.done(Result{Start: w.start, End: w.end, Tail: tail})
 	}
-	l.tellCommitted(k)
+	l.reportCommitted(k)
 	for _, p := range k.after {
 		var err error
 		if !protocol.ProofCovers(protocol.Proof{Sent: k.sent}, p.asked) {
@@ -375,7 +375,7 @@ func (l *Leader) complete() {
 	}
 }
 
-// abandon fails what waited for a link that is not in the log, or may not be.
+// abandon fails the requests of a link that is not stored, or may not be.
 func (l *Leader) abandon(k *link, indefinite bool, why error) {
 	for _, w := range k.appends {
 		w.release()
@@ -389,7 +389,7 @@ func (l *Leader) abandon(k *link, indefinite bool, why error) {
 	}
 }
 
-// end fails all that is left.
+// end fails all remaining requests.
 func (l *Leader) end(err error) {
 	for _, k := range l.pending {
 		l.abandon(k, !k.answered || k.reply != protocol.FrameRefused, err)
@@ -409,6 +409,6 @@ func (l *Leader) end(err error) {
 	for i := range queue {
 		l.refuse(&queue[i], nova.NotWritten(err))
 	}
-	_ = l.chain.Close() // its replies are of no use any more
+	_ = l.chain.Close() // no reply is needed anymore
 	close(l.ended)
 }

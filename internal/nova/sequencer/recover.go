@@ -11,9 +11,9 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// lead takes the log over and proves it: from its return on, nothing of an earlier epoch can be stored, and the state is
-// what the log holds. The opening frame is stored only if the newest frame is the one that was read, and nothing was
-// written since the takeover.
+// lead starts a new epoch and returns the log's state. Afterwards no message of an earlier epoch can be stored. The opening
+// frame confirms the state: it is stored only if the frame that was read is still the newest, and nothing was written since
+// the takeover.
 func (l *Leader) lead(ctx context.Context) (frame.State, error) {
 	epoch, err := l.log.TakeOver(ctx, l.o.Node)
 	if err != nil {
@@ -52,16 +52,16 @@ func (l *Leader) lead(ctx context.Context) (frame.State, error) {
 	return state, nil
 }
 
-// errOutdated is a read of an older log.
-var errOutdated = errors.New("an outdated read")
+// errStaleRead means that a read returned stale data.
+var errStaleRead = errors.New("stale read")
 
-// newest is the newest frame. A log that is led has one: its creation, or begin, has written it, so that a read which finds
-// none is of an older log, and is repeated within AckTimeout.
+// newest returns the newest frame. A log that has begun has one, so an empty result is treated as stale and retried for
+// AckTimeout.
 func (l *Leader) newest(ctx context.Context) (jslog.Stored, error) {
 	within, cancel := context.WithTimeout(ctx, l.o.AckTimeout)
 	defer cancel()
 	for wait := time.Millisecond; ; wait = min(2*wait, 100*time.Millisecond) {
-		last, err := l.log.Last(ctx) // which has a bound of its own: that it was cut off says nothing
+		last, err := l.log.Last(ctx) // has its own timeout; canceling it would prove nothing
 		if err != nil || last.Seq > 0 {
 			return last, err
 		}
@@ -70,12 +70,12 @@ func (l *Leader) newest(ctx context.Context) (jslog.Stored, error) {
 		case <-t.C:
 		case <-within.Done():
 			t.Stop()
-			return last, fmt.Errorf("%w: the log shows no frame, and it has one: %w", errOutdated, within.Err())
+			return last, fmt.Errorf("%w: no frame found in a log that has one: %w", errStaleRead, within.Err())
 		}
 	}
 }
 
-// await waits for the answer to one message, and drops others: they are of messages that are settled in another way.
+// await waits for the reply to one message. It drops other replies, whose messages recovery resolves.
 func (l *Leader) await(ctx context.Context, id uint64) (jslog.Reply, error) {
 	t := time.NewTimer(l.o.AckTimeout)
 	defer t.Stop()
@@ -100,22 +100,22 @@ func (l *Leader) await(ctx context.Context, id uint64) (jslog.Reply, error) {
 	}
 }
 
-// recover finds out what became of the pending links, by leading the log anew, and goes on from there. It fails when
-// another node leads, when the log can't be had in time, and when nothing that is sent gets into the log for as long.
+// recover starts a new epoch, determines which pending links were stored, and resumes. It fails if another node leads, or if
+// nothing can be stored within RecoverTimeout.
 func (l *Leader) recover() error {
-	if l.stuck.IsZero() {
-		l.stuck = time.Now()
+	if l.failedAt.IsZero() {
+		l.failedAt = time.Now()
 	}
-	if errors.As(l.troubled, new(*jslog.SetupError)) {
-		return l.troubled // leading anew changes no permission or limit
+	if errors.As(l.failure, new(*jslog.SetupError)) {
+		return l.failure // a new epoch changes no permission or limit
 	}
 	began := time.Now()
 	if l.o.Events.Recovering != nil {
-		l.o.Events.Recovering(l.troubled)
+		l.o.Events.Recovering(l.failure)
 	}
-	ctx, cancel := context.WithDeadline(context.Background(), l.stuck.Add(l.o.RecoverTimeout))
+	ctx, cancel := context.WithDeadline(context.Background(), l.failedAt.Add(l.o.RecoverTimeout))
 	defer cancel()
-	why := l.troubled
+	why := l.failure
 	for ; ; l.tries++ {
 		if err := l.pause(ctx); err != nil {
 			return errors.Join(err, why)
@@ -126,7 +126,7 @@ func (l *Leader) recover() error {
 		}
 		switch {
 		case err == nil:
-			if l.troubled = nil; len(l.unsent) > 0 {
+			if l.failure = nil; len(l.unsent) > 0 {
 				l.tries++
 			}
 			l.signal()
@@ -137,11 +137,11 @@ func (l *Leader) recover() error {
 		case errors.Is(err, ErrSuperseded), errors.Is(err, jslog.ErrDamaged), errors.Is(err, jslog.ErrNotFound), errors.As(err, new(*jslog.SetupError)):
 			return errors.Join(err, why)
 		}
-		why = errors.Join(err, l.troubled)
+		why = errors.Join(err, l.failure)
 	}
 }
 
-// pause waits before another attempt, the longer the more of them there were since something was stored.
+// pause backs off exponentially in the number of attempts since a message was stored.
 func (l *Leader) pause(ctx context.Context) error {
 	if l.tries == 0 {
 		return nil
@@ -156,10 +156,10 @@ func (l *Leader) pause(ctx context.Context) error {
 	}
 }
 
-// moved notes that the log stored what it was sent.
-func (l *Leader) moved() { l.stuck, l.tries = time.Time{}, 0 }
+// resetRecovery resets the recovery timeout and backoff after a stored message.
+func (l *Leader) resetRecovery() { l.failedAt, l.tries = time.Time{}, 0 }
 
-// retake leads anew, unless another node has taken over: it is the one to go on then.
+// retake starts a new epoch, unless another node has taken over.
 func (l *Leader) retake(ctx context.Context) (frame.State, error) {
 	now, err := l.log.Leader(ctx)
 	if err != nil {
@@ -172,9 +172,9 @@ func (l *Leader) retake(ctx context.Context) (frame.State, error) {
 	return l.lead(ctx)
 }
 
-// settle gives each pending link its fate, and has those sent again that are not in the log, in their order and with their
-// numbers. If the log holds more than this leader wrote, somebody else led in between: what is not in the log fails, and the
-// lead ends, so that no session goes on behind what it has lost.
+// settle completes the pending links that were stored, and requeues the others with the same order and sequence numbers. If
+// the log holds more than this leader wrote, another node led in between. The others then fail and the leader stops, so that
+// no session continues after a lost batch.
 func (l *Leader) settle(ctx context.Context, state frame.State) error {
 	fates, stored, err := l.fates(ctx)
 	if err != nil {
@@ -184,7 +184,7 @@ func (l *Leader) settle(ctx context.Context, state frame.State) error {
 		l.complete()
 	}
 	if state.Next < l.committed.Next || state.Fence < l.committed.Fence {
-		return fmt.Errorf("%w: it acknowledged record %d and fence %d, and ends before %d and at %d", jslog.ErrDamaged,
+		return fmt.Errorf("%w: record %d and fence %d were acknowledged, but the log has tail %d and fence %d", jslog.ErrDamaged,
 			int64(l.committed.Next)-1, l.committed.Fence, state.Next, state.Fence)
 	}
 	pending, unsent := l.pending, l.unsent
@@ -204,7 +204,8 @@ func (l *Leader) settle(ctx context.Context, state frame.State) error {
 	return lost
 }
 
-// fates are those of the pending links. The first stored ones are in the log: a link is there only behind the one before.
+// fates returns the outcome of each pending link. The stored ones form a prefix, because each is conditional on the previous
+// one.
 func (l *Leader) fates(ctx context.Context) (fates []protocol.FrameFate, stored int, err error) {
 	fates = make([]protocol.FrameFate, len(l.pending))
 	for i := len(l.pending) - 1; i >= 0; i-- {
@@ -218,14 +219,14 @@ func (l *Leader) fates(ctx context.Context) (fates []protocol.FrameFate, stored 
 	}
 	for i, k := range l.pending[:stored] {
 		if fates[i] = protocol.FateStored; k.reply == protocol.FrameRefused {
-			return nil, 0, fmt.Errorf("%w: it refused a frame for log sequence %d, and holds the one at %d behind it", jslog.ErrDamaged, k.place, l.pending[stored-1].place)
+			return nil, 0, fmt.Errorf("%w: the frame for log sequence %d was rejected, but the later one at %d is stored", jslog.ErrDamaged, k.place, l.pending[stored-1].place)
 		}
 	}
 	return fates, stored, nil
 }
 
-// fate is what became of a link, as far as it can be told of this one alone. It is unknown only if the log's beginning has
-// been removed meanwhile; what can be found out by another read is an error.
+// fate returns the outcome of one link. It is unknown only if the log was trimmed meanwhile. If another read could decide
+// it, fate returns an error.
 func (l *Leader) fate(ctx context.Context, k *link) (protocol.FrameFate, error) {
 	p := protocol.PendingFrame{
 		Reply: k.reply, Place: k.place, Epoch: k.f.Epoch, Base: k.f.State.Next, Fences: k.fence, Fence: k.f.State.Fence,
@@ -243,7 +244,7 @@ func (l *Leader) fate(ctx context.Context, k *link) (protocol.FrameFate, error) 
 	case err != nil:
 		return protocol.FateUnknown, err
 	case at.Seq < k.place:
-		return protocol.FateUnknown, fmt.Errorf("%w: no frame from log sequence %d on, but there is one at %d", errOutdated, k.place, l.last)
+		return protocol.FateUnknown, fmt.Errorf("%w: no frame from log sequence %d on, but there is one at %d", errStaleRead, k.place, l.last)
 	}
 	epoch, s, err := frame.ParseHead(at.Payload)
 	if err != nil {

@@ -137,7 +137,7 @@ func TestAwayForLong(t *testing.T) {
 		if away := nova.As(err, nova.CodeUnavailable); away == nil || away.Indefinite() {
 			t.Errorf("a batch after the end: %v", err)
 		}
-		if _, err := w.l.Stands(w.t.Context()); nova.As(err, nova.CodeUnavailable) == nil {
+		if _, err := w.l.ReadState(w.t.Context()); nova.As(err, nova.CodeUnavailable) == nil {
 			t.Errorf("a question after the end: %v", err)
 		}
 	})
@@ -337,7 +337,7 @@ func TestReplacedBehindARenewal(t *testing.T) {
 			w.want("nothing", "x")
 			w.want("nothing", []string{"a", "b", "c"}[:n]...)
 			w.wantLog("")
-			if s, err := two.Stands(w.t.Context()); err != nil || s.Tail.SeqNum != 0 {
+			if s, err := two.ReadState(w.t.Context()); err != nil || s.Tail.SeqNum != 0 {
 				t.Errorf("the other leader stands at %+v, %v", s, err)
 			}
 			if err := two.Stop(w.t.Context()); err != nil {

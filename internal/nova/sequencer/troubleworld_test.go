@@ -40,7 +40,7 @@ func trouble(t *testing.T, controls int, f func(w *troubled)) {
 		w.log.script(nil)
 		w.stop()
 		w.log.all()
-		if !w.l.shots.TryAcquire(int64(w.l.o.shots())) || !w.l.bytes.TryAcquire(int64(w.l.o.MaxBytes-w.l.o.shots())) {
+		if !w.l.unary.TryAcquire(int64(w.l.o.unaryBytes())) || !w.l.bytes.TryAcquire(int64(w.l.o.MaxBytes-w.l.o.unaryBytes())) {
 			t.Error("bytes are held that nothing needs any more")
 		}
 	})

@@ -7,7 +7,7 @@ import (
 	"github.com/typedfold/fold/internal/nova/frame"
 )
 
-// chain walks the log: each frame behind the one before, in its epoch, with the token that stands.
+// chain checks that each frame continues the previous one, in its epoch and under the installed token.
 func (j *judge) chain() {
 	entries := j.images[0].entries
 	j.reigns = []reign{{}}
@@ -34,7 +34,7 @@ func (j *judge) chain() {
 	}
 }
 
-// follows checks a frame's head against what is in front of it.
+// follows checks a frame's header against the preceding state.
 func (j *judge) follows(e *entry, before frame.State, epoch, seq uint64) {
 	fences := e.State.Fence == before.Fence+1 && len(e.Batches) == 0
 	switch s := e.State; {
@@ -68,7 +68,7 @@ func (j *judge) install(e *entry, before frame.State) {
 	j.reigns = append(j.reigns, r)
 }
 
-// batch takes one admitted batch: one append that has a match, or some that have none, of one writer.
+// batch checks one stored batch: one conditional append, or several unconditional ones of one writer.
 func (j *judge) batch(e *entry, b *frame.Batch, at int) {
 	number := uint64(len(j.numbers))
 	j.events++
@@ -126,7 +126,7 @@ func (j *judge) record(body []byte, time int64, o *op) {
 	j.numbers = append(j.numbers, place{hash: hashOf(body), time: time, op: o, pos: j.events})
 }
 
-// asked checks that a batch is what its append asked for.
+// asked checks a batch against its request.
 func (j *judge) asked(o *op, b *frame.Batch, where string) {
 	if o.hasMatch != b.HasMatch || o.match != b.Match && o.hasMatch {
 		j.find(ruleMatch, "%s, match %v %d, is of %s", where, b.HasMatch, b.Match, o)

@@ -19,7 +19,7 @@ import (
 	"github.com/typedfold/fold/server"
 )
 
-// childEnv tells a process what to be in place of all else.
+// childEnv is the environment variable that holds a child's role.
 const childEnv = "FOLD_STREAMCHAOS_CHILD"
 
 // role is what a child is: a nats-server with this configuration file, or a node on these servers.
@@ -28,14 +28,13 @@ type role struct {
 	NATS   string `json:",omitempty"`
 }
 
-// readyWord begins the line by which a child says where it answers.
+// readyWord starts the line on which a child prints its address.
 const readyWord = "ready"
 
 // startLimit bounds the start of one child.
 const startLimit = 60 * time.Second
 
-// Child is a process of a run, if this one was started as such. It ends when the process that started it has ended, and is
-// killed by it otherwise.
+// Child runs this process as a child of a run, if it was started as one. A child runs until its parent kills it or exits.
 func Child(ctx context.Context) (is bool, err error) {
 	env := os.Getenv(childEnv)
 	if env == "" {
@@ -79,10 +78,10 @@ func runNATS(ctx context.Context, config string, out io.Writer) error {
 	return nil
 }
 
-// errPort is a port that somebody else has.
+// errPort means that a port is in use.
 var errPort = errors.New("the port is taken")
 
-// isFree looks whether a port can be listened on; a nats-server says so only by never being ready.
+// isFree checks that a port is free. A nats-server would only never become ready.
 func isFree(port int) error {
 	l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
 	if err != nil {

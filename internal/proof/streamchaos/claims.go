@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// claims holds what each append was told against what lies in the log.
+// claims checks each append's result against the log.
 func (j *judge) claims() {
 	for _, o := range j.ops {
 		if o.verdict == denied {
@@ -49,7 +49,7 @@ func (j *judge) acknowledged(o *op, at []occurrence) {
 	}
 }
 
-// acked is the occurrence that an append was told of.
+// acked returns the occurrence that an append's acknowledgment refers to.
 func acked(o *op, at []occurrence) (occurrence, bool) {
 	for _, a := range at {
 		if a.number == o.start {
@@ -66,7 +66,7 @@ func numbersOf(at []occurrence) (numbers []uint64) {
 	return numbers
 }
 
-// miss is definitive unless the batch was sent again, and its tail is one that was.
+// miss checks that a miss reported a real tail, and stored nothing unless the batch was resent.
 func (j *judge) miss(o *op, at []occurrence) {
 	switch {
 	case !o.hasMatch:
@@ -82,7 +82,7 @@ func (j *judge) miss(o *op, at []occurrence) {
 	j.reached(o)
 }
 
-// reached checks that a tail which somebody was told had been reached by then.
+// reached checks that a reported tail had been reached by then.
 func (j *judge) reached(o *op) {
 	switch n := uint64(len(j.numbers)); {
 	case o.tail > n:
@@ -97,7 +97,7 @@ func (j *judge) reached(o *op) {
 	}
 }
 
-// inSessions checks that what a session had acknowledged lies in the order in which it was submitted.
+// inSessions checks that a session's acknowledged batches are in submission order.
 func (j *judge) inSessions() {
 	last := map[*session]*op{}
 	for _, o := range j.ops { // a writer's calls are in order
@@ -111,8 +111,7 @@ func (j *judge) inSessions() {
 	}
 }
 
-// once checks how often an append lies in the log: conditional ones and one-shots once at most, others once for each time
-// that they were sent.
+// once checks for duplicates. Conditional and unary appends may be stored once, and others once per send.
 func (j *judge) once(o *op, at []occurrence) {
 	if len(at) < 2 {
 		return
@@ -128,8 +127,8 @@ func (j *judge) once(o *op, at []occurrence) {
 	j.tally.Resent++
 }
 
-// session checks that a batch of a session was admitted under the fence that the session was opened under: under a later one only
-// if the session was opened again since somebody called for that.
+// session checks that a batch was admitted under the fence of its session. A later fence is allowed only if the session was
+// reopened after that fence was requested.
 func (j *judge) session(o *op, a occurrence) {
 	r := j.reigns[a.reign]
 	if o.session != nil && a.reign > 0 && !o.session.openAfter(r.since) {
@@ -150,8 +149,8 @@ func (j *judge) fences() {
 	}
 }
 
-// standing are the reigns that an answer may speak of: of that token, not over before the position low, and not called for
-// after a time.
+// standing returns the reigns that a response may refer to: those of the token that did not end before position low and were
+// not requested after the given time.
 func (j *judge) standing(token string, low int, until time.Duration, fits func(reign) bool) (first int, ok bool) {
 	for i := max(j.reignAt(low), 0); i < len(j.reigns); i++ {
 		r := j.reigns[i]
@@ -162,8 +161,8 @@ func (j *judge) standing(token string, low int, until time.Duration, fits func(r
 	return 0, false
 }
 
-// fenceHolds checks a fence that was acknowledged: low is the position of the last thing that was settled before it was called. The
-// result is where the fence is at the earliest.
+// fenceHolds checks an acknowledged fence and returns its earliest position. low is the position of the last operation that
+// completed before the call.
 func (j *judge) fenceHolds(o *op, low int) int {
 	own := len(j.fenceCalls[o.token]) == 1 && o.token != ""
 	pos, ok := j.standing(o.token, low, o.ret, func(r reign) bool {
@@ -191,7 +190,8 @@ func (j *judge) reignsOf(token string) string {
 	return text[1:]
 }
 
-// fencedHolds checks that a refusal told the token that stood at some time of the call, and was one. low is as for fenceHolds.
+// fencedHolds checks that a rejection was justified, and named a token installed at some time during the call. low is as for
+// fenceHolds.
 func (j *judge) fencedHolds(o *op, low int, until time.Duration) int {
 	pos, ok := j.standing(o.installed, low, until, nil)
 	if !ok {
@@ -204,8 +204,8 @@ func (j *judge) fencedHolds(o *op, low int, until time.Duration) int {
 	return pos
 }
 
-// tailHolds checks an answer to the question for the tail: nothing that was settled before is behind it. The result is the
-// position of the last record before it.
+// tailHolds checks that a reported tail includes everything completed before the call. It returns the position of the last
+// record before that tail.
 func (j *judge) tailHolds(o *op, low int) int {
 	j.reached(o)
 	next := math.MaxInt

@@ -13,13 +13,13 @@ type evidence struct {
 	images   []*image // equal ones, if nothing is wrong; the first is judged
 	ops      []*op    // those of one writer in the order of its calls
 	readings []*reading
-	// tail is what the stream told when all was over: readers have got there.
+	// tail is the final tail, which the readers have reached.
 	tail uint64
 }
 
-// Finding is something wrong.
+// Finding is a violation of a rule.
 type Finding struct {
-	// Rule is which promise was broken.
+	// Rule is the violated rule.
 	Rule   string `json:"rule"`
 	Stream string `json:"stream"`
 	Text   string `json:"text"`
@@ -31,10 +31,10 @@ func (f Finding) String() string { return fmt.Sprintf("%s: %s: %s", f.Stream, f.
 const (
 	ruleLog       = "the log is one chain"         // of frames, each behind the state of the one before, in one epoch after another
 	ruleReplicas  = "replicas are equal"           // to the last byte
-	ruleStale     = "no stale admission"           // a batch presented the token that stood, and its session was no older
+	ruleStale     = "no stale admission"           // a batch presented the installed token, and its session was no older
 	ruleMatch     = "no false match"               // a conditional batch is where it asked to be
 	ruleTorn      = "no torn batch"                // its records are all there, together, as they were sent
-	ruleMade      = "nothing made up"              // each record is somebody's
+	ruleMade      = "nothing made up"              // each record was sent by a client
 	ruleLost      = "nothing acknowledged missing" // each is at its number
 	ruleRefused   = "nothing refused is there"
 	ruleTwice     = "no duplicate" // of a one-shot or a conditional batch; of others no more than were sent
@@ -48,7 +48,7 @@ const (
 	ruleProcesses = "no process ends by itself"
 )
 
-// occurrence is an append as it lies in the log.
+// occurrence is one stored copy of an append.
 type occurrence struct {
 	pos    int    // in the order of all that happened
 	number uint64 // of its first record
@@ -67,7 +67,7 @@ type reign struct {
 	since time.Duration
 }
 
-// judge holds evidence against every rule.
+// judge checks evidence against every rule.
 type judge struct {
 	evidence
 	findings []Finding
@@ -90,7 +90,7 @@ type place struct {
 	pos  int
 }
 
-// Tally counts what a judge has looked at.
+// Tally counts what was checked.
 type Tally struct {
 	Frames  int `json:"frames"`
 	Records int `json:"records"`
@@ -100,15 +100,15 @@ type Tally struct {
 	Replicas int `json:"replicas"`
 	// Reads is how many records readers got.
 	Reads int `json:"reads"`
-	// Resent is how many plain batches are there again since a session sent them again.
+	// Resent counts unconditional batches that are duplicated because a session resent them.
 	Resent int `json:"resent"`
-	// FalseMisses is how many misses told the very number that was asked for: allowed, and of interest.
+	// FalseMisses counts misses that reported the expected sequence number, which is allowed.
 	FalseMisses int `json:"false_misses"`
-	// Landed is how many batches with an unknown outcome are there.
+	// Landed counts stored batches whose outcome was unknown.
 	Landed int `json:"landed"`
 }
 
-// maxFindings bounds those of one rule: one cause has many effects.
+// maxFindings limits the findings per rule, since one cause has many effects.
 const maxFindings = 10
 
 func (j *judge) find(rule, format string, args ...any) {
@@ -123,7 +123,7 @@ func (j *judge) find(rule, format string, args ...any) {
 	}
 }
 
-// judgeStream is what is wrong with a stream, and what was counted.
+// judgeStream returns the findings and counts for one stream.
 func judgeStream(e evidence) ([]Finding, Tally) {
 	j := &judge{evidence: e, byID: map[uint64]*op{}, lies: map[uint64][]occurrence{}, fenceCalls: map[string][]*op{}}
 	for _, o := range e.ops {
@@ -142,7 +142,7 @@ func judgeStream(e evidence) ([]Finding, Tally) {
 	return j.findings, j.tally
 }
 
-// replicas compares the images, and looks at what the newest takeover left.
+// replicas compares the images and checks the messages of the latest takeover.
 func (j *judge) replicas() {
 	j.tally.Replicas = len(j.images)
 	first := j.images[0]
@@ -162,13 +162,13 @@ func (j *judge) replicas() {
 	}
 }
 
-// reignAt is the index of the reign that a position lies in.
+// reignAt returns the index of the reign that contains a position.
 func (j *judge) reignAt(pos int) int {
 	return sort.Search(len(j.reigns), func(i int) bool { return j.reigns[i].pos > pos }) - 1
 }
 
-// earliest is when a fence can have begun that installed a token after the reign that began at after; never if there is
-// none.
+// earliest returns the earliest start of a call that could have installed the token after the reign that began at after, or
+// never.
 func (j *judge) earliest(token string, after time.Duration) time.Duration {
 	first := time.Duration(math.MaxInt64)
 	for _, o := range j.fenceCalls[token] {

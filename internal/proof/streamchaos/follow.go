@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold/client"
 )
 
-// readers follow the streams, and look at places of them.
+// readers follow the streams and read random ranges of them.
 type readers struct {
 	l       *load
 	clients [size]*client.Client
@@ -88,7 +88,7 @@ func (r *readers) reach(stream int, next uint64) {
 	r.behind[stream] = next
 }
 
-// reached is where a stream's follower is.
+// reached returns the position of a stream's follower.
 func (r *readers) reached(stream int) uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -121,7 +121,7 @@ func (r *readers) peek(ctx context.Context, stream int) {
 	}
 }
 
-// of are the readings of a stream.
+// of returns the readings of a stream.
 func (r *readers) of(stream int) (all []*reading) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

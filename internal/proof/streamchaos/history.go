@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/client"
 )
 
-// verb is what a call asks for.
+// verb is the operation of a call.
 type verb string
 
 const (
@@ -23,7 +23,7 @@ const (
 	verbOpen   verb = "open"
 )
 
-// verdict is what a call was told.
+// verdict is the result of a call.
 type verdict string
 
 const (
@@ -32,7 +32,7 @@ const (
 	fenced  verdict = "fenced"
 	refused verdict = "refused" // nothing was written
 	unknown verdict = "unknown"
-	// denied is an answer that no fault explains: the stream is not there, the input is invalid.
+	// denied is an error that no fault explains, such as a missing stream or invalid input.
 	denied verdict = "denied"
 )
 
@@ -49,9 +49,9 @@ type op struct {
 
 	call, ret  time.Duration
 	verdict    verdict
-	start, end uint64 // where it lies
-	tail       uint64 // that a miss, a fence or a tail told
-	installed  string // that a refusal or a token told
+	start, end uint64 // its sequence numbers
+	tail       uint64 // reported by a miss, a fence or Tail
+	installed  string // reported by a rejection or FencingToken
 	resent     bool
 	err        error
 }
@@ -70,8 +70,7 @@ func (o *op) String() string {
 	return fmt.Sprintf("%s, called %v, %s %v", text, o.call, o.verdict, o.ret)
 }
 
-// session is one producer of a client: opens are the times of its attempts to open a session with a server, each until it
-// was answered.
+// session is one producer. opens holds the time span of each attempt to open a session.
 type session struct {
 	id    int
 	token string
@@ -103,7 +102,7 @@ func (s *session) openAfter(t time.Duration) bool {
 	return false
 }
 
-// conclude notes what a call was told. The result of a success is the caller's to note.
+// conclude records a call's verdict. The caller records the result of a success.
 func (o *op) conclude(err error, now time.Duration) {
 	o.ret = now
 	var seq *client.SequenceError
@@ -129,15 +128,15 @@ func (o *op) conclude(err error, now time.Duration) {
 	}
 }
 
-// placed notes where an append lies.
+// placed records an append's position.
 func (o *op) placed(r *client.AppendResult) { o.start, o.end = r.Start.SeqNum, r.End.SeqNum }
 
-// An id is a writer's number and the number of its call. name is how it stands in a record's body.
+// name formats an id, which is a writer's number and a call number, for a record's body.
 func idOf(writer int, n uint32) uint64 { return uint64(writer)<<32 | uint64(n) }
 
 func name(id uint64) string { return fmt.Sprintf("%d.%d", id>>32, uint32(id)) }
 
-// body is that of record i of n of an append: its name, its place, and filling that follows from them.
+// body returns the body of record i of n: the append's name, the index, and padding derived from them.
 func body(id uint64, i, n int) []byte {
 	b := fmt.Appendf(nil, "%d.%d.%d.%d ", id>>32, uint32(id), i, n)
 	fill := (id*7919 + uint64(i)*104729) % 241

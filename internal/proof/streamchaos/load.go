@@ -20,7 +20,7 @@ type profile struct {
 	fence   int  // how many of its calls are fences; a writer that fences comes back when it is locked out
 	clears  bool // its fences clear as often as they install
 	ask     int  // how many of its calls are questions
-	adopts  bool // a refusal's token is its own from then on
+	adopts  bool // it takes over the token that a rejection reports
 }
 
 // streamKind is one stream of the run.
@@ -49,7 +49,7 @@ var profiles = []profile{
 // callLimit bounds one call.
 const callLimit = 10 * time.Second
 
-// load is clients that append and read, and note it. Its clients reach the nodes through the fronts.
+// load runs clients through the front proxies and records their calls.
 type load struct {
 	seed    uint64
 	fronts  [size]string
@@ -71,7 +71,7 @@ func newLoad(w *world, seed uint64, since func() time.Duration) *load {
 	return l
 }
 
-// transport is as a client's own one.
+// transport returns a transport like the client's default.
 func transport() *http.Transport {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
@@ -110,7 +110,7 @@ func (t tapped) Do(q *http.Request) (*http.Response, error) {
 	return r, err
 }
 
-// session is a client of its own for a producer at a node, and what is noted of it.
+// session returns a separate client for a producer, and the record of its sessions.
 func (l *load) session(node int, token string) (*client.Client, *session, func(), error) {
 	l.mu.Lock()
 	l.sessions++
@@ -143,7 +143,7 @@ func (l *load) progress() map[string]int {
 	return all
 }
 
-// waiting are the streams that have taken no append that was called after a time.
+// waiting returns the streams with no successful append that started after a time.
 func (l *load) waiting(after time.Duration) (all []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -155,7 +155,7 @@ func (l *load) waiting(after time.Duration) (all []string) {
 	return all
 }
 
-// lives waits until every stream has taken an append that was called after now.
+// lives waits until a new append has succeeded on every stream.
 func (l *load) lives(ctx context.Context) error {
 	now := l.since()
 	for {

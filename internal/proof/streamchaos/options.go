@@ -1,8 +1,8 @@
-// Package streamchaos runs three nats-servers and three nova nodes as processes, breaks them under load, and judges what is
-// left by the log itself: every frame of every replica is read, and held against what each client asked for, was told, and
-// when. The order of the log is the witness; nothing that a client says is taken for true but the times of its calls.
+// Package streamchaos runs three nats-servers and three nova nodes as processes and injects faults under load. It then reads
+// every frame of every replica and checks it against the clients' requests, results and timing. The log's order is the
+// witness: only the times of the calls are taken on trust.
 //
-// A program that uses it calls Child first: the processes are that program, run again.
+// A program that uses it must call Child first, because the processes are copies of that program.
 package streamchaos
 
 import (
@@ -24,24 +24,23 @@ const (
 	KillAllNATS Kind = "kill-all-nats"
 	// KillNova kills a node and starts it again.
 	KillNova Kind = "kill-nova"
-	// StepDown has the JetStream leader of a stream give its lead up, StepDownMeta that of the cluster.
+	// StepDown makes a stream's JetStream leader step down, and StepDownMeta the meta leader.
 	StepDown     Kind = "step-down"
 	StepDownMeta Kind = "step-down-meta"
-	// Cut breaks connections, with all that is on its way in them, of a node to the nats-servers or of clients to a node.
+	// Cut breaks a node's connections to NATS or to its clients, dropping the data in flight.
 	Cut Kind = "cut"
 	// Isolate does that and refuses new ones for a while.
 	Isolate Kind = "isolate"
 	// Stall holds bytes back, of one direction or both, and lets them through later, or breaks the connection.
 	Stall Kind = "stall"
-	// Split cuts a nats-server off from the others, and not from nodes: the bytes between them are held back. If it led, it
-	// goes on as if it did for some seconds.
+	// Split partitions a nats-server from its peers but not from the nodes. A leader keeps acting as one for some seconds.
 	Split Kind = "split"
-	// PauseNATS and PauseNova stop a process for a while, as a machine that hangs does; it goes on where it was.
+	// PauseNATS and PauseNova suspend a process for a while.
 	PauseNATS Kind = "pause-nats"
 	PauseNova Kind = "pause-nova"
 )
 
-// Kinds are all kinds of faults that this system can do.
+// Kinds returns the faults that this platform supports.
 func Kinds() []Kind {
 	all := []Kind{KillNATS, KillAllNATS, KillNova, StepDown, StepDownMeta, Cut, Isolate, Stall, Split}
 	if canPause {
@@ -50,19 +49,17 @@ func Kinds() []Kind {
 	return all
 }
 
-// Options shape a run. Zero values are the defaults.
+// Options configures a run. Zero values select the defaults.
 type Options struct {
-	// Seed is that of the faults' plan and of what the clients choose; default 1. The same seed gives the same plan, and
-	// not the same run: processes are not played again to the byte.
+	// Seed seeds the fault plan and the clients' choices; default 1. It reproduces the plan, but not the exact run.
 	Seed uint64
-	// Duration is how long there are faults; default 2 min.
+	// Duration is how long faults are injected; default 2 min.
 	Duration time.Duration
 	// Kinds are the faults; default all of Kinds.
 	Kinds []Kind
 	// Gap is the mean time from one fault to the next; default 1.2 s.
 	Gap time.Duration
-	// Settle bounds the time until every stream takes appends again when all faults have ended; default 60 s. Each part of
-	// the run that waits for something else is bounded by it, too.
+	// Settle limits the wait for all streams to accept appends after the last fault, and every other wait; default 60 s.
 	Settle time.Duration
 	// Dir is where data and logs of the processes go; default a temporary folder, which is removed if nothing is wrong.
 	Dir string
@@ -70,8 +67,7 @@ type Options struct {
 	Progress func(Progress)
 	Every    time.Duration
 
-	// unchecked are headers that are taken out of what the nodes send to the log: a planted bug. faults are done in place of
-	// the plan's.
+	// unchecked lists headers to strip from the nodes' publishes, as a planted bug. faults replaces the plan.
 	unchecked []string
 	faults    []fault
 }
@@ -88,7 +84,7 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Validate reports the first option that makes no run.
+// Validate returns an error if an option is invalid.
 func (o Options) Validate() error {
 	for _, k := range o.Kinds {
 		if !slices.Contains(Kinds(), k) {

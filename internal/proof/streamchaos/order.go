@@ -6,24 +6,24 @@ import (
 	"time"
 )
 
-// settled is something that was settled at a time: nothing that was called later lies before its position.
+// settled is a completed operation. No call that starts later may be ordered before its position.
 type settled struct {
 	at  time.Duration
 	pos int
 	by  *op
 }
 
-// asking is a call as the sweep meets it. A session that was locked out is met as a whole, at the time from which on it can have been
-// told so.
+// asking is a call in the sweep. A fenced-out session counts as one call, from the earliest time that it could have been
+// rejected.
 type asking struct {
 	at    time.Duration
 	o     *op
-	until time.Duration // by when a session was told; 0 of a call
-	low   int           // what was told lies behind this position
+	until time.Duration // when a session was rejected at the latest; 0 for a call
+	low   int           // the result refers to a later position than this
 }
 
-// order sweeps over the calls in the order of time. The log gives the one order in which all happened; it has to agree with
-// every call that ended before another one began. That is linearizability, with the log for the witness.
+// order checks linearizability. It sweeps the calls by time, and requires the log's order to agree with every pair of calls
+// that do not overlap.
 func (j *judge) order() {
 	calls := j.lockedOut()
 	for _, o := range j.ops {
@@ -32,7 +32,7 @@ func (j *judge) order() {
 	slices.SortFunc(calls, func(a, b asking) int { return cmp.Compare(a.at, b.at) })
 	acks := j.acks()
 	high, done := settled{}, 0
-	var more []settled // by answers, whose turn comes when they were given
+	var more []settled // by responses, which take effect when they were received
 	for _, c := range calls {
 		for ; done < len(acks) && acks[done].at < c.at; done++ {
 			if acks[done].pos > high.pos {
@@ -56,7 +56,7 @@ func (j *judge) order() {
 	}
 }
 
-// acks are the appends that were acknowledged, by the time of that.
+// acks returns the acknowledged appends by time of acknowledgment.
 func (j *judge) acks() (all []settled) {
 	for _, o := range j.ops {
 		if o.verb != verbAppend || o.verdict != told {
@@ -70,7 +70,7 @@ func (j *judge) acks() (all []settled) {
 	return all
 }
 
-// ordered judges one call, before which all up to a position was settled. The result is what it settles itself; 0 is nothing.
+// ordered checks one call against the position completed before it, and returns the position that it completes, or 0.
 func (j *judge) ordered(o *op, high settled) int {
 	for _, a := range j.lies[o.id] {
 		if a.pos < high.pos {
@@ -98,8 +98,8 @@ func (j *judge) ordered(o *op, high settled) int {
 	return 0
 }
 
-// lockedOut are the sessions that were told so. All that was refused tells the token that stood at some time from the last
-// attempt to open the session on until the first refusal, and behind the last batch that was admitted.
+// lockedOut returns the fenced-out sessions. Each rejection must name a token that was installed between the session's last
+// open and its first rejection, and after its last admitted batch.
 func (j *judge) lockedOut() (all []asking) {
 	outs := map[*session]*asking{}
 	for _, o := range j.ops {
@@ -119,7 +119,7 @@ func (j *judge) lockedOut() (all []asking) {
 	for s, out := range outs {
 		for _, open := range s.opens {
 			if open.from < out.until {
-				out.at = open.from // an idle session is told at any time from then on
+				out.at = open.from // an idle session can be fenced out at any later time
 			}
 		}
 	}
@@ -136,7 +136,7 @@ func (j *judge) lockedOut() (all []asking) {
 	return all
 }
 
-// reads holds what readers saw against the log.
+// reads checks what readers received against the log.
 func (j *judge) reads() {
 	n := uint64(len(j.numbers))
 	for _, r := range j.readings {

@@ -50,8 +50,8 @@ func (f fault) String() string {
 	return text
 }
 
-// plan is the faults of a run; equal arguments give equal plans. Kinds come as cards of a deck do, so that a run of some
-// length has each of them.
+// plan returns the faults of a run, deterministically. Kinds are drawn without replacement, so that a long enough run has
+// each.
 func plan(seed uint64, o Options) (all []fault) {
 	if o.faults != nil {
 		return o.faults
@@ -81,8 +81,8 @@ func plan(seed uint64, o Options) (all []fault) {
 	return all
 }
 
-// holdOf is how long a fault lasts. A node that is silent for longer than two answers of 5 s take is replaced: some faults
-// are there for that long, so that what they held back comes late.
+// holdOf returns a fault's duration. Some outlast the two 5 s timeouts after which a node is replaced, so that their delayed
+// data arrives after the takeover.
 func holdOf(k Kind, r *rand.Rand) time.Duration {
 	between := func(low, high time.Duration) time.Duration { return low + time.Duration(r.Int64N(int64(high-low))) }
 	switch k {

@@ -20,9 +20,9 @@ type process struct {
 	name string
 	log  string               // the file of what it writes to stderr
 	role func() (role, error) // asked anew at each start
-	// at is told where the child answers.
+	// at is called with the child's address.
 	at func(addr string)
-	// ended is told of a child that ended by itself after it was ready.
+	// ended is called if a ready child exits by itself.
 	ended func(error)
 
 	mu  sync.Mutex
@@ -53,7 +53,7 @@ func (p *process) start(ctx context.Context) error {
 	}
 }
 
-// errNoStart is a start that no other attempt makes better.
+// errNoStart marks a start failure that no retry fixes.
 var errNoStart = errors.New("can't be started")
 
 func (p *process) tryStart(ctx context.Context) error {
@@ -130,7 +130,7 @@ func (p *process) command() (cmd *exec.Cmd, stdin io.Closer, out io.Reader, err 
 	return cmd, in, out, cmd.Start()
 }
 
-// over notes the end of a life.
+// over records the child's exit.
 func (p *process) over(r *running, err error) {
 	p.mu.Lock()
 	own := p.run == r && !r.killed

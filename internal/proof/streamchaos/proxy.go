@@ -95,7 +95,7 @@ func (p *proxy) count(n *int, by int) {
 	p.move()
 }
 
-// move wakes who waits. It is called under mu.
+// move wakes all waiters. The caller must hold mu.
 func (p *proxy) move() {
 	close(p.moved)
 	p.moved = make(chan struct{})
@@ -188,7 +188,7 @@ func (p *proxy) carry(l *line, d direction, from, to net.Conn) {
 	}
 }
 
-// endWrites tells the reader of a connection that no more comes.
+// endWrites half-closes a connection.
 func endWrites(c net.Conn) {
 	if half, ok := c.(*net.TCPConn); ok {
 		_ = half.CloseWrite() // it may be closed

@@ -10,37 +10,37 @@ import (
 	"time"
 )
 
-// Report is what came of a run.
+// Report is the result of a run.
 type Report struct {
 	Seed    uint64  `json:"seed"`
 	Seconds float64 `json:"seconds"`
-	// Calls are counted by what was asked and what was told, such as "append ok".
+	// Calls counts calls by operation and verdict, such as "append ok".
 	Calls   map[string]int `json:"calls"`
 	Streams []StreamReport `json:"streams"`
 	Faults  []FaultReport  `json:"faults"`
-	// ReadErrors are reads that failed, by their text. They say nothing of what was read.
+	// ReadErrors counts failed reads by error text. They are not findings.
 	ReadErrors map[string]int `json:"read_errors,omitempty"`
 	Findings   []Finding      `json:"findings"`
-	// Replay is the command that does it again, and Dir where the processes' data and logs are.
+	// Replay is the command that repeats the run. Dir holds the processes' data and logs.
 	Replay string `json:"replay"`
 	Dir    string `json:"dir"`
 }
 
-// StreamReport is what was looked at of one stream.
+// StreamReport counts what was checked for one stream.
 type StreamReport struct {
 	Name string `json:"name"`
 	Tally
 }
 
-// FaultReport is what a kind of fault did. LongestMS is the longest time without an append that succeeded, on one stream, which
-// began while one of them was there, in milliseconds. Where faults overlap, others may have caused it, or made it longer.
+// FaultReport summarizes one kind of fault. LongestMS is the longest gap between successful appends on a stream that began
+// during such a fault. Overlapping faults may have caused or extended it.
 type FaultReport struct {
 	Kind      Kind  `json:"kind"`
 	Count     int   `json:"count"`
 	LongestMS int64 `json:"longest_ms"`
 }
 
-// report is all but what the logs tell.
+// report returns the parts of the report that do not need the logs.
 func (c *chaos) report() *Report {
 	r := &Report{Seed: c.o.Seed, Seconds: c.since().Seconds(), Calls: map[string]int{}, Replay: c.o.line(), Dir: c.o.Dir, ReadErrors: c.r.errors}
 	maps.Copy(r.Calls, c.l.calls)
@@ -88,7 +88,7 @@ func longest(at []time.Duration, from, to time.Duration) (most time.Duration) {
 	return most
 }
 
-// line is the command that does a run again.
+// line returns the command that repeats a run.
 func (o Options) line() string {
 	line := fmt.Sprintf("go run ./internal/proof/streamchaos/cmd/streamchaos -seed %d -time %v", o.Seed, o.Duration)
 	if o.Gap != (Options{}).withDefaults().Gap {
@@ -125,7 +125,7 @@ func (r *Report) Write(out io.Writer) {
 	fmt.Fprintf(out, "calls %d faults %d inconsistent %d\n", r.CallCount(), r.FaultCount(), len(r.Findings))
 }
 
-// CallCount is how many calls were noted, FaultCount how many faults were done.
+// CallCount returns the number of recorded calls.
 func (r *Report) CallCount() (n int) {
 	for _, c := range r.Calls {
 		n += c
@@ -133,7 +133,7 @@ func (r *Report) CallCount() (n int) {
 	return n
 }
 
-// FaultCount is how many faults were done.
+// FaultCount returns the number of injected faults.
 func (r *Report) FaultCount() (n int) {
 	for _, f := range r.Faults {
 		n += f.Count

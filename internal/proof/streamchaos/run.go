@@ -13,8 +13,8 @@ import (
 	"github.com/typedfold/fold/client"
 )
 
-// Run starts the processes, breaks them under load, and judges. The report is there also when the run could not be ended as
-// it was planned, which is an error, and no judgement.
+// Run starts the processes, injects faults under load, and checks the result. An error means that the run could not finish,
+// and is not a finding. The report is returned even then.
 func Run(ctx context.Context, o Options) (*Report, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -50,7 +50,7 @@ type chaos struct {
 	l     *load
 	s     *striker
 	r     *readers
-	// dead is what did not live again.
+	// dead records what did not recover.
 	dead  error
 	tails []uint64
 }
@@ -96,7 +96,7 @@ func (c *chaos) create(ctx context.Context) error {
 	return nil
 }
 
-// load has the clients work while faults come and go, and goes on until every stream lives again and the readers have seen all.
+// load runs the clients during the faults, and then until every stream has recovered and the readers have caught up.
 func (c *chaos) load(ctx context.Context) error {
 	stop := make(chan struct{})
 	written := make(chan error, 1)
@@ -135,7 +135,7 @@ func (c *chaos) stacks() error {
 	return os.WriteFile(filepath.Join(c.o.Dir, "stacks.txt"), b[:runtime.Stack(b, true)], 0o600)
 }
 
-// faults waits until all streams live, does the plan, heals, and waits for them to live again.
+// faults waits for all streams to accept appends, runs the plan, heals, and waits again.
 func (c *chaos) faults(ctx context.Context) error {
 	dead, err := c.within(ctx, c.lives)
 	if err = errors.Join(err, dead); err != nil {
@@ -151,7 +151,7 @@ func (c *chaos) faults(ctx context.Context) error {
 
 func (c *chaos) lives(ctx context.Context) error { return c.l.lives(ctx) }
 
-// within does something within the time to settle. The first result is that it failed, the second one that the run was ended.
+// within runs a step under the Settle timeout. The first result is its failure, and the second the cancellation of the run.
 func (c *chaos) within(ctx context.Context, f func(context.Context) error) (failed, ended error) {
 	limited, cancel := context.WithTimeout(ctx, c.o.Settle)
 	defer cancel()
@@ -159,7 +159,7 @@ func (c *chaos) within(ctx context.Context, f func(context.Context) error) (fail
 	return failed, ctx.Err()
 }
 
-// caughtUp waits until every stream tells its tail, and a follower is there.
+// caughtUp waits until each stream's follower has reached its tail.
 func (c *chaos) caughtUp(ctx context.Context) error {
 	c.tails = make([]uint64, len(streamKinds))
 	for i, k := range streamKinds {
@@ -180,7 +180,7 @@ func (c *chaos) caughtUp(ctx context.Context) error {
 	return nil
 }
 
-// tell tells how it goes, until ctx ends.
+// tell reports progress until ctx is done.
 func (c *chaos) tell(ctx context.Context) {
 	for c.o.Progress != nil && sleep(ctx, c.o.Every) {
 		n, last := c.s.count()
@@ -197,7 +197,7 @@ func (c *chaos) judge(ctx context.Context) (*Report, error) {
 		cancel()
 		if err != nil {
 			if c.dead != nil {
-				break // there is no log to be had, which is what is wrong
+				break // the unavailable log is already a finding
 			}
 			return r, err
 		}

@@ -166,7 +166,7 @@ func again(ctx context.Context, hold time.Duration, all ...*process) {
 // request is how a connection asks.
 type request func(subject string, data []byte, timeout time.Duration) (*nats.Msg, error)
 
-// stepDown asks for it. A group without a leader has none that steps down.
+// stepDown requests a step-down, which has no effect without a leader.
 func (s *striker) stepDown(ask request, subject string) { _, _ = ask(subject, nil, 2*time.Second) }
 
 // leader is the nats-server that leads a stream, or another one.

@@ -28,7 +28,7 @@ type world struct {
 	nats   [size]*process
 	nova   [size]*process
 	routes [size][size]*proxy // of a nats-server, to another one
-	wall   *proxy             // what nats-servers are told of each other; nobody gets through
+	wall   *proxy             // the route address that nats-servers advertise; it refuses all connections
 	lines  [size][size]*proxy // of a node, to a nats-server
 	fronts [size]*proxy
 	doors  [size]*proxy

@@ -21,9 +21,9 @@ type writer struct {
 	n     uint32
 	ops   []*op
 	token string   // that it presents
-	stood string   // that stood when it was told so last
+	stood string   // the last reported installed token
 	had   []string // that it has installed
-	tail  uint64   // as it knows it
+	tail  uint64   // the last known tail
 	// locked is a batch by which its session learned that it is locked out.
 	locked *op
 }
@@ -76,7 +76,7 @@ func (w *writer) begin(v verb) *op {
 	return o
 }
 
-// end notes what it was told, and has the writer learn from it.
+// end records a call's result and updates the writer's state.
 func (w *writer) end(o *op, err error) {
 	o.conclude(err, w.l.since())
 	w.l.note(w.p.stream, o)
@@ -97,7 +97,7 @@ func (w *writer) learn(o *op) {
 	}
 }
 
-// out is what a writer does that was locked out.
+// out reacts to being fenced out.
 func (w *writer) out(installed string) {
 	switch {
 	case w.p.adopts:
@@ -115,8 +115,8 @@ func limited() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.Background(), callLimit)
 }
 
-// fence installs a token that nobody had, or clears, or repeats its own, or one that it had before. Now and then it takes that
-// back at once: what others present is what stands again, and their sessions are over all the same.
+// fence installs a new, current or earlier token, or clears it. Sometimes it restores the previous token immediately, which
+// must still end the other writers' sessions.
 func (w *writer) fence() {
 	token := fmt.Sprintf("t%d-%d", w.id, w.n+1)
 	switch n := w.r.IntN(10); {
@@ -243,7 +243,7 @@ func (w *writer) produce() {
 	defer cancel()
 	go func() {
 		defer close(sent)
-		_ = p.Close(ctx) // each batch tells what came of it
+		_ = p.Close(ctx) // each batch reports its own result
 	}()
 	for o := range settled {
 		w.settle(o)

@@ -108,7 +108,7 @@ func TestAFenceOutlastsTime(t *testing.T) {
 		stands("after every end", c)
 		time.Sleep(time.Hour)
 		stands("an hour after that", c)
-		if st, err := s(c).Stands(bounded(t)); err != nil || st.Token != "t" {
+		if st, err := s(c).ReadState(bounded(t)); err != nil || st.Token != "t" {
 			t.Errorf("%+v, %v", st, err)
 		}
 		endC()

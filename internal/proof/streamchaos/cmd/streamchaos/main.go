@@ -1,5 +1,4 @@
-// Streamchaos breaks three nats-servers and three nova nodes under load, and judges what is left by the log itself. It ends
-// with the counts.
+// Streamchaos injects faults into three nats-servers and three nova nodes under load, checks the log, and prints the counts.
 //
 //	go run ./internal/proof/streamchaos/cmd/streamchaos
 //	go run ./internal/proof/streamchaos/cmd/streamchaos -seed 3 -time 30s -faults kill-nats,stall
@@ -26,7 +25,7 @@ func main() {
 	os.Exit(exitCode(ctx))
 }
 
-// exitCode does what this process is for: 0 is well, 1 is something inconsistent, 2 that nothing could be judged.
+// exitCode runs the program. It returns 0 for success, 1 for an inconsistency, and 2 if nothing could be checked.
 func exitCode(ctx context.Context) int {
 	if child, err := streamchaos.Child(ctx); child {
 		if err != nil {

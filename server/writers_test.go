@@ -27,11 +27,11 @@ func (p *packets) Flush() { p.n++ }
 func TestAnswersOfASessionAreSentTogether(t *testing.T) {
 	out := &packets{ResponseRecorder: httptest.NewRecorder()}
 	q := httptest.NewRequestWithContext(t.Context(), http.MethodPost, novav1connect.DataPlaneServiceAppendSessionProcedure, strings.NewReader("batches"))
-	together(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+	withStreamWriters(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		if b, err := io.ReadAll(q.Body); string(b) != "batches" || err != nil {
 			t.Errorf("read %q, %v", b, err)
 		}
-		h := heldOf(q.Context())
+		h := bufferedOf(q.Context())
 		h.send()
 		if out.n != 0 {
 			t.Error("nothing was written, and something sent")
@@ -58,9 +58,9 @@ func TestAnswersOfASessionAreSentTogether(t *testing.T) {
 func TestOtherCallsAreSentAtOnce(t *testing.T) {
 	out := &packets{ResponseRecorder: httptest.NewRecorder()}
 	q := httptest.NewRequestWithContext(t.Context(), http.MethodPost, novav1connect.DataPlaneServiceReadProcedure, nil)
-	together(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+	withStreamWriters(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		w.(http.Flusher).Flush()
-		heldOf(q.Context()).send()
+		bufferedOf(q.Context()).send()
 		if d := directOf(q.Context()); d == nil || d.w != w {
 			t.Errorf("a read's messages can't be written to its response: %v", d)
 		}

@@ -22,10 +22,10 @@ func callerOf(ctx context.Context) caller {
 	return c
 }
 
-// guard is what every call goes through: who calls, how long it may take, what its error is, and that it is told of.
-type guard struct{ s *Server }
+// interceptor is the interceptor of every RPC. It authenticates, applies the timeout, converts the error and reports the call.
+type interceptor struct{ s *Server }
 
-func (g guard) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
+func (g interceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, q connect.AnyRequest) (connect.AnyResponse, error) {
 		var out connect.AnyResponse
 		err := g.s.call(ctx, q.Spec().Procedure, q.Header(), func(ctx context.Context) (err error) {
@@ -42,24 +42,24 @@ func (g guard) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	}
 }
 
-func (g guard) WrapStreamingClient(next connect.StreamingClientFunc) connect.StreamingClientFunc {
+func (g interceptor) WrapStreamingClient(next connect.StreamingClientFunc) connect.StreamingClientFunc {
 	return next
 }
 
-func (g guard) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.StreamingHandlerFunc {
+func (g interceptor) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.StreamingHandlerFunc {
 	return func(ctx context.Context, c connect.StreamingHandlerConn) error {
 		err := g.s.call(ctx, c.Spec().Procedure, c.RequestHeader(), func(ctx context.Context) error {
 			if c.Spec().Procedure == novav1connect.DataPlaneServiceAppendSessionProcedure {
-				return next(ctx, c) // it ends by itself, with answers
+				return next(ctx, c) // a session handles shutdown itself, to acknowledge its batches
 			}
-			ctx, cancel, err := g.s.ending(ctx)
+			ctx, cancel, err := g.s.startRead(ctx)
 			if err != nil {
 				return err
 			}
 			defer cancel()
 			err = next(ctx, c)
-			if err != nil && errors.Is(context.Cause(ctx), errEnding) && errors.Is(err, context.Canceled) {
-				err = errEnding
+			if err != nil && errors.Is(context.Cause(ctx), errShutdown) && errors.Is(err, context.Canceled) {
+				err = errShutdown
 			}
 			return err
 		})
@@ -78,12 +78,12 @@ func rpcError(ctx context.Context, err error) error {
 	return rpcerr.Encode(node.ErrorOf(err), requestID(ctx))
 }
 
-// call runs one call for its caller, and tells of it.
+// call authenticates the caller, runs f, and reports the result to Events.Call and the log.
 func (s *Server) call(ctx context.Context, method string, header http.Header, f func(context.Context) error) error {
 	began := time.Now()
-	who, err := s.o.Auth.who(header.Get("Authorization"))
-	if err == nil && s.ends() {
-		err = errEnding
+	who, err := s.o.Auth.authenticate(header.Get("Authorization"))
+	if err == nil && s.shuttingDown() {
+		err = errShutdown
 	}
 	if err == nil {
 		err = ownDeadline(ctx, f(context.WithValue(ctx, callerKey{}, who)))
@@ -101,13 +101,13 @@ func (s *Server) call(ctx context.Context, method string, header http.Header, f 
 		level = slog.LevelError
 	}
 	if s.o.Logger.Enabled(ctx, level) {
-		s.o.Logger.Log(ctx, level, "nova: call", "request", c.RequestID, "method", method, "caller", who.name, "code", c.Code, "took", c.Took, "err", logged(err))
+		s.o.Logger.Log(ctx, level, "nova: call", "request", c.RequestID, "method", method, "caller", who.name, "code", c.Code, "took", c.Took, "err", redacted(err))
 	}
 	return err
 }
 
-// logged is an error as the log has it: without the fencing token that stands, by which any client could append.
-func logged(err error) any {
+// redacted returns err for the log. It omits the installed fencing token, with which any client could append.
+func redacted(err error) any {
 	if nova.As(err, nova.CodeFenced) != nil {
 		return "fenced out"
 	}

@@ -10,7 +10,7 @@ import (
 
 // script is a body whose reads give one text after the other; a "+" behind one says that another one follows at once.
 type script struct {
-	more  *more
+	more  *cork
 	texts []string
 	left  string
 }
@@ -34,8 +34,8 @@ func (s *script) Close() error { return nil }
 
 // TestReadsGiveWhatIsSentAtOnce: a read goes on behind a message that another one follows at once, and waits for no other.
 func TestReadsGiveWhatIsSentAtOnce(t *testing.T) {
-	m := &more{}
-	body := m.together(&script{more: m, texts: []string{"a+", "bc+", "d", "e", "fgh+", "ij", "k+"}})
+	m := &cork{}
+	body := m.coalesce(&script{more: m, texts: []string{"a+", "bc+", "d", "e", "fgh+", "ij", "k+"}})
 	for i, want := range []string{"abcd", "e", "fghi", "j", "k"} {
 		b := make([]byte, 4)
 		n, err := body.Read(b)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -139,25 +140,25 @@ func (l *listing) anyFresh() bool {
 
 func (p *program) printListing(json bool, l *listing) {
 	if json {
-		p.printJSON(l)
+		p.PrintJSON(l)
 		return
 	}
 	if len(l.Generations) == 0 {
-		fmt.Fprintf(p.out, "There are no artifacts under %q.\n", l.Key)
+		fmt.Fprintf(p.Result, "There are no artifacts under %q.\n", l.Key)
 		return
 	}
 	if l.Log != nil {
-		fmt.Fprintf(p.out, "The log of bucket %q holds revisions %d to %d.\n\n", l.Log.Bucket, l.Log.First, l.Log.Last)
+		fmt.Fprintf(p.Result, "The log of bucket %q holds revisions %d to %d.\n\n", l.Log.Bucket, l.Log.First, l.Log.Last)
 	}
-	t := tabwriter.NewWriter(p.out, 0, 0, 2, ' ', 0)
+	t := tabwriter.NewWriter(p.Result, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "GENERATION\tCURSOR\tAGE\tBYTES\tBACKEND\tBUCKET\tLOG\tSTATE\n")
 	for _, g := range l.Generations {
 		if g.About == nil {
-			fmt.Fprintf(t, "%s\t\t\t\t\t\t\t%s\n", orNone(g.Name), "can't be used: "+cell(g.Error))
+			fmt.Fprintf(t, "%s\t\t\t\t\t\t\t%s\n", orNone(g.Name), "can't be used: "+cli.Cell(g.Error))
 			continue
 		}
 		a := g.About
-		fmt.Fprintf(t, "%s\t%s\t%v\t%d\t%s\t%s\t%s\t%s\n", g.Name, revision(a.Cursor), age(g.Age), a.Bytes, cell(a.Backend), orNone(a.Bucket), logText(a.Log), g.state())
+		fmt.Fprintf(t, "%s\t%s\t%v\t%d\t%s\t%s\t%s\t%s\n", g.Name, revision(a.Cursor), age(g.Age), a.Bytes, cli.Cell(a.Backend), orNone(a.Bucket), logText(a.Log), g.state())
 	}
 	_ = t.Flush() // to a buffer
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
 
@@ -43,13 +44,13 @@ AppendLogSnapshot opens. The store is not changed. All rows are held in memory.`
 
 func (p *program) convert(ctx context.Context, f *convertFlags, path string, prog *progress) error {
 	if f.to == "" {
-		return usageError("name the file to write", "--to is missing")
+		return cli.Usage("name the file to write", "--to is missing")
 	}
 	if err := checkFolders(path, f.to); err != nil {
 		return err
 	}
 	if _, err := os.Lstat(f.to); err == nil {
-		return usageError("name a new file with --to", "%s exists", f.to)
+		return cli.Usage("name a new file with --to", "%s exists", f.to)
 	}
 	prog.step("converting")
 	file, facts, err := readAsV2(ctx, path)
@@ -66,15 +67,15 @@ func (p *program) convert(ctx context.Context, f *convertFlags, path string, pro
 		}
 	}
 	if f.json {
-		p.printJSON(done)
+		p.PrintJSON(done)
 		return nil
 	}
-	fmt.Fprintf(p.out, "Wrote %d rows at cursor %s to %s (scope: %s).\n", done.Rows, revision(done.Cursor), done.To, orNone(done.Scope))
+	fmt.Fprintf(p.Result, "Wrote %d rows at cursor %s to %s (scope: %s).\n", done.Rows, revision(done.Cursor), done.To, orNone(done.Scope))
 	if done.Empty > 0 {
-		fmt.Fprintf(p.err, "note: %d rows have an empty value; a slipstream node that reads them from the bucket takes them as deleted\n", done.Empty)
+		fmt.Fprintf(p.Stderr, "note: %d rows have an empty value; a slipstream node that reads them from the bucket takes them as deleted\n", done.Empty)
 	}
 	if done.Owed != nil {
-		fmt.Fprintf(p.err, "note: an audit is pending (%s), so the file may hold deleted keys; run the fold until it is done and convert again\n", done.Owed.Why)
+		fmt.Fprintf(p.Stderr, "note: an audit is pending (%s), so the file may hold deleted keys; run the fold until it is done and convert again\n", done.Owed.Why)
 	}
 	return nil
 }

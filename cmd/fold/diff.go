@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -62,7 +63,7 @@ as the digest covers them. Exit with 1 if they differ.`, 2, &f.json, func(ctx co
 
 func (p *program) diff(ctx context.Context, f *diffFlags, a, b string, prog *progress) (err error) {
 	if f.examples < 0 {
-		return usageError("use 0 to list no keys", "--examples must not be negative, got %d", f.examples)
+		return cli.Usage("use 0 to list no keys", "--examples must not be negative, got %d", f.examples)
 	}
 	if err := checkFolders(a, b); err != nil {
 		return err
@@ -92,9 +93,9 @@ func (p *program) diff(ctx context.Context, f *diffFlags, a, b string, prog *pro
 		return err
 	}
 	if f.json {
-		p.printJSON(d)
+		p.PrintJSON(d)
 	} else {
-		d.print(p.out)
+		d.print(p.Result)
 	}
 	if !d.Same {
 		return errReported
@@ -213,7 +214,7 @@ func (d *difference) print(w io.Writer) {
 	fmt.Fprintln(w)
 	fmt.Fprintf(t, "KEY\tREVISION IN A\tREVISION IN B\n")
 	for _, e := range d.Examples {
-		fmt.Fprintf(t, "%s\t%s\t%s\n", quoted(e.Key), revision(cursorFacts{Revision: e.A}), revision(cursorFacts{Revision: e.B}))
+		fmt.Fprintf(t, "%s\t%s\t%s\n", cli.Quote(e.Key), revision(cursorFacts{Revision: e.A}), revision(cursorFacts{Revision: e.B}))
 	}
 	_ = t.Flush()
 }

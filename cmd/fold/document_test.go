@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -33,7 +34,7 @@ func TestDocumentOfArtifacts(t *testing.T) {
 		append(append([]string{"import", s.url, "--to", at}, key...), server...),
 	} {
 		r := run(t, nil, args...)
-		if r.code != exitOK {
+		if r.code != cli.ExitOK {
 			t.Errorf("%q: code %d, %s", args, r.code, r.err)
 		}
 		shows(t, string(text), r.out, names...)
@@ -44,7 +45,7 @@ func TestDocumentOfArtifacts(t *testing.T) {
 	newer, _ := w.fold(t, storeLog)
 	for _, args := range [][]string{{"diff", newer, to}, {"diff", newer, to, "--json"}} {
 		r := run(t, nil, args...)
-		if r.code != exitFailed {
+		if r.code != cli.ExitFailed {
 			t.Errorf("%q: code %d, %s", args, r.code, r.err)
 		}
 		shows(t, string(text), r.out, append([]string{newer, "/var/lib/node/fold"}, names...)...)

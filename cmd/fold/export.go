@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/transport"
@@ -63,11 +64,11 @@ Exit with 4 if the object store has a newer artifact, which remains the newest.`
 func (f *exportFlags) check() error {
 	switch {
 	case f.to == "" && f.publish == "":
-		return usageError("name a folder with --to, or an object store with --publish", "no destination given")
+		return cli.Usage("name a folder with --to, or an object store with --publish", "no destination given")
 	case f.publish == "" && f.key != "":
-		return usageError("name the object store with --publish", "--key requires --publish")
+		return cli.Usage("name the object store with --publish", "--key requires --publish")
 	case !knownStore(f.store):
-		return usageError("use auto, pebble or log", "invalid --store %q", f.store)
+		return cli.Usage("use auto, pebble or log", "invalid --store %q", f.store)
 	case f.publish != "":
 		return checkRemote(f.publish, f.key)
 	}
@@ -150,7 +151,7 @@ func (f *exportFlags) exportStore(ctx context.Context, env func(string) string, 
 // openWritable opens an existing store for writing.
 func openWritable(dir, kind string) (store.Store, error) {
 	if _, err := os.Stat(filepath.Join(dir, artifact.ManifestName)); err == nil {
-		return nil, usageError("fold import turns it into a store", "%s is an artifact already", dir)
+		return nil, cli.Usage("fold import turns it into a store", "%s is an artifact already", dir)
 	}
 	kind, err := checkedKind(dir, kind)
 	if err != nil {
@@ -199,7 +200,7 @@ func (f *exportFlags) destination(ctx context.Context, prog *progress) (_ *desti
 	}()
 	s, err := objects.ForPublishing(ctx, opened, f.key, f.nonAtomic)
 	if errors.Is(err, objects.ErrUnsupported) {
-		return nil, &codeError{code: exitFailed, err: err, hint: "publish to a store with conditional writes, or add --allow-non-atomic if nobody else publishes under this key"}
+		return nil, &cli.Error{Code: cli.ExitFailed, Err: err, Advice: "publish to a store with conditional writes, or add --allow-non-atomic if nobody else publishes under this key"}
 	}
 	if err != nil {
 		return nil, err
@@ -234,19 +235,19 @@ func (f *exportFlags) send(ctx context.Context, dir string, m artifact.Manifest,
 
 func (p *program) printExported(json bool, done exported) {
 	if json {
-		p.printJSON(done)
+		p.PrintJSON(done)
 		return
 	}
 	a := done.Artifact
-	fmt.Fprintf(p.out, "The artifact %s of bucket %q is at cursor %s: %d files, %d bytes.\n", a.Name, a.Bucket, a.Cursor, a.Files, a.Bytes)
+	fmt.Fprintf(p.Result, "The artifact %s of bucket %q is at cursor %s: %d files, %d bytes.\n", a.Name, a.Bucket, a.Cursor, a.Files, a.Bytes)
 	if done.To != "" {
-		fmt.Fprintf(p.out, "It is in %s.\n", done.To)
+		fmt.Fprintf(p.Result, "It is in %s.\n", done.To)
 	}
 	switch pub := done.Published; {
 	case pub == nil:
 	case pub.Newest:
-		fmt.Fprintf(p.out, "It is the newest one under %q in %s.\n", pub.Key, pub.URL)
+		fmt.Fprintf(p.Result, "It is the newest one under %q in %s.\n", pub.Key, pub.URL)
 	default:
-		fmt.Fprintf(p.out, "It was not published: the newest one under %q in %s is at revision %d.\n", pub.Key, pub.URL, pub.Superseded)
+		fmt.Fprintf(p.Result, "It was not published: the newest one under %q in %s is at revision %d.\n", pub.Key, pub.URL, pub.Superseded)
 	}
 }

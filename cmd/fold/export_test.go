@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/internal/s3test"
 	"github.com/typedfold/fold/runtime/kv"
@@ -23,18 +24,18 @@ func TestNothingIsExportedForNothing(t *testing.T) {
 	to := filepath.Join(t.TempDir(), "export")
 	missing := strings.Replace(srv.Bucket(t), "s3://", "s3://missing-", 1)
 	r := run(t, nil, "export", path, "--to", to, "--publish", missing, "--key", "a", "--server", w.srv.URL())
-	if r.code == exitOK {
+	if r.code == cli.ExitOK {
 		t.Errorf("no such bucket: code %d, %s", r.code, r.out)
 	}
 	holdsAll(t, r.err, "no such bucket")
 	s := newShelf(t)
 	r = run(t, nil, "export", path, "--to", to, "--publish", s.url, "--key", "a", "--server", w.srv.URL(), "--bucket", "missing")
-	if r.code == exitOK {
+	if r.code == cli.ExitOK {
 		t.Errorf("no log: code %d, %s", r.code, r.out)
 	}
 	w.srv.Stop()
 	r = run(t, nil, "export", path, "--to", to, "--publish", s.url, "--key", "a", "--server", w.srv.URL(), "--timeout", "2s")
-	if r.code != exitUnreachable {
+	if r.code != cli.ExitUnreachable {
 		t.Errorf("no server: code %d, %s", r.code, r.err)
 	}
 	if _, err := os.Stat(to); !os.IsNotExist(err) {
@@ -63,7 +64,7 @@ func TestAnotherFoldsKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := run(t, nil, "export", path, "--publish", s.url, "--key", "node/a", "--server", w.srv.URL())
-	if r.code != exitFailed {
+	if r.code != cli.ExitFailed {
 		t.Errorf("code %d, %s", r.code, r.out)
 	}
 	holdsAll(t, r.err, `"test"`, `"other"`, "hint: give each bucket a key")

@@ -12,6 +12,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/typedfold/fold/internal/cli"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -192,20 +193,20 @@ func each(g store.Getter, prefix []byte, do func(key, value []byte) error) (err 
 
 func (f *storeFacts) print(w io.Writer) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	line(t, "store", fmt.Sprintf("%s, format %s, %d bytes", f.Backend, f.Format, f.Bytes))
-	line(t, "bucket", orNone(f.Bucket))
-	line(t, "scope", orNone(f.Scope))
-	line(t, "cursor", f.Cursor.String())
-	line(t, "log", f.Log.String())
+	cli.Line(t, "store", fmt.Sprintf("%s, format %s, %d bytes", f.Backend, f.Format, f.Bytes))
+	cli.Line(t, "bucket", orNone(f.Bucket))
+	cli.Line(t, "scope", orNone(f.Scope))
+	cli.Line(t, "cursor", f.Cursor.String())
+	cli.Line(t, "log", f.Log.String())
 	if f.Owed != nil {
-		line(t, "owed", fmt.Sprintf("an audit (%s) up to revision %d", f.Owed.Why, f.Owed.UpTo))
+		cli.Line(t, "owed", fmt.Sprintf("an audit (%s) up to revision %d", f.Owed.Why, f.Owed.UpTo))
 	}
-	line(t, "schemas", strings.Join(slices.Sorted(maps.Keys(f.Schemas)), ", "))
-	line(t, "rows", fmt.Sprintf("%d, %d of them rejected", f.Rows, f.Rejected))
+	cli.Line(t, "schemas", strings.Join(slices.Sorted(maps.Keys(f.Schemas)), ", "))
+	cli.Line(t, "rows", fmt.Sprintf("%d, %d of them rejected", f.Rows, f.Rejected))
 	for _, first := range slices.Sorted(maps.Keys(f.Counts)) {
-		line(t, "  "+quoted(first), strconv.FormatUint(f.Counts[first], 10))
+		cli.Line(t, "  "+cli.Quote(first), strconv.FormatUint(f.Counts[first], 10))
 	}
-	line(t, "digest", f.Digest)
+	cli.Line(t, "digest", f.Digest)
 	_ = t.Flush() // to a buffer
 }
 
@@ -213,7 +214,7 @@ func orNone(text string) string {
 	if text == "" {
 		return "not recorded"
 	}
-	return cell(text)
+	return cli.Cell(text)
 }
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }

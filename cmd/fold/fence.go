@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/typedfold/fold/internal/cli"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -27,14 +28,14 @@ func (f *bucketFlags) add(c *cobra.Command) {
 // onBucket opens an existing bucket and calls do with it.
 func (p *program) onBucket(ctx context.Context, f *bucketFlags, name string, do func(context.Context, *natskv.Bucket, *progress) error) error {
 	if name == "" {
-		return usageError("nats kv ls lists the buckets", "the bucket's name is empty")
+		return cli.Usage("nats kv ls lists the buckets", "the bucket's name is empty")
 	}
 	return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
 		prog.step("connecting")
 		conn, b, err := f.bind(ctx, p.env, name)
 		defer func() { _ = conn.Shutdown(context.WithoutCancel(ctx)) }()
 		if errors.Is(err, kv.ErrBucketNotFound) {
-			return &codeError{code: exitFailed, err: err, hint: "nats kv ls lists the buckets; the name is that of the stream without KV_"}
+			return &cli.Error{Code: cli.ExitFailed, Err: err, Advice: "nats kv ls lists the buckets; the name is that of the stream without KV_"}
 		}
 		if err != nil {
 			return err
@@ -69,12 +70,7 @@ The command prints the log's last revision after the fence. Writes up to it were
 and no later write will be. Fencing is concurrency control, not authorization.`, 2, &f.json, func(ctx context.Context, args []string) error {
 			return p.fence(ctx, f, args)
 		})
-	c.Args = func(c *cobra.Command, args []string) error {
-		if len(args) < 1 || len(args) > 2 {
-			return usageError("see "+c.CommandPath()+" --help", "usage: fold %s, got %d arguments", use, len(args))
-		}
-		return nil
-	}
+	c.Args = cli.Args(1, 2, "fold "+use)
 	c.Flags().BoolVar(&f.clear, "clear", false, "clear the token, so that only writers without one can write")
 	f.bucketFlags.add(c)
 	return c
@@ -85,16 +81,16 @@ and no later write will be. Fencing is concurrency control, not authorization.`,
 func (f *fenceFlags) token(args []string) (string, error) {
 	switch {
 	case f.clear && len(args) == 2:
-		return "", usageError("give only one of them", "a token and --clear are both given")
+		return "", cli.Usage("give only one of them", "a token and --clear are both given")
 	case f.clear:
 		return "", nil
 	case len(args) < 2:
-		return "", usageError("give the token to install, or --clear to remove the installed one", "the token is missing")
+		return "", cli.Usage("give the token to install, or --clear to remove the installed one", "the token is missing")
 	case args[1] == "":
-		return "", usageError("use --clear to remove the installed token", "the token is empty")
+		return "", cli.Usage("use --clear to remove the installed token", "the token is empty")
 	}
 	if err := kv.ValidFencingToken(args[1]); err != nil {
-		return "", usageError("any short text will do, such as a counter or a UUID, as long as no earlier owner had it", "%w", err)
+		return "", cli.Usage("any short text will do, such as a counter or a UUID, as long as no earlier owner had it", "%w", err)
 	}
 	return args[1], nil
 }
@@ -109,15 +105,15 @@ func (p *program) fence(ctx context.Context, f *fenceFlags, args []string) error
 		tail, err := fold.Fence(ctx, b, token)
 		switch {
 		case errors.Is(err, kv.ErrOutcomeUnknown):
-			return &codeError{code: exitUnreachable, err: err, hint: "run the command again; if the token is installed, nothing changes"}
+			return &cli.Error{Code: cli.ExitUnreachable, Err: err, Advice: "run the command again; if the token is installed, nothing changes"}
 		case err != nil:
 			return err
 		case f.json:
-			p.printJSON(fenced{Bucket: b.Name(), FencingToken: token, Tail: tail.Seq()})
+			p.PrintJSON(fenced{Bucket: b.Name(), FencingToken: token, Tail: tail.Seq()})
 		case token == "":
-			fmt.Fprintf(p.out, "Bucket %q has no fencing token above revision %d.\n", b.Name(), tail)
+			fmt.Fprintf(p.Result, "Bucket %q has no fencing token above revision %d.\n", b.Name(), tail)
 		default:
-			fmt.Fprintf(p.out, "Bucket %q has the fencing token %q above revision %d.\n", b.Name(), token, tail)
+			fmt.Fprintf(p.Result, "Bucket %q has the fencing token %q above revision %d.\n", b.Name(), token, tail)
 		}
 		return nil
 	})
@@ -162,7 +158,7 @@ func readToken(ctx context.Context, b *natskv.Bucket) (tokenState, error) {
 	case errors.Is(err, kv.ErrKeyNotFound):
 		return tokenState{Bucket: b.Name()}, nil
 	case errors.Is(err, kv.ErrFenceRecord):
-		return tokenState{}, &codeError{code: exitFailed, err: err, hint: "another program or a newer version wrote to the keys _fold.fence.*; fold fence rewrites them"}
+		return tokenState{}, &cli.Error{Code: cli.ExitFailed, Err: err, Advice: "another program or a newer version wrote to the keys _fold.fence.*; fold fence rewrites them"}
 	case err != nil:
 		return tokenState{}, err
 	}
@@ -171,14 +167,14 @@ func readToken(ctx context.Context, b *natskv.Bucket) (tokenState, error) {
 
 func (p *program) printToken(json bool, s tokenState) {
 	if json {
-		p.printJSON(s)
+		p.PrintJSON(s)
 		return
 	}
-	fmt.Fprintln(p.out, quoted(s.FencingToken))
+	fmt.Fprintln(p.Result, cli.Quote(s.FencingToken))
 	switch {
 	case !s.Fenced:
-		fmt.Fprintf(p.err, "note: bucket %q has no fence record: writers without a token write unchecked, and one with a token is refused\n", s.Bucket)
+		fmt.Fprintf(p.Stderr, "note: bucket %q has no fence record: writers without a token write unchecked, and one with a token is refused\n", s.Bucket)
 	case s.FencingToken == "":
-		fmt.Fprintf(p.err, "note: bucket %q has no fencing token, by its fence record of revision %d: its writers are those that present none\n", s.Bucket, s.Revision)
+		fmt.Fprintf(p.Stderr, "note: bucket %q has no fencing token, by its fence record of revision %d: its writers are those that present none\n", s.Bucket, s.Revision)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/typedfold/fold/internal/cli"
 	foldtestv1 "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/natstest"
@@ -29,7 +30,7 @@ func (w *world) on(t *testing.T, args ...string) result {
 func (w *world) ok(t *testing.T, args ...string) string {
 	t.Helper()
 	r := w.on(t, args...)
-	if r.code != exitOK || r.err != "" {
+	if r.code != cli.ExitOK || r.err != "" {
 		t.Errorf("%q: code %d, %s%s", args, r.code, r.out, r.err)
 	}
 	return r.out
@@ -55,7 +56,7 @@ func (w *world) last(t *testing.T) uint64 {
 func TestFenceFromTheShell(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	r := w.on(t, "token", "test")
-	if r.code != exitOK || r.out != "\n" || !strings.Contains(r.err, `"test" has no fence record`) {
+	if r.code != cli.ExitOK || r.out != "\n" || !strings.Contains(r.err, `"test" has no fence record`) {
 		t.Errorf("never fenced: code %d, %q and %q", r.code, r.out, r.err)
 	}
 	if s := read[tokenState](t, w.on(t, "token", "test", "--json")); s != (tokenState{Bucket: "test"}) {
@@ -112,7 +113,7 @@ func TestFenceFromTheShell(t *testing.T) {
 		t.Errorf("no token after a clear: %v", err)
 	}
 	r = w.on(t, "token", "test")
-	if r.code != exitOK || r.out != "\n" || !strings.Contains(r.err, "its writers are those that present none") {
+	if r.code != cli.ExitOK || r.out != "\n" || !strings.Contains(r.err, "its writers are those that present none") {
 		t.Errorf("cleared: code %d, %q and %q", r.code, r.out, r.err)
 	}
 	if s := read[tokenState](t, w.on(t, "token", "test", "--json")); !s.Fenced || s.FencingToken != "" || s.Revision == 0 {
@@ -193,8 +194,8 @@ func TestFenceUsage(t *testing.T) {
 		"token: empty":    {[]string{"token", ""}, "name is empty", "nats kv ls"},
 		"token: timeout":  {[]string{"token", "test", "--timeout", "-1s"}, "--timeout", "such as 1m"},
 	} {
-		r := run(t, map[string]string{"NATS_URL": "nats://127.0.0.1:1"}, c.args...)
-		if r.code != exitUsage || r.out != "" || !strings.Contains(r.err, c.says) || !strings.Contains(r.err, "hint: ") || !strings.Contains(r.err, c.hint) {
+		r := run(t, map[string]string{"NATS_URL": silentServer(t)}, c.args...)
+		if r.code != cli.ExitUsage || r.out != "" || !strings.Contains(r.err, c.says) || !strings.Contains(r.err, "hint: ") || !strings.Contains(r.err, c.hint) {
 			t.Errorf("%s: code %d, %q and %q", name, r.code, r.out, r.err)
 		}
 	}
@@ -218,12 +219,12 @@ func (r result) failed(t *testing.T) (f failed) {
 func TestFenceRefusals(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{AtomicPublish: natskv.Off}, natstest.Options{})
 	for _, args := range [][]string{{"fence", "KV_test", "a"}, {"token", "KV_test"}} {
-		if f := w.on(t, append(args, "--json")...).failed(t); f.Code != exitFailed || !strings.Contains(f.Error, "not found") || !strings.Contains(f.Hint, "without KV_") {
+		if f := w.on(t, append(args, "--json")...).failed(t); f.Code != cli.ExitFailed || !strings.Contains(f.Error, "not found") || !strings.Contains(f.Hint, "without KV_") {
 			t.Errorf("%q: %+v", args, f)
 		}
 	}
 	f := w.on(t, "fence", "test", "a", "--json").failed(t)
-	if f.Code != exitFailed || !strings.Contains(f.Hint, "nats stream edit KV_test --allow-batch") || f.Outcome != "" || w.last(t) != 0 {
+	if f.Code != cli.ExitFailed || !strings.Contains(f.Hint, "nats stream edit KV_test --allow-batch") || f.Outcome != "" || w.last(t) != 0 {
 		t.Errorf("no batches: %+v", f)
 	}
 
@@ -236,7 +237,7 @@ func TestFenceRefusals(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := w.on(t, "token", "test")
-	if r.code != exitFailed || r.out != "" || !strings.Contains(r.err, "unreadable fence record") || !strings.Contains(r.err, "hint: something other") || !strings.Contains(r.err, "fold fence") {
+	if r.code != cli.ExitFailed || r.out != "" || !strings.Contains(r.err, "unreadable fence record") || !strings.Contains(r.err, "hint: something other") || !strings.Contains(r.err, "fold fence") {
 		t.Errorf("a record that is none: code %d, %q and %q", r.code, r.out, r.err)
 	}
 	w.ok(t, "fence", "test", "a")
@@ -246,7 +247,7 @@ func TestFenceRefusals(t *testing.T) {
 
 	w.srv.Stop()
 	for _, args := range [][]string{{"fence", "test", "b"}, {"token", "test"}} {
-		if f := w.on(t, append(args, "--timeout", "2s", "--json")...).failed(t); f.Code != exitUnreachable || f.Hint == "" || f.Outcome != "" {
+		if f := w.on(t, append(args, "--timeout", "2s", "--json")...).failed(t); f.Code != cli.ExitUnreachable || f.Hint == "" || f.Outcome != "" {
 			t.Errorf("%q with the server away: %+v", args, f)
 		}
 	}
@@ -258,9 +259,9 @@ func TestFenceWithCredentials(t *testing.T) {
 		env  map[string]string
 		code int
 	}{
-		"right": {map[string]string{"NATS_USER": "ops", "NATS_PASSWORD": "geheim"}, exitOK},
-		"wrong": {map[string]string{"NATS_USER": "ops", "NATS_PASSWORD": "verkehrt"}, exitUnreachable},
-		"none":  {nil, exitUnreachable},
+		"right": {map[string]string{"NATS_USER": "ops", "NATS_PASSWORD": "geheim"}, cli.ExitOK},
+		"wrong": {map[string]string{"NATS_USER": "ops", "NATS_PASSWORD": "verkehrt"}, cli.ExitUnreachable},
+		"none":  {nil, cli.ExitUnreachable},
 	} {
 		env := map[string]string{"NATS_URL": w.srv.URL()}
 		maps.Copy(env, c.env)
@@ -337,7 +338,7 @@ func TestFenceWithoutAnAnswer(t *testing.T) {
 	m.wg.Go(func() { m.serve(l) })
 	t.Cleanup(func() { l.Close(); m.wg.Wait() })
 	f := run(t, nil, "fence", "test", "a", "--server", "nats://"+l.Addr().String(), "--timeout", "3s", "--json").failed(t)
-	if f.Code != exitUnreachable || f.Outcome != "unknown" || !strings.Contains(f.Hint, "run the command again") {
+	if f.Code != cli.ExitUnreachable || f.Outcome != "unknown" || !strings.Contains(f.Hint, "run the command again") {
 		t.Errorf("%+v", f)
 	}
 	rec, err := w.bucket.FenceRecord(bounded(t))
@@ -348,4 +349,13 @@ func TestFenceWithoutAnAnswer(t *testing.T) {
 	if now, err := w.bucket.FenceRecord(bounded(t)); err != nil || now != rec {
 		t.Errorf("the same again: %+v after %+v, %v", now, rec, err)
 	}
+}
+
+// silentServer returns the URL of a listener that never responds.
+func silentServer(t *testing.T) string {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	t.Cleanup(func() { _ = l.Close() })
+	return "nats://" + l.Addr().String()
 }

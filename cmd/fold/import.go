@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/transport"
@@ -48,28 +49,28 @@ the destination.`, 1, &f.json, func(ctx context.Context, args []string) error {
 
 func (p *program) importFrom(ctx context.Context, f *importFlags, from string, prog *progress) error {
 	if f.to == "" {
-		return usageError("name the folder of the new store", "--to is missing")
+		return cli.Usage("name the folder of the new store", "--to is missing")
 	}
 	if err := checkFolders(f.to); err != nil {
 		return err
 	}
 	if f.generation != "" && f.asked() {
-		return usageError("leave out --bucket, --context and --server", "--generation imports that generation without checking the log")
+		return cli.Usage("leave out --bucket, --context and --server", "--generation imports that generation without checking the log")
 	}
 	done, err := f.take(ctx, p.env, from, prog)
 	if err != nil {
 		return err
 	}
 	if f.json {
-		p.printJSON(done)
+		p.PrintJSON(done)
 		return nil
 	}
-	fmt.Fprintf(p.out, "The artifact %s of bucket %q, at cursor %s, is now the store in %s.\n", done.Artifact.Name, done.Artifact.Bucket, done.Artifact.Cursor, f.to)
+	fmt.Fprintf(p.Result, "The artifact %s of bucket %q, at cursor %s, is now the store in %s.\n", done.Artifact.Name, done.Artifact.Bucket, done.Artifact.Cursor, f.to)
 	if a := done.Artifact; a.Schema < 3 {
-		fmt.Fprintf(p.out, "This store records no bucket or scope. Start its fold with those of the exporter (scope: %s).\n", orNone(a.Scope))
+		fmt.Fprintf(p.Result, "This store records no bucket or scope. Start its fold with those of the exporter (scope: %s).\n", orNone(a.Scope))
 	}
 	for _, r := range done.Refused {
-		fmt.Fprintf(p.out, "not taken: %s\n", cell(r))
+		fmt.Fprintf(p.Result, "not taken: %s\n", cli.Cell(r))
 	}
 	return nil
 }
@@ -79,7 +80,7 @@ func (f *importFlags) take(ctx context.Context, env func(string) string, from st
 		return f.takeRemote(ctx, env, from, prog)
 	}
 	if f.key != "" || f.generation != "" || f.asked() {
-		return done, usageError("leave out --key, --generation, --bucket, --context and --server", "%s is a folder, which is imported as it is", from)
+		return done, cli.Usage("leave out --key, --generation, --bucket, --context and --server", "%s is a folder, which is imported as it is", from)
 	}
 	prog.step("importing")
 	m, err := artifact.Import(ctx, from, f.to, anyStoreKind())
@@ -159,5 +160,5 @@ func takeNewest(ctx context.Context, t *transport.Transport, all []transport.Gen
 	if len(refused) > 0 {
 		text = fmt.Sprintf("no artifact under %q is valid: %s", f.key, strings.Join(refused, "; "))
 	}
-	return m, refused, &codeError{code: exitFailed, err: errors.New(text), hint: "fold artifacts lists the generations; a running fold can export a new one"}
+	return m, refused, &cli.Error{Code: cli.ExitFailed, Err: errors.New(text), Advice: "fold artifacts lists the generations; a running fold can export a new one"}
 }

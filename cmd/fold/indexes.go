@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/descriptorpb"
 
+	"github.com/typedfold/fold/internal/cli"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
@@ -95,10 +96,10 @@ func sameSchema(record string, md protoreflect.MessageDescriptor) (bool, error) 
 	}
 	table, problems := schema.Compile(md)
 	if len(problems) > 0 {
-		return false, usageError(problems[0].Hint, "table %s: %s", md.FullName(), problems[0].Message)
+		return false, cli.Usage(problems[0].Hint, "table %s: %s", md.FullName(), problems[0].Message)
 	}
 	if v := schema.Classify(record, table.Record()); v.Class != schema.Safe {
-		return false, usageError("pass the descriptors of the schema that the fold last ran with",
+		return false, cli.Usage("pass the descriptors of the schema that the fold last ran with",
 			"table %s was stored under a schema other than --schema:\n%s", md.FullName(), strings.TrimSuffix(v.String(), "\n"))
 	}
 	return true, nil
@@ -116,11 +117,11 @@ func tablesOf(path string) ([]protoreflect.MessageDescriptor, error) {
 	const hint = "make it with buf build -o FILE, or protoc --include_imports --descriptor_set_out=FILE"
 	var set descriptorpb.FileDescriptorSet
 	if err := proto.Unmarshal(b, &set); err != nil {
-		return nil, usageError(hint, "%s is not a descriptor set: %v", path, err)
+		return nil, cli.Usage(hint, "%s is not a descriptor set: %v", path, err)
 	}
 	files, err := protodesc.NewFiles(&set)
 	if err != nil {
-		return nil, usageError(hint, "%s is not a complete descriptor set: %v", path, err)
+		return nil, cli.Usage(hint, "%s is not a complete descriptor set: %v", path, err)
 	}
 	var tables []protoreflect.MessageDescriptor
 	files.RangeFiles(func(fd protoreflect.FileDescriptor) bool {
@@ -128,7 +129,7 @@ func tablesOf(path string) ([]protoreflect.MessageDescriptor, error) {
 		return true
 	})
 	if len(tables) == 0 {
-		return nil, usageError(hint, "%s declares no table", path)
+		return nil, cli.Usage(hint, "%s declares no table", path)
 	}
 	return tables, nil
 }

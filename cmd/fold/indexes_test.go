@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/descriptorpb"
 
+	"github.com/typedfold/fold/internal/cli"
 	indexedv1 "github.com/typedfold/fold/internal/foldtest/gen/indexed/v1"
 	"github.com/typedfold/fold/internal/foldtest/gen/indexed/v1/indexedv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -118,7 +119,7 @@ func TestVerifyChecksIndexes(t *testing.T) {
 	file := schemaFile(t, &indexedv1.Host{})
 	artifactOf := func(path string) string {
 		to := filepath.Join(t.TempDir(), "artifact")
-		if r := run(t, nil, "export", path, "--to", to); r.code != exitOK {
+		if r := run(t, nil, "export", path, "--to", to); r.code != cli.ExitOK {
 			t.Fatalf("export: %s", r.err)
 		}
 		return to
@@ -134,28 +135,28 @@ func TestVerifyChecksIndexes(t *testing.T) {
 	if !typed.Typed || typed.Rows != 2 || typed.Entries != v.Entries || len(typed.Tables) != 1 || typed.Tables[0] != "indexed.v1.Host" {
 		t.Errorf("with descriptors: %+v", typed)
 	}
-	if r := run(t, nil, "verify", good, "--schema", file); r.code != exitOK || !strings.Contains(r.out, "compared with the values of 2 rows") {
+	if r := run(t, nil, "verify", good, "--schema", file); r.code != cli.ExitOK || !strings.Contains(r.out, "compared with the values of 2 rows") {
 		t.Errorf("code %d, %s", r.code, r.out)
 	}
-	if r := run(t, nil, "verify", good, "--schema", good); r.code == exitOK {
+	if r := run(t, nil, "verify", good, "--schema", good); r.code == cli.ExitOK {
 		t.Error("a folder was taken for descriptors")
 	}
-	if r := run(t, nil, "verify", good, "--schema", schemaFile(t, &descriptorpb.FileDescriptorSet{})); r.code != exitUsage || !strings.Contains(r.err, "no table") {
+	if r := run(t, nil, "verify", good, "--schema", schemaFile(t, &descriptorpb.FileDescriptorSet{})); r.code != cli.ExitUsage || !strings.Contains(r.err, "no table") {
 		t.Errorf("descriptors without a table: code %d, %s", r.code, r.err)
 	}
 
 	other := artifactOf(indexedFold(t, store.Op{Key: entry, Delete: true}))
-	if r := run(t, nil, "verify", other); r.code != exitOK {
+	if r := run(t, nil, "verify", other); r.code != cli.ExitOK {
 		t.Errorf("an entry lacks, without descriptors: code %d, %s", r.code, r.err)
 	}
-	if r := run(t, nil, "verify", other, "--schema", file); r.code != exitFailed || !strings.Contains(r.err, `row "host.eu.a" lacks an entry`) {
+	if r := run(t, nil, "verify", other, "--schema", file); r.code != cli.ExitFailed || !strings.Contains(r.err, `row "host.eu.a" lacks an entry`) {
 		t.Errorf("an entry lacks: code %d, %s", r.code, r.err)
 	}
-	if r := run(t, nil, "verify", artifactOf(indexedFold(t, store.Op{Key: append(entry, 'x')}))); r.code != exitFailed || !strings.Contains(r.err, `row "host.eu.ax"`) {
+	if r := run(t, nil, "verify", artifactOf(indexedFold(t, store.Op{Key: append(entry, 'x')}))); r.code != cli.ExitFailed || !strings.Contains(r.err, `row "host.eu.ax"`) {
 		t.Errorf("an entry of no row: code %d, %s", r.code, r.err)
 	}
 	left := artifactOf(indexedFold(t, store.Op{Key: []byte("iold")}))
-	if r := run(t, nil, "verify", left); r.code != exitOK || !strings.Contains(r.out, "1 entries of an index that is not complete") {
+	if r := run(t, nil, "verify", left); r.code != cli.ExitOK || !strings.Contains(r.out, "1 entries of an index that is not complete") {
 		t.Errorf("an entry of no index: code %d, %s", r.code, r.out)
 	}
 }
@@ -171,17 +172,17 @@ func TestVerifyOfAnotherSchema(t *testing.T) {
 	verify := func(record string) result {
 		to := filepath.Join(t.TempDir(), "artifact")
 		from := indexedFold(t, store.Op{Key: store.MetaKey(store.MetaSchema + "indexed.v1.Host"), Value: []byte(record)})
-		if r := run(t, nil, "export", from, "--to", to); r.code != exitOK {
+		if r := run(t, nil, "export", from, "--to", to); r.code != cli.ExitOK {
 			t.Fatalf("export: %s", r.err)
 		}
 		return run(t, nil, "verify", to, "--schema", file)
 	}
 	before := strings.Replace(table.Record(), "index by_node:", "index by_machine:", 1)
-	if r := verify(before); r.code != exitUsage || !strings.Contains(r.err, "+ index by_node:") || strings.Contains(r.err, "disagree") {
+	if r := verify(before); r.code != cli.ExitUsage || !strings.Contains(r.err, "+ index by_node:") || strings.Contains(r.err, "disagree") {
 		t.Errorf("another index: code %d, %s", r.code, r.err)
 	}
 	for _, why := range []string{schema.AgainUnregistered, schema.AgainRefold} {
-		if r := verify(schema.Again(table.Record(), why)); r.code != exitOK || !strings.Contains(r.out, "values of 0 rows") {
+		if r := verify(schema.Again(table.Record(), why)); r.code != cli.ExitOK || !strings.Contains(r.out, "values of 0 rows") {
 			t.Errorf("%s: code %d, %s", why, r.code, r.out)
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/typedfold/fold/internal/cli"
 )
 
 // commonFlags are the flags that all commands have.
@@ -23,11 +25,11 @@ func (f *commonFlags) add(c *cobra.Command, timeout time.Duration) {
 // work runs do with --timeout and progress reports.
 func (p *program) work(ctx context.Context, f *commonFlags, do func(context.Context, *progress) error) error {
 	if f.timeout <= 0 {
-		return usageError("use a duration such as 1m", "--timeout must be positive, got %v", f.timeout)
+		return cli.Usage("use a duration such as 1m", "--timeout must be positive, got %v", f.timeout)
 	}
 	ctx, cancel := context.WithTimeout(ctx, f.timeout)
 	defer cancel()
-	prog := &progress{to: p.err, every: p.progressAfter}
+	prog := &progress{to: p.Stderr, every: p.progressAfter}
 	defer prog.start()()
 	return do(ctx, prog)
 }
@@ -36,14 +38,9 @@ func (p *program) work(ctx context.Context, f *commonFlags, do func(context.Cont
 func (p *program) verb(use, short, long string, n int, json *bool, run func(ctx context.Context, args []string) error) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short, Long: long,
-		Args: func(c *cobra.Command, args []string) error {
-			if len(args) != n {
-				return usageError("see "+c.CommandPath()+" --help", "usage: fold %s, got %d arguments", use, len(args))
-			}
-			return nil
-		},
+		Args: cli.Args(n, n, "fold "+use),
 		RunE: func(c *cobra.Command, args []string) error {
-			p.json = *json
+			p.JSON = *json
 			return run(c.Context(), args)
 		},
 	}
@@ -67,7 +64,7 @@ func (p *program) inspectVerb() *cobra.Command {
 
 func (p *program) inspect(ctx context.Context, f *inspectFlags, path string, prog *progress) error {
 	if !knownStore(f.store) {
-		return usageError("use auto, pebble or log", "invalid --store %q", f.store)
+		return cli.Usage("use auto, pebble or log", "invalid --store %q", f.store)
 	}
 	if err := checkFolders(path); err != nil {
 		return err
@@ -77,11 +74,11 @@ func (p *program) inspect(ctx context.Context, f *inspectFlags, path string, pro
 		return err
 	}
 	if f.json {
-		p.printJSON(facts)
+		p.PrintJSON(facts)
 		return nil
 	}
-	fmt.Fprintf(p.out, "The store in %s.\n\n", path)
-	facts.print(p.out)
+	fmt.Fprintf(p.Result, "The store in %s.\n\n", path)
+	facts.print(p.Result)
 	return nil
 }
 

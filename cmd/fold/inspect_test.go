@@ -9,14 +9,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/cli"
+	ft "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/storetest"
-
-	ft "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1/foldtestv1fold"
 )
 
 // read is what a run printed as JSON.
@@ -84,13 +84,13 @@ func TestInspectsAnyStore(t *testing.T) {
 				}
 				r := run(t, nil, "inspect", at, "--json")
 				x := read[storeFacts](t, r)
-				if r.code != exitOK || x.Rows != 3 || x.Rejected != 1 || x.Cursor.Revision != 3 || x.Bucket != "test" || x.Scope != ">" ||
+				if r.code != cli.ExitOK || x.Rows != 3 || x.Rejected != 1 || x.Cursor.Revision != 3 || x.Bucket != "test" || x.Scope != ">" ||
 					x.Digest != want || !maps.Equal(x.Counts, map[string]uint64{"route": 3}) || x.Bytes == 0 || x.Path != at ||
 					x.Log.UnixNano != info.Created.UnixNano() || x.Owed != nil || !strings.Contains(x.Schemas["foldtest.v1.Route"], "key: ") {
 					t.Errorf("code %d, %+v, log %+v", r.code, x, x.Log)
 				}
 				r = run(t, nil, "inspect", at)
-				if r.code != exitOK || r.err != "" {
+				if r.code != cli.ExitOK || r.err != "" {
 					t.Errorf("code %d, %s", r.code, r.err)
 				}
 				holdsAll(t, r.out, at, `test`, "3, 1 of them rejected", "foldtest.v1.Route", want)
@@ -118,7 +118,7 @@ func TestInspectTellsMemoAndDebt(t *testing.T) {
 	}
 	path := filepath.Join(dir, "a.log")
 	r := run(t, nil, "inspect", path)
-	if r.code != exitFailed {
+	if r.code != cli.ExitFailed {
 		t.Errorf("an open store: code %d, %s", r.code, r.out)
 	}
 	holdsAll(t, r.err, "hint: the fold is running")
@@ -133,11 +133,11 @@ func TestInspectTellsMemoAndDebt(t *testing.T) {
 
 func TestInspectUsage(t *testing.T) {
 	for _, args := range [][]string{{"inspect"}, {"inspect", "a", "b"}, {"inspect", "a", "--store", "x"}, {"inspect", "a", "--timeout", "0s"}} {
-		if r := run(t, nil, args...); r.code != exitUsage {
+		if r := run(t, nil, args...); r.code != cli.ExitUsage {
 			t.Errorf("%q: code %d, %s%s", args, r.code, r.out, r.err)
 		}
 	}
-	if r := run(t, nil, "inspect", filepath.Join(t.TempDir(), "none")); r.code != exitFailed {
+	if r := run(t, nil, "inspect", filepath.Join(t.TempDir(), "none")); r.code != cli.ExitFailed {
 		t.Errorf("code %d", r.code)
 	}
 }

@@ -3,18 +3,12 @@
 package main
 
 import (
-	"context"
 	"os"
-	"os/signal"
-	"syscall"
+
+	"github.com/typedfold/fold/internal/cli"
 )
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	context.AfterFunc(ctx, stop) // the second signal ends what does not end by the first
-	// A reader that goes away is an error of the print, by when nothing is left to be removed.
-	signal.Ignore(syscall.SIGPIPE)
-	p := &program{env: os.Getenv, out: os.Stdout, err: os.Stderr, progressAfter: progressAfter}
-	os.Exit(p.run(ctx, os.Args[1:]))
+	p := &program{env: os.Getenv, Program: cli.Program{Stdout: os.Stdout, Stderr: os.Stderr}, progressAfter: cli.ProgressInterval}
+	os.Exit(cli.Main(p.run))
 }

@@ -12,6 +12,8 @@ import (
 
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
+
+	"github.com/typedfold/fold/internal/cli"
 )
 
 // login is the identity that one source names: the flags, the environment or a context. Sources are not mixed.
@@ -52,7 +54,7 @@ func (f *serverFlags) loadContext(env func(string) string) (natsContext, error) 
 	}
 	c, err := readContext(path, env)
 	if err != nil {
-		return c, usageError("nats context ls lists the contexts; or connect with --no-context, --server and the other flags", "context %q: %w", name, err)
+		return c, cli.Usage("nats context ls lists the contexts; or connect with --no-context, --server and the other flags", "context %q: %w", name, err)
 	}
 	return c, nil
 }

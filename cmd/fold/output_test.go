@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store/storetest"
@@ -27,11 +28,11 @@ func TestEveryErrorIsOneObject(t *testing.T) {
 			Error, Hint string
 			Code        int
 		}
-		if err := json.Unmarshal([]byte(r.out), &said); err != nil || said.Error == "" || said.Code != exitUsage || r.code != exitUsage || r.err != "" {
+		if err := json.Unmarshal([]byte(r.out), &said); err != nil || said.Error == "" || said.Code != cli.ExitUsage || r.code != cli.ExitUsage || r.err != "" {
 			t.Errorf("%q: code %d, %v, %q and %q", args, r.code, err, r.out, r.err)
 		}
 	}
-	if r := run(t, nil, "inspect", "--", "x", "--json"); r.code != exitUsage || r.out != "" {
+	if r := run(t, nil, "inspect", "--", "x", "--json"); r.code != cli.ExitUsage || r.out != "" {
 		t.Errorf("two arguments, one of them --json: code %d, %q", r.code, r.out)
 	}
 }
@@ -58,13 +59,13 @@ func TestResultIsPrintedAtTheEnd(t *testing.T) {
 			for _, fails := range []error{nil, errors.New("the reader is gone")} {
 				var errs bytes.Buffer
 				writes := 0
-				p := &program{env: os.Getenv, err: &errs, progressAfter: time.Minute, out: sink(func(b []byte) (int, error) {
+				p := &program{env: os.Getenv, progressAfter: time.Minute, Program: cli.Program{Stderr: &errs, Stdout: sink(func(b []byte) (int, error) {
 					writes++
 					empty(t, scratch)
 					return len(b), fails
-				})}
+				})}}
 				code := p.run(bounded(t), args)
-				if want := map[bool]int{true: exitOK, false: exitFailed}[fails == nil]; code != want || writes != 1 {
+				if want := map[bool]int{true: cli.ExitOK, false: cli.ExitFailed}[fails == nil]; code != want || writes != 1 {
 					t.Errorf("%q: code %d after %d writes: %s", args, code, writes, &errs)
 				}
 				if fails != nil {
@@ -82,7 +83,7 @@ func TestStoreOfAnotherKind(t *testing.T) {
 	for kind, other := range map[string]string{storePebble: storeLog, storeLog: storePebble} {
 		_, artifact := w.fold(t, kind)
 		dir := filepath.Join(t.TempDir(), "store")
-		if r := run(t, nil, "import", artifact, "--to", dir); r.code != exitOK {
+		if r := run(t, nil, "import", artifact, "--to", dir); r.code != cli.ExitOK {
 			t.Fatal(r.err)
 		}
 		before, err := storetest.Files(dir)
@@ -90,7 +91,7 @@ func TestStoreOfAnotherKind(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, args := range [][]string{{"export", dir, "--to", dir + "2"}, {"inspect", dir}, {"repair", "--explain", "--dir", dir}} {
-			if r := run(t, nil, append(args, "--store", other)...); r.code != exitUsage {
+			if r := run(t, nil, append(args, "--store", other)...); r.code != cli.ExitUsage {
 				t.Errorf("%s as %s, %s: code %d, %s%s", kind, other, args[0], r.code, r.out, r.err)
 			}
 		}
@@ -121,7 +122,7 @@ func TestURLIsNoFolder(t *testing.T) {
 		{"repair", "--explain", "--dir", url}, {"repair", "--explain", "--dir", dir, "--artifact", url}, {"repair", "--explain", "--dir", dir, "--scratch", url},
 	} {
 		r := run(t, nil, args...)
-		if r.code != exitUsage || strings.Contains(r.err, "geheim") {
+		if r.code != cli.ExitUsage || strings.Contains(r.err, "geheim") {
 			t.Errorf("%q: code %d, %s", args, r.code, r.err)
 		}
 		holdsAll(t, r.err, "s3://***@bucket/folder?token=***")

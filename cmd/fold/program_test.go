@@ -18,6 +18,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/cli"
 	foldtestv1 "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/natstest"
@@ -44,7 +45,7 @@ type result struct {
 func run(t *testing.T, env map[string]string, args ...string) result {
 	t.Helper()
 	var out, errs bytes.Buffer
-	p := &program{env: func(name string) string { return env[name] }, out: &out, err: &errs, progressAfter: time.Minute}
+	p := &program{env: func(name string) string { return env[name] }, Program: cli.Program{Stdout: &out, Stderr: &errs}, progressAfter: time.Minute}
 	code := p.run(bounded(t), args)
 	return result{code, out.String(), errs.String()}
 }
@@ -183,7 +184,7 @@ func TestExplainsAnyStore(t *testing.T) {
 			w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 			w.put(t, "a", "b", "c")
 			path, export := w.fold(t, kind)
-			if r := w.explain(t, path, "--store", kind); r.code != exitOK {
+			if r := w.explain(t, path, "--store", kind); r.code != cli.ExitOK {
 				t.Errorf("code %d\n%s%s", r.code, r.out, r.err)
 			} else {
 				holdsAll(t, r.out, `of bucket "test" would resume.`, "revisions 1 to 3")
@@ -197,7 +198,7 @@ func TestExplainsAnyStore(t *testing.T) {
 					t.Fatal(err)
 				}
 				r := w.explain(t, at)
-				if r.code != exitOK || r.err != "" {
+				if r.code != cli.ExitOK || r.err != "" {
 					t.Errorf("code %d, %s", r.code, r.err)
 				}
 				holdsAll(t, r.out, "would repair itself", "cursor expired", "relist", "3 deletes and 0 puts, of 3 rows; 2 keys listed", "delete route.t.a",
@@ -233,21 +234,21 @@ func TestExplainsRefusalAndRestore(t *testing.T) {
 				t.Fatal(err)
 			}
 			r := w.explain(t, path)
-			if r.code != exitFailed || r.err != "" {
+			if r.code != cli.ExitFailed || r.err != "" {
 				t.Errorf("code %d, %s", r.code, r.err)
 			}
 			holdsAll(t, r.out, "would refuse, and serve what it holds", "no restore source", "hint:", "artifact source")
 			r = w.explain(t, path, "--json")
-			if x := r.parsed(t); r.code != exitFailed || x.Verdict != fold.WouldRefuse || x.Refusal.Hint == "" {
+			if x := r.parsed(t); r.code != cli.ExitFailed || x.Verdict != fold.WouldRefuse || x.Refusal.Hint == "" {
 				t.Errorf("code %d, %+v", r.code, x)
 			}
 			missing := filepath.Join(t.TempDir(), "none")
 			r = w.explain(t, path, "--artifact", missing, "--artifact", artifact)
-			if r.code != exitOK {
+			if r.code != cli.ExitOK {
 				t.Errorf("code %d, %s", r.code, r.err)
 			}
 			holdsAll(t, r.out, "would repair itself", "restore", artifact, "0 deletes and 2 puts", "resume from revision 5")
-			if r = w.explain(t, path, "--artifact", missing); r.code != exitFailed {
+			if r = w.explain(t, path, "--artifact", missing); r.code != cli.ExitFailed {
 				t.Errorf("code %d, %s", r.code, r.out)
 			}
 			holdsAll(t, r.out, "can't be read")
@@ -263,13 +264,13 @@ func TestExplainsAnotherLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := w.explain(t, path, "--json")
-	if r.code != exitFailed || r.err != "" {
+	if r.code != cli.ExitFailed || r.err != "" {
 		t.Errorf("no bucket: code %d, %s", r.code, r.err)
 	}
 	holdsAll(t, r.out, `"error": `, "bucket not found", `"code": 1`)
 	w.create(t, natskv.BucketConfig{})
 	w.put(t, "a")
-	if r := w.explain(t, path); r.code != exitFailed {
+	if r := w.explain(t, path); r.code != cli.ExitFailed {
 		t.Errorf("code %d", r.code)
 	} else {
 		holdsAll(t, r.out, "log replaced", "AdoptNewLog")
@@ -277,7 +278,7 @@ func TestExplainsAnotherLog(t *testing.T) {
 	if x := w.explain(t, path, "--json", "--adopt-new-log").parsed(t); x.Repair.Plan != "adopt" || x.Repair.Deleted != 2 {
 		t.Errorf("%+v", x.Repair)
 	}
-	if r := w.explain(t, path, "--bucket", "other"); r.code != exitFailed {
+	if r := w.explain(t, path, "--bucket", "other"); r.code != cli.ExitFailed {
 		t.Errorf("another bucket: code %d, %s", r.code, r.out)
 	}
 }
@@ -286,7 +287,7 @@ func TestAuditIsExplained(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	w.put(t, "a")
 	path, _ := w.fold(t, storeLog)
-	if r := w.explain(t, path, "--audit"); r.code != exitOK {
+	if r := w.explain(t, path, "--audit"); r.code != cli.ExitOK {
 		t.Errorf("code %d, %s", r.code, r.err)
 	} else {
 		holdsAll(t, r.out, "audit:", "nothing is owed")
@@ -311,16 +312,16 @@ func TestUsage(t *testing.T) {
 		"json on error": {[]string{"repair", "--json"}, ""},
 	} {
 		r := run(t, nil, c.args...)
-		if r.code != exitUsage {
+		if r.code != cli.ExitUsage {
 			t.Errorf("%s: code %d: %s%s", name, r.code, r.out, r.err)
 		}
 		holdsAll(t, r.err, c.text)
 	}
-	if r := run(t, nil); r.code != exitOK || !strings.Contains(r.out, "repair") {
+	if r := run(t, nil); r.code != cli.ExitOK || !strings.Contains(r.out, "repair") {
 		t.Errorf("no verb: code %d, %s", r.code, r.out)
 	}
 	r := run(t, nil, "repair", "--explain", "--dir", dir)
-	if r.code != exitFailed {
+	if r.code != cli.ExitFailed {
 		t.Errorf("no store: code %d, %s", r.code, r.err)
 	}
 	holdsAll(t, r.err, "neither a log file, nor a folder")
@@ -344,7 +345,7 @@ func TestUnreachable(t *testing.T) {
 		began := time.Now()
 		args := []string{"repair", "--explain", "--dir", path, "--timeout", "1s", "--server", "nats://user:geheim@" + server}
 		r := run(t, nil, args...)
-		if r.code != exitUnreachable || r.out != "" {
+		if r.code != cli.ExitUnreachable || r.out != "" {
 			t.Errorf("%s: code %d, %s%s", name, r.code, r.out, r.err)
 		}
 		if took := time.Since(began); took > 20*time.Second {
@@ -370,10 +371,10 @@ func TestCredentials(t *testing.T) {
 	}{
 		"environment":    {env: map[string]string{"NATS_USER": "node", "NATS_PASSWORD": "geheim"}},
 		"flag":           {env: map[string]string{"NATS_USER": "x", "NATS_PASSWORD": "geheim"}, args: []string{"--user", "node"}},
-		"none":           {code: exitUnreachable},
-		"wrong":          {env: map[string]string{"NATS_USER": "node", "NATS_PASSWORD": "verkehrt"}, code: exitUnreachable},
-		"no such file":   {args: []string{"--creds", filepath.Join(t.TempDir(), "none.creds")}, code: exitUnreachable},
-		"no credentials": {env: map[string]string{"NATS_CREDS_BASE64": "geheim"}, code: exitUnreachable},
+		"none":           {code: cli.ExitUnreachable},
+		"wrong":          {env: map[string]string{"NATS_USER": "node", "NATS_PASSWORD": "verkehrt"}, code: cli.ExitUnreachable},
+		"no such file":   {args: []string{"--creds", filepath.Join(t.TempDir(), "none.creds")}, code: cli.ExitUnreachable},
+		"no credentials": {env: map[string]string{"NATS_CREDS_BASE64": "geheim"}, code: cli.ExitUnreachable},
 	} {
 		env := map[string]string{"NATS_URL": w.srv.URL()}
 		maps.Copy(env, c.env)
@@ -396,7 +397,7 @@ func TestLockedStore(t *testing.T) {
 		}
 		path := map[string]string{storePebble: dir, storeLog: filepath.Join(dir, "a.log")}[kind]
 		r := run(t, nil, "repair", "--explain", "--dir", path)
-		if r.code != exitFailed {
+		if r.code != cli.ExitFailed {
 			t.Errorf("%s: code %d, %s", kind, r.code, r.err)
 		}
 		holdsAll(t, r.err, "open already", "hint: the fold is running")
@@ -404,7 +405,7 @@ func TestLockedStore(t *testing.T) {
 			t.Fatal(err)
 		}
 		r = run(t, nil, "repair", "--explain", "--dir", path)
-		if r.code != exitUsage || !strings.Contains(r.err, "--bucket") {
+		if r.code != cli.ExitUsage || !strings.Contains(r.err, "--bucket") {
 			t.Errorf("%s without a fold's record: code %d, %s", kind, r.code, r.err)
 		}
 	}
@@ -413,10 +414,10 @@ func TestLockedStore(t *testing.T) {
 func TestProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
-		p := &progress{to: &out, every: progressAfter}
+		p := &progress{to: &out, every: cli.ProgressInterval}
 		stop := p.start()
 		p.step("listing the bucket")
-		time.Sleep(progressAfter - 1)
+		time.Sleep(cli.ProgressInterval - 1)
 		synctest.Wait()
 		if out.Len() != 0 {
 			t.Errorf("too early: %s", &out)

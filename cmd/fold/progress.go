@@ -5,16 +5,13 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/typedfold/fold/internal/cli"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
-
-// progressAfter is how long a verb works before it says that it does, and how often it says so then.
-const progressAfter = 2 * time.Second
 
 // progress periodically reports what a running command is doing.
 type progress struct {
@@ -27,24 +24,7 @@ type progress struct {
 }
 
 // start reports progress until stop is called.
-func (p *progress) start() (stop func()) {
-	done := make(chan struct{})
-	var wg sync.WaitGroup
-	began := time.Now()
-	wg.Go(func() {
-		t := time.NewTicker(p.every)
-		defer t.Stop()
-		for {
-			select {
-			case <-t.C:
-				p.report(time.Since(began))
-			case <-done:
-				return
-			}
-		}
-	})
-	return func() { close(done); wg.Wait() }
-}
+func (p *progress) start() (stop func()) { return cli.Progress(p.every, p.report) }
 
 func (p *progress) step(what string) { p.doing.Store(&what) }
 

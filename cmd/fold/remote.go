@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/azure"
@@ -33,7 +34,7 @@ func isURL(at string) bool { return strings.Contains(at, "://") }
 func checkFolders(paths ...string) error {
 	for _, path := range paths {
 		if isURL(path) {
-			return usageError("only fold verify, fold artifacts, fold import and fold export --publish accept a URL", "%s is a URL, and this must be a folder", objects.RedactURL(path))
+			return cli.Usage("only fold verify, fold artifacts, fold import and fold export --publish accept a URL", "%s is a URL, and this must be a folder", objects.RedactURL(path))
 		}
 	}
 	return nil
@@ -74,16 +75,16 @@ func checkRemote(url, key string) error {
 	scheme, _, _ := strings.Cut(url, "://")
 	switch {
 	case !isURL(url) || openers[scheme] == nil:
-		return usageError("such as s3://bucket/folder, gs://bucket, azblob://container or file:///folder", "%q is not an object store URL", objects.RedactURL(url))
+		return cli.Usage("such as s3://bucket/folder, gs://bucket, azblob://container or file:///folder", "%q is not an object store URL", objects.RedactURL(url))
 	case key == "":
-		return usageError("name the artifacts of one fold with --key", "--key is missing")
+		return cli.Usage("name the artifacts of one fold with --key", "--key is missing")
 	}
 	if err := objects.CheckURL(url); err != nil {
-		return usageError("", "%w", err)
+		return cli.Usage("", "%w", err)
 	}
 	if err := objects.CheckKey(key); err != nil || strings.HasSuffix(key, "/") {
 		err = cmp.Or(err, objects.ErrBadKey)
-		return usageError("use letters, digits, dots and dashes, separated by slashes", "--key: %w", err)
+		return cli.Usage("use letters, digits, dots and dashes, separated by slashes", "--key: %w", err)
 	}
 	return nil
 }
@@ -110,7 +111,7 @@ func (f *logFlags) live(ctx context.Context, env func(string) string, recorded s
 func (f *logFlags) connect(ctx context.Context, env func(string) string, recorded string, prog *progress) (*liveLog, error) {
 	name := cmp.Or(f.bucket, recorded)
 	if name == "" {
-		return nil, usageError("name it with --bucket", "no bucket name is recorded")
+		return nil, cli.Usage("name it with --bucket", "no bucket name is recorded")
 	}
 	prog.step("connecting")
 	conn, bucket, err := f.bind(ctx, env, name)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/typedfold/fold/internal/cli"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -33,12 +34,12 @@ Pass the repair options that the fold runs with. The exit code is 0 if the fold 
 refuse or the check failed, 2 for a usage error, and 3 if the server is unreachable.`,
 		Args: func(c *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return usageError("see fold repair --help", "fold repair takes no arguments, got %q", args[0])
+				return cli.Usage("see fold repair --help", "fold repair takes no arguments, got %q", args[0])
 			}
 			return nil
 		},
 		RunE: func(c *cobra.Command, _ []string) error {
-			p.json = f.json
+			p.JSON = f.json
 			return p.repair(c.Context(), f)
 		},
 	}
@@ -62,13 +63,13 @@ refuse or the check failed, 2 for a usage error, and 3 if the server is unreacha
 func (f *repairFlags) check() (o fold.RepairOptions, err error) {
 	switch {
 	case !f.explain:
-		return o, usageError("fold repair --explain shows what it would do", "a fold repairs itself when it starts; this command only explains the repair")
+		return o, cli.Usage("fold repair --explain shows what it would do", "a fold repairs itself when it starts; this command only explains the repair")
 	case f.dir == "":
-		return o, usageError("name the fold's store", "--dir is missing")
+		return o, cli.Usage("name the fold's store", "--dir is missing")
 	case !knownStore(f.store):
-		return o, usageError("use auto, pebble or log", "invalid --store %q", f.store)
+		return o, cli.Usage("use auto, pebble or log", "invalid --store %q", f.store)
 	case f.timeout <= 0:
-		return o, usageError("use a duration such as 1m", "--timeout must be positive, got %v", f.timeout)
+		return o, cli.Usage("use a duration such as 1m", "--timeout must be positive, got %v", f.timeout)
 	}
 	if err := checkFolders(append(f.artifacts, f.dir, f.scratch)...); err != nil {
 		return o, err
@@ -80,13 +81,13 @@ func (f *repairFlags) check() (o fold.RepairOptions, err error) {
 		}
 	}
 	if o.Mode > fold.RepairOff {
-		return o, usageError("use auto, relist, restore or off", "invalid --mode %q", f.mode)
+		return o, cli.Usage("use auto, relist, restore or off", "invalid --mode %q", f.mode)
 	}
 	if len(f.artifacts) > 0 {
 		o.Source = &artifacts{dirs: f.artifacts, scratch: f.scratch}
 	}
 	if err := o.Validate(); err != nil {
-		return o, usageError("name an exported fold with --artifact", "%w", err)
+		return o, cli.Usage("name an exported fold with --artifact", "%w", err)
 	}
 	return o, nil
 }
@@ -98,7 +99,7 @@ func (p *program) repair(ctx context.Context, f *repairFlags) (err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, f.timeout)
 	defer cancel()
-	prog := &progress{to: p.err, every: p.progressAfter}
+	prog := &progress{to: p.Stderr, every: p.progressAfter}
 	defer prog.start()()
 	prog.step("opening the store")
 	s, err := openStore(f.dir, f.store)
@@ -111,9 +112,9 @@ func (p *program) repair(ctx context.Context, f *repairFlags) (err error) {
 		return err
 	}
 	if f.json {
-		p.printJSON(x)
+		p.PrintJSON(x)
 	} else {
-		printExplanation(p.out, f.dir, x)
+		printExplanation(p.Result, f.dir, x)
 	}
 	if x.Verdict == fold.WouldRefuse || x.Audit != nil && x.Audit.Verdict == fold.AuditContradicts {
 		return errReported
@@ -124,7 +125,7 @@ func (p *program) repair(ctx context.Context, f *repairFlags) (err error) {
 // lockedError adds a hint to the error for a store that is in use.
 func lockedError(err error) error {
 	if errors.Is(err, store.ErrLocked) {
-		return &codeError{code: exitFailed, err: err, hint: "the fold is running: check its Status, stop it, or inspect an export of it"}
+		return &cli.Error{Code: cli.ExitFailed, Err: err, Advice: "the fold is running: check its Status, stop it, or inspect an export of it"}
 	}
 	return err
 }
@@ -137,7 +138,7 @@ func (p *program) explain(ctx context.Context, f *repairFlags, s store.Store, o 
 			return nil, err
 		}
 		if name = string(recorded); name == "" {
-			return nil, usageError("name it with --bucket", "the store does not record its bucket")
+			return nil, cli.Usage("name it with --bucket", "the store does not record its bucket")
 		}
 	}
 	prog.step("connecting")

@@ -8,6 +8,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/spf13/cobra"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -82,7 +83,7 @@ func (f *serverFlags) bind(ctx context.Context, env func(string) string, name st
 		return conn, nil, err
 	}
 	if err := conn.Connect(ctx); err != nil {
-		return conn, nil, &codeError{code: exitUnreachable, err: err, hint: "check --server or --context, the credentials, and for TLS --tlsca, --tlscert, --tlskey and --tlsfirst"}
+		return conn, nil, &cli.Error{Code: cli.ExitUnreachable, Err: err, Advice: "check --server or --context, the credentials, and for TLS --tlsca, --tlscert, --tlskey and --tlsfirst"}
 	}
 	js, err := conn.JetStream()
 	if err != nil {

@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/typedfold/fold/internal/cli"
 )
 
 // TestPipeIsNoStore: a pipe without a writer would hold the program up for good.
@@ -22,7 +24,7 @@ func TestPipeIsNoStore(t *testing.T) {
 		{"inspect", pipe}, {"inspect", pipe, "--store", "log"}, {"inspect", pipe, "--store", "pebble"}, {"diff", pipe, pipe}, {"verify", pipe},
 		{"export", pipe, "--to", pipe + "2", "--store", "log"}, {"import", pipe, "--to", pipe + "2"}, {"repair", "--explain", "--dir", pipe, "--store", "log"},
 	} {
-		if r := run(t, nil, args...); r.code != exitFailed {
+		if r := run(t, nil, args...); r.code != cli.ExitFailed {
 			t.Errorf("%q: code %d, %s", args, r.code, r.err)
 		}
 	}

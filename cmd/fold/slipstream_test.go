@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -22,7 +23,7 @@ func must(t *testing.T, err error) {
 func succeeds(t *testing.T, env map[string]string, args ...string) result {
 	t.Helper()
 	r := run(t, env, args...)
-	if r.code != exitOK {
+	if r.code != cli.ExitOK {
 		t.Fatalf("%q: code %d\n%s%s", args, r.code, r.out, r.err)
 	}
 	return r
@@ -41,7 +42,7 @@ func TestFromSlipstreamAndBack(t *testing.T) {
 	if got, err := os.ReadFile(back); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("the file differs from slipstream's own: %v", err)
 	}
-	if r := run(t, nil, "convert", at, "--to", back); r.code != exitUsage {
+	if r := run(t, nil, "convert", at, "--to", back); r.code != cli.ExitUsage {
 		t.Errorf("onto a file that exists: %+v", r)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
@@ -53,7 +54,7 @@ func storeKind(path string) (string, error) {
 func checkedKind(path, kind string) (string, error) {
 	found, err := storeKind(path)
 	if err == nil && kind != storeAuto && kind != found {
-		return "", usageError("leave out --store", "%s is not a %s store but a %s store", path, kind, found)
+		return "", cli.Usage("leave out --store", "%s is not a %s store but a %s store", path, kind, found)
 	}
 	return found, err
 }

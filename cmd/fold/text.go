@@ -8,6 +8,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"github.com/typedfold/fold/internal/cli"
 	fold "github.com/typedfold/fold/runtime"
 )
 
@@ -25,25 +26,25 @@ func printExplanation(w io.Writer, dir string, x *fold.Explanation) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "cursor:\t%s\n", cursor+memo(x))
 	fmt.Fprintf(t, "log:\trevisions %d to %d\n", x.First, x.Last)
-	line(t, "cause", x.Cause)
-	line(t, "reason", x.Reason)
+	cli.Line(t, "cause", x.Cause)
+	cli.Line(t, "reason", x.Reason)
 	if r := x.Repair; r != nil {
-		line(t, "plan", r.Plan)
-		line(t, "artifact", r.Artifact)
+		cli.Line(t, "plan", r.Plan)
+		cli.Line(t, "artifact", r.Artifact)
 	}
 	if x.Verdict == fold.WouldRepair {
-		line(t, "changes", changes(x.Repair))
-		line(t, "such as", strings.Join(x.Repair.Examples, ", "))
-		line(t, "then", thenText(x.Repair))
+		cli.Line(t, "changes", changes(x.Repair))
+		cli.Line(t, "such as", strings.Join(x.Repair.Examples, ", "))
+		cli.Line(t, "then", thenText(x.Repair))
 	}
 	if x.Refusal != nil {
-		line(t, "refusal", x.Refusal.Error)
-		line(t, "hint", x.Refusal.Hint)
+		cli.Line(t, "refusal", x.Refusal.Error)
+		cli.Line(t, "hint", x.Refusal.Hint)
 	}
-	line(t, "owed", owedText(x.Owed))
-	line(t, "owed then", owedText(x.ThenOwed))
+	cli.Line(t, "owed", owedText(x.Owed))
+	cli.Line(t, "owed then", owedText(x.ThenOwed))
 	if x.MayOwe {
-		line(t, "owed too", "an audit, if revisions after the cursor are missing from the bucket, which only reading them tells")
+		cli.Line(t, "owed too", "an audit, if revisions after the cursor are missing from the bucket, which only reading them tells")
 	}
 	printAudit(t, x.Audit)
 	_ = t.Flush() // to a buffer
@@ -52,12 +53,6 @@ func printExplanation(w io.Writer, dir string, x *fold.Explanation) {
 	}
 	if x.Audit != nil && x.Audit.Report != nil {
 		printDecisions(w, x.Audit.Report)
-	}
-}
-
-func line(w io.Writer, name, text string) {
-	if text != "" {
-		fmt.Fprintf(w, "%s:\t%s\n", name, cell(text))
 	}
 }
 
@@ -109,9 +104,9 @@ func printAudit(w io.Writer, a *fold.ExplainedAudit) {
 	if a.Verdict == fold.AuditSettles {
 		text = "would settle it: " + changes(a.Report)
 	}
-	line(w, "audit", text)
+	cli.Line(w, "audit", text)
 	if a.Report != nil {
-		line(w, "such as", strings.Join(a.Report.Examples, ", "))
+		cli.Line(w, "such as", strings.Join(a.Report.Examples, ", "))
 	}
 }
 
@@ -128,7 +123,7 @@ func printDecisions(w io.Writer, r *fold.RepairReport) {
 		for _, name := range slices.Sorted(maps.Keys(d.Inputs)) {
 			in = append(in, fmt.Sprintf("%s=%v", name, d.Inputs[name]))
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\n", d.Kernel, d.Answer, cell(strings.Join(in, " ")))
+		fmt.Fprintf(t, "%s\t%s\t%s\n", d.Kernel, d.Answer, cli.Cell(strings.Join(in, " ")))
 	}
 	_ = t.Flush()
 }

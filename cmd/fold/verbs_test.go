@@ -11,6 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/internal/s3test"
 	"github.com/typedfold/fold/runtime/artifact"
@@ -93,7 +94,7 @@ func TestArtifactGoesRound(t *testing.T) {
 				t.Errorf("published %+v %+v", e, e.Published)
 			}
 			r := run(t, nil, "verify", s.url, "--key", "node/a", "--scratch", scratch)
-			if r.code != exitOK || r.err != "" {
+			if r.code != cli.ExitOK || r.err != "" {
 				t.Errorf("code %d, %s", r.code, r.err)
 			}
 			holdsAll(t, r.out, "is good", digest)
@@ -101,7 +102,7 @@ func TestArtifactGoesRound(t *testing.T) {
 			for _, from := range [][]string{{to}, {s.url, "--key", "node/a"}, {s.url, "--key", "node/a", "--server", w.srv.URL()}} {
 				at := filepath.Join(t.TempDir(), "new")
 				r := run(t, nil, append([]string{"import", "--to", at}, from...)...)
-				if r.code != exitOK || r.err != "" {
+				if r.code != cli.ExitOK || r.err != "" {
 					t.Errorf("%q: code %d, %s", from, r.code, r.err)
 				}
 				holdsAll(t, r.out, "at cursor 3", at)
@@ -127,7 +128,7 @@ func TestNewestGoodGeneration(t *testing.T) {
 	spoil(t, s.dir, e.Artifact.Name+".tar")
 	scratch, at := t.TempDir(), t.TempDir()
 	r := run(t, nil, append([]string{"verify", s.url, "--scratch", scratch, "--json"}, args...)...)
-	if r.code != exitFailed {
+	if r.code != cli.ExitFailed {
 		t.Errorf("a spoiled artifact: code %d, %s", r.code, r.out)
 	}
 	holdsAll(t, r.out, "artifact invalid", `"code": 1`)
@@ -135,7 +136,7 @@ func TestNewestGoodGeneration(t *testing.T) {
 	if v := read[verified](t, run(t, nil, append([]string{"verify", s.url, "--generation", old.Name, "--json"}, args...)...)); v.Artifact.Name != old.Name || v.Store.Rows != 1 {
 		t.Errorf("verified %+v", v)
 	}
-	if r := run(t, nil, append([]string{"import", s.url, "--to", at, "--generation", e.Artifact.Name}, args...)...); r.code != exitFailed {
+	if r := run(t, nil, append([]string{"import", s.url, "--to", at, "--generation", e.Artifact.Name}, args...)...); r.code != cli.ExitFailed {
 		t.Errorf("a spoiled generation by name: code %d, %s", r.code, r.out)
 	}
 	empty(t, at)
@@ -147,7 +148,7 @@ func TestNewestGoodGeneration(t *testing.T) {
 	at = t.TempDir()
 	for _, more := range [][]string{nil, {"--server", w.srv.URL()}} {
 		r = run(t, nil, append(append([]string{"import", s.url, "--to", at}, args...), more...)...)
-		if r.code != exitFailed {
+		if r.code != cli.ExitFailed {
 			t.Errorf("nothing good: code %d, %s", r.code, r.out)
 		}
 		holdsAll(t, r.err, old.Name, e.Artifact.Name, "hint:")
@@ -160,7 +161,7 @@ func TestArtifactsAreListed(t *testing.T) {
 	s := newShelf(t)
 	args := []string{"artifacts", s.url, "--key", "node/a"}
 	r := run(t, nil, args...)
-	if r.code != exitOK {
+	if r.code != cli.ExitOK {
 		t.Errorf("none: code %d, %s", r.code, r.err)
 	}
 	holdsAll(t, r.out, "no artifacts")
@@ -194,7 +195,7 @@ func TestArtifactsAreListed(t *testing.T) {
 		t.Errorf("listing %+v", l)
 	}
 	r = run(t, nil, args...)
-	if r.code != exitOK {
+	if r.code != cli.ExitOK {
 		t.Errorf("code %d, %s", r.code, r.err)
 	}
 	holdsAll(t, r.out, "revisions 3 to 3", "fresh, newest", "stale", "pebble", "append-log")
@@ -202,11 +203,11 @@ func TestArtifactsAreListed(t *testing.T) {
 	if err := stream.Purge(bounded(t), jetstream.WithPurgeSequence(6)); err != nil {
 		t.Fatal(err)
 	}
-	if r = run(t, nil, args...); r.code != exitFailed || strings.Contains(r.out, "fresh") || r.err != "" {
+	if r = run(t, nil, args...); r.code != cli.ExitFailed || strings.Contains(r.out, "fresh") || r.err != "" {
 		t.Errorf("all stale: code %d, %s%s", r.code, r.out, r.err)
 	}
 	r = run(t, nil, "import", s.url, "--key", "node/a", "--bucket", "test", "--server", w.srv.URL(), "--to", filepath.Join(t.TempDir(), "x"))
-	if r.code != exitFailed {
+	if r.code != cli.ExitFailed {
 		t.Errorf("import of stale ones: code %d, %s", r.code, r.out)
 	}
 	holdsAll(t, r.err, "hint:", "window")
@@ -255,7 +256,7 @@ func TestDiffers(t *testing.T) {
 	}
 	r := run(t, nil, "diff", a, b, "--json", "--examples", "2")
 	d := read[difference](t, r)
-	if r.code != exitFailed || d.Same || d.Equal != 1 || d.OnlyA != 1 || d.OnlyB != 3 || d.Differ != 1 || d.A.Cursor.Revision != 3 || d.B.Cursor.Revision != 8 {
+	if r.code != cli.ExitFailed || d.Same || d.Equal != 1 || d.OnlyA != 1 || d.OnlyB != 3 || d.Differ != 1 || d.A.Cursor.Revision != 3 || d.B.Cursor.Revision != 8 {
 		t.Errorf("code %d, %+v", r.code, d)
 	}
 	want := []rowExample{{"route.t.a", 1, 0}, {"route.t.b", 2, 4}, {"route.t.x", 0, 5}, {"route.t.y", 0, 6}}
@@ -268,7 +269,7 @@ func TestDiffers(t *testing.T) {
 		}
 	}
 	r = run(t, nil, "diff", b, a)
-	if r.code != exitFailed || r.err != "" {
+	if r.code != cli.ExitFailed || r.err != "" {
 		t.Errorf("code %d, %s", r.code, r.err)
 	}
 	holdsAll(t, r.out, "differ", "1 rows are the same, and 1 differ", "route.t.z")
@@ -285,7 +286,7 @@ func TestVerifyRefusesASpoiledFolder(t *testing.T) {
 	to := t.TempDir()
 	for _, args := range [][]string{{"verify", export}, {"import", export, "--to", to}} {
 		r := run(t, nil, args...)
-		if r.code != exitFailed {
+		if r.code != cli.ExitFailed {
 			t.Errorf("%s: code %d, %s", args[0], r.code, r.out)
 		}
 		holdsAll(t, r.err, "artifact invalid", "hint:")
@@ -305,18 +306,18 @@ func TestRemoteUsage(t *testing.T) {
 		{"export", export}, {"export", export, "--to", filepath.Join(t.TempDir(), "x")}, {"export", export, "--to", "x", "--key", "a"},
 		{"export", export, "--publish", s.url}, {"diff", export}, {"diff", export, export, "--examples", "-1"}, {"diff", export, export, "--timeout", "-1s"},
 	} {
-		if r := run(t, nil, args...); r.code != exitUsage || r.out != "" || strings.Contains(r.err, "geheim") {
+		if r := run(t, nil, args...); r.code != cli.ExitUsage || r.out != "" || strings.Contains(r.err, "geheim") {
 			t.Errorf("%q: code %d, %s%s", args, r.code, r.out, r.err)
 		}
 	}
 	gone := filepath.Join(s.dir, "gone")
-	if r := run(t, nil, "artifacts", "file://"+filepath.ToSlash(gone), "--key", "a"); r.code != exitFailed {
+	if r := run(t, nil, "artifacts", "file://"+filepath.ToSlash(gone), "--key", "a"); r.code != cli.ExitFailed {
 		t.Errorf("no folder: code %d, %s", r.code, r.out)
 	}
 	if _, err := os.Stat(gone); !os.IsNotExist(err) {
 		t.Errorf("a listing made the folder: %v", err)
 	}
-	if r := run(t, nil, "verify", s.url, "--key", "a"); r.code != exitFailed {
+	if r := run(t, nil, "verify", s.url, "--key", "a"); r.code != cli.ExitFailed {
 		t.Errorf("no artifact: code %d, %s", r.code, r.out)
 	}
 }
@@ -334,7 +335,7 @@ func TestObjectStoreUnreachable(t *testing.T) {
 	began := time.Now()
 	for _, args := range [][]string{{"artifacts", url}, {"verify", url}, {"import", url, "--to", filepath.Join(t.TempDir(), "x")}} {
 		r := run(t, nil, append(args, "--key", "a", "--timeout", "500ms")...)
-		if r.code != exitUnreachable || strings.Contains(r.out+r.err, "geheim") {
+		if r.code != cli.ExitUnreachable || strings.Contains(r.out+r.err, "geheim") {
 			t.Errorf("%s: code %d, %s%s", args[0], r.code, r.out, r.err)
 		}
 	}
@@ -353,14 +354,14 @@ func TestExportLeavesTheStore(t *testing.T) {
 		}
 		to := filepath.Join(t.TempDir(), "export")
 		r := run(t, nil, "export", dir, "--to", to)
-		if r.code != exitFailed {
+		if r.code != cli.ExitFailed {
 			t.Errorf("an open store: code %d, %s", r.code, r.out)
 		}
 		holdsAll(t, r.err, "open already", "hint: the fold is running")
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
-		if r := run(t, nil, "export", dir, "--to", to); r.code != exitOK {
+		if r := run(t, nil, "export", dir, "--to", to); r.code != cli.ExitOK {
 			t.Errorf("code %d, %s", r.code, r.err)
 		}
 		info, err := os.Stat(filepath.Join(dir, "ballast"))
@@ -391,7 +392,7 @@ func TestS3GoesRound(t *testing.T) {
 	secret := strings.Replace(s.url, "http%3A%2F%2F", "http%3A%2F%2Fuser%3Ageheim%40", 1)
 	for _, more := range [][]string{nil, {"--json"}} {
 		r := run(t, nil, append([]string{"verify", secret, "--key", "node/a"}, more...)...)
-		if r.code != exitOK || secret == s.url || strings.Contains(r.out+r.err, "geheim") || !strings.Contains(r.out, "***") {
+		if r.code != cli.ExitOK || secret == s.url || strings.Contains(r.out+r.err, "geheim") || !strings.Contains(r.out, "***") {
 			t.Errorf("code %d, %s%s", r.code, r.out, r.err)
 		}
 	}
@@ -435,7 +436,7 @@ func TestValuesDiffer(t *testing.T) {
 		args = append(args, filepath.Join(dir, "a.log"))
 	}
 	r := run(t, nil, args...)
-	if d := read[difference](t, r); r.code != exitFailed || d.Differ != 1 || d.Equal != 0 {
+	if d := read[difference](t, r); r.code != cli.ExitFailed || d.Differ != 1 || d.Equal != 0 {
 		t.Errorf("code %d, %+v", r.code, d)
 	}
 }
@@ -443,12 +444,12 @@ func TestValuesDiffer(t *testing.T) {
 // TestNoArtifactsAtAll: a server doesn't make the user name a bucket where there is nothing under the key.
 func TestNoArtifactsAtAll(t *testing.T) {
 	s := newShelf(t)
-	args := []string{s.url, "--key", "node/a", "--server", "nats://127.0.0.1:1"}
-	if r := run(t, nil, append([]string{"artifacts"}, args...)...); r.code != exitFailed || r.out != "There are no artifacts under \"node/a\".\n" {
+	args := []string{s.url, "--key", "node/a", "--server", silentServer(t)}
+	if r := run(t, nil, append([]string{"artifacts"}, args...)...); r.code != cli.ExitFailed || r.out != "There are no artifacts under \"node/a\".\n" {
 		t.Errorf("code %d: %s%s", r.code, r.out, r.err)
 	}
 	to := filepath.Join(t.TempDir(), "x")
-	if r := run(t, nil, append([]string{"import", "--to", to}, args...)...); r.code != exitFailed || !strings.Contains(r.err, "there is no artifact under \"node/a\"") {
+	if r := run(t, nil, append([]string{"import", "--to", to}, args...)...); r.code != cli.ExitFailed || !strings.Contains(r.err, "there is no artifact under \"node/a\"") {
 		t.Errorf("code %d: %s", r.code, r.err)
 	}
 }

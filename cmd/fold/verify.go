@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/transport"
@@ -95,7 +96,7 @@ func (p *program) verify(ctx context.Context, f *verifyFlags, at string, prog *p
 			return err
 		}
 	} else if f.key != "" || f.generation != "" {
-		return usageError("leave out --key and --generation", "%s is a folder, which is one artifact", at)
+		return cli.Usage("leave out --key and --generation", "%s is a folder, which is one artifact", at)
 	}
 	prog.step("verifying")
 	m, err := artifact.Verify(ctx, where, anyStoreKind())
@@ -121,13 +122,13 @@ func (p *program) verify(ctx context.Context, f *verifyFlags, at string, prog *p
 
 func (p *program) printVerified(json bool, at string, v verified) {
 	if json {
-		p.printJSON(v)
+		p.PrintJSON(v)
 		return
 	}
-	fmt.Fprintf(p.out, "The artifact %s in %s is good: %d files, %d bytes, exported at %s.\n\n",
+	fmt.Fprintf(p.Result, "The artifact %s in %s is good: %d files, %d bytes, exported at %s.\n\n",
 		v.Artifact.Name, at, v.Artifact.Files, v.Artifact.Bytes, stamp(v.Artifact.Created))
-	v.Store.print(p.out)
-	v.Indexes.print(p.out)
+	v.Store.print(p.Result)
+	v.Indexes.print(p.Result)
 }
 
 // download downloads one generation to a directory.
@@ -165,7 +166,7 @@ func findGeneration(ctx context.Context, t *transport.Transport, key, name strin
 		}
 	}
 	if !ok {
-		return g, &codeError{code: exitFailed, err: fmt.Errorf("no %s under %q", cmp.Or(name, "artifact"), key), hint: "fold artifacts lists the generations"}
+		return g, &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("no %s under %q", cmp.Or(name, "artifact"), key), Advice: "fold artifacts lists the generations"}
 	}
 	return g, g.Err
 }

@@ -12,12 +12,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/cli"
 )
 
 // unknownHint adds a hint to err if the write may have happened.
 func unknownHint(err error, hint string) error {
 	if errors.Is(err, client.ErrOutcomeUnknown) {
-		return &codeError{code: exitUnreachable, err: err, hint: hint}
+		return &cli.Error{Code: cli.ExitUnreachable, Err: err, Advice: hint}
 	}
 	return err
 }
@@ -61,7 +62,7 @@ func (p *program) createVerb() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "create ADDR",
 		Short: "Create a stream",
-		Args:  exactly(1, addrIs),
+		Args:  cli.Args(1, 1, addrIs),
 		RunE: func(c *cobra.Command, args []string) error {
 			cl, err := f.client(p)
 			if err != nil {
@@ -71,14 +72,14 @@ func (p *program) createVerb() *cobra.Command {
 			created := err == nil
 			if errors.Is(err, client.ErrExists) {
 				if !ifAbsent {
-					return &codeError{code: exitFailed, err: err, hint: "use --if-absent to accept an existing stream"}
+					return &cli.Error{Code: cli.ExitFailed, Err: err, Advice: "use --if-absent to accept an existing stream"}
 				}
 				err = nil
 			}
 			if err != nil {
 				return unknownHint(err, "create it again with --if-absent")
 			}
-			p.print(struct {
+			p.Print(struct {
 				Addr    string `json:"addr"`
 				Created bool   `json:"created"`
 			}{args[0], created}, func(w io.Writer) {
@@ -106,7 +107,7 @@ func (p *program) lsVerb() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "ls [NAMESPACE]",
 		Short: "List all streams, or those of a namespace",
-		Args:  between(0, 1, "at most one namespace"),
+		Args:  cli.Args(0, 1, "at most one namespace"),
 		RunE: func(c *cobra.Command, args []string) error {
 			cl, err := f.client(p)
 			if err != nil {
@@ -126,7 +127,7 @@ func (p *program) lsVerb() *cobra.Command {
 			for _, s := range all {
 				out.Streams = append(out.Streams, factsOf(s))
 			}
-			p.print(out, func(w io.Writer) {
+			p.Print(out, func(w io.Writer) {
 				t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 				fmt.Fprintf(t, "STREAM\tREPLICAS\tSTORAGE\tBYTES\tCREATED\n")
 				for _, s := range out.Streams {
@@ -146,7 +147,7 @@ func (p *program) describeVerb() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "describe ADDR",
 		Short: "Show a stream's range, fencing token, leader and configuration",
-		Args:  exactly(1, addrIs),
+		Args:  cli.Args(1, 1, addrIs),
 		RunE: func(c *cobra.Command, args []string) error {
 			cl, err := f.client(p)
 			if err != nil {
@@ -157,7 +158,7 @@ func (p *program) describeVerb() *cobra.Command {
 				return err
 			}
 			s := factsOf(d.Stream)
-			p.print(struct {
+			p.Print(struct {
 				streamFacts
 				First        position `json:"first"`
 				Tail         position `json:"tail"`
@@ -165,15 +166,15 @@ func (p *program) describeVerb() *cobra.Command {
 				Leader       string   `json:"leader"`
 			}{s, positionOf(d.First), positionOf(d.Tail), d.FencingToken, d.Leader}, func(w io.Writer) {
 				t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-				line(t, "stream", s.Addr)
-				line(t, "records", rangeText(d))
-				line(t, "fencing token", tokenText(d.FencingToken))
-				line(t, "leader", d.Leader)
-				line(t, "replicas", strconv.FormatUint(uint64(s.Replicas), 10))
-				line(t, "storage", s.storage())
-				line(t, "bytes", strconv.FormatUint(s.Bytes, 10))
-				line(t, "created", s.Created.Format(time.RFC3339))
-				line(t, "limits", limitsText(s))
+				cli.Line(t, "stream", s.Addr)
+				cli.Line(t, "records", rangeText(d))
+				cli.Line(t, "fencing token", tokenText(d.FencingToken))
+				cli.Line(t, "leader", d.Leader)
+				cli.Line(t, "replicas", strconv.FormatUint(uint64(s.Replicas), 10))
+				cli.Line(t, "storage", s.storage())
+				cli.Line(t, "bytes", strconv.FormatUint(s.Bytes, 10))
+				cli.Line(t, "created", s.Created.Format(time.RFC3339))
+				cli.Line(t, "limits", limitsText(s))
 				_ = t.Flush() // to a buffer
 			})
 			return nil
@@ -219,7 +220,7 @@ func (p *program) rmVerb() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "rm ADDR",
 		Short: "Remove a stream and all its records",
-		Args:  exactly(1, addrIs),
+		Args:  cli.Args(1, 1, addrIs),
 		RunE: func(c *cobra.Command, args []string) error {
 			cl, err := f.client(p)
 			if err != nil {
@@ -228,7 +229,7 @@ func (p *program) rmVerb() *cobra.Command {
 			if err := cl.DeleteStream(c.Context(), args[0]); err != nil {
 				return unknownHint(err, "remove it again; if the stream is not found, it was removed")
 			}
-			p.print(struct {
+			p.Print(struct {
 				Addr string `json:"addr"`
 			}{args[0]}, func(w io.Writer) { fmt.Fprintf(w, "%s is removed.\n", args[0]) })
 			return nil
@@ -243,7 +244,7 @@ func (p *program) trimVerb() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "trim ADDR SEQ_NUM",
 		Short: "Remove the records before a sequence number, in whole frames",
-		Args:  exactly(2, addrIs+", and a number"),
+		Args:  cli.Args(2, 2, addrIs+", and a number"),
 		RunE: func(c *cobra.Command, args []string) error {
 			cl, err := f.client(p)
 			if err != nil {
@@ -251,16 +252,16 @@ func (p *program) trimVerb() *cobra.Command {
 			}
 			before, err := strconv.ParseUint(args[1], 10, 64)
 			if err != nil {
-				return usageError("", "%q is not a sequence number", args[1])
+				return cli.Usage("", "%q is not a sequence number", args[1])
 			}
 			first, err := cl.Trim(c.Context(), args[0], before)
 			if outside := new(client.RangeError); errors.As(err, &outside) {
-				return &codeError{code: exitFailed, err: err, hint: fmt.Sprintf("use a sequence number up to the tail, %d", outside.Tail.SeqNum)}
+				return &cli.Error{Code: cli.ExitFailed, Err: err, Advice: fmt.Sprintf("use a sequence number up to the tail, %d", outside.Tail.SeqNum)}
 			}
 			if err != nil {
 				return unknownHint(err, "trim it again; repeating a trim is safe")
 			}
-			p.print(struct {
+			p.Print(struct {
 				Addr  string   `json:"addr"`
 				First position `json:"first"`
 			}{args[0], positionOf(first)}, func(w io.Writer) {

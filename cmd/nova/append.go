@@ -8,11 +8,13 @@ import (
 	"io"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/nova"
 )
 
@@ -77,7 +79,7 @@ By default records are appended at least once: unacknowledged ones are resent af
 With --match-seq-num the records must get consecutive sequence numbers from that one, and nothing is resent.
 The input is split into batches of up to 1,000 records or 1 MiB, which are appended atomically, one at a time.
 A batch is sent when it is full or the input ends. For an input with pauses, --linger sends it after that time.`,
-		Args: exactly(1, addrIs),
+		Args: cli.Args(1, 1, addrIs),
 		RunE: func(c *cobra.Command, args []string) error {
 			cl, err := f.client(p)
 			if err != nil {
@@ -87,21 +89,22 @@ A batch is sent when it is full or the input ends. For an input with pauses, --l
 				return err
 			}
 			if f.linger < 0 {
-				return usageError("", "--linger must not be negative, got %v", f.linger)
+				return cli.Usage("", "--linger must not be negative, got %v", f.linger)
 			}
 			in := p.in
 			if f.input != "" && f.input != "-" {
 				file, err := os.Open(f.input)
 				if err != nil {
-					return usageError("", "--input: %w", err)
+					return cli.Usage("", "--input: %w", err)
 				}
 				defer func() { _ = file.Close() }() // it was only read
 				in = file
 			}
-			prog := &progress{to: p.err, every: p.progressAfter}
-			stop := prog.start()
 			f.lingers = c.Flags().Changed("linger")
-			a := appender{c: cl, addr: args[0], f: f, in: newRecordReader(in, f.format, p.err), prog: prog}
+			a := appender{c: cl, addr: args[0], f: f, in: newRecordReader(in, f.format, p.Stderr)}
+			stop := cli.Progress(p.progressAfter, func(elapsed time.Duration) {
+				fmt.Fprintf(p.Stderr, "nova: %s appended (%v)\n", records(a.acked.Load()), elapsed.Round(time.Second))
+			})
 			if c.Flags().Changed("match-seq-num") {
 				err = a.matching(c.Context(), f.match)
 			} else {
@@ -111,7 +114,7 @@ A batch is sent when it is full or the input ends. For an input with pauses, --l
 			if err != nil {
 				return &partialError{a.done, err}
 			}
-			p.print(a.done, func(w io.Writer) { fmt.Fprintln(w, &a.done) })
+			p.Print(a.done, func(w io.Writer) { fmt.Fprintln(w, &a.done) })
 			return nil
 		},
 	}
@@ -126,12 +129,12 @@ A batch is sent when it is full or the input ends. For an input with pauses, --l
 
 // appender is the state of one nova append.
 type appender struct {
-	c    *client.Client
-	addr string
-	f    appendFlags
-	in   *recordReader
-	prog *progress
-	done appended
+	c     *client.Client
+	addr  string
+	f     appendFlags
+	in    *recordReader
+	acked atomic.Uint64 // done.Records, for the progress report
+	done  appended
 }
 
 // matching appends conditional batches one at a time, each expecting the end of the previous one.
@@ -150,7 +153,7 @@ func (a *appender) matching(ctx context.Context, next uint64) error {
 		case ctx.Err() != nil:
 			return errInterrupted
 		case len(batch) == 0 && a.done.Records == 0:
-			return usageError("", "the input has no record, so there is nothing to append at %d", next)
+			return cli.Usage("", "the input has no record, so there is nothing to append at %d", next)
 		case len(batch) == 0:
 			return nil
 		}
@@ -159,7 +162,7 @@ func (a *appender) matching(ctx context.Context, next uint64) error {
 			return err
 		}
 		a.done.add(uint64(len(batch)), r)
-		a.prog.count(uint64(len(batch)))
+		a.acked.Add(uint64(len(batch)))
 		next = r.End.SeqNum
 	}
 }
@@ -232,7 +235,7 @@ func (a *appender) withoutSession(ctx context.Context) error {
 			return err
 		}
 		a.done.add(uint64(len(batch)), r)
-		a.prog.count(uint64(len(batch)))
+		a.acked.Add(uint64(len(batch)))
 	}
 }
 
@@ -273,6 +276,6 @@ func (a *appender) settle(ctx context.Context, t *client.Ticket) error {
 		return err
 	}
 	a.done.add(1, r)
-	a.prog.count(1)
+	a.acked.Add(1)
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/nova"
 )
 
@@ -58,7 +59,7 @@ func (p *program) benchVerb() *cobra.Command {
 
 Without an address, bench creates a temporary stream in the namespace bench. With one, the records remain in that stream.
 Batches may be merged, as with any producer, unless --match makes them conditional.`,
-		Args: between(0, 1, "at most one address"),
+		Args: cli.Args(0, 1, "at most one address"),
 		RunE: func(c *cobra.Command, args []string) (err error) {
 			cl, err := f.client(p)
 			if err != nil {
@@ -70,7 +71,7 @@ Batches may be merged, as with any producer, unless --match makes them condition
 			addr := ""
 			if len(args) > 0 {
 				if c.Flags().Changed("replicas") || f.memory {
-					fmt.Fprintln(p.err, "nova: --replicas and --memory have no effect on a stream that exists")
+					fmt.Fprintln(p.Stderr, "nova: --replicas and --memory have no effect on a stream that exists")
 				}
 				addr = args[0]
 			} else {
@@ -89,7 +90,7 @@ Batches may be merged, as with any producer, unless --match makes them condition
 			if err != nil {
 				return err
 			}
-			p.print(b, b.text)
+			p.Print(b, b.text)
 			return nil
 		},
 	}
@@ -109,9 +110,9 @@ Batches may be merged, as with any producer, unless --match makes them condition
 func (f *benchFlags) validate() error {
 	switch {
 	case f.batches < 1 || f.per < 1 || f.flight < 1 || f.size < 0 || f.duration <= 0:
-		return usageError("", "--batches, --per-batch, --in-flight and --duration must be positive, and --size must not be negative")
+		return cli.Usage("", "--batches, --per-batch, --in-flight and --duration must be positive, and --size must not be negative")
 	case f.per > nova.MaxBatchRecords || f.per*(f.size+nova.RecordBytes) > nova.MaxBatchBytes:
-		return usageError("", "a batch has at most %d records and %d bytes, including 8 bytes of overhead per record", nova.MaxBatchRecords, nova.MaxBatchBytes)
+		return cli.Usage("", "a batch has at most %d records and %d bytes, including 8 bytes of overhead per record", nova.MaxBatchRecords, nova.MaxBatchBytes)
 	}
 	return nil
 }
@@ -170,7 +171,7 @@ func (f *benchFlags) run(ctx context.Context, cl *client.Client, addr string) (b
 		if ctx.Err() != nil {
 			return b, errInterrupted
 		}
-		return b, &codeError{code: exitFailed, err: fmt.Errorf("no batch was appended within %v", f.duration), hint: "use a longer --duration"}
+		return b, &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("no batch was appended within %v", f.duration), Advice: "use a longer --duration"}
 	}
 	return f.sum(addr, took, seconds), nil
 }
@@ -221,13 +222,13 @@ func (b *benchResult) text(w io.Writer) {
 	}
 	fmt.Fprintf(w, "%s: %s of %d bytes in %d batches, %d in flight, in %.2f s\n\n", kind, records(uint64(b.Records)), b.Size, b.Batches, b.InFlight, b.Seconds)
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	line(t, "records a second", fmt.Sprintf("%.0f", b.RecordsPerSecond))
-	line(t, "MB a second", fmt.Sprintf("%.2f", b.BytesPerSecond/1e6))
+	cli.Line(t, "records a second", fmt.Sprintf("%.0f", b.RecordsPerSecond))
+	cli.Line(t, "MB a second", fmt.Sprintf("%.2f", b.BytesPerSecond/1e6))
 	for _, l := range []struct {
 		name   string
 		micros int64
 	}{{"p50", b.Latency.P50}, {"p90", b.Latency.P90}, {"p99", b.Latency.P99}, {"p99.9", b.Latency.P999}, {"max", b.Latency.Max}} {
-		line(t, l.name, (time.Duration(l.micros) * time.Microsecond).String())
+		cli.Line(t, l.name, (time.Duration(l.micros) * time.Microsecond).String())
 	}
 	_ = t.Flush() // to a buffer
 }

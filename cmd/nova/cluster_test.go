@@ -5,7 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/internal/nova"
 )
 
 // nodes are several nova serve on one log.
@@ -37,7 +39,7 @@ func TestVerbsThroughEveryNode(t *testing.T) {
 			addr := fmt.Sprintf("nova://demo/s%d", i)
 			a.ok(t, "", append([]string{"create", addr}, create...)...)
 			for _, w := range ws {
-				if f := w.fails(t, exitFailed, "", "create", addr); !strings.Contains(f.Hint, "--if-absent") {
+				if f := w.fails(t, cli.ExitFailed, "", "create", addr); !strings.Contains(f.Hint, "--if-absent") {
 					t.Errorf("%+v", f)
 				}
 			}
@@ -48,7 +50,7 @@ func TestVerbsThroughEveryNode(t *testing.T) {
 			b.ok(t, "3\n", "append", addr, "--match-seq-num", "3")
 			for _, w := range ws {
 				f := w.fails(t, exitLost, "x\n", "append", addr, "--match-seq-num", "3")
-				if f.Tail == nil || f.Tail.SeqNum != 4 || f.Outcome != outcomeNothing {
+				if f.Tail == nil || f.Tail.SeqNum != 4 || f.Outcome != nova.NothingWritten {
 					t.Errorf("a miss: %+v", f)
 				}
 			}
@@ -58,7 +60,7 @@ func TestVerbsThroughEveryNode(t *testing.T) {
 					t.Errorf("the token is %q", got)
 				}
 				f := w.fails(t, exitLost, "x\n", "append", addr, "--fencing-token", "g0", "--match-seq-num", "9")
-				if f.FencingToken == nil || *f.FencingToken != "g1" || f.Tail != nil || f.Outcome != outcomeNothing {
+				if f.FencingToken == nil || *f.FencingToken != "g1" || f.Tail != nil || f.Outcome != nova.NothingWritten {
 					t.Errorf("a mismatch: %+v", f)
 				}
 				w.ok(t, fmt.Sprintln(4+n), "append", addr, "--fencing-token", "g1", "--match-seq-num", fmt.Sprint(4+n))
@@ -71,7 +73,7 @@ func TestVerbsThroughEveryNode(t *testing.T) {
 					t.Errorf("%q", got)
 				}
 				follow[n].printed(t, `^0\n1\n2\n3\n4\n5\n$`)
-				if code := follow[n].end(t); code != exitOK {
+				if code := follow[n].end(t); code != cli.ExitOK {
 					t.Errorf("tail -f: code %d: %s", code, &follow[n].err)
 				}
 			}
@@ -85,7 +87,7 @@ func TestVerbsThroughEveryNode(t *testing.T) {
 			}
 			holds(t, a.ok(t, "", "fence", addr), "no fencing token from 6 on")
 			b.ok(t, "", "rm", addr)
-			a.fails(t, exitFailed, "", "describe", addr)
+			a.fails(t, cli.ExitFailed, "", "describe", addr)
 		}
 	})
 }

@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"crypto/tls"
 	"fmt"
-	"io"
 	"net/url"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/cli"
 )
 
 const defaultServer = "http://127.0.0.1:4225"
@@ -36,15 +36,15 @@ func (f *clientFlags) add(c *cobra.Command) {
 
 // client returns a client without connecting.
 func (f *clientFlags) client(p *program) (*client.Client, error) {
-	p.json = f.json
+	p.JSON = f.json
 	if f.timeout <= 0 {
-		return nil, usageError("", "--timeout must be positive, got %v", f.timeout)
+		return nil, cli.Usage("", "--timeout must be positive, got %v", f.timeout)
 	}
 	target := cmp.Or(f.server, p.env("NOVA_SERVER"), defaultServer)
 	u, err := url.Parse(target)
 	if err != nil || u.User != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
 		// The URL is not shown because it may contain a password.
-		return nil, usageError("set --server or NOVA_SERVER to http://host:port or https://host:port; pass a bearer token by --token-file or NOVA_TOKEN",
+		return nil, cli.Usage("set --server or NOVA_SERVER to http://host:port or https://host:port; pass a bearer token by --token-file or NOVA_TOKEN",
 			"the server's URL must be http:// or https://, with a host and without a user")
 	}
 	token, err := bearerToken(f.tokenFile, p.env("NOVA_TOKEN"))
@@ -58,7 +58,7 @@ func (f *clientFlags) client(p *program) (*client.Client, error) {
 			return nil, err
 		}
 		if u.Scheme != "https" {
-			return nil, usageError("set --server or NOVA_SERVER to https://host:port", "--ca, --cert and --key are for TLS, and the server's URL is http://")
+			return nil, cli.Usage("set --server or NOVA_SERVER to https://host:port", "--ca, --cert and --key are for TLS, and the server's URL is http://")
 		}
 		opts = append(opts, client.WithTLS(secure))
 	}
@@ -70,16 +70,16 @@ func (f *clientFlags) tls() (*tls.Config, error) {
 	var err error
 	if f.ca != "" {
 		if t.RootCAs, err = authorities(f.ca); err != nil {
-			return nil, usageError("", "--ca: %w", err)
+			return nil, cli.Usage("", "--ca: %w", err)
 		}
 	}
 	if (f.cert == "") != (f.key == "") {
-		return nil, usageError("", "--cert and --key must be given together")
+		return nil, cli.Usage("", "--cert and --key must be given together")
 	}
 	if f.cert != "" {
 		pair, err := keyPair(f.cert, f.key)
 		if err != nil {
-			return nil, usageError("", "--cert: %w", err)
+			return nil, cli.Usage("", "--cert: %w", err)
 		}
 		t.Certificates = []tls.Certificate{pair}
 	}
@@ -100,10 +100,4 @@ func records(n uint64) string {
 		return "1 record"
 	}
 	return fmt.Sprintf("%d records", n)
-}
-
-func line(w io.Writer, name, text string) {
-	if text != "" {
-		fmt.Fprintf(w, "%s:\t%s\n", name, text)
-	}
 }

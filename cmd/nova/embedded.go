@@ -17,6 +17,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	natsserver "github.com/nats-io/nats-server/v2/server"
+
+	"github.com/typedfold/fold/internal/cli"
 )
 
 // maxPayload is the largest message of the embedded log: a frame of several batches of 1 MiB.
@@ -49,7 +51,7 @@ func startEmbedded(dir, listen string, always bool, every time.Duration, log *sl
 	}
 	lock, err := vfs.Default.Lock(filepath.Join(dir, "LOCK"))
 	if err != nil {
-		return nil, &codeError{code: exitFailed, err: fmt.Errorf("lock %s: %w", dir, err), hint: "another nova serve is using this folder; choose another with --data"}
+		return nil, &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("lock %s: %w", dir, err), Advice: "another nova serve is using this folder; choose another with --data"}
 	}
 	defer func() {
 		if err != nil {

@@ -3,63 +3,39 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
-	"strings"
 
 	"connectrpc.com/connect"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/nova"
 )
 
-// The exit codes of every verb.
-const (
-	exitOK          = 0
-	exitFailed      = 1
-	exitUsage       = 2
-	exitUnreachable = 3 // the server was unreachable, denied access or timed out
-	exitLost        = 4 // a lost race, or a fencing token that is not the installed one
-)
-
-// codeError ends the program with a code of its own.
-type codeError struct {
-	code int
-	err  error
-	hint string
-}
-
-func (e *codeError) Error() string { return e.err.Error() }
-func (e *codeError) Unwrap() error { return e.err }
-func (e *codeError) Hint() string  { return e.hint }
-
-func usageError(hint, format string, args ...any) error {
-	return &codeError{code: exitUsage, err: fmt.Errorf(format, args...), hint: hint}
-}
+// exitLost is the exit code for a sequence number or fencing token that does not match.
+const exitLost = 4
 
 // codeOf returns the exit code for an error.
 func codeOf(err error) int {
-	var coded *codeError
+	var coded *cli.Error
 	var bad *client.InvalidError
 	var seq *client.SequenceError
 	switch {
 	case errors.Is(err, errInterrupted):
-		return exitFailed
+		return cli.ExitFailed
 	case errors.As(err, &coded):
-		return coded.code
+		return coded.Code
 	case errors.As(err, &seq), errors.Is(err, client.ErrFencedOut):
 		return exitLost
 	case errors.As(err, &bad), errors.As(err, new(*inputError)):
 		if part := new(partialError); errors.As(err, &part) && part.done.Records > 0 {
-			return exitFailed // exitUsage says that nothing was changed
+			return cli.ExitFailed // cli.ExitUsage says that nothing was changed
 		}
-		return exitUsage
+		return cli.ExitUsage
 	case isUnreachable(err):
-		return exitUnreachable
-	case strings.HasPrefix(err.Error(), "unknown command "): // cobra's, which has no type
-		return exitUsage
+		return cli.ExitUnreachable
 	}
-	return exitFailed
+	return cli.ExitFailed
 }
 
 func isUnreachable(err error) bool {
@@ -89,12 +65,6 @@ func notSent(err error) bool {
 	return errors.As(err, &op) && op.Op == "dial"
 }
 
-// Outcomes of a write that failed.
-const (
-	outcomeNothing = nova.NothingWritten
-	outcomeUnknown = nova.OutcomeUnknown
-)
-
 // failure is the JSON form of an error.
 type failure struct {
 	Error string `json:"error"`
@@ -119,21 +89,21 @@ func failureOf(err error, code int) failure {
 	var part *partialError
 	switch {
 	case errors.As(err, &seq):
-		f.Tail, f.Outcome = new(positionOf(seq.Tail)), outcomeNothing
+		f.Tail, f.Outcome = new(positionOf(seq.Tail)), nova.NothingWritten
 		if seq.Resent {
-			f.Outcome = outcomeUnknown
+			f.Outcome = nova.OutcomeUnknown
 		}
 	case errors.As(err, &fenced):
-		f.FencingToken, f.Outcome = &fenced.Installed, outcomeNothing
+		f.FencingToken, f.Outcome = &fenced.Installed, nova.NothingWritten
 		if fenced.Resent {
-			f.Outcome = outcomeUnknown
+			f.Outcome = nova.OutcomeUnknown
 		}
 	case errors.As(err, &outside):
 		f.First, f.Tail = new(positionOf(outside.First)), new(positionOf(outside.Tail))
 	case errors.Is(err, client.ErrOutcomeUnknown):
-		f.Outcome = outcomeUnknown
-	case errors.Is(err, client.ErrUnavailable), code == exitUsage && errors.As(err, &part):
-		f.Outcome = outcomeNothing
+		f.Outcome = nova.OutcomeUnknown
+	case errors.Is(err, client.ErrUnavailable), code == cli.ExitUsage && errors.As(err, &part):
+		f.Outcome = nova.NothingWritten
 	}
 	if errors.As(err, &part) && part.done.Records > 0 {
 		f.Appended = &part.done

@@ -3,10 +3,10 @@ package main
 import (
 	"fmt"
 	"io"
-	"strconv"
-	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/typedfold/fold/internal/cli"
 )
 
 func (p *program) fenceVerb() *cobra.Command {
@@ -14,12 +14,12 @@ func (p *program) fenceVerb() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "fence ADDR [TOKEN]",
 		Short: "Install or rotate the fencing token; without a token, clear it",
-		Args:  between(1, 2, addrIs+", and optionally a token"),
+		Args:  cli.Args(1, 2, addrIs+", and optionally a token"),
 		RunE: func(c *cobra.Command, args []string) error {
 			token := ""
 			if len(args) > 1 {
 				if token = args[1]; token == "" { // probably an unset shell variable
-					return usageError("omit the argument to clear the installed token", "the token is empty")
+					return cli.Usage("omit the argument to clear the installed token", "the token is empty")
 				}
 			}
 			cl, err := f.client(p)
@@ -30,7 +30,7 @@ func (p *program) fenceVerb() *cobra.Command {
 			if err != nil {
 				return unknownHint(err, "fence again with the same token: if it is installed, nothing changes")
 			}
-			p.print(struct {
+			p.Print(struct {
 				Addr         string   `json:"addr"`
 				FencingToken string   `json:"fencing_token"`
 				Tail         position `json:"tail"`
@@ -53,7 +53,7 @@ func (p *program) tokenVerb() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "token ADDR",
 		Short: "Print the installed fencing token, or an empty line if there is none",
-		Args:  exactly(1, addrIs),
+		Args:  cli.Args(1, 1, addrIs),
 		RunE: func(c *cobra.Command, args []string) error {
 			cl, err := f.client(p)
 			if err != nil {
@@ -63,21 +63,13 @@ func (p *program) tokenVerb() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			p.print(struct {
+			p.Print(struct {
 				Addr         string `json:"addr"`
 				FencingToken string `json:"fencing_token"`
-			}{args[0], token}, func(w io.Writer) { fmt.Fprintln(w, tokenLine(token)) })
+			}{args[0], token}, func(w io.Writer) { fmt.Fprintln(w, cli.Quote(token)) })
 			return nil
 		},
 	}
 	f.add(c)
 	return c
-}
-
-// tokenLine is a token as a line: anybody may have installed it, and a terminal may read it. What begins with a quote is quoted.
-func tokenLine(token string) string {
-	if quoted := strconv.Quote(token); quoted != `"`+token+`"` || strings.TrimSpace(token) != token {
-		return quoted
-	}
-	return token
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/nova/textin"
 )
 
@@ -22,14 +23,14 @@ func bearerToken(file, fromEnv string) (string, error) {
 	if file != "" {
 		b, err := textin.ReadFile(file)
 		if err != nil {
-			return "", usageError("", "--token-file: %w", err)
+			return "", cli.Usage("", "--token-file: %w", err)
 		}
 		if token, source = strings.TrimSpace(string(b)), "--token-file: "+file; token == "" {
-			return "", usageError("", "%s is empty", source)
+			return "", cli.Usage("", "%s is empty", source)
 		}
 	}
 	if strings.ContainsFunc(token, unicode.IsControl) {
-		return "", usageError("it must hold the token and nothing else", "%s has several lines or a control character", source)
+		return "", cli.Usage("it must hold the token and nothing else", "%s has several lines or a control character", source)
 	}
 	return token, nil
 }

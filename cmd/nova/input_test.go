@@ -12,6 +12,8 @@ import (
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
+
+	"github.com/typedfold/fold/internal/cli"
 )
 
 // asUTF16 encodes ASCII text as Windows PowerShell saves it.
@@ -112,7 +114,7 @@ func TestSecretFilesAsPeopleSaveThem(t *testing.T) {
 
 func TestNumbersMeanWhatWasTyped(t *testing.T) {
 	w := serve(t)
-	holds(t, w.fails(t, exitUsage, "", "create", addr, "--max-age", "-1h").Error, "negative")
+	holds(t, w.fails(t, cli.ExitUsage, "", "create", addr, "--max-age", "-1h").Error, "negative")
 	w.ok(t, "", "create", addr, "--max-records", "0100")
 	holds(t, w.ok(t, "", "describe", addr), "100 records")
 	if help := w.ok(t, "", "read", "--help"); strings.Contains(help, "(default 0)") {
@@ -127,7 +129,7 @@ func TestControlCharactersDoNotReachATerminal(t *testing.T) {
 	w.ok(t, `{"body_text":"é\t\u001b[2J\n\u009b","headers":[{"name":"`+name+`"}]}`, "append", addr, "--format", "json")
 	onTerminal := func(args ...string) string {
 		var out output
-		p := &program{env: func(name string) string { return w.env[name] }, out: &out, err: &out, progressAfter: bound, terminal: true}
+		p := &program{env: func(name string) string { return w.env[name] }, Program: cli.Program{Stdout: &out, Stderr: &out}, progressAfter: bound, terminal: true}
 		p.run(bounded(t), args)
 		return out.String()
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/server"
 	"github.com/typedfold/fold/server/novametrics"
@@ -34,11 +35,11 @@ func (f *serveFlags) metricsPage(o server.Options) (*metricsPage, error) {
 	}
 	l, err := net.Listen("tcp", f.metrics)
 	if err != nil {
-		return nil, &codeError{code: exitFailed, err: err, hint: "choose another address with --metrics"}
+		return nil, &cli.Error{Code: cli.ExitFailed, Err: err, Advice: "choose another address with --metrics"}
 	}
 	beyond := !onLoopback(l)
 	if beyond && o.Auth == nil {
-		return nil, errors.Join(usageError("list the accepted bearer tokens with --auth FILE", "without --auth, metrics are served on the loopback only, not on %s", f.metrics), l.Close())
+		return nil, errors.Join(cli.Usage("list the accepted bearer tokens with --auth FILE", "without --auth, metrics are served on the loopback only, not on %s", f.metrics), l.Close())
 	}
 	m := &metricsPage{metrics: novametrics.New(), l: l, at: urlOf(l, o.TLS != nil) + "/metrics", ended: make(chan error, 1)}
 	registry := prometheus.NewRegistry()

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/typedfold/fold/internal/cli"
 )
 
 // scrape reads a page of metrics.
@@ -50,7 +52,7 @@ func TestServeMetrics(t *testing.T) {
 	if status, _ := scrape(t, strings.TrimSuffix(at, "metrics")+"v1", ""); status != http.StatusNotFound {
 		t.Errorf("beside the metrics: %d", status)
 	}
-	if code := w.served.end(t); code != exitOK || w.served.err.String() != "" {
+	if code := w.served.end(t); code != cli.ExitOK || w.served.err.String() != "" {
 		t.Errorf("code %d: %s", code, &w.served.err)
 	}
 	if quiet := serve(t); strings.Contains(quiet.served.out.String(), "metrics") {
@@ -61,7 +63,7 @@ func TestServeMetrics(t *testing.T) {
 // TestServeMetricsBeyondTheLoopback: only with a table of tokens, and for who has one of them.
 func TestServeMetricsBeyondTheLoopback(t *testing.T) {
 	w := &world{env: map[string]string{}}
-	w.fails(t, exitUsage, "", "serve", "--listen", "127.0.0.1:0", "--data", t.TempDir(), "--metrics", "0.0.0.0:0")
+	w.fails(t, cli.ExitUsage, "", "serve", "--listen", "127.0.0.1:0", "--data", t.TempDir(), "--metrics", "0.0.0.0:0")
 	auth := filepath.Join(t.TempDir(), "auth.json")
 	if err := os.WriteFile(auth, []byte(`{"grants":[{"name":"prometheus","token":"t-scrape","namespaces":{}}]}`), 0o600); err != nil {
 		t.Fatal(err)

@@ -15,6 +15,9 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/nova"
 )
 
 const addr = "nova://demo/events"
@@ -82,7 +85,7 @@ func start(t *testing.T, env map[string]string, in io.Reader, args ...string) *r
 	t.Helper()
 	ctx, cancel := context.WithCancel(bounded(t))
 	r := &running{stop: cancel, ended: make(chan struct{})}
-	p := &program{env: func(name string) string { return env[name] }, in: in, out: &r.out, err: &r.err, progressAfter: bound}
+	p := &program{env: func(name string) string { return env[name] }, in: in, Program: cli.Program{Stdout: &r.out, Stderr: &r.err}, progressAfter: bound}
 	go func() {
 		defer close(r.ended)
 		r.code = p.run(ctx, args)
@@ -173,7 +176,7 @@ func (w *world) run(t *testing.T, in string, args ...string) result {
 func (w *world) ok(t *testing.T, in string, args ...string) string {
 	t.Helper()
 	r := w.run(t, in, args...)
-	if r.code != exitOK || r.err != "" {
+	if r.code != cli.ExitOK || r.err != "" {
 		t.Fatalf("%q: code %d: %s%s", args, r.code, r.out, r.err)
 	}
 	return r.out
@@ -230,7 +233,7 @@ func TestUsage(t *testing.T) {
 		{"serve", "--log-level", "loud"}, {"serve", "--drain", "0s"}, {"serve", "--sync", "never"}, {"serve", "--nats-listen", "0.0.0.0:4222"},
 		{"serve", "--listen", "0.0.0.0:0"}, {"serve", "--auth", "no/such"}, {"serve", "--tls-cert", "no/such", "--tls-key", "no/such"},
 	} {
-		if f := w.fails(t, exitUsage, "", args...); strings.Contains(f.Error, "strconv") {
+		if f := w.fails(t, cli.ExitUsage, "", args...); strings.Contains(f.Error, "strconv") {
 			t.Errorf("%q: %s", args, f.Error)
 		}
 	}
@@ -242,11 +245,11 @@ func TestUsage(t *testing.T) {
 		"base64":       {"tail", addr, "--json", "--format", "base64"},
 		"true or":      {"ls", "--json=maybe"},
 	} {
-		if r := w.run(t, "", args...); r.code != exitUsage || strings.Contains(r.out+r.err, "strconv") || !strings.Contains(r.out+r.err, want) {
+		if r := w.run(t, "", args...); r.code != cli.ExitUsage || strings.Contains(r.out+r.err, "strconv") || !strings.Contains(r.out+r.err, want) {
 			t.Errorf("%q: code %d, %s%s", args, r.code, r.out, r.err)
 		}
 	}
-	if r := w.run(t, "", "ls", "--", "x", "--json"); r.code != exitUsage || r.out != "" {
+	if r := w.run(t, "", "ls", "--", "x", "--json"); r.code != cli.ExitUsage || r.out != "" {
 		t.Errorf("two arguments, one of them --json: code %d, %q", r.code, r.out)
 	}
 }
@@ -265,13 +268,13 @@ func TestSecretsAreNotShown(t *testing.T) {
 		code int
 		args []string
 	}{
-		{exitUsage, []string{"ls", "--server", "http://me:geheim@" + closedPort(t)}},
-		{exitUsage, []string{"ls", "--server", "ftp://me:geheim@" + closedPort(t)}},
-		{exitUsage, []string{"ls", "--server", "http://me:geheim@127.0.0.1:port"}},
-		{exitUsage, []string{"serve", "--nats", "nats://me:geheim@127.0.0.1:port"}},
-		{exitUnreachable, []string{"serve", "--listen", "127.0.0.1:0", "--nats", "nats://me:geheim@" + closedPort(t)}},
-		{exitUsage, []string{"serve", "--listen", "127.0.0.1:0", "--auth", table}},
-		{exitUnreachable, []string{"ls", "--server", "http://" + closedPort(t), "--token-file", file}},
+		{cli.ExitUsage, []string{"ls", "--server", "http://me:geheim@" + closedPort(t)}},
+		{cli.ExitUsage, []string{"ls", "--server", "ftp://me:geheim@" + closedPort(t)}},
+		{cli.ExitUsage, []string{"ls", "--server", "http://me:geheim@127.0.0.1:port"}},
+		{cli.ExitUsage, []string{"serve", "--nats", "nats://me:geheim@127.0.0.1:port"}},
+		{cli.ExitUnreachable, []string{"serve", "--listen", "127.0.0.1:0", "--nats", "nats://me:geheim@" + closedPort(t)}},
+		{cli.ExitUsage, []string{"serve", "--listen", "127.0.0.1:0", "--auth", table}},
+		{cli.ExitUnreachable, []string{"ls", "--server", "http://" + closedPort(t), "--token-file", file}},
 	} {
 		for _, args := range [][]string{c.args, append(c.args, "--json")} {
 			w := &world{env: map[string]string{"NOVA_TOKEN": "geheim"}}
@@ -289,11 +292,11 @@ func TestUnreachable(t *testing.T) {
 		{"create", addr}, {"ls"}, {"describe", addr}, {"rm", addr}, {"append", addr}, {"append", addr, "--match-seq-num", "0"}, {"fence", addr, "a"},
 		{"token", addr}, {"read", addr}, {"read", addr, "--follow"}, {"tail", addr}, {"trim", addr, "1"}, {"bench"}, {"bench", addr},
 	} {
-		f := w.fails(t, exitUnreachable, "x\n", args...)
+		f := w.fails(t, cli.ExitUnreachable, "x\n", args...)
 		if r := w.run(t, "x\n", args...); !strings.Contains(r.err, "nothing was ") && args[0] == "append" {
 			t.Errorf("%q: %s", args, r.err)
 		}
-		if f.Outcome != outcomeNothing || !strings.Contains(f.Hint, "NOVA_SERVER") {
+		if f.Outcome != nova.NothingWritten || !strings.Contains(f.Hint, "NOVA_SERVER") {
 			t.Errorf("%q: %+v", args, f)
 		}
 	}
@@ -318,8 +321,8 @@ func TestBrokenPipe(t *testing.T) {
 	w.ok(t, strings.Repeat("a line of text\n", 10_000), "append", addr)
 	for _, args := range [][]string{{"read", addr}, {"read", addr, "--follow"}, {"tail", addr, "-f"}, {"ls"}, {"token", addr}, {"read", addr, "--json"}} {
 		var errs bytes.Buffer
-		p := &program{env: func(name string) string { return w.env[name] }, out: &sink{}, err: &errs, progressAfter: bound}
-		if code := p.run(bounded(t), args); code != exitFailed {
+		p := &program{env: func(name string) string { return w.env[name] }, Program: cli.Program{Stdout: &sink{}, Stderr: &errs}, progressAfter: bound}
+		if code := p.run(bounded(t), args); code != cli.ExitFailed {
 			t.Errorf("%q: code %d: %s", args, code, &errs)
 		}
 		holds(t, errs.String(), "print: the reader is gone")

@@ -4,42 +4,10 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
+
+	"github.com/typedfold/fold/internal/cli"
 )
-
-// progressAfter is how long a verb works before it says that it does, and how often it says so then.
-const progressAfter = 2 * time.Second
-
-// progress tells now and then how far a verb is.
-type progress struct {
-	to      io.Writer
-	every   time.Duration
-	records atomic.Uint64
-}
-
-// start begins; the function that it returns ends it, after which nothing more is told.
-func (p *progress) start() (stop func()) {
-	done := make(chan struct{})
-	var wg sync.WaitGroup
-	began := time.Now()
-	wg.Go(func() {
-		t := time.NewTicker(p.every)
-		defer t.Stop()
-		for {
-			select {
-			case <-t.C:
-				fmt.Fprintf(p.to, "nova: %s appended (%v)\n", records(p.records.Load()), time.Since(began).Round(time.Second))
-			case <-done:
-				return
-			}
-		}
-	})
-	return sync.OnceFunc(func() { close(done); wg.Wait() })
-}
-
-func (p *progress) count(n uint64) { p.records.Add(n) }
 
 // reconnectReporter periodically reports that a read is reconnecting. It is not safe for concurrent use.
 type reconnectReporter struct {
@@ -55,7 +23,7 @@ func (a *reconnectReporter) retrying(err error, _ time.Duration) {
 		a.reported = now
 	case now.Sub(a.reported) >= a.every:
 		a.reported = now
-		fmt.Fprintf(a.to, "nova: the read will resume when the server is back: %s\n", escapeLines(err.Error()))
+		fmt.Fprintf(a.to, "nova: the read will resume when the server is back: %s\n", cli.EscapeLines(err.Error()))
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/cli"
 )
 
 type readFlags struct {
@@ -31,7 +32,7 @@ func (p *program) readVerb() *cobra.Command {
 		Short: "Print a stream's records",
 		Long: `Print one record per line, from --seq-num, --tail-offset or --since to the tail. With --follow, wait for new records.
 With --json the format is json, and an error is printed last.`,
-		Args: exactly(1, addrIs),
+		Args: cli.Args(1, 1, addrIs),
 		RunE: func(c *cobra.Command, args []string) error {
 			places := 0
 			for _, name := range []string{"seq-num", "tail-offset", "since"} {
@@ -40,7 +41,7 @@ With --json the format is json, and an error is printed last.`,
 				}
 			}
 			if places > 1 {
-				return usageError("", "give only one of --seq-num, --tail-offset and --since")
+				return cli.Usage("", "give only one of --seq-num, --tail-offset and --since")
 			}
 			o := client.ReadOptions{SeqNum: f.seq, Limit: f.limit, Follow: f.follow, Clamp: f.clamp}
 			if c.Flags().Changed("tail-offset") {
@@ -72,7 +73,7 @@ func (p *program) tailVerb() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "tail ADDR",
 		Short: "Print the last records",
-		Args:  exactly(1, addrIs),
+		Args:  cli.Args(1, 1, addrIs),
 		RunE: func(c *cobra.Command, args []string) error {
 			f.formatGiven = c.Flags().Changed("format")
 			return p.read(c.Context(), f, args[0], client.ReadOptions{TailOffset: &f.offset, Follow: f.follow, Clamp: true})
@@ -92,7 +93,7 @@ func parseSince(text string, now time.Time) (time.Time, error) {
 	}
 	t, err := time.Parse(time.RFC3339Nano, text)
 	if err != nil {
-		return t, usageError("", "--since must be a time such as 2006-01-02T15:04:05Z or a duration such as 10m, not %q", text)
+		return t, cli.Usage("", "--since must be a time such as 2006-01-02T15:04:05Z or a duration such as 10m, not %q", text)
 	}
 	return t, nil
 }
@@ -106,9 +107,9 @@ func (p *program) read(ctx context.Context, f readFlags, addr string, o client.R
 	if err := checkFormat(f.format); err != nil {
 		return err
 	}
-	if p.json {
+	if p.JSON {
 		if f.formatGiven && f.format != formatJSON {
-			return usageError("", "--json conflicts with --format %s", f.format)
+			return cli.Usage("", "--json conflicts with --format %s", f.format)
 		}
 		f.format = formatJSON
 	}
@@ -137,17 +138,17 @@ func (u untimed) Write(b []byte) (int, error) {
 }
 
 func (p *program) printRecords(ctx context.Context, cl *client.Client, f readFlags, addr string, o client.ReadOptions) error {
-	warn := notices{to: p.err}
-	gone := reconnectReporter{to: p.err, every: p.progressAfter}
+	warn := notices{to: p.Stderr}
+	gone := reconnectReporter{to: p.Stderr, every: p.progressAfter}
 	o.Retrying = gone.retrying
 	reading, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	out := bufio.NewWriterSize(p.live, 64<<10)
+	out := bufio.NewWriterSize(p.Stdout, 64<<10)
 	var late *time.Timer
 	if !o.Follow {
 		late = time.AfterFunc(f.timeout, func() { cancel(&timeoutError{f.timeout}) })
 		defer late.Stop()
-		out.Reset(untimed{p.live, late, f.timeout})
+		out.Reset(untimed{p.Stdout, late, f.timeout})
 	}
 	var buf []byte
 	for rec, err := range cl.Read(reading, addr, o) {
@@ -159,7 +160,7 @@ func (p *program) printRecords(ctx context.Context, cl *client.Client, f readFla
 			late.Reset(f.timeout)
 		}
 		if f.format == formatText && p.terminal {
-			rec.Body = []byte(escape(string(rec.Body), "\t"))
+			rec.Body = []byte(cli.Escape(string(rec.Body), "\t"))
 		} else if f.format == formatText && bytes.IndexByte(rec.Body, '\n') >= 0 {
 			warn.once("record", rec.SeqNum, "the body has a line break; --format json prints one line per record")
 		}
@@ -196,7 +197,7 @@ func readFailure(ctx, reading context.Context, err error, o client.ReadOptions) 
 	case reading.Err() != nil:
 		return fmt.Errorf("read: %w", context.Cause(reading))
 	case errors.As(err, &outside):
-		return &codeError{code: exitFailed, err: err, hint: clampHint(o.SeqNum, outside)}
+		return &cli.Error{Code: cli.ExitFailed, Err: err, Advice: clampHint(o.SeqNum, outside)}
 	}
 	return err
 }

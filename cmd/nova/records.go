@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/textin"
 )
@@ -30,7 +31,7 @@ func checkFormat(format string) error {
 	case formatText, formatRaw, formatJSON, formatBase64:
 		return nil
 	}
-	return usageError("", "--format must be text, raw, json or base64, not %q", format)
+	return cli.Usage("", "--format must be text, raw, json or base64, not %q", format)
 }
 
 // recordFacts is a record as JSON; bytes are base64.
@@ -199,7 +200,7 @@ func appendRecord(b []byte, rec client.SequencedRecord, format string) ([]byte, 
 		if err != nil {
 			return b, err
 		}
-		b = append(b, escapeJSON(string(text))...)
+		b = append(b, cli.EscapeJSON(string(text))...)
 	default:
 		b = append(b, rec.Body...)
 	}

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/typedfold/fold/internal/cli"
 )
 
 // A write error closes a stream in nats-server. The node gets over it, and loses no record, in files or in memory.
@@ -38,7 +40,7 @@ func TestServeOutlivesAWriteError(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if appending.wait(t); appending.code != exitOK {
+	if appending.wait(t); appending.code != cli.ExitOK {
 		t.Fatalf("append: %s\nserver: %s", &appending.err, &w.served.err)
 	}
 	if got := w.ok(t, "", "read", addr); got != lines {

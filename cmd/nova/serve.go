@@ -18,6 +18,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/spf13/cobra"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/server"
 )
 
@@ -47,9 +48,9 @@ func (p *program) serveVerb() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "serve",
 		Short: "Serve streams from an embedded nats-server (--data) or a NATS cluster (--nats)",
-		Args:  exactly(0, "no argument"),
+		Args:  cli.Args(0, 0, "no argument"),
 		RunE: func(c *cobra.Command, _ []string) error {
-			p.json = f.json
+			p.JSON = f.json
 			f.dataGiven, f.syncGiven, f.credGiven = c.Flags().Changed("data"), c.Flags().Changed("sync"), c.Flags().Changed("creds")
 			f.nats = cmp.Or(f.nats, p.env("NOVA_NATS"))
 			f.creds = cmp.Or(f.creds, p.env("NATS_CREDS"))
@@ -87,31 +88,31 @@ func (p *program) serveVerb() *cobra.Command {
 func (f *serveFlags) validate() error {
 	switch {
 	case (f.cert == "") != (f.key == ""):
-		return usageError("", "--tls-cert and --tls-key must be given together")
+		return cli.Usage("", "--tls-cert and --tls-key must be given together")
 	case f.clientCA != "" && f.cert == "":
-		return usageError("", "--tls-client-ca requires --tls-cert and --tls-key")
+		return cli.Usage("", "--tls-client-ca requires --tls-cert and --tls-key")
 	case f.nats != "" && (f.dataGiven || f.syncGiven || f.natsListen != ""):
-		return usageError("", "--data, --sync and --nats-listen configure the embedded server and conflict with --nats")
+		return cli.Usage("", "--data, --sync and --nats-listen configure the embedded server and conflict with --nats")
 	case f.nats == "" && (f.credGiven || f.natsCA != ""):
-		return usageError("", "--creds and --nats-ca require --nats")
+		return cli.Usage("", "--creds and --nats-ca require --nats")
 	case f.nats == "" && f.natsCert+f.natsKey+f.nkey+f.inbox != "":
-		return usageError("", "--nats-cert, --nats-key, --nats-nkey and --nats-inbox-prefix require --nats")
+		return cli.Usage("", "--nats-cert, --nats-key, --nats-nkey and --nats-inbox-prefix require --nats")
 	case (f.natsCert == "") != (f.natsKey == ""):
-		return usageError("", "--nats-cert and --nats-key must be given together")
+		return cli.Usage("", "--nats-cert and --nats-key must be given together")
 	case f.logFormat != "text" && f.logFormat != "json":
-		return usageError("", "--log-format must be text or json, not %q", f.logFormat)
+		return cli.Usage("", "--log-format must be text or json, not %q", f.logFormat)
 	case f.drain <= 0:
-		return usageError("", "--drain must be positive, got %v", f.drain)
+		return cli.Usage("", "--drain must be positive, got %v", f.drain)
 	case f.level.UnmarshalText([]byte(f.logLevel)) != nil:
-		return usageError("", "--log-level must be debug, info, warn or error, not %q", f.logLevel)
+		return cli.Usage("", "--log-level must be debug, info, warn or error, not %q", f.logLevel)
 	}
 	for part := range strings.SplitSeq(f.nats, ",") {
 		if u, err := url.Parse(part); f.nats != "" && (err != nil || u.Host == "") {
-			return usageError("use comma-separated URLs such as nats://host:4222", "--nats contains an invalid URL") // it may hold a password
+			return cli.Usage("use comma-separated URLs such as nats://host:4222", "--nats contains an invalid URL") // it may hold a password
 		}
 	}
 	if f.natsListen != "" && !loopback(f.natsListen) {
-		return usageError("for remote access, run a NATS cluster with authentication and use --nats", "--nats-listen must be on the loopback, such as 127.0.0.1:4222")
+		return cli.Usage("for remote access, run a NATS cluster with authentication and use --nats", "--nats-listen must be on the loopback, such as 127.0.0.1:4222")
 	}
 	if f.always = f.sync == "always"; f.always {
 		f.every = defaultSync
@@ -119,7 +120,7 @@ func (f *serveFlags) validate() error {
 	}
 	var err error
 	if f.every, err = time.ParseDuration(f.sync); err != nil || f.every <= 0 {
-		return usageError("such as 2m, 1s or always", "--sync must be an interval or always, not %q", f.sync)
+		return cli.Usage("such as 2m, 1s or always", "--sync must be an interval or always, not %q", f.sync)
 	}
 	return nil
 }
@@ -172,7 +173,7 @@ func (p *program) serve(ctx context.Context, f serveFlags) (err error) {
 	}
 	l, err := net.Listen("tcp", f.listen)
 	if err != nil {
-		return &codeError{code: exitFailed, err: err, hint: "choose another address with --listen"}
+		return &cli.Error{Code: cli.ExitFailed, Err: err, Advice: "choose another address with --listen"}
 	}
 	served := false
 	defer func() {
@@ -181,7 +182,7 @@ func (p *program) serve(ctx context.Context, f serveFlags) (err error) {
 		}
 	}()
 	if o.Auth == nil && !onLoopback(l) {
-		return usageError("list the accepted bearer tokens with --auth FILE", "without --auth, nova listens on the loopback only, not on %s", f.listen)
+		return cli.Usage("list the accepted bearer tokens with --auth FILE", "without --auth, nova listens on the loopback only, not on %s", f.listen)
 	}
 	if !onLoopback(l) && o.TLS == nil {
 		o.Logger.Warn("nova: bearer tokens and records are sent unencrypted; use --tls-cert and --tls-key")
@@ -247,26 +248,26 @@ func openError(err error, cluster bool) error {
 	if !cluster {
 		return err
 	}
-	return &codeError{code: exitUnreachable, err: err, hint: "check --nats and the credentials; the account needs JetStream"}
+	return &cli.Error{Code: cli.ExitUnreachable, Err: err, Advice: "check --nats and the credentials; the account needs JetStream"}
 }
 
 // secrets loads the bearer tokens and the TLS configuration.
 func (f *serveFlags) secrets() (auth *server.Auth, t *tls.Config, err error) {
 	if f.auth != "" {
 		if auth, err = server.LoadAuth(f.auth); err != nil {
-			return nil, nil, usageError("", "--auth: %w", err)
+			return nil, nil, cli.Usage("", "--auth: %w", err)
 		}
 	}
 	if f.cert != "" {
 		pair, err := keyPair(f.cert, f.key)
 		if err != nil {
-			return nil, nil, usageError("", "--tls-cert: %w", err)
+			return nil, nil, cli.Usage("", "--tls-cert: %w", err)
 		}
 		t = &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}
 	}
 	if f.clientCA != "" {
 		if t.ClientCAs, err = authorities(f.clientCA); err != nil {
-			return nil, nil, usageError("", "--tls-client-ca: %w", err)
+			return nil, nil, cli.Usage("", "--tls-client-ca: %w", err)
 		}
 		t.ClientAuth = tls.RequireAndVerifyClientCert
 	}
@@ -312,7 +313,7 @@ func (f *serveFlags) natsLogin() (options []nats.Option, err error) {
 	if f.nkey != "" {
 		nkey, err := natsNkey(f.nkey)
 		if err != nil {
-			return nil, usageError("", "--nats-nkey: %w", err)
+			return nil, cli.Usage("", "--nats-nkey: %w", err)
 		}
 		options = append(options, nkey)
 	}
@@ -322,16 +323,16 @@ func (f *serveFlags) natsLogin() (options []nats.Option, err error) {
 func (p *program) logger(f serveFlags) *slog.Logger {
 	o := &slog.HandlerOptions{Level: f.level}
 	if f.logFormat == "json" {
-		return slog.New(slog.NewJSONHandler(p.err, o))
+		return slog.New(slog.NewJSONHandler(p.Stderr, o))
 	}
-	return slog.New(slog.NewTextHandler(p.err, o))
+	return slog.New(slog.NewTextHandler(p.Stderr, o))
 }
 
 // printServing prints the server's URL unbuffered, because scripts wait for it.
 func (p *program) printServing(at, natsAt, metricsAt string, d durability) error {
 	var err error
-	if p.json {
-		err = json.NewEncoder(p.live).Encode(struct {
+	if p.JSON {
+		err = json.NewEncoder(p.Stdout).Encode(struct {
 			URL        string     `json:"url"`
 			NATS       string     `json:"nats,omitempty"`
 			Metrics    string     `json:"metrics,omitempty"`
@@ -345,7 +346,7 @@ func (p *program) printServing(at, natsAt, metricsAt string, d durability) error
 		if metricsAt != "" {
 			text += fmt.Sprintf("metrics: %s\n", metricsAt)
 		}
-		_, err = io.WriteString(p.live, text+"durability: "+d.Text+"\n")
+		_, err = io.WriteString(p.Stdout, text+"durability: "+d.Text+"\n")
 	}
 	if err != nil {
 		return &printError{err}

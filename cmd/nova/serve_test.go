@@ -20,6 +20,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/natstest"
 )
 
@@ -30,11 +31,11 @@ func TestServeKeepsRecords(t *testing.T) {
 	w.ok(t, "a\nb\n", "append", addr)
 	w.ok(t, "", "fence", addr, "gen-1")
 	other := start(t, nil, nil, "serve", "--listen", "127.0.0.1:0", "--data", w.dir)
-	if code := other.wait(t); code != exitFailed {
+	if code := other.wait(t); code != cli.ExitFailed {
 		t.Errorf("a second server on the folder: code %d: %s%s", code, &other.out, &other.err)
 	}
 	holds(t, other.err.String(), "another nova serve")
-	if code := w.served.end(t); code != exitOK || w.served.err.String() != "" {
+	if code := w.served.end(t); code != cli.ExitOK || w.served.err.String() != "" {
 		t.Fatalf("an orderly end: code %d: %s", code, &w.served.err)
 	}
 	w.begin(t, "--sync", "always")
@@ -55,10 +56,10 @@ func TestServeEndsUnderLoad(t *testing.T) {
 	w.ok(t, "a\n", "append", addr)
 	follow := start(t, w.env, nil, "tail", addr, "-f")
 	follow.printed(t, `^a\n$`)
-	if code := w.served.end(t); code != exitOK {
+	if code := w.served.end(t); code != cli.ExitOK {
 		t.Errorf("code %d: %s", code, &w.served.err)
 	}
-	if code := follow.end(t); code != exitOK {
+	if code := follow.end(t); code != cli.ExitOK {
 		t.Errorf("the follower: code %d: %s", code, &follow.err)
 	}
 }
@@ -89,7 +90,7 @@ func TestServeSaysItsDurability(t *testing.T) {
 		if rejected.Durability.Text = ""; rejected.Durability != c.want {
 			t.Errorf("%v: %+v, not %+v", c.args, rejected.Durability, c.want)
 		}
-		if code := r.end(t); code != exitOK {
+		if code := r.end(t); code != cli.ExitOK {
 			t.Errorf("%v: code %d: %s", c.args, code, &r.err)
 		}
 		var logged struct {
@@ -106,7 +107,7 @@ func TestServeSaysItsDurability(t *testing.T) {
 func TestServeOnACluster(t *testing.T) {
 	s := natstest.New(t, natstest.Options{User: "nova", Password: "geheim"})
 	url := "nats://nova:geheim@" + s.Addr()
-	if r := start(t, nil, nil, "serve", "--listen", "127.0.0.1:0", "--nats", s.URL()); r.wait(t) != exitUnreachable {
+	if r := start(t, nil, nil, "serve", "--listen", "127.0.0.1:0", "--nats", s.URL()); r.wait(t) != cli.ExitUnreachable {
 		t.Errorf("without a password: code %d: %s", r.code, &r.err)
 	}
 	node := func() (*running, map[string]string) {
@@ -120,7 +121,7 @@ func TestServeOnACluster(t *testing.T) {
 	wa.ok(t, "0\n", "append", addr)
 	wb.ok(t, "1\n", "append", addr, "--match-seq-num", "1")
 	wb.ok(t, "", "fence", addr, "x")
-	if code := a.end(t); code != exitOK {
+	if code := a.end(t); code != cli.ExitOK {
 		t.Errorf("code %d: %s", code, &a.err)
 	}
 	wb.ok(t, "2\n", "append", addr, "--match-seq-num", "2", "--fencing-token", "x")
@@ -147,8 +148,8 @@ func TestServeWithAuth(t *testing.T) {
 	}
 	all := &world{env: copyOf(w.env, "NOVA_TOKEN", "t-all")}
 	reader := &world{env: copyOf(w.env, "NOVA_TOKEN", "t-read")}
-	w.fails(t, exitUnreachable, "", "ls") // the authority is not known
-	if f := w.fails(t, exitUnreachable, "", "ls", "--ca", cert); !strings.Contains(f.Hint, "NOVA_TOKEN") {
+	w.fails(t, cli.ExitUnreachable, "", "ls") // the authority is not known
+	if f := w.fails(t, cli.ExitUnreachable, "", "ls", "--ca", cert); !strings.Contains(f.Hint, "NOVA_TOKEN") {
 		t.Errorf("no token: %+v", f)
 	}
 	all.ok(t, "", "create", addr, "--ca", cert)
@@ -157,7 +158,7 @@ func TestServeWithAuth(t *testing.T) {
 		t.Errorf("%q", got)
 	}
 	for _, args := range [][]string{{"append", addr}, {"append", addr, "--match-seq-num", "1"}, {"fence", addr, "a"}, {"trim", addr, "1"}, {"rm", addr}, {"create", addr + "2"}} {
-		if f := reader.fails(t, exitUnreachable, "y\n", append(args, "--ca", cert)...); !strings.Contains(f.Hint, "--auth") {
+		if f := reader.fails(t, cli.ExitUnreachable, "y\n", append(args, "--ca", cert)...); !strings.Contains(f.Hint, "--auth") {
 			t.Errorf("%q: %+v", args, f)
 		}
 	}

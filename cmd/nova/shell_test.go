@@ -21,6 +21,8 @@ import (
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
 	"github.com/typedfold/fold/gen/go/nova/v1/novav1connect"
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/nova"
 )
 
 // shell runs a command line in which nova is this program, and NOVA_SERVER does not answer.
@@ -51,12 +53,12 @@ func TestHintsWorkAsTyped(t *testing.T) {
 		t.Helper()
 		w.ok(t, "x\n", append(args, strings.Fields(flag.FindString(w.fails(t, code, "x\n", args...).Hint))...)...)
 	}
-	typeCommands(exitFailed, "append", addr)
-	addFlag(exitFailed, "create", addr)
-	addFlag(exitUsage, "create", "nova://demo/copies", "--replicas", "3")
+	typeCommands(cli.ExitFailed, "append", addr)
+	addFlag(cli.ExitFailed, "create", addr)
+	addFlag(cli.ExitUsage, "create", "nova://demo/copies", "--replicas", "3")
 	addFlag(exitLost, "append", addr, "--match-seq-num", "7")
-	addFlag(exitUsage, "append", addr, "--format", "json")
-	addFlag(exitFailed, "read", addr, "--seq-num", "7")
+	addFlag(cli.ExitUsage, "append", addr, "--format", "json")
+	addFlag(cli.ExitFailed, "read", addr, "--seq-num", "7")
 	const token = "-it's $mine"
 	typeCommands(exitLost, "append", addr, "--fencing-token", token)
 	w.ok(t, "x\n", "append", addr, "--fencing-token", token)
@@ -151,7 +153,7 @@ func TestBehindAnHTTP1Proxy(t *testing.T) {
 			if got := w.ok(t, "", with("read")...); got != large+"a\n"+large+"b\n" {
 				t.Errorf("read %d bytes", len(got))
 			}
-			if f := w.fails(t, exitUnreachable, "", with("bench")...); !strings.Contains(f.Error, "needs HTTP/2") || f.Outcome != outcomeNothing {
+			if f := w.fails(t, cli.ExitUnreachable, "", with("bench")...); !strings.Contains(f.Error, "needs HTTP/2") || f.Outcome != nova.NothingWritten {
 				t.Errorf("%+v", f)
 			}
 		})

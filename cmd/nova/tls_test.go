@@ -23,6 +23,8 @@ import (
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
 	"github.com/typedfold/fold/gen/go/nova/v1/novav1connect"
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/nova"
 )
 
 // authority signs certificates.
@@ -143,18 +145,18 @@ func TestServeOverTLS(t *testing.T) {
 	}
 	// Whoever trusts another authority, or none of these.
 	for _, args := range [][]string{{"ls"}, {"ls", "--ca", theirs.file}, {"append", addr, "--match-seq-num", "2", "--ca", theirs.file}, {"append", addr, "--ca", theirs.file}, {"fence", addr, "x"}} {
-		f := w.fails(t, exitUnreachable, "x\n", args...)
-		if !strings.Contains(f.Error, "unknown authority") || !strings.Contains(f.Hint, "--ca") || f.Outcome != outcomeNothing {
+		f := w.fails(t, cli.ExitUnreachable, "x\n", args...)
+		if !strings.Contains(f.Error, "unknown authority") || !strings.Contains(f.Hint, "--ca") || f.Outcome != nova.NothingWritten {
 			t.Errorf("%q: %+v", args, f)
 		}
 	}
 	// http where it is https, and the other way.
 	plain := &world{env: map[string]string{"NOVA_SERVER": "http://" + strings.TrimPrefix(at, "https://")}}
-	plain.fails(t, exitUnreachable, "", "ls")
-	plain.fails(t, exitUsage, "", "ls", "--ca", ours.file)
+	plain.fails(t, cli.ExitUnreachable, "", "ls")
+	plain.fails(t, cli.ExitUsage, "", "ls", "--ca", ours.file)
 	without := serve(t)
 	without.env["NOVA_SERVER"] = "https://" + strings.TrimPrefix(without.env["NOVA_SERVER"], "http://")
-	if f := without.fails(t, exitUnreachable, "", "ls"); !strings.Contains(f.Hint, "http://") {
+	if f := without.fails(t, cli.ExitUnreachable, "", "ls"); !strings.Contains(f.Hint, "http://") {
 		t.Errorf("%+v", f)
 	}
 }
@@ -192,11 +194,11 @@ func TestServeAsksForCertificates(t *testing.T) {
 	other, otherKey := theirs.issue(t, "them", false)
 	w.ok(t, "", "create", addr, "--ca", ours.file, "--cert", mine, "--key", mineKey)
 	for _, args := range [][]string{{"ls", "--ca", ours.file}, {"ls", "--ca", ours.file, "--cert", other, "--key", otherKey}} {
-		if f := w.fails(t, exitUnreachable, "", args...); f.Error == "" {
+		if f := w.fails(t, cli.ExitUnreachable, "", args...); f.Error == "" {
 			t.Errorf("%q: %+v", args, f)
 		}
 	}
-	w.fails(t, exitUsage, "", "ls", "--ca", ours.file, "--cert", mine)
-	w.fails(t, exitUsage, "", "ls", "--ca", ours.file, "--cert", mine, "--key", otherKey)
-	w.fails(t, exitUsage, "", "serve", "--listen", "127.0.0.1:0", "--tls-client-ca", ours.file)
+	w.fails(t, cli.ExitUsage, "", "ls", "--ca", ours.file, "--cert", mine)
+	w.fails(t, cli.ExitUsage, "", "ls", "--ca", ours.file, "--cert", mine, "--key", otherKey)
+	w.fails(t, cli.ExitUsage, "", "serve", "--listen", "127.0.0.1:0", "--tls-client-ca", ours.file)
 }

@@ -10,6 +10,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/nova"
 )
 
 const asProgram = "NOVA_TEST_AS_PROGRAM"
@@ -42,12 +45,12 @@ func TestSilentServer(t *testing.T) {
 	}()
 	w := &world{env: map[string]string{"NOVA_SERVER": "http://" + l.Addr().String()}}
 	for outcome, all := range map[string][][]string{
-		outcomeUnknown: {{"append", addr, "--match-seq-num", "0"}, {"fence", addr, "a"}, {"create", addr}, {"rm", addr}, {"trim", addr, "1"}},
-		outcomeNothing: {{"append", addr}},
-		"":             {{"ls"}, {"token", addr}, {"read", addr}, {"tail", addr, "-f"}},
+		nova.OutcomeUnknown: {{"append", addr, "--match-seq-num", "0"}, {"fence", addr, "a"}, {"create", addr}, {"rm", addr}, {"trim", addr, "1"}},
+		nova.NothingWritten: {{"append", addr}},
+		"":                  {{"ls"}, {"token", addr}, {"read", addr}, {"tail", addr, "-f"}},
 	} {
 		for _, args := range all {
-			if f := w.fails(t, exitUnreachable, "x\n", append(args, "--timeout", "200ms")...); f.Outcome != outcome || !strings.Contains(f.Hint, "--timeout") {
+			if f := w.fails(t, cli.ExitUnreachable, "x\n", append(args, "--timeout", "200ms")...); f.Outcome != outcome || !strings.Contains(f.Hint, "--timeout") {
 				t.Errorf("%q: %+v", args, f)
 			}
 		}
@@ -83,7 +86,7 @@ func TestKill(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = cmd.Wait() // it was killed
-	if f := w.fails(t, exitUnreachable, "x\n", "append", addr, "--match-seq-num", "500"); f.Outcome != outcomeNothing {
+	if f := w.fails(t, cli.ExitUnreachable, "x\n", "append", addr, "--match-seq-num", "500"); f.Outcome != nova.NothingWritten {
 		t.Errorf("%+v", f)
 	}
 	w.begin(t)
@@ -102,12 +105,12 @@ func TestAFollowerSaysThatTheServerIsAway(t *testing.T) {
 	var out, errs output
 	ctx, stop := context.WithCancel(bounded(t))
 	defer stop()
-	p := &program{env: func(name string) string { return w.env[name] }, out: &out, err: &errs, progressAfter: time.Millisecond}
+	p := &program{env: func(name string) string { return w.env[name] }, Program: cli.Program{Stdout: &out, Stderr: &errs}, progressAfter: time.Millisecond}
 	ended := make(chan int, 1)
 	go func() { ended <- p.run(ctx, []string{"read", addr, "-f"}) }()
 	w.ok(t, "a\n", "append", addr)
 	eventually(t, "read", func() bool { return out.String() == "a\n" })
-	if code := w.served.end(t); code != exitOK {
+	if code := w.served.end(t); code != cli.ExitOK {
 		t.Fatalf("code %d: %s", code, &w.served.err)
 	}
 	eventually(t, "told", func() bool {
@@ -117,7 +120,7 @@ func TestAFollowerSaysThatTheServerIsAway(t *testing.T) {
 	w.ok(t, "b\n", "append", addr)
 	eventually(t, "read", func() bool { return out.String() == "a\nb\n" })
 	stop()
-	if code := <-ended; code != exitOK {
+	if code := <-ended; code != cli.ExitOK {
 		t.Errorf("code %d: %s", code, &errs)
 	}
 }

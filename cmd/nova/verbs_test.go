@@ -9,6 +9,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/nova"
 )
 
 // TestSeedCommands are the command lines of the concurrency guide, as they stand there.
@@ -19,7 +22,7 @@ func TestSeedCommands(t *testing.T) {
 		t.Errorf("the token of a new stream: %q", got)
 	}
 	old := w.run(t, "0\n", "append", addr)
-	if old.code != exitOK {
+	if old.code != cli.ExitOK {
 		t.Fatal(old.err)
 	}
 	holds(t, w.ok(t, "", "fence", addr, "gen-42"), `"gen-42" from 1 on`)
@@ -29,7 +32,7 @@ func TestSeedCommands(t *testing.T) {
 	w.ok(t, "x\n", "append", addr, "--fencing-token", "gen-42")
 	for _, args := range [][]string{{}, {"--fencing-token", "gen-41"}, {"--match-seq-num", "2"}, {"--match-seq-num", "9", "--fencing-token", "gen-41"}} {
 		f := w.fails(t, exitLost, "y\n", append([]string{"append", addr}, args...)...)
-		if f.FencingToken == nil || *f.FencingToken != "gen-42" || f.Tail != nil || f.Outcome != outcomeNothing || f.Hint == "" {
+		if f.FencingToken == nil || *f.FencingToken != "gen-42" || f.Tail != nil || f.Outcome != nova.NothingWritten || f.Hint == "" {
 			t.Errorf("append %v: %+v", args, f)
 		}
 	}
@@ -53,7 +56,7 @@ func TestSeedCommands(t *testing.T) {
 	if v := w.object(t, "", "token", addr); v["fencing_token"] != "b" || v["addr"] != addr {
 		t.Errorf("token as JSON: %v", v)
 	}
-	if f := w.fails(t, exitUsage, "", "fence", addr, strings.Repeat("é", 19)); f.Error == "" {
+	if f := w.fails(t, cli.ExitUsage, "", "fence", addr, strings.Repeat("é", 19)); f.Error == "" {
 		t.Error("a token of 38 bytes")
 	}
 }
@@ -63,7 +66,7 @@ func TestStreams(t *testing.T) {
 	if v := w.object(t, "", "create", addr, "--max-age", "1h", "--max-records", "1000", "--memory"); v["created"] != true || v["addr"] != addr {
 		t.Errorf("%v", v)
 	}
-	if f := w.fails(t, exitFailed, "", "create", addr); !strings.Contains(f.Hint, "--if-absent") {
+	if f := w.fails(t, cli.ExitFailed, "", "create", addr); !strings.Contains(f.Hint, "--if-absent") {
 		t.Errorf("a second creation: %+v", f)
 	}
 	if v := w.object(t, "", "create", addr, "--if-absent"); v["created"] != false {
@@ -92,12 +95,12 @@ func TestStreams(t *testing.T) {
 		{"rm", addr}, {"describe", addr}, {"token", addr}, {"fence", addr, "a"}, {"read", addr}, {"tail", addr}, {"trim", addr, "1"}, {"append", addr},
 		{"append", addr, "--match-seq-num", "0"}, {"bench", addr},
 	} {
-		if f := w.fails(t, exitFailed, "x\n", args...); !strings.Contains(f.Hint, "nova create") || strings.Count(f.Error, addr) != 1 {
+		if f := w.fails(t, cli.ExitFailed, "x\n", args...); !strings.Contains(f.Hint, "nova create") || strings.Count(f.Error, addr) != 1 {
 			t.Errorf("%q: %+v", args, f)
 		}
 	}
 	for _, args := range [][]string{{"create", "demo/events"}, {"append", "nova://demo"}, {"read", "nova://demo/a/b"}, {"create", addr, "--replicas", "9"}} {
-		w.fails(t, exitUsage, "x\n", args...)
+		w.fails(t, cli.ExitUsage, "x\n", args...)
 	}
 }
 
@@ -109,7 +112,7 @@ func TestAppendMatch(t *testing.T) {
 	}
 	for _, n := range []string{"0", "3", "5", "18446744073709551615"} {
 		f := w.fails(t, exitLost, "x\n", "append", addr, "--match-seq-num", n)
-		if f.Tail == nil || f.Tail.SeqNum != 4 || f.Outcome != outcomeNothing || f.FencingToken != nil || !strings.Contains(f.Hint, "--match-seq-num 4") {
+		if f.Tail == nil || f.Tail.SeqNum != 4 || f.Outcome != nova.NothingWritten || f.FencingToken != nil || !strings.Contains(f.Hint, "--match-seq-num 4") {
 			t.Errorf("match %s: %+v", n, f)
 		}
 	}
@@ -126,20 +129,20 @@ func TestAppendMatch(t *testing.T) {
 	if got := w.ok(t, "", "read", addr); got != "a\nb\n\nd\n"+in.String() {
 		t.Errorf("the stream holds %d bytes", len(got))
 	}
-	w.fails(t, exitUsage, "", "append", addr, "--match-seq-num", "2504")
+	w.fails(t, cli.ExitUsage, "", "append", addr, "--match-seq-num", "2504")
 	holds(t, w.ok(t, "", "append", addr), "Nothing was appended.")
 	// Big records: as many in a batch as have room.
 	big := strings.Repeat(strings.Repeat("x", 400_000)+"\n", 5)
 	holds(t, w.ok(t, big, "append", addr, "--match-seq-num", "2504"), "5 records appended, 2504 to 2508")
-	f := w.fails(t, exitUsage, "fine\n"+strings.Repeat("x", 1<<20)+"\n", "append", addr, "--match-seq-num", "2509")
+	f := w.fails(t, cli.ExitUsage, "fine\n"+strings.Repeat("x", 1<<20)+"\n", "append", addr, "--match-seq-num", "2509")
 	holds(t, f.Error, "line 2", "1048584 bytes")
-	if f.Outcome != outcomeNothing || f.Appended != nil {
+	if f.Outcome != nova.NothingWritten || f.Appended != nil {
 		t.Errorf("nothing was appended: %+v", f)
 	}
-	w.fails(t, exitUsage, strings.Repeat("x", 3<<20), "append", addr)
+	w.fails(t, cli.ExitUsage, strings.Repeat("x", 3<<20), "append", addr)
 	// What goes wrong behind whole batches is no mistake of the command any more.
 	r := w.run(t, strings.Repeat("y\n", 1001)+strings.Repeat("x", 1<<20)+"\n", "append", addr, "--match-seq-num", "2509")
-	if r.code != exitFailed || strings.Contains(r.err, "nothing was") {
+	if r.code != cli.ExitFailed || strings.Contains(r.err, "nothing was") {
 		t.Errorf("code %d: %s", r.code, r.err)
 	}
 	holds(t, r.err, "line 1002", "before that: 1000 records appended, 2509 to 3508")
@@ -173,14 +176,14 @@ func TestFormats(t *testing.T) {
 		t.Errorf("the copy is %q, not %q", a, b)
 	}
 	for format, in := range map[string]string{formatJSON: `{"body":"AA==","bdy":1}`, formatBase64: "?"} {
-		f := w.fails(t, exitUsage, in+"\n", "append", addr, "--format", format)
+		f := w.fails(t, cli.ExitUsage, in+"\n", "append", addr, "--format", format)
 		holds(t, f.Error, "line 1")
-		if f.Outcome != outcomeNothing {
+		if f.Outcome != nova.NothingWritten {
 			t.Errorf("%+v", f)
 		}
 		holds(t, w.run(t, in+"\n", "append", addr, "--format", format).err, "nothing was appended\n")
 	}
-	f := w.fails(t, exitFailed, "{\"body\":\"AA==\"}\nnonsense\n", "append", copied, "--format", "json")
+	f := w.fails(t, cli.ExitFailed, "{\"body\":\"AA==\"}\nnonsense\n", "append", copied, "--format", "json")
 	if f.Appended == nil || f.Appended.Records != 1 {
 		t.Errorf("the part before the error: %+v", f.Appended)
 	}
@@ -206,7 +209,7 @@ func TestRead(t *testing.T) {
 			t.Errorf("%q: %q, not %q", args, got, want)
 		}
 	}
-	if f := w.fails(t, exitFailed, "", "read", addr, "--seq-num", "11"); f.Tail == nil || f.Tail.SeqNum != 10 || f.First == nil || !strings.Contains(f.Hint, "--clamp begins at the tail, 10") {
+	if f := w.fails(t, cli.ExitFailed, "", "read", addr, "--seq-num", "11"); f.Tail == nil || f.Tail.SeqNum != 10 || f.First == nil || !strings.Contains(f.Hint, "--clamp begins at the tail, 10") {
 		t.Errorf("beyond the tail: %+v", f)
 	}
 	holds(t, w.ok(t, "", "trim", addr, "4"), "from 4 on")
@@ -214,11 +217,11 @@ func TestRead(t *testing.T) {
 		t.Errorf("%v", v)
 	}
 	for _, args := range [][]string{{"read", addr}, {"read", addr, "--seq-num", "4"}, {"read", addr, "-f"}} {
-		if f := w.fails(t, exitFailed, "", args...); !strings.Contains(f.Hint, "--clamp begins at 5,") {
+		if f := w.fails(t, cli.ExitFailed, "", args...); !strings.Contains(f.Hint, "--clamp begins at 5,") {
 			t.Errorf("%q: %+v", args, f)
 		}
 	}
-	if f := w.fails(t, exitFailed, "", "trim", addr, "11"); !strings.Contains(f.Hint, "the tail, 10,") {
+	if f := w.fails(t, cli.ExitFailed, "", "trim", addr, "11"); !strings.Contains(f.Hint, "the tail, 10,") {
 		t.Errorf("a trim beyond the tail: %+v", f)
 	}
 	if got := w.ok(t, "", "read", addr, "--clamp", "--limit", "1"); got != "5\n" {
@@ -234,7 +237,7 @@ func TestRead(t *testing.T) {
 	follow.printed(t, `^9\n$`)
 	w.ok(t, "new\n", "append", addr)
 	follow.printed(t, `^9\nnew\n$`)
-	if code := follow.end(t); code != exitOK || follow.err.String() != "" {
+	if code := follow.end(t); code != cli.ExitOK || follow.err.String() != "" {
 		t.Errorf("a tail -f that was ended: code %d, %s", code, &follow.err)
 	}
 }
@@ -267,7 +270,7 @@ func TestAppendOfAnOpenInput(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, "appended", func() bool { return w.ok(t, "", "read", addr) == "0\n1\n2\nlate\nlater\n" })
-	if code := a.end(t); code != exitFailed {
+	if code := a.end(t); code != cli.ExitFailed {
 		t.Errorf("code %d: %s%s", code, &a.out, &a.err)
 	}
 	holds(t, a.err.String(), "interrupted", "before that: 2 records appended, 3 to 4")
@@ -288,7 +291,7 @@ func TestMatchOfAnOpenInput(t *testing.T) {
 		want := strings.Join([]string{"0\n", "1\n", "2\n"}[:i+1], "")
 		eventually(t, "appended", func() bool { return w.ok(t, "", "read", addr) == want })
 	}
-	if code := a.end(t); code != exitFailed {
+	if code := a.end(t); code != cli.ExitFailed {
 		t.Errorf("code %d: %s%s", code, &a.out, &a.err)
 	}
 	holds(t, a.err.String(), "interrupted", "before that: 3 records appended, 0 to 2")
@@ -298,7 +301,7 @@ func TestMatchOfAnOpenInput(t *testing.T) {
 	if _, err := fmt.Fprintln(in2, "kept back"); err != nil {
 		t.Fatal(err)
 	}
-	if code := a.end(t); code != exitFailed || strings.Contains(a.err.String(), "before that") {
+	if code := a.end(t); code != cli.ExitFailed || strings.Contains(a.err.String(), "before that") {
 		t.Errorf("code %d: %s%s", code, &a.out, &a.err)
 	}
 }

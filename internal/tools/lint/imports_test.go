@@ -40,6 +40,7 @@ var lower = map[string][]string{
 		"gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/natsdial", "internal/nova/rpcerr",
 		"internal/nova/node", "internal/nova/sequencer", "internal/nova/reader", "internal/nova/textin",
 	}, streamLog...),
+	"internal/cli":               {},
 	"internal/natsdial":          {},
 	"internal/natsperm":          {},
 	"internal/machine":           {"runtime/kv", "runtime/protocol"},

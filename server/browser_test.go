@@ -75,7 +75,7 @@ func TestReadsAreBounded(t *testing.T) {
 	if second.Receive() || connect.CodeOf(second.Err()) != connect.CodeResourceExhausted {
 		t.Errorf("a read too many: %v", second.Err())
 	}
-	r.want(ctx, 429, `{"code":"busy","message":"the server is busy: 1 reads are open"`, "GET", records, "")
+	r.want(ctx, 429, `{"code":"busy","message":"the server is busy: its limit is 1 open reads"`, "GET", records, "")
 	r.want(ctx, 429, `{"code":"busy"`, "GET", records, "", "Accept", "text/event-stream")
 	r.want(ctx, 200, "", "GET", "/v1/demo/events/tail", "")
 	_ = open.Close()
@@ -95,6 +95,6 @@ func TestEventsTakeNoLimitsOfJSON(t *testing.T) {
 	r := serve(t, natstest.New(t), server.Options{})
 	r.create(ctx)
 	for _, query := range []string{"?bytes=10", "?wait=1", "?wait="} {
-		r.want(ctx, 400, `bytes and wait are for JSON`, "GET", records+query, "", "Accept", "text/event-stream")
+		r.want(ctx, 400, `bytes and wait do not apply`, "GET", records+query, "", "Accept", "text/event-stream")
 	}
 }

@@ -49,7 +49,7 @@ func TestHTTP(t *testing.T) {
 	r.want(ctx, 400, `at most 1048576 are allowed`, "POST", records, `{"records":[{"body":"`+strings.Repeat("A", 2<<20)+`"}]}`)
 	r.want(ctx, 400, `a batch must have 1 to 1000 records`, "POST", records, `{"records":[]}`)
 	r.want(ctx, 200, `{"first":{"seq_num":`, "DELETE", records+"?before=2", "")
-	r.want(ctx, 400, `before is`, "DELETE", records, "")
+	r.want(ctx, 400, `before must be`, "DELETE", records, "")
 	r.want(ctx, 200, `openapi: 3.1.0`, "GET", "/openapi.yaml", "")
 	r.want(ctx, 204, "", "DELETE", "/v1/demo/events", "")
 	r.want(ctx, 404, `{"code":"not_found"`, "DELETE", "/v1/demo/events", "")

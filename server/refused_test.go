@@ -18,7 +18,7 @@ import (
 func TestReplicasNeedServers(t *testing.T) {
 	ctx := timed(t)
 	r := serve(t, natstest.New(t), server.Options{})
-	r.want(ctx, 400, `"message":"the log refuses: replicas \u003e 1 not supported`, "PUT", "/v1/demo/events", `{"replicas":3}`)
+	r.want(ctx, 400, `"message":"rejected by NATS: replicas \u003e 1 not supported`, "PUT", "/v1/demo/events", `{"replicas":3}`)
 	_, err := r.rpc().CreateStream(ctx, connect.NewRequest(&novav1.CreateStreamRequest{Addr: addr, Replicas: 3}))
 	if connect.CodeOf(err) != connect.CodeInvalidArgument {
 		t.Error(err)

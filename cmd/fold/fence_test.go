@@ -183,8 +183,8 @@ func TestFenceUsage(t *testing.T) {
 		"too many":        {[]string{"fence", "test", "a", "b"}, "got 3 arguments", "fold fence --help"},
 		"no token":        {[]string{"fence", "test"}, "the token is missing", "--clear"},
 		"empty":           {[]string{"fence", "test", ""}, "the token is empty", "--clear"},
-		"both":            {[]string{"fence", "test", "a", "--clear"}, "both given", "leave out"},
-		"empty and clear": {[]string{"fence", "test", "", "--clear"}, "both given", "leave out"},
+		"both":            {[]string{"fence", "test", "a", "--clear"}, "both given", "only one"},
+		"empty and clear": {[]string{"fence", "test", "", "--clear"}, "both given", "only one"},
 		"no bucket":       {[]string{"fence", "", "a"}, "name is empty", "nats kv ls"},
 		"long":            {[]string{"fence", "test", strings.Repeat("é", 19)}, "38 bytes, at most 36", "UUID"},
 		"not UTF-8":       {[]string{"fence", "test", "\xff"}, "not UTF-8", "UUID"},
@@ -237,7 +237,7 @@ func TestFenceRefusals(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := w.on(t, "token", "test")
-	if r.code != cli.ExitFailed || r.out != "" || !strings.Contains(r.err, "unreadable fence record") || !strings.Contains(r.err, "hint: something other") || !strings.Contains(r.err, "fold fence") {
+	if r.code != cli.ExitFailed || r.out != "" || !strings.Contains(r.err, "unreadable fence record") || !strings.Contains(r.err, "hint: another program") || !strings.Contains(r.err, "fold fence") {
 		t.Errorf("a record that is none: code %d, %q and %q", r.code, r.out, r.err)
 	}
 	w.ok(t, "fence", "test", "a")

@@ -221,7 +221,7 @@ func TestRead(t *testing.T) {
 			t.Errorf("%q: %+v", args, f)
 		}
 	}
-	if f := w.fails(t, cli.ExitFailed, "", "trim", addr, "11"); !strings.Contains(f.Hint, "the tail, 10,") {
+	if f := w.fails(t, cli.ExitFailed, "", "trim", addr, "11"); !strings.Contains(f.Hint, "the tail, 10") {
 		t.Errorf("a trim beyond the tail: %+v", f)
 	}
 	if got := w.ok(t, "", "read", addr, "--clamp", "--limit", "1"); got != "5\n" {

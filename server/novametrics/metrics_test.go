@@ -78,7 +78,7 @@ func TestMetrics(t *testing.T) {
 	}
 	_ = a.Body.Close()
 	gauges := `
-# HELP nova_in_flight_bytes Bytes of batches that have no answer yet.
+# HELP nova_in_flight_bytes Bytes of unacknowledged batches.
 # TYPE nova_in_flight_bytes gauge
 nova_in_flight_bytes 0
 # HELP nova_sessions Append sessions that are open.

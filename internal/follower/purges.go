@@ -15,7 +15,7 @@ import (
 const (
 	// purgePoll is the time between checks for a purge. A shorter AuditEvery lowers it, down to a second.
 	purgePoll = 10 * time.Second
-	// purgeSample is how many rows one check reads.
+	// purgeSample is how many rows one check reads for each prefix of the scope.
 	purgeSample = 256
 )
 
@@ -61,7 +61,7 @@ func (d *purgeDetector) check() error {
 	}
 	keeps := !info.Retention.EvictsCurrentValues && !info.Retention.Unknown && !snap.Cursor().SeenEvicting
 	signs := protocol.PurgeSigns{First: info.First}
-	signs.OldestRow, err = oldestRow(snap, func(r store.Record) bool { return keeps || d.tooYoungToAgeOut(r, info) })
+	signs.OldestRow, err = oldestRow(f.ctx, snap, f.cfg.Scope, func(r store.Record) bool { return keeps || d.tooYoungToAgeOut(r, info) })
 	if err = errors.Join(err, snap.Close()); err != nil {
 		return err
 	}
@@ -77,6 +77,11 @@ func (d *purgeDetector) check() error {
 // act requests the audit that a verdict calls for.
 func (d *purgeDetector) act(v protocol.PurgeVerdict, removed, head uint64) {
 	f := d.f
+	if last := f.Status().Audit; last != nil {
+		if next := last.Ended.Add(f.auditEvery()); next.After(d.due) {
+			d.due = next // no audit starts earlier, so an earlier request would only show as pending
+		}
+	}
 	routine := v == protocol.PurgePossible && f.auditEvery() > 0 && !time.Now().Before(d.due)
 	// An audit that is under way may have listed the bucket before the purge, and would clear the new mark.
 	if !routine && v != protocol.PurgeSeen || f.repairs.auditing.Load() {
@@ -107,25 +112,33 @@ func (d *purgeDetector) tooYoungToAgeOut(r store.Record, info kv.LogInfo) bool {
 	})
 }
 
-// oldestRow returns the lowest revision among the first purgeSample rows for which counts is true, or 0.
-func oldestRow(g store.Getter, counts func(store.Record) bool) (oldest uint64, err error) {
-	it, err := g.Iter(store.IterOptions{Lower: []byte{byte(store.SpaceData)}, Upper: []byte{byte(store.SpaceData) + 1}})
-	if err != nil {
-		return 0, err
+// oldestRow returns the lowest revision in a sample of the rows for which counts is true, or 0. Rows outside the scope are
+// left out: nothing updates them, so their age is no sign of a purge.
+func oldestRow(ctx context.Context, g store.Getter, scope kv.Scope, counts func(store.Record) bool) (oldest uint64, err error) {
+	prefixes := scope.List()
+	if scope.IsAll() {
+		prefixes = []string{""}
 	}
-	defer func() { err = errors.Join(err, it.Close()) }()
-	for n := 0; n < purgeSample && it.Next(); n++ {
-		value, err := it.Value()
+	for _, prefix := range prefixes {
+		n := 0
+		err := store.Each(ctx, g, store.WithPrefix(store.AppendKey(nil, store.SpaceData, prefix)), func(it store.Iterator) (bool, error) {
+			value, err := it.Value()
+			if err != nil {
+				return false, err
+			}
+			r, err := store.ParseRecord(value)
+			if err != nil {
+				return false, err
+			}
+			if rev := r.Version.Seq(); rev != 0 && (oldest == 0 || rev < oldest) && counts(r) {
+				oldest = rev
+			}
+			n++
+			return n < purgeSample, nil
+		})
 		if err != nil {
 			return 0, err
 		}
-		r, err := store.ParseRecord(value)
-		if err != nil {
-			return 0, err
-		}
-		if rev := r.Version.Seq(); rev != 0 && (oldest == 0 || rev < oldest) && counts(r) {
-			oldest = rev
-		}
 	}
-	return oldest, it.Err()
+	return oldest, nil
 }

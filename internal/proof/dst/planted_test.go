@@ -243,7 +243,7 @@ var mistakes = []mistake{
 			return u
 		}})
 	}},
-	{name: "a watch goes back to an older update", story: "a first start", says: "after revision", plant: func() plant {
+	{name: "a watch goes back to an older update", story: "a first start", says: "ends with identity owed", plant: func() plant {
 		return onBucket(&misled{next: func(u []kv.Update) []kv.Update {
 			if len(u) > 0 && u[0].Key == "route.n.d" {
 				again := u[0]

@@ -1,6 +1,6 @@
-// buf-plugin-fold is a check plugin for buf: buf breaking does not look at custom options by itself, so a change of a
-// table's keys would pass. Its rules ask the same classifier as a fold that opens its store. With this in buf.yaml, buf
-// lint and buf breaking run it:
+// buf-plugin-fold is a check plugin for buf. On its own, buf breaking ignores custom options and
+// would accept a change to a table's keys. The plugin uses the same classifier as a fold that opens
+// its store. To run it from buf lint and buf breaking, add this to buf.yaml:
 //
 //	lint:
 //	  use:
@@ -13,17 +13,17 @@
 //	plugins:
 //	  - plugin: buf-plugin-fold
 //
-// Breaking rules, all but the last in category FOLD and on by default:
+// All breaking rules but the last are in category FOLD and on by default:
 //
-//	FOLD_TABLE_NO_DELETE     a table stays a table
-//	FOLD_BUCKET_SAME         a table stays in its logical bucket
-//	FOLD_KEY_PATTERN_SAME    its key pattern stays, and which variables are in the key only
-//	FOLD_PART_ENCODING_SAME  its variables keep type and encoding, and enum values whose names stand in keys stay
-//	FOLD_RETIRED_INDEX       an index that goes leaves its name in retired_index, and such a name is not used again
-//	FOLD_VALUES_READABLE     fields and enum values keep the names, numbers and types that its codecs read
-//	FOLD_NO_REFOLD           nothing changes for which a store judges its rows again; off unless it is named
+//	FOLD_TABLE_NO_DELETE     no table is deleted
+//	FOLD_BUCKET_SAME         a table keeps its logical bucket
+//	FOLD_KEY_PATTERN_SAME    a table keeps its key pattern and its key-only variables
+//	FOLD_PART_ENCODING_SAME  key variables keep their types, encodings and the enum names used in keys
+//	FOLD_RETIRED_INDEX       a removed index is listed in retired_index, and its name is not reused
+//	FOLD_VALUES_READABLE     fields and enum values keep the names, numbers and types that the codecs read
+//	FOLD_NO_REFOLD           no change makes a store recheck its rows (opt-in)
 //
-// The lint rule FOLD_SCHEMA reports what protoc-gen-fold would refuse.
+// The lint rule FOLD_SCHEMA reports the schema errors that protoc-gen-fold would report.
 package main
 
 import (

@@ -18,10 +18,10 @@ const (
 	tableRetiredIndex = 11
 )
 
-// tableFields are the fields of the option whose name is not that of the record's line.
+// tableFields maps record lines to option fields where their names differ.
 var tableFields = map[string]int32{"codec": 4, "in the key only": tableKey}
 
-// optionOf is where in the table's option a line of its record comes from.
+// optionOf returns the path in the table option that a record line comes from.
 func optionOf(md protoreflect.MessageDescriptor, line string) []int32 {
 	if name, ok := strings.CutPrefix(line, "var "); ok {
 		return partOf(md, name)
@@ -51,7 +51,7 @@ func optionOf(md protoreflect.MessageDescriptor, line string) []int32 {
 	return []int32{tableKey}
 }
 
-// partOf is where a key variable is declared: its part, or else the key.
+// partOf returns the path of a key variable's part, or of the key if it has none.
 func partOf(md protoreflect.MessageDescriptor, name string) []int32 {
 	if i := slices.IndexFunc(schema.TableOption(md).GetPart(), func(p *foldv1.Part) bool { return p.GetName() == name }); i >= 0 {
 		return []int32{tablePart, int32(i)}
@@ -59,7 +59,8 @@ func partOf(md protoreflect.MessageDescriptor, name string) []int32 {
 	return []int32{tableKey}
 }
 
-// place is the source path of a part of the table's option, or of the smallest thing around it that has a position.
+// place returns the source path of sub in the table option, or of its closest parent with a
+// position.
 func place(md protoreflect.MessageDescriptor, sub []int32) (file string, path protoreflect.SourcePath) {
 	return md.ParentFile().Path(), longest(md.ParentFile(), schema.OptionPath(md, sub...))
 }

@@ -13,19 +13,19 @@ import (
 	"github.com/typedfold/fold/runtime/schema"
 )
 
-// rule is one breaking rule. Of line and table it has one, or both.
+// rule is one breaking rule.
 type rule struct {
 	id, purpose string
 	optIn       bool
-	// line says whether the rule refuses a line that changed.
+	// line, if set, reports whether a changed record line violates the rule.
 	line func(schema.LineChange) bool
-	// table has the rule look at a pair of tables as a whole.
+	// table, if set, compares the old and new table as a whole.
 	table func(*pair, check.ResponseWriter)
-	// gone has the rule refuse tables that are gone, and uncompared those whose options are not valid.
+	// gone reports deleted tables, and uncompared reports tables with invalid options.
 	gone, uncompared bool
 }
 
-// ruleOf is the rule that refuses a breaking line.
+// ruleOf returns the ID of the rule that reports l, or "" if l is not breaking.
 func ruleOf(l schema.LineChange) string {
 	switch {
 	case l.Class != schema.Breaking:
@@ -78,11 +78,11 @@ var rules = []rule{
 	},
 	{
 		id: "FOLD_NO_REFOLD", optIn: true, line: func(l schema.LineChange) bool { return l.Class == schema.Refold },
-		purpose: "Checks that no store has to judge its rows again.",
+		purpose: "Checks that no store has to recheck its rows.",
 	},
 }
 
-// pair is one table as it was and as it is.
+// pair holds the old and new version of a table.
 type pair struct {
 	was, is       protoreflect.MessageDescriptor
 	before, after *schema.Table
@@ -112,7 +112,7 @@ func (r *rule) run(w check.ResponseWriter, q check.Request) {
 		}
 		if p.after, problems = schema.Compile(is); len(problems) > 0 {
 			if r.uncompared {
-				p.note(w, nil, "it can't be compared with what it was: %s", problems[0].Message)
+				p.note(w, nil, "cannot be compared with its previous version: %s", problems[0].Message)
 			}
 			continue
 		}
@@ -133,20 +133,20 @@ func (r *rule) compare(w check.ResponseWriter, p *pair) {
 	}
 }
 
-// text is a changed line as one line.
+// text formats a change on one line.
 func text(l schema.LineChange) string {
 	switch {
 	case !l.InNew:
-		return fmt.Sprintf("%s was %q and is gone: %v, %s", l.Name, l.Old, l.Class, l.Reason)
+		return fmt.Sprintf("%s (%q) was removed: %v, %s", l.Name, l.Old, l.Class, l.Reason)
 	case !l.InOld:
-		return fmt.Sprintf("%s is %q and was not there: %v, %s", l.Name, l.New, l.Class, l.Reason)
+		return fmt.Sprintf("%s (%q) was added: %v, %s", l.Name, l.New, l.Class, l.Reason)
 	}
-	return fmt.Sprintf("%s was %q and is %q: %v, %s", l.Name, l.Old, l.New, l.Class, l.Reason)
+	return fmt.Sprintf("%s changed from %q to %q: %v, %s", l.Name, l.Old, l.New, l.Class, l.Reason)
 }
 
 func gone(w check.ResponseWriter, q check.Request, was, is protoreflect.MessageDescriptor) {
 	if is != nil {
-		w.AddAnnotation(check.WithDescriptor(is), check.WithAgainstDescriptor(was), check.WithMessagef("message %s is no table any more", was.FullName()))
+		w.AddAnnotation(check.WithDescriptor(is), check.WithAgainstDescriptor(was), check.WithMessagef("message %s is no longer a table", was.FullName()))
 		return
 	}
 	at := []check.AddAnnotationOption{check.WithAgainstDescriptor(was), check.WithMessagef("table %s was deleted", was.FullName())}
@@ -157,24 +157,24 @@ func gone(w check.ResponseWriter, q check.Request, was, is protoreflect.MessageD
 	w.AddAnnotation(at...)
 }
 
-// unretired reports the names of indexes that are gone, or were retired, and are not retired now.
+// unretired reports removed or formerly retired indexes that are missing from retired_index.
 func unretired(p *pair, w check.ResponseWriter) {
 	used := func(name string) bool {
 		return slices.ContainsFunc(p.after.Indexes, func(ix schema.Index) bool { return ix.Name == name })
 	}
 	for _, ix := range p.before.Indexes {
 		if !used(ix.Name) && !slices.Contains(p.after.RetiredIndexes, ix.Name) {
-			p.note(w, []int32{tableIndex}, "index %s is gone: add retired_index: %q", ix.Name, ix.Name)
+			p.note(w, []int32{tableIndex}, "index %s was removed: add retired_index: %q", ix.Name, ix.Name)
 		}
 	}
 	for _, name := range p.before.RetiredIndexes {
 		if !used(name) && !slices.Contains(p.after.RetiredIndexes, name) {
-			p.note(w, []int32{tableRetiredIndex}, "the name %s is not retired any more: add retired_index: %q", name, name)
+			p.note(w, []int32{tableRetiredIndex}, "the name %s is no longer retired: add retired_index: %q", name, name)
 		}
 	}
 }
 
-// lint reports what is wrong with the options of the tables.
+// lint reports invalid table options.
 func lint(_ context.Context, w check.ResponseWriter, q check.Request) error {
 	for _, f := range q.FileDescriptors() {
 		if f.IsImport() {
@@ -207,7 +207,7 @@ func tablesOf(files []descriptor.FileDescriptor) (all []protoreflect.MessageDesc
 	return all
 }
 
-// messages are all messages of the files, nested ones included, by full name.
+// messages returns the files' messages, including nested ones, by full name.
 func messages(files []descriptor.FileDescriptor) map[protoreflect.FullName]protoreflect.MessageDescriptor {
 	all := map[protoreflect.FullName]protoreflect.MessageDescriptor{}
 	var walk func(protoreflect.MessageDescriptors)

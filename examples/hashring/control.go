@@ -18,7 +18,7 @@ import (
 	"github.com/typedfold/fold/examples/internal/quickstart"
 )
 
-// control adds and removes origins, several at once or one. It needs no fold.
+// control adds or removes origins in one atomic batch. It needs no fold.
 func control(ctx context.Context, name string, args []string, stdout, stderr io.Writer) (err error) {
 	nats := quickstart.NATS{Name: "hashring-" + name}
 	fs := flag.NewFlagSet(name, flag.ContinueOnError)
@@ -28,7 +28,7 @@ func control(ctx context.Context, name string, args []string, stdout, stderr io.
 	timeout := fs.Duration("timeout", 10*time.Second, "how long the command may take")
 	weight := uint(1)
 	if name == "join" {
-		fs.UintVar(&weight, "weight", 1, "share of each in relation to the others'; 0 takes the origin out and keeps its row")
+		fs.UintVar(&weight, "weight", 1, "relative share of requests for each origin; 0 disables the origin but keeps its row")
 	}
 	if err := fs.Parse(args); err != nil {
 		return err
@@ -36,7 +36,7 @@ func control(ctx context.Context, name string, args []string, stdout, stderr io.
 	args = fs.Args()
 	switch {
 	case nats.Server == "":
-		return errors.New("--server is required; a ring without one prints the address of its own")
+		return errors.New("--server is required; serve prints the address of its embedded server")
 	case name == "join" && (len(args) < 3 || len(args)%2 == 0):
 		return errors.New("join: want RING ID ADDRESS, and further pairs of ID ADDRESS, after the flags")
 	case name == "leave" && len(args) < 2:

@@ -1,10 +1,11 @@
-// Hashring maps requests to origins that come and go in a NATS bucket, with as little movement as there can be.
+// Hashring maps requests to a changing set of origins in a NATS bucket, moving as few requests as
+// possible on each change.
 //
-//	go run ./examples/hashring               serve, with a NATS server and four origins inside the process
+//	go run ./examples/hashring               serve, with an embedded NATS server and four origins
 //	go run ./examples/hashring serve --server nats://host --data ./ring-data
 //	go run ./examples/hashring join --server nats://host cdn o5 10.0.0.5:80
 //
-// README.md has the tour.
+// See README.md for a tour.
 package main
 
 import (
@@ -20,7 +21,7 @@ import (
 
 const usage = `usage: hashring [command] [flags] [arguments]
 
-  serve                     the fold and its HTTP face (the default command)
+  serve                     run the fold and its HTTP API (the default command)
   join RING ID ADDRESS ...  add origins, or change them: all at once
   leave RING ID ...         remove origins
 
@@ -28,7 +29,7 @@ Each command has -h.
 `
 
 func main() {
-	// The first signal asks for an orderly end, a second one ends the process at once.
+	// The first signal starts a graceful shutdown, and a second one kills the process.
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop)
 	err := run(ctx, os.Args[1:], os.Stdout, os.Stderr)
@@ -60,5 +61,5 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		_, err := io.WriteString(stdout, usage)
 		return err
 	}
-	return fmt.Errorf("no command %q\n%s", name, usage)
+	return fmt.Errorf("unknown command %q\n%s", name, usage)
 }

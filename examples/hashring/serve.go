@@ -29,8 +29,8 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) (err er
 	fs := flag.NewFlagSet("serve", flag.ContinueOnError)
 	fs.SetOutput(stderr)
 	nats.Flags(fs)
-	listen := fs.String("listen", "127.0.0.1:8090", "`address` of the HTTP face")
-	data := fs.String("data", "", "`folder` of the fold; without it, a temporary one that is removed at the end")
+	listen := fs.String("listen", "127.0.0.1:8090", "`address` of the HTTP API")
+	data := fs.String("data", "", "`directory` of the store (default: temporary, removed on exit)")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) (err er
 	if err != nil {
 		return err
 	}
-	bucket, err := natskv.Lazy(js, ring.Bucket, natskv.BucketConfig{}) // a node starts on its disk, with or without NATS
+	bucket, err := natskv.Lazy(js, ring.Bucket, natskv.BucketConfig{}) // start from disk even if NATS is down
 	if err != nil {
 		return err
 	}
@@ -90,7 +90,7 @@ func startNode(ctx context.Context, bucket fold.Bucket, dir string, log *slog.Lo
 		n.fold, err = b.Start(ctx)
 	}
 	if err != nil {
-		return nil, errors.Join(err, store.Close()) // a fold that started owns the store; one that didn't leaves it here
+		return nil, errors.Join(err, store.Close()) // the fold owns the store only after Start succeeds
 	}
 	return n, nil
 }
@@ -109,7 +109,7 @@ func (n *node) handler() http.Handler {
 	return mux
 }
 
-// serveHTTP serves until ctx ends, then lets requests end.
+// serveHTTP serves until ctx is done, then drains requests.
 func serveHTTP(ctx context.Context, addr string, h http.Handler, started func(addr string)) error {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {

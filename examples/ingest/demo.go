@@ -44,7 +44,7 @@ func demo(ctx context.Context, items uint64, out io.Writer) (err error) {
 		}
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	defer cancel() // ends what still runs
+	defer cancel() // stops the remaining workers
 	owned := make(chan *process, 16)
 	var all []*process
 	for _, name := range []string{"a", "b"} {
@@ -89,11 +89,11 @@ func demo(ctx context.Context, items uint64, out io.Writer) (err error) {
 	return check(ctx, c, items, token, out)
 }
 
-// check reads everything, and tries what a first owner that comes back would try.
+// check verifies that the first owner's token is fenced out and that each item appears once.
 func check(ctx context.Context, c *client.Client, items uint64, old string, out io.Writer) error {
 	_, err := c.Presenting(old).AppendMatch(ctx, readings, items, client.Bodies([]byte("late"))...)
 	if !errors.Is(err, client.ErrFencedOut) {
-		return fmt.Errorf("the first owner's token was to be refused, and it is: %v", err)
+		return fmt.Errorf("append with the first owner's token returned %v, want ErrFencedOut", err)
 	}
 	fmt.Fprintf(out, "an append by the first owner's token: %v\n", err)
 	next := uint64(0)
@@ -136,7 +136,7 @@ func firstOwner(ctx context.Context, owned <-chan *process, all []*process) (*pr
 	}
 }
 
-// noneLeft is why no worker runs any more; nil while one does.
+// noneLeft returns the workers' errors once all have exited, and nil until then.
 func noneLeft(all []*process) error {
 	why := []error{errors.New("every worker has ended")}
 	for _, w := range all {
@@ -150,7 +150,7 @@ func noneLeft(all []*process) error {
 	return errors.Join(why...)
 }
 
-// reach waits until the stream has so many records, as long as a worker may append them.
+// reach waits until the stream has n records or all workers have exited.
 func reach(ctx context.Context, c *client.Client, n uint64, all []*process) (uint64, error) {
 	for {
 		gone := noneLeft(all)
@@ -175,7 +175,7 @@ type process struct {
 	err   error
 }
 
-// startWorker starts this program again, as a worker; it goes to owned each time that it becomes the owner.
+// startWorker re-executes this program as a worker, and sends it on owned whenever it wins a term.
 func startWorker(ctx context.Context, url, name string, items uint64, out io.Writer, owned chan<- *process) (*process, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -208,7 +208,7 @@ func startWorker(ctx context.Context, url, name string, items uint64, out io.Wri
 	return w, nil
 }
 
-// serve runs a server inside this process, with a log of its own.
+// serve runs a nova server and its NATS server in this process.
 func serve(ctx context.Context) (url string, stop func() error, err error) {
 	log, err := natstest.Start(natstest.Options{MaxPayload: 8 << 20})
 	if err != nil {
@@ -238,7 +238,7 @@ func serve(ctx context.Context) (url string, stop func() error, err error) {
 	}, nil
 }
 
-// lines is an output that several goroutines print to.
+// lines serializes writes from several goroutines.
 type lines struct {
 	mu sync.Mutex
 	w  io.Writer

@@ -9,12 +9,11 @@ import (
 	"github.com/typedfold/fold/client"
 )
 
-// election chooses one worker at a time, on a stream of its own. Each record is a claim or a renewal; only the one that gets
-// the number it asked for counts, so two workers that claim at once can't both win. No clocks are compared: a worker claims when it
-// has seen no record for ttl of its own time.
+// election elects one worker at a time on a separate stream. Each claim or renewal is appended at
+// an expected sequence number, so only one of two concurrent claims wins. No clocks are compared: a
+// worker claims after ttl of local time without a new record.
 //
-// An election can be wrong for a while: a worker that was paused still takes itself for the owner. That is what the fencing
-// token is for.
+// A paused worker may resume after its term has ended. The fencing token rejects its writes.
 type election struct {
 	c    *client.Client
 	addr string
@@ -22,14 +21,14 @@ type election struct {
 	ttl  time.Duration
 }
 
-// term is one ownership. Its number is unlike that of any other.
+// term is one period of ownership, with a unique number.
 type term struct {
 	e      *election
 	number uint64 // of the claim
-	next   uint64 // of the renewal that comes
+	next   uint64 // of the next renewal
 }
 
-// errLost is a term that another worker has ended, or that could not be renewed.
+// errLost means that another worker ended the term, or that its renewal failed.
 var errLost = errors.New("the term is lost")
 
 // win waits until this worker is the owner.
@@ -42,7 +41,7 @@ func (e *election) win(ctx context.Context) (*term, error) {
 		case ctx.Err() != nil:
 			return nil, ctx.Err()
 		case err != nil:
-			known = false // whoever can't see the renewals may not count the time either
+			known = false // renewals may be missed, so restart the timer
 		case !known || tail != seen:
 			seen, since, known = tail, time.Now(), true
 		}
@@ -51,7 +50,7 @@ func (e *election) win(ctx context.Context) (*term, error) {
 			if err == nil {
 				return &term{e: e, number: r.Start.SeqNum, next: r.End.SeqNum}, nil
 			}
-			known = false // somebody was faster, or nobody knows: look again
+			known = false // lost the race, or the outcome is unknown
 		}
 		if !pause(ctx, e.ttl/5) {
 			return nil, ctx.Err()
@@ -75,7 +74,7 @@ func (t *term) hold(ctx context.Context) error {
 	}
 }
 
-// token is a fencing token that no other term has.
+// token returns the term's unique fencing token.
 func (t *term) token() string { return fmt.Sprintf("term-%d", t.number) }
 
 func pause(ctx context.Context, d time.Duration) bool {

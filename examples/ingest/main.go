@@ -1,9 +1,10 @@
-// Ingest takes items from a source to a stream, each exactly once, by one of several workers at a time.
+// Ingest copies items from a source to a stream exactly once, with one of several workers active at
+// a time.
 //
-//	go run ./examples/ingest     a server, two workers, and a kill of the one that works
-//	go run ./examples/ingest -server http://127.0.0.1:4225 -worker a     one worker on a server of one's own
+//	go run ./examples/ingest     run a server and two workers, and kill the active one
+//	go run ./examples/ingest -server http://127.0.0.1:4225 -worker a     run one worker against your server
 //
-// README.md says how it works.
+// See README.md for how it works.
 package main
 
 import (
@@ -33,10 +34,10 @@ func main() {
 
 func run(ctx context.Context, args []string, out io.Writer) error {
 	fs := flag.NewFlagSet("ingest", flag.ContinueOnError)
-	url := fs.String("server", "", "`URL` of a nova serve; without it, the demonstration runs")
+	url := fs.String("server", "", "`URL` of a nova server; without it, the demo runs")
 	name := fs.String("worker", "", "`name` of this worker")
 	items := fs.Uint64("items", 3000, "how many items the source has")
-	ttl := fs.Duration("ttl", time.Second, "how long an owner may be silent")
+	ttl := fs.Duration("ttl", time.Second, "time without a renewal after which a term expires")
 	pace := fs.Duration("pace", time.Millisecond, "pause between two items")
 	if err := fs.Parse(args); err != nil {
 		return err
@@ -45,7 +46,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	case *url == "" && *name == "":
 		return demo(ctx, *items, &lines{w: out})
 	case *url == "" || *name == "":
-		return errors.New("-server and -worker come together")
+		return errors.New("-server and -worker must be used together")
 	}
 	c, err := client.New(*url)
 	if err != nil {

@@ -11,21 +11,21 @@ import (
 	"github.com/typedfold/fold/client"
 )
 
-// worker takes items from a source to a stream, each exactly once, for as long as it is the owner.
+// worker copies items from a source to a stream exactly once while it is the owner.
 type worker struct {
 	c     *client.Client
 	addr  string
 	elect *election
-	// items is how many the source has; it can be read again from any of them.
+	// items is the number of items in the source, which can be replayed from any item.
 	items uint64
 	pace  time.Duration
 	say   io.Writer
 }
 
-// flight is how many appends have no answer yet.
+// flight is the maximum number of unacknowledged appends.
 const flight = 32
 
-// header says which item of the source a record is. It is written with the record, so it can't disagree with the stream.
+// header names the record header with the item's number, so progress is stored with the data.
 const header = "item"
 
 // run works until every item is in the stream.
@@ -43,8 +43,8 @@ func (w *worker) run(ctx context.Context) error {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		}
-		// Whatever it was, also a miss or an answer that was lost: the next term begins with what the stream holds.
-		fmt.Fprintf(w.say, "%s is no owner any more: %v\n", w.elect.name, err)
+		// After any error, even a mismatch or a lost ack, the next term resumes from the stream.
+		fmt.Fprintf(w.say, "%s is no longer the owner: %v\n", w.elect.name, err)
 	}
 }
 
@@ -59,7 +59,7 @@ func (w *worker) own(ctx context.Context, t *term) error {
 	}()
 	defer func() { cancel(nil); <-held }()
 
-	// From here on no earlier owner appends anything, whatever it believes, and what it has appended is below the tail.
+	// After Fence, earlier owners cannot append, and all their records are below the tail.
 	tail, err := w.c.Fence(ctx, w.addr, t.token())
 	if err != nil {
 		return err
@@ -68,7 +68,7 @@ func (w *worker) own(ctx context.Context, t *term) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(w.say, "%s goes on with item %d at %d\n", w.elect.name, item, tail.SeqNum)
+	fmt.Fprintf(w.say, "%s resumes with item %d at %d\n", w.elect.name, item, tail.SeqNum)
 	p, err := w.c.OpenStream(ctx, w.addr, client.WithFencingToken(t.token()))
 	if err != nil {
 		return err
@@ -77,7 +77,7 @@ func (w *worker) own(ctx context.Context, t *term) error {
 	return errors.Join(err, p.Close(ctx))
 }
 
-// resume is the first item that is not in the stream.
+// resume returns the first item that is not in the stream.
 func (w *worker) resume(ctx context.Context, tail uint64) (uint64, error) {
 	if tail == 0 {
 		return 0, nil
@@ -89,7 +89,7 @@ func (w *worker) resume(ctx context.Context, tail uint64) (uint64, error) {
 		last, err := itemOf(rec)
 		return last + 1, err
 	}
-	return 0, fmt.Errorf("record %d is not there", tail-1)
+	return 0, fmt.Errorf("record %d not found", tail-1)
 }
 
 func itemOf(rec client.SequencedRecord) (uint64, error) {
@@ -101,8 +101,8 @@ func itemOf(rec client.SequencedRecord) (uint64, error) {
 	return 0, fmt.Errorf("record %d has no header %q", rec.SeqNum, header)
 }
 
-// ingest appends from an item on. Each append names its number, so one that is sent again after a lost connection is not
-// appended twice; and one that misses has those after it miss too, since they name the numbers after it.
+// ingest appends the remaining items. Each append has an expected sequence number, so a resend
+// after a lost connection is not duplicated, and a mismatch also fails all later appends.
 func (w *worker) ingest(ctx context.Context, p *client.Producer, item, next uint64) error {
 	var waiting []*client.Ticket
 	for ; item < w.items || len(waiting) > 0; item++ {

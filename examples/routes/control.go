@@ -42,22 +42,22 @@ func control(ctx context.Context, name string, args []string, stdout, stderr io.
 	fs.DurationVar(&c.timeout, "timeout", 10*time.Second, "how long the command may take")
 	switch name {
 	case "put":
-		fs.BoolVar(&c.create, "create", false, "only when there is no such route")
-		fs.UintVar(&c.weight, "weight", 0, "share of requests, in parts of 100; 0 is all")
+		fs.BoolVar(&c.create, "create", false, "fail if the route exists")
+		fs.UintVar(&c.weight, "weight", 0, "percentage of requests; 0 means all")
 		fs.StringVar(&c.node, "node", "", "the `ID` of the node that runs the origin")
-		fs.BoolVar(&c.disabled, "disabled", false, "keep the route's place and answer 503")
+		fs.BoolVar(&c.disabled, "disabled", false, "keep the route but respond with 503")
 		fallthrough
 	case "delete":
-		fs.Uint64Var(&c.rev, "rev", 0, "only when the route is still at this `revision`, as list shows it")
+		fs.Uint64Var(&c.rev, "rev", 0, "fail unless the route is at this `revision`, as shown by list")
 	}
 	if name != "list" {
-		fs.StringVar(&c.token, "fencing-token", "", "the `token` to present: the write is stored only while that one is installed")
+		fs.StringVar(&c.token, "fencing-token", "", "write only if this fencing `token` is installed")
 	}
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
 	if c.nats.Server == "" {
-		return errors.New("--server is required; a router without one prints the address of its own")
+		return errors.New("--server is required; serve prints the address of its embedded server")
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
@@ -104,8 +104,8 @@ func (c controlFlags) write(ctx context.Context, w routesv1fold.RouteWriter, nam
 	return err
 }
 
-// put writes a whole route. Which call it is depends on what the caller knows of the row: nothing (Put), that there is
-// none (Create), or its revision (Update).
+// put writes a whole route: unconditionally (Put), if it is absent (Create), or at a known revision
+// (Update).
 func (c controlFlags) put(ctx context.Context, w routesv1fold.RouteWriter, args []string) (routesv1fold.RouteRev, error) {
 	route := &routesv1.Route{Tenant: args[0], Domain: args[1], Origin: args[2], Enabled: !c.disabled, Weight: uint32(min(c.weight, 1000)), NodeId: c.node}
 	if err := router.Validate(route); err != nil {
@@ -116,7 +116,7 @@ func (c controlFlags) put(ctx context.Context, w routesv1fold.RouteWriter, args 
 	case err != nil:
 		return routesv1fold.RouteRev{}, err
 	case c.create && c.rev != 0:
-		return routesv1fold.RouteRev{}, errors.New("--create and --rev exclude each other: a new route has no revision")
+		return routesv1fold.RouteRev{}, errors.New("--create and --rev are mutually exclusive: a new route has no revision")
 	case c.create:
 		return w.Create(ctx, route)
 	case c.rev != 0:
@@ -125,13 +125,13 @@ func (c controlFlags) put(ctx context.Context, w routesv1fold.RouteWriter, args 
 	return w.Put(ctx, route)
 }
 
-// move changes one field and leaves the others as whoever wrote them last wants them, so it is a read and a write that
-// nobody comes between.
+// move changes one field with an atomic read-modify-write, which preserves concurrent changes to
+// the others.
 func move(ctx context.Context, w routesv1fold.RouteWriter, args []string) (routesv1fold.RouteRev, error) {
 	key := routesv1fold.RouteKey{Tenant: args[0], Domain: args[1]}
 	return w.Mutate(ctx, key, func(route *routesv1.Route, exists bool) (*routesv1.Route, error) {
 		if !exists {
-			return nil, fmt.Errorf("tenant %s has no route for %s; put makes one", key.Tenant, key.Domain)
+			return nil, fmt.Errorf("tenant %s has no route for %s; create one with put", key.Tenant, key.Domain)
 		}
 		route.Origin = args[2]
 		return route, router.Validate(route)

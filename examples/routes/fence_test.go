@@ -86,7 +86,7 @@ func TestFencingToken(t *testing.T) {
 	must(t, "delete", "--server", srv.URL(), "--fencing-token", "gen-1", "acme", "new.example.com")
 	each("gen-1", written)
 	must(t, "put", "--server", srv.URL(), "--fencing-token", "gen-1", "acme", "new.example.com", "127.0.0.1:9000")
-	each("", refused(fold.ErrFencedOut, "who owns the bucket presents its token"))
+	each("", refused(fold.ErrFencedOut, "if you own the bucket, pass its token"))
 	each("gen-0", refused(fold.ErrFencedOut, "another writer has taken over"))
 	var out *fold.FencedError
 	if _, err := command(t, "put", "--server", srv.URL(), "--fencing-token", "gen-0", "acme", "www.example.com", "127.0.0.1:1"); !errors.As(err, &out) ||

@@ -30,7 +30,7 @@ Each command has -h.
 `
 
 func main() {
-	// The first signal asks for an orderly end, a second one ends the process at once.
+	// The first signal starts a graceful shutdown, and a second one kills the process.
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop)
 	err := run(ctx, os.Args[1:], os.Stdout, os.Stderr)
@@ -62,5 +62,5 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		_, err := io.WriteString(stdout, usage)
 		return err
 	}
-	return fmt.Errorf("no command %q\n%s", name, usage)
+	return fmt.Errorf("unknown command %q\n%s", name, usage)
 }

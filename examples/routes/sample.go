@@ -15,7 +15,7 @@ import (
 	"github.com/typedfold/fold/examples/routes/router"
 )
 
-// sample is what the embedded server is filled with: two origins inside the process, and routes to them.
+// sample is the embedded server's demo data: two in-process origins and routes to them.
 type sample struct{ origins []*httptest.Server }
 
 var noOrigins = &sample{}
@@ -54,7 +54,7 @@ func (s *sample) close() {
 	}
 }
 
-// explain says what to try.
+// explain prints commands to try.
 func (s *sample) explain(w io.Writer, nats, front, admin string) {
 	if len(s.origins) == 0 {
 		return

@@ -35,7 +35,7 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	c.nats.Flags(fs)
 	fs.StringVar(&c.listen, "listen", "127.0.0.1:8080", "`address` for requests")
 	fs.StringVar(&c.admin, "admin", "127.0.0.1:8081", "`address` for /livez, /readyz and /statusz")
-	fs.StringVar(&c.data, "data", "", "`folder` of the fold; without it, a temporary one that starts empty and is removed at the end")
+	fs.StringVar(&c.data, "data", "", "`directory` of the store (default: temporary, removed on exit)")
 	fs.DurationVar(&c.grace, "grace", 10*time.Second, "how long a shutdown may take")
 	if err := fs.Parse(args); err != nil {
 		return err
@@ -105,7 +105,7 @@ func (c serveConfig) startRouter(ctx context.Context, session *quickstart.Sessio
 	if err != nil {
 		return nil, nil, errors.Join(err, cleanUp())
 	}
-	// Lazy, so that a router whose NATS is away starts all the same, on what it has on disk.
+	// Lazy lets the router start from its disk while NATS is down.
 	bucket, err := natskv.Lazy(js, router.Bucket, natskv.BucketConfig{})
 	if err != nil {
 		return nil, nil, errors.Join(err, cleanUp())
@@ -121,7 +121,7 @@ func (c serveConfig) startRouter(ctx context.Context, session *quickstart.Sessio
 	return r, cleanUp, nil
 }
 
-// graceful is a context that ends so long after ctx has.
+// graceful returns a context that is canceled d after ctx is done.
 func graceful(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	grace, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(d, cancel) })
@@ -150,7 +150,7 @@ func listen(addr string, h http.Handler, log *slog.Logger) (*httpServer, error) 
 	return s, nil
 }
 
-// shutdown lets requests end within ctx, then cuts them off.
+// shutdown drains requests until ctx is done, then closes their connections.
 func (s *httpServer) shutdown(ctx context.Context) error {
 	if err := s.srv.Shutdown(ctx); err != nil {
 		return errors.Join(fmt.Errorf("requests on %s cut off: %w", s.addr, err), s.srv.Close())

@@ -16,16 +16,14 @@ type Checker struct {
 	classes []Class
 }
 
-// Keys returns the number of key paths, which is the length of the slice that
-// Check wants.
+// Keys returns the number of key paths, which is the required length of Check's keys.
 func (c *Checker) Keys() int { return len(c.classes) }
 
-// Check returns nil when proto.Unmarshal would accept b, a [*CheckError] that
-// wraps [ErrUncheckable] when only decoding can tell, and another [*CheckError]
-// when proto.Unmarshal would refuse b.
+// Check returns nil if proto.Unmarshal would accept b, and otherwise a [*CheckError]. The error
+// wraps [ErrUncheckable] if only decoding can decide.
 //
-// It writes key i of the paths given to [Compile] to keys[i], whose length must
-// be c.Keys(). Their Bytes alias b. After an error they mean nothing.
+// It stores the field at the i-th path given to [Compile] in keys[i]; len(keys) must be c.Keys().
+// The fields' Bytes alias b. After an error, keys is undefined.
 func (c *Checker) Check(b []byte, keys []Field) error {
 	if len(keys) != len(c.classes) {
 		return ErrKeys
@@ -45,9 +43,9 @@ func (c *Checker) refuse(b []byte, offset int, st status) error {
 	return &CheckError{Message: c.name, Offset: offset, Size: len(b), Err: e.err, Detail: e.detail}
 }
 
-// What a single-byte tag asks for. The bytes codes are in order of work.
+// Fast-path opcodes for single-byte tags. The length-prefixed ones are in order of cost.
 const (
-	fastNone uint8 = iota // the general way: required, in a oneof with keys, or rare
+	fastNone uint8 = iota // slow path: required, in a oneof with keys, or rare
 	fastVarint
 	fastFixed32
 	fastFixed64
@@ -207,8 +205,7 @@ func (p *program) complete(seen uint64) status {
 	}
 }
 
-// unknown passes over a field that has no such number (f is nil) or another
-// wire type than the schema says.
+// unknown skips a field with an unknown number (f is nil) or an unexpected wire type.
 func (p *program) unknown(f *field, b []byte, num protowire.Number, typ protowire.Type, depth int) (int, status) {
 	if f != nil && f.kind == kindMap && depth == 0 {
 		// A map counts one level even here, but only outside a lazy field.

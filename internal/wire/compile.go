@@ -37,7 +37,7 @@ func Compile(md protoreflect.MessageDescriptor, keyPaths [][]protoreflect.FieldD
 		return nil, fmt.Errorf("compile checker of %s: %w", md.FullName(), err)
 	}
 	if root.required != 0 {
-		// The type may also be nested in itself, where the rule is another.
+		// Copy the program: where the type nests itself, a missing required field is undecided.
 		top := *root
 		top.root = true
 		root = &top
@@ -318,7 +318,7 @@ func (p *program) fastCode(num protowire.Number, typ protowire.Type) uint8 {
 	return plainCode(typ)
 }
 
-// plainCode is the code of a value that only has to be passed over.
+// plainCode returns the opcode that skips a value of type typ.
 func plainCode(typ protowire.Type) uint8 {
 	switch typ {
 	case protowire.VarintType:

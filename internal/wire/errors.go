@@ -8,27 +8,25 @@ import (
 )
 
 var (
-	// ErrUncheckable says that decoding is the only way to find out. Compile
-	// returns it for a type that can never be checked, Check for a single
-	// value: one that holds a registered extension, or a nested message that
-	// lacks a required field which a later occurrence may supply.
+	// ErrUncheckable means that the caller must decode. Compile returns it for a type that can
+	// never be checked. Check returns it for a value with a registered extension, or with a nested
+	// message whose missing required field a later occurrence may supply.
 	ErrUncheckable = errors.New("not checkable on the wire")
-	// ErrMalformed says that the bytes are not an encoding of the type.
+	// ErrMalformed means that the bytes are not an encoding of the type.
 	ErrMalformed = errors.New("malformed message")
-	// ErrInvalidUTF8 says that a string field holds invalid UTF-8.
+	// ErrInvalidUTF8 means that a string field holds invalid UTF-8.
 	ErrInvalidUTF8 = errors.New("string field holds invalid utf-8")
-	// ErrTooDeep says that messages are nested beyond the recursion limit.
+	// ErrTooDeep means that messages are nested beyond the recursion limit.
 	ErrTooDeep = errors.New("messages nested too deep")
-	// ErrRequired says that a required field is missing.
+	// ErrRequired means that a required field is missing.
 	ErrRequired = errors.New("required field missing")
-	// ErrPath says that a key path does not lead to a field that has one value.
+	// ErrPath means that a key path does not lead to a singular field.
 	ErrPath = errors.New("invalid key path")
-	// ErrKeys says that the slice for the keys has the wrong length.
+	// ErrKeys means that the keys slice has the wrong length.
 	ErrKeys = errors.New("wrong number of key fields")
 )
 
-// CheckError is the error of a refused value. It wraps one of the sentinel
-// errors of this package.
+// CheckError reports why Check failed. It wraps one of this package's sentinels.
 type CheckError struct {
 	Message protoreflect.FullName // the type that was checked
 	Offset  int                   // the byte at or before which the check stopped
@@ -47,7 +45,7 @@ func (e *CheckError) Error() string {
 
 func (e *CheckError) Unwrap() error { return e.Err }
 
-// Hint says what a person can do about the error.
+// Hint returns advice for the operator.
 func (e *CheckError) Hint() string {
 	switch e.Err {
 	case ErrUncheckable:

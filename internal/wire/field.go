@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// Class says how the value of a [Field] is held.
+// Class identifies how a [Field] stores its value.
 type Class uint8
 
 const (
@@ -21,7 +21,7 @@ const (
 	ClassMessage                  // only Present is set
 )
 
-// Field is a key field as it would stand after decoding.
+// Field is the value that a key field would have after decoding.
 type Field struct {
 	// Present is what Has would report: for a field with implicit presence
 	// false means the zero value, else that the field is not set.
@@ -62,7 +62,7 @@ type field struct {
 	clears   []slot // keys under the other members of the oneof
 }
 
-// slot says where and how a key field is stored.
+// slot describes where and how a key field is stored.
 type slot struct {
 	index    int
 	class    Class

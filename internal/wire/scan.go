@@ -63,8 +63,8 @@ func validVarints(b []byte) bool {
 	return true
 }
 
-// validUTF8 is utf8.Valid with a short way for ASCII. The last word read
-// overlaps the one before it, so that no byte is looked at alone.
+// validUTF8 is utf8.Valid with a fast path for ASCII. The last word overlaps the previous one,
+// which avoids a byte loop.
 func validUTF8(b []byte) bool {
 	n := len(b)
 	var seen uint64

@@ -103,7 +103,7 @@ func hashBare(b *testing.B, dir string) {
 		must(b, err)
 		i, err := f.Stat()
 		must(b, err)
-		_, err = pour(context.Background(), io.Discard, f, i.Size())
+		_, err = copyHashed(context.Background(), io.Discard, f, i.Size())
 		must(b, errors.Join(err, f.Close()))
 	}
 }

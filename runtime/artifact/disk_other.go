@@ -2,5 +2,5 @@
 
 package artifact
 
-// diskFree is not known here.
+// diskFree is not supported on this system.
 func diskFree(string) (free uint64, ok bool) { return 0, false }

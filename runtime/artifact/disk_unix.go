@@ -4,7 +4,7 @@ package artifact
 
 import "syscall"
 
-// diskFree is how many bytes a user may still write to the file system that dir is on; ok is false where that is unknown.
+// diskFree returns the bytes available to the user on dir's file system, or false if unknown.
 func diskFree(dir string) (free uint64, ok bool) {
 	var s syscall.Statfs_t
 	if syscall.Statfs(dir, &s) != nil || int64(s.Bavail) < 0 {

@@ -8,22 +8,23 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// Sentinels; an *InvalidError matches ErrInvalid, and one of the others where that is the reason.
+// An *InvalidError always matches ErrInvalid, and also one of the others if that is its cause.
 var (
-	// ErrInvalid: the artifact is not what its manifest says, or can't be used here. Another one may.
+	// ErrInvalid means that the artifact does not match its manifest or cannot be used here.
+	// Another artifact may work.
 	ErrInvalid = errors.New("artifact invalid")
-	// ErrUnexpected: it is of another bucket, scope or log than the one that is wanted.
+	// ErrUnexpected means that the artifact belongs to another bucket, scope or log.
 	ErrUnexpected = errors.New("artifact of something else")
-	// ErrTooLarge: it says that it is larger than what was allowed.
+	// ErrTooLarge means that the artifact's declared size exceeds a limit.
 	ErrTooLarge = errors.New("artifact too large")
 )
 
-// InvalidError says what was refused, and why. It matches ErrInvalid.
+// InvalidError reports why an artifact was rejected. It matches ErrInvalid.
 type InvalidError struct {
-	// What is the artifact, or the file in it.
+	// What names the artifact or one of its files.
 	What   string
 	Reason string
-	// Err is the cause; nil where Reason says all.
+	// Err is the underlying error, if any.
 	Err error
 }
 
@@ -40,7 +41,7 @@ func (e *InvalidError) Is(target error) bool { return target == ErrInvalid }
 
 func (e *InvalidError) Unwrap() error { return e.Err }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *InvalidError) Hint() string {
 	switch {
 	case errors.Is(e.Err, ErrUnexpected):
@@ -50,7 +51,7 @@ func (e *InvalidError) Hint() string {
 	case errors.Is(e.Err, store.ErrFormat):
 		return "use a build as new as the exporter's, with the artifact's backend among its Kinds; of slipstream's backends only append-log is read"
 	}
-	return "don't use it: take another artifact, or export again"
+	return "use another artifact, or export again"
 }
 
 func invalid(what, format string, args ...any) error {
@@ -61,16 +62,16 @@ func invalidFor(cause error, what, format string, args ...any) error {
 	return &InvalidError{What: what, Reason: fmt.Sprintf(format, args...), Err: cause}
 }
 
-// told adds that the disk is full, where it is.
-func told(err error) error {
+// markDiskFull makes an out-of-space error match store.ErrDiskFull.
+func markDiskFull(err error) error {
 	if (errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)) && !errors.Is(err, store.ErrDiskFull) {
 		return fmt.Errorf("%w: %w", store.ErrDiskFull, err)
 	}
 	return err
 }
 
-// short reports whether this machine is short of something: what does not open for it says nothing of the artifact.
-func short(err error) bool {
+// isExhausted reports whether err is local resource exhaustion, which does not make an artifact invalid.
+func isExhausted(err error) bool {
 	for _, s := range []error{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM} {
 		if errors.Is(err, s) {
 			return true

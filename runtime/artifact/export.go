@@ -16,17 +16,17 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// ExportOptions shape an export. The zero value is good.
+// ExportOptions configure an export. The zero value is ready to use.
 type ExportOptions struct {
-	// Created is the time to write into the manifest; the zero time is now.
+	// Created is the time recorded in the manifest. Zero means now.
 	Created time.Time
 
 	steps steps
 }
 
-// Export writes the store as an artifact to dir, which must be absent or an empty folder, in a folder that is there, on
-// the store's file system (elsewhere Pebble's files are copied and not linked). Until it is whole it is under a hidden
-// name. No Apply may run meanwhile; where that is too long, use Begin.
+// Export atomically writes the store as an artifact to dir, which must be absent or empty and whose
+// parent must exist. Put dir on the store's file system, so that Pebble's files are linked instead
+// of copied. Apply must not run meanwhile; use Begin for a shorter pause.
 func Export(ctx context.Context, s store.Store, dir string, o ExportOptions) (Manifest, error) {
 	p, err := Begin(dir, o)
 	if err != nil {
@@ -40,7 +40,7 @@ func Export(ctx context.Context, s store.Store, dir string, o ExportOptions) (Ma
 	return m, errors.Join(err, p.Abort())
 }
 
-// Pending is an export in parts. It is used by one goroutine.
+// Pending is an export in progress. It is not safe for concurrent use.
 type Pending struct {
 	stage   *stage
 	created time.Time
@@ -48,11 +48,12 @@ type Pending struct {
 	cursor  kv.Cursor
 }
 
-// Begin makes room beside dir for an export. The caller ends it by Abort.
+// Begin starts an export by creating a staging directory next to dir. The caller must call Abort,
+// even after Finish.
 func Begin(dir string, o ExportOptions) (*Pending, error) {
 	s, err := newStage(dir, o.steps)
 	if err != nil {
-		return nil, fmt.Errorf("export to %s: %w", dir, told(err))
+		return nil, fmt.Errorf("export to %s: %w", dir, markDiskFull(err))
 	}
 	p := &Pending{stage: s, created: o.Created}
 	if err := os.Mkdir(s.new(), 0o700); err != nil {
@@ -61,8 +62,8 @@ func Begin(dir string, o ExportOptions) (*Pending, error) {
 	return p, nil
 }
 
-// Checkpoint has the store write its files. It is the only part during which no Apply may run, and the store is not used
-// after it.
+// Checkpoint exports the store's files. It is the only step during which Apply must not run, and
+// the last that uses the store.
 func (p *Pending) Checkpoint(ctx context.Context, s store.Store) error {
 	err := p.stage.step.at("checkpoint")
 	if err == nil {
@@ -72,8 +73,8 @@ func (p *Pending) Checkpoint(ctx context.Context, s store.Store) error {
 	return p.failed(err)
 }
 
-// Finish opens what Checkpoint wrote and compares its cursor with the store's, hashes the files, and gives the artifact
-// its name. On an error nothing is there under that name.
+// Finish verifies the checkpoint's cursor, hashes its files, and renames it to the destination. On
+// error, no artifact is created.
 func (p *Pending) Finish(ctx context.Context) (Manifest, error) {
 	m, err := p.finish(ctx)
 	if err != nil {
@@ -82,14 +83,15 @@ func (p *Pending) Finish(ctx context.Context) (Manifest, error) {
 	return m, nil
 }
 
-// Abort removes what is not published. It may be called at any time, and again.
+// Abort removes the staging directory, but not a finished artifact. It may be called at any time,
+// and more than once.
 func (p *Pending) Abort() error { return p.failed(p.stage.remove()) }
 
 func (p *Pending) failed(err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("export to %s: %w", p.stage.dest, told(err))
+	return fmt.Errorf("export to %s: %w", p.stage.dest, markDiskFull(err))
 }
 
 func (p *Pending) finish(ctx context.Context) (Manifest, error) {
@@ -97,7 +99,7 @@ func (p *Pending) finish(ctx context.Context) (Manifest, error) {
 	if err := s.step.at("verify"); err != nil {
 		return Manifest{}, err
 	}
-	m, err := look(p.kind, filepath.Join(s.new(), DataName))
+	m, err := inspectExport(p.kind, filepath.Join(s.new(), DataName))
 	if err != nil {
 		return m, err
 	}
@@ -114,7 +116,7 @@ func (p *Pending) finish(ctx context.Context) (Manifest, error) {
 	if m, err = says.sealed(); err != nil {
 		return m, err
 	}
-	if d := differs(&m, &says); d != "" { // a text that JSON can't hold
+	if d := differs(&m, &says); d != "" { // a string that JSON cannot represent
 		return m, invalid(s.dest, "%s", d)
 	}
 	if err := s.writeManifest(s.new(), &m); err != nil {
@@ -126,20 +128,20 @@ func (p *Pending) finish(ctx context.Context) (Manifest, error) {
 	return m, s.publish(s.new())
 }
 
-// look opens an export's files and reads what they say of themselves.
-func look(k store.Kind, dir string) (Manifest, error) {
+// inspectExport opens the exported store in dir and returns its metadata.
+func inspectExport(k store.Kind, dir string) (Manifest, error) {
 	s, err := k.Open(dir)
 	if err != nil {
 		return Manifest{}, err
 	}
-	m, err := facts(s)
+	m, err := metadataOf(s)
 	return m, errors.Join(err, s.Close())
 }
 
 // hashers is how many files of an export are hashed and synced at once: two, so that one hashes while another syncs.
 const hashers = 2
 
-// hashAll hashes and syncs all files of an export. It comes after the last open of the store in there.
+// hashAll hashes and syncs the export's files. The staged store must not be opened afterwards.
 func (s *stage) hashAll(ctx context.Context) ([]File, error) {
 	root, err := os.OpenRoot(s.new())
 	if err != nil {
@@ -184,7 +186,7 @@ func (s *stage) hashFile(ctx context.Context, root *os.Root, name string) (File,
 	}
 	defer file.Close()
 	f := File{Path: name, Size: info.Size()}
-	if f.Hash, err = pour(ctx, io.Discard, file, f.Size); err == nil {
+	if f.Hash, err = copyHashed(ctx, io.Discard, file, f.Size); err == nil {
 		err = s.syncFile(file)
 	}
 	if err != nil {

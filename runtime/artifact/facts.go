@@ -1,8 +1,7 @@
 package artifact
 
 import (
-	"bytes"
-	"errors"
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,8 +10,8 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// facts are what a store says of itself, and a manifest repeats.
-func facts(s store.Store) (Manifest, error) {
+// metadataOf returns the store metadata that a manifest repeats.
+func metadataOf(s store.Store) (Manifest, error) {
 	m := Manifest{Backend: s.Info().Backend, Format: s.Info().Format, Cursor: s.Cursor()}
 	bucket, err := store.Meta(s, store.MetaBucket)
 	if err != nil {
@@ -38,26 +37,18 @@ func facts(s store.Store) (Manifest, error) {
 	return m, err
 }
 
-func schemasOf(s store.Store) (_ map[string]string, err error) {
-	prefix := store.MetaKey(store.MetaSchema)
-	it, err := s.Iter(store.IterOptions{Lower: prefix, Upper: store.PrefixEnd(prefix)})
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, it.Close()) }()
-	all := map[string]string{}
-	for it.Next() {
-		v, err := it.Value()
-		if err != nil {
-			return nil, err
-		}
-		all[string(bytes.TrimPrefix(it.Key(), prefix))] = string(v)
-	}
-	return all, it.Err()
+func schemasOf(s store.Store) (map[string]string, error) {
+	prefix, all := store.MetaKey(store.MetaSchema), map[string]string{}
+	err := store.EachValue(context.Background(), s, prefix, func(key, value []byte) error {
+		all[string(key[len(prefix):])] = string(value)
+		return nil
+	})
+	return all, err
 }
 
-// differs is what a store says otherwise than its manifest; "" for nothing. Before schema 3 a manifest says nothing but
-// the cursor and perhaps the scope, and the stores that it is of have no records of the others.
+// differs describes how the store's metadata has differs from the manifest m, or returns "". Before
+// schema 3, manifests record only the cursor and perhaps the scope, and their stores have no other
+// metadata.
 func differs(m, has *Manifest) string {
 	scope := m.HasScope
 	if m.Schema < 3 && !has.HasScope {
@@ -65,19 +56,19 @@ func differs(m, has *Manifest) string {
 	}
 	switch {
 	case has.Backend != m.Backend:
-		return fmt.Sprintf("a store of %q opened, its manifest says %q", has.Backend, m.Backend)
+		return fmt.Sprintf("the store's backend is %q, the manifest says %q", has.Backend, m.Backend)
 	case has.Cursor != m.Cursor:
-		return fmt.Sprintf("it opened at cursor %v, its manifest says %v", has.Cursor, m.Cursor)
+		return fmt.Sprintf("the store opened at cursor %v, the manifest says %v", has.Cursor, m.Cursor)
 	case has.Bucket != m.Bucket:
-		return fmt.Sprintf("it is a fold of bucket %q, its manifest says %q", has.Bucket, m.Bucket)
+		return fmt.Sprintf("the store follows bucket %q, the manifest says %q", has.Bucket, m.Bucket)
 	case has.HasScope != scope, has.HasScope && has.Scope.String() != m.Scope.String():
-		return fmt.Sprintf("it is a fold of scope %v, its manifest says %v", scopeText(has), scopeText(m))
+		return fmt.Sprintf("the store has scope %v, the manifest says %v", scopeText(has), scopeText(m))
 	case has.Log.CreatedUnixNano != m.Log.CreatedUnixNano, has.Log.AgeLimit != m.Log.AgeLimit, !slices.Equal(has.Log.Samples, m.Log.Samples):
-		return fmt.Sprintf("it is of a log created at %d, its manifest says %d, or has another age limit or other samples", has.Log.CreatedUnixNano, m.Log.CreatedUnixNano)
+		return fmt.Sprintf("the store's log (created at %d) and the manifest's (created at %d) differ in creation time, age limit or samples", has.Log.CreatedUnixNano, m.Log.CreatedUnixNano)
 	case has.Owed != m.Owed:
-		return fmt.Sprintf("it owes an audit for %v, its manifest says %v", has.Owed, m.Owed)
+		return fmt.Sprintf("the store's pending audit is %v, the manifest says %v", has.Owed, m.Owed)
 	case !maps.Equal(has.Schemas, m.Schemas):
-		return "its schema records are not those of its manifest"
+		return "the store's schema records differ from the manifest's"
 	}
 	return ""
 }

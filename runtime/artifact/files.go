@@ -12,15 +12,15 @@ import (
 	"github.com/zeebo/blake3"
 )
 
-// poured is how much is read at once, and pouring how many such pieces there are while one after the other is hashed.
+// Files are hashed through a pipeline of chunkCount buffers of chunkSize bytes.
 const (
-	poured  = 256 << 10
-	pouring = 4
+	chunkSize  = 256 << 10
+	chunkCount = 4
 )
 
-// pour copies size bytes from r to w and hashes them, until ctx ends. Less is io.ErrUnexpectedEOF. It hashes on a
-// goroutine of its own, which has ended when it returns.
-func pour(ctx context.Context, w io.Writer, r io.Reader, size int64) (Hash, error) {
+// copyHashed copies size bytes from r to w and returns their hash, or io.ErrUnexpectedEOF if r is
+// shorter. It hashes on a second goroutine, which exits before it returns.
+func copyHashed(ctx context.Context, w io.Writer, r io.Reader, size int64) (Hash, error) {
 	h := startHashing(size)
 	err := h.copy(ctx, w, r, size)
 	return h.end(), err
@@ -32,11 +32,11 @@ type hashing struct {
 	sum        chan Hash
 }
 
-// startHashing makes no more room than size bytes need.
+// startHashing allocates only the buffers that size bytes need.
 func startHashing(size int64) *hashing {
-	h := &hashing{full: make(chan []byte, pouring), free: make(chan []byte, pouring), sum: make(chan Hash, 1)}
-	for i := int64(0); i < pouring && i*poured < size; i++ {
-		h.free <- make([]byte, min(poured, size))
+	h := &hashing{full: make(chan []byte, chunkCount), free: make(chan []byte, chunkCount), sum: make(chan Hash, 1)}
+	for i := int64(0); i < chunkCount && i*chunkSize < size; i++ {
+		h.free <- make([]byte, min(chunkSize, size))
 	}
 	go func() {
 		hasher := blake3.New()
@@ -90,19 +90,19 @@ func atEnd(r io.Reader) error {
 	}
 }
 
-var errLonger = errors.New("there is more than that")
+var errLonger = errors.New("unexpected trailing data")
 
-// openRegular opens a regular file below root, and never waits for the other end of a pipe.
+// openRegular opens a regular file below root. It does not block on a named pipe.
 func openRegular(root *os.Root, name string) (*os.File, fs.FileInfo, error) {
 	there, err := root.Lstat(name)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil, invalidFor(err, name, "it is missing")
+		return nil, nil, invalidFor(err, name, "file is missing")
 	}
 	if err != nil {
 		return nil, nil, err
 	}
 	if !there.Mode().IsRegular() {
-		return nil, nil, invalid(name, "it is no regular file, but %v", there.Mode().Type())
+		return nil, nil, invalid(name, "not a regular file: mode %v", there.Mode().Type())
 	}
 	f, err := root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
@@ -110,7 +110,7 @@ func openRegular(root *os.Root, name string) (*os.File, fs.FileInfo, error) {
 	}
 	opened, err := f.Stat()
 	if err == nil && (!opened.Mode().IsRegular() || !os.SameFile(there, opened)) {
-		err = invalid(name, "it was replaced while it was opened")
+		err = invalid(name, "file was replaced while being opened")
 	}
 	if err != nil {
 		return nil, nil, errors.Join(err, f.Close())
@@ -118,32 +118,32 @@ func openRegular(root *os.Root, name string) (*os.File, fs.FileInfo, error) {
 	return f, opened, nil
 }
 
-// pourFile copies one file of an artifact below root to w: exactly its size, and what its hash says.
-func pourFile(ctx context.Context, w io.Writer, root *os.Root, f File) error {
+// copyVerified copies f from root to w, checking its size and hash.
+func copyVerified(ctx context.Context, w io.Writer, root *os.Root, f File) error {
 	file, info, err := openRegular(root, f.Path)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
 	if info.Size() != f.Size {
-		return invalid(f.Path, "it has %d bytes, its manifest says %d", info.Size(), f.Size)
+		return invalid(f.Path, "size is %d bytes, the manifest says %d", info.Size(), f.Size)
 	}
-	h, err := pour(ctx, w, file, f.Size)
+	h, err := copyHashed(ctx, w, file, f.Size)
 	if err == nil {
 		err = atEnd(file)
 	}
-	return judged(f, h, err)
+	return checkCopied(f, h, err)
 }
 
-// judged is the verdict on a file that was poured with hash h.
-func judged(f File, h Hash, err error) error {
+// checkCopied checks the hash and error from copying f against its manifest entry.
+func checkCopied(f File, h Hash, err error) error {
 	switch {
 	case errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, errLonger):
-		return invalidFor(err, f.Path, "it has not the %d bytes that its manifest says", f.Size)
+		return invalidFor(err, f.Path, "size differs from the %d bytes in the manifest", f.Size)
 	case err != nil:
 		return fmt.Errorf("%s: %w", f.Path, err)
 	case h != f.Hash:
-		return invalid(f.Path, "its hash is %v, its manifest says %v", h, f.Hash)
+		return invalid(f.Path, "hash is %v, the manifest says %v", h, f.Hash)
 	}
 	return nil
 }
@@ -165,8 +165,8 @@ func readManifest(root *os.Root) (Manifest, error) {
 	return Parse(b)
 }
 
-// checkNames refuses an artifact's folder with anything in it that its manifest does not name, or that is no regular
-// file, before any of it is read.
+// checkNames checks, without reading them, that root has exactly the manifest's files and that all
+// are regular.
 func checkNames(ctx context.Context, root *os.Root, m *Manifest) error {
 	files := make(map[string]bool, len(m.Files)+1)
 	files[ManifestName] = true
@@ -182,9 +182,9 @@ func checkNames(ctx context.Context, root *os.Root, m *Manifest) error {
 			return ctx.Err()
 		case name == ".":
 		case e.IsDir() && !folders[name], !e.IsDir() && !files[name]:
-			return invalid(name, "its manifest does not name it")
+			return invalid(name, "not listed in the manifest")
 		case !e.IsDir() && !e.Type().IsRegular():
-			return invalid(name, "it is no regular file, but %v", e.Type())
+			return invalid(name, "not a regular file: mode %v", e.Type())
 		case !e.IsDir():
 			delete(files, name)
 		}
@@ -194,20 +194,20 @@ func checkNames(ctx context.Context, root *os.Root, m *Manifest) error {
 		return err
 	}
 	for name := range files {
-		return invalid(name, "it is missing")
+		return invalid(name, "file is missing")
 	}
 	return nil
 }
 
-// openFolder opens an artifact's folder and reads its manifest. Nothing that is reached through a link is the artifact's.
+// openFolder opens an artifact's directory and reads its manifest. Links in it are not accepted.
 func openFolder(dir string) (*os.Root, Manifest, error) {
 	switch i, err := os.Stat(dir); {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
-		return nil, Manifest{}, invalidFor(err, dir, "it is not there")
+		return nil, Manifest{}, invalidFor(err, dir, "does not exist")
 	case err != nil:
 		return nil, Manifest{}, err
 	case !i.IsDir():
-		return nil, Manifest{}, invalid(dir, "it is no folder")
+		return nil, Manifest{}, invalid(dir, "not a directory")
 	}
 	root, err := os.OpenRoot(dir)
 	if err != nil {

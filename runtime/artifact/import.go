@@ -13,38 +13,39 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// defaultMinFree is what an import leaves free on the disk: what a fold on it needs to go on writing.
+// defaultMinFree is the disk space that an import leaves free, so that a fold can keep writing.
 const defaultMinFree = 256 << 20
 
-// Options say what artifacts are taken.
+// Options select which artifacts are accepted.
 type Options struct {
-	// Kinds are the kinds of store that are taken; at least one.
+	// Kinds lists the accepted store implementations. At least one is required.
 	Kinds []store.Kind
-	// Bucket, Scope and Log, where they are given, are what the artifact must be of, and must say so itself: the bucket's
-	// name, the scope that the fold follows, and the log's creation time in Unix nanoseconds.
+	// Bucket, Scope and Log, if set, must be recorded in the artifact and match. Log is the log's
+	// creation time in Unix nanoseconds.
 	Bucket string
 	Scope  *kv.Scope
 	Log    int64
-	// MaxBytes is the most that the files may add up to; 0 is no limit but the disk's.
+	// MaxBytes limits the total size of the files. 0 means no limit.
 	MaxBytes int64
-	// MinFreeBytes is what must be left free on the disk afterwards; 0 is 256 MiB, negative does not look at the disk.
+	// MinFreeBytes is the disk space that must remain free. The default is 256 MiB; negative
+	// disables the check.
 	MinFreeBytes int64
 
 	steps steps
 }
 
-// Validate reports what can't be used.
+// Validate returns an error if an option is invalid.
 func (o *Options) Validate() error {
 	if len(o.Kinds) == 0 {
-		return errors.New("no kinds of store that an artifact may be of")
+		return errors.New("artifact: Options.Kinds is empty")
 	}
 	if o.MaxBytes < 0 {
-		return fmt.Errorf("at most %d bytes", o.MaxBytes)
+		return fmt.Errorf("artifact: Options.MaxBytes %d is negative", o.MaxBytes)
 	}
 	return nil
 }
 
-// kind is the kind of store of an artifact that these options take.
+// kind returns the artifact's store kind, or an error if the options reject the artifact.
 func (o *Options) kind(m *Manifest) (store.Kind, error) {
 	for _, k := range o.Kinds {
 		if k.Backend != m.Backend {
@@ -55,7 +56,7 @@ func (o *Options) kind(m *Manifest) (store.Kind, error) {
 		}
 		return k, o.expects(m)
 	}
-	return store.Kind{}, invalidFor(store.ErrFormat, ManifestName, "a store of %q is not taken here", m.Backend)
+	return store.Kind{}, invalidFor(store.ErrFormat, ManifestName, "backend %q is not among the accepted kinds", m.Backend)
 }
 
 func (o *Options) expects(m *Manifest) error {
@@ -69,7 +70,7 @@ func (o *Options) expects(m *Manifest) error {
 	case o.Log != 0 && m.Log.CreatedUnixNano != o.Log:
 		return invalidFor(ErrUnexpected, ManifestName, "log created at %d, not at %d", m.Log.CreatedUnixNano, o.Log)
 	case o.MaxBytes > 0 && m.Size() > o.MaxBytes:
-		return invalidFor(ErrTooLarge, ManifestName, "files of %d bytes, at most %d are taken", m.Size(), o.MaxBytes)
+		return invalidFor(ErrTooLarge, ManifestName, "files total %d bytes, the limit is %d", m.Size(), o.MaxBytes)
 	}
 	return nil
 }
@@ -90,13 +91,13 @@ func (o *Options) fits(m *Manifest, dir string) error {
 	return nil
 }
 
-// Import copies the store of the artifact in dir to dest, which must be absent or an empty folder, in a folder that is
-// there; the store's own Open opens dest. Everything is checked before the copy gets that name. On any error, and after a
-// crash, dest is as it was. An *InvalidError says that the artifact is no good, any other error may pass.
+// Import verifies the artifact in dir and copies its store to dest, ready for the store's Open.
+// dest must be absent or empty, and its parent must exist. After an error or a crash, dest is
+// unchanged. An *InvalidError means that the artifact is unusable; other errors may be transient.
 func Import(ctx context.Context, dir, dest string, o Options) (Manifest, error) {
 	m, err := importFolder(ctx, dir, dest, o)
 	if err != nil {
-		return Manifest{}, fmt.Errorf("import %s: %w", dir, told(err))
+		return Manifest{}, fmt.Errorf("import %s: %w", dir, markDiskFull(err))
 	}
 	return m, nil
 }
@@ -107,13 +108,13 @@ func importFolder(ctx context.Context, dir, dest string, o Options) (Manifest, e
 		return m, err
 	}
 	defer root.Close()
-	in := intake{m: &m, o: &o}
+	in := importer{m: &m, o: &o}
 	return m, in.run(ctx, dest, func(into *os.Root) error {
 		if err := checkNames(ctx, root, &m); err != nil {
 			return err
 		}
 		for _, f := range m.Files {
-			if err := in.take(into, f, func(w io.Writer) error { return pourFile(ctx, w, root, f) }); err != nil {
+			if err := in.take(into, f, func(w io.Writer) error { return copyVerified(ctx, w, root, f) }); err != nil {
 				return err
 			}
 		}
@@ -121,7 +122,7 @@ func importFolder(ctx context.Context, dir, dest string, o Options) (Manifest, e
 	})
 }
 
-// Verify checks the artifact in dir as Import does, and opens it where it is, without a change to it.
+// Verify runs Import's checks on the artifact in dir, opening it in place and read-only.
 func Verify(ctx context.Context, dir string, o Options) (Manifest, error) {
 	m, err := verify(ctx, dir, o)
 	if err != nil {
@@ -147,21 +148,21 @@ func verify(ctx context.Context, dir string, o Options) (Manifest, error) {
 		return m, err
 	}
 	for _, f := range m.Files {
-		if err := pourFile(ctx, io.Discard, root, f); err != nil {
+		if err := copyVerified(ctx, io.Discard, root, f); err != nil {
 			return m, err
 		}
 	}
-	return m, opensAs(k, &m, filepath.Join(dir, DataName))
+	return m, verifyStore(k, &m, filepath.Join(dir, DataName))
 }
 
-// opensAs opens an artifact's files, whose hashes were checked, and compares what they say with the manifest.
-func opensAs(k store.Kind, m *Manifest, dir string) error {
-	has, err := look(k, dir)
-	if short(err) {
+// verifyStore opens the hash-checked store in dir and compares its metadata with the manifest.
+func verifyStore(k store.Kind, m *Manifest, dir string) error {
+	has, err := inspectExport(k, dir)
+	if isExhausted(err) {
 		return fmt.Errorf("open the copy: %w", err)
 	}
 	if err != nil {
-		return invalidFor(err, DataName, "it does not open")
+		return invalidFor(err, DataName, "the store does not open")
 	}
 	if d := differs(m, &has); d != "" {
 		return invalid(DataName, "%s", d)
@@ -169,23 +170,23 @@ func opensAs(k store.Kind, m *Manifest, dir string) error {
 	return nil
 }
 
-// intake brings one artifact's files to a destination.
-type intake struct {
+// importer copies one artifact's files to a destination.
+type importer struct {
 	m     *Manifest
 	o     *Options
 	stage *stage
-	syncs *syncing
-	// whole: the destination is to be an artifact, not a store.
+	syncs *fileSyncer
+	// whole makes the destination an artifact instead of a bare store.
 	whole bool
 }
 
-// run has fill write the files below a stage's folder, and publishes them when they are what the manifest says.
-func (in *intake) run(ctx context.Context, dest string, fill func(into *os.Root) error) (err error) {
+// run calls fill to write the files to a staging directory, verifies them, and renames to dest.
+func (in *importer) run(ctx context.Context, dest string, fill func(into *os.Root) error) (err error) {
 	if err := in.o.Validate(); err != nil {
 		return err
 	}
 	if len(in.m.raw) == 0 {
-		return invalid(ManifestName, "it was not read by Parse")
+		return invalid(ManifestName, "the Manifest was not returned by Parse")
 	}
 	k, err := in.o.kind(in.m)
 	if err != nil {
@@ -209,7 +210,7 @@ func (in *intake) run(ctx context.Context, dest string, fill func(into *os.Root)
 		return err
 	}
 	data := filepath.Join(s.new(), DataName)
-	if err := opensAs(k, in.m, data); err != nil {
+	if err := verifyStore(k, in.m, data); err != nil {
 		return err
 	}
 	if err := ctx.Err(); err != nil {
@@ -221,7 +222,7 @@ func (in *intake) run(ctx context.Context, dest string, fill func(into *os.Root)
 	return s.publish(data)
 }
 
-func (in *intake) fill(fill func(into *os.Root) error) error {
+func (in *importer) fill(fill func(into *os.Root) error) error {
 	if err := os.Mkdir(in.stage.new(), 0o700); err != nil {
 		return err
 	}
@@ -230,7 +231,7 @@ func (in *intake) fill(fill func(into *os.Root) error) error {
 		return err
 	}
 	defer into.Close()
-	in.syncs = newSyncing(in.stage)
+	in.syncs = newFileSyncer(in.stage)
 	err = fill(into)
 	if failed := in.syncs.end(); err == nil {
 		err = failed
@@ -241,8 +242,8 @@ func (in *intake) fill(fill func(into *os.Root) error) error {
 	return in.stage.writeManifest(in.stage.new(), in.m)
 }
 
-// take has write write one file, which is synced while the next one is written. That the bytes are the right ones is write's to say.
-func (in *intake) take(into *os.Root, f File, write func(io.Writer) error) error {
+// take creates f, fills it with write, and syncs it in the background. write must verify the bytes.
+func (in *importer) take(into *os.Root, f File, write func(io.Writer) error) error {
 	if err := in.stage.step.at("file"); err != nil {
 		return err
 	}

@@ -170,16 +170,16 @@ func attacks(t *testing.T, secret string) map[string]struct {
 		"a file is missing": {func(dir string, m *Manifest) { must(t, os.Remove(first(dir, m))) }, nil, "missing"},
 		"a file too many": {func(dir string, _ *Manifest) {
 			must(t, os.WriteFile(filepath.Join(dir, DataName, "more"), nil, 0o600))
-		}, nil, "does not name"},
-		"a file beside": {func(dir string, _ *Manifest) { must(t, os.WriteFile(filepath.Join(dir, "more"), nil, 0o600)) }, nil, "does not name"},
-		"a hidden file": {func(dir string, _ *Manifest) { must(t, os.WriteFile(filepath.Join(dir, ".x"), nil, 0o600)) }, nil, "does not name"},
+		}, nil, "not listed in the manifest"},
+		"a file beside": {func(dir string, _ *Manifest) { must(t, os.WriteFile(filepath.Join(dir, "more"), nil, 0o600)) }, nil, "not listed in the manifest"},
+		"a hidden file": {func(dir string, _ *Manifest) { must(t, os.WriteFile(filepath.Join(dir, ".x"), nil, 0o600)) }, nil, "not listed in the manifest"},
 		"a folder too many": {func(dir string, _ *Manifest) {
 			must(t, os.Mkdir(filepath.Join(dir, DataName, "more"), 0o700))
-		}, nil, "does not name"},
+		}, nil, "not listed in the manifest"},
 		"a symbolic link": {func(dir string, m *Manifest) {
 			must(t, os.Rename(first(dir, m), secret))
 			must(t, os.Symlink(secret, first(dir, m)))
-		}, nil, "no regular file"},
+		}, nil, "not a regular file"},
 		"a symbolic link inside": {func(dir string, m *Manifest) {
 			must(t, os.Rename(first(dir, m), filepath.Join(dir, DataName, "aside")))
 			must(t, os.Symlink("aside", first(dir, m)))
@@ -191,19 +191,19 @@ func attacks(t *testing.T, secret string) map[string]struct {
 		"a link for the manifest": {func(dir string, _ *Manifest) {
 			must(t, os.Rename(filepath.Join(dir, ManifestName), secret))
 			must(t, os.Symlink(secret, filepath.Join(dir, ManifestName)))
-		}, nil, "no regular file"},
+		}, nil, "not a regular file"},
 		"a pipe": {func(dir string, m *Manifest) {
 			must(t, os.Remove(first(dir, m)))
 			must(t, syscall.Mkfifo(first(dir, m), 0o600))
-		}, nil, "no regular file"},
+		}, nil, "not a regular file"},
 		"a pipe for the manifest": {func(dir string, _ *Manifest) {
 			must(t, os.Remove(filepath.Join(dir, ManifestName)))
 			must(t, syscall.Mkfifo(filepath.Join(dir, ManifestName), 0o600))
-		}, nil, "no regular file"},
+		}, nil, "not a regular file"},
 		"a folder for a file": {func(dir string, m *Manifest) {
 			must(t, os.Remove(first(dir, m)))
 			must(t, os.Mkdir(first(dir, m), 0o700))
-		}, nil, "does not name"},
+		}, nil, "not listed in the manifest"},
 		"no manifest": {func(dir string, _ *Manifest) { must(t, os.Remove(filepath.Join(dir, ManifestName))) }, fs.ErrNotExist, "missing"},
 		"a manifest too large": {func(dir string, _ *Manifest) {
 			must(t, os.Truncate(filepath.Join(dir, ManifestName), MaxManifest+1))
@@ -222,7 +222,7 @@ func attacks(t *testing.T, secret string) map[string]struct {
 		"another log":      {says(func(m *Manifest) { m.Log.CreatedUnixNano++ }), nil, "log"},
 		"another age":      {says(func(m *Manifest) { m.Log.AgeLimit++ }), nil, "age limit"},
 		"another sample":   {says(func(m *Manifest) { m.Log.Samples[0].Revision++ }), nil, "log"},
-		"nothing owed":     {says(func(m *Manifest) { m.Owed = kv.Owed{} }), nil, "owes"},
+		"nothing owed":     {says(func(m *Manifest) { m.Owed = kv.Owed{} }), nil, "pending audit"},
 		"another schema":   {says(func(m *Manifest) { m.Schemas = map[string]string{"x.v1.Host": ""} }), nil, "schema"},
 		"another backend":  {says(func(m *Manifest) { m.Backend = "fjall" }), store.ErrFormat, "fjall"},
 		"a newer format":   {says(func(m *Manifest) { m.Format += "0" }), store.ErrFormat, "format"},

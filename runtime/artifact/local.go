@@ -14,16 +14,16 @@ import (
 	"github.com/typedfold/fold/runtime/repair"
 )
 
-// LocalSource restores folds from the artifacts that lie on a local disk: each folder in Dir is one. A name that begins
-// with "." is none, as that of an artifact that is not whole yet. The folders are only read.
+// LocalSource is a repair.Source that reads artifacts from the subdirectories of Dir. It skips
+// names that begin with ".", such as unfinished exports, and modifies nothing.
 type LocalSource struct {
-	// Dir is the folder of artifacts.
+	// Dir is the directory that contains the artifacts.
 	Dir string
-	// Artifact says what is taken. Its Kinds are needed; leave its Scope to the repair, which takes any that covers the
-	// fold's.
+	// Artifact selects the accepted artifacts. Kinds is required. Leave Scope unset: the repair
+	// accepts any scope that covers the fold's.
 	Artifact Options
-	// Scratch is the folder in which an artifact's copy lies while it is restored; it is made when it is not there.
-	// Default os.TempDir(). It needs room for one.
+	// Scratch is the directory that holds one artifact's copy during a restore. It is created if
+	// needed. The default is os.TempDir().
 	Scratch string
 }
 
@@ -32,8 +32,8 @@ var _ repair.Source = (*LocalSource)(nil)
 // ScratchDir returns Scratch. A repair without a scratch folder of its own sorts there.
 func (s *LocalSource) ScratchDir() string { return s.Scratch }
 
-// Candidates describes the artifacts by their manifests, the newest cursor first. One that can't be used comes last, with
-// the reason in its manifest's Err. No Dir, or an empty one, is no candidates.
+// Candidates returns the artifacts' manifests, newest cursor first. Unusable artifacts come last,
+// with Err set. A missing or empty Dir has no candidates.
 func (s *LocalSource) Candidates(ctx context.Context) ([]repair.Manifest, error) {
 	entries, err := os.ReadDir(s.Dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -60,19 +60,19 @@ func (s *LocalSource) Candidates(ctx context.Context) ([]repair.Manifest, error)
 	return found, nil
 }
 
-// Describe reads the manifest of the artifact in the folder of that name. Why it can't be used is in its Err.
+// Describe returns the manifest of the named artifact, with Err set if it is unusable.
 func (s *LocalSource) Describe(name string) (repair.Manifest, error) {
 	m, err := s.manifest(name)
 	if err == nil && m.Cursor.IsNone() {
-		err = invalid(ManifestName, "it holds no cursor")
+		err = invalid(ManifestName, "the artifact has no cursor")
 	}
 	switch {
 	case errors.Is(err, ErrInvalid):
-		return repair.Manifest{ID: name, Err: restorable(name, err)}, nil
+		return repair.Manifest{ID: name, Err: repairError(name, err)}, nil
 	case err != nil:
-		return repair.Manifest{}, restorable(name, err)
+		return repair.Manifest{}, repairError(name, err)
 	}
-	return announced(name, &m), nil
+	return repairManifest(name, &m), nil
 }
 
 func (s *LocalSource) manifest(name string) (Manifest, error) {
@@ -80,7 +80,7 @@ func (s *LocalSource) manifest(name string) (Manifest, error) {
 		return Manifest{}, err
 	}
 	if !filepath.IsLocal(name) || filepath.Base(name) != name || name == "." {
-		return Manifest{}, invalid(fmt.Sprintf("%.80q", name), "it is no name of a folder")
+		return Manifest{}, invalid(fmt.Sprintf("%.80q", name), "invalid directory name")
 	}
 	root, m, err := openFolder(filepath.Join(s.Dir, name))
 	if err != nil {
@@ -90,24 +90,24 @@ func (s *LocalSource) manifest(name string) (Manifest, error) {
 	return m, errors.Join(err, root.Close())
 }
 
-func announced(name string, m *Manifest) repair.Manifest {
+func repairManifest(name string, m *Manifest) repair.Manifest {
 	return repair.Manifest{ID: name, Created: m.Created, Cursor: m.Cursor, Scope: m.Scope, HasScope: m.HasScope, Log: m.Log, Owed: m.Owed}
 }
 
-// restorable says to a repair whose error it is, and whether another try may help.
-func restorable(name string, err error) error {
+// repairError adds the artifact's name to err, and repair.ErrArtifactInvalid if a retry cannot help.
+func repairError(name string, err error) error {
 	if errors.Is(err, ErrInvalid) {
 		err = fmt.Errorf("%w: %w", repair.ErrArtifactInvalid, err)
 	}
 	return fmt.Errorf("artifact %q: %w", name, err)
 }
 
-// Fetch imports an artifact into Scratch, and opens it to be read only. One that is no good, or is gone, matches
-// repair.ErrArtifactInvalid.
+// Fetch imports an artifact into Scratch and opens it read-only. If it is invalid or missing, the
+// error matches repair.ErrArtifactInvalid.
 func (s *LocalSource) Fetch(ctx context.Context, m repair.Manifest) (repair.Artifact, error) {
 	a, err := s.fetch(ctx, m.ID)
 	if err != nil {
-		return nil, restorable(m.ID, err)
+		return nil, repairError(m.ID, err)
 	}
 	return a, nil
 }
@@ -142,5 +142,5 @@ func (s *LocalSource) fetch(ctx context.Context, name string) (_ *Opened, err er
 	if err != nil {
 		return nil, fmt.Errorf("open the copy: %w", err)
 	}
-	return NewOpened(opened, scratch, announced(name, &m)), nil
+	return NewOpened(opened, scratch, repairManifest(name, &m)), nil
 }

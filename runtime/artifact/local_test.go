@@ -115,7 +115,7 @@ func TestLocalSourceErrorsThatMayPass(t *testing.T) {
 		passes("fetch on a short machine", err, short)
 	}
 	_, err = (&LocalSource{Dir: g.dir}).Fetch(bounded(t), repair.Manifest{ID: "a"})
-	if err == nil || errors.Is(err, repair.ErrArtifactInvalid) || !strings.Contains(err.Error(), "kinds") {
+	if err == nil || errors.Is(err, repair.ErrArtifactInvalid) || !strings.Contains(err.Error(), "Kinds") {
 		t.Errorf("without kinds: %v", err)
 	}
 	_, err = (&LocalSource{Dir: g.dir, Artifact: src.Artifact, Scratch: dir + "/" + ManifestName}).Fetch(bounded(t), repair.Manifest{ID: "a"})

@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// orphanAge is how old a stage is when nobody works on it any more, where no lock tells.
+// orphanAge is the age at which a staging directory counts as abandoned on systems without flock.
 const orphanAge = 24 * time.Hour
 
-// renameFolder gives a folder its name, also where an empty one has it; any other is an error.
+// renameFolder renames a directory. The target must be absent or an empty directory.
 func renameFolder(from, to string) error {
 	if err := os.Remove(to); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -20,7 +20,7 @@ func renameFolder(from, to string) error {
 	return os.Rename(from, to)
 }
 
-// flock can't lock here: whoever does not wait has the stage only when it is old.
+// flock approximates a lock: without wait, it succeeds only if the file is older than orphanAge.
 func flock(f *os.File, wait bool) (got bool, err error) {
 	if wait {
 		return true, nil

@@ -8,7 +8,7 @@ import (
 	"syscall"
 )
 
-// renameFolder gives a folder its name, also where an empty one has it; any other is an error.
+// renameFolder renames a directory. The target must be absent or an empty directory.
 func renameFolder(from, to string) error {
 	if err := syscall.Rename(from, to); err != nil {
 		return &os.LinkError{Op: "rename", Old: from, New: to, Err: err}
@@ -16,7 +16,8 @@ func renameFolder(from, to string) error {
 	return nil
 }
 
-// flock takes an exclusive lock, which goes with the process, however it ends. Without wait it reports whether it got it.
+// flock takes an exclusive lock, which is released on process exit. Without wait, it returns false
+// if the lock is held.
 func flock(f *os.File, wait bool) (got bool, err error) {
 	how := syscall.LOCK_EX
 	if !wait {

@@ -19,14 +19,14 @@ const (
 	DataName     = "data"
 )
 
-// Schema is the generation of manifests that this build writes; it reads those from 1 on.
+// Schema is the manifest version that this build writes. It reads versions 1 to Schema.
 const Schema = 3
 
-// Limits of a manifest. A fold of 100 GiB has some thousand files.
+// Limits of a manifest. A 100 GiB fold has a few thousand files.
 const (
 	MaxManifest = 64 << 20
 	MaxFiles    = 150_000
-	// MaxPath is the longest path of a file, in bytes: what a tar header takes as it is.
+	// MaxPath is the longest file path in bytes, which is the limit of a plain tar header.
 	MaxPath = 100
 )
 
@@ -37,31 +37,31 @@ func (h Hash) String() string { return hex.EncodeToString(h[:]) }
 
 // File is one file of an artifact.
 type File struct {
-	// Path is below DataName, with slashes.
+	// Path is slash-separated and begins with DataName.
 	Path string
 	Size int64
 	Hash Hash
 }
 
-// Manifest says what an artifact is. It comes from Parse, Export or an import, and is not to be changed.
+// Manifest describes an artifact. It comes from Parse, Export or Import and must not be modified.
 type Manifest struct {
 	Schema int
-	// Backend and Format are the store's, as its Info has them.
+	// Backend and Format are copied from store.Info.
 	Backend string
 	Format  string
-	// Cursor is the position that the files are exactly consistent with; none for an empty fold.
+	// Cursor is the store's cursor at the export. An empty fold has none.
 	Cursor kv.Cursor
-	// Created is when it was exported, in whole seconds.
+	// Created is the time of the export, in whole seconds.
 	Created time.Time
-	// Files are all of them, sorted by path.
+	// Files lists the store's files, sorted by path.
 	Files []File
-	// Scope is what the fold follows; HasScope is false where that is not recorded.
+	// Scope is the fold's key scope. HasScope is false if it is not recorded.
 	Scope    kv.Scope
 	HasScope bool
-	// Bucket is the bucket's name; "" where that is not recorded, as always before schema 3.
+	// Bucket is the bucket's name, or "" if not recorded, as before schema 3.
 	Bucket string
-	// Log is the log that it was folded from, and Owed the audit that it owes; zero where none is recorded, as always
-	// before schema 3.
+	// Log is the source log's identity and Owed the pending audit. They are zero if not recorded,
+	// as before schema 3.
 	Log  kv.Incarnation
 	Owed kv.Owed
 	// Schemas are the schema records of the fold's tables, by the message's full name.
@@ -70,16 +70,16 @@ type Manifest struct {
 	raw []byte
 }
 
-// Bytes are the manifest's bytes as they were read or written; the caller does not write to them.
+// Bytes returns the manifest as it was read or written. The caller must not modify the result.
 func (m *Manifest) Bytes() []byte { return m.raw }
 
-// Hash is the hash of Bytes. As they have the hash of each file, it names the whole artifact.
+// Hash returns the hash of Bytes. It covers each file's hash, so it identifies the whole artifact.
 func (m *Manifest) Hash() Hash { return blake3.Sum256(m.raw) }
 
-// Rank is the cursor's revision, by which artifacts of one log are ordered; 0 without one.
+// Rank returns the cursor's revision, or 0 if there is none. It orders the artifacts of one log.
 func (m *Manifest) Rank() uint64 { return m.Cursor.Revision() }
 
-// Size is what the files add up to.
+// Size returns the total size of the files.
 func (m *Manifest) Size() int64 {
 	n := int64(0)
 	for i := range m.Files {
@@ -88,7 +88,7 @@ func (m *Manifest) Size() int64 {
 	return n
 }
 
-// The JSON form. Whole numbers that a reader may take for floating point, times in nanoseconds, are strings.
+// The JSON form. Nanosecond times are strings, since a reader might parse numbers as floats.
 type (
 	wireManifest struct {
 		Schema  int               `json:"schema_version"`
@@ -156,7 +156,7 @@ func (m *Manifest) wire() *wireManifest {
 	return w
 }
 
-// sealed is the manifest with its bytes: what Parse makes of what is written.
+// sealed encodes m and parses the result, which sets Bytes.
 func (m *Manifest) sealed() (Manifest, error) {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)

@@ -8,7 +8,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// Opened is an artifact that was brought into a scratch folder and opened there: what a repair.Source fetches.
+// Opened is an artifact opened in a scratch directory, as returned by a repair.Source.
 type Opened struct {
 	store.Store
 	scratch  *Scratch
@@ -17,15 +17,16 @@ type Opened struct {
 
 var _ repair.Artifact = (*Opened)(nil)
 
-// NewOpened takes over the store and the scratch folder that it lies in.
+// NewOpened returns an Opened that owns s and the scratch directory that contains it.
 func NewOpened(s store.Store, scratch *Scratch, m repair.Manifest) *Opened {
 	return &Opened{Store: s, scratch: scratch, manifest: m}
 }
 
-// Manifest is what the artifact says of itself.
+// Manifest returns the artifact's description.
 func (a *Opened) Manifest() repair.Manifest { return a.manifest }
 
-// Close closes the store and removes the folder. While the store is in use, it is store.ErrBusy and stays.
+// Close closes the store and removes the directory. If the store is in use, it returns
+// store.ErrBusy and does neither.
 func (a *Opened) Close() error {
 	err := a.Store.Close()
 	if errors.Is(err, store.ErrBusy) {

@@ -15,15 +15,15 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// Parse reads and checks a manifest of schema 1 to 3. It keeps b. Unknown and repeated members are refused, as are values
-// of another type than they should have, and null; but a null scope is none. Its error is an *InvalidError, which matches
-// store.ErrFormat for a schema that is too new.
+// Parse parses and validates a manifest of schema 1 to 3, and retains b. It rejects unknown or
+// duplicate members, wrong types, and null, except that a null scope means none. The error is an
+// *InvalidError, which matches store.ErrFormat if the schema is too new.
 func Parse(b []byte) (Manifest, error) {
 	if len(b) > MaxManifest {
 		return Manifest{}, invalidFor(ErrTooLarge, ManifestName, "%d bytes, the limit is %d", len(b), MaxManifest)
 	}
 	if !utf8.Valid(b) {
-		return Manifest{}, invalid(ManifestName, "not in UTF-8")
+		return Manifest{}, invalid(ManifestName, "invalid UTF-8")
 	}
 	schema, err := schemaOf(b)
 	if err != nil {
@@ -33,7 +33,7 @@ func Parse(b []byte) (Manifest, error) {
 	p := parser{dec: json.NewDecoder(bytes.NewReader(b)), schema: schema}
 	p.dec.UseNumber()
 	if err := p.manifest(&m); err != nil {
-		return Manifest{}, invalidFor(err, ManifestName, "can't be read")
+		return Manifest{}, invalidFor(err, ManifestName, "cannot be parsed")
 	}
 	if err := m.validate(); err != nil {
 		return Manifest{}, err
@@ -41,14 +41,14 @@ func Parse(b []byte) (Manifest, error) {
 	return m, nil
 }
 
-// schemaOf looks ahead at the schema's number, since what follows may be of a schema that this build doesn't know. It
-// refuses what is not one JSON value.
+// schemaOf reads the schema version first, since the rest may be in an unknown schema. It also
+// checks that b is a single JSON value.
 func schemaOf(b []byte) (int, error) {
 	var head struct {
 		Schema int `json:"schema_version"`
 	}
 	if err := json.Unmarshal(b, &head); err != nil {
-		return 0, invalidFor(err, ManifestName, "can't be read")
+		return 0, invalidFor(err, ManifestName, "cannot be parsed")
 	}
 	if head.Schema > Schema {
 		return 0, invalidFor(store.ErrFormat, ManifestName, "schema %d, this build reads 1 to %d", head.Schema, Schema)
@@ -56,7 +56,7 @@ func schemaOf(b []byte) (int, error) {
 	return head.Schema, nil
 }
 
-// parser reads JSON member by member, each by the type that it must have.
+// parser is a strict, token-based JSON reader.
 type parser struct {
 	dec    *json.Decoder
 	schema int
@@ -106,16 +106,16 @@ func (p *parser) object(members []member) error {
 	return p.members(members)
 }
 
-// members reads an object whose beginning was read.
+// members reads the rest of an object after its opening brace.
 func (p *parser) members(members []member) error {
 	var seen uint64
 	err := p.each(func(name string) error {
 		i := slices.IndexFunc(members, func(m member) bool { return m.name == name })
 		switch {
 		case i < 0:
-			return fmt.Errorf("%q is not known in schema %d", name, p.schema)
+			return fmt.Errorf("unknown member %q in schema %d", name, p.schema)
 		case seen&(1<<i) != 0:
-			return fmt.Errorf("%q is there twice", name)
+			return fmt.Errorf("%q appears twice", name)
 		}
 		seen |= 1 << i
 		if err := members[i].read(); err != nil {
@@ -134,7 +134,7 @@ func (p *parser) members(members []member) error {
 	return nil
 }
 
-// each calls read for each member of an object whose beginning was read.
+// each calls read for each member after an object's opening brace.
 func (p *parser) each(read func(name string) error) error {
 	for p.dec.More() {
 		var name string
@@ -156,7 +156,7 @@ func (p *parser) list(read func() error) error {
 	return p.elements(read)
 }
 
-// elements reads a list whose beginning was read.
+// elements reads the rest of a list after its opening bracket.
 func (p *parser) elements(read func() error) error {
 	for i := 0; p.dec.More(); i++ {
 		if err := read(); err != nil {
@@ -169,7 +169,7 @@ func (p *parser) elements(read func() error) error {
 func (p *parser) delim(want json.Delim) error {
 	tok, err := p.dec.Token()
 	if err == nil && tok != want {
-		return fmt.Errorf("%v is not %v", tok, want)
+		return fmt.Errorf("got %v, want %v", tok, want)
 	}
 	return err
 }
@@ -181,13 +181,13 @@ func (p *parser) text(into *string) error {
 	}
 	s, ok := tok.(string)
 	if !ok {
-		return fmt.Errorf("%v is not a text", tok)
+		return fmt.Errorf("%v is not a string", tok)
 	}
 	*into = s
 	return nil
 }
 
-// number is the text of a number, or of one in a string.
+// number returns the text of the next number, which must be quoted or not as given.
 func (p *parser) number(quoted bool) (string, error) {
 	tok, err := p.dec.Token()
 	if err != nil {
@@ -199,7 +199,7 @@ func (p *parser) number(quoted bool) (string, error) {
 	if n, ok := tok.(json.Number); ok && !quoted {
 		return n.String(), nil
 	}
-	return "", fmt.Errorf("%v is not a number of this form", tok)
+	return "", fmt.Errorf("%v is not a number, or is quoted incorrectly", tok)
 }
 
 func (p *parser) integer(into *int) error {
@@ -215,7 +215,7 @@ func (p *parser) signed(quoted bool) (int64, error) {
 	}
 	n, err := strconv.ParseInt(s, 10, 64)
 	if err == nil && strconv.FormatInt(n, 10) != s {
-		err = fmt.Errorf("%q is no whole number", s)
+		err = fmt.Errorf("%q is not a canonical integer", s)
 	}
 	return n, err
 }
@@ -256,7 +256,7 @@ const maxUnix = 253402300799
 func (p *parser) created(t *time.Time) error {
 	n, err := p.signed(false)
 	if err == nil && (n < 0 || n > maxUnix) {
-		err = fmt.Errorf("%d is no time", n)
+		err = fmt.Errorf("time %d is out of range", n)
 	}
 	*t = time.Unix(n, 0).UTC()
 	return err
@@ -302,7 +302,7 @@ func (p *parser) scope(m *Manifest) error {
 		m.HasScope = true
 		return nil
 	case tok != json.Delim('{') && (tok != json.Delim('[') || p.schema != 2):
-		return fmt.Errorf("%v is no scope", tok)
+		return fmt.Errorf("invalid scope %v", tok)
 	}
 	var prefixes []string
 	add := func() error {
@@ -318,7 +318,7 @@ func (p *parser) scope(m *Manifest) error {
 			{scopePrefixes, true, func() error { forms++; return p.list(add) }},
 		})
 		if err == nil && forms != 1 {
-			err = fmt.Errorf("%d forms of scope", forms)
+			err = fmt.Errorf("%d forms of scope, want 1", forms)
 		}
 	}
 	if err != nil {
@@ -329,7 +329,7 @@ func (p *parser) scope(m *Manifest) error {
 	return err
 }
 
-// maxSamples is far above what a fold notes.
+// maxSamples is far more than a fold records.
 const maxSamples = 64
 
 func (p *parser) log(i *kv.Incarnation) error {
@@ -354,7 +354,7 @@ func (p *parser) log(i *kv.Incarnation) error {
 
 func (p *parser) ageLimit(into *int64) (err error) {
 	if *into, err = p.signed(true); err == nil && *into <= 0 {
-		err = fmt.Errorf("%d is no limit", *into)
+		err = fmt.Errorf("limit %d is not positive", *into)
 	}
 	return err
 }
@@ -371,7 +371,7 @@ func (p *parser) owed(o *kv.Owed) error {
 				return nil
 			}
 		}
-		return fmt.Errorf("%q is no reason for an audit, or is there twice", name)
+		return fmt.Errorf("unknown or duplicate audit reason %q", name)
 	}
 	return p.object([]member{
 		{"why", false, func() error { return p.list(why) }},
@@ -386,7 +386,7 @@ func (p *parser) schemas(m *Manifest) error {
 	m.Schemas = map[string]string{}
 	return p.each(func(name string) error {
 		if _, ok := m.Schemas[name]; ok {
-			return fmt.Errorf("%q is there twice", name)
+			return fmt.Errorf("%q appears twice", name)
 		}
 		var record string
 		err := p.text(&record)

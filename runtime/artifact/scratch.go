@@ -6,11 +6,12 @@ import (
 	"path/filepath"
 )
 
-// Scratch is a hidden folder for what must not outlive its process: where that is killed, the next one that works in the
-// same folder removes it, as CleanStages does.
+// Scratch is a hidden temporary directory. If its process is killed, the next export, import or
+// CleanStages in the same parent removes it.
 type Scratch struct{ stage *stage }
 
-// NewScratch makes a folder in parent, which is made when it is not there, and removes what dead processes left in it.
+// NewScratch creates a Scratch in parent. It creates parent if needed, and removes directories that
+// dead processes left there.
 func NewScratch(parent string) (*Scratch, error) {
 	parent, err := filepath.Abs(parent)
 	if err != nil {
@@ -21,15 +22,15 @@ func NewScratch(parent string) (*Scratch, error) {
 	}
 	s, err := newStage(filepath.Join(parent, stagePrefix+"none"), nil)
 	if err != nil {
-		return nil, fmt.Errorf("scratch folder: %w", told(err))
+		return nil, fmt.Errorf("scratch folder: %w", markDiskFull(err))
 	}
 	return &Scratch{stage: s}, nil
 }
 
-// Dir is the folder. What is put in it must not be named as what is there already.
+// Dir returns the directory's path. Callers must not replace the lock file that it contains.
 func (s *Scratch) Dir() string { return s.stage.dir }
 
-// Remove removes the folder with all that is in it. It may be called again.
+// Remove removes the directory and its contents. It may be called more than once.
 func (s *Scratch) Remove() error {
 	if err := s.stage.remove(); err != nil {
 		return fmt.Errorf("scratch folder: %w", err)

@@ -11,16 +11,17 @@ import (
 	"sync"
 )
 
-// stagePrefix begins the names of folders in which something is made. Such a folder has a lock's file, whose lock its
-// process holds, and the folder that is made.
+// A staging directory's name starts with stagePrefix. It contains a lock file, held by its process,
+// and the directory being built.
 const (
 	stagePrefix = ".fold-artifact-"
 	stageLock   = "lock"
 	stageNew    = "new"
-	stageDead   = ".dead" // ends the name of one that is being removed
+	stageDead   = ".dead" // suffix while it is being removed
 )
 
-// steps hears of each step that changes the disk, before it; its error is that step's. Nil hears nothing.
+// steps is an optional test hook, called before each step that changes the disk. Its error fails
+// the step.
 type steps func(name string) error
 
 func (s steps) at(name string) error {
@@ -30,8 +31,8 @@ func (s steps) at(name string) error {
 	return s(name)
 }
 
-// inTurn are the same steps, heard of one after the other.
-func (s steps) inTurn() steps {
+// serialized serializes calls of s.
+func (s steps) serialized() steps {
 	if s == nil {
 		return nil
 	}
@@ -43,17 +44,17 @@ func (s steps) inTurn() steps {
 	}
 }
 
-// stage is a hidden folder beside a destination, so that what is in it gets there by one rename.
+// stage is a hidden directory next to dest, so that one rename can publish its contents.
 type stage struct {
 	dest string
 	dir  string
 	lock *os.File
 	step steps
-	// published: dest is there.
+	// published is set after the rename to dest.
 	published bool
 }
 
-// newStage makes a stage beside dest, which must be absent or an empty folder, in a folder that is there.
+// newStage creates a stage next to dest, which must be absent or empty. Its parent must exist.
 func newStage(dest string, step steps) (*stage, error) {
 	dest, err := filepath.Abs(dest)
 	if err != nil {
@@ -63,7 +64,7 @@ func newStage(dest string, step steps) (*stage, error) {
 		return nil, err
 	}
 	parent := filepath.Dir(dest)
-	// What can't be removed is somebody else's, and whoever asks by CleanStages is told of it.
+	// A stage that cannot be removed belongs to another user. Only CleanStages reports it.
 	_ = CleanStages(parent)
 	const tries = 100
 	for range tries {
@@ -72,11 +73,11 @@ func newStage(dest string, step steps) (*stage, error) {
 			return nil, err
 		}
 		if s != nil {
-			s.dest, s.step = dest, step.inTurn()
+			s.dest, s.step = dest, step.serialized()
 			return s, nil
 		}
 	}
-	return nil, fmt.Errorf("%d new folders in %s were removed at once", tries, parent)
+	return nil, fmt.Errorf("%d staging directories in %s were removed right after their creation", tries, parent)
 }
 
 func checkDest(dest string) error {
@@ -88,7 +89,7 @@ func checkDest(dest string) error {
 		return err
 	}
 	if !i.IsDir() {
-		return fmt.Errorf("%s is there, and is no folder", dest)
+		return fmt.Errorf("%s exists and is not a directory", dest)
 	}
 	d, err := os.Open(dest)
 	if err != nil {
@@ -105,7 +106,7 @@ func checkDest(dest string) error {
 	return err
 }
 
-// tryStage makes a folder and takes its lock. It is nil when a cleaner came in between, and took both for a dead one's.
+// tryStage creates and locks a stage. It returns nil if a concurrent cleanup removed it first.
 func tryStage(parent string) (*stage, error) {
 	dir, err := os.MkdirTemp(parent, stagePrefix+"*")
 	if err != nil {
@@ -121,9 +122,9 @@ func tryStage(parent string) (*stage, error) {
 	return &stage{dir: dir, lock: lock}, nil
 }
 
-// takeLock opens a stage's lock file and takes the lock. It is fs.ErrNotExist when the file was removed meanwhile, or is a
-// link, and nil without wait when somebody has it. Others may write to the folder that stages are in, as to the system's
-// temporary one, so no link out of it is followed.
+// takeLock locks a stage's lock file. It returns fs.ErrNotExist if the file was removed meanwhile
+// or is a link, and a nil file if the lock is held and wait is false. The parent may be writable by
+// others, like /tmp, so links out of it are not followed.
 func takeLock(stage string, wait bool) (*os.File, error) {
 	root, err := os.OpenRoot(filepath.Dir(stage))
 	if err != nil {
@@ -151,9 +152,8 @@ func takeLock(stage string, wait bool) (*os.File, error) {
 	return f, nil
 }
 
-// CleanStages removes the hidden folders in parent that exports and imports of dead processes left there. Those that
-// somebody is at work in stay, in this process and in others. Exports and imports do it for the folder of their
-// destination.
+// CleanStages removes the staging directories that dead processes left in parent, and keeps those
+// in use by any process. Exports and imports call it for their destination's parent.
 func CleanStages(parent string) error {
 	entries, err := os.ReadDir(parent)
 	if err != nil {
@@ -171,15 +171,15 @@ func CleanStages(parent string) error {
 	return all
 }
 
-// cleanStage takes a dead stage's name away before it removes what is in it: whoever made it just now finds that it is
-// gone, and never has a part of it.
+// cleanStage renames an unlocked stage before emptying it, so that a process that has just created
+// it finds it gone rather than half removed.
 func cleanStage(dir string) error {
 	if strings.HasSuffix(dir, stageDead) {
 		return os.RemoveAll(dir)
 	}
 	lock, err := takeLock(dir, false)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // another one cleans too
+		return nil // removed concurrently
 	}
 	if err != nil || lock == nil {
 		return err
@@ -190,7 +190,7 @@ func cleanStage(dir string) error {
 	return errors.Join(os.RemoveAll(dir+stageDead), lock.Close())
 }
 
-// new is the path of the folder that is made.
+// new returns the path of the directory being built.
 func (s *stage) new() string { return filepath.Join(s.dir, stageNew) }
 
 // publish renames a folder of the stage, in which everything is synced, to the destination.
@@ -204,7 +204,7 @@ func (s *stage) publish(from string) error {
 		return err
 	}
 	if err := s.syncDir(filepath.Dir(s.dest)); err != nil {
-		// It could be gone after a loss of power, so it is now.
+		// The rename is not durable, so undo it.
 		err = errors.Join(err, os.Rename(s.dest, from))
 		if empty {
 			err = errors.Join(err, os.Mkdir(s.dest, 0o700))
@@ -215,8 +215,8 @@ func (s *stage) publish(from string) error {
 	return nil
 }
 
-// remove removes the stage and what is left in it. It may be called again. After publish it does not fail: what could not
-// be removed is an empty folder, and the next one to clean up tries again.
+// remove removes the stage and is idempotent. After publish it ignores errors: at most an empty
+// directory remains, for the next cleanup.
 func (s *stage) remove() error {
 	if s.lock == nil {
 		return nil
@@ -263,7 +263,7 @@ func (s *stage) syncFile(f *os.File) error {
 	return f.Sync()
 }
 
-// writeManifest writes the manifest into dir, durably but for the folder.
+// writeManifest writes and syncs the manifest, but does not sync dir.
 func (s *stage) writeManifest(dir string, m *Manifest) error {
 	if err := s.step.at("manifest"); err != nil {
 		return err

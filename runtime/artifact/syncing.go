@@ -9,8 +9,8 @@ import (
 // syncers is how many files are synced at once while the next one is written.
 const syncers = 2
 
-// syncing syncs and closes files on goroutines of its own. end waits for them.
-type syncing struct {
+// fileSyncer syncs and closes files on goroutines of its own. end waits for them.
+type fileSyncer struct {
 	stage *stage
 	slots chan struct{}
 	wg    sync.WaitGroup
@@ -19,10 +19,12 @@ type syncing struct {
 	err error
 }
 
-func newSyncing(s *stage) *syncing { return &syncing{stage: s, slots: make(chan struct{}, syncers)} }
+func newFileSyncer(s *stage) *fileSyncer {
+	return &fileSyncer{stage: s, slots: make(chan struct{}, syncers)}
+}
 
-// add takes a file that is written. It waits while there are many, and returns what an earlier one failed with.
-func (y *syncing) add(f *os.File) error {
+// add syncs and closes f in the background, waiting for a free slot. It returns the errors so far.
+func (y *fileSyncer) add(f *os.File) error {
 	y.slots <- struct{}{}
 	y.wg.Go(func() {
 		defer func() { <-y.slots }()
@@ -35,14 +37,14 @@ func (y *syncing) add(f *os.File) error {
 	return y.failed()
 }
 
-func (y *syncing) failed() error {
+func (y *fileSyncer) failed() error {
 	y.mu.Lock()
 	defer y.mu.Unlock()
 	return y.err
 }
 
-// end waits until all files are synced, and returns what failed.
-func (y *syncing) end() error {
+// end waits for all syncs and returns their errors.
+func (y *fileSyncer) end() error {
 	y.wg.Wait()
 	return y.failed()
 }

@@ -11,9 +11,9 @@ import (
 	"strings"
 )
 
-// A packed artifact is a tar stream: the manifest, and each file in the manifest's order, as regular files with no owner
-// and no time, so that it is a function of the artifact. It is read by comparing each header with the one that it must
-// have: nothing that an archive can hold beside that gets in. For schemas 1 and 2 see unpackAnyTar.
+// A packed artifact is a deterministic tar stream: the manifest, then its files in order, as
+// regular files without owner or time. The reader compares each header with the expected bytes, so
+// no other tar feature is accepted. For schemas 1 and 2 see unpackAnyTar.
 const (
 	tarBlock   = 512
 	tarTrailer = 2 * tarBlock
@@ -32,7 +32,7 @@ func (m *Manifest) PackedSize() int64 {
 
 func tarPadding(size int64) int { return int((tarBlock - size%tarBlock) % tarBlock) }
 
-// tarHeader is the header of a regular file. Its name has at most MaxPath bytes.
+// tarHeader returns the header of a regular file whose name has at most MaxPath bytes.
 func tarHeader(name string, size int64) []byte {
 	b := make([]byte, tarBlock)
 	copy(b, name)
@@ -42,7 +42,7 @@ func tarHeader(name string, size int64) []byte {
 	}{
 		{100, "0000600\x00"}, {108, "0000000\x00"}, {116, "0000000\x00"}, // mode, user, group
 		{136, "00000000000\x00"},                   // time
-		{148, "        "},                          // checksum, as it counts itself
+		{148, "        "},                          // checksum, spaces while it is computed
 		{156, "0"},                                 // a regular file
 		{257, "ustar\x0000"},                       // format
 		{329, "0000000\x00"}, {337, "0000000\x00"}, // device
@@ -65,8 +65,8 @@ func tarHeader(name string, size int64) []byte {
 	return b
 }
 
-// Pack writes the artifact in dir, which has the manifest m, as a tar stream. The files are hashed on the way: one that
-// is not what m says ends the stream with an error before its last file's end.
+// Pack writes the artifact in dir, whose manifest is m, to w as a tar stream. It hashes the files
+// as it goes. On a mismatch it returns an error and leaves the stream incomplete.
 func Pack(ctx context.Context, dir string, m Manifest, w io.Writer) error {
 	if err := pack(ctx, dir, &m, w); err != nil {
 		return fmt.Errorf("pack %s: %w", dir, err)
@@ -81,7 +81,7 @@ func pack(ctx context.Context, dir string, m *Manifest, w io.Writer) error {
 	}
 	defer root.Close()
 	if !bytes.Equal(there.raw, m.raw) {
-		return invalid(ManifestName, "it is not the one that was to be packed")
+		return invalid(ManifestName, "differs from the manifest passed to Pack")
 	}
 	if err := checkNames(ctx, root, m); err != nil {
 		return err
@@ -89,7 +89,7 @@ func pack(ctx context.Context, dir string, m *Manifest, w io.Writer) error {
 	err = packFile(w, ManifestName, int64(len(m.raw)), func() error { _, err := w.Write(m.raw); return err })
 	for _, f := range m.Files {
 		if err == nil {
-			err = packFile(w, f.Path, f.Size, func() error { return pourFile(ctx, w, root, f) })
+			err = packFile(w, f.Path, f.Size, func() error { return copyVerified(ctx, w, root, f) })
 		}
 	}
 	if err == nil {
@@ -109,25 +109,25 @@ func packFile(w io.Writer, name string, size int64, content func() error) error 
 	return err
 }
 
-// Unpack reads a packed artifact with the manifest m, which is trusted as far as the caller trusts its origin, and makes it
-// a folder at dir, with the checks and the promises of Import. It reads r to its end.
+// Unpack reads a packed artifact from r up to EOF and writes it to dir, with the checks and
+// guarantees of Import. The stream is verified against m, so m must come from a trusted source.
 func Unpack(ctx context.Context, r io.Reader, m Manifest, dir string, o Options) error {
-	if err := (&intake{m: &m, o: &o, whole: true}).unpack(ctx, r, dir); err != nil {
-		return fmt.Errorf("unpack to %s: %w", dir, told(err))
+	if err := (&importer{m: &m, o: &o, whole: true}).unpack(ctx, r, dir); err != nil {
+		return fmt.Errorf("unpack to %s: %w", dir, markDiskFull(err))
 	}
 	return nil
 }
 
-// ImportPacked reads a packed artifact with the manifest m, and makes its store the folder dest, as Import does, without
-// the artifact on disk in between.
+// ImportPacked is like Import, but reads a packed artifact with the manifest m from r, without an
+// intermediate copy on disk.
 func ImportPacked(ctx context.Context, r io.Reader, m Manifest, dest string, o Options) error {
-	if err := (&intake{m: &m, o: &o}).unpack(ctx, r, dest); err != nil {
-		return fmt.Errorf("import to %s: %w", dest, told(err))
+	if err := (&importer{m: &m, o: &o}).unpack(ctx, r, dest); err != nil {
+		return fmt.Errorf("import to %s: %w", dest, markDiskFull(err))
 	}
 	return nil
 }
 
-func (in *intake) unpack(ctx context.Context, r io.Reader, dest string) error {
+func (in *importer) unpack(ctx context.Context, r io.Reader, dest string) error {
 	return in.run(ctx, dest, func(into *os.Root) error {
 		if in.m.Schema < 3 {
 			return in.unpackAnyTar(ctx, r, into)
@@ -139,8 +139,8 @@ func (in *intake) unpack(ctx context.Context, r io.Reader, dest string) error {
 		for _, f := range in.m.Files {
 			err := t.file(ctx, f.Path, f.Size, func() error {
 				return in.take(into, f, func(w io.Writer) error {
-					h, err := pour(ctx, w, t.r, f.Size)
-					return judged(f, h, err)
+					h, err := copyHashed(ctx, w, t.r, f.Size)
+					return checkCopied(f, h, err)
 				})
 			})
 			if err != nil {
@@ -151,7 +151,7 @@ func (in *intake) unpack(ctx context.Context, r io.Reader, dest string) error {
 			return err
 		}
 		if err := atEnd(t.r); errors.Is(err, errLonger) {
-			return invalidFor(err, "the stream's end", "it goes on")
+			return invalidFor(err, "the stream's end", "data follows the tar trailer")
 		} else if err != nil {
 			return err
 		}
@@ -162,7 +162,7 @@ func (in *intake) unpack(ctx context.Context, r io.Reader, dest string) error {
 // tarReader reads a stream that must be the packed artifact of one manifest.
 type tarReader struct{ r io.Reader }
 
-// file reads the header that a file must have, its content by read, and the padding.
+// file checks a file's header, calls read for its content, and checks the padding.
 func (t *tarReader) file(ctx context.Context, name string, size int64, read func() error) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -193,7 +193,7 @@ func (t *tarReader) manifest(m *Manifest) error {
 
 func (t *tarReader) full(b []byte, name string) error {
 	_, err := io.ReadFull(t.r, b)
-	return cut(err, name)
+	return markTruncated(err, name)
 }
 
 func (t *tarReader) zeros(n int, name string) error {
@@ -202,19 +202,19 @@ func (t *tarReader) zeros(n int, name string) error {
 		return err
 	}
 	if len(bytes.Trim(b, "\x00")) > 0 {
-		return invalid(name, "the stream has data where there must be none")
+		return invalid(name, "the stream has nonzero padding")
 	}
 	return nil
 }
 
-func cut(err error, name string) error {
+func markTruncated(err error, name string) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return invalidFor(io.ErrUnexpectedEOF, name, "the stream ends too early")
 	}
 	return err
 }
 
-// tarEntry describes a header for people.
+// tarEntry describes a header for an error message.
 func tarEntry(b []byte) string {
 	field := func(from, to int) string { s, _, _ := strings.Cut(string(b[from:to]), "\x00"); return s }
 	return fmt.Sprintf("an entry of type %s named %q, of size %q", strconv.QuoteToASCII(field(156, 157)), field(0, 100), field(124, 136))

@@ -10,10 +10,10 @@ import (
 	"unicode"
 )
 
-// maxBytes is the most that the files may add up to: packed, with a header for each, their size is a number still.
+// maxBytes limits the total file size, so that the packed size cannot overflow an int64.
 const maxBytes = math.MaxInt64 - 1<<40
 
-// validate sorts the files and checks what no single member shows.
+// validate sorts the files and checks the constraints that span members.
 func (m *Manifest) validate() error {
 	if m.Schema < 1 {
 		return invalid(ManifestName, "schema %d; schemas begin at 1", m.Schema)
@@ -31,15 +31,15 @@ func (m *Manifest) validate() error {
 	for i, f := range m.Files {
 		switch {
 		case i > 0 && m.Files[i-1].Path == f.Path:
-			return invalid(ManifestName, "file %q is there twice", f.Path)
+			return invalid(ManifestName, "file %q appears twice", f.Path)
 		case seen[strings.ToLower(f.Path)]: // one file on some file systems
-			return invalid(ManifestName, "file %q is there in other letters too", f.Path)
+			return invalid(ManifestName, "file %q differs from another only in case", f.Path)
 		case folders[f.Path]:
-			return invalid(ManifestName, "file %q is a folder too", f.Path)
+			return invalid(ManifestName, "file %q is also a directory", f.Path)
 		case f.Size < 0:
 			return invalid(ManifestName, "file %q has %d bytes", f.Path, f.Size)
 		case f.Size > maxBytes-sum:
-			return invalid(ManifestName, "the files' sizes are beyond all numbers")
+			return invalid(ManifestName, "the total file size overflows")
 		}
 		sum += f.Size
 		seen[strings.ToLower(f.Path)] = true
@@ -50,13 +50,13 @@ func (m *Manifest) validate() error {
 	return nil
 }
 
-// badPath is what is wrong with a file's path; "" for nothing.
+// badPath returns the reason why p is invalid, or "".
 func badPath(p string) string {
 	switch {
 	case len(p) > MaxPath:
 		return "the path is too long"
 	case !strings.HasPrefix(p, DataName+"/"), p != path.Clean(p), !filepath.IsLocal(filepath.FromSlash(p)):
-		return "the path is not one below " + DataName
+		return "the path is not a clean path below " + DataName
 	case strings.ContainsFunc(p, func(r rune) bool {
 		return r == '\\' || r == ':' || r == unicode.ReplacementChar || !unicode.IsPrint(r)
 	}):
@@ -65,7 +65,7 @@ func badPath(p string) string {
 	return ""
 }
 
-// folders are the folders that the files are in.
+// folders returns the set of directories that contain the files.
 func (m *Manifest) folders() map[string]bool {
 	all := map[string]bool{DataName: true}
 	for _, f := range m.Files {

@@ -19,13 +19,13 @@ func TestManifestsOfOtherFileSystems(t *testing.T) {
 		files  []string
 	}{
 		{"", []string{file("data/a", 1), file("data/b", maxBytes-1)}},
-		{"in other letters", []string{file("data/A", 1), file("data/a", 1)}},
-		{"in other letters", []string{file("data/Z/x", 1), file("data/b", 1), file("data/z/X", 1)}},
-		{"there twice", []string{file("data/a", 1), file("data/a", 1)}},
+		{"only in case", []string{file("data/A", 1), file("data/a", 1)}},
+		{"only in case", []string{file("data/Z/x", 1), file("data/b", 1), file("data/z/X", 1)}},
+		{"appears twice", []string{file("data/a", 1), file("data/a", 1)}},
 		{"not allowed", []string{file("data/a\u202eb", 1)}},
 		{"not allowed", []string{file("data/a\u200bb", 1)}},
-		{"beyond", []string{file("data/a", math.MaxInt64)}},
-		{"beyond", []string{file("data/a", maxBytes), file("data/b", 1)}},
+		{"overflows", []string{file("data/a", math.MaxInt64)}},
+		{"overflows", []string{file("data/a", maxBytes), file("data/b", 1)}},
 	} {
 		raw := `{"schema_version": 1, "backend": "x", "backend_version": "1", "cursor_hex": "", "created_at_unix": 0, "files": [` + strings.Join(c.files, ", ") + `]}`
 		m, err := Parse([]byte(raw))

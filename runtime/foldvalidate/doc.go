@@ -1,5 +1,5 @@
-// Package foldvalidate judges the values of tables that say validate: true by the buf.validate rules of their messages,
-// with protovalidate. It is a package of its own so that a program without such tables has no CEL in it.
+// Package foldvalidate uses protovalidate to check the buf.validate rules of tables that set
+// validate: true. It is a separate package so that other programs do not link CEL.
 //
 //	v, err := foldvalidate.New(&routesv1.Route{}, &routesv1.Node{})
 //	b := fold.NewBuilder(bucket, store, fold.Options{Validator: v})

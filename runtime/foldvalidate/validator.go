@@ -12,16 +12,17 @@ import (
 	fold "github.com/typedfold/fold/runtime"
 )
 
-// Validator is a fold.Validator over protovalidate. It is safe for concurrent use; one serves all tables and writers of a
-// program, which keeps the memory of compiled rules down.
+// Validator implements fold.Validator with protovalidate. It is safe for concurrent use. Share one
+// among all tables and writers to save the memory of compiled rules.
 //
-// What it says of a value is never the value of a field that is marked debug_redact, nor of one inside of such a field.
+// Its errors never contain the value of a field marked debug_redact, or of a field nested in one.
 type Validator struct {
 	v protovalidate.Validator
 }
 
-// New makes a validator and compiles the rules of the messages, and of all messages in them, which takes tens of
-// milliseconds and would else be done at the first value. An error is a rule that does not compile.
+// New returns a Validator with the rules of the messages and their nested messages precompiled.
+// That takes tens of milliseconds, which the first value would otherwise pay. It returns an error
+// if a rule does not compile.
 func New(messages ...proto.Message) (*Validator, error) {
 	v, err := protovalidate.New(protovalidate.WithMessages(messages...))
 	if err != nil {
@@ -30,8 +31,8 @@ func New(messages ...proto.Message) (*Validator, error) {
 	return Wrap(v, messages...)
 }
 
-// Wrap is New over a validator with options of its own. One whose rules depend on the time, or that resolves extensions
-// differently from node to node, has nodes serve different rows.
+// Wrap is like New, but uses an existing validator. If its rules depend on the time, or it resolves
+// extensions differently across nodes, the nodes may serve different rows.
 func Wrap(v protovalidate.Validator, messages ...proto.Message) (*Validator, error) {
 	if v == nil {
 		return nil, errors.New("make validator: nil")
@@ -45,8 +46,8 @@ func Wrap(v protovalidate.Validator, messages ...proto.Message) (*Validator, err
 	return own, nil
 }
 
-// Prepare compiles the rules of the message, and of all messages in it. A fold does so with each table's message when
-// the table is registered, so that a rule that does not compile refuses the table, and not each of its values.
+// Prepare compiles the rules of m and its nested messages. A fold calls it when a table is
+// registered, so that a broken rule fails the registration instead of rejecting every value.
 func (v *Validator) Prepare(m proto.Message) error {
 	return v.prepare(m.ProtoReflect().Descriptor(), map[protoreflect.FullName]bool{})
 }
@@ -56,7 +57,7 @@ func (v *Validator) prepare(md protoreflect.MessageDescriptor, seen map[protoref
 		return nil
 	}
 	seen[md.FullName()] = true
-	// An empty message is judged by every rule that stands at its type and its fields, so that each is compiled.
+	// Validating an empty message compiles all rules of its type and fields.
 	if err := v.v.Validate(dynamicpb.NewMessage(md)); errors.As(err, new(*protovalidate.CompilationError)) {
 		return fmt.Errorf("rules of %s: %w", md.FullName(), err)
 	}
@@ -71,8 +72,8 @@ func (v *Validator) prepare(md protoreflect.MessageDescriptor, seen map[protoref
 	return nil
 }
 
-// Validate judges a message. Its error is a *fold.Rejection with code VALIDATION, the path of the first field that broke
-// a rule, and an *Error.
+// Validate checks m. The error is a *fold.Rejection with code VALIDATION and the path of the first
+// invalid field, wrapping an *Error.
 func (v *Validator) Validate(m proto.Message) error {
 	err := v.v.Validate(m)
 	if err == nil {
@@ -84,7 +85,7 @@ func (v *Validator) Validate(m proto.Message) error {
 	switch {
 	case errors.As(err, &broken):
 		out.add(md, broken.Violations)
-	case redacted(md, nil): // a rule's own failure may quote what it failed on
+	case redacted(md, nil): // an evaluation error may quote the value
 		out.Violations = []Violation{{Text: "a rule could not be evaluated"}}
 	default:
 		out.Violations = []Violation{{Text: clip(err.Error(), maxText)}}

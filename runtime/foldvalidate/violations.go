@@ -11,17 +11,17 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 )
 
-// Bounds of an Error: a list of many wrong elements breaks as many rules.
+// Size limits of an Error, since each element of a long list can be a violation.
 const (
 	maxViolations = 16
 	maxText       = 512 // bytes, of one text or path
 )
 
-// Error is the rules that a message breaks.
+// Error lists the rules that a message violates.
 type Error struct {
 	// Violations are the first 16, in the order of the schema.
 	Violations []Violation
-	// More is how many were left out.
+	// More is the number of omitted violations.
 	More int
 }
 
@@ -69,8 +69,8 @@ func (e *Error) add(md protoreflect.MessageDescriptor, all []*protovalidate.Viol
 	e.More = len(all) - len(e.Violations)
 }
 
-// pathOf is the text of a field's path in a message, and whether a rule's text may quote what is to be redacted: a field on
-// the way is, or one inside of what the path leads to. The key of a redacted map is left out of the path.
+// pathOf formats a field path. secret is true if a field on or below the path is redacted, so that
+// the rule's message must not be shown. Keys of redacted maps are omitted.
 func pathOf(md protoreflect.MessageDescriptor, path *validate.FieldPath) (text string, secret bool) {
 	var b strings.Builder
 	at := md
@@ -83,7 +83,7 @@ func pathOf(md protoreflect.MessageDescriptor, path *validate.FieldPath) (text s
 		if at != nil {
 			fd = at.Fields().ByNumber(protoreflect.FieldNumber(element.GetFieldNumber()))
 		}
-		// What the descriptors here don't know, such as an extension, is treated as one that is redacted.
+		// Treat unknown fields, such as extensions, as redacted.
 		secret = secret || fd == nil || isRedacted(fd)
 		if !secret || element.WhichSubscript() == validate.FieldPathElement_Index_case {
 			b.WriteString(subscript(element))
@@ -143,7 +143,7 @@ func redacted(md protoreflect.MessageDescriptor, seen map[protoreflect.FullName]
 	return false
 }
 
-// clip is s cut to at most n bytes, not within a character.
+// clip truncates s to n bytes at a character boundary, and marks the cut with an ellipsis.
 func clip(s string, n int) string {
 	if len(s) <= n {
 		return s

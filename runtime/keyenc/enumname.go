@@ -6,7 +6,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// AppendEnumName appends the name of an enum's value. A number without a name is refused.
+// AppendEnumName appends the name of an enum value. It returns an error if n has no name.
 func AppendEnumName(dst []byte, e protoreflect.EnumDescriptor, n protoreflect.EnumNumber) ([]byte, error) {
 	v := e.Values().ByNumber(n)
 	if v == nil {
@@ -15,8 +15,7 @@ func AppendEnumName(dst []byte, e protoreflect.EnumDescriptor, n protoreflect.En
 	return append(dst, v.Name()...), nil
 }
 
-// ParseEnumName reads the name of an enum's value. The second name of a number, which an alias gives it, is not
-// canonical.
+// ParseEnumName parses the name of an enum value. An alias is not canonical.
 func ParseEnumName(e protoreflect.EnumDescriptor, token string) (protoreflect.EnumNumber, error) {
 	v := e.Values().ByName(protoreflect.Name(token))
 	if v == nil {

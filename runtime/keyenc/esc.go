@@ -7,7 +7,7 @@ import (
 
 const upperHex = "0123456789ABCDEF"
 
-// escSelf holds the bytes that stand for themselves in ESC: 0-9, A-Z, a-y.
+// escSelf marks the bytes that ESC leaves unescaped: 0-9, A-Z, a-y.
 var escSelf = func() (t [256]bool) {
 	for c := range t {
 		t[c] = c >= '0' && c <= '9' || c >= 'A' && c <= 'Z' || c >= 'a' && c <= 'y'
@@ -67,7 +67,7 @@ func ParseESC(token string) (string, error) {
 	return b.String(), nil
 }
 
-// escRun is the number of leading bytes that stand for themselves.
+// escRun returns the number of leading unescaped bytes.
 func escRun(token string) int {
 	for i := 0; i < len(token); i++ {
 		if !escSelf[token[i]] {
@@ -77,7 +77,7 @@ func escRun(token string) int {
 	return len(token)
 }
 
-// unescape writes the bytes of a token, of which the first plain bytes stand for themselves.
+// unescape decodes token into b. Its first plain bytes are known to be unescaped.
 func unescape(b *strings.Builder, token string, plain int) error {
 	if token == "" {
 		return formErr(EncESC, token, "empty token")
@@ -142,7 +142,7 @@ func hexDigit(c byte) (byte, bool) {
 	return 0, false
 }
 
-// AppendVerbatim appends s as it is. The error says which byte can't be in a token.
+// AppendVerbatim appends s unchanged, or returns an error that names the first invalid byte.
 func AppendVerbatim(dst []byte, s string) ([]byte, error) {
 	if _, err := ParseVerbatim(s); err != nil {
 		return dst, err
@@ -150,7 +150,7 @@ func AppendVerbatim(dst []byte, s string) ([]byte, error) {
 	return append(dst, s...), nil
 }
 
-// ParseVerbatim returns the token itself, if it is one.
+// ParseVerbatim returns token unchanged if it is valid.
 func ParseVerbatim(token string) (string, error) {
 	if token == "" {
 		return "", formErr(EncVerbatim, token, "empty")
@@ -163,7 +163,7 @@ func ParseVerbatim(token string) (string, error) {
 	return token, nil
 }
 
-// IsToken says whether s can be one token of a key, as a pattern's literal is.
+// IsToken reports whether s is a valid key token, such as a pattern's literal.
 func IsToken(s string) bool {
 	_, err := ParseVerbatim(s)
 	return err == nil

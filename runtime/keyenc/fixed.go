@@ -51,8 +51,8 @@ const (
 	maxNanos    = 999_999_999
 )
 
-// AppendTime appends INT of seconds and nine digits of nanoseconds, which count forward from the second: 0 to
-// 999,999,999, else the error says so. FloorTime brings a Duration's pair into that form.
+// AppendTime appends seconds in INT encoding, then nine digits of nanoseconds. It returns an error
+// unless nanos is in 0 to 999,999,999. Use FloorTime to normalize a Duration.
 func AppendTime(dst []byte, seconds int64, nanos int32) ([]byte, error) {
 	if nanos < 0 || nanos > maxNanos {
 		return dst, formErr(EncTime, fmt.Sprintf("%d+%dns", seconds, nanos), "nanoseconds not in 0..999999999")
@@ -81,7 +81,7 @@ func ParseTime(token string) (seconds int64, nanos int32, err error) {
 	return seconds, int32(u), nil
 }
 
-// timeErr says of the whole token what was found in its seconds.
+// timeErr turns an error in the seconds into an error for the whole token.
 func timeErr(token string, err error) error {
 	e := &TokenError{Enc: EncTime, Token: token, Reason: err.Error()}
 	if inner, ok := err.(*TokenError); ok {

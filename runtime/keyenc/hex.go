@@ -38,7 +38,7 @@ func ParseHex(token string) (string, error) {
 	return b.String(), nil
 }
 
-// checkHex refuses what is not upper-case hexadecimal; a wrong form goes before a wrong case.
+// checkHex requires upper-case hexadecimal. An invalid digit takes precedence over a wrong case.
 func checkHex(token string) error {
 	lower := false
 	for i := 0; i < len(token); i++ {
@@ -53,7 +53,7 @@ func checkHex(token string) error {
 	return nil
 }
 
-// FixedInteger is every integer type whose size is the same on all machines.
+// FixedInteger is the set of integer types with a platform-independent size.
 type FixedInteger interface {
 	~int8 | ~int16 | ~int32 | ~int64 | ~uint8 | ~uint16 | ~uint32 | ~uint64
 }
@@ -95,7 +95,7 @@ func ParseHexInt[T FixedInteger](token string) (T, error) {
 	return v, nil
 }
 
-// hexShape is the number of digits of a type and the bits to flip.
+// hexShape returns T's number of digits and the bits to flip.
 func hexShape[T FixedInteger]() (width int, flip uint64) {
 	width = 8
 	if unsafe.Sizeof(T(0)) == 8 {

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Image is the set of tokens that one key variable can have: those of an encoding for a kind. Two variables, or a
-// variable and a literal, at the same place of two key patterns can meet only in a token that is in both images.
+// Image is the set of tokens that an encoding produces for a kind. Two key patterns can overlap at
+// a position only in a token that both allow there.
 type Image struct {
 	Enc  Encoding
 	Kind Kind
@@ -15,18 +15,18 @@ type Image struct {
 	Names []string
 }
 
-// InImage says whether the encoding writes this token for some value of the kind. It is false for every token when the
-// encoding does not fit the kind, and for ENUM_NAME, whose names only an Image has.
+// InImage reports whether e produces token for some value of kind k. It is always false if e does
+// not fit k, and for ENUM_NAME, which needs Image.Names.
 func InImage(e Encoding, k Kind, token string) bool { return Image{Enc: e, Kind: k}.Contains(token) }
 
-// SampleToken is a token of the image, a short one, preferably of letters and digits; false when there is none.
+// SampleToken returns a short, preferably alphanumeric token of the image, or false if it is empty.
 func SampleToken(e Encoding, k Kind) (string, bool) { return Image{Enc: e, Kind: k}.Sample() }
 
-// witnesses are the shortest plain tokens of most pairs of images: trying them saves the walk.
+// witnesses are short tokens that most pairs of images share. Trying them avoids the search.
 var witnesses = [...]string{"a", "0", "a0", "00", "pa0", "00000000", "pa0000000000"}
 
-// Common is a token that both images contain, a short one, preferably of letters and digits; false when the images
-// have no token in common. It is exact, and takes up to some milliseconds where one of them is of integers.
+// Common returns a short, preferably alphanumeric token that both images contain, or false if there
+// is none. It is exact, and can take a few milliseconds for integer images.
 func Common(a, b Image) (string, bool) {
 	if !a.Enc.Fits(a.Kind) || !b.Enc.Fits(b.Kind) {
 		return "", false
@@ -43,10 +43,10 @@ func Common(a, b Image) (string, bool) {
 	return shortest(x, y, plainBytes+"-_=/")
 }
 
-// Sample is SampleToken for an image.
+// Sample is like SampleToken for m.
 func (m Image) Sample() (string, bool) { return Common(m, m) }
 
-// Contains says whether the token is in the image.
+// Contains reports whether token is in the image.
 func (m Image) Contains(token string) bool {
 	if !m.Enc.Fits(m.Kind) {
 		return false
@@ -98,14 +98,14 @@ func (m Image) parseInt(token string, i32 func(string) (int32, error), i64 func(
 	return err
 }
 
-// plainBytes are in the order in which a witness prefers them: of integers, small positive ones are the plainest.
+// plainBytes lists bytes in order of preference, which favors small positive integers.
 const plainBytes = "apbcdefghijklmnoqrstuvwxyz0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ"
 
-// automaton is the deterministic form of a pattern, made as far as it is walked. State 0 is dead, 1 the start.
+// automaton is a lazily built DFA for a pattern. State 0 is dead, and 1 is the start.
 type automaton struct {
 	prog   *syntax.Prog
 	ids    map[string]int
-	sets   [][]uint32 // of a state: the instructions that it waits at, sorted
+	sets   [][]uint32 // sorted NFA instructions of each state
 	accept []bool
 	edges  []map[byte]int
 }
@@ -124,7 +124,7 @@ func newAutomaton(pattern string) *automaton {
 	return a
 }
 
-// closure is what the instructions lead to without reading a byte.
+// closure returns the epsilon closure of the instructions.
 func (a *automaton) closure(from []uint32) []uint32 {
 	var out []uint32
 	seen := map[uint32]bool{}

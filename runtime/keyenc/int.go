@@ -6,7 +6,7 @@ import (
 	"strconv"
 )
 
-// Integer is every integer type that INT and DECIMAL take, named ones too. An enum is its int32.
+// Integer is the set of types that INT and DECIMAL encode. An enum is encoded as its int32.
 type Integer interface {
 	~int | ~int8 | ~int16 | ~int32 | ~int64 | ~uint | ~uint8 | ~uint16 | ~uint32 | ~uint64
 }
@@ -75,7 +75,7 @@ func ParseDecimal[T Integer](token string) (T, error) {
 
 func signed[T Integer]() bool { return ^T(0) < 0 }
 
-// fromParts is the integer of a sign and a magnitude, if T has it.
+// fromParts combines a sign and a magnitude, and reports whether the result fits T.
 func fromParts[T Integer](magnitude uint64, neg bool) (T, bool) {
 	if !neg {
 		v := T(magnitude)
@@ -113,7 +113,7 @@ var powersOf10 = func() (p [20]uint64) {
 	return
 }()
 
-// decimalLen is the number of decimal digits of u, 1 for 0.
+// decimalLen returns the number of decimal digits in u, 1 for 0.
 func decimalLen(u uint64) int {
 	n := bits.Len64(u|1) * 1233 >> 12 // digits, or one less
 	if n < len(powersOf10) && u >= powersOf10[n] {
@@ -148,8 +148,8 @@ func parseCounted(token, s string, neg bool) (uint64, error) {
 	return u, nil
 }
 
-// parseDigits reads decimal digits, each taken from 9 when flip is 9. ok: there are digits and nothing else; fits: the
-// number is one of 64 bits.
+// parseDigits parses decimal digits, in nines' complement if flip is 9. ok reports that s is one or
+// more digits, and fits that the number fits 64 bits.
 func parseDigits(s string, flip byte) (u uint64, ok, fits bool) {
 	fits = true
 	for i := 0; i < len(s); i++ {

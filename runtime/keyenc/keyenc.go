@@ -1,9 +1,10 @@
-// Package keyenc turns values into single NATS tokens and back. Each encoding is a bijection from the values of its
-// type onto its tokens: every value has exactly one token, and a token that the encoder would not write is refused.
-// Where an encoding is ordered, the order of whole keys with '.' taken as 0x00 is the order of the value tuples.
+// Package keyenc encodes values as single NATS tokens. Every value has exactly one token, and
+// decoders reject any token that the encoder would not produce. With ordered encodings, keys sort
+// like their value tuples when '.' is treated as 0x00.
 //
-// Encoders append to dst and can't fail unless they say so. Decoders return a *TokenError. A decoded string aliases
-// the token where nothing in it was escaped. All functions are pure and safe for concurrent use.
+// Encoders append to dst and cannot fail unless documented. Decoder errors are of type *TokenError.
+// A decoded string without escapes aliases the token. All functions are pure and safe for
+// concurrent use.
 package keyenc
 
 import (
@@ -32,7 +33,7 @@ var encodingNames = [...]string{
 	EncUUID: "UUID", EncTime: "TIME", EncEnumName: "ENUM_NAME",
 }
 
-// String is the encoding's name in the options, without its prefix.
+// String returns the fold.v1.Encoding name without its prefix.
 func (e Encoding) String() string {
 	if e == 0 || int(e) >= len(encodingNames) {
 		return fmt.Sprintf("ENCODING(%d)", uint8(e))
@@ -40,13 +41,13 @@ func (e Encoding) String() string {
 	return encodingNames[e]
 }
 
-// EncodingNamed is the encoding that String gives the name of; false for none.
+// EncodingNamed is the inverse of Encoding.String. It returns false for an unknown name.
 func EncodingNamed(name string) (Encoding, bool) {
 	i := slices.Index(encodingNames[:], name)
 	return Encoding(max(i, 0)), i > 0
 }
 
-// Ordered says whether the order of tokens is the order of values.
+// Ordered reports whether tokens sort in the order of their values.
 func (e Encoding) Ordered() bool { return e != EncDecimal && e != EncEnumName }
 
 // Kind is the type of a key variable. The first ten numbers are those of fold.v1.KeyType.
@@ -80,13 +81,13 @@ func (k Kind) String() string {
 	return kindNames[k]
 }
 
-// KindNamed is the kind that String gives the name of; false for none.
+// KindNamed is the inverse of Kind.String. It returns false for an unknown name.
 func KindNamed(name string) (Kind, bool) {
 	i := slices.Index(kindNames[:], name)
 	return Kind(max(i, 0)), i > 0
 }
 
-// Default is the encoding of a kind for which none is chosen; 0 for a number that is no kind.
+// Default returns k's default encoding, or 0 if k is invalid.
 func (k Kind) Default() Encoding {
 	switch k {
 	case KindString, KindTail:
@@ -105,7 +106,7 @@ func (k Kind) Default() Encoding {
 	return 0
 }
 
-// Fits says whether the encoding can be chosen for the kind.
+// Fits reports whether e can be used for kind k.
 func (e Encoding) Fits(k Kind) bool {
 	switch e {
 	case EncESC:
@@ -126,15 +127,15 @@ func (e Encoding) Fits(k Kind) bool {
 
 func (k Kind) integer() bool { return k >= KindInt32 && k <= KindUint64 || k == KindEnum }
 
-// Sentinels that a *TokenError matches, one each.
+// A *TokenError matches exactly one of these.
 var (
-	// ErrForm: the token is not of the encoding's form, or its value is not one of the type.
+	// ErrForm means that the token is malformed or its value is invalid for the type.
 	ErrForm = errors.New("not in the encoding's form")
-	// ErrNotCanonical: the token can be read, but the encoder writes another one for that value.
+	// ErrNotCanonical means that the token is readable, but its value is encoded differently.
 	ErrNotCanonical = errors.New("not canonical")
 )
 
-// TokenError is a token that an encoding did not write, or a value that it can't write (VERBATIM, UUID, TIME).
+// TokenError reports an invalid token, or a value that cannot be encoded (VERBATIM, UUID, TIME).
 type TokenError struct {
 	Enc          Encoding
 	Token        string

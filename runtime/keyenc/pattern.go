@@ -14,7 +14,7 @@ const (
 	escRest = `=(?:3[A-F]|40)|_[0-3_a]|z(?:-|7[B-F]|[89A-F][0-9A-F])`
 )
 
-// pattern is the image as a regular expression over a whole token. Tests hold it equal to the decoders.
+// pattern returns a regular expression for the image's tokens. Tests compare it with the decoders.
 func (m Image) pattern() string {
 	switch m.Enc {
 	case EncESC:
@@ -66,7 +66,7 @@ func (k Kind) bits() int {
 
 func (k Kind) signed() bool { return k != KindUint32 && k != KindUint64 }
 
-// limits are the magnitudes of a kind's greatest and least value; least is 0 for an unsigned one.
+// limits returns the magnitudes of k's maximum and minimum.
 func (k Kind) limits() (greatest, least uint64) {
 	if k.signed() {
 		least = 1 << (k.bits() - 1)
@@ -95,8 +95,8 @@ func (k Kind) decimalPattern() string {
 	return p
 }
 
-// byLength joins what each makes of the numbers least..limit (least is 0 or 1) that have n digits, lo to hi, for
-// every n.
+// byLength splits least..limit (least is 0 or 1) into ranges lo..hi of n digits, and joins the
+// results of each as alternatives.
 func byLength(limit uint64, least int, each func(n int, lo, hi string) string) string {
 	top := strconv.FormatUint(limit, 10)
 	var alts []string
@@ -141,7 +141,7 @@ func span(lo, hi string) string {
 	return `(?:` + strings.Join(alts, "|") + `)`
 }
 
-// nines is the nines' complement of a digit string.
+// nines returns the nines' complement of a digit string.
 func nines(digits string) string {
 	b := []byte(digits)
 	for i := range b {

@@ -6,17 +6,17 @@ import (
 	"strings"
 )
 
-// Class is what a changed schema means to a store whose rows were judged by the old one. A larger class is worse.
+// Class is the effect of a schema change on an existing store. Larger values are more severe.
 type Class uint8
 
 const (
-	// Safe: every row, every rejection and every index entry is what the new schema would have made of it.
+	// Safe means that all rows, rejections and index entries remain valid.
 	Safe Class = iota
-	// Reindex: index entries have to be built or removed; rows stay as they are.
+	// Reindex means that index entries must be built or removed. Rows are unchanged.
 	Reindex
-	// Refold: the stored values have to be judged again.
+	// Refold means that the stored values must be rechecked.
 	Refold
-	// Breaking: keys or values mean something else, so nothing in the store can be made to fit.
+	// Breaking means that keys or values change their meaning, so the store cannot be migrated.
 	Breaking
 )
 
@@ -29,20 +29,20 @@ func (c Class) String() string {
 	return classNames[c]
 }
 
-// LineChange is one line that differs between two records of a table, and what that means.
+// LineChange is a classified difference in one line of a table's record.
 type LineChange struct {
 	Change
-	// InOld and InNew tell which of the records have the line.
+	// InOld and InNew report which records have the line.
 	InOld, InNew bool
 	Class        Class
 	Reason       string
-	// Unknown: this version knows nothing of such a line, so one that does has written it.
+	// Unknown is true if this version does not recognize the line, so another version wrote it.
 	Unknown bool
 
 	fix string // how to avoid a Breaking change, if there is a particular way
 }
 
-// String is the old and the new line, and what the change means, each on a line of its own.
+// String returns the change as a diff, followed by its class and reason.
 func (l LineChange) String() string {
 	var b strings.Builder
 	if l.InOld {
@@ -55,18 +55,18 @@ func (l LineChange) String() string {
 	return b.String()
 }
 
-// Verdict is what has to be done about a store before it fits a new schema of a table.
+// Verdict describes the migration that a store needs for a table's new schema.
 type Verdict struct {
-	// Class is the worst of the changes'; Safe without any.
+	// Class is the most severe class in Changes, or Safe if there are none.
 	Class Class
 	// Changes are in the old record's order, and then the new one's. Fields come last, and only those that matter.
 	Changes []LineChange
-	// AgedOut: the rows may include some that retention removed from the bucket and that the new schema would not keep.
-	// The store does not tell which.
+	// AgedOut is true if the store may hold rows that retention removed from the bucket and that
+	// the new schema would drop. The store does not record which.
 	AgedOut bool
 }
 
-// String is every change line by line.
+// String returns all changes as a diff.
 func (v Verdict) String() string {
 	var b strings.Builder
 	for _, c := range v.Changes {
@@ -105,20 +105,20 @@ func (v Verdict) Hint() string {
 	return strings.Join(slices.Compact(fixes), "; ")
 }
 
-// Classify decides what a store with rows of the old record has to do before it serves the new one. A record is a table's
-// Record, optionally followed by its FieldRecord; fields are compared if both have them. Either record may be "": an old
-// one for a table that is new to the store, a new one for a table that is gone. Opening a store, restoring an artifact and
-// the buf plugin all use this one decision.
+// Classify compares two records of a table and returns the migration that a store needs. A record
+// is a table's Record, optionally followed by its FieldRecord; fields are compared if both have
+// one. oldRecord is "" for an added table, and newRecord for a removed one. Opening a store,
+// restoring an artifact and the buf plugin all use it.
 func Classify(oldRecord, newRecord string) Verdict { return ClassifyStored(oldRecord, newRecord, nil) }
 
-// ClassifyStored is Classify for a caller that has the stored values. uses reports whether any of them may contain a JSON
-// name: one that none contains can be changed freely.
+// ClassifyStored is like Classify for a caller that has the stored values. uses reports whether any
+// value may contain a JSON name. Unused names can change freely.
 func ClassifyStored(oldRecord, newRecord string, uses func(jsonName string) bool) Verdict {
 	before, after := parseLines(oldRecord), parseLines(newRecord)
 	if before.bare() && newRecord != "" {
 		return Verdict{Class: Refold, AgedOut: after.drops(), Changes: []LineChange{{
 			Change: Change{Name: lineMessage, New: after.values[lineMessage]}, InNew: true, Class: Refold,
-			Reason: "the store has not judged rows of this table before",
+			Reason: "the table is new to this store",
 		}}}
 	}
 	var v Verdict
@@ -144,18 +144,18 @@ func ClassifyStored(oldRecord, newRecord string, uses func(jsonName string) bool
 	for _, l := range v.Changes {
 		v.Class = max(v.Class, l.Class)
 	}
-	unjudged := before.has(lineAgain) && before.values[lineAgain] != AgainRefold
-	v.AgedOut = after.drops() && (!before.drops() || unjudged)
+	unchecked := before.has(lineAgain) && before.values[lineAgain] != AgainRefold
+	v.AgedOut = after.drops() && (!before.drops() || unchecked)
 	return v
 }
 
-// Names of a record's lines. Those that end in a space are followed by a name of the schema's own.
+// Names of record lines. Those that end in a space are followed by a name from the schema.
 const (
 	lineMessage = "message"
 	lineKey     = "key"
 	lineKeyOnly = "in the key only"
 	lineVar     = "var "
-	lineName    = "name " // "name V of x": the value V of the enum whose names stand in keys as variable x
+	lineName    = "name " // "name V of x": enum value V of the ENUM_NAME variable x
 	lineIndex   = "index "
 	lineRetired = "retired_index"
 	lineAgeOut  = "on_age_out"
@@ -166,15 +166,15 @@ const (
 	ageOutDrop   = "DROP"
 )
 
-// Why a stored record says that the table's rows are to be judged again.
+// Reasons for Again. These texts are stored.
 const (
-	// AgainUnregistered: the bucket was folded without the table, so rows were stored unjudged.
+	// AgainUnregistered means that rows were stored unchecked while the table was not registered.
 	AgainUnregistered = "folded without the table"
-	// AgainRefold: rows are being judged anew, and some already may have been.
+	// AgainRefold means that a refold has started, and may have rechecked some rows.
 	AgainRefold = "refold under way"
 )
 
-// Again is the record with a line that says that the rows are to be judged again. One that says so already stays.
+// Again returns record with a line that marks its rows for rechecking, unless it already has one.
 func Again(record, why string) string {
 	if parseLines(record).has(lineAgain) {
 		return record
@@ -182,30 +182,30 @@ func Again(record, why string) string {
 	return record + lineAgain + ": " + why + "\n"
 }
 
-// fixedLines are the classes of changes that need no look at what changed.
+// fixedLines lists the lines whose class does not depend on their values.
 var fixedLines = map[string]struct {
 	class  Class
 	reason string
 }{
-	lineMessage:       {Breaking, "the values are of another message"},
-	"bucket":          {Breaking, "the rows are of another bucket"},
-	lineKey:           {Breaking, "the keys in the bucket would not be read as they were written"},
-	lineKeyOnly:       {Breaking, "the keys in the bucket would be bound to the values in another way"},
-	"codec":           {Refold, "the stored values are decoded in another way"},
-	"also_read":       {Refold, "other stored values can be decoded"},
-	"bind":            {Refold, "the key fields of the stored values are judged in another way"},
-	"validate":        {Refold, "other stored values are valid"},
-	"max_value_bytes": {Refold, "other stored values are too large"},
-	"on_reject":       {Refold, "other values are served of rejected keys"},
-	lineRetired:       {Safe, "it only says which names must not be used again"},
-	lineAgain:         {Refold, "some rows in the store have not been judged by this schema"},
+	lineMessage:       {Breaking, "the values have another message type"},
+	"bucket":          {Breaking, "the rows come from another bucket"},
+	lineKey:           {Breaking, "existing keys in the bucket would be misread"},
+	lineKeyOnly:       {Breaking, "keys would be bound to values differently"},
+	"codec":           {Refold, "stored values are decoded differently"},
+	"also_read":       {Refold, "the set of decodable values changes"},
+	"bind":            {Refold, "the key fields of stored values are checked differently"},
+	"validate":        {Refold, "the set of valid values changes"},
+	"max_value_bytes": {Refold, "the size limit for stored values changes"},
+	"on_reject":       {Refold, "rejected keys serve different values"},
+	lineRetired:       {Safe, "it only reserves index names"},
+	lineAgain:         {Refold, "some stored rows have not been checked against this schema"},
 }
 
 func (l *LineChange) classify(before, after recordLines, twice bool) {
 	fixed, isFixed := fixedLines[l.Name]
 	switch {
 	case twice:
-		l.Class, l.Reason, l.Unknown = Breaking, "the line is there twice, which this version does not write", true
+		l.Class, l.Reason, l.Unknown = Breaking, "the line appears twice, which this version never writes", true
 	case isFixed:
 		l.Class, l.Reason = fixed.class, fixed.reason
 	case strings.HasPrefix(l.Name, lineVar):
@@ -219,18 +219,18 @@ func (l *LineChange) classify(before, after recordLines, twice bool) {
 	case l.Name == lineAgeOut:
 		l.classifyAgeOut()
 	default:
-		l.Class, l.Reason, l.Unknown = Breaking, "this version does not know such a line", true
+		l.Class, l.Reason, l.Unknown = Breaking, "this version does not recognize the line", true
 	}
 }
 
 func (l *LineChange) classifyName() {
 	switch {
 	case !l.InNew:
-		l.Class, l.Reason = Breaking, "keys in the bucket may have this name, and would not be read any more"
+		l.Class, l.Reason = Breaking, "existing keys with this name would become unreadable"
 	case !l.InOld:
-		l.Class, l.Reason = Refold, "keys that could not be read may have this name"
+		l.Class, l.Reason = Refold, "previously unreadable keys may have this name"
 	default:
-		l.Class, l.Reason = Breaking, "the name stands for another value in the keys that have it"
+		l.Class, l.Reason = Breaking, "existing keys with this name would decode to another value"
 	}
 }
 
@@ -242,27 +242,28 @@ func (l *LineChange) classifyIndex(before recordLines) {
 		l.Class, l.Reason = Breaking, "the name is retired, and must not be used again"
 		l.fix = "give the index a name that is not in retired_index"
 	case l.InOld && l.InNew && was == is:
-		l.Class, l.Reason = Safe, "a unique index has the entries of any other"
+		l.Class, l.Reason = Safe, "uniqueness does not change the index's entries"
 	case !l.InOld:
 		l.Class, l.Reason = Reindex, "the index has to be built"
 	case !l.InNew:
 		l.Class, l.Reason = Reindex, "the index's entries have to be removed"
 	default:
-		l.Class, l.Reason = Reindex, "the index has to be built anew"
+		l.Class, l.Reason = Reindex, "the index has to be rebuilt"
 	}
 }
 
-// classifyAgeOut: what retention removes is told once, as it happens. Under KEEP nothing in the store says which rows it
-// was, so a table that drops them from now on may hold some that it would have dropped. Under DROP they are gone, from
-// the bucket too: a fold that begins today has none of them either, so nothing is wrong, and none comes back.
+// classifyAgeOut classifies a change of on_age_out. An age-out is delivered only once, and KEEP
+// does not record it, so after a switch to DROP the table may hold rows that it should have
+// dropped. A switch to KEEP is safe: the dropped rows are gone from the bucket too, so a new fold
+// would also lack them.
 func (l *LineChange) classifyAgeOut() {
 	switch {
 	case l.New == ageOutDrop:
-		l.Class, l.Reason = Refold, "rows that retention removed from the bucket before cannot be told from others"
+		l.Class, l.Reason = Refold, "the store does not record which rows have already aged out"
 	case l.New == ageOutKeep:
-		l.Class, l.Reason = Safe, "rows that retention removed before stay removed; those to come are kept"
+		l.Class, l.Reason = Safe, "rows that already aged out stay removed; later ones are kept"
 	default:
-		l.Class, l.Reason, l.Unknown = Breaking, "this version does not know such a value", true
+		l.Class, l.Reason, l.Unknown = Breaking, "this version does not recognize the value", true
 	}
 }
 
@@ -293,7 +294,7 @@ func parseLines(record string) recordLines {
 
 func (r recordLines) has(name string) bool { _, ok := r.values[name]; return ok }
 
-// bare reports whether nothing is said of a schema.
+// bare reports whether the record contains no schema.
 func (r recordLines) bare() bool {
 	return len(r.names) == 0 || len(r.names) == 1 && r.names[0] == lineAgain
 }

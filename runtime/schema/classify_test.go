@@ -254,9 +254,9 @@ func TestVerdictLineByLine(t *testing.T) {
 	v := Classify(base, edit(edit(edit(base, "key", "route.{mode}.{tenant}"), "also_read", ""), "index by_zone", "zone(6) string ESC"))
 	want := `- key: route.{tenant}.{mode}
 + key: route.{mode}.{tenant}
-  BREAKING: the keys in the bucket would not be read as they were written
+  BREAKING: existing keys in the bucket would be misread
 - also_read: PROTOJSON
-  REFOLD: other stored values can be decoded
+  REFOLD: the set of decodable values changes
 + index by_zone: zone(6) string ESC
   BREAKING: the name is retired, and must not be used again
 `

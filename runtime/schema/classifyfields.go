@@ -34,7 +34,7 @@ func classifyFields(before, after recordLines, uses func(string) bool) []LineCha
 			return r.types[r.values[lineMessage]].find(func(m *member) bool { return !r.has(lineVar + m.name) })
 		}
 		if f, g := payload(before), payload(after); f != nil && g != nil && f.kind != g.kind {
-			c.field(was, f, g, Refold, "a string takes only valid UTF-8", "")
+			c.field(was, f, g, Refold, "a string accepts only valid UTF-8", "")
 		}
 	}
 	return c.changes

@@ -84,7 +84,7 @@ func (r recordLines) renamed(key string, names map[string]string) recordLines {
 
 // classifyVar classifies another type or encoding of a key variable. Its line is a type, an enum's name, and an encoding.
 func (l *LineChange) classifyVar(before, after recordLines) {
-	l.Class, l.Reason = Breaking, "the variable's tokens in the bucket's keys would not be read as they were written"
+	l.Class, l.Reason = Breaking, "the variable's tokens in existing keys would be misread"
 	was, is := strings.Fields(l.Old), strings.Fields(l.New)
 	if len(was) < 2 || len(is) < 2 || was[len(was)-1] != is[len(is)-1] {
 		return
@@ -100,6 +100,6 @@ func (l *LineChange) classifyVar(before, after recordLines) {
 			l.Class, l.Reason = Safe, "the enum has another name and keeps its numbers"
 		}
 	case strings.HasSuffix(was[0], "32") && strings.Replace(was[0], "32", "64", 1) == is[0] && is[1] != "HEX":
-		l.Class, l.Reason = Refold, "the wider integer has the same tokens, and more"
+		l.Class, l.Reason = Refold, "the wider integer accepts all existing tokens, and more"
 	}
 }

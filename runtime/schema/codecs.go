@@ -21,11 +21,11 @@ func (c *compiler) codecs() {
 		switch {
 		case len(c.problems) > problems:
 		case codec == foldv1.Codec_CODEC_UNSPECIFIED:
-			c.add(sub, "name CODEC_PROTO, CODEC_PROTOJSON or CODEC_RAW", "also_read: %s is no codec", codec)
+			c.add(sub, "name CODEC_PROTO, CODEC_PROTOJSON or CODEC_RAW", "also_read: %s is not a codec", codec)
 		case codec == c.table.Codec:
 			c.add(sub, "leave it out; what is written is always read", "also_read: %s is how the table writes its values", codec)
 		case slices.Contains(c.option.GetAlsoRead()[:i], codec):
-			c.add(sub, "leave one out", "also_read: %s is there twice", codec)
+			c.add(sub, "leave one out", "also_read: %s is listed twice", codec)
 		case codec == foldv1.Codec_CODEC_RAW:
 			c.raw(sub, "also_read: CODEC_RAW")
 			fallthrough
@@ -35,7 +35,7 @@ func (c *compiler) codecs() {
 	}
 }
 
-// raw checks that the bytes of one field can be the whole value: all else of the message is in the key.
+// raw checks that the message has exactly one non-key field, which can hold a raw value.
 func (c *compiler) raw(sub []int32, what string) {
 	var payload []protoreflect.FieldDescriptor
 	inKey := false
@@ -49,7 +49,7 @@ func (c *compiler) raw(sub []int32, what string) {
 		payload = append(payload, fd)
 	}
 	switch {
-	case fields.Len() == 0 || c.table.Pattern == nil: // said already; without a key, any field can be the value
+	case fields.Len() == 0 || c.table.Pattern == nil: // already reported; without a key, any field can be the value
 		return
 	case len(payload) == 0:
 		c.add(sub, "add a bytes field", "%s needs a field for the value; every field of %s is in the key", what, c.md.Name())
@@ -82,8 +82,7 @@ func (c *compiler) payload(sub []int32, what string, fd protoreflect.FieldDescri
 	}
 }
 
-// isKeyField reports whether a field of the message is a variable of the key. A message of which the key has some fields
-// is none.
+// isKeyField reports whether fd itself is a key variable. A message that only contains one is not.
 func (c *compiler) isKeyField(fd protoreflect.FieldDescriptor) bool {
 	return slices.ContainsFunc(c.table.Vars, func(v Var) bool { return v.Name == string(fd.Name()) })
 }

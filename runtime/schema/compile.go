@@ -27,7 +27,7 @@ const (
 	newerHint  = "options.proto is newer than this protoc-gen-fold; upgrade the plugin and the module github.com/typedfold/fold"
 )
 
-// compiler holds what Compile knows while it runs.
+// compiler holds the state of one Compile call.
 type compiler struct {
 	md       protoreflect.MessageDescriptor
 	option   *foldv1.Table
@@ -40,7 +40,7 @@ func (c *compiler) add(sub []int32, hint, format string, args ...any) {
 	c.addAt(c.md, sub, hint, format, args...)
 }
 
-// elements is how many elements the repeated field of the table option has that sub leads into.
+// elements returns the length of the repeated option field that sub indexes, or 0.
 func (c *compiler) elements(sub []int32) int {
 	if len(sub) < 2 {
 		return 0
@@ -67,7 +67,7 @@ func (c *compiler) addAt(d protoreflect.Descriptor, sub []int32, hint, format st
 	c.problems = append(c.problems, p)
 }
 
-// addOnce is addAt for what may have been said already: of a field that two variables or indexes have.
+// addOnce is like addAt but skips duplicates, for a field shared by several variables or indexes.
 func (c *compiler) addOnce(d protoreflect.Descriptor, sub []int32, hint, format string, args ...any) {
 	c.addAt(d, sub, hint, format, args...)
 	last := len(c.problems) - 1
@@ -166,7 +166,7 @@ func (c *compiler) names() {
 	}
 	c.table.GoName = name
 	if !isExportedName(name) {
-		c.add([]int32{tableGoName}, "it begins with A-Z and goes on with letters, digits and _", "go_name %q is not an exported Go identifier", name)
+		c.add([]int32{tableGoName}, "it must begin with A-Z and contain only letters, digits and _", "go_name %q is not an exported Go identifier", name)
 	}
 }
 
@@ -189,7 +189,7 @@ func (c *compiler) bucket() {
 	}
 }
 
-// enumOption is the value of an enum option, or its default; a number that this build does not know is a problem.
+// enumOption returns e, or byDefault if e is unset. It reports an unknown number as a problem.
 func enumOption[E interface {
 	~int32
 	protoreflect.Enum
@@ -293,12 +293,12 @@ func (c *compiler) parts() map[string]part {
 			continue
 		}
 		if _, twice := parts[p.GetName()]; twice {
-			c.add([]int32{tablePart, int32(i)}, "put all that it says into one part", "part %q is declared twice", p.GetName())
+			c.add([]int32{tablePart, int32(i)}, "merge the two into one part", "part %q is declared twice", p.GetName())
 			continue
 		}
 		parts[p.GetName()] = part{p, i}
 		if name := p.GetGoName(); name != "" && !isExportedName(name) {
-			c.add([]int32{tablePart, int32(i), partGoName}, "it begins with A-Z and goes on with letters, digits and _",
+			c.add([]int32{tablePart, int32(i), partGoName}, "it must begin with A-Z and contain only letters, digits and _",
 				"go_name %q is not an exported Go identifier", name)
 		}
 	}

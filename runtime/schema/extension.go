@@ -54,7 +54,7 @@ func readOption(d protoreflect.Descriptor, dst proto.Message, inTableFile bool) 
 		case garbled(d, n):
 			return n, errNumberTaken
 		case proto.Unmarshal(wire, dst) != nil:
-			return n, fmt.Errorf("it is no %s", dst.ProtoReflect().Descriptor().FullName())
+			return n, fmt.Errorf("it is not a valid %s", dst.ProtoReflect().Descriptor().FullName())
 		}
 		return n, nil
 	}

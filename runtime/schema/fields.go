@@ -10,8 +10,8 @@ import (
 	"github.com/typedfold/fold/runtime/keyenc"
 )
 
-// variable binds one variable of the pattern to its field, or to the part that declares it. What it returns is whole
-// only if it added no problem.
+// variable binds a pattern variable to its field, or to the part that declares it. The result is
+// incomplete if it reported a problem.
 func (c *compiler) variable(seg segment, p part) Var {
 	v := Var{Name: seg.variable, GoName: fieldGoName(seg.variable), Tail: seg.tail}
 	if p.GetGoName() != "" {
@@ -41,7 +41,7 @@ func (c *compiler) variable(seg segment, p part) Var {
 	return v
 }
 
-// inKeyOnly reports whether a part declares the type of a variable that is no field of the message.
+// inKeyOnly reports whether seg is a key-only variable: typed by a part, and not a field.
 func (c *compiler) inKeyOnly(seg segment, p part) bool {
 	first, _, _ := strings.Cut(seg.variable, ".")
 	return p.GetType() != foldv1.KeyType_KEY_TYPE_UNSPECIFIED && c.md.Fields().ByName(protoreflect.Name(first)) == nil
@@ -78,7 +78,7 @@ func (c *compiler) resolve(seg segment) []protoreflect.FieldDescriptor {
 	offset := seg.offset + 1
 	for _, fd := range path {
 		if o := fd.ContainingOneof(); o != nil && !o.IsSynthetic() {
-			c.inKey(offset, "a key is always there; move the field out of the oneof", "field %q is a member of oneof %q", fd.Name(), o.Name())
+			c.inKey(offset, "a key field must always be present; move the field out of the oneof", "field %q is a member of oneof %q", fd.Name(), o.Name())
 			return nil
 		}
 		offset += len(fd.Name()) + 1
@@ -90,8 +90,8 @@ func (c *compiler) resolve(seg segment) []protoreflect.FieldDescriptor {
 	return path
 }
 
-// followPath walks a dotted path from a message through singular messages to a field. If it can't, it returns why and
-// how far it came; missing says that there is no field of some name.
+// followPath resolves a dotted path through singular messages. On failure it returns the fields so
+// far and the reason; missing is true if a name is not a field.
 func followPath(md protoreflect.MessageDescriptor, text string) (path []protoreflect.FieldDescriptor, missing bool, f *flaw) {
 	offset := 0
 	names := strings.Split(text, ".")
@@ -118,8 +118,7 @@ func followPath(md protoreflect.MessageDescriptor, text string) (path []protoref
 
 const isOneof = "it is a oneof"
 
-// fieldHint says which field of the message, or of a message in it, was probably meant by a name that it does not have;
-// if none is like it, which there are.
+// fieldHint suggests a field, possibly nested, for an unknown name, or else lists md's fields.
 func fieldHint(md protoreflect.MessageDescriptor, name string) string {
 	var names []string
 	var all []protoreflect.FieldDescriptor
@@ -157,7 +156,7 @@ func shape(fd protoreflect.FieldDescriptor) string {
 
 const keyTypesHint = "a key takes singular string, bytes, bool, integer, enum, Timestamp and Duration fields"
 
-// kind is the variable kind of a field.
+// kind returns the key kind of fd, or reports a problem.
 func (c *compiler) kind(seg segment, fd protoreflect.FieldDescriptor) (keyenc.Kind, bool) {
 	if fd.IsMap() || fd.IsList() {
 		c.inKey(seg.offset, keyTypesHint, "field %q is %s and cannot be in a key", fd.Name(), shape(fd))
@@ -181,7 +180,7 @@ func isFloat(fd protoreflect.FieldDescriptor) bool {
 	return fd.Kind() == protoreflect.FloatKind || fd.Kind() == protoreflect.DoubleKind
 }
 
-// kindOf is the kind of a field, or of the elements of a repeated one; 0 for one that no encoding fits.
+// kindOf returns the kind of a field or its elements, or 0 if it has no key encoding.
 func kindOf(fd protoreflect.FieldDescriptor) keyenc.Kind {
 	switch fd.Kind() {
 	case protoreflect.StringKind:
@@ -229,7 +228,7 @@ func (c *compiler) partType(p part, v *Var) {
 
 func (v *Var) isText() bool { return v.Kind == keyenc.KindString || v.Kind == keyenc.KindBytes }
 
-// typeName is a field's type as it is written in a proto file.
+// typeName returns a field's type as written in a proto file.
 func typeName(fd protoreflect.FieldDescriptor) string {
 	if fd.Message() != nil {
 		return string(fd.Message().FullName())
@@ -237,7 +236,7 @@ func typeName(fd protoreflect.FieldDescriptor) string {
 	return fd.Kind().String()
 }
 
-// what names the variable in a message: its type, and the field that holds it.
+// what describes the variable's type and field for an error message.
 func (v *Var) what() string {
 	switch {
 	case v.KeyOnly():
@@ -278,7 +277,7 @@ func (c *compiler) encoding(seg segment, p part, v *Var) {
 	}
 }
 
-// chosen is the encoding that the part or the field asks for, and where it does; unspecified when neither does.
+// chosen returns the encoding set by the part or the field, if any, and where it is set.
 func (c *compiler) chosen(p part, v *Var) (at protoreflect.Descriptor, sub []int32, enc foldv1.Encoding, ok bool) {
 	if v.KeyOnly() || p.GetEnc() != foldv1.Encoding_ENCODING_UNSPECIFIED {
 		return c.md, p.path(partEnc), p.GetEnc(), true
@@ -287,7 +286,7 @@ func (c *compiler) chosen(p part, v *Var) (at protoreflect.Descriptor, sub []int
 	return v.Field(), []int32{fieldEnc}, enc, ok
 }
 
-// fieldEncoding is what the field's own option asks for.
+// fieldEncoding returns the encoding in fd's (fold.v1.field) option.
 func (c *compiler) fieldEncoding(fd protoreflect.FieldDescriptor) (foldv1.Encoding, bool) {
 	option := new(foldv1.Field)
 	if _, err := readOption(fd, option, fd.ParentFile() == c.md.ParentFile()); err != nil {
@@ -301,7 +300,7 @@ func (c *compiler) fieldEncoding(fd protoreflect.FieldDescriptor) (foldv1.Encodi
 	return option.GetEnc(), true
 }
 
-// enumNames refuses an enum whose names don't say which of two is written.
+// enumNames rejects an enum with aliases, whose encoded name would be ambiguous.
 func (c *compiler) enumNames(at protoreflect.Descriptor, sub []int32, v *Var) {
 	values := v.Field().Enum().Values()
 	for i := range values.Len() {

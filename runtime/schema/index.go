@@ -13,7 +13,7 @@ import (
 type Index struct {
 	// Name is the option's name, such as "by_node".
 	Name string
-	// GoName is what its methods end in: "ByNode" in ListByNode.
+	// GoName is the suffix of the generated methods: "ByNode" in ListByNode.
 	GoName string
 	Unique bool
 	// Fields make up the index tuple, in this order. There is at least one, and at most one is repeated.
@@ -22,7 +22,7 @@ type Index struct {
 
 // IndexField is one field of an index tuple.
 type IndexField struct {
-	// Name is as it stands in the option, a dotted path for a field of an inner message.
+	// Name is the field's name in the option, a dotted path for a nested field.
 	Name string
 	// Path leads from the table's message to the field, through singular messages; its last element is the field.
 	Path []protoreflect.FieldDescriptor
@@ -32,20 +32,20 @@ type IndexField struct {
 	Enc keyenc.Encoding
 	// Repeated fields have an entry for each distinct element.
 	Repeated bool
-	// Presence: the field, or a message on the way to it, can be unset, and a row in which it is so has no entry.
+	// Presence is true if the field or a parent message can be unset. Such a row has no entry.
 	Presence bool
 }
 
-// GoName is what a parameter for the field is named after: NodeID for node_id, SpecHost for spec.host.
+// GoName returns the field's Go name for parameters: NodeID for node_id, SpecHost for spec.host.
 func (f *IndexField) GoName() string { return fieldGoName(f.Name) }
 
-// Field is the descriptor of the field itself.
+// Field returns the last element of Path.
 func (f *IndexField) Field() protoreflect.FieldDescriptor { return f.Path[len(f.Path)-1] }
 
-// Definition is the canonical text of the index tuple: for each field its name, the numbers of the fields on its path
-// (with a question mark behind each that can be unset), its type and its encoding, such as "spec.host(2?.1) string ESC".
-// Indexes of one message that have equal definitions have the same entries; neither the index's name nor Unique is part
-// of it. It is one line.
+// Definition returns the index tuple as one canonical line. For each field it has the name, the
+// field numbers along the path ("?" marks those that can be unset), the type and the encoding, as
+// in "spec.host(2?.1) string ESC". It omits Name and Unique. Indexes of one message with equal
+// definitions have the same entries.
 func (ix *Index) Definition() string {
 	var b strings.Builder
 	for i := range ix.Fields {

@@ -14,13 +14,13 @@ import (
 )
 
 const (
-	indexNameHint  = "it has lower-case words of letters and digits with single _ between them, such as by_node"
+	indexNameHint  = "use lower-case words of letters and digits joined by single underscores, such as by_node"
 	indexTypesHint = "an index takes string, bytes, bool, integer, enum, Timestamp and Duration fields"
 )
 
 // indexes compiles index and retired_index.
 func (c *compiler) indexes() {
-	keyProblems := len(c.problems) // with one in the key, nothing is said of what repeats it
+	keyProblems := len(c.problems) // indexOfKey needs a valid key
 	for i, option := range c.option.GetIndex() {
 		problems := len(c.problems)
 		ix := Index{Name: option.GetName(), GoName: indexGoName(option.GetName()), Unique: option.GetUnique()}
@@ -38,7 +38,7 @@ func (c *compiler) indexes() {
 	c.retired()
 }
 
-// indexGoName is ByNode for both "by_node" and "node".
+// indexGoName returns ByNode for both "by_node" and "node".
 func indexGoName(name string) string {
 	if strings.HasPrefix(name, "by_") {
 		return fieldGoName(name)
@@ -86,7 +86,7 @@ func (c *compiler) indexName(i int) {
 	}
 }
 
-// lowerSnake is the name that "byNode", "ByNode" or "by-node" was probably meant to be, or "".
+// lowerSnake converts a name like "byNode", "ByNode" or "by-node" to snake case, or returns "".
 func lowerSnake(s string) string {
 	var b strings.Builder
 	for i := range len(s) {
@@ -117,7 +117,7 @@ func (c *compiler) indexFields(i int, ix *Index) {
 		c.add([]int32{tableIndex, int32(i)}, "add the fields that rows are looked up by", "%s has no fields", ix.what())
 		return
 	case len(names) > maxIndexFields:
-		c.add([]int32{tableIndex, int32(i), indexFields, maxIndexFields}, "leave out what tells rows apart the least", "%s has %d fields; the limit is %d", ix.what(), len(names), maxIndexFields)
+		c.add([]int32{tableIndex, int32(i), indexFields, maxIndexFields}, "remove the least selective fields", "%s has %d fields; the limit is %d", ix.what(), len(names), maxIndexFields)
 		return
 	}
 	repeated := ""
@@ -142,7 +142,7 @@ func (c *compiler) indexFields(i int, ix *Index) {
 	}
 }
 
-// what names the index in a message.
+// what describes the index for an error message.
 func (ix *Index) what() string {
 	if ix.Name == "" {
 		return "the index"
@@ -201,7 +201,8 @@ func (c *compiler) indexField(ix *Index, sub []int32, name string) (f IndexField
 	return f, ok
 }
 
-// halfFilled refuses a field that the key fills in part, or with more beside it: neither key nor value has all of it.
+// halfFilled rejects a field that contains, or is inside, one that BIND_FILL sets from the key:
+// neither the key nor the value holds all of it.
 func (c *compiler) halfFilled(name string, path []protoreflect.FieldDescriptor) *flaw {
 	if c.table.Bind != foldv1.Bind_BIND_FILL {
 		return nil
@@ -217,7 +218,7 @@ func (c *compiler) halfFilled(name string, path []protoreflect.FieldDescriptor) 
 	return nil
 }
 
-// fieldFormHint says how to write what is no name of an index field: "{a}" and "a, b" are a slip.
+// fieldFormHint suggests a fix for a malformed index field, such as "{a}" or "a, b".
 func fieldFormHint(text string) string {
 	var names []string
 	for name := range strings.SplitSeq(text, ",") {
@@ -253,7 +254,7 @@ func insideHint(name string, fd protoreflect.FieldDescriptor) string {
 	return indexTypesHint
 }
 
-// indexEncoding is the field's own encoding where that can write every value, else its kind's default.
+// indexEncoding returns the field's encoding if it can encode every value, or else the default.
 func (c *compiler) indexEncoding(f *IndexField) (keyenc.Encoding, bool) {
 	fd := f.Field()
 	chosen, ok := c.fieldEncoding(fd)
@@ -290,8 +291,8 @@ func (c *compiler) indexTwice(i int, ix *Index) {
 	}
 }
 
-// indexOfKey refuses an index that finds nothing that the key does not. A unique one of the first variables of a key
-// does: whether there is a second row.
+// indexOfKey rejects an index on the key or a prefix of it. A unique index on a proper prefix is
+// allowed, because it detects a second row.
 func (c *compiler) indexOfKey(i int, ix *Index) {
 	vars := c.table.Vars
 	n := len(ix.Fields)
@@ -325,9 +326,9 @@ func (c *compiler) retired() {
 		})
 		switch {
 		case !isLowerSnake(name):
-			c.add(sub, indexNameHint, "retired_index %q is no name of an index", name)
+			c.add(sub, indexNameHint, "retired_index %q is not a valid index name", name)
 		case slices.Contains(names[:i], name):
-			c.add(sub, "leave one out", "retired_index %q is there twice", name)
+			c.add(sub, "leave one out", "retired_index %q is listed twice", name)
 		case live >= 0:
 			used := c.option.GetIndex()[live].GetName()
 			at := []int32{tableIndex, int32(live), indexName}

@@ -35,7 +35,7 @@ func fieldGoName(name string) string {
 	return "X" + b.String()
 }
 
-// messageGoName is the name that protoc-gen-go gives the message: Outer_Inner for a nested one.
+// messageGoName returns protoc-gen-go's name for the message: Outer_Inner for a nested one.
 func messageGoName(md protoreflect.MessageDescriptor) string {
 	name := string(md.FullName())
 	if pkg := string(md.ParentFile().Package()); pkg != "" {
@@ -77,8 +77,8 @@ func isLower(c byte) bool { return c >= 'a' && c <= 'z' }
 func isUpper(c byte) bool { return c >= 'A' && c <= 'Z' }
 func isDigit(c byte) bool { return c >= '0' && c <= '9' }
 
-// nearest is the candidate that word was probably meant to be, or "": one that differs in a letter, the only one that is
-// the same but for words before or behind it, as node_id is for node, or one that differs in some letters.
+// nearest returns the likely intended candidate, or "". It prefers one at edit distance 1, then the
+// only one that differs by leading or trailing words (node_id for node), then one a few edits away.
 func nearest(word string, candidates []string) string {
 	best, bestDistance := "", min(len(word)/3+1, len(word)-1)
 	for _, c := range candidates {
@@ -95,7 +95,7 @@ func nearest(word string, candidates []string) string {
 	return best
 }
 
-// sameWords is the only candidate that has all words of word, or only words of it; "" if there are more or none.
+// sameWords returns the only candidate whose words contain, or are contained in, word's, or "".
 func sameWords(word string, candidates []string) string {
 	only := ""
 	for _, c := range candidates {

@@ -34,8 +34,7 @@ func Tables(fd protoreflect.FileDescriptor) []protoreflect.MessageDescriptor {
 	return all
 }
 
-// unknownField is the path to some field in m that this build of options.proto does not know; its last element is the
-// field's number. It is nil when there is none.
+// unknownField returns the path to an unknown field in m, ending in its number, or nil.
 func unknownField(m protoreflect.Message) []int32 {
 	if raw := m.GetUnknown(); len(raw) > 0 {
 		number, _, _ := protowire.ConsumeField(raw)

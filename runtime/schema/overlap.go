@@ -6,30 +6,30 @@ import (
 	"github.com/typedfold/fold/runtime/keyenc"
 )
 
-// Overlap reports whether two tables of one bucket can both match some key, with a shortest-effort example of one.
-// It is exact: a literal meets a variable only if the variable's encoding writes it, two variables only if their
-// encodings have a token in common. Tables of different buckets never overlap.
+// Overlap reports whether some key matches both tables, and returns a short example. It is exact: a
+// literal overlaps a variable only if the encoding produces it, and two variables only if their
+// encodings share a token. Tables in different buckets never overlap.
 func Overlap(a, b *Table) (witness string, overlap bool) {
 	if a.Bucket != b.Bucket {
 		return "", false
 	}
-	return a.shape().meet(b.shape())
+	return a.shape().intersect(b.shape())
 }
 
-// OverlapRecord is Overlap with a table of which there is a record only, whatever bucket that names: it is for the records
-// of one store. A variable of a type or encoding that this version does not know may be any token.
+// OverlapRecord is like Overlap for a table known only by its record. It ignores the bucket, since
+// it compares the records of one store. A variable of unknown type or encoding matches any token.
 func OverlapRecord(record string, t *Table) (witness string, overlap bool) {
 	s, ok := recordShape(parseLines(record))
 	if !ok {
 		return "", false
 	}
-	return s.meet(t.shape())
+	return s.intersect(t.shape())
 }
 
-// keyShape is which tokens can stand at each place of a key.
+// keyShape holds the possible tokens at each position of a key.
 type keyShape struct {
 	slots []slot
-	tail  bool // the last slot is of every place from its own on
+	tail  bool // the last slot repeats
 }
 
 func (t *Table) shape() keyShape {
@@ -44,7 +44,7 @@ func (t *Table) shape() keyShape {
 	return s
 }
 
-// recordShape is false for a record whose key pattern can't be read.
+// recordShape returns the record's key shape, or false if its pattern is invalid.
 func recordShape(r recordLines) (keyShape, bool) {
 	segments, flaws := parsePattern(r.values[lineKey])
 	if len(flaws) > 0 {
@@ -61,7 +61,7 @@ func recordShape(r recordLines) (keyShape, bool) {
 	return s, true
 }
 
-// image is the set of tokens of a variable; every token when the record does not tell.
+// image returns the variable's possible tokens, or all tokens if the record does not specify them.
 func (r recordLines) image(variable string) keyenc.Image {
 	words := strings.Fields(r.values[lineVar+variable]) // a type, the name of an enum, and an encoding
 	if len(words) > 1 {
@@ -74,7 +74,7 @@ func (r recordLines) image(variable string) keyenc.Image {
 	return keyenc.Image{Enc: keyenc.EncVerbatim, Kind: keyenc.KindString}
 }
 
-// enumNames are the names of an enum that stand in keys as the variable.
+// enumNames returns the enum names that the variable can take in keys.
 func (r recordLines) enumNames(variable string) (names []string) {
 	for _, line := range r.names {
 		name, isName := strings.CutPrefix(line, lineName)
@@ -85,7 +85,7 @@ func (r recordLines) enumNames(variable string) (names []string) {
 	return names
 }
 
-// at is what can stand at place i.
+// at returns the slot at position i.
 func (s keyShape) at(i int) (slot, bool) {
 	if i < len(s.slots) {
 		return s.slots[i], true
@@ -96,8 +96,8 @@ func (s keyShape) at(i int) (slot, bool) {
 	return s.slots[len(s.slots)-1], true
 }
 
-// meet is a key of both shapes.
-func (s keyShape) meet(o keyShape) (witness string, ok bool) {
+// intersect returns a key that matches both shapes.
+func (s keyShape) intersect(o keyShape) (witness string, ok bool) {
 	n := max(len(s.slots), len(o.slots))
 	tokens := make([]string, 0, n)
 	for i := range n {
@@ -106,7 +106,7 @@ func (s keyShape) meet(o keyShape) (witness string, ok bool) {
 		if !okX || !okY {
 			return "", false
 		}
-		token, ok := x.meet(y)
+		token, ok := x.intersect(y)
 		if !ok {
 			return "", false
 		}
@@ -115,13 +115,13 @@ func (s keyShape) meet(o keyShape) (witness string, ok bool) {
 	return strings.Join(tokens, "."), true
 }
 
-// slot is the set of tokens that can stand at one place of a key: a literal, or an image.
+// slot is the set of possible tokens at one position: a literal or an image.
 type slot struct {
 	literal string
 	image   keyenc.Image
 }
 
-func (s slot) meet(o slot) (string, bool) {
+func (s slot) intersect(o slot) (string, bool) {
 	switch {
 	case s.literal != "" && o.literal != "":
 		return s.literal, s.literal == o.literal
@@ -133,7 +133,7 @@ func (s slot) meet(o slot) (string, bool) {
 	return keyenc.Common(s.image, o.image)
 }
 
-// image is the set of tokens of a variable; for a tail, of each of its tokens.
+// image returns the variable's possible tokens. For a tail, it applies to each token.
 func (v *Var) image() keyenc.Image {
 	kind := v.Kind
 	if v.Tail {

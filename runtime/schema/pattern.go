@@ -14,7 +14,7 @@ type segment struct {
 	offset   int
 }
 
-// flaw is something wrong in a pattern's text, at a byte offset.
+// flaw is a syntax error at a byte offset in a pattern.
 type flaw struct {
 	offset  int
 	message string
@@ -46,12 +46,12 @@ func parsePattern(s string) ([]segment, []flaw) {
 		start = end + 1
 	}
 	if len(segs) > maxPatternTokens {
-		flaws = append(flaws, flaw{0, fmt.Sprintf("key pattern has %d segments; the limit is %d", len(segs), maxPatternTokens), "end it with a tail, {name...}, which stands for any number of them"})
+		flaws = append(flaws, flaw{0, fmt.Sprintf("key pattern has %d segments; the limit is %d", len(segs), maxPatternTokens), "end it with a tail, {name...}, which matches any number of segments"})
 	}
 	return segs, append(flaws, checkSegments(segs)...)
 }
 
-// segmentEnd is where the segment beginning at start ends: at a dot outside braces, or at the end.
+// segmentEnd returns the offset of the next dot outside braces, or len(s).
 func segmentEnd(s string, start int) (int, *flaw) {
 	open := -1
 	for i := start; i < len(s); i++ {
@@ -87,7 +87,7 @@ func parseSegment(text string, offset, number int) (segment, *flaw) {
 			if !strings.ContainsRune("-_/=", r) && (r > 'z' || !isLower(byte(r)) && !isUpper(byte(r)) && !isDigit(byte(r))) {
 				hint := "allowed are " + literalCharset
 				if r == '*' || r == '>' {
-					hint = "a variable has a name, {name}, and so has a tail, {name...}"
+					hint = "write a variable as {name} and a tail as {name...}"
 				}
 				return seg, &flaw{offset + i, fmt.Sprintf("key pattern: literal %q has %q", text, r), hint}
 			}
@@ -122,7 +122,7 @@ func isFieldName(s string) bool {
 	return s != ""
 }
 
-// checkSegments finds what is wrong between segments that are each well-formed.
+// checkSegments checks the rules that span segments.
 func checkSegments(segs []segment) []flaw {
 	var flaws []flaw
 	first := segs[0]
@@ -132,7 +132,7 @@ func checkSegments(segs []segment) []flaw {
 			"begin it with a literal, which is the filter on the server"})
 	case strings.HasPrefix(first.literal, reservedKVPrefix) || strings.HasPrefix(first.literal, reservedFoldPrefix):
 		flaws = append(flaws, flaw{0, fmt.Sprintf("key pattern: the first literal %q begins with a reserved word", first.literal),
-			fmt.Sprintf("%q and %q are kept for NATS and for fold itself", reservedKVPrefix, reservedFoldPrefix)})
+			fmt.Sprintf("%q and %q are reserved for NATS and fold", reservedKVPrefix, reservedFoldPrefix)})
 	}
 	seen := map[string]int{}
 	for i, seg := range segs {

@@ -7,20 +7,20 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// Problem is one thing that is wrong with a table's schema. It is an error.
+// Problem is an error in a table's schema.
 type Problem struct {
 	File protoreflect.FileDescriptor
 	// Path leads to the option or field in the file's descriptor, for source positions.
 	Path protoreflect.SourcePath
-	// Elements is how many elements the repeated field of the table option has that Path leads into; 0 when it leads into
-	// none. Compilers differ in what they number when a list is written as one, [...].
+	// Elements is the length of the repeated option field that Path indexes, or 0 if there is none.
+	// Compilers number the source locations of a [...] list differently.
 	Elements int
 	// Literal is the text of the option at Path, and Offset a byte offset in it. Literal is "" when the problem
 	// is not inside a string.
 	Literal string
 	Offset  int
 	Message string
-	// Hint says what to write instead; it may be empty.
+	// Hint suggests a fix. It may be empty.
 	Hint string
 }
 
@@ -74,7 +74,7 @@ const (
 	reservedFoldPrefix = "_fold"
 )
 
-// PathOf is the source path of a message or field in its file.
+// PathOf returns the source path of a message or field in its file.
 func PathOf(d protoreflect.Descriptor) protoreflect.SourcePath {
 	var path protoreflect.SourcePath
 	for {
@@ -104,7 +104,7 @@ func PathOf(d protoreflect.Descriptor) protoreflect.SourcePath {
 	}
 }
 
-// OptionPath is the source path of d's fold option, and of what sub leads to in it. d is a file, message or field.
+// OptionPath returns the source path of sub within the fold option of a file, message or field.
 func OptionPath(d protoreflect.Descriptor, sub ...int32) protoreflect.SourcePath {
 	number := int32(messageOptions)
 	switch d.(type) {

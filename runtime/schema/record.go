@@ -8,9 +8,9 @@ import (
 	"github.com/typedfold/fold/runtime/keyenc"
 )
 
-// Record is the table's schema as canonical text: a line "name: value" for each thing that decides how keys and
-// values are read, and for each index. Equal schemas have equal records, whatever built the descriptor and in whatever
-// order they declare indexes. A store keeps it beside its rows.
+// Record returns the schema as canonical text, which a store saves with its rows. It has a line
+// "name: value" for each index and each setting that affects how keys and values are read. Equal
+// schemas have equal records, regardless of the compiler or the order of indexes.
 func (t *Table) Record() string {
 	var b strings.Builder
 	line := func(name, value string) { fmt.Fprintf(&b, "%s: %s\n", name, value) }
@@ -44,9 +44,9 @@ func (t *Table) Record() string {
 	return b.String()
 }
 
-// recordNewer has the lines of what a table need not use. A table without them has the record that it always had.
+// recordNewer writes the optional lines. Omitting unused ones keeps existing records unchanged.
 func (t *Table) recordNewer(line func(name, value string)) {
-	if len(t.AlsoRead) > 0 { // in its order, in which they are tried on a value whose header names none
+	if len(t.AlsoRead) > 0 { // not sorted: codecs are tried in this order
 		var codecs []string
 		for _, codec := range t.AlsoRead {
 			codecs = append(codecs, strings.TrimPrefix(codec.String(), "CODEC_"))
@@ -66,8 +66,8 @@ func (t *Table) recordNewer(line func(name, value string)) {
 	}
 }
 
-// recordNames has a line for each value of an enum whose names stand in keys: a new name is a line more, and a renamed
-// or removed value makes old keys unreadable.
+// recordNames writes a line per value of an ENUM_NAME variable, since renaming or removing a value
+// makes existing keys unreadable.
 func recordNames(line func(name, value string), v *Var) {
 	values := v.Field().Enum().Values()
 	for i := range values.Len() {

@@ -1,6 +1,6 @@
-// Package schema compiles the (fold.v1.table) option of a message into a Table: which keys of a bucket are the
-// table's rows and how they are encoded. The generator and the runtime call the same Compile, the runtime on the
-// linked descriptor, so nothing that a schema says is generated twice.
+// Package schema compiles a message's (fold.v1.table) option into a Table, which defines the
+// table's keys and their encoding. The generator and the runtime both call Compile, the runtime on
+// the linked descriptor, so generated code does not duplicate the schema.
 package schema
 
 import (
@@ -16,11 +16,11 @@ import (
 // Table is the compiled schema of one table. It is immutable, so it may be shared between goroutines.
 type Table struct {
 	Message protoreflect.FullName
-	// GoName is what generated names begin with: "Route" in RouteKey.
+	// GoName is the prefix of generated names: "Route" in RouteKey.
 	GoName string
 	// Bucket is the logical bucket.
 	Bucket string
-	// Pattern is the key pattern, a whole NATS token each. The first is a literal.
+	// Pattern has one element per segment of the key pattern. The first is a literal.
 	Pattern []Token
 	// Vars are the pattern's variables, in the pattern's order. A table without one has a single row.
 	Vars []Var
@@ -31,7 +31,7 @@ type Table struct {
 	OnAgeOut      foldv1.OnAgeOut
 	MaxValueBytes uint32
 	Validate      bool
-	// AlsoRead are the codecs that are read beside Codec, in the option's order, which is that in which they are tried.
+	// AlsoRead lists the codecs accepted besides Codec, in the order in which they are tried.
 	AlsoRead []foldv1.Codec
 	// Indexes are the secondary indexes, in the option's order. RetiredIndexes are names that none of them may have.
 	Indexes        []Index
@@ -52,7 +52,7 @@ type Token struct {
 
 // Var is one variable of a key pattern.
 type Var struct {
-	// Name is as it stands in the pattern, a dotted path for a field of an inner message.
+	// Name is the variable's name in the pattern, a dotted path for a nested field.
 	Name string
 	// GoName is the field of the generated key struct.
 	GoName string
@@ -62,11 +62,11 @@ type Var struct {
 	// Kind is the variable's type: the field's, or KindUUID for a string or bytes field that is declared to hold one.
 	// Key structs hold bytes in a string, and enums as their generated Go type. It is KindString for a tail too.
 	Kind keyenc.Kind
-	// Enc is the encoding in force.
+	// Enc is the effective encoding.
 	Enc keyenc.Encoding
-	// Tail variables stand for one or more tokens, the parts of one string between slashes.
+	// Tail is true if the variable spans one or more tokens: a string split at slashes.
 	Tail bool
-	// Presence: the field, or a message on the way to it, can be unset.
+	// Presence is true if the field or a parent message can be unset.
 	Presence bool
 	// ExplicitEnc is true if the schema names Enc, and false if Enc is the default of the type.
 	ExplicitEnc bool
@@ -75,7 +75,7 @@ type Var struct {
 // KeyOnly reports whether no field of the message holds the variable.
 func (v *Var) KeyOnly() bool { return len(v.Path) == 0 }
 
-// Field is the descriptor of the field that the variable is bound to; nil for one that is in the key only.
+// Field returns the variable's field, or nil for a key-only variable.
 func (v *Var) Field() protoreflect.FieldDescriptor {
 	if v.KeyOnly() {
 		return nil
@@ -83,7 +83,7 @@ func (v *Var) Field() protoreflect.FieldDescriptor {
 	return v.Path[len(v.Path)-1]
 }
 
-// Key is the key pattern as text.
+// Key returns the key pattern as text.
 func (t *Table) Key() string {
 	var b strings.Builder
 	for i, tok := range t.Pattern {
@@ -107,10 +107,10 @@ func (t *Table) Key() string {
 // Singleton reports whether the table has exactly one key.
 func (t *Table) Singleton() bool { return len(t.Vars) == 0 }
 
-// HasTail reports whether the pattern's last segment stands for one or more tokens.
+// HasTail reports whether the pattern ends in a tail variable.
 func (t *Table) HasTail() bool { return len(t.Vars) > 0 && t.Vars[len(t.Vars)-1].Tail }
 
-// KeyOnly reports whether some variable is in the key only, so that a message does not say its key.
+// KeyOnly reports whether some variable is key-only, so that a message does not determine its key.
 func (t *Table) KeyOnly() bool {
 	return slices.ContainsFunc(t.Vars, func(v Var) bool { return v.KeyOnly() })
 }
@@ -120,17 +120,17 @@ func (t *Table) Bound() bool {
 	return slices.ContainsFunc(t.Vars, func(v Var) bool { return !v.KeyOnly() })
 }
 
-// Ordered reports whether rows go by the values of their keys: every encoding keeps the order.
+// Ordered reports whether all key encodings are ordered, so that rows sort by their key values.
 func (t *Table) Ordered() bool {
 	return !slices.ContainsFunc(t.Vars, func(v Var) bool { return !v.Enc.Ordered() })
 }
 
-// Prefix is what every key of the table begins with: the literals before the first variable, each with its dot.
-// For a table without variables it is the key itself.
+// Prefix returns the literals before the first variable, each with its dot. For a table without
+// variables it returns the whole key.
 func (t *Table) Prefix() string { return t.LiteralsAfter(-1) }
 
-// LiteralsAfter is the text between a variable and the next one, dots included: what follows variable v in a key
-// when a further variable comes. With v -1 it is the text before the first variable.
+// LiteralsAfter returns the text between variable v and the next, including dots. If v is -1, it
+// returns the text before the first variable.
 func (t *Table) LiteralsAfter(v int) string {
 	i := 0
 	if v >= 0 {
@@ -152,8 +152,8 @@ func (t *Table) LiteralsAfter(v int) string {
 	return b.String()
 }
 
-// Matches reports whether the key has the pattern's shape: as many tokens (or at least as many, before a tail)
-// and the same literals. It says nothing of the variables' encodings. It does not allocate.
+// Matches reports whether key has the pattern's literals and number of tokens (or more, with a
+// tail). It does not check the variables' encodings, and does not allocate.
 func (t *Table) Matches(key string) bool {
 	for i := range t.Pattern {
 		last := i == len(t.Pattern)-1

@@ -1,11 +1,12 @@
 package store
 
-// Kind is an implementation of Store to those who have only its files: what an export left, in an artifact.
+// Kind describes a Store implementation to code that has only its exported files, as in an
+// artifact.
 type Kind struct {
-	// Backend is the implementation's name, as Info and an artifact's manifest have it.
+	// Backend is the implementation's name in Info and in an artifact's manifest.
 	Backend string
-	// Reads reports whether this build reads files of a format, by the name that Info gives it.
+	// Reads reports whether this build can read the given Info.Format.
 	Reads func(format string) bool
-	// Open opens what Export left in dir, to be read only: nothing in there is created, changed or removed.
+	// Open opens the export in dir read-only. It creates, changes and removes nothing there.
 	Open func(dir string) (Store, error)
 }

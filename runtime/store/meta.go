@@ -7,28 +7,29 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// Names of a fold's own records (MetaKey), which a repair and an artifact read too.
+// Names of a fold's metadata records (see MetaKey). Repairs and artifacts also read them.
 const (
 	// MetaBucket is the bucket's name, MetaScope the scope's text (kv.Scope.String).
 	MetaBucket = "bucket"
 	MetaScope  = "scope"
-	// MetaLog is the log's identity (kv.Incarnation), MetaOwed the audit that is owed (kv.Owed).
+	// MetaLog is the log's identity (kv.LogIdentity), MetaOwed the pending audit (kv.PendingAudit).
 	MetaLog  = "log"
 	MetaOwed = "owed"
-	// MetaSchema, and the full name of a table's message, is the schema that the table's rows were judged by.
+	// MetaSchema plus a message's full name holds the schema that its rows were checked against.
 	MetaSchema = "schema."
-	// MetaIndex, the full name of a table's message, a dot and the index's key space say that the index is built: it has
-	// the entries of all rows. The value is the index's definition. See IndexMark.
+	// MetaIndex prefixes the records that mark an index as built, with entries for all rows. The
+	// value is the index's definition. See IndexMark.
 	MetaIndex = "index."
 )
 
 // indexSpaceLen is the length of an index's key space: upper-case hexadecimal digits.
 const indexSpaceLen = 16
 
-// IndexMark is the name of the record that says that an index is built.
+// IndexMark returns the name of the record that marks an index as built, given the full name of the
+// table's message and the index's key space.
 func IndexMark(message, space string) string { return MetaIndex + message + "." + space }
 
-// ParseIndexMark takes the store key of such a record apart; false for any other key.
+// ParseIndexMark parses the store key of an IndexMark record. It returns false for any other key.
 func ParseIndexMark(key []byte) (message, space string, ok bool) {
 	rest, ok := bytes.CutPrefix(key, MetaKey(MetaIndex))
 	dot := len(rest) - indexSpaceLen - 1
@@ -38,7 +39,7 @@ func ParseIndexMark(key []byte) (message, space string, ok bool) {
 	return string(rest[:dot]), string(rest[dot+1:]), true
 }
 
-// Meta is a copy of one of the fold's own records; nil when there is none.
+// Meta returns a copy of the named metadata record, or nil if there is none.
 func Meta(g Getter, name string) ([]byte, error) {
 	var v Value
 	ok, err := g.Get(MetaKey(name), &v)
@@ -49,7 +50,7 @@ func Meta(g Getter, name string) ([]byte, error) {
 	return append([]byte{}, v.Bytes...), nil
 }
 
-// LogOf is the identity of the log that the store was folded from; the zero value when none was noted.
+// LogOf returns the identity of the log that filled the store, or zero if none is recorded.
 func LogOf(g Getter) (kv.Incarnation, error) {
 	b, err := Meta(g, MetaLog)
 	if err != nil || b == nil {
@@ -62,7 +63,7 @@ func LogOf(g Getter) (kv.Incarnation, error) {
 	return i, nil
 }
 
-// OwedOf is the audit that the store owes.
+// OwedOf returns the store's pending audit, or zero if there is none.
 func OwedOf(g Getter) (kv.Owed, error) {
 	b, err := Meta(g, MetaOwed)
 	if err != nil || b == nil {

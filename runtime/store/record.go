@@ -7,18 +7,18 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// Record is what a store keeps of a key in SpaceData and SpaceAccepted. Value aliases the bytes that were parsed.
+// Record is a stored value in SpaceData or SpaceAccepted. Value aliases the parsed bytes.
 type Record struct {
 	Value       []byte
 	ContentType string
 	Version     kv.Version
 	UnixNano    int64
-	// Rejected: the fold's table refused this value; SpaceRejected says why.
+	// Rejected is true if the table rejected this value. The reason is in SpaceRejected.
 	Rejected bool
 }
 
-// Encoded form: [version length, with flags in the high bits][version][time, if any: uvarint of Unix
-// nanoseconds][content type, if any: uvarint length, bytes][value]. A record without flags is the seed's
+// A record is encoded as [version length, flags in the high bits][version][optional time: uvarint
+// of Unix nanoseconds][optional content type: uvarint length, bytes][value]. Without flags, that is
 // [length][version][value].
 const (
 	recordLenMask     = 0x0F
@@ -28,7 +28,7 @@ const (
 	recordReserved    = 0x80
 )
 
-// RecordSize is the length of the update's record.
+// RecordSize returns the encoded length of u's record.
 func RecordSize(u *kv.Update) int {
 	n := 1 + u.Version.Len() + len(u.Value)
 	if u.UnixNano > 0 {

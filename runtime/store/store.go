@@ -1,6 +1,6 @@
-// Package store is the port between a fold and the disk: an ordered map of byte keys in which a batch and the cursor
-// that it leads to are committed together, or not at all. pebblestore and logstore implement it; storetest holds the
-// conformance and crash suites for every implementation.
+// Package store defines a fold's storage interface: an ordered map of byte keys that commits a
+// batch and its cursor atomically. Packages pebblestore and logstore implement it, and storetest
+// has conformance and crash tests for any implementation.
 package store
 
 import (
@@ -9,11 +9,11 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// Space is the first byte of every store key: what the key is for.
+// Space is the first byte of a store key. It identifies the kind of record.
 type Space byte
 
 const (
-	// SpaceMeta holds the cursor and the fold's own records, under short names.
+	// SpaceMeta holds the cursor and the fold's metadata records.
 	SpaceMeta Space = 'M'
 	// SpaceAccepted holds the last accepted record of a key whose newest one was rejected (KEEP_OLD).
 	SpaceAccepted Space = 'a'
@@ -44,7 +44,7 @@ func Ordered(key []byte) {
 	}
 }
 
-// NATSKey is the NATS key of a store key in SpaceData, SpaceAccepted or SpaceRejected.
+// NATSKey returns the NATS key for a store key in SpaceData, SpaceAccepted or SpaceRejected.
 func NATSKey(storeKey []byte) string {
 	b := make([]byte, len(storeKey)-1)
 	for i, c := range storeKey[1:] {
@@ -56,7 +56,7 @@ func NATSKey(storeKey []byte) string {
 	return string(b)
 }
 
-// PrefixEnd is the first key after all that begin with prefix; nil when there is none.
+// PrefixEnd returns the smallest key after all keys with the prefix, or nil if there is none.
 func PrefixEnd(prefix []byte) []byte {
 	for i := len(prefix) - 1; i >= 0; i-- {
 		if prefix[i] != 0xFF {
@@ -68,22 +68,22 @@ func PrefixEnd(prefix []byte) []byte {
 	return nil
 }
 
-// Op is one write of a store key beside the updates.
+// Op sets or deletes a raw store key.
 type Op struct {
 	Key    []byte // space byte first
 	Value  []byte
 	Delete bool
 }
 
-// Batch is what one Apply commits. The store keeps nothing of it after Apply returns.
+// Batch holds the writes of one Apply. The store does not retain it after Apply returns.
 type Batch struct {
 	// Updates change SpaceData, in order: a put writes the key's record, a delete or purge removes it, OpAgedOut
 	// leaves it as it is. A later update of the same key wins.
 	Updates []kv.Update
 	// Ops are applied after Updates, in order.
 	Ops []Op
-	// Bulk says that the fold is hydrating and the batch is large: a store may take a path that is cheaper for many
-	// keys at once, with the same atomicity.
+	// Bulk marks a large batch of a hydrating fold. A store may use a bulk load path for it, which
+	// must be atomic too.
 	Bulk bool
 }
 
@@ -93,11 +93,11 @@ type Value struct {
 	closer interface{ Close() error }
 }
 
-// Hold sets v to bytes that stay valid until closer is closed; for implementations of Getter. A nil closer is for
-// bytes that stay valid by themselves.
+// Hold sets v to bytes that stay valid until closer is closed. It is for implementations of Getter.
+// closer may be nil if the bytes need no release.
 func (v *Value) Hold(b []byte, closer interface{ Close() error }) { v.Bytes, v.closer = b, closer }
 
-// Release gives the bytes back. It may be called more than once.
+// Release releases the bytes. It may be called more than once.
 func (v *Value) Release() {
 	v.Bytes = nil
 	if c := v.closer; c != nil {
@@ -106,19 +106,21 @@ func (v *Value) Release() {
 	}
 }
 
-// IterOptions shape one iteration.
+// IterOptions configure an iterator.
 type IterOptions struct {
-	// Lower is the first key, included; nil begins at the first of all.
+	// Lower is the inclusive lower bound. Nil means unbounded.
 	Lower []byte
-	// Upper ends the iteration before itself; nil never ends it.
+	// Upper is the exclusive upper bound. Nil means unbounded.
 	Upper []byte
-	// Reverse goes from the last key to the first.
+	// Reverse iterates in descending key order.
 	Reverse bool
 }
 
-// Iterator walks keys in order. It is used by one goroutine; Key and Value are valid until the next call.
+// Iterator iterates over keys in order. It is not safe for concurrent use. The results of Key and
+// Value are valid until the next call.
 type Iterator interface {
-	// Next moves to the next key, the first one at first; false at the end or on an error.
+	// Next moves to the next key, or the first key on the first call. It returns false at the end
+	// or on an error.
 	Next() bool
 	// SeekTo moves to the first key at or past k in the iteration's direction, within its bounds.
 	SeekTo(k []byte) bool
@@ -128,65 +130,68 @@ type Iterator interface {
 	Close() error
 }
 
-// Getter reads. Implementations are safe for concurrent use.
+// Getter is the read side of a store or snapshot. It is safe for concurrent use.
 type Getter interface {
-	// Get fills v with the value of key (space byte first); the caller releases v. key is not kept.
+	// Get fills v with the value of key (space byte first) and reports whether it exists. The
+	// caller must release v. Get does not retain key.
 	Get(key []byte, v *Value) (bool, error)
 	// Iter opens an iterator over a fixed view of the store, which the caller closes.
 	Iter(o IterOptions) (Iterator, error)
 }
 
-// Snapshot is a read view of one moment. Close it; a store can't close before.
+// Snapshot is a point-in-time view of a store. It must be closed before the store.
 type Snapshot interface {
 	Getter
-	// Cursor is the cursor that the view is exactly consistent with.
+	// Cursor returns the cursor at which the snapshot was taken.
 	Cursor() kv.Cursor
 	Close() error
 }
 
-// Info describes a store for people and for refusals.
+// Info describes a store in status output and errors.
 type Info struct {
-	// Backend is the implementation's name ("pebble", "append-log"), Format its format's generation.
+	// Backend is the implementation's name ("pebble", "append-log"), Format its format version.
 	Backend string
 	Format  string
 	Path    string
 }
 
-// Stats are a store's own figures.
+// Stats holds a store's disk and memory usage.
 type Stats struct {
 	DiskBytes   uint64
 	MemoryBytes uint64
 }
 
-// Store is a durable fold: an ordered map whose contents and cursor move together.
+// Store is a durable ordered map whose contents and cursor change atomically.
 type Store interface {
 	Getter
-	// Apply commits the batch and the cursor in one atomic step. On an error nothing of it is visible, now or after a
-	// re-open, unless the error matches ErrPoisoned, after which only a re-open tells. One Apply runs at a time.
+	// Apply commits the batch and the cursor atomically. On error, none of it is visible, even
+	// after reopening. The exception is ErrPoisoned: the outcome is then unknown until the store is
+	// reopened. One Apply runs at a time.
 	Apply(ctx context.Context, b *Batch, c kv.Cursor) error
-	// Cursor is the cursor of the last Apply: what reads see.
+	// Cursor returns the cursor of the last Apply, which is the state that reads see.
 	Cursor() kv.Cursor
-	// Durable is the cursor that survives the loss of the process and of the machine's power.
+	// Durable returns the last cursor that would survive a crash or power loss.
 	Durable() kv.Cursor
 	// Sync makes Cursor durable.
 	Sync(ctx context.Context) error
-	// Snapshot opens a read view of now.
+	// Snapshot returns a view of the current state.
 	Snapshot() (Snapshot, error)
-	// Settle brings the store into the shape in which reads are cheap (compaction done), within ctx.
+	// Settle compacts the store to speed up reads. It blocks until that finishes or ctx is done.
 	Settle(ctx context.Context) error
 	// Export writes a consistent copy of the store's files into dir, which must not exist or be empty, and which opens
 	// as a store at exactly Cursor. Apply must not run meanwhile.
 	Export(ctx context.Context, dir string) error
 	Info() Info
-	// Kind is what an artifact needs to know of the implementation.
+	// Kind describes the implementation for package artifact.
 	Kind() Kind
 	Stats() Stats
-	// Close syncs and closes. While snapshots, iterators or values are open it is ErrBusy, and the store goes on.
+	// Close syncs and closes the store. If snapshots, iterators or values are open, it returns
+	// ErrBusy and the store stays open.
 	Close() error
 }
 
-// CursorKey is where a store that keeps its cursor as a key has it.
+// CursorKey returns the key reserved for stores that keep their cursor in the map.
 func CursorKey() []byte { return []byte{byte(SpaceMeta), 'c', 'u', 'r', 's', 'o', 'r'} }
 
-// MetaKey is the store key of one of the fold's own records.
+// MetaKey returns the store key of the named metadata record.
 func MetaKey(name string) []byte { return append([]byte{byte(SpaceMeta), '.'}, name...) }

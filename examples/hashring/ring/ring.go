@@ -1,4 +1,4 @@
-// Package ring maps requests to origins by rendezvous hashing, with origins that come and go in the bucket "ring".
+// Package ring maps requests to the origins in the bucket "ring" by rendezvous hashing.
 package ring
 
 import (
@@ -13,18 +13,18 @@ import (
 type Member struct {
 	ID      string `json:"id"`
 	Address string `json:"address"`
-	// Weight is the member's share in relation to the others'; 0 takes it out.
+	// Weight is the member's relative share of requests. 0 disables it.
 	Weight uint32 `json:"weight"`
 
 	hash uint64
 }
 
-// Ring is an immutable set of members. Every process that has the same members maps a request to the same one, in any
-// order of their coming, and a member that joins or leaves moves only the requests that it gets or had. The zero value
-// is empty.
-type Ring struct{ members []Member } // in the order of their ids
+// Ring is an immutable set of members. Rings with the same members pick the same one for a request,
+// whatever order they joined in. Adding or removing a member moves only that member's requests. The
+// zero value is empty.
+type Ring struct{ members []Member } // sorted by ID
 
-// New is a ring of the members; those without a weight are left out.
+// New returns a ring of the members that have a nonzero weight.
 func New(members ...Member) *Ring {
 	r := &Ring{}
 	for _, m := range members {
@@ -37,11 +37,11 @@ func New(members ...Member) *Ring {
 	return r
 }
 
-// Members are the ring's members in the order of their ids. The slice is shared: don't change it.
+// Members returns the members sorted by ID. The caller must not modify the slice.
 func (r *Ring) Members() []Member { return r.members }
 
-// Pick is the member for a request; false when the ring is empty. It costs a few nanoseconds a member, and allocates
-// nothing.
+// Pick returns the member for a request, or false if the ring is empty. It takes a few nanoseconds
+// per member and does not allocate.
 func (r *Ring) Pick(request string) (Member, bool) {
 	if len(r.members) == 0 {
 		return Member{}, false
@@ -56,7 +56,7 @@ func (r *Ring) Pick(request string) (Member, bool) {
 	return r.members[best], true
 }
 
-// Order is every member, from the one that Pick gives down: whom to ask next when an origin fails.
+// Order returns all members in failover order, starting with the result of Pick.
 func (r *Ring) Order(request string) []Member {
 	h := xxhash.Sum64String(request)
 	members := slices.Clone(r.members)
@@ -64,9 +64,10 @@ func (r *Ring) Order(request string) []Member {
 	return members
 }
 
-// score is the member's bid for a request: weight / -ln(x) of a hash x in (0, 1) of both. The highest bid wins, with a
-// probability in proportion to the weight, and no bid depends on any other member. (Thaler and Ravishankar's highest
-// random weight; the logarithm is Schindelhauer and Schomaker's.)
+// score returns weight / -ln(x), where x in (0, 1) is a hash of the member and the request. A
+// member has the highest score with a probability proportional to its weight, and scores are
+// independent of other members. (Thaler and Ravishankar's highest random weight, with Schindelhauer
+// and Schomaker's logarithm.)
 func (m *Member) score(request uint64) float64 {
 	x := (float64(mix(request^m.hash)>>11) + 0.5) / (1 << 53)
 	return float64(m.Weight) / -math.Log(x)

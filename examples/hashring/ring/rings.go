@@ -17,21 +17,21 @@ import (
 // Bucket is the logical bucket of the origins, as their schema names it.
 const Bucket = "ring"
 
-// Rings are the rings of a fold by name. They are the table's hooks: register the table with them, and ask Get. Reads
-// take no lock.
+// Rings holds a fold's rings by name. Register it as the table's hooks, then call Get. Reads take
+// no lock.
 type Rings struct {
 	ringv1fold.UnimplementedOriginHooks
 	current atomic.Pointer[map[string]*Ring] // replaced, never changed
 }
 
-// NewRings are no rings yet.
+// NewRings returns an empty set of rings.
 func NewRings() *Rings {
 	r := &Rings{}
 	r.current.Store(&map[string]*Ring{})
 	return r
 }
 
-// Get is the ring of a name as it is now, an empty one when it has no origin.
+// Get returns the named ring, which is empty if it has no origins.
 func (r *Rings) Get(name string) *Ring {
 	if ring := (*r.current.Load())[name]; ring != nil {
 		return ring
@@ -39,7 +39,7 @@ func (r *Rings) Get(name string) *Ring {
 	return &Ring{}
 }
 
-// LoadOrigin builds the rings from the fold as it was on disk.
+// LoadOrigin builds the rings from the stored rows.
 func (r *Rings) LoadOrigin(_ context.Context, rows iter.Seq2[ringv1fold.OriginRow, error]) error {
 	members := map[string][]Member{}
 	for row, err := range rows {
@@ -56,7 +56,7 @@ func (r *Rings) LoadOrigin(_ context.Context, rows iter.Seq2[ringv1fold.OriginRo
 	return nil
 }
 
-// ApplyOrigin rebuilds the rings that a batch changes, once each. A batch that comes twice gives the same rings.
+// ApplyOrigin rebuilds each ring that the batch changes. It is idempotent.
 func (r *Rings) ApplyOrigin(_ context.Context, events []ringv1fold.OriginEvent) error {
 	rings := maps.Clone(*r.current.Load())
 	changed := map[string]map[string]Member{}
@@ -122,5 +122,5 @@ type answer struct {
 
 func writeJSON(w http.ResponseWriter, v any) {
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(v) // a client that went away
+	_ = json.NewEncoder(w).Encode(v) // the client disconnected
 }

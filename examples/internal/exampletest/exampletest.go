@@ -1,4 +1,4 @@
-// Package exampletest is what the tests of the examples share.
+// Package exampletest has helpers for the examples' tests.
 package exampletest
 
 import (
@@ -17,7 +17,7 @@ import (
 // Bound is how long a test waits for anything.
 const Bound = 30 * time.Second
 
-// Output is what a running command has printed so far.
+// Output collects a running command's output.
 type Output struct {
 	mu   sync.Mutex
 	text bytes.Buffer
@@ -35,7 +35,7 @@ func (o *Output) String() string {
 	return o.text.String()
 }
 
-// Command is an example's command that goes on until it is asked to end.
+// Command is an example command that runs until it is stopped.
 type Command struct {
 	Stdout, Stderr Output
 
@@ -56,7 +56,7 @@ func Start(tb testing.TB, run func(ctx context.Context, stdout, stderr io.Writer
 	return c
 }
 
-// Printed waits until stdout matches, and gives back what FindStringSubmatch does.
+// Printed waits until stdout matches re and returns the submatches.
 func (c *Command) Printed(tb testing.TB, re *regexp.Regexp) (match []string) {
 	tb.Helper()
 	Eventually(tb, "printed "+re.String(), func() bool {
@@ -74,7 +74,7 @@ func (c *Command) Printed(tb testing.TB, re *regexp.Regexp) (match []string) {
 // Stop asks the command to end, as a signal does.
 func (c *Command) Stop() { c.stop() }
 
-// End is Stop, and gives back what the command ended with.
+// End stops the command and returns its error.
 func (c *Command) End(tb testing.TB) error {
 	tb.Helper()
 	c.stop()
@@ -88,7 +88,7 @@ func (c *Command) End(tb testing.TB) error {
 	return c.err
 }
 
-// Eventually asks again until ok, within Bound.
+// Eventually polls ok and fails the test if it is still false after Bound.
 func Eventually(tb testing.TB, what string, ok func() bool) {
 	tb.Helper()
 	late := time.NewTimer(Bound)
@@ -104,7 +104,7 @@ func Eventually(tb testing.TB, what string, ok func() bool) {
 	}
 }
 
-// Fetch sends one GET, for a host of the test's choice if host is not "".
+// Fetch sends a GET request. A nonempty host sets the Host header.
 func Fetch(tb testing.TB, url, host string) (code int, body string) {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(tb.Context(), Bound)

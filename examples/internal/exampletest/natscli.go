@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// NATS is the nats command line tool, with a configuration of its own and bound to one server: a client of a bucket
-// that is not ours.
+// NATS runs the nats CLI against one server with an isolated configuration, as a third-party
+// client.
 type NATS struct {
 	tb     testing.TB
 	path   string
@@ -35,7 +35,7 @@ func NewNATS(tb testing.TB, server string) *NATS {
 	if out, err := build.CombinedOutput(); err != nil {
 		tb.Fatalf("build nats: %v\n%s", err, out)
 	}
-	home := tb.TempDir() // no context, no settings of whoever runs the test
+	home := tb.TempDir() // ignore the user's contexts and settings
 	c.env = []string{"HOME=" + home, "XDG_CONFIG_HOME=" + home, "XDG_DATA_HOME=" + home, "PATH=" + os.Getenv("PATH"), "NO_COLOR=1"}
 	return c
 }
@@ -46,7 +46,7 @@ func (c *NATS) command(ctx context.Context, args []string) *exec.Cmd {
 	return cmd
 }
 
-// Try runs a command with bytes on its stdin, within Bound, and gives back its stdout and whether it succeeded.
+// Try runs a command with the given stdin for at most Bound, and returns its stdout and error.
 func (c *NATS) Try(stdin []byte, args ...string) (stdout []byte, err error) {
 	c.tb.Helper()
 	ctx, cancel := context.WithTimeout(c.tb.Context(), Bound)
@@ -71,7 +71,7 @@ func (c *NATS) Run(stdin []byte, args ...string) []byte {
 	return out
 }
 
-// Lines starts a command that goes on by itself, and gives its output line by line. It is ended with the test.
+// Lines starts a command that runs until the test ends, and returns its output lines.
 func (c *NATS) Lines(args ...string) <-chan string {
 	c.tb.Helper()
 	ctx, cancel := context.WithCancel(context.WithoutCancel(c.tb.Context()))

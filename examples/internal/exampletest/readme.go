@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// ReadmeCommands are the command lines in a README's sh blocks, each split into words, without comments. It knows
-// single quotes and nothing else of a shell.
+// ReadmeCommands returns the commands in a README's sh blocks, split into words. It supports only
+// comments and single quotes.
 func ReadmeCommands(path string) ([][]string, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {

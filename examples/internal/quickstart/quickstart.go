@@ -1,5 +1,5 @@
-// Package quickstart gives the examples a NATS server: a real one when the user names it, else one inside the process.
-// A service of one's own has natskv.Connect instead, and nothing of this.
+// Package quickstart connects the examples to the user's NATS server or to an embedded one. A real
+// service calls natskv.Connect instead.
 package quickstart
 
 import (
@@ -15,28 +15,29 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// NATS says which server to use.
+// NATS selects the server.
 type NATS struct {
-	// Server is one or more URLs, with commas between; "" starts a server inside the process.
+	// Server is a comma-separated list of URLs. If empty, an embedded server is started.
 	Server string
 	// CredsFile is the path of a .creds file.
 	CredsFile string
-	// Name is what the server's lists show this client as.
+	// Name is the client's connection name.
 	Name string
-	// Background starts without the server too, and connects when it is there.
+	// Background lets Start succeed while the server is down, and connects later.
 	Background bool
 }
 
 // Flags adds --server and --creds.
 func (n *NATS) Flags(fs *flag.FlagSet) {
-	fs.StringVar(&n.Server, "server", "", "NATS `URL`; without it a server runs inside this process, and ends with it")
+	fs.StringVar(&n.Server, "server", "", "NATS `URL` (default: an embedded server that stops with this process)")
 	fs.StringVar(&n.CredsFile, "creds", "", "NATS credentials `file`")
 }
 
 // Session is a connection, and the embedded server if there is one.
 type Session struct {
 	*natskv.Conn
-	// URL is the embedded server's, "" for a real one, whose URL may hold a password.
+	// URL is the embedded server's URL. It is "" for an external one, whose URL may hold a
+	// password.
 	URL string
 
 	embedded *natstest.Server
@@ -61,7 +62,7 @@ func (n NATS) Start(ctx context.Context, log *slog.Logger) (*Session, error) {
 					log.Warn("nats: disconnected", "err", err)
 				}
 			},
-			Reconnected: func() { log.Info("nats: connected again") },
+			Reconnected: func() { log.Info("nats: reconnected") },
 		},
 	})
 	if err != nil {
@@ -71,7 +72,7 @@ func (n NATS) Start(ctx context.Context, log *slog.Logger) (*Session, error) {
 	return s, nil
 }
 
-// JetStream is the session's JetStream.
+// JetStream returns the connection's JetStream client.
 func (s *Session) JetStream() (jetstream.JetStream, error) { return s.Conn.JetStream() }
 
 // Close ends the connection within ctx, then the embedded server.

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// Health serves /livez, /readyz and /statusz, and the routes of one node under /nodes/. It belongs on an address of its own, since every host of the other one
-// is a tenant's.
+// Health returns a handler for /livez, /readyz, /statusz and /nodes/{id}, which lists a node's
+// routes. Serve it on a separate address, since all hosts on the proxy's belong to tenants.
 func (r *Router) Health() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { writeText(w, http.StatusOK, "live") })
@@ -24,13 +24,13 @@ func (r *Router) Health() http.Handler {
 		w.Header().Set("Content-Type", "application/json")
 		enc := json.NewEncoder(w)
 		enc.SetIndent("", "  ")
-		_ = enc.Encode(r.fold.Status()) // a client that went away
+		_ = enc.Encode(r.fold.Status()) // the client disconnected
 	})
 	mux.HandleFunc("GET /nodes/{id}", r.node)
 	return mux
 }
 
-// node tells which routes go to a node, from the index by_node.
+// node lists a node's routes using the index by_node.
 func (r *Router) node(w http.ResponseWriter, req *http.Request) {
 	var lines []string
 	for row, err := range r.routes.ListByNode(req.Context(), req.PathValue("id")) {
@@ -61,5 +61,5 @@ func (r *Router) ready(staleOK bool) error {
 
 func writeText(w http.ResponseWriter, code int, text string) {
 	w.WriteHeader(code)
-	_, _ = w.Write([]byte(text + "\n")) // a client that went away
+	_, _ = w.Write([]byte(text + "\n")) // the client disconnected
 }

@@ -14,8 +14,8 @@ import (
 	routesv1fold "github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
 )
 
-// matcher finds the routes of a host name. It is immutable, so that requests read it without a lock: with makes the
-// next one. Its maps are sharded so that a change of one route copies a small part of them.
+// matcher finds the routes for a host name. It is immutable, so requests read it without a lock.
+// Its maps are sharded so that changing one route copies only a small part.
 type matcher struct {
 	shards [shardCount]map[string][]routesv1fold.RouteKey // by pattern, then in the order of tenants
 }
@@ -26,8 +26,8 @@ var seed = maphash.MakeSeed()
 
 func shardOf(pattern string) int { return int(maphash.String(seed, pattern) % shardCount) }
 
-// patternOf is a domain without the star of a wildcard: "*.example.com" is ".example.com", which is a suffix of every
-// host that it serves, and "*" is "", which is one of any host.
+// patternOf turns a wildcard domain into the suffix of the hosts that it serves: "*.example.com"
+// becomes ".example.com", and "*" becomes "".
 func patternOf(domain string) string { return strings.TrimPrefix(domain, "*") }
 
 // match yields the keys of the routes that may serve a host: its own first, then those of ever shorter suffixes. When
@@ -53,14 +53,14 @@ func (m *matcher) match(host string) iter.Seq[routesv1fold.RouteKey] {
 	}
 }
 
-// change is a route that is there from now on, or gone.
+// change adds or removes a route.
 type change struct {
 	key  routesv1fold.RouteKey
 	gone bool
 }
 
-// with is the matcher after the changes. It is m itself when they change nothing, which most don't: an update of a
-// route leaves its key where it is.
+// with returns a copy of m with the changes applied, or m if no key is added or removed, as for
+// most updates.
 func (m *matcher) with(changes []change) *matcher {
 	next := m
 	var copied [shardCount]bool
@@ -103,14 +103,14 @@ func (m *matcher) set(shard int, pattern string, keys []routesv1fold.RouteKey) {
 	}
 }
 
-// hooks keep the matcher beside the fold. A batch may come twice (a hook failed, the process was killed before the
-// batch was durable), and setting what is set already changes nothing.
+// hooks keep the matcher in step with the fold. They are idempotent, since a batch is redelivered
+// if a hook fails or the process dies before it is durable.
 type hooks struct {
 	routesv1fold.UnimplementedRouteHooks
 	current atomic.Pointer[matcher]
 }
 
-// LoadRoute builds the matcher from the fold as it was on disk.
+// LoadRoute builds the matcher from the stored rows.
 func (h *hooks) LoadRoute(_ context.Context, rows iter.Seq2[routesv1fold.RouteRow, error]) error {
 	var changes []change
 	for row, err := range rows {
@@ -123,8 +123,7 @@ func (h *hooks) LoadRoute(_ context.Context, rows iter.Seq2[routesv1fold.RouteRo
 	return nil
 }
 
-// ApplyRoute takes a batch into the matcher. It never refuses one: a route that makes no sense must not hold up those
-// after it.
+// ApplyRoute applies a batch to the matcher. It never fails: a bad route must not block later ones.
 func (h *hooks) ApplyRoute(_ context.Context, events []routesv1fold.RouteEvent) error {
 	changes := make([]change, 0, len(events))
 	for i := range events {

@@ -30,12 +30,12 @@ type Router struct {
 	routes   routesv1fold.RouteTable
 	hooks    *hooks
 	proxy    *httputil.ReverseProxy
-	local    bool // there was a fold on disk at the start
+	local    bool // the store had a cursor at startup
 	draining atomic.Bool
 }
 
-// Start starts the fold and returns when the routes on disk can be served, whether or not NATS can be reached. The
-// store is the router's from then on.
+// Start starts the fold and returns once the stored routes can be served, even if NATS is
+// unreachable. On success the router owns the store.
 func Start(ctx context.Context, bucket fold.Bucket, store fold.Store, o fold.Options) (*Router, error) {
 	log := o.Logger
 	if log == nil {
@@ -54,13 +54,13 @@ func Start(ctx context.Context, bucket fold.Bucket, store fold.Store, o fold.Opt
 	return r, nil
 }
 
-// Fold is the fold under the router.
+// Fold returns the router's fold.
 func (r *Router) Fold() *fold.Fold { return r.fold }
 
-// Routes is the table, for reads beside those of requests.
+// Routes returns the route table.
 func (r *Router) Routes() routesv1fold.RouteTable { return r.routes }
 
-// Drain has /readyz refuse from now on, so that a load balancer stops sending before the listener closes.
+// Drain makes /readyz fail, so that a load balancer stops sending before the listener closes.
 func (r *Router) Drain() { r.draining.Store(true) }
 
 // Close commits what the fold has received, and closes its store.
@@ -87,8 +87,8 @@ func (r *Router) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	r.proxy.ServeHTTP(w, req.WithContext(context.WithValue(req.Context(), targetKey{}, target)))
 }
 
-// route is the route for a host: the most specific one, but for the share of requests that its weight leaves to the
-// next. Without a next one it takes them all.
+// route returns the most specific route for host. A weighted route passes the rest of its requests
+// to the next match, if there is one.
 func (r *Router) route(host string) *routesv1.Route {
 	var passedOver *routesv1.Route
 	for key := range r.hooks.current.Load().match(host) {
@@ -107,13 +107,13 @@ func (r *Router) route(host string) *routesv1.Route {
 	return passedOver
 }
 
-// hostname is a Host header without port and final dot, in lower case, as the domains of routes are.
+// hostname lowercases a Host header and strips its port and trailing dot, to match route domains.
 func hostname(host string) string {
 	u := url.URL{Host: host}
 	return strings.ToLower(strings.TrimSuffix(u.Hostname(), "."))
 }
 
-var errOrigin = errors.New("an origin is an http or https URL, or host:port")
+var errOrigin = errors.New("origin must be an http or https URL, or host:port")
 
 func originURL(origin string) (*url.URL, error) {
 	if !strings.Contains(origin, "://") {
@@ -126,19 +126,19 @@ func originURL(origin string) (*url.URL, error) {
 	return u, nil
 }
 
-// Validate says why a route can't be served. The router itself only skips such a route, since it may be anyone's; a
-// writer should ask.
+// Validate returns an error if a route cannot be served. Writers should call it: any client can
+// write a route, so the router only skips bad ones.
 func Validate(route *routesv1.Route) error {
 	domain := route.GetDomain()
 	host := strings.TrimPrefix(domain, "*.")
 	switch {
 	case route.GetTenant() == "":
-		return errors.New("a route has a tenant")
+		return errors.New("tenant is required")
 	case domain == "*":
 	case host == "" || strings.Contains(host, "*") || host != hostname(host) || strings.HasPrefix(host, "."):
 		return fmt.Errorf("domain %q: want a lower-case host name without a port, *.name for all under it, or * for any", domain)
 	case route.GetWeight() > 100:
-		return fmt.Errorf("weight %d: it is in parts of 100, and 0 means all", route.GetWeight())
+		return fmt.Errorf("weight %d: want a percentage, or 0 for all", route.GetWeight())
 	}
 	_, err := originURL(route.GetOrigin())
 	return err
@@ -146,7 +146,7 @@ func Validate(route *routesv1.Route) error {
 
 func newProxy(log *slog.Logger) *httputil.ReverseProxy {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
-	transport.Proxy = nil // an edge router takes no proxy from its environment
+	transport.Proxy = nil // ignore proxy environment variables
 	transport.MaxIdleConns, transport.MaxIdleConnsPerHost = 4096, 64
 	transport.ResponseHeaderTimeout = 30 * time.Second
 	return &httputil.ReverseProxy{

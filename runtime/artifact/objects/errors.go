@@ -9,37 +9,38 @@ import (
 )
 
 var (
-	// ErrNotFound: there is no such object or pointer.
+	// ErrNotFound means that the object or pointer does not exist.
 	ErrNotFound = errors.New("not found")
-	// ErrConflict: the pointer is not the one that the swap expected; nothing was stored.
+	// ErrConflict means that the pointer did not match the expected token. Nothing was stored.
 	ErrConflict = errors.New("another pointer stands there")
-	// ErrUnsupported: the store has no conditional write, or one that does not hold.
+	// ErrUnsupported means that the store lacks conditional writes or does not enforce them.
 	ErrUnsupported = errors.New("no atomic conditional write")
 	// ErrNotImplemented means that the service answered 501 to a request without a condition.
 	ErrNotImplemented = errors.New("the service does not implement the request")
-	// ErrUnavailable: the store gave no answer, or none that settles anything. A write may have happened or may yet.
+	// ErrUnavailable means that there was no conclusive response. A write may have happened, or may
+	// still happen.
 	ErrUnavailable = errors.New("store unavailable")
-	// ErrNoBucket: the bucket or container is not there.
+	// ErrNoBucket means that the bucket or container does not exist.
 	ErrNoBucket = errors.New("no such bucket")
-	// ErrDenied: the store refused the credentials, or they don't reach that far.
+	// ErrDenied means that the credentials are invalid or lack permission.
 	ErrDenied = errors.New("access denied")
-	// ErrBadKey: the key is one that CheckKey refuses.
+	// ErrBadKey means that CheckKey rejects the key.
 	ErrBadKey = errors.New("bad key")
-	// ErrTooLarge: a pointer is over Options.MaxPointer.
+	// ErrTooLarge means that a pointer exceeds Options.MaxPointer.
 	ErrTooLarge = errors.New("pointer too large")
-	// ErrOrder: the store does not list in the order of keys, so a listing could not be trusted to be whole.
+	// ErrOrder means that a listing was not in key order, so it may be incomplete.
 	ErrOrder = errors.New("listed out of order")
-	// ErrChanged: an object was replaced while it was read. Read it again from its beginning.
+	// ErrChanged means that an object was replaced during a read. Read it again from the start.
 	ErrChanged = errors.New("replaced while it was read")
-	// ErrNoRanges: the store opens objects at their beginning only.
+	// ErrNoRanges means that the store does not support range reads.
 	ErrNoRanges = errors.New("no ranges of objects")
-	// ErrClosed: the store was closed.
+	// ErrClosed is returned by calls after Close.
 	ErrClosed = errors.New("store is closed")
 )
 
-// Error says which operation on what failed. It matches one of the errors above, or the end of a context, or what a
-// reader failed with. Its text has no credentials: of a URL it shows neither the user nor the query's values. The
-// causes that it wraps come from the store's own library and may show more; print the Error.
+// Error records a failed operation and its key. It wraps one of this package's sentinels, a context
+// error, or a reader's error. Its text redacts the user and query values of URLs. The wrapped SDK
+// errors are not redacted, so print the Error itself.
 type Error struct {
 	Op    string
 	Store string // the store's name, without credentials
@@ -53,7 +54,7 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return e.Err }
 
-// Hint says what a person can do; "" if there is nothing to say.
+// Hint returns advice for the operator, or "" if there is none.
 func (e *Error) Hint() string {
 	var cause interface{ Hint() string }
 	switch {
@@ -62,7 +63,7 @@ func (e *Error) Hint() string {
 	case errors.Is(e.Err, ErrNotImplemented):
 		return "check the endpoint, and remove parameters of the URL that the service lacks, such as those for encryption"
 	case errors.Is(e.Err, ErrUnsupported):
-		return "publish to a store with conditional writes (S3, GCS, Azure, a local directory), or allow the non-atomic fallback where one process alone publishes"
+		return "publish to a store with conditional writes (S3, GCS, Azure, a local directory), or allow the non-atomic fallback if only one process publishes"
 	case errors.Is(e.Err, ErrDenied):
 		return "check the credentials, and that they may read, write, list and delete under the prefix"
 	case errors.Is(e.Err, ErrUnavailable):
@@ -75,14 +76,15 @@ var urls = regexp.MustCompile(`[A-Za-z][A-Za-z0-9+.-]*://[^\s"'<>]+`)
 
 func redact(text string) string { return urls.ReplaceAllStringFunc(text, RedactURL) }
 
-// plain are the parameters of a store's URL whose values are no secrets.
+// plain lists the URL parameters whose values are not secret.
 var plain = map[string]bool{
 	"region": true, "prefix": true, "use_path_style": true, "anonymous": true, "protocol": true, "localemu": true,
 	"domain": true, "profile": true, "endpoint": true, "x-id": true,
 	"request_checksum_calculation": true, "response_checksum_validation": true,
 }
 
-// RedactURL is the URL without its user, its fragment and the values of its query, but for those known to be harmless.
+// RedactURL returns the URL without its user, fragment and query values, except for values known
+// not to be secret.
 func RedactURL(raw string) string {
 	u, err := url.Parse(raw)
 	if err != nil {

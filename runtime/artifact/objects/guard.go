@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// Guarded is a Store that bounds what another one does: it checks keys, ends every attempt in time, retries what failed
-// with ErrUnavailable, and settles a pointer's swap whose answer was lost by reading the pointer. Its errors are *Error.
+// Guarded wraps a Store with key checks, timeouts and retries on ErrUnavailable. If the response to
+// a swap is lost, it reads the pointer to find the outcome. Its errors are of type *Error.
 type Guarded struct {
 	inner  Store
 	name   string
@@ -20,13 +20,13 @@ type Guarded struct {
 	closed atomic.Bool
 }
 
-// Guard makes a driver a Store. The driver's part:
-//   - It returns when ctx ends, reads included. Readers that Put gets fail only after its ctx ended, so an upload that
-//     is cancelled with its ctx publishes nothing.
-//   - It marks an error with ErrUnavailable, by wrapping, where the operation may have happened or may work next time;
-//     any other error but the end of ctx is final.
+// Guard wraps driver, which must:
+//   - Return when ctx is done, also from reads. The reader passed to Put fails only after ctx is
+//     canceled, so an upload that aborts on cancellation publishes nothing.
+//   - Wrap ErrUnavailable if the operation may have happened or may succeed on retry. All other
+//     errors, except those of ctx, are final.
 //
-// The name is the store's in errors, and must hold no credentials; RedactURL makes one of a URL. Close closes the driver.
+// name appears in errors and must not contain credentials; see RedactURL. Close closes the driver.
 func Guard(driver Store, name string, o Options) (*Guarded, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -34,7 +34,7 @@ func Guard(driver Store, name string, o Options) (*Guarded, error) {
 	return &Guarded{inner: driver, name: name, o: o.withDefaults()}, nil
 }
 
-// Name is the store's name, without credentials.
+// Name returns the store's name, without credentials.
 func (g *Guarded) Name() string { return g.name }
 
 func (g *Guarded) fail(op, key string, err error) error {
@@ -51,7 +51,8 @@ func (g *Guarded) check(key string) error {
 	return CheckKey(key)
 }
 
-// attempt runs f under a timeout. The end of the attempt's own time is ErrUnavailable; the end of ctx is ctx's cause.
+// attempt runs f with a timeout. It returns ErrUnavailable on timeout, and ctx's cause if ctx is
+// done.
 func attempt(ctx context.Context, limit time.Duration, f func(context.Context) error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -64,14 +65,14 @@ func attempt(ctx context.Context, limit time.Duration, f func(context.Context) e
 		return nil
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
-	case within.Err() != nil && !settled(err):
-		return fmt.Errorf("%w: no answer in %v: %w", ErrUnavailable, limit, err)
+	case within.Err() != nil && !isConclusive(err):
+		return fmt.Errorf("%w: no response in %v: %w", ErrUnavailable, limit, err)
 	}
 	return err
 }
 
-// settled reports whether a store's answer, not the lack of one, is the error.
-func settled(err error) bool {
+// isConclusive reports whether err is a conclusive response from the store.
+func isConclusive(err error) bool {
 	for _, final := range []error{ErrNotFound, ErrConflict, ErrUnsupported, ErrNotImplemented, ErrNoBucket, ErrDenied, ErrTooLarge, ErrChanged, ErrNoRanges, ErrClosed} {
 		if errors.Is(err, final) {
 			return true
@@ -80,7 +81,7 @@ func settled(err error) bool {
 	return false
 }
 
-// retry runs f until it returns no ErrUnavailable, at most Attempts times.
+// retry calls f up to Attempts times while it returns ErrUnavailable.
 func (g *Guarded) retry(ctx context.Context, f func(context.Context) error) error {
 	for n := 1; ; n++ {
 		err := attempt(ctx, g.o.Timeout, f)
@@ -147,7 +148,7 @@ func (g *Guarded) swap(ctx context.Context, key string, value []byte, old Token)
 		if err == nil || !errors.Is(err, ErrConflict) && !errors.Is(err, ErrUnavailable) {
 			return err
 		}
-		done, settledErr := g.settle(ctx, key, value, old, err)
+		done, settledErr := g.resolveSwap(ctx, key, value, old, err)
 		if done {
 			return settledErr
 		}
@@ -160,10 +161,10 @@ func (g *Guarded) swap(ctx context.Context, key string, value []byte, old Token)
 	}
 }
 
-// settle reads the pointer after a swap that met a conflict or has no known outcome. A refusal may be the store's answer
-// to the second sending of a request whose first was carried out, so our own value is a success. The pointer as it was
-// says that the swap may be tried again: it is conditional, so an earlier one that is still under way can't do harm.
-func (g *Guarded) settle(ctx context.Context, key string, value []byte, old Token, cause error) (done bool, err error) {
+// resolveSwap reads the pointer after a swap ended in a conflict or an unknown outcome. Finding our own
+// value means success, since the conflict may come from a resent request. An unchanged pointer
+// allows a retry: the swap is conditional, so an earlier request still in flight is harmless.
+func (g *Guarded) resolveSwap(ctx context.Context, key string, value []byte, old Token, cause error) (done bool, err error) {
 	now, token, err := g.ReadPointer(ctx, key)
 	switch {
 	case errors.Is(err, ErrNotFound):
@@ -179,7 +180,7 @@ func (g *Guarded) settle(ctx context.Context, key string, value []byte, old Toke
 	if errors.Is(cause, ErrConflict) {
 		return true, cause
 	}
-	return true, fmt.Errorf("%w, read after: %v", ErrConflict, cause) // not wrapped: the outcome is known now
+	return true, fmt.Errorf("%w, found by a read after: %v", ErrConflict, cause) // not wrapped: the outcome is known now
 }
 
 // CleanUploads implements Store.
@@ -191,7 +192,7 @@ func (g *Guarded) CleanUploads(ctx context.Context, prefix string, olderThan tim
 	return g.fail("clean uploads", prefix, err)
 }
 
-// List implements Store. After a failure it asks again, and goes on behind the last key.
+// List implements Store. After a failure it retries and resumes after the last key.
 func (g *Guarded) List(ctx context.Context, prefix string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
 		last, failures := "", 0
@@ -216,7 +217,7 @@ func (g *Guarded) List(ctx context.Context, prefix string) iter.Seq2[Object, err
 	}
 }
 
-// listOnce yields what comes behind last, and moves it.
+// listOnce yields the objects after *last and advances it.
 func (g *Guarded) listOnce(ctx context.Context, prefix string, last *string, yield func(Object, error) bool) (stopped bool, err error) {
 	if g.closed.Load() {
 		return false, ErrClosed
@@ -232,7 +233,7 @@ func (g *Guarded) listOnce(ctx context.Context, prefix string, last *string, yie
 			return false, dog.cause(ctx, err)
 		}
 		if object.Key <= resume || CheckKey(object.Key) != nil {
-			continue // seen before, or none of ours
+			continue // already yielded, or a foreign key
 		}
 		if object.Key <= *last {
 			return false, fmt.Errorf("%w: %q comes after %q", ErrOrder, object.Key, *last)
@@ -272,13 +273,14 @@ func (g *Guarded) Stat(ctx context.Context, key string) (info Info, err error) {
 	return info, nil
 }
 
-// Get implements Store. Where the driver is a Ranged, a stream that breaks off is read on from its next byte, as often as
-// it takes: only Attempts in a row without a byte end it. An object that was replaced meanwhile is ErrChanged.
+// Get implements Store. If the driver is Ranged, an interrupted read resumes at the next byte,
+// until Attempts consecutive tries make no progress. The reader returns ErrChanged if the object
+// was replaced meanwhile.
 func (g *Guarded) Get(ctx context.Context, key string) (io.ReadCloser, Info, error) {
 	return g.GetFrom(ctx, key, 0)
 }
 
-// GetFrom implements Ranged, where the driver does.
+// GetFrom implements Ranged if the driver does.
 func (g *Guarded) GetFrom(ctx context.Context, key string, offset int64) (io.ReadCloser, Info, error) {
 	if err := g.check(key); err != nil {
 		return nil, Info{}, g.fail("get", key, err)
@@ -295,7 +297,7 @@ func (g *Guarded) GetFrom(ctx context.Context, key string, offset int64) (io.Rea
 	}
 }
 
-// open opens an object at a byte of it, in one attempt.
+// open makes one attempt to open an object at offset.
 func (g *Guarded) open(ctx context.Context, key string, offset int64) (_ *body, err error) {
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)

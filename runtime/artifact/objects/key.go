@@ -7,21 +7,23 @@ import (
 	"unicode/utf8"
 )
 
-// Limits of keys, in bytes: what every store takes, with room for a prefix.
+// Key limits in bytes. They fit every supported store and leave room for a prefix.
 const (
 	MaxKey = 900
-	// MaxSegment is the longest part between slashes: a file name of 255 bytes with room for a mark of the store's own.
+	// MaxSegment is the longest segment between slashes. It leaves room for an internal prefix in a
+	// 255-byte file name.
 	MaxSegment = 200
 )
 
-// Reserved begins the file names that a local directory keeps for itself; no part of a key may begin with it.
+// Reserved prefixes the internal files of a directory store. No key segment may begin with it.
 const Reserved = ".fold-"
 
 const escaped = `\ " # % ?`
 
-// CheckKey returns ErrBadKey, with the reason, for a key that some store would take for another one, or not at all:
-// parts between slashes must not be empty, "." or too long, nor end in ".." before a slash; and there are no control
-// characters, none of \ " # % ?, and no "__0x". Go CDK escapes those for some stores, which then list in another order.
+// CheckKey returns ErrBadKey, with the reason, if some store would reject key or confuse it with
+// another. Segments must not be empty, "." or too long, or end in ".." before a slash. Control
+// characters, \ " # % ? and "__0x" are forbidden: Go CDK escapes them for some stores, which
+// changes the listing order.
 func CheckKey(key string) error {
 	reason := badText(key)
 	for part := range strings.SplitSeq(key, "/") {
@@ -48,9 +50,9 @@ func badText(key string) string {
 	case strings.ContainsAny(key, strings.ReplaceAll(escaped, " ", "")):
 		return "it has one of " + escaped
 	case strings.Contains(key, "../"):
-		return "a part before a slash ends in .."
+		return "a segment before a slash ends in .."
 	case strings.Contains(key, "__0x"):
-		return "it has an escape, __0x"
+		return "it contains the escape sequence __0x"
 	}
 	return ""
 }
@@ -58,13 +60,13 @@ func badText(key string) string {
 func badPart(part string) string {
 	switch {
 	case part == "":
-		return "a part between slashes is empty"
+		return "a segment is empty"
 	case part == "." || part == "..":
-		return "a part between slashes is . or .."
+		return "a segment is . or .."
 	case len(part) > MaxSegment:
-		return fmt.Sprintf("a part between slashes has %d bytes, the limit is %d", len(part), MaxSegment)
+		return fmt.Sprintf("a segment has %d bytes, the limit is %d", len(part), MaxSegment)
 	case strings.HasPrefix(part, Reserved):
-		return "a part between slashes begins with " + Reserved
+		return "a segment begins with " + Reserved
 	}
 	return ""
 }

@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// Opener opens the store that a URL names, with all that its path says. It keeps credentials out of its errors.
+// Opener opens the store at a URL, including its path. Its errors must not contain credentials.
 type Opener func(ctx context.Context, u *url.URL, o Options) (Store, error)
 
 // Openers opens stores by the scheme of their URLs. A program fills it with the stores it links in:
@@ -26,14 +26,14 @@ func (openers Openers) Open(ctx context.Context, rawURL string, o Options) (Stor
 	known := slices.Sorted(maps.Keys(openers))
 	u, err := url.Parse(rawURL)
 	if err != nil {
-		return nil, fmt.Errorf("objects: open %s: not a URL; the stores here are %q", RedactURL(rawURL), known)
+		return nil, fmt.Errorf("objects: open %s: not a URL; the supported schemes are %q", RedactURL(rawURL), known)
 	}
 	if err := CheckURL(rawURL); err != nil {
 		return nil, fmt.Errorf("objects: open %s: %w", RedactURL(rawURL), err)
 	}
 	opener := openers[u.Scheme]
 	if opener == nil {
-		return nil, fmt.Errorf("objects: open %s: no store for scheme %q; the stores here are %q", RedactURL(rawURL), u.Scheme, known)
+		return nil, fmt.Errorf("objects: open %s: no store for scheme %q; the supported schemes are %q", RedactURL(rawURL), u.Scheme, known)
 	}
 	s, err := opener(ctx, u, o)
 	if err != nil {
@@ -42,8 +42,8 @@ func (openers Openers) Open(ctx context.Context, rawURL string, o Options) (Stor
 	return s, nil
 }
 
-// CheckURL returns an error if a part of a store's URL would be ignored, so that another place would be opened than the one
-// that was meant. The error shows none of the URL's values.
+// CheckURL returns an error if part of a store's URL would be ignored, which could open the wrong
+// location. The error contains none of the URL's values.
 func CheckURL(rawURL string) error {
 	if strings.Contains(rawURL, "#") {
 		return errors.New(`the URL has a "#", which cuts off the rest; write it as %23`)

@@ -17,15 +17,15 @@ const (
 	DefaultMaxPointer = 64 << 20
 )
 
-// Options bound what a Guarded waits for. The zero value is good.
+// Options set the timeouts, retries and limits of a Guarded. The zero value is ready to use.
 type Options struct {
-	// Timeout bounds one attempt of an operation that moves no payload, and of the opening of an object; 0 is
-	// DefaultTimeout.
+	// Timeout limits one attempt to open an object or to run an operation without a payload. 0
+	// means DefaultTimeout.
 	Timeout time.Duration
-	// Stall bounds how long a payload may make no progress, at either end, and one attempt at CleanUploads as a whole;
-	// 0 is DefaultStall. A part of 8 MiB is no progress until it is taken whole.
+	// Stall limits the time without progress at either end of a transfer, and one attempt at
+	// CleanUploads. An 8 MiB part counts as progress only when complete. 0 means DefaultStall.
 	Stall time.Duration
-	// Attempts is how often an operation is tried at most; 0 is DefaultAttempts.
+	// Attempts is the maximum number of tries per operation. 0 means DefaultAttempts.
 	Attempts int
 	// Backoff is the wait after the first attempt. It doubles up to MaxBackoff, and each wait is shortened by up to a
 	// half, at random. 0 is DefaultBackoff and DefaultMaxBackoff.
@@ -34,7 +34,7 @@ type Options struct {
 	MaxPointer int64
 }
 
-// Validate reports settings that mean nothing.
+// Validate returns an error if an option is invalid.
 func (o Options) Validate() error {
 	if o.Timeout < 0 || o.Stall < 0 || o.Backoff < 0 || o.MaxBackoff < 0 {
 		return fmt.Errorf("objects: timeout %v, stall %v, backoff %v and max backoff %v must not be negative",
@@ -44,7 +44,7 @@ func (o Options) Validate() error {
 		return fmt.Errorf("objects: attempts %d and max pointer %d must not be negative", o.Attempts, o.MaxPointer)
 	}
 	if d := o.withDefaults(); d.Backoff > d.MaxBackoff {
-		return fmt.Errorf("objects: backoff %v is over max backoff %v", d.Backoff, d.MaxBackoff)
+		return fmt.Errorf("objects: backoff %v exceeds max backoff %v", d.Backoff, d.MaxBackoff)
 	}
 	return nil
 }
@@ -66,7 +66,7 @@ func orDefault[T comparable](v *T, def T) {
 	}
 }
 
-// wait is the pause before the attempt n, counted from 0; it ends early with ctx.
+// wait backs off after the n-th failed attempt, or until ctx is done.
 func (o *Options) wait(ctx context.Context, n int) error {
 	d := o.Backoff
 	for range n - 1 {

@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// SelfTest proves that the store's conditional write holds, on a pointer of its own under prefix, which it removes. A
-// store that takes a write it must refuse, or refuses one it must take, is ErrUnsupported; any other error says that the
-// test could not be made. It costs a dozen small requests.
+// SelfTest checks that the store enforces conditional writes, using a temporary pointer under
+// prefix and about a dozen small requests. It returns ErrUnsupported if the store wrongly accepts
+// or rejects a write. Any other error means that the test could not run.
 func SelfTest(ctx context.Context, s Store, prefix string) (err error) {
 	t := trial{ctx: ctx, s: s, key: prefix + "self-test-" + rand.Text()}
 	defer func() {
@@ -35,7 +35,7 @@ func SelfTest(ctx context.Context, s Store, prefix string) (err error) {
 	t.refuse("a stale replacement", "v4", first)
 	second := t.read("v3")
 	t.delete()
-	t.refuse("a replacement of what was deleted", "v5", second)
+	t.refuse("a replacement of a deleted pointer", "v5", second)
 	t.take("creation after a deletion", "v6", "")
 	t.read("v6")
 	return nil
@@ -73,7 +73,7 @@ func (t *trial) refuse(what, v string, old Token) {
 	}
 	switch err := t.s.SwapPointer(t.ctx, t.key, t.value(v), old); {
 	case err == nil:
-		t.err = broken("the store takes %s", what)
+		t.err = broken("the store accepts %s", what)
 	case !errors.Is(err, ErrConflict):
 		t.err = fmt.Errorf("objects: self-test: %s: %w", what, err)
 	}
@@ -86,13 +86,13 @@ func (t *trial) read(v string) Token {
 	value, token, err := t.s.ReadPointer(t.ctx, t.key)
 	switch {
 	case errors.Is(err, ErrNotFound):
-		t.err = broken("a pointer that was stored is not there")
+		t.err = broken("a stored pointer is missing")
 	case err != nil:
 		t.err = fmt.Errorf("objects: self-test: read back: %w", err)
 	case !bytes.Equal(value, t.value(v)):
 		t.err = broken("the pointer holds %.40q, not %q", value, t.value(v))
 	case token == "":
-		t.err = broken("the store gives no token")
+		t.err = broken("the store returns no token")
 	}
 	return token
 }
@@ -106,8 +106,8 @@ func (t *trial) delete() {
 	}
 }
 
-// ForPublishing returns s after SelfTest has passed. Where the store's conditional write doesn't hold it returns
-// ErrUnsupported; with allowNonAtomic it returns WithNonAtomicPointerFallback(s) in that case.
+// ForPublishing runs SelfTest and returns s if it passes. If conditional writes are not enforced,
+// it returns ErrUnsupported, or WithNonAtomicPointerFallback(s) if allowNonAtomic is set.
 func ForPublishing(ctx context.Context, s Store, prefix string, allowNonAtomic bool) (Store, error) {
 	err := SelfTest(ctx, s, prefix)
 	switch {
@@ -119,13 +119,13 @@ func ForPublishing(ctx context.Context, s Store, prefix string, allowNonAtomic b
 	return nil, err
 }
 
-// WithNonAtomicPointerFallback swaps pointers of s by reading, comparing and writing. Two publishers at once may both
-// succeed, and the pointer may then go back: it is for stores to which one process alone publishes.
+// WithNonAtomicPointerFallback returns a Store that swaps pointers by read, compare and write. Use
+// it only with a single publisher: concurrent swaps may both succeed and move the pointer back.
 func WithNonAtomicPointerFallback(s Store) Store { return nonAtomic{s} }
 
 type nonAtomic struct{ Store }
 
-// SwapPointer implements Store, but for the promise that it is atomic.
+// SwapPointer implements Store, but is not atomic.
 func (s nonAtomic) SwapPointer(ctx context.Context, key string, value []byte, old Token) error {
 	now, token, err := s.ReadPointer(ctx, key)
 	switch {

@@ -1,6 +1,6 @@
-// Package objects is the port to the stores that artifacts are published to: payloads that are there whole or not at
-// all, and pointers that move by a real conditional write. Each store has its package below this one; none of them is
-// linked in by importing this one.
+// Package objects defines the interface to the object stores that hold artifacts: payloads are
+// written atomically, and pointers are updated by conditional writes. The implementations are in
+// subpackages, none of which this package imports.
 package objects
 
 import (
@@ -10,66 +10,64 @@ import (
 	"time"
 )
 
-// Store holds objects under keys. It is safe for concurrent use. Implementations of this module are a Guarded, which
-// bounds every wait, retries, checks keys and types the errors.
+// Store is an object store. It is safe for concurrent use. This module's implementations are
+// wrapped in Guarded, which adds timeouts, retries, key checks and typed errors.
 //
-// Keys are what CheckKey takes. A prefix is any beginning of a key, or "".
+// Keys must pass CheckKey. A prefix is any leading part of a key, or "".
 type Store interface {
-	// Put stores what r holds up to io.EOF under key, over what was there. The new object is there whole or not at all,
-	// whatever fails: the reader, ctx, the store, this process. When ctx ends while r.Read blocks, Put returns, and that
-	// Read is the last one.
+	// Put stores the contents of r at key, replacing any existing object. It is atomic even if the
+	// reader, ctx, the store or this process fails. If ctx is done while r.Read blocks, Put returns
+	// and does not call Read again.
 	Put(ctx context.Context, key string, r io.Reader) error
 
-	// Get opens an object, or returns ErrNotFound. ctx bounds the reading too. A reader that ends early fails; it never
-	// ends with io.EOF before Info.Size bytes.
+	// Get opens an object, or returns ErrNotFound. ctx also applies to reading. A truncated stream
+	// returns an error, never io.EOF before Info.Size bytes.
 	Get(ctx context.Context, key string) (io.ReadCloser, Info, error)
 
-	// Stat says what Get would say of an object, without opening it, or returns ErrNotFound.
+	// Stat returns an object's Info without opening it, or ErrNotFound.
 	Stat(ctx context.Context, key string) (Info, error)
 
-	// List yields the objects whose key begins with prefix, in the order of their keys' bytes. It yields at most one
-	// error, as the last thing. What is written or deleted meanwhile may be there or not.
+	// List yields the objects with the key prefix in byte order. An error ends the sequence.
+	// Concurrent writes and deletes may or may not be visible.
 	List(ctx context.Context, prefix string) iter.Seq2[Object, error]
 
-	// Delete removes an object. One that is not there is no error.
+	// Delete removes an object. A missing object is not an error.
 	Delete(ctx context.Context, key string) error
 
-	// ReadPointer returns a pointer's value and its token, both from one answer of the store, or ErrNotFound.
+	// ReadPointer returns a pointer's value and token from a single response, or ErrNotFound.
 	ReadPointer(ctx context.Context, key string) (value []byte, t Token, err error)
 
-	// SwapPointer stores value under key if the pointer there is still the one that had the token old; the zero token
-	// says that there must be none. ErrConflict says that another pointer stands there, or none where one was expected.
-	// ErrUnavailable, like the end of ctx, says that it is unknown whether the value was stored: read the pointer before
-	// the next step.
-	// ErrUnsupported says that the store can't do this atomically, and that nothing was stored.
+	// SwapPointer stores value at key if the pointer's token is still old. A zero token requires
+	// that no pointer exists. ErrConflict means that the pointer differs or is missing. After
+	// ErrUnavailable or a context error the outcome is unknown: read the pointer before continuing.
+	// ErrUnsupported means that the store has no atomic swap and stored nothing.
 	//
-	// A value that is there already is a success, whoever wrote it: give each writer's values a mark of their own if the
-	// winner matters.
+	// The swap also succeeds if the pointer already holds value, whoever wrote it. Make each
+	// writer's values unique if the winner matters.
 	SwapPointer(ctx context.Context, key string, value []byte, old Token) error
 
-	// CleanUploads removes what uploads under prefix left behind that died more than olderThan ago, where the store has
-	// such: multipart uploads, temporary files. An upload that lives and is older than that may be broken off; it fails
-	// then, and leaves nothing.
+	// CleanUploads removes abandoned multipart uploads and temporary files under prefix that are
+	// older than olderThan. It may abort a live upload of that age, which then fails and leaves
+	// nothing.
 	CleanUploads(ctx context.Context, prefix string, olderThan time.Duration) error
 
-	// Close releases what the store holds in this process. Later calls fail with ErrClosed.
+	// Close releases the store's local resources. Later calls return ErrClosed.
 	Close() error
 }
 
-// Token names one version of a pointer to the store that gave it. The zero Token is that of a pointer that is not
-// there. Equal bytes may have equal tokens.
+// Token identifies a version of a pointer in the store that issued it. The zero Token means no
+// pointer. Equal values may have equal tokens.
 type Token string
 
-// Info is what a store says of an object that it opens.
+// Info is an object's metadata.
 type Info struct {
 	Size    int64
 	ModTime time.Time
-	// Version is the store's mark of what the object holds now: an entity tag, a generation. It is "" where the store has
-	// none, or does not tell it.
+	// Version is the object's ETag or generation, or "" if the store reports none.
 	Version string
 }
 
-// same reports whether both are said of one version of an object.
+// same reports whether i and o describe the same version of an object.
 func (i Info) same(o Info) bool {
 	if i.Version != "" && o.Version != "" {
 		return i.Size == o.Size && i.Version == o.Version
@@ -77,21 +75,21 @@ func (i Info) same(o Info) bool {
 	return i.Size == o.Size && i.ModTime.Equal(o.ModTime)
 }
 
-// Sized is a reader that says how many bytes it has in all, as those of bytes and strings do. Put takes it as a hint by
-// which an object in parts gets no more parts than the store allows.
+// Sized is a reader with a known total size, like bytes.Reader. Put uses the size as a hint to stay
+// within the store's limit on upload parts.
 type Sized interface {
 	Size() int64
 }
 
-// Ranged is a Store that can open an object in its middle. A Guarded is one when its driver is: it then reads on where a
-// stream broke off.
+// Ranged is a Store that supports range reads. Guarded uses a Ranged driver to resume interrupted
+// downloads.
 type Ranged interface {
-	// GetFrom is Get without the first offset bytes, or ErrNoRanges. Info is that of the whole object, which has more bytes
-	// than offset.
+	// GetFrom is like Get but starts at offset, which must be less than the object's size. Info
+	// describes the whole object. It returns ErrNoRanges if ranges are unsupported.
 	GetFrom(ctx context.Context, key string, offset int64) (io.ReadCloser, Info, error)
 }
 
-// Object is what a store says of an object that it lists.
+// Object is an entry of a listing.
 type Object struct {
 	Key     string
 	Size    int64

@@ -13,7 +13,7 @@ import (
 // so it is not read again.
 var errStalled = errors.New("no progress")
 
-// watchdog ends a context when it is not touched in time.
+// watchdog cancels a context unless touch is called in time.
 type watchdog struct {
 	limit  time.Duration
 	timer  *time.Timer
@@ -33,7 +33,7 @@ func watch(ctx context.Context, limit time.Duration) (context.Context, *watchdog
 
 func (d *watchdog) touch() { d.timer.Reset(d.limit) }
 
-// rest stops the watch until the next touch.
+// rest pauses the timer until the next touch.
 func (d *watchdog) rest() { d.timer.Stop() }
 
 func (d *watchdog) end() {
@@ -41,12 +41,12 @@ func (d *watchdog) end() {
 	d.cancel(nil)
 }
 
-// cause is what err comes from: the end of ctx, the lack of progress, or itself.
+// cause returns the root cause of err: ctx being done, a stall, or err itself.
 func (d *watchdog) cause(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if c := context.Cause(d.ctx); errors.Is(c, ErrUnavailable) && !settled(err) {
+	if c := context.Cause(d.ctx); errors.Is(c, ErrUnavailable) && !isConclusive(err) {
 		return c
 	}
 	return err
@@ -61,10 +61,11 @@ type body struct {
 	inner io.ReadCloser // nil between two streams
 	dog   *watchdog
 	left  int64
-	// broke is what the last stream broke off with; nil while it flows. failures counts those since the last byte.
+	// broke is the error that interrupted the stream, or nil. failures counts such errors since the
+	// last byte.
 	broke    error
 	failures int
-	failed   error // for good
+	failed   error // permanent
 }
 
 func (b *body) Read(p []byte) (int, error) {
@@ -96,7 +97,7 @@ func (b *body) Read(p []byte) (int, error) {
 	}
 }
 
-// read reads once from the stream that is there.
+// read reads once from the current stream.
 func (b *body) read(p []byte) (int, error) {
 	b.dog.touch()
 	n, err := b.inner.Read(p)
@@ -111,8 +112,8 @@ func (b *body) read(p []byte) (int, error) {
 	return n, b.dog.cause(b.ctx, err)
 }
 
-// resumable reports whether a stream that broke off may be read on. One that fails behind its last byte is not: it may
-// be the store's own check of them all.
+// resumable reports whether the read can resume after err. An error after the last byte is final,
+// since it may be the store's checksum failure.
 func (b *body) resumable(err error) bool {
 	_, ranged := b.g.inner.(Ranged)
 	return ranged && b.left > 0 && errors.Is(err, ErrUnavailable)
@@ -131,7 +132,7 @@ func (b *body) resume() error {
 		next, err := b.g.open(b.ctx, b.key, at)
 		switch {
 		case err == nil && !next.info.same(b.info):
-			return errors.Join(fmt.Errorf("%w: it broke off at byte %d of %d, and then had %d", ErrChanged, at, b.info.Size, next.info.Size), next.drop())
+			return errors.Join(fmt.Errorf("%w: interrupted at byte %d of %d; the size is now %d", ErrChanged, at, b.info.Size, next.info.Size), next.drop())
 		case err == nil:
 			b.inner, b.dog, b.broke = next.inner, next.dog, nil
 			return nil
@@ -144,7 +145,7 @@ func (b *body) resume() error {
 	}
 }
 
-// drop ends the stream that is there.
+// drop closes the current stream.
 func (b *body) drop() error {
 	if b.inner == nil {
 		return nil
@@ -162,7 +163,7 @@ func (b *body) Close() error {
 	return b.drop()
 }
 
-// Put implements Store. It tries once, unless r is an io.Seeker: then it goes back to where r began.
+// Put implements Store. It retries only if r is an io.Seeker, from r's initial position.
 func (g *Guarded) Put(ctx context.Context, key string, r io.Reader) error {
 	err := g.check(key)
 	if err != nil {
@@ -221,8 +222,8 @@ type sizedPipe struct {
 
 func (s sizedPipe) Size() int64 { return s.size }
 
-// pump reads a source on a goroutine of its own, so that one that blocks holds nobody up when the context ends. What the
-// source fails with ends the context before the other side sees it.
+// pump reads a source on its own goroutine, so that a blocked Read cannot delay cancellation. A
+// source error cancels the context before the consumer sees it.
 type pump struct {
 	out    *io.PipeReader
 	unhook func() bool
@@ -263,8 +264,8 @@ func newPump(ctx context.Context, dog *watchdog, r io.Reader) *pump {
 	return p
 }
 
-// stop lets go of the source, and returns what it failed with. It waits for a Read that is under way, but not beyond the
-// end of ctx.
+// stop stops reading the source and returns its error. It waits for a pending Read until ctx is
+// done.
 func (p *pump) stop(ctx context.Context) error {
 	p.unhook()
 	p.out.Close()

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Under is the part of s whose keys begin with the folder, without that beginning. Closing it closes s. An empty folder
-// is s itself.
+// Under returns a view of s with keys relative to folder, or s itself if folder is empty. Closing
+// the view closes s.
 func Under(s Store, folder string) (Store, error) {
 	folder = strings.Trim(folder, "/")
 	if folder == "" {
@@ -40,7 +40,7 @@ func (u *under) GetFrom(ctx context.Context, key string, offset int64) (io.ReadC
 	return getFrom(ctx, u.s, u.prefix+key, offset)
 }
 
-// getFrom is ErrNoRanges for a store that is no Ranged.
+// getFrom calls s.GetFrom, or returns ErrNoRanges if s is not Ranged.
 func getFrom(ctx context.Context, s Store, key string, offset int64) (io.ReadCloser, Info, error) {
 	if r, ok := s.(Ranged); ok {
 		return r.GetFrom(ctx, key, offset)

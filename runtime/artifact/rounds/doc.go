@@ -1,4 +1,4 @@
-// Package rounds has the nodes of a fleet take turns at publishing their fold: a round is one export by whoever holds the
-// lease, and a scheduler begins rounds often enough that a node which was away can always be restored, or tells when it
-// could not.
+// Package rounds coordinates the nodes of a fleet in publishing artifacts. A Round is one export by
+// the node that wins the lease. A Scheduler runs rounds often enough that a node that was offline
+// can always be restored, and reports when that is at risk.
 package rounds

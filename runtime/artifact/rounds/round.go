@@ -15,32 +15,32 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// afterwards is how long the last word on a lease may take, also when the round's context has ended.
-const afterwards = 30 * time.Second
+// leaseEndTimeout limits completing or abandoning the lease, which outlives the round's context.
+const leaseEndTimeout = 30 * time.Second
 
-// Round exports a fold and publishes it. Its fields are not changed once it runs.
+// Round exports a fold and publishes it. Its fields must not change after the first Run.
 type Round struct {
-	// Lease is what the fleet's nodes take turns by.
+	// Lease elects the node that exports.
 	Lease *lease.Lease
-	// TTL is how long the lease is held: the time that an export and its upload take, with room. A round ends after four
-	// of them at the latest, since from then on what it uploaded may be pruned.
+	// TTL is the lease's duration. It should comfortably cover an export and its upload. A round
+	// times out after four TTLs, since its upload may be pruned from then on.
 	TTL time.Duration
-	// Export writes the fold as an artifact to dir, which is absent; the Export of a fold is one.
+	// Export writes an artifact to dir, which does not exist yet. It is usually Fold.Export.
 	Export    func(ctx context.Context, dir string) (artifact.Manifest, error)
 	Transport *transport.Transport
-	// Scratch is the folder in which the artifact lies until it is published: best one on the fold's file system. It is
-	// made when it is not there.
+	// Scratch is the directory that holds the artifact until it is published, ideally on the fold's
+	// file system. It is created if needed.
 	Scratch string
-	// Keep is how many generations stay; 0 is transport.DefaultKeep.
+	// Keep is the number of generations to keep. 0 means transport.DefaultKeep.
 	Keep int
-	// Live reads the log from its leader; the Info of the fold's bucket is one.
+	// Live reads the log's state from its leader. It is usually the bucket's Info method.
 	Live transport.Live
 	// Logger gets a warning for each failure that Run does not return as its error, such as that of a prune, and for each
 	// failed round of a Scheduler. Nil is slog.Default().
 	Logger *slog.Logger
 }
 
-// Validate reports what is missing or wrong.
+// Validate returns an error if a field is missing or invalid.
 func (r *Round) Validate() error {
 	for _, part := range []struct {
 		name    string
@@ -66,13 +66,14 @@ func (r *Round) Validate() error {
 type Ending uint8
 
 const (
-	// Failed: an error ended it, and the lease was given back.
+	// Failed means that the round ended with an error and released the lease.
 	Failed Ending = iota
-	// NotHeld: another node holds the lease; nothing was done.
+	// NotHeld means that another node holds the lease. Nothing was done.
 	NotHeld
-	// Published: the newest artifact is this round's.
+	// Published means that this round's artifact is now the newest.
 	Published
-	// Superseded: it was whole, and a newer one was published meanwhile. The lease was given back.
+	// Superseded means that the export succeeded, but a newer artifact was published meanwhile. The
+	// lease was released.
 	Superseded
 )
 
@@ -80,31 +81,31 @@ func (e Ending) String() string {
 	return [...]string{"failed", "not held", "published", "superseded"}[e]
 }
 
-// Result is what a round did.
+// Result describes a finished round.
 type Result struct {
 	Ending Ending
-	// Manifest is the exported artifact's; it has no bytes when there is none.
+	// Manifest describes the exported artifact. It is zero if there is none.
 	Manifest artifact.Manifest
-	// By is the position that superseded it.
+	// By is the position of the newer artifact if Ending is Superseded.
 	By protocol.Position
-	// Lease is what became of the lease's last word.
+	// Lease is the outcome of completing or abandoning the lease.
 	Lease  lease.Outcome
 	Pruned transport.Pruned
-	// Took is the whole round's time, Exported the export's part of it, Uploaded that of the publication.
+	// Took, Exported and Uploaded are the durations of the round, the export and the upload.
 	Took, Exported, Uploaded time.Duration
-	// Unread is why the log could not be read when the pointer was judged.
+	// Unread is the error, if any, from reading the log before the pointer update.
 	Unread error
-	// LeaseErr, PruneErr and RemoveErr failed after the round was decided, and change nothing of it: a lease that was not
-	// completed or given back is free when it expires, the next round prunes, and the next one on this node removes what
-	// this one left in Scratch.
+	// LeaseErr, PruneErr and RemoveErr are cleanup errors that do not affect Ending: the lease
+	// expires anyway, the next round prunes, and this node's next round cleans Scratch.
 	LeaseErr, PruneErr, RemoveErr error
 }
 
-// Problems joins what failed without an effect on the round's end.
+// Problems returns the joined cleanup errors.
 func (r *Result) Problems() error { return errors.Join(r.LeaseErr, r.PruneErr, r.RemoveErr) }
 
-// Run takes the lease and exports, publishes, completes, prunes and cleans up. It is no error when another node holds the
-// lease, or has published something newer. A round that publishes nothing gives the lease back.
+// Run acquires the lease, exports, publishes, completes the lease, prunes and cleans up. It is not
+// an error if another node holds the lease or has published a newer artifact. A round that
+// publishes nothing releases the lease.
 func (r *Round) Run(ctx context.Context) (res Result, err error) {
 	if err := r.Validate(); err != nil {
 		return res, err
@@ -128,14 +129,14 @@ func (r *Round) Run(ctx context.Context) (res Result, err error) {
 		return res, nil
 	}
 	if err := r.publish(within, &res); err != nil {
-		r.lastWord(ctx, &res, guard.Abandon)
+		r.endLease(ctx, &res, guard.Abandon)
 		return res, fmt.Errorf("export round: %w", causeOf(within, err))
 	}
 	if res.Ending == Superseded {
-		r.lastWord(ctx, &res, guard.Abandon)
+		r.endLease(ctx, &res, guard.Abandon)
 		return res, nil
 	}
-	r.lastWord(ctx, &res, func(ctx context.Context) (lease.Outcome, error) {
+	r.endLease(ctx, &res, func(ctx context.Context) (lease.Outcome, error) {
 		return guard.Complete(ctx, res.Manifest.Cursor)
 	})
 	res.Pruned, res.PruneErr = r.Transport.Prune(within, transport.PruneOptions{Keep: r.Keep, TTL: r.TTL, Live: r.Live})
@@ -154,9 +155,9 @@ func (r *Round) warn(ctx context.Context, msg string, err error) {
 	cmp.Or(r.Logger, slog.Default()).WarnContext(ctx, msg, args...)
 }
 
-var errTooLong = errors.New("the round took four times its lease's TTL, and what it uploaded may be pruned from now on")
+var errTooLong = errors.New("the round timed out after four times the lease's TTL, when its upload may be pruned")
 
-// causeOf adds the round's own limit to an error that it caused.
+// causeOf wraps err with errTooLong if the round timed out.
 func causeOf(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); errors.Is(cause, errTooLong) && !errors.Is(err, cause) {
 		return fmt.Errorf("%w: %w", cause, err)
@@ -164,13 +165,13 @@ func causeOf(ctx context.Context, err error) error {
 	return err
 }
 
-func (r *Round) lastWord(ctx context.Context, res *Result, say func(context.Context) (lease.Outcome, error)) {
-	within, cancel := context.WithTimeout(context.WithoutCancel(ctx), afterwards)
+func (r *Round) endLease(ctx context.Context, res *Result, say func(context.Context) (lease.Outcome, error)) {
+	within, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaseEndTimeout)
 	defer cancel()
 	res.Lease, res.LeaseErr = say(within)
 }
 
-// publish exports and publishes; nothing of the artifact stays on this node.
+// publish exports and publishes an artifact, then removes the local copy.
 func (r *Round) publish(ctx context.Context, res *Result) error {
 	scratch, err := artifact.NewScratch(r.Scratch)
 	if err != nil {

@@ -14,52 +14,55 @@ import (
 )
 
 const (
-	// DefaultMost is the longest pause between two exports.
+	// DefaultMost is the default maximum interval between exports.
 	DefaultMost = 6 * time.Hour
-	// The scheduler looks at the pointer and the log eight times a period, within these.
-	leastLook, mostLook = time.Second, 5 * time.Minute
+	// The scheduler polls the pointer and the log eight times per period, within these bounds.
+	minPoll, maxPoll = time.Second, 5 * time.Minute
 	// firstRetry is the pause after a round that failed; it doubles up to the period.
 	firstRetry = 30 * time.Second
 )
 
-// SchedulerOptions make a Scheduler.
+// SchedulerOptions configure a Scheduler.
 type SchedulerOptions struct {
 	Round *Round
-	// Least and Most bound the time between two exports of the fleet. Least defaults to the round's TTL, Most to
-	// DefaultMost or Least, whichever is longer. Where Least is longer than the log allows, Risk tells.
+	// Least and Most bound the interval between the fleet's exports. Least defaults to the round's
+	// TTL, Most to the larger of DefaultMost and Least. If Least is too long for the log's
+	// retention, Events.Risk is called.
 	Least, Most time.Duration
 	Events      Events
 }
 
-// Events are nil-safe hooks on the scheduler's goroutine; none may block for long.
+// Events are optional callbacks. They run on the scheduler's goroutine and must not block for long.
 type Events struct {
-	// Looked: the pointer and the log were read, and this is what follows.
+	// Looked is called with the Outlook after polling the pointer and the log.
 	Looked func(Outlook)
-	// RoundDone: a round has ended, also one for which another node held the lease.
+	// RoundDone is called after each round, even if another node held the lease.
 	RoundDone func(Result, error)
-	// Risk: less than two periods are left until no node that is away can be restored any more, or none can be already.
-	// It is called at each look while that is so.
+	// Risk is called on each poll while restoring a node is impossible or will be within two
+	// periods.
 	Risk func(Outlook)
-	// LookFailed: the pointer or the log could not be read. What was seen last counts on.
+	// LookFailed is called when the pointer or log cannot be read. The last values stay in use.
 	LookFailed func(error)
 }
 
-// Outlook is what the scheduler makes of the newest artifact and the log.
+// Outlook is the scheduler's forecast from the newest artifact and the log.
 type Outlook struct {
-	// Newest is the current artifact; HasNewest is false when there is none, or none that can be read.
+	// Newest is the current artifact. HasNewest is false if it is missing or unreadable.
 	Newest    transport.Generation
 	HasNewest bool
-	// Period is the time between two exports that the log allows, Next when the next one is due here.
+	// Period is the export interval that the log's retention allows. Next is when this node's next
+	// export is due.
 	Period time.Duration
 	Next   time.Time
-	// Ends reports that the newest artifact becomes useless for a restore, at ImpossibleAt by the log's turnover so far:
-	// from then on the log lacks something that came after it. A time that is not after now says that it is so already.
-	// Without an artifact it is so at once. It is false on a log that keeps its values, which needs no restore.
+	// Ends is true if the log will evict updates after the newest artifact, making it useless for a
+	// restore. ImpossibleAt estimates when, from the log's turnover so far. It is now or earlier if
+	// that has happened or there is no artifact. Ends is false for a log that keeps its values,
+	// which needs no restore.
 	Ends         bool
 	ImpossibleAt time.Time
 }
 
-// Validate reports what is missing or wrong.
+// Validate returns an error if an option is missing or invalid.
 func (o SchedulerOptions) Validate() error {
 	if o.Round == nil {
 		return errors.New("export scheduler: no Round")
@@ -71,7 +74,7 @@ func (o SchedulerOptions) Validate() error {
 		return fmt.Errorf("export scheduler: least %v and most %v must not be negative", o.Least, o.Most)
 	}
 	if d := o.withDefaults(); d.Least > d.Most {
-		return fmt.Errorf("export scheduler: least %v is over most %v", d.Least, d.Most)
+		return fmt.Errorf("export scheduler: least %v exceeds most %v", d.Least, d.Most)
 	}
 	return nil
 }
@@ -86,20 +89,20 @@ func (o SchedulerOptions) withDefaults() SchedulerOptions {
 	return o
 }
 
-// Scheduler begins rounds when the newest artifact of the fleet gets too old for the log. Each node has one; the lease
-// makes one export of it.
+// Scheduler starts a round when the fleet's newest artifact gets too old for the log's retention.
+// Every node runs one, and the lease selects the node that exports.
 type Scheduler struct {
 	o SchedulerOptions
 
-	looks  looks
-	info   kv.LogInfo // as last read
-	known  bool       // info was read
-	newest transport.Generation
-	has    bool
-	quiet  bool      // the last look found nothing in the log after newest
-	since  time.Time // when newest was first seen here, or that there is none
-	jitter float64
-	// notBefore holds the next round back.
+	samples logSamples
+	info    kv.LogInfo // as last read
+	known   bool       // info was read
+	newest  transport.Generation
+	has     bool
+	quiet   bool      // the last poll found no updates after newest
+	since   time.Time // when newest, or its absence, was first seen
+	jitter  float64
+	// notBefore is the earliest time for the next round.
 	notBefore time.Time
 	failures  int
 
@@ -107,7 +110,7 @@ type Scheduler struct {
 	status Status // guarded by mu
 }
 
-// NewScheduler makes a Scheduler. It does nothing until Run.
+// NewScheduler returns a Scheduler. It does nothing until Run is called.
 func NewScheduler(o SchedulerOptions) (*Scheduler, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -115,19 +118,19 @@ func NewScheduler(o SchedulerOptions) (*Scheduler, error) {
 	return &Scheduler{o: o.withDefaults()}, nil
 }
 
-// Run looks, and runs rounds, until ctx ends, and returns why it ended. A round that is under way then gives its lease
-// back. It may be called once.
+// Run polls and runs rounds until ctx is done, and returns ctx's cause. An interrupted round
+// releases its lease. Run must be called only once.
 func (s *Scheduler) Run(ctx context.Context) error {
 	for {
 		now := time.Now()
-		seen, err := s.look(ctx)
+		seen, err := s.poll(ctx)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
 		if err != nil && s.o.Events.LookFailed != nil {
 			s.o.Events.LookFailed(err)
 		}
-		pause := leastLook
+		pause := minPoll
 		if !seen {
 			s.note(func(st *Status) { st.LookErr = err })
 		} else {
@@ -138,8 +141,8 @@ func (s *Scheduler) Run(ctx context.Context) error {
 				s.round(ctx, out.Period)
 				continue
 			}
-			s.tell(out, risk)
-			pause = min(out.Next.Sub(now), max(leastLook, min(out.Period/8, mostLook)))
+			s.emit(out, risk)
+			pause = min(out.Next.Sub(now), max(minPoll, min(out.Period/8, maxPoll)))
 		}
 		if err := wait(ctx, pause); err != nil {
 			return err
@@ -158,8 +161,8 @@ func wait(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// look reads the pointer and the log; seen is that both were read, now or before.
-func (s *Scheduler) look(ctx context.Context) (seen bool, err error) {
+// poll reads the pointer and the log. seen is true once each has been read at least once.
+func (s *Scheduler) poll(ctx context.Context) (seen bool, err error) {
 	newest, present, pointerErr := s.o.Round.Transport.Pointer(ctx)
 	if pointerErr == nil {
 		has := present && newest.Err == nil
@@ -171,32 +174,32 @@ func (s *Scheduler) look(ctx context.Context) (seen bool, err error) {
 	info, logErr := s.o.Round.Live(ctx)
 	if logErr == nil {
 		s.info, s.known = info, true
-		s.looks.add(info)
+		s.samples.add(info)
 	}
 	s.quiet = logErr == nil && s.has && s.newest.Manifest.Rank() == info.Last
 	return !s.since.IsZero() && s.known, errors.Join(pointerErr, logErr)
 }
 
-// outlook is what follows from what was read.
+// outlook computes the Outlook from the last poll.
 func (s *Scheduler) outlook() Outlook {
 	out := Outlook{Newest: s.newest, HasNewest: s.has}
 	log := protocol.LogBounds{Log: transport.End(s.info).Log, First: s.info.First, Last: s.info.Last}
-	t := s.looks.turnover(s.info.Retention)
-	t.Room = s.looks.room(s.info)
+	t := s.samples.turnover(s.info.Retention)
+	t.Room = s.samples.room(s.info)
 	out.Period = time.Duration(protocol.ExportPeriod(t, log, s.o.Least.Nanoseconds(), s.o.Most.Nanoseconds()))
 	out.Next = s.next(out.Period)
 	if evicts(s.info.Retention) {
-		s.foresee(&out, log, t)
+		s.forecast(&out, log, t)
 	}
 	return out
 }
 
-// next is when the next round is due: a period after the newest artifact, and up to a tenth later, so that one node
-// is first; at once where there is none of this log. One that the log has nothing after is as good as new: more of its
-// cursor would help nobody, and no prune may take them.
+// next returns when the next round is due: a period after the newest artifact, plus up to 10%
+// jitter so that one node goes first, or at once if this log has no artifact. An artifact with no
+// later updates counts as new, since more at its cursor would be useless and could not be pruned.
 func (s *Scheduler) next(period time.Duration) time.Time {
 	spread := time.Duration(s.jitter * float64(period/10))
-	due := s.since.Add(min(spread, leastLook))
+	due := s.since.Add(min(spread, minPoll))
 	if s.has && s.ofThisLog() {
 		begin := s.since // never later, whatever the exporter's clock says
 		if c := s.newest.Manifest.Created; c.Before(begin) {
@@ -213,28 +216,28 @@ func (s *Scheduler) next(period time.Duration) time.Time {
 	return due
 }
 
-// ofThisLog reports whether the log may be the one that the newest artifact is of.
+// ofThisLog reports whether the newest artifact may come from the current log.
 func (s *Scheduler) ofThisLog() bool {
 	m := &s.newest.Manifest
 	answer := protocol.LogIsSame(protocol.LogSeen{NotedCreated: m.Log.CreatedUnixNano, Created: transport.End(s.info).Log, Cursor: m.Rank(), Last: s.info.Last})
 	return answer != protocol.LogReplaced && answer != protocol.LogRewound
 }
 
-// foresee tells until when a restore is possible.
-func (s *Scheduler) foresee(out *Outlook, log protocol.LogBounds, t protocol.Turnover) {
+// forecast sets out.Ends and out.ImpossibleAt.
+func (s *Scheduler) forecast(out *Outlook, log protocol.LogBounds, t protocol.Turnover) {
 	clock := timeOf(s.info)
 	if !s.has {
 		out.Ends, out.ImpossibleAt = true, clock
 		return
 	}
 	m := &s.newest.Manifest
-	e := protocol.LastExport{At: protocol.Position{Log: m.Log.CreatedUnixNano, Revision: m.Rank()}, Whole: s.looks.whole(m)}
+	e := protocol.LastExport{At: protocol.Position{Log: m.Log.CreatedUnixNano, Revision: m.Rank()}, Whole: s.samples.completeAt(m)}
 	if at, ok := protocol.RestoreImpossibleAt(e, log, t, clock.UnixNano()); ok {
 		out.Ends, out.ImpossibleAt = true, time.Unix(0, at)
 	}
 }
 
-func (s *Scheduler) tell(out Outlook, risk bool) {
+func (s *Scheduler) emit(out Outlook, risk bool) {
 	if f := s.o.Events.Looked; f != nil {
 		f(out)
 	}
@@ -243,7 +246,7 @@ func (s *Scheduler) tell(out Outlook, risk bool) {
 	}
 }
 
-// atRisk: the first artifact of all is not missed while somebody may be at it.
+// atRisk reports whether restores are at risk. It allows one TTL for the fleet's first export.
 func (s *Scheduler) atRisk(out Outlook) bool {
 	if !out.HasNewest && s.failures == 0 && time.Since(s.since) < s.o.Round.TTL {
 		return false
@@ -251,7 +254,7 @@ func (s *Scheduler) atRisk(out Outlook) bool {
 	return out.Ends && out.ImpossibleAt.Sub(timeOf(s.info)) < 2*out.Period
 }
 
-// round runs one, and holds the next one back.
+// round runs one round and sets notBefore.
 func (s *Scheduler) round(ctx context.Context, period time.Duration) {
 	s.note(func(st *Status) { st.Running, st.Began = true, time.Now() })
 	res, err := s.o.Round.Run(ctx)
@@ -266,11 +269,11 @@ func (s *Scheduler) round(ctx context.Context, period time.Duration) {
 		s.failures++
 		pause = min(pause, period)
 	case res.Ending == NotHeld:
-		pause = max(s.o.Round.TTL/4, leastLook)
+		pause = max(s.o.Round.TTL/4, minPoll)
 	default:
 		s.failures = 0
 	}
-	s.notBefore = time.Now().Add(max(leastLook, pause-time.Duration(rand.Float64()*float64(pause/10))))
+	s.notBefore = time.Now().Add(max(minPoll, pause-time.Duration(rand.Float64()*float64(pause/10))))
 	s.note(func(st *Status) { st.ended(res, err, s.failures, s.notBefore) })
 	if f := s.o.Events.RoundDone; f != nil {
 		f(res, err)

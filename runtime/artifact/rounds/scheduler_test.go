@@ -362,10 +362,10 @@ func TestSchedulerOptionsValidate(t *testing.T) {
 	n := newNode(t, kvtest.Limits{})
 	defer n.close()
 	for want, o := range map[string]SchedulerOptions{
-		"no Round":  {},
-		"negative":  {Round: n.round, Least: -1},
-		"over":      {Round: n.round, Least: 2 * time.Hour, Most: time.Hour},
-		"over most": {Round: n.round, Most: time.Minute},
+		"no Round":     {},
+		"negative":     {Round: n.round, Least: -1},
+		"exceeds":      {Round: n.round, Least: 2 * time.Hour, Most: time.Hour},
+		"exceeds most": {Round: n.round, Most: time.Minute},
 	} {
 		if _, err := NewScheduler(o); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", want, err)
@@ -383,11 +383,11 @@ func TestLooks(t *testing.T) {
 		return kv.LogInfo{Created: time.Unix(0, log), First: first, Last: last, ServerTime: begin.Add(time.Duration(minute) * time.Minute)}
 	}
 	evicting := kv.Retention{EvictsCurrentValues: true}
-	var l looks
+	var l logSamples
 	for i := range 1000 {
 		l.add(info(1, i, 1, uint64(10*i)))
 	}
-	if len(l.all) > maxLooks || l.all[0].last != 0 || l.all[len(l.all)-1].last != 9990 {
+	if len(l.all) > maxSamples || l.all[0].last != 0 || l.all[len(l.all)-1].last != 9990 {
 		t.Errorf("%d readings from %+v", len(l.all), l.all[0])
 	}
 	if got := l.turnover(evicting); got.Revisions*uint64(time.Minute) != 10*uint64(got.Over) {
@@ -397,8 +397,8 @@ func TestLooks(t *testing.T) {
 	if got := l.turnover(evicting); got.Revisions != 4999 || got.Over != int64(time.Minute) {
 		t.Errorf("turnover %+v", got)
 	}
-	near := looks{log: 1, all: []look{{at: begin, last: 5}, {at: begin.Add(time.Millisecond), last: 6}}}
-	if got := near.turnover(evicting); got.Revisions != 1 || got.Over != int64(shortest) {
+	near := logSamples{log: 1, all: []logSample{{at: begin, last: 5}, {at: begin.Add(time.Millisecond), last: 6}}}
+	if got := near.turnover(evicting); got.Revisions != 1 || got.Over != int64(minRateWindow) {
 		t.Errorf("turnover of readings a moment apart %+v", got)
 	}
 	if got := l.turnover(kv.Retention{EvictsCurrentValues: true, AgeLimit: time.Hour}); got != (protocol.Turnover{MaxAge: int64(time.Hour)}) {
@@ -412,7 +412,7 @@ func TestLooks(t *testing.T) {
 		t.Errorf("%+v", l.all)
 	}
 	for what, i := range map[string]kv.LogInfo{"another log": info(2, 1001, 1, 20_000), "rewound": info(1, 1001, 5000, 9000), "an older clock": info(1, 999, 5000, 9999)} {
-		again := looks{log: l.log, all: append([]look{}, l.all...)}
+		again := logSamples{log: l.log, all: append([]logSample{}, l.all...)}
 		if again.add(i); len(again.all) != 1 || again.turnover(evicting) != (protocol.Turnover{}) {
 			t.Errorf("%s: %+v", what, again.all)
 		}
@@ -422,26 +422,26 @@ func TestLooks(t *testing.T) {
 func TestWhole(t *testing.T) {
 	at := time.Unix(1_700_000_000, 0)
 	m := artifact.Manifest{Cursor: kv.CursorAt(50), Created: at}
-	var l looks
-	if got := l.whole(&m); got != at.UnixNano() {
+	var l logSamples
+	if got := l.completeAt(&m); got != at.UnixNano() {
 		t.Errorf("of its export: %d", got)
 	}
 	m.Log.Samples = []kv.Sample{{Revision: 40, UnixNano: 4000}, {Revision: 60, UnixNano: 6000}}
-	if got := l.whole(&m); got != 4000 {
+	if got := l.completeAt(&m); got != 4000 {
 		t.Errorf("of a sample: %d", got)
 	}
 	m.Cursor = kv.Cursor{Version: kv.Revision(50), SeenEvicting: true, WrittenAt: 5}
-	if got := l.whole(&m); got != 5_000_000 {
+	if got := l.completeAt(&m); got != 5_000_000 {
 		t.Errorf("of its cursor: %d", got)
 	}
 	m.Log.CreatedUnixNano = 7
 	for _, log := range []int64{7, 8} {
-		l = looks{log: log, all: []look{{at: time.Unix(1, 0), last: 50}, {at: time.Unix(2, 0), last: 51}}}
+		l = logSamples{log: log, all: []logSample{{at: time.Unix(1, 0), last: 50}, {at: time.Unix(2, 0), last: 51}}}
 		want := int64(5_000_000)
 		if log == 7 {
 			want = time.Unix(1, 0).UnixNano()
 		}
-		if got := l.whole(&m); got != want {
+		if got := l.completeAt(&m); got != want {
 			t.Errorf("of a reading of log %d: %d", log, got)
 		}
 	}

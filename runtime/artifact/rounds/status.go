@@ -9,35 +9,34 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// Status is what a Scheduler knows and does at one moment.
+// Status is a snapshot of a Scheduler's state.
 type Status struct {
-	// Running: a round is under way here. Began is when it, or the last one, began.
+	// Running is true during a round on this node. Began is the start of the latest round.
 	Running bool
 	Began   time.Time
-	// Outlook is the last one, made at Looked; the zero time is that there is none yet, since the pointer or the log was
-	// never read. AtRisk is what Events.Risk tells.
+	// Outlook is the latest forecast, made at Looked, which is zero until the pointer and the log
+	// have been read. AtRisk is the condition of Events.Risk.
 	Outlook Outlook
 	Looked  time.Time
 	AtRisk  bool
-	// LookErr is why the pointer or the log could not be read last time; nil when both could. What was seen before counts
-	// on.
+	// LookErr is the error of the last poll, if any. The earlier values stay in use.
 	LookErr error
-	// Last is what the last round here did, with its error, and Ended is when; the zero time is that there was none.
+	// Last, Err and Ended describe this node's last round. Ended is zero if there was none.
 	Last  Result
 	Err   error
 	Ended time.Time
-	// Failures is how many rounds in a row failed here, not counting those for which another node held the lease.
+	// Failures counts this node's consecutive failed rounds, ignoring those that ended in NotHeld.
 	Failures int
 	// PruneErr is the error of this node's last prune. Old artifacts pile up while prunes fail.
 	PruneErr error
-	// Next is when the next round is due here. A newer artifact, of any node, puts it off.
+	// Next is when this node's next round is due. A newer artifact from any node postpones it.
 	Next time.Time
-	// Hint says what a person can do; "" when there is nothing to do.
+	// Hint is advice for the operator, or "" if no action is needed.
 	Hint string
 }
 
-// Status is what the Scheduler knows and does now. It is safe for concurrent use, never waits for a round, and works
-// before, during and after Run.
+// Status returns the current state. It is safe for concurrent use, never waits for a round, and
+// works before, during and after Run.
 func (s *Scheduler) Status() Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -65,15 +64,15 @@ func (st *Status) ended(res Result, err error, failures int, notBefore time.Time
 func (st *Status) hint() string {
 	var all []string
 	if out := &st.Outlook; st.AtRisk && out.HasNewest {
-		all = append(all, fmt.Sprintf("no node can be restored from %s on, by the log's turnover so far: see that an export succeeds before that, or let the log keep more",
+		all = append(all, fmt.Sprintf("no node can be restored from %s on, at the log's current turnover: make sure an export succeeds before then, or increase the log's retention",
 			out.ImpossibleAt.UTC().Format(time.RFC3339)))
 	} else if st.AtRisk {
-		all = append(all, "no node can be restored, since there is no artifact: see that an export succeeds")
+		all = append(all, "no node can be restored, since there is no artifact: make sure an export succeeds")
 	}
 	if err := st.Outlook.Newest.Err; errors.Is(err, store.ErrFormat) {
 		all = append(all, "the pointer was written by a newer build and is not replaced: upgrade this node")
 	} else if err != nil {
-		all = append(all, "the pointer is no manifest that this build reads, and a round that is not behind it replaces it: see that all nodes that publish under its key are of one build")
+		all = append(all, "this build cannot read the pointer, and will replace it unless it is ahead: make sure all nodes that publish under this key run the same build")
 	}
 	if st.PruneErr != nil {
 		all = append(all, "old artifacts were not pruned: "+hintOf(st.PruneErr))
@@ -87,7 +86,7 @@ func (st *Status) hint() string {
 	return strings.Join(all, "; ")
 }
 
-// hintOf is what an error says that a person can do, or the error.
+// hintOf returns err's hint, or its text if it has none.
 func hintOf(err error) string {
 	if err == nil {
 		return "another node holds the lease now"

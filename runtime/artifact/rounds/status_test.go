@@ -155,7 +155,7 @@ func TestStatusHints(t *testing.T) {
 		wants("rounds fail", func(st Status) bool {
 			return st.LookErr == nil && st.Failures > 1 && errors.Is(st.Err, errFault) && st.Last.Ending == Failed && st.AtRisk &&
 				errors.Is(st.Outlook.Newest.Err, artifact.ErrInvalid) && st.Next.After(time.Now())
-		}, "export rounds in a row failed here: ", errFault.Error(), "there is no artifact", "the pointer is no manifest")
+		}, "export rounds in a row failed here: ", errFault.Error(), "there is no artifact", "cannot read the pointer")
 		n.objects.set("")
 		settle(time.Hour)
 		wants("all is well", func(st Status) bool { return st.Failures == 0 && st.Err == nil && !st.AtRisk && st.Outlook.HasNewest })

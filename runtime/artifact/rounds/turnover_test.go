@@ -31,7 +31,7 @@ func TestRoom(t *testing.T) {
 		"the log shrank":       {then: kv.LogInfo{Last: 8, Bytes: 4000}, now: kv.LogInfo{Last: 10, Messages: 10, Bytes: 1000, MaxBytes: 2000}, want: 10},
 		"of no bytes":          {now: kv.LogInfo{Last: 10, Messages: 10, MaxBytes: math.MaxUint64}, want: math.MaxUint64},
 	} {
-		var l looks
+		var l logSamples
 		if c.then.Last > 0 {
 			l.add(c.then)
 		}

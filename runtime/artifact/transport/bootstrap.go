@@ -10,15 +10,15 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// bootstrapTries is how often the artifacts are listed at most, when the one that was chosen went stale on its way.
+// bootstrapTries limits the attempts when the chosen artifact goes stale during its download.
 const bootstrapTries = 3
 
-// errOvertaken: the log lost what came after an artifact's cursor while it was downloaded.
-var errOvertaken = errors.New("the log has moved past it while it was downloaded")
+// errOvertaken means that the log evicted updates after the artifact's cursor during the download.
+var errOvertaken = errors.New("the log moved past the artifact during the download")
 
-// Bootstrap makes the folder dest, which must be absent or empty, the store of the newest artifact that the log can be
-// followed from without a gap; a fold that is opened there gets only what came after it. Nothing is at dest after an error,
-// or a crash at any point. When none is good it is an *UnusableError.
+// Bootstrap imports the newest artifact from which the log can be resumed without a gap into dest,
+// which must be absent or empty. A fold opened there receives only later updates. An error or crash
+// leaves nothing at dest. If no artifact qualifies, the error is an *UnusableError.
 func (t *Transport) Bootstrap(ctx context.Context, dest string, live Live, o artifact.Options) (artifact.Manifest, error) {
 	m, err := t.bootstrap(ctx, dest, live, o)
 	if err != nil {
@@ -77,7 +77,7 @@ func (t *Transport) importIfFit(ctx context.Context, m artifact.Manifest, dest s
 	return t.downloadFailed(m, t.importWhile(ctx, m, dest, o, good))
 }
 
-// unfit is why a new fold can't go on from the artifact; "" is that it can.
+// unfit returns the reason why a new fold cannot resume from the artifact, or "".
 func unfit(m *artifact.Manifest, info kv.LogInfo) string {
 	at := positionOf(m)
 	log := protocol.LogBounds{Log: End(info).Log, First: info.First, Last: info.Last}
@@ -87,7 +87,7 @@ func unfit(m *artifact.Manifest, info kv.LogInfo) string {
 	case at.Revision == 0:
 		return "is empty"
 	case at.Log != 0 && log.Log != 0 && at.Log != log.Log:
-		return "is of another log, which is gone"
+		return "is from another log, which no longer exists"
 	case at.Revision > log.Last:
 		return fmt.Sprintf("is beyond the log's end at revision %d", log.Last)
 	}

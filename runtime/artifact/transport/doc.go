@@ -1,7 +1,8 @@
-// Package transport publishes artifacts to an object store, and brings them back. An artifact is in the store as three
-// objects: its payload, its manifest beside those of the other generations, and, for the newest one, the pointer, which
-// holds the same manifest. They are written in this order, so whatever is named is there whole; the pointer moves by the
-// store's conditional write and never goes back; and what is deleted can never be published again.
+// Package transport publishes artifacts to an object store and downloads them. Publishing writes
+// three objects in order: the payload, the generation's manifest, and the pointer, a copy of the
+// newest manifest. A manifest therefore always refers to a complete payload. The pointer is updated
+// by conditional write and never moves back, and only artifacts that can no longer be published are
+// deleted.
 //
 // The layout under a key is
 //
@@ -9,7 +10,8 @@
 //	<key>.manifests/<cursor>-<hash>.json       the manifest of each generation
 //	<key>.payloads/<cursor>-<hash>.tar         its packed files
 //
-// with the cursor's revision in 16 hexadecimal digits, and the first 16 of the manifest's hash. The revision lets a
-// prune judge a payload whose manifest was never stored, and slipstream names its payloads the same way. A payload named
-// <hash>.tar is read too, but never written or pruned.
+// where cursor is the revision in 16 hexadecimal digits and hash is the first 16 digits of the
+// manifest's hash. The revision lets Prune handle a payload whose manifest was never stored, and
+// slipstream uses the same names. A payload named <hash>.tar is also read, but never written or
+// pruned.
 package transport

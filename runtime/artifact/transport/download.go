@@ -11,20 +11,20 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// Download brings the artifact that m announces to the folder dir, which must be absent or empty, and checks all of it
-// before the folder gets that name. What is not as announced is artifact.ErrInvalid, as is a payload that is announced
-// and not there; one that was pruned is ErrGone. Any other error may be gone at the next try.
+// Download fetches and verifies the artifact that m describes, then renames it to dir, which must
+// be absent or empty. It returns artifact.ErrInvalid if the payload does not match m or is missing
+// although still listed, and ErrGone if it was pruned. Other errors may be transient.
 func (t *Transport) Download(ctx context.Context, m artifact.Manifest, dir string, o artifact.Options) error {
 	err := t.fetch(ctx, m, nil, func(r io.Reader) error { return artifact.Unpack(ctx, r, m, dir, o) })
 	return t.downloadFailed(m, err)
 }
 
-// Import brings the artifact that m announces to the folder dest as a store, as Download does.
+// Import is like Download, but writes only the artifact's store to dest.
 func (t *Transport) Import(ctx context.Context, m artifact.Manifest, dest string, o artifact.Options) error {
 	return t.downloadFailed(m, t.importWhile(ctx, m, dest, o, nil))
 }
 
-// importWhile asks good, when it is not nil, once all bytes have arrived and before dest gets its name.
+// importWhile is like Import, but calls good, if not nil, after the download and before the rename.
 func (t *Transport) importWhile(ctx context.Context, m artifact.Manifest, dest string, o artifact.Options, good func() error) error {
 	return t.fetch(ctx, m, good, func(r io.Reader) error { return artifact.ImportPacked(ctx, r, m, dest, o) })
 }
@@ -36,7 +36,7 @@ func (t *Transport) downloadFailed(m artifact.Manifest, err error) error {
 	return fmt.Errorf("download %q as %s: %w", t.base, Name(m), err)
 }
 
-// fetch has take read the payload, and tells the store's failures from the artifact's.
+// fetch passes the payload to take, and separates transfer errors from invalid artifacts.
 func (t *Transport) fetch(ctx context.Context, m artifact.Manifest, good func() error, take func(io.Reader) error) error {
 	name := Name(m)
 	key, body, info, err := t.openPayload(ctx, m)
@@ -48,9 +48,9 @@ func (t *Transport) fetch(ctx context.Context, m artifact.Manifest, good func() 
 	}
 	defer body.Close()
 	if want := m.PackedSize(); m.Schema >= 3 && info.Size != want { // slipstream packs differently
-		return &artifact.InvalidError{What: name, Reason: fmt.Sprintf("its payload has %d bytes, its manifest says %d", info.Size, want)}
+		return &artifact.InvalidError{What: name, Reason: fmt.Sprintf("the payload has %d bytes, the manifest says %d", info.Size, want)}
 	}
-	r := &arriving{body: body, total: info.Size, good: good}
+	r := &payloadReader{body: body, total: info.Size, good: good}
 	if t.progress != nil {
 		r.moved = func(done int64) { t.progress(Progress{Name: name, Done: done, Total: info.Size}) }
 	}
@@ -58,7 +58,7 @@ func (t *Transport) fetch(ctx context.Context, m artifact.Manifest, good func() 
 	if err == nil || r.failed == nil || errors.Is(err, store.ErrDiskFull) {
 		return err
 	}
-	// The stream broke off, which says nothing of the artifact, whatever the reader of the stream made of it.
+	// A failed transfer does not make the artifact invalid, whatever take returned.
 	if _, err := t.store.Stat(ctx, key); errors.Is(err, objects.ErrNotFound) {
 		return t.missing(ctx, &m, r.failed)
 	}
@@ -81,28 +81,28 @@ func (t *Transport) openPayload(ctx context.Context, m artifact.Manifest) (key s
 	return "", nil, info, notFound
 }
 
-// missing is the verdict on an artifact without a payload.
+// missing returns the error for an artifact without a payload.
 func (t *Transport) missing(ctx context.Context, m *artifact.Manifest, cause error) error {
 	announced, err := t.announced(ctx, m)
 	switch {
 	case err != nil:
 		return err
 	case announced:
-		return &artifact.InvalidError{What: Name(*m), Reason: "its payload is not there", Err: cause}
+		return &artifact.InvalidError{What: Name(*m), Reason: "the payload is missing", Err: cause}
 	}
 	return &GoneError{Name: Name(*m), Err: cause}
 }
 
-// arriving is a payload on its way. It remembers how reading it failed.
-type arriving struct {
+// payloadReader reads a payload and records the first read error.
+type payloadReader struct {
 	body        io.Reader
 	done, total int64
-	moved       func(done int64) // nil hears nothing
-	good        func() error     // nil is always good
+	moved       func(done int64) // progress callback; may be nil
+	good        func() error     // final check; may be nil
 	failed      error
 }
 
-func (r *arriving) Read(b []byte) (int, error) {
+func (r *payloadReader) Read(b []byte) (int, error) {
 	if r.failed != nil {
 		return 0, r.failed
 	}

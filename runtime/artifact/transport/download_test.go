@@ -310,7 +310,7 @@ func TestBootstrapTakesAnOlderOne(t *testing.T) {
 	if !errors.As(err, &none) || !errors.Is(err, ErrNoneUsable) || len(none.Refused) != 4 || none.Hint() == "" {
 		t.Fatalf("ended with %v", err)
 	}
-	for i, why := range []string{"outside the log's window, which begins at revision 7", "payload is not there", "is not taken here", "beyond the log's end at revision 20"} {
+	for i, why := range []string{"outside the log's window, which begins at revision 7", "payload is missing", "is not among the accepted kinds", "beyond the log's end at revision 20"} {
 		if got := none.Refused[len(none.Refused)-1-i].String(); !strings.Contains(got, why) && !strings.Contains(err.Error(), why) {
 			t.Errorf("%q does not say %q", got, why)
 		}

@@ -10,22 +10,22 @@ import (
 )
 
 var (
-	// ErrGone: the artifact was pruned meanwhile, or never published. List again and take a newer one.
+	// ErrGone means that the artifact was pruned or never published. List again for a newer one.
 	ErrGone = errors.New("artifact is gone")
-	// ErrLost: what was uploaded of an artifact is not there any more, so it was not published.
+	// ErrLost means that part of an upload disappeared, so the artifact was not published.
 	ErrLost = errors.New("what was uploaded is not there any more")
-	// ErrForeign: the pointer is that of another fold, which would lose it.
+	// ErrForeign means that the pointer belongs to another fold and was not replaced.
 	ErrForeign = errors.New("the key is another fold's")
-	// ErrContended: the pointer was replaced by others at each try. The next round tries again.
+	// ErrContended means that every swap lost to another publisher. The next round retries.
 	ErrContended = errors.New("the artifact pointer is contended")
-	// ErrNoneUsable: no published artifact is good for the log as it is now.
+	// ErrNoneUsable means that no published artifact is usable with the current log.
 	ErrNoneUsable = errors.New("no artifact is usable")
 )
 
-// GoneError says which artifact is not there any more. It matches ErrGone.
+// GoneError reports an artifact that no longer exists. It matches ErrGone.
 type GoneError struct {
 	Name string
-	// Err is what the store said; nil where it just did not list it.
+	// Err is the store's error, or nil if the artifact was only absent from a listing.
 	Err error
 }
 
@@ -42,15 +42,16 @@ func (e *GoneError) Is(target error) bool { return target == ErrGone }
 
 func (e *GoneError) Unwrap() error { return e.Err }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *GoneError) Hint() string {
-	return "a newer one was published while this one was read: try again; if it happens again and again, raise the lease's TTL, which the pruning grace follows"
+	return "a newer artifact was published during the read: try again; if this keeps happening, raise the lease's TTL, which sets the pruning grace period"
 }
 
-// LostError says what of an upload is missing. It matches ErrLost.
+// LostError reports a missing or incomplete part of an upload. It matches ErrLost.
 type LostError struct {
 	Name string
-	// What is "payload" or "manifest", Want its size in bytes, and Have that of what is there; -1 is nothing.
+	// What is "payload" or "manifest". Want and Have are its expected and actual size in bytes;
+	// Have is -1 if it is missing.
 	What       string
 	Want, Have int64
 }
@@ -65,35 +66,36 @@ func (e *LostError) Error() string {
 // Is reports whether target is ErrLost.
 func (e *LostError) Is(target error) bool { return target == ErrLost }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *LostError) Hint() string {
-	return "publish again; if it happens again, raise the lease's TTL, which the pruning grace follows, so that an export and its upload end well within it, and see that nothing but a prune deletes under the key"
+	return "publish again; if this recurs, raise the lease's TTL, which sets the pruning grace period, well above the time of an export and upload, and check that nothing else deletes objects under the key"
 }
 
-// ForeignError says whose pointer stands under a key. It matches ErrForeign.
+// ForeignError reports that a key's pointer belongs to another fold. It matches ErrForeign.
 type ForeignError struct {
 	Key string
-	// Name is the artifact that the pointer names. What is "bucket" or "scope", Has that of the pointer, and Want that of
-	// the artifact that was to take its place.
+	// Name is the pointer's artifact. What is "bucket" or "scope". Has is the pointer's value for
+	// it, and Want the new artifact's.
 	Name, What, Has, Want string
 }
 
 func (e *ForeignError) Error() string {
-	return fmt.Sprintf("%v: %q has %q of %s %q, and this artifact is of %s %q", ErrForeign, e.Key, e.Name, e.What, e.Has, e.What, e.Want)
+	return fmt.Sprintf("%v: %q points to %q with %s %q, but this artifact has %s %q", ErrForeign, e.Key, e.Name, e.What, e.Has, e.What, e.Want)
 }
 
 // Is reports whether target is ErrForeign.
 func (e *ForeignError) Is(target error) bool { return target == ErrForeign }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *ForeignError) Hint() string {
 	if e.What == "scope" {
-		return "give each scope a key of its own; a fold takes the place of one whose scope it covers"
+		return "give each scope a key of its own; an artifact can replace only one whose scope it covers"
 	}
 	return "give each bucket a key of its own"
 }
 
-// SchemaError is a publication that was refused because a newer build wrote the pointer. It matches store.ErrFormat.
+// SchemaError is returned by Publish if a newer build wrote the pointer. It matches
+// store.ErrFormat.
 type SchemaError struct {
 	// Pointer is the pointer's key in the object store, Schema that of its manifest.
 	Pointer string
@@ -112,11 +114,11 @@ func (e *SchemaError) Hint() string {
 	return fmt.Sprintf("upgrade this node, or publish under another key; if the newer build was rolled back, delete the object %q", e.Pointer)
 }
 
-// Refusal is why one artifact is not usable.
+// Refusal records why one artifact is unusable.
 type Refusal struct {
 	Name string
 	Why  string
-	// Err is the cause, where there is one.
+	// Err is the underlying error, if any.
 	Err error
 }
 
@@ -128,7 +130,7 @@ func (r Refusal) String() string {
 	return s
 }
 
-// UnusableError says why each of the artifacts under a key is not usable. It matches ErrNoneUsable.
+// UnusableError lists why each artifact under a key is unusable. It matches ErrNoneUsable.
 type UnusableError struct {
 	Key         string
 	First, Last uint64 // of the log
@@ -149,7 +151,7 @@ func (e *UnusableError) Error() string {
 // Is reports whether target is ErrNoneUsable.
 func (e *UnusableError) Is(target error) bool { return target == ErrNoneUsable }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *UnusableError) Hint() string {
-	return "have a node that is caught up publish an artifact; one is good while the log holds all that came after its cursor"
+	return "publish an artifact from a node that is caught up; it stays usable while the log holds all updates after its cursor"
 }

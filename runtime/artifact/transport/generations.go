@@ -16,13 +16,13 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// Generation is one artifact that the store has.
+// Generation is one artifact in the object store.
 type Generation struct {
-	// Name is what its objects are named by; "" for a pointer that can't be read.
+	// Name is the base name of its objects, or "" for an unreadable pointer.
 	Name string
-	// Current: the pointer names it.
+	// Current is true if the pointer refers to it.
 	Current bool
-	// Stored is when its manifest was put beside the others; the zero time when it is the pointer's only.
+	// Stored is when its manifest object was written, or zero if only the pointer has it.
 	Stored time.Time
 	// Manifest is valid when Err is nil.
 	Manifest artifact.Manifest
@@ -30,8 +30,8 @@ type Generation struct {
 	Err error
 }
 
-// newest orders those that can be read before the others, as GenerationIsNewer does; of two at one position the current
-// one is first, then the one that was exported later.
+// newest orders generations by GenerationIsNewer, unreadable ones last. Ties go to the current one,
+// then to the later export.
 func newest(live protocol.Position) func(a, b Generation) int {
 	return func(a, b Generation) int {
 		if bad := cmp.Compare(asInt(a.Err != nil), asInt(b.Err != nil)); bad != 0 || a.Err != nil {
@@ -55,7 +55,8 @@ func asInt(b bool) int {
 	return 0
 }
 
-// Pointer is the generation that the pointer names; ok is false when there is none. One that can't be read has an Err.
+// Pointer returns the current generation, or false if there is no pointer. If the pointer cannot be
+// parsed, g.Err is set.
 func (t *Transport) Pointer(ctx context.Context) (g Generation, ok bool, err error) {
 	raw, _, state, err := t.readPointer(ctx)
 	if err != nil {
@@ -75,8 +76,8 @@ func current(raw []byte) Generation {
 	return g
 }
 
-// Manifests are all generations, the newest one first and those that can't be read last. live is the log that is there
-// and its last revision, by which artifacts of logs that are gone come after the others; zero where that is not known.
+// Manifests returns all generations, newest first and unreadable ones last. live is the current log
+// and its last revision, or zero if unknown. Artifacts of other logs sort after those of live.
 func (t *Transport) Manifests(ctx context.Context, live protocol.Position) ([]Generation, error) {
 	all, err := t.manifests(ctx)
 	if err != nil {
@@ -91,7 +92,7 @@ func (t *Transport) manifests(ctx context.Context) ([]Generation, error) {
 	return all, err
 }
 
-// generations are all that is announced, and the pointer's bytes.
+// generations returns all generations and the pointer's bytes.
 func (t *Transport) generations(ctx context.Context) (all []Generation, pointer []byte, err error) {
 	listed, err := t.list(ctx, t.manifestFolder(), manifestSuffix)
 	if err != nil {
@@ -121,7 +122,7 @@ func (t *Transport) generations(ctx context.Context) (all []Generation, pointer 
 	return all, raw, nil
 }
 
-// list are the objects in a folder that are named as artifacts are, by that name.
+// list returns the objects in folder that have valid artifact names, by name.
 func (t *Transport) list(ctx context.Context, folder, suffix string) (map[string]objects.Object, error) {
 	found := map[string]objects.Object{}
 	for o, err := range t.store.List(ctx, folder) {
@@ -136,7 +137,7 @@ func (t *Transport) list(ctx context.Context, folder, suffix string) (map[string
 	return found, nil
 }
 
-// manifest reads the manifest of a generation. One that is not what its name says is invalid.
+// manifest reads a generation's manifest and checks that it matches name.
 func (t *Transport) manifest(ctx context.Context, name string) (m artifact.Manifest, err error) {
 	body, info, err := t.store.Get(ctx, t.manifestKey(name))
 	if err != nil {
@@ -154,12 +155,13 @@ func (t *Transport) manifest(ctx context.Context, name string) (m artifact.Manif
 		return m, err
 	}
 	if is := Name(m); is != name {
-		return m, &artifact.InvalidError{What: name, Reason: fmt.Sprintf("its manifest is that of %s", is)}
+		return m, &artifact.InvalidError{What: name, Reason: fmt.Sprintf("the manifest belongs to %s", is)}
 	}
 	return m, nil
 }
 
-// find reads the manifest of a generation by its name, be it the pointer's only. One that is not there is a *GoneError.
+// find reads the named manifest, falling back to the pointer. It returns a *GoneError if neither
+// has it.
 func (t *Transport) find(ctx context.Context, name string) (artifact.Manifest, error) {
 	if _, ok := rankOf(name); !ok {
 		return artifact.Manifest{}, &artifact.InvalidError{What: fmt.Sprintf("%.100q", name), Reason: "not the name of an artifact"}

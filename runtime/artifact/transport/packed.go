@@ -10,13 +10,13 @@ import (
 	"github.com/typedfold/fold/runtime/artifact"
 )
 
-// packed reads an artifact's folder as its packed stream. It can go back to the beginning and nowhere else, which is what
-// a store needs to try an upload again.
+// packed reads an artifact's directory as a tar stream. It can seek only to the start, which is
+// enough to retry an upload.
 type packed struct {
 	ctx   context.Context
 	dir   string
 	m     artifact.Manifest
-	moved func(done int64) // nil hears nothing
+	moved func(done int64) // progress callback; may be nil
 
 	mu   sync.Mutex
 	run  *packing // nil before the first Read
@@ -69,10 +69,10 @@ func (p *packed) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Size is that of the whole stream.
+// Size returns the length of the whole stream.
 func (p *packed) Size() int64 { return p.m.PackedSize() }
 
-// Seek goes to the beginning, or tells where the stream is.
+// Seek rewinds the stream or returns the current offset.
 func (p *packed) Seek(offset int64, whence int) (int64, error) {
 	p.mu.Lock()
 	done := p.done
@@ -84,7 +84,7 @@ func (p *packed) Seek(offset int64, whence int) (int64, error) {
 		p.end(false)
 		return 0, nil
 	}
-	return done, fmt.Errorf("seek to %d from %d: a packed artifact only goes back to its beginning", offset, whence)
+	return done, fmt.Errorf("seek to %d from %d: a packed artifact can only be rewound", offset, whence)
 }
 
 // Close ends a Pack that is under way, and waits for it.

@@ -13,44 +13,47 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// DefaultKeep is how many generations stay.
+// DefaultKeep is the default number of generations to keep.
 const DefaultKeep = 3
 
-// PruneOptions say what stays.
+// PruneOptions configure Prune.
 type PruneOptions struct {
-	// Keep is how many of the newest generations stay, the current one among them; 0 is DefaultKeep.
+	// Keep is the number of newest generations to keep, including the current one. 0 means
+	// DefaultKeep.
 	Keep int
-	// TTL is the export lease's; what is younger than four of them stays.
+	// TTL is the export lease's TTL. Objects younger than four TTLs are kept.
 	TTL time.Duration
 	// Live reads the log.
 	Live Live
-	// Now is the time; the zero time is the clock's.
+	// Now overrides the current time if it is not zero.
 	Now time.Time
 }
 
-// Validate reports what is missing or wrong.
+// Validate returns an error if an option is missing or invalid.
 func (o PruneOptions) Validate() error {
 	switch {
 	case o.Live == nil:
-		return errors.New("prune: no Live to read the log by")
+		return errors.New("prune: Live is required")
 	case o.Keep < 0 || o.TTL < 0:
 		return fmt.Errorf("prune: keep %d and ttl %v must not be negative", o.Keep, o.TTL)
 	}
 	return nil
 }
 
-// Pruned is what a prune did.
+// Pruned is the result of Prune.
 type Pruned struct {
-	// Names are the generations that were removed, Bytes what their payloads had.
+	// Names lists the removed generations. Bytes is the total size of their payloads.
 	Names []string
 	Bytes int64
-	// Unread is why the log could not be read; then only what is long out of date goes.
+	// Unread is the error, if any, from reading the log. Only long-outdated objects are then
+	// removed.
 	Unread error
 }
 
-// Prune removes the generations that nobody can publish any more and that are none of the newest, and what dead uploads
-// left. It ends early when the pointer moves. On an error, what was removed until then is returned too. Downloads of what
-// it removes fail with ErrGone. Generations of the pointer's own revision stay until it has a later one.
+// Prune removes abandoned uploads, and generations that can no longer be published and are not
+// among the newest. It keeps those at the pointer's revision, and stops early if the pointer moves.
+// On error it also returns what it has removed. Downloads of a removed generation fail with
+// ErrGone.
 func (t *Transport) Prune(ctx context.Context, o PruneOptions) (Pruned, error) {
 	if err := o.Validate(); err != nil {
 		return Pruned{}, err
@@ -67,7 +70,7 @@ func (t *Transport) prune(ctx context.Context, o PruneOptions) (done Pruned, err
 	if c.now.IsZero() {
 		c.now = time.Now()
 	}
-	// The decision's order: what is there, the pointer, the log.
+	// The order of reads matters: the listing, the pointer, then the log.
 	if c.payloads, err = t.list(ctx, t.payloadFolder(), payloadSuffix); err != nil {
 		return done, err
 	}
@@ -88,9 +91,9 @@ func (t *Transport) prune(ctx context.Context, o PruneOptions) (done Pruned, err
 			return done, err
 		}
 		if !bytes.Equal(now, pointer) {
-			break // what was decided by it is out of date; the next prune decides anew
+			break // the decision is stale; leave the rest to the next prune
 		}
-		// The manifest first: what is announced has its payload, whenever this ends.
+		// Delete the manifest first, so that a crash never leaves one without its payload.
 		if err := t.store.Delete(ctx, t.manifestKey(name)); err != nil {
 			return done, err
 		}
@@ -114,7 +117,7 @@ func graceOf(ttl time.Duration) graces {
 	return graces{time.Duration(short), time.Duration(long)}
 }
 
-// candidates are what a prune decides on.
+// candidates holds the inputs of a prune decision.
 type candidates struct {
 	payloads map[string]objects.Object
 	live     protocol.Position
@@ -122,7 +125,7 @@ type candidates struct {
 	now      time.Time
 }
 
-// prunable are the names of the generations to remove, in their order.
+// prunable returns the sorted names of the generations to remove.
 func (c *candidates) prunable(all []Generation, keep int) (names []string) {
 	slices.SortFunc(all, newest(c.live))
 	var pointer protocol.PointerState
@@ -162,7 +165,7 @@ func (c *candidates) prunable(all []Generation, keep int) (names []string) {
 	return names
 }
 
-// named is what an artifact's name says.
+// named returns the facts that can be parsed from an artifact's name.
 func named(name string) protocol.Payload {
 	rank, ok := rankOf(name)
 	return protocol.Payload{Ranked: ok, At: protocol.Position{Revision: rank}}

@@ -11,25 +11,27 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// pointerTries is how often the pointer is read and swapped at most; each loss but the last means that another one won.
+// pointerTries limits the swap attempts. A conflict means that another publisher succeeded.
 const pointerTries = 8
 
-// Outcome is how a publication ended.
+// Outcome is the result of Publish.
 type Outcome struct {
-	// Published: the pointer names the artifact, or did a moment ago. Else it is superseded: the pointer is at By, and the
-	// artifact is of no use as the newest one.
+	// Published is true if the pointer was set to the artifact. Otherwise the artifact is
+	// superseded by the one at By.
 	Published bool
 	By        protocol.Position
-	// Unread is why the log could not be read; the decision was made without it then.
+	// Unread is the error, if any, from reading the log. Publish then decided without it.
 	Unread error
 }
 
-// Publish makes the artifact in the folder dir, whose manifest is m, the newest one: payload, manifest, pointer. The
-// payload is streamed. After an error or a crash at any point, the pointer is what it was or names the whole artifact, and
-// Publish can be called again. What of it was removed before the pointer could move is a *LostError; of an artifact that
-// the pointer names already it is uploaded again. A pointer of another bucket, or of a scope that the artifact's does not
-// cover, is a *ForeignError: it is another fold's, and stays. So does a pointer of a newer schema: it supersedes
-// the artifact, or is a *SchemaError.
+// Publish makes the artifact in dir, whose manifest is m, the newest one. It streams the payload,
+// stores the manifest, and swaps the pointer. After an error or crash, the pointer is unchanged or
+// refers to the complete artifact, and Publish can be retried.
+//
+// It returns a *LostError if part of the upload is removed before the swap. If the pointer already
+// refers to the artifact, missing parts are uploaded again. It returns a *ForeignError if the
+// pointer has another bucket or a scope that m does not cover. A pointer with a newer schema is not
+// replaced either: it supersedes the artifact or causes a *SchemaError.
 func (t *Transport) Publish(ctx context.Context, dir string, m artifact.Manifest, live Live) (Outcome, error) {
 	out, err := t.publish(ctx, dir, m, live)
 	if err != nil {
@@ -39,10 +41,10 @@ func (t *Transport) Publish(ctx context.Context, dir string, m artifact.Manifest
 }
 
 func (t *Transport) publish(ctx context.Context, dir string, m artifact.Manifest, live Live) (Outcome, error) {
-	// What would be refused is not worth an upload.
+	// Skip the upload if the swap would be refused.
 	p, err := t.propose(ctx, m, live)
 	if err == nil && p.settled && p.out.Published {
-		err = t.whole(ctx, m)
+		err = t.checkUploaded(ctx, m)
 		p.settled = !errors.Is(err, ErrLost)
 	}
 	if p.settled || err != nil && !errors.Is(err, ErrLost) {
@@ -59,10 +61,10 @@ func (t *Transport) publish(ctx context.Context, dir string, m artifact.Manifest
 		if err != nil || p.settled {
 			return p.out, err
 		}
-		// A prune may have taken what is older than its grace; the pointer must not name it then. One that decides after the
-		// swap finds it named. One that decided before it, and deletes between here and the swap, took what was uploaded four
-		// of its TTLs ago, by when a round has ended; and it reads the pointer again before each thing that it deletes.
-		if err := t.whole(ctx, m); err != nil {
+		// A prune may have removed the upload, and the pointer must not refer to it then. A prune
+		// that decides after the swap keeps it. One that decided earlier deletes only uploads older
+		// than four TTLs, when the round has timed out, and rereads the pointer before each delete.
+		if err := t.checkUploaded(ctx, m); err != nil {
 			return t.overtaken(ctx, m, live, err)
 		}
 		err = t.store.SwapPointer(ctx, t.pointerKey(), m.Bytes(), p.token)
@@ -76,8 +78,8 @@ func (t *Transport) publish(ctx context.Context, dir string, m artifact.Manifest
 	return Outcome{}, fmt.Errorf("%w: %d tries", ErrContended, pointerTries)
 }
 
-// overtaken is how a publication ends whose upload is not whole. When the pointer has gone past it meanwhile, a prune may
-// have taken it for that, and it is superseded.
+// overtaken returns the outcome for an incomplete upload. If the pointer has moved past it, a prune
+// may have removed it for that reason, and it counts as superseded.
 func (t *Transport) overtaken(ctx context.Context, m artifact.Manifest, live Live, cause error) (Outcome, error) {
 	if !errors.Is(cause, ErrLost) {
 		return Outcome{}, cause
@@ -88,14 +90,14 @@ func (t *Transport) overtaken(ctx context.Context, m artifact.Manifest, live Liv
 		return Outcome{}, err
 	case !p.settled:
 		return Outcome{}, cause
-	case p.out.Published: // by another one, which uploaded it again
-		err = t.whole(ctx, m)
+	case p.out.Published: // another publisher uploaded it again
+		err = t.checkUploaded(ctx, m)
 	}
 	return p.out, err
 }
 
-// proposal is what the pointer and the log, read in this order, say of an artifact. When it is settled, out is all there
-// is to do; else the pointer that has the token may be replaced.
+// proposal is the decision from reading the pointer and then the log. If settled, out is final;
+// otherwise the pointer may be swapped using token.
 type proposal struct {
 	settled bool
 	out     Outcome
@@ -112,7 +114,7 @@ func (t *Transport) propose(ctx context.Context, m artifact.Manifest, live Live)
 		p.settled, p.out.Published = true, true
 		return p, nil
 	}
-	if err := t.ours(raw, state, &m); err != nil {
+	if err := t.checkOwner(raw, state, &m); err != nil {
 		return p, err
 	}
 	end, unread, fatal := live.end(ctx)
@@ -133,9 +135,9 @@ func (t *Transport) propose(ctx context.Context, m artifact.Manifest, live Live)
 	return p, nil
 }
 
-// ours refuses a pointer that is another fold's: of another bucket, or of a scope that the artifact does not cover, so
-// that those who restore from it would find none any more. What a manifest does not say is not held against it.
-func (t *Transport) ours(raw []byte, state protocol.PointerState, m *artifact.Manifest) error {
+// checkOwner returns a *ForeignError if the pointer has another bucket or a scope that m does not cover.
+// Replacing it would leave that fold without an artifact. Unrecorded fields are not compared.
+func (t *Transport) checkOwner(raw []byte, state protocol.PointerState, m *artifact.Manifest) error {
 	if !state.Readable {
 		return nil
 	}
@@ -153,8 +155,8 @@ func (t *Transport) ours(raw []byte, state protocol.PointerState, m *artifact.Ma
 	return e
 }
 
-// whole checks that the store has what the pointer is to name. What it lacks is a *LostError.
-func (t *Transport) whole(ctx context.Context, m artifact.Manifest) error {
+// checkUploaded returns a *LostError unless the store has m's payload and manifest at their full sizes.
+func (t *Transport) checkUploaded(ctx context.Context, m artifact.Manifest) error {
 	name := Name(m)
 	for _, part := range []struct {
 		what, key string

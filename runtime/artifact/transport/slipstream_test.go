@@ -86,10 +86,10 @@ func TestPayloadsOfOtherTarWriters(t *testing.T) {
 		"not a tar":        {snap, "not a valid tar"},
 		"no manifest":      {pack(data), "missing"},
 		"no data":          {pack(manifest), "missing"},
-		"twice":            {pack(manifest, data, data), "twice"},
-		"extra file":       {pack(manifest, data, entry{"../x", tar.TypeReg, nil}), "not in its manifest"},
+		"twice":            {pack(manifest, data, data), "repeated"},
+		"extra file":       {pack(manifest, data, entry{"../x", tar.TypeReg, nil}), "not in the manifest"},
 		"link":             {pack(manifest, entry{data.name, tar.TypeSymlink, nil}), "not a regular file"},
-		"longer file":      {pack(manifest, entry{data.name, tar.TypeReg, slices.Concat(snap, []byte{0})}), "bytes, its manifest says"},
+		"longer file":      {pack(manifest, entry{data.name, tar.TypeReg, slices.Concat(snap, []byte{0})}), "bytes, the manifest says"},
 		"other data":       {pack(manifest, entry{data.name, tar.TypeReg, make([]byte, len(snap))}), "hash"},
 		"another manifest": {pack(entry{manifest.name, tar.TypeReg, bytes.ToUpper(m.Bytes())}, data), "hash"},
 	} {

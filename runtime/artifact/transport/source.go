@@ -13,14 +13,15 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// Source restores folds from published artifacts. It is safe for concurrent use, when its fields are not changed.
+// Source is a repair.Source for published artifacts. It is safe for concurrent use if its fields do
+// not change.
 type Source struct {
 	Transport *Transport
-	// Artifact says what is taken. Its Kinds are needed; leave its Scope to the repair, which takes any that covers the
-	// fold's.
+	// Artifact selects the accepted artifacts. Kinds is required. Leave Scope unset: the repair
+	// accepts any scope that covers the fold's.
 	Artifact artifact.Options
-	// Scratch is the folder in which an artifact lies while it is restored; it is made when it is not there. Default
-	// os.TempDir(). It needs room for one.
+	// Scratch is the directory that holds one artifact during a restore. It is created if needed.
+	// The default is os.TempDir().
 	Scratch string
 }
 
@@ -37,12 +38,12 @@ func (s *Source) Candidates(ctx context.Context) ([]repair.Manifest, error) {
 	}
 	out := make([]repair.Manifest, len(all))
 	for i, g := range all {
-		out[i] = announce(g)
+		out[i] = repairManifest(g)
 	}
 	return out, nil
 }
 
-func announce(g Generation) repair.Manifest {
+func repairManifest(g Generation) repair.Manifest {
 	if g.Err != nil {
 		return repair.Manifest{ID: g.Name, Err: g.Err}
 	}
@@ -50,8 +51,8 @@ func announce(g Generation) repair.Manifest {
 	return repair.Manifest{ID: g.Name, Created: m.Created, Cursor: m.Cursor, Scope: m.Scope, HasScope: m.HasScope, Log: m.Log, Owed: m.Owed}
 }
 
-// Fetch downloads the artifact into Scratch, with all checks of an import, and opens it to be read only. One that was
-// pruned since Candidates is ErrGone, so that the repair lists again.
+// Fetch imports the artifact into Scratch and opens it read-only. If it was pruned since
+// Candidates, Fetch returns ErrGone and the repair lists again.
 func (s *Source) Fetch(ctx context.Context, m repair.Manifest) (repair.Artifact, error) {
 	a, err := s.fetch(ctx, m.ID)
 	if errors.Is(err, artifact.ErrInvalid) {
@@ -89,7 +90,7 @@ func (s *Source) fetch(ctx context.Context, name string) (_ *artifact.Opened, er
 	if err != nil {
 		return nil, fmt.Errorf("artifact %q: %w", name, err)
 	}
-	return artifact.NewOpened(opened, scratch, announce(Generation{Name: name, Manifest: m})), nil
+	return artifact.NewOpened(opened, scratch, repairManifest(Generation{Name: name, Manifest: m})), nil
 }
 
 func open(kinds []store.Kind, backend, dir string) (store.Store, error) {
@@ -98,5 +99,5 @@ func open(kinds []store.Kind, backend, dir string) (store.Store, error) {
 			return k.Open(dir)
 		}
 	}
-	return nil, fmt.Errorf("%w: a store of %q is not taken here", store.ErrFormat, backend)
+	return nil, fmt.Errorf("%w: backend %q is not among the accepted kinds", store.ErrFormat, backend)
 }

@@ -15,29 +15,31 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// Options make a Transport.
+// Options configure a Transport.
 type Options struct {
-	// Store holds the artifacts. One that is published to should come from objects.ForPublishing. It stays the caller's.
+	// Store holds the artifacts. To publish, get it from objects.ForPublishing. The caller closes
+	// it.
 	Store objects.Store
-	// Prefix is the folder that Key is in; "" is none.
+	// Prefix is the optional folder that contains Key.
 	Prefix string
-	// Key names the artifacts of one fold: those of all nodes that follow the same bucket under the same scope. They may
-	// have stores of several kinds, if each takes artifacts of all of them; else each kind needs a key of its own.
+	// Key names the artifacts of all nodes that follow one bucket with one scope. Nodes with
+	// different store kinds may share a key only if each accepts all those kinds.
 	Key string
-	// Progress, when not nil, is told of each piece that was sent or received, on the goroutine that moves it.
+	// Progress, if not nil, is called for each chunk sent or received, on the transferring
+	// goroutine.
 	Progress func(Progress)
 }
 
-// Progress is how far one transfer is.
+// Progress describes the state of one transfer.
 type Progress struct {
-	// Name is the artifact's. Upload tells the direction.
+	// Name is the artifact's name. Upload is false for a download.
 	Name   string
 	Upload bool
-	// Done and Total count bytes of its payload. An upload that is tried again begins again.
+	// Done and Total count payload bytes. Done restarts when an upload is retried.
 	Done, Total int64
 }
 
-// Validate reports what is missing or wrong.
+// Validate returns an error if an option is missing or invalid.
 func (o Options) Validate() error {
 	if o.Store == nil {
 		return errors.New("transport: no store")
@@ -54,7 +56,7 @@ func (o Options) Validate() error {
 	return nil
 }
 
-// Live reads the log from its leader; the Info of a kv.Watcher is one.
+// Live reads the log's state from its leader, like kv.Watcher's Info method.
 type Live func(ctx context.Context) (kv.LogInfo, error)
 
 // Transport publishes and fetches the artifacts under one key. It is safe for concurrent use, by any number of processes.
@@ -64,7 +66,7 @@ type Transport struct {
 	progress func(Progress)
 }
 
-// New makes a Transport. It does not touch the store.
+// New returns a Transport. It does not access the store.
 func New(o Options) (*Transport, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -95,14 +97,14 @@ func (t *Transport) manifestKey(name string) string {
 	return t.manifestFolder() + name + manifestSuffix
 }
 
-// Name is what an artifact's objects are named by: its cursor's revision and the beginning of its manifest's hash.
+// Name returns the base name of an artifact's objects: its revision and a prefix of its hash.
 func Name(m artifact.Manifest) string { return nameOf(m.Rank(), m.Hash()) }
 
 func nameOf(rank uint64, h artifact.Hash) string {
 	return fmt.Sprintf("%0*x-%s", rankDigits, rank, h.String()[:hashDigits])
 }
 
-// rankOf is the revision in an artifact's name; ok is false for what no Name is.
+// rankOf returns the revision in an artifact's name, or false if the name is malformed.
 func rankOf(name string) (rank uint64, ok bool) {
 	digits, hash, ok := strings.Cut(name, "-")
 	if !ok || len(digits) != rankDigits || len(hash) != hashDigits {
@@ -116,12 +118,12 @@ func rankOf(name string) (rank uint64, ok bool) {
 	return rank, err == nil && digits+"-"+hash == strings.ToLower(name)
 }
 
-// positionOf is where an artifact's cursor is.
+// positionOf returns the log and revision of an artifact's cursor.
 func positionOf(m *artifact.Manifest) protocol.Position {
 	return protocol.Position{Log: m.Log.CreatedUnixNano, Revision: m.Rank()}
 }
 
-// End is the log that is there, and its last revision; zero for one that can't name itself.
+// End returns the log's identity and last revision, or zero if its creation time is unknown.
 func End(i kv.LogInfo) protocol.Position {
 	if i.Created.IsZero() {
 		return protocol.Position{}
@@ -129,8 +131,8 @@ func End(i kv.LogInfo) protocol.Position {
 	return protocol.Position{Log: i.Created.UnixNano(), Revision: i.Last}
 }
 
-// end reads the log. Where it can't be read, the decisions go by the zero Position, and err tells why; the end of ctx is
-// fatal.
+// end returns the log's End. If the read fails, it returns a zero Position, with which callers may
+// proceed, and err. It sets fatal if ctx is done.
 func (live Live) end(ctx context.Context) (p protocol.Position, err, fatal error) {
 	info, err := live(ctx)
 	if ctx.Err() != nil {
@@ -142,7 +144,7 @@ func (live Live) end(ctx context.Context) (p protocol.Position, err, fatal error
 	return End(info), nil, nil
 }
 
-// pointerState is the decisions' view of a pointer's bytes.
+// pointerState parses a pointer for package protocol.
 func pointerState(raw []byte) protocol.PointerState {
 	m, err := artifact.Parse(raw)
 	if err != nil {
@@ -171,7 +173,7 @@ func peekPointer(raw []byte) (schema int, state protocol.PointerState) {
 	return head.Schema, state
 }
 
-// readPointer returns nothing for a pointer that is not there.
+// readPointer reads the pointer. It returns zero values if there is none.
 func (t *Transport) readPointer(ctx context.Context) (raw []byte, token objects.Token, state protocol.PointerState, err error) {
 	raw, token, err = t.store.ReadPointer(ctx, t.pointerKey())
 	switch {

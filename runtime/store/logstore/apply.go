@@ -10,12 +10,12 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// Apply appends the batch and the cursor to the log as one group, and then changes what is read. A write that fails is
-// cut off again; if that fails too the store is poisoned.
+// Apply appends the batch and the cursor to the log as one group, then makes them visible. A failed
+// write is truncated away; if that fails too, the store is poisoned.
 //
-// A rewrite of the log that is due is done first, on the caller's goroutine: it takes as long as writing and syncing
-// the live data once, and happens at most once for each such amount of data applied. If it fails, the log goes on
-// growing and Hooks.CompactionFailed hears of it.
+// If a compaction is due, Apply runs it first, on the caller's goroutine. It writes and syncs the
+// live data once, and happens at most once per that amount of applied data. If it fails, the log
+// keeps growing and Hooks.CompactionFailed is called.
 func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("logstore: apply to %s: %w", s.path, err)
@@ -25,12 +25,12 @@ func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 	}
 	s.write.Lock()
 	defer s.write.Unlock()
-	if err := s.makeReady(context.WithoutCancel(ctx)); err != nil {
+	if err := s.prepareAppend(context.WithoutCancel(ctx)); err != nil {
 		return err
 	}
 	end, err := s.append(b, c)
 	if err != nil {
-		return s.cutOff(ioError("append to", s.path, err))
+		return s.undoAppend(ioError("append to", s.path, err))
 	}
 	if s.o.Durability == Sync {
 		s.syncing.Lock()
@@ -54,7 +54,7 @@ func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 
 var cursorKey = string(store.CursorKey())
 
-// checkBatch refuses what the format can't hold, before anything is written.
+// checkBatch returns an error if the format cannot represent b.
 func checkBatch(b *store.Batch) error {
 	for i := range b.Updates {
 		u := &b.Updates[i]
@@ -77,7 +77,7 @@ func checkBatch(b *store.Batch) error {
 			return fmt.Errorf("logstore: op %d has no key", i)
 		}
 		if string(o.Key) == cursorKey {
-			return fmt.Errorf("logstore: op %d writes the cursor's key; the cursor is Apply's own argument", i)
+			return fmt.Errorf("logstore: op %d writes the reserved cursor key; pass the cursor to Apply instead", i)
 		}
 		if err := checkSize(string(o.Key[:min(len(o.Key), 64)]), len(o.Key)-1, len(o.Value), MaxValue+maxRecordHead); err != nil {
 			return err
@@ -96,8 +96,8 @@ func checkSize(name string, key, value, limit int) error {
 	return nil
 }
 
-// makeReady makes the log fit to append to: of format 3, and rewritten when that is due.
-func (s *Store) makeReady(ctx context.Context) error {
+// prepareAppend upgrades the log to format 3 and compacts it if that is due.
+func (s *Store) prepareAppend(ctx context.Context) error {
 	s.mu.RLock()
 	err := s.writableLocked()
 	v2, grown, live := s.format != versionV3, s.size-s.base, s.table.live
@@ -121,7 +121,7 @@ func (s *Store) makeReady(ctx context.Context) error {
 	return nil
 }
 
-// append writes the batch's group after the log's end, and returns its own end.
+// append writes b as one group at the end of the log and returns the new end.
 func (s *Store) append(b *store.Batch, c kv.Cursor) (int64, error) {
 	s.mu.RLock()
 	synced := s.synced == s.size
@@ -145,8 +145,8 @@ func (s *Store) writeFrame(b []byte, off int64) error {
 	return err
 }
 
-// cutOff removes what a failed append may have left, and returns why it failed.
-func (s *Store) cutOff(cause error) error {
+// undoAppend truncates the remains of a failed append and returns its error.
+func (s *Store) undoAppend(cause error) error {
 	if err := s.file.Truncate(s.size); err != nil {
 		return s.poison(errors.Join(cause, ioError("truncate", s.path, err)))
 	}
@@ -170,9 +170,9 @@ func (s *Store) Settle(ctx context.Context) error {
 	return s.compact(ctx)
 }
 
-// compact replaces the log by one that holds the live data and the cursor. If it fails before the new file has its
-// name, the old one goes on; after that the store is poisoned, since a loss of power could bring the old one back
-// without what was appended to the new.
+// compact replaces the log with one that holds only the live data and the cursor. A failure before
+// the rename leaves the old log in use. A later one poisons the store, since a power loss could
+// bring back the old log and lose appends to the new one.
 func (s *Store) compact(ctx context.Context) error {
 	began := time.Now()
 	s.mu.Lock()
@@ -192,13 +192,13 @@ func (s *Store) compact(ctx context.Context) error {
 	return nil
 }
 
-// replaceFile makes file, of one base and durable or not, the log. It returns the old log's size.
+// replaceFile switches to a newly compacted file and returns the old log's size.
 func (s *Store) replaceFile(file File, size int64, durable bool) (before int64) {
 	s.syncing.Lock()
 	defer s.syncing.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	_ = s.file.Close() // its name is gone, and with it all that a failure could lose
+	_ = s.file.Close() // already unlinked, so an error loses nothing
 	before = s.size
 	s.file, s.size, s.base, s.format, s.retryAt = file, size, size, versionV3, 0
 	if durable {

@@ -1,14 +1,15 @@
-// Package logstore is a store in one append-only file: a log of checksummed batches, and the ordered map that they add
-// up to in RAM. It suits folds that fit in memory; pebblestore is for the others.
+// Package logstore implements store.Store as an append-only file of checksummed batches, replayed
+// into an ordered map in memory. It suits folds that fit in memory; use pebblestore for larger
+// ones.
 //
 // # Files
 //
-// Open(path) owns path, path+".lock" (held while the store is open) and path+".tmp" (a rewrite that is not finished;
-// removed at open). The file is replaced only by rename, after its successor was synced.
+// Open(path) owns path, path+".lock" (held while the store is open) and path+".tmp" (an unfinished
+// compaction, removed on open). The log is replaced only by renaming a synced file over it.
 //
 // # Format 3
 //
-// A file is a 16-byte header and frames. Integers are little-endian, checksums CRC-32C.
+// A file is a 16-byte header followed by frames. Integers are little-endian, checksums CRC-32C.
 //
 //	header  "PGSS" | version u16 = 3 | four zero bytes | 0xF3 | zero byte | crc u32 of the 12 bytes before
 //	frame   crc u32 of the other 16 header bytes and of the frame's offset as u64
@@ -17,25 +18,28 @@
 //	delete  2 | key length uvarint | key
 //	cursor  3 | length u8 | cursor bytes (kv.Cursor)
 //
-// Keys are store keys, with their space byte. Frames form groups: flag 1 means that the group goes on in the next
-// frame, and the last frame of a group ends in its one cursor record. The first group has kind 'B', the compacted
-// state at the time when the file was written; each later group has kind 'A' and is one Apply. A group counts when
-// its last frame is whole, so a batch and its cursor stand or fall together. Flag 2, on the first frame of a group 'A',
-// means that all before that frame was durable when it was written.
+// Keys are store keys, including the space byte. Frames form groups: flag 1 means that the group
+// continues in the next frame, and the last frame ends with the group's only cursor record. The
+// first group (kind 'B', the base) is the compacted state when the file was written. Each later
+// group (kind 'A') is one Apply. A group takes effect only if its last frame is complete, which
+// makes a batch and its cursor atomic. Flag 2, on the first frame of an 'A' group, means that all
+// earlier bytes were durable when the frame was written.
 //
-// # What a damaged file does
+// # Recovery
 //
-// A loss of power keeps any of the bytes that were not synced, and may lose those before them. So a frame that the end
-// of the file cuts short, or that does not match its checksum, begins a torn tail: its group and all after it are
-// dropped, and the file is cut back to the group before. But when a later frame tells that all before it was durable,
-// it is damage; that and everything else is refused with ErrCorrupt, the offset, and the file left as it was. The base
-// group is never torn, for it was synced before the file had its name.
+// A power loss may keep any subset of the unsynced bytes. A truncated frame or a checksum mismatch
+// therefore starts a torn tail, and the file is truncated to the previous group. If a later frame
+// has flag 2, however, the bad frame had been synced and the file is corrupt. For that and all
+// other damage, Open returns ErrCorrupt with the offset and leaves the file unchanged. The base
+// group is never torn, because it is synced before the rename.
 //
-// So a file with one damaged byte either does not open, or opens at an earlier batch that no sync is known to have come
-// after: under Sync, that is the last but one, where the byte is in the last.
+// A file with one damaged byte thus either fails to open, or opens at an earlier batch after which
+// no sync is recorded. Under Sync, that happens only for damage in the last batch, and drops only
+// that batch.
 //
 // # Format 2
 //
-// Format 2 is the one of the Rust library slipstream. ReadV2, ImportV2 and ExportV2 speak it byte for byte, and Open
-// reads it. A format 2 file is left untouched until the first write, which replaces it by a format 3 file.
+// Format 2 is the format of the Rust library slipstream. ReadV2, ImportV2 and ExportV2 are
+// byte-compatible with it, and Open reads it. A format 2 file is left untouched until the first
+// write, which converts it to format 3.
 package logstore

@@ -8,11 +8,11 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// FileError says where and why a file was refused. It matches store.ErrCorrupt or store.ErrFormat. The file is as it
-// was before.
+// FileError reports where and why a file is invalid. It matches store.ErrCorrupt or
+// store.ErrFormat. The file is unchanged.
 type FileError struct {
 	Path string
-	// Offset is where the header, frame or record that was refused begins.
+	// Offset is the start of the invalid header, frame or record.
 	Offset int64
 	Reason string
 	kind   error
@@ -24,12 +24,12 @@ func (e *FileError) Error() string {
 
 func (e *FileError) Unwrap() error { return e.kind }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *FileError) Hint() string {
 	if e.kind == store.ErrFormat {
-		return "the file was written by another version, or is no fold at all: check the path, or start a new file, into which a fold reads the whole bucket"
+		return "the file is from another version or is not a store: check the path, or start with a new file, which the fold fills from the bucket"
 	}
-	return "keep the file for inspection and start a new one: a fold then reads the whole bucket, which is complete if the bucket never evicted a value"
+	return "keep the file for inspection and start with a new one: the fold fills it from the bucket, except for values that the bucket has evicted"
 }
 
 func corrupt(path string, off int64, format string, args ...any) error {
@@ -40,10 +40,10 @@ func badFormat(path string, off int64, format string, args ...any) error {
 	return &FileError{Path: path, Offset: off, Reason: fmt.Sprintf(format, args...), kind: store.ErrFormat}
 }
 
-// ErrTooLarge: a key or a value is over the format's limit. Nothing was written.
+// ErrTooLarge means that a key or value exceeds the format's limit. Nothing was written.
 var ErrTooLarge = errors.New("too large for the log")
 
-// SizeError is a key or a value over the limit. It matches ErrTooLarge.
+// SizeError reports a key or value that exceeds the limit. It matches ErrTooLarge.
 type SizeError struct {
 	Key   string
 	What  string // "key", "value" or "content type"
@@ -57,10 +57,10 @@ func (e *SizeError) Error() string {
 
 func (e *SizeError) Is(target error) bool { return target == ErrTooLarge }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *SizeError) Hint() string { return "use pebblestore for keys or values of this size" }
 
-// ioError wraps a failed file operation, and says so where the disk is full.
+// ioError wraps the error of a file operation, adding store.ErrDiskFull if it applies.
 func ioError(op, path string, err error) error {
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 		return fmt.Errorf("logstore: %s %s: %w: %w", op, path, store.ErrDiskFull, err)
@@ -68,7 +68,7 @@ func ioError(op, path string, err error) error {
 	return fmt.Errorf("logstore: %s %s: %w", op, path, err)
 }
 
-// poisoned is the error of every write after one that failed half-way.
+// poisoned returns the error for all writes that follow a partial write.
 func poisoned(path string, cause error) error {
 	return fmt.Errorf("logstore: %s: %w: %w", path, store.ErrPoisoned, cause)
 }

@@ -12,11 +12,11 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// ExportName is the name of the log in a directory of its own.
+// ExportName is the log's file name when the store's path is a directory.
 const ExportName = "fold.snap"
 
-// Export writes the fold as a rewritten log to ExportName in dir, which must not exist or be empty, and reads it back:
-// it is kept only if it holds exactly Cursor and as many keys. Open(dir) opens it.
+// Export writes a compacted log to ExportName in dir, which must be absent or empty. It reads the
+// file back, and removes it unless the cursor and key count match. Open(dir) opens the export.
 func (s *Store) Export(ctx context.Context, dir string) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("logstore: export to %s: %w", dir, err)
@@ -54,18 +54,18 @@ func (s *Store) Export(ctx context.Context, dir string) error {
 	return err
 }
 
-// Contents is what a log file adds up to.
+// Contents summarizes a log file.
 type Contents struct {
 	Format int
 	Cursor kv.Cursor
 	Keys   int
-	// Bytes is the file's size, LiveBytes what a rewritten log of the same state has, about, TornBytes what Open would
-	// drop at the end.
+	// Bytes is the file's size, LiveBytes its approximate size after compaction, and TornBytes the
+	// length of the tail that Open would drop.
 	Bytes, LiveBytes, TornBytes int64
 }
 
-// Inspect reads a log file of either format as Open does, and refuses what Open refuses, but takes no lock and writes
-// nothing. A file that a store is writing to meanwhile may show a torn tail.
+// Inspect reads and checks a log file of either format as Open does, but takes no lock and writes
+// nothing. A file that is being written may appear to have a torn tail.
 func Inspect(path string) (Contents, error) {
 	file, err := osFS{}.OpenFile(path, os.O_RDONLY)
 	if err != nil {

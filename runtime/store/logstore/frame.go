@@ -17,10 +17,10 @@ const (
 
 	headerV3Len  = 16
 	frameHeadLen = 20
-	// frameTarget is the payload after which a group goes on in another frame: it bounds what a rewrite and a load
-	// hold beside the data.
+	// frameTarget is the payload size at which a group continues in a new frame. It bounds the
+	// buffers of compaction and loading.
 	frameTarget = 1 << 20
-	// maxContentType bounds what a record has beside its value, and maxRecordHead is that bound.
+	// maxContentType limits the content type, which limits a record's header to maxRecordHead.
 	maxContentType = 1 << 12
 	maxRecordHead  = maxContentType + 64
 	// maxPayload is the longest payload of a frame: frameTarget, one record of the largest key and value, and a cursor.
@@ -29,7 +29,7 @@ const (
 	kindBase  = 'B'
 	kindBatch = 'A'
 	flagMore  = 1
-	// flagSynced, on the first frame of a group: all before it was durable when it was written.
+	// flagSynced on a group's first frame means that all earlier bytes were already durable.
 	flagSynced = 2
 
 	recPut    = 1
@@ -39,8 +39,8 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// appendHeaderV3 appends the file header. A reader of format 2 that met it behind a damaged version would find the
-// record type 0xF3, which it refuses.
+// appendHeaderV3 appends the file header. If damage turns the version into 2, a format 2 reader
+// finds the record type 0xF3 and rejects the file.
 func appendHeaderV3(dst []byte) []byte {
 	n := len(dst)
 	dst = append(dst, magic...)
@@ -84,8 +84,7 @@ func headCRC(b []byte, off int64) uint32 {
 	return crc32.Update(crc32.Checksum(b[4:frameHeadLen], castagnoli), castagnoli, at[:])
 }
 
-// groupWriter encodes one group of frames and hands each frame to write, at its offset. A failed write is kept and
-// ends the group.
+// groupWriter encodes one group and calls write for each frame. The first error ends the group.
 type groupWriter struct {
 	write func(b []byte, off int64) error
 	buf   []byte // the frame so far, header included; reused
@@ -96,7 +95,7 @@ type groupWriter struct {
 	err   error
 }
 
-// begin begins a group of a kind at off. synced says that all before off is durable.
+// begin starts a group at off. synced is true if all earlier bytes are durable.
 func (w *groupWriter) begin(kind byte, off int64, synced bool) {
 	w.kind, w.off, w.first, w.err = kind, off, 0, nil
 	if synced {
@@ -173,21 +172,21 @@ func appendPutHead(dst []byte, key, value int) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(append(dst, recPut), uint64(key)), uint64(value))
 }
 
-// putSize is the encoded size of a put record: the measure of live data.
+// putSize returns the encoded size of a put record. Live data is measured with it.
 func putSize(key, value int) int64 {
 	return int64(1 + uvarintLen(key) + uvarintLen(value) + key + value)
 }
 
 func uvarintLen(x int) int { return (bits.Len64(uint64(x)|1) + 6) / 7 }
 
-// frameSink takes the records of a payload; the bytes are only borrowed.
+// frameSink receives the records of a payload. It must not retain the bytes.
 type frameSink interface {
 	put(key, value []byte)
 	delete(key []byte)
 }
 
-// decodePayload reads the records of a frame whose checksum matched. last says that the group ends here, so that the
-// payload must end in a cursor.
+// decodePayload decodes a frame whose checksum matched. If it is the last of its group, the payload
+// must end with a cursor.
 func decodePayload(b []byte, count uint32, last bool, sink frameSink) (c kv.Cursor, err error) {
 	for ; count > 0; count-- {
 		if len(b) == 0 {
@@ -215,10 +214,10 @@ func decodePayload(b []byte, count uint32, last bool, sink frameSink) (c kv.Curs
 			b = b[key+value:]
 		case recCursor:
 			if !last || count != 1 {
-				return c, fmt.Errorf("a cursor before the end of its group")
+				return c, fmt.Errorf("cursor record before the end of its group")
 			}
 			if len(b) == 0 || int(b[0]) != len(b)-1 {
-				return c, fmt.Errorf("a cursor that does not end its payload")
+				return c, fmt.Errorf("cursor length does not match the rest of the payload")
 			}
 			return kv.ParseCursor(b[1:])
 		default:
@@ -226,7 +225,7 @@ func decodePayload(b []byte, count uint32, last bool, sink frameSink) (c kv.Curs
 		}
 	}
 	if last || len(b) != 0 {
-		return c, fmt.Errorf("a group without a cursor, or %d bytes after the last record", len(b))
+		return c, fmt.Errorf("missing cursor, or %d bytes after the last record", len(b))
 	}
 	return c, nil
 }
@@ -234,7 +233,7 @@ func decodePayload(b []byte, count uint32, last bool, sink frameSink) (c kv.Curs
 func takeUvarint(b []byte) (uint64, []byte, error) {
 	x, n := binary.Uvarint(b)
 	if n <= 0 {
-		return 0, nil, fmt.Errorf("a length that is no number")
+		return 0, nil, fmt.Errorf("invalid length varint")
 	}
 	return x, b[n:], nil
 }

@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// File is what the store needs of an open file.
+// File is an open file of an FS.
 type File interface {
 	io.ReaderAt
 	io.WriterAt
@@ -20,25 +20,24 @@ type File interface {
 	Size() (int64, error)
 }
 
-// FS is what the store needs of a file system; nil in Options is the operating system's.
+// FS is the file system that a store uses. The default is the operating system's.
 type FS interface {
-	// OpenFile opens as os.OpenFile does; an absent file is fs.ErrNotExist.
+	// OpenFile is like os.OpenFile. It returns fs.ErrNotExist for a missing file.
 	OpenFile(name string, flag int) (File, error)
 	Rename(from, to string) error
 	Remove(name string) error
 	MkdirAll(dir string) error
-	// ReadDir lists the names in dir; an absent dir is fs.ErrNotExist.
+	// ReadDir returns the names in dir, or fs.ErrNotExist if dir is missing.
 	ReadDir(dir string) ([]string, error)
-	// IsDir reports whether name is a directory; false if there is nothing.
+	// IsDir reports whether name is a directory. A missing name is not an error.
 	IsDir(name string) (bool, error)
 	// SyncDir makes the names in dir durable.
 	SyncDir(dir string) error
-	// Lock takes the lock file for this process, or fails with store.ErrLocked; closing it gives it back.
+	// Lock acquires the lock file or returns store.ErrLocked. Closing the result releases it.
 	Lock(name string) (io.Closer, error)
 }
 
-// makeDir makes dir and what is missing above it, and syncs the directory that each is entered in: else a loss of power
-// could take the whole log.
+// makeDir is like MkdirAll, but syncs each parent so that a power loss cannot remove the log.
 func makeDir(fsys FS, dir string) error {
 	if there, err := fsys.IsDir(dir); there || err != nil {
 		return err
@@ -126,8 +125,8 @@ func (osFS) SyncDir(dir string) error {
 
 func (osFS) Lock(name string) (io.Closer, error) { return lockFile(name, false) }
 
-// realPath follows the symbolic links at name, to a file that need not exist: by whatever name a log is opened, it has
-// one lock, and a rewrite replaces the file and not a link to it.
+// realPath resolves symbolic links at name; the target need not exist. This gives a log one lock
+// under all its names, and makes compaction replace the file rather than a link.
 func realPath(name string) string {
 	for range 40 { // as many as the kernel follows
 		to, err := os.Readlink(name)

@@ -9,12 +9,12 @@ import (
 // Backend is the store's name in Info and in artifacts.
 const Backend = "append-log"
 
-// Kind opens exports of this package's stores, and those of the program that its format 2 comes from.
+// Kind returns the store.Kind that opens exports of this package and of slipstream (format 2).
 func Kind() store.Kind {
 	return store.Kind{Backend: Backend, Reads: readsFormat, Open: openExport}
 }
 
-// Kind is the package's Kind.
+// Kind implements store.Store.
 func (s *Store) Kind() store.Kind { return Kind() }
 
 func readsFormat(format string) bool {

@@ -9,11 +9,12 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// loaded is what a file holds.
+// loaded is the result of reading a file.
 type loaded struct {
 	table  table
 	cursor kv.Cursor
-	// base is where the base group ends, good where the last whole group does; in a format 2 file both are its size.
+	// base and good are the ends of the base group and the last complete group. In format 2, both
+	// are the file's size.
 	base, good int64
 	format     int
 	torn       int64 // bytes after good
@@ -33,7 +34,7 @@ func load(path string, r io.ReaderAt, size int64) (*loaded, error) {
 		return loadV2(path, r, size)
 	}
 	if string(head) != string(appendHeaderV3(nil)) {
-		return nil, corrupt(path, 0, "the header does not match its checksum")
+		return nil, corrupt(path, 0, "header checksum mismatch")
 	}
 	l := &loader{path: path, r: r, size: size, off: headerV3Len, out: loaded{table: newTable(), format: versionV3}}
 	l.in = bufio.NewReaderSize(io.NewSectionReader(r, headerV3Len, size-headerV3Len), int(min(size, 256<<10)))
@@ -44,10 +45,10 @@ func load(path string, r io.ReaderAt, size int64) (*loaded, error) {
 	return &l.out, nil
 }
 
-// fileVersion is the format of the file that begins with head.
+// fileVersion returns the format of the file that begins with head.
 func fileVersion(path string, head []byte) (int, error) {
 	if len(head) < headerV2Len {
-		return 0, corrupt(path, 0, "%d bytes are too few for a header", len(head))
+		return 0, corrupt(path, 0, "truncated header: %d bytes", len(head))
 	}
 	if string(head[:4]) != magic {
 		return 0, badFormat(path, 0, "the file does not begin with %q", magic)
@@ -68,12 +69,12 @@ type loader struct {
 	off  int64 // of the next frame
 	out  loaded
 
-	buf    []byte     // payload of the current frame
-	staged []heldPart // earlier frames of the group being read
+	buf    []byte          // payload of the current frame
+	staged []bufferedFrame // earlier frames of the group being read
 }
 
-// heldPart is a frame that waits for the end of its group.
-type heldPart struct {
+// bufferedFrame is a frame that is buffered until its group is complete.
+type bufferedFrame struct {
 	payload []byte
 	count   uint32
 	off     int64
@@ -88,17 +89,17 @@ func (l *loader) run() error {
 		}
 		if state != frameWhole {
 			if !based {
-				return corrupt(l.path, l.off, "the file ends inside its base")
+				return corrupt(l.path, l.off, "the file ends inside its base group")
 			}
 			return nil
 		}
 		if h.kind != kind {
-			return corrupt(l.path, l.off, "frame of kind %q where %q belongs", h.kind, kind)
+			return corrupt(l.path, l.off, "frame of kind %q, want %q", h.kind, kind)
 		}
 		at := l.off
 		l.off += frameHeadLen + int64(h.length)
 		if h.more() && based {
-			l.staged = append(l.staged, heldPart{payload: append([]byte(nil), l.buf...), count: h.count, off: at})
+			l.staged = append(l.staged, bufferedFrame{payload: append([]byte(nil), l.buf...), count: h.count, off: at})
 			continue
 		}
 		if err := l.fold(h, at); err != nil {
@@ -113,7 +114,7 @@ func (l *loader) run() error {
 	}
 }
 
-// fold applies the current frame, and those of its group that were held back for it.
+// fold applies the group's buffered frames and the current one.
 func (l *loader) fold(h frameHead, at int64) error {
 	for _, p := range l.staged {
 		if _, err := decodePayload(p.payload, p.count, false, &l.out.table); err != nil {
@@ -133,7 +134,7 @@ type frameState int
 
 const (
 	frameWhole frameState = iota
-	frameTorn             // the end of the file, or what a write that was cut short leaves there
+	frameTorn             // end of file, or a partial write
 )
 
 // frame reads the frame at l.off into l.buf.
@@ -149,7 +150,7 @@ func (l *loader) frame() (h frameHead, _ frameState, err error) {
 	h, ok := parseFrameHead(head[:], l.off)
 	end := l.off + frameHeadLen + int64(h.length)
 	if !ok {
-		return l.tornOr("a frame header that does not match its checksum")
+		return l.tornOrCorrupt("frame header checksum mismatch")
 	}
 	if end > l.size {
 		return h, frameTorn, nil
@@ -162,25 +163,24 @@ func (l *loader) frame() (h frameHead, _ frameState, err error) {
 		return h, 0, ioError("read", l.path, err)
 	}
 	if crc32.Checksum(l.buf, castagnoli) != h.crc {
-		return l.tornOr("a frame that does not match its checksum")
+		return l.tornOrCorrupt("frame checksum mismatch")
 	}
 	return h, frameWhole, nil
 }
 
-// tornOr says that the frame at l.off was lost with the power, as the next ones may be, and refuses it when a later one
-// tells that all before it was durable.
-func (l *loader) tornOr(reason string) (frameHead, frameState, error) {
+// tornOrCorrupt treats the bad frame at l.off as a torn tail, or as corruption if it had been synced.
+func (l *loader) tornOrCorrupt(reason string) (frameHead, frameState, error) {
 	was, err := l.wasSynced()
 	if err != nil {
 		return frameHead{}, 0, ioError("read", l.path, err)
 	}
 	if was {
-		return frameHead{}, 0, corrupt(l.path, l.off, "%s, with data after it that was written when it was durable", reason)
+		return frameHead{}, 0, corrupt(l.path, l.off, "%s in data that had been synced", reason)
 	}
 	return frameHead{}, frameTorn, nil
 }
 
-// wasSynced looks for the header of a frame after l.off, at any place, that says so of what is before it.
+// wasSynced reports whether a frame header with flagSynced starts at any offset after l.off.
 func (l *loader) wasSynced() (bool, error) {
 	in := bufio.NewReaderSize(io.NewSectionReader(l.r, l.off+1, l.size-l.off-1), 64<<10)
 	for at := l.off + 1; ; at++ {

@@ -8,8 +8,8 @@ import (
 	"io"
 )
 
-// lockFile refuses: without a lock that goes with its process, two writers could share a log. These systems may also
-// not rename over an open file, which a rewrite does.
+// lockFile always fails. Without a lock that is released on process exit, two writers could share a
+// log. These systems may also forbid renaming over an open file, which compaction does.
 func lockFile(name string, _ bool) (io.Closer, error) {
-	return nil, fmt.Errorf("lock %s: %w; give Options.FS with a Lock", name, errors.ErrUnsupported)
+	return nil, fmt.Errorf("lock %s: %w; set Options.FS to a file system that implements Lock", name, errors.ErrUnsupported)
 }

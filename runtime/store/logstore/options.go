@@ -7,9 +7,9 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// Durability is when an applied batch survives the loss of power. In all modes a batch survives the end of the
-// process as soon as Apply has returned, since it is in the page cache by then, and a batch and its cursor stand or
-// fall together.
+// Durability selects when an applied batch is safe from power loss. In all modes, a batch and its
+// cursor are atomic, and survive a process crash once Apply returns because they are in the page
+// cache.
 type Durability uint8
 
 const (
@@ -47,35 +47,37 @@ const (
 	MaxKey = 1<<16 - 1
 )
 
-// Options shape a store. The zero value is good.
+// Options configure a store. The zero value is ready to use.
 type Options struct {
 	Durability Durability
-	// FlushInterval is how long an applied batch may wait for its sync under Interval; 0 is DefaultFlushInterval.
+	// FlushInterval is the longest delay of a sync under Interval. 0 means DefaultFlushInterval.
 	FlushInterval time.Duration
-	// CompactBytes is how much the log grows, at least, before it is rewritten; 0 is DefaultCompactBytes. It must also
-	// have grown by more than the live data, so rewriting costs at most one byte for each byte applied.
+	// CompactBytes is the minimum growth of the log between compactions. 0 means
+	// DefaultCompactBytes. The growth must also exceed the live data, so compaction writes at most
+	// one byte per byte applied.
 	CompactBytes int64
-	// ReadOnly opens a log that is there to be read: no file is created, changed or removed, a torn tail is left where it
-	// is and counts for nothing, and whatever would write is store.ErrReadOnly, Sync, Settle and Export too. It takes the
-	// log's lock against writers only, where its file is there; a copy that no store has had open has none, and must not be
-	// opened by a writer meanwhile. Durable is what was read: a tail that a killed process wrote may still be lost with
-	// the machine's power.
+	// ReadOnly opens an existing log without creating, changing or removing any file. A torn tail
+	// is ignored. Apply, Sync, Settle and Export return store.ErrReadOnly.
+	//
+	// Writers are locked out only if the lock file exists. A copy that was never opened has none,
+	// and must not be opened for writing meanwhile. Durable returns the cursor that was read,
+	// although a power loss may still drop the tail that a killed process wrote.
 	ReadOnly bool
 	// FS is the file system; nil is the operating system's.
 	FS    FS
 	Hooks Hooks
 }
 
-// Hooks tell of the store's own work. They run on the goroutine that does it, and must not call the store.
+// Hooks report compactions. They run on the compacting goroutine and must not call the store.
 type Hooks struct {
-	// Compacted: the log was rewritten.
+	// Compacted is called after the log has been rewritten.
 	Compacted func(Compaction)
-	// CompactionFailed: a rewrite that Apply had begun failed. The store goes on with the log it has, and tries again
-	// after another CompactBytes.
+	// CompactionFailed is called when a compaction started by Apply fails. The store keeps the old
+	// log and retries after another CompactBytes.
 	CompactionFailed func(error)
 }
 
-// Compaction is one rewrite of the log.
+// Compaction describes one rewrite of the log.
 type Compaction struct {
 	Before, After int64 // bytes of the file
 	Keys          int
@@ -95,7 +97,7 @@ func (h *Hooks) compactionFailed(err error) {
 	}
 }
 
-// Validate reports settings that mean nothing.
+// Validate returns an error if an option is invalid.
 func (o *Options) Validate() error {
 	if o.Durability > None {
 		return fmt.Errorf("logstore: unknown %v", o.Durability)

@@ -11,8 +11,8 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// lock takes the log's lock, and makes its directory. A store that is read-only makes nothing: it takes the lock where
-// there is one to take, since whoever writes has made its file.
+// lock creates the log's directory and acquires its lock. A read-only store creates nothing, and
+// skips the lock if its file is missing, since a writer would have created it.
 func (o *Options) lock(path string) (io.Closer, error) {
 	if o.ReadOnly {
 		switch file, err := o.FS.OpenFile(path+lockSuffix, os.O_RDONLY); {

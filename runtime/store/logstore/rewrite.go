@@ -36,15 +36,15 @@ func (f *appendFile) write(b []byte) error {
 	return nil
 }
 
-// renamedError is a failure after the new file took its name: it is in place, but may not outlive a loss of power.
+// renamedError is a failure after the rename: the new file may not survive a power loss.
 type renamedError struct{ err error }
 
 func (e *renamedError) Error() string { return e.err.Error() }
 func (e *renamedError) Unwrap() error { return e.err }
 
-// replace fills a temporary file beside path, syncs it, renames it to path and syncs the directory. It returns the
-// open file. On an error the old file is what it was and the temporary one is gone, but for a renamedError, with which
-// the open file comes too.
+// replace fills a temporary file next to path, syncs it, renames it to path and syncs the
+// directory. It returns the open file, even with a renamedError. On any other error the old file is
+// unchanged and the temporary file is removed.
 func (w *rewriter) replace(fill func(*appendFile) error) (*appendFile, error) {
 	temp := w.path + tempSuffix
 	file, err := w.fs.OpenFile(temp, os.O_RDWR|os.O_CREATE|os.O_TRUNC)
@@ -67,8 +67,8 @@ func (w *rewriter) replace(fill func(*appendFile) error) (*appendFile, error) {
 	return out, nil
 }
 
-// run writes the tree and the cursor as a format 3 file that is nothing but a base, and returns it and the base's end.
-// The end of ctx ends it before the file has its name.
+// run writes the tree and cursor as a format 3 file with only a base group, and returns the file
+// and its size. Canceling ctx aborts it before the rename.
 func (w *rewriter) run(ctx context.Context, tree *btree.BTreeG[entry], c kv.Cursor) (File, int64, error) {
 	out, err := w.replace(func(out *appendFile) error {
 		if err := out.write(appendHeaderV3(nil)); err != nil {

@@ -16,8 +16,8 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// Store is a fold in one append-only file and in RAM. It is safe for concurrent use; writes take turns. What is read
-// changes only after the write that changes it is in the file.
+// Store keeps a fold in an append-only file and in memory. It is safe for concurrent use; writes
+// are serialized. A write becomes visible only after it is in the file.
 type Store struct {
 	name string // as it was given to Open
 	path string // of the log
@@ -25,7 +25,7 @@ type Store struct {
 	lock io.Closer
 	rec  Recovery
 
-	// write is held by whoever changes the log: Apply, Settle, Close. It orders before syncing, that before mu.
+	// write is held by Apply, Settle and Close. The lock order is write, syncing, mu.
 	write   sync.Mutex
 	group   groupWriter
 	retryAt int64 // the log's size at which a failed rewrite is tried again
@@ -42,30 +42,30 @@ type Store struct {
 	table   table
 	cursor  kv.Cursor
 	durable kv.Cursor
-	current *view // of table and cursor, while they have not changed since
+	current *view // cached view of table and cursor; nil after a write
 	readers int   // open snapshots and iterators
 	flush   *time.Timer
 	broken  error // why writes are refused
 	closed  bool
 }
 
-// Recovery is what Open found.
+// Recovery describes the state in which Open found the file.
 type Recovery struct {
-	// Created: there was no file.
+	// Created is true if the file did not exist.
 	Created bool
 	// Format is the file's format.
 	Format int
-	// TornBytes is the length of the torn tail that was dropped, or is not read when the store is read-only; 0 for a file
-	// that ended cleanly.
+	// TornBytes is the length of the torn tail that was dropped, or ignored if read-only.
 	TornBytes int64
 }
 
 var _ store.Store = (*Store)(nil)
 
-// Open opens the log file at path, or creates it and its directory. If path is a directory, as Export leaves it, the
-// log is ExportName in there. A symbolic link stands for what it leads to. One store at a time has it open: another process,
-// or another Open, gets store.ErrLocked. A damaged file is refused with a *FileError and left as it is; a torn tail is
-// cut off.
+// Open opens the log file at path, creating it and its directory if needed. If path is a directory,
+// such as an export, the log is ExportName inside it. Symbolic links are followed.
+//
+// Open returns store.ErrLocked if the log is already open in any process. It truncates a torn tail.
+// For other damage it returns a *FileError and leaves the file unchanged.
 func Open(path string, o Options) (*Store, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -142,7 +142,7 @@ func (s *Store) load() (*loaded, int64, error) {
 	return l, size, err
 }
 
-// adopt makes what was loaded the store's state.
+// adopt initializes the store's state from l.
 func (s *Store) adopt(l *loaded) {
 	s.rec = Recovery{Format: l.format, TornBytes: l.torn}
 	s.table, s.cursor, s.durable = l.table, l.cursor, l.cursor
@@ -157,35 +157,35 @@ func (s *Store) create() error {
 	return err
 }
 
-// Recovery is what Open found.
+// Recovery returns the state in which Open found the file.
 func (s *Store) Recovery() Recovery { return s.rec }
 
-// Cursor is the cursor of the last Apply.
+// Cursor returns the cursor of the last Apply.
 func (s *Store) Cursor() kv.Cursor {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.cursor
 }
 
-// Durable is the cursor that survives a loss of power; see Durability.
+// Durable returns the last cursor that would survive a power loss. See Durability.
 func (s *Store) Durable() kv.Cursor {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.durable
 }
 
-// Info describes the store. Format is the file's, so it is "2" until the first write to such a file.
+// Info describes the store. For a format 2 file, Format is "2" until the first write.
 func (s *Store) Info() store.Info {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return store.Info{Backend: Backend, Format: strconv.Itoa(s.format), Path: s.name}
 }
 
-// entryOverhead is what a key costs in RAM beside its bytes: its place in a tree node that is two thirds full, and
-// the allocator's rounding.
+// entryOverhead is the extra memory per key: a slot in a tree node that is two thirds full, plus
+// allocator rounding.
 const entryOverhead = 56
 
-// Stats are the log's size, and an estimate of the map's.
+// Stats returns the log's size and the estimated size of the in-memory map.
 func (s *Store) Stats() store.Stats {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -195,7 +195,7 @@ func (s *Store) Stats() store.Stats {
 	}
 }
 
-// Sync makes Cursor durable. A sync that fails poisons the store: what the file holds of the last writes is unknown.
+// Sync makes Cursor durable. A failure poisons the store, since recent writes may be lost.
 func (s *Store) Sync(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("logstore: sync %s: %w", s.path, err)
@@ -235,7 +235,7 @@ func (s *Store) flushLater() {
 	})
 }
 
-// poison makes cause the reason why writes are refused from now on, and returns it as such.
+// poison makes all further writes fail, and returns their error. The first cause wins.
 func (s *Store) poison(cause error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -257,8 +257,8 @@ func (s *Store) writableLocked() error {
 
 func (s *Store) closedError() error { return fmt.Errorf("logstore: %s: %w", s.path, store.ErrClosed) }
 
-// Close syncs and closes the store, and gives its lock back. It refuses, and changes nothing, while snapshots or
-// iterators are open. A store that can't be synced is closed all the same, and the error says so.
+// Close syncs and closes the store and releases its lock. If snapshots or iterators are open, it
+// returns store.ErrBusy and does nothing. If the sync fails, it still closes and returns the error.
 func (s *Store) Close() error {
 	s.write.Lock()
 	defer s.write.Unlock()

@@ -9,7 +9,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// entry is a key and its value in one allocation, never written to after it was made.
+// entry is an immutable key and value in one allocation.
 type entry struct {
 	buf  []byte
 	klen int
@@ -20,10 +20,10 @@ func (e entry) value() []byte { return e.buf[e.klen:] }
 
 func (e entry) size() int64 { return putSize(e.klen, len(e.buf)-e.klen) }
 
-// probe is an entry to search with; it borrows key.
+// probe returns a search entry that aliases key.
 func probe(key []byte) entry { return entry{buf: key, klen: len(key)} }
 
-// table is the ordered map of the fold, with the encoded size of what lives in it.
+// table is the in-memory ordered map and the encoded size of its entries.
 type table struct {
 	tree *btree.BTreeG[entry]
 	live int64
@@ -42,7 +42,7 @@ func (t *table) set(e entry) {
 	}
 }
 
-// load is set for a key that is likely greater than all before it.
+// load is like set, but faster for ascending keys.
 func (t *table) load(e entry) {
 	old, replaced := t.tree.Load(e)
 	t.live += e.size()

@@ -30,21 +30,21 @@ type EntryV2 struct {
 	Version kv.Version
 }
 
-// FileV2 is what a format 2 file adds up to.
+// FileV2 is the replayed content of a format 2 file.
 type FileV2 struct {
 	// Entries are the live keys, sorted by their bytes.
 	Entries []EntryV2
 	Cursor  kv.Cursor
-	// Compact: no key and no cursor was written twice, nothing was deleted, and the file ends cleanly.
+	// Compact is true if the file has no repeated key or cursor, no delete and no torn tail.
 	Compact bool
-	// Torn is how many bytes at the end belong to a record that was cut short, and count for nothing.
+	// Torn is the length of the incomplete last record, which is ignored.
 	Torn int64
 }
 
-// ReadV2 reads a format 2 file, as it is, and writes nothing. A value of more than MaxValue, a checksum that does not
-// match before the end, and zeros before other data are store.ErrCorrupt; another version or an unknown record type is
-// store.ErrFormat. Lengths are not checksummed by themselves in this format: one that was damaged and points past the
-// end reads as a torn tail.
+// ReadV2 reads a format 2 file without changing it. It returns store.ErrCorrupt for a value over
+// MaxValue, a checksum mismatch before the end, or zeros followed by data, and store.ErrFormat for
+// another version or an unknown record type. Lengths have no separate checksum in this format, so a
+// damaged length that points past the end looks like a torn tail.
 func ReadV2(path string) (*FileV2, error) {
 	b, err := os.ReadFile(path)
 	if err != nil {
@@ -60,7 +60,7 @@ func parseV2(path string, b []byte) (*FileV2, error) {
 		return nil, err
 	}
 	if version != versionV2 {
-		return nil, badFormat(path, 0, "format %d where 2 is needed", version)
+		return nil, badFormat(path, 0, "format %d, want 2", version)
 	}
 	p := parserV2{path: path, b: b, off: headerV2Len, keys: map[string]EntryV2{}}
 	f := &FileV2{Compact: true}
@@ -122,7 +122,7 @@ func (p *parserV2) next() (rec recordV2, ok bool, err error) {
 		if len(bytes.Trim(b, "\x00")) == 0 {
 			return rec, false, nil
 		}
-		return rec, false, corrupt(p.path, int64(p.off), "a hole of zeros with data after it")
+		return rec, false, corrupt(p.path, int64(p.off), "zeroed region followed by data")
 	}
 	in := fieldsV2{b: b[5:]}
 	var version, cursor []byte
@@ -151,13 +151,13 @@ func (p *parserV2) next() (rec recordV2, ok bool, err error) {
 		if len(in.b) < recordV2Min {
 			return rec, false, nil
 		}
-		return rec, false, corrupt(p.path, int64(p.off), "a record that does not match its checksum, with data after it")
+		return rec, false, corrupt(p.path, int64(p.off), "record checksum mismatch before the end of the file")
 	}
 	if rec.Version, err = kv.ParseVersion(version); err == nil {
 		rec.cursor, err = kv.ParseCursor(cursor)
 	}
 	if err == nil && strings.Contains(rec.Key, "\x00") {
-		err = errors.New("a key with a zero byte")
+		err = errors.New("key contains a zero byte")
 	}
 	if err != nil {
 		return rec, false, corrupt(p.path, int64(p.off), "%v", err)
@@ -166,7 +166,7 @@ func (p *parserV2) next() (rec recordV2, ok bool, err error) {
 	return rec, true, nil
 }
 
-// fieldsV2 takes fields off a record; short is set, for good, by one that goes past the end of the file.
+// fieldsV2 consumes a record's fields. short stays set once a field runs past the end of the file.
 type fieldsV2 struct {
 	b     []byte
 	short bool
@@ -190,7 +190,7 @@ func (f *fieldsV2) number(size int) int {
 	return n
 }
 
-// loadV2 reads a format 2 file into a table. Nothing of it is owed a truncation: the first write replaces the file.
+// loadV2 reads a format 2 file. A torn tail needs no truncation: the first write replaces the file.
 func loadV2(path string, r io.ReaderAt, size int64) (*loaded, error) {
 	b := make([]byte, size)
 	if n, err := r.ReadAt(b, 0); err != nil && !(errors.Is(err, io.EOF) && n == len(b)) {
@@ -214,7 +214,8 @@ func (f *FileV2) table() table {
 	return t
 }
 
-// ImportV2 writes what the format 2 file src holds as a new store at dst, which must not exist. src is only read.
+// ImportV2 creates a store at dst, which must not exist, from the format 2 file src. It does not
+// modify src.
 func ImportV2(src, dst string) error {
 	f, err := ReadV2(src)
 	if err != nil {
@@ -295,13 +296,13 @@ func sumV2(dst []byte, at int) []byte {
 	return dst
 }
 
-// ExportV2 writes the fold as a compacted format 2 file at path: keys in the order of their bytes, then the cursor, so
-// that equal folds give equal files. Format 2 has no place for a record's time, content type and rejected mark, nor for
-// what lies outside store.SpaceData: they are left out. Apply may run meanwhile; the file is of one moment. It replaces
-// a file that was at path, which must not be a store that is open.
+// ExportV2 writes a snapshot of the store to path as a compacted format 2 file. Keys are in byte
+// order and the cursor comes last, so equal folds give equal files. Format 2 omits each record's
+// time, content type and rejected flag, and all keys outside store.SpaceData. Apply may run
+// concurrently. An existing file at path is replaced, and must not be an open store.
 func (s *Store) ExportV2(path string) error {
 	if own, err := samePath(path, s.path); err != nil || own {
-		return fmt.Errorf("logstore: export to %s: the store's own file: %w", path, errors.Join(os.ErrExist, err))
+		return fmt.Errorf("logstore: export to %s: cannot overwrite the store's own file: %w", path, errors.Join(os.ErrExist, err))
 	}
 	snap, err := s.Snapshot()
 	if err != nil {
@@ -315,27 +316,18 @@ func (s *Store) ExportV2(path string) error {
 }
 
 // NewFileV2 copies the rows and the cursor of any store into memory, for WriteV2. It leaves out what ExportV2 does.
-func NewFileV2(ctx context.Context, snap store.Snapshot) (_ *FileV2, err error) {
-	rows := []byte{byte(store.SpaceData)}
-	it, err := snap.Iter(store.IterOptions{Lower: rows, Upper: store.PrefixEnd(rows)})
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, it.Close()) }()
+func NewFileV2(ctx context.Context, snap store.Snapshot) (*FileV2, error) {
 	f := &FileV2{Cursor: snap.Cursor(), Compact: true}
-	for ctx.Err() == nil && it.Next() {
-		value, err := it.Value()
-		if err != nil {
-			return nil, err
-		}
-		key := store.NATSKey(it.Key())
+	err := store.EachValue(ctx, snap, []byte{byte(store.SpaceData)}, func(storeKey, value []byte) error {
+		key := store.NATSKey(storeKey)
 		r, err := store.ParseRecord(value)
 		if err != nil {
-			return nil, fmt.Errorf("logstore: export %q: %w", key, err)
+			return fmt.Errorf("logstore: export %q: %w", key, err)
 		}
 		f.Entries = append(f.Entries, EntryV2{Key: key, Value: bytes.Clone(r.Value), Version: r.Version})
-	}
-	if err := errors.Join(ctx.Err(), it.Err()); err != nil {
+		return nil
+	})
+	if err != nil {
 		return nil, err
 	}
 	slices.SortFunc(f.Entries, func(a, b EntryV2) int { return strings.Compare(a.Key, b.Key) })

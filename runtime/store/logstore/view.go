@@ -11,13 +11,13 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// view is the fold of one moment; nobody writes to it.
+// view is an immutable point-in-time copy of the store.
 type view struct {
 	tree   *btree.BTreeG[entry]
 	cursor kv.Cursor
 }
 
-// viewLocked is the view of now; s.mu is held for writing.
+// viewLocked returns the current view. s.mu must be held for writing.
 func (s *Store) viewLocked() *view {
 	if s.current == nil {
 		s.current = &view{tree: s.table.tree.Copy(), cursor: s.cursor}
@@ -25,7 +25,7 @@ func (s *Store) viewLocked() *view {
 	return s.current
 }
 
-// hold returns the current view, counted until release.
+// hold returns the current view and counts a reader until release is called.
 func (s *Store) hold() (*view, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -69,7 +69,7 @@ func (s *Store) Iter(o store.IterOptions) (store.Iterator, error) {
 	return newIterator(v.tree, o, s.release), nil
 }
 
-// Snapshot opens a view of now. It costs no copy; the store copies what it changes while the view is open.
+// Snapshot returns a copy-on-write view of the current state.
 func (s *Store) Snapshot() (store.Snapshot, error) {
 	v, err := s.hold()
 	if err != nil {
@@ -115,7 +115,7 @@ var (
 	errIteratorClosed = fmt.Errorf("logstore: iterator: %w", store.ErrClosed)
 )
 
-// iterator walks a view. It stands on the item it shows, or, before the first move, nowhere.
+// iterator iterates over a view. It is unpositioned until the first move.
 type iterator struct {
 	in      btree.IterG[entry]
 	o       store.IterOptions
@@ -141,9 +141,9 @@ func (it *iterator) Next() bool {
 	case !it.valid:
 		return false
 	case it.o.Reverse:
-		return it.stand(it.in.Prev())
+		return it.setItem(it.in.Prev())
 	}
-	return it.stand(it.in.Next())
+	return it.setItem(it.in.Next())
 }
 
 func (it *iterator) SeekTo(k []byte) bool {
@@ -156,16 +156,16 @@ func (it *iterator) SeekTo(k []byte) bool {
 	return it.seek(k)
 }
 
-// seek stands on the first item at or past k in the iteration's direction; nil is its beginning.
+// seek moves to the first item at or past k in the iteration's direction. Nil means the start.
 func (it *iterator) seek(k []byte) bool {
 	it.started = true
 	if it.o.Reverse {
-		return it.stand(it.seekReverse(k))
+		return it.setItem(it.seekReverse(k))
 	}
 	if k == nil || bytes.Compare(k, it.o.Lower) < 0 {
 		k = it.o.Lower
 	}
-	return it.stand(it.in.Seek(probe(k)))
+	return it.setItem(it.in.Seek(probe(k)))
 }
 
 func (it *iterator) seekReverse(k []byte) bool {
@@ -182,8 +182,8 @@ func (it *iterator) seekReverse(k []byte) bool {
 	return it.in.Prev()
 }
 
-// stand takes the item under the tree's iterator, if there is one and it is within the bounds.
-func (it *iterator) stand(ok bool) bool {
+// setItem loads the tree iterator's item, and reports whether there is one within the bounds.
+func (it *iterator) setItem(ok bool) bool {
 	it.valid, it.item = false, entry{}
 	if !ok {
 		return false

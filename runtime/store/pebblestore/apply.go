@@ -15,7 +15,7 @@ const (
 	batchRetained = 4 << 20
 	// batchLimit is the largest batch, in bytes: half of what Pebble can hold in one.
 	batchLimit = 2 << 30
-	// batchOverhead is at least what a batch needs for one write beside key and value.
+	// batchOverhead is an upper bound on the bytes per write besides key and value.
 	batchOverhead = 16
 )
 
@@ -23,7 +23,7 @@ const (
 func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 	s.write.Lock()
 	defer s.write.Unlock()
-	size, err := s.mayApply(ctx, b)
+	size, err := s.checkApply(ctx, b)
 	if err != nil {
 		return fmt.Errorf("pebblestore: apply at %v: %w", c, err)
 	}
@@ -38,7 +38,7 @@ func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 		err = s.applyBatch(b, c, s.applied.n+1, durable)
 	}
 	if err != nil {
-		s.showPoisoned(err)
+		s.reloadCursorIfPoisoned(err)
 		return fmt.Errorf("pebblestore: apply %d updates of %d bytes at %v: %w", len(b.Updates), size, c, err)
 	}
 	s.mu.Lock()
@@ -53,8 +53,7 @@ func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 	return nil
 }
 
-// setHydrating holds compactions back from the first Bulk batch to the first other one. The end of a hydrate begins
-// a flush.
+// setHydrating defers compactions during a run of Bulk batches, and starts a flush when it ends.
 func (s *Store) setHydrating(on bool) error {
 	if s.hydrating.Swap(on) == on || on {
 		return nil
@@ -62,8 +61,8 @@ func (s *Store) setHydrating(on bool) error {
 	return s.log.guard(func() error { _, err := s.db.AsyncFlush(); return err })
 }
 
-// mayApply is everything that can refuse the batch before a byte of it is written. It returns the batch's size.
-func (s *Store) mayApply(ctx context.Context, b *store.Batch) (uint64, error) {
+// checkApply runs all checks that precede the write, and returns the batch's size.
+func (s *Store) checkApply(ctx context.Context, b *store.Batch) (uint64, error) {
 	if s.closed.Load() {
 		return 0, store.ErrClosed
 	}
@@ -80,7 +79,7 @@ func (s *Store) mayApply(ctx context.Context, b *store.Batch) (uint64, error) {
 	for i := range b.Updates {
 		u := &b.Updates[i]
 		if u.Op < kv.OpPut || u.Op > kv.OpAgedOut {
-			return 0, fmt.Errorf("update %d of key %q has no known op (%d)", i, u.Key, u.Op)
+			return 0, fmt.Errorf("update %d of key %q: unknown op %d", i, u.Key, u.Op)
 		}
 		if u.Key == "" {
 			return 0, fmt.Errorf("update %d has no key", i)
@@ -90,12 +89,12 @@ func (s *Store) mayApply(ctx context.Context, b *store.Batch) (uint64, error) {
 	for i := range b.Ops {
 		op := &b.Ops[i]
 		if len(op.Key) == 0 || op.Key[0] == chainSpace || string(op.Key) == string(cursorKey) {
-			return 0, fmt.Errorf("op %d is not of a key that a batch can write: %q", i, op.Key)
+			return 0, fmt.Errorf("op %d: empty or reserved key %q", i, op.Key)
 		}
 		size += uint64(len(op.Key) + len(op.Value) + batchOverhead)
 	}
 	if size > batchLimit {
-		return 0, fmt.Errorf("batch of %d bytes, at most %d", size, uint64(batchLimit))
+		return 0, fmt.Errorf("batch of %d bytes exceeds the limit of %d", size, uint64(batchLimit))
 	}
 	if err := s.disk.check(size); err != nil {
 		return 0, err
@@ -179,7 +178,7 @@ func (s *Store) Sync(ctx context.Context) error {
 	return nil
 }
 
-// syncNow makes durable what is applied at the time of the call. Applies may go on meanwhile.
+// syncNow makes all batches applied so far durable. Apply may run concurrently.
 func (s *Store) syncNow() error {
 	s.mu.Lock()
 	now := s.applied
@@ -207,8 +206,8 @@ func (s *Store) markDurable(p position) error {
 	return nil
 }
 
-// showPoisoned keeps Cursor what reads see: a batch whose log could not be synced may be visible all the same, whole.
-func (s *Store) showPoisoned(err error) {
+// reloadCursorIfPoisoned keeps Cursor consistent with reads: a batch whose sync failed may still be visible.
+func (s *Store) reloadCursorIfPoisoned(err error) {
 	if !isPoison(err) {
 		return
 	}

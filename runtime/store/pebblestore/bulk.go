@@ -16,9 +16,10 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// DefaultBulkMinUpdates is the size from which a Bulk batch is ingested. It is a measurement: a hydrate of a million
-// keys of 25 bytes with values of 200 in random order, CPU for each update while it loads and again with all flushes
-// and compactions that it leaves, two interleaved rounds on a busy machine (only the ratios mean anything):
+// DefaultBulkMinUpdates is the default size from which a Bulk batch is ingested as an sstable. It
+// comes from hydrating a million 25-byte keys with 200-byte values in random order. The table shows
+// CPU per update during the load, and including the later flushes and compactions (two interleaved
+// rounds on a busy machine, so only the ratios are meaningful):
 //
 //	batches of                     load          all
 //	 1,000, not Bulk               5.2 µs        7.2-7.5 µs
@@ -27,7 +28,7 @@ import (
 //	20,000, ingested               3.4-3.6 µs    5.5-5.9 µs
 //	50,000, ingested               2.0 µs        5.1-5.2 µs
 //
-// Below some 20,000 the tables are too many: each costs several syncs of the disk, and their depth compactions.
+// Below about 20,000 there are too many sstables: each costs several syncs and deepens level 0.
 const DefaultBulkMinUpdates = 32_000
 
 const (
@@ -53,22 +54,22 @@ type bulkRun struct {
 
 func (w *bulk) init(o *pebble.Options, f sstable.TableFormat) { w.options = o.MakeWriterOptions(0, f) }
 
-// applyBulk writes the last write of each key of the n-th batch, in key order, into a table with the cursor in it, and
-// adds that table to the database in one step. It is durable when it returns.
+// applyBulk writes the n-th batch (the last write per key) and its cursor to an sstable and ingests
+// it atomically. The batch is durable on return.
 func (s *Store) applyBulk(ctx context.Context, b *store.Batch, c kv.Cursor, n uint64) error {
 	path := s.fs.PathJoin(s.path, bulkName)
 	s.bulk.collect(b)
 	s.bulk.sort()
 	return s.log.guard(func() error {
 		if err := s.bulk.writeTable(s.fs, path, b, c, n); err != nil {
-			_ = s.fs.Remove(path) // the next bulk batch or the next open does it else
+			_ = s.fs.Remove(path) // otherwise the next bulk batch or Open removes it
 			return err
 		}
 		return s.db.Ingest(context.WithoutCancel(ctx), []string{path})
 	})
 }
 
-// collect takes the keys of all writes.
+// collect gathers the keys of all writes.
 func (w *bulk) collect(b *store.Batch) {
 	w.keys, w.runs = w.keys[:0], w.runs[:0]
 	for i := range b.Updates {
@@ -114,8 +115,8 @@ func (w *bulk) sort() {
 	})
 }
 
-// sharedPrefix is the length of the prefix that all keys of SpaceData have in common. Keys of other spaces differ in
-// their first byte, which head looks at first.
+// sharedPrefix returns the length of the common prefix of the SpaceData keys. Other keys differ in
+// their first byte, which head compares first.
 func (w *bulk) sharedPrefix() int {
 	var first []byte
 	shared := 0
@@ -137,8 +138,8 @@ func (w *bulk) sharedPrefix() int {
 	return max(shared, 1)
 }
 
-// head is the key's space and the 7 bytes after the shared prefix of SpaceData. For keys of other spaces it is the
-// space alone, so that heads never contradict the order of keys.
+// head returns an abbreviated sort key: the space, then the 7 bytes after the shared prefix.
+// Outside SpaceData it is the space alone, so it never contradicts key order.
 func head(k []byte, shared int) uint64 {
 	h := uint64(k[0]) << 56
 	if k[0] != byte(store.SpaceData) {

@@ -9,12 +9,11 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 )
 
-// The chain shows that no batch is missing below the last one. Each batch sets a link of its own number and removes the
-// link of the batch before; the first one also sets link 0, the root, which stays. A store that holds every batch up to
-// its last one has two links then, the root and the last. When batches in the middle are gone, whatever file of Pebble's
-// lost them, the link of the last one before them was never removed, or the root was never set.
+// The chain detects lost batches. Batch n sets link n and deletes link n-1, except that batch 1
+// sets link 0, the root, which stays. An intact store therefore has two links: the root and the
+// last. If any Pebble file loses earlier batches, a stale link remains or the root is missing.
 //
-// Links are below all spaces, so that nobody but the store meets them.
+// Links sort before all spaces and are invisible to callers.
 
 const (
 	chainSpace = 0x00
@@ -41,13 +40,13 @@ func setLink(b *pebble.Batch, n uint64) error {
 		putLink(op.Key, 0)
 		return op.Finish()
 	}
-	// A link is set once and removed once, so that both go with the first flush.
+	// A link is set and deleted exactly once, so the first flush drops both entries.
 	op = b.SingleDeleteDeferred(linkSize)
 	putLink(op.Key, n-1)
 	return op.Finish()
 }
 
-// writeLink begins the table of the n-th batch with its link, in the order of keys.
+// writeLink writes the n-th batch's links, which sort first, to its sstable.
 func writeLink(t *sstable.Writer, n uint64) error {
 	var before, link [linkSize]byte
 	putLink(before[:], n-1)
@@ -62,8 +61,8 @@ func writeLink(t *sstable.Writer, n uint64) error {
 	return t.Set(link[:], nil)
 }
 
-// readChain is the number of the last batch; 0 for a store without links, which is empty or was written before there
-// were any. A chain that is broken is a *DamageError.
+// readChain returns the number of the last batch, or 0 if the store is empty or predates links. It
+// returns a *DamageError if the chain is broken.
 func (s *Store) readChain() (last uint64, err error) {
 	it, err := s.db.NewIter(&pebble.IterOptions{UpperBound: firstSpaceKey})
 	if err != nil {
@@ -91,16 +90,16 @@ func (s *Store) readChain() (last uint64, err error) {
 // maxLinksRead bounds what is read of a broken chain.
 const maxLinksRead = 100
 
-// brokenChain tells what is wrong with a store that has these links, in order; "" for nothing.
+// brokenChain describes the damage that the sorted links show, or returns "" if there is none.
 func brokenChain(links []uint64) string {
 	switch n := len(links); {
 	case n == 0 || n == 2 && links[0] == 0:
 		return ""
 	case links[0] != 0:
-		return fmt.Sprintf("the first batches are missing; batch %d is there", links[n-1])
+		return fmt.Sprintf("the first batches are missing; batch %d is present", links[n-1])
 	case n == 1:
-		return "the chain of batches has a root and no end"
+		return "the batch chain has no last link"
 	default:
-		return fmt.Sprintf("batches are missing from batch %d on; batch %d is there", links[1]+1, links[n-1])
+		return fmt.Sprintf("batches are missing from batch %d on; batch %d is present", links[1]+1, links[n-1])
 	}
 }

@@ -27,11 +27,11 @@ func TestBrokenChain(t *testing.T) {
 		{nil, ""},
 		{[]uint64{0, 1}, ""},
 		{[]uint64{0, 1 << 60}, ""},
-		{[]uint64{0}, "no end"},
-		{[]uint64{7}, "the first batches are missing; batch 7 is there"},
-		{[]uint64{7, 9}, "the first batches are missing; batch 9 is there"},
-		{[]uint64{0, 4, 9}, "missing from batch 5 on; batch 9 is there"},
-		{[]uint64{0, 4, 9, 12}, "missing from batch 5 on; batch 12 is there"},
+		{[]uint64{0}, "no last link"},
+		{[]uint64{7}, "the first batches are missing; batch 7 is present"},
+		{[]uint64{7, 9}, "the first batches are missing; batch 9 is present"},
+		{[]uint64{0, 4, 9}, "missing from batch 5 on; batch 9 is present"},
+		{[]uint64{0, 4, 9, 12}, "missing from batch 5 on; batch 12 is present"},
 	} {
 		if got := brokenChain(c.links); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("links %v: %q, want %q", c.links, got, c.want)

@@ -6,12 +6,12 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// DamageError is an Open that was refused because something that was durable is gone. It matches store.ErrCorrupt. No
-// crash leads to it.
+// DamageError is returned by Open when durable data is missing, which a crash cannot cause. It
+// matches store.ErrCorrupt.
 type DamageError struct {
-	// Path is the damaged file, or the store's directory where no single file is to blame.
+	// Path is the damaged file, or the store's directory if no single file is identified.
 	Path string
-	// Offset is where in the file the first bad record begins; -1 where Path is the directory.
+	// Offset is the start of the first bad record, or -1 if Path is the directory.
 	Offset int64
 	Reason string
 }
@@ -25,7 +25,7 @@ func (e *DamageError) Error() string {
 
 func (e *DamageError) Unwrap() error { return store.ErrCorrupt }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *DamageError) Hint() string {
-	return "look at the disk; restore an artifact, or start an empty directory, into which a fold reads the whole bucket, which is complete if the bucket never evicted a value"
+	return "check the disk; then restore an artifact, or start with an empty directory: the fold fills it from the bucket, except for values that the bucket has evicted"
 }

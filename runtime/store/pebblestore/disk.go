@@ -12,10 +12,10 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// DiskFullError is an Apply that was refused because too little space is free. Nothing was written.
+// DiskFullError is returned by Apply when too little disk space is free. Nothing was written.
 type DiskFullError struct {
 	Path string
-	// Free is what is free, Need what must be, in bytes.
+	// Free and Need are the available and the required bytes.
 	Free, Need uint64
 }
 
@@ -25,16 +25,16 @@ func (e *DiskFullError) Error() string {
 
 func (e *DiskFullError) Is(target error) bool { return target == store.ErrDiskFull }
 
-// Hint says what a person can do.
+// Hint returns advice for the operator.
 func (e *DiskFullError) Hint() string {
 	return "free disk space, or lower pebblestore.Options.MinFreeBytes on a small disk; a fold stops after 16 tries unless Options.KeepRetrying is set, and serves reads either way"
 }
 
 const (
 	ballastName = "ballast"
-	// diskLookEvery and diskLookBytes bound how stale the known free space is.
-	diskLookEvery = time.Second
-	diskLookBytes = 16 << 20
+	// diskCheckEvery and diskCheckBytes bound how stale the known free space is.
+	diskCheckEvery = time.Second
+	diskCheckBytes = 16 << 20
 	// diskFullPause slows down Pebble, which retries a failed flush or compaction without a pause.
 	diskFullPause = 50 * time.Millisecond
 )
@@ -43,20 +43,20 @@ const (
 type disk struct {
 	fs      vfs.FS
 	dir     string
-	minFree uint64 // 0 does not look
-	ballast uint64 // 0 has none
+	minFree uint64 // 0 disables the check
+	ballast uint64 // 0 disables the ballast
 
-	mu        sync.Mutex
-	hasSpare  bool
-	looked    time.Time
-	sinceLook uint64
-	full      bool
+	mu         sync.Mutex
+	hasBallast bool
+	checkedAt  time.Time
+	sinceCheck uint64
+	full       bool
 }
 
 func newDisk(fs vfs.FS, dir string, minFree, ballast int64) (*disk, error) {
 	d := &disk{fs: fs, dir: dir, minFree: uint64(max(minFree, 0)), ballast: uint64(max(ballast, 0))}
 	if _, err := fs.GetDiskUsage(dir); err != nil {
-		d.minFree = 0 // a file system that can't say
+		d.minFree = 0 // the file system does not report usage
 	}
 	if d.ballast == 0 {
 		if err := fs.Remove(d.ballastPath()); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -65,15 +65,15 @@ func newDisk(fs vfs.FS, dir string, minFree, ballast int64) (*disk, error) {
 		return d, nil
 	}
 	if i, err := fs.Stat(d.ballastPath()); err == nil && uint64(i.Size()) == d.ballast {
-		d.hasSpare = true
+		d.hasBallast = true
 	}
 	return d, d.restoreBallast()
 }
 
 func (d *disk) ballastPath() string { return d.fs.PathJoin(d.dir, ballastName) }
 
-// check refuses size more bytes when they would leave less than the minimum. It asks the system at most once a second
-// or every 16 MiB, and every time once the disk is full.
+// check returns an error if writing size bytes would leave less than minFree. It queries the file
+// system once per second or 16 MiB, and on every call while the disk is full.
 func (d *disk) check(size uint64) error {
 	if d.minFree == 0 {
 		return nil
@@ -81,8 +81,8 @@ func (d *disk) check(size uint64) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
-	d.sinceLook += size
-	if !d.full && d.sinceLook < diskLookBytes && now.Sub(d.looked) < diskLookEvery {
+	d.sinceCheck += size
+	if !d.full && d.sinceCheck < diskCheckBytes && now.Sub(d.checkedAt) < diskCheckEvery {
 		return nil
 	}
 	u, err := d.fs.GetDiskUsage(d.dir)
@@ -94,9 +94,9 @@ func (d *disk) check(size uint64) error {
 	if d.full = u.AvailBytes < need; d.full {
 		return &DiskFullError{Path: d.dir, Free: u.AvailBytes, Need: need}
 	}
-	d.looked, d.sinceLook = now, size
-	if !d.hasSpare && u.AvailBytes > need+2*d.ballast {
-		_ = d.restoreBallast() // the next look tries again; the batch itself has room
+	d.checkedAt, d.sinceCheck = now, size
+	if !d.hasBallast && u.AvailBytes > need+2*d.ballast {
+		_ = d.restoreBallast() // the next check retries; the batch itself has room
 	}
 	return nil
 }
@@ -113,17 +113,17 @@ func (d *disk) releaseBallast() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.full = true
-	if !d.hasSpare || d.fs.Remove(d.ballastPath()) != nil {
+	if !d.hasBallast || d.fs.Remove(d.ballastPath()) != nil {
 		return false
 	}
-	d.hasSpare = false
+	d.hasBallast = false
 	return true
 }
 
-// restoreBallast writes the file when there is room for it; a disk without that room is no error here. The caller
-// holds mu, or is alone.
+// restoreBallast writes the ballast file, or does nothing if there is no room for it. The caller
+// must hold mu or have exclusive access.
 func (d *disk) restoreBallast() error {
-	if d.hasSpare || d.ballast == 0 {
+	if d.hasBallast || d.ballast == 0 {
 		return nil
 	}
 	if u, err := d.fs.GetDiskUsage(d.dir); err != nil || u.AvailBytes < d.minFree+2*d.ballast {
@@ -134,7 +134,7 @@ func (d *disk) restoreBallast() error {
 		return fmt.Errorf("ballast: %w", err)
 	}
 	chunk := make([]byte, 256<<10)
-	_, _ = rand.NewChaCha8([32]byte{}).Read(chunk) // a file system that compresses must not make nothing of it
+	_, _ = rand.NewChaCha8([32]byte{}).Read(chunk) // incompressible, in case the file system compresses
 	for n := uint64(0); n < d.ballast && err == nil; n += uint64(len(chunk)) {
 		chunk = chunk[:min(uint64(len(chunk)), d.ballast-n)]
 		_, err = f.Write(chunk)
@@ -142,6 +142,6 @@ func (d *disk) restoreBallast() error {
 	if err = errors.Join(err, f.Close()); err != nil {
 		return errors.Join(fmt.Errorf("ballast: %w", err), d.fs.Remove(d.ballastPath()))
 	}
-	d.hasSpare = true
+	d.hasBallast = true
 	return nil
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// Export writes a checkpoint into dir: hard links where it is on the same file system, so that it costs little and
-// takes no space of its own until the store moves on. Applies wait meanwhile.
+// Export writes a checkpoint into dir. On the same file system it uses hard links, so it is cheap
+// and takes no extra space until the store changes. Apply blocks meanwhile.
 func (s *Store) Export(ctx context.Context, dir string) error {
 	if err := s.export(ctx, dir); err != nil {
 		return fmt.Errorf("pebblestore: export to %s: %w", dir, err)
@@ -38,8 +38,8 @@ func (s *Store) export(ctx context.Context, dir string) error {
 	}
 	applied := s.applied
 	return s.log.guard(func() error {
-		// Pebble opens its manifest for writing with the first change to its tables, and a checkpoint has nothing of the
-		// manifest before that. A flush is a change, even one of nothing.
+		// Until its tables first change, Pebble has not opened its manifest for writing, and a
+		// checkpoint would copy none of it. Even an empty flush counts as a change.
 		if !s.log.manifest.Load() {
 			if err := s.db.Flush(); err != nil {
 				return err
@@ -52,7 +52,7 @@ func (s *Store) export(ctx context.Context, dir string) error {
 	})
 }
 
-// clearTarget makes room for a checkpoint, which makes its directory itself.
+// clearTarget removes dir if it is empty, because Checkpoint must create it.
 func (s *Store) clearTarget(dir string) error {
 	i, err := s.fs.Stat(dir)
 	if errors.Is(err, os.ErrNotExist) {
@@ -74,9 +74,9 @@ func (s *Store) clearTarget(dir string) error {
 	return s.fs.Remove(dir)
 }
 
-// Settle ends a hydrate's hold on compactions, flushes, and waits until Pebble has nothing left to compact: a read then
-// asks one table of each level in use. It does not push everything to the last level, which would write all of it
-// several times over for a few percent.
+// Settle resumes the compactions deferred by hydration, flushes, and waits until none is left. A
+// read then checks one sstable per level in use. Settle does not compact everything to the last
+// level, which would rewrite all data several times to gain a few percent.
 func (s *Store) Settle(ctx context.Context) error {
 	if err := s.refs.acquire(); err != nil {
 		return err
@@ -97,7 +97,8 @@ func (s *Store) Settle(ctx context.Context) error {
 
 const (
 	settlePoll = 5 * time.Millisecond
-	// settleQuiet is how long nothing must be compacted while level 0 is still deep: Pebble looks for work every 100 ms.
+	// settleQuiet is the idle time after which Settle accepts a deep level 0. Pebble checks for
+	// work every 100 ms.
 	settleQuiet = 300 * time.Millisecond
 )
 

@@ -336,7 +336,7 @@ func TestAllocations(t *testing.T) {
 	runtime.KeepAlive(b)
 }
 
-func quiet() *logger { return newLogger(slog.New(slog.DiscardHandler), defaultFlushPatience) }
+func quiet() *logger { return newLogger(slog.New(slog.DiscardHandler), defaultFlushFailTimeout) }
 
 func mustClose(t *testing.T, s *Store) {
 	t.Helper()

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// flushLoop makes applied batches durable, FlushInterval after the first one that is not.
+// flushLoop syncs FlushInterval after the first unsynced batch.
 func (s *Store) flushLoop(ctx context.Context) {
 	wait := time.NewTimer(s.opts.FlushInterval)
 	defer wait.Stop()
@@ -23,9 +23,9 @@ func (s *Store) flushLoop(ctx context.Context) {
 		}
 		switch err := s.log.guard(s.syncNow); {
 		case isPoison(err):
-			return // Apply says so
+			return // the next Apply returns the error
 		case err != nil:
-			s.kickFlusher() // once more, an interval later; Durable shows that it lags
+			s.kickFlusher() // retry after an interval; Durable shows the lag
 		}
 	}
 }

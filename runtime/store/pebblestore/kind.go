@@ -11,15 +11,15 @@ import (
 
 const formatPrefix = "pebble-"
 
-// exportCacheBytes is the block cache of a store that is opened for a look: most of it is read once, in order.
+// exportCacheBytes is the block cache size for an export, which is mostly read once, in order.
 const exportCacheBytes = 8 << 20
 
-// Kind opens exports of this package's stores.
+// Kind returns the store.Kind that opens exports of this package.
 func Kind() store.Kind {
 	return store.Kind{Backend: Backend, Reads: readsFormat, Open: openExport}
 }
 
-// Kind is the package's Kind.
+// Kind implements store.Store.
 func (s *Store) Kind() store.Kind { return Kind() }
 
 func readsFormat(format string) bool {

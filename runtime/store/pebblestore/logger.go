@@ -16,19 +16,18 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// logger is Pebble's logger over slog. Pebble calls Fatalf where it can't go on and expects the process to end there;
-// this one ends only the goroutine, and poisons the store.
+// logger adapts slog to pebble.Logger. Pebble expects Fatalf to exit the process; this one poisons
+// the store and exits only the goroutine.
 type logger struct {
 	slog *slog.Logger
-	// opening: a flush that fails ends the opening. Pebble would try it again, without a pause and for ever, and not
-	// return from Open before it succeeds.
+	// opening makes a failed flush fail Open. Pebble would retry it forever in a tight loop.
 	opening atomic.Bool
-	// manifest: Pebble has written one since the store was opened.
+	// manifest is set once Pebble has written a manifest since Open.
 	manifest atomic.Bool
 	// flushFull is set while flushes fail on a full disk.
 	flushFull atomic.Bool
-	// patience is how long flushes may fail, one after the other, before they poison the store.
-	patience time.Duration
+	// flushTimeout is how long flushes may keep failing before the store is poisoned.
+	flushTimeout time.Duration
 
 	mu     sync.Mutex
 	fatal  error
@@ -36,15 +35,15 @@ type logger struct {
 	giveUp func()
 }
 
-func newLogger(l *slog.Logger, patience time.Duration) *logger {
+func newLogger(l *slog.Logger, flushTimeout time.Duration) *logger {
 	died := make(chan struct{})
-	return &logger{slog: l, patience: patience, died: died, giveUp: sync.OnceFunc(func() { close(died) })}
+	return &logger{slog: l, flushTimeout: flushTimeout, died: died, giveUp: sync.OnceFunc(func() { close(died) })}
 }
 
-// Infof is Pebble's account of what it does; debugging matter to anyone else.
+// Infof logs Pebble's progress messages at debug level.
 func (l *logger) Infof(format string, args ...any) { l.write(slog.LevelDebug, format, args) }
 
-// Errorf is something that Pebble went past.
+// Errorf logs a non-fatal Pebble error.
 func (l *logger) Errorf(format string, args ...any) { l.write(slog.LevelError, format, args) }
 
 // Fatalf poisons the store and ends the calling goroutine, with its deferred calls.
@@ -71,7 +70,7 @@ func (l *logger) write(level slog.Level, format string, args []any) {
 	}
 }
 
-// poison refuses all further writes and gives up those under way. It returns the first cause.
+// poison fails all further writes and abandons those in progress. It returns the first cause.
 func (l *logger) poison(err error) error {
 	defer l.giveUp()
 	return l.setFatal(err)
@@ -95,7 +94,7 @@ func (l *logger) setFatal(err error) error {
 	return l.fatal
 }
 
-// fatalError is what poisoned the store, nil when nothing did.
+// fatalError returns the error that poisoned the store, or nil.
 func (l *logger) fatalError() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -104,8 +103,8 @@ func (l *logger) fatalError() error {
 
 func (l *logger) isFatal() bool { return l != nil && l.fatalError() != nil }
 
-// guard runs fn, which writes to Pebble, on a goroutine of its own, so that Fatalf can end it. When anything poisons
-// the store meanwhile, fn is given up: it may wait for a flush that never comes.
+// guard runs the write fn on a new goroutine, which Fatalf can exit. If the store is poisoned
+// meanwhile, guard abandons fn, which might wait forever for a flush.
 func (l *logger) guard(fn func() error) error {
 	if err := l.fatalError(); err != nil {
 		return err
@@ -136,7 +135,8 @@ func (l *logger) guard(fn func() error) error {
 	}
 }
 
-// isDiskFull: a full disk has room again some day, and meanwhile Apply refuses before anything waits.
+// isDiskFull reports whether err means a full disk. Flushes may keep failing with it: space can be
+// freed, and until then Apply fails instead of blocking.
 func isDiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
@@ -149,11 +149,11 @@ func markDiskFull(err error) error {
 	return err
 }
 
-// events is the caller's listener with what Pebble would end the process for taken out: a read that meets corruption
-// returns it.
+// events combines user with the store's listener, which makes a read return corruption as an error
+// where Pebble would exit the process.
 func (l *logger) events(user *pebble.EventListener) *pebble.EventListener {
-	var flushed atomic.Pointer[error]     // of the last flush; a flush of nothing has one too, which is no background error
-	var failing atomic.Pointer[time.Time] // since when flushes fail; nil while they don't
+	var flushed atomic.Pointer[error]     // last flush error; an empty flush has one too, but no background error
+	var failing atomic.Pointer[time.Time] // when flushes began to fail, or nil
 	own := &pebble.EventListener{
 		BackgroundError: func(err error) {
 			l.Errorf("background: %v", err)
@@ -166,7 +166,7 @@ func (l *logger) events(user *pebble.EventListener) *pebble.EventListener {
 			}
 			now := time.Now()
 			failing.CompareAndSwap(nil, &now)
-			if since := failing.Load(); since != nil && now.Sub(*since) >= l.patience && !isDiskFull(err) {
+			if since := failing.Load(); since != nil && now.Sub(*since) >= l.flushTimeout && !isDiskFull(err) {
 				l.poison(fmt.Errorf("%w: flushes have failed for %v: %w", store.ErrPoisoned, now.Sub(*since).Round(time.Millisecond), err))
 				runtime.Goexit()
 			}

@@ -14,16 +14,16 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Pebble reads its manifest up to the first record that is bad, and takes that for the end. It is the end only when no
-// record begins behind it: each record is synced before the next one is written, so that a crash damages the last alone.
-// What is read here, as Pebble's package record writes it: blocks of 32 KiB, in them chunks of a checksum, a length, a
-// kind and the payload, and of zeros where no chunk's header fits into a block any more.
+// Pebble treats the first bad record of its manifest as the end. That is correct only if no record
+// follows: each is synced before the next is written, so a crash can damage only the last. The
+// format is that of Pebble's record package: 32 KiB blocks of chunks (checksum, length, kind,
+// payload), zero-padded where no further chunk header fits.
 const (
 	blockBytes  = 32 << 10
 	chunkHeader = 4 + 2 + 1
 )
 
-// Kinds of chunks. A record is one of chunkFull, or begins with one of chunkFirst.
+// Chunk kinds. A record starts with chunkFull or chunkFirst.
 const (
 	chunkFull = iota + 1
 	chunkFirst
@@ -33,7 +33,7 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// chunkAt is the kind and the size of the chunk that b begins with; false when it is none.
+// chunkAt returns the kind and size of the chunk at the start of b, or false if it is invalid.
 func chunkAt(b []byte) (kind byte, size int, ok bool) {
 	if len(b) < chunkHeader || b[6] < chunkFull || b[6] > chunkLast {
 		return 0, 0, false
@@ -46,12 +46,12 @@ func chunkAt(b []byte) (kind byte, size int, ok bool) {
 	return b[6], size, binary.LittleEndian.Uint32(b) == (sum>>15|sum<<17)+0xa282ead8
 }
 
-// checkManifest refuses a store whose manifest is missing, or has a bad record and a good one behind it. A directory
-// without a store, or with one that Pebble will refuse, is left to Pebble.
+// checkManifest returns an error if the manifest is missing or has a good record after a bad one.
+// It leaves a directory with no store, or one that Pebble rejects anyway, to Pebble.
 func checkManifest(fsys vfs.FS, dir string) error {
 	d, err := pebble.Peek(dir, fsys)
 	if err != nil {
-		return nil // Open says the same
+		return nil // pebble.Open returns the same error
 	}
 	if !d.Exists {
 		return checkNoData(fsys, dir)
@@ -91,7 +91,7 @@ func checkNoData(fsys vfs.FS, dir string) error {
 	return nil
 }
 
-// scanManifest finds the first bad chunk, and the first chunk behind it that begins a record; -1 where there is none.
+// scanManifest returns the offsets of the first bad chunk and of the next record, or -1 for none.
 func scanManifest(r io.Reader) (bad, good int64, err error) {
 	bad = -1
 	block := make([]byte, blockBytes)
@@ -110,7 +110,7 @@ func scanManifest(r io.Reader) (bad, good int64, err error) {
 				return bad, start + int64(at), nil
 			case ok:
 				at += size
-			default: // the length of a bad chunk says nothing
+			default: // a bad chunk's length is unreliable
 				if bad < 0 {
 					bad = start + int64(at)
 				}

@@ -11,17 +11,17 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Durability is when an applied batch is safe from the loss of the process and of power. In every mode data and
-// cursor stay one: what a crash takes is a tail of whole batches, which the log delivers again.
+// Durability selects when an applied batch is safe from a crash or power loss. In every mode, data
+// and cursor stay consistent: a crash loses only a tail of whole batches, which the log redelivers.
 type Durability int
 
 const (
-	// Interval makes what was applied durable within Options.FlushInterval; a crash loses at most that. The default.
+	// Interval, the default, syncs within Options.FlushInterval. A crash loses at most that much.
 	Interval Durability = iota
 	// Sync makes each Apply durable before it returns. Batches of 1,000 hide most of its cost, batches of 100 do not.
 	Sync
-	// None promises durability at Sync and Close only. A killed process loses what it wrote since, as Pebble keeps the
-	// log's tail in its own memory.
+	// None syncs only on Sync and Close. Even a process crash loses later writes, because Pebble
+	// buffers the tail of its write-ahead log in memory.
 	None
 )
 
@@ -37,46 +37,50 @@ func (d Durability) String() string {
 	return fmt.Sprintf("durability(%d)", int(d))
 }
 
-// Options shape a store. The zero value is the recommended one.
+// Options configure a store. The zero value is recommended.
 type Options struct {
 	Durability Durability
-	// FlushInterval is the longest time between an Apply and its durability in mode Interval; 0 is 100 ms, which is at
-	// most ten syncs of the disk a second.
+	// FlushInterval is the longest delay of a sync under Interval. The default is 100 ms, or at
+	// most ten syncs per second.
 	FlushInterval time.Duration
-	// Cache is a block cache to share among stores. The store takes its own reference. Nil makes one of CacheBytes.
+	// Cache is a block cache to share among stores. The store takes its own reference. If nil, the
+	// store creates a cache of CacheBytes.
 	Cache *pebble.Cache
-	// CacheBytes is the size of the store's own block cache; 0 is 64 MiB. Size it to the keys that are read often: a
-	// read that misses it costs about eight times one that does not.
+	// CacheBytes is the size of the store's own block cache. The default is 64 MiB. Size it for the
+	// hot keys: a miss costs about eight times as much as a hit.
 	CacheBytes int64
-	// MemTableBytes is the size of one memtable; 0 is 16 MiB. Up to four stand at once.
+	// MemTableBytes is the size of each of up to four memtables. The default is 16 MiB.
 	MemTableBytes uint64
-	// BulkMinUpdates is the number of updates from which a Bulk batch is written as one sorted table and ingested
-	// instead of going through log and memtable; 0 is DefaultBulkMinUpdates, negative never does it.
+	// BulkMinUpdates is the number of updates from which a Bulk batch is ingested as an sstable,
+	// bypassing the write-ahead log and memtable. 0 means DefaultBulkMinUpdates; negative disables
+	// ingestion.
 	BulkMinUpdates int
-	// MinFreeBytes is the free disk space below which Apply refuses with a DiskFullError while reads go on; 0 is
-	// 256 MiB, negative does not look.
+	// MinFreeBytes is the free disk space below which Apply returns a DiskFullError. Reads still
+	// work. The default is 256 MiB; negative disables the check.
 	MinFreeBytes int64
-	// BallastBytes is the size of a file that is given back to the disk when it is full all the same, so that what is
-	// under way can end; 0 is 16 MiB, negative has none.
+	// BallastBytes is the size of a file that is deleted if the disk fills up anyway, so that
+	// writes in progress can finish. The default is 16 MiB; negative disables it.
 	BallastBytes int64
-	// Logger takes Pebble's own messages: its account of flushes and compactions at debug level, what it went past or
-	// failed on as errors. Nil drops them; what concerns a caller is returned as well.
+	// Logger receives Pebble's messages: flushes and compactions at debug level, failures at error
+	// level. Nil discards them. Errors that affect a caller are also returned.
 	Logger *slog.Logger
-	// Events, when not nil, hears of flushes, compactions and the like. It is called on Pebble's own goroutines and
-	// must not call the store.
+	// Events, if not nil, receives Pebble's events, such as flushes and compactions. It is called
+	// on Pebble's goroutines and must not call the store.
 	Events *pebble.EventListener
-	// ReadOnly opens a store that is there to be read: no file is created, changed or removed, and whatever would write is
-	// store.ErrReadOnly, Sync, Settle and Export too. The directory is locked against a writer like by any other open,
-	// where it has a lock's file; a copy that no store has had open has none, and must not be opened by a writer meanwhile.
-	// Durable is what was read: a tail that a killed process wrote may still be lost with the machine's power.
+	// ReadOnly opens an existing store without creating, changing or removing any file. Apply,
+	// Sync, Settle and Export return store.ErrReadOnly.
+	//
+	// Writers are locked out only if the lock file exists. A copy that was never opened has none,
+	// and must not be opened for writing meanwhile. Durable returns the cursor that was read,
+	// although a power loss may still drop the tail that a killed process wrote.
 	ReadOnly bool
-	// FS is where the files are; nil is the operating system's.
+	// FS is the file system. Nil means the operating system's.
 	FS vfs.FS
 	// DiskSlowThreshold is how long a write or sync may be under way before Logger gets a warning and Events.DiskSlow is
 	// called; 0 is 5 s. Pebble checks every 2 s.
 	DiskSlowThreshold time.Duration
 
-	flushPatience time.Duration // 0 is defaultFlushPatience; tests have less
+	flushFailTimeout time.Duration // 0 means defaultFlushFailTimeout; tests shorten it
 }
 
 const (
@@ -86,24 +90,24 @@ const (
 	defaultMemTableBytes = 16 << 20
 	defaultMinFreeBytes  = 256 << 20
 	defaultBallastBytes  = 16 << 20
-	// defaultFlushPatience is long enough for a disk that comes back, and an end for a call that waits for a flush: Pebble
-	// itself tries it again for ever.
-	defaultFlushPatience = 10 * time.Second
+	// defaultFlushFailTimeout outlasts a brief disk failure, but bounds calls that wait for a flush,
+	// which Pebble retries forever.
+	defaultFlushFailTimeout = 10 * time.Second
 )
 
-// Validate reports what can't be used.
+// Validate returns an error if an option is invalid.
 func (o *Options) Validate() error {
 	switch {
 	case o.Durability < Interval || o.Durability > None:
-		return fmt.Errorf("pebblestore: %v is not a durability", o.Durability)
+		return fmt.Errorf("pebblestore: unknown %v", o.Durability)
 	case o.FlushInterval < 0:
 		return fmt.Errorf("pebblestore: flush interval %v is negative", o.FlushInterval)
 	case o.DiskSlowThreshold < 0:
 		return fmt.Errorf("pebblestore: slow disk threshold %v is negative", o.DiskSlowThreshold)
 	case o.CacheBytes < 0:
-		return fmt.Errorf("pebblestore: cache of %d bytes is negative", o.CacheBytes)
+		return fmt.Errorf("pebblestore: cache size %d is negative", o.CacheBytes)
 	case o.MemTableBytes != 0 && (o.MemTableBytes < 64<<10 || o.MemTableBytes > 1<<30):
-		return fmt.Errorf("pebblestore: memtable of %d bytes is not within 64 KiB and 1 GiB", o.MemTableBytes)
+		return fmt.Errorf("pebblestore: memtable size %d is not between 64 KiB and 1 GiB", o.MemTableBytes)
 	}
 	return nil
 }
@@ -116,7 +120,7 @@ func (o Options) withDefaults() Options {
 	orElse(&o.BulkMinUpdates, DefaultBulkMinUpdates)
 	orElse(&o.MinFreeBytes, defaultMinFreeBytes)
 	orElse(&o.BallastBytes, defaultBallastBytes)
-	orElse(&o.flushPatience, defaultFlushPatience)
+	orElse(&o.flushFailTimeout, defaultFlushFailTimeout)
 	if o.FS == nil {
 		o.FS = vfs.Default
 	}
@@ -133,12 +137,12 @@ func orElse[T comparable](v *T, def T) {
 	}
 }
 
-// formatVersion is the generation of the files: everything that Pebble 2.1 knows. It is pinned, since a newer one
-// can't be read by a build of an older Pebble, which the nodes of a fleet may still be.
+// formatVersion is the newest format of Pebble 2.1. It is pinned because other nodes may still run
+// an older Pebble, which could not read a newer format.
 const formatVersion = pebble.FormatValueSeparation
 
-// pebbleOptions are the settings of the engine, each with its reason. The measurements are those of a hydrate of a
-// million keys (BenchmarkApply) and of reads from what it leaves.
+// pebbleOptions returns Pebble's settings. The figures below come from hydrating a million keys
+// (BenchmarkApply) and reading them back.
 func (o *Options) pebbleOptions(fs vfs.FS, compactions *scheduler) *pebble.Options {
 	p := &pebble.Options{
 		FS:                 fs,
@@ -148,8 +152,8 @@ func (o *Options) pebbleOptions(fs vfs.FS, compactions *scheduler) *pebble.Optio
 		MemTableSize: o.MemTableBytes,
 		// Four memtables let writes go on while one is flushed on a busy machine; memory is taken as it is used.
 		MemTableStopWritesThreshold: 4,
-		// 4 is compaction at a depth of two: each table more that a read has to ask costs it a quarter of its time, in
-		// spite of the filters.
+		// 4 compacts at two sublevels. Each extra sstable slows a read by a quarter, despite
+		// filters.
 		L0CompactionThreshold: 4,
 		// Compaction starts by the depth of level 0, not by its number of files.
 		L0CompactionFileThreshold: 1000,
@@ -164,7 +168,7 @@ func (o *Options) pebbleOptions(fs vfs.FS, compactions *scheduler) *pebble.Optio
 		p.TargetFileSizes[i] = min(int64(16<<20)<<i, 128<<20)
 	}
 	for i := range p.Levels {
-		// A Bloom filter at every level: a read of an absent key costs 1.6 times as much without, a write the same.
+		// Without Bloom filters, reading an absent key costs 1.6 times as much and writes no less.
 		p.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
 		p.Levels[i].Compression = func() *sstable.CompressionProfile { return sstable.SnappyCompression }
 	}

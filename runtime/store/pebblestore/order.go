@@ -7,9 +7,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// orderedFS makes the names in a directory durable before a marker joins them. Pebble makes a manifest, then a marker
-// that names it, and then syncs the directory once for both; a file system that keeps no order among names could have
-// the marker alone after a loss of power, and the store would not open.
+// orderedFS syncs a directory before creating a marker in it. Pebble creates a manifest and its
+// marker and then syncs the directory once. On a file system that reorders directory entries, a
+// power loss could leave only the marker, and the store would not open.
 type orderedFS struct{ vfs.FS }
 
 const markerPrefix = "marker."
@@ -31,5 +31,5 @@ func (f orderedFS) syncDir(name string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// Unwrap is the file system below.
+// Unwrap returns the underlying file system.
 func (f orderedFS) Unwrap() vfs.FS { return f.FS }

@@ -16,7 +16,7 @@ func (s *Store) Get(key []byte, v *store.Value) (bool, error) { return get(s.db,
 // Iter opens an iterator over the store as it is now.
 func (s *Store) Iter(o store.IterOptions) (store.Iterator, error) { return iter(s.db, &s.refs, o) }
 
-// Snapshot opens a read view of now.
+// Snapshot returns a view of the current state.
 func (s *Store) Snapshot() (store.Snapshot, error) {
 	if err := s.refs.acquire(); err != nil {
 		return nil, err
@@ -30,7 +30,7 @@ func (s *Store) Snapshot() (store.Snapshot, error) {
 	return snap, nil
 }
 
-// Snapshot is a read view of one moment.
+// Snapshot is a point-in-time view of a Store.
 type Snapshot struct {
 	snap   *pebble.Snapshot
 	refs   *refs
@@ -38,7 +38,7 @@ type Snapshot struct {
 	closed atomic.Bool
 }
 
-// Get fills v with the value that key had.
+// Get fills v with the value of key in the snapshot.
 func (s *Snapshot) Get(key []byte, v *store.Value) (bool, error) {
 	if s.closed.Load() {
 		return false, store.ErrClosed
@@ -54,10 +54,10 @@ func (s *Snapshot) Iter(o store.IterOptions) (store.Iterator, error) {
 	return iter(s.snap, s.refs, o)
 }
 
-// Cursor is the cursor that the view is consistent with.
+// Cursor returns the cursor at which the snapshot was taken.
 func (s *Snapshot) Cursor() kv.Cursor { return s.cursor }
 
-// Close gives the view up; a second one does nothing.
+// Close releases the snapshot. Further calls do nothing.
 func (s *Snapshot) Close() error {
 	if s.closed.Swap(true) {
 		return nil
@@ -98,7 +98,7 @@ func iter(r pebble.Reader, refs *refs, o store.IterOptions) (store.Iterator, err
 	return &Iterator{it: it, refs: refs, reverse: o.Reverse}, nil
 }
 
-// Iterator walks keys in order over one fixed view. It is used by one goroutine.
+// Iterator iterates in key order over a fixed view. It is not safe for concurrent use.
 type Iterator struct {
 	it      *pebble.Iterator
 	refs    *refs
@@ -107,7 +107,7 @@ type Iterator struct {
 	started bool
 }
 
-// Next moves to the next key, the first one at first.
+// Next moves to the next key, or the first key on the first call.
 func (i *Iterator) Next() bool {
 	started := i.started
 	i.started = true
@@ -132,10 +132,10 @@ func (i *Iterator) SeekTo(k []byte) bool {
 	return i.it.SeekLT(i.seek)
 }
 
-// Key is the key, until the next move.
+// Key returns the current key, which is valid until the iterator moves.
 func (i *Iterator) Key() []byte { return i.it.Key() }
 
-// Value is the value, until the next move.
+// Value returns the current value, which is valid until the iterator moves.
 func (i *Iterator) Value() ([]byte, error) {
 	v, err := i.it.ValueAndErr()
 	if err != nil {
@@ -144,7 +144,7 @@ func (i *Iterator) Value() ([]byte, error) {
 	return v, nil
 }
 
-// Err is what ended the iteration, nil at its end.
+// Err returns the error that ended the iteration, if any.
 func (i *Iterator) Err() error {
 	if err := i.it.Error(); err != nil {
 		return readError("iter", err)
@@ -152,7 +152,7 @@ func (i *Iterator) Err() error {
 	return nil
 }
 
-// Close ends the iteration; a second one does nothing.
+// Close releases the iterator. Further calls do nothing.
 func (i *Iterator) Close() error {
 	if i.refs == nil {
 		return nil

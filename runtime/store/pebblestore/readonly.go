@@ -9,7 +9,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// readOnlyFS refuses whatever would change a file, so that no path of Pebble does.
+// readOnlyFS fails every modifying operation, so that no code path in Pebble can change a file.
 type readOnlyFS struct{ vfs.FS }
 
 func (readOnlyFS) Create(string, vfs.DiskWriteCategory) (vfs.File, error) {
@@ -30,7 +30,7 @@ func (readOnlyFS) RemoveAll(string) error             { return store.ErrReadOnly
 func (readOnlyFS) Rename(string, string) error        { return store.ErrReadOnly }
 func (readOnlyFS) MkdirAll(string, os.FileMode) error { return store.ErrReadOnly }
 
-// Lock takes the lock where there is one to take: whoever writes has made its file.
+// Lock acquires the lock unless its file is missing, since a writer would have created it.
 func (f readOnlyFS) Lock(name string) (io.Closer, error) {
 	if _, err := f.Stat(name); errors.Is(err, os.ErrNotExist) {
 		return nopCloser{}, nil
@@ -44,7 +44,7 @@ func (f readOnlyFS) Lock(name string) (io.Closer, error) {
 	return lock, err
 }
 
-// Unwrap is the file system that is read.
+// Unwrap returns the underlying file system.
 func (f readOnlyFS) Unwrap() vfs.FS { return f.FS }
 
 type nopCloser struct{}

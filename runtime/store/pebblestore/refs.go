@@ -9,11 +9,10 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// closeWait is how long Close waits for reads that are under way before it says that readers are open.
+// closeWait is how long Close waits for running reads before it returns store.ErrBusy.
 const closeWait = 250 * time.Millisecond
 
-// refs counts what reads the database. Pebble panics when it is used after its close, and when it is closed under a
-// reader.
+// refs counts readers. Pebble panics if it is used after Close or closed with a reader open.
 type refs struct {
 	n    atomic.Int64 // readers; far below zero once closing
 	idle chan struct{}
@@ -44,8 +43,8 @@ func (r *refs) idleChan() chan struct{} {
 	return r.idle
 }
 
-// close refuses new readers and waits a short while for those there are. It returns their number when some stay, and
-// is undone then.
+// close rejects new readers and waits briefly for existing ones. If some remain, it admits readers
+// again and returns their number.
 func (r *refs) close() int64 {
 	idle := r.idleChan()
 	r.n.Add(closing)
@@ -61,7 +60,7 @@ func (r *refs) close() int64 {
 			if open := r.n.Add(-closing); open > 0 {
 				return open
 			}
-			r.n.Add(closing) // the last one left just now; a reader that came meanwhile is waited for
+			r.n.Add(closing) // the last reader just left; wait for any that arrived meanwhile
 			limit.Reset(closeWait)
 		}
 	}

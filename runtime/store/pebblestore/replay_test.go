@@ -64,9 +64,9 @@ func TestFlushesThatFailForLongPoison(t *testing.T) {
 		pause     time.Duration
 		poisonous bool
 	}{
-		"for long":         {err: damage, pause: defaultFlushPatience / 2, poisonous: true},
-		"with a good one":  {err: damage, pause: defaultFlushPatience / 2, succeeds: true},
-		"for a short time": {err: damage, pause: defaultFlushPatience/2 - time.Millisecond},
+		"for long":         {err: damage, pause: defaultFlushFailTimeout / 2, poisonous: true},
+		"with a good one":  {err: damage, pause: defaultFlushFailTimeout / 2, succeeds: true},
+		"for a short time": {err: damage, pause: defaultFlushFailTimeout/2 - time.Millisecond},
 		"full":             {err: syscall.ENOSPC, pause: time.Hour},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -105,7 +105,7 @@ func TestApplyOnADiskThatFailsForGood(t *testing.T) {
 		return nil
 	}))
 	script := storetest.Script{Seed: 24}
-	s := mustOpen(t, "db", Options{FS: fs, BallastBytes: -1, Durability: Sync, BulkMinUpdates: 1, flushPatience: 50 * time.Millisecond})
+	s := mustOpen(t, "db", Options{FS: fs, BallastBytes: -1, Durability: Sync, BulkMinUpdates: 1, flushFailTimeout: 50 * time.Millisecond})
 	mustApply(t, s, script, 1)
 	bad.Store(true)
 	done := make(chan error, 1)

@@ -1,14 +1,17 @@
-// Package pebblestore is the store that a fold uses by default: Pebble, with the cursor as one key of each batch.
+// Package pebblestore implements store.Store on Pebble, writing the cursor as a key in each batch.
+// It is the default store.
 //
-// # What a full or failing disk does
+// # Full or failing disks
 //
-// Apply looks at the free space and refuses with a *DiskFullError, well before the disk is full, while reads go on.
-// When the disk fills up between two looks, a ballast file is given back and the write is tried again. When a write
-// of Pebble's log or manifest fails all the same, Pebble can't go on: it asks its logger to end the process. This
-// store does not, nor does it wait for ever for a flush that fails for ten seconds on end: it refuses all further writes
-// with ErrPoisoned and keeps serving reads; the directory stays locked until the process ends, since the rest of Pebble
-// may still be at work in it. What is left in Pebble that ends the process is a failure to sync the directory for a new
-// log, which is a panic under a lock.
+// Apply checks the free space and returns a *DiskFullError well before the disk is full. Reads
+// still work. If the disk fills up between checks, the store deletes a ballast file and retries the
+// write.
+//
+// If a write to its log or manifest fails anyway, Pebble normally exits the process. This store
+// instead fails all further writes with ErrPoisoned and keeps serving reads. It does the same when
+// flushes keep failing for ten seconds. The directory stays locked until the process exits, since
+// Pebble's goroutines may still be using it. One case still ends the process: Pebble panics under a
+// lock if it cannot sync the directory for a new log.
 package pebblestore
 
 import (
@@ -33,7 +36,7 @@ import (
 // Backend is the store's name in Info and in artifacts.
 const Backend = "pebble"
 
-// Format is the generation of the files that this build writes and the newest that it reads.
+// Format is the file format that this build writes and the newest that it reads.
 var Format = formatPrefix + strconv.FormatUint(uint64(formatVersion), 10)
 
 var (
@@ -44,13 +47,13 @@ var (
 	_ store.Iterator = (*Iterator)(nil)
 )
 
-// position is a cursor and the number of the batch that led to it, since cursors need not grow.
+// position pairs a cursor with its batch number, since cursors need not increase.
 type position struct {
 	n      uint64
 	cursor kv.Cursor
 }
 
-// Store is a durable fold in a directory. All methods are safe for concurrent use; writers wait for one another.
+// Store keeps a fold in a directory. It is safe for concurrent use; writes are serialized.
 type Store struct {
 	db    *pebble.DB
 	dir   string // as it was given
@@ -65,10 +68,10 @@ type Store struct {
 	// health stops the timing of disk operations.
 	health io.Closer
 
-	write sync.Mutex // held by whoever writes or closes
+	write sync.Mutex // held while writing or closing
 	batch *pebble.Batch
 	bulk  bulk
-	// hydrating holds compactions back: the last batch was Bulk.
+	// hydrating is set if the last batch was Bulk. It defers compactions.
 	hydrating atomic.Bool
 
 	mu      sync.Mutex // guards applied and durable
@@ -117,7 +120,7 @@ func (s *Store) open() (err error) {
 			err = errors.Join(err, s.lock.Close())
 		}
 	}()
-	s.log = newLogger(s.opts.Logger, s.opts.flushPatience)
+	s.log = newLogger(s.opts.Logger, s.opts.flushFailTimeout)
 	events, compactions := s.log.events(s.opts.Events), newScheduler(&s.hydrating)
 	if err := s.prepareDisk(events.DiskSlow); err != nil {
 		return err
@@ -140,7 +143,8 @@ func (s *Store) open() (err error) {
 	}
 	p.EnsureDefaults()
 	s.log.opening.Store(true)
-	// Pebble's Open waits for the compactions that it begins, which takes seconds where a hydrate ended in a hurry.
+	// pebble.Open waits for the compactions it starts, which takes seconds after an interrupted
+	// hydration.
 	s.hydrating.Store(true)
 	if err := s.log.guard(func() (err error) { s.db, err = pebble.Open(s.path, p); return err }); err != nil {
 		return openError(s.path, err)
@@ -162,7 +166,7 @@ func (s *Store) open() (err error) {
 	return nil
 }
 
-// prepareDisk removes what a crash left, and watches space and speed; neither for a store that is only read.
+// prepareDisk removes crash leftovers and sets up disk space and latency checks, unless read-only.
 func (s *Store) prepareDisk(slow func(vfs.DiskSlowInfo)) (err error) {
 	if s.opts.ReadOnly {
 		s.fs, s.health = s.opts.FS, nopCloser{}
@@ -180,7 +184,7 @@ func (s *Store) prepareDisk(slow func(vfs.DiskSlowInfo)) (err error) {
 	return nil
 }
 
-// releaseCompactions lets those begin that Open held back.
+// releaseCompactions starts the compactions that Open deferred.
 func (s *Store) releaseCompactions() error {
 	s.hydrating.Store(false)
 	if s.opts.ReadOnly || s.db.Metrics().Levels[0].Sublevels <= 1 {
@@ -189,8 +193,8 @@ func (s *Store) releaseCompactions() error {
 	return s.log.guard(func() error { _, err := s.db.AsyncFlush(); return err })
 }
 
-// recoverCursor reads the cursor that the files hold, and refuses them when a batch is missing below it. Pebble flushes
-// what it replays before Open returns, so that all of it is durable.
+// recoverCursor reads the stored cursor and checks that no earlier batch is missing. The cursor is
+// durable, because Pebble flushes the replayed log before Open returns.
 func (s *Store) recoverCursor() error {
 	c, found, err := readCursor(s.db)
 	if err != nil {
@@ -216,7 +220,7 @@ func (s *Store) mustBeEmpty() error {
 		return err
 	}
 	if it.First() {
-		err = fmt.Errorf("%w: a Pebble database without a fold's cursor", store.ErrFormat)
+		err = fmt.Errorf("%w: the Pebble database has no fold cursor", store.ErrFormat)
 	}
 	return errors.Join(err, it.Error(), it.Close())
 }
@@ -236,8 +240,7 @@ func readCursor(r pebble.Reader) (kv.Cursor, bool, error) {
 	return c, true, errors.Join(err, closer.Close())
 }
 
-// makeDir makes dir and what is missing above it, and syncs the directory that each is entered in: else a power loss
-// could take the whole store.
+// makeDir is like MkdirAll, but syncs each parent so that a power loss cannot remove the store.
 func makeDir(fsys vfs.FS, dir string) error {
 	if _, err := fsys.Stat(dir); err == nil {
 		return nil
@@ -286,7 +289,7 @@ func openError(dir string, err error) error {
 	switch {
 	case pebble.IsCorruptionError(err):
 		return fmt.Errorf("%w: %w", store.ErrCorrupt, err)
-	case isOtherTable(err):
+	case isTableMismatch(err):
 		return &DamageError{Path: dir, Offset: -1, Reason: "a table is missing or truncated: " + err.Error()}
 	case errors.Is(err, pebble.ErrDBNotPristine):
 		return &DamageError{Path: dir, Offset: -1, Reason: "marker.format-version.* is missing"}
@@ -298,17 +301,17 @@ func openError(dir string, err error) error {
 	return err
 }
 
-// isOtherFormat knows Pebble's refusal of files of a later generation, of one long past, or with another order of keys, which
-// have no sentinel; tests hold its words.
+// isOtherFormat reports whether Pebble rejected a too new or too old format or another comparer.
+// These errors have no sentinel, so tests pin their text.
 func isOtherFormat(err error) bool {
 	text := err.Error()
 	return strings.Contains(text, "unknown format major version") || strings.Contains(text, "name from options") ||
 		strings.Contains(text, "format major version") && strings.Contains(text, "no longer supported")
 }
 
-// isOtherTable knows Pebble's refusal of a manifest with tables that are gone, or of another size than it says, which has
-// no sentinel; tests hold its words.
-func isOtherTable(err error) bool {
+// isTableMismatch reports whether Pebble found an sstable missing or of the wrong size. These errors
+// have no sentinel, so tests pin their text.
+func isTableMismatch(err error) bool {
 	text := err.Error()
 	return strings.Contains(text, "unknown to the objstorage provider") || strings.Contains(text, "object size mismatch")
 }
@@ -321,27 +324,27 @@ func readError(op string, err error) error {
 	return fmt.Errorf("pebblestore: %s: %w", op, err)
 }
 
-// Cursor is the cursor of the last Apply.
+// Cursor returns the cursor of the last Apply.
 func (s *Store) Cursor() kv.Cursor {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.applied.cursor
 }
 
-// Durable is the last cursor that is on disk for good. A bulk batch that was ingested is, whatever the mode.
+// Durable returns the last synced cursor. An ingested Bulk batch is durable in every mode.
 func (s *Store) Durable() kv.Cursor {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.durable.cursor
 }
 
-// Info names the files' format and place.
+// Info returns the store's backend, format and path.
 func (s *Store) Info() store.Info {
 	return store.Info{Backend: Backend, Format: Format, Path: s.dir}
 }
 
-// Close makes the cursor durable and closes. Open iterators, snapshots and values make it fail, and the store stays
-// open.
+// Close syncs and closes the store. If iterators, snapshots or values are open, it returns
+// store.ErrBusy and the store stays open.
 func (s *Store) Close() error {
 	s.write.Lock()
 	defer s.write.Unlock()

@@ -152,7 +152,7 @@ func testCursorForms(t *testing.T, h Harness) {
 		{Version: kv.Revision(3), SeenEvicting: true},
 		{Version: stamp, SeenEvicting: true},
 		{Version: kv.Revision(4), SeenEvicting: true, WrittenAt: 1<<64 - 1},
-		{}, // no cursor again, as a repair of another incarnation may commit
+		{}, // a repair from a replaced log may reset the cursor
 	} {
 		o, m := openNew(t, h), NewModel()
 		o.applyBoth(m, &store.Batch{Updates: []kv.Update{put("a", "1", 1)}}, kv.CursorAt(9))
@@ -197,7 +197,7 @@ func testKeepsNothing(t *testing.T, h Harness) {
 	}
 }
 
-// refusedBatches can't be stored as they are; what is beside the bad part must not be stored either.
+// refusedBatches returns invalid batches. Their valid parts must not be stored either.
 func refusedBatches() map[string]*store.Batch {
 	good := put("good", "1", 2)
 	return map[string]*store.Batch{
@@ -287,7 +287,7 @@ func testLargeValues(t *testing.T, h Harness) {
 	if h.MaxValue != 0 {
 		large.Value = want[:limit+1]
 		if err := o.Apply(t.Context(), &store.Batch{Updates: []kv.Update{large}}, kv.CursorAt(2)); err == nil {
-			t.Fatal(fmt.Errorf("a value of %d bytes was taken, the limit is %d", limit+1, limit))
+			t.Fatal(fmt.Errorf("a value of %d bytes was accepted, the limit is %d", limit+1, limit))
 		}
 		check()
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// childEnv tells a re-executed test binary what to do in place of its tests.
+// childEnv holds the task that a re-executed test binary runs instead of its tests.
 const childEnv = "FOLD_STORETEST_CHILD"
 
 type childTask struct {
@@ -25,21 +25,21 @@ type childTask struct {
 }
 
 const (
-	// childOpen opens the directory, says what it saw, and closes.
+	// childOpen opens the store, prints the outcome, and closes it.
 	childOpen = "open"
-	// childRead does so to read only.
+	// childRead is like childOpen, but read-only.
 	childRead = "read"
-	// childWrite applies the script from the store's cursor on until it is killed, a line for each.
+	// childWrite resumes the script and prints a line per batch until it is killed.
 	childWrite = "write"
 
 	childSawLocked = "locked"
 	childSawOpen   = "opened"
 
-	// childLimit ends a child that nobody kills.
+	// childLimit stops a child that is never killed.
 	childLimit = 50_000
 )
 
-// runChild does the task and exits, when this process is a child; else it does nothing.
+// runChild runs the task and exits if this process is a child.
 func runChild(h Harness) {
 	env := os.Getenv(childEnv)
 	if env == "" {
@@ -88,10 +88,10 @@ func (task childTask) run(h Harness) error {
 			return err // the parent is gone
 		}
 	}
-	return errors.New("nobody killed it")
+	return errors.New("the child was never killed")
 }
 
-// child is the test binary again, to run the task under the same top-level test.
+// child returns a command that re-executes the current top-level test to run task.
 func child(ctx context.Context, t *testing.T, task childTask) *exec.Cmd {
 	t.Helper()
 	env, err := json.Marshal(task)
@@ -107,7 +107,7 @@ func child(ctx context.Context, t *testing.T, task childTask) *exec.Cmd {
 	return cmd
 }
 
-// childOpens runs a childOpen task and returns what it saw.
+// childOpens runs a childOpen task and returns its outcome.
 func childOpens(t *testing.T, task childTask) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)

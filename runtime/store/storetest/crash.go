@@ -15,8 +15,8 @@ import (
 // crashCycles is how often each mode's store is killed.
 const crashCycles = 4
 
-// Crash kills processes that write: in every mode, with and without Bulk batches, the store that is left must hold
-// exactly the fold at its own cursor, and that cursor must not be behind what was said to be durable.
+// Crash kills a writing process in every mode, with and without Bulk batches. The recovered store
+// must hold exactly the state at its cursor, which must not be behind the last reported Durable.
 func Crash(t *testing.T, h Harness) {
 	runChild(h)
 	for _, mode := range h.modes() {
@@ -34,14 +34,14 @@ func crash(t *testing.T, h Harness, mode Mode, s Script) {
 	dir, r := tempDir(t), rand.New(rand.NewPCG(8, 9))
 	for cycle := range crashCycles {
 		acked, durable := killOne(t, childTask{Op: childWrite, Dir: dir, Mode: mode, Script: s}, 1+r.IntN(150))
-		seen := lookAfterKill(t, h, s, dir)
+		seen := readAfterKill(t, h, s, dir)
 		o, err := h.Open(dir, mode)
 		if err != nil {
 			t.Fatalf("cycle %d: open after the kill: %v", cycle, err)
 		}
 		got := o.Cursor().Revision()
 		if seen != nil && *seen != o.Cursor() {
-			t.Errorf("cycle %d: recovered cursor %v; opened to be read only it was %v", cycle, o.Cursor(), *seen)
+			t.Errorf("cycle %d: recovered cursor %v, but %v when opened read-only", cycle, o.Cursor(), *seen)
 		}
 		if mode == ModeSync {
 			durable = acked

@@ -1,9 +1,9 @@
-// Package storetest holds the suites that every implementation of store.Store passes: Run for the contract of the
-// port, Crash for what a killed process leaves behind. Model and Script are their oracle, for an implementation's own
-// crash tests.
+// Package storetest tests implementations of store.Store. Run checks the interface's contract, and
+// Crash checks recovery after a kill. Their oracle, Model and Script, is exported for an
+// implementation's own crash tests.
 //
-// Both suites re-execute the test binary to have a second process; they do that by the name of the test that calls
-// them, so call each from a top-level test and call nothing before it.
+// Both suites start a second process by re-executing the calling test by name, so each must be the
+// first call in a top-level test.
 package storetest
 
 import (
@@ -19,29 +19,29 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// Mode is how durable an Apply is when it returns.
+// Mode is a store's durability mode.
 type Mode string
 
 const (
-	// ModeSync: every Apply is durable.
+	// ModeSync makes every Apply durable before it returns.
 	ModeSync Mode = "sync"
-	// ModeInterval: the store makes what was applied durable by itself, a short while later.
+	// ModeInterval syncs in the background shortly after an Apply.
 	ModeInterval Mode = "interval"
-	// ModeNone: only Sync and Close promise durability.
+	// ModeNone guarantees durability only after Sync and Close.
 	ModeNone Mode = "none"
 )
 
 // Harness is the implementation under test.
 type Harness struct {
-	// Open opens the store in dir, and creates it when dir is missing or empty. In ModeInterval the interval is some
-	// milliseconds. A path for Bulk batches should be taken at sizes of a few updates.
+	// Open opens the store in dir, creating it if dir is missing or empty. It should set the
+	// ModeInterval period to a few milliseconds, and any Bulk threshold to a few updates.
 	Open func(dir string, m Mode) (store.Store, error)
-	// OpenReadOnly opens the store in dir as one that is only read; nil for an implementation that has no such mode.
+	// OpenReadOnly opens the store in dir read-only. It is nil if that is unsupported.
 	OpenReadOnly func(dir string) (store.Store, error)
-	// MaxValue is the longest value that Apply takes, where the implementation has such a limit: one byte more is
-	// refused. 0 is no limit, and 64 MiB are tried.
+	// MaxValue is the size of the largest value that Apply accepts. 0 means no limit, and the suite
+	// tries 64 MiB.
 	MaxValue int
-	// Modes are the modes that Open knows; nil is all three.
+	// Modes lists the modes that Open supports. Nil means all three.
 	Modes []Mode
 }
 
@@ -54,10 +54,10 @@ func (h Harness) modes() []Mode {
 
 func (h Harness) anyMode() Mode { return h.modes()[len(h.modes())-1] }
 
-// waitLimit bounds every wait of the suites, for slow machines; nothing waits that long for luck.
+// waitLimit bounds every wait. It is generous, for slow machines.
 const waitLimit = 30 * time.Second
 
-// Run checks the contract of the port.
+// Run checks the store.Store contract.
 func Run(t *testing.T, h Harness) {
 	runChild(h)
 	for _, c := range []struct {
@@ -114,7 +114,7 @@ type opened struct {
 
 func openNew(t *testing.T, h Harness) *opened { return openAt(t, h, tempDir(t), h.anyMode()) }
 
-// tempDir is a fresh path that does not exist yet.
+// tempDir returns a path that does not exist yet.
 func tempDir(t *testing.T) string { return filepath.Join(t.TempDir(), "store") }
 
 func openAt(t *testing.T, h Harness, dir string, m Mode) *opened {
@@ -179,7 +179,7 @@ func remove(key string, op kv.Op, rev uint64) kv.Update {
 
 func dataKey(key string) []byte { return store.AppendKey(nil, store.SpaceData, key) }
 
-// getValue is the stored bytes under key.
+// getValue returns the bytes stored at key.
 func getValue(g store.Getter, key []byte) (string, bool, error) {
 	var v store.Value
 	ok, err := g.Get(key, &v)
@@ -208,7 +208,7 @@ func eventually(t *testing.T, what string, cond func() bool) {
 	}
 }
 
-// rootTest is the top-level test's name, by which a child process runs it again.
+// rootTest returns the name of the top-level test.
 func rootTest(t *testing.T) string {
 	name, _, _ := strings.Cut(t.Name(), "/")
 	return name

@@ -86,7 +86,7 @@ func testExport(t *testing.T, h Harness) {
 				t.Fatalf("%s: %v", mode, err)
 			}
 		}
-		for n := uint64(71); n <= 80; n++ { // the copy is none of the original's business, and the other way round
+		for n := uint64(71); n <= 80; n++ { // the copy and the original are independent
 			o.apply(s.Batch(n))
 		}
 		for _, dir := range []string{missing, empty} {

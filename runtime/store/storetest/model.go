@@ -2,6 +2,7 @@ package storetest
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -12,17 +13,17 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// Model is what a store must hold: the port's contract over a map. It is not safe for concurrent use.
+// Model is a map-based reference implementation of a store. It is not safe for concurrent use.
 type Model struct {
 	Cursor kv.Cursor
 	// Keys are the stored bytes by store key; the cursor is not among them.
 	Keys map[string]string
 }
 
-// NewModel is the model of an empty store.
+// NewModel returns the model of an empty store.
 func NewModel() *Model { return &Model{Keys: map[string]string{}} }
 
-// Clone is an independent copy.
+// Clone returns an independent copy of m.
 func (m *Model) Clone() *Model { return &Model{Cursor: m.Cursor, Keys: maps.Clone(m.Keys)} }
 
 // Apply does to the model what Store.Apply does to a store.
@@ -47,10 +48,10 @@ func (m *Model) Apply(b *store.Batch, c kv.Cursor) {
 	m.Cursor = c
 }
 
-// Sorted is the model's store keys in order.
+// Sorted returns the model's store keys in order.
 func (m *Model) Sorted() []string { return slices.Sorted(maps.Keys(m.Keys)) }
 
-// Check compares everything that g shows with the model: by iteration both ways and by Get of each key.
+// Check compares g with the model by iterating in both directions and calling Get for each key.
 func (m *Model) Check(g store.Getter) error {
 	want := m.Sorted()
 	for _, reverse := range []bool{false, true} {
@@ -92,33 +93,25 @@ func (m *Model) sameAs(want []string, got []pair) error {
 		}
 	}
 	if len(got) > len(want) {
-		return fmt.Errorf("iteration has %d keys, want %d; the first too many is %q", len(got), len(want), got[len(want)].key)
+		return fmt.Errorf("iteration has %d keys, want %d; the first extra key is %q", len(got), len(want), got[len(want)].key)
 	}
 	return nil
 }
 
-// collect reads an iteration out, without the cursor's key, which not every store has.
+// collect returns all pairs in range except the cursor key, which not every store has.
 func collect(g store.Getter, o store.IterOptions) (pairs []pair, err error) {
-	it, err := g.Iter(o)
-	if err != nil {
-		return nil, fmt.Errorf("iter: %w", err)
-	}
-	defer func() {
-		if cerr := it.Close(); err == nil && cerr != nil {
-			err = fmt.Errorf("close iterator: %w", cerr)
-		}
-	}()
-	for it.Next() {
+	err = store.Each(context.Background(), g, o, func(it store.Iterator) (bool, error) {
 		if bytes.Equal(it.Key(), store.CursorKey()) {
-			continue
+			return true, nil
 		}
 		v, err := it.Value()
 		if err != nil {
-			return nil, fmt.Errorf("value of %q: %w", it.Key(), err)
+			return false, fmt.Errorf("value of %q: %w", it.Key(), err)
 		}
 		pairs = append(pairs, pair{string(it.Key()), string(v)})
-	}
-	return pairs, it.Err()
+		return true, nil
+	})
+	return pairs, err
 }
 
 // Script is an endless, reproducible series of batches. Batch n leads to the cursor of revision n.
@@ -128,7 +121,7 @@ type Script struct {
 	Bulk bool
 }
 
-// Batch is the n-th batch, from 1, and its cursor.
+// Batch returns the n-th batch, counting from 1, and its cursor.
 func (s Script) Batch(n uint64) (*store.Batch, kv.Cursor) {
 	r := rand.New(rand.NewPCG(s.Seed, n))
 	b := &store.Batch{Bulk: s.Bulk && n%3 == 0}
@@ -155,19 +148,19 @@ func (s Script) Batch(n uint64) (*store.Batch, kv.Cursor) {
 	return b, kv.Cursor{Version: kv.Revision(n), SeenEvicting: n > 40, WrittenAt: max(n, 40) - 40}
 }
 
-// FoldAt is the fold of all batches up to the cursor's revision; an error when no batch leads to that cursor.
+// FoldAt returns the state after all batches up to c, or an error if no batch has that cursor.
 func (s Script) FoldAt(c kv.Cursor) (*Model, error) {
 	m := NewModel()
 	for n := uint64(1); n <= c.Revision(); n++ {
 		m.Apply(s.Batch(n))
 	}
 	if m.Cursor != c {
-		return nil, fmt.Errorf("cursor %v (written at %d) is of no batch; the batch of its revision has %v (%d)", c, c.WrittenAt, m.Cursor, m.Cursor.WrittenAt)
+		return nil, fmt.Errorf("cursor %v (written at %d) matches no batch; the batch of its revision has %v (%d)", c, c.WrittenAt, m.Cursor, m.Cursor.WrittenAt)
 	}
 	return m, nil
 }
 
-// CheckRecovered is the crash oracle: the store holds exactly the fold at its own cursor.
+// CheckRecovered returns an error unless st holds exactly the script's state at st.Cursor.
 func (s Script) CheckRecovered(st store.Store) error {
 	m, err := s.FoldAt(st.Cursor())
 	if err != nil {

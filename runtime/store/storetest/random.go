@@ -13,8 +13,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// testBulkIsPlain applies the same random batches to a store with Bulk, to one without, and to the model. The stores
-// are emptied, not made anew, for each series: what earlier series left below must not show.
+// testBulkIsPlain applies the same random batches to a store with Bulk, one without, and the model.
+// The stores are emptied and reused between series, to check that deleted data stays hidden.
 func testBulkIsPlain(t *testing.T, h Harness) {
 	p := &plainAndBulk{h: h, ctx: t.Context(), root: t.TempDir()}
 	defer func() {

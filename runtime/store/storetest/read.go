@@ -45,7 +45,8 @@ func testTupleOrder(t *testing.T, h Harness) {
 	}
 }
 
-// fiveKeys is a store with the index keys i10, i20 … i50 over two levels of writes, so that iteration merges.
+// fiveKeys returns a store with the keys i10, i20 … i50 in two levels, so that iteration must
+// merge.
 func fiveKeys(t *testing.T, h Harness) *opened {
 	o := openNew(t, h)
 	b := &store.Batch{Ops: []store.Op{

@@ -15,8 +15,8 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// Files are a folder's files and folders, each with its mode, size and a hash of what it holds: for tests that nothing
-// of it has changed.
+// Files returns the mode, size and content hash of each entry below a directory, so that a test can
+// check that nothing changed.
 func Files(dir string) (map[string]string, error) {
 	files := map[string]string{}
 	err := filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
@@ -77,8 +77,8 @@ func closeStore(t *testing.T, s store.Store) {
 	}
 }
 
-// testReadOnly: a store that is read is whole, refuses what would write, and leaves its files as they are, once read and
-// once written to again.
+// testReadOnly checks that a read-only store shows all data, rejects writes and changes no file,
+// and that it can be opened for writing afterwards.
 func testReadOnly(t *testing.T, h Harness) {
 	for _, mode := range h.modes() {
 		o, s := openAt(t, h, tempDir(t), mode), Script{Seed: 10, Bulk: true}
@@ -142,7 +142,7 @@ func refusesWrites(t *testing.T, r store.Store) {
 	}
 }
 
-// testReadOnlyLocked: a store is read by nobody while it is written to, and the other way round.
+// testReadOnlyLocked checks that read-only and writable opens exclude each other.
 func testReadOnlyLocked(t *testing.T, h Harness) {
 	o := fiveKeys(t, h)
 	if r, err := h.OpenReadOnly(o.dir); !errors.Is(err, store.ErrLocked) {
@@ -189,7 +189,7 @@ func testReadOnlyMakesNothing(t *testing.T, h Harness) {
 	}
 }
 
-// testReadOnlyExport: an export, which no store has had open, has no file of a lock, and gets none.
+// testReadOnlyExport checks that opening an export read-only creates no lock file.
 func testReadOnlyExport(t *testing.T, h Harness) {
 	o, s, dir := openNew(t, h), Script{Seed: 11}, tempDir(t)
 	for n := uint64(1); n <= 30; n++ {
@@ -226,8 +226,8 @@ func testReadOnlyExport(t *testing.T, h Harness) {
 	}
 }
 
-// lookAfterKill reads what a killed process left, as it is; nil where there is no such mode.
-func lookAfterKill(t *testing.T, h Harness, s Script, dir string) *kv.Cursor {
+// readAfterKill checks a killed process's store read-only. It returns nil if that is unsupported.
+func readAfterKill(t *testing.T, h Harness, s Script, dir string) *kv.Cursor {
 	t.Helper()
 	if h.OpenReadOnly == nil {
 		return nil

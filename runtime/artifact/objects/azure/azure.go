@@ -1,4 +1,4 @@
-// Package azure is a store in Azure Blob Storage.
+// Package azure implements objects.Store on Azure Blob Storage.
 package azure
 
 import (
@@ -18,7 +18,7 @@ import (
 	"github.com/typedfold/fold/runtime/artifact/objects/blobstore"
 )
 
-// Open makes a store of a bucket of Go CDK's package azureblob, which it closes. The name is the container's.
+// Open returns a store that owns the given Go CDK azureblob bucket. name is the container's name.
 func Open(bucket *blob.Bucket, name string, o blobstore.Options) (*objects.Guarded, error) {
 	return blobstore.New(bucket, "azblob://"+name, blobstore.Driver{
 		Token:     token,
@@ -50,11 +50,11 @@ func OpenURL(ctx context.Context, u *url.URL, o objects.Options) (objects.Store,
 	return objects.Under(g, u.Path)
 }
 
-// token is the blob's entity tag.
+// token returns the blob's ETag.
 func token(r *blob.Reader) (objects.Token, error) {
 	var in azblobblob.DownloadStreamResponse
 	if !r.As(&in) || in.ETag == nil || *in.ETag == "" {
-		return "", fmt.Errorf("%w: the answer has no entity tag", objects.ErrUnsupported)
+		return "", fmt.Errorf("%w: the response has no ETag", objects.ErrUnsupported)
 	}
 	return objects.Token(*in.ETag), nil
 }

@@ -1,5 +1,5 @@
-// Package blobstore makes an objects.Store of a Go CDK bucket. What a pointer needs beyond that interface, a condition
-// on a write and the token of a read, comes from a Driver; the packages s3, gcs and azure have theirs.
+// Package blobstore implements objects.Store on a Go CDK bucket. A Driver adds the conditional
+// writes and version tokens that pointers need; packages s3, gcs and azure each provide one.
 package blobstore
 
 import (
@@ -26,18 +26,20 @@ const (
 	DefaultParallel = 8
 )
 
-// Options shape a store. The zero value is good.
+// Options configure a store. The zero value is ready to use.
 type Options struct {
 	objects.Options
-	// PartSize is the size of an upload's parts in bytes; 0 is DefaultPartSize. Stores limit the number of an object's
-	// parts, S3 to 10,000, so a reader that is objects.Sized and large gets larger ones; any other one ends at that limit.
+	// PartSize is the size in bytes of an upload's parts. 0 means DefaultPartSize. Services limit
+	// the number of parts (S3 to 10,000), so a large objects.Sized reader gets larger parts. Other
+	// readers fail at that limit.
 	PartSize int
-	// Parallel is how many parts are under way at once, where the store can do that; 0 is DefaultParallel. An upload
-	// holds about PartSize × (Parallel + 3) bytes. Of larger parts there are fewer at once.
+	// Parallel is the number of parts uploaded concurrently, if the service supports it. 0 means
+	// DefaultParallel. An upload buffers about PartSize × (Parallel + 3) bytes; enlarged parts
+	// reduce the concurrency.
 	Parallel int
 }
 
-// Validate reports settings that mean nothing.
+// Validate returns an error if an option is invalid.
 func (o Options) Validate() error {
 	if o.PartSize < 0 || o.PartSize > 0 && o.PartSize < 5<<20 {
 		return fmt.Errorf("blobstore: part size %d must be 5 MiB or more", o.PartSize)
@@ -48,7 +50,7 @@ func (o Options) Validate() error {
 	return o.Options.Validate()
 }
 
-// WithDefaults fills in what is 0.
+// WithDefaults returns o with a zero PartSize or Parallel set to its default.
 func (o Options) WithDefaults() Options {
 	if o.PartSize == 0 {
 		o.PartSize = DefaultPartSize
@@ -59,23 +61,24 @@ func (o Options) WithDefaults() Options {
 	return o
 }
 
-// Driver is what a kind of bucket adds to Go CDK. Every field may be nil.
+// Driver holds the provider-specific operations that Go CDK lacks. Every field may be nil.
 type Driver struct {
-	// Token is the token of what r reads, from the same answer as its bytes. Without Token and Condition no pointer can
-	// be swapped.
+	// Token returns the version token from the response that r reads. SwapPointer requires Token
+	// and Condition.
 	Token func(r *blob.Reader) (objects.Token, error)
-	// Condition puts the condition on a pointer's write of size bytes. as is that of WriterOptions.BeforeWrite.
+	// Condition makes a pointer write of size bytes conditional on old. as comes from
+	// WriterOptions.BeforeWrite.
 	Condition func(as func(any) bool, old objects.Token, size int) error
-	// BeforePut prepares a payload's write. as is that of WriterOptions.BeforeWrite.
+	// BeforePut prepares a payload write. as comes from WriterOptions.BeforeWrite.
 	BeforePut func(as func(any) bool, p Parts) error
-	// Classify wraps an error of the store's library with the objects error that it is; ByStatus and ByCode help. A
-	// refused condition is objects.ErrConflict.
+	// Classify wraps an SDK error with the matching objects sentinel; see ByStatus and ByCode. A
+	// failed precondition is objects.ErrConflict.
 	Classify func(error) error
-	// Clean does what objects.Store.CleanUploads says.
+	// Clean implements objects.Store.CleanUploads.
 	Clean func(ctx context.Context, prefix string, olderThan time.Duration) error
 }
 
-// New makes a store of the bucket, which it closes. The name is the store's in errors, without credentials.
+// New returns a store that owns bucket. name appears in errors and must not contain credentials.
 func New(bucket *blob.Bucket, name string, d Driver, o Options) (*objects.Guarded, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -98,7 +101,7 @@ type store struct {
 	maxPointer int64
 }
 
-// ByStatus classifies an error by the status of the store's HTTP answer; 0 says that there was none.
+// ByStatus classifies err by its HTTP status. 0 means that there was no response.
 func ByStatus(status int, err error) error {
 	kind := objects.ErrUnavailable
 	switch {
@@ -117,7 +120,8 @@ func ByStatus(status int, err error) error {
 	return fmt.Errorf("%w: %w", kind, err)
 }
 
-// ByCode classifies an error by Go CDK's code. It knows no conflicts: FailedPrecondition has other causes too.
+// ByCode classifies err by its Go CDK code. It never returns objects.ErrConflict, because
+// FailedPrecondition has other causes too.
 func ByCode(err error) error {
 	switch gcerrors.Code(err) {
 	case gcerrors.NotFound:
@@ -130,7 +134,7 @@ func ByCode(err error) error {
 	return fmt.Errorf("%w: %w", objects.ErrUnavailable, err)
 }
 
-// kind classifies what an operation without a condition failed with. Another request in its way is no conflict then.
+// kind classifies the error of an unconditional operation, for which a conflict is only transient.
 func (s *store) kind(err error) error {
 	if err == nil || errors.Is(err, objects.ErrUnsupported) {
 		return err
@@ -147,18 +151,19 @@ func (s *store) kind(err error) error {
 
 const contentType = "application/octet-stream"
 
-// Parts are how an object is uploaded: in parts of Size bytes, of which so many are under way at once.
+// Parts holds the part size in bytes and the concurrency of a multipart upload.
 type Parts struct {
 	Size, Parallel int
 }
 
 const (
-	// maxParts leaves room below what S3 takes, for a hint that falls short.
+	// maxParts stays below S3's limit in case the size hint is too low.
 	maxParts = 9000
 	partUnit = 1 << 20
 )
 
-// PartsFor are the parts of an object of that size; 0 is one that is not known. More than one part is always under way.
+// PartsFor returns the Parts for an object of the given size, or 0 if unknown. Enlarging the parts
+// never reduces the concurrency below two.
 func (o Options) PartsFor(size int64) Parts {
 	p := Parts{Size: o.PartSize, Parallel: o.Parallel}
 	if size/maxParts < int64(p.Size) {
@@ -169,7 +174,7 @@ func (o Options) PartsFor(size int64) Parts {
 	return p
 }
 
-// Put uses Upload alone. Writers that are closed after a failure publish what they have got.
+// Put uses Upload because a Writer that is closed after a failure publishes the partial object.
 func (s *store) Put(ctx context.Context, key string, r io.Reader) error {
 	var size int64
 	if sized, ok := r.(objects.Sized); ok {
@@ -209,7 +214,7 @@ func (s *store) Stat(ctx context.Context, key string) (objects.Info, error) {
 	return objects.Info{Size: a.Size, ModTime: a.ModTime}, nil
 }
 
-// body classifies what reading fails with.
+// body classifies read errors.
 type body struct {
 	r *blob.Reader
 	s *store
@@ -268,7 +273,7 @@ func (s *store) ReadPointer(ctx context.Context, key string) ([]byte, objects.To
 	return value, token, nil
 }
 
-// token of a bucket without a Driver's names the bytes: enough to compare with.
+// token returns the Driver's token, or else a hash of value, which suffices for comparisons.
 func (s *store) token(r *blob.Reader, value []byte) (objects.Token, error) {
 	if s.d.Token != nil {
 		return s.d.Token(r)
@@ -292,7 +297,7 @@ func (s *store) SwapPointer(ctx context.Context, key string, value []byte, old o
 	}
 	err = s.d.Classify(err)
 	if old != "" && errors.Is(err, objects.ErrNotFound) {
-		return fmt.Errorf("%w: it is gone: %w", objects.ErrConflict, err)
+		return fmt.Errorf("%w: the pointer was deleted: %w", objects.ErrConflict, err)
 	}
 	return err
 }

@@ -1,5 +1,6 @@
-// Package dir is a store in a local directory. Every process of one host may share it: a pointer is swapped under a
-// lock that goes with its holder, and all that is written is synced before it gets its name.
+// Package dir implements objects.Store on a local directory, which the processes of one host may
+// share. Pointers are swapped under a file lock, and files are synced before they are renamed into
+// place.
 package dir
 
 import (
@@ -19,20 +20,20 @@ import (
 	"github.com/typedfold/fold/runtime/artifact/objects"
 )
 
-// Options shape a store. The zero value is good.
+// Options configure a store. The zero value is ready to use.
 type Options struct {
 	objects.Options
-	// AllowNetwork takes a directory on a network file system, which Open refuses elsewise, where it can tell: locks and
-	// syncs must then hold between all hosts that publish there.
+	// AllowNetwork permits a network file system, which Open otherwise rejects if it detects one.
+	// Locks and syncs must then work across all publishing hosts.
 	AllowNetwork bool
 }
 
-// ErrNetwork: the directory is on a network file system.
+// ErrNetwork means that the directory is on a network file system.
 var ErrNetwork = errors.New("a network file system")
 
-// Open opens the store in the directory at name, and makes the directory where it is missing, for its owner only. To
-// share a store between users, create the directory first. A key that is the folder
-// of another key can't be stored beside it. Files that begin with objects.Reserved are the store's own.
+// Open opens the store in the named directory. A missing directory is created for its owner only;
+// to share a store between users, create it first. Keys such as "a" and "a/b" cannot coexist. File
+// names that begin with objects.Reserved are internal.
 func Open(name string, o Options) (*objects.Guarded, error) {
 	abs, err := filepath.Abs(name)
 	if err != nil {
@@ -42,7 +43,7 @@ func Open(name string, o Options) (*objects.Guarded, error) {
 		return nil, fmt.Errorf("dir: %w", err)
 	}
 	if kind := network(abs); kind != "" && !o.AllowNetwork {
-		return nil, fmt.Errorf("dir: %s is on %w (%s), whose locks and syncs may not hold; use a local disk, or set AllowNetwork", abs, ErrNetwork, kind)
+		return nil, fmt.Errorf("dir: %s is on %w (%s), where locks and syncs may be unreliable; use a local disk, or set AllowNetwork", abs, ErrNetwork, kind)
 	}
 	root, err := os.OpenRoot(abs)
 	if err != nil {
@@ -63,7 +64,7 @@ func OpenURL(_ context.Context, u *url.URL, o objects.Options) (objects.Store, e
 	opts := Options{Options: o}
 	for name, values := range u.Query() {
 		if name != "allow_network" || len(values) != 1 || values[0] != "true" {
-			return nil, fmt.Errorf("dir: unknown parameter %q; there is allow_network=true", name)
+			return nil, fmt.Errorf("dir: unknown parameter %q; only allow_network=true is supported", name)
 		}
 		opts.AllowNetwork = true
 	}
@@ -80,8 +81,8 @@ type store struct {
 
 func (s *store) Close() error { return s.root.Close() }
 
-// plain takes the path of the root out of the way: the guard names the key and the store.
-func plain(err error) error {
+// markNotFound makes fs.ErrNotExist match objects.ErrNotFound. Guarded adds the key and store name.
+func markNotFound(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%w: %w", objects.ErrNotFound, err)
 	}
@@ -102,7 +103,7 @@ func (s *store) GetFrom(ctx context.Context, key string, offset int64) (io.ReadC
 	}
 	f, info, err := s.open(key)
 	if err != nil {
-		return nil, objects.Info{}, plain(err)
+		return nil, objects.Info{}, markNotFound(err)
 	}
 	if _, err := f.Seek(offset, io.SeekStart); err != nil {
 		return nil, objects.Info{}, errors.Join(err, f.Close())
@@ -118,7 +119,7 @@ func (s *store) Stat(ctx context.Context, key string) (objects.Info, error) {
 	return info, f.Close()
 }
 
-// open opens a regular file. It doesn't wait for the other end of a pipe.
+// open opens a regular file. It does not block on a named pipe.
 func (s *store) open(key string) (*os.File, fs.FileInfo, error) {
 	f, err := s.root.OpenFile(filepath.FromSlash(key), os.O_RDONLY|nonblock, 0)
 	if err != nil {
@@ -127,7 +128,7 @@ func (s *store) open(key string) (*os.File, fs.FileInfo, error) {
 	info, err := f.Stat()
 	switch {
 	case err == nil && info.IsDir():
-		err = fmt.Errorf("%w: it is a folder", fs.ErrNotExist)
+		err = fmt.Errorf("%w: is a directory", fs.ErrNotExist)
 	case err == nil && !info.Mode().IsRegular():
 		err = fmt.Errorf("not a regular file: %v", info.Mode())
 	}
@@ -205,7 +206,7 @@ func (w *walk) file(key string, e fs.DirEntry) error {
 	return nil
 }
 
-// CleanUploads removes temporary files that nobody wrote to since.
+// CleanUploads removes temporary files last modified at least olderThan ago.
 func (s *store) CleanUploads(ctx context.Context, prefix string, olderThan time.Duration) error {
 	var failed error
 	err := fs.WalkDir(s.root.FS(), ".", func(name string, e fs.DirEntry, err error) error {

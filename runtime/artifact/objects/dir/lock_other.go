@@ -10,5 +10,5 @@ import (
 
 const nonblock = 0
 
-// flock refuses: without a lock that goes with its process, a swap is not atomic.
+// flock always fails: an atomic swap needs a lock that is released on process exit.
 func flock(*os.File) (got bool, err error) { return false, objects.ErrUnsupported }

@@ -10,7 +10,7 @@ import (
 
 const nonblock = syscall.O_NONBLOCK
 
-// flock takes an exclusive lock without waiting. It goes with the open file, however its process ends.
+// flock tries to take an exclusive lock, which is released on close or process exit.
 func flock(f *os.File) (got bool, err error) {
 	for {
 		switch err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err {

@@ -6,7 +6,7 @@ import "syscall"
 
 const mntLocal = 0x1000
 
-// network is not "" where the directory is on a file system of another host.
+// network returns a description if the directory is on a remote file system, or else "".
 func network(name string) string {
 	var s syscall.Statfs_t
 	if syscall.Statfs(name, &s) != nil || uint64(s.Flags)&mntLocal != 0 {

@@ -2,7 +2,7 @@ package dir
 
 import "syscall"
 
-// networks are the file systems whose locks or syncs may reach no further than one host, by the type that statfs gives.
+// networks lists, by statfs type, the file systems whose locks or syncs may not work across hosts.
 var networks = map[uint32]string{
 	0x6969: "nfs", 0x517B: "smb", 0xFF534D42: "cifs", 0xFE534D42: "smb2", 0x65735546: "fuse", 0x01021997: "9p",
 	0x00C36400: "ceph", 0x5346414F: "afs", 0x6B414653: "kafs", 0x0BD00BD0: "lustre", 0x47504653: "gpfs",
@@ -10,7 +10,7 @@ var networks = map[uint32]string{
 	0x19830326: "beegfs",
 }
 
-// network is the kind of network file system that the directory is on; "" for a local one.
+// network returns the type of the directory's network file system, or "" if it is local.
 func network(name string) string {
 	var s syscall.Statfs_t
 	if syscall.Statfs(name, &s) != nil {

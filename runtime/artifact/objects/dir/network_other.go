@@ -2,5 +2,5 @@
 
 package dir
 
-// network can't tell here, so one host alone must use the directory.
+// network detects nothing on this system, so the user must keep the directory to one host.
 func network(string) string { return "" }

@@ -26,12 +26,12 @@ const (
 	tempRand = 26 // characters of rand.Text
 )
 
-// tempName is a temporary file beside the key's file, so that a rename is atomic.
+// tempName returns a temporary name in the key's directory, so that a rename is atomic.
 func tempName(key string) string {
 	return path.Join(path.Dir(key), tempMark+rand.Text()+"-"+path.Base(key))
 }
 
-// tempOf is the key that a temporary file was for.
+// tempOf returns the key for which a temporary file was created.
 func tempOf(name string) (key string, ok bool) {
 	rest, ok := strings.CutPrefix(path.Base(name), tempMark)
 	if !ok || len(rest) <= tempRand+1 {
@@ -42,7 +42,7 @@ func tempOf(name string) (key string, ok bool) {
 
 func lockName(key string) string { return path.Join(path.Dir(key), lockMark+path.Base(key)) }
 
-// sortByKey puts folders where the keys in them belong: "a.b" comes before "a/b", though "a" comes before "a.b".
+// sortByKey sorts entries in key order: the file "a.b" comes before the directory "a", as in "a/b".
 func sortByKey(entries []fs.DirEntry) {
 	key := func(e fs.DirEntry) string {
 		if e.IsDir() {
@@ -55,7 +55,7 @@ func sortByKey(entries []fs.DirEntry) {
 
 const copyBuffer = 1 << 20
 
-// write fills a temporary file, syncs it, gives it the key's name and syncs the folder.
+// write fills and syncs a temporary file, renames it to key, and syncs the directory.
 func (s *store) write(ctx context.Context, key string, r io.Reader) (err error) {
 	if err := s.makeFolder(path.Dir(key)); err != nil {
 		return err
@@ -65,7 +65,7 @@ func (s *store) write(ctx context.Context, key string, r io.Reader) (err error) 
 	if err != nil {
 		return err
 	}
-	b := &behind{f: f}
+	b := &syncingWriter{f: f}
 	_, err = io.CopyBuffer(b, r, make([]byte, copyBuffer))
 	if err = errors.Join(err, b.wait()); err == nil {
 		err = f.Sync()
@@ -83,18 +83,18 @@ func (s *store) write(ctx context.Context, key string, r io.Reader) (err error) 
 	return s.syncFolder(path.Dir(key))
 }
 
-// syncEvery is how many bytes are written before the disk is asked for them.
+// syncEvery is the number of bytes between background syncs.
 const syncEvery = 16 << 20
 
-// behind is a file that is synced while more is written to it, so that the last sync finds little to do. It has no ReadFrom,
-// which would not use the buffer.
-type behind struct {
+// syncingWriter syncs a file in the background while it is written, which shortens the final sync. It
+// omits ReadFrom, which would bypass the copy buffer.
+type syncingWriter struct {
 	f     *os.File
 	since int64      // bytes since a sync began
-	done  chan error // of the sync that is under way; nil when none is
+	done  chan error // result of the running sync, or nil
 }
 
-func (b *behind) Write(p []byte) (int, error) {
+func (b *syncingWriter) Write(p []byte) (int, error) {
 	n, err := b.f.Write(p)
 	if b.since += int64(n); err != nil || b.since < syncEvery || len(b.done) < cap(b.done) {
 		return n, err
@@ -107,8 +107,8 @@ func (b *behind) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// wait ends the sync that is under way. What it failed with, no other sync would tell again.
-func (b *behind) wait() error {
+// wait waits for the running sync and returns its error, which a later sync would not repeat.
+func (b *syncingWriter) wait() error {
 	if b.done == nil {
 		return nil
 	}
@@ -156,7 +156,8 @@ func (s *store) Delete(ctx context.Context, key string) error {
 	}
 	return s.locked(ctx, key, func() error {
 		err := s.removeFile(filepath.FromSlash(key))
-		// Under the lock its file may go: who waits for it looks whether the file that it locked is still the one there.
+		// Removing a held lock file is safe: a waiter checks that the file it locked is still
+		// there.
 		gone := s.root.Remove(filepath.FromSlash(lockName(key)))
 		if errors.Is(err, fs.ErrNotExist) {
 			err = nil
@@ -165,7 +166,7 @@ func (s *store) Delete(ctx context.Context, key string) error {
 	})
 }
 
-// removeFile leaves folders alone: they are no objects.
+// removeFile removes name unless it is a directory, which is not an object.
 func (s *store) removeFile(name string) error {
 	if info, err := s.root.Lstat(name); err != nil || info.IsDir() {
 		return err
@@ -179,7 +180,7 @@ func (s *store) ReadPointer(ctx context.Context, key string) ([]byte, objects.To
 	}
 	f, _, err := s.open(key)
 	if err != nil {
-		return nil, "", plain(err)
+		return nil, "", markNotFound(err)
 	}
 	value, err := io.ReadAll(f)
 	if err = errors.Join(err, f.Close()); err != nil {
@@ -210,7 +211,7 @@ func (s *store) SwapPointer(ctx context.Context, key string, value []byte, old o
 	})
 }
 
-// locked runs f while this process and goroutine alone holds the key's lock. It waits for it until ctx ends.
+// locked runs f with the key's exclusive lock held. It waits for the lock until ctx is done.
 func (s *store) locked(ctx context.Context, key string, f func() error) error {
 	for wait := time.Millisecond; ; wait = min(2*wait, 20*time.Millisecond) {
 		if ctx.Err() != nil {
@@ -232,7 +233,7 @@ func (s *store) locked(ctx context.Context, key string, f func() error) error {
 	}
 }
 
-// tryLock returns the locked file, or nil when another holds the lock or took the file away meanwhile.
+// tryLock returns the locked file, or nil if the lock is held or its file was removed meanwhile.
 func (s *store) tryLock(name string) (*os.File, error) {
 	name = filepath.FromSlash(name)
 	f, err := s.root.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o644)
@@ -246,7 +247,7 @@ func (s *store) tryLock(name string) (*os.File, error) {
 	return f, nil
 }
 
-// claim locks an open file, and reports whether it is the one that has the name.
+// claim locks f and reports whether name still refers to it.
 func (s *store) claim(f *os.File, name string) (bool, error) {
 	got, err := flock(f)
 	if err != nil || !got {

@@ -1,4 +1,4 @@
-// Package gcs is a store in Google Cloud Storage.
+// Package gcs implements objects.Store on Google Cloud Storage.
 package gcs
 
 import (
@@ -18,7 +18,7 @@ import (
 	"github.com/typedfold/fold/runtime/artifact/objects/blobstore"
 )
 
-// Open makes a store of a bucket of Go CDK's package gcsblob, which it closes. The name is the bucket's.
+// Open returns a store that owns the given Go CDK gcsblob bucket. name is the bucket's name.
 func Open(bucket *blob.Bucket, name string, o blobstore.Options) (*objects.Guarded, error) {
 	return blobstore.New(bucket, "gs://"+name, blobstore.Driver{
 		Token:     token,
@@ -27,9 +27,9 @@ func Open(bucket *blob.Bucket, name string, o blobstore.Options) (*objects.Guard
 	}, o)
 }
 
-// OpenURL opens the store that gs://bucket/folder names, with Google's application default credentials; with
-// anonymous=true, and where STORAGE_EMULATOR_HOST is set, with none. The parameters are those of gcsblob.URLOpener that
-// need no gRPC.
+// OpenURL opens gs://bucket/folder with Google's application default credentials, or with none if
+// anonymous=true or STORAGE_EMULATOR_HOST is set. It accepts the parameters of gcsblob.URLOpener
+// that do not need gRPC.
 func OpenURL(ctx context.Context, u *url.URL, o objects.Options) (objects.Store, error) {
 	if err := objects.CheckURL(u.String()); err != nil {
 		return nil, fmt.Errorf("gcs: %w", err)
@@ -58,19 +58,19 @@ func OpenURL(ctx context.Context, u *url.URL, o objects.Options) (objects.Store,
 	return objects.Under(g, u.Path)
 }
 
-// token is the object's generation.
+// token returns the object's generation.
 func token(r *blob.Reader) (objects.Token, error) {
 	var in *storage.Reader
 	if !r.As(&in) || in.Attrs.Generation == 0 {
-		return "", fmt.Errorf("%w: the answer has no generation", objects.ErrUnsupported)
+		return "", fmt.Errorf("%w: the response has no generation", objects.ErrUnsupported)
 	}
 	return objects.Token(strconv.FormatInt(in.Attrs.Generation, 10)), nil
 }
 
-// maxAttempts of the library, which else sends a conditional write again until its context ends.
+// maxAttempts limits the SDK, which would retry a conditional write until its context is done.
 const maxAttempts = 4
 
-// condition writes a pointer in one request: a chunk is larger than it.
+// condition sets the precondition, and a chunk size that fits the pointer in one request.
 func condition(as func(any) bool, old objects.Token, size int) error {
 	var object **storage.ObjectHandle
 	if !as(&object) {
@@ -80,7 +80,7 @@ func condition(as func(any) bool, old objects.Token, size int) error {
 	if old != "" {
 		generation, err := strconv.ParseInt(string(old), 10, 64)
 		if err != nil || generation == 0 {
-			return fmt.Errorf("%w: %q is no generation", objects.ErrUnsupported, old)
+			return fmt.Errorf("%w: invalid generation %q", objects.ErrUnsupported, old)
 		}
 		match = storage.Conditions{GenerationMatch: generation}
 	}

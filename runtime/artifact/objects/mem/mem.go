@@ -1,4 +1,4 @@
-// Package mem is a store in memory, for tests and for what need not outlive its process.
+// Package mem implements objects.Store in memory, for tests and temporary data.
 package mem
 
 import (
@@ -16,7 +16,7 @@ import (
 	"github.com/typedfold/fold/runtime/artifact/objects"
 )
 
-// Open makes an empty store.
+// Open returns an empty store.
 func Open(o objects.Options) (*objects.Guarded, error) {
 	return objects.Guard(&store{files: map[string]file{}}, "mem", o)
 }

@@ -12,7 +12,7 @@ import (
 	"sync"
 )
 
-// childEnv tells a re-executed test binary what to do in place of its tests.
+// childEnv holds the task that a re-executed test binary runs instead of its tests.
 const childEnv = "FOLD_OBJECTSTEST_CHILD"
 
 type childTask struct {
@@ -23,15 +23,15 @@ type childTask struct {
 }
 
 const (
-	opUpload = "upload" // says sawSent when several parts are out, and waits to be killed
-	opRace   = "race"   // says sawReady, waits for a line, runs the race and says sawDone with the outcome
+	opUpload = "upload" // prints sawSent after several parts, then waits to be killed
+	opRace   = "race"   // prints sawReady, reads a line, races, then prints sawDone and the outcome
 
 	sawSent  = "child: sent"
 	sawReady = "child: ready"
 	sawDone  = "child: done "
 )
 
-// runChild does the task and exits, when this process is a child; else it does nothing.
+// runChild runs the task and exits if this process is a child.
 func runChild(h Harness) {
 	env := os.Getenv(childEnv)
 	if env == "" {
@@ -59,7 +59,7 @@ func (task childTask) run(ctx context.Context, h Harness) error {
 	if task.Op == opUpload {
 		return upload(ctx, s, task.Key)
 	}
-	if _, _, err := s.ReadPointer(ctx, prize); err != nil { // what is done once, before the race
+	if _, _, err := s.ReadPointer(ctx, raceKey); err != nil { // warm up before the race
 		return err
 	}
 	fmt.Println(sawReady)
@@ -103,7 +103,7 @@ func (s *suite) child(task childTask) *child {
 	return c
 }
 
-// expect returns the child's next line that begins so.
+// expect returns the child's next line with the prefix begin.
 func (c *child) expect(s *suite, begin string) string {
 	s.Helper()
 	for c.out.Scan() {
@@ -112,15 +112,15 @@ func (c *child) expect(s *suite, begin string) string {
 		}
 	}
 	c.end()
-	s.Fatalf("the child never said %q: %v, %s", begin, c.out.Err(), c.stderr.String())
+	s.Fatalf("the child never printed %q: %v, %s", begin, c.out.Err(), c.stderr.String())
 	return ""
 }
 
-// end kills the child if it runs, and collects it.
+// end kills the child and waits for it.
 func (c *child) end() {
 	c.once.Do(func() {
 		_ = c.cmd.Process.Kill()
 		_ = c.in.Close()
-		_ = c.cmd.Wait() // killed: its state says no more
+		_ = c.cmd.Wait() // it was killed
 	})
 }

@@ -1,7 +1,7 @@
-// Package objectstest holds the suite that every objects.Store passes.
+// Package objectstest is the conformance suite for objects.Store.
 //
-// It re-executes the test binary to have more processes; it does that by the name of the test that calls it, so call it
-// from a top-level test and call nothing before it.
+// It starts more processes by re-executing the calling test by name, so RunConformance must be the
+// first call in a top-level test.
 package objectstest
 
 import (
@@ -23,23 +23,23 @@ import (
 
 // Harness is the store under test.
 type Harness struct {
-	// Place makes an empty place for objects, and ends it with the test. Only the parent process calls it, so servers are
-	// started there.
+	// Place creates an empty location, such as a bucket, that lasts until the test ends. Only the
+	// parent process calls it, so start servers here.
 	Place func(t *testing.T) string
 	// Open opens the store at a place. Stores at one place share their objects.
 	Open func(ctx context.Context, place string) (objects.Store, error)
-	// Processes says that processes can share a place.
+	// Processes is true if several processes can share a place.
 	Processes bool
-	// Leftovers counts what interrupted uploads have left behind at the place; nil where nothing can be left.
+	// Leftovers counts the remains of interrupted uploads. It is nil if there can be none.
 	Leftovers func(ctx context.Context, place string) (int, error)
-	// Many is how many objects are listed, more than the store gives in one answer; 0 is 50.
+	// Many is the number of objects to list, which should exceed one page. 0 means 50.
 	Many int
 }
 
-// waitLimit bounds every wait of the suite, for slow machines; nothing waits that long for luck.
+// waitLimit bounds every wait. It is generous, for slow machines.
 const waitLimit = 2 * time.Minute
 
-// RunConformance checks the contract of the port.
+// RunConformance checks the objects.Store contract.
 func RunConformance(t *testing.T, h Harness) {
 	runChild(h)
 	for _, c := range []struct {
@@ -125,13 +125,13 @@ func (s *suite) get(key string) []byte {
 	data, err := io.ReadAll(r)
 	s.must(errors.Join(err, r.Close()))
 	if info.Size != int64(len(data)) {
-		s.Fatalf("%q has %d bytes, and says %d", key, len(data), info.Size)
+		s.Fatalf("%q has %d bytes, but Info.Size is %d", key, len(data), info.Size)
 	}
 	if age := time.Since(info.ModTime); age < -time.Hour || age > time.Hour {
 		s.Fatalf("%q was modified at %v", key, info.ModTime)
 	}
 	if there, err := s.s.Stat(s.ctx, key); err != nil || there.Size != info.Size || there.ModTime.Sub(info.ModTime).Abs() > time.Second {
-		s.Fatalf("%q is opened as %+v, and is said to be %+v, %v", key, info, there, err)
+		s.Fatalf("%q: Get returns %+v, but Stat returns %+v, %v", key, info, there, err)
 	}
 	return data
 }
@@ -148,15 +148,15 @@ func (s *suite) keys(prefix string) (keys []string) {
 func (s *suite) wantKeys(prefix string, want ...string) {
 	s.Helper()
 	if got := s.keys(prefix); !slices.Equal(got, want) {
-		s.Fatalf("under %q there are %q, not %q", prefix, got, want)
+		s.Fatalf("keys under %q are %q, want %q", prefix, got, want)
 	}
 }
 
-// lostBeginnings is how many uploads of one step may be left behind: one whose beginning was asked for and whose answer
-// came after the end can't be taken back by whoever asked. A store that leaves what it knows of leaves more.
-const lostBeginnings = 2
+// maxLeakedUploads is how many uploads a step may leak. An upload that is canceled before its ID
+// arrives cannot be aborted. A store that fails to abort known uploads leaks more.
+const maxLeakedUploads = 2
 
-// clean checks that no step left anything of an upload that it knew of, and that a cleaning takes the rest.
+// clean checks that the step aborted its known uploads, and that CleanUploads removes the rest.
 func (s *suite) clean() {
 	s.Helper()
 	if s.h.Leftovers == nil {
@@ -164,7 +164,7 @@ func (s *suite) clean() {
 	}
 	n, err := s.h.Leftovers(s.ctx, s.place)
 	s.must(err)
-	if n > lostBeginnings {
+	if n > maxLeakedUploads {
 		s.Fatalf("%d leftovers of uploads", n)
 	}
 	if n == 0 {
@@ -174,7 +174,7 @@ func (s *suite) clean() {
 	n, err = s.h.Leftovers(s.ctx, s.place)
 	s.must(err)
 	if n != 0 {
-		s.Fatalf("%d leftovers of uploads after a cleaning", n)
+		s.Fatalf("%d leftover uploads after CleanUploads", n)
 	}
 }
 
@@ -207,7 +207,7 @@ func (s *suite) objects() {
 		}
 	}
 	for range s.s.List(s.ctx, "") {
-		break // an iterator that is left must not be called on
+		break // the iterator must not yield again
 	}
 	_, _, err = s.s.Get(s.ctx, "a")
 	s.want("get of a folder", err, objects.ErrNotFound)
@@ -219,7 +219,7 @@ func (s *suite) objects() {
 	s.wantKeys("", "a-b", "a/c.d")
 }
 
-// oddKeys are legal, and ask for escapes somewhere.
+// oddKeys are valid, but need escaping in some stores.
 var oddKeys = []string{
 	" ", "+", "a b/c  d", "a&b=c", "a'b", "a*b", "a:b", "a@b", "a~b", "a|b", ".hidden",
 	"...", "..a/b..", "[x]{y}", "<z>", "`", "$HOME", "grüße/日本語/😀", "-", "_", "a;b", "a,b", "a!b", "a^b",
@@ -254,7 +254,7 @@ func (s *suite) oddKeys() {
 	}
 }
 
-// having are the odd keys with the prefix, sorted.
+// having returns the sorted odd keys with the prefix.
 func (s *suite) having(prefix string) (keys []string) {
 	for _, key := range oddKeys {
 		if strings.HasPrefix(key, prefix) {
@@ -317,7 +317,7 @@ func (s *suite) together(n int, f func(i int) error) {
 	s.must(errors.Join(errs...))
 }
 
-// random is n bytes that no run length makes small.
+// random returns n incompressible bytes.
 func random(n int) []byte {
 	data := make([]byte, n)
 	r := rand.NewChaCha8([32]byte{1})
@@ -339,11 +339,11 @@ func (s *suite) big() {
 	s.must(r.Close()) // an object may be left half read
 }
 
-// fromTheMiddle: what is opened at an offset is the rest of the object, and says the same of the whole.
+// fromTheMiddle checks that GetFrom returns the rest of the object and the Info of all of it.
 func (s *suite) fromTheMiddle() {
 	ranged, ok := s.s.(objects.Ranged)
 	if !ok {
-		s.Fatalf("%T opens objects at their beginning only", s.s)
+		s.Fatalf("%T does not implement objects.Ranged", s.s)
 	}
 	_, _, err := ranged.GetFrom(s.ctx, "a/b", 1)
 	s.want("nothing from the middle", err, objects.ErrNotFound)
@@ -385,7 +385,7 @@ func (s *suite) pointer() {
 	if first == second {
 		s.Fatalf("two values have the token %q", first)
 	}
-	s.must(s.s.SwapPointer(s.ctx, "p/x.json", []byte("three"), first)) // it is there: a lost answer's second try
+	s.must(s.s.SwapPointer(s.ctx, "p/x.json", []byte("three"), first)) // same value, as in a retry after a lost response
 	large := random(17 << 20)
 	s.must(s.s.SwapPointer(s.ctx, "p/x.json", large, second))
 	third := s.token("p/x.json", string(large))

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	racers = 16
-	rounds = 200
-	prize  = "race/pointer.json"
+	racers  = 16
+	rounds  = 200
+	raceKey = "race/pointer.json"
 )
 
 // version is a pointer's value in a race: each names the racer, so that no two racers write the same bytes.
@@ -26,7 +26,7 @@ type version struct {
 
 // outcome is what one racer saw.
 type outcome struct {
-	Won       []int // the versions that it was told it had stored
+	Won       []int // the versions whose swap succeeded
 	Conflicts int
 }
 
@@ -34,7 +34,7 @@ type outcome struct {
 func run(ctx context.Context, s objects.Store, racer int) (out outcome, err error) {
 	last := 0
 	for {
-		value, token, err := s.ReadPointer(ctx, prize)
+		value, token, err := s.ReadPointer(ctx, raceKey)
 		if err != nil {
 			return out, err
 		}
@@ -53,7 +53,7 @@ func run(ctx context.Context, s objects.Store, racer int) (out outcome, err erro
 			return out, err
 		}
 		runtime.Gosched() // so that racers of one process overlap too
-		switch err := s.SwapPointer(ctx, prize, next, token); {
+		switch err := s.SwapPointer(ctx, raceKey, next, token); {
 		case err == nil:
 			last++
 			out.Won = append(out.Won, last)
@@ -65,9 +65,9 @@ func run(ctx context.Context, s objects.Store, racer int) (out outcome, err erro
 	}
 }
 
-// race has 16 racers swap one pointer 200 times, in 16 processes where the store can have such.
+// race has 16 racers swap one pointer 200 times, in separate processes if the store allows it.
 func (s *suite) race() {
-	s.must(s.s.SwapPointer(s.ctx, prize, []byte(`{"Number":0}`), ""))
+	s.must(s.s.SwapPointer(s.ctx, raceKey, []byte(`{"Number":0}`), ""))
 	outcomes := make([]outcome, racers)
 	if s.h.Processes {
 		s.raceProcesses(outcomes)
@@ -92,7 +92,7 @@ func (s *suite) race() {
 		s.Errorf("%d versions were won, not %d", len(winner), rounds)
 	}
 	if conflicts == 0 {
-		s.Error("nobody ever lost: that was no race")
+		s.Error("no conflicts: the racers did not overlap")
 	}
 	s.Logf("%d racers, %d versions, %d conflicts", racers, rounds, conflicts)
 }
@@ -159,7 +159,7 @@ func (s *suite) createAndDelete() {
 			}
 			created.Add(1)
 			if owners.Add(1) != 1 {
-				return errors.New("two own the pointer")
+				return errors.New("the pointer has two owners")
 			}
 			owners.Add(-1)
 			if err := s.s.Delete(s.ctx, "owned/x"); err != nil {

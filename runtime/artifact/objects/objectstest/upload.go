@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold/runtime/artifact/objects"
 )
 
-// zeros is a reader of n zero bytes that then does what end says.
+// zeros reads n zero bytes and then returns the error from end.
 type zeros struct {
 	n   int
 	end func() error
@@ -29,7 +29,7 @@ func (z *zeros) Read(p []byte) (int, error) {
 
 var errReader = errors.New("the reader failed")
 
-// sizes are within the first buffer, the first part, several parts, and past where an upload becomes one of parts.
+// sizes end in the first buffer, the first part, later parts, and past the multipart threshold.
 var sizes = []int{0, 1, 100_000, 9 << 20, 20 << 20, 33 << 20}
 
 func (s *suite) failingReader() {
@@ -80,7 +80,7 @@ func (s *suite) cancelAt(key string, n int) {
 	case err := <-done:
 		s.want("cancelled put", err, context.Canceled)
 	case <-s.ctx.Done():
-		s.Fatalf("a put of %d bytes goes on though its context ended", n)
+		s.Fatalf("a put of %d bytes did not return after its context was canceled", n)
 	}
 }
 
@@ -136,7 +136,7 @@ func (s *suite) killedUpload() {
 	s.wantKeys("", "k/new", "k/old")
 }
 
-// killedNothing: cleaning where nothing can be left touches no object.
+// killedNothing checks that CleanUploads removes no object in a store without leftovers.
 func (s *suite) killedNothing() {
 	s.put("k/old", []byte("whole"))
 	s.must(s.s.CleanUploads(s.ctx, "", 0))

@@ -11,8 +11,9 @@ import (
 	"github.com/typedfold/fold/runtime/artifact/objects"
 )
 
-// ChecksumError is an upload with a checksum header or trailer that was refused the way services without them refuse it.
-// The AWS SDK sends them by default. Services have no common error code for this, so the cause may be another.
+// ChecksumError reports that an upload was rejected, probably because the service does not support
+// the checksum headers or trailers that the AWS SDK sends by default. There is no standard error
+// code for this, so the cause may differ.
 type ChecksumError struct{ Err error }
 
 func (e *ChecksumError) Error() string {

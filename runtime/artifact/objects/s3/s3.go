@@ -1,4 +1,5 @@
-// Package s3 is a store in Amazon S3 or in a service that speaks its protocol and enforces If-Match and If-None-Match.
+// Package s3 implements objects.Store on Amazon S3, or on a compatible service that enforces
+// If-Match and If-None-Match.
 package s3
 
 import (
@@ -23,18 +24,18 @@ import (
 	"github.com/typedfold/fold/runtime/artifact/objects/blobstore"
 )
 
-// Options shape a store. The zero value is good.
+// Options configure a store. The zero value is ready to use.
 type Options struct {
 	blobstore.Options
-	// Encryption and KMSKey ask for server-side encryption of what is written.
+	// Encryption and KMSKey request server-side encryption.
 	Encryption types.ServerSideEncryption
 	KMSKey     string
-	// Checksums says when requests carry a checksum; services that know none need when_required. It is a setting of its
-	// own, since uploads don't take the client's.
+	// Checksums selects when requests carry a checksum. Services without checksum support need
+	// when_required. Uploads do not inherit this setting from the client.
 	Checksums aws.RequestChecksumCalculation
 }
 
-// Open makes a store of a bucket. It sends nothing.
+// Open returns a store for bucket. It sends no request.
 func Open(client *s3.Client, bucket string, o Options) (*objects.Guarded, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -103,16 +104,17 @@ type driver struct {
 	o      Options
 }
 
-// token is the object's entity tag.
+// token returns the object's ETag.
 func token(r *blob.Reader) (objects.Token, error) {
 	var out s3.GetObjectOutput
 	if !r.As(&out) || aws.ToString(out.ETag) == "" {
-		return "", fmt.Errorf("%w: the answer has no entity tag", objects.ErrUnsupported)
+		return "", fmt.Errorf("%w: the response has no ETag", objects.ErrUnsupported)
 	}
 	return objects.Token(*out.ETag), nil
 }
 
-// condition writes a pointer as one object of one part: some services forget the condition when parts are joined.
+// condition sets the precondition and forces a single part, since some services ignore
+// preconditions on multipart uploads.
 func (d *driver) condition(as func(any) bool, old objects.Token, size int) error {
 	var in *transfermanager.UploadObjectInput
 	if !as(&in) {
@@ -147,7 +149,7 @@ func (d *driver) manage(as func(any) bool, p blobstore.Parts, threshold int64) e
 	return nil
 }
 
-// codes are answers that say more than their status.
+// codes maps the S3 error codes that are more specific than their HTTP status.
 var codes = map[string]error{
 	"NoSuchBucket":               objects.ErrNoBucket,
 	"PreconditionFailed":         objects.ErrConflict,
@@ -176,7 +178,7 @@ func classify(err error) error {
 	return blobstore.ByCode(err)
 }
 
-// clean aborts the multipart uploads that began before.
+// clean aborts the multipart uploads that started more than olderThan ago.
 func (d *driver) clean(ctx context.Context, prefix string, olderThan time.Duration) error {
 	before := time.Now().Add(-olderThan)
 	pages := s3.NewListMultipartUploadsPaginator(d.client, &s3.ListMultipartUploadsInput{Bucket: &d.bucket, Prefix: &prefix})

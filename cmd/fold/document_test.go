@@ -12,10 +12,7 @@ import (
 
 // TestDocumentOfArtifacts: the document shows what the verbs for artifacts print.
 func TestDocumentOfArtifacts(t *testing.T) {
-	text, err := os.ReadFile("../../docs/reference/fold.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	text := reference(t)
 	w, s := newWorld(t, natskv.BucketConfig{}, natstest.Options{}), newShelf(t)
 	w.put(t, "a", "b", "c")
 	path, _ := w.fold(t, storePebble)
@@ -37,10 +34,10 @@ func TestDocumentOfArtifacts(t *testing.T) {
 		if r.code != cli.ExitOK {
 			t.Errorf("%q: code %d, %s", args, r.code, r.err)
 		}
-		shows(t, string(text), r.out, names...)
+		shows(t, text, r.out, names...)
 	}
 	r := run(t, nil, "import", to, "--to", at+"2", "--json")
-	shows(t, string(text), r.out, append([]string{at + "2", "/var/lib/new/fold"}, names...)...)
+	shows(t, text, r.out, append([]string{at + "2", "/var/lib/new/fold"}, names...)...)
 	w.put(t, "b", "d")
 	newer, _ := w.fold(t, storeLog)
 	for _, args := range [][]string{{"diff", newer, to}, {"diff", newer, to, "--json"}} {
@@ -48,6 +45,19 @@ func TestDocumentOfArtifacts(t *testing.T) {
 		if r.code != cli.ExitFailed {
 			t.Errorf("%q: code %d, %s", args, r.code, r.err)
 		}
-		shows(t, string(text), r.out, append([]string{newer, "/var/lib/node/fold"}, names...)...)
+		shows(t, text, r.out, append([]string{newer, "/var/lib/node/fold"}, names...)...)
 	}
+}
+
+// reference returns the text of the command's reference pages.
+func reference(t *testing.T) (text string) {
+	t.Helper()
+	for _, page := range []string{"fold.md", "fold-json.md"} {
+		b, err := os.ReadFile("../../docs/reference/" + page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		text += string(b)
+	}
+	return text
 }

@@ -14,10 +14,7 @@ import (
 
 // TestDocumentOfFences: the document shows what the verbs for fences print.
 func TestDocumentOfFences(t *testing.T) {
-	text, err := os.ReadFile("../../docs/reference/fold.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	text := reference(t)
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	for _, args := range [][]string{{"fence", "test", "gen-42"}, {"token", "test"}} {
 		for _, more := range [][]string{nil, {"--json"}} {
@@ -29,7 +26,7 @@ func TestDocumentOfFences(t *testing.T) {
 			if args[0] == "token" {
 				w.ok(t, "fence", "test", "gen-42")
 			}
-			shows(t, string(text), w.ok(t, append(args, more...)...), `"test"`, `"edge"`)
+			shows(t, text, w.ok(t, append(args, more...)...), `"test"`, `"edge"`)
 		}
 	}
 }

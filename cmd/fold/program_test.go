@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"maps"
 	"net"
-	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -457,33 +456,30 @@ func shows(t *testing.T, document, out string, pairs ...string) {
 		out = regexp.MustCompile(v.pattern).ReplaceAllString(out, v.stands)
 	}
 	if !strings.Contains(document, "\n"+out+"```\n") {
-		t.Errorf("docs/reference/fold.md does not show\n%s", out)
+		t.Errorf("docs/reference/fold*.md does not show\n%s", out)
 	}
 }
 
 // TestDocument: the document shows what is printed.
 func TestDocument(t *testing.T) {
-	text, err := os.ReadFile("../../docs/reference/fold.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	text := reference(t)
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	w.put(t, "a", "b", "c")
 	path, _ := w.fold(t, storePebble)
 	w.moveOn(t)
 	for _, args := range [][]string{nil, {"--json"}} {
-		shows(t, string(text), w.explain(t, path, args...).out, path, "/var/lib/node/fold")
+		shows(t, text, w.explain(t, path, args...).out, path, "/var/lib/node/fold")
 	}
 	r := run(t, nil, "repair", "--json")
-	if !strings.Contains(string(text), "\n"+r.out+"```\n") {
-		t.Errorf("docs/reference/fold.md does not show\n%s", r.out)
+	if !strings.Contains(text, "\n"+r.out+"```\n") {
+		t.Errorf("docs/reference/fold*.md does not show\n%s", r.out)
 	}
 	for _, c := range (&program{}).root().Commands() {
-		if name := c.Name(); name != "help" && name != "completion" && !strings.Contains(string(text), "fold "+name) {
+		if name := c.Name(); name != "help" && name != "completion" && !strings.Contains(text, "fold "+name) {
 			t.Errorf("docs/reference/fold.md does not tell of fold %s", name)
 		}
 	}
-	if !strings.Contains(string(text), "NATS_PASSWORD") {
+	if !strings.Contains(text, "NATS_PASSWORD") {
 		t.Error("docs/reference/fold.md does not name the environment")
 	}
 }

@@ -222,16 +222,37 @@ func TestCommandsAreJudged(t *testing.T) {
 	}
 }
 
-var link = regexp.MustCompile(`\]\(([^)#\s]+)(#[^)]*)?\)`)
+var (
+	link        = regexp.MustCompile(`\]\(([^)#\s]*)(?:#([^)]*))?\)`)
+	heading     = regexp.MustCompile(`(?m)^#+ (.*)$`)
+	punctuation = regexp.MustCompile(`[^\w -]`)
+)
 
 func TestLinksLeadSomewhere(t *testing.T) {
+	prose := func(file string) string { return fence.ReplaceAllString(read(t, file), "") }
 	for _, file := range documents(t) {
-		for _, m := range link.FindAllStringSubmatch(read(t, file), -1) {
-			if to := m[1]; !strings.Contains(to, "://") && !exists(path.Join(path.Dir(file), to)) {
+		for _, m := range link.FindAllStringSubmatch(prose(file), -1) {
+			to, anchor := path.Join(path.Dir(file), m[1]), m[2]
+			if m[1] == "" {
+				to = file
+			}
+			switch {
+			case strings.Contains(m[1], "://"):
+			case !exists(to):
 				t.Errorf("%s: there is no %s", file, to)
+			case anchor != "" && !slices.Contains(anchors(prose(to)), anchor):
+				t.Errorf("%s: %s has no heading #%s", file, to, anchor)
 			}
 		}
 	}
+}
+
+// anchors returns the link targets of a page's headings.
+func anchors(text string) (all []string) {
+	for _, m := range heading.FindAllStringSubmatch(text, -1) {
+		all = append(all, strings.ReplaceAll(punctuation.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-"))
+	}
+	return all
 }
 
 // TestProtoBlocksGenerate compiles each proto block, has the plugin generate from it, and compares its messages with

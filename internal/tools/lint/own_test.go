@@ -12,8 +12,7 @@ import (
 	"time"
 )
 
-// TestOwnRepository does what the README tells those who want tables in a repository of their own: its files, its schema
-// under another path, buf generate, and a build of what came out.
+// TestOwnRepository generates and builds the README's schema in another module, with the tutorial's buf configuration.
 func TestOwnRepository(t *testing.T) {
 	home, err := filepath.Abs(root)
 	if err != nil {
@@ -22,9 +21,9 @@ func TestOwnRepository(t *testing.T) {
 	dir := t.TempDir()
 	var schema string
 	files := map[string]string{}
-	for _, b := range blocksOf("README.md", read(t, "README.md")) {
+	for _, b := range append(blocksOf("README.md", read(t, "README.md")), blocksOf(tutorial, read(t, tutorial))...) {
 		switch {
-		case b.lang == "proto":
+		case b.lang == "proto" && b.file == "README.md":
 			schema = regexp.MustCompile(`go_package = ".*"`).ReplaceAllString(b.text, `go_package = "example.com/own/gen/routes/v1;routesv1"`)
 			schema = strings.ReplaceAll(schema, "package routes.v1;", "package own.routes.v1;")
 		case b.lang == "yaml" && strings.Contains(b.text, "modules:"):
@@ -39,7 +38,7 @@ func TestOwnRepository(t *testing.T) {
 	files["go.sum"] = read(t, "go.sum")
 	for name, text := range files {
 		if text == "" {
-			t.Fatalf("README.md has no %s", name)
+			t.Fatalf("the documents have no %s", name)
 		}
 		write(t, filepath.Join(dir, name), text)
 	}

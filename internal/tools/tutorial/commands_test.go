@@ -27,7 +27,7 @@ import (
 // What the stand-ins for commands are told by the environment.
 const (
 	envGo         = "TUTORIAL_GO"          // the path of the real go
-	envRepository = "TUTORIAL_REPOSITORY"  // the path of this repository
+	envRepository = "FOLD"                 // the path of this repository
 	envNATS       = "TUTORIAL_NATS_ADDR"   // a file with the server's address, which is there while the server runs
 	envRouter     = "TUTORIAL_ROUTER_ADDR" // a file with the router's address
 )
@@ -52,64 +52,28 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// goCommand is go, without what asks a module proxy for versions.
+// goCommand runs go, but replaces go mod tidy.
 func goCommand(args []string) error {
-	repository := os.Getenv(envRepository)
-	switch {
-	case len(args) == 3 && args[0] == "get" && args[1] == "-tool":
-		return getTool(repository, args[2])
-	case slices.Equal(args, []string{"mod", "tidy"}):
-		return nil
-	case len(args) > 1 && args[0] == "tool" && args[1] == "buf":
-		return realGo(append([]string{"tool", "-modfile=" + filepath.Join(repository, "tools", "go.mod")}, args[1:]...)...)
+	if slices.Equal(args, []string{"mod", "tidy"}) {
+		return adopt(os.Getenv(envRepository))
 	}
-	return realGo(args...)
-}
-
-func realGo(args ...string) error {
 	cmd := exec.Command(os.Getenv(envGo), args...)
-	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr // buf runs its plugins through go tool
 	return cmd.Run()
 }
 
-// getTool makes a package a tool of the module in the working folder, in the version that this repository has.
-func getTool(repository, tool string) error {
-	path, version, _ := strings.Cut(tool, "@")
-	if inside, ok := strings.CutPrefix(path, module+"/"); ok {
-		if _, err := os.Stat(filepath.Join(repository, inside, "main.go")); err != nil || version != "" {
-			return fmt.Errorf("%s is no program of this repository, or has a version: %w", tool, err)
-		}
-	} else {
-		required, err := requires(filepath.Join(repository, "tools", "go.mod"))
-		if err != nil {
-			return err
-		}
-		i := slices.IndexFunc(required, func(r []string) bool { return strings.HasPrefix(path, r[0]+"/") })
-		if i < 0 || version != "" && required[i][1] != version {
-			return fmt.Errorf("tools/go.mod does not have %s", tool)
-		}
-		if strings.HasSuffix(path, "/buf") {
-			return nil // as it is compiled for the repository; goCommand finds it there
-		}
-	}
-	if err := adopt(repository); err != nil {
-		return err
-	}
-	return realGo("mod", "edit", "-tool="+path)
-}
-
-// adopt has the module in the working folder require what this repository does, and this repository.
+// adopt adds this repository and its requirements to the module in the working directory.
 func adopt(repository string) error {
 	const mod = "go.mod"
 	text, err := os.ReadFile(mod)
-	if err != nil || bytes.Contains(text, []byte("replace")) {
+	if err != nil || bytes.Contains(text, []byte("require")) {
 		return err
 	}
 	required, err := requires(filepath.Join(repository, mod))
 	if err != nil {
 		return err
 	}
-	text = fmt.Appendf(text, "require %s v0.0.0\nreplace %s => %q\n", module, module, repository)
+	text = fmt.Appendf(text, "require %s v0.0.0\n", module)
 	for _, r := range required {
 		text = fmt.Appendf(text, "require %s %s\n", r[0], r[1])
 	}
@@ -139,8 +103,12 @@ func requires(file string) (all [][]string, err error) {
 func natsServer(args []string) error {
 	fs := flag.NewFlagSet("nats-server", flag.ContinueOnError)
 	jetStream, dir := fs.Bool("js", false, ""), fs.String("sd", "", "")
+	host, port := fs.String("a", "0.0.0.0", ""), fs.String("p", "4222", "")
 	if err := fs.Parse(args); err != nil {
 		return err
+	}
+	if addr := *host + ":" + *port; addr != shownNATS {
+		return fmt.Errorf("the page's server listens on %s, want %s", addr, shownNATS)
 	}
 	ended := make(chan os.Signal, 1)
 	signal.Notify(ended, syscall.SIGTERM)

@@ -61,7 +61,9 @@ func (s step) asksOnly() bool {
 	return true
 }
 
-func (s step) compiles() bool { return strings.Contains("\n"+s.commands, "\ngo ") }
+func (s step) compiles() bool {
+	return strings.Contains("\n"+s.commands, "\ngo ") || strings.Contains(s.commands, "buf generate")
+}
 
 func (s step) startsServer() bool { return strings.Contains("\n"+s.commands, "\nnats-server ") }
 

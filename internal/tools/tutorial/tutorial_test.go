@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"syscall"
@@ -24,7 +25,9 @@ const (
 	// folder is the one that the page's first command makes and goes to.
 	folder = "edge"
 	// shownAddr is where the router of the page listens.
-	shownAddr = "127.0.0.1:8080"
+	shownAddr = "127.0.0.1:18080"
+	// shownNATS is the page's NATS server. It avoids the default port, where the reader may have a real one.
+	shownNATS = "127.0.0.1:14222"
 	// compiling and running bound one block.
 	compiling, running = 10 * time.Minute, 2 * time.Minute
 )
@@ -63,6 +66,33 @@ func TestTutorial(t *testing.T) {
 			t.Fatalf("%s:%d: %v\nstandard error:\n%s", page, s.line, err, sh.errors())
 		}
 		t.Logf("line %d: %v", s.line, time.Since(began).Round(time.Millisecond))
+	}
+
+	// A tidy go.mod lists the modules that the reader's packages and tools import.
+	ctx, cancel := context.WithTimeout(t.Context(), running)
+	defer cancel()
+	deps, err := sh.run(ctx, step{commands: "go list -deps ./... tool"})
+	all := strings.Join(deps, "\n")
+	if err != nil || !strings.Contains(all, module+"/cmd/protoc-gen-fold") {
+		t.Fatalf("go list: %v\n%s\n%s", err, all, sh.errors())
+	}
+	if sdk := cloudSDK.FindString(all); sdk != "" {
+		t.Errorf("the reader's module depends on %s", sdk)
+	}
+}
+
+var cloudSDK = regexp.MustCompile(`(?m)^(cloud\.google\.com|google\.golang\.org/api|github\.com/(aws|Azure)|gocloud\.dev)/.*`)
+
+// TestAddresses checks the programs' default addresses, which TestTutorial overrides.
+func TestAddresses(t *testing.T) {
+	var all []string
+	addr := regexp.MustCompile(`"\S*:\d+"`)
+	for _, s := range pageSteps(t) {
+		all = append(all, addr.FindAllString(s.text, -1)...)
+	}
+	want := fmt.Sprintf("%[1]q %[2]q %[1]q", "nats://"+shownNATS, shownAddr)
+	if got := strings.Join(all, " "); got != want {
+		t.Errorf("the programs use %s, want %s", got, want)
 	}
 }
 
@@ -104,7 +134,7 @@ func startShell(t *testing.T, dir string) *shell {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Env = append(os.Environ(),
 		"PATH="+standIns(t)+string(os.PathListSeparator)+os.Getenv("PATH"), "GOFLAGS=", "GOWORK=off",
-		"NATS_URL=nats://"+startProxy(t, sh.nats), "LISTEN=127.0.0.1:0",
+		"EDGE_NATS=nats://"+startProxy(t, sh.nats), "EDGE_LISTEN=127.0.0.1:0",
 		envGo+"="+realGo, envRepository+"="+repository, envNATS+"="+sh.nats, envRouter+"="+sh.router)
 	if sh.stdin, err = cmd.StdinPipe(); err != nil {
 		t.Fatal(err)

@@ -145,12 +145,15 @@ type noKey struct{}
 
 func (noKey) AppendKey(b []byte) ([]byte, error) { return b, nil }
 
-// TestDocs: what docs/guides/schema.md shows of a schema is one. A block without a message is the option of a message that has
-// the fields it names.
+// TestDocs generates code from the schemas in the guides. A block that is only an option is wrapped in a message.
 func TestDocs(t *testing.T) {
-	text, err := os.ReadFile(filepath.Join(root, "docs/guides/schema.md"))
-	if err != nil {
-		t.Fatal(err)
+	var text []byte
+	for _, page := range []string{"schema.md", "adopting.md"} {
+		b, err := os.ReadFile(filepath.Join(root, "docs/guides", page))
+		if err != nil {
+			t.Fatal(err)
+		}
+		text = append(text, b...)
 	}
 	blocks := regexp.MustCompile("(?s)```(?:proto|text)\n(.*?)```").FindAllStringSubmatch(string(text), -1)
 	schemas := 0

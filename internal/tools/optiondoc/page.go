@@ -13,13 +13,12 @@ import (
 
 const optionsFile = "fold/v1/options.proto"
 
-const intro = `<!-- Made of the comments in proto/fold/v1/options.proto by make generate; change it there. -->
+const intro = `<!-- Generated from the comments in proto/fold/v1/options.proto by make generate; change it there. -->
 
 # Options
 
-This page has every option of a schema, with its default, what it does, and what it means for a store that it changes.
-[schema.md](../guides/schema.md) has the rules and examples, [evolution.md](../guides/schema-changes.md) tells more of changes, and
-[tutorial.md](../start.md) has a first table.
+Every schema option, with its default and the effect of changing it. The guides are [Schemas](../guides/schema.md) and
+[Schema changes](../guides/schema-changes.md).
 `
 
 // syntaxPath is where a file's first statement is in its descriptor. The file's own comment stands before it.
@@ -75,7 +74,7 @@ func (w *writer) write() {
 	}
 	w.out.WriteString("\n## When a schema changes\n")
 	w.text(rules)
-	w.out.WriteString("\n## Where options stand\n\n| Option | Of | What it says |\n|---|---|---|\n")
+	w.out.WriteString("\n## Where options go\n\n| Option | On | Meaning |\n|---|---|---|\n")
 	for i := range w.file.Extensions().Len() {
 		x := w.file.Extensions().Get(i)
 		of := strings.ToLower(strings.TrimSuffix(string(x.ContainingMessage().Name()), "Options"))

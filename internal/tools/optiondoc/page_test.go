@@ -67,9 +67,9 @@ Rules:
 - ONE: a rule
   of two lines.
 
-## Where options stand
+## Where options go
 
-| Option | Of | What it says |
+| Option | On | Meaning |
 |---|---|---|
 | ` + "`(fold.v1.table)`" + `, [Table](#table) | a message | Makes a table. |
 

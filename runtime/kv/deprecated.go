@@ -2,6 +2,8 @@ package kv
 
 import "github.com/typedfold/fold/runtime/protocol"
 
+// Incarnation, Owed and Owes remain the defined types: other packages' APIs contain them, and apidiff compares those by name.
+
 // Stood is the former name of Watermark.
 //
 // Deprecated: Use [Watermark].
@@ -10,17 +12,28 @@ type Stood = Watermark
 // Incarnation is the former name of LogIdentity.
 //
 // Deprecated: Use [LogIdentity].
-type Incarnation = LogIdentity
+type Incarnation struct {
+	// CreatedUnixNano is the log's creation time, or 0 if none was recorded.
+	CreatedUnixNano int64
+	// AgeLimit is the lowest Retention.AgeLimit seen since the last watch was opened, in nanoseconds, or 0 for none.
+	AgeLimit int64
+	// Samples holds a few applied messages, newest last. It must not be modified.
+	Samples []Sample
+}
 
 // Owed is the former name of PendingAudit.
 //
 // Deprecated: Use [PendingAudit].
-type Owed = PendingAudit
+type Owed struct {
+	Why AuditReason
+	// At is the highest revision at which an update may have been missed.
+	At uint64
+}
 
 // Owes is the former name of AuditReason.
 //
 // Deprecated: Use [AuditReason].
-type Owes = AuditReason
+type Owes uint8
 
 // OwesIdentity is the former name of AuditIdentity.
 //

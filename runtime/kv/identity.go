@@ -13,14 +13,8 @@ type Sample struct {
 }
 
 // LogIdentity identifies the log that a cursor belongs to. A fold stores it with the cursor.
-type LogIdentity struct {
-	// CreatedUnixNano is the log's creation time, or 0 if none was recorded.
-	CreatedUnixNano int64
-	// AgeLimit is the lowest Retention.AgeLimit seen since the last watch was opened, in nanoseconds, or 0 for none.
-	AgeLimit int64
-	// Samples holds a few applied messages, newest last. It must not be modified.
-	Samples []Sample
-}
+// Its fields are listed under [Incarnation].
+type LogIdentity = Incarnation
 
 const (
 	identityFormat      = 1
@@ -77,7 +71,7 @@ func ParseLogIdentity(b []byte) (LogIdentity, error) {
 }
 
 // AuditReason is a bit set of reasons why a fold may differ from its bucket.
-type AuditReason uint8
+type AuditReason = Owes
 
 const (
 	// AuditIdentity means that a watch resumed without proof that the cursor belongs to the log.
@@ -108,11 +102,8 @@ func (o AuditReason) String() string {
 
 // PendingAudit records that a fold needs an audit. It is committed with the cursor and included in artifacts. The zero
 // value means that none is pending. Values are comparable with ==.
-type PendingAudit struct {
-	Why AuditReason
-	// At is the highest revision at which an update may have been missed.
-	At uint64
-}
+// Its fields are listed under [Owed].
+type PendingAudit = Owed
 
 // Add returns o with the reasons in why added and At raised to at. It returns o unchanged if why is 0.
 func (o PendingAudit) Add(why AuditReason, at uint64) PendingAudit {

@@ -54,6 +54,7 @@ type keyFuncs struct {
 	// keyOf returns m's key, with key-only variables taken from k. If that equals *k, it returns k itself.
 	keyOf    func(m proto.Message, k anyKey) (anyKey, error)
 	fill     func(m proto.Message, k anyKey) error
+	revError func(table string, k, at anyKey, seq uint64) error // returns a *RevError[K]
 	newEntry func(maphash.Seed, anyKey) (hash uint64, e *resident.Entry)
 }
 
@@ -99,6 +100,11 @@ func NewDesc[K Key, V proto.Message](cfg DescConfig[K, V]) *Desc[K, V] {
 			return k, err
 		},
 		fill: func(m proto.Message, k anyKey) error { return cfg.Fill(any(m).(V), *k.(*K)) },
+		revError: func(table string, k, at anyKey, seq uint64) error {
+			e := &RevError[K]{Table: table, Key: *k.(*K)}
+			e.At, _ = revOf[K](at, seq, nil)
+			return e
+		},
 		newEntry: func(seed maphash.Seed, k anyKey) (uint64, *resident.Entry) {
 			e := &residentEntry[K]{key: *k.(*K)}
 			e.entry.Key = &e.key
@@ -143,6 +149,8 @@ func ParseEvent[K Key, V proto.Message](d *Desc[K, V], e RawEntry) (Event[K, V],
 }
 
 // Parse is ParseEvent as a method.
+//
+//go:noinline
 func (d *Desc[K, V]) Parse(e RawEntry) (Event[K, V], *Rejection) {
 	var ev rawEvent
 	rej := d.d.parseEvent(&e, new(K), &ev)

@@ -34,6 +34,8 @@ var ErrNoOld = errors.New("old value not kept")
 
 // Old returns the row's value before this event, or false if there was none. In a hook it may be called until the hook
 // returns, and takes earlier events of the batch into account. In a Watch it requires WithOld.
+//
+//go:noinline
 func (e Event[K, V]) Old() (V, bool, error) {
 	m, err := oldValue(e.old, e.at)
 	v, ok := m.(V)

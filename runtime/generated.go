@@ -185,10 +185,7 @@ func PrefixOf[K Key](k K, tokens int) Prefix[K] {
 
 // ParsedKey consumes the trailing literals and returns k, or r's error, a *Rejection. It is for generated code.
 func ParsedKey[K Key](r *KeyReader, k K, literals ...string) (K, error) {
-	for _, token := range literals {
-		r.Lit(token)
-	}
-	if err := r.End(); err != nil {
+	if err := r.endWith(literals); err != nil {
 		var none K
 		return none, err
 	}
@@ -231,6 +228,8 @@ func (f KeyFiller) Set(value any, path ...int32) KeyFiller {
 func (f KeyFiller) End() error { return f.err }
 
 // DescOf is NewDesc for a table whose values hold their whole key. It is for generated code.
+//
+//go:noinline
 func DescOf[K Key, V proto.Message](parseKey func(string) (K, error), keyOf func(V) (K, error)) *Desc[K, V] {
 	return NewDesc(DescConfig[K, V]{ParseKey: parseKey, KeyOf: keyOf})
 }

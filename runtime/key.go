@@ -318,6 +318,13 @@ func (r *KeyReader) End() error {
 	return nil
 }
 
+func (r *KeyReader) endWith(literals []string) error {
+	for _, token := range literals {
+		r.Lit(token)
+	}
+	return r.End()
+}
+
 func (r *KeyReader) next() (string, bool) {
 	if r.ended {
 		r.tooFew()

@@ -20,6 +20,8 @@ func (t *Table[K, V]) At(s *Snapshot) *Table[K, V] {
 }
 
 // Get returns the row at k as a new message, or false if there is none.
+//
+//go:noinline
 func (t *Table[K, V]) Get(ctx context.Context, k K) (V, bool, error) {
 	r := t.v.reader()
 	*r.key.(*K) = k
@@ -29,6 +31,8 @@ func (t *Table[K, V]) Get(ctx context.Context, k K) (V, bool, error) {
 }
 
 // GetRow returns the row at k with its revision and time, or false if there is none.
+//
+//go:noinline
 func (t *Table[K, V]) GetRow(ctx context.Context, k K) (Row[K, V], bool, error) {
 	r := t.v.reader()
 	*r.key.(*K) = k
@@ -37,6 +41,8 @@ func (t *Table[K, V]) GetRow(ctx context.Context, k K) (Row[K, V], bool, error) 
 
 // GetInto resets dst and decodes the row at k into it, allocating only for the message's fields. If there is no row, it
 // returns false and leaves dst unchanged.
+//
+//go:noinline
 func (t *Table[K, V]) GetInto(ctx context.Context, k K, dst V) (bool, error) {
 	r := t.v.reader()
 	*r.key.(*K) = k
@@ -44,6 +50,8 @@ func (t *Table[K, V]) GetInto(ctx context.Context, k K, dst V) (bool, error) {
 }
 
 // Has reports whether there is a row at k, without decoding it.
+//
+//go:noinline
 func (t *Table[K, V]) Has(ctx context.Context, k K) (bool, error) {
 	r := t.v.reader()
 	*r.key.(*K) = k
@@ -53,6 +61,8 @@ func (t *Table[K, V]) Has(ctx context.Context, k K) (bool, error) {
 // Peek returns the row at k from memory, without I/O or allocation. The message is shared and must not be changed. Peek
 // panics before Start, on a table returned by At, and on one registered without Resident, where false could be a wrong
 // answer.
+//
+//go:noinline
 func (t *Table[K, V]) Peek(k K) (V, bool) {
 	s := t.v.t
 	if s.residents == nil || t.v.snap != nil || !s.ready.Load() {
@@ -63,16 +73,22 @@ func (t *Table[K, V]) Peek(k K) (V, bool) {
 }
 
 // List yields the rows of a prefix in key order.
+//
+//go:noinline
 func (t *Table[K, V]) List(ctx context.Context, p Prefix[K], opts ...ReadOption) iter.Seq2[Row[K, V], error] {
 	return rowsOf[K, V](t.v.list(ctx, p.raw, opts))
 }
 
 // Range yields the rows between two bounds in key order. It yields an error if a key encoding does not preserve order.
+//
+//go:noinline
 func (t *Table[K, V]) Range(ctx context.Context, lo, hi Bound[K], opts ...ReadOption) iter.Seq2[Row[K, V], error] {
 	return rowsOf[K, V](t.v.between(ctx, &lo.key, lo.kind, &hi.key, hi.kind, opts))
 }
 
 // Keys yields the keys of a prefix in order, and decodes no values.
+//
+//go:noinline
 func (t *Table[K, V]) Keys(ctx context.Context, p Prefix[K], opts ...ReadOption) iter.Seq2[K, error] {
 	q := t.v.list(ctx, p.raw, opts)
 	q.keysOnly = true
@@ -82,21 +98,29 @@ func (t *Table[K, V]) Keys(ctx context.Context, p Prefix[K], opts ...ReadOption)
 }
 
 // First returns the first row of a prefix.
+//
+//go:noinline
 func (t *Table[K, V]) First(ctx context.Context, p Prefix[K]) (Row[K, V], bool, error) {
 	return oneRow[K, V](t.v.nearest(ctx, p.raw, nil, false))
 }
 
 // Last returns the last row of a prefix.
+//
+//go:noinline
 func (t *Table[K, V]) Last(ctx context.Context, p Prefix[K]) (Row[K, V], bool, error) {
 	return oneRow[K, V](t.v.nearest(ctx, p.raw, nil, true))
 }
 
 // Ceil returns the first row of a prefix whose key is at or after k.
+//
+//go:noinline
 func (t *Table[K, V]) Ceil(ctx context.Context, p Prefix[K], k K) (Row[K, V], bool, error) {
 	return oneRow[K, V](t.v.nearest(ctx, p.raw, &k, false))
 }
 
 // Floor returns the last row of a prefix whose key is at or before k.
+//
+//go:noinline
 func (t *Table[K, V]) Floor(ctx context.Context, p Prefix[K], k K) (Row[K, V], bool, error) {
 	return oneRow[K, V](t.v.nearest(ctx, p.raw, &k, true))
 }
@@ -120,6 +144,8 @@ func (t *Table[K, V]) Rejected(ctx context.Context) iter.Seq2[*Rejection, error]
 // after it is committed. It ends with the context's error, with ErrLagged if the caller is too slow, or with ErrStopped
 // when the fold stops. Changes committed before the iteration begins are left out; see WithInitial. A table returned by At
 // can't be watched.
+//
+//go:noinline
 func (t *Table[K, V]) Watch(ctx context.Context, prefixes []Prefix[K], opts ...WatchOption) iter.Seq2[Event[K, V], error] {
 	w := t.v.newWatch(opts)
 	for i := range prefixes {

@@ -21,18 +21,14 @@ var (
 
 // writer is a Writer or a KeyedWriter without type parameters.
 type writer struct {
-	bucket   kv.Bucket
-	desc     *desc
-	o        writerOptions
-	fence    *fencing
-	revError revErrorFunc
+	bucket kv.Bucket
+	desc   *desc
+	o      writerOptions
+	fence  *fencing
 }
 
-// revErrorFunc returns a *RevError[K].
-type revErrorFunc func(table string, k, at anyKey, seq uint64) error
-
-func newWriter(b Bucket, d *desc, opts []WriterOption, revError revErrorFunc) *writer {
-	w := &writer{bucket: b, desc: d, revError: revError}
+func newWriter(b Bucket, d *desc, opts []WriterOption) *writer {
+	w := &writer{bucket: b, desc: d}
 	for _, opt := range opts {
 		if opt != nil {
 			opt.applyWriter(&w.o)
@@ -110,7 +106,7 @@ func (w *writer) putOp(kind kv.BatchKind, k anyKey, m proto.Message, at anyKey, 
 // expect returns the version for a conditional write of k, or a *RevError if the revision is not one of k.
 func (w *writer) expect(k, at anyKey, seq uint64) (kv.Version, error) {
 	if seq == 0 || reflect.TypeOf(at) != reflect.TypeOf(k) || !w.desc.equalKeys(k, at) {
-		return kv.Version{}, w.revError(w.name(), k, at, seq)
+		return kv.Version{}, w.desc.revError(w.name(), k, at, seq)
 	}
 	return kv.Revision(seq), nil
 }

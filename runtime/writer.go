@@ -56,22 +56,28 @@ type Writer[K Key, V proto.Message] struct{ w *writer }
 //
 //go:noinline
 func NewWriter[K Key, V proto.Message](b Bucket, d *Desc[K, V], opts ...WriterOption) *Writer[K, V] {
-	return &Writer[K, V]{newWriter(b, &d.d, opts, newRevError[K])}
+	return &Writer[K, V]{newWriter(b, &d.d, opts)}
 }
 
 // Create writes the row, or returns an *ExistsError if it exists. A row that was deleted or has aged out of the bucket
 // does not exist.
+//
+//go:noinline
 func (w *Writer[K, V]) Create(ctx context.Context, v V) (Rev[K], error) {
 	return revOf[K](w.w.write(ctx, kv.BatchCreate, nil, v, nil, 0))
 }
 
 // Put writes the row unconditionally.
+//
+//go:noinline
 func (w *Writer[K, V]) Put(ctx context.Context, v V) (Rev[K], error) {
 	return revOf[K](w.w.write(ctx, kv.BatchPut, nil, v, nil, 0))
 }
 
 // Update writes the row if its current revision is at. Otherwise it writes nothing and returns a *ConflictError. For a
 // revision of another key it returns a *RevError without contacting the server.
+//
+//go:noinline
 func (w *Writer[K, V]) Update(ctx context.Context, v V, at Rev[K]) (Rev[K], error) {
 	return revOf[K](w.w.write(ctx, kv.BatchUpdate, nil, v, &at.key, at.seq))
 }
@@ -83,6 +89,7 @@ type RevError[K Key] struct {
 	At    Rev[K]
 }
 
+//go:noinline
 func (e *RevError[K]) Error() string {
 	return revErrorText(e.Table, KeyString(e.Key), KeyString(e.At.key), e.At.seq)
 }
@@ -93,12 +100,6 @@ func revErrorText(table, key, atKey string, seq uint64) string {
 		return fmt.Sprintf("table %s: key %q: no revision given; use Create or Put", table, key)
 	}
 	return fmt.Sprintf("table %s: cannot write key %q at revision %d of key %q", table, key, seq, atKey)
-}
-
-//go:noinline
-func newRevError[K Key](table string, k, at anyKey, seq uint64) error {
-	rev, _ := revOf[K](at, seq, nil)
-	return &RevError[K]{Table: table, Key: *k.(*K), At: rev}
 }
 
 // revOf returns a typed revision. Its key is zero unless k is a *K.
@@ -145,6 +146,8 @@ func (w *Writer[K, V]) Delete(ctx context.Context, k K, opts ...DeleteOption) er
 //
 // f receives the current value and true, or an empty message and false. It may change and return its argument. The
 // result's key must be k. Only the result is validated, so Mutate can correct an invalid value.
+//
+//go:noinline
 func (w *Writer[K, V]) Mutate(ctx context.Context, k K, f func(V, bool) (V, error)) (Rev[K], error) {
 	return revOf[K](w.w.mutate(ctx, &k, func(m any, exists bool) (proto.Message, error) { return f(m.(V), exists) }))
 }

@@ -18,6 +18,9 @@ const (
 
 // logState holds the settings and the identity of the log that the cursor belongs to. Each flush commits the identity.
 type logState struct {
+	// keysAtOpen is the log's key count when the last watch opened, until the purge detector takes it.
+	keysAtOpen atomic.Uint64
+
 	markers atomic.Pointer[protocol.MarkerRules] // as last read
 	evicts  atomic.Bool                          // the log could evict current values when the last watch opened, or at a poll since
 
@@ -52,6 +55,7 @@ func (l *logState) opened(i kv.LogInfo) {
 	l.evicts.Store(i.Retention.EvictsCurrentValues)
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.keysAtOpen.Store(i.Subjects)
 	if l.identity.CreatedUnixNano == 0 {
 		l.identity.CreatedUnixNano = i.Created.UnixNano()
 	}

@@ -66,7 +66,7 @@ func (d *purgeDetector) check() error {
 		return err
 	}
 	if keeps {
-		signs.KeysBefore, signs.Keys = d.keys, info.Subjects
+		signs.KeysBefore, signs.Keys = max(d.keys, f.log.keysAtOpen.Swap(0)), info.Subjects
 		signs.RemovedAudited, signs.Removed = d.removed, info.Last-info.Messages
 	}
 	d.keys = signs.Keys

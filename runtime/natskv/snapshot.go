@@ -9,7 +9,7 @@ const (
 	// snapshotReply is the last token of the reply subject of a snapshot's requests.
 	snapshotReply = ".snapshot"
 	// snapshotHeartbeat also wakes the consumer, which pauses at each listed message that was removed meanwhile.
-	snapshotHeartbeat = 100 * time.Millisecond
+	snapshotHeartbeat = 5 * time.Millisecond
 	// messageOverhead estimates the bytes of a delivery without its value.
 	messageOverhead = 256
 )

@@ -189,7 +189,7 @@ func TestWatchAppliedAllocations(t *testing.T) {
 		}
 	}}
 	go func() {
-		_, err := fold.WatchApplied(ctx, c, func(u *kv.Update) (uint64, bool) { return u.Version.Rank(), true }, func(context.Context, []uint64) error { return nil })
+		_, err := fold.WatchApplied(ctx, c, func(u *kv.Update) (uint64, bool) { return u.Version.Seq(), true }, func(context.Context, []uint64) error { return nil })
 		ended <- err
 	}()
 	<-warm

@@ -115,7 +115,7 @@ func (b *Batch) Commit(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("commit batch: %w", err)
 	}
-	b.committed, b.last = true, version.Rank()
+	b.committed, b.last = true, version.Seq()
 	return nil
 }
 

@@ -81,7 +81,7 @@ func TestBatchAcrossTables(t *testing.T) {
 		sessions.DeleteIn(next, s.Key, fold.At(s.Rev), fold.Purge())
 		next.Match(b.Revision())
 		commit(t, next)
-		if e := entry(t, log, s.Key.String()); e.Op != kv.OpPurge || e.Version.Rank() != 8 {
+		if e := entry(t, log, s.Key.String()); e.Op != kv.OpPurge || e.Version.Seq() != 8 {
 			t.Errorf("after the purge: %+v", e)
 		}
 	})
@@ -127,7 +127,7 @@ func TestBatchIsAllOrNothing(t *testing.T) {
 		if _, has := w.RevIn(b, routeKey("t", "b")); has || b.Revision().Seq() != 0 {
 			t.Errorf("%s: a batch that failed has revisions", name)
 		}
-		if got := log.Retained(); len(got) != 1 || got[0].Version.Rank() != second.Seq() {
+		if got := log.Retained(); len(got) != 1 || got[0].Version.Seq() != second.Seq() {
 			t.Errorf("%s: the log holds %v", name, got)
 		}
 	}

@@ -129,7 +129,7 @@ func (c *dealers) read(client, row int) answered {
 		if rej != nil {
 			c.t.Error(rej)
 		}
-		return answered{outcome: outcome{verdict: "ok", value: v.New.GetNodeId(), rev: e.Version.Rank()}}
+		return answered{outcome: outcome{verdict: "ok", value: v.New.GetNodeId(), rev: e.Version.Seq()}}
 	})
 }
 
@@ -225,7 +225,7 @@ func (c *dealers) checkFold(t *testing.T, node *tables) {
 			t.Fatal(err)
 		}
 		row, ok, err := node.routes.GetRow(bounded(t), routeKey("t", key))
-		if err != nil || ok == e.IsTombstone() || ok && row.Rev.Seq() != e.Version.Rank() {
+		if err != nil || ok == e.IsTombstone() || ok && row.Rev.Seq() != e.Version.Seq() {
 			t.Errorf("row %s is %+v, %v, %v, the bucket has %+v", key, row, ok, err, e)
 		}
 	}

@@ -102,7 +102,7 @@ func (c *codec) reject(u *kv.Update, code RejectCode, err error) *Rejection {
 	if rej, _ := errors.AsType[*Rejection](err); rej != nil {
 		out = *rej
 	}
-	out.Table, out.Key, out.Revision = c.Name, u.Key, u.Version.Rank()
+	out.Table, out.Key, out.Revision = c.Name, u.Key, u.Version.Seq()
 	return &out
 }
 

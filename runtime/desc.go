@@ -161,7 +161,7 @@ func (d *Desc[K, V]) Parse(e RawEntry) (Event[K, V], *Rejection) {
 func (d *desc) parseEvent(u *kv.Update, k anyKey, ev *rawEvent) *Rejection {
 	c, err := d.compile()
 	if err != nil {
-		return &Rejection{Code: KeyNoPattern, Key: u.Key, Revision: u.Version.Rank(), Err: err}
+		return &Rejection{Code: KeyNoPattern, Key: u.Key, Revision: u.Version.Seq(), Err: err}
 	}
 	m, rej := c.parse(u, k)
 	if rej == nil {

@@ -94,7 +94,7 @@ func TestEndToEnd(t *testing.T) {
 			t.Fatalf("row %+v %v", row, ok)
 		}
 		var ce *fold.ConflictError
-		if _, err := w.Update(ctx, route("t", "new.example", "x"), fold.NewRev(routeKey("t", "new.example"), 1)); !errors.As(err, &ce) || ce.Current.Rank() != rev.Seq() {
+		if _, err := w.Update(ctx, route("t", "new.example", "x"), fold.NewRev(routeKey("t", "new.example"), 1)); !errors.As(err, &ce) || ce.Current.Seq() != rev.Seq() {
 			t.Fatalf("update at an old revision: %v", err)
 		}
 		if err := w.Delete(ctx, routeKey("t", "new.example"), fold.At(rev)); err != nil {

@@ -69,7 +69,7 @@ type rawEvent struct {
 }
 
 func newRawEvent(u *kv.Update, op Op, k anyKey, m proto.Message) rawEvent {
-	return rawEvent{op: op, reason: u.Reason, key: k, value: m, seq: u.Version.Rank(), time: u.Time()}
+	return rawEvent{op: op, reason: u.Reason, key: k, value: m, seq: u.Version.Seq(), time: u.Time()}
 }
 
 //go:noinline

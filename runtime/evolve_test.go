@@ -485,8 +485,8 @@ func TestEvolveAgedOut(t *testing.T) {
 		for _, c := range []struct {
 			before *itemSchema
 			evicts bool
-			owes   kv.Owes
-		}{{v["plain"], false, 0}, {v["plain"], true, kv.OwesListing}, {nil, true, kv.OwesListing}, {v["mirror"], true, 0}, {v["smallmirror"], true, 0}} {
+			owes   kv.AuditReason
+		}{{v["plain"], false, 0}, {v["plain"], true, kv.AuditListing}, {nil, true, kv.AuditListing}, {v["mirror"], true, 0}, {v["smallmirror"], true, 0}} {
 			log, dir := newLog(), t.TempDir()
 			log.Set("anchor", "")
 			log.Set("item.a", itemProto("a", 1, "good", 0))
@@ -501,7 +501,7 @@ func TestEvolveAgedOut(t *testing.T) {
 			l.end()
 			l = begin(t, b, dir, log, v["mirror"], lifeOptions{})
 			owed, err := store.OwedOf(l.store)
-			if err != nil || owed.Why&kv.OwesListing != c.owes {
+			if err != nil || owed.Why&kv.AuditListing != c.owes {
 				t.Errorf("%v, evicts %v: owes %v (%v), want %v", c.before, c.evicts, owed, err, c.owes)
 			}
 			l.end()

@@ -114,10 +114,10 @@ func TestEvolveArtifactAgedOut(t *testing.T) {
 	for _, c := range []struct {
 		exporter, node string
 		evicted        bool
-		owes           kv.Owes
+		owes           kv.AuditReason
 	}{
-		{"plain", "mirror", true, kv.OwesListing}, {"plain", "mirror", false, 0}, {"mirror", "mirror", true, 0}, {"mirror", "plain", true, 0},
-		{"", "mirror", true, kv.OwesListing}, {"", "plain", true, 0},
+		{"plain", "mirror", true, kv.AuditListing}, {"plain", "mirror", false, 0}, {"mirror", "mirror", true, 0}, {"mirror", "plain", true, 0},
+		{"", "mirror", true, kv.AuditListing}, {"", "plain", true, 0},
 	} {
 		s := openStore(t, backends[0], t.TempDir())
 		batch := store.Batch{}

@@ -85,7 +85,7 @@ func (m evolvedModel) check(l *life) {
 		case !ok && k.unsure && !fresh:
 		case !ok:
 			l.t.Errorf("%v: key %s has no row, want revision %v", l.of, key, k.accepted.Version)
-		case !strings.Contains(row, fmt.Sprintf("@%d", k.accepted.Version.Rank())) || strings.Contains(row, "stale") == fresh:
+		case !strings.Contains(row, fmt.Sprintf("@%d", k.accepted.Version.Seq())) || strings.Contains(row, "stale") == fresh:
 			l.t.Errorf("%v: key %s has row %s, want revision %v, stale %v", l.of, key, row, k.accepted.Version, !fresh)
 		}
 	}
@@ -145,9 +145,9 @@ func TestEvolveRandomHistories(t *testing.T) {
 					l.caughtUp() // each message by itself, also those that the log keeps no history of
 					all := log.Retained()
 					last := all[len(all)-1]
-					if last.Version.Rank() > uint64(seen) {
+					if last.Version.Seq() > uint64(seen) {
 						m.apply(s, []kv.Update{last})
-						seen = int(last.Version.Rank())
+						seen = int(last.Version.Seq())
 					}
 				}
 				if s != nil {

@@ -337,22 +337,22 @@ func TestExplainAudit(t *testing.T) {
 	for name, c := range map[string]struct {
 		limits  kvtest.Limits
 		bend    func(t *testing.T, f *stoppedFold)
-		owed    kv.Owes
+		owed    kv.AuditReason
 		verdict fold.AuditVerdict
 		deletes uint64
 	}{
 		"NothingOwed": {verdict: fold.AuditNone, bend: func(*testing.T, *stoppedFold) {}},
-		"Settles": {owed: kv.OwesMarkers, verdict: fold.AuditSettles, deletes: 1, bend: func(_ *testing.T, f *stoppedFold) {
+		"Settles": {owed: kv.AuditMarkers, verdict: fold.AuditSettles, deletes: 1, bend: func(_ *testing.T, f *stoppedFold) {
 			f.log.RemoveMessage(4)
 		}},
-		"Unproven": {owed: kv.OwesMarkers, verdict: fold.AuditUnproven, limits: kvtest.Limits{Evicts: true}, bend: func(_ *testing.T, f *stoppedFold) {
+		"Unproven": {owed: kv.AuditMarkers, verdict: fold.AuditUnproven, limits: kvtest.Limits{Evicts: true}, bend: func(_ *testing.T, f *stoppedFold) {
 			f.log.EvictTo(3)
 		}},
-		"Behind": {owed: kv.OwesMarkers, verdict: fold.AuditBehind, bend: func(t *testing.T, f *stoppedFold) { f.write(t, "h") }},
-		"BehindMeanwhile": {owed: kv.OwesMarkers, verdict: fold.AuditBehind, bend: func(_ *testing.T, f *stoppedFold) {
+		"Behind": {owed: kv.AuditMarkers, verdict: fold.AuditBehind, bend: func(t *testing.T, f *stoppedFold) { f.write(t, "h") }},
+		"BehindMeanwhile": {owed: kv.AuditMarkers, verdict: fold.AuditBehind, bend: func(_ *testing.T, f *stoppedFold) {
 			f.log.Inject(kvtest.Fault{At: kvtest.PointList, Do: func(l *kvtest.Log) { l.Set("route.t.h", "") }})
 		}},
-		"Contradicts": {owed: kv.OwesMarkers, verdict: fold.AuditContradicts, bend: func(t *testing.T, f *stoppedFold) {
+		"Contradicts": {owed: kv.AuditMarkers, verdict: fold.AuditContradicts, bend: func(t *testing.T, f *stoppedFold) {
 			s := openStore(t, f.b, f.dir)
 			u := kv.Update{Key: "route.t.a", Op: kv.OpDelete}
 			if err := errors.Join(s.Apply(bounded(t), &store.Batch{Updates: []kv.Update{u}}, s.Cursor()), s.Close()); err != nil {
@@ -363,7 +363,7 @@ func TestExplainAudit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f := stopped(t, backends[0], c.limits)
 			s := openStore(t, f.b, f.dir)
-			setMeta(t, s, store.MetaOwed, kv.Owed{}.Add(c.owed, 5).AppendBytes(nil))
+			setMeta(t, s, store.MetaOwed, kv.PendingAudit{}.Add(c.owed, 5).AppendBytes(nil))
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
 			}

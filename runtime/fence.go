@@ -116,7 +116,7 @@ func Fence(ctx context.Context, b Bucket, token string) (Seq, error) {
 	if err != nil {
 		return 0, fmt.Errorf("fence: %w", err)
 	}
-	return Seq(last.Rank()), nil
+	return Seq(last.Seq()), nil
 }
 
 func installFence(ctx context.Context, b Bucket, token string) (kv.Version, error) {

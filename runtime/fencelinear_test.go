@@ -128,7 +128,7 @@ func (c *fencers) write(client int, b fold.Bucket, w ft.RouteWriter, token strin
 		if err != nil {
 			return 0, err
 		}
-		rev, err := w.Update(ctx, row, fold.NewRev(routeKey("t", row.GetDomain()), e.Version.Rank()))
+		rev, err := w.Update(ctx, row, fold.NewRev(routeKey("t", row.GetDomain()), e.Version.Seq()))
 		return rev.Seq(), err
 	})
 }

@@ -192,7 +192,7 @@ func (c *clerks) perform(a act) outcome {
 		} else {
 			v, err = c.bucket.Update(ctx, raw, []byte(marshal(c.t, value)), kv.Revision(a.at), kv.PutOptions{})
 		}
-		return told(v.Rank(), err)
+		return told(v.Seq(), err)
 	}
 	return told(rev.Seq(), err)
 }

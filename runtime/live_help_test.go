@@ -93,7 +93,7 @@ func (l *live) del(t *testing.T, domain string) uint64 {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return v.Rank()
+	return v.Seq()
 }
 
 // putRaw writes any key.
@@ -103,7 +103,7 @@ func (l *live) putRaw(t *testing.T, key, value string) uint64 {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return v.Rank()
+	return v.Seq()
 }
 
 // purgeMarkers removes every delete marker, however young, with the client's own call.

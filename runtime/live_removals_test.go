@@ -106,7 +106,7 @@ func TestOldRevisionsAreNotApplied(t *testing.T) {
 	defer cancel()
 	var got []uint64
 	_, err := fold.WatchApplied(ctx, fold.WatchConfig{Watcher: script, Logger: quiet},
-		func(u *kv.Update) (uint64, bool) { return u.Version.Rank(), true },
+		func(u *kv.Update) (uint64, bool) { return u.Version.Seq(), true },
 		func(_ context.Context, revs []uint64) error {
 			if got = append(got, revs...); slices.Contains(got, 8) {
 				cancel()

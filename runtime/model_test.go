@@ -79,7 +79,7 @@ func verdict[K fold.Key, V proto.Message](parse func(fold.RawEntry) (fold.Event[
 func (m model) raw() map[string]uint64 {
 	out := map[string]uint64{}
 	for key, k := range m {
-		out[key] = k.newest.Version.Rank()
+		out[key] = k.newest.Version.Seq()
 	}
 	return out
 }

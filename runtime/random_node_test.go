@@ -48,7 +48,7 @@ func (n *node) start() error {
 	n.store = &faultStore{Store: s}
 	kept := n.received[:0]
 	for _, u := range n.received {
-		if u.Version.Rank() <= s.Cursor().Revision() {
+		if u.Version.Seq() <= s.Cursor().Revision() {
 			kept = append(kept, u)
 		}
 	}

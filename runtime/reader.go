@@ -167,7 +167,7 @@ func (r *reader) read(g store.Getter, space store.Space, f func([]byte) error) (
 
 // setRow makes an accepted record of r.key the current row.
 func (r *reader) setRow(rec *store.Record) error {
-	r.seq, r.time, r.stale = rec.Version.Rank(), (&kv.Update{UnixNano: rec.UnixNano}).Time(), nil
+	r.seq, r.time, r.stale = rec.Version.Seq(), (&kv.Update{UnixNano: rec.UnixNano}).Time(), nil
 	if r.keysOnly {
 		return nil
 	}

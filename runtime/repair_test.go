@@ -19,7 +19,7 @@ func createdIn(t *testing.T, b *store.Batch) int64 {
 		if string(op.Key) != string(store.MetaKey(store.MetaLog)) {
 			continue
 		}
-		i, err := kv.ParseIncarnation(op.Value)
+		i, err := kv.ParseLogIdentity(op.Value)
 		if err != nil {
 			t.Error(err)
 		}

@@ -65,7 +65,7 @@ func (k *tableSink) fits(artifact store.Snapshot) (repair.Fit, error) {
 	conflicts, agedOut, err := migrate.Compare(context.Background(), artifact, migrationTables(k.tables))
 	fit := repair.Fit{Refused: schemaErrors(conflicts)}
 	if agedOut {
-		fit.Owes = kv.OwesListing
+		fit.Owes = kv.AuditListing
 	}
 	return fit, err
 }

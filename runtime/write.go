@@ -152,7 +152,7 @@ func (w *writer) send(ctx context.Context, k anyKey, op kv.BatchOp) (anyKey, uin
 	if err != nil {
 		return nil, 0, fmt.Errorf("write %s: %w", w.name(), err)
 	}
-	return k, version.Rank(), nil
+	return k, version.Seq(), nil
 }
 
 func (w *writer) delete(ctx context.Context, k anyKey, opts []DeleteOption) error {

@@ -332,7 +332,7 @@ func TestMutateCountsEveryIncrement(t *testing.T) {
 	wg.Wait()
 	e := entry(t, log, "route.t.n")
 	var v foldtestv1.Route
-	if err := proto.Unmarshal(e.Value, &v); err != nil || v.Port != writers*each || e.Version.Rank() != writers*each {
+	if err := proto.Unmarshal(e.Value, &v); err != nil || v.Port != writers*each || e.Version.Seq() != writers*each {
 		t.Errorf("counted to %d at revision %v (%v), want %d", v.Port, e.Version, err, writers*each)
 	}
 }
@@ -348,7 +348,7 @@ func TestMutateBounds(t *testing.T) {
 		return v, nil
 	})
 	var conflict *fold.ConflictError
-	if !errors.As(err, &conflict) || calls != 3 || !strings.Contains(err.Error(), "lost 3 races") || conflict.Current.Rank() != 4 {
+	if !errors.As(err, &conflict) || calls != 3 || !strings.Contains(err.Error(), "lost 3 races") || conflict.Current.Seq() != 4 {
 		t.Errorf("after %d calls: %v", calls, err)
 	}
 	log.ClearFaults()
@@ -409,7 +409,7 @@ func TestMutatePassesErrorsThrough(t *testing.T) {
 	if _, err := w.Mutate(ctx, routeKey("t", "a"), func(*foldtestv1.Route, bool) (*foldtestv1.Route, error) { return route("t", "a", "1"), nil }); !errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("an answer that is lost: %v", err)
 	}
-	if e := entry(t, log, "route.t.a"); e.Version.Rank() != 3 {
+	if e := entry(t, log, "route.t.a"); e.Version.Seq() != 3 {
 		t.Errorf("a write of unknown outcome was done again: %+v", e)
 	}
 }

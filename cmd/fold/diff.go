@@ -144,7 +144,7 @@ func (r *rows) next() error {
 	return nil
 }
 
-func (r *rows) revision() uint64 { return r.rec.Version.Rank() }
+func (r *rows) revision() uint64 { return r.rec.Version.Seq() }
 
 func (d *difference) compare(ctx context.Context, as, bs store.Getter, most uint64, prog *progress) (err error) {
 	a, err := rowsOf(as)

@@ -52,7 +52,7 @@ type logFacts struct {
 	Samples  int   `json:"samples"`
 }
 
-func logOf(i kv.Incarnation) *logFacts {
+func logOf(i kv.LogIdentity) *logFacts {
 	if i.CreatedUnixNano == 0 {
 		return nil
 	}
@@ -77,8 +77,8 @@ type pendingAudit struct {
 	UpTo uint64 `json:"up_to,string"`
 }
 
-func pendingAuditOf(o kv.Owed) *pendingAudit {
-	if o == (kv.Owed{}) {
+func pendingAuditOf(o kv.PendingAudit) *pendingAudit {
+	if o == (kv.PendingAudit{}) {
 		return nil
 	}
 	return &pendingAudit{Why: o.Why.String(), UpTo: o.At}

@@ -109,7 +109,7 @@ func TestInspectTellsMemoAndDebt(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	owed := kv.Owed{}.Add(kv.OwesMarkers, 1<<60)
+	owed := kv.PendingAudit{}.Add(kv.AuditMarkers, 1<<60)
 	c := kv.CursorAt(1<<60 + 1)
 	c.SeenEvicting, c.WrittenAt = true, 1767323045000
 	b := &store.Batch{Ops: []store.Op{{Key: store.MetaKey(store.MetaOwed), Value: owed.AppendBytes(nil)}}}

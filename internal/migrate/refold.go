@@ -198,7 +198,7 @@ func (r *refold) end() error {
 	if err != nil {
 		return err
 	}
-	owed = owed.Add(kv.OwesListing, cursor.Revision())
+	owed = owed.Add(kv.AuditListing, cursor.Revision())
 	r.Log.Warn("fold: table now drops aged-out rows, but may still hold some that aged out earlier", "table", r.progress.Table)
 	r.op(store.Op{Key: store.MetaKey(store.MetaOwed), Value: owed.AppendBytes(nil)})
 	return nil

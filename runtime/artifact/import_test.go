@@ -222,7 +222,7 @@ func attacks(t *testing.T, secret string) map[string]struct {
 		"another log":      {says(func(m *Manifest) { m.Log.CreatedUnixNano++ }), nil, "log"},
 		"another age":      {says(func(m *Manifest) { m.Log.AgeLimit++ }), nil, "age limit"},
 		"another sample":   {says(func(m *Manifest) { m.Log.Samples[0].Revision++ }), nil, "log"},
-		"nothing owed":     {says(func(m *Manifest) { m.Owed = kv.Owed{} }), nil, "pending audit"},
+		"nothing owed":     {says(func(m *Manifest) { m.Owed = kv.PendingAudit{} }), nil, "pending audit"},
 		"another schema":   {says(func(m *Manifest) { m.Schemas = map[string]string{"x.v1.Host": ""} }), nil, "schema"},
 		"another backend":  {says(func(m *Manifest) { m.Backend = "fjall" }), store.ErrFormat, "fjall"},
 		"a newer format":   {says(func(m *Manifest) { m.Format += "0" }), store.ErrFormat, "format"},

@@ -62,8 +62,8 @@ type Manifest struct {
 	Bucket string
 	// Log is the source log's identity and Owed the pending audit. They are zero if not recorded,
 	// as before schema 3.
-	Log  kv.Incarnation
-	Owed kv.Owed
+	Log  kv.LogIdentity
+	Owed kv.PendingAudit
 	// Schemas are the schema records of the fold's tables, by the message's full name.
 	Schemas map[string]string
 

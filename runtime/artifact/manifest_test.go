@@ -72,7 +72,7 @@ func three(t *testing.T) Manifest {
 	return Manifest{
 		Backend: "pebble", Format: "pebble-24", Cursor: kv.Cursor{Version: kv.Revision(42), SeenEvicting: true, WrittenAt: 1},
 		Created: time.Unix(1_700_000_000, 999), Bucket: "hosts", Scope: scope, HasScope: true, Log: testLog,
-		Owed: kv.Owed{Why: kv.OwesIdentity | kv.OwesMarkers, At: 7}, Schemas: map[string]string{"x.v1.Host": "key: n.{id} <&>\n"},
+		Owed: kv.PendingAudit{Why: kv.AuditIdentity | kv.AuditMarkers, At: 7}, Schemas: map[string]string{"x.v1.Host": "key: n.{id} <&>\n"},
 		Files: []File{{Path: "data/sub/a", Hash: h.Files[0].Hash}, {Path: "data/000002.sst", Size: 9007199254740993, Hash: h.Files[0].Hash}},
 	}
 }

@@ -332,7 +332,7 @@ func (p *parser) scope(m *Manifest) error {
 // maxSamples is far more than a fold records.
 const maxSamples = 64
 
-func (p *parser) log(i *kv.Incarnation) error {
+func (p *parser) log(i *kv.LogIdentity) error {
 	sample := func() error {
 		if len(i.Samples) == maxSamples {
 			return fmt.Errorf("more than %d samples", maxSamples)
@@ -359,13 +359,13 @@ func (p *parser) ageLimit(into *int64) (err error) {
 	return err
 }
 
-func (p *parser) owed(o *kv.Owed) error {
+func (p *parser) owed(o *kv.PendingAudit) error {
 	why := func() error {
 		var name string
 		if err := p.text(&name); err != nil {
 			return err
 		}
-		for _, known := range []kv.Owes{kv.OwesIdentity, kv.OwesMarkers, kv.OwesListing} {
+		for _, known := range []kv.AuditReason{kv.AuditIdentity, kv.AuditMarkers, kv.AuditListing} {
 			if known.String() == name && o.Why&known == 0 {
 				o.Why |= known
 				return nil

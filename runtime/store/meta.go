@@ -51,12 +51,12 @@ func Meta(g Getter, name string) ([]byte, error) {
 }
 
 // LogOf returns the identity of the log that filled the store, or zero if none is recorded.
-func LogOf(g Getter) (kv.Incarnation, error) {
+func LogOf(g Getter) (kv.LogIdentity, error) {
 	b, err := Meta(g, MetaLog)
 	if err != nil || b == nil {
-		return kv.Incarnation{}, err
+		return kv.LogIdentity{}, err
 	}
-	i, err := kv.ParseIncarnation(b)
+	i, err := kv.ParseLogIdentity(b)
 	if err != nil {
 		return i, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
@@ -64,12 +64,12 @@ func LogOf(g Getter) (kv.Incarnation, error) {
 }
 
 // OwedOf returns the store's pending audit, or zero if there is none.
-func OwedOf(g Getter) (kv.Owed, error) {
+func OwedOf(g Getter) (kv.PendingAudit, error) {
 	b, err := Meta(g, MetaOwed)
 	if err != nil || b == nil {
-		return kv.Owed{}, err
+		return kv.PendingAudit{}, err
 	}
-	o, err := kv.ParseOwed(b)
+	o, err := kv.ParsePendingAudit(b)
 	if err != nil {
 		return o, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}

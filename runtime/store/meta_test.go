@@ -43,15 +43,15 @@ func recordsOf(name string, b []byte) *records {
 }
 
 func TestMetaRecords(t *testing.T) {
-	log := kv.Incarnation{CreatedUnixNano: 5, Samples: []kv.Sample{{Revision: 300, UnixNano: 4}}}
+	log := kv.LogIdentity{CreatedUnixNano: 5, Samples: []kv.Sample{{Revision: 300, UnixNano: 4}}}
 	r := recordsOf(store.MetaLog, log.AppendBytes(nil))
 	if got, err := store.LogOf(r); err != nil || got.CreatedUnixNano != 5 || !slices.Equal(got.Samples, log.Samples) {
 		t.Errorf("log %+v, %v", got, err)
 	}
-	if got, err := store.OwedOf(r); err != nil || got != (kv.Owed{}) {
+	if got, err := store.OwedOf(r); err != nil || got != (kv.PendingAudit{}) {
 		t.Errorf("a store without the record owes %v, %v", got, err)
 	}
-	owed := kv.Owed{Why: kv.OwesMarkers, At: 9}
+	owed := kv.PendingAudit{Why: kv.AuditMarkers, At: 9}
 	r = recordsOf(store.MetaOwed, owed.AppendBytes(nil))
 	if got, err := store.OwedOf(r); err != nil || got != owed {
 		t.Errorf("owed %v, %v", got, err)
@@ -83,7 +83,7 @@ func TestDamagedMetaRecordsAreCorrupt(t *testing.T) {
 		if got, err := store.LogOf(recordsOf(store.MetaLog, []byte(bad))); !errors.Is(err, store.ErrCorrupt) || got.CreatedUnixNano != 0 || got.Samples != nil {
 			t.Errorf("log %q: %+v, %v", bad, got, err)
 		}
-		if got, err := store.OwedOf(recordsOf(store.MetaOwed, []byte(bad))); !errors.Is(err, store.ErrCorrupt) || got != (kv.Owed{}) {
+		if got, err := store.OwedOf(recordsOf(store.MetaOwed, []byte(bad))); !errors.Is(err, store.ErrCorrupt) || got != (kv.PendingAudit{}) {
 			t.Errorf("owed %q: %v, %v", bad, got, err)
 		}
 	}

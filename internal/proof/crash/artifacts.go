@@ -73,8 +73,8 @@ func (a *artifacts) write(ctx context.Context, k backend, live, to string) (m ar
 }
 
 func (a *artifacts) records() []store.Op {
-	log := kv.Incarnation{CreatedUnixNano: 1_700_000_000_123_456_789, AgeLimit: 3_600_000_000_000, Samples: []kv.Sample{{Revision: 4, UnixNano: 1_700_000_001_000_000_001}}}
-	owed := kv.Owed{Why: kv.OwesMarkers | kv.OwesIdentity, At: 3}
+	log := kv.LogIdentity{CreatedUnixNano: 1_700_000_000_123_456_789, AgeLimit: 3_600_000_000_000, Samples: []kv.Sample{{Revision: 4, UnixNano: 1_700_000_001_000_000_001}}}
+	owed := kv.PendingAudit{Why: kv.AuditMarkers | kv.AuditIdentity, At: 3}
 	return []store.Op{
 		{Key: store.MetaKey(store.MetaBucket), Value: []byte("hosts")},
 		{Key: store.MetaKey(store.MetaScope), Value: []byte("n.,w.")},

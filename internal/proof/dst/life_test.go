@@ -48,7 +48,7 @@ func (d *domain) sees(key string, op kv.Op, reason kv.Reason, rev uint64) {
 		d.rows[key] = rev
 	case op.Removes():
 		if reason == kv.ReasonRepair && !w.anyRevision() {
-			if current, ok := w.log.Truth(w.scope, 1<<62)[key]; ok && current.Version.Rank() == d.rows[key] {
+			if current, ok := w.log.Truth(w.scope, 1<<62)[key]; ok && current.Version.Seq() == d.rows[key] {
 				fail("a repair deletes the current value, of revision %d", d.rows[key])
 			}
 		}
@@ -204,7 +204,7 @@ func (w *world) startApplied(c fold.WatchConfig) (*face, error) {
 		_, end = fold.WatchApplied(ctx, c, func(u *kv.Update) (kv.Update, bool) { return *u, true },
 			func(_ context.Context, updates []kv.Update) error {
 				for i := range updates {
-					w.domain.sees(updates[i].Key, updates[i].Op, updates[i].Reason, updates[i].Version.Rank())
+					w.domain.sees(updates[i].Key, updates[i].Op, updates[i].Reason, updates[i].Version.Seq())
 				}
 				return nil
 			})
@@ -301,7 +301,7 @@ type ending struct {
 	rows   map[string]row
 	domain map[string]uint64
 	cursor kv.Cursor
-	owed   kv.Owed
+	owed   kv.PendingAudit
 }
 
 func (w *world) ending() (e ending, err error) {
@@ -357,7 +357,7 @@ func unversioned(rows, truth map[string]row) {
 func (w *world) scopeHead() (rev uint64) {
 	for _, u := range w.log.Retained() {
 		if w.scope.Contains(u.Key) {
-			rev = max(rev, u.Version.Rank())
+			rev = max(rev, u.Version.Seq())
 		}
 	}
 	return rev

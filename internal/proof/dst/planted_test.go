@@ -95,7 +95,7 @@ func (m *misled) Entry(ctx context.Context, key string) (kv.Entry, error) {
 
 func (m *misled) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) {
 	if m.blind {
-		req.Known = kv.Incarnation{}
+		req.Known = kv.LogIdentity{}
 	}
 	w, err := m.Bucket.Open(ctx, req)
 	if err != nil || m.next == nil {

@@ -140,7 +140,7 @@ func (w *world) resumable(g store.Getter, c kv.Cursor) error {
 	other := known.CreatedUnixNano != 0 && known.CreatedUnixNano != info.Created.UnixNano()
 	held := w.log.Retained()
 	// No kernel is asked what can be resumed, so that one that is wrong does not excuse what comes of it.
-	begins := c.Revision() == info.Last || len(held) > 0 && held[0].Version.Rank() <= c.Revision()+1
+	begins := c.Revision() == info.Last || len(held) > 0 && held[0].Version.Seq() <= c.Revision()+1
 	if owed.Why != 0 || other || c.Revision() > info.Last || !begins {
 		return nil
 	}
@@ -150,7 +150,7 @@ func (w *world) resumable(g store.Getter, c kv.Cursor) error {
 	}
 	for _, u := range held {
 		switch {
-		case u.Version.Rank() <= c.Revision() || !w.scope.Contains(u.Key):
+		case u.Version.Seq() <= c.Revision() || !w.scope.Contains(u.Key):
 		case u.Op == kv.OpPut:
 			rows[u.Key] = rowOf(u.Version, u.Value)
 		case u.Op.Removes():
@@ -175,7 +175,7 @@ type row struct {
 
 func (r row) String() string { return fmt.Sprintf("%d=%x", r.rev, r.value) }
 
-func rowOf(v kv.Version, value []byte) row { return row{v.Rank(), string(value)} }
+func rowOf(v kv.Version, value []byte) row { return row{v.Seq(), string(value)} }
 
 // rowsOf are a store's rows.
 func rowsOf(g store.Getter) (map[string]row, error) {

@@ -62,7 +62,7 @@ func (h *history) mayVanish(w written) bool { return h.evicts || w.delete && h.p
 
 // tells checks one update against what was written at its revision.
 func (h *history) tells(u *kv.Update) error {
-	rev := u.Version.Rank()
+	rev := u.Version.Seq()
 	w, ok := h.at(rev)
 	if !ok {
 		if h.markers && u.Op == kv.OpAgedOut {

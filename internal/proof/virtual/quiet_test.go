@@ -82,7 +82,7 @@ func TestSupersessionAfterQuietIsNoExpiry(t *testing.T) {
 				put := func(i int) uint64 {
 					v, err := writer.bucket.Put(bounded(t), "hot", fmt.Append(nil, i), kv.PutOptions{})
 					must(t, err)
-					return v.Rank()
+					return v.Seq()
 				}
 				if c.before > 0 {
 					after = kv.CursorAt(put(0))

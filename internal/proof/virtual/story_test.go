@@ -161,7 +161,7 @@ func (s *story) write(domain string, remove bool) {
 		v = kv.Revision(rev.Seq())
 	}
 	must(s.t, err)
-	w.rev = v.Rank()
+	w.rev = v.Seq()
 	s.history.add(w)
 }
 

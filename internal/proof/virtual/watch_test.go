@@ -98,7 +98,7 @@ func (s *session) check(h *history) error {
 	got := map[uint64]bool{}
 	for i := range s.updates {
 		u := &s.updates[i]
-		rev := u.Version.Rank()
+		rev := u.Version.Seq()
 		if rev <= last {
 			return fmt.Errorf("revision %d came after %d", rev, last)
 		}

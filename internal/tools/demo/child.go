@@ -92,7 +92,7 @@ type heldStore struct {
 func (s *heldStore) Apply(ctx context.Context, b *store.Batch, cursor fold.Cursor) error {
 	if n := len(b.Updates); n > 0 && s.c.hold.Load() {
 		held := s.c.progress("held")
-		held.First, held.Last = b.Updates[0].Version.Rank(), b.Updates[n-1].Version.Rank()
+		held.First, held.Last = b.Updates[0].Version.Seq(), b.Updates[n-1].Version.Seq()
 		if err := s.c.send(held); err != nil {
 			return err
 		}
@@ -103,7 +103,7 @@ func (s *heldStore) Apply(ctx context.Context, b *store.Batch, cursor fold.Curso
 		return err
 	}
 	for i := range b.Updates {
-		if b.Updates[i].Version.Rank() <= s.c.resumed {
+		if b.Updates[i].Version.Seq() <= s.c.resumed {
 			s.c.replayed.Add(1)
 		}
 	}

@@ -108,7 +108,7 @@ func (n *node) follow() {
 	n.t.Helper()
 	info, err := n.log.Info(bounded(n.t))
 	must(n.t, err)
-	known := kv.Incarnation{CreatedUnixNano: info.Created.UnixNano()}
+	known := kv.LogIdentity{CreatedUnixNano: info.Created.UnixNano()}
 	batch := store.Batch{Ops: []store.Op{
 		{Key: store.MetaKey(store.MetaBucket), Value: []byte(info.Bucket)},
 		{Key: store.MetaKey(store.MetaScope), Value: []byte(kv.AllKeys().String())},
@@ -116,7 +116,7 @@ func (n *node) follow() {
 	}}
 	for e, err := range n.log.Scan(bounded(n.t), kv.AllKeys()) {
 		must(n.t, err)
-		if e.Version.Rank() > n.store.Cursor().Revision() {
+		if e.Version.Seq() > n.store.Cursor().Revision() {
 			batch.Updates = append(batch.Updates, e.Update)
 		}
 	}

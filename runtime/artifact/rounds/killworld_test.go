@@ -50,7 +50,7 @@ func (r *truth) at(ctx context.Context, history []kv.Update, rev uint64) (nodeSt
 		return nodeState{}, fmt.Errorf("the truth at %d is asked for after that at %d", rev, now)
 	}
 	from := r.next
-	for ; r.next < len(history) && history[r.next].Version.Rank() <= rev; r.next++ {
+	for ; r.next < len(history) && history[r.next].Version.Seq() <= rev; r.next++ {
 		if u := &history[r.next]; u.Op == kv.OpPut {
 			r.rows[u.Key] = true
 		} else {
@@ -93,7 +93,7 @@ func (k *killing) write(domain string, put bool, text string) error {
 	return err
 }
 
-func (k *killing) head() uint64 { return k.history[len(k.history)-1].Version.Rank() }
+func (k *killing) head() uint64 { return k.history[len(k.history)-1].Version.Seq() }
 
 // churn writes, little by little, until ctx ends.
 func (k *killing) churn(ctx context.Context, r *rand.Rand) error {

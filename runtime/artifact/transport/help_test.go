@@ -68,7 +68,7 @@ func export(t testing.TB, s spec) exported {
 	base := t.TempDir()
 	st, err := openNew(s.pebble, filepath.Join(base, "store"))
 	must(t, err)
-	log := kv.Incarnation{CreatedUnixNano: s.log, Samples: []kv.Sample{{Revision: s.rev, UnixNano: s.log + int64(s.rev)}}}
+	log := kv.LogIdentity{CreatedUnixNano: s.log, Samples: []kv.Sample{{Revision: s.rev, UnixNano: s.log + int64(s.rev)}}}
 	batch := store.Batch{
 		Updates: []kv.Update{{Key: "n.a", Value: []byte(fmt.Sprint(s.rev) + strings.Repeat("x", s.fill)), Version: kv.Revision(s.rev), UnixNano: 1, Op: kv.OpPut}},
 		Ops: []store.Op{

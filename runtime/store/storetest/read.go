@@ -245,7 +245,7 @@ func testReadersDuringApply(t *testing.T, h Harness) {
 			}
 		}
 		r, err := store.ParseRecord([]byte(pairs[0].value))
-		return r.Version.Rank(), err
+		return r.Version.Seq(), err
 	}
 	snapshot := func() error {
 		s, err := o.Snapshot()
@@ -258,7 +258,7 @@ func testReadersDuringApply(t *testing.T, h Harness) {
 		}
 		for i := range width {
 			v, ok, gerr := getValue(s, dataKey("k"+strconv.Itoa(i)))
-			if r, perr := store.ParseRecord([]byte(v)); gerr != nil || !ok || perr != nil || r.Version.Rank() != n {
+			if r, perr := store.ParseRecord([]byte(v)); gerr != nil || !ok || perr != nil || r.Version.Seq() != n {
 				err = errors.Join(err, gerr, perr, fmt.Errorf("get in a snapshot at %v: found %v, batch %v", s.Cursor(), ok, r.Version))
 			}
 		}
@@ -275,7 +275,7 @@ func testReadersDuringApply(t *testing.T, h Harness) {
 				return err
 			}
 			r, err := store.ParseRecord([]byte(v))
-			if last[2] = r.Version.Rank(); last[2] < floor {
+			if last[2] = r.Version.Seq(); last[2] < floor {
 				return fmt.Errorf("get shows batch %d after batch %d", last[2], floor)
 			}
 			return err

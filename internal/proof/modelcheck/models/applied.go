@@ -117,7 +117,7 @@ func (s *appliedState) start(w *appliedWorld) {
 		w.forge.resume(&resume, s)
 	}
 	s.reported, s.pos, s.told, s.head = s.durable(w), 0, 0, 0
-	s.p.start(w.cfg, resume, kv.Owed{})
+	s.p.start(w.cfg, resume, kv.PendingAudit{})
 }
 
 // durable is the cursor that the next process resumes after: the store's, or the one that was reported where there is none.
@@ -284,7 +284,7 @@ func (w *appliedWorld) received(s *appliedState, of batch, frontier uint8) {
 	if w.forge.batch != nil {
 		w.forge.batch(&m, of, s)
 	}
-	s.told = max(s.told, uint8(m.High.Rank()), frontier)
+	s.told = max(s.told, uint8(m.High.Seq()), frontier)
 	w.step(s, machine.Received{Batch: m})
 }
 

@@ -30,7 +30,7 @@ type auditing struct {
 	repair bool
 	adopts bool
 	end    machine.End
-	owed   kv.Owed
+	owed   kv.PendingAudit
 	cursor kv.Cursor
 
 	planned, before, after logInfo
@@ -403,13 +403,13 @@ func (w *auditWorld) tell(s *auditState) {
 	out := machine.Repaired{Cursor: m.cursor, Owed: m.owed, Relist: true}
 	if s.listed = m.planned.last; m.adopts {
 		s.saw |= auditSawAdopted
-		out.Cursor, out.Owed, out.NewLog = kv.Cursor{SeenEvicting: m.cursor.SeenEvicting}, kv.Owed{}, m.after.created != s.known.created
+		out.Cursor, out.Owed, out.NewLog = kv.Cursor{SeenEvicting: m.cursor.SeenEvicting}, kv.PendingAudit{}, m.after.created != s.known.created
 		s.takes, s.same = auditKnown{created: m.after.created}, s.log.created == m.after.created
 		if w.forge.adoptKeepsKnown {
 			s.takes = s.known
 		}
 	} else if m.settles {
-		out.Owed = kv.Owed{}
+		out.Owed = kv.PendingAudit{}
 	}
 	w.repaired(s, out)
 }

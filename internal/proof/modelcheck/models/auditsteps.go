@@ -174,10 +174,10 @@ func (w *auditWorld) open(s *auditState) {
 		s.watch.floor = l.last
 		gap := protocol.Gap{Missing: s.listed != 0 && l.last > s.listed, Markers: w.markers(0)}
 		if protocol.GapNeedsAudit(gap) && !w.forge.relistFree {
-			in.Owes = kv.OwesMarkers
+			in.Owes = kv.AuditMarkers
 		}
 	case answer != protocol.LogSame && !w.forge.identityFree:
-		in.Owes = kv.OwesIdentity
+		in.Owes = kv.AuditIdentity
 		s.saw |= auditSawIdentityOwed
 	}
 	s.listed = 0
@@ -209,13 +209,13 @@ func (w *auditWorld) markers(away int64) protocol.MarkerSafety {
 func (s *auditState) base() uint8 { return max(s.watch.pos, s.watch.floor) }
 
 // owes is what a gap has the fold owe.
-func (w *auditWorld) owes(s *auditState, missing, aged bool) kv.Owes {
+func (w *auditWorld) owes(s *auditState, missing, aged bool) kv.AuditReason {
 	g := protocol.Gap{Missing: missing, Markers: w.markers(int64(s.away)*auditTickUnits + auditSoon), AgedOut: aged}
 	if w.forge.gap != nil {
 		w.forge.gap(&g)
 	}
 	if protocol.GapNeedsAudit(g) {
-		return kv.OwesMarkers
+		return kv.AuditMarkers
 	}
 	return 0
 }
@@ -242,7 +242,7 @@ func (w *auditWorld) deliver(s *auditState) {
 			s.saw |= auditSawStayed
 		}
 	} else if seg.Evicted {
-		seg.Owes = kv.OwesListing
+		seg.Owes = kv.AuditListing
 	}
 	s.watch.pos = rev
 	w.step(s, machine.Received{Batch: seg})

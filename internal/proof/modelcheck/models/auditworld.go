@@ -81,7 +81,7 @@ type auditKnown struct {
 type auditDisk struct {
 	rows   auditRows
 	cursor kv.Cursor
-	owed   kv.Owed
+	owed   kv.PendingAudit
 	known  auditKnown
 }
 
@@ -322,7 +322,7 @@ func (w *auditWorld) next(s auditState, a auditAct) (auditState, bool) {
 func (w *auditWorld) start(s *auditState) {
 	owed := s.disk.owed
 	if w.forge.owedLost {
-		owed = kv.Owed{}
+		owed = kv.PendingAudit{}
 	}
 	if s.known = s.disk.known; w.forge.knownLost {
 		s.known = auditKnown{}

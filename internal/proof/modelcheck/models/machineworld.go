@@ -78,7 +78,7 @@ func (s batch) received() machine.Batch {
 	m := machine.Batch{ID: uint64(s)}
 	for _, c := range s.changes() {
 		m.Updates++
-		if v := kv.Revision(uint64(c.rev())); !c.isUnknown() && v.Rank() > m.High.Rank() {
+		if v := kv.Revision(uint64(c.rev())); !c.isUnknown() && v.Seq() > m.High.Seq() {
 			m.High = v
 		}
 	}
@@ -139,7 +139,7 @@ func (p *process) up() bool         { return p.m != nil }
 func (p *process) has(a asked) bool { return p.asked&a != 0 }
 
 // start begins a process.
-func (p *process) start(cfg machine.Config, resume kv.Cursor, owed kv.Owed) []machine.Effect {
+func (p *process) start(cfg machine.Config, resume kv.Cursor, owed kv.PendingAudit) []machine.Effect {
 	m, effects := machine.New(cfg, resume, owed)
 	*p = process{m: m}
 	p.carry(effects)

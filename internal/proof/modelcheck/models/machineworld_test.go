@@ -34,7 +34,7 @@ func TestBatchesSayWhatTheyHold(t *testing.T) {
 // TestStepLeavesACopy: a process that is stepped leaves a copy of it as it was.
 func TestStepLeavesACopy(t *testing.T) {
 	var p process
-	p.start(appliedConfig(), kv.CursorAt(1), kv.Owed{})
+	p.start(appliedConfig(), kv.CursorAt(1), kv.PendingAudit{})
 	for _, in := range []machine.Input{
 		machine.Opened{Head: 3}, machine.Received{Batch: batchOf(changeOf(0, 2, false)).received()},
 		machine.Received{Batch: batchOf(changeOf(0, 3, false)).received()}, machine.HooksDone{}, machine.StoreDone{Err: errFlush},

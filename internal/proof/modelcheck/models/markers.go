@@ -67,7 +67,7 @@ func (w *auditWorld) properties() []modelcheck.Property[auditState] {
 		modelcheck.FairEventually(auditEnds, func(s state) bool { return w.isSettled(&s) }),
 	}
 	if w.rules == (protocol.MarkerRules{}) {
-		all = append(all, modelcheck.Always(auditNoMarks, func(s state) bool { return s.disk.owed.Why&kv.OwesMarkers == 0 }))
+		all = append(all, modelcheck.Always(auditNoMarks, func(s state) bool { return s.disk.owed.Why&kv.AuditMarkers == 0 }))
 	}
 	if w.rules.MessageTTL {
 		all = append(all, modelcheck.Sometimes("an audit is owed that no listing settles", func(s state) bool { return s.p.up() && s.unproven() }))

@@ -9,7 +9,7 @@ import (
 // repairForge is what a mutation does: it forges what a kernel is asked, changes what goes into the machine or comes out of
 // it, or leaves a step of the repair out. The zero value does nothing.
 type repairForge struct {
-	onStart      func(resume *kv.Cursor, owed *kv.Owed, s *repairState)
+	onStart      func(resume *kv.Cursor, owed *kv.PendingAudit, s *repairState)
 	onRepair     func(*machine.Repair)
 	onCommit     func(*machine.Flush)
 	onRead       func(*machine.RetentionRead)
@@ -46,7 +46,7 @@ type repairForge struct {
 	looksOnce, asksNot bool
 }
 
-func (f *repairForge) start(resume *kv.Cursor, owed *kv.Owed, s *repairState) {
+func (f *repairForge) start(resume *kv.Cursor, owed *kv.PendingAudit, s *repairState) {
 	if f.onStart != nil {
 		f.onStart(resume, owed, s)
 	}

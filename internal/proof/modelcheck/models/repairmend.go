@@ -32,7 +32,7 @@ var mendNames = [...]string{"", "plan", "list", "judge", "candidates", "arrived"
 type mending struct {
 	step   mendStep
 	cursor kv.Cursor
-	owed   kv.Owed
+	owed   kv.PendingAudit
 	none   bool // for want of a cursor
 	// waits: a change is in the machine's hands.
 	waits bool
@@ -190,7 +190,7 @@ func (w *repairWorld) mendJudge(s *repairState) {
 	if settles := uint64(m.before.last); m.owed.Why != 0 && truth == protocol.TruthYes {
 		w.forge.settles(&settles)
 		if protocol.AuditSettles(settles, m.owed.At) {
-			m.owed = kv.Owed{}
+			m.owed = kv.PendingAudit{}
 		}
 	}
 	m.changes = batchOf(stale...)
@@ -326,7 +326,7 @@ func (w *repairWorld) mendEnd(s *repairState) {
 	}
 	out := machine.Repaired{Cursor: m.cursor, Owed: m.owed, Relist: m.relist}
 	if !m.relist {
-		out.Cursor, out.Owed = kv.CursorAt(uint64(m.art.cursor)), kv.Owed{}
+		out.Cursor, out.Owed = kv.CursorAt(uint64(m.art.cursor)), kv.PendingAudit{}
 		out.Cursor.SeenEvicting = m.cursor.SeenEvicting || m.art.memo
 	}
 	if w.overtaken(s, out.Cursor) {

@@ -54,7 +54,7 @@ const (
 type repairDisk struct {
 	rows   rows
 	cursor kv.Cursor
-	owed   kv.Owed
+	owed   kv.PendingAudit
 }
 
 // repairWatch is where the open watch is.

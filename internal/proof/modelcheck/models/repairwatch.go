@@ -27,7 +27,7 @@ func (w *repairWorld) readRetention(s *repairState, relisted bool) {
 	if relisted {
 		s.reread = false
 		if in.Whole = w.listingIsWhole(i); !in.Whole {
-			in.Owes = kv.OwesListing
+			in.Owes = kv.AuditListing
 		}
 	}
 	w.forge.read(&in)
@@ -92,13 +92,13 @@ func (w *repairWorld) open(s *repairState) {
 	if after.IsNone() {
 		s.watch.floor, in.Backlog = i.last, uint64(i.keys)
 		if !w.listingIsWhole(i) || i.evicts {
-			in.Owes = kv.OwesListing
+			in.Owes = kv.AuditListing
 		}
 		listed := uint64(s.listed)
 		w.forge.listed(&listed)
 		gap := protocol.Gap{Missing: listed != 0 && uint64(i.last) > listed, Markers: w.markers()}
 		if protocol.GapNeedsAudit(gap) {
-			in.Owes |= kv.OwesMarkers
+			in.Owes |= kv.AuditMarkers
 		}
 	}
 	s.lost = lostNot
@@ -107,9 +107,9 @@ func (w *repairWorld) open(s *repairState) {
 }
 
 // gap is what a delivery owes that left something out.
-func (w *repairWorld) gap(missing bool) kv.Owes {
+func (w *repairWorld) gap(missing bool) kv.AuditReason {
 	if protocol.GapNeedsAudit(protocol.Gap{Missing: missing, Markers: w.markers()}) {
-		return kv.OwesMarkers
+		return kv.AuditMarkers
 	}
 	return 0
 }

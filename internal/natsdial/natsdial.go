@@ -46,7 +46,6 @@ func Option(greeting, silence time.Duration) nats.Option {
 		default:
 			d.silence = max(d.silence, 3*o.PingInterval)
 		}
-		//lint:ignore SA1019 callers may still set it
 		d.tcp = *cmp.Or(o.Dialer, &net.Dialer{Timeout: o.Timeout})
 		if o.AllowMultipathTCP != nil {
 			d.tcp.SetMultipathTCP(*o.AllowMultipathTCP)

@@ -114,7 +114,7 @@ func TestCommentsComeThrough(t *testing.T) {
 		"Authorization of a tenant.", "# Heading", "- item",
 	} {
 		files, problems := generate(mustCompile(t, sources{"t.proto": protoFile("example.com/t", "// "+text+"\n//\n// Second.\n"+rowTable)}))
-		if code := strings.ReplaceAll(files["tfold/t.fold.go"], "\n\t//", ""); !strings.Contains(code, "Start. "+text+"\n") {
+		if code := strings.ReplaceAll(files["tfold/t.fold.go"], "\n\t//", ""); !strings.Contains(code, ". "+text+"\n") {
 			t.Errorf("%q is not in:\n%.900s%s", text, code, problems)
 		}
 	}

@@ -68,7 +68,10 @@ func TestPrefixOfWhatCanNotBeWritten(t *testing.T) {
 	if bad.String() != "" {
 		t.Errorf("prefix %q", bad)
 	}
-	var table typesv1fold.TextTable
+	table, err := typesv1fold.RegisterText(fold.NewBuilder(nil, nil, fold.Options{}))
+	if err != nil {
+		t.Fatal(err)
+	}
 	for _, err := range table.List(t.Context(), bad) {
 		var rej *fold.Rejection
 		if !errors.As(err, &rej) || rej.Code != fold.KeySegment || rej.Field != "verbatim" {

@@ -1,6 +1,7 @@
 version: v2
 modules:
   - path: proto
+  - path: examples/adopt/proto
   - path: examples/routes/proto
   - path: examples/hashring/proto
   - path: internal/foldtest/proto

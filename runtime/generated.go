@@ -74,6 +74,15 @@ func (w KeyWriter) Tail(s string) KeyWriter {
 	return w
 }
 
+// VerbatimTail writes a string unchanged. It must be valid tokens joined by dots.
+func (w KeyWriter) VerbatimTail(field, s string) KeyWriter {
+	if w.rej == nil {
+		out, err := keyenc.AppendVerbatimTail(append(w.b, '.'), s)
+		return w.checked(out, field, err)
+	}
+	return w
+}
+
 // Bool writes 0 or 1.
 func (w KeyWriter) Bool(v bool) KeyWriter {
 	if w.rej == nil {

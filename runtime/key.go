@@ -241,12 +241,17 @@ func (r *KeyReader) seconds(field string) (int64, int32) {
 }
 
 // Tail reads all tokens that are left, one or more.
-func (r *KeyReader) Tail(field string) string {
+func (r *KeyReader) Tail(field string) string { return r.tail(field, keyenc.ParseTail) }
+
+// VerbatimTail reads all tokens that are left, with their dots.
+func (r *KeyReader) VerbatimTail(field string) string { return r.tail(field, keyenc.ParseVerbatimTail) }
+
+func (r *KeyReader) tail(field string, parse func(string) (string, error)) string {
 	if r.ended {
 		r.tooFew()
 		return ""
 	}
-	v, err := keyenc.ParseTail(r.rest)
+	v, err := parse(r.rest)
 	r.rest, r.ended = "", true
 	if err != nil {
 		r.fail(field, err)

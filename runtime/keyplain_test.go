@@ -18,9 +18,11 @@ func TestPlainKeysAreRejectedWithTheFix(t *testing.T) {
 		"session.node_1.pa1":     {"KEY_NOT_CANONICAL", `"node__1"`},
 		"session.2024_01_25.pa1": {"KEY_NOT_CANONICAL"},
 		"session.user_1f3a.pa1":  {"KEY_NOT_CANONICAL"},
-		"session.eu-west.pa1":    {`"eu/2Dwest"`, "ENCODING_VERBATIM"},
-		"session.eu.42":          {`"pb42"`, `part: {name: "id" enc: ENCODING_DECIMAL}`},
+		"session.eu-west.pa1":    {`"eu/2Dwest"`, "keys: KEYS_NATURAL", "ENCODING_VERBATIM"},
+		"session.eu.42":          {`"pb42"`, "keys: KEYS_NATURAL", `part: {name: "id" enc: ENCODING_DECIMAL}`},
 		"keyonly.eu.etc.my_app":  {"KEY_NOT_CANONICAL", `part: {name: "path" type: KEY_TYPE_STRING enc: ENCODING_ESC}`},
+		"session.eu.007":         {"a string with ENCODING_VERBATIM"},
+		"keyonly.00.etc.my-app":  {"keys: KEYS_NATURAL"},
 		"route.my_app.-":         {"KEY_VALUE_MISMATCH", "as \"my`pp\"", "ENCODING_VERBATIM"},
 	} {
 		e := fold.RawEntry{Key: key, Op: fold.OpPut, Value: []byte("\n\x06my_app")}

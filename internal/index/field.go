@@ -208,7 +208,11 @@ func (f *field) fromKey(key string) (value, bool) {
 		_, key, _ = strings.Cut(key, ".")
 	}
 	if f.bound.Tail {
-		text, err := keyenc.ParseTail(key)
+		parse := keyenc.ParseTail
+		if f.bound.Enc == keyenc.EncVerbatim {
+			parse = keyenc.ParseVerbatimTail
+		}
+		text, err := parse(key)
 		return value{text: text}, err == nil
 	}
 	token, _, _ := strings.Cut(key, ".")

@@ -98,6 +98,8 @@ func (c *Table) Mismatch(key, own string) (field string, err error) {
 		}
 		if i < len(want) && v.Enc == keyenc.EncESC && string(keyenc.AppendESC(nil, want[i])) == token { // the key was not escaped
 			err = fmt.Errorf("%w; %s%s", err, readAs(want[i]), otherEncoding(v, want[i]))
+		} else if i < len(want) && v.Tail && v.Enc == keyenc.EncESC && string(keyenc.AppendESC(nil, strings.Join(want[i:], "."))) == token {
+			err = fmt.Errorf("%w; ESC reads the dots of a tail as slashes%s", err, otherEncoding(v, want[i]))
 		}
 		return v.Name, err
 	}
@@ -115,6 +117,7 @@ func properToken(v *schema.Var, text string) string {
 	var candidates []string
 	n, err := strconv.ParseInt(text, 10, 64)
 	switch {
+	case v.Enc == keyenc.EncVerbatim: // has no other spelling
 	case v.Tail:
 		candidates = []string{string(keyenc.AppendTail(nil, text))}
 	case v.Enc == keyenc.EncESC:
@@ -145,9 +148,17 @@ func otherEncoding(v *schema.Var, token string) string {
 			_, err := keyenc.ParseEnumName(v.Field().Enum(), token)
 			takes = err == nil
 		}
-		if takes && enc != v.Enc && !v.Tail {
-			return "; if all keys are plain, declare " + partWith(v, enc) + " and use an empty store"
+		if !takes || enc == v.Enc {
+			continue
 		}
+		option := partWith(v, enc)
+		if !v.ExplicitEnc && enc == v.Kind.Natural() {
+			option = "keys: KEYS_NATURAL (for this variable only, " + option + ")"
+		}
+		return "; if all keys are plain, declare " + option + " and use an empty store"
+	}
+	if keyenc.IsToken(token) {
+		return "; a string with ENCODING_VERBATIM takes the token as it is"
 	}
 	return ""
 }

@@ -125,6 +125,10 @@ func (p *Paths) Add(path []protoreflect.FieldDescriptor) int {
 
 // appendField appends the token of wire field f as variable v, or returns false if it has none.
 func appendField(dst []byte, v *schema.Var, f *wire.Field, slots *Slots, fields []wire.Field) ([]byte, bool) {
+	if v.Tail && v.Enc == keyenc.EncVerbatim {
+		out, err := keyenc.AppendVerbatimTail(dst, AsString(f.Bytes))
+		return out, err == nil
+	}
 	if v.Tail {
 		return keyenc.AppendTail(dst, AsString(f.Bytes)), true
 	}

@@ -3,6 +3,7 @@ package keyenc
 import (
 	"fmt"
 	"strings"
+	"unicode/utf8"
 )
 
 const upperHex = "0123456789ABCDEF"
@@ -157,10 +158,41 @@ func ParseVerbatim(token string) (string, error) {
 	}
 	for i := 0; i < len(token); i++ {
 		if !tokenByte(token[i]) {
-			return "", formErr(EncVerbatim, token, fmt.Sprintf("byte 0x%02X at offset %d is not one of [-/_=a-zA-Z0-9]", token[i], i))
+			return "", formErr(EncVerbatim, token, notTokenByte(token, i))
 		}
 	}
 	return token, nil
+}
+
+func notTokenByte(s string, i int) string {
+	_, n := utf8.DecodeRuneInString(s[i:])
+	reason := fmt.Sprintf("%q at offset %d is not one of [-/_=a-zA-Z0-9]; ENCODING_ESC can write any string", s[i:i+n], i)
+	if s[i] == '.' {
+		reason += ", and a tail keeps dots"
+	}
+	return reason
+}
+
+// AppendVerbatimTail appends s unchanged, or returns an error if it is not one or more tokens joined by dots. Tails are
+// ordered as the tuples of their tokens.
+func AppendVerbatimTail(dst []byte, s string) ([]byte, error) {
+	if _, err := ParseVerbatimTail(s); err != nil {
+		return dst, err
+	}
+	return append(dst, s...), nil
+}
+
+// ParseVerbatimTail returns the rest of a key unchanged if all its tokens are valid.
+func ParseVerbatimTail(tokens string) (string, error) {
+	for i := range len(tokens) + 1 {
+		switch ends := i == len(tokens) || tokens[i] == '.'; {
+		case ends && (i == 0 || tokens[i-1] == '.'):
+			return "", formErr(EncVerbatim, tokens, "a tail can't be empty, begin or end with a dot, or have two dots in a row")
+		case !ends && !tokenByte(tokens[i]):
+			return "", formErr(EncVerbatim, tokens, notTokenByte(tokens, i))
+		}
+	}
+	return tokens, nil
 }
 
 // IsToken reports whether s is a valid key token, such as a pattern's literal.

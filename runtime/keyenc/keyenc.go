@@ -106,6 +106,19 @@ func (k Kind) Default() Encoding {
 	return 0
 }
 
+// Natural returns k's default encoding under KEYS_NATURAL, or 0 if k is invalid.
+func (k Kind) Natural() Encoding {
+	switch {
+	case k == KindString || k == KindTail:
+		return EncVerbatim
+	case k == KindEnum:
+		return EncEnumName
+	case k.integer():
+		return EncDecimal
+	}
+	return k.Default()
+}
+
 // Fits reports whether e can be used for kind k.
 func (e Encoding) Fits(k Kind) bool {
 	switch e {

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/typedfold/fold/runtime/keyenc"
 )
 
 // Class is the effect of a schema change on an existing store. Larger values are more severe.
@@ -78,8 +80,11 @@ func (v Verdict) String() string {
 // Hint returns advice for a verdict of Breaking, and "" for any other.
 func (v Verdict) Hint() string {
 	const emptyStore = "an empty store directory, which folds what the bucket still holds"
+	const revertKeys = "revert the change, or declare the new schema as a second message with its own keys and copy the rows to it; " +
+		"do not switch to an empty store before the bucket's keys are rewritten for the new schema: rows under the old keys may be missing or misread"
 	var fixes []string
 	var keys, moved bool
+	natural := true // every change of the keys is to an encoding of KEYS_NATURAL
 	for _, c := range v.Changes {
 		switch {
 		case c.Class != Breaking:
@@ -90,13 +95,14 @@ func (v Verdict) Hint() string {
 		case c.Name == lineMessage || c.Name == "bucket":
 			moved = true
 		default:
-			keys = true
+			keys, natural = true, natural && c.toNatural()
 		}
 	}
 	switch {
+	case keys && natural:
+		return "if other clients wrote the bucket and all its keys are plain, start with " + emptyStore + "; otherwise " + revertKeys
 	case keys:
-		return "revert the change, or declare the new schema as a second message with its own keys and copy the rows to it; " +
-			"do not switch to an empty store before the bucket's keys are rewritten for the new schema: rows under the old keys may be missing or misread"
+		return revertKeys
 	case moved && fixes == nil:
 		return "revert the change; or, if the bucket's keys and values fit the new schema, start with " + emptyStore
 	case moved:
@@ -221,6 +227,14 @@ func (l *LineChange) classify(before, after recordLines, twice bool) {
 	default:
 		l.Class, l.Reason, l.Unknown = Breaking, "this version does not recognize the line", true
 	}
+}
+
+// toNatural reports whether a variable keeps its type and changes to the encoding that KEYS_NATURAL gives it.
+func (l *LineChange) toNatural() bool {
+	name, _, _ := strings.Cut(l.New, " ")
+	kind, _ := keyenc.KindNamed(name)
+	typ, ok := strings.CutSuffix(l.New, kind.Natural().String())
+	return ok && strings.HasPrefix(l.Name, lineVar) && l.Old == typ+kind.Default().String()
 }
 
 func (l *LineChange) classifyName() {

@@ -32,6 +32,7 @@ type compiler struct {
 	md       protoreflect.MessageDescriptor
 	option   *foldv1.Table
 	file     *foldv1.File
+	keys     foldv1.Keys
 	table    *Table
 	problems []Problem
 }
@@ -211,6 +212,8 @@ func (c *compiler) settings() {
 	t.OnAgeOut = enumOption(c, c.md, []int32{tableOnAgeOut}, o.GetOnAgeOut(), foldv1.OnAgeOut_ON_AGE_OUT_KEEP)
 	t.OnReject = enumOption(c, c.md.ParentFile(), []int32{fileOnReject}, c.file.GetOnReject(), foldv1.OnReject_ON_REJECT_KEEP_OLD)
 	t.OnReject = enumOption(c, c.md, []int32{tableOnReject}, o.GetOnReject(), t.OnReject)
+	c.keys = enumOption(c, c.md.ParentFile(), []int32{fileKeys}, c.file.GetKeys(), foldv1.Keys_KEYS_ESCAPED)
+	c.keys = enumOption(c, c.md, []int32{tableKeys}, o.GetKeys(), c.keys)
 	t.MaxValueBytes, t.Validate = o.GetMaxValueBytes(), o.GetValidate()
 }
 

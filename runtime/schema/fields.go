@@ -259,7 +259,11 @@ func (c *compiler) encoding(seg segment, p part, v *Var) {
 	}
 	problems := len(c.problems)
 	v.ExplicitEnc = enc != foldv1.Encoding_ENCODING_UNSPECIFIED
-	if enc = enumOption(c, at, sub, enc, foldv1.Encoding(v.Kind.Default())); len(c.problems) > problems {
+	byDefault := v.Kind.Default()
+	if c.keys == foldv1.Keys_KEYS_NATURAL {
+		byDefault = v.Kind.Natural()
+	}
+	if enc = enumOption(c, at, sub, enc, foldv1.Encoding(byDefault)); len(c.problems) > problems {
 		return
 	}
 	v.Enc = keyenc.Encoding(enc) // the numbers are the same
@@ -268,8 +272,8 @@ func (c *compiler) encoding(seg segment, p part, v *Var) {
 		v.Kind = keyenc.KindUUID
 	}
 	switch {
-	case v.Tail && v.Enc != keyenc.EncESC:
-		c.addAt(at, sub, "the tokens of a tail are always ENCODING_ESC", "%s does not apply to tail {%s...}", enc, v.Name)
+	case v.Tail && v.Enc != keyenc.EncESC && v.Enc != keyenc.EncVerbatim:
+		c.addAt(at, sub, "allowed: ENCODING_ESC, ENCODING_VERBATIM", "%s does not apply to tail {%s...}", enc, v.Name)
 	case !v.Enc.Fits(v.Kind):
 		c.addAt(at, sub, "allowed: "+encodingsOf(v.Kind, maybeUUID), "%s does not apply to %s", enc, v.what())
 	case v.Enc == keyenc.EncEnumName:
@@ -306,7 +310,11 @@ func (c *compiler) enumNames(at protoreflect.Descriptor, sub []int32, v *Var) {
 	for i := range values.Len() {
 		value := values.Get(i)
 		if first := values.ByNumber(value.Number()); first.Name() != value.Name() {
-			c.addAt(at, sub, "remove the alias, or leave the encoding at INT",
+			hint := "remove the alias, or leave the encoding at INT"
+			if !v.ExplicitEnc {
+				hint = fmt.Sprintf("KEYS_NATURAL writes enums by name; remove the alias, or declare part: {name: %q enc: ENCODING_DECIMAL}", v.Name)
+			}
+			c.addAt(at, sub, hint,
 				"%s does not apply to %s: value %d of %s has the names %s and %s", foldv1.Encoding(v.Enc), v.what(), value.Number(),
 				v.Field().Enum().FullName(), first.Name(), value.Name())
 			return

@@ -136,7 +136,7 @@ func (s slot) intersect(o slot) (string, bool) {
 // image returns the variable's possible tokens. For a tail, it applies to each token.
 func (v *Var) image() keyenc.Image {
 	kind := v.Kind
-	if v.Tail {
+	if v.Tail && v.Enc == keyenc.EncESC {
 		kind = keyenc.KindTail
 	}
 	m := keyenc.Image{Enc: v.Enc, Kind: kind}

@@ -43,6 +43,7 @@ const (
 
 	fileBucket   = 1
 	fileOnReject = 2
+	fileKeys     = 3
 
 	tableKey           = 1
 	tablePart          = 2
@@ -55,6 +56,7 @@ const (
 	tableRetiredIndex  = 11
 	tableAlsoRead      = 12
 	tableOnAgeOut      = 13
+	tableKeys          = 14
 	partName           = 1
 	partType           = 2
 	partEnc            = 3

@@ -64,7 +64,7 @@ type Var struct {
 	Kind keyenc.Kind
 	// Enc is the effective encoding.
 	Enc keyenc.Encoding
-	// Tail is true if the variable spans one or more tokens: a string split at slashes.
+	// Tail is true if the variable spans one or more tokens: a string split at slashes, or under VERBATIM at dots.
 	Tail bool
 	// Presence is true if the field or a parent message can be unset.
 	Presence bool

@@ -127,7 +127,7 @@ func (e *emitter) typeName(i int) string {
 func (e *emitter) write(c *chain, i int, value *jen.Statement) {
 	v := &e.Vars[i]
 	switch method := encoding(v); method {
-	case "Verbatim", "Time", "Span":
+	case "Verbatim", "VerbatimTail", "Time", "Span":
 		c.call(method, jen.Lit(v.Name), value)
 	case "EnumName":
 		c.call(method, jen.Lit(v.Name), value.Clone().Dot("Descriptor").Call(), value.Clone().Dot("Number").Call())
@@ -161,6 +161,8 @@ func integer(encoding string, kind keyenc.Kind, value *jen.Statement) (string, *
 // encoding is the name of the variable's encoding in the methods of the runtime's writer and reader.
 func encoding(v *schema.Var) string {
 	switch {
+	case v.Tail && v.Enc == keyenc.EncVerbatim:
+		return "VerbatimTail"
 	case v.Tail:
 		return "Tail"
 	case v.Enc == keyenc.EncHex && v.Kind != keyenc.KindString && v.Kind != keyenc.KindBytes:

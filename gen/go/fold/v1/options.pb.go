@@ -126,17 +126,74 @@ func (KeyType) EnumDescriptor() ([]byte, []int) {
 	return file_fold_v1_options_proto_rawDescGZIP(), []int{0}
 }
 
+// Keys selects the default encoding of each type in a key.
+type Keys int32
+
+const (
+	// The file's, or else KEYS_ESCAPED.
+	Keys_KEYS_UNSPECIFIED Keys = 0
+	// Every value has a key, and keys sort by value: eu-west is eu/2Dwest, and an
+	// unsigned 42 is b42. The default.
+	Keys_KEYS_ESCAPED Keys = 1
+	// Keys as other clients write them: ENCODING_VERBATIM for strings and tails,
+	// ENCODING_DECIMAL for integers, and ENCODING_ENUM_NAME for enums. Other types
+	// keep their defaults. Writing a string that is not a valid token is an error,
+	// and a table with such an integer or enum in its key is not ordered.
+	Keys_KEYS_NATURAL Keys = 2
+)
+
+// Enum value maps for Keys.
+var (
+	Keys_name = map[int32]string{
+		0: "KEYS_UNSPECIFIED",
+		1: "KEYS_ESCAPED",
+		2: "KEYS_NATURAL",
+	}
+	Keys_value = map[string]int32{
+		"KEYS_UNSPECIFIED": 0,
+		"KEYS_ESCAPED":     1,
+		"KEYS_NATURAL":     2,
+	}
+)
+
+func (x Keys) Enum() *Keys {
+	p := new(Keys)
+	*p = x
+	return p
+}
+
+func (x Keys) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Keys) Descriptor() protoreflect.EnumDescriptor {
+	return file_fold_v1_options_proto_enumTypes[1].Descriptor()
+}
+
+func (Keys) Type() protoreflect.EnumType {
+	return &file_fold_v1_options_proto_enumTypes[1]
+}
+
+func (x Keys) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Keys.Descriptor instead.
+func (Keys) EnumDescriptor() ([]byte, []int) {
+	return file_fold_v1_options_proto_rawDescGZIP(), []int{1}
+}
+
 // Encoding selects how a value becomes a key token. Each value has exactly one
 // token. With an ordered encoding, lists and ranges are sorted by value.
 type Encoding int32
 
 const (
-	// The type's default.
+	// The type's default. The defaults named below are those of KEYS_ESCAPED.
 	Encoding_ENCODING_UNSPECIFIED Encoding = 0
 	// Any string or bytes, escaped; ordered. The default for strings.
 	Encoding_ENCODING_ESC Encoding = 1
 	// A string or bytes matching [-/_=a-zA-Z0-9]+, unchanged; ordered. Writing
-	// any other value is an error.
+	// any other value is an error. A tail is the rest of the key, with its dots.
 	Encoding_ENCODING_VERBATIM Encoding = 2
 	// An integer or an enum's number, with its number of digits before it; ordered. The default for both.
 	Encoding_ENCODING_INT Encoding = 3
@@ -196,11 +253,11 @@ func (x Encoding) String() string {
 }
 
 func (Encoding) Descriptor() protoreflect.EnumDescriptor {
-	return file_fold_v1_options_proto_enumTypes[1].Descriptor()
+	return file_fold_v1_options_proto_enumTypes[2].Descriptor()
 }
 
 func (Encoding) Type() protoreflect.EnumType {
-	return &file_fold_v1_options_proto_enumTypes[1]
+	return &file_fold_v1_options_proto_enumTypes[2]
 }
 
 func (x Encoding) Number() protoreflect.EnumNumber {
@@ -209,7 +266,7 @@ func (x Encoding) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Encoding.Descriptor instead.
 func (Encoding) EnumDescriptor() ([]byte, []int) {
-	return file_fold_v1_options_proto_rawDescGZIP(), []int{1}
+	return file_fold_v1_options_proto_rawDescGZIP(), []int{2}
 }
 
 // Codec is how a value is encoded.
@@ -254,11 +311,11 @@ func (x Codec) String() string {
 }
 
 func (Codec) Descriptor() protoreflect.EnumDescriptor {
-	return file_fold_v1_options_proto_enumTypes[2].Descriptor()
+	return file_fold_v1_options_proto_enumTypes[3].Descriptor()
 }
 
 func (Codec) Type() protoreflect.EnumType {
-	return &file_fold_v1_options_proto_enumTypes[2]
+	return &file_fold_v1_options_proto_enumTypes[3]
 }
 
 func (x Codec) Number() protoreflect.EnumNumber {
@@ -267,7 +324,7 @@ func (x Codec) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Codec.Descriptor instead.
 func (Codec) EnumDescriptor() ([]byte, []int) {
-	return file_fold_v1_options_proto_rawDescGZIP(), []int{2}
+	return file_fold_v1_options_proto_rawDescGZIP(), []int{3}
 }
 
 // Bind selects whether the value carries the key's fields.
@@ -309,11 +366,11 @@ func (x Bind) String() string {
 }
 
 func (Bind) Descriptor() protoreflect.EnumDescriptor {
-	return file_fold_v1_options_proto_enumTypes[3].Descriptor()
+	return file_fold_v1_options_proto_enumTypes[4].Descriptor()
 }
 
 func (Bind) Type() protoreflect.EnumType {
-	return &file_fold_v1_options_proto_enumTypes[3]
+	return &file_fold_v1_options_proto_enumTypes[4]
 }
 
 func (x Bind) Number() protoreflect.EnumNumber {
@@ -322,7 +379,7 @@ func (x Bind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Bind.Descriptor instead.
 func (Bind) EnumDescriptor() ([]byte, []int) {
-	return file_fold_v1_options_proto_rawDescGZIP(), []int{3}
+	return file_fold_v1_options_proto_rawDescGZIP(), []int{4}
 }
 
 // OnReject is what happens to a row whose newest value is rejected.
@@ -366,11 +423,11 @@ func (x OnReject) String() string {
 }
 
 func (OnReject) Descriptor() protoreflect.EnumDescriptor {
-	return file_fold_v1_options_proto_enumTypes[4].Descriptor()
+	return file_fold_v1_options_proto_enumTypes[5].Descriptor()
 }
 
 func (OnReject) Type() protoreflect.EnumType {
-	return &file_fold_v1_options_proto_enumTypes[4]
+	return &file_fold_v1_options_proto_enumTypes[5]
 }
 
 func (x OnReject) Number() protoreflect.EnumNumber {
@@ -379,7 +436,7 @@ func (x OnReject) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use OnReject.Descriptor instead.
 func (OnReject) EnumDescriptor() ([]byte, []int) {
-	return file_fold_v1_options_proto_rawDescGZIP(), []int{4}
+	return file_fold_v1_options_proto_rawDescGZIP(), []int{5}
 }
 
 // OnAgeOut selects what happens to a row when retention removes its value.
@@ -419,11 +476,11 @@ func (x OnAgeOut) String() string {
 }
 
 func (OnAgeOut) Descriptor() protoreflect.EnumDescriptor {
-	return file_fold_v1_options_proto_enumTypes[5].Descriptor()
+	return file_fold_v1_options_proto_enumTypes[6].Descriptor()
 }
 
 func (OnAgeOut) Type() protoreflect.EnumType {
-	return &file_fold_v1_options_proto_enumTypes[5]
+	return &file_fold_v1_options_proto_enumTypes[6]
 }
 
 func (x OnAgeOut) Number() protoreflect.EnumNumber {
@@ -432,7 +489,7 @@ func (x OnAgeOut) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use OnAgeOut.Descriptor instead.
 func (OnAgeOut) EnumDescriptor() ([]byte, []int) {
-	return file_fold_v1_options_proto_rawDescGZIP(), []int{5}
+	return file_fold_v1_options_proto_rawDescGZIP(), []int{6}
 }
 
 // File holds defaults for the tables of a file.
@@ -449,7 +506,12 @@ type File struct {
 	//
 	// Default: ON_REJECT_KEEP_OLD.
 	// Changed: REFOLD for the tables that inherit it.
-	OnReject      OnReject `protobuf:"varint,2,opt,name=on_reject,json=onReject,proto3,enum=fold.v1.OnReject" json:"on_reject,omitempty"`
+	OnReject OnReject `protobuf:"varint,2,opt,name=on_reject,json=onReject,proto3,enum=fold.v1.OnReject" json:"on_reject,omitempty"`
+	// The default encodings of key variables.
+	//
+	// Default: KEYS_ESCAPED.
+	// Changed: BREAKING for each table in which a variable's encoding changes.
+	Keys          Keys `protobuf:"varint,3,opt,name=keys,proto3,enum=fold.v1.Keys" json:"keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -496,6 +558,13 @@ func (x *File) GetOnReject() OnReject {
 		return x.OnReject
 	}
 	return OnReject_ON_REJECT_UNSPECIFIED
+}
+
+func (x *File) GetKeys() Keys {
+	if x != nil {
+		return x.Keys
+	}
+	return Keys_KEYS_UNSPECIFIED
 }
 
 // Table declares one table: which keys of the bucket are its rows, and how their values are read.
@@ -582,7 +651,13 @@ type Table struct {
 	// Default: ON_AGE_OUT_KEEP.
 	// Changed: REFOLD to ON_AGE_OUT_DROP. SAFE to ON_AGE_OUT_KEEP; dropped rows
 	// do not come back.
-	OnAgeOut      OnAgeOut `protobuf:"varint,13,opt,name=on_age_out,json=onAgeOut,proto3,enum=fold.v1.OnAgeOut" json:"on_age_out,omitempty"`
+	OnAgeOut OnAgeOut `protobuf:"varint,13,opt,name=on_age_out,json=onAgeOut,proto3,enum=fold.v1.OnAgeOut" json:"on_age_out,omitempty"`
+	// The default encodings of key variables. An encoding in a part or on a field
+	// overrides it. Indexes are not affected.
+	//
+	// Default: the file's, or else KEYS_ESCAPED.
+	// Changed: BREAKING if a variable's encoding changes, and otherwise SAFE.
+	Keys          Keys `protobuf:"varint,14,opt,name=keys,proto3,enum=fold.v1.Keys" json:"keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -706,6 +781,13 @@ func (x *Table) GetOnAgeOut() OnAgeOut {
 		return x.OnAgeOut
 	}
 	return OnAgeOut_ON_AGE_OUT_UNSPECIFIED
+}
+
+func (x *Table) GetKeys() Keys {
+	if x != nil {
+		return x.Keys
+	}
+	return Keys_KEYS_UNSPECIFIED
 }
 
 // Part is the type or the encoding of one key variable.
@@ -983,10 +1065,11 @@ var File_fold_v1_options_proto protoreflect.FileDescriptor
 
 const file_fold_v1_options_proto_rawDesc = "" +
 	"\n" +
-	"\x15fold/v1/options.proto\x12\afold.v1\x1a google/protobuf/descriptor.proto\"N\n" +
+	"\x15fold/v1/options.proto\x12\afold.v1\x1a google/protobuf/descriptor.proto\"q\n" +
 	"\x04File\x12\x16\n" +
 	"\x06bucket\x18\x01 \x01(\tR\x06bucket\x12.\n" +
-	"\ton_reject\x18\x02 \x01(\x0e2\x11.fold.v1.OnRejectR\bonReject\"\xd3\x03\n" +
+	"\ton_reject\x18\x02 \x01(\x0e2\x11.fold.v1.OnRejectR\bonReject\x12!\n" +
+	"\x04keys\x18\x03 \x01(\x0e2\r.fold.v1.KeysR\x04keys\"\xf6\x03\n" +
 	"\x05Table\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12!\n" +
 	"\x04part\x18\x02 \x03(\v2\r.fold.v1.PartR\x04part\x12\x16\n" +
@@ -1002,7 +1085,8 @@ const file_fold_v1_options_proto_rawDesc = "" +
 	"\rretired_index\x18\v \x03(\tR\fretiredIndex\x12+\n" +
 	"\talso_read\x18\f \x03(\x0e2\x0e.fold.v1.CodecR\balsoRead\x12/\n" +
 	"\n" +
-	"on_age_out\x18\r \x01(\x0e2\x11.fold.v1.OnAgeOutR\bonAgeOut\"~\n" +
+	"on_age_out\x18\r \x01(\x0e2\x11.fold.v1.OnAgeOutR\bonAgeOut\x12!\n" +
+	"\x04keys\x18\x0e \x01(\x0e2\r.fold.v1.KeysR\x04keys\"~\n" +
 	"\x04Part\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12$\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x10.fold.v1.KeyTypeR\x04type\x12#\n" +
@@ -1026,7 +1110,11 @@ const file_fold_v1_options_proto_rawDesc = "" +
 	"\rKEY_TYPE_UUID\x10\b\x12\x16\n" +
 	"\x12KEY_TYPE_TIMESTAMP\x10\t\x12\x15\n" +
 	"\x11KEY_TYPE_DURATION\x10\n" +
-	"*\xd8\x01\n" +
+	"*@\n" +
+	"\x04Keys\x12\x14\n" +
+	"\x10KEYS_UNSPECIFIED\x10\x00\x12\x10\n" +
+	"\fKEYS_ESCAPED\x10\x01\x12\x10\n" +
+	"\fKEYS_NATURAL\x10\x02*\xd8\x01\n" +
 	"\bEncoding\x12\x18\n" +
 	"\x14ENCODING_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fENCODING_ESC\x10\x01\x12\x15\n" +
@@ -1073,47 +1161,50 @@ func file_fold_v1_options_proto_rawDescGZIP() []byte {
 	return file_fold_v1_options_proto_rawDescData
 }
 
-var file_fold_v1_options_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
+var file_fold_v1_options_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
 var file_fold_v1_options_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_fold_v1_options_proto_goTypes = []any{
 	(KeyType)(0),                        // 0: fold.v1.KeyType
-	(Encoding)(0),                       // 1: fold.v1.Encoding
-	(Codec)(0),                          // 2: fold.v1.Codec
-	(Bind)(0),                           // 3: fold.v1.Bind
-	(OnReject)(0),                       // 4: fold.v1.OnReject
-	(OnAgeOut)(0),                       // 5: fold.v1.OnAgeOut
-	(*File)(nil),                        // 6: fold.v1.File
-	(*Table)(nil),                       // 7: fold.v1.Table
-	(*Part)(nil),                        // 8: fold.v1.Part
-	(*Index)(nil),                       // 9: fold.v1.Index
-	(*Field)(nil),                       // 10: fold.v1.Field
-	(*descriptorpb.FileOptions)(nil),    // 11: google.protobuf.FileOptions
-	(*descriptorpb.MessageOptions)(nil), // 12: google.protobuf.MessageOptions
-	(*descriptorpb.FieldOptions)(nil),   // 13: google.protobuf.FieldOptions
+	(Keys)(0),                           // 1: fold.v1.Keys
+	(Encoding)(0),                       // 2: fold.v1.Encoding
+	(Codec)(0),                          // 3: fold.v1.Codec
+	(Bind)(0),                           // 4: fold.v1.Bind
+	(OnReject)(0),                       // 5: fold.v1.OnReject
+	(OnAgeOut)(0),                       // 6: fold.v1.OnAgeOut
+	(*File)(nil),                        // 7: fold.v1.File
+	(*Table)(nil),                       // 8: fold.v1.Table
+	(*Part)(nil),                        // 9: fold.v1.Part
+	(*Index)(nil),                       // 10: fold.v1.Index
+	(*Field)(nil),                       // 11: fold.v1.Field
+	(*descriptorpb.FileOptions)(nil),    // 12: google.protobuf.FileOptions
+	(*descriptorpb.MessageOptions)(nil), // 13: google.protobuf.MessageOptions
+	(*descriptorpb.FieldOptions)(nil),   // 14: google.protobuf.FieldOptions
 }
 var file_fold_v1_options_proto_depIdxs = []int32{
-	4,  // 0: fold.v1.File.on_reject:type_name -> fold.v1.OnReject
-	8,  // 1: fold.v1.Table.part:type_name -> fold.v1.Part
-	2,  // 2: fold.v1.Table.value:type_name -> fold.v1.Codec
-	3,  // 3: fold.v1.Table.bind:type_name -> fold.v1.Bind
-	9,  // 4: fold.v1.Table.index:type_name -> fold.v1.Index
-	4,  // 5: fold.v1.Table.on_reject:type_name -> fold.v1.OnReject
-	2,  // 6: fold.v1.Table.also_read:type_name -> fold.v1.Codec
-	5,  // 7: fold.v1.Table.on_age_out:type_name -> fold.v1.OnAgeOut
-	0,  // 8: fold.v1.Part.type:type_name -> fold.v1.KeyType
-	1,  // 9: fold.v1.Part.enc:type_name -> fold.v1.Encoding
-	1,  // 10: fold.v1.Field.enc:type_name -> fold.v1.Encoding
-	11, // 11: fold.v1.file:extendee -> google.protobuf.FileOptions
-	12, // 12: fold.v1.table:extendee -> google.protobuf.MessageOptions
-	13, // 13: fold.v1.field:extendee -> google.protobuf.FieldOptions
-	6,  // 14: fold.v1.file:type_name -> fold.v1.File
-	7,  // 15: fold.v1.table:type_name -> fold.v1.Table
-	10, // 16: fold.v1.field:type_name -> fold.v1.Field
-	17, // [17:17] is the sub-list for method output_type
-	17, // [17:17] is the sub-list for method input_type
-	14, // [14:17] is the sub-list for extension type_name
-	11, // [11:14] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	5,  // 0: fold.v1.File.on_reject:type_name -> fold.v1.OnReject
+	1,  // 1: fold.v1.File.keys:type_name -> fold.v1.Keys
+	9,  // 2: fold.v1.Table.part:type_name -> fold.v1.Part
+	3,  // 3: fold.v1.Table.value:type_name -> fold.v1.Codec
+	4,  // 4: fold.v1.Table.bind:type_name -> fold.v1.Bind
+	10, // 5: fold.v1.Table.index:type_name -> fold.v1.Index
+	5,  // 6: fold.v1.Table.on_reject:type_name -> fold.v1.OnReject
+	3,  // 7: fold.v1.Table.also_read:type_name -> fold.v1.Codec
+	6,  // 8: fold.v1.Table.on_age_out:type_name -> fold.v1.OnAgeOut
+	1,  // 9: fold.v1.Table.keys:type_name -> fold.v1.Keys
+	0,  // 10: fold.v1.Part.type:type_name -> fold.v1.KeyType
+	2,  // 11: fold.v1.Part.enc:type_name -> fold.v1.Encoding
+	2,  // 12: fold.v1.Field.enc:type_name -> fold.v1.Encoding
+	12, // 13: fold.v1.file:extendee -> google.protobuf.FileOptions
+	13, // 14: fold.v1.table:extendee -> google.protobuf.MessageOptions
+	14, // 15: fold.v1.field:extendee -> google.protobuf.FieldOptions
+	7,  // 16: fold.v1.file:type_name -> fold.v1.File
+	8,  // 17: fold.v1.table:type_name -> fold.v1.Table
+	11, // 18: fold.v1.field:type_name -> fold.v1.Field
+	19, // [19:19] is the sub-list for method output_type
+	19, // [19:19] is the sub-list for method input_type
+	16, // [16:19] is the sub-list for extension type_name
+	13, // [13:16] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_fold_v1_options_proto_init() }
@@ -1126,7 +1217,7 @@ func file_fold_v1_options_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fold_v1_options_proto_rawDesc), len(file_fold_v1_options_proto_rawDesc)),
-			NumEnums:      6,
+			NumEnums:      7,
 			NumMessages:   5,
 			NumExtensions: 3,
 			NumServices:   0,

@@ -68,6 +68,8 @@ func (o outage) notReady(reason string) {
 	o.t.Helper()
 	o.until(func(err error) bool { return err != nil && strings.Contains(strings.ToLower(err.Error()), reason) })
 	o.want(o.ctx, 200, "NOT_SERVING", "POST", "/grpc.health.v1.Health/Check", "{}")
+	o.want(o.ctx, 503, "not ready", "GET", "/readyz", "")
+	o.want(o.ctx, 200, "ok", "GET", "/livez", "")
 }
 
 func (o outage) ready() {

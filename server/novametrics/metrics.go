@@ -9,6 +9,7 @@
 package novametrics
 
 import (
+	"context"
 	"sync/atomic"
 	"time"
 
@@ -35,10 +36,10 @@ type Metrics struct {
 	all     []prometheus.Collector
 }
 
-// gauge exports one field of server.Stats.
+// gauge exports a value that is read from the server at each scrape.
 type gauge struct {
 	desc *prometheus.Desc
-	of   func(server.Stats) float64
+	of   func(*server.Server) float64
 }
 
 // seconds are the latency buckets, from an in-memory acknowledgment to a call's deadline.
@@ -67,11 +68,19 @@ func New() *Metrics {
 	m.frameBytes = m.histogram("frame_bytes", "Bytes of records per JetStream message.", prometheus.ExponentialBuckets(64, 4, 8))
 	m.commit = m.histogram("commit_duration_seconds", "Time from publishing a frame to its acknowledgment.", seconds)
 	m.recovery = m.histogram("recovery_duration_seconds", "Duration of successful recoveries.", seconds)
-	m.gauge("sessions", "Append sessions that are open.", func(s server.Stats) float64 { return float64(s.Sessions) })
-	m.gauge("reads", "Reads that are open.", func(s server.Stats) float64 { return float64(s.Reads) })
-	m.gauge("in_flight_bytes", "Bytes of unacknowledged batches.", func(s server.Stats) float64 { return float64(s.Bytes) })
-	m.gauge("streams_led", "Streams that this node leads.", func(s server.Stats) float64 { return float64(s.Leads) })
+	m.gauge("sessions", "Append sessions that are open.", func(s *server.Server) float64 { return float64(s.Stats().Sessions) })
+	m.gauge("reads", "Reads that are open.", func(s *server.Server) float64 { return float64(s.Stats().Reads) })
+	m.gauge("in_flight_bytes", "Bytes of unacknowledged batches.", func(s *server.Server) float64 { return float64(s.Stats().Bytes) })
+	m.gauge("streams_led", "Streams that this node leads.", func(s *server.Server) float64 { return float64(s.Stats().Leads) })
+	m.gauge("ready", "1 if the node is ready, as for /readyz, and otherwise 0.", ready)
 	return m
+}
+
+func ready(s *server.Server) float64 {
+	if s.Ready(context.Background()) != nil {
+		return 0
+	}
+	return 1
 }
 
 const namespace = "nova"
@@ -94,11 +103,11 @@ func (m *Metrics) histogram(name, help string, buckets []float64) prometheus.His
 	return h
 }
 
-func (m *Metrics) gauge(name, help string, of func(server.Stats) float64) {
+func (m *Metrics) gauge(name, help string, of func(*server.Server) float64) {
 	m.gauges = append(m.gauges, gauge{prometheus.NewDesc(prometheus.BuildFQName(namespace, "", name), help, nil, nil), of})
 }
 
-// Watch makes the gauges report the Stats of s.
+// Watch makes the gauges report the Stats and the readiness of s. A scrape then takes up to 2 s while NATS does not answer.
 func (m *Metrics) Watch(s *server.Server) { m.watched.Store(s) }
 
 // Describe implements prometheus.Collector.
@@ -120,9 +129,8 @@ func (m *Metrics) Collect(out chan<- prometheus.Metric) {
 	if s == nil {
 		return
 	}
-	now := s.Stats()
 	for _, g := range m.gauges {
-		metric, err := prometheus.NewConstMetric(g.desc, prometheus.GaugeValue, g.of(now))
+		metric, err := prometheus.NewConstMetric(g.desc, prometheus.GaugeValue, g.of(s))
 		if err != nil {
 			metric = prometheus.NewInvalidMetric(g.desc, err)
 		}

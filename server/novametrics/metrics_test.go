@@ -153,3 +153,33 @@ func TestEventsAreCounted(t *testing.T) {
 		t.Errorf("%d series", n)
 	}
 }
+
+func TestReadyFollowsNATS(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	log, m := natstest.New(t), New()
+	s, err := server.Open(ctx, server.Config{URL: log.URL()}, server.Options{Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = s.Shutdown(ctx) }()
+	m.Watch(s)
+	becomes := func(value string) {
+		t.Helper()
+		want := "# HELP nova_ready 1 if the node is ready, as for /readyz, and otherwise 0.\n# TYPE nova_ready gauge\nnova_ready " + value + "\n"
+		for tick := time.Tick(20 * time.Millisecond); ; <-tick {
+			if err := testutil.CollectAndCompare(m, strings.NewReader(want), "nova_ready"); err == nil {
+				return
+			} else if ctx.Err() != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	becomes("1")
+	log.Stop()
+	becomes("0")
+	if err := log.Restart(); err != nil {
+		t.Fatal(err)
+	}
+	becomes("1")
+}

@@ -166,7 +166,7 @@ func (b *Builder) prepare(ctx context.Context, f *Fold) error {
 	if err := b.indexBuild().Run(ctx); err != nil {
 		return err
 	}
-	if err := f.sink.rejected.load(b.store); err != nil {
+	if err := f.sink.rejected.load(ctx, b.store, f.sink.table); err != nil {
 		return err
 	}
 	for _, t := range b.tables {

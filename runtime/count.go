@@ -2,6 +2,7 @@ package fold
 
 import (
 	"sync"
+	"sync/atomic"
 
 	"github.com/typedfold/fold/internal/rowcodec"
 	"github.com/typedfold/fold/runtime/store"
@@ -13,6 +14,8 @@ type rowCounter struct {
 	commits *sync.Mutex // held during a commit; guards the rest
 	allowed func() bool // false while the fold hydrates: each Count then scans
 	table   string      // the message's full name: two tables may share the short one
+	// shown is the number for Status, which must not wait for a commit, or -1. A resident table sets it too.
+	shown atomic.Int64
 
 	counting bool // deltas are kept
 	known    bool // n is the number
@@ -24,6 +27,8 @@ type rowCounter struct {
 func (c *rowCounter) load(g store.Getter) error {
 	n, ok, err := rowcodec.LoadCounter(g, rowcodec.MetaCount+c.table)
 	c.n, c.counting, c.known = int64(n), ok, ok
+	c.shown.Store(-1)
+	c.show()
 	return err
 }
 
@@ -53,6 +58,7 @@ func (c *rowCounter) get(s store.Store, scan func(store.Getter) (uint64, error))
 		defer c.commits.Unlock()
 		c.counting, c.known = err == nil, err == nil
 		c.n += int64(n)
+		c.show()
 	}
 	return n, err
 }
@@ -76,4 +82,13 @@ func (c *rowCounter) appendOp(ops []store.Op) []store.Op {
 }
 
 // applied adds the delta after a successful commit. The caller holds commits.
-func (c *rowCounter) applied() { c.n, c.delta = c.n+c.delta, 0 }
+func (c *rowCounter) applied() {
+	c.n, c.delta = c.n+c.delta, 0
+	c.show()
+}
+
+func (c *rowCounter) show() {
+	if c.known {
+		c.shown.Store(c.n)
+	}
+}

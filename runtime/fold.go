@@ -17,12 +17,14 @@ import (
 type Fold struct {
 	store    store.Store
 	bucket   string
+	resumed  bool
 	o        Options
 	sink     *tableSink
 	follower *follower.Follower
 
 	closing  sync.Once
 	closeErr error
+	onClose  closeFuncs
 	shut     atomic.Bool // new reads fail
 }
 
@@ -36,6 +38,8 @@ func (f *Fold) begin(b kv.Bucket) {
 	cfg.Fits = f.sink.fits
 	cfg.Events.BeforeHydrated = func() { f.sink.hydrated.Store(true) }
 	cfg.Events.Stopped = f.stopped
+	f.sink.stats.observe(&cfg.Events, o.MassDeleteAt)
+	f.resumed = !f.store.Cursor().IsNone()
 	f.follower = follower.New(cfg)
 	go func() { _, _ = f.follower.Run() }() // stopped gets the result
 }
@@ -97,6 +101,7 @@ func (f *Fold) Close() error {
 	f.closing.Do(func() {
 		f.follower.Shutdown()
 		<-f.Done()
+		f.onClose.run()
 		err := f.Err()
 		var late *ShutdownError
 		if !errors.As(err, &late) {

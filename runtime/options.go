@@ -97,7 +97,8 @@ type Options struct {
 	OnApplied func(Applied)
 	// ShutdownTimeout bounds Close's wait for the last commit, and separately its wait for reads; default 10 s.
 	ShutdownTimeout time.Duration
-	// Logger gets state changes and failures, never keys or values; default slog.Default().
+	// Logger gets state changes and failures, and once a minute an example of a rejected or unmatched key. It never gets
+	// values. The default is slog.Default().
 	Logger *slog.Logger
 	// Events are callbacks for metrics and tracing.
 	Events Events
@@ -108,6 +109,9 @@ type Options struct {
 	// StuckAfter is how long a hook, validator, callback or commit may run before a warning is logged and Status reports
 	// StateStuck; default 10 s. The call is not interrupted.
 	StuckAfter time.Duration
+	// MassDeleteAt is how many deletes in one table within a minute are logged and reported as TableStatus.MassDelete;
+	// default 1000. A tenth of it is enough if that was half of TableStatus.Rows. The deletes are applied all the same.
+	MassDeleteAt uint64
 }
 
 // Validate returns an error if an option is invalid.

@@ -1,6 +1,7 @@
 package fold
 
 import (
+	"context"
 	"iter"
 	"slices"
 	"sync/atomic"
@@ -20,22 +21,47 @@ type rejectedUpdate struct {
 // rejectedKeys maintains the stored rejections, and counts the keys that have one. While there are none, an accepted
 // update needs no lookup.
 type rejectedKeys struct {
-	n     atomic.Uint64
-	delta int64 // of the commit in progress
+	n       atomic.Uint64
+	tableOf func(key string) *table
+	// The changes of the commit in progress.
+	delta  int64
+	deltas map[*table]int64
 }
 
-func (r *rejectedKeys) load(g store.Getter) error {
+func (r *rejectedKeys) load(ctx context.Context, g store.Getter, tableOf func(string) *table) error {
 	n, _, err := rowcodec.LoadCounter(g, rowcodec.MetaRejected)
 	r.n.Store(n)
-	return err
+	r.tableOf, r.deltas = tableOf, map[*table]int64{}
+	if err != nil || n == 0 {
+		return err
+	}
+	return store.Each(ctx, g, store.WithPrefix([]byte{byte(store.SpaceRejected)}), func(it store.Iterator) (bool, error) {
+		if t := tableOf(store.NATSKey(it.Key())); t != nil {
+			t.rejectedKeys.Add(1)
+		}
+		return true, nil
+	})
 }
 
-func (r *rejectedKeys) applied() { r.n.Add(uint64(r.delta)) }
+// add counts a change of the commit in progress. t is nil for a key of no table.
+func (r *rejectedKeys) add(t *table, n int64) {
+	if r.delta += n; t != nil {
+		r.deltas[t] += n
+	}
+}
+
+func (r *rejectedKeys) applied() {
+	r.n.Add(uint64(r.delta))
+	for t, n := range r.deltas {
+		t.rejectedKeys.Add(n)
+	}
+}
 
 // appendOps appends the ops that store the rejection of each key whose newest value is rejected, and returns those keys by
 // table. For any other key in the batches, even one of no table, the ops remove an earlier rejection.
 func (r *rejectedKeys) appendOps(ops []store.Op, g store.Getter, batches []*follower.Batch) ([]store.Op, map[*table][]string, error) {
 	r.delta = 0
+	clear(r.deltas)
 	stored := r.n.Load()
 	if stored == 0 && !slices.ContainsFunc(batches, func(b *follower.Batch) bool { return len(parsedOf(b).rejected) > 0 }) {
 		return ops, nil, nil
@@ -52,14 +78,14 @@ func (r *rejectedKeys) appendOps(ops []store.Op, g store.Getter, batches []*foll
 			v.Release()
 		}
 		if had {
-			r.delta--
+			r.add(r.tableOf(key), -1)
 		}
 		if x != nil {
 			value, err := x.rej.AppendBinary(nil)
 			if err != nil {
 				return ops, nil, err
 			}
-			r.delta++
+			r.add(x.table, 1)
 			ops = append(ops, store.Op{Key: rejKey, Value: value})
 			byTable[x.table] = append(byTable[x.table], key)
 		} else if had {

@@ -3,7 +3,6 @@ package fold
 import (
 	"context"
 	"log/slog"
-	"maps"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -13,9 +12,6 @@ import (
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
-
-// maxUnmatched limits the distinct first tokens that Status.Unmatched counts.
-const maxUnmatched = 64
 
 // tableSink is the follower.Handler that passes updates to a fold's tables.
 type tableSink struct {
@@ -31,21 +27,13 @@ type tableSink struct {
 	commits  sync.Mutex // held from BeginCommit to EndCommit
 	rejected rejectedKeys
 	changes  changeSet
-
-	mu    sync.Mutex
-	stats sinkStats
-}
-
-// sinkStats are the update counters of Status.
-type sinkStats struct {
-	updates    uint64
-	rejections uint64
-	unmatched  map[string]uint64 // by first token; "" for those past the cap
+	stats    sinkStats
 }
 
 func newTableSink(tables []*table, s store.Store, ev Events) *tableSink {
 	k := &tableSink{tables: tables, store: s, events: ev, byToken: map[string][]*table{}}
 	k.stats.unmatched, k.changes.byKey = map[string]uint64{}, map[string]int{}
+	k.stats.tables = make([]tableStats, len(tables))
 	for _, t := range tables {
 		first := t.Schema.Pattern[0].Literal
 		k.byToken[first] = append(k.byToken[first], t)
@@ -169,31 +157,9 @@ func (k *tableSink) Publish(batches []*follower.Batch) {
 			}
 		}
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
 	for _, b := range batches {
-		k.stats.updates += uint64(len(b.Updates))
-		k.stats.rejections += uint64(len(parsedOf(b).rejected))
-		for _, i := range parsedOf(b).unmatched {
-			k.stats.countUnmatched(firstToken(b.Updates[i].Key))
-		}
-	}
-}
-
-func (s *sinkStats) countUnmatched(token string) {
-	if _, ok := s.unmatched[token]; !ok && len(s.unmatched) >= maxUnmatched {
-		token = ""
-	}
-	s.unmatched[strings.Clone(token)]++
-}
-
-// addStats fills in the counters of a status.
-func (k *tableSink) addStats(s *Status) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	s.Updates, s.Rejections, s.RejectedKeys = k.stats.updates, k.stats.rejections, k.rejected.n.Load()
-	if len(k.stats.unmatched) > 0 {
-		s.Unmatched = maps.Clone(k.stats.unmatched)
+		k.stats.count(b, k.tables)
+		k.warn(b)
 	}
 }
 

@@ -48,6 +48,12 @@ type Status struct {
 	Pending   uint64    `json:"pending"`
 	Hydrated  bool      `json:"hydrated"`
 	LastApply time.Time `json:"last_apply,omitzero"`
+	// Resumed is true if the store had a cursor at Start.
+	Resumed bool `json:"resumed"`
+	// BehindSince is when the oldest revision that is not applied yet became known, or zero if there is none. It says
+	// nothing about writes that were made while WatchUp is false.
+	BehindSince time.Time `json:"behind_since,omitzero"`
+	WatchUp     bool      `json:"watch_up"`
 	// Updates and Rejections count what was committed since Start.
 	Updates    uint64 `json:"updates"`
 	Rejections uint64 `json:"rejections"`
@@ -56,11 +62,21 @@ type Status struct {
 	// Unmatched counts the updates that match no table, by the key's first token. The number of tokens is capped;
 	// the rest are counted under "".
 	Unmatched map[string]uint64 `json:"unmatched,omitempty"`
+	// LastUnmatched is the key of the latest of them.
+	LastUnmatched   string    `json:"last_unmatched,omitempty"`
+	LastUnmatchedAt time.Time `json:"last_unmatched_at,omitzero"`
+	// Tables are in the order of their registration.
+	Tables []TableStatus `json:"tables,omitempty"`
+	// HookTimes and CommitTimes are the time that each committed batch took in its hooks and in the store.
+	HookTimes   Durations `json:"-"`
+	CommitTimes Durations `json:"-"`
 	// Failures is how many times in a row the current batch has failed, FlushError the last reason.
 	Failures   int    `json:"failures"`
 	FlushError string `json:"flush_error,omitempty"`
 	// Stuck is the call that has run for longer than Options.StuckAfter, if there is one.
 	Stuck *Stuck `json:"stuck,omitempty"`
+	// Busy is the longest-running call, stuck or not.
+	Busy *Stuck `json:"busy,omitempty"`
 	// Owed lists the reasons for a pending audit, joined by "+": "identity" (the stream could not be confirmed to be
 	// the same), "markers" (a delete may have been missed) and "listing" (a re-list may lack evicted values).
 	// Unproven means that no audit can clear them, only a restore from an artifact.
@@ -73,6 +89,8 @@ type Status struct {
 	// Repair and Audit are the latest reports, not counting runs that had nothing to do.
 	Repair *RepairReport `json:"repair,omitempty"`
 	Audit  *RepairReport `json:"audit,omitempty"`
+	// Repairs counts the attempts by cause.
+	Repairs []RepairCount `json:"repairs,omitempty"`
 	// WatchError is why there is no watch, Error why the fold stopped.
 	WatchError string `json:"watch_error,omitempty"`
 	Error      string `json:"error,omitempty"`
@@ -88,6 +106,9 @@ type StoreStatus struct {
 	Path        string `json:"path"`
 	DiskBytes   uint64 `json:"disk_bytes"`
 	MemoryBytes uint64 `json:"memory_bytes"`
+	// FreeBytes and TotalBytes describe the file system. TotalBytes is 0 if they are unknown.
+	FreeBytes  uint64 `json:"free_bytes"`
+	TotalBytes uint64 `json:"total_bytes"`
 }
 
 // Status returns the fold's current state. It does not contact the server.
@@ -96,14 +117,21 @@ func (f *Fold) Status() Status {
 	// The loop cannot publish that it is stuck, so that comes from the watchdog.
 	stuck := f.sink.timers.Stuck()
 	var stats store.Stats
+	var free, total uint64
 	if stuck == nil || stuck.Kind != follower.CallCommit { // a store's Stats may wait for the write that hangs
 		stats = f.store.Stats()
+		free, total = diskSpace(info.Path)
 	}
 	s := Status{
 		Bucket: f.bucket, State: stateOf(v.Phase, v.Hydrated), Since: v.Since,
 		Applied: v.Cursor.Revision(), Durable: min(f.store.Durable().Revision(), v.Cursor.Revision()), Head: max(v.Head, v.Cursor.Revision()),
 		Pending: v.Pending, Hydrated: v.Hydrated, LastApply: v.LastApply, Failures: v.Failures, Repair: v.Repair, Audit: v.Audit,
 		Store: StoreStatus{Backend: info.Backend, Format: info.Format, Path: info.Path, DiskBytes: stats.DiskBytes, MemoryBytes: stats.MemoryBytes},
+	}
+	s.Resumed, s.Store.FreeBytes, s.Store.TotalBytes = f.resumed, free, total
+	s.BehindSince, s.WatchUp = v.BehindSince, v.Phase == machine.PhaseWatching
+	if c := f.sink.timers.Busy(); c.Kind != "" {
+		s.Busy = &Stuck{Part: StuckPart(c.Kind), Table: c.Table, Since: c.Since}
 	}
 	if p, ok := f.follower.RepairProgress(); ok && s.State != StateStopped {
 		s.Progress = &p
@@ -121,7 +149,7 @@ func (f *Fold) Status() Status {
 		s.WatchError = v.WatchErr.Error()
 	}
 	if v.FlushErr != nil {
-		s.FlushError, s.Hint = v.FlushErr.Error(), Hint(v.FlushErr)
+		s.FlushError, s.Hint = withoutValue(v.FlushErr), Hint(v.FlushErr)
 	}
 	if stuck != nil {
 		s.Stuck = &Stuck{Part: StuckPart(stuck.Kind), Table: stuck.Table, Since: stuck.Since}
@@ -130,7 +158,7 @@ func (f *Fold) Status() Status {
 		}
 	}
 	if v.Err != nil {
-		s.Error, s.Hint = v.Err.Error(), Hint(v.Err)
+		s.Error, s.Hint = withoutValue(v.Err), Hint(v.Err)
 	}
 	f.sink.addStats(&s)
 	return s

@@ -38,6 +38,8 @@ type table struct {
 	entries *index.Writer // nil without indexes
 	count   rowCounter
 	feed    feed
+
+	rejectedKeys atomic.Int64
 }
 
 // started returns ErrNotStarted until the fold has been started.
@@ -79,6 +81,7 @@ func (t *table) load(ctx context.Context, s store.Store, timer *follower.CallTim
 			}
 			t.setResident(r.key, r.value)
 		}
+		t.count.shown.Store(int64(t.residents.Len()))
 	}
 	if t.hooks.load == nil {
 		return nil
@@ -187,6 +190,7 @@ func (t *table) publish(batches []*follower.Batch, hydrating bool) {
 				t.setResident(e.key, e.value)
 			}
 		}
+		t.count.shown.Store(int64(t.residents.Len()))
 	}
 	if t.feed.active() {
 		for _, b := range batches {

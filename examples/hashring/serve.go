@@ -13,6 +13,7 @@ import (
 	"time"
 
 	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 
@@ -95,17 +96,13 @@ func startNode(ctx context.Context, bucket fold.Bucket, dir string, log *slog.Lo
 	return n, nil
 }
 
-// handler serves the rings, and /readyz.
+// handler serves the rings, /readyz, and under /-/ the status page and metrics.
 func (n *node) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/", n.rings.Handler())
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
-		if err := n.fold.Status().Ready(); err != nil {
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
-			return
-		}
-		fmt.Fprintln(w, "ready")
-	})
+	ops := foldhttp.Handler(n.fold)
+	mux.Handle("/-/", http.StripPrefix("/-", ops))
+	mux.Handle("GET /readyz", ops)
 	return mux
 }
 

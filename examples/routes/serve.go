@@ -34,7 +34,7 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	fs.SetOutput(stderr)
 	c.nats.Flags(fs)
 	fs.StringVar(&c.listen, "listen", "127.0.0.1:8080", "`address` for requests")
-	fs.StringVar(&c.admin, "admin", "127.0.0.1:8081", "`address` for /livez, /readyz and /statusz")
+	fs.StringVar(&c.admin, "admin", "127.0.0.1:8081", "`address` for the status page, /metrics, /livez, /readyz and /statusz")
 	fs.StringVar(&c.data, "data", "", "`directory` of the store (default: temporary, removed on exit)")
 	fs.DurationVar(&c.grace, "grace", 10*time.Second, "how long a shutdown may take")
 	if err := fs.Parse(args); err != nil {

@@ -51,6 +51,7 @@ type Follower struct {
 	// Owned by the loop.
 	m         *machine.M
 	draft     Status // the next status to publish
+	lag       lag
 	watch     *openWatch
 	lostAt    time.Time         // when the last watch ended; zero while one is open
 	watermark kv.Watermark      // the last one of that watch

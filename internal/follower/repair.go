@@ -178,6 +178,7 @@ func (f *Follower) superseded(audit uint64) error {
 func (f *Follower) adoptIdentity() {
 	if f.repairs.identity != nil {
 		f.log.setIdentity(*f.repairs.identity)
+		f.draft.Head = 0 // it may be another log's
 		f.repairs.identity, f.lostAt, f.watermark = nil, time.Time{}, kv.Watermark{}
 	}
 }

@@ -23,6 +23,8 @@ type Status struct {
 	LastApply time.Time
 	// Head is the log's highest known revision, and Pending the server's latest count of undelivered updates.
 	Head, Pending uint64
+	// BehindSince is when the oldest revision after Cursor became known, or zero.
+	BehindSince time.Time
 	// Markers is nil until the log's settings have been read.
 	Markers *protocol.MarkerRules
 	// PendingAudit is the committed one. Unproven means that no audit can clear it.
@@ -50,7 +52,11 @@ type published struct {
 func (f *Follower) Status() Status {
 	f.published.mu.Lock()
 	defer f.published.mu.Unlock()
-	return f.published.status
+	s := f.published.status
+	if s.Head <= s.Cursor.Revision() && f.pending.Load() == 0 { // pending updates can vanish without a step of the loop
+		s.BehindSince = time.Time{}
+	}
+	return s
 }
 
 // updateStatus completes the loop's draft with the machine's state, and publishes it.
@@ -62,6 +68,7 @@ func (f *Follower) updateStatus() {
 	}
 	s.PendingAudit, s.Unproven = f.m.Owed()
 	s.Pending, s.Markers = f.pending.Load(), f.log.markers.Load()
+	s.BehindSince = f.lag.since(s.Cursor.Revision(), max(s.Head, s.Cursor.Revision()+s.Pending), time.Now)
 	f.published.set(*s)
 }
 

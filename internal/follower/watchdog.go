@@ -42,6 +42,18 @@ func (w *Watchdog) Stuck() *Call {
 	return cmp.Or(w.Worker.stuck(), w.Callback.stuck(), w.Parser.stuck())
 }
 
+// Busy returns the longest-running call, or the zero Call.
+func (w *Watchdog) Busy() (oldest Call) {
+	for _, t := range []*CallTimer{&w.Worker, &w.Callback, &w.Parser} {
+		t.mu.Lock()
+		if t.call.Kind != "" && (oldest.Kind == "" || t.call.Since.Before(oldest.Since)) {
+			oldest = t.call
+		}
+		t.mu.Unlock()
+	}
+	return oldest
+}
+
 // stuckWarnEvery is the pause between warnings about one call.
 const stuckWarnEvery = time.Minute
 

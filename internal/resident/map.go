@@ -40,6 +40,9 @@ func New(equal func(a, b any) bool) *Map {
 	return m
 }
 
+// Len returns the number of entries. Only the writer may call it.
+func (m *Map) Len() int { return m.live }
+
 // Find returns the value of the entry that has this hash and whose key matches, or nil.
 func (m *Map) Find(hash uint64, matches func(key any) bool) any {
 	slots := *m.slots.Load()

@@ -2,32 +2,40 @@ package router
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"strings"
+
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/foldhttp"
 )
 
-// Health returns a handler for /livez, /readyz, /statusz and /nodes/{id}, which lists a node's
+// Health returns a handler for the routes of package foldhttp and for /nodes/{id}, which lists a node's
 // routes. Serve it on a separate address, since all hosts on the proxy's belong to tenants.
 func (r *Router) Health() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { writeText(w, http.StatusOK, "live") })
+	mux.Handle("/", r.ops)
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, req *http.Request) {
-		if err := r.ready(req.URL.Query().Get("stale") == "ok"); err != nil {
-			writeText(w, http.StatusServiceUnavailable, err.Error())
+		if r.draining.Load() {
+			writeText(w, http.StatusServiceUnavailable, "shutting down")
 			return
 		}
-		writeText(w, http.StatusOK, "ready")
+		r.ops.ServeHTTP(w, req)
 	})
-	mux.HandleFunc("GET /statusz", func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Type", "application/json")
-		enc := json.NewEncoder(w)
-		enc.SetIndent("", "  ")
-		_ = enc.Encode(r.fold.Status()) // the client disconnected
-	})
+	mux.HandleFunc("GET /statusz", r.status)
 	mux.HandleFunc("GET /nodes/{id}", r.node)
 	return mux
+}
+
+// status repeats the only fold's status at the top level of the report, where existing scripts read it.
+func (r *Router) status(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("Content-Type", "application/json")
+	enc := json.NewEncoder(w)
+	enc.SetIndent("", "  ")
+	_ = enc.Encode(struct { // the client disconnected
+		fold.Status
+		foldhttp.Report
+	}{r.fold.Status(), r.ops.Report()})
 }
 
 // node lists a node's routes using the index by_node.
@@ -45,18 +53,6 @@ func (r *Router) node(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	writeText(w, http.StatusOK, strings.Join(lines, "\n"))
-}
-
-// ready returns why the router should get no traffic, or nil. With staleOK it is enough to have routes, however old.
-func (r *Router) ready(staleOK bool) error {
-	if r.draining.Load() {
-		return errors.New("shutting down")
-	}
-	s := r.fold.Status()
-	if staleOK && (r.local || s.Hydrated) {
-		return nil
-	}
-	return s.Ready()
 }
 
 func writeText(w http.ResponseWriter, code int, text string) {

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/foldhttp"
 
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
@@ -30,7 +31,7 @@ type Router struct {
 	routes   routesv1fold.RouteTable
 	hooks    *hooks
 	proxy    *httputil.ReverseProxy
-	local    bool // the store had a cursor at startup
+	ops      *foldhttp.Server
 	draining atomic.Bool
 }
 
@@ -41,7 +42,7 @@ func Start(ctx context.Context, bucket fold.Bucket, store fold.Store, o fold.Opt
 	if log == nil {
 		log = slog.Default()
 	}
-	r := &Router{hooks: &hooks{}, proxy: newProxy(log), local: !store.Cursor().IsNone()}
+	r := &Router{hooks: &hooks{}, proxy: newProxy(log)}
 	b := fold.NewBuilder(bucket, store, o)
 	var err error
 	// Resident, since every request reads it: Peek costs a map look-up, Get a read of the store and a decode.
@@ -51,11 +52,15 @@ func Start(ctx context.Context, bucket fold.Bucket, store fold.Store, o fold.Opt
 	if r.fold, err = b.Start(ctx); err != nil {
 		return nil, err
 	}
+	r.ops = foldhttp.New(foldhttp.Options{Logger: log}, r.fold)
 	return r, nil
 }
 
 // Fold returns the router's fold.
 func (r *Router) Fold() *fold.Fold { return r.fold }
+
+// Ops returns the server of the metrics, probes and status page.
+func (r *Router) Ops() *foldhttp.Server { return r.ops }
 
 // Routes returns the route table.
 func (r *Router) Routes() routesv1fold.RouteTable { return r.routes }

@@ -75,7 +75,11 @@ var lower = map[string][]string{
 	validateTest + "/image":                 {"gen/go/fold/v1"},
 	validateTest + "/gen/validatetest/v1":   {"gen/go/fold/v1"},
 	validateTest + "/gen/validatetest/v1/*": append([]string{"runtime", validateTest + "/gen/validatetest/v1"}, belowRuntime...),
-	"runtime/*":                             append([]string{"runtime"}, belowRuntime...), // foldvalidate, foldprom, foldotel, foldhttp: hooks on the runtime
+	"internal/statuspage":                   {},
+	"internal/unixsock":                     {},
+	"runtime/foldprom":                      belowMetrics,
+	"runtime/foldhttp":                      append([]string{"runtime/foldprom", "internal/statuspage", "internal/unixsock"}, belowMetrics...),
+	"runtime/*":                             append([]string{"runtime"}, belowRuntime...),
 }
 
 // streamLog is jslog and what it depends on.
@@ -88,6 +92,8 @@ var belowRuntime = []string{
 	"gen/go/fold/v1", "internal/follower", "internal/machine", "internal/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
 	"runtime/schema", "runtime/store", "runtime/artifact", "runtime/artifact/objects", "runtime/repair",
 }
+
+var belowMetrics = append([]string{"runtime", "runtime/artifact/rounds", "runtime/artifact/transport", "runtime/lease"}, belowRuntime...)
 
 // cloudStores are the packages of object stores. Only they may pull in Go CDK and cloud SDKs; a main imports those that
 // it opens.
@@ -231,6 +237,10 @@ func TestMetricsAreHooks(t *testing.T) {
 			t.Errorf("server pulls in %s", dep)
 		}
 	}
+}
+
+func TestRuntimeHasNoMetricsOrHTTP(t *testing.T) {
+	report(t, heavy(packages(t)["runtime"], map[string][]string{"foldprom": {"github.com/prometheus"}, "foldhttp": {"net/http", "html/template"}}))
 }
 
 func bannedFor(at string, banned map[string][]string) map[string][]string {

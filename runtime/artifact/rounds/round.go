@@ -36,7 +36,7 @@ type Round struct {
 	// Live reads the log's state from its leader. It is usually the bucket's Info method.
 	Live transport.Live
 	// Logger gets a warning for each failure that Run does not return as its error, such as that of a prune, and for each
-	// failed round of a Scheduler. Nil is slog.Default().
+	// failed round of a Scheduler, or export that is too old. Nil is slog.Default().
 	Logger *slog.Logger
 }
 

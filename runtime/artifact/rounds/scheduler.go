@@ -1,9 +1,11 @@
 package rounds
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"sync"
 	"time"
@@ -105,6 +107,7 @@ type Scheduler struct {
 	// notBefore is the earliest time for the next round.
 	notBefore time.Time
 	failures  int
+	warned    time.Time // of the risk
 
 	mu     sync.Mutex
 	status Status // guarded by mu
@@ -238,6 +241,10 @@ func (s *Scheduler) forecast(out *Outlook, log protocol.LogBounds, t protocol.Tu
 }
 
 func (s *Scheduler) emit(out Outlook, risk bool) {
+	if risk && time.Since(s.warned) >= time.Minute {
+		s.warned = time.Now()
+		cmp.Or(s.o.Round.Logger, slog.Default()).Warn("fold: export too old", "newest", out.Newest.Name, "hint", s.Status().Hint)
+	}
 	if f := s.o.Events.Looked; f != nil {
 		f(out)
 	}

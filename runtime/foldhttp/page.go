@@ -1,0 +1,78 @@
+package foldhttp
+
+import (
+	"cmp"
+	"context"
+	_ "embed"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/typedfold/fold/internal/statuspage"
+	fold "github.com/typedfold/fold/runtime"
+)
+
+//go:embed page.html
+var pageBody string
+
+// rejectedOnPage is how many of a fold's rejected keys the page lists.
+const rejectedOnPage = 10
+
+func newPage() *statuspage.Page {
+	return statuspage.New("fold status", pageBody, map[string]any{
+		"age":   func(t time.Time) string { return duration(time.Since(t)) },
+		"clock": func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
+		"key":   visible,
+	})
+}
+
+type pageData struct {
+	Report
+	Cards []card // the worst first
+}
+
+type card struct {
+	FoldReport
+	ID          int
+	Tone        string
+	Rejected    Rejected
+	RejectedErr error
+}
+
+var tones = []string{"bad", "warn", "ok"}
+
+func (v view) pageData(ctx context.Context) pageData {
+	targets := v.targets()
+	d := pageData{Report: v.report(targets)}
+	for i, f := range d.Folds {
+		c := card{FoldReport: f, ID: i, Tone: "ok"}
+		if notReady := f.Ready() != nil; notReady && len(f.Problems) > 0 {
+			c.Tone = "bad"
+		} else if notReady || len(f.Problems) > 0 {
+			c.Tone = "warn"
+		}
+		if f.RejectedKeys > 0 && (f.Stuck == nil || f.Stuck.Part != fold.StuckCommit) { // a read may hang too
+			c.Rejected, c.RejectedErr = v.rejected(ctx, rejectedOnPage, targets[i])
+		}
+		d.Cards = append(d.Cards, c)
+	}
+	slices.SortStableFunc(d.Cards, func(a, b card) int { return cmp.Compare(slices.Index(tones, a.Tone), slices.Index(tones, b.Tone)) })
+	return d
+}
+
+func duration(d time.Duration) string {
+	if d < time.Second {
+		return max(d, 0).Round(time.Millisecond).String()
+	}
+	return d.Round(time.Second).String()
+}
+
+// visible quotes a key that has invisible characters or is not UTF-8.
+func visible(key string) string {
+	for _, c := range key {
+		if !strconv.IsPrint(c) || c == '\uFFFD' {
+			return strconv.Quote(key)
+		}
+	}
+	return key
+}

@@ -1,0 +1,91 @@
+package foldhttp
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/typedfold/fold/internal/statuspage"
+	fold "github.com/typedfold/fold/runtime"
+)
+
+// Problem is a condition that an operator should look at.
+type Problem struct {
+	// Alert names the rule of deploy/prometheus/alerts.yml that fires if the condition lasts.
+	Alert string `json:"alert"`
+	// Text is one line. It may contain a key, so escape it for the output.
+	Text string `json:"text"`
+	Hint string `json:"hint,omitempty"`
+	// Runbook is the URL of the alert's section in the operating guide.
+	Runbook string `json:"runbook"`
+}
+
+const runbook = "https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#"
+
+// These match the alert rules.
+const (
+	maxBehind   = time.Minute
+	recent      = 15 * time.Minute
+	minFree     = 512 << 20
+	minFreePart = 20 // a twentieth of the file system
+)
+
+type problems []Problem
+
+func (p *problems) add(alert, hint, format string, args ...any) {
+	text, _, _ := strings.Cut(fmt.Sprintf(format, args...), "\n")
+	*p = append(*p, Problem{Alert: alert, Text: text, Hint: hint, Runbook: runbook + strings.ToLower(alert)})
+}
+
+func problemsOf(f *FoldReport, now time.Time) (p problems) {
+	p.ofProgress(f, now)
+	p.ofData(f, now)
+	if s := f.Store; s.TotalBytes > 0 && s.FreeBytes < max(minFree, s.TotalBytes/minFreePart) {
+		p.add("FoldDiskLow", "make room on the file system of "+s.Path, "%s free of %s", statuspage.Bytes(s.FreeBytes), statuspage.Bytes(s.TotalBytes))
+	}
+	if e := f.Export; e != nil && e.AtRisk {
+		p.add("FoldExportOld", e.Hint, "no artifact is recent enough for the bucket's retention")
+	} else if e != nil && e.Failures > 0 {
+		p.add("FoldExportOld", e.Hint, "exports fail on this node")
+	}
+	if f.Unproven {
+		p.add("FoldAuditPending", "only a restore from an artifact clears it", "an audit is pending: %s", f.Owed)
+	} else if f.Owed != "" {
+		p.add("FoldAuditPending", "", "an audit is pending: %s", f.Owed)
+	}
+	return p
+}
+
+// ofProgress adds the reason why updates are not applied.
+func (p *problems) ofProgress(f *FoldReport, now time.Time) {
+	switch {
+	case f.State == fold.StateStopped:
+		p.add("FoldStopped", f.Hint, "%s", cmp.Or(f.Error, "the fold is closed"))
+	case f.Stuck != nil && f.Stuck.Part == fold.StuckCommit:
+		p.add("FoldHookStuck", "check the disk under "+f.Store.Path, "%v", f.Stuck)
+	case f.Stuck != nil:
+		p.add("FoldHookStuck", "nothing is applied until the call returns: check what it waits for, or restart the process", "%v", f.Stuck)
+	case f.Failures > 0:
+		p.add("FoldFlushFailing", f.Hint, "attempt %d at a batch failed: %s", f.Failures, f.FlushError)
+	case f.WatchError != "":
+		p.add("FoldWatchDown", "reads may be stale; the fold keeps retrying", "%s", f.WatchError)
+	case !f.BehindSince.IsZero() && now.Sub(f.BehindSince) > maxBehind:
+		p.add("FoldBehind", "", "%s behind, at revision %d of %d", duration(now.Sub(f.BehindSince)), f.Applied, f.Head)
+	}
+}
+
+func (p *problems) ofData(f *FoldReport, now time.Time) {
+	for _, t := range f.Tables {
+		if d := t.MassDelete; d != nil && now.Sub(d.Last) < recent {
+			p.add("FoldMassDelete", "if that was a mistake, fold put-back restores them from an earlier artifact or store",
+				"%d keys of table %s deleted since %s", d.Removed, t.Name, d.Since.UTC().Format(time.RFC3339))
+		}
+		if t.RejectedKeys > 0 {
+			p.add("FoldRejected", "write a valid value to each key, or delete it", "rejected keys in table %s: %d", t.Name, t.RejectedKeys)
+		}
+	}
+	if f.LastUnmatched != "" && now.Sub(f.LastUnmatchedAt) < recent {
+		p.add("FoldUnmatched", "fix the writer, or leave such keys out with Options.Scope", "key %q matches no table", f.LastUnmatched)
+	}
+}

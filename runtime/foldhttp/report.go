@@ -1,0 +1,82 @@
+package foldhttp
+
+import (
+	"os"
+	"sync"
+	"time"
+
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/artifact/rounds"
+	"github.com/typedfold/fold/runtime/foldprom"
+)
+
+// Report is the body of /statusz.
+type Report struct {
+	// Time is the process's clock, from which to compute ages.
+	Time  time.Time    `json:"time"`
+	Host  string       `json:"host"`
+	PID   int          `json:"pid"`
+	Folds []FoldReport `json:"folds"`
+}
+
+// FoldReport describes one fold.
+type FoldReport struct {
+	Name string `json:"name"`
+	fold.Status
+	// NotReady is the error of Options.Ready, or empty.
+	NotReady string        `json:"not_ready,omitempty"`
+	Export   *ExportReport `json:"export,omitempty"`
+	// Problems has the most urgent one first.
+	Problems []Problem `json:"problems,omitempty"`
+}
+
+// ExportReport summarizes a rounds.Status.
+type ExportReport struct {
+	// Newest and Revision describe the newest published artifact. They are zero if there is none.
+	Newest   time.Time `json:"newest,omitzero"`
+	Revision uint64    `json:"revision,string"`
+	AtRisk   bool      `json:"at_risk"`
+	Failures int       `json:"failures"`
+	Next     time.Time `json:"next,omitzero"`
+	Hint     string    `json:"hint,omitempty"`
+}
+
+// Report returns the state of every fold.
+func (s *Server) Report() Report { return s.report(s.folds.Targets()) }
+
+func (s *Server) report(targets []foldprom.Target) Report {
+	all := statuses(targets)
+	host, _ := os.Hostname()
+	r := Report{Time: time.Now(), Host: host, PID: os.Getpid(), Folds: make([]FoldReport, len(targets))}
+	for i, t := range targets {
+		f := &r.Folds[i]
+		f.Name, f.Status = t.Name, all[i]
+		if err := s.o.Ready(f.Status); err != nil {
+			f.NotReady = err.Error()
+		}
+		if t.Exports != nil {
+			f.Export = exportReport(t.Exports.Status())
+		}
+		f.Problems = problemsOf(f, r.Time)
+	}
+	return r
+}
+
+// statuses reads them concurrently, since each takes a second on a disk that hangs.
+func statuses(targets []foldprom.Target) []fold.Status {
+	all := make([]fold.Status, len(targets))
+	var wg sync.WaitGroup
+	for i, t := range targets {
+		wg.Go(func() { all[i] = t.Fold.Status() })
+	}
+	wg.Wait()
+	return all
+}
+
+func exportReport(s rounds.Status) *ExportReport {
+	r := &ExportReport{AtRisk: s.AtRisk, Failures: s.Failures, Next: s.Next, Hint: s.Hint}
+	if m := &s.Outlook.Newest.Manifest; s.Outlook.HasNewest {
+		r.Newest, r.Revision = m.Created, m.Rank()
+	}
+	return r
+}

@@ -1,0 +1,98 @@
+package foldhttp
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"time"
+	"unicode/utf8"
+
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// Row is a key with its newest raw value.
+type Row struct {
+	Key         string    `json:"key"`
+	Value       []byte    `json:"value"`
+	ContentType string    `json:"content_type,omitempty"`
+	Revision    uint64    `json:"revision,string"`
+	Time        time.Time `json:"time,omitzero"`
+	// Rejected is true if the table rejected Value. Accepted is then what reads return, or nil.
+	Rejected bool `json:"rejected,omitempty"`
+	Accepted *Row `json:"accepted,omitempty"`
+}
+
+// ScanRows calls f with each row of a store or snapshot whose key begins with prefix, in key order. The values are valid
+// until f returns.
+func ScanRows(ctx context.Context, g store.Getter, prefix string, f func(Row) error) error {
+	return store.EachValue(ctx, g, store.AppendKey(nil, store.SpaceData, prefix), func(key, record []byte) error {
+		row, err := parseRow(store.NATSKey(key), record)
+		if err != nil {
+			return err
+		}
+		if !row.Rejected {
+			return f(*row)
+		}
+		var v store.Value
+		defer v.Release()
+		ok, err := g.Get(store.AppendKey(nil, store.SpaceAccepted, row.Key), &v)
+		if ok && err == nil {
+			row.Accepted, err = parseRow(row.Key, v.Bytes)
+		}
+		if err != nil {
+			return err
+		}
+		return f(*row)
+	})
+}
+
+func parseRow(key string, record []byte) (*Row, error) {
+	r, err := store.ParseRecord(record)
+	if err != nil {
+		return nil, fmt.Errorf("key %q: %w", key, err)
+	}
+	row := &Row{Key: key, Value: r.Value, ContentType: r.ContentType, Revision: r.Version.Seq(), Rejected: r.Rejected}
+	if r.UnixNano > 0 {
+		row.Time = time.Unix(0, r.UnixNano).UTC()
+	}
+	return row, nil
+}
+
+// rowsLine is a line of /rows. The last one has End or Error.
+type rowsLine struct {
+	Row *Row `json:"row,omitempty"`
+	// RawKey is set if the key is not UTF-8, which a JSON string can't hold.
+	RawKey []byte   `json:"raw_key,omitempty"`
+	End    *rowsEnd `json:"end,omitempty"`
+	Error  string   `json:"error,omitempty"`
+}
+
+type rowsEnd struct {
+	Rows     uint64 `json:"rows"`
+	Revision uint64 `json:"revision,string"`
+}
+
+func serveRows(w http.ResponseWriter, r *http.Request, f *fold.Fold) {
+	snap, err := f.Snapshot()
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	defer func() { _ = snap.Close() }()
+	w.Header().Set("Content-Type", "application/x-ndjson")
+	enc, last := json.NewEncoder(w), rowsLine{End: &rowsEnd{Revision: snap.Cursor().Revision()}}
+	err = ScanRows(r.Context(), snap.Raw(), r.URL.Query().Get("prefix"), func(row Row) error {
+		line := rowsLine{Row: &row}
+		if !utf8.ValidString(row.Key) {
+			line.RawKey = []byte(row.Key)
+		}
+		last.End.Rows++
+		return enc.Encode(line)
+	})
+	if err != nil {
+		last = rowsLine{Error: err.Error()}
+	}
+	_ = enc.Encode(last) // the client notices a missing line
+}

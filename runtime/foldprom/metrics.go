@@ -1,0 +1,156 @@
+package foldprom
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+type metric struct {
+	desc    *prometheus.Desc
+	kind    prometheus.ValueType
+	collect func(*scrape)
+}
+
+// define returns a counter if the name ends in _total, and otherwise a gauge.
+func define(name, help string, collect func(*scrape), labels ...string) metric {
+	m := metric{prometheus.NewDesc(name, help, append(labels, "bucket", "fold"), nil), prometheus.GaugeValue, collect}
+	if strings.HasSuffix(name, "_total") {
+		m.kind = prometheus.CounterValue
+	}
+	return m
+}
+
+func perTable(name, help string, value func(fold.TableStatus) uint64) metric {
+	return define(name, help, func(s *scrape) {
+		for _, t := range s.Tables {
+			s.set(float64(value(t)), t.Name)
+		}
+	}, "table")
+}
+
+var metrics = []metric{
+	define("fold_state", "1 for the fold's current state, 0 for the others.", states, "state"),
+	define("fold_ready", "1 if Status.Ready returns nil.", func(s *scrape) { s.set(flag(s.Ready() == nil)) }),
+	define("fold_watch_up", "1 if a watch of the bucket is open.", func(s *scrape) { s.set(flag(s.WatchUp)) }),
+	define("fold_applied_revision", "The revision that reads see.", func(s *scrape) { s.set(float64(s.Applied)) }),
+	define("fold_durable_revision", "The revision that survives a crash.", func(s *scrape) { s.set(float64(s.Durable)) }),
+	define("fold_head_revision", "The bucket's highest known revision.", func(s *scrape) { s.set(float64(s.Head)) }),
+	define("fold_pending_updates", "The server's latest count of undelivered updates.", func(s *scrape) { s.set(float64(s.Pending)) }),
+	define("fold_behind_seconds", "How long the oldest unapplied revision has been known.", func(s *scrape) { s.set(age(s.BehindSince)) }),
+
+	define("fold_flush_busy_seconds", "How long the longest-running call has run.", busy, "part"),
+	define("fold_flush_duration_seconds", "Time per committed batch, over all attempts.", func(s *scrape) {
+		s.histogram(s.HookTimes, fold.StuckHook)
+		s.histogram(s.CommitTimes, fold.StuckCommit)
+	}, "part"),
+	define("fold_flush_failures", "Consecutive failures of the current batch.", func(s *scrape) { s.set(float64(s.Failures)) }),
+
+	perTable("fold_updates_total", "Committed updates, including rejected ones.", func(t fold.TableStatus) uint64 { return t.Updates }),
+	perTable("fold_removed_total", "Committed deletes and purges.", func(t fold.TableStatus) uint64 { return t.Removed }),
+	perTable("fold_rejections_total", "Rejected updates.", func(t fold.TableStatus) uint64 { return t.Rejections }),
+	perTable("fold_rejected_keys", "Keys whose latest value is rejected.", func(t fold.TableStatus) uint64 { return t.RejectedKeys }),
+	perTable("fold_mass_delete_timestamp_seconds", "Unix time of the latest mass delete, or 0.", func(t fold.TableStatus) uint64 {
+		if t.MassDelete == nil {
+			return 0
+		}
+		return uint64(t.MassDelete.Last.Unix())
+	}),
+	define("fold_rows", "Rows of a resident or counted table.", func(s *scrape) {
+		for _, t := range s.Tables {
+			if t.Rows != nil {
+				s.set(float64(*t.Rows), t.Name)
+			}
+		}
+	}, "table"),
+	define("fold_unmatched_total", "Updates whose key matches no table.", func(s *scrape) {
+		var sum uint64
+		for _, n := range s.Unmatched {
+			sum += n
+		}
+		s.set(float64(sum))
+	}),
+
+	define("fold_repairs_total", "Repair attempts.", repairs, "cause", "result"),
+	define("fold_audit_pending", "1 if an audit is pending.", func(s *scrape) { s.set(flag(s.Owed != "")) }),
+
+	define("fold_store_bytes", "The store's size on disk.", func(s *scrape) { s.set(float64(s.Store.DiskBytes)) }),
+	define("fold_store_memory_bytes", "The store's caches and write buffers.", func(s *scrape) { s.set(float64(s.Store.MemoryBytes)) }),
+	define("fold_store_free_bytes", "Available space on the store's file system.", func(s *scrape) {
+		if s.Store.TotalBytes > 0 {
+			s.set(float64(s.Store.FreeBytes))
+		}
+	}),
+	define("fold_store_capacity_bytes", "Size of the store's file system.", func(s *scrape) {
+		if s.Store.TotalBytes > 0 {
+			s.set(float64(s.Store.TotalBytes))
+		}
+	}),
+
+	define("fold_export_age_seconds", "Age of the newest published artifact.", func(s *scrape) {
+		if s.export != nil && s.export.Outlook.HasNewest {
+			s.set(age(s.export.Outlook.Newest.Manifest.Created))
+		}
+	}),
+	define("fold_export_at_risk", "1 if the newest artifact is too old for a restore, or soon will be.", func(s *scrape) {
+		if s.export != nil {
+			s.set(flag(s.export.AtRisk))
+		}
+	}),
+	define("fold_export_failures", "Consecutive failed export rounds on this node.", func(s *scrape) {
+		if s.export != nil {
+			s.set(float64(s.export.Failures))
+		}
+	}),
+}
+
+func states(s *scrape) {
+	for _, state := range []fold.State{
+		fold.StateOpening, fold.StateHydrating, fold.StateLive, fold.StateRepairing,
+		fold.StateWaiting, fold.StateStuck, fold.StateStopping, fold.StateStopped,
+	} {
+		s.set(flag(s.State == state), string(state))
+	}
+}
+
+func busy(s *scrape) {
+	for _, part := range []fold.StuckPart{fold.StuckHook, fold.StuckCommit, fold.StuckCallback, fold.StuckParse} {
+		var since time.Time
+		if s.Busy != nil && s.Busy.Part == part {
+			since = s.Busy.Since
+		}
+		s.set(age(since), string(part))
+	}
+}
+
+// repairs reports every cause from the start, since increase() misses a series that begins at 1.
+func repairs(s *scrape) {
+	for _, cause := range []protocol.Cause{protocol.CauseExpired, protocol.CauseNoCursor, protocol.CauseReplaced, protocol.CauseRewound} {
+		if !slices.ContainsFunc(s.Repairs, func(c fold.RepairCount) bool { return c.Cause == cause.String() }) {
+			s.Repairs = append(s.Repairs, fold.RepairCount{Cause: cause.String()})
+		}
+	}
+	for _, c := range s.Repairs {
+		s.set(float64(c.OK), c.Cause, "ok")
+		s.set(float64(c.Failed), c.Cause, "error")
+	}
+}
+
+func flag(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
+}
+
+func age(t time.Time) float64 {
+	if t.IsZero() {
+		return 0
+	}
+	return max(time.Since(t), 0).Seconds()
+}

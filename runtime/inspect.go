@@ -1,0 +1,72 @@
+package fold
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"log/slog"
+	"strings"
+	"sync"
+
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// Rejected yields the rejection of every key whose newest value is rejected, table by table.
+func (f *Fold) Rejected(ctx context.Context) iter.Seq2[*Rejection, error] {
+	return func(yield func(*Rejection, error) bool) {
+		for _, t := range f.sink.tables {
+			for r, err := range (&view{t: t}).rejected(ctx) {
+				if !yield(r, err) || err != nil {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Raw returns the store's records as of the snapshot, for tools that have no generated code. It is valid until Close.
+func (s *Snapshot) Raw() store.Getter { return s.s }
+
+// OnClose arranges for Close to call fn after the fold has stopped and before the store is closed. If Close is past that
+// point, OnClose returns store.ErrClosed and fn is never called.
+func (f *Fold) OnClose(fn func()) error {
+	c := &f.onClose
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.done {
+		return fmt.Errorf("fold of bucket %q: %w", f.bucket, store.ErrClosed)
+	}
+	c.funcs = append(c.funcs, fn)
+	return nil
+}
+
+type closeFuncs struct {
+	mu    sync.Mutex
+	funcs []func()
+	done  bool
+}
+
+func (c *closeFuncs) run() {
+	c.mu.Lock()
+	funcs := c.funcs
+	c.funcs, c.done = nil, true
+	c.mu.Unlock()
+	for _, fn := range funcs {
+		fn()
+	}
+}
+
+// LogValue implements slog.LogValuer. It omits Rejection.Err, which may quote the value.
+func (e *HaltError) LogValue() slog.Value { return slog.StringValue(withoutValue(e)) }
+
+// withoutValue returns the text of err without the Err of a Rejection in it.
+func withoutValue(err error) string {
+	r, ok := errors.AsType[*Rejection](err)
+	if !ok || r == nil {
+		return err.Error()
+	}
+	bare := *r
+	bare.Err = nil
+	return strings.Replace(err.Error(), r.Error(), bare.Error(), 1)
+}

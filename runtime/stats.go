@@ -1,0 +1,243 @@
+package fold
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/typedfold/fold/internal/follower"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// TableStatus describes one table of a fold.
+type TableStatus struct {
+	// Name is the Go name, or the full name of the message if two tables share that.
+	Name    string `json:"name"`
+	Pattern string `json:"pattern"`
+	// Rows is nil unless the table is Resident or has been counted: see Table.Count.
+	Rows *uint64 `json:"rows,omitempty"`
+	// Updates, Removed and Rejections count what was committed since Start. Removed counts deletes and purges, but
+	// neither age-outs nor the old delete markers that a fold receives when it lists the bucket.
+	Updates    uint64 `json:"updates"`
+	Removed    uint64 `json:"removed"`
+	Rejections uint64 `json:"rejections"`
+	// RejectedKeys is the number of keys whose latest value is rejected.
+	RejectedKeys uint64 `json:"rejected_keys"`
+	// MassDelete is the latest one since Start.
+	MassDelete *MassDelete `json:"mass_delete,omitempty"`
+}
+
+// RepairCount counts the repair attempts with one cause since Start.
+type RepairCount struct {
+	Cause  string `json:"cause"`
+	OK     uint64 `json:"ok"`
+	Failed uint64 `json:"failed"`
+}
+
+var durationBounds = [...]time.Duration{
+	100 * time.Microsecond, time.Millisecond, 5 * time.Millisecond, 25 * time.Millisecond,
+	100 * time.Millisecond, 500 * time.Millisecond, 2500 * time.Millisecond, 10 * time.Second,
+}
+
+// Durations is a histogram with fixed bounds from 100 µs to 10 s.
+type Durations struct {
+	Count  uint64
+	Sum    time.Duration
+	counts [len(durationBounds) + 1]uint64
+}
+
+func (h *Durations) add(d time.Duration) {
+	i, _ := slices.BinarySearch(durationBounds[:], d)
+	h.counts[i]++
+	h.Count++
+	h.Sum += d
+}
+
+// Buckets yields each upper bound in ascending order, with the number of durations up to it.
+func (h Durations) Buckets(yield func(bound time.Duration, count uint64) bool) {
+	var n uint64
+	for i, bound := range durationBounds {
+		if n += h.counts[i]; !yield(bound, n) {
+			return
+		}
+	}
+}
+
+// maxUnmatched limits the distinct first tokens that Status.Unmatched counts.
+const maxUnmatched = 64
+
+// sinkStats are the counters of Status. Only the follower's loop writes them, so it reads them without mu.
+type sinkStats struct {
+	mu             sync.Mutex
+	updates        uint64
+	unmatched      map[string]uint64 // by first token; "" for those past the cap
+	lastUnmatched  string
+	unmatchedAt    time.Time
+	tables         []tableStats // by position
+	repairs        []RepairCount
+	hooks, commits Durations
+
+	// Used by the loop alone.
+	massDeleteAt  uint64
+	listedTo      uint64 // the head when the last watch without a cursor opened
+	warnUnmatched throttle
+}
+
+type tableStats struct {
+	updates, removed, rejections uint64
+	deletes                      deleteWindow
+
+	warnRejected, warnDeleted throttle // used by the loop alone
+}
+
+// throttle allows one log line a minute.
+type throttle struct{ last time.Time }
+
+func (t *throttle) allow() bool {
+	if time.Since(t.last) < time.Minute {
+		return false
+	}
+	t.last = time.Now()
+	return true
+}
+
+// observe wraps the follower's events to count them.
+func (s *sinkStats) observe(e *follower.Events, massDeleteAt uint64) {
+	s.massDeleteAt = cmp.Or(massDeleteAt, DefaultMassDeleteAt)
+	next := *e
+	e.WatchOpened = func(after Cursor, info kv.LogInfo) {
+		if after.IsNone() {
+			s.listedTo = info.Last
+		}
+		next.WatchOpened(after, info)
+	}
+	e.Committed = func(c follower.Commit) {
+		s.mu.Lock()
+		s.hooks.add(c.Hooks)
+		s.commits.add(c.Store)
+		s.mu.Unlock()
+		next.Committed(c)
+	}
+	e.RepairDone = func(r *RepairReport) {
+		s.listedTo = 0 // the log may be another one now
+		s.countRepair(r)
+		if next.RepairDone != nil {
+			next.RepairDone(r)
+		}
+	}
+}
+
+func (s *sinkStats) countRepair(r *RepairReport) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	i := slices.IndexFunc(s.repairs, func(c RepairCount) bool { return c.Cause == r.Cause })
+	if i < 0 {
+		i, s.repairs = len(s.repairs), append(s.repairs, RepairCount{Cause: r.Cause})
+	}
+	if r.Error == "" {
+		s.repairs[i].OK++
+	} else {
+		s.repairs[i].Failed++
+	}
+}
+
+// count adds a committed batch to the counters.
+func (s *sinkStats) count(b *follower.Batch, tables []*table) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p := parsedOf(b)
+	s.updates += uint64(len(b.Updates))
+	for _, t := range tables {
+		s.countEvents(b, t)
+	}
+	for _, r := range p.rejected {
+		s.tables[r.table.position].updates++
+		s.tables[r.table.position].rejections++
+	}
+	for _, i := range p.unmatched {
+		token := firstToken(b.Updates[i].Key)
+		if _, ok := s.unmatched[token]; !ok && len(s.unmatched) >= maxUnmatched {
+			token = ""
+		}
+		s.unmatched[strings.Clone(token)]++
+	}
+	if n := len(p.unmatched); n > 0 {
+		s.lastUnmatched, s.unmatchedAt = strings.Clone(b.Updates[p.unmatched[n-1]].Key), time.Now()
+	}
+}
+
+func (s *sinkStats) countEvents(b *follower.Batch, t *table) {
+	stats, events := &s.tables[t.position], t.partOf(b).events
+	stats.updates += uint64(len(events))
+	var removed, first uint64
+	for i := range events {
+		if !events[i].op.Removes() {
+			continue
+		}
+		u := &b.Updates[events[i].at]
+		if rev := u.Version.Seq(); u.Rejected {
+			stats.updates-- // counted with the rejections
+		} else if rev == 0 || rev > s.listedTo {
+			if removed++; first == 0 {
+				first = rev
+			}
+		}
+	}
+	if removed > 0 {
+		stats.removed += removed
+		stats.deletes.add(time.Now(), removed, first, massDeleteLimit(s.massDeleteAt, t.count.shown.Load()))
+	}
+}
+
+// warn logs what an operator should know about a counted batch. It leaves out Rejection.Err, which may quote the value.
+func (k *tableSink) warn(b *follower.Batch) {
+	s, p := &k.stats, parsedOf(b)
+	for _, r := range p.rejected {
+		if s.tables[r.table.position].warnRejected.allow() {
+			k.log.Warn("fold: value rejected", "table", r.table.Name, "key", r.rej.Key, "revision", r.rej.Revision,
+				"code", r.rej.Code.String(), "rejected_keys", r.table.rejectedKeys.Load())
+		}
+	}
+	if len(p.unmatched) > 0 && s.warnUnmatched.allow() {
+		k.log.Warn("fold: key matches no table", "key", s.lastUnmatched)
+	}
+	for i := range s.tables {
+		if t := &s.tables[i]; t.deletes.takeGrown() && t.warnDeleted.allow() {
+			k.log.Warn("fold: mass delete", "table", k.tables[i].Name, "removed", t.deletes.mass.Removed, "first_revision", t.deletes.mass.FirstRevision)
+		}
+	}
+}
+
+// addStats fills in the counters of a status.
+func (k *tableSink) addStats(out *Status) {
+	s := &k.stats
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	out.Updates, out.RejectedKeys = s.updates, k.rejected.n.Load()
+	out.LastUnmatched, out.LastUnmatchedAt = s.lastUnmatched, s.unmatchedAt
+	out.Repairs, out.HookTimes, out.CommitTimes = slices.Clone(s.repairs), s.hooks, s.commits
+	if len(s.unmatched) > 0 {
+		out.Unmatched = maps.Clone(s.unmatched)
+	}
+	for i, t := range k.tables {
+		stats := &s.tables[i]
+		ts := TableStatus{
+			Name: t.Name, Pattern: t.Schema.Key(), RejectedKeys: uint64(t.rejectedKeys.Load()),
+			Updates: stats.updates, Removed: stats.removed, Rejections: stats.rejections,
+		}
+		if slices.ContainsFunc(k.tables, func(o *table) bool { return o != t && o.Name == t.Name }) {
+			ts.Name = string(t.Schema.Message)
+		}
+		if n := t.count.shown.Load(); n >= 0 {
+			ts.Rows = new(uint64(n))
+		}
+		if stats.deletes.mass.Removed > 0 {
+			ts.MassDelete = new(stats.deletes.mass)
+		}
+		out.Rejections += ts.Rejections
+		out.Tables = append(out.Tables, ts)
+	}
+}

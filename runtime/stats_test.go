@@ -1,0 +1,183 @@
+package fold_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	ft "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1/foldtestv1fold"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+)
+
+// logText collects a log.
+type logText struct {
+	mu   sync.Mutex
+	text []byte
+}
+
+func (l *logText) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.text = append(l.text, b...)
+	return len(b), nil
+}
+
+func (l *logText) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
+
+func (l *logText) want(t *testing.T, n int, part string) {
+	t.Helper()
+	synctest.Wait()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if got := strings.Count(string(l.text), part); got != n {
+		t.Errorf("the log has %q %d times, want %d:\n%s", part, got, n, l.text)
+	}
+}
+
+func TestTableStatusSurvivesRestart(t *testing.T) {
+	log, dir := newLog(), t.TempDir()
+	tb := start(t, log, openStore(t, backends[0], dir), startOptions{})
+	tb.hydrated(t)
+	setRoute(t, log, route("t", "a", "1"))
+	for _, key := range []string{"route.t.b", "route.t.c", fold.KeyString(ft.DroppedKey{})} {
+		log.Set(key, "\xff")
+	}
+	tb.caughtUp(t, log)
+	if s := tb.f.Status(); s.Tables[0].Rows != nil || s.Resumed {
+		t.Errorf("new and not counted: %+v", s)
+	}
+	if _, err := tb.routes.Count(bounded(t), ft.RouteAll()); err != nil {
+		t.Fatal(err)
+	}
+	setRoute(t, log, route("t", "b", "1"))
+	log.Remove("route.t.a")
+	setRoute(t, log, route("t", "d", "1"))
+	tb.caughtUp(t, log)
+	s := tb.f.Status()
+	if r, d := s.Tables[0], s.Tables[4]; *r.Rows != 2 || r.Updates != 6 || r.Removed != 1 || r.Rejections != 2 || r.RejectedKeys != 1 || d.Updates != 1 || d.Removed != 0 {
+		t.Errorf("routes: %+v, dropped: %+v", r, d)
+	}
+	tb.close(t)
+	s = start(t, log, openStore(t, backends[0], dir), startOptions{}).f.Status()
+	if r, d := s.Tables[0], s.Tables[4]; !s.Resumed || *r.Rows != 2 || r.RejectedKeys != 1 || d.RejectedKeys != 1 {
+		t.Errorf("after a restart, routes: %+v, dropped: %+v", r, d)
+	}
+}
+
+func TestWarningsHaveKeysButNoValues(t *testing.T) {
+	inBubble(t, "once a minute", func(t *testing.T, log *kvtest.Log, s *faultStore) {
+		var out logText
+		o := withRecorder(&recorder{apply: func(_ context.Context, _ int, events []ft.RouteEvent) error {
+			return fold.Reject(events[0], errors.New("bad node: secret"))
+		}})
+		o.fold.Logger = out.logger()
+		tb := start(t, log, s, o)
+		for range 90 {
+			setRoute(t, log, route("t", "a", "secret"))
+			log.Set("stray.key", "secret")
+			time.Sleep(time.Second)
+		}
+		out.want(t, 2, "table=Route key=route.t.a")
+		out.want(t, 2, "key=stray.key")
+		out.want(t, 0, "secret")
+
+		log.Set("halted.AB", "\xff")
+		out.want(t, 1, "fold: stopped")
+		halt, _ := errors.AsType[*fold.HaltError](tb.f.Err())
+		detail := halt.Rejection.Err.Error()
+		out.want(t, 0, halt.Rejection.Code.String()+": ")
+		if s := tb.f.Status(); strings.Contains(s.Error+s.FlushError, detail) || !strings.Contains(s.Error, "halted.AB") {
+			t.Errorf("status: %+v", s)
+		}
+	})
+}
+
+func TestMassDelete(t *testing.T) {
+	for name, c := range map[string]struct {
+		rows, deletes          int
+		pause                  time.Duration
+		resident, before, mass bool
+	}{
+		"burst":            {rows: 300, deletes: 100, mass: true},
+		"one short":        {rows: 300, deletes: 99},
+		"over two minutes": {rows: 300, deletes: 250, pause: time.Second / 2, mass: true},
+		"trickle":          {rows: 300, deletes: 300, pause: time.Second},
+		"half of a table":  {rows: 40, deletes: 20, resident: true, mass: true},
+		"less than half":   {rows: 41, deletes: 20, resident: true},
+		"tiny table":       {rows: 9, deletes: 9, resident: true},
+		"old markers":      {rows: 300, deletes: 300, before: true},
+	} {
+		inBubble(t, name, func(t *testing.T, log *kvtest.Log, s *faultStore) {
+			var out logText
+			o := startOptions{fold: fold.Options{MassDeleteAt: 100, Logger: out.logger()}}
+			if c.resident {
+				o.routes = append(o.routes, fold.Resident())
+			}
+			for i := range c.rows {
+				setRoute(t, log, route("t", fmt.Sprint(i), "1"))
+			}
+			var tb *tables
+			if !c.before {
+				tb = start(t, log, s, o)
+				tb.hydrated(t)
+			}
+			for i := range c.deletes {
+				log.Remove(fmt.Sprint("route.t.", i))
+				time.Sleep(c.pause)
+			}
+			if c.before {
+				tb = start(t, log, s, o)
+			}
+			tb.caughtUp(t, log)
+			d := tb.f.Status().Tables[0].MassDelete
+			if (d != nil) != c.mass || c.mass && (d.Removed != uint64(c.deletes) || d.FirstRevision != uint64(c.rows+1)) {
+				t.Fatalf("mass delete: %+v", d)
+			}
+			if c.mass && c.pause == 0 {
+				out.want(t, 1, "fold: mass delete")
+			}
+		})
+	}
+}
+
+func TestBehindSince(t *testing.T) {
+	inBubble(t, "slow hook", func(t *testing.T, log *kvtest.Log, s *faultStore) {
+		tb := start(t, log, s, withRecorder(&recorder{apply: func(context.Context, int, []ft.RouteEvent) error {
+			time.Sleep(time.Minute)
+			return nil
+		}}))
+		time.Sleep(time.Hour)
+		written := time.Now()
+		setRoute(t, log, route("t", "a", "1"))
+		time.Sleep(5 * time.Second)
+		if s := tb.f.Status(); !s.BehindSince.Equal(written) || s.Busy == nil || s.Busy.Table != "Route" || s.Stuck != nil {
+			t.Errorf("during the hook: %+v", s)
+		}
+		time.Sleep(time.Minute)
+		synctest.Wait()
+		if s := tb.f.Status(); !s.BehindSince.IsZero() || s.Busy != nil || s.HookTimes.Sum != time.Minute {
+			t.Errorf("after the hook: %+v", s)
+		}
+	})
+	inBubble(t, "writes outside the scope", func(t *testing.T, log *kvtest.Log, s *faultStore) {
+		log.Set("other.key", "")
+		scope, _ := kv.Prefixes("route.")
+		f, err := fold.NewBuilder(log, s, fold.Options{Scope: scope, Logger: quiet}).Start(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer f.Close()
+		time.Sleep(time.Minute)
+		if s := f.Status(); !s.BehindSince.IsZero() || !s.WatchUp {
+			t.Errorf("status: %+v", s)
+		}
+	})
+}

@@ -657,7 +657,14 @@ type Table struct {
 	//
 	// Default: the file's, or else KEYS_ESCAPED.
 	// Changed: BREAKING if a variable's encoding changes, and otherwise SAFE.
-	Keys          Keys `protobuf:"varint,14,opt,name=keys,proto3,enum=fold.v1.Keys" json:"keys,omitempty"`
+	Keys Keys `protobuf:"varint,14,opt,name=keys,proto3,enum=fold.v1.Keys" json:"keys,omitempty"`
+	// The name of a stream in this file or its imports. The table's rows are then
+	// computed from the stream's records, and it has no bucket. The tables of one
+	// file and one stream form a projection.
+	//
+	// Default: none; the rows come from a bucket.
+	// Changed: BREAKING, since the rows come from another source.
+	From          string `protobuf:"bytes,20,opt,name=from,proto3" json:"from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -790,6 +797,101 @@ func (x *Table) GetKeys() Keys {
 	return Keys_KEYS_UNSPECIFIED
 }
 
+func (x *Table) GetFrom() string {
+	if x != nil {
+		return x.From
+	}
+	return ""
+}
+
+// Stream declares one stream: the type of its records, and how they are read.
+type Stream struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name that tables refer to in from, [A-Za-z][A-Za-z0-9_-]*. The program
+	// maps it to an address on the server.
+	//
+	// Default: none; it is required.
+	// Changed: BREAKING for its tables.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The codec of the records' bodies: CODEC_PROTO or CODEC_PROTOJSON.
+	//
+	// Default: CODEC_PROTO.
+	// Changed: BREAKING, since existing records would be misread.
+	Value Codec `protobuf:"varint,2,opt,name=value,proto3,enum=fold.v1.Codec" json:"value,omitempty"`
+	// What happens to a record that cannot be decoded, or that the projection
+	// rejects. ON_REJECT_HALT stops the projection; otherwise the record is set
+	// aside and changes no row.
+	//
+	// Default: the file's, or else ON_REJECT_KEEP_OLD.
+	// Changed: SAFE; it applies to later records.
+	OnReject OnReject `protobuf:"varint,3,opt,name=on_reject,json=onReject,proto3,enum=fold.v1.OnReject" json:"on_reject,omitempty"`
+	// The prefix of generated names, an exported Go identifier.
+	//
+	// Default: derived from the name: OrderEvents for order_events.
+	// Changed: SAFE for a store; Go code that uses the names must be updated.
+	GoName        string `protobuf:"bytes,4,opt,name=go_name,json=goName,proto3" json:"go_name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Stream) Reset() {
+	*x = Stream{}
+	mi := &file_fold_v1_options_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Stream) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Stream) ProtoMessage() {}
+
+func (x *Stream) ProtoReflect() protoreflect.Message {
+	mi := &file_fold_v1_options_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Stream.ProtoReflect.Descriptor instead.
+func (*Stream) Descriptor() ([]byte, []int) {
+	return file_fold_v1_options_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Stream) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Stream) GetValue() Codec {
+	if x != nil {
+		return x.Value
+	}
+	return Codec_CODEC_UNSPECIFIED
+}
+
+func (x *Stream) GetOnReject() OnReject {
+	if x != nil {
+		return x.OnReject
+	}
+	return OnReject_ON_REJECT_UNSPECIFIED
+}
+
+func (x *Stream) GetGoName() string {
+	if x != nil {
+		return x.GoName
+	}
+	return ""
+}
+
 // Part is the type or the encoding of one key variable.
 type Part struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -821,7 +923,7 @@ type Part struct {
 
 func (x *Part) Reset() {
 	*x = Part{}
-	mi := &file_fold_v1_options_proto_msgTypes[2]
+	mi := &file_fold_v1_options_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -833,7 +935,7 @@ func (x *Part) String() string {
 func (*Part) ProtoMessage() {}
 
 func (x *Part) ProtoReflect() protoreflect.Message {
-	mi := &file_fold_v1_options_proto_msgTypes[2]
+	mi := &file_fold_v1_options_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -846,7 +948,7 @@ func (x *Part) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Part.ProtoReflect.Descriptor instead.
 func (*Part) Descriptor() ([]byte, []int) {
-	return file_fold_v1_options_proto_rawDescGZIP(), []int{2}
+	return file_fold_v1_options_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Part) GetName() string {
@@ -906,7 +1008,7 @@ type Index struct {
 
 func (x *Index) Reset() {
 	*x = Index{}
-	mi := &file_fold_v1_options_proto_msgTypes[3]
+	mi := &file_fold_v1_options_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -918,7 +1020,7 @@ func (x *Index) String() string {
 func (*Index) ProtoMessage() {}
 
 func (x *Index) ProtoReflect() protoreflect.Message {
-	mi := &file_fold_v1_options_proto_msgTypes[3]
+	mi := &file_fold_v1_options_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -931,7 +1033,7 @@ func (x *Index) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Index.ProtoReflect.Descriptor instead.
 func (*Index) Descriptor() ([]byte, []int) {
-	return file_fold_v1_options_proto_rawDescGZIP(), []int{3}
+	return file_fold_v1_options_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Index) GetName() string {
@@ -971,7 +1073,7 @@ type Field struct {
 
 func (x *Field) Reset() {
 	*x = Field{}
-	mi := &file_fold_v1_options_proto_msgTypes[4]
+	mi := &file_fold_v1_options_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -983,7 +1085,7 @@ func (x *Field) String() string {
 func (*Field) ProtoMessage() {}
 
 func (x *Field) ProtoReflect() protoreflect.Message {
-	mi := &file_fold_v1_options_proto_msgTypes[4]
+	mi := &file_fold_v1_options_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -996,7 +1098,7 @@ func (x *Field) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Field.ProtoReflect.Descriptor instead.
 func (*Field) Descriptor() ([]byte, []int) {
-	return file_fold_v1_options_proto_rawDescGZIP(), []int{4}
+	return file_fold_v1_options_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Field) GetEnc() Encoding {
@@ -1021,6 +1123,14 @@ var file_fold_v1_options_proto_extTypes = []protoimpl.ExtensionInfo{
 		Field:         417305737,
 		Name:          "fold.v1.table",
 		Tag:           "bytes,417305737,opt,name=table",
+		Filename:      "fold/v1/options.proto",
+	},
+	{
+		ExtendedType:  (*descriptorpb.MessageOptions)(nil),
+		ExtensionType: (*Stream)(nil),
+		Field:         417305738,
+		Name:          "fold.v1.stream",
+		Tag:           "bytes,417305738,opt,name=stream",
 		Filename:      "fold/v1/options.proto",
 	},
 	{
@@ -1051,6 +1161,14 @@ var (
 	//
 	// optional fold.v1.Table table = 417305737;
 	E_Table = &file_fold_v1_options_proto_extTypes[1]
+	// Declares the message as the record type of a stream. See
+	// docs/guides/projections.md.
+	//
+	// Changed: SAFE for a store. The message must stay able to decode the records
+	// that the stream holds.
+	//
+	// optional fold.v1.Stream stream = 417305738;
+	E_Stream = &file_fold_v1_options_proto_extTypes[2]
 )
 
 // Extension fields to descriptorpb.FieldOptions.
@@ -1058,7 +1176,7 @@ var (
 	// The field's encoding in keys and indexes. It has no other effect.
 	//
 	// optional fold.v1.Field field = 417305737;
-	E_Field = &file_fold_v1_options_proto_extTypes[2]
+	E_Field = &file_fold_v1_options_proto_extTypes[3]
 )
 
 var File_fold_v1_options_proto protoreflect.FileDescriptor
@@ -1069,7 +1187,7 @@ const file_fold_v1_options_proto_rawDesc = "" +
 	"\x04File\x12\x16\n" +
 	"\x06bucket\x18\x01 \x01(\tR\x06bucket\x12.\n" +
 	"\ton_reject\x18\x02 \x01(\x0e2\x11.fold.v1.OnRejectR\bonReject\x12!\n" +
-	"\x04keys\x18\x03 \x01(\x0e2\r.fold.v1.KeysR\x04keys\"\xf6\x03\n" +
+	"\x04keys\x18\x03 \x01(\x0e2\r.fold.v1.KeysR\x04keys\"\x8a\x04\n" +
 	"\x05Table\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12!\n" +
 	"\x04part\x18\x02 \x03(\v2\r.fold.v1.PartR\x04part\x12\x16\n" +
@@ -1086,7 +1204,13 @@ const file_fold_v1_options_proto_rawDesc = "" +
 	"\talso_read\x18\f \x03(\x0e2\x0e.fold.v1.CodecR\balsoRead\x12/\n" +
 	"\n" +
 	"on_age_out\x18\r \x01(\x0e2\x11.fold.v1.OnAgeOutR\bonAgeOut\x12!\n" +
-	"\x04keys\x18\x0e \x01(\x0e2\r.fold.v1.KeysR\x04keys\"~\n" +
+	"\x04keys\x18\x0e \x01(\x0e2\r.fold.v1.KeysR\x04keys\x12\x12\n" +
+	"\x04from\x18\x14 \x01(\tR\x04from\"\x8b\x01\n" +
+	"\x06Stream\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12$\n" +
+	"\x05value\x18\x02 \x01(\x0e2\x0e.fold.v1.CodecR\x05value\x12.\n" +
+	"\ton_reject\x18\x03 \x01(\x0e2\x11.fold.v1.OnRejectR\bonReject\x12\x17\n" +
+	"\ago_name\x18\x04 \x01(\tR\x06goName\"~\n" +
 	"\x04Part\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12$\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x10.fold.v1.KeyTypeR\x04type\x12#\n" +
@@ -1146,7 +1270,8 @@ const file_fold_v1_options_proto_rawDesc = "" +
 	"\x0fON_AGE_OUT_KEEP\x10\x01\x12\x13\n" +
 	"\x0fON_AGE_OUT_DROP\x10\x02:C\n" +
 	"\x04file\x12\x1c.google.protobuf.FileOptions\x18\x89\xa9\xfe\xc6\x01 \x01(\v2\r.fold.v1.FileR\x04file:I\n" +
-	"\x05table\x12\x1f.google.protobuf.MessageOptions\x18\x89\xa9\xfe\xc6\x01 \x01(\v2\x0e.fold.v1.TableR\x05table:G\n" +
+	"\x05table\x12\x1f.google.protobuf.MessageOptions\x18\x89\xa9\xfe\xc6\x01 \x01(\v2\x0e.fold.v1.TableR\x05table:L\n" +
+	"\x06stream\x12\x1f.google.protobuf.MessageOptions\x18\x8a\xa9\xfe\xc6\x01 \x01(\v2\x0f.fold.v1.StreamR\x06stream:G\n" +
 	"\x05field\x12\x1d.google.protobuf.FieldOptions\x18\x89\xa9\xfe\xc6\x01 \x01(\v2\x0e.fold.v1.FieldR\x05fieldB1Z/github.com/typedfold/fold/gen/go/fold/v1;foldv1b\x06proto3"
 
 var (
@@ -1162,7 +1287,7 @@ func file_fold_v1_options_proto_rawDescGZIP() []byte {
 }
 
 var file_fold_v1_options_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_fold_v1_options_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_fold_v1_options_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_fold_v1_options_proto_goTypes = []any{
 	(KeyType)(0),                        // 0: fold.v1.KeyType
 	(Keys)(0),                           // 1: fold.v1.Keys
@@ -1173,38 +1298,43 @@ var file_fold_v1_options_proto_goTypes = []any{
 	(OnAgeOut)(0),                       // 6: fold.v1.OnAgeOut
 	(*File)(nil),                        // 7: fold.v1.File
 	(*Table)(nil),                       // 8: fold.v1.Table
-	(*Part)(nil),                        // 9: fold.v1.Part
-	(*Index)(nil),                       // 10: fold.v1.Index
-	(*Field)(nil),                       // 11: fold.v1.Field
-	(*descriptorpb.FileOptions)(nil),    // 12: google.protobuf.FileOptions
-	(*descriptorpb.MessageOptions)(nil), // 13: google.protobuf.MessageOptions
-	(*descriptorpb.FieldOptions)(nil),   // 14: google.protobuf.FieldOptions
+	(*Stream)(nil),                      // 9: fold.v1.Stream
+	(*Part)(nil),                        // 10: fold.v1.Part
+	(*Index)(nil),                       // 11: fold.v1.Index
+	(*Field)(nil),                       // 12: fold.v1.Field
+	(*descriptorpb.FileOptions)(nil),    // 13: google.protobuf.FileOptions
+	(*descriptorpb.MessageOptions)(nil), // 14: google.protobuf.MessageOptions
+	(*descriptorpb.FieldOptions)(nil),   // 15: google.protobuf.FieldOptions
 }
 var file_fold_v1_options_proto_depIdxs = []int32{
 	5,  // 0: fold.v1.File.on_reject:type_name -> fold.v1.OnReject
 	1,  // 1: fold.v1.File.keys:type_name -> fold.v1.Keys
-	9,  // 2: fold.v1.Table.part:type_name -> fold.v1.Part
+	10, // 2: fold.v1.Table.part:type_name -> fold.v1.Part
 	3,  // 3: fold.v1.Table.value:type_name -> fold.v1.Codec
 	4,  // 4: fold.v1.Table.bind:type_name -> fold.v1.Bind
-	10, // 5: fold.v1.Table.index:type_name -> fold.v1.Index
+	11, // 5: fold.v1.Table.index:type_name -> fold.v1.Index
 	5,  // 6: fold.v1.Table.on_reject:type_name -> fold.v1.OnReject
 	3,  // 7: fold.v1.Table.also_read:type_name -> fold.v1.Codec
 	6,  // 8: fold.v1.Table.on_age_out:type_name -> fold.v1.OnAgeOut
 	1,  // 9: fold.v1.Table.keys:type_name -> fold.v1.Keys
-	0,  // 10: fold.v1.Part.type:type_name -> fold.v1.KeyType
-	2,  // 11: fold.v1.Part.enc:type_name -> fold.v1.Encoding
-	2,  // 12: fold.v1.Field.enc:type_name -> fold.v1.Encoding
-	12, // 13: fold.v1.file:extendee -> google.protobuf.FileOptions
-	13, // 14: fold.v1.table:extendee -> google.protobuf.MessageOptions
-	14, // 15: fold.v1.field:extendee -> google.protobuf.FieldOptions
-	7,  // 16: fold.v1.file:type_name -> fold.v1.File
-	8,  // 17: fold.v1.table:type_name -> fold.v1.Table
-	11, // 18: fold.v1.field:type_name -> fold.v1.Field
-	19, // [19:19] is the sub-list for method output_type
-	19, // [19:19] is the sub-list for method input_type
-	16, // [16:19] is the sub-list for extension type_name
-	13, // [13:16] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	3,  // 10: fold.v1.Stream.value:type_name -> fold.v1.Codec
+	5,  // 11: fold.v1.Stream.on_reject:type_name -> fold.v1.OnReject
+	0,  // 12: fold.v1.Part.type:type_name -> fold.v1.KeyType
+	2,  // 13: fold.v1.Part.enc:type_name -> fold.v1.Encoding
+	2,  // 14: fold.v1.Field.enc:type_name -> fold.v1.Encoding
+	13, // 15: fold.v1.file:extendee -> google.protobuf.FileOptions
+	14, // 16: fold.v1.table:extendee -> google.protobuf.MessageOptions
+	14, // 17: fold.v1.stream:extendee -> google.protobuf.MessageOptions
+	15, // 18: fold.v1.field:extendee -> google.protobuf.FieldOptions
+	7,  // 19: fold.v1.file:type_name -> fold.v1.File
+	8,  // 20: fold.v1.table:type_name -> fold.v1.Table
+	9,  // 21: fold.v1.stream:type_name -> fold.v1.Stream
+	12, // 22: fold.v1.field:type_name -> fold.v1.Field
+	23, // [23:23] is the sub-list for method output_type
+	23, // [23:23] is the sub-list for method input_type
+	19, // [19:23] is the sub-list for extension type_name
+	15, // [15:19] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_fold_v1_options_proto_init() }
@@ -1218,8 +1348,8 @@ func file_fold_v1_options_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fold_v1_options_proto_rawDesc), len(file_fold_v1_options_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   5,
-			NumExtensions: 3,
+			NumMessages:   6,
+			NumExtensions: 4,
 			NumServices:   0,
 		},
 		GoTypes:           file_fold_v1_options_proto_goTypes,

@@ -33,6 +33,12 @@ func (w KeyWriter) End() ([]byte, error) {
 	return w.b, nil
 }
 
+// EndBare is End for a key without leading literals. start is the length of the dst that was passed to WriteKey.
+func (w KeyWriter) EndBare(start int) ([]byte, error) {
+	w.b = append(w.b[:start], w.b[start+1:]...) // each part begins with a dot
+	return w.End()
+}
+
 // Lit writes dot-separated literals.
 func (w KeyWriter) Lit(literals string) KeyWriter {
 	if w.rej == nil {

@@ -46,6 +46,9 @@ func (buf *keyBuffer) display(key []byte, err error) string {
 }
 
 func (buf *keyBuffer) prefix(key []byte, err error, tokens int) rawPrefix {
+	if tokens == 0 {
+		key, err = key[:0], nil
+	}
 	for i, c := range key {
 		if c != '.' {
 			continue

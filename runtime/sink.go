@@ -16,7 +16,7 @@ import (
 // tableSink is the follower.Handler that passes updates to a fold's tables.
 type tableSink struct {
 	tables   []*table
-	byToken  map[string][]*table // by the first token of their keys
+	byToken  map[string][]*table // by the first token of their keys; "" if that is a variable
 	only     *table              // when there is one table
 	store    store.Store
 	events   Events
@@ -52,9 +52,11 @@ func (k *tableSink) table(key string) *table {
 		}
 		return nil
 	}
-	for _, t := range k.byToken[firstToken(key)] {
-		if t.Schema.Matches(key) {
-			return t
+	for _, first := range [...]string{firstToken(key), ""} {
+		for _, t := range k.byToken[first] {
+			if t.Schema.Matches(key) {
+				return t
+			}
 		}
 	}
 	return nil

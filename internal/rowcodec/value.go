@@ -31,8 +31,13 @@ const (
 type codecs struct {
 	// all are the codecs that are read: the written one, then also_read in order.
 	all []foldv1.Codec
-	// payload is the field that holds a RAW value; nil when no codec is RAW.
+	// payload is the field that holds a RAW or JSON_VALUE value; nil without such a codec.
 	payload protoreflect.FieldDescriptor
+	// json is the first JSON codec in all, if any. If there are several, their common header selects none.
+	json        foldv1.Codec
+	severalJSON bool
+	// filled are the paths of the fields that the key fills.
+	filled [][]protoreflect.FieldDescriptor
 	// contentType is what writers send, "" for no header.
 	contentType string
 	// unknownLog gets one warning about a JSON name that the schema lacks, and holds nil afterwards. It is nil outside a fold.
@@ -41,7 +46,7 @@ type codecs struct {
 
 // WithLogger returns a copy of c that warns once when it skips a name in a JSON value.
 func (c *Table) WithLogger(log *slog.Logger) *Table {
-	if log == nil || !c.codecs.reads(foldv1.Codec_CODEC_PROTOJSON) {
+	if log == nil || c.codecs.json == foldv1.Codec_CODEC_UNSPECIFIED {
 		return c
 	}
 	own := *c
@@ -55,7 +60,17 @@ func compileCodecs(t *schema.Table, md protoreflect.MessageDescriptor) codecs {
 	if len(s.all) > 1 || t.Codec != foldv1.Codec_CODEC_PROTO {
 		s.contentType = contentTypeOf(t.Codec)
 	}
-	if s.reads(foldv1.Codec_CODEC_RAW) {
+	for _, c := range slices.Backward(s.all) {
+		if contentTypeOf(c) == contentTypeJSON {
+			s.json, s.severalJSON = c, s.json != foldv1.Codec_CODEC_UNSPECIFIED
+		}
+	}
+	for _, v := range t.Vars {
+		if t.Bind == foldv1.Bind_BIND_FILL && !v.KeyOnly() {
+			s.filled = append(s.filled, v.Path)
+		}
+	}
+	if s.reads(foldv1.Codec_CODEC_RAW) || s.reads(foldv1.Codec_CODEC_JSON_VALUE) {
 		s.payload = payloadField(t, md)
 	}
 	return s
@@ -63,7 +78,7 @@ func compileCodecs(t *schema.Table, md protoreflect.MessageDescriptor) codecs {
 
 func contentTypeOf(c foldv1.Codec) string {
 	switch c {
-	case foldv1.Codec_CODEC_PROTOJSON:
+	case foldv1.Codec_CODEC_PROTOJSON, foldv1.Codec_CODEC_JSON, foldv1.Codec_CODEC_JSON_VALUE:
 		return contentTypeJSON
 	case foldv1.Codec_CODEC_RAW:
 		return contentTypeRaw
@@ -71,7 +86,7 @@ func contentTypeOf(c foldv1.Codec) string {
 	return contentTypeProto
 }
 
-// payloadField returns the one field of a RAW table's message that is not in its key.
+// payloadField returns the one field of a table's message that is not in its key.
 func payloadField(t *schema.Table, md protoreflect.MessageDescriptor) protoreflect.FieldDescriptor {
 	inKey := map[protoreflect.FieldNumber]bool{}
 	for i := range t.Vars {
@@ -98,7 +113,7 @@ func (s *codecs) chosen(contentType string) (c foldv1.Codec, sure bool) {
 	if len(s.all) == 1 {
 		return s.all[0], true
 	}
-	if c := s.named(contentType); c != foldv1.Codec_CODEC_UNSPECIFIED && s.reads(c) {
+	if c := s.named(contentType); s.reads(c) && (c != s.json || !s.severalJSON) {
 		return c, true
 	}
 	return s.all[0], false
@@ -123,7 +138,7 @@ func (s *codecs) named(contentType string) foldv1.Codec {
 	case is(contentTypeProto, "application/x-protobuf", "application/vnd.google.protobuf"):
 		return foldv1.Codec_CODEC_PROTO
 	case is(contentTypeJSON, "text/json", "application/x-json"):
-		return foldv1.Codec_CODEC_PROTOJSON
+		return s.json
 	case is(contentTypeRaw), s.rawText() && is("text/plain"):
 		return foldv1.Codec_CODEC_RAW
 	}
@@ -160,6 +175,10 @@ func (s *codecs) decodeAs(c foldv1.Codec, value []byte, dst proto.Message) error
 	switch c {
 	case foldv1.Codec_CODEC_PROTOJSON:
 		return s.decodeJSON(value, dst)
+	case foldv1.Codec_CODEC_JSON:
+		return s.decodePlain(value, nil, dst)
+	case foldv1.Codec_CODEC_JSON_VALUE:
+		return s.decodePlain(value, s.payload, dst)
 	case foldv1.Codec_CODEC_RAW:
 		return s.decodeRaw(value, dst)
 	}
@@ -208,6 +227,10 @@ func (s *codecs) encode(m proto.Message) ([]byte, error) {
 	switch s.all[0] {
 	case foldv1.Codec_CODEC_PROTOJSON:
 		return encodeJSON(m)
+	case foldv1.Codec_CODEC_JSON:
+		return s.encodePlain(m, nil)
+	case foldv1.Codec_CODEC_JSON_VALUE:
+		return s.encodePlain(m, s.payload)
 	case foldv1.Codec_CODEC_RAW:
 		v := m.ProtoReflect().Get(s.payload)
 		if !s.rawText() {

@@ -29,10 +29,14 @@ func classifyFields(before, after recordLines, uses func(string) bool) []LineCha
 			c.message(was, is)
 		}
 	}
+	payload := func(r recordLines) *member {
+		return r.types[r.values[lineMessage]].find(func(m *member) bool { return !r.has(lineVar + m.name) })
+	}
+	if f, g := payload(before), payload(after); f != nil && g != nil && before.reads("JSON_VALUE") && after.reads("JSON_VALUE") {
+		c.json, c.seen = true, map[[2]string]bool{}
+		c.fieldType(was, f, g)
+	}
 	if before.reads("RAW") && after.reads("RAW") {
-		payload := func(r recordLines) *member {
-			return r.types[r.values[lineMessage]].find(func(m *member) bool { return !r.has(lineVar + m.name) })
-		}
 		if f, g := payload(before), payload(after); f != nil && g != nil && f.kind != g.kind {
 			c.field(was, f, g, Refold, "a string accepts only valid UTF-8", "")
 		}

@@ -9,10 +9,10 @@ import (
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
-// codecs compiles also_read, and checks that a message which is read or written as RAW fits it.
+// codecs compiles also_read, and checks that a message fits the codecs that hold a single field.
 func (c *compiler) codecs() {
-	if c.table.Codec == foldv1.Codec_CODEC_RAW {
-		c.raw([]int32{tableValue}, "value: CODEC_RAW")
+	if holdsOneField(c.table.Codec) {
+		c.oneField([]int32{tableValue}, "value", c.table.Codec)
 	}
 	for i, codec := range c.option.GetAlsoRead() {
 		sub := []int32{tableAlsoRead, int32(i)}
@@ -26,8 +26,8 @@ func (c *compiler) codecs() {
 			c.add(sub, "leave it out; what is written is always read", "also_read: %s is how the table writes its values", codec)
 		case slices.Contains(c.option.GetAlsoRead()[:i], codec):
 			c.add(sub, "leave one out", "also_read: %s is listed twice", codec)
-		case codec == foldv1.Codec_CODEC_RAW:
-			c.raw(sub, "also_read: CODEC_RAW")
+		case holdsOneField(codec):
+			c.oneField(sub, "also_read", codec)
 			fallthrough
 		default:
 			c.table.AlsoRead = append(c.table.AlsoRead, codec)
@@ -35,8 +35,17 @@ func (c *compiler) codecs() {
 	}
 }
 
-// raw checks that the message has exactly one non-key field, which can hold a raw value.
-func (c *compiler) raw(sub []int32, what string) {
+func holdsOneField(c foldv1.Codec) bool {
+	return c == foldv1.Codec_CODEC_RAW || c == foldv1.Codec_CODEC_JSON_VALUE
+}
+
+// oneField checks that the message has exactly one non-key field, which can hold the codec's values.
+func (c *compiler) oneField(sub []int32, option string, codec foldv1.Codec) {
+	what := option + ": " + codec.String()
+	none, several := "add a bytes field", "leave one bytes or string field outside the key, or choose CODEC_PROTO or CODEC_PROTOJSON"
+	if codec != foldv1.Codec_CODEC_RAW {
+		none, several = "add a field", "leave one field outside the key, or choose CODEC_JSON"
+	}
 	var payload []protoreflect.FieldDescriptor
 	inKey := false
 	fields := c.md.Fields()
@@ -52,11 +61,10 @@ func (c *compiler) raw(sub []int32, what string) {
 	case fields.Len() == 0 || c.table.Pattern == nil: // already reported; without a key, any field can be the value
 		return
 	case len(payload) == 0:
-		c.add(sub, "add a bytes field", "%s needs a field for the value; every field of %s is in the key", what, c.md.Name())
+		c.add(sub, none, "%s needs a field for the value; every field of %s is in the key", what, c.md.Name())
 	case len(payload) > 1:
-		c.add(sub, "leave one bytes or string field outside the key, or choose CODEC_PROTO or CODEC_PROTOJSON",
-			"%s needs exactly one field that is not in the key; %s has %d: %s", what, c.md.Name(), len(payload), namesOf(payload))
-	default:
+		c.add(sub, several, "%s needs exactly one field that is not in the key; %s has %d: %s", what, c.md.Name(), len(payload), namesOf(payload))
+	case codec == foldv1.Codec_CODEC_RAW:
 		c.payload(sub, what, payload[0])
 	}
 	if c.md.ExtensionRanges().Len() > 0 {

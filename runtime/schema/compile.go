@@ -225,9 +225,17 @@ func (c *compiler) key() {
 		return
 	}
 	segs, flaws := parsePattern(c.option.GetKey())
+	first := ""
+	if c.keys != foldv1.Keys_KEYS_NATURAL {
+		first = c.sampleLiteral()
+		if segs != nil && segs[0].variable != "" {
+			flaws = append(flaws, flaw{0, "key pattern begins with a variable",
+				"for existing keys set keys: KEYS_NATURAL, or else begin it with a literal, which is the filter on the server"})
+		}
+	}
 	slices.SortStableFunc(flaws, func(a, b flaw) int { return cmp.Compare(a.offset, b.offset) })
 	for _, f := range flaws {
-		if fixed := repairPattern(c.option.GetKey(), c.sampleLiteral()); fixed != "" {
+		if fixed := repairPattern(c.option.GetKey(), first); fixed != "" {
 			f.hint += fmt.Sprintf("; write key: %q", fixed)
 		}
 		c.inKey(f.offset, f.hint, "%s", f.message)

@@ -144,5 +144,8 @@ func (r recordLines) path(dotted string) (fields members) {
 }
 
 func (r recordLines) reads(codec string) bool {
+	if codec == "PROTOJSON" && r.reads("JSON") { // which reads all ProtoJSON
+		return true
+	}
 	return r.values["codec"] == codec || slices.Contains(strings.Fields(r.values["also_read"]), codec)
 }

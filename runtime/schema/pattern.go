@@ -126,11 +126,7 @@ func isFieldName(s string) bool {
 func checkSegments(segs []segment) []flaw {
 	var flaws []flaw
 	first := segs[0]
-	switch {
-	case first.variable != "":
-		flaws = append(flaws, flaw{0, "key pattern begins with a variable",
-			"begin it with a literal, which is the filter on the server"})
-	case strings.HasPrefix(first.literal, reservedKVPrefix) || strings.HasPrefix(first.literal, reservedFoldPrefix):
+	if strings.HasPrefix(first.literal, reservedKVPrefix) || strings.HasPrefix(first.literal, reservedFoldPrefix) {
 		flaws = append(flaws, flaw{0, fmt.Sprintf("key pattern: the first literal %q begins with a reserved word", first.literal),
 			fmt.Sprintf("%q and %q are reserved for NATS and fold", reservedKVPrefix, reservedFoldPrefix)})
 	}
@@ -155,14 +151,14 @@ func checkSegments(segs []segment) []flaw {
 var patternPiece = regexp.MustCompile(`\{[^{}]*\}|[A-Za-z0-9]+([-_/=]+[A-Za-z0-9]+)*`)
 
 // repairPattern returns the valid pattern that s was probably meant to be, or "" if there is no obvious one. If s begins
-// with a variable, the result begins with the literal first.
+// with a variable, the result begins with the literal first, unless that is empty.
 func repairPattern(s, first string) string {
 	pieces := patternPiece.FindAllString(s, -1)
 	if len(pieces) == 0 || strings.Trim(patternPiece.ReplaceAllString(s, ""), " .:/-_=|#$@,;+") != "" {
 		return ""
 	}
 	fixed := strings.ReplaceAll(strings.Join(pieces, "."), " ", "")
-	if fixed[0] == '{' {
+	if fixed[0] == '{' && first != "" {
 		fixed = first + "." + fixed
 	}
 	if _, flaws := parsePattern(fixed); len(flaws) > 0 {

@@ -20,7 +20,7 @@ type Table struct {
 	GoName string
 	// Bucket is the logical bucket.
 	Bucket string
-	// Pattern has one element per segment of the key pattern. The first is a literal.
+	// Pattern has one element per segment of the key pattern. The first is a literal, except under KEYS_NATURAL.
 	Pattern []Token
 	// Vars are the pattern's variables, in the pattern's order. A table without one has a single row.
 	Vars []Var

@@ -45,7 +45,11 @@ func (e *emitter) key() {
 			c.call("Lit", jen.Lit(strings.Join(literals, ".")))
 		}
 	}
-	c.call("End")
+	if e.Prefix() == "" {
+		c.call("EndBare", jen.Len(jen.Id("dst")))
+	} else {
+		c.call("End")
+	}
 	e.Line()
 	e.Func().Params(jen.Id("k").Add(e.id("*Key"))).Id("AppendKey").Params(jen.Id("dst").Index().Byte()).
 		Params(jen.Index().Byte(), jen.Error()).Block(c.code)

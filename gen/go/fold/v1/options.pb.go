@@ -282,6 +282,14 @@ const (
 	// The bytes of the only non-key field, a singular bytes or string. A table
 	// with key fields then requires BIND_FILL, since the value cannot hold them.
 	Codec_CODEC_RAW Codec = 3
+	// A JSON object, for buckets shared with programs that don't use protobuf.
+	// Unlike ProtoJSON, it writes zero values, and 64-bit integers as numbers. It
+	// reads ProtoJSON, a number for a string field, and an empty value or null as
+	// an empty message.
+	Codec_CODEC_JSON Codec = 4
+	// Like CODEC_JSON, but the value is the JSON of the only non-key field, such
+	// as 42, true or an array. A table with key fields requires BIND_FILL.
+	Codec_CODEC_JSON_VALUE Codec = 5
 )
 
 // Enum value maps for Codec.
@@ -291,12 +299,16 @@ var (
 		1: "CODEC_PROTO",
 		2: "CODEC_PROTOJSON",
 		3: "CODEC_RAW",
+		4: "CODEC_JSON",
+		5: "CODEC_JSON_VALUE",
 	}
 	Codec_value = map[string]int32{
 		"CODEC_UNSPECIFIED": 0,
 		"CODEC_PROTO":       1,
 		"CODEC_PROTOJSON":   2,
 		"CODEC_RAW":         3,
+		"CODEC_JSON":        4,
+		"CODEC_JSON_VALUE":  5,
 	}
 )
 
@@ -571,8 +583,8 @@ func (x *File) GetKeys() Keys {
 type Table struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The key pattern: dot-separated segments, each a literal or one {variable}.
-	// The first must be a literal. {variable...} matches one or more tokens and
-	// must come last.
+	// The first must be a literal, except under KEYS_NATURAL. {variable...}
+	// matches one or more tokens and must come last.
 	//
 	// Default: none; it is required.
 	// Changed: BREAKING, since existing keys would be misread. SAFE if variables
@@ -1249,12 +1261,15 @@ const file_fold_v1_options_proto_rawDesc = "" +
 	"\rENCODING_BOOL\x10\x06\x12\x11\n" +
 	"\rENCODING_UUID\x10\a\x12\x11\n" +
 	"\rENCODING_TIME\x10\b\x12\x16\n" +
-	"\x12ENCODING_ENUM_NAME\x10\t*S\n" +
+	"\x12ENCODING_ENUM_NAME\x10\t*y\n" +
 	"\x05Codec\x12\x15\n" +
 	"\x11CODEC_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vCODEC_PROTO\x10\x01\x12\x13\n" +
 	"\x0fCODEC_PROTOJSON\x10\x02\x12\r\n" +
-	"\tCODEC_RAW\x10\x03*;\n" +
+	"\tCODEC_RAW\x10\x03\x12\x0e\n" +
+	"\n" +
+	"CODEC_JSON\x10\x04\x12\x14\n" +
+	"\x10CODEC_JSON_VALUE\x10\x05*;\n" +
 	"\x04Bind\x12\x14\n" +
 	"\x10BIND_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +

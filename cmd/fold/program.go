@@ -44,6 +44,7 @@ func (p *program) root() *cobra.Command {
 	}
 	root.AddCommand(p.repairVerb(), p.inspectVerb(), p.verifyVerb(), p.artifactsVerb(),
 		p.importVerb(), p.exportVerb(), p.convertVerb(), p.diffVerb(), p.fenceVerb(), p.tokenVerb())
+	root.AddCommand(p.schemaVerb())
 	return root
 }
 

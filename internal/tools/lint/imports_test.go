@@ -49,6 +49,7 @@ var lower = map[string][]string{
 	"internal/resident":          {},
 	"internal/rowcodec":          belowRowCodec,
 	"internal/index":             append([]string{"internal/rowcodec"}, belowRowCodec...),
+	"internal/infer":             append([]string{"internal/rowcodec", "internal/cli", "internal/nova", "internal/nova/textin"}, belowRowCodec...),
 	"internal/migrate":           append([]string{"internal/index", "internal/rowcodec"}, belowRowCodec...),
 	"internal/wire":              {},
 	"runtime/protocol":           {},

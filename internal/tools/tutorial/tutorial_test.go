@@ -164,7 +164,7 @@ func standIns(t *testing.T) string {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	for _, name := range []string{"go", "nats-server", "curl"} {
+	for _, name := range []string{"go", "nats-server", "nats", "curl"} {
 		if err := os.Symlink(self, filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
 		}

@@ -1,0 +1,310 @@
+package infer
+
+import (
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+const (
+	typeValue     = "google.protobuf.Value"
+	typeStruct    = "google.protobuf.Struct"
+	typeList      = "google.protobuf.ListValue"
+	typeTimestamp = "google.protobuf.Timestamp"
+
+	maxFields  = 300 // an object with more names is a map
+	maxNesting = 12  // of messages; deeper objects are untyped
+)
+
+// describeValues chooses the codec and adds the fields of the value.
+func (t *table) describeValues(candidates []protoreflect.MessageDescriptor) {
+	if t.describeBinary(candidates) {
+		return
+	}
+	rows := withoutStrays(t.rows)
+	var kinds kind
+	var values []any
+	for _, r := range rows {
+		kinds, values = kinds|r.kind&^kindNull, append(values, r.json)
+	}
+	m, names := t.message, columnsOf(values)
+	f := &field{typ: "string"}
+	t.codec = "RAW"
+	switch {
+	case kinds&kindBinary != 0:
+		f.typ = "bytes"
+		if candidates == nil {
+			t.note("values are binary; if they are protobuf, pass --descriptor")
+		}
+	case kinds&kindNotJSON != 0 && kinds&(kindObject|kindArray) != 0:
+		t.note("only some values are JSON, so all are read as text")
+	case kinds&kindNotJSON != 0, kinds == 0, kinds == kindBool|kindNumber:
+	case kinds == kindNumber && (numberType("", values) == "string" || slices.ContainsFunc(rows, isVersion)):
+	case kinds == kindObject && !names.isMap(""):
+		t.codec, names.objects = "JSON", len(values) // an empty value lacks every field
+		m.addFields(names)
+		if n := count(rows, is(kindNull)); n > 0 {
+			t.note("%d of the values are empty or null, and are read as rows with no field set", n)
+		}
+		return
+	default:
+		t.codec, f = "JSON_VALUE", m.fieldFor("item", values, len(values))
+		if f.typ == "int64" && fractionField.MatchString(snake(m.name)) {
+			f.typ = "double"
+		}
+		if f.typ == typeValue {
+			t.note("values have several JSON types, so they are untyped; if the keys tell them apart, pass --key")
+		}
+	}
+	f.name = m.fieldNames.claim("value")
+	m.fields = []*field{f}
+}
+
+func (t *table) note(format string, args ...any) {
+	t.notes = append(t.notes, fmt.Sprintf(format, args...))
+}
+
+// isVersion reports whether a bare number could be a version, where 1.10 is not 1.1.
+func isVersion(r *row) bool {
+	_, decimals, ok := strings.Cut(fmt.Sprint(r.json), ".")
+	return ok && (slices.ContainsFunc(r.tokens, versionWord.MatchString) ||
+		len(decimals) > 1 && strings.HasSuffix(decimals, "0") && !slices.ContainsFunc(r.tokens, fractionField.MatchString))
+}
+
+// withoutStrays leaves out damaged and rare odd values among JSON documents, so that the table keeps its type. The check
+// reports them.
+func withoutStrays(rows []*row) []*row {
+	documents := count(rows, is(kindObject|kindArray))
+	var strays kind
+	if count(rows, is(kindBroken)) <= documents {
+		strays |= kindBroken
+	}
+	if documents >= 3 && count(rows, is(kindText|kindBinary)) <= max(1, documents/10) {
+		strays |= kindText | kindBinary
+	}
+	if odd := kindBool | kindNumber | kindString | kindArray; count(rows, is(odd)) <= count(rows, is(kindObject))/20 {
+		strays |= odd
+	}
+	_, rows = partition(rows, is(strays))
+	return rows
+}
+
+// columns are the members of some objects, by name.
+type columns struct {
+	objects int
+	names   []string // in the order of their first use
+	values  map[string][]any
+}
+
+func columnsOf(values []any) columns {
+	c, lastIn := columns{values: map[string][]any{}}, map[string]int{}
+	for _, v := range values {
+		o, ok := v.(object)
+		if ok {
+			c.objects++
+		}
+		for _, m := range o {
+			if c.values[m.name] == nil {
+				c.names = append(c.names, m.name)
+			}
+			if lastIn[m.name] != c.objects { // a name that an object has twice counts once
+				c.values[m.name], lastIn[m.name] = append(c.values[m.name], m.value), c.objects
+			}
+		}
+	}
+	return c
+}
+
+func (c columns) all() (values []any) {
+	for _, name := range c.names {
+		values = append(values, c.values[name]...)
+	}
+	return values
+}
+
+var (
+	mapKey   = whole(`\d.* .*[./:].* .+@.+ .*-\d+ .*\d{3}.* [0-9a-f]{12,}`)
+	codeWord = regexp.MustCompile(`^[A-Z]{2,3}$`) // of a country or currency
+)
+
+func isMapKey(name string) bool {
+	return mapKey.MatchString(name) || locale.MatchString(name) || region.MatchString(name) || environment.MatchString(name)
+}
+
+// isMap reports whether the names in the objects of a field are data, so that later values will have others.
+func (c columns) isMap(field string) bool {
+	if len(c.names) == 0 || len(c.names) > maxFields || mapField.MatchString(field) || most(c.names, isMapKey) ||
+		slices.ContainsFunc(c.names, func(name string) bool { return name == "" || name[0] == '[' || strings.Contains(name, "\x00") }) { // not allowed as json_name
+		return true
+	}
+	all := c.all()
+	kinds := kindsIn(all)
+	if kinds&(kinds-1) != 0 {
+		return false
+	}
+	rare := func(name string) bool { return 2*len(c.values[name]) <= c.objects }
+	fixed := func(name string) bool { return 10*len(c.values[name]) >= 9*c.objects }
+	return openField.MatchString(field) && kinds == kindString ||
+		len(c.names) >= 3 && (every(c.names, codeWord.MatchString) || most(c.names, rare) && !slices.ContainsFunc(c.names, fixed))
+}
+
+// kindsIn returns the kinds of the values that are not null.
+func kindsIn(values []any) (kinds kind) {
+	for _, v := range values {
+		kinds |= kindOf(v) &^ kindNull
+	}
+	return kinds
+}
+
+func isNull(v any) bool { return v == nil }
+
+func (m *message) addFields(c columns) {
+	for _, name := range c.names {
+		own := m.fieldNames.claim(identifier(name, "field"))
+		m.typeNames[squash(own)+"entry"] = true // the entry type, if it becomes a map
+		m.fields = append(m.fields, &field{name: own, json: name})
+	}
+	for _, f := range m.fields {
+		typed := m.fieldFor(f.name, c.values[f.json], c.objects)
+		f.label, f.typ, f.comment = typed.label, typed.typ, typed.comment
+	}
+}
+
+// fieldFor returns an unnamed field for the values that some of n objects have under one name.
+func (m *message) fieldFor(name string, values []any, n int) *field {
+	switch kindsIn(values) {
+	case kindArray:
+		var elements []any
+		for _, v := range values {
+			list, _ := v.([]any)
+			elements = append(elements, list...)
+		}
+		f := m.element(singular(name), elements)
+		if f.typ == typeValue { // protojson refuses null for a repeated Value
+			f.typ = typeList
+		} else {
+			f.label = "repeated"
+		}
+		return f
+	case kindObject:
+		if c := columnsOf(values); c.isMap(name) {
+			f := m.element(singular(name), c.all())
+			if f.typ == typeValue {
+				f.typ = typeStruct
+			} else {
+				f.typ = "map<string, " + f.typ + ">"
+			}
+			return f
+		}
+	}
+	f := m.single(name, values)
+	if (len(values) < n || slices.ContainsFunc(values, isNull)) && f.typ == strings.ToLower(f.typ) { // messages have presence anyway
+		f.label = "optional"
+	}
+	return f
+}
+
+// element is like single for the elements of a list or map, where only a Value can be null.
+func (m *message) element(name string, values []any) *field {
+	if slices.ContainsFunc(values, isNull) {
+		return &field{typ: typeValue, comment: "has nulls"}
+	}
+	return m.single(name, values)
+}
+
+// single returns a field that is neither a list nor a map, and declares its message if it needs one.
+func (m *message) single(name string, values []any) *field {
+	_, values = partition(values, isNull)
+	switch kindsIn(values) {
+	case 0:
+		return &field{typ: typeValue, comment: "always empty or null in the sample"}
+	case kindBool:
+		return &field{typ: "bool"}
+	case kindString:
+		if every(values, func(v any) bool { _, ok := instant(v); return ok }) {
+			return &field{typ: typeTimestamp}
+		}
+		return &field{typ: "string"}
+	case kindNumber:
+		if typ := numberType(name, values); typ != "string" {
+			return &field{typ: typ}
+		}
+		return &field{typ: "string", comment: "numbers that need more than 64 bits; written as strings"}
+	case kindNumber | kindString:
+		if typ := numberType(name, values); typ != "string" {
+			return &field{typ: typ, comment: "some are in quotes; written as numbers"}
+		}
+		if slices.ContainsFunc(values, func(v any) bool { n, ok := v.(json.Number); return ok && !fitsDouble(string(n)) }) {
+			return &field{typ: "string", comment: "strings and long numbers; written as strings"}
+		}
+	case kindArray:
+		return &field{typ: typeList}
+	case kindObject:
+		c := columnsOf(values)
+		if c.isMap("") || m.depth == maxNesting {
+			return &field{typ: typeStruct}
+		}
+		inner := m.declare(pascal(name))
+		inner.addFields(c)
+		return &field{typ: inner.name}
+	}
+	return &field{typ: typeValue, comment: "has several types"}
+}
+
+var utc = regexp.MustCompile(`^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,9})?Z$`)
+
+// instant parses a time that a Timestamp holds without loss. It would drop an offset.
+func instant(v any) (time.Time, bool) {
+	text, _ := v.(string)
+	if !utc.MatchString(text) {
+		return time.Time{}, false
+	}
+	t, err := time.Parse(time.RFC3339Nano, text)
+	return t, err == nil && t.Year() > 0
+}
+
+// quotedNumber matches strings that lose nothing as numbers, unlike "007" and "1.10".
+var quotedNumber = whole(`0 -?[1-9]\d* -?(0|[1-9]\d*)\.\d*[1-9]`)
+
+// numberType returns the first type that holds all the values exactly, or "string".
+func numberType(name string, values []any) string {
+	var texts []string
+	for _, v := range values {
+		if text, ok := v.(string); ok && !quotedNumber.MatchString(text) {
+			return "string"
+		} else if v != nil {
+			texts = append(texts, fmt.Sprint(v))
+		}
+	}
+	double := every(texts, fitsDouble)
+	switch {
+	case double && fractionField.MatchString(name): // JavaScript and Go write 21.0 as 21
+	case every(texts, func(s string) bool { _, err := strconv.ParseInt(s, 10, 64); return err == nil }):
+		return "int64"
+	case every(texts, func(s string) bool { _, err := strconv.ParseUint(s, 10, 64); return err == nil }):
+		return "uint64"
+	case !double:
+		return "string"
+	}
+	return "double"
+}
+
+// fitsDouble reports whether a JSON number is what some double looks like when it is printed with as many digits.
+func fitsDouble(text string) bool {
+	f, err := strconv.ParseFloat(text, 64)
+	if err != nil || !strings.ContainsAny(text, ".eE") {
+		return err == nil && strconv.FormatFloat(f, 'f', -1, 64) == text
+	}
+	significant := func(text string) string {
+		mantissa, _, _ := strings.Cut(strings.ToLower(text), "e")
+		return strings.Trim(strings.Replace(mantissa, ".", "", 1), "-0")
+	}
+	want := significant(text)
+	return significant(strconv.FormatFloat(f, 'e', -1, 64)) == want || significant(strconv.FormatFloat(f, 'e', len(want)-1, 64)) == want
+}

@@ -409,7 +409,9 @@ func TestFoldPassesFencesOver(t *testing.T) {
 		w := presenting(l.bucket, "a")
 		ctx := bounded(t)
 		fenced(t, l.bucket, "a")
-		node := l.node(t, "live", startOptions{})
+		var o startOptions
+		o.fold.Repair.AuditEvery = -1 // a routine audit becomes pending at a random time
+		node := l.node(t, "live", o)
 		node.hydrated(t)
 		rev, err := w.Create(ctx, route("t", "a", "1"))
 		if err != nil {
@@ -436,9 +438,9 @@ func TestFoldPassesFencesOver(t *testing.T) {
 			t.Fatal(err)
 		}
 		tail = fenced(t, l.bucket, "b") // nothing else is to come
-		node = l.node(t, "live", startOptions{})
+		node = l.node(t, "live", o)
 		check("restarted", node)
-		fresh := l.node(t, "fresh", startOptions{})
+		fresh := l.node(t, "fresh", o)
 		check("re-listed", fresh)
 		if got, want := digestOf(t, fresh), digestOf(t, node); got != want {
 			t.Errorf("digests %v and %v", got, want)

@@ -121,7 +121,7 @@ func saveStreams(srv *natsserver.Server) ([]savedStream, error) {
 	if err != nil {
 		return nil, err
 	}
-	nc, err := nats.Connect("", nats.InProcessServer(srv))
+	nc, err := nats.Connect("", nats.InProcessServer(srv), nats.Timeout(startTimeout))
 	if err != nil {
 		return nil, err
 	}

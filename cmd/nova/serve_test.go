@@ -215,7 +215,7 @@ func TestServeAnswersHealth(t *testing.T) {
 	if a.StatusCode != http.StatusOK {
 		t.Errorf("health answers %s", a.Status)
 	}
-	nc, err := nats.Connect(w.served.printed(t, `its nats-server: (\S+)\n`)[1])
+	nc, err := nats.Connect(w.served.printed(t, `its nats-server: (\S+)\n`)[1], nats.Timeout(bound))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -36,7 +36,7 @@ func NewCluster(tb testing.TB, n int, options ...Options) *Cluster {
 		o = options[0]
 	}
 	if o.StartTimeout == 0 {
-		o.StartTimeout = 10 * time.Second
+		o.StartTimeout = processTimeout
 	}
 	c := &Cluster{}
 	tb.TempDir() // register directory cleanup first, so that it runs after the servers stop
@@ -49,7 +49,7 @@ func NewCluster(tb testing.TB, n int, options ...Options) *Cluster {
 		c.stop()
 	}
 	if err == nil {
-		err = c.Wait(30 * time.Second)
+		err = c.Wait(processTimeout)
 	}
 	if err != nil {
 		tb.Fatal(err)
@@ -146,7 +146,7 @@ func (c *Cluster) Connect(first int, options ...nats.Option) (*nats.Conn, error)
 		}
 		urls += c.Servers[(first+i)%len(c.Servers)].URL()
 	}
-	return nats.Connect(urls, append([]nats.Option{nats.DontRandomize()}, options...)...)
+	return Connect(urls, append([]nats.Option{nats.DontRandomize()}, options...)...)
 }
 
 // StepDown makes the stream's leader step down.

@@ -26,7 +26,7 @@ type Options struct {
 	Domain string
 	// MaxPayload is the largest message in bytes; 0 is the server's default of 1 MiB.
 	MaxPayload int32
-	// StartTimeout bounds the wait until the server accepts clients; default 10 s.
+	// StartTimeout bounds the wait until the server accepts clients; default 1 min.
 	StartTimeout time.Duration
 	// Tune modifies the nats-server options before each start.
 	Tune func(*server.Options)
@@ -45,7 +45,7 @@ type Server struct {
 // Start runs a server on a free port of the loopback.
 func Start(o Options) (*Server, error) {
 	if o.StartTimeout == 0 {
-		o.StartTimeout = 10 * time.Second
+		o.StartTimeout = processTimeout
 	}
 	s := &Server{opts: o, dir: o.StoreDir, port: server.RANDOM_PORT}
 	if s.dir == "" {
@@ -97,6 +97,8 @@ func (s *Server) run() error {
 		Authorization:   s.opts.Token,
 		Username:        s.opts.User,
 		Password:        s.opts.Password,
+		AuthTimeout:     processTimeout.Seconds(),
+		TLSTimeout:      processTimeout.Seconds(),
 	}
 	if s.opts.Tune != nil {
 		s.opts.Tune(o)
@@ -172,7 +174,12 @@ func (s *Server) Connect(options ...nats.Option) (*nats.Conn, error) {
 	case s.opts.User != "":
 		options = append(options, nats.UserInfo(s.opts.User, s.opts.Password))
 	}
-	return nats.Connect(s.URL(), options...)
+	return Connect(s.URL(), options...)
+}
+
+// Connect is nats.Connect with a timeout of a minute. A busy machine can exceed the default of 2 s.
+func Connect(url string, options ...nats.Option) (*nats.Conn, error) {
+	return nats.Connect(url, append([]nats.Option{nats.Timeout(processTimeout)}, options...)...)
 }
 
 // Shutdown stops the server and removes its directory if Start created it.

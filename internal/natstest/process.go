@@ -57,7 +57,7 @@ func (p *Process) URL() string { return "nats://" + p.addr }
 
 // Connect dials the server.
 func (p *Process) Connect(options ...nats.Option) (*nats.Conn, error) {
-	return nats.Connect(p.URL(), append([]nats.Option{nats.Timeout(processTimeout)}, options...)...)
+	return Connect(p.URL(), options...)
 }
 
 // Kill ends the server at once, if it runs, and keeps its files.

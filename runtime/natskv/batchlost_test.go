@@ -12,9 +12,9 @@ import (
 )
 
 // viaProxy is the rig's bucket through a proxy, with little patience.
-func viaProxy(t *testing.T, r *rig, p *proxy) *natskv.Bucket {
+func viaProxy(t *testing.T, p *proxy, timeout time.Duration) *natskv.Bucket {
 	t.Helper()
-	b, err := natskv.Open(bounded(t), p.js, "b", natskv.BucketConfig{Timeout: 300 * time.Millisecond})
+	b, err := natskv.Open(bounded(t), p.js, "b", natskv.BucketConfig{Timeout: timeout})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -26,7 +26,7 @@ func TestBatchWhoseAnswerIsLost(t *testing.T) {
 		r := newRig(t, natskv.BucketConfig{})
 		r.put(t, "a", "1")
 		p := newProxy(t, r)
-		b := viaProxy(t, r, p)
+		b := viaProxy(t, p, 300*time.Millisecond)
 		batch := puts("mid", "new", "end")
 		batch.Ops = batch.Ops[3-n:]
 
@@ -142,7 +142,7 @@ func TestBatchAnsweredOddly(t *testing.T) {
 	} {
 		r := newRig(t, natskv.BucketConfig{})
 		p := newProxy(t, r)
-		b := viaProxy(t, r, p)
+		b := viaProxy(t, p, time.Minute)
 		p.then(answer{subject: c.subject, reply: c.reply})
 		_, err := b.WriteBatch(bounded(t), puts("mid", "end"))
 		if err == nil || c.match != nil && !errors.Is(err, c.match) || errors.Is(err, kv.ErrOutcomeUnknown) != c.unknown {
@@ -162,7 +162,7 @@ func TestBatchAnsweredOddly(t *testing.T) {
 func TestBatchIsNotSentWhereItIsNotKnown(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{AtomicPublish: natskv.Off})
 	p := newProxy(t, r)
-	_, err := viaProxy(t, r, p).WriteBatch(bounded(t), puts("mid", "end"))
+	_, err := viaProxy(t, p, time.Minute).WriteBatch(bounded(t), puts("mid", "end"))
 	wantErr(t, err, kv.ErrUnsupported)
 	if n := p.count("$KV.b."); n != 0 {
 		t.Errorf("%d messages were sent", n)

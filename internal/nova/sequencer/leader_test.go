@@ -20,7 +20,7 @@ import (
 func newLog(t testing.TB, c jslog.Config) *jslog.Log {
 	t.Helper()
 	s := natstest.New(t, natstest.Options{})
-	nc, err := nats.Connect(s.URL(), nats.ReconnectBufSize(-1))
+	nc, err := natstest.Connect(s.URL(), nats.ReconnectBufSize(-1))
 	if err != nil {
 		t.Fatal(err)
 	}

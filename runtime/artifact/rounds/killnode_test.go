@@ -150,7 +150,7 @@ func (n *killedNode) run(ctx context.Context) error {
 }
 
 func (n *killedNode) connect(ctx context.Context) error {
-	nc, err := nats.Connect(n.task.Server)
+	nc, err := nats.Connect(n.task.Server, nats.Timeout(time.Minute))
 	if err != nil {
 		return err
 	}

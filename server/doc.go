@@ -26,5 +26,5 @@
 //
 // [Server.Ready], GET /readyz and the gRPC health service report whether the node can serve calls. [Events] and
 // [Server.Stats] report its activity, and package novametrics exports both to Prometheus. Each response has a
-// [RequestIDHeader].
+// [RequestIDHeader]. GET /ui/ is a status page with the streams and sessions that the caller may read.
 package server

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"net/http"
 
 	"github.com/typedfold/fold/internal/nova"
@@ -18,14 +19,21 @@ func livez(w http.ResponseWriter, _ *http.Request) {
 }
 
 func (s *Server) readyz(w http.ResponseWriter, q *http.Request) {
-	err := s.Ready(q.Context())
-	if err == nil {
-		livez(w, q)
+	who, _ := s.o.Auth.authenticate(q.Header.Get("Authorization"))
+	if text := s.notReady(q.Context(), who); text != "" {
+		writeProblem(w, nova.Errorf(nova.CodeUnavailable, "%s", text))
 		return
 	}
-	text := "not ready"
-	if who, _ := s.o.Auth.authenticate(q.Header.Get("Authorization")); s.o.Auth == nil || who.may(VerbRead, "*") {
-		text += ": " + err.Error() // it may name any stream
+	livez(w, q)
+}
+
+// notReady returns "" if the server is ready. The reason may name any stream, so only a caller who may read all gets it.
+func (s *Server) notReady(ctx context.Context, who caller) string {
+	switch err := s.Ready(ctx); {
+	case err == nil:
+		return ""
+	case s.o.Auth == nil || who.may(VerbRead, "*"):
+		return "not ready: " + err.Error()
 	}
-	writeProblem(w, nova.Errorf(nova.CodeUnavailable, "%s", text))
+	return "not ready"
 }

@@ -93,6 +93,7 @@ type Server struct {
 	bytes    *limiter
 	sessions *limiter
 	reads    *limiter
+	open     sync.Map // the set of *openSession
 
 	mu       sync.Mutex
 	http     []*http.Server
@@ -108,7 +109,7 @@ func newServer(n *node.Node, o Options) *Server {
 	}
 }
 
-// Handler returns the handler for gRPC, Connect, the HTTP API, health checks and reflection.
+// Handler returns the handler for gRPC, Connect, the HTTP API, the status page, health checks and reflection.
 func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
 	_, service := novav1connect.NewDataPlaneServiceHandler(rpc{s},
@@ -127,6 +128,7 @@ func (s *Server) Handler() http.Handler {
 	mux.Handle(grpcreflect.NewHandlerV1(reflector, small))
 	mux.Handle(grpcreflect.NewHandlerV1Alpha(reflector, small))
 	s.routes(mux)
+	s.uiRoutes(mux)
 	mux.Handle(anyPath, noRoute(mux))
 	return withRequestID(s.deadlines(s.trustedHost(sameOrigin(mux))))
 }

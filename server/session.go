@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync/atomic"
+	"time"
 
 	"connectrpc.com/connect"
 	"golang.org/x/sync/semaphore"
@@ -41,6 +43,9 @@ func (r rpc) AppendSession(ctx context.Context, c *connect.BidiStream[novav1.App
 		return err
 	}
 	defer opened.Close()
+	listed := &openSession{Addr: st.Addr(), Caller: callerOf(ctx).name, Peer: c.Peer().Addr, Opened: time.Now()}
+	r.s.open.Store(listed, nil)
+	defer r.s.open.Delete(listed)
 	err = c.Send(&novav1.AppendSessionResponse{Message: &novav1.AppendSessionResponse_Opened_{
 		Opened: &novav1.AppendSessionResponse_Opened{Tail: positionOf(opened.Tail()), MaxBatchBytes: uint64(st.MaxBatchBytes())},
 	}})
@@ -52,7 +57,7 @@ func (r rpc) AppendSession(ctx context.Context, c *connect.BidiStream[novav1.App
 	defer cancel(nil)
 	p := &pipeline{
 		s: r.s, session: opened, c: c, out: out, room: semaphore.NewWeighted(r.s.o.SessionBytes), queue: make(chan *pendingBatch, maxPending), cancel: cancel,
-		ack: newAcknowledgment(),
+		ack: newAcknowledgment(), listed: listed,
 	}
 	go p.receive(ctx)
 	return p.respond(ctx)
@@ -71,6 +76,15 @@ type pipeline struct {
 	queue   chan *pendingBatch // in order; closed by receive
 	cancel  context.CancelCauseFunc
 	ack     *acknowledgment
+	listed  *openSession
+}
+
+// openSession is what the status page shows of a session.
+type openSession struct {
+	Addr         nova.Addr
+	Caller, Peer string
+	Opened       time.Time
+	Records      atomic.Uint64 // acknowledged
 }
 
 // acknowledgment is a reusable message. Send does not retain it.
@@ -217,6 +231,7 @@ func (p *pipeline) remaining(why error) (*pendingBatch, error) {
 
 func (p *pipeline) send(r node.Result) error {
 	if r.Err == nil {
+		p.listed.Records.Add(r.End.SeqNum - r.Start.SeqNum)
 		return p.c.Send(p.ack.of(r))
 	}
 	missed := nova.As(r.Err, nova.CodeMissed)

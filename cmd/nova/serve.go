@@ -346,7 +346,7 @@ func (p *program) printServing(at, natsAt, metricsAt string, d durability) error
 		if metricsAt != "" {
 			text += fmt.Sprintf("metrics: %s\n", metricsAt)
 		}
-		_, err = io.WriteString(p.Stdout, text+"durability: "+d.Text+"\n")
+		_, err = io.WriteString(p.Stdout, text+"durability: "+d.Text+"\nstatus page: "+at+"/ui/\n")
 	}
 	if err != nil {
 		return &printError{err}

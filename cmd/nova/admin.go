@@ -215,30 +215,6 @@ func limitsText(s streamFacts) string {
 	return strings.Join(limits, ", ")
 }
 
-func (p *program) rmVerb() *cobra.Command {
-	var f clientFlags
-	c := &cobra.Command{
-		Use:   "rm ADDR",
-		Short: "Remove a stream and all its records",
-		Args:  cli.Args(1, 1, addrIs),
-		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := f.client(p)
-			if err != nil {
-				return err
-			}
-			if err := cl.DeleteStream(c.Context(), args[0]); err != nil {
-				return unknownHint(err, "remove it again; if the stream is not found, it was removed")
-			}
-			p.Print(struct {
-				Addr string `json:"addr"`
-			}{args[0]}, func(w io.Writer) { fmt.Fprintf(w, "%s is removed.\n", args[0]) })
-			return nil
-		},
-	}
-	f.add(c)
-	return c
-}
-
 func (p *program) trimVerb() *cobra.Command {
 	var f clientFlags
 	c := &cobra.Command{

@@ -22,6 +22,7 @@ type program struct {
 	in            io.Reader
 	progressAfter time.Duration
 	terminal      bool // Stdout is a terminal
+	interactive   bool // in and Stderr are terminals
 }
 
 func (p *program) run(ctx context.Context, args []string) int {

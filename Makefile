@@ -54,6 +54,14 @@ testtools: ## Compile the programs that tests run, so that no test waits for it
 build: ## Compile everything
 	$(GO) build ./...
 
+VERSION   ?= $(shell git describe --tags --always --dirty)
+PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64
+
+.PHONY: release
+release: ## Build fold and nova into dist, with SBOMs and checksums; VERSION=v0.1.0, PLATFORMS=linux/amd64
+	rm -rf dist
+	$(GO) run ./internal/tools/release -version '$(VERSION)' $(PLATFORMS)
+
 .PHONY: generate
 generate: ## Generate code from the proto files, the plugin's golden outputs, and docs/reference/options.md
 	$(TOOL) buf generate
@@ -165,4 +173,4 @@ tidy: ## Bring both go.mod files in line with the imports
 
 .PHONY: clean
 clean: ## Remove what the other targets leave behind
-	rm -rf .tmp bin coverage.txt
+	rm -rf .tmp bin dist coverage.txt

@@ -132,7 +132,13 @@ func Progress(interval time.Duration, report func(elapsed time.Duration)) (stop 
 	return func() { close(done); wg.Wait() }
 }
 
+// release is the version that `make release` sets through the linker.
+var release string
+
 func version() string {
+	if release != "" {
+		return release
+	}
 	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Version != "" {
 		return info.Main.Version
 	}

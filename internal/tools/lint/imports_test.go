@@ -14,7 +14,7 @@ import (
 var testKits = []string{
 	"runtime/kv/kvtest", "runtime/store/storetest", "runtime/artifact/objects/objectstest",
 	"internal/natstest", "internal/s3test", "internal/cloudtest", "internal/foldtest", "internal/wire/internal/wiretest", "internal/tools/lint",
-	validateTest,
+	validateTest, "internal/deploytest",
 }
 
 // validateTest has the tables of foldvalidate's tests.
@@ -38,7 +38,7 @@ var lower = map[string][]string{
 	"client":                  {"gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nova", "internal/nova/rpcerr"},
 	"server": append([]string{
 		"gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/natsdial", "internal/nova/rpcerr",
-		"internal/nova/node", "internal/nova/sequencer", "internal/nova/reader", "internal/nova/textin",
+		"internal/nova/node", "internal/nova/sequencer", "internal/nova/reader", "internal/nova/textin", "internal/statuspage",
 	}, streamLog...),
 	"internal/cli":               {},
 	"internal/natsdial":          {},

@@ -13,7 +13,7 @@ import (
 )
 
 // programs are the folders of what is run, not imported; they may print, exit and log.
-var programs = []string{"cmd", "examples", "internal/tools/bench", "internal/tools/demo", "internal/proof/modelcheck", "internal/proof/dst", "internal/proof/crash", "internal/proof/streamchaos/cmd", "internal/tools/optiondoc"}
+var programs = []string{"cmd", "examples", "internal/tools/bench", "internal/tools/demo", "internal/proof/modelcheck", "internal/proof/dst", "internal/proof/crash", "internal/proof/streamchaos/cmd", "internal/tools/optiondoc", "internal/tools/release"}
 
 // allowed are the calls that library code makes all the same, by file, function and call, each with its reason.
 var allowed = map[string]string{

@@ -1,0 +1,50 @@
+package main
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"net/http"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/deploytest"
+	"github.com/typedfold/fold/internal/natstest"
+)
+
+// TestDeployments runs nova with the arguments of each file in deploy/, and sends its probes without a token.
+func TestDeployments(t *testing.T) {
+	ca, roots := newAuthority(t, "ours"), x509.NewCertPool()
+	roots.AddCert(ca.cert)
+	kubelet := http.Client{Timeout: bound, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: roots}}}
+	files := map[string]string{"auth.json": filepath.Join(t.TempDir(), "auth.json")}
+	files["tls.crt"], files["tls.key"] = ca.issue(t, "nova", true)
+	if err := os.WriteFile(files["auth.json"], []byte(`{"grants":[{"name":"a","token":"t","namespaces":{"*":["admin"]}}]}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	cluster := natstest.New(t)
+	for _, s := range deploytest.Read(t, "../../deploy", "Containerfile", "systemd/nova*", "kubernetes/nova*") {
+		t.Run(s.File, func(t *testing.T) {
+			r := start(t, nil, nil, s.Local(t, cluster.URL(), files)...)
+			at := map[string]string{"--listen": r.printed(t, `serves on https://(\S+)\n`)[1], "--metrics": r.printed(t, `metrics: https://(\S+)/metrics`)[1]}
+			for _, p := range s.Probes {
+				eventually(t, "200 from "+p.Path, func() bool {
+					a, err := kubelet.Get(p.Scheme + "://" + at[p.Flag] + p.Path)
+					if err != nil {
+						t.Fatal(err)
+					}
+					if _ = a.Body.Close(); a.StatusCode/100 == 4 {
+						t.Fatalf("%+v: %s", p, a.Status)
+					}
+					return a.StatusCode == http.StatusOK
+				})
+			}
+			w := &world{env: map[string]string{"NOVA_SERVER": "https://" + at["--listen"], "NOVA_TOKEN": "t"}}
+			w.ok(t, "", "create", addr, "--if-absent", "--ca", ca.file)
+			if code := r.end(t); code != cli.ExitOK {
+				t.Errorf("exit code %d: %s", code, &r.err)
+			}
+		})
+	}
+}

@@ -1,0 +1,35 @@
+package main
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"testing"
+
+	"github.com/typedfold/fold/examples/internal/exampletest"
+	"github.com/typedfold/fold/internal/deploytest"
+	"github.com/typedfold/fold/internal/natstest"
+)
+
+// TestDeployments runs the router with the arguments of each file in deploy/, and sends its probes.
+func TestDeployments(t *testing.T) {
+	nats := natstest.New(t)
+	must(t, "put", "--server", nats.URL(), "acme", "www.example.com", nats.Addr()) // creates the bucket
+	for _, d := range deploytest.Read(t, "../../deploy", "systemd/router*", "kubernetes/router*") {
+		t.Run(d.File, func(t *testing.T) {
+			args := d.Local(t, nats.URL(), nil)
+			s := &served{Command: exampletest.Start(t, func(ctx context.Context, stdout, stderr io.Writer) error {
+				return run(ctx, args, stdout, stderr)
+			})}
+			m := s.Printed(t, addresses)
+			at := map[string]string{"--listen": m[1], "--admin": m[2]}
+			for _, p := range d.Probes {
+				exampletest.Eventually(t, "200 from "+p.Path, func() bool {
+					code, _ := exampletest.Fetch(t, p.Scheme+"://"+at[p.Flag]+p.Path, "")
+					return code == http.StatusOK
+				})
+			}
+			s.end(t)
+		})
+	}
+}

@@ -1,0 +1,107 @@
+package deploytest
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// unit reads a systemd unit.
+func (s *Service) unit(t *testing.T, text string) {
+	for line := range strings.Lines(strings.ReplaceAll(text, "\\\n", " ")) {
+		switch key, value, _ := strings.Cut(strings.TrimSpace(line), "="); key {
+		case "ExecStart":
+			_, args, _ := strings.Cut(value, " ")
+			s.Args = strings.Fields(args)
+		case "StateDirectory":
+			s.provided = append(s.provided, "/var/lib/"+value)
+		case "LoadCredential":
+			name, _, _ := strings.Cut(value, ":")
+			s.provided = append(s.provided, "${CREDENTIALS_DIRECTORY}/"+name)
+		case "TimeoutStopSec":
+			var err error
+			s.kill, err = time.ParseDuration(value + "s")
+			check(t, err)
+		}
+	}
+}
+
+// image reads a Containerfile.
+func (s *Service) image(t *testing.T, text string) {
+	s.provided = []string{"/etc/nova"} // which the README mounts
+	var ports []string
+	for line := range strings.Lines(text) {
+		switch key, value, _ := strings.Cut(strings.TrimSpace(line), " "); key {
+		case "CMD":
+			check(t, json.Unmarshal([]byte(value), &s.Args))
+		case "WORKDIR":
+			s.provided = append(s.provided, value)
+		case "EXPOSE":
+			ports = strings.Fields(value)
+		}
+	}
+	for _, port := range ports {
+		s.flagOf(t, port)
+	}
+}
+
+type probe struct {
+	HTTPGet struct{ Path, Port, Scheme string }
+}
+
+type pod struct {
+	TerminationGracePeriodSeconds int
+	Containers                    [1]struct {
+		Args  []string
+		Ports []struct {
+			Name          string
+			ContainerPort int
+		}
+		VolumeMounts                                []struct{ MountPath string }
+		StartupProbe, LivenessProbe, ReadinessProbe probe
+	}
+}
+
+// manifest reads a Kubernetes manifest whose first document is the workload.
+func (s *Service) manifest(t *testing.T, text string) {
+	var tree any
+	check(t, yaml.Unmarshal([]byte(text), &tree))
+	b, err := json.Marshal(tree) // encoding/json matches the field names without tags
+	check(t, err)
+	var workload struct {
+		Spec struct{ Template struct{ Spec pod } }
+	}
+	check(t, json.Unmarshal(b, &workload))
+	spec := workload.Spec.Template.Spec
+	c := spec.Containers[0]
+	s.Args, s.kill = c.Args, time.Duration(spec.TerminationGracePeriodSeconds)*time.Second
+	for _, m := range c.VolumeMounts {
+		s.provided = append(s.provided, m.MountPath)
+	}
+	flags := map[string]string{}
+	for _, p := range c.Ports {
+		flags[p.Name] = s.flagOf(t, strconv.Itoa(p.ContainerPort))
+	}
+	for _, p := range []probe{c.StartupProbe, c.LivenessProbe, c.ReadinessProbe} {
+		get := p.HTTPGet
+		if flags[get.Port] == "" {
+			t.Fatalf("%s: the probe %+v names no port of the container", s.File, get)
+		}
+		s.Probes = append(s.Probes, Probe{strings.ToLower(cmp.Or(get.Scheme, "http")), flags[get.Port], get.Path})
+	}
+}
+
+// flagOf returns the flag that opens a port on all interfaces.
+func (s *Service) flagOf(t *testing.T, port string) string {
+	i := slices.IndexFunc(s.Args, func(arg string) bool { return strings.HasSuffix(arg, "=:"+port) })
+	if i < 0 {
+		t.Fatalf("%s: no flag opens port %s", s.File, port)
+	}
+	return strings.TrimSuffix(s.Args[i], "=:"+port)
+}

@@ -22,7 +22,8 @@ import (
 
 // Builder collects the tables of one bucket's fold. It is for one goroutine and one Start.
 type Builder struct {
-	bucket  kv.Bucket
+	bucket  kv.Bucket // nil for a projection
+	name    string    // of the bucket or the stream
 	store   store.Store
 	o       Options
 	logical string
@@ -35,14 +36,19 @@ type Builder struct {
 
 // NewBuilder returns a builder for a fold of the bucket into the store. Start reports invalid options.
 func NewBuilder(bucket Bucket, s Store, o Options) *Builder {
-	b := &Builder{bucket: bucket, store: s, o: o, refoldRows: migrate.DefaultBatchRows}
-	if err := o.Validate(); err != nil {
-		b.errs = append(b.errs, err)
-	}
+	b := newBuilder("", "", s, o)
 	if bucket != nil {
-		b.logical = cmp.Or(o.Bucket, bucket.Name())
+		b.bucket, b.name, b.logical = bucket, bucket.Name(), cmp.Or(o.Bucket, bucket.Name())
 	} else {
 		b.errs = append(b.errs, errors.New("no bucket"))
+	}
+	return b
+}
+
+func newBuilder(name, logical string, s Store, o Options) *Builder {
+	b := &Builder{name: name, logical: logical, store: s, o: o, refoldRows: migrate.DefaultBatchRows}
+	if err := o.Validate(); err != nil {
+		b.errs = append(b.errs, err)
 	}
 	if s == nil {
 		b.errs = append(b.errs, errors.New("no store"))
@@ -147,16 +153,22 @@ func (b *Builder) Start(ctx context.Context) (*Fold, error) {
 	if err := errors.Join(b.errs...); err != nil {
 		return nil, fmt.Errorf("start fold: %w", err)
 	}
+	f, err := b.open(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("start fold of bucket %q: %w", b.name, err)
+	}
+	f.begin(f.followerConfig(b.bucket, b.bucket))
+	return f, nil
+}
+
+// open returns a fold that is ready to begin.
+func (b *Builder) open(ctx context.Context) (*Fold, error) {
 	b.started = true
-	f := &Fold{store: b.store, bucket: b.bucket.Name(), o: b.o}
+	f := &Fold{store: b.store, bucket: b.name, o: b.o}
 	f.sink = newTableSink(b.tables, b.store, b.o.Events)
 	f.sink.log = b.o.Logger.With("bucket", f.bucket)
 	f.sink.timers = follower.NewWatchdog(cmp.Or(b.o.StuckAfter, DefaultStuckAfter), f.sink.log)
-	if err := b.prepare(ctx, f); err != nil {
-		return nil, fmt.Errorf("start fold of bucket %q: %w", b.bucket.Name(), err)
-	}
-	f.begin(b.bucket)
-	return f, nil
+	return f, b.prepare(ctx, f)
 }
 
 func (b *Builder) prepare(ctx context.Context, f *Fold) error {

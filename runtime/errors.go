@@ -261,8 +261,11 @@ func (e *IndexError) Hint() string {
 // Hint returns advice for the operator from the first error in err's tree that has a Hint method, or "".
 func Hint(err error) string {
 	var h interface{ Hint() string }
-	if errors.As(err, &h) {
-		return h.Hint()
+	if !errors.As(err, &h) {
+		return ""
 	}
-	return ""
+	if stop, ok := h.(*FailStopError); ok && errors.As(stop.Err, new(*ApplyError)) { // its own hint is about hooks
+		return Hint(stop.Err)
+	}
+	return h.Hint()
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/follower"
+	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -21,6 +22,10 @@ type Fold struct {
 	o        Options
 	sink     *tableSink
 	follower *follower.Follower
+	// running ends when the fold stops, with a *StoppedError as its cause.
+	running   context.Context
+	stop      context.CancelCauseFunc
+	rebuilder *projection.Rebuilder // nil unless it is a projection
 
 	closing  sync.Once
 	closeErr error
@@ -28,24 +33,30 @@ type Fold struct {
 	shut     atomic.Bool // new reads fail
 }
 
-// begin starts following the bucket.
-func (f *Fold) begin(b kv.Bucket) {
+func (f *Fold) followerConfig(w kv.Watcher, r RepairLog) follower.Config {
 	o := &f.o
 	cfg := WatchConfig{
-		Watcher: b, Reader: b, Store: f.store, Scope: o.Scope, Repair: o.Repair, Batch: o.Batch, Logger: f.sink.log,
+		Watcher: w, Reader: r, Store: f.store, Scope: o.Scope, Repair: o.Repair, Batch: o.Batch, Logger: f.sink.log,
 		OnApplied: o.OnApplied, Events: o.Events, ShutdownTimeout: o.ShutdownTimeout, KeepRetrying: o.KeepRetrying,
 	}.followerConfig(f.sink, f.sink.timers)
 	cfg.Fits = f.sink.fits
 	cfg.Events.BeforeHydrated = func() { f.sink.hydrated.Store(true) }
 	cfg.Events.Stopped = f.stopped
 	f.sink.stats.observe(&cfg.Events, o.MassDeleteAt)
+	return cfg
+}
+
+// begin starts the follower.
+func (f *Fold) begin(cfg follower.Config) {
+	f.running, f.stop = context.WithCancelCause(context.Background())
 	f.resumed = !f.store.Cursor().IsNone()
 	f.follower = follower.New(cfg)
 	go func() { _, _ = f.follower.Run() }() // stopped gets the result
 }
 
 func (f *Fold) stopped(cursor Cursor, err error) {
-	f.sink.stop(&StoppedError{Cursor: cursor, Err: err})
+	f.stop(&StoppedError{Cursor: cursor, Err: err})
+	f.sink.stop(context.Cause(f.running))
 	if err != nil {
 		f.sink.log.Error("fold: stopped", "cursor", cursor.String(), "err", err)
 	}

@@ -157,11 +157,13 @@ func (v *view) count(ctx context.Context, p rawPrefix) (uint64, error) {
 	if v.snap != nil || p.text != v.t.Schema.Prefix() {
 		return scan(v.snap)
 	}
-	s, err := v.t.live()
-	if err != nil {
+	if _, err := v.t.live(); err != nil {
 		return 0, err
 	}
-	return v.t.count.get(s, scan)
+	if v.t.served != nil {
+		return v.t.served.Count(func() (uint64, error) { return v.t.count.get(v.t.store, scan) }, scan)
+	}
+	return v.t.count.get(v.t.store, scan)
 }
 
 //go:noinline

@@ -73,6 +73,7 @@ const maxUnmatched = 64
 type sinkStats struct {
 	mu             sync.Mutex
 	updates        uint64
+	setAside       uint64
 	unmatched      map[string]uint64 // by first token; "" for those past the cap
 	lastUnmatched  string
 	unmatchedAt    time.Time
@@ -84,6 +85,7 @@ type sinkStats struct {
 	massDeleteAt  uint64
 	listedTo      uint64 // the head when the last watch without a cursor opened
 	warnUnmatched throttle
+	warnSetAside  throttle
 }
 
 type tableStats struct {
@@ -217,6 +219,7 @@ func (k *tableSink) addStats(out *Status) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	out.Updates, out.RejectedKeys = s.updates, k.rejected.n.Load()
+	out.SetAside, out.Rejections = s.setAside, s.setAside
 	out.LastUnmatched, out.LastUnmatchedAt = s.lastUnmatched, s.unmatchedAt
 	out.Repairs, out.HookTimes, out.CommitTimes = slices.Clone(s.repairs), s.hooks, s.commits
 	if len(s.unmatched) > 0 {

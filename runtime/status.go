@@ -57,6 +57,8 @@ type Status struct {
 	// Updates and Rejections count what was committed since Start.
 	Updates    uint64 `json:"updates"`
 	Rejections uint64 `json:"rejections"`
+	// SetAside is the part of Rejections that are records of a projection; see Projection.Rejected.
+	SetAside uint64 `json:"set_aside,omitempty"`
 	// RejectedKeys is the number of keys whose latest value is rejected.
 	RejectedKeys uint64 `json:"rejected_keys"`
 	// Unmatched counts the updates that match no table, by the key's first token. The number of tokens is capped;

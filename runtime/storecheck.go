@@ -29,8 +29,8 @@ func (e *ScopeError) Hint() string { return "start an empty store directory for 
 // other.
 func (b *Builder) checkStore(ctx context.Context) error {
 	s, batch := b.store, store.Batch{}
-	err := checkMeta(s, &batch, store.MetaBucket, b.bucket.Name(), func(stored string) error {
-		return &BucketError{What: "store " + s.Info().Path, Has: stored, Want: b.bucket.Name(), hint: hintStore}
+	err := checkMeta(s, &batch, store.MetaBucket, b.name, func(stored string) error {
+		return &BucketError{What: "store " + s.Info().Path, Has: stored, Want: b.name, hint: hintStore}
 	})
 	if err != nil {
 		return err

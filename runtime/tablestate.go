@@ -13,6 +13,7 @@ import (
 
 	"github.com/typedfold/fold/internal/follower"
 	"github.com/typedfold/fold/internal/index"
+	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/internal/resident"
 	"github.com/typedfold/fold/internal/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
@@ -31,9 +32,10 @@ type table struct {
 
 	residents *resident.Map // nil unless Resident
 	seed      maphash.Seed
-	store     store.Store // set before ready
-	ready     atomic.Bool // the store can be read
-	shut      atomic.Bool // the fold is closing its store
+	store     store.Store        // set before ready
+	served    *projection.Served // what reads see of it, in a projection
+	ready     atomic.Bool        // the store can be read
+	shut      atomic.Bool        // the fold is closing its store
 
 	entries *index.Writer // nil without indexes
 	count   rowCounter
@@ -57,6 +59,9 @@ func (t *table) live() (store.Store, error) {
 	}
 	if err := t.started(); err != nil {
 		return nil, err
+	}
+	if t.served != nil {
+		return t.served, nil
 	}
 	return t.store, nil
 }

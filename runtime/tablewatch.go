@@ -145,7 +145,7 @@ func (w *tableWatch) yieldFeed(ctx context.Context, sub *subscription, after uin
 		}
 		for i := range items {
 			it := &items[i]
-			if rev := it.u.Version.Seq(); rev != 0 && rev <= after {
+			if rev := it.u.Version.Seq(); rev != 0 && rev <= after && it.u.Reason != ReasonRepair {
 				continue
 			}
 			m, rej := c.parse(&it.u, k)

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
-	"net/http"
 	"os"
 	"os/exec"
 	"strings"
@@ -15,8 +13,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/client"
-	"github.com/typedfold/fold/internal/natstest"
-	"github.com/typedfold/fold/server"
+	"github.com/typedfold/fold/internal/novatest"
 )
 
 const (
@@ -29,7 +26,7 @@ const asWorker = "INGEST_WORKER"
 
 // demo runs a server and two workers, kills the first owner with SIGKILL in the middle, and checks what the stream holds.
 func demo(ctx context.Context, items uint64, out io.Writer) (err error) {
-	url, stop, err := serve(ctx)
+	url, stop, err := novatest.Start(ctx)
 	if err != nil {
 		return err
 	}
@@ -206,36 +203,6 @@ func startWorker(ctx context.Context, url, name string, items uint64, out io.Wri
 		w.err = w.cmd.Wait()
 	}()
 	return w, nil
-}
-
-// serve runs a nova server and its NATS server in this process.
-func serve(ctx context.Context) (url string, stop func() error, err error) {
-	log, err := natstest.Start(natstest.Options{MaxPayload: 8 << 20})
-	if err != nil {
-		return "", nil, err
-	}
-	s, err := server.Open(ctx, server.Config{URL: log.URL()}, server.Options{})
-	if err != nil {
-		return "", nil, errors.Join(err, log.Shutdown())
-	}
-	end := func() error {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
-		defer cancel()
-		return errors.Join(s.Shutdown(ctx), log.Shutdown())
-	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", nil, errors.Join(err, end())
-	}
-	ended := make(chan error, 1)
-	go func() { ended <- s.Serve(l) }()
-	return "http://" + l.Addr().String(), func() error {
-		err := end()
-		if served := <-ended; !errors.Is(served, http.ErrServerClosed) {
-			err = errors.Join(err, served)
-		}
-		return err
-	}, nil
 }
 
 // lines serializes writes from several goroutines.

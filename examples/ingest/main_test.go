@@ -12,6 +12,7 @@ import (
 
 	"github.com/typedfold/fold/client"
 	"github.com/typedfold/fold/examples/internal/exampletest"
+	"github.com/typedfold/fold/internal/novatest"
 )
 
 // TestMain makes this binary the worker that the demonstration starts.
@@ -55,7 +56,7 @@ func TestDemo(t *testing.T) {
 func TestOwnerThatComesBack(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	url, stop, err := serve(ctx)
+	url, stop, err := novatest.Start(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,7 +116,7 @@ func TestOwnerThatComesBack(t *testing.T) {
 func TestWorkersThatEnd(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	url, stop, err := serve(ctx)
+	url, stop, err := novatest.Start(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,8 +18,11 @@ type Batch struct {
 	injected *injection // nil for a batch from the watch
 }
 
-// Handler consumes batches: it is a fold's tables, or the parse and apply of WatchApplied. Each batch goes through the
-// methods in the order below. BeginCommit and EndCommit are called only if there is a store.
+// Injected reports whether the batch is from a repair. It then has a flush of its own.
+func (b *Batch) Injected() bool { return b.injected != nil }
+
+// Handler consumes batches: it is a fold's tables, a projection, or the parse and apply of WatchApplied. Each batch goes
+// through the methods in the order below. BeginCommit and EndCommit are called only if there is a store.
 type Handler interface {
 	// Parse parses b.Updates[from:]. It runs concurrently with all methods on other batches, itself included.
 	Parse(b *Batch, from int)

@@ -1,6 +1,7 @@
 package follower
 
 import (
+	"context"
 	"log/slog"
 	"time"
 
@@ -15,6 +16,8 @@ type Config struct {
 	Watcher kv.Watcher
 	Scope   kv.Scope
 	Handler Handler
+	// Derived, if set, returns the updates to commit in place of those received. It is called after Handler.RunHooks.
+	Derived func() []kv.Update
 	// Store is optional. It supplies the position to resume from; without it Resume and Identity do.
 	Store    store.Store
 	Resume   kv.Cursor
@@ -23,6 +26,8 @@ type Config struct {
 	// Reader, together with Store, enables repairs and audits.
 	Reader repair.Log
 	Repair repair.Options
+	// NewRepairer, in place of Reader, supplies the repairs of a log that can't be listed. Its watches must need no audits.
+	NewRepairer func(repair.Folder) Repairer
 	// Fits checks an artifact before it is restored; nil accepts any.
 	Fits func(store.Snapshot) (repair.Fit, error)
 
@@ -40,6 +45,12 @@ type Config struct {
 	Events   Events
 	Logger   *slog.Logger
 	Watchdog *Watchdog
+}
+
+// Repairer repairs a store that can't resume from its cursor, as repair.Repairer does.
+type Repairer interface {
+	Repair(context.Context, repair.Request, *repair.Report) (repair.Outcome, error)
+	Progress() (repair.Progress, bool)
 }
 
 // Events are optional callbacks. All run on the loop's goroutine.

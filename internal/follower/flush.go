@@ -62,9 +62,11 @@ var errPanicked = errors.New("panicked")
 
 func (f *Follower) apply(flush machine.Flush) (err error) {
 	b := store.Batch{Bulk: flush.Bulk}
-	switch len(f.flush.batches) {
-	case 0: // a cursor alone
-	case 1:
+	switch n := len(f.flush.batches); {
+	case n == 0: // a cursor alone
+	case f.cfg.Derived != nil:
+		b.Updates = f.cfg.Derived()
+	case n == 1:
 		b.Updates = f.flush.batches[0].Updates
 	default:
 		f.flush.merged = f.flush.merged[:0]

@@ -29,7 +29,7 @@ import (
 // Follower follows one log. Its methods are safe for concurrent use.
 type Follower struct {
 	cfg      Config
-	repairer *repair.Repairer // nil without repairs
+	repairer Repairer // nil without repairs
 	inbox    chan event
 	quit     chan struct{} // closed by Shutdown
 	quitOnce sync.Once
@@ -77,7 +77,7 @@ type event struct {
 func New(cfg Config) *Follower {
 	cfg.Repair.Chunk = cmp.Or(cfg.Repair.Chunk, cfg.Limits.MaxUpdates)
 	cfg.Limits.HasStore, cfg.Limits.Windowed = cfg.Store != nil, cfg.Window > 0
-	cfg.Limits.CanRepair = cfg.Store != nil && cfg.Reader != nil
+	cfg.Limits.CanRepair = cfg.Store != nil && (cfg.Reader != nil || cfg.NewRepairer != nil)
 	first := Status{Phase: machine.PhaseOpening, Since: time.Now(), Cursor: cfg.Resume}
 	if cfg.Store != nil {
 		first.Cursor = cfg.Store.Cursor()
@@ -94,7 +94,9 @@ func New(cfg Config) *Follower {
 		draft:      first,
 		batches:    map[uint64]*Batch{},
 	}
-	if cfg.Limits.CanRepair {
+	if cfg.NewRepairer != nil {
+		f.repairer = cfg.NewRepairer(injector{f, 0})
+	} else if cfg.Limits.CanRepair {
 		f.repairer = f.newRepairer(0)
 	}
 	f.ctx, f.cancel = context.WithCancel(context.Background())

@@ -51,7 +51,7 @@ func (f *Follower) RepairProgress() (repair.Progress, bool) {
 
 // startPolling starts the background checks that repairs and audits depend on.
 func (f *Follower) startPolling() {
-	if f.repairer == nil {
+	if f.repairer == nil || f.cfg.Reader == nil {
 		return
 	}
 	if f.cfg.Repair.AdoptNewLog {

@@ -84,7 +84,9 @@ func (c *Table) IsProto(contentType string) bool {
 func (c *Table) ReadsProto() bool { return c.codecs.reads(foldv1.Codec_CODEC_PROTO) }
 
 // Encode returns the value to write for m, without the fields that the key fills. It does not change or retain m.
-func (c *Table) Encode(m proto.Message) ([]byte, error) {
+func (c *Table) Encode(m proto.Message) ([]byte, error) { return c.codecs.encode(c.withoutFilled(m)) }
+
+func (c *Table) withoutFilled(m proto.Message) proto.Message {
 	if c.Fills() {
 		m = proto.Clone(m)
 		for i := range c.Schema.Vars {
@@ -93,7 +95,7 @@ func (c *Table) Encode(m proto.Message) ([]byte, error) {
 			}
 		}
 	}
-	return c.codecs.encode(m)
+	return m
 }
 
 func clearPath(m protoreflect.Message, path []protoreflect.FieldDescriptor) {

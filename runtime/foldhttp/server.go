@@ -109,6 +109,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) { s.public.Se
 func (s *Server) private(f *fold.Fold) http.Handler {
 	mux := view{Server: s, only: f}.routes()
 	mux.HandleFunc("GET /rows", func(w http.ResponseWriter, r *http.Request) { serveRows(w, r, f) })
+	mux.HandleFunc("GET /replay", func(w http.ResponseWriter, r *http.Request) { serveReplay(w, r, f) })
 	return mux
 }
 

@@ -68,6 +68,7 @@ var metrics = []metric{
 			}
 		}
 	}, "table"),
+	define("fold_set_aside_total", "Records that a projection has rejected.", func(s *scrape) { s.set(float64(s.SetAside)) }),
 	define("fold_unmatched_total", "Updates whose key matches no table.", func(s *scrape) {
 		var sum uint64
 		for _, n := range s.Unmatched {

@@ -46,7 +46,7 @@ const (
 	ReasonPurge
 	// ReasonRemove is set on the server's marker for a removed message.
 	ReasonRemove
-	// ReasonRepair marks a delete that a repair detected.
+	// ReasonRepair marks a delete that a repair detected, or a change from the rebuild of a projection.
 	ReasonRepair
 )
 

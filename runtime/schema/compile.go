@@ -111,7 +111,9 @@ func (c *compiler) run() {
 	}
 	c.checkMessage()
 	c.names()
-	c.bucket()
+	if !c.from() {
+		c.bucket()
+	}
 	c.settings()
 	c.key()
 	c.codecs()

@@ -20,6 +20,8 @@ type Table struct {
 	GoName string
 	// Bucket is the logical bucket.
 	Bucket string
+	// From is the name of the stream that the rows are computed from, or "". Bucket is then StreamBucket(From).
+	From string
 	// Pattern has one element per segment of the key pattern. The first is a literal, except under KEYS_NATURAL.
 	Pattern []Token
 	// Vars are the pattern's variables, in the pattern's order. A table without one has a single row.

@@ -178,6 +178,7 @@ func (m *model) checkNames(d *diagnostics) {
 			break
 		}
 	}
+	m.checkStreamNames(taken, d)
 }
 
 // declared calls f for each name that protoc-gen-go declares in the file's package and that could clash with one of ours.

@@ -26,11 +26,14 @@ func emitFile(plugin *protogen.Plugin, f *file) error {
 		for _, e := range tables {
 			e.types(g)
 		}
+		for _, s := range f.streams {
+			s.types(g)
+		}
 	})
 	out.Line()
 	if len(tables) == 1 {
 		out.Var().Add(tables[0].desc())
-	} else {
+	} else if len(tables) > 1 {
 		out.Var().DefsFunc(func(g *jen.Group) {
 			for _, e := range tables {
 				g.Add(e.desc())
@@ -44,6 +47,9 @@ func emitFile(plugin *protogen.Plugin, f *file) error {
 		e.hooks()
 		e.methods()
 		e.indexes()
+	}
+	for _, s := range f.streams {
+		s.functions(out.Group)
 	}
 	if err := out.Render(plugin.NewGeneratedFile(f.name, f.importPath)); err != nil {
 		return fmt.Errorf("internal error in protoc-gen-fold, please report it: %s: %w", f.name, err)

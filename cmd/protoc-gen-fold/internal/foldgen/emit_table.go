@@ -12,16 +12,22 @@ import (
 // types writes the table's types. Their comments also cover the functions that return or take them.
 func (e *emitter) types(g *jen.Group) {
 	key, hooks := e.name("*Key"), e.name("*Hooks")
-	comment(g, fmt.Sprintf("%s is the key %q in bucket %q.", key, e.Key(), e.Bucket))
+	where, from := fmt.Sprintf("bucket %q", e.Bucket), fmt.Sprintf("a fold. Call %s before Builder.Start to get one", e.name("Register*"))
+	if e.From != "" {
+		where, from = fmt.Sprintf("the projection of stream %q", e.From), "that projection"
+	}
+	comment(g, fmt.Sprintf("%s is the key %q in %s.", key, e.Key(), where))
 	g.Id(key).Add(e.keyStruct())
 
-	comment(g, fmt.Sprintf("%s reads rows from a fold. Call %s before Builder.Start to get one.", e.name("*Table"), e.name("Register*")))
+	comment(g, fmt.Sprintf("%s reads rows from %s.", e.name("*Table"), from))
 	if text := e.synopsis(); text != "" {
 		comment(g, text)
 	}
 	g.Add(e.id("*Table")).Struct(jen.Op("*").Add(e.keyedValue(e.tableType())))
-	comment(g, e.name("*Writer")+" writes rows to a bucket; it needs no fold, and is safe for concurrent use.")
-	g.Add(e.id("*Writer")).Struct(jen.Op("*").Add(e.keyedValue(e.writerType())))
+	if e.From == "" {
+		comment(g, e.name("*Writer")+" writes rows to a bucket; it needs no fold, and is safe for concurrent use.")
+		g.Add(e.id("*Writer")).Struct(jen.Op("*").Add(e.keyedValue(e.writerType())))
+	}
 
 	g.Add(e.id("*Row")).Op("=").Add(e.keyedValue("Row"))
 	g.Add(e.id("*Rows")).Op("=").Add(e.keyedValue("Rows"))
@@ -96,8 +102,11 @@ func (e *emitter) writerType() string {
 	return "Writer"
 }
 
-// handles writes the functions that return a table and a writer.
+// handles writes the functions that return a table and a writer. A projected table has neither.
 func (e *emitter) handles() {
+	if e.From != "" {
+		return
+	}
 	register := "Register" // not RegisterAs: for its type parameter the compiler generates every method of the table twice more
 	if !e.Ordered() {
 		register = "RegisterUnordered"

@@ -21,7 +21,7 @@ const (
 // model is what a request declares.
 type model struct {
 	plugin *protogen.Plugin
-	// files are those to generate that have tables, by path.
+	// files are those to generate that have tables or streams, by path.
 	files []*file
 	// tables are all tables that compile, those of imported files included.
 	tables []*table
@@ -35,6 +35,7 @@ type file struct {
 	packageName protogen.GoPackageName
 	samePackage bool
 	tables      []*table
+	streams     []*stream
 	// packageNames are the names of all Go packages of the request.
 	packageNames map[protogen.GoImportPath]protogen.GoPackageName
 }
@@ -77,7 +78,8 @@ func newModel(plugin *protogen.Plugin, o options, d *diagnostics) *model {
 			}
 		}
 		m.tables = append(m.tables, f.tables...)
-		if pf.Generate && len(f.tables) > 0 {
+		m.addStreams(f, d)
+		if pf.Generate && len(f.tables)+len(f.streams) > 0 {
 			m.files = append(m.files, f)
 		}
 	}

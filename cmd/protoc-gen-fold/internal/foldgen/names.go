@@ -96,6 +96,13 @@ func setImports(out *jen.File, f *file) {
 		}
 	}
 	add(f.proto.GoImportPath, f.proto.GoPackageName)
+	for _, s := range f.streams {
+		out.ImportNames(map[string]string{clientImport: "client", streamImport: "foldstream"})
+		for _, name := range append(s.names(), "client", "foldstream") {
+			taken[name] = true
+		}
+		add(s.message.GoIdent.GoImportPath, f.packageNames[s.message.GoIdent.GoImportPath])
+	}
 	for _, t := range f.tables {
 		for _, fields := range t.fields {
 			if len(fields) == 0 {

@@ -828,7 +828,7 @@ type Stream struct {
 	// The codec of the records' bodies: CODEC_PROTO or CODEC_PROTOJSON.
 	//
 	// Default: CODEC_PROTO.
-	// Changed: BREAKING, since existing records would be misread.
+	// Changed: a store does not detect it; records in the other codec are rejected.
 	Value Codec `protobuf:"varint,2,opt,name=value,proto3,enum=fold.v1.Codec" json:"value,omitempty"`
 	// What happens to a record that cannot be decoded, or that the projection
 	// rejects. ON_REJECT_HALT stops the projection; otherwise the record is set

@@ -1,0 +1,150 @@
+package projection
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/repair"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// seed empties an area and, if the stream is trimmed or the mode is Restore, fills it from the newest usable artifact,
+// whose ID it returns. If before is not 0, it takes as little as it can from artifacts, and none that has reached before.
+func (r *Rebuilder) seed(ctx context.Context, a *area, info kv.LogInfo, before uint64) (id string, err error) {
+	if err := a.clear(ctx); err != nil {
+		return "", err
+	}
+	o, whole := r.Options, protocol.ResumeWindowOK(0, info.First)
+	var candidates []repair.Manifest
+	if o.Source != nil && (o.Mode == repair.Restore && (before == 0 || !whole) || o.Mode == repair.Auto && !whole) {
+		if candidates, err = o.Source.Candidates(ctx); err != nil {
+			return "", fmt.Errorf("list artifacts: %w", err)
+		}
+	}
+	if before > 0 {
+		candidates = slices.DeleteFunc(slices.Clone(candidates), func(m repair.Manifest) bool { return m.Cursor.Revision() >= before })
+		slices.Reverse(candidates)
+	}
+	reasons := ""
+	for _, m := range candidates {
+		why, err := r.restore(ctx, a, m)
+		if errors.Is(err, repair.ErrArtifactInvalid) {
+			why = err.Error()
+		} else if err != nil || why == "" {
+			return m.ID, err
+		}
+		reasons += fmt.Sprintf("; artifact %q: %s", m.ID, why)
+	}
+	if whole {
+		return "", a.Apply(ctx, &store.Batch{Ops: []store.Op{versionOp(r.Version)}}, kv.Cursor{})
+	}
+	return "", r.refuse(info, fmt.Errorf("%w: the stream is trimmed, and there is no usable artifact%s", kv.ErrCursorExpired, reasons),
+		fmt.Sprintf("export an artifact on a node that runs version %q and has applied at least %d records, and set Repair.Source to where it is", r.Version, info.First-1))
+}
+
+// usable returns why the rows in g can't be the start of a rebuild, or "".
+func (r *Rebuilder) usable(ctx context.Context, g store.Getter, c kv.Cursor) (why string, err error) {
+	version, ok, err1 := VersionOf(g)
+	known, err2 := store.LogOf(g)
+	name, err3 := store.Meta(g, store.MetaBucket)
+	takeover, err4 := store.Meta(g, metaTakeover)
+	switch err := cmp.Or(err1, err2, err3, err4); {
+	case err != nil:
+		return "", err
+	case !ok || string(name) != r.Name():
+		return fmt.Sprintf("it belongs to %q", name), nil
+	case takeover != nil:
+		return "it was exported in the middle of a rebuild", nil
+	case version != r.Version:
+		return fmt.Sprintf("it is of version %q", version), nil
+	}
+	return r.fitsStream(ctx, c, known)
+}
+
+func (r *Rebuilder) fitsStream(ctx context.Context, c kv.Cursor, known kv.LogIdentity) (why string, err error) {
+	if _, err = resumable(ctx, r.Log, c.Revision(), known); lostTrack(err) {
+		return err.Error(), nil
+	}
+	return "", err
+}
+
+// restore copies an artifact into an empty area, or returns why it can't be used.
+func (r *Rebuilder) restore(ctx context.Context, a *area, m repair.Manifest) (why string, err error) {
+	if m.Err != nil {
+		return m.Err.Error(), nil
+	}
+	if why, err := r.fitsStream(ctx, m.Cursor, m.Log); err != nil || why != "" { // saves the download
+		return why, err
+	}
+	fetched, err := r.Options.Source.Fetch(ctx, m)
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = fetched.Close() }() // leftover scratch files don't invalidate the copy
+	snap, err := fetched.Snapshot()
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = snap.Close() }()
+	if why, err := r.usable(ctx, snap, snap.Cursor()); err != nil || why != "" {
+		return why, err
+	}
+	if fit, err := r.Fits(snap); err != nil || fit.Refused != nil {
+		return fmt.Sprint(fit.Refused), err
+	}
+	w, version := opWriter{commit: a.commitOuter}, versionOp(r.Version)
+	for _, prefix := range [][]byte{
+		store.MetaKey(""), {byte(store.SpaceAccepted)}, {byte(store.SpaceData)}, {byte(store.SpaceIndex)}, {byte(store.SpaceRejected)}, {byte(SpaceSetAside)},
+	} {
+		if err := store.EachValue(ctx, snap, prefix, func(key, value []byte) error {
+			return w.add(ctx, a.inner.key(key), value, !bytes.Equal(key, version.Key)) // the version marks the copy as whole
+		}); err != nil {
+			return "", err
+		}
+	}
+	if err := w.flush(ctx); err != nil {
+		return "", err
+	}
+	return "", a.Apply(ctx, &store.Batch{Ops: []store.Op{version}}, snap.Cursor())
+}
+
+// Replay computes the rows of a snapshot again in an empty area. It calls differs with each NATS key whose rows are not
+// equal, then done with the new rows and the cursor at which it began.
+func (r *Rebuilder) Replay(ctx context.Context, snap store.Snapshot, differs func(key string), done func(g store.Getter, from uint64) error) (err error) {
+	if !r.replaying.TryLock() {
+		return errors.New("another replay is running")
+	}
+	defer r.replaying.Unlock()
+	a, until := r.replayed, snap.Cursor().Revision()
+	if why, err := r.usable(ctx, snap, snap.Cursor()); err != nil || why != "" {
+		return cmp.Or(err, fmt.Errorf("the store awaits a rebuild: %s", why))
+	}
+	if until == 0 {
+		return done(snap, 0)
+	}
+	info, err := r.Info(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, a.clear(context.WithoutCancel(ctx))) }()
+	if _, err := r.seed(ctx, a, info, until); err != nil {
+		return err
+	}
+	from := a.Cursor().Revision()
+	if err := r.Project(ctx, a, Source{Log: r.Log, Until: until}, func(uint64) {}); err != nil {
+		return err
+	}
+	if err := diff(ctx, snap, a, store.SpaceData, func(_ context.Context, key, _ []byte, _ bool) error {
+		differs(store.NATSKey(key))
+		return nil
+	}); err != nil {
+		return err
+	}
+	return done(a, from)
+}

@@ -1,0 +1,182 @@
+package projection
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+// Source is a stream as a kv.Watcher.
+type Source struct {
+	Log
+	// Until, if not 0, is the last revision to deliver.
+	Until uint64
+}
+
+// Open starts reading after the cursor. There is no re-list: without a cursor it needs the stream's first record.
+func (s Source) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) {
+	after := req.After.Revision()
+	info, err := resumable(ctx, s.Log, after, req.Known)
+	if err != nil {
+		return nil, err
+	}
+	info.Last = cmp.Or(s.Until, info.Last)
+	info.Subjects, info.Identity, info.Retention = info.Last, protocol.LogSame, kv.Retention{} // the backlog, and no audits
+	ctx, cancel := context.WithCancel(ctx)
+	w := &watch{info: info, cancel: cancel, ready: make(chan struct{}, 1), room: make(chan struct{}, 1), done: make(chan struct{})}
+	go func() {
+		defer close(w.done)
+		w.err = cmp.Or(s.Read(ctx, after, true, func(u kv.Update) {
+			if s.Until == 0 || u.Version.Seq() <= s.Until {
+				w.push(ctx, &u)
+			}
+		}), kv.ErrWatchLost)
+	}()
+	return w, nil
+}
+
+// resumable returns the stream's state, and an error unless rows at this cursor can go on with it.
+func resumable(ctx context.Context, log Log, cursor uint64, known kv.LogIdentity) (kv.LogInfo, error) {
+	info, err := identify(ctx, log, cursor, known)
+	if err == nil && info.Identity.Changed() { // a quorum has answered since, so the second result is current
+		info, err = identify(ctx, log, cursor, known)
+	}
+	switch {
+	case err != nil:
+	case info.Identity == protocol.LogReplaced:
+		err = fmt.Errorf("%w: the stream was deleted and created again", kv.ErrLogReplaced)
+	case info.Identity == protocol.LogRewound:
+		err = fmt.Errorf("%w: the stream has lost records before number %d", kv.ErrLogRewound, cursor)
+	case !protocol.ResumeWindowOK(cursor, info.First):
+		err = fmt.Errorf("%w: record %d is needed, and the stream is trimmed to %d", kv.ErrCursorExpired, cursor, info.First-1)
+	}
+	return info, err
+}
+
+// identify compares the stream with a stored identity, by its creation time and the time of the newest applied record.
+func identify(ctx context.Context, log Log, cursor uint64, known kv.LogIdentity) (kv.LogInfo, error) {
+	info, err := log.Info(ctx)
+	if err != nil {
+		return info, err
+	}
+	seen := protocol.LogSeen{NotedCreated: known.CreatedUnixNano, Created: info.Created.UnixNano(), Cursor: cursor, Last: info.Last}
+	for _, s := range slices.Backward(known.Samples) {
+		if s.Revision < info.First || s.Revision > min(cursor, info.Last) {
+			continue
+		}
+		err = log.Read(ctx, s.Revision-1, false, func(u kv.Update) {
+			if u.UnixNano != s.UnixNano {
+				seen.AtCursor = protocol.SampleDiffers
+			}
+		})
+		break
+	}
+	if info.Identity = protocol.LogIsSame(seen); errors.Is(err, kv.ErrCursorExpired) {
+		err = nil // the sample was trimmed just now
+	}
+	return info, err
+}
+
+// The read pauses while this much waits for Next.
+const (
+	queueRecords = 2048
+	queueBytes   = 1 << 20
+)
+
+// watch passes the records of one read to the follower's receiver.
+type watch struct {
+	info        kv.LogInfo
+	cancel      context.CancelFunc
+	ready, room chan struct{}
+	done        chan struct{} // closed when the read has ended with err
+	err         error
+
+	mu    sync.Mutex
+	queue []kv.Update
+	bytes int
+
+	taken []kv.Update // owned by Next, which has delivered those before next
+	next  int
+}
+
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+func (w *watch) push(ctx context.Context, u *kv.Update) {
+	w.mu.Lock()
+	w.queue, w.bytes = append(w.queue, *u), w.bytes+u.Size()
+	full := len(w.queue) >= queueRecords || w.bytes >= queueBytes
+	w.mu.Unlock()
+	if full || u.Version.Seq() >= w.info.Last { // before that, more is certain to follow
+		signal(w.ready)
+	}
+	if full {
+		select {
+		case <-w.room:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// take waits for queued records and moves them to w.taken.
+func (w *watch) take(ctx context.Context) (err error) {
+	clear(w.taken)
+	for w.taken, w.next = w.taken[:0], 0; len(w.taken) == 0 && err == nil; {
+		select {
+		case <-w.ready:
+		case <-w.done:
+			err = w.err
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		w.mu.Lock()
+		if len(w.queue) >= queueRecords || w.bytes >= queueBytes {
+			signal(w.room)
+		}
+		w.taken, w.queue, w.bytes = w.queue, w.taken, 0
+		w.mu.Unlock()
+	}
+	if len(w.taken) > 0 {
+		return nil
+	}
+	return err
+}
+
+func (w *watch) Info() kv.LogInfo { return w.info }
+
+func (w *watch) Next(ctx context.Context, into kv.Delivery, max, maxBytes int) (kv.Delivery, error) {
+	if w.next == len(w.taken) {
+		if err := w.take(ctx); err != nil {
+			return into, err
+		}
+	}
+	rest := w.taken[w.next:]
+	n, size := 1, rest[0].Size()
+	for ; n < min(len(rest), max) && size+rest[n].Size() <= maxBytes; n++ {
+		size += rest[n].Size()
+	}
+	w.next += n
+	into.Updates = append(into.Updates, rest[:n]...)
+	into.Pending = w.info.Last - min(w.info.Last, rest[n-1].Version.Seq())
+	return into, nil
+}
+
+func (w *watch) Close(ctx context.Context) error {
+	w.cancel()
+	select {
+	case <-w.done:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}

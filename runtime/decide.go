@@ -1,0 +1,88 @@
+package fold
+
+import (
+	"context"
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/typedfold/fold/internal/rowcodec"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// Decide calls f with a snapshot of the rows, and appends the records that it returns as one batch, provided that the stream
+// has no record that the snapshot lacks. It waits until they are applied on this node, and returns the cursor after them.
+// Generated code wraps it.
+//
+// If another writer was faster, Decide catches up and tries again, until ctx is done. It calls f again only if a row, range
+// or index entry that f read has changed. So f must read through its argument only, and must not keep it or call Decide.
+// Calls on one projection run one at a time, and wait for it to be hydrated.
+//
+// If f returns an error or no records, nothing is appended. Decide returns that result once it has checked that it holds
+// for rows which include every append before the call.
+//
+// A lost reply is resolved by reading the stream back. If that is not possible before ctx is done, the error matches
+// [ErrOutcomeUnknown]. An [*AppendedError] means that the records are in the stream. After any other error they are not.
+func Decide[E proto.Message, V any](ctx context.Context, p *Projection, at func(*Snapshot) V, f func(V) ([]E, error)) (Seq, error) {
+	return p.decide(ctx, func(s store.Snapshot) ([][]byte, error) {
+		records, err := f(at(&Snapshot{s}))
+		if err != nil {
+			return nil, err
+		}
+		return rowcodec.EncodeRecords(p.codec, records)
+	})
+}
+
+func (p *Projection) decide(ctx context.Context, f func(store.Snapshot) ([][]byte, error)) (Seq, error) {
+	ctx, cancel := p.untilStopped(ctx)
+	defer cancel()
+	end, err := p.decider.Decide(ctx, f, func(start, end uint64) error {
+		if err := p.WaitApplied(ctx, Seq(end)); err != nil {
+			return &AppendedError{End: Seq(end), Err: err}
+		}
+		for rej, err := range p.setAside(context.Background(), store.IterOptions{Lower: setAsideKey(start + 1), Upper: setAsideKey(end + 1)}) {
+			if err == nil {
+				err = rej
+			}
+			return &AppendedError{End: Seq(end), Err: err}
+		}
+		return nil
+	})
+	return Seq(end), err
+}
+
+// untilStopped returns a context that also ends when the fold stops.
+func (f *Fold) untilStopped(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	stop := context.AfterFunc(f.running, func() { cancel(context.Cause(f.running)) })
+	return ctx, func() { stop(); cancel(nil) }
+}
+
+// snapshotAt returns rows of the current version that have reached a cursor.
+func (p *Projection) snapshotAt(ctx context.Context, cursor uint64) (store.Snapshot, error) {
+	err := p.WaitHydrated(ctx)
+	if err == nil {
+		err = p.WaitApplied(ctx, Seq(cursor))
+	}
+	if s := p.follower.Status(); s.Err != nil || p.running.Err() != nil {
+		err = &StoppedError{Cursor: s.Cursor, Err: s.Err}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return p.snapshot()
+}
+
+// AppendedError reports that the records of a Decide are in the stream, but not all applied on this node. Don't repeat the
+// decision. Err is why the wait ended, or the [*Rejection] of a record that was set aside.
+type AppendedError struct {
+	// End is the cursor after the records.
+	End Seq
+	Err error
+}
+
+func (e *AppendedError) Error() string {
+	return fmt.Sprintf("decide: appended up to record %d, but not applied: %v", e.End-1, e.Err)
+}
+
+func (e *AppendedError) Unwrap() error { return e.Err }

@@ -1,0 +1,102 @@
+package foldstream
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/projection"
+	"github.com/typedfold/fold/internal/rowcodec"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+// streamLog implements projection.Log with the client.
+type streamLog struct {
+	c     *client.Client
+	addr  string
+	codec *rowcodec.Stream
+	err   error
+}
+
+func (l *streamLog) Name() string { return l.addr }
+
+func (l *streamLog) Codec() (*rowcodec.Stream, error) { return l.codec, l.err }
+
+func (l *streamLog) Info(ctx context.Context) (kv.LogInfo, error) {
+	if l.err != nil {
+		return kv.LogInfo{}, l.err
+	}
+	d, err := l.c.DescribeStream(ctx, l.addr)
+	if err != nil {
+		return kv.LogInfo{}, err
+	}
+	first, keep := d.First.SeqNum, d.Retention
+	tail := max(first, d.Tail.SeqNum) // the server reads the tail earlier
+	return kv.LogInfo{
+		Bucket: l.addr, Created: d.Created, First: first + 1, Last: tail, Messages: tail - first,
+		Bytes: d.Bytes, MaxBytes: keep.MaxBytes, MaxMessages: keep.MaxRecords,
+		Retention: kv.Retention{EvictsCurrentValues: first > 0 || keep != client.Retention{}, First: first + 1, MaxAge: keep.MaxAge},
+	}, nil
+}
+
+func (l *streamLog) Tail(ctx context.Context) (uint64, error) {
+	tail, err := l.c.Tail(ctx, l.addr)
+	if errors.Is(err, client.ErrUnavailable) {
+		err = projection.Unavailable(err)
+	}
+	return tail.SeqNum, err
+}
+
+func (l *streamLog) Read(ctx context.Context, after uint64, follow bool, f func(kv.Update)) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var lost error
+	o := client.ReadOptions{SeqNum: after, Follow: follow, Retrying: func(err error, _ time.Duration) {
+		lost = projection.Unavailable(fmt.Errorf("read %s: %w", l.addr, err))
+		cancel()
+	}}
+	if !follow {
+		o.Limit = 1
+	}
+	for record, err := range l.c.Read(ctx, l.addr, o) {
+		if err != nil {
+			if outside, ok := errors.AsType[*client.RangeError](err); ok && after < outside.First.SeqNum {
+				return fmt.Errorf("%w: %w", kv.ErrCursorExpired, err)
+			}
+			return cmp.Or(lost, err)
+		}
+		f(updateOf(&record))
+		after++
+	}
+	return nil
+}
+
+func updateOf(r *client.SequencedRecord) kv.Update {
+	var headers []byte
+	for _, h := range r.Headers {
+		headers = projection.AppendHeader(headers, h.Name, h.Value)
+	}
+	return kv.Update{Key: rowcodec.AsString(headers), Value: r.Body, Version: kv.Revision(r.SeqNum + 1), UnixNano: r.Timestamp * 1e6, Op: kv.OpPut}
+}
+
+func (l *streamLog) Append(ctx context.Context, match uint64, id string, bodies [][]byte) (protocol.DecideAnswer, uint64, error) {
+	records := client.Bodies(bodies...)
+	records[0].Headers = []client.Header{{Name: projection.DecisionHeader, Value: []byte(id)}}
+	_, err := l.c.AppendMatch(ctx, l.addr, match, records...)
+	missed, _ := errors.AsType[*client.SequenceError](err)
+	switch {
+	case err == nil:
+		return protocol.DecideAppended, 0, nil
+	case errors.Is(err, client.ErrOutcomeUnknown):
+		return protocol.DecideUnknown, 0, err
+	case missed != nil:
+		return protocol.DecideMissed, missed.Tail.SeqNum, err
+	case errors.Is(err, client.ErrUnavailable):
+		return protocol.DecideUnavailable, 0, err
+	}
+	return protocol.DecideRefused, 0, err
+}

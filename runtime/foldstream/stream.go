@@ -1,0 +1,117 @@
+// Package foldstream appends and reads the typed records of a nova stream, and connects a projection to it. Generated code
+// wraps [New]. It is apart from package fold so that programs without streams do not link the client.
+package foldstream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/rowcodec"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// Stream is a stream whose records are messages of type E. It is safe for concurrent use. Its errors are those of package
+// client.
+type Stream[E proto.Message] struct{ log streamLog }
+
+// New returns the stream at addr. It does not contact the server. If addr or E's stream option is invalid, each use fails.
+func New[E proto.Message](c *client.Client, addr string) *Stream[E] {
+	var zero E
+	codec, err := rowcodec.CompileStream(zero.ProtoReflect().Type())
+	if c == nil {
+		err = errors.New("stream has no client")
+	} else if err == nil {
+		_, err = nova.ParseAddr(addr)
+	}
+	return &Stream[E]{streamLog{c: c, addr: addr, codec: codec, err: err}}
+}
+
+// Log returns the stream as the source of a projection. It is for generated code.
+func (s *Stream[E]) Log() fold.StreamLog { return &s.log }
+
+// Info returns the stream's creation time, retention and bounds, as the Live option of package rounds needs them.
+func (s *Stream[E]) Info(ctx context.Context) (kv.LogInfo, error) { return s.log.Info(ctx) }
+
+// Append appends the records as one batch, as [client.Client.Append] does. It returns the number after the last of them,
+// which is what WaitApplied and the next AppendMatch take.
+func (s *Stream[E]) Append(ctx context.Context, records ...E) (fold.Seq, error) {
+	batch, err := s.Encode(records...)
+	if err != nil {
+		return 0, err
+	}
+	return endOf(s.log.c.Append(ctx, s.log.addr, batch...))
+}
+
+// AppendMatch is like Append, but returns a [*client.SequenceError] unless the first record gets the expected number.
+func (s *Stream[E]) AppendMatch(ctx context.Context, expected fold.Seq, records ...E) (fold.Seq, error) {
+	batch, err := s.Encode(records...)
+	if err != nil {
+		return 0, err
+	}
+	return endOf(s.log.c.AppendMatch(ctx, s.log.addr, expected.Seq(), batch...))
+}
+
+func endOf(r *client.AppendResult, err error) (fold.Seq, error) {
+	if err != nil {
+		return 0, err
+	}
+	return fold.Seq(r.End.SeqNum), nil
+}
+
+// Encode returns the records in the form that package client takes, to add headers or to use a [client.Producer].
+func (s *Stream[E]) Encode(records ...E) ([]client.Record, error) {
+	if s.log.err != nil {
+		return nil, s.log.err
+	}
+	bodies, err := rowcodec.EncodeRecords(s.log.codec, records)
+	return client.Bodies(bodies...), err
+}
+
+// Read yields the records as [client.Client.Read] does. For one that can't be decoded it yields a [*fold.Rejection] and a
+// record without a Value, and goes on.
+func (s *Stream[E]) Read(ctx context.Context, o client.ReadOptions) iter.Seq2[fold.Record[E], error] {
+	return func(yield func(fold.Record[E], error) bool) {
+		if s.log.err != nil {
+			yield(fold.Record[E]{}, s.log.err)
+			return
+		}
+		for raw, err := range s.log.c.Read(ctx, s.log.addr, o) {
+			if err != nil {
+				yield(fold.Record[E]{}, err)
+				return
+			}
+			u, value := updateOf(&raw), s.log.codec.Message.New().Interface().(E)
+			if err = s.log.codec.Decode(raw.Body, value); err != nil {
+				value, err = *new(E), fmt.Errorf("record %d of %s: %w", raw.SeqNum, s.log.addr, &fold.Rejection{Code: fold.ValueDecode, Err: err})
+			}
+			if !yield(fold.RecordOf(&u, value), err) {
+				return
+			}
+		}
+	}
+}
+
+// Presenting returns a copy of s whose appends, and the decisions of its projections, present a fencing token.
+func (s *Stream[E]) Presenting(token string) *Stream[E] {
+	own := *s
+	if s.log.err == nil {
+		own.log.c = s.log.c.Presenting(token)
+	}
+	return &own
+}
+
+// Fence installs a fencing token and returns the tail, as [client.Client.Fence] does.
+func (s *Stream[E]) Fence(ctx context.Context, token string) (fold.Seq, error) {
+	if s.log.err != nil {
+		return 0, s.log.err
+	}
+	tail, err := s.log.c.Fence(ctx, s.log.addr, token)
+	return fold.Seq(tail.SeqNum), err
+}

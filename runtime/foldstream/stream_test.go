@@ -1,0 +1,257 @@
+package foldstream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/typedfold/fold/client"
+	pb "github.com/typedfold/fold/internal/foldtest/gen/tally/v1"
+	tf "github.com/typedfold/fold/internal/foldtest/gen/tally/v1/tallyv1fold"
+	"github.com/typedfold/fold/internal/novatest"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/artifact"
+	"github.com/typedfold/fold/runtime/store"
+	"github.com/typedfold/fold/runtime/store/pebblestore"
+)
+
+const addr = "nova://test/events"
+
+func check(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+func must[T any](v T, err error) T {
+	check(err)
+	return v
+}
+
+// world is a server with one stream.
+type world struct {
+	*testing.T
+	ctx  context.Context
+	url  string
+	c    *client.Client
+	hits *tf.HitsStream
+	o    fold.ProjectionOptions
+}
+
+func newWorld(t *testing.T) *world {
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	url, stop, err := novatest.Start(ctx)
+	check(err)
+	t.Cleanup(func() { cancel(); check(stop()) })
+	w := &world{T: t, ctx: ctx, url: url, c: must(client.New(url))}
+	w.hits, w.o.Logger = tf.NewHitsStream(w.c, addr), slog.New(slog.DiscardHandler)
+	check(w.c.CreateStream(ctx, addr, client.StreamConfig{}))
+	return w
+}
+
+func open(dir string) store.Store {
+	return must(pebblestore.Open(dir, pebblestore.Options{BallastBytes: -1, MinFreeBytes: -1}))
+}
+
+// project counts each hit by step.
+func (w *world) project(s *tf.HitsStream, dir string, step uint64) *tf.HitsProjection {
+	w.o.Version = fmt.Sprint(step)
+	p := must(tf.ProjectHits(w.ctx, s, open(dir), func(tx *tf.HitsTx, r tf.HitsRecord) error {
+		page, _, err := tx.Page.Get(tf.PageKey{ID: r.Value.Page})
+		return errors.Join(err, tx.Page.Put(&pb.Page{Id: r.Value.Page, Hits: page.GetHits() + step}))
+	}, w.o))
+	w.Cleanup(func() { check(p.Close()) })
+	return p
+}
+
+func (w *world) want(p *tf.HitsProjection, hits uint64) {
+	w.Helper()
+	check(p.WaitHydrated(w.ctx))
+	check(p.WaitApplied(w.ctx, fold.Seq(must(w.c.Tail(w.ctx, addr)).SeqNum)))
+	if page, _, err := p.Page.Get(w.ctx, tf.PageKey{}); page.GetHits() != hits {
+		w.Errorf("page 0 is %v, %v; want %d hits", page, err, hits)
+	}
+}
+
+func oneHit(tf.HitsView) ([]*pb.Hit, error) { return []*pb.Hit{{}}, nil }
+
+func TestRebuildTrimAndImport(t *testing.T) {
+	w, dir, exports := newWorld(t), t.TempDir(), t.TempDir()
+	for range 6 {
+		var batch []*pb.Hit
+		for page := range uint32(1000) {
+			batch = append(batch, &pb.Hit{Page: page})
+		}
+		must(w.hits.Append(w.ctx, batch...))
+	}
+	w.o.Batch.BulkMax = 2500
+	p := w.project(w.hits, dir, 1)
+	w.want(p, 6)
+	check(p.Close())
+	p = w.project(w.hits, dir, 10)
+	w.want(p, 60)
+	m := must(p.Export(w.ctx, filepath.Join(exports, "a")))
+	must(p.Decide(w.ctx, oneHit))
+	must(w.c.Trim(w.ctx, addr, m.Cursor.Revision()))
+	if err := w.project(w.hits, t.TempDir(), 10).WaitHydrated(w.ctx); !errors.Is(err, fold.ErrCursorExpired) || !strings.Contains(fold.Hint(err), "Repair.Source") {
+		t.Errorf("a new node without an artifact: %v", err)
+	}
+	accept, imported := artifact.Options{Kinds: []store.Kind{pebblestore.Kind()}, Bucket: addr}, filepath.Join(t.TempDir(), "store")
+	must(artifact.Import(w.ctx, filepath.Join(exports, "a"), imported, accept))
+	w.want(w.project(w.hits, imported, 10), 70)
+	w.o.Repair.Source = &artifact.LocalSource{Dir: exports, Scratch: t.TempDir(), Artifact: accept}
+	w.want(w.project(w.hits, t.TempDir(), 10), 70)
+}
+
+func TestRecreatedStreamStopsARunningProjection(t *testing.T) {
+	w := newWorld(t)
+	p := w.project(w.hits, t.TempDir(), 1)
+	must(p.Decide(w.ctx, oneHit))
+	check(w.c.DeleteStream(w.ctx, addr))
+	check(w.c.CreateStream(w.ctx, addr, client.StreamConfig{}))
+	var end fold.Seq
+	for range 5 {
+		end = must(w.hits.Append(w.ctx, &pb.Hit{}))
+	}
+	if err := p.WaitApplied(w.ctx, end); !errors.Is(err, fold.ErrLogReplaced) || p.Cursor().Revision() != 1 {
+		t.Errorf("at %v: %v", p.Cursor(), err)
+	}
+}
+
+// lossy is an HTTP/1.1 client that loses every other reply to an append.
+type lossy struct{ appends atomic.Int64 }
+
+func (l *lossy) Do(r *http.Request) (*http.Response, error) {
+	resp, err := http.DefaultClient.Do(r)
+	if err == nil && strings.HasSuffix(r.URL.Path, "/Append") && l.appends.Add(1)%2 == 0 {
+		return nil, errors.Join(io.ErrUnexpectedEOF, resp.Body.Close())
+	}
+	return resp, err
+}
+
+func TestRacingDecisionsKeepALimit(t *testing.T) {
+	const limit = 60
+	w, full, link := newWorld(t), errors.New("full"), new(lossy)
+	var made atomic.Uint64
+	start := make(chan struct{})
+	var wg sync.WaitGroup
+	for _, c := range []*client.Client{must(client.New(w.url, client.WithHTTPClient(link))), w.c, w.c} {
+		p := w.project(tf.NewHitsStream(c, addr), t.TempDir(), 1)
+		hit := func() bool {
+			_, err := p.Decide(w.ctx, func(v tf.HitsView) ([]*pb.Hit, error) {
+				if page, _, _ := v.Page.Get(w.ctx, tf.PageKey{}); page.GetHits() >= limit {
+					return nil, full
+				}
+				return oneHit(v)
+			})
+			if err == nil {
+				made.Add(1)
+			} else if err != full {
+				t.Error(err)
+			}
+			return err == nil
+		}
+		for link.appends.Load() < 2 && hit() {
+		}
+		wg.Go(func() {
+			for <-start; hit(); {
+			}
+		})
+	}
+	close(start)
+	wg.Wait()
+	if tail := must(w.c.Tail(w.ctx, addr)).SeqNum; tail != limit || made.Load() != limit {
+		t.Errorf("%d records and %d successful calls, want %d", tail, made.Load(), limit)
+	}
+}
+
+func TestFences(t *testing.T) {
+	w := newWorld(t)
+	p := w.project(w.hits.Presenting("a"), t.TempDir(), 1)
+	for i, token := range []string{"b", "a", "b", "a"} {
+		tail := must(w.hits.Fence(w.ctx, token))
+		end, err := p.Decide(w.ctx, oneHit)
+		if token == "a" && (err != nil || end != tail+1) || token == "b" && (!errors.Is(err, client.ErrFencedOut) || errors.Is(err, fold.ErrOutcomeUnknown)) {
+			t.Errorf("fence %d: Decide = %d, %v", i, end, err)
+		}
+	}
+	if _, err := w.hits.Presenting("a").AppendMatch(w.ctx, 1, &pb.Hit{}); !errors.As(err, new(*client.SequenceError)) {
+		t.Errorf("AppendMatch behind the tail: %v", err)
+	}
+	w.want(p, 2)
+}
+
+func TestJSONHeadersKeysAndHalt(t *testing.T) {
+	w := newWorld(t)
+	s, k := tf.NewStrictStream(w.c, addr), tf.NoteKey{Author: "a.b"}
+	var kept *tf.StrictTx
+	p := must(tf.ProjectStrict(w.ctx, s, open(t.TempDir()), func(tx *tf.StrictTx, r tf.StrictRecord) error {
+		for want, err := range map[string]error{
+			"PutAt":              tx.Note.Put(&pb.Note{}),
+			"nil message":        tx.Note.PutAt(k, nil),
+			"KEY_VALUE_MISMATCH": tx.Note.PutAt(k, &pb.Note{Author: "other"}),
+			"VALUE_TOO_LARGE":    tx.Note.PutAt(k, &pb.Note{Author: k.Author, Text: strings.Repeat("x", 15)}),
+			"KEY_TOO_LONG":       tx.Note.Delete(tf.NoteKey{Author: strings.Repeat("x", 4000)}),
+		} {
+			if !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("got %v, want %s", err, want)
+			}
+		}
+		author, _ := r.Header("author")
+		kept = tx
+		return tx.Note.PutAt(tf.NoteKey{Author: author, Number: r.SeqNum}, &pb.Note{Author: author, Text: r.Value.Text})
+	}, w.o))
+	defer func() { check(p.Close()) }()
+	at := must(w.c.Append(w.ctx, addr, client.Record{Body: []byte(`{"text": "hi", "newer": 1}`), Headers: []client.Header{{Name: "x"}, {Name: "author", Value: []byte("a.b")}}}))
+	check(p.WaitApplied(w.ctx, fold.Seq(1)))
+	if row, _, err := p.Note.GetRow(w.ctx, k); row.Value.GetText() != "hi" || row.Value.Author != "a.b" || row.Time.UnixMilli() != at.Start.Timestamp {
+		t.Errorf("row %v, %v", row, err)
+	}
+	if kept.Note.Delete(k) == nil {
+		t.Error("a write after apply succeeded")
+	}
+	must(w.c.Append(w.ctx, addr, client.Record{Body: []byte("not JSON")}))
+	err := p.WaitApplied(w.ctx, must(s.Append(w.ctx, &pb.Line{Text: "last"})))
+	if e, ok := errors.AsType[*fold.ApplyError](err); !ok || e.SeqNum != 1 || !errors.As(err, new(*fold.Rejection)) {
+		t.Errorf("after a record that is not JSON: %v", err)
+	}
+	got := ""
+	for r, err := range s.Read(w.ctx, client.ReadOptions{}) {
+		got += fmt.Sprintf("%d %q %v, ", r.SeqNum, r.Value.GetText(), err != nil)
+	}
+	if got != `0 "hi" false, 1 "" true, 2 "last" false, ` {
+		t.Errorf("read %s", got)
+	}
+}
+
+func TestStartRefuses(t *testing.T) {
+	w, dir := newWorld(t), t.TempDir()
+	check(w.project(w.hits, dir, 1).Close())
+	s := open(dir)
+	defer func() { check(s.Close()) }()
+	start := func(stream *tf.HitsStream, s store.Store, o fold.ProjectionOptions) error {
+		_, err := tf.ProjectHits(w.ctx, stream, s, func(*tf.HitsTx, tf.HitsRecord) error { return nil }, o)
+		return err
+	}
+	for want, err := range map[string]error{
+		"nova://":    start(tf.NewHitsStream(w.c, "no address"), s, w.o),
+		"no client":  start(tf.NewHitsStream(nil, addr), s, w.o),
+		"no store":   start(w.hits, nil, w.o),
+		"belongs to": start(tf.NewHitsStream(w.c, "nova://test/other"), s, w.o),
+		"CacheBytes": start(w.hits, s, fold.ProjectionOptions{CacheBytes: -1}),
+		"Tables[0]":  start(w.hits, s, fold.ProjectionOptions{Tables: []fold.TableConfig{fold.ForTable(tf.NoteDesc)}}),
+	} {
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}

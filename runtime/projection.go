@@ -1,0 +1,261 @@
+package fold
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/typedfold/fold/internal/follower"
+	"github.com/typedfold/fold/internal/projection"
+	"github.com/typedfold/fold/internal/rowcodec"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/repair"
+	"github.com/typedfold/fold/runtime/schema"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// DefaultApplyCacheBytes is the default of ProjectionOptions.CacheBytes.
+const DefaultApplyCacheBytes = 32 << 20
+
+// ProjectionOptions configure a projection. The zero value is valid.
+type ProjectionOptions struct {
+	// Options are those of a fold, except that Bucket and Scope must be unset. Batch limits count records. Repair.Source
+	// supplies artifacts if the stream is trimmed, or under RepairRestore for every rebuild. Events.Rebuild also reports the
+	// records of a rebuild, with an empty Table.
+	Options
+	// Version names what apply computes. Change it whenever apply would compute other rows from existing records, such as
+	// for a new table. Rows of another version are served unchanged while new ones are built beside them.
+	Version string
+	// Tables holds the options of individual tables.
+	Tables []TableConfig
+	// CacheBytes limits the rows that are kept in memory for apply from one commit to the next; default 32 MiB.
+	CacheBytes int
+}
+
+// Validate returns an error if an option is invalid.
+func (o ProjectionOptions) Validate() error {
+	switch {
+	case o.Bucket != "" || !o.Scope.IsAll():
+		return errors.New("options Bucket and Scope do not apply to a projection")
+	case o.CacheBytes < 0:
+		return fmt.Errorf("option CacheBytes is %d; it must not be negative (0 selects the default)", o.CacheBytes)
+	}
+	return o.Options.Validate()
+}
+
+// TableConfig is the options of one table of a projection.
+type TableConfig struct {
+	d    *desc
+	opts []TableOption
+}
+
+// ForTable returns options such as Resident or hooks for the table with this description.
+func ForTable[K Key, V proto.Message](d *Desc[K, V], opts ...TableOption) TableConfig {
+	return TableConfig{&d.d, opts}
+}
+
+// StreamLog is the stream that a projection follows. Only package foldstream implements it.
+type StreamLog = projection.Log
+
+// ProjectionBuilder collects the tables of a projection. It is for generated code.
+type ProjectionBuilder struct {
+	b     *Builder
+	log   StreamLog
+	codec *rowcodec.Stream
+	o     ProjectionOptions
+	descs []*desc
+	bind  func(*Tx) applyFunc
+	err   error
+}
+
+// NewProjectionBuilder returns a builder, whose errors Project reports. It is for generated code.
+func NewProjectionBuilder(log StreamLog, s Store, o ProjectionOptions) *ProjectionBuilder {
+	b := &ProjectionBuilder{log: log, o: o}
+	b.codec, b.err = log.Codec()
+	if b.err = cmp.Or(b.err, o.Validate()); b.err == nil {
+		b.b = newBuilder(log.Name(), schema.StreamBucket(b.codec.Schema.Name), s, o.Options)
+	}
+	return b
+}
+
+// ProjectedTable adds a table to a projection. It is for generated code.
+//
+//go:noinline
+func ProjectedTable[K Key, V proto.Message](b *ProjectionBuilder, d *Desc[K, V]) *Table[K, V] {
+	return &Table[K, V]{b.add(&d.d)}
+}
+
+// ProjectedUnorderedTable is ProjectedTable for an UnorderedTable.
+func ProjectedUnorderedTable[K Key, V proto.Message](b *ProjectionBuilder, d *Desc[K, V]) *UnorderedTable[K, V] {
+	return &UnorderedTable[K, V]{ProjectedTable(b, d)}
+}
+
+func (b *ProjectionBuilder) add(d *desc) (v *view) {
+	var opts []TableOption
+	for _, c := range b.o.Tables {
+		if c.d == d {
+			opts = append(opts, c.opts...)
+		}
+	}
+	if b.descs = append(b.descs, d); b.err == nil {
+		v, b.err = b.b.register(d, opts)
+	}
+	return v
+}
+
+// Projection is a fold whose rows are computed from the records of a stream. Its cursor is the number of records applied,
+// and Status.Bucket is the stream's address. It is safe for concurrent use.
+type Projection struct {
+	*Fold
+	codec   *rowcodec.Stream
+	decider *projection.Decider
+}
+
+// Project starts a projection, as [Builder.Start] starts a fold. Generated code wraps it.
+//
+// apply is called with each record in order. Its writes are committed together with the cursor, so each record has its
+// effect exactly once. It may be called again for a record that was not committed, and concurrently by [Fold.Replay], so
+// its result must depend only on the record and the rows.
+//
+// An error or a panic undoes the batch, which is repeated after a pause. [MaxFailures] in a row stop the projection unless
+// Options.KeepRetrying is set. To refuse one record and go on, return [RejectRecord].
+func Project[E proto.Message, T any](ctx context.Context, b *ProjectionBuilder, apply func(T, Record[E]) error, bind func(*Tx) T) (*Projection, error) {
+	if apply == nil {
+		return nil, errors.New("start projection: apply is nil")
+	}
+	b.bind = func(tx *Tx) applyFunc {
+		tables := bind(tx)
+		return func(u *kv.Update, m proto.Message) error { return apply(tables, RecordOf(u, m.(E))) }
+	}
+	p, err := b.start(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("start projection of %s: %w", b.log.Name(), err)
+	}
+	return p, nil
+}
+
+func (b *ProjectionBuilder) start(ctx context.Context) (*Projection, error) {
+	if b.err != nil {
+		return nil, b.err
+	}
+	if i := slices.IndexFunc(b.o.Tables, func(c TableConfig) bool { return !slices.Contains(b.descs, c.d) }); i >= 0 {
+		return nil, fmt.Errorf("option Tables[%d] is not for a table of this projection", i)
+	}
+	if err := errors.Join(b.b.errs...); err != nil {
+		return nil, err
+	}
+	f, err := b.b.open(ctx)
+	if errors.Is(err, ErrSchemaChanged) {
+		err = unservable{err}
+	}
+	if err != nil {
+		return nil, err
+	}
+	r := b.rebuilder(f)
+	cfg := b.followerConfig(f, r)
+	cfg.NewRepairer = func(to repair.Folder) follower.Repairer { r.Folder = to; return r }
+	served, err := r.Attach(ctx, f.store, &f.sink.commits)
+	if err != nil {
+		return nil, err
+	}
+	f.store, f.rebuilder = served, r
+	for _, t := range f.sink.tables {
+		t.served = served
+	}
+	p := &Projection{Fold: f, codec: b.codec}
+	p.decider = projection.NewDecider(b.log, p.snapshotAt)
+	f.begin(cfg)
+	return p, nil
+}
+
+// unservable replaces the hint of a *SchemaError, which is about a bucket.
+type unservable struct{ error }
+
+func (e unservable) Unwrap() error { return e.error }
+
+func (unservable) Hint() string {
+	return "start with an empty store directory; or keep the table, add one with another name and key, and change Version"
+}
+
+// followerConfig returns the configuration of a fold, with a stream as its source and a recordSink as its handler.
+func (b *ProjectionBuilder) followerConfig(f *Fold, source kv.Watcher) follower.Config {
+	k := &recordSink{
+		tableSink: f.sink, stream: f.bucket, codec: b.codec, value: b.codec.Message.New().Interface(), rows: [1]*follower.Batch{{}},
+		tx: Tx{rows: projection.NewRows(f.store, cmp.Or(b.o.CacheBytes, DefaultApplyCacheBytes)), tables: f.sink.tables},
+	}
+	k.apply = b.bind(&k.tx)
+	f.sink.Parse(k.rows[0], 0)
+	cfg := f.followerConfig(source, nil)
+	cfg.Handler, cfg.Derived, cfg.Fatal = k, k.updates, isFinal
+	return cfg
+}
+
+func (b *ProjectionBuilder) rebuilder(f *Fold) *projection.Rebuilder {
+	r := &projection.Rebuilder{
+		Source: projection.Source{Log: b.log}, Version: b.o.Version, Options: b.o.Repair, Logger: f.sink.log,
+		Fits: f.sink.fits, Project: b.projectAside,
+		Prepare: func(ctx context.Context, s store.Store) error { _, err := b.openAside(ctx, s, nil); return err },
+	}
+	r.Options.Chunk = cmp.Or(r.Options.Chunk, b.o.Batch.limits().MaxUpdates)
+	if fn := b.o.Events.Rebuild; fn != nil {
+		r.OnProgress = func(done, total uint64) { fn(RebuildProgress{Done: done, Total: total}) }
+	}
+	return r
+}
+
+// openAside opens the same tables in another store, without hooks, residents or events.
+func (b *ProjectionBuilder) openAside(ctx context.Context, s store.Store, onApplied func(Applied)) (*Fold, error) {
+	o := b.b.o
+	o.Events, o.OnApplied, o.KeepRetrying, o.Logger = Events{}, onApplied, false, o.Logger.With("rebuild", b.o.Version)
+	aside := newBuilder(b.b.name, b.b.logical, s, o)
+	for i, d := range b.descs {
+		if _, err := aside.register(d, []TableOption{WithValidator(b.b.tables[i].validator)}); err != nil {
+			return nil, err
+		}
+	}
+	return aside.open(ctx)
+}
+
+// projectAside runs the projection in another store until it has caught up.
+func (b *ProjectionBuilder) projectAside(ctx context.Context, s store.Store, from projection.Source, applied func(uint64)) error {
+	f, err := b.openAside(ctx, s, func(a Applied) { applied(a.Cursor.Revision()) })
+	if err == nil {
+		f.begin(b.followerConfig(f, from))
+		waited, closed := f.WaitHydrated(ctx), f.Close()
+		err = cmp.Or(f.Err(), waited, closed)
+	}
+	if errors.As(err, new(*ApplyError)) || errors.Is(err, ErrSchemaChanged) {
+		return &projection.ApplyStopped{Err: err}
+	}
+	return err
+}
+
+// Rejected yields the rejection of each record that was set aside, in order. Its Revision is the record's number plus one.
+func (p *Projection) Rejected(ctx context.Context) iter.Seq2[*Rejection, error] {
+	return p.setAside(ctx, store.WithPrefix([]byte{byte(projection.SpaceSetAside)}))
+}
+
+func (p *Projection) setAside(ctx context.Context, bounds store.IterOptions) iter.Seq2[*Rejection, error] {
+	return func(yield func(*Rejection, error) bool) {
+		more := true
+		err := store.Each(ctx, p.store, bounds, func(it store.Iterator) (bool, error) {
+			value, err := it.Value()
+			if err != nil {
+				return false, err
+			}
+			rej, err := parseRejection(value)
+			if err == nil {
+				more = yield(rej, nil)
+			}
+			return more, err
+		})
+		if err != nil && more {
+			yield(nil, fmt.Errorf("rejected records of %s: %w", p.bucket, err))
+		}
+	}
+}

@@ -28,6 +28,7 @@ func All() []modelcheck.Case {
 		appendModels(),
 		fenceModels(),
 		logStartModels(),
+		projectionModels(),
 	)
 }
 
@@ -48,5 +49,6 @@ func Mutations() []modelcheck.Mutation {
 		appendMutations(),
 		fenceMutations(),
 		logStartMutations(),
+		projectionMutations(),
 	)
 }

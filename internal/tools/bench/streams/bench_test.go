@@ -22,7 +22,7 @@ func TestEveryPartRuns(t *testing.T) {
 	for _, memory := range []bool{false, true} {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
-		b := &bench{o: options{records: 2050, appends: 20, fences: 3, window: 500, flight: 16, rounds: 2, memory: memory, dir: t.TempDir()}}
+		b := &bench{o: options{records: 2050, hits: 2050, appends: 20, fences: 3, window: 500, flight: 16, rounds: 2, memory: memory, dir: t.TempDir()}}
 		if err := b.run(ctx); err != nil {
 			t.Fatal(err)
 		}
@@ -36,7 +36,8 @@ func TestEveryPartRuns(t *testing.T) {
 			}
 		}
 		want := []string{"batch100/async", "match/bare", "p50/bare", "p50/bare-one-shot", "p50/empty-call", "read/bare", "read/bare-100", "read/bare-10", "read/bare-1",
-			"crowd-one-shot/p50-us", "crowd-one-shot/p99-us", "crowd-fence/p50-us", "crowd-fence/p99-us", "fence/p50-us", "fence/p99-us", "fence/returned"}
+			"crowd-one-shot/p50-us", "crowd-one-shot/p99-us", "crowd-fence/p50-us", "crowd-fence/p99-us", "fence/p50-us", "fence/p99-us", "fence/returned",
+			"project/read", "project/naive", "project/peak-mb", "decide/match", "decide-8/p50-us", "decide-8/p99-us", "decide-8/least-share"}
 		if !slices.Equal(names, want) {
 			t.Errorf("ratios %q, want %q", names, want)
 		}
@@ -56,7 +57,7 @@ func TestEveryPartRuns(t *testing.T) {
 }
 
 func TestOnlyNamesAPart(t *testing.T) {
-	o := options{records: 100, appends: 1, fences: 1, window: 100, flight: 1, rounds: 1}
+	o := options{records: 100, hits: 1, appends: 1, fences: 1, window: 100, flight: 1, rounds: 1}
 	for _, p := range parts {
 		if o.only = p.name; o.validate() != nil {
 			t.Errorf("-only %s: %v", p.name, o.validate())

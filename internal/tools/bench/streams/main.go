@@ -20,6 +20,7 @@ import (
 // options are the flags, which the parent hands to each child.
 type options struct {
 	records int
+	hits    int
 	appends int
 	fences  int
 	window  int
@@ -59,13 +60,14 @@ func main() {
 
 func (o *options) flags(f *flag.FlagSet) {
 	f.IntVar(&o.records, "records", 500_000, "records of each measurement of a rate")
+	f.IntVar(&o.hits, "hits", 1_000_000, "records that are projected")
 	f.IntVar(&o.appends, "appends", 2_000, "appends of each measurement of a time")
 	f.IntVar(&o.fences, "fences", 100, "fences under load")
 	f.IntVar(&o.window, "window", 4000, "records in flight, on both sides, where batches are measured; at least 100")
 	f.IntVar(&o.flight, "flight", 1024, "conditional appends in flight, on both sides")
 	f.IntVar(&o.rounds, "rounds", 5, "rounds; each runs every measurement once")
 	f.BoolVar(&o.memory, "memory", false, "keep streams in memory; else in files")
-	f.StringVar(&o.only, "only", "", "run only: batch, match, p50, read, read-100, read-10, read-1, crowd or fence")
+	f.StringVar(&o.only, "only", "", "run only: batch, match, p50, read, read-100, read-10, read-1, crowd, fence, project or decide")
 	f.StringVar(&o.dir, "dir", "", "where to keep files meanwhile (default: a temporary folder)")
 	f.StringVar(&o.profile, "profile", "", "write a CPU profile of each process into this folder")
 	f.StringVar(&o.role, "role", "", "internal: what this process measures")
@@ -76,7 +78,7 @@ func (o *options) flags(f *flag.FlagSet) {
 // validate reports the first option that makes no sense.
 func (o *options) validate() error {
 	switch {
-	case o.records < perBatch || o.appends < 1 || o.fences < 1 || o.rounds < 1 || o.flight < 1 || o.window < perBatch:
+	case o.records < perBatch || o.hits < 1 || o.appends < 1 || o.fences < 1 || o.rounds < 1 || o.flight < 1 || o.window < perBatch:
 		return fmt.Errorf("-records and -window are at least %d, the other numbers at least 1", perBatch)
 	case o.only != "" && !slices.ContainsFunc(parts, func(p part) bool { return p.name == o.only }):
 		return fmt.Errorf("-only %s is no part", o.only)
@@ -172,7 +174,7 @@ func (b *bench) command(ctx context.Context, role string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, os.Args[0],
 		"-role", role, "-nats", b.o.at.NATS, "-stream", b.o.at.Stream, "-dir", b.o.dir, "-profile", b.o.profile,
 		"-records", fmt.Sprint(b.o.records), "-appends", fmt.Sprint(b.o.appends), "-fences", fmt.Sprint(b.o.fences),
-		"-window", fmt.Sprint(b.o.window), "-flight", fmt.Sprint(b.o.flight), fmt.Sprintf("-memory=%v", b.o.memory))
+		"-hits", fmt.Sprint(b.o.hits), "-window", fmt.Sprint(b.o.window), "-flight", fmt.Sprint(b.o.flight), fmt.Sprintf("-memory=%v", b.o.memory))
 	cmd.Stderr = os.Stderr
 	return cmd
 }

@@ -43,6 +43,7 @@ var parts = []part{
 		b.ratio("fence/p99-us", b.median("fence", func(r result) float64 { return r.P99 }), 0, true)
 		b.ratio("fence/returned", b.median("fence", func(r result) float64 { return float64(r.Records) / float64(b.o.fences) }), 1, false)
 	}},
+	projectPart, decidePart,
 }
 
 // pairs is the median over the rounds of one role's figure against another's.
@@ -71,6 +72,8 @@ type result struct {
 	P50     float64 `json:"p50_us,omitempty"`
 	P99     float64 `json:"p99_us,omitempty"`
 	Frames  int     `json:"frames,omitempty"`
+	PeakMB  float64 `json:"peak_mb,omitempty"`
+	Share   float64 `json:"share,omitempty"` // the decisions of the writer with the fewest, against the mean
 }
 
 func (r result) rate() float64 { return float64(r.Records) / r.Seconds }

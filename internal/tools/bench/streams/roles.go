@@ -45,12 +45,19 @@ var roles = map[string]func(*side, context.Context) (result, error){
 
 	"crowd-one-shot": (*side).crowdOneShot,
 	"crowd-fence":    (*side).crowdFence,
+
+	"append-match": (*side).appendMatch,
+	"decide":       (*side).decide,
+	"decide-8":     (*side).decideRacing,
 }
 
 // roleOf is what a child does, and the stream that it reads if it has none of its own.
 func roleOf(name string) (run func(*side, context.Context) (result, error), shared string, ok bool) {
 	if run, ok = roles[name]; ok {
 		return run, "", true
+	}
+	if run, ok = hitsRoles[name]; ok {
+		return run, hitsAddr, true
 	}
 	for _, f := range framings {
 		switch name {

@@ -1,0 +1,218 @@
+package projections
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "github.com/typedfold/fold/internal/foldtest/gen/tally/v1"
+	tf "github.com/typedfold/fold/internal/foldtest/gen/tally/v1/tallyv1fold"
+	fold "github.com/typedfold/fold/runtime"
+)
+
+func TestRowsDependOnNeitherBatchesNorCache(t *testing.T) {
+	for seed := range uint64(5) {
+		inWorld(t, func(w *world) {
+			w.fill(seed, 150)
+			digests := map[fold.Digest]bool{}
+			for _, batch := range []int{1, 7, 0} {
+				for _, cache := range []int{1, 1500, 0} {
+					o := options("1", batch)
+					o.CacheBytes = cache
+					snap := must(w.live(w.TempDir(), o).Snapshot())
+					digests[must(snap.Digest(w.ctx))] = true
+					check(snap.Close())
+				}
+			}
+			if len(digests) != 1 {
+				w.Errorf("seed %d gives %d digests", seed, len(digests))
+			}
+		})
+	}
+}
+
+func TestFailingApplyStops(t *testing.T) {
+	for _, version := range []string{"1", "2"} { // live, and in a rebuild
+		inWorld(t, func(w *world) {
+			dir, failures := w.TempDir(), 0
+			w.fill(1, 20)
+			check(w.live(dir, options("1", 0)).Close())
+			w.add(&pb.Change{Group: "g", Name: "a"})
+			p := must(w.project(w.open(dir), func(tx *tf.TallyTx, r tf.TallyRecord) error {
+				if err := applyOf(version)(tx, r); r.SeqNum < 20 {
+					return err
+				}
+				failures++
+				return errFault
+			}, options(version, 0)))
+			err := w.stopped(p)
+			if e, ok := errors.AsType[*fold.ApplyError](err); !ok || e.SeqNum != 20 || e.Err != errFault || failures != fold.MaxFailures {
+				w.Errorf("after %d failures: %v", failures, err)
+			}
+			if !strings.Contains(fold.Hint(err), "correct apply") || w.served(p) != "1" || p.Cursor().Revision() != 20 {
+				w.Errorf("status %+v", p.Status())
+			}
+		})
+	}
+}
+
+func TestHookCannotRejectARow(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.fill(1, 20)
+		o := options("1", 0)
+		o.Tables = []fold.TableConfig{fold.ForTable(tf.CounterDesc, tf.WithCounterHooks(tf.CounterHookFuncs{
+			Apply: func(_ context.Context, events []tf.CounterEvent) error { return fold.Reject(events[0], errFault) },
+		}))}
+		p := must(w.project(w.open(w.TempDir()), applyOf("1"), o))
+		if err := w.stopped(p); !errors.Is(err, errFault) || !p.Cursor().IsNone() {
+			w.Errorf("at %v: %v", p.Cursor(), err)
+		}
+	})
+}
+
+// TestDuringARebuild holds a rebuild in apply, and then in a hook while its rows are moved.
+func TestDuringARebuild(t *testing.T) {
+	inWorld(t, func(w *world) {
+		dir, o := w.TempDir(), options("2", 1)
+		w.fill(2, 30)
+		check(w.live(dir, options("1", 0)).Close())
+		applying, moving := make(chan struct{}), make(chan struct{})
+		o.Tables = []fold.TableConfig{fold.ForTable(tf.CounterDesc, tf.WithCounterHooks(tf.CounterHookFuncs{
+			Apply: func(context.Context, []tf.CounterEvent) error { <-moving; return nil },
+		}))}
+		var progress fold.RebuildProgress
+		o.Events.Rebuild = func(p fold.RebuildProgress) { progress = p }
+		p := must(w.project(w.open(dir), func(tx *tf.TallyTx, r tf.TallyRecord) error {
+			if r.SeqNum >= 10 {
+				<-applying
+			}
+			return applyOf("2")(tx, r)
+		}, o))
+		watched, decidedOn := map[tf.CounterKey]int64{}, ""
+		go func() {
+			for e, err := range p.Counter.Watch(w.ctx, nil, fold.WithInitial()) {
+				if delete(watched, e.Key); err == nil && e.Op == fold.OpPut {
+					watched[e.Key] = e.New.Total
+				}
+			}
+		}()
+		go func() {
+			must(p.Decide(w.ctx, func(tf.TallyView) ([]*pb.Change, error) { decidedOn += w.served(p); return nil, nil }))
+		}()
+		synctest.Wait()
+		if s := p.Status(); w.served(p) != "1" || s.State != fold.StateRepairing || s.Applied != 30 || s.Progress.Keys != progress.Done || progress.Done < 10 || progress.Total != 30 {
+			w.Errorf("while it is built: %+v, %+v", s, progress)
+		}
+		close(applying)
+		synctest.Wait()
+		want, _ := w.truth("2", 30)
+		if _, err := p.Export(w.ctx, w.TempDir()); err == nil || w.served(p) != "2" || must(p.Counter.Count(w.ctx, tf.CounterAll())) != uint64(len(want)) {
+			w.Errorf("while it is moved: version %q, export: %v", w.served(p), err)
+		}
+		close(moving)
+		w.verify(p, "2")
+		if synctest.Wait(); !maps.Equal(watched, want) || decidedOn != "2" {
+			w.Errorf("decided on version %q; watched %v, want %v", decidedOn, watched, want)
+		}
+	})
+}
+
+func TestTrimmedStream(t *testing.T) {
+	inWorld(t, func(w *world) {
+		source, good, o := w.source(), w.source(), options("1", 0)
+		w.fill(1, 19)
+		w.export(source, "1")
+		w.fill(2, 1)
+		w.export(source, "2")
+		w.export(good, "1")
+		w.fill(3, 5)
+		w.first, o.Repair.Source = 20, source
+		err := w.stopped(must(w.project(w.open(w.TempDir()), applyOf("1"), o)))
+		if e, ok := errors.AsType[*fold.RebuildError](err); !ok || e.First != 20 || e.Tail != 25 || !errors.Is(err, fold.ErrCursorExpired) ||
+			!strings.Contains(err.Error(), `"2-20": it is of version "2"`) || !strings.Contains(err.Error(), "record 19 is needed") {
+			w.Errorf("without a usable artifact: %v", err)
+		}
+		o.Repair.Source = good
+		p := w.live(w.TempDir(), o)
+		if r := must(p.Replay(w.ctx)); r.From != 20 || r.Differences != 0 || p.Status().Repair.Artifact != "1-20" {
+			w.Errorf("replay %+v, repair %+v", r, p.Status().Repair)
+		}
+
+		// The stream is trimmed past a running node, whose cached rows must not outlast the restore.
+		w.fill(4, 10)
+		w.verify(p, "1")
+		synctest.Wait()
+		asleep := w.grown
+		w.grown = make(chan struct{})
+		w.fill(5, 10)
+		other := w.live(w.TempDir(), o)
+		must(other.Export(w.ctx, filepath.Join(good.Dir, "later")))
+		check(other.Close())
+		w.first = w.tail()
+		close(asleep)
+		w.verify(p, "1")
+		w.fill(6, 10)
+		w.verify(p, "1")
+	})
+}
+
+func TestChangedStream(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*world)
+		want   error
+	}{
+		"replaced":  {func(w *world) { w.created, w.records = w.created.Add(time.Second), nil; w.fill(2, 30) }, fold.ErrLogReplaced},
+		"emptied":   {func(w *world) { w.created, w.records = w.created.Add(time.Second), nil }, fold.ErrLogReplaced},
+		"shorter":   {func(w *world) { w.records = w.records[:15] }, fold.ErrLogRewound},
+		"rewritten": {func(w *world) { w.records = w.records[:15]; w.fill(2, 10) }, fold.ErrLogRewound},
+	} {
+		inWorld(t, func(w *world) {
+			dir, o := w.TempDir(), options("1", 0)
+			w.fill(1, 20)
+			check(w.live(dir, o).Close())
+			c.change(w)
+			for _, version := range []string{"1", "2"} {
+				p := must(w.project(w.open(dir), applyOf(version), options(version, 0)))
+				if _, err := p.Decide(w.ctx, always(&pb.Change{})); !errors.Is(err, c.want) || p.Cursor().Revision() != 20 {
+					w.Errorf("%s, version %s: at %v: %v", name, version, p.Cursor(), err)
+				}
+				check(p.Close())
+			}
+			o.Repair.AdoptNewLog = true
+			check(w.live(dir, o).Close())
+			w.fill(3, 5)
+			w.live(dir, options("1", 0))
+		})
+	}
+}
+
+func TestReplayFindsAClock(t *testing.T) {
+	inWorld(t, func(w *world) {
+		var busy atomic.Bool
+		w.fill(1, 40)
+		p := must(w.project(w.open(w.TempDir()), func(tx *tf.TallyTx, r tf.TallyRecord) error {
+			if r.Value.Group == "clock" {
+				r.Value.Delta = time.Now().Unix()
+			}
+			if busy.Swap(false) { // the stream grows during the replay
+				w.add(&pb.Change{Group: "clock", Name: "now"})
+				time.Sleep(time.Second)
+			}
+			return applyOf("1")(tx, r)
+		}, options("1", 5)))
+		check(p.WaitHydrated(w.ctx))
+		busy.Store(true)
+		if r := must(p.Replay(w.ctx)); r.Cursor != 40 || r.Differences != 0 || r.Stored != r.Replayed {
+			w.Errorf("before the clock is read: %+v", r)
+		}
+		if r := must(p.Replay(w.ctx)); r.Differences != 1 || r.Keys[0] != "counter.clock.now" || r.Stored == r.Replayed {
+			w.Errorf("after: %+v", r)
+		}
+	})
+}

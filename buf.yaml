@@ -4,6 +4,7 @@ modules:
   - path: examples/adopt/proto
   - path: examples/routes/proto
   - path: examples/hashring/proto
+  - path: examples/ledger/proto
   - path: internal/foldtest/proto
 lint:
   use:

@@ -21,6 +21,7 @@ import (
 type verifyFlags struct {
 	commonFlags
 	key, generation, scratch, schema string
+	replay                           bool
 }
 
 // verified is the result of a check that passed.
@@ -66,18 +67,25 @@ store, download the newest generation, or --generation, to a temporary folder.
 Each secondary index entry must refer to an existing row. With --schema, a descriptor set of the tables, the indexes
 are also compared with the rows' values in both directions.
 
-Exit with 1 if the artifact is invalid.`, 1, &f.json, func(ctx context.Context, args []string) error {
+With --replay, DIR is the store of a running projection that uses package foldhttp. Its process applies the stream's
+records again and compares the rows, which finds an apply that reads a clock, a random number or a map's order.
+
+Exit with 1 if the artifact is invalid or the rows differ.`, 1, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.verify(ctx, f, args[0], prog) })
 		})
 	addKey(c, &f.key)
 	c.Flags().StringVar(&f.generation, "generation", "", "the `name` of a generation, as fold artifacts lists it (default the newest)")
 	c.Flags().StringVar(&f.scratch, "scratch", "", "`folder` for the download (default the system's)")
 	c.Flags().StringVar(&f.schema, "schema", "", "`file` of the tables' descriptors, as buf build -o writes it")
+	c.Flags().BoolVar(&f.replay, "replay", false, "check a running projection against its stream")
 	f.commonFlags.add(c, time.Hour)
 	return c
 }
 
 func (p *program) verify(ctx context.Context, f *verifyFlags, at string, prog *progress) (err error) {
+	if f.replay {
+		return p.replay(ctx, f, at, prog)
+	}
 	if err := checkFolders(f.scratch); err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 var testKits = []string{
 	"runtime/kv/kvtest", "runtime/store/storetest", "runtime/artifact/objects/objectstest",
 	"internal/natstest", "internal/s3test", "internal/cloudtest", "internal/foldtest", "internal/wire/internal/wiretest", "internal/tools/lint",
-	validateTest, "internal/deploytest",
+	validateTest, "internal/deploytest", "internal/novatest",
 }
 
 // validateTest has the tables of foldvalidate's tests.
@@ -51,6 +51,7 @@ var lower = map[string][]string{
 	"internal/index":             append([]string{"internal/rowcodec"}, belowRowCodec...),
 	"internal/infer":             append([]string{"internal/rowcodec", "internal/cli", "internal/nova", "internal/nova/textin"}, belowRowCodec...),
 	"internal/migrate":           append([]string{"internal/index", "internal/rowcodec"}, belowRowCodec...),
+	"internal/projection":        append([]string{"internal/rowcodec", "internal/machine", "runtime/repair"}, belowRowCodec...),
 	"internal/wire":              {},
 	"runtime/protocol":           {},
 	"runtime/keyenc":             {},
@@ -80,6 +81,7 @@ var lower = map[string][]string{
 	"internal/unixsock":                     {},
 	"runtime/foldprom":                      belowMetrics,
 	"runtime/foldhttp":                      append([]string{"runtime/foldprom", "internal/statuspage", "internal/unixsock"}, belowMetrics...),
+	"runtime/foldstream":                    append([]string{"runtime", "client", "gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nova", "internal/nova/rpcerr"}, belowRuntime...),
 	"runtime/*":                             append([]string{"runtime"}, belowRuntime...),
 }
 
@@ -89,7 +91,7 @@ var streamLog = []string{"internal/nova/jslog", "internal/nova/frame", "internal
 var belowRowCodec = []string{"gen/go/fold/v1", "internal/wire", "runtime/keyenc", "runtime/schema", "runtime/store", "runtime/kv", "runtime/protocol"}
 
 var belowRuntime = []string{
-	"internal/index", "internal/migrate", "internal/resident", "internal/rowcodec",
+	"internal/index", "internal/migrate", "internal/projection", "internal/resident", "internal/rowcodec",
 	"gen/go/fold/v1", "internal/follower", "internal/machine", "internal/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
 	"runtime/schema", "runtime/store", "runtime/artifact", "runtime/artifact/objects", "runtime/repair",
 }
@@ -179,8 +181,12 @@ func TestGeneratedCodeImportsTheRuntimeOnly(t *testing.T) {
 			continue
 		}
 		checked++
+		allowed := []string{"runtime"}
+		if slices.Contains([]string{"ledgerv1fold", "tallyv1fold"}, p.Name) { // they declare streams
+			allowed = append(allowed, "runtime/foldstream", "client")
+		}
 		for _, i := range p.Imports {
-			if d, inside := inModule(i); inside && d != "runtime" && !messages(own[d]) {
+			if d, inside := inModule(i); inside && !slices.Contains(allowed, d) && !messages(own[d]) {
 				t.Errorf("%s imports %s; generated code imports the runtime and messages", p.ImportPath, d)
 			}
 		}

@@ -131,7 +131,7 @@ func (t *table) variableName(i int) string {
 		return stem[1]
 	case !last && before.literal != "" && (t.pattern[i+1].literal != "" || owner.MatchString(before.literal)):
 		return singular(snake(before.literal))
-	case are(i, isValue):
+	case are(i, isValue) && (last || !are(len(t.pattern)-1, isValue)):
 		return "id"
 	case !last && t.pattern[i+1].name != "version" && t.pattern[i+1].name != "major":
 		if before.name == "group" {

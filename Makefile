@@ -39,6 +39,13 @@ test-clouds: ## Run the object stores' tests against emulators of GCS and Azure 
 	FAKE_GCS_SERVER=$(CURDIR)/.tmp/clouds/fake-gcs-server AZURITE_BLOB=$(CURDIR)/.tmp/clouds/node_modules/.bin/azurite-blob \
 		$(GO) test -tags clouds -timeout $(TIMEOUT) ./runtime/artifact/objects/gcs ./runtime/artifact/objects/azure
 
+.PHONY: test-clients
+test-clients: ## Run the snippets of docs/guides/adopting.md with nats-py, nats.js and the nats command (needs pip and npm)
+	$(GO) build -o .tmp/clients/bin/nats -modfile=tools/go.mod github.com/nats-io/natscli/nats
+	python3 -m pip install --quiet --upgrade --target .tmp/clients/python nats-py==2.16.0
+	npm install --prefix .tmp/clients --no-audit --no-fund @nats-io/transport-node@3.4.0 @nats-io/kv@3.4.0
+	$(GO) test -tags clients -count 1 -run '^TestClients$$' ./examples/adopt
+
 .PHONY: protoc
 protoc: ## Generate a user's workspace with an installed protoc (32 or newer), compile it and run it
 	@command -v "$${PROTOC:-protoc}" >/dev/null || { echo "protoc is not installed; PROTOC can say where it is" >&2; exit 1; }

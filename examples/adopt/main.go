@@ -1,0 +1,146 @@
+// Command adopt reads the bucket "flags" with a map and with a fold, and prints where the two differ. See
+// docs/guides/adopting.md.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/examples/adopt/after"
+	"github.com/typedfold/fold/examples/adopt/before"
+	"github.com/typedfold/fold/examples/internal/quickstart"
+	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/typedfold/fold/runtime/store/pebblestore"
+)
+
+const bucketName = "flags"
+
+type config struct {
+	nats  quickstart.NATS
+	dir   string
+	every time.Duration
+}
+
+func main() {
+	var c config
+	c.nats.Flags(flag.CommandLine)
+	flag.StringVar(&c.dir, "dir", "", "`directory` of the fold's store (default: a temporary one)")
+	flag.DurationVar(&c.every, "every", time.Second, "time between comparisons; 0 compares once, and fails if a row differs or is rejected")
+	flag.Parse()
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := c.run(ctx, os.Stdout, os.Stderr); err != nil {
+		fmt.Fprintln(os.Stderr, "adopt:", err)
+		os.Exit(1)
+	}
+}
+
+var errDiffer = errors.New("some rows differ or are rejected")
+
+func (c config) run(ctx context.Context, stdout, stderr io.Writer) (err error) {
+	session, err := c.nats.Start(ctx, slog.New(slog.NewTextHandler(stderr, nil)))
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, session.Close(context.WithoutCancel(ctx))) }()
+	js, err := session.JetStream()
+	if err != nil {
+		return err
+	}
+	if session.URL != "" {
+		if err := writeSample(ctx, js); err != nil {
+			return err
+		}
+		fmt.Fprintf(stdout, "export NATS_URL=%s\n", session.URL)
+	}
+	if c.dir == "" {
+		if c.dir, err = os.MkdirTemp("", "adopt-"); err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, os.RemoveAll(c.dir)) }()
+	}
+	return c.runBoth(ctx, js, stdout)
+}
+
+// writeSample creates the bucket with synthetic flags, the last of which the two readers decode differently.
+func writeSample(ctx context.Context, js jetstream.JetStream) error {
+	bucket, err := js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: bucketName})
+	for _, row := range [][2]string{
+		{"flag.my-app.dark_mode", `{"enabled": true, "percent": 25}`},
+		{"flag.my-app.beta", `{"enabled": false}`},
+		{"flag.billing.retry", `{"Enabled": true}`},
+	} {
+		if err == nil {
+			_, err = bucket.PutString(ctx, row[0], row[1])
+		}
+	}
+	return err
+}
+
+func (c config) runBoth(ctx context.Context, js jetstream.JetStream, stdout io.Writer) (err error) {
+	bucket, err := natskv.Bind(ctx, js, bucketName, natskv.BucketConfig{})
+	if err != nil {
+		return err
+	}
+	plain, err := js.KeyValue(ctx, bucketName)
+	if err != nil {
+		return err
+	}
+	old, err := before.Open(ctx, plain)
+	if err != nil {
+		return err
+	}
+	store, err := pebblestore.Open(c.dir, pebblestore.Options{})
+	if err != nil {
+		return err
+	}
+	next, err := after.Open(ctx, bucket, store)
+	if err != nil {
+		return errors.Join(err, store.Close())
+	}
+	defer func() { err = errors.Join(err, next.Close()) }()
+	if err := next.WaitHydrated(ctx); err != nil {
+		return err
+	}
+	return c.repeat(ctx, stdout, func() (report, error) { return compare(ctx, bucket, old, next) })
+}
+
+// repeat prints each result that differs from the one before, until ctx ends. It goes on after an error, so that it can run
+// through an outage.
+func (c config) repeat(ctx context.Context, stdout io.Writer, compare func() (report, error)) error {
+	for last := ""; ; {
+		r, err := compare()
+		text := r.String()
+		if err != nil {
+			if c.every <= 0 {
+				return err
+			}
+			text = "not compared: " + err.Error()
+		}
+		if text != last && ctx.Err() == nil {
+			last = text
+			fmt.Fprintln(stdout, text)
+		}
+		if c.every <= 0 {
+			if len(r.differ)+len(r.rejected) > 0 {
+				return errDiffer
+			}
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(c.every):
+		}
+	}
+}

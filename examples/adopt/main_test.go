@@ -1,0 +1,108 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/examples/adopt/after"
+	"github.com/typedfold/fold/examples/adopt/before"
+	"github.com/typedfold/fold/examples/internal/exampletest"
+	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/typedfold/fold/runtime/store/pebblestore"
+)
+
+const guide = "../../docs/guides/adopting.md"
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func bounded(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+func connect(t *testing.T, url string) jetstream.JetStream {
+	nc := must(nats.Connect(url, nats.Timeout(exampletest.Bound)))
+	t.Cleanup(nc.Close)
+	return must(jetstream.New(nc))
+}
+
+// hydrated returns the bucket and a new fold of it.
+func hydrated(t *testing.T, js jetstream.JetStream) (*natskv.Bucket, *after.Flags) {
+	ctx := bounded(t)
+	bucket := must(natskv.Bind(ctx, js, bucketName, natskv.BucketConfig{}))
+	next := must(after.Open(ctx, bucket, must(pebblestore.Open(t.TempDir(), pebblestore.Options{}))))
+	t.Cleanup(func() { _ = next.Close() })
+	return bucket, must(next, next.WaitHydrated(ctx))
+}
+
+func TestGuideShowsTheCodeAndItsOutput(t *testing.T) {
+	var out strings.Builder
+	if err := (config{}).run(bounded(t), &out, io.Discard); !errors.Is(err, errDiffer) {
+		t.Errorf("got %v", err)
+	}
+	texts := []string{out.String()}
+	for _, file := range []string{"before/flags.go", "after/flags.go", "proto/flags/v1/flags.proto"} {
+		texts = append(texts, string(must(os.ReadFile(file))))
+	}
+	for _, text := range texts {
+		if _, rest, _ := strings.Cut(text, "\n"); !strings.Contains(string(must(os.ReadFile(guide))), rest+"```") {
+			t.Errorf("the guide does not show\n%s", rest)
+		}
+	}
+}
+
+func TestReportsFollowTheBucket(t *testing.T) {
+	ctx, cmd := bounded(t), exampletest.Start(t, config{every: 10 * time.Millisecond}.run)
+	url := cmd.Printed(t, regexp.MustCompile(`NATS_URL=(.*)\n`))[1]
+	bucket := must(connect(t, url).KeyValue(ctx, bucketName))
+	for _, step := range []struct{ key, value, want string }{
+		{"flag.billing.retry", `{"enabled": true}`, "revision 4: 3 equal, 0 different, 0 rejected"},
+		{"flag.my-app.beta", "", "revision 5: 2 equal, 0 different"},
+		{"flag.a.b.c", "{}", `"flag.a.b.c": .* the fold has no row`},
+		{"flag.a.text", `{"percent": "5"}`, `"flag.a.text": the map has no row`},
+		{"flag.a.broken", "{", `"flag.a.broken": VALUE_DECODE`},
+	} {
+		if step.value == "" {
+			must(0, bucket.Delete(ctx, step.key))
+		} else {
+			must(bucket.PutString(ctx, step.key, step.value))
+		}
+		cmd.Printed(t, regexp.MustCompile(step.want))
+	}
+	must(0, cmd.End(t))
+}
+
+func TestLagIsNoDifference(t *testing.T) {
+	ctx, js := bounded(t), connect(t, natstest.New(t).URL())
+	plain := must(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: bucketName}))
+	old := &before.Flags{Rows: map[string]before.Flag{}}
+	for _, key := range []string{"flag.a.kept", "flag.a.changed", "flag.a.deleted"} {
+		old.Rows[key], old.Revision = before.Flag{Enabled: true}, must(plain.PutString(ctx, key, `{"enabled": true}`))
+	}
+	must(plain.PutString(ctx, "flag.a.changed", "{}"))
+	must(plain.PutString(ctx, "flag.a.added", "{}"))
+	must(0, plain.Delete(ctx, "flag.a.deleted"))
+	bucket, next := hydrated(t, js)
+	if r := must(compare(ctx, bucket, old, next)); r.String() != "revision 3: 1 equal, 0 different, 0 rejected, 3 skipped" {
+		t.Error(r)
+	}
+	if !old.Enabled("a", "kept") || !next.Enabled("a", "kept") || next.Enabled("a", "deleted") {
+		t.Error("Enabled does not follow the rows")
+	}
+}

@@ -66,7 +66,8 @@ func (f *Fold) stopped(cursor Cursor, err error) {
 }
 
 // WaitHydrated blocks until the fold has applied everything that the bucket held when its watch opened. It returns an
-// error matching [ErrStopped] if the fold stops first.
+// error matching [ErrStopped] if the fold stops first. If the server denies the watch a permission, WaitHydrated returns
+// that error; the fold keeps retrying, so it may be called again.
 func (f *Fold) WaitHydrated(ctx context.Context) error {
 	if err := f.follower.WaitHydrated(ctx); err != nil {
 		return fmt.Errorf("wait hydrated: %w", f.waitError(err))
@@ -88,6 +89,9 @@ func (f *Fold) waitError(err error) error {
 	if errors.Is(err, follower.ErrStopped) {
 		s := f.follower.Status()
 		return &StoppedError{Cursor: s.Cursor, Err: s.Err}
+	}
+	if hint := Hint(err); hint != "" { // a denial, which the state would repeat
+		return fmt.Errorf("%w (%s)", err, hint)
 	}
 	return fmt.Errorf("%w (%s)", err, f.Status().progress())
 }

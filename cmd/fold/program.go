@@ -45,6 +45,7 @@ func (p *program) root() *cobra.Command {
 	root.AddCommand(p.repairVerb(), p.inspectVerb(), p.verifyVerb(), p.artifactsVerb(),
 		p.importVerb(), p.exportVerb(), p.convertVerb(), p.diffVerb(), p.fenceVerb(), p.tokenVerb())
 	root.AddCommand(p.schemaVerb())
+	root.AddCommand(p.permissionsVerb())
 	return root
 }
 

@@ -268,7 +268,7 @@ func (f *Follower) lost(what string, err error) {
 	if fn := f.cfg.Events.WatchLost; fn != nil {
 		fn(err)
 	}
-	f.cfg.Logger.Warn("fold: "+what, "err", err)
+	f.reportLost(what, err)
 }
 
 // do carries out one effect.

@@ -39,6 +39,8 @@ type Status struct {
 	WatchErr, Err error
 
 	flushed uint64 // ID of the last committed batch
+	// denied is the latest watch error that was a denial. Each has its own address.
+	denied *error
 }
 
 // published holds the status that other goroutines read. It is copied in and out, so publishing allocates nothing.
@@ -84,7 +86,7 @@ func (p *published) set(s Status) {
 	if s.Cursor != old.Cursor {
 		s.LastApply = time.Now()
 	}
-	if p.advanced != nil && (s.Cursor != old.Cursor || s.Hydrated != old.Hydrated || s.flushed != old.flushed) {
+	if p.advanced != nil && (s.Cursor != old.Cursor || s.Hydrated != old.Hydrated || s.flushed != old.flushed || s.denied != old.denied) {
 		close(p.advanced)
 		p.advanced = nil
 	}
@@ -126,9 +128,15 @@ func (f *Follower) wait(ctx context.Context, reached func(*Status) bool) error {
 	}
 }
 
-// WaitHydrated blocks until Status.Hydrated is true. It fails with ErrStopped or the error of ctx.
+// WaitHydrated blocks until Status.Hydrated is true. It fails with ErrStopped, the error of ctx, or the next denial of a
+// watch. An earlier denial does not count, since the permission may have been granted.
 func (f *Follower) WaitHydrated(ctx context.Context) error {
-	return f.wait(ctx, func(s *Status) bool { return s.Hydrated })
+	earlier := f.Status().denied
+	err := f.wait(ctx, func(s *Status) bool { return s.Hydrated || s.denied != earlier })
+	if s := f.Status(); err == nil && !s.Hydrated && s.denied != earlier {
+		return *s.denied
+	}
+	return err
 }
 
 // WaitApplied blocks until the committed cursor has reached rev. It fails with ErrStopped or the error of ctx.

@@ -1,4 +1,4 @@
-// Package natsperm ends a wait when nats-server denies the subject that it depends on.
+// Package natsperm lists the subjects that the users of a bucket need, and ends a wait when nats-server denies one.
 //
 // The server sends no reply to a denied publish or subscription. It sends an error on the connection, which nats.go
 // passes to the connection's error handler. This package puts its own handler in front of that one.
@@ -39,6 +39,9 @@ func (e *Error) Error() string {
 }
 
 func (e *Error) Unwrap() error { return nats.ErrPermissionViolation }
+
+// Denied returns true. It identifies the error to packages that do not import nats.go.
+func (e *Error) Denied() bool { return true }
 
 // Hint returns advice for the operator.
 func (e *Error) Hint() string {
@@ -187,13 +190,14 @@ func (l *listener) report(err error) {
 		return
 	}
 	reconnect := l.nc.Stats().Reconnects
+	unmapped := inDomain(l.nc.ConnectedDomain(), denied.Subject)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if denied.Subject == l.replies {
 		l.noReplies, l.reconnect = denied, reconnect
 	}
 	for cancel, subjects := range l.waits {
-		if slices.Contains(subjects, denied.Subject) {
+		if slices.Contains(subjects, denied.Subject) || !denied.Subscribe && slices.Contains(subjects, unmapped) {
 			(*cancel)(denied)
 		}
 	}

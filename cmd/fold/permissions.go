@@ -1,0 +1,81 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"unicode"
+
+	"github.com/spf13/cobra"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/natsperm"
+)
+
+type permissionsFlags struct {
+	natsperm.User
+	roles        []string
+	format, name string
+	json         bool
+}
+
+func (p *program) permissionsVerb() *cobra.Command {
+	f := &permissionsFlags{}
+	c := p.verb("permissions --bucket BUCKET --role ROLE", "Print the NATS permissions that a role needs on a bucket",
+		`Print the subjects that a NATS user must be allowed, as a block for the user's entry in the server's configuration,
+or as an nsc command. It does not contact a server.
+
+  reader   runs folds, and reads and lists keys
+  writer   also writes keys, and can fence
+  owner    also creates the bucket and turns on atomic publish
+  fencer   reads and installs the fencing token, but can't write rows or run a fold`, 0, &f.json,
+		func(context.Context, []string) error { return p.permissions(f) })
+	flags := c.Flags()
+	flags.StringSliceVar(&f.Buckets, "bucket", nil, "comma-separated bucket `names`")
+	flags.StringSliceVar(&f.roles, "role", nil, "comma-separated `roles`: reader, writer, owner or fencer")
+	flags.StringVar(&f.format, "format", "server", "output `format`: server or nsc")
+	flags.StringVar(&f.name, "user", "", "`name` of an existing user for nsc to edit (default: add the user BUCKET-ROLE)")
+	flags.StringVar(&f.Domain, "domain", "", "JetStream `domain` that the user's client names")
+	flags.StringVar(&f.InboxPrefix, "inbox-prefix", "_INBOX", "`prefix` of the user's reply subjects")
+	flags.BoolVar(&f.json, "json", false, "print JSON")
+	return c
+}
+
+func (p *program) permissions(f *permissionsFlags) error {
+	for _, role := range f.roles {
+		f.Roles = append(f.Roles, natsperm.Role(role))
+	}
+	allow, err := f.Permissions()
+	switch {
+	case err != nil:
+		return cli.Usage("for example: fold permissions --bucket edge --role reader", "%w", err)
+	case f.format != "server" && f.format != "nsc":
+		return cli.Usage("use --format server, --format nsc or --json", "unknown format %q", f.format)
+	case f.name != "" && f.format != "nsc":
+		return cli.Usage("add --format nsc, or leave --user out", "--user applies only to nsc")
+	case strings.ContainsFunc(f.name, func(r rune) bool { return !unicode.IsPrint(r) }):
+		return cli.Usage("nsc list users shows the names", "user %q has an unprintable character", f.name)
+	case f.json:
+		p.PrintJSON(allow)
+	case f.format == "nsc":
+		f.printNSC(p.Result, allow)
+	default:
+		fmt.Fprintf(p.Result, "permissions: {\n  publish: {allow: [\n    \"%s\"\n  ]}\n  subscribe: {allow: [\"%s\"]}\n}\n",
+			strings.Join(allow.Publish, "\"\n    \""), strings.Join(allow.Subscribe, `", "`))
+	}
+	return nil
+}
+
+// printNSC prints a command for a POSIX shell.
+func (f *permissionsFlags) printNSC(w io.Writer, allow natsperm.Permissions) {
+	verb, name := "edit", f.name
+	if name == "" {
+		verb, name = "add", f.Buckets[0]+"-"+strings.Join(f.roles, "-")
+	}
+	fmt.Fprintf(w, "nsc %s user --name '%s' \\\n", verb, strings.ReplaceAll(name, "'", `'\''`))
+	for _, subject := range allow.Publish {
+		fmt.Fprintf(w, "  --allow-pub '%s' \\\n", subject)
+	}
+	fmt.Fprintf(w, "  --allow-sub '%s'\n", strings.Join(allow.Subscribe, ","))
+}

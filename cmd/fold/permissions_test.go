@@ -1,0 +1,60 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/natsperm"
+)
+
+func printedPermissions(t *testing.T, bucket, role string, flags ...string) string {
+	t.Helper()
+	r := run(t, nil, append([]string{"permissions", "--bucket", bucket, "--role", role}, flags...)...)
+	if r.code != cli.ExitOK {
+		t.Fatalf("code %d: %s", r.code, r.err)
+	}
+	return r.out
+}
+
+func TestPermissionsPage(t *testing.T) {
+	page, err := os.ReadFile("../../docs/reference/permissions.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	table := "|---|\n"
+	for _, r := range natsperm.Rights("edge") {
+		table += fmt.Sprintf("| `%s` | %s | %s |\n", r.Subject, strings.NewReplacer("[", "", "]", "", " ", ", ").Replace(fmt.Sprint(r.Roles)), r.Purpose)
+	}
+	for _, want := range []string{table + "\n", printedPermissions(t, "edge", "reader"), printedPermissions(t, "edge", "fencer", "--format", "nsc")} {
+		if !strings.Contains(string(page), want) {
+			t.Errorf("docs/reference/permissions.md does not show\n%s", want)
+		}
+	}
+}
+
+func TestPermissionsRefuseBadInput(t *testing.T) {
+	for _, flags := range []string{
+		"", "--bucket=edge", "--role=reader", "--bucket= --role=reader", "--bucket=* --role=reader", "--bucket=edge --role=admin",
+		"+ --bucket=a.b", "+ --format=yaml", "+ --domain=a'b", "+ --inbox-prefix=a.>", "+ --inbox-prefix=", "+ --user=u", "+ --format=nsc --user=\x1b",
+	} {
+		args := strings.Fields("permissions " + strings.Replace(flags, "+", "--bucket=edge --role=reader", 1))
+		if r := run(t, nil, args...); r.code != cli.ExitUsage || r.out != "" {
+			t.Errorf("%q: code %d, %s", args, r.code, r.out)
+		}
+	}
+}
+
+func TestPermissionsForNSCSurviveTheShell(t *testing.T) {
+	const name = `o'neil "$HOME"`
+	command := printedPermissions(t, "a,b", "reader,fencer", "--format", "nsc", "--user", name)
+	out, err := exec.CommandContext(bounded(t), "sh", "-c", `nsc() { printf '%s|' "$@"; }; `+command).CombinedOutput()
+	for _, want := range []string{"edit|user|--name|" + name + "|", "|$KV.a._fold.>|", "|$JS.API.CONSUMER.CREATE.KV_b.>|", "|--allow-sub|_INBOX.>|"} {
+		if err != nil || strings.Count(string(out), want) != 1 {
+			t.Errorf("%v: %s, want %s once", err, out, want)
+		}
+	}
+}

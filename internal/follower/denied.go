@@ -1,0 +1,19 @@
+package follower
+
+import "errors"
+
+// denial is an error for a missing permission. Retrying helps only after an operator has followed its hint.
+type denial interface {
+	error
+	Denied() bool
+	Hint() string
+}
+
+// reportLost logs why there is no watch. A denial is logged with its hint, and ends the current calls of WaitHydrated.
+func (f *Follower) reportLost(what string, err error) {
+	attrs := []any{"err", err}
+	if d, ok := errors.AsType[denial](err); ok && d.Denied() {
+		attrs, f.draft.denied = append(attrs, "hint", d.Hint()), &err
+	}
+	f.cfg.Logger.Warn("fold: "+what, attrs...)
+}

@@ -1,0 +1,115 @@
+package natsperm
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Role is what a NATS user does with a bucket.
+type Role string
+
+const (
+	Reader Role = "reader" // runs folds, and reads and lists keys
+	Writer Role = "writer" // also writes
+	Owner  Role = "owner"  // also creates the bucket and turns on atomic publish
+	Fencer Role = "fencer" // reads and installs the fencing token
+)
+
+// Right is a subject that some roles publish to.
+type Right struct {
+	Subject string
+	Roles   []Role
+	Purpose string
+}
+
+// Rights returns every subject that package natskv publishes to for a bucket.
+func Rights(bucket string) []Right {
+	all, readers, stream := []Role{Reader, Writer, Owner, Fencer}, []Role{Reader, Writer, Owner}, ".KV_"+bucket
+	return []Right{
+		{apiPrefix + "STREAM.INFO" + stream, all, "Open the bucket and check its retention"},
+		{apiPrefix + "STREAM.MSG.GET" + stream, all, "Read one entry from the leader"},
+		{apiPrefix + "CONSUMER.CREATE" + stream + ".>", readers, "Start a watch or a listing"},
+		{apiPrefix + "CONSUMER.MSG.NEXT" + stream + ".>", readers, "Fetch its updates"},
+		{apiPrefix + "CONSUMER.INFO" + stream + ".>", readers, "Check it after a reconnect"},
+		{apiPrefix + "CONSUMER.DELETE" + stream + ".>", readers, "End it"},
+		{"$KV." + bucket + ".>", []Role{Writer, Owner}, "Write and delete keys"},
+		{"$KV." + bucket + "._fold.>", []Role{Fencer}, "Install and confirm the fencing token"},
+		{apiPrefix + "STREAM.CREATE" + stream, []Role{Owner}, "Create the bucket"},
+		{apiPrefix + "STREAM.UPDATE" + stream, []Role{Owner}, "Turn on atomic publish"},
+		{apiPrefix + "INFO", []Role{Owner}, "Detect features; if it is denied, the server's version is used"},
+	}
+}
+
+const apiPrefix = "$JS.API."
+
+// inDomain returns the form of a subject that a client with a JetStream domain publishes to. A server of that domain maps
+// it back before it checks permissions, and any other server checks it as it is.
+func inDomain(domain, subject string) string {
+	return "$JS." + domain + ".API." + strings.TrimPrefix(subject, apiPrefix)
+}
+
+// User describes a NATS user, who has each of Roles on each of Buckets.
+type User struct {
+	Buckets []string
+	Roles   []Role
+	// Domain is the JetStream domain that the user's client names, or "".
+	Domain      string
+	InboxPrefix string
+}
+
+// Permissions are the allow lists of a user. Their subjects contain no quotes, backslashes, commas or spaces.
+type Permissions struct {
+	Publish   []string `json:"publish"`
+	Subscribe []string `json:"subscribe"`
+}
+
+var (
+	plainName    = regexp.MustCompile(`^[\w-]+$`)
+	plainSubject = regexp.MustCompile(`^[\w$@:/=+-]+(\.[\w$@:/=+-]+)*$`)
+)
+
+// Validate returns an error if a role is unknown, or a name would not be literal text in a subject.
+func (u User) Validate() error {
+	switch {
+	case len(u.Buckets) == 0 || len(u.Roles) == 0: // NATS takes an empty allow list for no restriction
+		return fmt.Errorf("a bucket and a role (%s, %s, %s or %s) are required", Reader, Writer, Owner, Fencer)
+	case u.Domain != "" && !plainName.MatchString(u.Domain):
+		return fmt.Errorf("domain %q must consist of A-Z a-z 0-9 _ -", u.Domain)
+	case !plainSubject.MatchString(u.InboxPrefix):
+		return fmt.Errorf("inbox prefix %q must be tokens of A-Z a-z 0-9 _ - $ @ : / = +, joined by dots", u.InboxPrefix)
+	}
+	for _, bucket := range u.Buckets {
+		if !plainName.MatchString(bucket) {
+			return fmt.Errorf("bucket %q must consist of A-Z a-z 0-9 _ -", bucket)
+		}
+	}
+	for _, role := range u.Roles {
+		if !slices.Contains([]Role{Reader, Writer, Owner, Fencer}, role) {
+			return fmt.Errorf("role %q is not %s, %s, %s or %s", role, Reader, Writer, Owner, Fencer)
+		}
+	}
+	return nil
+}
+
+// Permissions returns what the server must allow the user, sorted, or the error of Validate.
+func (u User) Permissions() (Permissions, error) {
+	if err := u.Validate(); err != nil {
+		return Permissions{}, err
+	}
+	var publish []string
+	for _, bucket := range u.Buckets {
+		for _, right := range Rights(bucket) {
+			if !slices.ContainsFunc(right.Roles, func(r Role) bool { return slices.Contains(u.Roles, r) }) {
+				continue
+			}
+			publish = append(publish, right.Subject)
+			if u.Domain != "" {
+				publish = append(publish, inDomain(u.Domain, right.Subject))
+			}
+		}
+	}
+	slices.Sort(publish)
+	return Permissions{Publish: slices.Compact(publish), Subscribe: []string{u.InboxPrefix + ".>"}}, nil
+}

@@ -101,7 +101,7 @@ const file_flags_v1_flags_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
 	"\aenabled\x18\x03 \x01(\bR\aenabled\x12\x18\n" +
 	"\apercent\x18\x04 \x01(\x05R\apercent:\x1d\xca\xc8\xf2\xb7\f\x17\n" +
-	"\x11flag.{app}.{name} \x02(\x02BN\xca\xc8\xf2\xb7\f\t\n" +
+	"\x11flag.{app}.{name} \x04(\x02BN\xca\xc8\xf2\xb7\f\t\n" +
 	"\x05flags\x18\x02Z=github.com/typedfold/fold/examples/adopt/gen/flags/v1;flagsv1b\x06proto3"
 
 var (

@@ -33,7 +33,8 @@ type ProjectionOptions struct {
 	Version string
 	// Tables holds the options of individual tables.
 	Tables []TableConfig
-	// CacheBytes limits the rows that are kept in memory for apply from one commit to the next; default 32 MiB.
+	// CacheBytes limits the rows that are kept in memory for apply; default 32 MiB. A projection that is Batch.BulkMax
+	// records behind commits only when that is full, or every five seconds.
 	CacheBytes int
 }
 
@@ -122,7 +123,7 @@ type Projection struct {
 // effect exactly once. It may be called again for a record that was not committed, and concurrently by [Fold.Replay], so
 // its result must depend only on the record and the rows.
 //
-// An error or a panic undoes the batch, which is repeated after a pause. [MaxFailures] in a row stop the projection unless
+// An error or a panic undoes the record, which is repeated after a pause. [MaxFailures] in a row stop the projection unless
 // Options.KeepRetrying is set. To refuse one record and go on, return [RejectRecord].
 func Project[E proto.Message, T any](ctx context.Context, b *ProjectionBuilder, apply func(T, Record[E]) error, bind func(*Tx) T) (*Projection, error) {
 	if apply == nil {
@@ -170,7 +171,7 @@ func (b *ProjectionBuilder) start(ctx context.Context) (*Projection, error) {
 	p := &Projection{Fold: f, codec: b.codec}
 	p.decider = projection.NewDecider(b.log, p.snapshotAt)
 	f.begin(cfg)
-	return p, nil
+	return p, f.OnClose(b.log.Close)
 }
 
 // unservable replaces the hint of a *SchemaError, which is about a bucket.
@@ -191,7 +192,7 @@ func (b *ProjectionBuilder) followerConfig(f *Fold, source kv.Watcher) follower.
 	k.apply = b.bind(&k.tx)
 	f.sink.Parse(k.rows[0], 0)
 	cfg := f.followerConfig(source, nil)
-	cfg.Handler, cfg.Derived, cfg.Fatal = k, k.updates, isFinal
+	cfg.Handler, cfg.Deriver, cfg.Fatal = k, k, isFinal
 	return cfg
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -31,58 +32,87 @@ type recordSink struct {
 	tx     Tx
 	apply  applyFunc
 
-	// The results of the flush in progress.
-	rows     [1]*follower.Batch
-	setAside []*Rejection
+	rows [1]*follower.Batch // the updates of the flush in progress
+	recordFlush
 }
+
+// recordFlush is the progress of a flush, which a retry goes on from.
+type recordFlush struct {
+	began    time.Time
+	applied  uint64 // records
+	done     int    // of those, how many are in the current batches
+	setAside []*Rejection
+	derived  bool // the updates are complete
+	rebuilt  bool // they are from a rebuild
+}
+
+// A flush is not extended past either limit.
+const (
+	extendFor      = 5 * time.Second
+	extendSetAside = 4096
+)
 
 // Parse does nothing: the meaning of a record depends on those before it.
 func (k *recordSink) Parse(*follower.Batch, int) {}
 
-// RunHooks applies the records, and runs the tables' hooks on the rows that changed. After an error nothing of it remains.
-func (k *recordSink) RunHooks(ctx context.Context, batches []*follower.Batch) (err error) {
-	defer func() {
-		if err != nil {
-			k.tx.rows.Reset()
-			k.reset()
-		}
-	}()
-	rows, rebuilt := k.rows[0], batches[0].Injected()
-	if rebuilt { // these are rows already
+// Derive applies the records.
+func (k *recordSink) Derive(ctx context.Context, batches []*follower.Batch, mayExtend bool) (extend bool, err error) {
+	if k.derived {
+		return false, nil
+	}
+	rows := k.rows[0]
+	k.began = cmp.Or(k.began, time.Now())
+	if k.rebuilt = len(batches) > 0 && batches[0].Injected(); k.rebuilt { // these are rows already
 		k.tx.rows.Reset()
 		rows.Updates = append(rows.Updates, batches[0].Updates...)
 	} else if err := k.applyAll(ctx, batches); err != nil {
-		return err
+		return false, err
+	} else if mayExtend && !k.tx.rows.Full() && time.Since(k.began) < extendFor && len(k.setAside) < extendSetAside {
+		k.done = 0
+		return true, nil
 	}
-	rows.Updates = k.tx.rows.AppendUpdates(rows.Updates)
+	rows.Updates, k.derived = k.tx.rows.AppendUpdates(rows.Updates), true
 	k.tableSink.Parse(rows, 0)
+	return false, nil
+}
+
+func (k *recordSink) Derived() []kv.Update { return k.rows[0].Updates }
+
+// RunHooks runs the tables' hooks on the rows that changed.
+func (k *recordSink) RunHooks(ctx context.Context, _ []*follower.Batch) error {
 	if err := k.tableSink.RunHooks(ctx, k.rows[:]); err != nil {
 		return err
 	}
-	for _, r := range parsedOf(rows).rejected { // later records have read the row
-		if !rebuilt || r.rej.Code == Hook {
+	for _, r := range parsedOf(k.rows[0]).rejected { // later records have read the row
+		if !k.rebuilt || r.rej.Code == Hook {
 			return &ApplyError{Stream: k.stream, SeqNum: r.rej.Revision - 1, final: true, Err: fmt.Errorf("a projected row cannot be rejected: %w", r.rej)}
 		}
 	}
 	return nil
 }
 
+// applyAll applies the records that are not done. It undoes the one that fails.
 func (k *recordSink) applyAll(ctx context.Context, batches []*follower.Batch) (err error) {
-	cursor := k.store.Cursor().Revision()
+	committed, skip := k.store.Cursor().Revision(), k.done
 	k.tx.open = true
 	defer func() {
-		k.tx.open = false
 		if p := recover(); p != nil {
-			err = &ApplyError{Stream: k.stream, SeqNum: cursor, Panicked: true, Err: fmt.Errorf("panic: %v\n%s", p, debug.Stack())}
+			err = &ApplyError{Stream: k.stream, SeqNum: committed + k.applied, Panicked: true, Err: fmt.Errorf("panic: %v\n%s", p, debug.Stack())}
+		}
+		if k.tx.open = false; err != nil {
+			k.tx.rows.Rollback()
 		}
 	}()
 	for _, b := range batches {
-		for i := range b.Updates {
-			if final, err := k.applyOne(cursor, &b.Updates[i]); err != nil || ctx.Err() != nil {
-				return &ApplyError{Stream: k.stream, SeqNum: cursor, Err: cmp.Or(err, ctx.Err()), final: final}
+		for i := max(skip, 0); i < len(b.Updates); i++ {
+			k.tx.rows.Begin(&b.Updates[i])
+			if final, err := k.applyOne(committed+k.applied, &b.Updates[i]); err != nil || ctx.Err() != nil {
+				return &ApplyError{Stream: k.stream, SeqNum: committed + k.applied, Err: cmp.Or(err, ctx.Err()), final: final}
 			}
-			cursor++
+			k.applied++
+			k.done++
 		}
+		skip -= len(b.Updates)
 	}
 	return nil
 }
@@ -92,7 +122,6 @@ func (k *recordSink) applyOne(cursor uint64, u *kv.Update) (final bool, err erro
 	if !protocol.RecordIsNext(cursor, u.Version.Seq()) {
 		return true, fmt.Errorf("received record %d instead", u.Version.Seq()-1)
 	}
-	k.tx.rows.Begin(u)
 	if err = k.codec.Decode(u.Value, k.value); err != nil {
 		err = &rejectedRecord{Rejection{Code: ValueDecode, Err: err}}
 	} else if err = k.apply(u, k.value); err == nil || k.tx.rows.Err() != nil {
@@ -115,9 +144,6 @@ func setAsideKey(revision uint64) []byte {
 	return binary.BigEndian.AppendUint64([]byte{byte(projection.SpaceSetAside)}, revision)
 }
 
-// updates returns what is committed in place of the records.
-func (k *recordSink) updates() []kv.Update { return k.rows[0].Updates }
-
 func (k *recordSink) BeginCommit(_ []*follower.Batch, ops []store.Op) ([]store.Op, error) {
 	for _, rej := range k.setAside {
 		value, _ := rej.AppendBinary(nil) // its code is known
@@ -139,12 +165,8 @@ func (k *recordSink) Publish([]*follower.Batch) {
 	k.stats.mu.Lock()
 	k.stats.setAside += uint64(len(k.setAside))
 	k.stats.mu.Unlock()
-	k.reset()
-}
-
-func (k *recordSink) reset() {
 	rows := k.rows[0]
 	clear(rows.Updates)
-	rows.Updates, k.setAside = rows.Updates[:0], nil
+	rows.Updates, k.recordFlush = rows.Updates[:0], recordFlush{}
 	rows.Parsed.Reset()
 }

@@ -36,6 +36,15 @@ type Handler interface {
 	Publish(batches []*Batch)
 }
 
+// Deriver computes the updates to commit. It runs on the worker.
+type Deriver interface {
+	// Derive is called before Handler.RunHooks. If mayExtend is true, it can return true to skip that and the commit. The
+	// batches are then recycled, and the flush goes on with later ones.
+	Derive(ctx context.Context, batches []*Batch, mayExtend bool) (extend bool, err error)
+	// Derived returns the updates of the flush.
+	Derived() []kv.Update
+}
+
 // lastSample returns the batch's last message with a known revision and time, or the zero Sample.
 func (b *Batch) lastSample() kv.Sample {
 	for i := len(b.Updates) - 1; i >= 0; i-- {

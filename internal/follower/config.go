@@ -16,8 +16,8 @@ type Config struct {
 	Watcher kv.Watcher
 	Scope   kv.Scope
 	Handler Handler
-	// Derived, if set, returns the updates to commit in place of those received. It is called after Handler.RunHooks.
-	Derived func() []kv.Update
+	// Deriver is set if the store gets updates that are computed from those received.
+	Deriver Deriver
 	// Store is optional. It supplies the position to resume from; without it Resume and Identity do.
 	Store    store.Store
 	Resume   kv.Cursor
@@ -31,7 +31,7 @@ type Config struct {
 	// Fits checks an artifact before it is restored; nil accepts any.
 	Fits func(store.Snapshot) (repair.Fit, error)
 
-	// Limits bounds batches and retries. New sets its HasStore, Windowed and CanRepair.
+	// Limits bounds batches and retries. New sets its HasStore, Windowed, Extends and CanRepair.
 	Limits machine.Config
 	// Window, if not 0, is how long a flush waits for more updates.
 	Window time.Duration

@@ -14,6 +14,8 @@ import (
 // flushState is the flush in progress.
 type flushState struct {
 	batches      []*Batch
+	lastID       uint64 // of its batches
+	mayExtend    bool
 	merged       []kv.Update
 	ops          []store.Op
 	pendingAudit kv.PendingAudit // as last committed
@@ -32,21 +34,28 @@ func (f *Follower) startFlush(flush machine.Flush) {
 	if len(f.flush.batches) > 0 {
 		return
 	}
+	f.flush.mayExtend = flush.MayExtend
 	for _, id := range flush.Batches {
-		f.flush.batches = append(f.flush.batches, f.batches[id])
+		f.flush.batches, f.flush.lastID = append(f.flush.batches, f.batches[id]), id
 		delete(f.batches, id)
 	}
 }
 
 func (f *Follower) runHooks() machine.Input {
 	began := f.cfg.Watchdog.Worker.Start(CallHook)
-	err := f.prepareInjected()
-	if err == nil {
+	extend, err := false, f.prepareInjected()
+	if err == nil && f.cfg.Deriver != nil {
+		extend, err = f.cfg.Deriver.Derive(f.ctx, f.flush.batches, f.flush.mayExtend)
+	}
+	if extend {
+		f.log.sample(f.flush.batches)
+		f.recycle()
+	} else if err == nil {
 		err = f.cfg.Handler.RunHooks(f.ctx, f.flush.batches)
 	}
 	f.flush.hooks += time.Since(began)
 	f.cfg.Watchdog.Worker.Stop()
-	return machine.HooksDone{Err: err, Fatal: err != nil && f.cfg.Fatal(err), Transient: f.transient(err)}
+	return machine.HooksDone{Err: err, Fatal: err != nil && f.cfg.Fatal(err), Transient: f.transient(err), Extend: extend}
 }
 
 func (f *Follower) applyStore(flush machine.Flush) machine.Input {
@@ -63,9 +72,9 @@ var errPanicked = errors.New("panicked")
 func (f *Follower) apply(flush machine.Flush) (err error) {
 	b := store.Batch{Bulk: flush.Bulk}
 	switch n := len(f.flush.batches); {
+	case f.cfg.Deriver != nil:
+		b.Updates = f.cfg.Deriver.Derived()
 	case n == 0: // a cursor alone
-	case f.cfg.Derived != nil:
-		b.Updates = f.cfg.Derived()
 	case n == 1:
 		b.Updates = f.flush.batches[0].Updates
 	default:
@@ -99,9 +108,7 @@ func (f *Follower) apply(flush machine.Flush) (err error) {
 // flushCommitted reports a committed flush and recycles its batches.
 func (f *Follower) flushCommitted(c machine.Committed) {
 	w := &f.flush
-	if ids := c.Flush.Batches; len(ids) > 0 {
-		f.draft.flushed = ids[len(ids)-1]
-	}
+	f.draft.flushed = max(f.draft.flushed, w.lastID)
 	f.cfg.Handler.Publish(w.batches)
 	if f.cfg.Store == nil {
 		f.log.sample(w.batches)
@@ -112,13 +119,18 @@ func (f *Follower) flushCommitted(c machine.Committed) {
 			Updates: c.Flush.Updates, Bytes: c.Flush.Bytes, Hooks: w.hooks, Store: w.store,
 		})
 	}
-	for _, batch := range w.batches {
-		batch.injected.end(nil)
-		f.pool.put(batch)
-	}
+	f.recycle()
 	clear(w.merged)
 	clear(w.ops)
 	*w = flushState{batches: w.batches[:0], merged: w.merged[:0], ops: w.ops[:0], pendingAudit: w.pendingAudit}
+}
+
+func (f *Follower) recycle() {
+	for _, batch := range f.flush.batches {
+		batch.injected.end(nil)
+		f.pool.put(batch)
+	}
+	f.flush.batches = f.flush.batches[:0]
 }
 
 // transient reports whether a flush that failed with err is retried without limit.

@@ -76,7 +76,7 @@ type event struct {
 // New returns a Follower that does nothing until Run.
 func New(cfg Config) *Follower {
 	cfg.Repair.Chunk = cmp.Or(cfg.Repair.Chunk, cfg.Limits.MaxUpdates)
-	cfg.Limits.HasStore, cfg.Limits.Windowed = cfg.Store != nil, cfg.Window > 0
+	cfg.Limits.HasStore, cfg.Limits.Windowed, cfg.Limits.Extends = cfg.Store != nil, cfg.Window > 0, cfg.Deriver != nil
 	cfg.Limits.CanRepair = cfg.Store != nil && (cfg.Reader != nil || cfg.NewRepairer != nil)
 	first := Status{Phase: machine.PhaseOpening, Since: time.Now(), Cursor: cfg.Resume}
 	if cfg.Store != nil {

@@ -68,7 +68,7 @@ func appendBatch(out []byte, b *Batch) []byte {
 }
 
 func appendFlush(out []byte, f *Flush) []byte {
-	out = appendAudit(appendCursor(append(out, bits(f.Bulk)), f.Cursor), f.Owed)
+	out = appendAudit(appendCursor(append(out, bits(f.Bulk, f.MayExtend)), f.Cursor), f.Owed)
 	for _, n := range []int{f.Updates, f.Bytes, len(f.Batches)} {
 		out = binary.AppendUvarint(out, uint64(n))
 	}

@@ -36,6 +36,8 @@ type Flush struct {
 	Owed   kv.PendingAudit
 	// Bulk is true while the fold catches up from far behind.
 	Bulk bool
+	// MayExtend allows HooksDone.Extend. It is true only if more updates are certain to follow.
+	MayExtend bool
 }
 
 // Input is something that happened.
@@ -97,6 +99,9 @@ type WatchEnded struct {
 type HooksDone struct {
 	Err              error
 	Fatal, Transient bool
+	// Extend puts off the commit: the hooks have taken what they need of the batches. RunHooks follows again with the next
+	// ones, or with none if the watch ends first. Cursor and counts then cover them all.
+	Extend bool
 }
 
 // StoreDone answers ApplyStore. Fatal and Transient are as in HooksDone.

@@ -27,6 +27,8 @@ type Config struct {
 	// BulkUpdates and BulkBytes replace them while a watch catches up from at least BulkUpdates revisions behind.
 	// A receive then collects that much, as long as the log has updates pending.
 	BulkUpdates, BulkBytes int
+	// Extends makes such a flush large by extending it instead; see HooksDone.Extend.
+	Extends bool
 	// QueueUpdates and QueueBytes pause receiving while that much waits for a flush. The limits of a flush apply
 	// instead if they are larger.
 	QueueUpdates, QueueBytes int
@@ -112,6 +114,7 @@ const (
 	stageIdle stage = iota
 	stageHooks
 	stageStore
+	stageExtended // the flush waits for more batches
 )
 
 // New returns a machine that resumes from a committed cursor and pending audit, and its first effects.
@@ -252,6 +255,10 @@ func (m *M) hooksDone(in HooksDone, out []Effect) []Effect {
 		return m.failed(in.Err, in.Fatal, in.Transient, out)
 	}
 	m.failures, m.transient = 0, 0
+	if in.Extend {
+		m.stage = stageExtended
+		return out
+	}
 	if m.cfg.HasStore {
 		m.stage = stageStore
 		return append(out, ApplyStore{Flush: m.flush})
@@ -349,7 +356,7 @@ func (m *M) proceed(out []Effect) []Effect {
 	if m.phase == PhaseStopped {
 		return out
 	}
-	if m.stage == stageIdle && m.shouldFlush() {
+	if m.stage == stageIdle && m.shouldFlush() || m.stage == stageExtended && (len(m.pending) > 0 || !m.catchingUp(m.flush.Cursor)) {
 		out = m.startFlush(out)
 	}
 	if m.stage == stageIdle && len(m.pending) == 0 {
@@ -390,9 +397,14 @@ func (m *M) shouldFlush() bool {
 	return !m.cfg.Windowed || m.windowOver || m.draining > 0
 }
 
+// catchingUp reports whether a watch that began far behind still has updates after c.
+func (m *M) catchingUp(c kv.Cursor) bool {
+	return m.bulk && m.phase == PhaseWatching && !protocol.Hydrated(c.Revision(), m.head)
+}
+
 // limits returns the current bounds of one flush.
 func (m *M) limits() (updates, bytes int) {
-	if m.bulk {
+	if m.bulk && !m.cfg.Extends {
 		return m.cfg.BulkUpdates, m.cfg.BulkBytes
 	}
 	return m.cfg.MaxUpdates, m.cfg.MaxBytes
@@ -407,6 +419,9 @@ func (m *M) queueHasRoom() bool {
 func (m *M) startFlush(out []Effect) []Effect {
 	updates, bytes := m.limits()
 	f := Flush{Cursor: m.committed, Owed: m.pendingAudit, Bulk: m.bulk}
+	if m.stage == stageExtended {
+		f.Cursor = m.flush.Cursor
+	}
 	f.Cursor.SeenEvicting = m.seenEvicting
 	n := 0
 	for _, b := range m.pending {
@@ -423,6 +438,7 @@ func (m *M) startFlush(out []Effect) []Effect {
 	m.pending = slices.Delete(m.pending, 0, n)
 	m.pendingUpdates -= f.Updates
 	m.pendingBytes -= f.Bytes
+	f.Updates, f.Bytes, f.MayExtend = f.Updates+m.flush.Updates, f.Bytes+m.flush.Bytes, m.cfg.Extends && m.catchingUp(f.Cursor)
 	m.windowOver, m.draining = false, max(m.draining-n, 0)
 	m.flush, m.stage, m.failures = f, stageHooks, 0
 	return append(out, RunHooks{Flush: f})

@@ -46,6 +46,8 @@ type Log interface {
 	Read(ctx context.Context, after uint64, follow bool, f func(kv.Update)) error
 	// Append appends the bodies as one batch if the tail is match. After a miss it returns the tail.
 	Append(ctx context.Context, match uint64, id string, bodies [][]byte) (_ protocol.DecideAnswer, tail uint64, _ error)
+	// Close frees what Append keeps open.
+	Close()
 }
 
 // AppendHeader appends a header to the packed headers of a record. They begin with a zero byte, so they are never a

@@ -1,6 +1,7 @@
 package projection
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"slices"
@@ -12,151 +13,133 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// Rows is a store's rows with the writes of one flush on top. Committed rows stay cached, up to a limit, so nothing else
-// may write to the store's rows without a Reset. It is for one goroutine.
+// Rows is a store's rows with the writes of one flush on top. Committed rows stay cached until the cache is full, so nothing
+// else may write to the store's rows without a Reset. It is for one goroutine.
 //
 // Reads give the same results wherever the flushes begin and end, so nodes that batch differently compute the same rows.
 type Rows struct {
 	store  store.Store
 	loader rowcodec.Loader
-	cached map[string]*row
+	cache  rowCache
+	limit  int
 	last   *row // a Put usually follows a Get of its key
 	// complete is true while every row of the store is cached, so that a new key needs no lookup.
-	complete    bool
-	size, limit int
+	complete     bool
+	contentTypes []string
 
-	writes  []write            // of the flush
-	written *btree.Set[string] // their store keys; nil until Keys needs it
-	record  *kv.Update         // being applied
-	undo    []undo             // of that record
-	saved   []byte             // holds the values of undo
-	err     error
-}
+	written []*row             // in this flush
+	ordered *btree.Set[string] // the store keys of those that exist; nil until Keys needs it
 
-// row is a cached row. A short key and value are stored inline, which saves two cache misses.
-type row struct {
-	key string
-	state
-	inline [64]byte
-}
-
-// rowBytes is the memory of a row and its map entry.
-const rowBytes = 176
-
-type state struct {
-	value          []byte
-	contentType    string
-	write          int32 // one past the position of its last write in Rows.writes, or 0
-	loaded, exists bool
-}
-
-type write struct {
-	row    *row // nil if it was written again
-	record *kv.Update
+	// Of the record that is being applied.
+	record state
+	undo   []undo
+	saved  []byte // holds the values of undo
+	err    error
 }
 
 type undo struct {
-	row *row
-	state
+	row   *row
+	state state
+	value []byte
 }
 
 // NewRows returns the rows of s with a cache of limit bytes.
 func NewRows(s store.Store, limit int) *Rows {
-	r := &Rows{store: s, limit: limit}
-	r.Reset()
-	return r
+	return &Rows{store: s, limit: limit, cache: newRowCache(), contentTypes: []string{""}}
 }
 
 // Reset discards the writes and the cache.
-func (r *Rows) Reset() { *r = Rows{store: r.store, limit: r.limit, cached: map[string]*row{}} }
+func (r *Rows) Reset() { *r = *NewRows(r.store, r.limit) }
 
-// Begin starts the writes of a record, which must stay valid until AppendUpdates.
+// updateBytes is about the memory that committing a row takes besides its key and value.
+const updateBytes = 200
+
+// Full reports whether the flush should end to stay within the limit.
+func (r *Rows) Full() bool { return max(r.cache.bytes, len(r.written)*updateBytes) > r.limit }
+
+// Begin starts the writes of a record.
 func (r *Rows) Begin(record *kv.Update) {
-	r.record, r.undo, r.saved = record, r.undo[:0], r.saved[:0]
-	r.complete = r.complete || record.Version.Seq() == 1
+	r.record = state{revision: record.Version.Seq(), unixNano: record.UnixNano, loaded: true}
+	r.undo, r.saved, r.err = r.undo[:0], r.saved[:0], nil
+	r.complete = r.complete || r.record.revision == 1
 }
 
-// Err returns the first error of the store since Reset. The flush must fail then, even if apply has ignored it.
+// Err returns the first error of the store since Begin. The record must fail then, even if apply has ignored it.
 func (r *Rows) Err() error { return r.err }
 
 func (r *Rows) row(key []byte) *row {
-	if r.last != nil && r.last.key == string(key) {
-		return r.last
+	if r.last != nil {
+		if k, _ := r.cache.data(r.last); bytes.Equal(k, key) {
+			return r.last
+		}
 	}
-	if r.last = r.cached[string(key)]; r.last == nil {
-		x := &row{state: state{loaded: r.complete}}
-		own := append(x.inline[:0], key...)
-		x.key, x.value = rowcodec.AsString(own), own[len(own):]
-		r.cached[x.key], r.last = x, x
-		r.size += x.bytes()
-	}
+	r.last = r.cache.find(key, true)
 	return r.last
 }
 
-func (x *row) bytes() int {
-	if n := len(x.key) + cap(x.value); n > len(x.inline) {
-		return rowBytes + n
+func (r *Rows) intern(contentType string) uint32 {
+	i := slices.Index(r.contentTypes, contentType)
+	if i < 0 {
+		i, r.contentTypes = len(r.contentTypes), append(r.contentTypes, contentType)
 	}
-	return rowBytes
-}
-
-// set copies s into x.
-func (r *Rows) set(x *row, s state) {
-	r.size -= x.bytes()
-	s.value = append(x.value[:0], s.value...)
-	x.state = s
-	r.size += x.bytes()
+	return uint32(i)
 }
 
 // Get returns the value at a NATS key, which is valid until the next write.
 func (r *Rows) Get(key []byte) (value []byte, contentType string, ok bool, err error) {
 	x := r.row(key)
-	if !x.loaded {
+	if !x.loaded && !r.complete {
 		defer r.loader.Release()
-		stored, err := r.loader.Load(r.store, x.key)
+		stored, err := r.loader.Load(r.store, rowcodec.AsString(key))
 		if err != nil {
 			r.err = cmp.Or(r.err, err)
 			return nil, "", false, err
 		}
-		r.set(x, state{value: stored.Value, contentType: stored.ContentType, loaded: true, exists: stored.Exists})
+		x.state = state{contentType: r.intern(stored.ContentType), loaded: true, exists: stored.Exists}
+		r.cache.setData(x, key, stored.Value)
 	}
-	return x.value, x.contentType, x.exists, nil
+	_, value = r.cache.data(x)
+	return value, r.contentTypes[x.contentType], x.exists, nil
 }
 
 // Write sets the row at a NATS key to a copy of value, or removes it if exists is false.
 func (r *Rows) Write(key, value []byte, contentType string, exists bool) {
-	x, at := r.row(key), len(r.saved)
-	before := x.state
-	r.saved = append(r.saved, x.value...)
-	before.value = r.saved[at:]
-	r.undo = append(r.undo, undo{x, before})
-	if x.write > 0 {
-		r.writes[x.write-1].row = nil
+	x := r.row(key)
+	if x.revision != r.record.revision {
+		_, was := r.cache.data(x)
+		r.saved = append(r.saved, was...)
+		r.undo = append(r.undo, undo{x, x.state, r.saved[len(r.saved)-len(was):]})
 	}
-	r.writes = append(r.writes, write{x, r.record})
-	r.set(x, state{value: value, contentType: contentType, write: int32(len(r.writes)), loaded: true, exists: exists})
+	if x.revision == 0 {
+		r.written = append(r.written, x)
+	}
+	x.state = r.record
+	x.contentType, x.exists = r.intern(contentType), exists
+	r.cache.setData(x, key, value)
 	r.order(x)
 }
 
-// order keeps r.written up to date with x.
+// order keeps r.ordered up to date with x.
 func (r *Rows) order(x *row) {
-	if r.written == nil {
+	if r.ordered == nil {
 		return
 	}
-	if key := string(store.AppendKey(nil, store.SpaceData, x.key)); x.exists {
-		r.written.Insert(key)
+	key, _ := r.cache.data(x)
+	if key = store.AppendKey(nil, store.SpaceData, rowcodec.AsString(key)); x.exists && x.revision > 0 {
+		r.ordered.Insert(string(key))
 	} else {
-		r.written.Delete(key)
+		r.ordered.Delete(string(key))
 	}
 }
 
 // Rollback undoes the writes since Begin.
 func (r *Rows) Rollback() {
-	for _, u := range slices.Backward(r.undo) {
-		r.writes = r.writes[:len(r.writes)-1]
-		if r.set(u.row, u.state); u.write > 0 {
-			r.writes[u.write-1].row = u.row
+	for _, u := range r.undo {
+		if u.row.state = u.state; u.state.revision == 0 {
+			r.written = r.written[:len(r.written)-1]
 		}
+		key, _ := r.cache.data(u.row)
+		r.cache.setData(u.row, key, u.value)
 		r.order(u.row)
 	}
 	r.undo = r.undo[:0]
@@ -164,15 +147,13 @@ func (r *Rows) Rollback() {
 
 // Keys returns the NATS keys of the rows within bounds, in the store's order.
 func (r *Rows) Keys(bounds store.IterOptions) (keys []string, err error) {
-	if r.written == nil {
-		r.written = new(btree.Set[string])
-		for _, w := range r.writes {
-			if w.row != nil {
-				r.order(w.row)
-			}
+	if r.ordered == nil {
+		r.ordered = new(btree.Set[string])
+		for _, x := range r.written {
+			r.order(x)
 		}
 	}
-	r.written.Ascend(string(bounds.Lower), func(key string) bool {
+	r.ordered.Ascend(string(bounds.Lower), func(key string) bool {
 		inside := key < string(bounds.Upper)
 		if inside {
 			keys = append(keys, key)
@@ -180,13 +161,12 @@ func (r *Rows) Keys(bounds store.IterOptions) (keys []string, err error) {
 		return inside
 	})
 	err = store.Each(context.Background(), r.store, bounds, func(it store.Iterator) (bool, error) {
-		if x := r.cached[store.NATSKey(it.Key())]; x == nil || x.write == 0 {
+		if x := r.cache.find([]byte(store.NATSKey(it.Key())), false); x == nil || x.revision == 0 {
 			keys = append(keys, string(it.Key()))
 		}
 		return true, nil
 	})
 	slices.Sort(keys)
-	keys = slices.Compact(keys)
 	for i, key := range keys {
 		keys[i] = store.NATSKey([]byte(key))
 	}
@@ -194,42 +174,38 @@ func (r *Rows) Keys(bounds store.IterOptions) (keys []string, err error) {
 	return keys, err
 }
 
-// slabBytes is the most that a retained value of an update pins beyond itself.
+// slabBytes is the most that a retained update pins beyond itself.
 const slabBytes = 32 << 10
 
 // AppendUpdates ends the flush, and appends the last write of each row in the order of their records. The updates must be
-// committed before the next Begin, or else Reset must be called.
+// committed before the next Begin.
 func (r *Rows) AppendUpdates(updates []kv.Update) []kv.Update {
-	var slab []byte
-	for i, w := range r.writes {
-		x := w.row
-		if x == nil {
-			continue
-		}
-		u := kv.Update{Key: x.key, Op: kv.OpDelete, Reason: kv.ReasonUser, Version: w.record.Version, UnixNano: w.record.UnixNano}
-		if n := len(x.value); x.exists {
-			if len(slab) < n {
-				slab = make([]byte, max(n, min(n*(len(r.writes)-i), slabBytes)))
-			}
-			u.Op, u.ContentType, u.Value, slab = kv.OpPut, x.contentType, append(slab[:0:n], x.value...), slab[n:]
-		}
-		updates, x.write = append(updates, u), 0
+	type write struct {
+		revision uint64 // sorting the rows themselves would miss the CPU's cache
+		row      *row
 	}
-	clear(r.writes)
-	r.writes, r.written, r.last, r.record = r.writes[:0], nil, nil, nil
-	if r.size > r.limit {
-		r.evict()
+	writes := make([]write, len(r.written))
+	for i, x := range r.written {
+		writes[i], x.revision = write{x.revision, x}, 0
+	}
+	slices.SortFunc(writes, func(a, b write) int { return cmp.Compare(a.revision, b.revision) })
+	updates = slices.Grow(updates, len(writes))
+	var slab []byte
+	for i, w := range writes {
+		key, value := r.cache.data(w.row)
+		n := len(key) + len(value)
+		if len(slab) < n {
+			slab = make([]byte, max(n, min(n*(len(writes)-i), slabBytes)))
+		}
+		own := append(append(slab[:0:n], key...), value...)
+		u := kv.Update{Key: rowcodec.AsString(own[:len(key)]), Op: kv.OpDelete, Reason: kv.ReasonUser, Version: kv.Revision(w.revision), UnixNano: w.row.unixNano}
+		if w.row.exists {
+			u.Op, u.ContentType, u.Value = kv.OpPut, r.contentTypes[w.row.contentType], own[len(key):]
+		}
+		updates, slab = append(updates, u), slab[n:]
+	}
+	if r.written, r.ordered = r.written[:0], nil; r.cache.bytes > r.limit {
+		r.Reset()
 	}
 	return updates
-}
-
-// evict drops arbitrary rows until an eighth of the cache is free.
-func (r *Rows) evict() {
-	r.complete = false
-	for key, x := range r.cached {
-		delete(r.cached, key)
-		if r.size -= x.bytes(); r.size <= r.limit-r.limit/8 {
-			return
-		}
-	}
 }

@@ -11,10 +11,9 @@ import (
 	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/internal/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// streamLog implements projection.Log with the client.
+// streamLog implements the reads of projection.Log with the client.
 type streamLog struct {
 	c     *client.Client
 	addr  string
@@ -81,22 +80,4 @@ func updateOf(r *client.SequencedRecord) kv.Update {
 		headers = projection.AppendHeader(headers, h.Name, h.Value)
 	}
 	return kv.Update{Key: rowcodec.AsString(headers), Value: r.Body, Version: kv.Revision(r.SeqNum + 1), UnixNano: r.Timestamp * 1e6, Op: kv.OpPut}
-}
-
-func (l *streamLog) Append(ctx context.Context, match uint64, id string, bodies [][]byte) (protocol.DecideAnswer, uint64, error) {
-	records := client.Bodies(bodies...)
-	records[0].Headers = []client.Header{{Name: projection.DecisionHeader, Value: []byte(id)}}
-	_, err := l.c.AppendMatch(ctx, l.addr, match, records...)
-	missed, _ := errors.AsType[*client.SequenceError](err)
-	switch {
-	case err == nil:
-		return protocol.DecideAppended, 0, nil
-	case errors.Is(err, client.ErrOutcomeUnknown):
-		return protocol.DecideUnknown, 0, err
-	case missed != nil:
-		return protocol.DecideMissed, missed.Tail.SeqNum, err
-	case errors.Is(err, client.ErrUnavailable):
-		return protocol.DecideUnavailable, 0, err
-	}
-	return protocol.DecideRefused, 0, err
 }

@@ -34,7 +34,7 @@ func New[E proto.Message](c *client.Client, addr string) *Stream[E] {
 }
 
 // Log returns the stream as the source of a projection. It is for generated code.
-func (s *Stream[E]) Log() fold.StreamLog { return &s.log }
+func (s *Stream[E]) Log() fold.StreamLog { return &projectionLog{streamLog: s.log} }
 
 // Info returns the stream's creation time, retention and bounds, as the Live option of package rounds needs them.
 func (s *Stream[E]) Info(ctx context.Context) (kv.LogInfo, error) { return s.log.Info(ctx) }

@@ -127,24 +127,54 @@ func TestRecreatedStreamStopsARunningProjection(t *testing.T) {
 	}
 }
 
-// lossy is an HTTP/1.1 client that loses every other reply to an append.
-type lossy struct{ appends atomic.Int64 }
+// lossy is an HTTP client that loses every other reply to an append, of a session or, without sessions, of a call.
+type lossy struct {
+	sessions bool
+	appends  atomic.Int64
+	h2       http.Transport
+}
 
 func (l *lossy) Do(r *http.Request) (*http.Response, error) {
-	resp, err := http.DefaultClient.Do(r)
+	session := strings.HasSuffix(r.URL.Path, "/AppendSession")
+	if session && !l.sessions {
+		return nil, errors.Join(errors.New("no sessions"), r.Body.Close())
+	}
+	resp, err := l.h2.RoundTrip(r)
+	if err == nil && session {
+		resp.Body = &lossyBody{ReadCloser: resp.Body, link: l}
+	}
 	if err == nil && strings.HasSuffix(r.URL.Path, "/Append") && l.appends.Add(1)%2 == 0 {
 		return nil, errors.Join(io.ErrUnexpectedEOF, resp.Body.Close())
 	}
 	return resp, err
 }
 
+type lossyBody struct {
+	io.ReadCloser
+	link     *lossy
+	messages int
+}
+
+func (b *lossyBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if len(p) == 5 { // the head of a message; the first opens the session
+		if b.messages++; b.messages > 1 && b.link.appends.Add(1)%2 == 0 {
+			return 0, io.ErrUnexpectedEOF
+		}
+	}
+	return n, err
+}
+
 func TestRacingDecisionsKeepALimit(t *testing.T) {
 	const limit = 60
-	w, full, link := newWorld(t), errors.New("full"), new(lossy)
+	w, full := newWorld(t), errors.New("full")
 	var made atomic.Uint64
 	start := make(chan struct{})
 	var wg sync.WaitGroup
-	for _, c := range []*client.Client{must(client.New(w.url, client.WithHTTPClient(link))), w.c, w.c} {
+	for _, link := range []*lossy{{}, {sessions: true}, {sessions: true}} {
+		link.h2.Protocols = new(http.Protocols)
+		link.h2.Protocols.SetUnencryptedHTTP2(true)
+		c := must(client.New(w.url, client.WithHTTPClient(link)))
 		p := w.project(tf.NewHitsStream(c, addr), t.TempDir(), 1)
 		hit := func() bool {
 			_, err := p.Decide(w.ctx, func(v tf.HitsView) ([]*pb.Hit, error) {
@@ -160,7 +190,10 @@ func TestRacingDecisionsKeepALimit(t *testing.T) {
 			}
 			return err == nil
 		}
-		for link.appends.Load() < 2 && hit() {
+		for link.appends.Load() < 2 {
+			if !hit() {
+				t.Fatal("no reply was lost")
+			}
 		}
 		wg.Go(func() {
 			for <-start; hit(); {

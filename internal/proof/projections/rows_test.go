@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -24,7 +25,7 @@ func TestRowsDependOnNeitherBatchesNorCache(t *testing.T) {
 			for _, batch := range []int{1, 7, 0} {
 				for _, cache := range []int{1, 1500, 0} {
 					o := options("1", batch)
-					o.CacheBytes = cache
+					o.CacheBytes, o.Batch.BulkMax = cache, int(seed%2)
 					snap := must(w.live(w.TempDir(), o).Snapshot())
 					digests[must(snap.Digest(w.ctx))] = true
 					check(snap.Close())
@@ -35,6 +36,29 @@ func TestRowsDependOnNeitherBatchesNorCache(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestFarBehindCommitsSeldom loses the watch once, and fails a hook once.
+func TestFarBehindCommitsSeldom(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.fill(1, 100)
+		o, lost, hook := options("1", 5), &fault{n: 42}, &fault{n: 1}
+		fail := func(f *fault) error {
+			if f.strikes("") {
+				return errFault
+			}
+			return nil
+		}
+		w.call = func() error { return fail(lost) }
+		var commits []int
+		o.Batch.BulkMax, o.OnApplied = 10, func(a fold.Applied) { commits = append(commits, a.Updates) }
+		o.Tables = []fold.TableConfig{fold.ForTable(tf.CounterDesc, tf.WithCounterHooks(tf.CounterHookFuncs{
+			Apply: func(context.Context, []tf.CounterEvent) error { return fail(hook) },
+		}))}
+		if w.live(w.TempDir(), o); !slices.Equal(commits, []int{40, 60}) {
+			w.Errorf("commits of %v records", commits)
+		}
+	})
 }
 
 func TestFailingApplyStops(t *testing.T) {

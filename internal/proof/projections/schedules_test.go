@@ -1,6 +1,7 @@
 package projections
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -63,6 +64,12 @@ var stories = map[string]func(w *world, dir string) fold.ProjectionOptions{
 		w.fill(1, 20)
 		return options("1", 3)
 	},
+	"far behind": func(w *world, _ string) fold.ProjectionOptions { // its flushes are extended
+		w.fill(7, 30)
+		o := options("1", 2)
+		o.Batch.BulkMax, o.CacheBytes = 4, 900
+		return o
+	},
 	"new version": func(w *world, dir string) fold.ProjectionOptions {
 		w.fill(2, 16)
 		check(w.live(dir, options("1", 0)).Close())
@@ -115,7 +122,7 @@ func (w *world) play(from string, o fold.ProjectionOptions, f *fault, then strin
 		return nil
 	}
 	var calls atomic.Uint64
-	o.CacheBytes = 400
+	o.CacheBytes = cmp.Or(o.CacheBytes, 400)
 	for life, version := range []string{o.Version, then} {
 		var running atomic.Pointer[tf.TallyProjection]
 		s := &faultyStore{Store: w.open(dir), fault: f, committed: func() {
@@ -150,7 +157,7 @@ func (w *world) play(from string, o fold.ProjectionOptions, f *fault, then strin
 		}
 		check(p.Close())
 	}
-	if most := w.tail() + uint64(o.Batch.Max); then == o.Version && calls.Load() > most {
+	if most := w.tail() + uint64(o.Batch.Max); then == o.Version && o.Batch.BulkMax == 0 && calls.Load() > most {
 		w.Errorf("apply was called %d times, want at most %d: more than one batch was repeated", calls.Load(), most)
 	}
 	if w.Failed() {

@@ -66,6 +66,8 @@ func inWorld(t *testing.T, f func(*world)) {
 
 func (w *world) Name() string { return "nova://test/tally" }
 
+func (w *world) Close() {}
+
 func (w *world) Codec() (*rowcodec.Stream, error) {
 	return rowcodec.CompileStream(new(pb.Change).ProtoReflect().Type())
 }

@@ -32,6 +32,7 @@ const (
 type pjState struct {
 	coins          uint8  // in the account at the start
 	stream, rows   string // the rows are the records that have had an effect
+	derived        string // the records of the flush in progress that apply has run for
 	cursor, read   uint8
 	p              process
 	others, faults uint8 // that are left
@@ -46,14 +47,14 @@ type pjState struct {
 type pjVerb string
 
 var pjVerbs = []pjVerb{
-	"start", "open", "receive", "apply", "commit", "timer", "other withdraws", "other appends", "decide", "send", "read back", "arrive",
+	"start", "open", "receive", "apply", "extend", "commit", "timer", "other withdraws", "other appends", "decide", "send", "read back", "arrive",
 	"!crash", "!lose watch", "!repeat record", "!fail commit", "!lose reply", "!unavailable", "!fenced",
 }
 
 type pjForge struct {
-	cursorFirst, rowsFirst, anyRecord, noMatch, keepsDecision bool
-	doubt                                                     func(protocol.DecideAnswer) bool
-	readBack                                                  func(exists, own *bool)
+	cursorFirst, rowsFirst, anyRecord, dropsExtended, noMatch, keepsDecision bool
+	doubt                                                                    func(protocol.DecideAnswer) bool
+	readBack                                                                 func(exists, own *bool)
 }
 
 // Properties of a projection.
@@ -74,7 +75,7 @@ func pjModel(forge pjForge) modelcheck.Model[pjState, pjVerb] {
 		Actions: func(_ pjState, out []pjVerb) []pjVerb { return append(out, pjVerbs...) },
 		Encode: func(s pjState, out []byte) []byte {
 			out = append(out, s.coins, s.cursor, s.read, s.others, s.faults, byte(s.phase), s.at, s.wanted, byte(s.answer), flags(s.inDoubt), s.inFlight)
-			return s.p.appendState(append(out, s.stream+"|"+s.rows+"|"...))
+			return s.p.appendState(append(out, s.stream+"|"+s.rows+"|"+s.derived+"|"...))
 		},
 		Properties: []modelcheck.Property[pjState]{
 			modelcheck.Always(pjRowsOnce, func(s pjState) bool { return s.rows == s.stream[:s.cursor] }),
@@ -106,10 +107,11 @@ func (w pjForge) follow(s *pjState, v pjVerb) bool {
 	p := &s.p
 	switch {
 	case v == "start" && !p.up():
-		p.start(machine.Config{HasStore: true, MaxUpdates: 2, MaxBytes: 1, BulkUpdates: 9, MaxFailures: 3}, kv.CursorAt(uint64(s.cursor)), kv.PendingAudit{})
+		s.derived = ""
+		p.start(machine.Config{HasStore: true, MaxUpdates: 2, MaxBytes: 1, BulkUpdates: 2, Extends: true, MaxFailures: 3}, kv.CursorAt(uint64(s.cursor)), kv.PendingAudit{})
 	case v == "open" && p.has(askedOpen):
 		s.read = uint8(p.opening.After.Revision())
-		p.step(machine.Opened{Head: uint64(len(s.stream))})
+		p.step(machine.Opened{Head: uint64(len(s.stream)), Backlog: uint64(len(s.stream) - int(s.read))})
 	case p.has(askedReceive) && (v == "receive" && int(s.read) < len(s.stream) || v == "!repeat record" && s.read > 0):
 		if v == "receive" {
 			s.read++
@@ -117,14 +119,8 @@ func (w pjForge) follow(s *pjState, v pjVerb) bool {
 		p.step(machine.Received{Batch: batchOf(changeOf(0, s.read, false)).received()})
 	case v == "!lose watch" && p.has(askedReceive):
 		p.step(machine.WatchEnded{Err: errWatch})
-	case v == "apply" && p.has(askedHooks):
-		var done machine.HooksDone
-		for i, c := range p.changes() {
-			if !protocol.RecordIsNext(uint64(s.cursor)+uint64(i), uint64(c.rev())) && !w.anyRecord {
-				done = machine.HooksDone{Err: errFlush, Fatal: true}
-			}
-		}
-		p.step(done)
+	case p.has(askedHooks) && (v == "apply" || v == "extend" && p.flush.MayExtend):
+		w.derive(s, v == "extend")
 	case v == "commit" && p.has(askedStore):
 		s.commit(true, true)
 		p.step(machine.StoreDone{})
@@ -147,11 +143,25 @@ func (w pjForge) follow(s *pjState, v pjVerb) bool {
 	return true
 }
 
-func (s *pjState) commit(rows, cursor bool) {
+func (w pjForge) derive(s *pjState, extend bool) {
 	for _, c := range s.p.changes() {
-		if rows {
-			s.rows += s.stream[c.rev()-1 : c.rev()]
+		if !protocol.RecordIsNext(uint64(s.cursor)+uint64(len(s.derived)), uint64(c.rev())) && !w.anyRecord {
+			s.p.step(machine.HooksDone{Err: errFlush, Fatal: true})
+			return
 		}
+		s.derived += s.stream[c.rev()-1 : c.rev()]
+	}
+	if extend {
+		if s.p.committed(len(s.p.flush.Batches)); w.dropsExtended {
+			s.derived = ""
+		}
+	}
+	s.p.step(machine.HooksDone{Extend: extend})
+}
+
+func (s *pjState) commit(rows, cursor bool) {
+	if rows {
+		s.rows, s.derived = s.rows+s.derived, ""
 	}
 	if cursor {
 		s.cursor = uint8(s.p.flush.Cursor.Revision())
@@ -232,6 +242,7 @@ func projectionMutations() (all []modelcheck.Mutation) {
 	add("the cursor is committed before the rows", pjRowsOnce, pjForge{cursorFirst: true})
 	add("the rows are committed before the cursor", pjRowsOnce, pjForge{rowsFirst: true})
 	add("any record is taken for the next", pjRowsOnce, pjForge{anyRecord: true})
+	add("an extended flush drops its rows", pjRowsOnce, pjForge{dropsExtended: true})
 	add("the append has no match", pjCovered, pjForge{noMatch: true})
 	add("a decision is sent again although its rows changed", pjCovered, pjForge{keepsDecision: true})
 	add("the read-back is skipped", pjOnce, pjForge{doubt: func(protocol.DecideAnswer) bool { return false }}, pjTruthful)

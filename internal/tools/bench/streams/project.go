@@ -42,9 +42,10 @@ var projectPart = part{"project", []string{"hits-fill"}, []string{"hits-read", "
 	b.ratio("project/peak-mb", b.median("project", func(r result) float64 { return r.PeakMB }), 0, true)
 }}
 
-var decidePart = part{"decide", nil, []string{"append-match", "decide", "decide-8"}, func(b *bench) {
+var decidePart = part{"decide", nil, []string{"append-match", "producer-match", "decide", "decide-8"}, func(b *bench) {
 	p50 := func(r result) float64 { return r.P50 }
 	b.ratio("decide/match", b.pairs("decide", "append-match", p50), 1.3, true)
+	b.ratio("decide/producer", b.pairs("decide", "producer-match", p50), 0, true)
 	b.ratio("decide-8/p50-us", b.median("decide-8", p50), 0, true)
 	b.ratio("decide-8/p99-us", b.median("decide-8", func(r result) float64 { return r.P99 }), 0, true)
 	b.ratio("decide-8/least-share", b.median("decide-8", func(r result) float64 { return r.Share }), 0, false)
@@ -186,6 +187,20 @@ func (s *side) appendMatch(ctx context.Context) (result, error) {
 		next++
 		return err
 	})
+}
+
+func (s *side) producerMatch(ctx context.Context) (result, error) {
+	p, err := s.c.OpenStream(ctx, s.addr)
+	if err != nil {
+		return result{}, err
+	}
+	next := uint64(0)
+	r, err := s.each(func() error {
+		_, err := p.AppendMatch(ctx, next, client.Record{Body: body})
+		next++
+		return err
+	})
+	return r, errors.Join(err, closeProducer(ctx, p))
 }
 
 // decideHit reads a counter and appends a hit on it.

@@ -46,9 +46,10 @@ var roles = map[string]func(*side, context.Context) (result, error){
 	"crowd-one-shot": (*side).crowdOneShot,
 	"crowd-fence":    (*side).crowdFence,
 
-	"append-match": (*side).appendMatch,
-	"decide":       (*side).decide,
-	"decide-8":     (*side).decideRacing,
+	"append-match":   (*side).appendMatch,
+	"producer-match": (*side).producerMatch,
+	"decide":         (*side).decide,
+	"decide-8":       (*side).decideRacing,
 }
 
 // roleOf is what a child does, and the stream that it reads if it has none of its own.

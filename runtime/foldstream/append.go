@@ -1,0 +1,80 @@
+package foldstream
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/projection"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+// replyTimeout bounds the wait for a producer, which would otherwise resend for as long as the server is down.
+const replyTimeout = 30 * time.Second
+
+// projectionLog is the stream of one projection. Its decisions go through a producer, which takes half as long as a
+// call of its own.
+type projectionLog struct {
+	streamLog
+	mu         sync.Mutex
+	producer   *client.Producer // opened by the first decision
+	noProducer bool             // after Close, or without HTTP/2
+}
+
+func (l *projectionLog) Append(ctx context.Context, match uint64, id string, bodies [][]byte) (protocol.DecideAnswer, uint64, error) {
+	records := client.Bodies(bodies...)
+	records[0].Headers = []client.Header{{Name: projection.DecisionHeader, Value: []byte(id)}}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.producer == nil && !l.noProducer {
+		var err error
+		l.producer, err = l.c.OpenStream(ctx, l.addr)
+		l.noProducer = errors.Is(err, client.ErrNeedsHTTP2)
+	}
+	if l.producer != nil && ctx.Err() == nil {
+		ctx, cancel := context.WithTimeout(ctx, replyTimeout)
+		defer cancel()
+		answer, tail, err := answerOf(l.producer.AppendMatch(ctx, match, records...))
+		if answer == protocol.DecideAppended || answer == protocol.DecideMissed {
+			return answer, tail, err
+		}
+		if l.closeProducer(); answer == protocol.DecideUnknown {
+			return answer, tail, err
+		}
+		// Nothing was written, but the reason may be an old one, such as an earlier fence.
+	}
+	return answerOf(l.c.AppendMatch(ctx, l.addr, match, records...))
+}
+
+func answerOf(_ *client.AppendResult, err error) (_ protocol.DecideAnswer, tail uint64, _ error) {
+	missed, _ := errors.AsType[*client.SequenceError](err)
+	fenced, _ := errors.AsType[*client.FenceError](err)
+	switch {
+	case err == nil:
+		return protocol.DecideAppended, 0, nil
+	case errors.Is(err, client.ErrOutcomeUnknown), missed != nil && missed.Resent, fenced != nil && fenced.Resent:
+		return protocol.DecideUnknown, 0, err
+	case missed != nil:
+		return protocol.DecideMissed, missed.Tail.SeqNum, err
+	case errors.Is(err, client.ErrUnavailable):
+		return protocol.DecideUnavailable, 0, err
+	}
+	return protocol.DecideRefused, 0, err
+}
+
+func (l *projectionLog) closeProducer() {
+	now, cancel := context.WithCancel(context.Background())
+	cancel()
+	_ = l.producer.Close(now) // nobody waits for its results
+	l.producer = nil
+}
+
+func (l *projectionLog) Close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.noProducer = true; l.producer != nil {
+		l.closeProducer()
+	}
+}

@@ -49,7 +49,7 @@ func (f *Fold) Replay(ctx context.Context) (*ReplayReport, error) {
 			r.Keys = append(r.Keys, key)
 		}
 	}
-	err = f.rebuilder.Replay(ctx, snap, differs, func(again store.Getter, from uint64) error {
+	err = f.rebuilder.Replay(ctx, f.running, snap, differs, func(again store.Getter, from uint64) error {
 		stored, err1 := DigestOf(ctx, snap)
 		replayed, err2 := DigestOf(ctx, again)
 		r.From, r.Stored, r.Replayed = from, stored.String(), replayed.String()

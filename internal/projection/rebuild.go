@@ -140,7 +140,7 @@ func (r *Rebuilder) build(ctx context.Context, q repair.Request, report *repair.
 	report.First, report.Last = info.First, info.Last
 	switch {
 	case logChanged(err) && !r.Options.AdoptNewLog && !q.Cursor.IsNone():
-		return r.refuse(info, err, "reads still serve the local rows; to replace them with those of the stream as it is now, start once with Repair.AdoptNewLog")
+		return r.refuse(info, err, "reads still serve the local rows; to follow the stream as it is now, restart with an empty store directory, or once with Repair.AdoptNewLog")
 	case err != nil && !lostTrack(err):
 		return err
 	}

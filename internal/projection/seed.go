@@ -115,8 +115,8 @@ func (r *Rebuilder) restore(ctx context.Context, a *area, m repair.Manifest) (wh
 }
 
 // Replay computes the rows of a snapshot again in an empty area. It calls differs with each NATS key whose rows are not
-// equal, then done with the new rows and the cursor at which it began.
-func (r *Rebuilder) Replay(ctx context.Context, snap store.Snapshot, differs func(key string), done func(g store.Getter, from uint64) error) (err error) {
+// equal, then done with the new rows and the cursor at which it began. It clears the area unless running is done.
+func (r *Rebuilder) Replay(ctx, running context.Context, snap store.Snapshot, differs func(key string), done func(g store.Getter, from uint64) error) (err error) {
 	if !r.replaying.TryLock() {
 		return errors.New("another replay is running")
 	}
@@ -132,7 +132,7 @@ func (r *Rebuilder) Replay(ctx context.Context, snap store.Snapshot, differs fun
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, a.clear(context.WithoutCancel(ctx))) }()
+	defer func() { err = errors.Join(err, a.clear(running)) }()
 	if _, err := r.seed(ctx, a, info, until); err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ const DefaultApplyCacheBytes = 32 << 20
 type ProjectionOptions struct {
 	// Options are those of a fold, except that Bucket and Scope must be unset. Batch limits count records. Repair.Source
 	// supplies artifacts if the stream is trimmed, or under RepairRestore for every rebuild. Events.Rebuild also reports the
-	// records of a rebuild, with an empty Table.
+	// records of a rebuild, with an empty Table. Mass deletes are reported only if MassDeleteAt is set.
 	Options
 	// Version names what apply computes. Change it whenever apply would compute other rows from existing records, such as
 	// for a new table. Rows of another version are served unchanged while new ones are built beside them.
@@ -76,6 +76,7 @@ type ProjectionBuilder struct {
 
 // NewProjectionBuilder returns a builder, whose errors Project reports. It is for generated code.
 func NewProjectionBuilder(log StreamLog, s Store, o ProjectionOptions) *ProjectionBuilder {
+	o.MassDeleteAt = cmp.Or(o.MassDeleteAt, 1<<63) // its deletes lose nothing: the stream has the records
 	b := &ProjectionBuilder{log: log, o: o}
 	b.codec, b.err = log.Codec()
 	if b.err = cmp.Or(b.err, o.Validate()); b.err == nil {

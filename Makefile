@@ -51,6 +51,10 @@ protoc: ## Generate a user's workspace with an installed protoc (32 or newer), c
 	@command -v "$${PROTOC:-protoc}" >/dev/null || { echo "protoc is not installed; PROTOC can say where it is" >&2; exit 1; }
 	$(GO) test -tags protoc -count 1 -run '^TestProtoc$$' ./cmd/protoc-gen-fold
 
+.PHONY: monitoring
+monitoring: ## Check the metrics, alerts, board and a fold's page (needs prometheus, promtool and chromium); SCREENSHOTS=/dir
+	$(GO) test -tags monitoring -count 1 -timeout $(TIMEOUT) ./internal/proof/monitoring
+
 .PHONY: testtools
 testtools: ## Compile the programs that tests run, so that no test waits for it
 	$(GO) run ./internal/natstest/cmd/servers

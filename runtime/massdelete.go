@@ -3,6 +3,8 @@ package fold
 import (
 	"slices"
 	"time"
+
+	"github.com/typedfold/fold/runtime/kv"
 )
 
 // DefaultMassDeleteAt is the default of Options.MassDeleteAt.
@@ -14,9 +16,10 @@ type MassDelete struct {
 	Since   time.Time `json:"since"`
 	Last    time.Time `json:"last"`
 	Removed uint64    `json:"removed"`
-	// FirstRevision is the revision of the first delete, so an artifact with a lower cursor predates them all. It is 0
-	// if a repair made the deletes.
-	FirstRevision uint64 `json:"first_revision,string"`
+	// FirstRevision is the revision of the first delete, so an artifact with a lower cursor predates them all. FirstWritten
+	// is its time on the server. Both are zero if a repair made the deletes.
+	FirstRevision uint64    `json:"first_revision,string"`
+	FirstWritten  time.Time `json:"first_written,omitzero"`
 }
 
 // massDeleteLimit returns how many deletes in a minute are a mass delete, given the rows that are left (-1 if unknown).
@@ -35,10 +38,14 @@ type deleteWindow struct {
 	grown      bool
 }
 
-func (w *deleteWindow) add(now time.Time, n, firstRevision, limit uint64) {
+func (w *deleteWindow) add(now time.Time, first *kv.Update, n, limit uint64) {
 	w.slots = slices.DeleteFunc(w.slots, func(s MassDelete) bool { return now.Sub(s.Last) > time.Minute })
 	if len(w.slots) == 0 || now.Sub(w.slots[len(w.slots)-1].Since) >= 10*time.Second {
-		w.slots = append(w.slots, MassDelete{Since: now, FirstRevision: firstRevision})
+		slot := MassDelete{Since: now, FirstRevision: first.Version.Seq()}
+		if first.UnixNano > 0 {
+			slot.FirstWritten = time.Unix(0, first.UnixNano)
+		}
+		w.slots = append(w.slots, slot)
 	}
 	last := &w.slots[len(w.slots)-1]
 	last.Last, last.Removed = now, last.Removed+n

@@ -174,7 +174,8 @@ func (s *sinkStats) count(b *follower.Batch, tables []*table) {
 func (s *sinkStats) countEvents(b *follower.Batch, t *table) {
 	stats, events := &s.tables[t.position], t.partOf(b).events
 	stats.updates += uint64(len(events))
-	var removed, first uint64
+	var removed uint64
+	var first *kv.Update
 	for i := range events {
 		if !events[i].op.Removes() {
 			continue
@@ -183,14 +184,14 @@ func (s *sinkStats) countEvents(b *follower.Batch, t *table) {
 		if rev := u.Version.Seq(); u.Rejected {
 			stats.updates-- // counted with the rejections
 		} else if rev == 0 || rev > s.listedTo {
-			if removed++; first == 0 {
-				first = rev
+			if removed++; first == nil {
+				first = u
 			}
 		}
 	}
 	if removed > 0 {
 		stats.removed += removed
-		stats.deletes.add(time.Now(), removed, first, massDeleteLimit(s.massDeleteAt, t.count.shown.Load()))
+		stats.deletes.add(time.Now(), first, removed, massDeleteLimit(s.massDeleteAt, t.count.shown.Load()))
 	}
 }
 

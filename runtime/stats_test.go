@@ -138,7 +138,7 @@ func TestMassDelete(t *testing.T) {
 			}
 			tb.caughtUp(t, log)
 			d := tb.f.Status().Tables[0].MassDelete
-			if (d != nil) != c.mass || c.mass && (d.Removed != uint64(c.deletes) || d.FirstRevision != uint64(c.rows+1)) {
+			if (d != nil) != c.mass || c.mass && (d.Removed != uint64(c.deletes) || d.FirstRevision != uint64(c.rows+1) || d.FirstWritten.Unix() != d.Since.Unix()) {
 				t.Fatalf("mass delete: %+v", d)
 			}
 			if c.mass && c.pause == 0 {

@@ -50,6 +50,8 @@ type Status struct {
 	LastApply time.Time `json:"last_apply,omitzero"`
 	// Resumed is true if the store had a cursor at Start.
 	Resumed bool `json:"resumed"`
+	// Closed is true once Close has made reads fail.
+	Closed bool `json:"closed,omitempty"`
 	// BehindSince is when the oldest revision that is not applied yet became known, or zero if there is none. It says
 	// nothing about writes that were made while WatchUp is false.
 	BehindSince time.Time `json:"behind_since,omitzero"`
@@ -130,7 +132,8 @@ func (f *Fold) Status() Status {
 		Pending: v.Pending, Hydrated: v.Hydrated, LastApply: v.LastApply, Failures: v.Failures, Repair: v.Repair, Audit: v.Audit,
 		Store: StoreStatus{Backend: info.Backend, Format: info.Format, Path: info.Path, DiskBytes: stats.DiskBytes, MemoryBytes: stats.MemoryBytes},
 	}
-	s.Resumed, s.Store.FreeBytes, s.Store.TotalBytes = f.resumed, free, total
+	s.Resumed, s.Closed = f.resumed, f.shut.Load()
+	s.Store.FreeBytes, s.Store.TotalBytes = free, total
 	s.BehindSince, s.WatchUp = v.BehindSince, v.Phase == machine.PhaseWatching
 	if c := f.sink.timers.Busy(); c.Kind != "" {
 		s.Busy = &Stuck{Part: StuckPart(c.Kind), Table: c.Table, Since: c.Since}

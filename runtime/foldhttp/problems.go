@@ -3,6 +3,7 @@ package foldhttp
 import (
 	"cmp"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -75,14 +76,26 @@ func (p *problems) ofProgress(f *FoldReport, now time.Time) {
 	}
 }
 
+// shellWord returns the absolute path as one word of a shell command.
+func shellWord(path string) string {
+	if abs, err := filepath.Abs(path); err == nil {
+		path = abs
+	}
+	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+}
+
 func (p *problems) ofData(f *FoldReport, now time.Time) {
 	for _, t := range f.Tables {
 		if d := t.MassDelete; d != nil && now.Sub(d.Last) < recent {
-			p.add("FoldMassDelete", "if that was a mistake, fold put-back restores them from an earlier artifact or store",
-				"%d keys of table %s deleted since %s", d.Removed, t.Name, d.Since.UTC().Format(time.RFC3339))
+			hint := "to undo it from an earlier artifact or store: fold put-back BACKUP"
+			if !d.FirstWritten.IsZero() {
+				hint += " --deleted-since " + d.FirstWritten.UTC().Format(time.RFC3339)
+			}
+			p.add("FoldMassDelete", hint, "%d keys of table %s deleted since %s", d.Removed, t.Name, d.Since.UTC().Format(time.RFC3339))
 		}
 		if t.RejectedKeys > 0 {
-			p.add("FoldRejected", "write a valid value to each key, or delete it", "rejected keys in table %s: %d", t.Name, t.RejectedKeys)
+			p.add("FoldRejected", "write valid values or delete the keys; to see them: fold rows --rejected "+shellWord(f.Store.Path),
+				"rejected keys in table %s: %d", t.Name, t.RejectedKeys)
 		}
 	}
 	if f.LastUnmatched != "" && now.Sub(f.LastUnmatchedAt) < recent {

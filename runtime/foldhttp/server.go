@@ -38,10 +38,10 @@ type Options struct {
 	Logger *slog.Logger
 }
 
-// StaleOK is a readiness rule that accepts a fold with data to serve, however old: one that has caught up once, or that
+// StaleOK is a readiness rule that accepts an open fold with data to serve, however old: one that has caught up once, or that
 // started from a store with a cursor.
 func StaleOK(s fold.Status) error {
-	if s.Hydrated || s.Resumed {
+	if (s.Hydrated || s.Resumed) && !s.Closed {
 		return nil
 	}
 	return s.Ready()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -146,6 +147,8 @@ func TestSchedulerTellsOfRisk(t *testing.T) {
 		n := newNode(t, kvtest.Limits{MaxAge: 8 * time.Hour})
 		n.write("a")
 		n.follow()
+		var log strings.Builder
+		n.round.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		s := schedule(n, SchedulerOptions{Most: 24 * time.Hour})
 		time.Sleep(time.Minute)
 		synctest.Wait()
@@ -166,6 +169,9 @@ func TestSchedulerTellsOfRisk(t *testing.T) {
 		s.close()
 		if impossible.IsZero() || len(s.risks) == 0 {
 			t.Fatalf("impossible at %v, %d risks", impossible, len(s.risks))
+		}
+		if !strings.Contains(log.String(), "fold: export too old") {
+			t.Errorf("no warning in %s", &log)
 		}
 		first := s.risks[0]
 		ahead := impossible.Sub(first.ImpossibleAt)

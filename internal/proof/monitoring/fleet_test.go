@@ -1,0 +1,219 @@
+package monitoring
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/typedfold/fold/client"
+	foldtestv1 "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1"
+	ft "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/natstest"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/artifact/objects"
+	"github.com/typedfold/fold/runtime/artifact/objects/mem"
+	"github.com/typedfold/fold/runtime/artifact/rounds"
+	"github.com/typedfold/fold/runtime/artifact/transport"
+	"github.com/typedfold/fold/runtime/foldhttp"
+	"github.com/typedfold/fold/runtime/foldprom"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+	"github.com/typedfold/fold/runtime/lease"
+	"github.com/typedfold/fold/runtime/store/pebblestore"
+	"github.com/typedfold/fold/server"
+	"github.com/typedfold/fold/server/novametrics"
+)
+
+const (
+	root   = "../../../"
+	bound  = 3 * time.Minute
+	markup = `<img/src=x/onerror=alert(1)></td><script>alert("key")</script>`
+)
+
+var quiet = slog.New(slog.DiscardHandler)
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func eventually(t testing.TB, what string, done func() bool) {
+	t.Helper()
+	for tick, end := time.Tick(20*time.Millisecond), time.Now().Add(bound); !done(); <-tick {
+		if time.Now().After(end) {
+			t.Fatal("timed out waiting for " + what)
+		}
+	}
+}
+
+func fetch(t testing.TB, url string) string {
+	t.Helper()
+	resp, err := (&http.Client{Timeout: bound}).Get(url)
+	check(t, err)
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	check(t, err)
+	return string(body)
+}
+
+// node is a fold of two tables, with a simulated bucket of its own.
+type node struct {
+	*fold.Fold
+	log *kvtest.Log
+}
+
+func startNode(t testing.TB, limits kvtest.Limits, o fold.Options, hook func() error) node {
+	t.Helper()
+	log := kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: limits})
+	s, err := pebblestore.Open(t.TempDir(), pebblestore.Options{Durability: pebblestore.None, Logger: quiet})
+	check(t, err)
+	o.Logger = quiet
+	b := fold.NewBuilder(log, s, o)
+	var hooks ft.RouteHookFuncs
+	if hook != nil {
+		hooks.Apply = func(context.Context, []ft.RouteEvent) error { return hook() }
+	}
+	_, err = ft.RegisterRoute(b, fold.Resident(), ft.WithRouteHooks(hooks))
+	check(t, err)
+	_, err = ft.RegisterSettings(b)
+	check(t, err)
+	f, err := b.Start(t.Context())
+	check(t, err)
+	t.Cleanup(func() { _ = f.Close() })
+	eventually(t, "hydration", func() bool { return f.Status().Hydrated })
+	return node{f, log}
+}
+
+func (n node) put(t testing.TB, routes int) {
+	t.Helper()
+	for i := range routes {
+		_, err := ft.NewRouteWriter(n.log).Put(t.Context(), &foldtestv1.Route{Tenant: "t", Domain: fmt.Sprint(i)})
+		check(t, err)
+	}
+}
+
+func (n node) catchUp(t testing.TB) {
+	t.Helper()
+	eventually(t, "the last revision", func() bool { return n.Status().Applied == n.log.Bounds().Last })
+}
+
+// export publishes an artifact, on a schedule that is too slow for an hour's retention.
+func (n node) export(t *testing.T) *rounds.Scheduler {
+	store, err := mem.Open(objects.Options{})
+	check(t, err)
+	tr, err := transport.New(transport.Options{Store: store, Key: "test"})
+	check(t, err)
+	l, err := lease.New(lease.Options{Bucket: kvtest.NewLog(kvtest.Options{}), Key: "test", Holder: "a"})
+	check(t, err)
+	live := func(ctx context.Context) (kv.LogInfo, error) {
+		info, err := n.log.Info(ctx)
+		info.Retention.MaxAge = time.Hour // the simulated bucket does not report it
+		return info, err
+	}
+	s, err := rounds.NewScheduler(rounds.SchedulerOptions{Round: &rounds.Round{
+		Lease: l, TTL: time.Hour, Export: n.Export, Transport: tr, Scratch: t.TempDir(), Live: live, Logger: quiet,
+	}})
+	check(t, err)
+	done := make(chan error)
+	go func() { done <- s.Run(t.Context()) }()
+	t.Cleanup(func() { <-done })
+	eventually(t, "an export", func() bool { return s.Status().Outlook.HasNewest })
+	return s
+}
+
+func startNova(t *testing.T) prometheus.Gatherer {
+	ctx, cancel := context.WithTimeout(context.Background(), 3*bound)
+	t.Cleanup(cancel)
+	m, registry := novametrics.New(), prometheus.NewPedanticRegistry()
+	check(t, registry.Register(m))
+	s, err := server.Open(ctx, server.Config{URL: natstest.New(t).URL()}, server.Options{Events: m.Events(), Logger: quiet})
+	check(t, err)
+	t.Cleanup(func() { _ = s.Shutdown(ctx) })
+	m.Watch(s)
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	check(t, err)
+	go func() { _ = s.Serve(l) }()
+	c, err := client.New("http://" + l.Addr().String())
+	check(t, err)
+	check(t, c.CreateStream(ctx, "nova://demo/events", client.StreamConfig{Memory: true}))
+	_, err = c.Append(ctx, "nova://demo/events", client.Bodies([]byte("a"))...)
+	check(t, err)
+	return registry
+}
+
+// incidents are the alerts that each fold of startFleet deserves.
+var incidents = map[string][]string{
+	"healthy":   nil,
+	"stuck":     {"FoldHookStuck"},
+	"failing":   {"FoldFlushFailing"},
+	"recreated": {"FoldStopped"},
+	"misused":   {"FoldMassDelete", "FoldRejected", "FoldUnmatched", "FoldExportOld"},
+}
+
+// startFleet serves five folds and nova's metrics, and waits until the incidents show.
+func startFleet(t *testing.T) (*httptest.Server, map[string]node) {
+	untilEnd := func(err error) error {
+		if t.Context().Err() != nil {
+			return nil
+		}
+		return err
+	}
+	sealed := kvtest.Limits{Sealed: true}
+	nodes := map[string]node{
+		"healthy":   startNode(t, sealed, fold.Options{}, nil),
+		"stuck":     startNode(t, sealed, fold.Options{StuckAfter: time.Second}, func() error { <-t.Context().Done(); return nil }),
+		"failing":   startNode(t, sealed, fold.Options{KeepRetrying: true}, func() error { return untilEnd(errors.New("reload failed: " + markup)) }),
+		"recreated": startNode(t, sealed, fold.Options{}, nil),
+		"misused":   startNode(t, kvtest.Limits{MaxAge: time.Hour}, fold.Options{}, nil),
+	}
+	h := foldhttp.New(foldhttp.Options{Gatherer: startNova(t)})
+	for name, n := range nodes {
+		h.Add(foldprom.Target{Fold: n.Fold, Name: name})
+		n.put(t, 200)
+	}
+	eventually(t, "the hook", func() bool { s := nodes["stuck"].Status().Stuck; return s != nil && s.Table != "" })
+	nodes["healthy"].catchUp(t)
+	nodes["recreated"].catchUp(t)
+	nodes["recreated"].log.Recreate()
+	n := nodes["misused"]
+	n.catchUp(t)
+	for i := range 150 {
+		n.log.Remove(fmt.Sprint("route.t.", i))
+	}
+	n.log.Set("route.t.199", "\xff")
+	n.log.Set("route.t."+markup, "\xff")
+	n.log.Set(markup+"\u202e.key", "x")
+	n.catchUp(t)
+	h.Add(foldprom.Target{Fold: n.Fold, Name: "misused", Exports: n.export(t)})
+	for i, f := range h.Report().Folds {
+		var last []string
+		eventually(t, fmt.Sprint(f.Name, incidents[f.Name]), func() bool {
+			var alerts []string
+			for _, p := range h.Report().Folds[i].Problems {
+				if p.Alert != "FoldDiskLow" { // depends on the machine
+					alerts = append(alerts, p.Alert)
+				}
+			}
+			if !slices.Equal(alerts, last) {
+				t.Log(f.Name, alerts)
+			}
+			last = alerts
+			return slices.Equal(alerts, incidents[f.Name])
+		})
+	}
+	s := httptest.NewServer(h)
+	t.Cleanup(s.Close)
+	return s, nodes
+}

@@ -31,7 +31,7 @@ func wantChanged(t *testing.T, tb *tables, was fold.Digest, reasons ...error) {
 		matches = matches || errors.Is(err, reason)
 	}
 	var refused *fold.RefusedError
-	if !matches || !errors.As(err, &refused) || !strings.Contains(refused.Hint(), "AdoptNewLog") {
+	if !matches || !errors.As(err, &refused) || !strings.Contains(refused.Hint(), "fold adopt-log") {
 		t.Errorf("stopped with %v", err)
 	}
 	if digestOf(t, tb) != was {

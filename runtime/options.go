@@ -105,6 +105,9 @@ type Options struct {
 	// KeepRetrying retries a batch whose hooks or commit fail for as long as they do, instead of stopping the fold after
 	// MaxFailures, so that it outlasts a full disk. ON_REJECT_HALT and a store that is corrupt, poisoned,
 	// read-only or closed still stop the fold.
+	//
+	// After a refused repair, Status and Err report the fold as stopped, but Done stays open and waits keep waiting. The
+	// fold continues after `fold adopt-log`, or when Repair.Source has a usable artifact.
 	KeepRetrying bool
 	// StuckAfter is how long a hook, validator, callback or commit may run before a warning is logged and Status reports
 	// StateStuck; default 10 s. The call is not interrupted.

@@ -272,7 +272,7 @@ func TestExplainsAnotherLog(t *testing.T) {
 	if r := w.explain(t, path); r.code != cli.ExitFailed {
 		t.Errorf("code %d", r.code)
 	} else {
-		holdsAll(t, r.out, "log replaced", "AdoptNewLog")
+		holdsAll(t, r.out, "log replaced", "fold adopt-log")
 	}
 	if x := w.explain(t, path, "--json", "--adopt-new-log").parsed(t); x.Repair.Plan != "adopt" || x.Repair.Deleted != 2 {
 		t.Errorf("%+v", x.Repair)

@@ -39,7 +39,7 @@ type Config struct {
 	ShutdownTimeout time.Duration
 	// Fatal reports whether an error of Handler.RunHooks stops the follower without a retry.
 	Fatal func(error) bool
-	// KeepRetrying lifts Limits.MaxFailures for errors that may pass.
+	// KeepRetrying lifts Limits.MaxFailures for errors that may pass, and waits after a refused repair (refusal.go).
 	KeepRetrying bool
 
 	Events   Events

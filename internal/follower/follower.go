@@ -28,12 +28,13 @@ import (
 
 // Follower follows one log. Its methods are safe for concurrent use.
 type Follower struct {
-	cfg      Config
-	repairer Repairer // nil without repairs
-	inbox    chan event
-	quit     chan struct{} // closed by Shutdown
-	quitOnce sync.Once
-	done     chan struct{} // closed when Run returns
+	cfg       Config
+	repairer  Repairer // nil without repairs
+	storePath string   // where a permit may be; "" if none applies
+	inbox     chan event
+	quit      chan struct{} // closed by Shutdown
+	quitOnce  sync.Once
+	done      chan struct{} // closed when Run returns
 
 	ctx        context.Context
 	cancel     context.CancelFunc
@@ -68,6 +69,7 @@ type event struct {
 	watermark kv.Watermark // with WatchEnded
 
 	report   *repair.Report  // of a repair or an audit that has ended
+	refusal  error           // without an input: see awaitRemedy
 	identity *kv.LogIdentity // with Repaired
 	listed   uint64          // with Repaired: see repair.Outcome
 	audit    uint64          // with Injected: the audit's ID, or 0 for a repair
@@ -97,7 +99,7 @@ func New(cfg Config) *Follower {
 	if cfg.NewRepairer != nil {
 		f.repairer = cfg.NewRepairer(injector{f, 0})
 	} else if cfg.Limits.CanRepair {
-		f.repairer = f.newRepairer(0)
+		f.repairer, f.storePath = f.newRepairer(0), cfg.Store.Info().Path
 	}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	return f
@@ -211,7 +213,11 @@ func endsWithin(done <-chan struct{}, d time.Duration) bool {
 // handle records an event's data and returns the input for the machine, or false if the event is dropped.
 func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 	switch in := ev.in.(type) {
+	case nil:
+		f.refused(ev)
+		return nil, false
 	case machine.Opened:
+		f.clearRefusal()
 		f.watch = ev.watch
 		f.endAudit()
 		f.draft.WatchErr, f.lostAt = nil, time.Time{}
@@ -302,6 +308,7 @@ func (f *Follower) do(e machine.Effect) {
 }
 
 func (f *Follower) caughtUp(e machine.CaughtUp) {
+	f.removePermit()
 	if e.First {
 		f.cfg.Logger.Info("fold: hydrated", "cursor", e.Cursor.String())
 		if fn := f.cfg.Events.BeforeHydrated; fn != nil {

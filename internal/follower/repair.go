@@ -32,6 +32,8 @@ type repairState struct {
 	listed     uint64          // repair.Outcome.Listed of the last repair
 	startedAt  kv.Cursor       // the cursor at which the last repair or audit started
 	audit      uint64          // ID of the running audit; changes from any other are refused
+	refusals   int             // in a row
+	adopted    bool            // a log was adopted, and its permit may still exist
 	stopAudit  context.CancelFunc
 	auditEnded time.Time
 	auditTook  time.Duration
@@ -108,8 +110,9 @@ func (f *Follower) startRepair(e machine.Repair) {
 	if fn := f.cfg.Events.RepairStarted; fn != nil && e.Err != nil {
 		fn(e.Err)
 	}
+	refusals := f.repairs.refusals
 	f.wg.Go(func() {
-		report := &repair.Report{}
+		report, permit := &repair.Report{}, f.permit()
 		out, err := f.repairer.Repair(f.ctx, q, report)
 		if report.Evicted {
 			f.post(event{in: machine.RetentionRead{Evicted: true}})
@@ -119,6 +122,9 @@ func (f *Follower) startRepair(e machine.Repair) {
 		case err == nil:
 			ev.identity, ev.listed = &out.Known, out.Listed
 			ev.in = machine.Repaired{Cursor: out.Cursor, Owed: out.Owed, Relist: out.Relist, NewLog: out.Known.CreatedUnixNano != q.Known.CreatedUnixNano}
+		case f.cfg.KeepRetrying && f.cfg.NewRepairer == nil && errors.Is(err, repair.ErrRefused):
+			f.awaitRemedy(err, report, permit, refusals)
+			return
 		case finalRepairError(err):
 			ev.in = machine.Repaired{Err: err}
 		default:
@@ -146,11 +152,20 @@ func (f *Follower) repaired(in machine.Repaired, ev event) machine.Input {
 		return failed
 	}
 	f.repairs.identity, f.repairs.listed = ev.identity, ev.listed
+	f.repairs.adopted = ev.report.Plan == protocol.PlanAdopt.String()
+	f.clearRefusal()
 	f.logReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone, "repair", in.Err)
 	return in
 }
 
 func (f *Follower) repairFailed(in machine.RepairFailed, ev event) {
+	if in.Err == errPermitted {
+		f.clearRefusal()
+	}
+	if ev.report == nil { // from awaitRemedy
+		f.cfg.Logger.Info("fold: repairing again", "reason", in.Err)
+		return
+	}
 	f.draft.WatchErr = in.Err
 	keepReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone)
 	f.cfg.Logger.Warn("fold: repair failed; retrying", "err", in.Err)
@@ -191,6 +206,8 @@ func (f *Follower) logReport(latest **repair.Report, r *repair.Report, callback 
 	switch {
 	case err != nil:
 		f.cfg.Logger.Error("fold: "+what+" failed", "report", r)
+	case r.Plan == protocol.PlanAdopt.String() && !f.cfg.Repair.AdoptNewLog:
+		f.cfg.Logger.Warn("fold: local data replaced from the bucket, as fold adopt-log permitted", "report", r)
 	case r.Plan == protocol.PlanAdopt.String():
 		f.cfg.Logger.Warn("fold: local data replaced from a new log; unset AdoptNewLog now", "report", r)
 	default:

@@ -68,6 +68,9 @@ func (f *Follower) updateStatus() {
 	if s.Phase == machine.PhaseOpening && s.WatchErr != nil {
 		s.Phase = machine.PhaseWaiting
 	}
+	if s.Err != nil { // a refused repair awaits its remedy
+		s.Phase = machine.PhaseStopped
+	}
 	s.PendingAudit, s.Unproven = f.m.Owed()
 	s.Pending, s.Markers = f.pending.Load(), f.log.markers.Load()
 	s.BehindSince = f.lag.since(s.Cursor.Revision(), max(s.Head, s.Cursor.Revision()+s.Pending), time.Now)

@@ -36,9 +36,9 @@ func (f *Follower) open(e machine.OpenWatch) {
 	if e.Relist {
 		req.After = kv.Cursor{}
 	}
-	listed := f.repairs.listed
+	listed, adopted := f.repairs.listed, f.repairs.adopted
 	f.wg.Go(func() {
-		w, err := f.cfg.Watcher.Open(f.ctx, req)
+		w, err := f.openUnlessPermitted(req, adopted)
 		if err != nil {
 			f.post(event{in: machine.OpenFailed{End: endOf(err), Err: err}})
 			return

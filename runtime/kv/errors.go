@@ -98,7 +98,7 @@ func (e *LogChangedError) Is(target error) bool {
 
 // Hint returns advice for the operator.
 func (e *LogChangedError) Hint() string {
-	return "the bucket was re-created, restored from a backup, or lost writes; reads still serve the local data; to follow the bucket as it is now, start once with fold.Options.Repair.AdoptNewLog"
+	return "the bucket was re-created, restored from a backup, or lost writes; reads still serve the local data; to follow the bucket as it is now, run fold adopt-log on the fold's store"
 }
 
 // UnsupportedError names the setting or the capability that is missing.

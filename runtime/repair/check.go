@@ -44,17 +44,16 @@ func (e *RestoreRefusedError) Unwrap() error { return e.Refused }
 func (e *RestoreRefusedError) Hint() string { return e.Refused.Hint() }
 
 const (
-	hintExport    = "fix the export pipeline: another node has to export more often than the bucket's log turns over; reads still serve the local data"
-	hintFirstNode = "export an artifact from a node that is caught up; if this is the first node: " +
-		"start it once with an empty store directory and without a Source (Options.Repair.Source), " +
-		"which reads what the bucket still lists and accepts that aged-out keys are gone, and export from it"
-	hintScope = "export from a fold whose Options.Scope covers this fold's"
+	hintImport    = "replace the store with an export of a healthy node (fold export, fold import), which an artifact source in mode Auto automates"
+	hintExport    = "publish an artifact from a healthy node with fold export, and fix the export pipeline, which has to export more often than the bucket's log turns over"
+	hintFirstNode = "publish an artifact from a node that is caught up with fold export, unless this is the first node"
+	hintScope     = "export from a fold whose Options.Scope covers this fold's"
 )
 
 // refuseRestore returns the error for a restore without a usable candidate.
 func (p *Repairer) refuseRestore(q Request, info kv.LogInfo, why []CandidateRefusal) *RestoreRefusedError {
 	e := &RefusedError{Bucket: info.Bucket, Plan: protocol.PlanRestore, Cause: q.Cause, Cursor: q.Cursor, First: info.First, Last: info.Last, Err: q.Err}
-	e.What = hintExport
+	e.What = hintExport + p.orAdopt()
 	if len(why) == 0 {
 		e.Why = "the source has no artifact"
 	} else {
@@ -64,7 +63,7 @@ func (p *Repairer) refuseRestore(q Request, info kv.LogInfo, why []CandidateRefu
 	case len(why) > 0 && all(why, whyScope):
 		e.What = hintScope
 	case q.Cursor.IsNone():
-		e.What = hintFirstNode
+		e.What = hintFirstNode + p.orAdopt()
 	}
 	return &RestoreRefusedError{Refused: e, Candidates: why}
 }

@@ -43,6 +43,7 @@ type Options struct {
 	Source Source
 	// AdoptNewLog replaces the fold's rows with the bucket's whenever the bucket was re-created, was restored from a
 	// backup or lost writes. By default the fold stops and keeps serving its rows. Set it for one start only.
+	// `fold adopt-log` does the same without a change of code; see Permit.
 	AdoptNewLog bool
 	// Scratch is the directory for temporary files, which contain keys. It is created if needed. The default is the
 	// result of the Source's method ScratchDir() string, which this module's sources have, or else os.TempDir().
@@ -237,6 +238,10 @@ func (p *Repairer) repair(ctx context.Context, q Request, r *Report) (Outcome, e
 	if r.Evicted = protocol.HasEvicted(info.Retention.Protocol()); r.Evicted {
 		q.Cursor.SeenEvicting = true
 	}
+	if p.permitted(q, info, r) {
+		r.plan(protocol.PlanAdopt)
+		return p.adopt(ctx, q, info, r)
+	}
 	truth := protocol.ListingTruth(info.Retention.Protocol(), q.Cursor.SeenEvicting)
 	r.decide("listing_truth", truth.String(), "evicts", info.Retention.EvictsCurrentValues, "known", !info.Retention.Unknown,
 		"first", info.Retention.First, "seen_evicting", q.Cursor.SeenEvicting)
@@ -282,16 +287,17 @@ func (p *Repairer) refuse(plan protocol.Plan, q Request, info kv.LogInfo) *Refus
 	switch {
 	case plan == protocol.PlanRefuseRelist:
 		e.Why = "the bucket evicts current values, or did, so a key that is not listed may have aged out, and a re-list would delete it"
-		e.What = "give the fold an artifact source (Options.Repair.Source, mode Auto); reads still serve the local data"
+		e.What = hintImport + p.orAdopt()
 	case plan == protocol.PlanNoSource:
 		e.Why = "the bucket evicts current values, or did, so only an artifact can distinguish deleted keys from aged-out ones, and there is no source of artifacts"
-		e.What = "give the fold an artifact source (Options.Repair.Source), or start with an empty store directory and accept that aged-out keys are gone"
+		e.What = hintImport + p.orAdopt()
 	case p.o.Mode != Off && (q.Cause == protocol.CauseReplaced || q.Cause == protocol.CauseRewound):
 		e.Why = "the bucket's log is not the one that the fold came from"
-		e.What = "if the bucket's current contents are correct, start once with Options.Repair.AdoptNewLog, which replaces the fold's rows with them; reads still serve the local data"
+		e.What = "if the bucket lost rows, run " + p.command("put-back") + " on one node; once it is correct, run " + p.command("adopt-log") +
+			" on each, which replaces the fold's rows with the bucket's; reads still serve the local data"
 	default:
 		e.Why = "repairs are off"
-		e.What = "choose a repair mode (Options.Repair.Mode), or start with an empty store directory"
+		e.What = "run " + p.command("adopt-log") + " to replace the fold's rows with the bucket's; another Options.Repair.Mode repairs automatically"
 	}
 	return e
 }

@@ -8,7 +8,7 @@ var (
 	ErrClosed = errors.New("store closed")
 	// ErrLocked means that this process or another one has the store open.
 	ErrLocked = withHint("store is open already",
-		"stop the process that has the store open, or give each fold its own directory")
+		"give each fold its own directory; fold status shows the fold that has this one open")
 	// ErrCorrupt means that files are damaged or missing in a way that no crash explains.
 	ErrCorrupt = withHint("store corrupt",
 		"check the disk; then import an artifact, or start with an empty directory, which loses the values that the bucket has evicted")
@@ -24,7 +24,7 @@ var (
 	ErrReadOnly = errors.New("store is read-only")
 	// ErrDiskFull means that too little space is left to write. Reads still work. The same call succeeds once there is
 	// room, unless the error also matches ErrPoisoned.
-	ErrDiskFull = withHint("disk full", "free disk space; a fold stops after 16 tries unless Options.KeepRetrying is set, and serves reads either way")
+	ErrDiskFull = withHint("disk full", "free disk space; reads continue, and the commit is retried; if fold status then shows stopped, restart the process")
 )
 
 type hintedError struct{ text, hint string }

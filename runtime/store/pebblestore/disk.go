@@ -27,7 +27,7 @@ func (e *DiskFullError) Is(target error) bool { return target == store.ErrDiskFu
 
 // Hint returns advice for the operator.
 func (e *DiskFullError) Hint() string {
-	return "free disk space, or lower pebblestore.Options.MinFreeBytes on a small disk; a fold stops after 16 tries unless Options.KeepRetrying is set, and serves reads either way"
+	return "free disk space (the reserve is pebblestore.Options.MinFreeBytes); reads continue, and the commit is retried; if fold status then shows stopped, restart the process"
 }
 
 const (

@@ -29,6 +29,7 @@ func All() []modelcheck.Case {
 		fenceModels(),
 		logStartModels(),
 		projectionModels(),
+		permitModels(),
 	)
 }
 
@@ -50,5 +51,6 @@ func Mutations() []modelcheck.Mutation {
 		fenceMutations(),
 		logStartMutations(),
 		projectionMutations(),
+		permitMutations(),
 	)
 }

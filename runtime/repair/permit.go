@@ -1,0 +1,142 @@
+package repair
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+const (
+	permitName   = "adopt-log.json"
+	permitFormat = 1
+)
+
+// Permit allows one fold to replace its rows with those of one log, once, whatever its Options are. `fold adopt-log`
+// writes it to a file, and the fold removes the file when it has caught up. The zero value allows nothing.
+type Permit struct {
+	// FromLog and FromRevision are the creation time of the fold's log, in Unix nanoseconds, and the fold's cursor.
+	FromLog      int64  `json:"from_log,string"`
+	FromRevision uint64 `json:"from_revision,string"`
+	// ToLog and ToRevision are the creation time and the last revision of the log to adopt.
+	ToLog      int64  `json:"to_log,string"`
+	ToRevision uint64 `json:"to_revision,string"`
+	// Issued, in Unix nanoseconds, distinguishes a permit that is written again.
+	Issued int64 `json:"issued,string"`
+}
+
+type permitFile struct {
+	Format int `json:"format"`
+	Permit
+}
+
+// Applies reports whether p allows a fold with this cursor and log identity to adopt the log.
+func (p Permit) Applies(cursor kv.Cursor, known kv.LogIdentity, log kv.LogInfo) bool {
+	return p.ToLog != 0 && protocol.PermitApplies(protocol.PermitSeen{
+		From: protocol.Position{Log: p.FromLog, Revision: p.FromRevision},
+		To:   protocol.Position{Log: p.ToLog, Revision: p.ToRevision},
+		Fold: protocol.Position{Log: known.CreatedUnixNano, Revision: cursor.Revision()},
+		Log:  protocol.Position{Log: created(log), Revision: log.Last},
+	})
+}
+
+// PermitPath returns the file of a store's permit: in the store's directory, or beside a store that is one file.
+func PermitPath(storePath string) string {
+	if info, err := os.Stat(storePath); err == nil && info.IsDir() {
+		return filepath.Join(storePath, permitName)
+	}
+	return storePath + "." + permitName
+}
+
+// ReadPermit returns a store's permit, or the zero Permit if there is none.
+func ReadPermit(storePath string) (Permit, error) {
+	if storePath == "" {
+		return Permit{}, nil
+	}
+	path := PermitPath(storePath)
+	b, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return Permit{}, nil
+	}
+	var f permitFile
+	if err == nil {
+		err = json.Unmarshal(b, &f)
+	}
+	if err == nil && f.Format != permitFormat {
+		err = fmt.Errorf("format %d, want %d", f.Format, permitFormat)
+	}
+	if err != nil {
+		return Permit{}, fmt.Errorf("read permit %s: %w", path, err)
+	}
+	return f.Permit, nil
+}
+
+// Write atomically replaces a store's permit with p. The store may be open.
+func (p Permit) Write(storePath string) error {
+	path := PermitPath(storePath)
+	f, err := os.CreateTemp(filepath.Dir(path), "."+permitName+"-*")
+	if err != nil {
+		return fmt.Errorf("write permit: %w", err)
+	}
+	// It holds no secret, and root may write it for a fold that runs as another user.
+	err = errors.Join(json.NewEncoder(f).Encode(permitFile{permitFormat, p}), f.Chmod(0o644), f.Sync(), f.Close())
+	if err == nil {
+		err = os.Rename(f.Name(), path)
+	}
+	if err != nil {
+		return fmt.Errorf("write permit: %w", errors.Join(err, os.Remove(f.Name())))
+	}
+	return nil
+}
+
+// storePath returns the path of the fold's store, or "" if it has none.
+func (p *Repairer) storePath() string {
+	if s, ok := p.fold.(interface{ Info() store.Info }); ok {
+		return s.Info().Path
+	}
+	return ""
+}
+
+// permitted reports whether the store has a permit that applies. An unreadable one counts as none.
+func (p *Repairer) permitted(q Request, info kv.LogInfo, r *Report) bool {
+	permit, err := ReadPermit(p.storePath())
+	if err != nil {
+		r.decide("permit_applies", "false", "err", err.Error())
+	}
+	if permit == (Permit{}) {
+		return false
+	}
+	ok := permit.Applies(q.Cursor, q.Known, info)
+	r.decide("permit_applies", fmt.Sprint(ok), "from_log", permit.FromLog, "from", permit.FromRevision, "to_log", permit.ToLog,
+		"to", permit.ToRevision, "noted_created", q.Known.CreatedUnixNano, "created", created(info))
+	return ok
+}
+
+var plainWord = regexp.MustCompile(`^[\w/.@+:,=-]+$`)
+
+// command returns a command line for the fold's store, for use in a hint.
+func (p *Repairer) command(verb string) string {
+	path := p.storePath()
+	if path == "" {
+		path = "DIR"
+	} else if abs, err := filepath.Abs(path); err == nil {
+		path = abs
+	}
+	if !plainWord.MatchString(path) {
+		path = "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+	}
+	return "`fold " + verb + " " + path + "`"
+}
+
+// orAdopt returns the end of a hint for a fold that lacks an artifact.
+func (p *Repairer) orAdopt() string {
+	return "; or run " + p.command("adopt-log") + " to follow the bucket without the keys that aged out; reads still serve the local data"
+}

@@ -98,6 +98,8 @@ type Status struct {
 	// WatchError is why there is no watch, Error why the fold stopped.
 	WatchError string `json:"watch_error,omitempty"`
 	Error      string `json:"error,omitempty"`
+	// Resumable is true if the fold stopped at a refused repair and can continue without a restart; see Options.KeepRetrying.
+	Resumable bool `json:"resumable,omitempty"`
 	// Hint is advice for the operator on Error, or else on FlushError.
 	Hint  string      `json:"hint,omitempty"`
 	Store StoreStatus `json:"store"`
@@ -163,7 +165,7 @@ func (f *Fold) Status() Status {
 		}
 	}
 	if v.Err != nil {
-		s.Error, s.Hint = withoutValue(v.Err), Hint(v.Err)
+		s.Error, s.Hint, s.Resumable = withoutValue(v.Err), Hint(v.Err), v.Resumable
 	}
 	f.sink.addStats(&s)
 	return s

@@ -32,7 +32,7 @@ type converted struct {
 
 func (p *program) convertVerb() *cobra.Command {
 	f := &convertFlags{}
-	c := p.verb("convert DIR --to FILE", "Write a stopped fold, or an artifact, as a snapshot log of the Rust library slipstream",
+	c := p.verb("convert DIR --to FILE", "Write a fold, or an artifact, as a snapshot log of the Rust library slipstream",
 		`Reads a store of either kind and writes its keys, values, revisions and cursor as a snapshot log of format 2, which slipstream's
 AppendLogSnapshot opens. The store is not changed. All rows are held in memory.`, 1, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.convert(ctx, f, args[0], prog) })
@@ -81,9 +81,9 @@ func (p *program) convert(ctx context.Context, f *convertFlags, path string, pro
 }
 
 func readAsV2(ctx context.Context, path string) (file *logstore.FileV2, facts storeFacts, err error) {
-	s, err := openStore(path, storeAuto)
+	s, err := openOrCopy(ctx, path, storeAuto, openStore)
 	if err != nil {
-		return nil, facts, lockedError(err)
+		return nil, facts, err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
 	snap, err := s.Snapshot()

@@ -51,7 +51,7 @@ type rowExample struct {
 
 func (p *program) diffVerb() *cobra.Command {
 	f := &diffFlags{}
-	c := p.verb("diff A B", "Compare two stopped folds, or a fold and an artifact",
+	c := p.verb("diff A B", "Compare two folds, or a fold and an artifact",
 		`Open two stores or artifacts read-only and compare their rows: each key with its latest value and revision,
 as the digest covers them. Exit with 1 if they differ.`, 2, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.diff(ctx, f, args[0], args[1], prog) })
@@ -69,15 +69,15 @@ func (p *program) diff(ctx context.Context, f *diffFlags, a, b string, prog *pro
 		return err
 	}
 	prog.step("opening the stores")
-	as, err := openStore(a, storeAuto)
+	as, err := openOrCopy(ctx, a, storeAuto, openStore)
 	if err != nil {
-		return lockedError(err)
+		return err
 	}
 	defer func() { err = errors.Join(err, as.Close()) }()
 	bs := as
 	if !sameFile(a, b) { // a store can't be locked twice
-		if bs, err = openStore(b, storeAuto); err != nil {
-			return lockedError(err)
+		if bs, err = openOrCopy(ctx, b, storeAuto, openStore); err != nil {
+			return err
 		}
 		defer func() { err = errors.Join(err, bs.Close()) }()
 	}

@@ -43,9 +43,8 @@ type published struct {
 
 func (p *program) exportVerb() *cobra.Command {
 	f := &exportFlags{}
-	c := p.verb("export DIR", "Export a stopped fold as an artifact, and publish it",
-		`Lock a stopped fold's store and export it at its cursor to a folder, an object store, or both.
-A running fold must export itself.
+	c := p.verb("export DIR", "Export a fold as an artifact, and publish it",
+		`Export a running or stopped fold at its cursor to a folder, an object store, or both.
 
 Exit with 4 if the object store has a newer artifact, which remains the newest.`, 1, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.export(ctx, f, args[0], prog) })
@@ -127,9 +126,9 @@ func folderOf(path string) (string, error) {
 // exportStore locks and exports a store. Before it exports for publishing, it checks that NATS is reachable.
 func (f *exportFlags) exportStore(ctx context.Context, env func(string) string, dir, to string, d *destination, prog *progress) (m artifact.Manifest, err error) {
 	prog.step("opening the store")
-	s, err := openWritable(dir, f.store)
+	s, err := openOrCopy(ctx, dir, f.store, openWritable)
 	if err != nil {
-		return m, lockedError(err)
+		return m, err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
 	if d != nil {
@@ -150,7 +149,7 @@ func (f *exportFlags) exportStore(ctx context.Context, env func(string) string, 
 
 // openWritable opens an existing store for writing.
 func openWritable(dir, kind string) (store.Store, error) {
-	if _, err := os.Stat(filepath.Join(dir, artifact.ManifestName)); err == nil {
+	if isArtifact(dir) {
 		return nil, cli.Usage("fold import turns it into a store", "%s is an artifact already", dir)
 	}
 	kind, err := checkedKind(dir, kind)

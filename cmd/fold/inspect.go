@@ -53,8 +53,8 @@ type inspectFlags struct {
 
 func (p *program) inspectVerb() *cobra.Command {
 	f := &inspectFlags{}
-	c := p.verb("inspect DIR", "Show the contents of a stopped fold or an artifact",
-		`Open a stopped fold's store read-only and show its bucket, cursor and contents. No file is changed.`, 1, &f.json, func(ctx context.Context, args []string) error {
+	c := p.verb("inspect DIR", "Show the contents of a fold or an artifact",
+		`Open a fold's store read-only and show its bucket, cursor and contents. The store is not changed.`, 1, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.inspect(ctx, f, args[0], prog) })
 		})
 	c.Flags().StringVar(&f.store, "store", storeAuto, "the store's `kind`: auto, pebble or log")
@@ -89,9 +89,9 @@ func knownStore(kind string) bool {
 // inspectStore opens a store read-only and scans it.
 func inspectStore(ctx context.Context, path, kind string, prog *progress) (f storeFacts, err error) {
 	prog.step("opening the store")
-	s, err := openStore(path, kind)
+	s, err := openOrCopy(ctx, path, kind, openStore)
 	if err != nil {
-		return f, lockedError(err)
+		return f, err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
 	return readStore(ctx, path, s, prog)

@@ -1,4 +1,4 @@
-// Command fold inspects stopped folds and explains what they would do at their next start. It also exports and imports them
+// Command fold shows the state and the rows of folds, and recovers them from incidents. It also exports and imports them
 // as artifacts, and fences their buckets.
 package main
 
@@ -10,5 +10,6 @@ import (
 
 func main() {
 	p := &program{env: os.Getenv, Program: cli.Program{Stdout: os.Stdout, Stderr: os.Stderr}, progressAfter: cli.ProgressInterval}
+	p.keyboard, p.screen = terminal(os.Stdin), terminal(os.Stdout) != nil && os.Getenv("TERM") != "dumb"
 	os.Exit(cli.Main(p.run))
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io"
 	"io/fs"
 	"syscall"
 	"time"
@@ -25,9 +26,12 @@ type program struct {
 	cli.Program
 	env           func(string) string
 	progressAfter time.Duration
+	// keyboard is the standard input if it is a terminal, and screen reports whether the standard output is one.
+	keyboard io.Reader
+	screen   bool
 }
 
-// errReported exits with cli.ExitFailed after the command has printed the reason.
+// errReported exits with cli.ExitFailed, or the code of a cli.Error around it, after the command has printed the reason.
 var errReported = errors.New("already reported")
 
 // errSuperseded exits with exitSuperseded after the command has printed the result.
@@ -42,6 +46,7 @@ func (p *program) root() *cobra.Command {
 		Use:   "fold",
 		Short: "Inspect, export and import the folds of NATS KV buckets, and fence the buckets",
 	}
+	root.AddCommand(p.statusVerb(), p.topVerb(), p.rowsVerb(), p.putBackVerb(), p.adoptLogVerb())
 	root.AddCommand(p.repairVerb(), p.inspectVerb(), p.verifyVerb(), p.artifactsVerb(),
 		p.importVerb(), p.exportVerb(), p.convertVerb(), p.diffVerb(), p.fenceVerb(), p.tokenVerb())
 	root.AddCommand(p.schemaVerb())
@@ -76,7 +81,7 @@ func isUnreachable(err error) bool {
 func (p *program) fail(_ *cobra.Command, err error) int {
 	switch {
 	case errors.Is(err, errReported):
-		return cli.ExitFailed
+		return codeOf(err)
 	case errors.Is(err, errSuperseded):
 		return exitSuperseded
 	}

@@ -438,7 +438,7 @@ func TestProgress(t *testing.T) {
 // What differs from run to run, and what stands for it in the document.
 var varying = []struct{ pattern, stands string }{
 	{`"(began|ended|created|stored)": "[^"]*[^0-9"][^"]*"`, `"$1": "2026-01-02T03:04:05Z"`},
-	{`\b20\d\d-\d\d-\d\dT\d\d:\d\d:\d\dZ`, "2026-01-02T03:04:05Z"},
+	{`\b20\d\d-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z`, "2026-01-02T03:04:05Z"},
 	{`"age_seconds": [0-9.e-]+`, `"age_seconds": 41.5`},
 	{`\b[0-9a-f]{64}\b`, "27d1d86ca0a6ae2bd9a3a8d6a2dd2c9b2e0a3a4b1e6bf3e4c2f6d0d5b1f2a3c4"},
 	{`-[0-9a-f]{16}\b`, "-5d0a9c1be2f4a681"},

@@ -18,6 +18,7 @@ type progress struct {
 	to     io.Writer
 	every  time.Duration
 	doing  atomic.Pointer[string]
+	paused atomic.Bool
 	listed atomic.Uint64 // keys of a bucket
 	rows   atomic.Uint64 // of a store
 	bytes  atomic.Int64  // transferred
@@ -29,6 +30,9 @@ func (p *progress) start() (stop func()) { return cli.Progress(p.every, p.report
 func (p *progress) step(what string) { p.doing.Store(&what) }
 
 func (p *progress) report(since time.Duration) {
+	if p.paused.Load() {
+		return
+	}
 	what := "working"
 	if d := p.doing.Load(); d != nil {
 		what = *d

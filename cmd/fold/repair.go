@@ -26,8 +26,8 @@ func (p *program) repairVerb() *cobra.Command {
 	f := &repairFlags{}
 	c := &cobra.Command{
 		Use:   "repair --explain --dir DIR",
-		Short: "Explain what a stopped fold would do about its cursor at its next start",
-		Long: `Open a stopped fold's store read-only and check whether the fold can resume from its cursor. If it can't,
+		Short: "Explain what a fold would do about its cursor at its next start",
+		Long: `Open a fold's store read-only and check whether the fold can resume from its cursor. If it can't,
 simulate its repair without changing the store or the bucket.
 
 Pass the repair options that the fold runs with. The exit code is 0 if the fold would continue, 1 if it would
@@ -102,9 +102,9 @@ func (p *program) repair(ctx context.Context, f *repairFlags) (err error) {
 	prog := &progress{to: p.Stderr, every: p.progressAfter}
 	defer prog.start()()
 	prog.step("opening the store")
-	s, err := openStore(f.dir, f.store)
+	s, err := openOrCopy(ctx, f.dir, f.store, openStore)
 	if err != nil {
-		return lockedError(err)
+		return err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
 	x, err := p.explain(ctx, f, s, o, prog)
@@ -120,14 +120,6 @@ func (p *program) repair(ctx context.Context, f *repairFlags) (err error) {
 		return errReported
 	}
 	return nil
-}
-
-// lockedError adds a hint to the error for a store that is in use.
-func lockedError(err error) error {
-	if errors.Is(err, store.ErrLocked) {
-		return &cli.Error{Code: cli.ExitFailed, Err: err, Advice: "the fold is running: check its Status, stop it, or inspect an export of it"}
-	}
-	return err
 }
 
 func (p *program) explain(ctx context.Context, f *repairFlags, s store.Store, o fold.RepairOptions, prog *progress) (*fold.Explanation, error) {

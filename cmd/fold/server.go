@@ -67,7 +67,11 @@ func (f *serverFlags) options(env func(string) string) (natskv.ConnectOptions, e
 	case l.NKey != "":
 		o.NKeyFile = l.NKey
 	case l.User != "":
-		o.Extra = append(o.Extra, nats.UserInfo(l.User, cmp.Or(env("NATS_PASSWORD"), c.Password)))
+		password := cmp.Or(env("NATS_PASSWORD"), c.Password)
+		o.Extra = append(o.Extra, nats.UserInfo(l.User, password))
+		if password == "" { // the nats command takes such a user for a token
+			l.Token = cmp.Or(l.Token, l.User)
+		}
 	}
 	if l.Token != "" { // an auth callout may need it beside credentials
 		o.Extra = append(o.Extra, nats.Token(l.Token))

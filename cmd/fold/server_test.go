@@ -106,3 +106,8 @@ func TestContexts(t *testing.T) {
 		}
 	}
 }
+
+func TestUserWithoutAPasswordIsAToken(t *testing.T) {
+	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{Token: "hidden"})
+	succeeds(t, map[string]string{"NATS_URL": w.srv.URL(), "NATS_USER": "hidden"}, "token", "test")
+}

@@ -61,7 +61,7 @@ func checkedKind(path, kind string) (string, error) {
 
 // openStore opens a store, or an artifact's store, read-only.
 func openStore(path, kind string) (_ store.Store, err error) {
-	if _, err := os.Stat(filepath.Join(path, artifact.ManifestName)); err == nil {
+	if isArtifact(path) {
 		path = filepath.Join(path, artifact.DataName)
 	}
 	if kind, err = checkedKind(path, kind); err != nil {

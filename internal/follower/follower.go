@@ -115,7 +115,7 @@ func (f *Follower) Done() <-chan struct{} { return f.done }
 func (f *Follower) Run() (kv.Cursor, error) {
 	defer close(f.done)
 	err := f.run()
-	f.draft.Phase, f.draft.Err = machine.PhaseStopped, err
+	f.draft.Phase, f.draft.Err, f.draft.Resumable = machine.PhaseStopped, err, false
 	f.published.set(f.draft)
 	if fn := f.cfg.Events.Stopped; fn != nil {
 		f.cfg.Watchdog.Callback.Start(CallCallback)

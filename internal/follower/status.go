@@ -37,6 +37,8 @@ type Status struct {
 	FlushErr error
 	// WatchErr is why no watch is open, and Err why the follower stopped.
 	WatchErr, Err error
+	// Resumable means that Err is a refused repair, and that the loop still runs.
+	Resumable bool
 
 	flushed uint64 // ID of the last committed batch
 	// denied is the latest watch error that was a denial. Each has its own address.
@@ -68,7 +70,7 @@ func (f *Follower) updateStatus() {
 	if s.Phase == machine.PhaseOpening && s.WatchErr != nil {
 		s.Phase = machine.PhaseWaiting
 	}
-	if s.Err != nil { // a refused repair awaits its remedy
+	if s.Resumable = s.Err != nil; s.Resumable {
 		s.Phase = machine.PhaseStopped
 	}
 	s.PendingAudit, s.Unproven = f.m.Owed()

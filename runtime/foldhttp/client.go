@@ -30,8 +30,9 @@ const maxBody = 64 << 20
 
 // Client reads from a Server. It is safe for concurrent use and needs no closing. Only a call's context bounds its time.
 type Client struct {
-	base string
-	http *http.Client
+	base   string
+	http   *http.Client
+	socket func() string // nil for a URL
 }
 
 // NewClient returns a client for target: the path of a store or its socket, or the http or https URL of a Server or its
@@ -40,18 +41,21 @@ func NewClient(target string) *Client {
 	if strings.HasPrefix(target, "http://") || strings.HasPrefix(target, "https://") {
 		return &Client{base: target, http: &http.Client{}}
 	}
-	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
-		path := target
-		if info, err := os.Stat(path); err != nil || info.Mode().Type() != fs.ModeSocket {
-			path = SocketPath(path)
+	socket := func() string {
+		if info, err := os.Stat(target); err != nil || info.Mode().Type() != fs.ModeSocket {
+			return SocketPath(target)
 		}
+		return target
+	}
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		path := socket()
 		conn, err := unixsock.Dial(ctx, path)
 		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED) {
 			return nil, fmt.Errorf("%w %s", ErrNotServing, path)
 		}
 		return conn, err
 	}
-	return &Client{base: "http://fold", http: &http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}}
+	return &Client{base: "http://fold", socket: socket, http: &http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}}
 }
 
 // Status returns the state of the folds. A socket reports only its own.
@@ -71,7 +75,7 @@ func (c *Client) Rejected(ctx context.Context, limit int) (r Rejected, err error
 // Rows is ScanRows on one snapshot of a live fold, whose revision it returns. It needs the socket. If the stream breaks
 // off, as it does when the fold is closed, the error matches ErrTruncated.
 func (c *Client) Rows(ctx context.Context, prefix string, f func(Row) error) (revision uint64, err error) {
-	body, err := c.get(ctx, "/rows", url.Values{"prefix": {prefix}})
+	body, err := c.call(ctx, http.MethodGet, "/rows", url.Values{"prefix": {prefix}})
 	if err != nil {
 		return 0, err
 	}
@@ -98,7 +102,7 @@ func (c *Client) Rows(ctx context.Context, prefix string, f func(Row) error) (re
 }
 
 func (c *Client) getJSON(ctx context.Context, route string, query url.Values, into any) error {
-	body, err := c.get(ctx, route, query)
+	body, err := c.call(ctx, http.MethodGet, route, query)
 	if err != nil {
 		return err
 	}
@@ -109,22 +113,23 @@ func (c *Client) getJSON(ctx context.Context, route string, query url.Values, in
 	return nil
 }
 
-// get returns the body of a 200 answer. Its errors leave out the URL, which may hold credentials.
-func (c *Client) get(ctx context.Context, route string, query url.Values) (io.ReadCloser, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.base, nil)
+// call returns the body of a 200 answer. Its errors leave out the URL, which may hold credentials.
+func (c *Client) call(ctx context.Context, method, route string, query url.Values) (io.ReadCloser, error) {
+	op := strings.ToLower(method) + " " + route
+	req, err := http.NewRequestWithContext(ctx, method, c.base, nil)
 	if err != nil {
-		return nil, fmt.Errorf("get %s: the URL is malformed", route)
+		return nil, fmt.Errorf("%s: the URL is malformed", op)
 	}
 	req.URL.Path = strings.TrimSuffix(strings.TrimRight(req.URL.Path, "/"), "/statusz") + route
 	req.URL.RawQuery = strings.Trim(req.URL.RawQuery+"&"+query.Encode(), "&")
 	resp, err := c.http.Do(req)
 	if err != nil {
-		return nil, fmt.Errorf("get %s: %w", route, errors.Unwrap(err)) // always a *url.Error
+		return nil, fmt.Errorf("%s: %w", op, errors.Unwrap(err)) // always a *url.Error
 	}
 	if resp.StatusCode != http.StatusOK {
 		defer func() { _ = resp.Body.Close() }()
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 200))
-		return nil, fmt.Errorf("get %s: status %d: %q", route, resp.StatusCode, strings.TrimSpace(string(text)))
+		return nil, fmt.Errorf("%s: status %d: %q", op, resp.StatusCode, strings.TrimSpace(string(text)))
 	}
 	return resp.Body, nil
 }

@@ -110,6 +110,7 @@ func (s *Server) private(f *fold.Fold) http.Handler {
 	mux := view{Server: s, only: f}.routes()
 	mux.HandleFunc("GET /rows", func(w http.ResponseWriter, r *http.Request) { serveRows(w, r, f) })
 	mux.HandleFunc("GET /replay", func(w http.ResponseWriter, r *http.Request) { serveReplay(w, r, f) })
+	mux.HandleFunc("POST /copy", func(w http.ResponseWriter, r *http.Request) { serveCopy(w, r, f) })
 	return mux
 }
 

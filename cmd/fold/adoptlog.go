@@ -1,0 +1,217 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/typedfold/fold/internal/cli"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/foldhttp"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/repair"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+type adoptFlags struct {
+	changeFlags
+	force bool
+}
+
+// Outcomes of fold adopt-log.
+const (
+	adoptNotNeeded = "not_needed"
+	adoptDryRun    = "dry_run"
+	adoptPermitted = "permitted"
+	adoptDone      = "adopted"
+)
+
+// adoption is the result of fold adopt-log.
+type adoption struct {
+	Path    string `json:"path"`
+	Bucket  string `json:"bucket"`
+	Outcome string `json:"outcome"`
+	// Reason is why the fold cannot continue.
+	Reason string `json:"reason,omitempty"`
+	Rows   uint64 `json:"rows"`
+	// Removed counts the rows that the bucket lacks, and Older those of which it has an earlier value.
+	Removed  uint64      `json:"removed"`
+	Older    uint64      `json:"older"`
+	Examples exampleKeys `json:"examples"`
+}
+
+func (p *program) adoptLogVerb() *cobra.Command {
+	f := &adoptFlags{}
+	c := p.verb("adopt-log DIR", "Let a fold that cannot continue replace its rows with the bucket's, once",
+		`Permit a fold to follow its bucket as it is now, after the bucket was re-created, was restored or evicted updates that
+the fold needed. The fold removes the rows that the bucket lacks: to keep them, run fold put-back first.
+
+A running fold with Options.KeepRetrying continues at once, and any other at its next start. The permit is valid only
+for this log and the fold's present cursor.`, 1, &f.json, func(ctx context.Context, args []string) error {
+			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.adoptLog(ctx, f, args[0], prog) })
+		})
+	c.Flags().BoolVar(&f.force, "force", false, "write the permit even if a stopped store could resume, as when only an audit found the log rewound")
+	f.changeFlags.add(c)
+	return c
+}
+
+func (p *program) adoptLog(ctx context.Context, f *adoptFlags, path string, prog *progress) error {
+	if isArtifact(path) {
+		return cli.Usage("fold import turns it into a store", "%s is an artifact, which follows no log", path)
+	}
+	a := &adoption{Path: path, Outcome: adoptNotNeeded, Examples: exampleKeys{}}
+	var running *fold.Status
+	var permit repair.Permit
+	err := p.onPair(ctx, &f.changeFlags, path, prog, func(x *pair) (err error) {
+		if _, live := x.store.(*liveCopy); live {
+			if running, err = liveStatus(ctx, path); err != nil {
+				return err
+			}
+		}
+		permit, err = a.plan(ctx, x, running, f.force)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if a.Outcome == adoptDryRun && !f.dryRun {
+		if err := p.confirm(ctx, &f.changeFlags, a.String(), prog); err != nil {
+			return err
+		}
+		permit.Issued = time.Now().UnixNano()
+		if err := permit.Write(storePath(path)); err != nil {
+			return err
+		}
+		if a.Outcome = adoptPermitted; running != nil && running.Resumable {
+			if err := awaitAdoption(ctx, path, permit, prog); err != nil {
+				return err
+			}
+			a.Outcome = adoptDone
+		}
+	}
+	p.Print(a, func(w io.Writer) { fmt.Fprint(w, a) })
+	return nil
+}
+
+// liveStatus returns the status of the fold that has a store open.
+func liveStatus(ctx context.Context, path string) (*fold.Status, error) {
+	r, err := clientOf(path).Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if len(r.Folds) != 1 {
+		return nil, fmt.Errorf("the socket of %s reports %d folds, want 1", path, len(r.Folds))
+	}
+	return &r.Folds[0].Status, nil
+}
+
+// plan finds out whether the fold needs a permit, and what it would lose by it.
+func (a *adoption) plan(ctx context.Context, x *pair, running *fold.Status, force bool) (permit repair.Permit, err error) {
+	if a.Bucket = x.bucket.Name(); x.recorded != "" && x.recorded != a.Bucket {
+		return permit, cli.Usage("leave out --bucket", "the store follows bucket %q, not %q", x.recorded, a.Bucket)
+	}
+	known, err := store.LogOf(x.store)
+	if err != nil {
+		return permit, err
+	}
+	// This is read before the listing, so the permit is void if the bucket is replaced in between.
+	info, err := x.bucket.Info(ctx)
+	if err != nil {
+		return permit, err
+	}
+	if a.Reason, err = whyAdopt(ctx, x, known, running); err != nil || a.Reason == "" && (!force || running != nil) {
+		return permit, err
+	}
+	listed, err := x.list(ctx, "")
+	if err != nil {
+		return permit, err
+	}
+	a.Outcome = adoptDryRun
+	permit = repair.Permit{FromLog: known.CreatedUnixNano, FromRevision: x.store.Cursor().Revision(), ToLog: info.Created.UnixNano(), ToRevision: info.Last}
+	return permit, foldhttp.ScanRows(ctx, x.store, "", func(row foldhttp.Row) error {
+		a.Rows++
+		if last := listed[row.Key]; last.op != kv.OpPut {
+			a.Removed++
+			a.Examples.add(row.Key)
+		} else if time.Unix(0, last.unixNano).Before(row.Time) {
+			a.Older++
+		}
+		return nil
+	})
+}
+
+// whyAdopt returns the reason why the fold cannot continue from its cursor, or "" if it can.
+func whyAdopt(ctx context.Context, x *pair, known kv.LogIdentity, running *fold.Status) (string, error) {
+	if running != nil && running.State == fold.StateStopped && running.Repair != nil && strings.Contains(running.Repair.Error, repair.ErrRefused.Error()) {
+		return running.Repair.Error, nil
+	}
+	if running == nil && x.store.Cursor().IsNone() {
+		return "the store has no cursor", nil
+	}
+	w, err := x.bucket.Open(ctx, kv.OpenRequest{Scope: x.scope, After: x.store.Cursor(), Known: known})
+	switch {
+	case err == nil:
+		return "", w.Close(ctx)
+	case !errors.Is(err, kv.ErrCursorExpired) && !errors.Is(err, kv.ErrLogReplaced) && !errors.Is(err, kv.ErrLogRewound):
+		return "", err
+	case running != nil && running.State != fold.StateStopped:
+		return "", &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("the fold is %s, not stopped, although: %w", running.State, err),
+			Advice: "check that --server is the fold's server, and try again when fold status shows stopped"}
+	}
+	return err.Error(), nil
+}
+
+// awaitAdoption waits until the fold has removed the permit, which it does when it has caught up.
+func awaitAdoption(ctx context.Context, path string, permit repair.Permit, prog *progress) error {
+	for tick := time.Tick(pollInterval); ; <-tick {
+		left, err := repair.ReadPermit(storePath(path))
+		if err != nil {
+			return err
+		}
+		s, err := liveStatus(ctx, path)
+		switch {
+		case err != nil:
+			return fmt.Errorf("the permit is written; wait for the fold: %w", err)
+		case s.State == fold.StateLive && (left != permit || s.Applied >= s.Head):
+			return nil
+		case s.State == fold.StateStopped && (!s.Resumable || sawPermit(s.Repair, permit)):
+			return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("the fold did not adopt the log: %s", s.Error),
+				Advice: "check that --server is the fold's server, and run the command again: the bucket may have changed meanwhile"}
+		}
+		prog.step(fmt.Sprintf("the fold is %s at revision %d of %d", s.State, s.Applied, s.Head))
+	}
+}
+
+// sawPermit reports whether a repair failed that began after the permit was issued, and read one.
+func sawPermit(r *fold.RepairReport, permit repair.Permit) bool {
+	return r != nil && r.Began.UnixNano() > permit.Issued && r.Error != "" && r.Plan != protocol.PlanAdopt.String() &&
+		slices.ContainsFunc(r.Decisions, func(d repair.Decision) bool { return d.Kernel == "permit_applies" })
+}
+
+func (a *adoption) String() string {
+	if a.Outcome == adoptNotNeeded {
+		return fmt.Sprintf("The fold in %s can follow bucket %q from its cursor. Nothing was changed.\n", a.Path, a.Bucket)
+	}
+	var b strings.Builder
+	verb := map[string]string{adoptDryRun: "would adopt", adoptPermitted: "will adopt", adoptDone: "has adopted"}[a.Outcome]
+	fmt.Fprintf(&b, "The fold in %s %s the log of bucket %q, removing %d of its %d rows.\n", a.Path, verb, a.Bucket, a.Removed, a.Rows)
+	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	cli.Line(t, "such as", a.Examples.String())
+	cli.Line(t, "older", unlessZero(a.Older, "rows go back to an earlier value"))
+	switch {
+	case a.Outcome == adoptPermitted:
+		cli.Line(t, "next", "start or restart its process")
+	case a.Outcome == adoptDryRun && a.Removed > 0:
+		cli.Line(t, "hint", "to keep these rows, run fold put-back first")
+	}
+	_ = t.Flush() // to a buffer
+	return b.String()
+}

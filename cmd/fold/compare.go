@@ -1,0 +1,95 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// pair is a store and the bucket that it is compared with.
+type pair struct {
+	store  store.Store
+	bucket *natskv.Bucket
+	// recorded is the name of the store's own bucket, or "".
+	recorded string
+	scope    kv.Scope
+	prog     *progress
+}
+
+// onPair opens a running fold, a store or an artifact, and the bucket, and calls do with them.
+func (p *program) onPair(ctx context.Context, f *changeFlags, path string, prog *progress, do func(*pair) error) (err error) {
+	if err := checkFolders(path); err != nil {
+		return err
+	}
+	prog.step("opening the store")
+	s, err := openOrCopy(ctx, path, storeAuto, openStore)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, s.Close()) }()
+	var facts storeFacts
+	if err := facts.readMeta(s); err != nil {
+		return err
+	}
+	if isURL(facts.Bucket) {
+		return cli.Usage("to compute its rows again from the stream, restart it with an empty store directory", "%s is a projection of %s, and has no bucket", path, facts.Bucket)
+	}
+	scope, err := kv.ParseScope(cmp.Or(facts.Scope, ">"))
+	if err != nil {
+		return err
+	}
+	name := cmp.Or(f.bucket, facts.Bucket)
+	if name == "" {
+		return cli.Usage("name it with --bucket", "the store does not record its bucket")
+	}
+	prog.step("connecting")
+	conn, b, err := f.bind(ctx, p.env, name)
+	defer func() { _ = conn.Shutdown(context.WithoutCancel(ctx)) }()
+	if errors.Is(err, kv.ErrBucketNotFound) {
+		return &cli.Error{Code: cli.ExitFailed, Err: err, Advice: "check the server; if the bucket was deleted, create it with its earlier settings, as with nats kv add"}
+	}
+	if err != nil {
+		return err
+	}
+	return do(&pair{store: s, bucket: b, recorded: facts.Bucket, scope: scope, prog: prog})
+}
+
+// lastMessage describes a key's last message in the bucket. The zero value means that there is none.
+type lastMessage struct {
+	revision uint64
+	unixNano int64
+	op       kv.Op
+}
+
+// list returns the last message of each key in the store's scope that begins with prefix.
+func (x *pair) list(ctx context.Context, prefix string) (map[string]lastMessage, error) {
+	defer x.prog.listed.Store(0)
+	all := map[string]lastMessage{}
+	for k, err := range (watchedBucket{x.bucket, x.prog}).LastVersions(ctx, x.scope) {
+		if err != nil {
+			return nil, fmt.Errorf("list bucket %q: %w", x.bucket.Name(), err)
+		}
+		if strings.HasPrefix(k.Key, prefix) {
+			all[k.Key] = lastMessage{k.Version.Seq(), k.UnixNano, k.Op}
+		}
+	}
+	return all, nil
+}
+
+// exampleKeys holds the first few of many keys.
+type exampleKeys []string
+
+func (e *exampleKeys) add(key string) {
+	if len(*e) < 5 {
+		*e = append(*e, key)
+	}
+}
+
+func (e exampleKeys) String() string { return strings.Join(e, ", ") }

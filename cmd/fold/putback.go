@@ -1,0 +1,234 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"sync/atomic"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/runtime/artifact"
+	"github.com/typedfold/fold/runtime/foldhttp"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// putBackWriters is the number of writes in flight. A fenced write is an atomic batch, and a stream allows 50 of those.
+const putBackWriters = 16
+
+type putBackFlags struct {
+	changeFlags
+	deletedSince, token string
+	rejected            bool
+
+	prefix string
+	since  time.Time
+}
+
+// putBackResult counts the rows of the source: Rows = Present + Skipped + Selected, and after writing
+// Selected = Written + Changed.
+type putBackResult struct {
+	Source   string      `json:"source"`
+	Cursor   cursorFacts `json:"cursor"`
+	Bucket   string      `json:"bucket"`
+	DryRun   bool        `json:"dry_run"`
+	Rows     uint64      `json:"rows"`
+	Present  uint64      `json:"present"`
+	Skipped  uint64      `json:"skipped"`
+	Selected uint64      `json:"selected"`
+	// Deleted counts the selected keys that have a delete marker.
+	Deleted  uint64      `json:"deleted"`
+	Written  uint64      `json:"written"`
+	Changed  uint64      `json:"changed"`
+	Examples exampleKeys `json:"examples"`
+}
+
+func (p *program) putBackVerb() *cobra.Command {
+	const use = "put-back DIR [PREFIX]"
+	f := &putBackFlags{}
+	c := p.verb(use, "Write the rows that a bucket has lost back from a fold or an artifact",
+		`Create each key that a running fold, a stopped store or an artifact has and the bucket lacks. No value is overwritten,
+so the command can be repeated. Keys that were deleted on purpose return too, unless PREFIX or --deleted-since excludes them.
+
+With --rejected, instead replace each value that the fold rejected with the last one that it accepted.`, 1, &f.json, func(ctx context.Context, args []string) error {
+			if err := f.parse(args); err != nil {
+				return err
+			}
+			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
+				if isArtifact(args[0]) {
+					prog.step("verifying")
+					if _, err := artifact.Verify(ctx, args[0], anyStoreKind()); err != nil {
+						return err
+					}
+				}
+				return p.onPair(ctx, &f.changeFlags, args[0], prog, func(x *pair) error { return p.putBack(ctx, f, args[0], x) })
+			})
+		})
+	c.Args = cli.Args(1, 2, "fold "+use)
+	c.Flags().StringVar(&f.deletedSince, "deleted-since", "", "only keys deleted since this `time`: a duration such as 30m, or RFC 3339")
+	c.Flags().BoolVar(&f.rejected, "rejected", false, "replace rejected values with the last accepted ones")
+	c.Flags().StringVar(&f.token, "fencing-token", "", "the `token` that is installed on a fenced bucket")
+	f.changeFlags.add(c)
+	return c
+}
+
+func (f *putBackFlags) parse(args []string) (err error) {
+	if f.prefix, err = prefixArg(args); err != nil || f.deletedSince == "" {
+		return err
+	}
+	if f.rejected {
+		return cli.Usage("give only one of them", "--rejected and --deleted-since are both given")
+	}
+	if d, err := time.ParseDuration(f.deletedSince); err == nil && d > 0 {
+		f.since = time.Now().Add(-d)
+	} else if f.since, err = time.Parse(time.RFC3339, f.deletedSince); err != nil {
+		return cli.Usage("use a duration such as 30m, or a time such as 2026-01-02T03:04:05Z", "invalid --deleted-since %q", f.deletedSince)
+	}
+	return nil
+}
+
+// choose returns the value to write for a row. If that is nil, present reports whether the bucket needs none.
+func (f *putBackFlags) choose(row *foldhttp.Row, last lastMessage) (value *foldhttp.Row, present bool) {
+	if value = row; row.Rejected {
+		value = row.Accepted
+	}
+	switch {
+	// Revisions start again in a re-created bucket, so the time must match too.
+	case f.rejected && row.Rejected && last == lastMessage{row.Revision, row.Time.UnixNano(), kv.OpPut}:
+		return value, false
+	case last.op == kv.OpPut:
+		return nil, true
+	case f.rejected, !f.since.IsZero() && (!last.op.Removes() || time.Unix(0, last.unixNano).Before(f.since)):
+		return nil, false
+	}
+	return value, false
+}
+
+func (p *program) putBack(ctx context.Context, f *putBackFlags, path string, x *pair) error {
+	log, err := x.bucket.Info(ctx)
+	if err != nil {
+		return err
+	}
+	listed, err := x.list(ctx, f.prefix)
+	if err != nil {
+		return err
+	}
+	r := &putBackResult{Source: path, Cursor: cursorOf(x.store.Cursor()), Bucket: x.bucket.Name(), DryRun: f.dryRun, Examples: exampleKeys{}}
+	err = foldhttp.ScanRows(ctx, x.store, f.prefix, func(row foldhttp.Row) error {
+		r.Rows++
+		switch value, present := f.choose(&row, listed[row.Key]); {
+		case present:
+			r.Present++
+		case value == nil:
+			r.Skipped++
+		default:
+			r.Examples.add(row.Key)
+			if r.Selected++; listed[row.Key].op.Removes() {
+				r.Deleted++
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if r.Selected > 0 && !f.dryRun {
+		if err := p.confirm(ctx, &f.changeFlags, r.text("This writes", r.Selected), x.prog); err != nil {
+			return err
+		}
+		// The writes expect listed revisions, which mean nothing in another log.
+		if now, err := x.bucket.Info(ctx); err != nil || !now.Created.Equal(log.Created) {
+			return cmp.Or(err, errors.New("the bucket was re-created after it was listed; nothing was written"))
+		}
+		if err := f.write(ctx, x, listed, r); err != nil {
+			return err
+		}
+	}
+	p.Print(r, func(w io.Writer) {
+		if f.dryRun {
+			fmt.Fprint(w, r.text("Would write", r.Selected))
+		} else {
+			fmt.Fprint(w, r.text("Wrote", r.Written))
+		}
+	})
+	return nil
+}
+
+// write writes the chosen values, and leaves keys alone that have got another value since the listing.
+func (f *putBackFlags) write(ctx context.Context, x *pair, listed map[string]lastMessage, r *putBackResult) error {
+	fence, err := readToken(ctx, x.bucket)
+	if err != nil {
+		return err
+	}
+	if fence.FencingToken != f.token {
+		return cli.Usage("give --fencing-token what fold token "+r.Bucket+" prints", "bucket %q has the fencing token %q, not %q", r.Bucket, fence.FencingToken, f.token)
+	}
+	var written, changed atomic.Uint64
+	g, scan := errgroup.WithContext(ctx) // writes in flight outlast a failure, so that they are counted
+	g.SetLimit(putBackWriters)
+	err = foldhttp.ScanRows(scan, x.store, f.prefix, func(row foldhttp.Row) error {
+		last := listed[row.Key]
+		v, _ := f.choose(&row, last)
+		if v == nil {
+			return nil
+		}
+		value, o := bytes.Clone(v.Value), kv.PutOptions{ContentType: v.ContentType, Fence: fence.Revision}
+		g.Go(func() error {
+			err := writeAfter(ctx, x.bucket, row.Key, value, last, o)
+			if errors.As(err, new(*kv.ExistsError)) || errors.As(err, new(*kv.ConflictError)) {
+				changed.Add(1)
+				return nil
+			}
+			if err == nil {
+				x.prog.step(fmt.Sprintf("%d of %d rows written", written.Add(1), r.Selected))
+			}
+			return err
+		})
+		return nil
+	})
+	err = cmp.Or(g.Wait(), err)
+	if r.Written, r.Changed = written.Load(), changed.Load(); err != nil {
+		return &cli.Error{Code: codeOf(err), Err: fmt.Errorf("wrote %d of %d rows: %w", r.Written, r.Selected, err), Advice: "remove the cause and run the command again; it writes only the rest"}
+	}
+	return nil
+}
+
+// writeAfter writes a value on condition that last is still the key's last message, or that the key has no value.
+func writeAfter(ctx context.Context, b kv.Writer, key string, value []byte, last lastMessage, o kv.PutOptions) error {
+	if last.revision != 0 {
+		_, err := b.Update(ctx, key, value, kv.Revision(last.revision), o)
+		if c, ok := errors.AsType[*kv.ConflictError](err); !ok || !c.Current.IsUnknown() || last.op == kv.OpPut {
+			return err
+		}
+	}
+	_, err := b.Create(ctx, key, value, o)
+	return err
+}
+
+func (r *putBackResult) text(verb string, n uint64) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s %d of the %d rows in %s (cursor %s) to bucket %q.\n", verb, n, r.Rows, r.Source, revision(r.Cursor), r.Bucket)
+	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	cli.Line(t, "such as", r.Examples.String())
+	cli.Line(t, "deleted", unlessZero(r.Deleted, "of them have a delete marker in the bucket"))
+	cli.Line(t, "present", unlessZero(r.Present, "have a value in the bucket"))
+	cli.Line(t, "skipped", unlessZero(r.Skipped, "are excluded by the flags, or have no accepted value"))
+	cli.Line(t, "changed", unlessZero(r.Changed, "were written by someone else meanwhile"))
+	_ = t.Flush() // to a buffer
+	return b.String()
+}
+
+func unlessZero(n uint64, text string) string {
+	if n == 0 {
+		return ""
+	}
+	return fmt.Sprint(n, " ", text)
+}

@@ -1,0 +1,212 @@
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/types/dynamicpb"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/rowcodec"
+	"github.com/typedfold/fold/runtime/foldhttp"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+type rowsFlags struct {
+	commonFlags
+	schema         string
+	keys, rejected bool
+	limit          uint64
+}
+
+// rowLine is one line of fold rows --json. Without --keys it has one of Message, Value and Bytes.
+type rowLine struct {
+	Key         string          `json:"key"`
+	Revision    uint64          `json:"revision,string"`
+	Time        *time.Time      `json:"time,omitempty"`
+	ContentType string          `json:"content_type,omitempty"`
+	Table       string          `json:"table,omitempty"`
+	Message     json.RawMessage `json:"message,omitempty"`
+	Value       *string         `json:"value,omitempty"`
+	Bytes       []byte          `json:"value_base64,omitempty"`
+	DecodeError string          `json:"decode_error,omitempty"`
+	Rejected    bool            `json:"rejected,omitempty"`
+	Accepted    *rowLine        `json:"accepted,omitempty"`
+}
+
+func (p *program) rowsVerb() *cobra.Command {
+	const use = "rows DIR [PREFIX]"
+	f := &rowsFlags{}
+	c := p.verb(use, "Print the keys and values of a fold or an artifact",
+		`Print the rows of a running fold, a stopped store or an artifact in key order, from one snapshot: the key, the revision
+and the value, separated by tabs. With --json, print one object per line. --schema decodes the values.`, 1, &f.json, func(ctx context.Context, args []string) error {
+			p.AllowClosedPipe = true
+			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
+				prog.paused.Store(true) // reports would mix with the rows
+				return p.printRows(ctx, f, args)
+			})
+		})
+	c.Args = cli.Args(1, 2, "fold "+use)
+	c.Flags().StringVar(&f.schema, "schema", "", "`file` of the tables' descriptors, as buf build -o writes it")
+	c.Flags().BoolVar(&f.keys, "keys", false, "print no values")
+	c.Flags().BoolVar(&f.rejected, "rejected", false, "print only the keys whose newest value was rejected")
+	c.Flags().Uint64Var(&f.limit, "limit", 0, "print at most this `number` of rows (default all)")
+	f.commonFlags.add(c, time.Hour)
+	return c
+}
+
+// prefixArg returns the optional second argument. It accepts the NATS form "route.>" for "route.".
+func prefixArg(args []string) (string, error) {
+	if len(args) < 2 {
+		return "", nil
+	}
+	prefix := strings.TrimSuffix(args[1], ">")
+	if args[1] == "" || strings.ContainsAny(prefix, "*>") { // an empty one is probably an unset shell variable
+		return "", cli.Usage("give the beginning of the keys, such as route.acme., or leave it out", "invalid prefix %q", args[1])
+	}
+	return prefix, nil
+}
+
+var errEnoughRows = errors.New("enough rows")
+
+func (p *program) printRows(ctx context.Context, f *rowsFlags, args []string) error {
+	prefix, err := prefixArg(args)
+	if err = cmp.Or(err, checkFolders(args[0])); err != nil {
+		return err
+	}
+	tables, err := codecsOf(ctx, f.schema, args[0])
+	if err != nil {
+		return err
+	}
+	out, n := bufio.NewWriter(p.Stdout), uint64(0)
+	err = eachRow(ctx, args[0], prefix, func(row foldhttp.Row) error {
+		if f.rejected && !row.Rejected {
+			return nil
+		}
+		text, err := f.format(&row, tables)
+		if err == nil {
+			_, err = fmt.Fprintln(out, text)
+		}
+		if n++; n == f.limit {
+			return cmp.Or(err, errEnoughRows)
+		}
+		return err
+	})
+	if err = cmp.Or(out.Flush(), err); errors.Is(err, errEnoughRows) || errors.Is(err, syscall.EPIPE) {
+		return nil
+	}
+	return err
+}
+
+// eachRow reads a store or an artifact, or else the socket of the fold that has the store open.
+func eachRow(ctx context.Context, path, prefix string, do func(foldhttp.Row) error) error {
+	s, openErr := openStore(path, storeAuto)
+	if openErr == nil {
+		return cmp.Or(foldhttp.ScanRows(ctx, s, prefix, do), s.Close())
+	}
+	if errors.Is(openErr, store.ErrLocked) {
+		if _, err := clientOf(path).Rows(ctx, prefix, do); !errors.Is(err, foldhttp.ErrNotServing) {
+			return err
+		}
+	}
+	return lockedError(openErr)
+}
+
+// codecsOf compiles the tables of a descriptor set. Tables of different buckets may match the same key, so those that
+// the store at path has come first.
+func codecsOf(ctx context.Context, schemaFile, path string) (all []*rowcodec.Table, err error) {
+	messages, err := tablesOf(schemaFile)
+	if messages == nil {
+		return nil, err
+	}
+	own := probe(ctx, path, time.Minute, true)
+	var others []*rowcodec.Table
+	for _, md := range messages {
+		c, err := rowcodec.Compile(dynamicpb.NewMessageType(md))
+		if err != nil {
+			return nil, err
+		}
+		if own.hasTable(c.Schema) {
+			all = append(all, c)
+		} else {
+			others = append(others, c)
+		}
+	}
+	return append(all, others...), nil
+}
+
+func (f *rowsFlags) format(row *foldhttp.Row, tables []*rowcodec.Table) (string, error) {
+	l := f.line(row.Key, row, tables)
+	switch {
+	case f.json:
+		b, err := json.Marshal(l)
+		return cli.EscapeJSON(string(b)), err
+	case f.keys:
+		return cli.Quote(l.Key), nil
+	}
+	value := cli.EscapeJSON(string(l.Message))
+	if value == "" {
+		if value = string(row.Value); cli.Cell(value) != value || value == "" || value[0] == '"' {
+			value = strconv.Quote(value)
+		}
+	}
+	if l.Rejected {
+		value += "\trejected"
+	}
+	return fmt.Sprintf("%s\t%d\t%s", cli.Quote(l.Key), l.Revision, value), nil
+}
+
+func (f *rowsFlags) line(key string, row *foldhttp.Row, tables []*rowcodec.Table) *rowLine {
+	l := &rowLine{Key: key, Revision: row.Revision, Time: optionalTime(row.Time), ContentType: row.ContentType, Rejected: row.Rejected}
+	if f.keys {
+		return l
+	}
+	if row.Accepted != nil {
+		l.Accepted = f.line(key, row.Accepted, tables)
+	}
+	if err := l.decode(row, tables); err != nil {
+		l.DecodeError = err.Error()
+	}
+	switch {
+	case l.Message != nil:
+	case utf8.Valid(row.Value):
+		l.Value = new(string(row.Value))
+	default:
+		l.Bytes = row.Value
+	}
+	return l
+}
+
+// decode sets Table and Message if a table matches the key.
+func (l *rowLine) decode(row *foldhttp.Row, tables []*rowcodec.Table) error {
+	i := slices.IndexFunc(tables, func(t *rowcodec.Table) bool { return t.Schema.Matches(l.Key) })
+	if i < 0 {
+		return nil
+	}
+	t, m := tables[i], tables[i].New()
+	l.Table = string(t.Schema.Message)
+	if err := t.Decode(row.Value, row.ContentType, m); err != nil {
+		return err
+	}
+	text, err := protojson.MarshalOptions{UseProtoNames: true, AllowPartial: true}.Marshal(m)
+	if err != nil {
+		return err
+	}
+	var compact bytes.Buffer // protojson varies its white space
+	err = json.Compact(&compact, text)
+	l.Message = compact.Bytes()
+	return err
+}

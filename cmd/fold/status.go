@@ -1,0 +1,176 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"math"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/runtime/foldhttp"
+)
+
+// probeFlags are the flags of fold status and fold top.
+type probeFlags struct{ commonFlags }
+
+func (f *probeFlags) add(c *cobra.Command) {
+	c.Args = cli.Args(1, math.MaxInt, "fold "+c.Use)
+	f.commonFlags.add(c, 5*time.Second)
+	c.Flags().Lookup("timeout").Usage = "time limit for one answer"
+}
+
+func (p *program) statusVerb() *cobra.Command {
+	f := &probeFlags{}
+	var wait time.Duration
+	c := p.verb("status DIR|URL...", "Show the state of folds, their problems and what to do",
+		`Show running folds, by their store or by the URL of their foldhttp handler, and stopped stores and artifacts.
+Exit with 1 if a fold is not ready or not running, and with 3 if one does not answer.`, 1, &f.json, func(ctx context.Context, args []string) error {
+			if f.timeout <= 0 || wait < 0 {
+				return cli.Usage("use a duration such as 1m", "--timeout and --wait must be positive, got %v and %v", f.timeout, wait)
+			}
+			s := p.awaitReady(ctx, args, f.timeout, wait)
+			p.Print(s, func(w io.Writer) {
+				for i, t := range s.Targets {
+					if i > 0 {
+						fmt.Fprintln(w)
+					}
+					t.print(w)
+				}
+			})
+			if code := s.code(); code != cli.ExitOK {
+				return &cli.Error{Code: code, Err: errReported}
+			}
+			return nil
+		})
+	c.Flags().DurationVar(&wait, "wait", 0, "wait up to this long for all folds to be ready")
+	f.add(c)
+	return c
+}
+
+// awaitReady probes the targets until all are ready or wait is over, and at least once.
+func (p *program) awaitReady(ctx context.Context, args []string, timeout, wait time.Duration) survey {
+	prog := &progress{to: p.Stderr, every: p.progressAfter}
+	prog.step("waiting for the folds")
+	defer prog.start()()
+	for end := time.Now().Add(wait); ; {
+		s := probeAll(ctx, args, timeout, wait == 0)
+		if s.code() == cli.ExitOK || !time.Now().Before(end) || !sleep(ctx, pollInterval) {
+			return s
+		}
+	}
+}
+
+// sleep waits for d, and returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// state describes a target that has no running fold.
+func (t *target) state() string {
+	if t.Kind == targetStore && t.Store == nil {
+		return "no socket"
+	}
+	return map[string]string{targetStore: "not running", targetArtifact: "artifact", targetError: "error", "": "connecting"}[t.Kind]
+}
+
+func (t *target) print(out io.Writer) {
+	if t.Report != nil {
+		for i := range t.Report.Folds {
+			if i > 0 {
+				fmt.Fprintln(out)
+			}
+			t.printFold(out, &t.Report.Folds[i])
+		}
+		return
+	}
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	fmt.Fprintf(w, "%s: %s\n", cli.Cell(t.Target), t.state())
+	cli.Line(w, "  problem", t.Error)
+	cli.Line(w, "  hint", t.Hint)
+	if s := t.Store; s != nil {
+		cli.Line(w, "  bucket", orNone(s.Bucket))
+		cli.Line(w, "  cursor", s.Cursor.String())
+		cli.Line(w, "  log", s.Log.String())
+		cli.Line(w, "  tables", strings.Join(s.Tables, ", "))
+		cli.Line(w, "  rejected", unlessZero(s.Rejected, "keys"))
+		if s.Owed != nil {
+			cli.Line(w, "  audit", "pending ("+s.Owed.Why+")")
+		}
+		if s.Permit {
+			cli.Line(w, "  permit", "to adopt the bucket's log at the next start")
+		}
+	}
+	_ = w.Flush() // to a buffer
+}
+
+func (t *target) printFold(out io.Writer, f *foldhttp.FoldReport) {
+	now, ready := t.Report.Time, "ready"
+	if f.NotReady != "" {
+		ready = "not ready"
+	}
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, cli.Cell(fmt.Sprintf("%s: %s is %s for %s, %s", t.Target, f.Name, f.State, elapsed(f.Since, now), ready)))
+	for _, p := range f.Problems {
+		cli.Line(w, "  problem", p.Text)
+		cli.Line(w, "    hint", p.Hint)
+		cli.Line(w, "    runbook", p.Runbook)
+	}
+	cli.Line(w, "  process", fmt.Sprintf("%d on %s", t.Report.PID, t.Report.Host))
+	cli.Line(w, "  revision", fmt.Sprintf("%d of %d, durable %d", f.Applied, f.Head, f.Durable))
+	cli.Line(w, "  behind for", elapsed(f.BehindSince, now))
+	cli.Line(w, "  busy", busyText(f, now))
+	disk := fmt.Sprintf("%s, %s", f.Store.Path, byteSize(f.Store.DiskBytes))
+	if f.Store.TotalBytes > 0 {
+		disk += fmt.Sprintf("; %s free", byteSize(f.Store.FreeBytes))
+	}
+	cli.Line(w, "  store", disk)
+	for _, table := range f.Tables {
+		rows := ""
+		if table.Rows != nil {
+			rows = fmt.Sprintf("%d rows, ", *table.Rows)
+		}
+		cli.Line(w, "  table", fmt.Sprintf("%s: %s%d rejected; since the start %d updates, %d removed", table.Name, rows, table.RejectedKeys, table.Updates, table.Removed))
+	}
+	if r := f.Repair; r != nil && r.Error == "" {
+		cli.Line(w, "  last repair", fmt.Sprintf("%s (%s) %s ago: %s", r.Plan, r.Cause, elapsed(r.Ended, now), changes(r)))
+	}
+	if e := f.Export; e != nil && !e.Newest.IsZero() {
+		cli.Line(w, "  last export", fmt.Sprintf("%s ago, at revision %d", elapsed(e.Newest, now), e.Revision))
+	}
+	_ = w.Flush() // to a buffer
+}
+
+// elapsed returns the time since t by the fold's clock, or "" if t is zero.
+func elapsed(t, now time.Time) string {
+	if t.IsZero() {
+		return ""
+	}
+	return max(now.Sub(t), 0).Truncate(time.Second).String()
+}
+
+func busyText(f *foldhttp.FoldReport, now time.Time) string {
+	b := cmp.Or(f.Stuck, f.Busy)
+	if b == nil {
+		return ""
+	}
+	return strings.TrimSpace(b.Table+" "+string(b.Part)) + " " + elapsed(b.Since, now)
+}
+
+func byteSize(n uint64) string {
+	size, unit := float64(n)/1024, 0
+	for ; size >= 1024; size /= 1024 {
+		unit++
+	}
+	return fmt.Sprintf("%.1f %ciB", size, "KMGTPE"[unit])
+}

@@ -1,0 +1,156 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"syscall"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/runtime/foldhttp"
+)
+
+type topFlags struct {
+	probeFlags
+	interval time.Duration
+	count    uint
+}
+
+func (p *program) topVerb() *cobra.Command {
+	f := &topFlags{}
+	var c *cobra.Command
+	c = p.verb("top DIR|URL...", "Watch folds, one per line, those with problems first",
+		`Show the state, lag, update rate, running call, failures and first problem of each fold. On a terminal the view
+refreshes: the arrow keys select a fold to see its details, and q quits. Otherwise, or with --count or --json, print
+plain tables or lines of JSON.`, 1, &f.json, func(ctx context.Context, args []string) error {
+			if f.timeout <= 0 || f.interval <= 0 {
+				return cli.Usage("use a duration such as 2s", "--timeout and --interval must be positive, got %v and %v", f.timeout, f.interval)
+			}
+			if p.screen && p.keyboard != nil && !f.json && !c.Flags().Changed("count") {
+				return p.topScreen(ctx, f, args)
+			}
+			p.AllowClosedPipe = true
+			if err := p.topPlain(ctx, f, args); !errors.Is(err, syscall.EPIPE) {
+				return err
+			}
+			return nil
+		})
+	c.Flags().DurationVar(&f.interval, "interval", time.Second, "time between two refreshes")
+	c.Flags().UintVarP(&f.count, "count", "n", 1, "`number` of plain tables to print; 0 is no limit")
+	f.probeFlags.add(c)
+	return c
+}
+
+func (p *program) topPlain(ctx context.Context, f *topFlags, args []string) error {
+	before := make([]target, len(args))
+	for n := uint(1); ; n++ {
+		s := probeAll(ctx, args, f.timeout, f.count == 1)
+		if ctx.Err() != nil {
+			return nil
+		}
+		text := strings.Join(topTable(topLines(s.Targets, before)), "\n")
+		if f.json {
+			b, err := json.Marshal(s)
+			if err != nil {
+				return err
+			}
+			text = cli.EscapeJSON(string(b))
+		} else if n > 1 {
+			text = "\n" + text
+		}
+		if _, err := fmt.Fprintln(p.Stdout, text); err != nil || n == f.count || !sleep(ctx, f.interval) {
+			return err
+		}
+		before = s.Targets
+	}
+}
+
+// health orders the lines of fold top.
+type health int
+
+const (
+	unready health = iota
+	troubled
+	healthy
+)
+
+// lineID identifies a line across refreshes, by the positions of its argument and its fold.
+type lineID struct{ target, fold int }
+
+// topLine is one fold, or a target without a running one.
+type topLine struct {
+	id      lineID
+	health  health
+	cells   []string
+	details func(io.Writer)
+}
+
+// topLines returns the lines for the targets. before holds their previous answers, for the rates.
+func topLines(targets, before []target) (lines []topLine) {
+	for i, t := range targets {
+		if t.Report == nil {
+			l := topLine{lineID{i, 0}, unready, []string{t.Target, "", t.state(), "", "", "", "", "", t.Error}, t.print}
+			if t.Store != nil {
+				l.cells[1], l.cells[3] = t.Store.Bucket, revision(t.Store.Cursor)
+			}
+			if t.Kind == targetArtifact {
+				l.health = healthy
+			}
+			lines = append(lines, l)
+			continue
+		}
+		for j, f := range t.Report.Folds {
+			h, problem := healthy, f.NotReady
+			if len(f.Problems) > 0 {
+				h, problem = troubled, f.Problems[0].Text
+			}
+			if f.NotReady != "" {
+				h = unready
+			}
+			lag := strings.TrimSpace(fmt.Sprint(f.Head-min(f.Applied, f.Head), " ", elapsed(f.BehindSince, t.Report.Time)))
+			lines = append(lines, topLine{lineID{i, j}, h, []string{
+				t.Target, f.Name, string(f.State), fmt.Sprint(f.Applied), lag, updateRate(t.Report, before[i].Report, j),
+				busyText(&f, t.Report.Time), fmt.Sprint(f.Failures), problem,
+			}, func(w io.Writer) { t.printFold(w, &f) }})
+		}
+	}
+	slices.SortStableFunc(lines, func(a, b topLine) int { return cmp.Compare(a.health, b.health) })
+	return lines
+}
+
+// updateRate returns the updates per second of fold i between two reports, or "" if they can't be compared.
+func updateRate(now, before *foldhttp.Report, i int) string {
+	if before == nil || before.PID != now.PID || i >= len(before.Folds) || !now.Time.After(before.Time) {
+		return ""
+	}
+	a, b := &before.Folds[i], &now.Folds[i]
+	if a.Name != b.Name || a.Updates > b.Updates {
+		return ""
+	}
+	return fmt.Sprintf("%.0f", float64(b.Updates-a.Updates)/now.Time.Sub(before.Time).Seconds())
+}
+
+// topTable returns a heading and the aligned text of each line.
+func topTable(lines []topLine) []string {
+	var b strings.Builder
+	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	fmt.Fprint(w, "TARGET\tFOLD\tSTATE\tAPPLIED\tLAG\tUPD/S\tBUSY\tFAILS\tPROBLEM")
+	for _, l := range lines {
+		separator := "\n"
+		for _, c := range l.cells {
+			fmt.Fprint(w, separator, cmp.Or(cli.Cell(c), "-"))
+			separator = "\t"
+		}
+	}
+	_ = w.Flush() // to a buffer
+	return strings.Split(b.String(), "\n")
+}

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/types/pluginpb"
 
 	// The examples' messages, to be found by name.
+	_ "github.com/typedfold/fold/examples/adopt/gen/flags/v1"
 	_ "github.com/typedfold/fold/examples/hashring/gen/ring/v1"
 	_ "github.com/typedfold/fold/examples/ledger/gen/ledger/v1"
 	_ "github.com/typedfold/fold/examples/routes/gen/routes/v1"

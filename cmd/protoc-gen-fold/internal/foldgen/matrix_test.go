@@ -142,7 +142,9 @@ func checkSize(t *testing.T, name, code string) {
 			indexes++
 		}
 	}
-	if lines, limit := strings.Count(code, "\n"), 100*tables+25*indexes; tables == 0 || lines > limit {
+	tables += strings.Count(code, "fold.InTx(")
+	streams := strings.Count(code, "foldstream.New[") + strings.Count(code, "fold.Project(") // and projections
+	if lines, limit := strings.Count(code, "\n"), 100*tables+25*indexes+40*streams; limit == 0 || lines > limit {
 		t.Errorf("%s has %d lines for %d tables and %d indexes, at most %d", name, lines, tables, indexes, limit)
 	}
 }

@@ -97,7 +97,7 @@ func (b *Builder) register(d *desc, opts []TableOption) (*view, error) {
 	if err := c.prepare(); err != nil {
 		return nil, fmt.Errorf("register table %s: its validator: %w", c.Name, err)
 	}
-	t := &table{codec: *c, position: len(b.tables), hooks: o.hooks}
+	t := &table{codec: *c, position: len(b.tables), owns: c.Schema.Matches, hooks: o.hooks}
 	t.Table = c.WithLogger(b.o.Logger)
 	if t.indexes, err = index.Compile(t.Table, &t.codec); err != nil {
 		return nil, fmt.Errorf("register table %s: %w", c.Name, err)

@@ -171,7 +171,7 @@ func (v *view) rejected(ctx context.Context) iter.Seq2[*Rejection, error] {
 	return func(yield func(*Rejection, error) bool) {
 		more := true
 		visit := func(it store.Iterator) (bool, error) {
-			if !v.t.Schema.Matches(store.NATSKey(it.Key())) {
+			if !v.t.owns(store.NATSKey(it.Key())) {
 				return true, nil
 			}
 			value, err := it.Value()

@@ -37,6 +37,7 @@ func newTableSink(tables []*table, s store.Store, ev Events) *tableSink {
 	for _, t := range tables {
 		first := t.Schema.Pattern[0].Literal
 		k.byToken[first] = append(k.byToken[first], t)
+		t.owns = func(key string) bool { return k.table(key) == t }
 	}
 	if len(tables) == 1 {
 		k.only = tables[0]
@@ -44,8 +45,9 @@ func newTableSink(tables []*table, s store.Store, ev Events) *tableSink {
 	return k
 }
 
-// table returns the table whose pattern matches key, or nil. Patterns don't overlap.
-func (k *tableSink) table(key string) *table {
+// table returns the table whose pattern matches key, or nil. If several match, as a.{id} and a.meta can, the key is valid in
+// at most one. It belongs to that table, or else to the first, which rejects it.
+func (k *tableSink) table(key string) (found *table) {
 	if k.only != nil {
 		if k.only.Schema.Matches(key) {
 			return k.only
@@ -54,12 +56,12 @@ func (k *tableSink) table(key string) *table {
 	}
 	for _, first := range [...]string{firstToken(key), ""} {
 		for _, t := range k.byToken[first] {
-			if t.Schema.Matches(key) {
-				return t
+			if t.Schema.Matches(key) && (found == nil || t.ValidKey(key)) {
+				found = t
 			}
 		}
 	}
-	return nil
+	return found
 }
 
 func firstToken(key string) string {

@@ -81,7 +81,7 @@ func schemaErrors(conflicts []migrate.Conflict) error {
 func migrationTables(tables []*table) (all []migrate.Table) {
 	for _, t := range tables {
 		c := &storedChecker{t: t, key: t.newKey()}
-		all = append(all, migrate.Table{Codec: t.Table, Accepts: c.accepts, Recheck: c.recheck})
+		all = append(all, migrate.Table{Codec: t.Table, Owns: t.owns, Accepts: c.accepts, Recheck: c.recheck})
 	}
 	return all
 }

@@ -25,7 +25,8 @@ import (
 // table is the state of a registered table.
 type table struct {
 	codec
-	position int // among the fold's tables
+	position int                   // among the fold's tables
+	owns     func(key string) bool // whether the fold passes the key to this table
 	hooks    rawHooks
 	indexes  *index.Table // nil if there are none
 	readers  sync.Pool

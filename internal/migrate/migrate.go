@@ -23,6 +23,8 @@ const metaFields = "fields."
 // Table is a registered table.
 type Table struct {
 	Codec *rowcodec.Table
+	// Owns reports whether a key that matches the pattern belongs to this table, and not to another that it also matches.
+	Owns func(key string) bool
 	// Accepts reports whether the table accepts a put.
 	Accepts func(*kv.Update) bool
 	// Recheck returns the encoded rejection of a stored put, or nil if it is valid now. stored is its rejection so far, or

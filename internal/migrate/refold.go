@@ -71,6 +71,9 @@ func (r *refold) run(ctx context.Context) error {
 
 // row checks one key's newest value, and adds the resulting changes to the batch.
 func (r *refold) row(key string, rec *store.Record) (err error) {
+	if !r.plan.table.Owns(key) {
+		return nil
+	}
 	u := rowcodec.PutOf(key, rec)
 	rejKey, accKey := store.AppendKey(nil, store.SpaceRejected, key), store.AppendKey(nil, store.SpaceAccepted, key)
 	var stored []byte

@@ -8,10 +8,11 @@ import (
 func TestLeadingVariableOverlaps(t *testing.T) {
 	tables := compileTables(t, `
 message Bare { option (fold.v1.table) = {key: "{n}.state" keys: KEYS_NATURAL}; int64 n = 1; }
-message Same { option (fold.v1.table) = {key: "a.{n}"}; int64 n = 1; }
-message Other { option (fold.v1.table) = {key: "a.config"}; int64 n = 1; }
-message Longer { option (fold.v1.table) = {key: "a.state.{n}"}; int64 n = 1; }`)
-	for name, want := range map[string]bool{"Same": true, "Other": false, "Longer": false} {
+message Same { option (fold.v1.table) = {key: "7.{s}"}; string s = 1; }
+message Word { option (fold.v1.table) = {key: "a.state"}; int64 n = 1; }
+message Other { option (fold.v1.table) = {key: "7.config"}; int64 n = 1; }
+message Longer { option (fold.v1.table) = {key: "7.state.{n}"}; int64 n = 1; }`)
+	for name, want := range map[string]bool{"Same": true, "Word": false, "Other": false, "Longer": false} {
 		_, direct := Overlap(tables[name], tables["Bare"])
 		_, stored := OverlapRecord(tables["Bare"].Record(), tables[name])
 		if direct != want || stored != want {

@@ -8,8 +8,7 @@ import (
 
 // Overlap reports whether some key matches both tables, and returns a short example. It is exact: a
 // literal overlaps a variable only if the encoding produces it, and two variables only if their
-// encodings share a token. Tables in different buckets never overlap. If a pattern begins with a
-// variable, only literals and lengths count.
+// encodings share a token. Tables in different buckets never overlap.
 func Overlap(a, b *Table) (witness string, overlap bool) {
 	if a.Bucket != b.Bucket {
 		return "", false
@@ -106,10 +105,6 @@ func (s keyShape) intersect(o keyShape) (witness string, ok bool) {
 		y, okY := o.at(i)
 		if !okX || !okY {
 			return "", false
-		}
-		if s.slots[0].literal == "" || o.slots[0].literal == "" {
-			x.image = keyenc.Image{Enc: keyenc.EncVerbatim, Kind: keyenc.KindString}
-			y.image = x.image
 		}
 		token, ok := x.intersect(y)
 		if !ok {

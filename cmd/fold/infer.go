@@ -48,6 +48,7 @@ and value. Use value_base64 for binary values, and - for stdin.`, 1, &f.json, fu
 	flags.StringArrayVar(&f.schema.Keys, "key", nil, "key `pattern` to use, such as 'route.{tenant}.{domain...}'; may be given more than once")
 	flags.StringVar(&f.descriptor, "descriptor", "", ".proto `file` or FileDescriptorSet with the messages of binary values")
 	flags.StringSliceVar(&f.messages, "message", nil, "`names` of the descriptor's messages to consider (default all)")
+	flags.BoolVar(&f.schema.Typed, "typed", false, "keep the fields of JSON objects even if a few values of another kind then don't fit")
 	flags.IntVar(&f.sample, "sample", infer.DefaultSample, "`number` of keys to check, besides unusual ones")
 	flags.StringVarP(&f.output, "output", "o", "", "`file` to write instead of stdout")
 	flags.BoolVar(&f.force, "force", false, "replace the output file if it exists")

@@ -33,6 +33,7 @@ func (r *Result) check(ctx context.Context, rows []*row) error {
 		})
 	}
 	for _, row := range rows {
+		// The first match is the right one, since user.count is declared before user.{id}.
 		i := slices.IndexFunc(codecs, func(c *rowcodec.Table) bool { return c.Schema.Matches(row.Key) })
 		if i < 0 {
 			r.Misfits = append(r.Misfits, Misfit{row.Key, "no table: its pattern would overlap one given with --key"})

@@ -33,6 +33,8 @@ type Options struct {
 	Keys []string
 	// Messages are the types that binary values may have.
 	Messages []protoreflect.MessageDescriptor
+	// Typed keeps the type of a table's JSON documents even if a few sound values of another kind then don't fit.
+	Typed bool
 	// Expires is true if the bucket removes values by age.
 	Expires bool
 }
@@ -104,7 +106,7 @@ type table struct {
 	message *message
 	codec   string // without CODEC_
 	fills   bool
-	parts   []string // the options of key-only variables
+	parts   []string // the table's part options
 	notes   []string
 }
 
@@ -137,7 +139,7 @@ func Infer(ctx context.Context, s *Sample, o Options) (*Result, error) {
 	taken := names{}
 	for _, t := range tables {
 		t.message = newMessage(t.name(o.Bucket, taken))
-		t.describeValues(o.Messages)
+		t.describeValues(o)
 		t.describeKey()
 		for _, note := range t.notes {
 			r.Notes = append(r.Notes, t.message.name+": "+note)

@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/typedfold/fold/runtime/keyenc"
 )
 
 // segment is a literal, or a variable if literal is empty.
@@ -12,7 +14,8 @@ type segment struct {
 	literal string
 	name    string
 	tail    bool
-	given   bool // the user chose the name
+	given   bool        // the user chose the name
+	kind    keyenc.Kind // the type that keeps the variable apart from a literal of another table, or 0
 }
 
 type pattern []segment

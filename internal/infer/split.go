@@ -35,7 +35,19 @@ func findTables(rows []*row, given []string) ([]*table, error) {
 			}
 		}
 	}
-	return append(tables, s.tables...), nil
+	for _, t := range s.tables {
+		if key := t.rows[0].Key; len(s.tables) > 1 && len(t.rows) == 1 && !strings.Contains(key, ".") && metaWord.MatchString(key) && canBeLiteral(key, 0) {
+			t.pattern = pattern{{literal: key}} // _version beside {tenant}.plan
+		}
+		tables = append(tables, t.splitWords()...)
+	}
+	return tables, nil
+}
+
+// canBeLiteral reports whether a pattern may have the token at place i.
+func canBeLiteral(token string, i int) bool {
+	reserved := i == 0 && (strings.HasPrefix(token, "_kv") || strings.HasPrefix(token, "_fold"))
+	return len(token) <= maxLiteral && !reserved
 }
 
 // splitter walks keys from left to right, and decides whether each place holds literals, a variable or a tail. Any two
@@ -184,9 +196,7 @@ func continues(leaves, deeper []*row) bool {
 // matches the keys that are written later.
 func (s *splitter) areLiterals(p pattern, rows []*row, groups map[string][]*row) bool {
 	i, tokens := len(p), slices.Sorted(maps.Keys(groups))
-	unusable := func(t string) bool {
-		return len(t) > maxLiteral || i == 0 && (strings.HasPrefix(t, "_kv") || strings.HasPrefix(t, "_fold"))
-	}
+	unusable := func(t string) bool { return !canBeLiteral(t, i) }
 	if len(tokens) > maxLiterals || len(s.tables) > maxTables || slices.ContainsFunc(tokens, unusable) {
 		return false
 	}

@@ -8,8 +8,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
 const (
@@ -23,11 +21,11 @@ const (
 )
 
 // describeValues chooses the codec and adds the fields of the value.
-func (t *table) describeValues(candidates []protoreflect.MessageDescriptor) {
-	if t.describeBinary(candidates) {
+func (t *table) describeValues(o Options) {
+	if t.describeBinary(o.Messages) {
 		return
 	}
-	rows := withoutStrays(t.rows)
+	rows := t.rowsToType(o.Typed)
 	var kinds kind
 	var values []any
 	for _, r := range rows {
@@ -39,7 +37,7 @@ func (t *table) describeValues(candidates []protoreflect.MessageDescriptor) {
 	switch {
 	case kinds&kindBinary != 0:
 		f.typ = "bytes"
-		if candidates == nil {
+		if o.Messages == nil && !most(rows, is(kindObject)) {
 			t.note("values are binary; if they are protobuf, pass --descriptor")
 		}
 	case kinds&kindNotJSON != 0 && kinds&(kindObject|kindArray) != 0:
@@ -75,24 +73,6 @@ func isVersion(r *row) bool {
 	_, decimals, ok := strings.Cut(fmt.Sprint(r.json), ".")
 	return ok && (slices.ContainsFunc(r.tokens, versionWord.MatchString) ||
 		len(decimals) > 1 && strings.HasSuffix(decimals, "0") && !slices.ContainsFunc(r.tokens, fractionField.MatchString))
-}
-
-// withoutStrays leaves out damaged and rare odd values among JSON documents, so that the table keeps its type. The check
-// reports them.
-func withoutStrays(rows []*row) []*row {
-	documents := count(rows, is(kindObject|kindArray))
-	var strays kind
-	if count(rows, is(kindBroken)) <= documents {
-		strays |= kindBroken
-	}
-	if documents >= 3 && count(rows, is(kindText|kindBinary)) <= max(1, documents/10) {
-		strays |= kindText | kindBinary
-	}
-	if odd := kindBool | kindNumber | kindString | kindArray; count(rows, is(odd)) <= count(rows, is(kindObject))/20 {
-		strays |= odd
-	}
-	_, rows = partition(rows, is(strays))
-	return rows
 }
 
 // columns are the members of some objects, by name.
@@ -235,7 +215,7 @@ func (m *message) single(name string, values []any) *field {
 		if typ := numberType(name, values); typ != "string" {
 			return &field{typ: typ}
 		}
-		return &field{typ: "string", comment: "numbers that need more than 64 bits; written as strings"}
+		return &field{typ: "string", comment: "no number type holds all of them exactly; written as strings"}
 	case kindNumber | kindString:
 		if typ := numberType(name, values); typ != "string" {
 			return &field{typ: typ, comment: "some are in quotes; written as numbers"}

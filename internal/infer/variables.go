@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/typedfold/fold/runtime/keyenc"
 )
 
 // name returns the name of the table's message: its literals, or else the bucket's name.
@@ -56,8 +58,14 @@ func (t *table) describeKey() {
 		own = append(own, &field{name: s.name, typ: t.variableType(i)})
 	}
 	if t.fills = bound == nil && own != nil && t.codec != "PROTO"; t.fills {
-		m.fields = append(own, m.fields...)
-		return
+		m.fields, own = append(own, m.fields...), nil
+	}
+	if last := t.pattern.last(); last.kind == keyenc.KindUUID {
+		if n := len(own); n > 0 && own[n-1].name == last.name { // in the key only
+			own[n-1].typ = "uuid"
+		} else {
+			t.parts = append(t.parts, fmt.Sprintf("{name: %q enc: ENCODING_UUID}", last.name))
+		}
 	}
 	for _, f := range own {
 		t.parts = append(t.parts, fmt.Sprintf("{name: %q type: KEY_TYPE_%s}", f.name, strings.ToUpper(f.typ)))
@@ -71,7 +79,7 @@ func (t *table) canBind(i int, f *field) bool {
 	if f.oneof != "" || f.name == "string" || f.name == "append_key" || s.given && s.name != f.name {
 		return false
 	}
-	return f.typ == "string" || integerType.MatchString(f.typ) && t.isDecimal(i)
+	return f.typ == "string" && s.kind != keyenc.KindInt64 || integerType.MatchString(f.typ) && t.isDecimal(i)
 }
 
 func (t *table) isDecimal(i int) bool {
@@ -84,6 +92,9 @@ func (t *table) isDecimal(i int) bool {
 // variableType returns int64 for numbers that are evidently not padded. After the months 10, 11 and 12 comes 01, and
 // after the patch 3 comes 4-rc1.
 func (t *table) variableType(i int) string {
+	if t.pattern[i].kind == keyenc.KindInt64 {
+		return "int64"
+	}
 	width := len(t.rows[0].tokens[i])
 	padded := width > 1 && every(t.rows, func(r *row) bool { return len(r.tokens[i]) == width })
 	if name := t.pattern[i].name; t.isDecimal(i) && (!padded || strings.HasPrefix(name, "octet")) && name != "patch" {

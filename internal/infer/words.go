@@ -32,6 +32,8 @@ var (
 	versionWord = whole(`.*version.* ver fw firmware release`)
 	settingWord = whole(`(flag|feature|toggle|setting|config)s? ff cfg`)
 	indexWord   = whole(`by[-_]?.+ idx index v\d+ config settings state status meta global current latest leader version`)
+	// metaWord matches the last token of a key that describes its neighbors.
+	metaWord = whole(`_.* status version latest current leader`)
 	// noun matches literals that are usually followed by the name of one such thing.
 	noun = whole(`(counter|tag|role|event|tenant|org|account|customer|user|team|group|project|app|service|svc|instance|node|host|device|sensor|site|zone|` +
 		`region|env|cluster|namespace|session|order|cart|product|item|job|task|worker|queue|route|flag|feature|lock|lease|room|player|token|shard)s?`)

@@ -32,7 +32,8 @@ func (s *codecs) decodePlain(value []byte, field protoreflect.FieldDescriptor, d
 		value = fmt.Appendf(nil, "{%s:%s}", name, value)
 	}
 	err := s.decodeJSON(value, dst)
-	if err == nil || !json.Valid(value) {
+	mayRound := s.untyped && hasLongDigits(value)
+	if err == nil && !mayRound || !json.Valid(value) {
 		return err
 	}
 	q := quoter{in: value, tokens: json.NewDecoder(bytes.NewReader(value))}
@@ -43,7 +44,8 @@ func (s *codecs) decodePlain(value []byte, field protoreflect.FieldDescriptor, d
 	return s.decodeJSON(append(q.out, value[q.copied:]...), dst)
 }
 
-// quoter puts quotes around the numbers that valid JSON has for string fields.
+// quoter puts quotes around the numbers that valid JSON has for string fields, and around the integers that a
+// google.protobuf.Value would round.
 type quoter struct {
 	tokens  *json.Decoder
 	in, out []byte
@@ -55,7 +57,7 @@ func (q *quoter) value(fd protoreflect.FieldDescriptor, md protoreflect.MessageD
 	token, _ := q.tokens.Token()
 	switch token := token.(type) {
 	case json.Number:
-		if fd != nil && fd.Kind() == protoreflect.StringKind {
+		if fd != nil && fd.Kind() == protoreflect.StringKind || isUntyped(md) && wouldRound(token) {
 			end := int(q.tokens.InputOffset())
 			q.out, q.copied = fmt.Appendf(q.out, `%s"%s"`, q.in[q.copied:end-len(token)], token), end
 		}
@@ -65,6 +67,8 @@ func (q *quoter) value(fd protoreflect.FieldDescriptor, md protoreflect.MessageD
 				q.value(fd, md)
 			} else if member := q.member(md); member != nil {
 				q.value(member, member.Message())
+			} else if isUntyped(md) {
+				q.value(nil, md)
 			} else {
 				q.value(nil, nil)
 			}

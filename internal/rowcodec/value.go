@@ -36,6 +36,8 @@ type codecs struct {
 	// json is the first JSON codec in all, if any. If there are several, their common header selects none.
 	json        foldv1.Codec
 	severalJSON bool
+	// untyped is true if plain JSON is read into a message that contains a google.protobuf.Value.
+	untyped bool
 	// filled are the paths of the fields that the key fills.
 	filled [][]protoreflect.FieldDescriptor
 	// contentType is what writers send, "" for no header.
@@ -72,6 +74,9 @@ func compileCodecs(t *schema.Table, md protoreflect.MessageDescriptor) codecs {
 	}
 	if s.reads(foldv1.Codec_CODEC_RAW) || s.reads(foldv1.Codec_CODEC_JSON_VALUE) {
 		s.payload = payloadField(t, md)
+	}
+	if s.reads(foldv1.Codec_CODEC_JSON) || s.reads(foldv1.Codec_CODEC_JSON_VALUE) {
+		s.untyped = containsUntyped(md, map[protoreflect.FullName]bool{})
 	}
 	return s
 }

@@ -68,7 +68,7 @@ func TestPrefixOfWhatCanNotBeWritten(t *testing.T) {
 	if bad.String() != "" {
 		t.Errorf("prefix %q", bad)
 	}
-	table, err := typesv1fold.RegisterText(fold.NewBuilder(nil, nil, fold.Options{}))
+	table, err := typesv1fold.RegisterText(fold.NewBuilder(nil, nil, fold.Options{Bucket: "types"}))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -236,6 +236,7 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 		f.lostAt, f.watermark = time.Now(), ev.watermark
 		f.lost("watch lost", in.Err)
 	case machine.Received:
+		f.repairs.futile = 0
 		in.Batch.ID = f.register(ev.batch)
 		f.draft.Head = max(f.draft.Head, in.Batch.High.Seq(), in.Batch.Frontier)
 		return in, true

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -21,6 +22,8 @@ const (
 	retentionPoll = 60 * time.Second
 	// auditShare limits the time spent auditing: the pause after an audit is at least this many times its duration.
 	auditShare = 50
+	// repairsAtOnce is how many repairs may succeed without a delivery after them before the next ones back off.
+	repairsAtOnce = 3
 )
 
 // repairState tracks the running repair or audit.
@@ -31,6 +34,7 @@ type repairState struct {
 	identity   *kv.LogIdentity // the last repair's result, until it is committed
 	listed     uint64          // repair.Outcome.Listed of the last repair
 	startedAt  kv.Cursor       // the cursor at which the last repair or audit started
+	futile     int             // repairs that have succeeded since the last delivery
 	audit      uint64          // ID of the running audit; changes from any other are refused
 	refusals   int             // in a row
 	adopted    bool            // a log was adopted, and its permit may still exist
@@ -110,8 +114,11 @@ func (f *Follower) startRepair(e machine.Repair) {
 	if fn := f.cfg.Events.RepairStarted; fn != nil && e.Err != nil {
 		fn(e.Err)
 	}
-	refusals := f.repairs.refusals
+	refusals, futile := f.repairs.refusals, f.repairs.futile
 	f.wg.Go(func() {
+		if futile >= repairsAtOnce {
+			endsWithin(f.ctx.Done(), machine.Backoff(futile-repairsAtOnce))
+		}
 		report, permit := &repair.Report{}, f.permit()
 		out, err := f.repairer.Repair(f.ctx, q, report)
 		if report.Evicted {
@@ -121,7 +128,9 @@ func (f *Follower) startRepair(e machine.Repair) {
 		switch {
 		case err == nil:
 			ev.identity, ev.listed = &out.Known, out.Listed
-			ev.in = machine.Repaired{Cursor: out.Cursor, Owed: out.Owed, Relist: out.Relist, NewLog: out.Known.CreatedUnixNano != q.Known.CreatedUnixNano}
+			// Adopting a rewound log can change nothing but the samples.
+			changed := out.Known.CreatedUnixNano != q.Known.CreatedUnixNano || !slices.Equal(out.Known.Samples, q.Known.Samples)
+			ev.in = machine.Repaired{Cursor: out.Cursor, Owed: out.Owed, Relist: out.Relist, NewLog: changed}
 		case f.cfg.KeepRetrying && f.cfg.NewRepairer == nil && errors.Is(err, repair.ErrRefused):
 			f.awaitRemedy(err, report, permit, refusals)
 			return
@@ -151,6 +160,7 @@ func (f *Follower) repaired(in machine.Repaired, ev event) machine.Input {
 		f.repairFailed(failed, ev)
 		return failed
 	}
+	f.repairs.futile++
 	f.repairs.identity, f.repairs.listed = ev.identity, ev.listed
 	f.repairs.adopted = ev.report.Plan == protocol.PlanAdopt.String()
 	f.clearRefusal()

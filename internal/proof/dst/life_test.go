@@ -104,6 +104,9 @@ func (w *world) start() (*face, error) {
 	return w.startApplied(fold.WatchConfig{Watcher: b, Store: top, Reader: b, Scope: w.scope, Repair: o, Events: events, Batch: batch, OnApplied: w.applied, Logger: quiet})
 }
 
+// mostAtOnce is the number of repairs in one instant that counts as a busy loop.
+const mostAtOnce = 50
+
 func (w *world) repaired(r *fold.RepairReport) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -112,6 +115,10 @@ func (w *world) repaired(r *fold.RepairReport) {
 	}
 	w.again = r.Error != "" && !strings.HasPrefix(r.Plan, "audit") && !strings.Contains(r.Error, fold.ErrRepairRefused.Error())
 	w.reports = append(w.reports, r)
+	if n := len(w.reports) - mostAtOnce; n >= 0 && w.reports[n].Began.Equal(r.Began) && w.quit != nil {
+		w.breaks(fmt.Errorf("%d repairs without a pause, the last one %+v", mostAtOnce, *r))
+		w.quit() // the bubble's clock stands still while the fold spins
+	}
 	w.plans = append(w.plans, r.Plan)
 	if w.measured && r.Error == "" {
 		w.tally.plans[r.Plan]++

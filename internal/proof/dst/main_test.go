@@ -14,7 +14,6 @@ import (
 // TestMain prints what TestSchedules counted; its last line is the sum.
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(2000) // what lives is small, and what comes and goes is much
-	// A closed fold stays reachable through its sync.Pools for two collections, so at this percentage the heap would keep growing.
 	debug.SetMemoryLimit(1 << 30)
 	code := m.Run()
 	if counted.began {

@@ -90,6 +90,14 @@ func TestReplay(t *testing.T) {
 	}
 }
 
+// A fold without a cursor adopts a log of the same creation time. Only its samples change, and they must be committed.
+func TestAdoptionThatChangesOnlySamples(t *testing.T) {
+	const line = "story=data-without-a-cursor-on-an-evicting-log-restored store=logstore face=fold order=yield max=1 export=0 fault=torn@4,log-new-info@7"
+	if out, err := again(t, "-replay", line); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
 // again runs TestSchedules in another process.
 func again(t *testing.T, args ...string) (string, error) {
 	t.Helper()

@@ -52,7 +52,7 @@ func (w *world) play() error {
 		switch {
 		case w.broken != nil:
 			return w.broken
-		case rested && err == nil && w.plain() && strings.Join(w.plans, ", ") != w.story.plans:
+		case rested && err == nil && w.plain() && withoutRoutineAudits(w.plans) != withoutRoutineAudits(strings.Split(w.story.plans, ", ")):
 			return fmt.Errorf("repairs were %q, want %q", w.plans, w.story.plans)
 		case rested && err == nil && w.plain() && w.owed != w.story.owes:
 			return fmt.Errorf("without a fault it ends with %v owed, want %v", w.owed, w.story.owes)
@@ -69,6 +69,11 @@ func (w *world) play() error {
 		}
 	}
 	return fmt.Errorf("still not at rest after %d lives", mostLives)
+}
+
+// withoutRoutineAudits joins plans, with audits in a row as one: a routine audit comes at a random time.
+func withoutRoutineAudits(plans []string) string {
+	return strings.Join(slices.CompactFunc(slices.Clone(plans), func(a, b string) bool { return a == b && a == "audit: list" }), ", ")
 }
 
 // plain reports whether nothing goes wrong but what the story tells.

@@ -160,6 +160,16 @@ stream-chaos: ## Kill, stall and cut three nats-servers and three nova nodes und
 bench: ## Measure what the README and the decisions quote; the last lines are the ratios
 	$(GO) run ./internal/tools/bench
 
+.PHONY: peers
+peers: ## Measure folds beside slipstream and WatchAll, and print the table (needs Rust, clang and libclang for slipstream)
+	internal/tools/bench/peers/build.sh .tmp/peers
+	$(GO) run ./internal/tools/bench -only peers -peers .tmp/peers $(FLAGS)
+
+.PHONY: growth-bench
+growth-bench: ## Measure stores of 1M, 10M and 50M rows, and 200 folds in one process (needs 15 GB of disk)
+	$(GO) run ./internal/tools/bench -only growth -keys 1000000,10000000,50000000
+	$(GO) run ./internal/tools/bench -only folds
+
 .PHONY: repair-bench
 repair-bench: ## Measure repairs of 1M and 5M keys beside a full hydrate (needs 6 GB of disk)
 	$(GO) run ./internal/tools/bench -only repair -rounds 3

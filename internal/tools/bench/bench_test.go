@@ -103,3 +103,15 @@ func TestKeysAreAListOfSizes(t *testing.T) {
 		}
 	}
 }
+
+// Each child fails if a row that it reads is missing.
+func TestComparisonsRun(t *testing.T) {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
+	defer cancel()
+	for part, ratios := range map[string]int{"peers": 2, "growth": 3, "folds": 1} {
+		b := &bench{o: options{only: part, keys: 2000, sizes: []int{2000, 3000}, behind: 200, reads: 1000, folds: 2, rounds: 1, seconds: 1, dir: t.TempDir()}}
+		if err := b.run(ctx); err != nil || len(b.ratios) != ratios || slices.ContainsFunc(b.ratios, func(r ratio) bool { return !(r.Value > 0) }) {
+			t.Errorf("%s: %v, %v", part, b.ratios, err)
+		}
+	}
+}

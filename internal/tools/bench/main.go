@@ -45,15 +45,20 @@ type options struct {
 	payload int
 	big     int
 	place   string
+
+	// peers is the folder of the other systems' programs.
+	peers        string
+	reads, folds int
+	noise        bool
 }
 
 func main() {
 	o := options{sizes: []int{1_000_000, 5_000_000}, keys: 1_000_000}
-	flag.Func("keys", "keys in the bucket; for repair a list of sizes, of which all but the first have one round (default 1000000, for repair 1000000,5000000)", o.setKeys)
+	flag.Func("keys", "keys in the bucket; for repair and growth a list of sizes, of which all but the first have one round (default 1000000, for repair 1000000,5000000)", o.setKeys)
 	flag.IntVar(&o.behind, "behind", 10_000, "updates that a restart is behind")
 	flag.IntVar(&o.rounds, "rounds", 5, "rounds; each runs every measurement once")
 	flag.IntVar(&o.seconds, "live", 5, "seconds of 1,000 updates each in the latency measurement")
-	flag.StringVar(&o.only, "only", "", "run only: hydrate, indexes, restart, live, micro or artifacts; or repair or bigartifact, which are not run without being asked for")
+	flag.StringVar(&o.only, "only", "", "run only: hydrate, indexes, restart, live, micro or artifacts; or repair, bigartifact, peers, growth or folds, which are not run without being asked for")
 	flag.StringVar(&o.dir, "dir", "", "where to keep files meanwhile (default: a temporary folder)")
 	flag.BoolVar(&o.asJSON, "json", false, "print the results as JSON instead of ratio lines")
 	flag.IntVar(&o.bulk, "bulk", 0, "updates in a batch while hydrating (0: the default)")
@@ -61,6 +66,10 @@ func main() {
 	flag.IntVar(&o.memory, "memory", 256, "repair, bigartifact: the memory limit of Go (GOMEMLIMIT) in each process that is measured, in MiB")
 	flag.IntVar(&o.payload, "payload", 256, "artifacts: the values of the fold, in MiB")
 	flag.IntVar(&o.big, "big", 5120, "bigartifact: the values of the larger fold, in MiB; the smaller has a tenth")
+	flag.StringVar(&o.peers, "peers", "", "peers: the folder that peers/build.sh filled; without it only Go programs run")
+	flag.IntVar(&o.reads, "reads", 500_000, "peers, growth: reads in each pass")
+	flag.IntVar(&o.folds, "folds", 200, "folds: folds in the process, which share the keys")
+	flag.BoolVar(&o.noise, "noise", false, "fill the bucket with values that don't compress")
 	flag.StringVar(&o.role, "role", "", "internal: what this process measures")
 	flag.StringVar(&o.url, "url", "", "internal: the server")
 	flag.StringVar(&o.bucket, "bucket", "", "internal: the bucket")
@@ -131,7 +140,7 @@ type ratio struct {
 }
 
 // parts are the names that -only takes.
-var parts = []string{"hydrate", "indexes", "restart", "live", "micro", "artifacts", "repair", "bigartifact"}
+var parts = []string{"hydrate", "indexes", "restart", "live", "micro", "artifacts", "repair", "bigartifact", "peers", "growth", "folds"}
 
 func (b *bench) wants(part string) bool { return b.o.only == "" || b.o.only == part }
 
@@ -145,8 +154,12 @@ func (b *bench) run(ctx context.Context) error {
 		return b.repair(ctx)
 	case "bigartifact":
 		return b.bigArtifact(ctx)
+	case "growth":
+		return b.growth(ctx)
+	case "folds":
+		return b.manyFolds(ctx)
 	}
-	if b.wants("hydrate") || b.wants("indexes") || b.wants("restart") || b.wants("live") {
+	if b.wants("hydrate") || b.wants("indexes") || b.wants("restart") || b.wants("live") || b.wants("peers") {
 		stop, err := b.startServer(ctx, filepath.Join(b.o.dir, "server"))
 		if err != nil {
 			return err
@@ -156,6 +169,9 @@ func (b *bench) run(ctx context.Context) error {
 		if _, err := b.child(ctx, "fill", b.o.dir); err != nil {
 			return err
 		}
+	}
+	if b.o.only == "peers" {
+		return b.peers(ctx)
 	}
 	for _, part := range []struct {
 		name string
@@ -172,11 +188,17 @@ func (b *bench) run(ctx context.Context) error {
 
 // child runs one role to its end, with more flags than all have, and keeps its result.
 func (b *bench) child(ctx context.Context, role, dir string, more ...string) (result, error) {
+	return b.childOf(ctx, os.Args[0], role, dir, more...)
+}
+
+// childOf is child for any program that takes the same flags.
+func (b *bench) childOf(ctx context.Context, program, role, dir string, more ...string) (result, error) {
 	args := []string{
 		"-role", role, "-url", b.url, "-dir", dir, "-keys", fmt.Sprint(b.o.keys), "-behind", fmt.Sprint(b.o.behind),
 		"-live", fmt.Sprint(b.o.seconds), "-bulk", fmt.Sprint(b.o.bulk), "-profile", b.o.profile,
+		"-reads", fmt.Sprint(b.o.reads), "-folds", fmt.Sprint(b.o.folds), fmt.Sprint("-noise=", b.o.noise),
 	}
-	cmd := exec.CommandContext(ctx, os.Args[0], slices.Concat(args, more)...)
+	cmd := exec.CommandContext(ctx, program, slices.Concat(args, more)...)
 	cmd.Env = append(os.Environ(), b.env...)
 	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()

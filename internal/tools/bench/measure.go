@@ -27,6 +27,10 @@ type result struct {
 	HeapMB float64 `json:"heap_mb,omitempty"`
 	// Times are seconds of what a child measured in turn, an entry a round.
 	Times map[string][]float64 `json:"times,omitempty"`
+	// Figures are further measurements by name.
+	Figures map[string]float64 `json:"figures,omitempty"`
+	// Applied are pairs of a cursor and the Unix time in nanoseconds of its commit.
+	Applied [][2]int64 `json:"applied,omitempty"`
 	// Artifact is what a child made or took.
 	Artifact *artifactPart `json:"artifact,omitempty"`
 	// Repair is the repair alone, without what the fold received after it.
@@ -59,6 +63,13 @@ func (p *artifactPart) String() string {
 func (r result) rate() float64 { return float64(r.Messages) / r.Seconds }
 
 func (r result) String() string {
+	if len(r.Figures) > 0 {
+		text := fmt.Sprintf("peak %.0f MB", r.PeakMB)
+		for _, name := range slices.Sorted(maps.Keys(r.Figures)) {
+			text += fmt.Sprintf(", %s %.3g", name, r.Figures[name])
+		}
+		return text
+	}
 	if len(r.Times) > 0 {
 		return r.timesText()
 	}

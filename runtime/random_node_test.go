@@ -200,7 +200,7 @@ func (d *fileDisk) crashed(*rand.Rand) (disk, error) {
 type memDisk struct{ fs *vfs.MemFS }
 
 func (d *memDisk) open() (store.Store, error) {
-	return pebblestore.Open("/fold", pebblestore.Options{FS: d.fs, Durability: pebblestore.None, CacheBytes: 1 << 20, MemTableBytes: 64 << 10, MinFreeBytes: -1, BallastBytes: -1})
+	return pebblestore.Open("/fold", pebblestore.Options{FS: d.fs, Durability: pebblestore.None, Memory: &pebblestore.Memory{Bytes: 4 << 20}, MemTableBytes: 64 << 10, MinFreeBytes: -1, BallastBytes: -1})
 }
 
 func (d *memDisk) crashed(rng *rand.Rand) (disk, error) {

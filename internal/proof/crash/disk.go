@@ -92,7 +92,7 @@ func (d *pebbleDisk) open(dir string, m storetest.Mode, tell teller) (store.Stor
 func pebbleOptions(m storetest.Mode) pebblestore.Options {
 	return pebblestore.Options{
 		Durability: pebbleModes[m], FlushInterval: intervalFlush, MemTableBytes: 64 << 10, BulkMinUpdates: 8, BallastBytes: 5000,
-		CacheBytes: 1 << 20,
+		Memory: &pebblestore.Memory{Bytes: 4 << 20},
 	}
 }
 

@@ -63,7 +63,7 @@ func (d *logDisk) clone() (disk, error) {
 type pebbleDisk struct{ fs *vfs.MemFS }
 
 func (d *pebbleDisk) open() (store.Store, error) {
-	s, err := pebblestore.Open("/fold", pebblestore.Options{FS: d.fs, Durability: pebblestore.None, CacheBytes: 1 << 20, MemTableBytes: 64 << 10, MinFreeBytes: -1, BallastBytes: -1})
+	s, err := pebblestore.Open("/fold", pebblestore.Options{FS: d.fs, Durability: pebblestore.None, Memory: &pebblestore.Memory{Bytes: 4 << 20}, MemTableBytes: 64 << 10, MinFreeBytes: -1, BallastBytes: -1})
 	if err != nil {
 		return nil, err
 	}

@@ -85,7 +85,30 @@ func (s *faultStore) apply(ctx context.Context, b *store.Batch, c kv.Cursor) err
 	if err == nil {
 		s.w.breaks(s.w.commits(s.Store, c))
 	}
+	if s.w.backend == storePebble {
+		s.w.breaks(cacheAgrees(s.Store, b))
+	}
 	return err
+}
+
+// cacheAgrees checks that Get returns what a scan does for the keys of a batch. That also caches them for the next one.
+func cacheAgrees(s store.Store, b *store.Batch) error {
+	rows, err := rowsOf(s)
+	if err != nil {
+		return err
+	}
+	for _, u := range b.Updates {
+		var v store.Value
+		if _, err := s.Get(store.AppendKey(nil, store.SpaceData, u.Key), &v); err != nil {
+			return err
+		}
+		r, _ := store.ParseRecord(v.Bytes) // zero if there is no row
+		got := rowOf(r.Version, r.Value)
+		if v.Release(); got != rows[u.Key] {
+			return fmt.Errorf("Get of %s returns %v, a scan %v", u.Key, got, rows[u.Key])
+		}
+	}
+	return nil
 }
 
 // torn is what a batch leaves when its data is on disk, and what moves with the cursor is not.

@@ -62,6 +62,8 @@ var lower = map[string][]string{
 	"runtime/lease":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store/storetest":    {"runtime/store", "runtime/kv", "runtime/protocol"},
+	"internal/rowcache":          {"runtime/store", "runtime/kv", "runtime/protocol"},
+	"runtime/store/pebblestore":  {"internal/rowcache", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"runtime/store/*":            {"runtime/store", "runtime/kv", "runtime/protocol"},
 	"runtime/artifact":           {"runtime/artifact/objects", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"runtime/artifact/transport": {"runtime/artifact", "runtime/artifact/objects", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},

@@ -30,6 +30,9 @@ func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 	if err := s.setHydrating(b.Bulk); err != nil {
 		return fmt.Errorf("pebblestore: apply at %v: %w", c, err)
 	}
+	if s.rows != nil {
+		s.invalidate(b)
+	}
 	durable := s.opts.Durability == Sync
 	if b.Bulk && s.opts.BulkMinUpdates > 0 && len(b.Updates) >= s.opts.BulkMinUpdates {
 		durable = true
@@ -40,6 +43,9 @@ func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 	if err != nil {
 		s.reloadCursorIfPoisoned(err)
 		return fmt.Errorf("pebblestore: apply %d updates of %d bytes at %v: %w", len(b.Updates), size, c, err)
+	}
+	if s.rows != nil {
+		s.rows.Committed()
 	}
 	s.mu.Lock()
 	s.applied = position{n: s.applied.n + 1, cursor: c}

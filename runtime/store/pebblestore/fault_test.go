@@ -282,7 +282,7 @@ func TestLockSeesThroughLinks(t *testing.T) {
 }
 
 func TestValidate(t *testing.T) {
-	for _, o := range []Options{{Durability: 3}, {Durability: -1}, {FlushInterval: -1}, {CacheBytes: -1}, {MemTableBytes: 1}, {MemTableBytes: 2 << 30}} {
+	for _, o := range []Options{{Durability: 3}, {Durability: -1}, {FlushInterval: -1}, {CacheBytes: -1}, {Memory: &Memory{Bytes: 256}}, {Memory: &Memory{}, CacheBytes: 1}, {MemTableBytes: 1}, {MemTableBytes: 2 << 30}} {
 		if _, err := Open(t.TempDir(), o); err == nil {
 			t.Errorf("%+v was taken", o)
 		}

@@ -1,6 +1,7 @@
 package pebblestore
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -43,13 +44,14 @@ type Options struct {
 	// FlushInterval is the longest delay of a sync under Interval. The default is 100 ms, or at
 	// most ten syncs per second.
 	FlushInterval time.Duration
-	// Cache is a block cache to share among stores. The store takes its own reference. If nil, the
-	// store creates a cache of CacheBytes.
+	// Memory is the budget for the store's caches and memtables. By default, all stores of the process share one budget of
+	// the default size.
+	Memory *Memory
+	// Cache is a block cache to use instead of a Memory. The store takes its own reference, and caches no rows.
 	Cache *pebble.Cache
-	// CacheBytes is the size of the store's own block cache. The default is 64 MiB. Size it for the
-	// hot keys: a miss costs about eight times as much as a hit.
+	// CacheBytes gives the store a block cache of its own instead of a Memory. It caches no rows, so Get is slower.
 	CacheBytes int64
-	// MemTableBytes is the size of each of up to four memtables. The default is 16 MiB.
+	// MemTableBytes is the size of each of up to four memtables. By default it follows Memory, or else is 16 MiB.
 	MemTableBytes uint64
 	// BulkMinUpdates is the number of updates from which a Bulk batch is ingested as an sstable,
 	// bypassing the write-ahead log and memtable. 0 means DefaultBulkMinUpdates; negative disables
@@ -86,7 +88,6 @@ type Options struct {
 const (
 	defaultFlushInterval = 100 * time.Millisecond
 	defaultDiskSlow      = 5 * time.Second
-	defaultCacheBytes    = 64 << 20
 	defaultMemTableBytes = 16 << 20
 	defaultMinFreeBytes  = 256 << 20
 	defaultBallastBytes  = 16 << 20
@@ -104,6 +105,10 @@ func (o *Options) Validate() error {
 		return fmt.Errorf("pebblestore: flush interval %v is negative", o.FlushInterval)
 	case o.DiskSlowThreshold < 0:
 		return fmt.Errorf("pebblestore: slow disk threshold %v is negative", o.DiskSlowThreshold)
+	case o.Memory != nil && (o.Cache != nil || o.CacheBytes != 0):
+		return errors.New("pebblestore: Memory is set together with Cache or CacheBytes; keep only Memory")
+	case o.Memory != nil && o.Memory.Bytes != 0 && o.Memory.Bytes < minMemory:
+		return fmt.Errorf("pebblestore: memory budget of %d bytes is below 1 MiB", o.Memory.Bytes)
 	case o.CacheBytes < 0:
 		return fmt.Errorf("pebblestore: cache size %d is negative", o.CacheBytes)
 	case o.MemTableBytes != 0 && (o.MemTableBytes < 64<<10 || o.MemTableBytes > 1<<30):
@@ -115,8 +120,11 @@ func (o *Options) Validate() error {
 func (o Options) withDefaults() Options {
 	orElse(&o.FlushInterval, defaultFlushInterval)
 	orElse(&o.DiskSlowThreshold, defaultDiskSlow)
-	orElse(&o.CacheBytes, defaultCacheBytes)
-	orElse(&o.MemTableBytes, defaultMemTableBytes)
+	if o.Cache == nil && o.CacheBytes == 0 {
+		orElse(&o.Memory, &processMemory)
+	} else {
+		orElse(&o.MemTableBytes, defaultMemTableBytes)
+	}
 	orElse(&o.BulkMinUpdates, DefaultBulkMinUpdates)
 	orElse(&o.MinFreeBytes, defaultMinFreeBytes)
 	orElse(&o.BallastBytes, defaultBallastBytes)

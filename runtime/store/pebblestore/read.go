@@ -10,9 +10,6 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// Get fills v with the value of key.
-func (s *Store) Get(key []byte, v *store.Value) (bool, error) { return get(s.db, &s.refs, key, v) }
-
 // Iter opens an iterator over the store as it is now.
 func (s *Store) Iter(o store.IterOptions) (store.Iterator, error) { return iter(s.db, &s.refs, o) }
 

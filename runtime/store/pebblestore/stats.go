@@ -19,7 +19,7 @@ type statsCache struct {
 }
 
 // Stats returns the engine's figures, or zero after Close. While the disk hangs it returns the last figures, within a
-// second.
+// second. MemoryBytes includes the whole of the caches that the store shares with others.
 func (s *Store) Stats() store.Stats {
 	c := &s.stats
 	c.mu.Lock()
@@ -48,8 +48,12 @@ func (s *Store) readStats() store.Stats {
 	}
 	defer s.refs.release()
 	m := s.db.Metrics()
+	rows := 0
+	if s.share != nil {
+		rows, _ = s.share.memory.rows.Usage()
+	}
 	return store.Stats{
 		DiskBytes:   m.DiskSpaceUsage(),
-		MemoryBytes: m.MemTable.Size + m.MemTable.ZombieSize + uint64(m.BlockCache.Size) + uint64(m.FileCache.Size),
+		MemoryBytes: m.MemTable.Size + m.MemTable.ZombieSize + uint64(m.BlockCache.Size) + uint64(m.FileCache.Size) + uint64(rows),
 	}
 }

@@ -29,6 +29,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/typedfold/fold/internal/rowcache"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -68,9 +69,16 @@ type Store struct {
 	// health stops the timing of disk operations.
 	health io.Closer
 
+	// share and rows are nil for a store with a block cache of its own.
+	share        *share
+	rows         *rowcache.View
+	misses       atomic.Uint64
+	startPreload func()
+
 	write sync.Mutex // held while writing or closing
 	batch *pebble.Batch
 	bulk  bulk
+	key   []byte
 	// hydrating is set if the last batch was Bulk. It defers compactions.
 	hydrating atomic.Bool
 
@@ -78,10 +86,10 @@ type Store struct {
 	applied position
 	durable position
 
-	kick    chan struct{}
-	stop    context.CancelFunc
-	flusher sync.WaitGroup
-	closed  atomic.Bool
+	kick       chan struct{}
+	stop       context.CancelFunc
+	background sync.WaitGroup
+	closed     atomic.Bool
 }
 
 // Open opens the store in dir, and creates it when dir is missing or holds none. Only the owner can read the
@@ -97,8 +105,9 @@ func Open(dir string, o Options) (*Store, error) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	s.stop = cancel
+	s.startPreload = func() { s.background.Go(func() { s.preload(ctx) }) }
 	if s.opts.Durability == Interval && !s.opts.ReadOnly {
-		s.flusher.Go(func() { s.flushLoop(ctx) })
+		s.background.Go(func() { s.flushLoop(ctx) })
 	}
 	return s, nil
 }
@@ -128,6 +137,7 @@ func (s *Store) open() (err error) {
 	defer func() {
 		if err != nil {
 			compactions.stop()
+			_ = s.share.leave()  // the first error matters
 			_ = s.health.Close() // never fails
 		}
 	}()
@@ -137,7 +147,12 @@ func (s *Store) open() (err error) {
 	p := s.opts.pebbleOptions(s.fs, compactions)
 	p.ReadOnly = s.opts.ReadOnly
 	p.Lock, p.Logger, p.EventListener = s.lock, s.log, events
-	if p.Cache = s.opts.Cache; p.Cache == nil {
+	if s.opts.Memory != nil {
+		if s.share, err = s.opts.Memory.join(int64(s.opts.MemTableBytes)); err != nil {
+			return err
+		}
+		p.Cache, p.MemTableSize, s.rows = s.share.blocks, uint64(s.share.memTable), s.opts.Memory.rows.NewView()
+	} else if p.Cache = s.opts.Cache; p.Cache == nil {
 		p.Cache = pebble.NewCache(s.opts.CacheBytes)
 		defer p.Cache.Unref() // the database has its own reference
 	}
@@ -361,13 +376,13 @@ func (s *Store) Close() error {
 	}
 	s.closed.Store(true)
 	s.stop()
-	s.flusher.Wait()
+	s.background.Wait()
 	err := s.log.guard(func() error {
 		return errors.Join(s.syncNow(), s.batch.Close(), s.db.Close())
 	})
 	_ = s.health.Close() // never fails
 	if !s.log.isFatal() {
-		err = errors.Join(err, s.lock.Close())
+		err = errors.Join(err, s.lock.Close(), s.share.leave())
 	}
 	if err != nil {
 		return fmt.Errorf("pebblestore: close %s: %w", s.dir, err)

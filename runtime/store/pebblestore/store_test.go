@@ -19,7 +19,7 @@ func harness() storetest.Harness {
 
 func testOptions(m storetest.Mode) Options {
 	modes := map[storetest.Mode]Durability{storetest.ModeSync: Sync, storetest.ModeInterval: Interval, storetest.ModeNone: None}
-	return Options{Durability: modes[m], FlushInterval: 2 * time.Millisecond, BulkMinUpdates: 2, CacheBytes: 4 << 20, BallastBytes: -1}
+	return Options{Durability: modes[m], FlushInterval: 2 * time.Millisecond, BulkMinUpdates: 2, Memory: &Memory{Bytes: 64 << 20}, BallastBytes: -1}
 }
 
 func TestConformance(t *testing.T) { storetest.Run(t, harness()) }

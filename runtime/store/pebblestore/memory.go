@@ -1,0 +1,106 @@
+package pebblestore
+
+import (
+	"fmt"
+	"math"
+	"sync"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/typedfold/fold/internal/rowcache"
+)
+
+// Memory is a budget that stores share for cached rows, cached blocks and memtables. Memory is taken as it is used, and
+// returned when the last store closes. A Memory must not be copied or changed once a store uses it.
+//
+// A quarter is left for updates in flight and the Go runtime. Each store needs about 1 MiB, even if that exceeds the budget.
+// Resident tables are not counted.
+type Memory struct {
+	// Bytes is the budget, at least 1 MiB. The default is a quarter of the container's (cgroup's) memory limit, or 256 MiB
+	// if there is no limit.
+	Bytes int64
+
+	rows rowcache.Cache
+
+	mu        sync.Mutex
+	total     int64
+	stores    int64
+	memTables int64 // the most that the stores' memtables take, unless a flush falls behind
+	blocks    *pebble.Cache
+	unreserve func()
+}
+
+// processMemory is the budget of stores whose options name none.
+var processMemory Memory
+
+const (
+	minMemory       = 1 << 20
+	unlimitedMemory = 256 << 20
+	// storeOverhead is what an open store and its fold take on the heap.
+	storeOverhead = 512 << 10
+	minMemTable   = 128 << 10
+	// A budget is divided in sixteenths, so that opening a store rarely resizes the row cache, which empties it.
+	parts, heapParts, blockParts = 16, 4, 1
+)
+
+// defaultMemory returns the budget for a container's limit. An error means that there is no limit, or no cgroup.
+func defaultMemory(limit uint64, err error) int64 {
+	if err != nil || limit == 0 {
+		return unlimitedMemory
+	}
+	return int64(min(max(limit/4, minMemory), math.MaxInt))
+}
+
+// share is one store's part of a Memory.
+type share struct {
+	memory   *Memory
+	blocks   *pebble.Cache
+	memTable int64
+}
+
+// join adds a store. If memTable is 0, it chooses a size: the more stores are open, the smaller.
+func (m *Memory) join(memTable int64) (*share, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.stores == 0 {
+		if m.total = m.Bytes; m.total == 0 {
+			m.total = defaultMemory(memlimit.FromCgroup())
+		}
+		m.blocks, m.unreserve = pebble.NewCache(m.total), func() {}
+	}
+	orElse(&memTable, min(max(m.total/64/(m.stores+1), minMemTable), defaultMemTableBytes))
+	if err := m.divide(1, memTable); err != nil {
+		_ = m.divide(-1, memTable) // restores the size that the cache still has
+		return nil, fmt.Errorf("memory budget of %d bytes: %w; lower Memory.Bytes", m.total, err)
+	}
+	return &share{memory: m, blocks: m.blocks, memTable: memTable}, nil
+}
+
+func (s *share) leave() error {
+	if s == nil {
+		return nil
+	}
+	s.memory.mu.Lock()
+	defer s.memory.mu.Unlock()
+	return s.memory.divide(-1, s.memTable)
+}
+
+// divide adds or removes a store, and gives the row cache what the stores leave. Pebble counts memtables against the block
+// cache, so blocks get whatever those don't use.
+func (m *Memory) divide(stores, memTable int64) error {
+	m.stores += stores
+	m.memTables += stores * 2 * memTable
+	m.unreserve()
+	if m.stores == 0 {
+		m.blocks.Unref()
+		m.blocks = nil
+		return m.rows.Resize(0)
+	}
+	part, overhead := m.total/parts, m.stores*storeOverhead
+	taken := max((m.memTables+overhead+part-1)/part, 2)
+	rows := max(parts-heapParts-blockParts-taken, 1) * part
+	forPebble := max(m.total-heapParts*part-rows-overhead, m.memTables+blockParts*part)
+	m.unreserve = m.blocks.Reserve(int(max(m.total-forPebble, 0)))
+	return m.rows.Resize(int(rows))
+}

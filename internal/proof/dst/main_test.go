@@ -14,7 +14,7 @@ import (
 // TestMain prints what TestSchedules counted; its last line is the sum.
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(2000) // what lives is small, and what comes and goes is much
-	debug.SetMemoryLimit(1 << 30)
+	debug.SetMemoryLimit(384 << 20)
 	code := m.Run()
 	if counted.began {
 		counted.print()

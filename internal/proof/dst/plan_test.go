@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+
+	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
 // unit is one combination of a story with everything but faults. Its schedules are played one after another.
@@ -29,6 +31,8 @@ var whole = []string{"logstore/applied/burst/1", "logstore/applied/window/3", "l
 const (
 	somePairs   = 20 // one in so many
 	pebblePairs = 40
+	// An idle fold reads the log's info seven times a minute. After the first reads, only one in so many gets a fault.
+	firstInfos, laterInfos = 16, 8
 )
 
 // units are the combinations of a story. With all, every pair is played in each of them on logstore, and triples too.
@@ -131,6 +135,9 @@ func (p *planner) logFaults(w *world) {
 			calls = w.log.Calls(logKinds[kind].fault.At)
 		}
 		for n := 1; n <= calls && !p.done; n++ {
+			if kind != gap && logKinds[kind].fault.At == kvtest.PointInfo && n > firstInfos && n%laterInfos != 0 && !p.u.triples {
+				continue
+			}
 			l := &logFault{kind, n}
 			p.play(l)
 			for at := 1; at <= w.applies; at++ {

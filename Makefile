@@ -135,12 +135,12 @@ mutants: ## Check that the models catch each of their mutations
 
 # The test binary runs by itself, so that its sum is the last line.
 .PHONY: dst
-dst: dst-binary ## Play the fault schedules of a test run, with their counts
-	cd internal/proof/dst && ../../../.tmp/dst.test -test.run '^TestSchedules$$' -test.timeout $(TIMEOUT)
+dst: dst-binary ## Play all fault schedules, with their counts; make test plays one in five
+	cd internal/proof/dst && ../../../.tmp/dst.test -test.run '^TestSchedules$$' -test.timeout $(TIMEOUT) -every 1
 
 .PHONY: dst-deep
 dst-deep: dst-binary ## The same with every pair of faults in every combination, and more: over two million schedules
-	cd internal/proof/dst && ../../../.tmp/dst.test -test.run '^TestSchedules$$' -test.timeout 8h -deep
+	cd internal/proof/dst && ../../../.tmp/dst.test -test.run '^TestSchedules$$' -test.timeout 8h -every 1 -deep
 
 .PHONY: dst-binary
 dst-binary: ## Compile the fault schedules

@@ -12,7 +12,7 @@ const (
 	// A hash selects a bucket of 16 slots.
 	bucketBytes = 16 * slotBytes
 	// indexShare of a ring's memory is index, which suits entries of 100 bytes and more.
-	indexShare = 9
+	indexShare = 12
 	// lengthBytes precede each entry.
 	lengthBytes = 4
 	// An entry can take up to this share of a ring.

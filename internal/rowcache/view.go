@@ -7,8 +7,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/golang/snappy"
-
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -16,8 +14,8 @@ import (
 const (
 	// stripes is the number of groups of keys whose last write a View tracks. A write delays the caching of its whole group.
 	stripes = 1024
-	// MaxRow is the size of the largest key and value that are cached.
-	MaxRow = 64 << 10
+	// maxRow is the size of the largest key and value that are cached.
+	maxRow = 64 << 10
 )
 
 // View is one store's part of a Cache.
@@ -49,34 +47,30 @@ func (v *View) Commits() uint64 { return v.done.Load() }
 
 // Add caches a row, unless it may be outdated. commits is what Commits returned before the row was read.
 func (v *View) Add(commits uint64, key, value []byte) {
-	if len(key)+len(value) > MaxRow {
+	if len(key)+len(value) > maxRow {
 		return
 	}
 	b := buffers.Get().(*buffer)
 	defer buffers.Put(b)
-	b.plain = append(v.appendName(b.plain[:0], key), value...)
-	b.packed = snappy.Encode(b.packed[:cap(b.packed)], b.plain)
+	b.bytes = append(v.appendName(b.bytes[:0], key), value...)
 	hash := maphash.Bytes(v.seed, key)
 	r := v.cache.lock(hash)
 	defer r.mu.Unlock()
 	if protocol.MayCache(v.written[hash%stripes].Load(), commits) {
-		r.put(hash, b.packed)
+		r.put(hash, b.bytes)
 	}
 }
 
 // Get fills dst with a copy of a key's row, and reports whether it was cached.
 func (v *View) Get(key []byte, dst *store.Value) bool {
 	b := buffers.Get().(*buffer)
-	hash := maphash.Bytes(v.seed, key)
+	name, hash := v.appendName(b.bytes[:0], key), maphash.Bytes(v.seed, key)
 	r := v.cache.lock(hash)
-	b.packed = r.get(b.packed[:0], hash)
+	b.bytes = r.get(name, hash)
 	r.mu.Unlock()
-	if plain, err := snappy.Decode(b.plain[:cap(b.plain)], b.packed); err == nil { // an error is an empty entry: a miss
-		b.plain, b.packed = plain, v.appendName(b.packed[:0], key)
-		if value, ok := bytes.CutPrefix(plain, b.packed); ok {
-			dst.Hold(value, b)
-			return true
-		}
+	if value, ok := bytes.CutPrefix(b.bytes[len(name):], name); ok {
+		dst.Hold(value, b)
+		return true
 	}
 	buffers.Put(b)
 	return false
@@ -87,7 +81,7 @@ func (v *View) appendName(dst, key []byte) []byte {
 	return append(binary.AppendUvarint(binary.AppendUvarint(dst, v.id), uint64(len(key))), key...)
 }
 
-type buffer struct{ plain, packed []byte }
+type buffer struct{ bytes []byte }
 
 var buffers = sync.Pool{New: func() any { return new(buffer) }}
 

@@ -2,4 +2,5 @@
 
 package dst
 
-const defaultEvery = 1
+// defaultEvery is for ordinary test runs; make dst plays every schedule.
+const defaultEvery = 5

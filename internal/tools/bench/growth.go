@@ -129,7 +129,7 @@ func foldsRole(ctx context.Context, o options, js jetstream.JetStream) (result, 
 		for i := range folds {
 			wg.Go(func() {
 				var read readFunc
-				folds[i], read, errs[i] = hydratedRoutes(ctx, js, bucketName, filepath.Join(o.dir, fmt.Sprint(i)), nil)
+				folds[i], read, errs[i] = hydratedRoutes(ctx, o, js, bucketName, filepath.Join(o.dir, fmt.Sprint(i)), nil)
 				for k := 0; k < o.keys && errs[i] == nil; k++ {
 					if ok, err := read(routeKey(k)); !ok {
 						errs[i] = errors.Join(fmt.Errorf("fold %d has no row %d", i, k), err)

@@ -67,7 +67,8 @@ func (t figures) print(columns []string) error {
 // peers measures each side in turn, round by round.
 func (b *bench) peers(ctx context.Context) error {
 	steps := []string{"hydrate", "restart", "get", "live"}
-	sides := []side{{"fold", os.Args[0], nil, slices.Concat(steps, []string{"import"})}, {"watchall", os.Args[0], []string{"-role", "watchall"}, steps[:1]}}
+	sides := []side{{"fold", os.Args[0], nil, slices.Concat(steps, []string{"import"})}, {"watchall", os.Args[0], []string{"-role", "watchall"}, steps[:1]},
+		{"fold-512", os.Args[0], []string{"-budget", "512"}, []string{"hydrate", "get"}}}
 	slip := filepath.Join(b.o.peers, "release", "slipbench")
 	if _, err := os.Stat(slip); err == nil {
 		sides = append(sides, side{"rocksdb", slip, nil, steps}, side{"rocksdb-window-0", slip, []string{"-window", "0"}, steps[3:]},
@@ -174,7 +175,7 @@ func followRole(ctx context.Context, o options, js jetstream.JetStream) (result,
 	var m meter
 	var applied [][2]int64
 	done := make(chan result, 1)
-	f, _, err := hydratedRoutes(ctx, js, "live", o.dir, func(a fold.Applied) {
+	f, _, err := hydratedRoutes(ctx, o, js, "live", o.dir, func(a fold.Applied) {
 		at := int64(a.Cursor.Revision())
 		if at < n/10 {
 			return
@@ -201,7 +202,7 @@ func followRole(ctx context.Context, o options, js jetstream.JetStream) (result,
 
 // importRole exports a fold, and measures a new node from the import of that artifact until it has caught up.
 func importRole(ctx context.Context, o options, js jetstream.JetStream) (result, error) {
-	f, _, err := hydratedRoutes(ctx, js, bucketName, o.dir, nil)
+	f, _, err := hydratedRoutes(ctx, o, js, bucketName, o.dir, nil)
 	if err != nil {
 		return result{}, err
 	}
@@ -214,7 +215,7 @@ func importRole(ctx context.Context, o options, js jetstream.JetStream) (result,
 	if _, err := artifact.Import(ctx, from, filepath.Join(to, "fold"), artifact.Options{Kinds: []store.Kind{pebblestore.Kind()}}); err != nil {
 		return result{}, err
 	}
-	if f, _, err = hydratedRoutes(ctx, js, bucketName, to, nil); err != nil {
+	if f, _, err = hydratedRoutes(ctx, o, js, bucketName, to, nil); err != nil {
 		return result{}, err
 	}
 	return m.done(o.keys), f.Close()

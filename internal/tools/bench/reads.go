@@ -8,6 +8,7 @@ import (
 	"math"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -52,7 +53,7 @@ type readFunc func(foldtestv1fold.RouteKey) (bool, error)
 func (x *picker) timeReads(o options, pass string, figures map[string]float64, read readFunc) error {
 	took, sum, zero := make([]float32, o.reads), 0.0, time.Now()
 	for i := range took {
-		k := routeKey(x.pick(o.keys, pass == "zipf"))
+		k := routeKey(x.pick(o.keys, strings.HasPrefix(pass, "zipf")))
 		began := time.Since(zero)
 		ok, err := read(k)
 		took[i] = float32(time.Since(zero)-began) / 1e3
@@ -66,7 +67,7 @@ func (x *picker) timeReads(o options, pass string, figures map[string]float64, r
 	return nil
 }
 
-// readRate returns the uniform reads per second of so many threads.
+// readRate returns the Zipf reads per second of so many threads.
 func readRate(o options, threads int, read readFunc) (float64, error) {
 	var wg sync.WaitGroup
 	errs, began := make([]error, threads), time.Now()
@@ -74,7 +75,7 @@ func readRate(o options, threads int, read readFunc) (float64, error) {
 		wg.Go(func() {
 			x := firstPick + picker(threads+t)
 			for range o.reads {
-				if _, err := read(routeKey(x.pick(o.keys, false))); err != nil {
+				if _, err := read(routeKey(x.pick(o.keys, true))); err != nil {
 					errs[t] = err
 				}
 			}
@@ -84,13 +85,17 @@ func readRate(o options, threads int, read readFunc) (float64, error) {
 	return float64(threads*o.reads) / time.Since(began).Seconds(), errors.Join(errs...)
 }
 
-// hydratedRoutes starts a fold with the default store, and waits until it has caught up.
-func hydratedRoutes(ctx context.Context, js jetstream.JetStream, name, dir string, onApplied func(fold.Applied)) (*fold.Fold, readFunc, error) {
+// hydratedRoutes starts a fold, and waits until it has caught up.
+func hydratedRoutes(ctx context.Context, o options, js jetstream.JetStream, name, dir string, onApplied func(fold.Applied)) (*fold.Fold, readFunc, error) {
 	bucket, err := natskv.Bind(ctx, js, name, natskv.BucketConfig{})
 	if err != nil {
 		return nil, nil, err
 	}
-	s, err := pebblestore.Open(filepath.Join(dir, "fold"), pebblestore.Options{})
+	memory := pebblestore.Options{CacheBytes: max(-o.budget, 0) << 20}
+	if o.budget > 0 {
+		memory.Memory = &pebblestore.Memory{Bytes: o.budget << 20}
+	}
+	s, err := pebblestore.Open(filepath.Join(dir, "fold"), memory)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -111,12 +116,17 @@ func hydratedRoutes(ctx context.Context, js jetstream.JetStream, name, dir strin
 
 // getRole measures RouteTable.Get from the start of a process.
 func getRole(ctx context.Context, o options, js jetstream.JetStream) (result, error) {
-	f, read, err := hydratedRoutes(ctx, js, bucketName, o.dir, nil)
+	f, read, err := hydratedRoutes(ctx, o, js, bucketName, o.dir, nil)
 	if err != nil {
 		return result{}, err
 	}
 	x, figures := firstPick, map[string]float64{}
-	for _, pass := range []string{"cold", "uniform", "zipf"} {
+	for _, pass := range []string{"cold", "uniform", "zipf-warmup", "zipf"} {
+		for i := 0; pass == "uniform" && i < o.keys; i++ { // fills the caches
+			if _, err := read(routeKey(i)); err != nil {
+				return result{}, err
+			}
+		}
 		if err := x.timeReads(o, pass, figures, read); err != nil {
 			return result{}, err
 		}

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -148,18 +147,12 @@ func serve(o options) error {
 	return s.Shutdown()
 }
 
-// noisyNode selects a value that does not compress.
-const noisyNode = '~'
-
 // routeOf is key number i, of 25 bytes, and its value, of 200 bytes encoded.
 func routeOf(i int, node byte) (string, []byte, error) {
 	m := &foldtestv1.Route{Tenant: fmt.Sprintf("t%08d", i/1000), Domain: fmt.Sprintf("d%08d", i), Port: 8080}
 	pad := make([]byte, 200)
 	for j := range pad {
 		pad[j] = 'a' + byte(i*7919+j*31)%26
-	}
-	if node == noisyNode {
-		pad = base64.StdEncoding.AppendEncode(pad[:0], noise(i, 152))
 	}
 	pad[0] = node
 	m.NodeId = string(pad[:200-proto.Size(m)-3])
@@ -174,9 +167,6 @@ func routeOf(i int, node byte) (string, []byte, error) {
 func fill(ctx context.Context, o options, js jetstream.JetStream) (result, error) {
 	if _, err := natskv.Open(ctx, js, bucketName, natskv.BucketConfig{}); err != nil {
 		return result{}, err
-	}
-	if o.noise {
-		return publish(ctx, js, o.keys, fillOrder(o.keys), noisyNode)
 	}
 	return publish(ctx, js, o.keys, fillOrder(o.keys), '0')
 }

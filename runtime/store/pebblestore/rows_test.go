@@ -95,19 +95,12 @@ func TestCachedReadsNeverGoBack(t *testing.T) {
 	readers.Wait()
 }
 
-func TestManyReadsLoadTheOtherRows(t *testing.T) {
-	const rows = 2 * preloadAfter
-	s := openWithin(t, &Memory{Bytes: 64 << 20})
-	putNumbered(t, s, rows, 1)
-	for i := range preloadAfter {
-		numberedRevision(t, s, i)
-	}
-	s.background.Wait()
-	for i := range rows {
-		numberedRevision(t, s, i)
-	}
-	if misses := s.misses.Load() - preloadAfter; misses > rows/100 { // a few hashes may collide
-		t.Errorf("%d of %d rows were not cached", misses, rows)
+func TestRowIsCachedUntilClose(t *testing.T) {
+	s := openWithin(t, nil)
+	putNumbered(t, s, 1, 1)
+	numberedRevision(t, s, 0)
+	if !s.rows.Get(numberedKey(0), new(store.Value)) {
+		t.Error("a row that was read is not cached")
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)

@@ -70,10 +70,8 @@ type Store struct {
 	health io.Closer
 
 	// share and rows are nil for a store with a block cache of its own.
-	share        *share
-	rows         *rowcache.View
-	misses       atomic.Uint64
-	startPreload func()
+	share *share
+	rows  *rowcache.View
 
 	write sync.Mutex // held while writing or closing
 	batch *pebble.Batch
@@ -86,10 +84,10 @@ type Store struct {
 	applied position
 	durable position
 
-	kick       chan struct{}
-	stop       context.CancelFunc
-	background sync.WaitGroup
-	closed     atomic.Bool
+	kick    chan struct{}
+	stop    context.CancelFunc
+	flusher sync.WaitGroup
+	closed  atomic.Bool
 }
 
 // Open opens the store in dir, and creates it when dir is missing or holds none. Only the owner can read the
@@ -105,9 +103,8 @@ func Open(dir string, o Options) (*Store, error) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	s.stop = cancel
-	s.startPreload = func() { s.background.Go(func() { s.preload(ctx) }) }
 	if s.opts.Durability == Interval && !s.opts.ReadOnly {
-		s.background.Go(func() { s.flushLoop(ctx) })
+		s.flusher.Go(func() { s.flushLoop(ctx) })
 	}
 	return s, nil
 }
@@ -376,7 +373,7 @@ func (s *Store) Close() error {
 	}
 	s.closed.Store(true)
 	s.stop()
-	s.background.Wait()
+	s.flusher.Wait()
 	err := s.log.guard(func() error {
 		return errors.Join(s.syncNow(), s.batch.Close(), s.db.Close())
 	})

@@ -63,7 +63,11 @@ async fn follow<S: SnapshotStore + Send + 'static>(open: impl Fn() -> Res<(Watch
 fn get(store: impl SnapshotStore) -> Res<Value> {
     let (keys, reads) = (flag("-keys").parse::<u64>()?, flag("-reads").parse::<usize>()?);
     let (mut figures, mut x) = (json!({}), 88172645463325252u64);
-    for pass in ["cold", "uniform", "zipf"] {
+    let key_of = |i: u64| format!("route.t{:08}.d{:08}", i / 1000, i);
+    for pass in ["cold", "uniform", "zipf-warmup", "zipf"] {
+        for i in 0..if pass == "uniform" { keys } else { 0 } {
+            store.get(&key_of(i))?; // fills the caches
+        }
         let mut took = Vec::with_capacity(reads);
         for _ in 0..reads {
             x ^= x << 13;
@@ -71,8 +75,8 @@ fn get(store: impl SnapshotStore) -> Res<Value> {
             x ^= x << 17;
             let u = (x >> 11) as f64 / (1u64 << 53) as f64;
             let rank = (1.0 + u * (((keys + 1) as f64).powf(-0.01) - 1.0)).powf(-100.0) as u64;
-            let i = if pass == "zipf" { rank * 104729 } else { x } % keys;
-            let key = format!("route.t{:08}.d{:08}", i / 1000, i);
+            let i = if pass.starts_with("zipf") { rank * 104729 } else { x } % keys;
+            let key = key_of(i);
             let began = Instant::now();
             std::hint::black_box(store.get(&key)?.ok_or("a key is missing")?);
             took.push(began.elapsed().as_nanos() as f32 / 1e3);

@@ -1,5 +1,5 @@
 // Package rowcache caches the rows of stores in a fixed amount of memory outside the Go heap. It is exact: a hit returns
-// what the store would. docs/adr/0080-a-row-cache.md says why it is not a library's.
+// what the store would. docs/adr/0081-a-row-cache.md says why it is not a library's.
 package rowcache
 
 import (

@@ -38,7 +38,7 @@ type Client struct {
 // NewClient returns a client for target: the path of a store or its socket, or the http or https URL of a Server or its
 // /statusz.
 func NewClient(target string) *Client {
-	if strings.HasPrefix(target, "http://") || strings.HasPrefix(target, "https://") {
+	if strings.Contains(target, "://") { // of any scheme, since errors quote a path but not a URL
 		return &Client{base: target, http: &http.Client{}}
 	}
 	socket := func() string {

@@ -25,7 +25,7 @@ func serveCopy(w http.ResponseWriter, r *http.Request, f *fold.Fold) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	defer func() { _ = scratch.Remove() }() // the next copy removes a leftover
+	defer func() { _ = scratch.Remove() }() // the next copy or start removes a leftover
 	dir := filepath.Join(scratch.Dir(), "artifact")
 	if _, err := f.Export(r.Context(), dir); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)

@@ -54,6 +54,10 @@ func (v view) pageData(ctx context.Context) pageData {
 		if f.RejectedKeys > 0 && (f.Stuck == nil || f.Stuck.Part != fold.StuckCommit) { // a read may hang too
 			c.Rejected, c.RejectedErr = v.rejected(ctx, rejectedOnPage, targets[i])
 		}
+		if r := f.Repair; r != nil && r.Error != "" && r.Error == f.Error {
+			c.Repair = new(*r)
+			c.Repair.Error = "see above."
+		}
 		d.Cards = append(d.Cards, c)
 	}
 	slices.SortStableFunc(d.Cards, func(a, b card) int { return cmp.Compare(slices.Index(tones, a.Tone), slices.Index(tones, b.Tone)) })

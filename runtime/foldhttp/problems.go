@@ -42,7 +42,7 @@ func (p *problems) add(alert, hint, format string, args ...any) {
 func problemsOf(f *FoldReport, now time.Time) (p problems) {
 	p.ofProgress(f, now)
 	p.ofData(f, now)
-	if s := f.Store; s.TotalBytes > 0 && s.FreeBytes < max(minFree, s.TotalBytes/minFreePart) {
+	if s := f.Store; diskLow(s) {
 		p.add("FoldDiskLow", "make room on the file system of "+s.Path, "%s free of %s", statuspage.Bytes(s.FreeBytes), statuspage.Bytes(s.TotalBytes))
 	}
 	if e := f.Export; e != nil && e.AtRisk {

@@ -8,6 +8,7 @@ package foldhttp
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -34,7 +35,7 @@ type Options struct {
 	Gatherer prometheus.Gatherer
 	// NoSocket turns the sockets off.
 	NoSocket bool
-	// Logger gets a warning if a socket can't be opened; default slog.Default().
+	// Logger gets a warning if a socket can't be opened or a disk is low; default slog.Default().
 	Logger *slog.Logger
 }
 
@@ -58,6 +59,7 @@ type Server struct {
 
 	mu      sync.Mutex
 	sockets map[*fold.Fold]*socket
+	disks   map[*fold.Fold]context.CancelFunc // each ends a warnOfLowDisk
 }
 
 // Handler is New with the default options.
@@ -68,7 +70,7 @@ func New(o Options, folds ...*fold.Fold) *Server {
 	if o.Logger = cmp.Or(o.Logger, slog.Default()); o.Ready == nil {
 		o.Ready = fold.Status.Ready
 	}
-	s := &Server{o: o, folds: foldprom.New(), page: newPage(), sockets: map[*fold.Fold]*socket{}}
+	s := &Server{o: o, folds: foldprom.New(), page: newPage(), sockets: map[*fold.Fold]*socket{}, disks: map[*fold.Fold]context.CancelFunc{}}
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(s.folds)
 	var all prometheus.Gatherer = registry
@@ -88,6 +90,7 @@ func New(o Options, folds ...*fold.Fold) *Server {
 // Add adds a fold, or replaces its name and scheduler.
 func (s *Server) Add(t foldprom.Target) {
 	s.folds.Add(t)
+	s.watchDisk(t.Fold)
 	if s.o.NoSocket {
 		return
 	}
@@ -99,6 +102,7 @@ func (s *Server) Add(t foldprom.Target) {
 // Remove removes a fold and closes its socket. Until then, a closed fold is reported as stopped.
 func (s *Server) Remove(f *fold.Fold) {
 	s.closeSocket(f)
+	s.unwatchDisk(f)
 	s.folds.Remove(f)
 }
 

@@ -130,6 +130,16 @@ func TestSocketIsNotOpened(t *testing.T) {
 	warns("closed")
 }
 
+func TestCopyOfAKilledProcessIsRemoved(t *testing.T) {
+	dir := t.TempDir()
+	f, left := startFold(t, newLog(), dir), dir+"/.fold-artifact-1"
+	check(t, os.MkdirAll(left+"/artifact", 0o700))
+	Handler(f)
+	if _, err := os.Stat(left); !os.IsNotExist(err) {
+		t.Errorf("the copy remains: %v", err)
+	}
+}
+
 func TestTwoFoldsOfOneBucket(t *testing.T) {
 	log, dir := newLog(), t.TempDir()
 	a, b := startFold(t, log, t.TempDir()), startFold(t, log, dir)

@@ -11,11 +11,15 @@ import (
 
 	"github.com/typedfold/fold/internal/unixsock"
 	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/artifact"
 )
 
 // SocketPath returns the path of a store's socket: fold.sock in the store's directory, or for a store that is one file,
-// its name with .sock appended.
+// its name with .sock appended. It is the same socket for every path that opens the store.
 func SocketPath(store string) string {
+	if file, err := filepath.EvalSymlinks(filepath.Join(store, "fold.snap")); err == nil { // a logstore's directory
+		store = file
+	}
 	if info, err := os.Stat(store); err == nil && info.IsDir() {
 		return filepath.Join(store, "fold.sock")
 	}
@@ -41,6 +45,8 @@ func (s *Server) openSocket(f *fold.Fold) error {
 	if err != nil {
 		return err
 	}
+	// A copy that a killed process left would keep the store's old files on the disk. The next copy tries again.
+	_ = artifact.CleanStages(filepath.Dir(path))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.sockets[f] != nil {

@@ -185,6 +185,9 @@ type RefusedError struct {
 }
 
 func (e *RefusedError) Error() string {
+	if changed, ok := errors.AsType[*kv.LogChangedError](e.Err); ok { // it names the bucket, the cause and the revisions
+		return fmt.Sprintf("%v; repair refused: %s", changed, e.Why)
+	}
 	s := fmt.Sprintf("bucket %q: repair refused: %s: %s (cursor %v, log holds revisions %d to %d)", e.Bucket, e.Cause, e.Why, e.Cursor, e.First, e.Last)
 	if e.Err != nil {
 		s += ": " + e.Err.Error()
@@ -206,10 +209,10 @@ func (p *Repairer) Repair(ctx context.Context, q Request, r *Report) (Outcome, e
 	out, err := p.repair(ctx, q, r)
 	p.at.leave()
 	r.end(out, err, time.Now())
-	if err != nil {
-		return out, fmt.Errorf("repair (%v): %w", q.Cause, err)
+	if err != nil && !errors.As(err, new(*RefusedError)) { // a refusal names its cause
+		err = fmt.Errorf("repair (%v): %w", q.Cause, err)
 	}
-	return out, nil
+	return out, err
 }
 
 func (p *Repairer) repair(ctx context.Context, q Request, r *Report) (Outcome, error) {

@@ -58,7 +58,7 @@ A running fold with Options.KeepRetrying continues at once, and any other at its
 for this log and the fold's present cursor.`, 1, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.adoptLog(ctx, f, args[0], prog) })
 		})
-	c.Flags().BoolVar(&f.force, "force", false, "write the permit even if a stopped store could resume, as when only an audit found the log rewound")
+	c.Flags().BoolVar(&f.force, "force", false, "write the permit even if the bucket has none of the fold's keys, or a stopped store could resume")
 	f.changeFlags.add(c)
 	return c
 }
@@ -83,11 +83,16 @@ func (p *program) adoptLog(ctx context.Context, f *adoptFlags, path string, prog
 		return err
 	}
 	if a.Outcome == adoptDryRun && !f.dryRun {
+		// A program that starts creates a missing bucket, so the fold may be the only copy. Without --yes, the question shows that.
+		if f.yes && !f.force && a.Rows > 0 && a.Removed == a.Rows {
+			return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("bucket %q has none of the fold's %d keys; nothing was changed", a.Bucket, a.Rows),
+				Advice: "to keep the rows, run fold put-back first; to remove them all, add --force"}
+		}
 		if err := p.confirm(ctx, &f.changeFlags, a.String(), prog); err != nil {
 			return err
 		}
 		permit.Issued = time.Now().UnixNano()
-		if err := permit.Write(storePath(path)); err != nil {
+		if err := permit.Write(path); err != nil {
 			return err
 		}
 		if a.Outcome = adoptPermitted; running != nil && running.Resumable {
@@ -172,7 +177,7 @@ func whyAdopt(ctx context.Context, x *pair, known kv.LogIdentity, running *fold.
 // awaitAdoption waits until the fold has removed the permit, which it does when it has caught up.
 func awaitAdoption(ctx context.Context, path string, permit repair.Permit, prog *progress) error {
 	for tick := time.Tick(pollInterval); ; <-tick {
-		left, err := repair.ReadPermit(storePath(path))
+		left, err := repair.ReadPermit(path)
 		if err != nil {
 			return err
 		}

@@ -11,7 +11,6 @@ import (
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/store"
-	"github.com/typedfold/fold/runtime/store/logstore"
 )
 
 func isArtifact(path string) bool {
@@ -19,17 +18,8 @@ func isArtifact(path string) bool {
 	return err == nil
 }
 
-// storePath returns the path that a store reports for itself, which for a log store is its file.
-func storePath(path string) string {
-	file := filepath.Join(path, logstore.ExportName)
-	if _, err := os.Stat(file); err == nil {
-		return file
-	}
-	return path
-}
-
 // clientOf returns a client for the running fold at a store or a URL.
-func clientOf(target string) *foldhttp.Client { return foldhttp.NewClient(storePath(target)) }
+func clientOf(target string) *foldhttp.Client { return foldhttp.NewClient(target) }
 
 // lockedError adds a hint to the error for a store that is in use and has no socket.
 func lockedError(err error) error {
@@ -71,5 +61,5 @@ func openOrCopy(ctx context.Context, path, kind string, open func(path, kind str
 	if s, err = open(filepath.Join(dir, artifact.DataName), kind); err != nil {
 		return nil, errors.Join(err, release())
 	}
-	return &liveCopy{Store: s, path: storePath(path), release: release}, nil
+	return &liveCopy{Store: s, path: path, release: release}, nil
 }

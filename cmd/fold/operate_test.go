@@ -49,16 +49,21 @@ func (w *world) serve(t *testing.T, kind, dir string, o fold.Options) (f *fold.F
 	t.Helper()
 	s, err := kinds[kind](dir)
 	must(t, err)
+	return w.serveStore(t, s, o), s.Info().Path
+}
+
+func (w *world) serveStore(t *testing.T, s fold.Store, o fold.Options) *fold.Fold {
+	t.Helper()
 	o.Logger = slog.New(slog.DiscardHandler)
 	b := fold.NewBuilder(w.bucket, s, o)
-	_, err = ft.RegisterRoute(b)
+	_, err := ft.RegisterRoute(b)
 	must(t, err)
-	f, err = b.Start(bounded(t))
+	f, err := b.Start(bounded(t))
 	must(t, err)
 	t.Cleanup(func() { must(t, f.Close()) })
 	foldhttp.Handler(f)
 	until(t, func() bool { return f.Status().Hydrated || f.Err() != nil })
-	return f, s.Info().Path
+	return f
 }
 
 // expect runs a command against the world's server, checks its exit code, and returns all that it printed.
@@ -228,7 +233,8 @@ func TestAdoptLog(t *testing.T) {
 		restart(fold.Options{KeepRetrying: true}, fold.ErrLogReplaced, "b\n")
 		restart(fold.Options{KeepRetrying: true, Repair: fold.RepairOptions{Mode: fold.RepairOff}}, fold.ErrLogReplaced, "b\n")
 		holdsAll(t, abc(t).expect(t, 1, "adopt-log", path, "-y"), "did not adopt", "--server")
-		holdsAll(t, w.expect(t, 0, "adopt-log", path, "-y"), "has adopted", "removing 1 of its 1")
+		holdsAll(t, w.expect(t, 1, "adopt-log", path, "-y"), "none of the fold's 1 keys")
+		holdsAll(t, w.expect(t, 0, "adopt-log", path, "-y", "--force"), "has adopted", "removing 1 of its 1")
 		must(t, f.Status().Ready())
 	}
 }

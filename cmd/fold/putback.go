@@ -49,6 +49,8 @@ type putBackResult struct {
 	Written  uint64      `json:"written"`
 	Changed  uint64      `json:"changed"`
 	Examples exampleKeys `json:"examples"`
+	// InvalidKeys has the first few skipped keys that a bucket's API does not accept.
+	InvalidKeys exampleKeys `json:"invalid_keys,omitempty"`
 }
 
 func (p *program) putBackVerb() *cobra.Command {
@@ -103,10 +105,12 @@ func (f *putBackFlags) choose(row *foldhttp.Row, last lastMessage) (value *foldh
 	switch {
 	// Revisions start again in a re-created bucket, so the time must match too.
 	case f.rejected && row.Rejected && last == lastMessage{row.Revision, row.Time.UnixNano(), kv.OpPut}:
-		return value, false
 	case last.op == kv.OpPut:
 		return nil, true
 	case f.rejected, !f.since.IsZero() && (!last.op.Removes() || time.Unix(0, last.unixNano).Before(f.since)):
+		return nil, false
+	}
+	if kv.WritableKey(row.Key) != nil { // published to the bucket's subject directly; its error would stop the other writes
 		return nil, false
 	}
 	return value, false
@@ -129,6 +133,9 @@ func (p *program) putBack(ctx context.Context, f *putBackFlags, path string, x *
 			r.Present++
 		case value == nil:
 			r.Skipped++
+			if kv.WritableKey(row.Key) != nil {
+				r.InvalidKeys.add(row.Key)
+			}
 		default:
 			r.Examples.add(row.Key)
 			if r.Selected++; listed[row.Key].op.Removes() {
@@ -220,7 +227,8 @@ func (r *putBackResult) text(verb string, n uint64) string {
 	cli.Line(t, "such as", r.Examples.String())
 	cli.Line(t, "deleted", unlessZero(r.Deleted, "of them have a delete marker in the bucket"))
 	cli.Line(t, "present", unlessZero(r.Present, "have a value in the bucket"))
-	cli.Line(t, "skipped", unlessZero(r.Skipped, "are excluded by the flags, or have no accepted value"))
+	cli.Line(t, "skipped", unlessZero(r.Skipped, "are excluded by the flags, or have no accepted value or an invalid key"))
+	cli.Line(t, "invalid", r.InvalidKeys.String())
 	cli.Line(t, "changed", unlessZero(r.Changed, "were written by someone else meanwhile"))
 	_ = t.Flush() // to a buffer
 	return b.String()

@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"os"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -99,10 +101,23 @@ func targetName(arg string) string {
 	if isURL(arg) {
 		return objects.RedactURL(arg)
 	}
+	if hasLogin(arg) {
+		return "***" + arg[strings.LastIndex(arg, "@"):]
+	}
 	return arg
 }
 
+// hasLogin reports whether arg is user:password@host without a scheme, rather than a file.
+func hasLogin(arg string) bool {
+	_, rest, _ := strings.Cut(arg, ":")
+	_, err := os.Stat(arg)
+	return err != nil && !isURL(arg) && strings.Contains(rest, "@")
+}
+
 func (t *target) read(ctx context.Context, arg string, openStopped bool) (err error) {
+	if hasLogin(arg) {
+		return &cli.Error{Code: cli.ExitFailed, Err: os.ErrNotExist, Advice: "begin an address with http://"}
+	}
 	if isArtifact(arg) {
 		t.Kind = targetArtifact
 		t.Store, err = summarize(arg)

@@ -117,6 +117,9 @@ func topLines(targets, before []target) (lines []topLine) {
 				h = unready
 			}
 			lag := strings.TrimSpace(fmt.Sprint(f.Head-min(f.Applied, f.Head), " ", elapsed(f.BehindSince, t.Report.Time)))
+			if !f.WatchUp && f.BehindSince.IsZero() { // writes are not seen without a watch
+				lag = "?"
+			}
 			lines = append(lines, topLine{lineID{i, j}, h, []string{
 				t.Target, f.Name, string(f.State), fmt.Sprint(f.Applied), lag, updateRate(t.Report, before[i].Report, j),
 				busyText(&f, t.Report.Time), fmt.Sprint(f.Failures), problem,

@@ -1,0 +1,66 @@
+package main
+
+import (
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/foldhttp"
+	"github.com/typedfold/fold/runtime/repair"
+	"github.com/typedfold/fold/runtime/store/logstore"
+)
+
+func TestPutBackSkipsInvalidKeys(t *testing.T) {
+	w := abc(t)
+	_, err := w.js.Publish(bounded(t), "$KV.test.a@b", []byte("x"))
+	must(t, err)
+	_, export := w.fold(t, storePebble)
+	w.replace(t)
+	holdsAll(t, w.expect(t, 0, "put-back", export, "-y"), "Wrote 3 of the 4", "invalid:", "a@b")
+}
+
+func TestEveryPathOfALogStoreReachesItsFold(t *testing.T) {
+	w, dir, link := abc(t), t.TempDir(), filepath.Join(t.TempDir(), "link")
+	s, err := logstore.Open(dir, logstore.Options{})
+	must(t, err)
+	f := w.serveStore(t, s, fold.Options{})
+	file := filepath.Join(dir, logstore.ExportName)
+	must(t, os.Symlink(file, link))
+	for _, path := range []string{dir, file, link} {
+		holdsAll(t, w.expect(t, 0, "status", path), "is live")
+		holdsAll(t, w.expect(t, 0, "put-back", path, "--dry-run"), "of the 3 rows")
+		if got, want := repair.PermitPath(path), repair.PermitPath(f.Status().Store.Path); got != want {
+			t.Errorf("the permit is written to %s, and read from %s", got, want)
+		}
+	}
+}
+
+func TestMistypedTargets(t *testing.T) {
+	srv := httptest.NewServer(foldhttp.Handler())
+	defer srv.Close()
+	for _, scheme := range []string{"", "nats://", "HTTP://", " http://"} {
+		r := run(t, nil, "status", scheme+"user:hunter2@"+srv.Listener.Addr().String())
+		if r.code == 0 || strings.Contains(r.out+r.err, "hunter2") {
+			t.Errorf("%q: code %d: %s%s", scheme, r.code, r.out, r.err)
+		}
+	}
+	holdsAll(t, run(t, nil, "status", t.TempDir(), "--timeout=1m").out, "status page")
+}
+
+func TestViewsOfAReplacedLog(t *testing.T) {
+	w := abc(t)
+	dir, _ := w.fold(t, storePebble)
+	w.replace(t)
+	f, _ := w.serve(t, storePebble, dir, fold.Options{KeepRetrying: true})
+	top, page := w.expect(t, 0, "top", dir), httptest.NewRecorder()
+	if strings.Count(top, "log replaced") != 1 || !strings.Contains(top, " ? ") {
+		t.Errorf("want the cause once, and an unknown lag:\n%s", top)
+	}
+	foldhttp.New(foldhttp.Options{NoSocket: true}, f).ServeHTTP(page, httptest.NewRequest("GET", "/", nil))
+	if n := strings.Count(page.Body.String(), "repair refused"); n != 1 {
+		t.Errorf("the page has the error %d times", n)
+	}
+}

@@ -1,12 +1,14 @@
 package main
 
 import (
+	"context"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -43,7 +45,9 @@ func TestDocumentOfWriters(t *testing.T) {
 		t.Fatal("docs/guides/writers.md has no commands")
 	}
 	routes := filepath.Join(t.TempDir(), "routes")
-	if out, err := exec.CommandContext(bounded(t), "go", "build", "-o", routes, "../../examples/routes").CombinedOutput(); err != nil {
+	build, cancel := context.WithTimeout(t.Context(), 10*time.Minute) // the build cache may be cold
+	defer cancel()
+	if out, err := exec.CommandContext(build, "go", "build", "-o", routes, "../../examples/routes").CombinedOutput(); err != nil {
 		t.Fatalf("build the example: %v\n%s", err, out)
 	}
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})

@@ -36,7 +36,7 @@ type Builder struct {
 
 // NewBuilder returns a builder for a fold of the bucket into the store. Start reports invalid options.
 func NewBuilder(bucket Bucket, s Store, o Options) *Builder {
-	b := newBuilder("", "", s, o)
+	b := newBuilder("", o.Bucket, s, o)
 	if bucket != nil {
 		b.bucket, b.name, b.logical = bucket, bucket.Name(), cmp.Or(o.Bucket, bucket.Name())
 	} else {

@@ -254,6 +254,7 @@ func (w *world) live() (rested bool, err error) {
 			looks = 0
 		}
 		time.Sleep(lookEvery)
+		synctest.Wait() // a poll of the same instant may meet the fault
 	}
 	if looks < w.looks() && !ended {
 		err = fmt.Errorf("after %v the fold is at %v of %d, with plans %q", mostLooks*lookEvery, w.store.Cursor(), w.head(), w.plans)

@@ -14,8 +14,8 @@ import (
 // Memory is a budget that stores share for cached rows, cached blocks and memtables. Memory is taken as it is used, and
 // returned when the last store closes. A Memory must not be copied or changed once a store uses it.
 //
-// A quarter is left for updates in flight and the Go runtime. Each store needs about 1 MiB, even if that exceeds the budget.
-// Resident tables are not counted.
+// A quarter is left for updates in flight and the Go runtime. That part is not enforced: a busy fold takes about 2.5 MiB
+// even if that exceeds the budget, and more while it hydrates a large bucket. Resident tables are not counted.
 type Memory struct {
 	// Bytes is the budget, at least 1 MiB. The default is a quarter of the container's (cgroup's) memory limit, or 256 MiB
 	// if there is no limit.

@@ -65,6 +65,11 @@ func (d *purgeDetector) check() error {
 	if err = errors.Join(err, snap.Close()); err != nil {
 		return err
 	}
+	// An audit that is under way may have listed the bucket before the purge, and would clear a new mark. The counts keep the
+	// evidence for the next check.
+	if f.repairs.auditing.Load() {
+		return nil
+	}
 	if keeps {
 		signs.KeysBefore, signs.Keys = max(d.keys, f.log.keysAtOpen.Swap(0)), info.Subjects
 		signs.RemovedAudited, signs.Removed = d.removed, info.Last-info.Messages
@@ -83,8 +88,7 @@ func (d *purgeDetector) act(v protocol.PurgeVerdict, removed, head uint64) {
 		}
 	}
 	routine := v == protocol.PurgePossible && f.auditEvery() > 0 && !time.Now().Before(d.due)
-	// An audit that is under way may have listed the bucket before the purge, and would clear the new mark.
-	if !routine && v != protocol.PurgeSeen || f.repairs.auditing.Load() {
+	if !routine && v != protocol.PurgeSeen {
 		return
 	}
 	d.removed, d.due = removed, time.Now().Add(f.auditEvery())

@@ -121,7 +121,10 @@ func (w *watch) ask(ctx context.Context, c *probeResult, reconnected bool) (err 
 	c.at = time.Now()
 	if last := w.lastDelivery(); last.scanned >= c.head {
 		c.position, c.idle = last, fresh && last.scanned == c.head
-	} else if c.idle = true; w.mustGuard(c.head) {
+		return nil
+	}
+	c.idle = true
+	if w.mustGuard(c.head) {
 		c.bounds, err = w.boundsOrLose(ctx)
 	}
 	return err
@@ -150,12 +153,15 @@ func (w *watch) boundsOrLose(ctx context.Context) (*jetstream.StreamInfo, error)
 // there and delivers nothing: its server is down, or its replica is cut off.
 func (w *watch) awaitPosition(ctx context.Context, head uint64, reconnected bool) (position, error) {
 	a, last := w.b.api, w.lastDelivery()
-	patience := doubled(consumerWait, int(a.reach.stalls.Load()))
+	scope := w.req.Scope.String()
+	stored, _ := a.reach.stalls.Load(scope)
+	stalls, _ := stored.(int)
+	patience := doubled(consumerWait, stalls)
 	if w.listing || !a.reach.isReplicated() { // a new consumer would start over, or be on the same server
 		patience = max(patience, listStall/2)
 	}
 	defer a.onStall(patience, sync.OnceFunc(func() {
-		a.reach.stalls.Add(1)
+		a.reach.stalls.Store(scope, stalls+1)
 		w.lose(fmt.Sprintf("the consumer has not reached revision %d within %v", head, patience), nil)
 	}))()
 	if reconnected { // a server that has restarted does not answer pull requests for the consumers that it lost
@@ -169,7 +175,7 @@ func (w *watch) awaitPosition(ctx context.Context, head uint64, reconnected bool
 			return position{}, err
 		}
 		if p.scanned >= head {
-			a.reach.stalls.Store(0)
+			a.reach.stalls.Delete(scope)
 			return p, nil
 		}
 		select {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -120,7 +119,7 @@ func (a api) onStall(d time.Duration, f func()) (stop func()) {
 
 // reach records how a bucket's servers have answered lately.
 type reach struct {
-	stalls atomic.Int32 // consumers given up since one last answered
+	stalls sync.Map // by scope, the number of consumers given up since one last answered; a narrow scope has more to skip
 
 	mu         sync.Mutex
 	replicated bool

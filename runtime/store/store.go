@@ -186,7 +186,7 @@ type Store interface {
 	Kind() Kind
 	Stats() Stats
 	// Close syncs and closes the store. If snapshots, iterators or values are open, it returns
-	// ErrBusy and the store stays open.
+	// ErrBusy and the store stays open. A value that is a copy need not count.
 	Close() error
 }
 

@@ -12,7 +12,7 @@ import (
 )
 
 // Memory is a budget that stores share for cached rows, cached blocks and memtables. Memory is taken as it is used, and
-// returned when the last store closes. A Memory must not be copied or changed once a store uses it.
+// returned when the last store closes, which a poisoned one never does. A Memory must not be copied or changed once a store uses it.
 //
 // A quarter is left for updates in flight and the Go runtime. That part is not enforced: a busy fold takes about 2.5 MiB
 // even if that exceeds the budget, and more while it hydrates a large bucket. Resident tables are not counted.

@@ -51,7 +51,8 @@ type Options struct {
 	Cache *pebble.Cache
 	// CacheBytes gives the store a block cache of its own instead of a Memory. It caches no rows, so Get is slower.
 	CacheBytes int64
-	// MemTableBytes is the size of each of up to four memtables. By default it follows Memory, or else is 16 MiB.
+	// MemTableBytes is the size of each of two memtables, or up to four while the disk falls behind.
+	// By default it follows Memory, or else is 16 MiB.
 	MemTableBytes uint64
 	// BulkMinUpdates is the number of updates from which a Bulk batch is ingested as an sstable,
 	// bypassing the write-ahead log and memtable. 0 means DefaultBulkMinUpdates; negative disables

@@ -26,6 +26,7 @@ type feedItem struct {
 	u         kv.Update // with the op of the event
 	old       *oldRow
 	hydrating bool
+	rewound   bool // its revision can't be compared with the one at which the watch began
 }
 
 // subscription is one watcher's queue.
@@ -40,6 +41,10 @@ type subscription struct {
 	end   error
 	ended bool
 	wake  chan struct{}
+
+	// Guarded by feed.mu.
+	cursor  uint64
+	rewound bool // the cursor has gone back, since the fold adopted another log
 }
 
 func (f *feed) active() bool { return f.n.Load() > 0 }
@@ -86,6 +91,15 @@ func (f *feed) stop(err error) {
 	}
 }
 
+// committed records the cursor of a commit, before its events are published.
+func (f *feed) committed(cursor uint64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for s := range f.subs {
+		s.cursor, s.rewound = cursor, s.rewound || cursor < s.cursor
+	}
+}
+
 func (f *feed) publish(updates []kv.Update, events []rowEvent, hydrating bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -109,7 +123,7 @@ func (s *subscription) push(updates []kv.Update, events []rowEvent, hydrating bo
 			s.end, s.ended = &LaggedError{Table: s.table, Buffer: s.limit}, true
 			break
 		}
-		it := feedItem{u: *u, hydrating: hydrating}
+		it := feedItem{u: *u, hydrating: hydrating, rewound: s.rewound}
 		if it.u.Op = e.op; s.old {
 			it.old = e.old
 		}

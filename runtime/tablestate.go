@@ -199,6 +199,7 @@ func (t *table) publish(batches []*follower.Batch, hydrating bool) {
 		t.count.shown.Store(int64(t.residents.Len()))
 	}
 	if t.feed.active() {
+		t.feed.committed(t.store.Cursor().Revision())
 		for _, b := range batches {
 			t.feed.publish(b.Updates, t.partOf(b).events, hydrating)
 		}

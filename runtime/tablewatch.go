@@ -101,6 +101,7 @@ func (w *tableWatch) subscribe(sub *subscription) (after uint64) {
 		w.t.count.commits.Lock()
 		defer w.t.count.commits.Unlock()
 	}
+	sub.cursor = w.t.store.Cursor().Revision()
 	w.t.feed.add(sub)
 	return w.t.store.Cursor().Revision()
 }
@@ -145,7 +146,7 @@ func (w *tableWatch) yieldFeed(ctx context.Context, sub *subscription, after uin
 		}
 		for i := range items {
 			it := &items[i]
-			if rev := it.u.Version.Seq(); rev != 0 && rev <= after && it.u.Reason != ReasonRepair {
+			if rev := it.u.Version.Seq(); rev != 0 && rev <= after && it.u.Reason != ReasonRepair && !it.rewound {
 				continue
 			}
 			m, rej := c.parse(&it.u, k)

@@ -1,11 +1,14 @@
 package fold
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/rowcodec"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -38,7 +41,7 @@ func (p *Projection) decide(ctx context.Context, f func(store.Snapshot) ([][]byt
 	defer cancel()
 	end, err := p.decider.Decide(ctx, f, func(start, end uint64) error {
 		if err := p.WaitApplied(ctx, Seq(end)); err != nil {
-			return &AppendedError{End: Seq(end), Err: err}
+			return &AppendedError{End: Seq(end), Err: cmp.Or(context.Cause(p.running), err)}
 		}
 		for rej, err := range p.setAside(context.Background(), store.IterOptions{Lower: setAsideKey(start + 1), Upper: setAsideKey(end + 1)}) {
 			if err == nil {
@@ -71,6 +74,14 @@ func (p *Projection) snapshotAt(ctx context.Context, cursor uint64) (store.Snaps
 		return nil, err
 	}
 	return p.snapshot()
+}
+
+// liveSince returns when the current watch opened or was hydrated, or zero if there is none.
+func (p *Projection) liveSince() time.Time {
+	if s := p.follower.Status(); s.Phase == machine.PhaseWatching {
+		return s.Since
+	}
+	return time.Time{}
 }
 
 // AppendedError reports that the records of a Decide are in the stream, but not all applied on this node. Don't repeat the

@@ -170,7 +170,7 @@ func (b *ProjectionBuilder) start(ctx context.Context) (*Projection, error) {
 		t.served = served
 	}
 	p := &Projection{Fold: f, codec: b.codec}
-	p.decider = projection.NewDecider(b.log, p.snapshotAt)
+	p.decider = projection.NewDecider(b.log, p.snapshotAt, p.liveSince)
 	f.begin(cfg)
 	return p, f.OnClose(b.log.Close)
 }

@@ -15,15 +15,17 @@ import (
 
 // Decider appends the decisions of one projection.
 type Decider struct {
-	log Log
-	at  func(ctx context.Context, cursor uint64) (store.Snapshot, error)
+	log       Log
+	at        func(ctx context.Context, cursor uint64) (store.Snapshot, error)
+	liveSince func() time.Time
 	// turn is held by one decision at a time, in order of arrival: of several at one position only one could succeed.
 	turn chan struct{}
 }
 
-// NewDecider returns a Decider. at waits until the rows have reached a cursor, and returns a snapshot.
-func NewDecider(log Log, at func(ctx context.Context, cursor uint64) (store.Snapshot, error)) *Decider {
-	return &Decider{log: log, at: at, turn: make(chan struct{}, 1)}
+// NewDecider returns a Decider. at waits until the rows have reached a cursor, and returns a snapshot. liveSince returns
+// since when they have followed the stream without a break, or zero if they don't follow it now.
+func NewDecider(log Log, at func(ctx context.Context, cursor uint64) (store.Snapshot, error), liveSince func() time.Time) *Decider {
+	return &Decider{log: log, at: at, liveSince: liveSince, turn: make(chan struct{}, 1)}
 }
 
 // decision is the result of one call of the user's function.
@@ -63,17 +65,25 @@ func (x *Decider) Decide(ctx context.Context, f func(store.Snapshot) ([][]byte, 
 	defer d.close()
 	id, tail, confirmed := rand.Text(), uint64(0), false
 	for {
+		since := x.liveSince()
 		snap, err := x.at(ctx, tail)
 		if err != nil {
 			return 0, fmt.Errorf("decide: %w", err)
 		}
 		at, appended := snap.Cursor().Revision(), false
-		switch d.update(snap, f); {
+		d.update(snap, f)
+		unbroken := !since.IsZero() && since.Equal(x.liveSince())
+		switch {
 		case d.err == nil && len(d.bodies) > 0:
-			appended, tail, err = x.send(ctx, at, id, d.bodies)
+			appended, tail, err = x.send(ctx, snap, unbroken, id, d.bodies)
 		case !confirmed: // no append proves that the rows were current
 			confirmed = true
-			err = retry(ctx, func() (err error) { tail, err = x.log.Tail(ctx); return err })
+			err = retry(ctx, func() (err error) {
+				if tail, err = x.log.Tail(ctx); err != nil || unbroken && tail >= at {
+					return err
+				}
+				return x.checkStream(ctx, snap)
+			})
 		case d.err != nil:
 			return 0, d.err
 		default:
@@ -88,11 +98,30 @@ func (x *Decider) Decide(ctx context.Context, f func(store.Snapshot) ([][]byte, 
 	}
 }
 
-// send appends the bodies at a position. If it returns false and no error, they are not there and never will be, and tail
-// is a later position.
-func (x *Decider) send(ctx context.Context, at uint64, id string, bodies [][]byte) (appended bool, tail uint64, err error) {
-	inDoubt := false
+// checkStream returns an error if the rows of snap are not from the stream as it is now. An append matches only a number,
+// which a re-created or rewound stream reaches again.
+func (x *Decider) checkStream(ctx context.Context, snap store.Snapshot) error {
+	known, err := store.LogOf(snap)
+	if err != nil || snap.Cursor().IsNone() {
+		return err
+	}
+	if _, err = resumable(ctx, x.log, snap.Cursor().Revision(), known); errors.Is(err, kv.ErrCursorExpired) {
+		return nil // the rows are only behind
+	}
+	return err
+}
+
+// send appends the bodies at the cursor of snap. If it returns false and no error, they are not there and never will be,
+// and tail is a later position. It checks the stream before each attempt, except the first if the watch is unbroken.
+func (x *Decider) send(ctx context.Context, snap store.Snapshot, unbroken bool, id string, bodies [][]byte) (appended bool, tail uint64, err error) {
+	at, inDoubt := snap.Cursor().Revision(), false
 	err = retry(ctx, func() (err error) {
+		if !unbroken {
+			if err := x.checkStream(ctx, snap); err != nil {
+				return err
+			}
+		}
+		unbroken = false
 		var answer protocol.DecideAnswer
 		answer, tail, err = x.log.Append(ctx, at, id, bodies)
 		inDoubt = inDoubt || answer == protocol.DecideUnknown

@@ -19,15 +19,23 @@ type Source struct {
 	Until uint64
 }
 
+// Info returns the stream's state without its retention. Trimming a record removes no row, so the follower must not take
+// it for an eviction and start an audit.
+func (s Source) Info(ctx context.Context) (kv.LogInfo, error) {
+	info, err := s.Log.Info(ctx)
+	info.Retention = kv.Retention{}
+	return info, err
+}
+
 // Open starts reading after the cursor. There is no re-list: without a cursor it needs the stream's first record.
 func (s Source) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) {
 	after := req.After.Revision()
-	info, err := resumable(ctx, s.Log, after, req.Known)
+	info, err := resumable(ctx, s, after, req.Known)
 	if err != nil {
 		return nil, err
 	}
 	info.Last = cmp.Or(s.Until, info.Last)
-	info.Subjects, info.Identity, info.Retention = info.Last, protocol.LogSame, kv.Retention{} // the backlog, and no audits
+	info.Subjects, info.Identity = info.Last, protocol.LogSame // the backlog, and no audits
 	ctx, cancel := context.WithCancel(ctx)
 	w := &watch{info: info, cancel: cancel, ready: make(chan struct{}, 1), room: make(chan struct{}, 1), done: make(chan struct{})}
 	go func() {

@@ -30,8 +30,10 @@ func (l *streamLog) Info(ctx context.Context) (kv.LogInfo, error) {
 		return kv.LogInfo{}, l.err
 	}
 	d, err := l.c.DescribeStream(ctx, l.addr)
-	if err != nil {
+	if errors.Is(err, client.ErrNotFound) || errors.As(err, new(*client.ServerError)) {
 		return kv.LogInfo{}, err
+	} else if err != nil {
+		return kv.LogInfo{}, projection.Unavailable(err)
 	}
 	first, keep := d.First.SeqNum, d.Retention
 	tail := max(first, d.Tail.SeqNum) // the server reads the tail earlier

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "github.com/typedfold/fold/internal/foldtest/gen/tally/v1"
@@ -141,6 +142,7 @@ func TestDecideErrors(t *testing.T) {
 			defer func() { _ = recover() }()
 			_, _ = p.Decide(w.ctx, func(tf.TallyView) ([]*pb.Change, error) { panic("frees the turn and the snapshot") })
 		}()
+		synctest.Wait() // the watch stays open
 		close(down)
 		for _, a := range []protocol.DecideAnswer{protocol.DecideAppended, protocol.DecideUnknown, protocol.DecideUnavailable} {
 			w.answer = func(landFunc) protocol.DecideAnswer { return a }

@@ -84,7 +84,8 @@ func (w *world) Tail(context.Context) (uint64, error) { return w.tail(), w.call(
 
 func (w *world) Info(context.Context) (kv.LogInfo, error) {
 	first, records, _ := w.state()
-	return kv.LogInfo{Created: w.created, First: first + 1, Last: uint64(len(records))}, w.call()
+	trimmed := kv.Retention{EvictsCurrentValues: first > 0, First: first + 1}
+	return kv.LogInfo{Created: w.created, First: first + 1, Last: uint64(len(records)), Retention: trimmed}, w.call()
 }
 
 func (w *world) Read(ctx context.Context, after uint64, follow bool, f func(kv.Update)) error {

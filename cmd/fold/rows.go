@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -192,7 +191,12 @@ func (f *rowsFlags) line(key string, row *foldhttp.Row, tables []*rowcodec.Table
 
 // decode sets Table and Message if a table matches the key.
 func (l *rowLine) decode(row *foldhttp.Row, tables []*rowcodec.Table) error {
-	i := slices.IndexFunc(tables, func(t *rowcodec.Table) bool { return t.Schema.Matches(l.Key) })
+	i := -1
+	for j, t := range tables { // a.{id} and a.meta can both match
+		if t.Schema.Matches(l.Key) && (i < 0 || t.Schema.Accepts(l.Key)) {
+			i = j
+		}
+	}
 	if i < 0 {
 		return nil
 	}

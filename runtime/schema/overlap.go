@@ -26,6 +26,19 @@ func OverlapRecord(record string, t *Table) (witness string, overlap bool) {
 	return s.intersect(t.shape())
 }
 
+// Accepts is like Matches, but also checks that each variable's encoding can produce its token.
+func (t *Table) Accepts(key string) bool {
+	var s keyShape
+	for token := range strings.SplitSeq(key, ".") {
+		if token == "" {
+			return false
+		}
+		s.slots = append(s.slots, slot{literal: token})
+	}
+	_, ok := s.intersect(t.shape())
+	return ok
+}
+
 // keyShape holds the possible tokens at each position of a key.
 type keyShape struct {
 	slots []slot

@@ -25,6 +25,11 @@ func TestOverlapAgainstKeys(t *testing.T) {
 	overlaps := 0
 	for range 2000 {
 		a, b := randomTable(random, world), randomTable(random, world)
+		for _, key := range keys[:10] {
+			if got := a.Accepts(strings.Join(key, ".")); got != accepts(a, key) {
+				t.Errorf("%s accepts %q: %t", a.Key(), key, got)
+			}
+		}
 		witness, overlap := Overlap(a, b)
 		if w, ok := OverlapRecord(a.Record(), b); ok != overlap || w != witness {
 			t.Errorf("%s and %s: %q, %t, and by the record %q, %t", a.Key(), b.Key(), witness, overlap, w, ok)

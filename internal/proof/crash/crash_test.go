@@ -12,10 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
+	"github.com/typedfold/fold/runtime/store/pebblestore"
 	"github.com/typedfold/fold/runtime/store/storetest"
 )
 
@@ -40,8 +39,7 @@ func TestEveryPart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cache := pebble.NewCache(cacheBytes)
-	defer cache.Unref()
+	cache := &pebblestore.Memory{Bytes: cacheBytes}
 	var out strings.Builder
 	all, lines := newTally(&out), map[string]string{}
 	all.told = func(name, replay string) {
@@ -160,8 +158,7 @@ func (d lazyDisk) cut(percent int, rng *rand.Rand) disk { return lazyDisk{d.disk
 
 // TestLazyStoresAreCaught: a store that does not make durable what it says is found out, with a line to see it again.
 func TestLazyStoresAreCaught(t *testing.T) {
-	cache := pebble.NewCache(cacheBytes)
-	defer cache.Unref()
+	cache := &pebblestore.Memory{Bytes: cacheBytes}
 	for name, d := range map[string]disk{"pebble": newPebbleDisk(cache), "log": newLogDisk()} {
 		var out strings.Builder
 		all := newTally(&out)

@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"sync"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
@@ -43,11 +42,11 @@ var (
 // operation has already: Link and ReuseForWrite take one twice.
 type pebbleDisk struct {
 	*vfs.MemFS
-	cache *pebble.Cache
+	cache *pebblestore.Memory
 	twice sync.Mutex
 }
 
-func newPebbleDisk(cache *pebble.Cache) *pebbleDisk {
+func newPebbleDisk(cache *pebblestore.Memory) *pebbleDisk {
 	return &pebbleDisk{MemFS: vfs.NewCrashableMem(), cache: cache}
 }
 
@@ -81,7 +80,7 @@ func (d *pebbleDisk) has(dir string) bool {
 
 func (d *pebbleDisk) open(dir string, m storetest.Mode, tell teller) (store.Store, error) {
 	o := pebbleOptions(m)
-	o.Cache, o.FS = d.cache, d
+	o.Memory, o.FS = d.cache, d
 	if tell != nil {
 		o.FS = errorfs.Wrap(d, told{tell})
 	}
@@ -97,7 +96,7 @@ func pebbleOptions(m storetest.Mode) pebblestore.Options {
 }
 
 func (d *pebbleDisk) openCopy(dir string) (store.Store, error) {
-	return opened(pebblestore.Open(dir, pebblestore.Options{ReadOnly: true, FS: d, Cache: d.cache}))
+	return opened(pebblestore.Open(dir, pebblestore.Options{ReadOnly: true, FS: d, Memory: d.cache}))
 }
 
 // told is an injector that tells of what changes the disk.

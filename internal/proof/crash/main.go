@@ -19,8 +19,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
-
+	"github.com/typedfold/fold/runtime/store/pebblestore"
 	"github.com/typedfold/fold/runtime/store/storetest"
 )
 
@@ -77,8 +76,7 @@ func run(ctx context.Context, args []string, out io.Writer) (wrong bool, err err
 		return false, err
 	}
 	t := newTally(out)
-	cache := pebble.NewCache(cacheBytes)
-	defer cache.Unref()
+	cache := &pebblestore.Memory{Bytes: cacheBytes}
 	done := 0
 	for _, p := range c.parts(t, cache) {
 		if !strings.HasPrefix(p.name, c.only) || ctx.Err() != nil {
@@ -103,7 +101,7 @@ func run(ctx context.Context, args []string, out io.Writer) (wrong bool, err err
 	return t.wrong > 0, nil
 }
 
-// cacheBytes is the block cache that all stores share.
+// cacheBytes is the memory budget that all stores share.
 const cacheBytes = 16 << 20
 
 func parse(args []string) (c choice, err error) {
@@ -138,7 +136,7 @@ type part struct {
 var modes = []storetest.Mode{storetest.ModeSync, storetest.ModeInterval, storetest.ModeNone}
 
 // parts are all parts, each of which a run can be limited to.
-func (c *choice) parts(t *tally, cache *pebble.Cache) (all []part) {
+func (c *choice) parts(t *tally, cache *pebblestore.Memory) (all []part) {
 	p, again := c.plans()
 	logs := p
 	if c.quick && c.op == 0 {

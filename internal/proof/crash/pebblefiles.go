@@ -9,17 +9,17 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/typedfold/fold/runtime/store"
+	"github.com/typedfold/fold/runtime/store/pebblestore"
 	"github.com/typedfold/fold/runtime/store/storetest"
 )
 
 // pebbleFiles damages the files of a Pebble store, without an artifact's hashes over them.
 type pebbleFiles struct {
 	damage
-	cache *pebble.Cache
+	cache *pebblestore.Memory
 }
 
 const (

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cockroachdb/pebble/v2"
+	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
 // pasted is a command that a shell takes as it stands.
@@ -13,8 +13,7 @@ var pasted = regexp.MustCompile(`^go run \./internal/proof/crash( [-\w./:=]+)+$`
 
 // playAgain plays the line of one disk of each kind again: it is that disk's, and no other one's.
 func playAgain(t *testing.T, lines map[string]string) {
-	cache := pebble.NewCache(cacheBytes)
-	defer cache.Unref()
+	cache := &pebblestore.Memory{Bytes: cacheBytes}
 	for _, name := range []string{
 		"power/log/none", "fault/log/sync", "fault/pebble/none", "kill/log/none", "damage/log, cut", "damage/log, flip", "damage/log, holes",
 		"damage/pebble, MANIFEST, cut", "damage/artifact/log, manifest, flip", "damage/artifact/log, file, cut",

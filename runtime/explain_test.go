@@ -409,7 +409,7 @@ func TestExplanationJSON(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{`"cursor":"1152921504606846977"`, `"last":"1152921504606846979"`, `"first":"1152921504606846981"`, `"verdict":"refuse"`,
-		`"kernel":"listing_truth"`, `"evicts":true`, `"hint":"give the fold an artifact source`} {
+		`"kernel":"listing_truth"`, `"evicts":true`, `"hint":"replace the store with an export`} {
 		if !strings.Contains(string(text), want) {
 			t.Errorf("no %s in %s", want, text)
 		}

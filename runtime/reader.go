@@ -29,7 +29,10 @@ func (v *view) getter() (store.Getter, error) {
 
 //go:noinline
 func (v *view) peekMisuse() string {
-	if v.t.residents == nil || v.snap != nil {
+	if v.snap != nil {
+		return "fold: Peek of table " + v.t.Name + " in a snapshot or in Decide, where it is not resident: use Get"
+	}
+	if v.t.residents == nil {
 		return "fold: Peek of table " + v.t.Name + ", which is not resident: register it with fold.Resident(), or use Get"
 	}
 	return "fold: Peek of table " + v.t.Name + " before its fold was started"

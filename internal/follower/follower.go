@@ -347,6 +347,7 @@ func (f *Follower) arm(a machine.Arm) {
 			return
 		}
 	case machine.TimerOpen, machine.TimerRetry:
+		f.repairs.futile = 0 // this is a pause already
 		d = machine.Backoff(a.Attempt)
 		d += time.Duration(rand.Int64N(int64(d)/2 + 1))
 	}

@@ -34,7 +34,7 @@ type repairState struct {
 	identity   *kv.LogIdentity // the last repair's result, until it is committed
 	listed     uint64          // repair.Outcome.Listed of the last repair
 	startedAt  kv.Cursor       // the cursor at which the last repair or audit started
-	futile     int             // repairs that have succeeded since the last delivery
+	futile     int             // repairs that have succeeded since the last delivery or pause
 	audit      uint64          // ID of the running audit; changes from any other are refused
 	refusals   int             // in a row
 	adopted    bool            // a log was adopted, and its permit may still exist

@@ -126,7 +126,11 @@ func TestLogFailurePoisons(t *testing.T) {
 		b, c := script.Batch(6)
 		b.Bulk = bulk
 		err := s.Apply(t.Context(), b, c)
-		if !errors.Is(err, store.ErrDiskFull) || hintOf(err) == "" || strings.Contains(hintOf(err), "restart") == bulk {
+		advice := store.ErrPoisoned
+		if bulk {
+			advice = store.ErrDiskFull
+		}
+		if !errors.Is(err, store.ErrDiskFull) || hintOf(err) != hintOf(advice) {
 			t.Errorf("bulk %v: %v, hint %q", bulk, err, hintOf(err))
 		}
 		if bulk { // the table is beside the database: the batch fails, and nothing else

@@ -86,7 +86,7 @@ func cacheMutations() (all []modelcheck.Mutation) {
 	add := func(name, property string, mutate func(*cacheWorld)) {
 		w := newCacheWorld()
 		mutate(&w)
-		all = append(all, modelcheck.MutationOf("row-cache/"+name, w.model(), modelcheck.Options{}, property, 12))
+		all = append(all, modelcheck.MutationOf("row-cache/"+name, w.model(), modelcheck.Options{}, property, 13))
 	}
 	add("every read is cached", cacheExact, func(w *cacheWorld) { w.mayCache = func(_, _ uint64) bool { return true } })
 	add("the last commit counts as running", cacheFills, func(w *cacheWorld) { w.mayCache = func(written, done uint64) bool { return written < done } })

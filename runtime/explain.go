@@ -190,7 +190,7 @@ func (x *explainer) run(ctx context.Context) error {
 		return x.repair(ctx, repair.Request{Cause: cause, Err: err})
 	}
 	x.Verdict, x.First, x.Last = WouldResume, info.First, info.Last
-	pending := x.pending.Add(follower.OpenedInput(info, x.cursor, 0).Owes, info.Last)
+	pending := x.pending.Add(follower.OpenedInput(info, x.cursor, 0).AuditReasons, info.Last)
 	x.ThenOwed = owedAudit(pending)
 	x.MayOwe = protocol.GapNeedsAudit(protocol.Gap{
 		Missing: x.cursor.Revision() < info.Last, Markers: protocol.MarkersCanVanish(info.Markers, 0),
@@ -244,7 +244,7 @@ func (x *explainer) repair(ctx context.Context, q repair.Request) error {
 		if err != nil {
 			return err
 		}
-		out.Owed = out.Owed.Add(follower.OpenedInput(info, kv.Cursor{}, out.Listed).Owes, info.Last)
+		out.Owed = out.Owed.Add(follower.OpenedInput(info, kv.Cursor{}, out.Listed).AuditReasons, info.Last)
 	}
 	x.ThenOwed = owedAudit(out.Owed)
 	return nil

@@ -85,8 +85,8 @@ func (f *Follower) apply(flush machine.Flush) (err error) {
 		b.Updates = f.flush.merged
 	}
 	ops := f.log.appendOps(f.flush.ops[:0], f.flush.batches)
-	if flush.Owed != f.flush.pendingAudit {
-		ops = append(ops, store.Op{Key: store.MetaKey(store.MetaOwed), Value: flush.Owed.AppendBytes(nil)})
+	if flush.PendingAudit != f.flush.pendingAudit {
+		ops = append(ops, store.Op{Key: store.MetaKey(store.MetaOwed), Value: flush.PendingAudit.AppendBytes(nil)})
 	}
 	defer func() { f.cfg.Handler.EndCommit(err) }()
 	defer func() {
@@ -101,7 +101,7 @@ func (f *Follower) apply(flush machine.Flush) (err error) {
 	if err := f.cfg.Store.Apply(f.ctx, &b, flush.Cursor); err != nil {
 		return fmt.Errorf("store apply: %w", err)
 	}
-	f.flush.pendingAudit = flush.Owed
+	f.flush.pendingAudit = flush.PendingAudit
 	return nil
 }
 

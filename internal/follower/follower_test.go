@@ -123,7 +123,7 @@ func TestFrontierBeforeErrorCounts(t *testing.T) {
 	ow := &openWatch{w: w, reported: 5, gaps: newGapDetector(kv.OpenRequest{After: kv.CursorAt(5)}, w.info, unsealed)}
 	ask := machine.Receive{Max: 100, MaxBytes: 1 << 20, Gather: true}
 	in, ok := f.next(t.Context(), ow, ask).in.(machine.Received)
-	if !ok || in.Batch.Frontier != 9 || in.Batch.Owes != kv.AuditMarkers {
+	if !ok || in.Batch.Frontier != 9 || in.Batch.AuditReasons != kv.AuditMarkers {
 		t.Errorf("received: %t, %+v", ok, in.Batch)
 	}
 	if end, ok := f.next(t.Context(), ow, ask).in.(machine.WatchEnded); !ok || !errors.Is(end.Err, kv.ErrWatchLost) {
@@ -142,7 +142,7 @@ func TestLateUpdateNeedsAudit(t *testing.T) {
 		ask := machine.Receive{Max: 100, MaxBytes: 1 << 20}
 		f.next(t.Context(), ow, ask)
 		in, _ := f.next(t.Context(), ow, ask).in.(machine.Received)
-		if in.Batch.Updates != 0 || in.Batch.Owes != want || strings.Contains(logged.String(), "out of order") != (want != 0) {
+		if in.Batch.Updates != 0 || in.Batch.AuditReasons != want || strings.Contains(logged.String(), "out of order") != (want != 0) {
 			t.Errorf("revision %d after 6 and 8: %+v, logged %q", rev, in.Batch, &logged)
 		}
 	}

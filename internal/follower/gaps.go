@@ -90,16 +90,16 @@ func OpenedInput(info kv.LogInfo, after kv.Cursor, listed uint64) machine.Opened
 		o.Backlog = info.Subjects
 		if !listingComplete(info) || info.Retention.EvictsCurrentValues {
 			// Recorded now: after a lost watch or a crash, a value that was evicted before its delivery leaves no trace.
-			o.Owes = kv.AuditListing
+			o.AuditReasons = kv.AuditListing
 		}
 		gap := protocol.Gap{Missing: listed != 0 && info.Last > listed, Markers: protocol.MarkersCanVanish(info.Markers, 0)}
 		if protocol.GapNeedsAudit(gap) {
-			o.Owes |= kv.AuditMarkers
+			o.AuditReasons |= kv.AuditMarkers
 		}
 	default:
 		o.Backlog = info.Last - min(info.Last, after.Revision())
 		if info.Identity != protocol.LogSame {
-			o.Owes = kv.AuditIdentity
+			o.AuditReasons = kv.AuditIdentity
 		}
 	}
 	return o

@@ -23,7 +23,7 @@ func TestGapsOfAScope(t *testing.T) {
 	for name, c := range map[string]struct {
 		last uint64 // of the log, when a watch after 5 begins
 		d    kv.Delivery
-		owes kv.AuditReason
+		want kv.AuditReason
 	}{
 		"at the head":  {5, kv.Delivery{Frontier: 9}, 0},
 		"resumed late": {6, kv.Delivery{Frontier: 9}, kv.AuditMarkers},
@@ -31,11 +31,11 @@ func TestGapsOfAScope(t *testing.T) {
 		"more to come": {5, kv.Delivery{Frontier: 9, Pending: 1}, kv.AuditMarkers},
 	} {
 		g := newGapDetector(kv.OpenRequest{Scope: scope, After: kv.CursorAt(5)}, kv.LogInfo{Last: c.last}, unsealed)
-		if got := g.observe(changed(9, time.Now()), &c.d); got != c.owes {
-			t.Errorf("%s: owes %v, want %v", name, got, c.owes)
+		if got := g.observe(changed(9, time.Now()), &c.d); got != c.want {
+			t.Errorf("%s: audit reasons %v, want %v", name, got, c.want)
 		}
 		if got := g.observe(changed(12, time.Now()), &kv.Delivery{Frontier: 12}); got != 0 {
-			t.Errorf("%s, and then at the head: owes %v", name, got)
+			t.Errorf("%s, and then at the head: audit reasons %v", name, got)
 		}
 	}
 }
@@ -47,11 +47,11 @@ func TestGapsAreAsOldAsWhatCameBefore(t *testing.T) {
 	stay := func() protocol.MarkerRules {
 		return protocol.MarkerRules{MessageTTL: true, MarkerTTL: int64(time.Hour)}
 	}
-	for away, owes := range map[time.Duration]kv.AuditReason{time.Minute: 0, 2 * time.Hour: kv.AuditMarkers} {
+	for away, want := range map[time.Duration]kv.AuditReason{time.Minute: 0, 2 * time.Hour: kv.AuditMarkers} {
 		known := kv.LogIdentity{Samples: []kv.Sample{{Revision: 5, UnixNano: now.Add(-away).UnixNano()}, {Revision: 6, UnixNano: now.UnixNano()}}}
 		g := newGapDetector(kv.OpenRequest{After: kv.CursorAt(5), Known: known}, kv.LogInfo{Last: 9}, stay)
-		if got := g.observe(changed(9, now), &kv.Delivery{Frontier: 9}); got != owes {
-			t.Errorf("away for %v: owes %v, want %v", away, got, owes)
+		if got := g.observe(changed(9, now), &kv.Delivery{Frontier: 9}); got != want {
+			t.Errorf("away for %v: audit reasons %v, want %v", away, got, want)
 		}
 	}
 }

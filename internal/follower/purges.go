@@ -93,7 +93,7 @@ func (d *purgeDetector) act(v protocol.PurgeVerdict, removed, head uint64) {
 	}
 	d.removed, d.due = removed, time.Now().Add(f.auditEvery())
 	f.repairs.auditNow.Store(routine)
-	f.post(event{in: machine.RetentionRead{Owes: kv.AuditMarkers, Head: head}})
+	f.post(event{in: machine.RetentionRead{AuditReasons: kv.AuditMarkers, Head: head}})
 }
 
 // waitCaughtUp is bounded because the revision may belong to a log that the fold no longer follows.

@@ -94,7 +94,7 @@ func (f *Follower) readRetention(relisted bool) {
 	f.log.read(info)
 	in := machine.RetentionRead{Evicted: protocol.HasEvicted(info.Retention.Protocol()), Head: info.Last}
 	if relisted {
-		in.Owes, in.Whole = listingAudit(info), listingComplete(info)
+		in.AuditReasons, in.Whole = listingAudit(info), listingComplete(info)
 	}
 	f.post(event{in: in})
 }
@@ -102,7 +102,7 @@ func (f *Follower) readRetention(relisted bool) {
 func (f *Follower) startRepair(e machine.Repair) {
 	f.endAudit()
 	f.repairs.startedAt = e.Committed
-	q := repair.Request{Cursor: e.Committed, Known: f.log.getIdentity(), Owed: e.Owed, Err: e.Err, Fits: f.cfg.Fits}
+	q := repair.Request{Cursor: e.Committed, Known: f.log.getIdentity(), Owed: e.PendingAudit, Err: e.Err, Fits: f.cfg.Fits}
 	switch e.End {
 	case machine.EndNoCursor:
 		q.Cause = protocol.CauseNoCursor
@@ -130,7 +130,7 @@ func (f *Follower) startRepair(e machine.Repair) {
 			ev.identity, ev.listed = &out.Known, out.Listed
 			// Adopting a rewound log can change nothing but the samples.
 			changed := out.Known.CreatedUnixNano != q.Known.CreatedUnixNano || !slices.Equal(out.Known.Samples, q.Known.Samples)
-			ev.in = machine.Repaired{Cursor: out.Cursor, Owed: out.Owed, Relist: out.Relist, NewLog: changed}
+			ev.in = machine.Repaired{Cursor: out.Cursor, PendingAudit: out.Owed, Relist: out.Relist, NewLog: changed}
 		case f.cfg.KeepRetrying && f.cfg.NewRepairer == nil && errors.Is(err, repair.ErrRefused):
 			f.awaitRemedy(err, report, permit, refusals)
 			return
@@ -259,7 +259,7 @@ func (f *Follower) startAudit(e machine.Audit) {
 	ctx, cancel := context.WithCancel(f.ctx)
 	f.repairs.stopAudit = cancel
 	auditor := f.newRepairer(id)
-	q := repair.AuditRequest{Cursor: e.Committed, Known: f.log.getIdentity(), Owed: e.Owed, WaitApplied: f.WaitApplied}
+	q := repair.AuditRequest{Cursor: e.Committed, Known: f.log.getIdentity(), Owed: e.PendingAudit, WaitApplied: f.WaitApplied}
 	f.wg.Go(func() {
 		defer cancel()
 		report := &repair.Report{}

@@ -73,7 +73,7 @@ func (f *Follower) updateStatus() {
 	if s.Resumable = s.Err != nil; s.Resumable {
 		s.Phase = machine.PhaseStopped
 	}
-	s.PendingAudit, s.Unproven = f.m.Owed()
+	s.PendingAudit, s.Unproven = f.m.PendingAudit()
 	s.Pending, s.Markers = f.pending.Load(), f.log.markers.Load()
 	s.BehindSince = f.lag.since(s.Cursor.Revision(), max(s.Head, s.Cursor.Revision()+s.Pending), time.Now)
 	f.published.set(*s)

@@ -99,17 +99,17 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 		from := len(batch.Updates)
 		d, err := ow.w.Next(ctx, kv.Delivery{Updates: batch.Updates}, r.Max-from, r.MaxBytes-s.Bytes)
 		if err != nil {
-			if ow.err = err; from == 0 && s.Frontier == 0 && s.Owes == 0 {
+			if ow.err = err; from == 0 && s.Frontier == 0 && s.AuditReasons == 0 {
 				return event{in: machine.WatchEnded{End: endOf(err), Err: err}, watermark: ow.watermark}
 			}
 			break
 		}
 		batch.Updates = d.Updates
-		s.Owes |= f.dropOld(ow, batch, from)
+		s.AuditReasons |= f.dropOld(ow, batch, from)
 		if d.Stood != (kv.Watermark{}) {
 			ow.watermark = d.Stood
 		}
-		s.Owes |= ow.gaps.observe(batch.Updates[from:], &d)
+		s.AuditReasons |= ow.gaps.observe(batch.Updates[from:], &d)
 		for i := range batch.Updates[from:] {
 			u := &batch.Updates[from+i]
 			if u.Version.Seq() > s.High.Seq() {
@@ -130,7 +130,7 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 		f.parse(batch, from)
 		f.pending.Store(d.Pending)
 		enough := len(batch.Updates) >= r.Max || s.Bytes >= r.MaxBytes || d.Pending == 0
-		if (len(batch.Updates) > 0 || s.Frontier > ow.reported || s.Owes&kv.AuditIdentity != 0) && (!r.Gather || enough) {
+		if (len(batch.Updates) > 0 || s.Frontier > ow.reported || s.AuditReasons&kv.AuditIdentity != 0) && (!r.Gather || enough) {
 			break
 		}
 	}

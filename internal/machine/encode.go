@@ -29,7 +29,7 @@ func (m *M) AppendState(out []byte) []byte {
 	}
 	if m.decided || m.reopen {
 		o := &m.outcome
-		out = appendAudit(appendCursor(append(out, bits(o.Relist, o.NewLog)), o.Cursor), o.Owed)
+		out = appendAudit(appendCursor(append(out, bits(o.Relist, o.NewLog)), o.Cursor), o.PendingAudit)
 	}
 	out = binary.AppendUvarint(out, uint64(len(m.pending)))
 	for i := range m.pending {
@@ -68,7 +68,7 @@ func appendBatch(out []byte, b *Batch) []byte {
 }
 
 func appendFlush(out []byte, f *Flush) []byte {
-	out = appendAudit(appendCursor(append(out, bits(f.Bulk, f.MayExtend)), f.Cursor), f.Owed)
+	out = appendAudit(appendCursor(append(out, bits(f.Bulk, f.MayExtend)), f.Cursor), f.PendingAudit)
 	for _, n := range []int{f.Updates, f.Bytes, len(f.Batches)} {
 		out = binary.AppendUvarint(out, uint64(n))
 	}

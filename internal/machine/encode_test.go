@@ -67,17 +67,17 @@ func (w *walker) answers() (all []answer) {
 		}
 	}
 	batch := func(id, rev uint64) machine.Batch {
-		return machine.Batch{ID: id, Updates: 1, High: kv.Revision(rev), Owes: kv.AuditReason(id) & kv.AuditMarkers, Evicted: rev == 3}
+		return machine.Batch{ID: id, Updates: 1, High: kv.Revision(rev), AuditReasons: kv.AuditReason(id) & kv.AuditMarkers, Evicted: rev == 3}
 	}
-	add(-1, machine.Drain{}, machine.RetentionRead{Evicted: true}, machine.RetentionRead{Owes: kv.AuditListing, Head: 2}, machine.RetentionRead{Whole: true})
-	add(outOpen, machine.Opened{Head: 1}, machine.Opened{Head: 3, Backlog: 3, Owes: kv.AuditIdentity})
+	add(-1, machine.Drain{}, machine.RetentionRead{Evicted: true}, machine.RetentionRead{AuditReasons: kv.AuditListing, Head: 2}, machine.RetentionRead{Whole: true})
+	add(outOpen, machine.Opened{Head: 1}, machine.Opened{Head: 3, Backlog: 3, AuditReasons: kv.AuditIdentity})
 	add(outOpen, machine.OpenFailed{End: machine.EndTransient, Err: errBoom}, machine.OpenFailed{End: machine.EndExpired, Err: errBoom})
 	add(outReceive, machine.Received{Batch: batch(1, 1)}, machine.Received{Batch: batch(2, 3)}, machine.Received{Batch: machine.Batch{Frontier: 2}})
 	add(outReceive, machine.WatchEnded{End: machine.EndTransient, Err: errBoom}, machine.WatchEnded{End: machine.EndLogChanged, Err: errBoom})
 	add(outHooks, machine.HooksDone{}, machine.HooksDone{Err: errBoom})
 	add(outStore, machine.StoreDone{}, machine.StoreDone{Err: errBoom}, machine.StoreDone{Err: errBoom, Transient: true})
 	add(outRepair, machine.Injected{Batch: batch(3, 1)}, machine.RepairFailed{Err: errBoom}, machine.Repaired{Err: errBoom})
-	add(outRepair, machine.Repaired{NewLog: true, Relist: true}, machine.Repaired{Cursor: kv.CursorAt(3), Owed: kv.PendingAudit{Why: kv.AuditMarkers, At: 1}})
+	add(outRepair, machine.Repaired{NewLog: true, Relist: true}, machine.Repaired{Cursor: kv.CursorAt(3), PendingAudit: kv.PendingAudit{Why: kv.AuditMarkers, At: 1}})
 	add(outAudit, machine.Audited{Before: 2}, machine.Audited{Unproven: true}, machine.Audited{Contradiction: errBoom}, machine.Audited{Err: errBoom})
 	for t := machine.TimerOpen; t <= machine.TimerAudit; t++ {
 		add(outTimers+int(t), machine.TimerFired{Timer: t})

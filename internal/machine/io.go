@@ -18,8 +18,8 @@ type Batch struct {
 	HighMillis uint64
 	// Frontier is the delivery's frontier; 0 when it had none.
 	Frontier uint64
-	// Owes holds the reasons for an audit that these updates give.
-	Owes kv.AuditReason
+	// AuditReasons holds the reasons for an audit found in these updates.
+	AuditReasons kv.AuditReason
 	// Evicted is true if the updates show that the log has evicted current values.
 	Evicted bool
 	// Alone gives the batch a flush of its own, after all earlier batches.
@@ -31,9 +31,9 @@ type Flush struct {
 	Batches []uint64
 	Updates int
 	Bytes   int
-	// Cursor and the pending audit Owed are committed with the updates.
-	Cursor kv.Cursor
-	Owed   kv.PendingAudit
+	// Cursor and PendingAudit are committed with the updates.
+	Cursor       kv.Cursor
+	PendingAudit kv.PendingAudit
 	// Bulk is true while the fold catches up from far behind.
 	Bulk bool
 	// MayExtend allows HooksDone.Extend. It is true only if more updates are certain to follow.
@@ -49,16 +49,16 @@ type Opened struct {
 	Head, Backlog uint64
 	// Evicted is true if the log has evicted current values.
 	Evicted bool
-	// Owes holds the reasons for an audit that opening this watch gives.
-	Owes kv.AuditReason
+	// AuditReasons holds the reasons for an audit found when the watch opened.
+	AuditReasons kv.AuditReason
 }
 
 // RetentionRead reports a new reading of the log's settings.
 type RetentionRead struct {
 	Evicted bool
-	// Owes holds the reasons for an audit up to Head, the log's last revision.
-	Owes kv.AuditReason
-	Head uint64
+	// AuditReasons holds the reasons for an audit up to Head, the log's last revision.
+	AuditReasons kv.AuditReason
+	Head         uint64
 	// Whole is true if the log has never evicted anything, so that every re-list was complete.
 	Whole bool
 }
@@ -110,12 +110,12 @@ type StoreDone struct {
 	Fatal, Transient bool
 }
 
-// Repaired answers Repair. The machine commits Cursor and Owed and opens a watch there, as a re-list if Relist is set.
+// Repaired answers Repair. The machine commits Cursor and PendingAudit and opens a watch there, as a re-list if Relist is set.
 // If Err is set, it stops instead.
 type Repaired struct {
-	Cursor kv.Cursor
-	Owed   kv.PendingAudit
-	Relist bool
+	Cursor       kv.Cursor
+	PendingAudit kv.PendingAudit
+	Relist       bool
 	// NewLog is true if the log's identity has changed, which forces a commit.
 	NewLog bool
 	Err    error
@@ -220,16 +220,16 @@ type CaughtUp struct {
 // Repair starts a repair: the watch cannot resume or there is no cursor, and everything received is committed.
 // It is answered by Repaired or RepairFailed.
 type Repair struct {
-	Committed kv.Cursor
-	Owed      kv.PendingAudit
-	End       End
-	Err       error
+	Committed    kv.Cursor
+	PendingAudit kv.PendingAudit
+	End          End
+	Err          error
 }
 
 // Audit starts a background search for rows that were deleted from the log. It is answered by Audited.
 type Audit struct {
-	Committed kv.Cursor
-	Owed      kv.PendingAudit
+	Committed    kv.Cursor
+	PendingAudit kv.PendingAudit
 }
 
 // Arm starts a timer; Attempt counts from 0 and makes it longer (Backoff).

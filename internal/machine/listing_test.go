@@ -7,12 +7,12 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// TestListingIsOwedUntilTheLogIsReadAgain: a watch that goes on where a lost re-list ended asks for the reading, too. It
+// TestListingAuditIsPendingUntilTheLogIsReadAgain: a watch that goes on where a lost re-list ended asks for the reading, too. It
 // settles the re-list, and only that, of a log that was never seen to evict.
-func TestListingIsOwedUntilTheLogIsReadAgain(t *testing.T) {
-	owed := kv.PendingAudit{Why: kv.AuditListing | kv.AuditMarkers, At: 5}
+func TestListingAuditIsPendingUntilTheLogIsReadAgain(t *testing.T) {
+	pendingAudit := kv.PendingAudit{Why: kv.AuditListing | kv.AuditMarkers, At: 5}
 	whole := machine.RetentionRead{Whole: true, Head: 5}
-	m := begin(t, mending(), at5, owed, machine.OpenWatch{After: at5})
+	m := begin(t, mending(), at5, pendingAudit, machine.OpenWatch{After: at5})
 	does(t, m, whole) // read of a watch that was before this one
 	does(t, m, opened5, machine.CaughtUp{Cursor: at5, First: true, Relisted: true}, hold, room)
 	does(t, m, whole, machine.ApplyStore{Flush: alone(at5, marked)})
@@ -22,7 +22,7 @@ func TestListingIsOwedUntilTheLogIsReadAgain(t *testing.T) {
 	does(t, m, opened5, machine.CaughtUp{Cursor: at5, First: true, Relisted: true}, hold, room)
 	does(t, m, whole, machine.ApplyStore{Flush: alone(at5, kv.PendingAudit{})})
 
-	m = begin(t, mending(), at5memo, owed, machine.OpenWatch{After: at5memo})
+	m = begin(t, mending(), at5memo, pendingAudit, machine.OpenWatch{After: at5memo})
 	does(t, m, opened5, machine.CaughtUp{Cursor: at5memo, First: true, Relisted: true}, hold, room)
 	does(t, m, whole)
 }

@@ -163,7 +163,7 @@ func (m *M) Step(in Input, out []Effect) []Effect {
 		}
 	case RetentionRead:
 		m.retention(in.Evicted)
-		m.needAudit(in.Owes, in.Head)
+		m.needAudit(in.AuditReasons, in.Head)
 		m.listed(in.Whole)
 	case Injected:
 		m.injected(in.Batch)
@@ -197,7 +197,7 @@ func (m *M) opened(in Opened, out []Effect) []Effect {
 	m.phase = PhaseWatching
 	m.head, m.headKnown, m.caughtUp = in.Head, true, false
 	m.retention(in.Evicted)
-	m.needAudit(in.Owes, in.Head)
+	m.needAudit(in.AuditReasons, in.Head)
 	m.auditStale = true // the log may have been rewound and rewritten meanwhile
 	m.bulk = !m.cfg.Windowed && in.Backlog >= uint64(m.cfg.BulkUpdates)
 	return m.noteCaughtUp(out)
@@ -225,7 +225,7 @@ func (m *M) received(b Batch) {
 	rev := protocol.NextCursor(protocol.CursorStep{Current: m.seen.Revision(), High: b.High.Seq(), Frontier: b.Frontier})
 	m.seen = moved(m.seen, rev, b)
 	m.retention(b.Evicted)
-	m.needAudit(b.Owes, rev)
+	m.needAudit(b.AuditReasons, rev)
 	m.enqueue(b)
 }
 
@@ -294,7 +294,7 @@ func (m *M) failed(err error, fatal, transient bool, out []Effect) []Effect {
 
 func (m *M) flushDone(out []Effect) []Effect {
 	moved := m.committed != m.flush.Cursor
-	m.committed, m.storedAudit = m.flush.Cursor, m.flush.Owed
+	m.committed, m.storedAudit = m.flush.Cursor, m.flush.PendingAudit
 	m.bulked = m.bulked || m.flush.Bulk
 	m.failures, m.transient = 0, 0
 	m.stage = stageIdle
@@ -418,7 +418,7 @@ func (m *M) queueHasRoom() bool {
 // startFlush dequeues as many batches as fit in one flush, and at least one.
 func (m *M) startFlush(out []Effect) []Effect {
 	updates, bytes := m.limits()
-	f := Flush{Cursor: m.committed, Owed: m.pendingAudit, Bulk: m.bulk}
+	f := Flush{Cursor: m.committed, PendingAudit: m.pendingAudit, Bulk: m.bulk}
 	if m.stage == stageExtended {
 		f.Cursor = m.flush.Cursor
 	}

@@ -54,21 +54,21 @@ func (w *world) rarely(n int, what string) bool {
 	return !w.calm && rapid.IntRange(0, n-1).Draw(w.t, what) == (n+1)/2
 }
 
-func (w *world) owes(why kv.AuditReason, at uint64) {
-	w.owed = w.owed.Add(why, at)
+func (w *world) needAudit(why kv.AuditReason, at uint64) {
+	w.pendingAudit = w.pendingAudit.Add(why, at)
 	if w.repair || w.outcome != nil {
 		w.since = w.since.Add(why, at)
 	}
 }
 
 func (w *world) readRetention() {
-	in := machine.RetentionRead{Evicted: w.rarely(8, "evicted"), Owes: drawOwes(w.t), Head: w.log, Whole: w.rarely(4, "whole")}
+	in := machine.RetentionRead{Evicted: w.rarely(8, "evicted"), AuditReasons: drawReasons(w.t), Head: w.log, Whole: w.rarely(4, "whole")}
 	w.memo = w.memo || in.Evicted
-	w.owes(in.Owes, in.Head)
+	w.needAudit(in.AuditReasons, in.Head)
 	if in.Whole && !w.memo && w.open && w.caught && w.m.Phase() == machine.PhaseWatching {
-		w.note(w.owed.Why == kv.AuditListing, "a re-list turns out to be whole")
-		if w.owed.Why &^= kv.AuditListing; w.owed.Why == 0 {
-			w.owed = kv.PendingAudit{}
+		w.note(w.pendingAudit.Why == kv.AuditListing, "a re-list turns out to be whole")
+		if w.pendingAudit.Why &^= kv.AuditListing; w.pendingAudit.Why == 0 {
+			w.pendingAudit = kv.PendingAudit{}
 		}
 	}
 	w.note(in.Evicted && w.repair, "retention is read beside a repair")
@@ -113,7 +113,7 @@ func (w *world) answerOpen() {
 	}
 	in := machine.Opened{Head: w.log, Backlog: w.log - after.Revision(), Evicted: w.rarely(8, "evicted")}
 	if !w.calm {
-		in.Owes = drawOwes(w.t)
+		in.AuditReasons = drawReasons(w.t)
 	}
 	w.watchAt = after.Revision()
 	if w.stopping {
@@ -125,7 +125,7 @@ func (w *world) answerOpen() {
 	w.head, w.headKnown, w.caught = in.Head, true, false
 	w.bulk = !w.cfg.Windowed && in.Backlog >= uint64(w.cfg.BulkUpdates)
 	w.memo = w.memo || in.Evicted
-	w.owes(in.Owes, in.Head)
+	w.needAudit(in.AuditReasons, in.Head)
 	if w.audit != nil {
 		w.overtake = true
 		w.note(true, "a watch opens beside an audit")
@@ -161,12 +161,12 @@ func (w *world) answerReceive() {
 	}
 	if !w.calm {
 		s.Alone = w.rarely(8, "alone")
-		s.Owes = drawOwes(w.t)
+		s.AuditReasons = drawReasons(w.t)
 	}
 	w.batches[s.ID] = s
 	w.order = append(w.order, s.ID)
 	w.seen = max(w.seen, s.High.Seq(), s.Frontier)
-	w.owes(s.Owes, w.seen)
+	w.needAudit(s.AuditReasons, w.seen)
 	w.step(machine.Received{Batch: s})
 }
 
@@ -211,14 +211,14 @@ func (w *world) answerRepair() {
 		w.step(machine.Repaired{Err: errFinal})
 		return
 	}
-	in := machine.Repaired{Cursor: w.committed, Owed: w.owed, Relist: rapid.Bool().Draw(w.t, "relist"), NewLog: rapid.Bool().Draw(w.t, "new")}
+	in := machine.Repaired{Cursor: w.committed, PendingAudit: w.pendingAudit, Relist: rapid.Bool().Draw(w.t, "relist"), NewLog: rapid.Bool().Draw(w.t, "new")}
 	switch rapid.IntRange(0, 2).Draw(w.t, "outcome") {
 	case 0:
 		w.log = uint64(rapid.IntRange(0, 3).Draw(w.t, "head"))
 		in = machine.Repaired{Relist: true, NewLog: true}
 	case 1:
 		in.Cursor = kv.CursorAt(uint64(rapid.IntRange(int(w.committed.Revision()), int(w.log)).Draw(w.t, "to")))
-		in.Owed = kv.PendingAudit{}.Add(drawOwes(w.t), in.Cursor.Revision())
+		in.PendingAudit = kv.PendingAudit{}.Add(drawReasons(w.t), in.Cursor.Revision())
 		in.Cursor.SeenEvicting = rapid.IntRange(0, 5).Draw(w.t, "memo") == 0
 	}
 	w.note(w.stopping, "a repair ends while stopping")
@@ -248,12 +248,12 @@ func (w *world) answerAudit() {
 			w.note(w.receive != nil, "a contradiction beside a receive")
 		}
 		w.note(w.overtake && w.open, "a contradiction that counts no more")
-	case protocol.AuditSettles(in.Before, w.owed.At) && !w.overtake:
-		w.note(w.owed.Why != 0, "an audit settles what is owed")
-		w.owed = kv.PendingAudit{}
+	case protocol.AuditSettles(in.Before, w.pendingAudit.At) && !w.overtake:
+		w.note(w.pendingAudit.Why != 0, "an audit clears the pending audit")
+		w.pendingAudit = kv.PendingAudit{}
 	default:
 		w.note(!w.overtake, "an audit does not settle what came later")
-		w.note(w.overtake && protocol.AuditSettles(in.Before, w.owed.At), "an audit counts no more")
+		w.note(w.overtake && protocol.AuditSettles(in.Before, w.pendingAudit.At), "an audit counts no more")
 	}
 	w.step(in)
 }
@@ -380,7 +380,7 @@ var always = []string{
 	"injected changes are flushed",
 	"injected changes are queued behind others",
 	"an audit injects beside a watch",
-	"an audit settles what is owed",
+	"an audit clears the pending audit",
 	"an audit does not settle what came later",
 	"an audit proves nothing",
 	"an audit counts no more",

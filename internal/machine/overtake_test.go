@@ -26,7 +26,7 @@ func TestOutcomeWaitsForTheFlush(t *testing.T) {
 	m := repairing(t)
 	memo, moved := alone(at5memo, kv.PendingAudit{}), alone(kv.Cursor{Version: kv.Revision(9), SeenEvicting: true}, marked)
 	does(t, m, evicted, machine.ApplyStore{Flush: memo})
-	does(t, m, machine.Repaired{Cursor: kv.CursorAt(9), Owed: marked, Relist: true})
+	does(t, m, machine.Repaired{Cursor: kv.CursorAt(9), PendingAudit: marked, Relist: true})
 	does(t, m, storeOK, machine.Committed{Flush: memo, Moved: true}, machine.ApplyStore{Flush: moved})
 	does(t, m, storeOK, machine.Committed{Flush: moved, Moved: true}, machine.OpenWatch{After: moved.Cursor, Relist: true})
 }
@@ -35,7 +35,7 @@ func TestOutcomeWaitsForTheFlush(t *testing.T) {
 // keeps the old mark.
 func TestShutdownDropsAnOutcome(t *testing.T) {
 	m := begin(t, mending(), at5, marked, machine.OpenWatch{After: at5})
-	does(t, m, machine.OpenFailed{End: machine.EndExpired, Err: errBoom}, machine.Repair{Committed: at5, Owed: marked, End: machine.EndExpired, Err: errBoom})
+	does(t, m, machine.OpenFailed{End: machine.EndExpired, Err: errBoom}, machine.Repair{Committed: at5, PendingAudit: marked, End: machine.EndExpired, Err: errBoom})
 	memo := alone(at5memo, marked)
 	does(t, m, evicted, machine.ApplyStore{Flush: memo})
 	does(t, m, machine.Repaired{Relist: true, NewLog: true})
@@ -46,7 +46,7 @@ func TestShutdownDropsAnOutcome(t *testing.T) {
 // TestOutcomeBesideInjected: changes that were queued before a repair's end are committed under the old cursor and mark.
 func TestOutcomeBesideInjected(t *testing.T) {
 	m := begin(t, mending(), at5, marked, machine.OpenWatch{After: at5})
-	does(t, m, machine.OpenFailed{End: machine.EndExpired, Err: errBoom}, machine.Repair{Committed: at5, Owed: marked, End: machine.EndExpired, Err: errBoom})
+	does(t, m, machine.OpenFailed{End: machine.EndExpired, Err: errBoom}, machine.Repair{Committed: at5, PendingAudit: marked, End: machine.EndExpired, Err: errBoom})
 	f, next := one(1, at5, marked), one(2, at5, marked)
 	does(t, m, machine.Injected{Batch: machine.Batch{ID: 1, Updates: 1}}, machine.RunHooks{Flush: f})
 	does(t, m, machine.Injected{Batch: machine.Batch{ID: 2, Updates: 1}})
@@ -60,21 +60,21 @@ func TestOutcomeBesideInjected(t *testing.T) {
 // TestMarkBesideARepair: a repair settles what it was asked about, and nothing that was told since.
 func TestMarkBesideARepair(t *testing.T) {
 	m := begin(t, mending(), at5, marked, machine.OpenWatch{After: at5})
-	does(t, m, machine.OpenFailed{End: machine.EndExpired, Err: errBoom}, machine.Repair{Committed: at5, Owed: marked, End: machine.EndExpired, Err: errBoom})
+	does(t, m, machine.OpenFailed{End: machine.EndExpired, Err: errBoom}, machine.Repair{Committed: at5, PendingAudit: marked, End: machine.EndExpired, Err: errBoom})
 	told := alone(at5, kv.PendingAudit{Why: kv.AuditMarkers | kv.AuditListing, At: 7})
-	does(t, m, machine.RetentionRead{Owes: kv.AuditListing, Head: 7}, machine.ApplyStore{Flush: told})
+	does(t, m, machine.RetentionRead{AuditReasons: kv.AuditListing, Head: 7}, machine.ApplyStore{Flush: told})
 	does(t, m, machine.Repaired{Cursor: kv.CursorAt(9)})
 	f := alone(kv.CursorAt(9), kv.PendingAudit{Why: kv.AuditListing, At: 7})
 	does(t, m, storeOK, machine.Committed{Flush: told}, machine.ApplyStore{Flush: f})
 }
 
-// overtaken is a machine whose audit is out since before a repair, and that owes what the repair left.
+// overtaken is a machine whose audit is out since before a repair, with the pending audit that the repair left.
 func overtaken(t *testing.T) *machine.M {
 	t.Helper()
 	m := auditing(t)
-	does(t, m, expired, closed, machine.Repair{Committed: at5, Owed: marked, End: machine.EndExpired, Err: errBoom})
+	does(t, m, expired, closed, machine.Repair{Committed: at5, PendingAudit: marked, End: machine.EndExpired, Err: errBoom})
 	f := alone(kv.CursorAt(3), kv.PendingAudit{Why: kv.AuditListing, At: 3})
-	does(t, m, machine.Repaired{Cursor: f.Cursor, Owed: f.Owed, NewLog: true}, machine.ApplyStore{Flush: f})
+	does(t, m, machine.Repaired{Cursor: f.Cursor, PendingAudit: f.PendingAudit, NewLog: true}, machine.ApplyStore{Flush: f})
 	does(t, m, storeOK, machine.Committed{Flush: f, Moved: true}, machine.OpenWatch{After: f.Cursor})
 	does(t, m, machine.Opened{Head: 3}, machine.CaughtUp{Cursor: f.Cursor, Relisted: true}, room)
 	return m
@@ -86,26 +86,26 @@ func TestAuditIsOvertakenByARepair(t *testing.T) {
 	for _, in := range []machine.Audited{{Before: 5}, {Before: 5, Unproven: true}, {Contradiction: errBoom}, {Err: errBoom}} {
 		m := overtaken(t)
 		does(t, m, in, hold)
-		if owed, unproven := m.Owed(); owed.Why != kv.AuditListing || unproven {
-			t.Errorf("after %+v: owed %v, unproven %v", in, owed, unproven)
+		if pendingAudit, unproven := m.PendingAudit(); pendingAudit.Why != kv.AuditListing || unproven {
+			t.Errorf("after %+v: pending audit %v, unproven %v", in, pendingAudit, unproven)
 		}
 		c := kv.CursorAt(3)
-		does(t, m, auditDue, machine.Audit{Committed: c, Owed: kv.PendingAudit{Why: kv.AuditListing, At: 3}})
+		does(t, m, auditDue, machine.Audit{Committed: c, PendingAudit: kv.PendingAudit{Why: kv.AuditListing, At: 3}})
 		does(t, m, machine.Audited{Before: 3}, machine.ApplyStore{Flush: alone(c, kv.PendingAudit{})}, hold)
 	}
 }
 
-// TestAuditIsOvertakenByAWatchThatOwes: the audit's listing may be of the log before the watch.
-func TestAuditIsOvertakenByAWatchThatOwes(t *testing.T) {
+// TestAuditIsOvertakenByAWatchWithAuditReasons: the audit's listing may be of the log before the watch.
+func TestAuditIsOvertakenByAWatchWithAuditReasons(t *testing.T) {
 	m := auditing(t)
 	does(t, m, lost, closed, machine.Arm{Timer: machine.TimerOpen})
 	does(t, m, openDue, machine.OpenWatch{After: at5})
 	both := kv.PendingAudit{Why: kv.AuditMarkers | kv.AuditIdentity, At: 5}
 	f := alone(at5, both)
-	does(t, m, machine.Opened{Head: 5, Owes: kv.AuditIdentity}, machine.CaughtUp{Cursor: at5}, machine.ApplyStore{Flush: f}, room)
+	does(t, m, machine.Opened{Head: 5, AuditReasons: kv.AuditIdentity}, machine.CaughtUp{Cursor: at5}, machine.ApplyStore{Flush: f}, room)
 	does(t, m, storeOK, machine.Committed{Flush: f})
 	does(t, m, machine.Audited{Before: 5}, hold)
-	does(t, m, auditDue, machine.Audit{Committed: at5, Owed: both})
+	does(t, m, auditDue, machine.Audit{Committed: at5, PendingAudit: both})
 }
 
 // TestBulkAcrossWatches: bulk flushes are told of at the next time that the fold has caught up, whichever watch that is

@@ -14,8 +14,8 @@ func (m *M) TakingOver() bool { return m.reopen }
 // SeenEvicting reports whether an eviction of current values has been seen, even if that is not committed yet.
 func (m *M) SeenEvicting() bool { return m.seenEvicting }
 
-// Owed returns the committed pending audit, and whether no listing can clear it.
-func (m *M) Owed() (pendingAudit kv.PendingAudit, unproven bool) {
+// PendingAudit returns the committed pending audit, and whether no listing can clear it.
+func (m *M) PendingAudit() (pendingAudit kv.PendingAudit, unproven bool) {
 	return m.storedAudit, m.unproven && m.storedAudit.Why != 0
 }
 
@@ -30,7 +30,7 @@ func (m *M) begin(out []Effect) []Effect {
 
 func (m *M) repair(out []Effect) []Effect {
 	m.repairing, m.since, m.auditStale = true, kv.PendingAudit{}, true
-	return append(out, Repair{Committed: m.committed, Owed: m.pendingAudit, End: m.endKind, Err: m.end})
+	return append(out, Repair{Committed: m.committed, PendingAudit: m.pendingAudit, End: m.endKind, Err: m.end})
 }
 
 func (m *M) openWatch(w OpenWatch, out []Effect) []Effect {
@@ -83,7 +83,7 @@ func (m *M) repaired(in Repaired, out []Effect) []Effect {
 func (m *M) takeOver() {
 	m.seen = m.outcome.Cursor
 	m.seen.SeenEvicting = m.seenEvicting
-	m.pendingAudit = m.outcome.Owed.Add(m.since.Why, m.since.At)
+	m.pendingAudit = m.outcome.PendingAudit.Add(m.since.Why, m.since.At)
 	m.decided, m.reopen, m.newLog = false, true, m.outcome.NewLog
 }
 
@@ -110,7 +110,7 @@ func (m *M) commitState(out []Effect) []Effect {
 	switch {
 	case want != m.committed || m.pendingAudit != m.storedAudit || m.newLog:
 		m.newLog = false
-		m.flush, m.stage = Flush{Cursor: want, Owed: m.pendingAudit}, stageStore
+		m.flush, m.stage = Flush{Cursor: want, PendingAudit: m.pendingAudit}, stageStore
 		if m.cfg.HasStore {
 			return append(out, ApplyStore{Flush: m.flush})
 		}
@@ -147,7 +147,7 @@ func (m *M) audit(out []Effect) []Effect {
 	case !wanted || m.auditing || m.auditArmed:
 	case m.auditDue:
 		m.auditing, m.auditDue, m.auditStale = true, false, false
-		out = append(out, Audit{Committed: m.committed, Owed: m.storedAudit})
+		out = append(out, Audit{Committed: m.committed, PendingAudit: m.storedAudit})
 	default:
 		m.auditArmed = true
 		out = append(out, Arm{Timer: TimerAudit})

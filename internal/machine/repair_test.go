@@ -39,9 +39,9 @@ func mending() machine.Config {
 }
 
 // begin makes a machine, whose first effects are the given ones.
-func begin(t *testing.T, cfg machine.Config, c kv.Cursor, owed kv.PendingAudit, want ...machine.Effect) *machine.M {
+func begin(t *testing.T, cfg machine.Config, c kv.Cursor, pendingAudit kv.PendingAudit, want ...machine.Effect) *machine.M {
 	t.Helper()
-	m, got := machine.New(cfg, c, owed)
+	m, got := machine.New(cfg, c, pendingAudit)
 	same(t, "New", got, want)
 	return m
 }
@@ -63,10 +63,12 @@ func received(id, rev uint64) machine.Received {
 	return machine.Received{Batch: machine.Batch{ID: id, Updates: 1, High: kv.Revision(rev)}}
 }
 
-func alone(c kv.Cursor, o kv.PendingAudit) machine.Flush { return machine.Flush{Cursor: c, Owed: o} }
+func alone(c kv.Cursor, o kv.PendingAudit) machine.Flush {
+	return machine.Flush{Cursor: c, PendingAudit: o}
+}
 
 func one(id uint64, c kv.Cursor, o kv.PendingAudit) machine.Flush {
-	return machine.Flush{Batches: []uint64{id}, Updates: 1, Cursor: c, Owed: o}
+	return machine.Flush{Batches: []uint64{id}, Updates: 1, Cursor: c, PendingAudit: o}
 }
 
 // watching is a machine that has caught up at revision 5.
@@ -90,16 +92,16 @@ func auditing(t *testing.T) *machine.M {
 	t.Helper()
 	m := begin(t, mending(), at5, marked, machine.OpenWatch{After: at5})
 	does(t, m, opened5, machine.CaughtUp{Cursor: at5, First: true}, hold, room)
-	does(t, m, auditDue, machine.Audit{Committed: at5, Owed: marked})
+	does(t, m, auditDue, machine.Audit{Committed: at5, PendingAudit: marked})
 	return m
 }
 
 func TestStartWithoutACursor(t *testing.T) {
-	m := begin(t, mending(), kv.Cursor{}, marked, machine.Repair{Owed: marked, End: machine.EndNoCursor})
+	m := begin(t, mending(), kv.Cursor{}, marked, machine.Repair{PendingAudit: marked, End: machine.EndNoCursor})
 	if !m.Repairing() {
 		t.Error("a repair is out, and Repairing says no")
 	}
-	does(t, m, machine.Repaired{Owed: marked, Relist: true}, machine.OpenWatch{Relist: true})
+	does(t, m, machine.Repaired{PendingAudit: marked, Relist: true}, machine.OpenWatch{Relist: true})
 	if m.Repairing() {
 		t.Error("no repair is out, and Repairing says yes")
 	}
@@ -130,7 +132,7 @@ func TestRepairComesAfterTheFlush(t *testing.T) {
 	does(t, m, hooksOK, machine.ApplyStore{Flush: f})
 	does(t, m, storeOK, machine.Committed{Flush: f, Moved: true}, machine.Repair{Committed: f.Cursor, End: machine.EndExpired, Err: errBoom})
 	moved := alone(kv.CursorAt(9), kv.PendingAudit{Why: kv.AuditListing, At: 9})
-	does(t, m, machine.Repaired{Cursor: moved.Cursor, Owed: moved.Owed, Relist: true}, machine.ApplyStore{Flush: moved})
+	does(t, m, machine.Repaired{Cursor: moved.Cursor, PendingAudit: moved.PendingAudit, Relist: true}, machine.ApplyStore{Flush: moved})
 	does(t, m, machine.StoreDone{Err: errBoom}, machine.Arm{Timer: machine.TimerRetry})
 	does(t, m, machine.TimerFired{Timer: machine.TimerRetry}, machine.ApplyStore{Flush: moved})
 	does(t, m, storeOK, machine.Committed{Flush: moved, Moved: true}, machine.OpenWatch{After: moved.Cursor, Relist: true})
@@ -239,19 +241,19 @@ func TestMemoInARepairsCursor(t *testing.T) {
 func TestMarksAreCommitted(t *testing.T) {
 	m := begin(t, mending(), at5, kv.PendingAudit{}, machine.OpenWatch{After: at5})
 	identity := kv.PendingAudit{Why: kv.AuditIdentity, At: 7}
-	does(t, m, machine.Opened{Head: 7, Owes: kv.AuditIdentity}, machine.ApplyStore{Flush: alone(at5, identity)}, room)
+	does(t, m, machine.Opened{Head: 7, AuditReasons: kv.AuditIdentity}, machine.ApplyStore{Flush: alone(at5, identity)}, room)
 	does(t, m, storeOK, machine.Committed{Flush: alone(at5, identity)})
-	gap := machine.Batch{ID: 1, Updates: 1, High: kv.Revision(6), Frontier: 8, Owes: kv.AuditMarkers}
+	gap := machine.Batch{ID: 1, Updates: 1, High: kv.Revision(6), Frontier: 8, AuditReasons: kv.AuditMarkers}
 	both := kv.PendingAudit{Why: kv.AuditIdentity | kv.AuditMarkers, At: 8}
 	f := one(1, kv.CursorAt(8), both)
 	does(t, m, machine.Received{Batch: gap}, machine.RunHooks{Flush: f}, room)
-	does(t, m, machine.RetentionRead{Owes: kv.AuditListing, Head: 12})
+	does(t, m, machine.RetentionRead{AuditReasons: kv.AuditListing, Head: 12})
 	does(t, m, hooksOK, machine.ApplyStore{Flush: f})
 	all := alone(f.Cursor, kv.PendingAudit{Why: both.Why | kv.AuditListing, At: 12})
 	does(t, m, storeOK, machine.Committed{Flush: f, Moved: true}, machine.CaughtUp{Cursor: f.Cursor, First: true, Relisted: true}, machine.ApplyStore{Flush: all}, hold)
 	does(t, m, storeOK, machine.Committed{Flush: all})
-	if owed, unproven := m.Owed(); owed != all.Owed || unproven {
-		t.Errorf("owed %v, unproven %v", owed, unproven)
+	if pendingAudit, unproven := m.PendingAudit(); pendingAudit != all.PendingAudit || unproven {
+		t.Errorf("pending audit %v, unproven %v", pendingAudit, unproven)
 	}
 }
 

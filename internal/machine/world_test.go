@@ -41,10 +41,10 @@ type world struct {
 	hooksDone bool           // of that
 	takes     bool           // it commits what a repair came to
 
-	committed kv.Cursor
-	stored    kv.PendingAudit
-	owed      kv.PendingAudit // what has to be committed
-	memo      bool
+	committed    kv.Cursor
+	stored       kv.PendingAudit
+	pendingAudit kv.PendingAudit // what has to be committed
+	memo         bool
 
 	head              uint64
 	headKnown, caught bool
@@ -71,20 +71,20 @@ func newWorld(t *rapid.T, saw map[string]int) *world {
 	cfg := config(t)
 	resume := kv.CursorAt(uint64(rapid.IntRange(0, 3).Draw(t, "resume")))
 	resume.SeenEvicting = rapid.IntRange(0, 4).Draw(t, "memo") == 0
-	owed := kv.PendingAudit{}.Add(drawOwes(t), resume.Revision())
+	pendingAudit := kv.PendingAudit{}.Add(drawReasons(t), resume.Revision())
 	w := &world{
 		t: t, cfg: cfg, saw: saw, timers: map[machine.Timer]bool{}, batches: map[uint64]machine.Batch{}, injected: map[uint64]bool{},
-		committed: resume, log: resume.Revision(), seen: resume.Revision(), memo: resume.SeenEvicting, owed: owed, stored: owed, end: machine.EndNoCursor,
+		committed: resume, log: resume.Revision(), seen: resume.Revision(), memo: resume.SeenEvicting, pendingAudit: pendingAudit, stored: pendingAudit, end: machine.EndNoCursor,
 	}
-	m, effects := machine.New(cfg, resume, owed)
+	m, effects := machine.New(cfg, resume, pendingAudit)
 	w.m = m
 	w.carry(effects)
 	w.note(w.repair, "a start without a cursor asks for a repair")
 	return w
 }
 
-func drawOwes(t *rapid.T) kv.AuditReason {
-	return rapid.SampledFrom([]kv.AuditReason{0, 0, 0, kv.AuditIdentity, kv.AuditMarkers, kv.AuditListing}).Draw(t, "owes")
+func drawReasons(t *rapid.T) kv.AuditReason {
+	return rapid.SampledFrom([]kv.AuditReason{0, 0, 0, kv.AuditIdentity, kv.AuditMarkers, kv.AuditListing}).Draw(t, "reasons")
 }
 
 func (w *world) must(ok bool, what string) {
@@ -102,9 +102,9 @@ func (w *world) note(reached bool, what string) {
 
 func (w *world) step(in machine.Input) {
 	w.carry(w.m.Step(in, nil))
-	owed, unproven := w.m.Owed()
+	pendingAudit, unproven := w.m.PendingAudit()
 	w.must(w.m.Committed() == w.committed, "the machine says another committed cursor than its effects")
-	w.must(owed == w.stored && unproven == (w.unproven && owed.Why != 0), "the machine says another mark than its effects")
+	w.must(pendingAudit == w.stored && unproven == (w.unproven && pendingAudit.Why != 0), "PendingAudit disagrees with the effects")
 	w.must(w.m.SeenEvicting() == w.memo, "the machine says another memo than it was told")
 	if w.stopped {
 		w.must(w.m.Phase() == machine.PhaseStopped, "a machine that stopped is in another phase")
@@ -118,7 +118,9 @@ func (w *world) step(in machine.Input) {
 }
 
 // settled: what has to be committed beside the updates is.
-func (w *world) settled() bool { return w.stored == w.owed && w.committed.SeenEvicting == w.memo }
+func (w *world) settled() bool {
+	return w.stored == w.pendingAudit && w.committed.SeenEvicting == w.memo
+}
 
 func (w *world) carry(effects []machine.Effect) {
 	for _, e := range effects {
@@ -152,7 +154,7 @@ func (w *world) one(e machine.Effect) {
 		w.commit(e)
 	case machine.CaughtUp:
 		w.must(w.headKnown && !w.caught && w.committed.Revision() >= w.head, "caught up, and it is not so")
-		w.must(e == machine.CaughtUp{Cursor: w.committed, First: !w.hydrated, Bulk: w.bulked, Relisted: w.relisted || w.owed.Why&kv.AuditListing != 0}, "CaughtUp is wrong")
+		w.must(e == machine.CaughtUp{Cursor: w.committed, First: !w.hydrated, Bulk: w.bulked, Relisted: w.relisted || w.pendingAudit.Why&kv.AuditListing != 0}, "CaughtUp is wrong")
 		w.note(!e.First, "caught up again")
 		w.note(!e.First && e.Bulk, "bulk flushes after the first hydrate")
 		w.note(!e.First && e.Relisted, "caught up with a re-list that a repair asked for")
@@ -178,7 +180,7 @@ func (w *world) withMemo(c kv.Cursor) kv.Cursor {
 func (w *world) take() {
 	w.reopen, w.outcome = w.outcome, nil
 	w.seen = w.reopen.Cursor.Revision()
-	w.owed = w.reopen.Owed.Add(w.since.Why, w.since.At)
+	w.pendingAudit = w.reopen.PendingAudit.Add(w.since.Why, w.since.At)
 	w.note(w.since.Why != 0, "a mark told beside a repair outlives it")
 }
 
@@ -193,7 +195,7 @@ func (w *world) openWatch(e machine.OpenWatch) {
 	want := machine.OpenWatch{After: w.withMemo(e.After)}
 	if w.reopen != nil {
 		want = machine.OpenWatch{After: w.withMemo(w.reopen.Cursor), Relist: w.reopen.Relist}
-		w.must(w.committed == want.After && w.stored == w.owed, "a watch is opened before the repair's cursor is committed")
+		w.must(w.committed == want.After && w.stored == w.pendingAudit, "a watch is opened before the repair's cursor is committed")
 		w.reopen = nil
 	} else {
 		w.must(!e.After.IsNone() || !w.cfg.CanRepair, "a watch without a cursor, and no repair before it")
@@ -216,19 +218,19 @@ func (w *world) flushBegins(f machine.Flush) {
 		newLog := false
 		if w.outcome != nil {
 			newLog = w.outcome.NewLog
-			w.note(newLog && w.withMemo(w.outcome.Cursor) == w.committed && w.outcome.Owed == w.stored, "only the log's identity is committed")
+			w.note(newLog && w.withMemo(w.outcome.Cursor) == w.committed && w.outcome.PendingAudit == w.stored, "only the log's identity is committed")
 			w.note(w.withMemo(w.outcome.Cursor) != w.committed, "a repair's cursor is committed")
 			w.take()
 			w.takes, from = true, w.reopen.Cursor
 		}
 		w.must(f.Cursor == w.withMemo(from), "a cursor alone is another one")
-		w.must(f.Cursor != w.committed || f.Owed != w.stored || newLog, "a commit of nothing")
+		w.must(f.Cursor != w.committed || f.PendingAudit != w.stored || newLog, "a commit of nothing")
 		w.note(!w.takes && f.Cursor != w.committed, "a memo is committed alone")
-		w.note(!w.takes && f.Owed.Why != 0 && f.Owed != w.stored, "a mark is committed alone")
-		w.note(!w.takes && f.Owed.Why == 0 && w.stored.Why != 0, "a settled mark is committed alone")
+		w.note(!w.takes && f.PendingAudit.Why != 0 && f.PendingAudit != w.stored, "a mark is committed alone")
+		w.note(!w.takes && f.PendingAudit.Why == 0 && w.stored.Why != 0, "a settled mark is committed alone")
 		w.note(!w.cfg.HasStore, "a cursor alone without a store")
 	}
-	w.must(f.Owed == w.owed, "a flush has another mark than what is owed")
+	w.must(f.PendingAudit == w.pendingAudit, "a flush has the wrong pending audit")
 	w.must(f.Cursor.SeenEvicting == w.memo, "a flush is without the memo")
 	w.must(f.Bulk == (w.bulk && len(f.Batches) > 0), "a flush is bulk, or is not, at the wrong time")
 	w.checkBatches(f)
@@ -268,7 +270,7 @@ func (w *world) commit(e machine.Committed) {
 	w.note(e.Flush.Cursor.IsNone() && !w.committed.IsNone(), "the cursor goes back to none")
 	w.note(w.takes && w.failures > 0, "a repair's cursor is committed after a failure")
 	w.note(!w.takes && len(e.Flush.Batches) == 0 && w.failures > 0, "a cursor alone is committed after a failure")
-	w.committed, w.stored = e.Flush.Cursor, e.Flush.Owed
+	w.committed, w.stored = e.Flush.Cursor, e.Flush.PendingAudit
 	w.flushed += len(e.Flush.Batches)
 	w.bulked = w.bulked || e.Flush.Bulk
 	w.flush, w.hooksDone, w.takes, w.failures = nil, false, false, 0
@@ -301,7 +303,7 @@ func (w *world) repairBegins(e machine.Repair) {
 	w.must(w.cfg.CanRepair && !w.repair && w.outcome == nil && w.reopen == nil, "a repair that must not be, or a second one")
 	w.must(!w.open && w.opening == nil && w.receive == nil && !w.stopping, "a repair beside a watch, or while stopping")
 	w.must(w.flushed == len(w.order) && w.flush == nil && w.settled(), "a repair begins before everything received is committed")
-	want := machine.Repair{Committed: w.committed, Owed: w.stored, End: w.end, Err: errBoom}
+	want := machine.Repair{Committed: w.committed, PendingAudit: w.stored, End: w.end, Err: errBoom}
 	if w.end == machine.EndNoCursor {
 		w.must(w.seen == 0, "a repair for want of a cursor, and there is one")
 		want.Err = nil
@@ -315,7 +317,7 @@ func (w *world) repairBegins(e machine.Repair) {
 
 func (w *world) auditBegins(e machine.Audit) {
 	w.must(w.cfg.CanRepair && w.audit == nil && !w.repair && w.open && w.caught, "an audit that must not be, or a second one")
-	w.must(e == machine.Audit{Committed: w.committed, Owed: w.stored} && e.Owed.Why != 0 && !w.unproven, "an audit of what is not owed")
+	w.must(e == machine.Audit{Committed: w.committed, PendingAudit: w.stored} && e.PendingAudit.Why != 0 && !w.unproven, "an audit that is not pending")
 	w.must(w.saw["audit timer, this run"] > 0, "an audit without a pause")
 	w.saw["audit timer, this run"] = 0
 	w.audit, w.before, w.injects, w.overtake = &e, w.log, 0, false

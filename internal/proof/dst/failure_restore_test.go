@@ -208,7 +208,7 @@ func TestFailure_DeleteMarkerVanished(t *testing.T) {
 	failing(t, told(t, "a delete marker vanished while it was away, audited"), func(w *world) { w.wantTruth("audit: list") })
 	t.Run("unproven", func(t *testing.T) {
 		unproven := *told(t, "a delete marker vanished while it was away, audited")
-		unproven.limits, unproven.settlesOwed = evicts, false
+		unproven.limits, unproven.clearsAudit = evicts, false
 		before := unproven.before
 		unproven.before = func(w *world) {
 			w.write("n.first")

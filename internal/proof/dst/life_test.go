@@ -297,7 +297,7 @@ func (w *world) rests() bool {
 	if armed != 0 || bent || w.store.Cursor().Revision() != info.Last {
 		return armed == 0 && bent && w.log.OpenWatches() > 0
 	}
-	if owed, err := store.OwedOf(w.store); err != nil || owed.Why != 0 && w.story.settlesOwed {
+	if owed, err := store.OwedOf(w.store); err != nil || owed.Why != 0 && w.story.clearsAudit {
 		return false
 	}
 	known, err := store.LogOf(w.store)

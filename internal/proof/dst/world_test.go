@@ -41,8 +41,8 @@ type story struct {
 	anyRevision bool
 	// markersGo: delete markers vanish from where no cursor expires, so that only an audit finds out.
 	markersGo bool
-	// settlesOwed: the run ends when nothing is owed any more.
-	settlesOwed bool
+	// clearsAudit: the run ends when nothing is owed any more.
+	clearsAudit bool
 	// quits: the fold is asked to end by the story itself.
 	quits bool
 	// saidOnce: the log says but once that the cursor expired. A repair that fails finds it good again, and owes an audit.

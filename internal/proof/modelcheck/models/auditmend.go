@@ -161,7 +161,7 @@ func (w *auditWorld) planRepair(s *auditState) {
 	m := &s.mend
 	truth := w.truthOf(s)
 	if m.end == machine.EndNoCursor && !protocol.CursorlessStartNeedsRepair(protocol.RepairAuto, false, s.disk.rows != auditRows{}, truth) {
-		w.repaired(s, machine.Repaired{Cursor: m.cursor, Owed: m.owed, Relist: true})
+		w.repaired(s, machine.Repaired{Cursor: m.cursor, PendingAudit: m.owed, Relist: true})
 		return
 	}
 	switch w.repairFor(s, truth) {
@@ -400,16 +400,16 @@ func (w *auditWorld) tell(s *auditState) {
 		w.audited(s, machine.Audited{Before: uint64(m.planned.last)})
 		return
 	}
-	out := machine.Repaired{Cursor: m.cursor, Owed: m.owed, Relist: true}
+	out := machine.Repaired{Cursor: m.cursor, PendingAudit: m.owed, Relist: true}
 	if s.listed = m.planned.last; m.adopts {
 		s.saw |= auditSawAdopted
-		out.Cursor, out.Owed, out.NewLog = kv.Cursor{SeenEvicting: m.cursor.SeenEvicting}, kv.PendingAudit{}, m.after.created != s.known.created
+		out.Cursor, out.PendingAudit, out.NewLog = kv.Cursor{SeenEvicting: m.cursor.SeenEvicting}, kv.PendingAudit{}, m.after.created != s.known.created
 		s.takes, s.same = auditKnown{created: m.after.created}, s.log.created == m.after.created
 		if w.forge.adoptKeepsKnown {
 			s.takes = s.known
 		}
 	} else if m.settles {
-		out.Owed = kv.PendingAudit{}
+		out.PendingAudit = kv.PendingAudit{}
 	}
 	w.repaired(s, out)
 }

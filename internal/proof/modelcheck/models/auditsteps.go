@@ -19,10 +19,10 @@ func (w *auditWorld) carry(s *auditState, effects []machine.Effect) {
 	for _, e := range effects {
 		switch e := e.(type) {
 		case machine.Audit:
-			s.mend = auditing{step: auditLook, owed: e.Owed, cursor: e.Committed, rows: s.disk.rows}
+			s.mend = auditing{step: auditLook, owed: e.PendingAudit, cursor: e.Committed, rows: s.disk.rows}
 		case machine.Repair:
 			audits := s.mend.step != auditIdle && !s.mend.repair
-			s.mend = auditing{step: auditLook, repair: true, end: e.End, owed: e.Owed, cursor: e.Committed}
+			s.mend = auditing{step: auditLook, repair: true, end: e.End, owed: e.PendingAudit, cursor: e.Committed}
 			if audits {
 				w.step(s, machine.Audited{Err: errWatch})
 			}
@@ -75,7 +75,7 @@ func (w *auditWorld) apply(s *auditState) {
 		s.away = s.log.ages[c.rev()]
 	}
 	f := s.p.flush
-	s.disk.cursor, s.disk.owed, s.disk.known = f.Cursor, f.Owed, s.known
+	s.disk.cursor, s.disk.owed, s.disk.known = f.Cursor, f.PendingAudit, s.known
 }
 
 func (w *auditWorld) sample(k *auditKnown, at auditRow) {
@@ -174,11 +174,11 @@ func (w *auditWorld) open(s *auditState) {
 		s.watch.floor = l.last
 		gap := protocol.Gap{Missing: s.listed != 0 && l.last > s.listed, Markers: w.markers(0)}
 		if protocol.GapNeedsAudit(gap) && !w.forge.relistFree {
-			in.Owes = kv.AuditMarkers
+			in.AuditReasons = kv.AuditMarkers
 		}
 	case answer != protocol.LogSame && !w.forge.identityFree:
-		in.Owes = kv.AuditIdentity
-		s.saw |= auditSawIdentityOwed
+		in.AuditReasons = kv.AuditIdentity
+		s.saw |= auditSawIdentityAudit
 	}
 	s.listed = 0
 	audits := s.mend.step != auditIdle && !s.mend.repair && !w.forge.auditsOn
@@ -238,11 +238,11 @@ func (w *auditWorld) deliver(s *auditState) {
 	m := s.log.written[rev]
 	seg := batchOf(changeOf(m.key(), rev, false)).received()
 	if seg.Evicted = m.kind() == msgAged; rev > s.watch.floor {
-		if seg.Owes = w.owes(s, missing, seg.Evicted); missing && seg.Owes == 0 {
+		if seg.AuditReasons = w.owes(s, missing, seg.Evicted); missing && seg.AuditReasons == 0 {
 			s.saw |= auditSawStayed
 		}
 	} else if seg.Evicted {
-		seg.Owes = kv.AuditListing
+		seg.AuditReasons = kv.AuditListing
 	}
 	s.watch.pos = rev
 	w.step(s, machine.Received{Batch: seg})
@@ -253,7 +253,7 @@ func (w *auditWorld) progress(s *auditState) {
 	if missing && w.overrun(s) {
 		return
 	}
-	in := machine.Received{Batch: machine.Batch{Frontier: uint64(s.log.last), Owes: w.owes(s, missing, false)}}
+	in := machine.Received{Batch: machine.Batch{Frontier: uint64(s.log.last), AuditReasons: w.owes(s, missing, false)}}
 	s.watch.pos = s.log.last
 	w.step(s, in)
 }

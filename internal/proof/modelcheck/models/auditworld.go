@@ -121,7 +121,7 @@ const (
 	auditSawFalseAlarm
 	auditSawZombieGone
 	auditSawSuspectSpared
-	auditSawIdentityOwed
+	auditSawIdentityAudit
 	auditSawReplaced
 	auditSawRewound
 	auditSawContradiction

@@ -8,19 +8,19 @@ import (
 var (
 	incarnationStops = auditWorld{
 		name: "incarnation-stops", revs: 3, kinds: auditValues, bounds: auditState{writes: 4, rewinds: 1},
-		witnesses: []auditSaw{auditSawIdentityOwed, auditSawRewound, auditSawContradiction, auditSawMissing, auditSawSettled},
+		witnesses: []auditSaw{auditSawIdentityAudit, auditSawRewound, auditSawContradiction, auditSawMissing, auditSawSettled},
 	}
 	incarnationYoung = auditWorld{
 		name: "incarnation-young", revs: 3, kinds: auditValues, young: true, bounds: auditState{writes: 4, rewinds: 1},
-		witnesses: []auditSaw{auditSawIdentityOwed, auditSawRewound, auditSawContradiction, auditSawMissing},
+		witnesses: []auditSaw{auditSawIdentityAudit, auditSawRewound, auditSawContradiction, auditSawMissing},
 	}
 	incarnationAnew = auditWorld{
 		name: "incarnation-anew", revs: 3, kinds: auditValues, bounds: auditState{writes: 3, recreates: 1, crashes: 1},
-		witnesses: []auditSaw{auditSawIdentityOwed, auditSawReplaced},
+		witnesses: []auditSaw{auditSawIdentityAudit, auditSawReplaced},
 	}
 	incarnationPurges = auditWorld{
 		name: "incarnation-purges", revs: 3, kinds: auditValues, rules: auditUnsealed, bounds: auditState{writes: 3, purges: 1, rewinds: 1},
-		witnesses: []auditSaw{auditSawIdentityOwed, auditSawRewound},
+		witnesses: []auditSaw{auditSawIdentityAudit, auditSawRewound},
 	}
 	incarnationAdopts = auditWorld{
 		name: "incarnation-adopts", revs: 3, kinds: auditValues, adopts: true, bounds: auditState{writes: 3, recreates: 1, crashes: 1},

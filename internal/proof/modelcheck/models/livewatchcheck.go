@@ -6,14 +6,14 @@ import (
 )
 
 const (
-	liveCovers     = "each key whose last message is at or below the cursor reflects that message, or an audit is pending"
-	livePhantoms   = "no repair deletes a key's current value"
-	liveForward    = "the cursor never goes back"
-	liveRowsOn     = "no row goes back"
-	liveHydrates   = "a caught-up fold has all that the log held when the watch began"
-	liveWhole      = "a reopened watch skips only superseded messages"
-	liveEnds       = "the watch comes to the head, and the fold to the truth"
-	liveOwesLittle = "a log that evicts nothing, and whose markers stay, has nothing audited"
+	liveCovers          = "each key whose last message is at or below the cursor reflects that message, or an audit is pending"
+	livePhantoms        = "no repair deletes a key's current value"
+	liveForward         = "the cursor never goes back"
+	liveRowsOn          = "no row goes back"
+	liveHydrates        = "a caught-up fold has all that the log held when the watch began"
+	liveWhole           = "a reopened watch skips only superseded messages"
+	liveEnds            = "the watch comes to the head, and the fold to the truth"
+	liveNoNeedlessAudit = "a log that evicts nothing, and whose markers stay, has nothing audited"
 )
 
 func (w *liveWorld) properties() []modelcheck.Property[liveState] {
@@ -27,7 +27,7 @@ func (w *liveWorld) properties() []modelcheck.Property[liveState] {
 		modelcheck.Always(liveRowsOn, not(sawBackward)),
 		modelcheck.Always(liveHydrates, not(sawFalseHydrated)),
 		modelcheck.Always(liveWhole, not(sawBrokenContinuation)),
-		modelcheck.Always(liveOwesLittle, func(s state) bool { return w.purges || !s.owed }),
+		modelcheck.Always(liveNoNeedlessAudit, func(s state) bool { return w.purges || !s.owed }),
 		modelcheck.FairEventually(liveEnds, func(s state) bool {
 			return s.phase == liveWatching && s.cursor == s.log.last && s.watch.head == 0 && w.covers(&s, s.cursor)
 		}),
@@ -157,7 +157,7 @@ func liveMutations() (all []modelcheck.Mutation) {
 	owes := func(forge func(*protocol.Gap)) liveForge { return liveForge{owes: forge} }
 	add(livePurges, "a gap is not seen", liveCovers, owes(func(g *protocol.Gap) { g.Missing = false }))
 	add(livePurges, "a log is taken for sealed", liveCovers, owes(func(g *protocol.Gap) { g.Markers = protocol.MarkersSealed }))
-	add(liveKeeps, "a sealed log is taken for unsealed", liveOwesLittle, owes(func(g *protocol.Gap) { g.Markers = protocol.MarkersUnsealed }))
+	add(liveKeeps, "a sealed log is taken for unsealed", liveNoNeedlessAudit, owes(func(g *protocol.Gap) { g.Markers = protocol.MarkersUnsealed }))
 	add(liveEvicts, "RelistOnEvicting: the listing is taken for the truth", livePhantoms, liveForge{truth: func(r *protocol.Retention) { r.Evicts = false }})
 	add(liveEvicts, "RestoreUnguarded: an artifact is taken for newer", liveForward, liveForge{
 		allowed: func(art, local *protocol.Position, _ *protocol.LogBounds) {

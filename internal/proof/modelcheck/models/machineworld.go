@@ -268,7 +268,7 @@ func (p *process) appendState(out []byte) []byte {
 		out = append(out, byte(p.receive.Max))
 	}
 	if p.has(askedRepair) {
-		out = append(out, byte(p.repair.Committed.Revision()), byte(p.repair.End), flags(p.repair.Committed.SeenEvicting), byte(p.repair.Owed.Why), byte(p.repair.Owed.At))
+		out = append(out, byte(p.repair.Committed.Revision()), byte(p.repair.End), flags(p.repair.Committed.SeenEvicting), byte(p.repair.PendingAudit.Why), byte(p.repair.PendingAudit.At))
 	}
 	return p.m.AppendState(out)
 }

@@ -49,7 +49,7 @@ func (w *auditWorld) isSettled(s *auditState) bool {
 }
 
 func (s *auditState) unproven() bool {
-	_, unproven := s.p.m.Owed()
+	_, unproven := s.p.m.PendingAudit()
 	return unproven
 }
 
@@ -81,7 +81,7 @@ func (w *auditWorld) properties() []modelcheck.Property[auditState] {
 var auditWitnesses = map[auditSaw]string{
 	auditSawZombieGone:    "an audit, or a repair, deletes a row whose marker vanished",
 	auditSawSuspectSpared: "a key that was listed is found deleted since",
-	auditSawIdentityOwed:  "a log is resumed on that nothing proves",
+	auditSawIdentityAudit: "a log is resumed on that nothing proves",
 	auditSawReplaced:      "a log that was created anew is told",
 	auditSawRewound:       "a log that lost its end is told",
 	auditSawContradiction: "an audit finds a row that the log contradicts",
@@ -101,7 +101,7 @@ var (
 
 	markersVanish = auditWorld{
 		name: "markers-vanish", revs: 4, kinds: auditValues, rules: auditUnsealed, bounds: auditState{writes: 3, purges: 1, cuts: 1},
-		witnesses: []auditSaw{auditSawZombieGone, auditSawSuspectSpared, auditSawSkipped, auditSawSettled, auditSawIdentityOwed},
+		witnesses: []auditSaw{auditSawZombieGone, auditSawSuspectSpared, auditSawSkipped, auditSawSettled, auditSawIdentityAudit},
 	}
 	markersCrash = auditWorld{
 		name: "markers-crash", revs: 3, kinds: auditValues, rules: auditUnsealed, bounds: auditState{writes: 2, purges: 1, crashes: 1},

@@ -324,9 +324,9 @@ func (w *repairWorld) mendEnd(s *repairState) {
 		w.step(s, machine.Repaired{Err: errFinal})
 		return
 	}
-	out := machine.Repaired{Cursor: m.cursor, Owed: m.owed, Relist: m.relist}
+	out := machine.Repaired{Cursor: m.cursor, PendingAudit: m.owed, Relist: m.relist}
 	if !m.relist {
-		out.Cursor, out.Owed = kv.CursorAt(uint64(m.art.cursor)), kv.PendingAudit{}
+		out.Cursor, out.PendingAudit = kv.CursorAt(uint64(m.art.cursor)), kv.PendingAudit{}
 		out.Cursor.SeenEvicting = m.cursor.SeenEvicting || m.art.memo
 	}
 	if w.overtaken(s, out.Cursor) {

@@ -152,11 +152,11 @@ func repairMachineMutations() []repairMutation {
 		{name: "a repair is not told the memo", world: off, property: repairPhantom, steps: 40,
 			forge: repairForge{onRepair: func(r *machine.Repair) { r.Committed.SeenEvicting = false }, notOvertaken: true}},
 		{name: "what is owed is not committed", world: "repair-markers-vanish", property: repairTail, steps: 30,
-			forge: repairForge{onCommit: func(f *machine.Flush) { f.Owed = kv.PendingAudit{} }}},
+			forge: repairForge{onCommit: func(f *machine.Flush) { f.PendingAudit = kv.PendingAudit{} }}},
 		{name: "a start forgets what is owed", world: "repair-markers-vanish", property: repairTail, hard: true, steps: 40,
 			forge: repairForge{onStart: func(_ *kv.Cursor, owed *kv.PendingAudit, _ *repairState) { *owed = kv.PendingAudit{} }}},
 		{name: "a gap is not told as one", world: "repair-markers-vanish", property: repairTail, steps: 30,
-			forge: repairForge{onBatch: func(s *machine.Batch) { s.Owes = 0 }}},
+			forge: repairForge{onBatch: func(s *machine.Batch) { s.AuditReasons = 0 }}},
 		{name: "a start resumes after what was received", world: keeps, property: repairWatching, hard: true, steps: 30,
 			forge: repairForge{onStart: func(c *kv.Cursor, _ *kv.PendingAudit, s *repairState) {
 				if rev := uint64(s.watch.pos); rev > c.Revision() {

@@ -298,7 +298,7 @@ func (w *repairWorld) carry(s *repairState, effects []machine.Effect) {
 		case machine.Repair:
 			w.forge.repair(&e)
 			was := s.mend
-			s.mend = mending{step: mendPlan, cursor: e.Committed, owed: e.Owed, none: e.End == machine.EndNoCursor}
+			s.mend = mending{step: mendPlan, cursor: e.Committed, owed: e.PendingAudit, none: e.End == machine.EndNoCursor}
 			if s.mend.back = was.back; was.early {
 				s.mend.early, s.mend.rows, s.mend.cursor = true, was.rows, was.cursor
 			}
@@ -389,7 +389,7 @@ func (w *repairWorld) apply(s *repairState, whole bool) {
 		f := s.p.flush
 		s.noted = s.noted || f.Cursor.SeenEvicting
 		w.forge.commit(&f)
-		s.disk.cursor, s.disk.owed = f.Cursor, f.Owed
+		s.disk.cursor, s.disk.owed = f.Cursor, f.PendingAudit
 	}
 }
 

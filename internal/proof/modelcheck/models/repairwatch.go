@@ -27,7 +27,7 @@ func (w *repairWorld) readRetention(s *repairState, relisted bool) {
 	if relisted {
 		s.reread = false
 		if in.Whole = w.listingIsWhole(i); !in.Whole {
-			in.Owes = kv.AuditListing
+			in.AuditReasons = kv.AuditListing
 		}
 	}
 	w.forge.read(&in)
@@ -53,7 +53,7 @@ func (w *repairWorld) watched(s *repairState, kind repairKind) {
 			return
 		}
 		rev := s.log.last
-		in := machine.Received{Batch: machine.Batch{Frontier: uint64(rev), Owes: w.gap(rev >= s.watch.base()+1)}}
+		in := machine.Received{Batch: machine.Batch{Frontier: uint64(rev), AuditReasons: w.gap(rev >= s.watch.base()+1)}}
 		w.forge.batch(&in.Batch)
 		s.watch.pos = rev
 		w.step(s, in)
@@ -92,13 +92,13 @@ func (w *repairWorld) open(s *repairState) {
 	if after.IsNone() {
 		s.watch.floor, in.Backlog = i.last, uint64(i.keys)
 		if !w.listingIsWhole(i) || i.evicts {
-			in.Owes = kv.AuditListing
+			in.AuditReasons = kv.AuditListing
 		}
 		listed := uint64(s.listed)
 		w.forge.listed(&listed)
 		gap := protocol.Gap{Missing: listed != 0 && uint64(i.last) > listed, Markers: w.markers()}
 		if protocol.GapNeedsAudit(gap) {
-			in.Owes |= kv.AuditMarkers
+			in.AuditReasons |= kv.AuditMarkers
 		}
 	}
 	s.lost = lostNot
@@ -125,7 +125,7 @@ func (w *repairWorld) deliver(s *repairState) {
 	c := changeOf(m.key(), rev, m.deletes())
 	seg := batchOf(c).received()
 	if rev > s.watch.floor {
-		seg.Owes = w.gap(rev != s.watch.base()+1)
+		seg.AuditReasons = w.gap(rev != s.watch.base()+1)
 	}
 	w.forge.batch(&seg)
 	s.watch.pos = rev

@@ -44,7 +44,7 @@ func TestHitsEqualAMap(t *testing.T) {
 			if r.IntN(4) == 0 {
 				v.Invalidate(key)
 				rows[i][string(key)] = make([]byte, r.IntN(600))
-				_, _ = source.Read(rows[i][string(key)])
+				_, _ = source.Read(rows[i][string(key)][len(rows[i][string(key)])/(1+r.IntN(3))/2:]) // the zeros compress
 				v.Committed()
 			}
 			want := rows[i][string(key)]
@@ -57,6 +57,9 @@ func TestHitsEqualAMap(t *testing.T) {
 		if size >= 256<<10 && hits < 5000 {
 			t.Errorf("size %d: %d hits", size, hits)
 		}
+	}
+	if views[0].dict.Load() == nil {
+		t.Error("no row was compressed")
 	}
 }
 

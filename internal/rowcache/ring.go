@@ -11,8 +11,8 @@ const (
 	positionBits = 48
 	// A hash selects a bucket of 16 slots.
 	bucketBytes = 16 * slotBytes
-	// indexShare of a ring's memory is index, which suits entries of 100 bytes and more.
-	indexShare = 12
+	// indexShare of a ring's memory is index, which suits entries of 60 bytes and more.
+	indexShare = 8
 	// lengthBytes precede each entry.
 	lengthBytes = 4
 	// An entry can take up to this share of a ring.

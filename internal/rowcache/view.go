@@ -16,6 +16,9 @@ const (
 	stripes = 1024
 	// maxRow is the size of the largest key and value that are cached.
 	maxRow = 64 << 10
+	// The dictionary gets one byte in sampleShare, and at most sampleRow of each row. So the first MiB of rows is not compressed.
+	sampleShare = 64
+	sampleRow   = 1 << 10
 )
 
 // View is one store's part of a Cache.
@@ -24,10 +27,15 @@ const (
 // the store, and calls Add.
 type View struct {
 	cache   *Cache
-	id      uint64
+	id      uint64 // not 0
 	seed    maphash.Seed
 	done    atomic.Uint64
 	written [stripes]atomic.Uint64
+
+	dict     atomic.Pointer[dict] // set once
+	training sync.Mutex
+	seen     int // bytes
+	sample   []byte
 }
 
 // Invalidate removes a key's row, and keeps it out until Committed. Call it before the write can be seen.
@@ -52,36 +60,71 @@ func (v *View) Add(commits uint64, key, value []byte) {
 	}
 	b := buffers.Get().(*buffer)
 	defer buffers.Put(b)
-	b.bytes = append(v.appendName(b.bytes[:0], key), value...)
+	b.row = append(appendKey(b.row[:0], key), value...)
+	b.entry = v.appendEntry(b.entry[:0], b.row)
 	hash := maphash.Bytes(v.seed, key)
 	r := v.cache.lock(hash)
 	defer r.mu.Unlock()
 	if protocol.MayCache(v.written[hash%stripes].Load(), commits) {
-		r.put(hash, b.bytes)
+		r.put(hash, b.entry)
 	}
 }
 
 // Get fills dst with a copy of a key's row, and reports whether it was cached.
 func (v *View) Get(key []byte, dst *store.Value) bool {
 	b := buffers.Get().(*buffer)
-	name, hash := v.appendName(b.bytes[:0], key), maphash.Bytes(v.seed, key)
+	hash := maphash.Bytes(v.seed, key)
 	r := v.cache.lock(hash)
-	b.bytes = r.get(name, hash)
+	b.entry = r.get(b.entry[:0], hash)
 	r.mu.Unlock()
-	if value, ok := bytes.CutPrefix(b.bytes[len(name):], name); ok {
-		dst.Hold(value, b)
-		return true
+	// The entry may be that of another view or key with the same hash.
+	if head, n := binary.Uvarint(b.entry); head>>1 == v.id {
+		row := b.entry[n:]
+		if head&compressed != 0 {
+			b.row = v.dict.Load().expand(b.row[:0], row)
+			row = b.row
+		}
+		if size, n := binary.Uvarint(row); bytes.Equal(row[n:][:size], key) {
+			dst.Hold(row[n:][size:], b)
+			return true
+		}
 	}
 	buffers.Put(b)
 	return false
 }
 
-// appendName appends what precedes the value in an entry, and distinguishes it from others with the same hash.
-func (v *View) appendName(dst, key []byte) []byte {
-	return append(binary.AppendUvarint(binary.AppendUvarint(dst, v.id), uint64(len(key))), key...)
+// An entry is a uvarint of the view's ID and this bit, then a row. A row is the key's length, the key and the value.
+const compressed = 1
+
+func appendKey(dst, key []byte) []byte {
+	return append(binary.AppendUvarint(dst, uint64(len(key))), key...)
 }
 
-type buffer struct{ bytes []byte }
+// appendEntry appends the entry of a row, compressed if that saves an eighth.
+func (v *View) appendEntry(dst, row []byte) []byte {
+	if d := v.dict.Load(); d == nil {
+		v.train(row)
+	} else if entry := d.compress(binary.AppendUvarint(dst, v.id<<1|compressed), row); len(entry)-len(dst) < len(row)-len(row)/8 {
+		return entry
+	} else {
+		dst = entry[:len(dst)]
+	}
+	return append(binary.AppendUvarint(dst, v.id<<1), row...)
+}
+
+// train samples the first rows that are cached, and then makes the dictionary.
+func (v *View) train(row []byte) {
+	v.training.Lock()
+	defer v.training.Unlock()
+	if v.seen += len(row); v.seen > len(v.sample)*sampleShare && v.dict.Load() == nil {
+		v.sample = append(v.sample, row[:min(len(row), sampleRow, dictBytes-len(v.sample))]...)
+		if len(v.sample) == dictBytes {
+			v.dict.Store(newDict(v.sample))
+		}
+	}
+}
+
+type buffer struct{ entry, row []byte }
 
 var buffers = sync.Pool{New: func() any { return new(buffer) }}
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"sync"
+	"sync/atomic"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/cockroachdb/pebble/v2"
@@ -21,7 +22,8 @@ type Memory struct {
 	// if there is no limit.
 	Bytes int64
 
-	rows rowcache.Cache
+	rows   rowcache.Cache
+	misses atomic.Int64 // of rows
 
 	mu        sync.Mutex
 	total     int64
@@ -41,7 +43,11 @@ const (
 	storeOverhead = 512 << 10
 	minMemTable   = 128 << 10
 	// A budget is divided in sixteenths, so that opening a store rarely resizes the row cache, which empties it.
-	parts, heapParts, blockParts = 16, 4, 1
+	parts, heapParts, blockParts = 16, 4, 3
+	// blockCost is the memory that a byte of cached blocks takes while blocks are being replaced. With cgo, freed blocks stay
+	// in the malloc arena of each thread; without, they wait for the collector.
+	blockCost = 3
+	missBytes = 4 << 10 // a miss loads about one block
 )
 
 // defaultMemory returns the budget for a container's limit. An error means that there is no limit, or no cgroup.
@@ -68,6 +74,7 @@ func (m *Memory) join(memTable int64) (*share, error) {
 			m.total = defaultMemory(memlimit.FromCgroup())
 		}
 		m.blocks, m.unreserve = pebble.NewCache(m.total), func() {}
+		m.misses.Store(0)
 	}
 	orElse(&memTable, min(max(m.total/64/(m.stores+1), minMemTable), defaultMemTableBytes))
 	if err := m.divide(1, memTable); err != nil {
@@ -86,21 +93,45 @@ func (s *share) leave() error {
 	return s.memory.divide(-1, s.memTable)
 }
 
-// divide adds or removes a store, and gives the row cache what the stores leave. Pebble counts memtables against the block
-// cache, so blocks get whatever those don't use.
+// missed counts a row that Get had to read from Pebble.
+func (m *Memory) missed() {
+	if m.misses.Add(1) == m.missLimit() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.limitBlocks()
+	}
+}
+
+// missLimit returns how many misses fill the block cache's own share. Until then, blocks also have the share of rows.
+func (m *Memory) missLimit() int64 { return m.total / parts * blockParts / blockCost / missBytes }
+
+// divide adds or removes a store, and gives the row cache what the stores leave.
 func (m *Memory) divide(stores, memTable int64) error {
 	m.stores += stores
 	m.memTables += stores * 2 * memTable
-	m.unreserve()
 	if m.stores == 0 {
+		m.unreserve()
 		m.blocks.Unref()
 		m.blocks = nil
 		return m.rows.Resize(0)
 	}
-	part, overhead := m.total/parts, m.stores*storeOverhead
-	taken := max((m.memTables+overhead+part-1)/part, 2)
-	rows := max(parts-heapParts-blockParts-taken, 1) * part
-	forPebble := max(m.total-heapParts*part-rows-overhead, m.memTables+blockParts*part)
-	m.unreserve = m.blocks.Reserve(int(max(m.total-forPebble, 0)))
-	return m.rows.Resize(int(rows))
+	m.limitBlocks()
+	return m.rows.Resize(int(m.rowBytes()))
+}
+
+func (m *Memory) rowBytes() int64 {
+	part := m.total / parts
+	taken := (m.memTables + m.stores*storeOverhead + part - 1) / part
+	return max(parts-heapParts-blockParts-taken, 1) * part
+}
+
+// limitBlocks sets the size of Pebble's cache, which also counts the memtables.
+func (m *Memory) limitBlocks() {
+	blocks := m.total / parts * blockParts
+	if m.misses.Load() < m.missLimit() {
+		blocks += m.rowBytes()
+	}
+	unreserve := m.blocks.Reserve(int(max(m.total-m.memTables-blocks/blockCost, 0)))
+	m.unreserve()
+	m.unreserve = unreserve
 }

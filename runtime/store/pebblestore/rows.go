@@ -16,6 +16,7 @@ func (s *Store) Get(key []byte, v *store.Value) (bool, error) {
 	found, err := get(s.db, &s.refs, key, v)
 	if found {
 		s.rows.Add(commits, key, v.Bytes)
+		s.opts.Memory.missed()
 	}
 	return found, err
 }

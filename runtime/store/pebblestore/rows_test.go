@@ -142,3 +142,32 @@ func TestDefaultMemory(t *testing.T) {
 		t.Errorf("%d without a container", got)
 	}
 }
+
+func TestBlocksGiveUpTheShareOfRows(t *testing.T) {
+	const rows = 4000
+	m := &Memory{Bytes: 16 << 20}
+	s, b := openWithin(t, m), store.Batch{Bulk: true}
+	for i := range rows {
+		b.Updates = append(b.Updates, kv.Update{Key: store.NATSKey(numberedKey(i)), Op: kv.OpPut, Version: kv.Revision(1), Value: make([]byte, 2<<10)})
+	}
+	if err := s.Apply(t.Context(), &b, kv.CursorAt(1)); err != nil {
+		t.Fatal(err)
+	}
+	cachedAfterReading := func(g store.Getter) int64 {
+		for i := range rows {
+			numberedRevision(t, g, i)
+		}
+		return m.blocks.Size()
+	}
+	snap, err := s.Snapshot()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = snap.Close() }()
+	if got := cachedAfterReading(snap); got < 3<<20 || got > 4<<20+m.memTables {
+		t.Errorf("%d bytes of blocks while no row is cached", got)
+	}
+	if got := cachedAfterReading(s); got == 0 || got > 1<<20+m.memTables {
+		t.Errorf("%d bytes of blocks beside cached rows", got)
+	}
+}

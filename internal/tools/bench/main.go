@@ -50,6 +50,7 @@ type options struct {
 	peers        string
 	reads, folds int
 	budget       int64
+	random       bool
 }
 
 func main() {
@@ -70,6 +71,7 @@ func main() {
 	flag.IntVar(&o.reads, "reads", 500_000, "peers, growth: reads in each pass")
 	flag.IntVar(&o.folds, "folds", 200, "folds: folds in the process, which share the keys")
 	flag.Int64Var(&o.budget, "budget", 0, "peers: the store's memory budget in MiB; negative for a block cache of that size alone (0: the default)")
+	flag.BoolVar(&o.random, "random", false, "fill the bucket with values that do not compress")
 	flag.StringVar(&o.role, "role", "", "internal: what this process measures")
 	flag.StringVar(&o.url, "url", "", "internal: the server")
 	flag.StringVar(&o.bucket, "bucket", "", "internal: the bucket")
@@ -196,7 +198,7 @@ func (b *bench) childOf(ctx context.Context, program, role, dir string, more ...
 	args := []string{
 		"-role", role, "-url", b.url, "-dir", dir, "-keys", fmt.Sprint(b.o.keys), "-behind", fmt.Sprint(b.o.behind),
 		"-live", fmt.Sprint(b.o.seconds), "-bulk", fmt.Sprint(b.o.bulk), "-profile", b.o.profile,
-		"-reads", fmt.Sprint(b.o.reads), "-folds", fmt.Sprint(b.o.folds), fmt.Sprint("-budget=", b.o.budget),
+		"-reads", fmt.Sprint(b.o.reads), "-folds", fmt.Sprint(b.o.folds), fmt.Sprint("-budget=", b.o.budget), fmt.Sprint("-random=", b.o.random),
 	}
 	cmd := exec.CommandContext(ctx, program, slices.Concat(args, more)...)
 	cmd.Env = append(os.Environ(), b.env...)

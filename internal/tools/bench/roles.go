@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"maps"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"runtime/pprof"
@@ -147,14 +148,21 @@ func serve(o options) error {
 	return s.Shutdown()
 }
 
-// routeOf is key number i, of 25 bytes, and its value, of 200 bytes encoded.
+// randomNode makes routeOf fill the value with random letters, which do not compress.
+const randomNode = 0
+
+// routeOf returns key number i, of 25 bytes, and its value, of 200 bytes encoded.
 func routeOf(i int, node byte) (string, []byte, error) {
 	m := &foldtestv1.Route{Tenant: fmt.Sprintf("t%08d", i/1000), Domain: fmt.Sprintf("d%08d", i), Port: 8080}
 	pad := make([]byte, 200)
 	for j := range pad {
 		pad[j] = 'a' + byte(i*7919+j*31)%26
 	}
-	pad[0] = node
+	if pad[0] = node; node == randomNode {
+		for j := range pad {
+			pad[j] = 'a' + byte(rand.IntN(26))
+		}
+	}
 	m.NodeId = string(pad[:200-proto.Size(m)-3])
 	key, err := foldtestv1fold.RouteKey{Tenant: m.Tenant, Domain: m.Domain}.AppendKey(nil)
 	if err != nil {
@@ -167,6 +175,9 @@ func routeOf(i int, node byte) (string, []byte, error) {
 func fill(ctx context.Context, o options, js jetstream.JetStream) (result, error) {
 	if _, err := natskv.Open(ctx, js, bucketName, natskv.BucketConfig{}); err != nil {
 		return result{}, err
+	}
+	if o.random {
+		return publish(ctx, js, o.keys, fillOrder(o.keys), randomNode)
 	}
 	return publish(ctx, js, o.keys, fillOrder(o.keys), '0')
 }

@@ -139,7 +139,18 @@ func (p *program) infer(ctx context.Context, f *inferFlags, args []string) error
 
 func (p *program) readSample(ctx context.Context, f *inferFlags, args []string, sample *infer.Sample) error {
 	if len(args) == 1 {
-		return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return sampleFile(ctx, args[0], sample, prog) })
+		converted := 0
+		err := p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
+			return sampleFile(ctx, args[0], prog, func(e infer.Entry) {
+				if sample.Add(e); e.Converted {
+					converted++
+				}
+			})
+		})
+		if err == nil && converted > 0 {
+			fmt.Fprintf(p.Stderr, "fold: entries that are not UTF-8 were read as Windows-1252: %d; if the file has another encoding, save it as UTF-8\n", converted)
+		}
+		return err
 	}
 	return p.onBucket(ctx, &f.bucketFlags, f.schema.Bucket, func(ctx context.Context, b *natskv.Bucket, prog *progress) error {
 		prog.step("reading the bucket")
@@ -156,7 +167,7 @@ func (p *program) readSample(ctx context.Context, f *inferFlags, args []string, 
 	})
 }
 
-func sampleFile(ctx context.Context, path string, sample *infer.Sample, prog *progress) (err error) {
+func sampleFile(ctx context.Context, path string, prog *progress, add func(infer.Entry)) (err error) {
 	file := os.Stdin
 	if path != "-" {
 		if file, err = os.Open(path); errors.Is(err, fs.ErrNotExist) {
@@ -169,7 +180,7 @@ func sampleFile(ctx context.Context, path string, sample *infer.Sample, prog *pr
 	prog.step("reading the file")
 	err = infer.ReadFile(file, func(e infer.Entry) error {
 		prog.rows.Add(1)
-		sample.Add(e)
+		add(e)
 		return ctx.Err()
 	})
 	if err != nil && ctx.Err() == nil {

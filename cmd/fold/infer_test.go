@@ -37,6 +37,8 @@ func TestSchemaInfer(t *testing.T) {
 
 	file, out := filepath.Join(t.TempDir(), "test.tsv"), filepath.Join(t.TempDir(), "new", "test.proto")
 	check(nil, os.WriteFile(file, []byte("key\tvalue\n"+rows), 0o600))
+	ansi := filepath.Join(t.TempDir(), "ansi.csv")
+	check(nil, os.WriteFile(ansi, []byte("key;value\r\ncity.a;K\xf6ln\r\n"), 0o600))
 	for _, c := range []struct {
 		args []string
 		code int
@@ -49,6 +51,7 @@ func TestSchemaInfer(t *testing.T) {
 		{[]string{file, "--key", "flag.*"}, cli.ExitUsage, "not of the form"},
 		{[]string{file, "--key", "flags.{a}"}, cli.ExitFailed, "no sampled key"},
 		{[]string{file, "--descriptor", file}, cli.ExitUsage, "buf build"},
+		{[]string{ansi}, cli.ExitOK, "read as Windows-1252: 1;"},
 		{[]string{"edge"}, cli.ExitUsage, "--bucket"},
 		{[]string{"--bucket", "none", "--server", w.srv.URL()}, cli.ExitFailed, "nats kv ls"},
 	} {

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"golang.org/x/text/encoding/charmap"
+
 	"github.com/typedfold/fold/internal/nova/textin"
 )
 
@@ -23,10 +25,16 @@ const (
 	sniffBytes = 64 << 10
 )
 
-var (
-	errNotUTF8 = fmt.Errorf("the text is not UTF-8; %w", textin.ErrEncoding)
-	jsonStart  = regexp.MustCompile(`^(\s|(#|//).*\n)*([{\[]|$)`)
-)
+var jsonStart = regexp.MustCompile(`^(\s|(#|//).*\n)*([{\[]|$)`)
+
+// asUTF8 converts text that is not UTF-8 from Windows-1252, which Excel and Notepad write, and reports whether it did.
+func asUTF8(text []byte) (_ []byte, converted bool) {
+	if utf8.Valid(text) {
+		return text, false
+	}
+	text, _ = charmap.Windows1252.NewDecoder().Bytes(text) // takes every byte
+	return text, true
+}
 
 // ReadFile calls add with each entry of JSON lines, a JSON array or CSV, until add returns an error.
 func ReadFile(r io.Reader, add func(Entry) error) error {
@@ -58,14 +66,12 @@ type record struct {
 var removal = whole(`(kv-)?(del|delete|purge)`)
 
 func (r *record) parse(text []byte) (e Entry, err error) {
-	if !utf8.Valid(text) {
-		return e, errNotUTF8
-	}
+	text, converted := asUTF8(text)
 	if err := json.Unmarshal(text, r); err != nil {
 		return e, fmt.Errorf("invalid JSON: %w", err)
 	}
 	operation, _ := r.Operation.(string)
-	e = Entry{Key: string(unquote(r.Key)), Value: unquote(r.Value), Deleted: operation != "" && removal.MatchString(operation)}
+	e = Entry{Key: string(unquote(r.Key)), Value: unquote(r.Value), Deleted: operation != "" && removal.MatchString(operation), Converted: converted}
 	switch {
 	case r.Key == nil || r.Key[0] > '9': // neither a string nor a number
 		err = errors.New(`the object has no "key"`)
@@ -200,12 +206,13 @@ func readCSV(in *bufio.Reader, head []byte, add func(Entry) error) error {
 			continue
 		}
 		// People don't quote the JSON that they paste. LazyQuotes takes it, but would hide a quote that is never closed.
-		buffer.Reset(bytes.NewReader(text))
+		row, converted := asUTF8(text)
+		buffer.Reset(bytes.NewReader(row))
 		r := csv.NewReader(buffer)
 		r.Comma, r.LazyQuotes, r.TrimLeadingSpace = h.comma, true, h.spaced
 		rows, err := r.ReadAll()
 		for i := 0; err == nil && i < len(rows); i++ {
-			err = h.addRow(rows[i], add)
+			err = h.addRow(rows[i], converted, add)
 		}
 		if err != nil {
 			return fmt.Errorf("line %d: %w", h.line, err)
@@ -218,17 +225,15 @@ func readCSV(in *bufio.Reader, head []byte, add func(Entry) error) error {
 	return lines.Err()
 }
 
-func (h header) addRow(cells []string, add func(Entry) error) (err error) {
+func (h header) addRow(cells []string, converted bool, add func(Entry) error) (err error) {
 	blank := func(cell string) bool { return strings.Trim(cell, " \t\x1a") == "" }
 	switch {
 	case every(cells, blank), h.key == 0 && strings.HasPrefix(cells[0], "#"):
 		return nil
-	case !every(cells, utf8.ValidString):
-		return errNotUTF8
 	case len(cells) <= max(h.key, h.value), !every(cells[min(h.columns, len(cells)):], blank):
 		return fmt.Errorf("the row has %d cells, and the header has %d", len(cells), h.columns)
 	}
-	e := Entry{Key: strings.TrimSpace(cells[h.key]), Value: []byte(cells[h.value])}
+	e := Entry{Key: strings.TrimSpace(cells[h.key]), Value: []byte(cells[h.value]), Converted: converted}
 	if strings.EqualFold(e.Key, "key") && strings.EqualFold(cells[h.value], "value") { // the header of a joined file
 		return nil
 	}

@@ -29,7 +29,8 @@ func TestFileForms(t *testing.T) {
 		"key\tvalue\na\t{\"x\":\"é}\"}\nb\t007\n",
 	} {
 		windows := strings.ReplaceAll(text, "\n", "\r\n")
-		for _, text := range []string{text, "\ufeff" + windows, must(unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(windows))} {
+		ansi := strings.NewReplacer("é", "\xe9", "\ufeff", "").Replace(windows)
+		for _, text := range []string{text, ansi, "\ufeff" + windows, must(unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(windows))} {
 			if got, err := readText(text); err != nil || got != `a={"x":"é}"};b=007;` {
 				t.Errorf("%q: %s, %v", text, got, err)
 			}
@@ -40,18 +41,17 @@ func TestFileForms(t *testing.T) {
 func TestFileErrors(t *testing.T) {
 	const first = "{\"key\":\"a\",\n\"value\":1}\n"
 	for text, want := range map[string]string{
-		first + "{\"key\":\"b\",\"value\":\"\xe9\"}": "line 3: the text is not UTF-8",
-		first + `{"key":"b"}`:                        `line 3: the object has no "value"`,
-		first + `{"key":null,"value":1}`:             `line 3: the object has no "key"`,
-		first + `{"key":"b","value":{}`:              "line 3: the object lacks",
-		first + `{'key':'b'}`:                        "line 3: invalid JSON",
-		first + "b 1":                                "line 3: expected a JSON object",
-		"{" + strings.Repeat(" ", maxRecord):         "16 MiB",
-		"{\x00\"\x00":                                "UTF-16",
-		"a,1\n":                                      "CSV header",
-		"title\nkey,value\na,1,5\n":                  "line 3: the row has 3 cells",
-		"key,value\na,\"x\nb,1\n":                    "line 2",
-		"key\tvalue\na\t\"x\nb\t1\n":                 "line 2",
+		first + `{"key":"b"}`:                `line 3: the object has no "value"`,
+		first + `{"key":null,"value":1}`:     `line 3: the object has no "key"`,
+		first + `{"key":"b","value":{}`:      "line 3: the object lacks",
+		first + `{'key':'b'}`:                "line 3: invalid JSON",
+		first + "b 1":                        "line 3: expected a JSON object",
+		"{" + strings.Repeat(" ", maxRecord): "16 MiB",
+		"{\x00\"\x00":                        "UTF-16",
+		"a,1\n":                              "CSV header",
+		"title\nkey,value\na,1,5\n":          "line 3: the row has 3 cells",
+		"key,value\na,\"x\nb,1\n":            "line 2",
+		"key\tvalue\na\t\"x\nb\t1\n":         "line 2",
 	} {
 		if _, err := readText(text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.80q: %v, want %s", text, err, want)

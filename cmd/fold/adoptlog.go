@@ -108,7 +108,7 @@ func (p *program) adoptLog(ctx context.Context, f *adoptFlags, path string, prog
 
 // liveStatus returns the status of the fold that has a store open.
 func liveStatus(ctx context.Context, path string) (*fold.Status, error) {
-	r, err := clientOf(path).Status(ctx)
+	r, err := foldhttp.NewClient(path).Status(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -18,9 +18,6 @@ func isArtifact(path string) bool {
 	return err == nil
 }
 
-// clientOf returns a client for the running fold at a store or a URL.
-func clientOf(target string) *foldhttp.Client { return foldhttp.NewClient(target) }
-
 // lockedError adds a hint to the error for a store that is in use and has no socket.
 func lockedError(err error) error {
 	if errors.Is(err, store.ErrLocked) {
@@ -51,7 +48,7 @@ func openOrCopy(ctx context.Context, path, kind string, open func(path, kind str
 	if !errors.Is(locked, store.ErrLocked) {
 		return s, locked
 	}
-	dir, release, err := clientOf(path).Copy(ctx)
+	dir, release, err := foldhttp.NewClient(path).Copy(ctx)
 	if errors.Is(err, foldhttp.ErrNotServing) {
 		return nil, lockedError(locked)
 	}

@@ -117,37 +117,55 @@ func eachRow(ctx context.Context, path, prefix string, do func(foldhttp.Row) err
 		return cmp.Or(foldhttp.ScanRows(ctx, s, prefix, do), s.Close())
 	}
 	if errors.Is(openErr, store.ErrLocked) {
-		if _, err := clientOf(path).Rows(ctx, prefix, do); !errors.Is(err, foldhttp.ErrNotServing) {
+		if _, err := foldhttp.NewClient(path).Rows(ctx, prefix, do); !errors.Is(err, foldhttp.ErrNotServing) {
 			return err
 		}
 	}
 	return lockedError(openErr)
 }
 
-// codecsOf compiles the tables of a descriptor set. Tables of different buckets may match the same key, so those that
-// the store at path has come first.
-func codecsOf(ctx context.Context, schemaFile, path string) (all []*rowcodec.Table, err error) {
+// codecs are the tables that a store has, and the others of a schema. Tables of different buckets may match the same key.
+type codecs struct{ own, others []*rowcodec.Table }
+
+// find returns the table of a key, or nil. Of a.{id} and a.meta, which can both match, it prefers one whose encodings fit.
+func (c codecs) find(key string) (first *rowcodec.Table) {
+	for _, tables := range [][]*rowcodec.Table{c.own, c.others} {
+		for _, t := range tables {
+			if t.Schema.Matches(key) {
+				if first = cmp.Or(first, t); t.Schema.Accepts(key) {
+					return t
+				}
+			}
+		}
+		if first != nil {
+			break
+		}
+	}
+	return first
+}
+
+// codecsOf compiles the tables of a descriptor set for the store at path.
+func codecsOf(ctx context.Context, schemaFile, path string) (all codecs, err error) {
 	messages, err := tablesOf(schemaFile)
 	if messages == nil {
-		return nil, err
+		return all, err
 	}
 	own := probe(ctx, path, time.Minute, true)
-	var others []*rowcodec.Table
 	for _, md := range messages {
 		c, err := rowcodec.Compile(dynamicpb.NewMessageType(md))
 		if err != nil {
-			return nil, err
+			return all, err
 		}
 		if own.hasTable(c.Schema) {
-			all = append(all, c)
+			all.own = append(all.own, c)
 		} else {
-			others = append(others, c)
+			all.others = append(all.others, c)
 		}
 	}
-	return append(all, others...), nil
+	return all, nil
 }
 
-func (f *rowsFlags) format(row *foldhttp.Row, tables []*rowcodec.Table) (string, error) {
+func (f *rowsFlags) format(row *foldhttp.Row, tables codecs) (string, error) {
 	l := f.line(row.Key, row, tables)
 	switch {
 	case f.json:
@@ -168,7 +186,7 @@ func (f *rowsFlags) format(row *foldhttp.Row, tables []*rowcodec.Table) (string,
 	return fmt.Sprintf("%s\t%d\t%s", cli.Quote(l.Key), l.Revision, value), nil
 }
 
-func (f *rowsFlags) line(key string, row *foldhttp.Row, tables []*rowcodec.Table) *rowLine {
+func (f *rowsFlags) line(key string, row *foldhttp.Row, tables codecs) *rowLine {
 	l := &rowLine{Key: key, Revision: row.Revision, Time: optionalTime(row.Time), ContentType: row.ContentType, Rejected: row.Rejected}
 	if f.keys {
 		return l
@@ -190,17 +208,12 @@ func (f *rowsFlags) line(key string, row *foldhttp.Row, tables []*rowcodec.Table
 }
 
 // decode sets Table and Message if a table matches the key.
-func (l *rowLine) decode(row *foldhttp.Row, tables []*rowcodec.Table) error {
-	i := -1
-	for j, t := range tables { // a.{id} and a.meta can both match
-		if t.Schema.Matches(l.Key) && (i < 0 || t.Schema.Accepts(l.Key)) {
-			i = j
-		}
-	}
-	if i < 0 {
+func (l *rowLine) decode(row *foldhttp.Row, tables codecs) error {
+	t := tables.find(l.Key)
+	if t == nil {
 		return nil
 	}
-	t, m := tables[i], tables[i].New()
+	m := t.New()
 	l.Table = string(t.Schema.Message)
 	if err := t.Decode(row.Value, row.ContentType, m); err != nil {
 		return err

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/statuspage"
 	"github.com/typedfold/fold/runtime/foldhttp"
 )
 
@@ -130,9 +131,9 @@ func (t *target) printFold(out io.Writer, f *foldhttp.FoldReport) {
 	cli.Line(w, "  revision", fmt.Sprintf("%d of %d, durable %d", f.Applied, f.Head, f.Durable))
 	cli.Line(w, "  behind for", elapsed(f.BehindSince, now))
 	cli.Line(w, "  busy", busyText(f, now))
-	disk := fmt.Sprintf("%s, %s", f.Store.Path, byteSize(f.Store.DiskBytes))
+	disk := fmt.Sprintf("%s, %s", f.Store.Path, statuspage.Bytes(f.Store.DiskBytes))
 	if f.Store.TotalBytes > 0 {
-		disk += fmt.Sprintf("; %s free", byteSize(f.Store.FreeBytes))
+		disk += fmt.Sprintf("; %s free", statuspage.Bytes(f.Store.FreeBytes))
 	}
 	cli.Line(w, "  store", disk)
 	for _, table := range f.Tables {
@@ -165,12 +166,4 @@ func busyText(f *foldhttp.FoldReport, now time.Time) string {
 		return ""
 	}
 	return strings.TrimSpace(b.Table+" "+string(b.Part)) + " " + elapsed(b.Since, now)
-}
-
-func byteSize(n uint64) string {
-	size, unit := float64(n)/1024, 0
-	for ; size >= 1024; size /= 1024 {
-		unit++
-	}
-	return fmt.Sprintf("%.1f %ciB", size, "KMGTPE"[unit])
 }

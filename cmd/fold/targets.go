@@ -123,7 +123,7 @@ func (t *target) read(ctx context.Context, arg string, openStopped bool) (err er
 		t.Store, err = summarize(arg)
 		return err
 	}
-	r, err := clientOf(arg).Status(ctx)
+	r, err := foldhttp.NewClient(arg).Status(ctx)
 	if err == nil {
 		t.Kind, t.Report = targetRunning, &r
 		if len(r.Folds) == 0 {

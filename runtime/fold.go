@@ -26,6 +26,8 @@ type Fold struct {
 	running   context.Context
 	stop      context.CancelCauseFunc
 	rebuilder *projection.Rebuilder // nil unless it is a projection
+	// rebuildTimers time the calls of a projection's rebuild while it runs.
+	rebuildTimers atomic.Pointer[follower.Watchdog]
 
 	closing  sync.Once
 	closeErr error

@@ -9,11 +9,16 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// Rejected yields the rejection of every key whose newest value is rejected, table by table.
+// Rejected yields the rejection of every key whose newest value is rejected, table by table. For a projection it yields
+// that of each record that was set aside, in order, with no Key and the record's number plus one as its Revision.
 func (f *Fold) Rejected(ctx context.Context) iter.Seq2[*Rejection, error] {
+	if f.rebuilder != nil {
+		return f.setAside(ctx, store.WithPrefix([]byte{byte(projection.SpaceSetAside)}))
+	}
 	return func(yield func(*Rejection, error) bool) {
 		for _, t := range f.sink.tables {
 			for r, err := range (&view{t: t}).rejected(ctx) {
@@ -64,7 +69,7 @@ func (e *HaltError) LogValue() slog.Value { return slog.StringValue(withoutValue
 func withoutValue(err error) string {
 	r, ok := errors.AsType[*Rejection](err)
 	if !ok || r == nil {
-		return err.Error()
+		return fmt.Sprint(err)
 	}
 	bare := *r
 	bare.Err = nil

@@ -200,7 +200,10 @@ func (b *ProjectionBuilder) followerConfig(f *Fold, source kv.Watcher) follower.
 func (b *ProjectionBuilder) rebuilder(f *Fold) *projection.Rebuilder {
 	r := &projection.Rebuilder{
 		Source: projection.Source{Log: b.log}, Version: b.o.Version, Options: b.o.Repair, Logger: f.sink.log,
-		Fits: f.sink.fits, Project: b.projectAside,
+		Fits: f.sink.fits,
+		Project: func(ctx context.Context, s store.Store, from projection.Source, applied func(uint64)) error {
+			return b.projectAside(ctx, f, s, from, applied)
+		},
 		Prepare: func(ctx context.Context, s store.Store) error { _, err := b.openAside(ctx, s, nil); return err },
 	}
 	r.Options.Chunk = cmp.Or(r.Options.Chunk, b.o.Batch.limits().MaxUpdates)
@@ -223,10 +226,14 @@ func (b *ProjectionBuilder) openAside(ctx context.Context, s store.Store, onAppl
 	return aside.open(ctx)
 }
 
-// projectAside runs the projection in another store until it has caught up.
-func (b *ProjectionBuilder) projectAside(ctx context.Context, s store.Store, from projection.Source, applied func(uint64)) error {
+// projectAside runs the projection of outer in another store until it has caught up.
+func (b *ProjectionBuilder) projectAside(ctx context.Context, outer *Fold, s store.Store, from projection.Source, applied func(uint64)) error {
 	f, err := b.openAside(ctx, s, func(a Applied) { applied(a.Cursor.Revision()) })
 	if err == nil {
+		if from.Until == 0 { // a replay that hangs does not stop updates
+			outer.rebuildTimers.Store(f.sink.timers)
+			defer outer.rebuildTimers.Store(nil)
+		}
 		f.begin(b.followerConfig(f, from))
 		waited, closed := f.WaitHydrated(ctx), f.Close()
 		err = cmp.Or(f.Err(), waited, closed)
@@ -237,15 +244,10 @@ func (b *ProjectionBuilder) projectAside(ctx context.Context, s store.Store, fro
 	return err
 }
 
-// Rejected yields the rejection of each record that was set aside, in order. Its Revision is the record's number plus one.
-func (p *Projection) Rejected(ctx context.Context) iter.Seq2[*Rejection, error] {
-	return p.setAside(ctx, store.WithPrefix([]byte{byte(projection.SpaceSetAside)}))
-}
-
-func (p *Projection) setAside(ctx context.Context, bounds store.IterOptions) iter.Seq2[*Rejection, error] {
+func (f *Fold) setAside(ctx context.Context, bounds store.IterOptions) iter.Seq2[*Rejection, error] {
 	return func(yield func(*Rejection, error) bool) {
 		more := true
-		err := store.Each(ctx, p.store, bounds, func(it store.Iterator) (bool, error) {
+		err := store.Each(ctx, f.store, bounds, func(it store.Iterator) (bool, error) {
 			value, err := it.Value()
 			if err != nil {
 				return false, err
@@ -257,7 +259,7 @@ func (p *Projection) setAside(ctx context.Context, bounds store.IterOptions) ite
 			return more, err
 		})
 		if err != nil && more {
-			yield(nil, fmt.Errorf("rejected records of %s: %w", p.bucket, err))
+			yield(nil, fmt.Errorf("rejected records of %s: %w", f.bucket, err))
 		}
 	}
 }

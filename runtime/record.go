@@ -49,8 +49,9 @@ type ApplyError struct {
 	final bool // a retry would not help
 }
 
+// Error omits Rejection.Err, which may quote the record. Use errors.As to read it.
 func (e *ApplyError) Error() string {
-	return fmt.Sprintf("apply record %d of %s: %v", e.SeqNum, e.Stream, e.Err)
+	return fmt.Sprintf("apply record %d of %s: %s", e.SeqNum, e.Stream, withoutValue(e.Err))
 }
 
 func (e *ApplyError) Unwrap() error { return e.Err }

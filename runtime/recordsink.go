@@ -162,9 +162,11 @@ func (k *recordSink) Publish([]*follower.Batch) {
 			f(rej)
 		}
 	}
-	k.stats.mu.Lock()
-	k.stats.setAside += uint64(len(k.setAside))
-	k.stats.mu.Unlock()
+	if n := len(k.setAside); n > 0 {
+		k.stats.mu.Lock()
+		k.stats.setAside, k.stats.setAsideAt = k.stats.setAside+uint64(n), time.Now()
+		k.stats.mu.Unlock()
+	}
 	rows := k.rows[0]
 	clear(rows.Updates)
 	rows.Updates, k.recordFlush = rows.Updates[:0], recordFlush{}

@@ -74,6 +74,7 @@ type sinkStats struct {
 	mu             sync.Mutex
 	updates        uint64
 	setAside       uint64
+	setAsideAt     time.Time
 	unmatched      map[string]uint64 // by first token; "" for those past the cap
 	lastUnmatched  string
 	unmatchedAt    time.Time
@@ -220,7 +221,7 @@ func (k *tableSink) addStats(out *Status) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	out.Updates, out.RejectedKeys = s.updates, k.rejected.n.Load()
-	out.SetAside, out.Rejections = s.setAside, s.setAside
+	out.SetAside, out.Rejections, out.LastSetAsideAt = s.setAside, s.setAside, s.setAsideAt
 	out.LastUnmatched, out.LastUnmatchedAt = s.lastUnmatched, s.unmatchedAt
 	out.Repairs, out.HookTimes, out.CommitTimes = slices.Clone(s.repairs), s.hooks, s.commits
 	if len(s.unmatched) > 0 {

@@ -59,8 +59,9 @@ type Status struct {
 	// Updates and Rejections count what was committed since Start.
 	Updates    uint64 `json:"updates"`
 	Rejections uint64 `json:"rejections"`
-	// SetAside is the part of Rejections that are records of a projection; see Projection.Rejected.
-	SetAside uint64 `json:"set_aside,omitempty"`
+	// SetAside is the part of Rejections that are records of a projection; see Fold.Rejected.
+	SetAside       uint64    `json:"set_aside,omitempty"`
+	LastSetAsideAt time.Time `json:"last_set_aside_at,omitzero"`
 	// RejectedKeys is the number of keys whose latest value is rejected.
 	RejectedKeys uint64 `json:"rejected_keys"`
 	// Unmatched counts the updates that match no table, by the key's first token. The number of tokens is capped;
@@ -121,7 +122,11 @@ type StoreStatus struct {
 func (f *Fold) Status() Status {
 	v, info := f.follower.Status(), f.store.Info()
 	// The loop cannot publish that it is stuck, so that comes from the watchdog.
-	stuck := f.sink.timers.Stuck()
+	timers := f.sink.timers
+	if rebuild := f.rebuildTimers.Load(); rebuild != nil && timers.Stuck() == nil {
+		timers = rebuild
+	}
+	stuck := timers.Stuck()
 	var stats store.Stats
 	var free, total uint64
 	if stuck == nil || stuck.Kind != follower.CallCommit { // a store's Stats may wait for the write that hangs
@@ -137,7 +142,7 @@ func (f *Fold) Status() Status {
 	s.Resumed, s.Closed = f.resumed, f.shut.Load()
 	s.Store.FreeBytes, s.Store.TotalBytes = free, total
 	s.BehindSince, s.WatchUp = v.BehindSince, v.Phase == machine.PhaseWatching
-	if c := f.sink.timers.Busy(); c.Kind != "" {
+	if c := timers.Busy(); c.Kind != "" {
 		s.Busy = &Stuck{Part: StuckPart(c.Kind), Table: c.Table, Since: c.Since}
 	}
 	if p, ok := f.follower.RepairProgress(); ok && s.State != StateStopped {

@@ -62,6 +62,14 @@ groups:
           description: These rows are stale or missing. /rejected lists their keys.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldrejected
 
+      - alert: FoldSetAside
+        expr: increase(fold_set_aside_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Projection {{ $labels.fold }} on {{ $labels.instance }} has set records aside
+          description: They have no effect on its rows. /rejected lists their numbers.
+          runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldsetaside
+
       - alert: FoldUnmatched
         expr: increase(fold_unmatched_total[15m]) > 0
         labels: {severity: info}

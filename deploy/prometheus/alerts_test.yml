@@ -126,6 +126,22 @@ tests:
 
   - interval: 15s
     input_series:
+      - series: fold_set_aside_total{instance="a", fold="ledger"}
+        values: 0x3 1x80
+    alert_rule_test:
+      - {alertname: FoldSetAside, eval_time: 45s}
+      - {alertname: FoldSetAside, eval_time: 17m}
+      - alertname: FoldSetAside
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {instance: a, fold: ledger, severity: warning}
+            exp_annotations:
+              summary: Projection ledger on a has set records aside
+              description: They have no effect on its rows. /rejected lists their numbers.
+              runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldsetaside
+
+  - interval: 15s
+    input_series:
       - series: fold_unmatched_total{instance="a", fold="edge"}
         values: 5x3 6x80
     alert_rule_test:

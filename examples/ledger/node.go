@@ -33,6 +33,7 @@ func runNode(ctx context.Context, server, dir string) (err error) {
 		return err
 	}
 	o := fold.ProjectionOptions{Version: version}
+	o.KeepRetrying = true
 	o.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	p, err := ledgerv1fold.ProjectLedger(ctx, ledgerv1fold.NewLedgerStream(c, address), store, apply, o)
 	if err != nil {

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -40,6 +42,12 @@ func (s Source) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) 
 	w := &watch{info: info, cancel: cancel, ready: make(chan struct{}, 1), room: make(chan struct{}, 1), done: make(chan struct{})}
 	go func() {
 		defer close(w.done)
+		var polling sync.WaitGroup
+		defer polling.Wait()
+		defer cancel()
+		if s.Until == 0 {
+			polling.Go(func() { w.pollTail(ctx, s.Log) })
+		}
 		w.err = cmp.Or(s.Read(ctx, after, true, func(u kv.Update) {
 			if s.Until == 0 || u.Version.Seq() <= s.Until {
 				w.push(ctx, &u)
@@ -97,6 +105,9 @@ const (
 	queueBytes   = 1 << 20
 )
 
+// tailPoll is how often a watch with queued records reads the tail.
+const tailPoll = 2 * time.Second
+
 // watch passes the records of one read to the follower's receiver.
 type watch struct {
 	info        kv.LogInfo
@@ -104,6 +115,7 @@ type watch struct {
 	ready, room chan struct{}
 	done        chan struct{} // closed when the read has ended with err
 	err         error
+	tail        atomic.Uint64 // as last polled
 
 	mu    sync.Mutex
 	queue []kv.Update
@@ -132,6 +144,26 @@ func (w *watch) push(ctx context.Context, u *kv.Update) {
 		select {
 		case <-w.room:
 		case <-ctx.Done():
+		}
+	}
+}
+
+// pollTail lets Status report the lag of a slow apply, which pauses the read. It asks nothing while apply keeps up.
+func (w *watch) pollTail(ctx context.Context, log Log) {
+	for tick := time.Tick(tailPoll); ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick:
+		}
+		w.mu.Lock()
+		queued := len(w.queue) > 0
+		w.mu.Unlock()
+		if !queued {
+			continue
+		}
+		if tail, err := log.Tail(ctx); err == nil {
+			w.tail.Store(tail)
 		}
 	}
 }
@@ -175,8 +207,12 @@ func (w *watch) Next(ctx context.Context, into kv.Delivery, max, maxBytes int) (
 	}
 	w.next += n
 	into.Updates = append(into.Updates, rest[:n]...)
-	into.Pending = w.info.Last - min(w.info.Last, rest[n-1].Version.Seq())
+	into.Pending = w.pendingAfter(rest[n-1].Version.Seq())
 	return into, nil
+}
+
+func (w *watch) pendingAfter(revision uint64) uint64 {
+	return max(w.info.Last, w.tail.Load(), revision) - revision
 }
 
 func (w *watch) Close(ctx context.Context) error {

@@ -51,7 +51,7 @@ func (v view) pageData(ctx context.Context) pageData {
 		} else if notReady || len(f.Problems) > 0 {
 			c.Tone = "warn"
 		}
-		if f.RejectedKeys > 0 && (f.Stuck == nil || f.Stuck.Part != fold.StuckCommit) { // a read may hang too
+		if f.RejectedKeys+f.SetAside > 0 && (f.Stuck == nil || f.Stuck.Part != fold.StuckCommit) { // a read may hang too
 			c.Rejected, c.RejectedErr = v.rejected(ctx, rejectedOnPage, targets[i])
 		}
 		if r := f.Repair; r != nil && r.Error != "" && r.Error == f.Error {

@@ -98,6 +98,9 @@ func (p *problems) ofData(f *FoldReport, now time.Time) {
 				"rejected keys in table %s: %d", t.Name, t.RejectedKeys)
 		}
 	}
+	if f.SetAside > 0 && now.Sub(f.LastSetAsideAt) < recent {
+		p.add("FoldSetAside", "the page and /rejected list their numbers; nova read prints them", "records set aside since the start: %d", f.SetAside)
+	}
 	if f.LastUnmatched != "" && now.Sub(f.LastUnmatchedAt) < recent {
 		p.add("FoldUnmatched", "fix the writer, or leave such keys out with Options.Scope", "key %q matches no table", f.LastUnmatched)
 	}

@@ -24,12 +24,14 @@ type Rejected struct {
 
 // RejectedKey is a fold.Rejection.
 type RejectedKey struct {
-	Fold     string `json:"fold"`
-	Table    string `json:"table"`
-	Key      string `json:"key"`
-	Field    string `json:"field,omitempty"`
-	Code     string `json:"code"`
-	Revision uint64 `json:"revision,string"`
+	Fold  string `json:"fold"`
+	Table string `json:"table"`
+	Key   string `json:"key"`
+	Field string `json:"field,omitempty"`
+	// Record is the number of a projection's record, which has no table and no key.
+	Record   *uint64 `json:"record,omitempty,string"`
+	Code     string  `json:"code"`
+	Revision uint64  `json:"revision,string"`
 	// Detail is the error of the decoder, validator or hook. It may quote the value, so only the socket serves it.
 	Detail string `json:"detail,omitempty"`
 }
@@ -61,6 +63,9 @@ func (v view) rejected(ctx context.Context, limit int, targets ...foldprom.Targe
 				return list, nil
 			}
 			k := RejectedKey{Fold: t.Name, Table: r.Table, Key: r.Key, Field: r.Field, Code: r.Code.String(), Revision: r.Revision}
+			if r.Key == "" {
+				k.Record = new(r.Revision - 1)
+			}
 			if v.only != nil && r.Err != nil {
 				k.Detail = r.Err.Error()
 			}

@@ -15,7 +15,7 @@ type Flags struct {
 
 // Open serves what the store has, and follows the bucket from there until Close.
 func Open(ctx context.Context, bucket fold.Bucket, store fold.Store) (*Flags, error) {
-	b := fold.NewBuilder(bucket, store, fold.Options{})
+	b := fold.NewBuilder(bucket, store, fold.Options{KeepRetrying: true})
 	rows, err := flagsv1fold.RegisterFlag(b, fold.Resident())
 	if err != nil {
 		return nil, err

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"path/filepath"
 	"sync/atomic"
@@ -28,17 +30,26 @@ function inspect(doc) {
     fetch("/result?faults=" + before.concat(faults()));
   }).observe(doc.querySelector("main"), {childList: true});
 }
-</script><iframe src="/ops/" onload="inspect(this.contentDocument)" style="display:block;border:0;width:%dpx;height:100vh"></iframe><img src="/hold" hidden>`
+</script><iframe src="%s" onload="inspect(this.contentDocument)" style="display:block;border:0;width:%dpx;height:100vh"></iframe><img src="/hold" hidden>`
 
 // TestBrowser leaves its screenshots in the directory $SCREENSHOTS.
 func TestBrowser(t *testing.T) {
 	fleet, _ := startFleet(t)
-	for name, size := range map[string][2]int{"desk": {1280, 3200}, "phone": {375, 5200}} {
+	browse(t, "fold", "/ops/", http.StripPrefix("/ops", fleet.Config.Handler), 3200)
+	_, address := startNova(t)
+	nova, err := url.Parse(address)
+	check(t, err)
+	browse(t, "nova", "/ui/", httputil.NewSingleHostReverseProxy(nova), 700)
+}
+
+func browse(t *testing.T, page, path string, h http.Handler, height int) {
+	for screen, size := range map[string][2]int{"desk": {1280, height}, "phone": {375, height * 13 / 8}} {
+		name := page + "-" + screen
 		var faults atomic.Value
 		inspected := make(chan struct{})
 		mux := http.NewServeMux()
-		mux.Handle("/ops/", http.StripPrefix("/ops", fleet.Config.Handler))
-		mux.HandleFunc("/{$}", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintf(w, harness, size[0]) })
+		mux.Handle(path, h)
+		mux.HandleFunc("/{$}", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintf(w, harness, path, size[0]) })
 		mux.HandleFunc("/result", func(_ http.ResponseWriter, r *http.Request) {
 			faults.Store(r.FormValue("faults"))
 			close(inspected)
@@ -55,7 +66,7 @@ func TestBrowser(t *testing.T) {
 		run(t, "", cmp.Or(os.Getenv("CHROMIUM"), "chromium"), "--headless", "--no-sandbox", "--disable-gpu", "--hide-scrollbars",
 			"--disable-background-networking", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 			"--user-data-dir="+t.TempDir(), fmt.Sprintf("--window-size=%d,%d", size[0], size[1]),
-			"--screenshot="+filepath.Join(cmp.Or(os.Getenv("SCREENSHOTS"), t.TempDir()), "fold-"+name+".png"), s.URL)
+			"--screenshot="+filepath.Join(cmp.Or(os.Getenv("SCREENSHOTS"), t.TempDir()), name+".png"), s.URL)
 		if got := faults.Load(); got != "" {
 			t.Errorf("%s: faults %v (nil if the page was not updated)", name, got)
 		}

@@ -133,7 +133,7 @@ func (n node) export(t *testing.T) *rounds.Scheduler {
 	return s
 }
 
-func startNova(t *testing.T) prometheus.Gatherer {
+func startNova(t *testing.T) (_ prometheus.Gatherer, url string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*bound)
 	t.Cleanup(cancel)
 	m, registry := novametrics.New(), prometheus.NewPedanticRegistry()
@@ -150,7 +150,9 @@ func startNova(t *testing.T) prometheus.Gatherer {
 	check(t, c.CreateStream(ctx, "nova://demo/events", client.StreamConfig{Memory: true}))
 	_, err = c.Append(ctx, "nova://demo/events", client.Bodies([]byte("a"))...)
 	check(t, err)
-	return registry
+	_, err = c.Fence(ctx, "nova://demo/events", "<img src=x onerror=alert(1)>")
+	check(t, err)
+	return registry, "http://" + l.Addr().String()
 }
 
 // incidents are the alerts that each fold of startFleet deserves.
@@ -178,7 +180,8 @@ func startFleet(t *testing.T) (*httptest.Server, map[string]node) {
 		"recreated": startNode(t, sealed, fold.Options{}, nil),
 		"misused":   startNode(t, kvtest.Limits{MaxAge: time.Hour}, fold.Options{}, nil),
 	}
-	h := foldhttp.New(foldhttp.Options{Gatherer: startNova(t)})
+	nova, _ := startNova(t)
+	h := foldhttp.New(foldhttp.Options{Gatherer: nova})
 	for name, n := range nodes {
 		h.Add(foldprom.Target{Fold: n.Fold, Name: name})
 		n.put(t, 200)

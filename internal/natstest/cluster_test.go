@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// TestClusterTakesOtherPorts: a route's port that somebody takes before the server does costs one try.
+// TestClusterTakesOtherPorts: a route port that is taken before the server binds it costs one retry.
 func TestClusterTakesOtherPorts(t *testing.T) {
 	var taken []net.Listener
 	c := NewCluster(t, 3, Options{StartTimeout: 3 * time.Second, Tune: func(o *server.Options) {

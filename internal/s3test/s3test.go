@@ -77,8 +77,7 @@ func Start(ctx context.Context, dir string) (*Server, error) {
 	return nil, fmt.Errorf("%w %d times: %w", errExited, starts, err)
 }
 
-// Env is the environment of a client that reads the server's credentials there, and nothing else of the user's. No file
-// is called none.
+// Env returns an environment with the server's credentials and none of the user's settings. none must not name a file.
 func (s *Server) Env(none string) map[string]string {
 	return map[string]string{
 		"AWS_ACCESS_KEY_ID": s.Key, "AWS_SECRET_ACCESS_KEY": s.Secret, "AWS_SESSION_TOKEN": "", "AWS_PROFILE": "",
@@ -180,7 +179,7 @@ func (s *Server) Stop() {
 	<-s.done
 }
 
-// Client is one that the server trusts.
+// Client returns a client with the server's credentials.
 func (s *Server) Client() *s3.Client { return s.client }
 
 // Bucket makes an empty bucket and returns its URL.

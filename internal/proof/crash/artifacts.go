@@ -53,8 +53,8 @@ func (a *artifacts) inDir(ctx context.Context, dir string) error {
 }
 
 // write makes an artifact of a small store that has all records of a fold.
-func (a *artifacts) write(ctx context.Context, k backend, live, to string) (m artifact.Manifest, err error) {
-	s, err := k.open(live, storetest.ModeNone)
+func (a *artifacts) write(ctx context.Context, k backend, drive, to string) (m artifact.Manifest, err error) {
+	s, err := k.open(drive, storetest.ModeNone)
 	if err != nil {
 		return m, err
 	}
@@ -62,7 +62,7 @@ func (a *artifacts) write(ctx context.Context, k backend, live, to string) (m ar
 	if err := s.Apply(ctx, &store.Batch{Ops: a.records()}, kv.Cursor{}); err != nil {
 		return m, err
 	}
-	t := newTruth(a.seed, false)
+	t := newOracle(a.seed, false)
 	for n := uint64(1); n <= artifactBatches; n++ {
 		b, c := t.script.Batch(n)
 		if err := s.Apply(ctx, b, c); err != nil {
@@ -74,13 +74,13 @@ func (a *artifacts) write(ctx context.Context, k backend, live, to string) (m ar
 
 func (a *artifacts) records() []store.Op {
 	log := kv.LogIdentity{CreatedUnixNano: 1_700_000_000_123_456_789, AgeLimit: 3_600_000_000_000, Samples: []kv.Sample{{Revision: 4, UnixNano: 1_700_000_001_000_000_001}}}
-	owed := kv.PendingAudit{Why: kv.AuditMarkers | kv.AuditIdentity, At: 3}
+	pending := kv.PendingAudit{Why: kv.AuditMarkers | kv.AuditIdentity, At: 3}
 	return []store.Op{
 		{Key: store.MetaKey(store.MetaBucket), Value: []byte("hosts")},
 		{Key: store.MetaKey(store.MetaScope), Value: []byte("n.,w.")},
 		{Key: store.MetaKey(store.MetaSchema + "x.v1.Host"), Value: []byte("message: x.v1.Host\nkey: n.{id}\n")},
 		{Key: store.MetaKey(store.MetaLog), Value: log.AppendBytes(nil)},
-		{Key: store.MetaKey(store.MetaOwed), Value: owed.AppendBytes(nil)},
+		{Key: store.MetaKey(store.MetaOwed), Value: pending.AppendBytes(nil)},
 	}
 }
 
@@ -112,8 +112,8 @@ func (a *artifacts) count(what, place string, look func() error) {
 	a.tally.clone(a.name+", "+what, err, a.replay(place))
 }
 
-// oneManifest tells whether a damaged manifest is refused. What JSON takes for the same, and the time of the export and
-// the format's name, which no store has, may pass; but never under the artifact's own hash.
+// oneManifest checks that a damaged manifest is rejected. Changes that decode to the same JSON may pass, as may the export time and
+// the format name, which no store records; but never under the artifact's own hash.
 func (a *artifacts) oneManifest(ctx context.Context, k backend, dir string, whole, bad []byte) error {
 	want, err := artifact.Parse(whole)
 	if err != nil {
@@ -168,7 +168,7 @@ func (a *artifacts) file(ctx context.Context, k backend, name string) error {
 	return os.WriteFile(name, whole, 0o600)
 }
 
-// oneFile tells whether an artifact with a damaged file is refused.
+// oneFile checks that an artifact with a damaged file is rejected.
 func (a *artifacts) oneFile(ctx context.Context, k backend, name string, data []byte) error {
 	if err := os.WriteFile(name, data, 0o600); err != nil {
 		return err
@@ -183,7 +183,7 @@ func (a *artifacts) oneFile(ctx context.Context, k backend, name string, data []
 	return err
 }
 
-// artifactOf is the folder of the artifact that a file is in.
+// artifactOf returns the directory of the artifact that contains a file.
 func artifactOf(name string) string {
 	for dir := filepath.Dir(name); ; dir = filepath.Dir(dir) {
 		if _, err := os.Stat(filepath.Join(dir, artifact.ManifestName)); !errors.Is(err, fs.ErrNotExist) {

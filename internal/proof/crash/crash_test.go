@@ -42,7 +42,7 @@ func TestEveryPart(t *testing.T) {
 	cache := &pebblestore.Memory{Bytes: cacheBytes}
 	var out strings.Builder
 	all, lines := newTally(&out), map[string]string{}
-	all.told = func(name, replay string) {
+	all.onState = func(name, replay string) {
 		if lines[name] == "" {
 			lines[name] = replay
 		}
@@ -150,8 +150,8 @@ func TestChildEndsByItself(t *testing.T) {
 // lazyDisk opens stores that don't sync what they should.
 type lazyDisk struct{ disk }
 
-func (d lazyDisk) open(dir string, _ storetest.Mode, tell teller) (store.Store, error) {
-	return d.disk.open(dir, storetest.ModeNone, tell)
+func (d lazyDisk) open(dir string, _ storetest.Mode, hook diskHook) (store.Store, error) {
+	return d.disk.open(dir, storetest.ModeNone, hook)
 }
 
 func (d lazyDisk) cut(percent int, rng *rand.Rand) disk { return lazyDisk{d.disk.cut(percent, rng)} }
@@ -162,8 +162,8 @@ func TestLazyStoresAreCaught(t *testing.T) {
 	for name, d := range map[string]disk{"pebble": newPebbleDisk(cache), "log": newLogDisk()} {
 		var out strings.Builder
 		all := newTally(&out)
-		l := &life{
-			name: "lazy/" + name, line: "again", seed: 1, mode: storetest.ModeSync, truth: newTruth(1, true), tally: all,
+		l := &workload{
+			name: "lazy/" + name, line: "again", seed: 1, mode: storetest.ModeSync, oracle: newOracle(1, true), tally: all,
 			disk: func() disk { return lazyDisk{d} }, plan: plan{every: 41, percents: []int{0}, seeds: []uint64{1}},
 		}
 		l.run(t.Context())
@@ -175,7 +175,7 @@ func TestLazyStoresAreCaught(t *testing.T) {
 
 // TestWrongRowsAreCaught: a row too many, one too few and another value are all found, by a rowError.
 func TestWrongRowsAreCaught(t *testing.T) {
-	truth := newTruth(1, false)
+	oracle := newOracle(1, false)
 	key := store.AppendKey(nil, store.SpaceData, "t0.k99")
 	for what, change := range map[string]func(*store.Batch){
 		"too many": func(b *store.Batch) { b.Ops = append(b.Ops, store.Op{Key: key, Value: []byte("x")}) },
@@ -191,26 +191,26 @@ func TestWrongRowsAreCaught(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		b, c := truth.batch(1)
+		b, c := oracle.batch(1)
 		change(b)
 		if err := s.Apply(t.Context(), b, c); err != nil {
 			t.Fatal(err)
 		}
 		var wrong *rowError
-		if err := truth.scan(s); errors.As(err, &wrong) != (what != "nothing") {
+		if err := oracle.scan(s); errors.As(err, &wrong) != (what != "nothing") {
 			t.Errorf("%s: %v", what, err)
 		}
-		if err := truth.check(s); (err != nil) != (what != "nothing") {
+		if err := oracle.check(s); (err != nil) != (what != "nothing") {
 			t.Errorf("%s: %v", what, err)
 		}
-		if err := truth.checkAt(s, 1, 1); err == nil {
+		if err := oracle.checkAt(s, 1, 1); err == nil {
 			t.Errorf("%s: it is not durable, and that was not seen", what)
 		}
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if _, err := truth.at(kv.CursorAt(1 << 40)); err == nil {
+	if _, err := oracle.at(kv.CursorAt(1 << 40)); err == nil {
 		t.Error("a cursor of no batch was taken")
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 // written is a log, the revision at the end of each of its groups, and where these ends are.
 type written struct {
-	truth     *truth
+	oracle    *oracle
 	data      []byte
 	ends      []int
 	revisions []uint64
@@ -22,14 +22,14 @@ type written struct {
 
 const logPath = storeDir + "/log"
 
-// writeLog is a log with a base at revision base and a group for each later batch up to last.
-func writeLog(ctx context.Context, t *truth, d logstore.Durability, base, last uint64) (*written, error) {
+// writeLog writes a log with a base at revision base and a group for each later batch up to last.
+func writeLog(ctx context.Context, t *oracle, d logstore.Durability, base, last uint64) (*written, error) {
 	tree := newTree()
 	s, err := logstore.Open(logPath, logstore.Options{Durability: d, CompactBytes: 1 << 40, FS: treeFS{tree: tree}})
 	if err != nil {
 		return nil, err
 	}
-	w := &written{truth: t}
+	w := &written{oracle: t}
 	for n := uint64(1); n <= last; n++ {
 		b, c := t.batch(n)
 		if err := s.Apply(ctx, b, c); err != nil {
@@ -49,7 +49,7 @@ func writeLog(ctx context.Context, t *truth, d logstore.Durability, base, last u
 	return w, s.Close()
 }
 
-// disk is one with data as its log.
+// disk returns a disk with data as its log.
 func (w *written) disk(data []byte) *logDisk {
 	d := newLogDisk()
 	dir := d.tree.root
@@ -75,10 +75,10 @@ func (w *written) look(data []byte, low, high uint64) (refused bool, err error) 
 		}
 		return true, nil
 	}
-	return false, errors.Join(w.truth.checkAt(s, low, high), s.Close())
+	return false, errors.Join(w.oracle.checkAt(s, low, high), s.Close())
 }
 
-// at is the index of the last group that ends at or before a place; -1 before the base's end.
+// at returns the index of the last group that ends at or before an offset, or -1 before the end of the base.
 func (w *written) at(place int) int {
 	i := -1
 	for i+1 < len(w.ends) && w.ends[i+1] <= place {
@@ -102,7 +102,7 @@ func (g *damage) replay(place string) string { return g.line + " -place " + plac
 // skips reports whether another place is the one to damage.
 func (g *damage) skips(place string) bool { return g.only != "" && g.only != place }
 
-// placeOf is a place's name in a command: what is done, where, and what else tells it from others there.
+// placeOf names a damaged place for a replay command: the kind of damage, its offset and any details.
 func placeOf(what string, at ...any) string {
 	for _, a := range at {
 		what += fmt.Sprintf(":%v", a)
@@ -133,7 +133,7 @@ func (g *damage) judge(w *written, what, place string, data []byte, low, high ui
 }
 
 func (g *damage) logs(ctx context.Context) {
-	t := newTruth(g.seed, false)
+	t := newOracle(g.seed, false)
 	t.narrow = !g.deep
 	w, err := writeLog(ctx, t, logstore.Sync, 1, 5)
 	if err != nil {
@@ -142,7 +142,7 @@ func (g *damage) logs(ctx context.Context) {
 	}
 	g.cuts(w)
 	g.flips(w)
-	if w, err = writeLog(ctx, newTruth(g.seed+1, false), logstore.None, 3, 24); err != nil {
+	if w, err = writeLog(ctx, newOracle(g.seed+1, false), logstore.None, 3, 24); err != nil {
 		g.tally.failed(g.name, err, g.line)
 		return
 	}

@@ -16,9 +16,8 @@ import (
 
 // disk is a disk in memory, with the stores of one kind on it, whose power can be cut at any operation.
 type disk interface {
-	// open opens the store in dir. tell hears of each operation that changes the disk, before it; nil hears nothing. Its
-	// error is that operation's.
-	open(dir string, m storetest.Mode, tell teller) (store.Store, error)
+	// open opens the store in dir. hook, if not nil, is called before each operation that changes the disk, and can fail it.
+	open(dir string, m storetest.Mode, hook diskHook) (store.Store, error)
 	// openCopy opens what an export left in dir, to read it only.
 	openCopy(dir string) (store.Store, error)
 	// cut is what a power cut now leaves: all that was synced, and of the rest so many percent.
@@ -27,7 +26,7 @@ type disk interface {
 	has(dir string) bool
 }
 
-type teller func(op, path string) error
+type diskHook func(op, path string) error
 
 var (
 	pebbleModes = map[storetest.Mode]pebblestore.Durability{
@@ -62,7 +61,7 @@ func (d *pebbleDisk) ReuseForWrite(from, to string, c vfs.DiskWriteCategory) (vf
 	return d.MemFS.ReuseForWrite(from, to, c)
 }
 
-// GetDiskUsage says that there is room, so that the store keeps its ballast.
+// GetDiskUsage reports free space, so that the store keeps its ballast.
 func (d *pebbleDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	return vfs.DiskUsage{AvailBytes: 1 << 40, TotalBytes: 1 << 41}, nil
 }
@@ -78,11 +77,11 @@ func (d *pebbleDisk) has(dir string) bool {
 	return err == nil && len(names) > 0
 }
 
-func (d *pebbleDisk) open(dir string, m storetest.Mode, tell teller) (store.Store, error) {
+func (d *pebbleDisk) open(dir string, m storetest.Mode, hook diskHook) (store.Store, error) {
 	o := pebbleOptions(m)
 	o.Memory, o.FS = d.cache, d
-	if tell != nil {
-		o.FS = errorfs.Wrap(d, told{tell})
+	if hook != nil {
+		o.FS = errorfs.Wrap(d, hookInjector{hook})
 	}
 	return opened(pebblestore.Open(dir, o))
 }
@@ -99,18 +98,18 @@ func (d *pebbleDisk) openCopy(dir string) (store.Store, error) {
 	return opened(pebblestore.Open(dir, pebblestore.Options{ReadOnly: true, FS: d, Memory: d.cache}))
 }
 
-// told is an injector that tells of what changes the disk.
-type told struct{ tell teller }
+// hookInjector calls hook for each operation that changes the disk.
+type hookInjector struct{ hook diskHook }
 
-func (told) String() string { return "told" }
+func (hookInjector) String() string { return "hook" }
 
-func (t told) MaybeError(op errorfs.Op) error {
+func (t hookInjector) MaybeError(op errorfs.Op) error {
 	switch op.Kind {
 	case errorfs.OpCreate, errorfs.OpLink, errorfs.OpRemove, errorfs.OpRemoveAll, errorfs.OpRename, errorfs.OpReuseForWrite,
 		errorfs.OpMkdirAll, errorfs.OpFileWrite, errorfs.OpFileWriteAt:
-		return t.tell("change", op.Path)
+		return t.hook("change", op.Path)
 	case errorfs.OpFileSync, errorfs.OpFileSyncData, errorfs.OpFileSyncTo:
-		return t.tell(opSync, op.Path)
+		return t.hook(opSync, op.Path)
 	}
 	return nil
 }
@@ -142,9 +141,9 @@ func (d *logDisk) has(dir string) bool {
 	return err == nil && len(names) > 0
 }
 
-func (d *logDisk) open(dir string, m storetest.Mode, tell teller) (store.Store, error) {
+func (d *logDisk) open(dir string, m storetest.Mode, hook diskHook) (store.Store, error) {
 	o := logOptions(m)
-	o.FS = treeFS{tree: d.tree, tell: tell}
+	o.FS = treeFS{tree: d.tree, hook: hook}
 	return opened(logstore.Open(dir+"/log", o))
 }
 

@@ -19,15 +19,15 @@ type progress struct {
 	exported uint64
 }
 
-// driven is a short life of a store whose disk may fail.
+// driven is a short run of a store whose disk may fail.
 type driven struct {
-	truth *truth
-	mode  storetest.Mode
-	open  func() (store.Store, error)
+	oracle *oracle
+	mode   storetest.Mode
+	open   func() (store.Store, error)
 	// exportTo is where the one export goes.
 	exportTo string
-	// said hears of each change of progress; nil hears nothing.
-	said func(progress)
+	// onProgress, if not nil, is called when the progress changes.
+	onProgress func(progress)
 
 	progress progress
 }
@@ -40,8 +40,8 @@ const (
 )
 
 func (d *driven) say() {
-	if d.said != nil {
-		d.said(d.progress)
+	if d.onProgress != nil {
+		d.onProgress(d.progress)
 	}
 }
 
@@ -75,7 +75,7 @@ func (d *driven) run(ctx context.Context) error {
 // batches applies up to batch to. goesOn is false once the store refuses writes.
 func (d *driven) batches(ctx context.Context, s store.Store, to uint64) (goesOn bool, err error) {
 	for n := d.progress.acked + 1; n <= to; n++ {
-		b, c := d.truth.batch(n)
+		b, c := d.oracle.batch(n)
 		d.progress.begun = max(d.progress.begun, n)
 		d.say()
 		if !d.step(s, func() error { return s.Apply(ctx, b, c) }) {
@@ -94,7 +94,7 @@ func (d *driven) batches(ctx context.Context, s store.Store, to uint64) (goesOn 
 	return true, d.shows(s)
 }
 
-// more is what is done after some of the batches.
+// more runs the extra operations that follow some batches.
 func (d *driven) more(ctx context.Context, s store.Store, n uint64) bool {
 	switch n {
 	case 7:
@@ -129,7 +129,7 @@ func (d *driven) step(s store.Store, do func() error) bool {
 	return false
 }
 
-// serves tells whether reads of a store that refuses writes are right. They may fail.
+// serves checks the reads of a store that rejects writes. They may fail, but not be wrong.
 func (d *driven) serves(s store.Store) error {
 	within := func(n uint64) error {
 		if n < d.progress.acked || n > d.progress.begun {
@@ -141,13 +141,13 @@ func (d *driven) serves(s store.Store) error {
 		return err
 	}
 	// A batch that was given up may still become visible, whole, behind the store's own Cursor (store.Store.Apply).
-	return rowsOf(d.truth.moment(s, func(at kv.Cursor) error { return within(at.Revision()) }))
+	return rowsOf(d.oracle.moment(s, func(at kv.Cursor) error { return within(at.Revision()) }))
 }
 
-// shows tells whether reads are right. They may fail.
-func (d *driven) shows(s store.Store) error { return rowsOf(d.truth.scan(s)) }
+// shows checks the store's reads. They may fail, but not be wrong.
+func (d *driven) shows(s store.Store) error { return rowsOf(d.oracle.scan(s)) }
 
-// rowsOf is an error that says that something is wrong, and not that a read failed.
+// rowsOf returns err if it reports wrong data, and nil if a read merely failed.
 func rowsOf(err error) error {
 	var wrong *rowError
 	if errors.As(err, &wrong) {
@@ -156,7 +156,7 @@ func rowsOf(err error) error {
 	return nil
 }
 
-// whole tells whether a life without a failure got to its end.
+// whole checks that a run without a failure completed.
 func (p progress) whole() error {
 	if p.acked != drivenBatches || p.durable != drivenBatches || p.exported != drivenExportAt {
 		return fmt.Errorf("without a failure it got to %+v", p)

@@ -14,9 +14,9 @@ const pebblePath = "github.com/cockroachdb/"
 
 var running = regexp.MustCompile(`(?m)^goroutine \d+ .*\[running.*\]:$`)
 
-// endedByPebble tells whether Pebble ended a process, as it does by design when its log or manifest can't be written: by a
-// panic of its own, or by the runtime when that unwinds through a lock which Pebble does not hold then. Anything else that
-// ends a process is this repository's fault, and the error says what it was.
+// endedByPebble checks that Pebble ended the process, as it does by design when its log or manifest can't be written: with a panic, or
+// a runtime error when that panic unwinds through a lock that Pebble does not hold. Any other exit is a bug in this repository, and is
+// returned as an error.
 func endedByPebble(code int, stderr string) error {
 	if code != runtimeExit {
 		return fmt.Errorf("the process ended with exit code %d: %.8000s", code, stderr)
@@ -31,8 +31,7 @@ func endedByPebble(code int, stderr string) error {
 	return nil
 }
 
-// culprit is the innermost function of a goroutine's trace that is neither of the standard library nor the logger by which
-// Pebble ends a goroutine.
+// culprit returns the innermost function of a goroutine's trace, skipping the standard library and Pebble's fatal logger.
 func culprit(trace string) string {
 	for line := range strings.Lines(strings.TrimPrefix(trace, "\n")) {
 		line = strings.TrimSuffix(line, "\n")

@@ -50,7 +50,7 @@ func (f *failing) MaybeError(op errorfs.Op) error {
 	return nil
 }
 
-// faults is a sweep of failing operations over the lives of stores.
+// faults is a sweep that fails each disk operation of a store in turn.
 type faults struct {
 	name  string
 	line  string // the command that does it again
@@ -81,9 +81,9 @@ func (f *faults) each(ops int64, do func(at int64, sticky bool)) {
 	}
 }
 
-// logs fails each operation of a log's life in turn, and cuts the power at its end.
+// logs fails each operation of a logstore run in turn, and cuts the power at the end.
 func (f *faults) logs(ctx context.Context) {
-	t := newTruth(f.seed, true)
+	t := newOracle(f.seed, true)
 	clean := &failing{}
 	_, p, err := f.oneLog(ctx, t, clean)
 	if err = errors.Join(err, p.whole()); err != nil {
@@ -113,16 +113,16 @@ func (f *faults) logs(ctx context.Context) {
 	})
 }
 
-func (f *faults) oneLog(ctx context.Context, t *truth, fail *failing) (disk, progress, error) {
+func (f *faults) oneLog(ctx context.Context, t *oracle, fail *failing) (disk, progress, error) {
 	d := newLogDisk()
-	tell := func(string, string) error { return fail.next() }
-	v := &driven{truth: t, mode: f.mode, exportTo: "exports/one", open: func() (store.Store, error) { return d.open(storeDir, f.mode, tell) }}
+	hook := func(string, string) error { return fail.next() }
+	v := &driven{oracle: t, mode: f.mode, exportTo: "exports/one", open: func() (store.Store, error) { return d.open(storeDir, f.mode, hook) }}
 	err := v.run(ctx)
 	return d, v.progress, err
 }
 
-// left looks at a disk after a life with a failure, which does not fail any more.
-func (f *faults) left(t *truth, d disk, low uint64, p progress) error {
+// left checks a disk, now healthy, after a run with a failure.
+func (f *faults) left(t *oracle, d disk, low uint64, p progress) error {
 	s, err := d.open(storeDir, f.mode, nil)
 	if err != nil {
 		return err
@@ -134,7 +134,7 @@ func (f *faults) left(t *truth, d disk, low uint64, p progress) error {
 	return err
 }
 
-func exportAt(t *truth, n uint64, open func() (store.Store, error)) error {
+func exportAt(t *oracle, n uint64, open func() (store.Store, error)) error {
 	s, err := open()
 	if err != nil {
 		return fmt.Errorf("the export at %d: %w", n, err)
@@ -145,7 +145,7 @@ func exportAt(t *truth, n uint64, open func() (store.Store, error)) error {
 	return errors.Join(err, t.scan(s), s.Close())
 }
 
-// childEnv tells a process what to do in place of all else.
+// childEnv holds the task of a child process.
 const childEnv = "FOLD_CRASH_CHILD"
 
 // task is what a child does.
@@ -196,7 +196,7 @@ func runChild(ctx context.Context, out io.Writer) (child bool, err error) {
 	return true, t.write(ctx, out)
 }
 
-// command is this program again, as a child.
+// command returns a command that runs this program as a child.
 func (t *task) command(ctx context.Context) (*exec.Cmd, error) {
 	env, err := json.Marshal(t)
 	if err != nil {
@@ -211,15 +211,15 @@ func (t *task) command(ctx context.Context) (*exec.Cmd, error) {
 	return cmd, nil
 }
 
-// fail lives a life on a disk that fails, and says how it goes.
+// fail runs a store on a failing disk, and writes its progress to out.
 func (t *task) fail(ctx context.Context, out io.Writer) error {
 	f := &failing{at: t.At, sticky: t.Sticky}
 	o := pebbleOptions(t.Mode)
 	o.FS = errorfs.Wrap(vfs.Default, f)
 	d := &driven{
-		truth: newTruth(t.Seed, true), mode: t.Mode, exportTo: filepath.Join(t.Dir, "copy"),
-		open: func() (store.Store, error) { return opened(pebblestore.Open(filepath.Join(t.Dir, "store"), o)) },
-		said: func(p progress) { fmt.Fprintln(out, "at", p.acked, p.begun, p.durable, p.exported) },
+		oracle: newOracle(t.Seed, true), mode: t.Mode, exportTo: filepath.Join(t.Dir, "copy"),
+		open:       func() (store.Store, error) { return opened(pebblestore.Open(filepath.Join(t.Dir, "store"), o)) },
+		onProgress: func(p progress) { fmt.Fprintln(out, "at", p.acked, p.begun, p.durable, p.exported) },
 	}
 	err := d.run(ctx)
 	fmt.Fprintln(out, "operations", f.n.Load())
@@ -240,9 +240,9 @@ const (
 	exitStuck = 4
 )
 
-// pebble fails operations of Pebble's life, each in a process of its own, which Pebble may end.
+// pebble fails operations of a Pebble run, each in its own process, since Pebble may exit.
 func (f *faults) pebble(ctx context.Context) {
-	p, ops, err := f.onePebble(ctx, newTruth(f.seed, true), 0, false)
+	p, ops, err := f.onePebble(ctx, newOracle(f.seed, true), 0, false)
 	if err = errors.Join(err, p.whole()); err != nil {
 		f.tally.failed(f.name, err, f.line)
 		return
@@ -251,7 +251,7 @@ func (f *faults) pebble(ctx context.Context) {
 		at     int64
 		sticky bool
 	}
-	t := newTruth(f.seed, true)
+	t := newOracle(f.seed, true)
 	sweep := newParallel(func(o one) {
 		_, _, err := f.onePebble(ctx, t, o.at, o.sticky)
 		if err != nil {
@@ -263,7 +263,7 @@ func (f *faults) pebble(ctx context.Context) {
 	sweep.wait()
 }
 
-func (f *faults) onePebble(ctx context.Context, t *truth, at int64, sticky bool) (p progress, ops int64, err error) {
+func (f *faults) onePebble(ctx context.Context, t *oracle, at int64, sticky bool) (p progress, ops int64, err error) {
 	dir, err := os.MkdirTemp("", "fold-crash-")
 	if err != nil {
 		return p, 0, err
@@ -276,8 +276,8 @@ func (f *faults) onePebble(ctx context.Context, t *truth, at int64, sticky bool)
 	return p, ops, within(lookLimit, func() error { return f.leftIn(dir, t, p) })
 }
 
-// leftIn looks at a directory after a life with a failure, on a disk that does not fail any more.
-func (f *faults) leftIn(dir string, t *truth, p progress) error {
+// leftIn checks a directory, now on a healthy disk, after a run with a failure.
+func (f *faults) leftIn(dir string, t *oracle, p progress) error {
 	s, err := pebblestore.Open(filepath.Join(dir, "store"), pebbleOptions(f.mode))
 	if err != nil {
 		return err

@@ -60,9 +60,9 @@ func (t *task) write(ctx context.Context, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	truth := newTruth(t.Seed, true)
+	oracle := newOracle(t.Seed, true)
 	for n := s.Cursor().Revision() + 1; ctx.Err() == nil; n++ {
-		b, c := truth.batch(n)
+		b, c := oracle.batch(n)
 		if err := s.Apply(ctx, b, c); err != nil {
 			return err
 		}
@@ -112,7 +112,7 @@ func (l *kills) run(ctx context.Context) {
 		l.tally.failed(l.name, err, l.line)
 		return
 	}
-	t, rng := newTruth(l.seed, true), rand.New(rand.NewPCG(l.seed, 2))
+	t, rng := newOracle(l.seed, true), rand.New(rand.NewPCG(l.seed, 2))
 	for cycle := 1; cycle <= l.cycles && ctx.Err() == nil; cycle++ {
 		replay := fmt.Sprintf("%s -kills %d", l.line, cycle)
 		acked, durable, err := l.kill(ctx, dir, 1+rng.IntN(40), time.Duration(rng.IntN(6000))*time.Microsecond)
@@ -169,7 +169,7 @@ func (l *kills) kill(ctx context.Context, dir string, after int, pause time.Dura
 }
 
 // look opens what a killed process left: its store, and each artifact and import that has its name.
-func (l *kills) look(ctx context.Context, dir string, t *truth, acked, durable uint64) error {
+func (l *kills) look(ctx context.Context, dir string, t *oracle, acked, durable uint64) error {
 	k := backends[l.store]
 	if k.keepsAcked || l.mode == storetest.ModeSync {
 		durable = acked
@@ -203,7 +203,7 @@ func (l *kills) look(ctx context.Context, dir string, t *truth, acked, durable u
 	return nil
 }
 
-func (l *kills) lookAtCopy(ctx context.Context, k backend, t *truth, path string) error {
+func (l *kills) lookAtCopy(ctx context.Context, k backend, t *oracle, path string) error {
 	name := filepath.Base(path)
 	data, number := path, strings.TrimPrefix(name, importName)
 	if rest, ok := strings.CutPrefix(name, artifactName); ok {

@@ -24,7 +24,7 @@ func within(limit time.Duration, do func() error) error {
 	}
 }
 
-// stacks says where all goroutines are.
+// stacks returns the stacks of all goroutines.
 func stacks() []byte {
 	b := make([]byte, 1<<20)
 	return b[:runtime.Stack(b, true)]

@@ -61,7 +61,7 @@ type choice struct {
 	quick   bool
 }
 
-// line is the command that does a part again, to be pasted into a shell; what follows it says which of its cases.
+// line returns the shell command that reruns a part. Flags appended to it select one case.
 func (c *choice) line(name string) string {
 	line := fmt.Sprintf("go run ./internal/proof/crash -only %s -seed %d", name, c.seed)
 	if c.quick {
@@ -135,7 +135,7 @@ type part struct {
 
 var modes = []storetest.Mode{storetest.ModeSync, storetest.ModeInterval, storetest.ModeNone}
 
-// parts are all parts, each of which a run can be limited to.
+// parts returns the parts that a run can be limited to.
 func (c *choice) parts(t *tally, cache *pebblestore.Memory) (all []part) {
 	p, again := c.plans()
 	logs := p
@@ -144,13 +144,13 @@ func (c *choice) parts(t *tally, cache *pebblestore.Memory) (all []part) {
 	}
 	for _, mode := range modes {
 		name := func(what, store string) string { return what + "/" + store + "/" + string(mode) }
-		lives := map[string]func() disk{
+		disks := map[string]func() disk{
 			"pebble": func() disk { return newPebbleDisk(cache) },
 			"log":    func() disk { return newLogDisk() },
 		}
 		plans := map[string]plan{"pebble": p, "log": logs}
 		for _, store := range []string{"log", "pebble"} {
-			l := &life{name: name("power", store), line: c.line(name("power", store)), seed: c.seed, mode: mode, truth: newTruth(c.seed, true), disk: lives[store], plan: plans[store], again: again, tally: t}
+			l := &workload{name: name("power", store), line: c.line(name("power", store)), seed: c.seed, mode: mode, oracle: newOracle(c.seed, true), disk: disks[store], plan: plans[store], again: again, tally: t}
 			k := &kills{name: name("kill", store), line: c.line(name("kill", store)), store: store, seed: c.seed, mode: mode, cycles: c.size(10, 300), tally: t}
 			if c.kills > 0 {
 				k.cycles = c.kills
@@ -187,7 +187,7 @@ func (c *choice) size(few, many int) int {
 	return many
 }
 
-// plans are those of a life, and of the disks of it that are opened again.
+// plans returns the plans for a workload, and for its disk images that are reopened.
 func (c *choice) plans() (p, again plan) {
 	p = plan{every: 1, syncs: 1, percents: []int{0, 20, 50, 80, 100}, seeds: []uint64{1, 2}, nested: 200}
 	again = plan{every: 1, syncs: 1, percents: []int{0, 50, 100}, seeds: p.seeds}

@@ -31,7 +31,7 @@ const (
 )
 
 func (p *pebbleFiles) run(ctx context.Context) {
-	t := newTruth(p.seed, true)
+	t := newOracle(p.seed, true)
 	d, last, err := p.write(ctx, t)
 	if err == nil {
 		err = p.all(t, d, last)
@@ -39,9 +39,9 @@ func (p *pebbleFiles) run(ctx context.Context) {
 	p.tally.failed(p.name, err, p.line)
 }
 
-// write is a disk with a store that has tables, a manifest with some changes in it, and several logs, and the number of
-// its last batch. Everything is synced.
-func (p *pebbleFiles) write(ctx context.Context, t *truth) (left *pebbleDisk, last uint64, err error) {
+// write returns a synced disk whose store has tables, a manifest with several edits and several logs, and the number of its last
+// batch.
+func (p *pebbleFiles) write(ctx context.Context, t *oracle) (left *pebbleDisk, last uint64, err error) {
 	d := newPebbleDisk(p.cache)
 	held, release := &atomic.Bool{}, make(chan struct{})
 	s, err := d.open(storeDir, storetest.ModeSync, func(_, name string) error {
@@ -83,7 +83,7 @@ func (p *pebbleFiles) write(ctx context.Context, t *truth) (left *pebbleDisk, la
 	return nil, 0, fmt.Errorf("%d batches do not fill %d logs", batchesAtMost, manyLogs)
 }
 
-// logs are the names of the store's logs. Pebble keeps some that it has no use for, to write over them.
+// logs returns the names of the store's logs. Pebble keeps obsolete ones to recycle them.
 func (d *pebbleDisk) logs() (all []string, err error) {
 	names, err := d.List(storeDir)
 	for _, name := range names {
@@ -94,7 +94,7 @@ func (d *pebbleDisk) logs() (all []string, err error) {
 	return all, err
 }
 
-// leave is the disk as it is, all of it synced, once there are enough logs after one; nil before.
+// leave returns a synced copy of the disk once enough logs follow after, and nil until then.
 func (p *pebbleFiles) leave(d *pebbleDisk, after string) (*pebbleDisk, error) {
 	dir, err := d.OpenDir(storeDir)
 	if err != nil {
@@ -115,7 +115,7 @@ func (p *pebbleFiles) leave(d *pebbleDisk, after string) (*pebbleDisk, error) {
 	return left, nil
 }
 
-func (p *pebbleFiles) all(t *truth, d *pebbleDisk, last uint64) error {
+func (p *pebbleFiles) all(t *oracle, d *pebbleDisk, last uint64) error {
 	names, err := d.List(storeDir)
 	if err != nil {
 		return err
@@ -150,7 +150,7 @@ type one struct {
 	data              []byte
 }
 
-// places are where a file is damaged: every so many bytes, and where a record of a log or a manifest begins.
+// places returns the offsets to damage: at regular intervals, and at the start of each log or manifest record.
 func (p *pebbleFiles) places(kind string, whole []byte) (all []int) {
 	step := 3001
 	if p.deep {
@@ -171,7 +171,7 @@ func (p *pebbleFiles) places(kind string, whole []byte) (all []int) {
 	return slices.Compact(all)
 }
 
-// recordBegins are the places where a chunk of a log or a manifest of Pebble begins.
+// recordBegins returns the offsets of the chunks in a Pebble log or manifest.
 func recordBegins(whole []byte) (all []int) {
 	const block, least = 32 << 10, 7
 	header := func(kind byte) int { return [...]int{7, 11, 19}[(kind-1)/4] }
@@ -190,7 +190,7 @@ func recordBegins(whole []byte) (all []int) {
 	return all
 }
 
-func (p *pebbleFiles) one(t *truth, d *pebbleDisk, o one, last uint64) {
+func (p *pebbleFiles) one(t *oracle, d *pebbleDisk, o one, last uint64) {
 	bad, ok := d.cut(0, nil).(*pebbleDisk) // all is synced
 	err := errors.New("no disk of Pebble's")
 	if ok {
@@ -233,7 +233,7 @@ type seen struct {
 }
 
 // look opens a damaged store. What is neither refused for damage nor a fold is an error.
-func (p *pebbleFiles) look(t *truth, d *pebbleDisk) (what seen, err error) {
+func (p *pebbleFiles) look(t *oracle, d *pebbleDisk) (what seen, err error) {
 	s, err := d.open(storeDir, storetest.ModeSync, nil)
 	if errors.Is(err, store.ErrCorrupt) || errors.Is(err, store.ErrFormat) {
 		return seen{refused: true}, nil

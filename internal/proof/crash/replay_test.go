@@ -8,7 +8,7 @@ import (
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
-// pasted is a command that a shell takes as it stands.
+// pasted matches a command that needs no shell quoting.
 var pasted = regexp.MustCompile(`^go run \./internal/proof/crash( [-\w./:=]+)+$`)
 
 // playAgain plays the line of one disk of each kind again: it is that disk's, and no other one's.
@@ -27,7 +27,7 @@ func playAgain(t *testing.T, lines map[string]string) {
 		var out strings.Builder
 		all, parts := newTally(&out), 0
 		var other string
-		all.told = func(_, replay string) {
+		all.onState = func(_, replay string) {
 			if replay != line {
 				other = replay
 			}

@@ -12,8 +12,8 @@ import (
 	"github.com/typedfold/fold/runtime/store/storetest"
 )
 
-// plainRow is a row as its record says, read without the code that wrote it: a byte with the version's length and flags, the
-// version, the time if the third flag is set, and the value.
+// plainRow decodes a record independently of the code that wrote it: a byte with the version's length and flags, the version, the time
+// if the third flag is set, and the value.
 func plainRow(record []byte) (string, error) {
 	if len(record) < 9 || record[0]&^0x20 != 8 {
 		return "", fmt.Errorf("a record that begins with %x", record[:min(len(record), 9)])
@@ -38,14 +38,14 @@ func plainRow(record []byte) (string, error) {
 // in it would be on both sides. Here the rows are read by hand.
 func TestRowsAreWhatTheBatchesSay(t *testing.T) {
 	const batches = 40
-	truth, want := newTruth(3, false), map[string]string{}
+	oracle, want := newOracle(3, false), map[string]string{}
 	s, err := newLogDisk().open(storeDir, storetest.ModeNone, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = s.Close() }()
 	for n := uint64(1); n <= batches; n++ {
-		b, c := truth.batch(n)
+		b, c := oracle.batch(n)
 		if err := s.Apply(t.Context(), b, c); err != nil {
 			t.Fatal(err)
 		}

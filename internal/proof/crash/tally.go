@@ -17,8 +17,8 @@ type tally struct {
 	wrong  int
 	// lines are what is wrong, each with how to see it again.
 	lines []string
-	// told hears of each state of a disk; nil hears nothing.
-	told func(name, replay string)
+	// onState, if not nil, is called for each state of a disk.
+	onState func(name, replay string)
 }
 
 func newTally(out io.Writer) *tally { return &tally{out: out, counts: map[string]int{}} }
@@ -30,8 +30,8 @@ func (t *tally) clone(name string, err error, replay string) {
 	defer t.mu.Unlock()
 	t.add(name)
 	t.clones++
-	if t.told != nil {
-		t.told(name, replay)
+	if t.onState != nil {
+		t.onState(name, replay)
 	}
 	t.judge(name, err, replay)
 }
@@ -72,7 +72,7 @@ func (t *tally) add(name string) {
 	t.counts[name]++
 }
 
-// count is how often the name was counted.
+// count returns how often name was counted.
 func (t *tally) count(name string) int {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -35,8 +35,7 @@ func newDir() *node { return &node{names: map[string]*node{}, kept: map[string]*
 
 func newTree() *tree { return &tree{root: newDir(), locked: map[string]bool{}} }
 
-// cut is what a power cut now leaves. Each block that was not synced, each name, and each end of a file that was not,
-// is kept with a probability of percent.
+// cut returns what a power cut would leave now. Each unsynced block, name and file length survives with a probability of percent.
 func (t *tree) cut(percent int, rng *rand.Rand) *tree {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -110,7 +109,7 @@ func (c *cutter) intn(n int) int {
 	return c.rng.IntN(n)
 }
 
-// find is the node at a path, nil where there is none.
+// find returns the node at a path, or nil.
 func (t *tree) find(name string) *node {
 	n := t.root
 	for _, part := range strings.Split(path.Clean(name), "/") {
@@ -125,7 +124,7 @@ func (t *tree) find(name string) *node {
 	return n
 }
 
-// file is the bytes of a file, which the caller does not change.
+// file returns a file's bytes, which the caller must not modify.
 func (t *tree) file(name string) []byte {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -135,19 +134,19 @@ func (t *tree) file(name string) []byte {
 	return nil
 }
 
-// treeFS is a tree as logstore uses it. tell hears of each operation that changes it, before it.
+// treeFS adapts a tree to logstore. hook is called before each operation that changes it.
 type treeFS struct {
 	tree *tree
-	tell teller
+	hook diskHook
 }
 
 var _ logstore.FS = treeFS{}
 
-func (f treeFS) told(op, name string) error {
-	if f.tell == nil {
+func (f treeFS) onState(op, name string) error {
+	if f.hook == nil {
 		return nil
 	}
-	if err := f.tell(op, name); err != nil {
+	if err := f.hook(op, name); err != nil {
 		return &fs.PathError{Op: op, Path: name, Err: err}
 	}
 	return nil
@@ -166,7 +165,7 @@ func (f treeFS) in(op, name string, do func(dir *node, base string) error) error
 
 func (f treeFS) OpenFile(name string, flag int) (logstore.File, error) {
 	if flag&(os.O_CREATE|os.O_TRUNC) != 0 {
-		if err := f.told("create", name); err != nil {
+		if err := f.onState("create", name); err != nil {
 			return nil, err
 		}
 	}
@@ -194,7 +193,7 @@ func (f treeFS) OpenFile(name string, flag int) (logstore.File, error) {
 }
 
 func (f treeFS) Rename(from, to string) error {
-	if err := f.told("rename", from); err != nil {
+	if err := f.onState("rename", from); err != nil {
 		return err
 	}
 	var n *node
@@ -215,7 +214,7 @@ func (f treeFS) Rename(from, to string) error {
 }
 
 func (f treeFS) Remove(name string) error {
-	if err := f.told("remove", name); err != nil {
+	if err := f.onState("remove", name); err != nil {
 		return err
 	}
 	return f.in("remove", name, func(dir *node, base string) error {
@@ -228,7 +227,7 @@ func (f treeFS) Remove(name string) error {
 }
 
 func (f treeFS) MkdirAll(name string) error {
-	if err := f.told("mkdir", name); err != nil {
+	if err := f.onState("mkdir", name); err != nil {
 		return err
 	}
 	f.tree.mu.Lock()
@@ -267,7 +266,7 @@ func (f treeFS) IsDir(name string) (bool, error) {
 }
 
 func (f treeFS) SyncDir(dir string) error {
-	if err := f.told(opSync, dir); err != nil {
+	if err := f.onState(opSync, dir); err != nil {
 		return err
 	}
 	f.tree.mu.Lock()
@@ -327,7 +326,7 @@ func (f *treeFile) change(op string, do func()) error {
 	if !f.writes {
 		return &fs.PathError{Op: op, Path: f.name, Err: fs.ErrPermission}
 	}
-	if err := f.fs.told(op, f.name); err != nil {
+	if err := f.fs.onState(op, f.name); err != nil {
 		return err
 	}
 	f.fs.tree.mu.Lock()

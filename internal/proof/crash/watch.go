@@ -54,7 +54,7 @@ func (m *moment) String() string {
 	return fmt.Sprintf("operation %d, %s, with %d%% of what was not synced", m.op, m.what, m.percent)
 }
 
-// export is a copy that the store was told to write.
+// export is a copy that the store was asked to write.
 type export struct {
 	dir      string
 	revision uint64
@@ -74,8 +74,8 @@ type watch struct {
 	exports        []export
 }
 
-// tell is the disk's teller.
-func (w *watch) tell(op, path string) error {
+// hook is called before each disk operation.
+func (w *watch) hook(op, path string) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.op++

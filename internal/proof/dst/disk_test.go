@@ -94,7 +94,7 @@ func copyTo(backend string, from disk) (_ disk, err error) {
 	return to, errors.Join(err, dst.Close())
 }
 
-// everything is a batch that makes an empty store hold what another one does, but for its cursor.
+// everything returns a batch that copies a store into an empty one, except for the cursor.
 func everything(g store.Getter) (*store.Batch, error) {
 	it, err := g.Iter(store.IterOptions{})
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
 
-// exports are the exports of a schedule's lives, one a life, asked for at its first commit.
+// exports holds a schedule's exports: one per run, requested at its first commit.
 type exports struct {
 	wg      sync.WaitGroup
 	started chan struct{}
@@ -53,7 +53,7 @@ func (x *exports) export(w *world, f *fold.Fold) error {
 		}
 		x.dir = dir
 	}
-	to := filepath.Join(x.dir, fmt.Sprint(w.lives))
+	to := filepath.Join(x.dir, fmt.Sprint(w.runs))
 	m, err := f.Export(context.Background(), to)
 	if errors.Is(err, store.ErrClosed) {
 		return nil
@@ -68,10 +68,10 @@ func (x *exports) export(w *world, f *fold.Fold) error {
 	return nil
 }
 
-// wait waits for the export of a life that ends.
+// wait waits for the current run's export.
 func (x *exports) wait() { x.wg.Wait() }
 
-// checkExports imports each artifact: it opens at its cursor with its scope, and with what the log holds after it is the truth.
+// checkExports imports each artifact and checks its cursor, its scope, and that the rest of the log leads to the expected rows.
 func (w *world) checkExports() error {
 	x := &w.exports
 	if x.dir == "" {

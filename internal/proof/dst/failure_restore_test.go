@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/runtime/repair"
 )
 
-// keyOf is a route's key.
+// keyOf parses a route's key.
 func keyOf(key string) ft.RouteKey {
 	tokens := strings.SplitN(key, ".", 3)
 	return ft.RouteKey{Tenant: tokens[1], Domain: tokens[2]}
@@ -27,7 +27,7 @@ func missed(w *world) {
 }
 
 func TestFailure_CursorExpired_BucketEvictsCurrentValues(t *testing.T) {
-	failing(t, told(t, "expired at a start, restored"), func(w *world) { w.wantTruth("restore") })
+	failing(t, storyNamed(t, "expired at a start, restored"), func(w *world) { w.wantConverged("restore") })
 }
 
 func TestFailure_CursorExpired_BucketEvictsCurrentValues_NoSource(t *testing.T) {
@@ -37,7 +37,7 @@ func TestFailure_CursorExpired_BucketEvictsCurrentValues_NoSource(t *testing.T) 
 }
 
 func TestFailure_DataWithoutCursor_BucketEvictsCurrentValues(t *testing.T) {
-	failing(t, told(t, "data without a cursor on an evicting log, restored"), func(w *world) { w.wantTruth("restore") })
+	failing(t, storyNamed(t, "data without a cursor on an evicting log, restored"), func(w *world) { w.wantConverged("restore") })
 }
 
 // TestFailure_EveryMessageSuperseded: on a log that evicts, that looks like an expiry; the next export makes it good.
@@ -51,7 +51,7 @@ func TestFailure_EveryMessageSuperseded(t *testing.T) {
 		w.wantStop(fold.ErrRepairRefused, "is not ahead of the fold's cursor 3")
 		w.exporter("new", 9, -1)
 		w.write("n.a")
-		w.wantTruth("restore")
+		w.wantConverged("restore")
 	})
 }
 
@@ -77,7 +77,7 @@ func TestFailure_EvictionTurnedOff(t *testing.T) {
 					w.wantStop(fold.ErrRepairRefused, "evicts current values, or did")
 					return
 				}
-				w.wantTruth("restore")
+				w.wantConverged("restore")
 				if _, at := w.onDisk(); !at.SeenEvicting {
 					t.Errorf("the cursor %v forgot", at)
 				}
@@ -86,7 +86,7 @@ func TestFailure_EvictionTurnedOff(t *testing.T) {
 	}
 }
 
-// TestFailure_WriteAgedOutBeforeAnyNodeFoldedIt: nobody holds it, so every node that needs it stops.
+// TestFailure_WriteAgedOutBeforeAnyNodeFoldedIt: no node has the write, so every node that needs it stops.
 func TestFailure_WriteAgedOutBeforeAnyNodeFoldedIt(t *testing.T) {
 	failing(t, &story{limits: evicts, before: func(w *world) {
 		w.write(seen...)
@@ -149,7 +149,7 @@ func TestFailure_Restore_ScopeNotCovered(t *testing.T) {
 
 // TestFailure_Restore_SourceFails: what may be gone at the next try is tried again, under the old cursor.
 func TestFailure_Restore_SourceFails(t *testing.T) {
-	failing(t, told(t, "expired at a start, restored"), func(w *world) {
+	failing(t, storyNamed(t, "expired at a start, restored"), func(w *world) {
 		failures := 0
 		w.fetch = func() error {
 			if failures++; failures <= 3 {
@@ -157,7 +157,7 @@ func TestFailure_Restore_SourceFails(t *testing.T) {
 			}
 			return nil
 		}
-		w.wantTruth("restore")
+		w.wantConverged("restore")
 		if failures != 4 {
 			w.t.Errorf("%d tries", failures)
 		}
@@ -166,15 +166,15 @@ func TestFailure_Restore_SourceFails(t *testing.T) {
 
 // TestFailure_ArtifactInvalid: it is passed over, and without another one the fold stops as it was.
 func TestFailure_ArtifactInvalid(t *testing.T) {
-	failing(t, told(t, "expired at a start, restored"), func(w *world) {
+	failing(t, storyNamed(t, "expired at a start, restored"), func(w *world) {
 		w.fetch = func() error { return fmt.Errorf("torn: %w", repair.ErrArtifactInvalid) }
 		w.wantStop(fold.ErrRepairRefused, "torn")
 		w.fetch = nil
-		w.wantTruth("restore")
+		w.wantConverged("restore")
 	})
 }
 
-// TestFailure_LogReplaced and TestFailure_LogRewound: the fold stops as it was, and follows the new log when it is told to.
+// TestFailure_LogReplaced and TestFailure_LogRewound: the fold stops unchanged, and follows the new log if configured to.
 func TestFailure_LogReplaced(t *testing.T) {
 	failing(t, &story{anyRevision: true, before: func(w *world) {
 		w.write("n.a", "n.b")
@@ -199,15 +199,14 @@ func stopsThenAdopts(w *world, match error) {
 	adopts := *w.story
 	adopts.repair.AdoptNewLog = true
 	w.story = &adopts
-	w.wantTruth("adopt")
+	w.wantConverged("adopt")
 }
 
-// TestFailure_DeleteMarkerVanished: until the audit the fold says what it owes; where a listing can't tell, it says so for
-// as long as it lasts.
+// TestFailure_DeleteMarkerVanished: the fold reports a pending audit until it has run, or for as long as listings may be incomplete.
 func TestFailure_DeleteMarkerVanished(t *testing.T) {
-	failing(t, told(t, "a delete marker vanished while it was away, audited"), func(w *world) { w.wantTruth("audit: list") })
+	failing(t, storyNamed(t, "a delete marker vanished while it was away, audited"), func(w *world) { w.wantConverged("audit: list") })
 	t.Run("unproven", func(t *testing.T) {
-		unproven := *told(t, "a delete marker vanished while it was away, audited")
+		unproven := *storyNamed(t, "a delete marker vanished while it was away, audited")
 		unproven.limits, unproven.clearsAudit = evicts, false
 		before := unproven.before
 		unproven.before = func(w *world) {
@@ -225,7 +224,7 @@ func TestFailure_DeleteMarkerVanished(t *testing.T) {
 				w.t.Fatal(err)
 			}
 			if s := w.f.Status(); !strings.Contains(s.Owed, "markers") {
-				w.t.Errorf("owed %q", s.Owed)
+				w.t.Errorf("pending audit %q", s.Owed)
 			}
 			waitUntil(w, func() bool { return w.f.Status().Unproven })
 			if _, ok, err := w.routes.GetRow(context.Background(), keyOf("route.n.dead")); err != nil || !ok {
@@ -240,8 +239,8 @@ func TestFailure_DeleteMarkerVanished(t *testing.T) {
 
 // TestFailure_ValueAgedOut: it is no delete.
 func TestFailure_ValueAgedOut(t *testing.T) {
-	failing(t, told(t, "an age-out marker is no delete"), func(w *world) {
-		w.wantTruth("")
+	failing(t, storyNamed(t, "an age-out marker is no delete"), func(w *world) {
+		w.wantConverged("")
 		rows, _ := w.onDisk()
 		if rows["route.n.old"].rev == 0 || rows["route.n.a"].rev != 0 {
 			w.t.Errorf("rows %v", rows)

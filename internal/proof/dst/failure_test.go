@@ -16,7 +16,7 @@ import (
 
 // The tests of this file and of failure_restore_test.go are named after the rows of docs/reference/failure-modes.md.
 
-// failing tells a story up to the fold's start, on each store, then hands the world over.
+// failing runs a story up to the fold's start on each store, then calls f.
 func failing(t *testing.T, st *story, f func(w *world)) {
 	t.Helper()
 	for _, backend := range []string{storeLog, storePebble} {
@@ -35,17 +35,17 @@ func failing(t *testing.T, st *story, f func(w *world)) {
 	}
 }
 
-// wantTruth runs the fold until it is at rest, at the truth, after these repairs.
-func (w *world) wantTruth(plans string) {
+// wantConverged runs the fold until it is idle, and checks its rows and the repairs it ran.
+func (w *world) wantConverged(plans string) {
 	w.t.Helper()
 	w.plans = nil
-	rested, err := w.live()
+	rested, err := w.runOnce()
 	if got := strings.Join(w.plans, ", "); err != nil || !rested || got != plans {
 		w.t.Fatalf("at rest %v, after repairs %q, want %q: %v", rested, got, plans, err)
 	}
 }
 
-// onDisk are the fold's rows and cursor while it does not run.
+// onDisk returns the rows and cursor of a stopped fold.
 func (w *world) onDisk() (map[string]row, kv.Cursor) {
 	w.t.Helper()
 	s, err := w.disk.open()
@@ -103,8 +103,8 @@ func (w *world) wantStop(match error, why string) {
 	}
 }
 
-// told is one of the stories that TestSchedules tells.
-func told(t *testing.T, name string) *story {
+// storyNamed returns one of the stories of TestSchedules.
+func storyNamed(t *testing.T, name string) *story {
 	t.Helper()
 	for _, s := range stories() {
 		if s.name == name {
@@ -143,8 +143,8 @@ func TestFailure_StoreApply_Transient(t *testing.T) {
 		if err := face.stop(); err != nil {
 			w.t.Error(err)
 		}
-		if rows, _ := w.onDisk(); differ(rows, w.truth()) != "" {
-			w.t.Error(differ(rows, w.truth()))
+		if rows, _ := w.onDisk(); differ(rows, w.expected()) != "" {
+			w.t.Error(differ(rows, w.expected()))
 		}
 	})
 }
@@ -162,20 +162,20 @@ func TestFailure_StoreApply_SixteenInARow(t *testing.T) {
 			w.t.Errorf("stopped with %v", err)
 		}
 		w.faults = nil
-		w.wantTruth("") // a restart folds on from the last good cursor
+		w.wantConverged("") // a restart folds on from the last good cursor
 	})
 }
 
 func TestFailure_LiveOverrun_WholeBucket(t *testing.T) {
-	failing(t, told(t, "expired while it watched, restored"), func(w *world) { w.wantTruth("restore") })
+	failing(t, storyNamed(t, "expired while it watched, restored"), func(w *world) { w.wantConverged("restore") })
 }
 
 // TestFailure_LiveOverrun_PrefixScope: it is noticed at once, by the frontier that a scope's watch keeps.
 func TestFailure_LiveOverrun_PrefixScope(t *testing.T) {
-	failing(t, told(t, "a prefix expired while it watched, restored"), func(w *world) {
-		w.wantTruth("restore")
-		if w.lives != 2 {
-			w.t.Errorf("it took %d starts", w.lives)
+	failing(t, storyNamed(t, "a prefix expired while it watched, restored"), func(w *world) {
+		w.wantConverged("restore")
+		if w.runs != 2 {
+			w.t.Errorf("it took %d starts", w.runs)
 		}
 	})
 }
@@ -214,8 +214,8 @@ func TestFailure_Listing(t *testing.T) {
 		if err := w.f.WaitApplied(hour(w.t), fold.Seq(w.head())); err != nil {
 			w.t.Fatal(err)
 		}
-		if rows, err := rowsOf(w.store); err != nil || differ(rows, w.truth()) != "" {
-			w.t.Errorf("%s (%v)", differ(rows, w.truth()), err)
+		if rows, err := rowsOf(w.store); err != nil || differ(rows, w.expected()) != "" {
+			w.t.Errorf("%s (%v)", differ(rows, w.expected()), err)
 		}
 		if err := face.stop(); err != nil {
 			w.t.Error(err)
@@ -224,7 +224,7 @@ func TestFailure_Listing(t *testing.T) {
 }
 
 func TestFailure_CursorExpired_BucketKeepsCurrentValues(t *testing.T) {
-	failing(t, &story{before: relisted}, func(w *world) { w.wantTruth("relist") })
+	failing(t, &story{before: relisted}, func(w *world) { w.wantConverged("relist") })
 }
 
 func TestFailure_CursorExpired_RepairsOff(t *testing.T) {
@@ -233,12 +233,12 @@ func TestFailure_CursorExpired_RepairsOff(t *testing.T) {
 }
 
 func TestFailure_DataWithoutCursor(t *testing.T) {
-	failing(t, told(t, "data without a cursor, re-listed"), func(w *world) { w.wantTruth("relist") })
+	failing(t, storyNamed(t, "data without a cursor, re-listed"), func(w *world) { w.wantConverged("relist") })
 }
 
 // TestFailure_DataWithoutCursor_RepairsOff: it stops, where a re-list would keep what was deleted.
 func TestFailure_DataWithoutCursor_RepairsOff(t *testing.T) {
-	off := *told(t, "data without a cursor, re-listed")
+	off := *storyNamed(t, "data without a cursor, re-listed")
 	off.repair.Mode = fold.RepairOff
 	failing(t, &off, func(w *world) { w.wantStop(fold.ErrRepairRefused, "repairs are off") })
 }
@@ -250,17 +250,17 @@ func TestFailure_WatchLost(t *testing.T) {
 		during: func(w *world) { w.deliver(1, (*kvtest.Log).LoseWatches) },
 	}, func(w *world) {
 		w.arm(kvtest.Fault{At: kvtest.PointOpen, Skip: 1, Fail: true, Times: 3})
-		w.wantTruth("")
+		w.wantConverged("")
 	})
 }
 
 // TestFailure_Shutdown: what was received is committed, and a repair that is cut short is begun again.
 func TestFailure_Shutdown(t *testing.T) {
-	failing(t, told(t, "asked to end within a listing, re-listed at the next start"), func(w *world) {
-		if rested, err := w.live(); rested || err != nil {
+	failing(t, storyNamed(t, "asked to end within a listing, re-listed at the next start"), func(w *world) {
+		if rested, err := w.runOnce(); rested || err != nil {
 			w.t.Fatalf("at rest %v: %v", rested, err)
 		}
-		w.wantTruth("relist")
+		w.wantConverged("relist")
 	})
 }
 

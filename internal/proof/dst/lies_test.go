@@ -5,13 +5,11 @@ import (
 	"testing"
 )
 
-// lieCounts are the schedules in which the log told a lie of one kind, and those of them that ended without the truth: with an
-// audit owed, or stopped.
-type lieCounts struct{ told, owed, stopped int }
+// lieCounts counts the schedules with one kind of lie from the log, and those that ended with an audit pending or stopped.
+type lieCounts struct{ told, pending, stopped int }
 
-// lieBounds are how many percent of the schedules with a lie may end so. A fold that always gave up would be right about
-// everything, and of no use; those with 0 must all end at the truth, or by the other way.
-var lieBounds = map[string]struct{ owed, stopped int }{
+// lieBounds limits the percentage of such schedules, since a fold that always gave up would be correct but useless.
+var lieBounds = map[string]struct{ pending, stopped int }{
 	"stale": {0, 8}, "new-info": {2, 6}, "new-list": {0, 5}, "new-open": {12, 24}, "unknown": {8, 0}, "clamp": {14, 4}, gap: {55, 22},
 }
 
@@ -23,15 +21,15 @@ func (n *counts) lie(kind string, t *tally) {
 		n.lies[kind] = l
 	}
 	l.told++
-	l.owed, l.stopped = l.owed+min(t.owed, 1), l.stopped+min(t.stopped, 1)
+	l.pending, l.stopped = l.pending+min(t.pending, 1), l.stopped+min(t.stopped, 1)
 }
 
-// check tells whether too many ended without the truth, or none had the lie.
+// check returns an error if too many schedules did not converge, or none had the lie.
 func (l *lieCounts) check(kind string) error {
 	bound, ok := lieBounds[kind]
-	if !ok || l.told == 0 || 100*l.owed > bound.owed*l.told || 100*l.stopped > bound.stopped*l.told {
-		return fmt.Errorf("of %d schedules with the lie %q %d ended with an audit owed and %d stopped; at most %d and %d of a hundred may",
-			l.told, kind, l.owed, l.stopped, bound.owed, bound.stopped)
+	if !ok || l.told == 0 || 100*l.pending > bound.pending*l.told || 100*l.stopped > bound.stopped*l.told {
+		return fmt.Errorf("of %d schedules with the lie %q %d ended with an audit pending and %d stopped; at most %d and %d percent may",
+			l.told, kind, l.pending, l.stopped, bound.pending, bound.stopped)
 	}
 	return nil
 }
@@ -47,24 +45,24 @@ func (c *counter) lies() map[string]*lieCounts {
 			if all[kind] == nil {
 				all[kind] = &lieCounts{}
 			}
-			all[kind].told, all[kind].owed, all[kind].stopped = all[kind].told+l.told, all[kind].owed+l.owed, all[kind].stopped+l.stopped
+			all[kind].told, all[kind].pending, all[kind].stopped = all[kind].told+l.told, all[kind].pending+l.pending, all[kind].stopped+l.stopped
 		}
 	}
 	return all
 }
 
-// TestTooManyWithoutTheTruth: a fold that always owes, or always stops, is refused, as is a lie that nobody tells.
-func TestTooManyWithoutTheTruth(t *testing.T) {
+// TestTooManyDoNotConverge: check rejects a fold that always has an audit pending or always stops, and an unused lie.
+func TestTooManyDoNotConverge(t *testing.T) {
 	for what, c := range map[string]struct {
 		kind string
 		n    lieCounts
 		ok   bool
 	}{
 		"as it is":          {"clamp", lieCounts{1000, 88, 15}, true},
-		"always owed":       {"clamp", lieCounts{1000, 1000, 0}, false},
+		"always pending":    {"clamp", lieCounts{1000, 1000, 0}, false},
 		"always stopped":    {"clamp", lieCounts{1000, 0, 1000}, false},
 		"one that may not":  {"unknown", lieCounts{1000, 0, 1}, false},
-		"one never told":    {"clamp", lieCounts{}, false},
+		"an unused lie":     {"clamp", lieCounts{}, false},
 		"one without bound": {"another", lieCounts{1000, 0, 0}, false},
 	} {
 		if err := c.n.check(c.kind); (err == nil) != c.ok {

@@ -13,7 +13,7 @@ import (
 
 // TestMain prints what TestSchedules counted; its last line is the sum.
 func TestMain(m *testing.M) {
-	debug.SetGCPercent(2000) // what lives is small, and what comes and goes is much
+	debug.SetGCPercent(2000) // a small live heap with much garbage
 	debug.SetMemoryLimit(384 << 20)
 	code := m.Run()
 	if counted.began {
@@ -33,18 +33,18 @@ func (c *counter) print() {
 			plans = append(plans, fmt.Sprintf("%d %s", times, plan))
 		}
 		slices.Sort(plans)
-		fmt.Printf("%-70s %6d schedules, %6d hit, %7d lives, %6d fail-stops, %6d exports; repairs: %s; lied to: %d owed, %d stopped\n",
-			st.name, n.schedules, n.hit, n.lives, n.failStops, n.exports, strings.Join(plans, ", "), n.owed, n.stopped)
+		fmt.Printf("%-70s %6d schedules, %6d hit, %7d runs, %6d fail-stops, %6d exports; repairs: %s; lied to: %d audits pending, %d stopped\n",
+			st.name, n.schedules, n.hit, n.runs, n.failStops, n.exports, strings.Join(plans, ", "), n.pending, n.stopped)
 	}
 	lies := c.lies()
 	for _, kind := range slices.Sorted(maps.Keys(lies)) {
-		fmt.Printf("lie %-10s %6d schedules, %5d owed, %5d stopped\n", kind, lies[kind].told, lies[kind].owed, lies[kind].stopped)
+		fmt.Printf("lie %-10s %6d schedules, %5d audits pending, %5d stopped\n", kind, lies[kind].told, lies[kind].pending, lies[kind].stopped)
 	}
 	schedules, wrong := c.total()
 	fmt.Printf("schedules %d wrong %d\n", schedules, wrong)
 }
 
-// scratch is a folder for exports, in memory where the machine has a folder for that.
+// scratch returns a directory for exports, in memory if possible.
 func scratch(t *testing.T) string {
 	t.Helper()
 	const shared = "/dev/shm"

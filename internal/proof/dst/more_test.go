@@ -12,7 +12,7 @@ import (
 // moreStories are of scopes whose keys are rare, of settings that are edited, and of a real age limit.
 var moreStories = []*story{
 	{
-		name: "rare keys of a scope, whose cursor moves with the head", owes: kv.AuditIdentity | kv.AuditMarkers, limits: evicts, scope: []string{"n."},
+		name: "rare keys of a scope, whose cursor moves with the head", pending: kv.AuditIdentity | kv.AuditMarkers, limits: evicts, scope: []string{"n."},
 		before: func(w *world) {
 			w.write("n.a", "n.dead", "x.1", "x.2")
 			w.follow()
@@ -24,7 +24,7 @@ var moreStories = []*story{
 		},
 	},
 	{
-		name: "rare keys of a scope expired while it was away, restored", owes: kv.AuditIdentity | kv.AuditMarkers, limits: evicts, scope: []string{"n."}, plans: "restore",
+		name: "rare keys of a scope expired while it was away, restored", pending: kv.AuditIdentity | kv.AuditMarkers, limits: evicts, scope: []string{"n."}, plans: "restore",
 		before: func(w *world) {
 			w.write("n.a", "n.dead", "x.1", "x.2")
 			w.follow()
@@ -36,7 +36,7 @@ var moreStories = []*story{
 		},
 	},
 	{
-		name: "eviction was turned off before, restored all the same", owes: kv.AuditIdentity, limits: evicts, plans: "restore",
+		name: "eviction was turned off before, restored all the same", pending: kv.AuditIdentity, limits: evicts, plans: "restore",
 		before: func(w *world) {
 			w.write("n.old", "n.dead", "n.both")
 			w.follow()
@@ -50,7 +50,7 @@ var moreStories = []*story{
 		},
 	},
 	{
-		name: "eviction is turned on while it watches, restored", owes: kv.AuditIdentity, plans: "restore", before: away,
+		name: "eviction is turned on while it watches, restored", pending: kv.AuditIdentity, plans: "restore", before: away,
 		during: func(w *world) {
 			w.deliver(2, func(l *kvtest.Log) {
 				l.SetLimits(evicts)
@@ -59,7 +59,7 @@ var moreStories = []*story{
 		},
 	},
 	{
-		name: "aged out by the log's age limit, restored", owes: kv.AuditIdentity, limits: kvtest.Limits{MaxAge: time.Hour}, plans: "restore",
+		name: "aged out by the log's age limit, restored", pending: kv.AuditIdentity, limits: kvtest.Limits{MaxAge: time.Hour}, plans: "restore",
 		before: func(w *world) {
 			w.write(seen...)
 			w.follow()
@@ -76,7 +76,7 @@ var moreStories = []*story{
 		name:   "a log whose markers stay owes no audit for its gaps",
 		limits: kvtest.Limits{Sealed: true}, repair: fold.RepairOptions{AuditEvery: time.Second}, clearsAudit: true,
 		before: func(w *world) {
-			w.write("n.a", "n.dead", "n.again", "n.keep") // the last one tells that it is the same log
+			w.write("n.a", "n.dead", "n.again", "n.keep") // the last one proves that it is the same log
 			w.follow()
 			w.write("n.a", "-n.dead", "-n.again", "n.again", "n.brief", "-n.brief")
 		},

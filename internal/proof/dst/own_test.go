@@ -12,7 +12,7 @@ import (
 
 var errListing = errors.New("the listing was cut off")
 
-// many are n keys of one tenant.
+// many returns n keys of one tenant.
 func many(tenant string, n int) (keys []string) {
 	for i := range n {
 		keys = append(keys, fmt.Sprintf("%s.%d", tenant, i))
@@ -162,7 +162,7 @@ var ownStories = []*story{
 			w.write("n.new")
 		},
 		list: func(n int, keys []kv.KeyVersion, w *world) ([]kv.KeyVersion, error) {
-			if n == 2 { // the brake's: the keys are as they were before
+			if n == 2 { // the second listing: the keys are as they were before
 				w.write("n.0")
 				time.Sleep(time.Second) // virtual: the fold takes it
 			}
@@ -179,7 +179,7 @@ var ownStories = []*story{
 		},
 	},
 	{
-		name: "a listed age-out marker forbids a re-list, restored", owes: kv.AuditIdentity, plans: "restore",
+		name: "a listed age-out marker forbids a re-list, restored", pending: kv.AuditIdentity, plans: "restore",
 		before: func(w *world) {
 			w.write("n.old", "n.dead", "n.k")
 			w.follow()
@@ -191,7 +191,7 @@ var ownStories = []*story{
 		},
 	},
 	{
-		name: "the log begins to evict while it is listed, restored", owes: kv.AuditIdentity, plans: "restore",
+		name: "the log begins to evict while it is listed, restored", pending: kv.AuditIdentity, plans: "restore",
 		before: func(w *world) {
 			w.write("n.a", "n.dead", "n.k")
 			w.follow()
@@ -208,7 +208,7 @@ var ownStories = []*story{
 		},
 	},
 	{
-		name: "settings from before the eviction, restored after the listing", owes: kv.AuditIdentity, limits: evicts, plans: "restore",
+		name: "settings from before the eviction, restored after the listing", pending: kv.AuditIdentity, limits: evicts, plans: "restore",
 		before: func(w *world) {
 			away(w)
 			w.log.EvictTo(6)
@@ -221,7 +221,7 @@ var ownStories = []*story{
 		},
 	},
 	{
-		name: "settings from before the eviction around a listing, restored at the next try", owes: kv.AuditIdentity, limits: evicts, plans: "restore",
+		name: "settings from before the eviction around a listing, restored at the next try", pending: kv.AuditIdentity, limits: evicts, plans: "restore",
 		before: func(w *world) {
 			away(w)
 			w.log.EvictTo(6)
@@ -267,7 +267,7 @@ var ownStories = []*story{
 		},
 	},
 	{
-		name: "a deleted key comes back after the listing, re-listed", owes: kv.AuditMarkers, plans: "relist", before: relisted,
+		name: "a deleted key comes back after the listing, re-listed", pending: kv.AuditMarkers, plans: "relist", before: relisted,
 		list: func(n int, keys []kv.KeyVersion, w *world) ([]kv.KeyVersion, error) {
 			if n == 1 {
 				w.write("n.dead")

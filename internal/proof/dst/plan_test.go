@@ -35,7 +35,7 @@ const (
 	firstInfos, laterInfos = 16, 8
 )
 
-// units are the combinations of a story. With all, every pair is played in each of them on logstore, and triples too.
+// units returns the combinations of a story. With all, every pair is played in each of them on logstore, and triples too.
 func units(st *story, all bool) (us []unit) {
 	for _, face := range []string{faceApplied, faceFold} {
 		for _, order := range []string{orderBurst, orderYield, orderWindow} {
@@ -67,7 +67,7 @@ func units(st *story, all bool) (us []unit) {
 	return us
 }
 
-// faulty are the unit's schedules with faults, for a story that went as it did in w without one.
+// faulty returns the unit's schedules with faults, given the fault-free run w.
 func (u unit) faulty(w *world) iter.Seq[schedule] {
 	return func(yield func(schedule) bool) {
 		p := planner{u: u, yield: yield}
@@ -114,7 +114,7 @@ func (p *planner) storeFaults(applies int) {
 	}
 }
 
-// crashPairs are two crashes in consecutive runs, the second at one of the next run's first applies.
+// crashPairs adds two crashes in consecutive runs, the second at one of the next run's first applies.
 func (p *planner) crashPairs(l *logFault, at, applies int) {
 	for then := at + 1; then <= at+applies; then++ {
 		for _, first := range crashes {

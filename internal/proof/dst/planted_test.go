@@ -17,7 +17,7 @@ import (
 type mistake struct {
 	name, story string
 	says        string
-	// plant is made anew for each schedule.
+	// plant is called once per schedule.
 	plant func() plant
 	// export: a schedule with exports finds it.
 	export bool
@@ -48,7 +48,7 @@ func onApply(apply func(s store.Store, ctx context.Context, b *store.Batch, c kv
 	return plant{store: func(s store.Store) store.Store { return &changed{Store: s, apply: apply} }}
 }
 
-// without is a batch without some of its operations.
+// without returns b without the operations that match out.
 func without(b *store.Batch, out func(store.Op) bool) *store.Batch {
 	less := &store.Batch{Updates: b.Updates, Bulk: b.Bulk}
 	for _, op := range b.Ops {
@@ -156,10 +156,10 @@ func (i poorIter) Next() bool {
 	return ok
 }
 
-const notTruth = "not the truth"
+const diverged = "diverged"
 
 var mistakes = []mistake{
-	{name: "a failed batch is left out when it comes again", story: "a resume over churn", says: notTruth, plant: func() plant {
+	{name: "a failed batch is left out when it comes again", story: "a resume over churn", says: diverged, plant: func() plant {
 		failed := false
 		return onApply(func(s store.Store, ctx context.Context, b *store.Batch, c kv.Cursor) error {
 			if failed {
@@ -170,7 +170,7 @@ var mistakes = []mistake{
 			return err
 		})
 	}},
-	{name: "the cursor is committed before its rows", story: "a first start", says: notTruth, plant: func() plant {
+	{name: "the cursor is committed before its rows", story: "a first start", says: diverged, plant: func() plant {
 		return onApply(func(s store.Store, ctx context.Context, b *store.Batch, c kv.Cursor) error {
 			return errors.Join(s.Apply(ctx, &store.Batch{}, c), s.Apply(ctx, b, c))
 		})
@@ -193,7 +193,7 @@ var mistakes = []mistake{
 			return s.Apply(ctx, b, c)
 		})
 	}},
-	{name: "rows lose their revisions", story: "a first start", says: notTruth, plant: func() plant {
+	{name: "rows lose their revisions", story: "a first start", says: diverged, plant: func() plant {
 		return onApply(func(s store.Store, ctx context.Context, b *store.Batch, c kv.Cursor) error {
 			b = &store.Batch{Updates: append([]kv.Update(nil), b.Updates...), Ops: b.Ops}
 			for i := range b.Updates {
@@ -202,12 +202,12 @@ var mistakes = []mistake{
 			return s.Apply(ctx, b, c)
 		})
 	}},
-	{name: "what is owed is not committed", story: "a delete marker vanished while it was away, audited", says: notTruth, plant: func() plant {
+	{name: "what is owed is not committed", story: "a delete marker vanished while it was away, audited", says: diverged, plant: func() plant {
 		return onApply(func(s store.Store, ctx context.Context, b *store.Batch, c kv.Cursor) error {
 			return s.Apply(ctx, without(b, func(op store.Op) bool { return string(op.Key) == string(store.MetaKey(store.MetaOwed)) }), c)
 		})
 	}},
-	{name: "a row out of scope is deleted", story: "a resume of two prefixes", says: notTruth, plant: func() plant {
+	{name: "a row out of scope is deleted", story: "a resume of two prefixes", says: diverged, plant: func() plant {
 		return onApply(func(s store.Store, ctx context.Context, b *store.Batch, c kv.Cursor) error {
 			b = without(b, func(store.Op) bool { return false })
 			b.Ops = append(b.Ops, store.Op{Key: store.AppendKey(nil, store.SpaceData, "route.x.foreign"), Delete: true})
@@ -235,7 +235,7 @@ var mistakes = []mistake{
 	{name: "a listing leaves out a key", story: "a delete marker vanished while it was away, audited", says: "a repair deletes the current value", plant: func() plant {
 		return onBucket(&misled{omits: "route.n.keep"})
 	}},
-	{name: "a watch of a scope skips an update", story: "a resume of two prefixes", says: notTruth, plant: func() plant {
+	{name: "a watch of a scope skips an update", story: "a resume of two prefixes", says: diverged, plant: func() plant {
 		return onBucket(&misled{next: func(u []kv.Update) []kv.Update {
 			if len(u) > 0 && u[0].Key == "route.m.b" {
 				return u[1:]
@@ -243,7 +243,7 @@ var mistakes = []mistake{
 			return u
 		}})
 	}},
-	{name: "a watch goes back to an older update", story: "a first start", says: "ends with identity owed", plant: func() plant {
+	{name: "a watch goes back to an older update", story: "a first start", says: "ends with pending audit identity", plant: func() plant {
 		return onBucket(&misled{next: func(u []kv.Update) []kv.Update {
 			if len(u) > 0 && u[0].Key == "route.n.d" {
 				again := u[0]
@@ -256,7 +256,7 @@ var mistakes = []mistake{
 	{name: "another log is taken for the same", story: "re-created with more messages while it watched, adopted", says: "the fold is at 8 of 8", plant: func() plant {
 		return onBucket(&misled{blind: true})
 	}},
-	{name: "an artifact lacks a row", story: "expired at a start, restored", says: notTruth, plant: func() plant {
+	{name: "an artifact lacks a row", story: "expired at a start, restored", says: diverged, plant: func() plant {
 		return plant{artifact: func(a *memArtifact) repair.Artifact { return poor{a, "route.n.gap"} }}
 	}},
 }
@@ -266,7 +266,7 @@ func TestMistakesAreFound(t *testing.T) {
 	dir := scratch(t)
 	for _, m := range mistakes {
 		t.Run(m.name, func(t *testing.T) {
-			o := begin(t, dir, told(t, m.story))
+			o := begin(t, dir, storyNamed(t, m.story))
 			var errs []error
 			for s := range probes(o.w.story, m.export) {
 				if _, err := o.play(t, s, plant{}); err != nil {
@@ -283,7 +283,7 @@ func TestMistakesAreFound(t *testing.T) {
 	}
 }
 
-// probes are schedules without a fault, and with one that fails an apply, or ends the process after one.
+// probes returns schedules without a fault, with a failed apply, and with a crash after an apply.
 func probes(st *story, export bool) iter.Seq[schedule] {
 	return func(yield func(schedule) bool) {
 		s := schedule{story: st, backend: storeLog, face: faceFold, order: orderYield, max: 1, export: export}

@@ -12,7 +12,7 @@ import (
 
 var plantName = flag.String("plant", "", "plant this mistake into the schedule of -replay")
 
-// planted is the mistake that -plant names.
+// planted returns the bug that -plant names.
 func planted(t *testing.T) plant {
 	for _, m := range mistakes {
 		if m.name == *plantName {
@@ -35,7 +35,7 @@ func replay(t *testing.T, dir string) {
 	if err != nil {
 		t.Fatalf("%v: %v", s, err)
 	}
-	t.Logf("%v: right, after %d lives with the repairs %q", s, w.tally.lives, w.plans)
+	t.Logf("%v: passed after %d runs with the repairs %q", s, w.tally.runs, w.plans)
 }
 
 // TestScheduleLines: a line is read as what it was written from, for schedules of every story and kind.
@@ -69,7 +69,7 @@ func TestScheduleLines(t *testing.T) {
 // TestReplay: the line that a wrong schedule prints plays it again, in a process of its own, to the same end.
 func TestReplay(t *testing.T) {
 	m := mistakes[0]
-	o := begin(t, scratch(t), told(t, m.story))
+	o := begin(t, scratch(t), storyNamed(t, m.story))
 	var line, wrong string
 	for s := range probes(o.w.story, m.export) {
 		if _, err := o.play(t, s, m.plant()); err != nil {

@@ -67,8 +67,7 @@ const gap = "gap"
 // logKind is how a fault of the log is injected.
 type logKind struct {
 	fault kvtest.Fault
-	// lies: the log breaks what the port promises, or is another one, so the fold may end without the truth, and has to say
-	// so.
+	// lies is true if the log breaks its contract or is replaced. The fold may then diverge, but must report it.
 	lies bool
 	// recreates: the bucket is re-created just before the call. The fold may adopt it.
 	recreates bool

@@ -20,14 +20,14 @@ var (
 	deep       = flag.Bool("deep", false, "play every combination of TestSchedules: more than two million")
 )
 
-// stories are all of them.
-func stories() []*story { return slices.Concat(seedStories, ownStories, moreStories) }
+// stories returns all stories.
+func stories() []*story { return slices.Concat(slipstreamStories, ownStories, moreStories) }
 
 // thinnest is the sample that still has every kind of fault of each story.
 const thinnest = 20
 
-// mostLives is how often a schedule may have to start its fold.
-const mostLives = 20
+// maxRuns is how often a schedule may have to start its fold.
+const maxRuns = 20
 
 // play runs the schedule to its end in a bubble, and gives its world with what it counted.
 func (o *origin) play(t *testing.T, s schedule, p plant) (w *world, err error) {
@@ -47,15 +47,15 @@ func (w *world) play() error {
 		w.story.during(w)
 	}
 	w.strike()
-	for range mostLives {
-		rested, err := w.live()
+	for range maxRuns {
+		rested, err := w.runOnce()
 		switch {
 		case w.broken != nil:
 			return w.broken
 		case rested && err == nil && w.plain() && withoutRoutineAudits(w.plans) != withoutRoutineAudits(strings.Split(w.story.plans, ", ")):
 			return fmt.Errorf("repairs were %q, want %q", w.plans, w.story.plans)
-		case rested && err == nil && w.plain() && w.owed != w.story.owes:
-			return fmt.Errorf("without a fault it ends with %v owed, want %v", w.owed, w.story.owes)
+		case rested && err == nil && w.plain() && w.pending != w.story.pending:
+			return fmt.Errorf("without a fault it ends with pending audit %v, want %v", w.pending, w.story.pending)
 		case rested && err == nil:
 			return w.checkExports()
 		case rested:
@@ -65,10 +65,10 @@ func (w *world) play() error {
 			w.tally.stopped++
 			return w.checkExports()
 		default:
-			return fmt.Errorf("life %d ended: %w", w.tally.lives, err)
+			return fmt.Errorf("run %d ended: %w", w.tally.runs, err)
 		}
 	}
-	return fmt.Errorf("still not at rest after %d lives", mostLives)
+	return fmt.Errorf("still not idle after %d runs", maxRuns)
 }
 
 // withoutRoutineAudits joins plans, with audits in a row as one: a routine audit comes at a random time.
@@ -76,10 +76,10 @@ func withoutRoutineAudits(plans []string) string {
 	return strings.Join(slices.CompactFunc(slices.Clone(plans), func(a, b string) bool { return a == b && a == "audit: list" }), ", ")
 }
 
-// plain reports whether nothing goes wrong but what the story tells.
+// plain reports whether the schedule adds no faults to the story.
 func (w *world) plain() bool { return len(w.faults) == 0 && w.atLog == nil }
 
-// mayEnd reports whether a life may end so, to be followed by another one.
+// mayEnd reports whether a run may end with err and be followed by another.
 func (w *world) mayEnd(err error) bool {
 	var failStop *fold.FailStopError
 	switch {
@@ -104,12 +104,12 @@ func failsClosed(err error) bool {
 	return false
 }
 
-// replayHint is the command that plays a schedule again.
+// replayHint returns the command that replays a schedule.
 func replayHint(s schedule) string {
 	return fmt.Sprintf("go test ./internal/proof/dst -run '^TestSchedules$' -args -replay '%v'", s)
 }
 
-// TestSchedules tells each story with each fault. All end at the truth.
+// TestSchedules runs each story with each fault. All must converge.
 func TestSchedules(t *testing.T) {
 	dir := scratch(t)
 	if *replayLine != "" {
@@ -178,10 +178,10 @@ func (c *counter) add(t *testing.T, w *world, err error) bool {
 		c.n[w.story.id()] = n
 	}
 	n.schedules++
-	n.lives += w.tally.lives
+	n.runs += w.tally.runs
 	n.failStops += w.tally.failStops
 	n.exports += w.tally.exports
-	n.owed += w.tally.owed
+	n.pending += w.tally.pending
 	n.stopped += w.tally.stopped
 	for plan, times := range w.tally.plans {
 		n.plans[plan] += times
@@ -205,7 +205,7 @@ func (c *counter) add(t *testing.T, w *world, err error) bool {
 	return err == nil
 }
 
-// total is how many schedules were played, and how many of them were wrong.
+// total returns how many schedules were played, and how many failed.
 func (c *counter) total() (schedules, wrong int) {
 	for _, n := range c.n {
 		schedules += n.schedules
@@ -214,7 +214,7 @@ func (c *counter) total() (schedules, wrong int) {
 	return schedules, wrong
 }
 
-// check refuses a story that did not come to what it is told for.
+// check fails a story that did not reach the case it exists for.
 func (c *counter) check(t *testing.T) {
 	hits := map[string]int{}
 	for _, st := range stories() {
@@ -244,7 +244,7 @@ func (c *counter) check(t *testing.T) {
 	}
 }
 
-// vacuous is what a story promises and its schedules did not have.
+// vacuous returns an error for each case that a story declares and no schedule reached.
 func (n *counts) vacuous(st *story) (problems []error) {
 	missing := func(what string) { problems = append(problems, fmt.Errorf("no schedule had %s", what)) }
 	for _, plan := range strings.Split(st.plans, ", ") {
@@ -258,8 +258,8 @@ func (n *counts) vacuous(st *story) (problems []error) {
 	if n.failStops == 0 {
 		missing("a fail-stop")
 	}
-	if n.lives <= n.schedules {
-		missing("a second life")
+	if n.runs <= n.schedules {
+		missing("a second run")
 	}
 	if n.exports == 0 {
 		missing("an export")

@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// faultStore is the store of one life: it brings the schedule's faults, and looks at each commit.
+// faultStore is the store of one run. It injects the schedule's faults and checks each commit.
 type faultStore struct {
 	store.Store
 	w    *world
@@ -54,7 +54,7 @@ func (s *faultStore) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) err
 	return s.apply(ctx, b, c)
 }
 
-// Export is none of a process that is gone.
+// Export fails once the process has crashed.
 func (s *faultStore) Export(ctx context.Context, dir string) error {
 	s.w.mu.Lock()
 	dead := s.dead
@@ -111,7 +111,7 @@ func cacheAgrees(s store.Store, b *store.Batch) error {
 	return nil
 }
 
-// torn is what a batch leaves when its data is on disk, and what moves with the cursor is not.
+// torn returns b without its meta records.
 func torn(b *store.Batch) *store.Batch {
 	t := &store.Batch{Updates: b.Updates, Bulk: b.Bulk}
 	for _, op := range b.Ops {
@@ -129,8 +129,7 @@ func (w *world) breaks(err error) {
 	}
 }
 
-// commits checks what holds of every commit: the cursor does not go back, nor is the memo lost, and where the log still
-// holds all that is after the cursor, and nothing is owed, the rows and that are the truth.
+// commits checks every commit: the cursor does not go back, SeenEvicting is not lost, and the store is resumable.
 func (w *world) commits(s store.Store, c kv.Cursor) error {
 	was := w.committed
 	w.committed = c
@@ -148,10 +147,10 @@ func (w *world) commits(s store.Store, c kv.Cursor) error {
 	return w.resumable(s, c)
 }
 
-// resumable checks that what a store or an artifact holds at a cursor, and what the log holds after it, are the truth;
-// where the log does not hold all of that any more, or something is owed, nothing is said.
+// resumable checks that a store or artifact at a cursor, plus the log after it, gives the expected rows. It checks nothing if the log
+// has lost part of that, or an audit is pending.
 func (w *world) resumable(g store.Getter, c kv.Cursor) error {
-	owed, err := store.OwedOf(g)
+	pending, err := store.OwedOf(g)
 	if err != nil {
 		return err
 	}
@@ -164,7 +163,7 @@ func (w *world) resumable(g store.Getter, c kv.Cursor) error {
 	held := w.log.Retained()
 	// No kernel is asked what can be resumed, so that one that is wrong does not excuse what comes of it.
 	begins := c.Revision() == info.Last || len(held) > 0 && held[0].Version.Seq() <= c.Revision()+1
-	if owed.Why != 0 || other || c.Revision() > info.Last || !begins {
+	if pending.Why != 0 || other || c.Revision() > info.Last || !begins {
 		return nil
 	}
 	rows, err := rowsOf(g)
@@ -180,12 +179,12 @@ func (w *world) resumable(g store.Getter, c kv.Cursor) error {
 			delete(rows, u.Key)
 		}
 	}
-	diff := differ(rows, w.truth())
+	diff := differ(rows, w.expected())
 	if now := w.bounds(); now.First != info.First || now.Last != info.Last || now.Messages != info.Messages {
 		return nil // the log has moved on while it was read
 	}
 	if diff != "" {
-		return fmt.Errorf("at %v: rows and what is after them are not the truth: %s", c, diff)
+		return fmt.Errorf("at %v: the rows plus the rest of the log diverged: %s", c, diff)
 	}
 	return nil
 }
@@ -200,7 +199,7 @@ func (r row) String() string { return fmt.Sprintf("%d=%x", r.rev, r.value) }
 
 func rowOf(v kv.Version, value []byte) row { return row{v.Seq(), string(value)} }
 
-// rowsOf are a store's rows.
+// rowsOf returns a store's rows.
 func rowsOf(g store.Getter) (map[string]row, error) {
 	it, err := g.Iter(store.IterOptions{Lower: []byte{byte(store.SpaceData)}, Upper: []byte{byte(store.SpaceData) + 1}})
 	if err != nil {
@@ -221,8 +220,8 @@ func rowsOf(g store.Getter) (map[string]row, error) {
 	return rows, errors.Join(it.Err(), it.Close())
 }
 
-// truth is every write minus every real delete, and what is out of scope.
-func (w *world) truth() map[string]row {
+// expected returns the result of every write and real delete in scope.
+func (w *world) expected() map[string]row {
 	rows := maps.Clone(w.foreign)
 	for key, e := range w.log.Truth(w.scope, 1<<62) {
 		rows[key] = rowOf(e.Version, e.Value)
@@ -230,7 +229,7 @@ func (w *world) truth() map[string]row {
 	return rows
 }
 
-// differ tells how two folds differ; "" when they do not.
+// differ describes how two folds differ, or returns "".
 func differ(got, want map[string]row) string {
 	if maps.Equal(got, want) {
 		return ""

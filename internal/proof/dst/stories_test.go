@@ -47,21 +47,21 @@ func cutOff(w *world, meanwhile func(l *kvtest.Log)) {
 	})
 }
 
-// seedStories are those that the Rust library slipstream is tested with.
-var seedStories = []*story{
+// slipstreamStories are those that the Rust library slipstream is tested with.
+var slipstreamStories = []*story{
 	{
-		name: "expired at a start, restored", owes: kv.AuditIdentity, limits: evicts, plans: "restore",
+		name: "expired at a start, restored", pending: kv.AuditIdentity, limits: evicts, plans: "restore",
 		before: func(w *world) {
 			away(w)
 			w.log.EvictTo(6)
 		},
 	},
 	{
-		name: "expired while it watched, restored", owes: kv.AuditIdentity, limits: evicts, plans: "restore", before: away,
+		name: "expired while it watched, restored", pending: kv.AuditIdentity, limits: evicts, plans: "restore", before: away,
 		during: func(w *world) { w.deliver(2, func(l *kvtest.Log) { l.EvictTo(7) }) },
 	},
 	{
-		name: "a prefix expired while it watched, restored", owes: kv.AuditIdentity | kv.AuditMarkers, limits: evicts, scope: []string{"n."}, plans: "restore",
+		name: "a prefix expired while it watched, restored", pending: kv.AuditIdentity | kv.AuditMarkers, limits: evicts, scope: []string{"n."}, plans: "restore",
 		before: func(w *world) {
 			w.write("n.old", "x.1", "n.dead", "n.both")
 			w.follow()
@@ -73,7 +73,7 @@ var seedStories = []*story{
 		during: func(w *world) { w.deliver(1, func(l *kvtest.Log) { l.EvictTo(9) }) },
 	},
 	{
-		name: "a first start on an evicting log, restored", owes: kv.AuditIdentity, limits: evicts, plans: "restore",
+		name: "a first start on an evicting log, restored", pending: kv.AuditIdentity, limits: evicts, plans: "restore",
 		before: func(w *world) {
 			w.write(seen...)
 			w.write(unseen[:4]...)
@@ -83,7 +83,7 @@ var seedStories = []*story{
 		},
 	},
 	{
-		name: "data without a cursor on an evicting log, restored", owes: kv.AuditIdentity, limits: evicts, plans: "restore",
+		name: "data without a cursor on an evicting log, restored", pending: kv.AuditIdentity, limits: evicts, plans: "restore",
 		before: func(w *world) {
 			w.write(seen...)
 			w.seedTorn(3)
@@ -94,7 +94,7 @@ var seedStories = []*story{
 		},
 	},
 	{
-		name: "two prefixes expired while they were watched, restored", owes: kv.AuditIdentity | kv.AuditMarkers, limits: evicts, scope: []string{"n.", "m."}, plans: "restore",
+		name: "two prefixes expired while they were watched, restored", pending: kv.AuditIdentity | kv.AuditMarkers, limits: evicts, scope: []string{"n.", "m."}, plans: "restore",
 		before: func(w *world) {
 			w.write("n.old", "x.1", "m.dead", "n.both")
 			w.follow()
@@ -106,7 +106,7 @@ var seedStories = []*story{
 		during: func(w *world) { w.deliver(1, func(l *kvtest.Log) { l.EvictTo(9) }) },
 	},
 	{
-		name: "restored from a fold that was hydrating", owes: kv.AuditListing, limits: evicts, plans: "restore",
+		name: "restored from a fold that was hydrating", pending: kv.AuditListing, limits: evicts, plans: "restore",
 		before: func(w *world) {
 			w.write(seen...)
 			w.follow()
@@ -116,7 +116,7 @@ var seedStories = []*story{
 		during: func(w *world) { w.deliver(1, func(l *kvtest.Log) { l.EvictTo(6) }) },
 	},
 	{
-		name: "restored from a fold that was catching up", owes: kv.AuditIdentity | kv.AuditMarkers, limits: evicts, plans: "restore",
+		name: "restored from a fold that was catching up", pending: kv.AuditIdentity | kv.AuditMarkers, limits: evicts, plans: "restore",
 		before: func(w *world) {
 			w.write("n.old", "n.dead", "n.straddles")
 			w.follow()
@@ -177,7 +177,7 @@ var seedStories = []*story{
 		},
 	},
 	{
-		name: "a resume over churn", owes: kv.AuditIdentity | kv.AuditMarkers,
+		name: "a resume over churn", pending: kv.AuditIdentity | kv.AuditMarkers,
 		before: func(w *world) {
 			w.write("n.keep", "n.a", "n.dead", "n.again")
 			w.follow()
@@ -185,7 +185,7 @@ var seedStories = []*story{
 		},
 	},
 	{
-		name: "a resume keeps what aged out", owes: kv.AuditIdentity, limits: evicts,
+		name: "a resume keeps what aged out", pending: kv.AuditIdentity, limits: evicts,
 		before: func(w *world) {
 			w.write("n.old", "n.dead", "n.both")
 			w.follow()
@@ -195,7 +195,7 @@ var seedStories = []*story{
 	},
 	{name: "a first start", before: func(w *world) { w.write("n.a", "n.b", "n.c", "-n.b", "n.a", "n.d") }},
 	{
-		name: "a resume of two prefixes", owes: kv.AuditIdentity | kv.AuditMarkers, scope: []string{"n.", "m."},
+		name: "a resume of two prefixes", pending: kv.AuditIdentity | kv.AuditMarkers, scope: []string{"n.", "m."},
 		before: func(w *world) {
 			w.write("n.keep", "x.1", "m.a", "n.dead")
 			w.follow()

@@ -35,17 +35,17 @@ type story struct {
 	before, during func(w *world)
 	// plans are those of the repairs of a run without faults, in turn.
 	plans string
-	// owes is why a run without faults ends with an audit owed that nobody makes.
-	owes kv.AuditReason
+	// pending holds the reasons for the audit that is still pending after a run without faults.
+	pending kv.AuditReason
 	// anyRevision: the fold moves to another log, whose revisions say nothing of the ones before.
 	anyRevision bool
 	// markersGo: delete markers vanish from where no cursor expires, so that only an audit finds out.
 	markersGo bool
-	// clearsAudit: the run ends when nothing is owed any more.
+	// clearsAudit: the run ends when no audit is pending.
 	clearsAudit bool
 	// quits: the fold is asked to end by the story itself.
 	quits bool
-	// saidOnce: the log says but once that the cursor expired. A repair that fails finds it good again, and owes an audit.
+	// saidOnce: the log reports an expired cursor only once. After a failed repair the fold resumes, with an audit pending.
 	saidOnce bool
 	// info and list bend what the fold's nth reading of the log's settings, and its nth listing, gives.
 	info func(n int, i kv.LogInfo, w *world) kv.LogInfo
@@ -54,7 +54,7 @@ type story struct {
 
 var dashes = strings.NewReplacer(" ", "-", ",", "")
 
-// id is the story's name as one word.
+// id returns the story's name as one word.
 func (s *story) id() string { return dashes.Replace(s.name) }
 
 // world is one schedule's log, fold and artifacts.
@@ -70,12 +70,12 @@ type world struct {
 	artifacts []*memArtifact
 	fetch     func() error   // before an artifact is fetched
 	foreign   map[string]row // rows out of scope, which nobody may touch
-	domain    *domain        // of this life
-	store     *faultStore    // of this life
+	domain    *domain        // of this run
+	store     *faultStore    // of this run
 	f         *fold.Fold     // of faceFold, with its table
 	routes    ft.RouteTable
-	lives     int
-	owed      kv.AuditReason // at the last rest
+	runs      int
+	pending   kv.AuditReason // at the last rest
 	tally     tally
 
 	mu        sync.Mutex
@@ -88,8 +88,8 @@ type world struct {
 	lists     int
 	resumed   int // deliveries of watches that began after a cursor, of the whole bucket
 	committed kv.Cursor
-	told      kv.Cursor // by OnApplied, in this life
-	reported  bool      // in this life
+	told      kv.Cursor // by OnApplied, in this run
+	reported  bool      // in this run
 	plans     []string
 	again     bool // the last report is of a try that another one follows
 	reports   []*fold.RepairReport
@@ -98,13 +98,13 @@ type world struct {
 	exports   exports
 }
 
-// tally counts what a schedule's lives had.
+// tally counts the events of a schedule's runs.
 type tally struct {
-	lives, failStops, fired, exports int
-	plans                            map[string]int
-	hits                             map[string]int // faults that came, by their kind
+	runs, failStops, fired, exports int
+	plans                           map[string]int
+	hits                            map[string]int // faults that came, by their kind
 	// ends of schedules in which the log lied
-	owed, stopped int
+	pending, stopped int
 }
 
 func newTally() tally { return tally{plans: map[string]int{}, hits: map[string]int{}} }
@@ -175,14 +175,14 @@ func (w *world) write(keys ...string) {
 // anyRevision reports whether revisions say nothing of those before. The world is locked, or at rest.
 func (w *world) anyRevision() bool { return w.story.anyRevision || w.moved }
 
-// head is the log's last revision. It is no call that a fault of the log could hit.
+// head returns the log's last revision, bypassing injected faults.
 func (w *world) head() uint64 { return w.bounds().Last }
 
 func (w *world) bounds() kv.LogInfo { return w.log.Bounds() }
 
 // follow lets the fold follow to the head, and ends it.
 func (w *world) follow() {
-	if rested, err := w.live(); err != nil || !rested {
+	if rested, err := w.runOnce(); err != nil || !rested {
 		w.fatal(fmt.Errorf("before the story: at rest %v: %w", rested, err))
 	}
 	w.plans, w.reports = nil, nil
@@ -285,8 +285,8 @@ func (w *world) Fetch(_ context.Context, m repair.Manifest) (repair.Artifact, er
 	return nil, fmt.Errorf("artifact %s: %w", m.ID, repair.ErrArtifactInvalid)
 }
 
-// exporter makes an artifact: of a fold that had the truth at a revision, 0 is none, and has received so many messages
-// since; below 0 it has caught up.
+// exporter makes an artifact of a fold that was complete at revision from (0 for none) and has received deliveries messages since. A
+// negative number means that it has caught up.
 func (w *world) exporter(id string, from uint64, deliveries int) {
 	s, err := newDisk(storeLog).open()
 	if err != nil {
@@ -352,7 +352,7 @@ func begin(t *testing.T, dir string, st *story) *origin {
 	return &o
 }
 
-// world is the story's world in this bubble, at the same time after the bubble's beginning, for one schedule.
+// world builds the story's world for one schedule, always at the same offset in the bubble's time.
 func (o *origin) world(t *testing.T, s schedule) (*world, error) {
 	time.Sleep(o.at)
 	w := &world{schedule: s, t: t, dir: o.w.dir, scope: o.w.scope, log: o.w.log.Clone(), artifacts: o.w.artifacts, fetch: o.w.fetch, foreign: maps.Clone(o.w.foreign),

@@ -157,8 +157,8 @@ func (s *search[S, A]) judgeGraph(r *Report) {
 	}
 }
 
-// lasso is the way to a state and, if it lies on a cycle of fair actions that avoids the goal, once round it. Up to a
-// symmetry, the states on the way are others than those that were met, with the same encodings.
+// lasso returns the path to a state and, if that is on a cycle of fair actions that avoids the goal, once around it. Under a symmetry
+// the states on the path may differ from the visited ones, but have the same encodings.
 func (s *search[S, A]) lasso(state int, goal []bool) []int {
 	way := s.way(state)
 	states, _, err := follow(s.m, way)

@@ -38,7 +38,7 @@ func (g *graph) states() int { return len(g.first) - 1 }
 
 func (g *graph) from(state int) []uint32 { return g.edges[g.first[state]:g.first[state+1]] }
 
-// stuck is the first state from which no goal can be reached; -1 if there is none.
+// stuck returns the first state from which no goal is reachable, or -1.
 func (g *graph) stuck(goal []bool) int {
 	first := make([]int, g.states()+1) // as in graph, of the edges turned round
 	for _, to := range g.edges {
@@ -82,8 +82,8 @@ func (g *graph) stuck(goal []bool) int {
 	return -1
 }
 
-// avoids is the first state where fair actions need not lead to the goal, -1 if there is none: no fair one leaves it, or
-// it lies on a cycle of them.
+// avoids returns the first state from which fair actions need not reach the goal, or -1. Such a state has no fair action, or is on a
+// cycle of them.
 func (g *graph) avoids(goal []bool) int {
 	worst := g.cycle(goal)
 	for state := range g.states() {
@@ -106,7 +106,7 @@ func (g *graph) fairLeaves(state int) bool {
 	return false
 }
 
-// next is the first fair edge of a state, from the place at, that leads to no goal; ok is false without one.
+// next returns the state's first fair edge from index at that leads to no goal, or false.
 func (g *graph) next(state, at int, goal []bool) (to, place int, ok bool) {
 	for ; at < g.first[state+1]; at++ {
 		if e := g.edges[at]; e&fairBit != 0 && !goal[e&^fairBit] {
@@ -116,8 +116,8 @@ func (g *graph) next(state, at int, goal []bool) (to, place int, ok bool) {
 	return 0, at, false
 }
 
-// cycle is the first state that lies on a cycle of fair edges that avoids the goal; -1 if none does. It is Tarjan's
-// algorithm for strongly connected components, with a stack of its own.
+// cycle returns the first state on a cycle of fair edges that avoids the goal, or -1. It uses Tarjan's algorithm for strongly
+// connected components, with an explicit stack.
 func (g *graph) cycle(goal []bool) int {
 	type frame struct{ state, at int }
 	var (
@@ -182,8 +182,7 @@ func (g *graph) cycle(goal []bool) int {
 	return worst
 }
 
-// round is a shortest way of fair edges from a state back to it that avoids the goal, without the state at its
-// beginning; nil if there is none.
+// round returns a shortest cycle of fair edges through a state that avoids the goal, omitting the initial state, or nil.
 func (g *graph) round(state int, goal []bool) []int {
 	before := map[int]int{}
 	for queue := []int{state}; len(queue) > 0; queue = queue[1:] {

@@ -49,7 +49,7 @@ const far = 1 << 20
 
 func anyArrow(int, arrow) bool { return true }
 
-// distances are the fewest arrows, one at least, from the states to each; over wanted arrows only.
+// distances returns the fewest wanted arrows, at least one, that lead from the given states to each state.
 func (w web) distances(from []int, wanted func(s int, a arrow) bool) []int {
 	steps := slices.Repeat([]int{far}, len(w.arrows))
 	for n, level := 1, from; len(level) > 0; n++ {
@@ -67,7 +67,7 @@ func (w web) distances(from []int, wanted func(s int, a arrow) bool) []int {
 	return steps
 }
 
-// round is the length of the shortest cycle of fair arrows from s that avoids the goal; 0 if no fair arrow leaves it.
+// round returns the length of the shortest cycle of fair arrows from s that avoids the goal, or 0 if no fair arrow leaves s.
 func (w web) round(s int) int {
 	if w.goal[s] {
 		return far

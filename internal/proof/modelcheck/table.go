@@ -6,10 +6,10 @@ import (
 	"sync"
 )
 
-// table is the set of states that were met. Beside each stands a number: while the level is searched that first met it,
-// the least claim to have done so, and from then on the state's own. A state's number is less than every claim.
+// table is the set of visited states, each with a number. During the level that first reached the state, that is the least claim on
+// it; afterwards it is the state's own number, which is less than every claim.
 //
-// Find, offer: at any time, by anyone. At, settle: while nobody offers, and by one at a time for one key.
+// Find and offer are safe for concurrent use. At and settle must not overlap offer, or each other for one key.
 type table interface {
 	// offer brings an encoded state with a claim. Its key names the state from now on.
 	offer(enc []byte, claim uint64) (key uint64, o outcome)
@@ -83,7 +83,7 @@ func (t *hashes) at(key uint64) uint64 { return t.shard(key).slot(key).number }
 
 func (t *hashes) settle(key, number uint64) { t.shard(key).slot(key).number = number }
 
-// slot is where the key is, or where it belongs.
+// slot returns the key's slot, or the empty one where it belongs.
 func (s *hashShard) slot(key uint64) *hashSlot {
 	at, _ := bits.Mul64(key, uint64(len(s.slots)))
 	for s.slots[at].key != key && s.slots[at].key != 0 {

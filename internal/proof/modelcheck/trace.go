@@ -150,7 +150,7 @@ func (m Model[S, A]) reaches(s S, goal func(S) bool, maxStates int) bool {
 	return r.Truncated || len(r.Violations) > 0
 }
 
-// loop is the first step from which on fair actions lead back to its state, at the end, and avoid the goal; else -1.
+// loop returns the first step from which fair actions return to the same state at the end while avoiding the goal, or -1.
 func (m Model[S, A]) loop(goal func(S) bool, states []S, actions []A) int {
 	end := len(actions)
 	encoded := m.Encode(states[end], nil)

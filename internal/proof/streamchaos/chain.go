@@ -74,7 +74,7 @@ func (j *judge) batch(e *entry, b *frame.Batch, at int) {
 	j.events++
 	where := fmt.Sprintf("the batch at %d, in frame %d", number, e.seq)
 	if b.Token != e.State.Token {
-		j.find(ruleStale, "%s presented %q while %q stood", where, b.Token, e.State.Token)
+		j.find(ruleStale, "%s presented %q while %q was installed", where, b.Token, e.State.Token)
 	}
 	if b.HasMatch && b.Match != number {
 		j.find(ruleMatch, "%s asked for %d", where, b.Match)

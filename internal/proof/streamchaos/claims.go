@@ -86,13 +86,13 @@ func (j *judge) miss(o *op, at []occurrence) {
 func (j *judge) reached(o *op) {
 	switch n := uint64(len(j.numbers)); {
 	case o.tail > n:
-		j.find(ruleTail, "%s tells a tail of %d; the log ends at %d", o, o.tail, n)
+		j.find(ruleTail, "%s reports a tail of %d; the log ends at %d", o, o.tail, n)
 	case o.tail == 0:
 	case o.tail < n && j.numbers[o.tail].pos == j.numbers[o.tail-1].pos && j.numbers[o.tail].op == j.numbers[o.tail-1].op:
-		j.find(ruleTail, "%s tells a tail of %d, within a batch", o, o.tail)
+		j.find(ruleTail, "%s reports a tail of %d, within a batch", o, o.tail)
 	default:
 		if by := j.numbers[o.tail-1].op; by != nil && by.call > o.ret {
-			j.find(ruleTail, "%s tells a tail of %d, before %s", o, o.tail, by)
+			j.find(ruleTail, "%s reports a tail of %d, before %s", o, o.tail, by)
 		}
 	}
 }
@@ -172,7 +172,7 @@ func (j *judge) fenceHolds(o *op, low int) int {
 		return r.next <= o.tail && o.tail <= r.tail
 	})
 	if !ok {
-		j.find(ruleFence, "%s tells a tail of %d; the log has %s", o, o.tail, j.reignsOf(o.token))
+		j.find(ruleFence, "%s reports a tail of %d; the log has %s", o, o.tail, j.reignsOf(o.token))
 	}
 	return pos
 }
@@ -195,11 +195,11 @@ func (j *judge) reignsOf(token string) string {
 func (j *judge) fencedHolds(o *op, low int, until time.Duration) int {
 	pos, ok := j.standing(o.installed, low, until, nil)
 	if !ok {
-		j.find(ruleFenced, "%s tells %q, which did not stand then: position %d", o, o.installed, low)
+		j.find(ruleFenced, "%s reports %q, which was not installed then: position %d", o, o.installed, low)
 		return 0
 	}
 	if (o.session == nil || o.verb == verbOpen) && o.installed == o.token {
-		j.find(ruleFenced, "%s tells the very token that it presented", o)
+		j.find(ruleFenced, "%s reports the same token that it presented", o)
 	}
 	return pos
 }
@@ -213,7 +213,7 @@ func (j *judge) tailHolds(o *op, low int) int {
 		next = j.numbers[o.tail].pos
 	}
 	if low >= next {
-		j.find(ruleTail, "%s tells %d, and what lies behind it was settled before the call: position %d, not %d", o, o.tail, low, next)
+		j.find(ruleTail, "%s reports %d, and what lies behind it was settled before the call: position %d, not %d", o, o.tail, low, next)
 	}
 	if o.tail == 0 || o.tail > uint64(len(j.numbers)) {
 		return 0

@@ -82,7 +82,7 @@ type session struct {
 // span is a time from one moment to another; to is 0 if it never ended.
 type span struct{ from, to time.Duration }
 
-// opensIn is how many attempts began in a time.
+// opensIn returns how many attempts began in an interval.
 func (s *session) opensIn(from, to time.Duration) (n int) {
 	for _, o := range s.opens {
 		if o.from >= from && o.from <= to {

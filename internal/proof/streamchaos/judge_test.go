@@ -43,7 +43,7 @@ func (s *story) put(f frame.Frame) {
 	s.state = f.After()
 }
 
-// lead is a takeover and its opening frame.
+// lead adds a takeover and its opening frame.
 func (s *story) lead() {
 	s.seq += 4
 	s.epoch = s.seq
@@ -65,7 +65,7 @@ func (s *story) records(o *op) (all []nova.Record) {
 	return all
 }
 
-// append is an append of so many records that is admitted; match is one with a match.
+// append adds an admitted append of n records; match adds a conditional one.
 func (s *story) append(in *session, n int) *op {
 	o := s.op(verbAppend, s.state.Token)
 	o.records, o.session = n, in
@@ -108,12 +108,12 @@ func (s *story) refuse(o *op, v verdict) *op {
 	return o
 }
 
-// opened is a session that was opened just now.
+// opened returns a newly opened session.
 func (s *story) opened(id int) *session {
 	return &session{id: id, token: s.state.Token, opens: []span{{s.tick(), s.tick()}}}
 }
 
-// parts are a whole story: every kind of call, told as it was. Some are there by name, for those that change it.
+// parts is a correct history with every kind of call. Some calls are named, so that tests can corrupt them.
 type parts struct {
 	*story
 	plain, pair, single, late, last, missed, locked, lost *op
@@ -122,7 +122,7 @@ type parts struct {
 	one                                                   *session
 }
 
-func tell() *parts {
+func logProgress() *parts {
 	s := newStory()
 	p := &parts{story: s}
 	p.one = s.opened(1)
@@ -176,7 +176,7 @@ func (p *parts) tailed() {
 
 func (p *parts) frames() []entry { return p.images[0].entries }
 
-// holding is the index of the frame with an append's records.
+// holding returns the index of the frame with an append's records.
 func (p *parts) holding(o *op) int {
 	return slices.IndexFunc(p.frames(), func(e entry) bool {
 		return len(e.Batches) > 0 && slices.ContainsFunc(e.Batches[0].Records, func(r nova.Record) bool {
@@ -201,7 +201,7 @@ func (p *parts) rechain() {
 }
 
 func TestTheTruthIsBelieved(t *testing.T) {
-	p := tell()
+	p := logProgress()
 	findings, tally := judgeStream(p.evidence)
 	for _, f := range findings {
 		t.Error(f)
@@ -236,21 +236,21 @@ func TestLiesAreFound(t *testing.T) {
 		{"a match that was not passed on", ruleMatch, func(p *parts) { p.batch(p.pair).HasMatch = false }},
 		{"a match that nobody asked for", ruleMatch, func(p *parts) { p.pair.hasMatch = false }},
 		{"two appends in a conditional batch", ruleTorn, func(p *parts) { p.merge(p.plain, p.pair) }},
-		{"a token that does not stand is admitted", ruleStale, func(p *parts) { p.batch(p.late).Token, p.late.token = "z", "z" }},
+		{"a token that is not installed is admitted", ruleStale, func(p *parts) { p.batch(p.late).Token, p.late.token = "z", "z" }},
 		{"a token that was not presented is admitted", ruleStale, func(p *parts) { p.late.token = "z" }},
 		{"a batch that was called for behind a fence lies before it", ruleStale, func(p *parts) { p.swap(p.holding(p.lost), p.fenceAt("b")) }},
 		{"a fence moved before what was acknowledged", ruleFence, func(p *parts) { p.move(p.fenceAt("b"), p.fenceAt("a")+1) }},
 		{"a fence is gone", ruleFence, func(p *parts) { p.remove(p.fenceAt("b")) }},
 		{"a fence that nobody asked for", ruleFence, func(p *parts) { p.first.token = "z" }},
 		{"a fence that was refused", ruleFence, func(p *parts) { p.first.verdict = refused }},
-		{"a fence tells another tail", ruleFence, func(p *parts) { p.second.tail++ }},
-		{"a question tells the token before", ruleFence, func(p *parts) { p.token.installed = "a" }},
-		{"a question tells a token before it was asked for", ruleFence, func(p *parts) { p.token.call, p.token.ret, p.token.installed = 1, 2, "a" }},
+		{"a fence reports another tail", ruleFence, func(p *parts) { p.second.tail++ }},
+		{"a question reports the token before", ruleFence, func(p *parts) { p.token.installed = "a" }},
+		{"a question reports a token before it was asked for", ruleFence, func(p *parts) { p.token.call, p.token.ret, p.token.installed = 1, 2, "a" }},
 		{"a session of before a fence is admitted behind it", ruleStale, func(p *parts) { p.last.session = p.one }},
-		{"locked out by a token that does not stand yet", ruleFenced, func(p *parts) { p.locked.installed = "b" }},
-		{"locked out by a token that stood before", ruleFenced, func(p *parts) { p.locked.installed, p.locked.token = "", "z" }},
+		{"locked out by a token that is not installed yet", ruleFenced, func(p *parts) { p.locked.installed = "b" }},
+		{"locked out by a token installed earlier", ruleFenced, func(p *parts) { p.locked.installed, p.locked.token = "", "z" }},
 		{"locked out by its own token", ruleFenced, func(p *parts) { p.locked.token = "a" }},
-		{"a session locked out by what stood before it", ruleFenced, func(p *parts) { p.out().installed = "a" }},
+		{"a session locked out by an earlier token", ruleFenced, func(p *parts) { p.out().installed = "a" }},
 		{"a tail behind what was acknowledged", ruleTail, func(p *parts) { p.tail.tail -= 2 }},
 		{"a tail within a batch", ruleTail, func(p *parts) { p.tail.tail-- }},
 		{"a tail that was not reached yet", ruleTail, func(p *parts) { p.missed.tail = 12 }},
@@ -278,7 +278,7 @@ func TestLiesAreFound(t *testing.T) {
 		{"a one-shot that was sent again", ruleDenied, func(p *parts) { p.missed.resent = true }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := tell()
+			p := logProgress()
 			c.lie(p)
 			findings, _ := judgeStream(p.evidence)
 			if !slices.ContainsFunc(findings, func(f Finding) bool { return f.Rule == c.rule }) {
@@ -305,7 +305,7 @@ func TestWhatIsAllowedIsBelieved(t *testing.T) {
 		},
 		"a fence whose answer was lost": func(p *parts) { p.first.verdict = unknown },
 	} {
-		p := tell()
+		p := logProgress()
 		change(p)
 		if findings, _ := judgeStream(p.evidence); len(findings) > 0 {
 			t.Errorf("%s: %v", name, findings)
@@ -323,7 +323,7 @@ func (p *parts) fenceAt(token string) int {
 	return slices.IndexFunc(p.frames(), func(e entry) bool { return e.State.Token == token && len(e.Batches) == 0 })
 }
 
-// opening is the opening frame of the second epoch.
+// opening returns the index of the second epoch's opening frame.
 func (p *parts) opening() int {
 	return slices.IndexFunc(p.frames(), func(e entry) bool { return e.Epoch == p.epoch })
 }
@@ -351,7 +351,7 @@ func (p *parts) move(from, to int) {
 	}
 }
 
-// retoken has each batch, and its append, present what stands: only its place is wrong.
+// retoken gives each batch and its append the installed token, so that only its position is wrong.
 func (p *parts) retoken() {
 	for i := range p.frames() {
 		e := &p.frames()[i]

@@ -35,7 +35,7 @@ const namespace = "chaos"
 
 func (k streamKind) addr() string { return "nova://" + namespace + "/" + k.name }
 
-// jetStream is the name of the stream's log.
+// jetStream returns the name of the stream's JetStream stream.
 func (k streamKind) jetStream() string { return "NOVA=" + namespace + "=" + k.name }
 
 var profiles = []profile{
@@ -131,7 +131,7 @@ func (l *load) note(stream int, o *op) {
 	}
 }
 
-// progress is the calls by verdict.
+// progress counts the calls by verdict.
 func (l *load) progress() map[string]int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -155,8 +155,8 @@ func (l *load) waiting(after time.Duration) (all []string) {
 	return all
 }
 
-// lives waits until a new append has succeeded on every stream.
-func (l *load) lives(ctx context.Context) error {
+// waitLive waits until a new append has succeeded on every stream.
+func (l *load) waitLive(ctx context.Context) error {
 	now := l.since()
 	for {
 		waiting := l.waiting(now)
@@ -185,7 +185,7 @@ func (l *load) write(stop <-chan struct{}) error {
 	return nil
 }
 
-// ops are all calls on a stream, each writer's in their order.
+// ops returns all calls on a stream, each writer's in order.
 func (l *load) ops(stream int) (all []*op) {
 	for _, w := range l.writers {
 		if w.p.stream == stream {

@@ -89,7 +89,7 @@ func (j *judge) ordered(o *op, high settled) int {
 	case o.verb == verbToken && o.verdict == told:
 		pos, ok := j.standing(o.installed, high.pos, o.ret, nil)
 		if !ok {
-			j.find(ruleFence, "%s tells %q, which did not stand then: position %d", o, o.installed, high.pos)
+			j.find(ruleFence, "%s reports %q, which was not installed then: position %d", o, o.installed, high.pos)
 		}
 		return pos
 	case o.verdict == fenced && (o.session == nil || o.verb == verbOpen):
@@ -112,7 +112,7 @@ func (j *judge) lockedOut() (all []asking) {
 			outs[o.session] = out
 		}
 		if out.o.installed != o.installed {
-			j.find(ruleFenced, "%s tells %q, and another batch of its session %q", o, o.installed, out.o.installed)
+			j.find(ruleFenced, "%s reports %q, and another batch of its session %q", o, o.installed, out.o.installed)
 		}
 		out.until = min(out.until, o.ret)
 	}

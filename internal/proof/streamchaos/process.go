@@ -29,7 +29,7 @@ type process struct {
 	run *running // nil while there is none
 }
 
-// running is one life of a process.
+// running is one run of a process.
 type running struct {
 	cmd    *exec.Cmd
 	stdin  io.Closer
@@ -98,7 +98,7 @@ func (p *process) tryStart(ctx context.Context) error {
 	}
 }
 
-// command is this program again, begun as a child.
+// command prepares this program to run as a child.
 func (p *process) command() (cmd *exec.Cmd, stdin io.Closer, out io.Reader, err error) {
 	r, err := p.role()
 	if err != nil {
@@ -172,7 +172,7 @@ func (p *process) signal(f func(*os.Process) error) {
 	}
 }
 
-// tailOf is the end of a file, for an error's text.
+// tailOf returns the end of a file, for an error message.
 func tailOf(file string) string {
 	b, err := os.ReadFile(file)
 	if err != nil {

@@ -65,7 +65,7 @@ func (c *chaos) report() *Report {
 	return r
 }
 
-// successes are when appends were acknowledged, in order.
+// successes returns the times of the acknowledged appends, in order.
 func successes(ops []*op) (all []time.Duration) {
 	for _, o := range ops {
 		if o.verb == verbAppend && o.verdict == told {
@@ -79,7 +79,7 @@ func successes(ops []*op) (all []time.Duration) {
 // slack is how long before a fault is noted, or after, its effect may begin.
 const slack = 300 * time.Millisecond
 
-// longest is the longest time between two successes that begins in a span.
+// longest returns the longest gap between two successes that begins in an interval.
 func longest(at []time.Duration, from, to time.Duration) (most time.Duration) {
 	first := sort.Search(len(at), func(i int) bool { return at[i] >= from-slack })
 	for i := first; i+1 < len(at) && at[i] <= to+slack; i++ {

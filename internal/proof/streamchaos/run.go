@@ -107,9 +107,9 @@ func (c *chaos) load(ctx context.Context) error {
 		defer close(read)
 		c.r.run(reading)
 	}()
-	telling, endTelling := context.WithCancel(ctx)
-	defer endTelling()
-	go c.tell(telling)
+	progressCtx, stopProgress := context.WithCancel(ctx)
+	defer stopProgress()
+	go c.logProgress(progressCtx)
 	err := c.faults(ctx)
 	close(stop)
 	select {
@@ -137,7 +137,7 @@ func (c *chaos) stacks() error {
 
 // faults waits for all streams to accept appends, runs the plan, heals, and waits again.
 func (c *chaos) faults(ctx context.Context) error {
-	dead, err := c.within(ctx, c.lives)
+	dead, err := c.within(ctx, c.waitLive)
 	if err = errors.Join(err, dead); err != nil {
 		return fmt.Errorf("before any fault: %w", err)
 	}
@@ -145,11 +145,11 @@ func (c *chaos) faults(ctx context.Context) error {
 	if _, err := c.within(ctx, c.w.heal); err != nil {
 		return err
 	}
-	c.dead, err = c.within(ctx, c.lives)
+	c.dead, err = c.within(ctx, c.waitLive)
 	return err
 }
 
-func (c *chaos) lives(ctx context.Context) error { return c.l.lives(ctx) }
+func (c *chaos) waitLive(ctx context.Context) error { return c.l.waitLive(ctx) }
 
 // within runs a step under the Settle timeout. The first result is its failure, and the second the cancellation of the run.
 func (c *chaos) within(ctx context.Context, f func(context.Context) error) (failed, ended error) {
@@ -180,8 +180,8 @@ func (c *chaos) caughtUp(ctx context.Context) error {
 	return nil
 }
 
-// tell reports progress until ctx is done.
-func (c *chaos) tell(ctx context.Context) {
+// logProgress reports progress until ctx is done.
+func (c *chaos) logProgress(ctx context.Context) {
 	for c.o.Progress != nil && sleep(ctx, c.o.Every) {
 		n, last := c.s.count()
 		c.o.Progress(Progress{Since: c.since(), Calls: c.l.progress(), Faults: n, Last: last})

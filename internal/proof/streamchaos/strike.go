@@ -52,14 +52,14 @@ func (s *striker) note(f fault) {
 	s.last = f.String()
 }
 
-// count is how many faults have ended, and the newest one.
+// count returns how many faults have ended, and the newest one.
 func (s *striker) count() (n int, last string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.done), s.last
 }
 
-// sleep is false when ctx ends first.
+// sleep returns false if ctx is done first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -119,7 +119,7 @@ func (s *striker) strike(ctx context.Context, f fault) {
 	}
 }
 
-// proxies are those that a fault is of: all connections of a node to the nats-servers, or those of its clients.
+// proxies returns the proxies that a fault affects: a node's connections to the nats-servers, or those of its clients.
 func (s *striker) proxies(f fault) []*proxy {
 	if f.Front {
 		return []*proxy{s.w.fronts[f.Target]}
@@ -169,7 +169,7 @@ type request func(subject string, data []byte, timeout time.Duration) (*nats.Msg
 // stepDown requests a step-down, which has no effect without a leader.
 func (s *striker) stepDown(ask request, subject string) { _, _ = ask(subject, nil, 2*time.Second) }
 
-// leader is the nats-server that leads a stream, or another one.
+// leader returns the nats-server that leads a stream, or another one.
 func (s *striker) leader(stream, other int) int {
 	m, err := s.w.nc.Request("$JS.API.STREAM.INFO."+s.streams[stream], nil, time.Second)
 	if err != nil {

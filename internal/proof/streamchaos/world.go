@@ -92,7 +92,7 @@ func (w *world) wire(o Options) error {
 	return errors.Join(errs...)
 }
 
-// define says what the processes are.
+// define configures the processes.
 func (w *world) define() {
 	ended := func(err error) {
 		w.mu.Lock()
@@ -113,7 +113,7 @@ func (w *world) define() {
 
 func natsName(i int) string { return fmt.Sprint("nats-", i) }
 
-// between are the proxies between a nats-server and the others.
+// between returns the proxies between a nats-server and the others.
 func (w *world) between(i int) (all []*proxy) {
 	for j := range size {
 		if j != i {
@@ -123,7 +123,7 @@ func (w *world) between(i int) (all []*proxy) {
 	return all
 }
 
-// natsRole writes the configuration of a nats-server. A port for routes that somebody has taken meanwhile is chosen anew.
+// natsRole writes the configuration of a nats-server. If its route port has been taken, it picks another.
 func (w *world) natsRole(i int) (role, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -226,7 +226,7 @@ func (w *world) heal(ctx context.Context) error {
 	})
 }
 
-// ended are the processes that ended by themselves.
+// ended returns an error for each process that exited by itself.
 func (w *world) ended() []error {
 	w.mu.Lock()
 	defer w.mu.Unlock()

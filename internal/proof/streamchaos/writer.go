@@ -133,7 +133,7 @@ func (w *writer) fence() {
 	}
 }
 
-// install is one fence; true if it was acknowledged.
+// install installs a fence, and reports whether it was acknowledged.
 func (w *writer) install(token string) bool {
 	o := w.begin(verbFence)
 	o.token = token
@@ -164,7 +164,7 @@ func (w *writer) ask() {
 	w.end(o, err)
 }
 
-// batch is a new append with its records. next is what a match asks for.
+// batch returns a new append and its records. A conditional one expects next.
 func (w *writer) batch(next uint64) (*op, []client.Record) {
 	o := w.begin(verbAppend)
 	o.records = 1 + w.r.IntN(maxBatch)
@@ -197,7 +197,7 @@ func (w *writer) append() {
 }
 
 const (
-	// inFlight bounds the batches of a session without an answer, and sessionOps how many it has in its life.
+	// inFlight limits a session's unacknowledged batches, and sessionOps its total.
 	inFlight   = 24
 	sessionOps = 200
 	// closeLimit bounds the end of a session, whose last batches may have to be sent again and again.

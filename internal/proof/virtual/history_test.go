@@ -29,7 +29,7 @@ type history struct {
 	keeps   int  // messages of a key
 	evicts  bool // values age out
 	purges  bool // delete markers were purged
-	markers bool // the server writes messages of its own, at revisions that nobody was told
+	markers bool // the server writes messages of its own, at revisions that no writer sees
 }
 
 func newHistory(keeps int) *history {
@@ -50,7 +50,7 @@ func (h *history) at(rev uint64) (written, bool) {
 	return h.all[i], true
 }
 
-// supersededBy is the revision of a later write of the same key; 0 is none.
+// supersededBy returns the revision of a later write of the same key, or 0.
 func (h *history) supersededBy(w written) uint64 {
 	if l := h.latest[w.key]; l > w.rev {
 		return l
@@ -60,8 +60,8 @@ func (h *history) supersededBy(w written) uint64 {
 
 func (h *history) mayVanish(w written) bool { return h.evicts || w.delete && h.purges }
 
-// tells checks one update against what was written at its revision.
-func (h *history) tells(u *kv.Update) error {
+// checkUpdate checks one update against what was written at its revision.
+func (h *history) checkUpdate(u *kv.Update) error {
 	rev := u.Version.Seq()
 	w, ok := h.at(rev)
 	if !ok {

@@ -19,7 +19,7 @@ import (
 
 var events = nova.Addr{Namespace: "demo", Stream: "events"}
 
-// streamNode is a node of the stream plane, whose end the test waits for.
+// streamNode starts a stream node. The test waits for it to stop.
 func streamNode(t *testing.T, h *host, seed uint64) (*plane.Node, func()) {
 	t.Helper()
 	nc, err := nats.Connect("nats://127.0.0.1:4222", nats.ReconnectBufSize(-1),
@@ -63,7 +63,7 @@ func TestAFenceOutlastsTime(t *testing.T) {
 		_, err = s(b).Fence(bounded(t), "t")
 		must(t, err)
 		next := uint64(0)
-		stands := func(when string, nodes ...*plane.Node) {
+		check := func(when string, nodes ...*plane.Node) {
 			t.Helper()
 			for _, n := range nodes {
 				for _, token := range []string{"", "old", "other"} {
@@ -82,20 +82,20 @@ func TestAFenceOutlastsTime(t *testing.T) {
 				next++
 			}
 		}
-		stands("at first", a, b)
+		check("at first", a, b)
 		for range 12 {
 			time.Sleep(5 * time.Minute)
-			stands("later", a, b)
+			check("later", a, b)
 		}
 		time.Sleep(time.Hour) // nobody asks anything
 		first, _, err := reader.Bounds(bounded(t), s(a).Log())
 		if err != nil || first.SeqNum < next-2 {
 			t.Fatalf("retention leaves the records from %d on, and the tail is %d: %v", first.SeqNum, next, err)
 		}
-		stands("after retention", a, b)
+		check("after retention", a, b)
 		_, err = s(b).Trim(bounded(t), next)
 		must(t, err)
-		stands("after a trim", a, b)
+		check("after a trim", a, b)
 		if err := idle.Err(); nova.As(err, nova.CodeFenced) == nil {
 			t.Errorf("a session of before: %v", err)
 		}
@@ -105,9 +105,9 @@ func TestAFenceOutlastsTime(t *testing.T) {
 		h.stop()
 		h.start(t)
 		c, endC := streamNode(t, h, 3)
-		stands("after every end", c)
+		check("after every end", c)
 		time.Sleep(time.Hour)
-		stands("an hour after that", c)
+		check("an hour after that", c)
 		if st, err := s(c).ReadState(bounded(t)); err != nil || st.Token != "t" {
 			t.Errorf("%+v, %v", st, err)
 		}

@@ -56,9 +56,9 @@ func (r *reading) reaches(t *testing.T, rev uint64) error {
 	}
 }
 
-// TestSupersessionAfterQuietIsNoExpiry: on a bucket whose values only age out, what a watch has is known to have been the
-// last as long as somebody looked, and not just when it was written. A burst over one key that the watch gets late expires
-// nothing then: neither the first one of a new bucket, nor one after a quiet of more than half of the age.
+// TestSupersessionAfterQuietIsNoExpiry: on a bucket whose values only age out, the cursor's age counts from the last probe that found
+// it at the head, not from its write. So a burst on one key that the watch receives late does not expire it, whether the bucket is new
+// or was quiet for more than half the age limit.
 func TestSupersessionAfterQuietIsNoExpiry(t *testing.T) {
 	for _, c := range []struct {
 		name          string
@@ -99,7 +99,7 @@ func TestSupersessionAfterQuietIsNoExpiry(t *testing.T) {
 				for i := range 10 {
 					last = put(i)
 				}
-				reader.line.mend()
+				reader.line.restore()
 				if err := r.reaches(t, last); err != nil {
 					t.Error(err)
 				}
@@ -108,8 +108,8 @@ func TestSupersessionAfterQuietIsNoExpiry(t *testing.T) {
 	}
 }
 
-// TestQuietThenARestartIsNoExpiry: the watch is gone with the server, and its successor is told how long it had stood where it
-// did. A fleet that hears a burst late after a quiet would stop as one otherwise, with nobody's artifact ahead.
+// TestQuietThenARestartIsNoExpiry: a watch that ends with the server passes its watermark to the next one. Otherwise a fleet that
+// receives a burst late after a quiet period would stop entirely, with no artifact ahead.
 func TestQuietThenARestartIsNoExpiry(t *testing.T) {
 	for backend := range stores {
 		t.Run(backend, func(t *testing.T) {
@@ -129,7 +129,7 @@ func TestQuietThenARestartIsNoExpiry(t *testing.T) {
 				for range 10 {
 					s.write("hot", false)
 				}
-				s.steady.client.line.mend()
+				s.steady.client.line.restore()
 				s.caughtUp(s.steady)
 				if st := s.steady.f.Status(); st.Repair != nil {
 					t.Errorf("repaired: %+v", st.Repair)

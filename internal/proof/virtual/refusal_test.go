@@ -11,11 +11,10 @@ import (
 	"github.com/typedfold/fold/runtime/repair"
 )
 
-// refusal tells what is wrong with a node's end by err; nil is that it had to stop. The steady node never has to, and the
-// visitor only where values age out: when a start found an artifact, and by the time that the server was reached the log had
-// lost a write after it, be it to later ones of the same key. Then what it holds can't be told from what is missing, so it stops
-// and waits for a person with a newer artifact (docs/adr/0007-repairs-run-in-the-loop.md). All of this is judged by what was
-// written, not by what the fold says of the log.
+// refusal returns nil if the node had to stop with err. The steady node never has to, and the visitor only where values age out: it
+// found an artifact at its start, and before it reached the server the log lost a later write, even by supersession. It then can't
+// know what is missing, so it stops until an operator provides a newer artifact (docs/adr/0007-repairs-run-in-the-loop.md). The check
+// uses what was written, not what the fold reports.
 func (s *story) refusal(n *node, err error) error {
 	var e *repair.RestoreRefusedError
 	if n != s.visitor || !s.history.evicts || !errors.As(err, &e) {
@@ -87,9 +86,9 @@ func TestArtifactThatCameTooEarly(t *testing.T) {
 					s.visitor.client.line.cut()
 					s.start(s.visitor)
 					s.rewrite()
-					s.visitor.client.line.mend()
+					s.visitor.client.line.restore()
 					if c.refused > 0 {
-						s.stands(held)
+						s.checkStopped(held)
 					}
 					s.caughtUp(s.visitor)
 					if s.counts["refused"] != c.refused {
@@ -111,8 +110,8 @@ func (s *story) rewrite() {
 	}
 }
 
-// stands waits for the visitor to stop, and looks whether it serves what it held at a cursor.
-func (s *story) stands(held uint64) {
+// checkStopped waits for the visitor to stop, and checks that it still serves its rows at a cursor.
+func (s *story) checkStopped(held uint64) {
 	s.t.Helper()
 	select {
 	case <-s.visitor.f.Done():
@@ -123,7 +122,7 @@ func (s *story) stands(held uint64) {
 	must(s.t, err)
 	defer snap.Close()
 	if at := snap.Cursor().Revision(); at != held {
-		s.t.Errorf("the visitor stands at cursor %d, want %d", at, held)
+		s.t.Errorf("the visitor is at cursor %d, want %d", at, held)
 	}
 	rows := map[string]uint64{}
 	for row, err := range s.visitor.routes.At(snap).List(s.t.Context(), ft.RouteAll()) {

@@ -30,13 +30,13 @@ func bounded(t *testing.T) context.Context {
 
 // bubble runs a story in virtual time. The client pools timers for the whole process: those of one bubble end the process when
 // the next one meets them, so they are forgotten, also after a failure.
-func bubble(t *testing.T, tell func(t *testing.T)) {
+func bubble(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
 	defer func() {
 		runtime.GC()
 		runtime.GC()
 	}()
-	synctest.Test(t, tell)
+	synctest.Test(t, f)
 }
 
 func must(t *testing.T, err error) {
@@ -95,7 +95,7 @@ type line struct {
 	last   *wire
 }
 
-// cut breaks the connection, and lets none be made until it is mended.
+// cut breaks the connection, and blocks new ones until it is restored.
 func (l *line) cut() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -105,7 +105,7 @@ func (l *line) cut() {
 	}
 }
 
-func (l *line) mend() {
+func (l *line) restore() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.down = false

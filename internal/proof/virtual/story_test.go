@@ -30,7 +30,7 @@ import (
 // maxAge is how long an evicting bucket keeps a message, in virtual time.
 const maxAge = time.Hour
 
-// kinds of buckets that stories are told of.
+// kinds are the bucket configurations that stories run on.
 var kinds = map[string]struct {
 	cfg    natskv.BucketConfig
 	purges bool
@@ -39,7 +39,7 @@ var kinds = map[string]struct {
 	"sealed": {cfg: natskv.BucketConfig{Sealed: true}},
 	"purged": {cfg: natskv.BucketConfig{History: 3}, purges: true},
 	"ages":   {cfg: natskv.BucketConfig{MaxAge: maxAge}},
-	// With TTLs, supersession can't be told from eviction, so there is history enough for no head to move by it.
+	// With TTLs, supersession looks like eviction, so the history is long enough that it never moves a head.
 	"markers": {cfg: natskv.BucketConfig{MaxAge: maxAge, MarkerTTL: 10 * time.Minute, History: 64}},
 }
 
@@ -65,7 +65,7 @@ type node struct {
 	audits  atomic.Int64
 }
 
-// story is one bucket's life with two nodes: one that is always there and exports, and one that comes and goes.
+// story is a run of one bucket with two nodes: a steady one that exports, and a visitor that comes and goes.
 type story struct {
 	t       *testing.T
 	seed    uint64
@@ -241,8 +241,8 @@ func (s *story) compare(n *node, snap *fold.Snapshot, upTo uint64) {
 	}
 }
 
-// restart stops the server and starts it again on its files. All lines break first, and what the server has got is dealt with:
-// it sleeps with a lock held while it stops, and time stands still in a bubble while somebody waits for a lock.
+// restart restarts the server on its files. It first breaks all connections and lets the server drain, because the server sleeps with
+// a lock held while it stops, and a bubble's clock does not advance while a goroutine waits for a lock.
 func (s *story) restart() {
 	s.t.Helper()
 	lines := []*line{s.writer.line, s.steady.client.line, s.visitor.client.line}
@@ -254,7 +254,7 @@ func (s *story) restart() {
 	time.Sleep(time.Duration(s.r.Int64N(int64(20 * time.Second))))
 	s.host.start(s.t)
 	for _, l := range lines {
-		l.mend()
+		l.restore()
 	}
 	s.counts["restarts"]++
 	deadline := time.Now().Add(bound)
@@ -353,7 +353,7 @@ func (s *story) clear() {
 	s.host.stop()
 }
 
-func (s *story) tell() {
+func (s *story) play() {
 	s.set()
 	defer s.clear()
 	s.start(s.steady)
@@ -388,7 +388,7 @@ func (s *story) settled(n *node) {
 	}
 }
 
-// end lets everything settle, and holds both nodes and all that they were told against what was written.
+// end lets everything settle, and checks both nodes and all their events against what was written.
 func (s *story) end() {
 	s.t.Helper()
 	if s.visitor.f == nil {
@@ -456,7 +456,7 @@ func TestStories(t *testing.T) {
 	}
 }
 
-// seeds is how many stories are told of each kind on each store.
+// seeds returns how many stories run for each kind on each store.
 func seeds() int {
 	if n, err := strconv.Atoi(os.Getenv("VIRTUAL_STORIES")); err == nil && n > 0 {
 		return n
@@ -464,7 +464,7 @@ func seeds() int {
 	return 1
 }
 
-// seedOf is the seed of the next story: VIRTUAL_SEED tells one again, as a failure printed it.
+// seedOf returns the next story's random seed. VIRTUAL_SEED replays the one that a failure printed.
 func seedOf(t *testing.T) uint64 {
 	t.Helper()
 	text := os.Getenv("VIRTUAL_SEED")
@@ -481,6 +481,6 @@ func one(t *testing.T, kind, backend string, counts map[string]int) {
 	seed, dir := seedOf(t), t.TempDir()
 	bubble(t, func(t *testing.T) {
 		s := &story{t: t, seed: seed, r: rand.New(rand.NewPCG(seed, 0)), backend: backend, kind: kind, dir: dir, counts: counts}
-		s.tell()
+		s.play()
 	})
 }

@@ -103,7 +103,7 @@ func (s *session) check(h *history) error {
 			return fmt.Errorf("revision %d came after %d", rev, last)
 		}
 		last, got[rev] = rev, true
-		if err := h.tells(u); err != nil {
+		if err := h.checkUpdate(u); err != nil {
 			return err
 		}
 	}

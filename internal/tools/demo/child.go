@@ -75,7 +75,7 @@ func (c *child) send(m message) error {
 }
 
 func (c *child) progress(kind string) message {
-	// The store is asked: what is synced after the last apply, no apply tells.
+	// Ask the store, since no apply reports a sync that follows the last one.
 	applied := c.applied.Load()
 	durable := min(c.store.Durable().Revision(), applied)
 	return message{Type: kind, Applied: applied, Durable: durable, Updates: c.updates.Load(),
@@ -187,7 +187,7 @@ func (c *child) onApplied(a fold.Applied) {
 	c.durable.Store(a.Durable.Revision())
 }
 
-// report tells how far the fold is, until ctx ends or nobody listens.
+// report sends the fold's progress until ctx is done or the parent stops reading.
 func (c *child) report(ctx context.Context, stop func()) {
 	t := time.NewTicker(progressEvery)
 	defer t.Stop()

@@ -295,7 +295,7 @@ func (d *demo) finalState(ctx context.Context, p *process) (nodeResult, error) {
 func (d *demo) shutDownRouters(ctx context.Context) error {
 	d.pa.end()
 	d.pb.end()
-	_ = d.writer.finish() // on the way here its error has been told, or another one was first
+	_ = d.writer.finish() // its error, or an earlier one, was already reported
 	var errs []error
 	for _, p := range []*process{d.a.Load(), d.b.Load(), d.fresh.Load()} {
 		if p != nil && !p.killed() {
@@ -305,7 +305,7 @@ func (d *demo) shutDownRouters(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// state is one line on all of them.
+// state returns one line about all processes.
 func (d *demo) state() string {
 	head := d.writer.highest.Load()
 	line := "log " + count(head)

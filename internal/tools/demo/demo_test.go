@@ -37,7 +37,7 @@ func (b *buffer) String() string {
 	return b.text.String()
 }
 
-// small is a demo of a few seconds.
+// small returns the arguments for a demo of a few seconds.
 func small(extra ...string) []string {
 	return append([]string{"--routes", "600", "--rate", "1000", "--before", "150", "--down", "250", "--after", "100"}, extra...)
 }
@@ -122,7 +122,7 @@ func TestDemoRefusesSizesThatShowNothing(t *testing.T) {
 	}
 }
 
-// good is a run in which everything held.
+// good returns the results of a successful run.
 func good() results {
 	node := nodeResult{Cursor: 900, Rows: 500, Digest: strings.Repeat("ab", 32), Served: 7}
 	return results{

@@ -66,15 +66,14 @@ type config struct {
 	json, verbose       bool
 }
 
-// inBatch is how many updates follow the request to stop in the middle of a batch, and during how many come while the
-// killed router starts.
+// inBatch returns how many updates follow the request to stop mid-batch, and during how many arrive while the killed router starts.
 func (c config) inBatch() int { return 1 + c.before/4 }
 func (c config) during() int  { return 1 + c.down/4 }
 
-// missed is the most that the killed router can have to catch up with: all but what it had on disk from the seeding.
+// missed returns the most updates that the killed router may have to catch up on: all since the seeding.
 func (c config) missed() int { return c.before + c.inBatch() + c.down + c.during() }
 
-// updates is how many there are in all, after the seeding.
+// updates returns the number of updates after the seeding.
 func (c config) updates() int { return c.missed() + c.after }
 
 func (c config) validate() error {

@@ -19,7 +19,7 @@ type process struct {
 	in   io.WriteCloser
 
 	mu      sync.Mutex
-	latest  message            // the last one that tells of progress
+	latest  message            // the last progress message
 	byType  map[string]message // the last one of each type
 	changed chan struct{}      // closed and replaced at each message
 	ended   bool
@@ -122,7 +122,7 @@ func (p *process) waitApplied(ctx context.Context, rev uint64) error {
 	return p.until(ctx, fmt.Sprintf("revision %d", rev), func() bool { return p.latest.Applied >= rev })
 }
 
-// last is the latest message of progress.
+// last returns the latest progress message.
 func (p *process) last() message {
 	p.mu.Lock()
 	defer p.mu.Unlock()

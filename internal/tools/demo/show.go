@@ -11,8 +11,8 @@ import (
 	"golang.org/x/term"
 )
 
-// show tells what happens: what was reached on stdout (on stderr when stdout is for JSON), and what is under way on
-// stderr, in place on a terminal, else as a line every two seconds.
+// show prints results to stdout (stderr if stdout is for JSON), and progress to stderr: in place on a terminal, otherwise as a line
+// every two seconds.
 type show struct {
 	said, progress io.Writer
 	width          int // of the terminal that progress is; 0 for none
@@ -25,7 +25,7 @@ type show struct {
 
 const (
 	redrawEvery = 100 * time.Millisecond
-	tellEvery   = 2 * time.Second
+	reportEvery = 2 * time.Second
 )
 
 func newShow(stdout, stderr io.Writer, json bool) *show {
@@ -33,7 +33,7 @@ func newShow(stdout, stderr io.Writer, json bool) *show {
 	if json {
 		s.said = stderr
 	}
-	every := tellEvery
+	every := reportEvery
 	if f, ok := stderr.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
 		s.width, every = 80, redrawEvery
 		if w, _, err := term.GetSize(int(f.Fd())); err == nil && w > 0 {
@@ -84,7 +84,7 @@ func (s *show) live(line func() string) {
 
 func (s *show) stopLive() { s.live(nil) }
 
-// say tells what was reached.
+// say prints a result.
 func (s *show) say(format string, args ...any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -98,7 +98,7 @@ func (s *show) close() {
 	s.clear()
 }
 
-// count is a number with commas between the thousands.
+// count formats n with thousands separators.
 func count[T int | int64 | uint64](n T) string {
 	digits := strconv.FormatUint(uint64(n), 10)
 	for i := len(digits) - 3; i > 0; i -= 3 {

@@ -62,7 +62,7 @@ func (w *writer) seed(ctx context.Context) error {
 	})
 }
 
-// grant allows n updates more, and never blocks as long as all grants are within what start was told.
+// grant allows n more updates. It never blocks while the grants add up to no more than the total passed to start.
 func (w *writer) grant(n int) {
 	w.granted += int64(n)
 	for range n {

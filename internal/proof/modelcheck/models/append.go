@@ -77,13 +77,13 @@ type apLink struct {
 	epoch uint8
 	at    apStanding
 	of    uint8
-	// proves are the requests that wait for it as a proof, by number, and apAsks for who asks what stands. early are those
-	// of them that came after it was sent.
+	// proves has a bit for each request that waits for this write as a proof, and apAsks for a state query. early holds those that arrived
+	// after it was sent.
 	proves, early uint8
 	again         bool // it was sent before
 }
 
-// apAsks is the bit of who asks what stands.
+// apAsks is the bit of a query for the stream's state.
 const apAsks = 1 << 7
 
 func (l apLink) after() apStanding { return apEntry{kind: l.kind, at: l.at}.after() }
@@ -100,7 +100,7 @@ const (
 
 type apNode struct {
 	phase apPhase
-	// troubled: it sends nothing until it has led anew. In the phases before apLeads: it leads anew.
+	// troubled: it sends nothing until it has recovered. In the phases before apLeads: it is recovering.
 	troubled bool
 	epoch    uint8
 	control  uint8 // the sequence that the control entry has
@@ -131,7 +131,7 @@ type apAnswer uint8
 const (
 	apNone     apAnswer = iota
 	apAdmitted          // and not answered
-	apAwaits            // the proof that it is fenced out, or what stands
+	apAwaits            // the proof that it is fenced out, or of the stream's state
 	apAcked
 	apNothingWritten
 	apIndefinite
@@ -209,7 +209,7 @@ type apWorld struct {
 	purges  uint8
 	batches []apBatch
 	fences  []uint8 // the tokens they install
-	// asks: a writer opens a session with a token, by asking what stands.
+	// asks: a writer opens a session with a token by querying the stream's state.
 	asks      bool
 	asksToken uint8
 	// oldServer: the log can't check the epoch.
@@ -387,7 +387,7 @@ var (
 	}
 )
 
-// apBetween and apRivals are where another node leads and writes before the first one leads anew.
+// In apBetween and apRivals another node leads and writes before the first one leads again.
 var (
 	apBetween = apWorld{
 		name: "append/between", window: 2, takes: 2, batches: []apBatch{{}, {matches: true}},

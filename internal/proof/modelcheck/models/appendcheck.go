@@ -26,7 +26,7 @@ const (
 	apLeadable  = "some node can lead and append again"
 )
 
-// has is where a batch or a fence lies in the log; 0 is nowhere.
+// has returns the log position of a batch or a fence, or 0.
 func (s *apState) has(kind apKind, of uint8) (seq uint8, times int) {
 	for i, e := range s.log[:s.n] {
 		if e.kind == kind && e.of == of {

@@ -54,7 +54,7 @@ func (m *apNode) admit(i uint8) {
 	m.cursor.next++
 }
 
-// prove has somebody wait for a write that is sent from now on.
+// prove makes a request wait for a write that is sent from now on.
 func (w *apWorld) prove(m *apNode, who uint8) {
 	if m.n > 0 && (m.links[m.n-1].reply == apUnsent || w.forge.proofsByOlder) {
 		l := &m.links[m.n-1]
@@ -92,7 +92,7 @@ func (w *apWorld) fence(s *apState, n, i uint8) bool {
 	return true
 }
 
-// ask has somebody ask what stands.
+// ask starts a query for the stream's state.
 func (w *apWorld) ask(s *apState, n uint8) bool {
 	m := &s.nodes[n]
 	if !w.asks || m.phase != apLeads || s.asked.answer != apNone || m.n == apLinks {
@@ -100,14 +100,14 @@ func (w *apWorld) ask(s *apState, n uint8) bool {
 	}
 	s.asked.answer, s.asked.seen = apAwaits, 1<<s.force().token
 	if w.forge.standsAtOnce {
-		w.stands(s, n)
+		w.answerState(s, n)
 		return true
 	}
 	w.prove(m, apAsks)
 	return true
 }
 
-// settle gives the links of a node that leads anew their fates, by a log that ended at seq.
+// settle decides the fates of a recovering leader's links, given a log that ended at seq.
 func (w *apWorld) settle(s *apState, n, seq uint8) bool {
 	m := &s.nodes[n]
 	unled := w.forge.settlesUnled && m.phase == apLeads && m.troubled && m.answered()
@@ -166,7 +166,7 @@ func (w *apWorld) again(m *apNode) {
 	}
 }
 
-// fates are those of a node's links, of which the first stored ones are in the log. Not ok: another read is needed.
+// fates returns the fates of a node's links, of which the first stored are in the log, or false if another read is needed.
 func (w *apWorld) fates(s *apState, m *apNode, seq uint8) (fates [apLinks]protocol.FrameFate, stored int, ok bool) {
 	for i := int(m.n) - 1; i >= 0; i-- {
 		l := m.links[i]
@@ -191,7 +191,7 @@ func (w *apWorld) fates(s *apState, m *apNode, seq uint8) (fates [apLinks]protoc
 	return fates, stored, true
 }
 
-// fate is what the kernel makes of a link and a read of its place. Not readable: the read is of an older log.
+// fate returns the kernel's verdict on a link, given a read of its position. readable is false if the read is stale.
 func (w *apWorld) fate(s *apState, m *apNode, l apLink, seq uint8) (fate protocol.FrameFate, readable bool) {
 	f := protocol.PendingFrame{
 		Reply: map[apReply]protocol.FrameReply{apUnknown: protocol.FrameUnknown, apStored: protocol.FrameStored, apRefused: protocol.FrameRefused}[l.reply],

@@ -7,7 +7,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// newest is the sequence of the newest frame of a log that ends at seq.
+// newest returns the sequence of the newest frame of a log that ends at seq.
 func (s *apState) newest(seq uint8) uint8 {
 	for seq > 0 && !s.log[seq-1].kind.isFrame() {
 		seq--
@@ -15,7 +15,7 @@ func (s *apState) newest(seq uint8) uint8 {
 	return seq
 }
 
-// control is the sequence of the newest control entry. A renewal lies on another subject.
+// control returns the sequence of the newest control entry. Renewals use another subject.
 func (w *apWorld) control(s *apState) uint8 {
 	seq := s.n
 	for seq > 0 && s.log[seq-1].kind != apControl && !(w.forge.renewsControl && s.log[seq-1].kind == apRenewal) {
@@ -24,7 +24,7 @@ func (w *apWorld) control(s *apState) uint8 {
 	return seq
 }
 
-// force is what stands in the log.
+// force returns the state at the end of the log.
 func (s *apState) force() apStanding { return s.log[s.newest(s.n)-1].after() }
 
 func (s *apState) store(w *apWorld, e apEntry) bool {
@@ -39,7 +39,7 @@ func (s *apState) store(w *apWorld, e apEntry) bool {
 	return true
 }
 
-// noteForce notes for those who wait what stands now.
+// noteForce records the log's current state for the waiting requests.
 func (s *apState) noteForce(w *apWorld) {
 	now := s.force()
 	for i, b := range w.batches {
@@ -117,7 +117,7 @@ func (w *apWorld) deliver(s *apState, i uint8) bool {
 	return true
 }
 
-// waits is the link that waits for the message's answer.
+// waits returns the link that waits for the message's reply.
 func (s *apState) waits(m apMessage) *apLink {
 	owner := &s.nodes[m.node]
 	for i := range owner.links[:owner.n] {
@@ -238,7 +238,7 @@ func (w *apWorld) complete(s *apState, n uint8) {
 	if l.proves&apAsks != 0 {
 		s.asked.answer = apNothingWritten
 		if w.covers(l, apAsks) {
-			w.stands(s, n)
+			w.answerState(s, n)
 		}
 	}
 }
@@ -255,8 +255,8 @@ func (w *apWorld) covers(l apLink, who uint8) bool {
 	return protocol.ProofCovers(proof, requested)
 }
 
-// stands answers who asked, and opens the session if the token is the one that stands.
-func (w *apWorld) stands(s *apState, n uint8) {
+// answerState answers a state query, and opens the session if its token is installed.
+func (w *apWorld) answerState(s *apState, n uint8) {
 	m := &s.nodes[n]
 	s.asked.answer, s.asked.number = apAcked, m.commit.token
 	if m.commit.token == w.asksToken {
@@ -289,7 +289,7 @@ func (w *apWorld) abandon(s *apState, l apLink, indefinite bool) {
 	}
 }
 
-// end is a leader that gives up: another one leads, or the log can't be had.
+// end makes a leader give up, because another one leads or the log is unavailable.
 func (w *apWorld) end(s *apState, n uint8) bool {
 	m := &s.nodes[n]
 	if m.phase == apIdle || !m.troubled || !m.answered() {
@@ -302,7 +302,7 @@ func (w *apWorld) end(s *apState, n uint8) bool {
 	return true
 }
 
-// over is the end of a lead, and of its sessions.
+// over ends a node's leadership and its sessions.
 func (s *apState) over(n uint8) {
 	s.nodes[n] = apNode{}
 	if s.session.node == n {
@@ -310,7 +310,7 @@ func (s *apState) over(n uint8) {
 	}
 }
 
-// inFlight is how many frames may be unacknowledged.
+// inFlight returns how many frames may be unacknowledged.
 func (w *apWorld) inFlight() int {
 	if protocol.MayPipeline(protocol.LogAbilities{ChecksEpoch: !w.oldServer || w.forge.trustsServer, AtomicTakeover: true}) {
 		return int(w.window)
@@ -340,7 +340,7 @@ func (w *apWorld) flush(s *apState, n uint8) {
 	}
 }
 
-// tidy forgets answers that nobody waits for, and puts the network in an order, which means nothing.
+// tidy drops replies that nothing waits for, and sorts the network into a canonical order.
 func (s *apState) tidy() {
 	for i := range s.net {
 		m := &s.net[i]

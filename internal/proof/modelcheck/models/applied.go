@@ -17,13 +17,12 @@ import (
 
 type appliedState struct {
 	p process
-	// last is the log's last revision, pos what the watch has delivered, told what it has said of that, head where the log
-	// ended when it began.
+	// last is the log's last revision, pos what the watch has delivered, told what it has reported, head the log's end when it opened.
 	last, pos, told, head uint8
 	// The store, and what has been through hooks at any time.
 	contents, hooked revs
 	cursor           uint8
-	// reported is the cursor that was told last.
+	// reported is the last reported cursor.
 	reported uint8
 	// What may still happen.
 	unknowns, faults, crashes, shutdowns uint8
@@ -120,7 +119,7 @@ func (s *appliedState) start(w *appliedWorld) {
 	s.p.start(w.cfg, resume, kv.PendingAudit{})
 }
 
-// durable is the cursor that the next process resumes after: the store's, or the one that was reported where there is none.
+// durable returns the cursor that the next process resumes after: the store's, or without a store the reported one.
 func (s *appliedState) durable(w *appliedWorld) uint8 {
 	if w.cfg.HasStore {
 		return s.cursor
@@ -128,7 +127,7 @@ func (s *appliedState) durable(w *appliedWorld) uint8 {
 	return s.reported
 }
 
-// held is what is applied for good.
+// held returns the revisions that are durably applied.
 func (s *appliedState) held(w *appliedWorld) revs {
 	if w.cfg.HasStore {
 		return s.contents
@@ -136,7 +135,7 @@ func (s *appliedState) held(w *appliedWorld) revs {
 	return s.hooked
 }
 
-// queued is what was received and is not committed.
+// queued returns the revisions that are received but not committed.
 func (s *appliedState) queued() (r revs) {
 	for _, q := range s.p.queue[:s.p.queued] {
 		r |= revsOf(q.changes())
@@ -189,7 +188,7 @@ func (w *appliedWorld) actions(s appliedState, out []appliedAct) []appliedAct {
 	return out
 }
 
-// deliveries are one or two updates, each with and without a version.
+// deliveries appends the deliveries of one or two updates, each with and without a version.
 func (w *appliedWorld) deliveries(s appliedState, out []appliedAct) []appliedAct {
 	most := min(s.last-s.pos, 2, uint8(s.p.receive.Max))
 	for n := uint8(1); n <= most; n++ {

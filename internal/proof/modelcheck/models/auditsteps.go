@@ -19,10 +19,10 @@ func (w *auditWorld) carry(s *auditState, effects []machine.Effect) {
 	for _, e := range effects {
 		switch e := e.(type) {
 		case machine.Audit:
-			s.mend = auditing{step: auditLook, owed: e.PendingAudit, cursor: e.Committed, rows: s.disk.rows}
+			s.repairer = auditing{step: auditLook, pendingAudit: e.PendingAudit, cursor: e.Committed, rows: s.disk.rows}
 		case machine.Repair:
-			audits := s.mend.step != auditIdle && !s.mend.repair
-			s.mend = auditing{step: auditLook, repair: true, end: e.End, owed: e.PendingAudit, cursor: e.Committed}
+			audits := s.repairer.step != auditIdle && !s.repairer.repair
+			s.repairer = auditing{step: auditLook, repair: true, end: e.End, pendingAudit: e.PendingAudit, cursor: e.Committed}
 			if audits {
 				w.step(s, machine.Audited{Err: errWatch})
 			}
@@ -75,7 +75,7 @@ func (w *auditWorld) apply(s *auditState) {
 		s.away = s.log.ages[c.rev()]
 	}
 	f := s.p.flush
-	s.disk.cursor, s.disk.owed, s.disk.known = f.Cursor, f.PendingAudit, s.known
+	s.disk.cursor, s.disk.pendingAudit, s.disk.known = f.Cursor, f.PendingAudit, s.known
 }
 
 func (w *auditWorld) sample(k *auditKnown, at auditRow) {
@@ -100,10 +100,10 @@ func (w *auditWorld) inside(s *auditState, verb auditVerb) {
 	case auditDue:
 		w.step(s, machine.TimerFired{Timer: machine.TimerAudit})
 	case auditGo:
-		w.mendOn(s, false)
+		w.stepRepair(s, false)
 	case auditGoShort:
 		s.shorts--
-		w.mendOn(s, true)
+		w.stepRepair(s, true)
 	}
 }
 
@@ -181,7 +181,7 @@ func (w *auditWorld) open(s *auditState) {
 		s.saw |= auditSawIdentityAudit
 	}
 	s.listed = 0
-	audits := s.mend.step != auditIdle && !s.mend.repair && !w.forge.auditsOn
+	audits := s.repairer.step != auditIdle && !s.repairer.repair && !w.forge.auditsOn
 	if w.step(s, in); audits { // it ends with its watch
 		w.audited(s, machine.Audited{Err: errWatch})
 	}
@@ -208,8 +208,8 @@ func (w *auditWorld) markers(away int64) protocol.MarkerSafety {
 
 func (s *auditState) base() uint8 { return max(s.watch.pos, s.watch.floor) }
 
-// owes is what a gap has the fold owe.
-func (w *auditWorld) owes(s *auditState, missing, aged bool) kv.AuditReason {
+// gapReasons returns the audit reasons for a gap.
+func (w *auditWorld) gapReasons(s *auditState, missing, aged bool) kv.AuditReason {
 	g := protocol.Gap{Missing: missing, Markers: w.markers(int64(s.away)*auditTickUnits + auditSoon), AgedOut: aged}
 	if w.forge.gap != nil {
 		w.forge.gap(&g)
@@ -238,7 +238,7 @@ func (w *auditWorld) deliver(s *auditState) {
 	m := s.log.written[rev]
 	seg := batchOf(changeOf(m.key(), rev, false)).received()
 	if seg.Evicted = m.kind() == msgAged; rev > s.watch.floor {
-		if seg.AuditReasons = w.owes(s, missing, seg.Evicted); missing && seg.AuditReasons == 0 {
+		if seg.AuditReasons = w.gapReasons(s, missing, seg.Evicted); missing && seg.AuditReasons == 0 {
 			s.saw |= auditSawStayed
 		}
 	} else if seg.Evicted {
@@ -253,7 +253,7 @@ func (w *auditWorld) progress(s *auditState) {
 	if missing && w.overrun(s) {
 		return
 	}
-	in := machine.Received{Batch: machine.Batch{Frontier: uint64(s.log.last), AuditReasons: w.owes(s, missing, false)}}
+	in := machine.Received{Batch: machine.Batch{Frontier: uint64(s.log.last), AuditReasons: w.gapReasons(s, missing, false)}}
 	s.watch.pos = s.log.last
 	w.step(s, in)
 }

@@ -24,7 +24,7 @@ type auditRows [rowKeys]auditRow
 
 func (l *simLog) row(rev uint8) auditRow { return auditRow{rev, l.written[rev].era()} }
 
-// means is what the writer of a message meant: a value, a delete, or nothing.
+// means returns what a message's writer intended: a value, a delete, or neither.
 func (w *auditWorld) means(k msgKind) (value, deletes bool) {
 	switch k {
 	case msgPut:
@@ -37,7 +37,7 @@ func (w *auditWorld) means(k msgKind) (value, deletes bool) {
 	return false, true
 }
 
-// truth is every write minus every delete, of the log as it is now.
+// truth returns the result of every put and delete in the current log's history.
 func (w *auditWorld) truth(l *simLog) (t auditRows) {
 	for r := uint8(1); r <= l.last; r++ {
 		m := l.written[r]
@@ -51,7 +51,7 @@ func (w *auditWorld) truth(l *simLog) (t auditRows) {
 	return t
 }
 
-// decode is what the client makes of a message.
+// decode returns the event that the client derives from a message.
 func (w *auditWorld) decode(k msgKind) protocol.EventKind {
 	op, reason, empty, tombstone := protocol.KVOperationNone, protocol.MarkerNone, k != msgPut, w.emptyDeletes
 	switch k {
@@ -79,27 +79,27 @@ type auditKnown struct {
 }
 
 type auditDisk struct {
-	rows   auditRows
-	cursor kv.Cursor
-	owed   kv.PendingAudit
-	known  auditKnown
+	rows         auditRows
+	cursor       kv.Cursor
+	pendingAudit kv.PendingAudit
+	known        auditKnown
 }
 
 type auditWatch struct {
-	// pos is what it has handed out. A re-list owes nothing up to floor.
+	// pos is the last delivered revision. Gaps up to floor need no audit in a re-list.
 	pos, floor uint8
 	// dead: its log was taken from under it.
 	dead bool
 }
 
 type auditState struct {
-	log   simLog
-	p     process
-	disk  auditDisk
-	known auditKnown // of the process; what a repair makes of it waits in takes
-	takes auditKnown
-	watch auditWatch
-	mend  auditing
+	log      simLog
+	p        process
+	disk     auditDisk
+	known    auditKnown // of the process; what a repair makes of it waits in takes
+	takes    auditKnown
+	watch    auditWatch
+	repairer auditing
 	// listed is where the listing of the last repair began, relist: a re-list is to be opened.
 	listed uint8
 	relist bool
@@ -141,7 +141,7 @@ type auditWorld struct {
 	rules  protocol.MarkerRules
 	bounds auditState // how much may happen
 	adopts bool
-	// uncounted: the log does not say how many keys it has, and each key stands for eleven.
+	// uncounted: the log does not report its number of keys, and each key counts as eleven.
 	uncounted    bool
 	emptyDeletes bool
 	// young: the fold has not run for long, and remembers no message but the last.
@@ -157,16 +157,16 @@ type auditForge struct {
 	same    func(*protocol.LogSeen)
 	markers func(r *protocol.MarkerRules, away *int64)
 	gap     func(*protocol.Gap)
-	plan    func(owed *bool)
+	plan    func(pendingAudit *bool)
 	truth   func(*protocol.Truth)
 	listing func(*protocol.Listing)
 	key     func(*protocol.AuditSeen)
 	suspect func(value *bool, last, applied *uint64)
-	brake   func(deletes, rows *uint64)
+	confirm func(deletes, rows *uint64)
 	audited func(*machine.Audited)
 	repair  func(*protocol.PlanInput)
 
-	owedLost, knownLost, identityFree, earlyRows, noExpect, adoptKeepsKnown, relistFree, auditsOn bool
+	auditLost, knownLost, identityFree, earlyRows, noExpect, adoptKeepsKnown, relistFree, auditsOn bool
 }
 
 type auditVerb uint8
@@ -258,17 +258,17 @@ func (w *auditWorld) actions(s auditState, out []auditAct) []auditAct {
 	add(receiving && open && l.after(s.watch.pos) == 0 && l.last > s.watch.pos, auditProgress)
 	add(receiving && !open, auditEnd)
 	add(s.p.has(askedTimer(machine.TimerAudit)), auditDue)
-	add(s.mend.step != auditIdle && w.canGo(&s), auditGo)
-	add(s.shorts > 0 && s.writes == 0 && s.purges == 0 && w.info(l) == s.mend.before && (s.mend.step == auditListA || s.mend.step == auditListB), auditGoShort)
+	add(s.repairer.step != auditIdle && w.canGo(&s), auditGo)
+	add(s.shorts > 0 && s.writes == 0 && s.purges == 0 && w.info(l) == s.repairer.before && (s.repairer.step == auditListA || s.repairer.step == auditListB), auditGoShort)
 	return out
 }
 
-// mayRewind: not while the fold, past a gap, waits for what closed it. That may be taken back with the log's end, and a
-// message that it superseded come back, which the fold was never given and that is below its cursor. Nor between
-// a repair's listing and the re-list after it. Nothing tells of either.
+// mayRewind is false while the fold, past a gap, waits for the message that closed it. A rewind could remove that message and bring
+// back one that it superseded, below the fold's cursor and never delivered. It is also false between a repair's listing and the
+// following re-list. Neither case is detectable.
 func (w *auditWorld) mayRewind(s *auditState) bool {
 	cursor := s.disk.cursor.Revision()
-	if s.p.up() && (s.mend.repair || s.p.has(askedOpen) && s.p.opening.Relist) {
+	if s.p.up() && (s.repairer.repair || s.p.has(askedOpen) && s.p.opening.Relist) {
 		return false
 	}
 	if !s.same || cursor > uint64(s.log.last) {
@@ -320,30 +320,30 @@ func (w *auditWorld) next(s auditState, a auditAct) (auditState, bool) {
 }
 
 func (w *auditWorld) start(s *auditState) {
-	owed := s.disk.owed
-	if w.forge.owedLost {
-		owed = kv.PendingAudit{}
+	pendingAudit := s.disk.pendingAudit
+	if w.forge.auditLost {
+		pendingAudit = kv.PendingAudit{}
 	}
 	if s.known = s.disk.known; w.forge.knownLost {
 		s.known = auditKnown{}
 	}
-	w.carry(s, s.p.start(w.machine(), s.disk.cursor, owed))
+	w.carry(s, s.p.start(w.machine(), s.disk.cursor, pendingAudit))
 }
 
 // gone forgets what a process had in memory.
 func (s *auditState) gone() {
-	s.known, s.takes, s.watch, s.mend, s.listed, s.relist = auditKnown{}, auditKnown{}, auditWatch{}, auditing{}, 0, false
+	s.known, s.takes, s.watch, s.repairer, s.listed, s.relist = auditKnown{}, auditKnown{}, auditWatch{}, auditing{}, 0, false
 }
 
 func (s auditState) appendState(out []byte) []byte {
 	out = appendRows(s.log.appendState(out), s.disk.rows)
-	out = append(out, byte(s.disk.cursor.Revision()), byte(s.disk.owed.Why), byte(s.disk.owed.At), flags(s.disk.cursor.SeenEvicting, s.relist, s.same, s.watch.dead))
+	out = append(out, byte(s.disk.cursor.Revision()), byte(s.disk.pendingAudit.Why), byte(s.disk.pendingAudit.At), flags(s.disk.cursor.SeenEvicting, s.relist, s.same, s.watch.dead))
 	for _, k := range []*auditKnown{&s.disk.known, &s.known, &s.takes} {
 		out = append(out, k.created, k.samples[0].rev|k.samples[0].era<<4, k.samples[1].rev|k.samples[1].era<<4)
 	}
 	out = append(out, s.watch.pos, s.watch.floor, s.listed, s.away, s.rewinds, s.recreates, s.cuts, s.crashes, s.purges, s.ageOuts, s.ticks, s.shorts, s.writes,
 		byte(s.saw), byte(s.saw>>8))
-	return s.p.appendState(s.mend.appendState(out))
+	return s.p.appendState(s.repairer.appendState(out))
 }
 
 func appendRows(out []byte, rows auditRows) []byte {
@@ -354,8 +354,8 @@ func appendRows(out []byte, rows auditRows) []byte {
 }
 
 func (s auditState) String() string {
-	return fmt.Sprintf("%v, fold %v at %v owes %v, knows %v, watch at %d dead %v, %v, %v", s.log, s.disk.rows, s.disk.cursor, s.disk.owed,
-		s.known, s.watch.pos, s.watch.dead, &s.p, s.mend)
+	return fmt.Sprintf("%v, fold %v at %v pending audit %v, knows %v, watch at %d dead %v, %v, %v", s.log, s.disk.rows, s.disk.cursor, s.disk.pendingAudit,
+		s.known, s.watch.pos, s.watch.dead, &s.p, s.repairer)
 }
 
 func (w *auditWorld) model(properties []modelcheck.Property[auditState]) modelcheck.Model[auditState, auditAct] {

@@ -49,7 +49,7 @@ type fcMessage struct {
 	kind fcKind
 	wait bool // its request waits for the answer
 	sent bool // on its way to the log
-	// in is the entry that it became, and one; told is its answer.
+	// in is the index of its entry plus one; told is its reply.
 	in     uint8
 	told   fcTold
 	slot   uint8 // and one
@@ -72,19 +72,19 @@ const (
 	fcOpen fcAnswer = iota
 	fcAcked
 	fcUnknown
-	fcFenced    // told that it is fenced out
-	fcAbsent    // told that there is no fence
-	fcUnwritten // told that nothing was written, and no more
+	fcFenced    // the reply: fenced out
+	fcAbsent    // the reply: no fence
+	fcUnwritten // the reply: only that nothing was written
 	fcSame      // a Fence that changed nothing
 )
 
 type fcRequest struct {
-	began  bool
-	answer fcAnswer
-	seen   uint8 // the record that it read, and one; 0 is none
-	told   uint8 // the token that it was told
-	stood  uint8 // the tokens that stood since it came, by bit
-	tries  uint8
+	began     bool
+	answer    fcAnswer
+	seen      uint8 // the record that it read, and one; 0 is none
+	told      uint8 // the token in its reply
+	installed uint8 // the tokens installed since it arrived, by bit
+	tries     uint8
 }
 
 // fcSaw are things that the last action has shown.
@@ -93,7 +93,7 @@ type fcSaw uint8
 const (
 	fcSawLate     fcSaw = 1 << iota // a message of a replaced token is refused
 	fcSawBusy                       // one is refused only since another one is proposed
-	fcSawOldRead                    // a read of an older log shows another token than stands
+	fcSawOldRead                    // a stale read shows a token that is no longer installed
 	fcSawDisprove                   // a proof is refused
 	fcSawAdopt                      // a writer goes on under a record that was written anew
 	fcSawDropped                    // a proposed message is discarded
@@ -177,8 +177,8 @@ func (w *fcWorld) actions(s fcState, out []fcAction) []fcAction {
 	return out
 }
 
-// standing is the newest record among the first n entries that writes the key, and one; 0 is none. With gone, those that
-// the log has lost count too.
+// standing returns the index plus one of the key's newest record among the first n entries, or 0. With gone, records that the log has
+// lost count too.
 func (s *fcState) standing(n, slot uint8, gone bool) uint8 {
 	for i := n; i > 0; i-- {
 		if e := s.log[i-1]; e.kind == fcRecord && e.keys&(1<<slot) != 0 {
@@ -191,7 +191,7 @@ func (s *fcState) standing(n, slot uint8, gone bool) uint8 {
 	return 0
 }
 
-// token is the one that is installed among the first n entries.
+// token returns the token that is installed after the first n entries.
 func (s *fcState) token(n uint8) uint8 {
 	if at := s.standing(n, 0, true); at > 0 {
 		return s.log[at-1].token
@@ -247,7 +247,7 @@ func (w *fcWorld) next(s fcState, a fcAction) (fcState, bool) {
 	}
 	for r := range s.req {
 		if q := &s.req[r]; ok && q.began && q.answer == fcOpen {
-			q.stood |= 1 << s.token(s.applied)
+			q.installed |= 1 << s.token(s.applied)
 		}
 	}
 	s.tidy()
@@ -413,7 +413,7 @@ func (w *fcWorld) deliver(s *fcState, r uint8) bool {
 	return true
 }
 
-// passes is the log's check of a key.
+// passes reports whether a key passes the log's sequence check.
 func (w *fcWorld) passes(s *fcState, slot, expect uint8) bool {
 	if w.forge.wildcard {
 		return s.standing(s.applied, slot, false) == expect
@@ -460,7 +460,7 @@ func (w *fcWorld) receive(s *fcState, r uint8) bool {
 	return true
 }
 
-// settles is what the answer to a proof proves.
+// settles reports whether the reply to a proof decides the request.
 func (w *fcWorld) settles(q *fcRequest, m fcMessage) bool {
 	seen := protocol.FenceSeen{Present: q.seen > 0, Readable: q.seen > 0, Revision: fcRevision(q.seen)}
 	proof := protocol.FenceProof{Stored: m.told == fcStored, Expected: seen.Revision}

@@ -18,7 +18,7 @@ const (
 	fcNoFence  = "a missing fence is reported only after a read that found none"
 )
 
-// wrote is where the log has a request's message; 0 is nowhere. What is only proposed counts.
+// wrote returns the log position of a request's message, or 0. Uncommitted proposals count.
 func (s *fcState) wrote(kind fcKind, r uint8) (at uint8) {
 	for i, e := range s.log[:s.n] {
 		if e.kind == kind && e.of == r {
@@ -59,13 +59,13 @@ func (w *fcWorld) properties() []modelcheck.Property[fcState] {
 	all := []modelcheck.Property[fcState]{
 		modelcheck.Always(fcTokens, w.tokensHold),
 		every(fcTrue, func(_ *fcState, _ uint8, q fcRequest, ask fcAsk) bool {
-			return q.answer != fcFenced || q.stood&^(1<<ask.token) != 0
+			return q.answer != fcFenced || q.installed&^(1<<ask.token) != 0
 		}),
 		every(fcToldTrue, func(_ *fcState, _ uint8, q fcRequest, _ fcAsk) bool {
-			return q.answer != fcFenced || q.stood&(1<<q.told) != 0
+			return q.answer != fcFenced || q.installed&(1<<q.told) != 0
 		}),
 		every(fcSameTrue, func(_ *fcState, _ uint8, q fcRequest, ask fcAsk) bool {
-			return q.answer != fcSame || q.stood&(1<<ask.token) != 0
+			return q.answer != fcSame || q.installed&(1<<ask.token) != 0
 		}),
 		every(fcNever, func(s *fcState, r uint8, q fcRequest, ask fcAsk) bool {
 			refused := q.answer == fcUnwritten || q.answer == fcFenced || q.answer == fcAbsent || q.answer == fcSame
@@ -106,7 +106,7 @@ func fcEncode(s fcState, out []byte) []byte {
 	}
 	for i := range s.net {
 		m, q := &s.net[i], &s.req[i]
-		out = append(out, asUint8(q.began)|byte(q.answer)<<1|q.tries<<4, q.seen|q.told<<4, q.stood)
+		out = append(out, asUint8(q.began)|byte(q.answer)<<1|q.tries<<4, q.seen|q.told<<4, q.installed)
 		if out = append(out, byte(m.kind)); m.kind != fcNothing {
 			out = append(out, asUint8(m.wait)|asUint8(m.sent)<<1|byte(m.told)<<2|m.slot<<4|m.token<<6, m.in|m.expect<<4, m.last)
 		}

@@ -31,18 +31,18 @@ type fleetNode struct {
 	rows   rows
 	cursor uint8
 	// base is what the watch goes on after, relist what it has to deliver of a re-list before.
-	base       uint8
-	relist     revs
-	evicts     bool // retention could take values when the watch began
-	memo, owed bool
-	restored   bool
+	base               uint8
+	relist             revs
+	evicts             bool // retention could take values when the watch began
+	memo, pendingAudit bool
+	restored           bool
 }
 
 // fleetArtifact is what a node exported; without a cursor it is none.
 type fleetArtifact struct {
-	rows                 rows
-	cursor               uint8
-	memo, owed, restored bool
+	rows                         rows
+	cursor                       uint8
+	memo, pendingAudit, restored bool
 }
 
 type fleetState struct {
@@ -63,7 +63,7 @@ type fleetWorld struct {
 	// synced and fresh are how many nodes begin with the log, and how many may come later.
 	synced, fresh int
 	evicts        bool
-	// ends: retention may be turned off. tears: a cursor may be lost. restores: repairs may be told not to re-list.
+	// ends: retention may be turned off. tears: a cursor may be lost. restores: repairs may be configured not to re-list.
 	ends, tears, restores bool
 	forge                 fleetForge
 }
@@ -97,7 +97,7 @@ const (
 	fleetStart
 	fleetBootstrap
 	fleetRepair
-	fleetRestore // a repair that is told not to re-list
+	fleetRestore // a repair that is configured not to re-list
 	fleetPublish
 	fleetVerbs
 )
@@ -150,7 +150,7 @@ func (w *fleetWorld) next(s fleetState, a fleetAction) (fleetState, bool) {
 			return s, false
 		}
 		s.torn = true
-		*n = fleetNode{phase: fleetDown, rows: n.rows, owed: n.owed}
+		*n = fleetNode{phase: fleetDown, rows: n.rows, pendingAudit: n.pendingAudit}
 	case fleetStart:
 		if n.phase != fleetDown || n.cursor == 0 || !w.windowOK(&s, n.cursor) {
 			return s, false
@@ -169,7 +169,7 @@ func (w *fleetWorld) next(s fleetState, a fleetAction) (fleetState, bool) {
 	return s, ok
 }
 
-// outside is what happens to the log.
+// outside applies an external event to the log.
 func (w *fleetWorld) outside(s fleetState, v fleetVerb) (fleetState, bool) {
 	first := s.log.after(0)
 	switch v {
@@ -181,8 +181,8 @@ func (w *fleetWorld) outside(s fleetState, v fleetVerb) (fleetState, bool) {
 		s.log.write(m)
 		return s, true
 	case fleetEnd:
-		// What follows the log has read what retention takes, while it did, and nothing older is left. Without that, nobody
-		// could tell.
+		// Every follower has read the retention settings while they evicted, and nothing older is left. Otherwise the eviction would be
+		// undetectable.
 		unread := slices.ContainsFunc(s.nodes[:], func(n fleetNode) bool { return n.phase == fleetDown }) ||
 			slices.ContainsFunc(s.artifacts[:], func(a fleetArtifact) bool { return a.cursor != 0 && !a.memo })
 		if !w.ends || !s.log.evicts || s.log.first() <= 1 || unread {
@@ -265,14 +265,14 @@ func (n *fleetNode) take(s *fleetState, rev uint8) {
 	n.cursor = max(n.cursor, rev)
 }
 
-// whole settles what a re-list owes where retention has taken nothing by now.
+// whole clears a re-list's pending audit if retention has evicted nothing yet.
 func (w *fleetWorld) whole(s *fleetState, n *fleetNode) {
-	if n.owed && !n.memo && protocol.ListingTruth(s.log.retention(), false) == protocol.TruthYes {
-		n.owed = false
+	if n.pendingAudit && !n.memo && protocol.ListingTruth(s.log.retention(), false) == protocol.TruthYes {
+		n.pendingAudit = false
 	}
 }
 
-// repair is one of a node that has no cursor, or whose cursor has expired; ok is false where it is refused.
+// repair repairs a node whose cursor is missing or expired. It returns false if the repair is refused.
 func (w *fleetWorld) repair(s *fleetState, n *fleetNode, mode protocol.RepairMode) (ok bool) {
 	if n.phase == fleetLive || n.cursor != 0 && w.windowOK(s, n.cursor) || n.phase == fleetOff && s.ended {
 		return false
@@ -317,10 +317,10 @@ func (w *fleetWorld) repair(s *fleetState, n *fleetNode, mode protocol.RepairMod
 	return false
 }
 
-// beginRelist opens the watch that begins with every current value. Where retention can come in between, that is owed.
+// beginRelist opens a watch that starts with all current values. If retention can interfere, an audit is pending.
 func (n *fleetNode) beginRelist(s *fleetState) {
 	n.phase, n.base, n.relist, n.evicts = fleetLive, s.log.last, s.log.retained, s.log.evicts
-	n.owed = n.owed || s.log.evicts
+	n.pendingAudit = n.pendingAudit || s.log.evicts
 }
 
 // restore takes over an artifact; taken is false where it is no good.
@@ -350,7 +350,7 @@ func (w *fleetWorld) restore(s *fleetState, n *fleetNode, a fleetArtifact) (take
 			rows[k] = 0
 		}
 	}
-	*n = fleetNode{phase: fleetDown, rows: rows, cursor: a.cursor, memo: n.memo || a.memo && !w.forge.memoLost, owed: a.owed, restored: w.evicts}
+	*n = fleetNode{phase: fleetDown, rows: rows, cursor: a.cursor, memo: n.memo || a.memo && !w.forge.memoLost, pendingAudit: a.pendingAudit, restored: w.evicts}
 	return true
 }
 
@@ -365,7 +365,7 @@ func (w *fleetWorld) publish(s *fleetState, n *fleetNode) (ok bool) {
 	if n.phase != fleetLive || n.cursor == 0 || n.cursor == newest.cursor || !protocol.PointerPublishAllowed(current, at, live) {
 		return false
 	}
-	if s.artifacts[0] = (fleetArtifact{n.rows, n.cursor, n.memo, n.owed, n.restored}); w.evicts {
+	if s.artifacts[0] = (fleetArtifact{n.rows, n.cursor, n.memo, n.pendingAudit, n.restored}); w.evicts {
 		s.artifacts[1] = newest // where nothing is evicted, nothing has to be restored by an older one
 	}
 	return true
@@ -388,11 +388,11 @@ func fleetEncode(s fleetState, out []byte) []byte {
 	out = s.log.appendState(out)
 	out = append(out, flags(s.ended, s.torn), s.cuts)
 	for _, a := range s.artifacts {
-		out = append(out, a.rows[0], a.rows[1], a.cursor, asUint8(a.memo)|asUint8(a.owed)<<1|asUint8(a.restored)<<2)
+		out = append(out, a.rows[0], a.rows[1], a.cursor, asUint8(a.memo)|asUint8(a.pendingAudit)<<1|asUint8(a.restored)<<2)
 	}
 	var nodes [3][fleetNodeBytes]byte
 	for i, n := range s.nodes {
-		nodes[i] = [...]byte{byte(n.phase), n.rows[0], n.rows[1], n.cursor, n.base, byte(n.relist), asUint8(n.memo) | asUint8(n.owed)<<1 | asUint8(n.restored)<<2 | asUint8(n.evicts)<<3}
+		nodes[i] = [...]byte{byte(n.phase), n.rows[0], n.rows[1], n.cursor, n.base, byte(n.relist), asUint8(n.memo) | asUint8(n.pendingAudit)<<1 | asUint8(n.restored)<<2 | asUint8(n.evicts)<<3}
 	}
 	slices.SortFunc(nodes[:], func(a, b [fleetNodeBytes]byte) int { return bytes.Compare(a[:], b[:]) })
 	for _, n := range nodes {
@@ -411,13 +411,13 @@ func fleetShow(s fleetState) string {
 		if n.relist != 0 {
 			out += fmt.Sprintf(" re-lists %b", n.relist)
 		}
-		if n.owed {
-			out += " owes"
+		if n.pendingAudit {
+			out += " audit pending"
 		}
 	}
 	for _, a := range s.artifacts {
 		if a.cursor != 0 {
-			out += fmt.Sprintf("; artifact %v at %d owes %t", a.rows, a.cursor, a.owed)
+			out += fmt.Sprintf("; artifact %v at %d audit pending %t", a.rows, a.cursor, a.pendingAudit)
 		}
 	}
 	return out

@@ -29,7 +29,7 @@ func (w *fleetWorld) properties() []modelcheck.Property[fleetState] {
 			truth := s.log.truth()
 			for k, row := range s.nodes[a.n].rows {
 				n := to.nodes[a.n]
-				if row != 0 && n.rows[k] == 0 && truth[k] != 0 && (n.phase == fleetLive || !n.owed) {
+				if row != 0 && n.rows[k] == 0 && truth[k] != 0 && (n.phase == fleetLive || !n.pendingAudit) {
 					return false
 				}
 			}
@@ -40,13 +40,13 @@ func (w *fleetWorld) properties() []modelcheck.Property[fleetState] {
 				return true
 			}
 			return !slices.ContainsFunc(s.artifacts[:], func(a fleetArtifact) bool {
-				return a.cursor != 0 && !a.owed && s.log.resumable(a.cursor)
+				return a.cursor != 0 && !a.pendingAudit && s.log.resumable(a.cursor)
 			})
 		}),
 		modelcheck.Step(fleetForward, w.forward),
 		always(fleetFolds, func(s fleetState) bool {
 			for _, n := range s.nodes {
-				if n.phase != fleetLive || n.owed {
+				if n.phase != fleetLive || n.pendingAudit {
 					continue
 				}
 				if n.relist != 0 && s.log.replay(n.rows, 0) != s.log.truth() || n.relist == 0 && !s.isWhole(n.rows, n.cursor) {
@@ -57,7 +57,7 @@ func (w *fleetWorld) properties() []modelcheck.Property[fleetState] {
 		}),
 		always(fleetArtifacts, func(s fleetState) bool {
 			for _, a := range s.artifacts {
-				if a.cursor != 0 && !a.owed && !s.isWhole(a.rows, a.cursor) {
+				if a.cursor != 0 && !a.pendingAudit && !s.isWhole(a.rows, a.cursor) {
 					return false
 				}
 			}
@@ -102,7 +102,7 @@ func (w *fleetWorld) evicting() []modelcheck.Property[fleetState] {
 		}),
 		sometimes("a fresh node bootstraps, and is at the log's end", func(s fleetState) bool {
 			n := s.nodes[w.synced+w.fresh-1]
-			return n.phase == fleetLive && n.restored && n.cursor == s.log.last && !n.owed
+			return n.phase == fleetLive && n.restored && n.cursor == s.log.last && !n.pendingAudit
 		}),
 		sometimes("the older artifact is taken", func(s fleetState) bool {
 			return some(s, func(n fleetNode) bool { return n.phase == fleetDown && n.restored && n.cursor < s.artifacts[0].cursor })
@@ -135,7 +135,7 @@ func (w *fleetWorld) converges(s fleetState) bool {
 		switch {
 		case n.phase != fleetLive:
 			stuck = true
-		case !n.owed && n.rows != truth || n.relist != 0:
+		case !n.pendingAudit && n.rows != truth || n.relist != 0:
 			return false
 		case n.cursor == s.log.last:
 			helps = true

@@ -66,7 +66,7 @@ type leaseWorld struct {
 	deep  bool
 	nodes int
 	ttl   uint8
-	// steps: clocks may be put a second on, and back. Then no prune is judged, which tells age by its own clock.
+	// steps: clocks may step a second forward and back. Prunes, which measure age by their own clock, are then not checked.
 	steps bool
 	forge leaseForge
 }
@@ -88,7 +88,7 @@ func graceOf(ttl int64) uint8 {
 	return uint8(short / 1e9)
 }
 
-// pruneGrace is the grace as a prune has it.
+// pruneGrace returns the grace period that a prune uses.
 func (w *leaseWorld) pruneGrace() uint8 {
 	if w.forge.ttl != nil {
 		return graceOf(w.forge.ttl(int64(w.ttl)))
@@ -195,7 +195,7 @@ func (w *leaseWorld) next(s leaseState, a leaseAction) (leaseState, bool) {
 	return s, true
 }
 
-// expiry is when the record expires that the node wrote as its round began.
+// expiry returns when the record that the node wrote at the start of its round expires.
 func (w *leaseWorld) expiry(m *leaseNode) uint8 {
 	end := w.ttl + asUint8(m.ahead)
 	return end - min(end, m.age)
@@ -250,7 +250,7 @@ func (w *leaseWorld) read(s leaseState, n uint8) (leaseState, bool) {
 	return s, true
 }
 
-// decide is what a node makes of the key, by a clock that is ahead or not.
+// decide returns a node's next step for the key, with a clock that may be ahead.
 func (w *leaseWorld) decide(s leaseState, ahead bool) protocol.LeaseStep {
 	const now = 100
 	seen := protocol.LeaseSeen{Present: s.key == leaseRecord || s.key == leaseCorrupt, Now: now + uint64(asUint8(ahead))}

@@ -16,7 +16,7 @@ import (
 const (
 	// liveOld is the age in ticks of 15 minutes from which on a purge of markers takes one.
 	liveOld = 2
-	// liveOldest is an age that is no longer told apart from older ones.
+	// liveOldest is the age at which ages saturate.
 	liveOldest = 4
 )
 
@@ -44,7 +44,7 @@ type liveWatch struct {
 	// limit is the lowest age limit that was read, age that of what was handed out last.
 	limit, age uint8
 	probe      liveProbe
-	// probed: nothing has happened since a probe that told nothing.
+	// probed: nothing has happened since an inconclusive probe.
 	probed bool
 }
 
@@ -55,10 +55,10 @@ type liveProbe struct {
 }
 
 type liveState struct {
-	log    simLog
-	rows   rows
-	cursor uint8
-	owed   bool
+	log          simLog
+	rows         rows
+	cursor       uint8
+	pendingAudit bool
 	// noted is the age limit that is kept beside the cursor, age that of the last message that was applied.
 	noted, age uint8
 	art        uint8 // where the artifact ends
@@ -68,8 +68,8 @@ type liveState struct {
 	// warm: a watch of this process ended lost ticks ago. whole: it had everything when it was cut off.
 	warm, whole bool
 	lost        uint8
-	// stood is the age of the last time, and one more, at which the cursor was known to be the log's end; 0 is none.
-	stood uint8
+	// watermark is one more than the age of the last moment when the cursor was known to be at the log's end; 0 is none.
+	watermark uint8
 	// before is the log's first revision when an opening was judged.
 	before uint8
 	// relist: the next watch begins with every current value, after a listing that began at listed.
@@ -116,20 +116,20 @@ type liveWorld struct {
 
 // liveForge is what a mutation does to it.
 type liveForge struct {
-	gap      func(evicts *bool, base, first *uint64)
-	reopen   func(*protocol.Reopen)
-	age      func(*protocol.GapAge, *liveState)
-	frontier func(*protocol.Progress, *liveState)
-	cursor   func(*protocol.CursorStep)
-	hydrated func(cursor, head *uint64)
-	start    func(cursor *uint64)
-	owes     func(*protocol.Gap)
-	truth    func(*protocol.Retention)
-	allowed  func(art, local *protocol.Position, log *protocol.LogBounds)
+	gap        func(evicts *bool, base, first *uint64)
+	reopen     func(*protocol.Reopen)
+	age        func(*protocol.GapAge, *liveState)
+	frontier   func(*protocol.Progress, *liveState)
+	cursor     func(*protocol.CursorStep)
+	hydrated   func(cursor, head *uint64)
+	start      func(cursor *uint64)
+	gapReasons func(*protocol.Gap)
+	truth      func(*protocol.Retention)
+	allowed    func(art, local *protocol.Position, log *protocol.LogBounds)
 
-	guardLate, noGuard, noWindow, noProbeGuard                              bool
-	countIsProof, boundsFirst, receivedResume                               bool
-	clampIgnored, pollRaises, countUnread, usedEarly, stoodNow, looksRarely bool
+	guardLate, noGuard, noWindow, noProbeGuard                                  bool
+	countIsProof, boundsFirst, receivedResume                                   bool
+	clampIgnored, pollRaises, countUnread, usedEarly, setWatermark, looksRarely bool
 }
 
 type liveKind uint8
@@ -219,7 +219,7 @@ func (w *liveWorld) next(s liveState, a liveAct) (liveState, bool) {
 	return s, moved
 }
 
-// outside is what others do. false: it is none of that.
+// outside applies an external action. It returns false if a is not one.
 func (w *liveWorld) outside(s *liveState, a liveAct) bool {
 	l := &s.log
 	s.watch.probed = s.watch.probed && a.kind >= liveTick
@@ -276,8 +276,8 @@ func (w *liveWorld) tick(s *liveState) {
 		return
 	}
 	s.age = min(s.age+1, oldest)
-	if s.stood > 0 {
-		s.stood = min(s.stood+1, oldest+1)
+	if s.watermark > 0 {
+		s.watermark = min(s.watermark+1, oldest+1)
 	}
 	if c := &s.watch; s.phase == liveWatching {
 		if c.age = min(c.age+1, oldest); c.probe.step > 0 {
@@ -296,10 +296,10 @@ func (w *liveWorld) inside(s *liveState, kind liveKind) {
 			s.cuts--
 			s.whole = s.cursor == s.log.last && s.watch.handed == s.log.last
 			switch {
-			case w.forge.stoodNow:
-				s.stood = 1
+			case w.forge.setWatermark:
+				s.watermark = 1
 			case w.ages:
-				s.stood = s.watch.age + 1
+				s.watermark = s.watch.age + 1
 			}
 			s.phase, s.watch, s.warm, s.lost = liveAway, liveWatch{}, true, 0
 		}
@@ -364,18 +364,18 @@ func (w *liveWorld) poll(s *liveState) {
 
 // gone forgets what a process has in memory.
 func (s *liveState) gone() {
-	s.phase, s.watch, s.warm, s.whole, s.lost, s.stood, s.before, s.relist, s.listed = liveAway, liveWatch{}, false, false, 0, 0, 0, false, 0
+	s.phase, s.watch, s.warm, s.whole, s.lost, s.watermark, s.before, s.relist, s.listed = liveAway, liveWatch{}, false, false, 0, 0, 0, false, 0
 }
 
 func (w *liveWorld) expire(s *liveState) {
 	s.saw |= sawTrip
-	s.phase, s.watch, s.warm, s.whole, s.lost, s.stood, s.before = liveExpired, liveWatch{}, false, false, 0, 0, 0
+	s.phase, s.watch, s.warm, s.whole, s.lost, s.watermark, s.before = liveExpired, liveWatch{}, false, false, 0, 0, 0
 }
 
 func (s liveState) appendState(out []byte) []byte {
 	c, p := &s.watch, &s.watch.probe
-	out = append(s.log.appendState(out), flags(s.owed, s.warm, s.whole, s.relist), s.cursor, s.noted, s.age, s.art,
-		byte(s.phase), s.lost, s.stood, s.before, s.listed, s.cuts, s.crashes, s.edits, s.ticks, byte(s.saw), byte(s.saw>>8))
+	out = append(s.log.appendState(out), flags(s.pendingAudit, s.warm, s.whole, s.relist), s.cursor, s.noted, s.age, s.art,
+		byte(s.phase), s.lost, s.watermark, s.before, s.listed, s.cuts, s.crashes, s.edits, s.ticks, byte(s.saw), byte(s.saw>>8))
 	out = append(out, s.rows[:]...)
 	if s.phase != liveWatching {
 		return out
@@ -386,6 +386,6 @@ func (s liveState) appendState(out []byte) []byte {
 
 func (s liveState) String() string {
 	c := &s.watch
-	return fmt.Sprintf("%v, fold %v at %d, owed %v, %s, watch: sent %d, under way %b, handed out %d, probe %+v, saw %b", s.log, s.rows, s.cursor, s.owed,
+	return fmt.Sprintf("%v, fold %v at %d, pending audit %v, %s, watch: sent %d, under way %b, handed out %d, probe %+v, saw %b", s.log, s.rows, s.cursor, s.pendingAudit,
 		[...]string{"away", "opening", "watching", "expired"}[s.phase], c.sent, c.flight, c.handed, c.probe, s.saw)
 }

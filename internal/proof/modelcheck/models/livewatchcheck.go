@@ -27,7 +27,7 @@ func (w *liveWorld) properties() []modelcheck.Property[liveState] {
 		modelcheck.Always(liveRowsOn, not(sawBackward)),
 		modelcheck.Always(liveHydrates, not(sawFalseHydrated)),
 		modelcheck.Always(liveWhole, not(sawBrokenContinuation)),
-		modelcheck.Always(liveNoNeedlessAudit, func(s state) bool { return w.purges || !s.owed }),
+		modelcheck.Always(liveNoNeedlessAudit, func(s state) bool { return w.purges || !s.pendingAudit }),
 		modelcheck.FairEventually(liveEnds, func(s state) bool {
 			return s.phase == liveWatching && s.cursor == s.log.last && s.watch.head == 0 && w.covers(&s, s.cursor)
 		}),
@@ -133,7 +133,7 @@ func liveMutations() (all []modelcheck.Mutation) {
 	add(liveAges, "the age limit before is forgotten", liveWhole, age(func(g *protocol.GapAge, _ *liveState) { g.Noted = g.MaxAge }))
 	add(liveAges, "a message is taken for younger", liveWhole, age(func(g *protocol.GapAge, _ *liveState) { g.WrittenAt = min(g.WrittenAt+1, g.Now) }))
 	add(liveAges, "the server's time is read late", liveWhole, age(func(g *protocol.GapAge, _ *liveState) { g.Now = max(g.Now-1, g.WrittenAt) }))
-	add(liveAges, "a watch that is cut off counts as at the log's end until then", liveWhole, liveForge{stoodNow: true})
+	add(liveAges, "a watch that is cut off counts as at the log's end until then", liveWhole, liveForge{setWatermark: true})
 	add(liveAges, "a poll raises the age limit that is kept", liveWhole, liveForge{pollRaises: true})
 
 	// FrontierIsProven.
@@ -154,10 +154,10 @@ func liveMutations() (all []modelcheck.Mutation) {
 	add(liveKeeps, "a resume leaves out one message", liveCovers, liveForge{start: func(cursor *uint64) { *cursor++ }})
 
 	// GapNeedsAudit, ListingTruth and RestoreAllowed.
-	owes := func(forge func(*protocol.Gap)) liveForge { return liveForge{owes: forge} }
-	add(livePurges, "a gap is not seen", liveCovers, owes(func(g *protocol.Gap) { g.Missing = false }))
-	add(livePurges, "a log is taken for sealed", liveCovers, owes(func(g *protocol.Gap) { g.Markers = protocol.MarkersSealed }))
-	add(liveKeeps, "a sealed log is taken for unsealed", liveNoNeedlessAudit, owes(func(g *protocol.Gap) { g.Markers = protocol.MarkersUnsealed }))
+	gapReasons := func(forge func(*protocol.Gap)) liveForge { return liveForge{gapReasons: forge} }
+	add(livePurges, "a gap is not seen", liveCovers, gapReasons(func(g *protocol.Gap) { g.Missing = false }))
+	add(livePurges, "a log is taken for sealed", liveCovers, gapReasons(func(g *protocol.Gap) { g.Markers = protocol.MarkersSealed }))
+	add(liveKeeps, "a sealed log is taken for unsealed", liveNoNeedlessAudit, gapReasons(func(g *protocol.Gap) { g.Markers = protocol.MarkersUnsealed }))
 	add(liveEvicts, "RelistOnEvicting: the listing is taken for the truth", livePhantoms, liveForge{truth: func(r *protocol.Retention) { r.Evicts = false }})
 	add(liveEvicts, "RestoreUnguarded: an artifact is taken for newer", liveForward, liveForge{
 		allowed: func(art, local *protocol.Position, _ *protocol.LogBounds) {

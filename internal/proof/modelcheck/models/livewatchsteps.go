@@ -10,7 +10,7 @@ const liveNow = 100 // the server's time, in ticks
 func (w *liveWorld) judge(s *liveState) {
 	s.before = s.log.first()
 	if w.ages && s.log.last == s.cursor {
-		s.stood = 1
+		s.watermark = 1
 	}
 	if s.relist || w.resumes(s, s.before) {
 		s.phase = liveOpening
@@ -31,10 +31,10 @@ func (w *liveWorld) resumes(s *liveState, first uint8) bool {
 	return w.forge.noWindow || protocol.ReopenIsWhole(r) || w.young(s, s.since(), s.noted)
 }
 
-// since is the age of the last time before which nothing after the cursor was written.
+// since returns the age of the last moment before which nothing after the cursor was written.
 func (s *liveState) since() uint8 {
-	if s.stood > 0 {
-		return min(s.age, s.stood-1)
+	if s.watermark > 0 {
+		return min(s.age, s.watermark-1)
 	}
 	return s.age
 }
@@ -59,13 +59,13 @@ func (w *liveWorld) create(s *liveState, stale bool) {
 	if s.relist {
 		c.floor = s.log.last
 		gap := protocol.Gap{Missing: s.listed != 0 && s.log.last > s.listed, Markers: w.markers()}
-		s.owed = s.owed || protocol.GapNeedsAudit(gap)
+		s.pendingAudit = s.pendingAudit || protocol.GapNeedsAudit(gap)
 	} else if !w.starts(s, &c, first) {
 		w.expire(s)
 		return
 	}
 	s.noted = s.log.maxAge
-	s.phase, s.watch, s.warm, s.whole, s.lost, s.stood, s.relist, s.listed = liveWatching, c, false, false, 0, 0, false, 0
+	s.phase, s.watch, s.warm, s.whole, s.lost, s.watermark, s.relist, s.listed = liveWatching, c, false, false, 0, 0, false, 0
 	w.catchUp(s)
 }
 
@@ -112,7 +112,7 @@ func (w *liveWorld) continues(s *liveState) {
 
 func (w *liveWorld) inScope(rev uint8, l *simLog) bool { return l.written[rev].key() < w.scope }
 
-// nextFor is the next revision that the consumer will send; 0 is none.
+// nextFor returns the next revision that the consumer will send, or 0.
 func (w *liveWorld) nextFor(s *liveState) uint8 {
 	r := s.log.after(s.watch.sent)
 	for r != 0 && !w.inScope(r, &s.log) {
@@ -221,7 +221,7 @@ func (w *liveWorld) apply(s *liveState, rev uint8) {
 	s.age = s.log.ages[rev]
 }
 
-// commit moves the cursor, and notes what is owed with it.
+// commit advances the cursor and records any pending audit.
 func (w *liveWorld) commit(s *liveState, step protocol.CursorStep, missing bool) {
 	step.Current = uint64(s.cursor)
 	if w.forge.cursor != nil {
@@ -229,10 +229,10 @@ func (w *liveWorld) commit(s *liveState, step protocol.CursorStep, missing bool)
 	}
 	s.cursor = uint8(protocol.NextCursor(step))
 	gap := protocol.Gap{Missing: missing && w.scope == w.keys, Markers: w.markers()}
-	if w.forge.owes != nil {
-		w.forge.owes(&gap)
+	if w.forge.gapReasons != nil {
+		w.forge.gapReasons(&gap)
 	}
-	s.owed = s.owed || protocol.GapNeedsAudit(gap)
+	s.pendingAudit = s.pendingAudit || protocol.GapNeedsAudit(gap)
 	w.catchUp(s)
 }
 
@@ -254,12 +254,11 @@ func (w *liveWorld) catchUp(s *liveState) {
 	s.watch.head = 0
 }
 
-// covers reports whether each key in scope whose last message is at or below rev stands as that left it, or the fold owes
-// an audit.
+// covers reports whether each key in scope whose last message is at or below rev matches it, or an audit is pending.
 func (w *liveWorld) covers(s *liveState, rev uint8) bool {
 	truth := s.log.truth()
 	for k := range w.scope {
-		if s.log.latest(k) <= rev && s.rows[k] != truth[k] && !s.owed {
+		if s.log.latest(k) <= rev && s.rows[k] != truth[k] && !s.pendingAudit {
 			return false
 		}
 	}
@@ -335,7 +334,7 @@ func (w *liveWorld) claim(s *liveState) {
 	w.commit(s, protocol.CursorStep{Frontier: uint64(c.handed)}, missing)
 }
 
-// repair is one step here: a re-list's deletes, or a restore from what was published.
+// repair runs in one step: a re-list's deletes, or a restore from the published artifact.
 func (w *liveWorld) repair(s *liveState) {
 	retention := s.log.retention()
 	if w.forge.truth != nil {
@@ -383,5 +382,5 @@ func (w *liveWorld) restore(s *liveState) {
 			s.rows[k] = 0
 		}
 	}
-	s.cursor, s.owed, s.phase, s.age = s.art, false, liveAway, liveOldest
+	s.cursor, s.pendingAudit, s.phase, s.age = s.art, false, liveAway, liveOldest
 }

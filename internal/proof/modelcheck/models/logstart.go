@@ -129,7 +129,7 @@ func (w lgForge) next(s lgState, a lgAction) (lgState, bool) {
 	return s, true
 }
 
-// step is the next one of who begins the log.
+// step takes the next step of a node that starts the log.
 func (w lgForge) step(s lgState, n uint8) (lgState, bool) {
 	m := &s.nodes[n]
 	switch *m {

@@ -34,11 +34,11 @@ func changeOf(key, rev uint8, del bool) change {
 
 func (c change) key() uint8 { return uint8(c>>1) & 3 }
 
-// rev is the revision of the change's message; 0 is a repair's delete.
+// rev returns the revision of the change's message, or 0 for a repair's delete.
 func (c change) rev() uint8    { return uint8(c>>3) & 15 }
 func (c change) deletes() bool { return c>>7&1 == 1 }
 
-// unknown is the change without a version that can be read.
+// unknown returns the change with an unreadable version.
 func (c change) unknown() change    { return c | 1<<8 }
 func (c change) isUnknown() bool    { return c>>8&1 == 1 }
 func (c change) repairs() bool      { return c>>9&1 == 1 }
@@ -46,7 +46,7 @@ func (c change) hasExpect() bool    { return c>>10&1 == 1 }
 func (c change) expect() uint8      { return uint8(c>>11) & 15 }
 func (c change) unexpected() change { return c &^ (31 << 10) }
 
-// repair is the change as a repair's, decided on a row of this revision; 0 is none, which expects nothing.
+// repair returns the change as made by a repair that saw the row at this revision; 0 expects nothing.
 func (c change) repair(row uint8) change {
 	c |= 1 << 9
 	if row != 0 {
@@ -73,7 +73,7 @@ func (s batch) changes() (all []change) {
 	return all
 }
 
-// received is the batch as the machine gets it, as the shell in package fold counts it.
+// received summarizes the batch for the machine, as the follower does.
 func (s batch) received() machine.Batch {
 	m := machine.Batch{ID: uint64(s)}
 	for _, c := range s.changes() {
@@ -85,7 +85,7 @@ func (s batch) received() machine.Batch {
 	return m
 }
 
-// asked is what an effect asked for and nobody has answered yet.
+// asked is the set of effects that await an answer.
 type asked uint16
 
 const (
@@ -139,8 +139,8 @@ func (p *process) up() bool         { return p.m != nil }
 func (p *process) has(a asked) bool { return p.asked&a != 0 }
 
 // start begins a process.
-func (p *process) start(cfg machine.Config, resume kv.Cursor, owed kv.PendingAudit) []machine.Effect {
-	m, effects := machine.New(cfg, resume, owed)
+func (p *process) start(cfg machine.Config, resume kv.Cursor, pendingAudit kv.PendingAudit) []machine.Effect {
+	m, effects := machine.New(cfg, resume, pendingAudit)
 	*p = process{m: m}
 	p.carry(effects)
 	return effects
@@ -245,7 +245,7 @@ func stopOf(err error) stopped {
 	return stoppedFinal
 }
 
-// changes are those of the flush in progress, in order.
+// changes returns the changes of the flush in progress, in order.
 func (p *process) changes() (all []change) {
 	for _, id := range p.flush.Batches {
 		all = append(all, batch(id).changes()...)
@@ -282,7 +282,7 @@ func flags(all ...bool) (b byte) {
 	return b
 }
 
-// String tells what is going on, for traces.
+// String describes the state for traces.
 func (p *process) String() string {
 	if !p.up() {
 		return "down " + p.stop.String()

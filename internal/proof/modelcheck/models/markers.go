@@ -24,10 +24,10 @@ func (s *auditState) caughtUp() bool {
 
 func (w *auditWorld) isTrue(s *auditState) bool { return s.disk.rows == w.truth(&s.log) }
 
-// isSound looks at what was to be told of at or below the cursor, except amid a repair.
+// isSound checks the changes at or below the cursor, except during a repair.
 func (w *auditWorld) isSound(s *auditState) bool {
 	relists := s.p.has(askedOpen) && s.p.opening.Relist || s.watch.pos < s.watch.floor
-	if s.disk.owed.Why != 0 || !s.same || s.p.up() && (s.mend.repair || relists || s.disk.cursor.IsNone()) {
+	if s.disk.pendingAudit.Why != 0 || !s.same || s.p.up() && (s.repairer.repair || relists || s.disk.cursor.IsNone()) {
 		return true
 	}
 	truth := w.truth(&s.log)
@@ -39,13 +39,13 @@ func (w *auditWorld) isSound(s *auditState) bool {
 	return true
 }
 
-// isSettled: nothing is left to come. What is owed up to a revision that the log has lost waits until it is written again.
+// isSettled reports whether nothing is left to do. An audit up to a revision that the log has lost waits until that is written again.
 func (w *auditWorld) isSettled(s *auditState) bool {
 	if s.p.stop == stoppedFinal || !s.caughtUp() {
 		return s.p.stop == stoppedFinal
 	}
-	owed := s.disk.owed
-	return owed.Why == 0 && w.isTrue(s) || owed.Why != 0 && (s.unproven() || owed.At > uint64(s.log.last))
+	pendingAudit := s.disk.pendingAudit
+	return pendingAudit.Why == 0 && w.isTrue(s) || pendingAudit.Why != 0 && (s.unproven() || pendingAudit.At > uint64(s.log.last))
 }
 
 func (s *auditState) unproven() bool {
@@ -57,7 +57,7 @@ func (w *auditWorld) properties() []modelcheck.Property[auditState] {
 	type state = auditState
 	not := func(what auditSaw) func(state) bool { return func(s state) bool { return s.saw&what == 0 } }
 	all := []modelcheck.Property[state]{
-		modelcheck.Always(auditTruth, func(s state) bool { return !s.caughtUp() || s.disk.owed.Why != 0 || w.isTrue(&s) }),
+		modelcheck.Always(auditTruth, func(s state) bool { return !s.caughtUp() || s.disk.pendingAudit.Why != 0 || w.isTrue(&s) }),
 		modelcheck.Always(auditNoDelete, not(auditSawPhantom)),
 		modelcheck.Always(auditCalm, not(auditSawFalseAlarm)),
 		modelcheck.Always(auditSound, func(s state) bool { return w.isSound(&s) }),
@@ -67,7 +67,7 @@ func (w *auditWorld) properties() []modelcheck.Property[auditState] {
 		modelcheck.FairEventually(auditEnds, func(s state) bool { return w.isSettled(&s) }),
 	}
 	if w.rules == (protocol.MarkerRules{}) {
-		all = append(all, modelcheck.Always(auditNoMarks, func(s state) bool { return s.disk.owed.Why&kv.AuditMarkers == 0 }))
+		all = append(all, modelcheck.Always(auditNoMarks, func(s state) bool { return s.disk.pendingAudit.Why&kv.AuditMarkers == 0 }))
 	}
 	if w.rules.MessageTTL {
 		all = append(all, modelcheck.Sometimes("an audit is owed that no listing settles", func(s state) bool { return s.p.up() && s.unproven() }))
@@ -126,13 +126,13 @@ var (
 	markersSealed = auditWorld{name: "markers-sealed", revs: 4, kinds: auditValues, bounds: auditState{writes: 3, cuts: 1, crashes: 1}, witnesses: []auditSaw{auditSawSettled}}
 )
 
-// with is the world under a forge.
+// with returns the world with a forge.
 func (w auditWorld) with(forge auditForge) auditWorld {
 	w.forge = forge
 	return w
 }
 
-// under is the world under other rules for markers.
+// under returns the world with other marker rules.
 func (w auditWorld) under(rules protocol.MarkerRules) auditWorld {
 	w.rules = rules
 	return w
@@ -142,7 +142,7 @@ func (w auditWorld) oneCase() modelcheck.Case {
 	return modelcheck.CaseOf(w.model(w.properties()), modelcheck.Options{})
 }
 
-// tombstones is the world of a bucket where an empty value is a delete.
+// tombstones returns the world with empty values as deletes.
 func (w auditWorld) tombstones() auditWorld {
 	w.name, w.emptyDeletes = w.name+"-empty-deletes", true
 	return w
@@ -158,7 +158,7 @@ func markerModels() (all []modelcheck.Case) {
 	return append(all, modelcheck.DeepCaseOf(deep.model(deep.properties()), modelcheck.Options{MaxStates: 60_000_000}))
 }
 
-// auditMutation is a world that is wrong on purpose.
+// auditMutation returns a mutation that injects a bug into w.
 func auditMutation(name string, w auditWorld, forge auditForge, property string, ignore ...string) modelcheck.Mutation {
 	w = w.with(forge)
 	return modelcheck.MutationOf(name, w.model(w.properties()), modelcheck.Options{Ignore: ignore}, property, 40)
@@ -205,7 +205,7 @@ func markerMutations() (all []modelcheck.Mutation) {
 	add(markersVanish, "a re-list that begins later than its repair listed owes nothing", auditTruth, auditForge{relistFree: true})
 
 	// PlanAudit and AuditSettles.
-	add(markersCrash, "what is owed is not told to the audit", auditSound, auditForge{plan: func(owed *bool) { *owed = false }})
+	add(markersCrash, "what is owed is not told to the audit", auditSound, auditForge{plan: func(pendingAudit *bool) { *pendingAudit = false }})
 	add(markersLong, "RelistOnEvicting: the listing is taken for the truth", auditNoDelete, auditForge{truth: func(t *protocol.Truth) { *t = protocol.TruthYes }})
 	add(markersVanish, "an audit settles what came after its listing", auditSound, auditForge{audited: func(a *machine.Audited) { a.Before = 99 }})
 	add(markersCrash, "an audit settles nothing", auditEnds, auditForge{audited: func(a *machine.Audited) { a.Before = 0 }})
@@ -230,15 +230,15 @@ func markerMutations() (all []modelcheck.Mutation) {
 	add(markersShort, "a listing is not counted", auditNoDelete, listing(func(l *protocol.Listing) { l.Listed = 99 }))
 	add(markersShort, "the log's keys were not counted before", auditNoDelete, listing(func(l *protocol.Listing) { l.KeysBefore = 0 }))
 	add(markersShort, "the log's keys were not counted after", auditNoDelete, listing(func(l *protocol.Listing) { l.KeysAfter = 0 }))
-	brake := func(forge func(*uint64, *uint64)) auditForge { return auditForge{brake: forge} }
-	add(markersUncounted, "what would be deleted is not counted", auditNoDelete, brake(func(deletes, _ *uint64) { *deletes = 0 }))
-	add(markersUncounted, "the fold is taken for larger", auditNoDelete, brake(func(_, rows *uint64) { *rows *= 99 }))
+	confirm := func(forge func(*uint64, *uint64)) auditForge { return auditForge{confirm: forge} }
+	add(markersUncounted, "what would be deleted is not counted", auditNoDelete, confirm(func(deletes, _ *uint64) { *deletes = 0 }))
+	add(markersUncounted, "the fold is taken for larger", auditNoDelete, confirm(func(_, rows *uint64) { *rows *= 99 }))
 
 	// Steps.
 	add(markersVanish, "an audit is judged against rows that were read too early", auditTruth, auditForge{earlyRows: true})
 	add(markersVanish, "a delete does not look at its row", auditNoDelete, auditForge{noExpect: true})
 	restarts := markersVanish
 	restarts.bounds.cuts, restarts.bounds.crashes = 0, 1
-	add(restarts, "what is owed is forgotten at a start", auditSound, auditForge{owedLost: true})
+	add(restarts, "what is owed is forgotten at a start", auditSound, auditForge{auditLost: true})
 	return all
 }

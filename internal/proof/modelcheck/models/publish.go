@@ -24,7 +24,7 @@ const (
 	pubDamaged pubID = 255 // a pointer that can't be read
 )
 
-// pubSet has a bit for each artifact. Bit 0 is an object that is none, and that somebody else put among the payloads.
+// pubSet has a bit for each artifact. Bit 0 is a foreign object among the payloads.
 type pubSet uint16
 
 func (s pubSet) has(id pubID) bool { return id <= pubMost && s>>id&1 == 1 }
@@ -182,7 +182,7 @@ func (w *pubWorld) fit(id pubID, live pubAt) bool {
 	return protocol.RestoreAllowed(at, protocol.Position{}, log)
 }
 
-// order is the set as transport orders generations, the newest first.
+// order returns the set in transport's order of generations, newest first.
 func (w *pubWorld) order(set pubSet, current pubID, live protocol.Position) []pubID {
 	var all []pubID
 	for set &^= 1; set != 0; set &= set - 1 {

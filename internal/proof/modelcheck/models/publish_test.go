@@ -6,7 +6,7 @@ import (
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 )
 
-// TestPublishExportersAreAlike: a search that tells the exporters apart meets up to twice the states, and nothing else.
+// TestPublishExportersAreAlike: without the symmetry between exporters, a search only visits up to twice the states.
 func TestPublishExportersAreAlike(t *testing.T) {
 	w := pubPlain
 	w.logs, w.deaf = 1, false
@@ -15,7 +15,7 @@ func TestPublishExportersAreAlike(t *testing.T) {
 	one := modelcheck.RequireOK(t, alike, modelcheck.Options{Exact: true})
 	two := modelcheck.RequireOK(t, apart, modelcheck.Options{Exact: true})
 	if two.States >= 2*one.States || two.States < 19*one.States/10 || two.Depth != one.Depth {
-		t.Errorf("%v, and with exporters told apart %v", one, two)
+		t.Errorf("%v, and without symmetry %v", one, two)
 	}
 }
 

@@ -24,7 +24,7 @@ func (s *pubState) someone(is func(pubExporter) bool) bool {
 	return is(s.exporters[0]) || is(s.exporters[1])
 }
 
-// newest is the highest of positions: of the later log, then of the higher revision.
+// before orders positions by log, then by revision.
 func (a pubAt) before(b pubAt) bool { return a.log < b.log || a.log == b.log && a.rev < b.rev }
 
 func (w *pubWorld) properties() []modelcheck.Property[pubState] {
@@ -121,7 +121,7 @@ func (w *pubWorld) bootstraps() []modelcheck.Property[pubState] {
 	}
 }
 
-// forward is not asked of a log that lost its end: what it held there may be written anew.
+// forward does not apply to a rewound log, whose lost revisions may be written again.
 func (w *pubWorld) forward(s pubState, _ pubAction, to pubState) bool {
 	was, is := w.at(s.pointer), w.at(to.pointer)
 	return was.log != is.log || is.rev >= was.rev || s.rewound

@@ -195,7 +195,7 @@ func pubEncode(s pubState, out []byte) []byte {
 	return out[:end]
 }
 
-// compare orders exporters by what does not tell whose their artifacts are.
+// compare orders exporters by the fields that do not identify their artifacts.
 func (e pubExporter) compare(f pubExporter) int {
 	key := func(e pubExporter) int { return int(e.phase)<<16 | int(e.at+1)/2<<8 | int(e.saw)/2 + int(e.saw)%2 }
 	return key(e) - key(f)

@@ -48,12 +48,12 @@ type orderListing struct {
 	keys, top uint8
 }
 
-// orderNode is the process. Rows, cursor and noted are what its store has, owed too.
+// orderNode is the process. Its store holds the rows, the cursor, noted and the pending audit.
 type orderNode struct {
-	rows   rows
-	cursor uint8
-	noted  uint8 // the log that it follows
-	owed   bool
+	rows         rows
+	cursor       uint8
+	noted        uint8 // the log that it follows
+	pendingAudit bool
 
 	phase orderPhase
 	lost  bool // there was no cursor
@@ -82,7 +82,7 @@ type orderWorld struct {
 	name string
 	deep bool
 	revs uint8
-	// weight is how many keys one stands for.
+	// weight is how many keys each key represents.
 	weight uint64
 	// recreated: the bucket may be re-created. evicts: retention may begin to take values; inside: from inside the log too.
 	// lies: a listing may come out empty. filtered: the log does not say how many keys it has in scope.
@@ -95,7 +95,7 @@ type orderForge struct {
 	retention func(*protocol.Retention)
 	plan      func(*protocol.PlanInput)
 	listing   func(*protocol.Listing)
-	brake     func(deletes, rows *uint64)
+	confirm   func(deletes, rows *uint64)
 	gap       func(*protocol.Gap)
 	window    func(cursor, first *uint64)
 
@@ -226,7 +226,7 @@ func (w *orderWorld) write(s orderState, v orderVerb) (orderState, bool) {
 	return s, true
 }
 
-// room is the queue's first free place; ok is false when there is none.
+// room returns the queue's first free index, or false.
 func (n *orderNode) room() (at int, ok bool) {
 	for at = range n.queue {
 		if n.queue[at] == (orderItem{}) {
@@ -279,9 +279,9 @@ func (n *orderNode) commit() {
 	}
 }
 
-// begin is a start from what is in the store.
+// begin starts the node from its store.
 func (n *orderNode) begin() {
-	*n = orderNode{rows: n.rows, cursor: n.cursor, seen: n.cursor, noted: n.noted, owed: n.owed, phase: orderDown}
+	*n = orderNode{rows: n.rows, cursor: n.cursor, seen: n.cursor, noted: n.noted, pendingAudit: n.pendingAudit, phase: orderDown}
 }
 
 // open resumes after what was received, or has the fold repaired, or stops.
@@ -302,7 +302,7 @@ func (w *orderWorld) open(s *orderState) {
 		n.phase, n.lost = orderEnded, false
 	default:
 		n.phase = orderWatching
-		n.owed = n.owed || w.inside && s.log.evicts // a gap may be one of these
+		n.pendingAudit = n.pendingAudit || w.inside && s.log.evicts // a gap may be one of these
 	}
 }
 
@@ -314,7 +314,7 @@ func (w *orderWorld) truth(s *orderState, i logInfo) protocol.Truth {
 	return protocol.ListingTruth(r, false)
 }
 
-// plan is what the repair may do by a reading of the log. The first one compares the logs.
+// plan returns the repair's plan for a reading of the log. The first reading also compares log identities.
 func (w *orderWorld) plan(s *orderState, i logInfo, compare bool) protocol.Plan {
 	in := protocol.PlanInput{Cause: protocol.CauseExpired, Truth: w.truth(s, i)}
 	if s.node.lost {
@@ -391,7 +391,7 @@ func (w *orderWorld) repairOn(s orderState) (orderState, bool) {
 }
 
 func (n *orderNode) stop() {
-	*n = orderNode{rows: n.rows, cursor: n.cursor, noted: n.noted, owed: n.owed, phase: orderStopped}
+	*n = orderNode{rows: n.rows, cursor: n.cursor, noted: n.noted, pendingAudit: n.pendingAudit, phase: orderStopped}
 }
 
 func (w *orderWorld) cursorlessNeedsRepair(s *orderState) bool {
@@ -435,8 +435,8 @@ func (w *orderWorld) judge(s *orderState) {
 	}
 	n.stale, n.listed = stale, orderListing{}
 	deletes, rows := w.weight*uint64(bits.OnesCount8(stale)), w.weight*rows
-	if w.forge.brake != nil {
-		w.forge.brake(&deletes, &rows)
+	if w.forge.confirm != nil {
+		w.forge.confirm(&deletes, &rows)
 	}
 	if n.phase = orderJudged; !n.again && protocol.NeedsSecondListing(deletes, rows) {
 		n.again, n.phase = true, orderPlanned
@@ -475,6 +475,6 @@ func (w *orderWorld) relist(s *orderState) {
 	if w.forge.gap != nil {
 		w.forge.gap(&gap)
 	}
-	owed := n.owed || protocol.GapNeedsAudit(gap) || s.log.evicts
-	*n = orderNode{rows: n.rows, cursor: n.cursor, noted: n.noted, owed: owed, seen: n.cursor, base: s.log.last, relist: s.log.retained, queue: n.queue}
+	pendingAudit := n.pendingAudit || protocol.GapNeedsAudit(gap) || s.log.evicts
+	*n = orderNode{rows: n.rows, cursor: n.cursor, noted: n.noted, pendingAudit: pendingAudit, seen: n.cursor, base: s.log.last, relist: s.log.retained, queue: n.queue}
 }

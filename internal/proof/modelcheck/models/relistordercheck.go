@@ -26,7 +26,7 @@ func (w *orderWorld) model() modelcheck.Model[orderState, orderAction] {
 func orderEncode(s orderState, out []byte) []byte {
 	n := &s.node
 	out = s.log.appendState(out)
-	out = append(out, flags(s.purged, s.lost, s.crashed, s.lied, n.owed, n.lost, n.again), s.cuts, n.cursor, n.noted, byte(n.phase), n.seen, n.base, byte(n.relist), n.stale, n.listed.keys, n.listed.top, n.of)
+	out = append(out, flags(s.purged, s.lost, s.crashed, s.lied, n.pendingAudit, n.lost, n.again), s.cuts, n.cursor, n.noted, byte(n.phase), n.seen, n.base, byte(n.relist), n.stale, n.listed.keys, n.listed.top, n.of)
 	out = append(out, n.info.created, n.info.first, n.info.last, n.info.keys)
 	for k := range n.rows {
 		out = append(out, s.before[k], n.rows[k], n.listed.rows[k])
@@ -48,7 +48,7 @@ func orderShow(s orderState) string {
 	if n.phase > orderEnded && n.phase < orderStopped {
 		fmt.Fprintf(&b, " info %+v listed %v stale %b again %t", n.info, n.listed, n.stale, n.again)
 	}
-	if n.owed {
+	if n.pendingAudit {
 		b.WriteString(" owed")
 	}
 	return b.String()
@@ -65,12 +65,12 @@ func (w *orderWorld) properties() []modelcheck.Property[orderState] {
 		modelcheck.Always(orderOneLog, func(s orderState) bool { return s.node.noted == 1 }),
 		modelcheck.Always(orderComplete, func(s orderState) bool {
 			n := &s.node
-			follows := n.phase == orderWatching && s.log.created == n.noted && !n.owed && n.cursor > 0
+			follows := n.phase == orderWatching && s.log.created == n.noted && !n.pendingAudit && n.cursor > 0
 			return !follows || !s.log.resumable(n.cursor) || s.log.replay(n.rows, n.cursor) == s.log.truth()
 		}),
 		modelcheck.Terminal(orderEnds, func(s orderState) bool {
 			n := &s.node
-			return n.phase == orderStopped || n.queue[0] == (orderItem{}) && n.phase == orderWatching && (n.owed || n.rows == s.log.truth())
+			return n.phase == orderStopped || n.queue[0] == (orderItem{}) && n.phase == orderWatching && (n.pendingAudit || n.rows == s.log.truth())
 		}),
 		sometimes("a repair drains a backlog", func(s orderState) bool { return s.node.phase == orderEnded && s.node.queue[0] != (orderItem{}) }),
 	}
@@ -116,7 +116,7 @@ func (w *orderWorld) relists() []modelcheck.Property[orderState] {
 		}),
 		sometimes("a marker goes between the listing and the re-list", func(s orderState) bool {
 			n := &s.node
-			return n.owed && n.phase == orderWatching && n.relist == 0 && n.rows[0] != 0 && s.log.truth()[0] == 0 && !s.log.holds(s.log.latest(0))
+			return n.pendingAudit && n.phase == orderWatching && n.relist == 0 && n.rows[0] != 0 && s.log.truth()[0] == 0 && !s.log.holds(s.log.latest(0))
 		}),
 	}
 }
@@ -180,8 +180,8 @@ func relistOrderMutations() []modelcheck.Mutation {
 	add(orderShort, "the keys before a listing are not counted", orderNoPhantom, 20, listing(func(l *protocol.Listing) { l.KeysBefore = 0 }))
 	add(orderShort, "the keys after a listing are not counted", orderNoPhantom, 20, listing(func(l *protocol.Listing) { l.KeysAfter = 0 }))
 
-	add(orderLies, "deletes are not counted", orderNoPhantom, 20, orderForge{brake: func(deletes, _ *uint64) { *deletes = 0 }})
-	add(orderLies, "the fold is taken for a large one", orderNoPhantom, 20, orderForge{brake: func(_, rows *uint64) { *rows = 1000 }})
+	add(orderLies, "deletes are not counted", orderNoPhantom, 20, orderForge{confirm: func(deletes, _ *uint64) { *deletes = 0 }})
+	add(orderLies, "the fold is taken for a large one", orderNoPhantom, 20, orderForge{confirm: func(_, rows *uint64) { *rows = 1000 }})
 	add(orderKeeps, "a marker between listing and re-list is not missed", orderEnds, 30, orderForge{gap: func(g *protocol.Gap) { g.Missing = false }}, orderComplete)
 	add(orderKeeps, "markers are taken to be sealed", orderEnds, 30, orderForge{gap: func(g *protocol.Gap) { g.Markers = protocol.MarkersSealed }}, orderComplete)
 	add(orderKeeps, "SilentClamp: the log's first revision is not looked at", orderComplete, 20, orderForge{window: func(_, first *uint64) { *first = 0 }})

@@ -21,7 +21,7 @@ func (w *repairWorld) properties() []modelcheck.Property[repairState] {
 	all := []modelcheck.Property[state]{
 		modelcheck.Always(repairTail, func(s state) bool {
 			at := uint8(s.disk.cursor.Revision())
-			return at == 0 || !s.log.resumable(at) || s.disk.owed.Why != 0 ||
+			return at == 0 || !s.log.resumable(at) || s.disk.pendingAudit.Why != 0 ||
 				s.log.replay(s.disk.rows, at) == s.log.truth()
 		}),
 		modelcheck.Always(repairWatching, w.watchIsWhole),
@@ -35,7 +35,7 @@ func (w *repairWorld) properties() []modelcheck.Property[repairState] {
 			return !s.p.up() || s.p.queued > 0 || s.p.has(askedStore) || s.domain == s.disk.rows
 		}),
 		modelcheck.FairEventually(repairEnds, func(s state) bool {
-			if !s.p.up() || s.disk.owed.Why != 0 {
+			if !s.p.up() || s.disk.pendingAudit.Why != 0 {
 				return s.p.up()
 			}
 			truth := s.log.truth()
@@ -45,8 +45,7 @@ func (w *repairWorld) properties() []modelcheck.Property[repairState] {
 	return append(all, w.witnesses()...)
 }
 
-// watchIsWhole judges a watch that has not ended. A fold that begins with a re-list of a log that evicts owes an audit
-// instead.
+// watchIsWhole checks an open watch. A fold that starts with a re-list of an evicting log has an audit pending instead.
 func (w *repairWorld) watchIsWhole(s repairState) bool {
 	if !s.p.watching || w.vanish || w.evicts && w.synced == 0 {
 		return true
@@ -77,11 +76,11 @@ func (w *repairWorld) witnesses() []modelcheck.Property[repairState] {
 	all := []modelcheck.Property[state]{
 		modelcheck.Sometimes("a repair waits for what was received before it", func(s state) bool { return before(s) && s.p.queued > 0 }),
 		modelcheck.Sometimes("a crash comes amid a repair", func(s state) bool {
-			return s.mend.step >= mendFold && s.p.up() && s.crashes == 0
+			return s.repairer.step >= phaseFold && s.p.up() && s.crashes == 0
 		}),
 	}
 	if w.faults > 0 {
-		all = append(all, modelcheck.Sometimes("a repair's change is retried", func(s state) bool { return s.p.up() && s.mend.waits && s.p.m.Failures() > 0 }))
+		all = append(all, modelcheck.Sometimes("a repair's change is retried", func(s state) bool { return s.p.up() && s.repairer.waits && s.p.m.Failures() > 0 }))
 	}
 	if w.faults > 1 {
 		all = append(all, modelcheck.Sometimes("a flush before a repair is retried", func(s state) bool { return before(s) && s.p.m.Failures() > 0 }))

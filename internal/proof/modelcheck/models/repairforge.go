@@ -9,13 +9,13 @@ import (
 // repairForge is what a mutation does: it forges what a kernel is asked, changes what goes into the machine or comes out of
 // it, or leaves a step of the repair out. The zero value does nothing.
 type repairForge struct {
-	onStart      func(resume *kv.Cursor, owed *kv.PendingAudit, s *repairState)
+	onStart      func(resume *kv.Cursor, pendingAudit *kv.PendingAudit, s *repairState)
 	onRepair     func(*machine.Repair)
 	onCommit     func(*machine.Flush)
 	onRead       func(*machine.RetentionRead)
 	onOpened     func(*machine.Opened)
 	onBatch      func(*machine.Batch)
-	onOutcome    func(*machine.Repaired, *mending)
+	onOutcome    func(*machine.Repaired, *repairRun)
 	onReopen     func(*protocol.Reopen)
 	onLive       func(evicts *bool, base, first *uint64)
 	onListed     func(*uint64)
@@ -34,25 +34,25 @@ type repairForge struct {
 	plansEarly bool
 	// relistDropped: the watch after a re-list begins after the cursor.
 	relistDropped bool
-	// toldFirst: a repair's outcome is told before its changes are folded.
+	// toldFirst: a repair reports its outcome before its changes are applied.
 	toldFirst bool
 	// logFirst: the artifact is judged by the log as it was before artifacts were listed.
 	logFirst bool
 	// continues: a lost watch is continued on any log that evicts nothing now.
 	continues bool
-	// notOvertaken: a repair goes on though the fold was told of evictions since it was asked for.
+	// notOvertaken: a repair continues although the fold has seen evictions since it began.
 	notOvertaken bool
 	// looksOnce: the log is not looked at again after the listing of a restore. asksNot: nor asked for a watch.
 	looksOnce, asksNot bool
 }
 
-func (f *repairForge) start(resume *kv.Cursor, owed *kv.PendingAudit, s *repairState) {
+func (f *repairForge) start(resume *kv.Cursor, pendingAudit *kv.PendingAudit, s *repairState) {
 	if f.onStart != nil {
-		f.onStart(resume, owed, s)
+		f.onStart(resume, pendingAudit, s)
 	}
 }
 
-func (f *repairForge) outcome(r *machine.Repaired, m *mending) {
+func (f *repairForge) outcome(r *machine.Repaired, m *repairRun) {
 	if f.onOutcome != nil {
 		f.onOutcome(r, m)
 	}

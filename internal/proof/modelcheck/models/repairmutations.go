@@ -42,13 +42,13 @@ func repairStepMutations() []repairMutation {
 		{name: "a restore's outcome is told before its changes", world: "repair-evicting", property: repairTail, steps: 30, forge: repairForge{toldFirst: true}},
 		{name: "the watch after a re-list resumes", world: "repair-keeps", property: repairEnds, steps: 60, forge: repairForge{relistDropped: true}},
 		{name: "a re-list's cursor is where the listing ended", world: "repair-keeps", property: repairTail, steps: 30,
-			forge: repairForge{onOutcome: func(r *machine.Repaired, m *mending) {
+			forge: repairForge{onOutcome: func(r *machine.Repaired, m *repairRun) {
 				if r.Relist {
 					r.Cursor = kv.CursorAt(uint64(m.before.last))
 				}
 			}}},
 		{name: "a re-list's watch is opened at the log's end", world: "repair-keeps-fresh", property: repairTail, steps: 30,
-			forge: repairForge{onOutcome: func(r *machine.Repaired, m *mending) {
+			forge: repairForge{onOutcome: func(r *machine.Repaired, m *repairRun) {
 				r.Relist, r.Cursor = false, kv.CursorAt(uint64(m.before.last))
 			}}},
 		{name: "artifacts are judged by the log before them", world: "repair-evicting", property: repairEnds, steps: 60, forge: repairForge{logFirst: true}},
@@ -154,7 +154,7 @@ func repairMachineMutations() []repairMutation {
 		{name: "what is owed is not committed", world: "repair-markers-vanish", property: repairTail, steps: 30,
 			forge: repairForge{onCommit: func(f *machine.Flush) { f.PendingAudit = kv.PendingAudit{} }}},
 		{name: "a start forgets what is owed", world: "repair-markers-vanish", property: repairTail, hard: true, steps: 40,
-			forge: repairForge{onStart: func(_ *kv.Cursor, owed *kv.PendingAudit, _ *repairState) { *owed = kv.PendingAudit{} }}},
+			forge: repairForge{onStart: func(_ *kv.Cursor, pendingAudit *kv.PendingAudit, _ *repairState) { *pendingAudit = kv.PendingAudit{} }}},
 		{name: "a gap is not told as one", world: "repair-markers-vanish", property: repairTail, steps: 30,
 			forge: repairForge{onBatch: func(s *machine.Batch) { s.AuditReasons = 0 }}},
 		{name: "a start resumes after what was received", world: keeps, property: repairWatching, hard: true, steps: 30,

@@ -27,7 +27,7 @@ func (l *listing) seen(before, after logInfo) protocol.Listing {
 	return listingBetween(before, after, asUint8(a != 0)+asUint8(b != 0), max(a, b))
 }
 
-// deletedSince reports whether somebody deleted the key after a revision.
+// deletedSince reports whether the key was deleted after a revision.
 func (l *simLog) deletedSince(key, rev uint8) bool {
 	for r := rev + 1; r <= l.last; r++ {
 		if l.written[r].key() == key && l.written[r].deletes() {

@@ -25,8 +25,8 @@ type repairState struct {
 	// domain is what hooks have made, newest the newest revision that they have seen of each key.
 	domain, newest rows
 
-	watch repairWatch
-	mend  mending
+	watch    repairWatch
+	repairer repairRun
 	// listed is where the listing of the last repair began, for the re-list after it.
 	listed uint8
 	// lost is how long ago a live watch of this process has ended, if none was opened since.
@@ -52,20 +52,20 @@ const (
 
 // repairDisk is the store.
 type repairDisk struct {
-	rows   rows
-	cursor kv.Cursor
-	owed   kv.PendingAudit
+	rows         rows
+	cursor       kv.Cursor
+	pendingAudit kv.PendingAudit
 }
 
 // repairWatch is where the open watch is.
 type repairWatch struct {
-	// pos is what it has handed out. A re-list owes nothing up to floor, where the log ended when it began.
+	// pos is the last delivered revision. In a re-list, gaps up to floor, the log's end when it began, need no audit.
 	pos, floor uint8
 	// evicts: the log could evict when the watch looked at it last, or before.
 	evicts bool
 }
 
-// base is how far the watch has everything.
+// base returns the revision up to which the watch is complete.
 func (w *repairWatch) base() uint8 { return max(w.pos, w.floor) }
 
 type repairBroken uint8
@@ -114,8 +114,8 @@ const (
 	repCrashBefore
 	repCrashAfter
 	repCrashTorn
-	repMend
-	repMendFails
+	repRepair
+	repRepairFails
 	repTime
 	repPoll
 	repReread
@@ -145,7 +145,7 @@ func (a repairAct) String() string {
 // fairRepair: exporters go on. A write ends, and so does what goes wrong.
 func fairRepair(a repairAct) bool {
 	switch a.kind {
-	case repPublish, repStart, repOpen, repDeliver, repProgress, repStore, repMend, repReread:
+	case repPublish, repStart, repOpen, repDeliver, repProgress, repStore, repRepair, repReread:
 		return true
 	}
 	return false
@@ -180,15 +180,15 @@ func (w *repairWorld) actions(s repairState, out []repairAct) []repairAct {
 	add(s.p.has(askedStore), repStore)
 	add(s.p.has(askedStore) && fault, repStoreFails)
 	add(s.p.has(askedStore) && crash, repCrashBefore, repCrashAfter, repCrashTorn)
-	add(s.mend.step != mendNot && !s.mend.waits, repMend)
-	add(s.mend.step != mendNot && !s.mend.waits && fault, repMendFails)
+	add(s.repairer.step != phaseNone && !s.repairer.waits, repRepair)
+	add(s.repairer.step != phaseNone && !s.repairer.waits && fault, repRepairFails)
 	add(s.lost == lostNow && !w.evicts, repTime)
 	add(w.turnsOff && !s.disk.cursor.SeenEvicting, repPoll)
 	add(s.reread, repReread)
 	return out
 }
 
-// outside is what others do.
+// outside appends the external actions.
 func (w *repairWorld) outside(s *repairState, out []repairAct) []repairAct {
 	live := s.log.truth()
 	for k := uint8(0); k < w.keys && s.log.last < w.revs; k++ {
@@ -228,13 +228,13 @@ func (w *repairWorld) mayEvict(s *repairState) bool {
 	if oldest == 0 || s.log.evicts {
 		return oldest != 0
 	}
-	settled := !s.p.watching && s.lost != lostNow && !s.relisting && s.mend.step <= mendList
+	settled := !s.p.watching && s.lost != lostNow && !s.relisting && s.repairer.step <= phaseList
 	return !w.evicts && s.log.written[oldest].deletes() && (w.vanish || settled)
 }
 
 func (w *repairWorld) next(s repairState, a repairAct) (repairState, bool) {
 	switch a.kind {
-	case repOpenFails, repWatchLost, repStoreFails, repMendFails:
+	case repOpenFails, repWatchLost, repStoreFails, repRepairFails:
 		s.faults--
 	case repCrash, repCrashBefore, repCrashAfter, repCrashTorn:
 		s.crashes--
@@ -251,17 +251,17 @@ func (w *repairWorld) next(s repairState, a repairAct) (repairState, bool) {
 		s.art = s.export(a.n, a.by)
 	case repStart:
 		s.domain, s.newest = s.disk.rows, s.disk.rows
-		resume, owed := s.disk.cursor, s.disk.owed
-		w.forge.start(&resume, &owed, &s)
-		w.carry(&s, s.p.start(w.machine(), resume, owed))
+		resume, pendingAudit := s.disk.cursor, s.disk.pendingAudit
+		w.forge.start(&resume, &pendingAudit, &s)
+		w.carry(&s, s.p.start(w.machine(), resume, pendingAudit))
 	case repCrash:
 		w.crash(&s)
 	case repOpen, repOpenFails, repDeliver, repProgress, repWatchLost:
 		w.watched(&s, a.kind)
-	case repMend:
-		w.mendOn(&s)
-	case repMendFails:
-		w.mendFails(&s)
+	case repRepair:
+		w.stepRepair(&s)
+	case repRepairFails:
+		w.repairFails(&s)
 	case repTime:
 		s.lost = lostLong
 	case repPoll, repReread:
@@ -283,7 +283,7 @@ func (w *repairWorld) crash(s *repairState) {
 
 // gone forgets what a process had in memory.
 func (s *repairState) gone() {
-	s.domain, s.newest, s.watch, s.mend = rows{}, rows{}, repairWatch{}, mending{}
+	s.domain, s.newest, s.watch, s.repairer = rows{}, rows{}, repairWatch{}, repairRun{}
 	s.listed, s.lost, s.relisting, s.reread = 0, lostNot, false, false
 }
 
@@ -297,10 +297,10 @@ func (w *repairWorld) carry(s *repairState, effects []machine.Effect) {
 		switch e := e.(type) {
 		case machine.Repair:
 			w.forge.repair(&e)
-			was := s.mend
-			s.mend = mending{step: mendPlan, cursor: e.Committed, owed: e.PendingAudit, none: e.End == machine.EndNoCursor}
-			if s.mend.back = was.back; was.early {
-				s.mend.early, s.mend.rows, s.mend.cursor = true, was.rows, was.cursor
+			was := s.repairer
+			s.repairer = repairRun{step: phasePlan, cursor: e.Committed, pendingAudit: e.PendingAudit, none: e.End == machine.EndNoCursor}
+			if s.repairer.back = was.back; was.early {
+				s.repairer.early, s.repairer.rows, s.repairer.cursor = true, was.rows, was.cursor
 			}
 		case machine.ApplyStore:
 			if s.p.m.TakingOver() {
@@ -309,7 +309,7 @@ func (w *repairWorld) carry(s *repairState, effects []machine.Effect) {
 		case machine.Committed:
 			for _, id := range e.Flush.Batches {
 				if change(id).repairs() {
-					s.mend.waits = false
+					s.repairer.waits = false
 				}
 			}
 		case machine.CaughtUp:
@@ -330,7 +330,7 @@ func (w *repairWorld) carry(s *repairState, effects []machine.Effect) {
 	}
 }
 
-// changes are those of the flush in progress, without a repair's whose row is no longer the one that it was decided on.
+// changes returns the changes of the flush in progress, except a repair's change to a row that has changed since.
 func (w *repairWorld) changes(s *repairState) (all []change) {
 	for _, c := range s.p.changes() {
 		if !c.hasExpect() || s.disk.rows[c.key()] == c.expect() || w.forge.ignoresRows {
@@ -360,8 +360,8 @@ func (w *repairWorld) stored(s *repairState, kind repairKind) {
 		w.apply(s, true)
 		w.step(s, machine.StoreDone{})
 	case repStoreFails:
-		if w.forge.requeuesBacklog && s.p.m.Phase() == machine.PhaseRepairing && !s.p.has(askedRepair) && s.mend.back == 0 && len(s.p.flush.Batches) > 0 {
-			s.mend.back = batch(s.p.flush.Batches[0])
+		if w.forge.requeuesBacklog && s.p.m.Phase() == machine.PhaseRepairing && !s.p.has(askedRepair) && s.repairer.back == 0 && len(s.p.flush.Batches) > 0 {
+			s.repairer.back = batch(s.p.flush.Batches[0])
 			w.step(s, machine.StoreDone{})
 			return
 		}
@@ -389,22 +389,22 @@ func (w *repairWorld) apply(s *repairState, whole bool) {
 		f := s.p.flush
 		s.noted = s.noted || f.Cursor.SeenEvicting
 		w.forge.commit(&f)
-		s.disk.cursor, s.disk.owed = f.Cursor, f.PendingAudit
+		s.disk.cursor, s.disk.pendingAudit = f.Cursor, f.PendingAudit
 	}
 }
 
 func (s repairState) appendState(out []byte) []byte {
 	out = s.p.appendState(s.log.appendState(out))
 	out = append(out, s.art.cursor, s.art.rows[0], s.art.rows[1], s.disk.rows[0], s.disk.rows[1],
-		byte(s.disk.cursor.Revision()), byte(s.disk.owed.Why), byte(s.disk.owed.At), s.domain[0], s.domain[1], s.newest[0], s.newest[1],
+		byte(s.disk.cursor.Revision()), byte(s.disk.pendingAudit.Why), byte(s.disk.pendingAudit.At), s.domain[0], s.domain[1], s.newest[0], s.newest[1],
 		s.watch.pos, s.watch.floor, s.listed, s.tried, s.crashes, s.faults, byte(s.broken), byte(s.lost),
 		flags(s.art.memo, s.disk.cursor.SeenEvicting, s.watch.evicts, s.relisting, s.reread, s.evicted, s.noted))
-	return s.mend.appendState(out)
+	return s.repairer.appendState(out)
 }
 
 func (s repairState) String() string {
-	return fmt.Sprintf("%v, artifact %v at %d, store %v at %v owes %v, domain %v, watch at %d, %v%v",
-		&s.log, s.art.rows, s.art.cursor, s.disk.rows, s.disk.cursor, s.disk.owed, s.domain, s.watch.pos, &s.p, &s.mend)
+	return fmt.Sprintf("%v, artifact %v at %d, store %v at %v pending audit %v, domain %v, watch at %d, %v%v",
+		&s.log, s.art.rows, s.art.cursor, s.disk.rows, s.disk.cursor, s.disk.pendingAudit, s.domain, s.watch.pos, &s.p, &s.repairer)
 }
 
 func (w *repairWorld) model() modelcheck.Model[repairState, repairAct] {
@@ -416,7 +416,7 @@ func (w *repairWorld) model() modelcheck.Model[repairState, repairAct] {
 	}
 }
 
-// first are the folds that are synced with every log of so many revisions, or have nothing.
+// first returns the initial states: folds that are empty, or in sync with each log of the initial length.
 func (w *repairWorld) first() (all []repairState) {
 	logs := []simLog{{evicts: w.evicts}}
 	for range w.synced {

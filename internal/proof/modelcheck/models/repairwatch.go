@@ -6,7 +6,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// retention is what the log says of it.
+// retention returns the retention that the log reports.
 func (w *repairWorld) retention(i logInfo) protocol.Retention {
 	if w.blind {
 		return protocol.Retention{First: uint64(i.first)}
@@ -14,12 +14,12 @@ func (w *repairWorld) retention(i logInfo) protocol.Retention {
 	return protocol.Retention{Known: true, Evicts: i.evicts, First: uint64(i.first)}
 }
 
-// markers is what can happen to a delete marker.
+// markers returns what can happen to a delete marker.
 func (w *repairWorld) markers() protocol.MarkerSafety {
 	return protocol.MarkersCanVanish(protocol.MarkerRules{Purge: w.vanish}, 0)
 }
 
-// readRetention is what the shell tells the machine of the log's settings.
+// readRetention reports the log's settings to the machine, as the follower does.
 func (w *repairWorld) readRetention(s *repairState, relisted bool) {
 	i := s.log.info()
 	s.watch.evicts = s.watch.evicts || i.evicts
@@ -106,7 +106,7 @@ func (w *repairWorld) open(s *repairState) {
 	w.step(s, in)
 }
 
-// gap is what a delivery owes that left something out.
+// gap returns the audit reasons for a delivery that skipped revisions.
 func (w *repairWorld) gap(missing bool) kv.AuditReason {
 	if protocol.GapNeedsAudit(protocol.Gap{Missing: missing, Markers: w.markers()}) {
 		return kv.AuditMarkers
@@ -141,7 +141,7 @@ func (w *repairWorld) overrun(s *repairState) bool {
 
 func (w *repairWorld) expire(s *repairState) {
 	if w.forge.plansEarly {
-		s.mend.early, s.mend.rows, s.mend.cursor = true, s.disk.rows, s.disk.cursor
+		s.repairer.early, s.repairer.rows, s.repairer.cursor = true, s.disk.rows, s.disk.cursor
 	}
 	w.lose(s)
 	w.step(s, machine.WatchEnded{End: machine.EndExpired, Err: errWatch})

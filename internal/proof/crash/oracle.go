@@ -12,9 +12,8 @@ import (
 	"github.com/typedfold/fold/runtime/store/storetest"
 )
 
-// truth is what a store must hold at each cursor: a pure function of the cursor's revision and of the seed. It is safe
-// for concurrent use.
-type truth struct {
+// oracle computes what a store must hold at each cursor, from the revision and the random seed. It is safe for concurrent use.
+type oracle struct {
 	script storetest.Script
 	// narrow leaves out the values of several disk blocks.
 	narrow bool
@@ -23,13 +22,12 @@ type truth struct {
 	kept map[uint64]*storetest.Model // the folds at some revisions, never changed
 }
 
-func newTruth(seed uint64, bulk bool) *truth {
-	return &truth{script: storetest.Script{Seed: seed, Bulk: bulk}, kept: map[uint64]*storetest.Model{0: storetest.NewModel()}}
+func newOracle(seed uint64, bulk bool) *oracle {
+	return &oracle{script: storetest.Script{Seed: seed, Bulk: bulk}, kept: map[uint64]*storetest.Model{0: storetest.NewModel()}}
 }
 
-// batch is the batch that leads to revision n. Every fifth has a value of several disk blocks, so that a power cut can
-// keep a part of it.
-func (t *truth) batch(n uint64) (*store.Batch, kv.Cursor) {
+// batch returns the batch that leads to revision n. Every fifth has a value of several disk blocks, so that a power cut can tear it.
+func (t *oracle) batch(n uint64) (*store.Batch, kv.Cursor) {
 	b, c := t.script.Batch(n)
 	if n%5 == 0 && !t.narrow {
 		var seed [32]byte
@@ -47,8 +45,8 @@ const (
 	keptEvery = 64
 )
 
-// at is the fold of all batches up to the cursor, which nobody changes; an error when no batch leads to it.
-func (t *truth) at(c kv.Cursor) (*storetest.Model, error) {
+// at returns the read-only fold of all batches up to the cursor, or an error if no batch leads to it.
+func (t *oracle) at(c kv.Cursor) (*storetest.Model, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	n := c.Revision()
@@ -80,8 +78,8 @@ type rowError struct{ text string }
 
 func (e *rowError) Error() string { return e.text }
 
-// scan is check by one iteration from the first key to the last.
-func (t *truth) scan(s store.Store) error {
+// scan is like check, but uses a single full iteration.
+func (t *oracle) scan(s store.Store) error {
 	return t.moment(s, func(at kv.Cursor) error {
 		if c := s.Cursor(); at != c {
 			return &rowError{fmt.Sprintf("a snapshot is at cursor %v, the store at %v", at, c)}
@@ -91,7 +89,7 @@ func (t *truth) scan(s store.Store) error {
 }
 
 // moment checks one snapshot of the store at its own cursor, of which is said more by its caller.
-func (t *truth) moment(s store.Store, cursor func(kv.Cursor) error) (err error) {
+func (t *oracle) moment(s store.Store, cursor func(kv.Cursor) error) (err error) {
 	snap, err := s.Snapshot()
 	if err != nil {
 		return err
@@ -132,8 +130,8 @@ func (t *truth) moment(s store.Store, cursor func(kv.Cursor) error) (err error) 
 	return nil
 }
 
-// check tells whether the store holds exactly the fold at its own cursor, by every way to read it.
-func (t *truth) check(s store.Store) error {
+// check verifies, through every read method, that the store holds exactly the fold at its cursor.
+func (t *oracle) check(s store.Store) error {
 	m, err := t.at(s.Cursor())
 	if err != nil {
 		return err
@@ -144,8 +142,8 @@ func (t *truth) check(s store.Store) error {
 	return nil
 }
 
-// checkAt is check of a store that was just opened, which must be at one of the revisions from low to high.
-func (t *truth) checkAt(s store.Store, low, high uint64) error {
+// checkAt is like check for a newly opened store, whose revision must be between low and high.
+func (t *oracle) checkAt(s store.Store, low, high uint64) error {
 	var err error
 	if n := s.Cursor().Revision(); n < low || n > high {
 		err = fmt.Errorf("cursor %d; %d was durable and %d begun", n, low, high)

@@ -21,17 +21,17 @@ const (
 	auditCompare
 	auditSuspects
 	auditDelete
-	auditTell
+	auditFinish
 )
 
 // auditing is an audit or a repair under way. It lists one key after the other.
 type auditing struct {
-	step   auditStep
-	repair bool
-	adopts bool
-	end    machine.End
-	owed   kv.PendingAudit
-	cursor kv.Cursor
+	step         auditStep
+	repair       bool
+	adopts       bool
+	end          machine.End
+	pendingAudit kv.PendingAudit
+	cursor       kv.Cursor
 
 	planned, before, after logInfo
 	again                  bool
@@ -41,14 +41,14 @@ type auditing struct {
 	rows                   auditRows // the fold, as it is compared
 	applied                uint8
 	stale, unsure, suspect uint8 // keys
-	settles                bool  // what is owed, of a re-list
+	settles                bool  // the re-list clears the pending audit
 }
 
 func (m *auditing) appendState(out []byte) []byte {
 	if m.step == auditIdle {
 		return append(out, 0)
 	}
-	out = append(out, byte(m.step), flags(m.repair, m.adopts, m.again, m.aged, m.settles, m.cursor.SeenEvicting), byte(m.end), byte(m.owed.Why), byte(m.owed.At), byte(m.cursor.Revision()),
+	out = append(out, byte(m.step), flags(m.repair, m.adopts, m.again, m.aged, m.settles, m.cursor.SeenEvicting), byte(m.end), byte(m.pendingAudit.Why), byte(m.pendingAudit.At), byte(m.cursor.Revision()),
 		m.values, m.applied, m.stale|m.unsure<<2|m.suspect<<4)
 	for _, i := range []logInfo{m.planned, m.before, m.after} {
 		out = append(out, i.created, i.last, i.keys)
@@ -67,12 +67,12 @@ func (w *auditWorld) info(l *simLog) logInfo {
 
 // canGo: an audit waits until the fold has applied what the log held.
 func (w *auditWorld) canGo(s *auditState) bool {
-	m := &s.mend
+	m := &s.repairer
 	return m.step != auditCompare || m.repair || s.disk.cursor.Revision() >= uint64(m.after.last)
 }
 
-func (w *auditWorld) mendOn(s *auditState, short bool) {
-	m := &s.mend
+func (w *auditWorld) stepRepair(s *auditState, short bool) {
+	m := &s.repairer
 	switch m.step {
 	case auditLook:
 		m.planned = w.info(&s.log)
@@ -92,17 +92,17 @@ func (w *auditWorld) mendOn(s *auditState, short bool) {
 		w.readSuspects(s)
 	case auditDelete:
 		w.deleteNext(s)
-	case auditTell:
-		w.tell(s)
+	case auditFinish:
+		w.finish(s)
 	}
 }
 
 func (w *auditWorld) truthOf(s *auditState) protocol.Truth {
 	retention := w.retention(&s.log)
-	if protocol.HasEvicted(retention) || s.mend.aged {
-		s.mend.cursor.SeenEvicting = true
+	if protocol.HasEvicted(retention) || s.repairer.aged {
+		s.repairer.cursor.SeenEvicting = true
 	}
-	truth := protocol.ListingTruth(retention, s.mend.cursor.SeenEvicting)
+	truth := protocol.ListingTruth(retention, s.repairer.cursor.SeenEvicting)
 	if w.forge.truth != nil {
 		w.forge.truth(&truth)
 	}
@@ -110,18 +110,18 @@ func (w *auditWorld) truthOf(s *auditState) protocol.Truth {
 }
 
 func (w *auditWorld) planAudit(s *auditState) {
-	m, l := &s.mend, &s.log
+	m, l := &s.repairer, &s.log
 	answer := w.sameLog(protocol.LogSeen{NotedCreated: int64(s.known.created), Created: int64(l.created), Cursor: m.cursor.Revision(), Last: uint64(l.last)})
 	if answer == protocol.LogReplaced || answer == protocol.LogRewound {
 		w.alarm(s, answer)
 		w.audited(s, machine.Audited{Err: errFinal, Contradiction: errFinal})
 		return
 	}
-	owed, truth := m.owed.Why != 0, w.truthOf(s)
+	pendingAudit, truth := m.pendingAudit.Why != 0, w.truthOf(s)
 	if w.forge.plan != nil {
-		w.forge.plan(&owed)
+		w.forge.plan(&pendingAudit)
 	}
-	switch protocol.PlanAudit(owed, truth) {
+	switch protocol.PlanAudit(pendingAudit, truth) {
 	case protocol.AuditList:
 		m.step = auditListA
 	case protocol.AuditUnproven:
@@ -132,16 +132,16 @@ func (w *auditWorld) planAudit(s *auditState) {
 }
 
 func (w *auditWorld) audited(s *auditState, in machine.Audited) {
-	s.mend = auditing{}
+	s.repairer = auditing{}
 	if w.forge.audited != nil {
 		w.forge.audited(&in)
 	}
 	w.step(s, in)
 }
 
-// repairFor plans by cause and truth.
+// repairFor plans a repair from its cause and the listing's completeness.
 func (w *auditWorld) repairFor(s *auditState, truth protocol.Truth) protocol.Plan {
-	m := &s.mend
+	m := &s.repairer
 	in := protocol.PlanInput{Cause: protocol.CauseExpired, Adopt: w.adopts, Truth: truth}
 	switch m.end {
 	case machine.EndLogChanged:
@@ -158,10 +158,10 @@ func (w *auditWorld) repairFor(s *auditState, truth protocol.Truth) protocol.Pla
 }
 
 func (w *auditWorld) planRepair(s *auditState) {
-	m := &s.mend
+	m := &s.repairer
 	truth := w.truthOf(s)
 	if m.end == machine.EndNoCursor && !protocol.CursorlessStartNeedsRepair(protocol.RepairAuto, false, s.disk.rows != auditRows{}, truth) {
-		w.repaired(s, machine.Repaired{Cursor: m.cursor, PendingAudit: m.owed, Relist: true})
+		w.repaired(s, machine.Repaired{Cursor: m.cursor, PendingAudit: m.pendingAudit, Relist: true})
 		return
 	}
 	switch w.repairFor(s, truth) {
@@ -175,13 +175,13 @@ func (w *auditWorld) planRepair(s *auditState) {
 }
 
 func (w *auditWorld) repaired(s *auditState, in machine.Repaired) {
-	s.mend = auditing{}
+	s.repairer = auditing{}
 	w.step(s, in)
 }
 
 // list reads the last message of the next key.
 func (w *auditWorld) list(s *auditState, short bool) {
-	m := &s.mend
+	m := &s.repairer
 	key := uint8(m.step - auditListA)
 	m.list[key], m.values = auditRow{}, m.values&^(1<<key)
 	if r := s.log.latest(key); s.log.holds(r) && !short {
@@ -197,8 +197,8 @@ func (w *auditWorld) list(s *auditState, short bool) {
 }
 
 func (w *auditWorld) fails(s *auditState) {
-	if s.mend.repair {
-		s.mend = auditing{}
+	if s.repairer.repair {
+		s.repairer = auditing{}
 		w.step(s, machine.RepairFailed{Err: errWatch})
 		return
 	}
@@ -206,7 +206,7 @@ func (w *auditWorld) fails(s *auditState) {
 }
 
 func (w *auditWorld) judgeListing(s *auditState) {
-	m := &s.mend
+	m := &s.repairer
 	m.after = w.info(&s.log)
 	a, b := m.list[0].rev, m.list[1].rev
 	seen := listingBetween(m.before, m.after, asUint8(a != 0)+asUint8(b != 0), max(a, b))
@@ -234,13 +234,13 @@ func (w *auditWorld) judgeListing(s *auditState) {
 		w.deleted(s)
 		return
 	}
-	m.settles = protocol.AuditSettles(uint64(m.planned.last), m.owed.At)
+	m.settles = protocol.AuditSettles(uint64(m.planned.last), m.pendingAudit.At)
 	m.step = auditCompare
 }
 
 // compare judges each key.
 func (w *auditWorld) compare(s *auditState) {
-	m := &s.mend
+	m := &s.repairer
 	if !w.forge.earlyRows {
 		m.rows = s.disk.rows
 	}
@@ -276,7 +276,7 @@ func (w *auditWorld) compare(s *auditState) {
 	case m.suspect != 0:
 		m.step = auditSuspects
 	default:
-		w.brake(s, rows)
+		w.confirm(s, rows)
 	}
 }
 
@@ -294,7 +294,7 @@ func (w *auditWorld) judgeKey(m *auditing, row, at auditRow, listed bool) protoc
 	return protocol.AuditKey(seen)
 }
 
-// auditTime is when a message was written.
+// auditTime returns when a message was written.
 func auditTime(r auditRow) int64 {
 	if r.rev == 0 {
 		return 0
@@ -309,7 +309,7 @@ func (w *auditWorld) contradicts(s *auditState) {
 
 // readSuspects reads the last message of each key whose value the fold lacks.
 func (w *auditWorld) readSuspects(s *auditState) {
-	m := &s.mend
+	m := &s.repairer
 	for k := range uint8(rowKeys) {
 		if m.suspect>>k&1 == 0 {
 			continue
@@ -333,7 +333,7 @@ func (w *auditWorld) readSuspects(s *auditState) {
 			rows++
 		}
 	}
-	w.brake(s, rows)
+	w.confirm(s, rows)
 }
 
 func (w *auditWorld) lastMessage(s *auditState, key uint8) (value bool, last uint64) {
@@ -344,9 +344,9 @@ func (w *auditWorld) lastMessage(s *auditState, key uint8) (value bool, last uin
 	return w.decode(s.log.written[r].kind()) == protocol.EventPut, uint64(r)
 }
 
-// brake asks for a second listing.
-func (w *auditWorld) brake(s *auditState, rows uint8) {
-	m := &s.mend
+// confirm requires a second listing before a large delete.
+func (w *auditWorld) confirm(s *auditState, rows uint8) {
+	m := &s.repairer
 	each := uint64(1)
 	if w.uncounted {
 		each = 11
@@ -355,8 +355,8 @@ func (w *auditWorld) brake(s *auditState, rows uint8) {
 	for k := range rowKeys {
 		deletes += each * uint64(m.stale>>k&1)
 	}
-	if w.forge.brake != nil {
-		w.forge.brake(&deletes, &all)
+	if w.forge.confirm != nil {
+		w.forge.confirm(&deletes, &all)
 	}
 	if protocol.NeedsSecondListing(deletes, all) {
 		m.again, m.step, m.before = true, auditListA, m.after
@@ -368,14 +368,14 @@ func (w *auditWorld) brake(s *auditState, rows uint8) {
 
 // deleted goes on when nothing is left to delete.
 func (w *auditWorld) deleted(s *auditState) {
-	if s.mend.stale == 0 {
-		s.mend.step = auditTell
+	if s.repairer.stale == 0 {
+		s.repairer.step = auditFinish
 	}
 }
 
 // deleteNext has the first key that is left deleted.
 func (w *auditWorld) deleteNext(s *auditState) {
-	m := &s.mend
+	m := &s.repairer
 	for k := range uint8(rowKeys) {
 		if m.stale>>k&1 == 0 {
 			continue
@@ -393,14 +393,14 @@ func (w *auditWorld) deleteNext(s *auditState) {
 	}
 }
 
-func (w *auditWorld) tell(s *auditState) {
-	m := s.mend
+func (w *auditWorld) finish(s *auditState) {
+	m := s.repairer
 	if !m.repair {
 		s.saw |= auditSawSettled
 		w.audited(s, machine.Audited{Before: uint64(m.planned.last)})
 		return
 	}
-	out := machine.Repaired{Cursor: m.cursor, PendingAudit: m.owed, Relist: true}
+	out := machine.Repaired{Cursor: m.cursor, PendingAudit: m.pendingAudit, Relist: true}
 	if s.listed = m.planned.last; m.adopts {
 		s.saw |= auditSawAdopted
 		out.Cursor, out.PendingAudit, out.NewLog = kv.Cursor{SeenEvicting: m.cursor.SeenEvicting}, kv.PendingAudit{}, m.after.created != s.known.created
@@ -418,7 +418,7 @@ func (m auditing) String() string {
 	if m.step == auditIdle {
 		return "nothing is listed"
 	}
-	names := [...]string{"", "look", "list a", "list b", "judge", "compare", "suspects", "delete", "tell"}
+	names := [...]string{"", "look", "list a", "list b", "judge", "compare", "suspects", "delete", "finish"}
 	return fmt.Sprintf("repair %v adopts %v: %s, listed %v (%b are values), stale %b, suspect %b, rows %v, applied %d", m.repair, m.adopts, names[m.step], m.list, m.values,
 		m.stale, m.suspect, m.rows, m.applied)
 }

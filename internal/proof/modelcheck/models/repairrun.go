@@ -8,32 +8,32 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// mendStep is what a repair does next, in the order of package repair. Between two of them anything can happen.
-type mendStep uint8
+// repairPhase is a repair's next step, in the order of package repair. Anything can happen between two steps.
+type repairPhase uint8
 
 const (
-	mendNot mendStep = iota
-	mendPlan
-	mendList       // the bucket's keys
-	mendJudge      // the log after the listing
-	mendCandidates // the artifact that there is
-	mendArrived    // the log after that, and the difference
-	mendSpare      // the bucket's keys, where the artifact lacks some
-	mendSift       // the log after that
-	mendResumes    // whether a watch would resume from it
-	mendFold       // the next change
-	mendTell
-	mendEnd
+	phaseNone repairPhase = iota
+	phasePlan
+	phaseList       // the bucket's keys
+	phaseJudge      // the log after the listing
+	phaseCandidates // the artifact that there is
+	phaseArrived    // the log after that, and the difference
+	phaseSpare      // the bucket's keys, where the artifact lacks some
+	phaseSift       // the log after that
+	phaseResumes    // whether a watch would resume from it
+	phaseFold       // the next change
+	phaseFinish
+	phaseEnd
 )
 
-var mendNames = [...]string{"", "plan", "list", "judge", "candidates", "arrived", "spare", "sift", "resumes", "fold", "tell", "end"}
+var phaseNames = [...]string{"", "plan", "list", "judge", "candidates", "arrived", "spare", "sift", "resumes", "fold", "finish", "end"}
 
-// mending is a repair under way.
-type mending struct {
-	step   mendStep
-	cursor kv.Cursor
-	owed   kv.PendingAudit
-	none   bool // for want of a cursor
+// repairRun is a repair in progress.
+type repairRun struct {
+	step         repairPhase
+	cursor       kv.Cursor
+	pendingAudit kv.PendingAudit
+	none         bool // for want of a cursor
 	// waits: a change is in the machine's hands.
 	waits bool
 	// evicted: retention was seen to have taken values.
@@ -52,13 +52,13 @@ type mending struct {
 	back        batch
 }
 
-func (m *mending) appendState(out []byte) []byte {
+func (m *repairRun) appendState(out []byte) []byte {
 	out = append(out, byte(m.step), flags(m.waits, m.early, m.late))
-	if m.step == mendNot && !m.early && m.back == 0 {
+	if m.step == phaseNone && !m.early && m.back == 0 {
 		return out
 	}
 	out = append(out, flags(m.none, m.evicted, m.before.evicts, m.art.memo, m.relist, m.refused, m.cursor.SeenEvicting),
-		byte(m.cursor.Revision()), byte(m.owed.Why), byte(m.owed.At), m.before.first, m.before.last, m.before.keys,
+		byte(m.cursor.Revision()), byte(m.pendingAudit.Why), byte(m.pendingAudit.At), m.before.first, m.before.last, m.before.keys,
 		m.list.rank[0], m.list.rank[1], m.list.values, m.art.cursor, m.art.rows[0], m.art.rows[1], m.listed, m.rows[0], m.rows[1], byte(m.back), byte(m.back>>8))
 	for n := m.changes; n != 0; n >>= 8 {
 		out = append(out, byte(n))
@@ -66,71 +66,71 @@ func (m *mending) appendState(out []byte) []byte {
 	return out
 }
 
-func (m *mending) String() string {
-	if m.step == mendNot {
+func (m *repairRun) String() string {
+	if m.step == phaseNone {
 		return ""
 	}
-	return fmt.Sprintf(", repair: %s, to fold %v", mendNames[m.step], m.changes)
+	return fmt.Sprintf(", repair: %s, to fold %v", phaseNames[m.step], m.changes)
 }
 
-// look reads the log's settings, and remembers what they tell.
+// look reads and records the log's settings.
 func (w *repairWorld) look(s *repairState) logInfo {
 	i := s.log.info()
 	if protocol.HasEvicted(w.retention(i)) {
-		s.mend.evicted, s.mend.cursor.SeenEvicting = true, true
+		s.repairer.evicted, s.repairer.cursor.SeenEvicting = true, true
 	}
 	return i
 }
 
 func (w *repairWorld) truth(s *repairState, i logInfo, again bool) protocol.Truth {
-	r, memo := w.retention(i), s.mend.cursor.SeenEvicting
+	r, memo := w.retention(i), s.repairer.cursor.SeenEvicting
 	w.forge.truth(&r, &memo, again)
 	return protocol.ListingTruth(r, memo)
 }
 
 func (w *repairWorld) plan(s *repairState, truth protocol.Truth) protocol.Plan {
 	in := protocol.PlanInput{Cause: protocol.CauseExpired, Mode: w.mode, Source: w.source, Truth: truth}
-	if s.mend.none {
+	if s.repairer.none {
 		in.Cause = protocol.CauseNoCursor
 	}
 	w.forge.plan(&in)
 	return protocol.PlanRepair(in)
 }
 
-// mendOn takes the repair's next step.
-func (w *repairWorld) mendOn(s *repairState) {
-	m := &s.mend
+// stepRepair takes the repair's next step.
+func (w *repairWorld) stepRepair(s *repairState) {
+	m := &s.repairer
 	switch m.step {
-	case mendPlan:
-		w.mendPlan(s)
-	case mendList:
-		m.list, m.step = s.log.list(), mendJudge
-	case mendJudge:
-		w.mendJudge(s)
-	case mendCandidates:
-		if m.art, m.step = s.art, mendArrived; w.forge.logFirst {
-			w.fit(s, m.before, mendArrived)
+	case phasePlan:
+		w.phasePlan(s)
+	case phaseList:
+		m.list, m.step = s.log.list(), phaseJudge
+	case phaseJudge:
+		w.phaseJudge(s)
+	case phaseCandidates:
+		if m.art, m.step = s.art, phaseArrived; w.forge.logFirst {
+			w.fit(s, m.before, phaseArrived)
 		}
-	case mendArrived:
-		w.mendArrived(s)
-	case mendSpare:
-		m.list, m.step = s.log.list(), mendSift
-	case mendSift:
-		w.mendSift(s)
-	case mendResumes:
-		w.mendResumes(s)
-	case mendFold:
-		w.mendFold(s)
-	case mendTell:
-		m.step = mendEnd
+	case phaseArrived:
+		w.phaseArrived(s)
+	case phaseSpare:
+		m.list, m.step = s.log.list(), phaseSift
+	case phaseSift:
+		w.phaseSift(s)
+	case phaseResumes:
+		w.phaseResumes(s)
+	case phaseFold:
+		w.phaseFold(s)
+	case phaseFinish:
+		m.step = phaseEnd
 		w.step(s, machine.RetentionRead{Evicted: true})
-	case mendEnd:
-		w.mendEnd(s)
+	case phaseEnd:
+		w.phaseEnd(s)
 	}
 }
 
-func (w *repairWorld) mendPlan(s *repairState) {
-	m := &s.mend
+func (w *repairWorld) phasePlan(s *repairState) {
+	m := &s.repairer
 	m.before = w.look(s)
 	truth := w.truth(s, m.before, false)
 	if m.none {
@@ -138,43 +138,43 @@ func (w *repairWorld) mendPlan(s *repairState) {
 		w.forge.cursorless(&mode, &source, &hasData, &truth)
 		if !protocol.CursorlessStartNeedsRepair(mode, source, hasData, truth) {
 			m.relist = true
-			w.tell(s)
+			w.finish(s)
 			return
 		}
 	}
 	switch w.plan(s, truth) {
 	case protocol.PlanRelist:
-		m.step = mendList
+		m.step = phaseList
 	case protocol.PlanRestore:
-		m.step = mendCandidates
+		m.step = phaseCandidates
 	default:
 		w.refuse(s)
 	}
 }
 
 func (w *repairWorld) refuse(s *repairState) {
-	s.mend.refused, s.mend.changes = true, 0
-	w.tell(s)
+	s.repairer.refused, s.repairer.changes = true, 0
+	w.finish(s)
 }
 
-// tell ends the repair, after what it has seen of retention is told.
-func (w *repairWorld) tell(s *repairState) {
-	if s.mend.step = mendEnd; s.mend.evicted {
-		s.mend.step = mendTell
+// finish reports the retention that the repair saw, then ends it.
+func (w *repairWorld) finish(s *repairState) {
+	if s.repairer.step = phaseEnd; s.repairer.evicted {
+		s.repairer.step = phaseFinish
 	}
 }
 
-func (w *repairWorld) mendJudge(s *repairState) {
-	m := &s.mend
+func (w *repairWorld) phaseJudge(s *repairState) {
+	m := &s.repairer
 	after := w.look(s)
 	if !protocol.ListingPlausible(m.list.seen(m.before, after)) {
-		w.mendFails(s)
+		w.repairFails(s)
 		return
 	}
 	truth := w.truth(s, after, true)
 	switch plan := w.plan(s, truth); {
 	case plan == protocol.PlanRestore:
-		m.step, m.before = mendCandidates, after
+		m.step, m.before = phaseCandidates, after
 		return
 	case plan != protocol.PlanRelist:
 		w.refuse(s)
@@ -187,37 +187,37 @@ func (w *repairWorld) mendJudge(s *repairState) {
 			stale = append(stale, changeOf(uint8(k), 0, true).repair(row))
 		}
 	}
-	if settles := uint64(m.before.last); m.owed.Why != 0 && truth == protocol.TruthYes {
+	if settles := uint64(m.before.last); m.pendingAudit.Why != 0 && truth == protocol.TruthYes {
 		w.forge.settles(&settles)
-		if protocol.AuditSettles(settles, m.owed.At) {
-			m.owed = kv.PendingAudit{}
+		if protocol.AuditSettles(settles, m.pendingAudit.At) {
+			m.pendingAudit = kv.PendingAudit{}
 		}
 	}
 	m.changes = batchOf(stale...)
 	w.decided(s)
 }
 
-// rowsSeen is the view of the fold that the repair compares.
+// rowsSeen returns the view of the fold that the repair compares.
 func (w *repairWorld) rowsSeen(s *repairState) rows {
-	if s.mend.early {
-		return s.mend.rows
+	if s.repairer.early {
+		return s.repairer.rows
 	}
 	return s.disk.rows
 }
 
 // decided goes on with what is to be folded.
 func (w *repairWorld) decided(s *repairState) {
-	switch s.mend.step = mendFold; {
-	case w.forge.toldFirst && s.mend.changes != 0:
-		s.mend.step = mendEnd
-	case s.mend.changes == 0:
-		w.tell(s)
+	switch s.repairer.step = phaseFold; {
+	case w.forge.toldFirst && s.repairer.changes != 0:
+		s.repairer.step = phaseEnd
+	case s.repairer.changes == 0:
+		w.finish(s)
 	}
 }
 
 // fit judges the artifact by a reading of the log, and goes on to a step if it may be restored.
-func (w *repairWorld) fit(s *repairState, i logInfo, to mendStep) bool {
-	m := &s.mend
+func (w *repairWorld) fit(s *repairState, i logInfo, to repairPhase) bool {
+	m := &s.repairer
 	art, local := protocol.Position{Revision: uint64(m.art.cursor)}, protocol.Position{Revision: m.cursor.Revision()}
 	log := protocol.LogBounds{First: uint64(i.first), Last: uint64(i.last)}
 	w.forge.allowed(&art, &local, &log)
@@ -236,9 +236,9 @@ func (w *repairWorld) restoreKey(local, remote uint8, listed bool) protocol.KeyR
 	return protocol.RestoreKey(l, a, same && l.Present && a.Present, listed)
 }
 
-func (w *repairWorld) mendArrived(s *repairState) {
-	m := &s.mend
-	if m.before = w.look(s); !w.fit(s, m.before, mendResumes) {
+func (w *repairWorld) phaseArrived(s *repairState) {
+	m := &s.repairer
+	if m.before = w.look(s); !w.fit(s, m.before, phaseResumes) {
 		return
 	}
 	var puts, deletes []change
@@ -251,16 +251,16 @@ func (w *repairWorld) mendArrived(s *repairState) {
 		}
 	}
 	if m.changes = batchOf(append(puts, deletes...)...); len(deletes) > 0 {
-		m.step = mendSpare
+		m.step = phaseSpare
 	}
 }
 
-// mendSift takes the keys that the bucket lists out of those to delete.
-func (w *repairWorld) mendSift(s *repairState) {
-	m := &s.mend
+// phaseSift removes the listed keys from those to delete.
+func (w *repairWorld) phaseSift(s *repairState) {
+	m := &s.repairer
 	after := w.look(s)
 	if !protocol.ListingPlausible(m.list.seen(m.before, after)) {
-		w.mendFails(s)
+		w.repairFails(s)
 		return
 	}
 	var left []change
@@ -276,61 +276,61 @@ func (w *repairWorld) mendSift(s *repairState) {
 		}
 	}
 	m.changes, m.before = batchOf(left...), after
-	if m.step = mendResumes; !w.forge.looksOnce {
-		w.fit(s, after, mendResumes)
+	if m.step = phaseResumes; !w.forge.looksOnce {
+		w.fit(s, after, phaseResumes)
 	}
 }
 
-// mendResumes asks the log what the watch after the restore will ask it.
-func (w *repairWorld) mendResumes(s *repairState) {
-	if !w.forge.asksNot && !w.resumes(s, kv.CursorAt(uint64(s.mend.art.cursor)), lostNot) {
+// phaseResumes checks that the watch after the restore can resume.
+func (w *repairWorld) phaseResumes(s *repairState) {
+	if !w.forge.asksNot && !w.resumes(s, kv.CursorAt(uint64(s.repairer.art.cursor)), lostNot) {
 		w.refuse(s)
 		return
 	}
 	w.decided(s)
 }
 
-// mendFold gives the machine the next change. It is back when that is committed.
-func (w *repairWorld) mendFold(s *repairState) {
-	m := &s.mend
+// phaseFold injects the next change into the machine. The repair continues once that is committed.
+func (w *repairWorld) phaseFold(s *repairState) {
+	m := &s.repairer
 	if w.overtaken(s, s.p.repair.Committed) {
-		w.mendFails(s)
+		w.repairFails(s)
 		return
 	}
 	c := change(m.changes)
 	m.changes >>= 16
 	m.waits = !w.forge.toldFirst
 	if m.changes == 0 {
-		w.tell(s)
+		w.finish(s)
 	}
 	if m.late && m.changes == 0 {
-		s.mend = mending{}
+		s.repairer = repairRun{}
 	}
 	in := machine.Injected{Batch: batchOf(c).received()}
 	in.Batch.Alone = true
 	w.step(s, in)
 }
 
-// overtaken reports whether the fold was told of evictions that the repair does not know of.
+// overtaken reports whether the fold has seen evictions that the repair has not.
 func (w *repairWorld) overtaken(s *repairState, of kv.Cursor) bool {
 	return s.p.m.SeenEvicting() && !of.SeenEvicting && !w.forge.notOvertaken
 }
 
-func (w *repairWorld) mendEnd(s *repairState) {
-	m := s.mend
-	s.mend = mending{}
+func (w *repairWorld) phaseEnd(s *repairState) {
+	m := s.repairer
+	s.repairer = repairRun{}
 	if m.refused {
 		s.tried = m.art.cursor + 1
 		w.step(s, machine.Repaired{Err: errFinal})
 		return
 	}
-	out := machine.Repaired{Cursor: m.cursor, PendingAudit: m.owed, Relist: m.relist}
+	out := machine.Repaired{Cursor: m.cursor, PendingAudit: m.pendingAudit, Relist: m.relist}
 	if !m.relist {
 		out.Cursor, out.PendingAudit = kv.CursorAt(uint64(m.art.cursor)), kv.PendingAudit{}
 		out.Cursor.SeenEvicting = m.cursor.SeenEvicting || m.art.memo
 	}
 	if w.overtaken(s, out.Cursor) {
-		w.mendFails(s)
+		w.repairFails(s)
 		return
 	}
 	s.listed, s.relisting = m.listed, m.relist
@@ -343,13 +343,13 @@ func (w *repairWorld) mendEnd(s *repairState) {
 		w.step(s, machine.Injected{Batch: m.back.received()})
 	}
 	if w.forge.toldFirst && m.changes != 0 {
-		s.mend = mending{step: mendFold, changes: m.changes, late: true}
+		s.repairer = repairRun{step: phaseFold, changes: m.changes, late: true}
 	}
 }
 
-func (w *repairWorld) mendFails(s *repairState) {
-	evicted := s.mend.evicted
-	s.mend = mending{}
+func (w *repairWorld) repairFails(s *repairState) {
+	evicted := s.repairer.evicted
+	s.repairer = repairRun{}
 	if evicted {
 		w.step(s, machine.RetentionRead{Evicted: true})
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// domain is what a consumer builds from what its hooks see, in one life.
+// domain is the state that a consumer builds from its hooks in one run.
 type domain struct {
 	w    *world
 	rows map[string]uint64
@@ -63,7 +63,7 @@ type face struct {
 	stop  func() error // and close the store
 }
 
-// start begins a life.
+// start begins a run.
 func (w *world) start() (*face, error) {
 	s, err := w.disk.open()
 	if err != nil {
@@ -72,13 +72,13 @@ func (w *world) start() (*face, error) {
 	w.store = &faultStore{Store: s, w: w}
 	w.domain = &domain{w: w, rows: map[string]uint64{}, high: map[string]uint64{}}
 	c := s.Cursor()
-	if w.measured && w.tally.lives > 0 && !c.IsNone() && c != w.committed {
+	if w.measured && w.tally.runs > 0 && !c.IsNone() && c != w.committed {
 		return nil, errors.Join(fmt.Errorf("the store is at %v, %v was committed", c, w.committed), s.Close())
 	}
-	w.lives++
+	w.runs++
 	w.committed, w.told, w.reported, w.quit = c, kv.Cursor{}, false, nil
 	if w.measured {
-		w.tally.lives++
+		w.tally.runs++
 	}
 	o := w.story.repair
 	if len(w.artifacts) > 0 {
@@ -117,7 +117,7 @@ func (w *world) repaired(r *fold.RepairReport) {
 	w.reports = append(w.reports, r)
 	if n := len(w.reports) - mostAtOnce; n >= 0 && w.reports[n].Began.Equal(r.Began) && w.quit != nil {
 		w.breaks(fmt.Errorf("%d repairs without a pause, the last one %+v", mostAtOnce, *r))
-		w.quit() // the bubble's clock stands still while the fold spins
+		w.quit() // the bubble's clock does not advance while the fold spins
 	}
 	w.plans = append(w.plans, r.Plan)
 	if w.measured && r.Error == "" {
@@ -125,7 +125,7 @@ func (w *world) repaired(r *fold.RepairReport) {
 	}
 }
 
-// applied checks that no report of a life goes back, and none is of what was not committed.
+// applied checks that the reported cursor never goes back within a run, and is committed.
 func (w *world) applied(a fold.Applied) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -235,8 +235,8 @@ const (
 	mostLooks                = 1200
 )
 
-// live is one life: it ends when the fold is at rest at the log's head, or ends by itself.
-func (w *world) live() (rested bool, err error) {
+// runOnce runs the fold until it is idle at the log's head, or stops.
+func (w *world) runOnce() (rested bool, err error) {
 	f, err := w.start()
 	if err != nil {
 		return false, err
@@ -271,7 +271,7 @@ func (w *world) looks() int {
 	return looksAtRest
 }
 
-// leave ends a life, and looks at what it leaves.
+// leave ends a run and checks what it left.
 func (w *world) leave(f *face, ended bool, err error) (rested bool, _ error) {
 	var end ending
 	var endErr error
@@ -297,7 +297,7 @@ func (w *world) rests() bool {
 	if armed != 0 || bent || w.store.Cursor().Revision() != info.Last {
 		return armed == 0 && bent && w.log.OpenWatches() > 0
 	}
-	if owed, err := store.OwedOf(w.store); err != nil || owed.Why != 0 && w.story.clearsAudit {
+	if pending, err := store.OwedOf(w.store); err != nil || pending.Why != 0 && w.story.clearsAudit {
 		return false
 	}
 	known, err := store.LogOf(w.store)
@@ -306,37 +306,37 @@ func (w *world) rests() bool {
 
 // ending is a fold at rest.
 type ending struct {
-	rows   map[string]row
-	domain map[string]uint64
-	cursor kv.Cursor
-	owed   kv.PendingAudit
+	rows    map[string]row
+	domain  map[string]uint64
+	cursor  kv.Cursor
+	pending kv.PendingAudit
 }
 
 func (w *world) ending() (e ending, err error) {
-	var owedErr error
+	var pendingErr error
 	e.rows, err = rowsOf(w.store)
-	e.owed, owedErr = store.OwedOf(w.store)
+	e.pending, pendingErr = store.OwedOf(w.store)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	e.domain, e.cursor = maps.Clone(w.domain.rows), w.store.Cursor()
-	return e, errors.Join(err, owedErr)
+	return e, errors.Join(err, pendingErr)
 }
 
-// ends checks a fold that is at rest: store and domain are the truth, and the cursor stands between the last revision in
-// scope and the head. Where the log has lied, it may say instead that an audit is owed.
+// ends checks an idle fold: store and domain hold the expected rows, and the cursor is between the last revision in scope and the
+// head. If the log has lied, an audit may be pending instead.
 func (w *world) ends(e ending) error {
-	w.owed = e.owed.Why
-	truth := w.truth()
+	w.pending = e.pending.Why
+	expected := w.expected()
 	if w.bent {
-		unversioned(e.rows, truth)
+		unversioned(e.rows, expected)
 	}
-	diff := differ(e.rows, truth)
-	if diff != "" && e.owed.Why != 0 && (w.bent || w.atLog != nil && w.story.saidOnce) {
-		w.tally.owed++
+	diff := differ(e.rows, expected)
+	if diff != "" && e.pending.Why != 0 && (w.bent || w.atLog != nil && w.story.saidOnce) {
+		w.tally.pending++
 		return nil
 	}
 	if diff != "" {
-		return fmt.Errorf("the fold is not the truth: %s", diff)
+		return fmt.Errorf("the fold diverged: %s", diff)
 	}
 	for key, row := range e.rows {
 		if rev := e.domain[key]; rev != row.rev && !(w.bent && rev == 0) {
@@ -353,15 +353,15 @@ func (w *world) ends(e ending) error {
 }
 
 // unversioned gives rows without a revision, which a lie of the log leaves, the one that their value should have.
-func unversioned(rows, truth map[string]row) {
+func unversioned(rows, expected map[string]row) {
 	for key, r := range rows {
-		if t := truth[key]; r.rev == 0 && r.value == t.value {
+		if t := expected[key]; r.rev == 0 && r.value == t.value {
 			rows[key] = t
 		}
 	}
 }
 
-// scopeHead is the last revision of a key in scope that the log holds.
+// scopeHead returns the log's last revision of a key in scope.
 func (w *world) scopeHead() (rev uint64) {
 	for _, u := range w.log.Retained() {
 		if w.scope.Contains(u.Key) {

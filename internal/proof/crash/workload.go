@@ -11,42 +11,42 @@ import (
 	"github.com/typedfold/fold/runtime/store/storetest"
 )
 
-// life is a store's life on a disk whose power is cut all along.
-type life struct {
-	name  string
-	line  string // the command that lives it again
-	seed  uint64
-	mode  storetest.Mode
-	truth *truth
-	disk  func() disk
-	plan  plan
-	again plan // for the disks that are opened with power cuts of their own
-	tally *tally
+// workload runs a store on a disk whose power is cut at many points.
+type workload struct {
+	name   string
+	line   string // the command that reruns it
+	seed   uint64
+	mode   storetest.Mode
+	oracle *oracle
+	disk   func() disk
+	plan   plan
+	again  plan // for the disks that are opened with power cuts of their own
+	tally  *tally
 
 	looked atomic.Int64
 }
 
-// run lives the life, and looks at all disks that the power cuts left.
-func (l *life) run(ctx context.Context) {
+// run runs the workload, and checks every disk image that the power cuts left.
+func (l *workload) run(ctx context.Context) {
 	left := newParallel(func(m moment) { l.judge(ctx, &m) })
 	d := l.disk()
 	w := &watch{plan: l.plan, disk: d, out: left.add}
-	err := l.live(ctx, d, w)
+	err := l.drive(ctx, d, w)
 	left.wait()
 	l.tally.failed(l.name, err, l.replay(nil))
 }
 
-// replay is the command that shows the moment again.
-func (l *life) replay(m *moment) string {
+// replay returns the command that reproduces the moment.
+func (l *workload) replay(m *moment) string {
 	if m == nil {
 		return l.line
 	}
 	return fmt.Sprintf("%s -op %d -percent %d -cut %d", l.line, m.op, m.percent, m.seed)
 }
 
-// live is the life itself: two times it is opened and closed, with batches, syncs, a settling and two exports.
-func (l *life) live(ctx context.Context, d disk, w *watch) error {
-	for _, run := range []lifeRun{
+// drive opens and closes the store twice, with batches, syncs, a Settle and two exports.
+func (l *workload) drive(ctx context.Context, d disk, w *watch) error {
+	for _, run := range []workloadRun{
 		{from: 1, to: 60, sync: 12, export: 25, settle: 45},
 		{from: 61, to: 85, sync: 64, export: 75},
 	} {
@@ -58,13 +58,13 @@ func (l *life) live(ctx context.Context, d disk, w *watch) error {
 	return nil
 }
 
-// lifeRun is one time that a store is open: the batches, and those after which there is more to do.
-type lifeRun struct {
+// workloadRun is one time that a store is open: the batches, and those after which there is more to do.
+type workloadRun struct {
 	from, to, sync, export, settle uint64
 }
 
-func (l *life) liveOnce(ctx context.Context, d disk, w *watch, r lifeRun) error {
-	s, err := d.open(storeDir, l.mode, w.tell)
+func (l *workload) liveOnce(ctx context.Context, d disk, w *watch, r workloadRun) error {
+	s, err := d.open(storeDir, l.mode, w.hook)
 	if err != nil {
 		return err
 	}
@@ -96,9 +96,9 @@ func (l *life) liveOnce(ctx context.Context, d disk, w *watch, r lifeRun) error 
 	return err
 }
 
-func (l *life) apply(ctx context.Context, s store.Store, w *watch, n uint64) error {
+func (l *workload) apply(ctx context.Context, s store.Store, w *watch, n uint64) error {
 	w.begin(n)
-	b, c := l.truth.batch(n)
+	b, c := l.oracle.batch(n)
 	if err := s.Apply(ctx, b, c); err != nil {
 		return err
 	}
@@ -109,7 +109,7 @@ func (l *life) apply(ctx context.Context, s store.Store, w *watch, n uint64) err
 }
 
 // judge looks at one disk, and counts it.
-func (l *life) judge(ctx context.Context, m *moment) {
+func (l *workload) judge(ctx context.Context, m *moment) {
 	nth := l.looked.Add(1)
 	var again disk
 	if l.plan.nested != 0 && nth%int64(l.plan.nested) == 0 {
@@ -126,7 +126,7 @@ func (l *life) judge(ctx context.Context, m *moment) {
 }
 
 // reopen opens what a power cut left, with power cuts all along.
-func (l *life) reopen(ctx context.Context, d disk, m *moment) {
+func (l *workload) reopen(ctx context.Context, d disk, m *moment) {
 	var left []moment
 	w := &watch{plan: l.again, disk: d, durable: m.durable, begun: m.begun, out: func(m moment) { left = append(left, m) }}
 	err := l.reopened(ctx, d, w)
@@ -142,8 +142,8 @@ func (l *life) reopen(ctx context.Context, d disk, m *moment) {
 	}
 }
 
-func (l *life) reopened(ctx context.Context, d disk, w *watch) error {
-	s, err := d.open(storeDir, l.mode, w.tell)
+func (l *workload) reopened(ctx context.Context, d disk, w *watch) error {
+	s, err := d.open(storeDir, l.mode, w.hook)
 	if err != nil {
 		return err
 	}
@@ -160,13 +160,13 @@ func (l *life) reopened(ctx context.Context, d disk, w *watch) error {
 
 // look opens the disk and applies the oracle: the store holds the fold at its own cursor, which is not behind what was
 // durable; a second power cut changes nothing; an export opens at the same cursor; and the store goes on.
-func (l *life) look(ctx context.Context, m *moment) (err error) {
+func (l *workload) look(ctx context.Context, m *moment) (err error) {
 	s, err := m.disk.open(storeDir, l.mode, nil)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
-	if err := l.truth.checkAt(s, m.durable, m.begun); err != nil {
+	if err := l.oracle.checkAt(s, m.durable, m.begun); err != nil {
 		return err
 	}
 	c := s.Cursor()
@@ -185,18 +185,18 @@ func (l *life) look(ctx context.Context, m *moment) (err error) {
 	if err := l.copies(m); err != nil {
 		return err
 	}
-	b, next := l.truth.batch(c.Revision() + 1)
+	b, next := l.oracle.batch(c.Revision() + 1)
 	if err := s.Apply(ctx, b, next); err != nil {
 		return err
 	}
-	if err := l.truth.scan(s); err != nil {
+	if err := l.oracle.scan(s); err != nil {
 		return fmt.Errorf("going on: %w", err)
 	}
 	return nil
 }
 
-// same tells whether the store on d opens at cursor c.
-func (l *life) same(d disk, c kv.Cursor) error {
+// same checks that the store on d opens at cursor c.
+func (l *workload) same(d disk, c kv.Cursor) error {
 	s, err := d.open(storeDir, l.mode, nil)
 	if err != nil {
 		return err
@@ -204,10 +204,10 @@ func (l *life) same(d disk, c kv.Cursor) error {
 	if s.Cursor() != c {
 		err = fmt.Errorf("cursor %v after %v", s.Cursor(), c)
 	}
-	return errors.Join(err, l.truth.scan(s), s.Close())
+	return errors.Join(err, l.oracle.scan(s), s.Close())
 }
 
-func (l *life) copyAt(d disk, dir string, c kv.Cursor) error {
+func (l *workload) copyAt(d disk, dir string, c kv.Cursor) error {
 	s, err := d.openCopy(dir)
 	if err != nil {
 		return err
@@ -215,15 +215,15 @@ func (l *life) copyAt(d disk, dir string, c kv.Cursor) error {
 	if s.Cursor() != c {
 		err = fmt.Errorf("cursor %v, want %v", s.Cursor(), c)
 	}
-	return errors.Join(err, l.truth.scan(s), s.Close())
+	return errors.Join(err, l.oracle.scan(s), s.Close())
 }
 
 // copies looks at the exports that were made before the power cut. One that was done is there. What there is of one that
 // was not does not open, or can't be read, or is a fold at its own cursor.
-func (l *life) copies(m *moment) error {
+func (l *workload) copies(m *moment) error {
 	for _, e := range m.exports {
 		if e.done {
-			_, c := l.truth.batch(e.revision)
+			_, c := l.oracle.batch(e.revision)
 			if err := l.copyAt(m.disk, e.dir, c); err != nil {
 				return fmt.Errorf("the export at %d: %w", e.revision, err)
 			}
@@ -234,7 +234,7 @@ func (l *life) copies(m *moment) error {
 			continue
 		}
 		l.tally.note(l.name + ", opened an export that was not done")
-		err = l.truth.scan(s)
+		err = l.oracle.scan(s)
 		_ = s.Close()
 		var wrong *rowError
 		if errors.As(err, &wrong) {

@@ -19,7 +19,7 @@ var (
 	ErrExists   = errors.New("stream exists already")
 	// ErrNeedsHTTP2 means that a producer can't be opened through an HTTP/1.1 proxy. [Client.Append] works there. The error
 	// also matches ErrUnavailable.
-	ErrNeedsHTTP2 = errors.New("an append session needs HTTP/2, but the server or a proxy before it speaks only HTTP/1.1")
+	ErrNeedsHTTP2 = errors.New("an append session needs HTTP/2, but the server or a proxy in front of it supports only HTTP/1.1")
 )
 
 // SequenceError is returned for a conditional batch if the tail is not the expected one.

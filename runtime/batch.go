@@ -15,9 +15,9 @@ type (
 	BatchError = kv.BatchError
 	// BatchSizeError reports a batch with more operations than the server allows.
 	BatchSizeError = kv.BatchSizeError
-	// DuplicateKeyError is a batch that writes a row twice.
+	// DuplicateKeyError reports a batch that writes a row twice.
 	DuplicateKeyError = kv.DuplicateKeyError
-	// MatchError is a batch whose Match was not the bucket's last revision.
+	// MatchError reports a batch whose Match was not the bucket's last revision.
 	MatchError = kv.MatchError
 	// UnsupportedError names the setting that a bucket or a server lacks.
 	UnsupportedError = kv.UnsupportedError

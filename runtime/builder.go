@@ -86,7 +86,7 @@ func (b *Builder) register(d *desc, opts []TableOption) (*view, error) {
 	var o tableOptions
 	o.apply(opts)
 	if of := o.hooks.types; of.key != nil && of != d.types {
-		return nil, fmt.Errorf("register table %s: hooks are of another table: %T", c.Name, of.value)
+		return nil, fmt.Errorf("register table %s: hooks belong to another table: %T", c.Name, of.value)
 	}
 	if isNil(o.validator) {
 		o.validator = b.o.Validator

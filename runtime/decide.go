@@ -21,8 +21,8 @@ import (
 // or index entry that f read has changed. So f must read through its argument only, and must not keep it or call Decide.
 // Calls on one projection run one at a time, and wait for it to be hydrated.
 //
-// If f returns an error or no records, nothing is appended. Decide returns that result once it has checked that it holds
-// for rows which include every append before the call.
+// If f returns an error or no records, nothing is appended. Before it returns that result, Decide confirms that f did not
+// read stale rows: the result reflects every append that completed before the call.
 //
 // A lost reply is resolved by reading the stream back. If that is not possible before ctx is done, the error matches
 // [ErrOutcomeUnknown]. An [*AppendedError] means that the records are in the stream. After any other error they are not.

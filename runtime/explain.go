@@ -69,11 +69,11 @@ type Explanation struct {
 	Refusal *Refusal `json:"refusal,omitempty"`
 	// Repair reports the plan and the changes that it would make; nil under WouldResume.
 	Repair *RepairReport `json:"repair,omitempty"`
-	// Owed is the audit that is pending now, and ThenOwed the one that would be pending after the start.
+	// Owed is the audit that is pending now, and ThenOwed the one pending after the next start. Each is nil if there is none.
 	Owed     *OwedAudit `json:"owed,omitempty"`
 	ThenOwed *OwedAudit `json:"then_owed,omitempty"`
-	// MayOwe is true if the bucket is ahead and can lose delete markers. An audit is then needed if a revision in
-	// between is missing, which only shows when the fold reads them.
+	// MayOwe reports that catching up may require an audit: the bucket is ahead of the cursor and can lose delete markers.
+	// The fold finds out by reading the new revisions, and schedules an audit if one is missing.
 	MayOwe bool `json:"may_owe,omitempty"`
 	// Audit is set when it was asked for and the fold would resume.
 	Audit *ExplainedAudit `json:"audit,omitempty"`

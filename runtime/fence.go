@@ -77,7 +77,7 @@ func (e *FencedError) Hint() string {
 	return "another writer has taken over; to take over from it, pick a fresh token, install it with fold.Fence, and pass it to fold.WithFencingToken"
 }
 
-// NoFenceError is a writer with a token on a bucket without a fence record. Nothing was written. It matches ErrNoFence.
+// NoFenceError reports a write with a token to a bucket without a fence record. Nothing was written. It matches ErrNoFence.
 type NoFenceError struct{ Bucket, Presented string }
 
 func (e *NoFenceError) Error() string {

@@ -266,7 +266,7 @@ func TestRegisterRefuses(t *testing.T) {
 	if _, err := ft.RegisterRoute(b); err == nil || !strings.Contains(err.Error(), "outside of the fold's scope") {
 		t.Errorf("table outside of the scope: %v", err)
 	}
-	if _, err := ft.RegisterSettings(b, ft.WithDocHooks(ft.DocHookFuncs{})); err == nil || !strings.Contains(err.Error(), "hooks are of another table") {
+	if _, err := ft.RegisterSettings(b, ft.WithDocHooks(ft.DocHookFuncs{})); err == nil || !strings.Contains(err.Error(), "hooks belong to another table") {
 		t.Errorf("hooks of another table: %v", err)
 	}
 	if _, err := ft.RegisterSettings(b); err != nil {

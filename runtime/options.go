@@ -112,8 +112,8 @@ type Options struct {
 	// StuckAfter is how long a hook, validator, callback or commit may run before a warning is logged and Status reports
 	// StateStuck; default 10 s. The call is not interrupted.
 	StuckAfter time.Duration
-	// MassDeleteAt is how many deletes in one table within a minute are logged and reported as TableStatus.MassDelete;
-	// default 1000. A tenth of it is enough if that was half of TableStatus.Rows. The deletes are applied all the same.
+	// MassDeleteAt is the number of deletes per table and minute that logs a warning and sets TableStatus.MassDelete; default 1000.
+	// The threshold drops to a tenth if the deletes removed at least half of the table's rows. The deletes are still applied.
 	MassDeleteAt uint64
 }
 

@@ -30,13 +30,13 @@ type (
 	// Reason is the cause of an update.
 	Reason = kv.Reason
 
-	// ConflictError is a write refused because the key's revision was not the expected one.
+	// ConflictError reports a write refused because the key's revision was not the expected one.
 	ConflictError = kv.ConflictError
-	// ExistsError is a create of a key that has a value.
+	// ExistsError reports a create of a key that has a value.
 	ExistsError = kv.ExistsError
 	// ExpiredError reports that messages after the cursor have been evicted. It matches ErrCursorExpired.
 	ExpiredError = kv.ExpiredError
-	// LogChangedError is a log that is not the one the cursor came from; it matches ErrLogReplaced or ErrLogRewound.
+	// LogChangedError reports a log that is not the one the cursor came from; it matches ErrLogReplaced or ErrLogRewound.
 	LogChangedError = kv.LogChangedError
 	// RepairOptions configure the repair of a fold that can't resume from its cursor.
 	RepairOptions = repair.Options

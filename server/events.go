@@ -18,13 +18,14 @@ type Events struct {
 	Call func(Call)
 	// Committed is called when the log has acknowledged a frame of batches.
 	Committed func(Committed)
-	// Missed is called when a batch is rejected for its expected sequence number, and FencedOut when for its token.
+	// Missed is called when a conditional append is rejected because the tail is not at the expected sequence number.
+	// FencedOut is called when an append is rejected because its fencing token is not the installed one.
 	Missed, FencedOut func(namespace string)
-	// Indefinite is called when batches fail with an unknown outcome.
+	// Indefinite is called when appends fail with an unknown outcome: their batches may have been written.
 	Indefinite func(namespace string, batches int)
 	// Fenced is called when a fencing token is installed or cleared.
 	Fenced func(namespace string)
-	// Led is called when this node becomes a stream's leader, and LeadEnded when it stops being the leader.
+	// Led is called when this node acquires the leadership of a stream, and LeadEnded when it loses or releases it.
 	Led       func(namespace string)
 	LeadEnded func(namespace string, why error)
 	// Recovering is called when the log rejects or does not acknowledge a message, and the leader starts to determine what

@@ -38,7 +38,7 @@ func (c cursorFacts) String() string {
 		text += ", written at " + stamp(*c.WrittenAt)
 	}
 	if c.SeenEvicting {
-		text += ", and retention was seen to take current values"
+		text += ", and the bucket has evicted current values"
 	}
 	return text
 }
@@ -139,11 +139,11 @@ func (f *storeFacts) readMeta(g store.Getter) error {
 	if err != nil {
 		return err
 	}
-	owed, err := store.OwedOf(g)
+	pending, err := store.OwedOf(g)
 	if err != nil {
 		return err
 	}
-	f.Bucket, f.Scope, f.Log, f.Owed, f.Schemas = string(bucket), string(scope), logOf(log), pendingAuditOf(owed), map[string]string{}
+	f.Bucket, f.Scope, f.Log, f.Owed, f.Schemas = string(bucket), string(scope), logOf(log), pendingAuditOf(pending), map[string]string{}
 	prefix := store.MetaKey(store.MetaSchema)
 	return each(g, prefix, func(key, value []byte) error {
 		f.Schemas[string(key[len(prefix):])] = string(value)
@@ -199,7 +199,7 @@ func (f *storeFacts) print(w io.Writer) {
 	cli.Line(t, "cursor", f.Cursor.String())
 	cli.Line(t, "log", f.Log.String())
 	if f.Owed != nil {
-		cli.Line(t, "owed", fmt.Sprintf("an audit (%s) up to revision %d", f.Owed.Why, f.Owed.UpTo))
+		cli.Line(t, "pending audit", fmt.Sprintf("%s, up to revision %d", f.Owed.Why, f.Owed.UpTo))
 	}
 	cli.Line(t, "schemas", strings.Join(slices.Sorted(maps.Keys(f.Schemas)), ", "))
 	cli.Line(t, "rows", fmt.Sprintf("%d, %d of them rejected", f.Rows, f.Rejected))

@@ -201,7 +201,7 @@ func TestExplainsAnyStore(t *testing.T) {
 					t.Errorf("code %d, %s", r.code, r.err)
 				}
 				holdsAll(t, r.out, "would repair itself", "cursor expired", "relist", "3 deletes and 0 puts, of 3 rows; 2 keys listed", "delete route.t.a",
-					"read every current value anew", "plan_repair", "mode=auto")
+					"re-read all current values", "plan_repair", "mode=auto")
 				x := w.explain(t, at, "--json").parsed(t)
 				if x.Verdict != fold.WouldRepair || x.Cursor != 3 || x.First != 6 || x.Last != 7 || x.Repair.Deleted != 3 {
 					t.Errorf("explanation %+v", x)
@@ -236,7 +236,7 @@ func TestExplainsRefusalAndRestore(t *testing.T) {
 			if r.code != cli.ExitFailed || r.err != "" {
 				t.Errorf("code %d, %s", r.code, r.err)
 			}
-			holdsAll(t, r.out, "would refuse, and serve what it holds", "no restore source", "hint:", "artifact source")
+			holdsAll(t, r.out, "would refuse to repair, and keep serving its rows", "no restore source", "hint:", "artifact source")
 			r = w.explain(t, path, "--json")
 			if x := r.parsed(t); r.code != cli.ExitFailed || x.Verdict != fold.WouldRefuse || x.Refusal.Hint == "" {
 				t.Errorf("code %d, %+v", r.code, x)
@@ -289,7 +289,7 @@ func TestAuditIsExplained(t *testing.T) {
 	if r := w.explain(t, path, "--audit"); r.code != cli.ExitOK {
 		t.Errorf("code %d, %s", r.code, r.err)
 	} else {
-		holdsAll(t, r.out, "audit:", "nothing is owed")
+		holdsAll(t, r.out, "audit:", "none pending")
 	}
 }
 

@@ -24,7 +24,7 @@ func printExplanation(w io.Writer, dir string, x *fold.Explanation) {
 	}
 	fmt.Fprintf(w, "The fold in %s of bucket %q%s %s.\n\n", dir, x.Bucket, scope, verdictText(x))
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(t, "cursor:\t%s\n", cursor+memo(x))
+	fmt.Fprintf(t, "cursor:\t%s\n", cursor+evictionNote(x))
 	fmt.Fprintf(t, "log:\trevisions %d to %d\n", x.First, x.Last)
 	cli.Line(t, "cause", x.Cause)
 	cli.Line(t, "reason", x.Reason)
@@ -41,10 +41,10 @@ func printExplanation(w io.Writer, dir string, x *fold.Explanation) {
 		cli.Line(t, "refusal", x.Refusal.Error)
 		cli.Line(t, "hint", x.Refusal.Hint)
 	}
-	cli.Line(t, "owed", owedText(x.Owed))
-	cli.Line(t, "owed then", owedText(x.ThenOwed))
+	cli.Line(t, "pending audit", auditText(x.Owed))
+	cli.Line(t, "audit after start", auditText(x.ThenOwed))
 	if x.MayOwe {
-		cli.Line(t, "owed too", "an audit, if revisions after the cursor are missing from the bucket, which only reading them tells")
+		cli.Line(t, "possible audit", "if the fold finds revisions missing after the cursor")
 	}
 	printAudit(t, x.Audit)
 	_ = t.Flush() // to a buffer
@@ -56,9 +56,9 @@ func printExplanation(w io.Writer, dir string, x *fold.Explanation) {
 	}
 }
 
-func memo(x *fold.Explanation) string {
+func evictionNote(x *fold.Explanation) string {
 	if x.SeenEvicting {
-		return ", and retention was seen to take current values"
+		return ", and the bucket has evicted current values"
 	}
 	return ""
 }
@@ -68,11 +68,11 @@ func verdictText(x *fold.Explanation) string {
 	case fold.WouldResume:
 		return "would resume"
 	case fold.WouldBegin:
-		return "would begin, with every current value"
+		return "would start by reading all current values"
 	case fold.WouldRepair:
 		return "would repair itself"
 	}
-	return "would refuse, and serve what it holds"
+	return "would refuse to repair, and keep serving its rows"
 }
 
 func changes(r *fold.RepairReport) string {
@@ -83,14 +83,14 @@ func thenText(r *fold.RepairReport) string {
 	if r.Plan == "restore" {
 		return "resume from revision " + r.NewCursor
 	}
-	return "read every current value anew"
+	return "re-read all current values"
 }
 
-func owedText(o *fold.OwedAudit) string {
+func auditText(o *fold.OwedAudit) string {
 	if o == nil {
 		return ""
 	}
-	return fmt.Sprintf("an audit (%s) up to revision %d", o.Why, o.UpTo)
+	return fmt.Sprintf("%s, up to revision %d", o.Why, o.UpTo)
 }
 
 func printAudit(w io.Writer, a *fold.ExplainedAudit) {
@@ -98,11 +98,11 @@ func printAudit(w io.Writer, a *fold.ExplainedAudit) {
 		return
 	}
 	text := map[fold.AuditVerdict]string{
-		fold.AuditNone: "nothing is owed", fold.AuditUnproven: "the listing is not the truth, so only a restore from an artifact settles it",
+		fold.AuditNone: "none pending", fold.AuditUnproven: "the listing may be incomplete, so only a restore from an artifact clears it",
 		fold.AuditBehind: a.Reason, fold.AuditContradicts: "the fold and the bucket contradict each other: " + a.Reason,
 	}[a.Verdict]
 	if a.Verdict == fold.AuditSettles {
-		text = "would settle it: " + changes(a.Report)
+		text = "would succeed: " + changes(a.Report)
 	}
 	cli.Line(w, "audit", text)
 	if a.Report != nil {

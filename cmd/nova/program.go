@@ -106,7 +106,7 @@ func withGrace(ctx context.Context) (context.Context, context.CancelFunc) {
 type timeoutError struct{ after time.Duration }
 
 func (e *timeoutError) Error() string {
-	return fmt.Sprintf("nothing came within %v", e.after)
+	return fmt.Sprintf("timed out after %v", e.after)
 }
 func (e *timeoutError) Unwrap() error { return context.DeadlineExceeded }
 

@@ -42,7 +42,7 @@ func (e *embedded) supervise(ctx context.Context) {
 			continue
 		}
 		pause = min(2*pause, maxRestartPause)
-		e.log.Warn("nova: restarting the embedded nats-server, which stopped storing; the disk has room again")
+		e.log.Warn("nova: disk is writable again; restarting the embedded nats-server to resume writes")
 		var err error
 		if !down {
 			e.serve(nil)

@@ -64,7 +64,7 @@ func (st *Status) ended(res Result, err error, failures int, notBefore time.Time
 func (st *Status) hint() string {
 	var all []string
 	if out := &st.Outlook; st.AtRisk && out.HasNewest {
-		all = append(all, fmt.Sprintf("no node can be restored from %s on, at the log's current turnover: make sure an export succeeds before then, or increase the log's retention",
+		all = append(all, fmt.Sprintf("the newest artifact becomes too old to restore from at %s, at the log's current eviction rate: make sure an export succeeds before then, or increase the log's retention",
 			out.ImpossibleAt.UTC().Format(time.RFC3339)))
 	} else if st.AtRisk {
 		all = append(all, "no node can be restored, since there is no artifact: make sure an export succeeds")

@@ -167,7 +167,7 @@ func TestStatusHints(t *testing.T) {
 		n.write("b")
 		after(6*time.Hour, nil)
 		wants("at risk", func(st Status) bool { return st.AtRisk && st.LookErr == nil },
-			"no node can be restored from "+s.sch.Status().Outlook.ImpossibleAt.UTC().Format(time.RFC3339), "in a row failed")
+			"too old to restore from at "+s.sch.Status().Outlook.ImpossibleAt.UTC().Format(time.RFC3339), "in a row failed")
 		s.close()
 	})
 }

@@ -30,19 +30,25 @@ func (c *codec) DecodeRecord(key string, rec store.Record) (proto.Message, error
 			return nil, err
 		}
 	}
-	m := c.New()
-	if err := c.decodeInto(rec.Value, rec.ContentType, k, m); err != nil {
+	m, err := c.decode(rec.Value, rec.ContentType, k, nil)
+	if err != nil {
 		return nil, fmt.Errorf("revision %v: %w", rec.Version, err)
 	}
 	return m, nil
 }
 
-// decodeInto resets dst, decodes a value into it, and under BIND_FILL sets its key fields.
-func (c *codec) decodeInto(value []byte, contentType string, k anyKey, dst proto.Message) error {
-	if err := c.Decode(value, contentType, dst); err != nil || !c.Fills() {
-		return err
+// decode decodes a value into dst, which it resets, or into a new message if that is nil. Under BIND_FILL it sets the key
+// fields.
+func (c *codec) decode(value []byte, contentType string, k anyKey, dst proto.Message) (_ proto.Message, err error) {
+	if dst == nil {
+		dst, err = c.DecodeNew(value, contentType)
+	} else {
+		err = c.Decode(value, contentType, dst)
 	}
-	return c.fill(dst, k)
+	if err == nil && c.Fills() {
+		err = c.fill(dst, k)
+	}
+	return dst, err
 }
 
 // parse parses an update's key into k, and returns its value if it is a put.
@@ -66,8 +72,8 @@ func (c *codec) parsePut(u *kv.Update, k anyKey) (proto.Message, *Rejection) {
 	if err := c.CheckSize(u.Value); err != nil {
 		return nil, c.reject(u, ValueTooLarge, err)
 	}
-	m := c.New()
-	if err := c.decodeInto(u.Value, u.ContentType, k, m); err != nil {
+	m, err := c.decode(u.Value, u.ContentType, k, nil)
+	if err != nil {
 		return nil, c.reject(u, ValueDecode, err)
 	}
 	if !c.Fills() {

@@ -174,11 +174,8 @@ func (r *reader) setRow(rec *store.Record) error {
 	if r.keysOnly {
 		return nil
 	}
-	m := r.dst
-	if m == nil {
-		m = r.t.New()
-	}
-	if err := r.t.decodeInto(rec.Value, rec.ContentType, r.key, m); err != nil {
+	m, err := r.t.decode(rec.Value, rec.ContentType, r.key, r.dst)
+	if err != nil {
 		return fmt.Errorf("revision %v: %w", rec.Version, err)
 	}
 	r.value = m

@@ -110,8 +110,8 @@ func (t *txTable) get() (any, error) {
 	if !ok {
 		return nil, err
 	}
-	m := t.New()
-	if err := t.decodeInto(value, contentType, t.key, m); err != nil {
+	m, err := t.decode(value, contentType, t.key, nil)
+	if err != nil {
 		return nil, fmt.Errorf("table %s: key %q: %w", t.Name, t.text, err)
 	}
 	return m, nil

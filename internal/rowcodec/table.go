@@ -6,6 +6,7 @@ package rowcodec
 import (
 	"errors"
 	"fmt"
+	"reflect"
 	"unicode/utf8"
 	"unsafe"
 
@@ -25,6 +26,7 @@ type Table struct {
 	Name    string // the Go name
 	Message protoreflect.MessageType
 
+	goType      reflect.Type // the struct of a generated message, which is quicker to create directly; otherwise nil
 	codecs      codecs
 	checker     *wire.Checker // nil if values must be decoded to be checked
 	slots       []Slots       // by key variable
@@ -44,6 +46,9 @@ func Compile(mt protoreflect.MessageType) (*Table, error) {
 		return nil, fmt.Errorf("schema of %s: %w", md.FullName(), errors.Join(errs...))
 	}
 	c := &Table{Schema: t, Name: t.GoName, Message: mt, codecs: compileCodecs(t, md)}
+	if m := mt.Zero().Interface(); reflect.ValueOf(m).Kind() == reflect.Pointer && reflect.ValueOf(m).IsNil() {
+		c.goType = reflect.TypeOf(m).Elem() // a nil pointer knows its descriptor by its type alone
+	}
 	for i := range t.Vars {
 		c.hexText = c.hexText || t.Vars[i].Kind == keyenc.KindString && t.Vars[i].Enc == keyenc.EncHex
 		c.unconfirmed = c.unconfirmed || c.isUnconfirmed(&t.Vars[i])
@@ -64,7 +69,21 @@ func Compile(mt protoreflect.MessageType) (*Table, error) {
 }
 
 // New returns an empty message.
-func (c *Table) New() proto.Message { return c.Message.New().Interface() }
+func (c *Table) New() proto.Message {
+	if c.goType == nil {
+		return c.Message.New().Interface()
+	}
+	return reflect.New(c.goType).Interface().(proto.Message)
+}
+
+// DecodeNew is New and Decode. For binary protobuf it saves resetting the message, a quarter of the time of a short one.
+func (c *Table) DecodeNew(value []byte, contentType string) (proto.Message, error) {
+	m := c.New()
+	if codec, sure := c.codecs.chosen(contentType); sure && codec == foldv1.Codec_CODEC_PROTO {
+		return m, proto.UnmarshalOptions{Merge: true}.Unmarshal(value, m)
+	}
+	return m, c.Decode(value, contentType, m)
+}
 
 // Fills reports whether values get their key fields from the key.
 func (c *Table) Fills() bool { return c.Schema.Bind == foldv1.Bind_BIND_FILL && c.Schema.Bound() }

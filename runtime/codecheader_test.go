@@ -1,0 +1,236 @@
+package fold_test
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	codecv1 "github.com/typedfold/fold/internal/foldtest/gen/codec/v1"
+	cd "github.com/typedfold/fold/internal/foldtest/gen/codec/v1/codecv1fold"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// TestHeaderChoosesCodec: with also_read, the header decides when it names one of the codecs, and else the order does.
+func TestHeaderChoosesCodec(t *testing.T) {
+	const key = "anyraw.k"
+	wire := string(wireOf(t, &codecv1.AnyRaw{Text: "wire"}))
+	const json = `{"text":"json"}`
+	none := []string{"", "application/xml", "application/", ";", "json", "application/json-seq", "application/protobuf+json"}
+	type judged struct {
+		headers []string
+		value   string
+		want    string // the text; "!" for a refusal
+	}
+	raw := []judged{
+		{none, wire, wire}, {none, json, json}, {none, "plain", "plain"}, {none, "\xff", "!"},
+		{[]string{typeProto, "application/x-protobuf", "APPLICATION/vnd.Google.Protobuf", " application/protobuf ; messageType=\"x.Y\""}, wire, "wire"},
+		{[]string{typeProto}, json, "!"},
+		{[]string{typeJSON, "Application/JSON; charset=utf-8", "text/json", "application/json;"}, json, "json"},
+		{[]string{typeJSON}, wire, "!"},
+		{[]string{typeRaw, "text/plain", "TEXT/PLAIN;charset=utf-8"}, json, json},
+		{[]string{typeRaw, "text/plain"}, "\xff", "!"},
+	}
+	log := newLog()
+	f := startCodec(t, log, cd.AnyRawDesc, fold.Options{})
+	for _, c := range raw {
+		for _, header := range c.headers {
+			putTyped(t, log, key, c.value, header)
+			if c.want == "!" {
+				f.wantCode(t, key, fold.ValueDecode)
+				continue
+			}
+			f.want(t, cd.AnyRawKey{ID: "k"}, &codecv1.AnyRaw{Id: "k", Text: c.want})
+		}
+	}
+
+	// A value that both can read is what the first of them reads, unless its header says more.
+	row := &codecv1.AnyJson{Id: "{}\n\n\n\n\n\n\n\n"} // its bytes are white space and a JSON object
+	both := string(wireOf(t, row))
+	if both != "\n\n"+row.Id {
+		t.Fatalf("%q", both)
+	}
+	first := startCodec(t, log, cd.AnyJsonDesc, fold.Options{})
+	k := cd.AnyJsonKey{ID: row.Id}
+	putTyped(t, log, k.String(), both, "")
+	first.wantCode(t, k.String(), fold.KeyValueMismatch) // as JSON it has no id
+	putTyped(t, log, k.String(), both, typeProto)
+	first.want(t, k, row)
+	putTyped(t, log, k.String(), both, "text/plain") // no value of the table is RAW
+	first.wantCode(t, k.String(), fold.KeyValueMismatch)
+
+	// Nobody can read it, and each says why.
+	putTyped(t, log, k.String(), "\xff", "x/y")
+	rej := first.wantCode(t, k.String(), fold.ValueDecode)
+	for _, part := range []string{"PROTOJSON: ", "PROTO: ", `"x/y"`} {
+		if !strings.Contains(rej.Error(), part) {
+			t.Errorf("%v does not say %s", rej, part)
+		}
+	}
+}
+
+// TestWritersStamp: a header is sent where a reader could need it, and not where there is one codec, the usual one.
+func TestWritersStamp(t *testing.T) {
+	log, ctx := newLog(), bounded(t)
+	must[cd.BinaryRev](t)(cd.NewBinaryWriter(log).Put(ctx, &codecv1.Binary{Id: "k"}))
+	must[cd.AnyBinaryRev](t)(cd.NewAnyBinaryWriter(log).Put(ctx, &codecv1.AnyBinary{Id: "k"}))
+	must[cd.AnyJsonRev](t)(cd.NewAnyJsonWriter(log).Put(ctx, &codecv1.AnyJson{Id: "k"}))
+	must[cd.AnyRawRev](t)(cd.NewAnyRawWriter(log).Put(ctx, &codecv1.AnyRaw{Id: "k"}))
+	for key, want := range map[string]string{"binary.k": "", "anybinary.k": typeProto, "anyjson.k": typeJSON, "anyraw.k": typeRaw} {
+		if got := lastOf(t, log, key).ContentType; got != want {
+			t.Errorf("%s has content type %q, want %q", key, got, want)
+		}
+	}
+}
+
+// TestCodecMigration walks a table from binary values to JSON, in steps in which each node can read what every other
+// one writes, and with values in the bucket that had no header.
+func TestCodecMigration(t *testing.T) {
+	log, ctx := kvtest.NewLog(kvtest.Options{Bucket: "shared"}), bounded(t)
+	opts := func(step string) fold.Options { return fold.Options{Bucket: step} }
+	as := fold.WithLogicalBucket
+	writes := []func(id, text string) error{
+		func(id, text string) error {
+			_, err := cd.NewStepOneWriter(log, as("one")).Put(ctx, &codecv1.StepOne{Id: id, Text: text})
+			return err
+		},
+		func(id, text string) error {
+			_, err := cd.NewStepTwoWriter(log, as("two")).Put(ctx, &codecv1.StepTwo{Id: id, Text: text})
+			return err
+		},
+		func(id, text string) error {
+			_, err := cd.NewStepThreeWriter(log, as("three")).Put(ctx, &codecv1.StepThree{Id: id, Text: text})
+			return err
+		},
+		func(id, text string) error {
+			_, err := cd.NewStepFourWriter(log, as("four")).Put(ctx, &codecv1.StepFour{Id: id, Text: text})
+			return err
+		},
+	}
+	one := startCodec(t, log, cd.StepOneDesc, opts("one"))
+	two := startCodec(t, log, cd.StepTwoDesc, opts("two"))
+	three := startCodec(t, log, cd.StepThreeDesc, opts("three"))
+	four := startCodec(t, log, cd.StepFourDesc, opts("four"))
+	texts := []func() (map[string]string, int){
+		func() (map[string]string, int) { return stepRows(t, one) },
+		func() (map[string]string, int) { return stepRows(t, two) },
+		func() (map[string]string, int) { return stepRows(t, three) },
+		func() (map[string]string, int) { return stepRows(t, four) },
+	}
+	want := map[string]string{}
+	write := func(step int, ids ...string) {
+		t.Helper()
+		for _, id := range ids {
+			want[id] = fmt.Sprintf("%s by %d", id, step+1)
+			if err := writes[step](id, want[id]); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	reads := func(phase string, nodes ...int) {
+		t.Helper()
+		for _, n := range nodes {
+			if got, rejected := texts[n](); !maps.Equal(got, want) || rejected != 0 {
+				t.Errorf("%s: node of step %d has %v, %d rejected; want %v", phase, n+1, got, rejected, want)
+			}
+		}
+	}
+	write(0, "old", "a", "b", "c", "d")
+	reads("before", 0, 1, 2)
+	write(1, "a")
+	write(0, "b")
+	reads("some nodes read JSON too", 0, 1, 2)
+	write(2, "b")
+	write(1, "c")
+	reads("some nodes write JSON", 1, 2)
+	if _, rejected := texts[0](); rejected == 0 {
+		t.Error("a node of the first step reads JSON: the test shows nothing")
+	}
+	write(2, "a", "b", "c", "d")
+	reads("all nodes write JSON, and one value is as old as the table", 1, 2)
+	if got, rejected := texts[3](); rejected != 1 || got["old"] != "" {
+		t.Errorf("a node of the last step reads what was never written again: %v, %d rejected", got, rejected)
+	}
+	write(2, "old") // every value is written again before the old codec goes
+	reads("every value is JSON", 1, 2, 3)
+	write(3, "a")
+	write(2, "d")
+	reads("some nodes read JSON only", 1, 2, 3)
+	for id := range want {
+		if e := lastOf(t, log, "step."+id); e.ContentType != typeJSON {
+			t.Errorf("%s is %q as %q", id, e.Value, e.ContentType)
+		}
+	}
+}
+
+// stepRows are a node's rows by id, and how many of the bucket's keys it refuses.
+func stepRows[K fold.Key, V interface {
+	proto.Message
+	GetId() string
+	GetText() string
+}](t *testing.T, f codecFold[K, V]) (map[string]string, int) {
+	t.Helper()
+	f.upToDate(t)
+	out := map[string]string{}
+	for _, row := range collect(t, f.List(bounded(t), fold.NewPrefix[K]([]byte("step."), nil))) {
+		if row.Stale == nil {
+			out[row.Value.GetId()] = row.Value.GetText()
+		}
+	}
+	return out, len(collect(t, f.Rejected(bounded(t))))
+}
+
+func fiftyBytes() []byte { return []byte(strings.Repeat("x", 50)) }
+
+// TestRawReadAllocations: a RAW read costs its message, the fields that are set, and the text of its header.
+func TestRawReadAllocations(t *testing.T) {
+	eachBackend(t, func(t *testing.T, b backend) {
+		log, ctx := newLog(), context.Background()
+		s := openStore(t, b, t.TempDir())
+		f := startCodecOn(t, log, s, cd.RawBytesDesc, fold.Options{})
+		k := cd.RawBytesKey{ID: "a", Part: 1}
+		must[cd.RawBytesRev](t)(cd.NewRawBytesWriter(log).Put(ctx, &codecv1.RawBytes{Id: "a", Part: 1, Data: fiftyBytes()}))
+		f.upToDate(t)
+		key := store.AppendKey(nil, store.SpaceData, k.String())
+		var v store.Value
+		own := allocs(t, func() error {
+			_, err := s.Get(key, &v)
+			v.Release()
+			return err
+		})
+		dst, data := &codecv1.RawBytes{}, fiftyBytes()
+		payload := dst.ProtoReflect().Descriptor().Fields().ByName("data")
+		set := allocs(t, func() error {
+			proto.Reset(dst)
+			dst.ProtoReflect().Set(payload, protoreflect.ValueOfBytes(append([]byte{}, data...)))
+			return nil
+		})
+		fill := allocs(t, func() error { return fold.Fill(cd.RawBytesDesc, dst, k) })
+		t.Logf("%v to set the bytes, %v to set the key fields", set, fill)
+		for _, c := range []struct {
+			name string
+			most float64
+			f    func() error
+		}{
+			{"Has", own + 1, func() error { return second(f.Has(ctx, k)) }},
+			{"GetInto", own + 1 + set + fill, func() error { return second(f.GetInto(ctx, k, dst)) }},
+			{"Get", own + 1 + set + fill + 1, func() error { _, _, err := f.Get(ctx, k); return err }},
+		} {
+			got := allocs(t, c.f)
+			t.Logf("%s: %v allocations, of them %v are the store's own", c.name, got, min(own, got))
+			if got > c.most+poolSlack {
+				t.Errorf("%s allocates %v times, at most %v", c.name, got, c.most)
+			}
+		}
+		if !slices.Equal(dst.Data, data) {
+			t.Errorf("read %v", dst)
+		}
+	})
+}

@@ -1,0 +1,163 @@
+package fold_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+	"github.com/typedfold/fold/runtime/schema"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// TestEvolveRegistersLater: rows that were stored without their table are judged when it comes, and again whenever the
+// bucket was folded without it.
+func TestEvolveRegistersLater(t *testing.T) {
+	v := versions(t)
+	eachBackend(t, func(t *testing.T, b backend) {
+		log, dir := newLog(), t.TempDir()
+		log.Set("item.a", itemProto("a", 1, "good", 0))
+		log.Set("item.b", "\xff\xff")
+		l := begin(t, b, dir, log, nil, lifeOptions{})
+		l.caughtUp()
+		if l.record() != "" || l.f.Status().RejectedKeys != 0 {
+			t.Errorf("record %q", l.record())
+		}
+		l.end()
+		l = begin(t, b, dir, log, v["index"], lifeOptions{})
+		if rows := l.rows(); len(rows) != 1 || rows["a"] != "a good@1" || l.f.Status().RejectedKeys != 1 {
+			t.Errorf("rows %v", rows)
+		}
+		l.caughtUp()
+		l.sameAsFresh(b)
+		l.end()
+
+		for range 2 {
+			l = begin(t, b, dir, log, nil, lifeOptions{})
+			log.Set("item.c", "\xfe")
+			log.Set("item.b", itemProto("b", 1, "good", 0))
+			log.Set("item.a", itemProto("x", 1, "of another", 0))
+			l.caughtUp()
+			if want := schema.Again(v["index"].table.Record(), schema.AgainUnregistered); l.record() != want {
+				t.Errorf("record\n%s", l.record())
+			}
+			l.end()
+		}
+		l = begin(t, b, dir, log, v["index"], lifeOptions{})
+		if rows := l.rows(); len(rows) != 1 || !strings.HasPrefix(rows["b"], "b good") || l.f.Status().RejectedKeys != 2 {
+			t.Errorf("rows %v", rows)
+		}
+		l.caughtUp()
+		l.sameAsFresh(b)
+		l.end()
+		refusedAt(t, b, dir, log, v["pattern"], "- key: item.{id}", "+ key: item.{text}")
+	})
+}
+
+// TestEvolveAgedOut: a table that drops what retention removes can't be sure of rows that it did not drop at the time.
+func TestEvolveAgedOut(t *testing.T) {
+	v := versions(t)
+	eachBackend(t, func(t *testing.T, b backend) {
+		for _, c := range []struct {
+			before *itemSchema
+			evicts bool
+			owes   kv.AuditReason
+		}{{v["plain"], false, 0}, {v["plain"], true, kv.AuditListing}, {nil, true, kv.AuditListing}, {v["mirror"], true, 0}, {v["smallmirror"], true, 0}} {
+			log, dir := newLog(), t.TempDir()
+			log.Set("anchor", "")
+			log.Set("item.a", itemProto("a", 1, "good", 0))
+			log.Set("item.b", itemProto("b", 1, "good", 0))
+			l := begin(t, b, dir, log, c.before, lifeOptions{})
+			l.caughtUp()
+			if c.evicts {
+				log.AgeOut("item.a", true)
+			}
+			log.Set("anchor", "")
+			l.caughtUp()
+			l.end()
+			l = begin(t, b, dir, log, v["mirror"], lifeOptions{})
+			owed, err := store.OwedOf(l.store)
+			if err != nil || owed.Why&kv.AuditListing != c.owes {
+				t.Errorf("%v, evicts %v: owes %v (%v), want %v", c.before, c.evicts, owed, err, c.owes)
+			}
+			l.end()
+		}
+	})
+}
+
+var errInjected = errors.New("injected")
+
+// TestEvolveCutAtEveryApply cuts a refold at each of its applies, before and after the store has it, and starts again
+// with the new schema, the old one and a third.
+func TestEvolveCutAtEveryApply(t *testing.T) {
+	v := versions(t)
+	old, next, third := v["index"], v["validindex"], v["both"]
+	fill := func(log *kvtest.Log) {
+		for i := range 12 {
+			id := fmt.Sprint("k", i)
+			text := []string{"good", "bad"}[i%2]
+			log.Set("item."+id, itemProto(id, uint32(i%3), text, 0))
+			if i%4 >= 2 { // its newest value is rejected by all
+				log.Set("item."+id, "\xff")
+			}
+		}
+	}
+	eachBackend(t, func(t *testing.T, b backend) {
+		applies := 0
+		for cut := 0; cut == 0 || cut <= applies; cut++ {
+			for _, committed := range []bool{false, true} {
+				for _, then := range []*itemSchema{next, old, third} {
+					log, dir := newHistoryLog(2), t.TempDir()
+					l := begin(t, b, dir, log, old, lifeOptions{})
+					if err := l.f.WaitHydrated(bounded(t)); err != nil { // while the log is empty: what comes later is given in full
+						t.Fatal(err)
+					}
+					fill(log)
+					l.caughtUp()
+					l.rows()
+					l.end()
+					var under store.Store
+					count := 0
+					l, err := tryLife(t, b, dir, log, next, lifeOptions{rows: 2, apply: func(n int, batch *store.Batch, c kv.Cursor) error {
+						if count = n; n != cut {
+							return nil
+						}
+						if committed {
+							if err := under.Apply(context.Background(), batch, c); err != nil {
+								t.Error(err)
+							}
+						}
+						return errInjected
+					}, under: &under})
+					switch {
+					case cut == 0 && err == nil:
+						if applies == 0 {
+							applies = count // of the refold and the index that is built after it
+						}
+						l.end()
+					case !errors.Is(err, errInjected):
+						t.Fatalf("cut at %d: %v", cut, err)
+					}
+					l = begin(t, b, dir, log, then, lifeOptions{rows: 3})
+					for id, row := range l.rows() {
+						if strings.Contains(row, "stale") && then == next && strings.Contains(row, "bad") {
+							t.Errorf("cut at %d: row %s is %s", cut, id, row)
+						}
+					}
+					l.caughtUp()
+					l.sameAsFresh(b)
+					if l.record() != then.table.Record() {
+						t.Errorf("cut at %d: record\n%s", cut, l.record())
+					}
+					l.end()
+				}
+			}
+		}
+		if applies < 5 {
+			t.Errorf("a refold of 12 rows, 2 at a time, has %d applies", applies)
+		}
+	})
+}

@@ -1,0 +1,274 @@
+package fold_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	indexedv1 "github.com/typedfold/fold/internal/foldtest/gen/indexed/v1"
+	ix "github.com/typedfold/fold/internal/foldtest/gen/indexed/v1/indexedv1fold"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/artifact"
+	"github.com/typedfold/fold/runtime/schema"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// TestIndexReads: what is wrong is said, and nothing is left open.
+func TestIndexReads(t *testing.T) {
+	eachBackend(t, func(t *testing.T, b backend) {
+		log, s := newLog(), openStore(t, b, t.TempDir())
+		for i := range 20 {
+			setHost(t, log, &indexedv1.Host{Region: "eu", Name: fmt.Sprint(i), NodeId: "n", Cert: []byte("same")})
+		}
+		early, err := fold.Register(fold.NewBuilder(log, s, fold.Options{}), ix.HostDesc)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, _, err := (ix.HostTable{Table: early}).GetByCert(bounded(t), nil); !errors.Is(err, fold.ErrNotStarted) {
+			t.Errorf("before Start: %v", err)
+		}
+		tb := mustStartIndexed(t, log, s, fold.Options{})
+		tb.caughtUp(t, log)
+		ctx := bounded(t)
+		if _, err := fold.CountIndex(ctx, tb.hosts.Table, "by_nothing", fold.NewIndexKey(nil, nil)); err == nil || !strings.Contains(err.Error(), `"by_nothing"`) {
+			t.Errorf("no such index: %v", err)
+		}
+		if _, err := fold.CountIndex(ctx, tb.plain.Table, "by_node", fold.NewIndexKey(nil, nil)); err == nil {
+			t.Error("a table without indexes has one")
+		}
+		for _, err := range tb.hosts.ListBySeen(ctx, fold.Time{}, fold.Span{Nanos: -1}) {
+			var rej *fold.Rejection
+			if !errors.As(err, &rej) || rej.Field != "drain" {
+				t.Errorf("no length of time: %v", err)
+			}
+		}
+		var not *fold.NotUniqueError
+		if _, ok, err := tb.hosts.GetByCert(ctx, []byte("same")); ok || !errors.As(err, &not) || len(not.Keys) != fold.MaxNotUniqueKeys || !not.More || fold.Hint(err) == "" {
+			t.Errorf("%v %v", ok, err)
+		}
+		over, cancel := context.WithCancel(ctx)
+		defer cancel()
+		n := 0
+		for _, err := range tb.hosts.ListByNode(over, "n") {
+			if n++; n == 3 {
+				cancel()
+			}
+			if n == 4 && !errors.Is(err, context.Canceled) || n > 4 || n < 4 && err != nil {
+				t.Errorf("row %d: %v", n, err)
+			}
+		}
+		if _, err := tb.hosts.CountByNode(over, "n"); !errors.Is(err, context.Canceled) || n != 4 {
+			t.Errorf("%d rows, then %v", n, err)
+		}
+		snap, err := tb.f.Snapshot()
+		if err != nil {
+			t.Fatal(err)
+		}
+		seq := tb.hosts.ListByNode(ctx, "n")
+		for range 2 { // each range opens anew
+			for _, err := range seq {
+				if err != nil {
+					t.Error(err)
+				}
+				break
+			}
+		}
+		for i := range 19 {
+			set(t, log, ix.HostKey{Region: "eu", Name: fmt.Sprint(i)}.String(), &indexedv1.Host{Region: "eu", Name: fmt.Sprint(i)})
+		}
+		tb.caughtUp(t, log)
+		if row, ok, err := tb.hosts.GetByCert(ctx, []byte("same")); err != nil || !ok || row.Key.Name != "19" {
+			t.Errorf("%v %v %v", row, ok, err)
+		}
+		was := tb.hosts.At(snap)
+		if n, err := was.CountByNode(ctx, "n"); err != nil || n != 20 {
+			t.Errorf("the snapshot has %d, %v", n, err)
+		}
+		if rows := collect(t, was.ListByNode(ctx, "n", fold.Limit(5), fold.Reverse())); len(rows) != 5 || rows[0].Key.Name != "9" {
+			t.Errorf("the snapshot lists %v", rows)
+		}
+		if err := errors.Join(snap.Close(), tb.f.Close()); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// TestIndexesGoWithTheStore: an artifact has entries and marks, so that an import builds nothing; one of a fold with
+// other indexes is brought up to date when it is opened.
+func TestIndexesGoWithTheStore(t *testing.T) {
+	eachBackend(t, func(t *testing.T, b backend) {
+		log, dir := newLog(), t.TempDir()
+		fill(log, 200)
+		s := openStore(t, b, dir)
+		tb := mustStartIndexed(t, log, s, fold.Options{})
+		tb.caughtUp(t, log)
+		out := filepath.Join(dir, "artifact")
+		m, err := tb.f.Export(bounded(t), out)
+		if err != nil {
+			t.Fatal(err)
+		}
+		take := artifact.Options{Kinds: []store.Kind{s.Kind()}, Bucket: "test", Scope: &m.Scope, Log: m.Log.CreatedUnixNano}
+		for _, dir := range []string{filepath.Join(dir, "copy"), filepath.Join(dir, "other")} {
+			if _, err := artifact.Import(bounded(t), out, dir, take); err != nil {
+				t.Fatal(err)
+			}
+		}
+		copied, err := openExport(b, filepath.Join(dir, "copy"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := verified(t, copied).Err(); err != nil {
+			t.Error(err)
+		}
+		told := 0
+		again := mustStartIndexed(t, log, copied, fold.Options{Events: fold.Events{Rebuild: func(fold.RebuildProgress) { told++ }}})
+		again.caughtUp(t, log)
+		again.mustCheck(t)
+		if told != 0 {
+			t.Errorf("the copy's indexes were built %d times", told)
+		}
+		other, err := openExport(b, filepath.Join(dir, "other"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = other.Close() }()
+		builder := fold.NewBuilder(log, other, fold.Options{Logger: quiet})
+		_, err = fold.Register(builder, fold.WithIndexes(ix.HostDesc, func(l []schema.Index) []schema.Index {
+			l[0].Fields = slices.Concat(l[0].Fields, l[2].Fields)
+			return l
+		}))
+		if err := errors.Join(err, fold.BuildIndexes(bounded(t), builder, 0, func(p fold.RebuildProgress) { told++ })); err != nil || told != 1 {
+			t.Errorf("%v, %d", err, told)
+		}
+	})
+}
+
+// TestIndexReadAllocations: a lookup costs a view, an iterator, the key and the row.
+func TestIndexReadAllocations(t *testing.T) {
+	for i, budget := range []float64{16, 28} {
+		budget *= 1 + poolSlack // under the race detector pools drop items, and Pebble wraps its iterators in checks
+		b := backends[i]
+		t.Run(b.name, func(t *testing.T) {
+			log := newLog()
+			for i := range 100 {
+				setHost(t, log, &indexedv1.Host{Region: "eu", Name: fmt.Sprint(i), NodeId: "n", Cert: []byte(fmt.Sprint("cert", i))})
+			}
+			tb := mustStartIndexed(t, log, openStore(t, b, t.TempDir()), fold.Options{})
+			tb.caughtUp(t, log)
+			ctx, cert := context.Background(), []byte("cert42")
+			n := allocs(t, func() error {
+				row, ok, err := tb.hosts.GetByCert(ctx, cert)
+				if err == nil && (!ok || row.Key.Name != "42") {
+					err = fmt.Errorf("row %v", row)
+				}
+				return err
+			})
+			if n > budget {
+				t.Errorf("a unique lookup has %v allocations, at most %v", n, budget)
+			}
+			t.Logf("a unique lookup has %v allocations", n)
+		})
+	}
+}
+
+// askedStore counts the reads of rows.
+type askedStore struct {
+	store.Store
+	asked atomic.Int64
+}
+
+func (s *askedStore) Get(key []byte, v *store.Value) (bool, error) {
+	if key[0] == byte(store.SpaceData) {
+		s.asked.Add(1)
+	}
+	return s.Store.Get(key, v)
+}
+
+// TestNewKeysAreNotAskedFor: a hydrate into an empty store reads no rows for keys that come for the first time, and one
+// that was interrupted does.
+func TestNewKeysAreNotAskedFor(t *testing.T) {
+	eachBackend(t, func(t *testing.T, b backend) {
+		log, dir := newHistoryLog(2), t.TempDir()
+		for i := range 500 {
+			setHost(t, log, &indexedv1.Host{Region: "eu", Name: fmt.Sprint(i), NodeId: "n"})
+		}
+		for i := range 10 {
+			setHost(t, log, &indexedv1.Host{Region: "eu", Name: fmt.Sprint(i), NodeId: "m"})
+		}
+		s := &askedStore{Store: openStore(t, b, dir)}
+		tb := mustStartIndexed(t, resumeFromStart{log}, s, fold.Options{Batch: fold.BatchOptions{Max: 100}})
+		tb.caughtUp(t, log)
+		if n := s.asked.Load(); n > 40 {
+			t.Errorf("%d rows were read", n)
+		}
+		tb.mustCheck(t)
+		if err := tb.f.Close(); err != nil {
+			t.Fatal(err)
+		}
+		s = &askedStore{Store: openStore(t, b, dir)}
+		tb = mustStartIndexed(t, log, s, fold.Options{})
+		setHost(t, log, &indexedv1.Host{Region: "eu", Name: "new", NodeId: "n"})
+		tb.caughtUp(t, log)
+		if n := s.asked.Load(); n == 0 {
+			t.Error("a store with rows was not asked")
+		}
+		tb.mustCheck(t)
+	})
+}
+
+// TestIndexesOfOtherCodecs: JSON, an encoded message where JSON is written, and a raw value have the entries of what
+// reads see.
+func TestIndexesOfOtherCodecs(t *testing.T) {
+	eachBackend(t, func(t *testing.T, b backend) {
+		log, s, ctx := newLog(), openStore(t, b, t.TempDir()), bounded(t)
+		builder := fold.NewBuilder(log, s, fold.Options{Logger: quiet})
+		docs, err := ix.RegisterDoc(builder)
+		if err != nil {
+			t.Fatal(err)
+		}
+		blobs, err := ix.RegisterBlob(builder)
+		if err != nil {
+			t.Fatal(err)
+		}
+		f, err := builder.Start(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = f.Close() }()
+		if _, err := ix.NewDocWriter(log).Put(ctx, &indexedv1.Doc{Id: "json", Owner: "me"}); err != nil {
+			t.Fatal(err)
+		}
+		set(t, log, "record.proto", &indexedv1.Doc{Id: "proto", Owner: "me", Size: new(int64)})
+		log.Set("record.bad", "{")
+		rev, err := ix.NewBlobWriter(log).PutAt(ctx, ix.BlobKey{ID: "a"}, &indexedv1.Blob{Text: "hello"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := f.WaitApplied(ctx, rev); err != nil {
+			t.Fatal(err)
+		}
+		var ids []string
+		for _, row := range collect(t, docs.ListByOwner(ctx, "me")) {
+			ids = append(ids, row.Value.Id)
+		}
+		if n, err := docs.CountBySize(ctx, 0); !slices.Equal(ids, []string{"json", "proto"}) || err != nil || n != 1 {
+			t.Errorf("%q, %d, %v", ids, n, err)
+		}
+		if row, ok, err := blobs.GetByText(ctx, "hello"); err != nil || !ok || row.Key.ID != "a" {
+			t.Errorf("%v %v %v", row, ok, err)
+		}
+		report, err := f.VerifyIndexes(ctx)
+		if err := errors.Join(err, report.Err()); err != nil || report.Rows != 3 {
+			t.Errorf("%+v %v", report, err)
+		}
+		dynamic, err := fold.VerifyIndexesOf(ctx, s, (&indexedv1.Doc{}).ProtoReflect().Descriptor(), (&indexedv1.Blob{}).ProtoReflect().Descriptor())
+		if err := errors.Join(err, dynamic.Err()); err != nil || dynamic.Entries != report.Entries || dynamic.Rows != 3 {
+			t.Errorf("%+v %v", dynamic, err)
+		}
+	})
+}

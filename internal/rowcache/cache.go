@@ -10,7 +10,7 @@ import (
 const shards = 64
 
 // Cache is memory that stores share, each through a View. The zero value has no room. It is safe for concurrent use, except
-// that calls of Resize must not overlap.
+// that calls of Resize and UseHugePages must not overlap.
 type Cache struct {
 	rings [shards]ring
 	mem   []byte
@@ -27,23 +27,26 @@ func (c *Cache) Resize(bytes int) error {
 	if err != nil {
 		return err
 	}
-	each := bytes / shards / bucketBytes * bucketBytes
 	for i := range c.rings {
 		r := &c.rings[i]
 		r.mu.Lock()
-		r.reset(mem[i*each:][:each])
+		r.reset(mem, i, shards)
 		r.mu.Unlock()
 	}
 	c.mem, mem = mem, c.mem
 	return free(mem)
 }
 
+// UseHugePages asks the system for huge pages until the next Resize. They make a read of a large cache a quarter faster, but
+// a cache of a few rows would take the memory of its whole index.
+func (c *Cache) UseHugePages() { adviseHuge(c.mem) }
+
 // Usage returns how many bytes rows have taken, removed ones included, and how many they can take.
 func (c *Cache) Usage() (used, size int) {
 	for i := range c.rings {
 		r := &c.rings[i]
 		r.mu.Lock()
-		used, size = used+r.used(), size+len(r.log)
+		used, size = used+r.used(), size+int(r.size)
 		r.mu.Unlock()
 	}
 	return used, size

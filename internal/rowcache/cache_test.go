@@ -35,7 +35,7 @@ func TestHitsEqualAMap(t *testing.T) {
 	r, c := rand.New(source), newCache(t, 256<<10)
 	views, rows := []*View{c.NewView(), c.NewView()}, []map[string][]byte{{}, {}}
 	views[1].seed = views[0].seed // equal keys collide
-	for _, size := range []int{256 << 10, 0, 100, 64 << 10, 1 << 20} {
+	for _, size := range []int{256 << 10, 0, 100, 64 << 10, 1 << 20, 20<<20 + 1} {
 		resize(t, c, size)
 		hits := 0
 		for range 50_000 {
@@ -81,7 +81,7 @@ func TestReadThatOverlapsAWriteIsNotCached(t *testing.T) {
 
 func TestHotEntryOutlivesAScan(t *testing.T) {
 	var r ring
-	r.reset(make([]byte, 64<<10))
+	r.reset(make([]byte, 64<<10), 0, 1)
 	r.put(1<<63, []byte("hot"))
 	r.put(1<<62, []byte("cold"))
 	for i := range uint64(2000) {
@@ -97,7 +97,7 @@ func TestHotEntryOutlivesAScan(t *testing.T) {
 
 func TestPositionsStartAgain(t *testing.T) {
 	var r ring
-	r.reset(make([]byte, 4<<10))
+	r.reset(make([]byte, 4<<10), 0, 1)
 	r.head = 1<<positionBits - 8<<10
 	for i := range uint64(200) {
 		want := fmt.Appendf(nil, "%100d", i)
@@ -105,5 +105,27 @@ func TestPositionsStartAgain(t *testing.T) {
 		if got := r.get(nil, i<<positionBits); !bytes.Equal(got, want) {
 			t.Fatalf("entry %d: %q", i, got)
 		}
+	}
+}
+
+// Entries of every size go round two rings of several chunks, which share their memory.
+func TestRingsDoNotOverlap(t *testing.T) {
+	var rings [2]ring
+	mem, random, hits := make([]byte, 1<<20+77), rand.New(rand.NewPCG(1, 1)), 0
+	for i := range rings {
+		rings[i].reset(mem, i, len(rings))
+	}
+	entry := func(n uint64) []byte { return bytes.Repeat([]byte{byte(n)}, int(1+n*n*31%(40<<10))) }
+	for n := uint64(40); n < 2000; n++ {
+		rings[n%2].put(n<<positionBits, entry(n))
+		old := n - random.Uint64N(40)
+		if got := rings[old%2].get(nil, old<<positionBits); got != nil {
+			if hits++; !bytes.Equal(got, entry(old)) {
+				t.Fatalf("entry %d is damaged after entry %d", old, n)
+			}
+		}
+	}
+	if hits < 500 {
+		t.Errorf("%d hits", hits)
 	}
 }

@@ -17,6 +17,8 @@ const (
 	lengthBytes = 4
 	// An entry can take up to this share of a ring.
 	entryShare = 8
+	// A log is made of chunks of up to this size, and no entry spans two.
+	maxChunk = 2 * maxRow
 )
 
 // ring is one shard of a Cache: a circular log of entries, where new ones overwrite the oldest, and a hash index into it.
@@ -24,18 +26,32 @@ const (
 type ring struct {
 	mu    sync.Mutex
 	index []byte
-	log   []byte
-	// head is the position of the next entry. Positions begin at len(log) and only grow; an entry is at position % len(log).
+	// log begins with the ring's first chunk. The chunks of all rings alternate, so that the used memory is contiguous.
+	log                 []byte
+	size, chunk, stride uint64 // stride is from one chunk to the next
+	// head is the position of the next entry. Positions begin at size and only grow.
 	head uint64
 }
 
-func (r *ring) reset(mem []byte) {
-	n := len(mem) / indexShare / bucketBytes * bucketBytes
-	r.index, r.log, r.head = mem[:n], mem[n:], uint64(len(mem)-n)
+// reset makes r number i of n rings that share mem.
+func (r *ring) reset(mem []byte, i, n int) {
+	index := len(mem) / n / indexShare / bucketBytes * bucketBytes
+	log := len(mem)/n - index
+	chunks := log/maxChunk + 1
+	chunk := log / chunks
+	r.index, r.log = mem[i*index:][:index], mem[n*index+i*chunk:]
+	r.size, r.chunk, r.stride = uint64(chunks*chunk), uint64(chunk), uint64(n*chunk)
+	r.head = r.size
 }
 
 // used returns how many bytes of the log have been written.
-func (r *ring) used() int { return int(min(r.head-uint64(len(r.log)), uint64(len(r.log)))) }
+func (r *ring) used() int { return int(min(r.head-r.size, r.size)) }
+
+// at returns the bytes from a position to the end of its chunk.
+func (r *ring) at(position uint64) []byte {
+	position %= r.size
+	return r.log[position/r.chunk*r.stride:][position%r.chunk : r.chunk]
+}
 
 func position(slot []byte) uint64 { return binary.LittleEndian.Uint64(slot) & (1<<positionBits - 1) }
 
@@ -63,11 +79,11 @@ func (r *ring) get(dst []byte, hash uint64) []byte {
 	if slot == nil {
 		return dst
 	}
-	at, size := position(slot), uint64(len(r.log))
+	at, size := position(slot), r.size
 	if r.head-at > size {
 		return dst
 	}
-	entry, from := r.log[at%size:], len(dst)
+	entry, from := r.at(at), len(dst)
 	dst = append(dst, entry[lengthBytes:][:binary.LittleEndian.Uint32(entry)]...)
 	if r.head-at > size-size/entryShare {
 		r.put(hash, dst[from:])
@@ -76,8 +92,8 @@ func (r *ring) get(dst []byte, hash uint64) []byte {
 }
 
 func (r *ring) put(hash uint64, entry []byte) {
-	n, size := uint64(lengthBytes+len(entry)), uint64(len(r.log))
-	if n > size/entryShare || len(r.index) == 0 {
+	n, size := uint64(lengthBytes+len(entry)), r.size
+	if n > min(size/entryShare, r.chunk) || len(r.index) == 0 {
 		return
 	}
 	if r.head+size >= 1<<positionBits {
@@ -88,10 +104,10 @@ func (r *ring) put(hash uint64, entry []byte) {
 	if slot == nil {
 		slot = oldest(r.bucket(hash))
 	}
-	if rest := size - r.head%size; rest < n {
-		r.head += rest // entries don't wrap
+	if rest := uint64(len(r.at(r.head))); rest < n {
+		r.head += rest
 	}
-	to := r.log[r.head%size:]
+	to := r.at(r.head)
 	binary.LittleEndian.PutUint32(to, uint32(len(entry)))
 	copy(to[lengthBytes:], entry)
 	binary.LittleEndian.PutUint64(slot, hash>>positionBits<<positionBits|r.head)

@@ -67,8 +67,7 @@ func (t figures) print(columns []string) error {
 // peers measures each side in turn, round by round.
 func (b *bench) peers(ctx context.Context) error {
 	steps := []string{"hydrate", "restart", "get", "live"}
-	sides := []side{{"fold", os.Args[0], nil, slices.Concat(steps, []string{"import"})}, {"watchall", os.Args[0], []string{"-role", "watchall"}, steps[:1]},
-		{"fold-512", os.Args[0], []string{"-budget", "512"}, []string{"hydrate", "get"}}}
+	sides := []side{{"fold", os.Args[0], nil, slices.Concat(steps, []string{"import"})}, {"watchall", os.Args[0], []string{"-role", "watchall"}, steps[:1]}}
 	slip := filepath.Join(b.o.peers, "release", "slipbench")
 	if _, err := os.Stat(slip); err == nil {
 		sides = append(sides, side{"rocksdb", slip, nil, steps}, side{"rocksdb-window-0", slip, []string{"-window", "0"}, steps[3:]},

@@ -98,7 +98,7 @@ func (m *Memory) missed() {
 	if m.misses.Add(1) == m.missLimit() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		m.limitBlocks()
+		m.tune()
 	}
 }
 
@@ -115,7 +115,7 @@ func (m *Memory) divide(stores, memTable int64) error {
 		m.blocks = nil
 		return m.rows.Resize(0)
 	}
-	m.limitBlocks()
+	defer m.tune()
 	return m.rows.Resize(int(m.rowBytes()))
 }
 
@@ -125,11 +125,13 @@ func (m *Memory) rowBytes() int64 {
 	return max(parts-heapParts-blockParts-taken, 1) * part
 }
 
-// limitBlocks sets the size of Pebble's cache, which also counts the memtables.
-func (m *Memory) limitBlocks() {
+// tune sets the size of Pebble's cache, which also counts the memtables, and the page size of the row cache.
+func (m *Memory) tune() {
 	blocks := m.total / parts * blockParts
 	if m.misses.Load() < m.missLimit() {
 		blocks += m.rowBytes()
+	} else {
+		m.rows.UseHugePages()
 	}
 	unreserve := m.blocks.Reserve(int(max(m.total-m.memTables-blocks/blockCost, 0)))
 	m.unreserve()

@@ -36,7 +36,7 @@ func (r *Result) check(ctx context.Context, rows []*row) error {
 		// The first match is the right one, since user.count is declared before user.{id}.
 		i := slices.IndexFunc(codecs, func(c *rowcodec.Table) bool { return c.Schema.Matches(row.Key) })
 		if i < 0 {
-			r.Misfits = append(r.Misfits, Misfit{row.Key, "no table: its pattern would overlap one given with --key"})
+			r.Misfits = append(r.Misfits, Misfit{row.Key, "no table: its pattern would overlap one given with --key; give it a --key too, with a literal that tells them apart"})
 			continue
 		}
 		r.Tables[i].Keys++
@@ -122,7 +122,7 @@ func undecodable(c *rowcodec.Table, r *row, err error) string {
 	case c.ReadsProto():
 		return "the value is not binary protobuf of this message"
 	case r.kind == kindBinary:
-		return "the value is binary or not UTF-8, and the table's others are JSON"
+		return "the value has control characters or is not UTF-8, and the table's others are JSON"
 	case r.kind&kindNotJSON != 0:
 		return "the value is not valid JSON"
 	case r.kind != kindObject && c.Schema.Codec == foldv1.Codec_CODEC_JSON:

@@ -35,7 +35,7 @@ type Options struct {
 	Messages []protoreflect.MessageDescriptor
 	// Typed keeps the type of a table's JSON documents even if a few sound values of another kind then don't fit.
 	Typed bool
-	// Expires is true if the bucket removes values by age.
+	// Expires is true if the bucket has a TTL, or allows one for each key.
 	Expires bool
 }
 
@@ -146,7 +146,8 @@ func Infer(ctx context.Context, s *Sample, o Options) (*Result, error) {
 		}
 	}
 	if o.Expires {
-		r.Notes = append(r.Notes, "values expire in this bucket; a fold drops their rows only if the bucket writes age-out markers (docs/guides/repair.md)")
+		r.Notes = append(r.Notes, "the bucket has a TTL, or allows one for each key, as all of nats-py's do; a node that was away too long needs an artifact, "+
+			"and a fold drops expired rows only if the bucket writes age-out markers (docs/guides/repair.md)")
 	}
 	r.Proto = printFile(tables, o)
 	if err := r.check(ctx, rows); err != nil {

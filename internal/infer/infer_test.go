@@ -13,6 +13,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/tools/txtar"
+
+	"github.com/typedfold/fold/runtime/schema"
 )
 
 var update = flag.Bool("update", false, "rewrite testdata/schemas.golden")
@@ -86,6 +88,12 @@ func (f fixture) infer(t *testing.T) *Result {
 	}
 	if !slices.EqualFunc(r.Misfits, f.misfits, func(m Misfit, key string) bool { return m.Key == key }) {
 		t.Errorf("%s: misfits %v, want %v", f.Bucket, r.Misfits, f.misfits)
+	}
+	for _, c := range must(compileTables(t.Context(), r.Proto)) {
+		record := c.Schema.Record() + c.Schema.FieldRecord()
+		if v := schema.ClassifyStored(record, record, func(string) bool { return true }); v.Class != schema.Safe {
+			t.Errorf("%s: a store of this schema would not open again: %v", f.Bucket, v)
+		}
 	}
 	for _, e := range f.tomorrow {
 		later := Result{Proto: r.Proto}

@@ -76,7 +76,7 @@ func givenTables(texts []string) (tables []*table, err error) {
 			p = append(p, segment{literal: m[1], name: m[2], tail: m[3] != "", given: true})
 		}
 		if p == nil || p.String() != text {
-			return nil, fmt.Errorf("key pattern %q is not of the form route.{tenant}.{domain...}, with variables in lower case", text)
+			return nil, fmt.Errorf("key pattern %q is not of the form route.{tenant}.{domain...}, with each variable a whole token in lower case, and {name...} only at the end", text)
 		}
 		for _, t := range tables {
 			if t.pattern.overlaps(p) {

@@ -37,7 +37,9 @@ func (t *table) describeValues(o Options) {
 	switch {
 	case kinds&kindBinary != 0:
 		f.typ = "bytes"
-		if o.Messages == nil && !most(rows, is(kindObject)) {
+		if n := count(rows, is(kindBinary)); n*2 < len(rows) && !most(rows, is(kindObject)) {
+			t.note("%d of the values are not plain UTF-8 text, so all are read as bytes", n)
+		} else if o.Messages == nil && !most(rows, is(kindObject)) {
 			t.note("values are binary; if they are protobuf, pass --descriptor")
 		}
 	case kinds&kindNotJSON != 0 && kinds&(kindObject|kindArray) != 0:

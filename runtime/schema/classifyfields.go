@@ -126,7 +126,8 @@ func (c *fieldComparison) jsonSuccessor(owner string, f *member, olds, news memb
 	// Writers send the JSON name. Other clients may send the field's own, which only stored values can show.
 	used := func(name string) bool { return c.uses == nil && name == f.json || c.uses != nil && c.uses(name) }
 	for _, name := range slices.Compact([]string{f.json, f.name}) {
-		if news.byJSON(name) == g || !used(name) {
+		// f's own name may be the JSON name of another field, and then never meant f.
+		if news.byJSON(name) == g || olds.byJSON(name) != f || !used(name) {
 			continue
 		}
 		fix := fmt.Sprintf("keep the name in JSON: set [json_name = %q] on field %s", name, g.name)

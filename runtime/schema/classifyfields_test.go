@@ -79,3 +79,18 @@ func TestRenamedKeyFieldWithoutFieldRecord(t *testing.T) {
 		}
 	}
 }
+
+func TestFieldNamedLikeAnothersJSONName(t *testing.T) {
+	record := func(fields string) string {
+		table := compileTables(t, `message M { option (fold.v1.table) = {key: "m.{id}" value: CODEC_JSON}; string id = 1; `+fields+` }`)["M"]
+		return table.Record() + table.FieldRecord()
+	}
+	const both = `int64 level = 2 [json_name = "Level"]; int64 other = 3 [json_name = "level"];`
+	used := func(string) bool { return true }
+	if v := ClassifyStored(record(both), record(both), used); v.Class != Safe {
+		t.Errorf("an unchanged schema: %v", v)
+	}
+	if v := ClassifyStored(record(`int64 level = 2 [json_name = "Level"];`), record(both), used); v.Class != Breaking {
+		t.Errorf("a new field takes over a name in use: %v", v)
+	}
+}

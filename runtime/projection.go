@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"sync/atomic"
 
 	"google.golang.org/protobuf/proto"
 
@@ -199,7 +200,7 @@ func (b *ProjectionBuilder) followerConfig(f *Fold, source kv.Watcher) follower.
 
 func (b *ProjectionBuilder) rebuilder(f *Fold) *projection.Rebuilder {
 	r := &projection.Rebuilder{
-		Source: projection.Source{Log: b.log}, Version: b.o.Version, Options: b.o.Repair, Logger: f.sink.log,
+		Source: projection.Source{Log: b.log, PolledTail: new(atomic.Uint64)}, Version: b.o.Version, Options: b.o.Repair, Logger: f.sink.log,
 		Fits: f.sink.fits,
 		Project: func(ctx context.Context, s store.Store, from projection.Source, applied func(uint64)) error {
 			return b.projectAside(ctx, f, s, from, applied)
@@ -234,9 +235,11 @@ func (b *ProjectionBuilder) projectAside(ctx context.Context, outer *Fold, s sto
 			outer.rebuildTimers.Store(f.sink.timers)
 			defer outer.rebuildTimers.Store(nil)
 		}
-		f.begin(b.followerConfig(f, from))
+		cfg := b.followerConfig(f, from)
+		cfg.Abandon = ctx // outer waits only briefly before it closes the store
+		f.begin(cfg)
 		waited, closed := f.WaitHydrated(ctx), f.Close()
-		err = cmp.Or(f.Err(), waited, closed)
+		err = cmp.Or(ctx.Err(), f.Err(), waited, closed)
 	}
 	if errors.As(err, new(*ApplyError)) || errors.Is(err, ErrSchemaChanged) {
 		return &projection.ApplyStopped{Err: err}

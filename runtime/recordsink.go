@@ -111,6 +111,7 @@ func (k *recordSink) applyAll(ctx context.Context, batches []*follower.Batch) (e
 			}
 			k.applied++
 			k.done++
+			k.timers.Worker.Restart() // a slow batch is not a stuck one
 		}
 		skip -= len(b.Updates)
 	}

@@ -101,7 +101,7 @@ type Status struct {
 	Error      string `json:"error,omitempty"`
 	// Resumable is true if the fold stopped at a refused repair and can continue without a restart; see Options.KeepRetrying.
 	Resumable bool `json:"resumable,omitempty"`
-	// Hint is advice for the operator on Error, or else on FlushError.
+	// Hint is advice for the operator on the first of Error, FlushError and WatchError that is set.
 	Hint  string      `json:"hint,omitempty"`
 	Store StoreStatus `json:"store"`
 }
@@ -139,6 +139,9 @@ func (f *Fold) Status() Status {
 		Pending: v.Pending, Hydrated: v.Hydrated, LastApply: v.LastApply, Failures: v.Failures, Repair: v.Repair, Audit: v.Audit,
 		Store: StoreStatus{Backend: info.Backend, Format: info.Format, Path: info.Path, DiskBytes: stats.DiskBytes, MemoryBytes: stats.MemoryBytes},
 	}
+	if f.rebuilder != nil {
+		s.Head = max(s.Head, f.rebuilder.PolledTail.Load())
+	}
 	s.Resumed, s.Closed = f.resumed, f.shut.Load()
 	s.Store.FreeBytes, s.Store.TotalBytes = free, total
 	s.BehindSince, s.WatchUp = v.BehindSince, v.Phase == machine.PhaseWatching
@@ -158,7 +161,7 @@ func (f *Fold) Status() Status {
 		s.Markers = protocol.MarkersCanVanish(*r, 0).String()
 	}
 	if v.WatchErr != nil {
-		s.WatchError = v.WatchErr.Error()
+		s.WatchError, s.Hint = v.WatchErr.Error(), Hint(v.WatchErr)
 	}
 	if v.FlushErr != nil {
 		s.FlushError, s.Hint = withoutValue(v.FlushErr), Hint(v.FlushErr)

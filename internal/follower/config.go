@@ -37,6 +37,8 @@ type Config struct {
 	Window time.Duration
 	// ShutdownTimeout bounds the last flush.
 	ShutdownTimeout time.Duration
+	// Abandon, if not nil, cuts ShutdownTimeout short when it ends.
+	Abandon context.Context
 	// Fatal reports whether an error of Handler.RunHooks stops the follower without a retry.
 	Fatal func(error) bool
 	// KeepRetrying lifts Limits.MaxFailures for errors that may pass, and waits after a refused repair (refusal.go).

@@ -151,7 +151,7 @@ func (f *Follower) loop() error {
 	m, effects := machine.New(f.cfg.Limits, f.draft.Cursor, f.flush.pendingAudit)
 	f.m = m
 	quit := f.quit
-	var deadline <-chan time.Time
+	var deadline <-chan struct{}
 	// Only a callback can hold up a step, so timing the step covers all of them.
 	step := &f.cfg.Watchdog.Callback
 	defer step.Stop()
@@ -175,11 +175,12 @@ func (f *Follower) loop() error {
 			}
 		case <-quit:
 			quit = nil
-			t := time.NewTimer(f.cfg.ShutdownTimeout)
-			defer t.Stop()
-			deadline = t.C
+			draining, stop := context.WithTimeout(cmp.Or(f.cfg.Abandon, context.Background()), f.cfg.ShutdownTimeout)
+			defer stop()
+			deadline = draining.Done()
 			effects = m.Step(machine.Shutdown{}, effects)
 		case <-deadline:
+			deadline = nil
 			f.cancel() // hooks see their context end
 			effects = m.Step(machine.DeadlinePassed{}, effects)
 		}

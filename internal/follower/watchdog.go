@@ -81,6 +81,16 @@ func (t *CallTimer) Start(kind CallKind) time.Time {
 	return t.call.Since
 }
 
+// Restart times the running call from now on, because it has made progress.
+func (t *CallTimer) Restart() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.call.Since = time.Now(); t.over {
+		t.over = false
+		t.timer.Reset(t.limit)
+	}
+}
+
 // SetTable names the table whose hook is running.
 func (t *CallTimer) SetTable(name string) {
 	t.mu.Lock()
@@ -105,7 +115,10 @@ func (t *CallTimer) Stop() {
 func (t *CallTimer) warn() {
 	t.mu.Lock()
 	call := t.call
-	if call.Kind == "" || time.Since(call.Since) < t.limit { // fired for a call that has returned since
+	if left := t.limit - time.Since(call.Since); call.Kind == "" || left > 0 { // the call has returned or restarted since
+		if call.Kind != "" {
+			t.timer.Reset(left)
+		}
 		t.mu.Unlock()
 		return
 	}

@@ -19,6 +19,8 @@ type Source struct {
 	Log
 	// Until, if not 0, is the last revision to deliver.
 	Until uint64
+	// PolledTail, if not nil, holds the stream's tail as of the last time that records were queued in an open watch.
+	PolledTail *atomic.Uint64
 }
 
 // Info returns the stream's state without its retention. Trimming a record removes no row, so the follower must not take
@@ -39,13 +41,13 @@ func (s Source) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) 
 	info.Last = cmp.Or(s.Until, info.Last)
 	info.Subjects, info.Identity = info.Last, protocol.LogSame // the backlog, and no audits
 	ctx, cancel := context.WithCancel(ctx)
-	w := &watch{info: info, cancel: cancel, ready: make(chan struct{}, 1), room: make(chan struct{}, 1), done: make(chan struct{})}
+	w := &watch{info: info, tail: cmp.Or(s.PolledTail, new(atomic.Uint64)), cancel: cancel, ready: make(chan struct{}, 1), room: make(chan struct{}, 1), done: make(chan struct{})}
 	go func() {
 		defer close(w.done)
 		var polling sync.WaitGroup
 		defer polling.Wait()
 		defer cancel()
-		if s.Until == 0 {
+		if s.PolledTail != nil {
 			polling.Go(func() { w.pollTail(ctx, s.Log) })
 		}
 		w.err = cmp.Or(s.Read(ctx, after, true, func(u kv.Update) {
@@ -115,7 +117,7 @@ type watch struct {
 	ready, room chan struct{}
 	done        chan struct{} // closed when the read has ended with err
 	err         error
-	tail        atomic.Uint64 // as last polled
+	tail        *atomic.Uint64
 
 	mu    sync.Mutex
 	queue []kv.Update
@@ -150,6 +152,7 @@ func (w *watch) push(ctx context.Context, u *kv.Update) {
 
 // pollTail lets Status report the lag of a slow apply, which pauses the read. It asks nothing while apply keeps up.
 func (w *watch) pollTail(ctx context.Context, log Log) {
+	defer w.tail.Store(0) // the next watch may be of another stream
 	for tick := time.Tick(tailPoll); ; {
 		select {
 		case <-ctx.Done():

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,24 +17,47 @@ import (
 	"github.com/typedfold/fold/runtime/foldprom"
 )
 
-func TestSlowApplyShowsItsLag(t *testing.T) {
+func slowApply(each time.Duration, calls *atomic.Int64) applyFunc {
+	return func(*tf.TallyTx, tf.TallyRecord) error {
+		calls.Add(1)
+		time.Sleep(each)
+		return nil
+	}
+}
+
+func TestSlowApplyIsBehindAndNotStuck(t *testing.T) {
+	for _, batch := range []int{10, 0} {
+		inWorld(t, func(w *world) {
+			p := must(w.project(w.open(w.TempDir()), slowApply(50*time.Millisecond, new(atomic.Int64)), options("1", batch)))
+			check(p.WaitHydrated(w.ctx))
+			for range 20_000 {
+				w.add(change("a"))
+			}
+			time.Sleep(2 * time.Minute)
+			if s := p.Status(); s.Head != 20_000 || time.Since(s.BehindSince) < 110*time.Second || s.State != fold.StateLive {
+				w.Errorf("batch %d: %s, head %d, %v behind", batch, s.State, s.Head, time.Since(s.BehindSince))
+			}
+			check(p.WaitApplied(w.ctx, fold.Seq(w.tail())))
+			if s := p.Status(); s.Pending != 0 || !s.BehindSince.IsZero() {
+				w.Errorf("after catching up: %d pending since %v", s.Pending, s.BehindSince)
+			}
+		})
+	}
+}
+
+func TestCloseEndsARebuild(t *testing.T) {
 	inWorld(t, func(w *world) {
-		p := must(w.project(w.open(w.TempDir()), func(*tf.TallyTx, tf.TallyRecord) error {
-			time.Sleep(10 * time.Millisecond)
-			return nil
-		}, options("1", 10)))
-		check(p.WaitHydrated(w.ctx))
-		for range 30_000 {
-			w.add(change("a"))
+		dir, calls := w.TempDir(), new(atomic.Int64)
+		w.fill(1, 5000)
+		check(w.live(dir, options("1", 0)).Close())
+		p := must(w.project(w.open(dir), slowApply(10*time.Millisecond, calls), options("2", 0)))
+		time.Sleep(5 * time.Second)
+		check(p.Close())
+		before := calls.Load()
+		if time.Sleep(time.Minute); before == 0 || calls.Load() != before {
+			w.Errorf("%d calls of apply at Close, %d later", before, calls.Load())
 		}
-		time.Sleep(2 * time.Minute)
-		if s := p.Status(); s.Head+s.Pending != 30_000 || time.Since(s.BehindSince) < 110*time.Second {
-			w.Errorf("head %d, %d pending, %v behind", s.Head, s.Pending, time.Since(s.BehindSince))
-		}
-		check(p.WaitApplied(w.ctx, fold.Seq(w.tail())))
-		if s := p.Status(); s.Pending != 0 || !s.BehindSince.IsZero() {
-			w.Errorf("after catching up: %d pending since %v", s.Pending, s.BehindSince)
-		}
+		w.live(dir, options("2", 0))
 	})
 }
 
@@ -45,7 +69,9 @@ func TestRebuildThatHangsIsStuck(t *testing.T) {
 		hang, release := context.WithCancel(w.ctx)
 		defer release()
 		p := must(w.project(w.open(dir), func(tx *tf.TallyTx, r tf.TallyRecord) error {
-			<-hang.Done()
+			if time.Sleep(time.Second); r.SeqNum == 5 {
+				<-hang.Done()
+			}
 			return applyOf("2")(tx, r)
 		}, options("2", 0)))
 		time.Sleep(2 * fold.DefaultStuckAfter)

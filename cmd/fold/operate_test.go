@@ -144,7 +144,7 @@ func TestPutBackSelects(t *testing.T) {
 	before := w.state(t)
 	holdsAll(t, w.expect(t, 0, "put-back", export, "--dry-run"), "Would write 3 of the 5")
 	holdsAll(t, w.expect(t, 2, "put-back", export), "--yes")
-	for _, bad := range []string{"", "route.*.a", "--deleted-since=yesterday", "--fencing-token=x"} {
+	for _, bad := range []string{"", "route.*.a", "--deleted-since=yesterday", "--deleted-since=", "--fencing-token=x"} {
 		w.expect(t, 2, "put-back", export, "-y", bad)
 	}
 	if w.state(t) != before {

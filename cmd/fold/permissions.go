@@ -35,7 +35,7 @@ or as an nsc command. It does not contact a server.
 	flags.StringSliceVar(&f.Buckets, "bucket", nil, "comma-separated bucket `names`")
 	flags.StringSliceVar(&f.roles, "role", nil, "comma-separated `roles`: reader, writer, owner or fencer")
 	flags.StringVar(&f.format, "format", "server", "output `format`: server or nsc")
-	flags.StringVar(&f.name, "user", "", "`name` of an existing user for nsc to edit (default: add the user BUCKET-ROLE)")
+	flags.StringVar(&f.name, "user", "", "`name` of an existing user to whose permissions nsc adds these (default: add the user BUCKET-ROLE)")
 	flags.StringVar(&f.Domain, "domain", "", "JetStream `domain` that the user's client names")
 	flags.StringVar(&f.InboxPrefix, "inbox-prefix", "_INBOX", "`prefix` of the user's reply subjects")
 	flags.BoolVar(&f.json, "json", false, "print JSON")

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/typedfold/fold/internal/cli"
+	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
@@ -75,7 +76,12 @@ With --rejected, instead replace each value that the fold rejected with the last
 			})
 		})
 	c.Args = cli.Args(1, 2, "fold "+use)
-	c.Flags().StringVar(&f.deletedSince, "deleted-since", "", "only keys deleted since this `time`: a duration such as 30m, or RFC 3339")
+	c.Flags().Func("deleted-since", "only keys deleted since this `time`: a duration such as 30m, or RFC 3339", func(text string) error {
+		if f.deletedSince = text; text == "" { // probably an unset shell variable
+			return errors.New("it is empty; leave it out to put back all missing keys")
+		}
+		return nil
+	})
 	c.Flags().BoolVar(&f.rejected, "rejected", false, "replace rejected values with the last accepted ones")
 	c.Flags().StringVar(&f.token, "fencing-token", "", "the `token` that is installed on a fenced bucket")
 	f.changeFlags.add(c)
@@ -203,7 +209,8 @@ func (f *putBackFlags) write(ctx context.Context, x *pair, listed map[string]las
 	})
 	err = cmp.Or(g.Wait(), err)
 	if r.Written, r.Changed = written.Load(), changed.Load(); err != nil {
-		return &cli.Error{Code: codeOf(err), Err: fmt.Errorf("wrote %d of %d rows: %w", r.Written, r.Selected, err), Advice: "remove the cause and run the command again; it writes only the rest"}
+		return &cli.Error{Code: codeOf(err), Err: fmt.Errorf("wrote %d of %d rows: %w", r.Written, r.Selected, err),
+			Advice: cmp.Or(fold.Hint(err), "remove the cause") + "; then run the command again, which writes only the rest"}
 	}
 	return nil
 }

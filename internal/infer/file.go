@@ -27,13 +27,19 @@ const (
 
 var jsonStart = regexp.MustCompile(`^(\s|(#|//).*\n)*([{\[]|$)`)
 
-// asUTF8 converts text that is not UTF-8 from Windows-1252, which Excel and Notepad write, and reports whether it did.
-func asUTF8(text []byte) (_ []byte, converted bool) {
+// asUTF8 reads the bytes that are not UTF-8 as Windows-1252, which Excel and Notepad write, and reports whether there were any.
+func asUTF8(text []byte) (out []byte, converted bool) {
 	if utf8.Valid(text) {
 		return text, false
 	}
-	text, _ = charmap.Windows1252.NewDecoder().Bytes(text) // takes every byte
-	return text, true
+	for len(text) > 0 {
+		c, size := utf8.DecodeRune(text)
+		if size == 1 {
+			c = charmap.Windows1252.DecodeByte(text[0])
+		}
+		out, text = utf8.AppendRune(out, c), text[size:]
+	}
+	return out, true
 }
 
 // ReadFile calls add with each entry of JSON lines, a JSON array or CSV, until add returns an error.

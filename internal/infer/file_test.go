@@ -58,3 +58,9 @@ func TestFileErrors(t *testing.T) {
 		}
 	}
 }
+
+func TestOneByteOfAnotherEncoding(t *testing.T) {
+	if got, err := readText("key,value\na,größe \x80"); got != "a=größe €;" {
+		t.Errorf("%s, %v", got, err)
+	}
+}

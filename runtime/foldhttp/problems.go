@@ -70,7 +70,7 @@ func (p *problems) ofProgress(f *FoldReport, now time.Time) {
 	case f.Failures > 0:
 		p.add("FoldFlushFailing", f.Hint, "attempt %d at a batch failed: %s", f.Failures, f.FlushError)
 	case f.WatchError != "":
-		p.add("FoldWatchDown", "reads may be stale; the fold keeps retrying", "%s", f.WatchError)
+		p.add("FoldWatchDown", cmp.Or(f.Hint, "reads may be stale; the fold keeps retrying"), "%s", f.WatchError)
 	case !f.BehindSince.IsZero() && now.Sub(f.BehindSince) > maxBehind:
 		p.add("FoldBehind", "", "%s behind, at revision %d of %d", duration(now.Sub(f.BehindSince)), f.Applied, f.Head)
 	}

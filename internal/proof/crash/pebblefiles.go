@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -222,7 +223,7 @@ func replaceFile(d *pebbleDisk, name string, data []byte) error {
 	if err != nil {
 		return err
 	}
-	_, err = f.Write(data)
+	_, err = f.Write(bytes.Clone(data)) // under the race detector, MemFS overwrites its input
 	return errors.Join(err, f.Sync(), f.Close())
 }
 

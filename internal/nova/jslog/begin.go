@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -61,11 +62,21 @@ func (l *Log) begin(ctx context.Context, config jetstream.StreamConfig) error {
 	return nil
 }
 
+// update changes the stream's configuration. The cluster's leader handles that, and may apply a creation later than the
+// stream's leader has. So "not found" is retried while the stream's leader still has this very stream.
 func (l *Log) update(ctx context.Context, config jetstream.StreamConfig) error {
-	return l.ask(ctx, "STREAM.UPDATE."+l.name, func(ctx context.Context) error {
-		_, err := l.js.UpdateStream(ctx, config)
-		return err
-	})
+	for began := time.Now(); ; {
+		err := l.ask(ctx, "STREAM.UPDATE."+l.name, func(ctx context.Context) error {
+			_, err := l.js.UpdateStream(ctx, config)
+			return err
+		})
+		if !errors.Is(err, jetstream.ErrStreamNotFound) || time.Since(began) > createFor || sleep(ctx, 20*time.Millisecond) != nil {
+			return err
+		}
+		if _, gone := l.config(ctx); gone != nil {
+			return err
+		}
+	}
 }
 
 // first writes the first frame. Only a log that never stored a message accepts it.

@@ -93,3 +93,44 @@ func TestCreateTwice(t *testing.T) {
 		}
 	}
 }
+
+// lateLeader answers the first update as a cluster's leader that has not applied the creation yet.
+type lateLeader struct {
+	jetstream.JetStream
+	meanwhile func()
+}
+
+func (l *lateLeader) UpdateStream(ctx context.Context, c jetstream.StreamConfig) (jetstream.Stream, error) {
+	if f := l.meanwhile; f != nil {
+		l.meanwhile = nil
+		f()
+		return nil, jetstream.ErrStreamNotFound
+	}
+	return l.JetStream.UpdateStream(ctx, c)
+}
+
+func TestCreateWaitsForTheClustersLeader(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	check := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	nc, err := natstest.New(t).Connect()
+	check(nc, err)
+	defer nc.Close()
+	js, err := jetstream.New(nc)
+	check(js, err)
+	check(Create(ctx, nc, &lateLeader{js, func() {}}, nova.Addr{Namespace: "demo", Stream: "late"}, Config{}))
+
+	a := nova.Addr{Namespace: "demo", Stream: "replaced"}
+	replace := func() {
+		check(nil, js.DeleteStream(ctx, StreamName(a)))
+		check(Create(ctx, nc, js, a, Config{}))
+	}
+	if _, err := Create(ctx, nc, &lateLeader{js, replace}, a, Config{}); !errors.Is(err, jetstream.ErrStreamNotFound) {
+		t.Errorf("a stream that was replaced meanwhile: %v", err)
+	}
+}

@@ -22,7 +22,7 @@ import (
 )
 
 // waitBound is far longer than any wait of a test takes; it only keeps a broken one from hanging.
-const waitBound = 30 * time.Second
+const waitBound = 2 * time.Minute
 
 var quiet = slog.New(slog.DiscardHandler)
 

@@ -183,9 +183,9 @@ func writeItem(t *testing.T, log *kvtest.Log, r *rand.Rand) {
 	}
 }
 
-// TestEvolveManyRows judges 100,000 rows again: no batch is larger than the bound, and the progress goes one way.
+// TestEvolveManyRows rechecks many rows: no batch is larger than the bound, and the progress goes one way.
 func TestEvolveManyRows(t *testing.T) {
-	const rows = 100_000
+	const rows, batches = manyRows, manyRows / 16_384
 	v := versions(t)
 	eachBackend(t, func(t *testing.T, b backend) {
 		log, dir := newLog(), t.TempDir()
@@ -229,7 +229,7 @@ func TestEvolveManyRows(t *testing.T) {
 					t.Errorf("%s: progress %d is %+v after %+v", version, i, p, told[max(i-1, 0)])
 				}
 			}
-			if len(told) < 6 || applies < 6 || most > 16_384+8 {
+			if len(told) < batches || applies < batches || most > 16_384+8 {
 				t.Errorf("%s: %d reports, %d applies, the largest of %d writes", version, len(told), applies, most)
 			}
 			told, applies = nil, 0

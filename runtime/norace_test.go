@@ -3,3 +3,5 @@
 package fold_test
 
 const poolSlack = 0
+
+const manyRows = 100_000

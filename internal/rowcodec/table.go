@@ -76,7 +76,7 @@ func (c *Table) New() proto.Message {
 	return reflect.New(c.goType).Interface().(proto.Message)
 }
 
-// DecodeNew is New and Decode. For binary protobuf it saves resetting the message, a quarter of the time of a short one.
+// DecodeNew returns a value as a new message. For binary protobuf it skips the reset that Decode needs.
 func (c *Table) DecodeNew(value []byte, contentType string) (proto.Message, error) {
 	m := c.New()
 	if codec, sure := c.codecs.chosen(contentType); sure && codec == foldv1.Codec_CODEC_PROTO {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -57,6 +58,9 @@ func (w *Watchdog) Busy() (oldest Call) {
 // stuckWarnEvery is the pause between warnings about one call.
 const stuckWarnEvery = time.Minute
 
+// exactRestarts spares a small flush the timer that thins out restarts.
+const exactRestarts = 64
+
 // CallTimer times one call after the other, and logs those that exceed the limit. Only the first Start allocates.
 type CallTimer struct {
 	limit time.Duration
@@ -66,13 +70,18 @@ type CallTimer struct {
 	timer *time.Timer
 	call  Call // zero between calls
 	over  bool // the call has exceeded the limit
+
+	restarts int         // of the call
+	resting  atomic.Bool // Restart does nothing until rest fires
+	rest     *time.Timer
 }
 
 // Start begins to time a call, and returns the current time.
 func (t *CallTimer) Start(kind CallKind) time.Time {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.call = Call{Kind: kind, Since: time.Now()}
+	t.call, t.restarts = Call{Kind: kind, Since: time.Now()}, 0
+	t.resting.Store(false)
 	if t.timer == nil {
 		t.timer = time.AfterFunc(t.limit, t.warn)
 	} else {
@@ -81,10 +90,22 @@ func (t *CallTimer) Start(kind CallKind) time.Time {
 	return t.call.Since
 }
 
-// Restart times the running call from now on, because it has made progress.
+// Restart times the running call from now on, because it has made progress. Reading the clock takes a tenth of
+// the time of a quick record, so a call with many restarts gets one for each thousandth of the limit.
 func (t *CallTimer) Restart() {
+	if t.resting.Load() {
+		return
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if t.restarts++; t.restarts > exactRestarts {
+		t.resting.Store(true)
+		if t.rest == nil {
+			t.rest = time.AfterFunc(t.limit/1000, func() { t.resting.Store(false) })
+		} else {
+			t.rest.Reset(t.limit / 1000)
+		}
+	}
 	if t.call.Since = time.Now(); t.over {
 		t.over = false
 		t.timer.Reset(t.limit)

@@ -20,7 +20,7 @@ import (
 type Rows struct {
 	store  store.Store
 	loader rowcodec.Loader
-	cache  rowCache
+	cache  rowTable
 	limit  int
 	last   *row // a Put usually follows a Get of its key
 	// complete is true while every row of the store is cached, so that a new key needs no lookup.
@@ -45,7 +45,7 @@ type undo struct {
 
 // NewRows returns the rows of s with a cache of limit bytes.
 func NewRows(s store.Store, limit int) *Rows {
-	return &Rows{store: s, limit: limit, cache: newRowCache(), contentTypes: []string{""}}
+	return &Rows{store: s, limit: limit, cache: newRowTable(), contentTypes: []string{""}}
 }
 
 // Reset discards the writes and the cache.
@@ -73,8 +73,23 @@ func (r *Rows) row(key []byte) *row {
 			return r.last
 		}
 	}
-	r.last = r.cache.find(key, true)
+	if r.last = r.cache.find(key); r.last == nil {
+		if r.cache.full() {
+			r.grow()
+		}
+		r.last = r.cache.add(key)
+	}
 	return r.last
+}
+
+func (r *Rows) grow() {
+	r.cache.grow()
+	for i, x := range r.written {
+		r.written[i] = r.cache.moved(x)
+	}
+	for i, u := range r.undo {
+		r.undo[i].row = r.cache.moved(u.row)
+	}
 }
 
 func (r *Rows) intern(contentType string) uint32 {
@@ -161,7 +176,7 @@ func (r *Rows) Keys(bounds store.IterOptions) (keys []string, err error) {
 		return inside
 	})
 	err = store.Each(context.Background(), r.store, bounds, func(it store.Iterator) (bool, error) {
-		if x := r.cache.find([]byte(store.NATSKey(it.Key())), false); x == nil || x.revision == 0 {
+		if x := r.cache.find([]byte(store.NATSKey(it.Key()))); x == nil || x.revision == 0 {
 			keys = append(keys, string(it.Key()))
 		}
 		return true, nil

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/typedfold/fold/internal/wire"
 	"github.com/typedfold/fold/runtime/schema"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
@@ -24,11 +25,16 @@ func CompileStream(mt protoreflect.MessageType) (*Stream, error) {
 	if len(problems) > 0 {
 		return nil, fmt.Errorf("schema of %s: %w", mt.Descriptor().FullName(), problems[0])
 	}
-	return &Stream{Schema: s, Message: mt, codecs: codecs{all: []foldv1.Codec{s.Codec}}}, nil
+	return &Stream{Schema: s, Message: mt, codecs: codecs{all: []foldv1.Codec{s.Codec}, binary: wire.NewCodec(mt)}}, nil
 }
 
 // Decode resets dst and decodes a record's body into it.
 func (s *Stream) Decode(body []byte, dst proto.Message) error { return s.codecs.decode(body, "", dst) }
+
+// DecodeNew returns a record's body as a new message. It allocates from a unless that is nil.
+func (s *Stream) DecodeNew(body []byte, a *Arena) (proto.Message, error) {
+	return s.codecs.decodeNew(body, "", a)
+}
 
 // EncodeRecords returns the body of each message.
 func EncodeRecords[E proto.Message](s *Stream, messages []E) (bodies [][]byte, err error) {
@@ -48,7 +54,7 @@ func EncodeRecords[E proto.Message](s *Stream, messages []E) (bodies [][]byte, e
 // computes the same bytes.
 func (c *Table) AppendStable(dst []byte, m proto.Message) ([]byte, error) {
 	if c.Schema.Codec == foldv1.Codec_CODEC_PROTO {
-		return proto.MarshalOptions{Deterministic: true}.MarshalAppend(dst, c.withoutFilled(m))
+		return c.codecs.binary.Append(dst, c.withoutFilled(m))
 	}
 	value, err := c.Encode(m)
 	return append(dst, value...), err

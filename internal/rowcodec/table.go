@@ -6,7 +6,6 @@ package rowcodec
 import (
 	"errors"
 	"fmt"
-	"reflect"
 	"unicode/utf8"
 	"unsafe"
 
@@ -26,7 +25,6 @@ type Table struct {
 	Name    string // the Go name
 	Message protoreflect.MessageType
 
-	goType      reflect.Type // the struct of a generated message, which is quicker to create directly; otherwise nil
 	codecs      codecs
 	checker     *wire.Checker // nil if values must be decoded to be checked
 	slots       []Slots       // by key variable
@@ -45,10 +43,7 @@ func Compile(mt protoreflect.MessageType) (*Table, error) {
 		}
 		return nil, fmt.Errorf("schema of %s: %w", md.FullName(), errors.Join(errs...))
 	}
-	c := &Table{Schema: t, Name: t.GoName, Message: mt, codecs: compileCodecs(t, md)}
-	if m := mt.Zero().Interface(); reflect.ValueOf(m).Kind() == reflect.Pointer && reflect.ValueOf(m).IsNil() {
-		c.goType = reflect.TypeOf(m).Elem() // a nil pointer knows its descriptor by its type alone
-	}
+	c := &Table{Schema: t, Name: t.GoName, Message: mt, codecs: compileCodecs(t, mt)}
 	for i := range t.Vars {
 		c.hexText = c.hexText || t.Vars[i].Kind == keyenc.KindString && t.Vars[i].Enc == keyenc.EncHex
 		c.unconfirmed = c.unconfirmed || c.isUnconfirmed(&t.Vars[i])
@@ -69,21 +64,15 @@ func Compile(mt protoreflect.MessageType) (*Table, error) {
 }
 
 // New returns an empty message.
-func (c *Table) New() proto.Message {
-	if c.goType == nil {
-		return c.Message.New().Interface()
-	}
-	return reflect.New(c.goType).Interface().(proto.Message)
+func (c *Table) New() proto.Message { return c.codecs.binary.New(nil) }
+
+// DecodeNew returns a value as a new message. It allocates from a unless that is nil.
+func (c *Table) DecodeNew(value []byte, contentType string, a *Arena) (proto.Message, error) {
+	return c.codecs.decodeNew(value, contentType, a)
 }
 
-// DecodeNew returns a value as a new message. For binary protobuf it skips the reset that Decode needs.
-func (c *Table) DecodeNew(value []byte, contentType string) (proto.Message, error) {
-	m := c.New()
-	if codec, sure := c.codecs.chosen(contentType); sure && codec == foldv1.Codec_CODEC_PROTO {
-		return m, proto.UnmarshalOptions{Merge: true}.Unmarshal(value, m)
-	}
-	return m, c.Decode(value, contentType, m)
-}
+// Arena allocates the short-lived messages of one table or stream in blocks.
+type Arena = wire.Arena
 
 // Fills reports whether values get their key fields from the key.
 func (c *Table) Fills() bool { return c.Schema.Bind == foldv1.Bind_BIND_FILL && c.Schema.Bound() }

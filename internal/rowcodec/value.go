@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/typedfold/fold/internal/wire"
 	"github.com/typedfold/fold/runtime/schema"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
@@ -31,6 +32,8 @@ const (
 type codecs struct {
 	// all are the codecs that are read: the written one, then also_read in order.
 	all []foldv1.Codec
+	// binary creates messages, and is the PROTO codec.
+	binary *wire.Codec
 	// payload is the field that holds a RAW or JSON_VALUE value; nil without such a codec.
 	payload protoreflect.FieldDescriptor
 	// json is the first JSON codec in all, if any. If there are several, their common header selects none.
@@ -57,8 +60,8 @@ func (c *Table) WithLogger(log *slog.Logger) *Table {
 	return &own
 }
 
-func compileCodecs(t *schema.Table, md protoreflect.MessageDescriptor) codecs {
-	s := codecs{all: append([]foldv1.Codec{t.Codec}, t.AlsoRead...)}
+func compileCodecs(t *schema.Table, mt protoreflect.MessageType) codecs {
+	s, md := codecs{all: append([]foldv1.Codec{t.Codec}, t.AlsoRead...), binary: wire.NewCodec(mt)}, mt.Descriptor()
 	if len(s.all) > 1 || t.Codec != foldv1.Codec_CODEC_PROTO {
 		s.contentType = contentTypeOf(t.Codec)
 	}
@@ -155,6 +158,15 @@ func (s *codecs) rawText() bool {
 	return s.payload != nil && s.payload.Kind() == protoreflect.StringKind
 }
 
+// decodeNew returns value as a new message. For binary protobuf it skips the reset that decode needs.
+func (s *codecs) decodeNew(value []byte, contentType string, a *Arena) (proto.Message, error) {
+	m := s.binary.New(a)
+	if c, sure := s.chosen(contentType); sure && c == foldv1.Codec_CODEC_PROTO {
+		return m, s.binary.Merge(value, m, a)
+	}
+	return m, s.decode(value, contentType, m)
+}
+
 // decode resets dst and decodes value into it.
 func (s *codecs) decode(value []byte, contentType string, dst proto.Message) error {
 	if c, sure := s.chosen(contentType); sure {
@@ -187,7 +199,8 @@ func (s *codecs) decodeAs(c foldv1.Codec, value []byte, dst proto.Message) error
 	case foldv1.Codec_CODEC_RAW:
 		return s.decodeRaw(value, dst)
 	}
-	return proto.Unmarshal(value, dst)
+	proto.Reset(dst)
+	return s.binary.Merge(value, dst, nil)
 }
 
 // decodeJSON skips unknown names, since a newer writer may have added them. They may as well be the old names of renamed

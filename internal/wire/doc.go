@@ -1,4 +1,5 @@
-// Package wire checks an encoded protobuf message without decoding it.
+// Package wire checks an encoded protobuf message without decoding it. Its [Codec] is a
+// quicker way to decode and encode simple messages.
 //
 // A [Checker] is built once for a message type. Its Check method answers the
 // question "would proto.Unmarshal accept these bytes?" in one pass over them,

@@ -34,11 +34,14 @@ const (
 // hitsRoles share one stream of hits on random counters.
 var hitsRoles = map[string]func(*side, context.Context) (result, error){
 	"hits-fill": (*side).fillHits, "hits-read": (*side).readHits, "project": (*side).projectHits, "naive": (*side).naive,
+	"in-memory": (*side).inMemory,
 }
 
-var projectPart = part{"project", []string{"hits-fill"}, []string{"hits-read", "project", "naive"}, func(b *bench) {
+var projectPart = part{"project", []string{"hits-fill"}, []string{"hits-read", "project", "naive", "in-memory"}, func(b *bench) {
 	b.ratio("project/read", b.pairs("project", "hits-read", result.rate), 0.5, false)
 	b.ratio("project/naive", b.pairs("project", "naive", result.rate), 10, false)
+	b.ratio("project/in-memory", b.pairs("project", "in-memory", result.rate), 0, false)
+	b.ratio("in-memory/read", b.pairs("in-memory", "hits-read", result.rate), 0, false)
 	b.ratio("project/peak-mb", b.median("project", func(r result) float64 { return r.PeakMB }), 0, true)
 }}
 
@@ -163,6 +166,28 @@ func (s *side) naive(ctx context.Context) (_ result, err error) {
 		}
 	}
 	return m.done(n), nil
+}
+
+// inMemory does the least that keeps the same rows: it decodes each record, counts it in a Go map, and stores nothing.
+func (s *side) inMemory(ctx context.Context) (result, error) {
+	m, n := s.startMeter(), 0
+	pages, h := map[uint32]*pb.Page{}, new(pb.Hit)
+	for r, err := range s.c.Read(ctx, s.addr, client.ReadOptions{}) {
+		if err == nil {
+			err = proto.Unmarshal(r.Body, h)
+		}
+		if err != nil {
+			return result{}, err
+		}
+		page := pages[h.Page]
+		if page == nil {
+			page = &pb.Page{Id: h.Page}
+			pages[h.Page] = page
+		}
+		page.Hits++
+		n++
+	}
+	return m.done(n), s.has(ctx, n)
 }
 
 func commitHit(db *pebble.DB, r tf.HitsRecord) error {

@@ -67,7 +67,7 @@ func TestEveryPart(t *testing.T) {
 		"power/pebble/none, lost a tail", "power/log/none, lost a tail", "power/pebble/sync opened again", "fault/pebble/sync",
 		"kill/pebble/sync, artifacts and imports", "kill/log/none, artifacts and imports", "damage/log, flip, refused",
 		"damage/pebble, log, cut, refused", "damage/pebble, log, cut, an older fold", "damage/pebble, MANIFEST, flip, refused",
-		"damage/pebble, log, cut, whole", "damage/pebble, log, flip, an older fold", "damage/pebble, sst, cut, refused",
+		"damage/pebble, OPTIONS, cut, whole", "damage/pebble, log, flip, an older fold", "damage/pebble, sst, cut, refused",
 	} {
 		if all.count(name) == 0 {
 			t.Errorf("there was no %q", name)

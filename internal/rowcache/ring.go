@@ -19,18 +19,23 @@ const (
 	entryShare = 8
 	// A log is made of chunks of up to this size, and no entry spans two.
 	maxChunk = 2 * maxRow
+
+	cacheLine = 64
 )
 
 // ring is one shard of a Cache: a circular log of entries, where new ones overwrite the oldest, and a hash index into it.
 // It compares hashes only. Its methods need mu.
 type ring struct {
-	mu    sync.Mutex
+	mu sync.Mutex
+	// head is the position of the next entry. Positions begin at size and only grow.
+	head uint64
+	_    [cacheLine]byte // a lock on another core must not evict the fields that only reset writes
+
 	index []byte
 	// log begins with the ring's first chunk. The chunks of all rings alternate, so that the used memory is contiguous.
 	log                 []byte
 	size, chunk, stride uint64 // stride is from one chunk to the next
-	// head is the position of the next entry. Positions begin at size and only grow.
-	head uint64
+	_                   [cacheLine]byte
 }
 
 // reset makes r number i of n rings that share mem.

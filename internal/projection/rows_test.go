@@ -1,0 +1,48 @@
+package projection
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"strings"
+	"testing"
+
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// The table grows many times, also between a record's writes and their rollback.
+func TestRowsEqualAMap(t *testing.T) {
+	type written struct {
+		value    string
+		revision uint64
+	}
+	random, rows, want := rand.New(rand.NewPCG(1, 1)), NewRows(nil, 1<<30), map[string]written{}
+	for revision := uint64(1); revision <= 300; revision++ { // from the first record on, the store is not read
+		rows.Begin(&kv.Update{Version: kv.Revision(revision)})
+		own := map[string]written{}
+		for range random.IntN(100) {
+			key := fmt.Sprint("k.", random.IntN(10_000))
+			was, ok := own[key]
+			if !ok {
+				was, ok = want[key]
+			}
+			if value, _, found, err := rows.Get([]byte(key)); err != nil || found != ok || string(value) != was.value {
+				t.Fatalf("record %d: Get(%s) = %q, %t, %v; want %q, %t", revision, key, value, found, err, was.value, ok)
+			}
+			own[key] = written{strings.Repeat(fmt.Sprint(revision), random.IntN(20)), revision}
+			rows.Write([]byte(key), []byte(own[key].value), "", true)
+		}
+		if revision%2 == 0 {
+			rows.Rollback()
+		} else {
+			maps.Copy(want, own)
+		}
+	}
+	updates, got := rows.AppendUpdates(nil), map[string]written{}
+	for _, u := range updates {
+		got[u.Key] = written{string(u.Value), u.Version.Seq()}
+	}
+	if len(updates) != len(want) || !maps.Equal(got, want) {
+		t.Errorf("%d updates of %d keys differ from the %d rows that were written", len(updates), len(got), len(want))
+	}
+}

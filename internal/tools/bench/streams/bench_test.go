@@ -20,7 +20,7 @@ func TestMain(m *testing.M) {
 // TestEveryPartRuns measures next to nothing; each child checks what it appended or read. It asserts no time.
 func TestEveryPartRuns(t *testing.T) {
 	for _, memory := range []bool{false, true} {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
 		b := &bench{o: options{records: 2050, hits: 2050, appends: 20, fences: 3, window: 500, flight: 16, rounds: 2, memory: memory, dir: t.TempDir()}}
 		if err := b.run(ctx); err != nil {

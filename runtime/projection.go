@@ -34,7 +34,7 @@ type ProjectionOptions struct {
 	Version string
 	// Tables holds the options of individual tables.
 	Tables []TableConfig
-	// CacheBytes limits the rows that are kept in memory for apply; default 32 MiB. A projection that is Batch.BulkMax
+	// CacheBytes is about the memory of the rows that are kept for apply; default 32 MiB. A projection that is Batch.BulkMax
 	// records behind commits only when that is full, or every five seconds.
 	CacheBytes int
 }

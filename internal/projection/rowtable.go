@@ -3,8 +3,6 @@ package projection
 import (
 	"bytes"
 	"hash/maphash"
-
-	"github.com/typedfold/fold/internal/hugepage"
 )
 
 // rowTable is a hash table of rows that only grows. Lookups dominate a projection's time. This one waits for memory once for a
@@ -111,7 +109,6 @@ func (c *rowTable) full() bool { return c.n >= len(c.rows)/8*7 }
 func (c *rowTable) grow() {
 	tags, rows := c.tags, c.rows
 	c.tags, c.rows = make([]uint8, 2*len(tags)), make([]row, 2*len(rows))
-	hugepage.Advise(c.rows)
 	for i, tag := range tags {
 		if tag != 0 {
 			key, _ := c.data(&rows[i])

@@ -5,8 +5,6 @@ package rowcache
 import (
 	"hash/maphash"
 	"sync/atomic"
-
-	"github.com/typedfold/fold/internal/hugepage"
 )
 
 const shards = 64
@@ -41,7 +39,7 @@ func (c *Cache) Resize(bytes int) error {
 
 // UseHugePages asks the system for huge pages until the next Resize. They make a read of a large cache a quarter faster, but
 // a cache of a few rows would take the memory of its whole index.
-func (c *Cache) UseHugePages() { hugepage.Advise(c.mem) }
+func (c *Cache) UseHugePages() { adviseHuge(c.mem) }
 
 // Usage returns how many bytes rows have taken, removed ones included, and how many they can take.
 func (c *Cache) Usage() (used, size int) {

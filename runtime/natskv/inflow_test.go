@@ -186,3 +186,19 @@ func BenchmarkTakeIn(b *testing.B) {
 		}
 	}
 }
+
+func TestIdleWatchKeepsNoLargeBuffer(t *testing.T) {
+	const n = 1000
+	w := idleWatch(BucketConfig{}, kv.AllKeys())
+	for i := 1; i <= n; i++ {
+		w.onMessage(delivery(i, i, n-i))
+	}
+	for _, want := range []int{n, 0} {
+		if d, _, err := w.take(t.Context(), kv.Delivery{}, n, 1<<20); err != nil || len(d.Updates) != want {
+			t.Fatalf("%d updates, want %d: %v", len(d.Updates), want, err)
+		}
+	}
+	if room := cap(w.in) + cap(w.out); room > maxIdleUpdates {
+		t.Errorf("room for %d updates", room)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -103,6 +104,9 @@ func (m *mark) advance(rev uint64, nano int64) {
 	}
 }
 
+// maxIdleUpdates is how much room a watch keeps in its buffers while it has nothing to receive.
+const maxIdleUpdates = 128
+
 var errClosed = errors.New("closed")
 
 // Info implements kv.Watch.
@@ -144,6 +148,7 @@ func (w *watch) take(ctx context.Context, d kv.Delivery, limit, maxBytes int) (_
 		}
 	}
 	from := w.at
+	d.Updates = slices.Grow(d.Updates, min(len(w.out)-from, limit))
 	for size := 0; w.at < len(w.out) && w.at-from < limit; w.at++ {
 		u := &w.out[w.at]
 		if size += u.Size(); size > maxBytes && w.at > from {
@@ -190,6 +195,9 @@ func (w *watch) swap() (gapped, held bool, lost error) {
 		look = false
 	}
 	w.out, w.in = w.in, w.out[:0]
+	if len(w.out) == 0 && w.pending == 0 && cap(w.in)+cap(w.out) > maxIdleUpdates {
+		w.out, w.in = nil, nil
+	}
 	w.outBehind, w.behind = w.behind, false
 	if w.paused {
 		w.activity++

@@ -1,0 +1,183 @@
+// Package turns lets the folds of one memory budget catch up a few at a time, since each has megabytes of updates in flight
+// meanwhile. docs/adr/0082-folds-catch-up-in-turns.md gives the reasons.
+//
+// A fold waits only for folds with a backlog of about its own size, and only while they make progress.
+package turns
+
+import (
+	"context"
+	"math/bits"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// MinBacklog is the number of updates from which a fold needs a turn.
+	MinBacklog = 512
+	// minTurns leaves a turn for the others while one fold is stuck.
+	minTurns = 2
+	// A turn is lost after a period in which its fold received nothing, or its whole lane less than minBytes. An update counts
+	// as its size plus updateBytes.
+	period      = time.Second
+	minBytes    = 2 << 20
+	updateBytes = 256
+	// commitLimit is how long one commit may suspend the period. A slow disk is usually slow for all, and more folds at once
+	// would only take more memory.
+	commitLimit = 5 * time.Second
+)
+
+// Queue hands out turns. The zero value has two for each size of backlog. It is safe for concurrent use.
+type Queue struct {
+	mu    sync.Mutex
+	turns int
+	lanes [64/3 + 1]lane // the backlogs of a lane differ by less than a factor of 8
+}
+
+type lane struct {
+	held     int
+	received atomic.Int64 // bytes so far, also of folds that have lost their turn
+	// extra turns are added while the lane is slow, so that n stuck folds are passed in about log2(n) periods.
+	extra   int
+	waiting []*Turn // oldest first
+}
+
+// SetTurns sets the number of turns for each size of backlog. There are at least two.
+func (q *Queue) SetTurns(n int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.turns = n
+}
+
+// Turn is a place in a Queue, and then the right to catch up. Received, Commit and End work on a nil Turn.
+type Turn struct {
+	q     *Queue
+	lane  *lane
+	begun chan struct{}
+	moved atomic.Bool // the fold has received something in this period
+
+	// Guarded by q.mu.
+	timer  *time.Timer // not nil while the turn is held
+	due    time.Time   // the end of this period
+	before int64       // lane.received at its start
+}
+
+// Join queues a fold that is backlog updates behind, or returns nil if it needs no turn. The caller must call End.
+func (q *Queue) Join(backlog uint64) *Turn {
+	if backlog < MinBacklog {
+		return nil
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	t := &Turn{q: q, lane: &q.lanes[(bits.Len64(backlog)-1)/3], begun: make(chan struct{})}
+	t.lane.waiting = append(t.lane.waiting, t)
+	q.dispatch(t.lane)
+	return t
+}
+
+func (q *Queue) dispatch(l *lane) {
+	for len(l.waiting) > 0 && l.held < max(q.turns, minTurns)+l.extra {
+		t := l.waiting[0]
+		l.waiting = slices.Delete(l.waiting, 0, 1)
+		l.held++
+		t.timer, t.due = time.AfterFunc(period, t.check), time.Now().Add(period)
+		t.before = l.received.Load()
+		close(t.begun)
+	}
+	if len(l.waiting) == 0 {
+		l.extra = 0
+	}
+}
+
+// Begun reports whether Wait would return at once.
+func (t *Turn) Begun() bool {
+	select {
+	case <-t.begun:
+		return true
+	default:
+		return false
+	}
+}
+
+// Wait blocks until the turn begins or ctx ends.
+func (t *Turn) Wait(ctx context.Context) error {
+	select {
+	case <-t.begun:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// Received records progress.
+func (t *Turn) Received(updates, bytes int) {
+	if t != nil && updates > 0 {
+		t.moved.Store(true)
+		t.lane.received.Add(int64(updates)*updateBytes + int64(bytes))
+	}
+}
+
+// Commit calls commit, whose time does not count against the turn unless it exceeds commitLimit.
+func (t *Turn) Commit(commit func()) {
+	if t != nil {
+		defer t.reschedule(t.reschedule(commitLimit))
+	}
+	commit()
+}
+
+// reschedule moves the next check to d from now, and returns how long was left until it.
+func (t *Turn) reschedule(d time.Duration) (left time.Duration) {
+	t.q.mu.Lock()
+	defer t.q.mu.Unlock()
+	if t.timer != nil {
+		left = time.Until(t.due)
+		t.checkIn(d)
+	}
+	return left
+}
+
+func (t *Turn) checkIn(d time.Duration) {
+	t.due = time.Now().Add(d)
+	t.timer.Reset(d)
+}
+
+// check takes the turn from a fold that is stuck, or in a slow lane. That fold goes on without one. A fold's own speed says
+// little: on a busy machine it falls with each fold that is let in.
+func (t *Turn) check() {
+	t.q.mu.Lock()
+	defer t.q.mu.Unlock()
+	switch received := t.lane.received.Load(); {
+	case t.timer == nil:
+	case received-t.before < minBytes:
+		t.lane.extra++
+		t.release()
+	case !t.moved.Swap(false):
+		t.release()
+	default:
+		t.before = received
+		t.checkIn(period)
+	}
+}
+
+// End gives up the turn, or the place in the queue. It may be called more than once.
+func (t *Turn) End() {
+	if t == nil {
+		return
+	}
+	t.q.mu.Lock()
+	defer t.q.mu.Unlock()
+	if t.timer == nil {
+		t.lane.waiting = slices.DeleteFunc(t.lane.waiting, func(w *Turn) bool { return w == t })
+		return
+	}
+	t.lane.extra = max(t.lane.extra-1, 0)
+	t.release()
+}
+
+func (t *Turn) release() {
+	t.timer.Stop()
+	t.timer = nil
+	t.lane.held--
+	t.q.dispatch(t.lane)
+}

@@ -2,6 +2,7 @@ package follower
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	"github.com/typedfold/fold/runtime/kv"
@@ -84,12 +85,24 @@ type batchPool struct {
 // maxFreeBatches is about how many batches can be in flight at once.
 const maxFreeBatches = 8
 
+// maxIdleUpdates is the capacity above which a buffer is kept only while more updates are known to come.
+const maxIdleUpdates = 64
+
+func isLarge(b *Batch) bool { return cap(b.Updates) > maxIdleUpdates }
+
+// dropLarge leaves the large batches to the collector.
+func (p *batchPool) dropLarge() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.free = slices.DeleteFunc(p.free, isLarge)
+}
+
 func (p *batchPool) get() *Batch {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if n := len(p.free); n > 0 {
 		b := p.free[n-1]
-		p.free = p.free[:n-1]
+		p.free = slices.Delete(p.free, n-1, n)
 		return b
 	}
 	return &Batch{}

@@ -4,9 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"slices"
 	"time"
 
 	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/internal/turns"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -58,9 +60,10 @@ func (f *Follower) runHooks() machine.Input {
 	return machine.HooksDone{Err: err, Fatal: err != nil && f.cfg.Fatal(err), Transient: f.transient(err), Extend: extend}
 }
 
-func (f *Follower) applyStore(flush machine.Flush) machine.Input {
+func (f *Follower) applyStore(flush machine.Flush, turn *turns.Turn) machine.Input {
 	began := f.cfg.Watchdog.Worker.Start(CallCommit)
-	err := f.apply(flush)
+	var err error
+	turn.Commit(func() { err = f.apply(flush) })
 	f.flush.store += time.Since(began)
 	f.cfg.Watchdog.Worker.Stop()
 	fatal := errors.Is(err, store.ErrPoisoned) || errors.Is(err, store.ErrClosed) || errors.Is(err, errPanicked)
@@ -119,10 +122,23 @@ func (f *Follower) flushCommitted(c machine.Committed) {
 			Updates: c.Flush.Updates, Bytes: c.Flush.Bytes, Hooks: w.hooks, Store: w.store,
 		})
 	}
+	idle := f.pending.Load() == 0 && len(f.batches) == 0 && !slices.ContainsFunc(w.batches, (*Batch).Injected)
 	f.recycle()
+	if idle {
+		f.pool.dropLarge()
+		w.merged, w.ops = ifSmall(w.merged), ifSmall(w.ops)
+	}
 	clear(w.merged)
 	clear(w.ops)
 	*w = flushState{batches: w.batches[:0], merged: w.merged[:0], ops: w.ops[:0], pendingAudit: w.pendingAudit}
+}
+
+// ifSmall returns buf if it is small enough to keep while idle, or else nil.
+func ifSmall[T any](buf []T) []T {
+	if cap(buf) > maxIdleUpdates {
+		return nil
+	}
+	return buf
 }
 
 func (f *Follower) recycle() {
@@ -130,6 +146,7 @@ func (f *Follower) recycle() {
 		batch.injected.end(nil)
 		f.pool.put(batch)
 	}
+	clear(f.flush.batches)
 	f.flush.batches = f.flush.batches[:0]
 }
 

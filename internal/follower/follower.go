@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/internal/turns"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
@@ -54,6 +55,8 @@ type Follower struct {
 	draft     Status // the next status to publish
 	lag       lag
 	watch     *openWatch
+	turns     *turns.Queue      // nil once a watch has opened: a fold that is being read must not wait after a lost watch
+	turn      *turns.Turn       // of the first watch, until the fold has caught up
 	lostAt    time.Time         // when the last watch ended; zero while one is open
 	watermark kv.Watermark      // the last one of that watch
 	batches   map[uint64]*Batch // queued, by ID
@@ -95,6 +98,7 @@ func New(cfg Config) *Follower {
 		published:  published{status: first},
 		draft:      first,
 		batches:    map[uint64]*Batch{},
+		turns:      turnsOf(&cfg),
 	}
 	if cfg.NewRepairer != nil {
 		f.repairer = cfg.NewRepairer(injector{f, 0})
@@ -219,7 +223,7 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 		return nil, false
 	case machine.Opened:
 		f.clearRefusal()
-		f.watch = ev.watch
+		f.watch, f.turn, f.turns = ev.watch, ev.watch.turn, nil
 		f.endAudit()
 		f.draft.WatchErr, f.lostAt = nil, time.Time{}
 		f.log.opened(ev.watch.w.Info())
@@ -295,7 +299,8 @@ func (f *Follower) do(e machine.Effect) {
 		if f.m.TakingOver() {
 			f.adoptIdentity()
 		}
-		f.work <- func() machine.Input { return f.applyStore(e.Flush) }
+		turn := f.turn
+		f.work <- func() machine.Input { return f.applyStore(e.Flush, turn) }
 	case machine.Committed:
 		f.flushCommitted(e)
 	case machine.CaughtUp:
@@ -310,6 +315,8 @@ func (f *Follower) do(e machine.Effect) {
 }
 
 func (f *Follower) caughtUp(e machine.CaughtUp) {
+	f.turn.End()
+	f.turn = nil
 	f.removePermit()
 	if e.First {
 		f.cfg.Logger.Info("fold: hydrated", "cursor", e.Cursor.String())

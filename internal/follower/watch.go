@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/internal/turns"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -24,6 +25,7 @@ type openWatch struct {
 	warned    bool // about updates out of order
 	watermark kv.Watermark
 	gaps      gapDetector
+	turn      *turns.Turn // held until the fold has caught up; may be nil
 }
 
 // open starts a receiver, which opens a watch and posts the result.
@@ -36,15 +38,15 @@ func (f *Follower) open(e machine.OpenWatch) {
 	if e.Relist {
 		req.After = kv.Cursor{}
 	}
-	listed, adopted := f.repairs.listed, f.repairs.adopted
+	listed, adopted, queue := f.repairs.listed, f.repairs.adopted, f.turns
 	f.wg.Go(func() {
-		w, err := f.openUnlessPermitted(req, adopted)
+		w, turn, err := f.openInTurn(queue, req, adopted)
 		if err != nil {
 			f.post(event{in: machine.OpenFailed{End: endOf(err), Err: err}})
 			return
 		}
 		ctx, cancel := context.WithCancel(f.ctx)
-		ow := &openWatch{w: w, after: e.After, reported: req.After.Revision(), requests: make(chan machine.Receive, 1), cancel: cancel}
+		ow := &openWatch{w: w, after: e.After, reported: req.After.Revision(), requests: make(chan machine.Receive, 1), cancel: cancel, turn: turn}
 		ow.order.after = req.After.Revision()
 		ow.gaps = newGapDetector(req, w.Info(), f.log.markerRules)
 		if !f.post(event{in: OpenedInput(w.Info(), req.After, listed), watch: ow}) {
@@ -93,10 +95,13 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 	if ow.err != nil {
 		return event{in: machine.WatchEnded{End: endOf(ow.err), Err: ow.err}, watermark: ow.watermark}
 	}
+	if f.pending.Load() == 0 { // the batch may wait for a long time
+		f.pool.dropLarge()
+	}
 	batch := f.pool.get()
 	var s machine.Batch
 	for {
-		from := len(batch.Updates)
+		from, bytes := len(batch.Updates), s.Bytes
 		d, err := ow.w.Next(ctx, kv.Delivery{Updates: batch.Updates}, r.Max-from, r.MaxBytes-s.Bytes)
 		if err != nil {
 			if ow.err = err; from == 0 && s.Frontier == 0 && s.AuditReasons == 0 {
@@ -125,6 +130,7 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 			s.Bytes += u.Size()
 			s.Evicted = s.Evicted || u.Op == kv.OpAgedOut
 		}
+		ow.turn.Received(len(batch.Updates)-from, s.Bytes-bytes)
 		batch.filter(from, func(u *kv.Update) bool { return !kv.Reserved(u.Key) })
 		s.Frontier = max(s.Frontier, d.Frontier)
 		f.parse(batch, from)
@@ -168,6 +174,7 @@ func (f *Follower) closeWatch() {
 
 func (ow *openWatch) close() {
 	ow.cancel()
+	ow.turn.End()
 	CloseWatch(context.Background(), ow.w)
 }
 

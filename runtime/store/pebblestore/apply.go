@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/typedfold/fold/runtime/kv"
@@ -11,12 +12,14 @@ import (
 )
 
 const (
-	// batchRetained is the largest batch buffer that is kept for the next one.
+	// batchRetained is the largest batch buffer that is kept for the next one, in a pool that Pebble has for all stores.
 	batchRetained = 4 << 20
 	// batchLimit is the largest batch, in bytes: half of what Pebble can hold in one.
 	batchLimit = 2 << 30
 	// batchOverhead is an upper bound on the bytes per write besides key and value.
 	batchOverhead = 16
+	// nodeBytes is what Pebble adds for each write when it decides whether a batch fits a memtable.
+	nodeBytes = 200
 )
 
 // Apply commits the batch and the cursor together. A batch of more than 2 GiB is refused.
@@ -34,11 +37,15 @@ func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 		s.invalidate(b)
 	}
 	durable := s.opts.Durability == Sync
-	if b.Bulk && s.opts.BulkMinUpdates > 0 && len(b.Updates) >= s.opts.BulkMinUpdates {
+	if s.ingests(b, size) {
 		durable = true
+		s.bulk.grow(b)
 		err = s.applyBulk(ctx, b, c, s.applied.n+1)
 	} else {
-		err = s.applyBatch(b, c, s.applied.n+1, durable)
+		err = s.applyBatch(b, size, c, s.applied.n+1, durable)
+	}
+	if !b.Bulk {
+		s.releaseBulk()
 	}
 	if err != nil {
 		s.reloadCursorIfPoisoned(err)
@@ -57,6 +64,42 @@ func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 		s.kickFlusher()
 	}
 	return nil
+}
+
+// ingests reports whether a batch of size bytes is written as an sstable.
+//
+// That includes a batch that is too large for a memtable that was reduced for other stores. Pebble would make an sstable of it too, but first copy it
+// twice, and then keep one copy on the heap until it has filled further memtables.
+func (s *Store) ingests(b *store.Batch, size uint64) bool {
+	switch {
+	case s.opts.BulkMinUpdates < 0:
+		return false
+	case b.Bulk && len(b.Updates) >= s.opts.BulkMinUpdates:
+		return true
+	case s.share == nil || !s.share.reduced:
+		return false
+	}
+	return size+uint64(len(b.Updates)+len(b.Ops))*nodeBytes >= uint64(s.share.memTable/2)
+}
+
+// grow makes room for the keys of a batch in one step.
+func (w *bulk) grow(b *store.Batch) {
+	size := len(cursorKey)
+	for i := range b.Updates {
+		size += 1 + len(b.Updates[i].Key)
+	}
+	for i := range b.Ops {
+		size += len(b.Ops[i].Key)
+	}
+	w.keys, w.runs = slices.Grow(w.keys[:0], size), slices.Grow(w.runs[:0], len(b.Updates)+len(b.Ops)+1)
+}
+
+// releaseBulk drops the buffers of ingests, unless a write that poison has abandoned may still use them. The caller holds
+// s.write.
+func (s *Store) releaseBulk() {
+	if s.bulk.runs != nil && !s.log.isFatal() {
+		s.bulk.keys, s.bulk.runs, s.bulk.value = nil, nil, nil
+	}
 }
 
 // setHydrating defers compactions during a run of Bulk batches, and starts a flush when it ends.
@@ -111,21 +154,21 @@ func (s *Store) checkApply(ctx context.Context, b *store.Batch) (uint64, error) 
 	return size, nil
 }
 
-// applyBatch commits the n-th batch.
-func (s *Store) applyBatch(b *store.Batch, c kv.Cursor, n uint64, sync bool) error {
-	s.batch.Reset()
+// applyBatch commits the n-th batch, which has about size bytes.
+func (s *Store) applyBatch(b *store.Batch, size uint64, c kv.Cursor, n uint64, sync bool) error {
+	batch := s.db.NewBatchWithSize(int(min(size+size/8, batchRetained)), pebble.WithMaxRetainedSizeBytes(batchRetained))
 	for i := range b.Updates {
 		u := &b.Updates[i]
 		switch {
 		case u.Op == kv.OpPut:
-			op := s.batch.SetDeferred(1+len(u.Key), store.RecordSize(u))
+			op := batch.SetDeferred(1+len(u.Key), store.RecordSize(u))
 			putDataKey(op.Key, u.Key)
 			store.AppendRecord(op.Value[:0], u)
 			if err := op.Finish(); err != nil {
 				return err
 			}
 		case u.Op.Removes():
-			op := s.batch.DeleteDeferred(1 + len(u.Key))
+			op := batch.DeleteDeferred(1 + len(u.Key))
 			putDataKey(op.Key, u.Key)
 			if err := op.Finish(); err != nil {
 				return err
@@ -133,22 +176,27 @@ func (s *Store) applyBatch(b *store.Batch, c kv.Cursor, n uint64, sync bool) err
 		}
 	}
 	for i := range b.Ops {
-		if err := applyOp(s.batch, &b.Ops[i]); err != nil {
+		if err := applyOp(batch, &b.Ops[i]); err != nil {
 			return err
 		}
 	}
-	if err := setLink(s.batch, n); err != nil {
+	if err := setLink(batch, n); err != nil {
 		return err
 	}
 	var buf [32]byte
-	if err := s.batch.Set(cursorKey, c.AppendBytes(buf[:0]), nil); err != nil {
+	if err := batch.Set(cursorKey, c.AppendBytes(buf[:0]), nil); err != nil {
 		return err
 	}
 	how := pebble.NoSync
 	if sync {
 		how = pebble.Sync
 	}
-	return s.log.guard(func() error { return s.batch.Commit(how) })
+	return s.log.guard(func() error {
+		if err := batch.Commit(how); err != nil {
+			return err // Pebble may still refer to the batch, so it stays out of the pool
+		}
+		return batch.Close()
+	})
 }
 
 func applyOp(b *pebble.Batch, op *store.Op) error {

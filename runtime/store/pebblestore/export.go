@@ -89,6 +89,10 @@ func (s *Store) Settle(ctx context.Context) error {
 		return err
 	}
 	s.hydrating.Store(false)
+	if s.write.TryLock() { // or else the next Apply that is not Bulk does it
+		s.releaseBulk()
+		s.write.Unlock()
+	}
 	if err := s.log.guard(func() error { return s.settle(ctx) }); err != nil {
 		return fmt.Errorf("pebblestore: settle: %w", err)
 	}

@@ -10,13 +10,18 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/typedfold/fold/internal/rowcache"
+	"github.com/typedfold/fold/internal/turns"
 )
 
 // Memory is a budget that stores share for cached rows, cached blocks and memtables. Memory is taken as it is used, and
 // returned when the last store closes, which a poisoned one never does. A Memory must not be copied or changed once a store uses it.
 //
-// A quarter is left for updates in flight and the Go runtime. That part is not enforced: a busy fold takes about 2.5 MiB
-// even if that exceeds the budget, and more while it hydrates a large bucket. Resident tables are not counted.
+// Each store with its fold counts as 768 KiB plus its memtables, and the caches get what the stores leave. A quarter is left
+// for updates in flight and the Go runtime. So that they fit, folds that start far behind catch up in turns: of those with a
+// similar backlog, two at a time, or one for each 128 MiB if that is more. A fold that is stuck loses its turn.
+//
+// The budget is not a hard limit. A fold takes about 6 MiB while it catches up, or ten times that for a large bucket, and folds
+// that are already running take no turns. Resident tables are not counted.
 type Memory struct {
 	// Bytes is the budget, at least 1 MiB. The default is a quarter of the container's (cgroup's) memory limit, or 256 MiB
 	// if there is no limit.
@@ -24,11 +29,13 @@ type Memory struct {
 
 	rows   rowcache.Cache
 	misses atomic.Int64 // of rows
+	turns  turns.Queue
 
 	mu        sync.Mutex
 	total     int64
 	stores    int64
 	memTables int64 // the most that the stores' memtables take, unless a flush falls behind
+	allocated int64 // what they took when they were last measured
 	blocks    *pebble.Cache
 	unreserve func()
 }
@@ -39,9 +46,11 @@ var processMemory Memory
 const (
 	minMemory       = 1 << 20
 	unlimitedMemory = 256 << 20
-	// storeOverhead is what an open store and its fold take on the heap.
-	storeOverhead = 512 << 10
-	minMemTable   = 128 << 10
+	// storeOverhead is what an idle store and its fold take: 330 KiB on the heap, as much again for the collector, and stacks.
+	storeOverhead = 768 << 10
+	minMemTable   = 64 << 10
+	// turnBytes is the budget that lets one more fold catch up at the same time.
+	turnBytes = 128 << 20
 	// A budget is divided in sixteenths, so that opening a store rarely resizes the row cache, which empties it.
 	parts, heapParts, blockParts = 16, 4, 3
 	// blockCost is the memory that a byte of cached blocks takes while blocks are being replaced. With cgo, freed blocks stay
@@ -63,6 +72,9 @@ type share struct {
 	memory   *Memory
 	blocks   *pebble.Cache
 	memTable int64
+	reduced  bool // memTable is smaller than that of a store alone
+
+	allocated int64 // guarded by memory.mu
 }
 
 // join adds a store. If memTable is 0, it chooses a size: the more stores are open, the smaller.
@@ -75,13 +87,20 @@ func (m *Memory) join(memTable int64) (*share, error) {
 		}
 		m.blocks, m.unreserve = pebble.NewCache(m.total), func() {}
 		m.misses.Store(0)
+		m.turns.SetTurns(int(m.total / turnBytes))
 	}
-	orElse(&memTable, min(max(m.total/64/(m.stores+1), minMemTable), defaultMemTableBytes))
+	reduced := memTable == 0 && m.memTableOf(m.stores+1) < m.memTableOf(1)
+	orElse(&memTable, m.memTableOf(m.stores+1))
 	if err := m.divide(1, memTable); err != nil {
 		_ = m.divide(-1, memTable) // restores the size that the cache still has
 		return nil, fmt.Errorf("memory budget of %d bytes: %w; lower Memory.Bytes", m.total, err)
 	}
-	return &share{memory: m, blocks: m.blocks, memTable: memTable}, nil
+	return &share{memory: m, blocks: m.blocks, memTable: memTable, reduced: reduced}, nil
+}
+
+// memTableOf returns the size of the memtables of the n-th store.
+func (m *Memory) memTableOf(n int64) int64 {
+	return min(max(m.total/64/n, minMemTable), defaultMemTableBytes)
 }
 
 func (s *share) leave() error {
@@ -90,7 +109,30 @@ func (s *share) leave() error {
 	}
 	s.memory.mu.Lock()
 	defer s.memory.mu.Unlock()
+	s.memory.allocated -= s.allocated
 	return s.memory.divide(-1, s.memTable)
+}
+
+// measured records what the store's memtables take.
+func (s *share) measured(allocated int64) {
+	m := s.memory
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	allocated = min(allocated, 2*s.memTable)
+	m.allocated += allocated - s.allocated
+	s.allocated = allocated
+	if m.crowded() {
+		m.tune()
+	}
+}
+
+// Turns returns the queue in which the folds of the store's Memory wait to catch up, or nil if it has no Memory. Only
+// package fold uses it.
+func (s *Store) Turns() *turns.Queue {
+	if s.share == nil {
+		return nil
+	}
+	return &s.share.memory.turns
 }
 
 // missed counts a row that Get had to read from Pebble.
@@ -116,24 +158,37 @@ func (m *Memory) divide(stores, memTable int64) error {
 		return m.rows.Resize(0)
 	}
 	defer m.tune()
-	return m.rows.Resize(int(m.rowBytes()))
+	rows, _ := m.cacheBytes()
+	return m.rows.Resize(int(rows))
 }
 
-func (m *Memory) rowBytes() int64 {
+// cacheBytes divides what the stores leave between rows and blocks. Even if that is nothing, they get a part together.
+func (m *Memory) cacheBytes() (rows, blocks int64) {
 	part := m.total / parts
 	taken := (m.memTables + m.stores*storeOverhead + part - 1) / part
-	return max(parts-heapParts-blockParts-taken, 1) * part
+	left := max(parts-heapParts-taken, 1) * part
+	rows = max(left-blockParts*part, left/(blockParts+1))
+	return rows, left - rows
+}
+
+// crowded reports whether the stores leave blocks less than their own share.
+func (m *Memory) crowded() bool {
+	_, blocks := m.cacheBytes()
+	return blocks < m.total/parts*blockParts
 }
 
 // tune sets the size of Pebble's cache, which also counts the memtables, and the page size of the row cache.
 func (m *Memory) tune() {
-	blocks := m.total / parts * blockParts
+	rows, blocks := m.cacheBytes()
 	if m.misses.Load() < m.missLimit() {
-		blocks += m.rowBytes()
+		blocks += rows
 	} else {
 		m.rows.UseHugePages()
 	}
-	unreserve := m.blocks.Reserve(int(max(m.total-m.memTables-blocks/blockCost, 0)))
-	m.unreserve()
-	m.unreserve = unreserve
+	memTables := m.memTables // blocks may use the room of memtables that have not grown yet
+	if m.crowded() {
+		memTables = m.allocated
+	}
+	m.unreserve() // first, since both reservations together would empty the cache
+	m.unreserve = m.blocks.Reserve(int(max(m.total-memTables-blocks/blockCost, 0)))
 }

@@ -129,7 +129,7 @@ func TestStoresShareABudget(t *testing.T) {
 			}
 		}
 	})
-	if _, rows := m.rows.Usage(); rows != 0 || m.blocks != nil || m.memTables != 0 {
+	if _, rows := m.rows.Usage(); rows != 0 || m.blocks != nil || m.memTables != 0 || m.allocated != 0 {
 		t.Errorf("left after the last Close: %d bytes of rows, %d of memtables", rows, m.memTables)
 	}
 }

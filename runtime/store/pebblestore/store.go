@@ -74,7 +74,6 @@ type Store struct {
 	rows  *rowcache.View
 
 	write sync.Mutex // held while writing or closing
-	batch *pebble.Batch
 	bulk  bulk
 	key   []byte
 	// hydrating is set if the last batch was Bulk. It defers compactions.
@@ -85,6 +84,7 @@ type Store struct {
 	durable position
 
 	kick    chan struct{}
+	resized chan struct{}
 	stop    context.CancelFunc
 	flusher sync.WaitGroup
 	closed  atomic.Bool
@@ -97,7 +97,7 @@ func Open(dir string, o Options) (*Store, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
-	s := &Store{dir: dir, opts: o.withDefaults(), kick: make(chan struct{}, 1)}
+	s := &Store{dir: dir, opts: o.withDefaults(), kick: make(chan struct{}, 1), resized: make(chan struct{}, 1)}
 	if err := s.open(); err != nil {
 		return nil, fmt.Errorf("pebblestore: open %s: %w", dir, markDiskFull(err))
 	}
@@ -105,6 +105,9 @@ func Open(dir string, o Options) (*Store, error) {
 	s.stop = cancel
 	if s.opts.Durability == Interval && !s.opts.ReadOnly {
 		s.flusher.Go(func() { s.flushLoop(ctx) })
+	}
+	if s.share != nil {
+		s.flusher.Go(func() { s.measureLoop(ctx) })
 	}
 	return s, nil
 }
@@ -149,6 +152,7 @@ func (s *Store) open() (err error) {
 			return err
 		}
 		p.Cache, p.MemTableSize, s.rows = s.share.blocks, uint64(s.share.memTable), s.opts.Memory.rows.NewView()
+		s.noteMemTables(events)
 	} else if p.Cache = s.opts.Cache; p.Cache == nil {
 		p.Cache = pebble.NewCache(s.opts.CacheBytes)
 		defer p.Cache.Unref() // the database has its own reference
@@ -173,7 +177,6 @@ func (s *Store) open() (err error) {
 		}
 		return err
 	}
-	s.batch = s.db.NewBatchWithSize(0, pebble.WithMaxRetainedSizeBytes(batchRetained))
 	s.bulk.init(p, formatVersion.MaxTableFormat())
 	return nil
 }
@@ -375,7 +378,7 @@ func (s *Store) Close() error {
 	s.stop()
 	s.flusher.Wait()
 	err := s.log.guard(func() error {
-		return errors.Join(s.syncNow(), s.batch.Close(), s.db.Close())
+		return errors.Join(s.syncNow(), s.db.Close())
 	})
 	_ = s.health.Close() // never fails
 	if !s.log.isFatal() {

@@ -1,0 +1,90 @@
+package pebblestore
+
+import (
+	"context"
+	"testing"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// wideRows returns a batch of rows of 2 KiB.
+func wideRows(n int) *store.Batch {
+	var b store.Batch
+	for i := range n {
+		b.Updates = append(b.Updates, kv.Update{Key: store.NATSKey(numberedKey(i)), Op: kv.OpPut, Version: kv.Revision(1), Value: make([]byte, 2<<10)})
+	}
+	return &b
+}
+
+func TestReducedMemTableIsBypassed(t *testing.T) {
+	m := &Memory{Bytes: 16 << 20}
+	first, second := openWithin(t, m), openWithin(t, m)
+	for i, c := range []struct {
+		s       *Store
+		rows    int
+		ingests uint64
+	}{{first, 200, 0}, {second, 20, 0}, {second, 40, 1}, {second, 1, 1}} {
+		if err := c.s.Apply(t.Context(), wideRows(c.rows), kv.CursorAt(uint64(i+1))); err != nil {
+			t.Fatal(err)
+		}
+		if got := c.s.db.Metrics().Ingest.Count; got != c.ingests || numberedRevision(t, c.s, c.rows-1) != 1 || c.s.bulk.keys != nil {
+			t.Errorf("batch %d: %d ingests, want %d; %d bytes of keys are kept", i, got, c.ingests, cap(c.s.bulk.keys))
+		}
+	}
+}
+
+func TestSettleReleasesBulkBuffers(t *testing.T) {
+	s := openWithin(t, &Memory{Bytes: 16 << 20})
+	putNumbered(t, s, 10, 99)
+	if s.bulk.keys == nil {
+		t.Error("released during a hydrate")
+	}
+	if err := s.Settle(t.Context()); err != nil || s.bulk.keys != nil {
+		t.Errorf("%d bytes of keys are kept: %v", cap(s.bulk.keys), err)
+	}
+}
+
+func TestCrowdedCachesShrink(t *testing.T) {
+	const rows = 2000
+	m := &Memory{Bytes: 32 << 20}
+	var stores []*Store
+	for range 30 {
+		stores = append(stores, openWithin(t, m))
+	}
+	s, ended := stores[0], canceled(t)
+	if err := s.Apply(t.Context(), wideRows(rows), kv.CursorAt(1)); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.db.Flush(); err != nil {
+		t.Fatal(err)
+	}
+	for _, s := range stores { // ends the background measurements, and takes the last one
+		s.stop()
+		s.flusher.Wait()
+		s.measureLoop(ended)
+	}
+	for i := range rows {
+		numberedRevision(t, s, i)
+	}
+	blocks := m.blocks.Size()
+	if _, size := m.rows.Usage(); size > 512<<10 || blocks < 256<<10 || blocks > 640<<10 {
+		t.Errorf("%d bytes of rows and %d of blocks, want about 512 KiB each", size, blocks)
+	}
+	if s.measureLoop(ended); m.blocks.Size() < blocks/2 {
+		t.Errorf("a measurement left %d of %d bytes of blocks", m.blocks.Size(), blocks)
+	}
+}
+
+func canceled(t *testing.T) context.Context {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	return ctx
+}
+
+func TestStoresOfAMemoryShareTurns(t *testing.T) {
+	m := &Memory{Bytes: 16 << 20}
+	if q := openWithin(t, m).Turns(); q == nil || q != openWithin(t, m).Turns() || q == openWithin(t, new(Memory)).Turns() {
+		t.Error("not one queue for each Memory")
+	}
+}

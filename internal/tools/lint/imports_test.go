@@ -95,7 +95,7 @@ var belowRowCodec = []string{"gen/go/fold/v1", "internal/wire", "runtime/keyenc"
 
 var belowRuntime = []string{
 	"internal/index", "internal/migrate", "internal/projection", "internal/resident", "internal/rowcodec",
-	"gen/go/fold/v1", "internal/follower", "internal/machine", "internal/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
+	"gen/go/fold/v1", "internal/follower", "internal/machine", "internal/turns", "internal/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
 	"runtime/schema", "runtime/store", "runtime/artifact", "runtime/artifact/objects", "runtime/repair",
 }
 

@@ -7,10 +7,10 @@ import (
 
 // turnsOf returns the queue of the folds that share memory with this one, or nil if it takes no turns.
 func turnsOf(cfg *Config) *turns.Queue {
-	if s, ok := cfg.Store.(interface{ Turns() *turns.Queue }); ok && cfg.Deriver == nil {
-		return s.Turns()
+	if cfg.Deriver != nil {
+		return nil
 	}
-	return nil
+	return turns.Of(cfg.Store)
 }
 
 // openInTurn opens a watch, and takes a turn from q if the watch is far behind. q may be nil.

@@ -38,10 +38,8 @@ func (gatedHandler) Publish([]*Batch)                                           
 
 type queuedStore struct {
 	store.Store
-	q *turns.Queue
+	turns.Source
 }
-
-func (s queuedStore) Turns() *turns.Queue { return s.q }
 
 func farAhead() *kvtest.Log {
 	l := kvtest.NewLog(kvtest.Options{})
@@ -65,7 +63,7 @@ func startInTurn(t *testing.T, q *turns.Queue, w kv.Watcher, hooks chan struct{}
 	}
 	log := slog.New(slog.DiscardHandler)
 	f := New(Config{
-		Watcher: w, Scope: kv.AllKeys(), Store: queuedStore{s, q}, Handler: gatedHandler{open: hooks}, Logger: log,
+		Watcher: w, Scope: kv.AllKeys(), Store: queuedStore{s, turns.NewSource(func() *turns.Queue { return q })}, Handler: gatedHandler{open: hooks}, Logger: log,
 		Limits:   machine.Config{MaxUpdates: 200, MaxBytes: 1 << 20, BulkUpdates: 1 << 20, BulkBytes: 1 << 20, MaxFailures: 1},
 		Watchdog: NewWatchdog(time.Hour, log), ShutdownTimeout: time.Minute, Fatal: func(error) bool { return true },
 	})

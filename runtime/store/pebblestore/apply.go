@@ -68,8 +68,8 @@ func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 
 // ingests reports whether a batch of size bytes is written as an sstable.
 //
-// That includes a batch that is too large for a memtable that was reduced for other stores. Pebble would make an sstable of it too, but first copy it
-// twice, and then keep one copy on the heap until it has filled further memtables.
+// That includes a batch that is too large for a memtable that was reduced for other stores. Pebble would make an sstable of
+// it too, but first copy it twice, and then keep one copy on the heap until it has filled further memtables.
 func (s *Store) ingests(b *store.Batch, size uint64) bool {
 	switch {
 	case s.opts.BulkMinUpdates < 0:

@@ -17,8 +17,8 @@ import (
 // returned when the last store closes, which a poisoned one never does. A Memory must not be copied or changed once a store uses it.
 //
 // Each store with its fold counts as 768 KiB plus its memtables, and the caches get what the stores leave. A quarter is left
-// for updates in flight and the Go runtime. So that they fit, folds that start far behind catch up in turns: of those with a
-// similar backlog, two at a time, or one for each 128 MiB if that is more. A fold that is stuck loses its turn.
+// for updates in flight and the Go runtime. Once there is more than one store for each 24 MiB, folds that start far behind
+// catch up in turns. Tests that run in parallel [testing/synctest] bubbles should therefore each have a Memory of their own.
 //
 // The budget is not a hard limit. A fold takes about 6 MiB while it catches up, or ten times that for a large bucket, and folds
 // that are already running take no turns. Resident tables are not counted.
@@ -49,6 +49,8 @@ const (
 	// storeOverhead is what an idle store and its fold take: 330 KiB on the heap, as much again for the collector, and stacks.
 	storeOverhead = 768 << 10
 	minMemTable   = 64 << 10
+	// catchUpBytes is what a fold of a small bucket has in flight while it catches up.
+	catchUpBytes = 6 << 20
 	// turnBytes is the budget that lets one more fold catch up at the same time.
 	turnBytes = 128 << 20
 	// A budget is divided in sixteenths, so that opening a store rarely resizes the row cache, which empties it.
@@ -72,7 +74,7 @@ type share struct {
 	memory   *Memory
 	blocks   *pebble.Cache
 	memTable int64
-	reduced  bool // memTable is smaller than that of a store alone
+	reduced  bool // the store is one of many, and memTable is smaller than that of a store alone
 
 	allocated int64 // guarded by memory.mu
 }
@@ -89,7 +91,7 @@ func (m *Memory) join(memTable int64) (*share, error) {
 		m.misses.Store(0)
 		m.turns.SetTurns(int(m.total / turnBytes))
 	}
-	reduced := memTable == 0 && m.memTableOf(m.stores+1) < m.memTableOf(1)
+	reduced := memTable == 0 && !m.fitAtOnce(m.stores+1) && m.memTableOf(m.stores+1) < m.memTableOf(1)
 	orElse(&memTable, m.memTableOf(m.stores+1))
 	if err := m.divide(1, memTable); err != nil {
 		_ = m.divide(-1, memTable) // restores the size that the cache still has
@@ -126,14 +128,21 @@ func (s *share) measured(allocated int64) {
 	}
 }
 
-// Turns returns the queue in which the folds of the store's Memory wait to catch up, or nil if it has no Memory. Only
-// package fold uses it.
-func (s *Store) Turns() *turns.Queue {
-	if s.share == nil {
+// turnSource is embedded in Store under a name that is not exported.
+type turnSource = turns.Source
+
+// queue returns the queue in which a fold that starts now catches up, or nil if all folds fit at once.
+func (m *Memory) queue() *turns.Queue {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.fitAtOnce(m.stores) {
 		return nil
 	}
-	return &s.share.memory.turns
+	return &m.turns
 }
+
+// fitAtOnce reports whether the folds of so many stores can all catch up within the heap's share.
+func (m *Memory) fitAtOnce(stores int64) bool { return stores*catchUpBytes <= m.total/parts*heapParts }
 
 // missed counts a row that Get had to read from Pebble.
 func (m *Memory) missed() {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"testing"
 
+	"github.com/typedfold/fold/internal/turns"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -82,9 +83,14 @@ func canceled(t *testing.T) context.Context {
 	return ctx
 }
 
-func TestStoresOfAMemoryShareTurns(t *testing.T) {
-	m := &Memory{Bytes: 16 << 20}
-	if q := openWithin(t, m).Turns(); q == nil || q != openWithin(t, m).Turns() || q == openWithin(t, new(Memory)).Turns() {
-		t.Error("not one queue for each Memory")
+func TestOnlyManyStoresTakeTurns(t *testing.T) {
+	m := &Memory{Bytes: 48 << 20}
+	first, second := openWithin(t, m), openWithin(t, m)
+	if turns.Of(first) != nil || turns.Of(second) != nil {
+		t.Error("two stores with 24 MiB each take turns")
+	}
+	third := openWithin(t, m)
+	if turns.Of(first) != &m.turns || turns.Of(third) != &m.turns {
+		t.Error("three stores with 16 MiB each do not take turns in their Memory's queue")
 	}
 }

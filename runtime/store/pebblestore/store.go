@@ -30,6 +30,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/typedfold/fold/internal/rowcache"
+	"github.com/typedfold/fold/internal/turns"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -72,6 +73,7 @@ type Store struct {
 	// share and rows are nil for a store with a block cache of its own.
 	share *share
 	rows  *rowcache.View
+	turnSource
 
 	write sync.Mutex // held while writing or closing
 	bulk  bulk
@@ -152,6 +154,7 @@ func (s *Store) open() (err error) {
 			return err
 		}
 		p.Cache, p.MemTableSize, s.rows = s.share.blocks, uint64(s.share.memTable), s.opts.Memory.rows.NewView()
+		s.turnSource = turns.NewSource(s.opts.Memory.queue)
 		s.noteMemTables(events)
 	} else if p.Cache = s.opts.Cache; p.Cache == nil {
 		p.Cache = pebble.NewCache(s.opts.CacheBytes)

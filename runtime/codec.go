@@ -41,7 +41,7 @@ func (c *codec) DecodeRecord(key string, rec store.Record) (proto.Message, error
 // fields.
 func (c *codec) decode(value []byte, contentType string, k anyKey, dst proto.Message) (_ proto.Message, err error) {
 	if dst == nil {
-		dst, err = c.DecodeNew(value, contentType, nil)
+		dst, err = c.DecodeNew(value, contentType)
 	} else {
 		err = c.Decode(value, contentType, dst)
 	}

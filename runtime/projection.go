@@ -34,7 +34,7 @@ type ProjectionOptions struct {
 	Version string
 	// Tables holds the options of individual tables.
 	Tables []TableConfig
-	// CacheBytes is about the memory of the rows that are kept for apply; default 32 MiB. A projection that is Batch.BulkMax
+	// CacheBytes limits the rows that are kept in memory for apply; default 32 MiB. A projection that is Batch.BulkMax
 	// records behind commits only when that is full, or every five seconds.
 	CacheBytes int
 }
@@ -188,7 +188,7 @@ func (unservable) Hint() string {
 // followerConfig returns the configuration of a fold, with a stream as its source and a recordSink as its handler.
 func (b *ProjectionBuilder) followerConfig(f *Fold, source kv.Watcher) follower.Config {
 	k := &recordSink{
-		tableSink: f.sink, stream: f.bucket, codec: b.codec, rows: [1]*follower.Batch{{}},
+		tableSink: f.sink, stream: f.bucket, codec: b.codec, value: b.codec.Message.New().Interface(), rows: [1]*follower.Batch{{}},
 		tx: Tx{rows: projection.NewRows(f.store, cmp.Or(b.o.CacheBytes, DefaultApplyCacheBytes)), tables: f.sink.tables},
 	}
 	k.apply = b.bind(&k.tx)

@@ -28,7 +28,7 @@ type recordSink struct {
 	*tableSink
 	stream string
 	codec  *rowcodec.Stream
-	arena  rowcodec.Arena // of the records
+	value  proto.Message // reused for each record
 	tx     Tx
 	apply  applyFunc
 
@@ -123,10 +123,9 @@ func (k *recordSink) applyOne(cursor uint64, u *kv.Update) (final bool, err erro
 	if !protocol.RecordIsNext(cursor, u.Version.Seq()) {
 		return true, fmt.Errorf("received record %d instead", u.Version.Seq()-1)
 	}
-	value, err := k.codec.DecodeNew(u.Value, &k.arena)
-	if err != nil {
+	if err = k.codec.Decode(u.Value, k.value); err != nil {
 		err = &rejectedRecord{Rejection{Code: ValueDecode, Err: err}}
-	} else if err = k.apply(u, value); err == nil || k.tx.rows.Err() != nil {
+	} else if err = k.apply(u, k.value); err == nil || k.tx.rows.Err() != nil {
 		return false, k.tx.rows.Err()
 	}
 	rejected, ok := errors.AsType[*rejectedRecord](err)

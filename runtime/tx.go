@@ -32,7 +32,7 @@ func InTx[K Key, V proto.Message](tx *Tx, d *Desc[K, V]) TxTable[K, V] {
 //
 //go:noinline
 func (t TxTable[K, V]) Get(k K) (V, bool, error) {
-	*t.t.key.(*K), t.t.textOfKey = k, false
+	*t.t.key.(*K) = k
 	m, err := t.t.get()
 	v, ok := m.(V)
 	return v, ok, err
@@ -47,7 +47,7 @@ func (t TxTable[K, V]) Put(v V) error { return t.t.put(v, false) }
 //
 //go:noinline
 func (t TxTable[K, V]) PutAt(k K, v V) error {
-	*t.t.key.(*K), t.t.textOfKey = k, false
+	*t.t.key.(*K) = k
 	return t.t.put(v, true)
 }
 
@@ -55,7 +55,7 @@ func (t TxTable[K, V]) PutAt(k K, v V) error {
 //
 //go:noinline
 func (t TxTable[K, V]) Delete(k K) error {
-	*t.t.key.(*K), t.t.textOfKey = k, false
+	*t.t.key.(*K) = k
 	return t.t.delete()
 }
 
@@ -77,8 +77,6 @@ type txTable struct {
 	tx          *Tx
 	key         anyKey
 	text, value []byte // of the last key and value
-	textOfKey   bool   // text is that of key
-	arena       rowcodec.Arena
 }
 
 var errOutsideApply = errors.New("a transaction's table is used outside of its projection's apply")
@@ -100,7 +98,6 @@ func (t *txTable) setText(k anyKey) (err error) {
 	if t.text, err = t.appendKey(t.text[:0], k); err != nil || len(t.text) > MaxKeyBytes {
 		_, err = t.encodeKey(k) // for its error
 	}
-	t.textOfKey = err == nil && k == t.key
 	return err
 }
 
@@ -113,10 +110,7 @@ func (t *txTable) get() (any, error) {
 	if !ok {
 		return nil, err
 	}
-	m, err := t.DecodeNew(value, contentType, &t.arena)
-	if err == nil && t.Fills() {
-		err = t.fill(m, t.key)
-	}
+	m, err := t.decode(value, contentType, t.key, nil)
 	if err != nil {
 		return nil, fmt.Errorf("table %s: key %q: %w", t.Name, t.text, err)
 	}
@@ -139,10 +133,8 @@ func (t *txTable) put(m proto.Message, keyed bool) error {
 	if keyed {
 		k = t.key
 	}
-	if k != t.key || !t.textOfKey { // a Put usually follows a Get of its key
-		if err := t.setText(k); err != nil {
-			return err
-		}
+	if err := t.setText(k); err != nil {
+		return err
 	}
 	if code, err := t.encode(m, k, own); err != nil {
 		return t.reject(&kv.Update{Key: string(t.text)}, code, err)
@@ -191,7 +183,7 @@ func (t *txTable) list(p rawPrefix, yield func(any) bool) error {
 		return err
 	}
 	for _, key := range keys {
-		if t.textOfKey = false; !t.Schema.Matches(key) || t.parseKey(key, t.key) != nil {
+		if !t.Schema.Matches(key) || t.parseKey(key, t.key) != nil {
 			continue
 		}
 		if m, err := t.get(); err != nil || m != nil && !yield(m) {

@@ -278,7 +278,7 @@ func pause(ctx context.Context, attempt int) error {
 // keyToWrite is keyOf for a caller's message. k is nil if the caller gave no key.
 func (c *codec) keyToWrite(m proto.Message, k anyKey) (anyKey, error) {
 	switch {
-	case m == c.types.value: // a nil pointer
+	case m == c.types.value: // a nil V; ProtoReflect().IsValid() is slow on a new message
 		return nil, c.refuse(ValueDecode, errNilMessage)
 	case k == nil && !c.keyInValues:
 		return nil, c.refuse(KeySegment, errKeyOnly)

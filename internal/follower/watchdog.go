@@ -58,10 +58,10 @@ func (w *Watchdog) Busy() (oldest Call) {
 // stuckWarnEvery is the pause between warnings about one call.
 const stuckWarnEvery = time.Minute
 
-// exactRestarts spares a small flush the timer that thins out restarts.
+// exactRestarts is how many restarts of a call each read the clock. A small flush then needs no second timer.
 const exactRestarts = 64
 
-// CallTimer times one call after the other, and logs those that exceed the limit. Only the first Start allocates.
+// CallTimer times one call after the other, and logs those that exceed the limit.
 type CallTimer struct {
 	limit time.Duration
 	log   *slog.Logger

@@ -83,7 +83,7 @@ func (r *Rows) row(key []byte) *row {
 }
 
 func (r *Rows) grow() {
-	r.cache.grow()
+	r.cache.grow(r.limit)
 	for i, x := range r.written {
 		r.written[i] = r.cache.moved(x)
 	}

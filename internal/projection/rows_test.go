@@ -46,3 +46,18 @@ func TestRowsEqualAMap(t *testing.T) {
 		t.Errorf("%d updates of %d keys differ from the %d rows that were written", len(updates), len(got), len(want))
 	}
 }
+
+func TestRowsStayNearTheirLimit(t *testing.T) {
+	for _, limit := range []int{1 << 20, 5 << 18, 3 << 19} {
+		rows := NewRows(nil, limit)
+		rows.Begin(&kv.Update{Version: kv.Revision(1)})
+		for i := 0; !rows.Full(); i++ {
+			if _, _, _, err := rows.Get(fmt.Append(nil, "k.", i)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if held := len(rows.cache.rows) * rowBytes; held > limit+limit/8 || rows.cache.n*rowBytes < limit*3/4 {
+			t.Errorf("limit %d: full at %d rows in %d bytes", limit, rows.cache.n, held)
+		}
+	}
+}

@@ -13,11 +13,11 @@ type rowTable struct {
 	rows  []row
 	n     int
 	long  [][]byte // the keys and values that do not fit their rows
-	bytes int
+	bytes int      // allocated
 }
 
-// rowBytes is the memory of a row and its tag, when the table is three quarters full.
-const rowBytes = 88
+// rowBytes is the memory of a row and its tag.
+const rowBytes = 64 + 1
 
 // row is 64 bytes.
 type row struct {
@@ -37,7 +37,8 @@ type state struct {
 }
 
 func newRowTable() rowTable {
-	return rowTable{seed: maphash.MakeSeed(), tags: make([]uint8, 64), rows: make([]row, 64)}
+	const size = 16
+	return rowTable{seed: maphash.MakeSeed(), tags: make([]uint8, size), rows: make([]row, size), bytes: size * rowBytes}
 }
 
 // data returns a row's key and value, which are valid until it is changed.
@@ -69,7 +70,7 @@ func (c *rowTable) setData(x *row, key, value []byte) {
 // find returns the row of a key, or nil.
 func (c *rowTable) find(key []byte) *row {
 	i, tag := c.home(key)
-	for ; c.tags[i] != 0; i = (i + 1) & (len(c.tags) - 1) {
+	for ; c.tags[i] != 0; i = c.next(i) {
 		if c.tags[i] == tag {
 			if k, _ := c.data(&c.rows[i]); bytes.Equal(k, key) {
 				return &c.rows[i]
@@ -82,14 +83,21 @@ func (c *rowTable) find(key []byte) *row {
 // home returns the first place for a key, and its tag. Places keep their order when the table grows.
 func (c *rowTable) home(key []byte) (int, uint8) {
 	hash := maphash.Bytes(c.seed, key)
-	return int(hash >> 32 * uint64(len(c.tags)) >> 32), max(uint8(hash), 1)
+	return int(((hash >> 32) * uint64(len(c.tags))) >> 32), max(uint8(hash), 1)
+}
+
+func (c *rowTable) next(i int) int {
+	if i++; i == len(c.tags) {
+		return 0
+	}
+	return i
 }
 
 // place returns an unused row for a key.
 func (c *rowTable) place(key []byte) *row {
 	i, tag := c.home(key)
 	for c.tags[i] != 0 {
-		i = (i + 1) & (len(c.tags) - 1)
+		i = c.next(i)
 	}
 	c.tags[i] = tag
 	return &c.rows[i]
@@ -98,17 +106,19 @@ func (c *rowTable) place(key []byte) *row {
 // add returns a new row in the zero state. The table must not be full.
 func (c *rowTable) add(key []byte) *row {
 	x := c.place(key)
-	c.n, c.bytes = c.n+1, c.bytes+rowBytes
+	c.n++
 	c.setData(x, key, nil)
 	return x
 }
 
-func (c *rowTable) full() bool { return c.n >= len(c.rows)/8*7 }
+func (c *rowTable) full() bool { return c.n >= len(c.rows)-len(c.rows)/8 }
 
-// grow moves the rows to a table of twice the size. The old ones keep their keys.
-func (c *rowTable) grow() {
+// grow moves the rows to a larger table. It doubles, but grows by as little as an eighth to stay within limit bytes. The old
+// rows keep their keys.
+func (c *rowTable) grow(limit int) {
 	tags, rows := c.tags, c.rows
-	c.tags, c.rows = make([]uint8, 2*len(tags)), make([]row, 2*len(rows))
+	more := min(max((limit-c.bytes)/rowBytes, len(rows)/8), len(rows))
+	c.tags, c.rows, c.bytes = make([]uint8, len(tags)+more), make([]row, len(rows)+more), c.bytes+more*rowBytes
 	for i, tag := range tags {
 		if tag != 0 {
 			key, _ := c.data(&rows[i])

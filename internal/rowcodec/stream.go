@@ -31,11 +31,6 @@ func CompileStream(mt protoreflect.MessageType) (*Stream, error) {
 // Decode resets dst and decodes a record's body into it.
 func (s *Stream) Decode(body []byte, dst proto.Message) error { return s.codecs.decode(body, "", dst) }
 
-// DecodeNew returns a record's body as a new message. It allocates from a unless that is nil.
-func (s *Stream) DecodeNew(body []byte, a *Arena) (proto.Message, error) {
-	return s.codecs.decodeNew(body, "", a)
-}
-
 // EncodeRecords returns the body of each message.
 func EncodeRecords[E proto.Message](s *Stream, messages []E) (bodies [][]byte, err error) {
 	bodies = make([][]byte, len(messages))

@@ -64,15 +64,16 @@ func Compile(mt protoreflect.MessageType) (*Table, error) {
 }
 
 // New returns an empty message.
-func (c *Table) New() proto.Message { return c.codecs.binary.New(nil) }
+func (c *Table) New() proto.Message { return c.codecs.binary.New() }
 
-// DecodeNew returns a value as a new message. It allocates from a unless that is nil.
-func (c *Table) DecodeNew(value []byte, contentType string, a *Arena) (proto.Message, error) {
-	return c.codecs.decodeNew(value, contentType, a)
+// DecodeNew returns a value as a new message. For binary protobuf it skips the reset that Decode needs.
+func (c *Table) DecodeNew(value []byte, contentType string) (proto.Message, error) {
+	m := c.New()
+	if codec, sure := c.codecs.chosen(contentType); sure && codec == foldv1.Codec_CODEC_PROTO {
+		return m, c.codecs.binary.Merge(value, m)
+	}
+	return m, c.Decode(value, contentType, m)
 }
-
-// Arena allocates the short-lived messages of one table or stream in blocks.
-type Arena = wire.Arena
 
 // Fills reports whether values get their key fields from the key.
 func (c *Table) Fills() bool { return c.Schema.Bind == foldv1.Bind_BIND_FILL && c.Schema.Bound() }

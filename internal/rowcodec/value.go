@@ -158,15 +158,6 @@ func (s *codecs) rawText() bool {
 	return s.payload != nil && s.payload.Kind() == protoreflect.StringKind
 }
 
-// decodeNew returns value as a new message. For binary protobuf it skips the reset that decode needs.
-func (s *codecs) decodeNew(value []byte, contentType string, a *Arena) (proto.Message, error) {
-	m := s.binary.New(a)
-	if c, sure := s.chosen(contentType); sure && c == foldv1.Codec_CODEC_PROTO {
-		return m, s.binary.Merge(value, m, a)
-	}
-	return m, s.decode(value, contentType, m)
-}
-
 // decode resets dst and decodes value into it.
 func (s *codecs) decode(value []byte, contentType string, dst proto.Message) error {
 	if c, sure := s.chosen(contentType); sure {
@@ -200,7 +191,7 @@ func (s *codecs) decodeAs(c foldv1.Codec, value []byte, dst proto.Message) error
 		return s.decodeRaw(value, dst)
 	}
 	proto.Reset(dst)
-	return s.binary.Merge(value, dst, nil)
+	return s.binary.Merge(value, dst)
 }
 
 // decodeJSON skips unknown names, since a newer writer may have added them. They may as well be the old names of renamed

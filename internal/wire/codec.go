@@ -19,7 +19,8 @@ import (
 //
 // It handles plain fields itself: numbers, enums, bools, strings and bytes without presence, in a struct of
 // protoc-gen-go's open API. Package proto decodes a value from its first other field on, encodes a message in which another
-// field is set, and reports every error.
+// field is set, and reports every error. It also handles the whole type if that has a required field, or a field without
+// presence whose number is above maxPlainNumber.
 type Codec struct {
 	message protoreflect.MessageType
 	zero    proto.Message // a nil pointer to a generated struct; nil for other types
@@ -70,7 +71,7 @@ func NewCodec(mt protoreflect.MessageType) *Codec {
 		} else if slices.Contains([]reflect.Kind{reflect.Pointer, reflect.Slice, reflect.Map, reflect.Interface}, sf.Type.Kind()) {
 			c.others = append(c.others, sf.Offset)
 		} else if sf.Name != "state" && sf.Name != "sizeCache" {
-			return c // such as the presence bits of the opaque API
+			return c // such as the presence bits of the opaque API, or a scalar with a high number
 		}
 	}
 	c.plain = slices.SortedFunc(slices.Values(plain), func(a, b plainField) int { return cmp.Compare(a.tag, b.tag) })
@@ -126,20 +127,20 @@ func (c *Codec) structOf(m proto.Message) unsafe.Pointer {
 	return nil
 }
 
-// New returns an empty message, from a unless that is nil.
-func (c *Codec) New(a *Arena) proto.Message {
+// New returns an empty message.
+func (c *Codec) New() proto.Message {
 	if c.zero == nil {
 		return c.message.New().Interface()
 	}
 	m := c.zero
-	(*iface)(unsafe.Pointer(&m)).data = a.newStruct(c.goType)
+	(*iface)(unsafe.Pointer(&m)).data = reflect.New(c.goType).UnsafePointer()
 	return m
 }
 
-// Merge decodes b into m, as proto.UnmarshalOptions{Merge: true} does. Strings and bytes are copied, to a unless that is nil.
-func (c *Codec) Merge(b []byte, m proto.Message, a *Arena) error {
+// Merge decodes b into m, as proto.UnmarshalOptions{Merge: true} does. It does not retain b.
+func (c *Codec) Merge(b []byte, m proto.Message) error {
 	if p := c.structOf(m); p != nil {
-		if b = c.mergePlain(b, p, a); len(b) == 0 {
+		if b = c.mergePlain(b, p); len(b) == 0 {
 			return nil
 		}
 	}
@@ -147,7 +148,7 @@ func (c *Codec) Merge(b []byte, m proto.Message, a *Arena) error {
 }
 
 // mergePlain decodes the valid plain fields that b begins with into the struct at p, and returns the rest.
-func (c *Codec) mergePlain(b []byte, p unsafe.Pointer, a *Arena) []byte {
+func (c *Codec) mergePlain(b []byte, p unsafe.Pointer) []byte {
 	var shared []byte // a copy of several neighboring strings and bytes
 	var sharedAt int  // where it begins, counted from the end of b
 	for len(b) > 0 {
@@ -187,7 +188,7 @@ func (c *Codec) mergePlain(b []byte, p unsafe.Pointer, a *Arena) []byte {
 			var text []byte
 			if v > 0 {
 				if len(rest) <= sharedAt-len(shared) || shared == nil {
-					shared, sharedAt = a.clone(rest[:c.sharedSize(rest, int(v))]), len(rest)
+					shared, sharedAt = slices.Clone(rest[:c.sharedSize(rest, int(v))]), len(rest)
 				}
 				text = shared[sharedAt-len(rest):][:v:v]
 			}

@@ -16,11 +16,11 @@ import (
 )
 
 // compareCodec decodes b and encodes the result, and fails where the codec and package proto differ.
-func compareCodec(t testing.TB, c *wire.Codec, a *wire.Arena, b []byte) {
+func compareCodec(t testing.TB, c *wire.Codec, b []byte) {
 	t.Helper()
-	got, input := c.New(a), bytes.Clone(b)
+	got, input := c.New(), bytes.Clone(b)
 	want := got.ProtoReflect().Type().New().Interface()
-	gotErr, wantErr := c.Merge(input, got, a), proto.Unmarshal(b, want)
+	gotErr, wantErr := c.Merge(input, got), proto.Unmarshal(b, want)
 	clear(input)
 	if fmt.Sprint(gotErr) != fmt.Sprint(wantErr) || gotErr == nil && !proto.Equal(got, want) {
 		t.Fatalf("%T: %x:\ncodec: %v, %v\nproto: %v, %v", got, b, got, gotErr, want, wantErr)
@@ -44,7 +44,7 @@ func TestCodecEquivalence(t *testing.T) {
 		mt := s.message.ProtoReflect().Type()
 		t.Run(string(mt.Descriptor().Name()), func(t *testing.T) {
 			t.Parallel()
-			c, arenas := wire.NewCodec(mt), [...]*wire.Arena{nil, {}}
+			c := wire.NewCodec(mt)
 			g, fields := &generator{Rand: rand.New(rand.NewPCG(3, 3))}, mt.Descriptor().Fields()
 			for i := range casesPerSubject / 4 {
 				g.wild = i%5 == 0
@@ -58,7 +58,7 @@ func TestCodecEquivalence(t *testing.T) {
 				if i%3 == 1 {
 					b = g.mutate(b)
 				}
-				compareCodec(t, c, arenas[i%2], b)
+				compareCodec(t, c, b)
 			}
 		})
 	}
@@ -71,7 +71,7 @@ func FuzzCodec(f *testing.F) {
 		g := &generator{Rand: rand.New(rand.NewPCG(4, uint64(i)))}
 		f.Add(uint8(i), g.message(nil, s.message.ProtoReflect().Descriptor(), 1))
 	}
-	f.Fuzz(func(t *testing.T, which uint8, b []byte) { compareCodec(t, codecs[int(which)%len(codecs)], nil, b) })
+	f.Fuzz(func(t *testing.T, which uint8, b []byte) { compareCodec(t, codecs[int(which)%len(codecs)], b) })
 }
 
 func TestCodecEncodesEdgeValues(t *testing.T) {
@@ -85,7 +85,7 @@ func TestCodecEncodesEdgeValues(t *testing.T) {
 		&wiretest.All{FString: "\xff"},
 		&wiretest.All{FBytes: []byte{}, OBytes: []byte{}},
 		&wiretest.All{FInt64: 1, Pick: &wiretest.All_PInt64{}},
-		&wiretest.All{Far: "beyond the plain numbers"},
+		&wiretest.All{Far: new("")},
 		&wiretest.Route{Tenant: "another type"},
 	} {
 		compareAppend(t, c, m, m)
@@ -105,8 +105,8 @@ func TestCodecFieldsShareLittle(t *testing.T) {
 		}
 		var got *wiretest.Route
 		allocs := testing.AllocsPerRun(20, func() {
-			got = c.New(nil).(*wiretest.Route)
-			err = c.Merge(b, got, nil)
+			got = c.New().(*wiretest.Route)
+			err = c.Merge(b, got)
 		})
 		if err != nil || allocs != tc.allocs {
 			t.Errorf("upstream of %d bytes: %v allocations, want %v; error %v", tc.upstream, allocs, tc.allocs, err)
@@ -116,5 +116,12 @@ func TestCodecFieldsShareLittle(t *testing.T) {
 		if want.Etag = make([]byte, 4); !proto.Equal(got, want) {
 			t.Errorf("changing the bytes changed another field: note %q", got.Note)
 		}
+	}
+}
+
+// Otherwise the tests above would compare package proto with itself.
+func TestCodecHandlesEveryScalarKindItself(t *testing.T) {
+	if n := wire.NewCodec((*wiretest.All)(nil).ProtoReflect().Type()).PlainFields(); n != 16 {
+		t.Errorf("All has %d plain fields, want 16", n)
 	}
 }

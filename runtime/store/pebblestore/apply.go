@@ -68,7 +68,7 @@ func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 
 // ingests reports whether a batch of size bytes is written as an sstable.
 //
-// That includes a batch that is too large for a memtable that was reduced for other stores. Pebble would make an sstable of
+// That includes a batch that is too large for a memtable that was reduced for many other stores. Pebble would make an sstable of
 // it too, but first copy it twice, and then keep one copy on the heap until it has filled further memtables.
 func (s *Store) ingests(b *store.Batch, size uint64) bool {
 	switch {
@@ -79,7 +79,7 @@ func (s *Store) ingests(b *store.Batch, size uint64) bool {
 	case s.share == nil || !s.share.reduced:
 		return false
 	}
-	return size+uint64(len(b.Updates)+len(b.Ops))*nodeBytes >= uint64(s.share.memTable/2)
+	return size+uint64(len(b.Updates)+len(b.Ops))*nodeBytes >= uint64(s.share.memTable/2) && s.share.memory.queue() != nil
 }
 
 // grow makes room for the keys of a batch in one step.

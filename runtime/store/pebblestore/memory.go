@@ -74,7 +74,7 @@ type share struct {
 	memory   *Memory
 	blocks   *pebble.Cache
 	memTable int64
-	reduced  bool // the store is one of many, and memTable is smaller than that of a store alone
+	reduced  bool // memTable is smaller than that of a store alone
 
 	allocated int64 // guarded by memory.mu
 }
@@ -91,7 +91,7 @@ func (m *Memory) join(memTable int64) (*share, error) {
 		m.misses.Store(0)
 		m.turns.SetTurns(int(m.total / turnBytes))
 	}
-	reduced := memTable == 0 && !m.fitAtOnce(m.stores+1) && m.memTableOf(m.stores+1) < m.memTableOf(1)
+	reduced := memTable == 0 && m.memTableOf(m.stores+1) < m.memTableOf(1)
 	orElse(&memTable, m.memTableOf(m.stores+1))
 	if err := m.divide(1, memTable); err != nil {
 		_ = m.divide(-1, memTable) // restores the size that the cache still has
@@ -135,14 +135,11 @@ type turnSource = turns.Source
 func (m *Memory) queue() *turns.Queue {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.fitAtOnce(m.stores) {
+	if m.stores*catchUpBytes <= m.total/parts*heapParts {
 		return nil
 	}
 	return &m.turns
 }
-
-// fitAtOnce reports whether the folds of so many stores can all catch up within the heap's share.
-func (m *Memory) fitAtOnce(stores int64) bool { return stores*catchUpBytes <= m.total/parts*heapParts }
 
 // missed counts a row that Get had to read from Pebble.
 func (m *Memory) missed() {

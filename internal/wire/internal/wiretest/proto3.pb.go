@@ -286,7 +286,7 @@ type All struct {
 	MBytes        map[bool][]byte   `protobuf:"bytes,53,rep,name=m_bytes,json=mBytes,proto3" json:"m_bytes,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	MEnum         map[uint64]Kind   `protobuf:"bytes,54,rep,name=m_enum,json=mEnum,proto3" json:"m_enum,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"varint,2,opt,name=value,enum=fold.internal.wiretest.Kind"`
 	MDouble       map[int32]float64 `protobuf:"bytes,2047,rep,name=m_double,json=mDouble,proto3" json:"m_double,omitempty" protobuf_key:"zigzag32,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
-	Far           string            `protobuf:"bytes,2048,opt,name=far,proto3" json:"far,omitempty"`
+	Far           *string           `protobuf:"bytes,2048,opt,name=far,proto3,oneof" json:"far,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -617,8 +617,8 @@ func (x *All) GetMDouble() map[int32]float64 {
 }
 
 func (x *All) GetFar() string {
-	if x != nil {
-		return x.Far
+	if x != nil && x.Far != nil {
+		return *x.Far
 	}
 	return ""
 }
@@ -806,7 +806,7 @@ const file_proto3_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1ae\n" +
 	"\vSparesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12@\n" +
-	"\x05value\x18\x02 \x01(\v2*.fold.internal.wiretest.Deployment.ReplicaR\x05value:\x028\x01\"\xc5\x0e\n" +
+	"\x05value\x18\x02 \x01(\v2*.fold.internal.wiretest.Deployment.ReplicaR\x05value:\x028\x01\"\xd2\x0e\n" +
 	"\x03All\x12\x19\n" +
 	"\bf_double\x18\x01 \x01(\x01R\afDouble\x12\x17\n" +
 	"\af_float\x18\x02 \x01(\x02R\x06fFloat\x12\x17\n" +
@@ -850,8 +850,8 @@ const file_proto3_proto_rawDesc = "" +
 	"\x05m_all\x184 \x03(\v2%.fold.internal.wiretest.All.MAllEntryR\x04mAll\x12@\n" +
 	"\am_bytes\x185 \x03(\v2'.fold.internal.wiretest.All.MBytesEntryR\x06mBytes\x12=\n" +
 	"\x06m_enum\x186 \x03(\v2&.fold.internal.wiretest.All.MEnumEntryR\x05mEnum\x12D\n" +
-	"\bm_double\x18\xff\x0f \x03(\v2(.fold.internal.wiretest.All.MDoubleEntryR\amDouble\x12\x11\n" +
-	"\x03far\x18\x80\x10 \x01(\tR\x03far\x1a:\n" +
+	"\bm_double\x18\xff\x0f \x03(\v2(.fold.internal.wiretest.All.MDoubleEntryR\amDouble\x12\x16\n" +
+	"\x03far\x18\x80\x10 \x01(\tH\x04R\x03far\x88\x01\x01\x1a:\n" +
 	"\fMStringEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aT\n" +
@@ -873,7 +873,8 @@ const file_proto3_proto_rawDesc = "" +
 	"\b_o_int32B\v\n" +
 	"\t_o_stringB\n" +
 	"\n" +
-	"\b_o_bytes*C\n" +
+	"\b_o_bytesB\x06\n" +
+	"\x04_far*C\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\f\n" +
 	"\bKIND_ONE\x10\x01\x12\x17\n" +

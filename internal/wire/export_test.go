@@ -1,0 +1,3 @@
+package wire
+
+func (c *Codec) PlainFields() int { return len(c.plain) }

@@ -10,11 +10,12 @@ import (
 const shards = 64
 
 // Cache is memory that stores share, each through a View. The zero value has no room. It is safe for concurrent use, except
-// that calls of Resize and UseHugePages must not overlap.
+// that calls of Resize, SetStores and UseHugePages must not overlap.
 type Cache struct {
-	rings [shards]ring
-	mem   []byte
-	views atomic.Uint64
+	rings   [shards]ring
+	mem     []byte
+	views   atomic.Uint64
+	crowded atomic.Bool // views make no dictionaries
 }
 
 // Resize sets the size in bytes. A change of size drops all rows. Pages are taken from the system as they are used, and only
@@ -36,6 +37,10 @@ func (c *Cache) Resize(bytes int) error {
 	c.mem, mem = mem, c.mem
 	return free(mem)
 }
+
+// SetStores sets the number of stores that share the current size. If each has too little to be worth the heap of a
+// dictionary, no more are made.
+func (c *Cache) SetStores(n int) { c.crowded.Store(len(c.mem) < n*4*dictBytes) }
 
 // UseHugePages asks the system for huge pages until the next Resize. They make a read of a large cache a quarter faster, but
 // a cache of a few rows would take the memory of its whole index.

@@ -62,3 +62,21 @@ func TestSimilarRowsAreCompressed(t *testing.T) {
 		}
 	}
 }
+
+func TestCrowdedCacheMakesNoDictionary(t *testing.T) {
+	var c Cache
+	if err := c.Resize(1 << 20); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = c.Resize(0) })
+	for stores, want := range map[int]bool{16: true, 17: false} {
+		c.SetStores(stores)
+		v := c.NewView()
+		for i := range 2000 {
+			v.Add(0, []byte{byte(i), byte(i >> 8)}, make([]byte, 1<<10))
+		}
+		if got := v.dict.Load() != nil; got != want {
+			t.Errorf("with %d stores, a dictionary was made: %t", stores, got)
+		}
+	}
+}

@@ -114,6 +114,9 @@ func (v *View) appendEntry(dst, row []byte) []byte {
 
 // train samples the first rows that are cached, and then makes the dictionary.
 func (v *View) train(row []byte) {
+	if v.cache.crowded.Load() {
+		return
+	}
 	v.training.Lock()
 	defer v.training.Unlock()
 	if v.seen += len(row); v.seen > len(v.sample)*sampleShare && v.dict.Load() == nil {

@@ -185,6 +185,7 @@ func (m *Memory) crowded() bool {
 
 // tune sets the size of Pebble's cache, which also counts the memtables, and the page size of the row cache.
 func (m *Memory) tune() {
+	m.rows.SetStores(int(m.stores))
 	rows, blocks := m.cacheBytes()
 	if m.misses.Load() < m.missLimit() {
 		blocks += rows

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/machine"
-	"github.com/typedfold/fold/internal/turns"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -60,10 +59,9 @@ func (f *Follower) runHooks() machine.Input {
 	return machine.HooksDone{Err: err, Fatal: err != nil && f.cfg.Fatal(err), Transient: f.transient(err), Extend: extend}
 }
 
-func (f *Follower) applyStore(flush machine.Flush, turn *turns.Turn) machine.Input {
+func (f *Follower) applyStore(flush machine.Flush) machine.Input {
 	began := f.cfg.Watchdog.Worker.Start(CallCommit)
-	var err error
-	turn.Commit(func() { err = f.apply(flush) })
+	err := f.apply(flush)
 	f.flush.store += time.Since(began)
 	f.cfg.Watchdog.Worker.Stop()
 	fatal := errors.Is(err, store.ErrPoisoned) || errors.Is(err, store.ErrClosed) || errors.Is(err, errPanicked)

@@ -73,6 +73,7 @@ type event struct {
 
 	report   *repair.Report  // of a repair or an audit that has ended
 	refusal  error           // without an input: see awaitRemedy
+	queuedAt uint64          // without an input: the log's head, when the fold begins to wait for its turn
 	identity *kv.LogIdentity // with Repaired
 	listed   uint64          // with Repaired: see repair.Outcome
 	audit    uint64          // with Injected: the audit's ID, or 0 for a repair
@@ -219,7 +220,12 @@ func endsWithin(done <-chan struct{}, d time.Duration) bool {
 func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 	switch in := ev.in.(type) {
 	case nil:
-		f.refused(ev)
+		if ev.queuedAt == 0 {
+			f.refused(ev)
+		} else { // a watch did open, so earlier failures are over
+			f.clearRefusal()
+			f.draft.WatchErr, f.draft.Head = nil, max(f.draft.Head, ev.queuedAt)
+		}
 		return nil, false
 	case machine.Opened:
 		f.clearRefusal()
@@ -299,8 +305,7 @@ func (f *Follower) do(e machine.Effect) {
 		if f.m.TakingOver() {
 			f.adoptIdentity()
 		}
-		turn := f.turn
-		f.work <- func() machine.Input { return f.applyStore(e.Flush, turn) }
+		f.work <- func() machine.Input { return f.applyStore(e.Flush) }
 	case machine.Committed:
 		f.flushCommitted(e)
 	case machine.CaughtUp:

@@ -24,13 +24,14 @@ func (f *Follower) openInTurn(q *turns.Queue, req kv.OpenRequest, adopted bool) 
 	if !req.After.IsNone() && w.Info().Retention.EvictsCurrentValues {
 		return w, nil, nil // the cursor could expire during a wait
 	}
-	backlog := OpenedInput(w.Info(), req.After, 0).Backlog
-	turn := q.Join(backlog)
+	opened := OpenedInput(w.Info(), req.After, 0)
+	turn := q.Join(opened.Backlog)
 	if turn == nil || turn.Begun() {
 		return w, turn, nil
 	}
 	CloseWatch(f.ctx, w)
-	f.cfg.Logger.Info("fold: waiting for other folds to catch up first", "backlog", backlog)
+	f.cfg.Logger.Info("fold: waiting for other folds to catch up first", "backlog", opened.Backlog)
+	f.post(event{queuedAt: max(opened.Head, 1)})
 	if err = turn.Wait(f.ctx); err == nil {
 		w, err = f.openUnlessPermitted(req, adopted)
 	}

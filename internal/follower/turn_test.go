@@ -2,6 +2,7 @@ package follower
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"path/filepath"
@@ -106,7 +107,7 @@ func TestBlockedHooksLoseTheirTurns(t *testing.T) {
 		for range 5 {
 			startInTurn(t, q, l, nil)
 		}
-		if err := startInTurn(t, q, l, opened()).WaitHydrated(t.Context()); err != nil || time.Since(began) > time.Second {
+		if err := startInTurn(t, q, l, opened()).WaitHydrated(t.Context()); err != nil || time.Since(began) > 2*time.Second {
 			t.Errorf("after %v: %v", time.Since(began), err)
 		}
 	})
@@ -128,6 +129,37 @@ func TestDeadServerTakesNoTurn(t *testing.T) {
 		}
 		if !startInTurn(t, q, l, opened()).Status().Hydrated {
 			t.Error("held up")
+		}
+	})
+}
+
+// failsOnce is a watcher whose server is down at first.
+type failsOnce struct {
+	kv.Watcher
+	failed bool
+}
+
+func (w *failsOnce) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) {
+	if !w.failed {
+		w.failed = true
+		return nil, errors.New("no servers")
+	}
+	return w.Watcher.Open(ctx, req)
+}
+
+func TestWaitingFoldReportsNoEarlierOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := new(turns.Queue)
+		busy := []*turns.Turn{q.Join(turns.MinBacklog), q.Join(turns.MinBacklog)}
+		f := startInTurn(t, q, &failsOnce{Watcher: farAhead()}, opened())
+		for range 10 {
+			for _, turn := range busy {
+				turn.Received(1, 1<<30)
+			}
+			time.Sleep(time.Second) // virtual
+		}
+		if s := f.Status(); s.Phase != machine.PhaseOpening || s.WatchErr != nil || s.Head != turns.MinBacklog || s.BehindSince.IsZero() {
+			t.Errorf("phase %v, error %v, head %d, behind since %v", s.Phase, s.WatchErr, s.Head, s.BehindSince)
 		}
 	})
 }

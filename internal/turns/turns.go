@@ -20,12 +20,9 @@ const (
 	minTurns = 2
 	// A turn is lost after a period in which its fold received nothing, or its whole lane less than minBytes. An update counts
 	// as its size plus updateBytes.
-	period      = time.Second
+	period      = 2 * time.Second
 	minBytes    = 2 << 20
 	updateBytes = 256
-	// commitLimit is how long one commit may suspend the period. A slow disk is usually slow for all, and more folds at once
-	// would only take more memory.
-	commitLimit = 5 * time.Second
 )
 
 // Queue hands out turns. The zero value has two for each size of backlog. It is safe for concurrent use.
@@ -66,7 +63,7 @@ func Of(store any) *Queue {
 	return nil
 }
 
-// Turn is a place in a Queue, and then the right to catch up. Received, Commit and End work on a nil Turn.
+// Turn is a place in a Queue, and then the right to catch up. Received and End work on a nil Turn.
 type Turn struct {
 	q     *Queue
 	lane  *lane
@@ -75,8 +72,7 @@ type Turn struct {
 
 	// Guarded by q.mu.
 	timer  *time.Timer // not nil while the turn is held
-	due    time.Time   // the end of this period
-	before int64       // lane.received at its start
+	before int64       // lane.received at the start of this period
 }
 
 // Join queues a fold that is backlog updates behind, or returns nil if it needs no turn. The caller must call End.
@@ -97,8 +93,7 @@ func (q *Queue) dispatch(l *lane) {
 		t := l.waiting[0]
 		l.waiting = slices.Delete(l.waiting, 0, 1)
 		l.held++
-		t.timer, t.due = time.AfterFunc(period, t.check), time.Now().Add(period)
-		t.before = l.received.Load()
+		t.timer, t.before = time.AfterFunc(period, t.check), l.received.Load()
 		close(t.begun)
 	}
 	if len(l.waiting) == 0 {
@@ -134,30 +129,6 @@ func (t *Turn) Received(updates, bytes int) {
 	}
 }
 
-// Commit calls commit, whose time does not count against the turn unless it exceeds commitLimit.
-func (t *Turn) Commit(commit func()) {
-	if t != nil {
-		defer t.reschedule(t.reschedule(commitLimit))
-	}
-	commit()
-}
-
-// reschedule moves the next check to d from now, and returns how long was left until it.
-func (t *Turn) reschedule(d time.Duration) (left time.Duration) {
-	t.q.mu.Lock()
-	defer t.q.mu.Unlock()
-	if t.timer != nil {
-		left = time.Until(t.due)
-		t.checkIn(d)
-	}
-	return left
-}
-
-func (t *Turn) checkIn(d time.Duration) {
-	t.due = time.Now().Add(d)
-	t.timer.Reset(d)
-}
-
 // check takes the turn from a fold that is stuck, or in a slow lane. That fold goes on without one. A fold's own speed says
 // little: on a busy machine it falls with each fold that is let in.
 func (t *Turn) check() {
@@ -172,7 +143,7 @@ func (t *Turn) check() {
 		t.release()
 	default:
 		t.before = received
-		t.checkIn(period)
+		t.timer.Reset(period)
 	}
 }
 

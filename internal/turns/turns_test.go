@@ -88,19 +88,3 @@ func TestProgressKeepsATurn(t *testing.T) {
 		wantBegun(t, all, 7) // all are slow
 	})
 }
-
-func TestCommitsCountOnlyIfTheyHang(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		all := join(new(Queue), 9)
-		for _, turn := range all[:2] {
-			go func() {
-				turn.Commit(func() { time.Sleep(commitLimit - 1) })
-				turn.Commit(func() { time.Sleep(commitLimit + 1) })
-			}()
-		}
-		time.Sleep(2*commitLimit - 2)
-		wantBegun(t, all, 2)
-		time.Sleep(2)
-		wantBegun(t, all, 6)
-	})
-}

@@ -198,7 +198,7 @@ func TestIdleWatchKeepsNoLargeBuffer(t *testing.T) {
 			t.Fatalf("%d updates, want %d: %v", len(d.Updates), want, err)
 		}
 	}
-	if room := cap(w.in) + cap(w.out); room > maxIdleUpdates {
+	if room := cap(w.in) + cap(w.out); room > maxIdleRoom {
 		t.Errorf("room for %d updates", room)
 	}
 }

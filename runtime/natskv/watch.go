@@ -104,8 +104,8 @@ func (m *mark) advance(rev uint64, nano int64) {
 	}
 }
 
-// maxIdleUpdates is how much room a watch keeps in its buffers while it has nothing to receive.
-const maxIdleUpdates = 128
+// maxIdleRoom is how much room a watch keeps in its buffers while it has nothing to receive.
+const maxIdleRoom = 128
 
 var errClosed = errors.New("closed")
 
@@ -195,7 +195,7 @@ func (w *watch) swap() (gapped, held bool, lost error) {
 		look = false
 	}
 	w.out, w.in = w.in, w.out[:0]
-	if len(w.out) == 0 && w.pending == 0 && cap(w.in)+cap(w.out) > maxIdleUpdates {
+	if len(w.out) == 0 && w.pending == 0 && cap(w.in)+cap(w.out) > maxIdleRoom {
 		w.out, w.in = nil, nil
 	}
 	w.outBehind, w.behind = w.behind, false

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/typedfold/fold/runtime/kv"
@@ -20,6 +19,8 @@ const (
 	batchOverhead = 16
 	// nodeBytes is what Pebble adds for each write when it decides whether a batch fits a memtable.
 	nodeBytes = 200
+	// minIngest spares ordinary live batches the syncs of an ingest.
+	minIngest = 256 << 10
 )
 
 // Apply commits the batch and the cursor together. A batch of more than 2 GiB is refused.
@@ -39,7 +40,6 @@ func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 	durable := s.opts.Durability == Sync
 	if s.ingests(b, size) {
 		durable = true
-		s.bulk.grow(b)
 		err = s.applyBulk(ctx, b, c, s.applied.n+1)
 	} else {
 		err = s.applyBatch(b, size, c, s.applied.n+1, durable)
@@ -68,7 +68,7 @@ func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 
 // ingests reports whether a batch of size bytes is written as an sstable.
 //
-// That includes a batch that is too large for a memtable that was reduced for many other stores. Pebble would make an sstable of
+// That includes a batch that would fill half of a memtable that was reduced for many other stores. Pebble would make an sstable of
 // it too, but first copy it twice, and then keep one copy on the heap until it has filled further memtables.
 func (s *Store) ingests(b *store.Batch, size uint64) bool {
 	switch {
@@ -79,19 +79,7 @@ func (s *Store) ingests(b *store.Batch, size uint64) bool {
 	case s.share == nil || !s.share.reduced:
 		return false
 	}
-	return size+uint64(len(b.Updates)+len(b.Ops))*nodeBytes >= uint64(s.share.memTable/2) && s.share.memory.queue() != nil
-}
-
-// grow makes room for the keys of a batch in one step.
-func (w *bulk) grow(b *store.Batch) {
-	size := len(cursorKey)
-	for i := range b.Updates {
-		size += 1 + len(b.Updates[i].Key)
-	}
-	for i := range b.Ops {
-		size += len(b.Ops[i].Key)
-	}
-	w.keys, w.runs = slices.Grow(w.keys[:0], size), slices.Grow(w.runs[:0], len(b.Updates)+len(b.Ops)+1)
+	return size+uint64(len(b.Updates)+len(b.Ops))*nodeBytes >= uint64(max(s.share.memTable/2, minIngest)) && s.share.memory.queue() != nil
 }
 
 // releaseBulk drops the buffers of ingests, unless a write that poison has abandoned may still use them. The caller holds

@@ -71,7 +71,7 @@ func (s *Store) applyBulk(ctx context.Context, b *store.Batch, c kv.Cursor, n ui
 
 // collect gathers the keys of all writes.
 func (w *bulk) collect(b *store.Batch) {
-	w.keys, w.runs = w.keys[:0], w.runs[:0]
+	w.keys, w.runs = w.keys[:0], slices.Grow(w.runs[:0], len(b.Updates)+len(b.Ops)+1)
 	for i := range b.Updates {
 		u := &b.Updates[i]
 		if u.Op == kv.OpAgedOut {

@@ -18,7 +18,8 @@ import (
 //
 // Each store with its fold counts as 768 KiB plus its memtables, and the caches get what the stores leave. A quarter is left
 // for updates in flight and the Go runtime. Once there is more than one store for each 24 MiB, folds that start far behind
-// catch up in turns. Tests that run in parallel [testing/synctest] bubbles should therefore each have a Memory of their own.
+// catch up in turns. Go ends the process if a fold waits for one in another [testing/synctest] bubble, so give parallel
+// tests of that kind a Memory each.
 //
 // The budget is not a hard limit. A fold takes about 6 MiB while it catches up, or ten times that for a large bucket, and folds
 // that are already running take no turns. Resident tables are not counted.
@@ -48,7 +49,7 @@ const (
 	unlimitedMemory = 256 << 20
 	// storeOverhead is what an idle store and its fold take: 330 KiB on the heap, as much again for the collector, and stacks.
 	storeOverhead = 768 << 10
-	minMemTable   = 64 << 10
+	minMemTable   = 128 << 10
 	// catchUpBytes is what a fold of a small bucket has in flight while it catches up.
 	catchUpBytes = 6 << 20
 	// turnBytes is the budget that lets one more fold catch up at the same time.

@@ -56,7 +56,7 @@ type Options struct {
 	MemTableBytes uint64
 	// BulkMinUpdates is the number of updates from which a Bulk batch is ingested as an sstable,
 	// bypassing the write-ahead log and memtable. 0 means DefaultBulkMinUpdates; negative disables
-	// ingestion. Many stores that share a Memory also ingest any batch that is too large for their memtable.
+	// ingestion. Many stores that share a Memory also ingest batches that would fill half of their memtable.
 	BulkMinUpdates int
 	// MinFreeBytes is the free disk space below which Apply returns a DiskFullError. Reads still
 	// work. The default is 256 MiB; negative disables the check.

@@ -349,7 +349,7 @@ func (s *Store) Cursor() kv.Cursor {
 	return s.applied.cursor
 }
 
-// Durable returns the last synced cursor. An ingested Bulk batch is durable in every mode.
+// Durable returns the last synced cursor. An ingested batch is durable in every mode.
 func (s *Store) Durable() kv.Cursor {
 	s.mu.Lock()
 	defer s.mu.Unlock()

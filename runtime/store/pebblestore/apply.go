@@ -20,7 +20,7 @@ const (
 	// nodeBytes is what Pebble adds for each write when it decides whether a batch fits a memtable.
 	nodeBytes = 200
 	// minIngest spares ordinary live batches the syncs of an ingest.
-	minIngest = 256 << 10
+	minIngest = 128 << 10
 )
 
 // Apply commits the batch and the cursor together. A batch of more than 2 GiB is refused.

@@ -25,7 +25,7 @@ func TestReducedMemTableIsBypassed(t *testing.T) {
 		s       *Store
 		rows    int
 		ingests uint64
-	}{{first, 200, 0}, {second, 100, 0}, {second, 120, 1}, {second, 1, 1}} {
+	}{{first, 200, 0}, {second, 50, 0}, {second, 60, 1}, {second, 1, 1}} {
 		if err := c.s.Apply(t.Context(), wideRows(c.rows), kv.CursorAt(uint64(i+1))); err != nil {
 			t.Fatal(err)
 		}

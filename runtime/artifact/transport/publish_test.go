@@ -362,6 +362,12 @@ func TestFleetRace(t *testing.T) {
 			if err == nil && ok {
 				err = download(t, tr, g.Manifest)
 			}
+			if errors.Is(err, artifact.ErrInvalid) && errors.Is(err, objects.ErrNotFound) {
+				// Without a grace, a prune can remove a late publisher's payload before that stores its manifest again.
+				if now, _, _ := tr.Pointer(bounded(t)); now.Manifest.Rank() > g.Manifest.Rank() {
+					continue
+				}
+			}
 			if err != nil && !errors.Is(err, ErrGone) {
 				t.Error(err)
 			}

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/typedfold/fold/runtime/kv"
@@ -95,6 +96,7 @@ func TestSupersessionAfterQuietIsNoExpiry(t *testing.T) {
 				}()
 				time.Sleep(c.quiet + time.Second)
 				reader.line.cut()
+				synctest.Wait() // until the server has noticed; a delivery into the broken line would end the watch
 				last := uint64(0)
 				for i := range 10 {
 					last = put(i)

@@ -196,7 +196,10 @@ func (x *exporting) held(ctx context.Context) error {
 		}
 		x.s.watch()
 		_, err := x.f.Export(ctx, dir)
-		err = errors.Join(err, flow.end())
+		if err = errors.Join(err, flow.end()); err == nil { // on a busy machine, a short export can end without an update
+			flow = x.flow(ctx)
+			err = errors.Join(flow.reach(ctx, 1), flow.end())
+		}
 		if err == nil {
 			err = x.applied(ctx)
 		}

@@ -1,10 +1,12 @@
 package rounds
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -204,16 +206,17 @@ func TestSchedulerMeasuresTurnover(t *testing.T) {
 			n.follow()
 		})
 		s.close()
-		last := s.looks[len(s.looks)-1]
-		// Two readings three minutes apart may have four writes between them.
+		// Two readings three minutes apart may have four writes between them. Around a round they are closer, and so can
+		// overstate the rate by more, which is why the last look alone will not do.
+		last := slices.MaxFunc(s.looks[len(s.looks)-5:], func(a, b Outlook) int { return cmp.Compare(a.Period, b.Period) })
 		if last.Period < 18*time.Minute || last.Period > 26*time.Minute {
 			t.Errorf("the period is %v", last.Period)
 		}
 		if got := s.published(); got < 10 || got > 16 {
 			t.Errorf("%d exports in 5 h", got)
 		}
-		if left := time.Until(last.ImpossibleAt); !last.Ends || left < 60*time.Minute || left > 100*time.Minute {
-			t.Errorf("a restore is impossible in %v", left)
+		if good := last.ImpossibleAt.Sub(last.Newest.Manifest.Created); !last.Ends || good < 70*time.Minute || good > 105*time.Minute {
+			t.Errorf("an export can be restored for %v", good)
 		}
 	})
 }

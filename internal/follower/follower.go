@@ -56,7 +56,6 @@ type Follower struct {
 	lag       lag
 	watch     *openWatch
 	turns     *turns.Queue      // nil once a watch has opened: a fold that is being read must not wait after a lost watch
-	turn      *turns.Turn       // of the first watch, until the fold has caught up
 	lostAt    time.Time         // when the last watch ended; zero while one is open
 	watermark kv.Watermark      // the last one of that watch
 	batches   map[uint64]*Batch // queued, by ID
@@ -73,7 +72,7 @@ type event struct {
 
 	report   *repair.Report  // of a repair or an audit that has ended
 	refusal  error           // without an input: see awaitRemedy
-	queuedAt uint64          // without an input: the log's head, when the fold begins to wait for its turn
+	queuedAt uint64          // without an input or a refusal: the log's head, when the fold begins to wait for its turn
 	identity *kv.LogIdentity // with Repaired
 	listed   uint64          // with Repaired: see repair.Outcome
 	audit    uint64          // with Injected: the audit's ID, or 0 for a repair
@@ -220,7 +219,7 @@ func endsWithin(done <-chan struct{}, d time.Duration) bool {
 func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 	switch in := ev.in.(type) {
 	case nil:
-		if ev.queuedAt == 0 {
+		if ev.refusal != nil {
 			f.refused(ev)
 		} else { // a watch did open, so earlier failures are over
 			f.clearRefusal()
@@ -229,7 +228,7 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 		return nil, false
 	case machine.Opened:
 		f.clearRefusal()
-		f.watch, f.turn, f.turns = ev.watch, ev.watch.turn, nil
+		f.watch, f.turns = ev.watch, nil
 		f.endAudit()
 		f.draft.WatchErr, f.lostAt = nil, time.Time{}
 		f.log.opened(ev.watch.w.Info())
@@ -320,8 +319,9 @@ func (f *Follower) do(e machine.Effect) {
 }
 
 func (f *Follower) caughtUp(e machine.CaughtUp) {
-	f.turn.End()
-	f.turn = nil
+	if f.watch != nil { // closing a watch ends its turn too
+		f.watch.turn.End()
+	}
 	f.removePermit()
 	if e.First {
 		f.cfg.Logger.Info("fold: hydrated", "cursor", e.Cursor.String())

@@ -31,7 +31,7 @@ func (f *Follower) openInTurn(q *turns.Queue, req kv.OpenRequest, adopted bool) 
 	}
 	CloseWatch(f.ctx, w)
 	f.cfg.Logger.Info("fold: waiting for other folds to catch up first", "backlog", opened.Backlog)
-	f.post(event{queuedAt: max(opened.Head, 1)})
+	f.post(event{queuedAt: opened.Head})
 	if err = turn.Wait(f.ctx); err == nil {
 		w, err = f.openUnlessPermitted(req, adopted)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -109,6 +110,27 @@ func TestBlockedHooksLoseTheirTurns(t *testing.T) {
 		}
 		if err := startInTurn(t, q, l, opened()).WaitHydrated(t.Context()); err != nil || time.Since(began) > 2*time.Second {
 			t.Errorf("after %v: %v", time.Since(began), err)
+		}
+	})
+}
+
+// Each fold receives 16 MiB, in batches of 1 MiB whose hooks take a quarter of a second.
+func TestReceivingKeepsATurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q, l, hooks := new(turns.Queue), kvtest.NewLog(kvtest.Options{}), make(chan struct{})
+		for i := range turns.MinBacklog {
+			l.Set(fmt.Sprint("k.", i), strings.Repeat("v", 32<<10))
+		}
+		first := startInTurn(t, q, l, hooks)
+		startInTurn(t, q, l, hooks)
+		waiting := startInTurn(t, q, l, opened())
+		for range 12 {
+			hooks <- struct{}{}
+			hooks <- struct{}{}
+			time.Sleep(time.Second / 4) // virtual
+		}
+		if first.Status().Hydrated || waiting.Status().Hydrated {
+			t.Errorf("after 3 s, the first fold is at %v and the waiting one at %v", first.Status().Cursor, waiting.Status().Cursor)
 		}
 	})
 }

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// MinBacklog is the number of updates from which a fold needs a turn.
+	// MinBacklog is the smallest backlog, in updates, that Join queues.
 	MinBacklog = 512
 	// minTurns leaves a turn for the others while one fold is stuck.
 	minTurns = 2
@@ -63,7 +63,7 @@ func Of(store any) *Queue {
 	return nil
 }
 
-// Turn is a place in a Queue, and then the right to catch up. Received and End work on a nil Turn.
+// A Turn tracks one fold from Join to End. The fold may catch up once Wait returns. Received and End do nothing on a nil Turn.
 type Turn struct {
 	q     *Queue
 	lane  *lane

@@ -152,7 +152,7 @@ func (c *Codec) mergePlain(b []byte, p unsafe.Pointer) []byte {
 	var shared []byte // a copy of several neighboring strings and bytes
 	var sharedAt int  // where it begins, counted from the end of b
 	for len(b) > 0 {
-		tag, n := consumeVarint(b)
+		tag, n := uvarint(b, 0)
 		if n < 0 || tag >= uint64(len(c.byTag)) {
 			break
 		}
@@ -166,7 +166,7 @@ func (c *Codec) mergePlain(b []byte, p unsafe.Pointer) []byte {
 			*(*uint64)(at), b = binary.LittleEndian.Uint64(rest), rest[8:]
 			continue
 		}
-		v, n := consumeVarint(rest)
+		v, n := uvarint(rest, 0)
 		if n < 0 {
 			break
 		}
@@ -182,7 +182,7 @@ func (c *Codec) mergePlain(b []byte, p unsafe.Pointer) []byte {
 		case plainSint64:
 			*(*int64)(at) = protowire.DecodeZigZag(v)
 		case plainString, plainBytes:
-			if v > uint64(len(rest)) || f.kind == plainString && !utf8.Valid(rest[:v]) {
+			if v > uint64(len(rest)) || f.kind == plainString && !validUTF8(rest[:v]) {
 				return b
 			}
 			var text []byte
@@ -205,35 +205,27 @@ func (c *Codec) mergePlain(b []byte, p unsafe.Pointer) []byte {
 	return b
 }
 
-// maxShared is the most that the fields of a message share in one allocation, and so the most that keeping one of them keeps.
+// maxShared limits an allocation that several fields share. A caller who keeps one of them keeps all of it alive.
 const maxShared = 256
 
 // sharedSize extends the string of size bytes that b begins with to the end of the last one that can share its allocation.
 func (c *Codec) sharedSize(b []byte, size int) int {
 	b = b[:min(len(b), max(size, maxShared))]
 	for at := size; at < len(b); {
-		tag, n := consumeVarint(b[at:])
-		if n < 0 || tag >= uint64(len(c.byTag)) || c.byTag[tag].kind == 0 {
+		tag, value := uvarint(b, at)
+		if value < 0 || tag >= uint64(len(c.byTag)) || c.byTag[tag].kind == 0 {
 			break
 		}
 		typ := protowire.Type(tag & 7)
-		m := protowire.ConsumeFieldValue(0, typ, b[at+n:])
-		if m < 0 {
+		n := protowire.ConsumeFieldValue(0, typ, b[value:])
+		if n < 0 {
 			break
 		}
-		if at += n + m; typ == protowire.BytesType {
+		if at = value + n; typ == protowire.BytesType {
 			size = at
 		}
 	}
 	return size
-}
-
-// consumeVarint is protowire.ConsumeVarint, with the usual case inlined.
-func consumeVarint(b []byte) (v uint64, n int) {
-	if len(b) > 0 && b[0] < 0x80 {
-		return uint64(b[0]), 1
-	}
-	return protowire.ConsumeVarint(b)
 }
 
 // Append appends m as proto.MarshalOptions{Deterministic: true} does.

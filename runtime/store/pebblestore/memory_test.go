@@ -35,6 +35,18 @@ func TestReducedMemTableIsBypassed(t *testing.T) {
 	}
 }
 
+func TestFewStoresIngestOnlyBulkBatches(t *testing.T) {
+	m := &Memory{Bytes: 48 << 20}
+	openWithin(t, m)
+	s := openWithin(t, m)
+	if err := s.Apply(t.Context(), wideRows(200), kv.CursorAt(1)); err != nil {
+		t.Fatal(err)
+	}
+	if n := s.db.Metrics().Ingest.Count; n != 0 || !s.share.reduced {
+		t.Errorf("%d ingests; the memtable is reduced: %t", n, s.share.reduced)
+	}
+}
+
 func TestSettleReleasesBulkBuffers(t *testing.T) {
 	s := openWithin(t, &Memory{Bytes: 16 << 20})
 	putNumbered(t, s, 10, 99)

@@ -6,21 +6,18 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// noteMemTables makes the listener signal s.resized when Pebble allocates or frees a memtable.
-func (s *Store) noteMemTables(l *pebble.EventListener) {
-	l.WALCreated, l.FlushEnd = andSignal(l.WALCreated, s.resized), andSignal(l.FlushEnd, s.resized)
-}
-
-func andSignal[T any](f func(T), c chan<- struct{}) func(T) {
-	return func(info T) {
-		if f != nil {
-			f(info)
-		}
+// withMemTableEvents returns a listener that calls l, and signals s.resized when Pebble allocates or frees a memtable.
+func (s *Store) withMemTableEvents(l *pebble.EventListener) *pebble.EventListener {
+	signal := func() {
 		select {
-		case c <- struct{}{}:
+		case s.resized <- struct{}{}:
 		default:
 		}
 	}
+	return new(pebble.TeeEventListener(*l, pebble.EventListener{
+		WALCreated: func(pebble.WALCreateInfo) { signal() },
+		FlushEnd:   func(pebble.FlushInfo) { signal() },
+	}))
 }
 
 // measureLoop keeps the store's Memory informed of what its memtables take. It has a goroutine of its own because Pebble's

@@ -155,7 +155,7 @@ func (s *Store) open() (err error) {
 		}
 		p.Cache, p.MemTableSize, s.rows = s.share.blocks, uint64(s.share.memTable), s.opts.Memory.rows.NewView()
 		s.turnSource = turns.NewSource(s.opts.Memory.queue)
-		s.noteMemTables(events)
+		p.EventListener = s.withMemTableEvents(events)
 	} else if p.Cache = s.opts.Cache; p.Cache == nil {
 		p.Cache = pebble.NewCache(s.opts.CacheBytes)
 		defer p.Cache.Unref() // the database has its own reference

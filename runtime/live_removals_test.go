@@ -54,8 +54,10 @@ func TestPurgeOfAnEvictingBucketIsReported(t *testing.T) {
 	if err := l.stream(t).Purge(bounded(t)); err != nil {
 		t.Fatal(err)
 	}
-	owes(t, tb, "markers")
-	l.until(t, "the fold is unproven", func(kv.LogInfo) bool { return tb.f.Status().Unproven })
+	l.until(t, "the fold is unproven", func(kv.LogInfo) bool {
+		st := tb.f.Status() // "listing" is added if the check that follows the hydrate comes after the purge
+		return st.Unproven && (st.Owed == "markers" || st.Owed == "markers+listing")
+	})
 }
 
 // A fence record never ages out, so the log's first revision stays below the cursor while later messages age out.

@@ -82,6 +82,7 @@ func (w *world) plain() bool { return len(w.faults) == 0 && w.atLog == nil }
 // mayEnd reports whether a run may end with err and be followed by another.
 func (w *world) mayEnd(err error) bool {
 	var failStop *fold.FailStopError
+	var late *fold.ShutdownError
 	switch {
 	case err == nil:
 		return w.has(shutdown) || w.story.quits
@@ -90,6 +91,9 @@ func (w *world) mayEnd(err error) bool {
 	case errors.As(err, &failStop):
 		w.tally.failStops++
 		return w.has(stuck)
+	case errors.As(err, &late):
+		// A routine audit comes at a random time, so its commits can begin to fail just before an idle fold is closed.
+		return w.has(stuck) && late.Pending == 0
 	}
 	return errors.Is(err, errDisk) && len(w.faults) > 0 // while it started
 }

@@ -3,6 +3,7 @@ package repair
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/typedfold/fold/runtime/kv"
@@ -193,5 +194,18 @@ func TestNoCursorOnAnotherLog(t *testing.T) {
 	out, err := g.repair(t, q)
 	if err != nil || out.Known.CreatedUnixNano == 5 || !out.Relist {
 		t.Errorf("adopt: %+v, %v", out, err)
+	}
+}
+
+func TestFailedFirstStartIsNotCalledARepair(t *testing.T) {
+	for cause, want := range map[protocol.Cause]string{
+		protocol.CauseNoCursor: "start without a cursor: read the log's settings: ",
+		protocol.CauseExpired:  "repair (cursor expired): read the log's settings: ",
+	} {
+		g := newRig(t, "logstore", kvtest.Options{})
+		g.sim.Inject(kvtest.Fault{At: kvtest.PointInfo, Fail: true})
+		if _, err := g.repair(t, g.request(cause)); !errors.Is(err, kvtest.ErrInjected) || !strings.HasPrefix(err.Error(), want) {
+			t.Errorf("got %v, want the prefix %q", err, want)
+		}
 	}
 }

@@ -209,10 +209,13 @@ func (p *Repairer) Repair(ctx context.Context, q Request, r *Report) (Outcome, e
 	out, err := p.repair(ctx, q, r)
 	p.at.leave()
 	r.end(out, err, time.Now())
-	if err != nil && !errors.As(err, new(*RefusedError)) { // a refusal names its cause
-		err = fmt.Errorf("repair (%v): %w", q.Cause, err)
+	switch {
+	case err == nil || errors.As(err, new(*RefusedError)): // a refusal names its cause
+		return out, err
+	case q.Cause == protocol.CauseNoCursor && r.Plan == "": // usually a first start, which needs no repair
+		return out, fmt.Errorf("start without a cursor: %w", err)
 	}
-	return out, err
+	return out, fmt.Errorf("repair (%v): %w", q.Cause, err)
 }
 
 func (p *Repairer) repair(ctx context.Context, q Request, r *Report) (Outcome, error) {

@@ -107,6 +107,20 @@ func TestMassDelete(t *testing.T) {
 	n.serves("newer", "d0", "a")
 }
 
+func TestPurgedBucket(t *testing.T) {
+	n := started(t)
+	n.runbook("Back up a fold", 0)
+	stream, err := n.js.Stream(n.ctx(), "KV_edge")
+	n.check(err)
+	n.check(stream.Purge(n.ctx()))
+	n.put("newer", "a")
+	n.contains(n.runbook("The bucket was purged", 0), "Wrote 1 of the 2 rows")
+	for _, n := range []*node{n, n.newNode()} {
+		n.serves("newer", "a")
+		n.serves("one", "b")
+	}
+}
+
 func TestPoisonedValue(t *testing.T) {
 	n := started(t)
 	const secret = "hunter2"

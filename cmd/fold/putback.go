@@ -45,6 +45,8 @@ type putBackResult struct {
 	Present  uint64      `json:"present"`
 	Skipped  uint64      `json:"skipped"`
 	Selected uint64      `json:"selected"`
+	// Unmarked counts the keys that --deleted-since skipped because they have no delete marker.
+	Unmarked uint64 `json:"unmarked,omitempty"`
 	// Deleted counts the selected keys that have a delete marker.
 	Deleted  uint64      `json:"deleted"`
 	Written  uint64      `json:"written"`
@@ -141,6 +143,8 @@ func (p *program) putBack(ctx context.Context, f *putBackFlags, path string, x *
 			r.Skipped++
 			if kv.WritableKey(row.Key) != nil {
 				r.InvalidKeys.add(row.Key)
+			} else if _, known := listed[row.Key]; !known && !f.since.IsZero() {
+				r.Unmarked++
 			}
 		default:
 			r.Examples.add(row.Key)
@@ -235,6 +239,7 @@ func (r *putBackResult) text(verb string, n uint64) string {
 	cli.Line(t, "deleted", unlessZero(r.Deleted, "of them have a delete marker in the bucket"))
 	cli.Line(t, "present", unlessZero(r.Present, "have a value in the bucket"))
 	cli.Line(t, "skipped", unlessZero(r.Skipped, "are excluded by the flags, or have no accepted value or an invalid key"))
+	cli.Line(t, "hint", unlessZero(r.Unmarked, "of them have no delete marker; after a purge, leave out --deleted-since"))
 	cli.Line(t, "invalid", r.InvalidKeys.String())
 	cli.Line(t, "changed", unlessZero(r.Changed, "were written by someone else meanwhile"))
 	_ = t.Flush() // to a buffer

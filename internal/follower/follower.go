@@ -120,6 +120,7 @@ func (f *Follower) Run() (kv.Cursor, error) {
 	defer close(f.done)
 	err := f.run()
 	f.draft.Phase, f.draft.Err, f.draft.Resumable = machine.PhaseStopped, err, false
+	f.draft.noteLogChange(err)
 	f.published.set(f.draft)
 	if fn := f.cfg.Events.Stopped; fn != nil {
 		f.cfg.Watchdog.Callback.Start(CallCallback)
@@ -230,7 +231,7 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 		f.clearRefusal()
 		f.watch, f.turns = ev.watch, nil
 		f.endAudit()
-		f.draft.WatchErr, f.lostAt = nil, time.Time{}
+		f.draft.WatchErr, f.draft.logChanged, f.lostAt = nil, false, time.Time{}
 		f.log.opened(ev.watch.w.Info())
 		if ev.watch.after.IsNone() {
 			f.draft.Head = 0 // the log may have been replaced
@@ -282,6 +283,7 @@ func (f *Follower) lost(what string, err error) {
 		return // the follower closed the watch itself
 	}
 	f.draft.WatchErr = err
+	f.draft.noteLogChange(err)
 	if fn := f.cfg.Events.WatchLost; fn != nil {
 		fn(err)
 	}

@@ -50,6 +50,9 @@ func (d *purgeDetector) check() error {
 	if err != nil || info.Created.UnixNano() != f.log.getIdentity().CreatedUnixNano {
 		return err
 	}
+	if protocol.HasEvicted(info.Retention.Protocol()) { // once the limit is removed, the evicted rows would look purged
+		f.post(event{in: machine.RetentionRead{Evicted: true}})
+	}
 	d.noteAgeLimit(f.log.getIdentity().AgeLimit)
 	d.noteAgeLimit(info.Retention.AgeLimit.Nanoseconds())
 	if err := f.waitCaughtUp(info.Last); err != nil {

@@ -68,6 +68,7 @@ func (f *Follower) refused(ev event) {
 		f.cfg.Logger.Error("fold: stopped", "cursor", f.draft.Cursor.String(), "err", ev.refusal, "hint", hint)
 	}
 	f.draft.Err = ev.refusal
+	f.draft.noteLogChange(ev.refusal)
 }
 
 func (f *Follower) clearRefusal() { f.draft.Err, f.repairs.refusals = nil, 0 }

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// retentionPoll is how often the log's retention settings are read. A limit that is set and removed again between two
-	// reads goes unnoticed.
+	// retentionPoll is how often the log's retention settings are read; the check for purges reads them too. A limit that is
+	// set and removed again between two reads goes unnoticed.
 	retentionPoll = 60 * time.Second
 	// auditShare limits the time spent auditing: the pause after an audit is at least this many times its duration.
 	auditShare = 50
@@ -102,6 +102,7 @@ func (f *Follower) readRetention(relisted bool) {
 func (f *Follower) startRepair(e machine.Repair) {
 	f.endAudit()
 	f.repairs.startedAt = e.Committed
+	f.draft.noteLogChange(e.Err)
 	q := repair.Request{Cursor: e.Committed, Known: f.log.getIdentity(), Owed: e.PendingAudit, Err: e.Err, Fits: f.cfg.Fits}
 	switch e.End {
 	case machine.EndNoCursor:

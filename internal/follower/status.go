@@ -43,6 +43,15 @@ type Status struct {
 	flushed uint64 // ID of the last committed batch
 	// denied is the latest watch error that was a denial. Each has its own address.
 	denied *error
+	// logChanged means that Cursor is a revision of a log that was replaced or rewound. It lasts until a watch opens.
+	logChanged bool
+}
+
+// noteLogChange sets logChanged if err reports a replaced or rewound log.
+func (s *Status) noteLogChange(err error) {
+	if errors.Is(err, kv.ErrLogReplaced) || errors.Is(err, kv.ErrLogRewound) {
+		s.logChanged = true
+	}
 }
 
 // published holds the status that other goroutines read. It is copied in and out, so publishing allocates nothing.
@@ -91,7 +100,8 @@ func (p *published) set(s Status) {
 	if s.Cursor != old.Cursor {
 		s.LastApply = time.Now()
 	}
-	if p.advanced != nil && (s.Cursor != old.Cursor || s.Hydrated != old.Hydrated || s.flushed != old.flushed || s.denied != old.denied) {
+	if p.advanced != nil && (s.Cursor != old.Cursor || s.Hydrated != old.Hydrated || s.flushed != old.flushed ||
+		s.denied != old.denied || s.logChanged != old.logChanged) {
 		close(p.advanced)
 		p.advanced = nil
 	}
@@ -114,7 +124,7 @@ func (p *published) check(reached func(*Status) bool) <-chan struct{} {
 // ErrStopped ends a wait for something that the follower did not reach before it stopped.
 var ErrStopped = errors.New("follower stopped")
 
-// wait blocks until reached is true, which may depend on Cursor, Hydrated and flushed only.
+// wait blocks until reached is true, which may depend on Cursor, Hydrated and the unexported fields only.
 func (f *Follower) wait(ctx context.Context, reached func(*Status) bool) error {
 	for {
 		advanced := f.published.check(reached)
@@ -144,9 +154,10 @@ func (f *Follower) WaitHydrated(ctx context.Context) error {
 	return err
 }
 
-// WaitApplied blocks until the committed cursor has reached rev. It fails with ErrStopped or the error of ctx.
+// WaitApplied blocks until the committed cursor has reached rev. The cursor of a log that is known to have changed reaches
+// nothing. It fails with ErrStopped or the error of ctx.
 func (f *Follower) WaitApplied(ctx context.Context, rev uint64) error {
-	return f.wait(ctx, func(s *Status) bool { return s.Cursor.Revision() >= rev })
+	return f.wait(ctx, func(s *Status) bool { return s.Cursor.Revision() >= rev && !s.logChanged })
 }
 
 // Drain flushes what was received and waits for the commit. It gives up when ctx or the loop ends, or at the watchdog's

@@ -39,7 +39,7 @@ func (b *Bucket) logInfo(info *jetstream.StreamInfo) kv.LogInfo {
 		ServerTime: info.TimeStamp,
 		Retention: kv.Retention{
 			EvictsCurrentValues: evictsCurrentValues(&info.Config),
-			EvictsInside:        info.Config.AllowMsgTTL,
+			EvictsInside:        evictsInside(&info.Config),
 			First:               info.State.FirstSeq,
 			AgeLimit:            ageLimit(&info.Config),
 			MaxAge:              info.Config.MaxAge,
@@ -56,7 +56,12 @@ func (b *Bucket) logInfo(info *jetstream.StreamInfo) kv.LogInfo {
 
 // evictsCurrentValues reports whether retention can remove a key's current value.
 func evictsCurrentValues(c *jetstream.StreamConfig) bool {
-	return c.MaxAge > 0 || c.AllowMsgTTL || evictsByLimit(c)
+	return c.MaxAge > 0 || evictsInside(c) || evictsByLimit(c)
+}
+
+// evictsInside reports whether a message can go before older ones do: by its TTL, or once no consumer needs it.
+func evictsInside(c *jetstream.StreamConfig) bool {
+	return c.AllowMsgTTL || c.Retention != jetstream.LimitsPolicy
 }
 
 func evictsByLimit(c *jetstream.StreamConfig) bool {
@@ -65,7 +70,7 @@ func evictsByLimit(c *jetstream.StreamConfig) bool {
 
 // limits returns the size limits if they are the only cause of eviction, and otherwise zeros.
 func limits(c *jetstream.StreamConfig) (bytes, messages uint64) {
-	if !evictsByLimit(c) || c.MaxAge > 0 || c.AllowMsgTTL {
+	if !evictsByLimit(c) || c.MaxAge > 0 || evictsInside(c) {
 		return 0, 0
 	}
 	return uint64(max(c.MaxBytes, 0)), uint64(max(c.MaxMsgs, 0))
@@ -73,7 +78,7 @@ func limits(c *jetstream.StreamConfig) (bytes, messages uint64) {
 
 // ageOnly reports whether only the max age can evict a current value.
 func ageOnly(c *jetstream.StreamConfig) bool {
-	return c.MaxAge > 0 && !c.AllowMsgTTL && !evictsByLimit(c)
+	return c.MaxAge > 0 && !evictsInside(c) && !evictsByLimit(c)
 }
 
 // ageLimit returns the max age if ageOnly holds, and otherwise 0.

@@ -1,0 +1,88 @@
+package fold_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+// The sleeps in this file are in synctest bubbles.
+
+// The old log's cursor is above the revisions of the new log's first writes.
+func TestWaitAppliedAfterTheLogChanged(t *testing.T) {
+	changes := map[string]func(*kvtest.Log){"replaced": (*kvtest.Log).Recreate, "rewound": func(l *kvtest.Log) { l.Rewind(1) }}
+	for name, c := range map[string]struct {
+		o    fold.Options
+		want error
+	}{
+		"stops":           {fold.Options{}, fold.ErrStopped},
+		"repair is off":   {fold.Options{Repair: fold.RepairOptions{Mode: fold.RepairOff}}, fold.ErrStopped},
+		"awaits a permit": {fold.Options{KeepRetrying: true}, context.DeadlineExceeded},
+		"adopts":          {fold.Options{Repair: fold.RepairOptions{AdoptNewLog: true}}, nil},
+	} {
+		for how, change := range changes {
+			t.Run(how+"/"+name, func(t *testing.T) {
+				dir := t.TempDir()
+				synctest.Test(t, func(t *testing.T) {
+					log := kvtest.NewLog(kvtest.Options{Bucket: "test"})
+					setRoutes(t, log, "old", "a", "b", "c", "d")
+					tb := start(t, log, openStore(t, backends[0], dir), startOptions{fold: c.o})
+					tb.caughtUp(t, log)
+					log.Inject(kvtest.Fault{At: kvtest.PointList, Delay: 20 * time.Second})
+					change(log)
+					log.LoseWatches()
+					setRoutes(t, log, "new", "d")
+					time.Sleep(5 * time.Second)
+
+					ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+					defer cancel()
+					if err := tb.f.WaitApplied(ctx, fold.Seq(log.Bounds().Last)); !errors.Is(err, c.want) {
+						t.Errorf("got %v, want %v", err, c.want)
+					}
+					if c.want == nil {
+						wantRoute(t, tb, "t", "d", "new")
+					}
+					_ = tb.f.Close() // returns the reason if the fold has stopped
+				})
+			})
+		}
+	}
+}
+
+// A limit that is in place for less than a minute evicts rows that nobody deleted.
+func TestBriefLimitRemovesNoRows(t *testing.T) {
+	inLives(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
+		setRoutes(t, log, "1", "a", "b", "c", "d")
+		live(fold.RepairOptions{}, func(tb *tables) {
+			tb.caughtUp(t, log)
+			log.SetLimits(kvtest.Limits{MaxMessages: 1})
+			time.Sleep(15 * time.Second)
+			log.SetLimits(kvtest.Limits{})
+			time.Sleep(time.Hour)
+			wantOwed(t, tb, "", 4)
+		})
+	})
+}
+
+// With interest retention, the server removes every message that no consumer is waiting for.
+func TestInterestRetentionRemovesNoRows(t *testing.T) {
+	l := newLive(t, backends[0], natskv.BucketConfig{})
+	l.put(t, "a", "n1")
+	was, _ := l.visit(t, "node", startOptions{})
+	l.edit(t, func(c *jetstream.StreamConfig) { c.Retention = jetstream.InterestPolicy })
+	l.put(t, "b", "n1")
+	last := l.put(t, "a", "n2")
+	if err := l.stream(t).Purge(bounded(t), jetstream.WithPurgeSequence(last)); err != nil { // a closed watch's consumer may linger
+		t.Fatal(err)
+	}
+	wantRefused(t, l.node(t, "node", startOptions{}), "no restore source", kv.ErrCursorExpired, was)
+}

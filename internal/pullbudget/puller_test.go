@@ -3,8 +3,10 @@ package pullbudget
 import (
 	"context"
 	"runtime"
+	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 	"weak"
 
@@ -140,6 +142,31 @@ func TestLostRequestsGiveUpTheirTurn(t *testing.T) {
 	for range 2 { // the lost request and its replacement
 		_, err := requests.NextMsgWithContext(r.ctx)
 		r.must(err)
+	}
+}
+
+// The test is the server: it answers every open request in full, round by round. In a bubble, no request becomes overdue.
+func TestReadersWithABacklogGetEqualShares(t *testing.T) {
+	for _, size := range []int{64 << 10, 3 << 20, bulkBytes} { // all eight requests fit at once, some, or one
+		synctest.Test(t, func(t *testing.T) {
+			b, m := new(budget), &nats.Msg{Data: make([]byte, size)}
+			readers, got := make([]*Puller, 8), make([]int, 8)
+			for i := range readers {
+				readers[i] = &Puller{b: b, maxBatch: 1000, backlog: true, nextSize: size}
+				_ = readers[i].Pull(1000, 8<<20) // without a connection the publish fails, but the request is open
+			}
+			for range 200 {
+				for i, p := range slices.Backward(readers) {
+					for open := p.open; open != nil && p.open == open; got[i]++ {
+						p.Delivered(m, 1)
+					}
+					_ = p.Pull(1000, 8<<20)
+				}
+			}
+			if least, most := slices.Min(got), slices.Max(got); least == 0 || least < most*9/10 {
+				t.Errorf("messages of %d bytes: the readers got %v", size, got)
+			}
+		})
 	}
 }
 

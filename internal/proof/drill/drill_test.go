@@ -115,9 +115,9 @@ func TestPurgedBucket(t *testing.T) {
 	n.check(stream.Purge(n.ctx()))
 	n.put("newer", "a")
 	n.contains(n.sh(`fold put-back "$BACKUP/fold" --deleted-since 1h --yes`), "Wrote 0 of", "1 of them have no delete marker")
-	n.contains(n.runbook("The bucket was purged", 1), "Wrote 1 of the 2 rows")
+	n.contains(n.runbook("The bucket was purged", 0), "Wrote 1 of the 2 rows")
 	n.serves("one", "b")
-	n.contains(n.runbook("The bucket was purged", 0), "of the 2 rows") // how many it writes depends on when an audit ran
+	n.contains(n.runbook("The bucket was purged", 1), "Wrote 0 of the 2 rows")
 	for _, n := range []*node{n, n.newNode()} {
 		n.serves("newer", "a")
 		n.serves("one", "b")

@@ -80,8 +80,8 @@ func (f *Fold) WaitHydrated(ctx context.Context) error {
 // WaitApplied blocks until reads reflect every update up to rev, such as the revision that a write returned. It returns
 // an error matching [ErrStopped] if the fold stops first.
 //
-// Revisions start again in a re-created or rewound bucket. Once the fold has noticed that, no revision counts as applied until
-// it has adopted the bucket. Before that, a new write may be mistaken for the earlier one with the same revision.
+// Revisions start again in a re-created or rewound bucket, so a new write may be mistaken for the earlier one with the same
+// revision. That can't happen while the fold is stopped by the change, or once it has adopted the bucket.
 func (f *Fold) WaitApplied(ctx context.Context, rev Revision) error {
 	if err := f.follower.WaitApplied(ctx, rev.Seq()); err != nil {
 		return fmt.Errorf("wait for revision %d: %w", rev.Seq(), f.waitError(err))

@@ -64,12 +64,34 @@ func TestBriefLimitRemovesNoRows(t *testing.T) {
 		setRoutes(t, log, "1", "a", "b", "c", "d")
 		live(fold.RepairOptions{}, func(tb *tables) {
 			tb.caughtUp(t, log)
+			synctest.Wait() // for the reading of the settings that follows a hydrate
 			log.SetLimits(kvtest.Limits{MaxMessages: 1})
 			time.Sleep(15 * time.Second)
 			log.SetLimits(kvtest.Limits{})
 			time.Sleep(time.Hour)
 			wantOwed(t, tb, "", 4)
 		})
+	})
+}
+
+// A brief limit evicts an update while the watch is down.
+func TestBriefLimitExpiresTheCursor(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		log := kvtest.NewLog(kvtest.Options{Bucket: "test"})
+		setRoutes(t, log, "old", "a", "b")
+		tb := start(t, log, openStore(t, backends[0], dir), startOptions{})
+		tb.caughtUp(t, log)
+		was := digestOf(t, tb)
+		time.Sleep(5 * time.Second)
+		log.Inject(kvtest.Fault{At: kvtest.PointOpen, Delay: 8 * time.Second, Fail: true})
+		log.LoseWatches()
+		setRoutes(t, log, "new", "a", "c", "d")
+		log.SetLimits(kvtest.Limits{MaxMessages: 1})
+		time.Sleep(7 * time.Second) // past the first check for purges
+		log.SetLimits(kvtest.Limits{})
+		wantRefused(t, tb, "no restore source", kv.ErrCursorExpired, was)
+		_ = tb.f.Close() // returns the same refusal
 	})
 }
 

@@ -50,11 +50,14 @@ func (d *purgeDetector) check() error {
 	if err != nil || info.Created.UnixNano() != f.log.getIdentity().CreatedUnixNano {
 		return err
 	}
-	if protocol.HasEvicted(info.Retention.Protocol()) { // once the limit is removed, the evicted rows would look purged
-		f.post(event{in: machine.RetentionRead{Evicted: true}})
-	}
 	d.noteAgeLimit(f.log.getIdentity().AgeLimit)
 	d.noteAgeLimit(info.Retention.AgeLimit.Nanoseconds())
+	// Once a limit is removed, the rows that it evicted would look purged. A running repair reads the settings itself, and
+	// would have to start again.
+	f.log.read(info)
+	if protocol.HasEvicted(info.Retention.Protocol()) && f.Status().Phase != machine.PhaseRepairing {
+		f.post(event{in: machine.RetentionRead{Evicted: true}})
+	}
 	if err := f.waitCaughtUp(info.Last); err != nil {
 		return err
 	}

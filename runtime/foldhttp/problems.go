@@ -53,7 +53,7 @@ func problemsOf(f *FoldReport, now time.Time) (p problems) {
 	if f.Unproven {
 		p.add("FoldAuditPending", "only a restore from an artifact clears it", "an audit is pending: %s", f.Owed)
 	} else if f.Owed != "" {
-		p.add("FoldAuditPending", "the audit removes rows that the bucket lacks; if it was purged by mistake, export this fold now", "an audit is pending: %s", f.Owed)
+		p.add("FoldAuditPending", "if the bucket was purged by mistake, export this fold now: an audit may remove the purged rows", "an audit is pending: %s", f.Owed)
 	}
 	return p
 }

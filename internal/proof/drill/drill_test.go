@@ -110,18 +110,21 @@ func TestMassDelete(t *testing.T) {
 func TestPurgedBucket(t *testing.T) {
 	n := started(t)
 	n.runbook("Back up a fold", 0)
+	n.put("newer", "a")
+	n.serves("newer", "a")
+	n.sh("systemctl stop router")
 	stream, err := n.js.Stream(n.ctx(), "KV_edge")
 	n.check(err)
+
 	n.check(stream.Purge(n.ctx()))
-	n.put("newer", "a")
-	n.contains(n.sh(`fold put-back "$BACKUP/fold" --deleted-since 1h --yes`), "Wrote 0 of", "1 of them have no delete marker")
-	n.contains(n.runbook("The bucket was purged", 0), "Wrote 1 of the 2 rows")
-	n.serves("one", "b")
-	n.contains(n.runbook("The bucket was purged", 1), "Wrote 0 of the 2 rows")
-	for _, n := range []*node{n, n.newNode()} {
-		n.serves("newer", "a")
-		n.serves("one", "b")
-	}
+	n.contains(n.runbook("The bucket was purged", 0), "Wrote 2 of the 2 rows")
+	other := n.newNode()
+	other.serves("newer", "a")
+
+	n.check(stream.Purge(n.ctx()))
+	n.contains(n.sh(`fold put-back "$BACKUP/fold" --deleted-since 1h --yes`), "Wrote 0 of", "2 of them have no delete marker")
+	n.contains(n.runbook("The bucket was purged", 1), "Wrote 2 of the 2 rows")
+	other.serves("one", "a", "b")
 }
 
 func TestPoisonedValue(t *testing.T) {

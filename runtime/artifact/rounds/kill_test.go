@@ -208,7 +208,7 @@ func (k *killing) killIn(p *process, step string) *process {
 		empty := false
 		if step == stepImport {
 			k.loseDisk()
-		} else if empty = k.rng.IntN(4) == 0; empty {
+		} else if empty = k.rng.IntN(4) == 0 && k.anchors > 0; empty { // before the first eviction, an empty fold needs no restore
 			k.loseDisk()
 		} else {
 			k.overtake()

@@ -45,7 +45,8 @@ func TestServersWriteThroughAnElection(t *testing.T) {
 		if v.AtLeast(12) {
 			wg.Go(func() { _, batch = r.bucket.WriteBatch(t.Context(), puts("a", "b")) })
 		}
-		wantErr(t, followers[1].Restart(v), nil)
+		// Both come back: on 2.10.27, the two followers alone can fail to elect a leader of the bucket.
+		wantErr(t, errors.Join(followers[1].Restart(v), leader.Restart(v)), nil)
 		wg.Wait()
 		wantErr(t, errors.Join(put, batch), nil)
 	})

@@ -154,8 +154,8 @@ func (f *Follower) WaitHydrated(ctx context.Context) error {
 	return err
 }
 
-// WaitApplied blocks until the committed cursor has reached rev. The cursor of a log that is known to have changed reaches
-// nothing. It fails with ErrStopped or the error of ctx.
+// WaitApplied blocks until the committed cursor has reached rev. After a log change is noticed, it also waits for the next
+// watch to open. It fails with ErrStopped or the error of ctx.
 func (f *Follower) WaitApplied(ctx context.Context, rev uint64) error {
 	return f.wait(ctx, func(s *Status) bool { return s.Cursor.Revision() >= rev && !s.logChanged })
 }

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// MinBacklog is the smallest backlog, in updates, that Join queues.
+	// Join queues a fold only if it is at least MinBacklog updates behind.
 	MinBacklog = 512
 	// minTurns leaves a turn for the others while one fold is stuck.
 	minTurns = 2

@@ -10,9 +10,10 @@ import (
 
 // Retention describes what a log can evict under the stream's current configuration.
 type Retention struct {
-	// EvictsCurrentValues is true with max_age, per-message TTLs, interest retention, or a limit with the discard policy "old".
+	// EvictsCurrentValues reports whether the log has max_age, per-message TTLs, interest retention, or a limit with
+	// the discard policy "old".
 	EvictsCurrentValues bool
-	// EvictsInside is true if per-message TTLs or interest retention can evict values without advancing First.
+	// EvictsInside reports whether per-message TTLs or interest retention can evict values without advancing First.
 	EvictsInside bool
 	// First is the first retained revision; 0 for a log that never held a message.
 	First uint64

@@ -108,3 +108,18 @@ func TestInterestRetentionRemovesNoRows(t *testing.T) {
 	}
 	wantRefused(t, l.node(t, "node", startOptions{}), "no restore source", kv.ErrCursorExpired, was)
 }
+
+// Revision 1 is overwritten before the first watch delivers it, which looks like an eviction.
+func TestExpiryBeforeTheFirstUpdateStartsOver(t *testing.T) {
+	inLives(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
+		log.Inject(kvtest.Fault{At: kvtest.PointNext, Delay: time.Second})
+		live(fold.RepairOptions{}, func(tb *tables) {
+			synctest.Wait() // until the watch is open
+			setRoutes(t, log, "old", "a")
+			setRoutes(t, log, "new", "a")
+			tb.caughtUp(t, log)
+			wantRoute(t, tb, "t", "a", "new")
+			wantOwed(t, tb, "listing", 1)
+		})
+	})
+}

@@ -133,7 +133,7 @@ func newKilling(t *testing.T, backend, place string, rng *rand.Rand) *killing {
 	must(t, err)
 	k.exporter = f.start("exporter", fold.Options{})
 	k.exporter.round.TTL = roundTTL
-	// If revision 1 were overwritten before the exporter read it, that would look like an eviction and stop the exporter.
+	// If every key were overwritten before the exporter read it, that would look like an eviction and stop the exporter.
 	must(t, k.write("anchor0", true, ""))
 	must(t, k.writeSome(rng, 2*domains))
 	k.publishElsewhere()

@@ -13,6 +13,7 @@ const (
 	repairPhantom  = "a repair never deletes what nobody deleted"
 	repairListed   = "a log that was seen to evict is not listed anew where there are artifacts"
 	repairSame     = "between flushes the domain is what the store holds"
+	repairStarts   = "a fold that has committed nothing needs no artifact source"
 	repairEnds     = "store and domain come to the truth, or an audit is pending"
 )
 
@@ -31,10 +32,16 @@ func (w *repairWorld) properties() []modelcheck.Property[repairState] {
 		modelcheck.Always(repairDomain, func(s state) bool { return s.broken&brokenBackward == 0 }),
 		modelcheck.Always(repairPhantom, func(s state) bool { return s.broken&brokenPhantom == 0 }),
 		modelcheck.Always(repairListed, func(s state) bool { return s.broken&brokenListed == 0 }),
+		modelcheck.Always(repairStarts, func(s state) bool {
+			return w.source || !s.repairer.refused || !s.disk.cursor.IsNone() || s.disk.rows != rows{}
+		}),
 		modelcheck.Always(repairSame, func(s state) bool {
 			return !s.p.up() || s.p.queued > 0 || s.p.has(askedStore) || s.domain == s.disk.rows
 		}),
 		modelcheck.FairEventually(repairEnds, func(s state) bool {
+			if w.evicts && !w.source && s.p.stop == stoppedFinal {
+				return true // only an artifact could repair it
+			}
 			if !s.p.up() || s.disk.pendingAudit.Why != 0 {
 				return s.p.up()
 			}
@@ -114,12 +121,13 @@ func repairWorlds() []repairWorld {
 	evicting := repairWorld{name: "repair-evicting", keys: 1, revs: 3, crashes: 1, faults: 2, synced: 1, evicts: true, source: true}
 	evictingTwo := repairWorld{name: "repair-evicting-two-keys", keys: 2, revs: 3, crashes: 1, synced: 1, evicts: true, source: true}
 	evictingFresh := repairWorld{name: "repair-evicting-fresh", keys: 1, revs: 2, crashes: 1, faults: 1, evicts: true, source: true}
+	noSource := repairWorld{name: "repair-evicting-no-source", keys: 1, revs: 3, crashes: 1, evicts: true}
 	olds := repairWorld{name: "repair-old-artifacts", keys: 1, revs: 4, crashes: 1, synced: 2, evicts: true, source: true, olds: true}
 	turnedOff := evicting
 	turnedOff.name, turnedOff.turnsOff, turnedOff.faults = "repair-eviction-turned-off", true, 1
 	blind := evicting
 	blind.name, blind.blind, blind.faults = "repair-blind", true, 1
-	return []repairWorld{keeps, keepsTwo, vanishes, vanish, keepsFresh, evicting, evictingTwo, evictingFresh, olds, turnedOff, blind}
+	return []repairWorld{keeps, keepsTwo, vanishes, vanish, keepsFresh, evicting, evictingTwo, evictingFresh, noSource, olds, turnedOff, blind}
 }
 
 func repairModels() (all []modelcheck.Case) {

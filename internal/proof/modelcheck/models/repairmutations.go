@@ -147,6 +147,12 @@ func repairMachineMutations() []repairMutation {
 			forge: repairForge{requeuesBacklog: true}, ignore: []string{repairSame}},
 		{name: "a flush before a re-list is put behind it when it fails", world: keeps, property: repairWatching, hard: true, steps: 40,
 			forge: repairForge{requeuesBacklog: true}, ignore: []string{repairSame}},
+		{name: "an expiry before the first commit does not start the fold over", world: "repair-evicting-no-source", property: repairStarts, steps: 30,
+			forge: repairForge{onRepair: func(r *machine.Repair) {
+				if r.Err != nil {
+					r.End = machine.EndExpired
+				}
+			}}},
 		{name: "the memo is not committed", world: off, property: repairPhantom, steps: 40,
 			forge: repairForge{onCommit: func(f *machine.Flush) { f.Cursor.SeenEvicting = false }}},
 		{name: "a repair is not told the memo", world: off, property: repairPhantom, steps: 40,

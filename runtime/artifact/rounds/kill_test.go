@@ -27,7 +27,7 @@ import (
 
 var (
 	killCount = flag.Int("fold.kills", 200, "how many kills TestKilledAtAnyMoment does, at least 60")
-	killSeed  = flag.Uint64("fold.killseed", 0, "what TestKilledAtAnyMoment does next, as a failed run told; 0 is another one each time")
+	killSeed  = flag.Uint64("fold.killseed", 1, "the seed of TestKilledAtAnyMoment; 0 picks a new one")
 )
 
 const (

@@ -109,17 +109,49 @@ func TestInterestRetentionRemovesNoRows(t *testing.T) {
 	wantRefused(t, l.node(t, "node", startOptions{}), "no restore source", kv.ErrCursorExpired, was)
 }
 
-// Revision 1 is overwritten before the first watch delivers it, which looks like an eviction.
-func TestExpiryBeforeTheFirstUpdateStartsOver(t *testing.T) {
-	inLives(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
-		log.Inject(kvtest.Fault{At: kvtest.PointNext, Delay: time.Second})
-		live(fold.RepairOptions{}, func(tb *tables) {
-			synctest.Wait() // until the watch is open
-			setRoutes(t, log, "old", "a")
-			setRoutes(t, log, "new", "a")
-			tb.caughtUp(t, log)
-			wantRoute(t, tb, "t", "a", "new")
-			wantOwed(t, tb, "listing", 1)
-		})
+// A limit evicts rows while a repair lists the bucket, and is removed before the listing ends.
+func TestBriefLimitDuringARepairRemovesNoRows(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		log := kvtest.NewLog(kvtest.Options{Bucket: "test"})
+		setRoutes(t, log, "0", "a", "b", "c", "d")
+		tb := start(t, log, openStore(t, backends[0], dir), startOptions{})
+		tb.caughtUp(t, log)
+		was := digestOf(t, tb)
+		tb.close(t)
+		setRoutes(t, log, "1", "a", "b", "c", "d")
+		setRoutes(t, log, "2", "a", "b", "c", "d")
+		log.Inject(kvtest.Fault{At: kvtest.PointList, Delay: 45 * time.Second})
+		tb = start(t, log, openStore(t, backends[0], dir), startOptions{})
+		synctest.Wait() // until the listing has begun
+		log.SetLimits(kvtest.Limits{MaxMessages: 1})
+		time.Sleep(15 * time.Second)
+		log.SetLimits(kvtest.Limits{})
+		time.Sleep(time.Minute)
+		wantRefused(t, tb, "no restore source", kv.ErrCursorExpired, was)
+		_ = tb.f.Close() // returns the same refusal
 	})
+}
+
+// Revision 1 is overwritten before the first watch delivers it, which looks like an eviction.
+func TestExpiryOfTheFirstWatchStartsOver(t *testing.T) {
+	for name, limitsAtRepair := range map[string]kvtest.Limits{"limit stays": evicting, "limit is removed": {}} {
+		t.Run(name, func(t *testing.T) {
+			inLives(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
+				log.Inject(kvtest.Fault{At: kvtest.PointNext, Delay: time.Second})
+				live(fold.RepairOptions{}, func(tb *tables) {
+					synctest.Wait() // until the watch is open
+					log.Inject(kvtest.Fault{At: kvtest.PointInfo, Do: func(l *kvtest.Log) { l.SetLimits(limitsAtRepair) }})
+					setRoutes(t, log, "old", "a")
+					setRoutes(t, log, "new", "a")
+					time.Sleep(time.Hour)
+					wantRoute(t, tb, "t", "a", "new")
+					wantOwed(t, tb, "listing", 1)
+					if st := tb.f.Status(); !st.Unproven || st.Repair == nil || st.Repair.Plan != "relist" {
+						t.Errorf("status %+v", st)
+					}
+				})
+			})
+		})
+	}
 }

@@ -160,7 +160,7 @@ type Events struct {
 	// Rebuild is called by Start after each batch while it builds a table's indexes or rechecks its rows.
 	Rebuild func(RebuildProgress)
 	// RepairStarted is called when a repair starts, with the reason why the watch cannot resume. It is not called for
-	// a fold that has no cursor yet.
+	// a start without a cursor.
 	RepairStarted func(reason error)
 	// RepairDone and AuditDone are called after each attempt, failed or not, unless it had nothing to do. The report
 	// is shared and must not be modified.

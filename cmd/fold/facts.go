@@ -38,7 +38,7 @@ func (c cursorFacts) String() string {
 		text += ", written at " + stamp(*c.WrittenAt)
 	}
 	if c.SeenEvicting {
-		text += ", and the bucket has evicted current values"
+		text += ", and the bucket may have evicted current values"
 	}
 	return text
 }

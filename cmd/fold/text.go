@@ -58,7 +58,7 @@ func printExplanation(w io.Writer, dir string, x *fold.Explanation) {
 
 func evictionNote(x *fold.Explanation) string {
 	if x.SeenEvicting {
-		return ", and the bucket has evicted current values"
+		return ", and the bucket may have evicted current values"
 	}
 	return ""
 }

@@ -43,7 +43,7 @@ func (f *Follower) detectPurges() {
 
 func (d *purgeDetector) check() error {
 	f := d.f
-	if r := f.log.markers.Load(); r == nil || !r.Purge && !r.Delete && !r.Rollup {
+	if !d.canPurge() {
 		return nil
 	}
 	info, err := f.cfg.Watcher.Info(f.ctx)
@@ -52,11 +52,13 @@ func (d *purgeDetector) check() error {
 	}
 	d.noteAgeLimit(f.log.getIdentity().AgeLimit)
 	d.noteAgeLimit(info.Retention.AgeLimit.Nanoseconds())
-	// Once a limit is removed, the rows that it evicted would look purged. A running repair reads the settings itself, and
-	// would have to start again.
-	f.log.read(info)
-	if protocol.HasEvicted(info.Retention.Protocol()) && f.Status().Phase != machine.PhaseRepairing {
+	f.log.read(info) // a lost watch must not resume across a limit
+	// Once the limit is removed, the rows that it evicted would look purged, to an audit and to a running repair.
+	if protocol.HasEvicted(info.Retention.Protocol()) {
 		f.post(event{in: machine.RetentionRead{Evicted: true}})
+	}
+	if !d.canPurge() { // this was the first read of the settings
+		return nil
 	}
 	if err := f.waitCaughtUp(info.Last); err != nil {
 		return err
@@ -83,6 +85,12 @@ func (d *purgeDetector) check() error {
 	d.keys = signs.Keys
 	d.act(protocol.CheckPurge(signs), signs.Removed, info.Last)
 	return nil
+}
+
+// canPurge reports whether the bucket allows purges. It assumes so until the settings are read.
+func (d *purgeDetector) canPurge() bool {
+	r := d.f.log.markerRules()
+	return r.Purge || r.Delete || r.Rollup
 }
 
 // act requests the audit that a verdict calls for.

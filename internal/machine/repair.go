@@ -28,13 +28,8 @@ func (m *M) begin(out []Effect) []Effect {
 	return m.openWatch(OpenWatch{After: m.seen}, out)
 }
 
-// repair requests a repair. A watch that expired before the first commit has lost nothing that a new start would get, so
-// the fold starts over.
 func (m *M) repair(out []Effect) []Effect {
 	m.repairing, m.since, m.auditStale = true, kv.PendingAudit{}, true
-	if m.endKind == EndExpired && m.committed.IsNone() {
-		m.endKind = EndNoCursor
-	}
 	return append(out, Repair{Committed: m.committed, PendingAudit: m.pendingAudit, End: m.endKind, Err: m.end})
 }
 

@@ -308,9 +308,6 @@ func (w *world) repairBegins(e machine.Repair) {
 		w.must(w.seen == 0, "a repair for want of a cursor, and there is one")
 		want.Err = nil
 	}
-	if w.end == machine.EndExpired && w.committed.IsNone() {
-		want.End = machine.EndNoCursor
-	}
 	w.must(e == want, "a repair is asked for with something else than what is")
 	w.note(e.End == machine.EndExpired, "a repair of an expired cursor")
 	w.note(e.End == machine.EndLogChanged, "a repair of a log that changed")

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// Join queues a fold only if it is at least MinBacklog updates behind.
+	// MinBacklog is the number of updates that a fold must be behind for Join to queue it.
 	MinBacklog = 512
 	// minTurns leaves a turn for the others while one fold is stuck.
 	minTurns = 2

@@ -9,6 +9,7 @@ import (
 
 	"github.com/typedfold/fold/internal/statuspage"
 	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
 )
 
 // Problem is a condition that an operator should look at.
@@ -50,9 +51,12 @@ func problemsOf(f *FoldReport, now time.Time) (p problems) {
 	} else if e != nil && e.Failures > 0 {
 		p.add("FoldExportOld", e.Hint, "exports fail on this node")
 	}
-	if f.Unproven {
+	switch {
+	case f.Unproven:
 		p.add("FoldAuditPending", "only a restore from an artifact clears it", "an audit is pending: %s", f.Owed)
-	} else if f.Owed != "" {
+	case f.Owed == kv.AuditListing.String():
+		p.add("FoldAuditPending", "if the bucket has evicted values, only a restore from an artifact clears it", "an audit is pending: %s", f.Owed)
+	case f.Owed != "":
 		p.add("FoldAuditPending", "if the bucket was purged by mistake, export this fold now: an audit may remove the purged rows", "an audit is pending: %s", f.Owed)
 	}
 	return p

@@ -29,7 +29,7 @@ const (
 	guardPace = 20 * time.Millisecond
 	// settingsPace is the interval at which a busy watch checks that a non-evicting log is still configured that way.
 	settingsPace = time.Second
-	// watermarkEvery is the interval at which an idle watch delivers a watermark.
+	// watermarkEvery is the longest interval between the watermarks of an idle watch.
 	watermarkEvery = time.Minute
 	// unprobed is a delivery count that matches no probe.
 	unprobed = math.MaxUint64

@@ -84,3 +84,14 @@ func TestLastMessageIsKnownByItsTimeWhenItIsGone(t *testing.T) {
 		}
 	}
 }
+
+// With a watermark each minute, an idle watch of this bucket could never resume past an overwritten message.
+func TestWatermarksKeepUpWithAShortMaxAge(t *testing.T) {
+	r := newRig(t, natskv.BucketConfig{MaxAge: time.Second, Watch: natskv.WatchConfig{ProbeEvery: 20 * time.Millisecond}})
+	w := r.watch(t, kv.OpenRequest{})
+	d, err := w.Next(bounded(t), kv.Delivery{}, 1, 1<<20)
+	wantErr(t, err, nil)
+	if age := time.Duration(d.Stood.UnixNano - w.Info().ServerTime.UnixNano()); age < time.Second/8 || age >= time.Minute {
+		t.Errorf("the first watermark is from %v after the watch opened", age)
+	}
+}

@@ -166,7 +166,7 @@ func (w *watch) take(ctx context.Context, d kv.Delivery, limit, maxBytes int) (_
 		}
 	}
 	d.Pending = w.outEnd.pending + uint64(len(w.out)-w.at)
-	watermarkDue := w.returned.nano-w.reportedNano >= watermarkEvery.Nanoseconds()
+	watermarkDue := w.returned.nano-w.reportedNano >= w.watermarkInterval()
 	if w.at == from && w.returned.rev <= w.reportedRev && !watermarkDue && (d.Pending > 0 || w.reportedPending == 0) {
 		return d, false, nil
 	}
@@ -178,6 +178,15 @@ func (w *watch) take(ctx context.Context, d kv.Delivery, limit, maxBytes int) (_
 	d.Behind = w.outBehind
 	d.Frontier = w.reportedRev
 	return d, true, nil
+}
+
+// watermarkInterval returns the nanoseconds between the watermarks of an idle watch. A watch can resume past overwritten
+// messages only from a watermark younger than half of the age limit.
+func (w *watch) watermarkInterval() int64 {
+	if limit := w.ageLimit.Load(); limit > 0 {
+		return min(watermarkEvery.Nanoseconds(), limit/8)
+	}
+	return watermarkEvery.Nanoseconds()
 }
 
 // swap moves in to out and pulls more messages. If the log evicts, updates after a gap are held until the next gap

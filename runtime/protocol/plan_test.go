@@ -208,6 +208,19 @@ func TestCursorlessStartNeedsRepair(t *testing.T) {
 	}
 }
 
+// Starting over replaces only a refusal, and only for a fold that has nothing to lose.
+func TestExpiryStartsOver(t *testing.T) {
+	for _, in := range startInputs() {
+		plan := PlanRepair(PlanInput{Cause: CauseExpired, Mode: in.Mode, Source: in.Source, Truth: TruthNo})
+		for _, cursor := range []uint64{0, 1, top} {
+			want := cursor == 0 && !in.HasData && (plan == PlanNoSource || plan == PlanRefuseRelist)
+			if got := ExpiryStartsOver(in.Mode, in.Source, in.HasData, cursor); got != want {
+				t.Errorf("%+v at cursor %d, whose plan is %v: %v", in, cursor, plan, got)
+			}
+		}
+	}
+}
+
 func TestRepairNames(t *testing.T) {
 	for _, c := range []struct{ got, want string }{
 		{fmt.Sprint(modes), "[auto relist restore off off]"},

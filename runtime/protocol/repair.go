@@ -178,6 +178,12 @@ func CursorlessStartNeedsRepair(m RepairMode, source, hasData bool, t Truth) boo
 	return (m == RepairAuto || m == RepairRestore) && source && t != TruthYes
 }
 
+// ExpiryStartsOver reports whether a fold whose watch has expired simply reads the bucket again. It does if it has
+// committed nothing, and a new fold would not restore an artifact either.
+func ExpiryStartsOver(m RepairMode, source, hasData bool, cursor uint64) bool {
+	return m < RepairOff && cursor == 0 && !CursorlessStartNeedsRepair(m, source, hasData, TruthNo)
+}
+
 // Position is a revision in a log. Log is the log's creation time in Unix nanoseconds, or 0 if not recorded.
 type Position struct {
 	Log      int64

@@ -241,7 +241,9 @@ func (p *Repairer) repair(ctx context.Context, q Request, r *Report) (Outcome, e
 				NotedCreated: time.Unix(0, q.Known.CreatedUnixNano), Created: info.Created}
 		}
 	}
-	if r.Evicted = protocol.HasEvicted(info.Retention.Protocol()); r.Evicted {
+	// Only eviction expires a first watch, and the limit may have been removed since.
+	firstExpired := q.Cursor.IsNone() && errors.Is(q.Err, kv.ErrCursorExpired)
+	if r.Evicted = firstExpired || protocol.HasEvicted(info.Retention.Protocol()); r.Evicted {
 		q.Cursor.SeenEvicting = true
 	}
 	if p.permitted(q, info, r) {
@@ -261,6 +263,18 @@ func (p *Repairer) repair(ctx context.Context, q Request, r *Report) (Outcome, e
 			"has_data", hasData, "truth", truth.String())
 		if !needed {
 			return Outcome{Cursor: q.Cursor, Known: q.Known, Owed: q.Owed, Relist: true}, nil
+		}
+	}
+	if firstExpired && q.Cause == protocol.CauseExpired {
+		hasData, err := p.hasData()
+		if err != nil {
+			return Outcome{}, err
+		}
+		again := protocol.ExpiryStartsOver(p.o.Mode, p.o.Source != nil, hasData, q.Cursor.Revision())
+		r.decide("expiry_starts_over", fmt.Sprint(again), "mode", p.o.Mode.String(), "source", p.o.Source != nil, "has_data", hasData)
+		if again {
+			r.plan(protocol.PlanRelist)
+			return Outcome{Cursor: q.Cursor, Known: q.Known, Owed: q.Owed.Add(kv.AuditListing, info.Last), Relist: true}, nil
 		}
 	}
 	in := protocol.PlanInput{Cause: planCause(q, p.o.AdoptNewLog), Mode: p.o.Mode, Source: p.o.Source != nil, Adopt: p.o.AdoptNewLog, Truth: truth}

@@ -207,10 +207,9 @@ func (k *killing) killIn(p *process, step string) *process {
 	switch {
 	case step == stepImport || step == stepRestore:
 		k.kill(p)
-		empty := false
-		if step == stepImport {
-			k.loseDisk()
-		} else if empty = k.rng.IntN(4) == 0 && k.anchors > 0; empty { // before the first eviction, an empty fold needs no restore
+		// Before the first eviction, an empty fold needs no restore.
+		empty := step == stepRestore && k.rng.IntN(4) == 0 && k.anchors > 0
+		if step == stepImport || empty {
 			k.loseDisk()
 		} else {
 			k.overtake()

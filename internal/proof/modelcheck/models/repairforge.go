@@ -22,6 +22,7 @@ type repairForge struct {
 	onTruth      func(r *protocol.Retention, memo *bool, again bool)
 	onPlan       func(*protocol.PlanInput)
 	onCursorless func(mode *protocol.RepairMode, source, hasData *bool, t *protocol.Truth)
+	onStartsOver func(source, hasData *bool, cursor *uint64)
 	onSettles    func(before *uint64)
 	onAllowed    func(art, local *protocol.Position, log *protocol.LogBounds)
 	onKey        func(local, art *protocol.KeyState, same, listed *bool)

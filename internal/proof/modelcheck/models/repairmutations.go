@@ -132,6 +132,10 @@ func repairKernelMutations() []repairMutation {
 			forge: repairForge{onLive: func(evicts *bool, _, _ *uint64) { *evicts = false }}},
 		{name: "a fold with rows and no cursor is taken for a new one", world: "repair-keeps-fresh", property: repairWatching, hard: true, steps: 40,
 			forge: repairForge{onCursorless: func(_ *protocol.RepairMode, _, hasData *bool, _ *protocol.Truth) { *hasData = false }}},
+		{name: "a fold whose first watch expired never starts over", world: "repair-evicting-no-source", property: repairStarts, steps: 30,
+			forge: repairForge{onStartsOver: func(_, _ *bool, cursor *uint64) { *cursor = 1 }}},
+		{name: "a fold whose first watch expired starts over despite its source", world: "repair-evicting-fresh", property: repairListed, steps: 60,
+			forge: repairForge{onStartsOver: func(source, _ *bool, _ *uint64) { *source = false }}},
 		{name: "a new fold is taken for one of a whole log", world: "repair-evicting-fresh", property: repairListed, steps: 60,
 			forge: repairForge{onCursorless: func(_ *protocol.RepairMode, _, _ *bool, t *protocol.Truth) { *t = protocol.TruthYes }}},
 		{name: "a new fold is taken for one without a source", world: "repair-evicting-fresh", property: repairListed, steps: 60,
@@ -147,12 +151,6 @@ func repairMachineMutations() []repairMutation {
 			forge: repairForge{requeuesBacklog: true}, ignore: []string{repairSame}},
 		{name: "a flush before a re-list is put behind it when it fails", world: keeps, property: repairWatching, hard: true, steps: 40,
 			forge: repairForge{requeuesBacklog: true}, ignore: []string{repairSame}},
-		{name: "an expiry before the first commit does not start the fold over", world: "repair-evicting-no-source", property: repairStarts, steps: 30,
-			forge: repairForge{onRepair: func(r *machine.Repair) {
-				if r.Err != nil {
-					r.End = machine.EndExpired
-				}
-			}}},
 		{name: "the memo is not committed", world: off, property: repairPhantom, steps: 40,
 			forge: repairForge{onCommit: func(f *machine.Flush) { f.Cursor.SeenEvicting = false }}},
 		{name: "a repair is not told the memo", world: off, property: repairPhantom, steps: 40,

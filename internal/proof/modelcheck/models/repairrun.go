@@ -132,7 +132,15 @@ func (w *repairWorld) stepRepair(s *repairState) {
 func (w *repairWorld) phasePlan(s *repairState) {
 	m := &s.repairer
 	m.before = w.look(s)
+	if !m.none && m.cursor.IsNone() { // the first watch expired
+		m.evicted, m.cursor.SeenEvicting = true, true
+	}
 	truth := w.truth(s, m.before, false)
+	if !m.none && w.startsOver(s) {
+		m.relist, m.pendingAudit = true, m.pendingAudit.Add(kv.AuditListing, uint64(m.before.last))
+		w.finish(s)
+		return
+	}
 	if m.none {
 		mode, source, hasData := w.mode, w.source, s.disk.rows != rows{}
 		w.forge.cursorless(&mode, &source, &hasData, &truth)
@@ -150,6 +158,14 @@ func (w *repairWorld) phasePlan(s *repairState) {
 	default:
 		w.refuse(s)
 	}
+}
+
+func (w *repairWorld) startsOver(s *repairState) bool {
+	source, hasData, cursor := w.source, s.disk.rows != rows{}, s.repairer.cursor.Revision()
+	if w.forge.onStartsOver != nil {
+		w.forge.onStartsOver(&source, &hasData, &cursor)
+	}
+	return protocol.ExpiryStartsOver(w.mode, source, hasData, cursor)
 }
 
 func (w *repairWorld) refuse(s *repairState) {

@@ -126,7 +126,7 @@ func TestInspectTellsMemoAndDebt(t *testing.T) {
 		t.Fatal(err)
 	}
 	r = run(t, nil, "inspect", path)
-	holdsAll(t, r.out, "1152921504606846977, written at 2026-01-02T03:04:05Z, and the bucket has evicted", "pending audit:", owed.Why.String()+", up to revision 1152921504606846976", "not recorded")
+	holdsAll(t, r.out, "1152921504606846977, written at 2026-01-02T03:04:05Z, and the bucket may have evicted", "pending audit:", owed.Why.String()+", up to revision 1152921504606846976", "not recorded")
 	r = run(t, nil, "inspect", path, "--json")
 	holdsAll(t, r.out, `"revision": "1152921504606846977"`, `"up_to": "1152921504606846976"`, `"seen_evicting": true`, `"written_at": "2026-01-02T03:04:05Z"`)
 }

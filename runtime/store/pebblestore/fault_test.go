@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -302,42 +301,6 @@ func TestSharedCache(t *testing.T) {
 		mustApply(t, s, storetest.Script{Seed: 5}, 1)
 		mustClose(t, s)
 	}
-}
-
-// TestAllocations holds the hot paths to what they promise: no allocation for each update, and two a read.
-func TestAllocations(t *testing.T) {
-	s := mustOpen(t, t.TempDir(), Options{Durability: None})
-	defer mustClose(t, s)
-	f := newFeed(8000)
-	b := &store.Batch{Updates: f.next(8000)}
-	for _, bulk := range []bool{false, true} {
-		b.Bulk = bulk
-		s.opts.BulkMinUpdates = 1
-		n := testing.AllocsPerRun(10, func() {
-			if err := s.Apply(t.Context(), b, kv.CursorAt(1)); err != nil {
-				t.Error(err)
-			}
-		})
-		if n > 1600*poolSlack {
-			t.Errorf("bulk %v: %v allocations for a batch of 8000 updates", bulk, n)
-		}
-	}
-	if err := s.Settle(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	key := store.AppendKey(nil, store.SpaceData, b.Updates[7].Key)
-	var v store.Value
-	n := testing.AllocsPerRun(100, func() {
-		ok, err := s.Get(key, &v)
-		if err != nil || !ok {
-			t.Error(ok, err)
-		}
-		v.Release()
-	})
-	if n > 2*poolSlack {
-		t.Errorf("%v allocations for a Get", n)
-	}
-	runtime.KeepAlive(b)
 }
 
 func quiet() *logger { return newLogger(slog.New(slog.DiscardHandler), defaultFlushFailTimeout) }

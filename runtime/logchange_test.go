@@ -125,9 +125,9 @@ func TestBriefLimitDuringARepairRemovesNoRows(t *testing.T) {
 		tb = start(t, log, openStore(t, backends[0], dir), startOptions{})
 		synctest.Wait() // until the listing has begun
 		log.SetLimits(kvtest.Limits{MaxMessages: 1})
-		time.Sleep(15 * time.Second)
+		time.Sleep(15 * time.Second) // past one read of the settings
 		log.SetLimits(kvtest.Limits{})
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // past the end of the listing
 		wantRefused(t, tb, "no restore source", kv.ErrCursorExpired, was)
 		_ = tb.f.Close() // returns the same refusal
 	})
@@ -144,7 +144,7 @@ func TestExpiryOfTheFirstWatchStartsOver(t *testing.T) {
 					log.Inject(kvtest.Fault{At: kvtest.PointInfo, Do: func(l *kvtest.Log) { l.SetLimits(limitsAtRepair) }})
 					setRoutes(t, log, "old", "a")
 					setRoutes(t, log, "new", "a")
-					time.Sleep(time.Hour)
+					time.Sleep(time.Hour) // past the first audit
 					wantRoute(t, tb, "t", "a", "new")
 					wantOwed(t, tb, "listing", 1)
 					if st := tb.f.Status(); !st.Unproven || st.Repair == nil || st.Repair.Plan != "relist" {

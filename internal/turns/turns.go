@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// MinBacklog is the number of updates that a fold must be behind for Join to queue it.
+	// MinBacklog sets how many updates a fold must be behind before Join queues it.
 	MinBacklog = 512
 	// minTurns leaves a turn for the others while one fold is stuck.
 	minTurns = 2

@@ -248,7 +248,6 @@ func TestProblemThresholds(t *testing.T) {
 		{fold.Status{BehindSince: now.Add(-61 * time.Second)}, "FoldBehind"},
 		{fold.Status{WatchError: "no servers"}, "FoldWatchDown"},
 		{fold.Status{Owed: "markers"}, "FoldAuditPending"},
-		{fold.Status{Owed: "listing"}, "FoldAuditPending"},
 		{fold.Status{Tables: []fold.TableStatus{{MassDelete: &fold.MassDelete{Last: now.Add(-time.Hour)}}}}, ""},
 	} {
 		got := ""
@@ -257,6 +256,15 @@ func TestProblemThresholds(t *testing.T) {
 		}
 		if got != c.want {
 			t.Errorf("case %d: got %q, want %q", i, got, c.want)
+		}
+	}
+}
+
+func TestPendingAuditHints(t *testing.T) {
+	for owed, want := range map[string]string{"markers": "purged by mistake", "listing": "only a restore"} {
+		p := problemsOf(&FoldReport{Status: fold.Status{Owed: owed}}, time.Now())
+		if len(p) != 1 || !strings.Contains(p[0].Hint, want) {
+			t.Errorf("%s: got %+v, want a hint with %q", owed, p, want)
 		}
 	}
 }

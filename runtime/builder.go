@@ -157,7 +157,9 @@ func (b *Builder) Start(ctx context.Context) (*Fold, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start fold of bucket %q: %w", b.name, err)
 	}
-	f.begin(f.followerConfig(b.bucket, b.bucket))
+	cfg := f.followerConfig(b.bucket, b.bucket)
+	f.sink.describeMirrored(&cfg)
+	f.begin(cfg)
 	return f, nil
 }
 

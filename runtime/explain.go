@@ -132,6 +132,7 @@ type explainer struct {
 	cursor  kv.Cursor
 	known   kv.LogIdentity
 	pending kv.PendingAudit
+	tables  repair.Tables
 }
 
 func newExplainer(bucket Bucket, s Store, o ExplainOptions) (*explainer, error) {
@@ -157,6 +158,13 @@ func newExplainer(bucket Bucket, s Store, o ExplainOptions) (*explainer, error) 
 	}
 	if x.pending, err = store.OwedOf(s); err != nil {
 		return nil, err
+	}
+	mirror, err := store.Meta(s, store.MetaMirror)
+	if err != nil {
+		return nil, err
+	}
+	if mirror != nil {
+		x.tables = repair.Tables{Mirror: true, Kind: func(string) protocol.RowKind { return protocol.RowMirrored }}
 	}
 	x.Bucket, x.Scope = bucket.Name(), x.scope.String()
 	x.Cursor, x.SeenEvicting = x.cursor.Revision(), x.cursor.SeenEvicting
@@ -203,7 +211,7 @@ func (x *explainer) run(ctx context.Context) error {
 
 // open checks that a watch can resume at the cursor, and returns that watch's view of the log.
 func (x *explainer) open(ctx context.Context) (kv.LogInfo, error) {
-	w, err := x.bucket.Open(ctx, kv.OpenRequest{Scope: x.scope, After: x.cursor, Known: x.known})
+	w, err := x.bucket.Open(ctx, kv.OpenRequest{Scope: x.scope, After: x.cursor, Known: x.known, OnGap: follower.OnGap(x.o.Repair.Mode, x.tables)})
 	if err != nil {
 		return kv.LogInfo{}, err
 	}
@@ -225,7 +233,7 @@ func causeOf(err error) (protocol.Cause, bool) {
 }
 
 func (x *explainer) repair(ctx context.Context, q repair.Request) error {
-	q.Cursor, q.Known, q.Owed = x.cursor, x.known, x.pending
+	q.Cursor, q.Known, q.Owed, q.Tables = x.cursor, x.known, x.pending, x.tables
 	x.Cause, x.Repair = q.Cause.String(), &RepairReport{}
 	out, err := x.repairer().Repair(ctx, q, x.Repair)
 	switch {
@@ -244,7 +252,7 @@ func (x *explainer) repair(ctx context.Context, q repair.Request) error {
 		if err != nil {
 			return err
 		}
-		out.Owed = out.Owed.Add(follower.OpenedInput(info, kv.Cursor{}, out.Listed).AuditReasons, info.Last)
+		out.Owed = out.Owed.Add(follower.Doubts(x.tables, follower.OpenedInput(info, kv.Cursor{}, out.Listed).AuditReasons), info.Last)
 	}
 	x.ThenOwed = owedAudit(out.Owed)
 	return nil
@@ -278,7 +286,7 @@ func (x *explainer) audit(ctx context.Context, pending kv.PendingAudit) error {
 		return nil
 	}
 	x.Audit = &ExplainedAudit{Report: &RepairReport{}}
-	q := repair.AuditRequest{Cursor: x.cursor, Known: x.known, Owed: pending, WaitApplied: wait}
+	q := repair.AuditRequest{Cursor: x.cursor, Known: x.known, Owed: pending, WaitApplied: wait, Tables: x.tables}
 	out, err := x.repairer().Audit(ctx, q, x.Audit.Report)
 	var behind *behindError
 	switch {

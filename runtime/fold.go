@@ -18,7 +18,6 @@ import (
 type Fold struct {
 	store    store.Store
 	bucket   string
-	resumed  bool
 	o        Options
 	sink     *tableSink
 	follower *follower.Follower
@@ -51,7 +50,6 @@ func (f *Fold) followerConfig(w kv.Watcher, r RepairLog) follower.Config {
 // begin starts the follower.
 func (f *Fold) begin(cfg follower.Config) {
 	f.running, f.stop = context.WithCancelCause(context.Background())
-	f.resumed = !f.store.Cursor().IsNone()
 	f.follower = follower.New(cfg)
 	go func() { _, _ = f.follower.Run() }() // stopped gets the result
 }

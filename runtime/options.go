@@ -86,8 +86,9 @@ type Options struct {
 	Bucket string
 	// Scope selects the keys to follow; default all. Registering a table that lies entirely outside it fails.
 	Scope kv.Scope
-	// Repair controls what happens when the watch cannot resume at the cursor. By default the fold re-lists a bucket
-	// that keeps its values. If the bucket evicts values or was re-created, the fold stops and keeps serving reads.
+	// Repair controls what happens when the watch cannot resume at the cursor. By default the fold goes on if the bucket
+	// keeps its values, or if all tables have ON_AGE_OUT_DROP. Otherwise it needs an artifact, or the mode RepairContinue.
+	// Without those, or if the bucket was re-created, it stops and keeps serving reads.
 	Repair RepairOptions
 	Batch  BatchOptions
 	// Validator checks the values of every table that sets validate: true and has no validator of its own.

@@ -48,7 +48,7 @@ type Status struct {
 	Pending   uint64    `json:"pending"`
 	Hydrated  bool      `json:"hydrated"`
 	LastApply time.Time `json:"last_apply,omitzero"`
-	// Resumed is true if the store had a cursor at Start.
+	// Resumed is true if the store had a cursor at Start, and its first load was complete.
 	Resumed bool `json:"resumed"`
 	// Closed is true once Close has made reads fail.
 	Closed bool `json:"closed,omitempty"`
@@ -87,6 +87,8 @@ type Status struct {
 	// Unproven means that no audit can clear them, only a restore from an artifact.
 	Owed     string `json:"owed,omitempty"`
 	Unproven bool   `json:"unproven,omitempty"`
+	// Unconfirmed counts the rows that may have been deleted while the fold missed updates; see Fold.Unconfirmed.
+	Unconfirmed uint64 `json:"unconfirmed,omitempty"`
 	// Markers is "sealed" if the bucket delivers every delete however long a fold was offline, and "unsealed" if not.
 	Markers string `json:"markers,omitempty"`
 	// Progress is set while a repair runs.
@@ -142,7 +144,8 @@ func (f *Fold) Status() Status {
 	if f.rebuilder != nil {
 		s.Head = max(s.Head, f.rebuilder.PolledTail.Load())
 	}
-	s.Resumed, s.Closed = f.resumed, f.shut.Load()
+	s.Resumed, s.Closed = v.Resumed, f.shut.Load()
+	s.Unconfirmed = v.Unconfirmed
 	s.Store.FreeBytes, s.Store.TotalBytes = free, total
 	s.BehindSince, s.WatchUp = v.BehindSince, v.Phase == machine.PhaseWatching
 	if c := timers.Busy(); c.Kind != "" {

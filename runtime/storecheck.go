@@ -62,10 +62,10 @@ func checkMeta(s store.Store, batch *store.Batch, name, want string, refuse func
 
 // fits compares the schemas in an artifact with the tables. A restore then checks each row that it takes over.
 func (k *tableSink) fits(artifact store.Snapshot) (repair.Fit, error) {
-	conflicts, agedOut, err := migrate.Compare(context.Background(), artifact, migrationTables(k.tables))
+	conflicts, dropped, err := migrate.Compare(context.Background(), artifact, migrationTables(k.tables))
 	fit := repair.Fit{Refused: schemaErrors(conflicts)}
-	if agedOut {
-		fit.Owes = kv.AuditListing
+	if fit.Refused == nil && dropped != "" {
+		fit.Refused = fmt.Errorf("its table %s drops the rows that age out, which this fold keeps", dropped)
 	}
 	return fit, err
 }

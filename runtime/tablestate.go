@@ -150,7 +150,7 @@ func (t *table) events(batches []*follower.Batch) iter.Seq2[*kv.Update, *rowEven
 
 // changesRow reports whether an event sets or removes its row. OpPut sets it; the others remove it.
 func (t *table) changesRow(op Op) bool {
-	return op == OpPut || op.Removes() || op == OpAgedOut && t.Schema.OnAgeOut == foldv1.OnAgeOut_ON_AGE_OUT_DROP
+	return op == OpPut || op.Removes() || op == OpAgedOut && t.drops()
 }
 
 // receive checks the update at a position of b, whose key matches the pattern, and records its event or rejection. It

@@ -51,10 +51,11 @@ type (
 
 // The values of RepairOptions.Mode.
 const (
-	RepairAuto    = repair.Auto
-	RepairRelist  = repair.Relist
-	RepairRestore = repair.Restore
-	RepairOff     = repair.Off
+	RepairAuto     = repair.Auto
+	RepairRelist   = repair.Relist
+	RepairRestore  = repair.Restore
+	RepairOff      = repair.Off
+	RepairContinue = repair.Continue
 )
 
 const (

@@ -58,6 +58,8 @@ func (c WatchConfig) Validate() error {
 		return errors.New("watch applied: a Store resumes from its own cursor; leave Resume and Known out")
 	case c.Reader != nil && c.Store == nil:
 		return errors.New("watch applied: a Reader needs a Store to repair")
+	case c.Repair.Mode == RepairContinue && c.Reader == nil:
+		return errors.New("watch applied: RepairContinue needs a Reader and a Store")
 	case c.Exporter != nil && c.Store == nil:
 		return errors.New("watch applied: an Exporter needs a Store")
 	case c.StuckAfter < 0:

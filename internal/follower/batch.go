@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -21,6 +22,13 @@ type Batch struct {
 
 // Injected reports whether the batch is from a repair. It then has a flush of its own.
 func (b *Batch) Injected() bool { return b.injected != nil }
+
+func (b *Batch) notes() []*repair.Change {
+	if b.injected == nil {
+		return nil
+	}
+	return b.injected.notes
+}
 
 // Handler consumes batches: it is a fold's tables, a projection, or the parse and apply of WatchApplied. Each batch goes
 // through the methods in the order below. BeginCommit and EndCommit are called only if there is a store.

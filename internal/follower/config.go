@@ -30,8 +30,13 @@ type Config struct {
 	NewRepairer func(repair.Folder) Repairer
 	// Fits checks an artifact before it is restored; nil accepts any.
 	Fits func(store.Snapshot) (repair.Fit, error)
+	// Tables says which rows go when their values age out; it needs a Reader. MirroredKeys covers their keys, and MirroredID
+	// changes with the set of those tables.
+	Tables       repair.Tables
+	MirroredKeys kv.Scope
+	MirroredID   string
 
-	// Limits bounds batches and retries. New sets its HasStore, Windowed, Extends and CanRepair.
+	// Limits bounds batches and retries. New sets its HasStore, Windowed, Extends, CanRepair and AuditsUnproven.
 	Limits machine.Config
 	// Window, if not 0, is how long a flush waits for more updates.
 	Window time.Duration

@@ -9,6 +9,7 @@ import (
 
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -20,6 +21,7 @@ type flushState struct {
 	merged       []kv.Update
 	ops          []store.Op
 	pendingAudit kv.PendingAudit // as last committed
+	stored, want records         // as last committed, and to commit
 	hooks, store time.Duration
 }
 
@@ -89,6 +91,12 @@ func (f *Follower) apply(flush machine.Flush) (err error) {
 	if flush.PendingAudit != f.flush.pendingAudit {
 		ops = append(ops, store.Op{Key: store.MetaKey(store.MetaOwed), Value: flush.PendingAudit.AppendBytes(nil)})
 	}
+	ops = f.flush.stored.appendOps(ops, f.flush.want)
+	if f.cfg.Deriver == nil {
+		if ops, err = f.notes.appendOps(ops, f.cfg.Store, f.cfg.Tables, f.flush.batches); err != nil {
+			return fmt.Errorf("read the marks of unconfirmed rows: %w", err)
+		}
+	}
 	defer func() { f.cfg.Handler.EndCommit(err) }()
 	defer func() {
 		if p := recover(); p != nil {
@@ -102,8 +110,26 @@ func (f *Follower) apply(flush machine.Flush) (err error) {
 	if err := f.cfg.Store.Apply(f.ctx, &b, flush.Cursor); err != nil {
 		return fmt.Errorf("store apply: %w", err)
 	}
-	f.flush.pendingAudit = flush.PendingAudit
+	f.flush.pendingAudit, f.flush.stored = flush.PendingAudit, f.flush.want
+	f.noteCommit(flush)
 	return nil
+}
+
+// noteCommit updates what the follower derives from the committed updates.
+func (f *Follower) noteCommit(flush machine.Flush) {
+	f.notes.committed()
+	maySettle := f.cfg.Repair.Mode == repair.Continue && f.cfg.Repair.Source != nil && flush.PendingAudit.Why != 0
+	mayReread := f.sweeper != nil && f.audits.running.Load()
+	f.deletes.committed(f.flush.batches, flush.Cursor.Revision(), maySettle || mayReread)
+	if f.sweeper == nil {
+		return
+	}
+	for _, b := range f.flush.batches {
+		f.sweeper.rows.Add(b.Updates)
+		if len(b.notes()) > 0 { // deadlines may have changed
+			f.sweeper.rows.Reset()
+		}
+	}
 }
 
 // flushCommitted reports a committed flush and recycles its batches.
@@ -128,7 +154,7 @@ func (f *Follower) flushCommitted(c machine.Committed) {
 	}
 	clear(w.merged)
 	clear(w.ops)
-	*w = flushState{batches: w.batches[:0], merged: w.merged[:0], ops: w.ops[:0], pendingAudit: w.pendingAudit}
+	*w = flushState{batches: w.batches[:0], merged: w.merged[:0], ops: w.ops[:0], pendingAudit: w.pendingAudit, stored: w.stored}
 }
 
 // ifSmall returns buf if it is small enough to keep while idle, or else nil.

@@ -24,7 +24,6 @@ import (
 	"github.com/typedfold/fold/internal/turns"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
-	"github.com/typedfold/fold/runtime/store"
 )
 
 // Follower follows one log. Its methods are safe for concurrent use.
@@ -49,6 +48,9 @@ type Follower struct {
 	pool      batchPool
 	lastID    atomic.Uint64 // of the last batch queued
 	pending   atomic.Uint64 // the server's latest count of undelivered updates
+	notes     rowNotes
+	deletes   recentDeletes
+	sweeper   *sweeper // nil without mirrored rows
 
 	// Owned by the loop.
 	m         *machine.M
@@ -61,6 +63,13 @@ type Follower struct {
 	batches   map[uint64]*Batch // queued, by ID
 	flush     flushState        // lent to the worker for each job
 	repairs   repairState
+	audits    auditState
+	loadErr   error  // of reading the store in New
+	loadTo    uint64 // the revision at which the store's first load ends
+	hydrated  bool   // the machine has caught up, and the rows that expired meanwhile are gone
+	abandoned string // the consumer of the store's last process, until a watch has opened
+
+	mirrorAudited bool // see metaMirrored
 }
 
 // event is an input of the machine, with the data that the machine does not see.
@@ -75,7 +84,9 @@ type event struct {
 	queuedAt uint64          // without an input or a refusal: the log's head, when the fold begins to wait for its turn
 	identity *kv.LogIdentity // with Repaired
 	listed   uint64          // with Repaired: see repair.Outcome
-	audit    uint64          // with Injected: the audit's ID, or 0 for a repair
+	from     injector        // with Injected
+	swept    bool            // without an input: the first sweep of a watch has ended
+	urgent   bool            // the audit that the input calls for is urgent
 }
 
 // New returns a Follower that does nothing until Run.
@@ -83,11 +94,7 @@ func New(cfg Config) *Follower {
 	cfg.Repair.Chunk = cmp.Or(cfg.Repair.Chunk, cfg.Limits.MaxUpdates)
 	cfg.Limits.HasStore, cfg.Limits.Windowed, cfg.Limits.Extends = cfg.Store != nil, cfg.Window > 0, cfg.Deriver != nil
 	cfg.Limits.CanRepair = cfg.Store != nil && (cfg.Reader != nil || cfg.NewRepairer != nil)
-	first := Status{Phase: machine.PhaseOpening, Since: time.Now(), Cursor: cfg.Resume}
-	if cfg.Store != nil {
-		first.Cursor = cfg.Store.Cursor()
-		first.PendingAudit, _ = store.OwedOf(cfg.Store) // Run reads it again, and stops on the error
-	}
+	cfg.Limits.AuditsUnproven = cfg.Tables.Kind != nil || cfg.Repair.Mode == repair.Continue
 	f := &Follower{
 		cfg:        cfg,
 		inbox:      make(chan event, 16),
@@ -95,13 +102,23 @@ func New(cfg Config) *Follower {
 		done:       make(chan struct{}),
 		work:       make(chan func() machine.Input, 1),
 		workerDone: make(chan struct{}),
-		published:  published{status: first},
-		draft:      first,
+		draft:      Status{Phase: machine.PhaseOpening, Since: time.Now(), Cursor: cfg.Resume},
+		sweeper:    newSweeper(&cfg),
 		batches:    map[uint64]*Batch{},
 		turns:      turnsOf(&cfg),
 	}
+	f.log.setIdentity(cfg.Identity)
+	f.log.latest.Store(&reading{})
+	if cfg.Store != nil {
+		f.draft.Cursor, f.loadErr = cfg.Store.Cursor(), f.load()
+		f.draft.Unconfirmed = uint64(f.notes.unconfirmed.Load())
+	}
+	f.published.status = f.draft
+	if b, ok := cfg.Watcher.(interface{ MustExist() }); ok && (!f.draft.Cursor.IsNone() || f.log.getIdentity().CreatedUnixNano != 0) {
+		b.MustExist()
+	}
 	if cfg.NewRepairer != nil {
-		f.repairer = cfg.NewRepairer(injector{f, 0})
+		f.repairer = cfg.NewRepairer(injector{f: f})
 	} else if cfg.Limits.CanRepair {
 		f.repairer, f.storePath = f.newRepairer(0), cfg.Store.Info().Path
 	}
@@ -132,20 +149,16 @@ func (f *Follower) Run() (kv.Cursor, error) {
 
 func (f *Follower) run() (err error) {
 	defer f.cancel()
-	identity := f.cfg.Identity
-	if f.cfg.Store != nil {
-		if identity, err = store.LogOf(f.cfg.Store); err != nil {
-			return err
-		}
-		if f.flush.pendingAudit, err = store.OwedOf(f.cfg.Store); err != nil {
-			return err
-		}
+	if f.loadErr != nil {
+		return f.loadErr
 	}
-	f.log.setIdentity(identity)
 	go f.worker()
 	f.startPolling()
 	err = f.loop()
 	f.cancel()
+	if t := f.audits.timer; t != nil {
+		t.Stop()
+	}
 	close(f.work)
 	f.await()
 	return err
@@ -153,7 +166,7 @@ func (f *Follower) run() (err error) {
 
 // loop steps the machine until it stops.
 func (f *Follower) loop() error {
-	m, effects := machine.New(f.cfg.Limits, f.draft.Cursor, f.flush.pendingAudit)
+	m, effects := machine.New(f.cfg.Limits, f.draft.Cursor, f.draft.PendingAudit)
 	f.m = m
 	quit := f.quit
 	var deadline <-chan struct{}
@@ -218,29 +231,22 @@ func endsWithin(done <-chan struct{}, d time.Duration) bool {
 
 // handle records an event's data and returns the input for the machine, or false if the event is dropped.
 func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
+	if ev.urgent {
+		f.hurryAudit()
+	}
 	switch in := ev.in.(type) {
 	case nil:
 		if ev.refusal != nil {
 			f.refused(ev)
+		} else if ev.swept {
+			f.becomeHydrated()
 		} else { // a watch did open, so earlier failures are over
 			f.clearRefusal()
 			f.draft.WatchErr, f.draft.Head = nil, max(f.draft.Head, ev.queuedAt)
 		}
 		return nil, false
 	case machine.Opened:
-		f.clearRefusal()
-		f.watch, f.turns = ev.watch, nil
-		f.endAudit()
-		f.draft.WatchErr, f.draft.logChanged, f.lostAt = nil, false, time.Time{}
-		f.log.opened(ev.watch.w.Info())
-		if ev.watch.after.IsNone() {
-			f.draft.Head = 0 // the log may have been replaced
-		}
-		f.draft.Head = max(f.draft.Head, in.Head)
-		if fn := f.cfg.Events.WatchOpened; fn != nil {
-			fn(ev.watch.after, ev.watch.w.Info())
-		}
-		f.cfg.Logger.Info("fold: watch opened", "after", ev.watch.after.String(), "head", in.Head)
+		f.opened(ev.watch)
 	case machine.OpenFailed:
 		f.lost("opening the watch failed", in.Err)
 	case machine.WatchEnded:
@@ -252,7 +258,7 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 		f.draft.Head = max(f.draft.Head, in.Batch.High.Seq(), in.Batch.Frontier)
 		return in, true
 	case machine.Injected:
-		if err := f.superseded(ev.audit); err != nil {
+		if err := f.superseded(ev.from); err != nil {
 			ev.batch.injected.end(err)
 			return nil, false
 		}
@@ -270,6 +276,26 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 		f.attemptDone(in.Err)
 	}
 	return ev.in, true
+}
+
+func (f *Follower) opened(ow *openWatch) {
+	info := ow.reading.info
+	f.clearRefusal()
+	f.watch, f.turns, f.abandoned = ow, nil, ""
+	f.endAudit()
+	f.draft.WatchErr, f.draft.logChanged, f.lostAt = nil, false, time.Time{}
+	f.log.opened(ow.reading)
+	if ow.after.IsNone() {
+		f.draft.Head = 0 // the log may have been replaced
+	}
+	f.draft.Head = max(f.draft.Head, info.Last)
+	if f.loading(f.m.Committed()) {
+		f.loadTo = info.Last
+	}
+	if fn := f.cfg.Events.WatchOpened; fn != nil {
+		fn(ow.after, info)
+	}
+	f.cfg.Logger.Info("fold: watch opened", "after", ow.after.String(), "head", info.Last)
 }
 
 func (f *Follower) register(b *Batch) uint64 {
@@ -306,6 +332,7 @@ func (f *Follower) do(e machine.Effect) {
 		if f.m.TakingOver() {
 			f.adoptIdentity()
 		}
+		f.flush.want = f.recordsAt(e.Flush.Cursor)
 		f.work <- func() machine.Input { return f.applyStore(e.Flush) }
 	case machine.Committed:
 		f.flushCommitted(e)
@@ -325,15 +352,8 @@ func (f *Follower) caughtUp(e machine.CaughtUp) {
 		f.watch.turn.End()
 	}
 	f.removePermit()
-	if e.First {
-		f.cfg.Logger.Info("fold: hydrated", "cursor", e.Cursor.String())
-		if fn := f.cfg.Events.BeforeHydrated; fn != nil {
-			fn()
-		}
-		f.updateStatus() // a slow callback must not delay WaitHydrated
-		if fn := f.cfg.Events.Hydrated; fn != nil {
-			fn(e.Cursor)
-		}
+	if f.sweeper == nil || !f.startSweeping(e.Cursor) {
+		f.becomeHydrated()
 	}
 	if e.Bulk && f.cfg.Store != nil {
 		f.wg.Go(f.settle)
@@ -341,6 +361,22 @@ func (f *Follower) caughtUp(e machine.CaughtUp) {
 	if e.Relisted {
 		// Values that were evicted during the re-list may not have been delivered.
 		f.wg.Go(func() { f.readRetention(true) })
+	}
+}
+
+func (f *Follower) becomeHydrated() {
+	if f.hydrated {
+		return
+	}
+	cursor := f.m.Committed()
+	f.cfg.Logger.Info("fold: hydrated", "cursor", cursor.String())
+	if fn := f.cfg.Events.BeforeHydrated; fn != nil {
+		fn()
+	}
+	f.hydrated = true
+	f.updateStatus() // a slow callback must not delay WaitHydrated
+	if fn := f.cfg.Events.Hydrated; fn != nil {
+		fn(cursor)
 	}
 }
 
@@ -358,9 +394,8 @@ func (f *Follower) arm(a machine.Arm) {
 	d := f.cfg.Window
 	switch a.Timer {
 	case machine.TimerAudit:
-		if d = f.auditPause(); d < 0 {
-			return
-		}
+		f.armAudit()
+		return
 	case machine.TimerOpen, machine.TimerRetry:
 		f.repairs.futile = 0 // this is a pause already
 		d = machine.Backoff(a.Attempt)

@@ -52,19 +52,19 @@ func (w *scriptedWatch) Close(context.Context) error { return nil }
 // The changes of a canceled audit are refused; those of the repair after it are not.
 func TestCanceledAuditChangesNothing(t *testing.T) {
 	f := notRunning(kv.CursorAt(5))
-	_, f.repairs.stopAudit = context.WithCancel(t.Context())
-	f.repairs.audit = 1
-	if err := f.superseded(1); err != nil {
+	_, f.audits.stop = context.WithCancel(t.Context())
+	f.audits.id = 1
+	if err := f.superseded(injector{audit: 1}); err != nil {
 		t.Errorf("an audit that is under way: %v", err)
 	}
 	f.endAudit()
-	if err := f.superseded(1); !errors.Is(err, errAuditCanceled) {
+	if err := f.superseded(injector{audit: 1}); !errors.Is(err, errAuditCanceled) {
 		t.Errorf("an audit that is over: %v", err)
 	}
-	if err := f.superseded(0); err != nil {
+	if err := f.superseded(injector{audit: 0}); err != nil {
 		t.Errorf("a repair: %v", err)
 	}
-	if f.repairs.stopAudit != nil {
+	if f.audits.stop != nil {
 		t.Error("it can be ended twice")
 	}
 }

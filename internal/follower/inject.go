@@ -5,19 +5,22 @@ import (
 	"fmt"
 
 	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// injector passes the changes of a repair or an audit to the loop.
+// injector passes the changes of a repair, an audit or a sweep to the loop.
 type injector struct {
 	f     *Follower
-	audit uint64 // 0 for a repair
+	audit uint64     // the ID of an audit
+	sweep *openWatch // the watch of a sweep
 }
 
 // injection holds a batch's changes, and the channel on which their sender waits for the commit.
 type injection struct {
 	changes  []repair.Change
+	notes    []*repair.Change // those that leave their row as it is, once prepared
 	prepared bool
 	done     chan error
 }
@@ -38,7 +41,7 @@ func (in injector) Fold(ctx context.Context, changes []repair.Change) error {
 	for i := range changes {
 		s.Bytes += changes[i].Size()
 	}
-	if !f.post(event{in: machine.Injected{Batch: s}, batch: batch, audit: in.audit}) {
+	if !f.post(event{in: machine.Injected{Batch: s}, batch: batch, from: in}) {
 		return f.ctx.Err()
 	}
 	// Ignore ctx: the loop uses the changes until it answers or ends.
@@ -58,13 +61,15 @@ func (f *Follower) prepareInjected() error {
 		if in == nil || in.prepared {
 			continue
 		}
-		b.Updates = b.Updates[:0]
+		b.Updates, in.notes = b.Updates[:0], nil
 		for i := range in.changes {
 			ok, err := f.stillApplies(&in.changes[i])
 			if err != nil {
 				return fmt.Errorf("read the row before a repair's change: %w", err)
 			}
-			if ok {
+			if ok && in.changes[i].Note != repair.NoNote {
+				in.notes = append(in.notes, &in.changes[i])
+			} else if ok {
 				b.Updates = append(b.Updates, in.changes[i].Update)
 			}
 		}
@@ -76,15 +81,12 @@ func (f *Follower) prepareInjected() error {
 
 // stillApplies reports whether the row still has the version that the change expects.
 func (f *Follower) stillApplies(c *repair.Change) (bool, error) {
-	if c.Expect.IsUnknown() && !c.ExpectUnknown {
+	if c.Expect.IsUnknown() && !c.ExpectUnknown && c.AbsentSince == 0 {
 		return true, nil
 	}
-	var v store.Value
-	ok, err := f.cfg.Store.Get(store.AppendKey(nil, store.SpaceData, c.Key), &v)
-	if err != nil || !ok {
-		return false, err
+	r, ok, err := store.RowHeader(f.cfg.Store, c.Key)
+	if c.AbsentSince != 0 {
+		return !ok && protocol.AbsentRowMayBeSet(c.AbsentSince, f.deletes.since.Load(), f.deletes.keys[c.Key]), err
 	}
-	defer v.Release()
-	r, err := store.ParseRecord(v.Bytes)
-	return err == nil && r.Version == c.Expect, err
+	return ok && r.Version == c.Expect, err
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -21,12 +22,19 @@ type logState struct {
 	// keysAtOpen is the log's key count when the last watch opened, until the purge detector takes it.
 	keysAtOpen atomic.Uint64
 
+	latest  atomic.Pointer[reading]              // of this log; never nil
 	markers atomic.Pointer[protocol.MarkerRules] // as last read
 	evicts  atomic.Bool                          // the log could evict current values when the last watch opened, or at a poll since
 
 	mu       sync.Mutex
 	identity kv.LogIdentity // its slice is replaced, never written to
 	flushes  int
+}
+
+// reading is the state of a log, and the local time at which it arrived.
+type reading struct {
+	info kv.LogInfo
+	at   time.Time
 }
 
 func (l *logState) getIdentity() kv.LogIdentity {
@@ -50,7 +58,9 @@ func (l *logState) markerRules() protocol.MarkerRules {
 }
 
 // opened records the log of a new watch, which has passed the identity check.
-func (l *logState) opened(i kv.LogInfo) {
+func (l *logState) opened(r *reading) {
+	i := r.info
+	l.latest.Store(r)
 	l.markers.Store(new(i.Markers))
 	l.evicts.Store(i.Retention.EvictsCurrentValues)
 	l.mu.Lock()
@@ -63,17 +73,20 @@ func (l *logState) opened(i kv.LogInfo) {
 }
 
 // read records polled settings. Only the next watch may raise the age limit: the lower one may have evicted messages
-// that were not delivered yet.
-func (l *logState) read(i kv.LogInfo) {
+// that were not delivered yet. It returns false for another log.
+func (l *logState) read(i kv.LogInfo) bool {
 	l.markers.Store(new(i.Markers))
 	if i.Retention.EvictsCurrentValues {
 		l.evicts.Store(true)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.identity.CreatedUnixNano == i.Created.UnixNano() {
-		l.identity.AgeLimit = min(l.identity.AgeLimit, i.Retention.AgeLimit.Nanoseconds())
+	if l.identity.CreatedUnixNano != i.Created.UnixNano() {
+		return false
 	}
+	l.identity.AgeLimit = min(l.identity.AgeLimit, i.Retention.AgeLimit.Nanoseconds())
+	l.latest.Store(&reading{i, time.Now()})
+	return true
 }
 
 // appendOps samples the batches and appends the identity record. A retry adds no second sample.

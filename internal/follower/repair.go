@@ -1,12 +1,8 @@
 package follower
 
 import (
-	"cmp"
-	"context"
 	"errors"
-	"math/rand/v2"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/typedfold/fold/internal/machine"
@@ -16,35 +12,21 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-const (
-	// retentionPoll is how often the log's retention settings are read; the check for purges reads them too. A limit that is
-	// set and removed again between two reads goes unnoticed.
-	retentionPoll = 60 * time.Second
-	// auditShare limits the time spent auditing: the pause after an audit is at least this many times its duration.
-	auditShare = 50
-	// repairsAtOnce is how many repairs may succeed without a delivery after them before the next ones back off.
-	repairsAtOnce = 3
-)
+// repairsAtOnce is how many repairs may succeed without a delivery after them before the next ones back off.
+const repairsAtOnce = 3
 
-// repairState tracks the running repair or audit.
+// repairState tracks the running repair.
 type repairState struct {
-	// Shared with the purge detector. auditing is set while an audit runs; auditNow skips the random delay of the first.
-	auditing, auditNow atomic.Bool
-
-	identity   *kv.LogIdentity // the last repair's result, until it is committed
-	listed     uint64          // repair.Outcome.Listed of the last repair
-	startedAt  kv.Cursor       // the cursor at which the last repair or audit started
-	futile     int             // repairs that have succeeded since the last delivery or pause
-	audit      uint64          // ID of the running audit; changes from any other are refused
-	refusals   int             // in a row
-	adopted    bool            // a log was adopted, and its permit may still exist
-	stopAudit  context.CancelFunc
-	auditEnded time.Time
-	auditTook  time.Duration
+	identity  *kv.LogIdentity // the last repair's result, until it is committed
+	listed    uint64          // repair.Outcome.Listed of the last repair
+	startedAt kv.Cursor       // the cursor at which the last repair or audit started
+	futile    int             // repairs that have succeeded since the last delivery or pause
+	refusals  int             // in a row
+	adopted   bool            // a log was adopted, and its permit may still exist
 }
 
 func (f *Follower) newRepairer(audit uint64) *repair.Repairer {
-	return repair.New(f.cfg.Reader, f.cfg.Store, injector{f, audit}, f.cfg.Scope, f.cfg.Repair)
+	return repair.New(f.cfg.Reader, f.cfg.Store, injector{f: f, audit: audit}, f.cfg.Scope, f.cfg.Repair)
 }
 
 // RepairProgress returns the progress of the running repair, or false if none runs.
@@ -63,26 +45,44 @@ func (f *Follower) startPolling() {
 	if f.cfg.Repair.AdoptNewLog {
 		f.cfg.Logger.Warn("fold: AdoptNewLog is set: if the bucket is re-created, its contents will replace the local data")
 	}
-	if m := f.cfg.Repair.Mode; m == repair.Auto || m == repair.Relist {
-		f.every(retentionPoll, func() { f.readRetention(false) })
+	if f.cfg.Repair.Mode == repair.Continue && f.cfg.Repair.Source != nil && !f.cfg.Tables.Mirror {
+		f.awaitArtifacts()
 	}
-	f.detectPurges()
+	f.pollLog()
 }
 
-// every calls fn in the background once per period, until the loop ends.
-func (f *Follower) every(period time.Duration, fn func()) {
+// every calls fn in the background after each pause, until the loop ends.
+func (f *Follower) every(pause func() time.Duration, fn func()) {
 	f.wg.Go(func() {
-		t := time.NewTicker(period)
-		defer t.Stop()
-		for {
-			select {
-			case <-t.C:
-				fn()
-			case <-f.ctx.Done():
-				return
-			}
+		for !endsWithin(f.ctx.Done(), pause()) {
+			fn()
 		}
 	})
+}
+
+// noteReading records the log's state. It returns false if that is not the log of the fold's cursor.
+func (f *Follower) noteReading(info kv.LogInfo) bool {
+	if !f.log.read(info) {
+		return false
+	}
+	// Once a limit is removed, the rows that it evicted would look purged, to an audit and to a running repair.
+	if f.sawEviction(info) && !f.Status().Cursor.SeenEvicting {
+		f.post(event{in: machine.RetentionRead{Evicted: true}})
+	}
+	return true
+}
+
+// sawEviction reports whether the cursor must record an eviction. A mirror may skip one at any time without noticing.
+func (f *Follower) sawEviction(info kv.LogInfo) bool {
+	return protocol.HasEvicted(info.Retention.Protocol()) || f.cfg.Tables.Mirror && info.Retention.EvictsCurrentValues
+}
+
+// Doubts returns the reasons for an audit that apply to a fold. A mirror does not miss what was evicted.
+func Doubts(tables repair.Tables, why kv.AuditReason) kv.AuditReason {
+	if tables.Mirror {
+		return why &^ kv.AuditListing
+	}
+	return why
 }
 
 // readRetention reads the log's retention settings for the machine. After a failure the next poll tries again.
@@ -92,9 +92,9 @@ func (f *Follower) readRetention(relisted bool) {
 		return
 	}
 	f.log.read(info)
-	in := machine.RetentionRead{Evicted: protocol.HasEvicted(info.Retention.Protocol()), Head: info.Last}
+	in := machine.RetentionRead{Evicted: f.sawEviction(info), Head: info.Last}
 	if relisted {
-		in.AuditReasons, in.Whole = listingAudit(info), listingComplete(info)
+		in.AuditReasons, in.Whole = Doubts(f.cfg.Tables, listingAudit(info)), listingComplete(info)
 	}
 	f.post(event{in: in})
 }
@@ -103,7 +103,7 @@ func (f *Follower) startRepair(e machine.Repair) {
 	f.endAudit()
 	f.repairs.startedAt = e.Committed
 	f.draft.noteLogChange(e.Err)
-	q := repair.Request{Cursor: e.Committed, Known: f.log.getIdentity(), Owed: e.PendingAudit, Err: e.Err, Fits: f.cfg.Fits}
+	q := repair.Request{Cursor: e.Committed, Known: f.log.getIdentity(), Owed: e.PendingAudit, Err: e.Err, Fits: f.cfg.Fits, Tables: f.cfg.Tables}
 	switch e.End {
 	case machine.EndNoCursor:
 		q.Cause = protocol.CauseNoCursor
@@ -162,6 +162,10 @@ func (f *Follower) repaired(in machine.Repaired, ev event) machine.Input {
 		return failed
 	}
 	f.repairs.futile++
+	if in.Err == nil && f.loading(f.repairs.startedAt) {
+		f.loadTo = ev.report.Last
+	}
+	f.mirrorAudited = f.mirrorAudited && ev.report.Artifact == ""
 	f.repairs.identity, f.repairs.listed = ev.identity, ev.listed
 	f.repairs.adopted = ev.report.Plan == protocol.PlanAdopt.String()
 	f.clearRefusal()
@@ -188,10 +192,14 @@ var errEvictedSince = errors.New("the bucket evicted current values after the co
 // missedEviction reports whether an eviction has been seen that c does not record.
 func (f *Follower) missedEviction(c kv.Cursor) bool { return f.m.SeenEvicting() && !c.SeenEvicting }
 
-// superseded returns an error if the changes of an audit, or with 0 of the repair, must be refused.
-func (f *Follower) superseded(audit uint64) error {
+// superseded returns an error if the changes of a repair, an audit or a sweep must be refused.
+func (f *Follower) superseded(from injector) error {
 	switch {
-	case audit != 0 && audit != f.repairs.audit:
+	case from.sweep != nil && from.sweep != f.watch:
+		return errWatchGone
+	case from.sweep != nil:
+		return nil
+	case from.audit != 0 && from.audit != f.audits.id:
 		return errAuditCanceled
 	case f.missedEviction(f.repairs.startedAt):
 		return errEvictedSince
@@ -233,71 +241,3 @@ func keepReport(latest **repair.Report, r *repair.Report, callback func(*repair.
 		callback(r)
 	}
 }
-
-// auditEvery returns the minimum time between audits; it is negative if they are off.
-func (f *Follower) auditEvery() time.Duration {
-	return cmp.Or(f.cfg.Repair.AuditEvery, repair.DefaultAuditEvery)
-}
-
-// auditPause returns the time until the next audit; it is negative if they are off.
-func (f *Follower) auditPause() time.Duration {
-	every := f.auditEvery()
-	if every < 0 {
-		return -1
-	}
-	if f.repairs.auditEnded.IsZero() && !f.repairs.auditNow.Load() {
-		return time.Duration(rand.Int64N(int64(every) + 1))
-	}
-	next := f.repairs.auditEnded.Add(max(every, auditShare*f.repairs.auditTook))
-	return max(time.Until(next), 0)
-}
-
-func (f *Follower) startAudit(e machine.Audit) {
-	f.repairs.auditing.Store(true)
-	f.repairs.audit++
-	f.repairs.startedAt = e.Committed
-	id := f.repairs.audit
-	ctx, cancel := context.WithCancel(f.ctx)
-	f.repairs.stopAudit = cancel
-	auditor := f.newRepairer(id)
-	q := repair.AuditRequest{Cursor: e.Committed, Known: f.log.getIdentity(), Owed: e.PendingAudit, WaitApplied: f.WaitApplied}
-	f.wg.Go(func() {
-		defer cancel()
-		report := &repair.Report{}
-		out, err := auditor.Audit(ctx, q, report)
-		if report.Evicted {
-			f.post(event{in: machine.RetentionRead{Evicted: true}})
-		}
-		in := machine.Audited{Before: out.Before, Unproven: err == nil && out.Plan == protocol.AuditUnproven, Err: err}
-		if errors.Is(err, kv.ErrLogRewound) || errors.Is(err, kv.ErrLogReplaced) {
-			in.Contradiction = err
-		}
-		f.post(event{in: in, report: report})
-	})
-}
-
-// endAudit cancels the running audit. Either a repair starts, which covers it, or a new watch has opened, possibly on a
-// log that has lost what the audit listed.
-func (f *Follower) endAudit() {
-	if f.repairs.stopAudit != nil {
-		f.repairs.stopAudit()
-		f.repairs.stopAudit = nil
-		f.repairs.audit++
-	}
-}
-
-func (f *Follower) audited(in machine.Audited, ev event) machine.Input {
-	if in.Err == nil && !in.Unproven && f.missedEviction(f.repairs.startedAt) {
-		in.Err = errEvictedSince
-	}
-	f.repairs.stopAudit = nil
-	f.repairs.auditing.Store(false)
-	f.repairs.auditEnded = time.Now()
-	if ev.report != nil {
-		f.repairs.auditTook = ev.report.Ended.Sub(ev.report.Began)
-	}
-	f.logReport(&f.draft.Audit, ev.report, f.cfg.Events.AuditDone, "audit", in.Err)
-	return in
-}
-
-var errAuditCanceled = errors.New("audit canceled by a repair or a new watch")

@@ -18,6 +18,8 @@ type Status struct {
 	Phase    machine.Phase
 	Since    time.Time
 	Hydrated bool
+	// Resumed is true if the store had a cursor at the start, and its first load was complete.
+	Resumed bool
 	// Cursor is the committed cursor, and LastApply when it last changed.
 	Cursor    kv.Cursor
 	LastApply time.Time
@@ -30,6 +32,8 @@ type Status struct {
 	// PendingAudit is the committed one. Unproven means that no audit can clear it.
 	PendingAudit kv.PendingAudit
 	Unproven     bool
+	// Unconfirmed counts the rows that are marked so.
+	Unconfirmed uint64
 	// Repair and Audit are the latest reports.
 	Repair, Audit *repair.Report
 	// Failures counts the consecutive failures of the current flush; FlushErr is the last of them.
@@ -75,7 +79,7 @@ func (f *Follower) Status() Status {
 // updateStatus completes the loop's draft with the machine's state, and publishes it.
 func (f *Follower) updateStatus() {
 	s := &f.draft
-	s.Phase, s.Hydrated, s.Cursor, s.Failures = f.m.Phase(), f.m.Hydrated(), f.m.Committed(), f.m.Failures()
+	s.Phase, s.Hydrated, s.Cursor, s.Failures = f.m.Phase(), f.hydrated, f.m.Committed(), f.m.Failures()
 	if s.Phase == machine.PhaseOpening && s.WatchErr != nil {
 		s.Phase = machine.PhaseWaiting
 	}
@@ -83,6 +87,7 @@ func (f *Follower) updateStatus() {
 		s.Phase = machine.PhaseStopped
 	}
 	s.PendingAudit, s.Unproven = f.m.PendingAudit()
+	s.Unconfirmed = uint64(f.notes.unconfirmed.Load())
 	s.Pending, s.Markers = f.pending.Load(), f.log.markers.Load()
 	s.BehindSince = f.lag.since(s.Cursor.Revision(), max(s.Head, s.Cursor.Revision()+s.Pending), time.Now)
 	f.published.set(*s)

@@ -8,6 +8,7 @@ import (
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/turns"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/repair"
 )
 
 // closeTimeout bounds the deletion of a watch's consumer.
@@ -16,13 +17,17 @@ const closeTimeout = 2 * time.Second
 // openWatch is one open watch and its receive goroutine.
 type openWatch struct {
 	w         kv.Watch
+	reading   *reading // of the log when it opened
 	after     kv.Cursor
 	requests  chan machine.Receive // at most one is outstanding
+	ctx       context.Context      // ends when it is closed
 	cancel    context.CancelFunc
 	err       error  // why the watch ended; reported at the next request
 	reported  uint64 // the highest revision reported to the machine
 	order     orderFilter
 	warned    bool // about updates out of order
+	sawTTL    bool // on a log that was stated to have none
+	urgent    bool // the batch being received calls for an urgent audit
 	watermark kv.Watermark
 	gaps      gapDetector
 	turn      *turns.Turn // held until the fold has caught up; may be nil
@@ -30,7 +35,7 @@ type openWatch struct {
 
 // open starts a receiver, which opens a watch and posts the result.
 func (f *Follower) open(e machine.OpenWatch) {
-	req := kv.OpenRequest{Scope: f.cfg.Scope, After: e.After, Known: f.log.getIdentity(), Stood: f.watermark}
+	req := kv.OpenRequest{Scope: f.cfg.Scope, After: e.After, Known: f.log.getIdentity(), Stood: f.watermark, OnGap: OnGap(f.cfg.Repair.Mode, f.cfg.Tables), Abandoned: f.abandoned}
 	// Lost stays 0 if the log could evict: evicted values are gone even if its settings have changed since.
 	if !f.lostAt.IsZero() && !f.log.evicts.Load() {
 		req.Lost = max(time.Since(f.lostAt), 1)
@@ -45,16 +50,32 @@ func (f *Follower) open(e machine.OpenWatch) {
 			f.post(event{in: machine.OpenFailed{End: endOf(err), Err: err}})
 			return
 		}
-		ctx, cancel := context.WithCancel(f.ctx)
-		ow := &openWatch{w: w, after: e.After, reported: req.After.Revision(), requests: make(chan machine.Receive, 1), cancel: cancel, turn: turn}
+		info := w.Info()
+		f.saveConsumer(info.Consumer)
+		ow := &openWatch{w: w, reading: &reading{info, time.Now()}, after: e.After, reported: req.After.Revision(), requests: make(chan machine.Receive, 1), turn: turn}
+		ow.ctx, ow.cancel = context.WithCancel(f.ctx)
 		ow.order.after = req.After.Revision()
-		ow.gaps = newGapDetector(req, w.Info(), f.log.markerRules)
-		if !f.post(event{in: OpenedInput(w.Info(), req.After, listed), watch: ow}) {
+		ow.gaps = newGapDetector(req, info, f.log.markerRules)
+		in := OpenedInput(info, req.After, listed)
+		in.Evicted, in.AuditReasons = f.sawEviction(info), Doubts(f.cfg.Tables, in.AuditReasons)
+		if !f.post(event{in: in, watch: ow}) {
 			ow.close()
 			return
 		}
-		f.receive(ctx, ow)
+		f.receive(ow.ctx, ow)
 	})
+}
+
+// OnGap returns what a watch should do about evicted messages that it has not delivered.
+func OnGap(mode repair.Mode, tables repair.Tables) kv.OnGap {
+	switch {
+	case mode == repair.Off || mode == repair.Restore:
+	case tables.Mirror: // a sweep removes the rows that they replaced
+		return kv.GapIgnored
+	case mode == repair.Continue:
+		return kv.GapReported
+	}
+	return kv.GapExpires
 }
 
 func endOf(err error) machine.End {
@@ -114,7 +135,7 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 		if d.Stood != (kv.Watermark{}) {
 			ow.watermark = d.Stood
 		}
-		s.AuditReasons |= ow.gaps.observe(batch.Updates[from:], &d)
+		s.AuditReasons |= f.observeGaps(ow, batch.Updates[from:], &d)
 		for i := range batch.Updates[from:] {
 			u := &batch.Updates[from+i]
 			if u.Version.Seq() > s.High.Seq() {
@@ -128,11 +149,11 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 				continue
 			}
 			s.Bytes += u.Size()
-			s.Evicted = s.Evicted || u.Op == kv.OpAgedOut
+			s.Evicted = s.Evicted || u.Op == kv.OpAgedOut || u.TTL > 0 && f.unexpectedTTL(ow, u)
 		}
 		ow.turn.Received(len(batch.Updates)-from, s.Bytes-bytes)
 		batch.filter(from, func(u *kv.Update) bool { return !kv.Reserved(u.Key) })
-		s.Frontier = max(s.Frontier, d.Frontier)
+		s.Frontier, s.Evicted = max(s.Frontier, d.Frontier), s.Evicted || d.Skipped
 		f.parse(batch, from)
 		f.pending.Store(d.Pending)
 		enough := len(batch.Updates) >= r.Max || s.Bytes >= r.MaxBytes || d.Pending == 0
@@ -142,7 +163,33 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 	}
 	ow.reported = max(ow.reported, s.High.Seq(), s.Frontier)
 	s.Updates = len(batch.Updates)
-	return event{in: machine.Received{Batch: s}, batch: batch}
+	ev := event{in: machine.Received{Batch: s}, batch: batch, urgent: ow.urgent}
+	ow.urgent = false
+	return ev
+}
+
+// observeGaps returns the reasons for an audit that a delivery gives, and notes whether that is urgent.
+func (f *Follower) observeGaps(ow *openWatch, updates []kv.Update, d *kv.Delivery) kv.AuditReason {
+	why := Doubts(f.cfg.Tables, ow.gaps.observe(updates, d))
+	// While the fold was away, a mirrored row may have been replaced by a message that has expired since.
+	away := d.Behind || ow.reported < ow.reading.info.Last
+	ow.urgent = ow.urgent || why&kv.AuditMarkers != 0 && away && f.sweeper != nil && f.log.markerRules().MessageTTL
+	if d.Skipped {
+		ow.urgent, why = true, why|kv.AuditMarkers|kv.AuditListing
+	}
+	return why
+}
+
+// unexpectedTTL reports whether u has a TTL although the log was stated to have none.
+func (f *Follower) unexpectedTTL(ow *openWatch, u *kv.Update) bool {
+	if ow.reading.info.Retention.EvictsInside {
+		return false
+	}
+	if f.log.evicts.Store(true); !ow.sawTTL {
+		ow.sawTTL = true
+		f.cfg.Logger.Warn("fold: a message has an unexpected TTL, so the bucket now counts as evicting", "key", u.Key, "revision", u.Version.Seq())
+	}
+	return true
 }
 
 func (f *Follower) parse(b *Batch, from int) {

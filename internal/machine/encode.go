@@ -12,7 +12,7 @@ func (m *M) AppendState(out []byte) []byte {
 	out = append(out, byte(m.phase), byte(m.stage),
 		bits(m.seenEvicting, m.relisting, m.hydrated, m.bulk, m.bulked, m.windowArmed, m.windowOver, m.receiving),
 		bits(m.retryArmed, m.ended, m.ended && m.end != nil, m.repairing, m.decided, m.reopen, m.newLog, m.stopWith != nil),
-		bits(m.auditing, m.auditing && m.auditStale, m.auditArmed, m.auditDue, m.unproven, m.caughtUp, m.headKnown))
+		bits(m.auditing, m.auditing && m.auditStale, m.auditArmed, m.auditDue, m.unproven, m.caughtUp, m.headKnown, m.auditAsked))
 	out = appendCursor(appendCursor(out, m.committed), m.seen)
 	out = appendAudit(appendAudit(out, m.pendingAudit), m.storedAudit)
 	for _, n := range []int{m.failures, m.transient, m.draining} {

@@ -61,6 +61,8 @@ type RetentionRead struct {
 	Head         uint64
 	// Whole is true if the log has never evicted anything, so that every re-list was complete.
 	Whole bool
+	// Audit asks for an audit although none is pending, or none could clear it.
+	Audit bool
 }
 
 // Injected queues changes of a repair or an audit. They are flushed like any batch, but do not move the cursor.
@@ -130,6 +132,8 @@ type Audited struct {
 	Before uint64
 	// Unproven is true if no listing can clear the pending audit.
 	Unproven bool
+	// Marked, with Unproven, is true if the rows that may have been deleted are marked. Only missing rows are then in doubt.
+	Marked bool
 	// Contradiction is set if the log and the store have different histories.
 	Contradiction error
 	// Err is set if the audit did not finish. It is retried.

@@ -37,6 +37,8 @@ type Config struct {
 	// CanRepair enables audits, and repairs for a watch that cannot resume or a start without a cursor. It needs a
 	// store. Without it such a watch stops the loop with its error.
 	CanRepair bool
+	// AuditsUnproven runs an audit for each new reason, and until one succeeds, even if none can clear the pending one.
+	AuditsUnproven bool
 }
 
 // Phase is where the loop is, for status.
@@ -105,6 +107,7 @@ type M struct {
 	auditStale bool // a repair or a new watch started since, so the audit's result is ignored
 	auditArmed bool
 	auditDue   bool
+	auditAsked bool // an audit is wanted, whatever is pending
 	unproven   bool // no listing can clear the pending audit
 }
 
@@ -165,6 +168,7 @@ func (m *M) Step(in Input, out []Effect) []Effect {
 		m.retention(in.Evicted)
 		m.needAudit(in.AuditReasons, in.Head)
 		m.listed(in.Whole)
+		m.auditAsked = m.auditAsked || in.Audit
 	case Injected:
 		m.injected(in.Batch)
 	case HooksDone:

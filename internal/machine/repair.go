@@ -48,6 +48,7 @@ func (m *M) retention(evicted bool) {
 func (m *M) needAudit(why kv.AuditReason, at uint64) {
 	m.pendingAudit = m.pendingAudit.Add(why, at)
 	m.since = m.since.Add(why, at)
+	m.auditAsked = m.auditAsked || why != 0 && m.cfg.AuditsUnproven && (m.unproven || m.auditing)
 }
 
 // listed clears AuditListing once a re-list has finished without any eviction.
@@ -124,6 +125,7 @@ func (m *M) commitState(out []Effect) []Effect {
 
 func (m *M) audited(in Audited, out []Effect) []Effect {
 	m.auditing = false
+	m.auditAsked = m.auditAsked || m.cfg.AuditsUnproven && (m.auditStale || in.Err != nil)
 	switch {
 	case m.auditStale:
 	case in.Contradiction != nil:
@@ -133,20 +135,24 @@ func (m *M) audited(in Audited, out []Effect) []Effect {
 		}
 	case in.Unproven:
 		m.unproven = true
+		if in.Marked && !m.auditAsked && protocol.AuditSettles(in.Before, m.pendingAudit.At) {
+			m.pendingAudit.Why = m.pendingAudit.Why&^kv.AuditMarkers | kv.AuditListing
+		}
 	case in.Err == nil && protocol.AuditSettles(in.Before, m.pendingAudit.At):
-		m.pendingAudit = kv.PendingAudit{}
+		m.pendingAudit, m.unproven = kv.PendingAudit{}, false
 	}
 	return out
 }
 
 // audit arms the timer of a pending audit, and starts the audit when it is due.
 func (m *M) audit(out []Effect) []Effect {
-	wanted := m.cfg.CanRepair && m.storedAudit.Why != 0 && !m.unproven && m.phase == PhaseWatching && m.caughtUp
-	m.auditDue = m.auditDue && m.storedAudit.Why != 0 // a later audit waits for its own timer
+	wanted := m.cfg.CanRepair && (m.storedAudit.Why != 0 && !m.unproven || m.auditAsked) && m.phase == PhaseWatching && m.caughtUp
+	m.auditDue = m.auditDue && (m.storedAudit.Why != 0 || m.auditAsked) // a later audit waits for its own timer
 	switch {
 	case !wanted || m.auditing || m.auditArmed:
 	case m.auditDue:
 		m.auditing, m.auditDue, m.auditStale = true, false, false
+		m.auditAsked = m.cfg.AuditsUnproven && m.pendingAudit != m.storedAudit
 		out = append(out, Audit{Committed: m.committed, PendingAudit: m.storedAudit})
 	default:
 		m.auditArmed = true

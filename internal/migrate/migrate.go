@@ -9,12 +9,15 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 
 	"github.com/typedfold/fold/internal/index"
 	"github.com/typedfold/fold/internal/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
+
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
 // metaFields, followed by the full name of a table's message, is the name of its schema.Table.FieldRecord.
@@ -53,6 +56,13 @@ func (m *Migration) Run(ctx context.Context, ops []store.Op) ([]Conflict, error)
 	plans, conflicts, err := planTables(ctx, m.Store, m.Tables)
 	if err != nil || len(conflicts) > 0 {
 		return conflicts, err
+	}
+	if cursor := m.Store.Cursor(); droppedTable(plans, cursor) != "" { // like a new fold, it lacks what has aged out
+		pending, err := store.OwedOf(m.Store)
+		if err != nil {
+			return nil, err
+		}
+		ops = append(ops, store.Op{Key: store.MetaKey(store.MetaOwed), Value: pending.Add(kv.AuditListing, cursor.Revision()).AppendBytes(nil)})
 	}
 	var refolds []*refold
 	for _, p := range plans {
@@ -117,12 +127,22 @@ func unregistered(ctx context.Context, g store.Getter, kind string, tables []Tab
 	return records, err
 }
 
-// Compare compares the tables with the schemas in an artifact. agedOut reports whether the artifact may hold rows that
-// have aged out of the bucket, and that a table now drops.
-func Compare(ctx context.Context, artifact store.Snapshot, tables []Table) (conflicts []Conflict, agedOut bool, err error) {
+// Compare compares the tables with the schemas in an artifact. dropped names a table that keeps the rows which age
+// out, if the artifact may have dropped some of them.
+func Compare(ctx context.Context, artifact store.Snapshot, tables []Table) (conflicts []Conflict, dropped string, err error) {
 	plans, conflicts, err := planTables(ctx, artifact, tables)
-	agedOut = slices.ContainsFunc(plans, func(p *tablePlan) bool { return p.verdict.AgedOut })
-	return conflicts, agedOut && artifact.Cursor().SeenEvicting, err
+	return conflicts, droppedTable(plans, artifact.Cursor()), err
+}
+
+// droppedTable returns a table that keeps the rows which age out although the store has dropped such rows, or "".
+func droppedTable(plans []*tablePlan, cursor kv.Cursor) string {
+	for _, p := range plans {
+		keeps := p.table.Codec.Schema.OnAgeOut != foldv1.OnAgeOut_ON_AGE_OUT_DROP
+		if keeps && cursor.SeenEvicting && strings.Contains(p.stored, "\non_age_out: DROP\n") {
+			return p.table.Codec.Name
+		}
+	}
+	return ""
 }
 
 // tablePlan is the comparison of one table with its stored schema.

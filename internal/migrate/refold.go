@@ -159,9 +159,8 @@ func (r *refold) flush(ctx context.Context, last bool) error {
 		}
 	}
 	if last {
-		if err := r.end(); err != nil {
-			return err
-		}
+		r.op(r.plan.record(r.plan.now))
+		r.op(r.plan.fieldRecord())
 	}
 	if err := r.Store.Apply(ctx, &r.batch, r.Store.Cursor()); err != nil {
 		return err
@@ -186,25 +185,6 @@ func (r *refold) begin(ctx context.Context, only bool) error {
 		}
 		return nil
 	})
-}
-
-// end stores the new schema. If the bucket has evicted values and the table did not drop such rows until now, it may hold
-// some, so an audit is recorded as pending.
-func (r *refold) end() error {
-	r.op(r.plan.record(r.plan.now))
-	r.op(r.plan.fieldRecord())
-	cursor := r.Store.Cursor()
-	if !r.plan.verdict.AgedOut || !cursor.SeenEvicting {
-		return nil
-	}
-	owed, err := store.OwedOf(r.Store)
-	if err != nil {
-		return err
-	}
-	owed = owed.Add(kv.AuditListing, cursor.Revision())
-	r.Log.Warn("fold: table now drops aged-out rows, but may still hold some that aged out earlier", "table", r.progress.Table)
-	r.op(store.Op{Key: store.MetaKey(store.MetaOwed), Value: owed.AppendBytes(nil)})
-	return nil
 }
 
 func (r *refold) report() {

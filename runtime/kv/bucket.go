@@ -15,8 +15,14 @@ type Retention struct {
 	EvictsCurrentValues bool
 	// EvictsInside reports whether per-message TTLs or interest retention can evict values without advancing First.
 	EvictsInside bool
+	// EvictsByLimit reports whether a write can evict a value of any age: by a size limit, or by interest retention.
+	EvictsByLimit bool
 	// First is the first retained revision; 0 for a log that never held a message.
 	First uint64
+	// Complete is true if the log is known to hold every revision from 1.
+	Complete bool
+	// History is true if the log keeps more than one message of a key.
+	History bool
 	// AgeLimit is the maximum message age if age is the only way to evict a current value, and otherwise 0.
 	AgeLimit time.Duration
 	// MaxAge is the log's age limit, also where messages can go sooner for other reasons; 0 is none or unknown.
@@ -27,7 +33,7 @@ type Retention struct {
 
 // Protocol converts r to the form that package protocol uses.
 func (r Retention) Protocol() protocol.Retention {
-	return protocol.Retention{Known: !r.Unknown, Evicts: r.EvictsCurrentValues, Inside: r.EvictsInside, First: r.First}
+	return protocol.Retention{Known: !r.Unknown, Evicts: r.EvictsCurrentValues, Inside: r.EvictsInside, First: r.First, Complete: r.Complete}
 }
 
 // LogInfo holds a log's identity and bounds, as reported by its leader.
@@ -41,6 +47,8 @@ type LogInfo struct {
 	// Messages and Subjects count the retained messages and their subjects.
 	Messages uint64
 	Subjects uint64
+	// Consumers counts the log's readers, on all nodes, or is 0 if unknown.
+	Consumers int
 	// Bytes is the size of the messages on the server. MaxBytes and MaxMessages are the limits at which the log
 	// discards its oldest messages, 0 for no limit. Both are 0 if it may discard messages for another reason, or if
 	// that is unknown.
@@ -53,7 +61,22 @@ type LogInfo struct {
 	// Identity is the result of comparing the log with OpenRequest.Known. Only Watch.Info sets it. LogUnknown requires
 	// an audit.
 	Identity protocol.LogAnswer
+	// Consumer names the watch on the server, if it has a name there. Only Watch.Info sets it.
+	Consumer string
 }
+
+// OnGap selects what a watch does when retention may have evicted messages that it has not delivered. A Watcher may
+// treat every value as GapExpires.
+type OnGap uint8
+
+const (
+	// GapExpires fails Open or Next with an *ExpiredError.
+	GapExpires OnGap = iota
+	// GapReported fails Open in the same way. An open watch continues, and sets Delivery.Skipped.
+	GapReported
+	// GapIgnored continues with the messages that are left. It applies only to a log that evicts current values.
+	GapIgnored
+)
 
 // OpenRequest holds the parameters of a watch.
 type OpenRequest struct {
@@ -68,6 +91,10 @@ type OpenRequest struct {
 	Lost time.Duration
 	// Stood is the last watermark delivered in this process. It is used only if its revision is that of After.
 	Stood Watermark
+	OnGap OnGap
+	// Abandoned is the LogInfo.Consumer of a watch that an earlier process did not close, or "". It is removed from the
+	// server unless it is in use.
+	Abandoned string
 }
 
 // Watermark states that no message after Revision was written before the server time UnixNano. The time is that of the
@@ -89,6 +116,8 @@ type Delivery struct {
 	// Behind is true if delivery was interrupted for a while before these updates. A scoped watch cannot detect
 	// messages that were written and removed in that time.
 	Behind bool
+	// Skipped is true under GapReported if messages up to Frontier may have been evicted before their delivery.
+	Skipped bool
 	// Stood is the watermark of Frontier. An idle watch delivers it periodically, without updates.
 	Stood Watermark
 }
@@ -128,8 +157,9 @@ type KeyVersion struct {
 	Version Version
 	// Op is the operation of the key's last message: OpPut if the key has a value.
 	Op Op
-	// UnixNano is the server time of that message, or 0 if unknown.
+	// UnixNano is the server time of that message, or 0 if unknown. TTL is as in Update.
 	UnixNano int64
+	TTL      time.Duration
 }
 
 // Reader reads a bucket's current state from its leader. Its iterators are unordered and stop after the first error.

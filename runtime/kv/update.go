@@ -12,8 +12,9 @@ const (
 	OpDelete
 	// OpPurge removes the key and, in the bucket, its history.
 	OpPurge
-	// OpAgedOut means that retention removed the key's last message. A fold keeps the row as it is. That message may have
-	// been a delete, so a reader that missed it cannot conclude that the key still exists.
+	// OpAgedOut means that retention removed the key's last message. A fold keeps the row, unless its table has
+	// ON_AGE_OUT_DROP. That message may have been a delete, so a reader that missed it cannot conclude that the key still
+	// exists. The version is unknown if the server wrote no marker.
 	OpAgedOut
 )
 
@@ -40,13 +41,14 @@ type Reason uint8
 const (
 	// ReasonUser marks a write by a client.
 	ReasonUser Reason = iota + 1
-	// ReasonMaxAge is set on the server's marker for a message that aged out.
+	// ReasonMaxAge marks a message that aged out.
 	ReasonMaxAge
 	// ReasonPurge is set on the server's marker for a purge.
 	ReasonPurge
 	// ReasonRemove is set on the server's marker for a removed message.
 	ReasonRemove
-	// ReasonRepair marks a delete that a repair detected, or a change from the rebuild of a projection.
+	// ReasonRepair marks a change that the watch did not deliver: a delete that a repair detected, a value that the fold
+	// read again, or a change from the rebuild of a projection.
 	ReasonRepair
 )
 
@@ -76,8 +78,10 @@ type Update struct {
 	Version     Version
 	// UnixNano is the server time of the message, or 0 if unknown.
 	UnixNano int64
-	Op       Op
-	Reason   Reason
+	// TTL is the message's own time to live: 0 for none, and negative if it never expires.
+	TTL    time.Duration
+	Op     Op
+	Reason Reason
 	// Rejected is set by a fold whose table rejected the update. It is stored with the row.
 	Rejected bool
 }

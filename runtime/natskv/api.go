@@ -16,10 +16,11 @@ import (
 
 // api sends JetStream API requests over one connection, each with a deadline.
 type api struct {
-	nc      *nats.Conn
-	prefix  string // ends with a dot
-	timeout time.Duration
-	reach   *reach
+	nc        *nats.Conn
+	prefix    string // ends with a dot
+	timeout   time.Duration
+	reach     *reach
+	leftovers *leftovers
 }
 
 func newAPI(js jetstream.JetStream, timeout time.Duration) api {
@@ -34,7 +35,7 @@ func newAPI(js jetstream.JetStream, timeout time.Duration) api {
 			prefix += "."
 		}
 	}
-	return api{nc: js.Conn(), prefix: prefix, timeout: timeout, reach: new(reach)}
+	return api{nc: js.Conn(), prefix: prefix, timeout: timeout, reach: new(reach), leftovers: new(leftovers)}
 }
 
 func (a api) isDefault() bool { return a.prefix == jetstream.DefaultAPIPrefix }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -27,7 +28,7 @@ const (
 	apiOverhead = 64
 )
 
-// Bucket is a JetStream key-value bucket, obtained from [Open], [Bind] or [Lazy]. It implements [kv.Bucket],
+// Bucket is a JetStream key-value bucket, obtained from [Open], [Bind], [Lazy] or [LazyBind]. It implements [kv.Bucket],
 // [kv.Batcher] and [kv.Fencer], and is safe for concurrent use.
 type Bucket struct {
 	api         api
@@ -43,7 +44,10 @@ type Bucket struct {
 	opening chan struct{} // cancellable lock, held while opening
 
 	// creates is whether opening creates the bucket if it is absent.
-	creates bool
+	creates atomic.Bool
+	// allowsTTL is whether the stream allows per-message TTLs, as last read. sawTTL is set once a message with one is read.
+	allowsTTL, sawTTL atomic.Bool
+	watches           sync.Map // the open ones, as keys
 	// maxSubject is the longest subject that can be sent. The server closes the connection on a longer one.
 	maxSubject int
 	// origin is the bucket that this one mirrors. depth counts the mirrors between this one and the caller's.
@@ -87,9 +91,24 @@ func Open(ctx context.Context, js jetstream.JetStream, name string, cfg BucketCo
 
 // Lazy is like [Open], but does not contact the server until the bucket is first used. Use it for a node that must
 // start and serve local data while the server is down. Each operation tries to open the bucket until one succeeds.
+//
+// Once a fold with a cursor has been started on it, it is like [LazyBind].
 func Lazy(js jetstream.JetStream, name string, cfg BucketConfig) (*Bucket, error) {
 	return newBucket(js, name, cfg)
 }
+
+// LazyBind is like [Lazy], but never creates the bucket. Operations return kv.ErrBucketNotFound until it exists.
+func LazyBind(js jetstream.JetStream, name string, cfg BucketConfig) (*Bucket, error) {
+	b, err := newBucket(js, name, cfg)
+	if err == nil {
+		b.MustExist()
+	}
+	return b, err
+}
+
+// MustExist keeps a [Lazy] bucket from being created. A fold with a cursor calls it: it could not follow a new bucket, which
+// would also block the restore of a backup.
+func (b *Bucket) MustExist() { b.creates.Store(false) }
 
 // ready opens the bucket unless it is open.
 func (b *Bucket) ready(ctx context.Context) error {
@@ -109,7 +128,7 @@ func (b *Bucket) ready(ctx context.Context) error {
 		return fmt.Errorf("open: %w", err)
 	}
 	info, err := b.api.streamInfo(ctx, b.stream)
-	if apiCode(err) == codeStreamNotFound && b.creates {
+	if apiCode(err) == codeStreamNotFound && b.creates.Load() {
 		info, err = b.create(ctx)
 	}
 	if err == nil {
@@ -184,7 +203,7 @@ func newBucket(js jetstream.JetStream, name string, cfg BucketConfig) (*Bucket, 
 		return nil, fmt.Errorf("bucket %q: its name, the JetStream domain and the inbox prefix are %d bytes too long for the server's max_control_line of %d",
 			name, over, b.cfg.MaxControlLine)
 	}
-	b.creates = true
+	b.creates.Store(true)
 	return b, nil
 }
 
@@ -208,6 +227,7 @@ func (b *Bucket) adopt(ctx context.Context, info *jetstream.StreamInfo) error {
 		return err
 	}
 	b.cacheSettings(info)
+	b.allowsTTL.Store(info.Config.AllowMsgTTL)
 	b.single = info.Config.Replicas <= 1
 	b.differences = differences(b.cfg, b.cfg.streamConfig(b.name), info.Config)
 	b.opened.Store(true)

@@ -75,6 +75,11 @@ type BucketConfig struct {
 	// configuration may be overwritten.
 	TurnOnAtomicPublish bool
 
+	// NoTTLs states that no writer gives a message a TTL, although the bucket allows it, as those of nats-py do. The bucket
+	// then counts as evicting only if it has other limits. If this process reads a message with a TTL after all, the
+	// statement is void from then on; a write with one is refused.
+	NoTTLs bool
+
 	// MaxBatch is the server's limit on operations per batch, which clients can't read. The default is kv.MaxBatch, as
 	// on the server.
 	MaxBatch int
@@ -98,10 +103,10 @@ type WatchConfig struct {
 	MaxBytes int
 	// Heartbeat is the idle heartbeat interval; default 5 s. A watch is lost after 2.5 intervals of silence.
 	Heartbeat time.Duration
-	// ProbeEvery is the interval at which an idle watch reads the log's last revision; default 5 s. It is halved for a
-	// replicated bucket.
+	// ProbeEvery is the interval at which an idle watch reads the log's last revision. The default is 5 s, or 50 ms for
+	// each of the bucket's consumers if that is more. For a replicated bucket it is halved, and the default grows by 10 ms.
 	ProbeEvery time.Duration
-	// InactiveThreshold is how long the server keeps an abandoned consumer; default 5 min.
+	// InactiveThreshold is how long the server keeps an abandoned consumer; default 30 s.
 	InactiveThreshold time.Duration
 }
 
@@ -138,11 +143,8 @@ func (c BucketConfig) withDefaults() BucketConfig {
 	if w.Heartbeat == 0 {
 		w.Heartbeat = 5 * time.Second
 	}
-	if w.ProbeEvery == 0 {
-		w.ProbeEvery = 5 * time.Second
-	}
 	if w.InactiveThreshold == 0 {
-		w.InactiveThreshold = 5 * time.Minute
+		w.InactiveThreshold = 30 * time.Second
 	}
 	return c
 }
@@ -164,6 +166,8 @@ func (c BucketConfig) Validate() error {
 		return fmt.Errorf("options Sealed and MarkerTTL are mutually exclusive: a TTL can remove a delete marker")
 	case c.Sealed && c.MessageTTL != Off && c.MessageTTL != Unset:
 		return fmt.Errorf("options Sealed and MessageTTL are mutually exclusive: a TTL can remove a delete marker")
+	case c.NoTTLs && c.MarkerTTL != 0:
+		return fmt.Errorf("options NoTTLs and MarkerTTL are mutually exclusive: a marker has a TTL")
 	case c.TurnOnAtomicPublish && c.AtomicPublish == Off:
 		return fmt.Errorf("option TurnOnAtomicPublish needs AtomicPublish, which is off")
 	case c.MaxControlLine < 0:

@@ -2,6 +2,7 @@ package natskv
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"sync"
 	"time"
@@ -42,7 +43,11 @@ type consumerState struct {
 // maxCreateSubject keeps a request within the server's max_control_line. A filter that does not fit is in the body only.
 const maxCreateSubject = 900
 
-const deliverLastPerSubject = "last_per_subject"
+const (
+	deliverLastPerSubject = "last_per_subject"
+	consumerPrefix        = "fold-"
+	maxConsumerName       = 32
+)
 
 // newConsumerConfig returns the settings of a consumer of this package, within the stream's limits.
 func (b *Bucket) newConsumerConfig(stream *jetstream.StreamConfig, scope kv.Scope, deliver string) consumerConfig {
@@ -91,7 +96,7 @@ func (a api) createConsumer(ctx context.Context, stream *jetstream.StreamConfig,
 	state, err := resend(later, a, every, func(ctx context.Context) (consumerState, error) {
 		mu.Lock()
 		if len(names) < maxNames {
-			names = append(names, "fold-"+nuid.Next())
+			names = append(names, consumerPrefix+nuid.Next())
 		}
 		named := c
 		named.Name = names[len(names)-1]
@@ -99,12 +104,15 @@ func (a api) createConsumer(ctx context.Context, stream *jetstream.StreamConfig,
 		return a.sendCreate(ctx, stream.Name, named)
 	})
 	for _, name := range names {
-		if name != state.Name {
+		if refused := len(names) == 1 && apiCode(err) == codeConsumerLimit; name != state.Name && !refused {
 			a.discardConsumer(stream.Name, name)
 		}
 	}
 	if err != nil && later.Err() != nil {
 		err = ctx.Err()
+	}
+	if apiCode(err) == codeConsumerLimit {
+		err = &consumerLimitError{stream: stream.Name, err: err}
 	}
 	return state, err
 }
@@ -126,11 +134,18 @@ func (a api) sendCreate(ctx context.Context, stream string, c consumerConfig) (s
 	return state, nil
 }
 
-// discardConsumer deletes a consumer without waiting. If that fails, its inactive threshold removes it.
-func (a api) discardConsumer(stream, name string) {
-	_ = a.nc.PublishRequest(a.prefix+"CONSUMER.DELETE."+stream+"."+name, a.nc.NewRespInbox(), nil)
+// consumerLimitError means that the server refused one more consumer.
+type consumerLimitError struct {
+	stream string
+	err    error
 }
 
-func (a api) deleteConsumer(ctx context.Context, stream, name string) error {
-	return a.request(ctx, "CONSUMER.DELETE."+stream+"."+name, nil, nil)
+func (e *consumerLimitError) Error() string { return e.err.Error() }
+
+func (e *consumerLimitError) Unwrap() error { return e.err }
+
+// Hint returns advice for the operator.
+func (e *consumerLimitError) Hint() string {
+	return fmt.Sprintf("each fold needs one consumer, and one more during an audit; raise the limit with `nats stream edit %s --max-consumers %d`, "+
+		"and the account's max_consumers if it has one; where neither is set, the server's default_max_consumers of 1000 applies", e.stream, maxConsumers)
 }

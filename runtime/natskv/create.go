@@ -19,7 +19,11 @@ import (
 const (
 	levelMessageTTL    = 1 // 2.11
 	levelAtomicPublish = 2 // 2.12
+	levelConsumerLimit = 5 // 2.15, which limits a stream to 1,000 consumers unless it names a limit
 )
+
+// maxConsumers is the limit that a new bucket names, where the server has a lower default.
+const maxConsumers = 100_000
 
 // create creates the bucket, or finds one that was created concurrently. It relies on a lookup afterwards rather than
 // on the create response.
@@ -30,6 +34,10 @@ func (b *Bucket) create(ctx context.Context) (*jetstream.StreamInfo, error) {
 	}
 	// Some providers reply late or in another format. Send the request once more, and let the lookup decide.
 	err := b.api.request(ctx, "STREAM.CREATE."+b.stream, cfg, new(jetstream.StreamInfo))
+	if apiCode(err) == codeConsumerLimit { // the account has a lower limit, which replaces the server's default too
+		cfg.MaxConsumers = -1
+		err = b.api.request(ctx, "STREAM.CREATE."+b.stream, cfg, new(jetstream.StreamInfo))
+	}
 	if ctx.Err() == nil && (errors.Is(err, errUnparsable) || isNoAnswer(err)) {
 		if err = b.api.request(ctx, "STREAM.CREATE."+b.stream, cfg, nil); errors.Is(err, errUnparsable) {
 			err = nil
@@ -70,6 +78,9 @@ func (b *Bucket) applySwitches(ctx context.Context, cfg *jetstream.StreamConfig)
 	}
 	cfg.AllowMsgTTL = b.cfg.MessageTTL != Off && level >= levelMessageTTL
 	cfg.AllowAtomicPublish = b.cfg.AtomicPublish != Off && level >= levelAtomicPublish
+	if level >= levelConsumerLimit {
+		cfg.MaxConsumers = maxConsumers
+	}
 	return nil
 }
 

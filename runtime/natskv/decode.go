@@ -1,9 +1,13 @@
 package natskv
 
 import (
+	"math"
 	"strconv"
+	"strings"
+	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -27,9 +31,10 @@ const (
 	rollupSubject  = "sub"
 )
 
-// applyHeaders sets u's operation, reason and content type from a message's headers and size. The common case of no
+// applyHeaders sets u's operation, reason, content type and TTL from a message's headers and size. The common case of no
 // headers is fast.
-func applyHeaders(u *kv.Update, h nats.Header, size int, emptyPut EmptyPut) {
+func (b *Bucket) applyHeaders(u *kv.Update, h nats.Header, size int) {
+	emptyPut := b.cfg.EmptyPut
 	u.Op, u.Reason = kv.OpPut, kv.ReasonUser
 	if len(h) == 0 {
 		if size == 0 {
@@ -55,6 +60,30 @@ func applyHeaders(u *kv.Update, h nats.Header, size int, emptyPut EmptyPut) {
 	}
 	u.ContentType = first(h, headerContentType)
 	u.Op = kindToOp(protocol.EventKindOf(op, marker, size == 0, emptyPut == EmptyPutIsTombstone))
+	// A mirror keeps the header although it may not apply it. Any other stream that has one allows TTLs.
+	if ttl := ttlOf(h); ttl != 0 && (b.allowsTTL.Load() || !copiesMessages(&b.settings.Load().Config)) {
+		if u.TTL = ttl; ttl > 0 {
+			b.sawTTL.Store(true)
+		}
+	}
+}
+
+func copiesMessages(c *jetstream.StreamConfig) bool { return c.Mirror != nil || len(c.Sources) > 0 }
+
+// ttlOf returns a message's TTL as nats-server's parseMessageTTL reads it: in whole seconds, -1 for "never", 0 for none.
+func ttlOf(h nats.Header) time.Duration {
+	text := first(h, headerTTL)
+	if text == "" {
+		return 0
+	}
+	if strings.EqualFold(text, ttlNever) {
+		return -1
+	}
+	if d, err := time.ParseDuration(text); err == nil {
+		return max(d.Truncate(time.Second), 0)
+	}
+	seconds, _ := strconv.ParseUint(text, 10, 64) // the server refuses what is no number
+	return time.Duration(min(seconds, math.MaxInt64/uint64(time.Second))) * time.Second
 }
 
 // first returns a header's first value. It indexes the map directly, since the names are not in canonical MIME form.

@@ -15,6 +15,7 @@
 //   - [Bind] fails if it does not exist.
 //   - [Lazy] opens or creates it on first use. With ConnectOptions.Background, a node can start while the server is
 //     down.
+//   - [LazyBind] opens it on first use, and never creates it.
 //
 // An existing bucket keeps its settings, and [Bucket.Differences] compares them with the [BucketConfig]. Per-message
 // TTLs need nats-server 2.11; batches and fences need 2.12. A mirror can be opened too: reads use the mirror, and

@@ -58,6 +58,7 @@ const (
 	codeStreamExists         = 10058
 	codeStreamNotFound       = 10059
 	codeConsumerNotFound     = 10014
+	codeConsumerLimit        = 10026
 	codeNoMessage            = 10037
 	codeWrongLastSeq         = 10071
 	codeLastSeqNotReady      = 10163

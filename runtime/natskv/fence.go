@@ -181,7 +181,7 @@ func (b *Bucket) checkFenceable(c *jetstream.StreamConfig) error {
 	case c.MaxAge > 0 && !c.AllowMsgTTL:
 		return refuse("MessageTTL", fmt.Sprintf("would lose its fence record after %v", c.MaxAge),
 			"open a new bucket with natskv.BucketConfig.MessageTTL, or "+edit+" --allow-msg-ttl`; or set no max age")
-	case evictsByLimit(c):
+	case discardsOld(c):
 		return refuse("DiscardOld", fmt.Sprintf("discards its oldest messages at %d bytes or %d messages, its fence record among them", c.MaxBytes, c.MaxMsgs),
 			edit+" --discard new`, or set no limit")
 	case c.DiscardNewPerSubject:

@@ -58,7 +58,7 @@ func (w *watch) deliverLocked(m *nats.Msg, key string) {
 		})
 		w.inBytes += len(key) + len(m.Data)
 		if m.Header != nil || len(m.Data) == 0 {
-			applyHeaders(&w.in[len(w.in)-1], m.Header, statedSize(m.Header, m.Data), w.b.cfg.EmptyPut)
+			w.b.applyHeaders(&w.in[len(w.in)-1], m.Header, statedSize(m.Header, m.Data))
 		}
 		if len(w.in) == 1 {
 			w.signal()

@@ -30,7 +30,9 @@ func levelOfVersion(version string) int {
 	switch {
 	case err1 != nil || err2 != nil:
 		return 0
-	case major > 2 || major == 2 && minor >= 12:
+	case major > 2 || major == 2 && minor >= 15:
+		return levelConsumerLimit
+	case major == 2 && minor >= 12:
 		return levelAtomicPublish
 	case major == 2 && minor == 11:
 		return levelMessageTTL

@@ -38,18 +38,24 @@ func (b *Bucket) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error)
 func (b *Bucket) open(ctx context.Context, req kv.OpenRequest, kind openKind) (_ *watch, err error) {
 	ctx, cancel := b.deadline(ctx)
 	defer cancel()
+	if !req.After.IsNone() {
+		b.MustExist()
+	}
 	if err := b.ready(ctx); err != nil {
 		return nil, err
 	}
 	if err := b.connected(ctx); err != nil {
 		return nil, err
 	}
+	b.api.claimAbandoned(ctx, b.stream, req.Abandoned)
+	b.api.removeLeftovers(ctx, b.stream)
+	asked := time.Now()
 	before, identity, err := b.checkLog(ctx, req)
 	if err != nil {
 		return nil, err
 	}
 	w := b.newWatch(req, before)
-	w.info.Identity = identity
+	w.info.Identity, w.clock = identity, serverClock{nanos(before.TimeStamp), asked}
 	w.listing = kind != openWatch
 	state, err := b.api.createConsumer(ctx, &before.Config, w.consumerConfig(&before.Config, kind == openKeys))
 	if err != nil {
@@ -67,10 +73,10 @@ func (b *Bucket) open(ctx context.Context, req kv.OpenRequest, kind openKind) (_
 	if err != nil {
 		return nil, fmt.Errorf("check consumer: %w", asBucketError(b.name, err))
 	}
-	if !w.relist {
+	if !w.relist && !b.ignoresGaps(req, after) {
 		// The consumer's start reveals a clamp that the stream's bounds may not show yet.
 		first := max(after.State.FirstSeq, state.Delivered.Stream+1)
-		if !resumeIsWhole(req, first, after) && !gapIsYoung(after, w.lastNano, req.Known.AgeLimit) {
+		if !b.resumeIsWhole(req, first, after) && !b.gapIsYoung(after, w.lastNano, req.Known.AgeLimit) {
 			return nil, &kv.ExpiredError{Bucket: b.name, Cursor: req.After, First: first}
 		}
 		if err := b.checkPinned(ctx, after, req.After, w.returned.nano); err != nil {
@@ -87,6 +93,9 @@ func (b *Bucket) open(ctx context.Context, req kv.OpenRequest, kind openKind) (_
 			maxBatch: min(b.cfg.Watch.Batch, cmp.Or(state.Config.MaxBatch, math.MaxInt)),
 		}
 	}
+	if !w.listing {
+		b.watches.Store(w, nil)
+	}
 	w.pullLocked()
 	return w, nil
 }
@@ -94,7 +103,7 @@ func (b *Bucket) open(ctx context.Context, req kv.OpenRequest, kind openKind) (_
 // attach subscribes to the deliveries of the watch's new consumer.
 func (w *watch) attach(consumer string) (err error) {
 	nc, heartbeat := w.b.api.nc, w.b.cfg.Watch.Heartbeat
-	w.consumer = consumer
+	w.consumer, w.info.Consumer = consumer, consumer
 	w.nextSubject = w.b.api.prefix + "CONSUMER.MSG.NEXT." + w.b.stream + "." + consumer
 	w.puller = pullbudget.New(nc, pullbudget.Config{Subject: w.nextSubject, Inbox: w.inbox, Expires: max(pullExpires, 3*heartbeat), Heartbeat: heartbeat})
 	w.probes, w.stopProbes = natsperm.Watch(context.Background(), nc, w.inbox+".*", w.nextSubject)
@@ -170,16 +179,20 @@ func (b *Bucket) checkResume(ctx context.Context, req kv.OpenRequest, info *jets
 	if req.After.IsNone() {
 		return answer, nil
 	}
-	whole := resumeIsWhole(req, info.State.FirstSeq, info) || gapIsYoung(info, writtenNano(&req), req.Known.AgeLimit)
+	whole := b.ignoresGaps(req, info) || b.resumeIsWhole(req, info.State.FirstSeq, info) || b.gapIsYoung(info, writtenNano(&req), req.Known.AgeLimit)
 	if _, ok := protocol.ResumeStart(cursor); !ok || !whole {
 		return 0, &kv.ExpiredError{Bucket: b.name, Cursor: req.After, First: info.State.FirstSeq}
 	}
 	return answer, nil
 }
 
-func resumeIsWhole(req kv.OpenRequest, first uint64, info *jetstream.StreamInfo) bool {
+func (b *Bucket) ignoresGaps(req kv.OpenRequest, info *jetstream.StreamInfo) bool {
+	return req.OnGap == kv.GapIgnored && b.retention(info).EvictsCurrentValues
+}
+
+func (b *Bucket) resumeIsWhole(req kv.OpenRequest, first uint64, info *jetstream.StreamInfo) bool {
 	return protocol.ReopenIsWhole(protocol.Reopen{
-		Cursor: req.After.Revision(), First: first, Evicts: evictsCurrentValues(&info.Config), Lost: req.Lost.Nanoseconds(),
+		Cursor: req.After.Revision(), First: first, Evicts: b.retention(info).EvictsCurrentValues, Lost: req.Lost.Nanoseconds(),
 	})
 }
 
@@ -245,12 +258,13 @@ func (b *Bucket) newWatch(req kv.OpenRequest, info *jetstream.StreamInfo) *watch
 		createdNano:   info.Created.UnixNano(),
 		relist:        req.After.IsNone(),
 		inbox:         b.api.nc.NewInbox(),
-		probeEvery:    c.ProbeEvery,
+		probeEvery:    cmp.Or(c.ProbeEvery, 5*time.Second),
 		positionMoved: make(chan struct{}, 1),
 		wake:          make(chan struct{}, 1),
 	}
 	w.evicts.Store(w.info.Retention.EvictsCurrentValues)
 	w.ageLimit.Store(w.info.Retention.AgeLimit.Nanoseconds())
+	w.shortestLife.Store(shortestLife(w.info.Retention).Nanoseconds())
 	if info.Config.Replicas > 1 { // another replica can take over, so look for failures more often
 		w.probeEvery /= 2
 	}
@@ -260,8 +274,8 @@ func (b *Bucket) newWatch(req kv.OpenRequest, info *jetstream.StreamInfo) *watch
 	if w.info.Last == w.returned.rev {
 		w.returned.advance(w.info.Last, nanos(w.info.ServerTime))
 	}
-	w.goal, w.reportedNano = w.info.Last, nanos(w.info.ServerTime)
-	w.lastActivityAt, w.dataAt, w.probedAt, w.probed = now, now, now, unprobed
+	w.goal, w.goalNano, w.reportedNano = w.info.Last, nanos(w.info.ServerTime), nanos(w.info.ServerTime)
+	w.lastActivityAt, w.dataAt, w.probedAt, w.removedAt, w.probed = now, now, now, now, unprobed
 	return w
 }
 
@@ -275,7 +289,7 @@ func (w *watch) consumerConfig(stream *jetstream.StreamConfig, headersOnly bool)
 	return c
 }
 
-// abandon closes a watch even if ctx is done. If the consumer cannot be deleted, its inactive threshold removes it.
+// abandon closes a watch even if ctx is done.
 func (w *watch) abandon(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abandonTimeout)
 	defer cancel()

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/pace"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -25,10 +26,6 @@ const (
 	positionReply = ".position"
 	// The heartbeat interval of position requests starts at positionFirst and doubles up to positionLast.
 	positionFirst, positionLast = 2 * time.Millisecond, 64 * time.Millisecond
-	// guardPace is the minimum interval between checks of the log's first revision. Updates after a gap wait for one.
-	guardPace = 20 * time.Millisecond
-	// settingsPace is the interval at which a busy watch checks that a non-evicting log is still configured that way.
-	settingsPace = time.Second
 	// watermarkEvery is the longest interval between the watermarks of an idle watch.
 	watermarkEvery = time.Minute
 	// unprobed is a delivery count that matches no probe.
@@ -65,7 +62,7 @@ func (w *watch) startProbe() {
 		hydrating = false
 	case hydrating && w.pending == 0 && w.probed != w.received:
 	case (hydrating || w.pending > 0) && since >= hydrateProbeEvery && now.Sub(w.dataAt) >= hydrateProbeEvery:
-	case since >= w.probeEvery && now.Sub(w.dataAt) >= w.probeEvery:
+	case min(since, now.Sub(w.dataAt), now.Sub(w.offeredAt)) >= w.probeInterval():
 		hydrating = false
 	default:
 		return
@@ -73,9 +70,47 @@ func (w *watch) startProbe() {
 	w.probeOn, w.probedAt, w.probed = true, now, w.received
 	c := probeResult{}
 	if hydrating {
-		c.head, c.headNano = w.goal, nanos(w.info.ServerTime)
+		c.head, c.headNano = w.goal, w.goalNano
 	}
 	w.probing.Go(func() { w.probe(c, reconnected) })
+}
+
+// probeInterval returns the time between the probes of an idle watch.
+func (w *watch) probeInterval() time.Duration {
+	if w.b.cfg.Watch.ProbeEvery != 0 {
+		return w.probeEvery
+	}
+	share := pace.Probe
+	if w.b.api.reach.isReplicated() {
+		share = pace.ReplicatedProbe
+	}
+	return pace.Interval(w.probeEvery, share, int(w.nodes.Load()))
+}
+
+// offer passes a watch the stream info that another caller has read, which saves it a probe.
+func (w *watch) offer(info *jetstream.StreamInfo) {
+	if info.Created.UnixNano() == w.createdNano {
+		w.noteSettings(info)
+		w.offered.Store(&mark{rev: info.State.LastSeq, nano: nanos(info.TimeStamp)})
+		w.signal()
+	}
+}
+
+// takeOffer makes the offered head the watch's goal. It waits for a goal that is not reached yet, so that goals can't
+// outrun the probes.
+func (w *watch) takeOffer() {
+	if w.reportedRev < w.goal {
+		return
+	}
+	head := w.offered.Swap(nil)
+	if head == nil {
+		return
+	}
+	if w.offeredAt = time.Now(); head.rev <= w.returned.rev {
+		w.returned.advance(head.rev, head.nano)
+	} else {
+		w.goal, w.goalNano, w.probed = head.rev, head.nano, unprobed
+	}
 }
 
 // probe completes c and passes it to the reader. It reads the log's head unless c has one.
@@ -225,13 +260,19 @@ func (w *watch) bounds(ctx context.Context) (*jetstream.StreamInfo, error) {
 	if info.Created.UnixNano() != w.createdNano {
 		return nil, errReplaced
 	}
-	if evictsCurrentValues(&info.Config) {
-		w.evicts.Store(true)
-	}
-	if limit := ageLimit(&info.Config).Nanoseconds(); limit < w.ageLimit.Load() {
-		w.ageLimit.Store(limit)
-	}
+	w.noteSettings(info)
 	return info, nil
+}
+
+// noteSettings records the size of the fleet, and the strictest retention so far.
+func (w *watch) noteSettings(info *jetstream.StreamInfo) {
+	r := w.b.retention(info)
+	w.nodes.Store(int64(info.State.Consumers))
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.evicts.Store(w.evicts.Load() || r.EvictsCurrentValues)
+	w.ageLimit.Store(min(w.ageLimit.Load(), r.AgeLimit.Nanoseconds()))
+	w.shortestLife.Store(min(w.shortestLife.Load(), shortestLife(r).Nanoseconds()))
 }
 
 // applyProbe advances the frontier once the reader has every delivery that the last probe counted.
@@ -269,44 +310,6 @@ func (w *watch) applyProbe(ctx context.Context) error {
 		w.cutAt = time.Time{}
 	}
 	return nil
-}
-
-// mustGuard reports whether a gap before rev may be a loss. Gaps are expected in a re-list up to its initial head, and
-// a listing may omit messages that are removed while it runs.
-func (w *watch) mustGuard(rev uint64) bool { return !w.listing && (!w.relist || rev > w.info.Last) }
-
-// guard checks the log's first revision before updates after a gap are returned, so that evicted messages cause an
-// expiry instead of being skipped. The check is exact for the whole bucket. In a filtered watch other keys leave gaps
-// too, so it assumes a loss whenever the first revision has passed the last one returned.
-func (w *watch) guard(ctx context.Context, gapped bool) error {
-	if !gapped || !w.mustGuard(w.outEnd.rev) {
-		return nil
-	}
-	ctx, cancel := w.b.deadline(ctx)
-	defer cancel()
-	info, err := w.bounds(ctx)
-	switch {
-	case err == errReplaced:
-		return &lostError{bucket: w.b.name, why: "the bucket was re-created"}
-	case err != nil:
-		return &lostError{bucket: w.b.name, why: "a gap in the revisions can't be checked", err: err}
-	}
-	w.checkAt = time.Now()
-	return w.overrun(ctx, info)
-}
-
-// overrun returns a *kv.ExpiredError if retention may have evicted messages after the last revision returned, or for a
-// re-list after its initial head. If the log evicts nothing, or the gap is too recent to have aged out, the missing
-// messages were only superseded.
-func (w *watch) overrun(ctx context.Context, now *jetstream.StreamInfo) error {
-	base := w.returned
-	if w.relist {
-		base.advance(w.info.Last, nanos(w.info.ServerTime))
-	}
-	if !protocol.LiveGapIsExpiry(w.evicts.Load(), base.rev, now.State.FirstSeq) || gapIsYoung(now, base.nano, w.ageLimit.Load()) {
-		return w.b.checkPinned(ctx, now, kv.CursorAt(base.rev), base.nano)
-	}
-	return &kv.ExpiredError{Bucket: w.b.name, Cursor: kv.CursorAt(base.rev), First: now.State.FirstSeq}
 }
 
 // nanos returns t in Unix nanoseconds, or 0 for the zero time.

@@ -71,6 +71,6 @@ func (b *Bucket) decodeStored(msg storedMsg) (kv.Update, error) {
 			return kv.Update{}, fmt.Errorf("headers: %w", err)
 		}
 	}
-	applyHeaders(&u, h, len(msg.Data), b.cfg.EmptyPut)
+	b.applyHeaders(&u, h, len(msg.Data))
 	return u, nil
 }

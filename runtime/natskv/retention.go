@@ -3,8 +3,6 @@ package natskv
 import (
 	"context"
 	"fmt"
-	"strings"
-	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -22,28 +20,26 @@ func (b *Bucket) Info(ctx context.Context) (kv.LogInfo, error) {
 	if err != nil {
 		return kv.LogInfo{}, fmt.Errorf("log info: %w", asBucketError(b.name, err))
 	}
+	for w := range b.watches.Range {
+		w.(*watch).offer(info)
+	}
 	return b.logInfo(info), nil
 }
 
 func (b *Bucket) logInfo(info *jetstream.StreamInfo) kv.LogInfo {
 	maxBytes, maxMessages := limits(&info.Config)
 	return kv.LogInfo{
-		Bucket:   b.name,
-		Created:  info.Created,
-		First:    info.State.FirstSeq,
-		Last:     info.State.LastSeq,
-		Messages: info.State.Msgs,
-		Subjects: info.State.NumSubjects,
-		Bytes:    info.State.Bytes,
-		MaxBytes: maxBytes, MaxMessages: maxMessages,
+		Bucket:    b.name,
+		Created:   info.Created,
+		First:     info.State.FirstSeq,
+		Last:      info.State.LastSeq,
+		Messages:  info.State.Msgs,
+		Subjects:  info.State.NumSubjects,
+		Consumers: info.State.Consumers,
+		Bytes:     info.State.Bytes,
+		MaxBytes:  maxBytes, MaxMessages: maxMessages,
 		ServerTime: info.TimeStamp,
-		Retention: kv.Retention{
-			EvictsCurrentValues: evictsCurrentValues(&info.Config),
-			EvictsInside:        evictsInside(&info.Config),
-			First:               info.State.FirstSeq,
-			AgeLimit:            ageLimit(&info.Config),
-			MaxAge:              info.Config.MaxAge,
-		},
+		Retention:  b.retention(info),
 		Markers: protocol.MarkerRules{
 			Purge:      !info.Config.DenyPurge,
 			Delete:     !info.Config.DenyDelete,
@@ -54,53 +50,49 @@ func (b *Bucket) logInfo(info *jetstream.StreamInfo) kv.LogInfo {
 	}
 }
 
-// evictsCurrentValues reports whether retention can remove a key's current value.
-func evictsCurrentValues(c *jetstream.StreamConfig) bool {
-	return c.MaxAge > 0 || evictsInside(c) || evictsByLimit(c)
+// retention returns what the stream can evict.
+func (b *Bucket) retention(info *jetstream.StreamInfo) kv.Retention {
+	c := &info.Config
+	if c.AllowMsgTTL { // it can't be turned off
+		b.allowsTTL.Store(true)
+	}
+	ttls := c.AllowMsgTTL && (!b.cfg.NoTTLs || b.sawTTL.Load() || c.SubjectDeleteMarkerTTL > 0)
+	byInterest := c.Retention != jetstream.LimitsPolicy
+	r := kv.Retention{
+		EvictsInside:  ttls || byInterest,
+		EvictsByLimit: byInterest || discardsOld(c),
+		First:         info.State.FirstSeq,
+		Complete:      info.State.Msgs == info.State.LastSeq,
+		History:       c.MaxMsgsPerSubject != 1,
+		MaxAge:        c.MaxAge,
+	}
+	if r.EvictsCurrentValues = c.MaxAge > 0 || r.EvictsInside || r.EvictsByLimit; !r.EvictsInside && !r.EvictsByLimit {
+		r.AgeLimit = c.MaxAge
+	}
+	return r
 }
 
-// evictsInside reports whether a message can go before older ones do: by its TTL, or once no consumer needs it.
-func evictsInside(c *jetstream.StreamConfig) bool {
-	return c.AllowMsgTTL || c.Retention != jetstream.LimitsPolicy
-}
-
-func evictsByLimit(c *jetstream.StreamConfig) bool {
+func discardsOld(c *jetstream.StreamConfig) bool {
 	return c.Discard == jetstream.DiscardOld && (c.MaxBytes > 0 || c.MaxMsgs > 0)
 }
 
 // limits returns the size limits if they are the only cause of eviction, and otherwise zeros.
 func limits(c *jetstream.StreamConfig) (bytes, messages uint64) {
-	if !evictsByLimit(c) || c.MaxAge > 0 || evictsInside(c) {
+	if !discardsOld(c) || c.MaxAge > 0 || c.AllowMsgTTL || c.Retention != jetstream.LimitsPolicy {
 		return 0, 0
 	}
 	return uint64(max(c.MaxBytes, 0)), uint64(max(c.MaxMsgs, 0))
 }
 
-// ageOnly reports whether only the max age can evict a current value.
-func ageOnly(c *jetstream.StreamConfig) bool {
-	return c.MaxAge > 0 && !evictsInside(c) && !evictsByLimit(c)
-}
-
-// ageLimit returns the max age if ageOnly holds, and otherwise 0.
-func ageLimit(c *jetstream.StreamConfig) time.Duration {
-	if !ageOnly(c) {
-		return 0
-	}
-	return c.MaxAge
-}
-
 // gapIsYoung reports whether no message written after writtenAt can have aged out. noted is the age limit, in
 // nanoseconds, that was recorded when the message before the gap was read.
-func gapIsYoung(info *jetstream.StreamInfo, writtenAt, noted int64) bool {
-	if info.TimeStamp.IsZero() {
-		return false
-	}
+func (b *Bucket) gapIsYoung(info *jetstream.StreamInfo, writtenAt, noted int64) bool {
 	return protocol.GapHoldsNoEviction(protocol.GapAge{
-		AgeOnly:   ageOnly(&info.Config),
+		AgeOnly:   b.retention(info).AgeLimit > 0,
 		MaxAge:    info.Config.MaxAge.Nanoseconds(),
 		Noted:     noted,
 		WrittenAt: writtenAt,
-		Now:       info.TimeStamp.UnixNano(),
+		Now:       nanos(info.TimeStamp),
 	})
 }
 
@@ -133,7 +125,7 @@ func (b *Bucket) lifetime(ctx context.Context, rev uint64) (protocol.Lifetime, e
 	if !found {
 		return protocol.LifetimeOver, err
 	}
-	if h, _ := nats.DecodeHeadersMsg(msg.Header); strings.EqualFold(first(h, headerTTL), ttlNever) { // no headers, no TTL
+	if h, _ := nats.DecodeHeadersMsg(msg.Header); ttlOf(h) < 0 { // no headers, no TTL
 		return protocol.LifetimeForever, nil
 	}
 	return protocol.LifetimeLimited, nil

@@ -86,6 +86,8 @@ func (b *Bucket) checkWrite(ctx context.Context, key string, o kv.PutOptions) er
 func (b *Bucket) checkTTL(c *jetstream.StreamConfig, ttl time.Duration) error {
 	op := "TTL " + ttl.String()
 	switch {
+	case b.cfg.NoTTLs:
+		return b.unsupported(op, "NoTTLs", "is stated to have no TTLs", "unset natskv.BucketConfig.NoTTLs on every node first")
 	case c.Mirror != nil && levelOfVersion(b.api.nc.ConnectedServerVersion()) >= levelMessageTTL:
 		// The origin's settings can't be read, so its server decides.
 	case !c.AllowMsgTTL:

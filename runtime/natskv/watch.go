@@ -38,7 +38,10 @@ type watch struct {
 	stopProbes    context.CancelFunc
 	probing       sync.WaitGroup
 	ageLimit      atomic.Int64 // the lowest kv.Retention.AgeLimit seen
+	shortestLife  atomic.Int64 // the lowest result of shortestLife seen
 	evicts        atomic.Bool  // the log could evict current values at any check so far
+	nodes         atomic.Int64 // the log's consumers, as last read
+	offered       atomic.Pointer[mark]
 
 	mu sync.Mutex
 	inflow
@@ -75,12 +78,17 @@ type outflow struct {
 	at              int // out[at:] is not returned yet
 	outEnd          mark
 	outBehind       bool   // out, or the frontier after it, follows an interruption
+	outSkipped      bool   // out, or the frontier after it, may follow an eviction
 	returned        mark   // Next has returned every update up to here
 	goal            uint64 // the frontier that the reader is waiting for
+	goalNano        int64  // the server time at which that was the log's head
 	reportedRev     uint64 // the last Frontier returned
 	reportedPending uint64
 	reportedNano    int64     // the time of the last watermark returned
 	checkAt         time.Time // when the log's first revision was last checked
+	clock           serverClock
+	offeredAt       time.Time
+	removedAt       time.Time // when leftovers were last removed
 	lastActivity    uint64    // activity at the last liveness check
 	lastActivityAt  time.Time
 	dataAt          time.Time
@@ -119,6 +127,7 @@ func (w *watch) Next(ctx context.Context, into kv.Delivery, limit, maxBytes int)
 	}
 	limit = max(limit, 1)
 	for {
+		w.takeOffer()
 		d, ok, err := w.take(ctx, into, limit, maxBytes)
 		if err == nil && !ok {
 			err = w.await(ctx)
@@ -175,7 +184,7 @@ func (w *watch) take(ctx context.Context, d kv.Delivery, limit, maxBytes int) (_
 	}
 	w.reportedRev, w.reportedPending, w.reportedNano = w.returned.rev, d.Pending, w.returned.nano
 	d.Stood = kv.Watermark{Revision: w.returned.rev, UnixNano: w.returned.nano}
-	d.Behind = w.outBehind
+	d.Behind, d.Skipped = w.outBehind, w.outSkipped
 	d.Frontier = w.reportedRev
 	return d, true, nil
 }
@@ -189,25 +198,19 @@ func (w *watch) watermarkInterval() int64 {
 	return watermarkEvery.Nanoseconds()
 }
 
-// swap moves in to out and pulls more messages. If the log evicts, updates after a gap are held until the next gap
-// check is due. Otherwise a gap loses nothing, so they pass and the check happens later.
+// swap moves in to out and pulls more messages, unless they must wait for the check of a gap.
 func (w *watch) swap() (gapped, held bool, lost error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.hold = 0
-	look := w.gapped && w.mustGuard(w.lastRev)
-	if since := time.Since(w.checkAt); look && w.lost == nil && w.evicts.Load() {
-		if w.hold = guardPace - since; w.hold > 0 {
-			return false, true, nil
-		}
-	} else if look && since < settingsPace {
-		look = false
+	var look bool
+	if look, w.hold = w.planGuardLocked(); w.hold > 0 {
+		return false, true, nil
 	}
 	w.out, w.in = w.in, w.out[:0]
 	if len(w.out) == 0 && w.pending == 0 && cap(w.in)+cap(w.out) > maxIdleRoom {
 		w.out, w.in = nil, nil
 	}
-	w.outBehind, w.behind = w.behind, false
+	w.outBehind, w.behind, w.outSkipped = w.behind, false, false
 	if w.paused {
 		w.activity++
 		w.cutAt = time.Now() // pulling had stopped for a slow reader
@@ -222,6 +225,7 @@ func (w *watch) swap() (gapped, held bool, lost error) {
 // await waits for a signal, a timer tick or a connection event, and handles it.
 func (w *watch) await(ctx context.Context) error {
 	w.startProbe()
+	w.startRemoval()
 	wait := min(w.b.cfg.Watch.Heartbeat/2, w.probeEvery, time.Second)
 	if w.reportedRev < w.goal || w.reportedPending > 0 {
 		wait = min(wait, hydrateProbeEvery)
@@ -305,10 +309,12 @@ func notify(c chan<- struct{}) {
 	}
 }
 
-// Close ends the watch and deletes its consumer within ctx. A blocked Next returns. A consumer that can't be reached is
-// left to its inactive threshold.
+// Close ends the watch and deletes its consumer within ctx. A blocked Next returns. If the consumer can't be reached,
+// the bucket's next watch deletes it.
 func (w *watch) Close(ctx context.Context) error {
 	w.lose("closed by its reader", errClosed)
+	w.b.watches.Delete(w)
+	w.b.api.leftovers.add(w.consumer)
 	w.stopProbes()
 	w.probing.Wait()
 	w.b.api.nc.RemoveStatusListener(w.status)
@@ -318,11 +324,7 @@ func (w *watch) Close(ctx context.Context) error {
 	if !w.b.api.nc.IsConnected() {
 		return nil
 	}
-	err := w.b.api.deleteConsumer(ctx, w.b.stream, w.consumer)
-	if code := apiCode(err); code == codeConsumerNotFound || code == codeStreamNotFound {
-		return nil
-	}
-	if err != nil {
+	if err := w.b.api.deleteConsumer(ctx, w.b.stream, w.consumer); err != nil {
 		return fmt.Errorf("bucket %q: close watch: %w", w.b.name, err)
 	}
 	return nil

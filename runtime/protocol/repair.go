@@ -12,7 +12,15 @@ const (
 	RepairRestore
 	// RepairOff stops the fold instead.
 	RepairOff
+	// RepairContinue is RepairAuto, but follows the log with unconfirmed rows where that would stop for lack of an artifact.
+	RepairContinue
 )
+
+// automatic reports whether the mode chooses between a re-list and a restore.
+func (m RepairMode) automatic() bool { return m == RepairAuto || m == RepairContinue }
+
+// off reports whether the mode allows no repair. An unknown one allows none.
+func (m RepairMode) off() bool { return m == RepairOff || m > RepairContinue }
 
 func (m RepairMode) String() string {
 	switch m {
@@ -22,6 +30,8 @@ func (m RepairMode) String() string {
 		return "relist"
 	case RepairRestore:
 		return "restore"
+	case RepairContinue:
+		return "continue"
 	default:
 		return "off"
 	}
@@ -64,6 +74,8 @@ type Retention struct {
 	Inside bool
 	// First is the first retained revision; 0 for a log that never held a message.
 	First uint64
+	// Complete is true if the log still holds every revision from 1.
+	Complete bool
 }
 
 // Truth states whether a listing is authoritative, that is, whether an unlisted key is known to be deleted.
@@ -94,14 +106,14 @@ func ListingIsTruth(evicts bool, first uint64, seenEvicting bool) bool {
 }
 
 // ListingTruth extends ListingIsTruth to unknown retention and to evictions that don't advance the first revision. A
-// log that never held a message has evicted nothing, so the first node of a new bucket needs no artifact.
+// log that holds all that was ever written has evicted nothing, so the first node of a new bucket needs no artifact.
 func ListingTruth(r Retention, seenEvicting bool) Truth {
 	switch {
 	case seenEvicting:
 		return TruthNo
 	case !r.Known:
 		return TruthUnknown
-	case r.Evicts && r.Inside && r.First > 0:
+	case HasEvicted(r):
 		return TruthNo
 	case ListingIsTruth(r.Evicts, r.First, seenEvicting):
 		return TruthYes
@@ -111,7 +123,7 @@ func ListingTruth(r Retention, seenEvicting bool) Truth {
 
 // HasEvicted reports whether the log may have evicted current values, so that kv.Cursor.SeenEvicting must be set.
 func HasEvicted(r Retention) bool {
-	return r.Known && r.Evicts && (r.First > 1 || r.Inside && r.First > 0)
+	return r.Known && r.Evicts && (r.First > 1 || r.Inside && r.First > 0 && !r.Complete)
 }
 
 // Plan is the result of PlanRepair.
@@ -130,10 +142,12 @@ const (
 	PlanRefuseRelist
 	// PlanNoSource means that an artifact is required and no source is configured.
 	PlanNoSource
+	// PlanContinue is PlanRelist, but keeps the rows that the bucket does not list, as unconfirmed.
+	PlanContinue
 )
 
 func (p Plan) String() string {
-	return [...]string{"stop", "relist", "restore", "adopt", "refuse relist", "no restore source"}[p]
+	return [...]string{"stop", "relist", "restore", "adopt", "refuse relist", "no restore source", "continue"}[p]
 }
 
 // PlanInput is the input of PlanRepair.
@@ -145,13 +159,15 @@ type PlanInput struct {
 	// Adopt is true if the caller allows following a replaced or rewound log.
 	Adopt bool
 	Truth Truth
+	// Tried is true if the source was searched, and has no usable artifact.
+	Tried bool
 }
 
 // PlanRepair chooses the repair. A changed log is adopted only on request. A re-list is refused if it is known to
 // delete valid keys, and chosen automatically only if it is known not to.
 func PlanRepair(p PlanInput) Plan {
 	switch {
-	case p.Mode >= RepairOff:
+	case p.Mode.off():
 		return PlanStop
 	case p.Cause != CauseExpired && p.Cause != CauseNoCursor:
 		if p.Adopt {
@@ -160,8 +176,10 @@ func PlanRepair(p PlanInput) Plan {
 		return PlanStop
 	case p.Mode == RepairRelist && p.Truth == TruthNo:
 		return PlanRefuseRelist
-	case p.Mode == RepairRelist, p.Mode == RepairAuto && p.Truth == TruthYes:
+	case p.Mode == RepairRelist, p.Mode.automatic() && p.Truth == TruthYes:
 		return PlanRelist
+	case p.Mode == RepairContinue && (!p.Source || p.Tried):
+		return PlanContinue
 	case !p.Source:
 		return PlanNoSource
 	}
@@ -175,13 +193,19 @@ func CursorlessStartNeedsRepair(m RepairMode, source, hasData bool, t Truth) boo
 	if hasData {
 		return true
 	}
-	return (m == RepairAuto || m == RepairRestore) && source && t != TruthYes
+	return (m.automatic() || m == RepairRestore) && source && t != TruthYes
+}
+
+// FirstNodeStarts reports whether a fold with no cursor and no rows reads the bucket when its source has no artifact at all.
+// Nobody can export one before a node runs.
+func FirstNodeStarts(m RepairMode, hasData bool, cursor uint64, artifacts int) bool {
+	return m.automatic() && !hasData && cursor == 0 && artifacts == 0
 }
 
 // ExpiryStartsOver reports whether a fold whose watch has expired simply reads the bucket again. It does if it has
 // committed nothing, and a new fold would not restore an artifact either.
 func ExpiryStartsOver(m RepairMode, source, hasData bool, cursor uint64) bool {
-	return m < RepairOff && cursor == 0 && !CursorlessStartNeedsRepair(m, source, hasData, TruthNo)
+	return !m.off() && cursor == 0 && !CursorlessStartNeedsRepair(m, source, hasData, TruthNo)
 }
 
 // Position is a revision in a log. Log is the log's creation time in Unix nanoseconds, or 0 if not recorded.

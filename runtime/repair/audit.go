@@ -19,6 +19,12 @@ type AuditRequest struct {
 	Owed   kv.PendingAudit
 	// WaitApplied waits until the fold has applied everything up to a revision.
 	WaitApplied func(ctx context.Context, revision uint64) error
+	// Fits and Tables are as in Request. A fold with mirrored rows is audited even if no audit is pending.
+	Fits   func(artifact store.Snapshot) (Fit, error)
+	Tables Tables
+	// DeletesSince returns the revision after which the Folder remembers every delete, for Change.AbsentSince. If it is nil,
+	// no artifact is used.
+	DeletesSince func() uint64
 }
 
 // AuditOutcome is the result of an audit.
@@ -26,6 +32,10 @@ type AuditOutcome struct {
 	Plan protocol.AuditPlan
 	// Before is the log's last revision when the listing began. Audits pending up to it are resolved.
 	Before uint64
+	// Marked, with AuditUnproven, is true if the rows whose deletes may have been missed up to Before are now marked.
+	Marked bool
+	// SettleErr, with AuditUnproven, is why the artifacts could not be read.
+	SettleErr error
 }
 
 // ErrArtifactInvalid means that an artifact failed verification.
@@ -36,7 +46,8 @@ var errUnproven = errors.New("listing is not authoritative")
 
 // Audit compares a running fold with a listing of its bucket, and deletes the rows whose delete markers the fold
 // missed. If a second pass confirms a contradiction, it returns a *kv.LogChangedError: the log was rewound or the fold
-// missed a write, and a repair is needed. If the outcome's plan is AuditUnproven, nothing was changed.
+// missed a write, and a repair is needed. If the outcome's plan is AuditUnproven, the listing has removed only
+// mirrored rows. In mode Continue it has marked the kept ones, and an artifact may have settled some.
 func (p *Repairer) Audit(ctx context.Context, q AuditRequest, r *Report) (AuditOutcome, error) {
 	*r = Report{Cause: "audit of " + q.Owed.String(), Scope: p.scope.String(), Cursor: q.Cursor.String(), Began: time.Now()}
 	blank := *r
@@ -67,20 +78,37 @@ func (p *Repairer) audit(ctx context.Context, q AuditRequest, r *Report) (AuditO
 	r.Evicted = protocol.HasEvicted(retention)
 	q.Cursor.SeenEvicting = q.Cursor.SeenEvicting || r.Evicted
 	truth := protocol.ListingTruth(retention, q.Cursor.SeenEvicting)
-	plan := protocol.PlanAudit(q.Owed.Why != 0, truth)
+	plan := protocol.PlanAudit(q.Owed.Why != 0 || q.Tables.Kind != nil, protocol.TruthFor(q.Tables.Mirror, truth))
 	r.Plan = "audit: " + plan.String()
 	r.decide("plan_audit", plan.String(), "owed", q.Owed.String(), "truth", truth.String(), "evicts", retention.Evicts, "known", retention.Known,
 		"first", retention.First, "seen_evicting", q.Cursor.SeenEvicting)
-	if plan != protocol.AuditList {
-		return AuditOutcome{Plan: plan}, nil
+	a := &auditRun{p: p, q: q, r: r, rule: unlistedRule{tables: q.Tables, truth: truth}}
+	if p.o.Mode == Continue && q.Owed.Why&kv.AuditMarkers != 0 {
+		a.rule.markUpTo = q.Owed.At
 	}
-	a := &auditRun{p: p, q: q, r: r, stale: newSpill(p.o.Scratch), suspects: newSpill(p.o.Scratch)}
-	err = errors.Join(a.run(ctx, info), a.stale.close(), a.suspects.close())
-	if errors.Is(err, errUnproven) {
-		r.Plan = "audit: " + protocol.AuditUnproven.String()
-		return AuditOutcome{Plan: protocol.AuditUnproven}, nil
+	out := AuditOutcome{Plan: plan}
+	if plan == protocol.AuditList || plan == protocol.AuditUnproven && a.usefulUnproven() {
+		a.stale, a.suspects, a.reread = newSpill(p.o.Scratch), newSpill(p.o.Scratch), newSpill(p.o.Scratch)
+		err = errors.Join(a.run(ctx, info), a.stale.close(), a.suspects.close(), a.reread.close())
+		if err != nil && !errors.Is(err, errUnproven) {
+			return out, err
+		}
+		out.Plan = protocol.PlanAudit(true, protocol.TruthFor(q.Tables.Mirror, a.rule.truth))
+		if out.Before = info.Last; out.Plan == protocol.AuditUnproven {
+			out.Before, out.Marked = a.rule.markUpTo, a.rule.markUpTo != 0
+		}
 	}
-	return AuditOutcome{Plan: plan, Before: info.Last}, err
+	if out.Plan == protocol.AuditUnproven && q.Owed.Why != 0 && p.o.Mode == Continue && p.o.Source != nil && q.DeletesSince != nil {
+		var certain uint64
+		if certain, out.SettleErr = p.settle(ctx, q, r); out.SettleErr != nil {
+			r.decide("artifact", "not read", "err", out.SettleErr.Error())
+		} else if certain != 0 {
+			r.Plan = "audit: settled"
+			return AuditOutcome{Plan: protocol.AuditList, Before: certain}, nil
+		}
+	}
+	r.Plan = "audit: " + out.Plan.String()
+	return out, nil
 }
 
 // sameLog returns a *kv.LogChangedError if the fold's cursor does not belong to the log.
@@ -97,21 +125,26 @@ func logChanged(q AuditRequest, info kv.LogInfo, replaced bool) error {
 		NotedCreated: time.Unix(0, q.Known.CreatedUnixNano), Created: info.Created}
 }
 
-// auditRun is the state of one audit with the plan AuditList.
+// auditRun is the state of one audit that lists the bucket.
 type auditRun struct {
 	p *Repairer
 	q AuditRequest
 	r *Report
 
+	rule            unlistedRule
 	stale, suspects *spill
+	reread          *spill // mirrored keys that differ from the listing of a log that evicts
 	unsure          uint64 // stale keys that must be read before they are deleted
 	contradicts     uint64
 	contradiction   error  // the first one
 	applied         uint64 // the cursor of the compared snapshot
 }
 
+// usefulUnproven reports whether a listing can change the fold although it is not authoritative.
+func (a *auditRun) usefulUnproven() bool { return a.q.Tables.Kind != nil || a.rule.markUpTo != 0 }
+
 func (a *auditRun) run(ctx context.Context, info kv.LogInfo) error {
-	first, err := a.p.list(ctx, created(info), info, a.check)
+	first, err := a.list(ctx, info)
 	if err != nil {
 		return err
 	}
@@ -136,11 +169,47 @@ func (a *auditRun) run(ctx context.Context, info kv.LogInfo) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(a.p.delete(ctx, gone, a.r), gone.close())
+	if err := errors.Join(a.p.delete(ctx, gone, &a.rule, a.r), gone.close()); err != nil {
+		return err
+	}
+	return a.readAgain(ctx)
+}
+
+// list lists the bucket, and records the TTLs of mirrored rows on the way.
+func (a *auditRun) list(ctx context.Context, info kv.LogInfo) (*listing, error) {
+	if a.q.Tables.Kind == nil || !info.Markers.MessageTTL {
+		return a.p.list(ctx, created(info), info, a.check, nil)
+	}
+	snap, err := a.p.fold.Snapshot()
+	if err != nil {
+		return nil, fmt.Errorf("read the fold: %w", err)
+	}
+	defer func() { _ = snap.Close() }()
+	ttls := &ttlRecorder{tables: a.q.Tables, rows: snap, out: a.p.chunks(a.r)}
+	return a.p.list(ctx, created(info), info, func(l *listing) error { return errors.Join(ttls.out.flush(ctx), a.check(l)) }, ttls)
+}
+
+// readAgain makes the mirrored rows that differ from the listing agree with the bucket.
+func (a *auditRun) readAgain(ctx context.Context) error {
+	keys, err := a.reread.read()
+	if err != nil {
+		return err
+	}
+	out := a.p.chunks(a.r)
+	for keys.next() {
+		changes, err := Reread(ctx, a.p.log, store.NATSKey(dataKey(keys.key)), keys.version.Seq(), a.applied)
+		if err == nil {
+			err = out.add(ctx, changes...)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return errors.Join(keys.err, out.flush(ctx))
 }
 
 func (a *auditRun) check(l *listing) error {
-	if l.truth(&a.q.Cursor, a.r) != protocol.TruthYes {
+	if a.rule.truth = l.truth(&a.q.Cursor, a.r); a.rule.truth != protocol.TruthYes && !a.usefulUnproven() {
 		return errUnproven
 	}
 	return nil
@@ -167,7 +236,18 @@ func (a *auditRun) key(l *listing, k pair) error {
 			return fmt.Errorf("key %q is listed without a revision", store.NATSKey(dataKey(k.key)))
 		}
 	}
-	switch protocol.AuditKey(seen) {
+	verdict := protocol.AuditKey(seen)
+	switch unlisted := verdict == protocol.AuditStale || verdict == protocol.AuditUnsure; {
+	case verdict == protocol.AuditAgrees, unlisted && a.rule.of(k.key, k.row) == protocol.UnlistedStays:
+		return nil
+	case !unlisted && a.rule.truth != protocol.TruthYes && seen.Row != seen.Listed:
+		// Values expire during the listing, and an older one returns when the newest has gone by its TTL.
+		if a.q.Tables.KindOf(store.NATSKey(dataKey(k.key))) != protocol.RowMirrored {
+			return nil
+		}
+		return a.reread.add(k.key, k.row, 0)
+	}
+	switch verdict {
 	case protocol.AuditStale:
 		return a.stale.add(k.key, k.row, 0)
 	case protocol.AuditUnsure:
@@ -193,7 +273,7 @@ func (a *auditRun) readSuspects(ctx context.Context, info kv.LogInfo) error {
 	}
 	for keys.next() {
 		key := store.NATSKey(dataKey(keys.key))
-		e, value, err := a.p.lastMessage(ctx, key)
+		e, value, err := lastMessage(ctx, a.p.log, key)
 		if err != nil {
 			return err
 		}
@@ -212,8 +292,8 @@ func (a *auditRun) readSuspects(ctx context.Context, info kv.LogInfo) error {
 }
 
 // lastMessage returns the key's last message, if any, and whether it is a value.
-func (p *Repairer) lastMessage(ctx context.Context, key string) (e kv.Entry, value bool, err error) {
-	e, err = p.log.Entry(ctx, key)
+func lastMessage(ctx context.Context, log Log, key string) (e kv.Entry, value bool, err error) {
+	e, err = log.Entry(ctx, key)
 	switch {
 	case errors.Is(err, kv.ErrKeyNotFound):
 		return kv.Entry{}, false, nil

@@ -46,14 +46,15 @@ func (e *RestoreRefusedError) Hint() string { return e.Refused.Hint() }
 const (
 	hintImport    = "replace the store with an export of a healthy node (fold export, fold import), which an artifact source in mode Auto automates"
 	hintExport    = "publish an artifact from a healthy node with fold export, and fix the export pipeline, which has to export more often than the bucket's log turns over"
-	hintFirstNode = "publish an artifact from a node that is caught up with fold export, unless this is the first node"
+	hintFirstNode = "publish an artifact from a node that is caught up with fold export"
+	hintContinue  = "; or set Options.Repair.Mode to fold.RepairContinue to go on with unconfirmed rows"
 	hintScope     = "export from a fold whose Options.Scope covers this fold's"
 )
 
 // refuseRestore returns the error for a restore without a usable candidate.
 func (p *Repairer) refuseRestore(q Request, info kv.LogInfo, why []CandidateRefusal) *RestoreRefusedError {
 	e := &RefusedError{Bucket: info.Bucket, Plan: protocol.PlanRestore, Cause: q.Cause, Cursor: q.Cursor, First: info.First, Last: info.Last, Err: q.Err}
-	e.What = hintExport + p.orAdopt()
+	e.What = hintExport + hintContinue + p.orAdopt()
 	if len(why) == 0 {
 		e.Why = "the source has no artifact"
 	} else {

@@ -46,10 +46,10 @@ type listing struct {
 }
 
 // list lists the bucket. planned is the log's expected creation time and before its latest known state. check returns
-// an error if the result no longer allows the operation. The caller must close the listing's keys.
-func (p *Repairer) list(ctx context.Context, planned int64, before kv.LogInfo, check func(*listing) error) (*listing, error) {
+// an error if the result no longer allows the operation. ttls may be nil. The caller must close the listing's keys.
+func (p *Repairer) list(ctx context.Context, planned int64, before kv.LogInfo, check func(*listing) error, ttls *ttlRecorder) (*listing, error) {
 	l := &listing{planned: planned, whole: p.scope.IsAll(), before: before, keys: newSorter(p.o.Scratch, p.o.RunBytes), reserved: map[string]struct{}{}}
-	err := p.fillListing(ctx, l)
+	err := p.fillListing(ctx, l, ttls)
 	if err == nil {
 		err = check(l)
 	}
@@ -59,7 +59,7 @@ func (p *Repairer) list(ctx context.Context, planned int64, before kv.LogInfo, c
 	return l, nil
 }
 
-func (p *Repairer) fillListing(ctx context.Context, l *listing) (err error) {
+func (p *Repairer) fillListing(ctx context.Context, l *listing, ttls *ttlRecorder) (err error) {
 	p.at.enter(stageListing)
 	for k, err := range p.log.LastVersions(ctx, p.scope) {
 		if err != nil {
@@ -73,7 +73,7 @@ func (p *Repairer) fillListing(ctx context.Context, l *listing) (err error) {
 			l.reserved[k.Key] = struct{}{}
 			continue
 		}
-		if err := l.keys.add(k); err != nil {
+		if err := errors.Join(l.keys.add(k), ttls.see(ctx, k)); err != nil {
 			return fmt.Errorf("list the bucket: %w", err)
 		}
 		p.at.keys.Add(1)
@@ -201,7 +201,7 @@ func (p *Repairer) confirm(ctx context.Context, stale *spill, first *listing, r 
 	if !again {
 		return stale, nil
 	}
-	second, err := p.list(ctx, first.planned, first.after, check)
+	second, err := p.list(ctx, first.planned, first.after, check, nil)
 	if err != nil {
 		return nil, fmt.Errorf("second listing: %w", err)
 	}
@@ -251,48 +251,37 @@ func (l *listing) missing(ctx context.Context, stale, gone *spill) (listed uint6
 // flagUnsure marks a row that is stale unless the key's last message is a value.
 const flagUnsure = 1
 
-// delete passes the Folder a delete for each key, conditional on the row version that was compared.
-func (p *Repairer) delete(ctx context.Context, gone *spill, r *Report) error {
+// delete passes the Folder the change that a rule gives for each key, conditional on the row version that was compared.
+func (p *Repairer) delete(ctx context.Context, gone *spill, rule *unlistedRule, r *Report) error {
 	keys, err := gone.read()
 	if err != nil {
 		return err
 	}
 	p.at.enter(stageFolding)
-	var chunk []Change
+	out := p.chunks(r)
 	for keys.next() {
-		u := kv.Update{Key: store.NATSKey(dataKey(keys.key)), Op: kv.OpDelete, Reason: kv.ReasonRepair}
-		if keys.flags&flagUnsure != 0 {
-			_, value, err := p.lastMessage(ctx, u.Key)
-			if err != nil {
-				return err
-			}
-			if value {
-				continue
-			}
-		}
-		chunk = append(chunk, Change{Update: u, Expect: keys.version, ExpectUnknown: keys.version.IsUnknown()})
-		if len(chunk) < p.o.Chunk {
+		c := AgeOut(store.NATSKey(dataKey(keys.key)), keys.version)
+		switch rule.of(keys.key, keys.version) {
+		case protocol.UnlistedStays:
 			continue
+		case protocol.UnlistedDeleted:
+			c.Op, c.Reason = kv.OpDelete, kv.ReasonRepair
+		case protocol.UnlistedUnconfirmed:
+			c.Note = NoteUnconfirmed
 		}
-		if err := p.deleteChunk(ctx, chunk, r); err != nil {
+		value := false
+		if keys.flags&flagUnsure != 0 {
+			_, value, err = lastMessage(ctx, p.log, c.Key)
+		}
+		if err == nil && !value {
+			err = out.add(ctx, c)
+		}
+		if err != nil {
 			return err
 		}
-		chunk = chunk[:0]
 	}
-	if keys.err != nil || len(chunk) == 0 {
+	if keys.err != nil {
 		return keys.err
 	}
-	return p.deleteChunk(ctx, chunk, r)
-}
-
-func (p *Repairer) deleteChunk(ctx context.Context, chunk []Change, r *Report) error {
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	if err := p.to.Fold(ctx, chunk); err != nil {
-		return fmt.Errorf("fold %d deletes: %w", len(chunk), err)
-	}
-	p.at.keys.Add(uint64(len(chunk)))
-	r.changed(chunk)
-	return nil
+	return out.flush(ctx)
 }

@@ -1,9 +1,11 @@
 package repair
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -15,23 +17,19 @@ var errOtherPlan = errors.New("the plan has changed")
 // relist deletes the rows that the bucket does not list. The fold then reads all current values again. Retention is
 // checked after each listing, and the plan changes if a re-list is no longer allowed.
 func (p *Repairer) relist(ctx context.Context, q Request, info kv.LogInfo, r *Report) (Outcome, error) {
-	truth, plan, after := protocol.TruthUnknown, protocol.PlanRelist, info
-	err := p.deleteUnlisted(ctx, info, r, func(l *listing) error {
-		after = l.after
-		truth = l.truth(&q.Cursor, r)
-		plan = protocol.PlanRepair(protocol.PlanInput{Cause: q.Cause, Mode: p.o.Mode, Source: p.o.Source != nil, Adopt: p.o.AdoptNewLog, Truth: truth})
-		if plan != protocol.PlanRelist {
+	truth, after, rule := protocol.TruthUnknown, info, &unlistedRule{tables: q.Tables, truth: protocol.TruthYes}
+	err := p.deleteUnlisted(ctx, info, rule, r, func(l *listing) error {
+		if after, truth = l.after, l.truth(&q.Cursor, r); q.Tables.Mirror {
+			rule.truth = truth
+		}
+		if truth = protocol.TruthFor(q.Tables.Mirror, truth); protocol.PlanRepair(p.planInput(q, truth)) != protocol.PlanRelist {
 			return errOtherPlan
 		}
 		return nil
 	})
 	switch {
-	case errors.Is(err, errOtherPlan) && plan == protocol.PlanRestore:
-		r.plan(plan)
-		return p.restore(ctx, q, after, r)
 	case errors.Is(err, errOtherPlan):
-		r.plan(plan)
-		return Outcome{}, p.refuse(plan, q, after)
+		return p.run(ctx, p.planInput(q, truth), q, after, r)
 	case err != nil:
 		return Outcome{}, err
 	}
@@ -49,10 +47,27 @@ func (p *Repairer) relist(ctx context.Context, q Request, info kv.LogInfo, r *Re
 	return out, nil
 }
 
+// relistUnconfirmed is relist on a log that may have evicted values. It removes only mirrored rows, and marks the kept ones
+// that the bucket does not list. The pending audit stays for the rows that the fold may lack.
+func (p *Repairer) relistUnconfirmed(ctx context.Context, q Request, info kv.LogInfo, r *Report) (Outcome, error) {
+	hasData, err := p.hasData()
+	if err != nil || !hasData {
+		return beginIncomplete(q, info, protocol.PlanContinue, r), err
+	}
+	rule := &unlistedRule{tables: q.Tables, truth: protocol.TruthNo, markUpTo: math.MaxUint64}
+	if err := p.deleteUnlisted(ctx, info, rule, r, func(*listing) error { return nil }); err != nil {
+		return Outcome{}, err
+	}
+	q.Owed.Why &^= kv.AuditMarkers
+	out := Outcome{Cursor: q.Cursor, Known: q.Known, Owed: q.Owed.Add(kv.AuditListing, info.Last), Relist: true, Listed: info.Last}
+	out.Known.CreatedUnixNano = cmp.Or(out.Known.CreatedUnixNano, created(info))
+	return out, nil
+}
+
 // adopt makes the fold match the listing of a changed log, even if that log has evicted values.
 func (p *Repairer) adopt(ctx context.Context, q Request, info kv.LogInfo, r *Report) (Outcome, error) {
 	after, agedOut := info, false
-	err := p.deleteUnlisted(ctx, info, r, func(l *listing) error {
+	err := p.deleteUnlisted(ctx, info, &unlistedRule{truth: protocol.TruthYes}, r, func(l *listing) error {
 		after, agedOut = l.after, agedOut || l.agedOut
 		return nil
 	})
@@ -66,21 +81,21 @@ func (p *Repairer) adopt(ctx context.Context, q Request, info kv.LogInfo, r *Rep
 	truth := protocol.ListingTruth(retention, agedOut)
 	r.decide("listing_truth", truth.String(), "evicts", retention.Evicts, "known", retention.Known, "first", retention.First,
 		"listed_aged_out", agedOut, "when", "of the new log")
-	if truth != protocol.TruthYes {
+	if protocol.TruthFor(q.Tables.Mirror, truth) != protocol.TruthYes {
 		out.Owed = out.Owed.Add(kv.AuditListing, after.Last)
 	}
 	return out, nil
 }
 
-// deleteUnlisted deletes the rows in scope that have no value in the bucket, once the comparison is complete.
-func (p *Repairer) deleteUnlisted(ctx context.Context, info kv.LogInfo, r *Report, check func(*listing) error) (err error) {
-	first, err := p.list(ctx, created(info), info, check)
+// deleteUnlisted applies a rule to the rows in scope that have no value in the bucket, once the comparison is complete.
+func (p *Repairer) deleteUnlisted(ctx context.Context, info kv.LogInfo, rule *unlistedRule, r *Report, check func(*listing) error) (err error) {
+	first, err := p.list(ctx, created(info), info, check, nil)
 	if err != nil {
 		return err
 	}
 	stale := newSpill(p.o.Scratch)
 	defer func() { err = errors.Join(err, stale.close()) }()
-	if err := p.unlisted(ctx, first, stale, r); err != nil {
+	if err := p.unlisted(ctx, first, rule, stale, r); err != nil {
 		return err
 	}
 	gone, err := p.confirm(ctx, stale, first, r, check)
@@ -88,18 +103,18 @@ func (p *Repairer) deleteUnlisted(ctx context.Context, info kv.LogInfo, r *Repor
 		return err
 	}
 	defer func() { err = errors.Join(err, gone.close()) }()
-	return p.delete(ctx, gone, r)
+	return p.delete(ctx, gone, rule, r)
 }
 
-// unlisted adds to stale the rows that have no value in the listing.
-func (p *Repairer) unlisted(ctx context.Context, l *listing, stale *spill, r *Report) (err error) {
+// unlisted adds to stale the rows that have no value in the listing, unless they stay as they are.
+func (p *Repairer) unlisted(ctx context.Context, l *listing, rule *unlistedRule, stale *spill, r *Report) (err error) {
 	snap, err := p.fold.Snapshot()
 	if err != nil {
 		return errors.Join(fmt.Errorf("read the fold: %w", err), l.keys.close())
 	}
 	defer func() { err = errors.Join(err, snap.Close()) }()
 	return p.walk(ctx, snap, l, r, func(k pair) error {
-		if !k.hasRow || k.listed {
+		if !k.hasRow || k.listed || rule.of(k.key, k.row) == protocol.UnlistedStays {
 			return nil
 		}
 		return stale.add(k.key, k.row, 0)

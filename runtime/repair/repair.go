@@ -25,6 +25,9 @@ const (
 	Restore = protocol.RepairRestore
 	// Off stops the fold instead.
 	Off = protocol.RepairOff
+	// Continue is Auto, but never stops for lack of an artifact. The fold then keeps the rows that the bucket does not list,
+	// marks them as unconfirmed, and follows the log. A later artifact settles them.
+	Continue = protocol.RepairContinue
 )
 
 const (
@@ -52,16 +55,16 @@ type Options struct {
 	RunBytes int
 	// Chunk is the number of changes per commit. The default is Batch.Max in a fold, and DefaultChunk in New.
 	Chunk int
-	// AuditEvery is the minimum interval between audits. The first starts at a random time within it, so that nodes
-	// don't all list the bucket at once. The default is DefaultAuditEvery. If it is negative, pending audits are
-	// reported but never run.
+	// AuditEvery is the minimum interval between routine audits; it grows for many nodes on a large bucket. Each node
+	// starts at a random time within it, so that they don't all list the bucket at once. The default is
+	// DefaultAuditEvery. If it is negative, pending audits are reported but never run.
 	AuditEvery time.Duration
 }
 
 // Validate returns an error if an option is invalid.
 func (o Options) Validate() error {
 	switch {
-	case o.Mode > Off:
+	case o.Mode > Continue:
 		return fmt.Errorf("unknown repair mode %d", o.Mode)
 	case o.Mode == Restore && o.Source == nil:
 		return errors.New("repair mode restore needs a Source of artifacts")
@@ -109,6 +112,9 @@ type Change struct {
 	Expect kv.Version
 	// ExpectUnknown skips the change if the row has a known version at commit. Expect must be unknown.
 	ExpectUnknown bool
+	// AbsentSince, if not 0, skips the change if the key has a row at commit, or may have been deleted after this revision.
+	AbsentSince uint64
+	Note        Note
 }
 
 // Folder applies changes in order through the fold's validation, hooks and store, without moving the cursor. Fold
@@ -128,7 +134,8 @@ type Request struct {
 	Err error
 	// Fits checks an artifact before it is restored, and returns an error only if it cannot read it. If Fits is nil,
 	// every artifact is accepted.
-	Fits func(artifact store.Snapshot) (Fit, error)
+	Fits   func(artifact store.Snapshot) (Fit, error)
+	Tables Tables
 }
 
 // Fit describes whether an artifact is compatible with the fold's tables.
@@ -250,14 +257,14 @@ func (p *Repairer) repair(ctx context.Context, q Request, r *Report) (Outcome, e
 		r.plan(protocol.PlanAdopt)
 		return p.adopt(ctx, q, info, r)
 	}
-	truth := protocol.ListingTruth(info.Retention.Protocol(), q.Cursor.SeenEvicting)
+	truth := protocol.TruthFor(q.Tables.Mirror, protocol.ListingTruth(info.Retention.Protocol(), q.Cursor.SeenEvicting))
 	r.decide("listing_truth", truth.String(), "evicts", info.Retention.EvictsCurrentValues, "known", !info.Retention.Unknown,
-		"first", info.Retention.First, "seen_evicting", q.Cursor.SeenEvicting)
+		"first", info.Retention.First, "seen_evicting", q.Cursor.SeenEvicting, "mirror", q.Tables.Mirror)
+	hasData, err := p.hasData()
+	if err != nil {
+		return Outcome{}, err
+	}
 	if q.Cause == protocol.CauseNoCursor {
-		hasData, err := p.hasData()
-		if err != nil {
-			return Outcome{}, err
-		}
 		needed := protocol.CursorlessStartNeedsRepair(p.o.Mode, p.o.Source != nil, hasData, truth)
 		r.decide("cursorless_start_needs_repair", fmt.Sprint(needed), "mode", p.o.Mode.String(), "source", p.o.Source != nil,
 			"has_data", hasData, "truth", truth.String())
@@ -266,39 +273,81 @@ func (p *Repairer) repair(ctx context.Context, q Request, r *Report) (Outcome, e
 		}
 	}
 	if firstExpired && q.Cause == protocol.CauseExpired {
-		hasData, err := p.hasData()
-		if err != nil {
-			return Outcome{}, err
-		}
 		again := protocol.ExpiryStartsOver(p.o.Mode, p.o.Source != nil, hasData, q.Cursor.Revision())
 		r.decide("expiry_starts_over", fmt.Sprint(again), "mode", p.o.Mode.String(), "source", p.o.Source != nil, "has_data", hasData)
 		if again {
-			r.plan(protocol.PlanRelist)
-			return Outcome{Cursor: q.Cursor, Known: q.Known, Owed: q.Owed.Add(kv.AuditListing, info.Last), Relist: true}, nil
+			return beginIncomplete(q, info, protocol.PlanRelist, r), nil
 		}
 	}
-	in := protocol.PlanInput{Cause: planCause(q, p.o.AdoptNewLog), Mode: p.o.Mode, Source: p.o.Source != nil, Adopt: p.o.AdoptNewLog, Truth: truth}
+	in := p.planInput(q, truth)
+	if hasData && p.mayBeAdopting(q) {
+		in.Cause = protocol.CauseReplaced
+	}
+	return p.run(ctx, in, q, info, r)
+}
+
+func (p *Repairer) planInput(q Request, truth protocol.Truth) protocol.PlanInput {
+	return protocol.PlanInput{Cause: q.Cause, Mode: p.o.Mode, Source: p.o.Source != nil, Adopt: p.o.AdoptNewLog, Truth: truth}
+}
+
+// run plans a repair and carries it out.
+func (p *Repairer) run(ctx context.Context, in protocol.PlanInput, q Request, info kv.LogInfo, r *Report) (Outcome, error) {
 	plan := protocol.PlanRepair(in)
 	r.plan(plan)
-	r.decide("plan_repair", plan.String(), "cause", in.Cause.String(), "mode", in.Mode.String(), "source", in.Source, "adopt", in.Adopt, "truth", truth.String())
+	r.decide("plan_repair", plan.String(), "cause", in.Cause.String(), "mode", in.Mode.String(), "source", in.Source, "adopt", in.Adopt,
+		"truth", in.Truth.String(), "tried", in.Tried)
 	switch plan {
 	case protocol.PlanRelist:
 		return p.relist(ctx, q, info, r)
+	case protocol.PlanContinue:
+		return p.relistUnconfirmed(ctx, q, info, r)
 	case protocol.PlanAdopt:
 		return p.adopt(ctx, q, info, r)
 	case protocol.PlanRestore:
-		return p.restore(ctx, q, info, r)
+		out, err := p.restore(ctx, q, info, r)
+		if errors.Is(err, ErrRefused) || errors.As(err, new(sourceError)) && ctx.Err() == nil {
+			return p.withoutArtifact(ctx, in, q, info, r, err)
+		}
+		return out, err
 	}
 	return Outcome{}, p.refuse(plan, q, info)
 }
 
-// planCause returns the cause to plan for. A fold with a log identity but no cursor was interrupted between an adoption
-// and its first update, so the adoption is repeated if it is still enabled.
-func planCause(q Request, adopt bool) protocol.Cause {
-	if q.Cause == protocol.CauseNoCursor && adopt && q.Known.CreatedUnixNano != 0 {
-		return protocol.CauseReplaced
+// withoutArtifact continues after a restore that found no artifact to apply, or else returns its error.
+func (p *Repairer) withoutArtifact(ctx context.Context, in protocol.PlanInput, q Request, info kv.LogInfo, r *Report, cause error) (Outcome, error) {
+	q.Cursor.SeenEvicting = q.Cursor.SeenEvicting || r.Evicted
+	if in.Tried = true; protocol.PlanRepair(in) == protocol.PlanContinue {
+		r.decide("artifact", "none", "err", cause.Error())
+		return p.run(ctx, in, q, info, r)
 	}
-	return q.Cause
+	refused, ok := errors.AsType[*RestoreRefusedError](cause)
+	if !ok {
+		return Outcome{}, cause
+	}
+	hasData, err := p.hasData()
+	switch {
+	case err != nil:
+		return Outcome{}, err
+	case protocol.FirstNodeStarts(in.Mode, hasData, q.Cursor.Revision(), len(refused.Candidates)):
+		r.decide("first_node_starts", "true", "mode", in.Mode.String())
+		return beginIncomplete(q, info, protocol.PlanRelist, r), nil
+	case p.mayBeAdopting(q):
+		in.Cause = protocol.CauseReplaced
+		return p.run(ctx, in, q, info, r)
+	}
+	return Outcome{}, cause
+}
+
+// beginIncomplete returns the outcome for a fold without rows that reads a bucket which may have evicted values.
+func beginIncomplete(q Request, info kv.LogInfo, plan protocol.Plan, r *Report) Outcome {
+	r.plan(plan)
+	return Outcome{Cursor: q.Cursor, Known: q.Known, Owed: q.Owed.Add(kv.AuditListing, info.Last), Relist: true}
+}
+
+// mayBeAdopting reports whether the fold may have been interrupted between an adoption and its first update, which leaves a
+// log identity without a cursor. So does a first watch that is lost, so a fold without rows tries a restore first.
+func (p *Repairer) mayBeAdopting(q Request) bool {
+	return q.Cause == protocol.CauseNoCursor && p.o.AdoptNewLog && q.Known.CreatedUnixNano != 0
 }
 
 // refuse returns the error for a plan that does not repair.
@@ -310,7 +359,7 @@ func (p *Repairer) refuse(plan protocol.Plan, q Request, info kv.LogInfo) *Refus
 		e.What = hintImport + p.orAdopt()
 	case plan == protocol.PlanNoSource:
 		e.Why = "the bucket evicts current values, or did, so only an artifact can distinguish deleted keys from aged-out ones, and there is no source of artifacts"
-		e.What = hintImport + p.orAdopt()
+		e.What = hintImport + hintContinue + p.orAdopt()
 	case p.o.Mode != Off && (q.Cause == protocol.CauseReplaced || q.Cause == protocol.CauseRewound):
 		e.Why = "the bucket's log is not the one that the fold came from"
 		e.What = "if the bucket lost rows, run " + p.command("put-back") + " on one node; once it is correct, run " + p.command("adopt-log") +
@@ -328,14 +377,5 @@ func (p *Repairer) hasData() (bool, error) {
 		return false, err
 	}
 	defer func() { _ = snap.Close() }()
-	it, err := snap.Iter(store.IterOptions{Lower: []byte{byte(store.SpaceData)}, Upper: []byte{byte(store.SpaceData) + 1}})
-	if err != nil {
-		return false, err
-	}
-	some := it.Next()
-	err = it.Err()
-	if closeErr := it.Close(); err == nil {
-		err = closeErr
-	}
-	return some, err
+	return store.HasAny(snap, store.SpaceData)
 }

@@ -36,6 +36,8 @@ type Report struct {
 	// Deleted and Put count the changes, or in a dry run those that would be made.
 	Deleted uint64 `json:"deleted"`
 	Put     uint64 `json:"put"`
+	// Unconfirmed counts the rows that were kept although they may have been deleted.
+	Unconfirmed uint64 `json:"unconfirmed,omitempty"`
 	// Examples are a few of the changed keys.
 	Examples []string  `json:"examples,omitempty"`
 	Began    time.Time `json:"began"`
@@ -66,10 +68,16 @@ func (r *Report) decide(kernel, answer string, inputs ...any) {
 func (r *Report) changed(changes []Change) {
 	for i := range changes {
 		c := &changes[i]
-		if c.Op.Removes() {
-			r.Deleted++
-		} else {
+		switch {
+		case c.Note == NoteUnconfirmed:
+			r.Unconfirmed++
+			continue
+		case c.Note != NoNote:
+			continue
+		case c.Op == kv.OpPut:
 			r.Put++
+		default:
+			r.Deleted++
 		}
 		if len(r.Examples) < maxExamples {
 			r.Examples = append(r.Examples, c.Op.String()+" "+c.Key)

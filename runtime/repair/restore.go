@@ -16,7 +16,7 @@ import (
 func (p *Repairer) restore(ctx context.Context, q Request, info kv.LogInfo, r *Report) (Outcome, error) {
 	candidates, err := p.o.Source.Candidates(ctx)
 	if err != nil {
-		return Outcome{}, fmt.Errorf("list artifacts: %w", err)
+		return Outcome{}, sourceError{fmt.Errorf("list artifacts: %w", err)}
 	}
 	x := &restoreRun{p: p, q: q, info: info, r: r}
 	if len(candidates) > 0 { // a newly published artifact may be past the last revision read earlier
@@ -44,6 +44,11 @@ func (p *Repairer) restore(ctx context.Context, q Request, info kv.LogInfo, r *R
 	return Outcome{}, p.refuseRestore(q, x.info, why)
 }
 
+// sourceError is a failure of the Source. Nothing was applied.
+type sourceError struct{ error }
+
+func (e sourceError) Unwrap() error { return e.error }
+
 // unusableError rejects an artifact whose manifest passed the checks. Nothing was applied.
 type unusableError struct {
 	why string
@@ -68,13 +73,35 @@ type restoreRun struct {
 
 // from restores from one artifact, or returns an *unusableError.
 func (x *restoreRun) from(ctx context.Context, m Manifest) (out Outcome, err error) {
+	err = x.withArtifact(ctx, m, func(fetched Manifest, remote store.Snapshot) error {
+		if err := x.recheck(ctx, fetched); err != nil {
+			return err
+		}
+		unconfirmed, err := store.HasAny(remote, store.SpaceUnconfirmed)
+		if err != nil {
+			return artifactError(err)
+		}
+		if unconfirmed { // an audit marks them here too
+			x.auditReasons |= kv.AuditMarkers
+		}
+		if err := x.apply(ctx, fetched, remote); err != nil {
+			return err
+		}
+		x.r.Artifact, out = m.ID, x.outcome(fetched)
+		return nil
+	})
+	return out, err
+}
+
+// withArtifact fetches and verifies an artifact, and passes it to use. It returns an *unusableError if it does not suit the fold.
+func (x *restoreRun) withArtifact(ctx context.Context, m Manifest, use func(fetched Manifest, remote store.Snapshot) error) error {
 	x.p.at.enter(stageFetching)
 	a, err := x.p.o.Source.Fetch(ctx, m)
 	if errors.Is(err, ErrArtifactInvalid) {
-		return Outcome{}, &unusableError{why: "can't be used", err: err}
+		return &unusableError{why: "can't be used", err: err}
 	}
 	if err != nil {
-		return Outcome{}, fmt.Errorf("fetch artifact %q: %w", m.ID, err)
+		return sourceError{fmt.Errorf("fetch artifact %q: %w", m.ID, err)}
 	}
 	defer func() {
 		if closeErr := a.Close(); closeErr != nil { // leftover scratch files don't invalidate the restore
@@ -83,32 +110,32 @@ func (x *restoreRun) from(ctx context.Context, m Manifest) (out Outcome, err err
 	}()
 	remote, err := a.Snapshot()
 	if err != nil {
-		return Outcome{}, fmt.Errorf("read artifact %q: %w", m.ID, err)
+		return fmt.Errorf("read artifact %q: %w", m.ID, err)
 	}
 	defer func() { _ = remote.Close() }()
 	fetched, text, err := verifyFetched(m, a, remote, x.info.Bucket)
 	if err != nil {
-		return Outcome{}, artifactError(err)
+		return artifactError(err)
 	}
 	if text != "" {
-		return Outcome{}, &unusableError{why: text}
+		return &unusableError{why: text}
 	}
 	if err := x.fits(fetched, remote); err != nil {
-		return Outcome{}, err
+		return err
 	}
-	if err := x.recheck(ctx, fetched); err != nil {
-		return Outcome{}, err
-	}
-	if err := x.apply(ctx, fetched, remote); err != nil {
-		return Outcome{}, err
-	}
-	x.r.Artifact = m.ID
-	return x.outcome(fetched), nil
+	return use(fetched, remote)
 }
 
 // fits checks that the artifact is compatible with the fold's tables.
 func (x *restoreRun) fits(fetched Manifest, remote store.Snapshot) error {
 	x.auditReasons = 0
+	mirror, err := store.Meta(remote, store.MetaMirror)
+	if err != nil {
+		return artifactError(err)
+	}
+	if mirror != nil && fetched.Cursor.SeenEvicting && !x.q.Tables.Mirror {
+		return &unusableError{why: "comes from a fold that drops the rows that age out, which this one keeps"}
+	}
 	if x.q.Fits == nil {
 		return nil
 	}

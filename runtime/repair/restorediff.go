@@ -43,18 +43,28 @@ func (s *side) state(at bool) protocol.KeyState {
 	return protocol.KeyState{Present: true, Revision: s.record.Version.Seq()}
 }
 
-// compare walks both folds once, in key order.
+// compare classifies each key of both folds.
 func (d *difference) compare(ctx context.Context, local, remote store.Snapshot) error {
-	d.at.enter(stageComparing)
-	for _, in := range ranges(d.scope) {
-		if err := d.compareRange(ctx, local, remote, in); err != nil {
+	return eachPair(ctx, d.scope, local, remote, d.at, func(l, a *side, order int) error {
+		if order <= 0 {
+			d.r.Rows++
+		}
+		return d.row(l, a, order, remote)
+	})
+}
+
+// eachPair walks a fold and an artifact once, in key order. order is the keyOrder of the two sides.
+func eachPair(ctx context.Context, scope kv.Scope, local, remote store.Snapshot, at *progress, visit func(l, a *side, order int) error) error {
+	at.enter(stageComparing)
+	for _, in := range ranges(scope) {
+		if err := eachPairIn(ctx, in, local, remote, at, visit); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (d *difference) compareRange(ctx context.Context, local, remote store.Snapshot, in keyRange) (err error) {
+func eachPairIn(ctx context.Context, in keyRange, local, remote store.Snapshot, at *progress, visit func(l, a *side, order int) error) (err error) {
 	l, err := openSide(local, in)
 	if err != nil {
 		return fmt.Errorf("read the fold: %w", err)
@@ -69,13 +79,12 @@ func (d *difference) compareRange(ctx context.Context, local, remote store.Snaps
 		if n%checkEvery == 0 && ctx.Err() != nil {
 			return ctx.Err()
 		}
-		d.at.keys.Add(1)
+		at.keys.Add(1)
 		order := keyOrder(l, a)
-		if err := d.row(l, a, order, remote); err != nil {
+		if err := visit(l, a, order); err != nil {
 			return err
 		}
 		if order <= 0 {
-			d.r.Rows++
 			if err := l.next(); err != nil {
 				return fmt.Errorf("read the fold: %w", err)
 			}

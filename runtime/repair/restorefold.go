@@ -14,7 +14,7 @@ const chunkBytes = 4 << 20
 // fold applies the puts, then the deletes.
 func (x *restoreRun) fold(ctx context.Context, d *difference, local, remote store.Snapshot) error {
 	x.p.at.enter(stageFolding)
-	c := &chunks{to: x.p.to, r: x.r, at: &x.p.at, max: x.p.o.Chunk}
+	c := x.p.chunks(x.r)
 	rows, err := d.taken.read()
 	if err != nil {
 		return err
@@ -42,6 +42,9 @@ func (x *restoreRun) fold(ctx context.Context, d *difference, local, remote stor
 	}
 	if rows.err != nil {
 		return rows.err
+	}
+	if err := confirmAll(ctx, local, c); err != nil {
+		return err
 	}
 	return c.flush(ctx)
 }
@@ -117,6 +120,10 @@ type chunks struct {
 	bytes   int
 }
 
+func (p *Repairer) chunks(r *Report) *chunks {
+	return &chunks{to: p.to, r: r, at: &p.at, max: p.o.Chunk}
+}
+
 // add adds the changes of one key. They stay in one chunk, so that Expect is checked against the same row for all.
 func (c *chunks) add(ctx context.Context, changes ...Change) error {
 	size := 0
@@ -140,7 +147,7 @@ func (c *chunks) flush(ctx context.Context) error {
 		return err
 	}
 	if err := c.to.Fold(ctx, c.changes); err != nil {
-		return fmt.Errorf("fold the artifact: %w", err)
+		return fmt.Errorf("fold %d changes: %w", len(c.changes), err)
 	}
 	c.at.keys.Add(uint64(len(c.changes)))
 	for i := range c.changes { // count only the last change of each key

@@ -20,7 +20,7 @@ func (x *restoreRun) spareListed(ctx context.Context, fetched Manifest, d *diffe
 		x.sawEvicted(l.agedOut)
 		return nil
 	}
-	l, err := x.p.list(ctx, created(x.info), x.info, check)
+	l, err := x.p.list(ctx, created(x.info), x.info, check, nil)
 	if err != nil {
 		return err
 	}

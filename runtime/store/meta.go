@@ -15,6 +15,8 @@ const (
 	// MetaLog is the log's identity (kv.LogIdentity), MetaOwed the pending audit (kv.PendingAudit).
 	MetaLog  = "log"
 	MetaOwed = "owed"
+	// MetaMirror is present if all tables of the fold drop the rows that age out.
+	MetaMirror = "mirror"
 	// MetaSchema plus a message's full name holds the schema that its rows were checked against.
 	MetaSchema = "schema."
 	// MetaIndex prefixes the records that mark an index as built, with entries for all rows. The

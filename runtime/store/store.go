@@ -19,10 +19,14 @@ const (
 	SpaceAccepted Space = 'a'
 	// SpaceData holds the newest record of each key.
 	SpaceData Space = 'd'
+	// SpaceTTL holds the TTL of a row's message, for tables that drop what ages out. See TTLOp.
+	SpaceTTL Space = 'e'
 	// SpaceIndex holds secondary index entries.
 	SpaceIndex Space = 'i'
 	// SpaceRejected holds why a key's newest record was rejected.
 	SpaceRejected Space = 'r'
+	// SpaceUnconfirmed marks the rows that may have been deleted without the fold's knowledge. Values are empty.
+	SpaceUnconfirmed Space = 'u'
 )
 
 // AppendKey appends the store key of a NATS key in a space: the space's byte, then the key with '.' as 0x00, so that
@@ -44,7 +48,7 @@ func Ordered(key []byte) {
 	}
 }
 
-// NATSKey returns the NATS key for a store key in SpaceData, SpaceAccepted or SpaceRejected.
+// NATSKey returns the NATS key for a store key in any space but SpaceMeta and SpaceIndex.
 func NATSKey(storeKey []byte) string {
 	b := make([]byte, len(storeKey)-1)
 	for i, c := range storeKey[1:] {

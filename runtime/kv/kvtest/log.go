@@ -157,8 +157,11 @@ func (l *Log) info() kv.LogInfo {
 		Messages:   uint64(l.live),
 		Subjects:   uint64(len(l.byKey)),
 		ServerTime: l.now(),
-		Retention:  kv.Retention{EvictsCurrentValues: l.limits.evictsCurrentValues(), EvictsInside: l.limits.AllowTTL, First: l.first},
-		Markers:    l.limits.markers(),
+		Retention: kv.Retention{
+			EvictsCurrentValues: l.limits.evictsCurrentValues(), EvictsInside: l.limits.AllowTTL, EvictsByLimit: l.limits.Evicts || l.limits.MaxMessages > 0,
+			First: l.first, Complete: uint64(l.live) == l.last(), History: l.opts.History > 1, MaxAge: l.limits.MaxAge,
+		},
+		Markers: l.limits.markers(),
 	}
 }
 
@@ -183,6 +186,9 @@ type header struct {
 // write appends one message and applies the limits, as the stream's leader does in one step.
 func (l *Log) write(key string, value []byte, h header) uint64 {
 	u := kv.Update{Key: key, Value: slices.Clone(value), ContentType: h.contentType, Version: kv.Revision(l.last() + 1), UnixNano: l.tick()}
+	if u.TTL = h.ttl; h.forever {
+		u.TTL = -1
+	}
 	u.Op, u.Reason = classify(h, len(value) == 0, l.opts.EmptyPutIsTombstone)
 	m := &message{update: u, rev: l.last() + 1, forever: h.forever}
 	l.msgs = append(l.msgs, m)

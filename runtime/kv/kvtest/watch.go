@@ -42,13 +42,15 @@ func (l *Log) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) {
 			return nil, err
 		}
 	}
-	w := &watch{log: l, scope: req.Scope, info: info}
+	w := &watch{log: l, scope: req.Scope, onGap: req.OnGap, info: info}
 	if req.After.IsNone() {
 		w.list = l.currentRevisions(req.Scope)
 		w.next = l.last() + 1
 	} else {
 		w.next = max(req.After.Revision()+1, l.first)
-		w.covered, w.reported = w.next-1, w.next-1
+		if w.covered = w.next - 1; req.OnGap != kv.GapIgnored {
+			w.reported = w.covered
+		}
 	}
 	l.watches = append(l.watches, w)
 	w.fetch(l.opts.Prefetch)
@@ -78,7 +80,7 @@ func (l *Log) checkResume(req kv.OpenRequest, info kv.LogInfo) (protocol.LogAnsw
 		}
 		return answer, changed
 	}
-	if req.After.IsNone() {
+	if req.After.IsNone() || req.OnGap == kv.GapIgnored && info.Retention.EvictsCurrentValues {
 		return answer, nil
 	}
 	if _, ok := protocol.ResumeStart(cursor); !ok || !protocol.ReopenIsWhole(protocol.Reopen{
@@ -153,6 +155,7 @@ func (l *Log) prefetch() {
 type watch struct {
 	log   *Log
 	scope kv.Scope
+	onGap kv.OnGap
 	info  kv.LogInfo
 
 	list     []uint64 // what is left of the re-list, in revision order
@@ -163,6 +166,7 @@ type watch struct {
 	began    bool      // Next has returned a delivery
 	prev     kv.Update // the last update returned
 	lost     error     // ends the watch immediately
+	skipped  bool      // under GapReported, until a delivery has passed the gap
 	overrun  error     // ends the watch once buf is drained
 }
 
@@ -175,13 +179,15 @@ func (w *watch) fetch(n int) {
 		return
 	}
 	l := w.log
+	gap := l.agedOutAfter(kv.CursorAt(w.next - 1))
 	if w.next <= l.last() && protocol.LiveGapIsExpiry(l.limits.evictsCurrentValues(), w.next-1, l.first) {
-		w.overrun = &kv.ExpiredError{Bucket: l.opts.Bucket, Cursor: kv.CursorAt(w.covered), First: l.first}
+		gap = &kv.ExpiredError{Bucket: l.opts.Bucket, Cursor: kv.CursorAt(w.covered), First: l.first}
+	}
+	if gap != nil && w.onGap == kv.GapExpires {
+		w.overrun = gap
 		return
 	}
-	if w.overrun = l.agedOutAfter(kv.CursorAt(w.next - 1)); w.overrun != nil {
-		return
-	}
+	w.skipped = w.skipped || gap != nil && w.onGap == kv.GapReported
 	for ; n > 0 && len(w.list) > 0; w.list = w.list[1:] {
 		w.covered = w.list[0]
 		if m := l.msgs[w.covered-1]; m.fate == alive {
@@ -276,7 +282,8 @@ func (w *watch) take(d kv.Delivery, limit, maxBytes int) (kv.Delivery, *pause, e
 		return d, w.pause(), nil
 	}
 	w.began, w.reported = true, frontier
-	d.Frontier = frontier
+	d.Frontier, d.Skipped = frontier, w.skipped
+	w.skipped = w.skipped && len(w.buf)+len(w.list) > 0
 	d.Pending = uint64(len(w.buf)+len(w.list)) + l.last() + 1 - min(w.next, l.last()+1)
 	return d, nil, nil
 }

@@ -22,6 +22,8 @@ type logger struct {
 	slog *slog.Logger
 	// opening makes a failed flush fail Open. Pebble would retry it forever in a tight loop.
 	opening atomic.Bool
+	// closing ends the waits of patientFS.
+	closing atomic.Bool
 	// manifest is set once Pebble has written a manifest since Open.
 	manifest atomic.Bool
 	// flushFull is set while flushes fail on a full disk.
@@ -166,7 +168,7 @@ func (l *logger) events(user *pebble.EventListener) *pebble.EventListener {
 			}
 			now := time.Now()
 			failing.CompareAndSwap(nil, &now)
-			if since := failing.Load(); since != nil && now.Sub(*since) >= l.flushTimeout && !isDiskFull(err) {
+			if since := failing.Load(); since != nil && now.Sub(*since) >= l.flushTimeout && !isDiskFull(err) && !isOutOfDescriptors(err) {
 				l.poison(fmt.Errorf("%w: flushes have failed for %v: %w", store.ErrPoisoned, now.Sub(*since).Round(time.Millisecond), err))
 				runtime.Goexit()
 			}

@@ -5,7 +5,7 @@
 //
 // Apply checks the free space and returns a *DiskFullError well before the disk is full. Reads
 // still work. If the disk fills up between checks, the store deletes a ballast file and retries the
-// write.
+// write. While the process has no file descriptor left, writes wait for one.
 //
 // If a write to its log or manifest fails anyway, Pebble normally exits the process. This store
 // instead fails all further writes with ErrPoisoned and keeps serving reads. It does the same when
@@ -198,7 +198,7 @@ func (s *Store) prepareDisk(slow func(vfs.DiskSlowInfo)) (err error) {
 	}
 	// Pebble adds these checks only to a file system that it chooses itself.
 	s.fs, s.health = vfs.WithDiskHealthChecks(privateFS{s.opts.FS}, s.opts.DiskSlowThreshold, nil, slow)
-	s.fs = walFS{orderedFS{vfs.OnDiskFull(s.fs, s.disk.onFull)}, s.log}
+	s.fs = walFS{orderedFS{patientFS{vfs.OnDiskFull(s.fs, s.disk.onFull), s.log}}, s.log}
 	return nil
 }
 
@@ -364,6 +364,8 @@ func (s *Store) Info() store.Info {
 // Close syncs and closes the store. If iterators, snapshots or values are open, it returns
 // store.ErrBusy and the store stays open.
 func (s *Store) Close() error {
+	s.log.closing.Store(true)
+	defer s.log.closing.Store(false) // the store stays open after ErrBusy
 	s.write.Lock()
 	defer s.write.Unlock()
 	if s.closed.Load() {

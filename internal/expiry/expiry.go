@@ -1,0 +1,214 @@
+// Package expiry finds the rows whose messages a log has removed without a marker.
+//
+// A log removes messages by revision or by deadline, and a store is ordered by key. An Index keeps the rows that go first in
+// each of those orders in memory, about a sixteenth of all, and scans the store again when they are used up.
+package expiry
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// MaxRows is the most rows that one call of Gone returns.
+const MaxRows = 4096
+
+// Row identifies a row's message.
+type Row struct {
+	Key      string
+	Revision uint64
+	deadline int64
+}
+
+// Index finds the rows of one store that have left its log. Only Add and Reset may be called concurrently with other methods.
+type Index struct {
+	store   store.Getter
+	keys    kv.Scope
+	covers  func(key string) bool
+	scanned int // rows at the last scan
+
+	mu                     sync.Mutex
+	valid                  bool
+	maxAge                 int64
+	byRevision, byDeadline window
+}
+
+// New returns an Index of the rows among keys for which covers is true. It reads nothing until Gone is called.
+func New(s store.Getter, keys kv.Scope, covers func(key string) bool) *Index {
+	x := &Index{store: s, keys: keys, covers: covers}
+	x.byRevision.rank = func(r Row) int64 { return int64(min(r.Revision, math.MaxInt64)) }
+	x.byDeadline.rank = func(r Row) int64 { return r.deadline }
+	return x
+}
+
+// Add records committed updates.
+func (x *Index) Add(updates []kv.Update) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for i := 0; x.valid && i < len(updates); i++ {
+		if u := &updates[i]; u.Op == kv.OpPut && x.covers(u.Key) {
+			x.addLocked(Row{u.Key, u.Version.Seq(), protocol.RowDeadline(u.UnixNano, int64(u.TTL), x.maxAge)})
+		}
+	}
+}
+
+// Reset makes the next call of Gone scan the store.
+func (x *Index) Reset() {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.valid = false
+}
+
+func (x *Index) addLocked(r Row) {
+	x.byRevision.add(r)
+	x.byDeadline.add(r)
+}
+
+// Gone returns up to n rows for which protocol.RowIsGone is true of log. It returns a row again until that is removed.
+func (x *Index) Gone(ctx context.Context, log protocol.RowSeen, maxAge int64, n int) (rows []Row, err error) {
+	defer func() {
+		if err != nil {
+			x.Reset()
+		}
+	}()
+	n = min(n, MaxRows)
+	x.mu.Lock()
+	valid := x.valid && x.maxAge == maxAge
+	x.mu.Unlock()
+	if valid {
+		var complete bool
+		if rows, complete, err = x.take(log, n); err != nil || complete {
+			return rows, err
+		}
+	}
+	if err := x.scan(ctx, maxAge); err != nil {
+		return nil, err
+	}
+	rows, _, err = x.take(log, n)
+	return rows, err
+}
+
+// take returns the rows in the windows that are gone. complete is false if there are fewer than n, and others may be gone too.
+func (x *Index) take(log protocol.RowSeen, n int) (rows []Row, complete bool, err error) {
+	gone := func(revision uint64, deadline int64) bool {
+		log.Revision, log.Deadline = revision, deadline
+		return protocol.RowIsGone(log)
+	}
+	complete, seen := true, map[string]bool{}
+	for _, order := range []struct {
+		*window
+		due func(rank int64) bool
+	}{
+		{&x.byRevision, func(rank int64) bool { return gone(uint64(rank), 0) }},
+		{&x.byDeadline, func(rank int64) bool { return gone(math.MaxUint64, rank) }},
+	} {
+		var current []Row
+		for len(rows) < n {
+			x.mu.Lock()
+			r, ok := order.pop(order.due)
+			complete = complete && (ok || !order.due(order.horizon))
+			x.mu.Unlock()
+			if !ok {
+				break
+			}
+			stored, ok, err := store.RowHeader(x.store, r.Key)
+			if err != nil {
+				return nil, false, err
+			}
+			if ok && stored.Version.Seq() == r.Revision {
+				if current = append(current, r); !seen[r.Key] {
+					seen[r.Key], rows = true, append(rows, r)
+				}
+			}
+		}
+		x.mu.Lock()
+		for _, r := range current {
+			order.add(r)
+		}
+		x.mu.Unlock()
+	}
+	return rows, complete || len(rows) == n, nil
+}
+
+// scan fills the windows from the store. Commits that it may not see are added meanwhile.
+func (x *Index) scan(ctx context.Context, maxAge int64) error {
+	x.mu.Lock()
+	x.valid, x.maxAge = true, maxAge
+	size := max(2*MaxRows, x.scanned/16)
+	x.byRevision.reset(size)
+	x.byDeadline.reset(size)
+	x.mu.Unlock()
+	hasTTLs, err := store.HasAny(x.store, store.SpaceTTL)
+	if err != nil {
+		return err
+	}
+	x.scanned = 0
+	return store.EachRow(ctx, x.store, x.keys, func(key string, r store.Record) (more bool, err error) {
+		if !x.covers(key) {
+			return true, nil
+		}
+		var ttl time.Duration
+		if hasTTLs {
+			ttl, err = store.TTLOf(x.store, key, r.Version.Seq())
+		}
+		x.scanned++
+		x.mu.Lock()
+		defer x.mu.Unlock()
+		x.addLocked(Row{key, r.Version.Seq(), protocol.RowDeadline(r.UnixNano, int64(ttl), maxAge)})
+		return true, err
+	})
+}
+
+// window holds every row whose rank is below horizon, and some that were overwritten since. A rank of 0 is never due.
+type window struct {
+	rank    func(Row) int64
+	size    int
+	horizon int64
+	rows    []Row
+	lowest  int64 // no rank in rows is lower
+	sorted  bool
+}
+
+func (w *window) reset(size int) {
+	*w = window{rank: w.rank, size: size, horizon: math.MaxInt64, lowest: math.MaxInt64}
+}
+
+func (w *window) add(r Row) {
+	rank := w.rank(r)
+	if rank == 0 || rank > w.horizon {
+		return
+	}
+	w.rows, w.lowest, w.sorted = append(w.rows, r), min(w.lowest, rank), false
+	if len(w.rows) >= 2*w.size {
+		w.sort()
+		w.horizon = w.rank(w.rows[w.size])
+		w.rows = slices.Clone(w.rows[:w.size])
+	}
+}
+
+// pop removes the row of the lowest rank, if that is due.
+func (w *window) pop(due func(rank int64) bool) (r Row, ok bool) {
+	if len(w.rows) == 0 || !due(w.lowest) {
+		return r, false
+	}
+	w.sort()
+	if w.lowest = w.rank(w.rows[0]); !due(w.lowest) {
+		return r, false
+	}
+	r, w.rows[0], w.rows = w.rows[0], Row{}, w.rows[1:]
+	return r, true
+}
+
+func (w *window) sort() {
+	if !w.sorted {
+		slices.SortFunc(w.rows, func(a, b Row) int { return cmp.Compare(w.rank(a), w.rank(b)) })
+		w.sorted = true
+	}
+}

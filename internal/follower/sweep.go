@@ -1,0 +1,162 @@
+package follower
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	"github.com/typedfold/fold/internal/expiry"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/repair"
+)
+
+// A sweep removes the mirrored rows whose messages the log has removed without a marker. It rests on one reading of the log's
+// leader, and runs once the fold has applied all that the leader had. The node's clock only suggests when to take a reading.
+
+const (
+	// sweepTick is the least time between two looks at the next deadline; up to as much again is added at random.
+	sweepTick = time.Second
+	// sweepPace is the least time between a reading and the next one that a sweep asks for.
+	sweepPace = 4 * time.Second
+	// sweepWait bounds the wait for a reading's last revision, which the log may have lost since.
+	sweepWait = time.Minute
+)
+
+// sweeper holds the state that the sweeps of successive watches share.
+type sweeper struct {
+	rows *expiry.Index
+	turn chan struct{} // held by the one goroutine that sweeps
+}
+
+func newSweeper(cfg *Config) *sweeper {
+	tables, scope := cfg.Tables, cfg.Scope
+	if tables.Kind == nil {
+		return nil
+	}
+	mirrored := func(key string) bool { return scope.Contains(key) && tables.Kind(key) == protocol.RowMirrored }
+	return &sweeper{rows: expiry.New(cfg.Store, cfg.MirroredKeys, mirrored), turn: make(chan struct{}, 1)}
+}
+
+// startSweeping is called when a watch has caught up. It reports whether the fold is hydrated only after the first sweep, since
+// it has rows from before this watch.
+func (f *Follower) startSweeping(cursor kv.Cursor) (wait bool) {
+	ow := f.watch
+	if ow == nil { // the next watch does it
+		return true
+	}
+	evicts := ow.reading.info.Retention.EvictsCurrentValues || cursor.SeenEvicting
+	if f.mirrorAudited = f.mirrorAudited || !evicts; !f.mirrorAudited {
+		f.wg.Go(f.askAudit)
+	}
+	f.updateStatus() // a sweep reads the cursor there
+	f.wg.Go(func() { f.sweepWhileOpen(ow) })
+	return evicts && !ow.after.IsNone()
+}
+
+// sweepWhileOpen sweeps until a watch that has caught up is closed. It reports the end of the first sweep to the loop.
+func (f *Follower) sweepWhileOpen(ow *openWatch) {
+	select {
+	case f.sweeper.turn <- struct{}{}:
+		defer func() { <-f.sweeper.turn }()
+	case <-ow.ctx.Done():
+		return
+	}
+	var swept *reading
+	var warned bool
+	for next := ow.reading; ow.ctx.Err() == nil; next = f.nextReading(ow.ctx, swept) {
+		if next != nil {
+			err := f.sweep(ow, next.info)
+			if errors.Is(err, errWatchGone) || ow.ctx.Err() != nil {
+				return
+			}
+			if err != nil && !warned {
+				f.cfg.Logger.Warn("fold: removing expired rows failed; retrying", "err", err)
+			}
+			if swept == nil {
+				f.post(event{swept: true})
+			}
+			swept, warned = next, err != nil
+		}
+		endsWithin(ow.ctx.Done(), sweepTick+rand.N(sweepTick))
+	}
+}
+
+// nextReading returns a reading of the log that is newer than swept, or nil if there is none and no need for one.
+func (f *Follower) nextReading(ctx context.Context, swept *reading) *reading {
+	if latest := f.log.latest.Load(); latest.at.After(swept.at) {
+		return latest
+	}
+	info := swept.info
+	if time.Since(swept.at) < sweepPace || !f.evicts(info) {
+		return nil
+	}
+	// Under a size limit any write may evict, and a fold with a scope does not see them all.
+	due := info.Retention.EvictsByLimit && (!f.cfg.Scope.IsAll() || f.Status().Cursor.Revision() > info.Last)
+	if !due {
+		guess := seenAt(info, info.Last)
+		guess.Now, guess.TTLs = guess.Now+time.Since(swept.at).Nanoseconds(), true
+		rows, err := f.sweeper.rows.Gone(ctx, guess, info.Retention.MaxAge.Nanoseconds(), 1)
+		due = len(rows) > 0 || err != nil
+	}
+	if !due {
+		return nil
+	}
+	if info, err := f.cfg.Watcher.Info(ctx); err == nil && f.noteReading(info) {
+		return f.log.latest.Load()
+	}
+	endsWithin(ctx.Done(), sweepPace) // the watch reports a failing server
+	return nil
+}
+
+// evicts reports whether the log removes current values, or did. Any other loses them only by a purge, which an audit finds.
+func (f *Follower) evicts(info kv.LogInfo) bool {
+	return info.Retention.EvictsCurrentValues || f.Status().Cursor.SeenEvicting
+}
+
+func seenAt(info kv.LogInfo, applied uint64) protocol.RowSeen {
+	s := protocol.RowSeen{Applied: applied, First: info.First, Last: info.Last, TTLs: info.Markers.MessageTTL}
+	if !info.ServerTime.IsZero() {
+		s.Now = info.ServerTime.UnixNano()
+	}
+	return s
+}
+
+// sweep removes the rows that had left the log at the time of info.
+func (f *Follower) sweep(ow *openWatch, info kv.LogInfo) error {
+	if !f.evicts(info) {
+		return nil
+	}
+	wait, cancel := context.WithTimeout(ow.ctx, sweepWait)
+	defer cancel()
+	if err := f.WaitApplied(wait, info.Last); err != nil {
+		return err
+	}
+	for {
+		applied := f.cfg.Store.Cursor().Revision()
+		rows, err := f.sweeper.rows.Gone(ow.ctx, seenAt(info, applied), info.Retention.MaxAge.Nanoseconds(), f.cfg.Repair.Chunk)
+		if err != nil {
+			return err
+		}
+		var changes []repair.Change
+		for _, r := range rows {
+			next := []repair.Change{repair.AgeOut(r.Key, kv.Revision(r.Revision))}
+			if protocol.OlderValueMayReturn(info.Retention.History, r.Revision, info.First) {
+				if next, err = repair.Reread(ow.ctx, f.cfg.Reader, r.Key, r.Revision, applied); err != nil {
+					return err
+				}
+			}
+			changes = append(changes, next...)
+		}
+		if len(changes) == 0 {
+			return nil
+		}
+		if err := (injector{f: f, sweep: ow}).Fold(ow.ctx, changes); err != nil {
+			return err
+		}
+	}
+}
+
+// errWatchGone refuses the changes of a sweep whose watch has ended. The log may be another one by now.
+var errWatchGone = errors.New("the watch has ended")

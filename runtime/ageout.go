@@ -1,0 +1,61 @@
+package fold
+
+import (
+	"context"
+	"iter"
+	"slices"
+	"strings"
+
+	"github.com/typedfold/fold/internal/follower"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/repair"
+	"github.com/typedfold/fold/runtime/store"
+
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+)
+
+// drops reports whether the table loses a row when its value ages out.
+func (t *table) drops() bool { return t.Schema.OnAgeOut == foldv1.OnAgeOut_ON_AGE_OUT_DROP }
+
+// describeMirrored sets the part of cfg that is about the tables which drop rows.
+func (k *tableSink) describeMirrored(cfg *follower.Config) {
+	var prefixes, patterns []string
+	for _, t := range k.tables {
+		if t.drops() {
+			prefixes, patterns = append(prefixes, t.Schema.Prefix()), append(patterns, t.Schema.Key())
+		}
+	}
+	if len(patterns) == 0 {
+		return
+	}
+	cfg.Tables = repair.Tables{Kind: k.kind, Mirror: len(patterns) == len(k.tables)}
+	cfg.MirroredKeys, _ = kv.Prefixes(prefixes...) // after an error it is all keys, which covers them too
+	cfg.MirroredID = strings.Join(slices.Sorted(slices.Values(patterns)), "\n")
+}
+
+func (k *tableSink) kind(key string) protocol.RowKind {
+	switch t := k.table(key); {
+	case t == nil:
+		return protocol.RowUnread
+	case t.drops():
+		return protocol.RowMirrored
+	}
+	return protocol.RowKept
+}
+
+// Unconfirmed yields the NATS keys of the rows that may have been deleted while the fold missed updates, in key order. Only
+// the mode RepairContinue marks such rows. Reads return them like any other, until a write to the key or an artifact
+// settles them.
+func (f *Fold) Unconfirmed(ctx context.Context) iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
+		more := true
+		err := store.Each(ctx, f.store, store.WithPrefix([]byte{byte(store.SpaceUnconfirmed)}), func(it store.Iterator) (bool, error) {
+			more = yield(store.NATSKey(it.Key()), nil)
+			return more, nil
+		})
+		if err != nil && more {
+			yield("", err)
+		}
+	}
+}

@@ -1,0 +1,127 @@
+package natskv
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/pace"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+// This file decides whether a gap between the revisions of an open watch is a loss.
+
+const (
+	// guardPace is the minimum interval between checks of the log's first revision. Updates after a gap wait for one.
+	guardPace = 20 * time.Millisecond
+	// settingsPace is the minimum interval at which a busy watch checks that its gaps are still harmless.
+	settingsPace = time.Second
+)
+
+// serverClock is a server time that was not yet reached at a local time.
+type serverClock struct {
+	nano  int64
+	local time.Time
+}
+
+// now returns an upper bound of the server's time, or 0 if it is unknown.
+func (c serverClock) now() int64 {
+	if c.nano == 0 {
+		return 0
+	}
+	return c.nano + time.Since(c.local).Nanoseconds()
+}
+
+// mustGuard reports whether a gap before rev may be a loss. Gaps are expected in a re-list up to its initial head, and
+// a listing may omit messages that are removed while it runs.
+func (w *watch) mustGuard(rev uint64) bool {
+	ignored := w.req.OnGap == kv.GapIgnored && w.evicts.Load()
+	return !w.listing && !ignored && (!w.relist || rev > w.info.Last)
+}
+
+// planGuardLocked returns whether the buffered updates need a check now, or else how long they must wait for one. If the gap
+// is harmless under the last known settings, they pass, and the check happens later.
+func (w *watch) planGuardLocked() (look bool, hold time.Duration) {
+	if !w.gapped || !w.mustGuard(w.lastRev) {
+		return false, 0
+	}
+	since, nodes := time.Since(w.checkAt), int(w.nodes.Load())
+	switch {
+	case !w.evicts.Load() || w.tooYoungToGo(w.gapBase().nano, max(w.clock.now(), w.lastNano)):
+		return since >= pace.Interval(settingsPace, pace.Poll, nodes), 0
+	case w.lost != nil:
+		return true, 0
+	}
+	return true, pace.Interval(guardPace, pace.Guard, nodes) - since
+}
+
+// gapBase returns the position after which a gap may be a loss.
+func (w *watch) gapBase() mark {
+	base := w.returned
+	if w.relist {
+		base.advance(w.info.Last, nanos(w.info.ServerTime))
+	}
+	return base
+}
+
+// tooYoungToGo reports whether retention can't have removed a message that was written after writtenAt.
+func (w *watch) tooYoungToGo(writtenAt, now int64) bool {
+	life := w.shortestLife.Load()
+	return protocol.GapHoldsNoEviction(protocol.GapAge{AgeOnly: life > 0, MaxAge: life, Noted: life, WrittenAt: writtenAt, Now: now})
+}
+
+// shortestLife returns the time for which a log keeps each current value at least.
+func shortestLife(r kv.Retention) time.Duration {
+	const shortestTTL = time.Second // the server refuses less
+	switch {
+	case r.EvictsByLimit:
+		return 0
+	case !r.EvictsInside:
+		return r.MaxAge
+	case r.MaxAge > 0:
+		return min(r.MaxAge, shortestTTL)
+	}
+	return shortestTTL
+}
+
+// guard checks the log's first revision before updates after a gap are returned, so that evicted messages cause an
+// expiry instead of being skipped. The check is exact for the whole bucket. In a filtered watch other keys leave gaps
+// too, so it assumes a loss whenever the first revision has passed the last one returned.
+func (w *watch) guard(ctx context.Context, gapped bool) error {
+	if !gapped || !w.mustGuard(w.outEnd.rev) {
+		return nil
+	}
+	ctx, cancel := w.b.deadline(ctx)
+	defer cancel()
+	asked := time.Now()
+	info, err := w.bounds(ctx)
+	switch {
+	case err == errReplaced:
+		return &lostError{bucket: w.b.name, why: "the bucket was re-created"}
+	case err != nil:
+		return &lostError{bucket: w.b.name, why: "a gap in the revisions can't be checked", err: err}
+	}
+	w.checkAt, w.clock = time.Now(), serverClock{nanos(info.TimeStamp), asked}
+	return w.overrun(ctx, info)
+}
+
+// overrun returns a *kv.ExpiredError if retention may have evicted messages after the last revision returned, or for a
+// re-list after its initial head. If the log evicts nothing, or the gap is too recent to have aged out, the missing
+// messages were only superseded. OpenRequest.OnGap can replace the error.
+func (w *watch) overrun(ctx context.Context, now *jetstream.StreamInfo) error {
+	if w.req.OnGap == kv.GapIgnored {
+		return nil
+	}
+	base := w.gapBase()
+	var err error = &kv.ExpiredError{Bucket: w.b.name, Cursor: kv.CursorAt(base.rev), First: now.State.FirstSeq}
+	if !protocol.LiveGapIsExpiry(w.evicts.Load(), base.rev, now.State.FirstSeq) || w.tooYoungToGo(base.nano, nanos(now.TimeStamp)) {
+		err = w.b.checkPinned(ctx, now, kv.CursorAt(base.rev), base.nano)
+	}
+	if w.req.OnGap == kv.GapReported && errors.Is(err, kv.ErrCursorExpired) {
+		w.outSkipped, err = true, nil
+	}
+	return err
+}

@@ -1,0 +1,142 @@
+package protocol
+
+// RowKind selects what happens to a row when retention removes its value from the log.
+type RowKind uint8
+
+const (
+	// RowKept stays, since nobody deleted it.
+	RowKept RowKind = iota
+	// RowMirrored is removed.
+	RowMirrored
+	// RowUnread belongs to no table. It stays for a table that may be added later, but is no reason to stop.
+	RowUnread
+)
+
+// ExpiryGrace is how long after its deadline a row counts as expired, in nanoseconds. It lets the server go first.
+const ExpiryGrace = 1_000_000_000
+
+// RowDeadline returns the server time at which a log removes a message, or 0 if it has none or its time is unknown. ttl is
+// the message's own, 0 for none and negative for "never". maxAge is the log's limit, or 0. All are in nanoseconds.
+func RowDeadline(writtenAt, ttl, maxAge int64) int64 {
+	life := max(ttl, maxAge)
+	if ttl > 0 && maxAge > 0 {
+		life = min(ttl, maxAge)
+	}
+	if ttl < 0 || life <= 0 || writtenAt <= 0 || writtenAt+life < 0 {
+		return 0
+	}
+	return writtenAt + life
+}
+
+// RowSeen is the input of RowIsGone.
+type RowSeen struct {
+	// Revision is the row's, or 0 if unknown. Deadline is its RowDeadline.
+	Revision uint64
+	Deadline int64
+	// Applied is the fold's cursor when the row was read.
+	Applied uint64
+	// First, Last and Now are the log's bounds and the server's time, from one answer of its leader.
+	First, Last uint64
+	Now         int64
+	// TTLs is true if the log allows per-message TTLs. Without them it removes only its oldest messages.
+	TTLs bool
+}
+
+// RowIsGone reports whether a row's message has left the log and no later write has replaced it. The fold must have
+// applied all that the leader had, or the row may only have been overwritten. The node's own clock has no part in it,
+// so nothing expires while the leader is unreachable.
+func RowIsGone(s RowSeen) bool {
+	if s.Revision == 0 || s.Applied < s.Last {
+		return false
+	}
+	return s.Revision < s.First || s.TTLs && s.Deadline != 0 && s.Now-ExpiryGrace >= s.Deadline
+}
+
+// OlderValueMayReturn reports whether a key may have a value again once the message at revision has gone by its TTL. That
+// takes a log that keeps more than one message of a key, and still has earlier ones.
+func OlderValueMayReturn(history bool, revision, first uint64) bool {
+	return history && first < revision
+}
+
+// RereadKey decides about a mirrored row, given the key's last message in the log. row and last are their revisions, 0 for none.
+// The row was read when the fold had applied the log up to applied, and the message afterwards.
+func RereadKey(row, last uint64, lastIsValue bool, applied uint64) KeyRestore {
+	switch {
+	case last > applied, lastIsValue && last == row, !lastIsValue && row == 0:
+		return RestoreKeep
+	case lastIsValue:
+		return RestoreTake
+	}
+	return RestoreDelete
+}
+
+// Unlisted is the result of UnlistedRow.
+type Unlisted uint8
+
+const (
+	// UnlistedStays leaves the row as it is.
+	UnlistedStays Unlisted = iota
+	// UnlistedDeleted removes the row as deleted.
+	UnlistedDeleted
+	// UnlistedAgedOut removes the row as aged out.
+	UnlistedAgedOut
+	// UnlistedUnconfirmed keeps the row, and marks it as one that may have been deleted.
+	UnlistedUnconfirmed
+)
+
+// UnlistedRow decides about a row whose key the bucket does not list. mark is true if the fold may have missed the row's
+// delete, and continues nevertheless.
+func UnlistedRow(kind RowKind, t Truth, mark bool) Unlisted {
+	switch {
+	case t == TruthYes:
+		return UnlistedDeleted
+	case kind == RowMirrored:
+		return UnlistedAgedOut
+	case kind == RowKept && mark:
+		return UnlistedUnconfirmed
+	}
+	return UnlistedStays
+}
+
+// TruthFor returns whether a listing is authoritative for a fold. For a mirror, whose tables all drop the rows that age
+// out, it always is: a missing key is gone, whatever the cause.
+func TruthFor(mirror bool, t Truth) Truth {
+	if mirror {
+		return TruthYes
+	}
+	return t
+}
+
+// SettleAllowed reports whether an artifact at a revision can settle the doubts of a running fold, which may have missed
+// updates up to missed, and remembers the deletes after deletesSince. The artifact must cover the time before both.
+func SettleAllowed(artifact Position, missed, deletesSince uint64, log LogBounds) bool {
+	return artifact.Revision >= max(missed, deletesSince, 1) && artifact.comparable(log.Log) && artifact.Revision <= log.Last
+}
+
+// AbsentRowMayBeSet reports whether a value that was current at revision asOf may be given to a key without a row. The fold
+// remembers the deletes after deletesSince, and deletedAt is the key's latest among them, or 0.
+func AbsentRowMayBeSet(asOf, deletesSince, deletedAt uint64) bool {
+	return deletesSince <= asOf && deletedAt <= asOf
+}
+
+// SettleSeen is the input of SettleKey. The fold must have applied Cursor.
+type SettleSeen struct {
+	Local, Artifact KeyState
+	// Cursor is the artifact's. Doubt is the revision up to which its exporter may have missed updates, or 0.
+	Cursor, Doubt uint64
+}
+
+// SettleKey decides how an artifact that is behind a running fold settles one key. known is false if the artifact has no
+// better knowledge of the key than the fold has. Taking a key without a row also needs AbsentRowMayBeSet.
+func SettleKey(s SettleSeen) (do KeyRestore, known bool) {
+	newest := max(s.Local.Revision, s.Artifact.Revision)
+	switch {
+	case s.Local.Revision > s.Cursor, s.Doubt != 0 && newest <= s.Doubt:
+		return RestoreKeep, false
+	case s.Artifact.Present && (!s.Local.Present || s.Artifact.Revision > s.Local.Revision):
+		return RestoreTake, true
+	case s.Local.Present && !s.Artifact.Present:
+		return RestoreDelete, true
+	}
+	return RestoreKeep, true
+}

@@ -1,0 +1,144 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// settleRun corrects the kept rows of a running fold that has missed updates, from an artifact that has them. Unlike a restore
+// it leaves the cursor alone, so the artifact may be behind the fold.
+type settleRun struct {
+	restoreRun
+	audit AuditRequest
+}
+
+// settle returns the revision up to which the fold's rows are now certain, or 0.
+func (p *Repairer) settle(ctx context.Context, q AuditRequest, r *Report) (uint64, error) {
+	candidates, err := p.o.Source.Candidates(ctx)
+	if err != nil {
+		return 0, fmt.Errorf("list artifacts: %w", err)
+	}
+	x := &settleRun{restoreRun{p: p, q: Request{Cursor: q.Cursor, Known: q.Known, Fits: q.Fits, Tables: q.Tables}, r: r}, q}
+	if x.info, err = p.log.Info(ctx); err != nil {
+		return 0, fmt.Errorf("read the log's settings: %w", err)
+	}
+	for _, m := range candidates {
+		useful, err := x.useful(ctx, m)
+		if err != nil {
+			return 0, err
+		}
+		if !useful {
+			continue
+		}
+		var certain uint64
+		err = x.withArtifact(ctx, m, func(fetched Manifest, remote store.Snapshot) (err error) {
+			certain, err = x.merge(ctx, fetched, remote)
+			return err
+		})
+		if no, unusable := errors.AsType[*unusableError](err); unusable {
+			r.decide("artifact", "refused", "artifact", m.ID, "why", no.Error())
+		} else if err != nil || certain != 0 {
+			return certain, err
+		}
+	}
+	return 0, nil
+}
+
+func (x *settleRun) allowed(m Manifest) bool {
+	at := protocol.Position{Log: m.Log.CreatedUnixNano, Revision: m.Cursor.Revision()}
+	log := protocol.LogBounds{Log: x.q.Known.CreatedUnixNano, First: x.info.First, Last: x.info.Last}
+	since := x.audit.DeletesSince()
+	ok := m.Err == nil && m.HasScope && m.Scope.Covers(x.p.scope) && protocol.SettleAllowed(at, x.audit.Owed.At, since, log)
+	x.r.decide("settle_allowed", fmt.Sprint(ok), "artifact", m.ID, "artifact_log", at.Log, "artifact_revision", at.Revision,
+		"artifact_scope", m.Scope.String(), "missed", x.audit.Owed.At, "deletes_since", since, "log", log.Log, "last", log.Last)
+	return ok
+}
+
+// useful reports whether an artifact is worth its download. One with doubts of its own must at least settle an unconfirmed row.
+func (x *settleRun) useful(ctx context.Context, m Manifest) (useful bool, err error) {
+	if allowed := x.allowed(m); !allowed || m.Owed.Why == 0 {
+		return allowed, nil
+	}
+	local, err := x.p.fold.Snapshot()
+	if err != nil {
+		return false, err
+	}
+	defer func() { _ = local.Close() }()
+	err = store.Each(ctx, local, store.WithPrefix([]byte{byte(store.SpaceUnconfirmed)}), func(it store.Iterator) (bool, error) {
+		row, _, err := store.RowHeader(local, store.NATSKey(it.Key()))
+		useful = row.Version.Seq() > m.Owed.At
+		return !useful, err
+	})
+	return useful, err
+}
+
+// merge applies what the artifact has and the fold missed, and returns the revision up to which nothing is missing, or 0.
+func (x *settleRun) merge(ctx context.Context, fetched Manifest, remote store.Snapshot) (certain uint64, err error) {
+	// The log need not hold anything after the artifact, but must not have lost its end.
+	if err := x.resumes(ctx, fetched); err != nil && !expired(err) {
+		return 0, err
+	}
+	if err := x.audit.WaitApplied(ctx, fetched.Cursor.Revision()); err != nil {
+		return 0, err
+	}
+	local, err := x.p.fold.Snapshot()
+	if err != nil {
+		return 0, fmt.Errorf("read the fold: %w", err)
+	}
+	defer func() { _ = local.Close() }()
+	doubt, out := fetched.Owed.Add(x.auditReasons, fetched.Cursor.Revision()), x.p.chunks(x.r)
+	err = eachPair(ctx, x.p.scope, local, remote, &x.p.at, func(l, a *side, order int) error {
+		seen := protocol.SettleSeen{Local: l.state(order <= 0), Artifact: a.state(order >= 0), Cursor: fetched.Cursor.Revision(), Doubt: doubt.At}
+		if order > 0 {
+			l = a
+		}
+		changes, err := x.key(seen, l.it.Key(), local, remote)
+		if err != nil {
+			return err
+		}
+		return out.add(ctx, changes...)
+	})
+	if err = errors.Join(err, out.flush(ctx)); err != nil {
+		return 0, err
+	}
+	if x.r.Artifact = fetched.ID; doubt.Why != 0 || !x.allowed(fetched) { // the fold may have forgotten deletes meanwhile
+		return 0, nil
+	}
+	return fetched.Cursor.Revision(), nil
+}
+
+// key returns the changes that settle one key.
+func (x *settleRun) key(seen protocol.SettleSeen, storeKey []byte, local, remote store.Snapshot) (changes []Change, err error) {
+	key, row := store.NATSKey(storeKey), kv.Revision(seen.Local.Revision)
+	do, known := protocol.SettleKey(seen)
+	switch {
+	case !known || x.q.Tables.KindOf(key) == protocol.RowMirrored:
+		return nil, nil
+	case do == protocol.RestoreDelete:
+		return []Change{{Update: kv.Update{Key: key, Op: kv.OpDelete, Reason: kv.ReasonRepair}, Expect: row, ExpectUnknown: row.IsUnknown()}}, nil
+	case do == protocol.RestoreTake:
+		changes, err = putsOf(nil, storeKey[1:], row, local, remote)
+		for i := range changes {
+			if changes[i].Reason = kv.ReasonRepair; !seen.Local.Present {
+				changes[i].AbsentSince = seen.Cursor
+			}
+		}
+		return changes, err
+	}
+	var mark store.Value
+	marked, err := local.Get(store.AppendKey(nil, store.SpaceUnconfirmed, key), &mark)
+	if mark.Release(); marked {
+		changes = []Change{{Update: kv.Update{Key: key}, Note: NoteConfirmed}}
+	}
+	return changes, err
+}
+
+func expired(err error) bool {
+	no, ok := errors.AsType[*unusableError](err)
+	return ok && errors.Is(no.err, kv.ErrCursorExpired)
+}

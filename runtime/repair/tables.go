@@ -1,0 +1,111 @@
+package repair
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// Tables describes which of a fold's rows go when their values age out. The zero value keeps them all.
+type Tables struct {
+	// Kind returns the kind of a key's row. It is nil if no table drops rows.
+	Kind func(key string) protocol.RowKind
+	// Mirror is true if every table drops them.
+	Mirror bool
+}
+
+// KindOf returns the kind of a key's row.
+func (t Tables) KindOf(key string) protocol.RowKind {
+	if t.Kind == nil {
+		return protocol.RowKept
+	}
+	return t.Kind(key)
+}
+
+// Note is a Change that leaves the row as it is. Only a fold with Tables, or in mode Continue, gets one.
+type Note uint8
+
+const (
+	// NoNote is an ordinary change.
+	NoNote Note = iota
+	// NoteTTL records the update's TTL in store.SpaceTTL.
+	NoteTTL
+	// NoteUnconfirmed adds the key to store.SpaceUnconfirmed, and NoteConfirmed removes it.
+	NoteUnconfirmed
+	NoteConfirmed
+)
+
+// unlistedRule decides about the rows that a listing lacks.
+type unlistedRule struct {
+	tables Tables
+	// truth is that of the latest listing.
+	truth protocol.Truth
+	// markUpTo is the highest revision of a row whose delete the fold may have missed, or 0 to mark none.
+	markUpTo uint64
+}
+
+func (u *unlistedRule) of(ordered []byte, row kv.Version) protocol.Unlisted {
+	kind := protocol.RowKept
+	if u.truth != protocol.TruthYes {
+		kind = u.tables.KindOf(store.NATSKey(dataKey(ordered)))
+	}
+	return protocol.UnlistedRow(kind, u.truth, u.markUpTo != 0 && row.Seq() <= u.markUpTo)
+}
+
+// Reread reads the last message of a mirrored key, and returns the change that makes its row agree, if there is one. row is
+// the row's revision, or 0 for no row, when the fold had applied the log up to applied.
+func Reread(ctx context.Context, log Log, key string, row, applied uint64) ([]Change, error) {
+	e, isValue, err := lastMessage(ctx, log, key)
+	if err != nil {
+		return nil, err
+	}
+	switch protocol.RereadKey(row, e.Version.Seq(), isValue, applied) {
+	case protocol.RestoreDelete:
+		return []Change{AgeOut(key, kv.Revision(row))}, nil
+	case protocol.RestoreTake:
+		c := Change{Update: e.Update, Expect: kv.Revision(row)}
+		if c.Reason = kv.ReasonRepair; row == 0 {
+			c.AbsentSince = applied
+		}
+		return []Change{c}, nil
+	}
+	return nil, nil
+}
+
+// AgeOut returns the change that removes a mirrored row of a version.
+func AgeOut(key string, row kv.Version) Change {
+	return Change{Update: kv.Update{Key: key, Op: kv.OpAgedOut, Reason: kv.ReasonMaxAge}, Expect: row, ExpectUnknown: row.IsUnknown()}
+}
+
+// ttlRecorder records the TTLs that a listing shows and the store lacks: those of rows that came from an artifact, from a table
+// that kept its rows, or from a version that did not read them.
+type ttlRecorder struct {
+	tables Tables
+	rows   store.Getter
+	out    *chunks
+}
+
+func (t *ttlRecorder) see(ctx context.Context, k kv.KeyVersion) error {
+	if t == nil || k.TTL == 0 || k.Op != kv.OpPut || t.tables.KindOf(k.Key) != protocol.RowMirrored {
+		return nil
+	}
+	if ttl, err := store.TTLOf(t.rows, k.Key, k.Version.Seq()); err != nil || ttl == k.TTL {
+		return err
+	}
+	u := kv.Update{Key: k.Key, Op: kv.OpPut, Version: k.Version, UnixNano: k.UnixNano, TTL: k.TTL}
+	return t.out.add(ctx, Change{Update: u, Expect: k.Version, Note: NoteTTL})
+}
+
+// confirmAll removes the marks of unconfirmed rows.
+func confirmAll(ctx context.Context, local store.Getter, out *chunks) error {
+	err := store.Each(ctx, local, store.WithPrefix([]byte{byte(store.SpaceUnconfirmed)}), func(it store.Iterator) (bool, error) {
+		return true, out.add(ctx, Change{Update: kv.Update{Key: store.NATSKey(it.Key())}, Note: NoteConfirmed})
+	})
+	if err != nil {
+		return fmt.Errorf("confirm rows: %w", err)
+	}
+	return nil
+}

@@ -108,16 +108,15 @@ func TestEvolveImport(t *testing.T) {
 	})
 }
 
-// TestEvolveArtifactAgedOut: what an artifact may hold that the table would have dropped is owed.
+// An artifact whose table has dropped rows is refused by a fold that keeps them.
 func TestEvolveArtifactAgedOut(t *testing.T) {
 	v := versions(t)
 	for _, c := range []struct {
-		exporter, node string
-		evicted        bool
-		owes           kv.AuditReason
+		exporter, node   string
+		evicted, refused bool
 	}{
-		{"plain", "mirror", true, kv.AuditListing}, {"plain", "mirror", false, 0}, {"mirror", "mirror", true, 0}, {"mirror", "plain", true, 0},
-		{"", "mirror", true, kv.AuditListing}, {"", "plain", true, 0},
+		{"plain", "mirror", true, false}, {"mirror", "mirror", true, false}, {"mirror", "plain", true, true}, {"mirror", "plain", false, false},
+		{"", "mirror", true, false}, {"", "plain", true, false},
 	} {
 		s := openStore(t, backends[0], t.TempDir())
 		batch := store.Batch{}
@@ -137,7 +136,7 @@ func TestEvolveArtifactAgedOut(t *testing.T) {
 		if _, err := v[c.node].register(b); err != nil {
 			t.Fatal(err)
 		}
-		if fit, err := b.Fits(snap); err != nil || fit.Refused != nil || fit.Owes != c.owes {
+		if fit, err := b.Fits(snap); err != nil || (fit.Refused != nil) != c.refused || fit.Owes != 0 {
 			t.Errorf("%q to %q, evicted %v: %+v, %v", c.exporter, c.node, c.evicted, fit, err)
 		}
 		if err := errors.Join(snap.Close(), s.Close()); err != nil {

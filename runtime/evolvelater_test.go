@@ -57,17 +57,20 @@ func TestEvolveRegistersLater(t *testing.T) {
 	})
 }
 
-// TestEvolveAgedOut: a table that drops what retention removes can't be sure of rows that it did not drop at the time.
+// A table that begins to drop rows loses those that aged out earlier. One that begins to keep them may lack some.
 func TestEvolveAgedOut(t *testing.T) {
 	v := versions(t)
 	eachBackend(t, func(t *testing.T, b backend) {
-		for _, c := range []struct {
-			before *itemSchema
-			evicts bool
-			owes   kv.AuditReason
-		}{{v["plain"], false, 0}, {v["plain"], true, kv.AuditListing}, {nil, true, kv.AuditListing}, {v["mirror"], true, 0}, {v["smallmirror"], true, 0}} {
+		for i, c := range []struct {
+			before, after *itemSchema
+			evicts        bool
+			rows          int
+			owes          kv.AuditReason
+		}{
+			{v["plain"], v["mirror"], false, 2, 0}, {v["plain"], v["mirror"], true, 1, 0}, {nil, v["mirror"], true, 1, 0},
+			{v["mirror"], v["plain"], false, 2, 0}, {v["mirror"], v["plain"], true, 1, kv.AuditListing},
+		} {
 			log, dir := newLog(), t.TempDir()
-			log.Set("anchor", "")
 			log.Set("item.a", itemProto("a", 1, "good", 0))
 			log.Set("item.b", itemProto("b", 1, "good", 0))
 			l := begin(t, b, dir, log, c.before, lifeOptions{})
@@ -75,13 +78,15 @@ func TestEvolveAgedOut(t *testing.T) {
 			if c.evicts {
 				log.AgeOut("item.a", true)
 			}
-			log.Set("anchor", "")
 			l.caughtUp()
 			l.end()
-			l = begin(t, b, dir, log, v["mirror"], lifeOptions{})
+			l = begin(t, b, dir, log, c.after, lifeOptions{})
+			if err := l.f.WaitHydrated(bounded(t)); err != nil {
+				t.Fatal(err)
+			}
 			owed, err := store.OwedOf(l.store)
-			if err != nil || owed.Why&kv.AuditListing != c.owes {
-				t.Errorf("%v, evicts %v: owes %v (%v), want %v", c.before, c.evicts, owed, err, c.owes)
+			if err != nil || owed.Why&kv.AuditListing != c.owes || len(l.rows()) != c.rows {
+				t.Errorf("case %d: rows %v, pending audit %v (%v); want %d and %v", i, l.rows(), owed, err, c.rows, c.owes)
 			}
 			l.end()
 		}

@@ -48,7 +48,7 @@ refuse or the check failed, 2 for a usage error, and 3 if the server is unreacha
 	c.Flags().StringVar(&f.dir, "dir", "", "the store: a folder, or a log `file`")
 	c.Flags().StringVar(&f.store, "store", storeAuto, "the store's `kind`: auto, pebble or log")
 	c.Flags().StringVar(&f.bucket, "bucket", "", "the bucket's `name` (default the one recorded in the store)")
-	c.Flags().StringVar(&f.mode, "mode", fold.RepairAuto.String(), "the repair `mode`: auto, relist, restore or off")
+	c.Flags().StringVar(&f.mode, "mode", fold.RepairAuto.String(), "the repair `mode`: auto, continue, relist, restore or off")
 	c.Flags().StringArrayVar(&f.artifacts, "artifact", nil, "`folder` of an exported fold to restore from; may be given more than once")
 	c.Flags().BoolVar(&f.adopt, "adopt-new-log", false, "follow a bucket that was re-created, restored or lost writes")
 	c.Flags().BoolVar(&f.emptyPutIsTombstone, "empty-put-is-tombstone", false, "read a put without bytes as a delete, for a bucket that slipstream writes to")
@@ -74,14 +74,14 @@ func (f *repairFlags) check() (o fold.RepairOptions, err error) {
 	if err := checkFolders(append(f.artifacts, f.dir, f.scratch)...); err != nil {
 		return o, err
 	}
-	o = fold.RepairOptions{Mode: fold.RepairOff + 1, AdoptNewLog: f.adopt, Scratch: f.scratch}
-	for m := fold.RepairAuto; m <= fold.RepairOff; m++ {
+	o = fold.RepairOptions{Mode: fold.RepairContinue + 1, AdoptNewLog: f.adopt, Scratch: f.scratch}
+	for m := fold.RepairAuto; m <= fold.RepairContinue; m++ {
 		if m.String() == f.mode {
 			o.Mode = m
 		}
 	}
-	if o.Mode > fold.RepairOff {
-		return o, cli.Usage("use auto, relist, restore or off", "invalid --mode %q", f.mode)
+	if o.Mode > fold.RepairContinue {
+		return o, cli.Usage("use auto, continue, relist, restore or off", "invalid --mode %q", f.mode)
 	}
 	if len(f.artifacts) > 0 {
 		o.Source = &artifacts{dirs: f.artifacts, scratch: f.scratch}

@@ -28,6 +28,7 @@ type rowsFlags struct {
 	commonFlags
 	schema         string
 	keys, rejected bool
+	unconfirmed    bool
 	limit          uint64
 }
 
@@ -44,6 +45,7 @@ type rowLine struct {
 	DecodeError string          `json:"decode_error,omitempty"`
 	Rejected    bool            `json:"rejected,omitempty"`
 	Accepted    *rowLine        `json:"accepted,omitempty"`
+	Unconfirmed bool            `json:"unconfirmed,omitempty"`
 }
 
 func (p *program) rowsVerb() *cobra.Command {
@@ -62,6 +64,7 @@ and the value, separated by tabs. With --json, print one object per line. --sche
 	c.Flags().StringVar(&f.schema, "schema", "", "`file` of the tables' descriptors, as buf build -o writes it")
 	c.Flags().BoolVar(&f.keys, "keys", false, "print no values")
 	c.Flags().BoolVar(&f.rejected, "rejected", false, "print only the keys whose newest value was rejected")
+	c.Flags().BoolVar(&f.unconfirmed, "unconfirmed", false, "print only the rows that may have been deleted while the fold missed updates")
 	c.Flags().Uint64Var(&f.limit, "limit", 0, "print at most this `number` of rows (default all)")
 	f.commonFlags.add(c, time.Hour)
 	return c
@@ -92,7 +95,7 @@ func (p *program) printRows(ctx context.Context, f *rowsFlags, args []string) er
 	}
 	out, n := bufio.NewWriter(p.Stdout), uint64(0)
 	err = eachRow(ctx, args[0], prefix, func(row foldhttp.Row) error {
-		if f.rejected && !row.Rejected {
+		if f.rejected && !row.Rejected || f.unconfirmed && !row.Unconfirmed {
 			return nil
 		}
 		text, err := f.format(&row, tables)
@@ -183,11 +186,14 @@ func (f *rowsFlags) format(row *foldhttp.Row, tables codecs) (string, error) {
 	if l.Rejected {
 		value += "\trejected"
 	}
+	if l.Unconfirmed {
+		value += "\tunconfirmed"
+	}
 	return fmt.Sprintf("%s\t%d\t%s", cli.Quote(l.Key), l.Revision, value), nil
 }
 
 func (f *rowsFlags) line(key string, row *foldhttp.Row, tables codecs) *rowLine {
-	l := &rowLine{Key: key, Revision: row.Revision, Time: optionalTime(row.Time), ContentType: row.ContentType, Rejected: row.Rejected}
+	l := &rowLine{Key: key, Revision: row.Revision, Time: optionalTime(row.Time), ContentType: row.ContentType, Rejected: row.Rejected, Unconfirmed: row.Unconfirmed}
 	if f.keys {
 		return l
 	}

@@ -102,7 +102,7 @@ func TestRepairDropsWatermark(t *testing.T) {
 func TestOnlyRelistLowersHead(t *testing.T) {
 	f := notRunning(kv.CursorAt(5))
 	open := func(after kv.Cursor, head uint64) {
-		f.handle(event{in: machine.Opened{Head: head}, watch: &openWatch{w: &scriptedWatch{}, after: after}})
+		f.handle(event{in: machine.Opened{Head: head}, watch: &openWatch{reading: &reading{info: kv.LogInfo{Last: head}}, after: after}})
 	}
 	open(kv.Cursor{}, 9)
 	open(kv.CursorAt(5), 7) // an answer of a replica that is behind
@@ -120,7 +120,7 @@ func TestFrontierBeforeErrorCounts(t *testing.T) {
 	f := notRunning(kv.CursorAt(5))
 	w := &scriptedWatch{info: kv.LogInfo{Last: 9}, deliveries: []kv.Delivery{{Frontier: 9, Pending: 1}}}
 	unsealed := func() protocol.MarkerRules { return protocol.MarkerRules{Purge: true} }
-	ow := &openWatch{w: w, reported: 5, gaps: newGapDetector(kv.OpenRequest{After: kv.CursorAt(5)}, w.info, unsealed)}
+	ow := &openWatch{w: w, reading: &reading{info: w.info}, reported: 5, gaps: newGapDetector(kv.OpenRequest{After: kv.CursorAt(5)}, w.info, unsealed)}
 	ask := machine.Receive{Max: 100, MaxBytes: 1 << 20, Gather: true}
 	in, ok := f.next(t.Context(), ow, ask).in.(machine.Received)
 	if !ok || in.Batch.Frontier != 9 || in.Batch.AuditReasons != kv.AuditMarkers {
@@ -138,7 +138,7 @@ func TestLateUpdateNeedsAudit(t *testing.T) {
 		f.cfg.Logger = slog.New(slog.NewTextHandler(&logged, nil))
 		at := time.Unix(9, 0)
 		w := &scriptedWatch{deliveries: []kv.Delivery{{Updates: append(changed(6, at), changed(8, at)...)}, {Updates: changed(rev, at)}}}
-		ow := &openWatch{w: w, order: orderFilter{after: 5}, gaps: newGapDetector(kv.OpenRequest{After: kv.CursorAt(5)}, w.info, f.log.markerRules)}
+		ow := &openWatch{w: w, reading: &reading{info: w.info}, order: orderFilter{after: 5}, gaps: newGapDetector(kv.OpenRequest{After: kv.CursorAt(5)}, w.info, f.log.markerRules)}
 		ask := machine.Receive{Max: 100, MaxBytes: 1 << 20}
 		f.next(t.Context(), ow, ask)
 		in, _ := f.next(t.Context(), ow, ask).in.(machine.Received)
@@ -174,7 +174,7 @@ func TestRaisedAgeLimitIsNoPurge(t *testing.T) {
 		}
 		d := purgeDetector{f: New(Config{Store: s, Watcher: fixedInfo{info: info}})}
 		info.Retention.AgeLimit = earlier
-		d.f.log.opened(info)
+		d.f.log.opened(&reading{info: info})
 		if err := d.check(); err != nil || len(d.f.inbox) != audits {
 			t.Errorf("earlier limit %v: %d audits requested, want %d (%v)", earlier, len(d.f.inbox), audits, err)
 		}

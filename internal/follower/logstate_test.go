@@ -15,18 +15,19 @@ func TestAReadingRaisesNoAgeLimit(t *testing.T) {
 		return kv.LogInfo{Created: created, Retention: kv.Retention{EvictsCurrentValues: true, AgeLimit: limit}}
 	}
 	var l logState
+	opened, read := func(i kv.LogInfo) { l.opened(&reading{info: i}) }, func(i kv.LogInfo) { l.read(i) }
 	for _, step := range []struct {
 		tell func(kv.LogInfo)
 		i    kv.LogInfo
 		want time.Duration
 	}{
-		{l.opened, info(created, 2*time.Hour), 2 * time.Hour},
-		{l.read, info(created, 4*time.Hour), 2 * time.Hour},
-		{l.read, info(created, time.Hour), time.Hour},
-		{l.read, info(created.Add(1), time.Minute), time.Hour},
-		{l.opened, info(created, 4*time.Hour), 4 * time.Hour},
-		{l.read, info(created, 0), 0},
-		{l.read, info(created, 4*time.Hour), 0},
+		{opened, info(created, 2*time.Hour), 2 * time.Hour},
+		{read, info(created, 4*time.Hour), 2 * time.Hour},
+		{read, info(created, time.Hour), time.Hour},
+		{read, info(created.Add(1), time.Minute), time.Hour},
+		{opened, info(created, 4*time.Hour), 4 * time.Hour},
+		{read, info(created, 0), 0},
+		{read, info(created, 4*time.Hour), 0},
 	} {
 		step.tell(step.i)
 		if got := time.Duration(l.getIdentity().AgeLimit); got != step.want {

@@ -55,9 +55,8 @@ func (n *rowNotes) appendOps(ops []store.Op, g store.Getter, tables repair.Table
 		}
 	}
 	for key, want := range marks {
-		op, v := store.Op{Key: store.AppendKey(nil, store.SpaceUnconfirmed, key), Value: []byte{}, Delete: !want}, store.Value{}
-		has, err := g.Get(op.Key, &v)
-		switch v.Release(); {
+		op := store.Op{Key: store.AppendKey(nil, store.SpaceUnconfirmed, key), Value: []byte{}, Delete: !want}
+		switch has, err := store.IsUnconfirmed(g, key); {
 		case err != nil:
 			return ops, err
 		case want && !has:

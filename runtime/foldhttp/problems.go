@@ -52,6 +52,9 @@ func problemsOf(f *FoldReport, now time.Time) (p problems) {
 		p.add("FoldExportOld", e.Hint, "exports fail on this node")
 	}
 	switch {
+	case f.Unconfirmed > 0:
+		p.add("FoldUnconfirmed", "publish an artifact from a node without this problem; to see the rows: fold rows --unconfirmed "+shellWord(f.Store.Path),
+			"rows that may have been deleted while the fold missed updates: %d", f.Unconfirmed)
 	case f.Unproven:
 		p.add("FoldAuditPending", "only a restore from an artifact clears it", "an audit is pending: %s", f.Owed)
 	case f.Owed == kv.AuditListing.String():

@@ -22,13 +22,22 @@ type Row struct {
 	// Rejected is true if the table rejected Value. Accepted is then what reads return, or nil.
 	Rejected bool `json:"rejected,omitempty"`
 	Accepted *Row `json:"accepted,omitempty"`
+	// Unconfirmed is true if the key may have been deleted; see fold.Fold.Unconfirmed.
+	Unconfirmed bool `json:"unconfirmed,omitempty"`
 }
 
 // ScanRows calls f with each row of a store or snapshot whose key begins with prefix, in key order. The values are valid
 // until f returns.
 func ScanRows(ctx context.Context, g store.Getter, prefix string, f func(Row) error) error {
+	marked, err := store.HasAny(g, store.SpaceUnconfirmed)
+	if err != nil {
+		return err
+	}
 	return store.EachValue(ctx, g, store.AppendKey(nil, store.SpaceData, prefix), func(key, record []byte) error {
 		row, err := parseRow(store.NATSKey(key), record)
+		if err == nil && marked {
+			row.Unconfirmed, err = store.IsUnconfirmed(g, row.Key)
+		}
 		if err != nil {
 			return err
 		}

@@ -40,7 +40,7 @@ type Options struct {
 }
 
 // StaleOK is a readiness rule that accepts an open fold with data to serve, however old: one that has caught up once, or that
-// started from a store with a cursor.
+// started from a store whose first load was complete.
 func StaleOK(s fold.Status) error {
 	if (s.Hydrated || s.Resumed) && !s.Closed {
 		return nil

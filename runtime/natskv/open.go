@@ -275,7 +275,7 @@ func (b *Bucket) newWatch(req kv.OpenRequest, info *jetstream.StreamInfo) *watch
 		w.returned.advance(w.info.Last, nanos(w.info.ServerTime))
 	}
 	w.goal, w.goalNano, w.reportedNano = w.info.Last, nanos(w.info.ServerTime), nanos(w.info.ServerTime)
-	w.lastActivityAt, w.dataAt, w.probedAt, w.removedAt, w.probed = now, now, now, now, unprobed
+	w.lastActivityAt, w.dataAt, w.probedAt, w.probed = now, now, now, unprobed
 	return w
 }
 

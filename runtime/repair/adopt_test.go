@@ -35,12 +35,13 @@ func TestAdoptMakesTheFoldWhatTheNewLogLists(t *testing.T) {
 			memo   bool
 			owes   bool
 		}{
-			"Keeps":       {},
-			"Evicts":      {limits: kvtest.Limits{Evicts: true}},
-			"Evicted":     {limits: kvtest.Limits{Evicts: true}, evict: 5, memo: true, owes: true},
-			"MessageTTLs": {limits: kvtest.Limits{AllowTTL: true}, memo: true, owes: true},
-			"AgedOut":     {ageOut: "key.003", memo: true, owes: true},
-			"OldMemo":     {seen: true, memo: true},
+			"Keeps":        {},
+			"Evicts":       {limits: kvtest.Limits{Evicts: true}},
+			"Evicted":      {limits: kvtest.Limits{Evicts: true}, evict: 5, memo: true, owes: true},
+			"CompleteTTLs": {limits: kvtest.Limits{AllowTTL: true}},
+			"MessageTTLs":  {limits: kvtest.Limits{AllowTTL: true}, evict: 2, memo: true, owes: true},
+			"AgedOut":      {ageOut: "key.003", memo: true, owes: true},
+			"OldMemo":      {seen: true, memo: true},
 		} {
 			t.Run(cause.String()+name, func(t *testing.T) {
 				g := newRig(t, "logstore", kvtest.Options{})

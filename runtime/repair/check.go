@@ -44,11 +44,11 @@ func (e *RestoreRefusedError) Unwrap() error { return e.Refused }
 func (e *RestoreRefusedError) Hint() string { return e.Refused.Hint() }
 
 const (
-	hintImport    = "replace the store with an export of a healthy node (fold export, fold import), which an artifact source in mode Auto automates"
-	hintExport    = "publish an artifact from a healthy node with fold export, and fix the export pipeline, which has to export more often than the bucket's log turns over"
-	hintFirstNode = "publish an artifact from a node that is caught up with fold export"
-	hintContinue  = "; or set Options.Repair.Mode to fold.RepairContinue to go on with unconfirmed rows"
-	hintScope     = "export from a fold whose Options.Scope covers this fold's"
+	hintImport   = "replace the store with an export of a healthy node (fold export, fold import), which an artifact source in mode Auto automates"
+	hintExport   = "publish an artifact from a healthy node with fold export, and fix the export pipeline, which has to export more often than the bucket's log turns over"
+	hintNewNode  = "publish an artifact from a node that is caught up with fold export"
+	hintContinue = "; or set Options.Repair.Mode to fold.RepairContinue to go on with unconfirmed rows"
+	hintScope    = "export from a fold whose Options.Scope covers this fold's"
 )
 
 // refuseRestore returns the error for a restore without a usable candidate.
@@ -64,7 +64,7 @@ func (p *Repairer) refuseRestore(q Request, info kv.LogInfo, why []CandidateRefu
 	case len(why) > 0 && all(why, whyScope):
 		e.What = hintScope
 	case q.Cursor.IsNone():
-		e.What = hintFirstNode + p.orAdopt()
+		e.What = hintNewNode + hintContinue + p.orAdopt()
 	}
 	return &RestoreRefusedError{Refused: e, Candidates: why}
 }

@@ -144,7 +144,7 @@ func TestRestoreRefusal(t *testing.T) {
 	}{
 		{kv.CursorAt(7), why, "export more often"},
 		{kv.CursorAt(7), nil, "export more often"},
-		{kv.Cursor{}, nil, "first node; or run `fold adopt-log"},
+		{kv.Cursor{}, nil, "a node that is caught up"},
 		{kv.CursorAt(7), []CandidateRefusal{{Why: whyScope + " it"}}, "covers"},
 		{kv.CursorAt(7), []CandidateRefusal{{Why: whyScope + " it"}, why[0]}, "export more often"},
 	} {

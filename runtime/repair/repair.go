@@ -257,9 +257,12 @@ func (p *Repairer) repair(ctx context.Context, q Request, r *Report) (Outcome, e
 		r.plan(protocol.PlanAdopt)
 		return p.adopt(ctx, q, info, r)
 	}
-	truth := protocol.TruthFor(q.Tables.Mirror, protocol.ListingTruth(info.Retention.Protocol(), q.Cursor.SeenEvicting))
+	truth := protocol.ListingTruth(info.Retention.Protocol(), q.Cursor.SeenEvicting)
 	r.decide("listing_truth", truth.String(), "evicts", info.Retention.EvictsCurrentValues, "known", !info.Retention.Unknown,
-		"first", info.Retention.First, "seen_evicting", q.Cursor.SeenEvicting, "mirror", q.Tables.Mirror)
+		"first", info.Retention.First, "seen_evicting", q.Cursor.SeenEvicting)
+	if truth = protocol.TruthFor(q.Tables.Mirror, truth); q.Tables.Mirror {
+		r.decide("truth_for", truth.String(), "mirror", true)
+	}
 	hasData, err := p.hasData()
 	if err != nil {
 		return Outcome{}, err
@@ -294,8 +297,7 @@ func (p *Repairer) planInput(q Request, truth protocol.Truth) protocol.PlanInput
 func (p *Repairer) run(ctx context.Context, in protocol.PlanInput, q Request, info kv.LogInfo, r *Report) (Outcome, error) {
 	plan := protocol.PlanRepair(in)
 	r.plan(plan)
-	r.decide("plan_repair", plan.String(), "cause", in.Cause.String(), "mode", in.Mode.String(), "source", in.Source, "adopt", in.Adopt,
-		"truth", in.Truth.String(), "tried", in.Tried)
+	r.decide("plan_repair", plan.String(), "cause", in.Cause.String(), "mode", in.Mode.String(), "source", in.Source, "adopt", in.Adopt, "truth", in.Truth.String())
 	switch plan {
 	case protocol.PlanRelist:
 		return p.relist(ctx, q, info, r)

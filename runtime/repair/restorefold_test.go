@@ -225,7 +225,7 @@ func TestRestoreKeepsOldRows(t *testing.T) {
 	}
 }
 
-// TestRestoreWithoutCandidates: the seed of a first node is said how to come by.
+// The first node of a fleet starts with a pending audit, unless it may only restore.
 func TestRestoreWithoutCandidates(t *testing.T) {
 	f := newFleet(t, "logstore", kvtest.Limits{Evicts: true})
 	f.write("n.a", "n.b", "n.c")
@@ -233,7 +233,12 @@ func TestRestoreWithoutCandidates(t *testing.T) {
 	if err := os.RemoveAll(f.dir); err != nil {
 		t.Fatal(err)
 	}
-	if hint := f.wantRefused(t, map[string]string{}, "no artifact", 0).Hint(); !strings.Contains(hint, "first node") {
+	out, err := f.repair(t, f.request(protocol.CauseNoCursor))
+	if want := (kv.PendingAudit{}).Add(kv.AuditListing, 3); err != nil || !out.Relist || out.Owed != want {
+		t.Errorf("the first node: %+v, %v; want a re-list with %v", out, err, want)
+	}
+	f.o.Mode = Restore
+	if hint := f.wantRefused(t, map[string]string{}, "no artifact", 0).Hint(); !strings.Contains(hint, "publish an artifact") {
 		t.Errorf("hint %q", hint)
 	}
 	if !maps.Equal(contents(t, f.store), map[string]string{}) {

@@ -130,9 +130,8 @@ func (x *settleRun) key(seen protocol.SettleSeen, storeKey []byte, local, remote
 		}
 		return changes, err
 	}
-	var mark store.Value
-	marked, err := local.Get(store.AppendKey(nil, store.SpaceUnconfirmed, key), &mark)
-	if mark.Release(); marked {
+	marked, err := store.IsUnconfirmed(local, key)
+	if marked {
 		changes = []Change{{Update: kv.Update{Key: key}, Note: NoteConfirmed}}
 	}
 	return changes, err

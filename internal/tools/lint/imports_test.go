@@ -44,7 +44,9 @@ var lower = map[string][]string{
 	"internal/natsdial":          {},
 	"internal/natsperm":          {},
 	"internal/machine":           {"runtime/kv", "runtime/protocol"},
-	"internal/follower":          {"internal/machine", "internal/turns", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
+	"internal/expiry":            {"runtime/store", "runtime/kv", "runtime/protocol"},
+	"internal/pace":              {},
+	"internal/follower":          {"internal/expiry", "internal/pace", "internal/machine", "internal/turns", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/pullbudget":        {},
 	"internal/resident":          {},
 	"internal/rowcodec":          belowRowCodec,
@@ -59,7 +61,7 @@ var lower = map[string][]string{
 	"runtime/kv":                 {"runtime/protocol"},
 	"runtime/kv/kvtest":          {"runtime/kv", "runtime/protocol"},
 	"runtime/schema":             {"runtime/keyenc", "gen/go/fold/v1"},
-	"runtime/natskv":             {"internal/natsdial", "internal/natsperm", "internal/pullbudget", "runtime/kv", "runtime/protocol"},
+	"runtime/natskv":             {"internal/natsdial", "internal/pace", "internal/natsperm", "internal/pullbudget", "runtime/kv", "runtime/protocol"},
 	"runtime/lease":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store/storetest":    {"runtime/store", "runtime/kv", "runtime/protocol"},
@@ -95,7 +97,7 @@ var belowRowCodec = []string{"gen/go/fold/v1", "internal/wire", "runtime/keyenc"
 
 var belowRuntime = []string{
 	"internal/index", "internal/migrate", "internal/projection", "internal/resident", "internal/rowcodec",
-	"gen/go/fold/v1", "internal/follower", "internal/machine", "internal/turns", "internal/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
+	"gen/go/fold/v1", "internal/follower", "internal/expiry", "internal/pace", "internal/machine", "internal/turns", "internal/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
 	"runtime/schema", "runtime/store", "runtime/artifact", "runtime/artifact/objects", "runtime/repair",
 }
 

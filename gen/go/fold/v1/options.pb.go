@@ -657,8 +657,8 @@ type Table struct {
 	// Default: none; only the codec in value is used, and the header is ignored.
 	// Changed: REFOLD.
 	AlsoRead []Codec `protobuf:"varint,12,rep,packed,name=also_read,json=alsoRead,proto3,enum=fold.v1.Codec" json:"also_read,omitempty"`
-	// What happens to a row when retention (a TTL or age limit) removes its value
-	// and leaves a marker.
+	// What happens to a row when retention (a TTL, an age limit or a size limit)
+	// removes its value.
 	//
 	// Default: ON_AGE_OUT_KEEP.
 	// Changed: REFOLD to ON_AGE_OUT_DROP. SAFE to ON_AGE_OUT_KEEP; dropped rows

@@ -359,8 +359,7 @@ func (f *Follower) caughtUp(e machine.CaughtUp) {
 		f.wg.Go(f.settle)
 	}
 	if e.Relisted {
-		// Values that were evicted during the re-list may not have been delivered.
-		f.wg.Go(func() { f.readRetention(true) })
+		f.wg.Go(f.checkRelist)
 	}
 }
 

@@ -16,13 +16,14 @@ type gapDetector struct {
 	next     uint64 // the revision expected next
 	behind   bool   // a filtered watch resumed behind the head and has delivered nothing yet
 	lastNano int64  // the time of the last message before a gap, as far as it is known
+	skipped  uint64 // no later revision was skipped
 	markers  func() protocol.MarkerRules
 }
 
 func newGapDetector(req kv.OpenRequest, info kv.LogInfo, markers func() protocol.MarkerRules) gapDetector {
 	g := gapDetector{filtered: !req.Scope.IsAll(), next: req.After.Revision() + 1, markers: markers}
 	if req.After.IsNone() {
-		g.floor, g.next = info.Last, info.Last+1
+		g.floor, g.next, g.skipped = info.Last, info.Last+1, info.Last
 		return g
 	}
 	g.behind = g.filtered && req.After.Revision() < info.Last
@@ -65,6 +66,7 @@ func (g *gapDetector) observe(updates []kv.Update, d *kv.Delivery) kv.AuditReaso
 	if !missing {
 		return reasons
 	}
+	g.skipped = g.next - 1
 	gap := protocol.Gap{Missing: true, Markers: protocol.MarkersCanVanish(g.markers(), sinceNano(since)), AgedOut: agedOut}
 	if protocol.GapNeedsAudit(gap) {
 		reasons |= kv.AuditMarkers
@@ -93,7 +95,7 @@ func OpenedInput(info kv.LogInfo, after kv.Cursor, listed uint64) machine.Opened
 			o.AuditReasons = kv.AuditListing
 		}
 		gap := protocol.Gap{Missing: listed != 0 && info.Last > listed, Markers: protocol.MarkersCanVanish(info.Markers, 0)}
-		if protocol.GapNeedsAudit(gap) {
+		if protocol.GapNeedsAudit(gap) || gap.Missing && !listingComplete(info) {
 			o.AuditReasons |= kv.AuditMarkers
 		}
 	default:

@@ -31,10 +31,11 @@ type logState struct {
 	flushes  int
 }
 
-// reading is the state of a log, and the local time at which it arrived.
+// reading is one answer of a log's leader.
 type reading struct {
-	info kv.LogInfo
-	at   time.Time
+	info  kv.LogInfo
+	at    time.Time // when it arrived
+	asked uint64    // the fold's cursor before it was requested
 }
 
 func (l *logState) getIdentity() kv.LogIdentity {
@@ -74,7 +75,8 @@ func (l *logState) opened(r *reading) {
 
 // read records polled settings. Only the next watch may raise the age limit: the lower one may have evicted messages
 // that were not delivered yet. It returns false for another log.
-func (l *logState) read(i kv.LogInfo) bool {
+func (l *logState) read(r *reading) bool {
+	i := r.info
 	l.markers.Store(new(i.Markers))
 	if i.Retention.EvictsCurrentValues {
 		l.evicts.Store(true)
@@ -85,7 +87,7 @@ func (l *logState) read(i kv.LogInfo) bool {
 		return false
 	}
 	l.identity.AgeLimit = min(l.identity.AgeLimit, i.Retention.AgeLimit.Nanoseconds())
-	l.latest.Store(&reading{i, time.Now()})
+	l.latest.Store(r)
 	return true
 }
 

@@ -15,7 +15,7 @@ func TestAReadingRaisesNoAgeLimit(t *testing.T) {
 		return kv.LogInfo{Created: created, Retention: kv.Retention{EvictsCurrentValues: true, AgeLimit: limit}}
 	}
 	var l logState
-	opened, read := func(i kv.LogInfo) { l.opened(&reading{info: i}) }, func(i kv.LogInfo) { l.read(i) }
+	opened, read := func(i kv.LogInfo) { l.opened(&reading{info: i}) }, func(i kv.LogInfo) { l.read(&reading{info: i}) }
 	for _, step := range []struct {
 		tell func(kv.LogInfo)
 		i    kv.LogInfo

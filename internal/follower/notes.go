@@ -97,7 +97,7 @@ func (d *recentDeletes) committed(batches []*Batch, cursor uint64, needed bool) 
 	}
 	for _, b := range batches {
 		for i := range b.Updates {
-			if u := &b.Updates[i]; u.Op.Removes() {
+			if u := &b.Updates[i]; u.Op.Removes() && !b.Injected() {
 				if d.keys == nil {
 					d.keys = map[string]uint64{}
 				}

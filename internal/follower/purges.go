@@ -53,18 +53,19 @@ func (f *Follower) pollLog() {
 		if polls++; d.canPurge() || f.sweeper != nil {
 			_ = d.check() // the watch and the commits report a failing server or store
 		} else if polls%sealedPolls == 0 && mode != repair.Off && mode != repair.Restore {
-			f.readRetention(false)
+			_, _ = f.readLog(f.ctx)
 		}
 	})
 }
 
 func (d *purgeDetector) check() error {
 	f := d.f
-	info, err := f.cfg.Watcher.Info(f.ctx)
 	d.noteAgeLimit(f.log.getIdentity().AgeLimit)
-	if err != nil || !f.noteReading(info) {
+	r, err := f.readLog(f.ctx)
+	if err != nil {
 		return err
 	}
+	info := r.info
 	d.noteAgeLimit(info.Retention.AgeLimit.Nanoseconds())
 	if !d.canPurge() {
 		return nil

@@ -1,6 +1,7 @@
 package follower
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"time"
@@ -60,16 +61,25 @@ func (f *Follower) every(pause func() time.Duration, fn func()) {
 	})
 }
 
-// noteReading records the log's state. It returns false if that is not the log of the fold's cursor.
-func (f *Follower) noteReading(info kv.LogInfo) bool {
-	if !f.log.read(info) {
-		return false
+// errOtherLog means that a reading is not of the log of the fold's cursor. The watch reports that.
+var errOtherLog = errors.New("the bucket was re-created")
+
+// readLog reads and records the log's state.
+func (f *Follower) readLog(ctx context.Context) (*reading, error) {
+	cursor := f.Status().Cursor
+	info, err := f.cfg.Watcher.Info(ctx)
+	if err != nil {
+		return nil, err
+	}
+	r := &reading{info, time.Now(), cursor.Revision()}
+	if !f.log.read(r) {
+		return nil, errOtherLog
 	}
 	// Once a limit is removed, the rows that it evicted would look purged, to an audit and to a running repair.
-	if f.sawEviction(info) && !f.Status().Cursor.SeenEvicting {
+	if f.sawEviction(info) && !cursor.SeenEvicting {
 		f.post(event{in: machine.RetentionRead{Evicted: true}})
 	}
-	return true
+	return r, nil
 }
 
 // sawEviction reports whether the cursor must record an eviction. A mirror may skip one at any time without noticing.
@@ -85,18 +95,12 @@ func Doubts(tables repair.Tables, why kv.AuditReason) kv.AuditReason {
 	return why
 }
 
-// readRetention reads the log's retention settings for the machine. After a failure the next poll tries again.
-func (f *Follower) readRetention(relisted bool) {
-	info, err := f.cfg.Watcher.Info(f.ctx)
-	if err != nil {
-		return
+// checkRelist finds out whether a re-list that has ended may lack evicted values.
+func (f *Follower) checkRelist() {
+	if r, err := f.readLog(f.ctx); err == nil {
+		why := Doubts(f.cfg.Tables, listingAudit(r.info))
+		f.post(event{in: machine.RetentionRead{AuditReasons: why, Head: r.info.Last, Whole: listingComplete(r.info)}})
 	}
-	f.log.read(info)
-	in := machine.RetentionRead{Evicted: f.sawEviction(info), Head: info.Last}
-	if relisted {
-		in.AuditReasons, in.Whole = Doubts(f.cfg.Tables, listingAudit(info)), listingComplete(info)
-	}
-	f.post(event{in: in})
 }
 
 func (f *Follower) startRepair(e machine.Repair) {

@@ -67,7 +67,7 @@ func (f *Follower) sweepWhileOpen(ow *openWatch) {
 	var warned bool
 	for next := ow.reading; ow.ctx.Err() == nil; next = f.nextReading(ow.ctx, swept) {
 		if next != nil {
-			err := f.sweep(ow, next.info)
+			err := f.sweep(ow, next)
 			if errors.Is(err, errWatchGone) || ow.ctx.Err() != nil {
 				return
 			}
@@ -103,11 +103,11 @@ func (f *Follower) nextReading(ctx context.Context, swept *reading) *reading {
 	if !due {
 		return nil
 	}
-	if info, err := f.cfg.Watcher.Info(ctx); err == nil && f.noteReading(info) {
-		return f.log.latest.Load()
+	r, err := f.readLog(ctx)
+	if err != nil { // the watch reports a failing server
+		endsWithin(ctx.Done(), sweepPace)
 	}
-	endsWithin(ctx.Done(), sweepPace) // the watch reports a failing server
-	return nil
+	return r
 }
 
 // evicts reports whether the log removes current values, or did. Any other loses them only by a purge, which an audit finds.
@@ -123,26 +123,47 @@ func seenAt(info kv.LogInfo, applied uint64) protocol.RowSeen {
 	return s
 }
 
-// sweep removes the rows that had left the log at the time of info.
-func (f *Follower) sweep(ow *openWatch, info kv.LogInfo) error {
-	if !f.evicts(info) {
+// sweep removes the rows that had left the log at the time of a reading.
+func (f *Follower) sweep(ow *openWatch, r *reading) error {
+	if !f.evicts(r.info) {
 		return nil
 	}
-	wait, cancel := context.WithTimeout(ow.ctx, sweepWait)
-	defer cancel()
-	if err := f.WaitApplied(wait, info.Last); err != nil {
-		return err
+	for first := true; ; first = false {
+		wait, cancel := context.WithTimeout(ow.ctx, sweepWait)
+		err := f.WaitApplied(wait, r.info.Last)
+		if cancel(); err != nil {
+			return err
+		}
+		// After a backlog, a second reading usually finds the watch without new gaps. If not, each key is read.
+		if sure := protocol.SuccessorsApplied(r.asked, ow.skipped.Load()); sure || !first {
+			return f.removeGone(ow, r.info, sure)
+		}
+		if rows, _, err := f.goneRows(ow, r.info, 1); err != nil || len(rows) == 0 {
+			return err
+		}
+		if r, err = f.readLog(ow.ctx); err != nil {
+			return err
+		}
 	}
+}
+
+func (f *Follower) goneRows(ow *openWatch, info kv.LogInfo, n int) (rows []expiry.Row, applied uint64, err error) {
+	applied = f.cfg.Store.Cursor().Revision()
+	rows, err = f.sweeper.rows.Gone(ow.ctx, seenAt(info, applied), info.Retention.MaxAge.Nanoseconds(), n)
+	return rows, applied, err
+}
+
+// removeGone removes the rows that info shows to be gone. Unless that is sure, it reads their keys first.
+func (f *Follower) removeGone(ow *openWatch, info kv.LogInfo, sure bool) error {
 	for {
-		applied := f.cfg.Store.Cursor().Revision()
-		rows, err := f.sweeper.rows.Gone(ow.ctx, seenAt(info, applied), info.Retention.MaxAge.Nanoseconds(), f.cfg.Repair.Chunk)
+		rows, applied, err := f.goneRows(ow, info, f.cfg.Repair.Chunk)
 		if err != nil {
 			return err
 		}
 		var changes []repair.Change
 		for _, r := range rows {
 			next := []repair.Change{repair.AgeOut(r.Key, kv.Revision(r.Revision))}
-			if protocol.OlderValueMayReturn(info.Retention.History, r.Revision, info.First) {
+			if !sure || protocol.OlderValueMayReturn(info.Retention.History, r.Revision, info.First) {
 				if next, err = repair.Reread(ow.ctx, f.cfg.Reader, r.Key, r.Revision, applied); err != nil {
 					return err
 				}

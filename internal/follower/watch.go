@@ -3,6 +3,7 @@ package follower
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/typedfold/fold/internal/machine"
@@ -30,7 +31,8 @@ type openWatch struct {
 	urgent    bool // the batch being received calls for an urgent audit
 	watermark kv.Watermark
 	gaps      gapDetector
-	turn      *turns.Turn // held until the fold has caught up; may be nil
+	skipped   atomic.Uint64 // gaps.skipped, for the sweep
+	turn      *turns.Turn   // held until the fold has caught up; may be nil
 }
 
 // open starts a receiver, which opens a watch and posts the result.
@@ -44,6 +46,8 @@ func (f *Follower) open(e machine.OpenWatch) {
 		req.After = kv.Cursor{}
 	}
 	listed, adopted, queue := f.repairs.listed, f.repairs.adopted, f.turns
+	// The store does not record that its pending audit was urgent.
+	inherited := f.draft.PendingAudit.Why&kv.AuditMarkers != 0 && e.After.SeenEvicting && f.audits.ended.IsZero()
 	f.wg.Go(func() {
 		w, turn, err := f.openInTurn(queue, req, adopted)
 		if err != nil {
@@ -52,13 +56,14 @@ func (f *Follower) open(e machine.OpenWatch) {
 		}
 		info := w.Info()
 		f.saveConsumer(info.Consumer)
-		ow := &openWatch{w: w, reading: &reading{info, time.Now()}, after: e.After, reported: req.After.Revision(), requests: make(chan machine.Receive, 1), turn: turn}
+		ow := &openWatch{w: w, reading: &reading{info, time.Now(), req.After.Revision()}, after: e.After, reported: req.After.Revision(), requests: make(chan machine.Receive, 1), turn: turn}
 		ow.ctx, ow.cancel = context.WithCancel(f.ctx)
 		ow.order.after = req.After.Revision()
 		ow.gaps = newGapDetector(req, info, f.log.markerRules)
 		in := OpenedInput(info, req.After, listed)
 		in.Evicted, in.AuditReasons = f.sawEviction(info), Doubts(f.cfg.Tables, in.AuditReasons)
-		if !f.post(event{in: in, watch: ow}) {
+		urgent := inherited && (req.OnGap == kv.GapReported || f.sweeper != nil && info.Markers.MessageTTL)
+		if !f.post(event{in: in, watch: ow, urgent: urgent}) {
 			ow.close()
 			return
 		}
@@ -171,6 +176,7 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 // observeGaps returns the reasons for an audit that a delivery gives, and notes whether that is urgent.
 func (f *Follower) observeGaps(ow *openWatch, updates []kv.Update, d *kv.Delivery) kv.AuditReason {
 	why := Doubts(f.cfg.Tables, ow.gaps.observe(updates, d))
+	ow.skipped.Store(ow.gaps.skipped)
 	// While the fold was away, a mirrored row may have been replaced by a message that has expired since.
 	away := d.Behind || ow.reported < ow.reading.info.Last
 	ow.urgent = ow.urgent || why&kv.AuditMarkers != 0 && away && f.sweeper != nil && f.log.markerRules().MessageTTL

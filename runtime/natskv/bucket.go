@@ -45,8 +45,9 @@ type Bucket struct {
 
 	// creates is whether opening creates the bucket if it is absent.
 	creates atomic.Bool
-	// allowsTTL is whether the stream allows per-message TTLs, as last read. sawTTL is set once a message with one is read.
-	allowsTTL, sawTTL atomic.Bool
+	// ignoresTTL is set while the stream copies messages from others without applying their TTLs. Any other stream that has a
+	// message with one allows them. sawTTL is set once such a message is read.
+	ignoresTTL, sawTTL atomic.Bool
 	watches           sync.Map // the open ones, as keys
 	// maxSubject is the longest subject that can be sent. The server closes the connection on a longer one.
 	maxSubject int
@@ -227,7 +228,7 @@ func (b *Bucket) adopt(ctx context.Context, info *jetstream.StreamInfo) error {
 		return err
 	}
 	b.cacheSettings(info)
-	b.allowsTTL.Store(info.Config.AllowMsgTTL)
+	b.ignoresTTL.Store(!info.Config.AllowMsgTTL && (info.Config.Mirror != nil || len(info.Config.Sources) > 0))
 	b.single = info.Config.Replicas <= 1
 	b.differences = differences(b.cfg, b.cfg.streamConfig(b.name), info.Config)
 	b.opened.Store(true)

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -60,15 +59,12 @@ func (b *Bucket) applyHeaders(u *kv.Update, h nats.Header, size int) {
 	}
 	u.ContentType = first(h, headerContentType)
 	u.Op = kindToOp(protocol.EventKindOf(op, marker, size == 0, emptyPut == EmptyPutIsTombstone))
-	// A mirror keeps the header although it may not apply it. Any other stream that has one allows TTLs.
-	if ttl := ttlOf(h); ttl != 0 && (b.allowsTTL.Load() || !copiesMessages(&b.settings.Load().Config)) {
+	if ttl := ttlOf(h); ttl != 0 && !b.ignoresTTL.Load() {
 		if u.TTL = ttl; ttl > 0 {
 			b.sawTTL.Store(true)
 		}
 	}
 }
-
-func copiesMessages(c *jetstream.StreamConfig) bool { return c.Mirror != nil || len(c.Sources) > 0 }
 
 // ttlOf returns a message's TTL as nats-server's parseMessageTTL reads it: in whole seconds, -1 for "never", 0 for none.
 func ttlOf(h nats.Header) time.Duration {

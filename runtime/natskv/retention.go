@@ -54,7 +54,7 @@ func (b *Bucket) logInfo(info *jetstream.StreamInfo) kv.LogInfo {
 func (b *Bucket) retention(info *jetstream.StreamInfo) kv.Retention {
 	c := &info.Config
 	if c.AllowMsgTTL { // it can't be turned off
-		b.allowsTTL.Store(true)
+		b.ignoresTTL.Store(false)
 	}
 	ttls := c.AllowMsgTTL && (!b.cfg.NoTTLs || b.sawTTL.Load() || c.SubjectDeleteMarkerTTL > 0)
 	byInterest := c.Retention != jetstream.LimitsPolicy

@@ -43,14 +43,19 @@ type RowSeen struct {
 }
 
 // RowIsGone reports whether a row's message has left the log and no later write has replaced it. The fold must have
-// applied all that the leader had, or the row may only have been overwritten. The node's own clock has no part in it,
-// so nothing expires while the leader is unreachable.
+// applied all that the leader had, and SuccessorsApplied must hold, or the row may only have been overwritten. The node's own
+// clock has no part in it, so nothing expires while the leader is unreachable.
 func RowIsGone(s RowSeen) bool {
 	if s.Revision == 0 || s.Applied < s.Last {
 		return false
 	}
 	return s.Revision < s.First || s.TTLs && s.Deadline != 0 && s.Now-ExpiryGrace >= s.Deadline
 }
+
+// SuccessorsApplied reports whether a fold that has applied a reading's last revision has a later message of every row that was
+// overwritten by then. asked is its cursor before the reading, and skipped the highest revision that its watch may have skipped.
+// A message that was skipped after asked may have been replaced by one that is newer than the reading.
+func SuccessorsApplied(asked, skipped uint64) bool { return skipped <= asked }
 
 // OlderValueMayReturn reports whether a key may have a value again once the message at revision has gone by its TTL. That
 // takes a log that keeps more than one message of a key, and still has earlier ones.

@@ -42,7 +42,7 @@ func (s *suite) take(into map[string]kv.KeyVersion, scope kv.Scope, k kv.KeyVers
 	if k.UnixNano == 0 {
 		s.Fatalf("key %q is listed without a time", k.Key)
 	}
-	k.UnixNano = 0 // the server's own; the rest is compared
+	k.UnixNano, k.TTL = 0, 0 // the server sets these for its markers; the rest is compared
 	into[k.Key] = k
 }
 

@@ -221,6 +221,23 @@ func TestMirrorIsRightWhenHydratedAgain(t *testing.T) {
 	})
 }
 
+func TestMirrorIsNotReadyUntilItHasSwept(t *testing.T) {
+	withExpiring(t, 1, byAge, func(e *expiring) {
+		e.session(1, "dead", 0)
+		n := e.node(e.TempDir(), "Session", fold.RepairOptions{})
+		n.close()
+		e.session(2, "gone", 0)
+		e.pass(time.Hour)
+		e.session(3, "alive", 0)
+		e.log.Inject(kvtest.Fault{At: kvtest.PointRead, Fail: true})
+		if n = e.node(n.dir, "Session", fold.RepairOptions{}); n.f.Status().Ready() == nil {
+			e.Error("ready after a failed sweep")
+		}
+		e.pass(5 * time.Second)
+		n.wantUsers("alive")
+	})
+}
+
 func TestMirrorLosesARowWhoseSuccessorExpiredUnseen(t *testing.T) {
 	withExpiring(t, 1, byTTL, func(e *expiring) {
 		e.session(0, "fixed", 0)
@@ -345,11 +362,60 @@ func TestALaterArtifactSettlesUnconfirmedRows(t *testing.T) {
 	})
 }
 
+// overwriteUnseen writes a key twice before any watch delivers it.
+func (e *expiring) overwriteUnseen(domain string) {
+	synctest.Wait()
+	e.log.Inject(kvtest.Fault{At: kvtest.PointNext, Times: 2, Delay: time.Second})
+	e.routes("wake")
+	synctest.Wait()
+	e.routes(domain, domain)
+}
+
+func TestOrdinaryGapsDoNotHoldUpSettling(t *testing.T) {
+	withExpiring(t, 1, byAge, func(e *expiring) {
+		o := fold.RepairOptions{Mode: fold.RepairContinue, Source: e.source()}
+		healthy := e.node(e.TempDir(), "Route", fold.RepairOptions{})
+		n := e.node(e.missWrites(o), "Route", o)
+		e.overwriteUnseen("hot")
+		e.pass(2 * time.Second)
+		healthy.export("healthy")
+		e.overwriteUnseen("hot")
+		e.pass(time.Minute)
+		n.wantRoutes("b c d hot wake", "")
+		n.wantPending("markers") // a purge in such a gap can't be ruled out
+	})
+}
+
+func TestAnOrdinaryGapMarksNoRow(t *testing.T) {
+	withExpiring(t, 1, byAge, func(e *expiring) {
+		n := e.node(e.TempDir(), "Route", continues)
+		e.routes("old")
+		e.pass(2 * time.Minute)
+		e.routes("new")
+		n.close()
+		e.routes("hot", "hot")
+		n = e.node(n.dir, "Route", continues)
+		e.pass(time.Hour)
+		n.wantRoutes("hot new old", "")
+	})
+}
+
+func TestContinueMarksARowWhoseDeleteExpiredByTTL(t *testing.T) {
+	withExpiring(t, 1, byTTL, func(e *expiring) {
+		n := e.node(e.TempDir(), "Route", continues)
+		e.routes("fixed", "a")
+		n.close()
+		e.log.RemoveMessage(e.log.Remove("route.t.a"))
+		n = e.node(n.dir, "Route", continues)
+		e.pass(time.Second)
+		n.wantRoutes("a fixed", "a")
+	})
+}
+
 func TestARestoreCarriesUnconfirmedRows(t *testing.T) {
 	withExpiring(t, 1, byAge, func(e *expiring) {
 		e.node(e.missWrites(continues), "Route", continues).export("doubtful")
-		n := e.node(e.TempDir(), "Route", fold.RepairOptions{Mode: fold.RepairContinue, Source: e.source(), AuditEvery: time.Second})
-		e.pass(5 * time.Second)
+		n := e.node(e.TempDir(), "Route", fold.RepairOptions{Mode: fold.RepairContinue, Source: e.source()})
 		n.wantRoutes("a b c", "a b")
 	})
 }

@@ -36,8 +36,9 @@ type auditState struct {
 	id        uint64 // of the running audit; changes from any other are refused
 	stop      context.CancelFunc
 	timer     *time.Timer
-	urgent    bool // the next audit does not wait for AuditEvery
-	wasUrgent bool // the running one
+	urgent    bool   // the next audit does not wait for AuditEvery
+	wasUrgent bool   // the running one
+	marks     uint64 // its repair.AuditRequest.MarkUpTo
 	ended     time.Time
 	took      time.Duration
 }
@@ -95,14 +96,14 @@ func (f *Follower) startAudit(e machine.Audit) {
 	a.running.Store(true)
 	a.now.Store(false)
 	a.id++
-	a.wasUrgent, a.urgent = a.urgent, false
+	a.wasUrgent, a.urgent, a.marks = a.urgent, false, f.unmarkedTo
 	f.repairs.startedAt = e.Committed
 	ctx, cancel := context.WithCancel(f.ctx)
 	a.stop = cancel
 	auditor := f.newRepairer(a.id)
 	q := repair.AuditRequest{
 		Cursor: e.Committed, Known: f.log.getIdentity(), Owed: e.PendingAudit, WaitApplied: f.WaitApplied,
-		Fits: f.cfg.Fits, Tables: f.cfg.Tables, DeletesSince: f.deletes.since.Load,
+		Fits: f.cfg.Fits, Tables: f.cfg.Tables, MarkUpTo: a.marks, DeletesSince: f.deletes.since.Load,
 	}
 	f.wg.Go(func() {
 		defer cancel()
@@ -114,7 +115,8 @@ func (f *Follower) startAudit(e machine.Audit) {
 		if out.SettleErr != nil {
 			a.lookAgain.Store(true)
 		}
-		in := machine.Audited{Before: out.Before, Unproven: err == nil && out.Plan == protocol.AuditUnproven, Marked: out.Marked, Err: err}
+		in := machine.Audited{Before: out.Before, Unproven: err == nil && out.Plan == protocol.AuditUnproven, Err: err}
+		in.Settled, in.Inherited = out.Settled, out.Inherited
 		if errors.Is(err, kv.ErrLogRewound) || errors.Is(err, kv.ErrLogReplaced) {
 			in.Contradiction = err
 		}
@@ -138,7 +140,9 @@ func (f *Follower) audited(in machine.Audited, ev event) machine.Input {
 		in.Err = errEvictedSince
 	}
 	if in.Err == nil && a.stop != nil {
-		f.mirrorAudited = true
+		if f.mirrorAudited.Store(true); f.unmarkedTo == a.marks {
+			f.unmarkedTo = 0
+		}
 	} else {
 		a.urgent = a.urgent || a.wasUrgent
 	}

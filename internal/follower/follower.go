@@ -43,14 +43,15 @@ type Follower struct {
 	workerDone chan struct{}
 
 	// Shared between goroutines.
-	published published
-	log       logState
-	pool      batchPool
-	lastID    atomic.Uint64 // of the last batch queued
-	pending   atomic.Uint64 // the server's latest count of undelivered updates
-	notes     rowNotes
-	deletes   recentDeletes
-	sweeper   *sweeper // nil without mirrored rows
+	published     published
+	log           logState
+	pool          batchPool
+	lastID        atomic.Uint64 // of the last batch queued
+	pending       atomic.Uint64 // the server's latest count of undelivered updates
+	mirrorAudited atomic.Bool   // see metaMirrored
+	notes         rowNotes
+	deletes       recentDeletes
+	sweeper       *sweeper // nil without mirrored rows
 
 	// Owned by the loop.
 	m         *machine.M
@@ -69,7 +70,7 @@ type Follower struct {
 	hydrated  bool   // the machine has caught up, and the rows that expired meanwhile are gone
 	abandoned string // the consumer of the store's last process, until a watch has opened
 
-	mirrorAudited bool // see metaMirrored
+	unmarkedTo uint64 // see metaUnmarked
 }
 
 // event is an input of the machine, with the data that the machine does not see.
@@ -86,6 +87,7 @@ type event struct {
 	listed   uint64          // with Repaired: see repair.Outcome
 	from     injector        // with Injected
 	swept    bool            // without an input: the first sweep of a watch has ended
+	lost     bool            // with Opened and Received: deletes up to there may have been evicted unseen
 	urgent   bool            // the audit that the input calls for is urgent
 }
 
@@ -231,7 +233,7 @@ func endsWithin(done <-chan struct{}, d time.Duration) bool {
 
 // handle records an event's data and returns the input for the machine, or false if the event is dropped.
 func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
-	if ev.urgent {
+	if ev.urgent || ev.lost {
 		f.hurryAudit()
 	}
 	switch in := ev.in.(type) {
@@ -246,7 +248,9 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 		}
 		return nil, false
 	case machine.Opened:
-		f.opened(ev.watch)
+		if f.opened(ev.watch); ev.lost {
+			f.unmarkedTo = in.Head
+		}
 	case machine.OpenFailed:
 		f.lost("opening the watch failed", in.Err)
 	case machine.WatchEnded:
@@ -256,6 +260,9 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 		f.repairs.futile = 0
 		in.Batch.ID = f.register(ev.batch)
 		f.draft.Head = max(f.draft.Head, in.Batch.High.Seq(), in.Batch.Frontier)
+		if ev.lost {
+			f.unmarkedTo = f.draft.Head
+		}
 		return in, true
 	case machine.Injected:
 		if err := f.superseded(ev.from); err != nil {
@@ -354,6 +361,9 @@ func (f *Follower) caughtUp(e machine.CaughtUp) {
 	f.removePermit()
 	if f.sweeper == nil || !f.startSweeping(e.Cursor) {
 		f.becomeHydrated()
+	}
+	if f.unmarkedTo != 0 {
+		f.wg.Go(f.askAudit)
 	}
 	if e.Bulk && f.cfg.Store != nil {
 		f.wg.Go(f.settle)

@@ -95,7 +95,7 @@ func OpenedInput(info kv.LogInfo, after kv.Cursor, listed uint64) machine.Opened
 			o.AuditReasons = kv.AuditListing
 		}
 		gap := protocol.Gap{Missing: listed != 0 && info.Last > listed, Markers: protocol.MarkersCanVanish(info.Markers, 0)}
-		if protocol.GapNeedsAudit(gap) || gap.Missing && !listingComplete(info) {
+		if protocol.GapNeedsAudit(gap) {
 			o.AuditReasons |= kv.AuditMarkers
 		}
 	default:

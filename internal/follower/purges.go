@@ -67,7 +67,7 @@ func (d *purgeDetector) check() error {
 	}
 	info := r.info
 	d.noteAgeLimit(info.Retention.AgeLimit.Nanoseconds())
-	if !d.canPurge() {
+	if !d.canPurge() && (f.sweeper == nil || !info.Markers.MessageTTL) {
 		return nil
 	}
 	if err := f.waitCaughtUp(info.Last); err != nil {

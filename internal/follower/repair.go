@@ -169,7 +169,12 @@ func (f *Follower) repaired(in machine.Repaired, ev event) machine.Input {
 	if in.Err == nil && f.loading(f.repairs.startedAt) {
 		f.loadTo = ev.report.Last
 	}
-	f.mirrorAudited = f.mirrorAudited && ev.report.Artifact == ""
+	if ev.report.Artifact != "" {
+		f.mirrorAudited.Store(false)
+	}
+	if in.Err == nil && ev.report.Plan != "" { // it has removed or marked those rows
+		f.unmarkedTo = 0
+	}
 	f.repairs.identity, f.repairs.listed = ev.identity, ev.listed
 	f.repairs.adopted = ev.report.Plan == protocol.PlanAdopt.String()
 	f.clearRefusal()

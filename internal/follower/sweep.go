@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/expiry"
+	"github.com/typedfold/fold/internal/pace"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
@@ -22,6 +23,8 @@ const (
 	sweepPace = 4 * time.Second
 	// sweepWait bounds the wait for a reading's last revision, which the log may have lost since.
 	sweepWait = time.Minute
+	// sweepReadings is the most readings that a sweep takes to find the watch without a new gap. Then it reads each key instead.
+	sweepReadings = 8
 )
 
 // sweeper holds the state that the sweeps of successive watches share.
@@ -47,7 +50,9 @@ func (f *Follower) startSweeping(cursor kv.Cursor) (wait bool) {
 		return true
 	}
 	evicts := ow.reading.info.Retention.EvictsCurrentValues || cursor.SeenEvicting
-	if f.mirrorAudited = f.mirrorAudited || !evicts; !f.mirrorAudited {
+	if !evicts {
+		f.mirrorAudited.Store(true)
+	} else if !f.mirrorAudited.Load() {
 		f.wg.Go(f.askAudit)
 	}
 	f.updateStatus() // a sweep reads the cursor there
@@ -63,28 +68,41 @@ func (f *Follower) sweepWhileOpen(ow *openWatch) {
 	case <-ow.ctx.Done():
 		return
 	}
-	var swept *reading
-	var warned bool
-	for next := ow.reading; ow.ctx.Err() == nil; next = f.nextReading(ow.ctx, swept) {
-		if next != nil {
-			err := f.sweep(ow, next)
-			if errors.Is(err, errWatchGone) || ow.ctx.Err() != nil {
-				return
-			}
-			if err != nil && !warned {
-				f.cfg.Logger.Warn("fold: removing expired rows failed; retrying", "err", err)
-			}
-			if swept == nil {
-				f.post(event{swept: true})
-			}
-			swept, warned = next, err != nil
+	r := ow.reading
+	if !f.sweepUntilDone(ow, r) || !f.post(event{swept: true}) {
+		return
+	}
+	for busy := true; !endsWithin(ow.ctx.Done(), sweepTick+rand.N(sweepTick)); {
+		next := f.nextReading(ow.ctx, r, busy)
+		if next == nil {
+			continue
 		}
-		endsWithin(ow.ctx.Done(), sweepTick+rand.N(sweepTick))
+		if r, busy = next, next.info.Last > r.info.Last; !f.sweepUntilDone(ow, r) {
+			return
+		}
 	}
 }
 
-// nextReading returns a reading of the log that is newer than swept, or nil if there is none and no need for one.
-func (f *Follower) nextReading(ctx context.Context, swept *reading) *reading {
+// sweepUntilDone repeats a sweep until it succeeds. It returns false if the watch ends first.
+func (f *Follower) sweepUntilDone(ow *openWatch, r *reading) bool {
+	for warned := false; ; warned = true {
+		err := f.sweep(ow, r)
+		if err == nil || errors.Is(err, errWatchGone) || ow.ctx.Err() != nil {
+			return err == nil
+		}
+		if !warned {
+			f.cfg.Logger.Warn("fold: removing expired rows failed; retrying", "err", err)
+		}
+		if endsWithin(ow.ctx.Done(), pace.Jitter(sweepPace)) {
+			return false
+		}
+		r = f.log.latest.Load()
+	}
+}
+
+// nextReading returns a reading of the log that is newer than swept, or nil if there is none and no need for one. busy is true if
+// the log was being written at that time.
+func (f *Follower) nextReading(ctx context.Context, swept *reading, busy bool) *reading {
 	if latest := f.log.latest.Load(); latest.at.After(swept.at) {
 		return latest
 	}
@@ -92,8 +110,8 @@ func (f *Follower) nextReading(ctx context.Context, swept *reading) *reading {
 	if time.Since(swept.at) < sweepPace || !f.evicts(info) {
 		return nil
 	}
-	// Under a size limit any write may evict, and a fold with a scope does not see them all.
-	due := info.Retention.EvictsByLimit && (!f.cfg.Scope.IsAll() || f.Status().Cursor.Revision() > info.Last)
+	// Under a size limit any write may evict, and a fold with a scope sees those of other keys late.
+	due := info.Retention.EvictsByLimit && (busy && !f.cfg.Scope.IsAll() || f.Status().Cursor.Revision() > info.Last)
 	if !due {
 		guess := seenAt(info, info.Last)
 		guess.Now, guess.TTLs = guess.Now+time.Since(swept.at).Nanoseconds(), true
@@ -128,18 +146,19 @@ func (f *Follower) sweep(ow *openWatch, r *reading) error {
 	if !f.evicts(r.info) {
 		return nil
 	}
-	for first := true; ; first = false {
+	for readings := 1; ; readings++ {
 		wait, cancel := context.WithTimeout(ow.ctx, sweepWait)
 		err := f.WaitApplied(wait, r.info.Last)
 		if cancel(); err != nil {
 			return err
 		}
-		// After a backlog, a second reading usually finds the watch without new gaps. If not, each key is read.
-		if sure := protocol.SuccessorsApplied(r.asked, ow.skipped.Load()); sure || !first {
+		if sure := protocol.SuccessorsApplied(r.asked, ow.skipped.Load()); sure || readings == sweepReadings {
 			return f.removeGone(ow, r.info, sure)
 		}
-		if rows, _, err := f.goneRows(ow, r.info, 1); err != nil || len(rows) == 0 {
+		if rows, _, err := f.goneRows(ow, r.info, sweepReadings); err != nil {
 			return err
+		} else if len(rows) <= readings { // reading those keys is no dearer
+			return f.removeGone(ow, r.info, false)
 		}
 		if r, err = f.readLog(ow.ctx); err != nil {
 			return err
@@ -163,7 +182,8 @@ func (f *Follower) removeGone(ow *openWatch, info kv.LogInfo, sure bool) error {
 		var changes []repair.Change
 		for _, r := range rows {
 			next := []repair.Change{repair.AgeOut(r.Key, kv.Revision(r.Revision))}
-			if !sure || protocol.OlderValueMayReturn(info.Retention.History, r.Revision, info.First) {
+			// Until the TTLs are recorded, a row that seems to be past the max age may have the TTL "never".
+			if !sure || r.Revision >= info.First && !f.mirrorAudited.Load() || protocol.OlderValueMayReturn(info.Retention.History, r.Revision, info.First) {
 				if next, err = repair.Reread(ow.ctx, f.cfg.Reader, r.Key, r.Revision, applied); err != nil {
 					return err
 				}

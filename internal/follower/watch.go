@@ -9,6 +9,7 @@ import (
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/turns"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
 )
 
@@ -17,22 +18,22 @@ const closeTimeout = 2 * time.Second
 
 // openWatch is one open watch and its receive goroutine.
 type openWatch struct {
-	w         kv.Watch
-	reading   *reading // of the log when it opened
-	after     kv.Cursor
-	requests  chan machine.Receive // at most one is outstanding
-	ctx       context.Context      // ends when it is closed
-	cancel    context.CancelFunc
-	err       error  // why the watch ended; reported at the next request
-	reported  uint64 // the highest revision reported to the machine
-	order     orderFilter
-	warned    bool // about updates out of order
-	sawTTL    bool // on a log that was stated to have none
-	urgent    bool // the batch being received calls for an urgent audit
-	watermark kv.Watermark
-	gaps      gapDetector
-	skipped   atomic.Uint64 // gaps.skipped, for the sweep
-	turn      *turns.Turn   // held until the fold has caught up; may be nil
+	w            kv.Watch
+	reading      *reading // of the log when it opened
+	after        kv.Cursor
+	requests     chan machine.Receive // at most one is outstanding
+	ctx          context.Context      // ends when it is closed
+	cancel       context.CancelFunc
+	err          error  // why the watch ended; reported at the next request
+	reported     uint64 // the highest revision reported to the machine
+	order        orderFilter
+	warned       bool // about updates out of order
+	sawTTL       bool // on a log that was stated to have none
+	urgent, lost bool // of the batch being received, as in event
+	watermark    kv.Watermark
+	gaps         gapDetector
+	skipped      atomic.Uint64 // gaps.skipped, for the sweep
+	turn         *turns.Turn   // held until the fold has caught up; may be nil
 }
 
 // open starts a receiver, which opens a watch and posts the result.
@@ -55,15 +56,17 @@ func (f *Follower) open(e machine.OpenWatch) {
 			return
 		}
 		info := w.Info()
-		f.saveConsumer(info.Consumer)
+		saveConsumer(f.cfg.Store, info.Consumer)
 		ow := &openWatch{w: w, reading: &reading{info, time.Now(), req.After.Revision()}, after: e.After, reported: req.After.Revision(), requests: make(chan machine.Receive, 1), turn: turn}
 		ow.ctx, ow.cancel = context.WithCancel(f.ctx)
 		ow.order.after = req.After.Revision()
 		ow.gaps = newGapDetector(req, info, f.log.markerRules)
 		in := OpenedInput(info, req.After, listed)
 		in.Evicted, in.AuditReasons = f.sawEviction(info), Doubts(f.cfg.Tables, in.AuditReasons)
-		urgent := inherited && (req.OnGap == kv.GapReported || f.sweeper != nil && info.Markers.MessageTTL)
-		if !f.post(event{in: in, watch: ow, urgent: urgent}) {
+		urgent := inherited && f.sweeper != nil && info.Markers.MessageTTL
+		// A re-list takes gaps for normal, so it misses a delete that was written and evicted since the repair's listing.
+		lost := req.OnGap == kv.GapReported && e.Relist && listed != 0 && info.Retention.EvictsCurrentValues && !protocol.ResumeWindowOK(listed, info.First)
+		if !f.post(event{in: in, watch: ow, urgent: urgent, lost: lost}) {
 			ow.close()
 			return
 		}
@@ -168,8 +171,8 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 	}
 	ow.reported = max(ow.reported, s.High.Seq(), s.Frontier)
 	s.Updates = len(batch.Updates)
-	ev := event{in: machine.Received{Batch: s}, batch: batch, urgent: ow.urgent}
-	ow.urgent = false
+	ev := event{in: machine.Received{Batch: s}, batch: batch, urgent: ow.urgent, lost: ow.lost}
+	ow.urgent, ow.lost = false, false
 	return ev
 }
 
@@ -177,11 +180,11 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 func (f *Follower) observeGaps(ow *openWatch, updates []kv.Update, d *kv.Delivery) kv.AuditReason {
 	why := Doubts(f.cfg.Tables, ow.gaps.observe(updates, d))
 	ow.skipped.Store(ow.gaps.skipped)
-	// While the fold was away, a mirrored row may have been replaced by a message that has expired since.
-	away := d.Behind || ow.reported < ow.reading.info.Last
-	ow.urgent = ow.urgent || why&kv.AuditMarkers != 0 && away && f.sweeper != nil && f.log.markerRules().MessageTTL
-	if d.Skipped {
-		ow.urgent, why = true, why|kv.AuditMarkers|kv.AuditListing
+	// While the fold was away, a row may have been replaced or deleted by a message whose own TTL has ended since.
+	byTTL := why&kv.AuditMarkers != 0 && (d.Behind || ow.reported < ow.reading.info.Last) && f.log.markerRules().MessageTTL
+	ow.urgent = ow.urgent || byTTL && f.sweeper != nil
+	if d.Skipped || byTTL && ow.reading.info.Retention.EvictsInside && OnGap(f.cfg.Repair.Mode, f.cfg.Tables) == kv.GapReported {
+		ow.lost, why = true, why&^kv.AuditMarkers|kv.AuditListing
 	}
 	return why
 }

@@ -132,8 +132,10 @@ type Audited struct {
 	Before uint64
 	// Unproven is true if no listing can clear the pending audit.
 	Unproven bool
-	// Marked, with Unproven, is true if the rows that may have been deleted are marked. Only missing rows are then in doubt.
-	Marked bool
+	// Settled, with Unproven, is the cursor of an artifact that has supplied what the fold missed, or 0. Inherited are its
+	// exporter's reasons for an audit.
+	Settled   uint64
+	Inherited kv.AuditReason
 	// Contradiction is set if the log and the store have different histories.
 	Contradiction error
 	// Err is set if the audit did not finish. It is retried.

@@ -46,8 +46,12 @@ func (m *M) retention(evicted bool) {
 
 // needAudit adds reasons to the pending audit. Those that arise during a repair remain after it.
 func (m *M) needAudit(why kv.AuditReason, at uint64) {
-	m.pendingAudit = m.pendingAudit.Add(why, at)
 	m.since = m.since.Add(why, at)
+	// Once evicted values may be missing, At is the last such loss. Ordinary gaps would keep it ahead of every artifact.
+	if m.seenEvicting && m.pendingAudit.Why&kv.AuditListing != 0 && why&kv.AuditListing == 0 {
+		at = 0
+	}
+	m.pendingAudit = m.pendingAudit.Add(why, at)
 	m.auditAsked = m.auditAsked || why != 0 && m.cfg.AuditsUnproven && (m.unproven || m.auditing)
 }
 
@@ -135,13 +139,21 @@ func (m *M) audited(in Audited, out []Effect) []Effect {
 		}
 	case in.Unproven:
 		m.unproven = true
-		if in.Marked && !m.auditAsked && protocol.AuditSettles(in.Before, m.pendingAudit.At) {
-			m.pendingAudit.Why = m.pendingAudit.Why&^kv.AuditMarkers | kv.AuditListing
+		if in.Settled != 0 && protocol.AuditSettles(in.Settled, m.pendingAudit.At) {
+			m.settled(in.Inherited)
 		}
 	case in.Err == nil && protocol.AuditSettles(in.Before, m.pendingAudit.At):
-		m.pendingAudit, m.unproven = kv.PendingAudit{}, false
+		m.pendingAudit = kv.PendingAudit{}
 	}
 	return out
+}
+
+// settled removes the doubts that an artifact at or after PendingAudit.At covers. Beside AuditListing, the others may be later.
+func (m *M) settled(inherited kv.AuditReason) {
+	if m.pendingAudit.Why&kv.AuditListing != 0 {
+		inherited |= m.pendingAudit.Why &^ kv.AuditListing
+	}
+	m.pendingAudit = kv.PendingAudit{}.Add(inherited, m.seen.Revision())
 }
 
 // audit arms the timer of a pending audit, and starts the audit when it is due.

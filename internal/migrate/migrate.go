@@ -9,15 +9,12 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 
 	"github.com/typedfold/fold/internal/index"
 	"github.com/typedfold/fold/internal/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
-
-	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
 // metaFields, followed by the full name of a table's message, is the name of its schema.Table.FieldRecord.
@@ -137,8 +134,8 @@ func Compare(ctx context.Context, artifact store.Snapshot, tables []Table) (conf
 // droppedTable returns a table that keeps the rows which age out although the store has dropped such rows, or "".
 func droppedTable(plans []*tablePlan, cursor kv.Cursor) string {
 	for _, p := range plans {
-		keeps := p.table.Codec.Schema.OnAgeOut != foldv1.OnAgeOut_ON_AGE_OUT_DROP
-		if keeps && cursor.SeenEvicting && strings.Contains(p.stored, "\non_age_out: DROP\n") {
+		stopsDropping := func(c schema.LineChange) bool { return c.Name == "on_age_out" && c.Old == "DROP" }
+		if cursor.SeenEvicting && slices.ContainsFunc(p.verdict.Changes, stopsDropping) {
 			return p.table.Codec.Name
 		}
 	}

@@ -26,7 +26,8 @@ type Incarnation struct {
 // Deprecated: Use [PendingAudit].
 type Owed struct {
 	Why AuditReason
-	// At is the highest revision at which an update may have been missed.
+	// At is the highest revision at which an update may have been missed. With AuditListing on a log that has evicted
+	// values, it is that of the last possible eviction, and the other reasons may be later.
 	At uint64
 }
 

@@ -22,6 +22,8 @@ type AuditRequest struct {
 	// Fits and Tables are as in Request. A fold with mirrored rows is audited even if no audit is pending.
 	Fits   func(artifact store.Snapshot) (Fit, error)
 	Tables Tables
+	// MarkUpTo, if not 0, marks the kept rows up to this revision that the bucket does not list as unconfirmed.
+	MarkUpTo uint64
 	// DeletesSince returns the revision after which the Folder remembers every delete, for Change.AbsentSince. If it is nil,
 	// no artifact is used.
 	DeletesSince func() uint64
@@ -32,8 +34,10 @@ type AuditOutcome struct {
 	Plan protocol.AuditPlan
 	// Before is the log's last revision when the listing began. Audits pending up to it are resolved.
 	Before uint64
-	// Marked, with AuditUnproven, is true if the rows whose deletes may have been missed up to Before are now marked.
-	Marked bool
+	// Settled, with AuditUnproven, is the cursor of an artifact that has supplied all that the fold missed up to there, or 0.
+	// Inherited holds that artifact's reasons for an audit.
+	Settled   uint64
+	Inherited kv.AuditReason
 	// SettleErr, with AuditUnproven, is why the artifacts could not be read.
 	SettleErr error
 }
@@ -78,14 +82,11 @@ func (p *Repairer) audit(ctx context.Context, q AuditRequest, r *Report) (AuditO
 	r.Evicted = protocol.HasEvicted(retention)
 	q.Cursor.SeenEvicting = q.Cursor.SeenEvicting || r.Evicted
 	truth := protocol.ListingTruth(retention, q.Cursor.SeenEvicting)
-	plan := protocol.PlanAudit(q.Owed.Why != 0 || q.Tables.Kind != nil, protocol.TruthFor(q.Tables.Mirror, truth))
+	plan := protocol.PlanAudit(q.Owed.Why != 0 || q.Tables.Kind != nil || q.MarkUpTo != 0, protocol.TruthFor(q.Tables.Mirror, truth))
 	r.Plan = "audit: " + plan.String()
 	r.decide("plan_audit", plan.String(), "owed", q.Owed.String(), "truth", truth.String(), "evicts", retention.Evicts, "known", retention.Known,
 		"first", retention.First, "seen_evicting", q.Cursor.SeenEvicting)
-	a := &auditRun{p: p, q: q, r: r, rule: unlistedRule{tables: q.Tables, truth: truth}}
-	if p.o.Mode == Continue && q.Owed.Why&kv.AuditMarkers != 0 {
-		a.rule.markUpTo = q.Owed.At
-	}
+	a := &auditRun{p: p, q: q, r: r, rule: unlistedRule{tables: q.Tables, truth: truth, markUpTo: q.MarkUpTo}}
 	out := AuditOutcome{Plan: plan}
 	if plan == protocol.AuditList || plan == protocol.AuditUnproven && a.usefulUnproven() {
 		a.stale, a.suspects, a.reread = newSpill(p.o.Scratch), newSpill(p.o.Scratch), newSpill(p.o.Scratch)
@@ -94,20 +95,18 @@ func (p *Repairer) audit(ctx context.Context, q AuditRequest, r *Report) (AuditO
 			return out, err
 		}
 		out.Plan = protocol.PlanAudit(true, protocol.TruthFor(q.Tables.Mirror, a.rule.truth))
-		if out.Before = info.Last; out.Plan == protocol.AuditUnproven {
-			out.Before, out.Marked = a.rule.markUpTo, a.rule.markUpTo != 0
-		}
-	}
-	if out.Plan == protocol.AuditUnproven && q.Owed.Why != 0 && p.o.Mode == Continue && p.o.Source != nil && q.DeletesSince != nil {
-		var certain uint64
-		if certain, out.SettleErr = p.settle(ctx, q, r); out.SettleErr != nil {
-			r.decide("artifact", "not read", "err", out.SettleErr.Error())
-		} else if certain != 0 {
-			r.Plan = "audit: settled"
-			return AuditOutcome{Plan: protocol.AuditList, Before: certain}, nil
+		if out.Plan == protocol.AuditList {
+			out.Before = info.Last
 		}
 	}
 	r.Plan = "audit: " + out.Plan.String()
+	if out.Plan == protocol.AuditUnproven && q.Owed.Why != 0 && p.o.Mode == Continue && p.o.Source != nil && q.DeletesSince != nil {
+		if out.SettleErr = p.settle(ctx, q, &out, r); out.SettleErr != nil {
+			r.decide("artifact", "not read", "err", out.SettleErr.Error())
+		} else if out.Settled != 0 {
+			r.Plan = "audit: settled"
+		}
+	}
 	return out, nil
 }
 

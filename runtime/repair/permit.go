@@ -50,18 +50,7 @@ func (p Permit) Applies(cursor kv.Cursor, known kv.LogIdentity, log kv.LogInfo) 
 
 // PermitPath returns the file of a store's permit: in the store's directory, or beside a store that is one file. It is
 // the same file for every path that opens the store.
-func PermitPath(storePath string) string {
-	if file, err := filepath.EvalSymlinks(filepath.Join(storePath, "fold.snap")); err == nil { // a logstore's directory
-		storePath = file
-	}
-	if info, err := os.Stat(storePath); err == nil && info.IsDir() {
-		return filepath.Join(storePath, permitName)
-	}
-	if file, err := filepath.EvalSymlinks(storePath); err == nil {
-		storePath = file
-	}
-	return storePath + "." + permitName
-}
+func PermitPath(storePath string) string { return store.SidePath(storePath, permitName) }
 
 // ReadPermit returns a store's permit, or the zero Permit if there is none.
 func ReadPermit(storePath string) (Permit, error) {

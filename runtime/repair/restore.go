@@ -77,13 +77,6 @@ func (x *restoreRun) from(ctx context.Context, m Manifest) (out Outcome, err err
 		if err := x.recheck(ctx, fetched); err != nil {
 			return err
 		}
-		unconfirmed, err := store.HasAny(remote, store.SpaceUnconfirmed)
-		if err != nil {
-			return artifactError(err)
-		}
-		if unconfirmed { // an audit marks them here too
-			x.auditReasons |= kv.AuditMarkers
-		}
 		if err := x.apply(ctx, fetched, remote); err != nil {
 			return err
 		}

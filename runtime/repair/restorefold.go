@@ -43,7 +43,11 @@ func (x *restoreRun) fold(ctx context.Context, d *difference, local, remote stor
 	if rows.err != nil {
 		return rows.err
 	}
-	if err := confirmAll(ctx, local, c); err != nil {
+	// The marks of unconfirmed rows become the artifact's.
+	if err := x.noteEachMarked(ctx, local, NoteConfirmed, c); err != nil {
+		return err
+	}
+	if err := x.noteEachMarked(ctx, remote, NoteUnconfirmed, c); err != nil {
 		return err
 	}
 	return c.flush(ctx)

@@ -15,38 +15,39 @@ import (
 type settleRun struct {
 	restoreRun
 	audit AuditRequest
+	out   *AuditOutcome
 }
 
-// settle returns the revision up to which the fold's rows are now certain, or 0.
-func (p *Repairer) settle(ctx context.Context, q AuditRequest, r *Report) (uint64, error) {
+// settle applies the useful artifacts until one has all that the fold missed, and records that in out.
+func (p *Repairer) settle(ctx context.Context, q AuditRequest, out *AuditOutcome, r *Report) error {
 	candidates, err := p.o.Source.Candidates(ctx)
 	if err != nil {
-		return 0, fmt.Errorf("list artifacts: %w", err)
+		return fmt.Errorf("list artifacts: %w", err)
 	}
-	x := &settleRun{restoreRun{p: p, q: Request{Cursor: q.Cursor, Known: q.Known, Fits: q.Fits, Tables: q.Tables}, r: r}, q}
+	x := &settleRun{restoreRun{p: p, q: Request{Cursor: q.Cursor, Known: q.Known, Fits: q.Fits, Tables: q.Tables}, r: r}, q, out}
 	if x.info, err = p.log.Info(ctx); err != nil {
-		return 0, fmt.Errorf("read the log's settings: %w", err)
+		return fmt.Errorf("read the log's settings: %w", err)
 	}
 	for _, m := range candidates {
 		useful, err := x.useful(ctx, m)
-		if err != nil {
-			return 0, err
+		if useful && err == nil {
+			err = x.withArtifact(ctx, m, func(fetched Manifest, remote store.Snapshot) error { return x.merge(ctx, fetched, remote) })
 		}
-		if !useful {
-			continue
-		}
-		var certain uint64
-		err = x.withArtifact(ctx, m, func(fetched Manifest, remote store.Snapshot) (err error) {
-			certain, err = x.merge(ctx, fetched, remote)
-			return err
-		})
 		if no, unusable := errors.AsType[*unusableError](err); unusable {
 			r.decide("artifact", "refused", "artifact", m.ID, "why", no.Error())
-		} else if err != nil || certain != 0 {
-			return certain, err
+		} else if err != nil || out.Settled != 0 {
+			return err
 		}
 	}
-	return 0, nil
+	return nil
+}
+
+// missedUpTo returns the revision up to which a fold may lack evicted updates, or 0.
+func missedUpTo(pending kv.PendingAudit) uint64 {
+	if pending.Why&kv.AuditListing == 0 {
+		return 0
+	}
+	return max(pending.At, 1)
 }
 
 func (x *settleRun) allowed(m Manifest) bool {
@@ -59,9 +60,10 @@ func (x *settleRun) allowed(m Manifest) bool {
 	return ok
 }
 
-// useful reports whether an artifact is worth its download. One with doubts of its own must at least settle an unconfirmed row.
+// useful reports whether an artifact is worth its download. It must have fewer doubts than the fold, or settle an unconfirmed row.
 func (x *settleRun) useful(ctx context.Context, m Manifest) (useful bool, err error) {
-	if allowed := x.allowed(m); !allowed || m.Owed.Why == 0 {
+	fewer := m.Owed.Why == 0 || missedUpTo(m.Owed) == 0 && missedUpTo(x.audit.Owed) != 0
+	if allowed := x.allowed(m); !allowed || fewer {
 		return allowed, nil
 	}
 	local, err := x.p.fold.Snapshot()
@@ -71,29 +73,29 @@ func (x *settleRun) useful(ctx context.Context, m Manifest) (useful bool, err er
 	defer func() { _ = local.Close() }()
 	err = store.Each(ctx, local, store.WithPrefix([]byte{byte(store.SpaceUnconfirmed)}), func(it store.Iterator) (bool, error) {
 		row, _, err := store.RowHeader(local, store.NATSKey(it.Key()))
-		useful = row.Version.Seq() > m.Owed.At
+		useful = row.Version.Seq() > missedUpTo(m.Owed)
 		return !useful, err
 	})
 	return useful, err
 }
 
-// merge applies what the artifact has and the fold missed, and returns the revision up to which nothing is missing, or 0.
-func (x *settleRun) merge(ctx context.Context, fetched Manifest, remote store.Snapshot) (certain uint64, err error) {
+// merge applies what the artifact has and the fold missed.
+func (x *settleRun) merge(ctx context.Context, fetched Manifest, remote store.Snapshot) error {
 	// The log need not hold anything after the artifact, but must not have lost its end.
 	if err := x.resumes(ctx, fetched); err != nil && !expired(err) {
-		return 0, err
+		return err
 	}
 	if err := x.audit.WaitApplied(ctx, fetched.Cursor.Revision()); err != nil {
-		return 0, err
+		return err
 	}
 	local, err := x.p.fold.Snapshot()
 	if err != nil {
-		return 0, fmt.Errorf("read the fold: %w", err)
+		return fmt.Errorf("read the fold: %w", err)
 	}
 	defer func() { _ = local.Close() }()
 	doubt, out := fetched.Owed.Add(x.auditReasons, fetched.Cursor.Revision()), x.p.chunks(x.r)
 	err = eachPair(ctx, x.p.scope, local, remote, &x.p.at, func(l, a *side, order int) error {
-		seen := protocol.SettleSeen{Local: l.state(order <= 0), Artifact: a.state(order >= 0), Cursor: fetched.Cursor.Revision(), Doubt: doubt.At}
+		seen := protocol.SettleSeen{Local: l.state(order <= 0), Artifact: a.state(order >= 0), Cursor: fetched.Cursor.Revision(), Doubt: missedUpTo(doubt)}
 		if order > 0 {
 			l = a
 		}
@@ -104,12 +106,12 @@ func (x *settleRun) merge(ctx context.Context, fetched Manifest, remote store.Sn
 		return out.add(ctx, changes...)
 	})
 	if err = errors.Join(err, out.flush(ctx)); err != nil {
-		return 0, err
+		return err
 	}
-	if x.r.Artifact = fetched.ID; doubt.Why != 0 || !x.allowed(fetched) { // the fold may have forgotten deletes meanwhile
-		return 0, nil
+	if x.r.Artifact = fetched.ID; missedUpTo(doubt) == 0 && x.allowed(fetched) { // the fold may have forgotten deletes meanwhile
+		x.out.Settled, x.out.Inherited = fetched.Cursor.Revision(), doubt.Why
 	}
-	return fetched.Cursor.Revision(), nil
+	return nil
 }
 
 // key returns the changes that settle one key.

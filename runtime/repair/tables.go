@@ -2,7 +2,6 @@ package repair
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -25,7 +24,7 @@ func (t Tables) KindOf(key string) protocol.RowKind {
 	return t.Kind(key)
 }
 
-// Note is a Change that leaves the row as it is. Only a fold with Tables, or in mode Continue, gets one.
+// Note is a Change that leaves the row as it is. Only Tables, the mode Continue and its artifacts cause one.
 type Note uint8
 
 const (
@@ -99,13 +98,13 @@ func (t *ttlRecorder) see(ctx context.Context, k kv.KeyVersion) error {
 	return t.out.add(ctx, Change{Update: u, Expect: k.Version, Note: NoteTTL})
 }
 
-// confirmAll removes the marks of unconfirmed rows.
-func confirmAll(ctx context.Context, local store.Getter, out *chunks) error {
-	err := store.Each(ctx, local, store.WithPrefix([]byte{byte(store.SpaceUnconfirmed)}), func(it store.Iterator) (bool, error) {
-		return true, out.add(ctx, Change{Update: kv.Update{Key: store.NATSKey(it.Key())}, Note: NoteConfirmed})
+// noteEachMarked adds a note for each key in scope that g has as unconfirmed.
+func (x *restoreRun) noteEachMarked(ctx context.Context, g store.Getter, note Note, out *chunks) error {
+	return store.Each(ctx, g, store.WithPrefix([]byte{byte(store.SpaceUnconfirmed)}), func(it store.Iterator) (bool, error) {
+		key := store.NATSKey(it.Key())
+		if !x.p.scope.Contains(key) || note == NoteUnconfirmed && x.q.Tables.KindOf(key) != protocol.RowKept {
+			return true, nil
+		}
+		return true, out.add(ctx, Change{Update: kv.Update{Key: key}, Note: note})
 	})
-	if err != nil {
-		return fmt.Errorf("confirm rows: %w", err)
-	}
-	return nil
 }

@@ -6,6 +6,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
+	"time"
 	"slices"
 	"strings"
 )
@@ -115,8 +117,16 @@ func checkFolder(dir string) error {
 	return badFormat(dir, 0, "the directory has %s and no %s", entries[0].Name(), ExportName)
 }
 
+// descriptorWait bounds the wait of SyncDir for a file descriptor.
+const descriptorWait = 10 * time.Minute
+
 func (osFS) SyncDir(dir string) error {
 	d, err := os.Open(filepath.Clean(dir))
+	// After a rename a failure poisons the store, and a burst of clients can take all file descriptors for a while.
+	for end := time.Now().Add(descriptorWait); (errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)) && time.Now().Before(end); {
+		time.Sleep(20 * time.Millisecond)
+		d, err = os.Open(filepath.Clean(dir))
+	}
 	if err != nil {
 		return err
 	}

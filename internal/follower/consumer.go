@@ -1,0 +1,40 @@
+package follower
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// A file beside the store names its last consumer, so that the next start can remove one that a crash left behind. It is no
+// record, so it needs no commit and stays out of artifacts. If anything about it fails, the server removes the consumer later.
+
+// consumerFile returns that file, or "" for a store without a path. owner, the host and the place, differs in a copy of the store.
+func consumerFile(s store.Store) (path, owner string) {
+	if _, err := os.Stat(s.Info().Path); err != nil {
+		return "", ""
+	}
+	path = store.SidePath(s.Info().Path, "consumer")
+	host, _ := os.Hostname()
+	place, _ := filepath.Abs(path)
+	return path, host + ":" + place
+}
+
+func saveConsumer(s store.Store, name string) {
+	if s != nil && name != "" {
+		path, owner := consumerFile(s)
+		_ = os.WriteFile(path, []byte(name+"\n"+owner), 0o600)
+	}
+}
+
+// lastConsumer returns the name that this very store saved, or "".
+func lastConsumer(s store.Store) string {
+	path, owner := consumerFile(s)
+	text, _ := os.ReadFile(path)
+	if name, by, _ := strings.Cut(string(text), "\n"); by == owner {
+		return name
+	}
+	return ""
+}

@@ -84,7 +84,7 @@ func TestNoDeadInputs(t *testing.T) {
 // Dead inputs are found: a kernel that leaves one of its inputs out fails.
 func TestDeadInputsAreFound(t *testing.T) {
 	domain := truthDomain()
-	for field, name := range []string{"Known", "Evicts", "Inside", "First", "Seen"} {
+	for field, name := range []string{"Known", "Evicts", "Inside", "First", "Seen", "Complete"} {
 		deaf := func(in truthInput) Truth {
 			reflect.ValueOf(&in).Elem().Field(field).SetZero()
 			return in.truth()

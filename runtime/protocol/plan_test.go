@@ -13,7 +13,11 @@ func retentions() (out []Retention) {
 		for _, evicts := range bools {
 			for _, inside := range bools {
 				for _, first := range []uint64{0, 1, 2, 3, top} {
-					out = append(out, Retention{Known: known, Evicts: evicts, Inside: inside, First: first})
+					r := Retention{Known: known, Evicts: evicts, Inside: inside, First: first}
+					out = append(out, r)
+					if r.Complete = true; first <= 1 {
+						out = append(out, r)
+					}
 				}
 			}
 		}
@@ -25,20 +29,20 @@ func retentions() (out []Retention) {
 type truthInput struct {
 	Known, Evicts, Inside bool
 	First                 uint64
-	Seen                  bool
+	Seen, Complete        bool
 }
 
 func truthDomain() (out []truthInput) {
 	for _, r := range retentions() {
 		for _, seen := range bools {
-			out = append(out, truthInput{r.Known, r.Evicts, r.Inside, r.First, seen})
+			out = append(out, truthInput{r.Known, r.Evicts, r.Inside, r.First, seen, r.Complete})
 		}
 	}
 	return out
 }
 
 func (in truthInput) retention() Retention {
-	return Retention{Known: in.Known, Evicts: in.Evicts, Inside: in.Inside, First: in.First}
+	return Retention{Known: in.Known, Evicts: in.Evicts, Inside: in.Inside, First: in.First, Complete: in.Complete}
 }
 
 func (in truthInput) truth() Truth { return ListingTruth(in.retention(), in.Seen) }
@@ -77,7 +81,7 @@ func TestListingTruth(t *testing.T) {
 
 // possible reports whether retention can have taken just these keys of a log whose first revision is in.First.
 func possible(in truthInput, taken, keys int) bool {
-	if taken != 0 && in.Known && !in.Evicts {
+	if taken != 0 && (in.Complete || in.Known && !in.Evicts) {
 		return false
 	}
 	for rev := range keys {
@@ -103,10 +107,10 @@ func TestHasEvicted(t *testing.T) {
 }
 
 var (
-	modes  = []RepairMode{RepairAuto, RepairRelist, RepairRestore, RepairOff, 99}
+	modes  = []RepairMode{RepairAuto, RepairRelist, RepairRestore, RepairOff, RepairContinue, RepairContinue + 1, 99}
 	causes = []Cause{CauseExpired, CauseNoCursor, CauseReplaced, CauseRewound, 99}
 	truths = []Truth{TruthUnknown, TruthYes, TruthNo}
-	plans  = []Plan{PlanStop, PlanRelist, PlanRestore, PlanAdopt, PlanRefuseRelist, PlanNoSource}
+	plans  = []Plan{PlanStop, PlanRelist, PlanRestore, PlanAdopt, PlanRefuseRelist, PlanNoSource, PlanContinue}
 )
 
 func planInputs() (out []PlanInput) {
@@ -115,7 +119,9 @@ func planInputs() (out []PlanInput) {
 			for _, truth := range truths {
 				for _, source := range bools {
 					for _, adopt := range bools {
-						out = append(out, PlanInput{Cause: cause, Mode: mode, Source: source, Adopt: adopt, Truth: truth})
+						for _, tried := range bools {
+							out = append(out, PlanInput{Cause: cause, Mode: mode, Source: source, Adopt: adopt, Truth: truth, Tried: tried})
+						}
 					}
 				}
 			}
@@ -126,7 +132,13 @@ func planInputs() (out []PlanInput) {
 
 func sameLog(p PlanInput) bool { return p.Cause == CauseExpired || p.Cause == CauseNoCursor }
 
-func armed(p PlanInput) bool { return p.Mode < RepairOff }
+func armed(p PlanInput) bool { return p.Mode < RepairOff || p.Mode == RepairContinue }
+
+func chooses(p PlanInput) bool { return p.Mode == RepairAuto || p.Mode == RepairContinue }
+
+func except(p Plan) []Plan {
+	return slices.DeleteFunc(slices.Clone(plans), func(x Plan) bool { return x == p })
+}
 
 // planRules say what a plan may and must be; together they leave one plan for each input.
 var planRules = []struct {
@@ -136,17 +148,21 @@ var planRules = []struct {
 }{
 	{"off does nothing", func(p PlanInput) bool { return !armed(p) }, []Plan{PlanStop}},
 	{"another log is only ever adopted or stopped at", func(p PlanInput) bool { return !sameLog(p) }, []Plan{PlanStop, PlanAdopt}},
-	{"another log is not followed unasked", func(p PlanInput) bool { return !p.Adopt }, slices.DeleteFunc(slices.Clone(plans), func(x Plan) bool { return x == PlanAdopt })},
+	{"another log is not followed unasked", func(p PlanInput) bool { return !p.Adopt }, except(PlanAdopt)},
 	{"another log is followed when asked", func(p PlanInput) bool { return !sameLog(p) && p.Adopt && armed(p) }, []Plan{PlanAdopt}},
-	{"the same log is not adopted, and an armed repair acts or says why not", func(p PlanInput) bool { return sameLog(p) && armed(p) }, []Plan{PlanRelist, PlanRestore, PlanRefuseRelist, PlanNoSource}},
-	{"no re-list where it deletes valid keys", func(p PlanInput) bool { return p.Truth == TruthNo }, []Plan{PlanStop, PlanRestore, PlanAdopt, PlanRefuseRelist, PlanNoSource}},
-	{"auto re-lists only on the truth", func(p PlanInput) bool { return p.Mode == RepairAuto && p.Truth != TruthYes }, []Plan{PlanStop, PlanRestore, PlanAdopt, PlanNoSource}},
-	{"auto does re-list on the truth", func(p PlanInput) bool { return p.Mode == RepairAuto && p.Truth == TruthYes }, []Plan{PlanStop, PlanRelist, PlanAdopt}},
+	{"the same log is not adopted, and an armed repair acts or says why not", func(p PlanInput) bool { return sameLog(p) && armed(p) }, []Plan{PlanRelist, PlanRestore, PlanRefuseRelist, PlanNoSource, PlanContinue}},
+	{"no re-list where it deletes valid keys", func(p PlanInput) bool { return p.Truth == TruthNo }, except(PlanRelist)},
+	{"auto and continue re-list only on the truth", func(p PlanInput) bool { return chooses(p) && p.Truth != TruthYes }, []Plan{PlanStop, PlanRestore, PlanAdopt, PlanNoSource, PlanContinue}},
+	{"they do re-list on the truth", func(p PlanInput) bool { return chooses(p) && p.Truth == TruthYes }, []Plan{PlanStop, PlanRelist, PlanAdopt}},
 	{"a re-list that was asked for is done or refused", func(p PlanInput) bool { return p.Mode == RepairRelist }, []Plan{PlanStop, PlanRelist, PlanRefuseRelist, PlanAdopt}},
-	{"it is refused only where it is known to be wrong", func(p PlanInput) bool { return p.Truth != TruthNo }, []Plan{PlanStop, PlanRelist, PlanRestore, PlanAdopt, PlanNoSource}},
+	{"it is refused only where it is known to be wrong", func(p PlanInput) bool { return p.Truth != TruthNo }, except(PlanRefuseRelist)},
 	{"restore only restores", func(p PlanInput) bool { return p.Mode == RepairRestore }, []Plan{PlanStop, PlanRestore, PlanAdopt, PlanNoSource}},
-	{"no artifact without a source", func(p PlanInput) bool { return !p.Source }, []Plan{PlanStop, PlanRelist, PlanAdopt, PlanRefuseRelist, PlanNoSource}},
-	{"a source is used", func(p PlanInput) bool { return p.Source }, []Plan{PlanStop, PlanRelist, PlanRestore, PlanAdopt, PlanRefuseRelist}},
+	{"no artifact without a source", func(p PlanInput) bool { return !p.Source }, except(PlanRestore)},
+	{"a source is used", func(p PlanInput) bool { return p.Source }, except(PlanNoSource)},
+	{"no fold continues unasked", func(p PlanInput) bool { return p.Mode != RepairContinue }, except(PlanContinue)},
+	{"a source is searched first", func(p PlanInput) bool { return p.Source && !p.Tried }, except(PlanContinue)},
+	{"continue needs no source", func(p PlanInput) bool { return p.Mode == RepairContinue }, except(PlanNoSource)},
+	{"and searches one only once", func(p PlanInput) bool { return p.Mode == RepairContinue && p.Tried }, except(PlanRestore)},
 	{"what is not adopted of another log stops", func(p PlanInput) bool { return !sameLog(p) && !p.Adopt }, []Plan{PlanStop}},
 }
 
@@ -208,12 +224,12 @@ func TestCursorlessStartNeedsRepair(t *testing.T) {
 	}
 }
 
-// Starting over replaces only a refusal, and only for a fold that has nothing to lose.
+// Starting over replaces only a plan without an artifact, and only for a fold that has nothing to lose.
 func TestExpiryStartsOver(t *testing.T) {
 	for _, in := range startInputs() {
 		plan := PlanRepair(PlanInput{Cause: CauseExpired, Mode: in.Mode, Source: in.Source, Truth: TruthNo})
 		for _, cursor := range []uint64{0, 1, top} {
-			want := cursor == 0 && !in.HasData && (plan == PlanNoSource || plan == PlanRefuseRelist)
+			want := cursor == 0 && !in.HasData && (plan == PlanNoSource || plan == PlanRefuseRelist || plan == PlanContinue)
 			if got := ExpiryStartsOver(in.Mode, in.Source, in.HasData, cursor); got != want {
 				t.Errorf("%+v at cursor %d, whose plan is %v: %v", in, cursor, plan, got)
 			}
@@ -223,10 +239,10 @@ func TestExpiryStartsOver(t *testing.T) {
 
 func TestRepairNames(t *testing.T) {
 	for _, c := range []struct{ got, want string }{
-		{fmt.Sprint(modes), "[auto relist restore off off]"},
+		{fmt.Sprint(modes), "[auto relist restore off continue off off]"},
 		{fmt.Sprint(causes[:4]), "[cursor expired no cursor log replaced log rewound]"},
 		{fmt.Sprint(truths), "[unknown yes no]"},
-		{fmt.Sprint(plans), "[stop relist restore adopt refuse relist no restore source]"},
+		{fmt.Sprint(plans), "[stop relist restore adopt refuse relist no restore source continue]"},
 		{fmt.Sprint([]KeyRestore{RestoreKeep, RestoreTake, RestoreDelete}), "[keep take delete]"},
 		{fmt.Sprint([]MarkerSafety{MarkersUnsealed, MarkersLongLived, MarkersSealed}), "[unsealed long-lived sealed]"},
 		{fmt.Sprint([]AuditPlan{AuditNone, AuditList, AuditUnproven}), "[none list unproven]"},

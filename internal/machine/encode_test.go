@@ -70,6 +70,7 @@ func (w *walker) answers() (all []answer) {
 		return machine.Batch{ID: id, Updates: 1, High: kv.Revision(rev), AuditReasons: kv.AuditReason(id) & kv.AuditMarkers, Evicted: rev == 3}
 	}
 	add(-1, machine.Drain{}, machine.RetentionRead{Evicted: true}, machine.RetentionRead{AuditReasons: kv.AuditListing, Head: 2}, machine.RetentionRead{Whole: true})
+	add(-1, machine.RetentionRead{Audit: true})
 	add(outOpen, machine.Opened{Head: 1}, machine.Opened{Head: 3, Backlog: 3, AuditReasons: kv.AuditIdentity})
 	add(outOpen, machine.OpenFailed{End: machine.EndTransient, Err: errBoom}, machine.OpenFailed{End: machine.EndExpired, Err: errBoom})
 	add(outReceive, machine.Received{Batch: batch(1, 1)}, machine.Received{Batch: batch(2, 3)}, machine.Received{Batch: machine.Batch{Frontier: 2}})
@@ -79,6 +80,7 @@ func (w *walker) answers() (all []answer) {
 	add(outRepair, machine.Injected{Batch: batch(3, 1)}, machine.RepairFailed{Err: errBoom}, machine.Repaired{Err: errBoom})
 	add(outRepair, machine.Repaired{NewLog: true, Relist: true}, machine.Repaired{Cursor: kv.CursorAt(3), PendingAudit: kv.PendingAudit{Why: kv.AuditMarkers, At: 1}})
 	add(outAudit, machine.Audited{Before: 2}, machine.Audited{Unproven: true}, machine.Audited{Contradiction: errBoom}, machine.Audited{Err: errBoom})
+	add(outAudit, machine.Audited{Before: 3, Unproven: true, Marked: true})
 	for t := machine.TimerOpen; t <= machine.TimerAudit; t++ {
 		add(outTimers+int(t), machine.TimerFired{Timer: t})
 	}
@@ -105,20 +107,20 @@ func (w *walker) take(a answer) (next walker, effects []machine.Effect) {
 // encoding again.
 func TestEqualStatesGoOnAlike(t *testing.T) {
 	type key struct {
-		windowed bool
-		state    string
-		out      [12]bool
+		cfg   machine.Config
+		state string
+		out   [12]bool
 	}
 	met, alike := map[key][]walker{}, 0
 	for seed := range uint64(1000) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		cfg := machine.Config{HasStore: true, Windowed: seed%4 > 1, CanRepair: true, MaxUpdates: 2, MaxBytes: 1, BulkUpdates: 3, BulkBytes: 1,
-			QueueUpdates: 2, QueueBytes: 1, MaxFailures: 3}
+			QueueUpdates: 2, QueueBytes: 1, MaxFailures: 3, AuditsUnproven: seed%8 > 3}
 		m, effects := machine.New(cfg, kv.CursorAt(seed%2), kv.PendingAudit{})
 		w := walker{m: m}
 		w.carry(effects)
 		for range 100 {
-			k := key{cfg.Windowed, string(w.m.AppendState(nil)), w.out}
+			k := key{cfg, string(w.m.AppendState(nil)), w.out}
 			answers := w.answers()
 			unlike := true
 			for _, other := range met[k] {
@@ -155,7 +157,7 @@ func TestEqualStatesGoOnAlike(t *testing.T) {
 
 // TestStateHasAllFields: a new field goes into AppendState, or is dead where it is left out.
 func TestStateHasAllFields(t *testing.T) {
-	if n := reflect.TypeFor[machine.M]().NumField(); n != 42 {
+	if n := reflect.TypeFor[machine.M]().NumField(); n != 43 {
 		t.Errorf("the machine has %d fields; see to AppendState, and count again", n)
 	}
 }

@@ -31,6 +31,7 @@ func All() []modelcheck.Case {
 		logStartModels(),
 		projectionModels(),
 		permitModels(),
+		expiryModels(),
 	)
 }
 
@@ -54,5 +55,6 @@ func Mutations() []modelcheck.Mutation {
 		logStartMutations(),
 		projectionMutations(),
 		permitMutations(),
+		expiryMutations(),
 	)
 }

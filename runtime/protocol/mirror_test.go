@@ -70,6 +70,14 @@ func TestRowIsGone(t *testing.T) {
 	})
 }
 
+// The fold has every successor unless it may have skipped a revision that it had not applied before the reading.
+func TestSuccessorsApplied(t *testing.T) {
+	type in struct{ Asked, Skipped uint64 }
+	wantSpecified(t, product[in](fewRevisions, fewRevisions), func(c in) bool { return SuccessorsApplied(c.Asked, c.Skipped) }, func(c in) bool {
+		return !slices.ContainsFunc(fewRevisions, func(rev uint64) bool { return c.Asked < rev && rev <= c.Skipped })
+	})
+}
+
 // An older value needs a place in the key's history, and one in the log.
 func TestOlderValueMayReturn(t *testing.T) {
 	type in struct {

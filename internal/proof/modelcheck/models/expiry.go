@@ -267,8 +267,8 @@ func (w *exWorld) info(s *exState) kv.LogInfo {
 
 func exEncode(s exState, out []byte) []byte {
 	out = append(out, s.last, s.written, s.artifact.cursor, s.artifact.missed, byte(s.phase), s.cursor, s.floor, s.skip, s.since,
-		byte(s.pending.Why), byte(s.pending.At), s.reading.first, s.reading.last, s.job.asOf, s.job.missed,
-		flags(s.away, s.reading.taken, s.reading.skipped, s.job.settles, s.job.certain, s.job.audit))
+		byte(s.pending.Why), byte(s.pending.At), s.reading.first, s.reading.last, s.reading.asked, s.reading.skipped, s.job.asOf, s.job.missed,
+		flags(s.away, s.reading.taken, s.job.settles, s.job.certain, s.job.audit))
 	for rev, m := range s.log[:s.last+1] {
 		out = append(out, m.key<<4|byte(m.op), m.age<<6|s.reading.ages[rev]<<4|flags(m.ttl, m.held, m.lapsed))
 	}

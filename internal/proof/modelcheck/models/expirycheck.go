@@ -190,7 +190,7 @@ func expiryMutations() (all []modelcheck.Mutation) {
 	add("a gap causes no audit", exPinned, exEquals, exForge{noGapAudit: true})
 
 	add("the sweep does not wait for the last revision", exBySize, exCurrent, exForge{seen: func(s *seen) { s.Applied = s.Last }})
-	add("a skip after the reading is ignored", exBySize, exCurrent, exForge{noReread: true})
+	add("a skip after the reading is ignored", exBySize, exCurrent, exForge{skips: func(_, skipped *uint64) { *skipped = 0 }})
 	add("the row at the first revision is swept", exBySize, exCurrent, exForge{seen: func(s *seen) { s.First++ }})
 	add("the first revision is not read", exBySize, exEquals, exForge{seen: func(s *seen) { s.First = 0 }})
 	add("deadlines are not read", small(exByTTL, 2), exEquals, exForge{seen: func(s *seen) { s.TTLs = false }})

@@ -40,10 +40,10 @@ type exFold struct {
 
 // exReading is one answer of the leader. ages are the messages' at that time.
 type exReading struct {
-	taken       bool
-	skipped     bool // the watch has skipped a revision up to last since
-	first, last uint8
-	ages        [exRevs + 1]uint8
+	taken          bool
+	asked, skipped uint8 // the cursor at that time, and after the latest gap since
+	first, last    uint8
+	ages           [exRevs + 1]uint8
 }
 
 // exChange replaces the row at revision from. 0 is no row.
@@ -66,6 +66,7 @@ type exForge struct {
 	firstNode func(hasData *bool, cursor *uint64, artifacts *int)
 	deadline  func(ttl, maxAge *int64)
 	seen      func(*protocol.RowSeen)
+	skips     func(asked, skipped *uint64)
 	reread    func(isValue *bool, applied *uint64)
 	unlisted  func(kind *protocol.RowKind, mark *bool)
 	allowed   func(missed, since *uint64)
@@ -73,7 +74,7 @@ type exForge struct {
 	settle    func(*protocol.SettleSeen)
 	remembers func(op kv.Op, injected bool) bool
 
-	noMirror, ownClock, noExpect, noGapAudit, noSkipped, noReread bool
+	noMirror, ownClock, noExpect, noGapAudit, noSkipped bool
 }
 
 func forgedPair[T, U any](hook func(*T, *U), a T, b U) (T, U) {
@@ -119,7 +120,7 @@ func (w *exWorld) step(s *exState, verb string) {
 	case exDeliver:
 		w.deliver(s)
 	case exPoll, exRead:
-		r := exReading{taken: true, first: s.first(), last: s.last}
+		r := exReading{taken: true, asked: s.cursor, first: s.first(), last: s.last}
 		for rev, m := range s.log {
 			r.ages[rev] = m.age
 		}
@@ -273,8 +274,8 @@ func (w *exWorld) deliver(s *exState) {
 			w.doubt(s, kv.AuditMarkers, rev)
 		}
 	}
-	if s.cursor < s.reading.last && (rev > s.cursor+1 || !sent()) {
-		s.reading.skipped = !w.forge.noReread
+	if s.reading.taken && (rev > s.cursor+1 || !sent()) {
+		s.reading.skipped = rev
 	}
 	if s.cursor = rev; sent() {
 		w.apply(s, s.log[rev].key, s.log[rev].op, rev, false)
@@ -305,6 +306,7 @@ func (w *exWorld) apply(s *exState, key uint8, op kv.Op, rev uint8, injected boo
 
 func (w *exWorld) sweep(s *exState, r exReading) (job exJob) {
 	const now = 10 * exTick
+	sure := protocol.SuccessorsApplied(forgedPair(w.forge.skips, uint64(r.asked), uint64(r.skipped)))
 	for k := range uint8(len(w.kinds)) {
 		row := s.rows[k]
 		if w.kinds[k] != protocol.RowMirrored || row == 0 {
@@ -328,7 +330,7 @@ func (w *exWorld) sweep(s *exState, r exReading) (job exJob) {
 		forged(w.forge.seen, &seen)
 		switch {
 		case !protocol.RowIsGone(seen):
-		case !r.skipped && !protocol.OlderValueMayReturn(w.info(s).Retention.History, seen.Revision, seen.First):
+		case sure && !protocol.OlderValueMayReturn(w.info(s).Retention.History, seen.Revision, seen.First):
 			job.changes[k] = exChange{set: true, from: row}
 		case !s.away:
 			job.changes[k] = w.reread(s, k)

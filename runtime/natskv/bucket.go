@@ -48,7 +48,7 @@ type Bucket struct {
 	// ignoresTTL is set while the stream copies messages from others without applying their TTLs. Any other stream that has a
 	// message with one allows them. sawTTL is set once such a message is read.
 	ignoresTTL, sawTTL atomic.Bool
-	watches           sync.Map // the open ones, as keys
+	watches            sync.Map // the open ones, as keys
 	// maxSubject is the longest subject that can be sent. The server closes the connection on a longer one.
 	maxSubject int
 	// origin is the bucket that this one mirrors. depth counts the mirrors between this one and the caller's.

@@ -6,10 +6,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"syscall"
-	"time"
 	"slices"
 	"strings"
+	"syscall"
+	"time"
 )
 
 // File is an open file of an FS.

@@ -1,0 +1,51 @@
+package follower
+
+import (
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/repair"
+	"github.com/typedfold/fold/runtime/store"
+	"github.com/typedfold/fold/runtime/store/logstore"
+)
+
+// The fold has k at revision 1. Revision 2 replaces it, and is replaced after the reading, so the watch skips it.
+func TestSweepKeepsAKeyThatIsRewrittenAfterTheReading(t *testing.T) {
+	s, err := logstore.Open(filepath.Join(t.TempDir(), "fold.log"), logstore.Options{Durability: logstore.None})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = s.Close() }()
+	log := kvtest.NewLog(kvtest.Options{Limits: kvtest.Limits{MaxAge: time.Hour}})
+	put := func(key string) kv.Update {
+		return kv.Update{Key: key, Op: kv.OpPut, Value: []byte("v"), Version: kv.Revision(log.Set(key, "v"))}
+	}
+	k1, _, j3 := put("k"), put("k"), put("j")
+	info := log.Bounds()
+	k4 := put("k")
+	if err := s.Apply(t.Context(), &store.Batch{Updates: []kv.Update{k1, j3}}, kv.CursorAt(3)); err != nil {
+		t.Fatal(err)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		mirror := repair.Tables{Kind: func(string) protocol.RowKind { return protocol.RowMirrored }, Mirror: true}
+		f := New(Config{Store: s, Watcher: log, Reader: log, Tables: mirror, Repair: repair.Options{Chunk: 1}})
+		ow := &openWatch{reading: &reading{info: info, asked: 1}, gaps: newGapDetector(kv.OpenRequest{After: kv.CursorAt(1)}, info, f.log.markerRules)}
+		f.ctx, ow.ctx = t.Context(), t.Context()
+		f.log.opened(ow.reading)
+		f.observeGaps(ow, []kv.Update{j3}, &kv.Delivery{})
+		f.m, _ = machine.New(machine.Config{}, kv.Cursor{Version: j3.Version, SeenEvicting: true}, kv.PendingAudit{})
+		f.updateStatus()
+		done := make(chan error, 1)
+		go func() { done <- f.sweep(ow, ow.reading) }()
+		synctest.Wait()
+		if len(f.inbox) > 0 {
+			t.Fatalf("the sweep removes %v, which has a value at revision %v", (<-f.inbox).batch.injected.changes[0].Key, k4.Version)
+		}
+	})
+}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/repair"
@@ -17,6 +18,7 @@ type plant struct {
 	store    func(store.Store) store.Store
 	bucket   func(kv.Bucket) kv.Bucket
 	artifact func(*memArtifact) repair.Artifact
+	options  func(*fold.RepairOptions)
 }
 
 func (p plant) aStore(s store.Store) store.Store {
@@ -60,6 +62,9 @@ type watch struct {
 }
 
 func (b *bucket) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) {
+	if b.w.story.ignoresOnGap {
+		req.OnGap = kv.GapExpires
+	}
 	w, err := b.Log.Open(ctx, req)
 	if err != nil {
 		return nil, err
@@ -158,7 +163,11 @@ func (w *world) strike() {
 		w.mu.Unlock()
 		if k.recreates {
 			l.Recreate()
-			w.write("n.a", "n.brief", "-n.brief", "n.fresh")
+			if w.story.tables == sessions {
+				w.write("s.1", "s.8", "-s.8", "s.9")
+			} else {
+				w.write("n.a", "n.brief", "-n.brief", "n.fresh")
+			}
 		}
 	}
 	w.log.Inject(f)

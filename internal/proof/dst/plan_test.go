@@ -37,7 +37,7 @@ const (
 
 // units returns the combinations of a story. With all, every pair is played in each of them on logstore, and triples too.
 func units(st *story, all bool) (us []unit) {
-	for _, face := range []string{faceApplied, faceFold} {
+	for _, face := range st.faces() {
 		for _, order := range []string{orderBurst, orderYield, orderWindow} {
 			for _, size := range []int{1, 3, 100} {
 				if order == orderYield && size != 1 {

@@ -1,12 +1,15 @@
 package dst
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"iter"
 	"strings"
 	"testing"
+	"time"
 
+	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
@@ -59,12 +62,22 @@ func without(b *store.Batch, out func(store.Op) bool) *store.Batch {
 	return less
 }
 
+// dropping returns a store that never commits the records whose keys begin with prefix.
+func dropping(prefix ...byte) func() plant {
+	return func() plant {
+		return onApply(func(s store.Store, ctx context.Context, b *store.Batch, c kv.Cursor) error {
+			return s.Apply(ctx, without(b, func(op store.Op) bool { return bytes.HasPrefix(op.Key, prefix) }), c)
+		})
+	}
+}
+
 // misled is a bucket that misleads.
 type misled struct {
 	kv.Bucket
 	omits string // a key, from listings, counts and reads
 	blind bool   // to what is remembered of the log
 	next  func(u []kv.Update) []kv.Update
+	info  func(i *kv.LogInfo)
 }
 
 func (m *misled) Info(ctx context.Context) (kv.LogInfo, error) {
@@ -72,6 +85,9 @@ func (m *misled) Info(ctx context.Context) (kv.LogInfo, error) {
 	if m.omits != "" {
 		i.Subjects--
 		i.Messages--
+	}
+	if m.info != nil {
+		m.info(&i)
 	}
 	return i, err
 }
@@ -202,11 +218,7 @@ var mistakes = []mistake{
 			return s.Apply(ctx, b, c)
 		})
 	}},
-	{name: "what is owed is not committed", story: "a delete marker vanished while it was away, audited", says: diverged, plant: func() plant {
-		return onApply(func(s store.Store, ctx context.Context, b *store.Batch, c kv.Cursor) error {
-			return s.Apply(ctx, without(b, func(op store.Op) bool { return string(op.Key) == string(store.MetaKey(store.MetaOwed)) }), c)
-		})
-	}},
+	{name: "what is owed is not committed", story: "a delete marker vanished while it was away, audited", says: diverged, plant: dropping(store.MetaKey(store.MetaOwed)...)},
 	{name: "a row out of scope is deleted", story: "a resume of two prefixes", says: diverged, plant: func() plant {
 		return onApply(func(s store.Store, ctx context.Context, b *store.Batch, c kv.Cursor) error {
 			b = without(b, func(store.Op) bool { return false })
@@ -258,6 +270,31 @@ var mistakes = []mistake{
 	}},
 	{name: "an artifact lacks a row", story: "expired at a start, restored", says: diverged, plant: func() plant {
 		return plant{artifact: func(a *memArtifact) repair.Artifact { return poor{a, "route.n.gap"} }}
+	}},
+	{name: "a mirror stops at an expired cursor", story: "a mirror resumes after its cursor aged out", says: kv.ErrCursorExpired.Error(), plant: func() plant {
+		return plant{options: func(o *fold.RepairOptions) { o.Mode = fold.RepairOff }}
+	}},
+	{name: "a fold stops for lack of an artifact", story: "both kinds of table expired, continued", says: "repair refused", plant: func() plant {
+		return plant{options: func(o *fold.RepairOptions) { o.Mode = fold.RepairAuto }}
+	}},
+	{name: "a sweep goes by a clock that is ahead", story: "TTLs end while a mirror is away and while it runs", says: "the current value", plant: func() plant {
+		return onBucket(&misled{info: func(i *kv.LogInfo) { i.ServerTime = i.ServerTime.Add(time.Hour) }})
+	}},
+	{name: "a sweep does not see the first revision", story: "rows age out under a mirror", says: "after it left the bucket", plant: func() plant {
+		return onBucket(&misled{info: func(i *kv.LogInfo) { i.First = 1 }})
+	}},
+	{name: "a sweep does not know of the history", story: "older values return to a mirror", says: "session.eu.pa2 is missing", plant: func() plant {
+		return onBucket(&misled{info: func(i *kv.LogInfo) { i.Retention.History = false }})
+	}},
+	{name: "no audit follows an absence", story: "a mirrored row was replaced by a message that has expired", says: "after it left the bucket", plant: func() plant {
+		return plant{options: func(o *fold.RepairOptions) { o.AuditEvery = -1 }}
+	}},
+	{name: "TTLs are not committed", story: "TTLs end while a mirror is away and while it runs", says: "session.eu.pa5 is", plant: dropping(byte(store.SpaceTTL))},
+	{name: "marks are not committed", story: "both kinds of table expired, continued", says: "the status counts", plant: dropping(byte(store.SpaceUnconfirmed))},
+	{name: "a gap leaves no pending audit", story: "a gap under an open watch, continued", says: "is wrong and not marked", plant: dropping(store.MetaKey(store.MetaOwed)...)},
+	{name: "an unfinished first load is not recorded", story: "a first start", says: "Resumed is true", plant: dropping(store.MetaKey("loading")...)},
+	{name: "an artifact that settles lacks a row", story: "continued, and settled by an artifact behind the fold", says: "the current value", plant: func() plant {
+		return plant{artifact: func(a *memArtifact) repair.Artifact { return poor{a, "route.n.old"} }}
 	}},
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"maps"
 	"strings"
 	"sync"
@@ -34,11 +33,12 @@ func (d *domain) sees(key string, op kv.Op, reason kv.Reason, rev uint64) {
 	fail := func(format string, args ...any) {
 		w.breaks(fmt.Errorf("hooks: %s at %d: %s", key, rev, fmt.Sprintf(format, args...)))
 	}
-	if rev == 0 && reason != kv.ReasonRepair && !w.bent {
+	swept := isSession(key) && reason == kv.ReasonMaxAge
+	if rev == 0 && reason != kv.ReasonRepair && !swept && !w.bent {
 		fail("%v without a revision, for %v", op, reason)
 	}
 	if rev != 0 && !w.anyRevision() {
-		if rev < d.high[key] && !w.bent {
+		if rev < d.high[key] && !w.bent && w.story.history <= 1 {
 			fail("%v after revision %d", op, d.high[key])
 		}
 		d.high[key] = rev
@@ -46,9 +46,9 @@ func (d *domain) sees(key string, op kv.Op, reason kv.Reason, rev uint64) {
 	switch {
 	case op == kv.OpPut:
 		d.rows[key] = rev
-	case op.Removes():
-		if reason == kv.ReasonRepair && !w.anyRevision() {
-			if current, ok := w.log.Truth(w.scope, 1<<62)[key]; ok && current.Version.Seq() == d.rows[key] {
+	case op.Removes(), swept:
+		if (reason == kv.ReasonRepair || swept) && !w.anyRevision() {
+			if current, ok := w.expected()[key]; ok && current.rev == d.rows[key] {
 				fail("a repair deletes the current value, of revision %d", d.rows[key])
 			}
 		}
@@ -76,19 +76,27 @@ func (w *world) start() (*face, error) {
 		return nil, errors.Join(fmt.Errorf("the store is at %v, %v was committed", c, w.committed), s.Close())
 	}
 	w.runs++
-	w.committed, w.told, w.reported, w.quit = c, kv.Cursor{}, false, nil
+	w.committed, w.told, w.reported, w.quit, w.f = c, kv.Cursor{}, false, nil, nil
+	if w.measured && w.tally.runs == 0 && c.IsNone() {
+		w.firstLoad = w.head()
+	}
 	if w.measured {
 		w.tally.runs++
 	}
 	o := w.story.repair
-	if len(w.artifacts) > 0 {
+	if len(w.artifacts) > 0 || w.story.emptySource {
 		o.Source = w
 	}
 	if w.atLog != nil && logKinds[w.atLog.kind].lies {
 		o.AuditEvery = 2 * lookEvery
 	}
-	if o.AuditEvery == 0 {
+	if o.AuditEvery == 0 && w.story.tables != 0 {
+		o.AuditEvery = rarely
+	} else if o.AuditEvery == 0 {
 		o.AuditEvery = -1
+	}
+	if w.plant.options != nil {
+		w.plant.options(&o)
 	}
 	o.AdoptNewLog = o.AdoptNewLog || w.atLog != nil && logKinds[w.atLog.kind].recreates
 	o.Chunk, o.RunBytes, o.Scratch = 2, 16<<10, w.dir
@@ -142,29 +150,41 @@ func (w *world) applied(a fold.Applied) {
 	}
 }
 
+// register adds the story's tables, with hooks that feed the domain.
+func (w *world) register(b *fold.Builder) (err error) {
+	d := w.domain
+	if w.story.tables != sessions {
+		w.routes, err = ft.RegisterRoute(b, ft.WithRouteHooks(ft.RouteHookFuncs{
+			Load: func(_ context.Context, rows ft.RouteRows) error { return load(d, rows) },
+			Apply: func(_ context.Context, events []ft.RouteEvent) error {
+				for i := range events {
+					d.sees(events[i].Key.String(), events[i].Op, events[i].Reason, events[i].Rev.Seq())
+				}
+				return nil
+			},
+		}))
+	}
+	if err == nil && w.story.tables&sessions != 0 {
+		_, err = ft.RegisterSession(b, ft.WithSessionHooks(ft.SessionHookFuncs{
+			Load: func(_ context.Context, rows ft.SessionRows) error { return load(d, rows) },
+			Apply: func(_ context.Context, events []ft.SessionEvent) error {
+				for i := range events {
+					d.sees(events[i].Key.String(), events[i].Op, events[i].Reason, events[i].Rev.Seq())
+				}
+				return nil
+			},
+		}))
+	}
+	return err
+}
+
 func (w *world) startFold(b kv.Bucket, top store.Store, o fold.Options) (*face, error) {
 	builder := fold.NewBuilder(b, top, o)
-	var err error
-	w.routes, err = ft.RegisterRoute(builder, ft.WithRouteHooks(ft.RouteHookFuncs{
-		Load: func(_ context.Context, rows iter.Seq2[ft.RouteRow, error]) error {
-			for row, err := range rows {
-				if err != nil {
-					return err
-				}
-				w.domain.loaded(row.Key.String(), row.Rev.Seq())
-			}
-			return nil
-		},
-		Apply: func(_ context.Context, events []ft.RouteEvent) error {
-			for i := range events {
-				w.domain.sees(events[i].Key.String(), events[i].Op, events[i].Reason, events[i].Rev.Seq())
-			}
-			return nil
-		},
-	}))
+	err := w.register(builder)
 	if err != nil {
 		return nil, err
 	}
+	at := top.Cursor()
 	started := make(chan struct{}) // what runs meanwhile may want the fold before Start has returned
 	var f *fold.Fold
 	var quitting sync.WaitGroup // a second Close would wait for the first one's lock, which stops the bubble's clock
@@ -184,7 +204,10 @@ func (w *world) startFold(b kv.Bucket, top store.Store, o fold.Options) (*face, 
 		w.exports.wait()
 		return nil, errors.Join(err, top.Close())
 	}
+	w.mu.Lock()
 	w.f = f
+	w.breaks(w.checkResumed(at))
+	w.mu.Unlock()
 	return &face{ended: f.Done(), err: f.Err, stop: func() error {
 		w.exports.wait()
 		quitting.Wait()
@@ -241,8 +264,12 @@ func (w *world) runOnce() (rested bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	looks, ended := 0, false
-	for n := 0; n < mostLooks && looks < w.looks() && !ended; n++ {
+	looks, ended, most := 0, false, mostLooks
+	live := w.story.tables != 0 && w.measured
+	if live {
+		most = looksToAgree
+	}
+	for n := 0; n < most && looks < w.looks() && !ended; n++ {
 		synctest.Wait()
 		select {
 		case <-f.ended:
@@ -250,14 +277,17 @@ func (w *world) runOnce() (rested bool, err error) {
 			continue
 		default:
 		}
-		if looks++; !w.rests() {
+		if live {
+			w.checkLag()
+		}
+		if looks++; !w.rests() || live && !w.agrees() {
 			looks = 0
 		}
 		time.Sleep(lookEvery)
 		synctest.Wait() // a poll of the same instant may meet the fault
 	}
 	if looks < w.looks() && !ended {
-		err = fmt.Errorf("after %v the fold is at %v of %d, with plans %q", mostLooks*lookEvery, w.store.Cursor(), w.head(), w.plans)
+		err = fmt.Errorf("after %v the fold is at %v of %d, with plans %q and the difference %q", time.Duration(most)*lookEvery, w.store.Cursor(), w.head(), w.plans, w.lacks)
 	}
 	return w.leave(f, ended, err)
 }
@@ -310,16 +340,15 @@ type ending struct {
 	domain  map[string]uint64
 	cursor  kv.Cursor
 	pending kv.PendingAudit
+	marks   []string
 }
 
 func (w *world) ending() (e ending, err error) {
-	var pendingErr error
-	e.rows, err = rowsOf(w.store)
-	e.pending, pendingErr = store.OwedOf(w.store)
+	e, err = contents(w.store)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	e.domain, e.cursor = maps.Clone(w.domain.rows), w.store.Cursor()
-	return e, errors.Join(err, pendingErr)
+	e.domain = maps.Clone(w.domain.rows)
+	return e, err
 }
 
 // ends checks an idle fold: store and domain hold the expected rows, and the cursor is between the last revision in scope and the
@@ -331,7 +360,13 @@ func (w *world) ends(e ending) error {
 		unversioned(e.rows, expected)
 	}
 	diff := differ(e.rows, expected)
-	if diff != "" && e.pending.Why != 0 && (w.bent || w.atLog != nil && w.story.saidOnce) {
+	if w.story.tables != 0 {
+		w.pending &= kv.AuditListing
+		if diff = ""; w.measured {
+			diff = w.disagreement(e)
+		}
+		maps.DeleteFunc(e.rows, func(key string, _ row) bool { return !w.story.hooked(key) })
+	} else if diff != "" && e.pending.Why != 0 && (w.bent || w.atLog != nil && w.story.saidOnce) {
 		w.tally.pending++
 		return nil
 	}

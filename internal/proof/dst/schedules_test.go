@@ -21,7 +21,9 @@ var (
 )
 
 // stories returns all stories.
-func stories() []*story { return slices.Concat(slipstreamStories, ownStories, moreStories) }
+func stories() []*story {
+	return slices.Concat(slipstreamStories, ownStories, moreStories, expiryStories)
+}
 
 // thinnest is the sample that still has every kind of fault of each story.
 const thinnest = 20
@@ -52,7 +54,7 @@ func (w *world) play() error {
 		switch {
 		case w.broken != nil:
 			return w.broken
-		case rested && err == nil && w.plain() && withoutRoutineAudits(w.plans) != withoutRoutineAudits(strings.Split(w.story.plans, ", ")):
+		case rested && err == nil && w.plain() && w.withoutRoutineAudits(w.plans) != w.withoutRoutineAudits(strings.Split(w.story.plans, ", ")):
 			return fmt.Errorf("repairs were %q, want %q", w.plans, w.story.plans)
 		case rested && err == nil && w.plain() && w.pending != w.story.pending:
 			return fmt.Errorf("without a fault it ends with pending audit %v, want %v", w.pending, w.story.pending)
@@ -61,7 +63,9 @@ func (w *world) play() error {
 		case rested:
 			return err
 		case w.mayEnd(err):
-		case w.bent && failsClosed(err):
+		case w.tornFirstNode(err):
+			return w.checkExports()
+		case w.mayStop() && failsClosed(err):
 			w.tally.stopped++
 			return w.checkExports()
 		default:
@@ -72,7 +76,10 @@ func (w *world) play() error {
 }
 
 // withoutRoutineAudits joins plans, with audits in a row as one: a routine audit comes at a random time.
-func withoutRoutineAudits(plans []string) string {
+func (w *world) withoutRoutineAudits(plans []string) string {
+	if w.story.tables != 0 {
+		plans = slices.DeleteFunc(slices.Clone(plans), func(p string) bool { return p == "audit: list" || p == "audit: unproven" })
+	}
 	return strings.Join(slices.CompactFunc(slices.Clone(plans), func(a, b string) bool { return a == b && a == "audit: list" }), ", ")
 }
 
@@ -193,7 +200,7 @@ func (c *counter) add(t *testing.T, w *world, err error) bool {
 	for kind, times := range w.tally.hits {
 		n.hits[kind] += times
 	}
-	if w.bent {
+	if w.bent && w.story.tables == 0 { // the others have stricter checks, and would dilute the bounds
 		n.lie(w.atLog.kind, &w.tally)
 	}
 	if !w.plain() {

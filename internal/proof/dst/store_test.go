@@ -14,8 +14,9 @@ import (
 // faultStore is the store of one run. It injects the schedule's faults and checks each commit.
 type faultStore struct {
 	store.Store
-	w    *world
-	dead bool
+	w       *world
+	dead    bool
+	failing bool // the last apply
 }
 
 var (
@@ -30,7 +31,12 @@ func (s *faultStore) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) err
 	if s.dead {
 		return errCrash
 	}
-	switch fault := w.due(); fault {
+	if w.story.tables != 0 {
+		w.breaks(w.checkStatus())
+	}
+	fault := w.due()
+	s.failing = fault == transient || fault == stuck
+	switch fault {
 	case transient, stuck:
 		return errDisk
 	case crashBefore:
@@ -81,7 +87,15 @@ func (w *world) due() string {
 }
 
 func (s *faultStore) apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
-	err := s.Store.Apply(ctx, b, c)
+	var before map[string]row
+	var err error
+	if s.w.story.tables != 0 {
+		before, err = rowsOf(s.Store)
+		s.w.breaks(err)
+	}
+	if err = s.Store.Apply(ctx, b, c); err == nil && before != nil {
+		s.w.breaks(s.w.checkCommit(s.Store, before))
+	}
 	if err == nil {
 		s.w.breaks(s.w.commits(s.Store, c))
 	}
@@ -179,7 +193,12 @@ func (w *world) resumable(g store.Getter, c kv.Cursor) error {
 			delete(rows, u.Key)
 		}
 	}
-	diff := differ(rows, w.expected())
+	expected := w.expected()
+	// A sweep or an audit removes what has left the bucket, and brings back an older value.
+	swept := func(key string, _ row) bool { return isSession(key) && (expected[key] == row{} || w.story.history > 1) }
+	maps.DeleteFunc(rows, swept)
+	maps.DeleteFunc(expected, swept)
+	diff := differ(rows, expected)
 	if now := w.bounds(); now.First != info.First || now.Last != info.Last || now.Messages != info.Messages {
 		return nil // the log has moved on while it was read
 	}
@@ -220,11 +239,20 @@ func rowsOf(g store.Getter) (map[string]row, error) {
 	return rows, errors.Join(it.Err(), it.Close())
 }
 
-// expected returns the result of every write and real delete in scope.
+// expected returns the result of every write and real delete in scope. Of sessions it returns those that the bucket has.
 func (w *world) expected() map[string]row {
 	rows := maps.Clone(w.foreign)
 	for key, e := range w.log.Truth(w.scope, 1<<62) {
-		rows[key] = rowOf(e.Version, e.Value)
+		if !isSession(key) {
+			rows[key] = rowOf(e.Version, e.Value)
+		}
+	}
+	if w.story.tables&sessions != 0 {
+		for key, u := range w.lastMessages() {
+			if isSession(key) && u.Op == kv.OpPut {
+				rows[key] = rowOf(u.Version, u.Value)
+			}
+		}
 	}
 	return rows
 }

@@ -1,11 +1,13 @@
 package dst
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -47,6 +49,19 @@ type story struct {
 	quits bool
 	// saidOnce: the log reports an expired cursor only once. After a failed repair the fold resumes, with an audit pending.
 	saidOnce bool
+	// tables, if set, adds the checks of expiry_test.go. Of plans, the audits that only list are then left out, and of pending all
+	// but AuditListing.
+	tables tables
+	// then is what happens while a fold with tables runs: one step each time that it has caught up.
+	then []func(w *world)
+	// marks are the keys of the unconfirmed rows after a run without faults.
+	marks string
+	// history is how many messages of a key the log keeps, if more than one.
+	history int
+	// emptySource: the fold has a Source before there is an artifact.
+	emptySource bool
+	// ignoresOnGap: every watch ends at an expired cursor, like one of a Watcher that does not know OnGap.
+	ignoresOnGap bool
 	// info and list bend what the fold's nth reading of the log's settings, and its nth listing, gives.
 	info func(n int, i kv.LogInfo, w *world) kv.LogInfo
 	list func(n int, keys []kv.KeyVersion, w *world) ([]kv.KeyVersion, error)
@@ -56,6 +71,14 @@ var dashes = strings.NewReplacer(" ", "-", ",", "")
 
 // id returns the story's name as one word.
 func (s *story) id() string { return dashes.Replace(s.name) }
+
+// faces returns the ways in which the story's fold is run. WatchApplied has no tables that drop rows.
+func (s *story) faces() []string {
+	if s.tables&sessions != 0 {
+		return []string{faceFold}
+	}
+	return []string{faceApplied, faceFold}
+}
 
 // world is one schedule's log, fold and artifacts.
 type world struct {
@@ -72,8 +95,12 @@ type world struct {
 	foreign   map[string]row // rows out of scope, which nobody may touch
 	domain    *domain        // of this run
 	store     *faultStore    // of this run
-	f         *fold.Fold     // of faceFold, with its table
+	f         *fold.Fold     // of faceFold, once it has started; written under mu
 	routes    ft.RouteTable
+	firstLoad uint64               // the log's head when the fold first started, if it had no cursor
+	steps     int                  // of story.then, played so far
+	lacks     string               // the last disagreement
+	stale     map[string]time.Time // since when each mirrored row differs from the bucket
 	runs      int
 	pending   kv.AuditReason // at the last rest
 	tally     tally
@@ -117,7 +144,7 @@ func (t *tally) hit(kind string) {
 
 func newWorld(t *testing.T, dir string, s schedule) *world {
 	w := &world{schedule: s, t: t, dir: dir, foreign: map[string]row{}, tally: newTally()}
-	w.log = kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: s.story.limits})
+	w.log = kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: s.story.limits, History: s.story.history})
 	if len(s.story.scope) > 0 {
 		w.scope = scopeOf(s.story.scope...)
 	}
@@ -128,7 +155,7 @@ func newWorld(t *testing.T, dir string, s schedule) *world {
 func scopeOf(prefixes ...string) kv.Scope {
 	var of []string
 	for _, p := range prefixes {
-		of = append(of, "route."+p)
+		of = append(of, natsKey(p))
 	}
 	s, err := kv.Prefixes(of...)
 	if err != nil {
@@ -146,20 +173,38 @@ func routeOf(tenant, domain, node string) *foldtestv1.Route {
 	return &foldtestv1.Route{Tenant: tenant, Domain: domain, NodeId: node}
 }
 
-// put and del write a route's value, and its delete marker; a key is tenant.domain.
+// natsKey returns the key of the route tenant.domain, or of the session s.N, where N is one digit.
+func natsKey(key string) string {
+	if digit, ok := strings.CutPrefix(key, "s."); ok {
+		return "session.eu.pa" + digit
+	}
+	return "route." + key
+}
+
+// put and del write a value, and a delete marker. "s.1 for 5s" is a value with a TTL.
 func (w *world) put(keys ...string) (rev uint64) {
 	for _, key := range keys {
+		key, life, _ := strings.Cut(key, " for ")
 		tenant, domain, _ := strings.Cut(key, ".")
-		value, err := proto.Marshal(routeOf(tenant, domain, fmt.Sprint(w.head())))
+		var m proto.Message = routeOf(tenant, domain, fmt.Sprint(w.head()))
+		if isSession(natsKey(key)) {
+			m = &foldtestv1.Session{User: fmt.Sprint(w.head())}
+		}
+		value, err := proto.Marshal(m)
+		ttl, ttlErr := time.ParseDuration(cmp.Or(life, "0"))
+		if err := errors.Join(err, ttlErr); err != nil {
+			w.fatal(err)
+		}
+		v, err := w.log.Put(context.Background(), natsKey(key), value, kv.PutOptions{TTL: ttl})
 		if err != nil {
 			w.fatal(err)
 		}
-		rev = w.log.Set("route."+key, string(value))
+		rev = v.Seq()
 	}
 	return rev
 }
 
-func (w *world) del(key string) uint64 { return w.log.Remove("route." + key) }
+func (w *world) del(key string) uint64 { return w.log.Remove(natsKey(key)) }
 
 // write puts keys in turn; a key with "-" is deleted.
 func (w *world) write(keys ...string) {
@@ -264,6 +309,8 @@ func (a *memArtifact) Close() error              { return nil }
 
 // Candidates and Fetch make the world the source of its artifacts.
 func (w *world) Candidates(context.Context) ([]repair.Manifest, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	var all []repair.Manifest
 	for i := len(w.artifacts) - 1; i >= 0; i-- {
 		all = append(all, w.artifacts[i].m)
@@ -277,6 +324,8 @@ func (w *world) Fetch(_ context.Context, m repair.Manifest) (repair.Artifact, er
 			return nil, err
 		}
 	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	for _, a := range w.artifacts {
 		if a.m.ID == m.ID {
 			return w.plant.anArtifact(a), nil
@@ -285,15 +334,12 @@ func (w *world) Fetch(_ context.Context, m repair.Manifest) (repair.Artifact, er
 	return nil, fmt.Errorf("artifact %s: %w", m.ID, repair.ErrArtifactInvalid)
 }
 
-// exporter makes an artifact of a fold that was complete at revision from (0 for none) and has received deliveries messages since. A
-// negative number means that it has caught up.
-func (w *world) exporter(id string, from uint64, deliveries int) {
+// complete returns the store of a fold that has missed nothing up to a revision, 0 for none.
+func (w *world) complete(from uint64) store.Store {
 	s, err := newDisk(storeLog).open()
 	if err != nil {
 		w.fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
-	defer cancel()
 	var b store.Batch
 	for _, e := range w.log.Truth(w.scope, from) {
 		b.Updates = append(b.Updates, e.Update)
@@ -305,9 +351,31 @@ func (w *world) exporter(id string, from uint64, deliveries int) {
 	if from > 0 {
 		c = kv.CursorAt(from)
 	}
-	if err := s.Apply(ctx, &b, c); err != nil {
+	if err := s.Apply(context.Background(), &b, c); err != nil {
 		w.fatal(err)
 	}
+	return s
+}
+
+// publish adds an artifact of the log's head, from a fold without doubts.
+func (w *world) publish(id string) {
+	info := w.bounds()
+	s := w.complete(info.Last)
+	m := repair.Manifest{ID: id, Cursor: s.Cursor(), Scope: w.scope, HasScope: true, Log: kv.LogIdentity{CreatedUnixNano: info.Created.UnixNano()}}
+	for _, u := range w.log.Retained() {
+		m.Log.Samples = []kv.Sample{{Revision: u.Version.Seq(), UnixNano: u.UnixNano}}
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.artifacts = append(w.artifacts, &memArtifact{Store: s, m: m})
+}
+
+// exporter makes an artifact of a fold that was complete at revision from (0 for none) and has received deliveries messages since. A
+// negative number means that it has caught up.
+func (w *world) exporter(id string, from uint64, deliveries int) {
+	s := w.complete(from)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
+	defer cancel()
 	if deliveries >= 0 {
 		w.log.Inject(kvtest.Fault{At: kvtest.PointNext, Times: max(deliveries, 1), Limit: 1})
 		w.log.Inject(kvtest.Fault{At: kvtest.PointNext, Skip: deliveries, Delay: -1})
@@ -325,6 +393,7 @@ func (w *world) exporter(id string, from uint64, deliveries int) {
 		w.fatal(fmt.Errorf("export: %w", err))
 	}
 	a := &memArtifact{Store: s, m: repair.Manifest{ID: id, Cursor: s.Cursor(), Scope: w.scope, HasScope: true}}
+	var err error
 	if a.m.Log, err = store.LogOf(s); err != nil {
 		w.fatal(err)
 	}
@@ -345,7 +414,7 @@ func begin(t *testing.T, dir string, st *story) *origin {
 	var o origin
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		o.w = newWorld(t, dir, schedule{story: st, backend: storeLog, face: faceApplied, order: orderBurst})
+		o.w = newWorld(t, dir, schedule{story: st, backend: storeLog, face: st.faces()[0], order: orderBurst})
 		st.before(o.w)
 		o.at = time.Since(began)
 	})
@@ -355,7 +424,7 @@ func begin(t *testing.T, dir string, st *story) *origin {
 // world builds the story's world for one schedule, always at the same offset in the bubble's time.
 func (o *origin) world(t *testing.T, s schedule) (*world, error) {
 	time.Sleep(o.at)
-	w := &world{schedule: s, t: t, dir: o.w.dir, scope: o.w.scope, log: o.w.log.Clone(), artifacts: o.w.artifacts, fetch: o.w.fetch, foreign: maps.Clone(o.w.foreign),
+	w := &world{schedule: s, t: t, dir: o.w.dir, scope: o.w.scope, log: o.w.log.Clone(), artifacts: slices.Clone(o.w.artifacts), fetch: o.w.fetch, foreign: maps.Clone(o.w.foreign),
 		committed: o.w.committed, tally: newTally()}
 	var err error
 	if s.backend == storeLog {

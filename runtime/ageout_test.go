@@ -279,12 +279,13 @@ func TestOutageExpiresNothing(t *testing.T) {
 	})
 }
 
-// A store that WatchApplied filled has no TTL records, like one of a release that did not read TTLs.
+// WatchApplied records no TTLs, like a release that did not read them.
 func TestMirrorFindsTheTTLsOfEarlierRows(t *testing.T) {
 	withExpiring(t, 1, byTTL, func(e *expiring) {
 		e.session(0, "fixed", 0)
-		e.session(1, "a", time.Minute)
 		dir := e.TempDir()
+		e.node(dir, "Session", fold.RepairOptions{}).close()
+		e.session(1, "a", time.Minute)
 		s := openStore(e, backends[0], dir)
 		ctx, cancel := context.WithTimeout(e.Context(), time.Second)
 		defer cancel()
@@ -417,6 +418,20 @@ func TestARestoreCarriesUnconfirmedRows(t *testing.T) {
 		e.node(e.missWrites(continues), "Route", continues).export("doubtful")
 		n := e.node(e.TempDir(), "Route", fold.RepairOptions{Mode: fold.RepairContinue, Source: e.source()})
 		n.wantRoutes("a b c", "a b")
+	})
+}
+
+func TestAHealthyArtifactIsPreferred(t *testing.T) {
+	withExpiring(t, 1, byAge, func(e *expiring) {
+		o := fold.RepairOptions{Mode: fold.RepairContinue, Source: e.source()}
+		healthy := e.node(e.TempDir(), "Route", fold.RepairOptions{})
+		n := e.node(e.missWrites(o), "Route", o)
+		n.export("bad")
+		e.pass(40 * time.Second)
+		healthy.export("good") // at the same cursor
+		e.node(e.TempDir(), "Route", fold.RepairOptions{Source: e.source()}).wantRoutes("b c d", "")
+		e.pass(40 * time.Second)
+		n.wantRoutes("b c d", "")
 	})
 }
 

@@ -98,10 +98,12 @@ type storeFacts struct {
 	Schemas map[string]string `json:"schemas"`
 	// Rows counts all keys, and Rejected those whose latest value a table rejected. Counts groups the rows by the first
 	// token of their key.
-	Rows     uint64            `json:"rows"`
-	Rejected uint64            `json:"rejected"`
-	Counts   map[string]uint64 `json:"counts"`
-	Digest   string            `json:"digest"`
+	Rows     uint64 `json:"rows"`
+	Rejected uint64 `json:"rejected"`
+	// Unconfirmed counts the rows that may have been deleted while the fold missed updates.
+	Unconfirmed uint64            `json:"unconfirmed,omitempty"`
+	Counts      map[string]uint64 `json:"counts"`
+	Digest      string            `json:"digest"`
 }
 
 // readStore scans a whole store.
@@ -126,7 +128,10 @@ func readStore(ctx context.Context, path string, s store.Store, prog *progress) 
 	return f, err
 }
 
-func (f *storeFacts) readMeta(g store.Getter) error {
+func (f *storeFacts) readMeta(g store.Getter) (err error) {
+	if f.Unconfirmed, err = store.CountUnconfirmed(g); err != nil {
+		return err
+	}
 	bucket, err := store.Meta(g, store.MetaBucket)
 	if err != nil {
 		return err
@@ -203,6 +208,7 @@ func (f *storeFacts) print(w io.Writer) {
 	}
 	cli.Line(t, "schemas", strings.Join(slices.Sorted(maps.Keys(f.Schemas)), ", "))
 	cli.Line(t, "rows", fmt.Sprintf("%d, %d of them rejected", f.Rows, f.Rejected))
+	cli.Line(t, "unconfirmed", unlessZero(f.Unconfirmed, "rows"))
 	for _, first := range slices.Sorted(maps.Keys(f.Counts)) {
 		cli.Line(t, "  "+cli.Quote(first), strconv.FormatUint(f.Counts[first], 10))
 	}

@@ -105,6 +105,7 @@ func (t *target) print(out io.Writer) {
 		cli.Line(w, "  log", s.Log.String())
 		cli.Line(w, "  tables", strings.Join(s.Tables, ", "))
 		cli.Line(w, "  rejected", unlessZero(s.Rejected, "keys"))
+		cli.Line(w, "  unconfirmed", unlessZero(s.Unconfirmed, "rows"))
 		if s.Owed != nil {
 			cli.Line(w, "  audit", "pending ("+s.Owed.Why+")")
 		}

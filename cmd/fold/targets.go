@@ -47,13 +47,14 @@ type target struct {
 
 // storeSummary describes a store without reading its rows.
 type storeSummary struct {
-	Bucket   string        `json:"bucket"`
-	Cursor   cursorFacts   `json:"cursor"`
-	Log      *logFacts     `json:"log,omitempty"`
-	Owed     *pendingAudit `json:"owed,omitempty"`
-	Tables   []string      `json:"tables,omitempty"`
-	Rejected uint64        `json:"rejected"`
-	Bytes    uint64        `json:"disk_bytes"`
+	Bucket      string        `json:"bucket"`
+	Cursor      cursorFacts   `json:"cursor"`
+	Log         *logFacts     `json:"log,omitempty"`
+	Owed        *pendingAudit `json:"owed,omitempty"`
+	Tables      []string      `json:"tables,omitempty"`
+	Rejected    uint64        `json:"rejected"`
+	Unconfirmed uint64        `json:"unconfirmed,omitempty"`
+	Bytes       uint64        `json:"disk_bytes"`
 	// Permit reports whether fold adopt-log has left a permit.
 	Permit bool `json:"permit"`
 }
@@ -164,7 +165,7 @@ func summarize(path string) (_ *storeSummary, err error) {
 	permit, _ := repair.ReadPermit(s.Info().Path) // the fold ignores an unreadable one too
 	return &storeSummary{
 		Bucket: f.Bucket, Cursor: cursorOf(s.Cursor()), Log: f.Log, Owed: f.Owed, Tables: slices.Sorted(maps.Keys(f.Schemas)),
-		Rejected: rejected, Bytes: s.Stats().DiskBytes, Permit: permit != repair.Permit{},
+		Rejected: rejected, Unconfirmed: f.Unconfirmed, Bytes: s.Stats().DiskBytes, Permit: permit != repair.Permit{},
 	}, err
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"sync/atomic"
 	"time"
@@ -20,7 +21,7 @@ const (
 	auditShare = 50
 	// routineShare is how much rarer than possible a fleet's routine audits are: they take a tenth of a core of the server.
 	routineShare = 5
-	// urgentPause is the least time between an audit and an urgent one.
+	// urgentPause is the least time between an audit and an urgent one. It doubles with each failure, five times.
 	urgentPause = 3 * time.Second
 	// artifactPoll is how often a fold with doubts looks for an artifact that settles them.
 	artifactPoll = 30 * time.Second
@@ -39,6 +40,7 @@ type auditState struct {
 	urgent    bool   // the next audit does not wait for AuditEvery
 	wasUrgent bool   // the running one
 	marks     uint64 // its repair.AuditRequest.MarkUpTo
+	failures  int    // in a row
 	ended     time.Time
 	took      time.Duration
 }
@@ -63,7 +65,7 @@ func (f *Follower) fleetListings() time.Duration {
 func (f *Follower) auditPause() time.Duration {
 	a, every := &f.audits, f.auditEvery()
 	if a.urgent {
-		return max(time.Until(a.ended.Add(urgentPause)), 0) + rand.N(f.fleetListings()+1)
+		return max(time.Until(a.ended.Add(urgentPause<<min(a.failures, 5))), 0) + rand.N(f.fleetListings()+1)
 	}
 	pause := time.Until(a.ended.Add(max(every, auditShare*a.took)))
 	if pause <= 0 && !a.now.Load() {
@@ -139,6 +141,9 @@ func (f *Follower) audited(in machine.Audited, ev event) machine.Input {
 	if in.Err == nil && !in.Unproven && f.missedEviction(f.repairs.startedAt) {
 		in.Err = errEvictedSince
 	}
+	if a.failures++; in.Err == nil || a.stop == nil { // one that was canceled has not failed
+		a.failures = 0
+	}
 	if in.Err == nil && a.stop != nil {
 		if f.mirrorAudited.Store(true); f.unmarkedTo == a.marks {
 			f.unmarkedTo = 0
@@ -164,11 +169,14 @@ func (f *Follower) awaitArtifacts() {
 			return
 		}
 		all, err := f.cfg.Repair.Source.Candidates(f.ctx)
-		if err != nil || len(all) == 0 || all[0].Cursor.Revision() < s.PendingAudit.At {
-			return
+		var offer string
+		for _, m := range all {
+			if m.Cursor.Revision() >= s.PendingAudit.At {
+				offer += fmt.Sprintln(m.ID, m.Created.UnixNano(), s.PendingAudit.Why)
+			}
 		}
-		if again := f.audits.lookAgain.Swap(false); again || all[0].ID != tried {
-			tried = all[0].ID
+		if err == nil && offer != "" && (f.audits.lookAgain.Swap(false) || offer != tried) {
+			tried = offer
 			f.askAudit()
 		}
 	})

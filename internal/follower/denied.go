@@ -17,3 +17,12 @@ func (f *Follower) reportLost(what string, err error) {
 	}
 	f.cfg.Logger.Warn("fold: "+what, attrs...)
 }
+
+// hintOf returns an error's advice for the operator, or "".
+func hintOf(err error) string {
+	var h interface{ Hint() string }
+	if !errors.As(err, &h) {
+		return ""
+	}
+	return h.Hint()
+}

@@ -2,7 +2,6 @@ package follower
 
 import (
 	"cmp"
-	"context"
 	"slices"
 	"sync/atomic"
 
@@ -24,10 +23,9 @@ func (n *rowNotes) load(g store.Getter) (err error) {
 	if n.hasTTLs, err = store.HasAny(g, store.SpaceTTL); err != nil {
 		return err
 	}
-	return store.Each(context.Background(), g, store.WithPrefix([]byte{byte(store.SpaceUnconfirmed)}), func(store.Iterator) (bool, error) {
-		n.unconfirmed.Add(1)
-		return true, nil
-	})
+	count, err := store.CountUnconfirmed(g)
+	n.unconfirmed.Store(int64(count))
+	return err
 }
 
 // appendOps appends the ops that follow from the batches.

@@ -13,6 +13,7 @@ const (
 	// metaLoading holds the revision at which the store's first load ends, in decimal, while the cursor is below it.
 	metaLoading = "loading"
 	// metaMirrored holds Config.MirroredID once those tables have no stale row from earlier, and the TTLs of all rows are recorded.
+	// It ends with the cursor, so it is void after a run of a version that does not record TTLs.
 	metaMirrored = "mirrored"
 	// metaUnmarked holds a revision, in decimal, up to which rows may have been deleted unseen, until an audit has marked them.
 	metaUnmarked = "unmarked"
@@ -63,7 +64,7 @@ func (f *Follower) load() (err error) {
 		f.draft.PendingAudit = f.draft.PendingAudit.Add(kv.AuditListing, cursor.Revision())
 	}
 	f.draft.Resumed = !f.loading(cursor)
-	f.mirrorAudited.Store(cursor.IsNone() || stored[metaMirrored] == f.cfg.MirroredID)
+	f.mirrorAudited.Store(cursor.IsNone() || stored[metaMirrored] == f.mirroredAt(cursor))
 	f.deletes.since.Store(cursor.Revision())
 	f.abandoned = lastConsumer(s)
 	return f.notes.load(s)
@@ -74,6 +75,13 @@ func (f *Follower) loading(cursor kv.Cursor) bool {
 	return cursor.IsNone() || cursor.Revision() < f.loadTo
 }
 
+func (f *Follower) mirroredAt(cursor kv.Cursor) string {
+	if f.cfg.MirroredID == "" {
+		return ""
+	}
+	return f.cfg.MirroredID + "\n" + strconv.FormatUint(cursor.Revision(), 10)
+}
+
 // recordsAt returns the records to commit with a cursor.
 func (f *Follower) recordsAt(cursor kv.Cursor) records {
 	var mirror, mirrored, loading, unmarked string
@@ -81,7 +89,7 @@ func (f *Follower) recordsAt(cursor kv.Cursor) records {
 		mirror = "1"
 	}
 	if f.mirrorAudited.Load() {
-		mirrored = f.cfg.MirroredID
+		mirrored = f.mirroredAt(cursor)
 	}
 	if !cursor.IsNone() && f.loading(cursor) {
 		loading = strconv.FormatUint(f.loadTo, 10)

@@ -61,11 +61,7 @@ func (f *Follower) refused(ev event) {
 		keepReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone)
 	} else {
 		f.logReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone, "repair", ev.refusal)
-		hint := ""
-		if e, ok := errors.AsType[*repair.RefusedError](ev.refusal); ok {
-			hint = e.Hint()
-		}
-		f.cfg.Logger.Error("fold: stopped", "cursor", f.draft.Cursor.String(), "err", ev.refusal, "hint", hint)
+		f.cfg.Logger.Error("fold: stopped", "cursor", f.draft.Cursor.String(), "err", ev.refusal, "hint", hintOf(ev.refusal))
 	}
 	f.draft.Err = ev.refusal
 	f.draft.noteLogChange(ev.refusal)

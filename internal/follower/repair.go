@@ -233,7 +233,7 @@ func (f *Follower) logReport(latest **repair.Report, r *repair.Report, callback 
 	}
 	switch {
 	case err != nil:
-		f.cfg.Logger.Error("fold: "+what+" failed", "report", r)
+		f.cfg.Logger.Error("fold: "+what+" failed", "report", r, "hint", hintOf(err))
 	case r.Plan == protocol.PlanAdopt.String() && !f.cfg.Repair.AdoptNewLog:
 		f.cfg.Logger.Warn("fold: local data replaced from the bucket, as fold adopt-log permitted", "report", r)
 	case r.Plan == protocol.PlanAdopt.String():

@@ -1,9 +1,12 @@
 package follower
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/typedfold/fold/internal/expiry"
@@ -25,6 +28,8 @@ const (
 	sweepWait = time.Minute
 	// sweepReadings is the most readings that a sweep takes to find the watch without a new gap. Then it reads each key instead.
 	sweepReadings = 8
+	// sweepReaders is how many keys a sweep reads at a time, once there are more than that for each.
+	sweepReaders = 16
 )
 
 // sweeper holds the state that the sweeps of successive watches share.
@@ -76,6 +81,9 @@ func (f *Follower) sweepWhileOpen(ow *openWatch) {
 		next := f.nextReading(ow.ctx, r, busy)
 		if next == nil {
 			continue
+		}
+		if next.info.Markers.MessageTTL && !r.info.Markers.MessageTTL { // a JetStream mirror now applies those of earlier messages
+			f.askAudit()
 		}
 		if r, busy = next, next.info.Last > r.info.Last; !f.sweepUntilDone(ow, r) {
 			return
@@ -180,23 +188,43 @@ func (f *Follower) removeGone(ow *openWatch, info kv.LogInfo, sure bool) error {
 			return err
 		}
 		var changes []repair.Change
+		var unsure []expiry.Row
 		for _, r := range rows {
-			next := []repair.Change{repair.AgeOut(r.Key, kv.Revision(r.Revision))}
 			// Until the TTLs are recorded, a row that seems to be past the max age may have the TTL "never".
-			if !sure || r.Revision >= info.First && !f.mirrorAudited.Load() || protocol.OlderValueMayReturn(info.Retention.History, r.Revision, info.First) {
-				if next, err = repair.Reread(ow.ctx, f.cfg.Reader, r.Key, r.Revision, applied); err != nil {
-					return err
-				}
+			unrecorded := r.Revision >= info.First && !f.mirrorAudited.Load()
+			if !sure || unrecorded || protocol.OlderValueMayReturn(info.Retention.History, r.Revision, info.First) {
+				unsure = append(unsure, r)
+			} else {
+				changes = append(changes, repair.AgeOut(r.Key, kv.Revision(r.Revision)))
 			}
-			changes = append(changes, next...)
 		}
-		if len(changes) == 0 {
-			return nil
+		read, err := f.reread(ow.ctx, unsure, applied)
+		if changes = append(changes, read...); err != nil || len(changes) == 0 {
+			return err
 		}
 		if err := (injector{f: f, sweep: ow}).Fold(ow.ctx, changes); err != nil {
 			return err
 		}
 	}
+}
+
+// reread returns the changes that make rows agree with the last messages of their keys.
+func (f *Follower) reread(ctx context.Context, rows []expiry.Row, applied uint64) ([]repair.Change, error) {
+	parts := slices.Collect(slices.Chunk(rows, max(sweepReaders, len(rows)/sweepReaders)))
+	changes, errs := make([][]repair.Change, len(parts)), make([]error, len(parts))
+	var readers sync.WaitGroup
+	for i, part := range parts {
+		readers.Go(func() {
+			for _, r := range part {
+				next, err := repair.Reread(ctx, f.cfg.Reader, r.Key, r.Revision, applied)
+				if changes[i], errs[i] = append(changes[i], next...), err; err != nil {
+					return
+				}
+			}
+		})
+	}
+	readers.Wait()
+	return slices.Concat(changes...), cmp.Or(errs...)
 }
 
 // errWatchGone refuses the changes of a sweep whose watch has ended. The log may be another one by now.

@@ -9,7 +9,6 @@ import (
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/turns"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
 )
 
@@ -64,8 +63,8 @@ func (f *Follower) open(e machine.OpenWatch) {
 		in := OpenedInput(info, req.After, listed)
 		in.Evicted, in.AuditReasons = f.sawEviction(info), Doubts(f.cfg.Tables, in.AuditReasons)
 		urgent := inherited && f.sweeper != nil && info.Markers.MessageTTL
-		// A re-list takes gaps for normal, so it misses a delete that was written and evicted since the repair's listing.
-		lost := req.OnGap == kv.GapReported && e.Relist && listed != 0 && info.Retention.EvictsCurrentValues && !protocol.ResumeWindowOK(listed, info.First)
+		// A re-list takes gaps for normal, so it misses what is evicted between the repair's listing and its delivery.
+		lost := req.OnGap == kv.GapReported && e.Relist && listed != 0 && e.After.SeenEvicting
 		if !f.post(event{in: in, watch: ow, urgent: urgent, lost: lost}) {
 			ow.close()
 			return
@@ -181,7 +180,9 @@ func (f *Follower) observeGaps(ow *openWatch, updates []kv.Update, d *kv.Deliver
 	why := Doubts(f.cfg.Tables, ow.gaps.observe(updates, d))
 	ow.skipped.Store(ow.gaps.skipped)
 	// While the fold was away, a row may have been replaced or deleted by a message whose own TTL has ended since.
-	byTTL := why&kv.AuditMarkers != 0 && (d.Behind || ow.reported < ow.reading.info.Last) && f.log.markerRules().MessageTTL
+	away := ow.behind || d.Behind || ow.reported < ow.reading.info.Last
+	ow.behind = away && d.Pending > 0
+	byTTL := why&kv.AuditMarkers != 0 && away && f.log.markerRules().MessageTTL
 	ow.urgent = ow.urgent || byTTL && f.sweeper != nil
 	if d.Skipped || byTTL && ow.reading.info.Retention.EvictsInside && OnGap(f.cfg.Repair.Mode, f.cfg.Tables) == kv.GapReported {
 		ow.lost, why = true, why&^kv.AuditMarkers|kv.AuditListing

@@ -55,7 +55,11 @@ func (w *world) rarely(n int, what string) bool {
 }
 
 func (w *world) needAudit(why kv.AuditReason, at uint64) {
-	w.pendingAudit = w.pendingAudit.Add(why, at)
+	if w.memo && w.pendingAudit.Why&kv.AuditListing != 0 && why != kv.AuditListing { // it stays at the last possible eviction
+		w.pendingAudit.Why |= why
+	} else {
+		w.pendingAudit = w.pendingAudit.Add(why, at)
+	}
 	if w.repair || w.outcome != nil {
 		w.since = w.since.Add(why, at)
 	}

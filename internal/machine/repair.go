@@ -47,8 +47,7 @@ func (m *M) retention(evicted bool) {
 // needAudit adds reasons to the pending audit. Those that arise during a repair remain after it.
 func (m *M) needAudit(why kv.AuditReason, at uint64) {
 	m.since = m.since.Add(why, at)
-	// Once evicted values may be missing, At is the last such loss. Ordinary gaps would keep it ahead of every artifact.
-	if m.seenEvicting && m.pendingAudit.Why&kv.AuditListing != 0 && why&kv.AuditListing == 0 {
+	if !protocol.GapMovesAudit(m.seenEvicting && m.pendingAudit.Why&kv.AuditListing != 0, why&kv.AuditListing != 0) {
 		at = 0
 	}
 	m.pendingAudit = m.pendingAudit.Add(why, at)

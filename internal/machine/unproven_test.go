@@ -8,10 +8,11 @@ import (
 )
 
 var (
-	askAudit   = machine.RetentionRead{Audit: true}
-	newGap     = machine.RetentionRead{AuditReasons: kv.AuditMarkers, Head: 5}
-	auditOf5   = machine.Audit{Committed: at5, PendingAudit: marked}
-	rowsMarked = machine.Audited{Before: 5, Unproven: true, Marked: true}
+	askAudit = machine.RetentionRead{Audit: true}
+	newGap   = machine.RetentionRead{AuditReasons: kv.AuditMarkers, Head: 5}
+	auditOf5 = machine.Audit{Committed: at5, PendingAudit: marked}
+	// An artifact has all that the fold missed, but its exporter may lack evicted values.
+	inherits   = machine.Audited{Unproven: true, Settled: 5, Inherited: kv.AuditListing}
 	incomplete = kv.PendingAudit{Why: kv.AuditListing, At: marked.At}
 )
 
@@ -77,42 +78,34 @@ func TestUnprovenAuditIsRepeatedUntilItSucceeds(t *testing.T) {
 	does(t, m, lost, closed, machine.Arm{Timer: machine.TimerOpen})
 	does(t, m, openDue, machine.OpenWatch{After: at5})
 	does(t, m, opened5, machine.CaughtUp{Cursor: at5}, room)
-	does(t, m, rowsMarked, hold) // it began beside the lost watch
+	does(t, m, inherits, hold) // it began beside the lost watch
 	does(t, m, auditDue, auditOf5)
 	does(t, m, machine.Audited{Unproven: true})
 }
 
-func TestMarksLeaveTheDoubtAboutMissingRows(t *testing.T) {
-	m := continuing(t)
-	stores(t, m, rowsMarked, incomplete)
-	if _, unproven := m.PendingAudit(); !unproven {
-		t.Error("the pending audit is not unproven")
-	}
-
-	// An artifact settles it, and a later reason gets an ordinary audit.
-	does(t, m, askAudit, hold)
-	does(t, m, auditDue, machine.Audit{Committed: at5, PendingAudit: incomplete})
-	stores(t, m, machine.Audited{Before: 5}, kv.PendingAudit{}, hold)
-	stores(t, m, newGap, marked)
-	if _, unproven := m.PendingAudit(); unproven {
-		t.Error("a new reason is unproven before its audit")
-	}
+func TestArtifactSettlesWhatItCovers(t *testing.T) {
+	does(t, continuing(t), machine.Audited{Unproven: true, Settled: marked.At - 1})
+	stores(t, continuing(t), machine.Audited{Unproven: true, Settled: 5}, kv.PendingAudit{})
 }
 
-func TestMarksThatMayBeTooFewClearNothing(t *testing.T) {
-	does(t, continuing(t), machine.Audited{Before: marked.At - 1, Unproven: true, Marked: true})
-
-	m := continuing(t)
-	does(t, m, newGap) // at the same revision, but perhaps after the listing
-	does(t, m, rowsMarked, hold)
-	does(t, m, auditDue, auditOf5)
-	stores(t, m, rowsMarked, incomplete)
+// On a log that has evicted values, a gap after the last loss neither holds up an artifact nor is settled by it.
+func TestOrdinaryGapLeavesTheAuditAtTheLastLoss(t *testing.T) {
+	cfg, at := mending(), at5
+	cfg.AuditsUnproven, at.SeenEvicting = true, true
+	lost := kv.PendingAudit{Why: kv.AuditListing, At: 3}
+	both, rest := lost.Add(kv.AuditMarkers, 3), kv.PendingAudit{Why: kv.AuditMarkers, At: 5}
+	m := begin(t, cfg, at, lost, machine.OpenWatch{After: at})
+	does(t, m, opened5, machine.CaughtUp{Cursor: at, First: true, Relisted: true}, hold, room)
+	does(t, m, newGap, machine.ApplyStore{Flush: alone(at, both)})
+	does(t, m, storeOK, machine.Committed{Flush: alone(at, both)})
+	does(t, m, auditDue, machine.Audit{Committed: at, PendingAudit: both})
+	does(t, m, machine.Audited{Unproven: true, Settled: 3}, machine.ApplyStore{Flush: alone(at, rest)})
 }
 
 // The audit gets the committed reasons, so one that starts before a new reason is committed does not cover it.
 func TestReasonThatIsNotCommittedGetsItsOwnAudit(t *testing.T) {
 	m := continuing(t)
-	stores(t, m, rowsMarked, incomplete)
+	stores(t, m, inherits, incomplete)
 	both := alone(at5, incomplete.Add(kv.AuditMarkers, 5))
 	does(t, m, newGap, machine.ApplyStore{Flush: both}, hold)
 	does(t, m, auditDue, machine.Audit{Committed: at5, PendingAudit: incomplete})

@@ -54,13 +54,13 @@ func problemsOf(f *FoldReport, now time.Time) (p problems) {
 	switch {
 	case f.Unconfirmed > 0:
 		p.add("FoldUnconfirmed", "publish an artifact from a node without this problem; to see the rows: fold rows --unconfirmed "+shellWord(f.Store.Path),
-			"rows that may have been deleted while the fold missed updates: %d", f.Unconfirmed)
+			"rows that may have been deleted or changed while the fold missed updates: %d", f.Unconfirmed)
 	case f.Unproven:
 		p.add("FoldAuditPending", "only a restore from an artifact clears it", "an audit is pending: %s", f.Owed)
 	case f.Owed == kv.AuditListing.String():
 		p.add("FoldAuditPending", "if the bucket has evicted values, only a restore from an artifact clears it", "an audit is pending: %s", f.Owed)
 	case f.Owed != "":
-		p.add("FoldAuditPending", "if the bucket was purged by mistake, export this fold now: an audit may remove the purged rows", "an audit is pending: %s", f.Owed)
+		p.add("FoldAuditPending", "this is normal after an absence; if the bucket was purged by mistake, export this fold now: an audit may remove the purged rows", "an audit is pending: %s", f.Owed)
 	}
 	return p
 }

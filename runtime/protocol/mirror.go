@@ -112,6 +112,10 @@ func TruthFor(mirror bool, t Truth) Truth {
 	return t
 }
 
+// GapMovesAudit reports whether a new reason for an audit moves the revision of the pending one. Once evicted values may be
+// missing, that revision stays at the last such loss. Ordinary gaps would keep it ahead of every artifact.
+func GapMovesAudit(missingEvicted, gapIsLoss bool) bool { return gapIsLoss || !missingEvicted }
+
 // SettleAllowed reports whether an artifact at a revision can settle the doubts of a running fold, which may have missed
 // updates up to missed, and remembers the deletes after deletesSince. The artifact must cover the time before both.
 func SettleAllowed(artifact Position, missed, deletesSince uint64, log LogBounds) bool {

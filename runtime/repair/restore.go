@@ -1,9 +1,11 @@
 package repair
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/typedfold/fold/runtime/kv"
@@ -18,6 +20,10 @@ func (p *Repairer) restore(ctx context.Context, q Request, info kv.LogInfo, r *R
 	if err != nil {
 		return Outcome{}, sourceError{fmt.Errorf("list artifacts: %w", err)}
 	}
+	// An artifact that may lack evicted rows would delete them here too.
+	candidates = slices.SortedStableFunc(slices.Values(candidates), func(a, b Manifest) int {
+		return cmp.Compare(a.Owed.Why&kv.AuditListing, b.Owed.Why&kv.AuditListing)
+	})
 	x := &restoreRun{p: p, q: q, info: info, r: r}
 	if len(candidates) > 0 { // a newly published artifact may be past the last revision read earlier
 		if err := x.readLog(ctx); err != nil {

@@ -243,7 +243,7 @@ func (k *killing) wantClean() {
 		left, err := os.ReadDir(folder)
 		must(t, err)
 		for _, e := range left {
-			if folder != k.home || !slices.Contains([]string{storeFolder, storeFolder + ".lock", scratchFolder}, e.Name()) {
+			if folder != k.home || !slices.Contains([]string{storeFolder, storeFolder + ".lock", storeFolder + ".consumer", scratchFolder}, e.Name()) {
 				t.Errorf("%s holds %s", folder, e.Name())
 			}
 		}

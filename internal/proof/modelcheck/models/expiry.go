@@ -22,22 +22,23 @@ const (
 )
 
 type exWorld struct {
-	name    string
-	kinds   []protocol.RowKind // of each key
-	writes  uint8
-	mode    protocol.RepairMode
-	maxAge  bool
-	ttls    bool // messages may have a TTL, which under maxAge is "never"
-	limit   bool // the oldest message may go at any time
-	markers bool // the server writes one when a key's last message goes
-	history bool // two messages of a key
-	outages bool // of the server; those of the node are in every world
-	expires bool // a mirror's cursor does, as it would once the limits are lifted
-	source  bool
-	exports bool // another node, which has missed nothing, exports artifacts
-	doubts  bool // so does one that has missed a message
-	reaches []string
-	forge   exForge
+	name     string
+	kinds    []protocol.RowKind // of each key
+	writes   uint8
+	mode     protocol.RepairMode
+	maxAge   bool
+	ttls     bool // messages may have a TTL, which under maxAge is "never"
+	limit    bool // the oldest message may go at any time
+	unsealed bool // any gap may hide a purged marker
+	markers  bool // the server writes one when a key's last message goes
+	history  bool // two messages of a key
+	outages  bool // of the server; those of the node are in every world
+	expires  bool // a mirror's cursor does, as it would once the limits are lifted
+	source   bool
+	exports  bool // another node, which has missed nothing, exports artifacts
+	doubts   bool // so does one that has missed a message
+	reaches  []string
+	forge    exForge
 }
 
 type exMessage struct {
@@ -109,7 +110,7 @@ func (w *exWorld) actions(s exState, out []exAction) []exAction {
 		add(idle && !s.away && w.has(protocol.RowMirrored) && !s.reading.taken, 0, exPoll, exRead)
 		add(idle && s.reading.taken, 0, exSweep)
 		add(idle && !s.away && s.cursor == s.last, 0, exAudit)
-		add(idle && !s.away && w.settles() && s.pending.Why == kv.AuditListing, 0, exSettle)
+		add(idle && !s.away && w.settles() && s.pending.Why != 0 && s.unmarked == 0, 0, exSettle)
 		add(!idle, 0, exCommit)
 		add(s.job.asOf != 0 && s.since < s.cursor, 0, exForget)
 	}
@@ -262,11 +263,11 @@ func (w *exWorld) info(s *exState) kv.LogInfo {
 	}
 	r := kv.Retention{EvictsCurrentValues: true, EvictsInside: w.ttls, First: first, Complete: s.complete(), History: w.history}
 	forged(w.forge.retention, &r)
-	return kv.LogInfo{First: first, Last: uint64(s.last), Retention: r, Markers: protocol.MarkerRules{MessageTTL: w.ttls}}
+	return kv.LogInfo{First: first, Last: uint64(s.last), Retention: r, Markers: protocol.MarkerRules{MessageTTL: w.ttls, Purge: w.unsealed}}
 }
 
 func exEncode(s exState, out []byte) []byte {
-	out = append(out, s.last, s.written, s.artifact.cursor, s.artifact.missed, byte(s.phase), s.cursor, s.floor, s.skip, s.since,
+	out = append(out, s.last, s.written, s.artifact.cursor, s.artifact.missed, byte(s.phase), s.cursor, s.floor, s.skip, s.since, s.unmarked,
 		byte(s.pending.Why), byte(s.pending.At), s.reading.first, s.reading.last, s.reading.asked, s.reading.skipped, s.job.asOf, s.job.missed,
 		flags(s.away, s.reading.taken, s.job.settles, s.job.certain, s.job.audit))
 	for rev, m := range s.log[:s.last+1] {

@@ -33,6 +33,7 @@ const (
 	exReturned = "an older value returns"
 	exHasMark  = "a row is marked"
 	exRaced    = "a delete arrives while an artifact that has the row settles the fold"
+	exBusy     = "an artifact from before an ordinary gap settles the fold"
 	exStops    = "the fold stops"
 )
 
@@ -75,7 +76,7 @@ func (w *exWorld) properties() []modelcheck.Property[exState] {
 			return !s.follows() || s.pending.Why != 0 || w.all(kept, func(k uint8) bool { return s.rows[k] == s.truth(k, exArtifact{cursor: s.last}) })
 		}),
 		modelcheck.Always(exMarked, func(s exState) bool {
-			return !s.follows() || s.pending.Why&kv.AuditMarkers != 0 ||
+			return !s.follows() || s.unmarked != 0 ||
 				w.all(kept, func(k uint8) bool { return s.rows[k] == 0 || s.marks[k] || s.truth(k, exArtifact{cursor: s.last}) != 0 })
 		}),
 		modelcheck.Always(exMarks, func(s exState) bool {
@@ -106,7 +107,7 @@ func (w *exWorld) properties() []modelcheck.Property[exState] {
 		}))
 	}
 	if continues {
-		all = append(all, modelcheck.FairEventually(exFollows, func(s exState) bool { return s.follows() && s.pending.Why&kv.AuditMarkers == 0 }))
+		all = append(all, modelcheck.FairEventually(exFollows, func(s exState) bool { return s.follows() && s.unmarked == 0 }))
 	}
 	if continues && w.exports {
 		all = append(all, modelcheck.FairEventually(exSettled, func(s exState) bool { return s.follows() && s.pending.Why == 0 }))
@@ -124,6 +125,9 @@ var exSituations = map[string]func(exState) bool{
 	exRaced: func(s exState) bool {
 		c := s.job.changes[0]
 		return s.job.settles && c.to != 0 && s.deleted[0] > s.job.asOf
+	},
+	exBusy: func(s exState) bool { // revision 4 was overwritten before its delivery
+		return s.job.certain && s.pending.Why == kv.AuditListing|kv.AuditMarkers && s.job.asOf < 4 && s.cursor > 4 && !s.log[4].held && s.log[3].held
 	},
 	exStops: func(s exState) bool { return s.phase == exStopped },
 }
@@ -156,18 +160,23 @@ var (
 	exAgedOut = exWorld{
 		name: "continue with markers", kinds: exKeeps, writes: 2, limit: true, markers: true, mode: protocol.RepairContinue, source: true, exports: true,
 	}
+	exGaps = exWorld{
+		name: "ordinary gaps", kinds: exKeeps, writes: 4, limit: true, unsealed: true, mode: protocol.RepairContinue, source: true, exports: true,
+	}
 	exAuto = exWorld{name: "first node", kinds: exKeeps, writes: 3, limit: true, source: true, exports: true, reaches: []string{exStops}}
 )
 
 func expiryModels() (all []modelcheck.Case) {
-	for _, w := range []exWorld{exByAge, exBySize, exRelists, exByTTL, exByMarker, exPinned, exHistory, exMixed, exAlone, exSettles, exDoubts, exAgedOut, exAuto} {
+	for _, w := range []exWorld{exByAge, exBySize, exRelists, exByTTL, exByMarker, exPinned, exHistory, exMixed, exAlone, exSettles, exDoubts, exAgedOut, exGaps, exAuto} {
 		all = append(all, modelcheck.CaseOf(w.model(), modelcheck.Options{}))
 	}
 	for _, w := range []exWorld{exByTTL, exByMarker, exPinned, exHistory, exAlone, exDoubts, exAgedOut} {
 		w.name, w.writes = w.name+", one more write", w.writes+1
 		all = append(all, modelcheck.DeepCaseOf(w.model(), modelcheck.Options{}))
 	}
-	return all
+	busy := exGaps
+	busy.name, busy.writes, busy.reaches = busy.name+", one more write", busy.writes+1, []string{exBusy}
+	return append(all, modelcheck.DeepCaseOf(busy.model(), modelcheck.Options{}))
 }
 
 func expiryMutations() (all []modelcheck.Mutation) {
@@ -212,6 +221,9 @@ func expiryMutations() (all []modelcheck.Mutation) {
 	add("every unlisted row is marked", exMixed, exMarks, exForge{unlisted: func(k *kind, _ *bool) { *k = protocol.RowKept }})
 	add("no row is marked", exMixed, exMarked, exForge{unlisted: func(_ *kind, mark *bool) { *mark = false }})
 	add("a skipped eviction is not reported", exMixed, exDoubted, exForge{noSkipped: true})
+
+	add("a gap behind a re-list marks nothing", exSettles, exMarked, exForge{noRelistGap: true})
+	add("a second loss leaves the pending audit at the first", exSettles, exDoubted, exForge{moves: func(_, loss *bool) { *loss = false }})
 
 	add("continue stops like auto", small(exSettles, 3), exFollows, exForge{plan: func(p *plan) { p.Mode = protocol.RepairAuto }})
 	add("a source without an artifact stops the fold", small(exSettles, 3), exFollows, exForge{plan: func(p *plan) { p.Tried = false }})

@@ -23,10 +23,11 @@ const (
 
 type exFold struct {
 	// In the store:
-	rows    [exKeys]uint8
-	marks   [exKeys]bool
-	cursor  uint8
-	pending kv.PendingAudit
+	rows     [exKeys]uint8
+	marks    [exKeys]bool
+	cursor   uint8
+	pending  kv.PendingAudit
+	unmarked uint8 // an audit must mark the unlisted rows up to here
 
 	phase       exPhase
 	floor, skip uint8 // a re-list's head, or the listing's before it opens; and as bits the revisions that it leaves out
@@ -72,9 +73,10 @@ type exForge struct {
 	allowed   func(missed, since *uint64)
 	absent    func(since, deletedAt *uint64)
 	settle    func(*protocol.SettleSeen)
+	moves     func(missing, loss *bool)
 	remembers func(op kv.Op, injected bool) bool
 
-	noMirror, ownClock, noExpect, noGapAudit, noSkipped bool
+	noMirror, ownClock, noExpect, noGapAudit, noSkipped, noRelistGap bool
 }
 
 func forgedPair[T, U any](hook func(*T, *U), a T, b U) (T, U) {
@@ -106,6 +108,9 @@ func (w *exWorld) truths(s *exState) (log, fold protocol.Truth) {
 }
 
 func (w *exWorld) doubt(s *exState, why kv.AuditReason, at uint8) {
+	if !protocol.GapMovesAudit(forgedPair(w.forge.moves, s.pending.Why&kv.AuditListing != 0, why&kv.AuditListing != 0)) {
+		at = 0
+	}
 	s.pending = s.pending.Add(follower.Doubts(w.tables(), why), uint64(at))
 }
 
@@ -145,7 +150,7 @@ func (w *exWorld) step(s *exState, verb string) {
 }
 
 func (f *exFold) close() {
-	*f = exFold{rows: f.rows, marks: f.marks, cursor: f.cursor, pending: f.pending, since: f.cursor, deleted: f.deleted}
+	*f = exFold{rows: f.rows, marks: f.marks, cursor: f.cursor, pending: f.pending, unmarked: f.unmarked, since: f.cursor, deleted: f.deleted}
 }
 
 // start resumes, or repairs.
@@ -192,7 +197,7 @@ func (w *exWorld) start(s *exState) {
 		s.phase = exStopped
 		return
 	}
-	if s.phase = exListed; hasData {
+	if s.phase, s.unmarked = exListed, 0; hasData {
 		s.floor = s.last
 	}
 }
@@ -208,7 +213,10 @@ func (w *exWorld) restore(s *exState, info kv.LogInfo) bool {
 		s.rows[k] = s.truth(k, a)
 	}
 	if a.missed != 0 {
-		w.doubt(s, kv.AuditMarkers|kv.AuditListing, a.cursor)
+		w.doubt(s, kv.AuditListing, a.cursor)
+		for k := range uint8(len(w.kinds)) { // the exporter's marks
+			s.marks[k] = w.kinds[k] == protocol.RowKept && s.rows[k] != 0 && s.rows[k] < a.missed
+		}
 	}
 	return true
 }
@@ -241,6 +249,9 @@ func (w *exWorld) openRelist(s *exState, listed uint8) {
 		}
 	}
 	w.doubt(s, follower.OpenedInput(w.info(s), kv.Cursor{}, uint64(listed)).AuditReasons, s.last)
+	if w.onGap() == kv.GapReported && listed != 0 && !s.complete() && !w.forge.noRelistGap {
+		s.unmarked = s.last
+	}
 	w.caughtUp(s)
 }
 
@@ -263,14 +274,15 @@ func (w *exWorld) deliver(s *exState) {
 		rev++
 	}
 	if base, info := max(s.cursor, s.floor), w.info(s); rev > base+1 || rev > base && !sent() {
+		doubt := protocol.GapNeedsAudit(protocol.Gap{Missing: !w.forge.noGapAudit, Markers: protocol.MarkersCanVanish(info.Markers, 0)})
 		switch lost := protocol.LiveGapIsExpiry(true, uint64(base), info.First); {
 		case lost && w.onGap() == kv.GapExpires:
 			s.close()
 			return
-		case lost && w.onGap() == kv.GapReported && !w.forge.noSkipped:
-			w.doubt(s, kv.AuditMarkers|kv.AuditListing, rev)
-		}
-		if protocol.GapNeedsAudit(protocol.Gap{Missing: !w.forge.noGapAudit, Markers: protocol.MarkersCanVanish(info.Markers, 0)}) {
+		case (lost || doubt && w.ttls) && w.onGap() == kv.GapReported && !w.forge.noSkipped:
+			s.unmarked = rev
+			w.doubt(s, kv.AuditListing, rev)
+		case doubt:
 			w.doubt(s, kv.AuditMarkers, rev)
 		}
 	}
@@ -352,16 +364,12 @@ func (w *exWorld) reread(s *exState, key uint8) exChange {
 
 // audit runs for a gap. Only with history is a routine one needed, for the older value of a message that a re-list lost.
 func (w *exWorld) audit(s *exState) {
-	gap := s.pending.Why&kv.AuditMarkers != 0
-	if !gap && !w.history {
+	if s.pending.Why&kv.AuditMarkers == 0 && s.unmarked == 0 && !w.history {
 		return
 	}
 	log, truth := w.truths(s)
-	var markUpTo uint8
-	if gap && w.mode == protocol.RepairContinue {
-		markUpTo = uint8(s.pending.At)
-	}
-	w.applyListing(s, log, markUpTo)
+	w.applyListing(s, log, s.unmarked)
+	s.unmarked = 0
 	for k := range uint8(len(w.kinds)) {
 		if w.kinds[k] == protocol.RowMirrored && s.rows[k] != s.value(k) {
 			s.job.changes[k], s.job.audit, s.job.asOf = w.reread(s, k), true, s.cursor
@@ -369,8 +377,6 @@ func (w *exWorld) audit(s *exState) {
 	}
 	if protocol.PlanAudit(true, truth) == protocol.AuditList {
 		s.pending = kv.PendingAudit{}
-	} else if markUpTo != 0 {
-		s.pending.Why = kv.AuditListing
 	}
 }
 
@@ -427,6 +433,9 @@ func (w *exWorld) commit(s *exState) {
 		}
 	}
 	if job.certain && w.settleAllowed(s, job.asOf, job.missed) && (protocol.AuditSettles(uint64(job.asOf), s.pending.At) || w.forge.allowed != nil) {
-		s.pending = kv.PendingAudit{}
+		if s.pending.Why&kv.AuditListing == 0 {
+			s.pending.Why = 0
+		}
+		s.pending = kv.PendingAudit{}.Add(s.pending.Why&^kv.AuditListing, uint64(s.cursor))
 	}
 }

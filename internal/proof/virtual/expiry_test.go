@@ -34,7 +34,9 @@ type load struct {
 // fleetKeys are mirrored inside and outside of the scoped mirror's scope, or kept.
 var fleetKeys = []string{sessionKey("eu", 1), sessionKey("us", 1), "route.t.a", sessionKey("eu", 2), sessionKey("us", 2), "route.t.b", sessionKey("eu", 3)}
 
-func sessionKey(region string, id int64) string { return ft.SessionKey{Region: region, ID: id}.String() }
+func sessionKey(region string, id int64) string {
+	return ft.SessionKey{Region: region, ID: id}.String()
+}
 
 var (
 	perKey      = natskv.BucketConfig{MessageTTL: natskv.Required}
@@ -66,6 +68,7 @@ type value struct {
 type fleet struct {
 	load
 	t      *testing.T
+	dir    string
 	seed   uint64
 	r      *rand.Rand
 	began  time.Time
@@ -80,6 +83,13 @@ type fleet struct {
 	crowded int                  // looks in a row at a fleet at rest that found a wrong number of consumers
 	story   []string
 	counts  map[string]int
+}
+
+func newFleet(t *testing.T, l load, dir string, seed uint64, counts map[string]int) *fleet {
+	return &fleet{
+		load: l, t: t, dir: dir, seed: seed, r: rand.New(rand.NewPCG(seed, 0)), began: time.Now(), host: &host{dir: filepath.Join(dir, "server")},
+		history: newHistory(l.cfg.History), due: map[string]time.Time{}, counts: counts,
+	}
 }
 
 func (f *fleet) notef(format string, args ...any) {
@@ -154,11 +164,15 @@ func (f *fleet) look() {
 func (f *fleet) write(key, ttl string, remove bool) {
 	msg := nats.NewMsg("$KV.test." + key)
 	var err error
-	if domain, kept := strings.CutPrefix(key, "route.t."); remove {
+	switch domain, kept := strings.CutPrefix(key, "route.t."); {
+	case remove && ttl == "":
 		msg.Header.Set("KV-Operation", "DEL")
-	} else if kept {
+	case remove: // clients give a TTL only to the marker of a purge
+		msg.Header.Set("KV-Operation", "PURGE")
+		msg.Header.Set(jetstream.MsgRollup, jetstream.MsgRollupSubject)
+	case kept:
 		msg.Data, err = proto.Marshal(&foldtestv1.Route{Tenant: "t", Domain: domain})
-	} else {
+	default:
 		msg.Data, err = proto.Marshal(&foldtestv1.Session{User: "u"})
 	}
 	f.must(err)
@@ -260,8 +274,7 @@ var faults = map[string]func(f *fleet, hit func(...func(*member)), seconds int){
 	},
 }
 
-func (f *fleet) play(dir string) {
-	f.host = &host{dir: filepath.Join(dir, "server")}
+func (f *fleet) play() {
 	defer f.stopServer()
 	f.startServer()
 	if f.pin != "" {
@@ -269,7 +282,7 @@ func (f *fleet) play(dir string) {
 	}
 	f.run(f.r.IntN(45)) // so that some first nodes find a bucket that has lost keys
 	for _, name := range []string{"mirror", "scoped", "mixed"} {
-		n := f.newMember(name, dir)
+		n := f.newMember(name)
 		defer n.stop()
 		n.start()
 	}
@@ -345,11 +358,9 @@ func TestExpiringKeys(t *testing.T) {
 				seed, dir := first+uint64(n), t.TempDir()
 				t.Run(fmt.Sprint(seed), func(t *testing.T) {
 					bubble(t, func(t *testing.T) {
-						f := &fleet{
-							load: l, t: t, seed: seed, r: rand.New(rand.NewPCG(seed, uint64(i))), began: time.Now(),
-							history: newHistory(l.cfg.History), due: map[string]time.Time{}, counts: counts,
-						}
-						f.play(dir)
+						f := newFleet(t, l, dir, seed, counts)
+						f.r = rand.New(rand.NewPCG(seed, uint64(i)))
+						f.play()
 					})
 				})
 			}
@@ -359,6 +370,44 @@ func TestExpiringKeys(t *testing.T) {
 					t.Errorf("no %s in any story", what)
 				}
 			}
+		})
+	}
+}
+
+// TestKeyRewrittenDuringCatchUp: a mirror returns with a row that is older than the TTL. The key's owner has been up all the
+// time, and writes it again before the mirror has fetched the write before. The row must not go in between.
+func TestKeyRewrittenDuringCatchUp(t *testing.T) {
+	for _, name := range []string{"registry", "per-key"} {
+		t.Run(name, func(t *testing.T) {
+			dir, l := t.TempDir(), loads[name]
+			bubble(t, func(t *testing.T) {
+				f := newFleet(t, l, dir, 1, map[string]int{})
+				defer f.stopServer()
+				f.startServer()
+				beat := func() {
+					for id := range int64(20) {
+						f.write(sessionKey("eu", id), strings.Join(l.ttls, ""), false)
+					}
+				}
+				n := f.newMember("mirror")
+				n.slow = true
+				defer n.stop()
+				n.start()
+				beat()
+				f.run(5)
+				n.stop()
+				for range 4 {
+					beat()
+					f.run(10)
+				}
+				n.start()
+				time.Sleep(time.Second / 4)
+				for _, id := range []int64{0, 1, 10} { // the mirror has fetched the first two
+					f.write(sessionKey("eu", id), strings.Join(l.ttls, ""), false)
+				}
+				time.Sleep(5 * time.Second)
+				f.run(1)
+			})
 		})
 	}
 }

@@ -28,14 +28,14 @@ const (
 	patience = 10 * time.Second
 )
 
-// member is a node of a fleet: a process with a fold, and WatchAll on the same connection. All settings are the defaults.
+// member is a node of a fleet: a process with a fold, and WatchAll on the same connection.
 type member struct {
 	*fleet
 	name  string
-	dir   string
 	store string
 	opts  fold.Options
 	keeps bool // it has a table that keeps its rows, too
+	slow  bool // it fetches one message at a time, and takes a tenth of a second for each
 	line  *line
 
 	conn     *natskv.Conn
@@ -50,17 +50,23 @@ type member struct {
 	removed []string          // the mirrored rows that the hook saw go since the last check
 
 	isCut     bool
-	rows      map[string]uint64    // at the last check
-	held      map[string]value     // the bucket when the node could last reach it
-	connected time.Time            // the first of the checks in a row that found it connected, or zero
-	differs   map[string]time.Time // the first of the checks in a row that found a row wrong
+	rows      map[string]uint64 // at the last check
+	held      map[string]value  // the bucket when the node could last reach it
+	connected time.Time         // the first of the checks in a row that found it connected, or zero
+	differs   map[string]difference
 }
 
-func (f *fleet) newMember(name, dir string) *member {
-	n := &member{fleet: f, name: name, dir: filepath.Join(dir, name), store: []string{"logstore", "pebble"}[f.r.IntN(2)]}
-	f.must(os.MkdirAll(n.dir, 0o700))
+// difference is a row that a check found wrong, and the revision that the bucket had then.
+type difference struct {
+	since time.Time
+	want  uint64
+}
+
+func (f *fleet) newMember(name string) *member {
+	n := &member{fleet: f, name: name, store: []string{"logstore", "pebble"}[f.r.IntN(2)]}
+	f.must(os.MkdirAll(filepath.Join(f.dir, name), 0o700))
 	n.line = &line{host: f.host, random: rand.New(rand.NewPCG(f.seed, 1))}
-	n.opts = fold.Options{Logger: slog.New(slog.DiscardHandler), Repair: fold.RepairOptions{Scratch: dir}}
+	n.opts = fold.Options{Logger: slog.New(slog.DiscardHandler), Repair: fold.RepairOptions{Scratch: f.dir}}
 	switch name {
 	case "scoped":
 		var err error
@@ -86,9 +92,9 @@ func (n *member) start() {
 	n.must(err)
 	n.nodeJS, err = n.conn.JetStream()
 	n.must(err)
-	bucket, err := natskv.LazyBind(n.nodeJS, "test", natskv.BucketConfig{})
+	bucket, err := n.bind()
 	n.must(err)
-	st, err := stores[n.store](n.dir)
+	st, err := stores[n.store](filepath.Join(n.dir, n.name))
 	n.must(err)
 	b := fold.NewBuilder(bucket, st, n.opts)
 	n.sessions, err = ft.RegisterSession(b, ft.WithSessionHooks(ft.SessionHookFuncs{Apply: n.apply}))
@@ -101,6 +107,31 @@ func (n *member) start() {
 	n.must(err)
 	n.watching, n.connected = false, time.Time{}
 	n.watchAll()
+}
+
+func (n *member) bind() (kv.Bucket, error) {
+	if !n.slow {
+		return natskv.LazyBind(n.nodeJS, "test", natskv.BucketConfig{})
+	}
+	b, err := natskv.LazyBind(n.nodeJS, "test", natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 1}})
+	return slowBucket{b}, err
+}
+
+type slowBucket struct{ kv.Bucket }
+
+func (b slowBucket) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) {
+	w, err := b.Bucket.Open(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	return slowWatch{w}, nil
+}
+
+type slowWatch struct{ kv.Watch }
+
+func (w slowWatch) Next(ctx context.Context, into kv.Delivery, _, maxBytes int) (kv.Delivery, error) {
+	time.Sleep(time.Second / 10)
+	return w.Watch.Next(ctx, into, 1, maxBytes)
 }
 
 func (n *member) apply(_ context.Context, events []ft.SessionEvent) error {
@@ -191,6 +222,10 @@ func (n *member) wrongf(format string, args ...any) {
 
 // check runs after each tick.
 func (n *member) check() {
+	reachable := n.js != nil && !n.isCut
+	if reachable {
+		n.held = n.bucket
+	}
 	if n.f == nil {
 		return
 	}
@@ -203,9 +238,7 @@ func (n *member) check() {
 	n.removed = nil
 	n.mu.Unlock()
 	rows := n.read()
-	if reachable := n.js != nil && !n.isCut; reachable {
-		n.held = n.bucket
-	} else {
+	if !reachable {
 		n.checkNoneWent(rows)
 	}
 	n.checkNoneEarly(rows, removed)
@@ -255,7 +288,7 @@ func (n *member) checkNoneLate(rows, plain map[string]uint64) {
 	if n.connected.IsZero() {
 		n.connected, n.differs = time.Now(), nil
 	}
-	differs := map[string]time.Time{}
+	differs := map[string]difference{}
 	for key := range n.history.latest {
 		want := n.bucket[key].rev
 		plainHas := want != 0 && plain[key] == want && (n.mirrors(key) || n.kept(key))
@@ -265,10 +298,12 @@ func (n *member) checkNoneLate(rows, plain map[string]uint64) {
 		if !(plainHas && rows[key] < want || n.mirrors(key) && rows[key] != want) {
 			continue
 		}
-		if differs[key] = n.differs[key]; differs[key].IsZero() {
-			differs[key] = time.Now()
+		d, old := n.differs[key]
+		if !old || rows[key] != n.rows[key] && rows[key] >= d.want { // it got there, and the bucket has changed again
+			d = difference{time.Now(), want}
 		}
-		late := time.Since(differs[key]) + tick
+		differs[key] = d
+		late := time.Since(d.since) + tick
 		if n.counts["longest difference, ms"] = max(n.counts["longest difference, ms"], int(late.Milliseconds())); late > patience {
 			n.wrongf("for %v, %s has been at revision %d; the bucket has %d, and WatchAll %d", late, key, rows[key], want, plain[key])
 		}

@@ -2,6 +2,7 @@ package virtual
 
 import (
 	"fmt"
+	"hash/crc32"
 	"maps"
 	"math/rand/v2"
 	"os"
@@ -87,7 +88,8 @@ type fleet struct {
 
 func newFleet(t *testing.T, l load, dir string, seed uint64, counts map[string]int) *fleet {
 	return &fleet{
-		load: l, t: t, dir: dir, seed: seed, r: rand.New(rand.NewPCG(seed, 0)), began: time.Now(), host: &host{dir: filepath.Join(dir, "server")},
+		r:    rand.New(rand.NewPCG(seed, uint64(crc32.ChecksumIEEE([]byte(t.Name()))))), // other faults for each load
+		load: l, t: t, dir: dir, seed: seed, began: time.Now(), host: &host{dir: filepath.Join(dir, "server")},
 		history: newHistory(l.cfg.History), due: map[string]time.Time{}, counts: counts,
 	}
 }
@@ -127,12 +129,12 @@ func (f *fleet) stopServer() {
 	f.js = nil
 	f.writer.close(f.t)
 	for _, n := range f.nodes {
-		n.line.cut()
+		n.cut()
 	}
 	synctest.Wait()
 	f.host.stop()
 	for _, n := range f.nodes {
-		n.line.restore()
+		n.restore()
 	}
 }
 
@@ -187,7 +189,7 @@ func (f *fleet) write(key, ttl string, remove bool) {
 // beats makes the writes that are due. Now and then a key's owner goes away for a while, with or without a delete.
 func (f *fleet) beats() {
 	for _, key := range f.keys {
-		// The same numbers are drawn whether or not NATS is there, so that a seed repeats its faults.
+		// The numbers are drawn for each key, due or not, so that timing does not change the faults of a seed.
 		fate, ttl, puts, away := f.r.IntN(12), f.ttls[f.r.IntN(len(f.ttls))], 1+f.r.IntN(max(f.burst, 1)), f.r.IntN(90)
 		if f.js == nil || time.Now().Before(f.due[key]) {
 			continue
@@ -344,7 +346,7 @@ func TestExpiringKeys(t *testing.T) {
 	if os.Getenv("VIRTUAL_SEED") != "" {
 		first = seedOf(t)
 	}
-	for i, name := range slices.Sorted(maps.Keys(loads)) {
+	for _, name := range slices.Sorted(maps.Keys(loads)) {
 		l := loads[name]
 		if l.keys == nil {
 			l.keys = fleetKeys
@@ -358,9 +360,7 @@ func TestExpiringKeys(t *testing.T) {
 				seed, dir := first+uint64(n), t.TempDir()
 				t.Run(fmt.Sprint(seed), func(t *testing.T) {
 					bubble(t, func(t *testing.T) {
-						f := newFleet(t, l, dir, seed, counts)
-						f.r = rand.New(rand.NewPCG(seed, uint64(i)))
-						f.play()
+						newFleet(t, l, dir, seed, counts).play()
 					})
 				})
 			}

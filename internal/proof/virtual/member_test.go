@@ -51,7 +51,7 @@ type member struct {
 
 	isCut     bool
 	rows      map[string]uint64 // at the last check
-	held      map[string]value  // the bucket when the node could last reach it
+	held      map[string]value  // the bucket at the last cut
 	connected time.Time         // the first of the checks in a row that found it connected, or zero
 	differs   map[string]difference
 }
@@ -79,8 +79,15 @@ func (f *fleet) newMember(name string) *member {
 	return n
 }
 
-func (n *member) cut()     { n.isCut = true; n.line.cut() }
-func (n *member) restore() { n.isCut = false; n.line.restore() }
+func (n *member) cut() {
+	n.isCut, n.held = true, n.bucket
+	n.line.cut()
+}
+
+func (n *member) restore() {
+	n.isCut = false
+	n.line.restore()
+}
 
 // start starts the process, whether or not it can reach NATS.
 func (n *member) start() {
@@ -222,10 +229,6 @@ func (n *member) wrongf(format string, args ...any) {
 
 // check runs after each tick.
 func (n *member) check() {
-	reachable := n.js != nil && !n.isCut
-	if reachable {
-		n.held = n.bucket
-	}
 	if n.f == nil {
 		return
 	}
@@ -238,7 +241,7 @@ func (n *member) check() {
 	n.removed = nil
 	n.mu.Unlock()
 	rows := n.read()
-	if !reachable {
+	if n.js == nil || n.isCut {
 		n.checkNoneWent(rows)
 	}
 	n.checkNoneEarly(rows, removed)

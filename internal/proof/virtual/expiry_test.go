@@ -317,9 +317,19 @@ func (f *fleet) fault(name string, seconds int) {
 	f.notef("end of the %s", name)
 }
 
-// end lets all expire that will, and compares each node with what nats.go lists.
+// end has the nodes miss the delete of a kept row, lets all expire that will, and compares each node with what nats.go lists.
 func (f *fleet) end() {
-	f.run(30)
+	f.run(15)
+	f.write("route.t.last", "", false)
+	f.run(1)
+	for _, n := range f.nodes {
+		n.stop()
+	}
+	f.write("route.t.last", f.ttls[0], true)
+	f.run(40)
+	for _, n := range f.nodes {
+		n.start()
+	}
 	f.keys = nil
 	f.run(135)
 	bucket, err := f.js.KeyValue(bounded(f.t), "test")

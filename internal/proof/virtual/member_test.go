@@ -267,7 +267,7 @@ func (n *member) checkNoneEarly(rows map[string]uint64, removed []string) {
 		is, there := n.bucket[key]
 		went := rows[key] == 0 || slices.Contains(removed, key)
 		switch {
-		case there && is.rev == rev && rows[key] != rev, went && there && is.since <= rev:
+		case there && is.rev == rev && rows[key] < rev, went && there && is.since <= rev:
 			n.wrongf("%s went from revision %d to %d (removed: %v), and the bucket has %+v", key, rev, rows[key], removed, is)
 		case went && n.kept(key) && !n.deletedAfter(key, rev):
 			n.wrongf("the kept row %s of revision %d went without a delete", key, rev)

@@ -29,6 +29,7 @@ type openWatch struct {
 	warned       bool // about updates out of order
 	sawTTL       bool // on a log that was stated to have none
 	urgent, lost bool // of the batch being received, as in event
+	behind       bool // it was interrupted, and has not delivered the backlog yet
 	watermark    kv.Watermark
 	gaps         gapDetector
 	skipped      atomic.Uint64 // gaps.skipped, for the sweep

@@ -67,8 +67,10 @@ func (x *Index) Reset() {
 }
 
 func (x *Index) addLocked(r Row) {
-	x.byRevision.add(r)
-	x.byDeadline.add(r)
+	if r.Revision != 0 { // a row of unknown revision is left to an audit
+		x.byRevision.add(r)
+		x.byDeadline.add(r)
+	}
 }
 
 // Gone returns up to n rows for which protocol.RowIsGone is true of log. It returns a row again until that is removed.

@@ -182,11 +182,12 @@ func (f *Follower) goneRows(ow *openWatch, info kv.LogInfo, n int) (rows []expir
 
 // removeGone removes the rows that info shows to be gone. Unless that is sure, it reads their keys first.
 func (f *Follower) removeGone(ow *openWatch, info kv.LogInfo, sure bool) error {
-	for {
+	for previous := []expiry.Row(nil); ; {
 		rows, applied, err := f.goneRows(ow, info, f.cfg.Repair.Chunk)
-		if err != nil {
+		if err != nil || slices.Equal(rows, previous) {
 			return err
 		}
+		previous = rows
 		var changes []repair.Change
 		var unsure []expiry.Row
 		for _, r := range rows {

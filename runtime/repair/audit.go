@@ -197,6 +197,9 @@ func (a *auditRun) readAgain(ctx context.Context) error {
 	out := a.p.chunks(a.r)
 	for keys.next() {
 		changes, err := Reread(ctx, a.p.log, store.NATSKey(dataKey(keys.key)), keys.version.Seq(), a.applied)
+		if len(changes) > 0 && keys.flags&flagUnsure != 0 {
+			changes[0].AbsentSince, changes[0].ExpectUnknown = 0, true
+		}
 		if err == nil {
 			err = out.add(ctx, changes...)
 		}
@@ -237,6 +240,8 @@ func (a *auditRun) key(l *listing, k pair) error {
 	}
 	verdict := protocol.AuditKey(seen)
 	switch unlisted := verdict == protocol.AuditStale || verdict == protocol.AuditUnsure; {
+	case k.hasRow && k.row.IsUnknown() && k.listed && a.rule.of(k.key, k.row) == protocol.UnlistedAgedOut:
+		return a.reread.add(k.key, k.row, flagUnsure) // no sweep removes a row without a revision
 	case verdict == protocol.AuditAgrees, unlisted && a.rule.of(k.key, k.row) == protocol.UnlistedStays:
 		return nil
 	case !unlisted && a.rule.truth != protocol.TruthYes && seen.Row != seen.Listed:

@@ -150,15 +150,21 @@ func (w *world) checkCommit(s store.Store, before map[string]row) error {
 	if w.bent || w.story.tables == sessions {
 		return nil
 	}
-	return w.checkDoubts(e)
+	unmarked, err := store.Meta(s, "unmarked")
+	if err != nil {
+		return err
+	}
+	// Without RepairContinue nothing is marked, and the pending audit is all that shows a doubt.
+	return w.checkDoubts(e, unmarked != nil || w.story.repair.Mode != fold.RepairContinue && e.pending.Why&kv.AuditMarkers != 0)
 }
 
-// checkDoubts checks that no kept row is silently wrong up to the cursor, unless the log is about to correct it.
-func (w *world) checkDoubts(e ending) error {
+// checkDoubts checks that no kept row is silently wrong up to the cursor, unless the log is about to correct it or an
+// audit is to mark it.
+func (w *world) checkDoubts(e ending, toMark bool) error {
 	last, truth, at := w.lastMessages(), w.log.Truth(w.scope, e.cursor.Revision()), e.cursor.Revision()
 	known := func(key string) bool { return isSession(key) || last[key].Version.Seq() > at }
 	for key, r := range e.rows {
-		if !known(key) && r.rev <= at && r.rev != truth[key].Version.Seq() && e.pending.Why&kv.AuditMarkers == 0 && !slices.Contains(e.marks, key) {
+		if !known(key) && r.rev <= at && r.rev != truth[key].Version.Seq() && !toMark && !slices.Contains(e.marks, key) {
 			return fmt.Errorf("at %v: %s is wrong and not marked, with pending audit %v", e.cursor, key, e.pending)
 		}
 	}

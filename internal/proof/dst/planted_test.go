@@ -291,7 +291,7 @@ var mistakes = []mistake{
 	}},
 	{name: "TTLs are not committed", story: "TTLs end while a mirror is away and while it runs", says: "session.eu.pa5 is", plant: dropping(byte(store.SpaceTTL))},
 	{name: "marks are not committed", story: "both kinds of table expired, continued", says: "the status counts", plant: dropping(byte(store.SpaceUnconfirmed))},
-	{name: "a gap leaves no pending audit", story: "a gap under an open watch, continued", says: "is wrong and not marked", plant: dropping(store.MetaKey(store.MetaOwed)...)},
+	{name: "a gap is not recorded", story: "a gap under an open watch, continued", says: "is wrong and not marked", plant: dropping(store.MetaKey("unmarked")...)},
 	{name: "an unfinished first load is not recorded", story: "a first start", says: "Resumed is true", plant: dropping(store.MetaKey("loading")...)},
 	{name: "an artifact that settles lacks a row", story: "continued, and settled by an artifact behind the fold", says: "the current value", plant: func() plant {
 		return plant{artifact: func(a *memArtifact) repair.Artifact { return poor{a, "route.n.old"} }}

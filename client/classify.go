@@ -49,6 +49,8 @@ func rejection(e *nova.Error) error {
 	switch e.Code {
 	case nova.CodeOutOfRange:
 		return &RangeError{First: Tail(e.First), Tail: Tail(e.Tail)}
+	case nova.CodeHistoryChanged:
+		return withKind(ErrHistoryChanged, e.Error(), nil)
 	case nova.CodeInvalid:
 		return invalid(e.Err)
 	case nova.CodeNotFound:

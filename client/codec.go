@@ -56,7 +56,10 @@ func readsOf(transport connect.HTTPClient, target string, with ...connect.Client
 }
 
 // page is an encoded ReadResponse, split into slabs at field boundaries. Decoded records point into the slabs.
-type page struct{ slabs [][]byte }
+type page struct {
+	slabs    [][]byte
+	previous int64 // the time in the message's position; set by each
+}
 
 // slab is the size of one allocation, and so the most memory that a retained record pins.
 const slab = 32 << 10
@@ -102,6 +105,7 @@ func (p *page) split(b []byte) bool {
 // records. Omitted fields are filled in as ReadRequest.brief describes.
 func (p *page) each(f func(SequencedRecord) bool) (next uint64, err error) {
 	first, seq, at := true, uint64(0), int64(0)
+	p.previous = 0
 	for _, b := range p.slabs {
 		for len(b) > 0 {
 			inner, size := field(b)
@@ -119,7 +123,7 @@ func (p *page) each(f func(SequencedRecord) bool) (next uint64, err error) {
 				if first, seq, at = false, r.SeqNum, r.Timestamp; !f(r) {
 					return next, nil
 				}
-			} else if next, err = position(inner, next); err != nil {
+			} else if next, err = p.position(inner, next); err != nil {
 				return next, err
 			}
 			b = b[size:]
@@ -129,10 +133,11 @@ func (p *page) each(f func(SequencedRecord) bool) (next uint64, err error) {
 }
 
 // position returns the sequence number of an encoded Position, or was if it has none.
-func position(b []byte, was uint64) (uint64, error) {
-	p := novav1.Position{SeqNum: was}
-	err := proto.UnmarshalOptions{Merge: true}.Unmarshal(b, &p)
-	return p.GetSeqNum(), err
+func (p *page) position(b []byte, was uint64) (uint64, error) {
+	at := novav1.Position{SeqNum: was, Timestamp: p.previous}
+	err := proto.UnmarshalOptions{Merge: true}.Unmarshal(b, &at)
+	p.previous = at.GetTimestamp()
+	return at.GetSeqNum(), err
 }
 
 // decode decodes a SequencedRecord into the empty r, which retains b. It falls back to the protobuf library for unusual

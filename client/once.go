@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"errors"
 	"net"
 	"net/http"
@@ -42,6 +43,9 @@ func (c singleAttempt) Do(q *http.Request) (*http.Response, error) {
 
 // send recognizes the answer to a session that a proxy has passed on as HTTP/1.1.
 func (c singleAttempt) send(q *http.Request) (*http.Response, error) {
+	if cancel, ok := q.Context().Value(silenceKey{}).(context.CancelCauseFunc); ok {
+		return c.follow(q, cancel)
+	}
 	r, err := c.HTTPClient.Do(q)
 	if err == nil && r.StatusCode == http.StatusHTTPVersionNotSupported && isSession(q) {
 		_ = q.Body.Close() // closing the response waits for the request

@@ -44,7 +44,10 @@ type ReadOptions struct {
 }
 
 // Read returns an iterator over the stream's records, in order and without gaps. After a lost connection it resumes at the
-// next record, until ctx is done. An error ends the iteration.
+// next record, until ctx is done. If the stream has lost a record that the read has returned, it fails with
+// [ErrHistoryChanged]. An error ends the iteration.
+//
+// With Follow, the server passes on the log's heartbeats. A connection that is silent for nine seconds counts as lost.
 //
 // Without Follow, the read ends at a tail that the stream's leader confirmed after the read began. So, up to Limit, it
 // includes everything appended before the call, and can resolve an [ErrOutcomeUnknown].
@@ -103,22 +106,31 @@ func sleep(ctx context.Context, d time.Duration) bool {
 // readState is the state of one Read. Once it has a record or has reached the tail, it resumes by sequence number. A read from
 // a time needs a record for that, since the records after the tail may still be too old.
 type readState struct {
-	c       *Client
-	addr    string
-	o       ReadOptions // Limit and SeqNum advance with each record
-	begun   bool        // resume at SeqNum, ignoring TailOffset and Since
-	clamp   bool        // the next record may be a later one
-	yield   func(SequencedRecord, error) bool
-	count   uint64
-	stopped bool
+	c        *Client
+	addr     string
+	o        ReadOptions // Limit and SeqNum advance with each record
+	begun    bool        // resume at SeqNum, ignoring TailOffset and Since
+	previous int64       // the time of the record before SeqNum, or 0
+	clamp    bool        // the next record may be a later one
+	yield    func(SequencedRecord, error) bool
+	count    uint64
+	stopped  bool
 }
 
 var errGap = errors.New("the server skipped records")
 
 // once reads over one connection until the read is complete or fails.
-func (r *readState) once(ctx context.Context) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+func (r *readState) once(ctx context.Context) (err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	if r.o.Follow {
+		ctx = context.WithValue(ctx, silenceKey{}, cancel)
+	}
+	defer func() {
+		if err != nil && errors.Is(context.Cause(ctx), errSilent) {
+			err = connect.NewError(connect.CodeUnavailable, errSilent)
+		}
+	}()
 	stream, err := r.c.reads.CallServerStream(ctx, connect.NewRequest(r.request()))
 	if err != nil {
 		return err
@@ -134,6 +146,9 @@ func (r *readState) once(ctx context.Context) error {
 			return err
 		}
 		if r.count == count && !r.waitsForTime() {
+			if at := stream.Msg().previous; at != 0 || next != r.o.SeqNum { // older servers send no time
+				r.previous = at
+			}
 			r.begun, r.o.SeqNum = true, next
 		}
 	}
@@ -141,14 +156,14 @@ func (r *readState) once(ctx context.Context) error {
 }
 
 func (r *readState) request() *novav1.ReadRequest {
-	q := &novav1.ReadRequest{Addr: r.addr, Limit: r.o.Limit, Follow: r.o.Follow, Clamp: r.clamp, Brief: true}
+	q := &novav1.ReadRequest{Addr: r.addr, Limit: r.o.Limit, Follow: r.o.Follow, Clamp: r.clamp, Brief: true, Heartbeats: r.o.Follow}
 	switch {
 	case !r.begun && r.o.TailOffset != nil:
 		q.Start = &novav1.ReadRequest_TailOffset{TailOffset: *r.o.TailOffset}
 	case r.waitsForTime():
 		q.Start = &novav1.ReadRequest_Timestamp{Timestamp: r.o.Since.UnixMilli()}
 	default:
-		q.Start = &novav1.ReadRequest_SeqNum{SeqNum: r.o.SeqNum}
+		q.Start, q.PreviousTimestamp = &novav1.ReadRequest_SeqNum{SeqNum: r.o.SeqNum}, r.previous
 	}
 	return q
 }
@@ -169,6 +184,7 @@ func (r *readState) take(rec SequencedRecord) error {
 		return fmt.Errorf("%w: expected %d, got %d", errGap, r.o.SeqNum, rec.SeqNum)
 	}
 	r.begun, r.clamp, r.o.SeqNum = true, false, rec.SeqNum+1 // from here on, a record that is missing is an error
+	r.previous = rec.Timestamp
 	r.count++
 	if r.o.Limit > 0 {
 		if r.o.Limit--; r.o.Limit == 0 {

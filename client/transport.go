@@ -33,6 +33,12 @@ func newTransport(c *tls.Config) *transport {
 	return t
 }
 
+// CloseIdleConnections closes the connections that no call uses.
+func (t *transport) CloseIdleConnections() {
+	t.standard.CloseIdleConnections()
+	t.h2c.CloseIdleConnections()
+}
+
 func isSession(q *http.Request) bool { return q.Context().Value(corkKey{}) != nil }
 
 func (t *transport) RoundTrip(q *http.Request) (*http.Response, error) {

@@ -40,6 +40,7 @@ var httpStatus = map[nova.Code]int{
 	nova.CodeNotFound:         http.StatusNotFound,
 	nova.CodeMethod:           http.StatusMethodNotAllowed,
 	nova.CodeExists:           http.StatusConflict,
+	nova.CodeHistoryChanged:   http.StatusConflict,
 	nova.CodeFenced:           http.StatusPreconditionFailed,
 	nova.CodeMissed:           http.StatusPreconditionFailed,
 	nova.CodeTooLarge:         http.StatusRequestEntityTooLarge,

@@ -16,7 +16,7 @@ const streamPath = "/v1/{namespace}/{stream}"
 // parameters lists the query parameters of the routes that have any.
 var parameters = map[string][]string{
 	"POST " + streamPath + "/records":   {"format"},
-	"GET " + streamPath + "/records":    {"seq_num", "tail_offset", "timestamp", "count", "bytes", "clamp", "wait", "format"},
+	"GET " + streamPath + "/records":    {"seq_num", "tail_offset", "timestamp", "count", "bytes", "clamp", "wait", "format", "previous_timestamp", "checked"},
 	"DELETE " + streamPath + "/records": {"before"},
 }
 

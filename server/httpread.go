@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -87,6 +88,10 @@ func parseRead(q *http.Request) (r readQuery, err error) {
 	r.count, _ = number("count")
 	bytes, _ := number("bytes")
 	seconds, _ := number("wait")
+	previous, _ := number("previous_timestamp")
+	if r.start.Previous = int64(previous); err == nil && previous > 0 && r.start.Kind != node.FromSeq {
+		err = fmt.Errorf("%w: previous_timestamp needs seq_num", nova.ErrInvalid)
+	}
 	if err == nil && starts > 1 {
 		err = fmt.Errorf("%w: give only one of seq_num, tail_offset and timestamp", nova.ErrInvalid)
 	}
@@ -99,18 +104,29 @@ func parseRead(q *http.Request) (r readQuery, err error) {
 	if err == nil {
 		r.format, err = formatOf(v)
 	}
-	r.events = wantsEvents(q)
-	if err == nil && r.events && (v.Has("bytes") || v.Has("wait")) {
-		err = fmt.Errorf("%w: bytes and wait do not apply to an event stream", nova.ErrInvalid)
-	}
-	if last := q.Header.Get("Last-Event-ID"); r.events && last != "" && err == nil {
-		n, parseErr := strconv.ParseUint(last, 10, 64)
-		if parseErr != nil {
-			return r, fmt.Errorf("%w: Last-Event-ID %q is not a number", nova.ErrInvalid, last)
-		}
-		r.start = node.Start{N: n, Clamp: r.start.Clamp}
+	if r.events = wantsEvents(q); err == nil && r.events {
+		err = r.parseEvents(v, q.Header.Get("Last-Event-ID"))
 	}
 	return r, err
+}
+
+// parseEvents reads what only an event stream has.
+func (r *readQuery) parseEvents(v url.Values, lastID string) (err error) {
+	if v.Has("bytes") || v.Has("wait") {
+		return fmt.Errorf("%w: bytes and wait do not apply to an event stream", nova.ErrInvalid)
+	}
+	if lastID != "" {
+		number, previous, timed := strings.Cut(lastID, "-")
+		r.start = node.Start{Clamp: r.start.Clamp}
+		if r.start.N, err = strconv.ParseUint(number, 10, 64); err == nil && timed {
+			r.start.Previous, err = strconv.ParseInt(previous, 10, 64)
+		}
+		if err != nil {
+			return fmt.Errorf("%w: Last-Event-ID %q is not a number, or a number and a time", nova.ErrInvalid, lastID)
+		}
+	}
+	r.start.Heartbeats, err = flag(v, "checked")
+	return err
 }
 
 func flag(v url.Values, name string) (bool, error) {

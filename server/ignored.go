@@ -22,7 +22,7 @@ const IgnoredHeader = "Nova-Ignored"
 
 // inputNames are the names that change what some call does, and their likely short forms, as normalize returns them.
 var inputNames = strings.Fields(`
-	seqnum tailoffset timestamp count bytes limit clamp wait follow before namespace
+	seqnum tailoffset timestamp previoustimestamp count bytes limit clamp wait follow before namespace
 	batch records headers body bodytext bodybase64 value valuetext matchseqnum fencingtoken
 	replicas memory retention maxage maxbytes maxrecords
 	seq offset match matchseq fence fencetoken`)

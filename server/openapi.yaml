@@ -160,6 +160,9 @@ paths:
         An event stream that begins at the tail first sends an id without data. A comment line is sent every 15 seconds. An error
         after the start is an event named `problem`, followed by a deprecated copy named `error`. With Last-Event-ID, 429 and 503
         are sent that way too, under status 200, so that EventSource keeps reconnecting.
+
+        A read fails with `history_changed` if the stream loses a record that it has sent. To get that check between requests,
+        pass `previous_timestamp`, or `checked` for an event stream.
       parameters:
         - {name: seq_num, in: query, schema: {type: integer, minimum: 0}, description: Start at this record; default 0.}
         - {name: tail_offset, in: query, schema: {type: integer, minimum: 0}, description: Start this many records before the tail.}
@@ -168,7 +171,9 @@ paths:
         - {name: bytes, in: query, schema: {type: integer, minimum: 0}, description: Maximum bytes of records; at most 1 MiB. One record always fits. Not for events.}
         - {name: clamp, in: query, schema: {type: boolean}, description: "A start out of range is the first record that is kept, or the tail."}
         - {name: wait, in: query, schema: {type: integer, minimum: 0}, description: Seconds to wait for a first record; more than 60 counts as 60. Not for events.}
-        - {name: Last-Event-ID, in: header, schema: {type: integer, minimum: 0}, description: Where an event stream resumes.}
+        - {name: previous_timestamp, in: query, schema: {type: integer, minimum: 0}, description: "With seq_num, the time that the record before must have: the timestamp of `next`."}
+        - {name: checked, in: query, schema: {type: boolean}, description: "For events. An id is `number-time`, which a reconnect checks, and a `heartbeat` event is sent every few seconds while the log responds and has no record."}
+        - {name: Last-Event-ID, in: header, schema: {type: string, pattern: "^[0-9]+(-[0-9]+)?$"}, description: Where an event stream resumes.}
         - {$ref: "#/components/parameters/format"}
       responses:
         "200":
@@ -187,6 +192,7 @@ paths:
         "401": {$ref: "#/components/responses/Problem"}
         "403": {$ref: "#/components/responses/Problem"}
         "404": {$ref: "#/components/responses/Problem"}
+        "409": {$ref: "#/components/responses/Problem"}
         "416": {$ref: "#/components/responses/OutOfRange"}
         "429": {$ref: "#/components/responses/Problem"}
         "500": {$ref: "#/components/responses/Problem"}
@@ -415,7 +421,7 @@ components:
       type: object
       required: [code, message]
       properties:
-        code: {type: string, enum: [fencing_token_mismatch, seq_num_mismatch, invalid_argument, too_large, unsupported_media_type, method_not_allowed, unauthenticated, permission_denied, not_found, already_exists, out_of_range, busy, unavailable, canceled, deadline_exceeded, data_loss, internal]}
+        code: {type: string, enum: [fencing_token_mismatch, seq_num_mismatch, invalid_argument, too_large, unsupported_media_type, method_not_allowed, unauthenticated, permission_denied, not_found, already_exists, out_of_range, history_changed, busy, unavailable, canceled, deadline_exceeded, data_loss, internal]}
         message: {type: string}
         tail: {$ref: "#/components/schemas/Position"}
         first: {$ref: "#/components/schemas/Position"}

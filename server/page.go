@@ -59,7 +59,7 @@ func (p *pageWriter) Take(rs node.Records) error {
 		if err := p.Pause(); err != nil {
 			return err
 		}
-		return p.out.Send(&novav1.ReadResponse{Next: &novav1.Position{SeqNum: rs.First}})
+		return p.out.Send(&novav1.ReadResponse{Next: &novav1.Position{SeqNum: rs.First, Timestamp: rs.Previous}})
 	case !p.binary:
 		return p.out.Send(readResponse(rs))
 	}

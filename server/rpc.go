@@ -164,10 +164,13 @@ func (r rpc) Read(ctx context.Context, q *connect.Request[novav1.ReadRequest], o
 		return err
 	}
 	reportIgnored(q.Msg, q.Header(), out.ResponseHeader())
-	start := node.Start{Clamp: q.Msg.GetClamp()}
+	start := node.Start{Clamp: q.Msg.GetClamp(), Heartbeats: q.Msg.GetFollow() && q.Msg.GetHeartbeats()}
+	if start.Heartbeats {
+		out.ResponseHeader().Set(nova.HeartbeatsHeader, "true")
+	}
 	switch from := q.Msg.GetStart().(type) {
 	case *novav1.ReadRequest_SeqNum:
-		start.N = from.SeqNum
+		start.N, start.Previous = from.SeqNum, q.Msg.GetPreviousTimestamp()
 	case *novav1.ReadRequest_TailOffset:
 		start.Kind, start.N = node.FromTail, from.TailOffset
 	case *novav1.ReadRequest_Timestamp:

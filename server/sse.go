@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -31,12 +32,15 @@ func retriesAsEvent(q *http.Request, e *nova.Error) bool {
 // sendEvents follows the stream and sends an event for each record. An id is the number of the next record.
 func (s *Server) sendEvents(ctx context.Context, e *events, st *node.Stream, r readQuery) error {
 	// A read from a time resumes by that time until it has a record: those after the tail may still be too old.
-	e.format, e.needsID = r.format, r.start.Kind != node.FromTime
+	e.format, e.checked, e.needsID = r.format, r.start.Heartbeats, r.start.Kind != node.FromTime
 	stop := e.keepAlive(min(keepAlive, s.o.UnaryTimeout))
-	_, err := st.Read(ctx, r.start, r.count, true, s.countReads(st.Addr().Namespace, e))
+	next, err := st.Read(ctx, r.start, r.count, true, s.countReads(st.Addr().Namespace, e))
 	stop()
 	if !e.begun {
 		return err
+	}
+	if nova.As(err, nova.CodeHistoryChanged) != nil { // so that the reconnect of an EventSource is refused
+		_ = e.printf("id: %d-%d\n\n", next.SeqNum, next.Timestamp)
 	}
 	if err != nil && !errors.Is(err, context.Canceled) {
 		e.fail(node.ErrorOf(ownDeadline(ctx, err)))
@@ -47,6 +51,7 @@ func (s *Server) sendEvents(ctx context.Context, e *events, st *node.Stream, r r
 // events writes records as server-sent events.
 type events struct {
 	format  format
+	checked bool   // ids have a time, and heartbeats are events
 	needsID bool   // the client has no position to resume from yet
 	lastID  string // of the request
 
@@ -77,9 +82,14 @@ func (e *events) printf(format string, args ...any) error {
 func (e *events) Take(rs node.Records) error {
 	needsID := e.needsID
 	e.needsID = false
+	if len(rs.Records) == 0 && needsID {
+		if err := e.printf("id: %s\n\n", e.id(rs.First, rs.Previous)); err != nil {
+			return err
+		}
+	}
 	switch {
-	case len(rs.Records) == 0 && needsID:
-		return e.printf("id: %d\n\n", rs.First)
+	case len(rs.Records) == 0 && e.checked:
+		return e.printf("event: heartbeat\ndata: {}\n\n")
 	case len(rs.Records) == 0:
 		return e.printf("") // begins the response
 	}
@@ -93,11 +103,19 @@ func (e *events) Take(rs node.Records) error {
 		if err != nil {
 			return err
 		}
-		if err := e.printf("id: %d\ndata: %s\n\n", seq+1, b); err != nil {
+		if err := e.printf("id: %s\ndata: %s\n\n", e.id(seq+1, rs.Records[i].Timestamp), b); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// id returns the id from which a reconnect resumes.
+func (e *events) id(next uint64, previous int64) string {
+	if e.checked {
+		return fmt.Sprintf("%d-%d", next, previous)
+	}
+	return strconv.FormatUint(next, 10)
 }
 
 // fail ends the response with an event named problem. A copy follows under the deprecated name error, which EventSource also

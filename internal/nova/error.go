@@ -13,6 +13,7 @@ const (
 	CodeFenced           Code = "fencing_token_mismatch"
 	CodeMissed           Code = "seq_num_mismatch"
 	CodeOutOfRange       Code = "out_of_range"
+	CodeHistoryChanged   Code = "history_changed"
 	CodeInvalid          Code = "invalid_argument"
 	CodeTooLarge         Code = "too_large"
 	CodeMediaType        Code = "unsupported_media_type"
@@ -104,6 +105,11 @@ func Fenced(installed string) *Error {
 // Missed returns the error for a conditional batch that expected another tail. Nothing of it was appended.
 func Missed(match uint64, tail Position) *Error {
 	return &Error{Code: CodeMissed, SeqNum: match, Tail: tail, Err: fmt.Errorf("match_seq_num %d missed: the tail is %d", match, tail.SeqNum)}
+}
+
+// HistoryChanged returns the error for a read that can't go on at next, because the stream has lost the record before.
+func HistoryChanged(next uint64) *Error {
+	return Errorf(CodeHistoryChanged, "the stream no longer has the record %d that was read: it has lost records, or was created again", next-1)
 }
 
 // OutOfRange returns the error for a record that was removed or is beyond the tail.

@@ -77,6 +77,9 @@ func CheckSizes(records, n, maxBytes int) error {
 	return nil
 }
 
+// HeartbeatsHeader is the response header with which a server confirms that a following read gets heartbeats.
+const HeartbeatsHeader = "Nova-Heartbeats"
+
 // Position is a sequence number in a stream, with a time in Unix milliseconds.
 type Position struct {
 	SeqNum    uint64

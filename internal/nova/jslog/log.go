@@ -74,6 +74,7 @@ type Log struct {
 	replicas   atomic.Int32
 	ttl        atomic.Bool   // the stream accepts a TTL header
 	logGets    chan struct{} // see maxLogGets
+	pulse      pulse
 }
 
 // headerRoom is the part of max_payload reserved for a frame's headers.
@@ -294,6 +295,15 @@ type Stored struct {
 	Payload []byte
 	Time    time.Time
 }
+
+// Mark identifies a frame. Its sequence alone does not: a log that has lost its tail gives sequences out again.
+type Mark struct {
+	Seq      uint64
+	UnixNano int64
+}
+
+// Mark returns the frame's mark.
+func (s Stored) Mark() Mark { return Mark{s.Seq, s.Time.UnixNano()} }
 
 // Last returns the newest frame. Its Seq is 0 if there is none.
 func (l *Log) Last(ctx context.Context) (Stored, error) {

@@ -11,27 +11,31 @@ import (
 )
 
 // Frames iterates over a log's frames and waits for new ones. If its consumer is lost or skips a message, it creates another
-// after the last frame. It is not safe for concurrent use.
+// after the last frame, provided that the log still has that frame. It is not safe for concurrent use.
 type Frames struct {
+	// Alive, if set, is called every few seconds while Next waits and the log responds. An error ends the wait.
+	Alive func() error
+
 	l    *Log
 	next uint64 // lowest possible log sequence of the next frame
+	last Mark   // of the frame that the reader's position rests on; zero for none
 
-	status chan nats.Status
-	quiet  *time.Timer
-	pause  time.Duration // before the next consumer is created; grows while consumers fail at once
+	status   chan nats.Status
+	quiet    *time.Timer
+	pause    time.Duration // before the next consumer is created; grows while consumers fail at once
+	received uint64        // messages of the connection when the quiet timer last fired
 
 	// The current consumer; inflow is nil when there is none.
 	*inflow
 	delivered uint64
-	idle      int  // heartbeats since the last delivery
-	behind    bool // the log had a further frame at the last heartbeat
+	differs   bool // at the last heartbeat, the leader's newest frame was not the last one delivered
 }
 
-// checkIdle is after how many heartbeats the log is asked for a further frame. A consumer on a replica that has stopped
-// storing messages still sends heartbeats.
-const checkIdle = 4
+// ErrFrameGone means that the frame at which a read stands was not found again. It was trimmed or lost, or the answer was
+// stale. The records decide whether the read can go on.
+var ErrFrameGone = errors.New("the last frame that was read is not in the log")
 
-var errBehind = errors.New("the consumer's server is behind the log")
+var errDiffers = errors.New("the consumer's server and the leader differ in their newest frame")
 
 // errNoHeartbeat means that a consumer's heartbeats have stopped.
 var errNoHeartbeat = errors.New("missed consumer heartbeats")
@@ -45,6 +49,26 @@ func (l *Log) Frames(ctx context.Context, seq uint64) (*Frames, error) {
 		return nil, fmt.Errorf("read %s: %w", l.addr, err)
 	}
 	return f, nil
+}
+
+// RestOn names the frame from which the caller has derived its start. It returns ErrFrameGone unless the log still has it,
+// now that the consumer exists.
+func (f *Frames) RestOn(ctx context.Context, m Mark) error {
+	f.last = m
+	return f.checkLast(ctx)
+}
+
+// checkLast returns ErrFrameGone unless the log has the last frame. It must follow the creation of the consumer, which a
+// later loss then ends.
+func (f *Frames) checkLast(ctx context.Context) error {
+	if f.last.Seq == 0 {
+		return nil
+	}
+	found, err := f.l.From(ctx, f.last.Seq)
+	if err == nil && found.Mark() != f.last {
+		err = ErrFrameGone
+	}
+	return err
 }
 
 // Next waits for the next frame.
@@ -68,9 +92,7 @@ func (f *Frames) Next(ctx context.Context) (Stored, error) {
 				err = f.replaceConsumer(ctx, nats.ErrDisconnected) // pull requests do not survive a reconnect
 			}
 		case <-f.quiet.C:
-			if !f.puller.Waiting() {
-				err = f.replaceConsumer(ctx, errNoHeartbeat)
-			}
+			err = f.wasQuiet(ctx)
 		case <-f.allowed.Done():
 			err = fmt.Errorf("read %s: %w", f.l.addr, translate(context.Cause(f.allowed)))
 		case <-ctx.Done():
@@ -80,6 +102,26 @@ func (f *Frames) Next(ctx context.Context) (Stored, error) {
 			return Stored{}, err
 		}
 	}
+}
+
+// wasQuiet handles a consumer that has sent nothing for maxQuiet. One that waits for its turn gets no heartbeats, and is
+// alive while the connection receives the messages of others.
+func (f *Frames) wasQuiet(ctx context.Context) error {
+	if !f.puller.Waiting() {
+		return f.replaceConsumer(ctx, errNoHeartbeat)
+	}
+	before := f.received
+	if f.received = f.l.nc.Stats().InMsgs; f.received == before {
+		return nil
+	}
+	return f.alive()
+}
+
+func (f *Frames) alive() error {
+	if f.Alive == nil {
+		return nil
+	}
+	return f.Alive()
 }
 
 // Ready returns the next frame if one is buffered. It blocks only to replace the consumer. Once ctx is done it returns an
@@ -109,10 +151,7 @@ func (f *Frames) Ready(ctx context.Context) (s Stored, ok bool, err error) {
 func (f *Frames) message(ctx context.Context, m *nats.Msg) (s Stored, ok bool, err error) {
 	f.took(len(m.Data))
 	if statusOf(m) != "" {
-		if err := f.check(ctx, m); err != nil {
-			return s, false, f.replaceConsumer(ctx, err)
-		}
-		return s, false, nil
+		return s, false, f.check(ctx, m)
 	}
 	d, ok := deliveryOf(m.Reply)
 	if !ok {
@@ -122,26 +161,28 @@ func (f *Frames) message(ctx context.Context, m *nats.Msg) (s Stored, ok bool, e
 		return s, false, f.replaceConsumer(ctx, fmt.Errorf("delivery %d comes after %d", d.consumerSeq, f.delivered))
 	}
 	f.delivered, f.next = d.consumerSeq, d.streamSeq+1
-	f.pause, f.idle, f.behind = 0, 0, false
+	f.last, f.pause, f.differs = Mark{d.streamSeq, d.unixNano}, 0, false
 	return Stored{Seq: d.streamSeq, Payload: m.Data, Time: time.Unix(0, d.unixNano)}, true, nil
 }
 
-// check handles a status message. An error means that the consumer must be replaced.
+// check handles a status message. Anything but a heartbeat of a consumer that has delivered all frames replaces the consumer.
 func (f *Frames) check(ctx context.Context, m *nats.Msg) error {
 	if err := lost(m, f.delivered); err != nil {
-		return err
-	}
-	if f.behind {
-		return errBehind
+		return f.replaceConsumer(ctx, err)
 	}
 	f.pause = 0
-	if f.idle++; f.idle%checkIdle == 0 && f.l.Replicated() {
-		ctx, cancel := context.WithTimeout(ctx, heartbeat/2)
-		defer cancel()
-		further, _ := f.l.From(ctx, f.next) // without an answer, the next check decides
-		f.behind = further.Seq > 0
+	if !f.l.Replicated() {
+		return f.alive()
 	}
-	return nil
+	newest, ok := f.l.newestFrame(ctx)
+	differed := f.differs // once may be a frame on its way
+	switch f.differs = ok && (newest >= f.next || newest < f.last.Seq); {
+	case f.differs && differed:
+		return f.replaceConsumer(ctx, errDiffers)
+	case f.differs || !ok:
+		return nil
+	}
+	return f.alive()
 }
 
 // begin creates a consumer that starts at the next frame.
@@ -150,12 +191,13 @@ func (f *Frames) begin(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	f.delivered, f.idle, f.behind = 0, 0, false
+	f.delivered, f.differs = 0, false
 	f.inflow, err = f.l.newInflow(c.CachedInfo().Name)
 	return err
 }
 
-// replaceConsumer replaces the consumer. It tries until ctx ends, the log is gone, or a permission is missing.
+// replaceConsumer replaces the consumer. It tries until ctx ends, the log or the last frame is gone, or a permission is
+// missing.
 func (f *Frames) replaceConsumer(ctx context.Context, why error) error {
 	f.drop()
 	for {
@@ -168,9 +210,13 @@ func (f *Frames) replaceConsumer(ctx context.Context, why error) error {
 			err = f.begin(ctx)
 		}
 		if err == nil {
+			err = f.checkLast(ctx)
+		}
+		if err == nil {
 			return nil
 		}
-		if errors.Is(err, ErrNotFound) || errors.Is(err, nats.ErrConnectionClosed) || errors.Is(err, nats.ErrPermissionViolation) {
+		f.drop()
+		if errors.Is(err, ErrNotFound) || errors.Is(err, ErrFrameGone) || errors.Is(err, nats.ErrConnectionClosed) || errors.Is(err, nats.ErrPermissionViolation) {
 			return fmt.Errorf("read %s: %w; while replacing the consumer after: %w", f.l.addr, err, why)
 		}
 	}

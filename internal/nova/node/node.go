@@ -40,6 +40,7 @@ type (
 
 // The kinds of Start besides the default, a sequence number.
 const (
+	FromSeq  = reader.FromSeq
 	FromTail = reader.FromTail
 	FromTime = reader.FromTime
 )

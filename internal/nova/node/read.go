@@ -42,10 +42,14 @@ func (s *Stream) logFor(start reader.Start) reader.Log {
 	if !s.log.Replicated() {
 		return s.log
 	}
-	return reader.Confirmed(s.log, start, func(ctx context.Context) (uint64, error) {
-		now, err := s.ReadState(ctx)
+	return reader.Confirmed(s.log, start, tailOf(s.ReadState))
+}
+
+func tailOf(readState func(context.Context) (sequencer.State, error)) func(context.Context) (uint64, error) {
+	return func(ctx context.Context) (uint64, error) {
+		now, err := readState(ctx)
 		return now.Tail.SeqNum, err
-	})
+	}
 }
 
 // idleTimer is an Out whose timer runs only while the read waits for the log.
@@ -85,7 +89,11 @@ func readProved(
 		if limit > 0 {
 			left -= out.records
 		}
-		next, err = reader.Read(ctx, reader.AtLeast(l, tail.SeqNum), start, left, false, out)
+		var resumed reader.Start // a stale tail must not be taken for lost records
+		if start.Previous != 0 {
+			resumed = start
+		}
+		next, err = reader.Read(ctx, reader.Confirmed(reader.AtLeast(l, tail.SeqNum), resumed, tailOf(readState)), start, left, false, out)
 		outside := nova.As(err, nova.CodeOutOfRange)
 		beyond := outside != nil && outside.SeqNum > outside.Tail.SeqNum
 		if proved || err != nil && !beyond || limit > 0 && out.records == limit {
@@ -102,7 +110,7 @@ func readProved(
 		case !beyond && next.SeqNum >= tail.SeqNum:
 			return next, nil
 		case out.records > 0:
-			start = reader.Start{N: next.SeqNum}
+			start = reader.Start{N: next.SeqNum, Previous: next.Timestamp}
 		}
 	}
 }

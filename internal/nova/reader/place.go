@@ -7,34 +7,70 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/frame"
 	"github.com/typedfold/fold/internal/nova/jslog"
+	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// locate returns the log sequence of the frame in which a read starts, and the position of its first record. For a start by
-// time that is the frame's first record, and the read skips older ones.
-func locate(ctx context.Context, l Log, b bounds, s Start) (seq uint64, at nova.Position, err error) {
+// place is where a read starts.
+type place struct {
+	frame edge   // from which the place was derived
+	seq   uint64 // the lowest log sequence to read
+	next  nova.Position
+}
+
+// locate returns the place of a start. For a start by time that is the first record of a frame, and the read skips older
+// ones. Inside a frame, the read checks Start.Previous when it passes that record.
+func locate(ctx context.Context, l Log, b bounds, s Start) (place, error) {
 	first, tail := b.first.state, b.last.state
-	want := s.N
-	switch s.Kind {
-	case FromTime:
+	seen := protocol.ReadSeen{Next: s.N, First: first.Next, Tail: tail.Next}
+	switch {
+	case s.Kind == FromTime:
 		e, err := search(ctx, l, b, func(f frame.State) bool { return f.Timestamp < int64(s.N) })
-		return e.seq, e.state.Position(), err
-	case FromTail:
-		want = tail.Next - min(s.N, tail.Next-first.Next)
+		return place{e, e.Seq, e.state.Position()}, err
+	case s.Kind == FromTail:
+		seen.Next = tail.Next - min(s.N, tail.Next-first.Next)
+	case s.N > 0:
+		seen.Previous = s.Previous
 	}
-	if want < first.Next || want > tail.Next {
-		if !s.Clamp {
-			return 0, at, nova.OutOfRange(want, first.Position(), tail.Position())
-		}
-		want = min(max(want, first.Next), tail.Next)
-	}
-	switch want {
+	switch seen.Next {
 	case tail.Next:
-		return b.last.seq + 1, tail.Position(), nil
+		seen.Found = tail.Timestamp
 	case first.Next:
-		return b.first.seq, first.Position(), nil
+		seen.Found = first.Timestamp
+	}
+	want := min(max(seen.Next, first.Next), tail.Next)
+	switch answer := protocol.ResumeRead(seen); {
+	case answer == protocol.ReadChanged:
+		return place{}, nova.HistoryChanged(seen.Next)
+	case answer == protocol.ReadOutside && !s.Clamp:
+		return place{}, nova.OutOfRange(seen.Next, first.Position(), tail.Position())
+	case want == tail.Next:
+		return place{b.last, b.last.Seq + 1, tail.Position()}, nil
+	case want == first.Next:
+		return place{b.first, b.first.Seq, first.Position()}, nil
 	}
 	e, err := search(ctx, l, b, func(f frame.State) bool { return f.Next <= want })
-	return e.seq, nova.Position{SeqNum: want}, err
+	return place{e, e.Seq, nova.Position{SeqNum: want, Timestamp: seen.Previous}}, err
+}
+
+// locateAfter is locate for a read that has passed on records of the frame sent. That frame is compared too, because
+// records share one time while the leader's clock is behind the stream.
+func locateAfter(ctx context.Context, l Log, s Start, sent jslog.Mark) (place, error) {
+	var found jslog.Stored
+	var err error
+	if sent.Seq > 0 {
+		if found, err = l.From(ctx, sent.Seq); err != nil {
+			return place{}, err
+		}
+	}
+	b, err := boundsOf(ctx, l) // afterwards, so that it covers a trim of the frame
+	if err != nil {
+		return place{}, err
+	}
+	rewritten := found.Seq > 0 && found.Mark() != sent && b.first.Seq <= sent.Seq
+	if protocol.ResumeRead(protocol.ReadSeen{Rewritten: rewritten}) == protocol.ReadChanged {
+		return place{}, nova.HistoryChanged(s.N)
+	}
+	return locate(ctx, l, b, s)
 }
 
 // FrameOf returns the log sequence of the frame that holds a record, and the number of that frame's first record.
@@ -45,18 +81,18 @@ func FrameOf(ctx context.Context, l Log, record uint64) (seq, first uint64, err 
 	}
 	switch {
 	case record <= b.first.state.Next:
-		return b.first.seq, b.first.state.Next, nil
+		return b.first.Seq, b.first.state.Next, nil
 	case record > b.last.state.Next:
 		return 0, 0, nova.OutOfRange(record, b.first.state.Position(), b.last.state.Position())
 	}
 	e, err := search(ctx, l, b, func(f frame.State) bool { return f.Next <= record })
-	return e.seq, e.state.Next, err
+	return e.Seq, e.state.Next, err
 }
 
 // search returns the last frame whose initial state satisfies before, or the first frame if none does. before must hold for
 // a prefix of the log.
 func search(ctx context.Context, l Log, b bounds, before func(frame.State) bool) (edge, error) {
-	best, low, high := b.first, b.first.seq+1, b.last.seq
+	best, low, high := b.first, b.first.Seq+1, b.last.Seq
 	for low <= high {
 		middle := low + (high-low)/2
 		stored, err := l.From(ctx, middle)
@@ -72,7 +108,7 @@ func search(ctx context.Context, l Log, b bounds, before func(frame.State) bool)
 			return edge{}, fmt.Errorf("%w: log sequence %d: %w", jslog.ErrDamaged, stored.Seq, err)
 		}
 		if before(state) {
-			best, low = edge{seq: stored.Seq, state: state}, stored.Seq+1
+			best, low = edge{Mark: stored.Mark(), state: state}, stored.Seq+1
 		} else {
 			high = middle - 1
 		}
@@ -88,5 +124,5 @@ func FrameAt(ctx context.Context, l Log, unixMilli int64) (uint64, error) {
 		return 0, err
 	}
 	e, err := search(ctx, l, b, func(f frame.State) bool { return f.Timestamp < unixMilli })
-	return e.seq, err
+	return e.Seq, err
 }

@@ -3,12 +3,15 @@ package reader
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
+	"time"
 
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/frame"
 	"github.com/typedfold/fold/internal/nova/jslog"
+	"github.com/typedfold/fold/runtime/protocol"
 )
 
 // Start is the start of a read: a sequence number, an offset from the tail, or a time.
@@ -18,6 +21,10 @@ type Start struct {
 	N uint64
 	// Clamp moves a start that is out of range to the oldest retained record or the tail.
 	Clamp bool
+	// Previous, with FromSeq, is the time that the record before N must have, or 0.
+	Previous int64
+	// Heartbeats makes a following read signal to its Out that the log responds.
+	Heartbeats bool
 }
 
 // StartKind selects the meaning of Start.N.
@@ -33,12 +40,14 @@ const (
 type Records struct {
 	First   uint64
 	Records []nova.Record
+	// Previous, if there are no records, is the time of the one before First, or 0.
+	Previous int64
 }
 
 // Out receives the records of a read. An error ends the read.
 type Out interface {
 	// Take receives up to 1,000 records in order. They and their bytes are valid only during the call. A call without
-	// records means that a following read has reached the tail.
+	// records means that a following read has reached the tail, or is a heartbeat.
 	Take(Records) error
 	// Pause is called before the read blocks on the log.
 	Pause() error
@@ -67,9 +76,9 @@ func Bounds(ctx context.Context, l Log) (first, tail nova.Position, err error) {
 	return b.first.state.Position(), b.last.state.Position(), err
 }
 
-// edge is a frame's log sequence with the state before or after it.
+// edge is a frame with the state before or after it.
 type edge struct {
-	seq   uint64 // of the log
+	jslog.Mark
 	state frame.State
 }
 
@@ -95,7 +104,7 @@ func boundsOf(ctx context.Context, l Log) (b bounds, err error) {
 		}
 		return b, fmt.Errorf("%w: it has no frame", jslog.ErrDamaged)
 	}
-	b.first.seq = first.Seq
+	b.first.Mark = first.Mark()
 	if _, b.first.state, err = frame.ParseHead(first.Payload); err != nil {
 		return b, fmt.Errorf("frame at log sequence %d: %w", first.Seq, err)
 	}
@@ -103,49 +112,84 @@ func boundsOf(ctx context.Context, l Log) (b bounds, err error) {
 	if err != nil {
 		return b, fmt.Errorf("frame at log sequence %d: %w", last.Seq, err)
 	}
-	b.last = edge{seq: last.Seq, state: f.After()}
+	b.last = edge{Mark: last.Mark(), state: f.After()}
 	return b, nil
 }
 
 // Read passes the records from start to out, and returns the position of the next one. Without follow it ends at the tail
 // that the log reported when it began. With follow it signals that tail to out and continues until ctx is done. A limit of 0
-// means no limit.
+// means no limit. If the log loses a record that the read has passed, it fails with nova.CodeHistoryChanged.
 func Read(ctx context.Context, l Log, start Start, limit uint64, follow bool, out Out) (next nova.Position, err error) {
 	b, err := boundsOf(ctx, l)
 	if err != nil {
 		return next, err
 	}
-	at, next, err := locate(ctx, l, b, start)
+	at, err := locate(ctx, l, b, start)
 	if err != nil {
 		return next, err
 	}
 	if limit == 0 {
 		limit = math.MaxUint64
 	}
-	r := run{next: next, left: limit, tail: b.last.state.Next, follow: follow, out: out}
+	r := run{left: limit, tail: b.last.state.Next, follow: follow, heartbeats: follow && start.Heartbeats, clamp: start.Clamp, out: out}
 	if start.Kind == FromTime {
 		r.since = int64(min(start.N, math.MaxInt64))
 	}
-	if next.SeqNum >= r.tail {
-		if err := r.atTail(); err != nil || !follow {
+	for {
+		if err := r.from(ctx, l, at); !errors.Is(err, jslog.ErrFrameGone) {
+			return r.next, err
+		}
+		if at, err = r.relocate(ctx, l); err != nil {
 			return r.next, err
 		}
 	}
-	frames, err := l.Frames(ctx, at)
+}
+
+// from reads from a place until the read is done.
+func (r *run) from(ctx context.Context, l Log, at place) error {
+	if r.next, r.scanned = at.next, at.frame.state.Next; r.next.SeqNum >= r.tail {
+		if err := r.atTail(); err != nil || !r.follow {
+			return err
+		}
+	}
+	frames, err := l.Frames(ctx, at.seq)
 	if err != nil {
-		return r.next, err
+		return err
 	}
 	defer frames.Close()
-	for !r.done() {
-		stored, err := r.wait(ctx, frames)
-		if err != nil {
-			return r.next, err
-		}
-		if err := r.frame(stored); err != nil {
-			return r.next, err
+	if r.heartbeats {
+		frames.Alive = r.heartbeat
+	}
+	if r.follow {
+		err = frames.RestOn(ctx, at.frame.Mark)
+	}
+	for err == nil && !r.done() {
+		var stored jslog.Stored
+		if stored, err = r.wait(ctx, frames); err == nil {
+			err = r.frame(stored)
 		}
 	}
-	return r.next, nil
+	return err
+}
+
+// relocate finds the read's position again by its records, after its last frame was trimmed or lost. It waits for a log that
+// does not respond: a client that had to reconnect might not compare anything.
+func (r *run) relocate(ctx context.Context, l Log) (place, error) {
+	start := Start{N: r.next.SeqNum, Previous: r.next.Timestamp, Clamp: r.clamp}
+	if c, ok := l.(confirmed); ok {
+		l = Confirmed(c.Log, start, c.prove)
+	}
+	for pause := 10 * time.Millisecond; ; pause = min(2*pause, 2*time.Second) {
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return place{}, ctx.Err()
+		}
+		at, err := locateAfter(ctx, l, start, r.sent)
+		if !jslog.Temporary(err) && nova.As(err, nova.CodeUnavailable) == nil {
+			return at, err
+		}
+	}
 }
 
 // wait returns the next frame. It calls Pause before it blocks.
@@ -162,14 +206,18 @@ func (r *run) wait(ctx context.Context, frames *jslog.Frames) (jslog.Stored, err
 
 // run is the state of one read.
 type run struct {
-	next     nova.Position
-	left     uint64
-	tail     uint64
-	follow   bool
-	reported bool  // that the tail was reached
-	since    int64 // records before this time are left out; 0 is none
-	out      Out
-	frames   frame.Scanner
+	next       nova.Position // with the time of the record before, or 0 if that is unknown
+	scanned    uint64        // the number after the last frame's records
+	sent       jslog.Mark    // of the frame with the last record that out has taken
+	left       uint64
+	tail       uint64
+	follow     bool
+	heartbeats bool
+	clamp      bool  // until the first record
+	reported   bool  // that the tail was reached
+	since      int64 // records before this time are left out; 0 is none
+	out        Out
+	frames     frame.Scanner
 }
 
 func (r *run) done() bool { return r.left == 0 || !r.follow && r.next.SeqNum >= r.tail }
@@ -179,7 +227,18 @@ func (r *run) atTail() error {
 		return nil
 	}
 	r.reported = true
-	return r.out.Take(Records{First: r.next.SeqNum})
+	return r.signal()
+}
+
+func (r *run) signal() error {
+	return r.out.Take(Records{First: r.next.SeqNum, Previous: r.next.Timestamp})
+}
+
+func (r *run) heartbeat() error {
+	if err := r.signal(); err != nil {
+		return err
+	}
+	return r.out.Pause()
 }
 
 // frame delivers the requested records of one frame.
@@ -190,8 +249,14 @@ func (r *run) frame(stored jslog.Stored) error {
 		return damaged(stored, err)
 	case before.Next > r.next.SeqNum:
 		return r.gap(stored)
+	case before.Next < r.scanned:
+		return nova.HistoryChanged(r.next.SeqNum)
 	}
-	for seq := before.Next; ; {
+	r.scanned = before.Next
+	if err := r.passed(before.Position()); err != nil {
+		return err
+	}
+	for left := r.left; ; {
 		records, err := r.frames.Next()
 		switch {
 		case err != nil:
@@ -201,11 +266,26 @@ func (r *run) frame(stored jslog.Stored) error {
 		case len(records) == 0:
 			return nil
 		}
-		if err := r.batch(seq, records); err != nil || r.done() {
+		if err := r.batch(r.scanned, records); err != nil || r.done() {
 			return err
 		}
-		seq += uint64(len(records))
+		if r.scanned += uint64(len(records)); r.left < left {
+			r.sent, r.clamp = stored.Mark(), false
+		}
 	}
+}
+
+// passed compares a position of the log with that of the read, if they have the same number.
+func (r *run) passed(at nova.Position) error {
+	if at.SeqNum != r.next.SeqNum {
+		return nil
+	}
+	seen := protocol.ReadSeen{Next: at.SeqNum, Tail: at.SeqNum, Previous: r.next.Timestamp, Found: at.Timestamp}
+	if protocol.ResumeRead(seen) == protocol.ReadChanged {
+		return nova.HistoryChanged(at.SeqNum)
+	}
+	r.next = at
+	return nil
 }
 
 func damaged(stored jslog.Stored, err error) error {
@@ -224,10 +304,15 @@ func (r *run) gap(stored jslog.Stored) error {
 // batch delivers records numbered from seq, skipping those before the start.
 func (r *run) batch(seq uint64, records []nova.Record) error {
 	skip := min(r.next.SeqNum-seq, uint64(len(records)))
+	if skip > 0 {
+		if err := r.passed(nova.Position{SeqNum: seq + skip, Timestamp: records[skip-1].Timestamp}); err != nil {
+			return err
+		}
+	}
 	records = records[skip:]
 	for r.since > 0 && len(records) > 0 && records[0].Timestamp < r.since {
+		r.next = nova.Position{SeqNum: r.next.SeqNum + 1, Timestamp: records[0].Timestamp}
 		records = records[1:]
-		r.next.SeqNum++
 	}
 	if uint64(len(records)) > r.left {
 		records = records[:r.left]

@@ -22,6 +22,8 @@ func Code(c nova.Code) (code connect.Code) {
 		return connect.CodeResourceExhausted
 	case nova.CodeMediaType:
 		return connect.CodeInvalidArgument
+	case nova.CodeHistoryChanged:
+		return connect.CodeDataLoss
 	}
 	if code.UnmarshalText([]byte(c)) != nil { // the other codes have Connect's names
 		return connect.CodeUnknown
@@ -45,6 +47,8 @@ func Encode(e *nova.Error, requestID string) *connect.Error {
 		detail = &novav1.SequenceMismatch{Tail: toProto(e.Tail)}
 	case e.Code == nova.CodeOutOfRange:
 		detail = &novav1.OutOfRange{First: toProto(e.First), Tail: toProto(e.Tail)}
+	case e.Code == nova.CodeHistoryChanged:
+		detail = &novav1.HistoryChanged{}
 	case e.Indefinite():
 		detail = &novav1.OutcomeUnknown{Reason: reason}
 	case e.Outcome == nova.NothingWritten && e.Code != nova.CodePermissionDenied: // this detail makes clients retry
@@ -75,6 +79,8 @@ func Decode(sent *connect.Error) *nova.Error {
 			e.Code, e.Tail = nova.CodeMissed, fromProto(v.GetTail())
 		case *novav1.OutOfRange:
 			e.Code, e.First, e.Tail = nova.CodeOutOfRange, fromProto(v.GetFirst()), fromProto(v.GetTail())
+		case *novav1.HistoryChanged:
+			e.Code = nova.CodeHistoryChanged
 		case *novav1.OutcomeUnknown:
 			e.Outcome, reason = nova.OutcomeUnknown, v.GetReason()
 		case *novav1.NothingWritten:

@@ -852,6 +852,44 @@ func (x *OutOfRange) GetTail() *Position {
 	return nil
 }
 
+// HistoryChanged is the detail of a read that ends with DATA_LOSS because the stream no longer has a record that was read.
+// It has lost its newest records or was created again, and their numbers may belong to other records by now.
+type HistoryChanged struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryChanged) Reset() {
+	*x = HistoryChanged{}
+	mi := &file_nova_v1_dataplane_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryChanged) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryChanged) ProtoMessage() {}
+
+func (x *HistoryChanged) ProtoReflect() protoreflect.Message {
+	mi := &file_nova_v1_dataplane_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryChanged.ProtoReflect.Descriptor instead.
+func (*HistoryChanged) Descriptor() ([]byte, []int) {
+	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{14}
+}
+
 type ReadRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Addr  string                 `protobuf:"bytes,1,opt,name=addr,proto3" json:"addr,omitempty"`
@@ -869,14 +907,20 @@ type ReadRequest struct {
 	Clamp bool `protobuf:"varint,7,opt,name=clamp,proto3" json:"clamp,omitempty"`
 	// Allow the server to omit fields in all but the first record of a message. A missing seq_num is the previous one
 	// plus 1, and a missing timestamp equals the previous one. JSON responses omit nothing.
-	Brief         bool `protobuf:"varint,8,opt,name=brief,proto3" json:"brief,omitempty"`
+	Brief bool `protobuf:"varint,8,opt,name=brief,proto3" json:"brief,omitempty"`
+	// With seq_num, the timestamp of the record before it, as an earlier read returned it. The read fails with HistoryChanged
+	// unless the stream still agrees. 0 checks nothing, and neither do older servers.
+	PreviousTimestamp int64 `protobuf:"varint,9,opt,name=previous_timestamp,json=previousTimestamp,proto3" json:"previous_timestamp,omitempty"`
+	// With follow, send a response without records every few seconds while there is no record and the log responds. A server
+	// that does so sets the response header Nova-Heartbeats.
+	Heartbeats    bool `protobuf:"varint,10,opt,name=heartbeats,proto3" json:"heartbeats,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReadRequest) Reset() {
 	*x = ReadRequest{}
-	mi := &file_nova_v1_dataplane_proto_msgTypes[14]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -888,7 +932,7 @@ func (x *ReadRequest) String() string {
 func (*ReadRequest) ProtoMessage() {}
 
 func (x *ReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_nova_v1_dataplane_proto_msgTypes[14]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -901,7 +945,7 @@ func (x *ReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRequest.ProtoReflect.Descriptor instead.
 func (*ReadRequest) Descriptor() ([]byte, []int) {
-	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{14}
+	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReadRequest) GetAddr() string {
@@ -973,6 +1017,20 @@ func (x *ReadRequest) GetBrief() bool {
 	return false
 }
 
+func (x *ReadRequest) GetPreviousTimestamp() int64 {
+	if x != nil {
+		return x.PreviousTimestamp
+	}
+	return 0
+}
+
+func (x *ReadRequest) GetHeartbeats() bool {
+	if x != nil {
+		return x.Heartbeats
+	}
+	return false
+}
+
 type isReadRequest_Start interface {
 	isReadRequest_Start()
 }
@@ -1001,7 +1059,8 @@ func (*ReadRequest_Timestamp) isReadRequest_Start() {}
 type ReadResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Records []*SequencedRecord     `protobuf:"bytes,1,rep,name=records,proto3" json:"records,omitempty"`
-	// The position of the next record. A response without records means that the tail was reached.
+	// The number of the next record, and the time of the one before it or 0. A response without records means that the tail
+	// was reached, or is a heartbeat.
 	Next          *Position `protobuf:"bytes,2,opt,name=next,proto3" json:"next,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1009,7 +1068,7 @@ type ReadResponse struct {
 
 func (x *ReadResponse) Reset() {
 	*x = ReadResponse{}
-	mi := &file_nova_v1_dataplane_proto_msgTypes[15]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1021,7 +1080,7 @@ func (x *ReadResponse) String() string {
 func (*ReadResponse) ProtoMessage() {}
 
 func (x *ReadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_nova_v1_dataplane_proto_msgTypes[15]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1034,7 +1093,7 @@ func (x *ReadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResponse.ProtoReflect.Descriptor instead.
 func (*ReadResponse) Descriptor() ([]byte, []int) {
-	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{15}
+	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReadResponse) GetRecords() []*SequencedRecord {
@@ -1060,7 +1119,7 @@ type TailRequest struct {
 
 func (x *TailRequest) Reset() {
 	*x = TailRequest{}
-	mi := &file_nova_v1_dataplane_proto_msgTypes[16]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1072,7 +1131,7 @@ func (x *TailRequest) String() string {
 func (*TailRequest) ProtoMessage() {}
 
 func (x *TailRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_nova_v1_dataplane_proto_msgTypes[16]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1085,7 +1144,7 @@ func (x *TailRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TailRequest.ProtoReflect.Descriptor instead.
 func (*TailRequest) Descriptor() ([]byte, []int) {
-	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{16}
+	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *TailRequest) GetAddr() string {
@@ -1104,7 +1163,7 @@ type TailResponse struct {
 
 func (x *TailResponse) Reset() {
 	*x = TailResponse{}
-	mi := &file_nova_v1_dataplane_proto_msgTypes[17]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1116,7 +1175,7 @@ func (x *TailResponse) String() string {
 func (*TailResponse) ProtoMessage() {}
 
 func (x *TailResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_nova_v1_dataplane_proto_msgTypes[17]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1129,7 +1188,7 @@ func (x *TailResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TailResponse.ProtoReflect.Descriptor instead.
 func (*TailResponse) Descriptor() ([]byte, []int) {
-	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{17}
+	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *TailResponse) GetTail() *Position {
@@ -1150,7 +1209,7 @@ type FenceRequest struct {
 
 func (x *FenceRequest) Reset() {
 	*x = FenceRequest{}
-	mi := &file_nova_v1_dataplane_proto_msgTypes[18]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1162,7 +1221,7 @@ func (x *FenceRequest) String() string {
 func (*FenceRequest) ProtoMessage() {}
 
 func (x *FenceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_nova_v1_dataplane_proto_msgTypes[18]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1175,7 +1234,7 @@ func (x *FenceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceRequest.ProtoReflect.Descriptor instead.
 func (*FenceRequest) Descriptor() ([]byte, []int) {
-	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{18}
+	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *FenceRequest) GetAddr() string {
@@ -1203,7 +1262,7 @@ type FenceResponse struct {
 
 func (x *FenceResponse) Reset() {
 	*x = FenceResponse{}
-	mi := &file_nova_v1_dataplane_proto_msgTypes[19]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1215,7 +1274,7 @@ func (x *FenceResponse) String() string {
 func (*FenceResponse) ProtoMessage() {}
 
 func (x *FenceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_nova_v1_dataplane_proto_msgTypes[19]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1228,7 +1287,7 @@ func (x *FenceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceResponse.ProtoReflect.Descriptor instead.
 func (*FenceResponse) Descriptor() ([]byte, []int) {
-	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{19}
+	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *FenceResponse) GetTail() *Position {
@@ -1247,7 +1306,7 @@ type FencingTokenRequest struct {
 
 func (x *FencingTokenRequest) Reset() {
 	*x = FencingTokenRequest{}
-	mi := &file_nova_v1_dataplane_proto_msgTypes[20]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1259,7 +1318,7 @@ func (x *FencingTokenRequest) String() string {
 func (*FencingTokenRequest) ProtoMessage() {}
 
 func (x *FencingTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_nova_v1_dataplane_proto_msgTypes[20]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1272,7 +1331,7 @@ func (x *FencingTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FencingTokenRequest.ProtoReflect.Descriptor instead.
 func (*FencingTokenRequest) Descriptor() ([]byte, []int) {
-	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{20}
+	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *FencingTokenRequest) GetAddr() string {
@@ -1291,7 +1350,7 @@ type FencingTokenResponse struct {
 
 func (x *FencingTokenResponse) Reset() {
 	*x = FencingTokenResponse{}
-	mi := &file_nova_v1_dataplane_proto_msgTypes[21]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1303,7 +1362,7 @@ func (x *FencingTokenResponse) String() string {
 func (*FencingTokenResponse) ProtoMessage() {}
 
 func (x *FencingTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_nova_v1_dataplane_proto_msgTypes[21]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1316,7 +1375,7 @@ func (x *FencingTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FencingTokenResponse.ProtoReflect.Descriptor instead.
 func (*FencingTokenResponse) Descriptor() ([]byte, []int) {
-	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{21}
+	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *FencingTokenResponse) GetFencingToken() string {
@@ -1337,7 +1396,7 @@ type TrimRequest struct {
 
 func (x *TrimRequest) Reset() {
 	*x = TrimRequest{}
-	mi := &file_nova_v1_dataplane_proto_msgTypes[22]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1349,7 +1408,7 @@ func (x *TrimRequest) String() string {
 func (*TrimRequest) ProtoMessage() {}
 
 func (x *TrimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_nova_v1_dataplane_proto_msgTypes[22]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1362,7 +1421,7 @@ func (x *TrimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimRequest.ProtoReflect.Descriptor instead.
 func (*TrimRequest) Descriptor() ([]byte, []int) {
-	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{22}
+	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TrimRequest) GetAddr() string {
@@ -1389,7 +1448,7 @@ type TrimResponse struct {
 
 func (x *TrimResponse) Reset() {
 	*x = TrimResponse{}
-	mi := &file_nova_v1_dataplane_proto_msgTypes[23]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1401,7 +1460,7 @@ func (x *TrimResponse) String() string {
 func (*TrimResponse) ProtoMessage() {}
 
 func (x *TrimResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_nova_v1_dataplane_proto_msgTypes[23]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1414,7 +1473,7 @@ func (x *TrimResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimResponse.ProtoReflect.Descriptor instead.
 func (*TrimResponse) Descriptor() ([]byte, []int) {
-	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{23}
+	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TrimResponse) GetFirst() *Position {
@@ -1436,7 +1495,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_nova_v1_dataplane_proto_msgTypes[24]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1448,7 +1507,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_nova_v1_dataplane_proto_msgTypes[24]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1461,7 +1520,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{24}
+	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Retention) GetMaxAge() *durationpb.Duration {
@@ -1498,7 +1557,7 @@ type CreateStreamRequest struct {
 
 func (x *CreateStreamRequest) Reset() {
 	*x = CreateStreamRequest{}
-	mi := &file_nova_v1_dataplane_proto_msgTypes[25]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1510,7 +1569,7 @@ func (x *CreateStreamRequest) String() string {
 func (*CreateStreamRequest) ProtoMessage() {}
 
 func (x *CreateStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_nova_v1_dataplane_proto_msgTypes[25]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1523,7 +1582,7 @@ func (x *CreateStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateStreamRequest.ProtoReflect.Descriptor instead.
 func (*CreateStreamRequest) Descriptor() ([]byte, []int) {
-	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{25}
+	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CreateStreamRequest) GetAddr() string {
@@ -1562,7 +1621,7 @@ type CreateStreamResponse struct {
 
 func (x *CreateStreamResponse) Reset() {
 	*x = CreateStreamResponse{}
-	mi := &file_nova_v1_dataplane_proto_msgTypes[26]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1574,7 +1633,7 @@ func (x *CreateStreamResponse) String() string {
 func (*CreateStreamResponse) ProtoMessage() {}
 
 func (x *CreateStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_nova_v1_dataplane_proto_msgTypes[26]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1587,7 +1646,7 @@ func (x *CreateStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateStreamResponse.ProtoReflect.Descriptor instead.
 func (*CreateStreamResponse) Descriptor() ([]byte, []int) {
-	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{26}
+	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{27}
 }
 
 type ListStreamsRequest struct {
@@ -1600,7 +1659,7 @@ type ListStreamsRequest struct {
 
 func (x *ListStreamsRequest) Reset() {
 	*x = ListStreamsRequest{}
-	mi := &file_nova_v1_dataplane_proto_msgTypes[27]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1612,7 +1671,7 @@ func (x *ListStreamsRequest) String() string {
 func (*ListStreamsRequest) ProtoMessage() {}
 
 func (x *ListStreamsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_nova_v1_dataplane_proto_msgTypes[27]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1625,7 +1684,7 @@ func (x *ListStreamsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStreamsRequest.ProtoReflect.Descriptor instead.
 func (*ListStreamsRequest) Descriptor() ([]byte, []int) {
-	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{27}
+	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListStreamsRequest) GetNamespace() string {
@@ -1644,7 +1703,7 @@ type ListStreamsResponse struct {
 
 func (x *ListStreamsResponse) Reset() {
 	*x = ListStreamsResponse{}
-	mi := &file_nova_v1_dataplane_proto_msgTypes[28]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1656,7 +1715,7 @@ func (x *ListStreamsResponse) String() string {
 func (*ListStreamsResponse) ProtoMessage() {}
 
 func (x *ListStreamsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_nova_v1_dataplane_proto_msgTypes[28]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1669,7 +1728,7 @@ func (x *ListStreamsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStreamsResponse.ProtoReflect.Descriptor instead.
 func (*ListStreamsResponse) Descriptor() ([]byte, []int) {
-	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{28}
+	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListStreamsResponse) GetStreams() []*Stream {
@@ -1694,7 +1753,7 @@ type Stream struct {
 
 func (x *Stream) Reset() {
 	*x = Stream{}
-	mi := &file_nova_v1_dataplane_proto_msgTypes[29]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1706,7 +1765,7 @@ func (x *Stream) String() string {
 func (*Stream) ProtoMessage() {}
 
 func (x *Stream) ProtoReflect() protoreflect.Message {
-	mi := &file_nova_v1_dataplane_proto_msgTypes[29]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1719,7 +1778,7 @@ func (x *Stream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stream.ProtoReflect.Descriptor instead.
 func (*Stream) Descriptor() ([]byte, []int) {
-	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{29}
+	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Stream) GetAddr() string {
@@ -1773,7 +1832,7 @@ type DescribeStreamRequest struct {
 
 func (x *DescribeStreamRequest) Reset() {
 	*x = DescribeStreamRequest{}
-	mi := &file_nova_v1_dataplane_proto_msgTypes[30]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1785,7 +1844,7 @@ func (x *DescribeStreamRequest) String() string {
 func (*DescribeStreamRequest) ProtoMessage() {}
 
 func (x *DescribeStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_nova_v1_dataplane_proto_msgTypes[30]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1798,7 +1857,7 @@ func (x *DescribeStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeStreamRequest.ProtoReflect.Descriptor instead.
 func (*DescribeStreamRequest) Descriptor() ([]byte, []int) {
-	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{30}
+	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *DescribeStreamRequest) GetAddr() string {
@@ -1823,7 +1882,7 @@ type DescribeStreamResponse struct {
 
 func (x *DescribeStreamResponse) Reset() {
 	*x = DescribeStreamResponse{}
-	mi := &file_nova_v1_dataplane_proto_msgTypes[31]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1835,7 +1894,7 @@ func (x *DescribeStreamResponse) String() string {
 func (*DescribeStreamResponse) ProtoMessage() {}
 
 func (x *DescribeStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_nova_v1_dataplane_proto_msgTypes[31]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1848,7 +1907,7 @@ func (x *DescribeStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeStreamResponse.ProtoReflect.Descriptor instead.
 func (*DescribeStreamResponse) Descriptor() ([]byte, []int) {
-	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{31}
+	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *DescribeStreamResponse) GetStream() *Stream {
@@ -1895,7 +1954,7 @@ type DeleteStreamRequest struct {
 
 func (x *DeleteStreamRequest) Reset() {
 	*x = DeleteStreamRequest{}
-	mi := &file_nova_v1_dataplane_proto_msgTypes[32]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1907,7 +1966,7 @@ func (x *DeleteStreamRequest) String() string {
 func (*DeleteStreamRequest) ProtoMessage() {}
 
 func (x *DeleteStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_nova_v1_dataplane_proto_msgTypes[32]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1920,7 +1979,7 @@ func (x *DeleteStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteStreamRequest.ProtoReflect.Descriptor instead.
 func (*DeleteStreamRequest) Descriptor() ([]byte, []int) {
-	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{32}
+	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *DeleteStreamRequest) GetAddr() string {
@@ -1938,7 +1997,7 @@ type DeleteStreamResponse struct {
 
 func (x *DeleteStreamResponse) Reset() {
 	*x = DeleteStreamResponse{}
-	mi := &file_nova_v1_dataplane_proto_msgTypes[33]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1950,7 +2009,7 @@ func (x *DeleteStreamResponse) String() string {
 func (*DeleteStreamResponse) ProtoMessage() {}
 
 func (x *DeleteStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_nova_v1_dataplane_proto_msgTypes[33]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1963,7 +2022,7 @@ func (x *DeleteStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteStreamResponse.ProtoReflect.Descriptor instead.
 func (*DeleteStreamResponse) Descriptor() ([]byte, []int) {
-	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{33}
+	return file_nova_v1_dataplane_proto_rawDescGZIP(), []int{34}
 }
 
 // Open is the first message.
@@ -1977,7 +2036,7 @@ type AppendSessionRequest_Open struct {
 
 func (x *AppendSessionRequest_Open) Reset() {
 	*x = AppendSessionRequest_Open{}
-	mi := &file_nova_v1_dataplane_proto_msgTypes[34]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1989,7 +2048,7 @@ func (x *AppendSessionRequest_Open) String() string {
 func (*AppendSessionRequest_Open) ProtoMessage() {}
 
 func (x *AppendSessionRequest_Open) ProtoReflect() protoreflect.Message {
-	mi := &file_nova_v1_dataplane_proto_msgTypes[34]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2031,7 +2090,7 @@ type AppendSessionResponse_Opened struct {
 
 func (x *AppendSessionResponse_Opened) Reset() {
 	*x = AppendSessionResponse_Opened{}
-	mi := &file_nova_v1_dataplane_proto_msgTypes[35]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2043,7 +2102,7 @@ func (x *AppendSessionResponse_Opened) String() string {
 func (*AppendSessionResponse_Opened) ProtoMessage() {}
 
 func (x *AppendSessionResponse_Opened) ProtoReflect() protoreflect.Message {
-	mi := &file_nova_v1_dataplane_proto_msgTypes[35]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2084,7 +2143,7 @@ type AppendSessionResponse_Ack struct {
 
 func (x *AppendSessionResponse_Ack) Reset() {
 	*x = AppendSessionResponse_Ack{}
-	mi := &file_nova_v1_dataplane_proto_msgTypes[36]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2096,7 +2155,7 @@ func (x *AppendSessionResponse_Ack) String() string {
 func (*AppendSessionResponse_Ack) ProtoMessage() {}
 
 func (x *AppendSessionResponse_Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_nova_v1_dataplane_proto_msgTypes[36]
+	mi := &file_nova_v1_dataplane_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2194,7 +2253,8 @@ const file_nova_v1_dataplane_proto_rawDesc = "" +
 	"\n" +
 	"OutOfRange\x12'\n" +
 	"\x05first\x18\x01 \x01(\v2\x11.nova.v1.PositionR\x05first\x12%\n" +
-	"\x04tail\x18\x02 \x01(\v2\x11.nova.v1.PositionR\x04tail\"\xe2\x01\n" +
+	"\x04tail\x18\x02 \x01(\v2\x11.nova.v1.PositionR\x04tail\"\x10\n" +
+	"\x0eHistoryChanged\"\xb1\x02\n" +
 	"\vReadRequest\x12\x12\n" +
 	"\x04addr\x18\x01 \x01(\tR\x04addr\x12\x19\n" +
 	"\aseq_num\x18\x02 \x01(\x04H\x00R\x06seqNum\x12!\n" +
@@ -2204,7 +2264,12 @@ const file_nova_v1_dataplane_proto_rawDesc = "" +
 	"\x05limit\x18\x05 \x01(\x04R\x05limit\x12\x16\n" +
 	"\x06follow\x18\x06 \x01(\bR\x06follow\x12\x14\n" +
 	"\x05clamp\x18\a \x01(\bR\x05clamp\x12\x14\n" +
-	"\x05brief\x18\b \x01(\bR\x05briefB\a\n" +
+	"\x05brief\x18\b \x01(\bR\x05brief\x12-\n" +
+	"\x12previous_timestamp\x18\t \x01(\x03R\x11previousTimestamp\x12\x1e\n" +
+	"\n" +
+	"heartbeats\x18\n" +
+	" \x01(\bR\n" +
+	"heartbeatsB\a\n" +
 	"\x05start\"i\n" +
 	"\fReadResponse\x122\n" +
 	"\arecords\x18\x01 \x03(\v2\x18.nova.v1.SequencedRecordR\arecords\x12%\n" +
@@ -2285,7 +2350,7 @@ func file_nova_v1_dataplane_proto_rawDescGZIP() []byte {
 	return file_nova_v1_dataplane_proto_rawDescData
 }
 
-var file_nova_v1_dataplane_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_nova_v1_dataplane_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_nova_v1_dataplane_proto_goTypes = []any{
 	(*Position)(nil),                     // 0: nova.v1.Position
 	(*Header)(nil),                       // 1: nova.v1.Header
@@ -2301,31 +2366,32 @@ var file_nova_v1_dataplane_proto_goTypes = []any{
 	(*NothingWritten)(nil),               // 11: nova.v1.NothingWritten
 	(*OutcomeUnknown)(nil),               // 12: nova.v1.OutcomeUnknown
 	(*OutOfRange)(nil),                   // 13: nova.v1.OutOfRange
-	(*ReadRequest)(nil),                  // 14: nova.v1.ReadRequest
-	(*ReadResponse)(nil),                 // 15: nova.v1.ReadResponse
-	(*TailRequest)(nil),                  // 16: nova.v1.TailRequest
-	(*TailResponse)(nil),                 // 17: nova.v1.TailResponse
-	(*FenceRequest)(nil),                 // 18: nova.v1.FenceRequest
-	(*FenceResponse)(nil),                // 19: nova.v1.FenceResponse
-	(*FencingTokenRequest)(nil),          // 20: nova.v1.FencingTokenRequest
-	(*FencingTokenResponse)(nil),         // 21: nova.v1.FencingTokenResponse
-	(*TrimRequest)(nil),                  // 22: nova.v1.TrimRequest
-	(*TrimResponse)(nil),                 // 23: nova.v1.TrimResponse
-	(*Retention)(nil),                    // 24: nova.v1.Retention
-	(*CreateStreamRequest)(nil),          // 25: nova.v1.CreateStreamRequest
-	(*CreateStreamResponse)(nil),         // 26: nova.v1.CreateStreamResponse
-	(*ListStreamsRequest)(nil),           // 27: nova.v1.ListStreamsRequest
-	(*ListStreamsResponse)(nil),          // 28: nova.v1.ListStreamsResponse
-	(*Stream)(nil),                       // 29: nova.v1.Stream
-	(*DescribeStreamRequest)(nil),        // 30: nova.v1.DescribeStreamRequest
-	(*DescribeStreamResponse)(nil),       // 31: nova.v1.DescribeStreamResponse
-	(*DeleteStreamRequest)(nil),          // 32: nova.v1.DeleteStreamRequest
-	(*DeleteStreamResponse)(nil),         // 33: nova.v1.DeleteStreamResponse
-	(*AppendSessionRequest_Open)(nil),    // 34: nova.v1.AppendSessionRequest.Open
-	(*AppendSessionResponse_Opened)(nil), // 35: nova.v1.AppendSessionResponse.Opened
-	(*AppendSessionResponse_Ack)(nil),    // 36: nova.v1.AppendSessionResponse.Ack
-	(*durationpb.Duration)(nil),          // 37: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),        // 38: google.protobuf.Timestamp
+	(*HistoryChanged)(nil),               // 14: nova.v1.HistoryChanged
+	(*ReadRequest)(nil),                  // 15: nova.v1.ReadRequest
+	(*ReadResponse)(nil),                 // 16: nova.v1.ReadResponse
+	(*TailRequest)(nil),                  // 17: nova.v1.TailRequest
+	(*TailResponse)(nil),                 // 18: nova.v1.TailResponse
+	(*FenceRequest)(nil),                 // 19: nova.v1.FenceRequest
+	(*FenceResponse)(nil),                // 20: nova.v1.FenceResponse
+	(*FencingTokenRequest)(nil),          // 21: nova.v1.FencingTokenRequest
+	(*FencingTokenResponse)(nil),         // 22: nova.v1.FencingTokenResponse
+	(*TrimRequest)(nil),                  // 23: nova.v1.TrimRequest
+	(*TrimResponse)(nil),                 // 24: nova.v1.TrimResponse
+	(*Retention)(nil),                    // 25: nova.v1.Retention
+	(*CreateStreamRequest)(nil),          // 26: nova.v1.CreateStreamRequest
+	(*CreateStreamResponse)(nil),         // 27: nova.v1.CreateStreamResponse
+	(*ListStreamsRequest)(nil),           // 28: nova.v1.ListStreamsRequest
+	(*ListStreamsResponse)(nil),          // 29: nova.v1.ListStreamsResponse
+	(*Stream)(nil),                       // 30: nova.v1.Stream
+	(*DescribeStreamRequest)(nil),        // 31: nova.v1.DescribeStreamRequest
+	(*DescribeStreamResponse)(nil),       // 32: nova.v1.DescribeStreamResponse
+	(*DeleteStreamRequest)(nil),          // 33: nova.v1.DeleteStreamRequest
+	(*DeleteStreamResponse)(nil),         // 34: nova.v1.DeleteStreamResponse
+	(*AppendSessionRequest_Open)(nil),    // 35: nova.v1.AppendSessionRequest.Open
+	(*AppendSessionResponse_Opened)(nil), // 36: nova.v1.AppendSessionResponse.Opened
+	(*AppendSessionResponse_Ack)(nil),    // 37: nova.v1.AppendSessionResponse.Ack
+	(*durationpb.Duration)(nil),          // 38: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),        // 39: google.protobuf.Timestamp
 }
 var file_nova_v1_dataplane_proto_depIdxs = []int32{
 	1,  // 0: nova.v1.Record.headers:type_name -> nova.v1.Header
@@ -2335,10 +2401,10 @@ var file_nova_v1_dataplane_proto_depIdxs = []int32{
 	0,  // 4: nova.v1.AppendResponse.start:type_name -> nova.v1.Position
 	0,  // 5: nova.v1.AppendResponse.end:type_name -> nova.v1.Position
 	0,  // 6: nova.v1.AppendResponse.tail:type_name -> nova.v1.Position
-	34, // 7: nova.v1.AppendSessionRequest.open:type_name -> nova.v1.AppendSessionRequest.Open
+	35, // 7: nova.v1.AppendSessionRequest.open:type_name -> nova.v1.AppendSessionRequest.Open
 	4,  // 8: nova.v1.AppendSessionRequest.batch:type_name -> nova.v1.Batch
-	35, // 9: nova.v1.AppendSessionResponse.opened:type_name -> nova.v1.AppendSessionResponse.Opened
-	36, // 10: nova.v1.AppendSessionResponse.ack:type_name -> nova.v1.AppendSessionResponse.Ack
+	36, // 9: nova.v1.AppendSessionResponse.opened:type_name -> nova.v1.AppendSessionResponse.Opened
+	37, // 10: nova.v1.AppendSessionResponse.ack:type_name -> nova.v1.AppendSessionResponse.Ack
 	9,  // 11: nova.v1.AppendSessionResponse.miss:type_name -> nova.v1.SequenceMismatch
 	0,  // 12: nova.v1.SequenceMismatch.tail:type_name -> nova.v1.Position
 	0,  // 13: nova.v1.OutOfRange.first:type_name -> nova.v1.Position
@@ -2348,12 +2414,12 @@ var file_nova_v1_dataplane_proto_depIdxs = []int32{
 	0,  // 17: nova.v1.TailResponse.tail:type_name -> nova.v1.Position
 	0,  // 18: nova.v1.FenceResponse.tail:type_name -> nova.v1.Position
 	0,  // 19: nova.v1.TrimResponse.first:type_name -> nova.v1.Position
-	37, // 20: nova.v1.Retention.max_age:type_name -> google.protobuf.Duration
-	24, // 21: nova.v1.CreateStreamRequest.retention:type_name -> nova.v1.Retention
-	29, // 22: nova.v1.ListStreamsResponse.streams:type_name -> nova.v1.Stream
-	38, // 23: nova.v1.Stream.created:type_name -> google.protobuf.Timestamp
-	24, // 24: nova.v1.Stream.retention:type_name -> nova.v1.Retention
-	29, // 25: nova.v1.DescribeStreamResponse.stream:type_name -> nova.v1.Stream
+	38, // 20: nova.v1.Retention.max_age:type_name -> google.protobuf.Duration
+	25, // 21: nova.v1.CreateStreamRequest.retention:type_name -> nova.v1.Retention
+	30, // 22: nova.v1.ListStreamsResponse.streams:type_name -> nova.v1.Stream
+	39, // 23: nova.v1.Stream.created:type_name -> google.protobuf.Timestamp
+	25, // 24: nova.v1.Stream.retention:type_name -> nova.v1.Retention
+	30, // 25: nova.v1.DescribeStreamResponse.stream:type_name -> nova.v1.Stream
 	0,  // 26: nova.v1.DescribeStreamResponse.first:type_name -> nova.v1.Position
 	0,  // 27: nova.v1.DescribeStreamResponse.tail:type_name -> nova.v1.Position
 	0,  // 28: nova.v1.AppendSessionResponse.Opened.tail:type_name -> nova.v1.Position
@@ -2362,26 +2428,26 @@ var file_nova_v1_dataplane_proto_depIdxs = []int32{
 	0,  // 31: nova.v1.AppendSessionResponse.Ack.tail:type_name -> nova.v1.Position
 	5,  // 32: nova.v1.DataPlaneService.Append:input_type -> nova.v1.AppendRequest
 	7,  // 33: nova.v1.DataPlaneService.AppendSession:input_type -> nova.v1.AppendSessionRequest
-	14, // 34: nova.v1.DataPlaneService.Read:input_type -> nova.v1.ReadRequest
-	16, // 35: nova.v1.DataPlaneService.Tail:input_type -> nova.v1.TailRequest
-	18, // 36: nova.v1.DataPlaneService.Fence:input_type -> nova.v1.FenceRequest
-	20, // 37: nova.v1.DataPlaneService.FencingToken:input_type -> nova.v1.FencingTokenRequest
-	22, // 38: nova.v1.DataPlaneService.Trim:input_type -> nova.v1.TrimRequest
-	25, // 39: nova.v1.DataPlaneService.CreateStream:input_type -> nova.v1.CreateStreamRequest
-	27, // 40: nova.v1.DataPlaneService.ListStreams:input_type -> nova.v1.ListStreamsRequest
-	30, // 41: nova.v1.DataPlaneService.DescribeStream:input_type -> nova.v1.DescribeStreamRequest
-	32, // 42: nova.v1.DataPlaneService.DeleteStream:input_type -> nova.v1.DeleteStreamRequest
+	15, // 34: nova.v1.DataPlaneService.Read:input_type -> nova.v1.ReadRequest
+	17, // 35: nova.v1.DataPlaneService.Tail:input_type -> nova.v1.TailRequest
+	19, // 36: nova.v1.DataPlaneService.Fence:input_type -> nova.v1.FenceRequest
+	21, // 37: nova.v1.DataPlaneService.FencingToken:input_type -> nova.v1.FencingTokenRequest
+	23, // 38: nova.v1.DataPlaneService.Trim:input_type -> nova.v1.TrimRequest
+	26, // 39: nova.v1.DataPlaneService.CreateStream:input_type -> nova.v1.CreateStreamRequest
+	28, // 40: nova.v1.DataPlaneService.ListStreams:input_type -> nova.v1.ListStreamsRequest
+	31, // 41: nova.v1.DataPlaneService.DescribeStream:input_type -> nova.v1.DescribeStreamRequest
+	33, // 42: nova.v1.DataPlaneService.DeleteStream:input_type -> nova.v1.DeleteStreamRequest
 	6,  // 43: nova.v1.DataPlaneService.Append:output_type -> nova.v1.AppendResponse
 	8,  // 44: nova.v1.DataPlaneService.AppendSession:output_type -> nova.v1.AppendSessionResponse
-	15, // 45: nova.v1.DataPlaneService.Read:output_type -> nova.v1.ReadResponse
-	17, // 46: nova.v1.DataPlaneService.Tail:output_type -> nova.v1.TailResponse
-	19, // 47: nova.v1.DataPlaneService.Fence:output_type -> nova.v1.FenceResponse
-	21, // 48: nova.v1.DataPlaneService.FencingToken:output_type -> nova.v1.FencingTokenResponse
-	23, // 49: nova.v1.DataPlaneService.Trim:output_type -> nova.v1.TrimResponse
-	26, // 50: nova.v1.DataPlaneService.CreateStream:output_type -> nova.v1.CreateStreamResponse
-	28, // 51: nova.v1.DataPlaneService.ListStreams:output_type -> nova.v1.ListStreamsResponse
-	31, // 52: nova.v1.DataPlaneService.DescribeStream:output_type -> nova.v1.DescribeStreamResponse
-	33, // 53: nova.v1.DataPlaneService.DeleteStream:output_type -> nova.v1.DeleteStreamResponse
+	16, // 45: nova.v1.DataPlaneService.Read:output_type -> nova.v1.ReadResponse
+	18, // 46: nova.v1.DataPlaneService.Tail:output_type -> nova.v1.TailResponse
+	20, // 47: nova.v1.DataPlaneService.Fence:output_type -> nova.v1.FenceResponse
+	22, // 48: nova.v1.DataPlaneService.FencingToken:output_type -> nova.v1.FencingTokenResponse
+	24, // 49: nova.v1.DataPlaneService.Trim:output_type -> nova.v1.TrimResponse
+	27, // 50: nova.v1.DataPlaneService.CreateStream:output_type -> nova.v1.CreateStreamResponse
+	29, // 51: nova.v1.DataPlaneService.ListStreams:output_type -> nova.v1.ListStreamsResponse
+	32, // 52: nova.v1.DataPlaneService.DescribeStream:output_type -> nova.v1.DescribeStreamResponse
+	34, // 53: nova.v1.DataPlaneService.DeleteStream:output_type -> nova.v1.DeleteStreamResponse
 	43, // [43:54] is the sub-list for method output_type
 	32, // [32:43] is the sub-list for method input_type
 	32, // [32:32] is the sub-list for extension type_name
@@ -2404,7 +2470,7 @@ func file_nova_v1_dataplane_proto_init() {
 		(*AppendSessionResponse_Ack_)(nil),
 		(*AppendSessionResponse_Miss)(nil),
 	}
-	file_nova_v1_dataplane_proto_msgTypes[14].OneofWrappers = []any{
+	file_nova_v1_dataplane_proto_msgTypes[15].OneofWrappers = []any{
 		(*ReadRequest_SeqNum)(nil),
 		(*ReadRequest_TailOffset)(nil),
 		(*ReadRequest_Timestamp)(nil),
@@ -2415,7 +2481,7 @@ func file_nova_v1_dataplane_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_nova_v1_dataplane_proto_rawDesc), len(file_nova_v1_dataplane_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   37,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

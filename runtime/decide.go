@@ -19,7 +19,12 @@ import (
 //
 // If another writer was faster, Decide catches up and tries again, until ctx is done. It calls f again only if a row, range
 // or index entry that f read has changed. So f must read through its argument only, and must not keep it or call Decide.
-// Calls on one projection run one at a time, and wait for it to be hydrated.
+//
+// Calls on one projection wait for it to be hydrated, and are decided one at a time, in order of arrival. Those that wait
+// share a batch: f then sees the effects of the decisions before it, whose Row.Time is still a guess.
+//
+// Decide tries apply on the records first. If that fails or panics, nothing is appended, and the error is an [*ApplyError].
+// A record that apply rejects is appended and set aside, unless the stream has ON_REJECT_HALT.
 //
 // If f returns an error or no records, nothing is appended. Before it returns that result, Decide confirms that f did not
 // read stale rows: the result reflects every append that completed before the call.
@@ -39,19 +44,21 @@ func Decide[E proto.Message, V any](ctx context.Context, p *Projection, at func(
 func (p *Projection) decide(ctx context.Context, f func(store.Snapshot) ([][]byte, error)) (Seq, error) {
 	ctx, cancel := p.untilStopped(ctx)
 	defer cancel()
-	end, err := p.decider.Decide(ctx, f, func(start, end uint64) error {
-		if err := p.WaitApplied(ctx, Seq(end)); err != nil {
-			return &AppendedError{End: Seq(end), Err: cmp.Or(context.Cause(p.running), err)}
+	r := p.decider.Decide(ctx, f)
+	end := Seq(r.End)
+	switch {
+	case r.Start == r.End:
+		return end, r.Err
+	case r.Err != nil:
+		return end, &AppendedError{End: end, Err: cmp.Or(context.Cause(p.running), r.Err)}
+	}
+	for rej, err := range p.setAside(context.Background(), store.IterOptions{Lower: setAsideKey(r.Start + 1), Upper: setAsideKey(r.End + 1)}) {
+		if err == nil {
+			err = rej
 		}
-		for rej, err := range p.setAside(context.Background(), store.IterOptions{Lower: setAsideKey(start + 1), Upper: setAsideKey(end + 1)}) {
-			if err == nil {
-				err = rej
-			}
-			return &AppendedError{End: Seq(end), Err: err}
-		}
-		return nil
-	})
-	return Seq(end), err
+		return end, &AppendedError{End: end, Err: err}
+	}
+	return end, nil
 }
 
 // untilStopped returns a context that also ends when the fold stops.
@@ -61,19 +68,31 @@ func (f *Fold) untilStopped(ctx context.Context) (context.Context, context.Cance
 	return ctx, func() { stop(); cancel(nil) }
 }
 
-// snapshotAt returns rows of the current version that have reached a cursor.
-func (p *Projection) snapshotAt(ctx context.Context, cursor uint64) (store.Snapshot, error) {
+// currentSnapshot returns rows of the current version.
+func (p *Projection) currentSnapshot(ctx context.Context) (store.Snapshot, error) {
 	err := p.WaitHydrated(ctx)
 	if err == nil {
-		err = p.WaitApplied(ctx, Seq(cursor))
+		err = p.WaitApplied(ctx, Seq(0)) // waits while a changed stream is adopted
 	}
-	if s := p.follower.Status(); s.Err != nil || p.running.Err() != nil {
-		err = &StoppedError{Cursor: s.Cursor, Err: s.Err}
-	}
-	if err != nil {
+	if err = cmp.Or(p.stoppedError(), err); err != nil {
 		return nil, err
 	}
 	return p.snapshot()
+}
+
+// waitFor waits until the rows have reached a cursor.
+func (p *Projection) waitFor(ctx context.Context, cursor uint64) error {
+	if err := p.WaitApplied(ctx, Seq(cursor)); err != nil {
+		return cmp.Or(p.stoppedError(), err)
+	}
+	return nil
+}
+
+func (p *Projection) stoppedError() error {
+	if s := p.follower.Status(); s.Err != nil || p.running.Err() != nil {
+		return &StoppedError{Cursor: s.Cursor, Err: s.Err}
+	}
+	return nil
 }
 
 // liveSince returns when the current watch opened or was hydrated, or zero if there is none.

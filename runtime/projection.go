@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/follower"
+	"github.com/typedfold/fold/internal/index"
 	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/internal/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
@@ -29,13 +30,13 @@ type ProjectionOptions struct {
 	// supplies artifacts if the stream is trimmed, or under RepairRestore for every rebuild. Events.Rebuild also reports the
 	// records of a rebuild, with an empty Table. Mass deletes are reported only if MassDeleteAt is set.
 	Options
-	// Version names what apply computes. Change it whenever apply would compute other rows from existing records, such as
-	// for a new table. Rows of another version are served unchanged while new ones are built beside them.
+	// Version names what apply computes. Change it whenever apply would compute other rows from existing records. Rows of
+	// another version, or from before a table was added, are served unchanged while new ones are built beside them.
 	Version string
 	// Tables holds the options of individual tables.
 	Tables []TableConfig
-	// CacheBytes limits the rows that are kept in memory for apply; default 32 MiB. A projection that is Batch.BulkMax
-	// records behind commits only when that is full, or every five seconds.
+	// CacheBytes limits the rows that are kept in memory for apply; default 32 MiB. They are committed when it is
+	// full. A projection that is Batch.BulkMax records behind commits only then, or every five seconds.
 	CacheBytes int
 }
 
@@ -72,13 +73,15 @@ type ProjectionBuilder struct {
 	o     ProjectionOptions
 	descs []*desc
 	bind  func(*Tx) applyFunc
+	lock  applyLock
 	err   error
 }
 
 // NewProjectionBuilder returns a builder, whose errors Project reports. It is for generated code.
 func NewProjectionBuilder(log StreamLog, s Store, o ProjectionOptions) *ProjectionBuilder {
 	o.MassDeleteAt = cmp.Or(o.MassDeleteAt, 1<<63) // its deletes lose nothing: the stream has the records
-	b := &ProjectionBuilder{log: log, o: o}
+	o.CacheBytes = cmp.Or(o.CacheBytes, DefaultApplyCacheBytes)
+	b := &ProjectionBuilder{log: log, o: o, lock: make(applyLock, 1)}
 	b.codec, b.err = log.Codec()
 	if b.err = cmp.Or(b.err, o.Validate()); b.err == nil {
 		b.b = newBuilder(log.Name(), schema.StreamBucket(b.codec.Schema.Name), s, o.Options)
@@ -122,8 +125,8 @@ type Projection struct {
 // Project starts a projection, as [Builder.Start] starts a fold. Generated code wraps it.
 //
 // apply is called with each record in order. Its writes are committed together with the cursor, so each record has its
-// effect exactly once. It may be called again for a record that was not committed, and concurrently by [Fold.Replay], so
-// its result must depend only on the record and the rows.
+// effect exactly once. It is also called for the records that [Decide] tries, again for a record that was not committed,
+// and concurrently by [Fold.Replay], so its result must depend only on the record and the rows.
 //
 // An error or a panic undoes the record, which is repeated after a pause. [MaxFailures] in a row stop the projection unless
 // Options.KeepRetrying is set. To refuse one record and go on, return [RejectRecord].
@@ -152,7 +155,7 @@ func (b *ProjectionBuilder) start(ctx context.Context) (*Projection, error) {
 	if err := errors.Join(b.b.errs...); err != nil {
 		return nil, err
 	}
-	f, err := b.b.open(ctx)
+	f, err := b.open(ctx, b.b)
 	if errors.Is(err, ErrSchemaChanged) {
 		err = unservable{err}
 	}
@@ -160,7 +163,7 @@ func (b *ProjectionBuilder) start(ctx context.Context) (*Projection, error) {
 		return nil, err
 	}
 	r := b.rebuilder(f)
-	cfg := b.followerConfig(f, r)
+	cfg := b.followerConfig(f, r, b.lock, &f.sink.stats)
 	cfg.NewRepairer = func(to repair.Folder) follower.Repairer { r.Folder = to; return r }
 	served, err := r.Attach(ctx, f.store, &f.sink.commits)
 	if err != nil {
@@ -171,9 +174,27 @@ func (b *ProjectionBuilder) start(ctx context.Context) (*Projection, error) {
 		t.served = served
 	}
 	p := &Projection{Fold: f, codec: b.codec}
-	p.decider = projection.NewDecider(b.log, p.snapshotAt, p.liveSince)
+	t := &trial{recordApplier: b.newApplier(f, b.lock), sink: f.sink, entries: map[*table]*index.Writer{}}
+	p.decider = &projection.Decider{
+		Log: b.log, Snapshot: p.currentSnapshot, Wait: p.waitFor, LiveSince: p.liveSince, History: r.History, Try: t.try, MaxBytes: b.o.CacheBytes,
+	}
 	f.begin(cfg)
 	return p, f.OnClose(b.log.Close)
+}
+
+// open opens the tables in a store, after noting which of them are new to it.
+func (b *ProjectionBuilder) open(ctx context.Context, in *Builder) (*Fold, error) {
+	if err := projection.MarkIncomplete(ctx, in.store, in.name, b.tableNames()); err != nil {
+		return nil, err
+	}
+	return in.open(ctx)
+}
+
+func (b *ProjectionBuilder) tableNames() (names []string) {
+	for _, t := range b.b.tables {
+		names = append(names, string(t.Schema.Message))
+	}
+	return names
 }
 
 // unservable replaces the hint of a *SchemaError, which is about a bucket.
@@ -186,21 +207,22 @@ func (unservable) Hint() string {
 }
 
 // followerConfig returns the configuration of a fold, with a stream as its source and a recordSink as its handler.
-func (b *ProjectionBuilder) followerConfig(f *Fold, source kv.Watcher) follower.Config {
-	k := &recordSink{
-		tableSink: f.sink, stream: f.bucket, codec: b.codec, value: b.codec.Message.New().Interface(), rows: [1]*follower.Batch{{}},
-		tx: Tx{rows: projection.NewRows(f.store, cmp.Or(b.o.CacheBytes, DefaultApplyCacheBytes)), tables: f.sink.tables},
-	}
-	k.apply = b.bind(&k.tx)
+func (b *ProjectionBuilder) followerConfig(f *Fold, source kv.Watcher, lock applyLock, counts *sinkStats) follower.Config {
+	k := &recordSink{tableSink: f.sink, recordApplier: b.newApplier(f, lock), counts: counts, rows: [1]*follower.Batch{{}}}
 	f.sink.Parse(k.rows[0], 0)
 	cfg := f.followerConfig(source, nil)
 	cfg.Handler, cfg.Deriver, cfg.Fatal = k, k, isFinal
+	opened := cfg.Events.WatchOpened
+	cfg.Events.WatchOpened = func(after Cursor, info kv.LogInfo) {
+		k.created.Store(info.Created.UnixNano())
+		opened(after, info)
+	}
 	return cfg
 }
 
 func (b *ProjectionBuilder) rebuilder(f *Fold) *projection.Rebuilder {
 	r := &projection.Rebuilder{
-		Source: projection.Source{Log: b.log, PolledTail: new(atomic.Uint64)}, Version: b.o.Version, Options: b.o.Repair, Logger: f.sink.log,
+		Source: projection.Source{Log: b.log, PolledTail: new(atomic.Uint64)}, Version: b.o.Version, Tables: b.tableNames(), Options: b.o.Repair, Logger: f.sink.log,
 		Fits: f.sink.fits,
 		Project: func(ctx context.Context, s store.Store, from projection.Source, applied func(uint64)) error {
 			return b.projectAside(ctx, f, s, from, applied)
@@ -224,20 +246,28 @@ func (b *ProjectionBuilder) openAside(ctx context.Context, s store.Store, onAppl
 			return nil, err
 		}
 	}
-	return aside.open(ctx)
+	return b.open(ctx, aside)
 }
 
 // projectAside runs the projection of outer in another store until it has caught up.
 func (b *ProjectionBuilder) projectAside(ctx context.Context, outer *Fold, s store.Store, from projection.Source, applied func(uint64)) error {
 	f, err := b.openAside(ctx, s, func(a Applied) { applied(a.Cursor.Revision()) })
 	if err == nil {
-		if from.Until == 0 { // a replay that hangs does not stop updates
-			outer.rebuildTimers.Store(f.sink.timers)
-			defer outer.rebuildTimers.Store(nil)
+		var cfg follower.Config
+		rebuilds := from.Until == 0 // a replay that hangs or fails does not stop updates
+		if rebuilds {
+			cfg = b.followerConfig(f, from, b.lock, &outer.sink.stats)
+			cfg.KeepRetrying = b.o.KeepRetrying
+		} else {
+			cfg = b.followerConfig(f, from, make(applyLock, 1), &f.sink.stats)
 		}
-		cfg := b.followerConfig(f, from)
 		cfg.Abandon = ctx // outer waits only briefly before it closes the store
-		f.begin(cfg)
+		if f.begin(cfg); rebuilds {
+			outer.rebuildTimers.Store(f.sink.timers)
+			outer.rebuilder.Aside.Store(f.follower)
+			defer outer.rebuildTimers.Store(nil)
+			defer outer.rebuilder.Aside.Store(nil)
+		}
 		waited, closed := f.WaitHydrated(ctx), f.Close()
 		err = cmp.Or(ctx.Err(), f.Err(), waited, closed)
 	}

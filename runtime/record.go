@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/projection"
+	"github.com/typedfold/fold/runtime/store"
 )
 
 // Record is one record of a stream.
@@ -16,7 +17,8 @@ type Record[E proto.Message] struct {
 	Value E
 	// SeqNum is the record's number, from 0. The rows that it writes get revision SeqNum+1.
 	SeqNum uint64
-	// Time is the server's time of the append, in UTC. It is the same on every node.
+	// Time is the server's time of the append, in UTC. It is the same on every node. When [Decide] tries a record that is
+	// not appended yet, it is a guess.
 	Time time.Time
 
 	headers string
@@ -38,7 +40,7 @@ func RejectRecord(err error) error { return &rejectedRecord{Rejection{Code: Hook
 type rejectedRecord struct{ Rejection }
 
 // ApplyError reports the record at which a projection's apply failed or panicked, or that was rejected under
-// ON_REJECT_HALT. In that case Err is a [*Rejection].
+// ON_REJECT_HALT. In that case Err is a [*Rejection]. [Decide] returns one for a record that it has therefore not appended.
 type ApplyError struct {
 	Stream string
 	SeqNum uint64
@@ -47,6 +49,7 @@ type ApplyError struct {
 	Err      error
 
 	final bool // a retry would not help
+	tried bool // by Decide, so the record is not in the stream
 }
 
 // Error omits Rejection.Err, which may quote the record. Use errors.As to read it.
@@ -58,13 +61,16 @@ func (e *ApplyError) Unwrap() error { return e.Err }
 
 // Hint returns advice for the operator.
 func (e *ApplyError) Hint() string {
+	if e.tried {
+		return "the record was not appended, and the projection goes on; check the request before deciding, or correct apply"
+	}
 	return "reads still serve the rows up to the cursor; correct apply and restart; " +
 		"to set the record aside, return fold.RejectRecord, in a stream without ON_REJECT_HALT"
 }
 
 func isFinal(err error) bool {
 	e, ok := errors.AsType[*ApplyError](err)
-	return ok && e.final || isFatal(err)
+	return ok && e.final || isFatal(err) || errors.Is(err, store.ErrPoisoned) || errors.Is(err, store.ErrClosed)
 }
 
 // RebuildError stops a projection whose rows can't go on with the stream and can't be rebuilt. It matches

@@ -4,33 +4,25 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"runtime/debug"
+	"sync/atomic"
 	"time"
-
-	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/follower"
 	"github.com/typedfold/fold/internal/projection"
-	"github.com/typedfold/fold/internal/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// applyFunc is a projection's apply, bound to one Tx.
-type applyFunc func(record *kv.Update, value proto.Message) error
-
 // recordSink is the follower.Handler of a projection. It turns the records of a flush into updates of rows, and passes
 // those to the tableSink as if a bucket had delivered them.
 type recordSink struct {
 	*tableSink
-	stream string
-	codec  *rowcodec.Stream
-	value  proto.Message // reused for each record
-	tx     Tx
-	apply  applyFunc
+	*recordApplier
+	counts  *sinkStats   // for the records that are set aside; in a rebuild, those of the projection
+	created atomic.Int64 // the stream's creation time, as of the last watch
 
 	rows [1]*follower.Batch // the updates of the flush in progress
 	recordFlush
@@ -39,12 +31,24 @@ type recordSink struct {
 // recordFlush is the progress of a flush, which a retry goes on from.
 type recordFlush struct {
 	began    time.Time
-	applied  uint64 // records
-	done     int    // of those, how many are in the current batches
+	applied  uint64    // records since the last commit
+	done     int       // how many records of the current batches are applied
+	last     kv.Sample // of those
 	setAside []*Rejection
+	stored   int // how many of them are committed
+	early    earlyStage
 	derived  bool // the updates are complete
 	rebuilt  bool // they are from a rebuild
 }
+
+// earlyStage is the next step of a commit in the middle of a flush.
+type earlyStage uint8
+
+const (
+	earlyNone earlyStage = iota
+	earlyHooks
+	earlyCommit
+)
 
 // A flush is not extended past either limit.
 const (
@@ -91,8 +95,37 @@ func (k *recordSink) RunHooks(ctx context.Context, _ []*follower.Batch) error {
 	return nil
 }
 
-// applyAll applies the records that are not done. It undoes the one that fails.
-func (k *recordSink) applyAll(ctx context.Context, batches []*follower.Batch) (err error) {
+// applyAll applies the records that are not done. Small records may write large rows, so it commits whenever the rows are
+// full, however few records the flush has.
+func (k *recordSink) applyAll(ctx context.Context, batches []*follower.Batch) error {
+	for {
+		if k.early == earlyNone {
+			if full, err := k.applySome(ctx, batches); err != nil || !full {
+				return err
+			}
+			k.rows[0].Updates, k.early = k.tx.rows.AppendUpdates(k.rows[0].Updates), earlyHooks
+			k.tableSink.Parse(k.rows[0], 0)
+		}
+		if k.early == earlyHooks {
+			if err := k.RunHooks(ctx, nil); err != nil {
+				return err
+			}
+			k.early = earlyCommit
+		}
+		if err := k.commitEarly(ctx); err != nil {
+			return fmt.Errorf("store apply: %w", err)
+		}
+		k.publishRows()
+		k.early, k.applied, k.stored = earlyNone, 0, len(k.setAside)
+	}
+}
+
+// applySome applies records until there are no more or the rows are full. It undoes the one that fails.
+func (k *recordSink) applySome(ctx context.Context, batches []*follower.Batch) (full bool, err error) {
+	if err := k.lock(ctx); err != nil {
+		return false, err
+	}
+	defer k.unlock()
 	committed, skip := k.store.Cursor().Revision(), k.done
 	k.tx.open = true
 	defer func() {
@@ -105,40 +138,58 @@ func (k *recordSink) applyAll(ctx context.Context, batches []*follower.Batch) (e
 	}()
 	for _, b := range batches {
 		for i := max(skip, 0); i < len(b.Updates); i++ {
-			k.tx.rows.Begin(&b.Updates[i])
-			if final, err := k.applyOne(committed+k.applied, &b.Updates[i]); err != nil || ctx.Err() != nil {
-				return &ApplyError{Stream: k.stream, SeqNum: committed + k.applied, Err: cmp.Or(err, ctx.Err()), final: final}
+			if k.applied > 0 && k.tx.rows.Full() {
+				return true, nil
+			}
+			u := &b.Updates[i]
+			k.tx.rows.Begin(u)
+			if final, err := k.applyOne(ctx, committed+k.applied, u); err != nil {
+				return false, &ApplyError{Stream: k.stream, SeqNum: committed + k.applied, Err: err, final: final}
 			}
 			k.applied++
 			k.done++
+			k.last = kv.Sample{Revision: u.Version.Seq(), UnixNano: u.UnixNano}
 			k.timers.Worker.Restart() // a slow batch is not a stuck one
 		}
 		skip -= len(b.Updates)
 	}
-	return nil
+	return false, nil
 }
 
 // applyOne applies a record, or sets it aside.
-func (k *recordSink) applyOne(cursor uint64, u *kv.Update) (final bool, err error) {
+func (k *recordSink) applyOne(ctx context.Context, cursor uint64, u *kv.Update) (final bool, err error) {
 	if !protocol.RecordIsNext(cursor, u.Version.Seq()) {
 		return true, fmt.Errorf("received record %d instead", u.Version.Seq()-1)
 	}
-	if err = k.codec.Decode(u.Value, k.value); err != nil {
-		err = &rejectedRecord{Rejection{Code: ValueDecode, Err: err}}
-	} else if err = k.apply(u, k.value); err == nil || k.tx.rows.Err() != nil {
-		return false, k.tx.rows.Err()
+	rej, final, err := k.run(u)
+	if err = cmp.Or(err, ctx.Err()); err == nil && rej != nil {
+		k.setAside = append(k.setAside, rej)
 	}
-	rejected, ok := errors.AsType[*rejectedRecord](err)
-	if !ok {
-		return false, err
+	return final, err
+}
+
+// commitEarly commits the rows with the cursor and the identity of the last applied record, as the follower does at the end
+// of the flush.
+func (k *recordSink) commitEarly(ctx context.Context) (err error) {
+	known, err := store.LogOf(k.store)
+	if err != nil {
+		return err
 	}
-	rej := &Rejection{Code: rejected.Code, Revision: u.Version.Seq(), Err: rejected.Err}
-	if k.codec.Schema.Halts {
-		return true, rej
+	known.CreatedUnixNano, known.Samples = cmp.Or(known.CreatedUnixNano, k.created.Load()), []kv.Sample{k.last}
+	k.timers.Worker.Start(follower.CallCommit)
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("%w: panic: %v\n%s", store.ErrPoisoned, p, debug.Stack())
+		}
+		k.EndCommit(err)
+		k.timers.Worker.Stop()
+		k.timers.Worker.Start(follower.CallHook)
+	}()
+	ops, err := k.BeginCommit(nil, []store.Op{{Key: store.MetaKey(store.MetaLog), Value: known.AppendBytes(nil)}})
+	if err != nil {
+		return err
 	}
-	k.tx.rows.Rollback()
-	k.setAside = append(k.setAside, rej)
-	return false, nil
+	return k.store.Apply(ctx, &store.Batch{Updates: k.Derived(), Ops: ops}, kv.CursorAt(k.last.Revision))
 }
 
 func setAsideKey(revision uint64) []byte {
@@ -146,7 +197,7 @@ func setAsideKey(revision uint64) []byte {
 }
 
 func (k *recordSink) BeginCommit(_ []*follower.Batch, ops []store.Op) ([]store.Op, error) {
-	for _, rej := range k.setAside {
+	for _, rej := range k.setAside[k.stored:] {
 		value, _ := rej.AppendBinary(nil) // its code is known
 		ops = append(ops, store.Op{Key: setAsideKey(rej.Revision), Value: value})
 	}
@@ -154,7 +205,7 @@ func (k *recordSink) BeginCommit(_ []*follower.Batch, ops []store.Op) ([]store.O
 }
 
 func (k *recordSink) Publish([]*follower.Batch) {
-	k.tableSink.Publish(k.rows[:])
+	k.publishRows()
 	for _, rej := range k.setAside {
 		if k.stats.warnSetAside.allow() {
 			k.log.Warn("fold: record set aside", "record", rej.Revision-1, "code", rej.Code.String())
@@ -164,12 +215,17 @@ func (k *recordSink) Publish([]*follower.Batch) {
 		}
 	}
 	if n := len(k.setAside); n > 0 {
-		k.stats.mu.Lock()
-		k.stats.setAside, k.stats.setAsideAt = k.stats.setAside+uint64(n), time.Now()
-		k.stats.mu.Unlock()
+		k.counts.mu.Lock()
+		k.counts.setAside, k.counts.setAsideAt = k.counts.setAside+uint64(n), time.Now()
+		k.counts.mu.Unlock()
 	}
+	k.recordFlush = recordFlush{}
+}
+
+func (k *recordSink) publishRows() {
+	k.tableSink.Publish(k.rows[:])
 	rows := k.rows[0]
 	clear(rows.Updates)
-	rows.Updates, k.recordFlush = rows.Updates[:0], recordFlush{}
+	rows.Updates = rows.Updates[:0]
 	rows.Parsed.Reset()
 }

@@ -2,165 +2,212 @@ package projection
 
 import (
 	"context"
-	"crypto/rand"
-	"errors"
 	"fmt"
+	"slices"
+	"sync"
 	"time"
 
-	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// Decider appends the decisions of one projection.
+// Decider appends the decisions of one projection. Calls wait in a queue, and each round (round.go) takes as many from its
+// front as can share a batch (batch.go). A call that finds the queue empty runs its own round. Otherwise a goroutine runs
+// them, so that no caller's context ends the round of others.
 type Decider struct {
-	log       Log
-	at        func(ctx context.Context, cursor uint64) (store.Snapshot, error)
-	liveSince func() time.Time
-	// turn is held by one decision at a time, in order of arrival: of several at one position only one could succeed.
-	turn chan struct{}
+	Log Log
+	// Snapshot waits for rows of the current version. Wait waits until they have reached a cursor.
+	Snapshot func(context.Context) (store.Snapshot, error)
+	Wait     func(ctx context.Context, cursor uint64) error
+	// LiveSince returns since when the rows have followed the stream without a break, or zero if they don't follow it now.
+	LiveSince func() time.Time
+	// History returns a context that ends when the rows are replaced by those of a changed stream.
+	History func() context.Context
+	// Try applies records without committing them, and returns the changes of the store if they are wanted.
+	Try func(context.Context, Trial) ([]store.Op, error)
+	// MaxBytes limits the changes that are held for one batch.
+	MaxBytes int
+
+	mu      sync.Mutex
+	queue   []*call // the calls without a result, in order of arrival
+	running bool    // a goroutine runs rounds; it is the runner
+	round   *round  // nil between rounds
 }
 
-// NewDecider returns a Decider. at waits until the rows have reached a cursor, and returns a snapshot. liveSince returns
-// since when they have followed the stream without a break, or zero if they don't follow it now.
-func NewDecider(log Log, at func(ctx context.Context, cursor uint64) (store.Snapshot, error), liveSince func() time.Time) *Decider {
-	return &Decider{log: log, at: at, liveSince: liveSince, turn: make(chan struct{}, 1)}
+// Trial is the input of Decider.Try.
+type Trial struct {
+	Rows    store.Getter
+	Records []kv.Update
+	// RowTime is the time, in Unix nanoseconds, to store with the changed rows. With 0 no changes are wanted.
+	RowTime int64
 }
 
-// decision is the result of one call of the user's function.
-type decision struct {
-	reads  *readSet
-	bodies [][]byte
-	err    error
+// Result is the result of a decision. Its records are those from Start up to End. If there are any, they are in the stream,
+// and Err is why the wait for them ended.
+type Result struct {
+	Start, End uint64
+	Err        error
 }
 
-// update makes d the decision for snap, and takes ownership of that. It calls f unless its last result still holds.
-func (d *decision) update(snap store.Snapshot, f func(store.Snapshot) ([][]byte, error)) {
-	same := d.reads != nil && d.reads.sameIn(snap)
-	if d.close(); same {
-		d.reads.Snapshot = snap
-		return
+func failed(err error) Result { return Result{Err: fmt.Errorf("decide: %w", err)} }
+
+// call is one call of Decide.
+type call struct {
+	f        func(store.Snapshot) ([][]byte, error)
+	ask      chan struct{} // makes the caller run f, so that a panic is its own
+	answered chan struct{}
+	left     chan struct{} // closed when the caller stops waiting
+	done     chan struct{} // closed with result
+	result   Result
+
+	// Guarded by Decider.mu.
+	taken, gone bool // the runner has seen it; the caller has left
+	place       Result
+
+	// Owned by the runner, except that the caller sets bodies and err while asked is true.
+	reads     *readSet
+	view      *overlay // on which reads hold
+	bodies    [][]byte
+	err       error
+	asked     bool
+	confirmed bool // the rows have reached a tail that was read after the call began
+	alone     bool // it shares no batch, since one was refused
+}
+
+// Decide appends what f returns for the rows at the stream's tail. See fold.Decide.
+func (x *Decider) Decide(ctx context.Context, f func(store.Snapshot) ([][]byte, error)) Result {
+	c := &call{f: f, ask: make(chan struct{}), answered: make(chan struct{}, 1), left: make(chan struct{}), done: make(chan struct{})}
+	x.mu.Lock()
+	idle := !x.running
+	x.queue, x.running = append(x.queue, c), true
+	x.mu.Unlock()
+	if idle {
+		x.runOwn(ctx, c)
 	}
-	d.reads = &readSet{Snapshot: snap}
-	d.bodies, d.err = f(d.reads)
-}
-
-func (d *decision) close() {
-	if d.reads != nil {
-		_ = d.reads.Close()
-	}
-}
-
-// Decide appends what f returns for the rows at the stream's tail, and calls applied with the range of the new records
-// before the next decision begins. See fold.Decide.
-func (x *Decider) Decide(ctx context.Context, f func(store.Snapshot) ([][]byte, error), applied func(start, end uint64) error) (end uint64, err error) {
-	select {
-	case x.turn <- struct{}{}:
-		defer func() { <-x.turn }()
-	case <-ctx.Done():
-		return 0, fmt.Errorf("decide: %w", context.Cause(ctx))
-	}
-	var d decision
-	defer d.close()
-	id, tail, confirmed := rand.Text(), uint64(0), false
+	defer x.leave(ctx, c) // after a panic
 	for {
-		since := x.liveSince()
-		snap, err := x.at(ctx, tail)
-		if err != nil {
-			return 0, fmt.Errorf("decide: %w", err)
-		}
-		at, appended := snap.Cursor().Revision(), false
-		d.update(snap, f)
-		unbroken := !since.IsZero() && since.Equal(x.liveSince())
-		switch {
-		case d.err == nil && len(d.bodies) > 0:
-			appended, tail, err = x.send(ctx, snap, unbroken, id, d.bodies)
-		case !confirmed: // no append proves that the rows were current
-			confirmed = true
-			err = retry(ctx, func() (err error) {
-				if tail, err = x.log.Tail(ctx); err != nil || unbroken && tail >= at {
-					return err
-				}
-				return x.checkStream(ctx, snap)
-			})
-		case d.err != nil:
-			return 0, d.err
-		default:
-			return at, nil
-		}
-		if err != nil {
-			return 0, fmt.Errorf("decide: %w", err)
-		}
-		if end = at + uint64(len(d.bodies)); appended {
-			return end, applied(at, end)
+		select {
+		case <-c.ask:
+			c.bodies, c.err = f(c.reads)
+			c.answered <- struct{}{}
+		case <-c.done:
+			return c.result
+		case <-ctx.Done():
+			return x.leave(ctx, c)
 		}
 	}
 }
 
-// checkStream returns an error if the rows of snap are not from the stream as it is now. An append matches only a number,
-// which a re-created or rewound stream reaches again.
-func (x *Decider) checkStream(ctx context.Context, snap store.Snapshot) error {
-	known, err := store.LogOf(snap)
-	if err != nil || snap.Cursor().IsNone() {
-		return err
-	}
-	if _, err = resumable(ctx, x.log, snap.Cursor().Revision(), known); errors.Is(err, kv.ErrCursorExpired) {
-		return nil // the rows are only behind
-	}
-	return err
+// runOwn runs one round for c alone, and leaves the rest to a goroutine.
+func (x *Decider) runOwn(ctx context.Context, c *call) {
+	returned := false
+	defer func() {
+		if !returned {
+			x.leave(ctx, c)
+		}
+		if x.goesOn() {
+			go x.run()
+		}
+	}()
+	x.runRound(ctx, c)
+	returned = true
 }
 
-// send appends the bodies at the cursor of snap. If it returns false and no error, they are not there and never will be,
-// and tail is a later position. It checks the stream before each attempt, except the first if the watch is unbroken.
-func (x *Decider) send(ctx context.Context, snap store.Snapshot, unbroken bool, id string, bodies [][]byte) (appended bool, tail uint64, err error) {
-	at, inDoubt := snap.Cursor().Revision(), false
-	err = retry(ctx, func() (err error) {
-		if !unbroken {
-			if err := x.checkStream(ctx, snap); err != nil {
-				return err
-			}
+func (x *Decider) run() {
+	for more := true; more; more = x.goesOn() {
+		x.runRound(context.Background(), nil)
+	}
+}
+
+// goesOn drops the calls whose callers have left, and reports whether any remain. If not, the runner must end.
+func (x *Decider) goesOn() bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.queue = slices.DeleteFunc(x.queue, func(c *call) bool {
+		if c.gone {
+			c.setView(nil)
 		}
-		unbroken = false
-		var answer protocol.DecideAnswer
-		answer, tail, err = x.log.Append(ctx, at, id, bodies)
-		inDoubt = inDoubt || answer == protocol.DecideUnknown
-		step := protocol.AfterAppend(answer, inDoubt)
-		if step == protocol.DecideReadBack {
-			exists, own := false, false
-			if err := x.log.Read(ctx, at, false, func(u kv.Update) {
-				found, _ := Header(u.Key, DecisionHeader)
-				exists, own, tail = true, found == id, max(tail, at+1)
-			}); err != nil {
-				return err
-			}
-			step = protocol.AfterReadBack(answer, exists, own)
-		}
-		switch appended = step == protocol.DecideDone; {
-		case appended || step == protocol.DecideCatchUp && tail > at:
-			return nil
-		case step == protocol.DecideFail:
-			return err
-		}
-		return Unavailable(err)
+		return c.gone
 	})
-	if err != nil && inDoubt {
-		err = fmt.Errorf("%w: record %d is this decision's if its header %s is %s: %w", kv.ErrOutcomeUnknown, at, DecisionHeader, id, err)
-	}
-	return appended, tail, err
+	x.running = len(x.queue) > 0
+	return x.running
 }
 
-// retry repeats f with a growing pause while its error is from Unavailable, until ctx is done.
-func retry(ctx context.Context, f func() error) error {
-	for attempt := 0; ; attempt++ {
-		err := f()
-		if !errors.As(err, new(unavailable)) {
-			return err
+// leave ends a caller's wait, and returns what is known of its records.
+func (x *Decider) leave(ctx context.Context, c *call) Result {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if c.gone {
+		return c.result
+	}
+	c.gone, c.result = true, failed(context.Cause(ctx))
+	close(c.left)
+	if !c.taken {
+		x.queue = slices.DeleteFunc(x.queue, func(other *call) bool { return other == c })
+	}
+	if r := x.round; r != nil {
+		c.result = r.left(c, context.Cause(ctx))
+	}
+	return c.result
+}
+
+// finish gives a call its result, unless the caller has left.
+func (x *Decider) finish(c *call, result Result) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if !c.gone {
+		c.setView(nil)
+		c.gone, c.result = true, result
+		close(c.done)
+	}
+}
+
+// setView keeps the snapshot of a view open for the next comparison of the reads.
+func (c *call) setView(view *overlay) {
+	if view != nil {
+		view.base.users++
+	}
+	if c.view != nil {
+		c.view.base.release()
+	}
+	c.view = view
+}
+
+// await waits for f if the caller runs it. It returns false if the caller has left, or late fires first.
+func (c *call) await(late <-chan time.Time) bool {
+	if c.asked {
+		select {
+		case <-c.answered:
+			c.asked = false
+		case <-c.left:
+		case <-late:
+		}
+	}
+	return !c.asked
+}
+
+// update makes c's decision that for a view. It runs f unless the last result still holds, and directly if own is true. It
+// returns false if the caller has left, or late fires first.
+func (c *call) update(view *overlay, own bool, late <-chan time.Time) bool {
+	for {
+		if !c.await(late) {
+			return false
+		}
+		if c.view == view || c.view != nil && c.reads.sameIn(view) {
+			c.setView(view)
+			c.reads.Snapshot = view
+			return true
+		}
+		c.setView(view)
+		if c.reads = (&readSet{Snapshot: view}); own {
+			c.bodies, c.err = c.f(c.reads)
+			return true
 		}
 		select {
-		case <-time.After(machine.Backoff(attempt) / 5):
-		case <-ctx.Done():
-			return fmt.Errorf("%w: %w", context.Cause(ctx), err)
+		case c.ask <- struct{}{}:
+			c.asked = true
+		case <-c.left:
+			return false
 		}
 	}
 }

@@ -3,7 +3,7 @@
 //
 //	source.go    a stream as the follower's kv.Watcher
 //	rows.go      the rows that apply reads and writes before their commit
-//	decide.go    conditional appends
+//	decide.go    conditional appends, which concurrent decisions share
 //	area.go      a second set of rows in the same store
 //	rebuild.go   the follower's repair: rebuild in an area, then take over
 //
@@ -14,13 +14,14 @@ package projection
 import (
 	"context"
 	"encoding/binary"
+	"fmt"
 
 	"github.com/typedfold/fold/internal/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// DecisionHeader names the header that holds a decision's ID, in the first of its records.
+// DecisionHeader names the header that holds the ID of a batch of decisions, in its first record.
 const DecisionHeader = "fold-decision"
 
 // Unavailable marks an error of a Log as one that may pass.
@@ -29,6 +30,22 @@ func Unavailable(err error) error { return unavailable{err} }
 type unavailable struct{ error }
 
 func (e unavailable) Unwrap() error { return e.error }
+
+// Trimmed is the error of a read that needs a trimmed record. It matches kv.ErrCursorExpired.
+type Trimmed struct {
+	// Last is the newest record that was trimmed.
+	Last kv.Sample
+	Err  error
+}
+
+func (e *Trimmed) Error() string   { return fmt.Sprintf("%v: %v", kv.ErrCursorExpired, e.Err) }
+func (e *Trimmed) Unwrap() []error { return []error{kv.ErrCursorExpired, e.Err} }
+
+// Lost is the error of a read whose stream has lost a record that it has delivered. It matches kv.ErrLogRewound.
+type Lost struct{ Err error }
+
+func (e *Lost) Error() string   { return fmt.Sprintf("%v: %v", kv.ErrLogRewound, e.Err) }
+func (e *Lost) Unwrap() []error { return []error{kv.ErrLogRewound, e.Err} }
 
 // Log is a stream. Package foldstream implements it.
 type Log interface {
@@ -42,7 +59,7 @@ type Log interface {
 	Tail(ctx context.Context) (uint64, error)
 	// Read calls f with each record after a revision, until an error. Without follow it reads one record, or none if the
 	// confirmed tail is at after. An update's Key holds the headers (AppendHeader), and f may keep its bytes. Read does not
-	// reconnect, since the stream may be another by then. If a record is trimmed, the error matches kv.ErrCursorExpired.
+	// reconnect, since the stream may be another by then. Its errors include *Trimmed and *Lost.
 	Read(ctx context.Context, after uint64, follow bool, f func(kv.Update)) error
 	// Append appends the bodies as one batch if the tail is match. After a miss it returns the tail.
 	Append(ctx context.Context, match uint64, id string, bodies [][]byte) (_ protocol.DecideAnswer, tail uint64, _ error)

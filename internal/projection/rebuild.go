@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/typedfold/fold/internal/follower"
 	"github.com/typedfold/fold/internal/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -30,6 +31,8 @@ import (
 type Rebuilder struct {
 	Source
 	Version string
+	// Tables are the full names of the tables' messages.
+	Tables  []string
 	Options repair.Options
 	Logger  *slog.Logger
 	// Prepare migrates a store to the tables' schemas. Project also applies records to it until it has caught up, and calls
@@ -42,6 +45,11 @@ type Rebuilder struct {
 	// Folder commits changes through the follower.
 	Folder repair.Folder
 
+	// Aside is the follower of the running rebuild, or nil.
+	Aside atomic.Pointer[follower.Follower]
+
+	outdated  bool // the rows may have needed a rebuild at the start
+	history   atomic.Pointer[history]
 	served    *Served
 	replayed  *area
 	replaying sync.Mutex
@@ -53,10 +61,13 @@ type Rebuilder struct {
 func (r *Rebuilder) Attach(ctx context.Context, s store.Store, commits sync.Locker) (*Served, error) {
 	rebuilt, err1 := openArea(s, commits, spaceRebuild)
 	replayed, err2 := openArea(s, commits, spaceReplay)
-	_, versioned, err3 := VersionOf(s)
+	version, versioned, err3 := VersionOf(s)
 	takeover, err4 := store.Meta(s, metaTakeover)
 	resume, err5 := r.hasVersion(rebuilt)
-	err := cmp.Or(err1, err2, err3, err4, err5)
+	lacking, err6 := incomplete(s, s.Cursor(), r.Tables)
+	err := cmp.Or(err1, err2, err3, err4, err5, err6)
+	r.outdated = versioned && version != r.Version || takeover != nil || len(lacking) > 0
+	r.newHistory(nil)
 	r.served, r.replayed = &Served{Store: s, rebuilt: rebuilt, current: s}, replayed
 	switch {
 	case err != nil:
@@ -71,6 +82,38 @@ func (r *Rebuilder) Attach(ctx context.Context, s store.Store, commits sync.Lock
 		return nil, err
 	}
 	return r.served, replayed.clear(ctx)
+}
+
+// StartedOutdated reports whether the rows at the start were not those that this program computes. Their cursor then proves
+// nothing until the projection is hydrated. r may be nil.
+func (r *Rebuilder) StartedOutdated() bool { return r != nil && r.outdated }
+
+// WithRebuild returns the follower's status with the failures of a running rebuild. r may be nil.
+func (r *Rebuilder) WithRebuild(s follower.Status) follower.Status {
+	if r == nil {
+		return s
+	}
+	if f := r.Aside.Load(); f != nil && s.FlushErr == nil {
+		aside := f.Status()
+		s.Failures, s.FlushErr, s.WatchErr = aside.Failures, aside.FlushErr, cmp.Or(aside.WatchErr, s.WatchErr)
+	}
+	return s
+}
+
+// history is the time in which the rows are those of one sequence of records.
+type history struct {
+	context.Context
+	end context.CancelCauseFunc
+}
+
+// History returns a context that ends when the rows are replaced by those of a changed stream.
+func (r *Rebuilder) History() context.Context { return r.history.Load() }
+
+func (r *Rebuilder) newHistory(why error) {
+	ctx, end := context.WithCancelCause(context.Background())
+	if old := r.history.Swap(&history{ctx, end}); old != nil {
+		old.end(why)
+	}
 }
 
 func (r *Rebuilder) hasVersion(g store.Getter) (bool, error) {
@@ -94,7 +137,39 @@ func (r *Rebuilder) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, err
 	case version != r.Version:
 		return nil, outdated(fmt.Sprintf("the rows are of version %q, and need a rebuild for version %q", version, r.Version))
 	}
-	return r.Source.Open(ctx, req)
+	if err := r.checkTables(ctx); err != nil {
+		return nil, err
+	}
+	w, err := r.Source.Open(ctx, req)
+	if was := req.Known.CreatedUnixNano; err == nil && was != 0 && was != w.Info().Created.UnixNano() {
+		follower.CloseWatch(ctx, w)
+		return nil, errRestored
+	}
+	return w, err
+}
+
+// errRestored starts the repair that notes the stream's new creation time, by which artifacts are told apart.
+const errRestored = outdated("the stream was restored from a backup")
+
+// checkTables starts a rebuild if a table has missed records. On a trimmed stream it can only warn: a table for new kinds of
+// records is right as it is.
+func (r *Rebuilder) checkTables(ctx context.Context) error {
+	names, err := incomplete(r.served, r.served.Cursor(), r.Tables)
+	if err != nil || len(names) == 0 {
+		return err
+	}
+	info, err := r.Info(ctx)
+	if err != nil {
+		return err
+	}
+	if protocol.ResumeWindowOK(0, info.First) {
+		r.Logger.Warn("fold: rebuilding, because a table was added and Version is the same", "tables", names, "version", r.Version)
+		return outdated(fmt.Sprintf("the tables %v are new, and need a rebuild", names))
+	}
+	r.Logger.Warn("fold: a table was added under the same Version, and the stream is trimmed: it lacks the rows of earlier records",
+		"tables", names, "version", r.Version, "records", r.served.Cursor().Revision(),
+		"hint", "harmless if only later records write to it; otherwise start with an empty store, and an artifact of a node that has always had the table")
+	return r.served.rebuilt.commitOuter(ctx, []store.Op{incompleteOp(nil)})
 }
 
 // Progress returns the progress of the running repair.
@@ -115,16 +190,32 @@ func (r *Rebuilder) Repair(ctx context.Context, q repair.Request, report *repair
 		report.Cause = "rows outdated"
 	}
 	defer r.progress.Store(nil)
-	if !r.served.TakingOver() {
-		err = r.build(ctx, q, report)
-	}
-	if err == nil {
-		out, err = r.moveIntoPlace(ctx, report)
+	if q.Err == error(errRestored) {
+		out, err = r.noteRestore(ctx, q, report)
+	} else {
+		out, err = r.rebuild(ctx, q, report)
 	}
 	if report.Ended = time.Now(); err != nil {
 		report.Error = err.Error()
 	}
 	return out, err
+}
+
+// noteRestore keeps the rows, and ties them to the stream as it is now.
+func (r *Rebuilder) noteRestore(ctx context.Context, q repair.Request, report *repair.Report) (repair.Outcome, error) {
+	info, err := resumable(ctx, r.Log, q.Cursor.Revision(), q.Known)
+	report.Cause, report.Plan, report.First, report.Last = "stream restored", "resume", info.First, info.Last
+	q.Known.CreatedUnixNano = info.Created.UnixNano()
+	return repair.Outcome{Cursor: q.Cursor, Known: q.Known}, err
+}
+
+func (r *Rebuilder) rebuild(ctx context.Context, q repair.Request, report *repair.Report) (repair.Outcome, error) {
+	if !r.served.TakingOver() {
+		if err := r.build(ctx, q, report); err != nil {
+			return repair.Outcome{}, err
+		}
+	}
+	return r.moveIntoPlace(ctx, report)
 }
 
 // lostTrack reports whether err means that rows can't go on with the stream.
@@ -138,6 +229,10 @@ func logChanged(err error) bool {
 func (r *Rebuilder) build(ctx context.Context, q repair.Request, report *repair.Report) error {
 	info, err := resumable(ctx, r.Log, q.Cursor.Revision(), q.Known)
 	report.First, report.Last = info.First, info.Last
+	if err == nil && errors.As(q.Err, new(*Lost)) { // the server compares more than the records' times
+		err = q.Err
+	}
+	changed := err
 	switch {
 	case logChanged(err) && !r.Options.AdoptNewLog && !q.Cursor.IsNone():
 		return r.refuse(info, err, "reads still serve the local rows; to follow the stream as it is now, restart with an empty store directory, or once with Repair.AdoptNewLog")
@@ -170,7 +265,9 @@ func (r *Rebuilder) build(ctx context.Context, q repair.Request, report *repair.
 	if err := a.commitOuter(ctx, []store.Op{{Key: store.MetaKey(metaTakeover), Value: []byte{1}}}); err != nil {
 		return err
 	}
-	r.served.serve(a)
+	if r.served.serve(a); logChanged(changed) {
+		r.newHistory(changed)
+	}
 	return nil
 }
 
@@ -194,10 +291,14 @@ func (r *Rebuilder) moveIntoPlace(ctx context.Context, report *repair.Report) (o
 	if out.Cursor = a.Cursor(); err == nil {
 		out.Known, err = store.LogOf(a)
 	}
+	var lacking []string
+	if err == nil {
+		lacking, err = incomplete(a, out.Cursor, r.Tables)
+	}
 	if err != nil {
 		return out, err
 	}
-	ops := append(w.ops, versionOp(version), store.Op{Key: store.MetaKey(store.MetaLog), Value: out.Known.AppendBytes(nil)},
+	ops := append(w.ops, versionOp(version), incompleteOp(lacking), store.Op{Key: store.MetaKey(store.MetaLog), Value: out.Known.AppendBytes(nil)},
 		store.Op{Key: store.MetaKey(metaTakeover), Delete: true}, store.Op{Key: a.inner.key(store.MetaKey(metaVersion)), Delete: true})
 	a.commits.Lock()
 	err = s.Apply(ctx, &store.Batch{Ops: ops}, out.Cursor)

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/tidwall/btree"
 
@@ -18,7 +19,7 @@ import (
 //
 // Reads give the same results wherever the flushes begin and end, so nodes that batch differently compute the same rows.
 type Rows struct {
-	store  store.Store
+	store  store.Getter
 	loader rowcodec.Loader
 	cache  rowTable
 	limit  int
@@ -44,12 +45,15 @@ type undo struct {
 }
 
 // NewRows returns the rows of s with a cache of limit bytes.
-func NewRows(s store.Store, limit int) *Rows {
+func NewRows(s store.Getter, limit int) *Rows {
 	return &Rows{store: s, limit: limit, cache: newRowTable(), contentTypes: []string{""}}
 }
 
 // Reset discards the writes and the cache.
-func (r *Rows) Reset() { *r = *NewRows(r.store, r.limit) }
+func (r *Rows) Reset() { r.Use(r.store) }
+
+// Use is Reset for other rows.
+func (r *Rows) Use(s store.Getter) { *r = *NewRows(s, r.limit) }
 
 // updateBytes is about the memory that committing a row takes besides its key and value.
 const updateBytes = 200
@@ -63,6 +67,9 @@ func (r *Rows) Begin(record *kv.Update) {
 	r.undo, r.saved, r.err = r.undo[:0], r.saved[:0], nil
 	r.complete = r.complete || r.record.revision == 1
 }
+
+// Wrote reports whether there was a write since Begin.
+func (r *Rows) Wrote() bool { return len(r.undo) > 0 }
 
 // Err returns the first error of the store since Begin. The record must fail then, even if apply has ignored it.
 func (r *Rows) Err() error { return r.err }
@@ -100,14 +107,18 @@ func (r *Rows) intern(contentType string) uint32 {
 	return uint32(i)
 }
 
-// Get returns the value at a NATS key, which is valid until the next write.
+// Get returns the value at a NATS key, which is valid until the next call.
 func (r *Rows) Get(key []byte) (value []byte, contentType string, ok bool, err error) {
+	if r.cache.bytes > r.limit && r.cache.find(key) == nil { // one record may read more than the cache holds
+		defer r.loader.Release()
+		stored, err := r.load(key)
+		return bytes.Clone(stored.Value), strings.Clone(stored.ContentType), stored.Exists, err
+	}
 	x := r.row(key)
 	if !x.loaded && !r.complete {
 		defer r.loader.Release()
-		stored, err := r.loader.Load(r.store, rowcodec.AsString(key))
+		stored, err := r.load(key)
 		if err != nil {
-			r.err = cmp.Or(r.err, err)
 			return nil, "", false, err
 		}
 		x.state = state{contentType: r.intern(stored.ContentType), loaded: true, exists: stored.Exists}
@@ -115,6 +126,12 @@ func (r *Rows) Get(key []byte) (value []byte, contentType string, ok bool, err e
 	}
 	_, value = r.cache.data(x)
 	return value, r.contentTypes[x.contentType], x.exists, nil
+}
+
+func (r *Rows) load(key []byte) (rowcodec.Row, error) {
+	stored, err := r.loader.Load(r.store, rowcodec.AsString(key))
+	r.err = cmp.Or(r.err, err)
+	return stored, err
 }
 
 // Write sets the row at a NATS key to a copy of value, or removes it if exists is false.

@@ -44,8 +44,16 @@ func (r *Rebuilder) seed(ctx context.Context, a *area, info kv.LogInfo, before u
 	if whole {
 		return "", a.Apply(ctx, &store.Batch{Ops: []store.Op{versionOp(r.Version)}}, kv.Cursor{})
 	}
-	return "", r.refuse(info, fmt.Errorf("%w: the stream is trimmed, and there is no usable artifact%s", kv.ErrCursorExpired, reasons),
-		fmt.Sprintf("export an artifact on a node that runs version %q and has applied at least %d records, and set Repair.Source to where it is", r.Version, info.First-1))
+	return "", r.refuse(info, fmt.Errorf("%w: the stream is trimmed, and there is no usable artifact%s", kv.ErrCursorExpired, reasons), r.trimmedHint(info))
+}
+
+// trimmedHint says how to get rows for a trimmed stream. A new version may have no node to export them.
+func (r *Rebuilder) trimmedHint(info kv.LogInfo) string {
+	export := fmt.Sprintf("a node runs version %q and has applied at least %d records, export an artifact there and set Repair.Source to where it is", r.Version, info.First-1)
+	if stored, _, err := VersionOf(r.served); err == nil && stored != r.Version && !r.served.Cursor().IsNone() {
+		return fmt.Sprintf("a new version can't be built from a trimmed stream: go back to version %q, whose rows this store still has; or, if %s", stored, export)
+	}
+	return "if " + export + "; if none does, set Version to that of a node or an artifact that has, since a new version can't be built from a trimmed stream"
 }
 
 // usable returns why the rows in g can't be the start of a rebuild, or "".
@@ -64,14 +72,23 @@ func (r *Rebuilder) usable(ctx context.Context, g store.Getter, c kv.Cursor) (wh
 	case version != r.Version:
 		return fmt.Sprintf("it is of version %q", version), nil
 	}
-	return r.fitsStream(ctx, c, known)
+	lacking, err := incomplete(g, c, r.Tables)
+	if err != nil {
+		return "", err
+	}
+	return r.fitsStream(ctx, c, known, lacking)
 }
 
-func (r *Rebuilder) fitsStream(ctx context.Context, c kv.Cursor, known kv.LogIdentity) (why string, err error) {
-	if _, err = resumable(ctx, r.Log, c.Revision(), known); lostTrack(err) {
+// fitsStream returns why rows can't go on with the stream, or "". Tables that they lack count if the stream can fill them.
+func (r *Rebuilder) fitsStream(ctx context.Context, c kv.Cursor, known kv.LogIdentity, lacking []string) (why string, err error) {
+	switch info, err := resumable(ctx, r.Log, c.Revision(), known); {
+	case lostTrack(err):
 		return err.Error(), nil
+	case err == nil && len(lacking) > 0 && protocol.ResumeWindowOK(0, info.First):
+		return fmt.Sprintf("it lacks the tables %v", lacking), nil
+	default:
+		return "", err
 	}
-	return "", err
 }
 
 // restore copies an artifact into an empty area, or returns why it can't be used.
@@ -79,7 +96,7 @@ func (r *Rebuilder) restore(ctx context.Context, a *area, m repair.Manifest) (wh
 	if m.Err != nil {
 		return m.Err.Error(), nil
 	}
-	if why, err := r.fitsStream(ctx, m.Cursor, m.Log); err != nil || why != "" { // saves the download
+	if why, err := r.fitsStream(ctx, m.Cursor, m.Log, nil); err != nil || why != "" { // saves the download
 		return why, err
 	}
 	fetched, err := r.Options.Source.Fetch(ctx, m)

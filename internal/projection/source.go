@@ -31,10 +31,16 @@ func (s Source) Info(ctx context.Context) (kv.LogInfo, error) {
 	return info, err
 }
 
+// openTimeout bounds the wait for a read's first record, which the stream had a moment before.
+const openTimeout = 15 * time.Second
+
 // Open starts reading after the cursor. There is no re-list: without a cursor it needs the stream's first record.
 func (s Source) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) {
-	after := req.After.Revision()
-	info, err := resumable(ctx, s, after, req.Known)
+	after, known := req.After.Revision(), req.Known
+	if after > 0 && req.Stood.Revision == after { // received, but perhaps not committed and sampled yet
+		known.Samples = []kv.Sample{kv.Sample(req.Stood)}
+	}
+	info, err := resumable(ctx, s, after, known)
 	if err != nil {
 		return nil, err
 	}
@@ -42,6 +48,7 @@ func (s Source) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) 
 	info.Subjects, info.Identity = info.Last, protocol.LogSame // the backlog, and no audits
 	ctx, cancel := context.WithCancel(ctx)
 	w := &watch{info: info, tail: cmp.Or(s.PolledTail, new(atomic.Uint64)), cancel: cancel, ready: make(chan struct{}, 1), room: make(chan struct{}, 1), done: make(chan struct{})}
+	opened := make(chan struct{})
 	go func() {
 		defer close(w.done)
 		var polling sync.WaitGroup
@@ -50,13 +57,62 @@ func (s Source) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) 
 		if s.PolledTail != nil {
 			polling.Go(func() { w.pollTail(ctx, s.Log) })
 		}
-		w.err = cmp.Or(s.Read(ctx, after, true, func(u kv.Update) {
+		w.err = cmp.Or(s.follow(ctx, sampleAt(known, after), opened, func(u kv.Update) {
 			if s.Until == 0 || u.Version.Seq() <= s.Until {
 				w.push(ctx, &u)
 			}
 		}), kv.ErrWatchLost)
 	}()
-	return w, nil
+	timeout := time.AfterFunc(openTimeout, cancel)
+	defer timeout.Stop()
+	select {
+	case <-opened:
+		return w, nil
+	case <-w.done:
+	}
+	select {
+	case <-opened: // its records come before its error
+		return w, nil
+	default:
+		return nil, fmt.Errorf("read record %d again: %w", after-1, w.err)
+	}
+}
+
+// sampleAt returns the sample of a revision. Its time is 0 if there is none.
+func sampleAt(known kv.LogIdentity, revision uint64) kv.Sample {
+	if n := len(known.Samples); n > 0 && known.Samples[n-1].Revision == revision {
+		return known.Samples[n-1]
+	}
+	return kv.Sample{Revision: revision}
+}
+
+// follow reads the records after last. It begins with that record itself, so that one read both finds it unchanged and
+// delivers the next, and then closes opened.
+func (s Source) follow(ctx context.Context, last kv.Sample, opened chan struct{}, f func(kv.Update)) error {
+	if last.UnixNano != 0 {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		var lost error
+		began := false
+		err := s.Read(ctx, last.Revision-1, true, func(u kv.Update) {
+			switch {
+			case lost != nil:
+			case began:
+				f(u)
+			case u.UnixNano == last.UnixNano:
+				began = true
+				close(opened)
+			default:
+				lost = &Lost{fmt.Errorf("record %d is another than the one that was applied", last.Revision-1)}
+				cancel()
+			}
+		})
+		if began || lost != nil || !errors.Is(err, kv.ErrCursorExpired) {
+			return cmp.Or(lost, err)
+		}
+	}
+	close(opened) // there is no record to compare; resumable has compared the time of a trimmed one
+	return s.Read(ctx, last.Revision, true, f)
 }
 
 // resumable returns the stream's state, and an error unless rows at this cursor can go on with it.
@@ -85,20 +141,32 @@ func identify(ctx context.Context, log Log, cursor uint64, known kv.LogIdentity)
 	}
 	seen := protocol.LogSeen{NotedCreated: known.CreatedUnixNano, Created: info.Created.UnixNano(), Cursor: cursor, Last: info.Last}
 	for _, s := range slices.Backward(known.Samples) {
-		if s.Revision < info.First || s.Revision > min(cursor, info.Last) {
+		if s.Revision+1 < info.First || s.Revision > min(cursor, info.Last) {
 			continue
 		}
-		err = log.Read(ctx, s.Revision-1, false, func(u kv.Update) {
-			if u.UnixNano != s.UnixNano {
-				seen.AtCursor = protocol.SampleDiffers
-			}
-		})
+		var found int64
+		switch found, err = timeOf(ctx, log, s.Revision); {
+		case found == s.UnixNano && s.Revision == cursor:
+			seen.AtCursor = protocol.SampleMatches
+		case found != s.UnixNano && found != 0:
+			seen.AtCursor = protocol.SampleDiffers
+		}
 		break
 	}
-	if info.Identity = protocol.LogIsSame(seen); errors.Is(err, kv.ErrCursorExpired) {
-		err = nil // the sample was trimmed just now
-	}
+	info.Identity = protocol.StreamIsSame(seen)
 	return info, err
+}
+
+// timeOf returns the time of the record with a revision, or 0 if the stream has none. It keeps that of the last trimmed one.
+func timeOf(ctx context.Context, log Log, revision uint64) (unixNano int64, err error) {
+	err = log.Read(ctx, revision-1, false, func(u kv.Update) { unixNano = u.UnixNano })
+	if trimmed, ok := errors.AsType[*Trimmed](err); ok && trimmed.Last.Revision == revision {
+		return trimmed.Last.UnixNano, nil
+	}
+	if errors.Is(err, kv.ErrCursorExpired) {
+		return 0, nil
+	}
+	return unixNano, err
 }
 
 // The read pauses while this much waits for Next.
@@ -210,7 +278,8 @@ func (w *watch) Next(ctx context.Context, into kv.Delivery, max, maxBytes int) (
 	}
 	w.next += n
 	into.Updates = append(into.Updates, rest[:n]...)
-	into.Pending = w.pendingAfter(rest[n-1].Version.Seq())
+	into.Stood = kv.Watermark{Revision: rest[n-1].Version.Seq(), UnixNano: rest[n-1].UnixNano}
+	into.Pending = w.pendingAfter(into.Stood.Revision)
 	return into, nil
 }
 

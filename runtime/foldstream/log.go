@@ -13,6 +13,9 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
+// askTimeout bounds a question that is asked again, so that a connection that has gone silent does not delay the next.
+const askTimeout = 10 * time.Second
+
 // streamLog implements the reads of projection.Log with the client.
 type streamLog struct {
 	c     *client.Client
@@ -29,6 +32,8 @@ func (l *streamLog) Info(ctx context.Context) (kv.LogInfo, error) {
 	if l.err != nil {
 		return kv.LogInfo{}, l.err
 	}
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
 	d, err := l.c.DescribeStream(ctx, l.addr)
 	if errors.Is(err, client.ErrNotFound) || errors.As(err, new(*client.ServerError)) {
 		return kv.LogInfo{}, err
@@ -53,22 +58,22 @@ func (l *streamLog) Tail(ctx context.Context) (uint64, error) {
 }
 
 func (l *streamLog) Read(ctx context.Context, after uint64, follow bool, f func(kv.Update)) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var lost error
-	o := client.ReadOptions{SeqNum: after, Follow: follow, Retrying: func(err error, _ time.Duration) {
-		lost = projection.Unavailable(fmt.Errorf("read %s: %w", l.addr, err))
-		cancel()
-	}}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	lose := func(err error) { cancel(projection.Unavailable(fmt.Errorf("read %s: %w", l.addr, err))) }
+	o := client.ReadOptions{SeqNum: after, Follow: follow, Retrying: func(err error, _ time.Duration) { lose(err) }}
 	if !follow {
 		o.Limit = 1
+		defer time.AfterFunc(replyTimeout, func() { lose(fmt.Errorf("no answer within %v", replyTimeout)) }).Stop()
 	}
 	for record, err := range l.c.Read(ctx, l.addr, o) {
-		if err != nil {
-			if outside, ok := errors.AsType[*client.RangeError](err); ok && after < outside.First.SeqNum {
-				return fmt.Errorf("%w: %w", kv.ErrCursorExpired, err)
-			}
-			return cmp.Or(lost, err)
+		switch outside, _ := errors.AsType[*client.RangeError](err); {
+		case outside != nil && after < outside.First.SeqNum:
+			return &projection.Trimmed{Last: kv.Sample{Revision: outside.First.SeqNum, UnixNano: outside.First.Timestamp * 1e6}, Err: err}
+		case errors.Is(err, client.ErrHistoryChanged):
+			return &projection.Lost{Err: err}
+		case err != nil:
+			return cmp.Or(context.Cause(ctx), err)
 		}
 		f(updateOf(&record))
 		after++

@@ -65,3 +65,13 @@ func AfterReadBack(answer DecideAnswer, exists, own bool) DecideStep {
 	}
 	return DecideResend
 }
+
+// DeclineIsFinal reports whether a decision without records may return before the batch that it shares is appended.
+// confirmed is true if its rows have reached a tail that was read after its call began, and afterRecords if it was made on
+// the effects of records of that batch, which may never be appended.
+func DeclineIsFinal(confirmed, afterRecords bool) bool { return confirmed && !afterRecords }
+
+// MaySendBatch reports whether a batch of several decisions may be sent. left is true if a caller with records in it has
+// stopped waiting. That caller was given an unknown outcome only if the batch is in doubt, and otherwise that nothing was
+// appended.
+func MaySendBatch(left, inDoubt bool) bool { return !left || inDoubt }

@@ -148,7 +148,12 @@ func TestDecideReturnsWhyTheProjectionStopped(t *testing.T) {
 	inWorld(t, func(w *world) {
 		o := options("1", 0)
 		o.Events.Stopped = func(fold.Cursor, error) { time.Sleep(time.Second) }
-		p := must(w.project(w.open(w.TempDir()), func(*tf.TallyTx, tf.TallyRecord) error { panic(errFault) }, o))
+		p := must(w.project(w.open(w.TempDir()), func(*tf.TallyTx, tf.TallyRecord) error {
+			if w.tail() > 0 { // the trial passes
+				panic(errFault)
+			}
+			return nil
+		}, o))
 		_, err := p.Decide(w.ctx, always(change("a")))
 		if !errors.As(err, new(*fold.AppendedError)) || !errors.As(err, new(*fold.ApplyError)) || errors.Is(err, context.Canceled) {
 			w.Errorf("Decide: %.200v", err)

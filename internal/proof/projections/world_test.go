@@ -90,12 +90,12 @@ func (w *world) Info(context.Context) (kv.LogInfo, error) {
 
 func (w *world) Read(ctx context.Context, after uint64, follow bool, f func(kv.Update)) error {
 	for {
-		first, records, grown := w.state()
-		switch err := cmp.Or(ctx.Err(), w.call()); {
+		err := cmp.Or(ctx.Err(), w.call())
+		switch first, records, grown := w.state(); {
 		case err != nil:
 			return err
 		case after < first:
-			return kv.ErrCursorExpired
+			return &projection.Trimmed{Last: kv.Sample{Revision: first, UnixNano: records[first-1].UnixNano}, Err: errors.New("trimmed")}
 		case after < uint64(len(records)):
 			f(records[after])
 			after++

@@ -1,0 +1,48 @@
+package projection
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/schema"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// metaIncomplete lists the tables that a store did not have while it applied records, separated by spaces.
+const metaIncomplete = "incomplete"
+
+// incomplete returns those of the tables that the rows in g did not have for all records up to their cursor.
+func incomplete(g store.Getter, c kv.Cursor, tables []string) (names []string, err error) {
+	marked, err := store.Meta(g, metaIncomplete)
+	if err != nil || c.IsNone() {
+		return nil, err
+	}
+	for _, name := range tables {
+		record, err := store.Meta(g, store.MetaSchema+name)
+		if err != nil {
+			return nil, err
+		}
+		if record == nil || strings.Contains(string(record), schema.AgainUnregistered) || slices.Contains(strings.Fields(string(marked)), name) {
+			names = append(names, name)
+		}
+	}
+	return names, nil
+}
+
+// MarkIncomplete records which of the tables, given by the full names of their messages, are new to the store of a stream.
+// It must precede the migration, after which they look like the others.
+func MarkIncomplete(ctx context.Context, s store.Store, stream string, tables []string) error {
+	owner, err1 := store.Meta(s, store.MetaBucket)
+	names, err2 := incomplete(s, s.Cursor(), tables)
+	if err := cmp.Or(err1, err2); err != nil || len(names) == 0 || string(owner) != stream {
+		return err
+	}
+	return s.Apply(ctx, &store.Batch{Ops: []store.Op{incompleteOp(names)}}, s.Cursor())
+}
+
+func incompleteOp(names []string) store.Op {
+	return store.Op{Key: store.MetaKey(metaIncomplete), Value: []byte(strings.Join(names, " ")), Delete: len(names) == 0}
+}

@@ -1,0 +1,156 @@
+package projections
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"log/slog"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	ledgerv1 "github.com/typedfold/fold/examples/ledger/gen/ledger/v1"
+	lf "github.com/typedfold/fold/examples/ledger/gen/ledger/v1/ledgerv1fold"
+	"github.com/typedfold/fold/internal/rowcodec"
+	fold "github.com/typedfold/fold/runtime"
+
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+)
+
+// These tests start a new release on the store of an old one. They use the ledger's schema, which has two tables and a oneof.
+
+// ledger is the simulated stream with records of the ledger.
+type ledger struct {
+	*world
+	codec foldv1.Codec
+	log   bytes.Buffer
+}
+
+func (l *ledger) Codec() (*rowcodec.Stream, error) {
+	s, err := rowcodec.CompileStream(new(ledgerv1.Entry).ProtoReflect().Type())
+	if err != nil {
+		return nil, err
+	}
+	s.Schema.Codec = l.codec
+	return rowcodec.NewStream(s.Schema, s.Message), nil
+}
+
+func (l *ledger) deposit(n int) {
+	for range n {
+		l.land(l.tail(), "", must(proto.Marshal(&ledgerv1.Entry{Event: &ledgerv1.Entry_Deposit{Deposit: &ledgerv1.Deposit{Cents: 1}}})))
+	}
+}
+
+// run runs a release until it has caught up, and returns its number of receipts. Each deposit has one if it has that table.
+func (l *ledger) run(dir string, receipts bool, o fold.ProjectionOptions, then func(*fold.Projection)) (n uint64) {
+	l.log.Reset()
+	o.Logger = slog.New(slog.NewTextHandler(&l.log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	b := fold.NewProjectionBuilder(l, l.open(dir), o)
+	fold.ProjectedTable(b, lf.AccountDesc)
+	count := func(context.Context, lf.ReceiptPrefix) (uint64, error) { return 0, nil }
+	if receipts {
+		count = fold.ProjectedTable(b, lf.ReceiptDesc).Count
+	}
+	p := must(fold.Project(l.ctx, b, func(tx *lf.LedgerTx, r lf.LedgerRecord) error {
+		if r.Value.GetDeposit() == nil {
+			return nil
+		}
+		if receipts {
+			check(tx.Receipt.Put(&ledgerv1.Receipt{Id: r.Time.String()}))
+		}
+		return tx.Account.Put(&ledgerv1.Account{Cents: int64(r.SeqNum)})
+	}, func(t *fold.Tx) *lf.LedgerTx {
+		return &lf.LedgerTx{Account: fold.InTx(t, lf.AccountDesc), Receipt: fold.InTx(t, lf.ReceiptDesc)}
+	}))
+	defer func() { check(p.Close()) }()
+	if then != nil {
+		then(p)
+	}
+	if p.WaitHydrated(l.ctx) != nil {
+		return 0
+	}
+	return must(count(l.ctx, lf.ReceiptAll()))
+}
+
+func TestTableIsAddedUnderTheSameVersion(t *testing.T) {
+	inWorld(t, func(w *world) {
+		l, dir, o := &ledger{world: w, codec: foldv1.Codec_CODEC_PROTO}, w.TempDir(), options("1", 0)
+		want := func(what string, dir string, receipts uint64, warning string) {
+			w.Helper()
+			if n := l.run(dir, true, o, nil); n != receipts || !strings.Contains(l.log.String(), warning) || warning == "" && l.log.Len() > 0 {
+				w.Errorf("%s: %d receipts, want %d; log: %s", what, n, receipts, &l.log)
+			}
+		}
+		l.deposit(5)
+		source := w.source()
+		l.run(dir, false, o, func(p *fold.Projection) {
+			check(p.WaitHydrated(w.ctx))
+			must(p.Export(w.ctx, filepath.Join(source.Dir, "old")))
+		})
+		w.call = func() error { return errFault }
+		l.run(dir, true, o, func(p *fold.Projection) { check(p.Close()) }) // it only migrates the store
+		w.call = func() error { return nil }
+		want("added", dir, 5, "Version")
+		want("restarted", dir, 5, "")
+		l.deposit(2)
+		l.run(dir, false, o, nil)
+		want("added again after a rollback", dir, 7, "Version")
+
+		o.Repair.Source, o.Repair.Mode = source, fold.RepairRestore
+		l.run(dir, false, options("0", 0), nil)
+		want("with an artifact that lacks it", dir, 7, "need a rebuild")
+		w.first = 5
+		want("with only that artifact", w.TempDir(), 2, "lacks the rows of earlier records")
+	})
+}
+
+func TestUnknownEventIsSetAside(t *testing.T) {
+	for codec, c := range map[foldv1.Codec]struct {
+		bodies   []string
+		warnings []string
+	}{
+		foldv1.Codec_CODEC_PROTOJSON: {[]string{`{"deposit":{"note":1}}`, `{"paidIn":{}}`, ` {"paidIn":{}}`, `{}`}, []string{"note", "paidIn"}},
+		foldv1.Codec_CODEC_PROTO:     {[]string{"\x0a\x00\x48\x01", "\x4a\x00", "\x4a\x00", ""}, []string{"field number 9"}},
+	} {
+		inWorld(t, func(w *world) {
+			l, dir := &ledger{world: w, codec: codec}, w.TempDir()
+			for _, body := range c.bodies {
+				w.land(w.tail(), "", []byte(body))
+			}
+			for _, version := range []string{"1", "2"} { // live, and in a rebuild
+				l.run(dir, true, options(version, 0), func(p *fold.Projection) {
+					check(p.WaitHydrated(w.ctx))
+					var aside []uint64
+					for rej, err := range p.Rejected(w.ctx) {
+						aside = append(aside, must(rej, err).Revision-1)
+					}
+					if len(aside) != 2 || aside[0] != 1 || aside[1] != 2 || p.Status().SetAside != 2 {
+						w.Errorf("%v, version %s: set aside %v, and %d in the status", codec, version, aside, p.Status().SetAside)
+					}
+				})
+				for _, name := range c.warnings {
+					if strings.Count(l.log.String(), name) != 1 {
+						w.Errorf("%v: want one warning of %s in %s", codec, name, &l.log)
+					}
+				}
+			}
+		})
+	}
+}
+
+func TestHintForANewVersionOfATrimmedStream(t *testing.T) {
+	inWorld(t, func(w *world) {
+		dir := w.TempDir()
+		w.fill(1, 20)
+		check(w.live(dir, options("1", 0)).Close())
+		w.first = 10
+		p := must(w.project(w.open(dir), applyOf("2"), options("2", 0)))
+		if err := w.stopped(p); !errors.Is(err, fold.ErrCursorExpired) || !strings.Contains(fold.Hint(err), `go back to version "1"`) {
+			w.Errorf("%v: %s", err, fold.Hint(err))
+		}
+		check(p.Close())
+		w.live(dir, options("1", 0))
+	})
+}

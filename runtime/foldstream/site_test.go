@@ -1,0 +1,155 @@
+package foldstream_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold/client"
+	pb "github.com/typedfold/fold/internal/foldtest/gen/tally/v1"
+	tf "github.com/typedfold/fold/internal/foldtest/gen/tally/v1/tallyv1fold"
+	"github.com/typedfold/fold/internal/natstest"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/server"
+)
+
+// serve runs a nova node until the test ends, and returns its host and port.
+func serve(t *testing.T, natsAddr string) string {
+	config := server.Config{URL: "nats://" + natsAddr, Connect: []nats.Option{nats.IgnoreDiscoveredServers(), nats.ReconnectWait(50 * time.Millisecond)}}
+	s := must(server.Open(t.Context(), config, server.Options{Logger: slog.New(slog.DiscardHandler)}))
+	l := must(net.Listen("tcp", "127.0.0.1:0"))
+	ended := make(chan error, 1)
+	go func() { ended <- s.Serve(l) }()
+	t.Cleanup(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		_ = s.Shutdown(ctx) // connections through a link may outlast the timeout
+		if err := <-ended; !errors.Is(err, http.ErrServerClosed) {
+			t.Error(err)
+		}
+	})
+	return l.Addr().String()
+}
+
+// worldOn is newWorld on a given NATS server.
+func worldOn(t *testing.T, s *natstest.Server, config client.StreamConfig) *world {
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	t.Cleanup(cancel)
+	w := &world{T: t, ctx: ctx, url: "http://" + serve(t, s.Addr())}
+	w.c = must(client.New(w.url))
+	w.hits, w.o.Logger = tf.NewHitsStream(w.c, addr), slog.New(slog.DiscardHandler)
+	check(w.c.CreateStream(ctx, addr, config))
+	return w
+}
+
+func (w *world) until(what string, ok func() bool) {
+	w.Helper()
+	for tick := time.Tick(20 * time.Millisecond); !ok(); {
+		select {
+		case <-tick:
+		case <-w.ctx.Done():
+			w.Fatalf("timed out waiting until %s", what)
+		}
+	}
+}
+
+// fill appends single records until the stream has the tail.
+func (w *world) fill(tail uint64) {
+	w.Helper()
+	w.until("the stream is filled", func() bool {
+		now, err := w.c.Tail(w.ctx, addr)
+		if err == nil && now.SeqNum < tail {
+			_, _ = w.hits.AppendMatch(w.ctx, fold.Seq(now.SeqNum), &pb.Hit{}) // the next tail shows the result
+		}
+		return err == nil && now.SeqNum == tail
+	})
+}
+
+// checkpoint copies a server's files, and returns a function that takes it back to them, as a power failure does.
+func checkpoint(t *testing.T, s *natstest.Server, dir string) (rewind func()) {
+	synced := t.TempDir()
+	s.Stop()
+	check(os.CopyFS(synced, os.DirFS(dir)))
+	check(s.Restart())
+	return func() {
+		s.Stop()
+		check(os.RemoveAll(dir))
+		check(os.CopyFS(dir, os.DirFS(synced)))
+		check(s.Restart())
+	}
+}
+
+// link passes TCP on. While it is stalled it passes nothing and closes nothing.
+type link struct {
+	addr string
+
+	mu      sync.Mutex
+	flowing chan struct{} // closed unless it is stalled
+	conns   []net.Conn
+}
+
+func newLink(t *testing.T, to string) *link {
+	listener := must(net.Listen("tcp", "127.0.0.1:0"))
+	l := &link{addr: listener.Addr().String()}
+	l.stall()()
+	t.Cleanup(func() { _ = listener.Close(); l.drop() })
+	go func() {
+		for {
+			near, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			far, err := net.Dial("tcp", to)
+			if err != nil {
+				_ = near.Close()
+				continue
+			}
+			l.mu.Lock()
+			l.conns = append(l.conns, near, far)
+			l.mu.Unlock()
+			go l.pass(near, far)
+			go l.pass(far, near)
+		}
+	}()
+	return l
+}
+
+func (l *link) pass(to, from net.Conn) {
+	defer func() { _ = to.Close() }()
+	for b := make([]byte, 32<<10); ; {
+		n, err := from.Read(b)
+		l.mu.Lock()
+		flowing := l.flowing
+		l.mu.Unlock()
+		<-flowing
+		if _, failed := to.Write(b[:n]); err != nil || failed != nil {
+			return
+		}
+	}
+}
+
+func (l *link) stall() (heal func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	flowing := make(chan struct{})
+	l.flowing = flowing
+	return sync.OnceFunc(func() { close(flowing) })
+}
+
+// drop closes the open connections.
+func (l *link) drop() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, c := range l.conns {
+		_ = c.Close()
+	}
+	l.conns = nil
+}

@@ -1,0 +1,96 @@
+package fold
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/typedfold/fold/internal/projection"
+	"github.com/typedfold/fold/internal/rowcodec"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// applyFunc is a projection's apply, bound to one Tx.
+type applyFunc func(record *kv.Update, value proto.Message) error
+
+// applyLock keeps calls of apply from overlapping.
+type applyLock chan struct{}
+
+func (l applyLock) lock(ctx context.Context) error {
+	select {
+	case l <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (l applyLock) unlock() { <-l }
+
+// recordApplier decodes records and calls apply with them. It is for one goroutine at a time.
+type recordApplier struct {
+	applyLock
+	stream  string
+	codec   *rowcodec.Stream
+	value   proto.Message // reused for each record
+	tx      Tx
+	apply   applyFunc
+	logger  *slog.Logger
+	unknown map[string]bool // the names that were logged
+}
+
+func (b *ProjectionBuilder) newApplier(f *Fold, lock applyLock) *recordApplier {
+	a := &recordApplier{
+		applyLock: lock, stream: f.bucket, codec: b.codec, value: b.codec.Message.New().Interface(), logger: f.sink.log, unknown: map[string]bool{},
+		tx: Tx{rows: projection.NewRows(f.store, b.o.CacheBytes), tables: f.sink.tables},
+	}
+	a.apply = b.bind(&a.tx)
+	return a
+}
+
+// run applies a record for which Rows.Begin was called. If it returns a rejection, the record has no effect and is to be set
+// aside. final means that a retry would fail too.
+func (a *recordApplier) run(u *kv.Update) (_ *Rejection, final bool, err error) {
+	unknown, err := a.codec.DecodeKnown(u.Value, a.value)
+	if err != nil {
+		err = &rejectedRecord{Rejection{Code: ValueDecode, Err: err}}
+	} else if err = a.apply(u, a.value); a.tx.rows.Err() != nil {
+		return nil, false, a.tx.rows.Err()
+	} else if err == nil {
+		return a.notUnderstood(u, unknown), false, nil
+	}
+	rejected, ok := errors.AsType[*rejectedRecord](err)
+	if !ok {
+		return nil, false, err
+	}
+	rej := &Rejection{Code: rejected.Code, Revision: u.Version.Seq(), Err: rejected.Err}
+	if a.codec.Schema.Halts {
+		return nil, true, rej
+	}
+	a.tx.rows.Rollback()
+	return rej, false, nil
+}
+
+// maxUnknownNames limits the warnings about names that the schema lacks.
+const maxUnknownNames = 16
+
+// notUnderstood logs what the schema lacks of a record that was applied. It returns a rejection if that is its kind of event
+// and apply has written nothing. So setting the record aside changes no row, and stops no node.
+func (a *recordApplier) notUnderstood(u *kv.Update, unknown string) *Rejection {
+	lacksEvent := false
+	if !a.tx.rows.Wrote() {
+		unknown, lacksEvent = a.codec.LacksEvent(a.value, unknown)
+	}
+	if unknown != "" && !a.unknown[unknown] && len(a.unknown) < maxUnknownNames {
+		a.unknown[unknown] = true
+		a.logger.Warn("fold: ignoring a part of a record that is not in the schema", "record", u.Version.Seq()-1, "part", unknown,
+			"hint", "if it was renamed, restore the old name or set it as json_name; if it is new, upgrade this node; then change Version")
+	}
+	if !lacksEvent {
+		return nil
+	}
+	return &Rejection{Code: ValueDecode, Revision: u.Version.Seq(), Err: fmt.Errorf("the event is not in the schema: %s", unknown)}
+}

@@ -1,6 +1,7 @@
 package models
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/typedfold/fold/internal/machine"
@@ -232,7 +233,11 @@ func (s *pjState) take(step protocol.DecideStep) {
 }
 
 func projectionModels() []modelcheck.Case {
-	return []modelcheck.Case{modelcheck.CaseOf(pjModel(pjForge{}), modelcheck.Options{})}
+	return []modelcheck.Case{
+		modelcheck.CaseOf(pjModel(pjForge{}), modelcheck.Options{}),
+		modelcheck.CaseOf(flModel(flForge{}), modelcheck.Options{}),
+		modelcheck.CaseOf(sbModel(sbForge{}), modelcheck.Options{}),
+	}
 }
 
 func projectionMutations() (all []modelcheck.Mutation) {
@@ -249,5 +254,5 @@ func projectionMutations() (all []modelcheck.Mutation) {
 	add("an earlier lost reply is forgotten", pjTruthful, pjForge{doubt: func(a protocol.DecideAnswer) bool { return a == protocol.DecideUnknown }})
 	add("no record is taken for another's", pjOnce, pjForge{readBack: func(exists, _ *bool) { *exists = true }}, pjTruthful)
 	add("the ID is not compared", pjTruthful, pjForge{readBack: func(_, own *bool) { *own = true }})
-	return all
+	return slices.Concat(all, followMutations(), sharedBatchMutations())
 }

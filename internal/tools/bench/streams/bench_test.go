@@ -38,7 +38,7 @@ func TestEveryPartRuns(t *testing.T) {
 		want := []string{"batch100/async", "match/bare", "p50/bare", "p50/bare-one-shot", "p50/empty-call", "read/bare", "read/bare-100", "read/bare-10", "read/bare-1",
 			"crowd-one-shot/p50-us", "crowd-one-shot/p99-us", "crowd-fence/p50-us", "crowd-fence/p99-us", "fence/p50-us", "fence/p99-us", "fence/returned",
 			"project/read", "project/naive", "project/in-memory", "in-memory/read", "project/peak-mb",
-			"decide/match", "decide/producer", "decide-8/p50-us", "decide-8/p99-us", "decide-8/least-share"}
+			"decide/match", "decide/producer", "decide-8/p50-us", "decide-8/p99-us", "decide-8/least-share", "decide-32/decide-1"}
 		if !slices.Equal(names, want) {
 			t.Errorf("ratios %q, want %q", names, want)
 		}

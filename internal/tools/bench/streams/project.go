@@ -45,13 +45,14 @@ var projectPart = part{"project", []string{"hits-fill"}, []string{"hits-read", "
 	b.ratio("project/peak-mb", b.median("project", func(r result) float64 { return r.PeakMB }), 0, true)
 }}
 
-var decidePart = part{"decide", nil, []string{"append-match", "producer-match", "decide", "decide-8"}, func(b *bench) {
+var decidePart = part{"decide", nil, []string{"append-match", "producer-match", "decide", "decide-8", "far-1", "far-32"}, func(b *bench) {
 	p50 := func(r result) float64 { return r.P50 }
 	b.ratio("decide/match", b.pairs("decide", "append-match", p50), 1.3, true)
 	b.ratio("decide/producer", b.pairs("decide", "producer-match", p50), 0, true)
 	b.ratio("decide-8/p50-us", b.median("decide-8", p50), 0, true)
 	b.ratio("decide-8/p99-us", b.median("decide-8", func(r result) float64 { return r.P99 }), 0, true)
 	b.ratio("decide-8/least-share", b.median("decide-8", func(r result) float64 { return r.Share }), 0, false)
+	b.ratio("decide-32/decide-1", b.pairs("far-32", "far-1", result.rate), 6, false)
 }}
 
 // hit returns a record of bodyBytes.

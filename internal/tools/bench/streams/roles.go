@@ -50,6 +50,8 @@ var roles = map[string]func(*side, context.Context) (result, error){
 	"producer-match": (*side).producerMatch,
 	"decide":         (*side).decide,
 	"decide-8":       (*side).decideRacing,
+	"far-1":          func(s *side, ctx context.Context) (result, error) { return s.decideFar(ctx, 1) },
+	"far-32":         func(s *side, ctx context.Context) (result, error) { return s.decideFar(ctx, 32) },
 }
 
 // roleOf is what a child does, and the stream that it reads if it has none of its own.

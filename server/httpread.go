@@ -117,7 +117,7 @@ func (r *readQuery) parseEvents(v url.Values, lastID string) (err error) {
 	}
 	if lastID != "" {
 		number, previous, timed := strings.Cut(lastID, "-")
-		r.start = node.Start{Clamp: r.start.Clamp}
+		r.start = node.Start{Clamp: r.start.Clamp && !timed} // a checked read resumes without a gap
 		if r.start.N, err = strconv.ParseUint(number, 10, 64); err == nil && timed {
 			r.start.Previous, err = strconv.ParseInt(previous, 10, 64)
 		}

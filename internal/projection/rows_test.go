@@ -1,6 +1,7 @@
 package projection
 
 import (
+	"bytes"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -8,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
 )
 
 // The table grows many times, also between a record's writes and their rollback.
@@ -59,5 +61,28 @@ func TestRowsStayNearTheirLimit(t *testing.T) {
 		if held := len(rows.cache.rows) * rowBytes; held > limit+limit/8 || rows.cache.n*rowBytes < limit*3/4 {
 			t.Errorf("limit %d: full at %d rows in %d bytes", limit, rows.cache.n, held)
 		}
+	}
+}
+
+// anyRow is a store that has a large row at every key.
+type anyRow struct{ store.Getter }
+
+func (anyRow) Get(key []byte, v *store.Value) (bool, error) {
+	v.Hold(store.AppendRecord(nil, &kv.Update{Value: bytes.Repeat(key, 1000), Version: kv.Revision(1)}), nil)
+	return true, nil
+}
+
+func TestOneRecordReadsMoreThanTheCacheHolds(t *testing.T) {
+	const limit = 100_000
+	rows := NewRows(anyRow{}, limit)
+	rows.Begin(&kv.Update{Version: kv.Revision(2)})
+	for i := range 500 {
+		key := fmt.Sprint("k", i)
+		if value, _, ok, err := rows.Get([]byte(key)); !ok || string(value) != strings.Repeat("d"+key, 1000) {
+			t.Fatalf("Get(%s) = %.20q, %v, %v", key, value, ok, err)
+		}
+	}
+	if rows.cache.bytes > limit+limit/8 {
+		t.Errorf("the cache holds %d bytes", rows.cache.bytes)
 	}
 }

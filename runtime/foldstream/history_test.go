@@ -158,6 +158,17 @@ func TestReadersGoOnWhenNoRecordIsLost(t *testing.T) {
 	}
 }
 
+func TestCheckedEventsDoNotSkipTrimmedRecords(t *testing.T) {
+	w := newWorld(t)
+	w.fill(1)
+	id, _ := w.events(bufio.NewScanner(w.get("checked&clamp", new("")).Body), "event: heartbeat")
+	w.fill(4)
+	must(w.c.Trim(w.ctx, addr, 3))
+	if r := w.get("checked&clamp", &id); r.StatusCode != http.StatusRequestedRangeNotSatisfiable {
+		t.Errorf("the reconnect after %s got status %d", id, r.StatusCode)
+	}
+}
+
 // restore backs the stream up, deletes it and restores it, as the nats command does.
 func (w *world) restore(nc *nats.Conn) {
 	const name = "NOVA=test=events"

@@ -288,3 +288,23 @@ func TestStartRefuses(t *testing.T) {
 		}
 	}
 }
+
+func TestDecideAppendsNothingThatWouldHalt(t *testing.T) {
+	w := newWorld(t)
+	p := must(tf.ProjectStrict(w.ctx, tf.NewStrictStream(w.c, addr), open(t.TempDir()), func(_ *tf.StrictTx, r tf.StrictRecord) error {
+		if r.Value.Text == "bad" {
+			return fold.RejectRecord(io.EOF)
+		}
+		return nil
+	}, w.o))
+	defer func() { check(p.Close()) }()
+	decide := func(text string) (fold.Seq, error) {
+		return p.Decide(w.ctx, func(tf.StrictView) ([]*pb.Line, error) { return []*pb.Line{{Text: text}}, nil })
+	}
+	if _, err := decide("bad"); !errors.As(err, new(*fold.Rejection)) || errors.As(err, new(*fold.AppendedError)) {
+		t.Errorf("a record that is rejected: %v", err)
+	}
+	if end, err := decide("good"); end != 1 || err != nil {
+		t.Errorf("the next: %d, %v", end, err)
+	}
+}

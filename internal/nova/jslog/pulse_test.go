@@ -1,0 +1,60 @@
+package jslog
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/internal/nova"
+)
+
+// A leader that is cut off answers for ten seconds or more. That must not count as a sign of life.
+func TestLeaderWithoutFollowersHasNoPulse(t *testing.T) {
+	for want, actives := range map[bool][]time.Duration{true: {time.Second, time.Minute}, false: {4 * time.Second, 0}} {
+		info := &jetstream.StreamInfo{Cluster: &jetstream.ClusterInfo{Leader: "a"}}
+		for _, active := range actives {
+			info.Cluster.Replicas = append(info.Cluster.Replicas, &jetstream.PeerInfo{Active: active})
+		}
+		if inContact(info) != want {
+			t.Errorf("followers last seen %v ago: in contact is %v", actives, !want)
+		}
+	}
+
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	cluster, a := natstest.NewCluster(t, 3), nova.Addr{Namespace: "demo", Stream: "events"}
+	clientOf := func(i int) *Client {
+		nc := connect(t, cluster.Servers[i].Connect)
+		js, err := jetstream.New(nc)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return NewClient(nc, js, time.Minute)
+	}
+	if _, err := clientOf(0).Create(ctx, a, Config{Replicas: 3}); err != nil {
+		t.Fatal(err)
+	}
+	leader := max(slices.IndexFunc(cluster.Servers, func(s *natstest.Server) bool { return s.Server().JetStreamIsStreamLeader("$G", StreamName(a)) }), 0)
+	l, err := clientOf(leader).Open(ctx, a)
+	if err != nil {
+		t.Fatal(err)
+	}
+	await := func(want bool) {
+		began := time.Now()
+		for _, ok := l.newestFrame(ctx); ok != want; _, ok = l.newestFrame(ctx) {
+			if sleep(ctx, 50*time.Millisecond) != nil {
+				t.Fatalf("the pulse never became %v", want)
+			}
+		}
+		t.Logf("%v after %v", want, time.Since(began))
+	}
+	await(true)
+	heal := cluster.Isolate(t, leader)
+	await(false)
+	heal()
+	await(true)
+}

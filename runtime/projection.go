@@ -264,9 +264,7 @@ func (b *ProjectionBuilder) projectAside(ctx context.Context, outer *Fold, s sto
 		cfg.Abandon = ctx // outer waits only briefly before it closes the store
 		if f.begin(cfg); rebuilds {
 			outer.rebuildTimers.Store(f.sink.timers)
-			outer.rebuilder.Aside.Store(f.follower)
 			defer outer.rebuildTimers.Store(nil)
-			defer outer.rebuilder.Aside.Store(nil)
 		}
 		waited, closed := f.WaitHydrated(ctx), f.Close()
 		err = cmp.Or(ctx.Err(), f.Err(), waited, closed)

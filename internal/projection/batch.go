@@ -5,13 +5,15 @@ import (
 	"slices"
 	"time"
 
-	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// sharedBytes limits a batch of several decisions, well below what a server takes.
-const sharedBytes = 256 << 10
+// Limits of a batch of several decisions. Its bodies stay well below the size that a server takes.
+const (
+	sharedRecords = 1000
+	sharedBytes   = 256 << 10
+)
 
 // The server sets the time of a batch, so its effects are not known exactly if apply uses that time. A shared batch is
 // therefore tried at four times: now, that of the stream's last record, and these two offsets from now, which change each
@@ -66,9 +68,9 @@ func (b *batch) add(ctx context.Context, x *Decider, c *call) (joined bool, err 
 	}
 	first, size := len(b.bodies) == 0, 0
 	for _, body := range c.bodies {
-		size += nova.RecordBytes + len(body)
+		size += len(body)
 	}
-	if !first && (len(b.bodies)+len(c.bodies) > nova.MaxBatchRecords || b.bytes+size > sharedBytes) {
+	if !first && (len(b.bodies)+len(c.bodies) > sharedRecords || b.bytes+size > sharedBytes) {
 		return false, nil
 	}
 	changes, errs := make([][]store.Op, len(b.times)), make([]error, len(b.times))

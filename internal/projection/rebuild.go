@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/typedfold/fold/internal/follower"
 	"github.com/typedfold/fold/internal/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -44,9 +43,6 @@ type Rebuilder struct {
 	OnProgress func(done, total uint64)
 	// Folder commits changes through the follower.
 	Folder repair.Folder
-
-	// Aside is the follower of the running rebuild, or nil.
-	Aside atomic.Pointer[follower.Follower]
 
 	outdated  bool // the rows may have needed a rebuild at the start
 	history   atomic.Pointer[history]
@@ -87,18 +83,6 @@ func (r *Rebuilder) Attach(ctx context.Context, s store.Store, commits sync.Lock
 // StartedOutdated reports whether the rows at the start were not those that this program computes. Their cursor then proves
 // nothing until the projection is hydrated. r may be nil.
 func (r *Rebuilder) StartedOutdated() bool { return r != nil && r.outdated }
-
-// WithRebuild returns the follower's status with the failures of a running rebuild. r may be nil.
-func (r *Rebuilder) WithRebuild(s follower.Status) follower.Status {
-	if r == nil {
-		return s
-	}
-	if f := r.Aside.Load(); f != nil && s.FlushErr == nil {
-		aside := f.Status()
-		s.Failures, s.FlushErr, s.WatchErr = aside.Failures, aside.FlushErr, cmp.Or(aside.WatchErr, s.WatchErr)
-	}
-	return s
-}
 
 // history is the time in which the rows are those of one sequence of records.
 type history struct {
@@ -142,7 +126,7 @@ func (r *Rebuilder) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, err
 	}
 	w, err := r.Source.Open(ctx, req)
 	if was := req.Known.CreatedUnixNano; err == nil && was != 0 && was != w.Info().Created.UnixNano() {
-		follower.CloseWatch(ctx, w)
+		_ = w.Close(ctx) // only waits for its read to end
 		return nil, errRestored
 	}
 	return w, err

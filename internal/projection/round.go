@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/machine"
-	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -73,7 +72,7 @@ func (r *round) take(own *call) (calls []*call) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, c := range r.queue {
-		if len(calls) > 0 && (own != nil || c.alone || calls[0].alone || len(calls) == nova.MaxBatchRecords) {
+		if len(calls) > 0 && (own != nil || c.alone || calls[0].alone || len(calls) == sharedRecords) {
 			break
 		}
 		if !c.gone {

@@ -1,4 +1,3 @@
-// Package shop confirms each order by email.
 package shop
 
 import (

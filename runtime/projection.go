@@ -174,9 +174,10 @@ func (b *ProjectionBuilder) start(ctx context.Context) (*Projection, error) {
 		t.served = served
 	}
 	p := &Projection{Fold: f, codec: b.codec}
-	t := &trial{recordApplier: b.newApplier(f, b.lock), sink: f.sink, entries: map[*table]*index.Writer{}}
+	tried := b.o.CacheBytes / 4 // a shared batch is tried at four times
+	t := &trial{recordApplier: b.newApplier(f, b.lock, tried), sink: f.sink, entries: map[*table]*index.Writer{}}
 	p.decider = &projection.Decider{
-		Log: b.log, Snapshot: p.currentSnapshot, Wait: p.waitFor, LiveSince: p.liveSince, History: r.History, Try: t.try, MaxBytes: b.o.CacheBytes,
+		Log: b.log, Snapshot: p.currentSnapshot, Wait: p.waitFor, LiveSince: p.liveSince, History: r.History, Try: t.try, MaxBytes: tried,
 	}
 	f.begin(cfg)
 	return p, f.OnClose(b.log.Close)
@@ -208,7 +209,7 @@ func (unservable) Hint() string {
 
 // followerConfig returns the configuration of a fold, with a stream as its source and a recordSink as its handler.
 func (b *ProjectionBuilder) followerConfig(f *Fold, source kv.Watcher, lock applyLock, counts *sinkStats) follower.Config {
-	k := &recordSink{tableSink: f.sink, recordApplier: b.newApplier(f, lock), counts: counts, rows: [1]*follower.Batch{{}}}
+	k := &recordSink{tableSink: f.sink, recordApplier: b.newApplier(f, lock, b.o.CacheBytes), counts: counts, rows: [1]*follower.Batch{{}}}
 	f.sink.Parse(k.rows[0], 0)
 	cfg := f.followerConfig(source, nil)
 	cfg.Handler, cfg.Deriver, cfg.Fatal = k, k, isFinal

@@ -42,10 +42,10 @@ type recordApplier struct {
 	unknown map[string]bool // the names that were logged
 }
 
-func (b *ProjectionBuilder) newApplier(f *Fold, lock applyLock) *recordApplier {
+func (b *ProjectionBuilder) newApplier(f *Fold, lock applyLock, cacheBytes int) *recordApplier {
 	a := &recordApplier{
 		applyLock: lock, stream: f.bucket, codec: b.codec, value: b.codec.Message.New().Interface(), logger: f.sink.log, unknown: map[string]bool{},
-		tx: Tx{rows: projection.NewRows(f.store, b.o.CacheBytes), tables: f.sink.tables},
+		tx: Tx{rows: projection.NewRows(f.store, cacheBytes), tables: f.sink.tables},
 	}
 	a.apply = b.bind(&a.tx)
 	return a

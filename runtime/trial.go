@@ -38,6 +38,9 @@ func (t *trial) try(ctx context.Context, in projection.Trial) ([]store.Op, error
 	if in.RowTime == 0 {
 		return nil, nil
 	}
+	if t.tx.rows.Full() {
+		return nil, projection.ErrNoRoom
+	}
 	ops, err := t.changes(ctx, in)
 	if err != nil {
 		return nil, fmt.Errorf("decide: %w", err)

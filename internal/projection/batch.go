@@ -1,7 +1,9 @@
 package projection
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -73,13 +75,9 @@ func (b *batch) add(ctx context.Context, x *Decider, c *call) (joined bool, err 
 	if !first && (len(b.bodies)+len(c.bodies) > sharedRecords || b.bytes+size > sharedBytes) {
 		return false, nil
 	}
-	changes, errs := make([][]store.Op, len(b.times)), make([]error, len(b.times))
-	for i := range b.times {
-		changes[i], errs[i] = x.Try(ctx, b.trial(i, c.bodies))
-	}
-	sure := !slices.ContainsFunc(errs, func(err error) bool { return (err == nil) != (errs[0] == nil) })
-	if !sure && !first || errs[0] != nil {
-		return sure || first, errs[0]
+	changes, sure, err := b.try(ctx, x, c.bodies)
+	if !sure && !first || err != nil {
+		return sure || first, err
 	}
 	b.bodies, b.bytes = append(b.bodies, c.bodies...), b.bytes+size
 	if b.full = !sure || len(b.times) == 1; !b.full {
@@ -87,6 +85,19 @@ func (b *batch) add(ctx context.Context, x *Decider, c *call) (joined bool, err 
 		b.full = b.held > x.MaxBytes
 	}
 	return true, nil
+}
+
+// try tries records at each of the times, and returns the error of the first. sure is false if their effects are not known:
+// they fail only at some times, or are too large. Only the first decision of a batch, made on committed rows, may then join.
+func (b *batch) try(ctx context.Context, x *Decider, bodies [][]byte) (changes [][]store.Op, sure bool, failure error) {
+	for i := range b.times {
+		ops, err := x.Try(ctx, b.trial(i, bodies))
+		if errors.Is(err, ErrNoRoom) || i > 0 && (err == nil) != (failure == nil) {
+			return nil, false, failure
+		}
+		changes, failure = append(changes, ops), cmp.Or(failure, err)
+	}
+	return changes, true, failure
 }
 
 // trial returns the trial of records at one of the times.

@@ -2,6 +2,7 @@ package projection
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -41,6 +42,9 @@ type Trial struct {
 	// RowTime is the time, in Unix nanoseconds, to store with the changed rows. With 0 no changes are wanted.
 	RowTime int64
 }
+
+// ErrNoRoom is the result of a successful Trial whose changes are too large to hold.
+var ErrNoRoom = errors.New("the changes of the records are too large to share a batch")
 
 // Result is the result of a decision. Its records are those from Start up to End. If there are any, they are in the stream,
 // and Err is why the wait for them ended.

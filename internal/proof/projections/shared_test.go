@@ -215,6 +215,18 @@ func TestBatchesStayWithinLimits(t *testing.T) {
 	})
 }
 
+func TestLargeEffectsAreNotShared(t *testing.T) {
+	inWorld(t, func(w *world) {
+		o := options("1", 0)
+		o.CacheBytes = 8000
+		p := w.live(w.TempDir(), o)
+		all := callers(3, func(i int) decideFunc { return always(change(strings.Repeat(fmt.Sprint(i), 1000))) })
+		if n := w.together(p, nil, all...); n != 3 || w.tail() != 4 {
+			w.Errorf("%d appends, tail %d", n, w.tail())
+		}
+	})
+}
+
 func TestCallerLeavesASharedBatch(t *testing.T) {
 	for answer, want := range map[protocol.DecideAnswer]string{protocol.DecideUnavailable: "b", protocol.DecideUnknown: "ab"} {
 		inWorld(t, func(w *world) {

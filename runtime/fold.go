@@ -27,6 +27,7 @@ type Fold struct {
 	rebuilder *projection.Rebuilder // nil unless it is a projection
 	// rebuildTimers time the calls of a projection's rebuild while it runs.
 	rebuildTimers atomic.Pointer[follower.Watchdog]
+	rebuilding    atomic.Pointer[follower.Follower] // that rebuild's follower
 
 	closing  sync.Once
 	closeErr error
@@ -76,12 +77,18 @@ func (f *Fold) WaitHydrated(ctx context.Context) error {
 }
 
 // WaitApplied blocks until reads reflect every update up to rev, such as the revision that a write returned. It returns
-// an error matching [ErrStopped] if the fold stops first.
+// an error matching [ErrStopped] if the fold stops first. In a projection it also waits for the rebuild of a new Version.
 //
 // Revisions start again in a re-created or rewound bucket, so a new write may be mistaken for the earlier one with the same
 // revision. That can't happen while the fold is stopped by the change, or once it has adopted the bucket.
-func (f *Fold) WaitApplied(ctx context.Context, rev Revision) error {
-	if err := f.follower.WaitApplied(ctx, rev.Seq()); err != nil {
+func (f *Fold) WaitApplied(ctx context.Context, rev Revision) (err error) {
+	if f.rebuilder.StartedOutdated() {
+		err = f.follower.WaitHydrated(ctx)
+	}
+	if err == nil {
+		err = f.follower.WaitApplied(ctx, rev.Seq())
+	}
+	if err != nil {
 		return fmt.Errorf("wait for revision %d: %w", rev.Seq(), f.waitError(err))
 	}
 	return nil

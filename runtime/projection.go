@@ -265,7 +265,9 @@ func (b *ProjectionBuilder) projectAside(ctx context.Context, outer *Fold, s sto
 		cfg.Abandon = ctx // outer waits only briefly before it closes the store
 		if f.begin(cfg); rebuilds {
 			outer.rebuildTimers.Store(f.sink.timers)
+			outer.rebuilding.Store(f.follower)
 			defer outer.rebuildTimers.Store(nil)
+			defer outer.rebuilding.Store(nil)
 		}
 		waited, closed := f.WaitHydrated(ctx), f.Close()
 		err = cmp.Or(ctx.Err(), f.Err(), waited, closed)
@@ -274,6 +276,16 @@ func (b *ProjectionBuilder) projectAside(ctx context.Context, outer *Fold, s sto
 		return &projection.ApplyStopped{Err: err}
 	}
 	return err
+}
+
+// followerStatus returns the follower's status, with the failures of a running rebuild.
+func (f *Fold) followerStatus() follower.Status {
+	s := f.follower.Status()
+	if rebuilding := f.rebuilding.Load(); rebuilding != nil && s.FlushErr == nil {
+		aside := rebuilding.Status()
+		s.Failures, s.FlushErr, s.WatchErr = aside.Failures, aside.FlushErr, cmp.Or(aside.WatchErr, s.WatchErr)
+	}
+	return s
 }
 
 func (f *Fold) setAside(ctx context.Context, bounds store.IterOptions) iter.Seq2[*Rejection, error] {

@@ -122,7 +122,7 @@ type StoreStatus struct {
 
 // Status returns the fold's current state. It does not contact the server.
 func (f *Fold) Status() Status {
-	v, info := f.follower.Status(), f.store.Info()
+	v, info := f.followerStatus(), f.store.Info()
 	// The loop cannot publish that it is stuck, so that comes from the watchdog.
 	timers := f.sink.timers
 	if rebuild := f.rebuildTimers.Load(); rebuild != nil && timers.Stuck() == nil {

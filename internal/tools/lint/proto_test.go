@@ -21,6 +21,7 @@ import (
 	_ "github.com/typedfold/fold/examples/adopt/gen/flags/v1"
 	_ "github.com/typedfold/fold/examples/hashring/gen/ring/v1"
 	_ "github.com/typedfold/fold/examples/ledger/gen/ledger/v1"
+	_ "github.com/typedfold/fold/examples/ledger/gen/shop/v1"
 	_ "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 )
 

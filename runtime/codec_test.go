@@ -219,7 +219,7 @@ func TestJSONIsFilled(t *testing.T) {
 		v.Rich.Text = "more"
 		return v, nil
 	}))
-	wantMessage(t, log, k.String(), `{"rich":{"on":true,"text":"more"}}`, typeJSON)
+	wantMessage(t, log, k.String(), `{"id": "other", "at": "2026-11-30T00:00:00Z", "rich": {"on": true, "text": "more"}}`, typeJSON)
 }
 
 func TestRawValues(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -96,7 +97,7 @@ func (w *writer) putOp(kind kv.BatchKind, k anyKey, m proto.Message, at anyKey, 
 		}
 		return nil, op, err
 	}
-	op, err = w.encode(c, own, m)
+	op, err = w.encode(c, own, m, c.EncodeWhole)
 	if op.Kind = kind; err == nil && kind == kv.BatchUpdate {
 		op.At, err = w.expect(own, at, seq)
 	}
@@ -111,8 +112,10 @@ func (w *writer) expect(k, at anyKey, seq uint64) (kv.Version, error) {
 	return kv.Revision(seq), nil
 }
 
+type encodeFunc func(proto.Message) ([]byte, error)
+
 // encode returns an operation with the key and the value as a fold accepts them. Its error is a *Rejection.
-func (w *writer) encode(c *codec, k anyKey, m proto.Message) (op kv.BatchOp, err error) {
+func (w *writer) encode(c *codec, k anyKey, m proto.Message, encode encodeFunc) (op kv.BatchOp, err error) {
 	if op.Key, err = c.encodeKey(k); err != nil {
 		return op, err
 	}
@@ -122,7 +125,10 @@ func (w *writer) encode(c *codec, k anyKey, m proto.Message) (op kv.BatchOp, err
 			return op, c.reject(u, KeySegment, err)
 		}
 	}
-	if op.Value, err = c.Encode(m); err != nil {
+	if op.Value, err = encode(m); err != nil {
+		if at, ok := errors.AsType[*rowcodec.PathError](err); ok {
+			err = &Rejection{Code: ValueDecode, Field: at.Path, Err: errors.New(at.Why)}
+		}
 		return op, c.reject(u, ValueDecode, err)
 	}
 	if err := c.CheckSize(op.Value); err != nil {
@@ -239,13 +245,18 @@ func (w *writer) mutateOp(ctx context.Context, c *codec, k anyKey, f mutateFunc)
 	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
 		return op, fmt.Errorf("mutate %s: %w", w.name(), err)
 	}
-	m, exists := c.New(), err == nil && !entry.IsTombstone()
+	m, exists, encode := c.New(), err == nil && !entry.IsTombstone(), c.EncodeWhole
 	if exists {
 		unvalidated := codec{Table: c.Table, keyFuncs: c.keyFuncs}
 		var rej *Rejection
 		if m, rej = unvalidated.parsePut(&entry.Update, c.newKey()); rej != nil {
 			return op, fmt.Errorf("mutate %s: the current value: %w", w.name(), rej)
 		}
+		edit, err := c.Edit(entry.Value, entry.ContentType, m)
+		if err != nil {
+			return op, fmt.Errorf("mutate %s: the current value: %w", w.name(), c.reject(&entry.Update, ValueDecode, err))
+		}
+		encode = edit.Encode
 	}
 	if m, err = f(m, exists); err != nil {
 		return op, err
@@ -254,7 +265,7 @@ func (w *writer) mutateOp(ctx context.Context, c *codec, k anyKey, f mutateFunc)
 	if err != nil {
 		return op, err
 	}
-	if op, err = w.encode(c, own, m); err == nil && own != k {
+	if op, err = w.encode(c, own, m, encode); err == nil && own != k {
 		err = fmt.Errorf("mutate %s: the new value belongs to key %q, not to %q", w.name(), op.Key, key)
 	}
 	if op.Kind = kv.BatchCreate; exists {

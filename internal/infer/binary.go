@@ -1,16 +1,15 @@
 package infer
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protopath"
-	"google.golang.org/protobuf/reflect/protorange"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
+
+	"github.com/typedfold/fold/internal/rowcodec"
 )
 
 // trials is the number of values that each candidate message is tried on.
@@ -94,13 +93,9 @@ func scalarsOf(md protoreflect.MessageDescriptor, value []byte) (fields object) 
 	return fields
 }
 
-func hasUnknown(m protoreflect.Message) bool {
-	return protorange.Range(m, func(v protopath.Values) error {
-		if v.Index(-1).Step.Kind() == protopath.UnknownAccessStep {
-			return errors.ErrUnsupported
-		}
-		return nil
-	}) != nil
+func hasUnknown(m proto.Message) bool {
+	_, found := rowcodec.UnknownField(m)
+	return found
 }
 
 // copier declares a message's fields and the types that they use inside a table, so that the file needs none of the

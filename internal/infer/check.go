@@ -105,7 +105,7 @@ func misfit(c *rowcodec.Table, r *row) string {
 	switch {
 	case err != nil, c.Schema.Codec == foldv1.Codec_CODEC_RAW && !bytes.Equal(written, r.Value):
 		return "inexact: the value can't be written back"
-	case c.ReadsProto() && hasUnknown(m.ProtoReflect()):
+	case c.ReadsProto() && hasUnknown(m):
 		return "inexact: the value has fields that the message lacks"
 	case c.ReadsProto(), c.Schema.Codec == foldv1.Codec_CODEC_RAW, r.json == nil:
 		return ""

@@ -1,7 +1,6 @@
 package rowcodec
 
 import (
-	"encoding/json"
 	"strconv"
 	"strings"
 
@@ -16,17 +15,18 @@ func isUntyped(md protoreflect.MessageDescriptor) bool {
 	return md != nil && md.ParentFile().Path() == "google/protobuf/struct.proto"
 }
 
-func containsUntyped(md protoreflect.MessageDescriptor, seen map[protoreflect.FullName]bool) bool {
+// mayContain reports whether is is true of md or of a message in it. An Any or an extension may be any message.
+func mayContain(md protoreflect.MessageDescriptor, is func(protoreflect.MessageDescriptor) bool, seen map[protoreflect.FullName]bool) bool {
 	if md == nil || seen[md.FullName()] {
 		return false
 	}
 	seen[md.FullName()] = true
 	for i := range md.Fields().Len() {
-		if inner := md.Fields().Get(i).Message(); isUntyped(inner) || containsUntyped(inner, seen) {
+		if mayContain(md.Fields().Get(i).Message(), is, seen) {
 			return true
 		}
 	}
-	return false
+	return is(md) || md.FullName() == anyName || md.ExtensionRanges().Len() > 0
 }
 
 // hasLongDigits reports whether text has more than exactDigits digits in a row.
@@ -43,7 +43,7 @@ func hasLongDigits(text []byte) bool {
 }
 
 // wouldRound reports whether n is an integer that has other digits as a double.
-func wouldRound(n json.Number) bool {
-	f, _ := n.Float64() // infinite if out of range
-	return !strings.ContainsAny(string(n), ".eE") && strconv.FormatFloat(f, 'f', -1, 64) != string(n)
+func wouldRound(n string) bool {
+	f, _ := strconv.ParseFloat(n, 64) // infinite if out of range
+	return !strings.ContainsAny(n, ".eE") && strconv.FormatFloat(f, 'f', -1, 64) != n
 }

@@ -41,8 +41,10 @@ type codecs struct {
 	severalJSON bool
 	// untyped is true if plain JSON is read into a message that contains a google.protobuf.Value.
 	untyped bool
+	// noEnums is true if the message is known to contain no enum.
+	noEnums bool
 	// filled are the paths of the fields that the key fills.
-	filled [][]protoreflect.FieldDescriptor
+	filled fieldPaths
 	// contentType is what writers send, "" for no header.
 	contentType string
 	// unknownLog gets one warning about a JSON name that the schema lacks, and holds nil afterwards. It is nil outside a fold.
@@ -79,8 +81,9 @@ func compileCodecs(t *schema.Table, mt protoreflect.MessageType) codecs {
 		s.payload = payloadField(t, md)
 	}
 	if s.reads(foldv1.Codec_CODEC_JSON) || s.reads(foldv1.Codec_CODEC_JSON_VALUE) {
-		s.untyped = containsUntyped(md, map[protoreflect.FullName]bool{})
+		s.untyped = mayContain(md, isUntyped, map[protoreflect.FullName]bool{})
 	}
+	s.noEnums = !mayContain(md, hasEnum, map[protoreflect.FullName]bool{})
 	return s
 }
 
@@ -182,7 +185,7 @@ var errNotUTF8 = errors.New("a string value is not valid UTF-8")
 func (s *codecs) decodeAs(c foldv1.Codec, value []byte, dst proto.Message) error {
 	switch c {
 	case foldv1.Codec_CODEC_PROTOJSON:
-		return s.decodeJSON(value, dst)
+		return s.decodeJSON(value, false, dst)
 	case foldv1.Codec_CODEC_JSON:
 		return s.decodePlain(value, nil, dst)
 	case foldv1.Codec_CODEC_JSON_VALUE:
@@ -192,27 +195,6 @@ func (s *codecs) decodeAs(c foldv1.Codec, value []byte, dst proto.Message) error
 	}
 	proto.Reset(dst)
 	return s.binary.Merge(value, dst)
-}
-
-// decodeJSON skips unknown names, since a newer writer may have added them. They may as well be the old names of renamed
-// fields, so the first one is logged.
-func (s *codecs) decodeJSON(value []byte, dst proto.Message) error {
-	lenient := protojson.UnmarshalOptions{DiscardUnknown: true}
-	if s.unknownLog == nil || s.unknownLog.Load() == nil {
-		return lenient.Unmarshal(value, dst)
-	}
-	unknown := protojson.Unmarshal(value, dst)
-	if unknown == nil {
-		return nil
-	}
-	if err := lenient.Unmarshal(value, dst); err != nil {
-		return err
-	}
-	if log := s.unknownLog.Swap(nil); log != nil {
-		log.Warn("fold: ignoring names in JSON values that are not in the schema", "first", Clip(unknown.Error(), 200),
-			"hint", "harmless if a writer has a newer schema; if a field was renamed, set its json_name to the old name")
-	}
-	return nil
 }
 
 func (s *codecs) decodeRaw(value []byte, dst proto.Message) error {
@@ -236,10 +218,8 @@ func (s *codecs) encode(m proto.Message) ([]byte, error) {
 	switch s.all[0] {
 	case foldv1.Codec_CODEC_PROTOJSON:
 		return encodeJSON(m)
-	case foldv1.Codec_CODEC_JSON:
-		return s.encodePlain(m, nil)
-	case foldv1.Codec_CODEC_JSON_VALUE:
-		return s.encodePlain(m, s.payload)
+	case foldv1.Codec_CODEC_JSON, foldv1.Codec_CODEC_JSON_VALUE:
+		return s.encodePlain(m, s.all[0])
 	case foldv1.Codec_CODEC_RAW:
 		v := m.ProtoReflect().Get(s.payload)
 		if !s.rawText() {

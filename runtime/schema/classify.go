@@ -147,6 +147,10 @@ func ClassifyStored(oldRecord, newRecord string, uses func(jsonName string) bool
 		v.Changes = append(v.Changes, l)
 	}
 	v.Changes = append(v.Changes, fields...)
+	if uses != nil && before.types[typeUnknownNames] == nil && after.types[typeUnknownNames] != nil {
+		v.Changes = append(v.Changes, LineChange{Change: Change{Name: "unknown enum names", New: "numbered"}, InNew: true, Class: Refold,
+			Reason: "an older version may have read unknown enum names in JSON values as unset"})
+	}
 	for _, l := range v.Changes {
 		v.Class = max(v.Class, l.Class)
 	}

@@ -191,12 +191,18 @@ func (c *fieldComparison) enum(was, is string) {
 	if !c.visit(was, is) {
 		return
 	}
+	for _, w := range c.after.types[is] {
+		if c.json && c.after.types[typeUnknownNames] != nil && c.before.types[was].byName(w.name) == nil && c.uses != nil && c.uses(w.name) {
+			c.add(LineChange{Change: Change{Name: lineValue + is + " " + w.name, New: w.number}, InNew: true, Class: Refold,
+				Reason: "JSON values with this name were read as an unknown number"})
+		}
+	}
 	for _, v := range c.before.types[was] {
 		l := LineChange{Change: Change{Name: lineValue + was + " " + v.name, Old: v.number}, InOld: true, Class: Breaking,
 			fix: fmt.Sprintf("keep %s = %s; in enum %s", v.name, v.number, is)}
 		switch w := c.after.types[is].byName(v.name); {
 		case c.json && w == nil && (c.uses == nil || c.uses(v.name)):
-			l.Reason = "JSON values with this name would be read as unset"
+			l.Reason = "JSON values with this name would be read as an unknown number"
 			if c.after.types[is].byNumber(v.number) != nil {
 				l.fix += ", with option allow_alias = true;"
 			}

@@ -8,6 +8,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/typedfold/fold/runtime/keyenc"
+
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
 // The lines of a field record.
@@ -15,6 +17,10 @@ const (
 	lineField       = "field " // field t.v1.Route 4: node_id "nodeId" singular string
 	lineValue       = "value " // value t.v1.Mode MODE_ON: 1
 	lineExplicitESC = "explicit ESC"
+
+	// typeUnknownNames marks a table whose indexes or checks have seen unknown enum names in JSON as numbers, and not as
+	// unset. It is recorded like an enum, so that older versions pass over it.
+	typeUnknownNames = "(unknown-enum-names)"
 )
 
 // FieldRecord returns a line for each field and enum value that the table's values can contain. Append it to Record to
@@ -22,6 +28,7 @@ const (
 // they don't know, and could then neither open the store nor restore from its artifacts.
 func (t *Table) FieldRecord() string {
 	var lines, explicit []string
+	var hasEnum bool
 	seen := map[protoreflect.FullName]bool{}
 	var walk func(protoreflect.MessageDescriptor)
 	walk = func(md protoreflect.MessageDescriptor) {
@@ -34,7 +41,7 @@ func (t *Table) FieldRecord() string {
 			lines = append(lines, fmt.Sprintf("%s%s %d: %v\n", lineField, md.FullName(), fd.Number(), fieldOf(fd)))
 			walk(fd.Message())
 			if e := fd.Enum(); e != nil && !seen[e.FullName()] {
-				seen[e.FullName()] = true
+				seen[e.FullName()], hasEnum = true, hasEnum || e.FullName() != "google.protobuf.NullValue"
 				for j := range e.Values().Len() {
 					v := e.Values().Get(j)
 					lines = append(lines, fmt.Sprintf("%s%s %s: %d\n", lineValue, e.FullName(), v.Name(), v.Number()))
@@ -51,8 +58,21 @@ func (t *Table) FieldRecord() string {
 	if explicit != nil {
 		lines = append(lines, lineExplicitESC+": "+strings.Join(explicit, " ")+"\n")
 	}
+	if hasEnum && t.dependsOnEnumNames() {
+		lines = append(lines, lineValue+typeUnknownNames+" NUMBERED: 1\n")
+	}
 	slices.Sort(lines)
 	return strings.Join(lines, "")
+}
+
+// dependsOnEnumNames reports whether the way that other programs' enum names are read may decide what a store holds.
+func (t *Table) dependsOnEnumNames() bool {
+	isJSON := func(c foldv1.Codec) bool { return c != foldv1.Codec_CODEC_PROTO && c != foldv1.Codec_CODEC_RAW }
+	isEnum := func(v Var) bool { return v.Kind == keyenc.KindEnum }
+	isEnumField := func(f IndexField) bool { return f.Kind == keyenc.KindEnum }
+	return t.From == "" && (isJSON(t.Codec) || slices.ContainsFunc(t.AlsoRead, isJSON)) &&
+		(t.Validate || t.Bind != foldv1.Bind_BIND_FILL && slices.ContainsFunc(t.Vars, isEnum) ||
+			slices.ContainsFunc(t.Indexes, func(x Index) bool { return slices.ContainsFunc(x.Fields, isEnumField) }))
 }
 
 // member is a field or an enum value in a field record. An enum value has only a name and a number.

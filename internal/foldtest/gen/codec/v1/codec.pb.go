@@ -599,6 +599,59 @@ func (x *JsonFilled) GetRich() *Rich {
 	return nil
 }
 
+// Shared is plain JSON that other programs write too.
+type Shared struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Rich          *Rich                  `protobuf:"bytes,2,opt,name=rich,proto3" json:"rich,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Shared) Reset() {
+	*x = Shared{}
+	mi := &file_codec_v1_codec_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Shared) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Shared) ProtoMessage() {}
+
+func (x *Shared) ProtoReflect() protoreflect.Message {
+	mi := &file_codec_v1_codec_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Shared.ProtoReflect.Descriptor instead.
+func (*Shared) Descriptor() ([]byte, []int) {
+	return file_codec_v1_codec_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Shared) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Shared) GetRich() *Rich {
+	if x != nil {
+		return x.Rich
+	}
+	return nil
+}
+
 // RawBytes is nothing but its bytes.
 type RawBytes struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -611,7 +664,7 @@ type RawBytes struct {
 
 func (x *RawBytes) Reset() {
 	*x = RawBytes{}
-	mi := &file_codec_v1_codec_proto_msgTypes[4]
+	mi := &file_codec_v1_codec_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -623,7 +676,7 @@ func (x *RawBytes) String() string {
 func (*RawBytes) ProtoMessage() {}
 
 func (x *RawBytes) ProtoReflect() protoreflect.Message {
-	mi := &file_codec_v1_codec_proto_msgTypes[4]
+	mi := &file_codec_v1_codec_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -636,7 +689,7 @@ func (x *RawBytes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RawBytes.ProtoReflect.Descriptor instead.
 func (*RawBytes) Descriptor() ([]byte, []int) {
-	return file_codec_v1_codec_proto_rawDescGZIP(), []int{4}
+	return file_codec_v1_codec_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RawBytes) GetId() string {
@@ -670,7 +723,7 @@ type RawText struct {
 
 func (x *RawText) Reset() {
 	*x = RawText{}
-	mi := &file_codec_v1_codec_proto_msgTypes[5]
+	mi := &file_codec_v1_codec_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -682,7 +735,7 @@ func (x *RawText) String() string {
 func (*RawText) ProtoMessage() {}
 
 func (x *RawText) ProtoReflect() protoreflect.Message {
-	mi := &file_codec_v1_codec_proto_msgTypes[5]
+	mi := &file_codec_v1_codec_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -695,7 +748,7 @@ func (x *RawText) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RawText.ProtoReflect.Descriptor instead.
 func (*RawText) Descriptor() ([]byte, []int) {
-	return file_codec_v1_codec_proto_rawDescGZIP(), []int{5}
+	return file_codec_v1_codec_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RawText) GetText() string {
@@ -715,7 +768,7 @@ type RawOne struct {
 
 func (x *RawOne) Reset() {
 	*x = RawOne{}
-	mi := &file_codec_v1_codec_proto_msgTypes[6]
+	mi := &file_codec_v1_codec_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -727,7 +780,7 @@ func (x *RawOne) String() string {
 func (*RawOne) ProtoMessage() {}
 
 func (x *RawOne) ProtoReflect() protoreflect.Message {
-	mi := &file_codec_v1_codec_proto_msgTypes[6]
+	mi := &file_codec_v1_codec_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -740,7 +793,7 @@ func (x *RawOne) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RawOne.ProtoReflect.Descriptor instead.
 func (*RawOne) Descriptor() ([]byte, []int) {
-	return file_codec_v1_codec_proto_rawDescGZIP(), []int{6}
+	return file_codec_v1_codec_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RawOne) GetText() string {
@@ -761,7 +814,7 @@ type AnyRaw struct {
 
 func (x *AnyRaw) Reset() {
 	*x = AnyRaw{}
-	mi := &file_codec_v1_codec_proto_msgTypes[7]
+	mi := &file_codec_v1_codec_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -773,7 +826,7 @@ func (x *AnyRaw) String() string {
 func (*AnyRaw) ProtoMessage() {}
 
 func (x *AnyRaw) ProtoReflect() protoreflect.Message {
-	mi := &file_codec_v1_codec_proto_msgTypes[7]
+	mi := &file_codec_v1_codec_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -786,7 +839,7 @@ func (x *AnyRaw) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnyRaw.ProtoReflect.Descriptor instead.
 func (*AnyRaw) Descriptor() ([]byte, []int) {
-	return file_codec_v1_codec_proto_rawDescGZIP(), []int{7}
+	return file_codec_v1_codec_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *AnyRaw) GetId() string {
@@ -814,7 +867,7 @@ type AnyJson struct {
 
 func (x *AnyJson) Reset() {
 	*x = AnyJson{}
-	mi := &file_codec_v1_codec_proto_msgTypes[8]
+	mi := &file_codec_v1_codec_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -826,7 +879,7 @@ func (x *AnyJson) String() string {
 func (*AnyJson) ProtoMessage() {}
 
 func (x *AnyJson) ProtoReflect() protoreflect.Message {
-	mi := &file_codec_v1_codec_proto_msgTypes[8]
+	mi := &file_codec_v1_codec_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -839,7 +892,7 @@ func (x *AnyJson) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnyJson.ProtoReflect.Descriptor instead.
 func (*AnyJson) Descriptor() ([]byte, []int) {
-	return file_codec_v1_codec_proto_rawDescGZIP(), []int{8}
+	return file_codec_v1_codec_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *AnyJson) GetId() string {
@@ -867,7 +920,7 @@ type AnyBinary struct {
 
 func (x *AnyBinary) Reset() {
 	*x = AnyBinary{}
-	mi := &file_codec_v1_codec_proto_msgTypes[9]
+	mi := &file_codec_v1_codec_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -879,7 +932,7 @@ func (x *AnyBinary) String() string {
 func (*AnyBinary) ProtoMessage() {}
 
 func (x *AnyBinary) ProtoReflect() protoreflect.Message {
-	mi := &file_codec_v1_codec_proto_msgTypes[9]
+	mi := &file_codec_v1_codec_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -892,7 +945,7 @@ func (x *AnyBinary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnyBinary.ProtoReflect.Descriptor instead.
 func (*AnyBinary) Descriptor() ([]byte, []int) {
-	return file_codec_v1_codec_proto_rawDescGZIP(), []int{9}
+	return file_codec_v1_codec_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *AnyBinary) GetId() string {
@@ -920,7 +973,7 @@ type Checked struct {
 
 func (x *Checked) Reset() {
 	*x = Checked{}
-	mi := &file_codec_v1_codec_proto_msgTypes[10]
+	mi := &file_codec_v1_codec_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -932,7 +985,7 @@ func (x *Checked) String() string {
 func (*Checked) ProtoMessage() {}
 
 func (x *Checked) ProtoReflect() protoreflect.Message {
-	mi := &file_codec_v1_codec_proto_msgTypes[10]
+	mi := &file_codec_v1_codec_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -945,7 +998,7 @@ func (x *Checked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checked.ProtoReflect.Descriptor instead.
 func (*Checked) Descriptor() ([]byte, []int) {
-	return file_codec_v1_codec_proto_rawDescGZIP(), []int{10}
+	return file_codec_v1_codec_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Checked) GetId() string {
@@ -973,7 +1026,7 @@ type CheckedFilled struct {
 
 func (x *CheckedFilled) Reset() {
 	*x = CheckedFilled{}
-	mi := &file_codec_v1_codec_proto_msgTypes[11]
+	mi := &file_codec_v1_codec_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -985,7 +1038,7 @@ func (x *CheckedFilled) String() string {
 func (*CheckedFilled) ProtoMessage() {}
 
 func (x *CheckedFilled) ProtoReflect() protoreflect.Message {
-	mi := &file_codec_v1_codec_proto_msgTypes[11]
+	mi := &file_codec_v1_codec_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -998,7 +1051,7 @@ func (x *CheckedFilled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckedFilled.ProtoReflect.Descriptor instead.
 func (*CheckedFilled) Descriptor() ([]byte, []int) {
-	return file_codec_v1_codec_proto_rawDescGZIP(), []int{11}
+	return file_codec_v1_codec_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *CheckedFilled) GetId() string {
@@ -1026,7 +1079,7 @@ type CheckedHalt struct {
 
 func (x *CheckedHalt) Reset() {
 	*x = CheckedHalt{}
-	mi := &file_codec_v1_codec_proto_msgTypes[12]
+	mi := &file_codec_v1_codec_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1038,7 +1091,7 @@ func (x *CheckedHalt) String() string {
 func (*CheckedHalt) ProtoMessage() {}
 
 func (x *CheckedHalt) ProtoReflect() protoreflect.Message {
-	mi := &file_codec_v1_codec_proto_msgTypes[12]
+	mi := &file_codec_v1_codec_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1051,7 +1104,7 @@ func (x *CheckedHalt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckedHalt.ProtoReflect.Descriptor instead.
 func (*CheckedHalt) Descriptor() ([]byte, []int) {
-	return file_codec_v1_codec_proto_rawDescGZIP(), []int{12}
+	return file_codec_v1_codec_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CheckedHalt) GetId() string {
@@ -1138,7 +1191,11 @@ const file_codec_v1_codec_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12*\n" +
 	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\"\n" +
 	"\x04rich\x18\x03 \x01(\v2\x0e.codec.v1.RichR\x04rich: \xca\xc8\xf2\xb7\f\x1a\n" +
-	"\x14jsonfilled.{id}.{at} \x02(\x02\"a\n" +
+	"\x14jsonfilled.{id}.{at} \x02(\x02\"U\n" +
+	"\x06Shared\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\"\n" +
+	"\x04rich\x18\x02 \x01(\v2\x0e.codec.v1.RichR\x04rich:\x17\xca\xc8\xf2\xb7\f\x11\n" +
+	"\vshared.{id} \x04(\x02\"a\n" +
 	"\bRawBytes\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\x12\x12\n" +
@@ -1196,55 +1253,57 @@ func file_codec_v1_codec_proto_rawDescGZIP() []byte {
 }
 
 var file_codec_v1_codec_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_codec_v1_codec_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_codec_v1_codec_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_codec_v1_codec_proto_goTypes = []any{
 	(Mode)(0),                      // 0: codec.v1.Mode
 	(*Rich)(nil),                   // 1: codec.v1.Rich
 	(*Binary)(nil),                 // 2: codec.v1.Binary
 	(*Json)(nil),                   // 3: codec.v1.Json
 	(*JsonFilled)(nil),             // 4: codec.v1.JsonFilled
-	(*RawBytes)(nil),               // 5: codec.v1.RawBytes
-	(*RawText)(nil),                // 6: codec.v1.RawText
-	(*RawOne)(nil),                 // 7: codec.v1.RawOne
-	(*AnyRaw)(nil),                 // 8: codec.v1.AnyRaw
-	(*AnyJson)(nil),                // 9: codec.v1.AnyJson
-	(*AnyBinary)(nil),              // 10: codec.v1.AnyBinary
-	(*Checked)(nil),                // 11: codec.v1.Checked
-	(*CheckedFilled)(nil),          // 12: codec.v1.CheckedFilled
-	(*CheckedHalt)(nil),            // 13: codec.v1.CheckedHalt
-	nil,                            // 14: codec.v1.Rich.CountsEntry
-	nil,                            // 15: codec.v1.Rich.ChildrenEntry
-	nil,                            // 16: codec.v1.Rich.BlobsEntry
-	(*timestamppb.Timestamp)(nil),  // 17: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),    // 18: google.protobuf.Duration
-	(*wrapperspb.StringValue)(nil), // 19: google.protobuf.StringValue
-	(*structpb.Struct)(nil),        // 20: google.protobuf.Struct
+	(*Shared)(nil),                 // 5: codec.v1.Shared
+	(*RawBytes)(nil),               // 6: codec.v1.RawBytes
+	(*RawText)(nil),                // 7: codec.v1.RawText
+	(*RawOne)(nil),                 // 8: codec.v1.RawOne
+	(*AnyRaw)(nil),                 // 9: codec.v1.AnyRaw
+	(*AnyJson)(nil),                // 10: codec.v1.AnyJson
+	(*AnyBinary)(nil),              // 11: codec.v1.AnyBinary
+	(*Checked)(nil),                // 12: codec.v1.Checked
+	(*CheckedFilled)(nil),          // 13: codec.v1.CheckedFilled
+	(*CheckedHalt)(nil),            // 14: codec.v1.CheckedHalt
+	nil,                            // 15: codec.v1.Rich.CountsEntry
+	nil,                            // 16: codec.v1.Rich.ChildrenEntry
+	nil,                            // 17: codec.v1.Rich.BlobsEntry
+	(*timestamppb.Timestamp)(nil),  // 18: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),    // 19: google.protobuf.Duration
+	(*wrapperspb.StringValue)(nil), // 20: google.protobuf.StringValue
+	(*structpb.Struct)(nil),        // 21: google.protobuf.Struct
 }
 var file_codec_v1_codec_proto_depIdxs = []int32{
 	0,  // 0: codec.v1.Rich.mode:type_name -> codec.v1.Mode
 	0,  // 1: codec.v1.Rich.modes:type_name -> codec.v1.Mode
-	14, // 2: codec.v1.Rich.counts:type_name -> codec.v1.Rich.CountsEntry
-	15, // 3: codec.v1.Rich.children:type_name -> codec.v1.Rich.ChildrenEntry
-	16, // 4: codec.v1.Rich.blobs:type_name -> codec.v1.Rich.BlobsEntry
+	15, // 2: codec.v1.Rich.counts:type_name -> codec.v1.Rich.CountsEntry
+	16, // 3: codec.v1.Rich.children:type_name -> codec.v1.Rich.ChildrenEntry
+	17, // 4: codec.v1.Rich.blobs:type_name -> codec.v1.Rich.BlobsEntry
 	1,  // 5: codec.v1.Rich.inner:type_name -> codec.v1.Rich
 	1,  // 6: codec.v1.Rich.list:type_name -> codec.v1.Rich
 	1,  // 7: codec.v1.Rich.other:type_name -> codec.v1.Rich
-	17, // 8: codec.v1.Rich.at:type_name -> google.protobuf.Timestamp
-	18, // 9: codec.v1.Rich.took:type_name -> google.protobuf.Duration
-	19, // 10: codec.v1.Rich.wrapped:type_name -> google.protobuf.StringValue
-	20, // 11: codec.v1.Rich.free:type_name -> google.protobuf.Struct
+	18, // 8: codec.v1.Rich.at:type_name -> google.protobuf.Timestamp
+	19, // 9: codec.v1.Rich.took:type_name -> google.protobuf.Duration
+	20, // 10: codec.v1.Rich.wrapped:type_name -> google.protobuf.StringValue
+	21, // 11: codec.v1.Rich.free:type_name -> google.protobuf.Struct
 	1,  // 12: codec.v1.Binary.rich:type_name -> codec.v1.Rich
 	1,  // 13: codec.v1.Json.rich:type_name -> codec.v1.Rich
-	17, // 14: codec.v1.JsonFilled.at:type_name -> google.protobuf.Timestamp
+	18, // 14: codec.v1.JsonFilled.at:type_name -> google.protobuf.Timestamp
 	1,  // 15: codec.v1.JsonFilled.rich:type_name -> codec.v1.Rich
-	1,  // 16: codec.v1.AnyJson.rich:type_name -> codec.v1.Rich
-	1,  // 17: codec.v1.AnyBinary.rich:type_name -> codec.v1.Rich
-	1,  // 18: codec.v1.Rich.ChildrenEntry.value:type_name -> codec.v1.Rich
-	19, // [19:19] is the sub-list for method output_type
-	19, // [19:19] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	1,  // 16: codec.v1.Shared.rich:type_name -> codec.v1.Rich
+	1,  // 17: codec.v1.AnyJson.rich:type_name -> codec.v1.Rich
+	1,  // 18: codec.v1.AnyBinary.rich:type_name -> codec.v1.Rich
+	1,  // 19: codec.v1.Rich.ChildrenEntry.value:type_name -> codec.v1.Rich
+	20, // [20:20] is the sub-list for method output_type
+	20, // [20:20] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_codec_v1_codec_proto_init() }
@@ -1257,14 +1316,14 @@ func file_codec_v1_codec_proto_init() {
 		(*Rich_Number)(nil),
 		(*Rich_Other)(nil),
 	}
-	file_codec_v1_codec_proto_msgTypes[5].OneofWrappers = []any{}
+	file_codec_v1_codec_proto_msgTypes[6].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_codec_v1_codec_proto_rawDesc), len(file_codec_v1_codec_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   16,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -93,6 +93,31 @@ type (
 	}
 	JsonFilledHookFuncs          fold.Hooks[JsonFilledKey, *codecv1.JsonFilled]
 	UnimplementedJsonFilledHooks struct{}
+	// SharedKey is the key "shared.{id}" in bucket "test".
+	SharedKey struct{ ID string }
+	// SharedTable reads rows from a fold. Call RegisterShared before Builder.Start to get one.
+	// Shared is plain JSON that other programs write too.
+	SharedTable struct {
+		*fold.Table[SharedKey, *codecv1.Shared]
+	}
+	// SharedWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	SharedWriter struct {
+		*fold.Writer[SharedKey, *codecv1.Shared]
+	}
+	SharedRow    = fold.Row[SharedKey, *codecv1.Shared]
+	SharedRows   = fold.Rows[SharedKey, *codecv1.Shared]
+	SharedEvent  = fold.Event[SharedKey, *codecv1.Shared]
+	SharedRev    = fold.Rev[SharedKey]
+	SharedPrefix = fold.Prefix[SharedKey]
+	SharedOption = fold.TableOption
+	// SharedHooks are called by the fold. Embed UnimplementedSharedHooks, or use SharedHookFuncs, whose funcs may be nil.
+	SharedHooks interface {
+		LoadShared(context.Context, SharedRows) error     // once, before the first apply: the rows on disk
+		ApplyShared(context.Context, []SharedEvent) error // each batch, in revision order, before its commit
+		mustEmbedUnimplementedSharedHooks()
+	}
+	SharedHookFuncs          fold.Hooks[SharedKey, *codecv1.Shared]
+	UnimplementedSharedHooks struct{}
 	// RawBytesKey is the key "raw.{id}.{part}" in bucket "test".
 	RawBytesKey struct {
 		ID   string
@@ -329,6 +354,9 @@ var (
 	JsonFilledDesc = fold.FillDescOf(ParseJsonFilledKey, JsonFilledKeyOf, func(m *codecv1.JsonFilled, k JsonFilledKey) error {
 		return fold.FillKey(m).Set(k.ID, 1).Set(k.At, 2).End()
 	})
+	SharedDesc = fold.FillDescOf(ParseSharedKey, SharedKeyOf, func(m *codecv1.Shared, k SharedKey) error {
+		return fold.FillKey(m).Set(k.ID, 1).End()
+	})
 	RawBytesDesc = fold.FillDescOf(ParseRawBytesKey, RawBytesKeyOf, func(m *codecv1.RawBytes, k RawBytesKey) error {
 		return fold.FillKey(m).Set(k.ID, 1).Set(k.Part, 3).End()
 	})
@@ -469,6 +497,45 @@ func (h JsonFilledHookFuncs) LoadJsonFilled(ctx context.Context, rows JsonFilled
 	return fold.CallHook(ctx, h.Load, rows)
 }
 func (h JsonFilledHookFuncs) ApplyJsonFilled(ctx context.Context, events []JsonFilledEvent) error {
+	return fold.CallHook(ctx, h.Apply, events)
+}
+
+func (k SharedKey) AppendKey(dst []byte) ([]byte, error) {
+	return fold.WriteKey(dst, "shared").ESC(k.ID).End()
+}
+func ParseSharedKey(key string) (SharedKey, error) {
+	r := fold.ReadKey(key, "shared")
+	return fold.ParsedKey(&r, SharedKey{ID: r.ESC("id")})
+}
+func SharedKeyOf(m *codecv1.Shared) (SharedKey, error) {
+	return SharedKey{ID: m.GetId()}, nil
+}
+
+// SharedAll selects every row of the table.
+func SharedAll() SharedPrefix { return fold.PrefixOf(SharedKey{}, 1) }
+func RegisterShared(b *fold.Builder, opts_ ...SharedOption) (SharedTable, error) {
+	t, err := fold.Register(b, SharedDesc, opts_...)
+	return SharedTable{t}, err
+}
+func NewSharedWriter(b fold.Bucket, opts_ ...fold.WriterOption) SharedWriter {
+	return SharedWriter{fold.NewWriter(b, SharedDesc, opts_...)}
+}
+func WithSharedHooks(h SharedHooks) SharedOption {
+	return fold.HooksOf[SharedHookFuncs](h, SharedHooks.LoadShared, SharedHooks.ApplyShared)
+}
+
+// ParseShared parses one entry of the bucket. It needs no fold.
+func ParseShared(r fold.RawEntry) (SharedEvent, *fold.Rejection)                  { return SharedDesc.Parse(r) }
+func (k SharedKey) String() string                                                { return fold.KeyString(k) }
+func (t SharedTable) At(s *fold.Snapshot) SharedTable                             { return SharedTable{t.Table.At(s)} }
+func (UnimplementedSharedHooks) LoadShared(context.Context, SharedRows) error     { return nil }
+func (UnimplementedSharedHooks) ApplyShared(context.Context, []SharedEvent) error { return nil }
+func (UnimplementedSharedHooks) mustEmbedUnimplementedSharedHooks()               {}
+func (SharedHookFuncs) mustEmbedUnimplementedSharedHooks()                        {}
+func (h SharedHookFuncs) LoadShared(ctx context.Context, rows SharedRows) error {
+	return fold.CallHook(ctx, h.Load, rows)
+}
+func (h SharedHookFuncs) ApplyShared(ctx context.Context, events []SharedEvent) error {
 	return fold.CallHook(ctx, h.Apply, events)
 }
 

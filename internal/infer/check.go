@@ -103,6 +103,8 @@ func misfit(c *rowcodec.Table, r *row) string {
 	}
 	written, err := c.Encode(m)
 	switch {
+	case r.malformed && c.Schema.Codec == foldv1.Codec_CODEC_RAW:
+		return "broken: the value begins as JSON but is not valid; the table reads it as it is"
 	case err != nil, c.Schema.Codec == foldv1.Codec_CODEC_RAW && !bytes.Equal(written, r.Value):
 		return "inexact: the value can't be written back"
 	case c.ReadsProto() && hasUnknown(m):
@@ -123,6 +125,8 @@ func undecodable(c *rowcodec.Table, r *row, err error) string {
 		return "the value is not binary protobuf of this message"
 	case r.kind == kindBinary:
 		return "the value has control characters or is not UTF-8, and the table's others are JSON"
+	case r.cut:
+		return "the value is not valid JSON: it is cut off"
 	case r.kind&kindNotJSON != 0:
 		return "the value is not valid JSON"
 	case r.kind != kindObject && c.Schema.Codec == foldv1.Codec_CODEC_JSON:

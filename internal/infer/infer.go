@@ -1,7 +1,7 @@
 // Package infer derives a schema from the keys and values of a bucket.
 //
 // A Sample selects entries. Infer groups their keys into patterns (split.go), names the variables (variables.go), finds
-// a type for the values of each pattern (types.go, binary.go) and prints a .proto file. Those steps guess, so the report
+// a type for the values of each pattern (types.go, maps.go, binary.go) and prints a .proto file. Those steps guess, so the report
 // does not depend on them: check.go compiles the file and passes each entry through the runtime's codecs.
 package infer
 
@@ -136,10 +136,12 @@ func Infer(ctx context.Context, s *Sample, o Options) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	taken := names{}
+	taken, ids := names{}, idsOf(rows)
 	for _, t := range tables {
 		t.message = newMessage(t.name(o.Bucket, taken))
+		t.message.ids = ids
 		t.describeValues(o)
+		t.noteDoubts()
 		t.describeKey()
 		for _, note := range t.notes {
 			r.Notes = append(r.Notes, t.message.name+": "+note)

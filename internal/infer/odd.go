@@ -53,7 +53,8 @@ func (t *table) rowsToType(typed bool) []*row {
 // rareKinds returns the kinds of values that are exceptions in a table of JSON documents.
 func rareKinds(rows []*row) (rare kind) {
 	documents := count(rows, is(kindObject|kindArray))
-	if count(rows, is(kindBroken)) <= documents {
+	onlyCut := every(rows, func(r *row) bool { return r.cut || r.kind&(kindNull|kindObject|kindArray) != 0 })
+	if onlyCut || count(rows, is(kindBroken)) <= documents {
 		rare |= kindBroken
 	}
 	if documents >= 3 && count(rows, is(kindText|kindBinary)) <= max(1, documents/10) {

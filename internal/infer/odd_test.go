@@ -15,10 +15,10 @@ func TestOddValueAmongObjects(t *testing.T) {
 		tables       string
 	}{
 		{`user.%d {"a":1}`, "user.count 30", false, "user.count JSON_VALUE user.{id} JSON"},
-		{`user.%d {"id":%[1]d}`, "user.count 30", false, "user.count JSON_VALUE user.{id} JSON"},
+		{`user.%d {"id":%[1]d}`, "user.count 30", false, "user.count JSON_VALUE user.{key_id} JSON"},
 		{`user.%d {"id":"%[1]d"}`, "user.count 30", false, "user.count JSON_VALUE user.{key_id} JSON"},
 		{uuid + ` {"a":1}`, "motd hello", false, "motd RAW {id} JSON"},
-		{"job.t%d.6f1c2a9e-3b7d-4c1e-9a55-0d2f8e7b6a%[1]d " + `{"team":"t%[1]d"}`, "job.t10.count 1", false, "job.{job}.count JSON_VALUE job.{team}.{id} JSON"},
+		{"job.t%d.6f1c2a9e-3b7d-4c1e-9a55-0d2f8e7b6a%[1]d " + `{"team":"t%[1]d"}`, "job.t10.count 1", false, "job.{job}.count JSON_VALUE job.{key_team}.{id} JSON"},
 		{`user.0%d {"a":1}`, "user.count 30", false, "user.{id} JSON_VALUE"},
 		{`user.u%d {"a":1}`, "user.count 30", false, "user.{id} JSON_VALUE"},
 		{`user.u%d {"a":1}`, "!user.count 30", true, "user.{id} JSON"},

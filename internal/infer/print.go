@@ -17,6 +17,8 @@ type message struct {
 	imports               []string
 	depth                 int
 	fieldNames, typeNames names
+	ids                   map[string]bool // of the whole bucket; see idsOf
+	mayBeMap              bool
 }
 
 type field struct {
@@ -33,7 +35,7 @@ func newMessage(name string) *message {
 // declare adds a nested message.
 func (m *message) declare(name string) *message {
 	inner := newMessage(m.typeNames.claim(name))
-	inner.depth, m.nested = m.depth+1, append(m.nested, inner)
+	inner.depth, inner.ids, m.nested = m.depth+1, m.ids, append(m.nested, inner)
 	return inner
 }
 

@@ -3,9 +3,13 @@ package infer
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
+	"io"
+	"regexp"
 	"strings"
 	"unicode/utf8"
 
+	"github.com/go-json-experiment/json/jsontext"
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/typedfold/fold/internal/rowcodec"
@@ -23,7 +27,7 @@ const (
 	kindObject
 	kindText
 	kindBinary
-	kindBroken // begins like a JSON object, and is none
+	kindBroken // begins like a JSON object and is none, or is JSON that is cut off
 
 	kindScalar  = kindNull | kindBool | kindNumber | kindString | kindText
 	kindNotJSON = kindText | kindBinary | kindBroken
@@ -85,10 +89,11 @@ func nextValue(d *json.Decoder) any {
 // row is a parsed entry.
 type row struct {
 	Entry
-	tokens []string
-	kind   kind
-	json   any
-	fields object // of a JSON object or a protobuf message
+	tokens         []string
+	kind           kind
+	json           any
+	cut, malformed bool   // the value is the beginning of JSON; it begins as only JSON does, and is none
+	fields         object // of a JSON object or a protobuf message
 }
 
 func newRow(e Entry, protobuf bool) *row {
@@ -103,7 +108,14 @@ func newRow(e Entry, protobuf bool) *row {
 	if protobuf && bytes.ContainsFunc(e.Value, func(c rune) bool { return c < ' ' || c == utf8.RuneError }) {
 		r.fields = wireFields(e.Value)
 	}
+	if r.fields == nil && (text[0] == '{' || text[0] == '[') {
+		err := firstError(text)
+		r.cut = errors.Is(err, io.ErrUnexpectedEOF)
+		r.malformed = r.cut || err != nil && objectStart.Match(text)
+	}
 	switch {
+	case r.cut:
+		r.kind = kindBroken
 	case r.fields != nil, !utf8.Valid(text), bytes.ContainsFunc(text, func(c rune) bool { return c < ' ' && !strings.ContainsRune("\t\r\n", c) }):
 		r.kind = kindBinary
 	case text[0] == '{':
@@ -112,6 +124,19 @@ func newRow(e Entry, protobuf bool) *row {
 		r.kind = kindText
 	}
 	return r
+}
+
+var objectStart = regexp.MustCompile(`^[[\s]*\{\s*"`)
+
+// firstError returns nil if text is a series of JSON values.
+func firstError(text []byte) error {
+	for d := jsontext.NewDecoder(bytes.NewBuffer(text), jsontext.AllowDuplicateNames(true)); ; {
+		if _, err := d.ReadValue(); errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
 }
 
 // wireFields returns the fields of binary protobuf under their tags, or nil if b is something else.

@@ -1,8 +1,10 @@
 package infer
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
+	"math"
 	"regexp"
 	"slices"
 	"strconv"
@@ -35,6 +37,9 @@ func (t *table) describeValues(o Options) {
 	f := &field{typ: "string"}
 	t.codec = "RAW"
 	switch {
+	case kinds == 0 && slices.ContainsFunc(t.rows, is(kindBroken)):
+		t.codec, f.typ = "JSON_VALUE", typeValue
+		t.note("no value is complete JSON, so the table is untyped; correct the values and infer again")
 	case kinds&kindBinary != 0:
 		f.typ = "bytes"
 		if n := count(rows, is(kindBinary)); n*2 < len(rows) && !most(rows, is(kindObject)) {
@@ -46,15 +51,15 @@ func (t *table) describeValues(o Options) {
 		t.note("only some values are JSON, so all are read as text")
 	case kinds&kindNotJSON != 0, kinds == 0, kinds == kindBool|kindNumber:
 	case kinds == kindNumber && (numberType("", values) == "string" || slices.ContainsFunc(rows, isVersion)):
-	case kinds == kindObject && !names.isMap(""):
+	case kinds == kindObject && !names.isMap(t.valueName(), m.ids):
 		t.codec, names.objects = "JSON", len(values) // an empty value lacks every field
-		m.addFields(names)
+		m.addFields(t.valueName(), names)
 		if n := count(rows, is(kindNull)); n > 0 {
 			t.note("%d of the values are empty or null, and are read as rows with no field set", n)
 		}
 		return
 	default:
-		t.codec, f = "JSON_VALUE", m.fieldFor("item", values, len(values))
+		t.codec, f = "JSON_VALUE", m.fieldFor(cmp.Or(t.valueName(), "item"), values, len(values))
 		if f.typ == "int64" && fractionField.MatchString(snake(m.name)) {
 			f.typ = "double"
 		}
@@ -64,6 +69,15 @@ func (t *table) describeValues(o Options) {
 	}
 	f.name = m.fieldNames.claim("value")
 	m.fields = []*field{f}
+}
+
+// valueName returns the last token of the keys if that is one plural word, as in team.{id}.members, and otherwise "".
+func (t *table) valueName() string {
+	last := func(r *row) string { return r.tokens[len(r.tokens)-1] }
+	if name := identifier(last(t.rows[0]), "item"); isPlural(name) && every(t.rows, func(r *row) bool { return last(r) == last(t.rows[0]) }) {
+		return name
+	}
+	return ""
 }
 
 func (t *table) note(format string, args ...any) {
@@ -110,32 +124,6 @@ func (c columns) all() (values []any) {
 	return values
 }
 
-var (
-	mapKey   = whole(`\d.* .*[./:].* .+@.+ .*-\d+ .*\d{3}.* [0-9a-f]{12,}`)
-	codeWord = regexp.MustCompile(`^[A-Z]{2,3}$`) // of a country or currency
-)
-
-func isMapKey(name string) bool {
-	return mapKey.MatchString(name) || locale.MatchString(name) || region.MatchString(name) || environment.MatchString(name)
-}
-
-// isMap reports whether the names in the objects of a field are data, so that later values will have others.
-func (c columns) isMap(field string) bool {
-	if len(c.names) == 0 || len(c.names) > maxFields || mapField.MatchString(field) || most(c.names, isMapKey) ||
-		slices.ContainsFunc(c.names, func(name string) bool { return name == "" || name[0] == '[' || strings.Contains(name, "\x00") }) { // not allowed as json_name
-		return true
-	}
-	all := c.all()
-	kinds := kindsIn(all)
-	if kinds&(kinds-1) != 0 {
-		return false
-	}
-	rare := func(name string) bool { return 2*len(c.values[name]) <= c.objects }
-	fixed := func(name string) bool { return 10*len(c.values[name]) >= 9*c.objects }
-	return openField.MatchString(field) && kinds == kindString ||
-		len(c.names) >= 3 && (every(c.names, codeWord.MatchString) || most(c.names, rare) && !slices.ContainsFunc(c.names, fixed))
-}
-
 // kindsIn returns the kinds of the values that are not null.
 func kindsIn(values []any) (kinds kind) {
 	for _, v := range values {
@@ -146,7 +134,9 @@ func kindsIn(values []any) (kinds kind) {
 
 func isNull(v any) bool { return v == nil }
 
-func (m *message) addFields(c columns) {
+// addFields adds the fields for the objects under a name.
+func (m *message) addFields(under string, c columns) {
+	m.mayBeMap = c.mayBeMap(under)
 	for _, name := range c.names {
 		own := m.fieldNames.claim(identifier(name, "field"))
 		m.typeNames[squash(own)+"entry"] = true // the entry type, if it becomes a map
@@ -175,7 +165,7 @@ func (m *message) fieldFor(name string, values []any, n int) *field {
 		}
 		return f
 	case kindObject:
-		if c := columnsOf(values); c.isMap(name) {
+		if c := columnsOf(values); c.isMap(name, m.ids) {
 			f := m.element(singular(name), c.all())
 			if f.typ == typeValue {
 				f.typ = typeStruct
@@ -217,26 +207,35 @@ func (m *message) single(name string, values []any) *field {
 		if typ := numberType(name, values); typ != "string" {
 			return &field{typ: typ}
 		}
-		return &field{typ: "string", comment: "no number type holds all of them exactly; written as strings"}
+		return &field{typ: "string", comment: "no number type holds all of them exactly; Put writes strings"}
 	case kindNumber | kindString:
-		if typ := numberType(name, values); typ != "string" {
-			return &field{typ: typ, comment: "some are in quotes; written as numbers"}
+		if typ := numberType(name, values); typ != "string" && slices.ContainsFunc(values, isLongQuoted) {
+			return &field{typ: "string", comment: "numbers, the long ones in quotes; Put writes strings"}
+		} else if typ != "string" {
+			return &field{typ: typ, comment: "some are in quotes; Put writes numbers"}
 		}
 		if slices.ContainsFunc(values, func(v any) bool { n, ok := v.(json.Number); return ok && !fitsDouble(string(n)) }) {
-			return &field{typ: "string", comment: "strings and long numbers; written as strings"}
+			return &field{typ: "string", comment: "strings and long numbers; Put writes strings"}
 		}
 	case kindArray:
 		return &field{typ: typeList}
 	case kindObject:
 		c := columnsOf(values)
-		if c.isMap("") || m.depth == maxNesting {
+		if c.isMap("", m.ids) || m.depth == maxNesting {
 			return &field{typ: typeStruct}
 		}
 		inner := m.declare(pascal(name))
-		inner.addFields(c)
+		inner.addFields(name, c)
 		return &field{typ: inner.name}
 	}
 	return &field{typ: typeValue, comment: "has several types"}
+}
+
+// isLongQuoted reports whether v is a number in quotes that JavaScript can't hold safely without them.
+func isLongQuoted(v any) bool {
+	text, _ := v.(string)
+	f, _ := strconv.ParseFloat(text, 64)
+	return math.Abs(f) >= 1<<53
 }
 
 var utc = regexp.MustCompile(`^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,9})?Z$`)

@@ -30,11 +30,20 @@ func (t *table) name(bucket string, taken names) string {
 	return taken.claim(pascal(identifier(name, "row")), "Key") // ParseAKey is generated both for A and for AKey
 }
 
-// describeKey names and types the variables. One that every value repeats is that field, and the others are then in the
-// key only. If values repeat none, each variable is a new field that the key fills. So a key never overwrites a value.
+// describeKey names and types the variables. Each is a new field that the key fills, under a name that no member has.
+// In a binary message, one that every value repeats is that field, and the others are in the key only.
 func (t *table) describeKey() {
 	m := t.message
 	m.fieldNames["string"], m.fieldNames["appendkey"] = true, true // methods of the key struct
+	members := names{}
+	for _, f := range m.fields {
+		members[squash(f.name)] = true
+	}
+	for _, r := range t.rows { // also those of maps and of rejected values
+		for _, member := range r.fields {
+			members[squash(member.name)], m.fieldNames[squash(member.name)] = true, true
+		}
+	}
 	var bound, own []*field
 	for i := range t.pattern {
 		s := &t.pattern[i]
@@ -42,14 +51,14 @@ func (t *table) describeKey() {
 			continue
 		}
 		repeated, always := echo(t.rows, i, s.tail)
-		if f := m.byJSON(repeated); always && f != nil && !slices.Contains(bound, f) && t.canBind(i, f) {
+		if f := m.byJSON(repeated); always && f != nil && t.codec == "PROTO" && !slices.Contains(bound, f) && t.canBind(i, f) {
 			s.name, bound = f.name, append(bound, f)
 			continue
 		}
 		if !s.given {
 			s.name = identifier(cmp.Or(repeated, s.name, t.variableName(i)), "key")
 		}
-		if slices.ContainsFunc(m.fields, func(f *field) bool { return squash(f.name) == squash(s.name) }) {
+		if members[squash(s.name)] {
 			if s.name = "key_" + s.name; repeated == "" && !s.given && i == len(t.pattern)-1 && !m.fieldNames["key"] {
 				s.name = "key"
 			}
@@ -57,7 +66,7 @@ func (t *table) describeKey() {
 		s.name = m.fieldNames.claim(s.name)
 		own = append(own, &field{name: s.name, typ: t.variableType(i)})
 	}
-	if t.fills = bound == nil && own != nil && t.codec != "PROTO"; t.fills {
+	if t.fills = own != nil && t.codec != "PROTO"; t.fills {
 		m.fields, own = append(own, m.fields...), nil
 	}
 	if last := t.pattern.last(); last.kind == keyenc.KindUUID {

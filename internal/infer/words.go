@@ -45,7 +45,10 @@ var (
 
 // Names of JSON fields, in snake case.
 var (
-	idField       = whole(`(.*_)?(id|key|no|number)`)
+	idField = whole(`(.*_)?(id|key|no|number)`)
+	ownID   = whole(`(.*_)?(ids?|uuid)`)
+	// groupField matches plurals that usually hold unlike things under fixed names.
+	groupField    = whole(`(.*_)?(options|opts|details|credentials|coords|coordinates|dimensions|bounds|preferences)`)
 	kindField     = whole(`(.*_)?(type|kind)`)
 	mapField      = whole(`(.*_)?(labels|tags|annotations|headers|env|vars|attributes|attrs|overrides|weights|translations|variants|(by|per)_.*)`)
 	openField     = whole(`meta metadata extra params properties props`)
@@ -99,7 +102,7 @@ func pascal(name string) string { return camel("_" + name) }
 func squash(name string) string { return strings.ToLower(strings.ReplaceAll(name, "_", "")) }
 
 var (
-	notPlural = whole(`.*(ss|us|is|os|dns|tls|gps|\ds) .?.s (.*_)?(series|news|alias|stats|settings|prefs|kubernetes|postgres|nats|cors|https)`)
+	notPlural = whole(`.*(ss|us|is|os|dns|tls|gps|\ds) .{0,2}s (.*_)?(series|news|alias|stats|settings|prefs|kubernetes|postgres|nats|cors|https)`)
 	pluralES  = whole(`.*(ss|x|tch|nch|sh|status|alias)es`)
 )
 

@@ -10,11 +10,13 @@ import (
 	"log"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing/fstest"
 )
 
-// pack writes a binary's archive and SBOM, whose paths begin with base, and returns those paths.
-func pack(base, binary, license, version string) ([]string, error) {
+// pack writes a binary's archive and SBOM, whose paths begin with base, and returns those paths. others are the licenses of
+// what it links. All licenses are also written beside the binary, for the container image.
+func pack(base, binary, license, version string, others []byte) ([]string, error) {
 	name := filepath.Base(binary)
 	program, err := os.ReadFile(binary)
 	if err != nil {
@@ -29,7 +31,10 @@ func pack(base, binary, license, version string) ([]string, error) {
 		return nil, fmt.Errorf("%s: %w", binary, err)
 	}
 	// Files in memory have no owner or time, which would differ between builds.
-	content := fstest.MapFS{name: {Data: program, Mode: 0o755}, "LICENSE": {Data: terms, Mode: 0o644}}
+	content := fstest.MapFS{name: {Data: program, Mode: 0o755}, "LICENSE": {Data: terms, Mode: 0o644}, "THIRD_PARTY_LICENSES": {Data: others, Mode: 0o644}}
+	if err := os.WriteFile(binary+".licenses.txt", slices.Concat(terms, []byte("\n"), others), 0o644); err != nil {
+		return nil, err
+	}
 	var archive bytes.Buffer
 	z := gzip.NewWriter(&archive)
 	t := tar.NewWriter(z)

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -31,7 +32,7 @@ func TestPack(t *testing.T) {
 	if out, err := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s -w", "-o", binary, "./testdata/small").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	files, err := pack(filepath.Join(dir, "x"), binary, "../../../LICENSE", "v1.2.3+a")
+	files, err := pack(filepath.Join(dir, "x"), binary, "../../../LICENSE", "v1.2.3+a", []byte("theirs"))
 	check(err)
 	check(writeSums(sums, files))
 	archive, bom := read(files[0]), read(files[1])
@@ -48,7 +49,9 @@ func TestPack(t *testing.T) {
 	z, err := gzip.NewReader(bytes.NewReader(archive))
 	check(err)
 	r := tar.NewReader(z)
-	for _, file := range []string{"../../../LICENSE", binary} {
+	others := filepath.Join(dir, "THIRD_PARTY_LICENSES")
+	check(os.WriteFile(others, []byte("theirs"), 0o600))
+	for _, file := range []string{"../../../LICENSE", others, binary} {
 		h, err := r.Next()
 		check(err)
 		b, err := io.ReadAll(r)
@@ -56,6 +59,29 @@ func TestPack(t *testing.T) {
 		if h.Name != filepath.Base(file) || !bytes.Equal(b, read(file)) || (h.Mode == 0o755) != (file == binary) || h.ModTime.Unix() != 0 {
 			t.Errorf("%s is archived as %+v", file, h)
 		}
+	}
+}
+
+func TestLicensesOfTheCommands(t *testing.T) {
+	for name, want := range map[string][]string{
+		"fold": {`Go standard library: LICENSE`, `github.com/aws/aws-sdk-go-v2 v\S+: NOTICE.txt`, `github.com/cockroachdb/pebble/v2 v\S+: LICENSE`},
+		"nova": {`github.com/nats-io/nats-server/v2 v\S+: LICENSE\s+Apache License`, `github.com/klauspost/compress v\S+: s2/LICENSE`},
+	} {
+		text, err := licenses("../../../cmd/"+name, "linux", "amd64")
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, heading := range want {
+			if !regexp.MustCompile(`(?m)^==== ` + heading).Match(text) {
+				t.Errorf("%s lacks %s", name, heading)
+			}
+		}
+		if bytes.Contains(text, []byte("==== pgregory.net/rapid")) {
+			t.Errorf("%s lists a module that only tests use", name)
+		}
+	}
+	if _, err := appendLicenses(nil, module{Path: "m"}, []string{t.TempDir()}); err == nil {
+		t.Error("a module without a license is accepted")
 	}
 }
 

@@ -143,18 +143,35 @@ tests:
   - interval: 15s
     input_series:
       - series: fold_unmatched_total{instance="a", fold="edge"}
-        values: 5x3 6x80
+        values: 5x83 6x80
     alert_rule_test:
-      - {alertname: FoldUnmatched, eval_time: 45s}
-      - {alertname: FoldUnmatched, eval_time: 17m}
+      - {alertname: FoldUnmatched, eval_time: 20m45s}
+      - {alertname: FoldUnmatched, eval_time: 37m}
       - alertname: FoldUnmatched
-        eval_time: 1m
+        eval_time: 21m
         exp_alerts:
           - exp_labels: {instance: a, fold: edge, severity: info}
             exp_annotations:
               summary: Fold edge on a receives keys of no table
               description: A writer uses another schema. The status page shows the keys.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldunmatched
+
+  # Counted before the first scrape: a is new at 20m, b restarts then with the same count, and c misses scrapes around 6m.
+  - interval: 1m
+    input_series:
+      - {series: 'fold_set_aside_total{instance="a"}', values: _x20 1x20}
+      - {series: 'fold_unmatched_total{instance="a"}', values: _x20 1x20}
+      - {series: 'fold_set_aside_total{instance="b"}', values: 1x40}
+      - {series: 'fold_unmatched_total{instance="b"}', values: 1x40}
+      - {series: 'fold_flush_duration_seconds_count{instance="b", part="commit"}', values: 90x19 1x20}
+      - {series: 'fold_set_aside_total{instance="c"}', values: 1x3 stale _x5 1x30}
+      - {series: 'fold_unmatched_total{instance="c"}', values: 1x3 stale _x5 1x30}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname=~"FoldSetAside|FoldUnmatched"})
+        eval_time: 21m
+        exp_samples: [{labels: '{instance="a"}', value: 2}, {labels: '{instance="b"}', value: 2}]
+      - {expr: 'ALERTS{alertname=~"FoldSetAside|FoldUnmatched"}', eval_time: 19m}
+      - {expr: 'ALERTS{alertname=~"FoldSetAside|FoldUnmatched"}', eval_time: 36m}
 
   - interval: 15s
     input_series:

@@ -44,7 +44,15 @@ func (w *KeyedWriter[K, V]) UpdateAt(ctx context.Context, k K, v V, at Rev[K]) (
 //
 //go:noinline
 func (w *KeyedWriter[K, V]) Delete(ctx context.Context, k K, opts ...DeleteOption) error {
-	return w.w.delete(ctx, &k, opts)
+	_, _, err := w.w.delete(ctx, &k, opts)
+	return err
+}
+
+// DeleteRev is like Delete, and returns the revision of the delete, for WaitApplied.
+//
+//go:noinline
+func (w *KeyedWriter[K, V]) DeleteRev(ctx context.Context, k K, opts ...DeleteOption) (Rev[K], error) {
+	return revOf[K](w.w.delete(ctx, &k, opts))
 }
 
 // Mutate reads, changes and conditionally writes the row; see Writer.Mutate.

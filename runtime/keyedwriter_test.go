@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	cd "github.com/typedfold/fold/internal/foldtest/gen/codec/v1/codecv1fold"
 	judgev1 "github.com/typedfold/fold/internal/foldtest/gen/judge/v1"
 	jd "github.com/typedfold/fold/internal/foldtest/gen/judge/v1/judgev1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -161,5 +162,21 @@ func TestKeyTextAllocations(t *testing.T) {
 	var text string
 	if got := testing.AllocsPerRun(200, func() { text = k.String() }); got > 1+poolSlack || text == "" {
 		t.Errorf("%v allocations for %q", got, text)
+	}
+}
+
+func TestDeleteRevCanBeWaitedFor(t *testing.T) {
+	log, ctx := newLog(), bounded(t)
+	log.Set("text.a", "x")
+	log.Set("rawone", "x")
+	texts, one := startCodec(t, log, cd.RawTextDesc, fold.Options{}), startCodec(t, log, cd.RawOneDesc, fold.Options{})
+	k := cd.RawTextKey{Name: "a"}
+	keyed := must[cd.RawTextRev](t)(cd.NewRawTextWriter(log).DeleteRev(ctx, k))
+	plain := must[cd.RawOneRev](t)(cd.NewRawOneWriter(log).DeleteRev(ctx, cd.RawOneKey{}, fold.Purge()))
+	if err := errors.Join(texts.f.WaitApplied(ctx, keyed), one.f.WaitApplied(ctx, plain)); err != nil || keyed.Key() != k || keyed.Seq() != 3 || plain.Seq() != 4 {
+		t.Fatalf("revisions %v and %v: %v", keyed, plain, err)
+	}
+	if _, ok := get(t, texts.Table, k); ok {
+		t.Error("the row is still there")
 	}
 }

@@ -161,19 +161,20 @@ func (w *writer) send(ctx context.Context, k anyKey, op kv.BatchOp) (anyKey, uin
 	return k, version.Seq(), nil
 }
 
-func (w *writer) delete(ctx context.Context, k anyKey, opts []DeleteOption) error {
+func (w *writer) delete(ctx context.Context, k anyKey, opts []DeleteOption) (anyKey, uint64, error) {
 	op, err := w.deleteOp(k, opts)
 	if err != nil {
-		return err
+		return nil, 0, err
 	}
-	err = w.fence.write(ctx, w.bucket, func(fence uint64) error {
-		_, err := w.bucket.Delete(ctx, op.Key, kv.DeleteOptions{At: op.At, Purge: op.Purge, Fence: fence})
+	var version kv.Version
+	err = w.fence.write(ctx, w.bucket, func(fence uint64) (err error) {
+		version, err = w.bucket.Delete(ctx, op.Key, kv.DeleteOptions{At: op.At, Purge: op.Purge, Fence: fence})
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("delete %s: %w", w.name(), err)
+		return nil, 0, fmt.Errorf("delete %s: %w", w.name(), err)
 	}
-	return nil
+	return k, version.Seq(), nil
 }
 
 func (w *writer) deleteIn(b *Batch, k anyKey, opts []DeleteOption) {

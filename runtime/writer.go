@@ -67,7 +67,7 @@ func (w *Writer[K, V]) Create(ctx context.Context, v V) (Rev[K], error) {
 	return revOf[K](w.w.write(ctx, kv.BatchCreate, nil, v, nil, 0))
 }
 
-// Put writes the row unconditionally.
+// Put writes the row unconditionally. Like Update, it replaces the whole value, including what the schema lacks.
 //
 //go:noinline
 func (w *Writer[K, V]) Put(ctx context.Context, v V) (Rev[K], error) {
@@ -138,7 +138,15 @@ func Purge() DeleteOption { return deleteOption(func(o *deleteOptions) { o.purge
 //
 //go:noinline
 func (w *Writer[K, V]) Delete(ctx context.Context, k K, opts ...DeleteOption) error {
-	return w.w.delete(ctx, &k, opts)
+	_, _, err := w.w.delete(ctx, &k, opts)
+	return err
+}
+
+// DeleteRev is like Delete, and returns the revision of the delete, for WaitApplied.
+//
+//go:noinline
+func (w *Writer[K, V]) DeleteRev(ctx context.Context, k K, opts ...DeleteOption) (Rev[K], error) {
+	return revOf[K](w.w.delete(ctx, &k, opts))
 }
 
 // Mutate reads the row from the stream's leader, calls f for the new value, and writes that if the row has not changed
@@ -146,6 +154,9 @@ func (w *Writer[K, V]) Delete(ctx context.Context, k K, opts ...DeleteOption) er
 //
 // f receives the current value and true, or an empty message and false. It may change and return its argument. The
 // result's key must be k. Only the result is validated, so Mutate can correct an invalid value.
+//
+// In a JSON value, all that f leaves alone keeps its bytes, including members that the schema lacks. If that would take a
+// guess, nothing is written, and the error is a *Rejection whose Field is the member's path.
 //
 //go:noinline
 func (w *Writer[K, V]) Mutate(ctx context.Context, k K, f func(V, bool) (V, error)) (Rev[K], error) {

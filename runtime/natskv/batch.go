@@ -198,15 +198,19 @@ func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (ag
 	if leaderless(err) {
 		return true, err
 	}
+	var size int64
+	if refused.index >= 0 && refused.index < len(batch.Ops) {
+		size = int64(len(batch.Ops[refused.index].Value))
+	}
+	err = fmt.Errorf("nothing stored: %w", asBucketError(b.name, b.withLimit(refused.err, size)))
 	if refused.index >= 0 && refused.index < len(batch.Ops)-1 {
-		err = fmt.Errorf("nothing stored: %w", asBucketError(b.name, refused.err))
 		return false, &kv.BatchError{Index: refused.index, Key: batch.Ops[refused.index].Key, Err: err}
 	}
 	// The reply to the last message applies to the whole batch.
 	if refused.index >= 0 && refused.mayBeStored() {
 		return false, outcomeUnknown(batch.Ops, asBucketError(b.name, refused.err))
 	}
-	return false, fmt.Errorf("nothing stored: %w", asBucketError(b.name, refused.err))
+	return false, err
 }
 
 // mayBeStored reports whether the server may have failed while storing an accepted batch, which it can complete after a

@@ -120,8 +120,8 @@ func (o *batchAttempt) build(s *batchWrite) error {
 		if number == n {
 			h[headerBatchCommit] = []string{batchCommit}
 		}
-		if size := headerSize(h) + int64(len(value)); size > limit {
-			return &kv.BatchError{Index: i, Key: key, Err: fmt.Errorf("message of %d bytes, the server's limit is %d: %w", size, limit, nats.ErrMaxPayload)}
+		if size := messageSize(h, value); size > limit {
+			return &kv.BatchError{Index: i, Key: key, Err: o.b.withLimit(nats.ErrMaxPayload, size)}
 		}
 		o.msgs = append(o.msgs, &nats.Msg{Subject: o.b.putPrefix + key, Reply: o.inbox + strconv.Itoa(number), Header: h, Data: value})
 	}

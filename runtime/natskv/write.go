@@ -188,7 +188,7 @@ func (b *Bucket) publish(ctx context.Context, op, key string, value []byte, h na
 			}
 			return 0, &OutcomeUnknownError{Op: op, Key: key, Err: err}
 		}
-		return 0, err
+		return 0, b.withLimit(err, messageSize(h, value))
 	}
 	var ack struct {
 		Error  *APIError `json:"error"`
@@ -199,7 +199,7 @@ func (b *Bucket) publish(ctx context.Context, op, key string, value []byte, h na
 		return 0, &OutcomeUnknownError{Op: op, Key: key, Err: fmt.Errorf("%w: %w", errUnparsable, err)}
 	}
 	if ack.Error != nil {
-		return 0, ack.Error
+		return 0, b.withLimit(ack.Error, messageSize(h, value))
 	}
 	if ack.Seq == 0 {
 		return 0, &OutcomeUnknownError{Op: op, Key: key, Err: errUnparsable}

@@ -2,6 +2,7 @@ package natskv_test
 
 import (
 	"errors"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -152,9 +153,20 @@ func TestWritesToAnAbsentBucketAndWithoutServer(t *testing.T) {
 }
 
 func TestTooLargeAValueIsNotStored(t *testing.T) {
-	r := newRig(t, natskv.BucketConfig{}, natstest.Options{MaxPayload: 2000})
-	_, err := r.bucket.Put(bounded(t), "k", make([]byte, 4000), kv.PutOptions{})
-	if err == nil || errors.Is(err, kv.ErrOutcomeUnknown) {
+	r := newRig(t, natskv.BucketConfig{MaxValueSize: 3000, MaxBytes: 4000}, natstest.Options{MaxPayload: 5000})
+	if _, err := r.bucket.Put(bounded(t), "first", make([]byte, 2500), kv.PutOptions{}); err != nil {
 		t.Fatal(err)
+	}
+	for size, want := range map[int]string{6000: "max_payload: 7", 3500: "--max-msg-size 4524", 2500: "the bucket is full"} {
+		batch := puts("a", "k")
+		batch.Ops[1].Value = make([]byte, size)
+		_, alone := r.bucket.Put(bounded(t), "k", batch.Ops[1].Value, kv.PutOptions{})
+		_, together := r.bucket.WriteBatch(bounded(t), batch)
+		for _, err := range []error{alone, together} {
+			var h interface{ Hint() string }
+			if !errors.As(err, &h) || !strings.Contains(h.Hint(), want) || errors.Is(err, kv.ErrOutcomeUnknown) || last(t, r.bucket) != 1 {
+				t.Errorf("%d bytes: %v, hint %v", size, err, h)
+			}
+		}
 	}
 }

@@ -1,0 +1,44 @@
+package natskv
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/nats-io/nats.go"
+)
+
+// limitError is a write that exceeds a limit of the server or the bucket.
+type limitError struct {
+	error
+	hint string
+}
+
+func (e *limitError) Unwrap() error { return e.error }
+func (e *limitError) Hint() string  { return e.hint }
+
+// withLimit adds a hint to err if it means that a message of size bytes exceeds a limit.
+func (b *Bucket) withLimit(err error, size int64) error {
+	switch code := apiCode(err); {
+	case errors.Is(err, nats.ErrMaxPayload):
+		return &limitError{fmt.Errorf("message of %d bytes, the server's limit is %d: %w", size, b.api.nc.MaxPayload(), err),
+			fmt.Sprintf("write a smaller value, or set `max_payload: %d` or more in the configuration of each NATS server", size+headerRoom)}
+	case code == codeMessageTooLarge:
+		return &limitError{fmt.Errorf("message of at least %d bytes: %w", size, err),
+			fmt.Sprintf("write a smaller value, or run `nats stream edit %s --max-msg-size %d`, or more", b.stream, size+headerRoom)}
+	case code == codeStoreFailed && strings.Contains(err.Error(), "maximum"):
+		return &limitError{err, fmt.Sprintf("the bucket is full; `nats stream info %s` shows its limits, and `nats stream edit` raises them", b.stream)}
+	}
+	return err
+}
+
+// headerRoom is enough for the headers of any write.
+const headerRoom = 1024
+
+// messageSize returns the size that the server's limits apply to.
+func messageSize(h nats.Header, value []byte) int64 {
+	if len(h) == 0 {
+		return int64(len(value))
+	}
+	return headerSize(h) + int64(len(value))
+}

@@ -372,8 +372,13 @@ func TestCredentials(t *testing.T) {
 		"flag":           {env: map[string]string{"NATS_USER": "x", "NATS_PASSWORD": "geheim"}, args: []string{"--user", "node"}},
 		"none":           {code: cli.ExitUnreachable},
 		"wrong":          {env: map[string]string{"NATS_USER": "node", "NATS_PASSWORD": "verkehrt"}, code: cli.ExitUnreachable},
-		"no such file":   {args: []string{"--creds", filepath.Join(t.TempDir(), "none.creds")}, code: cli.ExitUnreachable},
-		"no credentials": {env: map[string]string{"NATS_CREDS_BASE64": "geheim"}, code: cli.ExitUnreachable},
+		"no such file":   {args: []string{"--creds", filepath.Join(t.TempDir(), "none.creds")}, code: cli.ExitUsage},
+		"no seed":        {args: []string{"--creds", "program_test.go"}, code: cli.ExitUsage},
+		"no authority":   {args: []string{"--tlsca", "program_test.go"}, code: cli.ExitUsage},
+		"no certificate": {args: []string{"--tlscert", filepath.Join(t.TempDir(), "none.pem")}, code: cli.ExitUsage},
+		"quoted URL":     {args: []string{"--server", `"nats://node:geheim@127.0.0.1:1"`}, code: cli.ExitUsage},
+		"no such port":   {args: []string{"--server", "127.0.0.1:70000"}, code: cli.ExitUsage},
+		"no credentials": {env: map[string]string{"NATS_CREDS_BASE64": "geheim"}, code: cli.ExitUsage},
 	} {
 		env := map[string]string{"NATS_URL": w.srv.URL()}
 		maps.Copy(env, c.env)

@@ -3,12 +3,14 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/nats-io/nats.go"
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/natsdial"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -86,7 +88,9 @@ func (f *serverFlags) bind(ctx context.Context, env func(string) string, name st
 	if err != nil {
 		return conn, nil, err
 	}
-	if err := conn.Connect(ctx); err != nil {
+	if err := conn.Connect(ctx); errors.As(err, new(*natsdial.OptionError)) {
+		return conn, nil, cli.Usage("no server was contacted; correct the flag, the variable or the context that this comes from", "%w", err)
+	} else if err != nil {
 		return conn, nil, &cli.Error{Code: cli.ExitUnreachable, Err: err, Advice: "check --server or --context, the credentials, and for TLS --tlsca, --tlscert, --tlskey and --tlsfirst"}
 	}
 	js, err := conn.JetStream()

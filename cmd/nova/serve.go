@@ -19,6 +19,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/natsdial"
 	"github.com/typedfold/fold/server"
 )
 
@@ -316,6 +317,9 @@ func (f *serveFlags) natsLogin() (options []nats.Option, err error) {
 			return nil, cli.Usage("", "--nats-nkey: %w", err)
 		}
 		options = append(options, nkey)
+	}
+	if err := natsdial.Check(f.nats, options...); err != nil {
+		return nil, cli.Usage("no server was contacted; correct --nats, --creds or the other --nats flags", "%w", err)
 	}
 	return options, nil
 }

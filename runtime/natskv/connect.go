@@ -168,8 +168,11 @@ func (c *Conn) attach(nc *nats.Conn) error {
 
 // connect dials within ctx. A connection that completes after ctx is done is closed.
 func (o ConnectOptions) connect(ctx context.Context) (*nats.Conn, error) {
-	if err := cmp.Or(ctx.Err(), o.Validate(), o.checkFiles()); err != nil {
+	if err := ctx.Err(); err != nil {
 		return nil, err
+	}
+	if err := o.check(); err != nil {
+		return nil, &natsdial.OptionError{Err: err}
 	}
 	servers, options, err := o.natsOptions()
 	if err != nil {
@@ -202,6 +205,19 @@ func (o ConnectOptions) connect(ctx context.Context) (*nats.Conn, error) {
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+}
+
+// check returns an error if the options or their files are invalid. It leaves out Extra, whose callbacks are the caller's.
+func (o ConnectOptions) check() error {
+	if err := cmp.Or(o.Validate(), o.checkFiles()); err != nil {
+		return err
+	}
+	o.Extra = nil
+	servers, options, err := o.natsOptions()
+	if err != nil {
+		return err
+	}
+	return natsdial.Check(servers, options...)
 }
 
 // natsOptions returns the server list without credentials, and the options for nats.Connect.

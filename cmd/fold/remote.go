@@ -7,6 +7,8 @@ import (
 	neturl "net/url"
 	"os"
 	"path"
+	"path/filepath"
+	"regexp"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -54,7 +56,7 @@ func remote(ctx context.Context, url, key string, prog *progress) (*transport.Tr
 	if err := checkRemote(url, key); err != nil {
 		return nil, nil, err
 	}
-	if u, err := neturl.Parse(url); err == nil && u.Scheme == "file" { // opening would create the directory
+	if u, err := neturl.Parse(url); err == nil && u.Scheme == "file" && u.Path != "" { // opening would create the directory
 		if _, err := os.Stat(u.Path); err != nil {
 			return nil, nil, err
 		}
@@ -72,8 +74,15 @@ func remote(ctx context.Context, url, key string, prog *progress) (*transport.Tr
 }
 
 func checkRemote(url, key string) error {
-	scheme, _, _ := strings.Cut(url, "://")
+	scheme, rest, _ := strings.Cut(url, "://")
+	scheme = strings.ToLower(scheme)
+	host, _, _ := strings.Cut(rest, "/")
 	switch {
+	case scheme == "file" && isURL(url) && host != "" && host != "localhost" && !strings.Contains(host, "@"):
+		folder, _, _ := strings.Cut(rest, "?")
+		return cli.Usage(folderHint(folder), "a file URL has three slashes and an absolute path; here %q would be a host", strings.SplitN(host, "?", 2)[0])
+	case !isURL(url) && url != "" && (windowsPath.MatchString(url) || !strings.ContainsAny(url, ":@?")):
+		return cli.Usage(folderHint(url), "%s is a path, and this must be an object store URL", url)
 	case !isURL(url) || openers[scheme] == nil:
 		return cli.Usage("such as s3://bucket/folder, gs://bucket, azblob://container or file:///folder", "%q is not an object store URL", objects.RedactURL(url))
 	case key == "":
@@ -87,6 +96,17 @@ func checkRemote(url, key string) error {
 		return cli.Usage("use letters, digits, dots and dashes, separated by slashes", "--key: %w", err)
 	}
 	return nil
+}
+
+var windowsPath = regexp.MustCompile(`^([A-Za-z]:[\\/]|\\\\)[^?]*$`)
+
+// folderHint returns advice with the URL of a folder.
+func folderHint(folder string) string {
+	abs, err := filepath.Abs(folder)
+	if err != nil || windowsPath.MatchString(folder) {
+		return "Windows paths are not supported; write a folder as file:///absolute/path"
+	}
+	return "for that folder, write " + (&neturl.URL{Scheme: "file", Path: abs}).String()
 }
 
 func transportOf(s objects.Store, key string, prog *progress) (*transport.Transport, error) {

@@ -93,7 +93,7 @@ func RedactURL(raw string) string {
 	}
 	shown := url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}
 	if u.Opaque != "" {
-		shown.Path = "***"
+		return raw[:len(u.Scheme)] + ":***"
 	}
 	text := shown.String()
 	if u.User != nil {

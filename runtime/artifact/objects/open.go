@@ -25,7 +25,7 @@ func (openers Openers) Open(ctx context.Context, rawURL string, o Options) (Stor
 	}
 	known := slices.Sorted(maps.Keys(openers))
 	u, err := url.Parse(rawURL)
-	if err != nil {
+	if err != nil || len(u.Scheme) < 2 && openers[u.Scheme] == nil { // a path, perhaps with a drive letter
 		return nil, fmt.Errorf("objects: open %s: not a URL; the supported schemes are %q", RedactURL(rawURL), known)
 	}
 	if err := CheckURL(rawURL); err != nil {
@@ -49,7 +49,9 @@ func CheckURL(rawURL string) error {
 		return errors.New(`the URL has a "#", which cuts off the rest; write it as %23`)
 	}
 	u, err := url.Parse(rawURL)
-	if err != nil {
+	if err != nil && strings.Contains(rawURL, `\`) {
+		return errors.New(`the URL has a backslash; separate its folders with "/"`)
+	} else if err != nil {
 		return errors.New(`the URL is malformed; write a "%" as %25`)
 	}
 	if u.ForceQuery && u.Scheme == "file" {

@@ -16,6 +16,9 @@ func TestNoPartOfAURLIsIgnored(t *testing.T) {
 	}
 	for raw, want := range map[string]string{
 		"file:///backup#2":             "as %23",
+		`C:\backup`:                    "open C:***: not a URL",
+		"/backup":                      "not a URL",
+		"user:hidden@host":             "open user:***: no store",
 		"file:///backup#":              "as %23",
 		"file:///backup%232":           "opened /backup#2",
 		"file:///backup?":              "as %3F",

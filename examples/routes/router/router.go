@@ -10,7 +10,10 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/http/httputil"
+	"net/netip"
 	"net/url"
+	"regexp"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -128,7 +131,18 @@ func originURL(origin string) (*url.URL, error) {
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
 		return nil, errOrigin // without the parser's own text, which may quote a password
 	}
+	if port, err := strconv.ParseUint(u.Port(), 10, 16); u.Port() != "" && (err != nil || port == 0) {
+		return nil, errors.New("origin must have a port from 1 to 65535")
+	}
 	return u, nil
+}
+
+var hostLabels = regexp.MustCompile(`^[-_a-z0-9]{1,63}(\.[-_a-z0-9]{1,63})*$`)
+
+// isHost reports whether hostname can return host for a request.
+func isHost(host string) bool {
+	addr, err := netip.ParseAddr(host)
+	return err == nil && addr.String() == host || len(host) <= 253 && hostLabels.MatchString(host)
 }
 
 // Validate returns an error if a route cannot be served. Writers should call it: any client can
@@ -139,9 +153,9 @@ func Validate(route *routesv1.Route) error {
 	switch {
 	case route.GetTenant() == "":
 		return errors.New("tenant is required")
-	case domain == "*":
-	case host == "" || strings.Contains(host, "*") || host != hostname(host) || strings.HasPrefix(host, "."):
-		return fmt.Errorf("domain %q: want a lower-case host name without a port, *.name for all under it, or * for any", domain)
+	case domain != "*" && !isHost(host):
+		return fmt.Errorf("domain %q: want a lower-case ASCII host name (xn-- for other letters) without a scheme, port or path, "+
+			"*.name for all under it, or * for any", domain)
 	case route.GetWeight() > 100:
 		return fmt.Errorf("weight %d: want a percentage, or 0 for all", route.GetWeight())
 	}

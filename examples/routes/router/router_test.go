@@ -335,14 +335,15 @@ func TestValidate(t *testing.T) {
 	good := func() *routesv1.Route {
 		return &routesv1.Route{Tenant: "acme", Domain: "www.example.com", Origin: "http://127.0.0.1:80", Enabled: true}
 	}
-	for _, d := range []string{"www.example.com", "*.example.com", "*", "localhost", "10.0.0.1"} {
+	for _, d := range []string{"www.example.com", "*.example.com", "*", "localhost", "10.0.0.1", "::1", "xn--bcher-kva.de", "a_b.internal"} {
 		r := good()
 		r.Domain = d
 		if err := Validate(r); err != nil {
 			t.Errorf("domain %q: %v", d, err)
 		}
 	}
-	for _, d := range []string{"", "WWW.example.com", "www.example.com:80", "a.*.com", "*example.com", "*.", ".example.com", "www.example.com."} {
+	for _, d := range []string{"", "WWW.example.com", "www.example.com:80", "a.*.com", "*example.com", "*.", ".example.com", "www.example.com.",
+		"http://example.com", "example.com/path", " example.com", "bücher.de", "a..b", "a@b", "a.com,b.com", strings.Repeat("a", 64) + ".com"} {
 		r := good()
 		r.Domain = d
 		if err := Validate(r); err == nil {
@@ -356,7 +357,7 @@ func TestValidate(t *testing.T) {
 			t.Errorf("origin %q: %v", o, err)
 		}
 	}
-	for _, o := range []string{"", "ftp://x", "http://", "http://user:secret@:%zz"} {
+	for _, o := range []string{"", "ftp://x", "http://", "10.0.0.1:70000", "http://user:secret@:%zz"} {
 		r := good()
 		r.Origin = o
 		if err := Validate(r); err == nil || strings.Contains(err.Error(), "secret") {
@@ -364,7 +365,7 @@ func TestValidate(t *testing.T) {
 		}
 	}
 	r := good()
-	r.Weight = 101
+	r.Domain, r.Weight = "*", 101
 	if Validate(r) == nil {
 		t.Error("weight 101: no error")
 	}

@@ -25,6 +25,7 @@ const (
 // check finds conflicts between tables that are valid on their own.
 func (m *model) check(d *diagnostics) {
 	m.checkOptions(d)
+	m.checkRenamedOptions(d)
 	m.checkOverlaps(d)
 	m.checkNames(d)
 	m.checkPackages(d)

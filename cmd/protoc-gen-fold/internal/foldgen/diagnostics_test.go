@@ -185,3 +185,28 @@ func TestDocs(t *testing.T) {
 		t.Errorf("%d schemas, want at least 4", schemas)
 	}
 }
+
+func TestChangedCopyOfTheOptions(t *testing.T) {
+	options, err := os.ReadFile("../../../../proto/fold/v1/options.proto")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, number := range []string{"417305737", "50737", "60001"} {
+		copied := strings.NewReplacer("package fold.v1;", "package acme;", "417305737", number, "fold/gen/go/fold/v1;foldv1", "acme").Replace(string(options))
+		req, err := compile(sources{"acme/tables.proto": copied, "t/v1/t.proto": `syntax = "proto3";
+package t.v1;
+import "acme/tables.proto";
+option go_package = "example.com/t/v1;tv1";
+message Other {}
+message Route {
+  option (acme.table) = {key: "route.{id}" bucket: "b"};
+  string id = 1;
+}`})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, got := generate(req); !strings.HasPrefix(got, "\nt/v1/t.proto:7:3: fold: message Route is not a table: its option (acme.table)") || strings.Count(got, "hint:") != 1 {
+			t.Errorf("number %s: %s", number, got)
+		}
+	}
+}

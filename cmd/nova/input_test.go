@@ -28,6 +28,13 @@ func TestInputAsPeopleSaveIt(t *testing.T) {
 		{formatJSON, "\ufeff" + a + "\r\n\ufeff" + b, "a|b", ""},
 		{formatJSON, asUTF16(a + "\n" + b + "\n"), "a|b", ""},
 		{formatJSON, a + "\n\n" + b + "]" + b, "a", "line 3: column 18: more text"},
+		{formatJSON, a + "\r" + b + "\r\r{", "a|b", "line 4: the record continues"},
+		{formatJSON, "[" + a + "," + b + "]", "", "line 1: this is a JSON array"},
+		{formatJSON, "\r\n[\r\n" + a + "]", "", "line 2: this is a JSON array"},
+		{formatJSON, "[" + strings.Repeat(a+",", maxLine/len(a)) + a + "]", "", "line 1: this is a JSON array"},
+		{formatJSON, "[INFO] up", "", "invalid JSON"},
+		{formatBase64, "YWJj\rZGVm\r\r\nYQ==\r", "abc|def|a", ""},
+		{formatText, strings.Repeat("a\r", maxLine), "", "a CR without LF does not end a line, so"},
 		{formatJSON, "null", "", "not a record"},
 		{formatJSON, "{\"body_text\":\"\xe9\"}", "", "not UTF-8"},
 		{formatBase64, "\ufeffYQ==\r\n\r\nYg==", "a||b", ""},
@@ -50,7 +57,7 @@ func TestInputAsPeopleSaveIt(t *testing.T) {
 			rejected.WriteString(in.err.Error())
 		}
 		if strings.Join(bodies, "|") != c.bodies || strings.Count(rejected.String(), c.message) != 1 {
-			t.Errorf("%s %q: got %q and %q", c.format, c.in, bodies, &rejected)
+			t.Errorf("%s %.80q: got %q and %q", c.format, c.in, bodies, &rejected)
 		}
 	}
 }

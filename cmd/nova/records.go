@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"unicode/utf8"
 
 	"github.com/typedfold/fold/client"
@@ -110,6 +111,9 @@ func (r *recordReader) cleanLine() ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
+		if r.format != formatText { // a CR can be part of a text
+			text = textin.WithLF(text)
+		}
 		if r.r = bufio.NewReaderSize(text, 64<<10); encoding != "" && r.format == formatText {
 			r.warn.once("line", 1, encoding+" with a byte order mark is stored as plain UTF-8; --format raw keeps every byte")
 		}
@@ -138,7 +142,7 @@ func (r *recordReader) line() ([]byte, error) {
 		text = append(text, part...)
 		switch {
 		case len(text) > maxLine:
-			return nil, errLineTooLong
+			return nil, r.tooLong(text)
 		case errors.Is(err, bufio.ErrBufferFull):
 		case errors.Is(err, io.EOF) && len(text) > 0:
 			return text, nil
@@ -149,6 +153,22 @@ func (r *recordReader) line() ([]byte, error) {
 		}
 	}
 }
+
+// tooLong returns errLineTooLong, with the likely cause if the start of the line shows one.
+func (r *recordReader) tooLong(text []byte) error {
+	switch {
+	case r.format == formatJSON && arrayStart.Match(text):
+		return fmt.Errorf("%w; %w", errArray, errLineTooLong)
+	case r.format == formatText && bytes.Count(text, []byte("\r")) > 1:
+		return fmt.Errorf("a CR without LF does not end a line, so %w", errLineTooLong)
+	}
+	return errLineTooLong
+}
+
+var (
+	arrayStart = regexp.MustCompile(`^\s*\[\s*([{\]"]|$)`)
+	errArray   = &hintError{errors.New("this is a JSON array, and each line must be one record"), "convert the input with: jq -c '.[]'"}
+)
 
 func parseRecord(text []byte, format string) (rec client.Record, err error) {
 	switch format {
@@ -163,6 +183,11 @@ func parseRecord(text []byte, format string) (rec client.Record, err error) {
 }
 
 func parseJSON(text []byte) (client.Record, error) {
+	if arrayStart.Match(text) {
+		return client.Record{}, errArray
+	} else if string(bytes.TrimSpace(text)) == "{" {
+		return client.Record{}, &hintError{errors.New("the record continues on the next line, and must be on one"), "convert the input with: jq -c ."}
+	}
 	var in *struct {
 		textin.Record
 		// nova read prints these two; the stream assigns new ones.

@@ -12,6 +12,8 @@ import (
 	"os"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"golang.org/x/text/transform"
 )
 
 // ErrEncoding matches input that can't be converted to UTF-8.
@@ -90,6 +92,30 @@ func (u *utf16Reader) unit() (rune, error) {
 		err = errUTF16
 	}
 	return rune(u.order.Uint16(u.buf[:])), err
+}
+
+// WithLF returns r with LF for each line end: CRLF, also with repeated CRs, or a CR alone.
+func WithLF(r io.Reader) io.Reader { return transform.NewReader(r, new(lineEnds)) }
+
+// lineEnds holds CRs back until the next byte shows whether they are line ends of their own.
+type lineEnds struct{ held int }
+
+func (l *lineEnds) Reset() { l.held = 0 }
+
+func (l *lineEnds) Transform(dst, src []byte, atEOF bool) (written, read int, err error) {
+	for read < len(src) || atEOF && l.held > 0 {
+		switch {
+		case read < len(src) && src[read] == '\r':
+			l.held, read = l.held+1, read+1
+		case written == len(dst):
+			return written, read, transform.ErrShortDst
+		case l.held > 0 && (read == len(src) || src[read] != '\n'):
+			dst[written], written, l.held = '\n', written+1, l.held-1
+		default:
+			dst[written], written, read, l.held = src[read], written+1, read+1, 0
+		}
+	}
+	return written, read, nil
 }
 
 // Decode is Open for a whole text. The result may be b itself.

@@ -1,7 +1,6 @@
 package rowcodec
 
 import (
-	"bytes"
 	"strings"
 
 	"github.com/cespare/xxhash/v2"
@@ -47,20 +46,45 @@ func (c *Table) ReadsEnumNames() bool {
 	return c.codecs.json != foldv1.Codec_CODEC_UNSPECIFIED && !c.codecs.noEnums
 }
 
-// HasUnknownEnumName reports whether m was read from JSON with an enum name that the schema lacks.
-func HasUnknownEnumName(m proto.Message) bool { return unknownEnumName(m) != nil }
+// HasUnknownEnumName reports whether m, which may be nil, was read from JSON with an enum name that the schema lacks.
+func (c *Table) HasUnknownEnumName(m proto.Message) bool {
+	return m != nil && c.unknownEnumName(m) != nil
+}
 
 // EncodeWhole is Encode for a value that replaces another program's. It returns a *PathError instead of writing the
 // number that an unknown enum name was read as.
 func (c *Table) EncodeWhole(m proto.Message) ([]byte, error) {
-	value, err := c.Encode(m)
-	if err != nil || !c.ReadsEnumNames() || contentTypeOf(c.Schema.Codec) == contentTypeJSON && !bytes.Contains(value, []byte("-20")) {
-		return value, err
+	if err := c.unknownEnumName(m); err != nil {
+		return nil, err
 	}
-	return value, unknownEnumName(m)
+	return c.Encode(m)
 }
 
-func unknownEnumName(m proto.Message) error {
+// mayHaveUnknown is a quick test for unknownEnumName, which is several times slower.
+func mayHaveUnknown(v protoreflect.Value) (found bool) {
+	switch x := v.Interface().(type) {
+	case protoreflect.EnumNumber:
+		return x <= firstUnknown
+	case protoreflect.Message:
+		x.Range(func(_ protoreflect.FieldDescriptor, v protoreflect.Value) bool {
+			found = mayHaveUnknown(v)
+			return !found
+		})
+		return found || x.Descriptor().FullName() == anyName
+	case protoreflect.Map:
+		x.Range(func(_ protoreflect.MapKey, v protoreflect.Value) bool { found = mayHaveUnknown(v); return !found })
+	case protoreflect.List:
+		for i := 0; i < x.Len() && !found; i++ {
+			found = mayHaveUnknown(x.Get(i))
+		}
+	}
+	return found
+}
+
+func (c *Table) unknownEnumName(m proto.Message) error {
+	if !c.ReadsEnumNames() || !mayHaveUnknown(protoreflect.ValueOfMessage(m.ProtoReflect())) {
+		return nil
+	}
 	return protorange.Range(m.ProtoReflect(), func(v protopath.Values) error {
 		n, ok := v.Index(-1).Value.Interface().(protoreflect.EnumNumber)
 		if !ok || n > firstUnknown {

@@ -62,13 +62,10 @@ groups:
           description: These rows are stale or missing. /rejected lists their keys.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldrejected
 
-      # increase() misses what a process counts before its first scrape. The other two lines find a new instance, and one that
+      # increase() misses what a process counts before its first scrape. The other two terms find a new instance, and one that
       # was restarted.
       - alert: FoldSetAside
-        expr: |
-          increase(fold_set_aside_total[15m]) > 0
-          or (fold_set_aside_total > 0 unless last_over_time(fold_set_aside_total[1h] offset 15m))
-          or (fold_set_aside_total > 0 and ignoring (part) resets(fold_flush_duration_seconds_count{part="commit"}[15m]) > 0)
+        expr: increase(fold_set_aside_total[15m]) > 0 or (fold_set_aside_total > 0 unless last_over_time(fold_set_aside_total[1h] offset 15m)) or (fold_set_aside_total > 0 and ignoring (part) resets(fold_flush_duration_seconds_count{part="commit"}[15m]) > 0)
         labels: {severity: warning}
         annotations:
           summary: Projection {{ $labels.fold }} on {{ $labels.instance }} has set records aside
@@ -76,10 +73,7 @@ groups:
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldsetaside
 
       - alert: FoldUnmatched
-        expr: |
-          increase(fold_unmatched_total[15m]) > 0
-          or (fold_unmatched_total > 0 unless last_over_time(fold_unmatched_total[1h] offset 15m))
-          or (fold_unmatched_total > 0 and ignoring (part) resets(fold_flush_duration_seconds_count{part="commit"}[15m]) > 0)
+        expr: increase(fold_unmatched_total[15m]) > 0 or (fold_unmatched_total > 0 unless last_over_time(fold_unmatched_total[1h] offset 15m)) or (fold_unmatched_total > 0 and ignoring (part) resets(fold_flush_duration_seconds_count{part="commit"}[15m]) > 0)
         labels: {severity: info}
         annotations:
           summary: Fold {{ $labels.fold }} on {{ $labels.instance }} receives keys of no table

@@ -63,7 +63,7 @@ func isNumber(s string) bool {
 func (p *patcher) number(text string, form *node, quoted bool) {
 	if form != nil && isNumber(form.unquoted()) {
 		quoted = form.kind() == '"'
-		if bytes.Contains(form.text, []byte(".")) && !strings.ContainsAny(text, ".e") {
+		if bytes.ContainsAny(form.text, ".eE") && !strings.ContainsAny(text, ".e") {
 			text += ".0"
 		}
 	}

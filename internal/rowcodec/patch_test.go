@@ -183,6 +183,7 @@ func TestPatchKeepsForms(t *testing.T) {
 	checkPatches(t, tableOf(t, `key: "r.{id}" value: CODEC_JSON`, rowFields), []patchCase{
 		{`{"n":"8051","boxed":"1","d":2.0}`, set(`{"n":"9007199254740993","boxed":2,"d":3}`), `{"n":"9007199254740993","boxed":"2","d":3.0}`},
 		{`{"d":"NaN"}`, set(`{"d":1}`), `{"d":1}`},
+		{`{"d":1e-07}`, set(`{"d":4}`), `{"d":4.0}`},
 		{`{"d":1}`, set(`{"d":"-Infinity"}`), `{"d":"-Infinity"}`},
 		{`{"displayName":1.10}`, set(`{"displayName":"1.20"}`), `{"displayName":1.20}`},
 		{`{"displayName":1}`, set(`{"displayName":"007"}`), `{"displayName":"007"}`},

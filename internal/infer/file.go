@@ -50,6 +50,10 @@ func ReadFile(r io.Reader, add func(Entry) error) error {
 	}
 	in := bufio.NewReaderSize(text, sniffBytes)
 	head, err := in.Peek(sniffBytes)
+	if !bytes.Contains(head, []byte("\n")) && bytes.Contains(head, []byte("\r")) { // otherwise a CR may be part of a value
+		in = bufio.NewReaderSize(textin.WithLF(in), sniffBytes)
+		head, err = in.Peek(sniffBytes)
+	}
 	switch {
 	case err != nil && !errors.Is(err, io.EOF):
 		return err
@@ -191,9 +195,7 @@ func findHeader(head []byte) (h header, ok bool) {
 
 func readCSV(in *bufio.Reader, head []byte, add func(Entry) error) error {
 	h, ok := findHeader(head)
-	if !bytes.Contains(head, []byte("\n")) && bytes.Contains(head, []byte("\r")) {
-		return errors.New("the lines end in CR alone; save the file with LF or CRLF")
-	} else if !ok {
+	if !ok {
 		return errors.New(`the file has neither JSON objects nor a CSV header with the columns "key" and "value"`)
 	}
 	_, _ = in.Discard(h.end) // it is buffered

@@ -312,3 +312,30 @@ func TestPatchIsLinear(t *testing.T) {
 		}
 	}
 }
+
+// FuzzPatch turns any readable value into any other. That is refused with a path, or passes the check in Encode.
+func FuzzPatch(f *testing.F) {
+	seeds := []string{
+		`{"id":[],"x":1,"part":{"name":7,"parts":[{"x":1},{"n":"2"}]},"states":["A",1],"byNumber":{"+1":{}},"word":null}`,
+		`{"free":{"a":[1e2,null,12345678901234567890]},"at":"2026-01-01T00:00:00.5+01:00","b":"_w","boxed":"1","other":{}}`,
+		`{"any":{"value":{"a":1},"@type":"t/google.protobuf.Struct"},"free":null,"lastN":null,"byName":{"":"B"},"d":"NaN"}`,
+		`{"any":{"x":1},"parts":[{"x":1},{},{"n":1}],"ns":[1,"1"]}`, `null`,
+	}
+	for _, from := range seeds {
+		for _, to := range seeds {
+			f.Add(from, to)
+		}
+	}
+	c := tableOf(f, `key: "r.{id}" value: CODEC_JSON`, rowFields)
+	f.Fuzz(func(t *testing.T, from, to string) {
+		_, errFrom := c.DecodeNew([]byte(from), "")
+		m, errTo := c.DecodeNew([]byte(to), "")
+		if errFrom != nil || errTo != nil {
+			return
+		}
+		if got := patched(c, from, copied); got != from {
+			t.Errorf("%s became %s without a change", from, got)
+		}
+		patched(c, from, func(protoreflect.Message) protoreflect.Message { return m.ProtoReflect() })
+	})
+}

@@ -28,7 +28,7 @@ func TestInputAsPeopleSaveIt(t *testing.T) {
 		{formatJSON, "\ufeff" + a + "\r\n\ufeff" + b, "a|b", ""},
 		{formatJSON, asUTF16(a + "\n" + b + "\n"), "a|b", ""},
 		{formatJSON, a + "\n\n" + b + "]" + b, "a", "line 3: column 18: more text"},
-		{formatJSON, a + "\r" + b + "\r\r{", "a|b", "line 4: the record continues"},
+		{formatJSON, a + "\r" + b + "\r\r{", "a|b", "line 4: column 2: unexpected end"},
 		{formatJSON, "[" + a + "," + b + "]", "", "line 1: this is a JSON array"},
 		{formatJSON, "\r\n[\r\n" + a + "]", "", "line 2: this is a JSON array"},
 		{formatJSON, "[" + strings.Repeat(a+",", maxLine/len(a)) + a + "]", "", "line 1: this is a JSON array"},

@@ -185,8 +185,6 @@ func parseRecord(text []byte, format string) (rec client.Record, err error) {
 func parseJSON(text []byte) (client.Record, error) {
 	if arrayStart.Match(text) {
 		return client.Record{}, errArray
-	} else if string(bytes.TrimSpace(text)) == "{" {
-		return client.Record{}, &hintError{errors.New("the record continues on the next line, and must be on one"), "convert the input with: jq -c ."}
 	}
 	var in *struct {
 		textin.Record
@@ -200,7 +198,9 @@ func parseJSON(text []byte) (client.Record, error) {
 	} else if err == nil && in == nil {
 		err = errors.New("null is not a record")
 	}
-	if err != nil {
+	if string(bytes.TrimSpace(text)) == "{" {
+		return client.Record{}, &hintError{err, "a record must be on one line; convert indented JSON with: jq -c ."}
+	} else if err != nil {
 		return client.Record{}, &hintError{err, `each line is one record, such as {"body_text":"hello"}; --format text stores the lines themselves`}
 	}
 	decoded, err := in.Decode(formatBase64)

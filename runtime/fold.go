@@ -77,7 +77,8 @@ func (f *Fold) WaitHydrated(ctx context.Context) error {
 }
 
 // WaitApplied blocks until reads reflect every update up to rev, such as the revision that a write returned. It returns
-// an error matching [ErrStopped] if the fold stops first. In a projection it also waits for the rebuild of a new Version.
+// an error matching [ErrStopped] if the fold stops first. An update that the fold rejected counts as applied; see
+// [Fold.Rejected]. In a projection it also waits for the rebuild of a new Version.
 //
 // Revisions start again in a re-created or rewound bucket, so a new write may be mistaken for the earlier one with the same
 // revision. That can't happen while the fold is stopped by the change, or once it has adopted the bucket.

@@ -26,6 +26,8 @@ type TableStatus struct {
 	Rejections uint64 `json:"rejections"`
 	// RejectedKeys is the number of keys whose latest value is rejected.
 	RejectedKeys uint64 `json:"rejected_keys"`
+	// UnknownEnumNames counts the accepted updates since Start whose JSON has an enum name that the schema lacks.
+	UnknownEnumNames uint64 `json:"unknown_enum_names,omitempty"`
 	// MassDelete is the latest one since Start.
 	MassDelete *MassDelete `json:"mass_delete,omitempty"`
 }
@@ -91,6 +93,7 @@ type sinkStats struct {
 
 type tableStats struct {
 	updates, removed, rejections uint64
+	unknownEnums                 uint64
 	deletes                      deleteWindow
 
 	warnRejected, warnDeleted throttle // used by the loop alone
@@ -178,6 +181,9 @@ func (s *sinkStats) countEvents(b *follower.Batch, t *table) {
 	var removed uint64
 	var first *kv.Update
 	for i := range events {
+		if events[i].unknownEnum {
+			stats.unknownEnums++
+		}
 		if !events[i].op.Removes() {
 			continue
 		}
@@ -231,7 +237,7 @@ func (k *tableSink) addStats(out *Status) {
 		stats := &s.tables[i]
 		ts := TableStatus{
 			Name: t.Name, Pattern: t.Schema.Key(), RejectedKeys: uint64(t.rejectedKeys.Load()),
-			Updates: stats.updates, Removed: stats.removed, Rejections: stats.rejections,
+			Updates: stats.updates, Removed: stats.removed, Rejections: stats.rejections, UnknownEnumNames: stats.unknownEnums,
 		}
 		if slices.ContainsFunc(k.tables, func(o *table) bool { return o != t && o.Name == t.Name }) {
 			ts.Name = string(t.Schema.Message)

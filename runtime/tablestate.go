@@ -117,11 +117,12 @@ type tableBatch struct {
 // rowEvent is an update as hooks, watchers and indexes see it. A rejected put is an OpDelete under DROP_ROW, and no
 // event otherwise.
 type rowEvent struct {
-	at    int32 // position in the batch
-	op    Op
-	key   anyKey        // valid if the table decodes
-	value proto.Message // of a put, if the table decodes
-	old   *oldRow       // set at the commit if a watcher needs it
+	at          int32 // position in the batch
+	op          Op
+	unknownEnum bool          // the value has an enum name that the schema lacks
+	key         anyKey        // valid if the table decodes
+	value       proto.Message // of a put, if the table decodes
+	old         *oldRow       // set at the commit if a watcher needs it
 }
 
 func (p *tableBatch) reset() {
@@ -165,6 +166,11 @@ func (t *table) receive(b *follower.Batch, at int) {
 	if t.residents != nil || t.hooks.apply != nil {
 		p.used++
 		e.value, rej = t.parse(u, e.key)
+		e.unknownEnum = t.HasUnknownEnumName(e.value)
+	} else if t.ReadsEnumNames() && !t.Passes(u, &p.scratch, t.ValidKey) { // check would decode it too
+		var m proto.Message
+		m, rej = t.parse(u, e.key)
+		e.unknownEnum = t.HasUnknownEnumName(m)
 	} else {
 		rej = t.check(u, e.key, &p.scratch)
 	}

@@ -98,6 +98,15 @@ groups:
           description: A node that falls behind the bucket's retention may not be restorable.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldexportold
 
+      - alert: FoldUnconfirmed
+        expr: fold_unconfirmed_rows > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Fold {{ $labels.fold }} on {{ $labels.instance }} serves rows that may have been deleted or changed
+          description: It missed updates that the bucket has evicted. An artifact from another node settles them.
+          runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldunconfirmed
+
       - alert: FoldAuditPending
         expr: fold_audit_pending == 1
         for: 1h

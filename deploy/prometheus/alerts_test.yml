@@ -227,6 +227,21 @@ tests:
 
   - interval: 15s
     input_series:
+      - series: fold_unconfirmed_rows{instance="a", fold="edge"}
+        values: 0 3x30
+    alert_rule_test:
+      - {alertname: FoldUnconfirmed, eval_time: 5m}
+      - alertname: FoldUnconfirmed
+        eval_time: 5m15s
+        exp_alerts:
+          - exp_labels: {instance: a, fold: edge, severity: warning}
+            exp_annotations:
+              summary: Fold edge on a serves rows that may have been deleted or changed
+              description: It missed updates that the bucket has evicted. An artifact from another node settles them.
+              runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldunconfirmed
+
+  - interval: 15s
+    input_series:
       - series: fold_audit_pending{instance="a", fold="edge"}
         values: 0 1x250
     alert_rule_test:

@@ -248,6 +248,7 @@ func TestProblemThresholds(t *testing.T) {
 		{fold.Status{BehindSince: now.Add(-61 * time.Second)}, "FoldBehind"},
 		{fold.Status{WatchError: "no servers"}, "FoldWatchDown"},
 		{fold.Status{Owed: "markers"}, "FoldAuditPending"},
+		{fold.Status{Owed: "listing", Unconfirmed: 2}, "FoldUnconfirmed"},
 		{fold.Status{Tables: []fold.TableStatus{{MassDelete: &fold.MassDelete{Last: now.Add(-time.Hour)}}}}, ""},
 	} {
 		got := ""

@@ -54,6 +54,7 @@ var metrics = []metric{
 	perTable("fold_updates_total", "Committed updates, including rejected ones.", func(t fold.TableStatus) uint64 { return t.Updates }),
 	perTable("fold_removed_total", "Committed deletes and purges.", func(t fold.TableStatus) uint64 { return t.Removed }),
 	perTable("fold_rejections_total", "Rejected updates.", func(t fold.TableStatus) uint64 { return t.Rejections }),
+	perTable("fold_unknown_enum_names_total", "Updates with an enum name that the schema lacks.", func(t fold.TableStatus) uint64 { return t.UnknownEnumNames }),
 	perTable("fold_rejected_keys", "Keys whose latest value is rejected.", func(t fold.TableStatus) uint64 { return t.RejectedKeys }),
 	perTable("fold_mass_delete_timestamp_seconds", "Unix time of the latest mass delete, or 0.", func(t fold.TableStatus) uint64 {
 		if t.MassDelete == nil {

@@ -1,6 +1,7 @@
 package rowcodec
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/cespare/xxhash/v2"
@@ -42,19 +43,21 @@ func hasEnum(md protoreflect.MessageDescriptor) bool {
 }
 
 // ReadsEnumNames reports whether the table reads JSON that can have an enum.
-func (c *Table) ReadsEnumNames() bool {
-	return c.codecs.json != foldv1.Codec_CODEC_UNSPECIFIED && !c.codecs.noEnums
+func (c *Table) ReadsEnumNames() bool { return c.codecs.readsEnumNames() }
+
+func (s *codecs) readsEnumNames() bool {
+	return slices.ContainsFunc(s.all, func(c foldv1.Codec) bool { return contentTypeOf(c) == contentTypeJSON }) && !s.noEnums
 }
 
 // HasUnknownEnumName reports whether m, which may be nil, was read from JSON with an enum name that the schema lacks.
 func (c *Table) HasUnknownEnumName(m proto.Message) bool {
-	return m != nil && c.unknownEnumName(m) != nil
+	return m != nil && c.codecs.unknownEnumName(m) != nil
 }
 
 // EncodeWhole is Encode for a value that replaces another program's. It returns a *PathError instead of writing the
 // number that an unknown enum name was read as.
 func (c *Table) EncodeWhole(m proto.Message) ([]byte, error) {
-	if err := c.unknownEnumName(m); err != nil {
+	if err := c.codecs.unknownEnumName(m); err != nil {
 		return nil, err
 	}
 	return c.Encode(m)
@@ -81,8 +84,8 @@ func mayHaveUnknown(v protoreflect.Value) (found bool) {
 	return found
 }
 
-func (c *Table) unknownEnumName(m proto.Message) error {
-	if !c.ReadsEnumNames() || !mayHaveUnknown(protoreflect.ValueOfMessage(m.ProtoReflect())) {
+func (s *codecs) unknownEnumName(m proto.Message) error {
+	if !s.readsEnumNames() || !mayHaveUnknown(protoreflect.ValueOfMessage(m.ProtoReflect())) {
 		return nil
 	}
 	return protorange.Range(m.ProtoReflect(), func(v protopath.Values) error {

@@ -112,6 +112,9 @@ func base64Of(form *node) *base64.Encoding {
 	if form.kind() != '"' {
 		return e
 	}
+	if form.base64 != nil {
+		return form.base64
+	}
 	text := form.unquoted()
 	if strings.ContainsAny(text, "-_") {
 		e = base64.URLEncoding
@@ -119,6 +122,7 @@ func base64Of(form *node) *base64.Encoding {
 	if len(text)%4 != 0 {
 		e = e.WithPadding(base64.NoPadding)
 	}
+	form.base64 = e
 	return e
 }
 

@@ -2,6 +2,7 @@ package rowcodec
 
 import (
 	"bytes"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
@@ -28,6 +29,8 @@ type node struct {
 	message protoreflect.FullName        // of an object that is a message
 	sum     uint64
 	unset   bool              // null for a field with presence
+	base64  *base64.Encoding  // see base64Of
+	kept    bool              // the message that was read is still somewhere in the row
 	slot    string            // the name of the slot that a member fills
 	bySlot  map[string]*node  // the members that fill a slot
 	implied map[string]uint64 // the sums of the slots that only the key fills

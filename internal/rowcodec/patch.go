@@ -21,13 +21,14 @@ type Edit struct {
 	table *Table
 	codec foldv1.Codec // that read the value
 	value []byte
+	given proto.Message
 	root  *node // nil if the value is empty or is not JSON
 	patcher
 }
 
 // Edit begins a change of a value that decodes to m, whose key fields are filled. Call it before m is changed. It retains value.
 func (c *Table) Edit(value []byte, contentType string, m proto.Message) (*Edit, error) {
-	e := &Edit{table: c, codec: c.codecs.readerOf(value, contentType), value: value}
+	e := &Edit{table: c, codec: c.codecs.readerOf(value, contentType), value: value, given: m}
 	if contentTypeOf(e.codec) != contentTypeJSON {
 		return e, nil
 	}
@@ -36,6 +37,7 @@ func (c *Table) Edit(value []byte, contentType string, m proto.Message) (*Edit, 
 		summer:  summer{maphash.MakeSeed(), map[proto.Message]uint64{}},
 		origins: map[proto.Message]*node{},
 		names:   map[protoreflect.EnumNumber]*node{},
+		partial: map[content]*node{},
 	}
 	text := TrimJSON(value)
 	if len(text) == 0 {
@@ -87,6 +89,10 @@ func (e *Edit) Encode(m proto.Message) ([]byte, error) {
 	root, ok := e.table.codecs.rootOf(written, m)
 	if e.sum(root.v) == e.root.sum {
 		return e.value, nil
+	}
+	e.sameRoot = m == e.given
+	for read, n := range e.origins {
+		_, n.kept = e.messages[read] // sum has just seen every message of m
 	}
 	text := TrimJSON(e.value)
 	start := bytes.Index(e.value, text)
@@ -163,12 +169,20 @@ type patcher struct {
 	summer
 	origins map[proto.Message]*node           // the text that each message was read from
 	names   map[protoreflect.EnumNumber]*node // the unknown enum names
+	partial map[content]*node                 // the messages with skipped members
 	// Whether members have a field's JSON name and its own name, among the fields that have two.
 	jsonNames, ownNames bool
+	sameRoot            bool // the message that was read is the one to write
 
 	out  []byte
 	path []step
 	err  error // the first
+}
+
+// content is the same for equal messages.
+type content struct {
+	message protoreflect.FullName
+	sum     uint64
 }
 
 // step is a name, or if that is nil an index.
@@ -235,6 +249,9 @@ func (p *patcher) bind(n *node, it item) {
 	}
 	if m != nil && it.filled == nil && n.kind() == it.kind() {
 		p.origins[m.Interface()] = n
+		if n.skipped != nil {
+			p.partial[content{m.Descriptor().FullName(), n.sum}] = n
+		}
 	}
 }
 

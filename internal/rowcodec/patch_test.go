@@ -3,6 +3,7 @@ package rowcodec
 import (
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -230,6 +231,47 @@ func TestPatchFollowsElements(t *testing.T) {
 		{twins, all(copied, pick("parts", 1)), "refused at parts[1].x"},
 		{list(list(`{}`, a)), pick("parts", -1), "refused at parts[0].parts[1].x"},
 	})
+}
+
+func TestPatchGivesNoMembersToANewElement(t *testing.T) {
+	checkPatches(t, tableOf(t, `key: "r.{id}" value: CODEC_JSON`, rowFields), []patchCase{
+		{`{"parts":[{"name":"a"},{"name":"b","n":9,"x":2}]}`, pick("parts", 0, -1), "refused at parts[1].x"},
+		{`{"parts":[{"name":"b","n":9,"x":2}]}`, pick("parts", -1), "refused at parts[0].x"},
+	})
+}
+
+func TestPatchGivesNoMembersToASuccessor(t *testing.T) {
+	move := func(m protoreflect.Message) protoreflect.Message {
+		m.Set(field(m, "other"), m.Get(field(m, "part")))
+		return m
+	}
+	checkPatches(t, tableOf(t, `key: "r.{id}" value: CODEC_JSON`, rowFields), []patchCase{
+		{`{"part":{"name":"a","x":1}}`, all(move, set(`{"part":{"name":"b"}}`)), "refused at part.x"},
+		{`{"part":{"name":"a","x":1}}`, all(move, set(`{"part":null}`)), `{"other":{"name":"a","x":1}}`},
+	})
+}
+
+func TestPatchRefusesAMovedCopy(t *testing.T) {
+	move := func(m protoreflect.Message) protoreflect.Message {
+		m.Mutable(field(m, "spare")).List().Append(m.Get(field(m, "parts")).List().Get(0))
+		return pick("parts")(m)
+	}
+	checkPatches(t, tableOf(t, `key: "r.{id}" value: CODEC_JSON`, rowFields), []patchCase{
+		{`{"parts":[{"name":"a","x":1}]}`, all(copied, move), "refused at spare[0].x"},
+		{`{"parts":[{"name":"a","x":1}]}`, move, `{"parts":[],"spare":[{"name":"a","x":1}]}`},
+	})
+}
+
+// The form of a long element is worked out once, and not for each element that is added after it.
+func TestPatchAddsBytesInLinearSpace(t *testing.T) {
+	c := tableOf(t, `key: "r.{id}" value: CODEC_JSON`, `string id = 1; repeated bytes b = 2;`)
+	long := `"` + strings.Repeat("AAAA", 25_000) + `"`
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	patched(c, `{"b":[`+long+`]}`, set(`{"b":[`+long+strings.Repeat(`,"AQ=="`, 1000)+`]}`))
+	if runtime.ReadMemStats(&after); after.TotalAlloc-before.TotalAlloc > 30<<20 {
+		t.Errorf("allocated %d bytes", after.TotalAlloc-before.TotalAlloc)
+	}
 }
 
 func TestPatchOfOtherTables(t *testing.T) {

@@ -109,7 +109,8 @@ func (a *alignment) byPlace() (doubtful int) {
 			added++
 		}
 	}
-	oneToOne := added == 0 && !slices.Contains(a.used, false)
+	// Only in a copy of the whole is a new message likely to be a changed one. Elsewhere it may be a replacement.
+	oneToOne := !a.sameRoot && !a.inPlace && added == 0 && !slices.Contains(a.used, false)
 	for _, j := range placed {
 		if i := a.sources[j]; a.old[i].skipped != nil && !(oneToOne && a.differences(a.old[i], a.list.Get(j)) <= 1) {
 			return i

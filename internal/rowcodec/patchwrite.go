@@ -25,7 +25,16 @@ func (s *codecs) encodePlain(m proto.Message, c foldv1.Codec) ([]byte, error) {
 // takes. Either may be nil.
 func (p *patcher) write(it item, old, like *node) {
 	if m := it.message(); m != nil && it.filled == nil && (old == nil || old.unset || old.sum != p.sum(it.v)) {
+		if p.origins[m.Interface()] == nil && old != nil && old.kept && old.skipped != nil {
+			p.refuse(old.skippedPath(), "the schema lacks this member, and its message was moved and replaced; do that in separate calls")
+		}
 		old = cmp.Or(p.origins[m.Interface()], old) // a message that was moved takes its text along
+		if (old == nil || old.unset) && len(p.partial) > 0 {
+			if equal := p.partial[content{m.Descriptor().FullName(), p.sum(it.v)}]; equal != nil && !equal.kept && p.err == nil {
+				p.refuse(equal.skippedPath(), "the schema lacks this member, and this may be a copy of the message that has it; "+
+					"move the messages that the function receives instead of copies")
+			}
+		}
 	}
 	if old != nil && !old.unset && old.sum == p.sum(it.v) {
 		p.out = append(p.out, old.text...)

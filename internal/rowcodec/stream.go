@@ -79,7 +79,10 @@ func EncodeRecords[E proto.Message](s *Stream, messages []E) (bodies [][]byte, e
 		if !m.ProtoReflect().IsValid() {
 			return nil, fmt.Errorf("record %d of the batch is nil", i)
 		}
-		if bodies[i], err = s.codecs.encode(m); err != nil {
+		if err = s.codecs.unknownEnumName(m); err == nil {
+			bodies[i], err = s.codecs.encode(m)
+		}
+		if err != nil {
 			return nil, fmt.Errorf("encode record %d of the batch: %w", i, err)
 		}
 	}

@@ -236,13 +236,16 @@ func (r *round) checkStream(ctx context.Context) error {
 	return err
 }
 
-var errWithdrawn = errors.New("a caller has left, and its records must not be appended")
+var errWithdrawn = errors.New("the batch must not be appended: a caller has left, or it was tried too long ago")
 
-// beginAttempt reports whether the batch may be sent, and if so notes that it is in flight.
+// beginAttempt reports whether the batch may be sent, and if so notes that it is in flight. A batch that an outage has held
+// up is decided again if it can be, since apply may do something else by now.
 func (r *round) beginAttempt() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.inDoubt = protocol.MaySendBatch(slices.ContainsFunc(r.members, func(c *call) bool { return c.gone && c.hasRecords() }), r.inDoubt)
+	left := slices.ContainsFunc(r.members, func(c *call) bool { return c.gone && c.hasRecords() })
+	old := r.failure != nil && time.Since(time.Unix(0, r.times[0])) > soonOffset
+	r.inDoubt = protocol.MaySendBatch(left || old, r.inDoubt)
 	return r.inDoubt
 }
 

@@ -81,3 +81,17 @@ func TestFramesAreReadInRuns(t *testing.T) {
 		})
 	}
 }
+
+// A read that leaves out all of a frame must not be silent, or its client takes a busy log for a dead one.
+func TestFrameWithNothingToSendIsAHeartbeat(t *testing.T) {
+	for name, stored := range map[string]jslog.Stored{"a fence": framed(), "records that are too old": framed(3)} {
+		for heartbeats, want := range map[bool]string{true: "[0]", false: "[]"} {
+			var taken []int
+			r := run{next: nova.Position{SeqNum: 100}, tail: 100, left: 9, since: 5000, follow: true, reported: true, heartbeats: heartbeats}
+			r.out = Each(func(rs Records) error { taken = append(taken, len(rs.Records)); return nil })
+			if err := r.frame(stored); err != nil || fmt.Sprint(taken) != want {
+				t.Errorf("%s, heartbeats %v: calls with %v records, %v", name, heartbeats, taken, err)
+			}
+		}
+	}
+}

@@ -261,6 +261,8 @@ func (r *run) frame(stored jslog.Stored) error {
 		switch {
 		case err != nil:
 			return damaged(stored, err)
+		case len(records) == 0 && r.heartbeats && r.reported && r.left == left:
+			return r.signal() // the log sends no heartbeats while it sends frames
 		case len(records) == 0 && r.next.SeqNum >= r.tail:
 			return r.atTail()
 		case len(records) == 0:

@@ -279,6 +279,40 @@ func TestRowsThatDependOnTheTime(t *testing.T) {
 	})
 }
 
+// An outage holds a batch up until a time at which it was not tried.
+func TestBatchIsTriedAgainAfterAnOutage(t *testing.T) {
+	for name, happyHour := range map[string]error{"other rows": nil, "an error": errFault} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(w *world) {
+				opens := time.Now().Add(5 * time.Minute)
+				p := must(w.project(w.open(w.TempDir()), func(tx *tf.TallyTx, r tf.TallyRecord) error {
+					row := &pb.Counter{Group: r.Value.Group, Name: r.Value.Name, Total: 10}
+					if r.Value.Name == "a" && r.Time.After(opens) && r.Time.Before(opens.Add(time.Hour)) {
+						row.Total = 5
+						return errors.Join(happyHour, tx.Counter.Put(row))
+					}
+					return tx.Counter.Put(row)
+				}, options("1", 0)))
+				var saw int64
+				reader := &caller{f: func(v tf.TallyView) ([]*pb.Change, error) {
+					saw = w.total(v, "a")
+					return []*pb.Change{change("b")}, nil
+				}}
+				w.together(p, func(_ int, land landFunc) protocol.DecideAnswer {
+					if time.Since(opens) < 5*time.Minute {
+						return protocol.DecideUnavailable
+					}
+					w.clock = time.Now().UnixNano()
+					return land()
+				}, &caller{f: always(change("a"))}, reader)
+				if is := w.total(p.TallyView, "a"); saw != is || reader.err != nil || p.Err() != nil {
+					w.Errorf("decided on %d, which is %d; the projection: %v", saw, is, p.Err())
+				}
+			})
+		})
+	}
+}
+
 func TestDecisionDoesNotWaitForRecordsThatWereLost(t *testing.T) {
 	inWorld(t, func(w *world) {
 		replace, o := w.replaceable(), options("1", 0)

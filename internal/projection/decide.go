@@ -64,6 +64,8 @@ type call struct {
 	done     chan struct{} // closed with result
 	result   Result
 
+	began, deadline time.Time // the deadline may be zero
+
 	// Guarded by Decider.mu.
 	taken, gone bool // the runner has seen it; the caller has left
 	place       Result
@@ -81,6 +83,8 @@ type call struct {
 // Decide appends what f returns for the rows at the stream's tail. See fold.Decide.
 func (x *Decider) Decide(ctx context.Context, f func(store.Snapshot) ([][]byte, error)) Result {
 	c := &call{f: f, ask: make(chan struct{}), answered: make(chan struct{}, 1), left: make(chan struct{}), done: make(chan struct{})}
+	c.began = time.Now()
+	c.deadline, _ = ctx.Deadline()
 	x.mu.Lock()
 	idle := !x.running
 	x.queue, x.running = append(x.queue, c), true
@@ -118,8 +122,28 @@ func (x *Decider) runOwn(ctx context.Context, c *call) {
 }
 
 func (x *Decider) run() {
-	for more := true; more; more = x.goesOn() {
+	more := true
+	defer func() {
+		if more { // apply has ended the goroutine, as t.Fatal does
+			x.failTaken(errors.New("apply called runtime.Goexit"))
+			if x.goesOn() {
+				go x.run()
+			}
+		}
+	}()
+	for ; more; more = x.goesOn() {
 		x.runRound(context.Background(), nil)
+	}
+}
+
+// failTaken ends the calls that a round has taken.
+func (x *Decider) failTaken(err error) {
+	x.mu.Lock()
+	calls := slices.DeleteFunc(slices.Clone(x.queue), func(c *call) bool { return !c.taken })
+	x.mu.Unlock()
+	for _, c := range calls {
+		c.await(nil) // f may still be reading its snapshot
+		x.finish(c, failed(err))
 	}
 }
 

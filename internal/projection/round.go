@@ -53,7 +53,8 @@ func (x *Decider) runRound(ctx context.Context, own *call) {
 	case err != nil && (own != nil || ctx.Err() == nil):
 		r.fail(calls, err)
 	case err == nil && r.decide(ctx, calls, own != nil):
-		if r.unbroken = !since.IsZero() && since.Equal(x.LiveSince()); len(r.bodies) > 0 {
+		r.unbroken = !since.IsZero() && since.Equal(x.LiveSince())
+		if len(r.bodies) > 0 {
 			r.append(ctx)
 		} else {
 			r.confirm(ctx)
@@ -67,11 +68,21 @@ func (r *round) locked(f func()) {
 	f()
 }
 
-// take returns the calls that may share the round.
+// take returns the calls that may share the round. Those that are about to time out come last. Otherwise an overloaded
+// projection would decide only for callers that leave before their batch is sent.
 func (r *round) take(own *call) (calls []*call) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	var fresh, overdue []*call
+	now := time.Now()
 	for _, c := range r.queue {
+		if own == nil && !c.deadline.IsZero() && c.deadline.Sub(now) < c.deadline.Sub(c.began)/4 {
+			overdue = append(overdue, c)
+		} else {
+			fresh = append(fresh, c)
+		}
+	}
+	for _, c := range append(fresh, overdue...) {
 		if len(calls) > 0 && (own != nil || c.alone || calls[0].alone || len(calls) == sharedRecords) {
 			break
 		}
@@ -104,8 +115,9 @@ func (r *round) decide(ctx context.Context, calls []*call, own bool) bool {
 			r.finish(c, place)
 			continue
 		}
-		if members, places = append(members, c), append(places, place); late == nil && len(calls) > 1 {
-			late = time.After(decideFor)
+		members, places = append(members, c), append(places, place)
+		if late == nil && len(calls) > 1 {
+			late = time.After(c.patience())
 		}
 	}
 	r.mu.Lock()
@@ -116,6 +128,14 @@ func (r *round) decide(ctx context.Context, calls []*call, own bool) bool {
 	r.members = members
 	r.cancelIfDeserted()
 	return len(members) > 0 && (own || ctx.Err() == nil)
+}
+
+// patience returns how long a decision waits for later ones to be made.
+func (c *call) patience() time.Duration {
+	if c.deadline.IsZero() {
+		return decideFor
+	}
+	return min(decideFor, time.Until(c.deadline)/2)
 }
 
 // hasRecords reports whether a member of the round has records in its batch.
@@ -256,7 +276,8 @@ func (r *round) send(ctx context.Context) (tail uint64, err error) {
 		if !r.unbroken {
 			err = r.checkStream(ctx)
 		}
-		if r.unbroken = false; err == nil {
+		r.unbroken = false
+		if err == nil {
 			tail, err = r.attempt(ctx)
 		}
 		r.locked(func() { r.failure = err })

@@ -59,11 +59,12 @@ func isNumber(s string) bool {
 }
 
 // number appends a number, in quotes if form has them or, without a form, if quoted is set. After 2.0 it writes 3.0, since
-// some languages read 3 as another type.
+// some languages read 3 as another type, but not for an integer that they would then round.
 func (p *patcher) number(text string, form *node, quoted bool) {
 	if form != nil && isNumber(form.unquoted()) {
 		quoted = form.kind() == '"'
-		if bytes.ContainsAny(form.text, ".eE") && !strings.ContainsAny(text, ".e") {
+		exact := len(text) <= 15 || form.fd.Kind() == protoreflect.DoubleKind || form.fd.Kind() == protoreflect.FloatKind
+		if exact && bytes.ContainsAny(form.text, ".eE") && !strings.ContainsAny(text, ".e") {
 			text += ".0"
 		}
 	}

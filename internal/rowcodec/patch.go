@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
+	"maps"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
@@ -87,13 +88,11 @@ func (e *Edit) Encode(m proto.Message) ([]byte, error) {
 		return nil, err
 	}
 	root, ok := e.table.codecs.rootOf(written, m)
-	if e.sum(root.v) == e.root.sum {
+	if e.sum(root.v) == e.root.sum && (!ok || e.root.kind() == 'n') {
 		return e.value, nil
 	}
 	e.sameRoot = m == e.given
-	for read, n := range e.origins {
-		_, n.kept = e.messages[read] // sum has just seen every message of m
-	}
+	e.takeStock()
 	text := TrimJSON(e.value)
 	start := bytes.Index(e.value, text)
 	if len(text) == 0 {
@@ -112,11 +111,25 @@ func (e *Edit) Encode(m proto.Message) ([]byte, error) {
 	return e.out, e.verify(m)
 }
 
+// takeStock compares the messages that were read with those that sum has just seen, which are all that will be written.
+func (p *patcher) takeStock() {
+	gained := map[content]int{}
+	for m, sum := range p.messages {
+		gained[content{proto.MessageName(m), sum}]++
+	}
+	for read, n := range p.origins {
+		_, n.kept = p.messages[read]
+		gained[content{proto.MessageName(read), n.sum}]--
+	}
+	// Where there are more of a kind than before, one in a new place need not have been moved.
+	maps.DeleteFunc(p.partial, func(c content, _ *node) bool { return gained[c] > 0 })
+}
+
 // convert encodes m anew, since the value is not JSON or is in another codec than the written one.
 func (e *Edit) convert(m proto.Message) ([]byte, error) {
 	lost := func(path string) error {
 		return &PathError{Path: strings.TrimPrefix(path, "."), Why: fmt.Sprintf(
-			"the schema has no field for it, so rewriting the row in %v would drop it; add the field, or replace the row with Put", e.table.Schema.Codec)}
+			"it is not read into the message, so rewriting the row in %v would drop it; add a field for it, or replace the row with Put", e.table.Schema.Codec)}
 	}
 	if e.root != nil && e.root.skipped != nil {
 		return nil, lost(e.root.skippedPath())
@@ -237,9 +250,10 @@ func (p *patcher) bind(n *node, it item) {
 		if number, ok := it.v.Interface().(protoreflect.EnumNumber); ok && n.kind() == '"' && isUnknownName(it.fd.Enum(), number) {
 			p.names[number] = n
 		}
-		return
 	case kind == '{':
 		p.bindObject(n, it)
+	case len(n.children) != it.v.List().Len():
+		p.refuse(string(it.fd.Name()), "the schema can't hold one of its elements; replace the row with Put")
 	default:
 		for i, c := range n.children {
 			if p.bind(c, item{fd: it.fd, v: it.v.List().Get(i)}); c.skipped != nil {
@@ -247,7 +261,7 @@ func (p *patcher) bind(n *node, it item) {
 			}
 		}
 	}
-	if m != nil && it.filled == nil && n.kind() == it.kind() {
+	if m != nil && it.filled == nil && (it.kind() == 0 || n.kind() == it.kind()) {
 		p.origins[m.Interface()] = n
 		if n.skipped != nil {
 			p.partial[content{m.Descriptor().FullName(), n.sum}] = n

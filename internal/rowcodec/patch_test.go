@@ -251,6 +251,63 @@ func TestPatchGivesNoMembersToASuccessor(t *testing.T) {
 	})
 }
 
+func TestPatchGivesNoNullToANeighbor(t *testing.T) {
+	const in = `{"parts":[{"name":"a","parts":[{"name":"c"}],"n":null},{"name":"b"}],"part":null}`
+	change := all(pick("parts", 1), inPart(0, set(`{"name":"z"}`)))
+	checkPatches(t, tableOf(t, `key: "r.{id}" value: CODEC_JSON`, rowFields), []patchCase{
+		{in, all(copied, change), "refused at parts[0]"},
+		{in, change, `{"parts":[{"name":"z"}],"part":null}`},
+	})
+}
+
+func TestPatchWritesNoFractionAfterALongInteger(t *testing.T) {
+	checkPatches(t, tableOf(t, `key: "r.{id}" value: CODEC_JSON`, rowFields), []patchCase{
+		{`{"n":1e3}`, set(`{"n":"9007199254740993"}`), `{"n":9007199254740993}`},
+		{`{"d":1e3}`, set(`{"d":1e16}`), `{"d":10000000000000000.0}`},
+	})
+}
+
+func TestEditRefusesAListThatLostElements(t *testing.T) {
+	c := tableOf(t, `key: "r.{id}" value: CODEC_JSON`, `string id = 1; repeated google.protobuf.NullValue nulls = 2;`)
+	value := []byte(`{"nulls":["A"]}`)
+	if _, err := c.Edit(value, "", must(c.DecodeNew(value, ""))); !errors.As(err, new(*PathError)) {
+		t.Errorf("got %v", err)
+	}
+}
+
+// Messages that read as equal may differ in what the schema can't hold.
+func TestPatchTellsEqualMessagesApart(t *testing.T) {
+	promote := func(m protoreflect.Message) protoreflect.Message {
+		m.Set(field(m, "part"), m.Get(field(m, "parts")).List().Get(0))
+		return pick("parts")(m)
+	}
+	inFree := func(name string, c change) change {
+		return func(m protoreflect.Message) protoreflect.Message {
+			free := m.Get(field(m, "free")).Message()
+			c(free.Get(field(free, name)).Message())
+			return m
+		}
+	}
+	rename := func(m protoreflect.Message) protoreflect.Message {
+		members, from := m.Get(field(m, "fields")).Map(), protoreflect.ValueOfString("a").MapKey()
+		members.Set(protoreflect.ValueOfString("b").MapKey(), members.Get(from))
+		members.Clear(from)
+		return m
+	}
+	for _, codec := range []string{"CODEC_JSON", "CODEC_PROTOJSON"} {
+		checkPatches(t, tableOf(t, `key: "r.{id}" value: `+codec, rowFields), []patchCase{
+			{`{"part":{"x":1},"parts":[{"x":2}]}`, promote, `{"part":{"x":2},"parts":[]}`},
+			{`{"part":{"n":1,"x":1},"parts":[{"x":2}]}`, all(copied, promote), "refused at part.x"},
+			{`{"part":{"n":1,"x":1},"parts":[{"n":2,"x":2}]}`, all(copied, set(`{"part":{"n":2}}`)), `{"part":{"n":2,"x":1},"parts":[{"n":2,"x":2}]}`},
+			{`{"parts":[{"x":1},{"x":2}]}`, pick("parts", 1, 0), `{"parts":[{"x":2},{"x":1}]}`},
+			{`{"parts":[{"name":"new","n":9,"x":1},{"name":"new","n":9,"x":2}]}`, pick("parts", 1, -1), "refused at parts[1].x"},
+			{`{"free":[1234567890123456789,1234567890123456790]}`, inFree("list_value", pick("values", 1)), `{"free":[1234567890123456790]}`},
+			{`{"free":{"a":12345678901234567891}}`, inFree("struct_value", rename), `{"free":{"b":12345678901234567891}}`},
+			{`{"free":{"a":1.5}}`, set(`{"free":{"a":1.5,"b":3}}`), `{"free":{"a":1.5,"b":3}}`},
+		})
+	}
+}
+
 func TestPatchRefusesAMovedCopy(t *testing.T) {
 	move := func(m protoreflect.Message) protoreflect.Message {
 		m.Mutable(field(m, "spare")).List().Append(m.Get(field(m, "parts")).List().Get(0))

@@ -39,8 +39,12 @@ func (p *patcher) align(fd protoreflect.FieldDescriptor, list protoreflect.List,
 	a.byIdentity()
 	a.byEquality()
 	if doubtful := a.byPlace(); doubtful >= 0 {
-		p.refuse(step{index: doubtful}.String()+old[doubtful].skippedPath(), "the schema lacks this member, and it is unclear which element "+
-			"of the new list it belongs to; change the messages that the function receives instead of copies, or remove and add elements in separate calls")
+		why := "the schema lacks this member"
+		if old[doubtful].skipped == nil {
+			why = "this element has a null"
+		}
+		p.refuse(step{index: doubtful}.String()+old[doubtful].skippedPath(), why+", and it is unclear which element of the new list it "+
+			"belongs to; change the messages that the function receives instead of copies, or remove and add elements in separate calls")
 	}
 	return a.sources
 }
@@ -93,7 +97,7 @@ func (a *alignment) byEquality() {
 }
 
 // byPlace gives each remaining element the unused one after its predecessor's. It returns the index of an old element
-// with a skipped member whose fate is a guess, or -1.
+// with a skipped or null member whose fate is a guess, or -1.
 func (a *alignment) byPlace() (doubtful int) {
 	var placed []int // in the new list
 	added, next := 0, 0
@@ -116,13 +120,22 @@ func (a *alignment) byPlace() (doubtful int) {
 			return i
 		}
 	}
+	shifted := !a.sameRoot && !a.inPlace && len(placed) > 0 && slices.Contains(a.used, false) // copies, some removed and some changed
 	for i, c := range a.old {
+		if shifted && !a.guessed[i] && c.hasNull() {
+			return i
+		}
 		if !a.used[i] && c.skipped != nil && (len(placed) > 0 || added > 0 && !a.inPlace) {
 			return i // it may have been changed and moved
 		}
 		a.disturbed[c.sum] = a.disturbed[c.sum] || !a.used[i]
 	}
 	return a.confusedTwin()
+}
+
+// hasNull reports whether n is or contains a null.
+func (n *node) hasNull() bool {
+	return n.kind() == 'n' || slices.ContainsFunc(n.children, (*node).hasNull)
 }
 
 // confusedTwin looks among the old elements that are equal but for skipped members. It returns the index of one if some
@@ -135,7 +148,7 @@ func (a *alignment) confusedTwin() int {
 		}
 	}
 	for i, c := range a.old {
-		if twin, ok := kept[c.sum]; ok && (a.guessed[i] || !a.used[i]) && !bytes.Equal(c.text, a.old[twin].text) {
+		if twin, ok := kept[c.sum]; ok && !bytes.Equal(c.text, a.old[twin].text) {
 			if c.skipped != nil {
 				return i
 			} else if a.old[twin].skipped != nil {

@@ -24,25 +24,21 @@ func (s *codecs) encodePlain(m proto.Message, c foldv1.Codec) ([]byte, error) {
 // write appends the JSON of it. old is the text that was in its place, and like is a neighbor whose forms a new value
 // takes. Either may be nil.
 func (p *patcher) write(it item, old, like *node) {
-	if m := it.message(); m != nil && it.filled == nil && (old == nil || old.unset || old.sum != p.sum(it.v)) {
-		if p.origins[m.Interface()] == nil && old != nil && old.kept && old.skipped != nil {
-			p.refuse(old.skippedPath(), "the schema lacks this member, and its message was moved and replaced; do that in separate calls")
-		}
-		old = cmp.Or(p.origins[m.Interface()], old) // a message that was moved takes its text along
-		if (old == nil || old.unset) && len(p.partial) > 0 {
-			if equal := p.partial[content{m.Descriptor().FullName(), p.sum(it.v)}]; equal != nil && !equal.kept && p.err == nil {
-				p.refuse(equal.skippedPath(), "the schema lacks this member, and this may be a copy of the message that has it; "+
-					"move the messages that the function receives instead of copies")
-			}
-		}
+	if m := it.message(); m != nil && it.filled == nil {
+		old = p.source(m, old)
 	}
-	if old != nil && !old.unset && old.sum == p.sum(it.v) {
+	same, isAny := old != nil && !old.unset && old.sum == p.sum(it.v), it.message() != nil && it.message().Descriptor().FullName() == anyName
+	it = it.unwrapped()
+	kind := it.kind()
+	// An equal object or list may consist of other messages, whose text differs in what the schema can't hold.
+	if same && (kind == 0 || kind != old.kind() || isAny) {
 		p.out = append(p.out, old.text...)
 		return
 	}
-	it = it.unwrapped()
-	kind := it.kind()
 	if kind == 0 {
+		if it.fd != nil && it.fd.ContainingMessage().FullName() == valueName {
+			like = nil // the neighbors of an untyped value say nothing about it
+		}
 		p.leaf(it, cmp.Or(old.formOf(it), like.formOf(it)))
 		return
 	}
@@ -57,6 +53,26 @@ func (p *patcher) write(it item, old, like *node) {
 	} else {
 		p.object(it, old, like)
 	}
+}
+
+// source returns the text that m continues, or nil. A message that was read takes its own along. Any other continues the text
+// in its place, unless that would copy or drop a skipped member.
+func (p *patcher) source(m protoreflect.Message, place *node) *node {
+	if own := p.origins[m.Interface()]; own != nil || p.err != nil || p.origins == nil {
+		return own
+	}
+	sum := p.sum(protoreflect.ValueOfMessage(m))
+	if place != nil && !place.unset && place.sum == sum {
+		return place
+	}
+	if place != nil && place.kept && place.skipped != nil {
+		p.refuse(place.skippedPath(), "the schema lacks this member, and its message was moved and replaced; do that in separate calls")
+	}
+	if equal := p.partial[content{m.Descriptor().FullName(), sum}]; equal != nil {
+		p.refuse(equal.skippedPath(), "the schema lacks this member, and this may be a copy of the message that has it; "+
+			"move the messages that the function receives instead of copies")
+	}
+	return place
 }
 
 func (p *patcher) writeAt(s step, it item, old, like *node) {

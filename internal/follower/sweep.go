@@ -183,6 +183,7 @@ func (f *Follower) goneRows(ow *openWatch, info kv.LogInfo, n int) (rows []expir
 // removeGone removes the rows that info shows to be gone. Unless that is sure, it reads their keys first.
 func (f *Follower) removeGone(ow *openWatch, info kv.LogInfo, sure bool) error {
 	for previous := []expiry.Row(nil); ; {
+		audited := f.mirrorAudited.Load() // before the rows: an audit may record their TTLs meanwhile
 		rows, applied, err := f.goneRows(ow, info, f.cfg.Repair.Chunk)
 		if err != nil || slices.Equal(rows, previous) {
 			return err
@@ -192,7 +193,7 @@ func (f *Follower) removeGone(ow *openWatch, info kv.LogInfo, sure bool) error {
 		var unsure []expiry.Row
 		for _, r := range rows {
 			// Until the TTLs are recorded, a row that seems to be past the max age may have the TTL "never".
-			unrecorded := r.Revision >= info.First && !f.mirrorAudited.Load()
+			unrecorded := r.Revision >= info.First && !audited
 			if !sure || unrecorded || protocol.OlderValueMayReturn(info.Retention.History, r.Revision, info.First) {
 				unsure = append(unsure, r)
 			} else {

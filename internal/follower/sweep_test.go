@@ -49,3 +49,35 @@ func TestSweepKeepsAKeyThatIsRewrittenAfterTheReading(t *testing.T) {
 		}
 	})
 }
+
+// The row's TTL is "never", which the store lacks when the sweep looks. An audit that records it ends during that look.
+func TestSweepKeepsARowWhoseTTLIsRecordedMeanwhile(t *testing.T) {
+	s, err := logstore.Open(filepath.Join(t.TempDir(), "fold.log"), logstore.Options{Durability: logstore.None})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = s.Close() }()
+	synctest.Test(t, func(t *testing.T) {
+		log := kvtest.NewLog(kvtest.Options{Limits: kvtest.Limits{AllowTTL: true}})
+		version := kv.Revision(log.Set("k", "v"))
+		row := kv.Update{Key: "k", Op: kv.OpPut, Value: []byte("v"), Version: version, UnixNano: time.Now().UnixNano()}
+		if err := s.Apply(t.Context(), &store.Batch{Updates: []kv.Update{row}}, kv.CursorAt(1)); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Hour)
+		info := log.Bounds()
+		info.Retention.MaxAge = time.Minute // a put to kvtest can't outlive a real one
+		var f *Follower
+		endAudit := func(string) protocol.RowKind {
+			f.mirrorAudited.Store(true)
+			return protocol.RowMirrored
+		}
+		f = New(Config{Store: s, Watcher: log, Reader: log, Tables: repair.Tables{Kind: endAudit, Mirror: true}, Repair: repair.Options{Chunk: 1}})
+		f.ctx = t.Context()
+		f.mirrorAudited.Store(false)
+		go func() { _ = f.removeGone(&openWatch{ctx: t.Context()}, info, true) }()
+		if synctest.Wait(); len(f.inbox) > 0 || !f.mirrorAudited.Load() {
+			t.Fatalf("the sweep removes %d live rows; it has looked: %v", len(f.inbox), f.mirrorAudited.Load())
+		}
+	})
+}

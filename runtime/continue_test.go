@@ -228,3 +228,22 @@ func TestAuditsStaySpreadAfterAQuietTime(t *testing.T) {
 		}
 	})
 }
+
+func TestARestoreMarksTheRowsThatItsExporterHadYetToMark(t *testing.T) {
+	withExpiring(t, 1, kvtest.Limits{Evicts: true}, func(e *expiring) {
+		exporter := e.node(e.TempDir(), "Route", continues)
+		e.log.Inject(kvtest.Fault{At: kvtest.PointList, Delay: -1}) // its audit does not finish
+		e.log.Inject(kvtest.Fault{At: kvtest.PointNext, Do: func(l *kvtest.Log) {
+			l.Remove("route.t.a")
+			e.routes("b")
+			l.EvictTo(3)
+		}})
+		e.routes("a")
+		e.pass(time.Second)
+		exporter.wantRoutes("a b", "")
+		exporter.export("early")
+		n := e.node(e.TempDir(), "Route", fold.RepairOptions{Mode: fold.RepairContinue, Source: e.source()})
+		e.pass(time.Minute)
+		n.wantRoutes("a b", "a")
+	})
+}

@@ -70,7 +70,7 @@ type Follower struct {
 	hydrated  bool   // the machine has caught up, and the rows that expired meanwhile are gone
 	abandoned string // the consumer of the store's last process, until a watch has opened
 
-	unmarkedTo uint64 // see metaUnmarked
+	unmarkedTo uint64 // see store.MetaUnmarked
 }
 
 // event is an input of the machine, with the data that the machine does not see.
@@ -85,6 +85,7 @@ type event struct {
 	queuedAt uint64          // without an input or a refusal: the log's head, when the fold begins to wait for its turn
 	identity *kv.LogIdentity // with Repaired
 	listed   uint64          // with Repaired: see repair.Outcome
+	unmarked uint64          // the same
 	from     injector        // with Injected
 	swept    bool            // without an input: the first sweep of a watch has ended
 	lost     bool            // with Opened and Received: deletes up to there may have been evicted unseen

@@ -15,12 +15,10 @@ const (
 	// metaMirrored holds Config.MirroredID once those tables have no stale row from earlier, and the TTLs of all rows are recorded.
 	// It ends with the cursor, so it is void after a run of a version that does not record TTLs.
 	metaMirrored = "mirrored"
-	// metaUnmarked holds a revision, in decimal, up to which rows may have been deleted unseen, until an audit has marked them.
-	metaUnmarked = "unmarked"
 )
 
 // recordNames are the store's meta records that follow from the follower's state.
-var recordNames = [...]string{store.MetaMirror, metaMirrored, metaLoading, metaUnmarked}
+var recordNames = [...]string{store.MetaMirror, metaMirrored, metaLoading, store.MetaUnmarked}
 
 // records holds their values in that order. "" is none.
 type records [len(recordNames)]string
@@ -45,7 +43,7 @@ func (f *Follower) load() (err error) {
 		}
 		f.flush.stored[i], stored[name] = string(value), string(value)
 	}
-	for name, revision := range map[string]*uint64{metaLoading: &f.loadTo, metaUnmarked: &f.unmarkedTo} {
+	for name, revision := range map[string]*uint64{metaLoading: &f.loadTo, store.MetaUnmarked: &f.unmarkedTo} {
 		if *revision, err = strconv.ParseUint(cmp.Or(stored[name], "0"), 10, 64); err != nil {
 			return fmt.Errorf("%w: record %q: %w", store.ErrCorrupt, name, err)
 		}

@@ -132,7 +132,7 @@ func (f *Follower) startRepair(e machine.Repair) {
 		ev := event{report: report}
 		switch {
 		case err == nil:
-			ev.identity, ev.listed = &out.Known, out.Listed
+			ev.identity, ev.listed, ev.unmarked = &out.Known, out.Listed, out.Unmarked
 			// Adopting a rewound log can change nothing but the samples.
 			changed := out.Known.CreatedUnixNano != q.Known.CreatedUnixNano || !slices.Equal(out.Known.Samples, q.Known.Samples)
 			ev.in = machine.Repaired{Cursor: out.Cursor, PendingAudit: out.Owed, Relist: out.Relist, NewLog: changed}
@@ -172,8 +172,8 @@ func (f *Follower) repaired(in machine.Repaired, ev event) machine.Input {
 	if ev.report.Artifact != "" {
 		f.mirrorAudited.Store(false)
 	}
-	if in.Err == nil && ev.report.Plan != "" { // it has removed or marked those rows
-		f.unmarkedTo = 0
+	if in.Err == nil && ev.report.Plan != "" { // it has removed or marked the fold's own rows
+		f.unmarkedTo = ev.unmarked
 	}
 	f.repairs.identity, f.repairs.listed = ev.identity, ev.listed
 	f.repairs.adopted = ev.report.Plan == protocol.PlanAdopt.String()

@@ -156,6 +156,8 @@ type Outcome struct {
 	// Listed, with Relist, is the log's last revision before the listing, or 0 if there were no rows to compare. Later
 	// deletes can be detected only by their markers.
 	Listed uint64
+	// Unmarked, after a restore, is the artifact's store.MetaUnmarked, or 0. It is for the next AuditRequest.MarkUpTo.
+	Unmarked uint64
 }
 
 // Repairer repairs and audits one fold. Only Progress may be called concurrently.

@@ -17,6 +17,8 @@ const (
 	MetaOwed = "owed"
 	// MetaMirror is present if all tables of the fold drop the rows that age out.
 	MetaMirror = "mirror"
+	// MetaUnmarked holds a revision, in decimal, up to which rows may have been deleted unseen, until an audit has marked them.
+	MetaUnmarked = "unmarked"
 	// MetaSchema plus a message's full name holds the schema that its rows were checked against.
 	MetaSchema = "schema."
 	// MetaIndex prefixes the records that mark an index as built, with entries for all rows. The

@@ -162,16 +162,16 @@ func (l *line) close() {
 // cutOff closes the line by plan.
 func (l *line) cutOff() {
 	l.p.mu.Lock()
+	defer l.p.mu.Unlock()
 	if l.p.hold && l.p.gate == nil {
 		l.p.gate = make(chan struct{})
 	}
+	l.close() // before cutDone returns, or the server's answer to what the test does next could still pass
 	select {
 	case <-l.p.cut:
 	default:
 		close(l.p.cut)
 	}
-	l.p.mu.Unlock()
-	l.close()
 }
 
 // cutDone waits for the first cut.

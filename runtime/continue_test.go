@@ -247,3 +247,15 @@ func TestARestoreMarksTheRowsThatItsExporterHadYetToMark(t *testing.T) {
 		n.wantRoutes("a b", "a")
 	})
 }
+
+func TestARestartMarksNoMoreRows(t *testing.T) {
+	withExpiring(t, 1, byAge, func(e *expiring) {
+		n := e.node(e.missWrites(continues), "Route", continues)
+		e.pass(2 * time.Minute) // c ages out
+		n.wantRoutes("a b c", "a b")
+		n.close()
+		n = e.node(n.dir, "Route", continues)
+		e.pass(time.Minute)
+		n.wantRoutes("a b c", "a b")
+	})
+}

@@ -145,8 +145,10 @@ func (f *Follower) audited(in machine.Audited, ev event) machine.Input {
 		a.failures = 0
 	}
 	if in.Err == nil && a.stop != nil {
-		if f.mirrorAudited.Store(true); f.unmarkedTo == a.marks {
+		f.mirrorAudited.Store(true)
+		if f.unmarkedTo != 0 && f.unmarkedTo == a.marks {
 			f.unmarkedTo = 0
+			f.commitRecords() // or the next start would mark the rows that age out until then
 		}
 	} else {
 		a.urgent = a.urgent || a.wasUrgent

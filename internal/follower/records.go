@@ -97,3 +97,10 @@ func (f *Follower) recordsAt(cursor kv.Cursor) records {
 	}
 	return records{mirror, mirrored, loading, unmarked}
 }
+
+// commitRecords stores the records without waiting for an update. If the watch ends first, the next commit stores them.
+func (f *Follower) commitRecords() {
+	if ow := f.watch; ow != nil {
+		f.wg.Go(func() { _ = injector{f: f, sweep: ow}.Fold(ow.ctx, nil) })
+	}
+}

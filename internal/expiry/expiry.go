@@ -17,7 +17,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// MaxRows is the most rows that one call of Gone returns.
+// MaxRows limits the number of rows that one call of Gone returns.
 const MaxRows = 4096
 
 // Row identifies a row's message.

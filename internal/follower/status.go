@@ -18,7 +18,7 @@ type Status struct {
 	Phase    machine.Phase
 	Since    time.Time
 	Hydrated bool
-	// Resumed is true if the store had a cursor at the start, and its first load was complete.
+	// Resumed reports whether the store had a cursor at the start, and its first load was complete.
 	Resumed bool
 	// Cursor is the committed cursor, and LastApply when it last changed.
 	Cursor    kv.Cursor

@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// OptionError is a mistake in a connection's URLs, options or files, which trying again does not correct.
+// OptionError reports an invalid URL, option or file of a connection. A retry does not help.
 type OptionError struct{ Err error }
 
 func (e *OptionError) Error() string { return e.Err.Error() }

@@ -77,7 +77,7 @@ func CheckSizes(records, n, maxBytes int) error {
 	return nil
 }
 
-// HeartbeatsHeader is the response header with which a server confirms that a following read gets heartbeats.
+// HeartbeatsHeader names the response header that a server sets if it sends heartbeats on a following read.
 const HeartbeatsHeader = "Nova-Heartbeats"
 
 // Position is a sequence number in a stream, with a time in Unix milliseconds.

@@ -9,13 +9,13 @@ import (
 
 // The time that one node adds to an interval. The fleet's rate is its inverse.
 const (
-	// Poll is for the follower's reads of the log's state: 29 a second.
+	// Poll paces the follower's reads of the log's state: 29 a second.
 	Poll = 35 * time.Millisecond
-	// Probe is for an idle watch. It is longer than Poll with its jitter, since a poll serves as a probe too.
+	// Probe paces the probes of an idle watch. It is longer than Poll with its jitter, since a poll serves as a probe too.
 	Probe = 50 * time.Millisecond
 	// ReplicatedProbe replaces Probe where a leader can fail: 100 a second.
 	ReplicatedProbe = 10 * time.Millisecond
-	// Guard is for the checks that updates after a gap wait for: 500 a second.
+	// Guard paces the checks that updates after a gap wait for: 500 a second.
 	Guard = 2 * time.Millisecond
 )
 

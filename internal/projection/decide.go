@@ -35,18 +35,18 @@ type Decider struct {
 	round   *round  // nil between rounds
 }
 
-// Trial is the input of Decider.Try.
+// Trial holds the arguments of Decider.Try.
 type Trial struct {
 	Rows    store.Getter
 	Records []kv.Update
-	// RowTime is the time, in Unix nanoseconds, to store with the changed rows. With 0 no changes are wanted.
+	// RowTime is stored with the changed rows, in Unix nanoseconds. If it is 0, Try returns no changes.
 	RowTime int64
 }
 
-// ErrNoRoom is the result of a successful Trial whose changes are too large to hold.
+// ErrNoRoom is returned by Try if the records apply, but their changes are too large to hold.
 var ErrNoRoom = errors.New("the changes of the records are too large to share a batch")
 
-// Result is the result of a decision. Its records are those from Start up to End. If there are any, they are in the stream,
+// Result reports what Decide did. Its records are those from Start up to End. If there are any, they are in the stream,
 // and Err is why the wait for them ended.
 type Result struct {
 	Start, End uint64

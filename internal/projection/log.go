@@ -31,7 +31,7 @@ type unavailable struct{ error }
 
 func (e unavailable) Unwrap() error { return e.error }
 
-// Trimmed is the error of a read that needs a trimmed record. It matches kv.ErrCursorExpired.
+// Trimmed is returned by a read that needs a trimmed record. It matches kv.ErrCursorExpired.
 type Trimmed struct {
 	// Last is the newest record that was trimmed.
 	Last kv.Sample

@@ -20,6 +20,9 @@ const (
 	stageDead   = ".dead" // suffix while it is being removed
 )
 
+// maxStageTries bounds the retries of a step that a concurrent cleanup has undone.
+const maxStageTries = 100
+
 // steps is an optional test hook, called before each step that changes the disk. Its error fails
 // the step.
 type steps func(name string) error
@@ -66,8 +69,7 @@ func newStage(dest string, step steps) (*stage, error) {
 	parent := filepath.Dir(dest)
 	// A stage that cannot be removed belongs to another user. Only CleanStages reports it.
 	_ = CleanStages(parent)
-	const tries = 100
-	for range tries {
+	for range maxStageTries {
 		s, err := tryStage(parent)
 		if err != nil {
 			return nil, err
@@ -77,7 +79,7 @@ func newStage(dest string, step steps) (*stage, error) {
 			return s, nil
 		}
 	}
-	return nil, fmt.Errorf("%d staging directories in %s were removed right after their creation", tries, parent)
+	return nil, fmt.Errorf("%d staging directories in %s were removed right after their creation", maxStageTries, parent)
 }
 
 func checkDest(dest string) error {
@@ -175,7 +177,7 @@ func CleanStages(parent string) error {
 // it finds it gone rather than half removed.
 func cleanStage(dir string) error {
 	if strings.HasSuffix(dir, stageDead) {
-		return os.RemoveAll(dir)
+		return removeStage(dir)
 	}
 	lock, err := takeLock(dir, false)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -184,10 +186,24 @@ func cleanStage(dir string) error {
 	if err != nil || lock == nil {
 		return err
 	}
-	if err := os.Rename(dir, dir+stageDead); err != nil {
-		return errors.Join(err, lock.Close())
+	switch err = os.Rename(dir, dir+stageDead); {
+	case err == nil:
+		err = removeStage(dir + stageDead)
+	case errors.Is(err, fs.ErrNotExist):
+		err = nil // its owner was removing it
 	}
-	return errors.Join(os.RemoveAll(dir+stageDead), lock.Close())
+	return errors.Join(err, lock.Close())
+}
+
+// removeStage removes dir. A concurrent takeLock can create the lock file again after dir was emptied, even
+// under its new name. Each caller does so at most once, so a few tries are enough.
+func removeStage(dir string) (err error) {
+	for range maxStageTries {
+		if err = os.RemoveAll(dir); !errors.Is(err, fs.ErrExist) { // matches ENOTEMPTY
+			break
+		}
+	}
+	return err
 }
 
 // new returns the path of the directory being built.
@@ -221,7 +237,7 @@ func (s *stage) remove() error {
 	if s.lock == nil {
 		return nil
 	}
-	err := errors.Join(s.step.at("remove"), os.RemoveAll(s.dir), s.lock.Close())
+	err := errors.Join(s.step.at("remove"), removeStage(s.dir), s.lock.Close())
 	s.lock = nil
 	if s.published {
 		return nil

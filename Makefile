@@ -28,7 +28,7 @@ test: testtools ## Run every test; they start the servers that they need
 
 .PHONY: servers
 servers: ## Run the TestServers tests on every minor version of nats-server; NATS_VERSIONS=2.12.4 for others
-	NATS_VERSIONS=$(or $(NATS_VERSIONS),all) $(GO) run ./internal/natstest/cmd/servers
+	NATS_VERSIONS=$(or $(NATS_VERSIONS),all) $(GO) run ./internal/testkit/natstest/cmd/servers
 	NATS_VERSIONS=$(or $(NATS_VERSIONS),all) $(GO) test -timeout $(TIMEOUT) -run '^TestServers' $$(git grep -l --untracked '^func TestServers' -- '*_test.go' | sed 's,^,./,; s,/[^/]*$$,,' | sort -u)
 
 .PHONY: test-clouds
@@ -57,7 +57,7 @@ monitoring: ## Check the metrics, alerts, board and a fold's page (needs prometh
 
 .PHONY: testtools
 testtools: ## Compile the programs that tests run, so that no test waits for it
-	$(GO) run ./internal/natstest/cmd/servers
+	$(GO) run ./internal/testkit/natstest/cmd/servers
 	$(GO) build -o .tmp/nats -modfile=tools/go.mod github.com/nats-io/natscli/nats
 	CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -trimpath -ldflags='-s -w' -buildvcs=false -o .tmp/versitygw github.com/versity/versitygw/cmd/versitygw
 
@@ -76,7 +76,7 @@ release: ## Build fold and nova into dist, with SBOMs and checksums; VERSION=v0.
 .PHONY: generate
 generate: ## Generate code from the proto files, the plugin's golden outputs, and docs/reference/options.md
 	$(TOOL) buf generate
-	$(TOOL) buf generate --template internal/wire/internal/wiretest/buf.gen.yaml
+	$(TOOL) buf generate --template internal/fold/wire/internal/wiretest/buf.gen.yaml
 	@mkdir -p .tmp
 	$(GO) run ./$(VALIDATE)/image $(IMAGE) $(VALIDATE)/proto validatetest/v1/validatetest.proto
 	$(TOOL) buf generate --template $(VALIDATE)/buf.gen.yaml --path validatetest/v1/validatetest.proto $(IMAGE)
@@ -89,7 +89,7 @@ generate: ## Generate code from the proto files, the plugin's golden outputs, an
 checkgenerate: ## Check that generated code is what the proto files give
 	@rm -rf $(SCRATCH) && mkdir -p $(SCRATCH)/want $(SCRATCH)/have
 	$(TOOL) buf generate --output $(SCRATCH)/want
-	$(TOOL) buf generate --template internal/wire/internal/wiretest/buf.gen.yaml --output $(SCRATCH)/want
+	$(TOOL) buf generate --template internal/fold/wire/internal/wiretest/buf.gen.yaml --output $(SCRATCH)/want
 	$(GO) run ./$(VALIDATE)/image $(IMAGE) $(VALIDATE)/proto validatetest/v1/validatetest.proto
 	$(TOOL) buf generate --template $(VALIDATE)/buf.gen.yaml --path validatetest/v1/validatetest.proto --output $(SCRATCH)/want $(IMAGE)
 	@git ls-files --cached --others --exclude-standard -- $(GENERATED) | while read -r f; do \

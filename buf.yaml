@@ -5,7 +5,7 @@ modules:
   - path: examples/routes/proto
   - path: examples/hashring/proto
   - path: examples/ledger/proto
-  - path: internal/foldtest/proto
+  - path: internal/testkit/foldtest/proto
 lint:
   use:
     - STANDARD

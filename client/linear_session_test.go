@@ -12,9 +12,9 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"github.com/typedfold/fold/client"
-	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // desk is a clerk who appends by way of a producer, several batches at once.

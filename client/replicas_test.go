@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/client"
-	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // requirements are what is checked on three replicas too.

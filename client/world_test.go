@@ -19,7 +19,7 @@ import (
 
 	"github.com/typedfold/fold/client"
 	"github.com/typedfold/fold/gen/go/nova/v1/novav1connect"
-	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
 

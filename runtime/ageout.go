@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/typedfold/fold/internal/follower"
+	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"

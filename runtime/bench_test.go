@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"testing"
 
-	foldtestv1 "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1"
-	ft "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1/foldtestv1fold"
+	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
+	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
 )
 

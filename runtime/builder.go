@@ -11,10 +11,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/typedfold/fold/internal/follower"
-	"github.com/typedfold/fold/internal/index"
-	"github.com/typedfold/fold/internal/migrate"
-	"github.com/typedfold/fold/internal/resident"
+	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/index"
+	"github.com/typedfold/fold/internal/fold/migrate"
+	"github.com/typedfold/fold/internal/fold/resident"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"

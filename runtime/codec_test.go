@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	codecv1 "github.com/typedfold/fold/internal/foldtest/gen/codec/v1"
-	cd "github.com/typedfold/fold/internal/foldtest/gen/codec/v1/codecv1fold"
+	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
+	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"

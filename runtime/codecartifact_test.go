@@ -4,8 +4,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	codecv1 "github.com/typedfold/fold/internal/foldtest/gen/codec/v1"
-	cd "github.com/typedfold/fold/internal/foldtest/gen/codec/v1/codecv1fold"
+	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
+	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/store"

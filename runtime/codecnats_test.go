@@ -5,9 +5,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	codecv1 "github.com/typedfold/fold/internal/foldtest/gen/codec/v1"
-	cd "github.com/typedfold/fold/internal/foldtest/gen/codec/v1/codecv1fold"
-	"github.com/typedfold/fold/internal/natstest"
+	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
+	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"

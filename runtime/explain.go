@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/typedfold/fold/internal/follower"
+	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"

@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/typedfold/fold/internal/follower"
+	"github.com/typedfold/fold/internal/fold/follower"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )

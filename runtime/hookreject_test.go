@@ -11,10 +11,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	foldtestv1 "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1"
-	ft "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1/foldtestv1fold"
-	indexedv1 "github.com/typedfold/fold/internal/foldtest/gen/indexed/v1"
-	ix "github.com/typedfold/fold/internal/foldtest/gen/indexed/v1/indexedv1fold"
+	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
+	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
+	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )

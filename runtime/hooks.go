@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/typedfold/fold/internal/follower"
-	"github.com/typedfold/fold/internal/rowcodec"
+	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/rowcodec"
 )
 
 // rawHooks are Hooks without type parameters.

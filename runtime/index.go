@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/typedfold/fold/internal/index"
+	"github.com/typedfold/fold/internal/fold/index"
 	"github.com/typedfold/fold/runtime/store"
 )
 

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"testing"
 
-	indexedv1 "github.com/typedfold/fold/internal/foldtest/gen/indexed/v1"
-	ix "github.com/typedfold/fold/internal/foldtest/gen/indexed/v1/indexedv1fold"
-	"github.com/typedfold/fold/internal/natstest"
+	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
+	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )

@@ -13,8 +13,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	indexedv1 "github.com/typedfold/fold/internal/foldtest/gen/indexed/v1"
-	ix "github.com/typedfold/fold/internal/foldtest/gen/indexed/v1/indexedv1fold"
+	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
+	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"

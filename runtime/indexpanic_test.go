@@ -3,8 +3,8 @@ package fold_test
 import (
 	"testing"
 
-	indexedv1 "github.com/typedfold/fold/internal/foldtest/gen/indexed/v1"
-	ix "github.com/typedfold/fold/internal/foldtest/gen/indexed/v1/indexedv1fold"
+	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
+	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	fold "github.com/typedfold/fold/runtime"
 )
 

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	indexedv1 "github.com/typedfold/fold/internal/foldtest/gen/indexed/v1"
-	ix "github.com/typedfold/fold/internal/foldtest/gen/indexed/v1/indexedv1fold"
+	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
+	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	fold "github.com/typedfold/fold/runtime"
 )
 

@@ -7,9 +7,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	cd "github.com/typedfold/fold/internal/foldtest/gen/codec/v1/codecv1fold"
-	judgev1 "github.com/typedfold/fold/internal/foldtest/gen/judge/v1"
-	jd "github.com/typedfold/fold/internal/foldtest/gen/judge/v1/judgev1fold"
+	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
+	judgev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1"
+	jd "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
 	fold "github.com/typedfold/fold/runtime"
 )
 

@@ -8,9 +8,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	ft "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1/foldtestv1fold"
-	naturalv1 "github.com/typedfold/fold/internal/foldtest/gen/natural/v1"
-	nt "github.com/typedfold/fold/internal/foldtest/gen/natural/v1/naturalv1fold"
+	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
+	nt "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	fold "github.com/typedfold/fold/runtime"
 )
 

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	foldtestv1 "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1"
-	ft "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1/foldtestv1fold"
-	jd "github.com/typedfold/fold/internal/foldtest/gen/judge/v1/judgev1fold"
+	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
+	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	jd "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
 	fold "github.com/typedfold/fold/runtime"
 )
 

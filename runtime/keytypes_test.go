@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 	"pgregory.net/rapid"
 
-	judgev1 "github.com/typedfold/fold/internal/foldtest/gen/judge/v1"
+	judgev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1"
 )
 
 func TestSpan(t *testing.T) {

@@ -14,10 +14,10 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
-	foldtestv1 "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1"
-	ft "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1/foldtestv1fold"
-	foldtestv2 "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v2"
-	ft2 "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v2/foldtestv2fold"
+	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
+	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	foldtestv2 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v2"
+	ft2 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v2/foldtestv2fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 )

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	codecv1 "github.com/typedfold/fold/internal/foldtest/gen/codec/v1"
-	cd "github.com/typedfold/fold/internal/foldtest/gen/codec/v1/codecv1fold"
+	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
+	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
 	fold "github.com/typedfold/fold/runtime"
 )
 

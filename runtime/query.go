@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"iter"
 
-	"github.com/typedfold/fold/internal/rowcodec"
+	"github.com/typedfold/fold/internal/fold/rowcodec"
 	"github.com/typedfold/fold/runtime/store"
 )
 

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/typedfold/fold/internal/follower"
-	"github.com/typedfold/fold/internal/projection"
+	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/projection"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/typedfold/fold/internal/follower"
-	"github.com/typedfold/fold/internal/rowcodec"
+	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/rowcodec"
 	"github.com/typedfold/fold/runtime/store"
 )
 

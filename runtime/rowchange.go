@@ -3,8 +3,8 @@ package fold
 import (
 	"fmt"
 
-	"github.com/typedfold/fold/internal/follower"
-	"github.com/typedfold/fold/internal/rowcodec"
+	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
-	foldtestv2 "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v2"
-	ft2 "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v2/foldtestv2fold"
+	foldtestv2 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v2"
+	ft2 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v2/foldtestv2fold"
 	fold "github.com/typedfold/fold/runtime"
 )
 

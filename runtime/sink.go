@@ -7,7 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/typedfold/fold/internal/follower"
+	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/runtime/store"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"

@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/typedfold/fold/internal/follower"
-	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/machine"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"

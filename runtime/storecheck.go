@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/typedfold/fold/internal/migrate"
-	"github.com/typedfold/fold/internal/rowcodec"
+	"github.com/typedfold/fold/internal/fold/migrate"
+	"github.com/typedfold/fold/internal/fold/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"

@@ -3,7 +3,7 @@ package fold_test
 import (
 	"testing"
 
-	cd "github.com/typedfold/fold/internal/foldtest/gen/codec/v1/codecv1fold"
+	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
 	fold "github.com/typedfold/fold/runtime"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	judgev1 "github.com/typedfold/fold/internal/foldtest/gen/judge/v1"
-	jd "github.com/typedfold/fold/internal/foldtest/gen/judge/v1/judgev1fold"
+	judgev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1"
+	jd "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
 	fold "github.com/typedfold/fold/runtime"
 )
 

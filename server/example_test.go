@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/typedfold/fold/client"
-	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
 

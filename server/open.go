@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/natsdial"
+	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/nova/node"
 )
 

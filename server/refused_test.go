@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
-	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
 

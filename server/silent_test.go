@@ -15,8 +15,8 @@ import (
 	natsserver "github.com/nats-io/nats-server/v2/server"
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
-	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/internal/nova/frame"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
 

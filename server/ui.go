@@ -14,7 +14,7 @@ import (
 
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/node"
-	"github.com/typedfold/fold/internal/statuspage"
+	"github.com/typedfold/fold/internal/sys/statuspage"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/natstest"
-	"github.com/typedfold/fold/internal/s3test"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/s3test"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 
 	"github.com/typedfold/fold/internal/cli"
-	indexedv1 "github.com/typedfold/fold/internal/foldtest/gen/indexed/v1"
-	"github.com/typedfold/fold/internal/foldtest/gen/indexed/v1/indexedv1fold"
+	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/schema"

@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/infer"
+	"github.com/typedfold/fold/internal/cli/infer"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 

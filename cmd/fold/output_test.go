@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store/storetest"
 )

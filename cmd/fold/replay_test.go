@@ -10,9 +10,9 @@ import (
 
 	"github.com/typedfold/fold/client"
 	"github.com/typedfold/fold/internal/cli"
-	tallyv1 "github.com/typedfold/fold/internal/foldtest/gen/tally/v1"
-	tf "github.com/typedfold/fold/internal/foldtest/gen/tally/v1/tallyv1fold"
-	"github.com/typedfold/fold/internal/novatest"
+	tallyv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
+	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
+	"github.com/typedfold/fold/internal/testkit/novatest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
 )

@@ -19,7 +19,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/rowcodec"
+	"github.com/typedfold/fold/internal/fold/rowcodec"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/store"
 )

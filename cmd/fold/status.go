@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/statuspage"
+	"github.com/typedfold/fold/internal/sys/statuspage"
 	"github.com/typedfold/fold/runtime/foldhttp"
 )
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/rowcodec"
+	"github.com/typedfold/fold/internal/fold/rowcodec"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/foldhttp"

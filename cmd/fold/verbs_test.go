@@ -12,8 +12,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/natstest"
-	"github.com/typedfold/fold/internal/s3test"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/s3test"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"

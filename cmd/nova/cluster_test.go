@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // nodes are several nova serve on one log.

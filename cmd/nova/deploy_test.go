@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/deploytest"
-	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/internal/testkit/deploytest"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // TestDeployments runs nova with the arguments of each file in deploy/, and sends its probes without a token.

@@ -19,7 +19,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/natsdial"
+	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/server"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/typedfold/fold/examples/adopt/before"
 	"github.com/typedfold/fold/examples/adopt/gen/flags/v1/flagsv1fold"
-	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // TestClients runs the guide's snippets with the clients that `make test-clients` installs.

@@ -16,7 +16,7 @@ import (
 	"github.com/typedfold/fold/examples/adopt/after"
 	"github.com/typedfold/fold/examples/adopt/before"
 	"github.com/typedfold/fold/examples/internal/exampletest"
-	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )

@@ -15,7 +15,7 @@ import (
 
 	"github.com/typedfold/fold/examples/hashring/ring"
 	"github.com/typedfold/fold/examples/internal/exampletest"
-	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 

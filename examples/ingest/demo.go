@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/client"
-	"github.com/typedfold/fold/internal/novatest"
+	"github.com/typedfold/fold/internal/testkit/novatest"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 
 	"github.com/typedfold/fold/client"
 	"github.com/typedfold/fold/examples/internal/exampletest"
-	"github.com/typedfold/fold/internal/novatest"
+	"github.com/typedfold/fold/internal/testkit/novatest"
 )
 
 // TestMain makes this binary the worker that the demonstration starts.

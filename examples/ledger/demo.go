@@ -18,7 +18,7 @@ import (
 	"github.com/typedfold/fold/client"
 	ledgerv1 "github.com/typedfold/fold/examples/ledger/gen/ledger/v1"
 	"github.com/typedfold/fold/examples/ledger/gen/ledger/v1/ledgerv1fold"
-	"github.com/typedfold/fold/internal/novatest"
+	"github.com/typedfold/fold/internal/testkit/novatest"
 )
 
 const (

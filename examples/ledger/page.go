@@ -10,7 +10,7 @@ import (
 	"net/url"
 	"slices"
 
-	"github.com/typedfold/fold/internal/statuspage"
+	"github.com/typedfold/fold/internal/sys/statuspage"
 )
 
 //go:embed page.html

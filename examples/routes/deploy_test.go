@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/examples/internal/exampletest"
-	"github.com/typedfold/fold/internal/deploytest"
-	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/internal/testkit/deploytest"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // TestDeployments runs the router with the arguments of each file in deploy/, and sends its probes.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/typedfold/fold/examples/internal/exampletest"
 	"github.com/typedfold/fold/examples/routes/router"
-	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )

@@ -16,7 +16,7 @@ import (
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
 	"github.com/typedfold/fold/examples/routes/router"
-	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store/pebblestore"

@@ -15,7 +15,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/typedfold/fold/internal/unixsock"
+	"github.com/typedfold/fold/internal/sys/unixsock"
 )
 
 var (

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/typedfold/fold/internal/statuspage"
+	"github.com/typedfold/fold/internal/sys/statuspage"
 	fold "github.com/typedfold/fold/runtime"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/typedfold/fold/internal/statuspage"
+	"github.com/typedfold/fold/internal/sys/statuspage"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )

@@ -21,7 +21,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/typedfold/fold/internal/statuspage"
+	"github.com/typedfold/fold/internal/sys/statuspage"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldprom"
 )

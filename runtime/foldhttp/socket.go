@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/typedfold/fold/internal/unixsock"
+	"github.com/typedfold/fold/internal/sys/unixsock"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 )

@@ -16,8 +16,8 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/client"
-	tf "github.com/typedfold/fold/internal/foldtest/gen/tally/v1/tallyv1fold"
-	"github.com/typedfold/fold/internal/natstest"
+	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/store"

@@ -14,9 +14,9 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/client"
-	pb "github.com/typedfold/fold/internal/foldtest/gen/tally/v1"
-	tf "github.com/typedfold/fold/internal/foldtest/gen/tally/v1/tallyv1fold"
-	"github.com/typedfold/fold/internal/natstest"
+	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
+	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/server"
 )

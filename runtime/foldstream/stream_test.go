@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/client"
-	pb "github.com/typedfold/fold/internal/foldtest/gen/tally/v1"
-	tf "github.com/typedfold/fold/internal/foldtest/gen/tally/v1/tallyv1fold"
-	"github.com/typedfold/fold/internal/novatest"
+	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
+	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
+	"github.com/typedfold/fold/internal/testkit/novatest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/store"

@@ -14,8 +14,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/natsdial"
-	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/nats/natsdial"
+	"github.com/typedfold/fold/internal/nats/natsperm"
 )
 
 // ErrNotConnected is returned before Connect, after Shutdown, and when a bucket or watch is opened while the connection

@@ -7,7 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/pace"
+	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )

@@ -17,7 +17,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 
-	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 

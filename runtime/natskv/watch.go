@@ -11,7 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/pullbudget"
+	"github.com/typedfold/fold/internal/nats/pullbudget"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

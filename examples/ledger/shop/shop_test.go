@@ -15,7 +15,7 @@ import (
 	"github.com/typedfold/fold/client"
 	pb "github.com/typedfold/fold/examples/ledger/gen/shop/v1"
 	sf "github.com/typedfold/fold/examples/ledger/gen/shop/v1/shopv1fold"
-	"github.com/typedfold/fold/internal/novatest"
+	"github.com/typedfold/fold/internal/testkit/novatest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store/logstore"
 )

@@ -10,9 +10,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/natsperm"
-	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // TestInsist: what a cluster refuses for a moment is tried again within a bound, and what it refuses for good is not.

@@ -11,8 +11,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // TestNoAnswerIsNotTheCallersDeadline: a log without a leader answers nothing. Whoever asks is told that, and by his own

@@ -8,8 +8,8 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // A leader that is cut off answers for ten seconds or more. That must not count as a sign of life.

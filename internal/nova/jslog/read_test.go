@@ -11,8 +11,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // readable is a log into whose subject of frames a test writes what it likes.

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // TestStreamMadeAnew: a node that has served a stream, or knows who did, serves the one that another node made anew under

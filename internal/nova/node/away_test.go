@@ -9,9 +9,9 @@ import (
 	natsserver "github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // TestALogThatIsAwayIsUnavailable: a node that has not served a stream yet, and can't ask for its log, says that nothing was

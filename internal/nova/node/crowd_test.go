@@ -10,10 +10,10 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"golang.org/x/sync/semaphore"
 
-	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/sequencer"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // BenchmarkBesideSessions times one-shots while four sessions submit all that the server lets them, 8 MiB each, without the

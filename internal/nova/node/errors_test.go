@@ -9,10 +9,10 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/sequencer"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 func TestOutcomeOfAChange(t *testing.T) {

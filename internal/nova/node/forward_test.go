@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/sequencer"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // pair is a stream at the node that leads it, and at another one.

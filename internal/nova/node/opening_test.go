@@ -5,10 +5,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/sequencer"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // overtaken is a leader whose first proof is overtaken by fences before whoever asked for it can use it.

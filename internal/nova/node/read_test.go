@@ -5,11 +5,11 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/reader"
 	"github.com/typedfold/fold/internal/nova/sequencer"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // TestAReadReachesWhatWasAnswered: a read that begins after an append was answered has it, also when the log's first answers

@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/frame"
 	"github.com/typedfold/fold/internal/nova/jslog"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // TestMaxBytesKeepsWhatItSays: of frames of uneven sizes, as many of the oldest ones go as leave MaxBytes, and no more.

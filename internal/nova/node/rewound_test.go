@@ -9,11 +9,11 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/frame"
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/reader"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // TestReadNoticesAnotherFrame changes the log while a read handles record 1. Its frames are written by hand, so that records

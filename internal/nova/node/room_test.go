@@ -10,10 +10,10 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/sequencer"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // full is a stream whose leader has no room: the log is away, and the leader tries for longer than the test. Its own node

@@ -15,11 +15,11 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/natsperm"
-	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/reader"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 func must(t *testing.T, err error) {

@@ -10,9 +10,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/natstest"
 	"github.com/typedfold/fold/internal/nova/frame"
 	"github.com/typedfold/fold/internal/nova/jslog"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // TestLogThatLostItsFrames: the servers of a cluster make a stream in memory anew, empty and with the same settings, when

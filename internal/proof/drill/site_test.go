@@ -26,7 +26,7 @@ import (
 
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
-	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 

@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	pb "github.com/typedfold/fold/internal/foldtest/gen/tally/v1"
-	tf "github.com/typedfold/fold/internal/foldtest/gen/tally/v1/tallyv1fold"
-	"github.com/typedfold/fold/internal/projection"
+	"github.com/typedfold/fold/internal/fold/projection"
+	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
+	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/protocol"
 )

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	pb "github.com/typedfold/fold/internal/foldtest/gen/tally/v1"
-	tf "github.com/typedfold/fold/internal/foldtest/gen/tally/v1/tallyv1fold"
+	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
+	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	tf "github.com/typedfold/fold/internal/foldtest/gen/tally/v1/tallyv1fold"
+	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	fold "github.com/typedfold/fold/runtime"
 )
 

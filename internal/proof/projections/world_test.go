@@ -17,10 +17,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	pb "github.com/typedfold/fold/internal/foldtest/gen/tally/v1"
-	tf "github.com/typedfold/fold/internal/foldtest/gen/tally/v1/tallyv1fold"
-	"github.com/typedfold/fold/internal/projection"
-	"github.com/typedfold/fold/internal/rowcodec"
+	"github.com/typedfold/fold/internal/fold/projection"
+	"github.com/typedfold/fold/internal/fold/rowcodec"
+	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
+	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	foldtestv1 "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1"
+	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

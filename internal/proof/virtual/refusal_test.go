@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	ft "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1/foldtestv1fold"
+	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/runtime/repair"
 )
 

@@ -7,7 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/typedfold/fold/internal/s3test"
+	"github.com/typedfold/fold/internal/testkit/s3test"
 )
 
 // artifacts measures exports beside their parts, and transfers beside plain ones. Each child takes in turn, round by

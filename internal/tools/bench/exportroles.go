@@ -19,8 +19,8 @@ import (
 	"github.com/zeebo/blake3"
 	"google.golang.org/protobuf/proto"
 
-	foldtestv1 "github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1"
-	"github.com/typedfold/fold/internal/foldtest/gen/foldtest/v1/foldtestv1fold"
+	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/typedfold/fold/internal/natstest"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"

@@ -13,8 +13,8 @@ import (
 // testKits are packages for tests: of this repository, and of those who write an adapter or a store.
 var testKits = []string{
 	"runtime/kv/kvtest", "runtime/store/storetest", "runtime/artifact/objects/objectstest",
-	"internal/natstest", "internal/s3test", "internal/cloudtest", "internal/foldtest", "internal/wire/internal/wiretest", "internal/tools/lint",
-	validateTest, "internal/deploytest", "internal/novatest",
+	"internal/testkit/natstest", "internal/testkit/s3test", "internal/testkit/cloudtest", "internal/testkit/foldtest", "internal/fold/wire/internal/wiretest", "internal/tools/lint",
+	validateTest, "internal/testkit/deploytest", "internal/testkit/novatest",
 }
 
 // validateTest has the tables of foldvalidate's tests.
@@ -37,36 +37,36 @@ var lower = map[string][]string{
 	"internal/nova/node":      append([]string{"internal/nova/sequencer", "internal/nova/reader"}, streamLog...),
 	"client":                  {"gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nova", "internal/nova/rpcerr"},
 	"server": append([]string{
-		"gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/natsdial", "internal/nova/rpcerr",
-		"internal/nova/node", "internal/nova/sequencer", "internal/nova/reader", "internal/nova/textin", "internal/statuspage",
+		"gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nats/natsdial", "internal/nova/rpcerr",
+		"internal/nova/node", "internal/nova/sequencer", "internal/nova/reader", "internal/nova/textin", "internal/sys/statuspage",
 	}, streamLog...),
 	"internal/cli":               {},
-	"internal/natsdial":          {},
-	"internal/natsperm":          {},
-	"internal/machine":           {"runtime/kv", "runtime/protocol"},
-	"internal/expiry":            {"runtime/store", "runtime/kv", "runtime/protocol"},
-	"internal/pace":              {},
-	"internal/follower":          {"internal/expiry", "internal/pace", "internal/machine", "internal/turns", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
-	"internal/pullbudget":        {},
-	"internal/resident":          {},
-	"internal/rowcodec":          belowRowCodec,
-	"internal/index":             append([]string{"internal/rowcodec"}, belowRowCodec...),
-	"internal/infer":             append([]string{"internal/rowcodec", "internal/cli", "internal/nova", "internal/nova/textin"}, belowRowCodec...),
-	"internal/migrate":           append([]string{"internal/index", "internal/rowcodec"}, belowRowCodec...),
-	"internal/projection":        append([]string{"internal/rowcodec", "internal/machine", "runtime/repair"}, belowRowCodec...),
-	"internal/turns":             {},
-	"internal/wire":              {},
+	"internal/nats/natsdial":     {},
+	"internal/nats/natsperm":     {},
+	"internal/fold/machine":      {"runtime/kv", "runtime/protocol"},
+	"internal/fold/expiry":       {"runtime/store", "runtime/kv", "runtime/protocol"},
+	"internal/nats/pace":         {},
+	"internal/fold/follower":     {"internal/fold/expiry", "internal/nats/pace", "internal/fold/machine", "internal/store/turns", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
+	"internal/nats/pullbudget":   {},
+	"internal/fold/resident":     {},
+	"internal/fold/rowcodec":     belowRowCodec,
+	"internal/fold/index":        append([]string{"internal/fold/rowcodec"}, belowRowCodec...),
+	"internal/cli/infer":         append([]string{"internal/fold/rowcodec", "internal/cli", "internal/nova", "internal/nova/textin"}, belowRowCodec...),
+	"internal/fold/migrate":      append([]string{"internal/fold/index", "internal/fold/rowcodec"}, belowRowCodec...),
+	"internal/fold/projection":   append([]string{"internal/fold/rowcodec", "internal/fold/machine", "runtime/repair"}, belowRowCodec...),
+	"internal/store/turns":       {},
+	"internal/fold/wire":         {},
 	"runtime/protocol":           {},
 	"runtime/keyenc":             {},
 	"runtime/kv":                 {"runtime/protocol"},
 	"runtime/kv/kvtest":          {"runtime/kv", "runtime/protocol"},
 	"runtime/schema":             {"runtime/keyenc", "gen/go/fold/v1"},
-	"runtime/natskv":             {"internal/natsdial", "internal/pace", "internal/natsperm", "internal/pullbudget", "runtime/kv", "runtime/protocol"},
+	"runtime/natskv":             {"internal/nats/natsdial", "internal/nats/pace", "internal/nats/natsperm", "internal/nats/pullbudget", "runtime/kv", "runtime/protocol"},
 	"runtime/lease":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store/storetest":    {"runtime/store", "runtime/kv", "runtime/protocol"},
-	"internal/rowcache":          {"runtime/store", "runtime/kv", "runtime/protocol"},
-	"runtime/store/pebblestore":  {"internal/rowcache", "internal/turns", "runtime/store", "runtime/kv", "runtime/protocol"},
+	"internal/store/rowcache":    {"runtime/store", "runtime/kv", "runtime/protocol"},
+	"runtime/store/pebblestore":  {"internal/store/rowcache", "internal/store/turns", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"runtime/store/*":            {"runtime/store", "runtime/kv", "runtime/protocol"},
 	"runtime/artifact":           {"runtime/artifact/objects", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"runtime/artifact/transport": {"runtime/artifact", "runtime/artifact/objects", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
@@ -82,22 +82,22 @@ var lower = map[string][]string{
 	validateTest + "/image":                 {"gen/go/fold/v1"},
 	validateTest + "/gen/validatetest/v1":   {"gen/go/fold/v1"},
 	validateTest + "/gen/validatetest/v1/*": append([]string{"runtime", validateTest + "/gen/validatetest/v1"}, belowRuntime...),
-	"internal/statuspage":                   {},
-	"internal/unixsock":                     {},
+	"internal/sys/statuspage":               {},
+	"internal/sys/unixsock":                 {},
 	"runtime/foldprom":                      belowMetrics,
-	"runtime/foldhttp":                      append([]string{"runtime/foldprom", "internal/statuspage", "internal/unixsock"}, belowMetrics...),
+	"runtime/foldhttp":                      append([]string{"runtime/foldprom", "internal/sys/statuspage", "internal/sys/unixsock"}, belowMetrics...),
 	"runtime/foldstream":                    append([]string{"runtime", "client", "gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nova", "internal/nova/rpcerr"}, belowRuntime...),
 	"runtime/*":                             append([]string{"runtime"}, belowRuntime...),
 }
 
 // streamLog is jslog and what it depends on.
-var streamLog = []string{"internal/nova/jslog", "internal/nova/frame", "internal/nova", "internal/natsperm", "internal/pullbudget", "runtime/protocol"}
+var streamLog = []string{"internal/nova/jslog", "internal/nova/frame", "internal/nova", "internal/nats/natsperm", "internal/nats/pullbudget", "runtime/protocol"}
 
-var belowRowCodec = []string{"gen/go/fold/v1", "internal/wire", "runtime/keyenc", "runtime/schema", "runtime/store", "runtime/kv", "runtime/protocol"}
+var belowRowCodec = []string{"gen/go/fold/v1", "internal/fold/wire", "runtime/keyenc", "runtime/schema", "runtime/store", "runtime/kv", "runtime/protocol"}
 
 var belowRuntime = []string{
-	"internal/index", "internal/migrate", "internal/projection", "internal/resident", "internal/rowcodec",
-	"gen/go/fold/v1", "internal/follower", "internal/expiry", "internal/pace", "internal/machine", "internal/turns", "internal/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
+	"internal/fold/index", "internal/fold/migrate", "internal/fold/projection", "internal/fold/resident", "internal/fold/rowcodec",
+	"gen/go/fold/v1", "internal/fold/follower", "internal/fold/expiry", "internal/nats/pace", "internal/fold/machine", "internal/store/turns", "internal/fold/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
 	"runtime/schema", "runtime/store", "runtime/artifact", "runtime/artifact/objects", "runtime/repair",
 }
 
@@ -145,10 +145,10 @@ func TestKernelsArePure(t *testing.T) {
 	own := packages(t)
 	report(t, impure(own["runtime/protocol"], append([]string{"time"}, system...)))
 	// The machine has durations, so it imports time; it never asks what time it is.
-	machine := own["internal/machine"]
+	machine := own["internal/fold/machine"]
 	report(t, impure(machine, system))
 	for _, name := range machine.GoFiles {
-		file := "internal/machine/" + name
+		file := "internal/fold/machine/" + name
 		report(t, clockCalls(file, read(t, file)))
 	}
 }

@@ -15,8 +15,8 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/natstest"
-	"github.com/typedfold/fold/internal/s3test"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/s3test"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/transport"

@@ -9,8 +9,8 @@ import (
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/typedfold/fold/internal/rowcache"
-	"github.com/typedfold/fold/internal/turns"
+	"github.com/typedfold/fold/internal/store/rowcache"
+	"github.com/typedfold/fold/internal/store/turns"
 )
 
 // Memory is a budget that stores share for cached rows, cached blocks and memtables. Memory is taken as it is used, and

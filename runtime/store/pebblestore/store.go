@@ -29,8 +29,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/typedfold/fold/internal/rowcache"
-	"github.com/typedfold/fold/internal/turns"
+	"github.com/typedfold/fold/internal/store/rowcache"
+	"github.com/typedfold/fold/internal/store/turns"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )

@@ -152,7 +152,7 @@ func checkSize(t *testing.T, name, code string) {
 // TestSize holds the limit for every generated file of the repository.
 func TestSize(t *testing.T) {
 	found := 0
-	for _, dir := range []string{"examples", "internal/foldtest/gen", "cmd/protoc-gen-fold/internal/testdata"} {
+	for _, dir := range []string{"examples", "internal/testkit/foldtest/gen", "cmd/protoc-gen-fold/internal/testdata"} {
 		for name, code := range foldFiles(readSources(t, filepath.Join(root, dir))) {
 			found++
 			checkSize(t, path.Join(dir, name), code)

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	tf "github.com/typedfold/fold/internal/foldtest/gen/tally/v1/tallyv1fold"
+	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 )
 
 // roundTrip is the distance to the server in the measurements of shared decisions.

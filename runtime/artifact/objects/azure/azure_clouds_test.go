@@ -11,7 +11,7 @@ import (
 
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob"
 
-	"github.com/typedfold/fold/internal/cloudtest"
+	"github.com/typedfold/fold/internal/testkit/cloudtest"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/azure"
 	"github.com/typedfold/fold/runtime/artifact/objects/objectstest"

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/typedfold/fold/internal/cloudtest"
+	"github.com/typedfold/fold/internal/testkit/cloudtest"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/gcs"
 	"github.com/typedfold/fold/runtime/artifact/objects/objectstest"

@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/typedfold/fold/internal/s3test"
+	"github.com/typedfold/fold/internal/testkit/s3test"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/s3"
 )

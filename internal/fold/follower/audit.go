@@ -1,0 +1,185 @@
+package follower
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync/atomic"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/machine"
+	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/repair"
+)
+
+const (
+	// auditShare limits the time spent auditing: the pause after an audit is at least this many times its duration.
+	auditShare = 50
+	// routineShare is how much rarer than possible a fleet's routine audits are: they take a tenth of a core of the server.
+	routineShare = 5
+	// urgentPause is the least time between an audit and an urgent one. It doubles with each failure, five times.
+	urgentPause = 3 * time.Second
+	// artifactPoll is how often a fold with doubts looks for an artifact that settles them.
+	artifactPoll = 30 * time.Second
+)
+
+var errAuditCanceled = errors.New("audit canceled by a repair or a new watch")
+
+// auditState tracks the running audit and the timer of the next.
+type auditState struct {
+	// Shared with the polls. now skips the random delay of the next audit; lookAgain is set when artifacts could not be read.
+	running, now, lookAgain atomic.Bool
+
+	id        uint64 // of the running audit; changes from any other are refused
+	stop      context.CancelFunc
+	timer     *time.Timer
+	urgent    bool   // the next audit does not wait for AuditEvery
+	wasUrgent bool   // the running one
+	marks     uint64 // its repair.AuditRequest.MarkUpTo
+	failures  int    // in a row
+	ended     time.Time
+	took      time.Duration
+}
+
+// auditEvery returns the minimum time between routine audits; it is negative if audits are off.
+func (f *Follower) auditEvery() time.Duration {
+	every := cmp.Or(f.cfg.Repair.AuditEvery, repair.DefaultAuditEvery)
+	if every < 0 {
+		return every
+	}
+	return max(every, routineShare*f.fleetListings())
+}
+
+// fleetListings returns the time that the server needs for one audit of each node.
+func (f *Follower) fleetListings() time.Duration {
+	info := f.log.latest.Load().info
+	return pace.Listings(info.Consumers, info.Subjects)
+}
+
+// auditPause returns the time until the next audit. Many nodes get a reason for one at once, so it is random unless the node's
+// own schedule sets it.
+func (f *Follower) auditPause() time.Duration {
+	a, every := &f.audits, f.auditEvery()
+	if a.urgent {
+		return max(time.Until(a.ended.Add(urgentPause<<min(a.failures, 5))), 0) + rand.N(f.fleetListings()+1)
+	}
+	pause := time.Until(a.ended.Add(max(every, auditShare*a.took)))
+	if pause <= 0 && !a.now.Load() {
+		return rand.N(every + 1)
+	}
+	return max(pause, 0)
+}
+
+func (f *Follower) armAudit() {
+	if f.auditEvery() >= 0 {
+		f.audits.timer = time.AfterFunc(f.auditPause(), func() { f.post(event{in: machine.TimerFired{Timer: machine.TimerAudit}}) })
+	}
+}
+
+// hurryAudit makes the next audit urgent: until it has run, rows may be wrong for a cause as ordinary as a restart.
+func (f *Follower) hurryAudit() {
+	a := &f.audits
+	if was := a.urgent; !was {
+		if a.urgent = true; a.timer != nil && a.timer.Stop() {
+			f.armAudit()
+		}
+	}
+}
+
+// askAudit requests an urgent audit although none may be pending.
+func (f *Follower) askAudit() { f.post(event{in: machine.RetentionRead{Audit: true}, urgent: true}) }
+
+func (f *Follower) startAudit(e machine.Audit) {
+	a := &f.audits
+	a.running.Store(true)
+	a.now.Store(false)
+	a.id++
+	a.wasUrgent, a.urgent, a.marks = a.urgent, false, f.unmarkedTo
+	f.repairs.startedAt = e.Committed
+	ctx, cancel := context.WithCancel(f.ctx)
+	a.stop = cancel
+	auditor := f.newRepairer(a.id)
+	q := repair.AuditRequest{
+		Cursor: e.Committed, Known: f.log.getIdentity(), Owed: e.PendingAudit, WaitApplied: f.WaitApplied,
+		Fits: f.cfg.Fits, Tables: f.cfg.Tables, MarkUpTo: a.marks, DeletesSince: f.deletes.since.Load,
+	}
+	f.wg.Go(func() {
+		defer cancel()
+		report := &repair.Report{}
+		out, err := auditor.Audit(ctx, q, report)
+		if report.Evicted {
+			f.post(event{in: machine.RetentionRead{Evicted: true}})
+		}
+		if out.SettleErr != nil {
+			a.lookAgain.Store(true)
+		}
+		in := machine.Audited{Before: out.Before, Unproven: err == nil && out.Plan == protocol.AuditUnproven, Err: err}
+		in.Settled, in.Inherited = out.Settled, out.Inherited
+		if errors.Is(err, kv.ErrLogRewound) || errors.Is(err, kv.ErrLogReplaced) {
+			in.Contradiction = err
+		}
+		f.post(event{in: in, report: report})
+	})
+}
+
+// endAudit cancels the running audit. Either a repair starts, which covers it, or a new watch has opened, possibly on a
+// log that has lost what the audit listed.
+func (f *Follower) endAudit() {
+	if a := &f.audits; a.stop != nil {
+		a.stop()
+		a.stop = nil
+		a.id++
+	}
+}
+
+func (f *Follower) audited(in machine.Audited, ev event) machine.Input {
+	a := &f.audits
+	if in.Err == nil && !in.Unproven && f.missedEviction(f.repairs.startedAt) {
+		in.Err = errEvictedSince
+	}
+	if a.failures++; in.Err == nil || a.stop == nil { // one that was canceled has not failed
+		a.failures = 0
+	}
+	if in.Err == nil && a.stop != nil {
+		f.mirrorAudited.Store(true)
+		if f.unmarkedTo != 0 && f.unmarkedTo == a.marks {
+			f.unmarkedTo = 0
+			f.commitRecords() // or the next start would mark the rows that age out until then
+		}
+	} else {
+		a.urgent = a.urgent || a.wasUrgent
+	}
+	a.stop, a.ended = nil, time.Now()
+	a.running.Store(false)
+	if ev.report != nil {
+		a.took = ev.report.Ended.Sub(ev.report.Began)
+	}
+	f.logReport(&f.draft.Audit, ev.report, f.cfg.Events.AuditDone, "audit", in.Err)
+	return in
+}
+
+// awaitArtifacts asks for an audit whenever the fold has doubts that only an artifact settles, and the source has a new one.
+func (f *Follower) awaitArtifacts() {
+	var tried string
+	f.every(func() time.Duration { return pace.Jitter(artifactPoll) }, func() {
+		s := f.Status()
+		if s.PendingAudit.Why == 0 || !s.Cursor.SeenEvicting || f.audits.running.Load() {
+			return
+		}
+		all, err := f.cfg.Repair.Source.Candidates(f.ctx)
+		var offer string
+		for _, m := range all {
+			if m.Cursor.Revision() >= s.PendingAudit.At {
+				offer += fmt.Sprintln(m.ID, m.Created.UnixNano(), s.PendingAudit.Why)
+			}
+		}
+		if err == nil && offer != "" && (f.audits.lookAgain.Swap(false) || offer != tried) {
+			tried = offer
+			f.askAudit()
+		}
+	})
+}

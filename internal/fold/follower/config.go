@@ -1,0 +1,90 @@
+package follower
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/machine"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/repair"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// Config configures a Follower. The caller validates it and fills in the defaults.
+type Config struct {
+	Watcher kv.Watcher
+	Scope   kv.Scope
+	Handler Handler
+	// Deriver is set if the store gets updates that are computed from those received.
+	Deriver Deriver
+	// Store is optional. It supplies the position to resume from; without it Resume and Identity do.
+	Store    store.Store
+	Resume   kv.Cursor
+	Identity kv.LogIdentity
+
+	// Reader, together with Store, enables repairs and audits.
+	Reader repair.Log
+	Repair repair.Options
+	// NewRepairer, in place of Reader, supplies the repairs of a log that can't be listed. Its watches must need no audits.
+	NewRepairer func(repair.Folder) Repairer
+	// Fits checks an artifact before it is restored; nil accepts any.
+	Fits func(store.Snapshot) (repair.Fit, error)
+	// Tables says which rows go when their values age out; it needs a Reader. MirroredKeys covers their keys, and MirroredID
+	// changes with the set of those tables.
+	Tables       repair.Tables
+	MirroredKeys kv.Scope
+	MirroredID   string
+
+	// Limits bounds batches and retries. New sets its HasStore, Windowed, Extends, CanRepair and AuditsUnproven.
+	Limits machine.Config
+	// Window, if not 0, is how long a flush waits for more updates.
+	Window time.Duration
+	// ShutdownTimeout bounds the last flush.
+	ShutdownTimeout time.Duration
+	// Abandon, if not nil, cuts ShutdownTimeout short when it ends.
+	Abandon context.Context
+	// Fatal reports whether an error of Handler.RunHooks stops the follower without a retry.
+	Fatal func(error) bool
+	// KeepRetrying lifts Limits.MaxFailures for errors that may pass, and waits after a refused repair (refusal.go).
+	KeepRetrying bool
+
+	Events   Events
+	Logger   *slog.Logger
+	Watchdog *Watchdog
+}
+
+// Repairer repairs a store that can't resume from its cursor, as repair.Repairer does.
+type Repairer interface {
+	Repair(context.Context, repair.Request, *repair.Report) (repair.Outcome, error)
+	Progress() (repair.Progress, bool)
+}
+
+// Events are optional callbacks. All run on the loop's goroutine.
+type Events struct {
+	WatchOpened func(after kv.Cursor, info kv.LogInfo)
+	WatchLost   func(error)
+	// Committed is called after Handler.Publish, before Status shows the new cursor.
+	Committed   func(Commit)
+	FlushFailed func(err error, failures int)
+	// BeforeHydrated is called just before Status.Hydrated becomes true, and Hydrated just after.
+	BeforeHydrated func()
+	Hydrated       func(kv.Cursor)
+	RepairStarted  func(reason error)
+	RepairDone     func(*repair.Report)
+	AuditDone      func(*repair.Report)
+	// Stopped is called after the final status is published, before Done is closed.
+	Stopped func(kv.Cursor, error)
+}
+
+// Commit describes a flush that has succeeded.
+type Commit struct {
+	Cursor kv.Cursor
+	// Moved reports whether the cursor changed.
+	Moved bool
+	// Identity identifies the log that Cursor belongs to.
+	Identity       kv.LogIdentity
+	Updates, Bytes int
+	// Hooks and Store are the time spent in each, over all attempts.
+	Hooks, Store time.Duration
+}

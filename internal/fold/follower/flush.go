@@ -1,0 +1,203 @@
+package follower
+
+import (
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"slices"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/machine"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/repair"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// flushState is the flush in progress.
+type flushState struct {
+	batches      []*Batch
+	lastID       uint64 // of its batches
+	mayExtend    bool
+	merged       []kv.Update
+	ops          []store.Op
+	pendingAudit kv.PendingAudit // as last committed
+	stored, want records         // as last committed, and to commit
+	hooks, store time.Duration
+}
+
+func (f *Follower) worker() {
+	defer close(f.workerDone)
+	for job := range f.work {
+		f.post(event{in: job()})
+	}
+}
+
+// startFlush takes the flush's batches from the queue. It does nothing on a retry.
+func (f *Follower) startFlush(flush machine.Flush) {
+	if len(f.flush.batches) > 0 {
+		return
+	}
+	f.flush.mayExtend = flush.MayExtend
+	for _, id := range flush.Batches {
+		f.flush.batches, f.flush.lastID = append(f.flush.batches, f.batches[id]), id
+		delete(f.batches, id)
+	}
+}
+
+func (f *Follower) runHooks() machine.Input {
+	began := f.cfg.Watchdog.Worker.Start(CallHook)
+	extend, err := false, f.prepareInjected()
+	if err == nil && f.cfg.Deriver != nil {
+		extend, err = f.cfg.Deriver.Derive(f.ctx, f.flush.batches, f.flush.mayExtend)
+	}
+	if extend {
+		f.log.sample(f.flush.batches)
+		f.recycle()
+	} else if err == nil {
+		err = f.cfg.Handler.RunHooks(f.ctx, f.flush.batches)
+	}
+	f.flush.hooks += time.Since(began)
+	f.cfg.Watchdog.Worker.Stop()
+	return machine.HooksDone{Err: err, Fatal: err != nil && f.cfg.Fatal(err), Transient: f.transient(err), Extend: extend}
+}
+
+func (f *Follower) applyStore(flush machine.Flush) machine.Input {
+	began := f.cfg.Watchdog.Worker.Start(CallCommit)
+	err := f.apply(flush)
+	f.flush.store += time.Since(began)
+	f.cfg.Watchdog.Worker.Stop()
+	fatal := errors.Is(err, store.ErrPoisoned) || errors.Is(err, store.ErrClosed) || errors.Is(err, errPanicked)
+	return machine.StoreDone{Err: err, Fatal: fatal, Transient: f.transient(err)}
+}
+
+var errPanicked = errors.New("panicked")
+
+func (f *Follower) apply(flush machine.Flush) (err error) {
+	b := store.Batch{Bulk: flush.Bulk}
+	switch n := len(f.flush.batches); {
+	case f.cfg.Deriver != nil:
+		b.Updates = f.cfg.Deriver.Derived()
+	case n == 0: // a cursor alone
+	case n == 1:
+		b.Updates = f.flush.batches[0].Updates
+	default:
+		f.flush.merged = f.flush.merged[:0]
+		for _, batch := range f.flush.batches {
+			f.flush.merged = append(f.flush.merged, batch.Updates...)
+		}
+		b.Updates = f.flush.merged
+	}
+	ops := f.log.appendOps(f.flush.ops[:0], f.flush.batches)
+	if flush.PendingAudit != f.flush.pendingAudit {
+		ops = append(ops, store.Op{Key: store.MetaKey(store.MetaOwed), Value: flush.PendingAudit.AppendBytes(nil)})
+	}
+	ops = f.flush.stored.appendOps(ops, f.flush.want)
+	if f.cfg.Deriver == nil {
+		if ops, err = f.notes.appendOps(ops, f.cfg.Store, f.cfg.Tables, f.flush.batches); err != nil {
+			return fmt.Errorf("read the marks of unconfirmed rows: %w", err)
+		}
+	}
+	defer func() { f.cfg.Handler.EndCommit(err) }()
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("store apply %w: %v\n%s", errPanicked, p, debug.Stack())
+		}
+	}()
+	if ops, err = f.cfg.Handler.BeginCommit(f.flush.batches, ops); err != nil {
+		return err
+	}
+	f.flush.ops, b.Ops = ops, ops
+	if err := f.cfg.Store.Apply(f.ctx, &b, flush.Cursor); err != nil {
+		return fmt.Errorf("store apply: %w", err)
+	}
+	f.flush.pendingAudit, f.flush.stored = flush.PendingAudit, f.flush.want
+	f.noteCommit(flush)
+	return nil
+}
+
+// noteCommit updates what the follower derives from the committed updates.
+func (f *Follower) noteCommit(flush machine.Flush) {
+	f.notes.committed()
+	maySettle := f.cfg.Repair.Mode == repair.Continue && f.cfg.Repair.Source != nil && flush.PendingAudit.Why != 0
+	mayReread := f.sweeper != nil && f.audits.running.Load()
+	f.deletes.committed(f.flush.batches, flush.Cursor.Revision(), maySettle || mayReread)
+	if f.sweeper == nil {
+		return
+	}
+	for _, b := range f.flush.batches {
+		f.sweeper.rows.Add(b.Updates)
+		if len(b.notes()) > 0 { // deadlines may have changed
+			f.sweeper.rows.Reset()
+		}
+	}
+}
+
+// flushCommitted reports a committed flush and recycles its batches.
+func (f *Follower) flushCommitted(c machine.Committed) {
+	w := &f.flush
+	f.draft.flushed = max(f.draft.flushed, w.lastID)
+	f.cfg.Handler.Publish(w.batches)
+	if f.cfg.Store == nil {
+		f.log.sample(w.batches)
+	}
+	if fn := f.cfg.Events.Committed; fn != nil {
+		fn(Commit{
+			Cursor: c.Flush.Cursor, Moved: c.Moved, Identity: f.log.getIdentity(),
+			Updates: c.Flush.Updates, Bytes: c.Flush.Bytes, Hooks: w.hooks, Store: w.store,
+		})
+	}
+	idle := f.pending.Load() == 0 && len(f.batches) == 0 && !slices.ContainsFunc(w.batches, (*Batch).Injected)
+	f.recycle()
+	if idle {
+		f.pool.dropLarge()
+		w.merged, w.ops = ifSmall(w.merged), ifSmall(w.ops)
+	}
+	clear(w.merged)
+	clear(w.ops)
+	*w = flushState{batches: w.batches[:0], merged: w.merged[:0], ops: w.ops[:0], pendingAudit: w.pendingAudit, stored: w.stored}
+}
+
+// ifSmall returns buf if it is small enough to keep while idle, or else nil.
+func ifSmall[T any](buf []T) []T {
+	if cap(buf) > maxIdleUpdates {
+		return nil
+	}
+	return buf
+}
+
+func (f *Follower) recycle() {
+	for _, batch := range f.flush.batches {
+		batch.injected.end(nil)
+		f.pool.put(batch)
+	}
+	clear(f.flush.batches)
+	f.flush.batches = f.flush.batches[:0]
+}
+
+// transient reports whether a flush that failed with err is retried without limit.
+func (f *Follower) transient(err error) bool {
+	permanent := errors.Is(err, store.ErrCorrupt) || errors.Is(err, store.ErrFormat) || errors.Is(err, store.ErrReadOnly)
+	return f.cfg.KeepRetrying && !permanent
+}
+
+// logFailureEvery thins out the log of a flush that keeps failing to about one line a minute.
+const logFailureEvery = 10
+
+// attemptDone reports the result of one attempt at a flush's hooks or commit.
+func (f *Follower) attemptDone(err error) {
+	f.draft.FlushErr = err
+	n := f.m.Failures()
+	if err == nil {
+		if n > 0 {
+			f.cfg.Logger.Info("fold: flush recovered", "failures", n)
+		}
+		return
+	}
+	n++
+	if fn := f.cfg.Events.FlushFailed; fn != nil {
+		fn(err, n)
+	}
+	if n <= f.cfg.Limits.MaxFailures || n%logFailureEvery == 0 {
+		f.cfg.Logger.Warn("fold: flush failed", "failures", n, "err", err)
+	}
+}

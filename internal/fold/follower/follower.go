@@ -1,0 +1,433 @@
+// Package follower follows a log into a store. It is the shell around machine.M: it turns the machine's effects into
+// calls, and their results into inputs. It sees raw updates only; a Handler gives them meaning.
+//
+// A Batch is a group of updates, and a flush runs the hooks of one or more batches and commits them. An update crosses
+// three goroutines:
+//
+//	receiver (watch.go)     reads it into a Batch; Handler.Parse
+//	worker   (flush.go)     Handler.RunHooks, then commits updates and cursor atomically
+//	loop     (follower.go)  Handler.Publish, then publishes the new Status
+//
+// The loop owns the state. Other goroutines post events to its inbox, and read or wait for the Status that it publishes
+// after each step (status.go). Repairs and audits (repair.go) send their changes through the same flushes (inject.go).
+package follower
+
+import (
+	"cmp"
+	"context"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/machine"
+	"github.com/typedfold/fold/internal/store/turns"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/repair"
+)
+
+// Follower follows one log. Its methods are safe for concurrent use.
+type Follower struct {
+	cfg       Config
+	repairer  Repairer // nil without repairs
+	storePath string   // where a permit may be; "" if none applies
+	inbox     chan event
+	quit      chan struct{} // closed by Shutdown
+	quitOnce  sync.Once
+	done      chan struct{} // closed when Run returns
+
+	ctx        context.Context
+	cancel     context.CancelFunc
+	wg         sync.WaitGroup // all goroutines but the worker
+	work       chan func() machine.Input
+	workerDone chan struct{}
+
+	// Shared between goroutines.
+	published     published
+	log           logState
+	pool          batchPool
+	lastID        atomic.Uint64 // of the last batch queued
+	pending       atomic.Uint64 // the server's latest count of undelivered updates
+	mirrorAudited atomic.Bool   // see metaMirrored
+	notes         rowNotes
+	deletes       recentDeletes
+	sweeper       *sweeper // nil without mirrored rows
+
+	// Owned by the loop.
+	m         *machine.M
+	draft     Status // the next status to publish
+	lag       lag
+	watch     *openWatch
+	turns     *turns.Queue      // nil once a watch has opened: a fold that is being read must not wait after a lost watch
+	lostAt    time.Time         // when the last watch ended; zero while one is open
+	watermark kv.Watermark      // the last one of that watch
+	batches   map[uint64]*Batch // queued, by ID
+	flush     flushState        // lent to the worker for each job
+	repairs   repairState
+	audits    auditState
+	loadErr   error  // of reading the store in New
+	loadTo    uint64 // the revision at which the store's first load ends
+	hydrated  bool   // the machine has caught up, and the rows that expired meanwhile are gone
+	abandoned string // the consumer of the store's last process, until a watch has opened
+
+	unmarkedTo uint64 // see store.MetaUnmarked
+}
+
+// event is an input of the machine, with the data that the machine does not see.
+type event struct {
+	in        machine.Input
+	batch     *Batch       // with Received and Injected
+	watch     *openWatch   // with Opened
+	watermark kv.Watermark // with WatchEnded
+
+	report   *repair.Report  // of a repair or an audit that has ended
+	refusal  error           // without an input: see awaitRemedy
+	queuedAt uint64          // without an input or a refusal: the log's head, when the fold begins to wait for its turn
+	identity *kv.LogIdentity // with Repaired
+	listed   uint64          // with Repaired: see repair.Outcome
+	unmarked uint64          // the same
+	from     injector        // with Injected
+	swept    bool            // without an input: the first sweep of a watch has ended
+	lost     bool            // with Opened and Received: deletes up to there may have been evicted unseen
+	urgent   bool            // the audit that the input calls for is urgent
+}
+
+// New returns a Follower that does nothing until Run.
+func New(cfg Config) *Follower {
+	cfg.Repair.Chunk = cmp.Or(cfg.Repair.Chunk, cfg.Limits.MaxUpdates)
+	cfg.Limits.HasStore, cfg.Limits.Windowed, cfg.Limits.Extends = cfg.Store != nil, cfg.Window > 0, cfg.Deriver != nil
+	cfg.Limits.CanRepair = cfg.Store != nil && (cfg.Reader != nil || cfg.NewRepairer != nil)
+	cfg.Limits.AuditsUnproven = cfg.Tables.Kind != nil || cfg.Repair.Mode == repair.Continue
+	f := &Follower{
+		cfg:        cfg,
+		inbox:      make(chan event, 16),
+		quit:       make(chan struct{}),
+		done:       make(chan struct{}),
+		work:       make(chan func() machine.Input, 1),
+		workerDone: make(chan struct{}),
+		draft:      Status{Phase: machine.PhaseOpening, Since: time.Now(), Cursor: cfg.Resume},
+		sweeper:    newSweeper(&cfg),
+		batches:    map[uint64]*Batch{},
+		turns:      turnsOf(&cfg),
+	}
+	f.log.setIdentity(cfg.Identity)
+	f.log.latest.Store(&reading{})
+	if cfg.Store != nil {
+		f.draft.Cursor, f.loadErr = cfg.Store.Cursor(), f.load()
+		f.draft.Unconfirmed = uint64(f.notes.unconfirmed.Load())
+	}
+	f.published.status = f.draft
+	if b, ok := cfg.Watcher.(interface{ MustExist() }); ok && (!f.draft.Cursor.IsNone() || f.log.getIdentity().CreatedUnixNano != 0) {
+		b.MustExist()
+	}
+	if cfg.NewRepairer != nil {
+		f.repairer = cfg.NewRepairer(injector{f: f})
+	} else if cfg.Limits.CanRepair {
+		f.repairer, f.storePath = f.newRepairer(0), cfg.Store.Info().Path
+	}
+	f.ctx, f.cancel = context.WithCancel(context.Background())
+	return f
+}
+
+// Shutdown asks the follower to commit what it has received and stop. It does not wait.
+func (f *Follower) Shutdown() { f.quitOnce.Do(func() { close(f.quit) }) }
+
+// Done returns a channel that is closed when Run returns.
+func (f *Follower) Done() <-chan struct{} { return f.done }
+
+// Run follows the log until Shutdown or a fatal error, and returns the last committed cursor. Call it once.
+func (f *Follower) Run() (kv.Cursor, error) {
+	defer close(f.done)
+	err := f.run()
+	f.draft.Phase, f.draft.Err, f.draft.Resumable = machine.PhaseStopped, err, false
+	f.draft.noteLogChange(err)
+	f.published.set(f.draft)
+	if fn := f.cfg.Events.Stopped; fn != nil {
+		f.cfg.Watchdog.Callback.Start(CallCallback)
+		defer f.cfg.Watchdog.Callback.Stop()
+		fn(f.draft.Cursor, err)
+	}
+	return f.draft.Cursor, err
+}
+
+func (f *Follower) run() (err error) {
+	defer f.cancel()
+	if f.loadErr != nil {
+		return f.loadErr
+	}
+	go f.worker()
+	f.startPolling()
+	err = f.loop()
+	f.cancel()
+	if t := f.audits.timer; t != nil {
+		t.Stop()
+	}
+	close(f.work)
+	f.await()
+	return err
+}
+
+// loop steps the machine until it stops.
+func (f *Follower) loop() error {
+	m, effects := machine.New(f.cfg.Limits, f.draft.Cursor, f.draft.PendingAudit)
+	f.m = m
+	quit := f.quit
+	var deadline <-chan struct{}
+	// Only a callback can hold up a step, so timing the step covers all of them.
+	step := &f.cfg.Watchdog.Callback
+	defer step.Stop()
+	for {
+		for _, e := range effects {
+			if stop, ok := e.(machine.Stop); ok {
+				f.closeWatch()
+				f.updateStatus()
+				return stop.Err
+			}
+			f.do(e)
+		}
+		f.updateStatus()
+		effects = effects[:0]
+		step.Stop()
+		select {
+		case ev := <-f.inbox:
+			step.Start(CallCallback)
+			if in, ok := f.handle(ev); ok {
+				effects = m.Step(in, effects)
+			}
+		case <-quit:
+			quit = nil
+			draining, stop := context.WithTimeout(cmp.Or(f.cfg.Abandon, context.Background()), f.cfg.ShutdownTimeout)
+			defer stop()
+			deadline = draining.Done()
+			effects = m.Step(machine.Shutdown{}, effects)
+		case <-deadline:
+			deadline = nil
+			f.cancel() // hooks see their context end
+			effects = m.Step(machine.DeadlinePassed{}, effects)
+		}
+	}
+}
+
+// await waits a bounded time for the other goroutines. One may be in a hook, store or watcher that ignores its context;
+// it exits when that call returns.
+func (f *Follower) await() {
+	others := make(chan struct{})
+	go func() {
+		defer close(others)
+		f.wg.Wait()
+	}()
+	if !endsWithin(others, closeTimeout+time.Second) || !endsWithin(f.workerDone, time.Second) {
+		f.cfg.Logger.Warn("fold: a hook, the store or the watcher is still busy after the shutdown deadline")
+	}
+}
+
+func endsWithin(done <-chan struct{}, d time.Duration) bool {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-done:
+		return true
+	case <-t.C:
+		return false
+	}
+}
+
+// handle records an event's data and returns the input for the machine, or false if the event is dropped.
+func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
+	if ev.urgent || ev.lost {
+		f.hurryAudit()
+	}
+	switch in := ev.in.(type) {
+	case nil:
+		if ev.refusal != nil {
+			f.refused(ev)
+		} else if ev.swept {
+			f.becomeHydrated()
+		} else { // a watch did open, so earlier failures are over
+			f.clearRefusal()
+			f.draft.WatchErr, f.draft.Head = nil, max(f.draft.Head, ev.queuedAt)
+		}
+		return nil, false
+	case machine.Opened:
+		if f.opened(ev.watch); ev.lost {
+			f.unmarkedTo = in.Head
+		}
+	case machine.OpenFailed:
+		f.lost("opening the watch failed", in.Err)
+	case machine.WatchEnded:
+		f.lostAt, f.watermark = time.Now(), ev.watermark
+		f.lost("watch lost", in.Err)
+	case machine.Received:
+		f.repairs.futile = 0
+		in.Batch.ID = f.register(ev.batch)
+		f.draft.Head = max(f.draft.Head, in.Batch.High.Seq(), in.Batch.Frontier)
+		if ev.lost {
+			f.unmarkedTo = f.draft.Head
+		}
+		return in, true
+	case machine.Injected:
+		if err := f.superseded(ev.from); err != nil {
+			ev.batch.injected.end(err)
+			return nil, false
+		}
+		in.Batch.ID = f.register(ev.batch)
+		return in, true
+	case machine.Repaired:
+		return f.repaired(in, ev), true
+	case machine.RepairFailed:
+		f.repairFailed(in, ev)
+	case machine.Audited:
+		return f.audited(in, ev), true
+	case machine.HooksDone:
+		f.attemptDone(in.Err)
+	case machine.StoreDone:
+		f.attemptDone(in.Err)
+	}
+	return ev.in, true
+}
+
+func (f *Follower) opened(ow *openWatch) {
+	info := ow.reading.info
+	f.clearRefusal()
+	f.watch, f.turns, f.abandoned = ow, nil, ""
+	f.endAudit()
+	f.draft.WatchErr, f.draft.logChanged, f.lostAt = nil, false, time.Time{}
+	f.log.opened(ow.reading)
+	if ow.after.IsNone() {
+		f.draft.Head = 0 // the log may have been replaced
+	}
+	f.draft.Head = max(f.draft.Head, info.Last)
+	if f.loading(f.m.Committed()) {
+		f.loadTo = info.Last
+	}
+	if fn := f.cfg.Events.WatchOpened; fn != nil {
+		fn(ow.after, info)
+	}
+	f.cfg.Logger.Info("fold: watch opened", "after", ow.after.String(), "head", info.Last)
+}
+
+func (f *Follower) register(b *Batch) uint64 {
+	id := f.lastID.Add(1)
+	f.batches[id] = b
+	return id
+}
+
+func (f *Follower) lost(what string, err error) {
+	if f.m.Phase() == machine.PhaseStopping {
+		return // the follower closed the watch itself
+	}
+	f.draft.WatchErr = err
+	f.draft.noteLogChange(err)
+	if fn := f.cfg.Events.WatchLost; fn != nil {
+		fn(err)
+	}
+	f.reportLost(what, err)
+}
+
+// do carries out one effect.
+func (f *Follower) do(e machine.Effect) {
+	switch e := e.(type) {
+	case machine.OpenWatch:
+		f.open(e)
+	case machine.CloseWatch:
+		f.closeWatch()
+	case machine.Receive:
+		f.watch.requests <- e
+	case machine.RunHooks:
+		f.startFlush(e.Flush)
+		f.work <- f.runHooks
+	case machine.ApplyStore:
+		if f.m.TakingOver() {
+			f.adoptIdentity()
+		}
+		f.flush.want = f.recordsAt(e.Flush.Cursor)
+		f.work <- func() machine.Input { return f.applyStore(e.Flush) }
+	case machine.Committed:
+		f.flushCommitted(e)
+	case machine.CaughtUp:
+		f.caughtUp(e)
+	case machine.Arm:
+		f.arm(e)
+	case machine.Repair:
+		f.startRepair(e)
+	case machine.Audit:
+		f.startAudit(e)
+	}
+}
+
+func (f *Follower) caughtUp(e machine.CaughtUp) {
+	if f.watch != nil { // closing a watch ends its turn too
+		f.watch.turn.End()
+	}
+	f.removePermit()
+	if f.sweeper == nil || !f.startSweeping(e.Cursor) {
+		f.becomeHydrated()
+	}
+	if f.unmarkedTo != 0 {
+		f.wg.Go(f.askAudit)
+	}
+	if e.Bulk && f.cfg.Store != nil {
+		f.wg.Go(f.settle)
+	}
+	if e.Relisted {
+		f.wg.Go(f.checkRelist)
+	}
+}
+
+func (f *Follower) becomeHydrated() {
+	if f.hydrated {
+		return
+	}
+	cursor := f.m.Committed()
+	f.cfg.Logger.Info("fold: hydrated", "cursor", cursor.String())
+	if fn := f.cfg.Events.BeforeHydrated; fn != nil {
+		fn()
+	}
+	f.hydrated = true
+	f.updateStatus() // a slow callback must not delay WaitHydrated
+	if fn := f.cfg.Events.Hydrated; fn != nil {
+		fn(cursor)
+	}
+}
+
+// settle compacts the store in the background after a bulk load. It only makes reads faster.
+func (f *Follower) settle() {
+	began := time.Now()
+	if err := f.cfg.Store.Settle(f.ctx); err != nil && f.ctx.Err() == nil {
+		f.cfg.Logger.Warn("fold: compacting the store after hydration failed", "err", err)
+		return
+	}
+	f.cfg.Logger.Debug("fold: store compacted", "took", time.Since(began))
+}
+
+func (f *Follower) arm(a machine.Arm) {
+	d := f.cfg.Window
+	switch a.Timer {
+	case machine.TimerAudit:
+		f.armAudit()
+		return
+	case machine.TimerOpen, machine.TimerRetry:
+		f.repairs.futile = 0 // this is a pause already
+		d = machine.Backoff(a.Attempt)
+		d += time.Duration(rand.Int64N(int64(d)/2 + 1))
+	}
+	f.wg.Go(func() {
+		t := time.NewTimer(d)
+		defer t.Stop()
+		select {
+		case <-t.C:
+			f.post(event{in: machine.TimerFired{Timer: a.Timer}})
+		case <-f.ctx.Done():
+		}
+	})
+}
+
+// post sends an event to the loop. It returns false if the loop has ended.
+func (f *Follower) post(ev event) bool {
+	select {
+	case f.inbox <- ev:
+		return true
+	case <-f.ctx.Done():
+		return false
+	}
+}

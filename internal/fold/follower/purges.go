@@ -1,0 +1,177 @@
+package follower
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/machine"
+	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/repair"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+const (
+	// purgePoll is the time between checks for a purge. A shorter AuditEvery lowers it, down to a second, and a large
+	// fleet raises it.
+	purgePoll = 10 * time.Second
+	// sealedPolls is how many of those pass between the reads of a log that can't be purged.
+	sealedPolls = 6
+	// purgeSample is how many rows one check reads for each prefix of the scope.
+	purgeSample = 256
+)
+
+// purgeDetector finds messages that an operator removed after the fold applied them.
+type purgeDetector struct {
+	f       *Follower
+	keys    uint64 // the log's key count at the previous check
+	removed uint64 // the log's count of removed messages when the last audit was requested
+	// The next routine audit is due phase intervals after slot.
+	slot  time.Time
+	phase float64
+	// ageLimit is the lowest one seen, in nanoseconds, or 0. Rows that it evicted stay evicted when the limit is raised.
+	ageLimit int64
+}
+
+// pollLog reads the log's state until the loop ends, since a limit that is set and removed again between two reads goes
+// unnoticed. It requests an audit when it sees a purge, and once per AuditEvery while one is possible.
+func (f *Follower) pollLog() {
+	d := purgeDetector{f: f, slot: time.Now(), phase: rand.Float64()}
+	d.noteAgeLimit(f.log.getIdentity().AgeLimit)
+	poll, polls := purgePoll, 0
+	if every := f.auditEvery(); every > 0 {
+		poll = max(min(poll, every), time.Second)
+	}
+	pause := func() time.Duration {
+		return max(poll, pace.Jitter(pace.Interval(0, pace.Poll, f.log.latest.Load().info.Consumers)))
+	}
+	f.every(pause, func() {
+		mode := f.cfg.Repair.Mode
+		if polls++; d.canPurge() || f.sweeper != nil {
+			_ = d.check() // the watch and the commits report a failing server or store
+		} else if polls%sealedPolls == 0 && mode != repair.Off && mode != repair.Restore {
+			_, _ = f.readLog(f.ctx)
+		}
+	})
+}
+
+func (d *purgeDetector) check() error {
+	f := d.f
+	d.noteAgeLimit(f.log.getIdentity().AgeLimit)
+	r, err := f.readLog(f.ctx)
+	if err != nil {
+		return err
+	}
+	info := r.info
+	d.noteAgeLimit(info.Retention.AgeLimit.Nanoseconds())
+	if !d.canPurge() && (f.sweeper == nil || !info.Markers.MessageTTL) {
+		return nil
+	}
+	if err := f.waitCaughtUp(info.Last); err != nil {
+		return err
+	}
+	snap, err := f.cfg.Store.Snapshot()
+	if err != nil {
+		return err
+	}
+	keeps := !info.Retention.EvictsCurrentValues && !info.Retention.Unknown && !snap.Cursor().SeenEvicting
+	signs, unproven := protocol.PurgeSigns{First: info.First}, f.Status().Unproven
+	signs.OldestRow, err = oldestRow(f.ctx, snap, f.cfg.Scope, func(key string, r store.Record) bool {
+		// Once doubts are unproven, the sign would only repeat them.
+		return keeps || !unproven && f.cfg.Tables.KindOf(key) == protocol.RowKept && d.tooYoungToAgeOut(r, info)
+	})
+	if err = errors.Join(err, snap.Close()); err != nil {
+		return err
+	}
+	// An audit that is under way may have listed the bucket before the purge, and would clear a new mark. The counts keep the
+	// evidence for the next check.
+	if f.audits.running.Load() {
+		return nil
+	}
+	if keeps {
+		signs.KeysBefore, signs.Keys = max(d.keys, f.log.keysAtOpen.Swap(0)), info.Subjects
+	}
+	if keeps || f.sweeper != nil {
+		signs.RemovedAudited, signs.Removed = d.removed, info.Last-info.Messages
+	}
+	d.keys = signs.Keys
+	d.act(protocol.CheckPurge(signs), signs.Removed, info.Last, keeps)
+	return nil
+}
+
+// canPurge reports whether the bucket allows purges. It assumes so until the settings are read.
+func (d *purgeDetector) canPurge() bool {
+	r := d.f.log.markerRules()
+	return r.Purge || r.Delete || r.Rollup
+}
+
+// act requests the audit that a verdict calls for.
+func (d *purgeDetector) act(v protocol.PurgeVerdict, removed, head uint64, keeps bool) {
+	routine := d.slotReached() && v == protocol.PurgePossible
+	if !routine && v != protocol.PurgeSeen {
+		return
+	}
+	d.removed = removed
+	d.f.audits.now.Store(routine)
+	in := machine.RetentionRead{AuditReasons: kv.AuditMarkers, Head: head}
+	if routine && !keeps { // for the mirrored rows; it is no reason to doubt the kept ones
+		in = machine.RetentionRead{Audit: true}
+	}
+	d.f.post(event{in: in})
+}
+
+// slotReached reports whether it is this node's turn for a routine audit. A turn that is not needed passes, so that the first
+// write after a quiet time does not find every node due.
+func (d *purgeDetector) slotReached() bool {
+	every, now := d.f.auditEvery(), time.Now()
+	if every <= 0 {
+		return false
+	}
+	// The interval grows with the fleet, so the first turn is a share of it.
+	due := d.slot.Add(time.Duration(d.phase * float64(every)))
+	if last := d.f.Status().Audit; last != nil && last.Ended.Add(every).After(due) {
+		due = last.Ended.Add(every) // no audit starts earlier, so an earlier request would only show as pending
+	}
+	if now.Before(due) {
+		return false
+	}
+	d.slot, d.phase = now.Add(-now.Sub(due)%every), 1
+	return true
+}
+
+// waitCaughtUp is bounded because the revision may belong to a log that the fold no longer follows.
+func (f *Follower) waitCaughtUp(revision uint64) error {
+	ctx, cancel := context.WithTimeout(f.ctx, purgePoll)
+	defer cancel()
+	return f.WaitApplied(ctx, revision)
+}
+
+func (d *purgeDetector) noteAgeLimit(limit int64) {
+	if limit > 0 && (d.ageLimit == 0 || limit < d.ageLimit) {
+		d.ageLimit = limit
+	}
+}
+
+func (d *purgeDetector) tooYoungToAgeOut(r store.Record, info kv.LogInfo) bool {
+	limit := info.Retention.AgeLimit.Nanoseconds()
+	return !info.ServerTime.IsZero() && protocol.GapHoldsNoEviction(protocol.GapAge{
+		AgeOnly: limit > 0, MaxAge: limit, Noted: d.ageLimit, WrittenAt: r.UnixNano, Now: info.ServerTime.UnixNano(),
+	})
+}
+
+// oldestRow returns the lowest revision in a sample of the rows for which counts is true, or 0. Rows outside the scope are
+// left out: nothing updates them, so their age is no sign of a purge.
+func oldestRow(ctx context.Context, g store.Getter, scope kv.Scope, counts func(string, store.Record) bool) (oldest uint64, err error) {
+	n := 0
+	err = store.EachRow(ctx, g, scope, func(key string, r store.Record) (bool, error) {
+		if rev := r.Version.Seq(); rev != 0 && (oldest == 0 || rev < oldest) && counts(key, r) {
+			oldest = rev
+		}
+		n++
+		return n%purgeSample != 0, nil
+	})
+	return oldest, err
+}

@@ -1,0 +1,92 @@
+package follower
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/machine"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/repair"
+)
+
+// With KeepRetrying, a refused repair does not end the follower. It reports itself as stopped until an operator writes a
+// repair.Permit, or until the source has a usable artifact. To the machine that is a slow repair that fails.
+
+const (
+	permitPoll      = 500 * time.Millisecond
+	maxRestorePause = time.Minute
+)
+
+var (
+	errPermitted    = errors.New("an operator has permitted adopting the log")
+	errRestoreAgain = errors.New("looking for an artifact again")
+)
+
+// permit returns the store's permit, or the zero value. The repair's report names an unreadable one.
+func (f *Follower) permit() repair.Permit {
+	p, _ := repair.ReadPermit(f.storePath)
+	return p
+}
+
+// awaitRemedy reports a refusal, and ends the repair once another attempt may succeed. tried is the permit that the
+// refused attempt had, and refusals the number of those before it.
+func (f *Follower) awaitRemedy(err error, report *repair.Report, tried repair.Permit, refusals int) {
+	f.post(event{refusal: err, report: report})
+	var again <-chan time.Time
+	if e, ok := errors.AsType[*repair.RefusedError](err); ok && e.Plan == protocol.PlanRestore {
+		again = time.After(min(time.Second<<min(refusals, 6), maxRestorePause))
+	}
+	for poll := time.Tick(permitPoll); ; {
+		select {
+		case <-poll:
+			if p := f.permit(); p != tried && p != (repair.Permit{}) {
+				f.post(event{in: machine.RepairFailed{Err: errPermitted}})
+				return
+			}
+		case <-again:
+			f.post(event{in: machine.RepairFailed{Err: errRestoreAgain}})
+			return
+		case <-f.ctx.Done():
+			return
+		}
+	}
+}
+
+// refused records a refusal. Only the first of a series is logged.
+func (f *Follower) refused(ev event) {
+	if f.repairs.refusals++; f.draft.Err != nil {
+		keepReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone)
+	} else {
+		f.logReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone, "repair", ev.refusal)
+		f.cfg.Logger.Error("fold: stopped", "cursor", f.draft.Cursor.String(), "err", ev.refusal, "hint", hintOf(ev.refusal))
+	}
+	f.draft.Err = ev.refusal
+	f.draft.noteLogChange(ev.refusal)
+}
+
+func (f *Follower) clearRefusal() { f.draft.Err, f.repairs.refusals = nil, 0 }
+
+// openUnlessPermitted opens a watch, or fails so that a repair starts if a permit applies. A watch can open on a rewound
+// log that only an audit had detected.
+func (f *Follower) openUnlessPermitted(req kv.OpenRequest, adopted bool) (kv.Watch, error) {
+	w, err := f.cfg.Watcher.Open(f.ctx, req)
+	if err != nil || adopted || req.After.IsNone() || !f.permit().Applies(req.After, req.Known, w.Info()) {
+		return w, err
+	}
+	CloseWatch(f.ctx, w)
+	return nil, fmt.Errorf("%w: %w", kv.ErrLogRewound, errPermitted)
+}
+
+// removePermit removes the permit of a fold that has caught up, whether it was used or not.
+func (f *Follower) removePermit() {
+	if f.permit() != (repair.Permit{}) {
+		if err := os.Remove(repair.PermitPath(f.storePath)); err != nil {
+			f.cfg.Logger.Warn("fold: removing the permit of fold adopt-log failed", "err", err)
+			return
+		}
+	}
+	f.repairs.adopted = false
+}

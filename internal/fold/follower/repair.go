@@ -1,0 +1,252 @@
+package follower
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/machine"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/repair"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// repairsAtOnce is how many repairs may succeed without a delivery after them before the next ones back off.
+const repairsAtOnce = 3
+
+// repairState tracks the running repair.
+type repairState struct {
+	identity  *kv.LogIdentity // the last repair's result, until it is committed
+	listed    uint64          // repair.Outcome.Listed of the last repair
+	startedAt kv.Cursor       // the cursor at which the last repair or audit started
+	futile    int             // repairs that have succeeded since the last delivery or pause
+	refusals  int             // in a row
+	adopted   bool            // a log was adopted, and its permit may still exist
+}
+
+func (f *Follower) newRepairer(audit uint64) *repair.Repairer {
+	return repair.New(f.cfg.Reader, f.cfg.Store, injector{f: f, audit: audit}, f.cfg.Scope, f.cfg.Repair)
+}
+
+// RepairProgress returns the progress of the running repair, or false if none runs.
+func (f *Follower) RepairProgress() (repair.Progress, bool) {
+	if f.repairer == nil {
+		return repair.Progress{}, false
+	}
+	return f.repairer.Progress()
+}
+
+// startPolling starts the background checks that repairs and audits depend on.
+func (f *Follower) startPolling() {
+	if f.repairer == nil || f.cfg.Reader == nil {
+		return
+	}
+	if f.cfg.Repair.AdoptNewLog {
+		f.cfg.Logger.Warn("fold: AdoptNewLog is set: if the bucket is re-created, its contents will replace the local data")
+	}
+	if f.cfg.Repair.Mode == repair.Continue && f.cfg.Repair.Source != nil && !f.cfg.Tables.Mirror {
+		f.awaitArtifacts()
+	}
+	f.pollLog()
+}
+
+// every calls fn in the background after each pause, until the loop ends.
+func (f *Follower) every(pause func() time.Duration, fn func()) {
+	f.wg.Go(func() {
+		for !endsWithin(f.ctx.Done(), pause()) {
+			fn()
+		}
+	})
+}
+
+// errOtherLog means that a reading is not of the log of the fold's cursor. The watch reports that.
+var errOtherLog = errors.New("the bucket was re-created")
+
+// readLog reads and records the log's state.
+func (f *Follower) readLog(ctx context.Context) (*reading, error) {
+	cursor := f.Status().Cursor
+	info, err := f.cfg.Watcher.Info(ctx)
+	if err != nil {
+		return nil, err
+	}
+	r := &reading{info, time.Now(), cursor.Revision()}
+	if !f.log.read(r) {
+		return nil, errOtherLog
+	}
+	// Once a limit is removed, the rows that it evicted would look purged, to an audit and to a running repair.
+	if f.sawEviction(info) && !cursor.SeenEvicting {
+		f.post(event{in: machine.RetentionRead{Evicted: true}})
+	}
+	return r, nil
+}
+
+// sawEviction reports whether the cursor must record an eviction. A mirror may skip one at any time without noticing.
+func (f *Follower) sawEviction(info kv.LogInfo) bool {
+	return protocol.HasEvicted(info.Retention.Protocol()) || f.cfg.Tables.Mirror && info.Retention.EvictsCurrentValues
+}
+
+// Doubts returns the reasons for an audit that apply to a fold. A mirror does not miss what was evicted.
+func Doubts(tables repair.Tables, why kv.AuditReason) kv.AuditReason {
+	if tables.Mirror {
+		return why &^ kv.AuditListing
+	}
+	return why
+}
+
+// checkRelist finds out whether a re-list that has ended may lack evicted values.
+func (f *Follower) checkRelist() {
+	if r, err := f.readLog(f.ctx); err == nil {
+		why := Doubts(f.cfg.Tables, listingAudit(r.info))
+		f.post(event{in: machine.RetentionRead{AuditReasons: why, Head: r.info.Last, Whole: listingComplete(r.info)}})
+	}
+}
+
+func (f *Follower) startRepair(e machine.Repair) {
+	f.endAudit()
+	f.repairs.startedAt = e.Committed
+	f.draft.noteLogChange(e.Err)
+	q := repair.Request{Cursor: e.Committed, Known: f.log.getIdentity(), Owed: e.PendingAudit, Err: e.Err, Fits: f.cfg.Fits, Tables: f.cfg.Tables}
+	switch e.End {
+	case machine.EndNoCursor:
+		q.Cause = protocol.CauseNoCursor
+	case machine.EndLogChanged:
+		if q.Cause = protocol.CauseRewound; errors.Is(e.Err, kv.ErrLogReplaced) {
+			q.Cause = protocol.CauseReplaced
+		}
+	}
+	if fn := f.cfg.Events.RepairStarted; fn != nil && e.Err != nil {
+		fn(e.Err)
+	}
+	refusals, futile := f.repairs.refusals, f.repairs.futile
+	f.wg.Go(func() {
+		if futile >= repairsAtOnce {
+			endsWithin(f.ctx.Done(), machine.Backoff(futile-repairsAtOnce))
+		}
+		report, permit := &repair.Report{}, f.permit()
+		out, err := f.repairer.Repair(f.ctx, q, report)
+		if report.Evicted {
+			f.post(event{in: machine.RetentionRead{Evicted: true}})
+		}
+		ev := event{report: report}
+		switch {
+		case err == nil:
+			ev.identity, ev.listed, ev.unmarked = &out.Known, out.Listed, out.Unmarked
+			// Adopting a rewound log can change nothing but the samples.
+			changed := out.Known.CreatedUnixNano != q.Known.CreatedUnixNano || !slices.Equal(out.Known.Samples, q.Known.Samples)
+			ev.in = machine.Repaired{Cursor: out.Cursor, PendingAudit: out.Owed, Relist: out.Relist, NewLog: changed}
+		case f.cfg.KeepRetrying && f.cfg.NewRepairer == nil && errors.Is(err, repair.ErrRefused):
+			f.awaitRemedy(err, report, permit, refusals)
+			return
+		case finalRepairError(err):
+			ev.in = machine.Repaired{Err: err}
+		default:
+			ev.in = machine.RepairFailed{Err: err}
+		}
+		f.post(ev)
+	})
+}
+
+// finalRepairError reports whether retrying the repair would fail in the same way.
+func finalRepairError(err error) bool {
+	for _, final := range []error{repair.ErrRefused, store.ErrCorrupt, store.ErrFormat, store.ErrPoisoned, store.ErrClosed} {
+		if errors.Is(err, final) {
+			return true
+		}
+	}
+	return false
+}
+
+func (f *Follower) repaired(in machine.Repaired, ev event) machine.Input {
+	if in.Err == nil && f.missedEviction(in.Cursor) {
+		ev.report.Error = errEvictedSince.Error()
+		failed := machine.RepairFailed{Err: errEvictedSince}
+		f.repairFailed(failed, ev)
+		return failed
+	}
+	f.repairs.futile++
+	if in.Err == nil && f.loading(f.repairs.startedAt) {
+		f.loadTo = ev.report.Last
+	}
+	if ev.report.Artifact != "" {
+		f.mirrorAudited.Store(false)
+	}
+	if in.Err == nil && ev.report.Plan != "" { // it has removed or marked the fold's own rows
+		f.unmarkedTo = ev.unmarked
+	}
+	f.repairs.identity, f.repairs.listed = ev.identity, ev.listed
+	f.repairs.adopted = ev.report.Plan == protocol.PlanAdopt.String()
+	f.clearRefusal()
+	f.logReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone, "repair", in.Err)
+	return in
+}
+
+func (f *Follower) repairFailed(in machine.RepairFailed, ev event) {
+	if in.Err == errPermitted {
+		f.clearRefusal()
+	}
+	if ev.report == nil { // from awaitRemedy
+		f.cfg.Logger.Info("fold: repairing again", "reason", in.Err)
+		return
+	}
+	f.draft.WatchErr = in.Err
+	keepReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone)
+	f.cfg.Logger.Warn("fold: repair failed; retrying", "err", in.Err)
+}
+
+// errEvictedSince fails a repair or an audit that assumed a complete listing, once an eviction has been seen.
+var errEvictedSince = errors.New("the bucket evicted current values after the comparison began")
+
+// missedEviction reports whether an eviction has been seen that c does not record.
+func (f *Follower) missedEviction(c kv.Cursor) bool { return f.m.SeenEvicting() && !c.SeenEvicting }
+
+// superseded returns an error if the changes of a repair, an audit or a sweep must be refused.
+func (f *Follower) superseded(from injector) error {
+	switch {
+	case from.sweep != nil && from.sweep != f.watch:
+		return errWatchGone
+	case from.sweep != nil:
+		return nil
+	case from.audit != 0 && from.audit != f.audits.id:
+		return errAuditCanceled
+	case f.missedEviction(f.repairs.startedAt):
+		return errEvictedSince
+	}
+	return nil
+}
+
+// adoptIdentity switches to the log identity that a repair found, so that it is committed with the repair's cursor and
+// no earlier. The last watch's position says nothing about that cursor, and is dropped.
+func (f *Follower) adoptIdentity() {
+	if f.repairs.identity != nil {
+		f.log.setIdentity(*f.repairs.identity)
+		f.draft.Head = 0 // it may be another log's
+		f.repairs.identity, f.lostAt, f.watermark = nil, time.Time{}, kv.Watermark{}
+	}
+}
+
+// logReport logs a report, keeps it for Status and passes it to the callback, unless there was nothing to do.
+func (f *Follower) logReport(latest **repair.Report, r *repair.Report, callback func(*repair.Report), what string, err error) {
+	if r == nil || r.Plan == "" && err == nil {
+		return
+	}
+	switch {
+	case err != nil:
+		f.cfg.Logger.Error("fold: "+what+" failed", "report", r, "hint", hintOf(err))
+	case r.Plan == protocol.PlanAdopt.String() && !f.cfg.Repair.AdoptNewLog:
+		f.cfg.Logger.Warn("fold: local data replaced from the bucket, as fold adopt-log permitted", "report", r)
+	case r.Plan == protocol.PlanAdopt.String():
+		f.cfg.Logger.Warn("fold: local data replaced from a new log; unset AdoptNewLog now", "report", r)
+	default:
+		f.cfg.Logger.Info("fold: "+what+" done", "report", r)
+	}
+	keepReport(latest, r, callback)
+}
+
+func keepReport(latest **repair.Report, r *repair.Report, callback func(*repair.Report)) {
+	*latest = r
+	if callback != nil {
+		callback(r)
+	}
+}

@@ -1,0 +1,181 @@
+package follower
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/machine"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/repair"
+)
+
+// Status is the follower's state after one step of its loop. Nothing that it points to is modified afterwards.
+type Status struct {
+	// Phase stays PhaseWaiting across retries, until a watch is open. Since is when it began, or when hydration ended.
+	Phase    machine.Phase
+	Since    time.Time
+	Hydrated bool
+	// Resumed reports whether the store had a cursor at the start, and its first load was complete.
+	Resumed bool
+	// Cursor is the committed cursor, and LastApply when it last changed.
+	Cursor    kv.Cursor
+	LastApply time.Time
+	// Head is the log's highest known revision, and Pending the server's latest count of undelivered updates.
+	Head, Pending uint64
+	// BehindSince is when the oldest revision after Cursor became known, or zero.
+	BehindSince time.Time
+	// Markers is nil until the log's settings have been read.
+	Markers *protocol.MarkerRules
+	// PendingAudit is the committed one. Unproven means that no audit can clear it.
+	PendingAudit kv.PendingAudit
+	Unproven     bool
+	// Unconfirmed counts the rows that are marked so.
+	Unconfirmed uint64
+	// Repair and Audit are the latest reports.
+	Repair, Audit *repair.Report
+	// Failures counts the consecutive failures of the current flush; FlushErr is the last of them.
+	Failures int
+	FlushErr error
+	// WatchErr is why no watch is open, and Err why the follower stopped.
+	WatchErr, Err error
+	// Resumable means that Err is a refused repair, and that the loop still runs.
+	Resumable bool
+
+	flushed uint64 // ID of the last committed batch
+	// denied is the latest watch error that was a denial. Each has its own address.
+	denied *error
+	// logChanged means that Cursor is a revision of a log that was replaced or rewound. It lasts until a watch opens.
+	logChanged bool
+}
+
+// noteLogChange sets logChanged if err reports a replaced or rewound log.
+func (s *Status) noteLogChange(err error) {
+	if errors.Is(err, kv.ErrLogReplaced) || errors.Is(err, kv.ErrLogRewound) {
+		s.logChanged = true
+	}
+}
+
+// published holds the status that other goroutines read. It is copied in and out, so publishing allocates nothing.
+type published struct {
+	mu       sync.Mutex
+	status   Status
+	advanced chan struct{} // closed when a wait may be over; nil while nobody waits
+}
+
+// Status returns the latest status. It does not wait for the loop.
+func (f *Follower) Status() Status {
+	f.published.mu.Lock()
+	defer f.published.mu.Unlock()
+	s := f.published.status
+	if s.Head <= s.Cursor.Revision() && f.pending.Load() == 0 { // pending updates can vanish without a step of the loop
+		s.BehindSince = time.Time{}
+	}
+	return s
+}
+
+// updateStatus completes the loop's draft with the machine's state, and publishes it.
+func (f *Follower) updateStatus() {
+	s := &f.draft
+	s.Phase, s.Hydrated, s.Cursor, s.Failures = f.m.Phase(), f.hydrated, f.m.Committed(), f.m.Failures()
+	if s.Phase == machine.PhaseOpening && s.WatchErr != nil {
+		s.Phase = machine.PhaseWaiting
+	}
+	if s.Resumable = s.Err != nil; s.Resumable {
+		s.Phase = machine.PhaseStopped
+	}
+	s.PendingAudit, s.Unproven = f.m.PendingAudit()
+	s.Unconfirmed = uint64(f.notes.unconfirmed.Load())
+	s.Pending, s.Markers = f.pending.Load(), f.log.markers.Load()
+	s.BehindSince = f.lag.since(s.Cursor.Revision(), max(s.Head, s.Cursor.Revision()+s.Pending), time.Now)
+	f.published.set(*s)
+}
+
+// set fills in the times of s, publishes it and wakes the waiters.
+func (p *published) set(s Status) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	old := &p.status
+	s.Since, s.LastApply = old.Since, old.LastApply
+	if s.Phase != old.Phase || s.Phase == machine.PhaseWatching && s.Hydrated != old.Hydrated {
+		s.Since = time.Now()
+	}
+	if s.Cursor != old.Cursor {
+		s.LastApply = time.Now()
+	}
+	if p.advanced != nil && (s.Cursor != old.Cursor || s.Hydrated != old.Hydrated || s.flushed != old.flushed ||
+		s.denied != old.denied || s.logChanged != old.logChanged) {
+		close(p.advanced)
+		p.advanced = nil
+	}
+	p.status = s
+}
+
+// check returns nil if reached is true of the status, and otherwise a channel that is closed when it may have become so.
+func (p *published) check(reached func(*Status) bool) <-chan struct{} {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if reached(&p.status) {
+		return nil
+	}
+	if p.advanced == nil {
+		p.advanced = make(chan struct{})
+	}
+	return p.advanced
+}
+
+// ErrStopped ends a wait for something that the follower did not reach before it stopped.
+var ErrStopped = errors.New("follower stopped")
+
+// wait blocks until reached is true, which may depend on Cursor, Hydrated and the unexported fields only.
+func (f *Follower) wait(ctx context.Context, reached func(*Status) bool) error {
+	for {
+		advanced := f.published.check(reached)
+		if advanced == nil {
+			return nil
+		}
+		select {
+		case <-advanced:
+		case <-f.done:
+			if f.published.check(reached) != nil {
+				return ErrStopped
+			}
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// WaitHydrated blocks until Status.Hydrated is true. It fails with ErrStopped, the error of ctx, or the next denial of a
+// watch. An earlier denial does not count, since the permission may have been granted.
+func (f *Follower) WaitHydrated(ctx context.Context) error {
+	earlier := f.Status().denied
+	err := f.wait(ctx, func(s *Status) bool { return s.Hydrated || s.denied != earlier })
+	if s := f.Status(); err == nil && !s.Hydrated && s.denied != earlier {
+		return *s.denied
+	}
+	return err
+}
+
+// WaitApplied blocks until the committed cursor has reached rev. After a log change is noticed, it also waits for the next
+// watch to open. It fails with ErrStopped or the error of ctx.
+func (f *Follower) WaitApplied(ctx context.Context, rev uint64) error {
+	return f.wait(ctx, func(s *Status) bool { return s.Cursor.Revision() >= rev && !s.logChanged })
+}
+
+// Drain flushes what was received and waits for the commit. It gives up when ctx or the loop ends, or at the watchdog's
+// limit.
+func (f *Follower) Drain(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, f.cfg.Watchdog.Worker.limit)
+	defer cancel()
+	stop := context.AfterFunc(f.ctx, cancel)
+	defer stop()
+	last := f.lastID.Load()
+	select {
+	case f.inbox <- event{in: machine.Drain{}}:
+		_ = f.wait(ctx, func(s *Status) bool { return s.flushed >= last })
+	case <-ctx.Done():
+	}
+}

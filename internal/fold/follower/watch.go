@@ -1,0 +1,244 @@
+package follower
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/machine"
+	"github.com/typedfold/fold/internal/store/turns"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/repair"
+)
+
+// closeTimeout bounds the deletion of a watch's consumer.
+const closeTimeout = 2 * time.Second
+
+// openWatch is one open watch and its receive goroutine.
+type openWatch struct {
+	w            kv.Watch
+	reading      *reading // of the log when it opened
+	after        kv.Cursor
+	requests     chan machine.Receive // at most one is outstanding
+	ctx          context.Context      // ends when it is closed
+	cancel       context.CancelFunc
+	err          error  // why the watch ended; reported at the next request
+	reported     uint64 // the highest revision reported to the machine
+	order        orderFilter
+	warned       bool // about updates out of order
+	sawTTL       bool // on a log that was stated to have none
+	urgent, lost bool // of the batch being received, as in event
+	behind       bool // it was interrupted, and has not delivered the backlog yet
+	watermark    kv.Watermark
+	gaps         gapDetector
+	skipped      atomic.Uint64 // gaps.skipped, for the sweep
+	turn         *turns.Turn   // held until the fold has caught up; may be nil
+}
+
+// open starts a receiver, which opens a watch and posts the result.
+func (f *Follower) open(e machine.OpenWatch) {
+	req := kv.OpenRequest{Scope: f.cfg.Scope, After: e.After, Known: f.log.getIdentity(), Stood: f.watermark, OnGap: OnGap(f.cfg.Repair.Mode, f.cfg.Tables), Abandoned: f.abandoned}
+	// Lost stays 0 if the log could evict: evicted values are gone even if its settings have changed since.
+	if !f.lostAt.IsZero() && !f.log.evicts.Load() {
+		req.Lost = max(time.Since(f.lostAt), 1)
+	}
+	if e.Relist {
+		req.After = kv.Cursor{}
+	}
+	listed, adopted, queue := f.repairs.listed, f.repairs.adopted, f.turns
+	// The store does not record that its pending audit was urgent.
+	inherited := f.draft.PendingAudit.Why&kv.AuditMarkers != 0 && e.After.SeenEvicting && f.audits.ended.IsZero()
+	f.wg.Go(func() {
+		w, turn, err := f.openInTurn(queue, req, adopted)
+		if err != nil {
+			f.post(event{in: machine.OpenFailed{End: endOf(err), Err: err}})
+			return
+		}
+		info := w.Info()
+		saveConsumer(f.cfg.Store, info.Consumer)
+		ow := &openWatch{w: w, reading: &reading{info, time.Now(), req.After.Revision()}, after: e.After, reported: req.After.Revision(), requests: make(chan machine.Receive, 1), turn: turn}
+		ow.ctx, ow.cancel = context.WithCancel(f.ctx)
+		ow.order.after = req.After.Revision()
+		ow.gaps = newGapDetector(req, info, f.log.markerRules)
+		in := OpenedInput(info, req.After, listed)
+		in.Evicted, in.AuditReasons = f.sawEviction(info), Doubts(f.cfg.Tables, in.AuditReasons)
+		urgent := inherited && f.sweeper != nil && info.Markers.MessageTTL
+		// A re-list takes gaps for normal, so it misses what is evicted between the repair's listing and its delivery.
+		lost := req.OnGap == kv.GapReported && e.Relist && listed != 0 && e.After.SeenEvicting
+		if !f.post(event{in: in, watch: ow, urgent: urgent, lost: lost}) {
+			ow.close()
+			return
+		}
+		f.receive(ow.ctx, ow)
+	})
+}
+
+// OnGap returns what a watch should do about evicted messages that it has not delivered.
+func OnGap(mode repair.Mode, tables repair.Tables) kv.OnGap {
+	switch {
+	case mode == repair.Off || mode == repair.Restore:
+	case tables.Mirror: // a sweep removes the rows that they replaced
+		return kv.GapIgnored
+	case mode == repair.Continue:
+		return kv.GapReported
+	}
+	return kv.GapExpires
+}
+
+func endOf(err error) machine.End {
+	switch {
+	case errors.Is(err, kv.ErrCursorExpired):
+		return machine.EndExpired
+	case errors.Is(err, kv.ErrLogReplaced), errors.Is(err, kv.ErrLogRewound):
+		return machine.EndLogChanged
+	}
+	return machine.EndTransient
+}
+
+// receive answers the machine's requests until the watch ends or is closed.
+func (f *Follower) receive(ctx context.Context, ow *openWatch) {
+	defer ow.close()
+	for {
+		select {
+		case r := <-ow.requests:
+			ev := f.next(ctx, ow, r)
+			if _, ended := ev.in.(machine.WatchEnded); !f.post(ev) || ended {
+				return
+			}
+		case <-ctx.Done():
+			// An outstanding request is still answered.
+			select {
+			case <-ow.requests:
+				f.post(event{in: machine.WatchEnded{Err: ctx.Err()}, watermark: ow.watermark})
+			default:
+			}
+			return
+		}
+	}
+}
+
+// next answers one request: it collects deliveries into a batch and parses each as it arrives. If an error follows a
+// delivery, next returns the batch and reports the error at the next request.
+func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) event {
+	if ow.err != nil {
+		return event{in: machine.WatchEnded{End: endOf(ow.err), Err: ow.err}, watermark: ow.watermark}
+	}
+	if f.pending.Load() == 0 { // the batch may wait for a long time
+		f.pool.dropLarge()
+	}
+	batch := f.pool.get()
+	var s machine.Batch
+	for {
+		from, bytes := len(batch.Updates), s.Bytes
+		d, err := ow.w.Next(ctx, kv.Delivery{Updates: batch.Updates}, r.Max-from, r.MaxBytes-s.Bytes)
+		if err != nil {
+			if ow.err = err; from == 0 && s.Frontier == 0 && s.AuditReasons == 0 {
+				return event{in: machine.WatchEnded{End: endOf(err), Err: err}, watermark: ow.watermark}
+			}
+			break
+		}
+		batch.Updates = d.Updates
+		s.AuditReasons |= f.dropOld(ow, batch, from)
+		if d.Stood != (kv.Watermark{}) {
+			ow.watermark = d.Stood
+		}
+		s.AuditReasons |= f.observeGaps(ow, batch.Updates[from:], &d)
+		for i := range batch.Updates[from:] {
+			u := &batch.Updates[from+i]
+			if u.Version.Seq() > s.High.Seq() {
+				s.High, s.HighMillis = u.Version, uint64(max(u.UnixNano, 0))/1e6
+			}
+			if kv.Reserved(u.Key) { // only advances the cursor
+				s.Frontier = max(s.Frontier, u.Version.Seq())
+				if u.Version.Seq() > 0 && u.UnixNano > 0 {
+					batch.reserved = kv.Sample{Revision: u.Version.Seq(), UnixNano: u.UnixNano}
+				}
+				continue
+			}
+			s.Bytes += u.Size()
+			s.Evicted = s.Evicted || u.Op == kv.OpAgedOut || u.TTL > 0 && f.unexpectedTTL(ow, u)
+		}
+		ow.turn.Received(len(batch.Updates)-from, s.Bytes-bytes)
+		batch.filter(from, func(u *kv.Update) bool { return !kv.Reserved(u.Key) })
+		s.Frontier, s.Evicted = max(s.Frontier, d.Frontier), s.Evicted || d.Skipped
+		f.parse(batch, from)
+		f.pending.Store(d.Pending)
+		enough := len(batch.Updates) >= r.Max || s.Bytes >= r.MaxBytes || d.Pending == 0
+		if (len(batch.Updates) > 0 || s.Frontier > ow.reported || s.AuditReasons&kv.AuditIdentity != 0) && (!r.Gather || enough) {
+			break
+		}
+	}
+	ow.reported = max(ow.reported, s.High.Seq(), s.Frontier)
+	s.Updates = len(batch.Updates)
+	ev := event{in: machine.Received{Batch: s}, batch: batch, urgent: ow.urgent, lost: ow.lost}
+	ow.urgent, ow.lost = false, false
+	return ev
+}
+
+// observeGaps returns the reasons for an audit that a delivery gives, and notes whether that is urgent.
+func (f *Follower) observeGaps(ow *openWatch, updates []kv.Update, d *kv.Delivery) kv.AuditReason {
+	why := Doubts(f.cfg.Tables, ow.gaps.observe(updates, d))
+	ow.skipped.Store(ow.gaps.skipped)
+	// While the fold was away, a row may have been replaced or deleted by a message whose own TTL has ended since.
+	away := ow.behind || d.Behind || ow.reported < ow.reading.info.Last
+	ow.behind = away && d.Pending > 0
+	byTTL := why&kv.AuditMarkers != 0 && away && f.log.markerRules().MessageTTL
+	ow.urgent = ow.urgent || byTTL && f.sweeper != nil
+	if d.Skipped || byTTL && ow.reading.info.Retention.EvictsInside && OnGap(f.cfg.Repair.Mode, f.cfg.Tables) == kv.GapReported {
+		ow.lost, why = true, why&^kv.AuditMarkers|kv.AuditListing
+	}
+	return why
+}
+
+// unexpectedTTL reports whether u has a TTL although the log was stated to have none.
+func (f *Follower) unexpectedTTL(ow *openWatch, u *kv.Update) bool {
+	if ow.reading.info.Retention.EvictsInside {
+		return false
+	}
+	if f.log.evicts.Store(true); !ow.sawTTL {
+		ow.sawTTL = true
+		f.cfg.Logger.Warn("fold: a message has an unexpected TTL, so the bucket now counts as evicting", "key", u.Key, "revision", u.Version.Seq())
+	}
+	return true
+}
+
+func (f *Follower) parse(b *Batch, from int) {
+	f.cfg.Watchdog.Parser.Start(CallParse)
+	defer f.cfg.Watchdog.Parser.Stop()
+	f.cfg.Handler.Parse(b, from)
+}
+
+// dropOld applies the watch's orderFilter, and returns a reason for an audit if that may have lost an update.
+func (f *Follower) dropOld(ow *openWatch, b *Batch, from int) kv.AuditReason {
+	late := ow.order.apply(b, from)
+	if late == 0 {
+		return 0
+	}
+	if !ow.warned {
+		ow.warned = true
+		f.cfg.Logger.Warn("fold: dropped an update that arrived out of order; an audit is pending", "revision", late, "newest", ow.order.newest)
+	}
+	return kv.AuditIdentity
+}
+
+func (f *Follower) closeWatch() {
+	if f.watch == nil {
+		return
+	}
+	f.watch.cancel()
+	f.watch = nil
+}
+
+func (ow *openWatch) close() {
+	ow.cancel()
+	ow.turn.End()
+	CloseWatch(context.Background(), ow.w)
+}
+
+// CloseWatch closes w within closeTimeout, even if ctx has ended.
+func CloseWatch(ctx context.Context, w kv.Watch) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
+	defer cancel()
+	_ = w.Close(ctx) // the server deletes an idle consumer by itself
+}

@@ -1,0 +1,186 @@
+package pullbudget
+
+import (
+	"context"
+	"runtime"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+	"weak"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/testkit/natstest"
+)
+
+type rig struct {
+	t   *testing.T
+	ctx context.Context
+	nc  *nats.Conn
+	js  jetstream.JetStream
+}
+
+func newRig(t *testing.T, connect func(...nats.Option) (*nats.Conn, error)) *rig {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	t.Cleanup(cancel)
+	r := &rig{t: t, ctx: ctx}
+	var err error
+	r.nc, err = connect(nats.NoReconnect())
+	r.must(err)
+	t.Cleanup(r.nc.Close)
+	r.js, err = jetstream.New(r.nc)
+	r.must(err)
+	_, err = r.js.CreateStream(ctx, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.*"}, Storage: jetstream.MemoryStorage})
+	r.must(err)
+	return r
+}
+
+func (r *rig) must(err error) {
+	r.t.Helper()
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func (r *rig) until(what string, ok func() bool) {
+	r.t.Helper()
+	for !ok() {
+		select {
+		case <-time.After(5 * time.Millisecond):
+		case <-r.ctx.Done():
+			r.t.Fatalf("waiting for %s: %v", what, r.nc.LastError())
+		}
+	}
+}
+
+func (r *rig) publish(subject string, sizes ...int) {
+	r.t.Helper()
+	for _, size := range sizes {
+		_, err := r.js.Publish(r.ctx, subject, make([]byte, size))
+		r.must(err)
+	}
+}
+
+// consume counts the messages of a subject. A consumer that stalls stops asking after its first delivery.
+func (r *rig) consume(subject string, stalls bool, count *atomic.Int64) *Puller {
+	r.t.Helper()
+	c, err := r.js.CreateConsumer(r.ctx, "S", jetstream.ConsumerConfig{FilterSubject: subject, AckPolicy: jetstream.AckNonePolicy, InactiveThreshold: time.Hour})
+	r.must(err)
+	p := New(r.nc, Config{Subject: "$JS.API.CONSUMER.MSG.NEXT.S." + c.CachedInfo().Name, Inbox: r.nc.NewInbox(), Expires: time.Hour})
+	stalled := false
+	_, err = r.nc.Subscribe(p.cfg.Inbox+".*", func(m *nats.Msg) {
+		if meta, err := m.Metadata(); err == nil {
+			p.Delivered(m, meta.NumPending)
+			count.Add(1)
+			stalled = stalls
+		} else {
+			p.Status(m)
+		}
+		if !stalled {
+			_ = p.Pull(1000, 8<<20) // a failure shows in the count
+		}
+	})
+	r.must(err)
+	r.must(p.Pull(1000, 8<<20))
+	return p
+}
+
+func (r *rig) open() (standing, bulk pool) {
+	b := budgetOf(r.nc)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.standing, b.bulk
+}
+
+// Every message is larger than most shares, and the copies of one exceed max_pending.
+func TestServersDeliverABurstWithinTheBudget(t *testing.T) {
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		r := newRig(t, natstest.NewProcess(t, v, "max_pending: 34MB\njetstream { limits { max_request_batch: 2 } }").Connect)
+		var got, other atomic.Int64
+		var all []*Puller
+		for range 60 {
+			all = append(all, r.consume("s.idle", false, &other), r.consume("s.busy", true, &other), r.consume("s.busy", false, &got))
+		}
+		r.publish("s.busy", 700_000, 1, 1, 1, 300_000)
+		r.until("all messages", func() bool {
+			if standing, bulk := r.open(); standing.bytes > standingBytes || bulk.bytes > bulkBytes {
+				t.Fatalf("requested: %+v standing, %+v bulk", standing, bulk)
+			}
+			return got.Load() == 60*5
+		})
+		r.until("the end of all bulk requests", func() bool { _, bulk := r.open(); return bulk == pool{} })
+		for _, p := range all {
+			p.Close()
+		}
+		r.until("an empty budget", func() bool { standing, _ := r.open(); return standing == pool{} })
+	})
+}
+
+func TestMessageLargerThanTheBudget(t *testing.T) {
+	r := newRig(t, natstest.New(t, natstest.Options{MaxPayload: 2 * bulkBytes}).Connect)
+	r.publish("s.a", bulkBytes+1, 1)
+	var got atomic.Int64
+	r.consume("s.a", false, &got)
+	r.until("both messages", func() bool { return got.Load() == 2 })
+}
+
+func TestLostRequestsGiveUpTheirTurn(t *testing.T) {
+	r := newRig(t, natstest.New(t).Connect)
+	requests, err := r.nc.SubscribeSync("silent")
+	r.must(err)
+	lost := New(r.nc, Config{Subject: "silent", Inbox: r.nc.NewInbox(), Expires: time.Hour})
+	lost.Delivered(&nats.Msg{Data: make([]byte, bulkBytes)}, 1)
+	r.must(lost.Pull(1, 1))
+	r.publish("s.a", 1e6, 1e6, 1e6)
+	var got atomic.Int64
+	r.consume("s.a", false, &got)
+	r.until("the other consumer's messages", func() bool { return got.Load() == 3 })
+	for range 2 { // the lost request and its replacement
+		_, err := requests.NextMsgWithContext(r.ctx)
+		r.must(err)
+	}
+}
+
+// The test is the server: it answers every open request in full, round by round. In a bubble, no request becomes overdue.
+func TestReadersWithABacklogGetEqualShares(t *testing.T) {
+	for _, size := range []int{64 << 10, 3 << 20, bulkBytes} { // all eight requests fit at once, some, or one
+		synctest.Test(t, func(t *testing.T) {
+			b, m := new(budget), &nats.Msg{Data: make([]byte, size)}
+			readers, got := make([]*Puller, 8), make([]int, 8)
+			for i := range readers {
+				readers[i] = &Puller{b: b, maxBatch: 1000, backlog: true, nextSize: size}
+				_ = readers[i].Pull(1000, 8<<20) // without a connection the publish fails, but the request is open
+			}
+			for range 200 {
+				for i, p := range slices.Backward(readers) {
+					for open := p.open; open != nil && p.open == open; got[i]++ {
+						p.Delivered(m, 1)
+					}
+					_ = p.Pull(1000, 8<<20)
+				}
+			}
+			if least, most := slices.Min(got), slices.Max(got); least == 0 || least < most*9/10 {
+				t.Errorf("messages of %d bytes: the readers got %v", size, got)
+			}
+		})
+	}
+}
+
+func TestBudgetGoesWithItsConnection(t *testing.T) {
+	nc := new(nats.Conn)
+	if b := budgetOf(nc); b != budgetOf(nc) || b == budgetOf(new(nats.Conn)) {
+		t.Fatal("want one budget for each connection")
+	}
+	key := weak.Make(nc)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	(&rig{t: t, ctx: ctx}).until("the entry's removal", func() bool {
+		runtime.GC()
+		_, found := budgets.Load(key)
+		return !found
+	})
+}

@@ -29,7 +29,7 @@ func unwantedPatterns() []*regexp.Regexp {
 func TestNoUnwantedText(t *testing.T) {
 	patterns := unwantedPatterns()
 	for _, file := range repoFiles(t) {
-		if strings.Contains(file, "/testdata/fuzz/") || filepath.Base(file) == "go.sum" {
+		if strings.Contains(file, "/testdata/fuzz/") || filepath.Base(file) == "go.sum" || filepath.Base(file) == "long.go" { // it skips for -short
 			continue
 		}
 		text, err := os.ReadFile(filepath.Join(root, file))

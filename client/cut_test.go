@@ -20,9 +20,9 @@ func cutAt(n int, what cut) func(int) cut {
 	}
 }
 
-func TestR11AResentMatchSaysSo(t *testing.T) { check(t, r11) }
+func TestResentMatchIsMarked(t *testing.T) { check(t, resentMatchIsMarked) }
 
-func r11(ctx context.Context, t *testing.T, w *world) {
+func resentMatchIsMarked(ctx context.Context, t *testing.T, w *world) {
 	x := newProxy(t, w.nodes[1].at)
 	x.plan = cutAt(2, cutBehind)
 	p := w.open(ctx, t, newClient(t, x.at()))
@@ -38,9 +38,9 @@ func r11(ctx context.Context, t *testing.T, w *world) {
 	w.holds(ctx, t, "a", "b")
 }
 
-func TestR12AMatchThatWasLostIsAppendedOnce(t *testing.T) { check(t, r12) }
+func TestLostMatchIsAppendedOnce(t *testing.T) { check(t, lostMatchIsAppendedOnce) }
 
-func r12(ctx context.Context, t *testing.T, w *world) {
+func lostMatchIsAppendedOnce(ctx context.Context, t *testing.T, w *world) {
 	x := newProxy(t, w.nodes[1].at)
 	x.plan = cutAt(1, dropIt)
 	p := w.open(ctx, t, newClient(t, x.at()))
@@ -51,9 +51,9 @@ func r12(ctx context.Context, t *testing.T, w *world) {
 	w.holds(ctx, t, "a")
 }
 
-func TestR13MatchesAreExactlyOnce(t *testing.T) { check(t, r13) }
+func TestMatchesAreExactlyOnce(t *testing.T) { check(t, matchesAreExactlyOnce) }
 
-func r13(ctx context.Context, t *testing.T, w *world) {
+func matchesAreExactlyOnce(ctx context.Context, t *testing.T, w *world) {
 	const window = 32
 	n := w.many(10_000)
 	r := rand.New(rand.NewPCG(13, 13))
@@ -83,9 +83,9 @@ func r13(ctx context.Context, t *testing.T, w *world) {
 	w.holds(ctx, t, want...)
 }
 
-func TestR14APlainAppendIsAtLeastOnce(t *testing.T) { check(t, r14) }
+func TestPlainAppendIsAtLeastOnce(t *testing.T) { check(t, plainAppendIsAtLeastOnce) }
 
-func r14(ctx context.Context, t *testing.T, w *world) {
+func plainAppendIsAtLeastOnce(ctx context.Context, t *testing.T, w *world) {
 	x := newProxy(t, w.nodes[1].at)
 	x.plan = cutAt(1, cutBehind)
 	p := w.open(ctx, t, newClient(t, x.at()))
@@ -93,9 +93,9 @@ func r14(ctx context.Context, t *testing.T, w *world) {
 	w.holds(ctx, t, "a", "a")
 }
 
-func TestR15AOneShotIsOneAttempt(t *testing.T) { check(t, r15) }
+func TestOneShotAppendIsNotRetried(t *testing.T) { check(t, oneShotAppendIsNotRetried) }
 
-func r15(ctx context.Context, t *testing.T, w *world) {
+func oneShotAppendIsNotRetried(ctx context.Context, t *testing.T, w *world) {
 	for _, what := range []cut{dropIt, cutBehind} {
 		x := newProxy(t, w.nodes[1].at)
 		x.unary = cutAt(2, what)
@@ -118,9 +118,9 @@ func r15(ctx context.Context, t *testing.T, w *world) {
 	w.holds(ctx, t, "a")
 }
 
-func TestR41FencedOutIsForGood(t *testing.T) { check(t, r41) }
+func TestFencedOutIsPermanent(t *testing.T) { check(t, fencedOutIsPermanent) }
 
-func r41(ctx context.Context, t *testing.T, w *world) {
+func fencedOutIsPermanent(ctx context.Context, t *testing.T, w *world) {
 	x := newProxy(t, w.nodes[0].at)
 	c := newClient(t, x.at())
 	p := w.open(ctx, t, c)
@@ -147,9 +147,9 @@ func r41(ctx context.Context, t *testing.T, w *world) {
 	w.holds(ctx, t, "a")
 }
 
-func TestR43AFenceMayBeRepeated(t *testing.T) { check(t, r43) }
+func TestFenceMayBeRepeated(t *testing.T) { check(t, fenceMayBeRepeated) }
 
-func r43(ctx context.Context, t *testing.T, w *world) {
+func fenceMayBeRepeated(ctx context.Context, t *testing.T, w *world) {
 	for i, what := range []cut{dropIt, cutBehind} {
 		token := fmt.Sprint("t", i)
 		x := newProxy(t, w.nodes[1].at)
@@ -174,9 +174,9 @@ func r43(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestR45ARetryCantLandBehindALaterFence(t *testing.T) { check(t, r45) }
+func TestRetryIsRefusedAfterALaterFence(t *testing.T) { check(t, retryIsRefusedAfterALaterFence) }
 
-func r45(ctx context.Context, t *testing.T, w *world) {
+func retryIsRefusedAfterALaterFence(ctx context.Context, t *testing.T, w *world) {
 	token := ""
 	want := []string{}
 	for i, what := range []cut{dropIt, cutBehind} {

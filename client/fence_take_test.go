@@ -10,10 +10,12 @@ import (
 	"github.com/typedfold/fold/client"
 )
 
-func TestR31AnEqualTokenChangesNothing(t *testing.T) { check(t, r31) }
+func TestFenceWithTheSameTokenChangesNothing(t *testing.T) {
+	check(t, fenceWithTheSameTokenChangesNothing)
+}
 
-func r31(ctx context.Context, t *testing.T, w *world) {
-	for i, token := range []string{"", "t"} { // R33 is the empty one
+func fenceWithTheSameTokenChangesNothing(ctx context.Context, t *testing.T, w *world) {
+	for i, token := range []string{"", "t"} {
 		w.fence(ctx, t, token)
 		p, q := w.open(ctx, t, w.a, client.WithFencingToken(token)), w.open(ctx, t, w.b, client.WithFencingToken(token))
 		for range 3 {
@@ -26,9 +28,9 @@ func r31(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestR32TheEmptyTokenClears(t *testing.T) { check(t, r32) }
+func TestEmptyTokenClearsTheFence(t *testing.T) { check(t, emptyTokenClearsTheFence) }
 
-func r32(ctx context.Context, t *testing.T, w *world) {
+func emptyTokenClearsTheFence(ctx context.Context, t *testing.T, w *world) {
 	w.fence(ctx, t, "t")
 	p := w.open(ctx, t, w.a, client.WithFencingToken("t"))
 	at(t, 0)(p.Append(ctx, rec("a")...))
@@ -41,9 +43,9 @@ func r32(ctx context.Context, t *testing.T, w *world) {
 	w.holds(ctx, t, "a", "b")
 }
 
-func TestR34TakeoverNeedsNoReading(t *testing.T) { check(t, r34) }
+func TestTakeoverNeedsNoRead(t *testing.T) { check(t, takeoverNeedsNoRead) }
 
-func r34(ctx context.Context, t *testing.T, w *world) {
+func takeoverNeedsNoRead(ctx context.Context, t *testing.T, w *world) {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second) // the bound
 	defer cancel()
 	for i, c := range []*client.Client{w.a, w.b} {
@@ -77,9 +79,9 @@ func r34(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestR35ConcurrentFencesBothReturn(t *testing.T) { check(t, r35) }
+func TestConcurrentFencesBothReturn(t *testing.T) { check(t, concurrentFencesBothReturn) }
 
-func r35(ctx context.Context, t *testing.T, w *world) {
+func concurrentFencesBothReturn(ctx context.Context, t *testing.T, w *world) {
 	for i := range 10 {
 		var wg sync.WaitGroup
 		tokens := []string{fmt.Sprint("a", i), fmt.Sprint("b", i)}
@@ -99,10 +101,10 @@ func r35(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestR37EverybodyReadsTheTokenThatWasInstalled(t *testing.T) { check(t, r37) }
+func TestEveryNodeReadsTheInstalledToken(t *testing.T) { check(t, everyNodeReadsTheInstalledToken) }
 
-// r37 is R36 too: reading the token provokes no refusal, and appends nothing.
-func r37(ctx context.Context, t *testing.T, w *world) {
+// everyNodeReadsTheInstalledToken also checks that reading the token causes no refusal and appends nothing.
+func everyNodeReadsTheInstalledToken(ctx context.Context, t *testing.T, w *world) {
 	c := w.nodes[1].client(t)
 	for i := range 30 {
 		token := fmt.Sprint("t", i)
@@ -118,9 +120,9 @@ func r37(ctx context.Context, t *testing.T, w *world) {
 	w.holds(ctx, t)
 }
 
-func TestR40FencedOutIsTyped(t *testing.T) { check(t, r40) }
+func TestFencedOutErrorIsTyped(t *testing.T) { check(t, fencedOutErrorIsTyped) }
 
-func r40(ctx context.Context, t *testing.T, w *world) {
+func fencedOutErrorIsTyped(ctx context.Context, t *testing.T, w *world) {
 	p := w.open(ctx, t, w.b)
 	w.fence(ctx, t, "gen-42")
 	_, session := p.Append(ctx, rec("x")...)
@@ -131,9 +133,9 @@ func r40(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestR42FencingIsNoAuthorization(t *testing.T) { check(t, r42) }
+func TestAnyClientMayFence(t *testing.T) { check(t, anyClientMayFence) }
 
-func r42(ctx context.Context, t *testing.T, w *world) {
+func anyClientMayFence(ctx context.Context, t *testing.T, w *world) {
 	w.fence(ctx, t, "t")
 	if _, err := w.a.Presenting("whoever").Fence(ctx, w.addr, "other"); err != nil {
 		t.Fatal(err)
@@ -141,9 +143,9 @@ func r42(ctx context.Context, t *testing.T, w *world) {
 	w.admits(ctx, t, "other")
 }
 
-func TestR44TheTokenSettlesFirst(t *testing.T) { check(t, r44) }
+func TestTokenIsCheckedBeforeTheMatch(t *testing.T) { check(t, tokenIsCheckedBeforeTheMatch) }
 
-func r44(ctx context.Context, t *testing.T, w *world) {
+func tokenIsCheckedBeforeTheMatch(ctx context.Context, t *testing.T, w *world) {
 	w.fence(ctx, t, "good")
 	for i, c := range []*client.Client{w.a, w.b} {
 		_, err := c.Presenting("bad").AppendMatch(ctx, w.addr, 99, rec("x")...)
@@ -158,9 +160,11 @@ func r44(ctx context.Context, t *testing.T, w *world) {
 	fencedOut(t, "other", err)
 }
 
-func TestR47PresentingIsAView(t *testing.T) { check(t, r47) }
+func TestPresentingLeavesTheClientUnchanged(t *testing.T) {
+	check(t, presentingLeavesTheClientUnchanged)
+}
 
-func r47(ctx context.Context, t *testing.T, w *world) {
+func presentingLeavesTheClientUnchanged(ctx context.Context, t *testing.T, w *world) {
 	w.fence(ctx, t, "t")
 	view := w.a.Presenting("t")
 	at(t, 0)(view.Append(ctx, w.addr, rec("x")...))

@@ -13,9 +13,9 @@ import (
 	"github.com/typedfold/fold/client"
 )
 
-func TestR20ATokenHas36Bytes(t *testing.T) { check(t, r20) }
+func TestTokenIsAtMost36Bytes(t *testing.T) { check(t, tokenIsAtMost36Bytes) }
 
-func r20(ctx context.Context, t *testing.T, w *world) {
+func tokenIsAtMost36Bytes(ctx context.Context, t *testing.T, w *world) {
 	for _, token := range []string{strings.Repeat("a", 36), strings.Repeat("é", 18), strings.Repeat("🙂", 9), "", " ", "\x00"} {
 		w.fence(ctx, t, token)
 		if got, err := w.a.FencingToken(ctx, w.addr); err != nil || got != token {
@@ -39,9 +39,9 @@ func r20(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestR21WithoutATokenNonePresentedIsAdmitted(t *testing.T) { check(t, r21) }
+func TestUnfencedStreamAdmitsOnlyNoToken(t *testing.T) { check(t, unfencedStreamAdmitsOnlyNoToken) }
 
-func r21(ctx context.Context, t *testing.T, w *world) {
+func unfencedStreamAdmitsOnlyNoToken(ctx context.Context, t *testing.T, w *world) {
 	for _, c := range []*client.Client{w.a, w.b} {
 		if _, err := c.Append(ctx, w.addr, rec("a")...); err != nil {
 			t.Fatal(err)
@@ -50,7 +50,7 @@ func r21(ctx context.Context, t *testing.T, w *world) {
 		fencedOut(t, "", err)
 		_, err = c.OpenStream(ctx, w.addr, client.WithFencingToken("x"))
 		fencedOut(t, "", err)
-		// R24: presenting installs nothing
+		// presenting a token does not install it
 		if got, err := c.FencingToken(ctx, w.addr); err != nil || got != "" {
 			t.Fatalf("%q, %v", got, err)
 		}
@@ -58,9 +58,9 @@ func r21(ctx context.Context, t *testing.T, w *world) {
 	w.holds(ctx, t, "a", "a")
 }
 
-func TestR22OnlyTheInstalledTokenIsAdmitted(t *testing.T) { check(t, r22) }
+func TestOnlyTheInstalledTokenIsAdmitted(t *testing.T) { check(t, onlyTheInstalledTokenIsAdmitted) }
 
-func r22(ctx context.Context, t *testing.T, w *world) {
+func onlyTheInstalledTokenIsAdmitted(ctx context.Context, t *testing.T, w *world) {
 	w.fence(ctx, t, "old")
 	w.fence(ctx, t, "t")
 	w.admits(ctx, t, "t")
@@ -114,9 +114,9 @@ func (w *world) admits(ctx context.Context, t *testing.T, installed string) {
 	}
 }
 
-func TestR23RefusalOutlastsRestartsAndTrims(t *testing.T) { check(t, r23) }
+func TestRefusalOutlastsRestartsAndTrims(t *testing.T) { check(t, refusalOutlastsRestartsAndTrims) }
 
-func r23(ctx context.Context, t *testing.T, w *world) {
+func refusalOutlastsRestartsAndTrims(ctx context.Context, t *testing.T, w *world) {
 	w.fence(ctx, t, "t")
 	tail, err := w.a.Presenting("t").Append(ctx, w.addr, rec("a", "b", "c")...)
 	at(t, 0)(tail, err)
@@ -138,9 +138,9 @@ func r23(ctx context.Context, t *testing.T, w *world) {
 	at(t, 3)(c.Presenting("t").Append(ctx, w.addr, rec("d")...))
 }
 
-func TestR25OnlyFenceChangesTheToken(t *testing.T) { check(t, r25) }
+func TestOnlyFenceChangesTheToken(t *testing.T) { check(t, onlyFenceChangesTheToken) }
 
-func r25(ctx context.Context, t *testing.T, w *world) {
+func onlyFenceChangesTheToken(ctx context.Context, t *testing.T, w *world) {
 	w.fence(ctx, t, "t")
 	for i, f := range []func() error{
 		func() error { _, err := w.a.Presenting("t").Append(ctx, w.addr, rec("a")...); return err },
@@ -159,11 +159,11 @@ func r25(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestR26NoStaleAppendBehindTheBoundary(t *testing.T) { check(t, r26) }
+func TestNoStaleAppendFollowsAFence(t *testing.T) { check(t, noStaleAppendFollowsAFence) }
 
-// r26 has writers present a token each, and rotates it: the boundaries divide the records by the token of their writer. That
-// is R30 too.
-func r26(ctx context.Context, t *testing.T, w *world) {
+// noStaleAppendFollowsAFence rotates the token while writers present one each. Between two fences, every record
+// must come from the writer whose token was installed.
+func noStaleAppendFollowsAFence(ctx context.Context, t *testing.T, w *world) {
 	const generations = 12
 	token := func(i int) string { return fmt.Sprint("gen", i) }
 	var boundaries []uint64
@@ -220,9 +220,9 @@ func r26(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestR27LiveSessionsAreSuperseded(t *testing.T) { check(t, r27) }
+func TestFenceEndsLiveSessions(t *testing.T) { check(t, fenceEndsLiveSessions) }
 
-func r27(ctx context.Context, t *testing.T, w *world) {
+func fenceEndsLiveSessions(ctx context.Context, t *testing.T, w *world) {
 	for i, c := range []*client.Client{w.a, w.b} {
 		p := w.open(ctx, t, c)
 		if _, err := p.Append(ctx, rec("a")...); err != nil {
@@ -242,9 +242,11 @@ func r27(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestR27ASessionSleepsThroughTwoFences(t *testing.T) { check(t, r27b) }
+func TestIdleSessionStaysFencedWhenItsTokenReturns(t *testing.T) {
+	check(t, idleSessionStaysFencedWhenItsTokenReturns)
+}
 
-func r27b(ctx context.Context, t *testing.T, w *world) {
+func idleSessionStaysFencedWhenItsTokenReturns(ctx context.Context, t *testing.T, w *world) {
 	w.fence(ctx, t, "t")
 	p, q := w.open(ctx, t, w.a, client.WithFencingToken("t")), w.open(ctx, t, w.b, client.WithFencingToken("t"))
 	w.fence(ctx, t, "u")
@@ -259,10 +261,10 @@ func r27b(ctx context.Context, t *testing.T, w *world) {
 	at(t, 0)(w.a.Presenting("t").Append(ctx, w.addr, rec("x")...))
 }
 
-func TestR27IdleProducersHearOfAFence(t *testing.T) { check(t, r27c) }
+func TestFenceEndsIdleProducers(t *testing.T) { check(t, fenceEndsIdleProducers) }
 
-// r27c has producers in which nothing happens, or for whose records it is not time yet: a fence ends them without an append.
-func r27c(ctx context.Context, t *testing.T, w *world) {
+// fenceEndsIdleProducers has producers in which nothing happens, or for whose records it is not time yet: a fence ends them without an append.
+func fenceEndsIdleProducers(ctx context.Context, t *testing.T, w *world) {
 	for i, n := range w.nodes {
 		x := newProxy(t, n.at)
 		before, token := fmt.Sprint(i), fmt.Sprint(i+1)
@@ -301,9 +303,9 @@ func r27c(ctx context.Context, t *testing.T, w *world) {
 	w.holds(ctx, t)
 }
 
-func TestR28WhatIsInFlightIsAdmittedOrRefused(t *testing.T) { check(t, r28) }
+func TestAppendInFlightIsAdmittedOrRefused(t *testing.T) { check(t, appendInFlightIsAdmittedOrRefused) }
 
-func r28(ctx context.Context, t *testing.T, w *world) {
+func appendInFlightIsAdmittedOrRefused(ctx context.Context, t *testing.T, w *world) {
 	for round, c := range []*client.Client{w.a, w.b} {
 		w.fence(ctx, t, fmt.Sprint("before", round))
 		p := w.open(ctx, t, c, client.WithFencingToken(fmt.Sprint("before", round)))
@@ -339,9 +341,11 @@ func r28(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestR29CloseOfASupersededProducerIsInert(t *testing.T) { check(t, r29) }
+func TestClosingAFencedProducerChangesNothing(t *testing.T) {
+	check(t, closingAFencedProducerChangesNothing)
+}
 
-func r29(ctx context.Context, t *testing.T, w *world) {
+func closingAFencedProducerChangesNothing(ctx context.Context, t *testing.T, w *world) {
 	for _, c := range []*client.Client{w.a, w.b} {
 		w.fence(ctx, t, "")
 		old := w.open(ctx, t, c, client.WithLinger(time.Hour))

@@ -139,8 +139,8 @@ func (c *clerks) sessions(clients, rounds int) {
 	wg.Wait()
 }
 
-// TestR18NoFalseSuccessOfSessions is TestR18NoFalseSuccess by way of producers, which send again what has no answer.
-func TestR18NoFalseSuccessOfSessions(t *testing.T) {
+// TestNoFalseSuccessOfSessions is TestNoFalseSuccess by way of producers, which send again what has no answer.
+func TestNoFalseSuccessOfSessions(t *testing.T) {
 	run(t, single.URL(), client.StreamConfig{Memory: true}, func(_ context.Context, t *testing.T, w *world) {
 		c := &clerks{w: w}
 		c.sessions(6, 40)
@@ -151,8 +151,8 @@ func TestR18NoFalseSuccessOfSessions(t *testing.T) {
 	})
 }
 
-// TestR18NoFalseSuccessOnReplicas is both with three copies of the log, whose leader steps down at each turn too.
-func TestR18NoFalseSuccessOnReplicas(t *testing.T) {
+// TestNoFalseSuccessOnReplicas is both with three copies of the log, whose leader steps down at each turn too.
+func TestNoFalseSuccessOnReplicas(t *testing.T) {
 	cluster := natstest.NewCluster(t, 3)
 	urls := cluster.Servers[0].URL() + "," + cluster.Servers[1].URL() + "," + cluster.Servers[2].URL()
 	for name, acts := range map[string]func(*clerks){

@@ -409,8 +409,8 @@ func fenceRace(r *rand.Rand, id, i int, tail uint64) act {
 	}
 }
 
-// TestR18NoFalseSuccess checks histories of clients, while leaders are cut off from the log, against a sequential stream.
-func TestR18NoFalseSuccess(t *testing.T) {
+// TestNoFalseSuccess checks histories of clients, while leaders are cut off from the log, against a sequential stream.
+func TestNoFalseSuccess(t *testing.T) {
 	for name, choose := range map[string]func(*rand.Rand, int, int, uint64) act{"regular": regular, "match race": matchRace, "fence race": fenceRace} {
 		t.Run(name, func(t *testing.T) {
 			run(t, single.URL(), client.StreamConfig{Memory: true}, func(_ context.Context, t *testing.T, w *world) {
@@ -425,9 +425,9 @@ func TestR18NoFalseSuccess(t *testing.T) {
 	}
 }
 
-// TestR18ALieIsFound has clients that were locked out append under the token that stands, as a server would let them that
+// TestHistoryCheckFindsAStaleAppend has clients that were locked out append under the token that stands, as a server would let them that
 // does not check.
-func TestR18ALieIsFound(t *testing.T) {
+func TestHistoryCheckFindsAStaleAppend(t *testing.T) {
 	run(t, single.URL(), client.StreamConfig{Memory: true}, func(_ context.Context, t *testing.T, w *world) {
 		c := &clerks{w: w, lie: func(ctx context.Context, c *client.Client, a act) outcome {
 			token, err := c.FencingToken(ctx, w.addr)

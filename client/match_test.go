@@ -13,18 +13,18 @@ import (
 	"github.com/typedfold/fold/client"
 )
 
-func TestR01AMatchGetsItsNumber(t *testing.T) { check(t, r01) }
+func TestMatchAtTheTailIsAppended(t *testing.T) { check(t, matchAtTheTailIsAppended) }
 
-func r01(ctx context.Context, t *testing.T, w *world) {
+func matchAtTheTailIsAppended(ctx context.Context, t *testing.T, w *world) {
 	at(t, 0)(w.a.Append(ctx, w.addr, rec("a", "b", "c")...))
 	at(t, 3)(w.b.AppendMatch(ctx, w.addr, 3, rec("d", "e")...))
 	at(t, 5)(w.open(ctx, t, w.b).AppendMatch(ctx, 5, rec("f")...))
 	w.holds(ctx, t, "a", "b", "c", "d", "e", "f")
 }
 
-func TestR02AMissAppendsNothing(t *testing.T) { check(t, r02) }
+func TestMissAppendsNothing(t *testing.T) { check(t, missAppendsNothing) }
 
-func r02(ctx context.Context, t *testing.T, w *world) {
+func missAppendsNothing(ctx context.Context, t *testing.T, w *world) {
 	at(t, 0)(w.a.Append(ctx, w.addr, rec("a", "b")...))
 	p := w.open(ctx, t, w.b)
 	for _, n := range []int{1, 2, 1000} {
@@ -37,9 +37,9 @@ func r02(ctx context.Context, t *testing.T, w *world) {
 	w.holds(ctx, t, "a", "b")
 }
 
-func TestR03AMatchBelowOrAboveTheTailMisses(t *testing.T) { check(t, r03) }
+func TestMatchBelowOrAboveTheTailMisses(t *testing.T) { check(t, matchBelowOrAboveTheTailMisses) }
 
-func r03(ctx context.Context, t *testing.T, w *world) {
+func matchBelowOrAboveTheTailMisses(ctx context.Context, t *testing.T, w *world) {
 	at(t, 0)(w.a.Append(ctx, w.addr, rec("a", "b")...))
 	p := w.open(ctx, t, w.b)
 	for _, n := range []uint64{0, 1, 3, 1 << 40, 1<<64 - 1} {
@@ -53,9 +53,9 @@ func r03(ctx context.Context, t *testing.T, w *world) {
 	w.holds(ctx, t, "a", "b")
 }
 
-func TestR04OfRacingMatchesOneWins(t *testing.T) { check(t, r04) }
+func TestOneOfRacingMatchesWins(t *testing.T) { check(t, oneOfRacingMatchesWins) }
 
-func r04(ctx context.Context, t *testing.T, w *world) {
+func oneOfRacingMatchesWins(ctx context.Context, t *testing.T, w *world) {
 	const writers, rounds = 16, 40
 	var mu sync.Mutex
 	winners := map[uint64][]string{}
@@ -94,9 +94,9 @@ func r04(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestR05AMissTellsTheNextNumber(t *testing.T) { check(t, r05) }
+func TestMissReportsTheTail(t *testing.T) { check(t, missReportsTheTail) }
 
-func r05(ctx context.Context, t *testing.T, w *world) {
+func missReportsTheTail(ctx context.Context, t *testing.T, w *world) {
 	at(t, 0)(w.a.Append(ctx, w.addr, rec("a", "b")...))
 	_, err := w.b.AppendMatch(ctx, w.addr, 0, rec("c")...)
 	at(t, 2)(w.b.AppendMatch(ctx, w.addr, missed(t, err).Tail.SeqNum, rec("c")...))
@@ -106,9 +106,9 @@ func r05(ctx context.Context, t *testing.T, w *world) {
 	w.holds(ctx, t, "a", "b", "c", "d")
 }
 
-func TestR06TheSessionLivesAfterAMiss(t *testing.T) { check(t, r06) }
+func TestSessionSurvivesAMiss(t *testing.T) { check(t, sessionSurvivesAMiss) }
 
-func r06(ctx context.Context, t *testing.T, w *world) {
+func sessionSurvivesAMiss(ctx context.Context, t *testing.T, w *world) {
 	for i, n := range w.nodes {
 		x := newProxy(t, n.at)
 		p := w.open(ctx, t, newClient(t, x.at()))
@@ -122,9 +122,9 @@ func r06(ctx context.Context, t *testing.T, w *world) {
 	w.holds(ctx, t, "a", "a")
 }
 
-func TestR07LaterBatchesAreUnaffected(t *testing.T) { check(t, r07) }
+func TestMissLeavesLaterBatchesAlone(t *testing.T) { check(t, missLeavesLaterBatchesAlone) }
 
-func r07(ctx context.Context, t *testing.T, w *world) {
+func missLeavesLaterBatchesAlone(ctx context.Context, t *testing.T, w *world) {
 	for i, c := range []*client.Client{w.a, w.b} {
 		p := w.open(ctx, t, c)
 		n := uint64(3 * i)
@@ -139,9 +139,9 @@ func r07(ctx context.Context, t *testing.T, w *world) {
 	w.holds(ctx, t, "1", "3", "4", "1", "3", "4")
 }
 
-func TestR08MissesDisturbNobodyElse(t *testing.T) { check(t, r08) }
+func TestMissesLeaveOtherWritersAlone(t *testing.T) { check(t, missesLeaveOtherWritersAlone) }
 
-func r08(ctx context.Context, t *testing.T, w *world) {
+func missesLeaveOtherWritersAlone(ctx context.Context, t *testing.T, w *world) {
 	const each = 50
 	var mu sync.Mutex
 	acked := map[uint64]string{}
@@ -155,7 +155,7 @@ func r08(ctx context.Context, t *testing.T, w *world) {
 				var err error
 				if i < 4 {
 					r, err = p.Append(ctx, rec(body)...)
-				} else { // R10: what misses is nowhere
+				} else { // a batch that misses is not in the log
 					r, err = p.AppendMatch(ctx, uint64(j), rec(body)...)
 					var seq *client.SequenceError
 					if errors.As(err, &seq) && !seq.Resent {
@@ -184,9 +184,9 @@ func r08(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestR09AMissCarriesTailAndResent(t *testing.T) { check(t, r09) }
+func TestMissCarriesTailAndResent(t *testing.T) { check(t, missCarriesTailAndResent) }
 
-func r09(ctx context.Context, t *testing.T, w *world) {
+func missCarriesTailAndResent(ctx context.Context, t *testing.T, w *world) {
 	r, err := w.a.Append(ctx, w.addr, rec("a", "b")...)
 	at(t, 0)(r, err)
 	_, one := w.b.AppendMatch(ctx, w.addr, 0, rec("x")...)
@@ -198,12 +198,12 @@ func r09(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestR10AMissThatWasNotResentIsDefinite(t *testing.T) { check(t, r10) }
+func TestMissWithoutResendIsDefinite(t *testing.T) { check(t, missWithoutResendIsDefinite) }
 
-// r10 has writers race with conditions until so many have missed, over sessions and by one-shots. The log holds what was
+// missWithoutResendIsDefinite has writers race with conditions until so many have missed, over sessions and by one-shots. The log holds what was
 // acknowledged, and nothing of what missed without having been sent again. Nobody cuts anything off here; what a busy
 // machine makes late may be sent again all the same, and is in the log or not.
-func r10(ctx context.Context, t *testing.T, w *world) {
+func missWithoutResendIsDefinite(ctx context.Context, t *testing.T, w *world) {
 	misses := w.many(10_000)
 	var missing atomic.Int64
 	var mu sync.Mutex
@@ -275,9 +275,9 @@ func r10(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestR17AMatchNeverMerges(t *testing.T) { check(t, r17) }
+func TestMatchIsNeverMerged(t *testing.T) { check(t, matchIsNeverMerged) }
 
-func r17(ctx context.Context, t *testing.T, w *world) {
+func matchIsNeverMerged(ctx context.Context, t *testing.T, w *world) {
 	x := newProxy(t, w.nodes[0].at)
 	p := w.open(ctx, t, newClient(t, x.at()), client.WithLinger(time.Hour))
 	t1, t2 := p.Submit(ctx, rec("a")...), p.Submit(ctx, rec("b")...)
@@ -297,9 +297,9 @@ func r17(ctx context.Context, t *testing.T, w *world) {
 	w.holds(ctx, t, "a", "b", "c", "d", "e", "f")
 }
 
-func TestR19MatchesAreCheckedAtTheCursor(t *testing.T) { check(t, r19) }
+func TestMatchIsCheckedAtTheCursor(t *testing.T) { check(t, matchIsCheckedAtTheCursor) }
 
-func r19(ctx context.Context, t *testing.T, w *world) {
+func matchIsCheckedAtTheCursor(ctx context.Context, t *testing.T, w *world) {
 	for i, c := range []*client.Client{w.a, w.b} {
 		p := w.open(ctx, t, c)
 		var tickets []*client.Ticket
@@ -312,9 +312,9 @@ func r19(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestR48NumbersAreDense(t *testing.T) { check(t, r48) }
+func TestSequenceNumbersHaveNoGaps(t *testing.T) { check(t, sequenceNumbersHaveNoGaps) }
 
-func r48(ctx context.Context, t *testing.T, w *world) {
+func sequenceNumbersHaveNoGaps(ctx context.Context, t *testing.T, w *world) {
 	at(t, 0)(w.a.Append(ctx, w.addr, rec("0")...))
 	for i, token := range []string{"x", "y", "", "z", ""} {
 		if tail := w.fence(ctx, t, token); tail.SeqNum != uint64(i+1) {

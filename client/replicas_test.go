@@ -7,16 +7,53 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-// requirements are what is checked on three replicas too.
+// requirements lists the checks that also run on three replicas.
 var requirements = []struct {
 	name string
 	r    requirement
 }{
-	{"R01", r01}, {"R02", r02}, {"R03", r03}, {"R04", r04}, {"R05", r05}, {"R06", r06}, {"R07", r07}, {"R08", r08}, {"R09", r09}, {"R10", r10},
-	{"R11", r11}, {"R12", r12}, {"R13", r13}, {"R14", r14}, {"R15", r15}, {"R16 R38 R39", r16}, {"R17", r17}, {"R19", r19}, {"R20", r20}, {"R21 R24", r21},
-	{"R22", r22}, {"R23", r23}, {"R25", r25}, {"R26 R30", r26}, {"R27", r27}, {"R27b", r27b}, {"R27c", r27c}, {"R28", r28}, {"R29", r29}, {"R31 R33", r31},
-	{"R32", r32}, {"R34", r34}, {"R35", r35}, {"R36 R37", r37}, {"R40", r40}, {"R41", r41}, {"R42", r42}, {"R43", r43}, {"R44", r44},
-	{"R45", r45}, {"R47", r47}, {"R48", r48},
+	{"MatchAtTheTailIsAppended", matchAtTheTailIsAppended},
+	{"MissAppendsNothing", missAppendsNothing},
+	{"MatchBelowOrAboveTheTailMisses", matchBelowOrAboveTheTailMisses},
+	{"OneOfRacingMatchesWins", oneOfRacingMatchesWins},
+	{"MissReportsTheTail", missReportsTheTail},
+	{"SessionSurvivesAMiss", sessionSurvivesAMiss},
+	{"MissLeavesLaterBatchesAlone", missLeavesLaterBatchesAlone},
+	{"MissesLeaveOtherWritersAlone", missesLeaveOtherWritersAlone},
+	{"MissCarriesTailAndResent", missCarriesTailAndResent},
+	{"MissWithoutResendIsDefinite", missWithoutResendIsDefinite},
+	{"ResentMatchIsMarked", resentMatchIsMarked},
+	{"LostMatchIsAppendedOnce", lostMatchIsAppendedOnce},
+	{"MatchesAreExactlyOnce", matchesAreExactlyOnce},
+	{"PlainAppendIsAtLeastOnce", plainAppendIsAtLeastOnce},
+	{"OneShotAppendIsNotRetried", oneShotAppendIsNotRetried},
+	{"MissAndMismatchOverEveryProtocol", missAndMismatchOverEveryProtocol},
+	{"MatchIsNeverMerged", matchIsNeverMerged},
+	{"MatchIsCheckedAtTheCursor", matchIsCheckedAtTheCursor},
+	{"TokenIsAtMost36Bytes", tokenIsAtMost36Bytes},
+	{"UnfencedStreamAdmitsOnlyNoToken", unfencedStreamAdmitsOnlyNoToken},
+	{"OnlyTheInstalledTokenIsAdmitted", onlyTheInstalledTokenIsAdmitted},
+	{"RefusalOutlastsRestartsAndTrims", refusalOutlastsRestartsAndTrims},
+	{"OnlyFenceChangesTheToken", onlyFenceChangesTheToken},
+	{"NoStaleAppendFollowsAFence", noStaleAppendFollowsAFence},
+	{"FenceEndsLiveSessions", fenceEndsLiveSessions},
+	{"IdleSessionStaysFencedWhenItsTokenReturns", idleSessionStaysFencedWhenItsTokenReturns},
+	{"FenceEndsIdleProducers", fenceEndsIdleProducers},
+	{"AppendInFlightIsAdmittedOrRefused", appendInFlightIsAdmittedOrRefused},
+	{"ClosingAFencedProducerChangesNothing", closingAFencedProducerChangesNothing},
+	{"FenceWithTheSameTokenChangesNothing", fenceWithTheSameTokenChangesNothing},
+	{"EmptyTokenClearsTheFence", emptyTokenClearsTheFence},
+	{"TakeoverNeedsNoRead", takeoverNeedsNoRead},
+	{"ConcurrentFencesBothReturn", concurrentFencesBothReturn},
+	{"EveryNodeReadsTheInstalledToken", everyNodeReadsTheInstalledToken},
+	{"FencedOutErrorIsTyped", fencedOutErrorIsTyped},
+	{"FencedOutIsPermanent", fencedOutIsPermanent},
+	{"AnyClientMayFence", anyClientMayFence},
+	{"FenceMayBeRepeated", fenceMayBeRepeated},
+	{"TokenIsCheckedBeforeTheMatch", tokenIsCheckedBeforeTheMatch},
+	{"RetryIsRefusedAfterALaterFence", retryIsRefusedAfterALaterFence},
+	{"PresentingLeavesTheClientUnchanged", presentingLeavesTheClientUnchanged},
+	{"SequenceNumbersHaveNoGaps", sequenceNumbersHaveNoGaps},
 }
 
 // TestReplicas checks the requirements on a stream with three copies.

@@ -78,11 +78,11 @@ func mismatchOf(t *testing.T, err error) *novav1.FencingTokenMismatch {
 	return m
 }
 
-func TestR16AMissAndAMismatchOverEveryProtocol(t *testing.T) { check(t, r16) }
+func TestMissAndMismatchOverEveryProtocol(t *testing.T) { check(t, missAndMismatchOverEveryProtocol) }
 
-// r16 is R38 and R39 too: a miss and a mismatch are 412 with what stands over HTTP, and a failed precondition with a typed
-// detail over gRPC and Connect, through each node.
-func r16(ctx context.Context, t *testing.T, w *world) {
+// missAndMismatchOverEveryProtocol checks each node: over HTTP a miss and a mismatch are 412 with the tail or the
+// installed token, and over gRPC and Connect they are a failed precondition with a typed detail.
+func missAndMismatchOverEveryProtocol(ctx context.Context, t *testing.T, w *world) {
 	at(t, 0)(w.a.Append(ctx, w.addr, rec("a", "b")...))
 	w.fence(ctx, t, "gen-42")
 	for _, n := range w.nodes {

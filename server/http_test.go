@@ -14,7 +14,7 @@ import (
 
 const records = "/v1/demo/events/records"
 
-// TestHTTP goes through every route; R16, R20 and R39 are among it.
+// TestHTTP goes through every route.
 func TestHTTP(t *testing.T) {
 	ctx := timed(t)
 	r := serve(t, natstest.New(t), server.Options{})
@@ -26,19 +26,19 @@ func TestHTTP(t *testing.T) {
 	r.want(ctx, 200, `"retention":{"max_age":"72h0m0s"}`, "GET", "/v1", "")
 	r.want(ctx, 200, `"start":{"seq_num":0,`, "POST", records, `{"records":[{"body":"YQ=="},{"body":"Yg==","headers":[{"name":"n","value":"dg=="}]}]}`)
 	r.want(ctx, 200, `"start":{"seq_num":2,`, "POST", records, `{"records":[{"body":"Yw=="}],"match_seq_num":2}`)
-	// R16: a miss is 412, with the tail
+	// a miss is 412, with the tail
 	r.want(ctx, 412, `"tail":{"seq_num":3,`, "POST", records, `{"records":[{"body":"eA=="}],"match_seq_num":0}`)
 	r.want(ctx, 412, `{"code":"seq_num_mismatch","message":"match_seq_num 9 missed: the tail is 3"`, "POST", records, `{"records":[{"body":"eA=="}],"match_seq_num":9}`)
 	r.want(ctx, 200, `{"tail":{"seq_num":3,`, "GET", "/v1/demo/events/tail", "")
 	r.want(ctx, 200, `{"fencing_token":""}`, "GET", "/v1/demo/events/fence", "")
 	r.want(ctx, 200, `{"tail":{"seq_num":3,`, "PUT", "/v1/demo/events/fence", `{"fencing_token":"gen-42"}`)
 	r.want(ctx, 200, `{"fencing_token":"gen-42"}`, "GET", "/v1/demo/events/fence", "")
-	// R39: a mismatch is 412, with the installed token
+	// a mismatch is 412, with the installed token
 	mismatch := `{"code":"fencing_token_mismatch","message":"fenced out: the installed fencing token is \"gen-42\"","fencing_token":"gen-42"`
 	r.want(ctx, 412, mismatch, "POST", records, `{"records":[{}]}`)
 	r.want(ctx, 412, mismatch, "POST", records, `{"records":[{}],"fencing_token":"x","match_seq_num":77}`)
 	r.want(ctx, 200, `"start":{"seq_num":3,`, "POST", records, `{"records":[{}],"fencing_token":"gen-42"}`)
-	// R20: the limits of a token
+	// the limits of a token
 	r.want(ctx, 400, `{"code":"invalid_argument"`, "PUT", "/v1/demo/events/fence", fmt.Sprintf(`{"fencing_token":%q}`, strings.Repeat("é", 18)+"a"))
 	r.want(ctx, 400, `{"code":"invalid_argument"`, "POST", records, fmt.Sprintf(`{"records":[{}],"fencing_token":%q}`, strings.Repeat("a", 37)))
 	r.want(ctx, 200, `{"tail"`, "PUT", "/v1/demo/events/fence", fmt.Sprintf(`{"fencing_token":%q}`, strings.Repeat("é", 18)))

@@ -46,8 +46,8 @@ func detailOf[T proto.Message](t *testing.T, err error, code connect.Code) T {
 	return d
 }
 
-// TestR38EveryProcedureOverEveryProtocol has the typed details too.
-func TestR38EveryProcedureOverEveryProtocol(t *testing.T) {
+// TestEveryProcedureOverEveryProtocol also checks the typed details of errors.
+func TestEveryProcedureOverEveryProtocol(t *testing.T) {
 	r := serve(t, natstest.New(t), server.Options{})
 	for name, options := range protocols {
 		t.Run(name, func(t *testing.T) {

@@ -92,7 +92,7 @@ func TestVerbsThroughEveryNode(t *testing.T) {
 	})
 }
 
-// TestOnlyTheInstalledTokenIsAdmitted is the command's column of R22: whoever presents the installed token is admitted, and
+// TestOnlyTheInstalledTokenIsAdmitted checks the command: whoever presents the installed token is admitted, and
 // nobody else, by a plain append and by a conditional one, through each node.
 func TestOnlyTheInstalledTokenIsAdmitted(t *testing.T) {
 	logs(t, func(t *testing.T, ws []*world, create ...string) {

@@ -35,7 +35,7 @@ func streamNode(t *testing.T, h *host, seed uint64) (*plane.Node, func()) {
 	}
 }
 
-// TestAFenceOutlastsTime is R23: a refusal holds until the next Fence, over an hour in which retention removes every record
+// TestAFenceOutlastsTime checks that a refusal holds until the next Fence, over an hour in which retention removes every record
 // but those of the last frame, over a trim, and over the end of every node and server.
 func TestAFenceOutlastsTime(t *testing.T) {
 	dir := t.TempDir()

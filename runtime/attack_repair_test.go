@@ -34,12 +34,12 @@ func setRoutes(t *testing.T, log *kvtest.Log, node string, domains ...string) {
 	}
 }
 
-// wantOwed checks what a fold owes that has this many routes.
-func wantOwed(t *testing.T, tb *tables, owed string, rows uint64) {
+// wantPendingAudit checks what a fold owes that has this many routes.
+func wantPendingAudit(t *testing.T, tb *tables, pendingAudit string, rows uint64) {
 	t.Helper()
 	n, err := tb.routes.Count(t.Context(), ft.RouteAll())
-	if st := tb.f.Status(); err != nil || n != rows || st.Owed != owed || st.Error != "" {
-		t.Errorf("%d rows (%v), status %+v; want %d rows, and %q owed", n, err, st, rows, owed)
+	if st := tb.f.Status(); err != nil || n != rows || st.Owed != pendingAudit || st.Error != "" {
+		t.Errorf("%d rows (%v), status %+v; want %d rows, and %q owed", n, err, st, rows, pendingAudit)
 	}
 }
 
@@ -62,7 +62,7 @@ func TestAdoptionOutlivesAFailedOpen(t *testing.T) {
 				log.Inject()
 				live(adopts, func(tb *tables) {
 					time.Sleep(3 * time.Hour)
-					wantOwed(t, tb, "listing", 2)
+					wantPendingAudit(t, tb, "listing", 2)
 					wantRoute(t, tb, "t", "b", "2")
 					wantRoute(t, tb, "t", "c", "2")
 				})
@@ -89,7 +89,7 @@ func TestEvictionDuringAHydrate(t *testing.T) {
 				live(fold.RepairOptions{}, func(tb *tables) {
 					time.Sleep(time.Hour)
 					tb.caughtUp(t, log)
-					wantOwed(t, tb, "listing", 5)
+					wantPendingAudit(t, tb, "listing", 5)
 				})
 			})
 		})
@@ -102,7 +102,7 @@ func TestHydrateOfALogThatCanEvict(t *testing.T) {
 		setRoutes(t, log, "1", "a", "b", "c")
 		live(fold.RepairOptions{AuditEvery: -1}, func(tb *tables) {
 			time.Sleep(time.Second)
-			wantOwed(t, tb, "", 3)
+			wantPendingAudit(t, tb, "", 3)
 		})
 	})
 }
@@ -137,7 +137,7 @@ func TestAgedOutIsSeenByAHydrate(t *testing.T) {
 		log.AgeOut(routeKey("t", "old").String(), true)
 		live(fold.RepairOptions{}, func(tb *tables) {
 			time.Sleep(time.Hour)
-			wantOwed(t, tb, "listing", 1)
+			wantPendingAudit(t, tb, "listing", 1)
 		})
 	})
 }
@@ -161,7 +161,7 @@ func TestAuditRemembersEviction(t *testing.T) {
 		live(often, func(tb *tables) {
 			time.Sleep(time.Hour)
 			wantRoute(t, tb, "t", "old", "1")
-			wantOwed(t, tb, "identity+markers", 3)
+			wantPendingAudit(t, tb, "identity+markers", 3)
 		})
 	})
 }

@@ -47,7 +47,7 @@ func TestAuditEndsWithItsWatch(t *testing.T) {
 			t.Errorf("the next audit ends with %s", err)
 		}
 		time.Sleep(time.Second)
-		wantOwed(t, tb, "", 2)
+		wantPendingAudit(t, tb, "", 2)
 		wantRoute(t, tb, "t", "kept", "1")
 		tb.close(t)
 	})

@@ -65,7 +65,7 @@ func TestEvolveAgedOut(t *testing.T) {
 			before, after *itemSchema
 			evicts        bool
 			rows          int
-			owes          kv.AuditReason
+			wantAudit     kv.AuditReason
 		}{
 			{v["plain"], v["mirror"], false, 2, 0}, {v["plain"], v["mirror"], true, 1, 0}, {nil, v["mirror"], true, 1, 0},
 			{v["mirror"], v["plain"], false, 2, 0}, {v["mirror"], v["plain"], true, 1, kv.AuditListing},
@@ -84,9 +84,9 @@ func TestEvolveAgedOut(t *testing.T) {
 			if err := l.f.WaitHydrated(bounded(t)); err != nil {
 				t.Fatal(err)
 			}
-			owed, err := store.OwedOf(l.store)
-			if err != nil || owed.Why&kv.AuditListing != c.owes || len(l.rows()) != c.rows {
-				t.Errorf("case %d: rows %v, pending audit %v (%v); want %d and %v", i, l.rows(), owed, err, c.rows, c.owes)
+			pendingAudit, err := store.PendingAuditOf(l.store)
+			if err != nil || pendingAudit.Why&kv.AuditListing != c.wantAudit || len(l.rows()) != c.rows {
+				t.Errorf("case %d: rows %v, pending audit %v (%v); want %d and %v", i, l.rows(), pendingAudit, err, c.rows, c.wantAudit)
 			}
 			l.end()
 		}

@@ -70,8 +70,8 @@ type Explanation struct {
 	// Repair reports the plan and the changes that it would make; nil under WouldResume.
 	Repair *RepairReport `json:"repair,omitempty"`
 	// Owed is the audit that is pending now, and ThenOwed the one pending after the next start. Each is nil if there is none.
-	Owed     *OwedAudit `json:"owed,omitempty"`
-	ThenOwed *OwedAudit `json:"then_owed,omitempty"`
+	Owed     *PendingAudit `json:"owed,omitempty"`
+	ThenOwed *PendingAudit `json:"then_owed,omitempty"`
 	// MayOwe reports that catching up may require an audit: the bucket is ahead of the cursor and can lose delete markers.
 	// The fold finds out by reading the new revisions, and schedules an audit if one is missing.
 	MayOwe bool `json:"may_owe,omitempty"`
@@ -85,7 +85,12 @@ type Refusal struct {
 	Hint  string `json:"hint,omitempty"`
 }
 
-// OwedAudit describes a pending audit.
+// PendingAudit describes a pending audit. Its fields are listed under [OwedAudit].
+type PendingAudit = OwedAudit
+
+// OwedAudit is the former name of PendingAudit. It remains the defined type, because apidiff compares types by name.
+//
+// Deprecated: Use [PendingAudit].
 type OwedAudit struct {
 	// Why is "identity", "markers" and "listing", joined by "+"; see Status.Owed.
 	Why string `json:"why"`
@@ -156,7 +161,7 @@ func newExplainer(bucket Bucket, s Store, o ExplainOptions) (*explainer, error) 
 	if x.known, err = store.LogOf(s); err != nil {
 		return nil, err
 	}
-	if x.pending, err = store.OwedOf(s); err != nil {
+	if x.pending, err = store.PendingAuditOf(s); err != nil {
 		return nil, err
 	}
 	mirror, err := store.Meta(s, store.MetaMirror)
@@ -168,15 +173,15 @@ func newExplainer(bucket Bucket, s Store, o ExplainOptions) (*explainer, error) 
 	}
 	x.Bucket, x.Scope = bucket.Name(), x.scope.String()
 	x.Cursor, x.SeenEvicting = x.cursor.Revision(), x.cursor.SeenEvicting
-	x.Owed = owedAudit(x.pending)
+	x.Owed = describeAudit(x.pending)
 	return x, nil
 }
 
-func owedAudit(o kv.PendingAudit) *OwedAudit {
+func describeAudit(o kv.PendingAudit) *PendingAudit {
 	if o.Why == 0 {
 		return nil
 	}
-	return &OwedAudit{Why: o.Why.String(), UpTo: o.At}
+	return &PendingAudit{Why: o.Why.String(), UpTo: o.At}
 }
 
 func (x *explainer) run(ctx context.Context) error {
@@ -199,7 +204,7 @@ func (x *explainer) run(ctx context.Context) error {
 	}
 	x.Verdict, x.First, x.Last = WouldResume, info.First, info.Last
 	pending := x.pending.Add(follower.OpenedInput(info, x.cursor, 0).AuditReasons, info.Last)
-	x.ThenOwed = owedAudit(pending)
+	x.ThenOwed = describeAudit(pending)
 	x.MayOwe = protocol.GapNeedsAudit(protocol.Gap{
 		Missing: x.cursor.Revision() < info.Last, Markers: protocol.MarkersCanVanish(info.Markers, 0),
 	})
@@ -254,7 +259,7 @@ func (x *explainer) repair(ctx context.Context, q repair.Request) error {
 		}
 		out.Owed = out.Owed.Add(follower.Doubts(x.tables, follower.OpenedInput(info, kv.Cursor{}, out.Listed).AuditReasons), info.Last)
 	}
-	x.ThenOwed = owedAudit(out.Owed)
+	x.ThenOwed = describeAudit(out.Owed)
 	return nil
 }
 

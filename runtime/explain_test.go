@@ -122,8 +122,8 @@ func (f *stoppedFold) happens(t *testing.T, x *fold.Explanation, o fold.RepairOp
 	tb.hydrated(t)
 	tb.caughtUp(t, f.log)
 	s := tb.f.Status()
-	if owed := s.Owed; (x.ThenOwed == nil) != (owed == "") || x.ThenOwed != nil && x.ThenOwed.Why != owed {
-		t.Errorf("the fold owes %q, it was said %+v", owed, x.ThenOwed)
+	if pendingAudit := s.Owed; (x.ThenOwed == nil) != (pendingAudit == "") || x.ThenOwed != nil && x.ThenOwed.Why != pendingAudit {
+		t.Errorf("the fold owes %q, it was said %+v", pendingAudit, x.ThenOwed)
 	}
 	if x.Verdict != fold.WouldRepair {
 		if s.Repair != nil {
@@ -315,7 +315,7 @@ func TestExplainErrors(t *testing.T) {
 	if _, err := fold.Explain(bounded(t), other, s, fold.ExplainOptions{}); !errors.Is(err, fold.ErrWrongBucket) || other.Calls(kvtest.PointInfo) != 0 {
 		t.Errorf("another bucket's store: %v, asked %d times", err, other.Calls(kvtest.PointInfo))
 	}
-	for name, b := range map[string]string{store.MetaScope: ".x", store.MetaLog: "x", store.MetaOwed: "x"} {
+	for name, b := range map[string]string{store.MetaScope: ".x", store.MetaLog: "x", store.MetaPendingAudit: "x"} {
 		setMeta(t, s, name, []byte(b))
 		if _, err := fold.Explain(bounded(t), f.log, s, fold.ExplainOptions{}); !errors.Is(err, store.ErrCorrupt) {
 			t.Errorf("damaged %s: %v", name, err)
@@ -335,24 +335,24 @@ func setMeta(t *testing.T, s store.Store, name string, value []byte) {
 
 func TestExplainAudit(t *testing.T) {
 	for name, c := range map[string]struct {
-		limits  kvtest.Limits
-		bend    func(t *testing.T, f *stoppedFold)
-		owed    kv.AuditReason
-		verdict fold.AuditVerdict
-		deletes uint64
+		limits       kvtest.Limits
+		bend         func(t *testing.T, f *stoppedFold)
+		pendingAudit kv.AuditReason
+		verdict      fold.AuditVerdict
+		deletes      uint64
 	}{
-		"NothingOwed": {verdict: fold.AuditNone, bend: func(*testing.T, *stoppedFold) {}},
-		"Settles": {owed: kv.AuditMarkers, verdict: fold.AuditSettles, deletes: 1, bend: func(_ *testing.T, f *stoppedFold) {
+		"NoAuditPending": {verdict: fold.AuditNone, bend: func(*testing.T, *stoppedFold) {}},
+		"Settles": {pendingAudit: kv.AuditMarkers, verdict: fold.AuditSettles, deletes: 1, bend: func(_ *testing.T, f *stoppedFold) {
 			f.log.RemoveMessage(4)
 		}},
-		"Unproven": {owed: kv.AuditMarkers, verdict: fold.AuditUnproven, limits: kvtest.Limits{Evicts: true}, bend: func(_ *testing.T, f *stoppedFold) {
+		"Unproven": {pendingAudit: kv.AuditMarkers, verdict: fold.AuditUnproven, limits: kvtest.Limits{Evicts: true}, bend: func(_ *testing.T, f *stoppedFold) {
 			f.log.EvictTo(3)
 		}},
-		"Behind": {owed: kv.AuditMarkers, verdict: fold.AuditBehind, bend: func(t *testing.T, f *stoppedFold) { f.write(t, "h") }},
-		"BehindMeanwhile": {owed: kv.AuditMarkers, verdict: fold.AuditBehind, bend: func(_ *testing.T, f *stoppedFold) {
+		"Behind": {pendingAudit: kv.AuditMarkers, verdict: fold.AuditBehind, bend: func(t *testing.T, f *stoppedFold) { f.write(t, "h") }},
+		"BehindMeanwhile": {pendingAudit: kv.AuditMarkers, verdict: fold.AuditBehind, bend: func(_ *testing.T, f *stoppedFold) {
 			f.log.Inject(kvtest.Fault{At: kvtest.PointList, Do: func(l *kvtest.Log) { l.Set("route.t.h", "") }})
 		}},
-		"Contradicts": {owed: kv.AuditMarkers, verdict: fold.AuditContradicts, bend: func(t *testing.T, f *stoppedFold) {
+		"Contradicts": {pendingAudit: kv.AuditMarkers, verdict: fold.AuditContradicts, bend: func(t *testing.T, f *stoppedFold) {
 			s := openStore(t, f.b, f.dir)
 			u := kv.Update{Key: "route.t.a", Op: kv.OpDelete}
 			if err := errors.Join(s.Apply(bounded(t), &store.Batch{Updates: []kv.Update{u}}, s.Cursor()), s.Close()); err != nil {
@@ -363,7 +363,7 @@ func TestExplainAudit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f := stopped(t, backends[0], c.limits)
 			s := openStore(t, f.b, f.dir)
-			setMeta(t, s, store.MetaOwed, kv.PendingAudit{}.Add(c.owed, 5).AppendBytes(nil))
+			setMeta(t, s, store.MetaPendingAudit, kv.PendingAudit{}.Add(c.pendingAudit, 5).AppendBytes(nil))
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
 			}
@@ -384,10 +384,10 @@ func TestExplainAudit(t *testing.T) {
 				t.Errorf("report %+v", r)
 			}
 			unsure := slices.Contains([]fold.AuditVerdict{fold.AuditBehind, fold.AuditContradicts}, c.verdict)
-			if unsure != (x.Audit.Reason != "") || (x.Owed == nil) != (c.owed == 0) {
+			if unsure != (x.Audit.Reason != "") || (x.Owed == nil) != (c.pendingAudit == 0) {
 				t.Errorf("audit %+v, owed %+v", x.Audit, x.Owed)
 			}
-			if c.owed != 0 && (*x.Owed != fold.OwedAudit{Why: "markers", UpTo: 5}) {
+			if c.pendingAudit != 0 && (*x.Owed != fold.PendingAudit{Why: "markers", UpTo: 5}) {
 				t.Errorf("owed %+v", x.Owed)
 			}
 		})

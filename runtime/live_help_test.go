@@ -326,8 +326,8 @@ func (r *reports) started() []error {
 	return append([]error{}, r.reasons...)
 }
 
-// owes waits until a running node's Status names these reasons, or none.
-func owes(t *testing.T, tb *tables, want string) fold.Status {
+// awaitPendingAudit waits until a running node's Status names these reasons, or none.
+func awaitPendingAudit(t *testing.T, tb *tables, want string) fold.Status {
 	t.Helper()
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()

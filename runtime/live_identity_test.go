@@ -48,7 +48,7 @@ func (l *live) adopt(t *testing.T, name string) *fold.RepairReport {
 	tb.hydrated(t)
 	l.caughtUp(t, tb)
 	l.wantTruth(t, tb)
-	st := owes(t, tb, "")
+	st := awaitPendingAudit(t, tb, "")
 	if st.Repair == nil || st.Repair.Plan != "adopt" {
 		t.Fatalf("repair %+v", st.Repair)
 	}
@@ -346,7 +346,7 @@ func TestLiveLostTailThatLeftNoTrace(t *testing.T) {
 				applied(t, tb, fold.Seq(l.put(t, "later", "1"))) // with all that was listed before it
 				wantRoute(t, tb, "t", "lost", "1")
 				l.wantTruth(t, tb)
-				owes(t, tb, "")
+				awaitPendingAudit(t, tb, "")
 				l.wantExport(t, tb)
 			})
 		})

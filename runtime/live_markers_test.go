@@ -35,7 +35,7 @@ func TestLivePurgeDeletesInsideTheLogLeavesNoZombie(t *testing.T) {
 		tb := l.node(t, "node", startOptions{fold: fold.Options{Repair: auditNever}})
 		tb.hydrated(t)
 		l.caughtUp(t, tb)
-		if st := owes(t, tb, "markers"); st.Markers != "unsealed" || st.Unproven || st.Repair != nil {
+		if st := awaitPendingAudit(t, tb, "markers"); st.Markers != "unsealed" || st.Unproven || st.Repair != nil {
 			t.Errorf("status %+v", st)
 		}
 		wantRoute(t, tb, "t", "zombie", "1")
@@ -48,7 +48,7 @@ func TestLivePurgeDeletesInsideTheLogLeavesNoZombie(t *testing.T) {
 		}
 		tb.close(t)
 		tb = l.node(t, "node", startOptions{fold: fold.Options{Repair: auditSoon}})
-		st := owes(t, tb, "")
+		st := awaitPendingAudit(t, tb, "")
 		wantRoute(t, tb, "t", "zombie", "")
 		wantRoute(t, tb, "t", "long-lived", "1")
 		wantRoute(t, tb, "t", "c", "1")
@@ -91,7 +91,7 @@ func TestLivePurgeDeletesBehindALiveWatch(t *testing.T) {
 		}
 		st.release()
 		l.caughtUp(t, tb)
-		audit := owes(t, tb, "").Audit
+		audit := awaitPendingAudit(t, tb, "").Audit
 		wantRoute(t, tb, "t", "zombie", "")
 		if audit == nil || audit.Deleted != 1 {
 			t.Errorf("audit %+v", audit)
@@ -103,8 +103,8 @@ func TestLivePurgeDeletesBehindALiveWatch(t *testing.T) {
 	})
 }
 
-// TestLiveSealedBucketOwesNothing: a sealed bucket refuses what could take a marker out, so a gap says nothing.
-func TestLiveSealedBucketOwesNothing(t *testing.T) {
+// TestLiveSealedBucketNeedsNoAudit: a sealed bucket refuses what could take a marker out, so a gap says nothing.
+func TestLiveSealedBucketNeedsNoAudit(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		l := newLive(t, b, natskv.BucketConfig{Sealed: true})
 		l.put(t, "a", "1")

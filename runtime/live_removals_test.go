@@ -50,7 +50,7 @@ func TestPurgeOfAnEvictingBucketIsReported(t *testing.T) {
 	l.put(t, "a", "n1")
 	tb := l.node(t, "node", startOptions{fold: fold.Options{Repair: fold.RepairOptions{AuditEvery: time.Millisecond}}})
 	l.caughtUp(t, tb)
-	owes(t, tb, "")
+	awaitPendingAudit(t, tb, "")
 	if err := l.stream(t).Purge(bounded(t)); err != nil {
 		t.Fatal(err)
 	}

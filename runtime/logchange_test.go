@@ -69,7 +69,7 @@ func TestBriefLimitRemovesNoRows(t *testing.T) {
 			time.Sleep(15 * time.Second)
 			log.SetLimits(kvtest.Limits{})
 			time.Sleep(time.Hour)
-			wantOwed(t, tb, "", 4)
+			wantPendingAudit(t, tb, "", 4)
 		})
 	})
 }
@@ -146,7 +146,7 @@ func TestExpiryOfTheFirstWatchStartsOver(t *testing.T) {
 					setRoutes(t, log, "new", "a")
 					time.Sleep(time.Hour) // past the first audit
 					wantRoute(t, tb, "t", "a", "new")
-					wantOwed(t, tb, "listing", 1)
+					wantPendingAudit(t, tb, "listing", 1)
 					if st := tb.f.Status(); !st.Unproven || st.Repair == nil || st.Repair.Plan != "relist" {
 						t.Errorf("status %+v", st)
 					}

@@ -25,5 +25,5 @@ func TestAnOlderSampleDoesNotProveTheLog(t *testing.T) {
 	tb = start(t, log, openStore(t, backends[0], dir), startOptions{})
 	tb.caughtUp(t, log)
 	wantRoute(t, tb, "t", "new", "2")
-	wantOwed(t, tb, "identity", cold+2)
+	wantPendingAudit(t, tb, "identity", cold+2)
 }

@@ -26,8 +26,8 @@ type converted struct {
 	Rows   int         `json:"rows"`
 	// Empty counts the rows without bytes, which slipstream would have read from the bucket as deletes.
 	Empty int `json:"empty"`
-	// Owed is a pending audit, which the file can't record.
-	Owed *pendingAudit `json:"owed,omitempty"`
+	// Audit is a pending audit, which the file can't record.
+	Audit *pendingAudit `json:"owed,omitempty"`
 }
 
 func (p *program) convertVerb() *cobra.Command {
@@ -60,7 +60,7 @@ func (p *program) convert(ctx context.Context, f *convertFlags, path string, pro
 	if err := file.WriteV2(f.to); err != nil {
 		return err
 	}
-	done := converted{To: f.to, Scope: facts.Scope, Cursor: cursorOf(file.Cursor), Rows: len(file.Entries), Owed: facts.Owed}
+	done := converted{To: f.to, Scope: facts.Scope, Cursor: cursorOf(file.Cursor), Rows: len(file.Entries), Audit: facts.Audit}
 	for _, e := range file.Entries {
 		if len(e.Value) == 0 {
 			done.Empty++
@@ -74,8 +74,8 @@ func (p *program) convert(ctx context.Context, f *convertFlags, path string, pro
 	if done.Empty > 0 {
 		fmt.Fprintf(p.Stderr, "note: %d rows have an empty value; a slipstream node that reads them from the bucket takes them as deleted\n", done.Empty)
 	}
-	if done.Owed != nil {
-		fmt.Fprintf(p.Stderr, "note: an audit is pending (%s), so the file may hold deleted keys; run the fold until it is done and convert again\n", done.Owed.Why)
+	if done.Audit != nil {
+		fmt.Fprintf(p.Stderr, "note: an audit is pending (%s), so the file may hold deleted keys; run the fold until it is done and convert again\n", done.Audit.Why)
 	}
 	return nil
 }

@@ -94,7 +94,7 @@ type storeFacts struct {
 	Scope   string            `json:"scope"`
 	Cursor  cursorFacts       `json:"cursor"`
 	Log     *logFacts         `json:"log,omitempty"`
-	Owed    *pendingAudit     `json:"owed,omitempty"`
+	Audit   *pendingAudit     `json:"owed,omitempty"`
 	Schemas map[string]string `json:"schemas"`
 	// Rows counts all keys, and Rejected those whose latest value a table rejected. Counts groups the rows by the first
 	// token of their key.
@@ -144,11 +144,11 @@ func (f *storeFacts) readMeta(g store.Getter) (err error) {
 	if err != nil {
 		return err
 	}
-	pending, err := store.OwedOf(g)
+	pending, err := store.PendingAuditOf(g)
 	if err != nil {
 		return err
 	}
-	f.Bucket, f.Scope, f.Log, f.Owed, f.Schemas = string(bucket), string(scope), logOf(log), pendingAuditOf(pending), map[string]string{}
+	f.Bucket, f.Scope, f.Log, f.Audit, f.Schemas = string(bucket), string(scope), logOf(log), pendingAuditOf(pending), map[string]string{}
 	prefix := store.MetaKey(store.MetaSchema)
 	return each(g, prefix, func(key, value []byte) error {
 		f.Schemas[string(key[len(prefix):])] = string(value)
@@ -203,8 +203,8 @@ func (f *storeFacts) print(w io.Writer) {
 	cli.Line(t, "scope", orNone(f.Scope))
 	cli.Line(t, "cursor", f.Cursor.String())
 	cli.Line(t, "log", f.Log.String())
-	if f.Owed != nil {
-		cli.Line(t, "pending audit", fmt.Sprintf("%s, up to revision %d", f.Owed.Why, f.Owed.UpTo))
+	if f.Audit != nil {
+		cli.Line(t, "pending audit", fmt.Sprintf("%s, up to revision %d", f.Audit.Why, f.Audit.UpTo))
 	}
 	cli.Line(t, "schemas", strings.Join(slices.Sorted(maps.Keys(f.Schemas)), ", "))
 	cli.Line(t, "rows", fmt.Sprintf("%d, %d of them rejected", f.Rows, f.Rejected))

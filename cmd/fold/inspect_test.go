@@ -86,7 +86,7 @@ func TestInspectsAnyStore(t *testing.T) {
 				x := read[storeFacts](t, r)
 				if r.code != cli.ExitOK || x.Rows != 3 || x.Rejected != 1 || x.Cursor.Revision != 3 || x.Bucket != "test" || x.Scope != ">" ||
 					x.Digest != want || !maps.Equal(x.Counts, map[string]uint64{"route": 3}) || x.Bytes == 0 || x.Path != at ||
-					x.Log.UnixNano != info.Created.UnixNano() || x.Owed != nil || !strings.Contains(x.Schemas["foldtest.v1.Route"], "key: ") {
+					x.Log.UnixNano != info.Created.UnixNano() || x.Audit != nil || !strings.Contains(x.Schemas["foldtest.v1.Route"], "key: ") {
 					t.Errorf("code %d, %+v, log %+v", r.code, x, x.Log)
 				}
 				r = run(t, nil, "inspect", at)
@@ -109,10 +109,10 @@ func TestInspectTellsMemoAndDebt(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	owed := kv.PendingAudit{}.Add(kv.AuditMarkers, 1<<60)
+	pending := kv.PendingAudit{}.Add(kv.AuditMarkers, 1<<60)
 	c := kv.CursorAt(1<<60 + 1)
 	c.SeenEvicting, c.WrittenAt = true, 1767323045000
-	b := &store.Batch{Ops: []store.Op{{Key: store.MetaKey(store.MetaOwed), Value: owed.AppendBytes(nil)}}}
+	b := &store.Batch{Ops: []store.Op{{Key: store.MetaKey(store.MetaPendingAudit), Value: pending.AppendBytes(nil)}}}
 	if err := s.Apply(context.Background(), b, c); err != nil {
 		t.Fatal(err)
 	}
@@ -126,7 +126,7 @@ func TestInspectTellsMemoAndDebt(t *testing.T) {
 		t.Fatal(err)
 	}
 	r = run(t, nil, "inspect", path)
-	holdsAll(t, r.out, "1152921504606846977, written at 2026-01-02T03:04:05Z, and the bucket may have evicted", "pending audit:", owed.Why.String()+", up to revision 1152921504606846976", "not recorded")
+	holdsAll(t, r.out, "1152921504606846977, written at 2026-01-02T03:04:05Z, and the bucket may have evicted", "pending audit:", pending.Why.String()+", up to revision 1152921504606846976", "not recorded")
 	r = run(t, nil, "inspect", path, "--json")
 	holdsAll(t, r.out, `"revision": "1152921504606846977"`, `"up_to": "1152921504606846976"`, `"seen_evicting": true`, `"written_at": "2026-01-02T03:04:05Z"`)
 }

@@ -106,8 +106,8 @@ func (t *target) print(out io.Writer) {
 		cli.Line(w, "  tables", strings.Join(s.Tables, ", "))
 		cli.Line(w, "  rejected", unlessZero(s.Rejected, "keys"))
 		cli.Line(w, "  unconfirmed", unlessZero(s.Unconfirmed, "rows"))
-		if s.Owed != nil {
-			cli.Line(w, "  audit", "pending ("+s.Owed.Why+")")
+		if s.Audit != nil {
+			cli.Line(w, "  audit", "pending ("+s.Audit.Why+")")
 		}
 		if s.Permit {
 			cli.Line(w, "  permit", "to adopt the bucket's log at the next start")

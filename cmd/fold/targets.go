@@ -50,7 +50,7 @@ type storeSummary struct {
 	Bucket      string        `json:"bucket"`
 	Cursor      cursorFacts   `json:"cursor"`
 	Log         *logFacts     `json:"log,omitempty"`
-	Owed        *pendingAudit `json:"owed,omitempty"`
+	Audit       *pendingAudit `json:"owed,omitempty"`
 	Tables      []string      `json:"tables,omitempty"`
 	Rejected    uint64        `json:"rejected"`
 	Unconfirmed uint64        `json:"unconfirmed,omitempty"`
@@ -164,7 +164,7 @@ func summarize(path string) (_ *storeSummary, err error) {
 	rejected, _, err := rowcodec.LoadCounter(s, rowcodec.MetaRejected)
 	permit, _ := repair.ReadPermit(s.Info().Path) // the fold ignores an unreadable one too
 	return &storeSummary{
-		Bucket: f.Bucket, Cursor: cursorOf(s.Cursor()), Log: f.Log, Owed: f.Owed, Tables: slices.Sorted(maps.Keys(f.Schemas)),
+		Bucket: f.Bucket, Cursor: cursorOf(s.Cursor()), Log: f.Log, Audit: f.Audit, Tables: slices.Sorted(maps.Keys(f.Schemas)),
 		Rejected: rejected, Unconfirmed: f.Unconfirmed, Bytes: s.Stats().DiskBytes, Permit: permit != repair.Permit{},
 	}, err
 }

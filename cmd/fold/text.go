@@ -86,7 +86,7 @@ func thenText(r *fold.RepairReport) string {
 	return "re-read all current values"
 }
 
-func auditText(o *fold.OwedAudit) string {
+func auditText(o *fold.PendingAudit) string {
 	if o == nil {
 		return ""
 	}

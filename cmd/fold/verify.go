@@ -41,7 +41,7 @@ type artifactFacts struct {
 	Scope   string        `json:"scope"`
 	Cursor  cursorFacts   `json:"cursor"`
 	Log     *logFacts     `json:"log,omitempty"`
-	Owed    *pendingAudit `json:"owed,omitempty"`
+	Audit   *pendingAudit `json:"owed,omitempty"`
 	Created time.Time     `json:"created"`
 	Files   int           `json:"files"`
 	Bytes   int64         `json:"bytes"`
@@ -50,7 +50,7 @@ type artifactFacts struct {
 func artifactOf(m *artifact.Manifest) artifactFacts {
 	f := artifactFacts{
 		Name: transport.Name(*m), Schema: m.Schema, Backend: m.Backend, Format: m.Format, Bucket: m.Bucket, Cursor: cursorOf(m.Cursor),
-		Log: logOf(m.Log), Owed: pendingAuditOf(m.Owed), Created: m.Created.UTC(), Files: len(m.Files), Bytes: m.Size(),
+		Log: logOf(m.Log), Audit: pendingAuditOf(m.Owed), Created: m.Created.UTC(), Files: len(m.Files), Bytes: m.Size(),
 	}
 	if m.HasScope {
 		f.Scope = m.Scope.String()

@@ -30,7 +30,7 @@ func metadataOf(s store.Store) (Manifest, error) {
 	if m.Log, err = store.LogOf(s); err != nil {
 		return m, err
 	}
-	if m.Owed, err = store.OwedOf(s); err != nil {
+	if m.Owed, err = store.PendingAuditOf(s); err != nil {
 		return m, err
 	}
 	m.Schemas, err = schemasOf(s)

@@ -77,10 +77,10 @@ func newGround(t testing.TB, backend string) *ground {
 	g.store = s
 	t.Cleanup(func() { must(t, g.store.Close()) })
 	meta := func(name, v string) store.Op { return store.Op{Key: store.MetaKey(name), Value: []byte(v)} }
-	owed := kv.PendingAudit{Why: kv.AuditMarkers | kv.AuditIdentity, At: 7}
+	pendingAudit := kv.PendingAudit{Why: kv.AuditMarkers | kv.AuditIdentity, At: 7}
 	must(t, s.Apply(t.Context(), &store.Batch{Ops: []store.Op{
 		meta(store.MetaBucket, "hosts"), meta(store.MetaScope, "n.,w."), meta(store.MetaSchema+"x.v1.Host", "message: x.v1.Host\nkey: n.{id} <&>\n"),
-		meta(store.MetaLog, string(testLog.AppendBytes(nil))), meta(store.MetaOwed, string(owed.AppendBytes(nil))),
+		meta(store.MetaLog, string(testLog.AppendBytes(nil))), meta(store.MetaPendingAudit, string(pendingAudit.AppendBytes(nil))),
 	}}, kv.Cursor{}))
 	g.apply(t, 1, 40)
 	return g

@@ -99,7 +99,7 @@ type (
 		Bucket  string            `json:"bucket,omitempty"`
 		Scope   any               `json:"scope,omitempty"`
 		Log     *wireLog          `json:"log,omitempty"`
-		Owed    *wireOwed         `json:"owed,omitempty"`
+		Owed    *wireAudit        `json:"owed,omitempty"`
 		Schemas map[string]string `json:"schemas,omitempty"`
 		Files   []wireFile        `json:"files"`
 	}
@@ -117,7 +117,7 @@ type (
 		Revision uint64 `json:"revision"`
 		UnixNano int64  `json:"unix_nano,string"`
 	}
-	wireOwed struct {
+	wireAudit struct {
 		Why []string `json:"why"`
 		At  uint64   `json:"at"`
 	}
@@ -148,7 +148,7 @@ func (m *Manifest) wire() *wireManifest {
 		}
 	}
 	if m.Owed.Why != 0 {
-		w.Owed = &wireOwed{Why: strings.Split(m.Owed.Why.String(), "+"), At: m.Owed.At}
+		w.Owed = &wireAudit{Why: strings.Split(m.Owed.Why.String(), "+"), At: m.Owed.At}
 	}
 	for i, f := range m.Files {
 		w.Files[i] = wireFile{f.Path, f.Size, f.Hash.String()}

@@ -83,7 +83,7 @@ func (p *parser) manifest(m *Manifest) error {
 		members = append(members,
 			member{"bucket", true, func() error { return p.text(&m.Bucket) }},
 			member{"log", true, func() error { return p.log(&m.Log) }},
-			member{"owed", true, func() error { return p.owed(&m.Owed) }},
+			member{"owed", true, func() error { return p.pendingAudit(&m.Owed) }},
 			member{"schemas", true, func() error { return p.schemas(m) }},
 		)
 	}
@@ -359,7 +359,7 @@ func (p *parser) ageLimit(into *int64) (err error) {
 	return err
 }
 
-func (p *parser) owed(o *kv.PendingAudit) error {
+func (p *parser) pendingAudit(o *kv.PendingAudit) error {
 	why := func() error {
 		var name string
 		if err := p.text(&name); err != nil {

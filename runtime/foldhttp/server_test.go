@@ -262,10 +262,10 @@ func TestProblemThresholds(t *testing.T) {
 }
 
 func TestPendingAuditHints(t *testing.T) {
-	for owed, want := range map[string]string{"markers": "purged by mistake", "listing": "only a restore"} {
-		p := problemsOf(&FoldReport{Status: fold.Status{Owed: owed}}, time.Now())
+	for pendingAudit, want := range map[string]string{"markers": "purged by mistake", "listing": "only a restore"} {
+		p := problemsOf(&FoldReport{Status: fold.Status{Owed: pendingAudit}}, time.Now())
 		if len(p) != 1 || !strings.Contains(p[0].Hint, want) {
-			t.Errorf("%s: got %+v, want a hint with %q", owed, p, want)
+			t.Errorf("%s: got %+v, want a hint with %q", pendingAudit, p, want)
 		}
 	}
 }

@@ -104,7 +104,7 @@ func FuzzParseIncarnation(f *testing.F) {
 	})
 }
 
-func TestOwedGolden(t *testing.T) {
+func TestPendingAuditGolden(t *testing.T) {
 	for _, c := range []struct {
 		o           PendingAudit
 		bytes, text string
@@ -128,7 +128,7 @@ func TestOwedGolden(t *testing.T) {
 	}
 }
 
-func TestOwedRefusals(t *testing.T) {
+func TestPendingAuditRefusals(t *testing.T) {
 	for name, b := range map[string]string{
 		"empty":                      "",
 		"no reasons":                 "\x01",
@@ -148,7 +148,7 @@ func TestOwedRefusals(t *testing.T) {
 }
 
 // However marks are added up, every reason is in the sum, and no revision above the highest is owed.
-func TestOwedAdd(t *testing.T) {
+func TestPendingAuditAdd(t *testing.T) {
 	for why := AuditReason(0); why <= allAuditReasons; why++ {
 		for more := AuditReason(0); more <= allAuditReasons; more++ {
 			for at := range uint64(4) {
@@ -171,7 +171,7 @@ func TestOwedAdd(t *testing.T) {
 	}
 }
 
-func FuzzParseOwed(f *testing.F) {
+func FuzzParsePendingAudit(f *testing.F) {
 	f.Add(PendingAudit{}.AppendBytes(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		o, err := ParsePendingAudit(b)

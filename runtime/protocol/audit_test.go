@@ -240,10 +240,10 @@ func TestSuspectIsMissing(t *testing.T) {
 
 func TestAuditSettles(t *testing.T) {
 	for _, before := range edges {
-		for _, owed := range edges {
-			later := owed > before // something may have gone missing once the listing had begun
-			if got := AuditSettles(before, owed); got == later {
-				t.Errorf("begun at %d, owed since %d: %v", before, owed, got)
+		for _, pendingAudit := range edges {
+			later := pendingAudit > before // something may have gone missing once the listing had begun
+			if got := AuditSettles(before, pendingAudit); got == later {
+				t.Errorf("begun at %d, owed since %d: %v", before, pendingAudit, got)
 			}
 		}
 	}

@@ -195,10 +195,10 @@ func TestPlanAudit(t *testing.T) {
 		false: {TruthUnknown: AuditNone, TruthYes: AuditNone, TruthNo: AuditNone},
 		true:  {TruthUnknown: AuditUnproven, TruthYes: AuditList, TruthNo: AuditUnproven},
 	}
-	for owed, plans := range want {
+	for pendingAudit, plans := range want {
 		for truth, plan := range plans {
-			if got := PlanAudit(owed, truth); got != plan {
-				t.Errorf("owed %v, truth %v: %v, want %v", owed, truth, got, plan)
+			if got := PlanAudit(pendingAudit, truth); got != plan {
+				t.Errorf("owed %v, truth %v: %v, want %v", pendingAudit, truth, got, plan)
 			}
 		}
 	}

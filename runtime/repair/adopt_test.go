@@ -28,19 +28,19 @@ func changeLog(t *testing.T, g *rig, cause protocol.Cause, n, kept int) {
 func TestAdoptMakesTheFoldWhatTheNewLogLists(t *testing.T) {
 	for _, cause := range []protocol.Cause{protocol.CauseReplaced, protocol.CauseRewound} {
 		for name, c := range map[string]struct {
-			limits kvtest.Limits
-			seen   bool
-			evict  uint64
-			ageOut string
-			memo   bool
-			owes   bool
+			limits    kvtest.Limits
+			seen      bool
+			evict     uint64
+			ageOut    string
+			memo      bool
+			wantAudit bool
 		}{
 			"Keeps":        {},
 			"Evicts":       {limits: kvtest.Limits{Evicts: true}},
-			"Evicted":      {limits: kvtest.Limits{Evicts: true}, evict: 5, memo: true, owes: true},
+			"Evicted":      {limits: kvtest.Limits{Evicts: true}, evict: 5, memo: true, wantAudit: true},
 			"CompleteTTLs": {limits: kvtest.Limits{AllowTTL: true}},
-			"MessageTTLs":  {limits: kvtest.Limits{AllowTTL: true}, evict: 2, memo: true, owes: true},
-			"AgedOut":      {ageOut: "key.003", memo: true, owes: true},
+			"MessageTTLs":  {limits: kvtest.Limits{AllowTTL: true}, evict: 2, memo: true, wantAudit: true},
+			"AgedOut":      {ageOut: "key.003", memo: true, wantAudit: true},
 			"OldMemo":      {seen: true, memo: true},
 		} {
 			t.Run(cause.String()+name, func(t *testing.T) {
@@ -65,7 +65,7 @@ func TestAdoptMakesTheFoldWhatTheNewLogLists(t *testing.T) {
 					t.Fatal(err)
 				}
 				want := Outcome{Cursor: kv.Cursor{SeenEvicting: c.memo}, Known: kv.LogIdentity{CreatedUnixNano: info.Created.UnixNano()}, Relist: true, Listed: info.Last}
-				if c.owes {
+				if c.wantAudit {
 					want.Owed = kv.PendingAudit{}.Add(kv.AuditListing, info.Last)
 				}
 				if fmt.Sprint(out) != fmt.Sprint(want) {

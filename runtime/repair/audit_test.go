@@ -20,8 +20,8 @@ func (g *rig) audit(t *testing.T, q AuditRequest) (AuditOutcome, error) {
 	return g.repairer(g.store).Audit(bounded(t), q, &g.report)
 }
 
-// owes is an audit that the fold owes since it resumed at its cursor.
-func (g *rig) owes(t *testing.T) AuditRequest {
+// auditRequest returns a request for the audit that has been pending since the fold resumed at its cursor.
+func (g *rig) auditRequest(t *testing.T) AuditRequest {
 	return AuditRequest{
 		Cursor:      g.store.Cursor(),
 		Owed:        kv.PendingAudit{}.Add(kv.AuditMarkers, g.store.Cursor().Revision()),
@@ -29,7 +29,7 @@ func (g *rig) owes(t *testing.T) AuditRequest {
 	}
 }
 
-func wantAudit(t *testing.T, out AuditOutcome, err error, plan protocol.AuditPlan, before uint64) {
+func auditRequest(t *testing.T, out AuditOutcome, err error, plan protocol.AuditPlan, before uint64) {
 	t.Helper()
 	if want := (AuditOutcome{Plan: plan, Before: before}); err != nil || out != want {
 		t.Errorf("outcome %+v, err %v, want %+v", out, err, want)
@@ -44,9 +44,9 @@ func TestAuditDeletesWhatVanishedMarkersLeft(t *testing.T) {
 		g.sim.Set("new", "v")
 		g.sim.Remove("key.005") // its marker is there
 		at := head(t, g.sim)
-		q := g.owes(t)
+		q := g.auditRequest(t)
 		out, err := g.audit(t, q)
-		wantAudit(t, out, err, protocol.AuditList, at)
+		auditRequest(t, out, err, protocol.AuditList, at)
 		delete(want, "key.000")
 		delete(want, "key.002")
 		delete(want, "key.005")
@@ -69,7 +69,7 @@ func TestAuditPlans(t *testing.T) {
 		bend func(g *rig, q *AuditRequest)
 		plan protocol.AuditPlan
 	}{
-		"NothingOwed": {func(_ *rig, q *AuditRequest) { q.Owed = kv.PendingAudit{} }, protocol.AuditNone},
+		"NoAuditPending": {func(_ *rig, q *AuditRequest) { q.Owed = kv.PendingAudit{} }, protocol.AuditNone},
 		"Evicted": {func(g *rig, _ *AuditRequest) {
 			g.sim.SetLimits(kvtest.Limits{Evicts: true})
 			g.sim.EvictTo(10)
@@ -89,10 +89,10 @@ func TestAuditPlans(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			g := newRig(t, "logstore", kvtest.Options{})
 			before := gap(t, g, 30, 3)
-			q := g.owes(t)
+			q := g.auditRequest(t)
 			c.bend(g, &q)
 			out, err := g.audit(t, q)
-			wantAudit(t, out, err, c.plan, 0)
+			auditRequest(t, out, err, c.plan, 0)
 			g.wantUntouched(t, before)
 			if known := !strings.Contains(name, "Meanwhile") && !strings.Contains(name, "Inside"); known && g.log.lists > 0 {
 				t.Error("the bucket was listed for nothing")
@@ -114,7 +114,7 @@ func TestAuditLeavesAKeyThatComesBack(t *testing.T) {
 				g.sim.Set("key.000", "back")
 				follow(t, g.store, g.sim, head(t, g.sim))
 			}
-			q := g.owes(t)
+			q := g.auditRequest(t)
 			if when == "AfterTheListing" {
 				wait := q.WaitApplied
 				q.WaitApplied = func(ctx context.Context, rev uint64) error { back(); return wait(ctx, rev) }
@@ -123,7 +123,7 @@ func TestAuditLeavesAKeyThatComesBack(t *testing.T) {
 			}
 			at := head(t, g.sim)
 			out, err := g.audit(t, q)
-			wantAudit(t, out, err, protocol.AuditList, at)
+			auditRequest(t, out, err, protocol.AuditList, at)
 			wantRows(t, contents(t, g.store), truth(g.sim, g.scope, head(t, g.sim)))
 			if skipped := g.folder.skipped == 1; skipped != (when == "BeforeTheDelete") {
 				t.Errorf("%d skipped", g.folder.skipped)
@@ -151,11 +151,11 @@ func TestAuditSuspects(t *testing.T) {
 			at := head(t, g.sim)
 			apply(t, g.store, kv.CursorAt(at)) // it has applied everything, and lacks this key
 			before := contents(t, g.store)
-			q := g.owes(t)
+			q := g.auditRequest(t)
 			q.WaitApplied = func(context.Context, uint64) error { c.meanwhile(g.sim); return nil }
 			out, err := g.audit(t, q)
 			if !c.contradicts {
-				wantAudit(t, out, err, protocol.AuditList, at)
+				auditRequest(t, out, err, protocol.AuditList, at)
 				delete(before, "key.000")
 				delete(before, "key.001")
 				wantRows(t, contents(t, g.store), before)
@@ -192,7 +192,7 @@ func TestAuditFindsARewoundLog(t *testing.T) {
 		g.sim.Set(fmt.Sprintf("key.%03d", i), "other")
 	}
 	before := contents(t, g.store)
-	_, err := g.audit(t, g.owes(t))
+	_, err := g.audit(t, g.auditRequest(t))
 	wantRewound(t, err, "key.000", "revision 1:", "revision 11")
 	g.wantUntouched(t, before)
 	if g.report.Error == "" {
@@ -214,7 +214,7 @@ func TestAuditFindsARevisionThatWasWrittenTwice(t *testing.T) {
 			g.sim.Set(fmt.Sprintf("key.%03d", 10+i), "other")
 		}
 		before := contents(t, g.store)
-		_, err := g.audit(t, g.owes(t))
+		_, err := g.audit(t, g.auditRequest(t))
 		wantRewound(t, err, "key.010", "revision 11")
 		g.wantUntouched(t, before)
 	}
@@ -229,7 +229,7 @@ func TestAuditContradiction(t *testing.T) {
 	fill(t, g.store, g.sim, g.scope, 3)
 	g.sim.RemoveMessage(rev)
 	before := contents(t, g.store)
-	_, err := g.audit(t, g.owes(t))
+	_, err := g.audit(t, g.auditRequest(t))
 	wantRewound(t, err, "back", "revision 2 ", "revision 1,")
 	g.wantUntouched(t, before)
 }
@@ -246,7 +246,7 @@ func TestAuditOfAnotherLog(t *testing.T) {
 		for i := range 20 {
 			g.sim.Set(fmt.Sprint("other.", i), "v")
 		}
-		q := g.owes(t)
+		q := g.auditRequest(t)
 		q.Known.CreatedUnixNano = info.Created.UnixNano()
 		if _, err := g.audit(t, q); !errors.Is(err, kv.ErrLogReplaced) || !strings.Contains(err.Error(), info.Created.UTC().Format(time.RFC3339Nano)) {
 			t.Errorf("got %v", err)
@@ -257,7 +257,7 @@ func TestAuditOfAnotherLog(t *testing.T) {
 		g := newRig(t, "logstore", kvtest.Options{})
 		before := gap(t, g, 10, 0)
 		g.sim.Rewind(9)
-		_, err := g.audit(t, g.owes(t))
+		_, err := g.audit(t, g.auditRequest(t))
 		wantRewound(t, err)
 		g.wantUntouched(t, before)
 	})
@@ -268,7 +268,7 @@ func TestAuditUsesNoBadListing(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			g := newRig(t, "logstore", kvtest.Options{})
 			before := gap(t, g, 30, 5)
-			q := g.owes(t)
+			q := g.auditRequest(t)
 			f.bend(g.log, g.sim)
 			_, err := g.audit(t, q)
 			wantFault(t, err, f.want)
@@ -298,8 +298,8 @@ func TestAuditBrake(t *testing.T) {
 		return k
 	}
 	at := head(t, g.sim)
-	out, err := g.audit(t, g.owes(t))
-	wantAudit(t, out, err, protocol.AuditList, at)
+	out, err := g.audit(t, g.auditRequest(t))
+	auditRequest(t, out, err, protocol.AuditList, at)
 	wantRows(t, contents(t, g.store), want)
 	if g.log.lists != 2 {
 		t.Errorf("%d listings", g.log.lists)
@@ -325,7 +325,7 @@ func TestAuditErrors(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			g := newRig(t, "logstore", kvtest.Options{})
 			gap(t, g, 30, 5)
-			q := g.owes(t)
+			q := g.auditRequest(t)
 			bend(g, &q)
 			before := contents(t, g.store)
 			if out, err := g.audit(t, q); !errors.Is(err, errBroken) || out != (AuditOutcome{}) {
@@ -343,7 +343,7 @@ func TestAuditErrors(t *testing.T) {
 		t.Run(at, func(t *testing.T) {
 			g := newRig(t, "logstore", kvtest.Options{})
 			gap(t, g, 30, 5)
-			if _, err := g.repairer(brokenFold{g.store, at}).Audit(bounded(t), g.owes(t), &g.report); err == nil || g.folder.calls > 0 {
+			if _, err := g.repairer(brokenFold{g.store, at}).Audit(bounded(t), g.auditRequest(t), &g.report); err == nil || g.folder.calls > 0 {
 				t.Errorf("%d calls of the folder, err %v", g.folder.calls, err)
 			}
 		})
@@ -355,7 +355,7 @@ func TestAuditWaitsForTheListingsEnd(t *testing.T) {
 	g := newRig(t, "logstore", kvtest.Options{})
 	gap(t, g, 30, 2)
 	g.sim.Inject(kvtest.Fault{At: kvtest.PointList, Do: func(l *kvtest.Log) { l.Set("meanwhile", "v") }})
-	q, waited := g.owes(t), uint64(0)
+	q, waited := g.auditRequest(t), uint64(0)
 	wait := q.WaitApplied
 	q.WaitApplied = func(ctx context.Context, rev uint64) error { waited = rev; return wait(ctx, rev) }
 	if _, err := g.audit(t, q); err != nil || waited != head(t, g.sim) {

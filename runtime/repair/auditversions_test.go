@@ -29,7 +29,7 @@ func TestAuditRowOfUnknownVersion(t *testing.T) {
 			g := newRig(t, "logstore", kvtest.Options{})
 			want := gap(t, g, 30, 1)
 			apply(t, g.store, g.store.Cursor(), kv.Update{Key: "unknown", Op: kv.OpPut}, kv.Update{Key: "key.007", Op: kv.OpPut})
-			q := g.owes(t)
+			q := g.auditRequest(t)
 			wait := q.WaitApplied
 			q.WaitApplied = func(ctx context.Context, rev uint64) error {
 				if c.meanwhile != nil {
@@ -70,7 +70,7 @@ func TestAuditRowOfUnknownVersionBehindASecondListing(t *testing.T) {
 		}
 		return i, nil
 	}
-	if _, err := g.audit(t, g.owes(t)); err != nil || !written {
+	if _, err := g.audit(t, g.auditRequest(t)); err != nil || !written {
 		t.Fatalf("written behind a second listing: %v; %v", written, err)
 	}
 	for i := range 12 {
@@ -91,7 +91,7 @@ func TestAuditRefusesAListingWithoutRevisions(t *testing.T) {
 			}
 		}
 	}
-	if _, err := g.audit(t, g.owes(t)); err == nil || !strings.Contains(err.Error(), "key.001") {
+	if _, err := g.audit(t, g.auditRequest(t)); err == nil || !strings.Contains(err.Error(), "key.001") {
 		t.Errorf("got %v", err)
 	}
 	wantRows(t, contents(t, g.store), before)
@@ -123,7 +123,7 @@ func TestAuditRandom(t *testing.T) {
 				}
 			}
 		}
-		q := g.owes(t)
+		q := g.auditRequest(t)
 		q.WaitApplied = func(_ context.Context, rev uint64) error { write(); g.follow(t, rev); return nil }
 		g.sim.Inject(kvtest.Fault{At: kvtest.PointList, Times: 2, Do: func(*kvtest.Log) { write() }})
 		g.sim.Inject(kvtest.Fault{At: kvtest.PointRead, Times: 100, Do: func(*kvtest.Log) { write() }})
@@ -163,8 +163,8 @@ func TestAuditOfARowOfAnotherLog(t *testing.T) {
 			apply(t, g.store, g.store.Cursor(), kv.Update{Key: key, Value: []byte("old"), Version: kv.Revision(900), Op: kv.OpPut})
 		}
 		at := head(t, g.sim)
-		out, err := g.audit(t, g.owes(t))
-		wantAudit(t, out, err, protocol.AuditList, at)
+		out, err := g.audit(t, g.auditRequest(t))
+		auditRequest(t, out, err, protocol.AuditList, at)
 		want["listed"] = fmt.Sprintf("%d=new", at)
 		wantRows(t, contents(t, g.store), want)
 	})

@@ -185,7 +185,7 @@ func verifyFetched(m Manifest, a Artifact, snap store.Snapshot, bucket string) (
 	if log.CreatedUnixNano != 0 {
 		fetched.Log = log
 	}
-	pending, err := store.OwedOf(snap)
+	pending, err := store.PendingAuditOf(snap)
 	fetched.Owed = pending.Add(fetched.Owed.Why, fetched.Owed.At)
 	return fetched, "", err
 }

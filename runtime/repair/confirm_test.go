@@ -13,7 +13,7 @@ func TestAnOldLeadersAnswerStopsNothing(t *testing.T) {
 	g := newRig(t, "logstore", kvtest.Options{})
 	gap(t, g, 30, 3)
 	g.log.info = func(_ int, i kv.LogInfo) (kv.LogInfo, error) { i.Last = 20; return i, nil }
-	_, auditErr := g.audit(t, g.owes(t))
+	_, auditErr := g.audit(t, g.auditRequest(t))
 	_, repairErr := g.repairer(g.store).Repair(bounded(t), Request{Cause: protocol.CauseExpired, Cursor: g.store.Cursor()}, &g.report)
 	for _, err := range []error{auditErr, repairErr} {
 		if !errors.Is(err, errStaleAnswer) || isLogChanged(err) || errors.Is(err, ErrRefused) {
@@ -25,7 +25,7 @@ func TestAnOldLeadersAnswerStopsNothing(t *testing.T) {
 func TestAuditNamesAnEmptyValueWithoutARow(t *testing.T) {
 	g := newRig(t, "logstore", kvtest.Options{})
 	apply(t, g.store, kv.CursorAt(g.sim.Set("deleted", "")))
-	_, err := g.audit(t, g.owes(t))
+	_, err := g.audit(t, g.auditRequest(t))
 	if empty, ok := errors.AsType[*EmptyValueError](err); !ok || empty.Key != "deleted" || isLogChanged(err) {
 		t.Errorf("got %v", err)
 	}

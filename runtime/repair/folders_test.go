@@ -79,7 +79,7 @@ func manifestOf(id string, s store.Store) (m Manifest, err error) {
 	if m.Log, err = store.LogOf(s); err != nil {
 		return m, err
 	}
-	m.Owed, err = store.OwedOf(s)
+	m.Owed, err = store.PendingAuditOf(s)
 	return m, err
 }
 

@@ -121,7 +121,7 @@ func TestRelistDeletesWhatTheBucketNoLongerLists(t *testing.T) {
 	})
 }
 
-func TestRelistKeepsWhatIsOwedWhenItsListingCanNotTell(t *testing.T) {
+func TestRelistKeepsThePendingAuditIfTheListingProvesNothing(t *testing.T) {
 	for name, c := range map[string]struct {
 		mode    Mode
 		unknown bool

@@ -197,11 +197,11 @@ func TestRestoreBrake(t *testing.T) {
 func TestRestoreOutcome(t *testing.T) {
 	at := kv.Revision(10)
 	for name, c := range map[string]struct {
-		local, artifact kv.Cursor
-		evicts          bool
-		log             kv.LogIdentity
-		owed, says      kv.PendingAudit
-		want            Outcome
+		local, artifact    kv.Cursor
+		evicts             bool
+		log                kv.LogIdentity
+		pendingAudit, says kv.PendingAudit
+		want               Outcome
 	}{
 		"the artifact's memo and time": {kv.CursorAt(5), kv.Cursor{Version: at, SeenEvicting: true, WrittenAt: 77}, false, kv.LogIdentity{}, kv.PendingAudit{}, kv.PendingAudit{},
 			Outcome{Cursor: kv.Cursor{Version: at, SeenEvicting: true, WrittenAt: 77}, Known: kv.LogIdentity{CreatedUnixNano: 1e9}}},
@@ -220,7 +220,7 @@ func TestRestoreOutcome(t *testing.T) {
 			if c.log.CreatedUnixNano != 0 {
 				view.rows[string(store.MetaKey(store.MetaLog))] = c.log.AppendBytes(nil)
 			}
-			view.rows[string(store.MetaKey(store.MetaOwed))] = c.owed.AppendBytes(nil)
+			view.rows[string(store.MetaKey(store.MetaPendingAudit))] = c.pendingAudit.AppendBytes(nil)
 			log := &bentLog{Log: &listedLog{}}
 			log.info = func(call int, i kv.LogInfo) (kv.LogInfo, error) {
 				i.Retention.EvictsCurrentValues = c.evicts && call == 2 // not when the repair was planned

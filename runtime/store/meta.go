@@ -12,9 +12,9 @@ const (
 	// MetaBucket is the bucket's name, MetaScope the scope's text (kv.Scope.String).
 	MetaBucket = "bucket"
 	MetaScope  = "scope"
-	// MetaLog is the log's identity (kv.LogIdentity), MetaOwed the pending audit (kv.PendingAudit).
-	MetaLog  = "log"
-	MetaOwed = "owed"
+	// MetaLog is the log's identity (kv.LogIdentity), MetaPendingAudit the pending audit (kv.PendingAudit).
+	MetaLog          = "log"
+	MetaPendingAudit = "owed"
 	// MetaMirror is present if all tables of the fold drop the rows that age out.
 	MetaMirror = "mirror"
 	// MetaUnmarked holds a revision, in decimal, up to which rows may have been deleted unseen, until an audit has marked them.
@@ -67,9 +67,9 @@ func LogOf(g Getter) (kv.LogIdentity, error) {
 	return i, nil
 }
 
-// OwedOf returns the store's pending audit, or zero if there is none.
-func OwedOf(g Getter) (kv.PendingAudit, error) {
-	b, err := Meta(g, MetaOwed)
+// PendingAuditOf returns the store's pending audit, or zero if there is none.
+func PendingAuditOf(g Getter) (kv.PendingAudit, error) {
+	b, err := Meta(g, MetaPendingAudit)
 	if err != nil || b == nil {
 		return kv.PendingAudit{}, err
 	}

@@ -48,12 +48,12 @@ func TestMetaRecords(t *testing.T) {
 	if got, err := store.LogOf(r); err != nil || got.CreatedUnixNano != 5 || !slices.Equal(got.Samples, log.Samples) {
 		t.Errorf("log %+v, %v", got, err)
 	}
-	if got, err := store.OwedOf(r); err != nil || got != (kv.PendingAudit{}) {
+	if got, err := store.PendingAuditOf(r); err != nil || got != (kv.PendingAudit{}) {
 		t.Errorf("a store without the record owes %v, %v", got, err)
 	}
-	owed := kv.PendingAudit{Why: kv.AuditMarkers, At: 9}
-	r = recordsOf(store.MetaOwed, owed.AppendBytes(nil))
-	if got, err := store.OwedOf(r); err != nil || got != owed {
+	pendingAudit := kv.PendingAudit{Why: kv.AuditMarkers, At: 9}
+	r = recordsOf(store.MetaPendingAudit, pendingAudit.AppendBytes(nil))
+	if got, err := store.PendingAuditOf(r); err != nil || got != pendingAudit {
 		t.Errorf("owed %v, %v", got, err)
 	}
 	if got, err := store.LogOf(r); err != nil || got.CreatedUnixNano != 0 || got.Samples != nil {
@@ -83,7 +83,7 @@ func TestDamagedMetaRecordsAreCorrupt(t *testing.T) {
 		if got, err := store.LogOf(recordsOf(store.MetaLog, []byte(bad))); !errors.Is(err, store.ErrCorrupt) || got.CreatedUnixNano != 0 || got.Samples != nil {
 			t.Errorf("log %q: %+v, %v", bad, got, err)
 		}
-		if got, err := store.OwedOf(recordsOf(store.MetaOwed, []byte(bad))); !errors.Is(err, store.ErrCorrupt) || got != (kv.PendingAudit{}) {
+		if got, err := store.PendingAuditOf(recordsOf(store.MetaPendingAudit, []byte(bad))); !errors.Is(err, store.ErrCorrupt) || got != (kv.PendingAudit{}) {
 			t.Errorf("owed %q: %v, %v", bad, got, err)
 		}
 	}
@@ -93,9 +93,9 @@ func TestUnreadableMetaRecords(t *testing.T) {
 	gone := errors.New("gone")
 	r := &records{err: gone}
 	_, logErr := store.LogOf(r)
-	_, owedErr := store.OwedOf(r)
+	_, auditErr := store.PendingAuditOf(r)
 	_, err := store.Meta(r, store.MetaScope)
-	for _, err := range []error{logErr, owedErr, err} {
+	for _, err := range []error{logErr, auditErr, err} {
 		if !errors.Is(err, gone) || errors.Is(err, store.ErrCorrupt) {
 			t.Errorf("got %v", err)
 		}

@@ -89,7 +89,7 @@ func (f *Follower) apply(flush machine.Flush) (err error) {
 	}
 	ops := f.log.appendOps(f.flush.ops[:0], f.flush.batches)
 	if flush.PendingAudit != f.flush.pendingAudit {
-		ops = append(ops, store.Op{Key: store.MetaKey(store.MetaOwed), Value: flush.PendingAudit.AppendBytes(nil)})
+		ops = append(ops, store.Op{Key: store.MetaKey(store.MetaPendingAudit), Value: flush.PendingAudit.AppendBytes(nil)})
 	}
 	ops = f.flush.stored.appendOps(ops, f.flush.want)
 	if f.cfg.Deriver == nil {

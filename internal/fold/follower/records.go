@@ -53,7 +53,7 @@ func (f *Follower) load() (err error) {
 		return err
 	}
 	f.log.setIdentity(identity)
-	if f.flush.pendingAudit, err = store.OwedOf(s); err != nil {
+	if f.flush.pendingAudit, err = store.PendingAuditOf(s); err != nil {
 		return err
 	}
 	cursor := s.Cursor()

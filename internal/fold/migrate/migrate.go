@@ -55,11 +55,11 @@ func (m *Migration) Run(ctx context.Context, ops []store.Op) ([]Conflict, error)
 		return conflicts, err
 	}
 	if cursor := m.Store.Cursor(); droppedTable(plans, cursor) != "" { // like a new fold, it lacks what has aged out
-		pending, err := store.OwedOf(m.Store)
+		pending, err := store.PendingAuditOf(m.Store)
 		if err != nil {
 			return nil, err
 		}
-		ops = append(ops, store.Op{Key: store.MetaKey(store.MetaOwed), Value: pending.Add(kv.AuditListing, cursor.Revision()).AppendBytes(nil)})
+		ops = append(ops, store.Op{Key: store.MetaKey(store.MetaPendingAudit), Value: pending.Add(kv.AuditListing, cursor.Revision()).AppendBytes(nil)})
 	}
 	var refolds []*refold
 	for _, p := range plans {

@@ -80,7 +80,7 @@ func (a *artifacts) records() []store.Op {
 		{Key: store.MetaKey(store.MetaScope), Value: []byte("n.,w.")},
 		{Key: store.MetaKey(store.MetaSchema + "x.v1.Host"), Value: []byte("message: x.v1.Host\nkey: n.{id}\n")},
 		{Key: store.MetaKey(store.MetaLog), Value: log.AppendBytes(nil)},
-		{Key: store.MetaKey(store.MetaOwed), Value: pending.AppendBytes(nil)},
+		{Key: store.MetaKey(store.MetaPendingAudit), Value: pending.AppendBytes(nil)},
 	}
 }
 

@@ -94,7 +94,7 @@ func marksOf(g store.Getter) (keys []string, err error) {
 func contents(s store.Store) (e ending, err error) {
 	var errs [3]error
 	e.rows, errs[0] = rowsOf(s)
-	e.pending, errs[1] = store.OwedOf(s)
+	e.pending, errs[1] = store.PendingAuditOf(s)
 	e.marks, errs[2] = marksOf(s)
 	e.cursor = s.Cursor()
 	return e, errors.Join(errs[:]...)

@@ -73,7 +73,7 @@ var moreStories = []*story{
 		},
 	},
 	{
-		name:   "a log whose markers stay owes no audit for its gaps",
+		name:   "a log whose markers stay needs no audit for its gaps",
 		limits: kvtest.Limits{Sealed: true}, repair: fold.RepairOptions{AuditEvery: time.Second}, clearsAudit: true,
 		before: func(w *world) {
 			w.write("n.a", "n.dead", "n.again", "n.keep") // the last one proves that it is the same log

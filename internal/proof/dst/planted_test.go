@@ -218,7 +218,7 @@ var mistakes = []mistake{
 			return s.Apply(ctx, b, c)
 		})
 	}},
-	{name: "what is owed is not committed", story: "a delete marker vanished while it was away, audited", says: diverged, plant: dropping(store.MetaKey(store.MetaOwed)...)},
+	{name: "the pending audit is not committed", story: "a delete marker vanished while it was away, audited", says: diverged, plant: dropping(store.MetaKey(store.MetaPendingAudit)...)},
 	{name: "a row out of scope is deleted", story: "a resume of two prefixes", says: diverged, plant: func() plant {
 		return onApply(func(s store.Store, ctx context.Context, b *store.Batch, c kv.Cursor) error {
 			b = without(b, func(store.Op) bool { return false })

@@ -327,7 +327,7 @@ func (w *world) rests() bool {
 	if armed != 0 || bent || w.store.Cursor().Revision() != info.Last {
 		return armed == 0 && bent && w.log.OpenWatches() > 0
 	}
-	if pending, err := store.OwedOf(w.store); err != nil || pending.Why != 0 && w.story.clearsAudit {
+	if pending, err := store.PendingAuditOf(w.store); err != nil || pending.Why != 0 && w.story.clearsAudit {
 		return false
 	}
 	known, err := store.LogOf(w.store)

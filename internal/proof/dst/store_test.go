@@ -164,7 +164,7 @@ func (w *world) commits(s store.Store, c kv.Cursor) error {
 // resumable checks that a store or artifact at a cursor, plus the log after it, gives the expected rows. It checks nothing if the log
 // has lost part of that, or an audit is pending.
 func (w *world) resumable(g store.Getter, c kv.Cursor) error {
-	pending, err := store.OwedOf(g)
+	pending, err := store.PendingAuditOf(g)
 	if err != nil {
 		return err
 	}

@@ -397,7 +397,7 @@ func (w *world) exporter(id string, from uint64, deliveries int) {
 	if a.m.Log, err = store.LogOf(s); err != nil {
 		w.fatal(err)
 	}
-	if a.m.Owed, err = store.OwedOf(s); err != nil {
+	if a.m.Owed, err = store.PendingAuditOf(s); err != nil {
 		w.fatal(err)
 	}
 	w.artifacts = append(w.artifacts, a)

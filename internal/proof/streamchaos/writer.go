@@ -18,12 +18,12 @@ type writer struct {
 	shared [size]*client.Client
 	stop   <-chan struct{}
 
-	n     uint32
-	ops   []*op
-	token string   // that it presents
-	stood string   // the last reported installed token
-	had   []string // that it has installed
-	tail  uint64   // the last known tail
+	n         uint32
+	ops       []*op
+	token     string   // that it presents
+	installed string   // the last reported installed token
+	had       []string // that it has installed
+	tail      uint64   // the last known tail
 	// locked is a batch by which its session learned that it is locked out.
 	locked *op
 }
@@ -90,7 +90,7 @@ func (w *writer) learn(o *op) {
 	case missed:
 		w.tail = o.tail
 	case fenced:
-		w.stood = o.installed
+		w.installed = o.installed
 		w.out(o.installed)
 	case refused, unknown:
 		w.rest(60 * time.Millisecond)
@@ -127,7 +127,7 @@ func (w *writer) fence() {
 	case n == 1:
 		token = w.token
 	}
-	before := w.stood
+	before := w.installed
 	if w.install(token) && w.r.IntN(3) == 0 {
 		w.install(before)
 	}
@@ -143,7 +143,7 @@ func (w *writer) install(token string) bool {
 	o.tail = tail.SeqNum
 	w.end(o, err)
 	if o.verdict == told || o.verdict == unknown {
-		w.token, w.stood, w.had = token, token, append(w.had, token)
+		w.token, w.installed, w.had = token, token, append(w.had, token)
 	}
 	return o.verdict == told
 }
@@ -249,7 +249,7 @@ func (w *writer) produce() {
 		w.settle(o)
 	}
 	if w.locked != nil {
-		w.stood = w.locked.installed
+		w.installed = w.locked.installed
 		w.out(w.locked.installed)
 		w.locked = nil
 	}

@@ -89,7 +89,7 @@ func incarnationMutations() (all []modelcheck.Mutation) {
 	add(incarnationAnew, "another log is taken for an expiry", auditEnds, auditForge{repair: func(p *protocol.PlanInput) { p.Cause = protocol.CauseExpired }})
 
 	// Steps.
-	add(incarnationStops, "a log that nothing proves owes nothing", auditTruth, auditForge{identityFree: true})
+	add(incarnationStops, "an unproven log gets no audit", auditTruth, auditForge{identityFree: true})
 	add(incarnationAnew, "what is known of the log is forgotten at a start", auditTruth, auditForge{knownLost: true})
 	add(incarnationStops, "an audit outlives its watch", auditNoDelete, auditForge{auditsOn: true})
 	add(incarnationAdopts, "an adopted log is not remembered", auditCalm, auditForge{adoptKeepsKnown: true})

@@ -70,7 +70,7 @@ func (w *auditWorld) properties() []modelcheck.Property[auditState] {
 		all = append(all, modelcheck.Always(auditNoMarks, func(s state) bool { return s.disk.pendingAudit.Why&kv.AuditMarkers == 0 }))
 	}
 	if w.rules.MessageTTL {
-		all = append(all, modelcheck.Sometimes("an audit is owed that no listing settles", func(s state) bool { return s.p.up() && s.unproven() }))
+		all = append(all, modelcheck.Sometimes("an audit is pending that no listing settles", func(s state) bool { return s.p.up() && s.unproven() }))
 	}
 	for _, witness := range w.witnesses {
 		all = append(all, modelcheck.Sometimes(auditWitnesses[witness], func(s state) bool { return s.saw&witness != 0 }))
@@ -90,7 +90,7 @@ var auditWitnesses = map[auditSaw]string{
 	auditSawUnsure:        "an audit meets a row of the log before",
 	auditSawSkipped:       "a change is left out, since its row has changed",
 	auditSawImplausible:   "a listing is not used",
-	auditSawSettled:       "an audit settles what is owed",
+	auditSawSettled:       "a pending audit is settled",
 	auditSawStayed:        "a gap is passed whose markers are still there",
 }
 
@@ -202,10 +202,10 @@ func markerMutations() (all []modelcheck.Mutation) {
 	add(markersCrash, "a gap is not seen", auditSound, gap(func(g *protocol.Gap) { g.Missing = false }))
 	add(markersCrash, "every log is taken for sealed", auditSound, gap(func(g *protocol.Gap) { g.Markers = protocol.MarkersSealed }))
 	add(markersLong, "an aged-out marker behind a gap is not seen", auditSound, gap(func(g *protocol.Gap) { g.AgedOut = false }))
-	add(markersVanish, "a re-list that begins later than its repair listed owes nothing", auditTruth, auditForge{relistFree: true})
+	add(markersVanish, "a re-list that begins later than its repair listed gets no audit", auditTruth, auditForge{relistFree: true})
 
 	// PlanAudit and AuditSettles.
-	add(markersCrash, "what is owed is not told to the audit", auditSound, auditForge{plan: func(pendingAudit *bool) { *pendingAudit = false }})
+	add(markersCrash, "the audit's plan ignores the pending audit", auditSound, auditForge{plan: func(pendingAudit *bool) { *pendingAudit = false }})
 	add(markersLong, "RelistOnEvicting: the listing is taken for the truth", auditNoDelete, auditForge{truth: func(t *protocol.Truth) { *t = protocol.TruthYes }})
 	add(markersVanish, "an audit settles what came after its listing", auditSound, auditForge{audited: func(a *machine.Audited) { a.Before = 99 }})
 	add(markersCrash, "an audit settles nothing", auditEnds, auditForge{audited: func(a *machine.Audited) { a.Before = 0 }})
@@ -239,6 +239,6 @@ func markerMutations() (all []modelcheck.Mutation) {
 	add(markersVanish, "a delete does not look at its row", auditNoDelete, auditForge{noExpect: true})
 	restarts := markersVanish
 	restarts.bounds.cuts, restarts.bounds.crashes = 0, 1
-	add(restarts, "what is owed is forgotten at a start", auditSound, auditForge{auditLost: true})
+	add(restarts, "the pending audit is lost at a start", auditSound, auditForge{auditLost: true})
 	return all
 }

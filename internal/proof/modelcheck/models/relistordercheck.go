@@ -49,7 +49,7 @@ func orderShow(s orderState) string {
 		fmt.Fprintf(&b, " info %+v listed %v stale %b again %t", n.info, n.listed, n.stale, n.again)
 	}
 	if n.pendingAudit {
-		b.WriteString(" owed")
+		b.WriteString(" pending")
 	}
 	return b.String()
 }

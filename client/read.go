@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"math/rand/v2"
 	"time"
 
 	"connectrpc.com/connect"
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
+	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
 // SequencedRecord is a record read from a stream. The caller may keep it, which pins up to 32 KiB shared with other records.
@@ -71,11 +71,11 @@ func (c *Client) Read(ctx context.Context, addr string, o ReadOptions) iter.Seq2
 				yield(SequencedRecord{}, fmt.Errorf("read %s: %w", addr, readError(err)))
 				return
 			}
-			pause := backoff(attempt, maxReadPause)
+			pause := retryPause(attempt, maxReadPause)
 			if o.Retrying != nil {
 				o.Retrying(readError(err), pause)
 			}
-			if !sleep(ctx, pause) {
+			if backoff.Sleep(ctx, pause) != nil {
 				yield(SequencedRecord{}, fmt.Errorf("read %s: %w: %w", addr, ctx.Err(), readError(err)))
 				return
 			}
@@ -86,21 +86,9 @@ func (c *Client) Read(ctx context.Context, addr string, o ReadOptions) iter.Seq2
 // maxReadPause limits the backoff of a read.
 const maxReadPause = 5 * time.Second
 
-// backoff returns an exponential backoff with jitter.
-func backoff(attempt int, most time.Duration) time.Duration {
-	d := min(10*time.Millisecond<<min(attempt, 12), most)
-	return d/2 + rand.N(d/2+1)
-}
-
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
+// retryPause returns the pause before retry number attempt, counted from 0.
+func retryPause(attempt int, most time.Duration) time.Duration {
+	return backoff.Shorten(backoff.Double(10*time.Millisecond, min(attempt, 12), most))
 }
 
 // readState is the state of one Read. Once it has a record or has reached the tail, it resumes by sequence number. A read from

@@ -13,6 +13,7 @@ import (
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
 // connection is one session with a server.
@@ -90,7 +91,7 @@ func (p *Producer) run(c *connection) {
 			attempt = 0 // only a result resets the backoff
 		}
 		for c = nil; c == nil; attempt++ {
-			if !sleep(p.ctx, backoff(attempt, p.o.maxPause)) {
+			if backoff.Sleep(p.ctx, retryPause(attempt, p.o.maxPause)) != nil {
 				p.failAll(context.Cause(p.ctx))
 				return
 			}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/machine"
+	"github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
@@ -133,7 +134,7 @@ func (f *Fold) Status() Status {
 	var free, total uint64
 	if stuck == nil || stuck.Kind != follower.CallCommit { // a store's Stats may wait for the write that hangs
 		stats = f.store.Stats()
-		free, total = diskSpace(info.Path)
+		free, total = disk.Space(info.Path)
 	}
 	s := Status{
 		Bucket: f.bucket, State: stateOf(v.Phase, v.Hydrated), Since: v.Since,

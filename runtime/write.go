@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -277,14 +278,7 @@ func (w *writer) mutateOp(ctx context.Context, c *codec, k anyKey, f mutateFunc)
 
 // pause waits before a retry, with exponential backoff and jitter.
 func pause(ctx context.Context, attempt int) error {
-	t := time.NewTimer(rand.N(time.Millisecond << min(attempt, 7)))
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return backoff.Sleep(ctx, rand.N(backoff.Double(time.Millisecond, attempt, 128*time.Millisecond)))
 }
 
 // keyToWrite is keyOf for a caller's message. k is nil if the caller gave no key.

@@ -10,7 +10,7 @@ import (
 	"unicode"
 
 	"github.com/typedfold/fold/internal/nova"
-	"github.com/typedfold/fold/internal/nova/textin"
+	"github.com/typedfold/fold/internal/sys/textin"
 )
 
 // Verb is a permission that a bearer token has in a namespace.

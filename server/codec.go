@@ -9,7 +9,7 @@ import (
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
 	"github.com/typedfold/fold/internal/nova"
-	"github.com/typedfold/fold/internal/nova/textin"
+	"github.com/typedfold/fold/internal/sys/textin"
 )
 
 // maxHeaders is the number of empty headers that fill a batch.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/node"
-	"github.com/typedfold/fold/internal/nova/textin"
+	"github.com/typedfold/fold/internal/sys/textin"
 )
 
 // routes adds the JSON interface, and openapi.yaml, which describes it.
@@ -107,9 +107,9 @@ func (s *Server) postRecords(w http.ResponseWriter, q *http.Request) (any, error
 		return nil, err
 	}
 	var body struct {
-		Records []textin.Record `json:"records"`
-		Match   *uint64         `json:"match_seq_num"`
-		Token   string          `json:"fencing_token"`
+		Records []nova.JSONRecord `json:"records"`
+		Match   *uint64           `json:"match_seq_num"`
+		Token   string            `json:"fencing_token"`
 	}
 	f, err := formatOf(q.URL.Query())
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"net/http"
 
 	"github.com/typedfold/fold/internal/nova"
-	"github.com/typedfold/fold/internal/nova/textin"
+	"github.com/typedfold/fold/internal/sys/textin"
 )
 
 const streamPath = "/v1/{namespace}/{stream}"

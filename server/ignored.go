@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/typedfold/fold/internal/nova/textin"
+	"github.com/typedfold/fold/internal/sys/textin"
 )
 
 // IgnoredHeader is the response header that lists the query parameters and JSON fields that the server ignored.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/nova/node"
+	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
 // Config configures the connection to NATS.
@@ -86,9 +87,7 @@ func untilAnswered(ctx context.Context, f func(context.Context) error) error {
 		if again := isLink && link.Timeout() || node.Temporary(err); !again || ctx.Err() != nil {
 			return err
 		}
-		select {
-		case <-time.After(openPause):
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, openPause) != nil {
 			return fmt.Errorf("%w: %w", ctx.Err(), err)
 		}
 	}

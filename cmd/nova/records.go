@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/client"
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/nova"
-	"github.com/typedfold/fold/internal/nova/textin"
+	"github.com/typedfold/fold/internal/sys/textin"
 )
 
 // Record formats. Each has one record per line.
@@ -186,8 +186,9 @@ func parseJSON(text []byte) (client.Record, error) {
 	if arrayStart.Match(text) {
 		return client.Record{}, errArray
 	}
+	type Record = nova.JSONRecord // errors name the embedded field
 	var in *struct {
-		textin.Record
+		Record
 		// nova read prints these two; the stream assigns new ones.
 		SeqNum    uint64 `json:"seq_num"`
 		Timestamp int64  `json:"timestamp"`

@@ -15,6 +15,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	natsserver "github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
 const (
@@ -32,9 +34,7 @@ func (e *embedded) supervise(ctx context.Context) {
 	var saved []savedStream
 	down := false
 	for pause := superviseEvery; ; {
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, pause) != nil {
 			return
 		}
 		if needed := down || e.stuck(); !needed || !writable(e.options.StoreDir) {

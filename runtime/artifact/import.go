@@ -9,6 +9,7 @@ import (
 	"path"
 	"path/filepath"
 
+	"github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -84,8 +85,8 @@ func (o *Options) fits(m *Manifest, dir string) error {
 	case o.MinFreeBytes > 0:
 		least = uint64(o.MinFreeBytes)
 	}
-	free, ok := diskFree(dir)
-	if need := uint64(m.Size()); ok && (free < least || free-least < need) {
+	free, total := disk.Space(dir)
+	if need := uint64(m.Size()); total > 0 && (free < least || free-least < need) {
 		return fmt.Errorf("%w: the artifact has %d bytes, %s has %d free, of which %d must stay free", store.ErrDiskFull, need, dir, free, least)
 	}
 	return nil

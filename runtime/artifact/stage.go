@@ -9,6 +9,9 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"time"
+
+	"github.com/typedfold/fold/internal/sys/disk"
 )
 
 // A staging directory's name starts with stagePrefix. It contains a lock file, held by its process,
@@ -140,11 +143,7 @@ func takeLock(stage string, wait bool) (*os.File, error) {
 	}
 	got, err := flock(f, wait)
 	if err == nil && got {
-		var mine, there fs.FileInfo
-		if mine, err = f.Stat(); err == nil {
-			there, err = root.Lstat(name)
-		}
-		if err == nil && !os.SameFile(mine, there) {
+		if got, err = disk.StillNamed(root, name, f); err == nil && !got {
 			err = fs.ErrNotExist
 		}
 	}
@@ -152,6 +151,22 @@ func takeLock(stage string, wait bool) (*os.File, error) {
 		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil
+}
+
+// orphanAge is the age at which a staging directory counts as abandoned on systems without flock.
+const orphanAge = 24 * time.Hour
+
+// flock locks f. On a system without locks it succeeds if wait is set or the file is older than orphanAge.
+func flock(f *os.File, wait bool) (got bool, err error) {
+	var mode disk.Mode
+	if wait {
+		mode = disk.Wait
+	}
+	if got, err = disk.Lock(f, mode); err != disk.ErrNoLocks {
+		return got, err
+	}
+	i, err := f.Stat()
+	return err == nil && (wait || time.Since(i.ModTime()) > orphanAge), err
 }
 
 // CleanStages removes the staging directories that dead processes left in parent, and keeps those

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nuid"
 
 	"github.com/typedfold/fold/internal/nats/natsperm"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -74,7 +75,7 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 	}
 	last, err = o.commit(ctx)
 	if apiCode(err) == codeBatchIncomplete && errors.Is(b.api.nc.LastError(), nats.ErrPermissionViolation) {
-		_ = pause(ctx, resendEvery) // a denied message leaves a gap, and that refusal can overtake the denial
+		_ = backoff.Sleep(ctx, resendEvery) // a denied message leaves a gap, and that refusal can overtake the denial
 	}
 	if denied, ok := natsperm.Cause(ctx, err).(*PermissionError); ok && !denied.Subscribe {
 		return 0, fmt.Errorf("nothing stored: %w", denied)
@@ -274,7 +275,7 @@ func (o *batchAttempt) lookUp(ctx context.Context) (last uint64, found bool) {
 				return msg.Seq + uint64(n-1-i), true
 			}
 		}
-		if pause(ctx, lookupPause) != nil {
+		if backoff.Sleep(ctx, lookupPause) != nil {
 			break
 		}
 	}

@@ -265,15 +265,3 @@ func kindToOp(k protocol.EventKind) kv.Op {
 func (b *Bucket) deadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, b.cfg.Timeout)
 }
-
-// pause waits for d or the context's end.
-func pause(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}

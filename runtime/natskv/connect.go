@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"strings"
 	"sync/atomic"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/nats/natsperm"
+	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
 // ErrNotConnected is returned before Connect, after Shutdown, and when a bucket or watch is opened while the connection
@@ -188,7 +188,7 @@ func (o ConnectOptions) connect(ctx context.Context) (*nats.Conn, error) {
 	go func() {
 		began := time.Now()
 		nc, err := nats.Connect(servers, options...)
-		for (os.IsTimeout(err) || errors.Is(err, os.ErrDeadlineExceeded)) && time.Since(began) < timeout && pause(ctx, reconnectDelay(0)) == nil {
+		for (os.IsTimeout(err) || errors.Is(err, os.ErrDeadlineExceeded)) && time.Since(began) < timeout && backoff.Sleep(ctx, reconnectDelay(0)) == nil {
 			nc, err = nats.Connect(servers, options...)
 		}
 		select {
@@ -293,8 +293,7 @@ func call(hook func(error), err error) {
 
 // reconnectDelay backs off from 50 ms to 5 s, with jitter so that nodes don't all reconnect at once.
 func reconnectDelay(attempts int) time.Duration {
-	d := min(50*time.Millisecond<<min(attempts, 7), 5*time.Second)
-	return d/2 + rand.N(d/2)
+	return backoff.Shorten(backoff.Double(50*time.Millisecond, attempts, 5*time.Second))
 }
 
 // JetStream returns the JetStream handle, or ErrNotConnected before Connect and after Shutdown.

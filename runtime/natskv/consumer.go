@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nuid"
 
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -80,7 +81,7 @@ func (a api) createConsumer(ctx context.Context, stream *jetstream.StreamConfig,
 	later, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	defer context.AfterFunc(ctx, func() {
-		_ = pause(later, abandonTimeout)
+		_ = backoff.Sleep(later, abandonTimeout)
 		cancel()
 	})()
 	every, maxNames := resendEvery, 1

@@ -12,6 +12,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -62,7 +63,7 @@ func (b *Bucket) awaitReplicas(ctx context.Context, info *jetstream.StreamInfo) 
 	ctx, cancel := context.WithTimeout(ctx, leaderWait)
 	defer cancel()
 	missing := func(r *jetstream.PeerInfo) bool { return r.Offline || !r.Current }
-	for info != nil && info.Cluster != nil && slices.ContainsFunc(info.Cluster.Replicas, missing) && pause(ctx, 50*time.Millisecond) == nil {
+	for info != nil && info.Cluster != nil && slices.ContainsFunc(info.Cluster.Replicas, missing) && backoff.Sleep(ctx, 50*time.Millisecond) == nil {
 		info, _ = b.api.streamInfo(ctx, b.stream) // the bucket exists either way
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -63,7 +64,7 @@ func (r *retries) next(ctx context.Context, b *Bucket, why error) error {
 		r.refused++
 	}
 	if r.refused < writeAttempts {
-		err := pause(ctx, min(writeWaitFirst<<min(r.sent-1, writeAttempts), writeWaitMost))
+		err := backoff.Sleep(ctx, backoff.Double(writeWaitFirst, r.sent-1, writeWaitMost))
 		if err == nil {
 			return nil
 		}
@@ -102,7 +103,7 @@ func (b *Bucket) whileLeading(ctx context.Context) (_ context.Context, stop func
 			if now := leaderOf(b.settings.Load().StreamInfo); now != "" && now != leaderOf(before.StreamInfo) {
 				cancel(errLeaderChanged)
 			}
-			_ = pause(ctx, resendEvery/2)
+			_ = backoff.Sleep(ctx, resendEvery/2)
 		}
 	})
 	return ctx, func() {
@@ -204,7 +205,7 @@ func (b *Bucket) writeCheck(ctx context.Context, op string, value []byte, h nats
 		v, err := b.writeAt(try, op, key, value, h, atAny, fence)
 		cancel()
 		lost := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, nats.ErrDisconnected) || errors.Is(err, errLeaderChanged)
-		if !lost || pause(ctx, writeWaitFirst) != nil {
+		if !lost || backoff.Sleep(ctx, writeWaitFirst) != nil {
 			return v, err
 		}
 	}

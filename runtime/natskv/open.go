@@ -12,6 +12,7 @@ import (
 
 	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/internal/nats/pullbudget"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -145,7 +146,7 @@ func (b *Bucket) quorumAgrees(ctx context.Context, info *jetstream.StreamInfo, r
 	b.api.discardConsumer(b.stream, state.Name)
 	cursor := req.After.Revision()
 	outdated := info.State.LastSeq < cursor && state.Delivered.Stream >= cursor
-	return !outdated, pause(ctx, min(time.Second, b.cfg.Timeout/4))
+	return !outdated, backoff.Sleep(ctx, min(time.Second, b.cfg.Timeout/4))
 }
 
 // checkResume checks the log's identity and retention window before the watch's consumer is created.

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -191,7 +192,7 @@ func (w *watch) awaitPosition(ctx context.Context, head uint64, reconnected bool
 	scope := w.req.Scope.String()
 	stored, _ := a.reach.stalls.Load(scope)
 	stalls, _ := stored.(int)
-	patience := doubled(consumerWait, stalls)
+	patience := backoff.Double(consumerWait, stalls, maxBackoff)
 	if w.listing || !a.reach.isReplicated() { // a new consumer would start over, or be on the same server
 		patience = max(patience, listStall/2)
 	}

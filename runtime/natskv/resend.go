@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
@@ -103,10 +104,10 @@ func (a api) onStall(d time.Duration, f func()) (stop func()) {
 		for {
 			due := time.Now().Add(d / 2)
 			linkIsClear := a.pingWithin(ctx, d/2)
-			if _ = pause(ctx, time.Until(due)); linkIsClear && ctx.Err() == nil {
+			if _ = backoff.Sleep(ctx, time.Until(due)); linkIsClear && ctx.Err() == nil {
 				f()
 			}
-			if pause(ctx, d/2) != nil {
+			if backoff.Sleep(ctx, d/2) != nil {
 				return
 			}
 		}
@@ -146,7 +147,7 @@ func (a api) tryAnotherServer() {
 	if !r.replicated && !r.cutOff || !a.nc.Opts.AllowReconnect || !a.nc.IsConnected() || len(a.nc.Servers()) < 2 {
 		return
 	}
-	if time.Since(r.movedAt) < doubled(time.Second, r.moves) {
+	if time.Since(r.movedAt) < backoff.Double(time.Second, r.moves, maxBackoff) {
 		return
 	}
 	r.moves, r.movedAt = r.moves+1, time.Now()
@@ -170,6 +171,3 @@ func (r *reach) movedSince(t time.Time) bool {
 	defer r.mu.Unlock()
 	return r.movedAt.After(t)
 }
-
-// doubled returns d doubled n times, up to maxBackoff.
-func doubled(d time.Duration, n int) time.Duration { return min(d<<min(n, 8), maxBackoff) }

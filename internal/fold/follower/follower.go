@@ -22,6 +22,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/machine"
 	"github.com/typedfold/fold/internal/store/turns"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
 )
@@ -408,18 +409,19 @@ func (f *Follower) arm(a machine.Arm) {
 		return
 	case machine.TimerOpen, machine.TimerRetry:
 		f.repairs.futile = 0 // this is a pause already
-		d = machine.Backoff(a.Attempt)
+		d = retryPause(a.Attempt)
 		d += time.Duration(rand.Int64N(int64(d)/2 + 1))
 	}
 	f.wg.Go(func() {
-		t := time.NewTimer(d)
-		defer t.Stop()
-		select {
-		case <-t.C:
+		if backoff.Sleep(f.ctx, d) == nil {
 			f.post(event{in: machine.TimerFired{Timer: a.Timer}})
-		case <-f.ctx.Done():
 		}
 	})
+}
+
+// retryPause returns the pause before retry number attempt, counted from 0.
+func retryPause(attempt int) time.Duration {
+	return backoff.Double(50*time.Millisecond, attempt, 5*time.Second)
 }
 
 // post sends an event to the loop. It returns false if the loop has ended.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/machine"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
@@ -37,7 +38,7 @@ func (f *Follower) awaitRemedy(err error, report *repair.Report, tried repair.Pe
 	f.post(event{refusal: err, report: report})
 	var again <-chan time.Time
 	if e, ok := errors.AsType[*repair.RefusedError](err); ok && e.Plan == protocol.PlanRestore {
-		again = time.After(min(time.Second<<min(refusals, 6), maxRestorePause))
+		again = time.After(backoff.Double(time.Second, refusals, maxRestorePause))
 	}
 	for poll := time.Tick(permitPoll); ; {
 		select {

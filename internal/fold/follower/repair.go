@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/machine"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
@@ -122,7 +123,7 @@ func (f *Follower) startRepair(e machine.Repair) {
 	refusals, futile := f.repairs.refusals, f.repairs.futile
 	f.wg.Go(func() {
 		if futile >= repairsAtOnce {
-			endsWithin(f.ctx.Done(), machine.Backoff(futile-repairsAtOnce))
+			_ = backoff.Sleep(f.ctx, retryPause(futile-repairsAtOnce))
 		}
 		report, permit := &repair.Report{}, f.permit()
 		out, err := f.repairer.Repair(f.ctx, q, report)

@@ -2,7 +2,6 @@ package machine
 
 import (
 	"fmt"
-	"time"
 
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -238,7 +237,7 @@ type Audit struct {
 	PendingAudit kv.PendingAudit
 }
 
-// Arm starts a timer; Attempt counts from 0 and makes it longer (Backoff).
+// Arm starts a timer; Attempt counts from 0 and makes it longer.
 type Arm struct {
 	Timer   Timer
 	Attempt int
@@ -261,15 +260,6 @@ func (Repair) isEffect()     {}
 func (Audit) isEffect()      {}
 func (Arm) isEffect()        {}
 func (Stop) isEffect()       {}
-
-// Backoff returns the delay before retry number attempt (from 0), without jitter: 50 ms doubling to 5 s.
-func Backoff(attempt int) time.Duration {
-	const first, most = 50 * time.Millisecond, 5 * time.Second
-	if attempt >= 7 {
-		return most
-	}
-	return min(first<<max(attempt, 0), most)
-}
 
 // Failed names what failed too often.
 type Failed string

@@ -182,18 +182,3 @@ func TestMemoSurvives(t *testing.T) {
 		t.Fatalf("cursor %+v after a frontier, want %+v", m.Committed(), want)
 	}
 }
-
-func TestBackoff(t *testing.T) {
-	want := []int64{50, 100, 200, 400, 800, 1600, 3200, 5000, 5000}
-	for i, ms := range want {
-		if got := machine.Backoff(i).Milliseconds(); got != ms {
-			t.Errorf("Backoff(%d) = %d ms, want %d", i, got, ms)
-		}
-	}
-	if got := machine.Backoff(-1).Milliseconds(); got != 50 {
-		t.Errorf("Backoff(-1) = %d ms, want 50", got)
-	}
-	if got := machine.Backoff(1 << 40).Milliseconds(); got != 5000 {
-		t.Errorf("Backoff(huge) = %d ms, want 5000", got)
-	}
-}

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/machine"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -323,9 +323,7 @@ func retry(ctx context.Context, f func() error) error {
 		if !errors.As(err, new(unavailable)) {
 			return err
 		}
-		select {
-		case <-time.After(machine.Backoff(attempt) / 5):
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, backoff.Double(10*time.Millisecond, attempt, time.Second)) != nil {
 			return fmt.Errorf("%w: %w", context.Cause(ctx), err)
 		}
 	}

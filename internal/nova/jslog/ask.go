@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -14,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/natsperm"
+	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
 const (
@@ -106,7 +106,7 @@ func (c *Client) retry(ctx context.Context, attempt func() error) error {
 		return err
 	}
 	for wait := 20 * time.Millisecond; Temporary(err) && time.Now().Before(end); wait = min(2*wait, 500*time.Millisecond) {
-		if err := sleep(ctx, wait/2+rand.N(wait/2)); err != nil {
+		if err := backoff.Sleep(ctx, backoff.Shorten(wait)); err != nil {
 			return err
 		}
 		err = attempt()
@@ -174,13 +174,4 @@ func (l *Log) getTurn(ctx context.Context) (done func(), err error) {
 		release()
 		<-l.logGets
 	}, nil
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

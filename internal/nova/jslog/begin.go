@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nova/frame"
+	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
 // A log has begun once it has its first frame. DenyDelete is then set on its stream as a marker: JetStream never clears it,
@@ -70,7 +71,7 @@ func (l *Log) update(ctx context.Context, config jetstream.StreamConfig) error {
 			_, err := l.js.UpdateStream(ctx, config)
 			return err
 		})
-		if !errors.Is(err, jetstream.ErrStreamNotFound) || time.Since(began) > createFor || sleep(ctx, 20*time.Millisecond) != nil {
+		if !errors.Is(err, jetstream.ErrStreamNotFound) || time.Since(began) > createFor || backoff.Sleep(ctx, 20*time.Millisecond) != nil {
 			return err
 		}
 		if _, gone := l.config(ctx); gone != nil {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
 // Keys of a stream's metadata in JetStream.
@@ -167,7 +168,7 @@ func retryBusy(ctx context.Context, retryFor time.Duration, f func(context.Conte
 		if Temporary(err) {
 			limit = max(limit, retryFor)
 		}
-		if time.Since(began)+wait > limit || sleep(ctx, wait/2+rand.N(wait/2)) != nil {
+		if time.Since(began)+wait > limit || backoff.Sleep(ctx, backoff.Shorten(wait)) != nil {
 			return fmt.Errorf("%w: %w", ErrBusy, err)
 		}
 	}

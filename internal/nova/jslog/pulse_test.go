@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -46,7 +47,7 @@ func TestLeaderWithoutFollowersHasNoPulse(t *testing.T) {
 	await := func(want bool) {
 		began := time.Now()
 		for _, ok := l.newestFrame(ctx); ok != want; _, ok = l.newestFrame(ctx) {
-			if sleep(ctx, 50*time.Millisecond) != nil {
+			if backoff.Sleep(ctx, 50*time.Millisecond) != nil {
 				t.Fatalf("the pulse never became %v", want)
 			}
 		}

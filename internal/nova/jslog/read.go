@@ -8,6 +8,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
 // Frames iterates over a log's frames and waits for new ones. If its consumer is lost or skips a message, it creates another
@@ -201,7 +203,7 @@ func (f *Frames) begin(ctx context.Context) error {
 func (f *Frames) replaceConsumer(ctx context.Context, why error) error {
 	f.drop()
 	for {
-		if err := sleep(ctx, f.pause); err != nil {
+		if err := backoff.Sleep(ctx, f.pause); err != nil {
 			return err
 		}
 		f.pause = min(2*f.pause+50*time.Millisecond, requestTimeout)

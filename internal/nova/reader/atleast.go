@@ -6,6 +6,7 @@ import (
 
 	"github.com/typedfold/fold/internal/nova/frame"
 	"github.com/typedfold/fold/internal/nova/jslog"
+	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
 // AtLeast returns l for a caller who knows that the tail has reached a number. Its Last asks again while the answer is older
@@ -23,9 +24,7 @@ func (l atLeast) Last(ctx context.Context) (jslog.Stored, error) {
 		if err != nil || !endsBefore(last, l.tail) {
 			return last, err
 		}
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, wait) != nil {
 			return last, ctx.Err()
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/frame"
 	"github.com/typedfold/fold/internal/nova/jslog"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
@@ -180,9 +181,7 @@ func (r *run) relocate(ctx context.Context, l Log) (place, error) {
 		l = Confirmed(c.Log, start, c.prove)
 	}
 	for pause := 10 * time.Millisecond; ; pause = min(2*pause, 2*time.Second) {
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, pause) != nil {
 			return place{}, ctx.Err()
 		}
 		at, err := locateAfter(ctx, l, start, r.sent)

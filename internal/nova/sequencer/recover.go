@@ -8,6 +8,7 @@ import (
 
 	"github.com/typedfold/fold/internal/nova/frame"
 	"github.com/typedfold/fold/internal/nova/jslog"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
@@ -65,11 +66,7 @@ func (l *Leader) newest(ctx context.Context) (jslog.Stored, error) {
 		if err != nil || last.Seq > 0 {
 			return last, err
 		}
-		t := time.NewTimer(wait)
-		select {
-		case <-t.C:
-		case <-within.Done():
-			t.Stop()
+		if backoff.Sleep(within, wait) != nil {
 			return last, fmt.Errorf("%w: no frame found in a log that has one: %w", errStaleRead, within.Err())
 		}
 	}
@@ -143,17 +140,10 @@ func (l *Leader) recover() error {
 
 // pause backs off exponentially in the number of attempts since a message was stored.
 func (l *Leader) pause(ctx context.Context) error {
-	if l.tries == 0 {
-		return nil
-	}
-	t := time.NewTimer(time.Millisecond << min(l.tries-1, 9))
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
+	if l.tries > 0 && backoff.Sleep(ctx, backoff.Double(time.Millisecond, l.tries-1, 512*time.Millisecond)) != nil {
 		return fmt.Errorf("the log stored nothing within %v: %w", l.o.RecoverTimeout, ErrTimeout)
 	}
+	return nil
 }
 
 // resetRecovery resets the recovery timeout and backoff after a stored message.

@@ -29,7 +29,7 @@ var lower = map[string][]string{
 	"gen/go/nova/v1/*":        {"gen/go/nova/v1"},
 	"internal/nova":           {},
 	"internal/nova/frame":     {"internal/nova"},
-	"internal/nova/textin":    {"internal/nova"},
+	"internal/sys/*":          {},
 	"internal/nova/rpcerr":    {"gen/go/nova/v1", "internal/nova"},
 	"internal/nova/jslog":     streamLog,
 	"internal/nova/reader":    streamLog,
@@ -38,7 +38,7 @@ var lower = map[string][]string{
 	"client":                  {"gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nova", "internal/nova/rpcerr"},
 	"server": append([]string{
 		"gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nats/natsdial", "internal/nova/rpcerr",
-		"internal/nova/node", "internal/nova/sequencer", "internal/nova/reader", "internal/nova/textin", "internal/sys/statuspage",
+		"internal/nova/node", "internal/nova/sequencer", "internal/nova/reader", "internal/sys/textin", "internal/sys/statuspage",
 	}, streamLog...),
 	"internal/cli":               {},
 	"internal/nats/natsdial":     {},
@@ -51,9 +51,9 @@ var lower = map[string][]string{
 	"internal/fold/resident":     {},
 	"internal/fold/rowcodec":     belowRowCodec,
 	"internal/fold/index":        append([]string{"internal/fold/rowcodec"}, belowRowCodec...),
-	"internal/cli/infer":         append([]string{"internal/fold/rowcodec", "internal/cli", "internal/nova", "internal/nova/textin"}, belowRowCodec...),
+	"internal/cli/infer":         append([]string{"internal/fold/rowcodec", "internal/cli", "internal/sys/textin"}, belowRowCodec...),
 	"internal/fold/migrate":      append([]string{"internal/fold/index", "internal/fold/rowcodec"}, belowRowCodec...),
-	"internal/fold/projection":   append([]string{"internal/fold/rowcodec", "internal/fold/machine", "runtime/repair"}, belowRowCodec...),
+	"internal/fold/projection":   append([]string{"internal/fold/rowcodec", "runtime/repair"}, belowRowCodec...),
 	"internal/store/turns":       {},
 	"internal/fold/wire":         {},
 	"runtime/protocol":           {},
@@ -82,13 +82,14 @@ var lower = map[string][]string{
 	validateTest + "/image":                 {"gen/go/fold/v1"},
 	validateTest + "/gen/validatetest/v1":   {"gen/go/fold/v1"},
 	validateTest + "/gen/validatetest/v1/*": append([]string{"runtime", validateTest + "/gen/validatetest/v1"}, belowRuntime...),
-	"internal/sys/statuspage":               {},
-	"internal/sys/unixsock":                 {},
 	"runtime/foldprom":                      belowMetrics,
 	"runtime/foldhttp":                      append([]string{"runtime/foldprom", "internal/sys/statuspage", "internal/sys/unixsock"}, belowMetrics...),
 	"runtime/foldstream":                    append([]string{"runtime", "client", "gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nova", "internal/nova/rpcerr"}, belowRuntime...),
 	"runtime/*":                             append([]string{"runtime"}, belowRuntime...),
 }
+
+// anywhere are the packages that every package but a pure one may depend on.
+var anywhere = []string{"internal/sys/backoff", "internal/sys/disk"}
 
 // streamLog is jslog and what it depends on.
 var streamLog = []string{"internal/nova/jslog", "internal/nova/frame", "internal/nova", "internal/nats/natsperm", "internal/nats/pullbudget", "runtime/protocol"}
@@ -134,7 +135,7 @@ func TestImportsGoOneWay(t *testing.T) {
 // upward tells which of the module's packages p depends on and may not.
 func upward(p *pkg, allowed []string) (problems []string) {
 	for _, dep := range p.Deps {
-		if d, own := inModule(dep); own && !slices.Contains(allowed, d) {
+		if d, own := inModule(dep); own && !slices.Contains(allowed, d) && !slices.Contains(anywhere, d) {
 			problems = append(problems, fmt.Sprintf("%s depends on %s; it may depend on %v", p.ImportPath, d, allowed))
 		}
 	}
@@ -154,7 +155,7 @@ func TestKernelsArePure(t *testing.T) {
 }
 
 // system are the packages that reach out of a pure function.
-var system = []string{"context", "io", "log", "math/rand", "net", "os", "runtime", "sync", "syscall", "unsafe"}
+var system = []string{"context", "io", "log", "math/rand", "net", "os", "runtime", "sync", "syscall", "unsafe", module + "/internal/sys"}
 
 // impure tells which of a pure package's own imports are among the banned ones.
 func impure(p *pkg, banned []string) (problems []string) {
@@ -236,7 +237,7 @@ func TestUsersGetNoForeignWeight(t *testing.T) {
 // TestServerUsesOnlyTheNode checks direct imports. The table above must allow what the node itself depends on.
 func TestServerUsesOnlyTheNode(t *testing.T) {
 	for _, path := range packages(t)["server"].Imports {
-		if name, ok := strings.CutPrefix(path, module+"/internal/nova/"); ok && !slices.Contains([]string{"node", "rpcerr", "textin"}, name) {
+		if name, ok := strings.CutPrefix(path, module+"/internal/nova/"); ok && !slices.Contains([]string{"node", "rpcerr"}, name) {
 			t.Errorf("server imports %s; it must reach streams through package node", path)
 		}
 	}

@@ -3,8 +3,9 @@ package objects
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"time"
+
+	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
 // Defaults of Options.
@@ -68,17 +69,8 @@ func orDefault[T comparable](v *T, def T) {
 
 // wait backs off after the n-th failed attempt, or until ctx is done.
 func (o *Options) wait(ctx context.Context, n int) error {
-	d := o.Backoff
-	for range n - 1 {
-		d = min(2*d, o.MaxBackoff)
-	}
-	d -= rand.N(d/2 + 1)
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
+	if backoff.Sleep(ctx, backoff.Shorten(backoff.Double(o.Backoff, n-1, o.MaxBackoff))) != nil {
 		return context.Cause(ctx)
-	case <-t.C:
-		return nil
 	}
+	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -147,20 +148,9 @@ func (s *Scheduler) Run(ctx context.Context) error {
 			s.emit(out, risk)
 			pause = min(out.Next.Sub(now), max(minPoll, min(out.Period/8, maxPoll)))
 		}
-		if err := wait(ctx, pause); err != nil {
-			return err
+		if backoff.Sleep(ctx, pause) != nil {
+			return context.Cause(ctx)
 		}
-	}
-}
-
-func wait(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
 	}
 }
 
@@ -269,12 +259,8 @@ func (s *Scheduler) round(ctx context.Context, period time.Duration) {
 	pause := s.o.Least
 	switch {
 	case err != nil:
-		pause = firstRetry
-		for range min(s.failures, 16) {
-			pause = min(2*pause, period)
-		}
+		pause = backoff.Double(firstRetry, min(s.failures, 16), period)
 		s.failures++
-		pause = min(pause, period)
 	case res.Ending == NotHeld:
 		pause = max(s.o.Round.TTL/4, minPoll)
 	default:

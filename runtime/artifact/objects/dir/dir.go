@@ -17,6 +17,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 )
 
@@ -121,7 +122,7 @@ func (s *store) Stat(ctx context.Context, key string) (objects.Info, error) {
 
 // open opens a regular file. It does not block on a named pipe.
 func (s *store) open(key string) (*os.File, fs.FileInfo, error) {
-	f, err := s.root.OpenFile(filepath.FromSlash(key), os.O_RDONLY|nonblock, 0)
+	f, err := s.root.OpenFile(filepath.FromSlash(key), os.O_RDONLY|disk.NonBlock, 0)
 	if err != nil {
 		return nil, nil, err
 	}

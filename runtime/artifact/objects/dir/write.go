@@ -17,6 +17,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 )
 
@@ -224,12 +226,7 @@ func (s *store) locked(ctx context.Context, key string, f func() error) error {
 		if lock != nil {
 			return errors.Join(f(), lock.Close())
 		}
-		t := time.NewTimer(wait)
-		select {
-		case <-ctx.Done():
-		case <-t.C:
-		}
-		t.Stop()
+		_ = backoff.Sleep(ctx, wait)
 	}
 }
 
@@ -249,17 +246,12 @@ func (s *store) tryLock(name string) (*os.File, error) {
 
 // claim locks f and reports whether name still refers to it.
 func (s *store) claim(f *os.File, name string) (bool, error) {
-	got, err := flock(f)
+	got, err := disk.Lock(f, 0)
+	if err == disk.ErrNoLocks {
+		err = objects.ErrUnsupported
+	}
 	if err != nil || !got {
 		return false, err
 	}
-	held, err := f.Stat()
-	if err != nil {
-		return false, err
-	}
-	there, err := s.root.Lstat(name)
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
-	}
-	return err == nil && os.SameFile(held, there), err
+	return disk.StillNamed(s.root, name, f)
 }

@@ -1,11 +1,11 @@
 //go:build darwin || dragonfly || freebsd || linux
 
-package fold
+package disk
 
 import "syscall"
 
-// diskSpace returns the available and total bytes of path's file system, or zeros if they are unknown.
-func diskSpace(path string) (free, total uint64) {
+// Space returns the bytes available to the user on path's file system, and its size. Both are 0 if they are unknown.
+func Space(path string) (free, total uint64) {
 	var s syscall.Statfs_t
 	if syscall.Statfs(path, &s) != nil {
 		return 0, 0

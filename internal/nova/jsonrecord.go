@@ -1,15 +1,13 @@
-package textin
+package nova
 
 import (
 	"encoding/json"
 	"errors"
 	"fmt"
-
-	"github.com/typedfold/fold/internal/nova"
 )
 
-// Record is a record to append, as JSON over HTTP and in a line of nova append. It has at most one of the three bodies.
-type Record struct {
+// JSONRecord is a record to append, as JSON over HTTP and in a line of nova append. It has at most one of the three bodies.
+type JSONRecord struct {
 	Body       json.RawMessage `json:"body"`
 	BodyText   *string         `json:"body_text"`
 	BodyBase64 json.RawMessage `json:"body_base64"`
@@ -21,12 +19,12 @@ type Record struct {
 }
 
 // Decode returns the record. format applies to the field body only: "base64", "text" or "json".
-func (r *Record) Decode(format string) (rec nova.Record, err error) {
+func (r *JSONRecord) Decode(format string) (rec Record, err error) {
 	if rec.Body, err = r.body(format); err != nil {
 		return rec, err
 	}
 	if len(r.Headers) > 0 {
-		rec.Headers = make([]nova.Header, len(r.Headers))
+		rec.Headers = make([]Header, len(r.Headers))
 	}
 	for i, h := range r.Headers {
 		rec.Headers[i].Name = h.Name
@@ -45,7 +43,7 @@ func (r *Record) Decode(format string) (rec nova.Record, err error) {
 	return rec, nil
 }
 
-func (r *Record) body(format string) ([]byte, error) {
+func (r *JSONRecord) body(format string) ([]byte, error) {
 	switch text, base64 := r.BodyText != nil, given(r.BodyBase64); {
 	case text && base64, given(r.Body) && (text || base64):
 		return nil, errors.New(`give only one of "body", "body_text" and "body_base64"`)

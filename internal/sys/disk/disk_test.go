@@ -1,0 +1,35 @@
+//go:build darwin || linux
+
+package disk
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+func TestOnlySharedLocksAdmitEachOther(t *testing.T) {
+	for _, modes := range [][2]Mode{{0, 0}, {0, Shared}, {Shared, 0}, {Shared, Shared}} {
+		name := filepath.Join(t.TempDir(), "lock")
+		for i, mode := range modes {
+			f, err := os.Create(name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer f.Close()
+			if got, err := Lock(f, mode); err != nil || got != (i == 0 || modes == [2]Mode{Shared, Shared}) {
+				t.Errorf("lock %d of %v: got %v, %v", i+1, modes, got, err)
+			}
+		}
+	}
+}
+
+func TestSpace(t *testing.T) {
+	dir := t.TempDir()
+	if free, total := Space(dir); free == 0 || free > total {
+		t.Errorf("%d of %d bytes are free", free, total)
+	}
+	if free, total := Space(filepath.Join(dir, "absent")); free != 0 || total != 0 {
+		t.Errorf("a missing path has %d of %d bytes free", free, total)
+	}
+}

@@ -5,12 +5,9 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/problem"
 	fold "github.com/typedfold/fold/runtime"
 )
-
-func diskLow(s fold.StoreStatus) bool {
-	return s.TotalBytes > 0 && s.FreeBytes < max(minFree, s.TotalBytes/minFreePart)
-}
 
 // watchDisk runs warnOfLowDisk until the fold is closed or removed.
 func (s *Server) watchDisk(f *fold.Fold) {
@@ -43,7 +40,7 @@ func warnOfLowDisk(ctx context.Context, status func() fold.Status, log *slog.Log
 		case <-tick:
 		}
 		s := status()
-		low := diskLow(s.Store)
+		low := problem.DiskLow(s.Store)
 		if low && !wasLow {
 			log.Warn("fold: disk low", "bucket", s.Bucket, "path", s.Store.Path, "free_bytes", s.Store.FreeBytes, "total_bytes", s.Store.TotalBytes)
 		}

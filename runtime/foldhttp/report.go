@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/problem"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/rounds"
 	"github.com/typedfold/fold/runtime/foldprom"
@@ -28,6 +29,17 @@ type FoldReport struct {
 	Export   *ExportReport `json:"export,omitempty"`
 	// Problems has the most urgent one first.
 	Problems []Problem `json:"problems,omitempty"`
+}
+
+// Problem is a condition that an operator should look at.
+type Problem struct {
+	// Alert names the rule of deploy/prometheus/alerts.yml that fires if the condition lasts.
+	Alert string `json:"alert"`
+	// Text is one line. It may contain a key, so escape it for the output.
+	Text string `json:"text"`
+	Hint string `json:"hint,omitempty"`
+	// Runbook is the URL of the alert's section in the operating guide.
+	Runbook string `json:"runbook"`
 }
 
 // ExportReport summarizes a rounds.Status.
@@ -60,6 +72,20 @@ func (s *Server) report(targets []foldprom.Target) Report {
 		f.Problems = problemsOf(f, r.Time)
 	}
 	return r
+}
+
+func problemsOf(f *FoldReport, now time.Time) (all []Problem) {
+	for _, p := range problem.Of(&f.Status, now) {
+		all = append(all, Problem(p))
+	}
+	if e := f.Export; e != nil && (e.AtRisk || e.Failures > 0) {
+		p := Problem{Alert: "FoldExportOld", Text: "exports fail on this node", Hint: e.Hint, Runbook: problem.Runbook("FoldExportOld")}
+		if e.AtRisk {
+			p.Text = "no artifact is recent enough for the bucket's retention"
+		}
+		all = append(all, p)
+	}
+	return all
 }
 
 // statuses reads them concurrently, since each takes a second on a disk that hangs.

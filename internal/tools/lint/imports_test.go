@@ -83,7 +83,7 @@ var lower = map[string][]string{
 	validateTest + "/gen/validatetest/v1":   {"gen/go/fold/v1"},
 	validateTest + "/gen/validatetest/v1/*": append([]string{"runtime", validateTest + "/gen/validatetest/v1"}, belowRuntime...),
 	"runtime/foldprom":                      belowMetrics,
-	"runtime/foldhttp":                      append([]string{"runtime/foldprom", "internal/sys/statuspage", "internal/sys/unixsock"}, belowMetrics...),
+	"runtime/foldhttp":                      append([]string{"runtime/foldprom", "internal/fold/problem", "internal/sys/statuspage", "internal/sys/unixsock"}, belowMetrics...),
 	"runtime/foldstream":                    append([]string{"runtime", "client", "gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nova", "internal/nova/rpcerr"}, belowRuntime...),
 	"runtime/*":                             append([]string{"runtime"}, belowRuntime...),
 }

@@ -1,4 +1,6 @@
-package foldhttp
+// Package problem finds what an operator should look at in a fold's status. The page, fold status and fold top show the
+// same problems, each under the name of its alert.
+package problem
 
 import (
 	"cmp"
@@ -12,18 +14,13 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// Problem is a condition that an operator should look at.
-type Problem struct {
-	// Alert names the rule of deploy/prometheus/alerts.yml that fires if the condition lasts.
-	Alert string `json:"alert"`
-	// Text is one line. It may contain a key, so escape it for the output.
-	Text string `json:"text"`
-	Hint string `json:"hint,omitempty"`
-	// Runbook is the URL of the alert's section in the operating guide.
-	Runbook string `json:"runbook"`
-}
+// Problem is foldhttp.Problem. Text and Hint may quote an error or a path, so they stay on the node.
+type Problem struct{ Alert, Text, Hint, Runbook string }
 
-const runbook = "https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#"
+// Runbook returns the URL of an alert's section in the operating guide.
+func Runbook(alert string) string {
+	return "https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#" + strings.ToLower(alert)
+}
 
 // These match the alert rules.
 const (
@@ -37,36 +34,47 @@ type problems []Problem
 
 func (p *problems) add(alert, hint, format string, args ...any) {
 	text, _, _ := strings.Cut(fmt.Sprintf(format, args...), "\n")
-	*p = append(*p, Problem{Alert: alert, Text: text, Hint: hint, Runbook: runbook + strings.ToLower(alert)})
+	*p = append(*p, Problem{Alert: alert, Text: text, Hint: hint, Runbook: Runbook(alert)})
 }
 
-func problemsOf(f *FoldReport, now time.Time) (p problems) {
+// Of returns the problems of a fold, the most urgent one first.
+func Of(f *fold.Status, now time.Time) []Problem {
+	var p problems
 	p.ofProgress(f, now)
 	p.ofData(f, now)
-	if s := f.Store; diskLow(s) {
+	if s := f.Store; DiskLow(s) {
 		p.add("FoldDiskLow", "make room on the file system of "+s.Path, "%s free of %s", statuspage.Bytes(s.FreeBytes), statuspage.Bytes(s.TotalBytes))
-	}
-	if e := f.Export; e != nil && e.AtRisk {
-		p.add("FoldExportOld", e.Hint, "no artifact is recent enough for the bucket's retention")
-	} else if e != nil && e.Failures > 0 {
-		p.add("FoldExportOld", e.Hint, "exports fail on this node")
 	}
 	switch {
 	case f.Unconfirmed > 0:
 		p.add("FoldUnconfirmed", "publish an artifact from a node without this problem; to see the rows: fold rows --unconfirmed "+shellWord(f.Store.Path),
 			"rows that may have been deleted or changed while the fold missed updates: %d", f.Unconfirmed)
-	case f.Unproven:
-		p.add("FoldAuditPending", "only a restore from an artifact clears it", "an audit is pending: %s", f.Owed)
-	case f.Owed == kv.AuditListing.String():
-		p.add("FoldAuditPending", "if the bucket has evicted values, only a restore from an artifact clears it", "an audit is pending: %s", f.Owed)
+	case f.Unproven || f.Owed == kv.AuditListing.String():
+		p.add("FoldAuditPending", "if the bucket has evicted values, only a restore from an artifact clears this: export a node without this problem, "+
+			"and replace this node's store with the export", "%s", Audit(f.Owed))
 	case f.Owed != "":
-		p.add("FoldAuditPending", "this is normal after an absence; if the bucket was purged by mistake, export this fold now: an audit may remove the purged rows", "an audit is pending: %s", f.Owed)
+		p.add("FoldAuditPending", "this is normal after an absence, and an audit against the bucket clears it within about ten minutes; "+
+			"if the bucket was purged by mistake, export this fold now: the audit may remove the purged rows", "%s", Audit(f.Owed))
 	}
 	return p
 }
 
+// Audit says what the reasons of Status.Owed mean for the rows.
+func Audit(reasons string) string {
+	return strings.NewReplacer("+", "; ",
+		kv.AuditIdentity.String(), "rows may be outdated: the fold could not confirm that the bucket is the one that it followed before",
+		kv.AuditMarkers.String(), "deleted rows may remain: the bucket may have removed a delete before this fold read it",
+		kv.AuditListing.String(), "rows may be missing: the bucket may have evicted them before this fold read them",
+	).Replace(reasons)
+}
+
+// DiskLow reports whether the store's file system is nearly full.
+func DiskLow(s fold.StoreStatus) bool {
+	return s.TotalBytes > 0 && s.FreeBytes < max(minFree, s.TotalBytes/minFreePart)
+}
+
 // ofProgress adds the reason why updates are not applied.
-func (p *problems) ofProgress(f *FoldReport, now time.Time) {
+func (p *problems) ofProgress(f *fold.Status, now time.Time) {
 	switch {
 	case f.State == fold.StateStopped:
 		p.add("FoldStopped", f.Hint, "%s", cmp.Or(f.Error, "the fold is closed"))
@@ -79,7 +87,7 @@ func (p *problems) ofProgress(f *FoldReport, now time.Time) {
 	case f.WatchError != "":
 		p.add("FoldWatchDown", cmp.Or(f.Hint, "reads may be stale; the fold keeps retrying"), "%s", f.WatchError)
 	case !f.BehindSince.IsZero() && now.Sub(f.BehindSince) > maxBehind:
-		p.add("FoldBehind", "", "%s behind, at revision %d of %d", duration(now.Sub(f.BehindSince)), f.Applied, f.Head)
+		p.add("FoldBehind", "", "%s behind, at revision %d of %d", now.Sub(f.BehindSince).Round(time.Second), f.Applied, f.Head)
 	}
 }
 
@@ -91,7 +99,7 @@ func shellWord(path string) string {
 	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
 }
 
-func (p *problems) ofData(f *FoldReport, now time.Time) {
+func (p *problems) ofData(f *fold.Status, now time.Time) {
 	for _, t := range f.Tables {
 		if d := t.MassDelete; d != nil && now.Sub(d.Last) < recent {
 			hint := "to undo it from an earlier artifact or store: fold put-back BACKUP"

@@ -3,13 +3,14 @@
 package cloudtest
 
 import (
-	"bytes"
 	"context"
 	"net"
 	"os"
 	"os/exec"
 	"testing"
 	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // The account that every Azurite has; its key is public.
@@ -70,9 +71,9 @@ func freeAddr(t *testing.T) string {
 // run starts a server, waits until it takes connections, and kills it at the test's end.
 func run(t *testing.T, addr, name string, args ...string) {
 	t.Helper()
-	var out bytes.Buffer
+	out := testkit.NewLog(t, name)
 	cmd := exec.Command(name, args...)
-	cmd.Stdout, cmd.Stderr = &out, &out
+	cmd.Stdout, cmd.Stderr = out, out
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // Cluster is an in-process JetStream cluster on the loopback interface.
@@ -31,6 +33,7 @@ const portTries = 3
 // NewCluster starts n servers and waits until they can create replicated streams.
 func NewCluster(tb testing.TB, n int, options ...Options) *Cluster {
 	tb.Helper()
+	testkit.Long(tb)
 	var o Options
 	if len(options) > 0 {
 		o = options[0]
@@ -74,6 +77,7 @@ func (c *Cluster) start(tb testing.TB, n int, o Options) error {
 		own.StoreDir = tb.TempDir()
 		own.Tune = func(s *server.Options) { c.tune(i, s, o.Tune) }
 		c.Servers = append(c.Servers, &Server{opts: own, dir: own.StoreDir, port: server.RANDOM_PORT})
+		c.Servers[i].log.PrintOnFailure(tb, serverName+strconv.Itoa(i))
 	}
 	for _, s := range c.Servers {
 		if err := s.run(); err != nil {

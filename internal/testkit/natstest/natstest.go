@@ -13,6 +13,8 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // Options configures a Server. The zero value accepts any loopback client and uses a temporary directory.
@@ -40,6 +42,7 @@ type Server struct {
 	ownDir bool
 	port   int
 	srv    *server.Server
+	log    testkit.Log
 }
 
 // Start runs a server on a free port of the loopback.
@@ -61,7 +64,7 @@ func Start(o Options) (*Server, error) {
 	return s, nil
 }
 
-// New runs a server for one test or benchmark and stops it at its end.
+// New runs a server for one test or benchmark and stops it at its end. A test that fails prints the server's log.
 func New(tb testing.TB, options ...Options) *Server {
 	tb.Helper()
 	var o Options
@@ -75,12 +78,19 @@ func New(tb testing.TB, options ...Options) *Server {
 	if err != nil {
 		tb.Fatal(err)
 	}
+	s.LogOnFailure(tb)
 	tb.Cleanup(func() {
 		if err := s.Shutdown(); err != nil {
 			tb.Error(err)
 		}
 	})
 	return s
+}
+
+// LogOnFailure prints the server's log if the test fails. New and NewCluster do that themselves.
+func (s *Server) LogOnFailure(tb testing.TB) {
+	tb.Helper()
+	s.log.PrintOnFailure(tb, "nats-server")
 }
 
 func (s *Server) run() error {
@@ -107,11 +117,12 @@ func (s *Server) run() error {
 	if err != nil {
 		return fmt.Errorf("natstest: %w", err)
 	}
+	LogTo(srv, &s.log)
 	srv.Start()
 	if !srv.ReadyForConnections(s.opts.StartTimeout) {
 		srv.Shutdown()
 		srv.WaitForShutdown()
-		return fmt.Errorf("natstest: server on port %d not ready after %v", s.port, s.opts.StartTimeout)
+		return fmt.Errorf("natstest: server on port %d not ready after %v:\n%s", s.port, s.opts.StartTimeout, &s.log)
 	}
 	addr, ok := srv.Addr().(*net.TCPAddr)
 	if !ok {

@@ -14,6 +14,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // processTimeout bounds each wait for a process or a cluster of them.
@@ -27,7 +29,7 @@ type Process struct {
 	dir, config, addr string
 	cmd               *exec.Cmd
 	exited            chan struct{}
-	log               strings.Builder // read only after the process has exited
+	log               *testkit.Log
 	paused            bool
 }
 
@@ -42,13 +44,10 @@ func NewProcess(tb testing.TB, v Version, config string) *Process {
 }
 
 func newProcess(tb testing.TB, name, config string) *Process {
-	p := &Process{Name: name, dir: tb.TempDir(), config: config, addr: "127.0.0.1:-1"}
-	tb.Cleanup(func() {
-		if p.Kill(); tb.Failed() {
-			log := p.log.String()
-			tb.Logf("the log of %s ends with:\n%s", name, log[max(len(log)-2000, 0):])
-		}
-	})
+	tb.Helper()
+	testkit.Long(tb)
+	p := &Process{Name: name, dir: tb.TempDir(), config: config, addr: "127.0.0.1:-1", log: testkit.NewLog(tb, name)}
+	tb.Cleanup(p.Kill)
 	return p
 }
 
@@ -92,7 +91,7 @@ func (p *Process) Restart(v Version) error {
 		return fmt.Errorf("natstest: %w", err)
 	}
 	cmd, exited := exec.Command(binary, "-c", file, "-js", "-sd", p.dir), make(chan struct{})
-	cmd.Stderr, cmd.SysProcAttr = &p.log, dieWithParent()
+	cmd.Stderr, cmd.SysProcAttr = p.log, dieWithParent()
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("natstest: %w", err)
 	}

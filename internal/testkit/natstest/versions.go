@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // Version is a release of nats-server, such as "2.10.27".
@@ -57,6 +59,7 @@ func EachVersion(t *testing.T, test func(t *testing.T, v Version)) {
 	if !strings.HasPrefix(t.Name(), "TestServers") {
 		t.Fatalf("natstest: %s must be named TestServers..., or `make servers` does not run it", t.Name())
 	}
+	testkit.Long(t)
 	for _, v := range Versions() {
 		t.Run(string(v), func(t *testing.T) { test(t, v) })
 	}

@@ -6,19 +6,44 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
 
-// Start runs a nova server and its NATS server in this process, on free ports of the loopback.
+var natsOptions = natstest.Options{MaxPayload: 8 << 20}
+
+// New runs a nova server and its NATS server until the test ends, and returns nova's URL. A test that fails prints the
+// logs of both.
+func New(tb testing.TB) string {
+	tb.Helper()
+	url, stop, err := serve(tb.Context(), natstest.New(tb, natsOptions), server.Options{Logger: testkit.Logger(tb, "nova")})
+	if err != nil {
+		tb.Fatal(err)
+	}
+	tb.Cleanup(func() {
+		if err := stop(); err != nil {
+			tb.Error(err)
+		}
+	})
+	return url
+}
+
+// Start runs a nova server and its NATS server in this process, on free ports of the loopback. Tests use New.
 func Start(ctx context.Context) (url string, stop func() error, err error) {
-	log, err := natstest.Start(natstest.Options{MaxPayload: 8 << 20})
+	log, err := natstest.Start(natsOptions)
 	if err != nil {
 		return "", nil, err
 	}
-	s, err := server.Open(ctx, server.Config{URL: log.URL()}, server.Options{})
+	return serve(ctx, log, server.Options{})
+}
+
+// serve runs a nova server on log. stop shuts both down.
+func serve(ctx context.Context, log *natstest.Server, o server.Options) (url string, stop func() error, err error) {
+	s, err := server.Open(ctx, server.Config{URL: log.URL()}, o)
 	if err != nil {
 		return "", nil, errors.Join(err, log.Shutdown())
 	}

@@ -2,5 +2,5 @@ package s3test
 
 import "syscall"
 
-// dieWithParent has the server end with this process, even one that is killed.
+// dieWithParent ends the server with this process, even if this process is killed.
 func dieWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }

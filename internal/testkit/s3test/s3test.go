@@ -3,7 +3,6 @@
 package s3test
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -21,9 +20,11 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
-// Region is the one that the server is in.
+// Region is the server's region.
 const Region = "us-east-1"
 
 const (
@@ -45,16 +46,19 @@ type Server struct {
 	done    chan struct{} // closed when the process is collected
 	client  *s3.Client
 	buckets atomic.Int64
+	log     testkit.Log
 }
 
 // New starts a server and kills it at the test's end. For the rest of the test the environment is Env, with no
 // configuration of the user's.
 func New(t *testing.T) *Server {
 	t.Helper()
+	testkit.Long(t)
 	s, err := Start(t.Context(), t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
+	s.log.PrintOnFailure(t, "versitygw")
 	t.Cleanup(s.Stop)
 	for name, value := range s.Env(filepath.Join(t.TempDir(), "none")) {
 		t.Setenv(name, value)
@@ -62,7 +66,7 @@ func New(t *testing.T) *Server {
 	return s
 }
 
-// Start starts a server whose buckets are in dir, for a program that is no test. The caller stops it.
+// Start starts a server whose buckets are in dir, outside of a test. The caller stops it.
 func Start(ctx context.Context, dir string) (*Server, error) {
 	binary, err := Build(ctx)
 	if err != nil {
@@ -85,8 +89,7 @@ func (s *Server) Env(none string) map[string]string {
 	}
 }
 
-// Build makes the server's program, or finds it made, and returns its path. Processes that do so at once wait for each
-// other.
+// Build builds the server's program if needed, and returns its path. Concurrent processes wait for each other.
 func Build(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, buildTimeout)
 	defer cancel()
@@ -121,10 +124,9 @@ func start(ctx context.Context, binary, dir string) (*Server, error) {
 		return nil, fmt.Errorf("s3test: free port: %w", err)
 	}
 	s := &Server{Endpoint: "http://" + port, Key: rand.Text(), Secret: rand.Text(), done: make(chan struct{})}
-	var out bytes.Buffer
 	s.cmd = exec.Command(binary, "--port", port, "--region", Region, "--quiet", "--keep-alive", "posix", dir)
 	s.cmd.Env = append(os.Environ(), "ROOT_ACCESS_KEY="+s.Key, "ROOT_SECRET_KEY="+s.Secret)
-	s.cmd.Stdout, s.cmd.Stderr = &out, &out
+	s.cmd.Stdout, s.cmd.Stderr = &s.log, &s.log
 	s.cmd.SysProcAttr = dieWithParent()
 	if err := s.cmd.Start(); err != nil {
 		return nil, fmt.Errorf("s3test: %w", err)
@@ -139,7 +141,7 @@ func start(ctx context.Context, binary, dir string) (*Server, error) {
 	})
 	if err := s.ready(ctx); err != nil {
 		s.Stop()
-		return nil, fmt.Errorf("%w\n%s", err, out.String())
+		return nil, fmt.Errorf("%w\n%s", err, &s.log)
 	}
 	return s, nil
 }
@@ -152,7 +154,7 @@ func freePort() (string, error) {
 	return l.Addr().String(), l.Close()
 }
 
-// ready waits until the server lists its buckets to who has its credentials, which no other server does.
+// ready waits until the server lists its buckets for these credentials, which no other server accepts.
 func (s *Server) ready(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()

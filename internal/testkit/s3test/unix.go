@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// lock waits for the file's lock, which goes with this process.
+// lock waits for the file's lock, which is released when this process ends.
 func lock(ctx context.Context, name string) (unlock func(), err error) {
 	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {

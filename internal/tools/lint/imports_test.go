@@ -13,8 +13,8 @@ import (
 // testKits are packages for tests: of this repository, and of those who write an adapter or a store.
 var testKits = []string{
 	"runtime/kv/kvtest", "runtime/store/storetest", "runtime/artifact/objects/objectstest",
-	"internal/testkit/natstest", "internal/testkit/s3test", "internal/testkit/cloudtest", "internal/testkit/foldtest", "internal/fold/wire/internal/wiretest", "internal/tools/lint",
-	validateTest, "internal/testkit/deploytest", "internal/testkit/novatest",
+	"internal/testkit", "internal/fold/wire/internal/wiretest", "internal/tools/lint",
+	validateTest,
 }
 
 // validateTest has the tables of foldvalidate's tests.
@@ -132,7 +132,7 @@ func TestImportsGoOneWay(t *testing.T) {
 	}
 }
 
-// upward tells which of the module's packages p depends on and may not.
+// upward returns the forbidden dependencies of p within the module.
 func upward(p *pkg, allowed []string) (problems []string) {
 	for _, dep := range p.Deps {
 		if d, own := inModule(dep); own && !slices.Contains(allowed, d) && !slices.Contains(anywhere, d) {
@@ -154,10 +154,10 @@ func TestKernelsArePure(t *testing.T) {
 	}
 }
 
-// system are the packages that reach out of a pure function.
+// system lists the packages that a pure function must not use.
 var system = []string{"context", "io", "log", "math/rand", "net", "os", "runtime", "sync", "syscall", "unsafe", module + "/internal/sys"}
 
-// impure tells which of a pure package's own imports are among the banned ones.
+// impure returns the banned packages that p imports directly.
 func impure(p *pkg, banned []string) (problems []string) {
 	for _, i := range p.Imports {
 		if under(i, banned...) {
@@ -243,7 +243,7 @@ func TestServerUsesOnlyTheNode(t *testing.T) {
 	}
 }
 
-// TestMetricsAreHooks: a server tells what it does, and package novametrics makes metrics of it.
+// TestMetricsAreHooks: a server only reports events, and package novametrics turns them into metrics.
 func TestMetricsAreHooks(t *testing.T) {
 	for _, dep := range packages(t)["server"].Deps {
 		if under(dep, "github.com/prometheus") {
@@ -267,7 +267,7 @@ func bannedFor(at string, banned map[string][]string) map[string][]string {
 	return banned
 }
 
-// forUsers reports whether a user's binary imports the package. Generated code of the examples stands for a user's own.
+// forUsers reports whether a user's binary imports the package. The examples' generated code represents a user's own.
 func forUsers(at string, p *pkg) bool {
 	if under(at, testKits...) || p.Name == "main" {
 		return false
@@ -286,8 +286,8 @@ func heavy(p *pkg, banned map[string][]string) (problems []string) {
 	return problems
 }
 
-// TestImportRulesBite has each rule judge a package that breaks it.
-func TestImportRulesBite(t *testing.T) {
+// TestImportRulesCatchViolations runs each rule on a package that breaks it.
+func TestImportRulesCatchViolations(t *testing.T) {
 	p := &pkg{
 		ImportPath: module + "/runtime/kv",
 		Imports:    []string{"net/netip", "strings"},

@@ -1,0 +1,34 @@
+package natstest
+
+import (
+	"fmt"
+	"io"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+
+	"github.com/typedfold/fold/internal/testkit"
+)
+
+// Long calls [testkit.Long].
+func Long(tb testing.TB) {
+	tb.Helper()
+	testkit.Long(tb)
+}
+
+// LogTo makes a server that has not started yet write its log to w, without debug and trace lines.
+func LogTo(s *server.Server, w io.Writer) { s.SetLogger(logger{w}, false, false) }
+
+type logger struct{ w io.Writer }
+
+func (l logger) print(level, format string, v []any) {
+	_, _ = fmt.Fprintf(l.w, "%s [%s] %s\n", time.Now().Format("15:04:05.000"), level, fmt.Sprintf(format, v...))
+}
+
+func (l logger) Noticef(format string, v ...any) { l.print("INF", format, v) }
+func (l logger) Warnf(format string, v ...any)   { l.print("WRN", format, v) }
+func (l logger) Errorf(format string, v ...any)  { l.print("ERR", format, v) }
+func (l logger) Fatalf(format string, v ...any)  { l.print("FTL", format, v) }
+func (logger) Debugf(string, ...any)             {}
+func (logger) Tracef(string, ...any)             {}

@@ -52,7 +52,7 @@ func writes(c *client.Client, addr string) map[string]func(context.Context) erro
 	}
 }
 
-// TestARequestThatNeverLeftIsDefinite: with a server that is not there, or no way to it in time, nothing was written.
+// TestARequestThatNeverLeftIsDefinite: if the server is down or can't be reached in time, nothing was written.
 func TestARequestThatNeverLeftIsDefinite(t *testing.T) {
 	own := func(at string) *client.Client {
 		c, err := client.New("http://" + at)
@@ -95,7 +95,7 @@ func TestARequestThatNeverLeftIsDefinite(t *testing.T) {
 	}
 }
 
-// TestARequestThatLeftIsNot: a server that takes requests and goes away without an answer may have done what they say.
+// TestARequestThatLeftIsNot: a server that accepts a request and closes without an answer may have executed it.
 func TestARequestThatLeftIsNot(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -130,12 +130,12 @@ func TestARequestThatLeftIsNot(t *testing.T) {
 	}
 }
 
-// TestAReadTellsThatItTriesAgain: each attempt that comes to nothing is told of, with the pause that follows it.
-func TestAReadTellsThatItTriesAgain(t *testing.T) {
+// TestAReadReportsItsRetries: each failed attempt is reported, with the pause that follows it.
+func TestAReadReportsItsRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		c, err := client.New("http://fake", client.WithHTTPClient(nobody{}))
+		c, err := client.New("http://fake", client.WithHTTPClient(refusing{}))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -159,10 +159,10 @@ func TestAReadTellsThatItTriesAgain(t *testing.T) {
 	})
 }
 
-// nobody is a transport whose dials are all refused.
-type nobody struct{}
+// refusing is a transport whose dials are all refused.
+type refusing struct{}
 
-func (nobody) Do(*http.Request) (*http.Response, error) {
+func (refusing) Do(*http.Request) (*http.Response, error) {
 	return nil, &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("connection refused")}
 }
 
@@ -170,7 +170,7 @@ func TestOptionsMakeSense(t *testing.T) {
 	if _, err := client.New("http://127.0.0.1:1", client.WithTimeout(-1)); !errors.As(err, new(*client.InvalidError)) {
 		t.Errorf("a negative timeout: %v", err)
 	}
-	c, err := client.New("http://fake", client.WithHTTPClient(nobody{}))
+	c, err := client.New("http://fake", client.WithHTTPClient(refusing{}))
 	if err != nil {
 		t.Fatal(err)
 	}

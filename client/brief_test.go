@@ -14,10 +14,11 @@ import (
 	"github.com/typedfold/fold/client"
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
 	"github.com/typedfold/fold/gen/go/nova/v1/novav1connect"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
-// shortener is a server of a stream that was trimmed, which leaves out of its records what a reader may be able to do without, or
-// nothing, as one does that does not know of it, and which fails now and then.
+// shortener serves a trimmed stream and fails now and then. It sends brief records, or full ones like a server that lacks the
+// feature.
 type shortener struct {
 	novav1connect.UnimplementedDataPlaneServiceHandler
 	r     *rand.Rand
@@ -78,7 +79,7 @@ func (s *shortener) Read(_ context.Context, q *connect.Request[novav1.ReadReques
 // TestAReadOfBriefRecords: what a read yields does not depend on what the server leaves out, on how it cuts the records into
 // messages, or on how often the connection is lost.
 func TestAReadOfBriefRecords(t *testing.T) {
-	for seed := range uint64(200) {
+	for seed := range testkit.Seeds(t, 200) {
 		synctest.Test(t, func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 13))
 			s := &shortener{r: r, brief: seed%4 > 0, fails: []int{0, 3, 10}[r.IntN(3)]}
@@ -117,7 +118,7 @@ func TestAReadOfBriefRecords(t *testing.T) {
 	}
 }
 
-// late is a server whose tail is older than the time that a read begins at. It loses the connection there at first.
+// late is a server whose tail is older than the read's start time. It drops the first connection there.
 type late struct {
 	novav1connect.UnimplementedDataPlaneServiceHandler
 	since int64
@@ -137,8 +138,8 @@ func (s *late) Read(_ context.Context, q *connect.Request[novav1.ReadRequest], o
 	return out.Send(&novav1.ReadResponse{Records: []*novav1.SequencedRecord{{SeqNum: 5, Timestamp: s.since}, {}, {}}})
 }
 
-// TestAFollowerFromALaterTime waits for the first record that is not older, by the clock of the server: those that come before it
-// are no gap, and are not there after a reconnect either.
+// TestAFollowerFromALaterTime waits for the first record at or after its start time, by the server's clock. Earlier records don't
+// count as a gap, and don't appear after a reconnect either.
 func TestAFollowerFromALaterTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		since := time.Now().Add(time.Second)
@@ -165,7 +166,7 @@ func tell(seq uint64, at int64, body []byte, headers int) string {
 	return fmt.Sprint(seq, at, len(body), headers)
 }
 
-// options are those of some read, and what it has to yield.
+// options returns random read options and the records that the read must yield.
 func options(r *rand.Rand, all []*novav1.SequencedRecord) (o client.ReadOptions, want []*novav1.SequencedRecord) {
 	n := uint64(len(all))
 	from := r.Uint64N(n)

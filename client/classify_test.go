@@ -13,7 +13,7 @@ import (
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
 )
 
-// What an error is to a caller, in one word; "" is none of them.
+// The class of an error for a caller, in one word; "" is none of them.
 func nameOf(err error) string {
 	var server *ServerError
 	switch {
@@ -41,8 +41,8 @@ func nameOf(err error) string {
 	return ""
 }
 
-// TestWhatErrorsMean: each error, of a write, of one that was sent before, of a question, of a session that is opened; and
-// whether a read goes on behind it, and a producer ends by it.
+// TestWhatErrorsMean classifies each error for a write, a resent write, a query and the opening of a session. It also checks
+// whether a read continues after the error, and whether a producer ends.
 func TestWhatErrorsMean(t *testing.T) {
 	wire := func(code connect.Code, detail proto.Message) error {
 		e := connect.NewWireError(code, errors.New("why"))

@@ -16,7 +16,7 @@ import (
 
 const addr = "nova://demo/events"
 
-// serve runs a server on a NATS server of its own, and gives a client of it.
+// serve runs a server on its own NATS server, and returns a client of it.
 func serve(t *testing.T, s *natstest.Server) *client.Client {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)

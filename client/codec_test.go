@@ -24,14 +24,14 @@ func readOf(n int, headers bool) *novav1.ReadResponse {
 	return m
 }
 
-// brief is a message whose records leave out what follows from the one before.
+// brief returns a message whose records omit the fields that can be derived from the previous record.
 func brief() *novav1.ReadResponse {
 	return &novav1.ReadResponse{Records: []*novav1.SequencedRecord{
 		{SeqNum: 7, Timestamp: 100, Body: []byte("a")}, {Body: []byte("b")}, {}, {SeqNum: 10, Timestamp: 101}, {Timestamp: 102, Body: []byte("c")}, {SeqNum: 12},
 	}}
 }
 
-// TestABriefPage: what is left out follows from the record before, and nothing does in the first one.
+// TestABriefPage: omitted fields are derived from the previous record, and the first record omits nothing.
 func TestABriefPage(t *testing.T) {
 	for _, c := range []struct {
 		m    *novav1.ReadResponse
@@ -58,7 +58,7 @@ func TestABriefPage(t *testing.T) {
 	}
 }
 
-// FuzzReadResponse: whatever this codec reads, the library reads the same, and refuses what it refuses.
+// FuzzReadResponse: this codec and the protobuf library accept the same inputs and decode them alike.
 func FuzzReadResponse(f *testing.F) {
 	for _, m := range []*novav1.ReadResponse{{}, readOf(0, false), readOf(1, false), readOf(200, false), readOf(2, true), brief()} {
 		b, err := proto.Marshal(m)
@@ -92,7 +92,7 @@ func FuzzReadResponse(f *testing.F) {
 	})
 }
 
-// responseOf is the message that a page was made of, as far as it keeps that.
+// responseOf rebuilds the message that a page was decoded from, as far as the page keeps it.
 func responseOf(t *testing.T, p *page) (*novav1.ReadResponse, error) {
 	m := &novav1.ReadResponse{Next: &novav1.Position{}}
 	var err error
@@ -113,7 +113,7 @@ func responseOf(t *testing.T, p *page) (*novav1.ReadResponse, error) {
 	return m, err
 }
 
-// plain is a message with what a page keeps of it, and with what was left out of its records.
+// plain reduces a message to what a page keeps, and fills in the omitted fields of its records.
 func plain(m *novav1.ReadResponse) *novav1.ReadResponse {
 	out := &novav1.ReadResponse{Next: &novav1.Position{SeqNum: m.GetNext().GetSeqNum()}}
 	for i, r := range m.GetRecords() {
@@ -132,7 +132,7 @@ func plain(m *novav1.ReadResponse) *novav1.ReadResponse {
 	return out
 }
 
-// TestPagesAreReadByHand: what this server writes needs no library.
+// TestPagesAreReadByHand: this server's messages are decoded without the protobuf library.
 func TestPagesAreReadByHand(t *testing.T) {
 	for _, m := range []*novav1.ReadResponse{{}, readOf(0, false), readOf(200, false), readOf(20, true)} {
 		b, err := proto.Marshal(m)

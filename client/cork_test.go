@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// script is a body whose reads give one text after the other; a "+" behind one says that another one follows at once.
+// script is a body whose reads return one text after another. A trailing "+" means that the next follows at once.
 type script struct {
 	more  *cork
 	texts []string
@@ -32,7 +32,7 @@ func (s *script) Read(b []byte) (int, error) {
 
 func (s *script) Close() error { return nil }
 
-// TestReadsGiveWhatIsSentAtOnce: a read goes on behind a message that another one follows at once, and waits for no other.
+// TestReadsGiveWhatIsSentAtOnce: a read continues past a message only if another follows at once.
 func TestReadsGiveWhatIsSentAtOnce(t *testing.T) {
 	m := &cork{}
 	body := m.coalesce(&script{more: m, texts: []string{"a+", "bc+", "d", "e", "fgh+", "ij", "k+"}})
@@ -48,7 +48,7 @@ func TestReadsGiveWhatIsSentAtOnce(t *testing.T) {
 	}
 }
 
-// asked notes what a request asks for.
+// asked records what a request asks for.
 type asked struct{ header http.Header }
 
 func (a *asked) Do(q *http.Request) (*http.Response, error) {

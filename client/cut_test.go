@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"testing"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
-// cutAt is a plan that cuts at one message only.
+// cutAt returns a plan that cuts at one message only.
 func cutAt(n int, what cut) func(int) cut {
 	return func(i int) cut {
 		if i == n {
@@ -56,7 +56,7 @@ func TestMatchesAreExactlyOnce(t *testing.T) { check(t, matchesAreExactlyOnce) }
 func matchesAreExactlyOnce(ctx context.Context, t *testing.T, w *world) {
 	const window = 32
 	n := w.many(10_000)
-	r := rand.New(rand.NewPCG(13, 13))
+	r := testkit.Rand(t, 13, 13)
 	x := newProxy(t, w.nodes[1].at)
 	x.plan = func(int) cut { return []cut{dropIt, cutBehind, pass}[min(r.IntN(200), 2)] }
 	p := w.open(ctx, t, newClient(t, x.at()))
@@ -168,7 +168,7 @@ func fenceMayBeRepeated(ctx context.Context, t *testing.T, w *world) {
 		if got, err := w.a.FencingToken(ctx, w.addr); err != nil || got != token {
 			t.Fatalf("%q, %v", got, err)
 		}
-		if p != nil { // the repetition superseded nobody
+		if p != nil { // the repetition superseded no session
 			at(t, 0)(p.Append(ctx, rec("x")...))
 		}
 	}

@@ -11,8 +11,8 @@ import (
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
 )
 
-// TestWords: an error names its kind once, and says why.
-func TestWords(t *testing.T) {
+// TestErrorTexts: an error names its kind once, and says why.
+func TestErrorTexts(t *testing.T) {
 	server := func(code connect.Code, text string, detail proto.Message) error {
 		e := connect.NewWireError(code, errors.New(text))
 		if detail != nil {

@@ -48,7 +48,7 @@ func TestLinger(t *testing.T) {
 		time.Sleep(10 * time.Millisecond)
 		p.Submit(ctx, rec("3")...)
 		time.Sleep(5 * time.Millisecond)
-		at(t, 4)(p.AppendMatch(ctx, 4, rec("4")...)) // at 65 ms: nobody waits before a conditional one
+		at(t, 4)(p.AppendMatch(ctx, 4, rec("4")...)) // at 65 ms: there is no wait before a conditional append
 		at(t, 5)(p.Append(ctx, rec("5")...))         // at 115 ms
 		if want := []seen{{50 * time.Millisecond, 3}, {65 * time.Millisecond, 1}, {65 * time.Millisecond, 1}, {115 * time.Millisecond, 1}}; fmt.Sprint(got) != fmt.Sprint(want) {
 			t.Fatalf("%v, not %v", got, want)
@@ -237,7 +237,7 @@ func TestGarbageEndsTheProducer(t *testing.T) {
 					t.Fatalf("%v; %v", plainErr, err)
 				}
 				if _, err := p.Append(ctx, rec("z")...); err == nil {
-					t.Fatal("it goes on")
+					t.Fatal("the read continues")
 				}
 				if f.sessions != 1 {
 					t.Fatalf("%d sessions", f.sessions)
@@ -349,8 +349,8 @@ func TestOpenEndsWithItsContext(t *testing.T) {
 	}
 }
 
-// TestAFenceThatCrossesAnAppend: a session ends while a batch is on its way to it. Its reason is not lost over that the batch
-// can't be sent, so it is not opened again.
+// TestAFenceThatCrossesAnAppend: a session ends while a batch is being sent to it. The failed send does not hide the reason, so
+// the session is not reopened.
 func TestAFenceThatCrossesAnAppend(t *testing.T) {
 	for range 200 {
 		ends := make(chan struct{})

@@ -17,7 +17,7 @@ import (
 	"github.com/typedfold/fold/gen/go/nova/v1/novav1connect"
 )
 
-// inProcess carries requests to a handler without a network, so that a test's clock can stand still.
+// inProcess carries requests to a handler without a network, so that tests can use virtual time.
 type inProcess struct{ h http.Handler }
 
 func (c inProcess) Do(q *http.Request) (*http.Response, error) {
@@ -46,7 +46,7 @@ func (c inProcess) Do(q *http.Request) (*http.Response, error) {
 	}
 }
 
-// answer is what a handler writes.
+// answer collects what a handler writes.
 type answer struct {
 	header, sent http.Header
 	w            *io.PipeWriter
@@ -169,7 +169,7 @@ func fencedBy(token string) error {
 
 func unavailable() error { return connect.NewError(connect.CodeUnavailable, errors.New("away")) }
 
-// still runs a test whose clock moves only when everybody waits. A goroutine that outlives it fails it.
+// still runs a test in virtual time. A goroutine that outlives the test fails it.
 func still(t *testing.T, f *fake, g func(ctx context.Context, t *testing.T, p *client.Producer), opts ...client.StreamOption) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {

@@ -68,7 +68,7 @@ func onlyTheInstalledTokenIsAdmitted(ctx context.Context, t *testing.T, w *world
 	w.admits(ctx, t, "")
 }
 
-// admits fails unless exactly those are admitted who present the token.
+// admits fails unless exactly the writers that present the token are admitted.
 func (w *world) admits(ctx context.Context, t *testing.T, installed string) {
 	t.Helper()
 	before := len(w.bodies(ctx, t))
@@ -215,7 +215,7 @@ func noStaleAppendFollowsAFence(ctx context.Context, t *testing.T, w *world) {
 			gen++
 		}
 		if body != token(gen) {
-			t.Fatalf("record %d is of %s, and %s stood", seq, body, token(gen))
+			t.Fatalf("record %d is of %s, but %s was installed", seq, body, token(gen))
 		}
 	}
 }
@@ -253,7 +253,7 @@ func idleSessionStaysFencedWhenItsTokenReturns(ctx context.Context, t *testing.T
 	w.fence(ctx, t, "t") // the former token again: the sessions that it had are dead all the same
 	for _, p := range []*client.Producer{p, q} {
 		_, err := p.Append(ctx, rec("x")...)
-		var out *client.FenceError // of the one fence or the other, as it was told
+		var out *client.FenceError // of either fence
 		if !errors.As(err, &out) || out.Installed != "u" && out.Installed != "t" {
 			t.Fatal(err)
 		}
@@ -263,7 +263,7 @@ func idleSessionStaysFencedWhenItsTokenReturns(ctx context.Context, t *testing.T
 
 func TestFenceEndsIdleProducers(t *testing.T) { check(t, fenceEndsIdleProducers) }
 
-// fenceEndsIdleProducers has producers in which nothing happens, or for whose records it is not time yet: a fence ends them without an append.
+// fenceEndsIdleProducers checks that a fence ends producers that are idle or still lingering, without an append.
 func fenceEndsIdleProducers(ctx context.Context, t *testing.T, w *world) {
 	for i, n := range w.nodes {
 		x := newProxy(t, n.at)
@@ -280,7 +280,7 @@ func fenceEndsIdleProducers(ctx context.Context, t *testing.T, w *world) {
 			select {
 			case <-p.Done():
 			case <-ctx.Done():
-				t.Fatal("an idle producer does not hear of a fence")
+				t.Fatal("a fence does not end an idle producer")
 			}
 			fencedOut(t, token, p.Err())
 			_, err := p.Append(ctx, rec("y")...)

@@ -10,8 +10,8 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// explain says where the search for an order got stuck: the end of the longest one that was found, the state that it ends
-// in, and the calls that have no place in it, earliest return first. Whoever meets an illegal history has only this.
+// explain describes where the search for an order got stuck: the end of the longest order found, its final state, and the calls
+// that don't fit, earliest return first.
 func explain(history []porcupine.Operation) string {
 	const ends, without = 25, 25
 	result, info := porcupine.CheckOperationsVerbose(specification, history, time.Minute)

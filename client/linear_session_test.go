@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"testing"
 	"time"
@@ -14,10 +13,11 @@ import (
 	"github.com/typedfold/fold/client"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-// desk is a clerk who appends by way of a producer, several batches at once.
+// desk is a client that appends through a producer, several batches at once.
 type desk struct {
 	*clerks
 	id    int
@@ -27,7 +27,8 @@ type desk struct {
 	began int64 // when the producer was opened
 }
 
-// open is a producer that presents the token, at the node that the clerk would ask; what is open fits, or is closed.
+// open returns a producer that presents the token, on the client's current node. It reuses the open one if that fits, and closes
+// it otherwise.
 func (d *desk) open(ctx context.Context, token string) error {
 	c := d.client(d.id)
 	if d.p != nil && d.c == c && d.token == token {
@@ -52,7 +53,7 @@ func (d *desk) close() {
 	d.p = nil
 }
 
-// appends submits the acts at once and waits for all of them. It is the tail as it has seen it last.
+// appends submits the acts at once and waits for all of them. It returns the last tail that it saw.
 func (d *desk) appends(acts []act, tail uint64) uint64 {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
@@ -88,7 +89,7 @@ func (d *desk) appends(acts []act, tail uint64) uint64 {
 			fenced = fenced || errors.Is(err, client.ErrFencedOut)
 		}
 		if o.verdict == "fenced" {
-			// A producer stays superseded, also if its token is installed again, and tells of the token that it heard of.
+			// A producer stays superseded even if its token is installed again, and reports the token that superseded it.
 			o.verdict, calls[i] = "superseded", d.began
 		}
 		d.note(d.id, a, calls[i], o)
@@ -102,18 +103,18 @@ func (d *desk) appends(acts []act, tail uint64) uint64 {
 	return tail
 }
 
-// sessions has clients append by way of producers, up to three batches at once, and fence and read in between.
+// sessions makes clients append through producers, up to three batches at once, and fence and read in between.
 func (c *clerks) sessions(clients, rounds int) {
 	c.began, c.verdicts = time.Now(), map[string]int{}
 	var wg sync.WaitGroup
 	for id := range clients {
-		r := rand.New(rand.NewPCG(uint64(id), 43))
+		r := testkit.Rand(c.w.t, uint64(id), 43)
 		wg.Go(func() {
 			d := &desk{clerks: c, id: id}
 			defer d.close()
 			tail := uint64(0)
 			for i := range rounds {
-				a := c.hear(r, fenceRace(r, id, i, tail))
+				a := c.presentLastSeen(r, fenceRace(r, id, i, tail))
 				a.body = fmt.Sprintf("%d.%d", id, i)
 				if a.kind != "append" {
 					if o := c.do(id, a); o.verdict == "ok" {
@@ -139,7 +140,7 @@ func (c *clerks) sessions(clients, rounds int) {
 	wg.Wait()
 }
 
-// TestNoFalseSuccessOfSessions is TestNoFalseSuccess by way of producers, which send again what has no answer.
+// TestNoFalseSuccessOfSessions runs the check of TestNoFalseSuccess through producers, which resend unanswered batches.
 func TestNoFalseSuccessOfSessions(t *testing.T) {
 	run(t, single.URL(), client.StreamConfig{Memory: true}, func(_ context.Context, t *testing.T, w *world) {
 		c := &clerks{w: w}
@@ -151,7 +152,7 @@ func TestNoFalseSuccessOfSessions(t *testing.T) {
 	})
 }
 
-// TestNoFalseSuccessOnReplicas is both with three copies of the log, whose leader steps down at each turn too.
+// TestNoFalseSuccessOnReplicas runs both checks on three replicas, whose leader also steps down at each turn.
 func TestNoFalseSuccessOnReplicas(t *testing.T) {
 	cluster := natstest.NewCluster(t, 3)
 	urls := cluster.Servers[0].URL() + "," + cluster.Servers[1].URL() + "," + cluster.Servers[2].URL()

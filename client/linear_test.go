@@ -14,6 +14,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // act is one call of a client on the stream.
@@ -25,7 +26,7 @@ type act struct {
 	body     string
 }
 
-// outcome is what came of it. An act whose outcome nobody knows may take effect at any later time, or never.
+// outcome is the result of an act. An act with an unknown outcome may take effect at any later time, or never.
 type outcome struct {
 	verdict string // ok, missed, fenced, superseded, refused, unknown; perhaps is another attempt of what is ok
 	at      uint64 // start of an append, tail of a fence or of a read
@@ -45,9 +46,8 @@ func chain(hash uint64, body string) uint64 {
 	return h.Sum64()
 }
 
-// step is the states that follow. A miss may be spurious: a leader that was superseded tells it without asking the log, at the
-// tail and under the token that it knows, and nothing was written. A refusal for the token must be justified, and a success
-// is strict.
+// step returns the possible next states. A miss may be spurious: a superseded leader reports it from its own tail and token
+// without reading the log, and nothing was written. A refusal for the token must be justified, and a success is strict.
 func (s stream) step(a act, o outcome) []stream {
 	same := []stream{s}
 	only := func(ok bool) []stream {
@@ -117,13 +117,13 @@ var specification = (&porcupine.NondeterministicModel{
 	DescribeState:     func(state any) string { return fmt.Sprintf("%+v", state) },
 }).ToModel()
 
-// clerks are clients that note what they did.
+// clerks are clients that record their calls.
 type clerks struct {
 	w     *world
 	began time.Time
-	// lie makes the outcome of an append that was refused for its token; nil is none.
+	// lie, if set, falsifies the outcome of an append that was refused for its token.
 	lie func(ctx context.Context, c *client.Client, a act) outcome
-	// stepDown has the leader of the log's replicas step down; nil is none.
+	// stepDown, if set, makes the leader of the log's replicas step down.
 	stepDown func()
 
 	mu       sync.Mutex
@@ -135,10 +135,10 @@ type clerks struct {
 }
 
 const (
-	// every so many calls a node is cut off from the log, or comes back.
+	// every is the number of calls after which a node is cut off from the log, or reconnected.
 	every = 40
-	// maxUnknown is with how many unknown outcomes no node is cut off any more: each may take effect at any later time, which
-	// makes the search long.
+	// maxUnknown is the number of unknown outcomes after which no more nodes are cut off. Each may take effect at any later time,
+	// which makes the search long.
 	maxUnknown = 10
 )
 
@@ -151,12 +151,12 @@ func (c *clerks) do(id int, a act) outcome {
 
 func (c *clerks) now() int64 { return time.Since(c.began).Nanoseconds() }
 
-// client is the one that a clerk asks now.
+// client returns the client that a clerk uses now.
 func (c *clerks) client(id int) *client.Client {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	node := id % 2
-	if c.cut == node+1 { // whoever finds its server away asks the other one
+	if c.cut == node+1 { // a client whose server is down uses the other one
 		node = 1 - node
 	}
 	if len(c.history)%every == id { // a few still ask the one that is cut off
@@ -165,7 +165,7 @@ func (c *clerks) client(id int) *client.Client {
 	return []*client.Client{c.w.a, c.w.b}[node]
 }
 
-// note writes down what came of an act, and cuts a node off when it is time to.
+// note records the outcome of an act, and cuts a node off when that is due.
 func (c *clerks) note(id int, a act, call int64, o outcome) {
 	returned := c.now()
 	if o.verdict == "unknown" || o.verdict == "perhaps" {
@@ -184,8 +184,8 @@ func (c *clerks) note(id int, a act, call int64, o outcome) {
 	}
 }
 
-// hear has an append, mostly, present the token that the clerks heard of last.
-func (c *clerks) hear(r *rand.Rand, a act) act {
+// presentLastSeen makes most appends present the last token that the clerks have seen.
+func (c *clerks) presentLastSeen(r *rand.Rand, a act) act {
 	if a.kind != "append" || r.IntN(3) == 0 {
 		return a
 	}
@@ -253,7 +253,7 @@ func (c *clerks) perform(cl *client.Client, a act) outcome {
 	return outcome{verdict: "refused"}
 }
 
-// read reads the whole stream, and hands out each body.
+// read reads the whole stream, and yields each body.
 func (c *clerks) read(cl *client.Client, each func(body string)) outcome {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
@@ -283,16 +283,16 @@ func told(err error) outcome {
 	return outcome{verdict: "unknown"}
 }
 
-// history has clients do what choose says, each up to so many times, while nodes are cut off in turn.
+// run makes each client do up to ops acts from choose, while nodes are cut off in turn.
 func (c *clerks) run(clients, ops int, choose func(r *rand.Rand, id, i int, tail uint64) act) {
 	c.began, c.verdicts = time.Now(), map[string]int{}
 	var wg sync.WaitGroup
 	for id := range clients {
-		r := rand.New(rand.NewPCG(uint64(id), 42))
+		r := testkit.Rand(c.w.t, uint64(id), 42)
 		wg.Go(func() {
 			tail := uint64(0)
 			for i := range ops {
-				a := c.hear(r, choose(r, id, i, tail))
+				a := c.presentLastSeen(r, choose(r, id, i, tail))
 				a.body = fmt.Sprintf("%d.%d", id, i)
 				o := c.do(id, a)
 				switch {
@@ -307,7 +307,7 @@ func (c *clerks) run(clients, ops int, choose func(r *rand.Rand, id, i int, tail
 	wg.Wait()
 }
 
-// look heals the nodes and reads the whole stream: where each body is.
+// look reconnects the nodes, reads the whole stream, and returns the position of each body.
 func (c *clerks) look(t *testing.T) map[string][]uint64 {
 	t.Helper()
 	for _, n := range c.w.nodes {
@@ -333,8 +333,8 @@ func (c *clerks) look(t *testing.T) map[string][]uint64 {
 	return nil
 }
 
-// settle gives the appends whose outcome nobody was told the one that the stream shows, so that the search has fewer to try.
-// One that is not there has not taken effect before the last read, and nothing came after that.
+// settle replaces unknown outcomes of appends with what the stream shows, to shorten the search. An append that is missing did
+// not take effect before the last read, which ends the history.
 func (c *clerks) settle(at map[string][]uint64) []porcupine.Operation {
 	told := map[string]uint64{}
 	for _, op := range c.history {
@@ -388,7 +388,7 @@ func matchRace(r *rand.Rand, _, _ int, tail uint64) act {
 	return act{kind: "append", hasMatch: true, match: tail}
 }
 
-// fenceRace has each client install its token now and then, and present it otherwise.
+// fenceRace makes each client install its token now and then, and present it otherwise.
 func fenceRace(r *rand.Rand, id, i int, tail uint64) act {
 	mine := fmt.Sprint("token", id)
 	switch n := r.IntN(20); {
@@ -425,8 +425,8 @@ func TestNoFalseSuccess(t *testing.T) {
 	}
 }
 
-// TestHistoryCheckFindsAStaleAppend has clients that were locked out append under the token that stands, as a server would let them that
-// does not check.
+// TestHistoryCheckFindsAStaleAppend plants a bug: fenced clients append under the installed token, as on a server that does not
+// check tokens.
 func TestHistoryCheckFindsAStaleAppend(t *testing.T) {
 	run(t, single.URL(), client.StreamConfig{Memory: true}, func(_ context.Context, t *testing.T, w *world) {
 		c := &clerks{w: w, lie: func(ctx context.Context, c *client.Client, a act) outcome {

@@ -200,9 +200,9 @@ func missCarriesTailAndResent(ctx context.Context, t *testing.T, w *world) {
 
 func TestMissWithoutResendIsDefinite(t *testing.T) { check(t, missWithoutResendIsDefinite) }
 
-// missWithoutResendIsDefinite has writers race with conditions until so many have missed, over sessions and by one-shots. The log holds what was
-// acknowledged, and nothing of what missed without having been sent again. Nobody cuts anything off here; what a busy
-// machine makes late may be sent again all the same, and is in the log or not.
+// missWithoutResendIsDefinite races conditional appends, over sessions and as one-shots, until enough have missed. The log must
+// hold every acknowledged batch, and none that missed without being resent. No connection is cut, but a busy machine can cause a
+// resend, and such a batch may or may not be in the log.
 func missWithoutResendIsDefinite(ctx context.Context, t *testing.T, w *world) {
 	misses := w.many(10_000)
 	var missing atomic.Int64
@@ -271,7 +271,7 @@ func missWithoutResendIsDefinite(ctx context.Context, t *testing.T, w *world) {
 		t.Fatalf("%d acknowledged records are not there", len(acked))
 	}
 	if len(missed) < misses || len(perhaps) > misses/10 {
-		t.Fatalf("%d misses, and %d batches of which nobody knows", len(missed), len(perhaps))
+		t.Fatalf("%d misses, and %d batches with an unknown outcome", len(missed), len(perhaps))
 	}
 }
 

@@ -30,8 +30,8 @@ func TestWhatIsMergedFitsTheLog(t *testing.T) {
 	})
 }
 
-// TestAServerSaysWhatMayBeMerged, and a batch of one call is sent as it is.
-func TestAServerSaysWhatMayBeMerged(t *testing.T) {
+// TestTheServerLimitsMerging: the server sets the limit for merging, and the batch of a single call is sent unchanged.
+func TestTheServerLimitsMerging(t *testing.T) {
 	var sizes []int
 	f := &fake{session: func(_ int, s *session) error {
 		if _, err := s.s.Receive(); err != nil {

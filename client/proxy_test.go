@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// cut is what a proxy does with a message of the client.
+// cut selects what a proxy does with a client's message.
 type cut int
 
 const (
@@ -70,7 +70,7 @@ func newProxy(t *testing.T, to string) *proxy {
 
 func (p *proxy) at() string { return p.l.Addr().String() }
 
-// release lets new connections through that wait since a cut.
+// release lets through the new connections that have waited since a cut.
 func (p *proxy) release() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -126,7 +126,7 @@ type line struct {
 // flow counts the messages of one stream.
 type flow struct{ sent, answered messages }
 
-// messages counts enveloped messages: a byte of flags, a length of four bytes, and so many bytes.
+// messages counts enveloped messages: a byte of flags, a four-byte length, and the payload.
 type messages struct {
 	n    int
 	head []byte
@@ -315,7 +315,7 @@ func (l *line) over(f frame) bool {
 	return l.cutting != 0 && l.answered(f)
 }
 
-// answered reports whether the message that is cut behind has its answer with this frame.
+// answered reports whether this frame has the answer to the message after which the line is cut.
 func (l *line) answered(f frame) bool {
 	if f.stream != l.cutting {
 		return false

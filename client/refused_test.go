@@ -11,7 +11,8 @@ import (
 	"github.com/typedfold/fold/client"
 )
 
-// TestARefusalOfWhatWasSentBeforeIsNotDefinite: it says nothing of the attempt before. Of a batch that was sent once it is.
+// TestARefusalOfWhatWasSentBeforeIsNotDefinite: the refusal of a resent batch says nothing about the earlier attempt. That of a
+// batch sent once is definite.
 func TestARefusalOfWhatWasSentBeforeIsNotDefinite(t *testing.T) {
 	f := &fake{session: func(n int, s *session) error {
 		if n > 3 {
@@ -41,8 +42,8 @@ func TestARefusalOfWhatWasSentBeforeIsNotDefinite(t *testing.T) {
 	})
 }
 
-// TestWhatCantBeSentIsInvalid: a string that is not UTF-8 is the caller's mistake, and is not tried again. Nothing was written, and a
-// producer goes on with what comes behind.
+// TestWhatCantBeSentIsInvalid: a string that is not UTF-8 is the caller's mistake, and is not retried. Nothing is written, and a
+// producer continues with the next batch.
 func TestWhatCantBeSentIsInvalid(t *testing.T) {
 	const bad = "nova://a/\xff"
 	named := []client.Record{{Headers: []client.Header{{Name: "n"}, {Name: "\xff"}}}}
@@ -78,7 +79,7 @@ func TestWhatCantBeSentIsInvalid(t *testing.T) {
 	})
 }
 
-// TestATrimBeyondTheTail is out of range, and not a write of which nobody knows.
+// TestATrimBeyondTheTail: the error is out of range, not an unknown outcome.
 func TestATrimBeyondTheTail(t *testing.T) {
 	run(t, single.URL(), client.StreamConfig{Memory: true}, func(ctx context.Context, t *testing.T, w *world) {
 		at(t, 0)(w.a.Append(ctx, w.addr, rec("a")...))

@@ -16,7 +16,7 @@ import (
 // gRPCWeb has no session: a browser can't send while it receives.
 const gRPCWeb = "gRPC-Web"
 
-// protocols are clients of a node that no code of ours stands behind, one for each way to talk to it.
+// protocols returns a client of a node for each protocol, using none of this module's client code.
 func (n *novaNode) protocols(t *testing.T) map[string]novav1connect.DataPlaneServiceClient {
 	t.Helper()
 	if n.wires == nil {
@@ -55,7 +55,7 @@ func sessionOver(ctx context.Context, c novav1connect.DataPlaneServiceClient, ad
 	return err
 }
 
-// detail is the one typed detail of an error that is FailedPrecondition.
+// detail returns the single typed detail of a FailedPrecondition error.
 func detail(t *testing.T, err error) any {
 	t.Helper()
 	var e *connect.Error

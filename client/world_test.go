@@ -23,7 +23,7 @@ import (
 	"github.com/typedfold/fold/server"
 )
 
-// single is the NATS server of all tests that need but one.
+// single is the NATS server shared by the tests that need only one.
 var single *natstest.Server
 
 func TestMain(m *testing.M) {
@@ -47,16 +47,17 @@ var addresses atomic.Int64
 
 // world is two nodes on one log, and a stream.
 type world struct {
+	t      *testing.T
 	addr   string
 	config client.StreamConfig
 	nodes  [2]*novaNode
 	a, b   *client.Client // of the one node, and of the other
 }
 
-// bound is how long a requirement may take, on a machine that does much else.
+// bound limits how long a requirement may take on a loaded machine.
 const bound = 2 * time.Minute
 
-// requirement is a statement that holds on every kind of log.
+// requirement is a check that must pass on every kind of log.
 type requirement func(ctx context.Context, t *testing.T, w *world)
 
 // check runs a requirement on one NATS server, in memory and on disk.
@@ -79,7 +80,10 @@ func run(t *testing.T, urls string, config client.StreamConfig, r requirement) {
 
 func newWorld(ctx context.Context, t *testing.T, urls string, config client.StreamConfig) *world {
 	t.Helper()
-	w := &world{addr: fmt.Sprintf("nova://test/s%d", addresses.Add(1)), config: config}
+	if urls == single.URL() {
+		single.LogOnFailure(t)
+	}
+	w := &world{t: t, addr: fmt.Sprintf("nova://test/s%d", addresses.Add(1)), config: config}
 	for i := range w.nodes {
 		w.nodes[i] = startNode(ctx, t, urls)
 	}
@@ -101,7 +105,7 @@ func newWorld(ctx context.Context, t *testing.T, urls string, config client.Stre
 	return w
 }
 
-// many is how often a requirement is tried: replicas cost more a try.
+// many scales a number of rounds down for replicas, where each costs more.
 func (w *world) many(n int) int {
 	if w.config.Replicas > 1 {
 		return n / 4
@@ -203,7 +207,7 @@ func (d *dialer) heal() {
 	d.isolated = false
 }
 
-// bodies are all records of the stream; their numbers are dense from 0.
+// bodies returns the bodies of all records, and checks that their numbers count up from 0 without gaps.
 func (w *world) bodies(ctx context.Context, t *testing.T) []string {
 	t.Helper()
 	var all []string
@@ -251,7 +255,7 @@ func (w *world) fence(ctx context.Context, t *testing.T, token string) client.Ta
 	return tail
 }
 
-// post appends over HTTP and JSON, and is the status and the body.
+// post appends over HTTP and JSON, and returns the status and the body.
 func (n *novaNode) post(ctx context.Context, t *testing.T, addr, body string) (int, string) {
 	t.Helper()
 	q, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+n.at+"/v1/"+strings.TrimPrefix(addr, "nova://")+"/records", strings.NewReader(body))
@@ -279,7 +283,7 @@ func rec(bodies ...string) []client.Record {
 	return all
 }
 
-// at fails unless an append succeeded, and its first record got a number.
+// at fails unless an append succeeded and its first record got the given number.
 func at(t *testing.T, start uint64) func(*client.AppendResult, error) {
 	t.Helper()
 	return func(r *client.AppendResult, err error) {
@@ -290,7 +294,7 @@ func at(t *testing.T, start uint64) func(*client.AppendResult, error) {
 	}
 }
 
-// missed fails unless an append missed; the result is what it says.
+// missed fails unless an append missed, and returns the error's details.
 func missed(t *testing.T, err error) *client.SequenceError {
 	t.Helper()
 	var seq *client.SequenceError

@@ -112,7 +112,7 @@ const (
 	receiveSize  = 1000
 )
 
-// deliveries are many updates of good routes, after a gate, and a first one that warms up.
+// deliveries returns a script with one warm-up update and then, after a gate, many updates of valid routes.
 func deliveries(t *testing.T, gate chan struct{}) *kvtest.Script {
 	t.Helper()
 	turns := []kvtest.Turn{{}}

@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// cable is a way to a server that can be cut.
+// cable is a link to a server that can be cut.
 type cable struct {
 	net.Listener
 	to    string
@@ -69,8 +69,8 @@ func (c *cable) cut(isCut bool) {
 	c.ends = nil
 }
 
-// TestMarkerGoneWhileAScopeWasCutOff: the connection is back before the watch is given up, so nothing but the cut itself
-// says that a delete in scope may have come and gone.
+// TestMarkerGoneWhileAScopeWasCutOff: the connection is back before the watch gives up, so only the cut itself shows that a
+// delete in scope may have been missed.
 func TestMarkerGoneWhileAScopeWasCutOff(t *testing.T) {
 	l := newLive(t, backends[0], natskv.BucketConfig{})
 	c := newCable(t, l.srv.URL())
@@ -102,6 +102,6 @@ func TestMarkerGoneWhileAScopeWasCutOff(t *testing.T) {
 	applied(t, tb, fold.Seq(rev))
 	wantRoute(t, tb, "t", "zombie", "1")
 	if st := f.Status(); st.Owed != "markers" {
-		t.Errorf("it owes %q", st.Owed)
+		t.Errorf("pending audit %q", st.Owed)
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
-// inLives has one fold live as often as asked, on each backend and in virtual time.
-func inLives(t *testing.T, limits kvtest.Limits, f func(t *testing.T, log *kvtest.Log, live func(o fold.RepairOptions, during func(tb *tables)))) {
+// acrossRestarts runs a test that can start one fold repeatedly, on each backend and in virtual time.
+func acrossRestarts(t *testing.T, limits kvtest.Limits, f func(t *testing.T, log *kvtest.Log, live func(o fold.RepairOptions, during func(tb *tables)))) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		dir := t.TempDir()
 		synctest.Test(t, func(t *testing.T) {
@@ -34,12 +34,12 @@ func setRoutes(t *testing.T, log *kvtest.Log, node string, domains ...string) {
 	}
 }
 
-// wantPendingAudit checks what a fold owes that has this many routes.
+// wantPendingAudit checks a fold's pending audit and its number of routes.
 func wantPendingAudit(t *testing.T, tb *tables, pendingAudit string, rows uint64) {
 	t.Helper()
 	n, err := tb.routes.Count(t.Context(), ft.RouteAll())
 	if st := tb.f.Status(); err != nil || n != rows || st.Owed != pendingAudit || st.Error != "" {
-		t.Errorf("%d rows (%v), status %+v; want %d rows, and %q owed", n, err, st, rows, pendingAudit)
+		t.Errorf("%d rows (%v), status %+v; want %d rows, and pending audit %q", n, err, st, rows, pendingAudit)
 	}
 }
 
@@ -51,7 +51,7 @@ func TestAdoptionOutlivesAFailedOpen(t *testing.T) {
 	adopts := fold.RepairOptions{AdoptNewLog: true}
 	for name, times := range map[string]int{"once": 1, "until the next start": 1000} {
 		t.Run(name, func(t *testing.T) {
-			inLives(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
+			acrossRestarts(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
 				setRoutes(t, log, "1", "a", "b", "c", "d")
 				live(fold.RepairOptions{}, func(tb *tables) { tb.caughtUp(t, log) })
 				log.Recreate()
@@ -71,8 +71,8 @@ func TestAdoptionOutlivesAFailedOpen(t *testing.T) {
 	}
 }
 
-// TestEvictionDuringAHydrate: retention takes what a first hydrate has not been given yet, and no reading of the log after
-// it tells: the watch is lost before, or the process, or the reading fails.
+// TestEvictionDuringAHydrate: retention removes values that a first hydrate has not received yet, and no later read of the log
+// shows it: the watch is lost first, the process ends, or the read fails.
 func TestEvictionDuringAHydrate(t *testing.T) {
 	for name, then := range map[string]func(l *kvtest.Log){
 		"watch lost":    (*kvtest.Log).LoseWatches,
@@ -80,7 +80,7 @@ func TestEvictionDuringAHydrate(t *testing.T) {
 		"ends":          func(l *kvtest.Log) { l.Inject(kvtest.Fault{At: kvtest.PointNext, Delay: -1}) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			inLives(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
+			acrossRestarts(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
 				setRoutes(t, log, "1", "a", "b", "c", "d", "e", "f", "g", "h")
 				log.Inject(kvtest.Fault{At: kvtest.PointNext, Times: 4, Limit: 1},
 					kvtest.Fault{At: kvtest.PointNext, Skip: 1, Do: func(l *kvtest.Log) { l.EvictTo(5) }},
@@ -96,9 +96,9 @@ func TestEvictionDuringAHydrate(t *testing.T) {
 	}
 }
 
-// TestHydrateOfALogThatCanEvict: nothing is owed once it is known that nothing was evicted meanwhile.
+// TestHydrateOfALogThatCanEvict: no audit is pending once it is certain that nothing was evicted meanwhile.
 func TestHydrateOfALogThatCanEvict(t *testing.T) {
-	inLives(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
+	acrossRestarts(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
 		setRoutes(t, log, "1", "a", "b", "c")
 		live(fold.RepairOptions{AuditEvery: -1}, func(tb *tables) {
 			time.Sleep(time.Second)
@@ -110,7 +110,7 @@ func TestHydrateOfALogThatCanEvict(t *testing.T) {
 // TestAgedOutIsRemembered: only the server's marker of an aged-out value shows that a log has ever evicted, and it is gone
 // when the fold is repaired or audited.
 func TestAgedOutIsRemembered(t *testing.T) {
-	inLives(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
+	acrossRestarts(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
 		setRoutes(t, log, "1", "old", "a", "b")
 		live(fold.RepairOptions{}, func(tb *tables) { tb.caughtUp(t, log) })
 		log.AgeOut(routeKey("t", "old").String(), true)
@@ -130,9 +130,9 @@ func TestAgedOutIsRemembered(t *testing.T) {
 	})
 }
 
-// TestAgedOutIsSeenByAHydrate: the value of an age-out marker that a re-list delivers is one that the fold lacks.
+// TestAgedOutIsSeenByAHydrate: an age-out marker in a re-list means that the fold lacks a value.
 func TestAgedOutIsSeenByAHydrate(t *testing.T) {
-	inLives(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
+	acrossRestarts(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
 		setRoutes(t, log, "1", "old", "a")
 		log.AgeOut(routeKey("t", "old").String(), true)
 		live(fold.RepairOptions{}, func(tb *tables) {
@@ -144,7 +144,7 @@ func TestAgedOutIsSeenByAHydrate(t *testing.T) {
 
 // TestAuditRemembersEviction: an audit that finds an age-out marker, or retention at work, is remembered by later ones.
 func TestAuditRemembersEviction(t *testing.T) {
-	inLives(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
+	acrossRestarts(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
 		often := fold.RepairOptions{Mode: fold.RepairOff, AuditEvery: time.Second}
 		setRoutes(t, log, "1", "old", "gone", "a")
 		live(often, func(tb *tables) { tb.caughtUp(t, log) })
@@ -152,7 +152,7 @@ func TestAuditRemembersEviction(t *testing.T) {
 		log.PurgeMarkers()
 		setRoutes(t, log, "2", "a")
 		live(often, func(tb *tables) {
-			tb.caughtUp(t, log) // which owes markers
+			tb.caughtUp(t, log) // which leaves an audit for markers pending
 			log.SetLimits(evicting)
 			log.EvictTo(2)
 			time.Sleep(5 * time.Second)

@@ -26,7 +26,7 @@ func (s *heldStore) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) erro
 	return err
 }
 
-// A store that syncs each commit is durable before the loop has heard of it.
+// A store that syncs each commit is durable before the loop gets the result.
 func TestStatusNeverShowsDurableAheadOfApplied(t *testing.T) {
 	synced, err := logstore.Open(filepath.Join(t.TempDir(), "fold.log"), logstore.Options{Durability: logstore.Sync})
 	if err != nil {

@@ -87,7 +87,7 @@ func TestBatchAcrossTables(t *testing.T) {
 	})
 }
 
-// What one operation meets fails all of them.
+// If one operation fails, all fail.
 func TestBatchIsAllOrNothing(t *testing.T) {
 	ctx, log := bounded(t), newLog()
 	w := ft.NewRouteWriter(log)
@@ -150,7 +150,7 @@ func TestBatchIsAllOrNothing(t *testing.T) {
 // bare is a bucket that can't write batches.
 type bare struct{ kv.Bucket }
 
-// Whatever is wrong before anything is sent is told, all of it, and nothing is sent.
+// All errors that can be found before sending are reported, and nothing is sent.
 func TestBatchIsRefusedLocally(t *testing.T) {
 	log, other := newLog(), newLog()
 	w, foreign := ft.NewRouteWriter(log), ft.NewForeignWriter(kvtest.NewLog(kvtest.Options{Bucket: "elsewhere"}))
@@ -290,7 +290,7 @@ func TestBatchWhoseOutcomeIsUnknown(t *testing.T) {
 	}
 }
 
-// What a writer adds to its messages it adds in a batch too.
+// A writer adds the same headers in a batch as outside of one.
 func TestBatchKeepsTheWritersExtras(t *testing.T) {
 	log := kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: kvtest.Limits{AllowTTL: true}, Now: func() time.Time { return time.Unix(1, 0) }})
 	b := fold.NewBatch(log)

@@ -19,7 +19,7 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// shared are the rows of the batches' test.
+// shared lists the rows of the batch test.
 var shared = [...]string{"a", "b", "c"}
 
 // A deal is a batch of conditional writes, one act for each of its rows, or a read of one row.
@@ -30,7 +30,7 @@ type deal struct {
 
 func (d deal) isRead() bool { return d.acts[0].kind == "get" }
 
-// An answer is what it came to. index is the act that was in the way of a batch.
+// An answer is the result of a deal. index is the act that made a batch fail.
 type answered struct {
 	outcome
 	index int
@@ -83,7 +83,7 @@ func step(state [len(shared)]register, d deal, o answered) (next [][len(shared)]
 	return append(next, done)
 }
 
-// dealers are clients that note what they did.
+// dealers are clients that record their calls.
 type dealers struct {
 	t      *testing.T
 	bucket fold.Bucket
@@ -172,8 +172,8 @@ func (c *dealers) deal(client int, from, to int, value string, r *rand.Rand) {
 	})
 }
 
-// TestBatchesAreLinearizable: batches of many clients, each on two rows and conditional on both, and reads of the leader are
-// those of one state that changes at once, also while connections are cut.
+// TestBatchesAreLinearizable: conditional two-row batches of many clients, and reads from the leader, are linearizable as one
+// state, even while connections are cut.
 func TestBatchesAreLinearizable(t *testing.T) {
 	const clients, deals = 6, 40
 	for cuts, storage := range map[int]jetstream.StorageType{0: jetstream.MemoryStorage, 3: jetstream.FileStorage} {
@@ -204,14 +204,14 @@ func TestBatchesAreLinearizable(t *testing.T) {
 			}
 			t.Logf("%d acts, %d lost races, %d of unknown outcome", len(c.history), c.lost, c.unsure)
 			if c.lost == 0 {
-				t.Error("nobody was in anybody's way")
+				t.Error("no batch had a conflict")
 			}
 			c.checkFold(t, node)
 		})
 	}
 }
 
-// checkFold holds a fold of the log's end against the bucket.
+// checkFold compares a fold that has caught up with the bucket.
 func (c *dealers) checkFold(t *testing.T, node *tables) {
 	t.Helper()
 	info, err := c.bucket.Info(bounded(t))

@@ -12,7 +12,7 @@ import (
 
 const benchRows = 100_000
 
-// benchKeys are keys in an order that no cache guesses.
+// benchKeys returns keys in an order that no cache guesses.
 func benchKeys() []ft.RouteKey {
 	keys := make([]ft.RouteKey, benchRows)
 	for i := range keys {
@@ -47,7 +47,7 @@ func BenchmarkPeek(b *testing.B) {
 	}
 }
 
-// BenchmarkMapLookup is what BenchmarkPeek is held against.
+// BenchmarkMapLookup is the baseline for BenchmarkPeek.
 func BenchmarkMapLookup(b *testing.B) {
 	keys := benchKeys()
 	rows := make(map[ft.RouteKey]*foldtestv1.Route, len(keys))

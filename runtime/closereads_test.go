@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// TestCloseAmongReaders: readers that never pause don't keep a fold from closing its store, and are told.
+// TestCloseAmongReaders: readers that never pause don't keep a fold from closing its store, and get an error.
 func TestCloseAmongReaders(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		log := newLog()

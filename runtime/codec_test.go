@@ -63,7 +63,7 @@ func (f codecFold[K, V]) upToDate(t testing.TB) {
 	}
 }
 
-// row is the row's value, nil when there is none.
+// row returns the row's value, or nil.
 func (f codecFold[K, V]) row(t testing.TB, k K) (v V, ok bool, stale *fold.Rejection) {
 	t.Helper()
 	f.upToDate(t)
@@ -78,7 +78,7 @@ func (f codecFold[K, V]) want(t testing.TB, k K, want V) {
 	}
 }
 
-// wantCode has the newest message of the key refused with a code.
+// wantCode checks that the key's newest message was rejected with a code.
 func (f codecFold[K, V]) wantCode(t testing.TB, key string, want fold.RejectCode) *fold.Rejection {
 	t.Helper()
 	f.upToDate(t)
@@ -101,7 +101,7 @@ func putTyped(t testing.TB, log kv.Writer, key, value, contentType string) {
 	}
 }
 
-// lastOf is the key's last message.
+// lastOf returns the key's last message.
 func lastOf(t testing.TB, log kv.Reader, key string) kv.Entry {
 	t.Helper()
 	e, err := log.Entry(bounded(t), key)

@@ -22,7 +22,7 @@ func JudgeTyped[K Key, V proto.Message](d *Desc[K, V], key string, value []byte,
 // Fill sets a value's key fields.
 func Fill[K Key, V proto.Message](d *Desc[K, V], v V, k K) error { return d.d.fill(v, &k) }
 
-// JudgeBoth is JudgeTyped without a content type.
+// JudgeBoth calls JudgeTyped without a content type.
 func JudgeBoth[K Key, V proto.Message](d *Desc[K, V], key string, value []byte) (onWire, accepted bool) {
 	return JudgeTyped(d, key, value, "")
 }

@@ -51,7 +51,7 @@ func TestHeaderChoosesCodec(t *testing.T) {
 		}
 	}
 
-	// A value that both can read is what the first of them reads, unless its header says more.
+	// If both codecs can read a value, the first one does, unless the header names the other.
 	row := &codecv1.AnyJson{Id: "{}\n\n\n\n\n\n\n\n"} // its bytes are white space and a JSON object
 	both := string(wireOf(t, row))
 	if both != "\n\n"+row.Id {
@@ -66,7 +66,7 @@ func TestHeaderChoosesCodec(t *testing.T) {
 	putTyped(t, log, k.String(), both, "text/plain") // no value of the table is RAW
 	first.wantCode(t, k.String(), fold.KeyValueMismatch)
 
-	// Nobody can read it, and each says why.
+	// No codec can read it, and the error has the reason of each.
 	putTyped(t, log, k.String(), "\xff", "x/y")
 	rej := first.wantCode(t, k.String(), fold.ValueDecode)
 	for _, part := range []string{"PROTOJSON: ", "PROTO: ", `"x/y"`} {
@@ -76,7 +76,7 @@ func TestHeaderChoosesCodec(t *testing.T) {
 	}
 }
 
-// TestWritersStamp: a header is sent where a reader could need it, and not where there is one codec, the usual one.
+// TestWritersStamp: the header is sent where a reader could need it, and not if the table has only the default codec.
 func TestWritersStamp(t *testing.T) {
 	log, ctx := newLog(), bounded(t)
 	must[cd.BinaryRev](t)(cd.NewBinaryWriter(log).Put(ctx, &codecv1.Binary{Id: "k"}))
@@ -170,7 +170,7 @@ func TestCodecMigration(t *testing.T) {
 	}
 }
 
-// stepRows are a node's rows by id, and how many of the bucket's keys it refuses.
+// stepRows returns a node's rows by id, and the number of keys that it rejects.
 func stepRows[K fold.Key, V interface {
 	proto.Message
 	GetId() string

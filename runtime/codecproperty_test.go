@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/typedfold/fold/internal/testkit"
 	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
 	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -77,7 +78,7 @@ func randomInner(r *rand.Rand, name protoreflect.FullName, depth int) proto.Mess
 			"b": structpb.NewListValue(&structpb.ListValue{Values: []*structpb.Value{structpb.NewBoolValue(true), structpb.NewStringValue("\n")}}),
 		}}
 	}
-	return nil // the wrapper's fields are set by nobody: its zero value is a value too
+	return nil // the wrapper's fields are not set: its zero value is a value too
 }
 
 func richScalar(r *rand.Rand, fd protoreflect.FieldDescriptor) protoreflect.Value {
@@ -120,7 +121,7 @@ func (c codecCase[K, V]) run(t *testing.T) {
 	log, ctx := newLog(), bounded(t)
 	stored, resident := startCodec(t, log, c.desc, fold.Options{}), startCodec(t, log, c.desc, fold.Options{}, fold.Resident())
 	want := map[K]V{}
-	r := rand.New(rand.NewPCG(11, 12))
+	r := testkit.Rand(t, 11, 12)
 	for i := range 300 {
 		m := c.random(r, i)
 		before := proto.Clone(m)
@@ -210,7 +211,7 @@ var typedCases = []typedCase{
 
 var headers = []string{"", typeProto, typeJSON, typeRaw, "text/plain", "a/b", "APPLICATION/x-protobuf; q=1"}
 
-// mutated is a value of the case's table in some codec, changed a little.
+// mutated returns a slightly damaged value of the case's table, in some codec.
 func (c typedCase) mutated(r *rand.Rand) []byte {
 	m := c.row.ProtoReflect().Type().New()
 	fields := m.Descriptor().Fields()
@@ -251,7 +252,7 @@ func TestFastPathAgreesUnderEachCodec(t *testing.T) {
 	for _, c := range typedCases {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			r := rand.New(rand.NewPCG(3, 4))
+			r := testkit.Rand(t, 3, 4)
 			passed, accepted := 0, 0
 			for range 4000 {
 				value, header := c.mutated(r), headers[r.IntN(len(headers))]
@@ -291,10 +292,10 @@ func FuzzCodecJudgement(f *testing.F) {
 	})
 }
 
-// TestTypedUpdatesThroughBothFolds: a fold that only stores and one that decodes make the same of values of all codecs,
-// and of headers that lie.
+// TestTypedUpdatesThroughBothFolds: a fold that only stores and one that decodes agree on values of all codecs, also with wrong
+// headers.
 func TestTypedUpdatesThroughBothFolds(t *testing.T) {
-	log, r := newLog(), rand.New(rand.NewPCG(7, 8))
+	log, r := newLog(), testkit.Rand(t, 7, 8)
 	stored := startCodec(t, log, cd.AnyBinaryDesc, fold.Options{})
 	resident := startCodec(t, log, cd.AnyBinaryDesc, fold.Options{}, fold.Resident())
 	c := typed("anybinary.a", cd.AnyBinaryDesc)

@@ -25,7 +25,7 @@ func (e *expiring) missWrites(o fold.RepairOptions) (dir string) {
 	return n.dir
 }
 
-func TestKeptRowsStopUnlessToldToContinue(t *testing.T) {
+func TestKeptRowsStopWithoutRepairContinue(t *testing.T) {
 	withExpiring(t, 1, byAge, func(e *expiring) {
 		n := e.node(e.missWrites(fold.RepairOptions{}), "Route", fold.RepairOptions{})
 		if err := n.f.Err(); !errors.Is(err, fold.ErrCursorExpired) || !strings.Contains(fold.Hint(err), "RepairContinue") {

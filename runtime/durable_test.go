@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// lateStore says that less is durable than is applied.
+// lateStore is a store whose durable cursor lags the applied one.
 type lateStore struct {
 	store.Store
 	durable kv.Cursor
@@ -20,8 +20,8 @@ type lateStore struct {
 
 func (s *lateStore) Durable() kv.Cursor { return s.durable }
 
-// TestDurableIsTheStoresWord: what is applied is not told as durable before the store says so.
-func TestDurableIsTheStoresWord(t *testing.T) {
+// TestDurableFollowsTheStore: a revision is reported as durable only once the store reports it.
+func TestDurableFollowsTheStore(t *testing.T) {
 	log := newLog()
 	var last atomic.Pointer[fold.Applied]
 	s := &lateStore{Store: openStore(t, backends[0], t.TempDir()), durable: kv.CursorAt(1)}
@@ -94,7 +94,7 @@ func TestPoisonedStoreStopsTheFoldAtOnce(t *testing.T) {
 	select {
 	case <-tb.f.Done():
 	case <-bounded(t).Done():
-		t.Fatal("the fold goes on")
+		t.Fatal("the fold is still running")
 	}
 	var retried *fold.FailStopError
 	if err := tb.f.Err(); tries != 1 || !errors.Is(err, store.ErrPoisoned) || errors.As(err, &retried) {
@@ -113,7 +113,7 @@ func (s *settledStore) Settle(ctx context.Context) error {
 	return s.Store.Settle(ctx)
 }
 
-// TestSettlesAfterABulkHydrate: and not after a start that was less far behind.
+// TestSettlesAfterABulkHydrate: the store settles after a bulk hydrate, but not after a start that was less far behind.
 func TestSettlesAfterABulkHydrate(t *testing.T) {
 	log, dir := newLog(), t.TempDir()
 	settles := func(want int32) {

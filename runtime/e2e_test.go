@@ -150,8 +150,7 @@ func TestServerRestartMidWatch(t *testing.T) {
 	wantRoute(t, tb, "t", "again", "1")
 }
 
-// TestStartWithoutAServer: a node comes up with what it has on disk while nothing answers, says so, and catches up by
-// itself once something does.
+// TestStartWithoutAServer: a node starts from disk while NATS is down, reports that, and catches up by itself later.
 func TestStartWithoutAServer(t *testing.T) {
 	srv, dir := natstest.New(t), t.TempDir()
 	addr := srv.Addr()
@@ -176,10 +175,10 @@ func TestStartWithoutAServer(t *testing.T) {
 	select {
 	case err := <-lost:
 		if !errors.Is(err, natskv.ErrNotConnected) {
-			t.Fatalf("told %v", err)
+			t.Fatalf("reported %v", err)
 		}
 	case <-bounded(t).Done():
-		t.Fatal("nobody was told that the server is away")
+		t.Fatal("the outage was not reported")
 	}
 	if _, port, err := net.SplitHostPort(addr); err != nil || port == strconv.Itoa(0) {
 		t.Fatal(addr, err)
@@ -312,7 +311,7 @@ func TestCursorExpired(t *testing.T) {
 	wantRoute(t, tb, "t", "9", "2")
 	wantRoute(t, tb, "t", "5", "") // revision 7, purged with its key
 	if r := tb.f.Status().Repair; r == nil || r.Plan != "relist" || r.Deleted != 1 {
-		t.Errorf("status tells of the repair %+v", r)
+		t.Errorf("status has the repair %+v", r)
 	}
 }
 
@@ -322,6 +321,6 @@ func ended(t *testing.T, tb *tables) {
 	select {
 	case <-tb.f.Done():
 	case <-bounded(t).Done():
-		t.Fatalf("the fold goes on: %+v", tb.f.Status())
+		t.Fatalf("the fold is still running: %+v", tb.f.Status())
 	}
 }

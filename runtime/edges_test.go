@@ -100,7 +100,7 @@ func TestFailedApplyCountsOnce(t *testing.T) {
 	})
 }
 
-// TestCloseWaitsForReads that are under way.
+// TestCloseWaitsForReads: Close waits for reads in progress.
 func TestCloseWaitsForReads(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		dir, log := t.TempDir(), newLog()
@@ -141,8 +141,8 @@ func TestCloseWaitsForReads(t *testing.T) {
 	})
 }
 
-// TestCloseSaysWhatIsLeftOpen after its timeout.
-func TestCloseSaysWhatIsLeftOpen(t *testing.T) {
+// TestCloseReportsWhatIsLeftOpen: after its timeout, Close reports what is still open.
+func TestCloseReportsWhatIsLeftOpen(t *testing.T) {
 	s := openStore(t, backends[0], t.TempDir())
 	tb := start(t, newLog(), s, startOptions{fold: fold.Options{ShutdownTimeout: 20 * time.Millisecond}})
 	tb.hydrated(t)

@@ -27,8 +27,8 @@ func (noBad) Validate(m proto.Message) error {
 	return nil
 }
 
-// life is one run of a fold over the table's store.
-type life struct {
+// foldRun is one run of a fold over the table's store.
+type foldRun struct {
 	t     testing.TB
 	f     *fold.Fold
 	store store.Store
@@ -37,8 +37,8 @@ type life struct {
 	log   *kvtest.Log
 }
 
-// lifeOptions shape a life. The zero value is an ordinary one.
-type lifeOptions struct {
+// runOptions configures a run. The zero value is an ordinary one.
+type runOptions struct {
 	events fold.Events
 	repair fold.RepairOptions
 	rows   int                                            // that a refold looks at in one batch; 0 is the default
@@ -46,8 +46,8 @@ type lifeOptions struct {
 	under  *store.Store                                   // gets the store below
 }
 
-// tryLife opens the store in dir with one version of the table, or with nil without the table.
-func tryLife(t testing.TB, b backend, dir string, log *kvtest.Log, s *itemSchema, o lifeOptions) (*life, error) {
+// tryRun opens the store in dir with one version of the table, or without the table if that is nil.
+func tryRun(t testing.TB, b backend, dir string, log *kvtest.Log, s *itemSchema, o runOptions) (*foldRun, error) {
 	t.Helper()
 	st := store.Store(openStore(t, b, dir))
 	if o.under != nil {
@@ -67,7 +67,7 @@ func tryLife(t testing.TB, b backend, dir string, log *kvtest.Log, s *itemSchema
 	if o.rows > 0 {
 		builder.SetRefoldRows(o.rows)
 	}
-	l := &life{t: t, store: st, of: s, log: log}
+	l := &foldRun{t: t, store: st, of: s, log: log}
 	var err error
 	if s != nil {
 		l.table, err = s.register(builder, fold.WithValidator(noBad{}))
@@ -81,16 +81,16 @@ func tryLife(t testing.TB, b backend, dir string, log *kvtest.Log, s *itemSchema
 	return l, nil
 }
 
-func begin(t testing.TB, b backend, dir string, log *kvtest.Log, s *itemSchema, o lifeOptions) *life {
+func begin(t testing.TB, b backend, dir string, log *kvtest.Log, s *itemSchema, o runOptions) *foldRun {
 	t.Helper()
-	l, err := tryLife(t, b, dir, log, s, o)
+	l, err := tryRun(t, b, dir, log, s, o)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return l
 }
 
-func (l *life) caughtUp() {
+func (l *foldRun) caughtUp() {
 	l.t.Helper()
 	info, err := l.log.Info(bounded(l.t))
 	if err == nil {
@@ -101,15 +101,15 @@ func (l *life) caughtUp() {
 	}
 }
 
-func (l *life) end() {
+func (l *foldRun) end() {
 	l.t.Helper()
 	if err := l.f.Close(); err != nil {
 		l.t.Fatal(err)
 	}
 }
 
-// rows are the table's rows as text, by id.
-func (l *life) rows() map[string]string {
+// rows returns the table's rows as text, by id.
+func (l *foldRun) rows() map[string]string {
 	l.t.Helper()
 	rows := map[string]string{}
 	for _, r := range collect(l.t, l.table.List(bounded(l.t), fold.PrefixOf(itemKey{}, 1))) {
@@ -129,7 +129,7 @@ func sortedRows(rows map[string]string) string {
 	return strings.Join(slices.Sorted(maps.Values(rows)), ", ")
 }
 
-// dump is what a store holds in some spaces, by store key.
+// dump returns what a store holds in some spaces, by store key.
 func dump(t testing.TB, s store.Getter, spaces ...store.Space) map[string]string {
 	t.Helper()
 	out := map[string]string{}
@@ -165,10 +165,10 @@ func diffMaps(have, want map[string]string) string {
 	return b.String()
 }
 
-// sameAsFresh compares a life's judgements with those of a fold that begins now, which has no older values to serve.
-func (l *life) sameAsFresh(b backend) {
+// sameAsFresh compares a run's verdicts with those of a new fold, which has no older values to serve.
+func (l *foldRun) sameAsFresh(b backend) {
 	l.t.Helper()
-	fresh := begin(l.t, b, l.t.TempDir(), l.log, l.of, lifeOptions{})
+	fresh := begin(l.t, b, l.t.TempDir(), l.log, l.of, runOptions{})
 	fresh.caughtUp()
 	judged := []store.Space{store.SpaceData, store.SpaceRejected}
 	if d := diffMaps(dump(l.t, l.store, judged...), dump(l.t, fresh.store, judged...)); d != "" {
@@ -194,7 +194,7 @@ func (l *life) sameAsFresh(b backend) {
 	fresh.end()
 }
 
-func (l *life) record() string {
+func (l *foldRun) record() string {
 	l.t.Helper()
 	b, err := store.Meta(l.store, store.MetaSchema+"item.v1.Item")
 	if err != nil {
@@ -266,12 +266,12 @@ func TestEvolveEachClass(t *testing.T) {
 			if got := schema.Classify(before.table.Record(), after.table.Record()); got.Class != c.class {
 				t.Fatalf("%s to %s is %v", c.before, c.after, got)
 			}
-			l := begin(t, b, dir, log, before, lifeOptions{})
+			l := begin(t, b, dir, log, before, runOptions{})
 			l.caughtUp()
 			l.rows() // which has the count kept
 			l.end()
 			var told []fold.RebuildProgress
-			l = begin(t, b, dir, log, after, lifeOptions{events: fold.Events{Rebuild: func(p fold.RebuildProgress) {
+			l = begin(t, b, dir, log, after, runOptions{events: fold.Events{Rebuild: func(p fold.RebuildProgress) {
 				if p.Index == "" {
 					told = append(told, p)
 				}
@@ -283,15 +283,15 @@ func TestEvolveEachClass(t *testing.T) {
 				t.Errorf("%s to %s: record\n%s", c.before, c.after, l.record())
 			}
 			if refolded := len(told) > 0; refolded != (c.class == schema.Refold) || refolded && told[len(told)-1] != (fold.RebuildProgress{Table: "Item", Done: 5, Total: 5}) {
-				t.Errorf("%s to %s: told %v", c.before, c.after, told)
+				t.Errorf("%s to %s: reported %v", c.before, c.after, told)
 			}
 			l.caughtUp()
 			l.sameAsFresh(b)
 			l.end()
 			told = nil
-			begin(t, b, dir, log, after, lifeOptions{events: fold.Events{Rebuild: func(p fold.RebuildProgress) { told = append(told, p) }}}).end()
+			begin(t, b, dir, log, after, runOptions{events: fold.Events{Rebuild: func(p fold.RebuildProgress) { told = append(told, p) }}}).end()
 			if len(told) > 0 {
-				t.Errorf("%s to %s: the next start told %v", c.before, c.after, told)
+				t.Errorf("%s to %s: the next start reported %v", c.before, c.after, told)
 			}
 		})
 	}
@@ -304,13 +304,13 @@ func TestEvolveEnumNames(t *testing.T) {
 		log, dir := newLog(), t.TempDir()
 		log.Set("item.a.KIND_ON", itemProto("a", 1, "x", 1))
 		log.Set("item.b.KIND_AUTO", itemProto("b", 1, "y", 2))
-		l := begin(t, b, dir, log, v["kinds"], lifeOptions{})
+		l := begin(t, b, dir, log, v["kinds"], runOptions{})
 		l.caughtUp()
 		if rows := l.rows(); len(rows) != 1 || l.f.Status().RejectedKeys != 1 {
 			t.Errorf("rows %v", rows)
 		}
 		l.end()
-		l = begin(t, b, dir, log, v["more"], lifeOptions{})
+		l = begin(t, b, dir, log, v["more"], runOptions{})
 		if rows := l.rows(); len(rows) != 2 || rows["b"] != "b y@2" {
 			t.Errorf("rows %v", rows)
 		}
@@ -326,7 +326,7 @@ func TestEvolveEnumNames(t *testing.T) {
 // refusedAt expects a breaking change to be refused, with some lines in the error, and the store to stay as it is.
 func refusedAt(t *testing.T, b backend, dir string, log *kvtest.Log, s *itemSchema, lines ...string) *fold.SchemaError {
 	t.Helper()
-	_, err := tryLife(t, b, dir, log, s, lifeOptions{apply: func(int, *store.Batch, kv.Cursor) error {
+	_, err := tryRun(t, b, dir, log, s, runOptions{apply: func(int, *store.Batch, kv.Cursor) error {
 		t.Errorf("%v: a refused start wrote", s)
 		return nil
 	}})
@@ -347,7 +347,7 @@ func TestEvolveRefusesBreakingChanges(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		log, dir := newLog(), t.TempDir()
 		log.Set("item.a", itemProto("a", 1, "good", 0))
-		l := begin(t, b, dir, log, v["retired"], lifeOptions{})
+		l := begin(t, b, dir, log, v["retired"], runOptions{})
 		l.caughtUp()
 		l.end()
 		refusedAt(t, b, dir, log, v["pattern"], "- key: item.{id}", "+ key: item.{text}")
@@ -367,7 +367,7 @@ func TestEvolveRefusesBreakingChanges(t *testing.T) {
 	})
 }
 
-// TestEvolveKeepOld: the last accepted value is served as long as the schema of the day accepts it.
+// TestEvolveKeepOld: the last accepted value is served as long as the current schema accepts it.
 func TestEvolveKeepOld(t *testing.T) {
 	v := versions(t)
 	eachBackend(t, func(t *testing.T, b backend) {
@@ -377,18 +377,18 @@ func TestEvolveKeepOld(t *testing.T) {
 		} {
 			log, dir := newLog(), t.TempDir()
 			log.Set("item.a", itemProto("a", 1, "old", 0))
-			l := begin(t, b, dir, log, v["plain"], lifeOptions{})
+			l := begin(t, b, dir, log, v["plain"], runOptions{})
 			l.caughtUp()
 			log.Set("item.a", "\xff\xff")
 			l.caughtUp()
 			l.end()
-			l = begin(t, b, dir, log, v[c.after], lifeOptions{})
+			l = begin(t, b, dir, log, v[c.after], runOptions{})
 			if got := l.rows()["a"]; got != c.row {
 				t.Errorf("%s: row %q, want %q", c.after, got, c.row)
 			}
 			l.caughtUp()
 			l.sameAsFresh(b)
-			// What is served ends with the next accepted value, as ever.
+			// As usual, the next accepted value replaces the one that is served.
 			log.Set("item.a", itemProto("a", 1, "new", 0))
 			if c.after == "json" {
 				log.Set("item.a", itemJSON("a", 1, "new"))
@@ -405,27 +405,27 @@ func TestEvolveKeepOld(t *testing.T) {
 	})
 }
 
-// TestEvolveToHalt: a table that halts on rejected values does not start on one, and the earlier schema goes on.
+// TestEvolveToHalt: a table that halts on rejected values does not start on one, and the earlier schema still works.
 func TestEvolveToHalt(t *testing.T) {
 	v := versions(t)
 	eachBackend(t, func(t *testing.T, b backend) {
 		log, dir := newLog(), t.TempDir()
 		log.Set("item.a", itemProto("a", 1, "old", 0))
 		log.Set("item.b", "\xff\xff")
-		l := begin(t, b, dir, log, v["plain"], lifeOptions{})
+		l := begin(t, b, dir, log, v["plain"], runOptions{})
 		l.caughtUp()
 		l.end()
-		_, err := tryLife(t, b, dir, log, v["halt"], lifeOptions{rows: 1})
+		_, err := tryRun(t, b, dir, log, v["halt"], runOptions{rows: 1})
 		var halt *fold.HaltError
 		if !errors.As(err, &halt) || !halt.Stored || halt.Rejection.Key != "item.b" || halt.Rejection.Code != fold.ValueDecode || !strings.Contains(halt.Hint(), "earlier schema") {
 			t.Fatalf("%v", err)
 		}
-		l = begin(t, b, dir, log, v["plain"], lifeOptions{})
+		l = begin(t, b, dir, log, v["plain"], runOptions{})
 		log.Set("item.b", itemProto("b", 1, "new", 0))
 		l.caughtUp()
 		l.sameAsFresh(b)
 		l.end()
-		l = begin(t, b, dir, log, v["halt"], lifeOptions{})
+		l = begin(t, b, dir, log, v["halt"], runOptions{})
 		if rows := l.rows(); rows["a"] != "a old@1" || rows["b"] != "b new@3" {
 			t.Errorf("rows %v", rows)
 		}

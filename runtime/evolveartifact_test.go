@@ -28,9 +28,9 @@ func TestEvolveRestore(t *testing.T) {
 		eachBackend(t, func(t *testing.T, b backend) {
 			log := kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: kvtest.Limits{Evicts: true}})
 			exporterDir, nodeDir, artifacts := t.TempDir(), t.TempDir(), t.TempDir()
-			exporter := begin(t, b, exporterDir, log, v[c.exporter], lifeOptions{})
+			exporter := begin(t, b, exporterDir, log, v[c.exporter], runOptions{})
 			log.Set("item.a", itemProto("a", 1, "good", 0))
-			node := begin(t, b, nodeDir, log, v[c.node], lifeOptions{})
+			node := begin(t, b, nodeDir, log, v[c.node], runOptions{})
 			node.caughtUp()
 			node.end()
 			if _, err := log.Put(bounded(t), "item.j", []byte(itemJSON("j", 2, "json")), kv.PutOptions{ContentType: typeJSON}); err != nil {
@@ -45,7 +45,7 @@ func TestEvolveRestore(t *testing.T) {
 			exporter.end()
 			head := log.Set("anchor", "")
 			log.EvictTo(head)
-			node = begin(t, b, nodeDir, log, v[c.node], lifeOptions{repair: fold.RepairOptions{Scratch: t.TempDir(), Source: &artifact.LocalSource{
+			node = begin(t, b, nodeDir, log, v[c.node], runOptions{repair: fold.RepairOptions{Scratch: t.TempDir(), Source: &artifact.LocalSource{
 				Dir: artifacts, Scratch: t.TempDir(), Artifact: artifact.Options{Kinds: storeKinds()},
 			}}})
 			defer node.end()
@@ -81,7 +81,7 @@ func TestEvolveImport(t *testing.T) {
 		log, dir := newLog(), t.TempDir()
 		log.Set("item.a", itemProto("a", 1, "good", 0))
 		log.Set("item.b", itemProto("b", 1, "bad", 0))
-		l := begin(t, b, t.TempDir(), log, v["plain"], lifeOptions{})
+		l := begin(t, b, t.TempDir(), log, v["plain"], runOptions{})
 		l.caughtUp()
 		if _, err := l.f.Export(bounded(t), filepath.Join(dir, "artifact")); err != nil {
 			t.Fatal(err)
@@ -97,7 +97,7 @@ func TestEvolveImport(t *testing.T) {
 				refusedAt(t, imported, into, log, v[name], "- key: item.{id}", "+ key: item.{text}")
 				continue
 			}
-			l := begin(t, imported, into, log, v[name], lifeOptions{})
+			l := begin(t, imported, into, log, v[name], runOptions{})
 			if got := sortedRows(l.rows()); got != want {
 				t.Errorf("%s: rows %s, want %s", name, got, want)
 			}

@@ -5,10 +5,10 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// SetRefoldRows has a refold look at so many rows in one batch.
+// SetRefoldRows sets the number of rows that a refold reads in one batch.
 func (b *Builder) SetRefoldRows(n int) { b.refoldRows = n }
 
-// Fits is what a fold of these tables says of an artifact.
+// Fits reports whether an artifact fits a fold of these tables.
 func (b *Builder) Fits(artifact store.Snapshot) (repair.Fit, error) {
 	return newTableSink(b.tables, b.store, Events{}).fits(artifact)
 }

@@ -27,15 +27,15 @@ func TestEvolveRenamedJSONField(t *testing.T) {
 	for _, name := range []string{"nodeId", "node_id", "text"} {
 		log, dir := newLog(), t.TempDir()
 		log.Set("item.a", `{"id":"a","`+name+`":"n1"}`)
-		l := begin(t, b, dir, log, jsonItem(t, "string node_id = 4"), lifeOptions{})
+		l := begin(t, b, dir, log, jsonItem(t, "string node_id = 4"), runOptions{})
 		l.caughtUp()
 		l.end()
 		if name == "text" { // no value has the field
-			begin(t, b, dir, log, renamed, lifeOptions{}).end()
+			begin(t, b, dir, log, renamed, runOptions{}).end()
 			continue
 		}
 		hint := refusedAt(t, b, dir, log, renamed, "- field item.v1.Item 4: node_id", "+ field item.v1.Item 4: machine").Hint()
-		l = begin(t, b, dir, log, jsonItem(t, "string machine = 4 "+regexp.MustCompile(`\[.*\]`).FindString(hint)), lifeOptions{})
+		l = begin(t, b, dir, log, jsonItem(t, "string machine = 4 "+regexp.MustCompile(`\[.*\]`).FindString(hint)), runOptions{})
 		if row, ok, err := l.table.Get(bounded(t), itemKey{id: "a"}); !ok || row.get("machine").String() != "n1" {
 			t.Errorf("after %q: %v, %v", hint, row, err)
 		}
@@ -75,12 +75,12 @@ func TestEvolveOpensFirstRelease(t *testing.T) {
 			t.Fatal(err)
 		}
 		for dir, b := range map[string]backend{copied: b, imported: {b.name, func(dir string) (store.Store, error) { return openExport(b, dir) }}} {
-			old := life{t: t, store: openStore(t, b, dir)}
+			old := foldRun{t: t, store: openStore(t, b, dir)}
 			record := old.record()
 			if err := old.store.Close(); err != nil {
 				t.Fatal(err)
 			}
-			l := begin(t, b, dir, log, itemOf(t, "released", text), lifeOptions{events: fold.Events{
+			l := begin(t, b, dir, log, itemOf(t, "released", text), runOptions{events: fold.Events{
 				Rebuild: func(p fold.RebuildProgress) { t.Errorf("rebuilds %+v", p) },
 			}})
 			if rows := sortedRows(l.rows()); rows != "a json@1, my`pp binary@2" || l.record() != record {

@@ -21,13 +21,13 @@ func TestEvolveRegistersLater(t *testing.T) {
 		log, dir := newLog(), t.TempDir()
 		log.Set("item.a", itemProto("a", 1, "good", 0))
 		log.Set("item.b", "\xff\xff")
-		l := begin(t, b, dir, log, nil, lifeOptions{})
+		l := begin(t, b, dir, log, nil, runOptions{})
 		l.caughtUp()
 		if l.record() != "" || l.f.Status().RejectedKeys != 0 {
 			t.Errorf("record %q", l.record())
 		}
 		l.end()
-		l = begin(t, b, dir, log, v["index"], lifeOptions{})
+		l = begin(t, b, dir, log, v["index"], runOptions{})
 		if rows := l.rows(); len(rows) != 1 || rows["a"] != "a good@1" || l.f.Status().RejectedKeys != 1 {
 			t.Errorf("rows %v", rows)
 		}
@@ -36,7 +36,7 @@ func TestEvolveRegistersLater(t *testing.T) {
 		l.end()
 
 		for range 2 {
-			l = begin(t, b, dir, log, nil, lifeOptions{})
+			l = begin(t, b, dir, log, nil, runOptions{})
 			log.Set("item.c", "\xfe")
 			log.Set("item.b", itemProto("b", 1, "good", 0))
 			log.Set("item.a", itemProto("x", 1, "of another", 0))
@@ -46,7 +46,7 @@ func TestEvolveRegistersLater(t *testing.T) {
 			}
 			l.end()
 		}
-		l = begin(t, b, dir, log, v["index"], lifeOptions{})
+		l = begin(t, b, dir, log, v["index"], runOptions{})
 		if rows := l.rows(); len(rows) != 1 || !strings.HasPrefix(rows["b"], "b good") || l.f.Status().RejectedKeys != 2 {
 			t.Errorf("rows %v", rows)
 		}
@@ -73,14 +73,14 @@ func TestEvolveAgedOut(t *testing.T) {
 			log, dir := newLog(), t.TempDir()
 			log.Set("item.a", itemProto("a", 1, "good", 0))
 			log.Set("item.b", itemProto("b", 1, "good", 0))
-			l := begin(t, b, dir, log, c.before, lifeOptions{})
+			l := begin(t, b, dir, log, c.before, runOptions{})
 			l.caughtUp()
 			if c.evicts {
 				log.AgeOut("item.a", true)
 			}
 			l.caughtUp()
 			l.end()
-			l = begin(t, b, dir, log, c.after, lifeOptions{})
+			l = begin(t, b, dir, log, c.after, runOptions{})
 			if err := l.f.WaitHydrated(bounded(t)); err != nil {
 				t.Fatal(err)
 			}
@@ -116,7 +116,7 @@ func TestEvolveCutAtEveryApply(t *testing.T) {
 			for _, committed := range []bool{false, true} {
 				for _, then := range []*itemSchema{next, old, third} {
 					log, dir := newHistoryLog(2), t.TempDir()
-					l := begin(t, b, dir, log, old, lifeOptions{})
+					l := begin(t, b, dir, log, old, runOptions{})
 					if err := l.f.WaitHydrated(bounded(t)); err != nil { // while the log is empty: what comes later is given in full
 						t.Fatal(err)
 					}
@@ -126,7 +126,7 @@ func TestEvolveCutAtEveryApply(t *testing.T) {
 					l.end()
 					var under store.Store
 					count := 0
-					l, err := tryLife(t, b, dir, log, next, lifeOptions{rows: 2, apply: func(n int, batch *store.Batch, c kv.Cursor) error {
+					l, err := tryRun(t, b, dir, log, next, runOptions{rows: 2, apply: func(n int, batch *store.Batch, c kv.Cursor) error {
 						if count = n; n != cut {
 							return nil
 						}
@@ -146,7 +146,7 @@ func TestEvolveCutAtEveryApply(t *testing.T) {
 					case !errors.Is(err, errInjected):
 						t.Fatalf("cut at %d: %v", cut, err)
 					}
-					l = begin(t, b, dir, log, then, lifeOptions{rows: 3})
+					l = begin(t, b, dir, log, then, runOptions{rows: 3})
 					for id, row := range l.rows() {
 						if strings.Contains(row, "stale") && then == next && strings.Contains(row, "bad") {
 							t.Errorf("cut at %d: row %s is %s", cut, id, row)

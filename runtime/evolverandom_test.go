@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -41,7 +42,7 @@ func (m evolvedModel) apply(s *itemSchema, updates []kv.Update) {
 	}
 }
 
-// open judges everything again by a version. cut says that the start failed somewhere on the way.
+// open judges everything again by a version. cut is set if the start failed partway.
 func (m evolvedModel) open(s *itemSchema, cut bool) {
 	for _, k := range m {
 		switch {
@@ -68,8 +69,8 @@ func (s *itemSchema) accepts(u kv.Update) bool {
 	return rej == nil && (!s.table.Validate || !strings.Contains(string(u.Value), "bad"))
 }
 
-// check compares what a life serves with the model.
-func (m evolvedModel) check(l *life) {
+// check compares what a run serves with the model.
+func (m evolvedModel) check(l *foldRun) {
 	l.t.Helper()
 	rows := l.rows()
 	for key, k := range m {
@@ -108,7 +109,7 @@ func TestEvolveRandomHistories(t *testing.T) {
 		if b.name == "pebble" {
 			seeds = 8
 		}
-		for seed := range seeds {
+		for seed := range testkit.Seeds(t, seeds) {
 			r := rand.New(rand.NewPCG(seed, 7))
 			log, dir := newHistoryLog(1+r.IntN(3)), t.TempDir()
 			log.Set("anchor", "")
@@ -125,7 +126,7 @@ func TestEvolveRandomHistories(t *testing.T) {
 					other := pool[r.IntN(len(pool))]
 					at := 1 + r.IntN(5)
 					trace = append(trace, fmt.Sprintf("%v cut at %d", other, at))
-					l, err := tryLife(t, b, dir, log, other, lifeOptions{rows: 1 + r.IntN(4), apply: func(n int, _ *store.Batch, _ kv.Cursor) error {
+					l, err := tryRun(t, b, dir, log, other, runOptions{rows: 1 + r.IntN(4), apply: func(n int, _ *store.Batch, _ kv.Cursor) error {
 						if n == at {
 							return errInjected
 						}
@@ -135,7 +136,7 @@ func TestEvolveRandomHistories(t *testing.T) {
 						l.end()
 					}
 				}
-				l := begin(t, b, dir, log, s, lifeOptions{rows: 1 + r.IntN(6)})
+				l := begin(t, b, dir, log, s, runOptions{rows: 1 + r.IntN(6)})
 				if s != nil {
 					m.open(s, false)
 					m.check(l)
@@ -183,13 +184,13 @@ func writeItem(t *testing.T, log *kvtest.Log, r *rand.Rand) {
 	}
 }
 
-// TestEvolveManyRows rechecks many rows: no batch is larger than the bound, and the progress goes one way.
+// TestEvolveManyRows rechecks many rows: no batch is larger than the bound, and the progress never goes back.
 func TestEvolveManyRows(t *testing.T) {
 	const rows, batches = manyRows, manyRows / 16_384
 	v := versions(t)
 	eachBackend(t, func(t *testing.T, b backend) {
 		log, dir := newLog(), t.TempDir()
-		begin(t, b, dir, log, v["plain"], lifeOptions{}).end()
+		begin(t, b, dir, log, v["plain"], runOptions{}).end()
 		s := openStore(t, b, dir)
 		var batch store.Batch
 		for i := range rows {
@@ -208,7 +209,7 @@ func TestEvolveManyRows(t *testing.T) {
 		most, applies := 0, 0
 		var told []fold.RebuildProgress
 		for _, version := range []string{"small", "plain"} {
-			l := begin(t, b, dir, log, v[version], lifeOptions{
+			l := begin(t, b, dir, log, v[version], runOptions{
 				events: fold.Events{Rebuild: func(p fold.RebuildProgress) { told = append(told, p) }},
 				apply: func(_ int, b *store.Batch, _ kv.Cursor) error {
 					applies++

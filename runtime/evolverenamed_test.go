@@ -23,7 +23,7 @@ func TestEvolveRenamed(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		log, dir := newLog(), t.TempDir()
 		log.Set("item.a", itemProto("a", 1, "good", 0))
-		l := begin(t, b, dir, log, v["plain"], lifeOptions{})
+		l := begin(t, b, dir, log, v["plain"], runOptions{})
 		l.caughtUp()
 		stored := l.record()
 		l.end()
@@ -33,10 +33,10 @@ func TestEvolveRenamed(t *testing.T) {
 			t.Errorf("%+v", err)
 		}
 		refusedAt(t, b, dir, log, tail, append(names, "- key: item.{id}", "+ key: item.{id...}")...)
-		begin(t, b, dir, log, apart, lifeOptions{}).end()
-		begin(t, b, dir, log, nil, lifeOptions{}).end()
+		begin(t, b, dir, log, apart, runOptions{}).end()
+		begin(t, b, dir, log, nil, runOptions{}).end()
 		refusedAt(t, b, dir, log, same, names...) // folded without either meanwhile
-		l = begin(t, b, dir, log, v["plain"], lifeOptions{})
+		l = begin(t, b, dir, log, v["plain"], runOptions{})
 		if rows := l.rows(); len(rows) != 1 {
 			t.Errorf("rows %v", rows)
 		}
@@ -44,7 +44,7 @@ func TestEvolveRenamed(t *testing.T) {
 	})
 }
 
-// TestEvolveRestoreRenamed: nor is an artifact taken that a node with another message has folded of the same keys.
+// TestEvolveRestoreRenamed: an artifact in which another message has the same keys is refused too.
 func TestEvolveRestoreRenamed(t *testing.T) {
 	v := versions(t)
 	renamed := itemOf(t, "renamed", strings.Replace(fmt.Sprintf(itemTable, ""), "message Item", "message Thing", 1))
@@ -52,10 +52,10 @@ func TestEvolveRestoreRenamed(t *testing.T) {
 		log := kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: kvtest.Limits{Evicts: true}})
 		nodeDir, artifacts := t.TempDir(), t.TempDir()
 		log.Set("item.a", itemProto("a", 1, "good", 0))
-		node := begin(t, b, nodeDir, log, v["plain"], lifeOptions{})
+		node := begin(t, b, nodeDir, log, v["plain"], runOptions{})
 		node.caughtUp()
 		node.end()
-		exporter := begin(t, b, t.TempDir(), log, renamed, lifeOptions{})
+		exporter := begin(t, b, t.TempDir(), log, renamed, runOptions{})
 		if _, err := log.Put(bounded(t), "item.b", []byte(itemProto("b", 2, "late", 0)), kv.PutOptions{}); err != nil {
 			t.Fatal(err)
 		}
@@ -65,7 +65,7 @@ func TestEvolveRestoreRenamed(t *testing.T) {
 		}
 		exporter.end()
 		log.EvictTo(log.Set("anchor", ""))
-		node = begin(t, b, nodeDir, log, v["plain"], lifeOptions{repair: fold.RepairOptions{Scratch: t.TempDir(), Source: &artifact.LocalSource{
+		node = begin(t, b, nodeDir, log, v["plain"], runOptions{repair: fold.RepairOptions{Scratch: t.TempDir(), Source: &artifact.LocalSource{
 			Dir: artifacts, Scratch: t.TempDir(), Artifact: artifact.Options{Kinds: storeKinds()},
 		}}})
 		defer node.end()

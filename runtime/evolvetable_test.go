@@ -18,8 +18,7 @@ import (
 	"github.com/typedfold/fold/runtime/schema"
 )
 
-// item is a message of a type that was compiled while the test ran: one message may have another schema in each life of a
-// store. Beside that it is an ordinary message.
+// item is a message whose type is compiled during the test, so that its schema can differ in each run of a store.
 type item struct{ of itemMessage }
 
 func (m *item) ProtoReflect() protoreflect.Message {
@@ -29,7 +28,7 @@ func (m *item) ProtoReflect() protoreflect.Message {
 	return m.of
 }
 
-// itemMessage gives back items where a message is asked for.
+// itemMessage is a protoreflect.Message that returns items as its messages.
 type itemMessage struct {
 	protoreflect.Message
 	typ  protoreflect.MessageType
@@ -172,7 +171,7 @@ func (s *itemSchema) keyOf(m *item) (itemKey, error) {
 // registering guards nextItem between its setting and the first use of a table's description.
 var registering sync.Mutex
 
-// desc is the table as generated code would describe it.
+// desc returns the table as generated code would describe it.
 func (s *itemSchema) desc() *fold.Desc[itemKey, *item] {
 	s.once.Do(func() {
 		registering.Lock()
@@ -194,7 +193,7 @@ func (s *itemSchema) register(b *fold.Builder, opts ...fold.TableOption) (*fold.
 	return fold.Register(b, s.desc(), opts...)
 }
 
-// parse is the judgement of one entry by the version.
+// parse judges one entry by the version.
 func (s *itemSchema) parse(e fold.RawEntry) (fold.Event[itemKey, *item], *fold.Rejection) {
 	return fold.ParseEvent(s.desc(), e)
 }
@@ -206,7 +205,7 @@ func (s *itemSchema) String() string {
 	return fmt.Sprintf("version %q", s.name)
 }
 
-// itemProto and itemJSON are an Item in the two codecs. An absent key field is "".
+// itemProto and itemJSON encode an Item in the two codecs. An absent key field is "".
 func itemProto(id string, n uint32, text string, kind int32) string {
 	var b []byte
 	if id != "" {

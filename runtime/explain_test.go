@@ -38,7 +38,7 @@ type stoppedFold struct {
 	dir string
 }
 
-// stopped is a fold of five routes that has stopped.
+// stopped returns a fold of five routes that has stopped.
 func stopped(t *testing.T, b backend, limits kvtest.Limits) *stoppedFold {
 	t.Helper()
 	f := &stoppedFold{b: b, log: kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: limits}), dir: t.TempDir()}
@@ -54,7 +54,7 @@ func (f *stoppedFold) write(t *testing.T, names ...string) {
 	}
 }
 
-// run has a fold in dir catch up and stop.
+// run runs a fold in dir until it has caught up.
 func (f *stoppedFold) run(t *testing.T, dir string) {
 	t.Helper()
 	tb := start(t, f.log, openStore(t, f.b, dir), startOptions{})
@@ -63,7 +63,7 @@ func (f *stoppedFold) run(t *testing.T, dir string) {
 	tb.close(t)
 }
 
-// moveOn writes and deletes, and takes out of the log more than the fold has seen. Four of its routes are gone then.
+// moveOn writes, deletes, and removes messages past the fold's cursor. Four of its routes are then gone.
 func (f *stoppedFold) moveOn(t *testing.T) {
 	t.Helper()
 	f.write(t, "a", "b", "c", "f", "g")
@@ -72,7 +72,7 @@ func (f *stoppedFold) moveOn(t *testing.T) {
 	f.log.EvictTo(8)
 }
 
-// state is all that a reader can see of the log.
+// state returns all that a reader can see of the log.
 func (f *stoppedFold) state(t *testing.T) string {
 	t.Helper()
 	info, err := f.log.Info(bounded(t))
@@ -82,7 +82,7 @@ func (f *stoppedFold) state(t *testing.T) string {
 	return fmt.Sprintf("%d to %d of %v, %d writes, %d watches: %v", info.First, info.Last, info.Created, f.log.Calls(kvtest.PointWrite), f.log.OpenWatches(), f.log.Retained())
 }
 
-// explain explains, and checks that neither the store nor the bucket has changed.
+// explain calls Explain, and checks that neither the store nor the bucket has changed.
 func (f *stoppedFold) explain(t *testing.T, o fold.ExplainOptions) (*fold.Explanation, error) {
 	t.Helper()
 	log := f.state(t)
@@ -108,14 +108,14 @@ func (f *stoppedFold) explain(t *testing.T, o fold.ExplainOptions) (*fold.Explan
 	return x, err
 }
 
-// happens starts the fold and compares what it does with what was said.
+// happens starts the fold and compares what it does with the explanation.
 func (f *stoppedFold) happens(t *testing.T, x *fold.Explanation, o fold.RepairOptions) {
 	t.Helper()
 	tb := start(t, f.log, openStore(t, f.b, f.dir), startOptions{fold: fold.Options{Repair: o}})
 	if x.Verdict == fold.WouldRefuse {
 		ended(t, tb)
 		if err := tb.f.Err(); !errors.Is(err, fold.ErrRepairRefused) || err.Error() != x.Refusal.Error {
-			t.Errorf("the fold stopped with\n%v\nand it was said\n%s", err, x.Refusal.Error)
+			t.Errorf("the fold stopped with\n%v\nbut the explanation was\n%s", err, x.Refusal.Error)
 		}
 		return
 	}
@@ -123,7 +123,7 @@ func (f *stoppedFold) happens(t *testing.T, x *fold.Explanation, o fold.RepairOp
 	tb.caughtUp(t, f.log)
 	s := tb.f.Status()
 	if pendingAudit := s.Owed; (x.ThenOwed == nil) != (pendingAudit == "") || x.ThenOwed != nil && x.ThenOwed.Why != pendingAudit {
-		t.Errorf("the fold owes %q, it was said %+v", pendingAudit, x.ThenOwed)
+		t.Errorf("pending audit %q, but the explanation was %+v", pendingAudit, x.ThenOwed)
 	}
 	if x.Verdict != fold.WouldRepair {
 		if s.Repair != nil {
@@ -137,11 +137,11 @@ func (f *stoppedFold) happens(t *testing.T, x *fold.Explanation, o fold.RepairOp
 	did, said := *s.Repair, *x.Repair
 	did.Began, did.Ended = said.Began, said.Ended
 	if !reflect.DeepEqual(did, said) {
-		t.Errorf("the repair was\n%+v\nand it was said\n%+v", did, said)
+		t.Errorf("the repair was\n%+v\nbut the explanation was\n%+v", did, said)
 	}
 }
 
-// artifact is a source of one artifact: a fold at the log's end.
+// artifact returns a source of one artifact: a fold at the log's end.
 func (f *stoppedFold) artifact(t *testing.T) repair.Source {
 	t.Helper()
 	dir, all := t.TempDir(), t.TempDir()
@@ -385,10 +385,10 @@ func TestExplainAudit(t *testing.T) {
 			}
 			unsure := slices.Contains([]fold.AuditVerdict{fold.AuditBehind, fold.AuditContradicts}, c.verdict)
 			if unsure != (x.Audit.Reason != "") || (x.Owed == nil) != (c.pendingAudit == 0) {
-				t.Errorf("audit %+v, owed %+v", x.Audit, x.Owed)
+				t.Errorf("audit %+v, pending %+v", x.Audit, x.Owed)
 			}
 			if c.pendingAudit != 0 && (*x.Owed != fold.PendingAudit{Why: "markers", UpTo: 5}) {
-				t.Errorf("owed %+v", x.Owed)
+				t.Errorf("pending audit %+v", x.Owed)
 			}
 		})
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
-// checkedStore has its exports opened by open.
+// checkedStore is a store whose exports are opened by open.
 type checkedStore struct {
 	store.Store
 	open func(store.Kind, string) (store.Store, error)
@@ -26,8 +26,8 @@ func (s *checkedStore) Kind() store.Kind {
 	return store.Kind{Backend: k.Backend, Reads: k.Reads, Open: func(dir string) (store.Store, error) { return s.open(k, dir) }}
 }
 
-// TestExportUnderWrites: an export is the fold as it was at one commit, and holds the next ones no longer than the store
-// needs to write its files: here the checks wait for one.
+// TestExportUnderWrites: an export is the fold at one commit, and blocks later commits only while the store writes its files.
+// Here the export's checks wait for such a commit.
 func TestExportUnderWrites(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		log, dir := newLog(), t.TempDir()
@@ -74,7 +74,7 @@ func TestExportUnderWrites(t *testing.T) {
 	})
 }
 
-// TestExportThatFails: the fold goes on, and nothing is left.
+// TestExportThatFails: the fold keeps running, and nothing is left behind.
 func TestExportThatFails(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		log, dir, out := newLog(), t.TempDir(), t.TempDir()
@@ -97,7 +97,7 @@ func TestExportThatFails(t *testing.T) {
 	})
 }
 
-// openExport opens an imported store to go on with it.
+// openExport opens an imported store for writing.
 func openExport(b backend, dir string) (store.Store, error) {
 	if b.name == "logstore" {
 		return logstore.Open(dir, logstore.Options{Durability: logstore.None})

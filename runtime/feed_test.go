@@ -85,7 +85,7 @@ func TestWatchWithOld(t *testing.T) {
 	})
 }
 
-// TestWatchThatBeginsWithinACommit: whatever it is told of, it knows the old value of.
+// TestWatchThatBeginsWithinACommit: every event that it gets has the right old value.
 func TestWatchThatBeginsWithinACommit(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -119,7 +119,7 @@ func TestWatchThatBeginsWithinACommit(t *testing.T) {
 		synctest.Wait() // both have begun
 		setRoute(t, log, route("t", "a", "3"))
 		tb.caughtUp(t, log)
-		// Each began before the commit or after it, and knows all old values either way.
+		// Each began before or after the commit, and has all old values either way.
 		if got := w.take(); got != "3 put t/a=3<2" && got != "2 put t/a=2<1, 3 put t/a=3<2" {
 			t.Error(got)
 		}
@@ -159,7 +159,7 @@ func TestWatchWithInitial(t *testing.T) {
 	})
 }
 
-// TestWatchWithInitialUnderWrites begins watches while writes go on: each must see exactly one value after the other.
+// TestWatchWithInitialUnderWrites starts watches during writes. Each must see every value exactly once, in order.
 func TestWatchWithInitialUnderWrites(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		const writes = 2000
@@ -229,7 +229,7 @@ func TestWatchThatLags(t *testing.T) {
 	})
 }
 
-// TestWatchThatBreaks: the next range begins anew, and nothing was kept for the one that broke off.
+// TestWatchThatBreaks: the next range starts afresh, and nothing is retained for the one that broke off.
 func TestWatchThatBreaks(t *testing.T) {
 	feedTest(t, startOptions{}, func(t *testing.T, log *kvtest.Log, tb *tables) {
 		seq := tb.routes.Watch(t.Context(), nil, fold.WithBuffer(1), fold.WithOld())
@@ -248,7 +248,7 @@ func TestWatchThatBreaks(t *testing.T) {
 				t.Errorf("%s, want revision %d", got, rev)
 			}
 			<-done
-			for range 5 { // more than the buffer holds: nobody may lag
+			for range 5 { // more than the buffer holds, so no watcher may lag
 				setRoute(t, log, route("t", "a", "y"))
 				tb.caughtUp(t, log)
 			}
@@ -300,8 +300,8 @@ func TestWatchEnds(t *testing.T) {
 	})
 }
 
-// TestWatchHeedsItsContext while events keep coming.
-func TestWatchHeedsItsContext(t *testing.T) {
+// TestWatchEndsWithItsContext: canceling ends the watch even while events keep coming.
+func TestWatchEndsWithItsContext(t *testing.T) {
 	feedTest(t, startOptions{}, func(t *testing.T, log *kvtest.Log, tb *tables) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()

@@ -23,9 +23,9 @@ func (s *viewedStore) Snapshot() (store.Snapshot, error) {
 	return s.Store.Snapshot()
 }
 
-// TestWhatTheFirstRowsShowIsNotToldAgain: a change that is committed once the watcher hears of changes, and before its first
-// rows are read, is among these, and only there.
-func TestWhatTheFirstRowsShowIsNotToldAgain(t *testing.T) {
+// TestInitialRowsAreNotRepeatedAsChanges: a change that is committed after the watcher subscribes, and before its initial rows
+// are read, appears only in those rows.
+func TestInitialRowsAreNotRepeatedAsChanges(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		log := newHistoryLog(8)
 		s := &viewedStore{Store: openStore(t, b, t.TempDir())}

@@ -31,7 +31,7 @@ func presenting(b fold.Bucket, token string) ft.RouteWriter {
 	return ft.NewRouteWriter(b, fold.WithFencingToken(token))
 }
 
-// writesOf are all ways to write the row a, which is at revision at, and a row that is absent.
+// writesOf returns every way to write the row a, which is at revision at, and an absent row.
 func writesOf(b fold.Bucket, w ft.RouteWriter, at fold.Rev[ft.RouteKey]) map[string]func(context.Context) error {
 	a := route("t", "a", "9")
 	batch := func(fill func(*fold.Batch)) func(context.Context) error {
@@ -60,7 +60,7 @@ func writesOf(b fold.Bucket, w ft.RouteWriter, at fold.Rev[ft.RouteKey]) map[str
 	}
 }
 
-// values are the log's messages, those of reserved keys left out.
+// values returns the log's messages, except those of reserved keys.
 func values(log *kvtest.Log) (out []string) {
 	for _, u := range log.Retained() {
 		if !kv.Reserved(u.Key) {
@@ -78,7 +78,7 @@ func lastRevision(log *kvtest.Log) uint64 {
 	return info.Last
 }
 
-// TestFencedWriters: who presents what is installed writes, in every way, and nobody else does.
+// TestFencedWriters: every kind of write succeeds with the installed token, and with no other.
 func TestFencedWriters(t *testing.T) {
 	const never = "never"
 	for _, installed := range []string{never, "", "a", "b"} {
@@ -119,8 +119,8 @@ func TestFencedWriters(t *testing.T) {
 	}
 }
 
-// TestFenceAnswers: the tail that a Fence answers is the log's last revision, above all that was written before, and a batch
-// may follow it. A token that is installed changes nothing.
+// TestFenceAnswers: Fence returns the log's last revision, above all earlier writes, and a batch may follow it. Installing the
+// same token again changes nothing.
 func TestFenceAnswers(t *testing.T) {
 	log := newLog()
 	ctx := bounded(t)
@@ -165,7 +165,7 @@ func TestFenceAnswers(t *testing.T) {
 	}
 }
 
-// TestFenceOnOtherBuckets: a bucket that can't be fenced says so, and is written without a token as ever.
+// TestFenceOnOtherBuckets: a bucket that can't be fenced returns an error, and still accepts writes without a token.
 func TestFenceOnOtherBuckets(t *testing.T) {
 	log := newLog()
 	plain := struct{ fold.Bucket }{log}
@@ -190,7 +190,7 @@ func TestFenceOnOtherBuckets(t *testing.T) {
 	}
 }
 
-// TestBatchOfMixedTokens: a batch is of one token.
+// TestBatchOfMixedTokens: all writes of a batch must have the same token.
 func TestBatchOfMixedTokens(t *testing.T) {
 	log := newLog()
 	fenced(t, log, "a")
@@ -225,7 +225,7 @@ func (b *lagging) FenceRecord(ctx context.Context) (kv.FenceRecord, error) {
 	return rec, nil
 }
 
-// TestFenceStaleReads: a read of an older log makes nobody think that it is fenced out, or that a token is installed.
+// TestFenceStaleReads: a stale read never makes a writer conclude that it is fenced out, or that a token is installed.
 func TestFenceStaleReads(t *testing.T) {
 	history := func(tokens ...string) (*lagging, []kv.FenceRecord) {
 		b := &lagging{Log: newLog()}
@@ -280,7 +280,7 @@ func TestFenceStaleReads(t *testing.T) {
 			t.Errorf("%+v, %v", rec, err)
 		}
 	})
-	t.Run("the same token was installed anew", func(t *testing.T) {
+	t.Run("the same token was installed again", func(t *testing.T) {
 		b, _ := history("a")
 		w := presenting(b, "a")
 		for _, token := range []string{"", "b", "a"} {
@@ -290,7 +290,7 @@ func TestFenceStaleReads(t *testing.T) {
 			fenced(t, b, token)
 		}
 		reads := b.reads
-		for range 3 { // one of them finds out, and the others know
+		for range 3 { // one of them detects it for all
 			if _, err := w.Put(bounded(t), route("t", "a", "1")); err != nil {
 				t.Error(err)
 			}
@@ -301,7 +301,7 @@ func TestFenceStaleReads(t *testing.T) {
 	})
 }
 
-// TestFenceLostAnswers: an answer that does not come leaves open what became of a Fence and of a write, and of no proof.
+// TestFenceLostAnswers: a lost answer leaves the outcome of a Fence or a write unknown, but not that of a proof.
 func TestFenceLostAnswers(t *testing.T) {
 	log := newLog()
 	lose := func() { log.Inject(kvtest.Fault{At: kvtest.PointWrite, AnswerLost: true}) }
@@ -331,7 +331,7 @@ func TestFenceLostAnswers(t *testing.T) {
 	}
 }
 
-// TestFenceRecordLost: a record that is gone or garbled lets nobody write who would have asked for it.
+// TestFenceRecordLost: if the record is missing or corrupt, no writer that checks it may write.
 func TestFenceRecordLost(t *testing.T) {
 	for name, harm := range map[string]func(*kvtest.Log){
 		"deleted": func(l *kvtest.Log) { l.Remove(kv.FenceKey(0)) },
@@ -358,8 +358,8 @@ func TestFenceRecordLost(t *testing.T) {
 	}
 }
 
-// TestFirstFence: writers without a token don't ask a bucket that was never fenced, look from time to time, and ask it from
-// then on.
+// TestFirstFence: writers without a token don't check the fence of a bucket that was never fenced. They poll for one, and check
+// it from then on.
 func TestFirstFence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &lagging{Log: newLog()}
@@ -401,8 +401,8 @@ func TestFirstFence(t *testing.T) {
 	})
 }
 
-// TestFoldPassesFencesOver: a fold of a fenced bucket is that of the same bucket without a fence, its cursor goes past the
-// reserved keys, and nothing is owed for them, live, after a restart and through a re-list.
+// TestFoldPassesFencesOver: a fence does not change a fold's rows. The cursor passes the reserved keys without a pending audit:
+// live, after a restart and in a re-list.
 func TestFoldPassesFencesOver(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		l := newLive(t, b, natskv.BucketConfig{})

@@ -24,15 +24,15 @@ type fencedAct struct {
 	token string
 }
 
-// A fencedEnd is what it came to: ok, fenced (installed is what it was told), spurious, unknown.
+// A fencedEnd is the result of an act: ok, fenced (with the reported token in installed), spurious or unknown.
 type fencedEnd struct {
 	verdict   string
 	installed string
 	rev       uint64
 }
 
-// A fencedBucket is the sequential specification: the token, and the log's last revision that anybody was told. A Fence of
-// what is installed is answered by a revision too, and a write that is refused changes nothing.
+// A fencedBucket is the sequential specification: the token, and the last revision that any call returned. A Fence of the
+// installed token also returns a revision, and a refused write changes nothing.
 type fencedBucket struct {
 	token string
 	last  uint64
@@ -77,7 +77,7 @@ var fencedModel = (&porcupine.NondeterministicModel{
 	DescribeState:     func(state any) string { return fmt.Sprintf("%+v", state) },
 }).ToModel()
 
-// fencers are clients that note what they did.
+// fencers are clients that record their calls.
 type fencers struct {
 	t     *testing.T
 	began time.Time
@@ -119,7 +119,7 @@ func (c *fencers) fence(client int, b fold.Bucket, token string) {
 // write puts the row, or replaces it as it was read, which needs two checks at once.
 func (c *fencers) write(client int, b fold.Bucket, w ft.RouteWriter, token string, conditional bool) {
 	c.do(client, fencedAct{token: token}, func(ctx context.Context) (uint64, error) {
-		row := route("t", fmt.Sprintf("row-%d", client), token) // its own: nobody is in its way but the fence
+		row := route("t", fmt.Sprintf("row-%d", client), token) // its own key, so only the fence can refuse it
 		if !conditional {
 			rev, err := w.Put(ctx, row)
 			return rev.Seq(), err
@@ -133,7 +133,7 @@ func (c *fencers) write(client int, b fold.Bucket, w ft.RouteWriter, token strin
 	})
 }
 
-// await waits until so many acts are done.
+// await waits until the given number of acts are done.
 func (c *fencers) await(n int) {
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
@@ -147,8 +147,8 @@ func (c *fencers) await(n int) {
 	}
 }
 
-// TestFencesAreLinearizable: Fences and writes under tokens that come and go, and come again, are those of one bucket, also
-// while its log changes leaders.
+// TestFencesAreLinearizable: Fences and writes under changing and recurring tokens are linearizable, even while the log changes
+// leaders.
 func TestFencesAreLinearizable(t *testing.T) {
 	eachFenceRig(t, func(t *testing.T, r *fenceRig) {
 		const clients, acts = 5, 40
@@ -192,12 +192,12 @@ func TestFencesAreLinearizable(t *testing.T) {
 		}
 		t.Logf("%d acts: %v", len(c.history), c.ends)
 		if c.ends["ok"] == 0 || c.ends["fenced"] == 0 {
-			t.Error("nobody was fenced out, or everybody was")
+			t.Error("no writer was fenced out, or all were")
 		}
 	})
 }
 
-// unfenced is a bucket whose writes forget what they are to ask for.
+// unfenced is a bucket whose writes omit the fence check.
 type unfenced struct {
 	fold.Bucket
 	kv.Fencer

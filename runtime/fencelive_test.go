@@ -26,7 +26,7 @@ type fenceRig struct {
 	name    string
 	bucket  func(*testing.T) fold.Bucket // another connection each time
 	js      jetstream.JetStream
-	disturb func() // gives the log another leader; nil where it has one for good
+	disturb func() // gives the log another leader; nil if it has only one server
 }
 
 func eachFenceRig(t *testing.T, f func(t *testing.T, r *fenceRig)) {
@@ -112,7 +112,7 @@ func (r *fenceRig) scan(t *testing.T) (all []logged) {
 	return all
 }
 
-// scribe writes rows of its own under one token, in every way, and notes what came of each.
+// scribe writes its own rows under one token, in every way, and records each outcome.
 type scribe struct {
 	bucket fold.Bucket
 	w      ft.RouteWriter
@@ -150,7 +150,7 @@ func (s *scribe) note(value string, rev uint64, err error) {
 	s.denied[value] = true // whatever else it is, it says that nothing was stored
 }
 
-// write writes one value, as often as rows has rows.
+// write writes one value to each of rows.
 func (s *scribe) write(ctx context.Context, n int, r *rand.Rand) {
 	w := s.w
 	value := fmt.Sprintf("%s/%s-%d", s.token, s.prefix, n)
@@ -177,9 +177,9 @@ func (s *scribe) write(ctx context.Context, n int, r *rand.Rand) {
 	}
 }
 
-// TestFencedLog: whatever races, no message lies in the log under another token than its writer presented, what was
-// acknowledged is there and what was refused is not. A Fence answers the end of its own record, so nothing of a token before
-// is above it. It is the log that is read, and not what the clients were told.
+// TestFencedLog reads the log after racing writers and fences. Every message is under the token that its writer presented,
+// acknowledged writes are there, and refused ones are not. Fence returns the end of its own record, so no write of an earlier
+// token follows it.
 func TestFencedLog(t *testing.T) {
 	eachFenceRig(t, func(t *testing.T, r *fenceRig) {
 		const generations, writers, each = 5, 4, 20
@@ -279,6 +279,6 @@ func checkFencedLog(t *testing.T, log []logged, scribes []*scribe, tails map[str
 	}
 	t.Logf("%d messages: %d writes acknowledged, %d refused (%d by the fence, %d spuriously), %d of unknown outcome; %d stale", len(log), acked, denied, out, odd, unsure, stale)
 	if acked == 0 || out == 0 {
-		t.Error("nobody wrote, or nobody was fenced out")
+		t.Error("no write succeeded, or none was fenced out")
 	}
 }

@@ -63,14 +63,14 @@ func TestReadsBeforeTheServerIsReached(t *testing.T) {
 			t.Fatal(err)
 		}
 	case <-bounded(t).Done():
-		t.Fatal("nobody was told that the server can't be reached")
+		t.Fatal("the outage was not reported")
 	}
 	setRoute(t, log, route("t", "d", "n2"))
 	tb.hydrated(t)
 	wantRoute(t, tb, "t", "d", "n2")
 }
 
-func TestWatchLostGoesOn(t *testing.T) {
+func TestLostWatchResumes(t *testing.T) {
 	log := newLog()
 	tb := start(t, log, openStore(t, backends[0], t.TempDir()), startOptions{})
 	tb.hydrated(t)
@@ -283,7 +283,7 @@ func TestRegisterRefuses(t *testing.T) {
 	}
 }
 
-func TestPeekSaysWhenItCannot(t *testing.T) {
+func TestPeekReportsWhenItCannot(t *testing.T) {
 	log := newLog()
 	setRoute(t, log, route("t", "a", "1"))
 	tb := start(t, log, openStore(t, backends[0], t.TempDir()), startOptions{})

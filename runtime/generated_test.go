@@ -23,7 +23,7 @@ func (f hopFuncs) apply(ctx context.Context, events []Event[hopKey, *wrapperspb.
 	return CallHook(ctx, f.Apply, events)
 }
 
-// A func that is nil is no hook, so that a table without it need not make its arguments; a method always is one.
+// A nil func is not a hook, so that a table need not build its arguments. A method always is one.
 func TestHooksOf(t *testing.T) {
 	hooks := func(h hopHooks) rawHooks {
 		var o tableOptions

@@ -155,7 +155,7 @@ func route(tenant, domain, node string) *foldtestv1.Route {
 
 func routeKey(tenant, domain string) ft.RouteKey { return ft.RouteKey{Tenant: tenant, Domain: domain} }
 
-// set writes a message under the key that its table would give it, and gives the revision.
+// set writes a message under the key that its table would give it, and returns the revision.
 func set(t testing.TB, log *kvtest.Log, key string, m proto.Message) uint64 {
 	t.Helper()
 	b, err := proto.Marshal(m)
@@ -193,7 +193,7 @@ func wantRoute(t testing.TB, tb *tables, tenant, domain, node string) {
 	}
 }
 
-// faultStore fails applies as a test tells it to.
+// faultStore fails the applies that a test selects.
 type faultStore struct {
 	store.Store
 	mu    sync.Mutex

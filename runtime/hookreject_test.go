@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
@@ -79,7 +79,7 @@ func TestHookRejectionKeepsTheOldRow(t *testing.T) {
 func TestHookRejectionDropsTheRowEverywhere(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		log, rnd := newHistoryLog(64), rand.New(rand.NewPCG(1, 2))
+		log, rnd := newHistoryLog(64), testkit.Rand(t, 1, 2)
 		want, hooked, fed := map[ix.TaggedKey]string{}, map[ix.TaggedKey]string{}, map[ix.TaggedKey]string{}
 		record := func(m map[ix.TaggedKey]string, e ix.TaggedEvent) {
 			if m[e.Key] = e.New.GetKind(); e.Op != fold.OpPut {

@@ -20,7 +20,7 @@ import (
 
 var errHook = errors.New("hook says no")
 
-// recorder is a hook that notes what it sees.
+// recorder is a hook that records its calls.
 type recorder struct {
 	ft.UnimplementedRouteHooks
 	mu     sync.Mutex
@@ -361,7 +361,7 @@ func TestLoadHookFailureFailsStart(t *testing.T) {
 	}
 }
 
-// TestCloseIsNoLoss: an orderly end is told to nobody as a lost watch.
+// TestCloseIsNoLoss: a clean shutdown is not reported as a lost watch.
 func TestCloseIsNoLoss(t *testing.T) {
 	var lost []error
 	tb := start(t, newLog(), openStore(t, backends[0], t.TempDir()), startOptions{
@@ -370,12 +370,12 @@ func TestCloseIsNoLoss(t *testing.T) {
 	tb.hydrated(t)
 	tb.close(t)
 	if len(lost) > 0 {
-		t.Fatalf("Close told of %v", lost)
+		t.Fatalf("Close reported %v", lost)
 	}
 }
 
-// TestCutAndBurst: a watch of a small bucket is lost, and every key is rewritten before the next one is there. On a log
-// that evicts nothing the fold goes on; on one that does, and at a cold start, it is an expiry.
+// TestCutAndBurst: a watch of a small bucket is lost, and every key is rewritten before the next one opens. On a log that evicts
+// nothing the fold continues. On one that does, and at a cold start, it is an expiry.
 func TestCutAndBurst(t *testing.T) {
 	for _, evicts := range []bool{false, true} {
 		t.Run(fmt.Sprintf("evicts=%v", evicts), func(t *testing.T) {

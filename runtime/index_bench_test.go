@@ -15,7 +15,7 @@ const (
 	benchNodes = 200
 )
 
-// benchIndexed is a fold in Pebble with as many hosts.
+// benchIndexed returns a fold in Pebble with the given number of hosts.
 func benchIndexed(b *testing.B) *indexed {
 	log := newLog()
 	for i := range benchHosts {
@@ -47,7 +47,7 @@ func BenchmarkIndexRead(b *testing.B) {
 	}
 }
 
-// BenchmarkIndexScan is what BenchmarkIndexRead is held against: the same rows found by reading all.
+// BenchmarkIndexScan is the baseline for BenchmarkIndexRead: it finds the same rows by a full scan.
 func BenchmarkIndexScan(b *testing.B) {
 	tb := benchIndexed(b)
 	ctx := context.Background()

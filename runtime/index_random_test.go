@@ -135,7 +135,7 @@ func (h *indexHistory) remove() error {
 	return err
 }
 
-// ageOut lets a value age out that the fold has for good.
+// ageOut ages out a value that the fold has stored durably.
 func (h *indexHistory) ageOut() error {
 	if err := h.checkpoint(); err != nil {
 		return err
@@ -238,8 +238,8 @@ func (h *indexHistory) crash() error {
 	return h.start()
 }
 
-// spoil takes marks and the cursor away between two lives, as an import or a run of another schema would leave them:
-// the next start builds the indexes, and re-lists.
+// spoil removes marks and the cursor between two runs, as an import or a run of another schema would. The next start builds the
+// indexes, and re-lists.
 func (h *indexHistory) spoil() error {
 	if err := h.stop(); err != nil {
 		return err

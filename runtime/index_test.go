@@ -60,7 +60,7 @@ func indexKeys(t testing.TB, g store.Getter) []string {
 	return keys
 }
 
-// verified is what both verifiers find of the tables, which must be the same.
+// verified runs both verifiers on the tables, checks that they agree, and returns the result.
 func verified(t testing.TB, g store.Getter) *fold.IndexReport {
 	t.Helper()
 	r, err := fold.VerifyIndexesOf(bounded(t), g, indexedMessages...)
@@ -70,9 +70,8 @@ func verified(t testing.TB, g store.Getter) *fold.IndexReport {
 	return r
 }
 
-// TestIndexesFollowTheirDefinitions: an index with another name is the same one, one with other fields is built anew
-// and the old one's entries go, one that is removed goes, and one of a table that a run does not have is built when
-// the table is back.
+// TestIndexesFollowTheirDefinitions: a renamed index is kept, one with other fields is rebuilt and loses its old entries, a
+// removed one is deleted, and that of a table that a run lacks is built when the table is back.
 func TestIndexesFollowTheirDefinitions(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		log, dir := newLog(), t.TempDir()
@@ -248,7 +247,7 @@ func marksOf(t testing.TB, g store.Getter) (marks [][]byte) {
 	return marks
 }
 
-// markOf is the mark of the index that an entry is of.
+// markOf returns the mark of the index that an entry belongs to.
 func markOf(t testing.TB, g store.Getter, entry []byte) []byte {
 	t.Helper()
 	for _, m := range marksOf(t, g) {
@@ -260,8 +259,8 @@ func markOf(t testing.TB, g store.Getter, entry []byte) []byte {
 	return nil
 }
 
-// TestRebuildHeedsItsContext: a Start that has no more time ends, and leaves no mark of what it did not build.
-func TestRebuildHeedsItsContext(t *testing.T) {
+// TestRebuildEndsWithItsContext: a Start whose context has ended returns, and does not mark an index that it did not build.
+func TestRebuildEndsWithItsContext(t *testing.T) {
 	log := newLog()
 	fill(log, 100)
 	s := openStore(t, backends[0], t.TempDir())
@@ -275,7 +274,7 @@ func TestRebuildHeedsItsContext(t *testing.T) {
 	}
 }
 
-// snapshotStore is a store in which no mark is there.
+// snapshotStore is a store without any marks.
 type snapshotStore struct{ store.Store }
 
 func (s *snapshotStore) Iter(o store.IterOptions) (store.Iterator, error) {
@@ -295,7 +294,7 @@ func TestNewStoreIsMarkedAtOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := verified(t, s).Err(); err != nil || s.n != 1 || told != 0 {
-			t.Errorf("%v; %d commits, told %d times", err, s.n, told)
+			t.Errorf("%v; %d commits, %d reports", err, s.n, told)
 		}
 		if err := fold.BuildIndexes(bounded(t), builderOf(t, newLog(), s), 0, nil); err != nil || s.n != 1 {
 			t.Errorf("again: %v, %d commits", err, s.n)
@@ -303,8 +302,8 @@ func TestNewStoreIsMarkedAtOnce(t *testing.T) {
 	})
 }
 
-// TestVerifyFindsEachDifference spoils a store in each way, and looks at what is told, by the fold and by the
-// descriptors alone.
+// TestVerifyFindsEachDifference damages a store in each way, and checks what is reported, with the fold and with the descriptors
+// alone.
 func TestVerifyFindsEachDifference(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		log, s := newLog(), openStore(t, b, t.TempDir())
@@ -377,7 +376,7 @@ func TestVerifyFindsEachDifference(t *testing.T) {
 		}
 		tb.mustCheck(t)
 
-		// A read tells what it meets.
+		// A read reports the damage that it finds.
 		if err := s.Apply(bounded(t), &store.Batch{Ops: []store.Op{{Key: append(bytes.Clone(byNode), 'x')}}}, s.Cursor()); err != nil {
 			t.Fatal(err)
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// WithIndexes is a table's description with other indexes, as a later version of its schema has them.
+// WithIndexes returns a table's description with other indexes, as in a later version of its schema.
 func WithIndexes[K Key, V proto.Message](d *Desc[K, V], edit func([]schema.Index) []schema.Index) *Desc[K, V] {
 	e := &Desc[K, V]{d.d}
 	e.d.compile = sync.OnceValues(func() (*codec, error) {
@@ -27,14 +27,14 @@ func WithIndexes[K Key, V proto.Message](d *Desc[K, V], edit func([]schema.Index
 	return e
 }
 
-// BuildIndexes is the part of the builder's Start that makes the indexes, in batches of so many ops.
+// BuildIndexes runs the part of the builder's Start that builds the indexes, with the given batch size.
 func BuildIndexes(ctx context.Context, b *Builder, limit int, told func(RebuildProgress)) error {
 	build := b.indexBuild()
 	b.o.Events.Rebuild, build.MaxOps = told, limit
 	return build.Run(ctx)
 }
 
-// IndexKeys are the store keys of all index entries.
+// IndexKeys returns the store keys of all index entries.
 func IndexKeys(g store.Getter) (keys []string, err error) {
 	prefix := []byte{byte(store.SpaceIndex)}
 	it, err := g.Iter(store.IterOptions{Lower: prefix, Upper: store.PrefixEnd(prefix)})

@@ -9,8 +9,8 @@ import (
 	fold "github.com/typedfold/fold/runtime"
 )
 
-// TestLongIndexedValues: a value may be as long as a message takes. Its row is found by it, told from others that begin
-// alike, and neither stops the fold nor stays behind.
+// TestLongIndexedValues: an indexed value may be as long as a message allows. Its row is found by it and distinguished from
+// others with the same prefix. It does not stop the fold or leave an entry behind.
 func TestLongIndexedValues(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		log, dir := newLog(), t.TempDir()

@@ -8,8 +8,7 @@ import (
 	fold "github.com/typedfold/fold/runtime"
 )
 
-// TestPanicInAReadersLoop: a panic in the loop over rows, which a server for HTTP recovers, leaves nothing of the store
-// open.
+// TestPanicInAReadersLoop: a panic in the loop over rows, which an HTTP server recovers, leaves nothing of the store open.
 func TestPanicInAReadersLoop(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		log := newLog()

@@ -18,7 +18,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// TestIndexReads: what is wrong is said, and nothing is left open.
+// TestIndexReads: errors are reported, and nothing is left open.
 func TestIndexReads(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		log, s := newLog(), openStore(t, b, t.TempDir())
@@ -70,7 +70,7 @@ func TestIndexReads(t *testing.T) {
 			t.Fatal(err)
 		}
 		seq := tb.hosts.ListByNode(ctx, "n")
-		for range 2 { // each range opens anew
+		for range 2 { // each range opens the watch again
 			for _, err := range seq {
 				if err != nil {
 					t.Error(err)
@@ -189,9 +189,8 @@ func (s *askedStore) Get(key []byte, v *store.Value) (bool, error) {
 	return s.Store.Get(key, v)
 }
 
-// TestNewKeysAreNotAskedFor: a hydrate into an empty store reads no rows for keys that come for the first time, and one
-// that was interrupted does.
-func TestNewKeysAreNotAskedFor(t *testing.T) {
+// TestNewKeysAreNotRead: a hydrate into an empty store reads no rows for new keys, but one that was interrupted does.
+func TestNewKeysAreNotRead(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		log, dir := newHistoryLog(2), t.TempDir()
 		for i := range 500 {

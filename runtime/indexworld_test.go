@@ -72,13 +72,13 @@ var indexedMessages = []protoreflect.MessageDescriptor{
 	(&indexedv1.Legacy{}).ProtoReflect().Descriptor(),
 }
 
-// lookup is one index as a test sees it: the tuples that a row has, and the generated methods.
+// lookup describes one index for a test: a row's tuples, and the generated methods.
 type lookup[T comparable, K fold.Key, V proto.Message] struct {
 	name   string
 	tuples func(V) []T
 	list   func(context.Context, T, ...fold.ReadOption) iter.Seq2[fold.Row[K, V], error]
 	count  func(context.Context, T) (uint64, error)
-	// get is of a unique index, which has neither list nor count.
+	// get is set for a unique index, which has neither list nor count.
 	get func(context.Context, T) (fold.Row[K, V], bool, error)
 }
 
@@ -363,7 +363,7 @@ func (tb *indexed) checkOthers(ctx context.Context) (err error) {
 	)
 }
 
-// someValue is a random key with a random value of some table: good, or one that the table refuses.
+// someValue returns a random key and value of some table. The value may be one that the table rejects.
 func someValue(r *rand.Rand) (key, value string) {
 	pick := func(values ...string) string { return values[r.IntN(len(values))] }
 	text := func() string { return pick("", "n1", "n2", "n", "a.b", "ü\x00") }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/typedfold/fold/internal/testkit"
 	judgev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1"
 	jd "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -18,9 +19,9 @@ import (
 
 // judged is one table that is judged in both ways.
 type judged interface {
-	// random is a message of the bucket: right, nearly right or garbage.
+	// random returns a message of the bucket: valid, nearly valid or garbage.
 	random(r *rand.Rand) (key, value string)
-	// register adds the table to a fold and gives what the fold makes of it, as text.
+	// register adds the table to a fold, and returns a function that prints the fold's result.
 	register(*fold.Builder, ...fold.TableOption) (func(context.Context) (string, error), error)
 }
 
@@ -164,8 +165,8 @@ func (j judgedTable[K, V]) register(b *fold.Builder, opts ...fold.TableOption) (
 	}, err
 }
 
-// TestBothJudgementsAgree: a table that decodes what comes, since it keeps its rows in memory, accepts and refuses the
-// same updates as one that checks them on the wire.
+// TestBothJudgementsAgree: a resident table, which decodes updates, accepts and rejects the same ones as a table that checks them
+// on the wire.
 func TestBothJudgementsAgree(t *testing.T) {
 	for name, j := range map[string]judged{
 		"Texts":        judgedTable[jd.TextsKey, *judgev1.Texts]{jd.TextsDesc, jd.TextsKeyOf, jd.TextsAll},
@@ -178,7 +179,7 @@ func TestBothJudgementsAgree(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			for seed := range uint64(3) {
+			for seed := range testkit.Seeds(t, 3) {
 				bothJudge(t, j, rand.New(rand.NewPCG(seed, 77)))
 			}
 		})

@@ -140,7 +140,7 @@ func TestKeyRefused(t *testing.T) {
 		{"hops" + hopText[3:], KeyNoPattern, ""},
 		{"hop.t1.eu-west-1.ny57.pa2.x.1.00FF.0000BEEF", KeyNoPattern, ""},
 		{"hop.t1.eu-west-1.ny57.pa2.y.1.00FF.0000BEEF.a", KeyNoPattern, ""},
-		// A key of another shape is no malformed key of this one, whatever is wrong in it before.
+		// A key of another shape does not count as a malformed key of this one, even if an earlier token is invalid.
 		{"hop.t-1.eu-west-1.ny57.pa2.y.1.00FF.0000BEEF.a", KeyNoPattern, ""},
 		{"hop.t-1.eu", KeyNoPattern, ""},
 		{"hop.t-1.eu-west-1.ny57.pa2.x.1.00FF.0000BEEF.a", KeySegment, "tenant"},

@@ -54,7 +54,7 @@ func TestKeyedWriter(t *testing.T) {
 		}
 		_, err = w.Mutate(ctx, leaseKey("zz"), func(m *judgev1.Leases, exists bool) (*judgev1.Leases, error) {
 			if exists {
-				t.Error("a row that nobody wrote exists")
+				t.Error("a row that was never written exists")
 			}
 			return lease("g"), nil
 		})
@@ -97,7 +97,7 @@ func TestKeyedWriter(t *testing.T) {
 	})
 }
 
-// What the value says of the key has to agree with the key that is given.
+// The key fields of the value must agree with the given key.
 func TestKeyedWriterRefuses(t *testing.T) {
 	ctx, log := bounded(t), newLog()
 	w := jd.NewLeasesWriter(log)
@@ -134,7 +134,7 @@ func TestKeyedWriterRefuses(t *testing.T) {
 	}
 }
 
-// A table bound by FILL clears what the key says, and a fold gives it back.
+// A table bound by FILL clears the key fields when it writes, and a fold restores them.
 func TestKeyedWriterFills(t *testing.T) {
 	ctx, log := bounded(t), newLog()
 	k := jd.FilledLeasesKey{Region: "\xFF", Tenant: "t"}

@@ -11,12 +11,13 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/typedfold/fold/internal/testkit"
 	judgev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1"
 	jd "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
 	fold "github.com/typedfold/fold/runtime"
 )
 
-// keyJudged is a table whose messages are mostly right in what random ones are mostly wrong in.
+// keyJudged is a table whose random messages are made valid in the fields where random ones would mostly be invalid.
 type keyJudged[K fold.Key, V proto.Message] struct{ judgedTable[K, V] }
 
 func (j keyJudged[K, V]) random(r *rand.Rand) (key, value string) {
@@ -30,7 +31,7 @@ func (j keyJudged[K, V]) random(r *rand.Rand) (key, value string) {
 	return right.judgedTable.random(r)
 }
 
-// rightFields makes UUIDs, enum values and times ones that a key takes.
+// rightFields replaces UUIDs, enum values and times with ones that a key accepts.
 func rightFields(r *rand.Rand, m protoreflect.Message) {
 	m.Range(func(fd protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		if fd.Message() != nil {
@@ -58,10 +59,10 @@ func rightFields(r *rand.Rand, m protoreflect.Message) {
 	}
 }
 
-// TestBothJudgementsAgreeOnKeyTypes is TestBothJudgementsAgree for the tables of keys.proto.
+// TestBothJudgementsAgreeOnKeyTypes runs the check of TestBothJudgementsAgree on the tables of keys.proto.
 func TestBothJudgementsAgreeOnKeyTypes(t *testing.T) {
 	text := func(r *rand.Rand) string { return []string{"a", "", "é", "\xff", "x.y", "B9"}[r.IntN(6)] }
-	r := rand.New(rand.NewPCG(5, 6))
+	r := testkit.Rand(t, 5, 6)
 	for name, j := range map[string]judged{
 		"Times":      keyJudged[jd.TimesKey, *judgev1.Times]{judgedTable[jd.TimesKey, *judgev1.Times]{jd.TimesDesc, jd.TimesKeyOf, jd.TimesAll}},
 		"Uuids":      keyJudged[jd.UuidsKey, *judgev1.Uuids]{judgedTable[jd.UuidsKey, *judgev1.Uuids]{jd.UuidsDesc, jd.UuidsKeyOf, jd.UuidsAll}},
@@ -78,16 +79,16 @@ func TestBothJudgementsAgreeOnKeyTypes(t *testing.T) {
 		}, jd.KeyOnlyAll},
 	} {
 		t.Run(name, func(t *testing.T) {
-			for seed := range uint64(2) {
+			for seed := range testkit.Seeds(t, 2) {
 				bothJudge(t, j, rand.New(rand.NewPCG(seed, 78)))
 			}
 		})
 	}
 }
 
-// The wire check by itself takes what is right, so that decoding is the exception.
+// The wire check accepts valid values by itself, so that decoding is the exception.
 func TestWireCheckTakesEveryKeyType(t *testing.T) {
-	r := rand.New(rand.NewPCG(9, 9))
+	r := testkit.Rand(t, 9, 9)
 	taken := func(name string, c interface {
 		random(*rand.Rand) (string, string)
 	}, check func(key, value string) (onWire, accepted bool)) {
@@ -146,7 +147,7 @@ func TestWireCheckMergesTimes(t *testing.T) {
 	}
 }
 
-// What only the value says wrong is refused on the wire too, though the key has the same bytes.
+// An error in the value alone is rejected on the wire too, although the key has the same bytes.
 func TestWireCheckRefusesOtherForms(t *testing.T) {
 	const upper = "0123456A-0000-0000-0000-000000000000"
 	id := make([]byte, 16)

@@ -70,7 +70,7 @@ func TestWrittenKeysAreNotTakenForPlain(t *testing.T) {
 func TestExplicitESCAcceptsStoredPlainKeys(t *testing.T) {
 	log, dir, s := newLog(), t.TempDir(), versions(t)["fill"]
 	log.Set("item.my_app", itemProto("", 1, "x", 0))
-	l := begin(t, backends[0], dir, log, s, lifeOptions{})
+	l := begin(t, backends[0], dir, log, s, runOptions{})
 	l.caughtUp()
 	if rows := l.rows(); len(rows) != 0 || l.f.Status().RejectedKeys != 1 {
 		t.Errorf("rows %v", rows)
@@ -78,7 +78,7 @@ func TestExplicitESCAcceptsStoredPlainKeys(t *testing.T) {
 	l.end()
 	_, rej := s.parse(fold.RawEntry{Key: "item.my_app", Op: fold.OpPut})
 	part := regexp.MustCompile(`part: \{.*?\}`).FindString(fmt.Sprint(rej))
-	l = begin(t, backends[0], dir, log, itemOf(t, "explicit", fmt.Sprintf(itemTable, "bind: BIND_FILL "+part)), lifeOptions{})
+	l = begin(t, backends[0], dir, log, itemOf(t, "explicit", fmt.Sprintf(itemTable, "bind: BIND_FILL "+part)), runOptions{})
 	defer l.end()
 	if rows := sortedRows(l.rows()); rows != "my`pp x@1" {
 		t.Errorf("with %s: rows %s", part, rows)

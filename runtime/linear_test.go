@@ -30,7 +30,7 @@ type act struct {
 	at    uint64
 }
 
-// An outcome is what it came to. An act whose outcome nobody knows may take effect at any later time, or never.
+// An outcome is the result of an act. An act with an unknown outcome may take effect at any later time, or never.
 type outcome struct {
 	verdict string // ok, conflict, exists, absent, unknown
 	value   string
@@ -42,8 +42,7 @@ type register struct {
 	present bool
 	value   string
 	rev     uint64 // 0: never written
-	// unsure: it was last written by a write whose outcome, and so its revision, is not known until somebody reads it: it is
-	// above rev.
+	// unsure: the last write had an unknown outcome. Its revision is above rev, and unknown until it is read.
 	unsure bool
 }
 
@@ -54,8 +53,7 @@ func (r register) is(rev uint64) bool {
 	return rev == r.rev
 }
 
-// after is the register once a write has taken effect; ok is false when revisions would go back. Revision 0 is one that
-// is not known.
+// after returns the register after a write has taken effect; ok is false if revisions would go back. Revision 0 means unknown.
 func (r register) after(present bool, value string, rev uint64) (next register, ok bool) {
 	if rev == 0 {
 		return register{present: present, value: value, rev: r.rev, unsure: true}, true
@@ -63,7 +61,7 @@ func (r register) after(present bool, value string, rev uint64) (next register, 
 	return register{present: present, value: value, rev: rev}, rev > r.rev
 }
 
-// registers is the sequential specification: what a bucket is, one key at a time.
+// registers is the sequential specification of a bucket, one key at a time.
 var registers = (&porcupine.NondeterministicModel{
 	Partition: func(history []porcupine.Operation) [][]porcupine.Operation {
 		byKey := map[string][]porcupine.Operation{}
@@ -127,13 +125,13 @@ func (r register) read(o outcome) []register {
 	return nil
 }
 
-// linear checks a history. What the checker can't settle in time has failed.
+// linear checks a history. A time-out of the checker counts as a failure.
 func linear(t *testing.T, history []porcupine.Operation) porcupine.CheckResult {
 	t.Helper()
 	return porcupine.CheckOperationsTimeout(registers, history, time.Minute)
 }
 
-// clerks are clients that note what they did.
+// clerks are clients that record their calls.
 type clerks struct {
 	t      *testing.T
 	bucket kv.Bucket
@@ -233,7 +231,7 @@ func (c *clerks) row(row fold.Row[ft.RouteKey, *foldtestv1.Route], ok bool, err 
 	return outcome{verdict: "ok", value: row.Value.GetNodeId(), rev: row.Rev.Seq()}
 }
 
-// look notes what the fold shows at one cursor.
+// look records what the fold shows at one cursor.
 func (c *clerks) look(client int, keys []string) {
 	s, err := c.tables.f.Snapshot()
 	if err != nil {
@@ -251,8 +249,8 @@ func (c *clerks) look(client int, keys []string) {
 	c.views = append(c.views, v)
 }
 
-// work is one client's share: races for the revision that it read last, among them. All clients now and then create the same key
-// that nobody has written, so that one of them does: a deleted one is put again, mostly, before a creation has found out that it may.
+// work runs one client's calls, including races for the revision that it read last. Now and then all clients create the same new
+// key, so that one creation succeeds: a deleted key is usually put again before it can be created.
 func (c *clerks) work(client, acts int, keys []string, r *rand.Rand) {
 	seen := map[string]uint64{}
 	for i := range acts {
@@ -278,8 +276,8 @@ func (c *clerks) work(client, acts int, keys []string, r *rand.Rand) {
 	}
 }
 
-// last is what the log held of a key at a revision, from the writes that are known; more is true when a write of unknown
-// outcome may have been later.
+// last returns a key's state at a revision, from the known writes; more is true if a write of unknown outcome may have been
+// later.
 func (c *clerks) last(key string, cursor uint64) (o outcome, more map[string]bool) {
 	o, more = outcome{verdict: "absent"}, map[string]bool{}
 	for _, op := range c.history {
@@ -298,7 +296,7 @@ func (c *clerks) last(key string, cursor uint64) (o outcome, more map[string]boo
 	return o, more
 }
 
-// checkViews holds every snapshot against the log at its cursor, and each client's cursors against going back.
+// checkViews compares every snapshot with the log at its cursor, and checks that no client's cursor goes back.
 func (c *clerks) checkViews(t *testing.T) {
 	t.Helper()
 	at := map[int]uint64{}
@@ -320,8 +318,7 @@ func (c *clerks) checkViews(t *testing.T) {
 	}
 }
 
-// historySeed is the seed of what the clients of a history do, told in the test's output. HISTORY_SEED sets it; how their calls
-// race stays with the machine.
+// historySeed returns the seed of the clients' calls, and logs it. HISTORY_SEED sets it. It does not fix the scheduling.
 func historySeed(t *testing.T) uint64 {
 	t.Helper()
 	seed := rand.Uint64()
@@ -335,8 +332,8 @@ func historySeed(t *testing.T) uint64 {
 	return seed
 }
 
-// TestLinearizable: conditional writes of many clients, and reads of a fold that has caught up with the leader, are those
-// of one register a key, also while connections are cut; and a snapshot is the bucket at its cursor.
+// TestLinearizable: conditional writes of many clients, and reads of a fold that has caught up with the leader, are linearizable
+// for each key, even while connections are cut. A snapshot equals the bucket at its cursor.
 func TestLinearizable(t *testing.T) {
 	const clients, acts = 8, 120
 	keys := []string{"a", "b", "c"}
@@ -365,7 +362,7 @@ func TestLinearizable(t *testing.T) {
 	})
 }
 
-// saysMuch refuses a history in which too little came to anything: an act of unknown outcome fits every specification.
+// saysMuch fails if too few acts had a definite outcome, since an unknown one fits every specification.
 func (c *clerks) saysMuch(t *testing.T) {
 	t.Helper()
 	got := map[string]int{}
@@ -416,7 +413,7 @@ func (b careless) Update(ctx context.Context, key string, value []byte, _ kv.Ver
 	return b.Put(ctx, key, value, o)
 }
 
-// TestLinearizableCatches: histories that are none of a register's are refused.
+// TestLinearizableCatches: histories that are not linearizable are refused.
 func TestLinearizableCatches(t *testing.T) {
 	ok := func(rev uint64, value string) outcome { return outcome{verdict: "ok", rev: rev, value: value} }
 	for name, acts := range map[string][]struct {

@@ -14,8 +14,7 @@ import (
 	"github.com/typedfold/fold/runtime/repair"
 )
 
-// retentions are the ways in which a bucket loses current values: how an operator turns each on, makes it take nothing
-// more while it still can, and turns it off.
+// retentions lists the ways in which a bucket loses current values, each with how to turn it on, relax it, and turn it off.
 var retentions = map[string]struct{ on, relax, off func(*jetstream.StreamConfig) }{
 	"discard old": {
 		on:    func(c *jetstream.StreamConfig) { c.Discard, c.MaxMsgs = jetstream.DiscardOld, 2 },
@@ -37,15 +36,15 @@ func eachRetention(t *testing.T, f func(t *testing.T, l *live, retention string)
 	}
 }
 
-// evict has retention take what the log holds up to a revision.
+// evict makes retention remove the log up to a revision.
 func (l *live) evict(t *testing.T, retention string, through uint64) {
 	t.Helper()
 	l.edit(t, retentions[retention].on)
 	l.until(t, "retention", func(i kv.LogInfo) bool { return i.First > through })
 }
 
-// overtaken is a bucket that retention emptied while the node was away: of what the node held, a key has aged out and
-// another one was deleted, and a write came and aged out. The exporter saw it all.
+// overtaken returns a bucket that retention emptied while the node was stopped. Of the node's keys, one aged out and one was
+// deleted, and a new write aged out too. The exporter saw it all.
 type overtaken struct {
 	*live
 	exporter *tables
@@ -132,10 +131,10 @@ func TestLiveStaleArtifactRefused(t *testing.T) {
 	})
 }
 
-// TestLiveEvictionTurnedOffNeverTrustsTheListing: what a listing lacks may have aged out while the bucket still evicted,
-// whatever its settings say by now.
+// TestLiveEvictionTurnedOffNeverTrustsTheListing: a key that a listing lacks may have aged out while the bucket still evicted,
+// whatever its settings are now.
 func TestLiveEvictionTurnedOffNeverTrustsTheListing(t *testing.T) {
-	// wantNoTrust has the head pass the node's cursor on a bucket that evicts nothing any more, and starts it.
+	// wantNoTrust moves the head past the node's cursor on a bucket that no longer evicts, and starts the node.
 	wantNoTrust := func(t *testing.T, l *live, was fold.Digest) {
 		t.Helper()
 		for range 2 {
@@ -192,8 +191,8 @@ func TestLiveEvictionTurnedOffNeverTrustsTheListing(t *testing.T) {
 	})
 }
 
-// TestLiveBurstTripsTheGuard: 20 MB run through a bucket of 4 MiB while a live node is stalled. It is told so in process,
-// and ends as the exporter.
+// TestLiveBurstTripsTheGuard: 20 MB run through a bucket of 4 MiB while a live node is stalled. It detects that without a
+// restart, and ends equal to the exporter.
 func TestLiveBurstTripsTheGuard(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		l := newLive(t, b, natskv.BucketConfig{MaxBytes: 4 << 20, DiscardOld: true})

@@ -118,7 +118,7 @@ func (l *live) purgeMarkers(t *testing.T) {
 	}
 }
 
-// until polls the log until it is as asked for: retention works on the server's own clock.
+// until polls the log until a condition holds, since retention runs on the server's own clock.
 func (l *live) until(t *testing.T, what string, ok func(kv.LogInfo) bool) kv.LogInfo {
 	t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)
@@ -152,14 +152,14 @@ func (l *live) store(t *testing.T, name string) store.Store {
 	return openStore(t, l.backend, dir)
 }
 
-// visit has the node catch up with the log, closes it, and gives what it holds.
+// visit runs the node until it has caught up, closes it, and returns its rows.
 func (l *live) visit(t *testing.T, name string, o startOptions) (fold.Digest, kv.Cursor) {
 	t.Helper()
 	tb := l.node(t, name, o)
 	tb.hydrated(t)
 	l.caughtUp(t, tb)
 	d := digestOf(t, tb)
-	tb.close(t) // which commits what the watch told last, the memo among it
+	tb.close(t) // which commits the watch's last state, including the eviction flag
 	return d, tb.f.Cursor()
 }
 
@@ -168,14 +168,14 @@ func (l *live) caughtUp(t *testing.T, tb *tables) {
 	applied(t, tb, fold.Seq(l.info(t).Last))
 }
 
-// source has the artifacts that nodes exported.
+// source returns a source of the artifacts that nodes exported.
 func (l *live) source() *artifact.LocalSource {
 	return &artifact.LocalSource{Dir: filepath.Join(l.dir, "artifacts"), Scratch: l.dir, Artifact: artifact.Options{Kinds: storeKinds()}}
 }
 
 func storeKinds() []store.Kind { return []store.Kind{pebblestore.Kind(), logstore.Kind()} }
 
-// export leaves an artifact for the source, and gives its folder.
+// export writes an artifact for the source, and returns its folder.
 func (l *live) export(t *testing.T, tb *tables, name string) string {
 	t.Helper()
 	dir := filepath.Join(l.dir, "artifacts", name)
@@ -215,7 +215,7 @@ func digestOf(t *testing.T, tb *tables) fold.Digest {
 	return d
 }
 
-// wantTruth checks that a node is what a new one makes of the bucket.
+// wantTruth checks that a node equals a new fold of the bucket.
 func (l *live) wantTruth(t *testing.T, tb *tables) {
 	t.Helper()
 	fresh := l.node(t, t.Name()+"-fresh", startOptions{})
@@ -228,7 +228,7 @@ func (l *live) wantTruth(t *testing.T, tb *tables) {
 	fresh.close(t)
 }
 
-// wantRefused checks that a node stops with a typed refusal, says what to do, and serves what it had.
+// wantRefused checks that a node stops with a typed refusal and a hint, and still serves its rows.
 func wantRefused(t *testing.T, tb *tables, plan string, reason error, was fold.Digest) {
 	t.Helper()
 	ended(t, tb)
@@ -279,7 +279,7 @@ func marshal(t *testing.T, m proto.Message) string {
 	return string(b)
 }
 
-// burst publishes n routes of this size without waiting for each, and gives the last revision.
+// burst publishes n routes of this size without waiting for each, and returns the last revision.
 func (l *live) burst(t *testing.T, from, n int, node string) uint64 {
 	t.Helper()
 	var last jetstream.PubAckFuture
@@ -340,9 +340,9 @@ func awaitPendingAudit(t *testing.T, tb *tables, want string) fold.Status {
 		select {
 		case <-tick.C:
 		case <-tb.f.Done():
-			t.Fatalf("stopped with %v while waiting for it to owe %q", tb.f.Err(), want)
+			t.Fatalf("stopped with %v while waiting for the pending audit %q", tb.f.Err(), want)
 		case <-ctx.Done():
-			t.Fatalf("it owes %q and not %q: %+v", st.Owed, want, st)
+			t.Fatalf("pending audit %q, want %q: %+v", st.Owed, want, st)
 		}
 	}
 }

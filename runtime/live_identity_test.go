@@ -17,7 +17,7 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// wantChanged checks that a node stops since its log is another one, says what to do, and serves what it had.
+// wantChanged checks that a node stops with a hint because its log was replaced, and still serves its rows.
 func wantChanged(t *testing.T, tb *tables, was fold.Digest, reasons ...error) {
 	t.Helper()
 	ended(t, tb)
@@ -39,7 +39,7 @@ func wantChanged(t *testing.T, tb *tables, was fold.Digest, reasons ...error) {
 	}
 }
 
-// adopt starts the node with AdoptNewLog, and checks that it ends as the log that is there now, and exports from it.
+// adopt starts the node with AdoptNewLog, and checks that it ends equal to the new log, and exports from it.
 func (l *live) adopt(t *testing.T, name string) *fold.RepairReport {
 	t.Helper()
 	o := auditSoon
@@ -77,7 +77,7 @@ func braked(r *fold.RepairReport) bool {
 	return false
 }
 
-// fillOld writes keys, has the node fold them, and gives what it holds then.
+// fillOld writes keys, lets the node fold them, and returns its rows.
 func (l *live) fillOld(t *testing.T, n int) fold.Digest {
 	t.Helper()
 	for i := range n {
@@ -117,7 +117,7 @@ func TestLiveBucketRecreated(t *testing.T) {
 	}
 }
 
-// TestLiveBucketRecreatedUnderALiveNode: the node finds out as soon as its watch ends.
+// TestLiveBucketRecreatedUnderALiveNode: the node detects it as soon as its watch ends.
 func TestLiveBucketRecreatedUnderALiveNode(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		l := newLive(t, b, natskv.BucketConfig{})
@@ -247,8 +247,7 @@ func (b *streamBackup) restore(t *testing.T, nc *nats.Conn) {
 	new(apiAnswer).ok(t, request(begun.Deliver, nil))
 }
 
-// lose has the server forget all that was written since its files were copied, as a machine does that lost its power
-// before they were synced.
+// lose rewinds the server to the copy of its files, like a power cut before a sync.
 func (l *live) lose(t *testing.T, saved string) {
 	t.Helper()
 	created, last := l.info(t).Created, l.info(t).Last
@@ -274,8 +273,8 @@ func (l *live) save(t *testing.T) string {
 	return saved
 }
 
-// TestLiveAcknowledgedTailLost: the log lost its end and was written on. The message that the node applied last is not where
-// it was.
+// TestLiveAcknowledgedTailLost: the log lost its end and got new writes. The message that the node applied last is no longer at
+// its revision.
 func TestLiveAcknowledgedTailLost(t *testing.T) {
 	const lost = 6
 	for name, n := range map[string]int{"fewer": 2, "as many": lost, "more": 2 * lost} {
@@ -303,8 +302,8 @@ func TestLiveAcknowledgedTailLost(t *testing.T) {
 	}
 }
 
-// TestLiveLostTailThatLeftNoTrace: each message that the node could look up was superseded, so nothing tells the log from the
-// one before. The node resumes, owes an audit, and that one finds a value that the log had and lost.
+// TestLiveLostTailThatLeftNoTrace: every message that the node could look up was superseded, so the log looks unchanged. The node
+// resumes with a pending audit, which finds a value that the log has lost.
 func TestLiveLostTailThatLeftNoTrace(t *testing.T) {
 	for name, n := range map[string]int{"as many": 4, "more": 9} {
 		t.Run(name, func(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// auditSoon audits what is owed at once, auditNever not at all.
+// auditSoon runs a pending audit at once, and auditNever never does.
 var (
 	auditSoon  = fold.RepairOptions{AuditEvery: 20 * time.Millisecond}
 	auditNever = fold.RepairOptions{AuditEvery: -1}
@@ -41,10 +41,10 @@ func TestLivePurgeDeletesInsideTheLogLeavesNoZombie(t *testing.T) {
 		wantRoute(t, tb, "t", "zombie", "1")
 		tb.close(t)
 
-		// What is owed outlives the node's end, and is told before there is a watch.
+		// The pending audit survives a restart, and is reported before there is a watch.
 		tb = l.node(t, "node", startOptions{fold: fold.Options{Repair: auditNever}})
 		if st := tb.f.Status(); st.Owed != "markers" {
-			t.Errorf("right after its start it owes %q", st.Owed)
+			t.Errorf("pending audit %q right after the start", st.Owed)
 		}
 		tb.close(t)
 		tb = l.node(t, "node", startOptions{fold: fold.Options{Repair: auditSoon}})
@@ -60,12 +60,12 @@ func TestLivePurgeDeletesInsideTheLogLeavesNoZombie(t *testing.T) {
 		tb = l.node(t, "node", startOptions{fold: fold.Options{Repair: auditSoon}})
 		tb.hydrated(t)
 		if st := tb.f.Status(); st.Owed != "" {
-			t.Errorf("it owes %q again", st.Owed)
+			t.Errorf("pending audit %q again", st.Owed)
 		}
 	})
 }
 
-// TestLivePurgeDeletesBehindALiveWatch: the same to a live node that lags by more than its watch has asked for.
+// TestLivePurgeDeletesBehindALiveWatch: the same happens to a live node that lags by more than its watch has requested.
 func TestLivePurgeDeletesBehindALiveWatch(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		l := newLive(t, b, natskv.BucketConfig{})
@@ -103,7 +103,7 @@ func TestLivePurgeDeletesBehindALiveWatch(t *testing.T) {
 	})
 }
 
-// TestLiveSealedBucketNeedsNoAudit: a sealed bucket refuses what could take a marker out, so a gap says nothing.
+// TestLiveSealedBucketNeedsNoAudit: a sealed bucket refuses whatever could remove a marker, so a gap is harmless.
 func TestLiveSealedBucketNeedsNoAudit(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		l := newLive(t, b, natskv.BucketConfig{Sealed: true})
@@ -123,8 +123,8 @@ func TestLiveSealedBucketNeedsNoAudit(t *testing.T) {
 	})
 }
 
-// TestLiveLimitMarkerTTLAgeOutKeepsTheKey: the server removes values whose time is up, and says so with a marker. That is no
-// delete, to a node that sees it happen and to one that was away.
+// TestLiveLimitMarkerTTLAgeOutKeepsTheKey: the server removes expired values and writes a marker. That is not a delete, for a
+// running node or for one that was stopped.
 func TestLiveLimitMarkerTTLAgeOutKeepsTheKey(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		l := newLive(t, b, natskv.BucketConfig{MarkerTTL: time.Hour})

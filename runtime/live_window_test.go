@@ -18,8 +18,8 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// TestLiveSilentClamp pins what the window rule is there for: the server starts a consumer below its first revision
-// somewhere later, without a word.
+// TestLiveSilentClamp shows why the window rule is needed: the server silently starts a consumer later if it is asked for less
+// than its first revision.
 func TestLiveSilentClamp(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		l := newLive(t, b, natskv.BucketConfig{})
@@ -95,7 +95,7 @@ func TestLiveOfflineDeleteReconciledByRelist(t *testing.T) {
 // nothing can have aged out. The node resumes from the first retained revision.
 func TestLiveSupersessionOnlyRestartResumes(t *testing.T) {
 	for name, rewrites := range map[string]int{
-		"cursor with a time": 5, // the log's head has moved, so the fold has its memo
+		"cursor with a time": 5, // the log's head has moved, so the fold has its eviction flag
 		"by its samples":     1,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -197,8 +197,8 @@ func TestLivePrefixScopeRestartsOnABusyBucket(t *testing.T) {
 	})
 }
 
-// TestLivePrefixesOverlapAndSplitTokens: prefixes one of which covers another, and one that ends inside of a token. A
-// re-list deletes what is gone in scope, and nothing that lies out of it.
+// TestLivePrefixesOverlapAndSplitTokens uses a prefix that covers another, and one that ends inside a token. A re-list deletes
+// what is gone in scope, and nothing outside it.
 func TestLivePrefixesOverlapAndSplitTokens(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		l := newLive(t, b, natskv.BucketConfig{})
@@ -227,7 +227,7 @@ func TestLivePrefixesOverlapAndSplitTokens(t *testing.T) {
 		tb.hydrated(t)
 		tb.close(t)
 
-		// What lies out of the scope is not the repair's, wherever it came from.
+		// A repair ignores rows outside the scope, wherever they came from.
 		s := l.store(t, "node")
 		var planted store.Batch
 		for _, key := range out {
@@ -259,7 +259,7 @@ func TestLivePrefixesOverlapAndSplitTokens(t *testing.T) {
 	})
 }
 
-// rowsOf are a store's keys and their newest values.
+// rowsOf returns a store's keys and their newest values.
 func rowsOf(t *testing.T, s store.Store) map[string]string {
 	t.Helper()
 	lower := []byte{byte(store.SpaceData)}

@@ -60,7 +60,7 @@ func TestWaitAppliedAfterTheLogChanged(t *testing.T) {
 
 // A limit that is in place for less than a minute evicts rows that nobody deleted.
 func TestBriefLimitRemovesNoRows(t *testing.T) {
-	inLives(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
+	acrossRestarts(t, kvtest.Limits{}, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
 		setRoutes(t, log, "1", "a", "b", "c", "d")
 		live(fold.RepairOptions{}, func(tb *tables) {
 			tb.caughtUp(t, log)
@@ -137,7 +137,7 @@ func TestBriefLimitDuringARepairRemovesNoRows(t *testing.T) {
 func TestExpiryOfTheFirstWatchStartsOver(t *testing.T) {
 	for name, limitsAtRepair := range map[string]kvtest.Limits{"limit stays": evicting, "limit is removed": {}} {
 		t.Run(name, func(t *testing.T) {
-			inLives(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
+			acrossRestarts(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {
 				log.Inject(kvtest.Fault{At: kvtest.PointNext, Delay: time.Second})
 				live(fold.RepairOptions{}, func(tb *tables) {
 					synctest.Wait() // until the watch is open

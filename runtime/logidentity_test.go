@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// TestAnotherLogIsRefused: a log that was replaced or rewound stops the fold as it was, and reads go on.
+// TestAnotherLogIsRefused: a log that was replaced or rewound stops the fold unchanged, and reads still work.
 func TestAnotherLogIsRefused(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -53,7 +53,7 @@ func TestAnotherLogIsRefused(t *testing.T) {
 				select {
 				case <-tb.f.Done():
 				case <-bounded(t).Done():
-					t.Fatal("the fold goes on")
+					t.Fatal("the fold is still running")
 				}
 				var changed *fold.LogChangedError
 				if err := tb.f.Err(); !errors.Is(err, c.want) || !errors.As(err, &changed) || changed.Cursor != kv.CursorAt(4) || changed.Hint() == "" {

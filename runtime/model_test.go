@@ -17,7 +17,7 @@ type model map[string]*modelKey
 
 type modelKey struct {
 	newest   kv.Update
-	accepted *kv.Update      // the last one that was accepted, where it still stands
+	accepted *kv.Update      // the last one that was accepted, if it is still served
 	refused  *fold.Rejection // of newest
 }
 
@@ -55,7 +55,7 @@ func (k *modelKey) put(u kv.Update) {
 	}
 }
 
-// judge is the rejection by the table that the key has the shape of; nil also for a key of no table.
+// judge returns the rejection by the table whose shape the key has, or nil, also for a key of no table.
 func judge(u kv.Update) *fold.Rejection {
 	for _, parse := range []func(kv.Update) *fold.Rejection{
 		verdict(ft.ParseRoute), verdict(ft.ParseRouteMeta), verdict(ft.ParseSession), verdict(ft.ParseDropped),
@@ -75,7 +75,7 @@ func verdict[K fold.Key, V proto.Message](parse func(fold.RawEntry) (fold.Event[
 	}
 }
 
-// raw is the newest revision of each key.
+// raw returns the newest revision of each key.
 func (m model) raw() map[string]uint64 {
 	out := map[string]uint64{}
 	for key, k := range m {
@@ -84,7 +84,7 @@ func (m model) raw() map[string]uint64 {
 	return out
 }
 
-// rejected is how many keys of the table, "" for all, have a rejected newest message.
+// rejected counts the keys of the table, or of all for "", whose newest message is rejected.
 func (m model) rejected(table string) (n uint64) {
 	for _, k := range m {
 		if k.refused != nil && (table == "" || k.refused.Table == table) {
@@ -94,7 +94,7 @@ func (m model) rejected(table string) (n uint64) {
 	return n
 }
 
-// expected are the rows of one table.
+// expected returns the rows of one table.
 func expected[K fold.Key, V proto.Message](m model, parse func(fold.RawEntry) (fold.Event[K, V], *fold.Rejection)) map[K]fold.Row[K, V] {
 	rows := map[K]fold.Row[K, V]{}
 	for _, k := range m {

@@ -5,9 +5,8 @@ import (
 	"testing"
 )
 
-// TestAnOlderSampleDoesNotProveTheLog: the log loses its last message and is written again past where it was, and the
-// cursor's message is superseded by then. All the older ones that the fold remembers are where they were, which proves
-// nothing: an audit is owed.
+// TestAnOlderSampleDoesNotProveTheLog: the log loses its last message and is written past that revision again, and the cursor's
+// message is superseded by then. The older samples still match, which proves nothing, so an audit is pending.
 func TestAnOlderSampleDoesNotProveTheLog(t *testing.T) {
 	dir, log := t.TempDir(), newLog()
 	tb := start(t, log, openStore(t, backends[0], dir), startOptions{})

@@ -22,8 +22,8 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// strange is the message of a table that was generated where nobody saw the other tables. Each pattern is a type of
-// its own, as a Desc reads the descriptor of its type.
+// strange is the message of a table that was generated without the other tables. Each pattern needs its own type, because a Desc
+// reads its type's descriptor.
 type strange[P pattern] struct{ protoreflect.Message }
 
 type pattern interface{ key() string }
@@ -181,7 +181,7 @@ func TestTablesOfOneShortName(t *testing.T) {
 			n1, err1 := one.Count(bounded(t), ft.RouteAll())
 			n2, err2 := two.Count(bounded(t), ft2.RouteAll())
 			if err := errors.Join(err1, err2); err != nil || n1 != 1 || n2 != 3 {
-				t.Errorf("life %d: %d and %d rows, want 1 and 3: %v", life, n1, n2, err)
+				t.Errorf("run %d: %d and %d rows, want 1 and 3: %v", life, n1, n2, err)
 			}
 		}
 		if err := f.Close(); err != nil {

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/typedfold/fold/internal/testkit"
 	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
 	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -203,7 +204,7 @@ type richRow interface {
 }
 
 func checkOneChange[K fold.Key, V richRow](t *testing.T, d *fold.Desc[K, V], k K, plain bool) {
-	log, r, key := newLog(), rand.New(rand.NewPCG(27, 1)), fold.KeyString(k)
+	log, r, key := newLog(), testkit.Rand(t, 27, 1), fold.KeyString(k)
 	w, seen := fold.NewWriter(log, d), map[string]int{}
 	for i := range 3000 {
 		g := &foreignJSON{r: r, plain: plain}

@@ -25,7 +25,7 @@ import (
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
-// node is one fold through its lives.
+// node is one fold across its restarts.
 type node struct {
 	w        *world
 	name     string
@@ -93,7 +93,7 @@ func (n *node) restart() error {
 	return n.start()
 }
 
-// crash goes on with what the disk would have if the process ended now.
+// crash restarts from what the disk would hold if the process ended now.
 func (n *node) crash() error {
 	if n.tb == nil {
 		return nil
@@ -141,7 +141,7 @@ func (n *node) digest(ctx context.Context) (fold.Digest, error) {
 	return d, errors.Join(err, snap.Close())
 }
 
-// recordingBucket notes what a fold receives.
+// recordingBucket records what a fold receives.
 type recordingBucket struct {
 	*kvtest.Log
 	n *node
@@ -261,7 +261,7 @@ func follow(rows map[ft.RouteKey]*foldtestv1.Route, e *ft.RouteEvent) {
 	}
 }
 
-// watchMirror keeps the routes as a Watch tells them.
+// watchMirror keeps the routes as a Watch reports them.
 type watchMirror struct {
 	mu   sync.Mutex
 	rows map[ft.RouteKey]*foldtestv1.Route
@@ -314,9 +314,9 @@ func (n *node) check(ctx context.Context) error {
 	defer n.watch.mu.Unlock()
 	switch {
 	case !maps.EqualFunc(n.hooks.rows, mirrored, same):
-		return fmt.Errorf("hooks told of %v, want %v", n.hooks.rows, mirrored)
+		return fmt.Errorf("hooks got %v, want %v", n.hooks.rows, mirrored)
 	case !maps.EqualFunc(n.watch.rows, mirrored, same):
-		return fmt.Errorf("watch told of %v, want %v", n.watch.rows, mirrored)
+		return fmt.Errorf("the watch got %v, want %v", n.watch.rows, mirrored)
 	}
 	return errors.Join(
 		checkTable(ctx, m, "Route", tb.routes.Table, ft.RouteAll(), routes, true),

@@ -25,9 +25,9 @@ var (
 	randomCount = flag.Uint64("fold.schedules", 200, "how many schedules TestRandomSchedules runs")
 )
 
-// TestRandomSchedules runs three folds with other stores and other batches over one log under a random schedule of
-// writes and faults, restarts and crashes. At checkpoints each must be what a model of a few lines makes of the
-// messages that this fold received, and all must agree on the newest raw values, whatever each of them accepted.
+// TestRandomSchedules runs three folds with different stores and batch sizes over one log, with random writes, faults, restarts
+// and crashes. At checkpoints each must equal a small model of the messages that it received, and all must agree on the newest
+// raw values.
 func TestRandomSchedules(t *testing.T) {
 	first, last := uint64(1), *randomCount
 	if *randomSeed != 0 {
@@ -63,7 +63,7 @@ func newWorld(t *testing.T, seed uint64, dir string) *world {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	w := &world{t: t, rng: rng, truth: map[string]uint64{}, last: map[string]kv.Op{}}
 	w.log = kvtest.NewLog(kvtest.Options{Bucket: "test", History: 1 + rng.IntN(3), Prefetch: 4 * rng.IntN(2)})
-	// While the first message is there, what is superseded behind it expires nobody.
+	// While the first message is there, superseding later ones expires no cursor.
 	w.truth["anchor"] = w.log.Set("anchor", "")
 	shapes := []fold.BatchOptions{{}, {Window: 10 * time.Millisecond, Max: 3}, {Max: 1, BulkMax: 1}, {Max: 2, BulkMax: 5, Queue: 1}}
 	for i := range 3 {
@@ -208,8 +208,7 @@ func (w *world) remove() {
 	w.note("%v: purge %s", v, key)
 }
 
-// ageOut lets a value age out that every fold has for good: one that a fold never saw is lost to it, and that is
-// another test's matter.
+// ageOut ages out a value that every fold has stored durably. A fold loses a value that it never saw, which another test covers.
 func (w *world) ageOut() error {
 	if err := w.checkpoint(); err != nil {
 		return err

@@ -20,7 +20,7 @@ var (
 	_ encoding.TextUnmarshaler = (*RejectCode)(nil)
 )
 
-// The numbers are on disks; the names are in other people's dashboards.
+// The numbers are stored on disk, and the names appear in users' dashboards.
 func TestRejectCodesAreFixed(t *testing.T) {
 	for i, want := range []string{"KEY_NO_PATTERN", "KEY_SEGMENT", "KEY_NOT_CANONICAL", "KEY_FIELD_UNSET", "KEY_TOO_LONG",
 		"KEY_VALUE_MISMATCH", "VALUE_DECODE", "VALUE_TOO_LARGE", "VALIDATION", "HOOK"} {

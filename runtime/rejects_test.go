@@ -91,7 +91,7 @@ func TestRejectionsWithinOneBatch(t *testing.T) {
 		log.Set(routeKey("t", "b").String(), "\xfe")
 		log.Remove(routeKey("t", "b").String())
 		dir := t.TempDir()
-		// A fold that stands at revision 0 of a log with history resumes over all of it.
+		// A fold at revision 0 of a log with history resumes over all of it.
 		s := openStore(t, b, dir)
 		tb := start(t, resumeFromStart{log}, s, startOptions{})
 		tb.caughtUp(t, log)

@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// createdIn is the log's creation time that a batch commits; 0 when it has none.
+// createdIn returns the log's creation time that a batch commits, or 0.
 func createdIn(t *testing.T, b *store.Batch) int64 {
 	t.Helper()
 	for _, op := range b.Ops {
@@ -28,8 +28,8 @@ func createdIn(t *testing.T, b *store.Batch) int64 {
 	return 0
 }
 
-// TestLogAndCursorMoveTogether: the memo that a repair learned is committed before its outcome, at a second try, and does
-// not yet name the log that the outcome moves to.
+// TestLogAndCursorMoveTogether: at a second try, the eviction flag that a repair found is committed before its outcome, and
+// without the identity of the new log.
 func TestLogAndCursorMoveTogether(t *testing.T) {
 	eachBackend(t, func(t *testing.T, b backend) {
 		dir := t.TempDir()
@@ -69,14 +69,14 @@ func TestLogAndCursorMoveTogether(t *testing.T) {
 			wantRoute(t, tb, "t", "b", "2")
 			tb.close(t)
 			if known, err := store.LogOf(openAgain(t, b, dir)); err != nil || known.CreatedUnixNano != info.Created.UnixNano() || !failed {
-				t.Errorf("the store knows a log of %d, %v, and the memo failed: %v", known.CreatedUnixNano, err, failed)
+				t.Errorf("the store has a log of %d, %v, and the commit of the eviction flag failed: %v", known.CreatedUnixNano, err, failed)
 			}
 		})
 	})
 }
 
-// TestEachTryOfARepairIsTold, with its end, and Status has the last one.
-func TestEachTryOfARepairIsTold(t *testing.T) {
+// TestEachTryOfARepairIsReported: each try and its end are reported, and Status has the last one.
+func TestEachTryOfARepairIsReported(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		log := newLog()
@@ -108,9 +108,9 @@ func TestEachTryOfARepairIsTold(t *testing.T) {
 	})
 }
 
-// TestRepairHeedsAnEvictionToldMeanwhile: while a re-list lists, the log begins to evict, loses a value, is seen to have, and
-// evicts nothing any more before the listing ends: what is not listed was not deleted.
-func TestRepairHeedsAnEvictionToldMeanwhile(t *testing.T) {
+// TestRepairNoticesAnEvictionDuringItsListing: during a re-list's listing, the log starts to evict, loses a value, is seen doing so,
+// and stops again. A key that is not listed must not count as deleted.
+func TestRepairNoticesAnEvictionDuringItsListing(t *testing.T) {
 	for name, folded := range map[string]bool{"of a key that the fold has": true, "of a key that is new to it": false} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()

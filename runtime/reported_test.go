@@ -10,8 +10,8 @@ import (
 	fold "github.com/typedfold/fold/runtime"
 )
 
-// TestHooksAreToldOfHydrating: until the fold has caught up for the first time, and not after it.
-func TestHooksAreToldOfHydrating(t *testing.T) {
+// TestHooksSeeHydrating: the flag is set until the fold has first caught up, and not after.
+func TestHooksSeeHydrating(t *testing.T) {
 	log := newLog()
 	var told []bool
 	hooks := ft.RouteHookFuncs{Apply: func(_ context.Context, events []ft.RouteEvent) error {
@@ -31,7 +31,7 @@ func TestHooksAreToldOfHydrating(t *testing.T) {
 	}
 }
 
-// TestUnmatchedTokensAreBounded: keys of ever new first tokens are all counted, and only so many told apart.
+// TestUnmatchedTokensAreBounded: keys with ever new first tokens are all counted, but only a bounded number of tokens are listed.
 func TestUnmatchedTokensAreBounded(t *testing.T) {
 	const tokens, most = 70, 64
 	log := newLog()
@@ -43,12 +43,12 @@ func TestUnmatchedTokensAreBounded(t *testing.T) {
 	tb.close(t)
 	got := tb.f.Status().Unmatched
 	if len(got) != most+1 || got[""] != tokens-most {
-		t.Errorf("%d tokens told apart, and %d keys of others; want %d and %d", len(got)-1, got[""], most, tokens-most)
+		t.Errorf("%d tokens listed, and %d keys of others; want %d and %d", len(got)-1, got[""], most, tokens-most)
 	}
 }
 
-// TestDigestTellsRevisionsApart: the same values at other revisions are another truth.
-func TestDigestTellsRevisionsApart(t *testing.T) {
+// TestDigestDependsOnRevisions: the same values at other revisions give another digest.
+func TestDigestDependsOnRevisions(t *testing.T) {
 	digest := func(writes int) fold.Digest {
 		log := newLog()
 		for range writes {
@@ -71,6 +71,6 @@ func TestDigestTellsRevisionsApart(t *testing.T) {
 		return d
 	}
 	if once, twice := digest(1), digest(2); once == twice || once != digest(1) {
-		t.Error("digests don't tell revision 1 from revision 2, or the same from the same")
+		t.Error("digests are equal for revisions 1 and 2, or differ for the same revision")
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// The server that a fold is connected to hangs. The fold goes on through another one.
+// The server that a fold is connected to hangs. The fold continues through another one.
 func TestFoldLeavesItsHungServer(t *testing.T) {
 	for _, role := range []string{"leader", "follower"} {
 		t.Run(role, func(t *testing.T) {

@@ -36,7 +36,7 @@ func TestIndexFollowsEnumNames(t *testing.T) {
 	b, log, dir := backends[0], newLog(), t.TempDir()
 	log.Set("item.a", `{"id":"a","state":"BANNED"}`)
 	rebuilds := func(s *itemSchema) (rebuilt bool) {
-		l := begin(t, b, dir, log, s, lifeOptions{events: fold.Events{Rebuild: func(p fold.RebuildProgress) { rebuilt = rebuilt || p.Total > 0 }}})
+		l := begin(t, b, dir, log, s, runOptions{events: fold.Events{Rebuild: func(p fold.RebuildProgress) { rebuilt = rebuilt || p.Total > 0 }}})
 		l.caughtUp()
 		l.sameAsFresh(b)
 		l.end()

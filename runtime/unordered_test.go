@@ -11,7 +11,7 @@ import (
 	fold "github.com/typedfold/fold/runtime"
 )
 
-// A table of decimal numbers lists by the text of its keys, and never says which rows lie between two of them.
+// A table of decimal numbers lists in the text order of its keys, and refuses ranges.
 func TestUnorderedTable(t *testing.T) {
 	ctx, log := bounded(t), newLog()
 	w := jd.NewPlainWriter(log)
@@ -66,7 +66,7 @@ func TestUnorderedTable(t *testing.T) {
 	}
 }
 
-// Whoever goes past the generated code is told.
+// A caller that bypasses the generated code gets an error.
 func TestRangeOfUnorderedKeys(t *testing.T) {
 	builder := fold.NewBuilder(newLog(), openStore(t, backends[0], t.TempDir()), fold.Options{Logger: quiet})
 	plain, err := fold.Register(builder, jd.PlainDesc)

@@ -82,7 +82,7 @@ func TestValidateOnWrite(t *testing.T) {
 	if after := must[kv.LogInfo](t)(log.Info(ctx)); after.Last != before.Last {
 		t.Errorf("refused writes were sent: %d messages", after.Last)
 	}
-	// A value that someone else wrote is mended.
+	// A value from another writer is repaired.
 	set(t, log, "checked.a", bad(-5))
 	must[cd.CheckedRev](t)(w.Mutate(ctx, cd.CheckedKey{ID: "a"}, func(m *codecv1.Checked, ok bool) (*codecv1.Checked, error) {
 		if !ok || m.Age != -5 {
@@ -164,7 +164,7 @@ func TestValidateOnFold(t *testing.T) {
 					t.Errorf("age %d: row %+v %v", age, row, ok)
 				}
 			}
-			// What other codes say comes first: nobody asks a validator about what is no value.
+			// Other rejections come first: the validator never gets an undecodable value.
 			calls := v.calls.Load()
 			log.Set("checked.a", "\xff")
 			f.wantCode(t, "checked.a", fold.ValueDecode)
@@ -178,7 +178,7 @@ func TestValidateOnFold(t *testing.T) {
 			if v.prepared.Load() != 1 {
 				t.Errorf("prepared %d times", v.prepared.Load())
 			}
-			// Reads ask nobody.
+			// Reads don't validate.
 			calls = v.calls.Load()
 			collect(t, f.List(bounded(t), cd.CheckedAll()))
 			if v.calls.Load() != calls {
@@ -225,7 +225,7 @@ func TestValidateHalts(t *testing.T) {
 	}
 }
 
-// TestWatchDoesNotValidateAgain: a validator that changes its mind can't have a reader's events differ from its rows.
+// TestWatchDoesNotValidateAgain: a validator whose answers change can't make a reader's events differ from its rows.
 func TestWatchDoesNotValidateAgain(t *testing.T) {
 	log, v := newLog(), &adults{}
 	f := checkedFold(t, log, fold.Options{Validator: v})

@@ -71,7 +71,7 @@ func TestAppliedShutdownWithNothingPending(t *testing.T) {
 	})
 }
 
-// TestAppliedFlushesBeforeItEnds: everything received is applied before the error of a watch that ended for good.
+// TestAppliedFlushesBeforeItEnds: everything received is applied before the error of a watch that ended permanently.
 func TestAppliedFlushesBeforeItEnds(t *testing.T) {
 	for name, end := range map[string]error{
 		"expired":  &kv.ExpiredError{Bucket: "test", Cursor: kv.CursorAt(2), First: 9},
@@ -146,7 +146,7 @@ func TestAppliedOpenRefused(t *testing.T) {
 	})
 }
 
-// TestAppliedNoticesARewindWhileItWatches, though the log has grown past the cursor again.
+// TestAppliedNoticesARewindWhileItWatches: it does so even if the log has grown past the cursor again.
 func TestAppliedNoticesARewindWhileItWatches(t *testing.T) {
 	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
 		log := newHistoryLog(8)
@@ -209,7 +209,7 @@ func TestAppliedUnknownVersionNeitherMovesNorClobbers(t *testing.T) {
 	})
 }
 
-func TestAppliedWatchLostGoesOnFromThere(t *testing.T) {
+func TestAppliedResumesALostWatch(t *testing.T) {
 	withAndWithoutStore(t, func(t *testing.T, c fold.WatchConfig) {
 		s := kvtest.NewScript(kv.LogInfo{},
 			kvtest.Opening{Err: errors.New("no responders")},
@@ -410,9 +410,9 @@ func TestAppliedRefuses(t *testing.T) {
 	}
 }
 
-// TestAppliedKnowsItsLogAcrossRestarts: without a store, what OnApplied gave of the log tells a re-created bucket from
-// the one that the cursor came from, though it has grown past the cursor.
-func TestAppliedKnowsItsLogAcrossRestarts(t *testing.T) {
+// TestAppliedRecognizesItsLogAcrossRestarts: without a store, the identity from OnApplied distinguishes a re-created bucket from the
+// cursor's own, even if it has grown past the cursor.
+func TestAppliedRecognizesItsLogAcrossRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := newLog()
 		for i := range 3 {

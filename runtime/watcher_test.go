@@ -61,7 +61,7 @@ func (w *watcher) end(t *testing.T) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.ended {
-		t.Error("the watch goes on")
+		t.Error("the watch is still running")
 	}
 	return w.err
 }

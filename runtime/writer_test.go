@@ -340,7 +340,7 @@ func TestMutateCountsEveryIncrement(t *testing.T) {
 func TestMutateBounds(t *testing.T) {
 	ctx, log := bounded(t), newLog()
 	setRoute(t, log, route("t", "a", "0"))
-	// Each write of another one comes between read and write.
+	// Another writer comes between each read and write.
 	log.Inject(kvtest.Fault{At: kvtest.PointWrite, Times: 100, Do: func(l *kvtest.Log) { setRoute(t, l, route("t", "a", "theirs")) }})
 	calls := 0
 	_, err := ft.NewRouteWriter(log, fold.WithMutateAttempts(3)).Mutate(ctx, routeKey("t", "a"), func(v *foldtestv1.Route, _ bool) (*foldtestv1.Route, error) {

@@ -16,16 +16,17 @@ import (
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
 	"github.com/typedfold/fold/gen/go/nova/v1/novav1connect"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
 
-// TestABriefReadIsTheSameRead: over every protocol, from every start, with every limit, in a stream of records of all forms
-// whose times stand still and move, a brief read gives what another one does.
+// TestABriefReadIsTheSameRead: a brief read yields the same as a full one, over every protocol, from every start and with every
+// limit, on records of all forms with equal and differing times.
 func TestABriefReadIsTheSameRead(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	r := rand.New(rand.NewPCG(13, 0))
+	r := testkit.Rand(t, 13, 0)
 	var now atomic.Int64 // from 0 on: records without a time, too
 	s := serve(t, natstest.New(t), server.Options{Now: func() time.Time { return time.UnixMilli(now.Load()) }})
 	s.create(ctx)
@@ -62,7 +63,7 @@ func TestABriefReadIsTheSameRead(t *testing.T) {
 
 func same(a, b *novav1.SequencedRecord) bool { return proto.Equal(a, b) }
 
-// mixed appends records of all forms, and is what a read has to give.
+// mixed appends records of all forms, and returns what a read must yield.
 func mixed(ctx context.Context, t *testing.T, c novav1connect.DataPlaneServiceClient, r *rand.Rand, now *atomic.Int64) (all []*novav1.SequencedRecord) {
 	t.Helper()
 	for range 40 {
@@ -92,7 +93,7 @@ func mixed(ctx context.Context, t *testing.T, c novav1connect.DataPlaneServiceCl
 	return all
 }
 
-// someRead is a read of some place, which does not follow, or follows up to a limit.
+// someRead returns a random read that does not follow, or follows up to a limit.
 func someRead(r *rand.Rand, tail uint64, now int64) *novav1.ReadRequest {
 	q := &novav1.ReadRequest{Addr: addr, Clamp: r.IntN(2) == 0}
 	from := r.Uint64N(tail)
@@ -113,7 +114,7 @@ func someRead(r *rand.Rand, tail uint64, now int64) *novav1.ReadRequest {
 	return q
 }
 
-// readAll is what a read gives, with what was left out of it, and how many records had no time of their own.
+// readAll returns a read's records with the omitted fields filled in, and the number that had no time of their own.
 func readAll(ctx context.Context, c novav1connect.DataPlaneServiceClient, q *novav1.ReadRequest) (all []*novav1.SequencedRecord, left int, err error) {
 	stream, err := c.Read(ctx, connect.NewRequest(q))
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/server"
 )
 
-// TestPagesOfOtherOriginsWriteNothing: what a browser sends for any page, without asking, is refused.
+// TestPagesOfOtherOriginsWriteNothing: requests that a browser sends cross-origin without a preflight are refused.
 func TestPagesOfOtherOriginsWriteNothing(t *testing.T) {
 	ctx := timed(t)
 	r := serve(t, natstest.New(t), server.Options{})
@@ -32,7 +32,7 @@ func TestPagesOfOtherOriginsWriteNothing(t *testing.T) {
 	r.want(ctx, 200, `"start":{"seq_num":1,`, "POST", records, one, "Origin", r.at, "Sec-Fetch-Site", "same-origin")
 }
 
-// TestWhatNoRouteIsFor is told as all problems are.
+// TestWhatNoRouteIsFor: an unknown route gets a problem document like any other error.
 func TestWhatNoRouteIsFor(t *testing.T) {
 	ctx := timed(t)
 	r := serve(t, natstest.New(t), server.Options{})
@@ -89,7 +89,7 @@ func TestReadsAreBounded(t *testing.T) {
 	}
 }
 
-// TestEventsTakeNoLimitsOfJSON: what would not be kept to is refused.
+// TestEventsTakeNoLimitsOfJSON: limits that an event stream would not honor are refused.
 func TestEventsTakeNoLimitsOfJSON(t *testing.T) {
 	ctx := timed(t)
 	r := serve(t, natstest.New(t), server.Options{})

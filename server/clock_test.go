@@ -10,7 +10,7 @@ import (
 	"github.com/typedfold/fold/server"
 )
 
-// TestTheClockOfRecords is that of the options, and a record's time is never before that of the record in front of it.
+// TestTheClockOfRecords: records use the clock of the options, and their times never go back.
 func TestTheClockOfRecords(t *testing.T) {
 	ctx := timed(t)
 	var now atomic.Int64

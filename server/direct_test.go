@@ -17,7 +17,8 @@ import (
 	"github.com/typedfold/fold/server"
 )
 
-// TestMessagesOfAReadAreCompressed for who asks for that, and for nobody else, the first and those behind it, and each has its records.
+// TestMessagesOfAReadAreCompressed: all messages are compressed if the client asks for it, and only then, and each has its
+// records.
 func TestMessagesOfAReadAreCompressed(t *testing.T) {
 	ctx := timed(t)
 	r := serve(t, natstest.New(t), server.Options{})

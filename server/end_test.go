@@ -114,7 +114,7 @@ func TestShutdownLosesNothingAcknowledged(t *testing.T) {
 	}
 }
 
-// TestShutdownEndsIdleSessionsAndReads has a session and a read in which nothing happens.
+// TestShutdownEndsIdleSessionsAndReads uses an idle session and an idle read.
 func TestShutdownEndsIdleSessionsAndReads(t *testing.T) {
 	ctx := timed(t)
 	r := serve(t, natstest.New(t), server.Options{})
@@ -140,8 +140,8 @@ func TestShutdownEndsIdleSessionsAndReads(t *testing.T) {
 	detailOf[*novav1.NothingWritten](t, read.Err(), connect.CodeUnavailable)
 }
 
-// TestSlowReaderIsBounded has readers that read nothing. What they hold is far less than the stream for each; the measure has
-// the buffers of the NATS server in it, which runs in this process.
+// TestSlowReaderIsBounded uses readers that read nothing. Each holds far less than the stream. The measure includes the buffers
+// of the NATS server, which runs in this process.
 func TestSlowReaderIsBounded(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute) // it collects garbage again and again, on a busy machine
 	defer cancel()
@@ -179,7 +179,7 @@ func TestSlowReaderIsBounded(t *testing.T) {
 		}
 		conns = append(conns, c)
 	}
-	// Other calls go on, and after each of them the slow ones hold no more than before.
+	// Other calls still work, and after each the slow readers hold no more than before.
 	most := uint64(0)
 	for range 20 {
 		if _, err := r.rpc().Tail(ctx, connect.NewRequest(&novav1.TailRequest{Addr: addr})); err != nil {
@@ -199,7 +199,7 @@ func heap() uint64 {
 	return m.HeapAlloc
 }
 
-// TestASlowBodyIsNotWaitedForForever has a request whose body never comes.
+// TestASlowBodyIsNotWaitedForForever sends a request whose body never comes.
 func TestASlowBodyIsNotWaitedForForever(t *testing.T) {
 	r := serve(t, natstest.New(t), server.Options{UnaryTimeout: 50 * time.Millisecond})
 	c, err := net.Dial("tcp", strings.TrimPrefix(r.at, "http://"))

@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/server"
 )
 
-// fuzzed gives a function that asks a server's handler. What no HTTP client could send is 400.
+// fuzzed returns a function that calls a server's handler. A request that no HTTP client could send gets 400.
 func fuzzed(f *testing.F, s *natstest.Server) func(method, path, body string) (int, string) {
 	f.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)

@@ -173,12 +173,7 @@ func FuzzHTTP(f *testing.F) {
 	for _, path := range []string{"", "a", "a/b/c/d", "%2e%2e/x/records", "A B/ä/records", "demo/events/records?format=\x00", "demo/*/records", "demo/>/tail", strings.Repeat("a", 300) + "/b/records"} {
 		f.Add(path, `{"records":[{"body":"YQ=="}]}`)
 	}
-	s, err := natstest.Start(natstest.Options{})
-	if err != nil {
-		f.Fatal(err)
-	}
-	f.Cleanup(func() { _ = s.Shutdown() })
-	h := fuzzed(f, s)
+	h := fuzzed(f, natstest.New(f))
 	f.Fuzz(func(t *testing.T, path, body string) {
 		for _, method := range []string{"POST", "GET", "PUT", "DELETE"} {
 			status, answer := h(method, path, body)

@@ -12,8 +12,8 @@ import (
 	"github.com/typedfold/fold/server"
 )
 
-// TestOpenAsksAgain: a cluster that just chooses a leader leaves a question without an answer; the node begins all the same,
-// and does not wait for that one answer for as long as it may take to begin.
+// TestOpenAsksAgain: a cluster in an election leaves a request unanswered. The node asks again and starts, instead of waiting for
+// that answer until its deadline.
 func TestOpenAsksAgain(t *testing.T) {
 	ctx := timed(t)
 	s := natstest.New(t, natstest.Options{Tune: func(o *natsserver.Options) { o.JetStream = false }})

@@ -20,8 +20,8 @@ import (
 	"github.com/typedfold/fold/internal/nova/sequencer"
 )
 
-// documented are the operations of openapi.yaml, as "METHOD /path", with their statuses. The document keeps to one form:
-// paths at two blanks, methods at four, statuses at eight.
+// documented returns the operations of openapi.yaml, as "METHOD /path", with their statuses. The document has a fixed layout:
+// paths are indented by two spaces, methods by four, statuses by eight.
 func documented(t *testing.T) map[string][]string {
 	t.Helper()
 	path, method := regexp.MustCompile(`^  (/\S*):$`), regexp.MustCompile(`^    (get|put|post|delete):$`)
@@ -110,7 +110,7 @@ func TestOpenAPIHasEveryStatus(t *testing.T) {
 	}
 }
 
-// TestProblems is what errors look like over HTTP.
+// TestProblems checks the form of errors over HTTP.
 func TestProblems(t *testing.T) {
 	at := nova.Position{SeqNum: 7, Timestamp: 9}
 	for _, c := range []struct {

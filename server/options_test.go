@@ -12,8 +12,8 @@ import (
 	"github.com/typedfold/fold/internal/nova/node"
 )
 
-// TestALinkThatIsDeadIsNoticed: the connection is asked often, unless whoever opens the server wants it otherwise; and nothing is
-// kept for later in any case.
+// TestALinkThatIsDeadIsNoticed: the connection is pinged often unless the options override that, and nothing is ever buffered for
+// a reconnect.
 func TestALinkThatIsDeadIsNoticed(t *testing.T) {
 	for _, c := range []struct {
 		own      []nats.Option
@@ -35,8 +35,8 @@ func TestALinkThatIsDeadIsNoticed(t *testing.T) {
 	}
 }
 
-// TestACallerThatNobodyNamedMayDoNothing: with Auth, a path that forgets to ask who calls is refused.
-func TestACallerThatNobodyNamedMayDoNothing(t *testing.T) {
+// TestAnUnauthenticatedCallerMayDoNothing: with Auth, a path that forgets to authenticate is refused.
+func TestAnUnauthenticatedCallerMayDoNothing(t *testing.T) {
 	a, err := NewAuth(Grant{Name: "n", Token: "t", Namespaces: map[string][]Verb{"*": verbs}})
 	if err != nil {
 		t.Fatal(err)
@@ -59,7 +59,7 @@ func TestACallerThatNobodyNamedMayDoNothing(t *testing.T) {
 	}
 }
 
-// TestAnEventStreamsErrorIsAWholeProblem, as an answer would have had.
+// TestAnEventStreamsErrorIsAWholeProblem: the error has the same fields as an ordinary response.
 func TestAnEventStreamsErrorIsAWholeProblem(t *testing.T) {
 	w := httptest.NewRecorder()
 	w.Header().Set(RequestIDHeader, "r1")

@@ -5,7 +5,6 @@ package server_test
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"net/http/httptest"
 	"strings"
 	"sync/atomic"
@@ -16,6 +15,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
@@ -31,7 +31,7 @@ func newOutage(t *testing.T, url string, options ...nats.Option) outage {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(cancel)
 	c := server.Config{URL: url, Connect: append(options, nats.ReconnectWait(10*time.Millisecond), nats.DontRandomize())}
-	srv, err := server.Open(ctx, c, server.Options{Logger: slog.New(slog.DiscardHandler), UnaryTimeout: 6 * time.Second})
+	srv, err := server.Open(ctx, c, server.Options{Logger: testkit.Logger(t, "nova"), UnaryTimeout: 6 * time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}

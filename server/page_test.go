@@ -46,7 +46,7 @@ func FuzzAppendRecord(f *testing.F) {
 	})
 }
 
-// sent are the messages that pages sent, by way of the library or directly.
+// sent collects the messages that pages sent, through the library or directly.
 type sent struct {
 	http.ResponseWriter
 	messages []*novav1.ReadResponse
@@ -80,7 +80,7 @@ func (s *sent) Write(b []byte) (int, error) {
 
 func (s *sent) Flush() { s.flushed++ }
 
-// pages are those that send to s.
+// pages returns pages that send to s.
 func (s *sent) pages(directly bool) *pageWriter {
 	p := &pageWriter{out: s, binary: true, message: novav1.ReadResponse{Next: &novav1.Position{}}}
 	if directly {
@@ -97,7 +97,7 @@ func recordsFrom(first, n, size int) reader.Records {
 	return rs
 }
 
-// TestPages: what is at hand is sent together, up to a bound; a pause sends what there is, and the tail is told at once.
+// TestPages: available records are sent together, up to a bound. A pause flushes them, and the tail is sent at once.
 func TestPages(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -153,7 +153,7 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// TestBriefPages leave out what follows from the record before, in one message.
+// TestBriefPages: within a message, fields that can be derived from the previous record are omitted.
 func TestBriefPages(t *testing.T) {
 	record := func(at int64, size, headers int) nova.Record {
 		return nova.Record{Timestamp: at, Body: make([]byte, size), Headers: make([]nova.Header, headers)}

@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/server"
 )
 
-// TestReplicasNeedServers: what one server can't do is the caller's mistake, and nothing was made.
+// TestReplicasNeedServers: asking one server for replicas is the caller's mistake, and creates nothing.
 func TestReplicasNeedServers(t *testing.T) {
 	ctx := timed(t)
 	r := serve(t, natstest.New(t), server.Options{})
@@ -26,8 +26,8 @@ func TestReplicasNeedServers(t *testing.T) {
 	r.want(ctx, 200, `{"streams":[]}`, "GET", "/v1", "")
 }
 
-// TestADamagedLogIsNotAskedAgain: of a log whose frames are gone, and of one with a message that is none, every call says so,
-// by a code behind which nobody tries again.
+// TestADamagedLogIsNotAskedAgain: if a log's frames are gone, or it has a message that is not a frame, every call fails with a
+// code that clients don't retry.
 func TestADamagedLogIsNotAskedAgain(t *testing.T) {
 	for name, damage := range map[string]func(context.Context, *nats.Conn, jetstream.Stream) error{
 		"no frame": func(ctx context.Context, _ *nats.Conn, s jetstream.Stream) error {

@@ -48,7 +48,7 @@ func (l *logText) String() string {
 	return l.text.String()
 }
 
-// TestRequestIDs: each answer names its request, as the log does; a client may choose the name if it is fit for that.
+// TestRequestIDs: each answer has its request's ID, as the log does. A client may choose a valid ID itself.
 func TestRequestIDs(t *testing.T) {
 	ctx := timed(t)
 	log := &logText{}
@@ -100,7 +100,7 @@ func TestRequestIDs(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	// What a person may have to look into has it in its text.
+	// An error that a person may have to investigate has the ID in its text.
 	s := r.rpc().AppendSession(ctx)
 	s.RequestHeader().Set(server.RequestIDHeader, "the-session")
 	if err := s.Send(&novav1.AppendSessionRequest{Message: &novav1.AppendSessionRequest_Open_{Open: &novav1.AppendSessionRequest_Open{Addr: addr}}}); err != nil {

@@ -26,12 +26,12 @@ import (
 	"github.com/typedfold/fold/server"
 )
 
-// protocols are the ways in which the service is spoken to.
+// protocols returns a client for each protocol.
 var protocols = map[string][]connect.ClientOption{
 	"connect": nil, "connect json": {connect.WithProtoJSON()}, "grpc": {connect.WithGRPC()}, "grpc web": {connect.WithGRPCWeb()},
 }
 
-// detailOf is an error's only detail, which must be of a type.
+// detailOf returns an error's only detail, which must have the given type.
 func detailOf[T proto.Message](t *testing.T, err error, code connect.Code) T {
 	t.Helper()
 	var e *connect.Error
@@ -126,7 +126,7 @@ func TestEveryProcedureOverEveryProtocol(t *testing.T) {
 	}
 }
 
-// session opens one under the token t, and has a miss between batches, a message of another kind as the last.
+// session opens a session under the token t, sends batches with a miss between them, and ends with a message of another kind.
 func session(ctx context.Context, t *testing.T, c novav1connect.DataPlaneServiceClient) {
 	t.Helper()
 	s := c.AppendSession(ctx)
@@ -279,8 +279,8 @@ func TestNoAuthNoNetwork(t *testing.T) {
 	}
 }
 
-// TestNobodyGetsInWithoutAToken calls everything with no token, with a wrong one, and with one that may do nothing there.
-func TestNobodyGetsInWithoutAToken(t *testing.T) {
+// TestEveryCallNeedsAToken calls everything with no token, with a wrong one, and with one that may do nothing there.
+func TestEveryCallNeedsAToken(t *testing.T) {
 	ctx := timed(t)
 	auth, err := server.NewAuth(
 		server.Grant{Name: "all", Token: "all-secret", Namespaces: map[string][]server.Verb{"*": {server.VerbRead, server.VerbAppend, server.VerbFence, server.VerbAdmin}}},
@@ -336,7 +336,7 @@ func TestNobodyGetsInWithoutAToken(t *testing.T) {
 	}
 }
 
-// everyProcedure calls each procedure on the tests' stream; the result is the errors.
+// everyProcedure calls each procedure on the tests' stream, and returns the errors.
 func everyProcedure(ctx context.Context, r *running, header string) map[string]error {
 	c := r.rpc(connect.WithInterceptors(withHeader(header)))
 	errs := map[string]error{}

@@ -20,7 +20,7 @@ import (
 	"github.com/typedfold/fold/server"
 )
 
-// silentLog is a NATS server on which a log has one stream with one record, and answers no question but those of some subjects.
+// silentLog returns a NATS server with one stream of one record, which answers only requests on some subjects.
 func silentLog(t *testing.T, answered ...string) (*natstest.Server, *atomic.Int64) {
 	t.Helper()
 	s := natstest.New(t, natstest.Options{Tune: func(o *natsserver.Options) { o.JetStream = false }})
@@ -46,7 +46,7 @@ func silentLog(t *testing.T, answered ...string) (*natstest.Server, *atomic.Int6
 			for _, a := range append(answered, "$JS.API.INFO", "$JS.API.STREAM.INFO") {
 				switch {
 				case !strings.HasPrefix(m.Subject, a):
-				case strings.Contains(string(m.Data), "nova.demo.events.c."): // nobody has led it yet
+				case strings.Contains(string(m.Data), "nova.demo.events.c."): // it has had no leader yet
 					_ = m.Respond([]byte(`{"error":{"code":404,"err_code":10037,"description":"no message found"}}`))
 				default:
 					_ = m.Respond([]byte(answer))
@@ -62,7 +62,7 @@ func silentLog(t *testing.T, answered ...string) (*natstest.Server, *atomic.Int6
 	return s, asked
 }
 
-// TestAChangeThatTheLogDoesNotAnswer may have come to be, and both protocols say so.
+// TestAChangeThatTheLogDoesNotAnswer: the change may have happened, and both protocols report that.
 func TestAChangeThatTheLogDoesNotAnswer(t *testing.T) {
 	ctx := timed(t)
 	s, _ := silentLog(t, "$JS.API.STREAM.MSG.GET")
@@ -83,8 +83,8 @@ func TestAChangeThatTheLogDoesNotAnswer(t *testing.T) {
 	}
 }
 
-// TestALogThatSaysNothing: while the log has no leader a read is unavailable, and never says where it would go on.
-func TestALogThatSaysNothing(t *testing.T) {
+// TestALogThatNeverAnswers: while the log has no leader a read is unavailable, and never reports a position to resume from.
+func TestALogThatNeverAnswers(t *testing.T) {
 	ctx := timed(t)
 	s, _ := silentLog(t)
 	r := serve(t, s, server.Options{UnaryTimeout: 4 * time.Second})
@@ -110,7 +110,7 @@ func TestALogThatSaysNothing(t *testing.T) {
 	}
 }
 
-// TestALogThatIsSilentLater: a read that knows where it begins, and then is given no consumer, is unavailable.
+// TestALogThatIsSilentLater: a read that has found its start, and then gets no consumer, is unavailable.
 func TestALogThatIsSilentLater(t *testing.T) {
 	ctx := timed(t)
 	s, _ := silentLog(t, "$JS.API.STREAM.MSG.GET")

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"log/slog"
 	"net"
 	"net/http"
 	"strings"
@@ -17,6 +16,7 @@ import (
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
 	"github.com/typedfold/fold/gen/go/nova/v1/novav1connect"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
@@ -28,7 +28,7 @@ type running struct {
 	t   *testing.T
 	at  string
 	srv *server.Server
-	// shutdown ends it within a bound; only the first call does.
+	// shutdown stops the server within a bound. Later calls do nothing.
 	shutdown func()
 }
 
@@ -37,7 +37,7 @@ func serve(t *testing.T, s *natstest.Server, o server.Options) *running {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
+		o.Logger = testkit.Logger(t, "nova")
 	}
 	srv, err := server.Open(ctx, server.Config{URL: s.URL()}, o)
 	if err != nil {
@@ -94,7 +94,7 @@ func timed(t *testing.T) context.Context {
 	return ctx
 }
 
-// do sends a request and gives back the status, and the body without the line break at its end.
+// do sends a request and returns the status, and the body without its final line break.
 func (r *running) do(ctx context.Context, method, path, body string, header ...string) (int, string) {
 	r.t.Helper()
 	q, err := http.NewRequestWithContext(ctx, method, r.at+path, strings.NewReader(body))

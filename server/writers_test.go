@@ -23,7 +23,7 @@ type packets struct {
 
 func (p *packets) Flush() { p.n++ }
 
-// TestAnswersOfASessionAreSentTogether: not at each flush of what writes them, but when the session has no more to say.
+// TestAnswersOfASessionAreSentTogether: answers are flushed when the session has no more, not after each one.
 func TestAnswersOfASessionAreSentTogether(t *testing.T) {
 	out := &packets{ResponseRecorder: httptest.NewRecorder()}
 	q := httptest.NewRequestWithContext(t.Context(), http.MethodPost, novav1connect.DataPlaneServiceAppendSessionProcedure, strings.NewReader("batches"))
@@ -54,7 +54,7 @@ func TestAnswersOfASessionAreSentTogether(t *testing.T) {
 	}
 }
 
-// TestOtherCallsAreSentAtOnce: a reader is told of each record as it comes.
+// TestOtherCallsAreSentAtOnce: a reader gets each record as it comes.
 func TestOtherCallsAreSentAtOnce(t *testing.T) {
 	out := &packets{ResponseRecorder: httptest.NewRecorder()}
 	q := httptest.NewRequestWithContext(t.Context(), http.MethodPost, novav1connect.DataPlaneServiceReadProcedure, nil)

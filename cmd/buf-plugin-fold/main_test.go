@@ -33,7 +33,7 @@ func TestSpec(t *testing.T) {
 	}
 }
 
-// tools builds the plugin under its own name, and finds buf: the folder of the one, and the path of the other.
+// tools builds the plugin under its own name and finds buf. It returns the plugin's folder and buf's path.
 var tools = sync.OnceValues(func() (pair [2]string, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	defer cancel()
@@ -61,8 +61,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// runBuf runs buf in dir with the plugin in its path, without a network: what it would fetch, it is refused. What it
-// prints of its findings is returned.
+// runBuf runs buf in dir with the plugin in its path and no network, and returns the findings that it prints.
 func runBuf(t *testing.T, dir string, args ...string) string {
 	t.Helper()
 	pair, err := tools()

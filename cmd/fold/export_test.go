@@ -15,7 +15,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// TestNothingIsExportedForNothing: an export that could not be published is not begun.
+// TestNothingIsExportedForNothing: an export that could not be published is not started.
 func TestNothingIsExportedForNothing(t *testing.T) {
 	srv := s3test.New(t)
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
@@ -44,7 +44,7 @@ func TestNothingIsExportedForNothing(t *testing.T) {
 	empty(t, s.dir)
 }
 
-// TestAnotherFoldsKey: an artifact of another bucket is not published over.
+// TestAnotherFoldsKey: an artifact of another bucket is not overwritten.
 func TestAnotherFoldsKey(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	w.put(t, "a")

@@ -26,7 +26,7 @@ func (w *world) on(t *testing.T, args ...string) result {
 	return run(t, map[string]string{"NATS_URL": w.srv.URL()}, args...)
 }
 
-// ok is what a verb on the world's server prints.
+// ok runs a verb on the world's server and returns its output.
 func (w *world) ok(t *testing.T, args ...string) string {
 	t.Helper()
 	r := w.on(t, args...)
@@ -52,7 +52,7 @@ func (w *world) last(t *testing.T) uint64 {
 	return info.Last
 }
 
-// TestFenceFromTheShell: what is installed decides who writes, and the token that is printed is the one that stands.
+// TestFenceFromTheShell: the installed token decides who may write, and is the one that is printed.
 func TestFenceFromTheShell(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	r := w.on(t, "token", "test")
@@ -125,7 +125,7 @@ func TestFenceFromTheShell(t *testing.T) {
 	}
 }
 
-// TestClearOfABucketWithoutAFence: it installs that there is no token, so that writers ask from then on.
+// TestClearOfABucketWithoutAFence: it installs the empty token, so that writers check the fence from then on.
 func TestClearOfABucketWithoutAFence(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	w.ok(t, "fence", "test", "--clear")
@@ -150,7 +150,7 @@ func TestTokenReadsOnly(t *testing.T) {
 	}
 }
 
-// TestTokensArePrintedSafely: what a terminal would take for something else is quoted, and no two tokens look the same.
+// TestTokensArePrintedSafely: control characters are quoted, and no two tokens look the same.
 func TestTokensArePrintedSafely(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	for token, want := range map[string]string{
@@ -172,7 +172,7 @@ func TestTokensArePrintedSafely(t *testing.T) {
 	}
 }
 
-// TestFenceUsage: what can't be meant changes nothing, and needs no server.
+// TestFenceUsage: a usage error changes nothing, and needs no server.
 func TestFenceUsage(t *testing.T) {
 	for name, c := range map[string]struct {
 		args []string
@@ -215,7 +215,7 @@ func (r result) failed(t *testing.T) (f failed) {
 	return f
 }
 
-// TestFenceRefusals: a bucket that is not there, one that can't be fenced, a record that can't be read, a server that is away.
+// TestFenceRefusals covers a missing bucket, one that can't be fenced, an unreadable record, and a server that is down.
 func TestFenceRefusals(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{AtomicPublish: natskv.Off}, natstest.Options{})
 	for _, args := range [][]string{{"fence", "KV_test", "a"}, {"token", "KV_test"}} {
@@ -242,7 +242,7 @@ func TestFenceRefusals(t *testing.T) {
 	}
 	w.ok(t, "fence", "test", "a")
 	if got := w.ok(t, "token", "test"); got != "a\n" {
-		t.Errorf("written anew: %q", got)
+		t.Errorf("encoded again: %q", got)
 	}
 
 	w.srv.Stop()
@@ -274,7 +274,7 @@ func TestFenceWithCredentials(t *testing.T) {
 	}
 }
 
-// mute is a way to a server on which nothing comes back once a client has committed a batch.
+// mute is a proxy that drops the server's answers once a client has committed a batch.
 type mute struct {
 	server string
 	gone   atomic.Bool
@@ -297,7 +297,7 @@ func (m *mute) serve(l net.Listener) {
 	}
 }
 
-// copy passes on what pass lets, until either end is closed, and closes the other.
+// copy forwards what pass allows until either end is closed, and then closes the other.
 func (m *mute) copy(to, from net.Conn, pass func([]byte) bool) {
 	defer to.Close()
 	buf := make([]byte, 1<<16)
@@ -314,7 +314,7 @@ func (m *mute) copy(to, from net.Conn, pass func([]byte) bool) {
 	}
 }
 
-// watch passes everything on, and looks for the commit, which may come in two pieces.
+// watch forwards everything and looks for the commit, which may arrive in two pieces.
 func (m *mute) watch() func([]byte) bool {
 	commit := []byte("Nats-Batch-Commit")
 	var seen []byte
@@ -327,7 +327,7 @@ func (m *mute) watch() func([]byte) bool {
 	}
 }
 
-// TestFenceWithoutAnAnswer: the error says that the token may be installed, and that the same may be done again.
+// TestFenceWithoutAnAnswer: the error says that the token may be installed, and that the command can be repeated.
 func TestFenceWithoutAnAnswer(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	l, err := net.Listen("tcp", "127.0.0.1:0")

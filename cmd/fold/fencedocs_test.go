@@ -33,8 +33,8 @@ func TestDocumentOfFences(t *testing.T) {
 	}
 }
 
-// TestDocumentOfWriters does what docs/guides/writers.md says of the shell, with the example's own program. A line ends with what
-// it prints, where that is told, and with "refused" if it has to fail.
+// TestDocumentOfWriters runs the shell commands of docs/guides/writers.md with the example's program. A line may end with its
+// expected output, or with "refused" if it must fail.
 func TestDocumentOfWriters(t *testing.T) {
 	text, err := os.ReadFile("../../docs/guides/writers.md")
 	if err != nil {
@@ -74,7 +74,7 @@ func TestDocumentOfWriters(t *testing.T) {
 			}
 			ran[words[3]]++
 		default:
-			t.Errorf("a command that this test does not know: %q", line)
+			t.Errorf("unknown command: %q", line)
 		}
 	}
 	if ran["fold fence"] < 3 || ran["fold token"] < 1 || ran["put"] < 4 || refusals < 2 {

@@ -25,7 +25,7 @@ import (
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
 
-// indexedFold is a stopped fold with two hosts, after what is written into its store besides.
+// indexedFold returns a stopped fold with two hosts, and writes extra records into its store.
 func indexedFold(t *testing.T, besides ...store.Op) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
@@ -64,7 +64,7 @@ func indexedFold(t *testing.T, besides ...store.Op) string {
 	return path
 }
 
-// entryOf is the store key of a row's entry in the index by_node.
+// entryOf returns the store key of a row's entry in the index by_node.
 func entryOf(t *testing.T, path, row string) []byte {
 	t.Helper()
 	s, err := logstore.Open(path, logstore.Options{ReadOnly: true})
@@ -86,7 +86,7 @@ func entryOf(t *testing.T, path, row string) []byte {
 	return nil
 }
 
-// schemaFile has the descriptors of the message's file and of all that it imports.
+// schemaFile returns the descriptors of the message's file and of all that it imports.
 func schemaFile(t *testing.T, m proto.Message) string {
 	t.Helper()
 	set := &descriptorpb.FileDescriptorSet{}
@@ -114,7 +114,8 @@ func schemaFile(t *testing.T, m proto.Message) string {
 	return path
 }
 
-// TestVerifyChecksIndexes: an entry of no row is found in any case, and one of other values with the descriptors.
+// TestVerifyChecksIndexes: an entry without a row is always found, and one with wrong values is found if the descriptors are
+// given.
 func TestVerifyChecksIndexes(t *testing.T) {
 	file := schemaFile(t, &indexedv1.Host{})
 	artifactOf := func(path string) string {
@@ -161,7 +162,7 @@ func TestVerifyChecksIndexes(t *testing.T) {
 	}
 }
 
-// TestVerifyOfAnotherSchema: that the schema went on since the artifact was folded is said, and is no damage.
+// TestVerifyOfAnotherSchema: a schema that changed since the export is reported, but not as damage.
 func TestVerifyOfAnotherSchema(t *testing.T) {
 	host := &indexedv1.Host{}
 	file := schemaFile(t, host)

@@ -19,7 +19,7 @@ import (
 	"github.com/typedfold/fold/runtime/store/storetest"
 )
 
-// read is what a run printed as JSON.
+// read decodes the JSON that a run printed.
 func read[T any](t *testing.T, r result) (x T) {
 	t.Helper()
 	if err := json.Unmarshal([]byte(r.out), &x); err != nil || r.err != "" || strings.HasPrefix(r.out, "{\n  \"error\"") {
@@ -28,7 +28,7 @@ func read[T any](t *testing.T, r result) (x T) {
 	return x
 }
 
-// digest is what a fold that follows the bucket says of it.
+// digest returns the digest of a fold that follows the bucket.
 func (w *world) digest(t *testing.T) string {
 	t.Helper()
 	s, err := kinds[storeLog](t.TempDir())
@@ -102,8 +102,8 @@ func TestInspectsAnyStore(t *testing.T) {
 	}
 }
 
-// TestInspectTellsMemoAndDebt: what only some folds have.
-func TestInspectTellsMemoAndDebt(t *testing.T) {
+// TestInspectPrintsEvictionAndPendingAudit: inspect prints the eviction flag and the pending audit, which only some folds have.
+func TestInspectPrintsEvictionAndPendingAudit(t *testing.T) {
 	dir := t.TempDir()
 	s, err := kinds[storeLog](dir)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/typedfold/fold/runtime/store/storetest"
 )
 
-// TestEveryErrorIsOneObject: with --json also what is wrong with the command itself.
+// TestEveryErrorIsOneObject: with --json, usage errors are one object too.
 func TestEveryErrorIsOneObject(t *testing.T) {
 	for _, args := range [][]string{
 		{"verify", "--json"}, {"verify", "--json=true", "a", "b"}, {"inspect", "x", "--bogus", "--json"}, {"inspect", "x", "--timeout", "abc", "--json"},
@@ -37,12 +37,12 @@ func TestEveryErrorIsOneObject(t *testing.T) {
 	}
 }
 
-// sink is an output that does as a test says.
+// sink is an output that the test controls.
 type sink func(b []byte) (int, error)
 
 func (s sink) Write(b []byte) (int, error) { return s(b) }
 
-// TestResultIsPrintedAtTheEnd: when it is printed, or can't be, nothing of the work is left.
+// TestResultIsPrintedAtTheEnd: the work is cleaned up before the result is printed, even if printing fails.
 func TestResultIsPrintedAtTheEnd(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	w.put(t, "a")

@@ -111,7 +111,7 @@ var kinds = map[string]func(dir string) (store.Store, error){
 	},
 }
 
-// fold has a fold catch up and stop, and returns where its store is, and an export of it.
+// fold runs a fold until it has caught up, and returns the paths of its store and of an export.
 func (w *world) fold(t *testing.T, kind string) (path, export string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -149,7 +149,7 @@ func (w *world) explain(t *testing.T, path string, args ...string) result {
 	return run(t, nil, append([]string{"repair", "--explain", "--server", w.srv.URL(), "--scratch", t.TempDir(), "--dir", path}, args...)...)
 }
 
-// parsed is what a run printed as JSON.
+// parsed decodes the JSON that a run printed.
 func (r result) parsed(t *testing.T) (x fold.Explanation) {
 	t.Helper()
 	if err := json.Unmarshal([]byte(r.out), &x); err != nil || r.err != "" {
@@ -430,17 +430,17 @@ func TestProgress(t *testing.T) {
 		time.Sleep(time.Nanosecond)
 		synctest.Wait()
 		if out.String() != "fold: listing the bucket, 7 keys listed (2s)\n" {
-			t.Errorf("told %q", &out)
+			t.Errorf("printed %q", &out)
 		}
 		stop()
 		time.Sleep(time.Minute)
 		if strings.Count(out.String(), "\n") != 1 {
-			t.Errorf("told %q", &out)
+			t.Errorf("printed %q", &out)
 		}
 	})
 }
 
-// What differs from run to run, and what stands for it in the document.
+// The parts that differ from run to run, and their placeholders in the document.
 var varying = []struct{ pattern, stands string }{
 	{`"(began|ended|created|stored)": "[^"]*[^0-9"][^"]*"`, `"$1": "2026-01-02T03:04:05Z"`},
 	{`\b20\d\d-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z`, "2026-01-02T03:04:05Z"},
@@ -453,7 +453,7 @@ var varying = []struct{ pattern, stands string }{
 	{`\b\d{19}\b`, "1767323045000000000"},
 }
 
-// shows fails when the document has no such output, with pairs of what is replaced in it, and by what.
+// shows fails unless the document has this output, after the given pairs of replacements.
 func shows(t *testing.T, document, out string, pairs ...string) {
 	t.Helper()
 	out = strings.NewReplacer(pairs...).Replace(out)
@@ -481,7 +481,7 @@ func TestDocument(t *testing.T) {
 	}
 	for _, c := range (&program{}).root().Commands() {
 		if name := c.Name(); name != "help" && name != "completion" && !strings.Contains(text, "fold "+name) {
-			t.Errorf("docs/reference/fold.md does not tell of fold %s", name)
+			t.Errorf("docs/reference/fold.md does not document fold %s", name)
 		}
 	}
 	if !strings.Contains(text, "NATS_PASSWORD") {

@@ -32,9 +32,7 @@ func TestVerbsOnAProjection(t *testing.T) {
 	}
 	const addr = "nova://test/hits"
 	dir, export := t.TempDir(), filepath.Join(t.TempDir(), "export")
-	url, stop, err := novatest.Start(bounded(t))
-	ok(err)
-	defer func() { ok(stop()) }()
+	url := novatest.New(t)
 	c, err1 := client.New(url)
 	s, err2 := kinds[storePebble](dir)
 	ok(err1, err2, c.CreateStream(bounded(t), addr, client.StreamConfig{}))

@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 )
 
-// TestPipeIsNoStore: a pipe without a writer would hold the program up for good.
+// TestPipeIsNoStore: a pipe without a writer would block the program forever.
 func TestPipeIsNoStore(t *testing.T) {
 	pipe := filepath.Join(t.TempDir(), "pipe")
 	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
@@ -32,7 +32,7 @@ func TestPipeIsNoStore(t *testing.T) {
 
 const asProgram = "FOLD_TEST_AS_PROGRAM"
 
-// TestAsProgram is the program, in a process of TestSecondSignal.
+// TestAsProgram runs the program as a child process of TestSecondSignal.
 func TestAsProgram(t *testing.T) {
 	if os.Getenv(asProgram) == "" {
 		return
@@ -41,7 +41,7 @@ func TestAsProgram(t *testing.T) {
 	main()
 }
 
-// TestSecondSignal: what does not end by one signal, here a print that nobody reads, ends by the next.
+// TestSecondSignal: if the first signal does not end the program, here because its output blocks, the second does.
 func TestSecondSignal(t *testing.T) {
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -80,7 +80,7 @@ func TestSecondSignal(t *testing.T) {
 		case <-again.C:
 			_ = cmd.Process.Signal(os.Interrupt) // it may have ended
 		case <-limit.C:
-			t.Error("it goes on")
+			t.Error("the program is still running")
 			_ = cmd.Process.Kill()
 			<-ended
 			return

@@ -30,7 +30,7 @@ func newShelf(t *testing.T) shelf {
 	return shelf{dir, "file://" + filepath.ToSlash(dir)}
 }
 
-// publish has fold export publish a stopped fold.
+// publish publishes a stopped fold with fold export.
 func (w *world) publish(t *testing.T, s shelf, path string) exported {
 	t.Helper()
 	scratch := t.TempDir()
@@ -38,7 +38,7 @@ func (w *world) publish(t *testing.T, s shelf, path string) exported {
 	return read[exported](t, run(t, nil, "export", path, "--publish", s.url, "--key", "node/a", "--server", w.srv.URL(), "--scratch", scratch, "--json"))
 }
 
-// spoil changes one byte in the middle of each file whose name ends so.
+// spoil changes one byte in the middle of each file with the given suffix.
 func spoil(t *testing.T, dir, end string) {
 	t.Helper()
 	spoiled := 0
@@ -66,8 +66,8 @@ func empty(t *testing.T, dir string) {
 	}
 }
 
-// TestArtifactGoesRound: a stopped fold is exported, published, listed, verified, imported and compared.
-func TestArtifactGoesRound(t *testing.T) {
+// TestArtifactRoundTrip: a stopped fold is exported, published, listed, verified, imported and compared.
+func TestArtifactRoundTrip(t *testing.T) {
 	for kind := range kinds {
 		t.Run(kind, func(t *testing.T) {
 			w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
@@ -114,7 +114,7 @@ func TestArtifactGoesRound(t *testing.T) {
 	}
 }
 
-// TestNewestGoodGeneration: what is spoiled is passed over, and nothing is left when all is.
+// TestNewestGoodGeneration: damaged generations are skipped, and nothing is left behind if all are damaged.
 func TestNewestGoodGeneration(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	s, args := newShelf(t), []string{"--key", "node/a"}
@@ -371,8 +371,8 @@ func TestExportLeavesTheStore(t *testing.T) {
 	}
 }
 
-// TestS3GoesRound: the same verbs against a server that enforces conditional writes.
-func TestS3GoesRound(t *testing.T) {
+// TestS3RoundTrip: the same verbs against a server that enforces conditional writes.
+func TestS3RoundTrip(t *testing.T) {
 	srv := s3test.New(t)
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	w.put(t, "a", "b")
@@ -405,7 +405,7 @@ func TestS3GoesRound(t *testing.T) {
 	}
 }
 
-func TestProgressTellsCounts(t *testing.T) {
+func TestProgressReportsCounts(t *testing.T) {
 	var out bytes.Buffer
 	p := &progress{to: &out}
 	p.step("importing x")
@@ -413,7 +413,7 @@ func TestProgressTellsCounts(t *testing.T) {
 	p.bytes.Store(70)
 	p.report(4 * time.Second)
 	if out.String() != "fold: importing x, 3 rows read, 70 bytes moved (4s)\n" {
-		t.Errorf("told %q", &out)
+		t.Errorf("printed %q", &out)
 	}
 }
 
@@ -441,7 +441,7 @@ func TestValuesDiffer(t *testing.T) {
 	}
 }
 
-// TestNoArtifactsAtAll: a server doesn't make the user name a bucket where there is nothing under the key.
+// TestNoArtifactsAtAll: if nothing is stored under the key, the error says that instead of asking for a bucket's name.
 func TestNoArtifactsAtAll(t *testing.T) {
 	s := newShelf(t)
 	args := []string{s.url, "--key", "node/a", "--server", silentServer(t)}

@@ -10,7 +10,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-// nodes are several nova serve on one log.
+// nodes are several instances of nova serve on one log.
 func nodes(t *testing.T, urls string, n int) []*world {
 	t.Helper()
 	var all []*world
@@ -43,7 +43,7 @@ func TestVerbsThroughEveryNode(t *testing.T) {
 					t.Errorf("%+v", f)
 				}
 			}
-			a.ok(t, "0\n", "append", addr) // from here on this node leads: of two that are asked at once, the loser may tell a false conflict
+			a.ok(t, "0\n", "append", addr) // from here on this node leads: if both are called at once, the loser may report a false conflict
 			follow := []*running{start(t, a.env, nil, "tail", addr, "-f"), start(t, b.env, nil, "tail", addr, "-f")}
 			b.ok(t, "1\n", "append", addr)
 			a.ok(t, "2\n", "append", addr, "--match-seq-num", "2")
@@ -92,8 +92,8 @@ func TestVerbsThroughEveryNode(t *testing.T) {
 	})
 }
 
-// TestOnlyTheInstalledTokenIsAdmitted checks the command: whoever presents the installed token is admitted, and
-// nobody else, by a plain append and by a conditional one, through each node.
+// TestOnlyTheInstalledTokenIsAdmitted: the command's plain and conditional appends are admitted only with the installed token,
+// through each node.
 func TestOnlyTheInstalledTokenIsAdmitted(t *testing.T) {
 	logs(t, func(t *testing.T, ws []*world, create ...string) {
 		ws[0].ok(t, "", append([]string{"create", addr}, create...)...)

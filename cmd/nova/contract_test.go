@@ -12,7 +12,7 @@ import (
 
 var update = flag.Bool("update", false, "write what the verbs print into testdata/contract.golden; look at the difference before you commit it")
 
-// varies are the parts of JSON that differ from run to run, and what stands for them.
+// varies lists the parts of JSON that differ from run to run, and their placeholders.
 var varies = []struct {
 	re *regexp.Regexp
 	to string
@@ -26,8 +26,8 @@ var varies = []struct {
 	{regexp.MustCompile(`"stream": "nova://bench/[^"]+"`), `"stream": "<stream>"`},
 }
 
-// TestJSONContract: what every verb prints with --json, and its exit code, are as they were written down. Scripts read them:
-// fields are added, and none is changed or left out.
+// TestJSONContract compares the --json output and exit code of every verb with the recorded ones. Scripts read them, so fields
+// may be added, but not changed or removed.
 func TestJSONContract(t *testing.T) {
 	r := start(t, nil, nil, "serve", "--listen", "127.0.0.1:0", "--data", filepath.Join(t.TempDir(), "data"), "--log-level", "warn", "--metrics", "127.0.0.1:0", "--json")
 	server := r.printed(t, `"url":"([^"]+)"`)[1]
@@ -99,11 +99,11 @@ func TestJSONContract(t *testing.T) {
 		t.Fatal(err)
 	}
 	if text != string(want) {
-		t.Errorf("--json prints other things than %s has (-update writes it anew):\n%s", golden, firstDifference(string(want), text))
+		t.Errorf("the output of --json differs from %s (-update rewrites it):\n%s", golden, firstDifference(string(want), text))
 	}
 }
 
-// firstDifference is the command that prints something else, and both of what it prints.
+// firstDifference returns the first command whose output differs, with both outputs.
 func firstDifference(want, got string) string {
 	ws, gs := strings.Split(want, "$ nova "), strings.Split(got, "$ nova ")
 	for i := range max(len(ws), len(gs)) {

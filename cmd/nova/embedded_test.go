@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// TestEmbeddedSyncs: what --sync says is what the log's server does.
+// TestEmbeddedSyncs: --sync is passed on to the embedded server.
 func TestEmbeddedSyncs(t *testing.T) {
 	for _, always := range []bool{false, true} {
 		e, err := startEmbedded(t.TempDir(), "", always, 7*time.Second, slog.New(slog.DiscardHandler))

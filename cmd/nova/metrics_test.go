@@ -60,7 +60,7 @@ func TestServeMetrics(t *testing.T) {
 	}
 }
 
-// TestServeMetricsBeyondTheLoopback: only with a table of tokens, and for who has one of them.
+// TestServeMetricsBeyondTheLoopback: that needs a table of tokens, and each request needs one of them.
 func TestServeMetricsBeyondTheLoopback(t *testing.T) {
 	w := &world{env: map[string]string{}}
 	w.fails(t, cli.ExitUsage, "", "serve", "--listen", "127.0.0.1:0", "--data", t.TempDir(), "--metrics", "0.0.0.0:0")

@@ -10,7 +10,7 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 )
 
-// TestABenchThatAppendsNothing says so.
+// TestABenchThatAppendsNothing: it reports that nothing was appended.
 func TestABenchThatAppendsNothing(t *testing.T) {
 	w := serve(t)
 	w.ok(t, "", "create", addr)
@@ -19,7 +19,7 @@ func TestABenchThatAppendsNothing(t *testing.T) {
 	}
 }
 
-// TestReplicasOfOneServer: what the log's server can't hold is a mistake of the command.
+// TestReplicasOfOneServer: asking for more replicas than there are servers is a usage error.
 func TestReplicasOfOneServer(t *testing.T) {
 	w := serve(t)
 	if f := w.fails(t, cli.ExitUsage, "", "create", addr, "--replicas", "3"); f.Outcome != "" || !strings.Contains(f.Error, "not supported") || !strings.Contains(f.Hint, "nova serve --nats") {
@@ -27,7 +27,7 @@ func TestReplicasOfOneServer(t *testing.T) {
 	}
 }
 
-// TestUsageMeansThatNothingWasChanged: an input that goes wrong behind records that were appended is no mistake of the command.
+// TestUsageMeansThatNothingWasChanged: bad input after some records were appended is not a usage error.
 func TestUsageMeansThatNothingWasChanged(t *testing.T) {
 	bad := fmt.Errorf("append: %w", &client.InvalidError{Err: errors.New("too large")})
 	for records, want := range map[uint64]int{0: cli.ExitUsage, 3: cli.ExitFailed} {

@@ -22,7 +22,7 @@ import (
 
 const addr = "nova://demo/events"
 
-// bound is how long a test waits for anything.
+// bound limits every wait of a test.
 const bound = time.Minute
 
 func bounded(t testing.TB) context.Context {
@@ -55,7 +55,7 @@ type result struct {
 	out, err string
 }
 
-// output is what a running command has printed so far.
+// output collects what a running command has printed so far.
 type output struct {
 	mu   sync.Mutex
 	text bytes.Buffer
@@ -73,7 +73,7 @@ func (o *output) String() string {
 	return o.text.String()
 }
 
-// running is a command that goes on until it is asked to end.
+// running is a command that runs until it is stopped.
 type running struct {
 	out, err output
 	stop     func()
@@ -94,7 +94,7 @@ func start(t *testing.T, env map[string]string, in io.Reader, args ...string) *r
 	return r
 }
 
-// end asks it to end, and waits.
+// end stops the command and waits for it.
 func (r *running) end(t *testing.T) int {
 	t.Helper()
 	r.stop()
@@ -106,7 +106,7 @@ func (r *running) wait(t *testing.T) int {
 	select {
 	case <-r.ended:
 	case <-time.After(bound):
-		t.Fatalf("it goes on: %s%s", &r.out, &r.err)
+		t.Fatalf("the command is still running: %s%s", &r.out, &r.err)
 	}
 	return r.code
 }
@@ -160,7 +160,13 @@ func serve(t *testing.T, args ...string) *world {
 func (w *world) begin(t *testing.T, args ...string) {
 	t.Helper()
 	args = append([]string{"serve", "--listen", "127.0.0.1:0", "--data", w.dir, "--log-level", "warn"}, args...)
-	w.served = start(t, nil, nil, args...)
+	served := start(t, nil, nil, args...)
+	w.served = served
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("the log of nova serve:\n%s", &served.err)
+		}
+	})
 	w.env["NOVA_SERVER"] = w.served.printed(t, `nova serves on (\S+)\n`)[1]
 }
 
@@ -172,7 +178,7 @@ func (w *world) run(t *testing.T, in string, args ...string) result {
 	return result{r.code, r.out.String(), r.err.String()}
 }
 
-// ok runs what must succeed, and says nothing on the standard error.
+// ok runs a command that must succeed with nothing on the standard error.
 func (w *world) ok(t *testing.T, in string, args ...string) string {
 	t.Helper()
 	r := w.run(t, in, args...)
@@ -182,7 +188,7 @@ func (w *world) ok(t *testing.T, in string, args ...string) string {
 	return r.out
 }
 
-// fails runs what must end with a code, with and without --json, and gives back the failure.
+// fails runs a command that must exit with code, with and without --json, and returns the failure.
 func (w *world) fails(t *testing.T, code int, in string, args ...string) failure {
 	t.Helper()
 	r := w.run(t, in, args...)
@@ -199,7 +205,7 @@ func (w *world) fails(t *testing.T, code int, in string, args ...string) failure
 	return f
 }
 
-// object runs what must succeed with --json, and decodes what it prints.
+// object runs a command that must succeed with --json, and decodes its output.
 func (w *world) object(t *testing.T, in string, args ...string) map[string]any {
 	t.Helper()
 	out := w.ok(t, in, append(args, "--json")...)
@@ -220,7 +226,7 @@ func holds(t *testing.T, text string, parts ...string) {
 	}
 }
 
-// TestUsage: what is wrong with the command itself is code 2, and with --json one object.
+// TestUsage: a usage error exits with 2, and prints one object with --json.
 func TestUsage(t *testing.T) {
 	w := &world{env: map[string]string{"NOVA_SERVER": "http://" + closedPort(t)}}
 	for _, args := range [][]string{
@@ -289,7 +295,7 @@ func TestSecretsAreNotShown(t *testing.T) {
 	}
 }
 
-// TestUnreachable: a server that is not there is code 3, and nothing was written.
+// TestUnreachable: if the server is down, the exit code is 3 and nothing was written.
 func TestUnreachable(t *testing.T) {
 	w := &world{env: map[string]string{"NOVA_SERVER": "http://" + closedPort(t)}}
 	for _, args := range [][]string{
@@ -306,7 +312,7 @@ func TestUnreachable(t *testing.T) {
 	}
 }
 
-// sink is an output that takes so many bytes.
+// sink is an output that fails after a number of bytes.
 type sink struct{ left int }
 
 var errGone = errors.New("the reader is gone")
@@ -318,7 +324,7 @@ func (s *sink) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// TestBrokenPipe: a reader that goes away ends the command, also one that follows, and that is said.
+// TestBrokenPipe: a closed pipe ends the command with an error, even with --follow.
 func TestBrokenPipe(t *testing.T) {
 	w := serve(t)
 	w.ok(t, "", "create", addr)

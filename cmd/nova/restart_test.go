@@ -9,7 +9,7 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 )
 
-// A write error closes a stream in nats-server. The node gets over it, and loses no record, in files or in memory.
+// A write error closes a stream in nats-server. The node recovers and loses no record, in files or in memory.
 func TestServeOutlivesAWriteError(t *testing.T) {
 	const inMemory = "nova://demo/memory"
 	w := serve(t)

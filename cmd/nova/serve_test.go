@@ -24,7 +24,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-// TestServeKeepsRecords: what was acknowledged is there after an orderly end, the fence too, and the folder is given back.
+// TestServeKeepsRecords: acknowledged records and the fence survive a clean shutdown, which also unlocks the folder.
 func TestServeKeepsRecords(t *testing.T) {
 	w := serve(t)
 	w.ok(t, "", "create", addr)
@@ -49,7 +49,7 @@ func TestServeKeepsRecords(t *testing.T) {
 	holds(t, w.served.out.String(), "durability: one copy, synced to the disk before each acknowledgement")
 }
 
-// TestServeEndsUnderLoad: calls under way are answered, and a follower does not hold the end up.
+// TestServeEndsUnderLoad: calls in progress are answered, and a follower does not delay the shutdown.
 func TestServeEndsUnderLoad(t *testing.T) {
 	w := serve(t)
 	w.ok(t, "", "create", addr)
@@ -64,7 +64,7 @@ func TestServeEndsUnderLoad(t *testing.T) {
 	}
 }
 
-func TestServeSaysItsDurability(t *testing.T) {
+func TestServePrintsItsDurability(t *testing.T) {
 	s := natstest.New(t)
 	for _, c := range []struct {
 		args []string
@@ -169,7 +169,7 @@ func TestServeWithAuth(t *testing.T) {
 	w.ok(t, "", "fence", addr, "a", "--ca", cert, "--token-file", file)
 }
 
-// certificate makes one for the loopback, signed by itself.
+// certificate makes a self-signed certificate for the loopback.
 func certificate(t *testing.T, dir string) (cert, key string) {
 	t.Helper()
 	k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -197,7 +197,8 @@ func certificate(t *testing.T, dir string) (cert, key string) {
 	return cert, key
 }
 
-// TestServeAnswersHealth: on the port that it serves on; and nobody reaches its nats-server, unless it was told to listen.
+// TestServeAnswersHealth: health checks use the serving port, and the embedded nats-server can't be reached unless it is
+// configured to listen.
 func TestServeAnswersHealth(t *testing.T) {
 	w := serve(t, "--nats-listen", "127.0.0.1:0")
 	ctx, cancel := context.WithTimeout(t.Context(), bound)

@@ -55,7 +55,7 @@ func template(name string) *x509.Certificate {
 	}
 }
 
-// signed is a certificate of an authority, or of its own.
+// signed is a certificate, signed by an authority or by itself.
 func signed(t *testing.T, c *x509.Certificate, by *authority) ([]byte, *ecdsa.PrivateKey) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -80,7 +80,7 @@ func write(t *testing.T, file string, b *pem.Block) {
 	}
 }
 
-// issue is a certificate and its key, in files: for the loopback, or for a client.
+// issue writes a certificate and its key to files, for the loopback or for a client.
 func (a *authority) issue(t *testing.T, name string, server bool) (cert, key string) {
 	t.Helper()
 	c := template(name)
@@ -100,7 +100,7 @@ func (a *authority) issue(t *testing.T, name string, server bool) (cert, key str
 	return cert, key
 }
 
-// TestServeOverTLS: the command, gRPC, Connect and JSON over TLS; and whoever does not trust the server is told so.
+// TestServeOverTLS runs the command, gRPC, Connect and JSON over TLS. A client that does not trust the server gets a clear error.
 func TestServeOverTLS(t *testing.T) {
 	ours, theirs := newAuthority(t, "ours"), newAuthority(t, "theirs")
 	cert, key := ours.issue(t, "nova", true)
@@ -143,14 +143,14 @@ func TestServeOverTLS(t *testing.T) {
 			t.Errorf("%s: %s, %s, %s: %v", url, a.Proto, a.Status, b, err)
 		}
 	}
-	// Whoever trusts another authority, or none of these.
+	// A client that trusts another authority, or none.
 	for _, args := range [][]string{{"ls"}, {"ls", "--ca", theirs.file}, {"append", addr, "--match-seq-num", "2", "--ca", theirs.file}, {"append", addr, "--ca", theirs.file}, {"fence", addr, "x"}} {
 		f := w.fails(t, cli.ExitUnreachable, "x\n", args...)
 		if !strings.Contains(f.Error, "unknown authority") || !strings.Contains(f.Hint, "--ca") || f.Outcome != nova.NothingWritten {
 			t.Errorf("%q: %+v", args, f)
 		}
 	}
-	// http where it is https, and the other way.
+	// http to an https server, and the reverse.
 	plain := &world{env: map[string]string{"NOVA_SERVER": "http://" + strings.TrimPrefix(at, "https://")}}
 	plain.fails(t, cli.ExitUnreachable, "", "ls")
 	plain.fails(t, cli.ExitUsage, "", "ls", "--ca", ours.file)

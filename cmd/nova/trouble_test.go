@@ -13,6 +13,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 const asProgram = "NOVA_TEST_AS_PROGRAM"
@@ -26,8 +27,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// TestSilentServer: a server that takes connections and answers nothing is code 3 within --timeout, and of what was sent the
-// outcome is unknown.
+// TestSilentServer: if a server accepts connections and never answers, the command exits with 3 within --timeout, and the outcome
+// of what it sent is unknown.
 func TestSilentServer(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -57,12 +58,12 @@ func TestSilentServer(t *testing.T) {
 	}
 }
 
-// TestKill: what was acknowledged is there after kill -9 and a new start, and an append that meets the kill says that it can't
-// tell, or that nothing was written.
+// TestKill: acknowledged records survive kill -9. An append to the killed server reports an unknown outcome, or that nothing was
+// written.
 func TestKill(t *testing.T) {
 	w := &world{dir: t.TempDir(), env: map[string]string{}}
 	cmd := exec.CommandContext(bounded(t), os.Args[0], "serve", "--listen", "127.0.0.1:0", "--data", w.dir)
-	cmd.Env = append(os.Environ(), asProgram+"=1")
+	cmd.Env, cmd.Stderr = append(os.Environ(), asProgram+"=1"), testkit.NewLog(t, "the killed nova serve")
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -97,8 +98,8 @@ func TestKill(t *testing.T) {
 	holds(t, w.ok(t, "x\n", "append", addr, "--match-seq-num", "500", "--fencing-token", "gen-1"), "1 record appended, 500")
 }
 
-// TestAFollowerSaysThatTheServerIsAway, after a while, and goes on when it is back.
-func TestAFollowerSaysThatTheServerIsAway(t *testing.T) {
+// TestAFollowerReportsAnOutage: it prints a notice after a while, and continues when the server is back.
+func TestAFollowerReportsAnOutage(t *testing.T) {
 	w := serve(t)
 	w.ok(t, "", "create", addr)
 	at := strings.TrimPrefix(w.env["NOVA_SERVER"], "http://")

@@ -14,8 +14,8 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 )
 
-// TestSeedCommands are the command lines of the concurrency guide, as they stand there.
-func TestSeedCommands(t *testing.T) {
+// TestConcurrencyGuideCommands runs the command lines of the concurrency guide verbatim.
+func TestConcurrencyGuideCommands(t *testing.T) {
 	w := serve(t)
 	w.ok(t, "", "create", addr)
 	if got := w.ok(t, "", "token", addr); got != "\n" {
@@ -140,7 +140,7 @@ func TestAppendMatch(t *testing.T) {
 		t.Errorf("nothing was appended: %+v", f)
 	}
 	w.fails(t, cli.ExitUsage, strings.Repeat("x", 3<<20), "append", addr)
-	// What goes wrong behind whole batches is no mistake of the command any more.
+	// A failure after whole batches is no longer a usage error.
 	r := w.run(t, strings.Repeat("y\n", 1001)+strings.Repeat("x", 1<<20)+"\n", "append", addr, "--match-seq-num", "2509")
 	if r.code != cli.ExitFailed || strings.Contains(r.err, "nothing was") {
 		t.Errorf("code %d: %s", r.code, r.err)
@@ -242,8 +242,8 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// TestAppendOfAnOpenInput: records of an input that goes on are appended as they come, and a fence ends it, without another
-// record or the input's end.
+// TestAppendOfAnOpenInput: records of an input that stays open are appended as they come. A fence ends the command without
+// another record or the end of the input.
 func TestAppendOfAnOpenInput(t *testing.T) {
 	w := serve(t)
 	w.ok(t, "", "create", addr)
@@ -258,11 +258,11 @@ func TestAppendOfAnOpenInput(t *testing.T) {
 		eventually(t, "appended", func() bool { return w.ok(t, "", "read", addr) == want })
 	}
 	w.ok(t, "", "fence", addr, "new")
-	if code := a.wait(t); code != exitLost { // though its input goes on, and has nothing more yet
+	if code := a.wait(t); code != exitLost { // although its input is still open, and idle
 		t.Errorf("code %d: %s", code, &a.err)
 	}
 	holds(t, a.err.String(), `"new"`, "before that: 3 records appended, 0 to 2")
-	// A signal ends another one, which says what it has done.
+	// A signal ends another command, which reports what it has appended.
 	r, in2 := io.Pipe()
 	defer in2.Close()
 	a = start(t, w.env, r, "append", addr, "--fencing-token", "new")
@@ -276,8 +276,7 @@ func TestAppendOfAnOpenInput(t *testing.T) {
 	holds(t, a.err.String(), "interrupted", "before that: 2 records appended, 3 to 4")
 }
 
-// TestMatchOfAnOpenInput: a batch that is not full waits for the input's end, or with --linger so long; and a signal ends it
-// while the input has nothing.
+// TestMatchOfAnOpenInput: a batch that is not full waits for the end of the input, or for --linger. A signal ends the wait.
 func TestMatchOfAnOpenInput(t *testing.T) {
 	w := serve(t)
 	w.ok(t, "", "create", addr)

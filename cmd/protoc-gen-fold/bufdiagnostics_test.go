@@ -18,8 +18,8 @@ import (
 
 var update = flag.Bool("update", false, "rewrite what the golden files say of buf; commit the result only if the difference is meant")
 
-// TestBufGoldenDiagnostics runs buf itself on each wrong schema of the golden files. Its compiler notes fewer places than
-// the one that the other test uses: where it makes a difference, the case has a file "buf" with what buf prints.
+// TestBufGoldenDiagnostics runs buf on each wrong schema of the golden files. Its compiler records fewer positions than the one
+// in the other test. Where that matters, the case has a file "buf" with buf's output.
 func TestBufGoldenDiagnostics(t *testing.T) {
 	cases, err := filepath.Glob("internal/testdata/diagnostics/*.txtar")
 	if err != nil || len(cases) == 0 {
@@ -74,7 +74,7 @@ func TestBufGoldenDiagnostics(t *testing.T) {
 	}
 }
 
-// expected is what buf should print for a case, and what the compiler of the other test gives.
+// expected returns what buf should print for a case, and what the other test's compiler gives.
 func expected(archive *txtar.Archive) (want, other string) {
 	for _, f := range archive.Files {
 		switch f.Name {
@@ -90,7 +90,7 @@ func expected(archive *txtar.Archive) (want, other string) {
 	return want, other
 }
 
-// bufDiagnose is what buf prints for the case, without its own words before it.
+// bufDiagnose returns what buf prints for the case, without buf's own prefix.
 func bufDiagnose(t *testing.T, bufPath, plugin string, archive *txtar.Archive, options []byte) string {
 	t.Helper()
 	dir := t.TempDir()

@@ -44,7 +44,7 @@ func TestRun(t *testing.T) {
 	}
 }
 
-// buf runs the module's own buf, and gives back what it prints.
+// buf runs the module's own buf, and returns its output.
 func buf(t *testing.T, args ...string) (string, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
@@ -84,7 +84,7 @@ func generated(t *testing.T, dir string) map[string]string {
 	return files
 }
 
-// TestBufGenerate makes all generated code of the repository anew, elsewhere: it must be what is committed.
+// TestBufGenerate regenerates all of the repository's code in another folder, and compares it with what is committed.
 func TestBufGenerate(t *testing.T) {
 	dir := t.TempDir()
 	if out, err := buf(t, "generate", "--output", dir); err != nil {
@@ -119,7 +119,7 @@ func generateModule(t *testing.T, files map[string]string) (dir, out string, err
 	return dir, out, err
 }
 
-// TestBufDiagnostics: a wrong schema fails buf generate, with a place on each line.
+// TestBufDiagnostics: a wrong schema fails buf generate, with a position on each line.
 func TestBufDiagnostics(t *testing.T) {
 	_, out, err := generateModule(t, map[string]string{"bad/v1/bad.proto": `syntax = "proto3";
 package bad.v1;

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// TestProtoc is TestBufWorkspace with the protoc that PROTOC names, or that is in the PATH. It has to know edition 2024.
+// TestProtoc runs the check of TestBufWorkspace with the protoc in PROTOC or the PATH, which must support edition 2024.
 func TestProtoc(t *testing.T) {
 	protoc := os.Getenv("PROTOC")
 	if protoc == "" {

@@ -103,8 +103,8 @@ func Test(t *testing.T) {
 `,
 }
 
-// TestBufWorkspace: buf asks for all directories at once or for each by itself, as the user has it, and the code is the
-// same; it compiles, is vetted, and runs.
+// TestBufWorkspace: buf generates the same code for all directories at once as for each alone. The code compiles, passes vet and
+// runs.
 func TestBufWorkspace(t *testing.T) {
 	plugin := buildPlugin(t)
 	dir := writeWorkspace(t)

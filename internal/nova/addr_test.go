@@ -37,7 +37,7 @@ func TestParseAddr(t *testing.T) {
 	}
 }
 
-// FuzzParseAddr: an address that is taken is written in one way, and its names are one token of a subject each.
+// FuzzParseAddr: an accepted address has one spelling, and each of its names is one token of a subject.
 func FuzzParseAddr(f *testing.F) {
 	for _, s := range []string{"nova://demo/events", "nova://a/b/c", "nova://*/>", "nova://a.b/c", "nova://\x00/\xff", "http://demo/events"} {
 		f.Add(s)
@@ -59,7 +59,7 @@ func FuzzParseAddr(f *testing.F) {
 	})
 }
 
-// FuzzCheckToken: what is taken is short and UTF-8, and nothing else is refused.
+// FuzzCheckToken: exactly the tokens that are short and UTF-8 are accepted.
 func FuzzCheckToken(f *testing.F) {
 	for _, s := range []string{"", "gen-1", strings.Repeat("x", 36), strings.Repeat("x", 37), strings.Repeat("ü", 18), strings.Repeat("ü", 19), "\xff", "a\x00b"} {
 		f.Add(s)

@@ -17,7 +17,7 @@ import (
 
 const benchKeys = 1_000_000
 
-// benchGround is a store of n keys of 200 bytes each, settled.
+// benchGround returns a store of n keys of 200 bytes each, settled.
 func benchGround(b *testing.B, backend string, n int) *ground {
 	b.Helper()
 	g := &ground{dir: b.TempDir()}
@@ -41,8 +41,8 @@ func benchGround(b *testing.B, backend string, n int) *ground {
 	return g
 }
 
-// BenchmarkExport compares an export with its parts, interleaved: held/checkpoint is what keeps applies waiting over the
-// store's own checkpoint, export/parts the whole over a checkpoint, a reading and hashing of its files and an open.
+// BenchmarkExport compares an export with its parts, interleaved. held/checkpoint is the time that applies wait, over the store's
+// own checkpoint. export/parts is the whole, over a checkpoint, hashing its files, and an open.
 func BenchmarkExport(b *testing.B) {
 	for _, backend := range []string{"pebble", "append-log"} {
 		b.Run(backend, func(b *testing.B) {

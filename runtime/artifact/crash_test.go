@@ -21,7 +21,7 @@ import (
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
-// acts are what may be broken off, each from the ground's folder to its "dest".
+// acts lists the operations that can be interrupted. Each goes from the ground's folder to its "dest".
 var acts = map[string]func(ctx context.Context, g *ground, step steps) error{
 	"export": func(ctx context.Context, g *ground, step steps) error {
 		_, err := Export(ctx, g.store, g.path("dest"), ExportOptions{steps: step})
@@ -47,7 +47,7 @@ var acts = map[string]func(ctx context.Context, g *ground, step steps) error{
 	},
 }
 
-// stepsOf are the steps of an act that goes well; its destination is removed again.
+// stepsOf returns the steps of a successful act, and removes its destination.
 func stepsOf(t *testing.T, g *ground, act string) []string {
 	t.Helper()
 	var all []string
@@ -56,7 +56,7 @@ func stepsOf(t *testing.T, g *ground, act string) []string {
 	return all
 }
 
-// whole tells that the destination is what the act makes.
+// whole checks that the destination is the complete result of the act.
 func whole(t *testing.T, g *ground, backend, act string) {
 	t.Helper()
 	if act == "export" || act == "unpack" {
@@ -141,7 +141,7 @@ func TestAllIsSyncedBeforeTheRename(t *testing.T) {
 
 const childTask = "ARTIFACT_TEST_CHILD" // "backend act step occurrence dir"
 
-// TestChild is what a second process does; alone it does nothing.
+// TestChild runs in a child process, and does nothing otherwise.
 func TestChild(t *testing.T) {
 	task := strings.SplitN(os.Getenv(childTask), " ", 5)
 	if len(task) != 5 {
@@ -173,8 +173,8 @@ func child(t *testing.T, backend, act, step string, n int, dir string) *exec.Cmd
 	return cmd
 }
 
-// TestKilledAtEveryStep: afterwards the destination is absent or whole, the store goes on, and the next export or import
-// removes what was left.
+// TestKilledAtEveryStep: afterwards the destination is absent or whole, the store still works, and the next export or import
+// removes the leftovers.
 func TestKilledAtEveryStep(t *testing.T) {
 	eachBackend(t, func(t *testing.T, backend string) {
 		g := newGround(t, backend)
@@ -220,8 +220,8 @@ func TestKilledAtEveryStep(t *testing.T) {
 	})
 }
 
-// TestStagesOfTheLivingStay: in this process and in another one.
-func TestStagesOfTheLivingStay(t *testing.T) {
+// TestStagesInUseStay: a cleanup keeps the stages in use, of this process and of another one.
+func TestStagesInUseStay(t *testing.T) {
 	g := newGround(t, logstore.Backend)
 	p, err := Begin(g.path("dest"), ExportOptions{})
 	must(t, err)
@@ -252,14 +252,14 @@ func TestStagesOfTheLivingStay(t *testing.T) {
 
 const cleaningChild = "ARTIFACT_TEST_CLEANING"
 
-// TestCleaningChild is what a second process does; alone it does nothing.
+// TestCleaningChild runs in a child process, and does nothing otherwise.
 func TestCleaningChild(t *testing.T) {
 	if dir := os.Getenv(cleaningChild); dir != "" {
 		must(t, CleanStages(dir))
 	}
 }
 
-// TestStagesAndCleanersRace: whoever makes a stage gets one, whatever is cleaned up meanwhile.
+// TestStagesAndCleanersRace: creating a stage succeeds during concurrent cleanups.
 func TestStagesAndCleanersRace(t *testing.T) {
 	dir := t.TempDir()
 	ctx, cancel := context.WithTimeout(bounded(t), 300*time.Millisecond)
@@ -293,7 +293,7 @@ func TestStagesAndCleanersRace(t *testing.T) {
 	wantNames(t, dir)
 }
 
-// TestOneOfManyGetsTheName: of exports to one folder at once, one has it, and the others leave nothing.
+// TestOneOfManyGetsTheName: of concurrent exports to one folder, one succeeds, and the others leave nothing.
 func TestOneOfManyGetsTheName(t *testing.T) {
 	g := newGround(t, logstore.Backend)
 	var mu sync.Mutex
@@ -344,7 +344,7 @@ func TestExportsUnderChurn(t *testing.T) {
 	})
 }
 
-// TestExportOfAStoreThatIsElsewhere: a copy at another cursor than the store's is no artifact.
+// TestExportOfAStoreThatIsElsewhere: a copy at another cursor than the store's is refused.
 func TestExportOfAStoreThatIsElsewhere(t *testing.T) {
 	eachBackend(t, func(t *testing.T, backend string) {
 		g := newGround(t, backend)

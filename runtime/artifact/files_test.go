@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestFileIsReplacedWhileOpened: a file that takes another's place between the look at it and its opening was never
-// looked at. It is tried until that moment is met; whatever is opened without an error is the one that was looked at.
+// TestFileIsReplacedWhileOpened: a file that replaces another between the check and the open must be refused. The test repeats
+// until it hits that window.
 func TestFileIsReplacedWhileOpened(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"one", "two"} {

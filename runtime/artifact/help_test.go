@@ -58,7 +58,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// ground is a folder with a store, that what is made of it lies beside.
+// ground is a folder with a store. Its artifacts and imports go beside it.
 type ground struct {
 	dir   string
 	store store.Store
@@ -68,7 +68,7 @@ func (g *ground) path(name string) string { return filepath.Join(g.dir, name) }
 
 var testLog = kv.LogIdentity{CreatedUnixNano: 1_700_000_000_123_456_789, AgeLimit: 3_600_000_000_000, Samples: []kv.Sample{{Revision: 4, UnixNano: 1_700_000_001_000_000_001}}}
 
-// newGround is a store of some keys at cursor 40, with all records that a fold keeps.
+// newGround returns a store of some keys at cursor 40, with all records that a fold keeps.
 func newGround(t testing.TB, backend string) *ground {
 	t.Helper()
 	g := &ground{dir: t.TempDir()}
@@ -94,7 +94,7 @@ func (g *ground) apply(t testing.TB, from, to uint64) {
 	}
 }
 
-// export is an artifact of the store in the folder name.
+// export exports the store to the folder name.
 func (g *ground) export(t testing.TB, name string) (string, Manifest) {
 	t.Helper()
 	m, err := Export(bounded(t), g.store, g.path(name), ExportOptions{})
@@ -102,7 +102,7 @@ func (g *ground) export(t testing.TB, name string) (string, Manifest) {
 	return g.path(name), m
 }
 
-// rows are all rows of a store, and its cursor.
+// rows returns all rows of a store, and its cursor.
 func rows(t testing.TB, s store.Store) string {
 	t.Helper()
 	var b strings.Builder
@@ -118,7 +118,7 @@ func rows(t testing.TB, s store.Store) string {
 	return b.String()
 }
 
-// rowsAt are those of the store in a folder.
+// rowsAt returns the rows of the store in a folder.
 func rowsAt(t testing.TB, backend, dir string) string {
 	t.Helper()
 	s, err := openStore(backend, dir)
@@ -127,7 +127,7 @@ func rowsAt(t testing.TB, backend, dir string) string {
 	return rows(t, s)
 }
 
-// names are the names in a folder, the hidden ones too.
+// names returns the names in a folder, the hidden ones too.
 func names(t testing.TB, dir string) []string {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
@@ -147,7 +147,7 @@ func wantNames(t testing.TB, dir string, want ...string) {
 	}
 }
 
-// tree is everything below a folder: modes, times and contents of files.
+// tree returns everything below a folder: modes, times and contents of files.
 func tree(t testing.TB, dir string) map[string]string {
 	t.Helper()
 	all := map[string]string{}

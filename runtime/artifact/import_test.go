@@ -48,7 +48,7 @@ var ways = map[string]func(ctx context.Context, dir, dest string, o Options) err
 	},
 }
 
-// packed is the artifact's manifest and stream.
+// packed returns the artifact's manifest and stream.
 func packed(ctx context.Context, dir string) (Manifest, []byte, error) {
 	b, err := os.ReadFile(filepath.Join(dir, ManifestName))
 	if err != nil {
@@ -120,7 +120,7 @@ func TestEmptyFoldAndEmptyDestination(t *testing.T) {
 	})
 }
 
-// rewrite makes the manifest of the artifact in dir say something else.
+// rewrite edits the manifest of the artifact in dir.
 func rewrite(t *testing.T, dir string, change func(m *Manifest)) {
 	t.Helper()
 	name := filepath.Join(dir, ManifestName)
@@ -141,7 +141,7 @@ func replaceFile(t *testing.T, name string, b []byte) {
 	must(t, os.WriteFile(name, b, 0o600))
 }
 
-// attacks are what may be wrong with an artifact, each with what its refusal must say.
+// attacks lists ways to damage an artifact, each with the expected text of its refusal.
 func attacks(t *testing.T, secret string) map[string]struct {
 	do   func(dir string, m *Manifest)
 	want error
@@ -211,26 +211,26 @@ func attacks(t *testing.T, secret string) map[string]struct {
 		"a manifest that is none": {func(dir string, _ *Manifest) {
 			must(t, os.WriteFile(filepath.Join(dir, ManifestName), []byte("{}"), 0o600))
 		}, nil, "missing"},
-		"a lying size":     {says(func(m *Manifest) { m.Files[0].Size-- }), nil, "bytes"},
-		"a lying hash":     {says(func(m *Manifest) { m.Files[0].Hash[31] ^= 1 }), nil, "hash"},
-		"another file":     {says(func(m *Manifest) { m.Files[0].Path = "data/zz" }), nil, ""},
-		"another cursor":   {says(func(m *Manifest) { m.Cursor = kv.CursorAt(41) }), nil, "cursor"},
-		"another memo":     {says(func(m *Manifest) { m.Cursor.SeenEvicting = true }), nil, "cursor"},
-		"another bucket":   {says(func(m *Manifest) { m.Bucket = "other" }), nil, "bucket"},
-		"another scope":    {says(func(m *Manifest) { m.Scope = kv.AllKeys() }), nil, "scope"},
-		"no scope":         {says(func(m *Manifest) { m.HasScope = false }), nil, "scope"},
-		"another log":      {says(func(m *Manifest) { m.Log.CreatedUnixNano++ }), nil, "log"},
-		"another age":      {says(func(m *Manifest) { m.Log.AgeLimit++ }), nil, "age limit"},
-		"another sample":   {says(func(m *Manifest) { m.Log.Samples[0].Revision++ }), nil, "log"},
-		"nothing owed":     {says(func(m *Manifest) { m.Owed = kv.PendingAudit{} }), nil, "pending audit"},
-		"another schema":   {says(func(m *Manifest) { m.Schemas = map[string]string{"x.v1.Host": ""} }), nil, "schema"},
-		"another backend":  {says(func(m *Manifest) { m.Backend = "fjall" }), store.ErrFormat, "fjall"},
-		"a newer format":   {says(func(m *Manifest) { m.Format += "0" }), store.ErrFormat, "format"},
-		"a size of no use": {says(func(m *Manifest) { m.Files[0].Size = 1 << 62 }), store.ErrDiskFull, "free"},
+		"a lying size":          {says(func(m *Manifest) { m.Files[0].Size-- }), nil, "bytes"},
+		"a lying hash":          {says(func(m *Manifest) { m.Files[0].Hash[31] ^= 1 }), nil, "hash"},
+		"another file":          {says(func(m *Manifest) { m.Files[0].Path = "data/zz" }), nil, ""},
+		"another cursor":        {says(func(m *Manifest) { m.Cursor = kv.CursorAt(41) }), nil, "cursor"},
+		"another eviction flag": {says(func(m *Manifest) { m.Cursor.SeenEvicting = true }), nil, "cursor"},
+		"another bucket":        {says(func(m *Manifest) { m.Bucket = "other" }), nil, "bucket"},
+		"another scope":         {says(func(m *Manifest) { m.Scope = kv.AllKeys() }), nil, "scope"},
+		"no scope":              {says(func(m *Manifest) { m.HasScope = false }), nil, "scope"},
+		"another log":           {says(func(m *Manifest) { m.Log.CreatedUnixNano++ }), nil, "log"},
+		"another age":           {says(func(m *Manifest) { m.Log.AgeLimit++ }), nil, "age limit"},
+		"another sample":        {says(func(m *Manifest) { m.Log.Samples[0].Revision++ }), nil, "log"},
+		"no pending audit":      {says(func(m *Manifest) { m.Owed = kv.PendingAudit{} }), nil, "pending audit"},
+		"another schema":        {says(func(m *Manifest) { m.Schemas = map[string]string{"x.v1.Host": ""} }), nil, "schema"},
+		"another backend":       {says(func(m *Manifest) { m.Backend = "fjall" }), store.ErrFormat, "fjall"},
+		"a newer format":        {says(func(m *Manifest) { m.Format += "0" }), store.ErrFormat, "format"},
+		"a size of no use":      {says(func(m *Manifest) { m.Files[0].Size = 1 << 62 }), store.ErrDiskFull, "free"},
 	}
 }
 
-// refused tells that dest did not come about, and that nothing else did.
+// refused checks that neither dest nor anything else was created.
 func refused(t *testing.T, g *ground, err, want error, says string) {
 	t.Helper()
 	if want == nil {
@@ -324,7 +324,7 @@ func TestExpectations(t *testing.T) {
 	}
 }
 
-// TestExpectationsOfWhatIsNotRecorded: what an artifact does not say is not what was expected.
+// TestExpectationsOfWhatIsNotRecorded: an expectation fails if the artifact does not record that fact.
 func TestExpectationsOfWhatIsNotRecorded(t *testing.T) {
 	g := &ground{dir: t.TempDir()}
 	s, err := openStore(logstore.Backend, g.path("live"))

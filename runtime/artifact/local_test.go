@@ -91,7 +91,7 @@ func TestLocalSourceWithoutArtifacts(t *testing.T) {
 	}
 }
 
-// TestLocalSourceErrorsThatMayPass: what is wrong here says nothing about the artifact.
+// TestLocalSourceErrorsThatMayPass: a local failure does not make the artifact invalid.
 func TestLocalSourceErrorsThatMayPass(t *testing.T) {
 	g := newGround(t, logstore.Backend)
 	dir, _ := g.export(t, "a")

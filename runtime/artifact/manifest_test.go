@@ -112,7 +112,7 @@ func TestManifestWithoutWhatIsNotKnown(t *testing.T) {
 	}
 }
 
-// older is a manifest of schema 1 or 2, as the program that its layout comes from writes it.
+// older returns a manifest of schema 1 or 2, as slipstream writes it.
 func older(schema int, scope string) string {
 	if scope != "" {
 		scope = ",\n  \"scope\": " + scope
@@ -156,7 +156,7 @@ func TestOlderManifests(t *testing.T) {
 	}
 }
 
-// replaced is wantThree with one thing otherwise.
+// replaced returns wantThree with one replacement.
 func replaced(t *testing.T, from, to string) string {
 	t.Helper()
 	if !strings.Contains(wantThree, from) {
@@ -236,7 +236,7 @@ func TestManifestsRefused(t *testing.T) {
 	}
 }
 
-// TestManifestOfALargeFold: no size of a fold that there is makes a manifest that can't be read.
+// TestManifestOfALargeFold: the manifest of a fold of any realistic size can be read.
 func TestManifestOfALargeFold(t *testing.T) {
 	in := three(t)
 	in.Files = nil
@@ -287,7 +287,7 @@ func FuzzParse(f *testing.F) {
 		same := m
 		same.Schema = Schema
 		if d := differs(&again, &same); d != "" || again.Size() != m.Size() || len(again.Files) != len(m.Files) || !again.Created.Equal(m.Created) {
-			t.Fatalf("written anew it differs: %s", d)
+			t.Fatalf("encoded again, it differs: %s", d)
 		}
 	})
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/zeebo/blake3"
 )
 
-// failingAt takes n bytes.
+// failingAt is a writer that fails after n bytes.
 type failingAt struct {
 	n   int
 	got bytes.Buffer
@@ -26,8 +26,8 @@ func (w *failingAt) Write(b []byte) (int, error) {
 	return w.got.Write(b)
 }
 
-// TestPour copies and hashes sizes around those of its pieces, from readers that give little at once. The bubble sees that
-// its goroutine has ended, whatever failed.
+// TestPour copies and hashes sizes around the piece size, from readers that return little at a time. The bubble checks that the
+// goroutine ends after any failure.
 func TestPour(t *testing.T) {
 	all := make([]byte, 7*chunkSize+3)
 	_, _ = rand.NewChaCha8([32]byte{1}).Read(all)

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestADeadStageLosesItsNameFirst: what is removed piece by piece has another name by then, so nobody who makes a stage finds
-// its folder there with a part of it gone. The kernel tells the last name of a folder that is held open.
+// TestADeadStageLosesItsNameFirst: a stage is renamed before it is removed piece by piece, so no new stage finds its folder half
+// removed. The kernel reports the last name of an open folder.
 func TestADeadStageLosesItsNameFirst(t *testing.T) {
 	parent := t.TempDir()
 	dir := filepath.Join(parent, stagePrefix+"of-a-dead-process")

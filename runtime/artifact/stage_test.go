@@ -6,8 +6,7 @@ import (
 	"testing"
 )
 
-// TestCleaningFollowsNoLinks: in a folder that others write to, a stage may be made to lead elsewhere. Nothing is made or
-// removed there.
+// TestCleaningFollowsNoLinks: in a shared folder, a stage may be replaced by a link. Nothing is created or removed at its target.
 func TestCleaningFollowsNoLinks(t *testing.T) {
 	parent, elsewhere := t.TempDir(), t.TempDir()
 	kept := filepath.Join(elsewhere, "kept")
@@ -20,7 +19,7 @@ func TestCleaningFollowsNoLinks(t *testing.T) {
 	must(t, os.Symlink(elsewhere, filepath.Join(parent, stagePrefix+"folder")))
 	must(t, os.Symlink(elsewhere, filepath.Join(parent, stagePrefix+"dead"+stageDead)))
 	if err := CleanStages(parent); err == nil {
-		t.Error("nothing is said of links that lead out of the folder")
+		t.Error("no error for links that lead out of the folder")
 	}
 	if _, err := takeLock(filepath.Join(parent, stagePrefix+"folder"), false); err == nil { // it was a folder when it was listed
 		t.Error("locked through a link")

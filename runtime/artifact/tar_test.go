@@ -17,7 +17,7 @@ import (
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
-// TestPackedIsATar: other programs read it too, and it is the same whenever and wherever it is packed.
+// TestPackedIsATar: other programs can read it, and packing is deterministic.
 func TestPackedIsATar(t *testing.T) {
 	eachBackend(t, func(t *testing.T, backend string) {
 		g := newGround(t, backend)
@@ -50,7 +50,7 @@ func TestPackedIsATar(t *testing.T) {
 		}
 		must(t, Unpack(bounded(t), bytes.NewReader(b), m, g.path("again"), Options{Kinds: kinds()}))
 		if _, again, err := packed(bounded(t), g.path("again")); err != nil || !bytes.Equal(again, b) {
-			t.Errorf("packed anew it differs: %v", err)
+			t.Errorf("packed again, it differs: %v", err)
 		}
 	})
 }
@@ -72,7 +72,7 @@ type entry struct {
 	content []byte
 }
 
-// entries are the entries of a packed artifact.
+// entries returns the entries of a packed artifact.
 func entries(t *testing.T, b []byte) []entry {
 	t.Helper()
 	var all []entry
@@ -104,7 +104,7 @@ func rebuild(t *testing.T, all []entry) []byte {
 	return b.Bytes()
 }
 
-// largest is the number of the entry with the largest file, which is not empty, and where it begins in the stream.
+// largest returns the index of the entry with the largest file, which is not empty, and its offset in the stream.
 func largest(m Manifest) (entry int, begins int64) {
 	at := tarBlock + int64(len(m.Bytes())+tarPadding(int64(len(m.Bytes()))))
 	size := int64(0)
@@ -221,7 +221,7 @@ func (f *failing) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// TestBrokenStreams: a stream that breaks off says nothing of its artifact, and leaves nothing.
+// TestBrokenStreams: a broken stream does not make its artifact invalid, and leaves nothing behind.
 func TestBrokenStreams(t *testing.T) {
 	g := newGround(t, logstore.Backend)
 	dir, m := g.export(t, "artifact")
@@ -244,7 +244,7 @@ func TestBrokenStreams(t *testing.T) {
 	}
 }
 
-// TestPackOfAChangedFile: what is packed is what the manifest says, or the stream does not end.
+// TestPackOfAChangedFile: if a file differs from the manifest, the stream is not completed.
 func TestPackOfAChangedFile(t *testing.T) {
 	g := newGround(t, pebblestore.Backend)
 	dir, m := g.export(t, "artifact")
@@ -295,7 +295,7 @@ type writeFunc func(b []byte) (int, error)
 
 func (f writeFunc) Write(b []byte) (int, error) { return f(b) }
 
-// TestPackOfAFileThatGrows: what is added to a file while it is read is not passed over.
+// TestPackOfAFileThatGrows: bytes that are appended to a file while it is read are detected.
 func TestPackOfAFileThatGrows(t *testing.T) {
 	g := newGround(t, logstore.Backend)
 	dir, m := g.export(t, "artifact")

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestManifestsOfOtherFileSystems: what is two files here and one elsewhere, what no terminal shows as it is, and sizes
-// whose stream has a length beyond all numbers.
+// TestManifestsOfOtherFileSystems covers names that collide on other file systems, names that a terminal can't show, and sizes
+// that overflow the stream's length.
 func TestManifestsOfOtherFileSystems(t *testing.T) {
 	file := func(path string, size int64) string {
 		return fmt.Sprintf(`{"path": %q, "size": %d, "blake3": %q}`, path, size, Hash{})

@@ -71,8 +71,8 @@ func (w *world) events(lines *bufio.Scanner, text string) (id string, records in
 	return id, records
 }
 
-// TestReadersNoticeLostRecords takes NATS from 8 records back to 5 under a running nova node, which learns of it only when
-// another has given the stream a new tail.
+// TestReadersNoticeLostRecords rewinds NATS from 8 records to 5 under a running nova node, which notices only after another node
+// has given the stream a new tail.
 func TestReadersNoticeLostRecords(t *testing.T) {
 	for _, tail := range []uint64{5, 8, 11} {
 		t.Run(fmt.Sprint(tail), func(t *testing.T) {
@@ -130,8 +130,8 @@ func TestReadersNoticeLostRecords(t *testing.T) {
 	}
 }
 
-// A read goes on if the log loses only a frame without records, or if the frames that it has read are trimmed.
-func TestReadersGoOnWhenNoRecordIsLost(t *testing.T) {
+// A read continues if the log loses only a frame without records, or if the frames that it has read are trimmed.
+func TestReadersContinueWhenNoRecordIsLost(t *testing.T) {
 	dir := t.TempDir()
 	s := natstest.New(t, natstest.Options{StoreDir: dir})
 	w := worldOn(t, s, client.StreamConfig{})
@@ -151,7 +151,7 @@ func TestReadersGoOnWhenNoRecordIsLost(t *testing.T) {
 		w.fill(tail)
 		must(w.c.Trim(w.ctx, addr, tail-2))
 		heal()
-		w.until("the read goes on", func() bool { return r.next.Load() == tail || len(r.ended) > 0 })
+		w.until("the read continues", func() bool { return r.next.Load() == tail || len(r.ended) > 0 })
 		if len(r.ended) > 0 {
 			t.Fatalf("before record %d: %v", tail, <-r.ended)
 		}
@@ -196,7 +196,7 @@ func (w *world) restore(nc *nats.Conn) {
 	}
 }
 
-func TestRestoredStreamGoesOn(t *testing.T) {
+func TestRestoredStreamContinues(t *testing.T) {
 	for _, first := range []uint64{0, 10} { // whole, and trimmed right up to the artifact
 		s, dir, exports := natstest.New(t), t.TempDir(), t.TempDir()
 		w := worldOn(t, s, client.StreamConfig{})

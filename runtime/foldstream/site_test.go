@@ -3,7 +3,6 @@ package foldstream_test
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"net"
 	"net/http"
 	"os"
@@ -14,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -24,7 +24,7 @@ import (
 // serve runs a nova node until the test ends, and returns its host and port.
 func serve(t *testing.T, natsAddr string) string {
 	config := server.Config{URL: "nats://" + natsAddr, Connect: []nats.Option{nats.IgnoreDiscoveredServers(), nats.ReconnectWait(50 * time.Millisecond)}}
-	s := must(server.Open(t.Context(), config, server.Options{Logger: slog.New(slog.DiscardHandler)}))
+	s := must(server.Open(t.Context(), config, server.Options{Logger: testkit.Logger(t, "nova")}))
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	ended := make(chan error, 1)
 	go func() { ended <- s.Serve(l) }()
@@ -39,13 +39,13 @@ func serve(t *testing.T, natsAddr string) string {
 	return l.Addr().String()
 }
 
-// worldOn is newWorld on a given NATS server.
+// worldOn is like newWorld, on a given NATS server.
 func worldOn(t *testing.T, s *natstest.Server, config client.StreamConfig) *world {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	t.Cleanup(cancel)
 	w := &world{T: t, ctx: ctx, url: "http://" + serve(t, s.Addr())}
 	w.c = must(client.New(w.url))
-	w.hits, w.o.Logger = tf.NewHitsStream(w.c, addr), slog.New(slog.DiscardHandler)
+	w.hits, w.o.Logger = tf.NewHitsStream(w.c, addr), testkit.Logger(t, "nova")
 	check(w.c.CreateStream(ctx, addr, config))
 	return w
 }

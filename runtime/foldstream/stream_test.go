@@ -49,9 +49,8 @@ type world struct {
 
 func newWorld(t *testing.T) *world {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-	url, stop, err := novatest.Start(ctx)
-	check(err)
-	t.Cleanup(func() { cancel(); check(stop()) })
+	url := novatest.New(t)
+	t.Cleanup(cancel)
 	w := &world{T: t, ctx: ctx, url: url, c: must(client.New(url))}
 	w.hits, w.o.Logger = tf.NewHitsStream(w.c, addr), slog.New(slog.DiscardHandler)
 	check(w.c.CreateStream(ctx, addr, client.StreamConfig{}))

@@ -26,7 +26,7 @@ func validator(t testing.TB) *foldvalidate.Validator {
 	return v
 }
 
-// refused is why a message is refused; nil when it is not.
+// refused returns why a message is refused, or nil.
 func refused(t testing.TB, v *foldvalidate.Validator, m proto.Message) (*fold.Rejection, *foldvalidate.Error) {
 	t.Helper()
 	err := v.Validate(m)
@@ -44,7 +44,7 @@ func refused(t testing.TB, v *foldvalidate.Validator, m proto.Message) (*fold.Re
 	return rej, e
 }
 
-func TestRulesAreToldByField(t *testing.T) {
+func TestRulesAreReportedByField(t *testing.T) {
 	v := validator(t)
 	good := &vtv1.Account{Id: "abc", Age: 7, From: 1, To: 2, Parity: 5, Parts: []*vtv1.Part{{Size: 1}}, Named: map[string]*vtv1.Part{"x": {Size: 1}}}
 	if rej, _ := refused(t, v, good); rej != nil {
@@ -91,7 +91,7 @@ func TestRulesAreToldByField(t *testing.T) {
 	}
 }
 
-func TestSecretsAreNotTold(t *testing.T) {
+func TestSecretsAreNotShown(t *testing.T) {
 	v := validator(t)
 	for _, c := range []struct {
 		m       *vtv1.Secret
@@ -113,7 +113,7 @@ func TestSecretsAreNotTold(t *testing.T) {
 		}
 		for _, s := range c.secrets {
 			if strings.Contains(rej.Error(), s) {
-				t.Errorf("%v tells %q", rej, s)
+				t.Errorf("%v reports %q", rej, s)
 			}
 		}
 		if errors.As(error(rej), new(*protovalidate.ValidationError)) {
@@ -154,7 +154,7 @@ func TestConcurrentUse(t *testing.T) {
 	wg.Wait()
 }
 
-// TestTableWithRules: a table judges what is written and what comes by the rules of its message, filled from its key.
+// TestTableWithRules: a table validates writes and received values by its message's rules, after filling in the key fields.
 func TestTableWithRules(t *testing.T) {
 	v, log := validator(t), kvtest.NewLog(kvtest.Options{Bucket: "test"})
 	b := fold.NewBuilder(log, openStore(t), fold.Options{Validator: v, Logger: slog.New(slog.DiscardHandler)})

@@ -15,7 +15,7 @@ import (
 
 const tokenBytes = plainBytes + "-_=/"
 
-// images are all of them, with one set of enum names.
+// images returns all images, with one set of enum names.
 func images() []Image {
 	var all []Image
 	for e := EncESC; e <= EncEnumName; e++ {
@@ -121,7 +121,7 @@ func reencodeInt[T FixedInteger](e Encoding, token string) (string, bool) {
 	return string(write(nil, v)), true
 }
 
-// checkToken holds a token's three judges together: the decoder, Contains, and the pattern that Common walks.
+// checkToken checks that the decoder, Contains, and the pattern that Common walks agree on a token.
 func checkToken(t rapid.TB, m Image, re *regexp.Regexp, token string) {
 	t.Helper()
 	again, decoded := m.reencode(token)
@@ -275,14 +275,14 @@ func TestImagesAtIntegerBounds(t *testing.T) {
 	}
 }
 
-// wantCommon says for which pairs there is a common token, from the forms alone. VERBATIM meets everything.
+// wantCommon reports whether a pair has a common token, from the forms alone. VERBATIM overlaps everything.
 func wantCommon(a, b Image) bool {
 	if a.Enc > b.Enc {
 		a, b = b, a
 	}
 	sameSign := a.Kind.signed() == b.Kind.signed()
 	switch fmt.Sprint(a.Enc, " ", b.Enc) {
-	case "ESC UUID": // a dash stands only after z
+	case "ESC UUID": // a dash appears only after z
 		return false
 	case "ESC ENUM_NAME", "INT INT", "INT ENUM_NAME":
 		// The names are ON, OFF, a0 and pa1.
@@ -330,7 +330,7 @@ func TestWalkFindsWhatTheWitnessesDo(t *testing.T) {
 	}
 }
 
-// No token of one image is in another with which it has none in common.
+// Two images without a common token really share none.
 func TestCommonMissesNothing(t *testing.T) {
 	all := images()
 	apart := map[[2]int]bool{}

@@ -34,16 +34,16 @@ func TestCursorGolden(t *testing.T) {
 		{"revision", CursorAt(258), "0000000000000102", "258"},
 		{"the last revision", CursorAt(1<<64 - 1), "ffffffffffffffff", "18446744073709551615"},
 		{"versionstamp", Cursor{Version: stamp}, "0102030405060708090a", "0x0102030405060708090a"},
-		{"memo without a cursor", Cursor{SeenEvicting: true}, "0000000000000000000000" + "01", "none+evicting"},
-		{"revision with memo", Cursor{Version: Revision(258), SeenEvicting: true}, "00000000000001020000" + "08" + "01", "258+evicting"},
-		{"versionstamp with memo", Cursor{Version: stamp, SeenEvicting: true}, "0102030405060708090a" + "0a" + "01", "0x0102030405060708090a+evicting"},
-		{"one byte with memo", Cursor{Version: version(t, "7f"), SeenEvicting: true}, "7f000000000000000000" + "01" + "01", "0x7f+evicting"},
+		{"eviction flag without a cursor", Cursor{SeenEvicting: true}, "0000000000000000000000" + "01", "none+evicting"},
+		{"revision with eviction flag", Cursor{Version: Revision(258), SeenEvicting: true}, "00000000000001020000" + "08" + "01", "258+evicting"},
+		{"versionstamp with eviction flag", Cursor{Version: stamp, SeenEvicting: true}, "0102030405060708090a" + "0a" + "01", "0x0102030405060708090a+evicting"},
+		{"one byte with eviction flag", Cursor{Version: version(t, "7f"), SeenEvicting: true}, "7f000000000000000000" + "01" + "01", "0x7f+evicting"},
 		{
-			"revision with memo and time", Cursor{Version: Revision(258), SeenEvicting: true, WrittenAt: 0x0102030405060708},
+			"revision with eviction flag and time", Cursor{Version: Revision(258), SeenEvicting: true, WrittenAt: 0x0102030405060708},
 			"00000000000001020000" + "08" + "03" + "0807060504030201", "258+evicting",
 		},
 		{
-			"memo and time without a cursor", Cursor{SeenEvicting: true, WrittenAt: 1},
+			"eviction flag and time without a cursor", Cursor{SeenEvicting: true, WrittenAt: 1},
 			"00000000000000000000" + "00" + "03" + "0100000000000000", "none+evicting",
 		},
 	} {
@@ -66,8 +66,8 @@ func TestCursorGolden(t *testing.T) {
 	}
 }
 
-// The time is kept only beside the memo, so a cursor without one has the same bytes with any time.
-func TestCursorWithoutMemoDropsTime(t *testing.T) {
+// The time is stored only with the eviction flag, so a cursor without the flag has the same bytes for any time.
+func TestCursorWithoutEvictionFlagDropsTime(t *testing.T) {
 	b := Cursor{Version: Revision(7), WrittenAt: 99}.AppendBytes(nil)
 	if !bytes.Equal(b, CursorAt(7).AppendBytes(nil)) {
 		t.Fatalf("%x", b)
@@ -82,20 +82,20 @@ func TestCursorRefusals(t *testing.T) {
 		return out
 	}
 	for name, b := range map[string][]byte{
-		"version length 11":            edit(20, 10, 11),
-		"version length 255":           edit(20, 10, 255),
-		"no flags":                     edit(20, 11, 0),
-		"time without memo":            edit(20, 11, 2),
-		"unknown flag":                 edit(20, 11, 3|4),
-		"high flag":                    edit(20, 11, 3|128),
-		"time not flagged, 20 bytes":   edit(20, 11, 1),
-		"time flagged, 12 bytes":       edit(12, 11, 3),
-		"padding byte 9":               edit(20, 8, 1),
-		"padding byte 10":              edit(20, 9, 1),
-		"padding after a short":        edit(20, 10, 7),
-		"zero time":                    append(bytes.Clone(good[:12]), make([]byte, 8)...),
-		"no flags, 12 bytes":           edit(12, 11, 0),
-		"memo of no version, not zero": edit(20, 10, 0),
+		"version length 11":                     edit(20, 10, 11),
+		"version length 255":                    edit(20, 10, 255),
+		"no flags":                              edit(20, 11, 0),
+		"time without eviction flag":            edit(20, 11, 2),
+		"unknown flag":                          edit(20, 11, 3|4),
+		"high flag":                             edit(20, 11, 3|128),
+		"time not flagged, 20 bytes":            edit(20, 11, 1),
+		"time flagged, 12 bytes":                edit(12, 11, 3),
+		"padding byte 9":                        edit(20, 8, 1),
+		"padding byte 10":                       edit(20, 9, 1),
+		"padding after a short":                 edit(20, 10, 7),
+		"zero time":                             append(bytes.Clone(good[:12]), make([]byte, 8)...),
+		"no flags, 12 bytes":                    edit(12, 11, 0),
+		"eviction flag of no version, not zero": edit(20, 10, 0),
 	} {
 		if c, err := ParseCursor(b); err == nil {
 			t.Errorf("%s: parsed %x as %+v", name, b, c)
@@ -197,7 +197,7 @@ func FuzzParseCursor(f *testing.F) {
 			t.Fatalf("%x was read as %+v and written as %x", b, c, got)
 		}
 		if len(b) > MaxVersionLen && !c.SeenEvicting {
-			t.Fatalf("%x has no memo", b)
+			t.Fatalf("%x has no eviction flag", b)
 		}
 	})
 }

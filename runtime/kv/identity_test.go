@@ -14,7 +14,7 @@ func sameIncarnation(a, b LogIdentity) bool {
 	return a.CreatedUnixNano == b.CreatedUnixNano && a.AgeLimit == b.AgeLimit && slices.Equal(a.Samples, b.Samples)
 }
 
-// These bytes are on people's disks.
+// These bytes are a stored format.
 func TestIncarnationGolden(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -147,7 +147,7 @@ func TestPendingAuditRefusals(t *testing.T) {
 	}
 }
 
-// However marks are added up, every reason is in the sum, and no revision above the highest is owed.
+// However pending audits are added, the sum has every reason, and no revision above the highest.
 func TestPendingAuditAdd(t *testing.T) {
 	for why := AuditReason(0); why <= allAuditReasons; why++ {
 		for more := AuditReason(0); more <= allAuditReasons; more++ {
@@ -157,7 +157,7 @@ func TestPendingAuditAdd(t *testing.T) {
 					got := o.Add(more, later)
 					switch {
 					case why == 0 && o != (PendingAudit{}):
-						t.Errorf("no reason owes %v", o)
+						t.Errorf("no reason gives the pending audit %v", o)
 					case more == 0 && got != o:
 						t.Errorf("%v and no reason is %v", o, got)
 					case more != 0 && (got.Why != why|more || got.At < o.At || got.At < later || got.At != o.At && got.At != later):

@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// matches is NATS's own rule, token by token, for filters of literals that may end in ">".
+// matches implements NATS's own rule, token by token, for filters of literals that may end in ">".
 func matches(filter, subject string) bool {
 	want, got := strings.Split(filter, "."), strings.Split(subject, ".")
 	for i, w := range want {

@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/runtime/lease"
 )
 
-// step is one of a lease's writes: what comes before it, the write itself, and what is stored after it.
+// step is one of a lease's writes: the setup, the write itself, and what is stored after it.
 type step struct {
 	prepare func(t *testing.T, log *kvtest.Log, c *clock) *lease.Guard
 	// write reports whether it was recorded.
@@ -150,7 +150,7 @@ func TestLostAnswers(t *testing.T) {
 	}
 }
 
-// A write without an answer may be stored after its key was read again: then the second one is refused, and it is ours.
+// An unanswered write may be stored after its key was read again. The second write is then refused, and the lease is ours.
 func TestStoredWhileAskedAgain(t *testing.T) {
 	for name, s := range steps() {
 		log, clk := kvtest.NewLog(kvtest.Options{}), newClock()
@@ -188,7 +188,7 @@ func TestResolveIsTriedAgain(t *testing.T) {
 	}
 }
 
-// A key that vanishes between the read and the write was not won: nobody knows who else saw it.
+// A key that vanishes between the read and the write was not won, since another node may have seen it.
 func TestKeyGoneBetweenReadAndWrite(t *testing.T) {
 	log, c := kvtest.NewLog(kvtest.Options{}), newClock()
 	log.Set(key, "corrupt")
@@ -212,7 +212,7 @@ func TestUnreadableLease(t *testing.T) {
 	}
 }
 
-// Every call ends with its context, and says that it left the outcome open.
+// Every call ends with its context, and reports an unknown outcome.
 func TestContextEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for name, s := range steps() {

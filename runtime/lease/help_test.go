@@ -23,7 +23,7 @@ const (
 	ttl   = 5 * time.Minute
 )
 
-// clock stands still until it is moved. It starts within a second, as clocks do.
+// clock only moves when the test moves it. It starts in the middle of a second, like a real clock.
 type clock struct{ nanos atomic.Int64 }
 
 func newClock() *clock {
@@ -60,7 +60,7 @@ func serverBucket(t *testing.T, cfg natskv.BucketConfig) *natskv.Bucket {
 	return b
 }
 
-// bounded is a context that ends before a test's patience does.
+// bounded returns a context that only keeps a broken test from hanging.
 func bounded(t testing.TB) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)

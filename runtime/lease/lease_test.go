@@ -15,7 +15,7 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// corrupt are values that are no record.
+// corrupt lists values that are not records.
 var corrupt = map[string]string{
 	"empty":           "",
 	"spaces":          "  ",
@@ -41,7 +41,7 @@ var corrupt = map[string]string{
 	"huge":            `{"holder_id":"` + strings.Repeat("a", 100<<10) + `","acquired_at_unix":1,"expires_at_unix":9999999999}`,
 }
 
-// What is stored is byte for byte what the seed's implementation stores.
+// The stored bytes are exactly those that slipstream stores.
 func TestStoredBytes(t *testing.T) {
 	buckets(t, func(t *testing.T, b kv.Bucket) {
 		c := newClock()
@@ -59,7 +59,7 @@ func TestStoredBytes(t *testing.T) {
 	})
 }
 
-// The seed's own record, nulls and spaces and a field of a later version included, is held and read.
+// slipstream's own record is read and respected, even with nulls, spaces and a field of a later version.
 func TestForeignRecord(t *testing.T) {
 	buckets(t, func(t *testing.T, b kv.Bucket) {
 		c := newClock()
@@ -77,7 +77,7 @@ func TestForeignRecord(t *testing.T) {
 	})
 }
 
-// before are the states of a key in which a lease is to be had.
+// before lists the states of a key in which a lease can be taken.
 var before = map[string]func(t *testing.T, b kv.Bucket, c *clock){
 	"absent": func(*testing.T, kv.Bucket, *clock) {},
 	"deleted": func(t *testing.T, b kv.Bucket, _ *clock) {
@@ -126,7 +126,7 @@ func TestRaceHasOneWinner(t *testing.T) {
 	})
 }
 
-// race has n nodes take the lease at once, and returns who did.
+// race makes n nodes take the lease at once, and returns the winners.
 func race(t *testing.T, b kv.Bucket, c *clock, n int) (won []string) {
 	t.Helper()
 	ctx := bounded(t)
@@ -180,8 +180,8 @@ func TestHeldUntilItsExpiry(t *testing.T) {
 	})
 }
 
-// TestHolderFromTheFuture: a holder whose clock is years ahead has the lease for the time that it was taken for, as the server
-// saw it, and does not stop the fleet for years.
+// TestHolderFromTheFuture: a holder whose clock is years ahead has the lease only for its TTL by the server's clock, and does not
+// block the fleet for years.
 func TestHolderFromTheFuture(t *testing.T) {
 	buckets(t, func(t *testing.T, b kv.Bucket) {
 		var ahead, right clock
@@ -263,8 +263,8 @@ func TestAbandonFreesTheLease(t *testing.T) {
 	})
 }
 
-// Who comes back after its lease was taken over changes nothing, and is told.
-func TestLateHolderIsTold(t *testing.T) {
+// A holder that returns after its lease was taken over changes nothing, and gets an error.
+func TestLateHolderGetsAnError(t *testing.T) {
 	for name, resolve := range map[string]func(context.Context, *lease.Guard) (lease.Outcome, error){
 		"complete": func(ctx context.Context, g *lease.Guard) (lease.Outcome, error) {
 			return g.Complete(ctx, kv.CursorAt(9))

@@ -87,7 +87,7 @@ func TestAckParserFollowsANewConsumer(t *testing.T) {
 	}
 }
 
-// splitAck is the plain way that the parser is measured against, and checked with.
+// splitAck is the simple parser that the real one is measured and checked against.
 func splitAck(reply string) (ackInfo, bool) {
 	tokens := strings.Split(reply, ".")
 	if len(tokens) < ackTokensLegacy || tokens[0] != "$JS" || tokens[1] != "ACK" {
@@ -167,7 +167,7 @@ func BenchmarkAckParseSplit10k(b *testing.B) {
 	}
 }
 
-// cpuTime is what the process has used so far: on shared cores it tells more than the wall clock.
+// cpuTime returns the process's CPU time, which is more reliable than the wall clock on shared cores.
 func cpuTime(b *testing.B) time.Duration {
 	b.Helper()
 	var u syscall.Rusage

@@ -11,8 +11,7 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// An open whose caller gives up while the server has stopped to answer returns soon, not when the operation's own
-// deadline has passed.
+// If the caller gives up while the server is not answering, an open returns soon, not at the operation's own deadline.
 func TestOpenGivenUpReturnsFromASilentServer(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{})
 	r.put(t, "k", "v")

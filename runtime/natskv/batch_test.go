@@ -19,7 +19,7 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// puts is a batch of puts of these keys.
+// puts returns a batch of puts of these keys.
 func puts(keys ...string) kv.Batch {
 	var b kv.Batch
 	for _, key := range keys {
@@ -37,7 +37,7 @@ func last(t *testing.T, b *natskv.Bucket) uint64 {
 	return info.Last
 }
 
-// stored is that a batch has been written whole, and is the log's end.
+// stored checks that a batch was written whole, at the log's end.
 func stored(t *testing.T, b *natskv.Bucket, v kv.Version, err error, batch kv.Batch) {
 	t.Helper()
 	if err != nil {
@@ -307,7 +307,7 @@ func TestBatchOfAMirror(t *testing.T) {
 	}
 }
 
-// TestSettingIsNotTurnedOnBlindly: an answer without the stream's configuration changes nothing of it.
+// TestSettingIsNotTurnedOnBlindly: after an answer without the stream's configuration, the stream is not updated.
 func TestSettingIsNotTurnedOnBlindly(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{AtomicPublish: natskv.Off})
 	p := newProxy(t, r, answer{subject: "STREAM.INFO", pass: true, forward: true}, answer{subject: "STREAM.INFO", reply: `{"state":{}}`})

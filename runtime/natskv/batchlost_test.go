@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// viaProxy is the rig's bucket through a proxy, with little patience.
+// viaProxy returns the rig's bucket through a proxy, with short time-outs.
 func viaProxy(t *testing.T, p *proxy, timeout time.Duration) *natskv.Bucket {
 	t.Helper()
 	b, err := natskv.Open(bounded(t), p.js, "b", natskv.BucketConfig{Timeout: timeout})
@@ -34,7 +34,7 @@ func TestBatchWhoseAnswerIsLost(t *testing.T) {
 		v, err := b.WriteBatch(bounded(t), batch)
 		stored(t, r.bucket, v, err, batch)
 
-		// Its first message was overwritten before anybody could look, and then all were.
+		// Its first message was overwritten before it could be read, and then all were.
 		p.then(answer{subject: "$KV.b.end", forward: true}, answer{subject: "STREAM.MSG.GET", before: func() { r.put(t, batch.Ops[0].Key, "later") }})
 		at := last(t, r.bucket)
 		v, err = b.WriteBatch(bounded(t), batch)
@@ -52,7 +52,7 @@ func TestBatchWhoseAnswerIsLost(t *testing.T) {
 		wantErr(t, err, kv.ErrOutcomeUnknown)
 		wantErr(t, err, context.DeadlineExceeded)
 
-		// The last message never came there.
+		// The last message never arrived.
 		at = last(t, r.bucket)
 		p.then(answer{subject: "$KV.b.end"})
 		_, err = b.WriteBatch(bounded(t), batch)
@@ -75,7 +75,7 @@ func TestBatchWhoseAnswerIsLost(t *testing.T) {
 	}
 }
 
-// What a caller who gives up is told: that nothing was stored until the last message is out, and else that he can't know.
+// A caller that gives up gets "nothing was stored" until the last message is sent, and an unknown outcome after that.
 func TestBatchIsGivenUp(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{})
 	p := newProxy(t, r)
@@ -130,7 +130,7 @@ func TestBatchAnsweredOddly(t *testing.T) {
 		match          error
 		unknown        bool
 	}{
-		"a server that knows no batches":      {"$KV.b.mid", `{"stream":"KV_b","seq":7}`, kv.ErrOutcomeUnknown, true},
+		"a server without batches":            {"$KV.b.mid", `{"stream":"KV_b","seq":7}`, kv.ErrOutcomeUnknown, true},
 		"its answer to the last":              {"$KV.b.end", `{"stream":"KV_b","seq":7}`, kv.ErrOutcomeUnknown, true},
 		"no JSON":                             {"$KV.b.end", `{`, kv.ErrOutcomeUnknown, true},
 		"another batch":                       {"$KV.b.end", `{"stream":"KV_b","seq":7,"batch":"x","count":2}`, kv.ErrOutcomeUnknown, true},
@@ -158,7 +158,7 @@ func TestBatchAnsweredOddly(t *testing.T) {
 	}
 }
 
-// A bucket that does not take batches is asked before anything is sent: a server that does not know them would store all.
+// Support for batches is checked before anything is sent, because a server without it would store every message.
 func TestBatchIsNotSentWhereItIsNotKnown(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{AtomicPublish: natskv.Off})
 	p := newProxy(t, r)
@@ -169,7 +169,7 @@ func TestBatchIsNotSentWhereItIsNotKnown(t *testing.T) {
 	}
 }
 
-// A refusal that nothing that can be read explains is tried again, and a while later given back.
+// An unexplained refusal is retried for a while, and then returned.
 func TestBatchRefusalIsNotBelieved(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{})
 	at := kv.Revision(r.put(t, "end", "1"))

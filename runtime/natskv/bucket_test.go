@@ -48,7 +48,7 @@ func (r *rig) open(t testing.TB, cfg natskv.BucketConfig) *natskv.Bucket {
 	return b
 }
 
-// bounded is a context that ends before a test's patience does.
+// bounded returns a context that only keeps a broken test from hanging.
 func bounded(t testing.TB) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)

@@ -37,8 +37,8 @@ func newEvictingRig(t *testing.T) *rig {
 	return r
 }
 
-// What retention took before it was delivered leaves no gap between deliveries when nothing comes after it: only the probe
-// sees that the head moved on and nothing is pending. That is an expiry, and no frontier passes it.
+// If retention removes undelivered messages and nothing follows, there is no gap between deliveries. Only the probe sees that the
+// head moved with nothing pending. That is an expiry, and no frontier passes it.
 func TestNothingPendingAfterAnEvictionIsAnExpiry(t *testing.T) {
 	for name, scope := range map[string]kv.Scope{"All": kv.AllKeys(), "Prefix": prefixes(t, "k.")} {
 		t.Run(name, func(t *testing.T) {
@@ -65,14 +65,14 @@ func TestNothingPendingAfterAnEvictionIsAnExpiry(t *testing.T) {
 	}
 }
 
-// anotherLog is the stream's info with another creation time.
+// anotherLog returns the stream's info with another creation time.
 func anotherLog(t *testing.T, r *rig) answer {
 	t.Helper()
 	return editedInfo(t, r, func(i *jetstream.StreamInfo) { i.Created = i.Created.Add(time.Nanosecond) })
 }
 
-// A bucket that was re-created under a live watch may look as the old one did, but for its creation time. Whoever looks at
-// its bounds next sees that: the probe of a quiet watch, the guard after a gap, and the last check of an open.
+// A bucket that was re-created under a live watch may differ only in its creation time. The next read of its bounds detects that:
+// the probe of a quiet watch, the guard after a gap, or the last check of an open.
 func TestRecreatedUnderAWatch(t *testing.T) {
 	lost := func(t *testing.T, w *watched) {
 		t.Helper()

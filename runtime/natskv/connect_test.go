@@ -24,7 +24,7 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-func TestConnectionLife(t *testing.T) {
+func TestConnectionLifecycle(t *testing.T) {
 	s := natstest.New(t)
 	c := natskv.NewConn(natskv.ConnectOptions{URL: s.URL()})
 	if _, err := c.JetStream(); !errors.Is(err, natskv.ErrNotConnected) || c.Healthy() {
@@ -194,7 +194,7 @@ func TestCredentialsInTheirOrder(t *testing.T) {
 	}
 }
 
-// operatorServer is a server that knows users by their JWT only, and one user's .creds.
+// operatorServer returns a server that accepts only JWT users, and one user's .creds.
 func operatorServer(t *testing.T) (*natstest.Server, []byte) {
 	t.Helper()
 	must := func(kp nkeys.KeyPair, err error) (nkeys.KeyPair, string) {

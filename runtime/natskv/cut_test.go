@@ -9,7 +9,7 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// wantBehind takes the next delivery, which comes after a cut or does not.
+// wantBehind takes the next delivery, and checks whether it is marked as following a cut.
 func wantBehind(t *testing.T, w *watch, rev uint64, behind bool) {
 	t.Helper()
 	if d, err := next(t, w); err != nil || d.Frontier != rev || d.Behind != behind {
@@ -17,9 +17,9 @@ func wantBehind(t *testing.T, w *watch, rev uint64, behind bool) {
 	}
 }
 
-// TestWhatComesAfterACutSaysSo: while the server had no request of the watch, what was written and vanished can't be told from
-// what never was. The first that comes then says that it is behind, and what follows it does not.
-func TestWhatComesAfterACutSaysSo(t *testing.T) {
+// TestADeliveryAfterACutIsMarked: while the server had no request from the watch, a message may have come and gone unseen. The next
+// delivery is marked as behind, and later ones are not.
+func TestADeliveryAfterACutIsMarked(t *testing.T) {
 	t.Run("a connection that was lost", func(t *testing.T) {
 		w := idleWatch(BucketConfig{}, kv.AllKeys())
 		w.onMessage(delivery(5, 1, 0))
@@ -42,9 +42,8 @@ func TestWhatComesAfterACutSaysSo(t *testing.T) {
 	})
 }
 
-// TestAFrontierAfterACutSaysSo too, where no delivery came. It ends the cut when the head was read since; a head that was read
-// before says nothing of what is written after.
-func TestAFrontierAfterACutSaysSo(t *testing.T) {
+// TestAFrontierAfterACutIsMarked: so is a frontier without a delivery. It ends the cut only if the head was read after the cut.
+func TestAFrontierAfterACutIsMarked(t *testing.T) {
 	for name, c := range map[string]struct {
 		read time.Duration // after the cut
 		next bool          // what comes then is behind
@@ -62,7 +61,7 @@ func TestAFrontierAfterACutSaysSo(t *testing.T) {
 	}
 }
 
-// TestAProbeWaitsForTheDeliveriesThatItCounts: the head that it read is no frontier before they are handed out.
+// TestAProbeWaitsForTheDeliveriesThatItCounts: the head that it read becomes a frontier only after they are delivered.
 func TestAProbeWaitsForTheDeliveriesThatItCounts(t *testing.T) {
 	w := idleWatch(BucketConfig{}, kv.AllKeys())
 	w.onMessage(delivery(5, 1, 0))

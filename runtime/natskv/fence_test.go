@@ -13,7 +13,7 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// TestFenceRefused: a bucket that could lose its fence record, or can't store it at once, says which setting it is.
+// TestFenceRefused: if a bucket could lose its fence record, or can't store it atomically, the error names the setting.
 func TestFenceRefused(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{})
 	for name, c := range map[string]struct {

@@ -12,8 +12,8 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// BenchmarkFencedWrite is what a write costs with the check of a fence record and without, one at a time. A put has room for
-// the check in its message; an update asks for its key's revision there, so that with a fence it is a batch of two.
+// BenchmarkFencedWrite times single writes with and without the fence check. A put has room for the check in its message. An
+// update uses that header for its key's revision, so with a fence it is a batch of two.
 func BenchmarkFencedWrite(b *testing.B) {
 	for _, storage := range []jetstream.StorageType{jetstream.MemoryStorage, jetstream.FileStorage} {
 		b.Run(storage.String(), func(b *testing.B) {

@@ -16,7 +16,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// What each part of a fence is for: simpler ones are tried against real servers, and go wrong.
+// These tests show why a fence needs each of its parts: simpler designs fail against real servers.
 
 const fenceSubjects = "$KV.b._fold.fence."
 
@@ -27,7 +27,7 @@ type fenceRig struct {
 	nc     *nats.Conn
 	bucket *natskv.Bucket
 	inbox  *nats.Subscription
-	record uint64 // the revision of the record that stands
+	record uint64 // the revision of the current record
 	id     int
 }
 
@@ -76,7 +76,7 @@ func (r *fenceRig) write(subject string, expect uint64) {
 	r.send(m)
 }
 
-// fence sends a Fence's batch. A conditional one asks that the record that was read still stands.
+// fence sends a Fence's batch. A conditional one requires the record that was read to be the newest.
 func (r *fenceRig) fence(conditional bool) {
 	r.t.Helper()
 	value, err := kv.FenceValue("b")
@@ -100,7 +100,7 @@ func (r *fenceRig) fence(conditional bool) {
 	}
 }
 
-// answers are the revisions of n answers by what they are to, 0 for a refusal.
+// answers returns the revisions of n answers by request, with 0 for a refusal.
 func (r *fenceRig) answers(n int) map[string]uint64 {
 	r.t.Helper()
 	out := map[string]uint64{}
@@ -126,8 +126,8 @@ func (r *fenceRig) answers(n int) map[string]uint64 {
 	return out
 }
 
-// TestConditionalFence: a Fence that asks for the record that it has read loses to one that came between; the newest one is
-// to stand.
+// TestConditionalFence: a Fence that is conditional on the record that it read loses to one that came in between, although the
+// newest should win.
 func TestConditionalFence(t *testing.T) {
 	for _, conditional := range []bool{false, true} {
 		nc, err := natstest.New(t).Connect()
@@ -141,13 +141,13 @@ func TestConditionalFence(t *testing.T) {
 		r.record = read
 		r.fence(conditional)
 		if stands := r.answers(1)["fence"] != 0; stands == conditional {
-			t.Errorf("conditional %v: the newest fence stands: %v", conditional, stands)
+			t.Errorf("conditional %v: the newest fence is installed: %v", conditional, stands)
 		}
 	}
 }
 
-// TestFenceExpectsNothing: were a writer to ask for no record where it has seen none, it would be let in by a bucket that has
-// lost its record.
+// TestFenceExpectsNothing: if a writer that has seen no record required that there is none, a bucket that has lost its record
+// would admit it.
 func TestFenceExpectsNothing(t *testing.T) {
 	nc, err := natstest.New(t).Connect()
 	if err != nil {
@@ -160,7 +160,7 @@ func TestFenceExpectsNothing(t *testing.T) {
 		return r.answers(1)["write"] != 0
 	}
 	if !stored(r.record) || stored(0) {
-		t.Fatal("the record stands")
+		t.Fatal("the record is current")
 	}
 	js, err := jetstream.New(nc)
 	if err != nil {

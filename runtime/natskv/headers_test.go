@@ -10,7 +10,7 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// opSpec is what a message of a bucket means, row by row; the first that fits counts.
+// opSpec specifies the meaning of a bucket's message. The first row that matches counts.
 var opSpec = []struct {
 	reason, operation string
 	op                kv.Op
@@ -35,7 +35,7 @@ func specOp(reason, operation string, empty bool, puts EmptyPut) (kv.Op, kv.Reas
 	return kv.OpPut, kv.ReasonUser
 }
 
-// FuzzStoredHeaders reads messages as the leader hands them out: a header block of any bytes and a value.
+// FuzzStoredHeaders parses messages as the leader returns them: a header block of any bytes, and a value.
 func FuzzStoredHeaders(f *testing.F) {
 	for _, block := range []string{
 		"", "NATS/1.0\r\n\r\n", "NATS/1.0\r\nKV-Operation: DEL\r\n\r\n", "NATS/1.0\r\nKV-Operation: PURGE\r\nNats-Rollup: sub\r\n\r\n",

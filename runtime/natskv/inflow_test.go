@@ -78,7 +78,7 @@ func TestAHoleEndsTheWatchAfterWhatCameBefore(t *testing.T) {
 		"leadership change":      status("409", "Leadership Change"),
 		"no responders":          status("503", ""),
 		"bad request":            status("400", "Bad Request"),
-		"a status nobody knows":  status("777", "?"),
+		"an unknown status":      status("777", "?"),
 		"something without head": {Subject: "_INBOX.x.0"},
 	} {
 		t.Run(name, func(t *testing.T) {

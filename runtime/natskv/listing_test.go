@@ -79,7 +79,7 @@ func TestListingOfNothing(t *testing.T) {
 	}
 }
 
-// A listing that is told "nothing pending" too early goes on to the head that it read first.
+// A listing that gets "nothing pending" too early continues to the head that it read first.
 func TestListingDoesNotBelieveNothingPending(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{})
 	for i := range 5 {

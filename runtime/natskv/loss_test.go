@@ -15,7 +15,7 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// oldInfo is a stream's info as an answer to a later request.
+// oldInfo returns a stream's current info, to replay as the answer to a later request.
 func oldInfo(t *testing.T, s jetstream.Stream) string {
 	t.Helper()
 	data, err := json.Marshal(s.CachedInfo())
@@ -152,8 +152,8 @@ func TestSlowReaderLosesNothing(t *testing.T) {
 	}
 }
 
-// A request whose bytes are used up to the last one ends without a word of the server. Messages of one size, and
-// requests of some multiple of it, make that the rule.
+// The server sends no status when a request's bytes are used up exactly. Messages of one size, and requests of a multiple of it,
+// make that the usual case.
 func TestRequestsThatEndInSilence(t *testing.T) {
 	const n = 400
 	r := newRig(t, natskv.BucketConfig{})

@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// What the log says of its markers and of its retention, by how the bucket was made.
+// The log's reported markers and retention, for each configuration of the bucket.
 func TestMarkerRules(t *testing.T) {
 	for name, c := range map[string]struct {
 		cfg    natskv.BucketConfig
@@ -99,8 +99,8 @@ func TestSealedBucket(t *testing.T) {
 	}
 }
 
-// Per-message TTLs can be switched on for a sealed bucket. It is unsealed then, and the next look says so; the server does
-// not switch them off again.
+// Per-message TTLs can be switched on for a sealed bucket. The next read then reports it as unsealed. The server can't switch
+// them off again.
 func TestMessageTTLUnseals(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{Sealed: true})
 	s, err := r.js.Stream(bounded(t), "KV_b")
@@ -126,7 +126,7 @@ func TestMessageTTLUnseals(t *testing.T) {
 	}
 }
 
-// A value can leave from inside the log without a trace: the first revision says nothing of it, so no listing is the truth.
+// A value can vanish from the middle of the log without changing the first revision, so no listing can be trusted.
 func TestAgeingFromInsideIsEviction(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{MessageTTL: natskv.Required})
 	r.put(t, "anchor", "v")

@@ -11,8 +11,8 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// TestWhatALogOnceAllowedStaysKnown: an operator edits a log under a watch, and edits it back. What it lost meanwhile it has
-// lost, so the watch goes on with the worst that it read: that it evicts, and the lowest age limit.
+// TestWhatALogOnceAllowedStaysKnown: an operator edits a log under a watch, and reverts the edit. What was lost stays lost, so
+// the watch keeps the worst settings that it read: that the log evicts, and the lowest age limit.
 func TestWhatALogOnceAllowedStaysKnown(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
@@ -76,6 +76,6 @@ func TestWhatALogOnceAllowedStaysKnown(t *testing.T) {
 		t.Error("without a limit any more, what it took is forgotten")
 	}
 	if evicts, _ := read(begin()); evicts {
-		t.Error("a watch that begins now has heard of it")
+		t.Error("a watch that begins now has it too")
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// proxy stands between the adapter and JetStream under an API prefix of its own, and can answer in its stead.
+// proxy sits between the adapter and JetStream under its own API prefix, and can answer in JetStream's place.
 type proxy struct {
 	js  jetstream.JetStream
 	sub *nats.Subscription
@@ -21,7 +21,7 @@ type proxy struct {
 	seen    []string
 }
 
-// delay has the next request whose subject has this part wait for f, and then go its way.
+// delay makes the next request whose subject has this part wait for f before it is forwarded.
 func (p *proxy) delay(subject string, f func()) {
 	p.then(answer{subject: subject, before: f, pass: true})
 }
@@ -34,7 +34,7 @@ func (p *proxy) close(t *testing.T) {
 	}
 }
 
-// answer is what the next request whose subject has this part gets.
+// answer sets the answer to the next request whose subject has this part.
 type answer struct {
 	subject string
 	reply   string // "" is silence
@@ -119,7 +119,7 @@ func (p *proxy) next(subject string) *answer {
 	return nil
 }
 
-// count is how many requests had this part in their subject.
+// count returns how many requests had this part in their subject.
 func (p *proxy) count(subject string) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -9,8 +9,8 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// TestCursorWithoutATimeIsAsYoungAsItsLastSample: a cursor has a time only with the memo, and where a message moved it. The
-// last sample at or below it is no later.
+// TestCursorWithoutATimeIsAsYoungAsItsLastSample: a cursor has a time only with the eviction flag, and only if a message moved
+// it. The last sample at or below it gives a lower bound.
 func TestCursorWithoutATimeIsAsYoungAsItsLastSample(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{MaxAge: time.Hour})
 	r.put(t, "a", "1")
@@ -54,8 +54,8 @@ func TestCursorWithoutATimeIsAsYoungAsItsLastSample(t *testing.T) {
 	}
 }
 
-// TestLastMessageIsKnownByItsTimeWhenItIsGone: an idle log whose messages have all aged out is still told to be the same,
-// by the time of its last one.
+// TestLastMessageIsKnownByItsTimeWhenItIsGone: an idle log whose messages have all aged out is still recognized, by the time of
+// its last one.
 func TestLastMessageIsKnownByItsTimeWhenItIsGone(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{MaxAge: 200 * time.Millisecond})
 	r.put(t, "a", "1")

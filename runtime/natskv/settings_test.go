@@ -58,7 +58,7 @@ func TestShortenedMarkersAreADifference(t *testing.T) {
 	}
 }
 
-// The server closes the connection for good on a protocol line that is too long.
+// The server closes the connection permanently on a protocol line that is too long.
 func TestLongSubjects(t *testing.T) {
 	for _, line := range []int{1024, 4096, 8192} {
 		cfg := natskv.BucketConfig{MaxControlLine: line}

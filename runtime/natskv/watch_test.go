@@ -258,7 +258,7 @@ func TestReplacedAndRewoundLogs(t *testing.T) {
 	}
 }
 
-func TestSamplesTellARewoundLog(t *testing.T) {
+func TestSamplesDetectARewoundLog(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{})
 	r.fill(t, 5, func(i int) string { return fmt.Sprintf("k%d", i) })
 	got := r.watch(t, kv.OpenRequest{}).until(t, 5)
@@ -417,7 +417,7 @@ func TestSupersessionIsNoExpiryWhileNothingCanHaveAged(t *testing.T) {
 		_, err := r.bucket.Open(bounded(t), kv.OpenRequest{After: c, Known: known})
 		wantErr(t, err, kv.ErrCursorExpired)
 	}
-	// Under a shorter limit, or one that nobody noted, messages may have aged out before it was raised.
+	// Under a shorter or unrecorded limit, messages may have aged out before it was raised.
 	for _, limit := range []time.Duration{0, time.Millisecond} {
 		_, err := r.bucket.Open(bounded(t), kv.OpenRequest{After: fresh, Known: kv.LogIdentity{AgeLimit: limit.Nanoseconds()}})
 		wantErr(t, err, kv.ErrCursorExpired)

@@ -12,7 +12,7 @@ type admission struct {
 
 func (a admission) admit() Admission { return AdmitAppend(a.Append, a.AppendSeen) }
 
-// admissions are all inputs of AdmitAppend over small domains.
+// admissions returns all inputs of AdmitAppend over small domains.
 func admissions() (all []admission) {
 	tokens, numbers, bools := []string{"", "a", "b"}, []uint64{0, 1, 2}, []bool{false, true}
 	for _, token := range tokens {
@@ -40,7 +40,7 @@ func admissions() (all []admission) {
 	return all
 }
 
-// specAdmission collects everything that speaks against a batch, and answers the gravest of it.
+// specAdmission collects every reason to refuse a batch, and returns the gravest.
 func specAdmission(a admission) Admission {
 	against := []Admission{AppendAdmitted}
 	if a.HasMatch {
@@ -72,8 +72,8 @@ func TestAdmitAppend(t *testing.T) {
 			t.Fatalf("%+v: got %v, want %v", in, got, want)
 		}
 	}
-	// Of 5832 inputs, half don't lead. Of the others, 3 of 9 pairs of tokens are equal, and 12 of 18 session states stand;
-	// of those, 12 of 18 matches are none or hit.
+	// Of 5832 inputs, half don't lead. Of the others, 3 of 9 pairs of tokens are equal, and 12 of 18 session states are valid; of
+	// those, 12 of 18 matches are none or hit.
 	want := map[Admission]int{AppendUnavailable: 2916, AppendAdmitted: 432, AppendMissed: 216, AppendFenced: 2268}
 	total := 0
 	for kind, n := range want {
@@ -87,8 +87,7 @@ func TestAdmitAppend(t *testing.T) {
 	}
 }
 
-// TestAppendFencedFirst: a writer that is locked out is never told another number, and one that may not be admitted is
-// never told who stands by a node that doesn't lead.
+// TestAppendFencedFirst: a fenced writer never gets the tail, and a node that doesn't lead never reports the installed token.
 func TestAppendFencedFirst(t *testing.T) {
 	for _, in := range admissions() {
 		out := in
@@ -99,8 +98,8 @@ func TestAppendFencedFirst(t *testing.T) {
 	}
 }
 
-// TestFenceThenOpen: whatever was installed, who fences with a token and then opens a session with it is admitted until
-// the next fence that installs, and never again in that session.
+// TestFenceThenOpen: a writer that fences with a token and then opens a session with it is admitted until the next fence that
+// installs a token, and never again in that session.
 func TestFenceThenOpen(t *testing.T) {
 	tokens := []string{"", "a", "b"}
 	fence := func(s AppendSeen, token string) AppendSeen {
@@ -187,7 +186,7 @@ func settlements() (all []settlement) {
 	return all
 }
 
-// specFate says for each fate what proves it.
+// specFate specifies the proof of each fate.
 func specFate(s settlement) FrameFate {
 	f, at := s.PendingFrame, s.PlaceSeen
 	reached := f.Place < at.Opened
@@ -224,9 +223,9 @@ func TestSettleFrame(t *testing.T) {
 	}
 }
 
-// TestSettleFrameByLogs: against small logs, read whole or as they were before, with their beginning there or removed. A
-// leader sent two frames, of which it had no answers: none, the first or both were stored. Then it led again, or another
-// one did before and wrote a frame. What is said of a frame is true.
+// TestSettleFrameByLogs checks small logs, read current or stale, whole or trimmed. A leader sent two frames without an answer,
+// of which none, the first or both were stored. Then it led again, possibly after another leader wrote a frame. Every verdict on
+// a frame must be true.
 func TestSettleFrameByLogs(t *testing.T) {
 	type stored struct{ seq, epoch, base, fence, next, nextFence uint64 }
 	said := map[FrameFate]int{}
@@ -298,7 +297,7 @@ func TestSettleFrameByLogs(t *testing.T) {
 		}
 	}
 	if len(said) != 3 {
-		t.Errorf("said %v", said)
+		t.Errorf("got %v", said)
 	}
 }
 

@@ -54,7 +54,7 @@ func cannotHave(live int64, last uint64, log int64, rev uint64) bool {
 	return live > 0 && (log > 0 && log != live || !(rev <= last))
 }
 
-// The answer, as a list of cases in the order of a person who asks.
+// The expected answer, as an ordered list of cases.
 func specPublish(in publish) bool {
 	pointerDead := cannotHave(in.LiveLog, in.Last, in.PointerLog, in.Pointer)
 	candidateDead := cannotHave(in.LiveLog, in.Last, in.CandidateLog, in.Candidate)
@@ -87,7 +87,7 @@ func TestPointerPublishAllowed(t *testing.T) {
 	wantNoDeadInput(t, "PointerPublishAllowed", publishes(), publish.allowed)
 }
 
-// Without logs the answer is the seed's table.
+// Without logs the answer is slipstream's.
 func TestPointerPublishAllowedAsTheSeed(t *testing.T) {
 	for _, revs := range [][2]uint64{{0, 0}, {0, 1}, {1, 0}, {1, 1}, {5, 7}, {math.MaxUint64, 0}, {0, math.MaxUint64}, {math.MaxUint64, math.MaxUint64}} {
 		candidate := Position{Revision: revs[1]}
@@ -106,7 +106,7 @@ func TestPointerPublishAllowedAsTheSeed(t *testing.T) {
 	}
 }
 
-// What is promised, each as a law over the whole domain.
+// The guarantees, each checked over the whole domain.
 func TestPointerPublishLaws(t *testing.T) {
 	for _, in := range publishes() {
 		if !in.Present || !in.Readable {
@@ -179,7 +179,7 @@ func prunings() (out []pruning) {
 	return out
 }
 
-// specPrunable asks the publish kernel itself: whatever log the payload may be of, can it still be published?
+// specPrunable uses the publish decision itself: can the payload still be published, whichever log it is of?
 func specPrunable(in pruning) bool {
 	if in.Target || in.Kept || !in.Ranked || !in.Aged || !in.Present || !in.Readable {
 		return false

@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-// The fleet's life around one pointer, explored whole: exporters that upload, read the pointer, read the log, and swap;
-// and prunes with no grace, one payload at a time, at any moment in between. An exporter may stop at every step for as
-// long as it likes, and the log may be replaced.
+// These tests explore every state of a fleet around one pointer: exporters that upload, read the pointer, read the log, and swap;
+// and prunes with no grace, one payload at a time, at any moment in between. An exporter may pause at every step for any time,
+// and the log may be replaced.
 
 const (
 	simLogs      = 3
@@ -59,7 +59,7 @@ type fleet struct {
 
 func (f fleet) has(s spot) bool { return f.payloads>>s&1 == 1 }
 
-// rules are the decisions; a forged one shows what it is there for.
+// rules holds the decisions. Forging one shows why it is needed.
 type rules struct {
 	publish func(PointerState, Position, Position) bool
 	prune   func(Payload, PointerState, Position) bool
@@ -78,7 +78,7 @@ func shipped() rules {
 	return rules{publish: PointerPublishAllowed, prune: PayloadPrunable, keep: true, logs: 2}
 }
 
-// next are the states that one step leads to.
+// next returns the states that one step leads to.
 func (r rules) next(f fleet) (out []fleet) {
 	if f.live.Revision < simRevs {
 		g := f
@@ -160,7 +160,7 @@ func (r rules) export(f fleet, e simExporter) (out []exportStep) {
 	return append(out, exportStep{f, e}, exportStep{f, simExporter{}}) // or it dies there
 }
 
-// prunes are the states after one payload went, whether its log was known or not.
+// prunes returns the states after one payload went, whether its log was known or not.
 func (r rules) prunes(f fleet) (out []fleet) {
 	for s := spot(1); s <= simLogs*simRevs; s++ {
 		if !f.has(s) || r.graced && f.held(s) {
@@ -188,7 +188,7 @@ func (f fleet) held(s spot) bool {
 	return false
 }
 
-// sorted is the same fleet with its exporters, who are alike, in order.
+// sorted returns the same fleet with its interchangeable exporters in order.
 func (f fleet) sorted() fleet {
 	a, b := f.exporters[0], f.exporters[1]
 	rank := func(e simExporter) [5]int64 {
@@ -201,8 +201,8 @@ func (f fleet) sorted() fleet {
 	return f
 }
 
-// life is what a run through all states met.
-type life struct {
+// exploration is what a search of all states found.
+type exploration struct {
 	states                     int
 	regressed, dangling        bool
 	keptGone                   bool
@@ -210,9 +210,9 @@ type life struct {
 	staleTookLive, anotherSwap bool
 }
 
-func (r rules) explore() life { return r.exploreUntil(func(life) bool { return false }) }
+func (r rules) explore() exploration { return r.exploreUntil(func(exploration) bool { return false }) }
 
-func (r rules) exploreUntil(enough func(life) bool) (l life) {
+func (r rules) exploreUntil(enough func(exploration) bool) (l exploration) {
 	start := fleet{live: Position{Log: 1}}
 	seen := map[fleet]bool{start: true}
 	for queue := []fleet{start}; len(queue) > 0 && !enough(l); {
@@ -231,12 +231,12 @@ func (r rules) exploreUntil(enough func(life) bool) (l life) {
 	return l
 }
 
-func (l *life) look(f fleet) {
+func (l *exploration) look(f fleet) {
 	l.dangling = l.dangling || f.pointer != 0 && !f.has(f.pointer)
 	l.keptGone = l.keptGone || f.published != 0 && !f.has(f.published)
 }
 
-func (l *life) step(f, g fleet) {
+func (l *exploration) step(f, g fleet) {
 	for i, e := range f.exporters {
 		done := e.phase == simKnows && g.exporters[i].phase == simIdle
 		if !done || e.saw != f.pointer || f.pointer == 0 {
@@ -259,8 +259,8 @@ func (l *life) step(f, g fleet) {
 	}
 }
 
-// check wants that nothing went wrong, and that everything happened.
-func (l life) check(t *testing.T) {
+// check fails if anything went wrong, or if a case was never reached.
+func (l exploration) check(t *testing.T) {
 	t.Helper()
 	t.Logf("%d states", l.states)
 	if l.regressed || l.dangling || l.keptGone || l.staleTookLive {
@@ -288,22 +288,22 @@ func TestFleetOnALogThatGoesBack(t *testing.T) {
 		t.Errorf("something went wrong: %+v", l)
 	}
 	r.graced = false
-	if l := r.exploreUntil(func(l life) bool { return l.dangling }); !l.dangling {
+	if l := r.exploreUntil(func(l exploration) bool { return l.dangling }); !l.dangling {
 		t.Error("without a grace it goes wrong nowhere, so the sentence about it is wrong")
 	}
 }
 
-// Every part of the rules is missed when it is forged.
+// Forging any part of the rules is caught.
 func TestFleetMissesWhatIsForged(t *testing.T) {
 	for name, c := range map[string]struct {
 		forge func(*rules)
-		bad   func(life) bool
+		bad   func(exploration) bool
 	}{
 		"the last one to come wins": {
 			func(r *rules) {
 				r.publish = func(_ PointerState, c, live Position) bool { return PointerPublishAllowed(PointerState{}, c, live) }
 			},
-			func(l life) bool { return l.regressed && l.dangling && l.staleTookLive },
+			func(l exploration) bool { return l.regressed && l.dangling && l.staleTookLive },
 		},
 		"age alone prunes": {
 			func(r *rules) {
@@ -311,7 +311,7 @@ func TestFleetMissesWhatIsForged(t *testing.T) {
 					return PayloadPrunable(p, PointerState{Present: true, Readable: true, At: Position{Log: live.Log, Revision: 1 << 60}}, Position{Log: live.Log, Revision: 1 << 61})
 				}
 			},
-			func(l life) bool { return l.dangling },
+			func(l exploration) bool { return l.dangling },
 		},
 		"a lost pointer's revision prunes": {
 			func(r *rules) {
@@ -321,7 +321,7 @@ func TestFleetMissesWhatIsForged(t *testing.T) {
 					return PayloadPrunable(p, pointer, live)
 				}
 			},
-			func(l life) bool { return l.dangling },
+			func(l exploration) bool { return l.dangling },
 		},
 		"ranks compare without their logs": {
 			func(r *rules) {
@@ -329,7 +329,7 @@ func TestFleetMissesWhatIsForged(t *testing.T) {
 					return PointerPublishAllowed(p, Position{Revision: c.Revision}, Position{})
 				}
 			},
-			func(l life) bool { return l.staleTookLive },
+			func(l exploration) bool { return l.staleTookLive },
 		},
 		"the pointer's target is not spared": {
 			func(r *rules) {
@@ -341,15 +341,15 @@ func TestFleetMissesWhatIsForged(t *testing.T) {
 					return PayloadPrunable(p, pointer, live)
 				}
 			},
-			func(l life) bool { return l.dangling },
+			func(l exploration) bool { return l.dangling },
 		},
 		"generations are not kept": {
 			func(r *rules) { r.keep = false },
-			func(l life) bool { return l.keptGone },
+			func(l exploration) bool { return l.keptGone },
 		},
 		"the log is read before the pointer": {
 			func(r *rules) { r.liveFirst = true },
-			func(l life) bool { return l.dangling },
+			func(l exploration) bool { return l.dangling },
 		},
 	} {
 		r := shipped()

@@ -52,7 +52,7 @@ type auditRun struct {
 	missed                      int // a revision that the fold was never given; 0 is none
 }
 
-// held is the key's last message that the log holds once it has come to at; 0 is none.
+// held returns the key's last message that the log holds at revision at, or 0.
 func (r *auditRun) held(at int) int {
 	last := r.h.last(at)
 	if last > 0 && r.h[last-1] == stepDelete {
@@ -65,7 +65,7 @@ func (r *auditRun) held(at int) int {
 	return last
 }
 
-// row is the fold's row when it has applied everything up to at.
+// row returns the fold's row when it has applied everything up to at.
 func (r *auditRun) row(from, at int) int {
 	for rev := r.live + 1; rev <= at; rev++ {
 		gone := rev <= r.back && r.held(r.back) != rev
@@ -80,7 +80,7 @@ func (r *auditRun) row(from, at int) int {
 	return from
 }
 
-// value is the revision of the value that a reader of the log gets at a revision.
+// value returns the revision of the value that a reader of the log gets at a revision.
 func (r *auditRun) value(at int) int {
 	if rev := r.held(at); rev > 0 && r.h[rev-1] == stepPut {
 		return rev
@@ -118,7 +118,7 @@ func audits(n, vanishes int, each func(auditRun)) {
 }
 
 // Against every small log whose markers vanish at any time: what is stale was deleted, a fold of the same history is never
-// contradicted, no suspect is missing, and an audit that settles what is owed finds every key that was deleted unseen.
+// contradicted, no suspect is missing, and an audit that settles the pending one finds every key that was deleted unseen.
 func TestAuditFindsWhatIsStaleAndNothingElse(t *testing.T) {
 	const n = 4
 	found, foundUnsure, late := 0, 0, 0
@@ -193,14 +193,14 @@ func TestAuditFindsAMissedWrite(t *testing.T) {
 	}
 }
 
-// A log that lost its end and was written on, under a fold that did not notice: a contradiction, or a suspect that is
-// missing, is only ever told of two histories, and what is stale is not in the log.
+// A log lost its end and got new writes, and the fold did not notice. A contradiction or a missing suspect is reported only if
+// the histories differ, and what is stale is not in the log.
 func TestAuditOfARewoundLog(t *testing.T) {
 	const n = 4
 	contradicted, missing := 0, 0
 	for _, old := range histories(n) {
 		for _, now := range histories(n) {
-			for cursor := 1; cursor <= n; cursor++ { // the fold had all of old up to here, and goes on with now
+			for cursor := 1; cursor <= n; cursor++ { // the fold had all of old up to here, and continues with now
 				for before := cursor; before <= n; before++ {
 					r := auditRun{h: now, live: cursor, back: cursor, before: before, listed: before, after: n, read: n}
 					row := r.row(old.truth(cursor), n)
@@ -243,7 +243,7 @@ func TestAuditSettles(t *testing.T) {
 		for _, pendingAudit := range edges {
 			later := pendingAudit > before // something may have gone missing once the listing had begun
 			if got := AuditSettles(before, pendingAudit); got == later {
-				t.Errorf("begun at %d, owed since %d: %v", before, pendingAudit, got)
+				t.Errorf("begun at %d, pending since %d: %v", before, pendingAudit, got)
 			}
 		}
 	}

@@ -2,8 +2,8 @@ package protocol
 
 import "testing"
 
-// TestAuditKeyByTime: one revision with two times is of two histories, whatever else holds; a time that is not known says
-// nothing, and neither do the times of two revisions.
+// TestAuditKeyByTime: one revision with two times always means two histories. An unknown time proves nothing, and neither do the
+// times of two revisions.
 func TestAuditKeyByTime(t *testing.T) {
 	same := AuditSeen{Before: 9, After: 9, Row: 5, Listed: 5, HasRow: true, RowTime: 70, ListedTime: 71}
 	if v := AuditKey(same); v != AuditContradicts {

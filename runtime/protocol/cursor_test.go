@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// The next cursor is one of the three things that were said, and none of them is beyond it.
+// The next cursor is the highest of the three inputs.
 func TestNextCursor(t *testing.T) {
 	for _, current := range edges {
 		for _, high := range edges {
@@ -20,7 +20,7 @@ func TestNextCursor(t *testing.T) {
 	}
 }
 
-// A fold has all when no revision up to the head is after its cursor.
+// A fold has caught up when no revision up to the head is after its cursor.
 func TestHydrated(t *testing.T) {
 	for cursor := range uint64(7) {
 		for head := range uint64(7) {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// sampleLists are all lists of up to three readings.
+// sampleLists returns all lists of up to three readings.
 func sampleLists() [][]SampleFound {
 	out := [][]SampleFound{nil}
 	for from := 0; len(out[from]) < 3; from++ {
@@ -17,7 +17,7 @@ func sampleLists() [][]SampleFound {
 	return out
 }
 
-// specLogIsSame says the same as a table of evidence: what contradicts, in the order of its weight, then what proves.
+// specLogIsSame specifies the decision as a table of evidence: contradictions by weight, then proofs.
 func specLogIsSame(s LogSeen) LogAnswer {
 	noted, otherCreation := s.NotedCreated != 0, s.Created-s.NotedCreated != 0
 	differs, matches := slices.Contains(append(s.Samples, s.AtCursor), SampleDiffers), s.AtCursor == SampleMatches
@@ -55,7 +55,7 @@ func TestLogIsSame(t *testing.T) {
 	}
 }
 
-// The order in which samples were read back says nothing.
+// The order in which samples were read back does not matter.
 func TestLogIsSameIgnoresSampleOrder(t *testing.T) {
 	for _, samples := range sampleLists() {
 		turned := slices.Clone(samples)

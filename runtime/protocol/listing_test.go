@@ -129,8 +129,8 @@ func (in markerInput) safety() MarkerSafety {
 	return MarkersCanVanish(MarkerRules{in.Purge, in.Delete, in.Rollup, in.MessageTTL, in.MarkerTTL}, in.Away)
 }
 
-// A marker that was written at time 0, when the reader left, and what anybody may do to it until the reader is back. The
-// server writes a marker in the place of one that aged out, and of no other. An absence of unknown length may be any.
+// A marker is written at time 0, when the reader leaves, and anything allowed may happen to it until the reader is back. The
+// server writes a marker only in place of one that aged out. An absence of unknown length may have any length.
 func TestMarkersCanVanish(t *testing.T) {
 	seen := map[MarkerSafety]int{}
 	for _, in := range markerInputs() {
@@ -189,7 +189,7 @@ func TestGapNeedsAudit(t *testing.T) {
 	}
 }
 
-// A listing settles an audit only where it is the truth, and nothing is done that is not owed.
+// A listing settles an audit only if it can be trusted, and nothing is done unless an audit is pending.
 func TestPlanAudit(t *testing.T) {
 	want := map[bool]map[Truth]AuditPlan{
 		false: {TruthUnknown: AuditNone, TruthYes: AuditNone, TruthNo: AuditNone},
@@ -198,7 +198,7 @@ func TestPlanAudit(t *testing.T) {
 	for pendingAudit, plans := range want {
 		for truth, plan := range plans {
 			if got := PlanAudit(pendingAudit, truth); got != plan {
-				t.Errorf("owed %v, truth %v: %v, want %v", pendingAudit, truth, got, plan)
+				t.Errorf("pending %v, truth %v: %v, want %v", pendingAudit, truth, got, plan)
 			}
 		}
 	}

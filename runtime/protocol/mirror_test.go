@@ -196,8 +196,8 @@ func TestAbsentRowMayBeSet(t *testing.T) {
 	})
 }
 
-// Against every history of one key, of which the fold has missed any part and the exporter any part up to its doubt: what is known
-// is the truth at the artifact's cursor, and a healthy artifact knows every row that is not newer.
+// Against every history of one key, of which the fold has missed any part and the exporter any part up to its doubt: a definite
+// answer is the truth at the artifact's cursor, and a healthy artifact gives one for every row that is not newer.
 func TestSettleKey(t *testing.T) {
 	const revs = 4
 	// row applies the revisions in the set got, up to a cursor. Those in puts are puts, and the others deletes.

@@ -25,7 +25,7 @@ func retentions() (out []Retention) {
 	return out
 }
 
-// truthInput is a retention and the memo, flat.
+// truthInput is a retention and the eviction flag, flattened.
 type truthInput struct {
 	Known, Evicts, Inside bool
 	First                 uint64
@@ -93,7 +93,7 @@ func possible(in truthInput, taken, keys int) bool {
 	return true
 }
 
-// What makes a known listing untrue is remembered, and then no settings make it true again.
+// Once a listing is known to be incomplete, that is remembered, and no settings make it trusted again.
 func TestHasEvicted(t *testing.T) {
 	for _, r := range retentions() {
 		untrue := r.Known && ListingTruth(r, false) != TruthYes
@@ -101,7 +101,7 @@ func TestHasEvicted(t *testing.T) {
 			t.Errorf("%+v: remembered %v, untrue %v", r, got, untrue)
 		}
 		if ListingTruth(r, true) != TruthNo {
-			t.Errorf("%+v: the memo was forgotten", r)
+			t.Errorf("%+v: the eviction flag was dropped", r)
 		}
 	}
 }
@@ -140,7 +140,7 @@ func except(p Plan) []Plan {
 	return slices.DeleteFunc(slices.Clone(plans), func(x Plan) bool { return x == p })
 }
 
-// planRules say what a plan may and must be; together they leave one plan for each input.
+// planRules lists the constraints on a plan. Together they leave one plan for each input.
 var planRules = []struct {
 	rule    string
 	applies func(PlanInput) bool

@@ -95,7 +95,7 @@ const (
 // history is what each revision does; revision 1 is its first element.
 type history []step
 
-// histories are all histories of n revisions.
+// histories returns all histories of n revisions.
 func histories(n int) (out []history) {
 	out = []history{{}}
 	for range n {
@@ -110,14 +110,14 @@ func histories(n int) (out []history) {
 	return out
 }
 
-// last is the key's last message at or below revision at; 0 is none.
+// last returns the key's last message at or below revision at; 0 is none.
 func (h history) last(at int) int {
 	for ; at > 0 && h[at-1] == stepOther; at-- {
 	}
 	return at
 }
 
-// truth is the revision of the key's value at a revision, every write minus every delete; 0 is none.
+// truth returns the revision of the key's value at a revision, every write minus every delete; 0 is none.
 func (h history) truth(at int) int {
 	if at = h.last(at); at > 0 && h[at-1] == stepPut {
 		return at
@@ -125,7 +125,7 @@ func (h history) truth(at int) int {
 	return 0
 }
 
-// resumed is the key's row after a resume from cursor, on a log of history 1 that ends at end.
+// resumed returns the key's row after a resume from cursor, on a log of history 1 that ends at end.
 func (h history) resumed(row, cursor, first, end int) int {
 	if last := h.last(end); last > cursor && last >= first {
 		return h.truth(end)
@@ -207,8 +207,8 @@ func TestRestoreKeyDoesNothingNeedless(t *testing.T) {
 	}
 }
 
-// rows are the rows that a fold at cursor may have of the key, when all that it was told came from a log that ended at or
-// before end: the truth; or, while a catch-up has yet to deliver the key's last message, any older one.
+// rows returns the rows that a fold at cursor may have of the key, if its log ended at or before end: the truth or, while a
+// catch-up has yet to deliver the key's last message, any older one.
 func (h history) rows(cursor, end int) map[int]bool {
 	out := map[int]bool{h.truth(cursor): true}
 	for at := cursor; at <= end; at++ {

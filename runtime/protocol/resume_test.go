@@ -11,8 +11,7 @@ const top = math.MaxUint64
 
 var edges = []uint64{0, 1, 2, 3, 4, 5, 6, top / 2, top - 3, top - 2, top - 1, top}
 
-// A resume is sound when no revision after the cursor lies below the first one: said in whole numbers, which do not
-// wrap.
+// A resume is sound if no revision after the cursor is below the first one. This uses big integers, which don't wrap.
 func TestResumeWindowOK(t *testing.T) {
 	for _, cursor := range edges {
 		for _, first := range edges {
@@ -45,8 +44,8 @@ func TestResumeWindowOKByCounting(t *testing.T) {
 	}
 }
 
-// Every small log whose head moved while a watch stood at base: it is an expiry exactly when retention can take current
-// values and a revision after base lies below the head.
+// Every small log whose head moved while a watch was at base: it is an expiry exactly if retention can remove current values and
+// a revision after base is below the head.
 func TestLiveGapIsExpiry(t *testing.T) {
 	for _, evicts := range []bool{false, true} {
 		for base := range uint64(7) {

@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// changeLog makes the rig's log another one, which holds some of the fold's keys.
+// changeLog replaces the rig's log with one that holds some of the fold's keys.
 func changeLog(t *testing.T, g *rig, cause protocol.Cause, n, kept int) {
 	t.Helper()
 	gap(t, g, n, 0)
@@ -138,7 +138,7 @@ func TestAdoptIsNotDoneUnasked(t *testing.T) {
 	}
 }
 
-// createdOf is when the log was created.
+// createdOf returns the log's creation time.
 func createdOf(t *testing.T, g *rig) int64 {
 	t.Helper()
 	info, err := g.sim.Info(bounded(t))
@@ -148,8 +148,8 @@ func createdOf(t *testing.T, g *rig) int64 {
 	return created(info)
 }
 
-// TestExpiredOnAnotherLog: the cursor had expired, and before the repair looks the bucket is re-created, or loses its end.
-// What it lists now deletes nothing, unless it was asked to.
+// TestExpiredOnAnotherLog: the cursor has expired, and before the repair starts the bucket is re-created or loses its end. Its
+// listing deletes nothing, unless the new log is to be adopted.
 func TestExpiredOnAnotherLog(t *testing.T) {
 	for cause, kept := range map[protocol.Cause]int{protocol.CauseReplaced: 0, protocol.CauseRewound: 20} {
 		t.Run(cause.String(), func(t *testing.T) {
@@ -178,8 +178,8 @@ func TestExpiredOnAnotherLog(t *testing.T) {
 	}
 }
 
-// TestNoCursorOnAnotherLog: a fold of a noted log that has rows and no cursor, as a crash in an adoption leaves it, is not
-// made what a bucket created since lists, unless it was asked to.
+// TestNoCursorOnAnotherLog: a crash during an adoption leaves a fold with a recorded log, rows and no cursor. It is not re-listed
+// from a newer bucket, unless that is to be adopted.
 func TestNoCursorOnAnotherLog(t *testing.T) {
 	g := newRig(t, "logstore", kvtest.Options{})
 	changeLog(t, g, protocol.CauseReplaced, 60, 20)

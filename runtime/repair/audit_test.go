@@ -200,7 +200,7 @@ func TestAuditFindsARewoundLog(t *testing.T) {
 	}
 }
 
-// TestAuditFindsARevisionThatWasWrittenTwice: each key stands at the revision that the fold has, with another message.
+// TestAuditFindsARevisionThatWasWrittenTwice: each key has the same revision as in the fold, but another message.
 func TestAuditFindsARevisionThatWasWrittenTwice(t *testing.T) {
 	for _, runBytes := range []int{0, 512} { // in memory, and through a file
 		g := newRig(t, "logstore", kvtest.Options{})
@@ -220,7 +220,7 @@ func TestAuditFindsARevisionThatWasWrittenTwice(t *testing.T) {
 	}
 }
 
-// TestAuditContradiction: the fold has a later value of a key than the log, though the log has gone on after it.
+// TestAuditContradiction: the fold has a later value of a key than the log, although the log has grown past it.
 func TestAuditContradiction(t *testing.T) {
 	g := newRig(t, "logstore", kvtest.Options{History: 2})
 	g.sim.Set("back", "one")

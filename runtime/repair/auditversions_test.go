@@ -9,12 +9,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// TestAuditRowOfUnknownVersion: it goes when its key's last message is no value, unless a later write has come by then.
+// TestAuditRowOfUnknownVersion: the row is removed if its key's last message is not a value, unless a later write has come by
+// then.
 func TestAuditRowOfUnknownVersion(t *testing.T) {
 	for name, c := range map[string]struct {
 		meanwhile, beforeDelete func(l *kvtest.Log)
@@ -57,7 +59,7 @@ func TestAuditRowOfUnknownVersion(t *testing.T) {
 	}
 }
 
-// TestAuditRowOfUnknownVersionBehindASecondListing: a row that two listings lack is still read before it goes.
+// TestAuditRowOfUnknownVersionBehindASecondListing: a row that two listings lack is still read before it is removed.
 func TestAuditRowOfUnknownVersionBehindASecondListing(t *testing.T) {
 	g := newRig(t, "logstore", kvtest.Options{})
 	want := gap(t, g, 30, 12)
@@ -99,7 +101,7 @@ func TestAuditRefusesAListingWithoutRevisions(t *testing.T) {
 
 // TestAuditRandom: a fold that resumed over vanished markers, beside a writer, ends at the truth.
 func TestAuditRandom(t *testing.T) {
-	for seed := range uint64(80) {
+	for seed := range testkit.Seeds(t, 80) {
 		r := rand.New(rand.NewPCG(seed, 5))
 		g := newRig(t, "logstore", kvtest.Options{History: 1 + r.IntN(2)})
 		g.o.RunBytes = []int{1, 512, 0}[r.IntN(3)]
@@ -135,9 +137,6 @@ func TestAuditRandom(t *testing.T) {
 		want := truth(g.sim, g.scope, head(t, g.sim))
 		maps.Copy(want, outside)
 		wantRows(t, contents(t, g.store), want)
-		if t.Failed() {
-			t.Fatalf("seed %d", seed)
-		}
 	}
 }
 
@@ -152,8 +151,8 @@ func (g *rig) follow(t *testing.T, to uint64) {
 	apply(t, g.store, kv.CursorAt(max(to, g.store.Cursor().Revision())), updates...)
 }
 
-// TestAuditOfARowOfAnotherLog: a row that an adoption kept for a key which was listed then, and was deleted before the
-// re-list, has a revision of the log before. It is past all that this log has, and says nothing here.
+// TestAuditOfARowOfAnotherLog: an adoption kept a row whose key was listed then but deleted before the re-list. Its revision is
+// from the old log and beyond the new log's end, so it proves nothing.
 func TestAuditOfARowOfAnotherLog(t *testing.T) {
 	eachStore(t, func(t *testing.T, backend string) {
 		g := newRig(t, backend, kvtest.Options{})

@@ -10,7 +10,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// scopesOf are all scopes over a few prefixes that nest, share letters and split tokens.
+// scopesOf returns all scopes over a few prefixes that nest, share letters and split tokens.
 func scopesOf(t *testing.T) []kv.Scope {
 	list := []string{"a", "ab", "a.", "a.b", "b", "b.a"}
 	scopes := []kv.Scope{kv.AllKeys()}

@@ -10,8 +10,8 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// TestRestoreAsksForTheSchemas: an artifact whose schemas the fold refuses is not taken, and what taking one leaves owed
-// is owed.
+// TestRestoreAsksForTheSchemas: an artifact whose schemas the fold refuses is not used, and one that needs an audit leaves it
+// pending.
 func TestRestoreAsksForTheSchemas(t *testing.T) {
 	other := errors.New("the keys are others")
 	for _, c := range []struct {
@@ -21,7 +21,7 @@ func TestRestoreAsksForTheSchemas(t *testing.T) {
 		want string
 	}{
 		{"fits", Fit{}, nil, ""},
-		{"fits and owes", Fit{Owes: kv.AuditListing}, nil, ""},
+		{"fits and needs an audit", Fit{Owes: kv.AuditListing}, nil, ""},
 		{"refused", Fit{Refused: other}, nil, "was built under other schemas: the keys are others"},
 		{"damaged", Fit{}, store.ErrCorrupt, "is damaged"},
 	} {
@@ -42,7 +42,7 @@ func TestRestoreAsksForTheSchemas(t *testing.T) {
 			}
 			if c.want == "" {
 				if err != nil || out.Owed.Why != c.fit.Owes || c.fit.Owes != 0 && out.Owed.At != 8 {
-					t.Errorf("owes %v: %v", out.Owed, err)
+					t.Errorf("pending audit %v: %v", out.Owed, err)
 				}
 				if said := decision(&f.report, "schemas_fit") == "true"; f.report.Put != 3 || said != (c.fit.Owes != 0) {
 					t.Errorf("report %+v", &f.report)

@@ -17,8 +17,8 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// folders is a source of exports of stores, each in a folder of dir, that says of them what they hold themselves. It opens
-// them where they are.
+// folders is a source of store exports, each in a folder of dir. It reads their manifests from the stores, and opens them in
+// place.
 type folders struct {
 	dir  string
 	kind store.Kind
@@ -64,7 +64,7 @@ type folder struct {
 
 func (a folder) Manifest() Manifest { return a.manifest }
 
-// manifestOf reads from a store what a manifest says.
+// manifestOf builds a manifest from a store.
 func manifestOf(id string, s store.Store) (m Manifest, err error) {
 	m = Manifest{ID: id, Cursor: s.Cursor()}
 	text, err := store.Meta(s, store.MetaScope)
@@ -101,7 +101,7 @@ func damage(t *testing.T, f *fleet, id string) {
 	}
 }
 
-func TestRefusalSaysWhyASourceCanNotRead(t *testing.T) {
+func TestRefusalHasTheSourcesError(t *testing.T) {
 	f := newFleet(t, "logstore", kvtest.Limits{Evicts: true})
 	f.write("n.a")
 	f.bothAt(t)

@@ -18,7 +18,7 @@ import (
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
-// bounded is a context that ends long after any call of a test has returned.
+// bounded returns a context that only keeps a broken test from hanging.
 func bounded(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	t.Cleanup(cancel)
@@ -69,7 +69,7 @@ func apply(t testing.TB, s store.Store, c kv.Cursor, updates ...kv.Update) {
 	}
 }
 
-// contents are all rows of a store: their key, with revision and value.
+// contents returns all rows of a store: key, revision and value.
 func contents(t testing.TB, g store.Getter) map[string]string {
 	t.Helper()
 	it, err := g.Iter(store.IterOptions{Lower: []byte{byte(store.SpaceData)}, Upper: []byte{byte(store.SpaceData) + 1}})
@@ -97,7 +97,7 @@ func contents(t testing.TB, g store.Getter) map[string]string {
 	return rows
 }
 
-// truth is what contents is of a complete fold at a revision.
+// truth returns the contents of a complete fold at a revision.
 func truth(log *kvtest.Log, scope kv.Scope, at uint64) map[string]string {
 	rows := map[string]string{}
 	for k, e := range log.Truth(scope, at) {
@@ -132,11 +132,10 @@ func prefixes(t testing.TB, p ...string) kv.Scope {
 	return s
 }
 
-// testFolder takes changes into a store as a fold does: under the cursor as it is, and none whose row is not the one
-// that was expected.
+// testFolder applies changes to a store as a fold does: under the unchanged cursor, and only where the row is the expected one.
 type testFolder struct {
 	store store.Store
-	// before, when not nil, runs at the begin of each call, counted from 1; an error is what the call returns.
+	// before, if set, runs at the start of each call, counted from 1. Its error fails the call.
 	before func(call int, changes []Change) error
 
 	calls   int
@@ -167,7 +166,7 @@ func (f *testFolder) Fold(ctx context.Context, changes []Change) error {
 	return f.store.Apply(ctx, &b, f.store.Cursor())
 }
 
-// rowVersion is the version of a key's row; unknown when there is none.
+// rowVersion returns the version of a key's row; unknown when there is none.
 func rowVersion(g store.Getter, key string) (kv.Version, error) {
 	var v store.Value
 	ok, err := g.Get(store.AppendKey(nil, store.SpaceData, key), &v)
@@ -179,7 +178,7 @@ func rowVersion(g store.Getter, key string) (kv.Version, error) {
 	return r.Version, err
 }
 
-// bentLog is a log whose answers a test bends. Calls are counted from 1.
+// bentLog is a log whose answers a test modifies. Calls are counted from 1.
 type bentLog struct {
 	Log
 	info  func(call int, i kv.LogInfo) (kv.LogInfo, error)
@@ -214,7 +213,7 @@ func (l *bentLog) Entry(ctx context.Context, key string) (kv.Entry, error) {
 	return l.Log.Entry(ctx, key)
 }
 
-// without leaves keys out of a listing, and tells of an error when they are over.
+// without leaves keys out of a listing, and can end it with an error.
 func without(keys iter.Seq2[kv.KeyVersion, error], drop func(kv.KeyVersion) bool, last error) iter.Seq2[kv.KeyVersion, error] {
 	return func(yield func(kv.KeyVersion, error) bool) {
 		for k, err := range keys {
@@ -243,7 +242,7 @@ func follow(t testing.TB, s store.Store, log *kvtest.Log, to uint64) {
 	apply(t, s, c, updates...)
 }
 
-// head is the log's last revision.
+// head returns the log's last revision.
 func head(t testing.TB, log *kvtest.Log) uint64 {
 	t.Helper()
 	i, err := log.Info(bounded(t))
@@ -253,7 +252,7 @@ func head(t testing.TB, log *kvtest.Log) uint64 {
 	return i.Last
 }
 
-// decision is a report's last answer of a kernel; "" when it was not asked.
+// decision returns a report's last answer of a decision, or "" if it has none.
 func decision(r *Report, kernel string) (answer string) {
 	for _, d := range r.Decisions {
 		if d.Kernel == kernel {

@@ -8,7 +8,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// TestProgress: while a repair runs, its stage and a count are told, and afterwards nothing.
+// TestProgress: a repair's stage and count are reported while it runs, and cleared afterwards.
 func TestProgress(t *testing.T) {
 	log := kvtest.NewLog(kvtest.Options{})
 	log.Set("a", "1")

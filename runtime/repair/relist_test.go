@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -42,7 +43,7 @@ func (g *rig) repair(t *testing.T, q Request) (Outcome, error) {
 	return g.repairer(g.store).Repair(bounded(t), q, &g.report)
 }
 
-// request is the fold's, as it is in the store.
+// request returns the repair request for the fold's stored state.
 func (g *rig) request(c protocol.Cause) Request {
 	return Request{Cause: c, Cursor: g.store.Cursor()}
 }
@@ -61,8 +62,8 @@ func eachStore(t *testing.T, f func(t *testing.T, backend string)) {
 	}
 }
 
-// TestRelistSaysWhereItsListingBegan: what is deleted while the bucket is listed may have a marker that nobody delivers.
-func TestRelistSaysWhereItsListingBegan(t *testing.T) {
+// TestRelistReportsWhereItsListingBegan: a key that is deleted during the listing may have a marker that is never delivered.
+func TestRelistReportsWhereItsListingBegan(t *testing.T) {
 	for cause, adopt := range map[protocol.Cause]bool{protocol.CauseExpired: false, protocol.CauseReplaced: true} {
 		t.Run(cause.String(), func(t *testing.T) {
 			g := newRig(t, "logstore", kvtest.Options{})
@@ -144,7 +145,7 @@ func TestRelistKeepsThePendingAuditIfTheListingProvesNothing(t *testing.T) {
 			q.Owed = kv.PendingAudit{}.Add(kv.AuditMarkers, c.at)
 			out, err := g.repair(t, q)
 			if err != nil || (out.Owed == kv.PendingAudit{}) != c.settled || !c.settled && out.Owed != q.Owed {
-				t.Errorf("owed %v, err %v", out.Owed, err)
+				t.Errorf("pending audit %v, err %v", out.Owed, err)
 			}
 		})
 	}
@@ -187,7 +188,7 @@ func TestRelistScopes(t *testing.T) {
 
 func TestRelistRandom(t *testing.T) {
 	scopes := []kv.Scope{kv.AllKeys(), prefixes(t, "a"), prefixes(t, "a.", "b-", "c.a"), prefixes(t, "b.a", "b-a", "b")}
-	for seed := range uint64(80) {
+	for seed := range testkit.Seeds(t, 80) {
 		r := rand.New(rand.NewPCG(seed, 3))
 		g := newRig(t, "logstore", kvtest.Options{History: 1 + r.IntN(2)})
 		g.scope = scopes[r.IntN(len(scopes))]
@@ -218,9 +219,6 @@ func TestRelistRandom(t *testing.T) {
 		}
 		maps.Copy(now, outside)
 		wantRows(t, contents(t, g.store), now)
-		if t.Failed() {
-			t.Fatalf("seed %d", seed)
-		}
 	}
 }
 

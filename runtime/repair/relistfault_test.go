@@ -186,7 +186,7 @@ func TestRelistWhenRetentionIsEditedMeanwhile(t *testing.T) {
 	}
 }
 
-// TestRelistBrake: a first listing that lacks most of the keys does not have them deleted.
+// TestRelistBrake: a first listing that lacks most of the keys does not delete them.
 func TestRelistBrake(t *testing.T) {
 	for _, runBytes := range []int{0, 256} {
 		g := newRig(t, "logstore", kvtest.Options{})
@@ -212,7 +212,7 @@ func TestRelistBrake(t *testing.T) {
 	}
 }
 
-// TestRelistBrakeSecondListing: what is wrong with the second listing is the end of it, and tombstones are no values.
+// TestRelistBrakeSecondListing: a fault in the second listing ends the repair, and tombstones don't count as values.
 func TestRelistBrakeSecondListing(t *testing.T) {
 	for name, f := range listingFaults {
 		if name == "FailsAtTheBegin" || name == "IsOfAnotherLog" || name == "TheLogWentBack" || name == "NoInfoAfterwards" {

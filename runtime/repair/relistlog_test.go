@@ -8,8 +8,8 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// TestRelistNotesItsLog: a fold that remembers no log takes the one that its rows were compared with, or the re-list could
-// be of a bucket that was re-created in between, and leave rows behind that only the old one had.
+// TestRelistNotesItsLog: a fold without a recorded log records the one that its rows were compared with. Otherwise the re-list
+// could be of a re-created bucket, and leave rows that only the old one had.
 func TestRelistNotesItsLog(t *testing.T) {
 	g := newRig(t, "logstore", kvtest.Options{})
 	changeLog(t, g, protocol.CauseReplaced, 20, 0)

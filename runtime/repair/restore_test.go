@@ -27,7 +27,7 @@ type fleet struct {
 	fits     func(store.Snapshot) (Fit, error)
 }
 
-// countingSource counts what is fetched, and bends it.
+// countingSource counts fetches, and can modify them.
 type countingSource struct {
 	Source
 	before  func() // runs before the artifacts are listed
@@ -72,7 +72,7 @@ func newFleet(t *testing.T, backend string, limits kvtest.Limits) *fleet {
 	return f
 }
 
-// newStore is a node's store, with the records that a fold keeps beside its rows.
+// newStore returns a node's store, with the records that a fold keeps beside its rows.
 func (f *fleet) newStore(t *testing.T, scope kv.Scope) store.Store {
 	s := openStore(t, f.backend)
 	f.stamp(t, s, scope)
@@ -105,7 +105,7 @@ func (f *fleet) export(t *testing.T, id string) {
 	}
 }
 
-// write writes numbered values, and moves nobody.
+// write writes numbered values, without advancing any node.
 func (f *fleet) write(keys ...string) (last uint64) {
 	for _, k := range keys {
 		if name, ok := strings.CutPrefix(k, "-"); ok {
@@ -123,7 +123,7 @@ func (f *fleet) bothAt(t *testing.T) {
 	follow(t, f.exporter, f.sim, head(t, f.sim))
 }
 
-// restore repairs a fold whose watch was refused, as the open of one tells it.
+// restore repairs a fold whose watch was refused, with the error of that open.
 func (f *fleet) restore(t *testing.T) (Outcome, error) {
 	t.Helper()
 	known, err := store.LogOf(f.store)
@@ -256,8 +256,7 @@ func TestRestoreFromAnArtifactMidCatchUp(t *testing.T) {
 			}
 			return nil
 		}
-		// n.same aged out, and an exporter that began with the listing never had it: by its word it is gone, and that is
-		// the seed's rule.
+		// n.same aged out, and an exporter that began with the listing never had it. So it is removed, as in slipstream.
 		out, err := f.restore(t)
 		if err != nil {
 			t.Fatal(err)

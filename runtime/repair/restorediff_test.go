@@ -35,7 +35,7 @@ func (v mapView) Get(key []byte, into *store.Value) (bool, error) {
 	return ok, nil
 }
 
-// scribble are bytes that are something else once they are given back.
+// scribble returns bytes that are overwritten when they are released.
 type scribble []byte
 
 func (s scribble) Close() error {
@@ -75,7 +75,7 @@ func (v mapView) put(key string, rev uint64) {
 	v.rows[string(store.AppendKey(nil, store.SpaceData, key))] = store.AppendRecord(nil, &u)
 }
 
-// revs are the revisions of the rows.
+// revs returns the revisions of the rows.
 func (v mapView) revs() map[string]uint64 {
 	all := map[string]uint64{}
 	for k, b := range v.rows {
@@ -204,7 +204,7 @@ type diffCase struct {
 
 var diffKeys = []string{"a-b", "a.b", "b.c"} // the first two are in another order in a store
 
-// want is what the fold holds after the restore: of both entries the later one; what the artifact lacks only stays
+// want returns what the fold must hold after the restore: the later of both entries. A row that the artifact lacks stays only
 // while the bucket lists it.
 func (c *diffCase) want() map[string]uint64 {
 	w := map[string]uint64{}

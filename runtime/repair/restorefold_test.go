@@ -80,7 +80,7 @@ func TestRestoreEndsWithItsContext(t *testing.T) {
 	}
 }
 
-// TestRestoreThroughFiles: so many keys that every sequence goes through files; what is folded comes in key order.
+// TestRestoreThroughFiles uses enough keys that every sequence spills to files. Changes must be applied in key order.
 func TestRestoreThroughFiles(t *testing.T) {
 	const n = 12_000
 	f := newFleet(t, "logstore", kvtest.Limits{Evicts: true})

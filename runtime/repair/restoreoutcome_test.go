@@ -103,7 +103,7 @@ func (f *fleet) exportWith(t *testing.T, id string, ops ...store.Op) {
 	f.export(t, id)
 }
 
-// TestRestoreErrorsThatMayPass: what may be gone at the next try is no refusal, and changes nothing.
+// TestRestoreErrorsThatMayPass: an error that may be temporary is not a refusal, and changes nothing.
 func TestRestoreErrorsThatMayPass(t *testing.T) {
 	for name, c := range map[string]struct {
 		bend func(f *fleet)
@@ -193,7 +193,8 @@ func TestRestoreBrake(t *testing.T) {
 	f.wantTruth(t)
 }
 
-// TestRestoreOutcome: the memo of either side and what the artifact owes go on; what the fold owed is settled.
+// TestRestoreOutcome: the eviction flag of either side and the artifact's pending audit carry over. The fold's own pending audit
+// is settled.
 func TestRestoreOutcome(t *testing.T) {
 	at := kv.Revision(10)
 	for name, c := range map[string]struct {
@@ -203,15 +204,15 @@ func TestRestoreOutcome(t *testing.T) {
 		pendingAudit, says kv.PendingAudit
 		want               Outcome
 	}{
-		"the artifact's memo and time": {kv.CursorAt(5), kv.Cursor{Version: at, SeenEvicting: true, WrittenAt: 77}, false, kv.LogIdentity{}, kv.PendingAudit{}, kv.PendingAudit{},
+		"the artifact's eviction flag and time": {kv.CursorAt(5), kv.Cursor{Version: at, SeenEvicting: true, WrittenAt: 77}, false, kv.LogIdentity{}, kv.PendingAudit{}, kv.PendingAudit{},
 			Outcome{Cursor: kv.Cursor{Version: at, SeenEvicting: true, WrittenAt: 77}, Known: kv.LogIdentity{CreatedUnixNano: 1e9}}},
-		"the fold's memo": {kv.Cursor{Version: kv.Revision(5), SeenEvicting: true, WrittenAt: 66}, kv.CursorAt(10), false, kv.LogIdentity{}, kv.PendingAudit{}, kv.PendingAudit{},
+		"the fold's eviction flag": {kv.Cursor{Version: kv.Revision(5), SeenEvicting: true, WrittenAt: 66}, kv.CursorAt(10), false, kv.LogIdentity{}, kv.PendingAudit{}, kv.PendingAudit{},
 			Outcome{Cursor: kv.Cursor{Version: at, SeenEvicting: true}, Known: kv.LogIdentity{CreatedUnixNano: 1e9}}},
 		"what the log shows": {kv.CursorAt(5), kv.CursorAt(10), true, kv.LogIdentity{}, kv.PendingAudit{}, kv.PendingAudit{},
 			Outcome{Cursor: kv.Cursor{Version: at, SeenEvicting: true}, Known: kv.LogIdentity{CreatedUnixNano: 1e9}}},
-		"no memo": {kv.CursorAt(5), kv.CursorAt(10), false, kv.LogIdentity{CreatedUnixNano: 1e9, Samples: []kv.Sample{{Revision: 9, UnixNano: 8}}}, kv.PendingAudit{}, kv.PendingAudit{},
+		"no eviction flag": {kv.CursorAt(5), kv.CursorAt(10), false, kv.LogIdentity{CreatedUnixNano: 1e9, Samples: []kv.Sample{{Revision: 9, UnixNano: 8}}}, kv.PendingAudit{}, kv.PendingAudit{},
 			Outcome{Cursor: kv.CursorAt(10), Known: kv.LogIdentity{CreatedUnixNano: 1e9, Samples: []kv.Sample{{Revision: 9, UnixNano: 8}}}}},
-		"what is owed": {kv.CursorAt(5), kv.CursorAt(10), false, kv.LogIdentity{}, kv.PendingAudit{Why: kv.AuditMarkers, At: 8}, kv.PendingAudit{Why: kv.AuditListing, At: 9},
+		"pending audits": {kv.CursorAt(5), kv.CursorAt(10), false, kv.LogIdentity{}, kv.PendingAudit{Why: kv.AuditMarkers, At: 8}, kv.PendingAudit{Why: kv.AuditListing, At: 9},
 			Outcome{Cursor: kv.CursorAt(10), Known: kv.LogIdentity{CreatedUnixNano: 1e9}, Owed: kv.PendingAudit{Why: kv.AuditMarkers | kv.AuditListing, At: 9}}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -242,7 +243,7 @@ func TestRestoreOutcome(t *testing.T) {
 	}
 }
 
-// TestRestoreRemembersAListedAgeOut: a marker of an aged-out value says what the log's bounds don't.
+// TestRestoreRemembersAListedAgeOut: an age-out marker shows an eviction that the log's bounds don't.
 func TestRestoreRemembersAListedAgeOut(t *testing.T) {
 	for _, aged := range []bool{false, true} {
 		c := diffCase{local: map[string]uint64{"a.b": 3}, artifact: map[string]uint64{"b.c": 4}}
@@ -271,8 +272,9 @@ func TestRestoreRemembersAListedAgeOut(t *testing.T) {
 	}
 }
 
-// TestRefusedRestoreTellsOfEviction that it saw only after it had begun, so that the fold remembers it though it stops.
-func TestRefusedRestoreTellsOfEviction(t *testing.T) {
+// TestRefusedRestoreReportsEviction: an eviction that a restore sees after its start is reported, so that the fold remembers it
+// although it stops.
+func TestRefusedRestoreReportsEviction(t *testing.T) {
 	f := newFleet(t, "logstore", kvtest.Limits{Evicts: true})
 	f.aged(t)
 	before := contents(t, f.store)

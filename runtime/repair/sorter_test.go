@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -54,7 +55,7 @@ func drain(t *testing.T, s *sorter) []string {
 	return got
 }
 
-// sortedModel is what a sorter of these keys reads.
+// sortedModel returns what a sorter of these keys must yield.
 func sortedModel(in []kv.KeyVersion) []string {
 	last := map[string]kv.KeyVersion{}
 	for _, k := range in {
@@ -84,7 +85,7 @@ func someKey(r *rand.Rand) string {
 func TestSorterSortsAndKeepsTheLastVersion(t *testing.T) {
 	ops := []kv.Op{kv.OpPut, kv.OpDelete, kv.OpPurge, kv.OpAgedOut}
 	for _, runBytes := range []int{1, 512, 4096, 1 << 20} {
-		for seed := range uint64(30) {
+		for seed := range testkit.Seeds(t, 30) {
 			r := rand.New(rand.NewPCG(seed, uint64(runBytes)))
 			dir := t.TempDir()
 			s := newSorter(dir, runBytes)

@@ -123,7 +123,7 @@ func readAll(t *testing.T, s *spill) (n int) {
 	return n
 }
 
-// TestScratchFolderIsMade: a folder that is not there is no reason to fail at every try.
+// TestScratchFolderIsMade: a missing folder is created, instead of failing every try.
 func TestScratchFolderIsMade(t *testing.T) {
 	f, err := newScratchFile(filepath.Join(t.TempDir(), "not", "there"))
 	if err != nil {

@@ -45,10 +45,10 @@ func TestStaleKeysAreRefusedWhereTheListingIsNotTheTruth(t *testing.T) {
 						var not *ListingNotTruthError
 						if protocol.ListingTruth(r.Protocol(), seen) == protocol.TruthYes {
 							if err != nil || len(keys) != 1 {
-								t.Errorf("%+v, memo %t: %v, err %v", r, seen, keys, err)
+								t.Errorf("%+v, eviction flag %t: %v, err %v", r, seen, keys, err)
 							}
 						} else if !errors.Is(err, ErrListingNotTruth) || !errors.As(err, &not) || not.Hint() == "" || not.Error() == "" || keys != nil {
-							t.Errorf("%+v, memo %t: %v, err %v", r, seen, keys, err)
+							t.Errorf("%+v, eviction flag %t: %v, err %v", r, seen, keys, err)
 						}
 					}
 				}

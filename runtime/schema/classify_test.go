@@ -31,7 +31,7 @@ index by_node: node(4) string ESC
 retired_index: by_host by_zone
 `
 
-// edit is the record with a line set, or without it when the value is "".
+// edit returns the record with a line set, or removed if the value is "".
 func edit(record, name, value string) string {
 	var b strings.Builder
 	found := false
@@ -50,7 +50,7 @@ func edit(record, name, value string) string {
 	return b.String()
 }
 
-// spec is what each change of one line means, for every kind of line, from and to being there and not.
+// spec specifies the class of each change to one line, for every kind of line, including additions and removals.
 var spec = []struct {
 	name, from, to string
 	class          Class
@@ -177,7 +177,7 @@ func TestClassify(t *testing.T) {
 	}
 }
 
-// TestClassifyMutants: no line's class can be another one without the specification saying so.
+// TestClassifyMutants: the specification catches a wrong class for any line.
 func TestClassifyMutants(t *testing.T) {
 	for name, have := range fixedLines {
 		for class := range classNames {
@@ -322,7 +322,7 @@ func TestClassifyProperties(t *testing.T) {
 	})
 }
 
-// TestRecordLinesAreKnown: Classify knows each line that a table of any kind writes.
+// TestRecordLinesAreKnown: Classify recognizes each line that any kind of table writes.
 func TestRecordLinesAreKnown(t *testing.T) {
 	for name, table := range compileTables(t, keyTypes) {
 		for _, l := range Classify(table.Record(), table.Record()+"made up: 1\n").Changes {

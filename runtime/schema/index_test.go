@@ -30,7 +30,7 @@ func problemsOf(t *testing.T, text string) []string {
 	return texts
 }
 
-// wantProblems checks that there are as many problems as wanted, and that each begins and goes on as wanted.
+// wantProblems checks the number of problems, and the start and a part of each.
 func wantProblems(t *testing.T, got, want []string) {
 	t.Helper()
 	ok := len(got) == len(want)
@@ -251,13 +251,13 @@ func TestIndexRefused(t *testing.T) {
 	whole := problemsOf(t, `message M { option (fold.v1.table) = {key: "m.{k}.{l}" index: {name: "x" fields: ["k", "l"] unique: true} index: {name: "y" fields: ["l", "k"]}};
 		string k = 1; string l = 2; }`)
 	wantProblems(t, whole, []string{`index "x" has the fields of the key | use Get`})
-	// What is wrong with the key is said once, and hides nothing of what is wrong with an index.
+	// A problem of the key is reported once, and does not hide the problems of an index.
 	both := problemsOf(t, `message M { option (fold.v1.table) = {key: "m.{key}" index: {name: "x" fields: "key"}}; string keys = 1; }`)
 	wantProblems(t, both, []string{`{key}: "key" is not a field of M`, `index "x": "key" is not a field of M | did you mean "keys"?`})
 	once := problemsOf(t, `message M { option (fold.v1.table) = {key: "m.{k}" index: {name: "x" fields: ["l", "k"]}};
 		bool k = 1 [(fold.v1.field).enc = ENCODING_ESC]; string l = 2; }`)
 	wantProblems(t, once, []string{`ENCODING_ESC does not apply to bool field "k"`})
-	// The stored value has none of what the key fills, and the key nothing of what lies beside it.
+	// The stored value lacks the fields that the key fills, and the key has no other fields.
 	for key, field := range map[string]string{"at": "at.seconds", "at.seconds": "at"} {
 		for bind, want := range map[string][]string{
 			"BIND_FILL":  {fmt.Sprintf(`index "x": bind: BIND_FILL fills %q from the key, and not %q | write %q`, key, field, key)},
@@ -289,8 +289,8 @@ func TestIndexProblemPlace(t *testing.T) {
 	}
 }
 
-// TestRecordOfIndexes: what is new has lines of its own, in an order that the option's does not decide, and a record that
-// uses nothing of it is as it was.
+// TestRecordOfIndexes: indexes have their own lines, in an order that does not depend on the option's. A record without indexes
+// is unchanged.
 func TestRecordOfIndexes(t *testing.T) {
 	const fields = "string k = 1; string a = 2; repeated string b = 3; }"
 	record := func(options string) string {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/keyenc"
 )
 
@@ -21,7 +22,7 @@ func TestOverlapAgainstKeys(t *testing.T) {
 			keys = append(keys, []string{"k", x, y}, []string{"k", x, y, "a"}, []string{"k", x, y, "00"})
 		}
 	}
-	random := rand.New(rand.NewPCG(3, 4))
+	random := testkit.Rand(t, 3, 4)
 	overlaps := 0
 	for range 2000 {
 		a, b := randomTable(random, world), randomTable(random, world)

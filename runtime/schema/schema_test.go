@@ -223,7 +223,7 @@ on_age_out: DROP
 	}
 }
 
-// changesOf are the lines that differ between two records.
+// changesOf returns the lines that differ between two records.
 func changesOf(oldRecord, newRecord string) []Change {
 	var all []Change
 	for _, c := range Classify(oldRecord, newRecord).Changes {

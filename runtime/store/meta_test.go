@@ -49,12 +49,12 @@ func TestMetaRecords(t *testing.T) {
 		t.Errorf("log %+v, %v", got, err)
 	}
 	if got, err := store.PendingAuditOf(r); err != nil || got != (kv.PendingAudit{}) {
-		t.Errorf("a store without the record owes %v, %v", got, err)
+		t.Errorf("a store without the record has the pending audit %v, %v", got, err)
 	}
 	pendingAudit := kv.PendingAudit{Why: kv.AuditMarkers, At: 9}
 	r = recordsOf(store.MetaPendingAudit, pendingAudit.AppendBytes(nil))
 	if got, err := store.PendingAuditOf(r); err != nil || got != pendingAudit {
-		t.Errorf("owed %v, %v", got, err)
+		t.Errorf("pending audit %v, %v", got, err)
 	}
 	if got, err := store.LogOf(r); err != nil || got.CreatedUnixNano != 0 || got.Samples != nil {
 		t.Errorf("a store without the record is of log %+v, %v", got, err)
@@ -84,7 +84,7 @@ func TestDamagedMetaRecordsAreCorrupt(t *testing.T) {
 			t.Errorf("log %q: %+v, %v", bad, got, err)
 		}
 		if got, err := store.PendingAuditOf(recordsOf(store.MetaPendingAudit, []byte(bad))); !errors.Is(err, store.ErrCorrupt) || got != (kv.PendingAudit{}) {
-			t.Errorf("owed %q: %v, %v", bad, got, err)
+			t.Errorf("record %q: %v, %v", bad, got, err)
 		}
 	}
 }

@@ -109,7 +109,7 @@ func TestRecordRoundTrip(t *testing.T) {
 	})
 }
 
-// TestRecordBytes holds the encoding: these bytes are on people's disks.
+// TestRecordBytes pins the encoding, which is a stored format.
 func TestRecordBytes(t *testing.T) {
 	stamp, err := kv.ParseVersion([]byte("0123456789"))
 	if err != nil {
@@ -120,7 +120,7 @@ func TestRecordBytes(t *testing.T) {
 		u    kv.Update
 		want string
 	}{
-		{"the seed's form", kv.Update{Value: []byte("v"), Version: kv.Revision(258)}, "\x08\x00\x00\x00\x00\x00\x00\x01\x02v"},
+		{"slipstream's form", kv.Update{Value: []byte("v"), Version: kv.Revision(258)}, "\x08\x00\x00\x00\x00\x00\x00\x01\x02v"},
 		{"versionstamp", kv.Update{Value: []byte("v"), Version: stamp}, "\x0a0123456789v"},
 		{"nothing", kv.Update{}, "\x00"},
 		{"time", kv.Update{UnixNano: 300}, "\x20\xac\x02"},

@@ -3,7 +3,6 @@ package novametrics
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"net"
 	"net/http"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
@@ -26,7 +26,7 @@ func TestMetrics(t *testing.T) {
 	if err := prometheus.NewPedanticRegistry().Register(m); err != nil {
 		t.Fatal(err)
 	}
-	s, err := server.Open(ctx, server.Config{URL: natstest.New(t).URL()}, server.Options{Events: m.Events(), Logger: slog.New(slog.DiscardHandler)})
+	s, err := server.Open(ctx, server.Config{URL: natstest.New(t).URL()}, server.Options{Events: m.Events(), Logger: testkit.Logger(t, "nova")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -158,7 +158,7 @@ func TestReadyFollowsNATS(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	log, m := natstest.New(t), New()
-	s, err := server.Open(ctx, server.Config{URL: log.URL()}, server.Options{Logger: slog.New(slog.DiscardHandler)})
+	s, err := server.Open(ctx, server.Config{URL: log.URL()}, server.Options{Logger: testkit.Logger(t, "nova")})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/tools/txtar"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/schema"
 )
 
@@ -155,7 +156,7 @@ func TestCheckFindsWrongSchemas(t *testing.T) {
 
 // TestRandomBuckets checks that any valid keys with any valid JSON get a schema that compiles and reads them.
 func TestRandomBuckets(t *testing.T) {
-	for seed := range uint64(600) {
+	for seed := range testkit.Seeds(t, 600) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		pick := func(list string) string { words := strings.Fields(list); return words[rng.IntN(len(words))] }
 		var value func(depth int) string

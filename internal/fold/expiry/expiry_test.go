@@ -3,11 +3,11 @@ package expiry
 import (
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"path/filepath"
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -35,7 +35,7 @@ func TestGoneAgreesWithAPlainScan(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = inner.Close() }()
-	s, r, rows := &countingStore{Store: inner}, rand.New(rand.NewPCG(1, 1)), map[string]kv.Update{}
+	s, r, rows := &countingStore{Store: inner}, testkit.Rand(t, 1, 1), map[string]kv.Update{}
 	x := New(s, kv.AllKeys(), func(key string) bool { return key != "k0" })
 	log := protocol.RowSeen{TTLs: true, First: 1, Now: 1}
 	commit := func(updates []kv.Update) {

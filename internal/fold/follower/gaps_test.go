@@ -12,8 +12,8 @@ func changed(rev uint64, at time.Time) []kv.Update {
 	return []kv.Update{{Key: "route.t.a", Op: kv.OpPut, Version: kv.Revision(rev), UnixNano: at.UnixNano()}}
 }
 
-// TestGapsOfAScope: in a watch of a scope every other key is a gap, so what counts is a lag: behind the head when it
-// resumed, behind a cut, or with more to come.
+// TestGapsOfAScope: in a scoped watch every other key is a gap, so only a lag counts: behind the head at a resume, after a cut,
+// or with messages pending.
 func TestGapsOfAScope(t *testing.T) {
 	scope, err := kv.Prefixes("route.")
 	if err != nil {
@@ -40,8 +40,8 @@ func TestGapsOfAScope(t *testing.T) {
 	}
 }
 
-// TestGapsAreAsOldAsWhatCameBefore: a marker that stays for an hour is there after a gap of a minute, and may be gone after
-// one of two hours, however new what comes after the gap is.
+// TestGapsAreAsOldAsWhatCameBefore: a marker that is kept for an hour survives a gap of a minute, and may be gone after one of
+// two hours, however new the next message is.
 func TestGapsAreAsOldAsWhatCameBefore(t *testing.T) {
 	now := time.Now()
 	stay := func() protocol.MarkerRules {

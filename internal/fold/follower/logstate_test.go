@@ -7,8 +7,8 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// TestAReadingRaisesNoAgeLimit: a watch lags, or is cut off, messages age out that it was never given, and the age limit is
-// raised. A reading of the log comes before the next watch is opened: the limit that took the messages is still known then.
+// TestAReadingRaisesNoAgeLimit: a watch lags or is cut off, messages age out undelivered, and the age limit is raised. If the
+// log's info is read before the next watch opens, the lower limit must still be remembered.
 func TestAReadingRaisesNoAgeLimit(t *testing.T) {
 	created := time.Unix(9, 0)
 	info := func(created time.Time, limit time.Duration) kv.LogInfo {

@@ -54,8 +54,8 @@ func TestEntryDifferences(t *testing.T) {
 	}
 }
 
-// TestNewKeysAreNeverOldOnes: a key that was added is not new, in whichever part of the filter it is, and few that were
-// not are taken for old ones.
+// TestNewKeysAreNeverOldOnes: a key that was added is never reported as new, in any part of the filter, and there are few false
+// positives.
 func TestNewKeysAreNeverOldOnes(t *testing.T) {
 	k := newKeyFilter()
 	if !k.isNew("") || !k.add("") || k.isNew("") {

@@ -26,7 +26,7 @@ func TestAuditThatSettlesNothing(t *testing.T) {
 	}
 }
 
-// TestAuditOfWhatCameLater: a mark beyond the audit's beginning stays.
+// TestAuditOfWhatCameLater: a reason for an audit that is later than the audit's start stays pending.
 func TestAuditOfWhatCameLater(t *testing.T) {
 	m := auditing(t)
 	later := kv.PendingAudit{Why: kv.AuditMarkers, At: 6}
@@ -40,7 +40,7 @@ func TestAuditOfWhatCameLater(t *testing.T) {
 	does(t, m, machine.Audited{Before: 6}, machine.ApplyStore{Flush: alone(f.Cursor, kv.PendingAudit{})}, hold)
 }
 
-// TestAuditTimerOfAMarkThatIsGone: a timer that ends when no audit is pending any more begins no audit of a later mark.
+// TestAuditTimerOfAMarkThatIsGone: a timer that fires after its audit was settled does not start an audit for a later reason.
 func TestAuditTimerOfAMarkThatIsGone(t *testing.T) {
 	m := auditing(t)
 	does(t, m, machine.Audited{Before: 5}, machine.ApplyStore{Flush: alone(at5, kv.PendingAudit{})}, hold)
@@ -61,7 +61,7 @@ func TestAuditProvesNothing(t *testing.T) {
 	does(t, m, opened5, machine.CaughtUp{Cursor: at5}, hold, room)
 }
 
-// TestAuditContradicts: the log is another one, which a repair decides on as soon as nothing is out.
+// TestAuditContradicts: the log was replaced, and a repair starts as soon as no effect is in progress.
 func TestAuditContradicts(t *testing.T) {
 	m := auditing(t)
 	does(t, m, machine.Audited{Contradiction: errBoom, Err: errBoom}, closed)
@@ -75,7 +75,7 @@ func TestAuditContradicts(t *testing.T) {
 	does(t, m, lost, machine.Repair{Committed: at5, PendingAudit: marked, End: machine.EndLogChanged, Err: errBoom})
 }
 
-// TestAuditContradictsWithoutAWatch: the next audit will say so again.
+// TestAuditContradictsWithoutAWatch: the next audit will find the contradiction again.
 func TestAuditContradictsWithoutAWatch(t *testing.T) {
 	m := auditing(t)
 	does(t, m, lost, closed, machine.Arm{Timer: machine.TimerOpen})
@@ -84,8 +84,8 @@ func TestAuditContradictsWithoutAWatch(t *testing.T) {
 	does(t, m, opened5, machine.CaughtUp{Cursor: at5}, hold, room)
 }
 
-// TestAuditBesideANewWatch: while an audit is out that began beside a watch that was lost, no second one begins. It settles
-// nothing: the log may have lost its end in between, and what was listed with it.
+// TestAuditBesideANewWatch: while an audit from the time of a lost watch is running, no second one starts. It settles nothing,
+// because the log may have lost its end, and with it what was listed.
 func TestAuditBesideANewWatch(t *testing.T) {
 	m := auditing(t)
 	does(t, m, lost, closed, machine.Arm{Timer: machine.TimerOpen})
@@ -96,7 +96,7 @@ func TestAuditBesideANewWatch(t *testing.T) {
 	does(t, m, machine.Audited{Before: 5}, machine.ApplyStore{Flush: alone(at5, kv.PendingAudit{})}, hold)
 }
 
-// TestAuditWaits: for a watch that has caught up, for a commit of the mark, and only where audits are.
+// TestAuditWaits: an audit waits until the watch has caught up and its reason is committed, and runs only if audits are enabled.
 func TestAuditWaits(t *testing.T) {
 	m := begin(t, mending(), at5, marked, machine.OpenWatch{After: at5})
 	does(t, m, machine.Opened{Head: 6, Backlog: 1}, room)

@@ -6,10 +6,11 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/fold/machine"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// walker is a machine with what its effects have asked for and nobody has answered.
+// walker is a machine with its unanswered effects.
 type walker struct {
 	m   *machine.M
 	out [12]bool
@@ -87,7 +88,7 @@ func (w *walker) answers() (all []answer) {
 	return all
 }
 
-// take is the walker after an answer, and what it asked for.
+// take returns the walker after an answer, and the new effects.
 func (w *walker) take(a answer) (next walker, effects []machine.Effect) {
 	next = walker{m: w.m.Clone(), out: w.out}
 	if _, more := a.in.(machine.Injected); a.to >= 0 && !more {
@@ -103,16 +104,16 @@ func (w *walker) take(a answer) (next walker, effects []machine.Effect) {
 	return next, effects
 }
 
-// TestEqualStatesGoOnAlike: two machines of one encoding answer each input with the same effects, and are of one
-// encoding again.
-func TestEqualStatesGoOnAlike(t *testing.T) {
+// TestEqualStatesBehaveAlike: two machines with equal encodings answer each input with the same effects, and their encodings stay
+// equal.
+func TestEqualStatesBehaveAlike(t *testing.T) {
 	type key struct {
 		cfg   machine.Config
 		state string
 		out   [12]bool
 	}
 	met, alike := map[key][]walker{}, 0
-	for seed := range uint64(1000) {
+	for seed := range testkit.Seeds(t, 1000) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		cfg := machine.Config{HasStore: true, Windowed: seed%4 > 1, CanRepair: true, MaxUpdates: 2, MaxBytes: 1, BulkUpdates: 3, BulkBytes: 1,
 			QueueUpdates: 2, QueueBytes: 1, MaxFailures: 3, AuditsUnproven: seed%8 > 3}
@@ -155,7 +156,7 @@ func TestEqualStatesGoOnAlike(t *testing.T) {
 	}
 }
 
-// TestStateHasAllFields: a new field goes into AppendState, or is dead where it is left out.
+// TestStateHasAllFields: a new field must be in AppendState, unless it has no effect where it is omitted.
 func TestStateHasAllFields(t *testing.T) {
 	if n := reflect.TypeFor[machine.M]().NumField(); n != 43 {
 		t.Errorf("the machine has %d fields; see to AppendState, and count again", n)

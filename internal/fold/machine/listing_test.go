@@ -7,8 +7,8 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// TestListingAuditIsPendingUntilTheLogIsReadAgain: a watch that goes on where a lost re-list ended asks for the reading, too. It
-// settles the re-list, and only that, of a log that was never seen to evict.
+// TestListingAuditIsPendingUntilTheLogIsReadAgain: a watch that continues a lost re-list also requests the log's info. That
+// settles only the re-list, and only if the log was never seen to evict.
 func TestListingAuditIsPendingUntilTheLogIsReadAgain(t *testing.T) {
 	pendingAudit := kv.PendingAudit{Why: kv.AuditListing | kv.AuditMarkers, At: 5}
 	whole := machine.RetentionRead{Whole: true, Head: 5}
@@ -27,7 +27,7 @@ func TestListingAuditIsPendingUntilTheLogIsReadAgain(t *testing.T) {
 	does(t, m, whole)
 }
 
-// TestEvictionIsRememberedFromABatch: what was received says that values aged out.
+// TestEvictionIsRememberedFromABatch: a received batch shows that values aged out.
 func TestEvictionIsRememberedFromABatch(t *testing.T) {
 	m := watching(t, mending())
 	s := received(1, 6)

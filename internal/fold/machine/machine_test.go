@@ -120,7 +120,7 @@ func TestFailStop(t *testing.T) {
 	}
 }
 
-// TestBulkEndsWithTheHydrate: what is far behind is gathered, and nothing after it has caught up.
+// TestBulkEndsWithTheHydrate: updates are gathered in bulk while the fold is far behind, and not after it has caught up.
 func TestBulkEndsWithTheHydrate(t *testing.T) {
 	cfg := machine.Config{MaxUpdates: 1, MaxBytes: 100, BulkUpdates: 4, BulkBytes: 400, QueueUpdates: 1, QueueBytes: 100, MaxFailures: 16}
 	m, effects := machine.New(cfg, kv.CursorAt(5), kv.PendingAudit{})
@@ -168,8 +168,8 @@ func TestUnknownRevision(t *testing.T) {
 	}
 }
 
-// TestMemoSurvives: the cursor's memo is carried, with the time of the message that moved it.
-func TestMemoSurvives(t *testing.T) {
+// TestEvictionFlagSurvives: the cursor keeps its eviction flag, with the time of the message that moved it.
+func TestEvictionFlagSurvives(t *testing.T) {
 	cfg := machine.Config{MaxUpdates: 10, MaxBytes: 100, BulkUpdates: 10, BulkBytes: 100, QueueUpdates: 10, QueueBytes: 100, MaxFailures: 16}
 	resume := kv.Cursor{Version: kv.Revision(5), SeenEvicting: true, WrittenAt: 1}
 	m, effects := machine.New(cfg, resume, kv.PendingAudit{})

@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// moves are what can happen now: news is what nobody asked for, answers is the rest.
+// moves returns what can happen now. news are unrequested inputs, and answers are replies to effects.
 func (w *world) moves() (news, answers []func()) {
 	add := func(ok bool, f func()) {
 		if ok {
@@ -49,7 +49,8 @@ func (w *world) moves() (news, answers []func()) {
 	return news, answers
 }
 
-// rarely is about one in n, and never once it is calm. Rapid draws small numbers more often, and shrinks to them.
+// rarely returns true about once in n calls, and never once the world is calm. Rapid draws small numbers more often, and shrinks
+// to them.
 func (w *world) rarely(n int, what string) bool {
 	return !w.calm && rapid.IntRange(0, n-1).Draw(w.t, what) == (n+1)/2
 }
@@ -79,7 +80,7 @@ func (w *world) readRetention() {
 	w.step(in)
 }
 
-// inject adds a repair's or an audit's changes. What they say of revisions means nothing.
+// inject adds a repair's or an audit's changes, with arbitrary revisions.
 func (w *world) inject() {
 	w.nextID++
 	w.injects++
@@ -95,7 +96,7 @@ func (w *world) inject() {
 	w.step(machine.Injected{Batch: s})
 }
 
-// ended takes down why a watch ended for good.
+// ended records why a watch ended permanently.
 func (w *world) ended(end machine.End) {
 	if end != machine.EndTransient && !w.stopping {
 		w.end = end
@@ -174,7 +175,7 @@ func (w *world) answerReceive() {
 	w.step(machine.Received{Batch: s})
 }
 
-// fails is how hooks or a store apply went.
+// fails draws the result of hooks or of a store apply.
 func (w *world) fails() (err error, fatal bool) {
 	switch {
 	case w.rarely(3, "fails"):
@@ -277,7 +278,7 @@ func (w *world) run() {
 	}
 }
 
-// until answers what is out, fairly and with no more news, until done.
+// until answers pending effects fairly, with no more news, until done.
 func (w *world) until(done func() bool, what string) {
 	dice := rand.New(rand.NewPCG(1, rapid.Uint64().Draw(w.t, "dice")))
 	for i := 0; !w.stopped && !done(); i++ {
@@ -289,7 +290,7 @@ func (w *world) until(done func() bool, what string) {
 	}
 }
 
-// explore checks f in so many hundred worlds, and that what is listed was reached.
+// explore checks f in a multiple of a hundred worlds, and checks that the listed cases were reached.
 func explore(t *testing.T, hundreds int, reach []string, f func(*world)) {
 	saw := map[string]int{}
 	for range hundreds {
@@ -338,7 +339,7 @@ func TestAnyOrder(t *testing.T) {
 	})
 }
 
-// TestComesToRest: after anything, when nothing fails any more, the machine watches and has it all, or has stopped.
+// TestComesToRest: after any history, once nothing fails, the machine is watching and has every update, or has stopped.
 func TestComesToRest(t *testing.T) {
 	explore(t, 40, []string{"at rest"}, func(w *world) {
 		w.run()
@@ -351,7 +352,7 @@ func TestComesToRest(t *testing.T) {
 	})
 }
 
-// always is what the worlds of TestAnyOrder reach, or it would show nothing.
+// always lists the cases that TestAnyOrder must reach to be meaningful.
 var always = []string{
 	"a start without a cursor asks for a repair",
 	"a repair for want of a cursor after a pause",
@@ -369,18 +370,18 @@ var always = []string{
 	"a repair's cursor is committed after a failure",
 	"a repair's cursor can't be committed",
 	"a repair's outcome has nothing to commit",
-	"a mark told beside a repair outlives it",
-	"a refused repair leaves the memo",
+	"an audit reason added during a repair outlives it",
+	"a refused repair keeps the eviction flag",
 	"retention is read beside a repair",
 	"only the log's identity is committed",
 	"the cursor goes back to none",
-	"a memo is committed alone",
+	"the eviction flag is committed alone",
 	"a mark is committed alone",
 	"a settled mark is committed alone",
 	"a cursor alone without a store",
 	"a cursor alone is committed after a failure",
 	"a commit of a cursor alone fails too often",
-	"a commit of a cursor alone fails for good",
+	"a commit of a cursor alone fails permanently",
 	"injected changes are flushed",
 	"injected changes are queued behind others",
 	"an audit injects beside a watch",

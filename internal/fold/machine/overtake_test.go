@@ -7,8 +7,8 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// TestRepairForWantOfACursorWaits: a watch without a cursor delivered, and was lost before anything moved one. What it
-// delivered is committed before the next repair is asked for.
+// TestRepairForWantOfACursorWaits: a watch without a cursor delivered updates, and was lost before the cursor moved. They are
+// committed before the next repair is requested.
 func TestRepairForWantOfACursorWaits(t *testing.T) {
 	m := begin(t, mending(), kv.Cursor{}, kv.PendingAudit{}, machine.Repair{End: machine.EndNoCursor})
 	does(t, m, machine.Repaired{Relist: true}, machine.OpenWatch{Relist: true})
@@ -21,7 +21,7 @@ func TestRepairForWantOfACursorWaits(t *testing.T) {
 	does(t, m, storeOK, machine.Committed{Flush: f}, machine.Repair{End: machine.EndNoCursor})
 }
 
-// TestOutcomeWaitsForTheFlush: what a repair came to is committed whole, and after the flush that it found in progress.
+// TestOutcomeWaitsForTheFlush: a repair's outcome is committed whole, after the flush that was in progress.
 func TestOutcomeWaitsForTheFlush(t *testing.T) {
 	m := repairing(t)
 	memo, moved := alone(at5memo, kv.PendingAudit{}), alone(kv.Cursor{Version: kv.Revision(9), SeenEvicting: true}, marked)
@@ -31,8 +31,8 @@ func TestOutcomeWaitsForTheFlush(t *testing.T) {
 	does(t, m, storeOK, machine.Committed{Flush: moved, Moved: true}, machine.OpenWatch{After: moved.Cursor, Relist: true})
 }
 
-// TestShutdownDropsAnOutcome: a repair's cursor that can't be committed any more takes its mark along, and the old cursor
-// keeps the old mark.
+// TestShutdownDropsAnOutcome: if a repair's cursor can no longer be committed, neither is its pending audit, and the old cursor
+// keeps the old one.
 func TestShutdownDropsAnOutcome(t *testing.T) {
 	m := begin(t, mending(), at5, marked, machine.OpenWatch{After: at5})
 	does(t, m, machine.OpenFailed{End: machine.EndExpired, Err: errBoom}, machine.Repair{Committed: at5, PendingAudit: marked, End: machine.EndExpired, Err: errBoom})
@@ -43,7 +43,7 @@ func TestShutdownDropsAnOutcome(t *testing.T) {
 	does(t, m, storeOK, machine.Committed{Flush: memo, Moved: true}, closed, machine.Stop{Cursor: at5memo})
 }
 
-// TestOutcomeBesideInjected: changes that were queued before a repair's end are committed under the old cursor and mark.
+// TestOutcomeBesideInjected: changes that were queued before a repair ended are committed under the old cursor and pending audit.
 func TestOutcomeBesideInjected(t *testing.T) {
 	m := begin(t, mending(), at5, marked, machine.OpenWatch{After: at5})
 	does(t, m, machine.OpenFailed{End: machine.EndExpired, Err: errBoom}, machine.Repair{Committed: at5, PendingAudit: marked, End: machine.EndExpired, Err: errBoom})
@@ -57,7 +57,7 @@ func TestOutcomeBesideInjected(t *testing.T) {
 	does(t, m, storeOK, machine.Committed{Flush: next}, machine.ApplyStore{Flush: alone(kv.CursorAt(9), kv.PendingAudit{})})
 }
 
-// TestMarkBesideARepair: a repair settles what it was asked about, and nothing that was told since.
+// TestMarkBesideARepair: a repair settles only the audit reasons in its request, not those added since.
 func TestMarkBesideARepair(t *testing.T) {
 	m := begin(t, mending(), at5, marked, machine.OpenWatch{After: at5})
 	does(t, m, machine.OpenFailed{End: machine.EndExpired, Err: errBoom}, machine.Repair{Committed: at5, PendingAudit: marked, End: machine.EndExpired, Err: errBoom})
@@ -68,7 +68,7 @@ func TestMarkBesideARepair(t *testing.T) {
 	does(t, m, storeOK, machine.Committed{Flush: told}, machine.ApplyStore{Flush: f})
 }
 
-// overtaken is a machine whose audit is out since before a repair, with the pending audit that the repair left.
+// overtaken returns a machine whose audit has been running since before a repair, with the pending audit that the repair left.
 func overtaken(t *testing.T) *machine.M {
 	t.Helper()
 	m := auditing(t)
@@ -80,8 +80,7 @@ func overtaken(t *testing.T) *machine.M {
 	return m
 }
 
-// TestAuditIsOvertakenByARepair: it saw the log and the fold as they were before, so it settles nothing, and no answer
-// of its is heard. The next one is.
+// TestAuditIsOvertakenByARepair: the audit saw the earlier log and fold, so its result is ignored. That of the next audit counts.
 func TestAuditIsOvertakenByARepair(t *testing.T) {
 	for _, in := range []machine.Audited{{Before: 5}, {Before: 5, Unproven: true}, {Contradiction: errBoom}, {Err: errBoom}} {
 		m := overtaken(t)
@@ -108,8 +107,7 @@ func TestAuditIsOvertakenByAWatchWithAuditReasons(t *testing.T) {
 	does(t, m, auditDue, machine.Audit{Committed: at5, PendingAudit: both})
 }
 
-// TestBulkAcrossWatches: bulk flushes are told of at the next time that the fold has caught up, whichever watch that is
-// with, and only then.
+// TestBulkAcrossWatches: bulk flushes are reported when the fold next catches up, with any watch, and only then.
 func TestBulkAcrossWatches(t *testing.T) {
 	m := begin(t, mending(), at5, kv.PendingAudit{}, machine.OpenWatch{After: at5})
 	does(t, m, machine.Opened{Head: 16, Backlog: 11}, machine.Receive{Max: 10, MaxBytes: 100, Gather: true})

@@ -46,7 +46,7 @@ func begin(t *testing.T, cfg machine.Config, c kv.Cursor, pendingAudit kv.Pendin
 	return m
 }
 
-// does takes one input, which has exactly the given effects.
+// does feeds one input, and checks that it has exactly the given effects.
 func does(t *testing.T, m *machine.M, in machine.Input, want ...machine.Effect) {
 	t.Helper()
 	same(t, in, m.Step(in, nil), want)
@@ -71,7 +71,7 @@ func one(id uint64, c kv.Cursor, o kv.PendingAudit) machine.Flush {
 	return machine.Flush{Batches: []uint64{id}, Updates: 1, Cursor: c, PendingAudit: o}
 }
 
-// watching is a machine that has caught up at revision 5.
+// watching returns a machine that has caught up at revision 5.
 func watching(t *testing.T, cfg machine.Config) *machine.M {
 	t.Helper()
 	m := begin(t, cfg, at5, kv.PendingAudit{}, machine.OpenWatch{After: at5})
@@ -79,7 +79,7 @@ func watching(t *testing.T, cfg machine.Config) *machine.M {
 	return m
 }
 
-// repairing is a machine whose repair is out.
+// repairing returns a machine whose repair is running.
 func repairing(t *testing.T) *machine.M {
 	t.Helper()
 	m := watching(t, mending())
@@ -87,7 +87,7 @@ func repairing(t *testing.T) *machine.M {
 	return m
 }
 
-// auditing is a machine whose audit is out, of the mark at revision 5.
+// auditing returns a machine that is running the audit pending at revision 5.
 func auditing(t *testing.T) *machine.M {
 	t.Helper()
 	m := begin(t, mending(), at5, marked, machine.OpenWatch{After: at5})
@@ -155,7 +155,7 @@ func TestAdoptGoesBackToNone(t *testing.T) {
 	}
 }
 
-// TestNewLogAlone: the log's identity is committed though cursor and mark stay, and once.
+// TestNewLogAlone: the log's identity is committed once, although the cursor and the pending audit are unchanged.
 func TestNewLogAlone(t *testing.T) {
 	m := repairing(t)
 	does(t, m, machine.Repaired{Cursor: at5, NewLog: true}, machine.ApplyStore{Flush: alone(at5, kv.PendingAudit{})})
@@ -176,7 +176,8 @@ func TestRepairFails(t *testing.T) {
 	does(t, m, machine.RepairFailed{Err: errBoom}, machine.Arm{Timer: machine.TimerOpen, Attempt: 1})
 }
 
-// TestWithoutRepairs: a watch that ended for good stops the loop with its error, after the flush and the memo.
+// TestWithoutRepairs: a watch that ended permanently stops the loop with its error, after the flush and the eviction flag are
+// committed.
 func TestWithoutRepairs(t *testing.T) {
 	cfg := mending()
 	cfg.CanRepair = false
@@ -187,14 +188,14 @@ func TestWithoutRepairs(t *testing.T) {
 	does(t, m, storeOK, machine.Committed{Flush: f, Moved: true}, closed, machine.Stop{Cursor: at5memo, Err: errBoom})
 }
 
-// TestEndWithoutAnError: what ends a watch for good asks for a repair, with an error or without.
+// TestEndWithoutAnError: a watch that ends permanently causes a repair, with or without an error.
 func TestEndWithoutAnError(t *testing.T) {
 	m := watching(t, mending())
 	does(t, m, machine.WatchEnded{End: machine.EndLogChanged}, closed, machine.Repair{Committed: at5, End: machine.EndLogChanged})
 }
 
-// TestRefusedRepairLeavesTheMemo: what was learned of the log is committed before the loop stops.
-func TestRefusedRepairLeavesTheMemo(t *testing.T) {
+// TestRefusedRepairKeepsTheEvictionFlag: the eviction flag is committed before the loop stops.
+func TestRefusedRepairKeepsTheEvictionFlag(t *testing.T) {
 	m := repairing(t)
 	does(t, m, machine.Repaired{Err: errFinal}, closed, machine.Stop{Cursor: at5, Err: errFinal})
 
@@ -210,7 +211,7 @@ func TestRefusedRepairLeavesTheMemo(t *testing.T) {
 	does(t, m, storeOK)
 }
 
-func TestMemoAlone(t *testing.T) {
+func TestEvictionFlagAlone(t *testing.T) {
 	m := watching(t, mending())
 	f := alone(at5memo, kv.PendingAudit{})
 	does(t, m, evicted, machine.ApplyStore{Flush: f})
@@ -226,8 +227,8 @@ func TestMemoAlone(t *testing.T) {
 	does(t, m, evicted, machine.Committed{Flush: f, Moved: true})
 }
 
-// TestMemoInARepairsCursor: an artifact's memo stays with the fold, and the fold's with an artifact's cursor.
-func TestMemoInARepairsCursor(t *testing.T) {
+// TestEvictionFlagInARepairsCursor: the eviction flag survives a restore, whether the artifact or the fold had it.
+func TestEvictionFlagInARepairsCursor(t *testing.T) {
 	m := repairing(t)
 	nine := kv.Cursor{Version: kv.Revision(9), SeenEvicting: true, WrittenAt: 90}
 	does(t, m, machine.Repaired{Cursor: nine}, machine.ApplyStore{Flush: alone(nine, kv.PendingAudit{})})
@@ -237,7 +238,7 @@ func TestMemoInARepairsCursor(t *testing.T) {
 	does(t, m, machine.Repaired{Cursor: kv.CursorAt(10)}, machine.ApplyStore{Flush: alone(ten, kv.PendingAudit{})})
 }
 
-// TestMarksAreCommitted: alone where no update comes, else with the flush that is next.
+// TestMarksAreCommitted: a pending audit is committed with the next flush, or alone if no update comes.
 func TestMarksAreCommitted(t *testing.T) {
 	m := begin(t, mending(), at5, kv.PendingAudit{}, machine.OpenWatch{After: at5})
 	identity := kv.PendingAudit{Why: kv.AuditIdentity, At: 7}
@@ -270,7 +271,7 @@ func TestCursorAloneFailsToCommit(t *testing.T) {
 	does(t, m, machine.StoreDone{Err: errBoom}, closed, machine.Stop{Cursor: at5, Err: failed})
 }
 
-// TestInjectedGoesAlone: after what came before it, by itself, and moves no cursor whatever it carries.
+// TestInjectedGoesAlone: injected changes get their own flush, after earlier updates, and never move the cursor.
 func TestInjectedGoesAlone(t *testing.T) {
 	m := watching(t, mending())
 	six := kv.CursorAt(6)
@@ -286,7 +287,7 @@ func TestInjectedGoesAlone(t *testing.T) {
 	}
 }
 
-// TestAloneBatch: a received batch that goes alone does.
+// TestAloneBatch: a batch that is marked to go alone gets its own flush.
 func TestAloneBatch(t *testing.T) {
 	m := watching(t, mending())
 	f := one(1, kv.CursorAt(6), kv.PendingAudit{})
@@ -303,7 +304,7 @@ func TestAloneBatch(t *testing.T) {
 	does(t, m, storeOK, machine.Committed{Flush: next, Moved: true}, machine.RunHooks{Flush: rest})
 }
 
-// TestRepairInjects: a repair's changes are committed under the cursor as it is, while it is out.
+// TestRepairInjects: while a repair runs, its changes are committed under the unchanged cursor.
 func TestRepairInjects(t *testing.T) {
 	m := repairing(t)
 	f := one(1, at5, kv.PendingAudit{})
@@ -331,7 +332,7 @@ func TestShutdownBesideARepair(t *testing.T) {
 	does(t, m, machine.DeadlinePassed{}, closed, machine.Stop{Cursor: at5, Err: &machine.ShutdownError{Committed: at5, Pending: 4}})
 }
 
-// TestShutdownBesideARepairsCommit: what a repair came to is committed, and no watch opens there.
+// TestShutdownBesideARepairsCommit: the repair's outcome is committed, and no watch is opened.
 func TestShutdownBesideARepairsCommit(t *testing.T) {
 	m := repairing(t)
 	f := alone(kv.CursorAt(9), kv.PendingAudit{})

@@ -7,7 +7,7 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// TestFailuresCountOneStage: what hooks failed before they returned is not held against the store.
+// TestFailuresCountOneStage: earlier failures of the hooks don't count against the store.
 func TestFailuresCountOneStage(t *testing.T) {
 	cfg := machine.Config{HasStore: true, MaxUpdates: 10, MaxBytes: 100, BulkUpdates: 10, BulkBytes: 100, QueueUpdates: 10, QueueBytes: 100, MaxFailures: 3}
 	m, effects := machine.New(cfg, kv.CursorAt(5), kv.PendingAudit{})
@@ -24,9 +24,8 @@ func TestFailuresCountOneStage(t *testing.T) {
 	}
 }
 
-// TestReopenBeginsAnewAfterAReceive: the pause before a new watch grows while none delivers, and is short again for one
-// that did.
-func TestReopenBeginsAnewAfterAReceive(t *testing.T) {
+// TestReopenPauseResetsAfterAReceive: the pause before a new watch grows while none delivers, and is reset by one that does.
+func TestReopenPauseResetsAfterAReceive(t *testing.T) {
 	cfg := machine.Config{MaxUpdates: 10, MaxBytes: 100, BulkUpdates: 10, BulkBytes: 100, QueueUpdates: 10, QueueBytes: 100, MaxFailures: 3}
 	m, effects := machine.New(cfg, kv.CursorAt(5), kv.PendingAudit{})
 	fails := func(attempt int) {

@@ -16,7 +16,7 @@ var (
 	incomplete = kv.PendingAudit{Why: kv.AuditListing, At: marked.At}
 )
 
-// continuing is auditing with AuditsUnproven.
+// continuing returns the machine of auditing, with AuditsUnproven.
 func continuing(t *testing.T) *machine.M {
 	t.Helper()
 	cfg := mending()

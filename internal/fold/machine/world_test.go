@@ -54,7 +54,7 @@ type world struct {
 
 	repair   bool // out
 	end      machine.End
-	since    kv.PendingAudit   // told since the repair was asked for
+	since    kv.PendingAudit   // added since the repair was requested
 	outcome  *machine.Repaired // not taken over yet
 	reopen   *machine.Repaired // taken over, and its watch is to come
 	injects  int               // of the repair or audit that is out
@@ -105,7 +105,7 @@ func (w *world) step(in machine.Input) {
 	pendingAudit, unproven := w.m.PendingAudit()
 	w.must(w.m.Committed() == w.committed, "the machine says another committed cursor than its effects")
 	w.must(pendingAudit == w.stored && unproven == (w.unproven && pendingAudit.Why != 0), "PendingAudit disagrees with the effects")
-	w.must(w.m.SeenEvicting() == w.memo, "the machine says another memo than it was told")
+	w.must(w.m.SeenEvicting() == w.memo, "the machine's eviction flag differs from its inputs")
 	if w.stopped {
 		w.must(w.m.Phase() == machine.PhaseStopped, "a machine that stopped is in another phase")
 		return
@@ -117,7 +117,7 @@ func (w *world) step(in machine.Input) {
 	w.must(w.flush != nil || len(w.order) > w.flushed || w.settled(), "a cursor or a mark is left uncommitted")
 }
 
-// settled: what has to be committed beside the updates is.
+// settled reports whether all state other than the updates is committed.
 func (w *world) settled() bool {
 	return w.stored == w.pendingAudit && w.committed.SeenEvicting == w.memo
 }
@@ -176,12 +176,12 @@ func (w *world) withMemo(c kv.Cursor) kv.Cursor {
 	return c
 }
 
-// take makes what a repair came to the fold's own.
+// take adopts a repair's outcome.
 func (w *world) take() {
 	w.reopen, w.outcome = w.outcome, nil
 	w.seen = w.reopen.Cursor.Revision()
 	w.pendingAudit = w.reopen.PendingAudit.Add(w.since.Why, w.since.At)
-	w.note(w.since.Why != 0, "a mark told beside a repair outlives it")
+	w.note(w.since.Why != 0, "an audit reason added during a repair outlives it")
 }
 
 func (w *world) openWatch(e machine.OpenWatch) {
@@ -225,18 +225,18 @@ func (w *world) flushBegins(f machine.Flush) {
 		}
 		w.must(f.Cursor == w.withMemo(from), "a cursor alone is another one")
 		w.must(f.Cursor != w.committed || f.PendingAudit != w.stored || newLog, "a commit of nothing")
-		w.note(!w.takes && f.Cursor != w.committed, "a memo is committed alone")
+		w.note(!w.takes && f.Cursor != w.committed, "the eviction flag is committed alone")
 		w.note(!w.takes && f.PendingAudit.Why != 0 && f.PendingAudit != w.stored, "a mark is committed alone")
 		w.note(!w.takes && f.PendingAudit.Why == 0 && w.stored.Why != 0, "a settled mark is committed alone")
 		w.note(!w.cfg.HasStore, "a cursor alone without a store")
 	}
 	w.must(f.PendingAudit == w.pendingAudit, "a flush has the wrong pending audit")
-	w.must(f.Cursor.SeenEvicting == w.memo, "a flush is without the memo")
+	w.must(f.Cursor.SeenEvicting == w.memo, "a flush lacks the eviction flag")
 	w.must(f.Bulk == (w.bulk && len(f.Batches) > 0), "a flush is bulk, or is not, at the wrong time")
 	w.checkBatches(f)
 }
 
-// checkBatches: a flush holds the next batches that are not committed, in order and within its bounds.
+// checkBatches checks that a flush holds the next uncommitted batches, in order and within its bounds.
 func (w *world) checkBatches(f machine.Flush) {
 	updates, bytes, to := 0, 0, w.committed.Revision()
 	for i, id := range f.Batches {
@@ -265,7 +265,7 @@ func (w *world) commit(e machine.Committed) {
 		w.must(w.flush != nil && reflect.DeepEqual(*w.flush, e.Flush), "another flush is committed than was begun")
 		w.must(!w.hooks && !w.store && (w.hooksDone || len(e.Flush.Batches) == 0), "committed before hooks and store have returned")
 	}
-	w.must(w.takes || e.Flush.Cursor.Revision() >= w.committed.Revision(), "the cursor goes back, and no repair said so")
+	w.must(w.takes || e.Flush.Cursor.Revision() >= w.committed.Revision(), "the cursor goes back without a repair")
 	w.must(e.Moved == (e.Flush.Cursor != w.committed), "Moved is wrong")
 	w.note(e.Flush.Cursor.IsNone() && !w.committed.IsNone(), "the cursor goes back to none")
 	w.note(w.takes && w.failures > 0, "a repair's cursor is committed after a failure")
@@ -281,13 +281,13 @@ func (w *world) commit(e machine.Committed) {
 	}
 }
 
-// checkRoom: more is asked for only while what waits for a flush is below the queue's bounds, or those of one flush.
+// checkRoom checks that more is requested only while the waiting updates are below the bounds of the queue or of one flush.
 func (w *world) checkRoom(r machine.Receive) {
 	waiting, bytes := w.waiting()
 	w.must(waiting < max(r.Max, w.cfg.QueueUpdates) && bytes < max(r.MaxBytes, w.cfg.QueueBytes), "a receive is asked for with a full queue")
 }
 
-// waiting is what is in no flush yet.
+// waiting returns what is in no flush yet.
 func (w *world) waiting() (updates, bytes int) {
 	first := w.flushed
 	if w.flush != nil {
@@ -344,19 +344,19 @@ func (w *world) stop(e machine.Stop) {
 		w.note(w.takes, "a repair's cursor can't be committed")
 		return
 	case errors.Is(e.Err, errFatal):
-		w.note(len(w.flush.Batches) == 0, "a commit of a cursor alone fails for good")
+		w.note(len(w.flush.Batches) == 0, "a commit of a cursor alone fails permanently")
 		return
 	}
 	w.must(w.flushed == len(w.order) && w.flush == nil && w.settled(), "a stop leaves something behind")
 	w.must(w.receive == nil, "a stop does not wait for the receive that is out")
 	switch e.Err {
 	case nil:
-		w.must(w.shutdown, "a clean stop that nobody asked for")
+		w.must(w.shutdown, "a clean stop that was not requested")
 		w.note(w.repair, "a shutdown beside a repair")
 		w.note(w.audit != nil, "a shutdown beside an audit")
 	case errFinal:
 		w.must(w.stopping, "a repair's error out of nothing")
-		w.note(w.memo, "a refused repair leaves the memo")
+		w.note(w.memo, "a refused repair keeps the eviction flag")
 	default:
 		w.must(e.Err == errBoom && !w.cfg.CanRepair && w.end != machine.EndTransient, "a stop that must not be")
 	}

@@ -2,10 +2,10 @@ package projection
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"path/filepath"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -22,7 +22,7 @@ func TestOverlayReadsAsTheCommitWould(t *testing.T) {
 	s, err := logstore.Open(filepath.Join(t.TempDir(), "store"), logstore.Options{Durability: logstore.None})
 	ok(err)
 	defer func() { ok(s.Close()) }()
-	r := rand.New(rand.NewPCG(1, 1))
+	r := testkit.Rand(t, 1, 1)
 	key := func() []byte { return []byte{'d', byte('a' + r.IntN(12))} }
 	read := func(g store.Getter, o store.IterOptions, seek []byte) (text string) {
 		it, err := g.Iter(o)

@@ -4,10 +4,10 @@ import (
 	"bytes"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -18,7 +18,7 @@ func TestRowsEqualAMap(t *testing.T) {
 		value    string
 		revision uint64
 	}
-	random, rows, want := rand.New(rand.NewPCG(1, 1)), NewRows(nil, 1<<30), map[string]written{}
+	random, rows, want := testkit.Rand(t, 1, 1), NewRows(nil, 1<<30), map[string]written{}
 	for revision := uint64(1); revision <= 300; revision++ { // from the first record on, the store is not read
 		rows.Begin(&kv.Update{Version: kv.Revision(revision)})
 		own := map[string]written{}

@@ -1,10 +1,11 @@
 package resident
 
 import (
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 func equal(a, b any) bool { return a == b }
@@ -15,7 +16,7 @@ func hashOf(key int) uint64 { return uint64(key/3) * 0x9E3779B97F4A7C15 >> 7 }
 func find(m *Map, key int) any { return m.Find(hashOf(key), func(k any) bool { return k == key }) }
 
 func TestAgreesWithAMap(t *testing.T) {
-	m, r := New(equal), rand.New(rand.NewPCG(1, 2))
+	m, r := New(equal), testkit.Rand(t, 1, 2)
 	var want [600]any
 	for _, percentPuts := range []int{90, 50, 2, 100, 0} {
 		for i := range 10_000 {

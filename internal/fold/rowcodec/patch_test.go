@@ -77,7 +77,7 @@ func set(text string) change {
 	}
 }
 
-// pick rebuilds a list from its own elements. A negative index stands for a new part.
+// pick rebuilds a list from its own elements. A negative index means a new part.
 func pick(name string, indexes ...int) change {
 	return func(m protoreflect.Message) protoreflect.Message {
 		old, list := m.Get(field(m, name)).List(), m.NewField(field(m, name))
@@ -276,7 +276,7 @@ func TestEditRefusesAListThatLostElements(t *testing.T) {
 }
 
 // Messages that read as equal may differ in what the schema can't hold.
-func TestPatchTellsEqualMessagesApart(t *testing.T) {
+func TestPatchDistinguishesEqualMessages(t *testing.T) {
 	promote := func(m protoreflect.Message) protoreflect.Message {
 		m.Set(field(m, "part"), m.Get(field(m, "parts")).List().Get(0))
 		return pick("parts")(m)

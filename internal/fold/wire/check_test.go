@@ -15,10 +15,10 @@ import (
 	"github.com/typedfold/fold/internal/fold/wire/internal/wiretest"
 )
 
-// wrapping returns what stands before and after n bytes that are nested once.
+// wrapping returns the prefix and suffix that nest n bytes once.
 type wrapping func(n int) (before, after []byte)
 
-// nest wraps nothing that often.
+// nest nests an empty message the given number of times.
 func nest(levels int, wrap wrapping) []byte { return nestAround(nil, levels, wrap) }
 
 func nestAround(inner []byte, levels int, wrap wrapping) []byte {

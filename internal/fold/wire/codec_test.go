@@ -13,6 +13,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/wire"
 	"github.com/typedfold/fold/internal/fold/wire/internal/wiretest"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // compareCodec decodes b and encodes the result, and fails where the codec and package proto differ.
@@ -45,7 +46,7 @@ func TestCodecEquivalence(t *testing.T) {
 		t.Run(string(mt.Descriptor().Name()), func(t *testing.T) {
 			t.Parallel()
 			c := wire.NewCodec(mt)
-			g, fields := &generator{Rand: rand.New(rand.NewPCG(3, 3))}, mt.Descriptor().Fields()
+			g, fields := &generator{Rand: testkit.Rand(t, 3, 3)}, mt.Descriptor().Fields()
 			for i := range casesPerSubject / 4 {
 				g.wild = i%5 == 0
 				var b []byte

@@ -127,7 +127,7 @@ func (g *generator) bytes(b, v []byte) []byte {
 	return append(g.varint(b, n), v...)
 }
 
-// varint is sometimes longer than it has to be.
+// varint writes a varint, sometimes longer than necessary.
 func (g *generator) varint(b []byte, v uint64) []byte {
 	b = protowire.AppendVarint(b, v)
 	if g.odds(12) {

@@ -2,12 +2,12 @@ package frame
 
 import (
 	"encoding/binary"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 func TestUvarint(t *testing.T) {
@@ -18,7 +18,8 @@ func TestUvarint(t *testing.T) {
 	}
 }
 
-// batchOf is a batch of so many records and headers that counts for at most so many bytes, all of whose parts have about one size.
+// batchOf returns a batch with the given numbers of records and headers, in parts of about equal size, that stays within the
+// given bytes.
 func batchOf(records, headers, part, bytes int) []nova.Record {
 	out := []nova.Record{}
 	for range records {
@@ -35,10 +36,10 @@ func batchOf(records, headers, part, bytes int) []nova.Record {
 	return out
 }
 
-// TestEveryBatchUpToTheLimitFits, of whatever it consists; and one of the limit of all batches fits where messages may be an
-// eighth larger.
+// TestEveryBatchUpToTheLimitFits: a batch within the limit fits in a message, whatever its shape. One of the largest size fits if
+// messages may be an eighth larger.
 func TestEveryBatchUpToTheLimitFits(t *testing.T) {
-	r := rand.New(rand.NewPCG(5, 34))
+	r := testkit.Rand(t, 5, 34)
 	fit := func(message, most, records, headers, part int) {
 		t.Helper()
 		b := Batch{Token: strings.Repeat("t", nova.MaxTokenBytes), HasMatch: true, Match: 1 << 62, Records: batchOf(records, headers, part, most)}

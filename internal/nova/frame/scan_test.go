@@ -17,7 +17,7 @@ func plain(n, size int) Frame {
 	return Frame{State: State{Next: 7, Timestamp: 1000}, Batches: []Batch{b}}
 }
 
-// scan is what a scanner gives of a frame, in memory of its own.
+// scan returns a copy of what a scanner yields for a frame.
 func scan(s *Scanner, wire []byte) (State, []nova.Record, error) {
 	before, err := s.Begin(wire)
 	if err != nil {
@@ -33,7 +33,7 @@ func scan(s *Scanner, wire []byte) (State, []nova.Record, error) {
 	}
 }
 
-// TestAScannerIsUsedAgain: it gives what Parse gives, also after a frame that can't be read.
+// TestAScannerIsUsedAgain: a reused scanner yields the same as Parse, even after an unreadable frame.
 func TestAScannerIsUsedAgain(t *testing.T) {
 	var s Scanner
 	big := plain(1000, 3)
@@ -83,7 +83,7 @@ func TestAScannerAllocatesNothing(t *testing.T) {
 	}
 }
 
-// TestAScannerOfSmallFramesIsSmall: a reader that follows a quiet stream has one, and there are many.
+// TestAScannerOfSmallFramesIsSmall: each follower of a quiet stream has a scanner, and there may be many.
 func TestAScannerOfSmallFramesIsSmall(t *testing.T) {
 	var s Scanner
 	f := plain(1, 10)

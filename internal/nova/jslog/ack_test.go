@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// FuzzAck: what the short way reads, encoding/json reads the same.
+// FuzzAck: what the fast parser accepts, encoding/json decodes the same.
 func FuzzAck(f *testing.F) {
 	for _, text := range []string{
 		`{"stream":"NOVA=a=b","seq":1}`, `{"stream":"NOVA=a=b","domain":"hub","seq":18446744073709551615}`, `{"stream":"s","seq":18446744073709551616}`,

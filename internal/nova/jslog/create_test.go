@@ -15,7 +15,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-// TestInsist: what a cluster refuses for a moment is tried again within a bound, and what it refuses for good is not.
+// TestInsist: a cluster's temporary refusals are retried within a bound, and permanent ones are not.
 func TestInsist(t *testing.T) {
 	for name, c := range map[string]struct {
 		err   error
@@ -50,8 +50,8 @@ func TestInsist(t *testing.T) {
 	}
 }
 
-// TestInsistRemembersWhatHadNoAnswer: an attempt without an answer may have got through, whatever comes of those behind it.
-func TestInsistRemembersWhatHadNoAnswer(t *testing.T) {
+// TestInsistRemembersUnansweredAttempts: an unanswered attempt may have succeeded, whatever later attempts return.
+func TestInsistRemembersUnansweredAttempts(t *testing.T) {
 	busyNow := &jetstream.APIError{Code: 503, ErrorCode: 10008}
 	for name, c := range map[string]struct {
 		first, then error

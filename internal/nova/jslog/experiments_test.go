@@ -16,7 +16,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// What each check of the log is for: simpler ones are tried against a real server, and go wrong.
+// These tests show why the log needs each of its checks: simpler ones fail against a real server.
 
 // rival is a log with a leader whose messages a test sends one by one.
 type rival struct {
@@ -126,8 +126,8 @@ func uncheckedEpoch(m *nats.Msg) {
 	m.Header.Del(hdrSubjectOf)
 }
 
-// TestChainAlone: a frame whose chain check matches by accident after a takeover is stored if the epoch is not checked.
-// The first frame of two is lost, and the other node's control message is where it was to be.
+// TestChainAlone: without the epoch check, a frame whose chain check matches by accident after a takeover is stored. The first of
+// two frames is lost, and the other node's control message takes its place.
 func TestChainAlone(t *testing.T) {
 	for _, unchecked := range []bool{false, true} {
 		r := newRival(t, connect(t, natstest.New(t, natstest.Options{}).Connect), Config{Memory: true})
@@ -150,9 +150,8 @@ func TestChainAlone(t *testing.T) {
 	}
 }
 
-// TestRenewalOnControl: were a renewal written over the control subject, its sequence could be that of another node's
-// takeover, and a frame two behind it, sent before either was answered, would name a control message and a chain that
-// are both there, behind the other node's opening frame.
+// TestRenewalOnControl: if a renewal were written to the control subject, another node's takeover could get its sequence. A frame
+// sent two messages later, before either was answered, would then pass both checks and land after the other node's opening frame.
 func TestRenewalOnControl(t *testing.T) {
 	for _, over := range []bool{false, true} {
 		r := newRival(t, connect(t, natstest.New(t, natstest.Options{}).Connect), Config{Memory: true})
@@ -170,7 +169,7 @@ func TestRenewalOnControl(t *testing.T) {
 			t.Errorf("renewal over the control message %v: %+v behind the opening frame at %d", over, reply, opened)
 		}
 	}
-	// As it is: a renewal is proved by the same checks, moves the chain, and leaves the control message alone.
+	// The real design: a renewal passes the same checks, advances the chain, and leaves the control message alone.
 	r := newRival(t, connect(t, natstest.New(t, natstest.Options{}).Connect), Config{Memory: true})
 	for range 3 {
 		reply := r.send(Message{Renews: true, Control: r.epoch.Control[0], Last: r.last}, nil)
@@ -194,8 +193,7 @@ func TestRenewalOnControl(t *testing.T) {
 	}
 }
 
-// conditional makes a takeover one that has to win a race: the log's last sequence, or the control messages, are those
-// that were read.
+// conditional makes a takeover conditional on the log's last sequence, or its control messages, being those that were read.
 func conditional(messages []*nats.Msg, last uint64, control []uint64) {
 	if control == nil {
 		messages[0].Header[hdrLast] = []string{strconv.FormatUint(last, 10)}
@@ -206,8 +204,7 @@ func conditional(messages []*nats.Msg, last uint64, control []uint64) {
 	}
 }
 
-// TestConditionalTakeover: a takeover that expects the log as it was read never comes through while a leader writes; the
-// unconditional one does at once.
+// TestConditionalTakeover: a conditional takeover never succeeds while a leader writes. The unconditional one succeeds at once.
 func TestConditionalTakeover(t *testing.T) {
 	r := newRival(t, connect(t, natstest.New(t, natstest.Options{}).Connect), Config{Memory: true})
 	for round := range 50 {
@@ -237,8 +234,8 @@ func TestConditionalTakeover(t *testing.T) {
 	}
 }
 
-// TestReplicated: what goes wrong only while messages are proposed and not yet applied. All messages of a round are sent
-// on one connection without a pause, so they meet in most rounds; a round proves something only once.
+// TestReplicated covers failures that need messages to be proposed but not yet applied. A round sends all its messages on one
+// connection without a pause, so they overlap in most rounds, and one overlap is enough.
 func TestReplicated(t *testing.T) {
 	c := natstest.NewCluster(t, 3)
 	nc := connect(t, func(o ...nats.Option) (*nats.Conn, error) { return c.Connect(0, o...) })
@@ -247,7 +244,7 @@ func TestReplicated(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// takeover sends one, and what follows it at once, and waits for its answer.
+	// takeover sends a takeover, followed at once by other messages, and waits for its answer.
 	takeover := func(control []uint64, follow func()) error {
 		messages, err := r.log.takeover("two", true)
 		if err != nil {
@@ -276,7 +273,7 @@ func TestReplicated(t *testing.T) {
 		return err
 	}
 	const rounds = 200
-	// late sends a takeover, and at once a frame of the leader before, whose chain check matches.
+	// late sends a takeover, followed at once by a frame of the previous leader whose chain check matches.
 	late := func(change func(*nats.Msg), slot int) bool {
 		before, m := r.epoch, Message{Slot: slot, Control: r.epoch.Control[slot], Last: r.last + uint64(r.log.k), Payload: framed(r.epoch.Number)}
 		if err := takeover(nil, func() { r.publish(m, change) }); err != nil {

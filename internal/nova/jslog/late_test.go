@@ -15,8 +15,8 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-// TestNoAnswerIsNotTheCallersDeadline: a log without a leader answers nothing. Whoever asks is told that, and by his own
-// deadline only when that has come.
+// TestNoAnswerIsNotTheCallersDeadline: a log without a leader does not answer. The caller gets that error, and a deadline error
+// only once its own deadline has passed.
 func TestNoAnswerIsNotTheCallersDeadline(t *testing.T) {
 	s := natstest.New(t, natstest.Options{Tune: func(o *natsserver.Options) { o.JetStream = false }})
 	nc := connect(t, s.Connect)

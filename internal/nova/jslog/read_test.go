@@ -15,7 +15,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-// readable is a log into whose subject of frames a test writes what it likes.
+// readable is a log to whose frame subject a test writes arbitrary messages.
 type readable struct {
 	t   *testing.T
 	ctx context.Context
@@ -45,7 +45,7 @@ func newReadable(t *testing.T) *readable {
 	return r
 }
 
-// write writes n messages, each of which says which one it is, also while the server is not there.
+// write writes n numbered messages, and retries while the server is down.
 func (r *readable) write(n int) {
 	r.t.Helper()
 	for range n {
@@ -93,7 +93,7 @@ func (r *readable) read(f *Frames, from, to int) {
 	}
 }
 
-// TestACancelledReadEnds: also while frames are at hand.
+// TestACancelledReadEnds: it ends even while frames are buffered.
 func TestACancelledReadEnds(t *testing.T) {
 	r := newReadable(t)
 	f := r.frames()
@@ -130,7 +130,7 @@ func (r *readable) consumers() []string {
 	return names
 }
 
-// TestFramesOutliveTheirConsumer: whatever becomes of the consumer, no frame is left out, and none comes twice.
+// TestFramesOutliveTheirConsumer: whatever happens to the consumer, no frame is skipped or repeated.
 func TestFramesOutliveTheirConsumer(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -186,8 +186,8 @@ func TestFramesOutliveTheirConsumer(t *testing.T) {
 	}
 }
 
-// TestAReaderIsSentWhatItAskedFor: one that takes nothing is sent a bounded number of messages, of which none is lost.
-func TestAReaderIsSentWhatItAskedFor(t *testing.T) {
+// TestAStalledReaderIsBounded: a reader that stalls is sent a bounded number of messages, and loses none.
+func TestAStalledReaderIsBounded(t *testing.T) {
 	r := newReadable(t)
 	f := r.frames()
 	if _, ok, err := f.Ready(r.ctx); ok || err != nil {
@@ -206,7 +206,7 @@ func TestAReaderIsSentWhatItAskedFor(t *testing.T) {
 	}
 }
 
-// TestClosedFramesLeaveNoConsumer: neither do those that were replaced.
+// TestClosedFramesLeaveNoConsumer: replaced consumers are deleted too.
 func TestClosedFramesLeaveNoConsumer(t *testing.T) {
 	r := newReadable(t)
 	f := r.frames()
@@ -225,7 +225,7 @@ func TestClosedFramesLeaveNoConsumer(t *testing.T) {
 	}
 }
 
-// TestFramesOfALogThatIsGone: reading ends, also when there is another log of its name by then.
+// TestFramesOfALogThatIsGone: the read ends, even if another log has that name by then.
 func TestFramesOfALogThatIsGone(t *testing.T) {
 	for _, anew := range []bool{false, true} {
 		r := newReadable(t)
@@ -241,7 +241,7 @@ func TestFramesOfALogThatIsGone(t *testing.T) {
 			}
 		}
 		if _, err := f.Next(r.ctx); !errors.Is(err, ErrNotFound) {
-			t.Errorf("made anew %v: %v", anew, err)
+			t.Errorf("re-created %v: %v", anew, err)
 		}
 	}
 }

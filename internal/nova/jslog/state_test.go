@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-// LastSeq is the log's last sequence, of whatever message.
+// LastSeq returns the sequence of the log's last message of any kind.
 func (l *Log) LastSeq(ctx context.Context) (uint64, error) {
 	now, err := l.lookUp(ctx, l.name)
 	if err != nil {
@@ -21,9 +21,9 @@ func (l *Log) LastSeq(ctx context.Context) (uint64, error) {
 	return now.CachedInfo().State.LastSeq, nil
 }
 
-// TestPurgeOfALogMadeAnew: what was found out about a stream removes nothing from another one that was made anew under its
-// name in between.
-func TestPurgeOfALogMadeAnew(t *testing.T) {
+// TestPurgeOfARecreatedLog: a purge that was computed for one stream removes nothing from a stream that was re-created under its
+// name.
+func TestPurgeOfARecreatedLog(t *testing.T) {
 	nc := connect(t, natstest.New(t).Connect)
 	js, err := jetstream.New(nc)
 	if err != nil {

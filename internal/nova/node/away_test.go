@@ -14,8 +14,8 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-// TestALogThatIsAwayIsUnavailable: a node that has not served a stream yet, and can't ask for its log, says that nothing was
-// written; a stream that is not there is another thing.
+// TestALogThatIsAwayIsUnavailable: a node that has not served a stream yet and can't reach its log reports that nothing was
+// written, which differs from a missing stream.
 func TestALogThatIsAwayIsUnavailable(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

@@ -16,8 +16,8 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-// BenchmarkBesideSessions times one-shots while four sessions submit all that the server lets them, 8 MiB each, without the
-// network. The figures are p50-ms and p99-ms.
+// BenchmarkBesideSessions times one-shots while four sessions each submit the maximum of 8 MiB, without the network. It reports
+// p50-ms and p99-ms.
 func BenchmarkBesideSessions(b *testing.B) {
 	srv := natstest.New(b)
 	nc, err := srv.Connect(nats.ReconnectBufSize(-1))
@@ -71,7 +71,7 @@ func BenchmarkBesideSessions(b *testing.B) {
 	}
 }
 
-// flood submits batches of 100 records, 8 MiB of them at a time, and says when they are full.
+// flood submits batches of 100 records, 8 MiB at a time, and signals when that limit is reached.
 func flood(ctx context.Context, s *Session, full chan<- struct{}) {
 	const most, size = 8 << 20, 100 * (8 + 128)
 	room := semaphore.NewWeighted(most)

@@ -28,7 +28,7 @@ func pair(ctx context.Context, t *testing.T) (leader, other *Stream) {
 	return leader, other
 }
 
-// TestTokensAreBytes: a token is what its bytes are, through whichever node it comes.
+// TestTokensAreBytes: tokens are compared as bytes, through every node.
 func TestTokensAreBytes(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -44,7 +44,7 @@ func TestTokensAreBytes(t *testing.T) {
 			}
 			for _, s := range []*Stream{leader, other} {
 				if st, err := s.ReadState(ctx); err != nil || st.Token != installed {
-					t.Fatalf("%q was installed, and %q stands, %v", installed, st.Token, err)
+					t.Fatalf("installed %q, but read %q, %v", installed, st.Token, err)
 				}
 			}
 		}
@@ -75,8 +75,7 @@ func admitted(ctx context.Context, t *testing.T, s *Stream, installed, presented
 	}
 }
 
-// TestABatchThatTheLogDoesNotTake: it is invalid, through whichever node it comes, and nothing behind it in its session is
-// handed over.
+// TestABatchThatTheLogDoesNotTake: the batch is invalid through every node, and no later batch of its session is submitted.
 func TestABatchThatTheLogDoesNotTake(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -113,6 +112,6 @@ func TestABatchThatTheLogDoesNotTake(t *testing.T) {
 		}
 	}
 	if st, err := leader.ReadState(ctx); err != nil || st.Tail.SeqNum != 6 {
-		t.Errorf("the stream stands at %+v, %v", st, err)
+		t.Errorf("the stream is at %+v, %v", st, err)
 	}
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-// TestABatchThatCantBeSentLeavesNoneWithoutAnAnswer: the connection to the leader is lost with the answer to one batch, and
-// the next one finds that it is. The first is told that its outcome is unknown.
+// TestABatchThatCantBeSentLeavesNoneWithoutAnAnswer: the connection to the leader is lost with the answer to one batch, and the
+// next batch detects that. The first gets an unknown outcome.
 func TestABatchThatCantBeSentLeavesNoneWithoutAnAnswer(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

@@ -84,8 +84,7 @@ func texts(t *testing.T, s *Stream) []string {
 	return all
 }
 
-// TestForward: a node that does not lead answers as the one that does, and takes over when that one is gone, by a graceful
-// end or without a word.
+// TestForward: a node that does not lead answers like the leader, and takes over when the leader shuts down or dies.
 func TestForward(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -172,8 +171,7 @@ func TestForward(t *testing.T) {
 	}
 }
 
-// TestImpatientCallers: callers that leave before a leader's node answers don't have it taken for dead; that it doesn't
-// answer within ForwardTimeout does.
+// TestImpatientCallers: callers that give up early don't make the leader count as dead. No answer within ForwardTimeout does.
 func TestImpatientCallers(t *testing.T) {
 	n, nc := testNode(t, natstest.New(t, natstest.Options{}))
 	n.o.ForwardTimeout = 50 * time.Millisecond
@@ -214,8 +212,7 @@ func TestImpatientCallers(t *testing.T) {
 	}
 }
 
-// TestTakeoversAtOnce has two nodes use streams that nobody leads at the same time: whoever loses the race for the lead
-// forwards to the winner.
+// TestTakeoversAtOnce: two nodes use leaderless streams at the same time, and the loser of each race forwards to the winner.
 func TestTakeoversAtOnce(t *testing.T) {
 	s := natstest.New(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -246,7 +243,7 @@ func TestTakeoversAtOnce(t *testing.T) {
 	}
 }
 
-// TestLeadAgain: a node that leads a stream again, when its leader before has just ended, does not answer for that one too.
+// TestLeadAgain: a node that leads a stream again, just after its previous leader ended, does not also answer for that leader.
 func TestLeadAgain(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -255,7 +252,7 @@ func TestLeadAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := stream(t, n)
-	// As lead leaves it before anybody has seen that the leader has ended.
+	// This is the state that lead leaves before the leader's end is noticed.
 	v, err := s.serve()
 	if err != nil {
 		t.Fatal(err)

@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-// overtaken is a leader whose first proof is overtaken by fences before whoever asked for it can use it.
+// overtaken is a leader whose first proof is overtaken by fences before the caller can use it.
 type overtaken struct {
 	*sequencer.Leader
 	fences []string
@@ -28,8 +28,8 @@ func (o *overtaken) ReadState(ctx context.Context) (sequencer.State, error) {
 	return st, err
 }
 
-// TestAnOpeningThatFencesOvertake is judged by the token that stands in the end: a writer is never told that it is fenced by
-// the token that it presents.
+// TestAnOpeningThatFencesOvertake: the opening is checked against the final token, so a writer is never fenced by the token that
+// it presents.
 func TestAnOpeningThatFencesOvertake(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -64,7 +64,7 @@ func TestAnOpeningThatFencesOvertake(t *testing.T) {
 			}
 			now, errNow := l.ReadState(ctx)
 			if err != nil || errNow != nil || fence == 0 || fence != st.Fence || fence != now.Fence {
-				t.Errorf("opened under fence %d, told %+v, %v; it is %+v, %v", fence, st, err, now, errNow)
+				t.Errorf("opened under fence %d, got %+v, %v; the state is %+v, %v", fence, st, err, now, errNow)
 			}
 		})
 	}

@@ -15,14 +15,14 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-// over waits until a session is over, and says why.
+// over waits until a session ends, and returns the reason.
 func over(ctx context.Context, t *testing.T, s *Session) error {
 	t.Helper()
 	select {
 	case <-s.Over():
 		return s.Err()
 	case <-ctx.Done():
-		t.Fatal("the session is not told that it is over")
+		t.Fatal("the session does not end")
 		return nil
 	}
 }
@@ -37,8 +37,8 @@ func open(ctx context.Context, t *testing.T, n *Node, token string) *Session {
 	return s
 }
 
-// TestAFenceEndsIdleSessions: sessions in which nothing happens hear of a fence, at the leader's node and at another one, and
-// those that were opened behind it go on.
+// TestAFenceEndsIdleSessions: a fence ends idle sessions on the leader's node and on another one. Sessions opened after it
+// continue.
 func TestAFenceEndsIdleSessions(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -112,7 +112,7 @@ func TestALeadersEndEndsIdleSessions(t *testing.T) {
 	}
 }
 
-// quickNode is a node that looks after its sessions often.
+// quickNode returns a node that checks its sessions often.
 func quickNode(t *testing.T, s *natstest.Server) (*Node, *nats.Conn) {
 	t.Helper()
 	nc, err := s.Connect(nats.ReconnectBufSize(-1))
@@ -131,7 +131,7 @@ func quickNode(t *testing.T, s *natstest.Server) (*Node, *nats.Conn) {
 	return n, nc
 }
 
-// TestAnIdleSessionOfADeadLeader hears that its leader's node is gone, though nothing is appended.
+// TestAnIdleSessionOfADeadLeader: the session detects that its leader's node is gone, although nothing is appended.
 func TestAnIdleSessionOfADeadLeader(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -204,8 +204,8 @@ func TestSessionsOfDeadNodes(t *testing.T) {
 	}
 }
 
-// TestASessionThatIsAskedForIsKept: its leader does not forget it, however long nothing is appended.
-func TestASessionThatIsAskedForIsKept(t *testing.T) {
+// TestASessionThatIsPolledIsKept: its leader does not forget it, however long nothing is appended.
+func TestASessionThatIsPolledIsKept(t *testing.T) {
 	n, _ := testNode(t, natstest.New(t))
 	if err := n.Create(t.Context(), addr, jslog.Config{Memory: true}); err != nil {
 		t.Fatal(err)
@@ -227,7 +227,7 @@ func TestASessionThatIsAskedForIsKept(t *testing.T) {
 	}
 	m.Header[hdrSession] = []string{"lost"}
 	if err := s.serves.keep(m); !errors.Is(err, errNoSession) {
-		t.Errorf("a session that nobody asked for: %v", err)
+		t.Errorf("an unused session: %v", err)
 	}
 }
 

@@ -12,8 +12,8 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-// TestAReadReachesWhatWasAnswered: a read that begins after an append was answered has it, also when the log's first answers
-// are from before.
+// TestAReadReachesWhatWasAnswered: a read that starts after an append was acknowledged includes it, even if the log's first
+// answers are stale.
 func TestAReadReachesWhatWasAnswered(t *testing.T) {
 	ctx := bounded(t)
 	n, _ := testNode(t, natstest.New(t))
@@ -76,7 +76,7 @@ func TestAReadReachesWhatWasAnswered(t *testing.T) {
 					t.Errorf("%v", err)
 				}
 			case err != nil || next.SeqNum != c.next || got != c.next:
-				t.Errorf("it read up to %d, and goes on at %d: %v", got, next.SeqNum, err)
+				t.Errorf("read up to %d, and continues at %d: %v", got, next.SeqNum, err)
 			}
 			if asked != c.asks {
 				t.Errorf("the leader was asked %d times", asked)

@@ -11,9 +11,9 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-// TestStreamMadeAnew: a node that has served a stream, or knows who did, serves the one that another node made anew under
-// its name, at its first call.
-func TestStreamMadeAnew(t *testing.T) {
+// TestRecreatedStream: a node that has served a stream, or has cached its leader, serves the stream that another node re-created,
+// at the first call.
+func TestRecreatedStream(t *testing.T) {
 	for name, know := range map[string]func(s *Stream) error{
 		"led":    func(s *Stream) error { _, err := s.Fence(t.Context(), "old"); return err },
 		"looked": func(s *Stream) error { _, err := s.Leader(t.Context()); return err },
@@ -58,14 +58,14 @@ func TestStreamMadeAnew(t *testing.T) {
 					want = "new"
 				}
 				if st, err := stream(t, second).ReadState(t.Context()); err != nil || st.Token != want {
-					t.Errorf("the new stream stands at %+v, %v", st, err)
+					t.Errorf("the new stream is at %+v, %v", st, err)
 				}
 			})
 		}
 	}
 }
 
-// TestStreamThatIsGone: every call says so, and the node knows nothing of it any more.
+// TestStreamThatIsGone: every call reports the deletion, and the node forgets the stream.
 func TestStreamThatIsGone(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -87,8 +87,8 @@ func TestStreamThatIsGone(t *testing.T) {
 	}
 }
 
-// TestDeletedByAnotherNode: a leader whose stream was deleted through another node ends without being asked for anything,
-// and its idle sessions are told.
+// TestDeletedByAnotherNode: a leader whose stream was deleted through another node ends without any call, and so do its idle
+// sessions.
 func TestDeletedByAnotherNode(t *testing.T) {
 	for name, reopenErr := range map[string]bool{"gone": false, "made anew": true} {
 		t.Run(name, func(t *testing.T) {
@@ -129,7 +129,7 @@ func TestDeletedByAnotherNode(t *testing.T) {
 	}
 }
 
-// TestALogIsLookedAfter: a node that only reads a stream, which needs no leader, finds out that it was made anew.
+// TestALogIsLookedAfter: a node that only reads a stream, which needs no leader, detects that it was re-created.
 func TestALogIsLookedAfter(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -157,7 +157,7 @@ func TestALogIsLookedAfter(t *testing.T) {
 	}
 }
 
-// TestUntil: what is done now and then is not waited for when the lead has ended.
+// TestUntil: periodic work is not waited for once the lead has ended.
 func TestUntil(t *testing.T) {
 	done := make(chan struct{})
 	until(done, time.Hour, func(ctx context.Context) {

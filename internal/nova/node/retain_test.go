@@ -2,18 +2,18 @@ package node
 
 import (
 	"context"
-	"math/rand/v2"
 	"testing"
 	"time"
 
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/frame"
 	"github.com/typedfold/fold/internal/nova/jslog"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-// TestMaxBytesKeepsWhatItSays: of frames of uneven sizes, as many of the oldest ones go as leave MaxBytes, and no more.
-func TestMaxBytesKeepsWhatItSays(t *testing.T) {
+// TestRetentionKeepsMaxBytes: with frames of uneven sizes, the oldest are removed only as far as MaxBytes remain.
+func TestRetentionKeepsMaxBytes(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for name, memory := range map[string]bool{"files": false, "memory": true} {
@@ -24,7 +24,7 @@ func TestMaxBytesKeepsWhatItSays(t *testing.T) {
 				t.Fatal(err)
 			}
 			s := stream(t, n)
-			r := rand.New(rand.NewPCG(1, 2))
+			r := testkit.Rand(t, 1, 2)
 			var sizes []uint64
 			describe := func() uint64 {
 				d, err := s.log.Describe(ctx)
@@ -65,7 +65,7 @@ func TestMaxBytesKeepsWhatItSays(t *testing.T) {
 	}
 }
 
-// first is the number of the first record that is left.
+// first returns the number of the first record that is left.
 func (s *Stream) first(ctx context.Context, t *testing.T) uint64 {
 	t.Helper()
 	at, err := s.log.From(ctx, 1)

@@ -16,8 +16,8 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-// full is a stream whose leader has no room: the log is away, and the leader tries for longer than the test. Its own node
-// gives nothing up, the other one's sessions and requests are what the test begins.
+// full is a stream whose leader has no room, because the log is down and the leader retries for longer than the test. The test
+// starts its sessions and requests on the other node.
 func full(ctx context.Context, t *testing.T) (leader, other *Stream, session *Session) {
 	t.Helper()
 	srv := natstest.New(t)
@@ -61,8 +61,8 @@ func big(i int) []nova.Record {
 	return []nova.Record{{Body: fmt.Append(make([]byte, 5000), i)}}
 }
 
-// TestWaitingForRoomHoldsNothingUp: while batches of another node wait until the leader has room for them, that node is
-// answered what it asks else.
+// TestWaitingForRoomHoldsNothingUp: while another node's batches wait for room at the leader, that node's other requests are
+// answered.
 func TestWaitingForRoomHoldsNothingUp(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -92,8 +92,7 @@ func TestWaitingForRoomHoldsNothingUp(t *testing.T) {
 	}
 }
 
-// TestWhatWaitsIsBounded: batches of another node that find too many waiting are refused, and nothing behind them in their
-// session is taken.
+// TestWhatWaitsIsBounded: another node's batches are refused if too many are waiting, and so is the rest of their session.
 func TestWhatWaitsIsBounded(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -126,7 +125,7 @@ func TestWhatWaitsIsBounded(t *testing.T) {
 	}
 }
 
-// TestASessionsOrder: batches of another node come in the order of their submission, and its end behind them.
+// TestASessionsOrder: another node's batches arrive in the order of submission, followed by the session's end.
 func TestASessionsOrder(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

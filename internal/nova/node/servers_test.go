@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -19,6 +18,7 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/reader"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -35,7 +35,7 @@ func bounded(t *testing.T) context.Context {
 	return ctx
 }
 
-// nodeAt is a node that waits out elections.
+// nodeAt returns a node that waits out elections.
 func nodeAt(t *testing.T, url string, options ...nats.Option) *Node {
 	t.Helper()
 	quiet := nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})
@@ -43,7 +43,7 @@ func nodeAt(t *testing.T, url string, options ...nats.Option) *Node {
 	must(t, err)
 	js, err := jetstream.New(nc)
 	must(t, err)
-	n, err := New(nc, js, Options{RetryFor: time.Minute, RecoverTimeout: time.Minute, Logger: slog.New(slog.DiscardHandler)})
+	n, err := New(nc, js, Options{RetryFor: time.Minute, RecoverTimeout: time.Minute, Logger: testkit.Logger(t, "nova")})
 	must(t, err)
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)

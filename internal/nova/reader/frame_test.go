@@ -10,7 +10,7 @@ import (
 	"github.com/typedfold/fold/internal/nova/jslog"
 )
 
-// framed is a frame of batches with so many records each, from record 100 on; the time of a record is ten times its number.
+// framed returns a frame with batches of the given sizes, starting at record 100. A record's time is ten times its number.
 func framed(batches ...int) jslog.Stored {
 	f := frame.Frame{State: frame.State{Next: 100, Timestamp: 900}}
 	next := 100

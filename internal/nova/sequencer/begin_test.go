@@ -15,8 +15,8 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-// TestLogThatLostItsFrames: the servers of a cluster make a stream in memory anew, empty and with the same settings, when
-// they were restarted. It is damaged, and its numbers do not begin again.
+// TestLogThatLostItsFrames: after a restart, a cluster re-creates a memory stream empty and with the same settings. It counts as
+// damaged, and its numbers don't start again.
 func TestLogThatLostItsFrames(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
@@ -121,8 +121,8 @@ func again(ctx context.Context, t *testing.T, nc *nats.Conn, js jetstream.JetStr
 	return log
 }
 
-// TestCreationCutOff: a stream whose creation ended before it had its first frame, or before that was noted, is begun by the
-// first who leads it, once.
+// TestCreationCutOff: if a stream's creation was interrupted before its first frame was written or recorded, its first leader
+// completes it, once.
 func TestCreationCutOff(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -139,7 +139,7 @@ func TestCreationCutOff(t *testing.T) {
 		if !config.DenyDelete {
 			t.Fatal("its creation did not note that it has begun")
 		}
-		// What is there after JetStream has made the stream.
+		// The state after JetStream has created the stream.
 		if err := js.DeleteStream(ctx, jslog.StreamName(addr)); err != nil {
 			t.Fatal(err)
 		}
@@ -172,7 +172,7 @@ func TestCreationCutOff(t *testing.T) {
 	}
 }
 
-// TestBeginIsNotTakenBack: a node that believes that a log has not begun is told by JetStream that it has, and writes no frame.
+// TestBeginIsNotTakenBack: a node that believes that a log has not begun is corrected by JetStream, and writes no frame.
 func TestBeginIsNotTakenBack(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

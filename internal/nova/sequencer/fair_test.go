@@ -11,8 +11,8 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// flooded is a leader with four sessions of which each has submitted far more than the window holds, over a log that answers
-// when it is told to.
+// flooded is a leader with four sessions that have each submitted far more than the window holds. The test decides when its log
+// answers.
 type flooded struct {
 	*troubled
 	order  []int // of the flows' acknowledgements, by flow: the next batch
@@ -50,8 +50,7 @@ func newFlooded(w *troubled) *flooded {
 	return f
 }
 
-// until lets the log answer, one window after the other, until a request has its answer, and is how many bytes of frames went
-// before that.
+// until lets the log answer one window after another until a request is answered, and returns the bytes of frames sent before it.
 func (f *flooded) until(answered <-chan error) (bytes int) {
 	f.t.Helper()
 	for range 1000 {
@@ -73,8 +72,8 @@ func (f *flooded) until(answered <-chan error) (bytes int) {
 	return 0
 }
 
-// waitsFor is how many bytes may go before a new request: the windows that were full when it came and when it was sent, the
-// frame that is full behind them, and a turn of each flow.
+// waitsFor limits the bytes that may precede a new request: the windows that were full when it came and when it was sent, one
+// more full frame, and a turn of each flow.
 func (f *flooded) waitsFor() int {
 	return 2*f.l.o.WindowBytes + 2*(fullFrame+floodBytes) + (floodFlows+1)*(turnBytes+floodBytes)
 }
@@ -91,7 +90,7 @@ func (f *flooded) end() {
 	f.t.Errorf("of %d batches a flow, %v are acknowledged", floodBatches, f.order)
 }
 
-// TestASingleAppendWaitsForAWindow: not for all that sessions have submitted.
+// TestASingleAppendWaitsForAWindow: it does not wait for everything that sessions have submitted.
 func TestASingleAppendWaitsForAWindow(t *testing.T) {
 	trouble(t, 1, func(w *troubled) {
 		f := newFlooded(w)
@@ -108,7 +107,7 @@ func TestASingleAppendWaitsForAWindow(t *testing.T) {
 	})
 }
 
-// TestAFenceWaitsForAWindow: it does not wait for its turn, and ends the sessions whose batches do.
+// TestAFenceWaitsForAWindow: it does not wait for a turn, and ends the sessions whose batches are waiting.
 func TestAFenceWaitsForAWindow(t *testing.T) {
 	trouble(t, 1, func(w *troubled) {
 		f := &flooded{troubled: w, before: len(w.log.frames)}
@@ -148,7 +147,7 @@ func TestAFenceWaitsForAWindow(t *testing.T) {
 	})
 }
 
-// TestFramesInFlightAreBounded in bytes, and a batch that is larger than the bound gets through.
+// TestFramesInFlightAreBounded: the bound is in bytes, and a batch that exceeds it still gets through.
 func TestFramesInFlightAreBounded(t *testing.T) {
 	trouble(t, 1, func(w *troubled) {
 		w.l.o.WindowBytes = 100_000

@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// verdict is what the network does with a message, or with its answer.
+// verdict selects what the network does with a message, or with its answer.
 type verdict uint8
 
 const (
@@ -29,7 +29,7 @@ var (
 	errRefused = fmt.Errorf("%w: as the test says", jslog.ErrRefused)
 )
 
-// fakeLog is a log in memory that checks what JetStream does, behind a network that does as it is told.
+// fakeLog is a log in memory with JetStream's checks, behind a network that the test controls.
 type fakeLog struct {
 	t testing.TB
 
@@ -43,9 +43,9 @@ type fakeLog struct {
 	sent   int
 	late   []func()
 	away   bool // nothing reaches the log, and no answer comes
-	// outdated is how many answers to From are of the log as it began.
+	// outdated is the number of calls of From that get the log's initial state.
 	outdated int
-	// newborn is how many answers to Last are of the log before its first frame.
+	// newborn is the number of calls of Last that get the log before its first frame.
 	newborn   int
 	takeovers int
 }
@@ -121,7 +121,7 @@ func (l *fakeLog) From(_ context.Context, seq uint64) (jslog.Stored, error) {
 	return jslog.Stored{}, nil
 }
 
-// Begun says that the log has begun, which it has.
+// Begun always reports that the log has begun.
 func (l *fakeLog) Begun(context.Context) (bool, error) { return true, nil }
 
 func (l *fakeLog) Begin(context.Context) error { return errors.New("the log has begun") }
@@ -130,7 +130,7 @@ func (l *fakeLog) Chain(node string, replies func(jslog.Reply)) (Chain, error) {
 	return &fakeChain{l: l, node: node, replies: replies}, nil
 }
 
-// land lets the messages arrive that are on their way.
+// land delivers the messages that are in transit.
 func (l *fakeLog) land() {
 	l.mu.Lock()
 	late := l.late
@@ -153,28 +153,28 @@ func (l *fakeLog) setAway(away bool) {
 	l.away = away
 }
 
-// outdate has so many answers to From be of an older log.
+// outdate makes the next calls of From return an older log.
 func (l *fakeLog) outdate(n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.outdated = n
 }
 
-// name has the log name a node that leads.
+// name makes the log name a node as its leader.
 func (l *fakeLog) name(node string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.holder = node
 }
 
-// cut leaves the frames from one to the other.
+// cut keeps only the frames in a range.
 func (l *fakeLog) cut(from, to int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.frames = l.frames[from:to]
 }
 
-// all are the log's frames, which follow each other.
+// all returns the log's frames, and checks that they are consecutive.
 func (l *fakeLog) all() []frame.Frame {
 	l.t.Helper()
 	l.mu.Lock()
@@ -195,7 +195,7 @@ func (l *fakeLog) all() []frame.Frame {
 	return all
 }
 
-// bodies are those of the records from the log's first frame on.
+// bodies returns the bodies of all records from the log's first frame on.
 func (l *fakeLog) bodies() []string {
 	var all []string
 	for _, f := range l.all() {

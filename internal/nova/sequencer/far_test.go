@@ -7,9 +7,9 @@ import (
 	"github.com/typedfold/fold/internal/nova/jslog"
 )
 
-// BenchmarkFarControl appends one record at a time while the control message that each frame checks lies 256 MiB back in the
-// log's files, and just behind a takeover, in turns. ADR 12 rests on the two being the same. What the server writes behind the
-// fill counts against the first, so that a difference the other way is none.
+// BenchmarkFarControl appends one record at a time, alternating between a control message that is 256 MiB back in the log's files
+// and one just after a takeover. ADR 12 depends on both costing the same. The server's background writes after the fill count
+// against the first, so a difference in its favor is noise.
 func BenchmarkFarControl(b *testing.B) {
 	const distance, piece = 256 << 20, 128 << 10
 	log := newLog(b, jslog.Config{})

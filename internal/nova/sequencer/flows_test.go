@@ -13,7 +13,7 @@ func waits(flow uint64, n int, size int64) item {
 	return item{append: &Append{Flow: Flow{id: flow}, Records: make([]nova.Record, n)}, reservation: reservation{size: size}}
 }
 
-// TestFlowsTakeTurns: by bytes, and each in its own order.
+// TestFlowsTakeTurns: turns are measured in bytes, and each flow keeps its order.
 func TestFlowsTakeTurns(t *testing.T) {
 	var f flows
 	for i := range 8 {
@@ -37,7 +37,7 @@ func TestFlowsTakeTurns(t *testing.T) {
 	}
 }
 
-// TestALateOneWaitsForATurn: of each of the others, whatever they have waiting.
+// TestALateOneWaitsForATurn: a new flow waits for one turn of each other flow, however much they have queued.
 func TestALateOneWaitsForATurn(t *testing.T) {
 	var f flows
 	for flow := range uint64(4) {
@@ -58,7 +58,7 @@ func TestALateOneWaitsForATurn(t *testing.T) {
 	}
 }
 
-// TestFlowsKeepTheirOrder: whatever goes in and out meanwhile.
+// TestFlowsKeepTheirOrder: order holds under any mix of additions and removals.
 func TestFlowsKeepTheirOrder(t *testing.T) {
 	var f flows
 	in, out, count := make([]int, 5), make([]int, 5), 0
@@ -89,7 +89,7 @@ func TestFlowsKeepTheirOrder(t *testing.T) {
 	}
 }
 
-// TestFlowsAllocateNothing: for one writer that waits for each of its answers.
+// TestFlowsAllocateNothing: this holds for one writer that waits for each answer.
 func TestFlowsAllocateNothing(t *testing.T) {
 	var f flows
 	it := waits(7, 1, 100)
@@ -104,7 +104,7 @@ func TestFlowsAllocateNothing(t *testing.T) {
 	}
 }
 
-// TestANewFlowComesAfterWhatWasThere: and before what comes later it has its turns.
+// TestANewFlowComesAfterWhatWasThere: a new flow follows what was already queued, and takes turns with what comes later.
 func TestANewFlowComesAfterWhatWasThere(t *testing.T) {
 	var f flows
 	number := uint64(0)

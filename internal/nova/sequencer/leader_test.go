@@ -62,7 +62,7 @@ func bodies(texts ...string) []nova.Record {
 	return records
 }
 
-// frames are all frames of the log, checked to follow each other.
+// frames returns all frames of the log, and checks that they are consecutive.
 func frames(t *testing.T, l *jslog.Log) []frame.Frame {
 	t.Helper()
 	var all []frame.Frame
@@ -124,7 +124,7 @@ func TestLeader(t *testing.T) {
 
 			two := start(t, log, "two")
 			if s, err := two.ReadState(ctx); err != nil || s.Token != "gen-1" || s.Tail.SeqNum != 3 || s.Fence != 1 {
-				t.Fatalf("the next leader stands at %+v, %v", s, err)
+				t.Fatalf("the next leader is at %+v, %v", s, err)
 			}
 			_, err = l.Append(ctx, Append{Append: protocol.Append{Token: "gen-1"}, Records: bodies("stale")})
 			if away := nova.As(err, nova.CodeUnavailable); away == nil || away.Indefinite() {

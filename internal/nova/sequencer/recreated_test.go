@@ -30,9 +30,9 @@ func connect(t *testing.T) (*nats.Conn, jetstream.JetStream) {
 	return nc, js
 }
 
-// TestStreamMadeAnew: a leader whose stream was deleted and made anew writes nothing into the new one, though everything
-// lies there as it lay in its own.
-func TestStreamMadeAnew(t *testing.T) {
+// TestRecreatedStream: a leader whose stream was deleted and re-created writes nothing into the new one, even if all sequences
+// match.
+func TestRecreatedStream(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	nc, js := connect(t)
@@ -55,7 +55,7 @@ func TestStreamMadeAnew(t *testing.T) {
 		t.Fatal(err)
 	}
 	if st, err := one.ReadState(ctx); err == nil {
-		t.Errorf("the leader of the stream that is gone stands at %+v", st)
+		t.Errorf("the leader of the deleted stream is at %+v", st)
 	}
 	if _, err := one.Append(ctx, Append{Records: bodies("b")}); nova.As(err, nova.CodeUnavailable) == nil {
 		t.Errorf("it appends: %v", err)
@@ -66,8 +66,8 @@ func TestStreamMadeAnew(t *testing.T) {
 	frames(t, log)
 }
 
-// TestLogMadeAnew: a log that was opened before its stream was made anew, with other control subjects, takes nothing over.
-func TestLogMadeAnew(t *testing.T) {
+// TestRecreatedLog: a log that was opened before its stream was re-created with other control subjects can't take over.
+func TestRecreatedLog(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	nc, js := connect(t)
@@ -86,7 +86,7 @@ func TestLogMadeAnew(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := Start(ctx, OfJetStream(old), Options{Node: "one"}); !errors.Is(err, jslog.ErrNotFound) {
-		t.Errorf("a leader of a stream that was made anew: %v", err)
+		t.Errorf("a leader of a re-created stream: %v", err)
 	}
 	if _, err := start(t, log, "two").Append(ctx, Append{Records: bodies("a")}); err != nil {
 		t.Error(err)

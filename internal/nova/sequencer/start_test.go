@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// TestNewbornLog: reads that don't show the first frame yet are taken for what they are, and end within a bound.
+// TestNewbornLog: reads that don't show the first frame yet are recognized as stale, and retried within a bound.
 func TestNewbornLog(t *testing.T) {
 	for reads := range 12 {
 		synctest.Test(t, func(t *testing.T) {
@@ -47,7 +47,7 @@ func TestOptionsMakeSense(t *testing.T) {
 	}
 }
 
-// TestEvents: what a leader does is told, once, with the right figures.
+// TestEvents: each of a leader's events is reported once, with the right figures.
 func TestEvents(t *testing.T) {
 	var told []string
 	var frames []Committed
@@ -84,7 +84,7 @@ func TestEvents(t *testing.T) {
 	}
 }
 
-// TestNothingIsAdmittedBehindAStop: the kernel is told that the leader leads no more.
+// TestNothingIsAdmittedBehindAStop: the admission decision gets the input that the leader has stopped.
 func TestNothingIsAdmittedBehindAStop(t *testing.T) {
 	trouble(t, 8, func(w *troubled) {
 		w.log.script(nth(delays, 1))

@@ -31,8 +31,8 @@ func TestLostAnswer(t *testing.T) {
 	}
 }
 
-// TestRefusedInTheWindow: all behind a message that is refused, lost or not sent is refused by the chain, and all are sent
-// again in their order and with their numbers.
+// TestRefusedInTheWindow: the chain refuses every message after one that was refused, lost or not sent. All are resent in order,
+// with the same numbers.
 func TestRefusedInTheWindow(t *testing.T) {
 	for _, v := range []verdict{refuses, losesMessage, failsSend, delays} {
 		for at := 1; at <= 4; at++ {
@@ -143,7 +143,7 @@ func TestAwayForLong(t *testing.T) {
 	})
 }
 
-// TestAwayForAWhile: the log comes back before RecoverTimeout is over, and nothing has failed.
+// TestAwayForAWhile: the log comes back within RecoverTimeout, and nothing fails.
 func TestAwayForAWhile(t *testing.T) {
 	trouble(t, 2, func(w *troubled) {
 		w.log.setAway(true)
@@ -157,8 +157,7 @@ func TestAwayForAWhile(t *testing.T) {
 	})
 }
 
-// TestNothingGetsIn: the log answers and lets itself be led, and refuses each frame. The leader does not try for ever, nor
-// as fast as it can.
+// TestNothingGetsIn: the log accepts a takeover but refuses each frame. The leader retries with pauses, and not forever.
 func TestNothingGetsIn(t *testing.T) {
 	trouble(t, 2, func(w *troubled) {
 		w.log.script(func(int, jslog.Message) verdict { return refuses })
@@ -171,7 +170,7 @@ func TestNothingGetsIn(t *testing.T) {
 			t.Errorf("%d takeovers in 20 s", w.log.takeovers)
 		}
 	})
-	trouble(t, 2, func(w *troubled) { // now and then one gets in: it goes on
+	trouble(t, 2, func(w *troubled) { // now and then one is stored, so the leader continues
 		w.log.script(func(n int, _ jslog.Message) verdict {
 			if n%6 == 0 {
 				return delivers
@@ -238,7 +237,7 @@ func TestStopDuringTrouble(t *testing.T) {
 	})
 }
 
-// TestFenceDuringTrouble: a fence that comes while a frame is unsettled lies behind it, and so does its boundary.
+// TestFenceDuringTrouble: a fence that arrives while a frame is unsettled is ordered after it, and so is its boundary.
 func TestFenceDuringTrouble(t *testing.T) {
 	for _, v := range []verdict{losesAnswer, losesMessage, refuses} {
 		trouble(t, 4, func(w *troubled) {
@@ -263,8 +262,8 @@ func TestFenceDuringTrouble(t *testing.T) {
 	}
 }
 
-// TestFenceLost: a fence that is not in the log for sure is answered so, and whoever it would have locked out is told that
-// nothing was written, and not that it is fenced out.
+// TestFenceLost: a fence that is certainly not in the log fails definitely. Writers that it would have locked out get "nothing
+// was written", not "fenced out".
 func TestFenceLost(t *testing.T) {
 	trouble(t, 4, func(w *troubled) {
 		w.log.script(nil)
@@ -280,7 +279,7 @@ func TestFenceLost(t *testing.T) {
 	})
 }
 
-// TestProofOnALostFence: a refusal that waits for a fence that was not sent yet is none of the fence's.
+// TestProofOnALostFence: a refusal that waits for a fence that was not sent yet is not attributed to that fence.
 func TestProofOnALostFence(t *testing.T) {
 	trouble(t, 2, func(w *troubled) {
 		w.log.setAway(true)
@@ -289,7 +288,7 @@ func TestProofOnALostFence(t *testing.T) {
 		w.submit(protocol.Append{}, "old")       // refused, behind the fence's link
 		w.log.script(nil)                        // nothing of it arrives
 		w.after(6 * time.Second)                 // a is unknown
-		w.log.setAway(false)                     // and settled by leading anew
+		w.log.setAway(false)                     // and settled by a new takeover
 		w.log.script(nth(losesMessage, 2, 3, 4)) // a is sent again; the fence is lost
 		w.after(10 * time.Second)
 		w.log.setAway(true)
@@ -338,7 +337,7 @@ func TestReplacedBehindARenewal(t *testing.T) {
 			w.want("nothing", []string{"a", "b", "c"}[:n]...)
 			w.wantLog("")
 			if s, err := two.ReadState(w.t.Context()); err != nil || s.Tail.SeqNum != 0 {
-				t.Errorf("the other leader stands at %+v, %v", s, err)
+				t.Errorf("the other leader is at %+v, %v", s, err)
 			}
 			if err := two.Stop(w.t.Context()); err != nil {
 				t.Error(err)
@@ -347,8 +346,8 @@ func TestReplacedBehindARenewal(t *testing.T) {
 	}
 }
 
-// TestLedInBetween: another node led and wrote, and the log names this one again. What is not in the log fails for good,
-// what is in the log is acknowledged, and no later batch gets into the log before what was lost.
+// TestLedInBetween: another node led and wrote, and the log names this one again. Batches in the log are acknowledged, the others
+// fail permanently, and no later batch overtakes a lost one.
 func TestLedInBetween(t *testing.T) {
 	trouble(t, 2, func(w *troubled) {
 		w.log.script(func(n int, _ jslog.Message) verdict { return []verdict{losesAnswer, delays}[min(n-1, 1)] })
@@ -370,7 +369,7 @@ func TestLedInBetween(t *testing.T) {
 	})
 }
 
-// TestRemovedBeforeSettled: retention removes a frame whose answer was lost. It is not said that nothing was written.
+// TestRemovedBeforeSettled: retention removes a frame whose answer was lost. The result must not claim that nothing was written.
 func TestRemovedBeforeSettled(t *testing.T) {
 	trouble(t, 2, func(w *troubled) {
 		w.log.script(nth(losesAnswer, 1))
@@ -407,7 +406,7 @@ func TestLogLost(t *testing.T) {
 	})
 }
 
-// TestTakenOverUnderway: a takeover of this same node that was long under way comes between its frames.
+// TestTakenOverUnderway: a delayed takeover by this same node arrives between its frames.
 func TestTakenOverUnderway(t *testing.T) {
 	trouble(t, 2, func(w *troubled) {
 		w.submit(protocol.Append{}, "a")
@@ -423,7 +422,7 @@ func TestTakenOverUnderway(t *testing.T) {
 	})
 }
 
-// TestMissDuringTrouble: a miss is answered when what it counted on is settled.
+// TestMissDuringTrouble: a miss is answered once the batches that it depends on are settled.
 func TestMissDuringTrouble(t *testing.T) {
 	trouble(t, 4, func(w *troubled) {
 		w.log.script(nth(losesMessage, 1))
@@ -452,7 +451,7 @@ func TestWrongPlace(t *testing.T) {
 	})
 }
 
-// TestStateOfFrames: frames that are sent again say what stands before them.
+// TestStateOfFrames: resent frames carry the state that precedes them.
 func TestStateOfFrames(t *testing.T) {
 	trouble(t, 4, func(w *troubled) {
 		w.log.script(nth(losesMessage, 2))

@@ -54,7 +54,7 @@ func (w *troubled) stop() {
 	}
 }
 
-// submit hands batches over, each named by its body, and waits until the leader does nothing more at this time.
+// submit submits batches, each named by its body, and waits until the leader is idle.
 func (w *troubled) submit(a protocol.Append, names ...string) {
 	w.t.Helper()
 	for _, name := range names {
@@ -97,7 +97,7 @@ func (w *troubled) after(d time.Duration) {
 	synctest.Wait()
 }
 
-// want says what came of a batch: its number, "indefinite", "nothing", "fenced", "missed" or "waits".
+// want checks a batch's outcome: its number, "indefinite", "nothing", "fenced", "missed" or "waits".
 func (w *troubled) want(want string, names ...string) {
 	w.t.Helper()
 	w.mu.Lock()
@@ -141,7 +141,7 @@ func nth(v verdict, which ...int) func(int, jslog.Message) verdict {
 	}
 }
 
-// other has another node lead the log for a while, and do something.
+// other lets another node lead the log while it runs a function.
 func (w *troubled) other(f func(l *Leader)) {
 	w.t.Helper()
 	l, err := Start(w.t.Context(), w.log, Options{Node: "two"})

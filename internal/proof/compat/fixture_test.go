@@ -101,7 +101,7 @@ func must[T any](v T, err error) func(*testing.T) T {
 	}
 }
 
-// found is must for a lookup.
+// found is like must, for a lookup.
 func found[T any](v T, ok bool, err error) func(*testing.T) T {
 	if err == nil && !ok {
 		err = fmt.Errorf("%T not found", v)

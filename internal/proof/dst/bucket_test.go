@@ -42,7 +42,7 @@ func (p plant) anArtifact(a *memArtifact) repair.Artifact {
 	return p.artifact(a)
 }
 
-// bucket is the fold's way to its log.
+// bucket wraps the log for the fold, and injects faults.
 type bucket struct {
 	*kvtest.Log
 	w *world
@@ -54,7 +54,7 @@ const (
 	window = 4*step - step/2
 )
 
-// watch hands out what its order says, and loses an update where the schedule says so.
+// watch delivers updates in the schedule's order, and loses one where the schedule has that fault.
 type watch struct {
 	kv.Watch
 	w      *world

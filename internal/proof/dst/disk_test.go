@@ -22,7 +22,7 @@ import (
 // disk is where a store's files are; it outlives the process that has the store open.
 type disk interface {
 	open() (store.Store, error)
-	// clone is another disk with the same files. No store has it open.
+	// clone returns a copy of the disk. No store may have it open.
 	clone() (disk, error)
 }
 
@@ -72,7 +72,7 @@ func (d *pebbleDisk) open() (store.Store, error) {
 
 func (d *pebbleDisk) clone() (disk, error) { return copyTo(storePebble, d) }
 
-// copyTo makes a disk of a backend hold what a store on another disk does.
+// copyTo copies the contents of a store on another disk to a backend's disk.
 func copyTo(backend string, from disk) (_ disk, err error) {
 	src, err := from.open()
 	if err != nil {
@@ -113,7 +113,7 @@ func everything(g store.Getter) (*store.Batch, error) {
 	return b, errors.Join(it.Err(), it.Close())
 }
 
-// inMemory begins the names that files keeps; all others are the operating system's, for exports.
+// inMemory prefixes the names that files keeps in memory. All others go to the operating system, for exports.
 const inMemory = "/in-memory/"
 
 // files is a file system in memory, for logstore.

@@ -23,7 +23,7 @@ func agedOut(w *world) {
 	w.write("s.3", "s.5")
 }
 
-// expiryStories are of rows that expire without a marker, and of folds that go on without an artifact. Keys s.N are sessions.
+// expiryStories cover rows that expire without a marker, and folds that continue without an artifact. Keys s.N are sessions.
 var expiryStories = []*story{
 	{name: "a mirror resumes after its cursor aged out", tables: sessions, limits: anHour, before: agedOut},
 	{name: "a mirror re-lists where the watcher ignores OnGap", tables: sessions, limits: anHour, ignoresOnGap: true, plans: "relist", before: agedOut},

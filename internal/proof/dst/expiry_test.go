@@ -17,7 +17,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// tables selects the tables of a story in which the fold has to go on by itself.
+// tables selects the tables of a story in which the fold must recover by itself.
 type tables uint8
 
 const (

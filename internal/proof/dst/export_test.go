@@ -29,7 +29,7 @@ type exported struct {
 	m   artifact.Manifest
 }
 
-// ask begins an export beside what goes on. The world is locked.
+// ask starts an export in the background. The world is locked.
 func (x *exports) ask(w *world) {
 	started, f := x.started, x.fold
 	x.wg.Go(func() {

@@ -40,7 +40,7 @@ func TestFailure_DataWithoutCursor_BucketEvictsCurrentValues(t *testing.T) {
 	failing(t, storyNamed(t, "data without a cursor on an evicting log, restored"), func(w *world) { w.wantConverged("restore") })
 }
 
-// TestFailure_EveryMessageSuperseded: on a log that evicts, that looks like an expiry; the next export makes it good.
+// TestFailure_EveryMessageSuperseded: on a log that evicts, that looks like an expiry. The next export repairs it.
 func TestFailure_EveryMessageSuperseded(t *testing.T) {
 	failing(t, &story{limits: evicts, before: func(w *world) {
 		w.write("n.a", "n.b", "n.c")
@@ -55,7 +55,7 @@ func TestFailure_EveryMessageSuperseded(t *testing.T) {
 	})
 }
 
-// TestFailure_EvictionTurnedOff: what retention took before is remembered for good.
+// TestFailure_EvictionTurnedOff: earlier evictions are remembered permanently.
 func TestFailure_EvictionTurnedOff(t *testing.T) {
 	for _, mode := range []fold.RepairOptions{{}, {Mode: fold.RepairRelist}} {
 		t.Run(mode.Mode.String(), func(t *testing.T) {
@@ -147,7 +147,7 @@ func TestFailure_Restore_ScopeNotCovered(t *testing.T) {
 	}}, func(w *world) { w.wantStop(fold.ErrRepairRefused, "does not cover the fold's scope") })
 }
 
-// TestFailure_Restore_SourceFails: what may be gone at the next try is tried again, under the old cursor.
+// TestFailure_Restore_SourceFails: a failure that may be temporary is retried, under the old cursor.
 func TestFailure_Restore_SourceFails(t *testing.T) {
 	failing(t, storyNamed(t, "expired at a start, restored"), func(w *world) {
 		failures := 0
@@ -164,7 +164,7 @@ func TestFailure_Restore_SourceFails(t *testing.T) {
 	})
 }
 
-// TestFailure_ArtifactInvalid: it is passed over, and without another one the fold stops as it was.
+// TestFailure_ArtifactInvalid: the artifact is skipped, and without another one the fold stops unchanged.
 func TestFailure_ArtifactInvalid(t *testing.T) {
 	failing(t, storyNamed(t, "expired at a start, restored"), func(w *world) {
 		w.fetch = func() error { return fmt.Errorf("torn: %w", repair.ErrArtifactInvalid) }
@@ -237,7 +237,7 @@ func TestFailure_DeleteMarkerVanished(t *testing.T) {
 	})
 }
 
-// TestFailure_ValueAgedOut: it is no delete.
+// TestFailure_ValueAgedOut: aging out does not count as a delete.
 func TestFailure_ValueAgedOut(t *testing.T) {
 	failing(t, storyNamed(t, "an age-out marker is no delete"), func(w *world) {
 		w.wantConverged("")

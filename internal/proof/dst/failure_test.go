@@ -67,7 +67,7 @@ func (w *world) stopped() error {
 	case <-w.f.Done():
 		return w.f.Err()
 	case <-time.After(time.Hour):
-		w.t.Fatalf("the fold goes on: %+v", w.f.Status())
+		w.t.Fatalf("the fold is still running: %+v", w.f.Status())
 		return nil
 	}
 }

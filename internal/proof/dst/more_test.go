@@ -9,7 +9,7 @@ import (
 	fold "github.com/typedfold/fold/runtime"
 )
 
-// moreStories are of scopes whose keys are rare, of settings that are edited, and of a real age limit.
+// moreStories cover scopes whose keys are rare, edited settings, and a real age limit.
 var moreStories = []*story{
 	{
 		name: "rare keys of a scope, whose cursor moves with the head", pending: kv.AuditIdentity | kv.AuditMarkers, limits: evicts, scope: []string{"n."},

@@ -11,7 +11,7 @@ import (
 // unit is one combination of a story with everything but faults. Its schedules are played one after another.
 type unit struct {
 	schedule
-	// pairs: one in so many pairs of faults is played; 0 is none.
+	// pairs is n if one in n pairs of faults is played, or 0 for none.
 	pairs int
 	// triples: three faults at once are played too.
 	triples bool
@@ -25,13 +25,13 @@ func (u unit) String() string {
 	return fmt.Sprintf("%s/%s/%s/%d%s", u.backend, u.face, u.order, u.max, export)
 }
 
-// whole are the combinations of which every pair of faults is played in any run; of the others it is some.
+// whole lists the combinations for which every run plays every pair of faults. The others get a sample.
 var whole = []string{"logstore/applied/burst/1", "logstore/applied/window/3", "logstore/fold/yield/1"}
 
 const (
 	somePairs   = 20 // one in so many
 	pebblePairs = 40
-	// An idle fold reads the log's info seven times a minute. After the first reads, only one in so many gets a fault.
+	// An idle fold reads the log's info seven times a minute. After the first reads, only a sample of them gets a fault.
 	firstInfos, laterInfos = 16, 8
 )
 

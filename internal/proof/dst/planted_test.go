@@ -16,7 +16,7 @@ import (
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
 
-// mistake is a bug that is planted into a port. A schedule of the story has to find it, and say so.
+// mistake is a bug that is planted into a port. A schedule of the story must find and report it.
 type mistake struct {
 	name, story string
 	says        string
@@ -26,7 +26,7 @@ type mistake struct {
 	export bool
 }
 
-// changed is a store whose applies are changed on their way.
+// changed is a store that modifies the batches that it applies.
 type changed struct {
 	store.Store
 	apply  func(s store.Store, ctx context.Context, b *store.Batch, c kv.Cursor) error
@@ -71,7 +71,7 @@ func dropping(prefix ...byte) func() plant {
 	}
 }
 
-// misled is a bucket that misleads.
+// misled is a bucket that gives wrong answers.
 type misled struct {
 	kv.Bucket
 	omits string // a key, from listings, counts and reads
@@ -138,7 +138,7 @@ func onBucket(m *misled) plant {
 	return plant{bucket: func(b kv.Bucket) kv.Bucket { m.Bucket = b; return m }}
 }
 
-// poor is an artifact that lacks a row, under the cursor that it should have it at.
+// poor is an artifact that lacks a row which its cursor covers.
 type poor struct {
 	*memArtifact
 	key string
@@ -200,7 +200,7 @@ var mistakes = []mistake{
 			return s.Apply(ctx, b, c)
 		})
 	}},
-	{name: "the memo of an eviction is forgotten", story: "expired at a start, restored", says: "memo is lost", plant: func() plant {
+	{name: "the eviction flag is dropped", story: "expired at a start, restored", says: "eviction flag is lost", plant: func() plant {
 		n := 0
 		return onApply(func(s store.Store, ctx context.Context, b *store.Batch, c kv.Cursor) error {
 			if n++; n%3 == 0 {
@@ -283,7 +283,7 @@ var mistakes = []mistake{
 	{name: "a sweep does not see the first revision", story: "rows age out under a mirror", says: "after it left the bucket", plant: func() plant {
 		return onBucket(&misled{info: func(i *kv.LogInfo) { i.First = 1 }})
 	}},
-	{name: "a sweep does not know of the history", story: "older values return to a mirror", says: "session.eu.pa2 is missing", plant: func() plant {
+	{name: "a sweep ignores the history", story: "older values return to a mirror", says: "session.eu.pa2 is missing", plant: func() plant {
 		return onBucket(&misled{info: func(i *kv.LogInfo) { i.Retention.History = false }})
 	}},
 	{name: "no audit follows an absence", story: "a mirrored row was replaced by a message that has expired", says: "after it left the bucket", plant: func() plant {
@@ -298,7 +298,7 @@ var mistakes = []mistake{
 	}},
 }
 
-// TestMistakesAreFound plants each mistake, and has it found by one of a few schedules that are right without it.
+// TestMistakesAreFound plants each mistake. One of a few schedules, which pass without it, must find it.
 func TestMistakesAreFound(t *testing.T) {
 	dir := scratch(t)
 	for _, m := range mistakes {

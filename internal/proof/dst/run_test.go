@@ -25,7 +25,7 @@ type domain struct {
 
 func (d *domain) loaded(key string, rev uint64) { d.rows[key], d.high[key] = rev, rev }
 
-// sees takes one change, and checks that no key goes back and that no repair deletes a current value.
+// sees applies one change, and checks that no key goes back and that no repair deletes a current value.
 func (d *domain) sees(key string, op kv.Op, reason kv.Reason, rev uint64) {
 	w := d.w
 	w.mu.Lock()
@@ -252,8 +252,8 @@ func (w *world) startApplied(c fold.WatchConfig) (*face, error) {
 
 const (
 	lookEvery = 5 * time.Second
-	// looksAtRest are how many looks in a row have to find a fold at rest, and looksAtOdds how many where the log has lied, so
-	// that an audit has had its time.
+	// looksAtRest is the number of consecutive checks that must find a fold idle. looksAtOdds replaces it if the log has lied, to
+	// leave time for an audit.
 	looksAtRest, looksAtOdds = 3, 6
 	mostLooks                = 1200
 )
@@ -334,7 +334,7 @@ func (w *world) rests() bool {
 	return err == nil && known.CreatedUnixNano == info.Created.UnixNano()
 }
 
-// ending is a fold at rest.
+// ending is the final state of an idle fold.
 type ending struct {
 	rows    map[string]row
 	domain  map[string]uint64

@@ -60,8 +60,8 @@ type logFault struct {
 	at   int // counted from 1 since the story's first run
 }
 
-// gap loses an update without a word. It is counted, and done, where revisions follow each other: in watches of a whole
-// bucket that resume, on a log whose gaps mean something. Elsewhere revisions are missing anyhow, and nothing shows it.
+// gap silently loses an update. It is injected only where revisions are consecutive: in resumed watches of a whole bucket, on a
+// log whose gaps are meaningful. Elsewhere revisions are missing anyway, so nothing could detect it.
 const gap = "gap"
 
 // logKind is how a fault of the log is injected.

@@ -31,7 +31,7 @@ const thinnest = 20
 // maxRuns is how often a schedule may have to start its fold.
 const maxRuns = 20
 
-// play runs the schedule to its end in a bubble, and gives its world with what it counted.
+// play runs the schedule to its end in a bubble, and returns its world with the counts.
 func (o *origin) play(t *testing.T, s schedule, p plant) (w *world, err error) {
 	synctest.Test(t, func(t *testing.T) {
 		if w, err = o.world(t, s); err != nil {
@@ -141,7 +141,7 @@ func TestSchedules(t *testing.T) {
 	counted.check(t)
 }
 
-// playAll plays a unit's schedules. After the first that is wrong it goes on, up to a few.
+// playAll plays a unit's schedules, and stops after a few failures.
 func (u unit) playAll(t *testing.T, dir string) {
 	o := begin(t, dir, u.story)
 	w, err := o.play(t, u.schedule, plant{})

@@ -71,7 +71,7 @@ func (s *faultStore) Export(ctx context.Context, dir string) error {
 	return s.Store.Export(ctx, dir)
 }
 
-// due counts an apply, and gives the fault that hits it; "" is none.
+// due counts an apply, and returns the fault that hits it, or "".
 func (w *world) due() string {
 	if !w.measured {
 		return ""
@@ -149,7 +149,7 @@ func (w *world) commits(s store.Store, c kv.Cursor) error {
 	w.committed = c
 	switch {
 	case was.SeenEvicting && !c.SeenEvicting:
-		return fmt.Errorf("commit at %v after %v: the memo is lost", c, was)
+		return fmt.Errorf("commit at %v after %v: the eviction flag is lost", c, was)
 	case c.Revision() < was.Revision() && !(c.IsNone() && w.anyRevision()):
 		return fmt.Errorf("the cursor went from %v back to %v", was, c)
 	case s.Cursor() != c:
@@ -175,7 +175,7 @@ func (w *world) resumable(g store.Getter, c kv.Cursor) error {
 	info := w.bounds()
 	other := known.CreatedUnixNano != 0 && known.CreatedUnixNano != info.Created.UnixNano()
 	held := w.log.Retained()
-	// No kernel is asked what can be resumed, so that one that is wrong does not excuse what comes of it.
+	// This does not call package protocol, so that a bug there can't excuse its own result.
 	begins := c.Revision() == info.Last || len(held) > 0 && held[0].Version.Seq() <= c.Revision()+1
 	if pending.Why != 0 || other || c.Revision() > info.Last || !begins {
 		return nil

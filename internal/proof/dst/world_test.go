@@ -39,13 +39,13 @@ type story struct {
 	plans string
 	// pending holds the reasons for the audit that is still pending after a run without faults.
 	pending kv.AuditReason
-	// anyRevision: the fold moves to another log, whose revisions say nothing of the ones before.
+	// anyRevision: the fold moves to another log, whose revisions are unrelated to the earlier ones.
 	anyRevision bool
-	// markersGo: delete markers vanish from where no cursor expires, so that only an audit finds out.
+	// markersGo: delete markers vanish without expiring a cursor, so that only an audit detects it.
 	markersGo bool
 	// clearsAudit: the run ends when no audit is pending.
 	clearsAudit bool
-	// quits: the fold is asked to end by the story itself.
+	// quits: the story itself stops the fold.
 	quits bool
 	// saidOnce: the log reports an expired cursor only once. After a failed repair the fold resumes, with an audit pending.
 	saidOnce bool
@@ -60,9 +60,9 @@ type story struct {
 	history int
 	// emptySource: the fold has a Source before there is an artifact.
 	emptySource bool
-	// ignoresOnGap: every watch ends at an expired cursor, like one of a Watcher that does not know OnGap.
+	// ignoresOnGap: every watch ends at an expired cursor, as with a Watcher that ignores OnGap.
 	ignoresOnGap bool
-	// info and list bend what the fold's nth reading of the log's settings, and its nth listing, gives.
+	// info and list modify the result of the fold's nth read of the log's settings, and of its nth listing.
 	info func(n int, i kv.LogInfo, w *world) kv.LogInfo
 	list func(n int, keys []kv.KeyVersion, w *world) ([]kv.KeyVersion, error)
 }
@@ -92,7 +92,7 @@ type world struct {
 
 	artifacts []*memArtifact
 	fetch     func() error   // before an artifact is fetched
-	foreign   map[string]row // rows out of scope, which nobody may touch
+	foreign   map[string]row // rows out of scope, which must not change
 	domain    *domain        // of this run
 	store     *faultStore    // of this run
 	f         *fold.Fold     // of faceFold, once it has started; written under mu
@@ -217,7 +217,7 @@ func (w *world) write(keys ...string) {
 	}
 }
 
-// anyRevision reports whether revisions say nothing of those before. The world is locked, or at rest.
+// anyRevision reports whether revisions are unrelated to the earlier ones. The world is locked, or at rest.
 func (w *world) anyRevision() bool { return w.story.anyRevision || w.moved }
 
 // head returns the log's last revision, bypassing injected faults.
@@ -290,7 +290,7 @@ func (w *world) arm(faults ...kvtest.Fault) {
 	}
 }
 
-// deliver arms a watch that hands out n messages one by one, after which something happens.
+// deliver arms a watch that delivers n messages one by one, and then runs an action.
 func (w *world) deliver(n int, then func(l *kvtest.Log)) {
 	if n > 0 {
 		w.arm(kvtest.Fault{At: kvtest.PointNext, Times: n, Limit: 1})
@@ -298,7 +298,7 @@ func (w *world) deliver(n int, then func(l *kvtest.Log)) {
 	w.arm(kvtest.Fault{At: kvtest.PointNext, Skip: n, Do: then})
 }
 
-// memArtifact is an artifact that is here already.
+// memArtifact is an artifact that needs no download.
 type memArtifact struct {
 	store.Store
 	m repair.Manifest
@@ -403,7 +403,7 @@ func (w *world) exporter(id string, from uint64, deliveries int) {
 	w.artifacts = append(w.artifacts, a)
 }
 
-// origin is a story at the moment at which its schedules begin: what happened before is played once for all of them.
+// origin is a story's state when its schedules begin. The history before that is played once for all of them.
 type origin struct {
 	w  *world
 	at time.Duration // since the bubble's beginning

@@ -48,7 +48,8 @@ func glassOf(properties ...modelcheck.Property[glass]) modelcheck.Model[glass, s
 	}
 }
 
-// TestATerminalWithoutEndsFails: a property of ends says nothing where no run ends. It is not a mutation that is caught, either.
+// TestATerminalWithoutEndsFails: a property of final states is vacuous if no run ends, and does not count as a caught mutation
+// either.
 func TestATerminalWithoutEndsFails(t *testing.T) {
 	endless := glassOf(modelcheck.Terminal("ends", func(glass) bool { return true }))
 	next := endless.Next
@@ -153,7 +154,7 @@ func TestTruncatedSearchFails(t *testing.T) {
 	if r := modelcheck.Check(m, modelcheck.Options{MaxStates: 1}); !r.Truncated {
 		t.Errorf("two first states in one: %+v", r)
 	}
-	// What is violated before the states are too many is found all the same.
+	// A violation that comes before the state limit is still found.
 	m = twoPhaseOf(3, false)
 	m.Properties = append(m.Properties, modelcheck.Always("no abort", func(s twoPhase) bool { return s.coordinator != 'a' }))
 	modelcheck.RequireCaught(t, m, modelcheck.Options{MaxStates: 20}, "no abort", 1)
@@ -220,7 +221,7 @@ func TestBadModelsAreInvalid(t *testing.T) {
 	modelcheck.RequireOK(t, good, modelcheck.Options{})
 }
 
-// A Next that changes the state that it was given is found out.
+// A Next that modifies its input state is detected.
 func TestNextThatChangesItsState(t *testing.T) {
 	m := modelcheck.Model[[]byte, int]{
 		Name:    "slices",
@@ -242,7 +243,7 @@ func TestNextThatChangesItsState(t *testing.T) {
 	}
 }
 
-// Two coins are alike. The trace is one of states that the model really comes to, the cycle closes up to the symmetry.
+// Two coins are symmetric. The trace has states that the model really reaches, and the cycle closes up to the symmetry.
 func TestSymmetry(t *testing.T) {
 	type coins [2]byte
 	m := modelcheck.Model[coins, int]{
@@ -274,7 +275,7 @@ func TestSymmetry(t *testing.T) {
 	}
 }
 
-// fakeTest keeps what a helper says.
+// fakeTest records what a helper reports.
 type fakeTest struct{ logged, failed []string }
 
 func (f *fakeTest) Helper() {}

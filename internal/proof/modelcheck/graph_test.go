@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/proof/modelcheck"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // web is a model given by its states and arrows.
@@ -78,7 +79,7 @@ func (w web) round(s int) int {
 	return w.distances([]int{s}, func(_ int, a arrow) bool { return !a.unfair && !w.goal[a.to] })[s]
 }
 
-// expected is what a slow and plain search of the web finds.
+// expected returns what a slow and simple search of the web finds.
 type expected struct {
 	lengths map[string]int // of the shortest ways to where a property is violated
 	met     bool           // the Sometimes
@@ -161,7 +162,7 @@ func (w web) judge(t *testing.T, r modelcheck.Report, saw map[string]int) {
 	}
 }
 
-// judgeTrace replays a trace and returns how long it is up to where it is wrong, or a cycle begins.
+// judgeTrace replays a trace and returns its length up to the violation or the start of a cycle.
 func (w web) judgeTrace(t *testing.T, v modelcheck.Violation) int {
 	t.Helper()
 	again, err := modelcheck.Replay(w.model(), v.Trace.Indices())
@@ -182,7 +183,7 @@ func (w web) judgeTrace(t *testing.T, v modelcheck.Violation) int {
 	return n
 }
 
-// randomWeb has something wrong in so many states; without, some lead nowhere all the same.
+// randomWeb returns a web with a given share of bad states. Even without any, some states are dead ends.
 func randomWeb(r *rand.Rand, states int, wrong float64) web {
 	w := web{init: []int{0}, arrows: make([][]arrow, states), broken: make([]bool, states), goal: make([]bool, states)}
 	if r.IntN(4) == 0 {
@@ -204,7 +205,7 @@ func randomWeb(r *rand.Rand, states int, wrong float64) web {
 
 // Reports on small webs are what a slow and plain search finds.
 func TestReportsOfSmallWebs(t *testing.T) {
-	r := rand.New(rand.NewPCG(1, 2))
+	r := testkit.Rand(t, 1, 2)
 	saw, right := map[string]int{}, 0
 	for range 4_000 {
 		w := randomWeb(r, 2+r.IntN(9), []float64{0, 0.05}[r.IntN(2)])
@@ -239,7 +240,7 @@ func requireSame(t *testing.T, a, b modelcheck.Report) {
 
 // The report does not depend on how many workers there are, and is the same with hashes and whole encodings.
 func TestReportsOfLargeWebs(t *testing.T) {
-	r := rand.New(rand.NewPCG(3, 4))
+	r := testkit.Rand(t, 3, 4)
 	violated := map[string]bool{}
 	for i := range 24 {
 		w := randomWeb(r, 20_000, []float64{0, 0.001, 0.0002}[i%3])

@@ -7,7 +7,7 @@ import (
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 )
 
-// A replay judges whole runs by what the way shows: a cycle at its end, or that nothing fair leaves its last state.
+// A replay judges a whole run by its path: a cycle at its end, or a last state that no fair action leaves.
 func TestReplayOfWholeRuns(t *testing.T) {
 	const fill, leak = 1, 2
 	at := func(level int) func(glass) bool { return func(s glass) bool { return s.level == level } }

@@ -104,7 +104,7 @@ func TestTheFirstWayWins(t *testing.T) {
 	}
 }
 
-// wide has a thousand new states after each.
+// wide has a thousand new successors for each state.
 func wide(calls *atomic.Int64) Model[uint64, uint64] {
 	return Model[uint64, uint64]{
 		Name: "wide",

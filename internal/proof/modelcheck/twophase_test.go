@@ -7,7 +7,7 @@ import (
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 )
 
-// Two-phase commit as Gray and Lamport have it in "Consensus on Transaction Commit"; its counts are published.
+// Two-phase commit from Gray and Lamport, "Consensus on Transaction Commit". Its state counts are published.
 
 type manager struct {
 	state         byte // w(orking), p(repared), c(ommitted), a(borted)

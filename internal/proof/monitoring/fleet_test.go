@@ -155,7 +155,7 @@ func startNova(t *testing.T) (_ prometheus.Gatherer, url string) {
 	return registry, "http://" + l.Addr().String()
 }
 
-// incidents are the alerts that each fold of startFleet deserves.
+// incidents lists the alerts that each fold of startFleet must fire.
 var incidents = map[string][]string{
 	"healthy":   nil,
 	"stuck":     {"FoldHookStuck"},

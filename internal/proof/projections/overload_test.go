@@ -43,7 +43,7 @@ func TestOverloadKeepsTheThroughput(t *testing.T) {
 	}
 }
 
-func TestDecideGoesOnAfterApplyEndsItsGoroutine(t *testing.T) {
+func TestDecideContinuesAfterApplyEndsItsGoroutine(t *testing.T) {
 	inWorld(t, func(w *world) {
 		p := must(w.project(w.open(w.TempDir()), func(tx *tf.TallyTx, r tf.TallyRecord) error {
 			if r.Value.Name == "exit" {

@@ -12,13 +12,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	fold "github.com/typedfold/fold/runtime"
 )
 
 func TestRowsDependOnNeitherBatchesNorCache(t *testing.T) {
-	for seed := range uint64(5) {
+	for seed := range testkit.Seeds(t, 5) {
 		inWorld(t, func(w *world) {
 			w.fill(seed, 150)
 			digests := map[fold.Digest]bool{}

@@ -15,6 +15,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -331,7 +332,7 @@ func TestDecisionDoesNotWaitForRecordsThatWereLost(t *testing.T) {
 	})
 }
 
-// declined is the error of a decision that saw so many records.
+// declined is the error of a decision that saw the given number of records.
 type declined uint64
 
 func (d declined) Error() string { return fmt.Sprint("declined at ", uint64(d)) }
@@ -339,7 +340,7 @@ func (d declined) Error() string { return fmt.Sprint("declined at ", uint64(d)) 
 // TestSharedDecisionsAreLinearizable has callers on two nodes decide through a link that loses and delays appends, and give
 // up at random. Each record holds the number of rows that its decision saw, which must be its own number.
 func TestSharedDecisionsAreLinearizable(t *testing.T) {
-	for seed := range uint64(12) {
+	for seed := range testkit.Seeds(t, 12) {
 		inWorld(t, func(w *world) {
 			var mu sync.Mutex
 			r := rand.New(rand.NewPCG(seed, 0))

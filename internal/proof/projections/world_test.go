@@ -216,7 +216,7 @@ func (w *world) open(dir string) store.Store {
 	return must(logstore.Open(filepath.Join(dir, "store"), logstore.Options{Durability: logstore.None}))
 }
 
-// project is tf.ProjectTally for the simulated stream.
+// project does what tf.ProjectTally does, for the simulated stream.
 func (w *world) project(s store.Store, apply applyFunc, o fold.ProjectionOptions) (*tf.TallyProjection, error) {
 	o.Logger = slog.New(slog.DiscardHandler)
 	o.Tables = append(o.Tables, fold.ForTable(tf.CounterDesc, fold.Resident()))

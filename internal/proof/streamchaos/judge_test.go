@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/nova/frame"
 )
 
-// story writes a log and what clients say of it, a second a step, with nothing wrong in it.
+// story builds a correct log and the clients' record of it, at one step a second.
 type story struct {
 	evidence
 	state frame.State
@@ -159,7 +159,7 @@ func logProgress() *parts {
 	return p
 }
 
-// tailed has a follower read all there is.
+// tailed makes a follower read the whole log.
 func (p *parts) tailed() {
 	r := &reading{what: "follower", follow: true}
 	for _, e := range p.images[0].entries {
@@ -186,7 +186,7 @@ func (p *parts) holding(o *op) int {
 	})
 }
 
-// rechain gives all frames the heads that follow from the batches and fences in them, and the clients' numbers stay as they are.
+// rechain recomputes each frame's head from its batches and fences, and leaves the clients' numbers unchanged.
 func (p *parts) rechain() {
 	state := frame.State{}
 	for i := range p.frames() {
@@ -212,7 +212,7 @@ func TestTheTruthIsBelieved(t *testing.T) {
 	}
 }
 
-// TestLiesAreFound: each lie, of the log or of an answer, breaks the rule that it is about.
+// TestLiesAreFound: each corruption of the log or of an answer violates the expected rule.
 func TestLiesAreFound(t *testing.T) {
 	for _, c := range []struct {
 		name, rule string
@@ -225,7 +225,7 @@ func TestLiesAreFound(t *testing.T) {
 		{"two records changed places", ruleTorn, func(p *parts) { r := p.batch(p.plain).Records; r[0], r[1] = r[1], r[0] }},
 		{"a record of a batch is gone", ruleTorn, func(p *parts) { p.batch(p.plain).Records = p.batch(p.plain).Records[:2]; p.rechain() }},
 		{"a body is another one", ruleMade, func(p *parts) { p.batch(p.plain).Records[1].Body[20]++ }},
-		{"a body of nobody", ruleMade, func(p *parts) { p.batch(p.single).Records[0].Body = []byte("x") }},
+		{"a body that was never sent", ruleMade, func(p *parts) { p.batch(p.single).Records[0].Body = []byte("x") }},
 		{"a one-shot twice", ruleTwice, func(p *parts) { p.again(p.plain) }},
 		{"a conditional batch twice", ruleTwice, func(p *parts) { p.again(p.pair) }},
 		{"a plain batch twice that was sent once", ruleTwice, func(p *parts) { p.again(p.single) }},
@@ -234,14 +234,14 @@ func TestLiesAreFound(t *testing.T) {
 		{"unavailable, and there", ruleRefused, func(p *parts) { p.plain.verdict, p.plain.err = refused, errors.New("unavailable") }},
 		{"a match at another number", ruleMatch, func(p *parts) { p.pair.match--; p.batch(p.pair).Match-- }},
 		{"a match that was not passed on", ruleMatch, func(p *parts) { p.batch(p.pair).HasMatch = false }},
-		{"a match that nobody asked for", ruleMatch, func(p *parts) { p.pair.hasMatch = false }},
+		{"a match that was never sent", ruleMatch, func(p *parts) { p.pair.hasMatch = false }},
 		{"two appends in a conditional batch", ruleTorn, func(p *parts) { p.merge(p.plain, p.pair) }},
 		{"a token that is not installed is admitted", ruleStale, func(p *parts) { p.batch(p.late).Token, p.late.token = "z", "z" }},
 		{"a token that was not presented is admitted", ruleStale, func(p *parts) { p.late.token = "z" }},
 		{"a batch that was called for behind a fence lies before it", ruleStale, func(p *parts) { p.swap(p.holding(p.lost), p.fenceAt("b")) }},
 		{"a fence moved before what was acknowledged", ruleFence, func(p *parts) { p.move(p.fenceAt("b"), p.fenceAt("a")+1) }},
 		{"a fence is gone", ruleFence, func(p *parts) { p.remove(p.fenceAt("b")) }},
-		{"a fence that nobody asked for", ruleFence, func(p *parts) { p.first.token = "z" }},
+		{"a fence that was never sent", ruleFence, func(p *parts) { p.first.token = "z" }},
 		{"a fence that was refused", ruleFence, func(p *parts) { p.first.verdict = refused }},
 		{"a fence reports another tail", ruleFence, func(p *parts) { p.second.tail++ }},
 		{"a question reports the token before", ruleFence, func(p *parts) { p.token.installed = "a" }},
@@ -288,7 +288,7 @@ func TestLiesAreFound(t *testing.T) {
 	}
 }
 
-// TestWhatIsAllowedIsBelieved: what looks like a lie and is none.
+// TestWhatIsAllowedIsBelieved covers histories that look wrong but are allowed.
 func TestWhatIsAllowedIsBelieved(t *testing.T) {
 	for name, change := range map[string]func(p *parts){
 		"a plain batch twice that its session sent twice": func(p *parts) {
@@ -378,7 +378,7 @@ func (p *parts) again(o *op) {
 	p.put(frame.Frame{State: p.state, Batches: []frame.Batch{b}})
 }
 
-// twice has an append twice in its frame, and all that comes later where it lies then.
+// twice duplicates an append within its frame, and renumbers what follows.
 func (p *parts) twice(o *op) {
 	e := &p.frames()[p.holding(o)]
 	e.Batches = append(e.Batches, e.Batches[0])
@@ -399,7 +399,7 @@ func (p *parts) twice(o *op) {
 	p.tailed()
 }
 
-// merge has the second append in the batch of the first, under a match.
+// merge moves the second append into the batch of the first, under a match.
 func (p *parts) merge(a, b *op) {
 	second := *p.batch(b)
 	p.drop(b)
@@ -428,7 +428,7 @@ func TestBodiesAreReadBack(t *testing.T) {
 	}
 }
 
-// TestTheLongestTimeIsThatOfItsFault: it begins with a fault, or just before it is noted.
+// TestTheLongestTimeIsThatOfItsFault: the longest pause starts with a fault, or just before the fault is recorded.
 func TestTheLongestTimeIsThatOfItsFault(t *testing.T) {
 	at := []time.Duration{1 * time.Second, 2 * time.Second, 9 * time.Second, 10 * time.Second, 13 * time.Second}
 	for _, c := range []struct{ from, to, want time.Duration }{

@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// far is a server that sends back each line, and clients that reach it through a proxy.
+// far is an echo server, and clients that reach it through a proxy.
 type far struct {
 	t *testing.T
 	p *proxy
-	// got are the lines that the server has got.
+	// got returns the lines that the server has received.
 	got chan string
 }
 
@@ -138,7 +138,7 @@ func TestHeldAnswersAreLostWithTheConnection(t *testing.T) {
 	f.answers(r, "b\n")
 }
 
-// TestSwap: texts are replaced wherever the pieces end in which they come.
+// TestSwap: a text is replaced however it is split across reads.
 func TestSwap(t *testing.T) {
 	f := newFar(t, swap{[]byte("Nats-Last:"), []byte("Gone-Last:")}, swap{[]byte("Nats-Subject"), []byte("Gone-Subject")})
 	c, r := f.dial()

@@ -4,10 +4,13 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // TestMain makes the test binary one of a run's processes.
@@ -22,17 +25,31 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// bounded is the time that a run may take, however busy the machine is.
+// bounded limits a run on a loaded machine.
 const bounded = 6 * time.Minute
 
 func run(t *testing.T, o Options) *Report {
 	t.Helper()
+	testkit.Long(t)
 	ctx, cancel := context.WithTimeout(t.Context(), bounded)
 	defer cancel()
+	if o.Dir == "" {
+		o.Dir = t.TempDir() // Run removes a folder of its own if there are no findings
+	}
 	o.Progress = func(p Progress) {
 		t.Logf("%.0f s: %v, %d faults, last %s", p.Since.Seconds(), p.Calls, p.Faults, p.Last)
 	}
 	r, err := Run(ctx, o)
+	t.Cleanup(func() {
+		if !t.Failed() || r == nil {
+			return
+		}
+		t.Log("replay:", r.Replay)
+		logs, _ := filepath.Glob(filepath.Join(r.Dir, "*.log"))
+		for _, file := range logs {
+			t.Log(tailOf(file))
+		}
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,7 +59,7 @@ func run(t *testing.T, o Options) *Report {
 	return r
 }
 
-// TestChaos breaks everything for some seconds. With what is there for longer, make stream-chaos does the same.
+// TestChaos injects every kind of fault for some seconds. make stream-chaos does the same for longer.
 func TestChaos(t *testing.T) {
 	t.Parallel()
 	r := run(t, Options{Duration: 9 * time.Second, Gap: 500 * time.Millisecond, Settle: 90 * time.Second})
@@ -68,14 +85,14 @@ func TestChaos(t *testing.T) {
 	}
 }
 
-// TestAPlantedBugIsFound: nodes whose writes to the log have lost the checks of the chain and of the epoch. What a node sent
-// before it was cut off comes late then, behind its successor's.
+// TestAPlantedBugIsFound removes the chain and epoch checks from the nodes' writes. What a node sent before it was cut off then
+// lands after its successor's frames.
 func TestAPlantedBugIsFound(t *testing.T) {
 	t.Parallel()
 	stalled := func(node int) fault { return fault{Kind: Stall, Target: node, Up: true, Hold: 6500 * time.Millisecond} }
 	r := run(t, Options{
 		unchecked: []string{"Nats-Expected-Last-Sequence:", "Nats-Expected-Last-Subject-Sequence"},
-		faults:    []fault{stalled(0), stalled(1)}, Settle: 15 * time.Second, Dir: t.TempDir(),
+		faults:    []fault{stalled(0), stalled(1)}, Settle: 15 * time.Second,
 	})
 	if !slices.ContainsFunc(r.Findings, func(f Finding) bool { return f.Rule == ruleLog || f.Rule == ruleStale || f.Rule == ruleLost }) {
 		t.Errorf("a log without its checks seems to be well: %v", r.Findings)

@@ -186,7 +186,7 @@ func (f *fleet) write(key, ttl string, remove bool) {
 	f.history.add(written{rev: ack.Sequence, key: key, delete: remove})
 }
 
-// beats makes the writes that are due. Now and then a key's owner goes away for a while, with or without a delete.
+// beats makes the writes that are due. Now and then a key's owner pauses for a while, with or without a delete.
 func (f *fleet) beats() {
 	for _, key := range f.keys {
 		// The numbers are drawn for each key, due or not, so that timing does not change the faults of a seed.
@@ -317,7 +317,7 @@ func (f *fleet) fault(name string, seconds int) {
 	f.notef("end of the %s", name)
 }
 
-// end has the nodes miss the delete of a kept row, lets all expire that will, and compares each node with what nats.go lists.
+// end makes the nodes miss the delete of a kept row, waits for all expiries, and compares each node with what nats.go lists.
 func (f *fleet) end() {
 	f.run(15)
 	f.write("route.t.last", "", false)

@@ -68,7 +68,7 @@ func (h *history) checkUpdate(u *kv.Update) error {
 		if h.markers && u.Op == kv.OpAgedOut {
 			return nil
 		}
-		return fmt.Errorf("revision %d, %v of %q: nobody wrote it", rev, u.Op, u.Key)
+		return fmt.Errorf("revision %d, %v of %q: it was never written", rev, u.Op, u.Key)
 	}
 	if u.Key != w.key || (u.Op == kv.OpPut) == w.delete {
 		return fmt.Errorf("revision %d is %v of %q, written was %+v", rev, u.Op, u.Key, w)
@@ -83,10 +83,9 @@ func (h *history) checkUpdate(u *kv.Update) error {
 	return nil
 }
 
-// mayShow reports whether a fold that is at upTo may have a key's row at that revision, 0 for no row, and which one it should
-// have: that of every write minus every delete. Where so many of the key's writes came after upTo that the log keeps its last
-// one before no more, that one is nowhere, if it was not delivered in time: the row, or none, may be an older one until a later
-// write is there.
+// mayShow reports whether a fold at upTo may have a key's row at that revision (0 for no row), and returns the expected revision.
+// If later writes pushed the key's last write before upTo out of the history before it was delivered, the row may be older, or
+// missing, until a later write arrives.
 func (h *history) mayShow(key string, row, upTo uint64) (want uint64, ok bool) {
 	last, later := uint64(0), 0
 	for _, w := range h.all {
@@ -103,8 +102,8 @@ func (h *history) mayShow(key string, row, upTo uint64) (want uint64, ok bool) {
 	return want, row == want || row < last && later >= h.keeps
 }
 
-// mayBegin reports whether the log may have begun at first when its end was last: whatever was written before first had aged
-// out, or so many writes of its key had come by then that it was kept no more.
+// mayBegin reports whether the log may have begun at first when its end was last: every write before first had aged out, or had
+// been pushed out of its key's history.
 func (h *history) mayBegin(first, last uint64, when time.Time) bool {
 	later := map[string]int{}
 	for _, w := range slices.Backward(h.all) {
@@ -119,8 +118,8 @@ func (h *history) mayBegin(first, last uint64, when time.Time) bool {
 	return true
 }
 
-// TestMayShow: a row may be an older one only where the log keeps the key's last write no more, whether that was a value or a
-// delete, and only until a later write is there.
+// TestMayShow: a row may be stale only if the log no longer has the key's last value or delete, and only until a later write
+// arrives.
 func TestMayShow(t *testing.T) {
 	for _, c := range []struct {
 		keeps     int

@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	// tick is the time between two looks at a fleet. It is no whole second, so that no look coincides with the end of a TTL.
+	// tick is the time between two checks of a fleet. It is not a whole second, so that no check coincides with the end of a TTL.
 	tick = time.Second - time.Millisecond
 	// patience is how long a connected fold may differ from the bucket.
 	patience = 10 * time.Second

@@ -2,7 +2,6 @@ package virtual
 
 import (
 	"errors"
-	"log/slog"
 	"math/rand/v2"
 	"testing"
 	"time"
@@ -15,6 +14,7 @@ import (
 	plane "github.com/typedfold/fold/internal/nova/node"
 	"github.com/typedfold/fold/internal/nova/reader"
 	"github.com/typedfold/fold/internal/nova/sequencer"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 var events = nova.Addr{Namespace: "demo", Stream: "events"}
@@ -27,7 +27,7 @@ func streamNode(t *testing.T, h *host, seed uint64) (*plane.Node, func()) {
 	must(t, err)
 	js, err := jetstream.New(nc)
 	must(t, err)
-	n, err := plane.New(nc, js, plane.Options{Logger: slog.New(slog.DiscardHandler)})
+	n, err := plane.New(nc, js, plane.Options{Logger: testkit.Logger(t, "nova")})
 	must(t, err)
 	return n, func() {
 		must(t, n.Close(bounded(t)))
@@ -35,8 +35,8 @@ func streamNode(t *testing.T, h *host, seed uint64) (*plane.Node, func()) {
 	}
 }
 
-// TestAFenceOutlastsTime checks that a refusal holds until the next Fence, over an hour in which retention removes every record
-// but those of the last frame, over a trim, and over the end of every node and server.
+// TestAFenceOutlastsTime checks that a refusal holds until the next Fence: through an hour in which retention removes all but the
+// last frame, a trim, and a restart of every node and server.
 func TestAFenceOutlastsTime(t *testing.T) {
 	dir := t.TempDir()
 	bubble(t, func(t *testing.T) {
@@ -87,7 +87,7 @@ func TestAFenceOutlastsTime(t *testing.T) {
 			time.Sleep(5 * time.Minute)
 			check("later", a, b)
 		}
-		time.Sleep(time.Hour) // nobody asks anything
+		time.Sleep(time.Hour) // no queries
 		first, _, err := reader.Bounds(bounded(t), s(a).Log())
 		if err != nil || first.SeqNum < next-2 {
 			t.Fatalf("retention leaves the records from %d on, and the tail is %d: %v", first.SeqNum, next, err)

@@ -3,12 +3,12 @@ package virtual
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -117,7 +117,7 @@ func TestQuietThenARestartIsNoExpiry(t *testing.T) {
 		t.Run(backend, func(t *testing.T) {
 			dir := t.TempDir()
 			bubble(t, func(t *testing.T) {
-				s := &story{t: t, seed: 1, r: rand.New(rand.NewPCG(1, 0)), backend: backend, kind: "ages", dir: dir, counts: map[string]int{}}
+				s := &story{t: t, seed: 1, r: testkit.Rand(t, 1, 0), backend: backend, kind: "ages", dir: dir, counts: map[string]int{}}
 				s.set()
 				defer s.clear()
 				s.start(s.steady)

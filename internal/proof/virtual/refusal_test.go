@@ -3,18 +3,18 @@ package virtual
 import (
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/runtime/repair"
 )
 
-// refusal returns nil if the node had to stop with err. The steady node never has to, and the visitor only where values age out: it
-// found an artifact at its start, and before it reached the server the log lost a later write, even by supersession. It then can't
-// know what is missing, so it stops until an operator provides a newer artifact (docs/adr/0007-repairs-run-in-the-loop.md). The check
-// uses what was written, not what the fold reports.
+// refusal returns nil if the node had to stop with err. The steady node never has to, and the visitor only where values age out:
+// it found an artifact at its start, and before it reached the server the log lost a later write, even by supersession. It can't
+// determine what is missing, so it stops until an operator provides a newer artifact (docs/adr/0007-repairs-run-in-the-loop.md).
+// The check uses what was written, not what the fold reports.
 func (s *story) refusal(n *node, err error) error {
 	var e *repair.RestoreRefusedError
 	if n != s.visitor || !s.history.evicts || !errors.As(err, &e) {
@@ -43,18 +43,18 @@ func (s *story) refusal(n *node, err error) error {
 	return nil
 }
 
-// expired reports whether a cold start can't go on from a cursor. Where values only age out, it can from one that is younger
-// than half of the age, whatever became of the writes after it (docs/reference/failure-modes.md). A cursor has its message's time in whole
-// milliseconds.
+// expired reports whether a cold start can't resume from a cursor. Where values only age out, it can if the cursor is younger
+// than half the age limit, whatever happened to later writes (docs/reference/failure-modes.md). A cursor has its message's time
+// in whole milliseconds.
 func (s *story) expired(at, first uint64, when time.Time) bool {
 	w, ok := s.history.at(at)
 	young := ok && !s.history.markers && when.Sub(w.sent.Truncate(time.Millisecond)) <= maxAge/2
 	return at+1 < first && !young
 }
 
-// TestArtifactThatCameTooEarly: a visitor starts while its line is down, with an artifact of that moment. When the line is
-// there, each write after the artifact has been superseded. Without a cursor, or with an old one, it stops and holds what it
-// held; the next artifact and a start make it whole. A cursor that is young needs no artifact.
+// TestArtifactThatCameTooEarly: a visitor starts while disconnected, with a current artifact. By the time it connects, each write
+// after the artifact has been superseded. With no cursor or an old one, it stops and keeps its rows, and a restart with the next
+// artifact repairs it. A recent cursor needs no artifact.
 func TestArtifactThatCameTooEarly(t *testing.T) {
 	for _, c := range []struct {
 		name    string
@@ -69,7 +69,7 @@ func TestArtifactThatCameTooEarly(t *testing.T) {
 			t.Run(c.name+"/"+backend, func(t *testing.T) {
 				dir := t.TempDir()
 				bubble(t, func(t *testing.T) {
-					s := &story{t: t, seed: 1, r: rand.New(rand.NewPCG(1, 0)), backend: backend, kind: "ages", dir: dir, counts: map[string]int{}}
+					s := &story{t: t, seed: 1, r: testkit.Rand(t, 1, 0), backend: backend, kind: "ages", dir: dir, counts: map[string]int{}}
 					s.set()
 					defer s.clear()
 					s.start(s.steady)
@@ -101,7 +101,7 @@ func TestArtifactThatCameTooEarly(t *testing.T) {
 	}
 }
 
-// rewrite writes a few keys so often that none of what was there before is left, nor the first of what it writes.
+// rewrite writes a few keys until all earlier messages, and its own first ones, are superseded.
 func (s *story) rewrite() {
 	s.t.Helper()
 	for range 2 {
@@ -116,7 +116,7 @@ func (s *story) checkStopped(held uint64) {
 	select {
 	case <-s.visitor.f.Done():
 	case <-bounded(s.t).Done():
-		s.t.Fatalf("the visitor goes on: %+v", s.visitor.f.Status())
+		s.t.Fatalf("the visitor is still running: %+v", s.visitor.f.Status())
 	}
 	snap, err := s.visitor.f.Snapshot()
 	must(s.t, err)

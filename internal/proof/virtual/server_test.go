@@ -15,6 +15,8 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -28,8 +30,8 @@ func bounded(t *testing.T) context.Context {
 	return ctx
 }
 
-// bubble runs a story in virtual time. The client pools timers for the whole process: those of one bubble end the process when
-// the next one meets them, so they are forgotten, also after a failure.
+// bubble runs a story in virtual time. The NATS client pools timers for the whole process, and using one from an earlier bubble
+// crashes the process, so the pool is cleared, also after a failure.
 func bubble(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
 	defer func() {
@@ -49,6 +51,7 @@ func must(t *testing.T, err error) {
 // host is a nats-server that is only reached through pipes, and can be restarted on its files.
 type host struct {
 	dir string
+	log *testkit.Log
 
 	mu  sync.Mutex
 	srv *server.Server
@@ -60,6 +63,10 @@ func (h *host) start(t *testing.T) {
 		ServerName: "virtual", DontListen: true, NoSigs: true, NoLog: true, JetStream: true, StoreDir: h.dir,
 	})
 	must(t, err)
+	if h.log == nil {
+		h.log = testkit.NewLog(t, "nats-server")
+	}
+	natstest.LogTo(srv, h.log)
 	srv.Start()
 	if !srv.ReadyForConnections(bound) {
 		t.Fatal("the server does not come up")
@@ -82,8 +89,7 @@ func (h *host) stop() {
 
 var errNoServer = errors.New("no server there")
 
-// line is one client's way to the server. While it is frail, each connection breaks after some bytes, in the middle of
-// whatever they say.
+// line is one client's link to the server. While it is frail, each connection breaks after some bytes, possibly within a message.
 type line struct {
 	host  *host
 	frail atomic.Bool

@@ -83,7 +83,7 @@ type story struct {
 	counts  map[string]int
 }
 
-// cfg has watches ask less often than they do by default: it is the hours of quiet that cost.
+// cfg makes watches probe less often than by default, because the quiet hours dominate the test's cost.
 func (s *story) cfg() natskv.BucketConfig {
 	c := kinds[s.kind].cfg
 	c.Watch = natskv.WatchConfig{Heartbeat: 15 * time.Second, ProbeEvery: 30 * time.Second}
@@ -102,8 +102,8 @@ func (s *story) source() *artifact.LocalSource {
 	return &artifact.LocalSource{Dir: filepath.Join(s.dir, "artifacts"), Scratch: s.dir, Artifact: artifact.Options{Kinds: []store.Kind{pebblestore.Kind(), logstore.Kind()}}}
 }
 
-// start starts a node. An artifact is of use until a write after its cursor is gone, be it superseded, so the visitor finds a
-// new one where values age out. That one may be of no use either by the time that the visitor reaches the server: see refusal.
+// start starts a node. An artifact is usable until a write after its cursor is gone, even by supersession, so the visitor gets a
+// new one where values age out. That one too may be stale by the time the visitor reaches the server: see refusal.
 func (s *story) start(n *node) {
 	s.t.Helper()
 	if s.history.evicts && n == s.visitor {
@@ -171,8 +171,8 @@ func (s *story) scribble(n int) {
 	}
 }
 
-// caughtUp waits until the node holds all that the log's end says. A visitor that had to stop, since no artifact was of use to
-// it any more, is started again with the next one, which has to do.
+// caughtUp waits until the node has applied the log up to its end. A visitor that stopped for lack of a usable artifact is
+// restarted once with the next one.
 func (s *story) caughtUp(n *node) {
 	s.t.Helper()
 	info, err := s.writer.bucket.Info(bounded(s.t))
@@ -204,8 +204,8 @@ func (s *story) export() {
 	}
 }
 
-// atomic: what a snapshot shows is the bucket at its cursor. Where markers are purged, a node may hold what was deleted
-// until an audit has said so.
+// atomic checks that a snapshot equals the bucket at its cursor. Where markers are purged, a node may keep a deleted row until an
+// audit removes it.
 func (s *story) atomic(n *node) {
 	s.t.Helper()
 	if n.f == nil || kinds[s.kind].purges {
@@ -221,7 +221,7 @@ func (s *story) atomic(n *node) {
 	s.compare(n, snap, snap.Cursor().Revision())
 }
 
-// compare holds a node's rows against what was written up to a revision.
+// compare compares a node's rows with what was written up to a revision.
 func (s *story) compare(n *node, snap *fold.Snapshot, upTo uint64) {
 	s.t.Helper()
 	at := snap.Cursor().Revision()
@@ -310,7 +310,7 @@ func (s *story) step() {
 	s.atomic(s.visitor)
 }
 
-// away has the visitor miss more than the log keeps, and, where markers are purged, a delete without one.
+// away makes the visitor miss more than the log keeps and, where markers are purged, a delete whose marker is gone.
 func (s *story) away() {
 	s.t.Helper()
 	if s.visitor.f == nil {
@@ -341,7 +341,7 @@ func (s *story) set() {
 	s.steady, s.visitor = s.newNode("steady", s.seed+1), s.newNode("visitor", s.seed+2)
 }
 
-// clear ends what runs, since the bubble waits for that.
+// clear stops everything that runs, since the bubble waits for it.
 func (s *story) clear() {
 	for _, n := range []*node{s.steady, s.visitor} {
 		if n.f != nil {
@@ -376,9 +376,8 @@ func (s *story) play() {
 	s.end()
 }
 
-// settled waits until a node has found out all that it could not be sure of, and until then its lines may break. An audit
-// is rare, and one that a lost line cut off is tried again later, hours of the bubble's time at worst: they take a fiftieth of it at most. Where values age
-// out nothing has to be settled at any time.
+// settled waits until a node has no pending audit; its lines may break meanwhile. Audits take at most a fiftieth of the time, so
+// retrying an interrupted one can take hours of virtual time. Where values age out, an audit may stay pending forever.
 func (s *story) settled(n *node) {
 	s.t.Helper()
 	for deadline := time.Now().Add(6 * time.Hour); kinds[s.kind].purges && n.f.Status().Owed != ""; time.Sleep(time.Minute) {
@@ -479,6 +478,7 @@ func seedOf(t *testing.T) uint64 {
 func one(t *testing.T, kind, backend string, counts map[string]int) {
 	t.Helper()
 	seed, dir := seedOf(t), t.TempDir()
+	t.Logf("VIRTUAL_SEED=%d", seed)
 	bubble(t, func(t *testing.T) {
 		s := &story{t: t, seed: seed, r: rand.New(rand.NewPCG(seed, 0)), backend: backend, kind: kind, dir: dir, counts: counts}
 		s.play()

@@ -9,7 +9,7 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// session is what one watch was asked for, and gave.
+// session records one watch's request and deliveries.
 type session struct {
 	after     uint64
 	relist    bool
@@ -18,7 +18,7 @@ type session struct {
 	deliverys int
 }
 
-// recorder is a bucket that notes its watches.
+// recorder is a bucket that records its watches.
 type recorder struct {
 	kv.Bucket
 
@@ -79,8 +79,8 @@ func (r *recorder) agedOut() (n int) {
 	return n
 }
 
-// check holds every session against what was written: what a watch gives is ordered, comes once, is what was written, is
-// all there is up to its frontier, and begins where it was asked to.
+// check compares every session with what was written. A watch's updates must be ordered, unique, unchanged and complete up to its
+// frontier, and start where requested.
 func (r *recorder) check(h *history) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -110,8 +110,7 @@ func (s *session) check(h *history) error {
 	return s.complete(h, got)
 }
 
-// complete: each key's last write in the range is there, unless a later one took its place before it was delivered, or the
-// log could lose it.
+// complete checks that each key's last write in the range was delivered, unless it was superseded first or the log could lose it.
 func (s *session) complete(h *history, got map[uint64]bool) error {
 	for rev := s.after + 1; rev <= s.frontier; rev++ {
 		w, ok := h.at(rev)

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -111,7 +112,7 @@ func TestPositionsStartAgain(t *testing.T) {
 // Entries of every size go round two rings of several chunks, which share their memory.
 func TestRingsDoNotOverlap(t *testing.T) {
 	var rings [2]ring
-	mem, random, hits := make([]byte, 1<<20+77), rand.New(rand.NewPCG(1, 1)), 0
+	mem, random, hits := make([]byte, 1<<20+77), testkit.Rand(t, 1, 1), 0
 	for i := range rings {
 		rings[i].reset(mem, i, len(rings))
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// ratiosOf are the names of what was measured; each must have a value.
+// ratiosOf returns the names of the measurements, and checks that each has a value.
 func ratiosOf(t *testing.T, b *bench) (names []string) {
 	t.Helper()
 	for _, r := range b.ratios {
@@ -57,8 +57,8 @@ func TestArtifactsAreMeasured(t *testing.T) {
 	nothingLeft(t, dir)
 }
 
-// TestBigArtifactGoesRound moves folds of 1 and 10 MiB, and compares the contents; it asserts no memory.
-func TestBigArtifactGoesRound(t *testing.T) {
+// TestBigArtifactRoundTrip moves folds of 1 and 10 MiB, and compares the contents; it asserts no memory.
+func TestBigArtifactRoundTrip(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	dir := t.TempDir()

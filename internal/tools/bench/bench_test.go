@@ -18,7 +18,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// TestEveryPartRuns measures next to nothing; it asserts no time.
+// TestEveryPartRuns runs each part on tiny inputs; it asserts no time.
 func TestAnUnknownPartIsAnError(t *testing.T) {
 	b := &bench{o: options{only: "index/scan", dir: t.TempDir()}}
 	if err := b.run(t.Context()); err == nil || !strings.Contains(err.Error(), "indexes") {

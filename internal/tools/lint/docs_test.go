@@ -39,7 +39,7 @@ func blocksOf(file, text string) (all []block) {
 // tutorial has a module of its own, with its own schema. The test in internal/tools/tutorial does all that the page says.
 const tutorial = "docs/start.md"
 
-// documents are the repository's documents, and blocks their fenced blocks in some languages.
+// documents returns the repository's documents, and blocks returns their fenced blocks in some languages.
 func documents(t *testing.T) (files []string) {
 	t.Helper()
 	for _, file := range repoFiles(t) {
@@ -95,7 +95,7 @@ func TestGoBlocksCompile(t *testing.T) {
 	}
 }
 
-// buildBlocks compiles files that the go command takes to be in the module, and that are nowhere on disk there.
+// buildBlocks compiles files as part of the module, without writing them into it.
 func buildBlocks(t *testing.T, all []block) error {
 	t.Helper()
 	dir, err := filepath.Abs(root)
@@ -127,7 +127,7 @@ func buildBlocks(t *testing.T, all []block) error {
 	return err
 }
 
-// TestShellBlocksRun checks what the documents tell a reader to run: make targets, packages and tools that exist.
+// TestShellBlocksRun checks that the make targets, packages and tools in the documents' commands exist.
 func TestShellBlocksRun(t *testing.T) {
 	targets := makeTargets(read(t, "Makefile"))
 	for _, b := range blocks(t, "sh", "bash", "console") {

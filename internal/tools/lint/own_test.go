@@ -58,7 +58,7 @@ func TestOwnRepository(t *testing.T) {
 	runIn(t, dir, "go", "build", "./...")
 }
 
-// ownGoMod is a module that has this one, as it is here, with all that it requires, and the plugins as tools.
+// ownGoMod returns a go.mod that requires this checkout and its dependencies, with the plugins as tools.
 func ownGoMod(t *testing.T, home string) string {
 	t.Helper()
 	requires := regexp.MustCompile(`(?ms)^require \(.*?^\)$`).FindAllString(read(t, "go.mod"), -1)

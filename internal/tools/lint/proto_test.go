@@ -93,7 +93,7 @@ func generated(wire []byte) error {
 	return nil
 }
 
-// unlike tells where a message that a document shows is not the example's one of that name.
+// unlike returns the differences between a message in a document and the example's message of that name.
 func unlike(at string, m protoreflect.MessageDescriptor) (problems []string) {
 	d, err := protoregistry.GlobalFiles.FindDescriptorByName(m.FullName())
 	if err != nil {
@@ -113,7 +113,7 @@ func unlike(at string, m protoreflect.MessageDescriptor) (problems []string) {
 	return problems
 }
 
-// tableOption is a message's options in a form that two compilers' results share.
+// tableOption returns a message's options in a form that two compilers' results share.
 func tableOption(m protoreflect.MessageDescriptor) string {
 	wire, err := proto.MarshalOptions{Deterministic: true}.Marshal(m.Options())
 	if err != nil {

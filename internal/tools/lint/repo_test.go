@@ -32,7 +32,7 @@ type pkg struct {
 	Standard   bool
 }
 
-// path is the package's path inside the module; ok is false for a package of another one.
+// path returns the package's path inside the module; ok is false for a package of another one.
 func (p *pkg) path() (path string, ok bool) { return inModule(p.ImportPath) }
 
 func inModule(importPath string) (path string, ok bool) {
@@ -59,7 +59,7 @@ var listed = sync.OnceValues(func() ([]*pkg, error) {
 	}
 })
 
-// packages are the module's packages, by their path inside it.
+// packages returns the module's packages, by their path inside it.
 func packages(t *testing.T) map[string]*pkg {
 	t.Helper()
 	all, err := listed()
@@ -93,8 +93,8 @@ func goTool(args ...string) (string, error) {
 	return string(out), err
 }
 
-// repoFiles are the paths of the repository's files, from its root, with forward slashes. Files that .gitignore names
-// are left out.
+// repoFiles returns the paths of the repository's files, from its root, with forward slashes. Files that .gitignore names are
+// left out.
 func repoFiles(t *testing.T) []string {
 	t.Helper()
 	var files []string
@@ -137,7 +137,7 @@ func read(t *testing.T, file string) string {
 	return string(text)
 }
 
-// under reports whether a path is a folder or lies in it.
+// under reports whether a path is a folder or is inside it.
 func under(path string, dirs ...string) bool {
 	return slices.ContainsFunc(dirs, func(dir string) bool { return path == dir || strings.HasPrefix(path, dir+"/") })
 }

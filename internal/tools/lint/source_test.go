@@ -12,10 +12,10 @@ import (
 	"testing"
 )
 
-// programs are the folders of what is run, not imported; they may print, exit and log.
+// programs lists the folders of programs, which may print, exit and log.
 var programs = []string{"cmd", "examples", "internal/tools/bench", "internal/tools/demo", "internal/proof/modelcheck", "internal/proof/dst", "internal/proof/crash", "internal/proof/streamchaos/cmd", "internal/tools/optiondoc", "internal/tools/release"}
 
-// allowed are the calls that library code makes all the same, by file, function and call, each with its reason.
+// allowed lists the exceptions for library code, by file, function and call, each with its reason.
 var allowed = map[string]string{
 	"runtime/table.go Peek panic": "Peek has no error to return, and \"not there\" would be a lie; its comment says so",
 }
@@ -67,7 +67,7 @@ type call struct {
 	in, what string
 }
 
-// loudCalls are a file's calls that print, log, exit or panic.
+// loudCalls returns a file's calls that print, log, exit or panic.
 func loudCalls(file, text string) ([]call, error) {
 	set := token.NewFileSet()
 	f, err := parser.ParseFile(set, file, text, parser.SkipObjectResolution)

@@ -30,7 +30,7 @@ func TestPageIsCurrent(t *testing.T) {
 	}
 }
 
-// TestPageOf: everything has its place and its number, names stand as code, and what has no comment is an error.
+// TestPageOf: every option appears with its number, names are formatted as code, and a missing comment is an error.
 func TestPageOf(t *testing.T) {
 	const head = "// About the file.\n//\n// Rules:\n//\n//   - ONE: a rule\n//     of two lines.\nsyntax = \"proto3\"; package fold.v1; import \"google/protobuf/descriptor.proto\";\n"
 	const rest = `

@@ -344,7 +344,7 @@ func TestStalledReader(t *testing.T) {
 	})
 }
 
-func TestListGoesOn(t *testing.T) {
+func TestListResumes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, g := newRig(t, objects.Options{})
 		want := []string{"a", "b", "c", "d", "e", "f"}
@@ -405,7 +405,7 @@ func TestLargePointers(t *testing.T) {
 	}
 }
 
-// TestListOutOfOrder: what a listing would skip is told.
+// TestListOutOfOrder: keys out of order, which a resumed listing would skip, are an error.
 func TestListOutOfOrder(t *testing.T) {
 	r, g := newRig(t, objects.Options{})
 	r.Store = disordered{r.Store}

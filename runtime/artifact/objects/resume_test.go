@@ -21,7 +21,7 @@ type breaking struct {
 	with   error
 	opened []int64 // the offsets of the streams
 	gave   int64
-	// meanwhile comes before each stream but the first. refuse fails it.
+	// meanwhile runs before each stream but the first. refuse fails it.
 	meanwhile func()
 	refuse    error
 }
@@ -123,8 +123,8 @@ func TestBrokenStreamsAreReadOn(t *testing.T) {
 	}
 }
 
-// TestBrokenStreamsEnd: attempts in a row without a byte end the reading, each after a longer pause; and a final answer
-// ends it at once.
+// TestBrokenStreamsEnd: consecutive attempts without a byte, with growing pauses, end the read. A permanent error ends it at
+// once.
 func TestBrokenStreamsEnd(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -170,7 +170,7 @@ func TestBrokenStreamsEnd(t *testing.T) {
 	}
 }
 
-// TestChangedObjectIsNotReadOn: the rest of another object is not the rest of this one.
+// TestChangedObjectIsNotReadOn: a read does not resume in an object that has changed.
 func TestChangedObjectIsNotReadOn(t *testing.T) {
 	for name, value := range map[string]string{"other bytes": strings.ToUpper(text), "longer": text + "x", "shorter": text[1:]} {
 		synctest.Test(t, func(t *testing.T) {

@@ -9,7 +9,8 @@ import (
 	"github.com/typedfold/fold/runtime/artifact/objects"
 )
 
-// TestLostAnswers: what SwapPointer says when an attempt has no known outcome, or meets its own first sending.
+// TestLostAnswers checks the result of SwapPointer when an attempt has an unknown outcome, or conflicts with its own first
+// attempt.
 func TestLostAnswers(t *testing.T) {
 	const mine, theirs = "mine", "theirs"
 	other := func(r *rig, old objects.Token) error {
@@ -28,7 +29,7 @@ func TestLostAnswers(t *testing.T) {
 		}, nil, mine, 1},
 		{"not stored, no answer", func(r *rig, _ objects.Token) { r.before = failing("swap", 2, errDown) }, nil, mine, 3},
 		{"never an answer", func(r *rig, _ objects.Token) { r.before = failing("swap", 99, errDown) }, objects.ErrUnavailable, "", 4},
-		{"no answer, and another's value stands", func(r *rig, old objects.Token) {
+		{"no answer, and another writer's value is stored", func(r *rig, old objects.Token) {
 			r.before = func(op string, n int) error {
 				if op == "swap" {
 					return errors.Join(errDown, other(r, old))
@@ -36,7 +37,7 @@ func TestLostAnswers(t *testing.T) {
 				return nil
 			}
 		}, objects.ErrConflict, theirs, 1},
-		{"refused, and another's value stands", func(r *rig, old objects.Token) {
+		{"refused, and another writer's value is stored", func(r *rig, old objects.Token) {
 			r.before = func(op string, n int) error {
 				if op == "swap" && n == 1 {
 					return other(r, old)

@@ -57,11 +57,11 @@ type node struct {
 	exports int
 	// ahead is how far its clock is ahead, as its artifacts show.
 	ahead time.Duration
-	// export, when not nil, comes before each export.
+	// export, if set, runs before each export.
 	export func(ctx context.Context) error
 }
 
-// newNode is the first node of a fleet. It closes its store itself.
+// newNode returns the first node of a fleet. The node closes its own store.
 func newNode(t *testing.T, limits kvtest.Limits) *node {
 	t.Helper()
 	s, err := mem.Open(objects.Options{Attempts: 1})
@@ -71,7 +71,7 @@ func newNode(t *testing.T, limits kvtest.Limits) *node {
 	return n
 }
 
-// another is another node of the fleet.
+// another returns another node of the fleet.
 func (n *node) another(name string) *node {
 	n.t.Helper()
 	o := &node{t: n.t, limits: n.limits, log: n.log, leases: n.leases, objects: n.objects}
@@ -92,7 +92,7 @@ func (n *node) make(name string) {
 	n.round = &Round{Lease: l, TTL: ttl, Export: n.doExport, Transport: tr, Scratch: n.dir, Live: n.info, Logger: slog.New(slog.DiscardHandler)}
 }
 
-// info is the log's, with the age limit that a server tells.
+// info returns the log's info, with an age limit as a server reports it.
 func (n *node) info(ctx context.Context) (kv.LogInfo, error) {
 	i, err := n.log.Info(ctx)
 	if n.limits.MaxMessages == 0 {
@@ -103,7 +103,7 @@ func (n *node) info(ctx context.Context) (kv.LogInfo, error) {
 
 func (n *node) close() { must(n.t, n.store.Close()) }
 
-// follow has the node hold what the log holds.
+// follow applies the log to the node's store.
 func (n *node) follow() {
 	n.t.Helper()
 	info, err := n.log.Info(bounded(n.t))
@@ -161,7 +161,7 @@ func (n *node) wantClean() {
 	}
 }
 
-// held is the lease's record; ok is false when it is free.
+// held returns the lease's record; ok is false when it is free.
 func (n *node) held() (r lease.Record, ok bool) {
 	n.t.Helper()
 	r, ok, err := n.round.Lease.Current(bounded(n.t))
@@ -186,7 +186,7 @@ func (n *node) wantFree() {
 	}
 }
 
-// newest is the revision that the pointer names; 0 is none.
+// newest returns the revision that the pointer names; 0 is none.
 func (n *node) newest() uint64 {
 	n.t.Helper()
 	g, ok, err := n.round.Transport.Pointer(bounded(n.t))

@@ -37,8 +37,8 @@ const (
 
 var killedSteps = []string{stepExport, stepUpload, stepImport, stepRestore}
 
-// TestKilledAtAnyMoment: a node that exports, uploads, imports and restores, on a bucket that is written to and evicts, is
-// killed in all of it. What it leaves is whole, and it starts again, at the truth.
+// TestKilledAtAnyMoment kills a node while it exports, uploads, imports and restores, on a bucket that is written to and evicts.
+// What it leaves must be whole, and after a restart it must equal the bucket.
 func TestKilledAtAnyMoment(t *testing.T) {
 	beNode()
 	seed := *killSeed
@@ -87,9 +87,10 @@ type killing struct {
 	exporter            *member
 	clock               int64
 	anchors             int
-	empty               bool // the node's store was begun empty, and was not seen whole since
+	last                *process // the node's latest process
+	empty               bool     // the node's store was begun empty, and was not seen whole since
 
-	mu      sync.Mutex // holds who writes back
+	mu      sync.Mutex // blocks the writers
 	history []kv.Update
 
 	heads, published *truth
@@ -141,10 +142,15 @@ func newKilling(t *testing.T, backend, place string, rng *rand.Rand) *killing {
 	must(t, err)
 	k.kind = newest.Manifest.Backend
 	k.pointer.Log = newest.Manifest.Log.CreatedUnixNano
+	t.Cleanup(func() {
+		if t.Failed() && k.last != nil {
+			t.Logf("the log of the node ends with:\n%s", &k.last.stderr)
+		}
+	})
 	return k
 }
 
-// run kills the node n times within the four steps, and so often elsewhere as it happens.
+// run kills the node until n kills have hit the four steps. Others may hit elsewhere.
 func (k *killing) run(n int) {
 	t := k.t
 	ctx, stop := context.WithCancel(t.Context())
@@ -183,7 +189,7 @@ func (k *killing) run(n int) {
 		time.Since(began).Round(time.Second), k.rounds, counts(k.kills), k.checks, k.verified)
 }
 
-// done is how many kills hit one of the four steps.
+// done returns how many kills hit one of the four steps.
 func (k *killing) done() (n int) {
 	for _, step := range killedSteps {
 		n += k.kills[step]
@@ -191,7 +197,7 @@ func (k *killing) done() (n int) {
 	return n
 }
 
-// choose is one of the four steps, that with the fewest kills more often.
+// choose picks one of the four steps, favoring the one with the fewest kills.
 func (k *killing) choose() string {
 	a, b := killedSteps[k.rng.IntN(len(killedSteps))], killedSteps[k.rng.IntN(len(killedSteps))]
 	if k.kills[b] < k.kills[a] {
@@ -200,8 +206,7 @@ func (k *killing) choose() string {
 	return a
 }
 
-// killIn brings an idle node into a step, through another life where it takes that, kills it there, and returns its next
-// life.
+// killIn brings an idle node into a step, restarting it if necessary, kills it there, and returns its next process.
 func (k *killing) killIn(p *process, step string) *process {
 	k.t.Helper()
 	switch {
@@ -233,13 +238,13 @@ func (k *killing) begin(empty bool) *process {
 	k.t.Helper()
 	p, err := startProcess(k.t.Context(), nodeTask{
 		Server: k.server, Objects: k.place, Backend: k.backend, Home: k.home, Clock: k.later(), Empty: empty,
-	}, k.tell)
+	}, k.observe)
 	must(k.t, err)
-	k.empty = k.empty || empty
+	k.empty, k.last = k.empty || empty, p
 	return p
 }
 
-// await lets the node go on for a while, but not end.
+// await lets the node run for a while, and fails if it exits.
 func (k *killing) await(p *process, d time.Duration) {
 	k.t.Helper()
 	if p.endsWithin(d) {
@@ -277,8 +282,8 @@ func (k *killing) wantTruth(p *process) {
 	k.checks++
 }
 
-// tell keeps about how long a step takes.
-func (k *killing) tell(step string, took time.Duration) {
+// observe updates the estimate of a step's duration.
+func (k *killing) observe(step string, took time.Duration) {
 	k.tookMu.Lock()
 	defer k.tookMu.Unlock()
 	if was, ok := k.took[step]; ok {
@@ -296,7 +301,7 @@ func (k *killing) about(step string) time.Duration {
 	return 20 * time.Millisecond
 }
 
-// recovery is about how long a node takes to be idle.
+// recovery estimates how long a node takes to become idle.
 func (k *killing) recovery() (d time.Duration) {
 	for _, step := range []string{stepStart, stepImport, stepOpen, stepRestore} {
 		d += k.about(step)

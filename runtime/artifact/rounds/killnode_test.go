@@ -32,7 +32,7 @@ import (
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
-// nodeTask, as JSON in the environment variable nodeEnv, has a re-executed test binary be a node until it is killed.
+// nodeTask, as JSON in the environment variable nodeEnv, makes a re-executed test binary run a node until it is killed.
 type nodeTask struct {
 	Server, Objects, Backend string
 	// Home has the node's store and its scratch folder.
@@ -45,13 +45,13 @@ type nodeTask struct {
 
 const (
 	nodeEnv   = "ROUNDS_TEST_NODE"
-	nodeLimit = 10 * time.Minute // of one life
+	nodeLimit = 10 * time.Minute // of one process
 
 	storeFolder, scratchFolder = "store", "scratch"
 	roundTTL                   = time.Minute
 )
 
-// Steps of a node, as it tells them. It begins with stepStart.
+// The steps that a node reports. It begins with stepStart.
 const (
 	stepStart   = "start"
 	stepImport  = "import"
@@ -91,7 +91,7 @@ func openObjects(ctx context.Context, url string) (objects.Store, error) {
 	return objects.Openers{"file": dir.OpenURL, "s3": s3.OpenURL}.Open(ctx, url, objects.Options{})
 }
 
-// beNode is the node's whole life, when this process is one; else it does nothing.
+// beNode runs the node if this process is one, and does nothing otherwise.
 func beNode() {
 	env := os.Getenv(nodeEnv)
 	if env == "" {
@@ -123,7 +123,7 @@ type killedNode struct {
 
 func (n *killedNode) path(name string) string { return filepath.Join(n.task.Home, name) }
 
-// at tells the parent, before the step begins, in one write.
+// at reports a step to the parent before it begins, in one write.
 func (n *killedNode) at(step string) { fmt.Println(sawStep + step) }
 
 func (n *killedNode) run(ctx context.Context) error {
@@ -158,7 +158,7 @@ func (n *killedNode) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// The dead nodes' consumers are not to burden the server for long.
+	// The consumers of dead nodes must not burden the server for long.
 	cfg := natskv.BucketConfig{Watch: natskv.WatchConfig{InactiveThreshold: 2 * time.Second}}
 	if n.bucket, err = natskv.Bind(ctx, js, "test", cfg); err != nil {
 		return err
@@ -176,7 +176,7 @@ func (n *killedNode) connect(ctx context.Context) error {
 	}
 	n.clock = n.task.Clock
 	l, err := lease.New(lease.Options{
-		Bucket: toldLeases{leases, n.at}, Key: "export.routes", Holder: "node", Now: func() time.Time { return time.Unix(n.clock, 0) },
+		Bucket: reportingLeases{leases, n.at}, Key: "export.routes", Holder: "node", Now: func() time.Time { return time.Unix(n.clock, 0) },
 	})
 	n.round = &rounds.Round{Lease: l, TTL: roundTTL, Export: n.export, Transport: n.transport, Scratch: n.path(scratchFolder), Live: n.bucket.Info}
 	return err
@@ -202,7 +202,7 @@ func (n *killedNode) start(ctx context.Context) error {
 	}
 	source := &transport.Source{Transport: n.transport, Artifact: taken, Scratch: n.path(scratchFolder)}
 	b := fold.NewBuilder(n.bucket, s, fold.Options{
-		Repair: fold.RepairOptions{Source: toldSource{source, n.at}, Scratch: n.path(scratchFolder), Chunk: 32},
+		Repair: fold.RepairOptions{Source: reportingSource{source, n.at}, Scratch: n.path(scratchFolder), Chunk: 32},
 		Logger: slog.New(slog.NewTextHandler(os.Stderr, nil)),
 	})
 	if n.routes, err = ft.RegisterRoute(b); err != nil {
@@ -212,7 +212,7 @@ func (n *killedNode) start(ctx context.Context) error {
 	return err
 }
 
-// export is the fold's, with a word before and after it.
+// export calls the fold's Export, and reports the steps before and after it.
 func (n *killedNode) export(ctx context.Context, dir string) (artifact.Manifest, error) {
 	n.at(stepExport)
 	m, err := n.fold.Export(ctx, dir)
@@ -220,7 +220,7 @@ func (n *killedNode) export(ctx context.Context, dir string) (artifact.Manifest,
 	return m, err
 }
 
-// obey carries out the parent's commands until it closes stdin, or is gone.
+// obey executes the parent's commands until stdin is closed.
 func (n *killedNode) obey(ctx context.Context) error {
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
 		var rev uint64
@@ -276,24 +276,24 @@ func (n *killedNode) check(ctx context.Context, rev uint64) error {
 	return errors.Join(err, snap.Close())
 }
 
-// toldSource tells that a repair asks for artifacts.
-type toldSource struct {
+// reportingSource reports when a repair asks for artifacts.
+type reportingSource struct {
 	*transport.Source
 	at func(step string)
 }
 
-func (s toldSource) Candidates(ctx context.Context) ([]repair.Manifest, error) {
+func (s reportingSource) Candidates(ctx context.Context) ([]repair.Manifest, error) {
 	s.at(stepRestore)
 	return s.Source.Candidates(ctx)
 }
 
-// toldLeases tells that a lease is stolen, which begins a round, or completed, which ends an upload.
-type toldLeases struct {
+// reportingLeases reports when a lease is stolen, which begins a round, or completed, which ends an upload.
+type reportingLeases struct {
 	lease.Bucket
 	at func(step string)
 }
 
-func (b toldLeases) Update(ctx context.Context, key string, value []byte, v kv.Version, o kv.PutOptions) (kv.Version, error) {
+func (b reportingLeases) Update(ctx context.Context, key string, value []byte, v kv.Version, o kv.PutOptions) (kv.Version, error) {
 	b.at(stepLease)
 	return b.Bucket.Update(ctx, key, value, v, o)
 }

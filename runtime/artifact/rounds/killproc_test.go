@@ -2,7 +2,6 @@ package rounds_test
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,15 +13,17 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // process is the parent's side of a node's process.
 type process struct {
-	cmd    *exec.Cmd
-	in     io.WriteCloser
-	stderr bytes.Buffer // read once done is closed
-	done   chan struct{}
-	tell   func(step string, took time.Duration) // of each step that has ended
+	cmd     *exec.Cmd
+	in      io.WriteCloser
+	stderr  testkit.Log
+	done    chan struct{}
+	observe func(step string, took time.Duration) // of each step that has ended
 
 	mu      sync.Mutex
 	step    string
@@ -33,12 +34,12 @@ type process struct {
 	lastErr error
 }
 
-func startProcess(ctx context.Context, task nodeTask, tell func(step string, took time.Duration)) (*process, error) {
+func startProcess(ctx context.Context, task nodeTask, observe func(step string, took time.Duration)) (*process, error) {
 	env, err := json.Marshal(task)
 	if err != nil {
 		return nil, err
 	}
-	p := &process{done: make(chan struct{}), changed: make(chan struct{}), step: stepStart, since: time.Now(), tell: tell}
+	p := &process{done: make(chan struct{}), changed: make(chan struct{}), step: stepStart, since: time.Now(), observe: observe}
 	p.cmd = exec.CommandContext(ctx, os.Args[0], "-test.run=^TestKilledAtAnyMoment$", "-test.count=1")
 	p.cmd.Env = append(os.Environ(), nodeEnv+"="+string(env))
 	p.cmd.Stderr = &p.stderr
@@ -73,7 +74,7 @@ func (p *process) take(line string) {
 	defer p.mu.Unlock()
 	if step, ok := strings.CutPrefix(line, sawStep); ok {
 		now := time.Now()
-		p.tell(p.step, now.Sub(p.since))
+		p.observe(p.step, now.Sub(p.since))
 		p.step, p.since, p.steps = step, now, append(p.steps, step)
 	}
 	if text, ok := strings.CutPrefix(line, sawState); ok {
@@ -86,7 +87,7 @@ func (p *process) take(line string) {
 	p.changed = make(chan struct{})
 }
 
-// until waits until ok, under the lock, says so.
+// until waits until ok, called under the lock, returns true.
 func (p *process) until(ctx context.Context, what string, ok func() bool) error {
 	for {
 		p.mu.Lock()
@@ -105,7 +106,7 @@ func (p *process) until(ctx context.Context, what string, ok func() bool) error 
 	}
 }
 
-// reach waits until the node has come to a step, be it past it by now.
+// reach waits until the node has reached or passed a step.
 func (p *process) reach(ctx context.Context, step string) error {
 	return p.until(ctx, "step "+step, func() bool {
 		for _, s := range p.steps {
@@ -117,7 +118,7 @@ func (p *process) reach(ctx context.Context, step string) error {
 	})
 }
 
-// order sends a command; the steps that come after it count anew.
+// order sends a command, and resets the list of steps.
 func (p *process) order(command string) error {
 	p.mu.Lock()
 	p.steps, p.state = nil, nil
@@ -167,7 +168,7 @@ func (p *process) wasKilled() bool {
 	return ok && state.Signal() == syscall.SIGKILL
 }
 
-// ended is how the node ended by itself.
+// ended returns the error of a node that exited by itself.
 func (p *process) ended() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

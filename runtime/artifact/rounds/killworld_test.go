@@ -44,7 +44,7 @@ func newTruth(dir string) (*truth, error) {
 	return &truth{store: s, rows: map[string]bool{}}, err
 }
 
-// at is the truth at a revision, as a check answers.
+// at returns the truth at a revision, in the form of a check's answer.
 func (r *truth) at(ctx context.Context, history []kv.Update, rev uint64) (nodeState, error) {
 	if now := r.store.Cursor().Revision(); now > rev {
 		return nodeState{}, fmt.Errorf("the truth at %d is asked for after that at %d", rev, now)
@@ -74,7 +74,7 @@ func (k *killing) writeSome(r *rand.Rand, n int) error {
 	return nil
 }
 
-// write writes one key, and notes what it wrote: nobody else writes to the bucket.
+// write writes one key and records it. There are no other writers.
 func (k *killing) write(domain string, put bool, text string) error {
 	u := kv.Update{Key: ft.RouteKey{Tenant: "t", Domain: domain}.String(), Op: kv.OpDelete, Reason: kv.ReasonUser}
 	ctx, cancel := context.WithTimeout(context.Background(), waitLimit)
@@ -114,13 +114,13 @@ func (k *killing) churn(ctx context.Context, r *rand.Rand) error {
 	}
 }
 
-// later is a time by which each lease that was taken until now has expired.
+// later returns a time by which every lease taken so far has expired.
 func (k *killing) later() int64 {
 	k.clock += int64(1000 * roundTTL / time.Second)
 	return k.clock
 }
 
-// publishElsewhere has another node of the fleet publish what the log holds. The world is locked, and the node is dead.
+// publishElsewhere makes another node of the fleet publish the log's contents. The world is locked, and the node is dead.
 func (k *killing) publishElsewhere() {
 	k.t.Helper()
 	k.caughtUp(k.exporter)
@@ -134,14 +134,14 @@ func (k *killing) publishElsewhere() {
 	}
 }
 
-// overtake has the bucket evict all that the dead node has not seen, and much that it has, up to the newest artifact.
+// overtake makes the bucket evict everything up to the newest artifact, including what the dead node has not seen.
 func (k *killing) overtake() {
 	k.t.Helper()
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	must(k.t, k.writeSome(k.rng, 8+k.rng.IntN(60)))
 	k.publishElsewhere()
-	// One message that stays is what the artifact is followed from.
+	// Keep one message, from which the artifact is resumed.
 	k.anchors++
 	must(k.t, k.write(fmt.Sprint("anchor", k.anchors), true, ""))
 	k.edit(func(c *jetstream.StreamConfig) { c.MaxMsgs = 1 })

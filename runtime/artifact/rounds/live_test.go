@@ -291,9 +291,9 @@ func TestRoundsRestoreANodeThatWasAway(t *testing.T) {
 	}
 }
 
-// TestRecreatedBucketIsPublishedAnew: the new log's first export replaces the old log's pointer, which no exporter of the
+// TestRecreatedBucketIsPublishedAgain: the new log's first export replaces the old log's pointer, which no exporter of the
 // old one takes back, and a new node bootstraps from it.
-func TestRecreatedBucketIsPublishedAnew(t *testing.T) {
+func TestRecreatedBucketIsPublishedAgain(t *testing.T) {
 	eachFleet(t, func(f *fleet) {
 		old := f.start("old", fold.Options{})
 		f.put("a", "b", "c", "d")

@@ -182,7 +182,7 @@ func TestRoundIsTakenByOne(t *testing.T) {
 	}
 }
 
-// TestRoundPrunes: the lease's TTL is the grace, and a prune that fails is told and changes nothing.
+// TestRoundPrunes: the lease's TTL is the grace, and a failed prune is reported and changes nothing.
 func TestRoundPrunes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t, kvtest.Limits{})
@@ -210,8 +210,7 @@ func TestRoundPrunes(t *testing.T) {
 	})
 }
 
-// TestRoundEndsInTime: an export that hangs is ended while nothing of the round can have been pruned, and the lease is
-// free.
+// TestRoundEndsInTime: an export that hangs is canceled before anything of its round can be pruned, and the lease is released.
 func TestRoundEndsInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t, kvtest.Limits{})
@@ -247,8 +246,8 @@ func TestRoundIsCancelled(t *testing.T) {
 	n.wantClean()
 }
 
-// TestRoundIsTakenOver: the lease expires under a slow round and another node takes it. Both publish, and the slow one's
-// last word is not written over the other's.
+// TestRoundIsTakenOver: the lease expires during a slow round and another node takes it. Both publish, and the slow one does not
+// overwrite the other's lease.
 func TestRoundIsTakenOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t, kvtest.Limits{})

@@ -20,7 +20,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// scheduled runs a node's scheduler in a bubble, and notes what it tells.
+// scheduled runs a node's scheduler in a bubble, and records its events.
 type scheduled struct {
 	*node
 	mu      sync.Mutex
@@ -84,7 +84,7 @@ func (s *scheduled) published() (n int) {
 	return n
 }
 
-// after lets the time go on, with the log followed and written each minute.
+// after advances the time, writing to the log and following it each minute.
 func after(d time.Duration, each func()) {
 	for range int(d / time.Minute) {
 		time.Sleep(time.Minute)
@@ -95,8 +95,8 @@ func after(d time.Duration, each func()) {
 	}
 }
 
-// TestSchedulerExportsInTime: on a log that keeps messages for 8 h, exports come every 2 h and up to a tenth more,
-// whatever the number of nodes, and nobody is ever at risk.
+// TestSchedulerExportsInTime: on a log that keeps messages for 8 h, exports come every 2 h plus up to a tenth, for any number of
+// nodes, and there is never a risk.
 func TestSchedulerExportsInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t, kvtest.Limits{MaxAge: 8 * time.Hour})
@@ -143,8 +143,8 @@ func TestSchedulerExportsInTime(t *testing.T) {
 	})
 }
 
-// TestSchedulerTellsOfRisk: while uploads fail, it tells when a restore becomes impossible, before it is; and it is right.
-func TestSchedulerTellsOfRisk(t *testing.T) {
+// TestSchedulerReportsRisk: while uploads fail, the scheduler correctly predicts when a restore will become impossible.
+func TestSchedulerReportsRisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t, kvtest.Limits{MaxAge: 8 * time.Hour})
 		n.write("a")
@@ -181,7 +181,7 @@ func TestSchedulerTellsOfRisk(t *testing.T) {
 			t.Errorf("it was impossible at %v, and foretold for %v", impossible, first.ImpossibleAt)
 		}
 		if told := s.looks[len(s.looks)-1]; told.ImpossibleAt.After(time.Now()) || !told.Ends {
-			t.Errorf("in the end it tells %v", told.ImpossibleAt)
+			t.Errorf("the last report is %v", told.ImpossibleAt)
 		}
 		// Failed rounds are tried again, each at most a period after the last one.
 		if len(s.errs) < 7 || s.published() != 1 {
@@ -206,8 +206,8 @@ func TestSchedulerMeasuresTurnover(t *testing.T) {
 			n.follow()
 		})
 		s.close()
-		// Two readings three minutes apart may have four writes between them. Around a round they are closer, and so can
-		// overstate the rate by more, which is why the last look alone will not do.
+		// Two readings three minutes apart may have four writes between them. Around a round they are closer and can overstate the rate
+		// more, so the last reading alone is not enough.
 		last := slices.MaxFunc(s.looks[len(s.looks)-5:], func(a, b Outlook) int { return cmp.Compare(a.Period, b.Period) })
 		if last.Period < 18*time.Minute || last.Period > 26*time.Minute {
 			t.Errorf("the period is %v", last.Period)
@@ -236,8 +236,8 @@ func TestSchedulerOnALogThatKeepsItsValues(t *testing.T) {
 	})
 }
 
-// TestSchedulerOnALogThatIsQuiet: an artifact of all that was written is not exported again, which would leave one more in
-// the object store each period; what is written after it is exported within a look.
+// TestSchedulerOnALogThatIsQuiet: an artifact that is up to date is not exported again, which would add one to the object store
+// each period. A later write is exported at the next check.
 func TestSchedulerOnALogThatIsQuiet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t, kvtest.Limits{MaxAge: 8 * time.Hour})
@@ -280,8 +280,8 @@ func TestSchedulerAfterARecreatedBucket(t *testing.T) {
 	})
 }
 
-// TestSchedulerGoesOnBesideFailures: what can't be read is told, and what was seen last counts on.
-func TestSchedulerGoesOnBesideFailures(t *testing.T) {
+// TestSchedulerSurvivesFailedReads: a failed read is reported, and the last reading stays in use.
+func TestSchedulerSurvivesFailedReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t, kvtest.Limits{MaxAge: time.Hour})
 		n.write("a")
@@ -316,7 +316,7 @@ func TestSchedulerGoesOnBesideFailures(t *testing.T) {
 	})
 }
 
-// TestSchedulerGivesItsLeaseBack: the end of its context ends a round that is under way.
+// TestSchedulerGivesItsLeaseBack: canceling the context ends a round in progress.
 func TestSchedulerGivesItsLeaseBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t, kvtest.Limits{})
@@ -335,7 +335,7 @@ func TestSchedulerGivesItsLeaseBack(t *testing.T) {
 	})
 }
 
-// TestSchedulerDoesNotTrustAClockAhead: an artifact from the future is as old as it is known here.
+// TestSchedulerDoesNotTrustAClockAhead: the age of an artifact from the future counts from when this node first saw it.
 func TestSchedulerDoesNotTrustAClockAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t, kvtest.Limits{MaxAge: 8 * time.Hour})
@@ -402,7 +402,7 @@ func TestLooks(t *testing.T) {
 	if got := l.turnover(evicting); got.Revisions*uint64(time.Minute) != 10*uint64(got.Over) {
 		t.Errorf("turnover %+v", got)
 	}
-	l.add(info(1, 1000, 5000, 9991)) // an age that it does not tell took the first 4999 within a minute
+	l.add(info(1, 1000, 5000, 9991)) // an unreported age limit removed the first 4999 within a minute
 	if got := l.turnover(evicting); got.Revisions != 4999 || got.Over != int64(time.Minute) {
 		t.Errorf("turnover %+v", got)
 	}

@@ -15,14 +15,13 @@ import (
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
-// settle lets the time go on, and the scheduler with it.
+// settle advances the time, and lets the scheduler run.
 func settle(d time.Duration) {
 	time.Sleep(d) // virtual
 	synctest.Wait()
 }
 
-// TestPauses: another node's lease is looked at a quarter of its TTL later, and a failure after a success waits as long as
-// the first one did.
+// TestPauses: another node's lease is checked again after a quarter of its TTL, and a success resets the back-off.
 func TestPauses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t, kvtest.Limits{MaxAge: 8 * time.Hour})
@@ -76,8 +75,8 @@ func TestPauses(t *testing.T) {
 	})
 }
 
-// TestStatusTellsARound follows one round, read by another goroutine all the time.
-func TestStatusTellsARound(t *testing.T) {
+// TestStatusFollowsARound follows one round, read by another goroutine all the time.
+func TestStatusFollowsARound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t, kvtest.Limits{})
 		n.write("a")
@@ -118,7 +117,7 @@ func TestStatusTellsARound(t *testing.T) {
 	})
 }
 
-// TestStatusHints: what a person can do is told while it is so, and no longer.
+// TestStatusHints: a hint is shown only while it applies.
 func TestStatusHints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t, kvtest.Limits{MaxAge: 8 * time.Hour})
@@ -172,7 +171,7 @@ func TestStatusHints(t *testing.T) {
 	})
 }
 
-// hinted is an error that says what to do.
+// hinted is an error with a hint.
 type hinted struct{ error }
 
 func (h hinted) Hint() string { return "start the server" }

@@ -41,9 +41,9 @@ func TestRoom(t *testing.T) {
 	}
 }
 
-// TestSchedulerKnowsAnEmptyBucketsRoom: a log that may hold ten times what it does loses nothing until it is full, and the
-// time that it foretells is never too late.
-func TestSchedulerKnowsAnEmptyBucketsRoom(t *testing.T) {
+// TestSchedulerCountsABucketsFreeRoom: a log that may hold ten times its contents loses nothing until it is full, and the
+// predicted time is never too late.
+func TestSchedulerCountsABucketsFreeRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 1000
 		n := newNode(t, kvtest.Limits{MaxMessages: limit})
@@ -83,7 +83,7 @@ func TestSchedulerKnowsAnEmptyBucketsRoom(t *testing.T) {
 			}
 		}
 		if told == 0 || len(s.risks) > 0 {
-			t.Errorf("%d looks told of an end, %d risks", told, len(s.risks))
+			t.Errorf("%d checks predicted an end, %d risks", told, len(s.risks))
 		}
 		if last := s.looks[len(s.looks)-1]; last.Period < 4*time.Hour-10*time.Minute || last.Period > 4*time.Hour+15*time.Minute {
 			t.Errorf("the period of a full log is %v", last.Period)

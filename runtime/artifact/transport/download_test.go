@@ -20,7 +20,7 @@ import (
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
 
-// TestDoctoredPayloads: what is stored under an artifact's name is taken only if it is that artifact, to the byte.
+// TestDoctoredPayloads: a payload is accepted only if it matches its artifact byte for byte.
 func TestDoctoredPayloads(t *testing.T) {
 	e, other := export(t, spec{log: logA, rev: 5}), export(t, spec{log: logA, rev: 5, created: time.Unix(1_700_000_001, 0)})
 	var good, another bytes.Buffer
@@ -47,7 +47,7 @@ func TestDoctoredPayloads(t *testing.T) {
 	}
 }
 
-// TestBrokenStreamIsNoVerdict: a store that breaks off says nothing of the artifact, so it may be had at the next try.
+// TestBrokenStreamIsNoVerdict: a broken download does not make the artifact invalid, so the next try may get it.
 func TestBrokenStreamIsNoVerdict(t *testing.T) {
 	h := &hooked{Store: memory(t)}
 	tr := transportOn(t, h)
@@ -96,7 +96,7 @@ func TestDownloadIsCancelled(t *testing.T) {
 	wantEmpty(t, dir)
 }
 
-func TestManifestsTellWhatIsCorrupt(t *testing.T) {
+func TestManifestsReportCorruption(t *testing.T) {
 	s := memory(t)
 	tr := transportOn(t, s)
 	all := line(t, tr, 1, 2)
@@ -128,7 +128,7 @@ func TestManifestsTellWhatIsCorrupt(t *testing.T) {
 	}
 }
 
-// TestManifestIsPrunedWhileListed: what goes between the listing and its reading was never there.
+// TestManifestIsPrunedWhileListed: a manifest that is deleted between the listing and its read is ignored.
 func TestManifestIsPrunedWhileListed(t *testing.T) {
 	h := &hooked{Store: memory(t)}
 	tr := transportOn(t, h)
@@ -155,7 +155,7 @@ func TestManifestIsPrunedWhileListed(t *testing.T) {
 	}
 }
 
-// TestForeignPointerOnly: a fleet that keeps no manifests beside has its newest artifact by the pointer alone.
+// TestForeignPointerOnly: if a fleet stores no separate manifests, the pointer alone gives its newest artifact.
 func TestForeignPointerOnly(t *testing.T) {
 	s := memory(t)
 	tr := transportOn(t, s)
@@ -254,7 +254,7 @@ func fetchOnce(t *testing.T, src *Source, id string) error {
 	return a.Close()
 }
 
-// TestScratchOfTheDeadIsRemoved: what a killed process fetched goes with the next fetch.
+// TestScratchOfTheDeadIsRemoved: the next fetch removes what a killed process had fetched.
 func TestScratchOfTheDeadIsRemoved(t *testing.T) {
 	tr := transportOn(t, memory(t))
 	e := line(t, tr, 1)[0]
@@ -289,7 +289,7 @@ func TestBootstrap(t *testing.T) {
 	must(t, s.Close())
 }
 
-// TestBootstrapTakesAnOlderOne: the newest ones are past the log's end, damaged, and of a kind that is not taken.
+// TestBootstrapTakesAnOlderOne: the newer ones are past the log's end, damaged, or of an unsupported kind.
 func TestBootstrapTakesAnOlderOne(t *testing.T) {
 	s := memory(t)
 	tr := transportOn(t, s)
@@ -351,7 +351,7 @@ func TestBootstrapIsOvertaken(t *testing.T) {
 			t.Errorf("pruned %v: took %d: %v", pruned, m.Rank(), err)
 		}
 	}
-	// It gives up when that goes on and on.
+	// It gives up if that keeps happening.
 	tr := transportOn(t, memory(t))
 	line(t, tr, 5)
 	reads := 0
@@ -381,6 +381,6 @@ func TestBootstrapNeedsTheLogAndAnEmptyFolder(t *testing.T) {
 	line(t, tr, 5)
 	must(t, os.WriteFile(filepath.Join(dir, "mine"), nil, 0o600))
 	if _, err := tr.Bootstrap(bounded(t), dir, liveAt(logA, 1, 5), taken); err == nil || !strings.Contains(err.Error(), "not empty") {
-		t.Errorf("over somebody's files: %v", err)
+		t.Errorf("over existing files: %v", err)
 	}
 }

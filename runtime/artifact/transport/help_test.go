@@ -26,7 +26,7 @@ import (
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
-// bounded is a context that ends long after any call of a test has returned.
+// bounded returns a context that only keeps a broken test from hanging.
 func bounded(t testing.TB) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -149,7 +149,7 @@ func wantPublished(t testing.TB, tr *Transport, e exported, live Live) {
 	}
 }
 
-// wantPointer checks that the pointer names the artifact, and that it can be had whole.
+// wantPointer checks that the pointer names the artifact, and that it can be downloaded whole.
 func wantPointer(t testing.TB, tr *Transport, e exported) {
 	t.Helper()
 	g, ok, err := tr.Pointer(bounded(t))
@@ -187,7 +187,7 @@ func wantEmpty(t testing.TB, dir string) {
 	}
 }
 
-// keys are all objects of a store.
+// keys returns the keys of all objects in a store.
 func keys(t testing.TB, s objects.Store) []string {
 	t.Helper()
 	var all []string
@@ -198,7 +198,7 @@ func keys(t testing.TB, s objects.Store) []string {
 	return all
 }
 
-// wantWhole checks that all that is announced can be had.
+// wantWhole checks that every listed artifact can be downloaded.
 func wantWhole(t testing.TB, tr *Transport) {
 	t.Helper()
 	all, err := tr.manifests(bounded(t))
@@ -212,7 +212,7 @@ func wantWhole(t testing.TB, tr *Transport) {
 	}
 }
 
-// names are the generations' names, in their order.
+// names returns the generations' names, in their order.
 func names(all []Generation) []string {
 	var out []string
 	for _, g := range all {
@@ -239,9 +239,9 @@ func pruneOf(live Live) PruneOptions { return PruneOptions{Keep: 1, Live: live} 
 type hooked struct {
 	objects.Store
 	mu sync.Mutex
-	// call comes before each call, and decides how it goes.
+	// call runs before each call, and decides its fate.
 	call func(op, key string) fate
-	// sizes are what uploads said of theirs.
+	// sizes holds the size hints of the uploads.
 	sizes []int64
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// TestLostUploadIsNotPublished: what a prune or a person took, or replaced, before the pointer moved is named by nothing.
+// TestLostUploadIsNotPublished: an upload that was deleted or replaced before the pointer moved is not referenced by anything.
 func TestLostUploadIsNotPublished(t *testing.T) {
 	old, young := export(t, spec{log: logA, rev: 5}), export(t, spec{log: logA, rev: 9})
 	live := liveAt(logA, 1, 9)
@@ -42,8 +42,8 @@ func TestLostUploadIsNotPublished(t *testing.T) {
 	}
 }
 
-// TestLostToANewerOne: a prune took the upload because a newer artifact was published after the pointer was read. That is
-// no loss: the publication is superseded.
+// TestLostToANewerOne: a prune removed the upload because a newer artifact was published after the pointer was read. The
+// publication counts as superseded, not as lost.
 func TestLostToANewerOne(t *testing.T) {
 	h := &hooked{Store: memory(t)}
 	tr, plain := transportOn(t, h), transportOn(t, h.Store)
@@ -95,7 +95,7 @@ func TestLostAndNamedByAnother(t *testing.T) {
 	}
 }
 
-// TestPublishMendsWhatThePointerNames: a payload that somebody deleted under the pointer is uploaded again.
+// TestPublishMendsWhatThePointerNames: a payload that was deleted while the pointer names it is uploaded again.
 func TestPublishMendsWhatThePointerNames(t *testing.T) {
 	s := memory(t)
 	h := &hooked{Store: s}

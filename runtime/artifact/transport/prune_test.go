@@ -55,7 +55,7 @@ func TestPruneKeepsTheNewest(t *testing.T) {
 	})
 }
 
-// TestPruneNeedsAPointer: without one that can be read nothing says what can't be published any more.
+// TestPruneNeedsAPointer: without a readable pointer, nothing shows which artifacts can no longer be published.
 func TestPruneNeedsAPointer(t *testing.T) {
 	s := memory(t)
 	tr := transportOn(t, s)
@@ -97,8 +97,8 @@ func TestPruneWithoutTheLog(t *testing.T) {
 	wantNames(t, done.Names, all[0], all[1])
 }
 
-// TestPruneOfAnotherLog: what is left of a log that is gone goes, however large its revisions, since nobody may publish it
-// any more. The names don't tell the log, the manifests do.
+// TestPruneOfAnotherLog: artifacts of a deleted log are removed, however large their revisions, since they can no longer be
+// published. Only their manifests identify the log.
 func TestPruneOfAnotherLog(t *testing.T) {
 	tr := transportOn(t, memory(t))
 	old := export(t, spec{log: logA, rev: 900})
@@ -111,7 +111,7 @@ func TestPruneOfAnotherLog(t *testing.T) {
 	wantPointer(t, tr, fresh)
 }
 
-// TestPruneFailsAtEveryCall: after a crash at any call all that is announced is whole, and the next prune finishes.
+// TestPruneFailsAtEveryCall: after a crash at any call every listed artifact is whole, and the next prune finishes.
 func TestPruneFailsAtEveryCall(t *testing.T) {
 	errCrash := errors.New("crash")
 	for at := 0; ; at++ {
@@ -156,7 +156,8 @@ func TestPruneFailsAtEveryCall(t *testing.T) {
 	}
 }
 
-// TestPruneEndsWhenThePointerMoves: a log that went back lets the pointer go to what a prune has just decided on.
+// TestPruneEndsWhenThePointerMoves: after the log is rewound, the pointer can move to an artifact that a prune has just decided
+// to remove.
 func TestPruneEndsWhenThePointerMoves(t *testing.T) {
 	h := &hooked{Store: memory(t)}
 	tr, plain := transportOn(t, h), transportOn(t, h.Store)
@@ -178,8 +179,8 @@ func TestPruneEndsWhenThePointerMoves(t *testing.T) {
 	wantWhole(t, tr)
 }
 
-// TestPruneRacesASlowDownload: a prune takes a payload that is being read. Its reader is told to list again, leaves
-// nothing, and gets the newer one.
+// TestPruneRacesASlowDownload: a prune removes a payload that is being read. The reader gets an error that calls for a new
+// listing, leaves nothing behind, and gets the newer one.
 func TestPruneRacesASlowDownload(t *testing.T) {
 	h := &hooked{Store: memory(t)}
 	tr := transportOn(t, h)
@@ -212,7 +213,7 @@ func TestPruneRacesASlowDownload(t *testing.T) {
 	wantPointer(t, tr, young)
 }
 
-// dying reads so many bytes and fails.
+// dying is a reader that fails after a number of bytes.
 type dying struct {
 	io.ReadCloser
 	left int
@@ -228,7 +229,7 @@ func (d *dying) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// TestOrphanedManifest: a manifest without a payload is no artifact; it goes as its payload would have.
+// TestOrphanedManifest: a manifest without a payload is not listed, and is pruned as its payload would have been.
 func TestOrphanedManifest(t *testing.T) {
 	s := memory(t)
 	tr := transportOn(t, s)

@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/kv"
@@ -238,7 +238,7 @@ func TestInterruptedUpload(t *testing.T) {
 	})
 }
 
-// TestUploadIsTriedAgain: the store asks for the stream anew, and Progress begins again.
+// TestUploadIsTriedAgain: the store reopens the stream, and Progress starts again.
 func TestUploadIsTriedAgain(t *testing.T) {
 	inner := memory(t)
 	h := &hooked{Store: inner}
@@ -286,8 +286,8 @@ func (c cutting) Put(ctx context.Context, key string, r io.Reader) error {
 	return c.Store.Put(ctx, key, r)
 }
 
-// TestUploadSaysItsSize: a store that uploads in parts needs it for a large fold.
-func TestUploadSaysItsSize(t *testing.T) {
+// TestUploadHasASizeHint: a store that uploads in parts needs it for a large fold.
+func TestUploadHasASizeHint(t *testing.T) {
 	h := &hooked{Store: memory(t)}
 	e := export(t, spec{log: logA, rev: 5, fill: 5000})
 	wantPublished(t, transportOn(t, h), e, liveAt(logA, 1, 5))
@@ -323,8 +323,8 @@ func TestPackedGoesBackToItsBeginningOnly(t *testing.T) {
 	}
 }
 
-// TestFleetRace: 16 exporters publish for 200 rounds, while prunes without a grace and downloads go on. Each change of the
-// store is judged as it happens: the pointer never goes back and names what is there, and its target is never deleted.
+// TestFleetRace: 16 exporters publish for 200 rounds, beside downloads and prunes without a grace. Each change of the store is
+// checked as it happens: the pointer never goes back, and its target exists and is never deleted.
 func TestFleetRace(t *testing.T) {
 	const writers, rounds = 16, 200
 	all := make([]exported, rounds+4)
@@ -373,10 +373,11 @@ func TestFleetRace(t *testing.T) {
 			}
 		}
 	})
-	for range writers {
+	for w := range writers {
+		random := testkit.Rand(t, 1, uint64(w))
 		fleet.Go(func() {
 			for r := range rounds {
-				e := all[r+rand.N(4)]
+				e := all[r+random.IntN(4)]
 				out, err := tr.Publish(bounded(t), e.dir, e.m, live)
 				if errors.Is(err, ErrContended) {
 					continue

@@ -48,8 +48,8 @@ func (b *brittle) GetFrom(ctx context.Context, key string, offset int64) (io.Rea
 	}{io.MultiReader(io.LimitReader(r, n), broken), r}, info, nil
 }
 
-// TestDownloadGoesOn: a payload over a line that breaks again and again arrives within one call, each byte once.
-func TestDownloadGoesOn(t *testing.T) {
+// TestDownloadResumes: a payload over a line that breaks again and again arrives within one call, each byte once.
+func TestDownloadResumes(t *testing.T) {
 	e := export(t, spec{log: logA, rev: 5, fill: 3000})
 	for _, after := range []int64{1, 511, 512, 513, 1000, e.m.PackedSize() - 1} {
 		synctest.Test(t, func(t *testing.T) {
@@ -62,20 +62,20 @@ func TestDownloadGoesOn(t *testing.T) {
 			var heard Progress
 			tr, err := New(Options{Store: g, Prefix: "fleet/", Key: "routes", Progress: func(p Progress) {
 				if p.Done <= heard.Done {
-					t.Errorf("told of %d bytes after %d", p.Done, heard.Done)
+					t.Errorf("progress of %d bytes after %d", p.Done, heard.Done)
 				}
 				heard = p
 			}})
 			must(t, err)
 			must(t, tr.Download(t.Context(), e.m, t.TempDir()+"/artifact", taken))
 			if total := e.m.PackedSize(); line.sent != total || line.opened != (total+after-1)/after || heard.Done != total {
-				t.Errorf("breaks after %d of %d bytes: %d sent in %d streams, told of %d", after, total, line.sent, line.opened, heard.Done)
+				t.Errorf("breaks after %d of %d bytes: %d sent in %d streams, progress %d", after, total, line.sent, line.opened, heard.Done)
 			}
 		})
 	}
 }
 
-// TestDownloadMeetsAPrune: what is pruned while the line is down is gone, and not a store's failure.
+// TestDownloadMeetsAPrune: an artifact that is pruned during a break is reported as gone, not as a failure of the store.
 func TestDownloadMeetsAPrune(t *testing.T) {
 	e := export(t, spec{log: logA, rev: 5})
 	synctest.Test(t, func(t *testing.T) {

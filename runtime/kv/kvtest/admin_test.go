@@ -16,7 +16,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// layout is what a log holds: "first..last: key@revision=op ...".
+// layout prints a log as "first..last: key@revision=op ...".
 func layout(l *Log) string {
 	info, _ := l.Info(context.Background())
 	d := kv.Delivery{Updates: l.Retained()}
@@ -224,8 +224,8 @@ func TestFoldOfAnyHistoryIsTheTruth(t *testing.T) {
 	})
 }
 
-// A re-list delivers what is there when its turn comes: what retention takes in between is silently not part of it.
-// Only the log's first revision shows it, so whoever takes a re-list for the whole state looks at that afterwards.
+// A re-list silently omits what retention removes before its turn. Only the log's first revision shows that, so a caller that
+// needs the whole state must check it afterwards.
 func TestRelistMissesWhatRetentionTakesMeanwhile(t *testing.T) {
 	l := NewLog(Options{Limits: Limits{Evicts: true}})
 	for _, key := range []string{"a", "b", "c", "d"} {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// target is the simulated log as the suite wants it.
+// target returns the simulated log as a target of the suite.
 func target(o Options, can Capabilities) func(t *testing.T) Target {
 	return func(*testing.T) Target {
 		l := NewLog(o)
@@ -42,7 +42,7 @@ func TestConformance(t *testing.T) {
 	t.Run("TTL", func(t *testing.T) { RunConformance(t, target(Options{Limits: Limits{AllowTTL: true}}, withTTL)) })
 }
 
-// A target that claims what it has no means for is told so.
+// A target that claims a feature without the hook for it is reported.
 func TestConformanceNamesMissingHooks(t *testing.T) {
 	g := Target{Can: Capabilities{AgeOut: true, Rewind: true}}
 	if got := g.missing(); len(got) != 4 {

@@ -67,7 +67,7 @@ func TestFaultyWrites(t *testing.T) {
 		if e, _ := l.Get(context.Background(), "a"); !errors.Is(err, kv.ErrOutcomeUnknown) || string(e.Value) != "3" {
 			t.Fatal(err, e)
 		}
-		// Held until the caller gave up: not written, and the caller can't know.
+		// Held until the caller gave up: not written, but the outcome is unknown to the caller.
 		l.Inject(Fault{At: PointWrite, Delay: -1})
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
@@ -118,13 +118,13 @@ func TestUnknownVersionHoldsTheFrontier(t *testing.T) {
 	if err != nil || d.Frontier != 1 || len(d.Updates) != 2 || !d.Updates[1].Version.IsUnknown() {
 		t.Fatalf("%+v %v", d, err)
 	}
-	// The log itself was not bent.
+	// The log itself is unchanged.
 	if e, err := l.Get(context.Background(), "b"); err != nil || e.Version != kv.Revision(2) {
 		t.Fatal(e, err)
 	}
 }
 
-// Unchecked opens do what JetStream does: they clamp, and wait past the end, without a word.
+// Unchecked opens behave like JetStream's: they silently clamp, and wait past the end.
 func TestUncheckedOpens(t *testing.T) {
 	l := NewLog(Options{})
 	for _, key := range []string{"a", "b", "c", "d"} {

@@ -18,7 +18,7 @@ func openAt(t *testing.T, l *Log, after kv.Cursor) kv.Watch {
 	return w
 }
 
-// drain reads what a watch has to tell now: "key@revision=op ... |frontier", or the error. The log never needs to wait.
+// drain returns what a watch delivers now, as "key@revision=op ... |frontier", or the error. The log never needs to wait.
 func drain(t *testing.T, w kv.Watch) string {
 	t.Helper()
 	var d kv.Delivery

@@ -9,7 +9,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// benchBatch is count puts from first on, of keys modulo keys and values of size bytes.
+// benchBatch returns count puts from first on, with keys modulo keys and values of size bytes.
 func benchBatch(first, count, keys, size int) (*store.Batch, kv.Cursor) {
 	b := &store.Batch{Updates: make([]kv.Update, count)}
 	for i := range b.Updates {

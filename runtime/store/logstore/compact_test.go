@@ -55,7 +55,7 @@ func TestCompactionIsBounded(t *testing.T) {
 	}
 }
 
-func TestFailedCompactionGoesOn(t *testing.T) {
+func TestFailedCompactionIsNotFatal(t *testing.T) {
 	const compactBytes, valueBytes = 2000, 300
 	m := newMemFS()
 	var failed []error
@@ -75,7 +75,7 @@ func TestFailedCompactionGoesOn(t *testing.T) {
 	}
 	m.failAt = m.calls + 1 // the first call of the rewrite that is due
 	if apply() || len(failed) != 1 || !errors.Is(failed[0], errInjected) {
-		t.Fatalf("the hook heard %v", failed)
+		t.Fatalf("the hook got %v", failed)
 	}
 	tries := 0
 	for !apply() {
@@ -99,7 +99,7 @@ func TestFailedCompactionGoesOn(t *testing.T) {
 	}
 }
 
-// TestUnsyncedNamePoisons: once the new log has its name but may lose it, nothing more is written.
+// TestUnsyncedNamePoisons: if the new log was renamed but the rename could not be synced, nothing more is written.
 func TestUnsyncedNamePoisons(t *testing.T) {
 	m := newMemFS()
 	s := mustOpen(t, m, Options{Durability: None})
@@ -190,7 +190,7 @@ func TestSettleEndsWithItsContext(t *testing.T) {
 	}
 }
 
-// countedContext is cancelled after some looks at it.
+// countedContext is canceled after a number of checks.
 type countedContext struct {
 	context.Context
 	left int

@@ -3,11 +3,11 @@ package logstore
 import (
 	"bytes"
 	"errors"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/storetest"
@@ -90,7 +90,7 @@ func smallBatches() []*store.Batch {
 	}
 }
 
-// state is the index of the group at whose end the store is, by everything it shows.
+// state returns the index of the group whose end the store's contents match.
 func (w *written) state(t *testing.T, s *Store) int {
 	t.Helper()
 	i := slices.IndexFunc(w.states, func(m *storetest.Model) bool { return m.Cursor == s.Cursor() })
@@ -103,7 +103,7 @@ func (w *written) state(t *testing.T, s *Store) int {
 	return i
 }
 
-// refused checks that the file does not open, by a typed error that names a place, and is as it was.
+// refused checks that opening the file fails with a typed error that has an offset, and leaves it unchanged.
 func refused(t *testing.T, m *memFS, data []byte) {
 	t.Helper()
 	s, err := Open(testPath, Options{FS: m})
@@ -157,8 +157,8 @@ func TestCutAtEveryByte(t *testing.T) {
 	}
 }
 
-// TestEveryBit holds what the package says of a single damaged byte: only in the last group can it pass for a torn write,
-// and then the last batch is gone as a whole.
+// TestEveryBit checks the guarantee for a single damaged byte: only in the last group can it look like a torn write, and then the
+// whole last batch is dropped.
 func TestEveryBit(t *testing.T) {
 	w := write(t, smallBatches()...)
 	last := len(w.ends) - 1
@@ -178,7 +178,7 @@ func TestEveryBit(t *testing.T) {
 	}
 }
 
-// TestEveryByteReplaced is the same with whole bytes, over the header and over the frame headers.
+// TestEveryByteReplaced does the same with whole bytes, over the header and the frame headers.
 func TestEveryByteReplaced(t *testing.T) {
 	w := write(t, smallBatches()...)
 	last := len(w.ends) - 1
@@ -233,7 +233,7 @@ func TestZeros(t *testing.T) {
 
 func TestGarbage(t *testing.T) {
 	w := write(t, smallBatches()...)
-	r := rand.New(rand.NewPCG(1, 2))
+	r := testkit.Rand(t, 1, 2)
 	for range 2000 {
 		data := slices.Clone(w.data)
 		from := r.IntN(len(data))
@@ -255,7 +255,7 @@ func TestGarbage(t *testing.T) {
 	}
 }
 
-// TestMovedFrame: a whole frame in another frame's place is no frame, and says nothing of what is before it.
+// TestMovedFrame: a valid frame at another frame's offset is not accepted, and proves nothing about what precedes it.
 func TestMovedFrame(t *testing.T) {
 	w := write(t, smallBatches()...)
 	for want, data := range map[int][]byte{
@@ -268,8 +268,8 @@ func TestMovedFrame(t *testing.T) {
 	}
 }
 
-// TestLostPages: of what was not synced a loss of power may keep what was written later and lose what was before. Then
-// the log opens without both; where a sync came in between it is damage.
+// TestLostPages: a power cut may keep later unsynced pages and lose earlier ones. The log then opens without both. If a sync came
+// in between, it is damage.
 func TestLostPages(t *testing.T) {
 	for _, d := range []Durability{None, Sync} {
 		w := writeAs(t, d, smallBatches()...)
@@ -285,7 +285,7 @@ func TestLostPages(t *testing.T) {
 	}
 }
 
-// TestLostPagesOfOneGroup: the later frames of a group say nothing of its first.
+// TestLostPagesOfOneGroup: the later frames of a group don't prove that its first was synced.
 func TestLostPagesOfOneGroup(t *testing.T) {
 	value := strings.Repeat("v", frameTarget)
 	w := write(t, &store.Batch{Updates: []kv.Update{put("a", value, 2), put("b", value, 2), put("c", value, 2)}})

@@ -150,7 +150,7 @@ func oneFault(t *testing.T, m *memFS, d Durability) {
 	}
 	high := acked
 	if errors.Is(s.Sync(t.Context()), store.ErrPoisoned) {
-		high++ // whether the write that poisoned it counts, only a re-open tells
+		high++ // only a reopen shows whether the write that poisoned it counts
 	}
 	durable := s.Durable().Revision()
 	if d == Sync && durable != acked {

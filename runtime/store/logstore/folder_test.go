@@ -10,7 +10,7 @@ import (
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
 
-// A directory of something else, such as a Pebble store, is no place for a log: a wrong path would begin an empty fold.
+// A directory with other contents, such as a Pebble store, is refused: a wrong path would start an empty fold.
 func TestOpenRefusesAForeignDirectory(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "MANIFEST-000001"), nil, 0o600); err != nil {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// dirFS has directories, and notes what is made and synced.
+// dirFS has directories, and records what is created and synced.
 type dirFS struct {
 	FS
 	dirs []string
@@ -31,7 +31,7 @@ func (f *dirFS) do(what string) error {
 	return nil
 }
 
-// TestNewDirectoriesAreSynced: each where its name is, so that a loss of power takes none with the log in it.
+// TestNewDirectoriesAreSynced: each new directory's parent is synced, so that a power cut can't lose the log with it.
 func TestNewDirectoriesAreSynced(t *testing.T) {
 	f := &dirFS{dirs: []string{"/", "/a"}}
 	want := []string{"make /a/b", "sync /a", "make /a/b/c", "sync /a/b"}

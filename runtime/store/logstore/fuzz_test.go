@@ -93,7 +93,7 @@ func FuzzOpen(f *testing.F) {
 	})
 }
 
-// contents is all that a store shows but its cursor.
+// contents returns a store's contents, without its cursor.
 func contents(t *testing.T, s *Store) map[string]string {
 	t.Helper()
 	it, err := s.Iter(store.IterOptions{})
@@ -115,7 +115,7 @@ func contents(t *testing.T, s *Store) map[string]string {
 	return all
 }
 
-// mended has right checksums in all frames that it can find, so that fuzzing gets past them.
+// mended corrects the checksums of all frames that it can find, so that fuzzing gets past them.
 func mended(b []byte) []byte {
 	b = slices.Clone(b)
 	if len(b) < headerV3Len || b[4] != versionV3 {
@@ -132,7 +132,7 @@ func mended(b []byte) []byte {
 	return b
 }
 
-// mendedV2 is the same for format 2.
+// mendedV2 does the same for format 2.
 func mendedV2(b []byte) []byte {
 	b = slices.Clone(b)
 	for off := headerV2Len; len(b)-off >= recordV2Min; {

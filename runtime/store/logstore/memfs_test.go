@@ -17,8 +17,7 @@ import (
 
 var errInjected = errors.New("injected")
 
-// memFS is a file system in memory that fails on demand and knows what a loss of power would leave. Its directories
-// are those of its file names.
+// memFS is a file system in memory that fails on demand and simulates power cuts. Its directories are those of its file names.
 type memFS struct {
 	mu     sync.Mutex
 	names  map[string]*memNode
@@ -233,7 +232,7 @@ func (f *memFile) Close() error {
 	return nil
 }
 
-// restart is the file system that another process finds: without faults, locks or open files, nothing lost.
+// restart returns the file system as another process finds it: nothing lost, and no faults, locks or open files.
 func (m *memFS) restart() *memFS {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -256,7 +255,7 @@ const (
 	tails
 )
 
-// powerLoss is the file system after a loss of power. renamed says that names which were not synced survived.
+// powerLoss returns the file system after a power cut. renamed selects whether unsynced names survive.
 func (m *memFS) powerLoss(t tail, renamed bool) *memFS {
 	m.mu.Lock()
 	defer m.mu.Unlock()

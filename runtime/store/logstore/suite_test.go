@@ -29,7 +29,7 @@ func harness() storetest.Harness {
 	}
 }
 
-// opened keeps a failed Open's nil a nil.
+// opened keeps a failed Open's nil pointer from becoming a non-nil interface.
 func opened(s *logstore.Store, err error) (store.Store, error) {
 	if err != nil {
 		return nil, err

@@ -7,7 +7,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// afterSync is a file system on which something happens when a file has been synced, and its caller does not know yet.
+// afterSync is a file system that runs a function after a file is synced, before Sync returns.
 type afterSync struct {
 	*memFS
 	then func()
@@ -35,8 +35,8 @@ func (f afterSyncFile) Sync() error {
 	return err
 }
 
-// TestSyncSpeaksForWhatWasThere: a batch that is applied while the file is synced is not durable by that.
-func TestSyncSpeaksForWhatWasThere(t *testing.T) {
+// TestSyncCoversOnlyEarlierBatches: a batch that is applied during a sync is not made durable by it.
+func TestSyncCoversOnlyEarlierBatches(t *testing.T) {
 	fs := &afterSync{memFS: newMemFS()}
 	s, err := Open(testPath, Options{Durability: None, FS: fs})
 	if err != nil {

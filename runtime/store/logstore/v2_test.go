@@ -34,7 +34,7 @@ func raw(t *testing.T, parts ...string) []byte {
 	return b
 }
 
-// recV2 is a record by the format's text: checksum from the type byte on, type, payload.
+// recV2 encodes a record by the format's specification: checksum from the type byte on, type, payload.
 func recV2(kind byte, payload ...[]byte) []byte {
 	body := slices.Concat(append([][]byte{{kind}}, payload...)...)
 	return append(binary.LittleEndian.AppendUint32(nil, crc32.ChecksumIEEE(body)), body...)
@@ -301,8 +301,8 @@ func TestV2TornTails(t *testing.T) {
 	}
 }
 
-// TestV2EveryBit: a damaged file is refused, or reads as a prefix of its records, or lies in the one way that the
-// format has: a length that points past the end.
+// TestV2EveryBit: a damaged file is refused, or reads as a prefix of its records, or hits the format's one blind spot: a length
+// that points past the end.
 func TestV2EveryBit(t *testing.T) {
 	data := slices.Concat(raw(t, v2Header, v2PutAB, v2Cursor9), putV2("c", "1", rev(10)), cursorV2(rev(10)[1:]))
 	prefixes := map[string]bool{}

@@ -53,8 +53,7 @@ var optionsProto = sync.OnceValue(func() string {
 	return string(text)
 })
 
-// compile makes the request of a compiler for these files, all of them to be generated, with a place for every option
-// as buf notes them.
+// compile builds a compiler's request to generate all these files, with a position for every option as buf records them.
 func compile(files sources) (*pluginpb.CodeGeneratorRequest, error) {
 	all := maps.Clone(files)
 	if _, own := all["fold/v1/options.proto"]; !own {
@@ -119,7 +118,7 @@ func generate(req *pluginpb.CodeGeneratorRequest) (map[string]string, string) {
 	return out, ""
 }
 
-// with is the request with parameters added, and only these files to generate.
+// with returns the request with parameters added, and only these files to generate.
 func with(req *pluginpb.CodeGeneratorRequest, params string, files ...string) *pluginpb.CodeGeneratorRequest {
 	req = proto.CloneOf(req)
 	if params != "" {

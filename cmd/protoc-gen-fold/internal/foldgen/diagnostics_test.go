@@ -16,8 +16,8 @@ import (
 	fold "github.com/typedfold/fold/runtime"
 )
 
-// TestDiagnosticsTellTheWayOut: whatever is wrong in a schema, there is a place of it and a hint.
-func TestDiagnosticsTellTheWayOut(t *testing.T) {
+// TestDiagnosticsHaveHints: every diagnostic has a position and a hint.
+func TestDiagnosticsHaveHints(t *testing.T) {
 	cases, err := filepath.Glob(filepath.Join(testdata, "diagnostics", "*.txtar"))
 	if err != nil || len(cases) < 50 {
 		t.Fatalf("%d cases: %v", len(cases), err)
@@ -68,7 +68,7 @@ message Route {
 	}
 }
 
-// TestPositionsInLists: what stands in a list of a nested option has its own place, in each way of writing it.
+// TestPositionsInLists: each element of a list in a nested option has its own position, in each syntax.
 func TestPositionsInLists(t *testing.T) {
 	for _, c := range []struct{ option, want string }{
 		{`option (fold.v1.table) = {key: "route.{tenant}" index: {name: "x" fields: ["tenant", "nodeid"]}};`, "nodeid"},

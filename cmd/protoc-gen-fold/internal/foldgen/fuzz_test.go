@@ -37,8 +37,8 @@ message Row {
 message Other { option (fold.v1.table) = {key: "other.{s}" bucket: "edge"}; string s = 1; }
 `
 
-// FuzzOptions gives the plugin options of all sorts: it answers with code or with diagnostics, always the same, and
-// never panics, which Run would answer as an internal error.
+// FuzzOptions gives the plugin arbitrary options. It must answer deterministically with code or diagnostics, and never panic,
+// which Run would report as an internal error.
 func FuzzOptions(f *testing.F) {
 	for _, key := range []string{
 		"row", "row.{s}", "row.{s}.{y}.{b}.{i}.{u}.{k}", "row.{inner.s}", "row.{inner.again.again.s}", "row.{inner.many.s}", "row.{s...}",
@@ -95,7 +95,7 @@ func setRaw(options proto.Message, number protowire.Number, wire []byte) {
 	options.ProtoReflect().SetUnknown(protowire.AppendBytes(raw, wire))
 }
 
-// throughWire is the request as a plugin reads it.
+// throughWire returns the request as a plugin reads it.
 func throughWire(t *testing.T, req *pluginpb.CodeGeneratorRequest) *pluginpb.CodeGeneratorRequest {
 	t.Helper()
 	wire, err := proto.Marshal(req)

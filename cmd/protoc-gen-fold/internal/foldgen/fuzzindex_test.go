@@ -16,8 +16,8 @@ import (
 
 var diagnosticLine = regexp.MustCompile(`^[^\n]+:[1-9][0-9]*:[1-9][0-9]*: fold: .`)
 
-// FuzzIndexes gives the plugin indexes, codecs and retired names of all sorts, and fields of a changed shape: it answers
-// with code or with diagnostics that have a place, always the same, and never panics.
+// FuzzIndexes gives the plugin arbitrary indexes, codecs, retired names and changed fields. It must answer deterministically with
+// code or with diagnostics that have a position, and never panic.
 func FuzzIndexes(f *testing.F) {
 	add := func(key, first, second, retired string, value, bind int32, alsoRead, raw, field, edits []byte) {
 		f.Add(key, first, second, retired, value, bind, alsoRead, raw, field, edits)
@@ -83,7 +83,7 @@ func FuzzIndexes(f *testing.F) {
 	})
 }
 
-// checkDiagnostics checks that each diagnostic has a place and a hint.
+// checkDiagnostics checks that each diagnostic has a position and a hint.
 func checkDiagnostics(t *testing.T, text string) {
 	t.Helper()
 	rest, ok := strings.CutPrefix(text, "\n")
@@ -98,8 +98,8 @@ func checkDiagnostics(t *testing.T, text string) {
 	}
 }
 
-// edit changes fields of the file's first message, and the places of options, three bytes each: which, what of it, and
-// how.
+// edit changes fields of the file's first message, and the positions of options. Each edit takes three bytes: the target, its
+// property, and the change.
 func edit(file *descriptorpb.FileDescriptorProto, edits []byte) {
 	m := file.MessageType[0]
 	for ; len(edits) >= 3; edits = edits[3:] {

@@ -15,6 +15,8 @@ import (
 	"golang.org/x/tools/txtar"
 	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/pluginpb"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files; commit the result only if the difference is meant")
@@ -68,7 +70,7 @@ func foldFiles(files sources) func(func(string, string) bool) {
 func sameInAnyOrder(t *testing.T, req *pluginpb.CodeGeneratorRequest, want map[string]string) {
 	t.Helper()
 	files := slices.Clone(req.GetFileToGenerate())
-	random := rand.New(rand.NewPCG(1, 2))
+	random := testkit.Rand(t, 1, 2)
 	for range 20 {
 		random.Shuffle(len(files), func(i, j int) { files[i], files[j] = files[j], files[i] })
 		shuffled := with(req, "", files...)
@@ -140,7 +142,7 @@ func rewrite(t *testing.T, dir string, outputs ...map[string]string) {
 	}
 }
 
-// TestDiagnostics compares what the plugin says of each wrong schema. A case is proto files, an optional file "opt" of
+// TestDiagnostics compares the plugin's diagnostics for each wrong schema. A case has proto files, an optional file "opt" of
 // parameters, an optional file "generate" of what to generate, and the expected text.
 func TestDiagnostics(t *testing.T) {
 	cases, err := filepath.Glob(filepath.Join(testdata, "diagnostics", "*.txtar"))
@@ -207,7 +209,7 @@ func diagnose(t *testing.T, archive *txtar.Archive) (got, want string) {
 	return strings.TrimPrefix(text, "\n") + "\n", want
 }
 
-// TestPositions: compilers differ in how deep into an option they note places; what is nearest above is taken.
+// TestPositions: compilers differ in how deep into an option they record positions. The nearest enclosing one is used.
 func TestPositions(t *testing.T) {
 	req, err := compile(sources{"t/v1/t.proto": `syntax = "proto3";
 package t.v1;

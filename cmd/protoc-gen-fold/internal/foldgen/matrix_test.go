@@ -64,7 +64,7 @@ func TestMatrix(t *testing.T) {
 	}
 }
 
-// matrixCase is the request of a case, and the generated files that it holds.
+// matrixCase returns the request of a case, and the generated files that it holds.
 func matrixCase(t *testing.T, archive *txtar.Archive) (*pluginpb.CodeGeneratorRequest, map[string]string) {
 	t.Helper()
 	files, want := sources{}, map[string]string{}
@@ -166,7 +166,7 @@ func TestSize(t *testing.T) {
 // typeCheck compiles what the plugin and protoc-gen-go make of the request, as far as types go.
 func typeCheck(t *testing.T, req *pluginpb.CodeGeneratorRequest, got map[string]string) {
 	t.Helper()
-	// By import path; the names of files tell which package they are of only together with the parameters.
+	// Keyed by import path: a file's name identifies its package only together with the parameters.
 	packages := map[string][]*ast.File{}
 	fset := token.NewFileSet()
 	paths := importPaths(t, req)
@@ -202,7 +202,7 @@ func merged(outputs ...map[string]string) map[string]string {
 	return all
 }
 
-// importPaths are the Go packages of the generated files, as protogen works them out, by file.
+// importPaths returns the Go packages of the generated files, as protogen works them out, by file.
 func importPaths(t *testing.T, req *pluginpb.CodeGeneratorRequest) map[string]string {
 	t.Helper()
 	suffix := "fold"
@@ -257,12 +257,12 @@ func (im *generatedImporter) Import(importPath string) (*types.Package, error) {
 		return im.rest.Import(importPath)
 	}
 	config := types.Config{Importer: im, Error: func(err error) { im.errorf("%v", err) }}
-	pkg, _ := config.Check(importPath, im.fset, files, nil) // errors are told one by one
+	pkg, _ := config.Check(importPath, im.fset, files, nil) // errors are reported one by one
 	im.known[importPath] = pkg
 	return pkg, nil
 }
 
-// exports are the files with the compiled form of the packages that generated code imports, by import path.
+// exports returns the files with the compiled form of the packages that generated code imports, by import path.
 var exports = sync.OnceValues(func() (map[string]string, error) {
 	cmd := exec.Command("go", "list", "-export", "-deps", "-f", `{{if .Export}}{{.ImportPath}} {{.Export}}{{end}}`,
 		"./runtime", "google.golang.org/protobuf/types/gofeaturespb", "google.golang.org/protobuf/types/known/...")
@@ -297,7 +297,7 @@ func lookupExport(t *testing.T) importer.Lookup {
 	}
 }
 
-// newPlugin is the request as protoc-gen-go reads it.
+// newPlugin returns the request as protoc-gen-go reads it.
 func newPlugin(t *testing.T, req *pluginpb.CodeGeneratorRequest) *protogen.Plugin {
 	t.Helper()
 	req = with(req, "")
@@ -310,7 +310,7 @@ func newPlugin(t *testing.T, req *pluginpb.CodeGeneratorRequest) *protogen.Plugi
 	return plugin
 }
 
-// goCode is what protoc-gen-go makes of the request.
+// goCode returns protoc-gen-go's output for the request.
 func goCode(t *testing.T, req *pluginpb.CodeGeneratorRequest) map[string]string {
 	t.Helper()
 	plugin := newPlugin(t, req)

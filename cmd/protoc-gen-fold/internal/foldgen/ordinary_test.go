@@ -132,7 +132,7 @@ func TestOlderCopyOfOptions(t *testing.T) {
 	}
 }
 
-// Somebody else's options with the old number change nothing, however they are imported.
+// Foreign options with the old number change nothing, however they are imported.
 func TestForeignOptionsAreIgnored(t *testing.T) {
 	const foreign = `syntax = "proto3"; package acme; import "google/protobuf/descriptor.proto"; option go_package = "example.com/acme";
 		message Owner { string team = 1; string center = 3; extend google.protobuf.MessageOptions { Owner owner = 50737; } }

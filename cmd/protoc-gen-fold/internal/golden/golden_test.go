@@ -31,7 +31,7 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// put is a message of the bucket that sets key to the value.
+// put returns a message of the bucket that sets key to the value.
 func put(t *testing.T, key string, value proto.Message) fold.RawEntry {
 	t.Helper()
 	wire, err := proto.Marshal(value)
@@ -173,7 +173,7 @@ func TestFill(t *testing.T) {
 	if rej != nil || opaque.New.GetName() != "n" || opaque.New.GetInner().GetId() != 9 || opaque.New.GetPayload() != "p" {
 		t.Errorf("filled %v %v", opaque.New, rej)
 	}
-	// ESC can say any bytes, but a proto3 string can't hold them.
+	// ESC can encode any bytes, but a proto3 string can't hold them.
 	if ev, rej := fillv1fold.ParseEntry(put(t, "entry.zFF.pa1.00FF.a8.1.nz8", &fillv1.Entry{})); rej == nil || rej.Field != "name" {
 		t.Errorf("a name that is not UTF-8 is accepted: %v %v", ev.New, rej)
 	}

@@ -26,7 +26,7 @@ type codec[K interface {
 	compare func(a, b K) int
 }
 
-// stored is the form that rows are ordered by.
+// stored returns the form that rows are ordered by.
 func stored(key string) string { return strings.ReplaceAll(key, ".", "\x00") }
 
 // check: a key that can be written reads back as itself, and two keys are ordered as their fields are.
@@ -85,7 +85,7 @@ var (
 	}}
 )
 
-// number has the same number for all fields of one type up to the shift, so that fields of a pair agree and differ.
+// number derives each field's number from one value and a shift, so that some fields of a pair agree and others differ.
 func number(a, b int64, shift uint8) typesv1fold.NumberKey {
 	all := [10]int64{a, a, a, a, a, a, a, a, a, a}
 	for i := int(shift % 11); i < len(all); i++ {
@@ -97,13 +97,13 @@ func number(a, b int64, shift uint8) typesv1fold.NumberKey {
 	}
 }
 
-// uuid has the beginning of the text.
+// uuid builds a UUID from the start of the text.
 func uuid(s string) (id [16]byte) {
 	copy(id[:], s)
 	return id
 }
 
-// instant is one of any second, with its nanoseconds in range.
+// instant returns a time of any second, with its nanoseconds in range.
 func instant(seconds, nanos int64) fold.Time {
 	return fold.Time{Seconds: seconds, Nanos: int32(uint64(nanos) % 1_000_000_000)}
 }

@@ -48,7 +48,7 @@ func TestKeyTypes(t *testing.T) {
 		keysv1fold.FilledKeyOf, keysv1fold.ParseFilledKey, keysv1fold.ParseFilled)
 }
 
-// What a value says in another form than the key's one is refused, and so is what is no value of the type.
+// A value that is not in the key's canonical form is refused, and so is an invalid value of the type.
 func TestKeyTypesRefused(t *testing.T) {
 	good := func() *keysv1.Moment {
 		return &keysv1.Moment{Id: uuidText, Raw: uuidBytes[:], At: timestamppb.New(before), Inner: &keysv1.Moment_Inner{Took: durationpb.New(time.Second)}}
@@ -112,7 +112,7 @@ func TestKeyTypesRefused(t *testing.T) {
 	}
 }
 
-// The parts that are in the key only come from the key, and the value says the rest.
+// Key-only parts come from the key, and the rest from the value.
 func TestKeyOnlyParts(t *testing.T) {
 	const key = "lease.eu-west-1.t.00FF.pa1000000000.nz9000000000.a.b"
 	want := keysv1fold.LeaseKey{
@@ -145,7 +145,7 @@ func TestKeyOnlyParts(t *testing.T) {
 	if ev, rej := keysv1fold.ParseBlob(put(t, blob.String(), &keysv1.Blob{Data: []byte{1}})); rej != nil || ev.Key != blob {
 		t.Errorf("entry: %v, %v", ev, rej)
 	}
-	// Bound by FILL: the value says nothing, and is given what is a field of it.
+	// Bound by FILL: the value omits the key's parts, and those that are its fields are filled in.
 	mixed, rej := keysv1fold.ParseMixed(put(t, "mixed.a7.o.pa0000000001", &keysv1.Mixed{Payload: "p"}))
 	if rej != nil || mixed.Key.Shard != 7 || !proto.Equal(mixed.New, &keysv1.Mixed{Owner: "o", Since: &timestamppb.Timestamp{Nanos: 1}, Payload: "p"}) {
 		t.Errorf("filled: %v, %v", mixed, rej)
@@ -166,7 +166,7 @@ func TestFillWithoutVariables(t *testing.T) {
 	checkTable(t, only, "only", fillv1fold.OnlyKeyOf, fillv1fold.ParseOnlyKey, fillv1fold.ParseOnly)
 }
 
-// Tables whose rows don't go by the values of their keys have nothing that says they do.
+// Tables whose rows are not ordered by their key values have no method that implies it.
 func TestUnorderedTablesHaveNoRange(t *testing.T) {
 	for _, c := range []struct {
 		table   any

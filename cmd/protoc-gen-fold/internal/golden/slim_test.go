@@ -14,8 +14,8 @@ import (
 	fold "github.com/typedfold/fold/runtime"
 )
 
-// allocates has one key written into a buffer, which allocates nothing; from nothing into a prefix, which allocates its
-// bytes; and read, which allocates the strings in which something was escaped.
+// allocates checks allocations: none for writing a key into a buffer, its bytes for a new prefix, and for reading a key only the
+// strings with escapes.
 func allocates[K fold.Key](t *testing.T, k K, tokens int, strings float64, parse func(string) (K, error)) {
 	t.Helper()
 	buf, err := k.AppendKey(make([]byte, 0, 512))
@@ -82,7 +82,7 @@ func TestPrefixOfWhatCanNotBeWritten(t *testing.T) {
 	t.Error("List yields nothing")
 }
 
-// Literals stand where the pattern has them, at the end too, and what a key lacks or has too much goes before the rest.
+// Literals appear where the pattern has them, also at the end. Missing or extra tokens are reported before other errors.
 func TestLiterals(t *testing.T) {
 	for key, ok := range map[string]bool{
 		"meta.x.o.k.v1.n.end": true, "meta.x.o.k.v1.n": false, "meta.x.o.k.v1.n.end.more": false, "meta.x.o.k.v2.n.end": false,
@@ -99,7 +99,7 @@ func TestLiterals(t *testing.T) {
 	}
 }
 
-// other implements hooks, and tells that its methods were called.
+// other implements hooks, and records that its methods were called.
 type other struct {
 	basicv1fold.UnimplementedHostHooks
 	err error
@@ -107,7 +107,7 @@ type other struct {
 
 func (o other) LoadHost(context.Context, basicv1fold.HostRows) error { return o.err }
 
-// A builder takes the hooks of a table; functions that are nil are none.
+// A builder accepts a table's hooks, and ignores nil functions.
 func TestHookOptions(t *testing.T) {
 	want := errors.New("called")
 	if err := (other{err: want}).LoadHost(t.Context(), nil); err != want {

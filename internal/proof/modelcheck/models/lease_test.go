@@ -2,7 +2,7 @@ package models
 
 import "testing"
 
-// TestLeaseGrace: the model's rounds and prunes go by four TTLs, of which it has the seconds right.
+// TestLeaseGrace: the model's rounds and prunes use a grace of four TTLs, converted correctly to seconds.
 func TestLeaseGrace(t *testing.T) {
 	half := leasePlain
 	half.forge.ttl = func(ttl int64) int64 { return ttl / 2 }

@@ -9,7 +9,7 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// TestBatchesSayWhatTheyHold: a batch's ID gives back its changes, and what the machine gets of it.
+// TestBatchesSayWhatTheyHold: a batch's ID determines its changes, and the machine's input.
 func TestBatchesSayWhatTheyHold(t *testing.T) {
 	all := []change{changeOf(2, 9, false), changeOf(1, 15, true).unknown(), changeOf(3, 0, true).repair(7), changeOf(0, 4, false).repair(0)}
 	s := batchOf(all...)
@@ -31,7 +31,7 @@ func TestBatchesSayWhatTheyHold(t *testing.T) {
 	}
 }
 
-// TestStepLeavesACopy: a process that is stepped leaves a copy of it as it was.
+// TestStepLeavesACopy: stepping a process does not change a copy of it.
 func TestStepLeavesACopy(t *testing.T) {
 	var p process
 	p.start(appliedConfig(), kv.CursorAt(1), kv.PendingAudit{})

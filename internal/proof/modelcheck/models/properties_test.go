@@ -7,7 +7,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// breaks checks a model that is wrong on purpose by one of its properties alone, which has to be violated.
+// breaks checks a deliberately wrong model against a single property, which must be violated.
 func breaks[S, A any](t *testing.T, m modelcheck.Model[S, A], property string) {
 	t.Helper()
 	var others []string
@@ -19,9 +19,9 @@ func breaks[S, A any](t *testing.T, m modelcheck.Model[S, A], property string) {
 	modelcheck.RequireCaught(t, m, modelcheck.Options{Ignore: others, MaxStates: 20_000_000}, property, 60)
 }
 
-// TestPropertiesThatNoMutationNames: most of them can be violated by a mutation too, which another property shows as soon.
-// Those that are not here are of steps that no mutation forges: hooks that run twice, a domain that is not what the store
-// holds, a row that goes back, and a bootstrap that takes an older artifact than the one before.
+// TestPropertiesThatNoMutationNames violates each of these properties directly; most are also violated by a mutation that another
+// property catches as early. Those not listed cover steps that no mutation forges: hooks that run twice, a domain that differs
+// from the store, a row that goes back, and a bootstrap from an older artifact than the previous one.
 func TestPropertiesThatNoMutationNames(t *testing.T) {
 	t.Run(appliedClean, func(t *testing.T) {
 		w := appliedWorlds()[1]

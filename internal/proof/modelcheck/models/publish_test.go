@@ -19,7 +19,7 @@ func TestPublishExportersAreAlike(t *testing.T) {
 	}
 }
 
-// TestPublishExchanged: to exchange the exporters twice changes nothing.
+// TestPublishExchanged: exchanging the exporters twice changes nothing.
 func TestPublishExchanged(t *testing.T) {
 	w := pubPlain
 	for id := pubID(1); id <= pubMost; id++ {

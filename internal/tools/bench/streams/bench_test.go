@@ -17,7 +17,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// TestEveryPartRuns measures next to nothing; each child checks what it appended or read. It asserts no time.
+// TestEveryPartRuns runs each part on tiny inputs, and each child checks what it appended or read. It asserts no time.
 func TestEveryPartRuns(t *testing.T) {
 	for _, memory := range []bool{false, true} {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)

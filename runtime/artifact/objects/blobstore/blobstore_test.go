@@ -156,7 +156,7 @@ func TestByStatus(t *testing.T) {
 	}
 }
 
-// TestPartsFor: no object that S3 takes has more parts than it takes, and memory stays in bounds.
+// TestPartsFor: no object that S3 accepts needs more parts than S3 allows, and memory stays bounded.
 func TestPartsFor(t *testing.T) {
 	const mib, gib, tib = int64(1) << 20, int64(1) << 30, int64(1) << 40
 	for _, o := range []blobstore.Options{{}, {PartSize: 5 << 20, Parallel: 1}, {PartSize: 64 << 20, Parallel: 4}} {
@@ -187,7 +187,7 @@ func TestPartsFor(t *testing.T) {
 	}
 }
 
-// TestPartsFollowTheHint: what a reader says reaches the driver, through the guard and the retries.
+// TestPartsFollowTheHint: a reader's size hint reaches the driver, through the guard and the retries.
 func TestPartsFollowTheHint(t *testing.T) {
 	var got []blobstore.Parts
 	d := blobstore.Driver{BeforePut: func(_ func(any) bool, p blobstore.Parts) error {

@@ -21,7 +21,7 @@ func openStore(t *testing.T) *store {
 	return &store{root: root}
 }
 
-// TestLockOfAFileThatIsGone: who opened a lock file before its pointer was deleted does not hold the pointer's lock.
+// TestLockOfAFileThatIsGone: a process that opened a lock file before its pointer was deleted does not hold the pointer's lock.
 func TestLockOfAFileThatIsGone(t *testing.T) {
 	s := openStore(t)
 	name := lockName("k")
@@ -49,7 +49,7 @@ func TestLockOfAFileThatIsGone(t *testing.T) {
 	}
 }
 
-// TestNothingOutside: links don't lead out of the store, and what is no regular file is no object.
+// TestNothingOutside: links can't lead out of the store, and only regular files are objects.
 func TestNothingOutside(t *testing.T) {
 	outside := t.TempDir()
 	if err := os.WriteFile(filepath.Join(outside, "secret"), []byte("x"), 0o600); err != nil {

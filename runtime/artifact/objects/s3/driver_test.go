@@ -18,7 +18,7 @@ import (
 	"github.com/typedfold/fold/runtime/artifact/objects/s3"
 )
 
-// between is an S3 server's URL behind a proxy that may answer in its place.
+// between returns the URL of a proxy to an S3 server, which may answer in its place.
 func between(t *testing.T, place string, handle func(w http.ResponseWriter, r *http.Request, pass http.Handler)) string {
 	t.Helper()
 	u, err := url.Parse(place)
@@ -68,8 +68,8 @@ func TestAnswers(t *testing.T) {
 	t.Run("folder of a URL", func(t *testing.T) { urlFolder(t, server) })
 }
 
-// lostAnswer: the first answer to each write is lost after the server has carried it out. The library sends it again
-// and is refused, for its own object is there.
+// lostAnswer loses the first answer to each write after the server has executed it. The library resends the write, which is
+// refused because its own object exists.
 func lostAnswer(t *testing.T, server *s3test.Server) {
 	var lost atomic.Int64
 	place := between(t, server.Bucket(t), func(w http.ResponseWriter, r *http.Request, pass http.Handler) {
@@ -103,7 +103,7 @@ func lostAnswer(t *testing.T, server *s3test.Server) {
 	}
 }
 
-// requestConflict: 409 says that two requests met, and settles nothing.
+// requestConflict: a 409 means that two requests overlapped, and the outcome is unknown.
 func requestConflict(t *testing.T, server *s3test.Server) {
 	var refused atomic.Bool
 	place := between(t, server.Bucket(t), func(w http.ResponseWriter, r *http.Request, pass http.Handler) {
@@ -122,7 +122,7 @@ func requestConflict(t *testing.T, server *s3test.Server) {
 	}
 }
 
-// ignoredConditions: a server that says yes to what it must refuse.
+// ignoredConditions uses a server that accepts writes whose condition fails.
 func ignoredConditions(t *testing.T, server *s3test.Server) {
 	place := between(t, server.Bucket(t), func(w http.ResponseWriter, r *http.Request, pass http.Handler) {
 		answer := httptest.NewRecorder()
@@ -187,7 +187,7 @@ func answerCodes(t *testing.T, server *s3test.Server) {
 	}
 }
 
-// largerParts: an object that says it is large is sent in parts that are large enough for it.
+// largerParts: an object with a large size hint is sent in parts that are large enough for it.
 func largerParts(t *testing.T, server *s3test.Server) {
 	var mu sync.Mutex
 	parts := map[string]string{}

@@ -61,7 +61,7 @@ from each without a gap, and exit with 1 if it can from none.`, 1, &f.json, func
 }
 
 func (p *program) artifacts(ctx context.Context, f *artifactsFlags, url string, prog *progress) (err error) {
-	t, s, err := remote(ctx, url, f.key, prog)
+	t, s, err := f.remote(ctx, p.env, url, f.key, prog)
 	if err != nil {
 		return err
 	}

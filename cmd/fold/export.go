@@ -80,7 +80,7 @@ func (p *program) export(ctx context.Context, f *exportFlags, dir string, prog *
 	}
 	var d *destination
 	if f.publish != "" {
-		if d, err = f.destination(ctx, prog); err != nil {
+		if d, err = f.destination(ctx, p.env, prog); err != nil {
 			return err
 		}
 		defer func() { err = errors.Join(err, d.close()) }()
@@ -186,9 +186,9 @@ type destination struct {
 }
 
 // destination opens the object store and checks that it supports conditional writes.
-func (f *exportFlags) destination(ctx context.Context, prog *progress) (_ *destination, err error) {
+func (f *exportFlags) destination(ctx context.Context, env func(string) string, prog *progress) (_ *destination, err error) {
 	prog.step("opening the object store")
-	opened, err := openers.Open(ctx, f.publish, objects.Options{})
+	opened, err := f.openStore(ctx, env, f.publish)
 	if err != nil {
 		return nil, err
 	}

@@ -54,7 +54,7 @@ func (p *program) importFrom(ctx context.Context, f *importFlags, from string, p
 	if err := checkFolders(f.to); err != nil {
 		return err
 	}
-	if f.generation != "" && f.asked() {
+	if f.generation != "" && (f.bucket != "" || f.asked() && !inNATS(from)) {
 		return cli.Usage("leave out --bucket, --context and --server", "--generation imports that generation without checking the log")
 	}
 	done, err := f.take(ctx, p.env, from, prog)
@@ -88,7 +88,7 @@ func (f *importFlags) take(ctx context.Context, env func(string) string, from st
 }
 
 func (f *importFlags) takeRemote(ctx context.Context, env func(string) string, url string, prog *progress) (done imported, err error) {
-	t, s, err := remote(ctx, url, f.key, prog)
+	t, s, err := f.remote(ctx, env, url, f.key, prog)
 	if err != nil {
 		return done, err
 	}

@@ -19,9 +19,11 @@ import (
 	"github.com/typedfold/fold/runtime/artifact/objects/azure"
 	"github.com/typedfold/fold/runtime/artifact/objects/dir"
 	"github.com/typedfold/fold/runtime/artifact/objects/gcs"
+	"github.com/typedfold/fold/runtime/artifact/objects/natsstore"
 	"github.com/typedfold/fold/runtime/artifact/objects/s3"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -29,6 +31,39 @@ import (
 )
 
 var openers = objects.Openers{"file": dir.OpenURL, "s3": s3.OpenURL, "gs": gcs.OpenURL, "azblob": azure.OpenURL}
+
+// natsScheme is that of a store in NATS. Its URL names the store, and the flags name the server.
+const natsScheme = "nats"
+
+func inNATS(url string) bool { return strings.HasPrefix(strings.ToLower(url), natsScheme+"://") }
+
+// openStore opens the object store at a URL that has passed checkRemote.
+func (f *serverFlags) openStore(ctx context.Context, env func(string) string, url string) (objects.Store, error) {
+	if !inNATS(url) {
+		return openers.Open(ctx, url, objects.Options{})
+	}
+	conn, js, err := f.dial(ctx, env)
+	var s objects.Store
+	if err == nil {
+		s, err = objects.Openers{natsScheme: natsstore.Opener(js)}.Open(ctx, url, objects.Options{})
+	}
+	if err != nil {
+		_ = conn.Shutdown(context.WithoutCancel(ctx))
+		return nil, err
+	}
+	return connectedStore{s, conn}, nil
+}
+
+// connectedStore is a store in NATS with its own connection.
+type connectedStore struct {
+	objects.Store
+	conn *natskv.Conn
+}
+
+func (s connectedStore) Close() error {
+	_ = s.conn.Shutdown(context.Background())
+	return s.Store.Close()
+}
 
 func isURL(at string) bool { return strings.Contains(at, "://") }
 
@@ -52,7 +87,7 @@ func addKey(c *cobra.Command, key *string) {
 }
 
 // remote opens the artifacts under a key for reading. The caller must close the store.
-func remote(ctx context.Context, url, key string, prog *progress) (*transport.Transport, objects.Store, error) {
+func (f *serverFlags) remote(ctx context.Context, env func(string) string, url, key string, prog *progress) (*transport.Transport, objects.Store, error) {
 	if err := checkRemote(url, key); err != nil {
 		return nil, nil, err
 	}
@@ -62,7 +97,7 @@ func remote(ctx context.Context, url, key string, prog *progress) (*transport.Tr
 		}
 	}
 	prog.step("opening the object store")
-	s, err := openers.Open(ctx, url, objects.Options{})
+	s, err := f.openStore(ctx, env, url)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -83,8 +118,10 @@ func checkRemote(url, key string) error {
 		return cli.Usage(folderHint(folder), "a file URL has three slashes and an absolute path; here %q would be a host", strings.SplitN(host, "?", 2)[0])
 	case !isURL(url) && url != "" && (windowsPath.MatchString(url) || !strings.ContainsAny(url, ":@?")):
 		return cli.Usage(folderHint(url), "%s is a path, and this must be an object store URL", url)
-	case !isURL(url) || openers[scheme] == nil:
-		return cli.Usage("such as s3://bucket/folder, gs://bucket, azblob://container or file:///folder", "%q is not an object store URL", objects.RedactURL(url))
+	case inNATS(url) && strings.ContainsAny(host, ":.@,"):
+		return cli.Usage("write nats://BUCKET-artifacts, and name the server with --server", "%s is a server, and this must be an object store", objects.RedactURL(url))
+	case !isURL(url) || openers[scheme] == nil && scheme != natsScheme:
+		return cli.Usage("such as nats://edge-artifacts, s3://bucket/folder, gs://bucket, azblob://container or file:///folder", "%q is not an object store URL", objects.RedactURL(url))
 	case key == "":
 		return cli.Usage("name the artifacts of one fold with --key", "--key is missing")
 	}

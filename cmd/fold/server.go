@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
@@ -81,8 +82,8 @@ func (f *serverFlags) options(env func(string) string) (natskv.ConnectOptions, e
 	return o, nil
 }
 
-// bind connects and opens an existing bucket. The caller must shut the connection down, even after an error.
-func (f *serverFlags) bind(ctx context.Context, env func(string) string, name string) (*natskv.Conn, *natskv.Bucket, error) {
+// dial connects. The caller must shut the connection down, even after an error.
+func (f *serverFlags) dial(ctx context.Context, env func(string) string) (*natskv.Conn, jetstream.JetStream, error) {
 	o, err := f.options(env)
 	conn := natskv.NewConn(o)
 	if err != nil {
@@ -94,6 +95,12 @@ func (f *serverFlags) bind(ctx context.Context, env func(string) string, name st
 		return conn, nil, &cli.Error{Code: cli.ExitUnreachable, Err: err, Advice: "check --server or --context, the credentials, and for TLS --tlsca, --tlscert, --tlskey and --tlsfirst"}
 	}
 	js, err := conn.JetStream()
+	return conn, js, err
+}
+
+// bind connects and opens an existing bucket. The caller must shut the connection down, even after an error.
+func (f *serverFlags) bind(ctx context.Context, env func(string) string, name string) (*natskv.Conn, *natskv.Bucket, error) {
+	conn, js, err := f.dial(ctx, env)
 	if err != nil {
 		return conn, nil, err
 	}

@@ -20,6 +20,7 @@ import (
 
 type verifyFlags struct {
 	commonFlags
+	serverFlags
 	key, generation, scratch, schema string
 	replay                           bool
 }
@@ -78,6 +79,7 @@ Exit with 1 if the artifact is invalid or the rows differ.`, 1, &f.json, func(ct
 	c.Flags().StringVar(&f.scratch, "scratch", "", "`folder` for the download (default the system's)")
 	c.Flags().StringVar(&f.schema, "schema", "", "`file` of the tables' descriptors, as buf build -o writes it")
 	c.Flags().BoolVar(&f.replay, "replay", false, "check a running projection against its stream")
+	f.serverFlags.add(c)
 	f.commonFlags.add(c, time.Hour)
 	return c
 }
@@ -100,7 +102,7 @@ func (p *program) verify(ctx context.Context, f *verifyFlags, at string, prog *p
 			return scratchErr
 		}
 		defer func() { err = errors.Join(err, scratch.Remove()) }()
-		if where, err = f.download(ctx, at, filepath.Join(scratch.Dir(), "artifact"), prog); err != nil {
+		if where, err = f.download(ctx, p.env, at, filepath.Join(scratch.Dir(), "artifact"), prog); err != nil {
 			return err
 		}
 	} else if f.key != "" || f.generation != "" {
@@ -140,8 +142,8 @@ func (p *program) printVerified(json bool, at string, v verified) {
 }
 
 // download downloads one generation to a directory.
-func (f *verifyFlags) download(ctx context.Context, url, to string, prog *progress) (_ string, err error) {
-	t, s, err := remote(ctx, url, f.key, prog)
+func (f *verifyFlags) download(ctx context.Context, env func(string) string, url, to string, prog *progress) (_ string, err error) {
+	t, s, err := f.remote(ctx, env, url, f.key, prog)
 	if err != nil {
 		return "", err
 	}

@@ -1,0 +1,180 @@
+package natsstore
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/nats/natsperm"
+	"github.com/typedfold/fold/runtime/artifact/objects"
+)
+
+// requestTimeout bounds one request. A reply that a failing server has lost then costs less than a transfer's stall.
+const requestTimeout = 10 * time.Second
+
+// api sends each request once, and returns the errors of package objects. objects.Guarded retries.
+type api struct {
+	nc *nats.Conn
+	// prefix precedes the subjects of the API, and kvPrefix those of a bucket's keys.
+	prefix, kvPrefix string
+}
+
+func newAPI(js jetstream.JetStream) api {
+	a, o := api{nc: js.Conn(), prefix: jetstream.DefaultAPIPrefix}, js.Options()
+	if o.Domain != "" {
+		a.prefix = "$JS." + o.Domain + ".API."
+	} else if o.APIPrefix != "" {
+		a.prefix = strings.TrimSuffix(o.APIPrefix, ".") + "."
+	}
+	if a.prefix != jetstream.DefaultAPIPrefix {
+		a.kvPrefix = a.prefix
+	}
+	return a
+}
+
+// exchange sends m and decodes the reply into out.
+func (a api) exchange(ctx context.Context, m *nats.Msg, out any) error {
+	if !a.nc.IsConnected() { // a buffered write would happen at any later time
+		return fmt.Errorf("%w: the connection is %v", objects.ErrUnavailable, a.nc.Status())
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	broken := a.nc.StatusChanged(nats.RECONNECTING) // which loses the reply
+	defer a.nc.RemoveStatusListener(broken)
+	go func() {
+		select {
+		case <-broken:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	reply, err := natsperm.Request(ctx, a.nc, m)
+	if errors.Is(err, nats.ErrPermissionViolation) {
+		return fmt.Errorf("%w: %w", objects.ErrDenied, err)
+	} else if err != nil { // not wrapped, since the deadline is not the caller's
+		return fmt.Errorf("%w: %v", objects.ErrUnavailable, err)
+	}
+	var refusal struct{ Error *jetstream.APIError }
+	if err := errors.Join(json.Unmarshal(reply.Data, &refusal), json.Unmarshal(reply.Data, out)); err != nil {
+		return fmt.Errorf("%w: %w", objects.ErrUnavailable, err)
+	}
+	switch e := refusal.Error; {
+	case e == nil:
+		return nil
+	case e.ErrorCode == jetstream.JSErrCodeMessageNotFound:
+		return objects.ErrNotFound
+	case e.ErrorCode == jetstream.JSErrCodeStreamNotFound:
+		return noBucketError{}
+	case e.ErrorCode == jetstream.JSErrCodeStreamWrongLastSequence, e.ErrorCode == codeWriteInFlight:
+		return objects.ErrConflict
+	case e.Code == 503:
+		return fmt.Errorf("%w: %w", objects.ErrUnavailable, e)
+	}
+	return refusal.Error
+}
+
+// noBucketError is objects.ErrNoBucket with a hint.
+type noBucketError struct{}
+
+func (noBucketError) Error() string { return objects.ErrNoBucket.Error() }
+
+func (noBucketError) Unwrap() error { return objects.ErrNoBucket }
+
+func (noBucketError) Hint() string {
+	return "check the server and the name; nats kv add NAME and nats object add NAME create a store"
+}
+
+// codeWriteInFlight is a cluster's refusal of a conditional write while another write of the subject awaits its quorum.
+const codeWriteInFlight = 10164
+
+func (a api) request(ctx context.Context, subject string, body, out any) error {
+	data, err := json.Marshal(body)
+	if err != nil {
+		return err
+	}
+	return a.exchange(ctx, &nats.Msg{Subject: a.prefix + subject, Data: data}, out)
+}
+
+// publish stores a message and returns its sequence number.
+func (a api) publish(ctx context.Context, m *nats.Msg) (uint64, error) {
+	var ack jetstream.PubAck
+	err := a.exchange(ctx, m, &ack)
+	return ack.Sequence, err
+}
+
+// publishJSON replaces the message of a subject, provided that its sequence number is *expect or expect is nil.
+func (a api) publishJSON(ctx context.Context, subject string, value any, expect *uint64) (_ uint64, err error) {
+	m := &nats.Msg{Subject: subject, Header: nats.Header{jetstream.MsgRollup: {jetstream.MsgRollupSubject}}}
+	if m.Data, err = json.Marshal(value); err != nil {
+		return 0, err
+	}
+	if expect != nil {
+		m.Header.Set(jetstream.ExpectedLastSubjSeqHeader, strconv.FormatUint(*expect, 10))
+	}
+	return a.publish(ctx, m)
+}
+
+// message is a stored message.
+type message struct {
+	Seq    uint64    `json:"seq"`
+	Header []byte    `json:"hdrs"`
+	Data   []byte    `json:"data"`
+	Time   time.Time `json:"time"`
+}
+
+func (a api) message(ctx context.Context, stream string, which map[string]any) (message, error) {
+	var reply struct{ Message message }
+	err := a.request(ctx, "STREAM.MSG.GET."+stream, which, &reply)
+	return reply.Message, err
+}
+
+func (a api) last(ctx context.Context, stream, subject string) (message, error) {
+	return a.message(ctx, stream, map[string]any{"last_by_subj": subject})
+}
+
+// purge removes a subject's messages before a sequence number, or all if that is 0.
+func (a api) purge(ctx context.Context, stream, subject string, before uint64) error {
+	return a.request(ctx, "STREAM.PURGE."+stream, jetstream.StreamPurgeRequest{Subject: subject, Sequence: before}, &struct{}{})
+}
+
+// subjects returns the subjects that match filter and have a message.
+func (a api) subjects(ctx context.Context, stream, filter string) (all []string, err error) {
+	for {
+		var page struct {
+			Total   int
+			Cluster *jetstream.ClusterInfo
+			State   jetstream.StreamState
+		}
+		if err := a.request(ctx, "STREAM.INFO."+stream, map[string]any{"subjects_filter": filter, "offset": len(all)}, &page); err != nil {
+			return nil, err
+		}
+		if c := page.Cluster; c != nil && c.Leader == "" && len(c.Replicas) > 0 {
+			return nil, fmt.Errorf("%w: stream %s has no leader", objects.ErrUnavailable, stream)
+		}
+		if all = slices.AppendSeq(all, maps.Keys(page.State.Subjects)); len(all) >= page.Total || len(page.State.Subjects) == 0 {
+			return all, nil
+		}
+	}
+}
+
+// create creates a stream unless it exists, with the replicas and the placement of the stream like.
+func (a api) create(ctx context.Context, c jetstream.StreamConfig, like string) error {
+	var info jetstream.StreamInfo
+	if err := a.request(ctx, "STREAM.INFO."+c.Name, struct{}{}, &info); !errors.Is(err, objects.ErrNoBucket) {
+		return err
+	}
+	if err := a.request(ctx, "STREAM.INFO."+like, struct{}{}, &info); err != nil {
+		return fmt.Errorf("read the settings of %s: %w", like, err)
+	}
+	c.Replicas, c.Placement = info.Config.Replicas, info.Config.Placement
+	return a.request(ctx, "STREAM.CREATE."+c.Name, c, &info)
+}

@@ -320,6 +320,9 @@ func (p *Repairer) run(ctx context.Context, in protocol.PlanInput, q Request, in
 // withoutArtifact continues after a restore that found no artifact to apply, or else returns its error.
 func (p *Repairer) withoutArtifact(ctx context.Context, in protocol.PlanInput, q Request, info kv.LogInfo, r *Report, cause error) (Outcome, error) {
 	q.Cursor.SeenEvicting = q.Cursor.SeenEvicting || r.Evicted
+	if p.joinsPeers(q) && errors.As(cause, new(sourceError)) {
+		return Outcome{}, cause
+	}
 	if in.Tried = true; protocol.PlanRepair(in) == protocol.PlanContinue {
 		r.decide("artifact", "none", "err", cause.Error())
 		return p.run(ctx, in, q, info, r)

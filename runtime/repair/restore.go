@@ -17,7 +17,7 @@ import (
 // restore applies the first usable artifact. Changes are committed under the old cursor, which moves only with the
 // outcome, so an interrupted restore starts over.
 func (p *Repairer) restore(ctx context.Context, q Request, info kv.LogInfo, r *Report) (Outcome, error) {
-	candidates, err := p.o.Source.Candidates(ctx)
+	candidates, err := p.candidates(ctx, q)
 	if err != nil {
 		return Outcome{}, sourceError{fmt.Errorf("list artifacts: %w", err)}
 	}
@@ -33,7 +33,7 @@ func (p *Repairer) restore(ctx context.Context, q Request, info kv.LogInfo, r *R
 	}
 	var why []CandidateRefusal
 	for _, m := range candidates {
-		if text := p.target(q, x.info).check(m, r); text != "" {
+		if text := x.target().check(m, r); text != "" {
 			if err := x.confirmRefusal(ctx, m); err != nil {
 				return Outcome{}, err
 			}
@@ -47,6 +47,9 @@ func (p *Repairer) restore(ctx context.Context, q Request, info kv.LogInfo, r *R
 		}
 		r.decide("artifact", "refused", "artifact", m.ID, "why", no.Error())
 		why = append(why, CandidateRefusal{ID: m.ID, Cursor: m.Cursor, Why: no.why, Err: no.err})
+	}
+	if p.joinsPeers(q) {
+		return x.fromExpired(ctx, candidates, why)
 	}
 	return Outcome{}, p.refuseRestore(q, x.info, why)
 }
@@ -76,6 +79,8 @@ type restoreRun struct {
 	info         kv.LogInfo
 	r            *Report
 	auditReasons kv.AuditReason // from Request.Fits
+	doubt        uint64         // up to which the artifact being applied may lack updates
+	expiredOK    bool           // see peerSource
 }
 
 // from restores from one artifact, or returns an *unusableError.
@@ -201,9 +206,10 @@ func (x *restoreRun) apply(ctx context.Context, fetched Manifest, remote store.S
 	if err := x.recheck(ctx, fetched); err != nil {
 		return err
 	}
-	if err := x.resumes(ctx, fetched); err != nil {
+	if err := x.resumes(ctx, fetched); err != nil && !(x.expiredOK && expired(err)) {
 		return err
 	}
+	x.doubt = missedUpTo(fetched.Owed)
 	return x.fold(ctx, d, local, remote)
 }
 
@@ -233,7 +239,7 @@ func (x *restoreRun) recheck(ctx context.Context, fetched Manifest) error {
 	if err := x.readLog(ctx); err != nil {
 		return err
 	}
-	if text := x.p.target(x.q, x.info).check(fetched, x.r); text != "" {
+	if text := x.target().check(fetched, x.r); text != "" {
 		if err := x.confirmRefusal(ctx, fetched); err != nil {
 			return err
 		}

@@ -36,7 +36,13 @@ func (x *restoreRun) fold(ctx context.Context, d *difference, local, remote stor
 	}
 	for rows.next() {
 		u := kv.Update{Key: store.NATSKey(dataKey(rows.key)), Op: kv.OpDelete, Reason: kv.ReasonRepair}
-		if err := c.add(ctx, Change{Update: u, Expect: rows.version}); err != nil {
+		change := Change{Update: u, Expect: rows.version}
+		if unseen, err := x.unseen(u.Key, local, remote); err != nil {
+			return err
+		} else if unseen {
+			change.Update, change.Note = kv.Update{Key: u.Key}, NoteUnconfirmed
+		}
+		if err := c.add(ctx, change); err != nil {
 			return err
 		}
 	}
@@ -44,10 +50,10 @@ func (x *restoreRun) fold(ctx context.Context, d *difference, local, remote stor
 		return rows.err
 	}
 	// The marks of unconfirmed rows become the artifact's.
-	if err := x.noteEachMarked(ctx, local, NoteConfirmed, c); err != nil {
+	if err := x.noteEachMarked(ctx, local, remote, NoteConfirmed, c); err != nil {
 		return err
 	}
-	if err := x.noteEachMarked(ctx, remote, NoteUnconfirmed, c); err != nil {
+	if err := x.noteEachMarked(ctx, remote, remote, NoteUnconfirmed, c); err != nil {
 		return err
 	}
 	return c.flush(ctx)

@@ -31,6 +31,7 @@ func All() []modelcheck.Case {
 		logStartModels(),
 		projectionModels(),
 		permitModels(),
+		healModels(),
 		expiryModels(),
 	)
 }
@@ -55,6 +56,7 @@ func Mutations() []modelcheck.Mutation {
 		logStartMutations(),
 		projectionMutations(),
 		permitMutations(),
+		healMutations(),
 		expiryMutations(),
 	)
 }

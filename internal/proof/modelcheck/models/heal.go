@@ -1,0 +1,232 @@
+package models
+
+import (
+	"fmt"
+
+	"github.com/typedfold/fold/internal/proof/modelcheck"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+// The fleet's permit model has a log that is written, rewound and re-created, an operator who issues a permit at any time, and
+// a fold that looks at any time. Each write has its own time, and the permit is never removed.
+
+const fleetPermitBound = 3 // writes in a log, and logs
+
+type fleetPermitState struct {
+	protocol.FleetPermitSeen
+	now int64
+	// log and fold hold the time of each revision, as the log has it and as the fold has applied it.
+	log, fold [fleetPermitBound]int64
+	// Since the permit was issued, the log was re-created or rewound, and the fold was equal to the log.
+	changed, caughtUp bool
+	// waiting is true if the fold was stopped when the permit was issued, and has not adopted a log since.
+	waiting bool
+}
+
+const (
+	fleetPermitSeenLog = "only the log that the operator saw is adopted, and no shorter one"
+	fleetPermitOnce    = "a fold that has caught up since the permit does not use it"
+	fleetPermitWorks   = "a fold that was stopped can adopt the log, however late it looks"
+)
+
+func (s fleetPermitState) stopped() bool {
+	return s.Fold.Log != s.Log.Log || s.Fold.Revision > 0 && s.fold[s.Fold.Revision-1] != s.log[s.Fold.Revision-1]
+}
+
+func fleetPermitModel(forge func(*protocol.FleetPermitSeen)) modelcheck.Model[fleetPermitState, permitAction] {
+	applies := func(s fleetPermitState) bool {
+		stopped := s.stopped()
+		forge(&s.FleetPermitSeen)
+		return stopped && protocol.FleetPermitApplies(s.FleetPermitSeen)
+	}
+	start := protocol.Position{Log: 1}
+	return modelcheck.Model[fleetPermitState, permitAction]{
+		Name: "fleet permit", Init: []fleetPermitState{{FleetPermitSeen: protocol.FleetPermitSeen{Fold: start, Log: start}}},
+		Actions: func(_ fleetPermitState, out []permitAction) []permitAction {
+			return append(out, "write", "rewind", "re-create", "follow", "permit", "adopt")
+		},
+		Next:   func(s fleetPermitState, a permitAction) (fleetPermitState, bool) { return s.next(a, applies(s)) },
+		Encode: func(s fleetPermitState, out []byte) []byte { return fmt.Append(out, s) },
+		Properties: []modelcheck.Property[fleetPermitState]{
+			modelcheck.Always(fleetPermitSeenLog, func(s fleetPermitState) bool {
+				return !applies(s) || s.Log.Log == s.To.Log && s.Log.Revision >= s.To.Revision
+			}),
+			modelcheck.Always(fleetPermitOnce, func(s fleetPermitState) bool { return !applies(s) || !s.caughtUp }),
+			// The command refuses a permit for a rewound log whose end is the fold's cursor.
+			modelcheck.Always(fleetPermitWorks, func(s fleetPermitState) bool { return applies(s) || !s.waiting || s.changed || s.Fold == s.To }),
+		},
+	}
+}
+
+func (s fleetPermitState) next(a permitAction, applies bool) (fleetPermitState, bool) {
+	switch end := s.Log.Revision; {
+	case a == "write" && end < fleetPermitBound && s.now <= fleetPermitBound:
+		s.now++
+		s.log[end], s.Log.Revision = s.now, end+1
+	case a == "rewind" && end > 0:
+		s.log[end-1], s.Log.Revision, s.changed = 0, end-1, true
+	case a == "re-create" && s.Log.Log < fleetPermitBound:
+		s.Log, s.log, s.changed = protocol.Position{Log: s.Log.Log + 1}, [fleetPermitBound]int64{}, true
+	case a == "permit":
+		s.To, s.Issued, s.changed, s.caughtUp, s.waiting = s.Log, s.now, false, false, s.stopped()
+	case a == "follow" && !s.stopped(), a == "adopt" && applies:
+		s.Fold, s.fold, s.Written, s.waiting = s.Log, s.log, 0, false
+		if s.caughtUp = !s.changed; end > 0 {
+			s.Written = s.log[end-1]
+		}
+	default:
+		return s, false
+	}
+	return s, true
+}
+
+// The peers model has one row, which is written at revision 1 and never deleted, in a log that evicts it. Nodes start, go
+// down, miss updates, export and restore. A node without a usable artifact goes on with a doubt.
+
+type peer struct {
+	started, down bool
+	// away is true if the node has missed an evicted update, and needs a repair.
+	away        bool
+	row, marked bool
+	doubt       uint64
+}
+
+type peersState struct {
+	// last is the log's end. From revision 2 on the log has lost the row.
+	last  uint64
+	nodes [2]peer
+	// artifact is the newest one: a copy of its exporter at revision at.
+	artifact peer
+	at       uint64
+	// lost is set when a restore deletes the row, and overwritten when an artifact without it replaces one that is whole
+	// although a whole node runs.
+	lost, overwritten bool
+}
+
+type peersAction struct {
+	do   string
+	node int
+}
+
+// peersRules are the functions under test.
+type peersRules struct {
+	yields   func(own, peer, artifact uint64) bool
+	improves func(own, artifact uint64, usable bool) bool
+	unseen   func(row uint64, unconfirmed bool, fold, artifact uint64) bool
+}
+
+const (
+	peersKeepRows   = "a restore does not remove a row that nobody deleted"
+	peersKeepWhole  = "an artifact that lacks the row replaces no whole one that is usable, and none while a whole node runs"
+	peersStayUseful = "while a node runs, one of them can replace an unusable artifact"
+)
+
+func (p peer) runs() bool { return p.started && !p.down && !p.away }
+
+func (s peersState) usable() bool { return s.at == s.last }
+
+func (r peersRules) mayExport(s peersState, i int) bool {
+	own := s.nodes[i]
+	for _, other := range s.nodes {
+		if other.runs() && r.yields(own.doubt, other.doubt, s.artifact.doubt) {
+			return false
+		}
+	}
+	return own.runs() && r.improves(own.doubt, s.artifact.doubt, s.usable())
+}
+
+func (r peersRules) next(s peersState, a peersAction) (peersState, bool) {
+	switch n := &s.nodes[a.node]; {
+	case a.do == "evict" && a.node == 0 && s.last < 4:
+		s.last++
+		for i := range s.nodes {
+			s.nodes[i].away = s.nodes[i].away || s.nodes[i].down
+		}
+	case a.do == "up or down" && n.started:
+		n.down = !n.down
+	case a.do == "start" && !n.started && s.last == 1:
+		*n = peer{started: true, row: true}
+	case a.do == "go on" && !n.down && s.last > 1 && (!n.started || n.away): // also if the artifact does not fit its schema
+		*n = peer{started: true, row: n.row, marked: n.row, doubt: s.last}
+	case a.do == "restore" && !n.down && s.usable() && (!n.started || n.away):
+		was := *n
+		if *n = s.artifact; was.row && !n.row {
+			n.row = r.unseen(1, was.marked, was.doubt, s.artifact.doubt)
+			n.marked, s.lost = n.row, !n.row
+		}
+	case a.do == "export" && r.mayExport(s, a.node):
+		s.overwritten = !n.row && s.usable() && s.artifact.doubt == 0
+		for _, other := range s.nodes {
+			s.overwritten = s.overwritten || !n.row && other.runs() && other.doubt == 0
+		}
+		s.artifact, s.at = *n, s.last
+	default:
+		return s, false
+	}
+	return s, true
+}
+
+func peersModel(forge func(*peersRules)) modelcheck.Model[peersState, peersAction] {
+	r := peersRules{protocol.ExportYields, protocol.ExportImproves, protocol.RowUnseenByExporter}
+	forge(&r)
+	return modelcheck.Model[peersState, peersAction]{
+		Name: "peers", Init: []peersState{{last: 1}},
+		Actions: func(s peersState, out []peersAction) []peersAction {
+			for i := range s.nodes {
+				for _, do := range []string{"evict", "up or down", "start", "go on", "restore", "export"} {
+					out = append(out, peersAction{do, i})
+				}
+			}
+			return out
+		},
+		Next:   r.next,
+		Encode: func(s peersState, out []byte) []byte { return fmt.Append(out, s) },
+		Properties: []modelcheck.Property[peersState]{
+			modelcheck.Always(peersKeepRows, func(s peersState) bool { return !s.lost }),
+			modelcheck.Always(peersKeepWhole, func(s peersState) bool { return !s.overwritten }),
+			modelcheck.Always(peersStayUseful, func(s peersState) bool {
+				runs, exports := false, false
+				for i, n := range s.nodes {
+					runs, exports = runs || n.runs(), exports || r.mayExport(s, i)
+				}
+				return exports || !runs || s.usable()
+			}),
+		},
+	}
+}
+
+func healModels() []modelcheck.Case {
+	return []modelcheck.Case{
+		modelcheck.CaseOf(fleetPermitModel(func(*protocol.FleetPermitSeen) {}), modelcheck.Options{}),
+		modelcheck.CaseOf(peersModel(func(*peersRules) {}), modelcheck.Options{}),
+	}
+}
+
+func healMutations() (all []modelcheck.Mutation) {
+	type seen = protocol.FleetPermitSeen
+	permit := func(name, property string, forge func(*seen)) {
+		all = append(all, modelcheck.MutationOf("fleet permit/"+name, fleetPermitModel(forge), modelcheck.Options{}, property, 10))
+	}
+	permit("the log's creation is not compared", fleetPermitSeenLog, func(s *seen) { s.Log.Log = s.To.Log })
+	permit("the log's end is not compared", fleetPermitSeenLog, func(s *seen) { s.To.Revision = 0 })
+	permit("the time of the last write is not compared", fleetPermitOnce, func(s *seen) { s.Written = 0 })
+	permit("the fold's position is not compared", fleetPermitOnce, func(s *seen) { s.Fold.Log = -1 })
+	permit("a later write voids the permit", fleetPermitWorks, func(s *seen) {
+		if s.Log != s.To {
+			s.Log.Log = -1
+		}
+	})
+	peers := func(name, property string, forge func(*peersRules)) {
+		all = append(all, modelcheck.MutationOf("peers/"+name, peersModel(forge), modelcheck.Options{}, property, 12))
+	}
+	peers("every node exports", peersKeepWhole, func(r *peersRules) { r.yields = func(_, _, _ uint64) bool { return false } })
+	peers("a usable artifact is replaced", peersKeepWhole, func(r *peersRules) { r.improves = func(_, _ uint64, _ bool) bool { return true } })
+	peers("a doubt rules out an export", peersStayUseful, func(r *peersRules) { r.improves = func(own, _ uint64, _ bool) bool { return own == 0 } })
+	peers("a lower doubt proves a delete", peersKeepRows, func(r *peersRules) {
+		r.unseen = func(row uint64, _ bool, fold, artifact uint64) bool {
+			return protocol.RowUnseenByExporter(row, false, fold, artifact)
+		}
+	})
+	peers("only marked rows are kept", peersKeepRows, func(r *peersRules) { r.unseen = func(_ uint64, marked bool, _, _ uint64) bool { return marked } })
+	return all
+}

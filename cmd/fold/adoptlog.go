@@ -23,7 +23,7 @@ import (
 
 type adoptFlags struct {
 	changeFlags
-	force bool
+	force, fleet bool
 }
 
 // Outcomes of fold adopt-log.
@@ -46,6 +46,8 @@ type adoption struct {
 	Removed  uint64      `json:"removed"`
 	Older    uint64      `json:"older"`
 	Examples exampleKeys `json:"examples"`
+	// Fleet is true if the permit is for all nodes of the bucket. The counts are those of the fold at Path.
+	Fleet bool `json:"fleet,omitempty"`
 }
 
 func (p *program) adoptLogVerb() *cobra.Command {
@@ -55,15 +57,22 @@ func (p *program) adoptLogVerb() *cobra.Command {
 the fold needed. The fold removes the rows that the bucket lacks: to keep them, run fold put-back first.
 
 A running fold with Options.KeepRetrying continues at once, and any other at its next start. The permit is valid only
-for this log and the fold's present cursor.`, 1, &f.json, func(ctx context.Context, args []string) error {
+for this log and the fold's present cursor.
+
+With --fleet the permit goes through NATS to every node of fold.Open that a re-created or restored bucket has stopped,
+also to one that is down now. DIR is then any of these nodes, or an artifact of one, and shows what each will lose.`, 1, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.adoptLog(ctx, f, args[0], prog) })
 		})
 	c.Flags().BoolVar(&f.force, "force", false, "write the permit even if the bucket has none of the fold's keys, or a stopped store could resume")
+	c.Flags().BoolVar(&f.fleet, "fleet", false, "permit it for all nodes of the bucket")
 	f.changeFlags.add(c)
 	return c
 }
 
 func (p *program) adoptLog(ctx context.Context, f *adoptFlags, path string, prog *progress) error {
+	if f.fleet {
+		return p.adoptFleet(ctx, f, path, prog)
+	}
 	if isArtifact(path) {
 		return cli.Usage("fold import turns it into a store", "%s is an artifact, which follows no log", path)
 	}
@@ -71,24 +80,17 @@ func (p *program) adoptLog(ctx context.Context, f *adoptFlags, path string, prog
 	var running *fold.Status
 	var permit repair.Permit
 	err := p.onPair(ctx, &f.changeFlags, path, prog, func(x *pair) (err error) {
-		if _, live := x.store.(*liveCopy); live {
-			if running, err = liveStatus(ctx, path); err != nil {
-				return err
-			}
+		if running, err = x.status(ctx, path); err != nil {
+			return err
 		}
-		permit, err = a.plan(ctx, x, running, f.force)
+		permit, _, err = a.plan(ctx, x, running, f.force)
 		return err
 	})
 	if err != nil {
 		return err
 	}
 	if a.Outcome == adoptDryRun && !f.dryRun {
-		// A program that starts creates a missing bucket, so the fold may be the only copy. Without --yes, the question shows that.
-		if f.yes && !f.force && a.Rows > 0 && a.Removed == a.Rows {
-			return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("bucket %q has none of the fold's %d keys; nothing was changed", a.Bucket, a.Rows),
-				Advice: "to keep the rows, run fold put-back first; to remove them all, add --force"}
-		}
-		if err := p.confirm(ctx, &f.changeFlags, a.String(), prog); err != nil {
+		if err := p.confirmAdoption(ctx, f, a, prog); err != nil {
 			return err
 		}
 		permit.Issued = time.Now().UnixNano()
@@ -106,6 +108,23 @@ func (p *program) adoptLog(ctx context.Context, f *adoptFlags, path string, prog
 	return nil
 }
 
+func (p *program) confirmAdoption(ctx context.Context, f *adoptFlags, a *adoption, prog *progress) error {
+	// A program that starts creates a missing bucket, so the fold may be the only copy. Without --yes, the question shows that.
+	if f.yes && !f.force && a.Rows > 0 && a.Removed == a.Rows {
+		return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("bucket %q has none of the fold's %d keys; nothing was changed", a.Bucket, a.Rows),
+			Advice: "to keep the rows, run fold put-back first; to remove them all, add --force"}
+	}
+	return p.confirm(ctx, &f.changeFlags, a.String(), prog)
+}
+
+// status returns the status of the fold that has the store at path open, or nil if none has.
+func (x *pair) status(ctx context.Context, path string) (*fold.Status, error) {
+	if _, live := x.store.(*liveCopy); !live {
+		return nil, nil
+	}
+	return liveStatus(ctx, path)
+}
+
 // liveStatus returns the status of the fold that has a store open.
 func liveStatus(ctx context.Context, path string) (*fold.Status, error) {
 	r, err := foldhttp.NewClient(path).Status(ctx)
@@ -118,30 +137,29 @@ func liveStatus(ctx context.Context, path string) (*fold.Status, error) {
 	return &r.Folds[0].Status, nil
 }
 
-// plan finds out whether the fold needs a permit, and what it would lose by it.
-func (a *adoption) plan(ctx context.Context, x *pair, running *fold.Status, force bool) (permit repair.Permit, err error) {
+// plan finds out whether the fold needs a permit, and what it would lose by it. info is the log that it compared.
+func (a *adoption) plan(ctx context.Context, x *pair, running *fold.Status, force bool) (permit repair.Permit, info kv.LogInfo, err error) {
 	if a.Bucket = x.bucket.Name(); x.recorded != "" && x.recorded != a.Bucket {
-		return permit, cli.Usage("leave out --bucket", "the store follows bucket %q, not %q", x.recorded, a.Bucket)
+		return permit, info, cli.Usage("leave out --bucket", "the store follows bucket %q, not %q", x.recorded, a.Bucket)
 	}
 	known, err := store.LogOf(x.store)
 	if err != nil {
-		return permit, err
+		return permit, info, err
 	}
 	// This is read before the listing, so the permit is void if the bucket is replaced in between.
-	info, err := x.bucket.Info(ctx)
-	if err != nil {
-		return permit, err
+	if info, err = x.bucket.Info(ctx); err != nil {
+		return permit, info, err
 	}
 	if a.Reason, err = whyAdopt(ctx, x, known, running); err != nil || a.Reason == "" && (!force || running != nil) {
-		return permit, err
+		return permit, info, err
 	}
 	listed, err := x.list(ctx, "")
 	if err != nil {
-		return permit, err
+		return permit, info, err
 	}
 	a.Outcome = adoptDryRun
 	permit = repair.Permit{FromLog: known.CreatedUnixNano, FromRevision: x.store.Cursor().Revision(), ToLog: info.Created.UnixNano(), ToRevision: info.Last}
-	return permit, foldhttp.ScanRows(ctx, x.store, "", func(row foldhttp.Row) error {
+	return permit, info, foldhttp.ScanRows(ctx, x.store, "", func(row foldhttp.Row) error {
 		a.Rows++
 		if last := listed[row.Key]; last.op != kv.OpPut {
 			a.Removed++
@@ -208,10 +226,15 @@ func (a *adoption) String() string {
 	var b strings.Builder
 	verb := map[string]string{adoptDryRun: "would adopt", adoptPermitted: "will adopt", adoptDone: "has adopted"}[a.Outcome]
 	fmt.Fprintf(&b, "The fold in %s %s the log of bucket %q, removing %d of its %d rows.\n", a.Path, verb, a.Bucket, a.Removed, a.Rows)
+	if a.Fleet {
+		fmt.Fprintf(&b, "The permit is for every node that the changed log has stopped, also one that is down now.\n")
+	}
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	cli.Line(t, "such as", a.Examples.String())
 	cli.Line(t, "older", unlessZero(a.Older, "rows go back to an earlier value"))
 	switch {
+	case a.Fleet && a.Outcome != adoptDryRun:
+		cli.Line(t, "next", "fold top --bucket "+a.Bucket+" shows the nodes that are still stopped")
 	case a.Outcome == adoptPermitted:
 		cli.Line(t, "next", "start or restart its process")
 	case a.Outcome == adoptDryRun && a.Removed > 0:

@@ -17,6 +17,7 @@ import (
 type pair struct {
 	store  store.Store
 	bucket *natskv.Bucket
+	conn   *natskv.Conn
 	// recorded is the name of the store's own bucket, or "".
 	recorded string
 	scope    kv.Scope
@@ -58,7 +59,7 @@ func (p *program) onPair(ctx context.Context, f *changeFlags, path string, prog 
 	if err != nil {
 		return err
 	}
-	return do(&pair{store: s, bucket: b, recorded: facts.Bucket, scope: scope, prog: prog})
+	return do(&pair{store: s, bucket: b, conn: conn, recorded: facts.Bucket, scope: scope, prog: prog})
 }
 
 // lastMessage describes a key's last message in the bucket. The zero value means that there is none.

@@ -1,0 +1,105 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/fold/heal"
+	"github.com/typedfold/fold/internal/sys/backoff"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// fleetWait is how long the command waits for the node that it has looked at. Those of a large fleet take longer.
+const fleetWait = time.Minute
+
+// adoptFleet writes the permit for all nodes of a bucket. The fold or artifact at path shows what they lose.
+func (p *program) adoptFleet(ctx context.Context, f *adoptFlags, path string, prog *progress) error {
+	a := &adoption{Path: path, Outcome: adoptNotNeeded, Examples: exampleKeys{}, Fleet: true}
+	var running *fold.Status
+	err := p.onPair(ctx, &f.changeFlags, path, prog, func(x *pair) (err error) {
+		if running, err = x.status(ctx, path); err != nil {
+			return err
+		}
+		_, info, err := a.plan(ctx, x, running, false)
+		if err != nil {
+			return err
+		}
+		if err := checkExample(ctx, x, a, info); err != nil || f.dryRun {
+			return err
+		}
+		if err := p.confirmAdoption(ctx, f, a, prog); err != nil {
+			return err
+		}
+		js, err := x.conn.JetStream()
+		if err != nil {
+			return err
+		}
+		a.Outcome = adoptPermitted
+		return heal.PermitFor(info).Write(ctx, js, a.Bucket)
+	})
+	if err != nil {
+		return err
+	}
+	if a.Outcome == adoptPermitted && running != nil && running.Resumable {
+		if err := awaitNode(ctx, path, prog); err != nil {
+			return err
+		}
+		a.Outcome = adoptDone
+	}
+	p.Print(a, func(w io.Writer) { fmt.Fprint(w, a) })
+	return nil
+}
+
+// checkExample returns an error unless the permit would apply to the fold, which is otherwise no example of what is lost.
+func checkExample(ctx context.Context, x *pair, a *adoption, info kv.LogInfo) error {
+	known, err := store.LogOf(x.store)
+	if err != nil {
+		return err
+	}
+	cursor := x.store.Cursor()
+	changed := protocol.LogIsSame(protocol.LogSeen{
+		NotedCreated: known.CreatedUnixNano, Created: info.Created.UnixNano(), Cursor: cursor.Revision(), Last: info.Last,
+	}).Changed()
+	if !changed && a.Outcome != adoptNotNeeded { // the log may have grown past its lost tail
+		w, err := x.bucket.Open(ctx, kv.OpenRequest{Scope: x.scope, After: cursor, Known: known})
+		if changed = errors.Is(err, kv.ErrLogRewound); err == nil {
+			_ = w.Close(ctx) // the server removes it otherwise
+		}
+	}
+	switch {
+	case !changed:
+		return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("the log of bucket %q is still the one of %s; nothing was changed", a.Bucket, a.Path),
+			Advice: "name a node that a re-created or restored bucket has stopped, or leave out --fleet"}
+	case !heal.PermitFor(info).Applies(cursor, known, info):
+		return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("a node can't tell the log of bucket %q from its own; nothing was changed", a.Bucket),
+			Advice: "write any key, check the servers' clocks, and run the command again"}
+	}
+	return nil
+}
+
+// awaitNode waits until the fold at path follows its bucket again.
+func awaitNode(ctx context.Context, path string, prog *progress) error {
+	for began := time.Now(); ; {
+		s, err := liveStatus(ctx, path)
+		switch {
+		case err != nil:
+			return fmt.Errorf("the permit is written; wait for the fold: %w", err)
+		case s.State == fold.StateLive && s.Applied >= s.Head:
+			return nil
+		case s.State == fold.StateStopped && time.Since(began) > fleetWait:
+			return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("the permit is written, and the fold is still stopped after %v", fleetWait),
+				Advice: "see its log; a program that does not use fold.Open needs the command without --fleet"}
+		}
+		prog.step(fmt.Sprintf("the fold is %s at revision %d of %d", s.State, s.Applied, s.Head))
+		if err := backoff.Sleep(ctx, pollInterval); err != nil {
+			return err
+		}
+	}
+}

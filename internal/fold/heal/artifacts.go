@@ -1,0 +1,181 @@
+// Package heal lets the nodes of a bucket repair each other, and obey one operator's permit.
+//
+// With [Artifacts] every node is an exporter and a repair source. Rows travel only as artifacts, through the object store.
+// Core NATS carries just the request for one, and the reply that a peer exists, so it can cause an export or a wait and
+// nothing else. A request goes to one member of a queue group, and a lease lets one node export at a time.
+//
+// Exporters differ in their doubt: the revision up to which they may lack evicted updates, which is 0 for a node that
+// missed none. Each listens on a subject for its doubt and on one for all, so a request can go to the best peers first.
+package heal
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/nats/natsperm"
+	"github.com/typedfold/fold/runtime/artifact"
+	"github.com/typedfold/fold/runtime/artifact/objects"
+	"github.com/typedfold/fold/runtime/artifact/objects/natsstore"
+	"github.com/typedfold/fold/runtime/artifact/transport"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/lease"
+	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// Config describes a node.
+type Config struct {
+	JS jetstream.JetStream
+	// Bucket is the name of the node's bucket, and Log reads it.
+	Bucket string
+	Log    kv.Watcher
+	// Dir is the store's directory.
+	Dir    string
+	Logger *slog.Logger
+}
+
+// Artifacts are the artifacts of one bucket, as one node uses them.
+type Artifacts struct {
+	Config
+	// Source is for the node's repair options.
+	Source *Source
+
+	store  objects.Store
+	inNATS bool
+	leases *natskv.Bucket
+	holder string
+	// own holds the artifacts of the node's scope.
+	own *series
+}
+
+// series is the artifacts of all nodes with one scope.
+type series struct {
+	key string
+	transport.Source
+}
+
+// NewArtifacts returns the artifacts in s, or in NATS if s is nil. It contacts neither.
+func NewArtifacts(c Config, s objects.Store, scope kv.Scope, kinds ...store.Kind) (_ *Artifacts, err error) {
+	a := &Artifacts{Config: c, store: s, inNATS: s == nil, holder: rand.Text()}
+	name := c.Bucket + natsperm.ArtifactsSuffix
+	if a.leases, err = natskv.LazyBind(c.JS, name, natskv.BucketConfig{}); err != nil {
+		return nil, err
+	}
+	if a.inNATS {
+		if a.store, err = natsstore.Open(c.JS, name, objects.Options{}); err != nil {
+			return nil, err
+		}
+	}
+	keys := []string{c.Bucket}
+	if !scope.IsAll() { // it can also restore from the nodes that follow the whole bucket
+		keys = []string{fmt.Sprintf("%s-%.6x", c.Bucket, sha256.Sum256([]byte(scope.String()))), c.Bucket}
+	}
+	a.Source = &Source{a: a, damaged: map[string]error{}}
+	for _, key := range keys {
+		t, err := transport.New(transport.Options{Store: a.store, Key: key})
+		if err != nil {
+			return nil, err
+		}
+		from := transport.Source{Transport: t, Artifact: artifact.Options{Kinds: kinds}, Scratch: a.scratch()}
+		a.Source.series = append(a.Source.series, &series{key, from})
+	}
+	a.own = a.Source.series[0]
+	return a, nil
+}
+
+// scratch is on the store's file system, so that an export links the files.
+func (a *Artifacts) scratch() string { return filepath.Join(a.Dir, "artifacts") }
+
+func (a *Artifacts) lease(key string) (*lease.Lease, error) {
+	return lease.New(lease.Options{Bucket: a.leases, Key: key, Holder: a.holder})
+}
+
+// newest describes the artifact that a pointer refers to.
+type newest struct {
+	// name is "" if there is none that this build can read.
+	name    string
+	at      protocol.Position
+	created time.Time
+	// resume opens the watch that would follow a restore.
+	resume kv.OpenRequest
+	// doubt is 0 for an artifact of another log.
+	doubt uint64
+}
+
+// newest reads the pointer of a series. A store in NATS is missing until the first export.
+func (a *Artifacts) newest(ctx context.Context, s *series, log int64) (newest, error) {
+	g, ok, err := s.Transport.Pointer(ctx)
+	if a.inNATS && errors.Is(err, objects.ErrNoBucket) {
+		return newest{}, nil
+	} else if !ok || g.Err != nil {
+		return newest{}, err
+	}
+	m := &g.Manifest
+	n := newest{name: g.Name, at: protocol.Position{Log: m.Log.CreatedUnixNano, Revision: m.Rank()}, created: m.Created}
+	if n.resume = (kv.OpenRequest{Scope: m.Scope, After: m.Cursor, Known: m.Log}); n.at.Log == log {
+		n.doubt = doubtOf(m.Owed)
+	}
+	return n, nil
+}
+
+// restores reports whether a fold at a revision of the log can restore the artifact.
+func (n newest) restores(revision uint64, log kv.LogInfo) bool {
+	bounds := protocol.LogBounds{Log: transport.End(log).Log, First: log.First, Last: log.Last}
+	return protocol.RestoreAllowed(n.at, protocol.Position{Revision: revision}, bounds)
+}
+
+func doubtOf(pending kv.PendingAudit) uint64 {
+	if pending.Why&kv.AuditListing == 0 {
+		return 0
+	}
+	return max(pending.At, 1)
+}
+
+// anyPeer is the group of all exporters.
+const anyPeer = "any"
+
+// group returns the group of the exporters with a doubt.
+func group(doubt uint64) string { return strconv.FormatUint(doubt, 10) }
+
+// subject names the log, since the nodes of a mirror or of a former log have no use for each other's artifacts.
+func (a *Artifacts) subject(s *series, log int64, group string) string {
+	return fmt.Sprintf("%s%s_%d_%s", natsperm.ExportAsk(a.Bucket), s.key, log, group)
+}
+
+// replyTimeout is how long a peer has to reply. The server replies at once if there is none.
+const replyTimeout = 2 * time.Second
+
+// ask asks one exporter of a group to replace the artifact with the name, and reports whether one replied.
+func (a *Artifacts) ask(ctx context.Context, s *series, log int64, group, name string) (bool, error) {
+	nc, subject, reply := a.JS.Conn(), a.subject(s, log, group), natsperm.ExportReply(a.Bucket)+rand.Text()
+	within, cancel := context.WithTimeout(ctx, replyTimeout)
+	defer cancel()
+	within, stop := natsperm.Watch(within, nc, subject, reply)
+	defer stop()
+	sub, err := nc.SubscribeSync(reply)
+	if err == nil {
+		defer func() { _ = sub.Unsubscribe() }()
+		err = nc.PublishRequest(subject, reply, []byte(name))
+	}
+	if err == nil {
+		_, err = sub.NextMsgWithContext(within)
+	}
+	switch err = natsperm.Cause(within, err); {
+	case err == nil:
+		return true, nil
+	case errors.Is(err, nats.ErrNoResponders), errors.Is(err, context.DeadlineExceeded) && nc.IsConnected():
+		return false, ctx.Err()
+	}
+	return false, fmt.Errorf("ask for an artifact: %w", err)
+}

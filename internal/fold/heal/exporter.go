@@ -1,0 +1,281 @@
+package heal
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold/internal/nats/natsperm"
+	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/sys/backoff"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/artifact"
+	"github.com/typedfold/fold/runtime/artifact/objects"
+	"github.com/typedfold/fold/runtime/artifact/objects/natsstore"
+	"github.com/typedfold/fold/runtime/artifact/rounds"
+	"github.com/typedfold/fold/runtime/artifact/transport"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+const (
+	// statusEvery is how often a node reads its own status, which costs the server nothing.
+	statusEvery = 500 * time.Millisecond
+	// Unasked, the fleet exports four times per max_age, within these bounds. Each node checks that every minPeriod, or
+	// less often in a large fleet, which then checks once for each lookShare.
+	minPeriod, maxPeriod, lookShare = time.Minute, time.Hour, time.Second
+	// A round's lease lasts minLease, or as long as the store takes at leaseRate bytes a second. No export follows until then.
+	minLease, leaseRate = 10 * time.Second, 10 << 20
+)
+
+// role is the log and the doubt with which a node exports. It is zero if the node is no exporter now.
+type role struct {
+	log   int64
+	doubt uint64
+}
+
+// exporter runs a node's export rounds.
+type exporter struct {
+	*Artifacts
+	fold  *fold.Fold
+	local store.Getter
+	// requests carries the name of the artifact that a peer wants replaced, and changed a change of the node's role.
+	requests chan string
+	changed  chan struct{}
+
+	// The rest belongs to the goroutine of rounds.
+	nodes    int
+	since    uint64 // the node's cursor when it started
+	tested   bool   // the store has passed its self-test
+	denied   bool   // a denied permission was logged
+	failures int    // in a row
+	timeouts int    // rounds in a row that were too slow for their lease
+}
+
+// Export answers the peers' requests and takes part in the export rounds, until ctx ends. local is the store of f.
+func (a *Artifacts) Export(ctx context.Context, f *fold.Fold, local store.Getter) {
+	e := &exporter{Artifacts: a, fold: f, local: local, requests: make(chan string, 1), changed: make(chan struct{}, 1), since: f.Cursor().Revision()}
+	var wg sync.WaitGroup
+	wg.Go(func() { e.listen(ctx) })
+	e.run(ctx)
+	wg.Wait()
+}
+
+// role returns the zero value for a node whose rows are not whole, that can't catch up, or that drops evicted rows.
+func (e *exporter) role() role {
+	s := e.fold.Status()
+	if !s.Resumed && !s.Hydrated || s.Applied == 0 || s.Failures > 0 || s.Error != "" || s.State == fold.StateRepairing || s.State == fold.StateStuck {
+		return role{}
+	}
+	log, logErr := store.LogOf(e.local)
+	pending, pendingErr := store.PendingAuditOf(e.local)
+	mirror, mirrorErr := store.Meta(e.local, store.MetaMirror)
+	if errors.Join(logErr, pendingErr, mirrorErr) != nil || mirror != nil {
+		return role{}
+	}
+	return role{log.CreatedUnixNano, doubtOf(pending)}
+}
+
+// listen keeps the node in the groups of its role, and in none while it could not serve a request.
+func (e *exporter) listen(ctx context.Context) {
+	var was role
+	leave := func() {}
+	defer func() { leave() }()
+	for {
+		if is := e.role(); is != was {
+			leave()
+			was, leave = is, e.join(is)
+			offer(e.changed, struct{}{})
+		}
+		if backoff.Sleep(ctx, statusEvery) != nil {
+			return
+		}
+	}
+}
+
+func (e *exporter) join(s role) (leave func()) {
+	var subs []*nats.Subscription
+	for _, g := range []string{group(s.doubt), anyPeer} {
+		if s.log == 0 {
+			break
+		}
+		sub, err := e.JS.Conn().QueueSubscribe(e.subject(e.own, s.log, g), "exporters", func(m *nats.Msg) {
+			// The sender chooses the reply's subject, which could be one that only this node may write to.
+			if strings.HasPrefix(m.Reply, natsperm.ExportReply(e.Bucket)) {
+				offer(e.requests, string(m.Data))
+				_ = m.Respond(nil) // the peer asks again
+			}
+		})
+		if err == nil { // or the connection is closed
+			subs = append(subs, sub)
+		}
+	}
+	return func() {
+		for _, sub := range subs {
+			_ = sub.Unsubscribe()
+		}
+	}
+}
+
+// offer sends v unless c is full.
+func offer[T any](c chan<- T, v T) {
+	select {
+	case c <- v:
+	default:
+	}
+}
+
+// run considers a round after each request, and now and then without one.
+func (e *exporter) run(ctx context.Context) {
+	next := time.NewTimer(maxPeriod)
+	defer next.Stop()
+	for {
+		var request *string
+		select {
+		case name := <-e.requests:
+			request = &name
+		case <-e.changed: // many nodes start or recover together
+			next.Reset(rand.N(pace.Interval(time.Second, pace.Poll, e.nodes)))
+			continue
+		case <-next.C:
+		case <-ctx.Done():
+			return
+		}
+		again, err := e.consider(ctx, request)
+		if ctx.Err() != nil {
+			return
+		}
+		if request == nil || again > 0 {
+			next.Reset(pace.Jitter(pace.Interval(cmp.Or(again, minPeriod), lookShare, e.nodes)))
+		}
+		if backoff.Sleep(ctx, e.rest(err)) != nil {
+			return
+		}
+	}
+}
+
+// rest logs a failure, and returns the time in which the node considers no further round.
+func (e *exporter) rest(err error) time.Duration {
+	if err == nil {
+		e.failures = 0
+		return 100 * time.Millisecond
+	}
+	e.failures++
+	denied := errors.As(err, new(*natsperm.Error))
+	if !denied || !e.denied {
+		e.Logger.Warn("fold: export round failed", "bucket", e.Bucket, "err", err, "hint", fold.Hint(err))
+	}
+	e.denied = e.denied || denied
+	return backoff.Shorten(backoff.Double(time.Second, e.failures, 30*time.Second))
+}
+
+// consider runs a round if one is due and this node is the one to run it. request is nil or the name of the artifact to replace,
+// so that any number of requests cause one export. again, if not 0, is when another look is worthwhile.
+func (e *exporter) consider(ctx context.Context, request *string) (again time.Duration, err error) {
+	own := e.role()
+	if own.log == 0 || e.fold.Status().State != fold.StateLive {
+		return minLease, nil
+	}
+	info, err := e.Log.Info(ctx)
+	if err != nil || transport.End(info).Log != own.log {
+		return minLease, nil // the fold reports it
+	}
+	e.nodes = info.Consumers
+	n, err := e.newest(ctx, e.own, own.log)
+	if err != nil || request != nil && *request != n.name {
+		return 0, err
+	}
+	if request == nil && !due(n, own, info) {
+		if own.doubt != 0 && (n.doubt != 0 || n.at.Revision < max(own.doubt, e.since)) { // no artifact can settle the doubt yet
+			_, err = e.ask(ctx, e.own, own.log, group(0), n.name)
+		}
+		return 0, err
+	}
+	for _, peer := range []uint64{0, n.doubt} {
+		if protocol.ExportYields(own.doubt, peer, n.doubt) {
+			if asked, err := e.ask(ctx, e.own, own.log, group(peer), n.name); asked || err != nil {
+				return 0, err
+			}
+		}
+	}
+	// A node with a doubt gets a request only from a peer that has found the artifact unusable.
+	if !protocol.ExportImproves(own.doubt, n.doubt, request == nil && n.restores(0, info)) {
+		return 0, nil
+	}
+	within, cancel := context.WithTimeout(ctx, minLease)
+	defer cancel()
+	if e.fold.WaitApplied(within, kv.Revision(info.Last)) != nil { // as while it reads a log that it has adopted
+		return minLease, nil
+	}
+	return e.round(ctx, own, n)
+}
+
+// due reports whether the newest artifact should be replaced although nobody asked.
+func due(n newest, own role, info kv.LogInfo) bool {
+	if n.at.Log != own.log || n.at.Revision > info.Last || n.doubt != 0 && own.doubt == 0 {
+		return true
+	}
+	turnover := protocol.Turnover{MaxAge: info.Retention.MaxAge.Nanoseconds()}
+	period := protocol.ExportPeriod(turnover, protocol.LogBounds{}, minPeriod.Nanoseconds(), maxPeriod.Nanoseconds())
+	return n.at.Revision < info.Last && time.Since(n.created).Abs() >= time.Duration(period)
+}
+
+// errOutdated ends a round whose reason no longer holds once it has the lease.
+var errOutdated = errors.New("the round is no longer needed")
+
+// round replaces the artifact n, unless another node holds the lease.
+func (e *exporter) round(ctx context.Context, own role, n newest) (again time.Duration, err error) {
+	if err := natsstore.Create(ctx, e.JS, e.Bucket+natsperm.ArtifactsSuffix, e.Bucket); err != nil {
+		return minLease, err
+	}
+	l, err := e.lease("export." + e.own.key)
+	if err != nil {
+		return 0, err
+	}
+	ttl := max(minLease, time.Duration(e.fold.Status().Store.DiskBytes/leaseRate)*time.Second) << min(e.timeouts, 6)
+	r := rounds.Round{
+		Lease: l, TTL: ttl, Transport: e.own.Transport, Scratch: e.scratch(), Live: e.Log.Info, Logger: e.Logger,
+		Export: func(ctx context.Context, dir string) (artifact.Manifest, error) { return e.export(ctx, dir, own, n) },
+	}
+	res, err := r.Run(ctx)
+	switch {
+	case res.Ending == rounds.Published:
+		e.Logger.Info("fold: artifact published", "bucket", e.Bucket, "name", transport.Name(res.Manifest), "bytes", res.Manifest.PackedSize())
+		if res.Took < ttl/2 {
+			e.timeouts = max(e.timeouts-1, 0)
+		}
+		return 0, nil
+	case errors.Is(err, errOutdated):
+		err = nil
+	case res.Took > ttl:
+		e.timeouts++
+	}
+	return ttl, err
+}
+
+// export writes the node's artifact to dir, provided that it is the one that the round was decided for.
+func (e *exporter) export(ctx context.Context, dir string, own role, n newest) (m artifact.Manifest, err error) {
+	if now, err := e.newest(ctx, e.own, own.log); err != nil {
+		return m, err
+	} else if now.name != n.name {
+		return m, errOutdated
+	}
+	if !e.tested && !e.inNATS {
+		if err := objects.SelfTest(ctx, e.store, e.own.key+"."); err != nil {
+			return m, err
+		}
+		e.tested = true
+	}
+	m, err = e.fold.Export(ctx, dir)
+	if err == nil && (e.role() != own || role{m.Log.CreatedUnixNano, doubtOf(m.Owed)} != own) {
+		err = errOutdated
+	}
+	return m, err
+}

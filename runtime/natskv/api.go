@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/natsperm"
 )
 
@@ -24,18 +25,7 @@ type api struct {
 }
 
 func newAPI(js jetstream.JetStream, timeout time.Duration) api {
-	o := js.Options()
-	prefix := jetstream.DefaultAPIPrefix
-	switch {
-	case o.Domain != "":
-		prefix = "$JS." + o.Domain + ".API."
-	case o.APIPrefix != "":
-		prefix = o.APIPrefix
-		if prefix[len(prefix)-1] != '.' {
-			prefix += "."
-		}
-	}
-	return api{nc: js.Conn(), prefix: prefix, timeout: timeout, reach: new(reach), leftovers: new(leftovers)}
+	return api{nc: js.Conn(), prefix: jsapi.Prefix(js), timeout: timeout, reach: new(reach), leftovers: new(leftovers)}
 }
 
 func (a api) isDefault() bool { return a.prefix == jetstream.DefaultAPIPrefix }

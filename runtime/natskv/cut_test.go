@@ -6,6 +6,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -33,7 +34,7 @@ func TestADeliveryAfterACutIsMarked(t *testing.T) {
 	t.Run("a slow reader", func(t *testing.T) {
 		w := idleWatch(BucketConfig{}, kv.AllKeys())
 		w.onMessage(delivery(5, 1, 1))
-		w.paused = true
+		w.in.paused = true
 		wantBehind(t, w, 5, false) // and all that was asked for has come
 		w.onMessage(delivery(9, 2, 0))
 		wantBehind(t, w, 9, true)
@@ -52,8 +53,8 @@ func TestAFrontierAfterACutIsMarked(t *testing.T) {
 			w := idleWatch(BucketConfig{}, kv.AllKeys())
 			w.onMessage(delivery(5, 1, 0))
 			wantBehind(t, w, 5, false)
-			w.cutAt = time.Now()
-			w.probeResult = &probeResult{head: 9, position: position{scanned: 9, delivered: 1}, at: w.cutAt.Add(c.read)}
+			w.in.cutAt = time.Now()
+			w.in.probed = &probeResult{head: 9, Position: jsapi.Position{Scanned: 9, Delivered: 1}, at: w.in.cutAt.Add(c.read)}
 			wantBehind(t, w, 9, true)
 			w.onMessage(delivery(10, 2, 0))
 			wantBehind(t, w, 10, c.next)
@@ -65,7 +66,7 @@ func TestAFrontierAfterACutIsMarked(t *testing.T) {
 func TestAProbeWaitsForTheDeliveriesThatItCounts(t *testing.T) {
 	w := idleWatch(BucketConfig{}, kv.AllKeys())
 	w.onMessage(delivery(5, 1, 0))
-	w.probeResult = &probeResult{head: 9, position: position{scanned: 9, delivered: 2}, at: time.Now()}
+	w.in.probed = &probeResult{head: 9, Position: jsapi.Position{Scanned: 9, Delivered: 2}, at: time.Now()}
 	wantBehind(t, w, 5, false)
 	if d, ok, err := w.take(t.Context(), kv.Delivery{}, 100, 1<<20); ok || err != nil {
 		t.Errorf("with a delivery on its way: frontier %d, %v", d.Frontier, err)

@@ -22,8 +22,6 @@ const (
 	headerRollup       = "Nats-Rollup"
 	headerExpectedSeq  = "Nats-Expected-Last-Subject-Sequence"
 	headerExpectedOf   = "Nats-Expected-Last-Subject-Sequence-Subject"
-	headerStatus       = "Status"
-	headerDescription  = "Description"
 
 	operationDel   = "DEL"
 	operationPurge = "PURGE"

@@ -21,6 +21,13 @@ const (
 	settingsPace = time.Second
 )
 
+// gapCheck paces the checks of the log's first revision. It belongs to the reader.
+type gapCheck struct {
+	checkedAt time.Time
+	clock     serverClock   // from the last check
+	hold      time.Duration // how long the buffered updates must wait for the next
+}
+
 // serverClock is a server time that was not yet reached at a local time.
 type serverClock struct {
 	nano  int64
@@ -38,21 +45,21 @@ func (c serverClock) now() int64 {
 // mustGuard reports whether a gap before rev may be a loss. Gaps are expected in a re-list up to its initial head, and
 // a listing may omit messages that are removed while it runs.
 func (w *watch) mustGuard(rev uint64) bool {
-	ignored := w.req.OnGap == kv.GapIgnored && w.evicts.Load()
+	ignored := w.req.OnGap == kv.GapIgnored && w.risk.Possible()
 	return !w.listing && !ignored && (!w.relist || rev > w.info.Last)
 }
 
 // planGuardLocked returns whether the buffered updates need a check now, or else how long they must wait for one. If the gap
 // is harmless under the last known settings, they pass, and the check happens later.
-func (w *watch) planGuardLocked() (look bool, hold time.Duration) {
-	if !w.gapped || !w.mustGuard(w.lastRev) {
+func (w *watch) planGuardLocked() (check bool, hold time.Duration) {
+	if !w.in.gapped || !w.mustGuard(w.in.last.rev) {
 		return false, 0
 	}
-	since, nodes := time.Since(w.checkAt), int(w.nodes.Load())
+	since, nodes := time.Since(w.gaps.checkedAt), int(w.nodes.Load())
 	switch {
-	case !w.evicts.Load() || w.tooYoungToGo(w.gapBase().nano, max(w.clock.now(), w.lastNano)):
+	case !w.risk.Possible() || w.risk.TooYoung(w.gapBase().nano, max(w.gaps.clock.now(), w.in.last.nano)):
 		return since >= pace.Interval(settingsPace, pace.Poll, nodes), 0
-	case w.lost != nil:
+	case w.in.lost != nil:
 		return true, 0
 	}
 	return true, pace.Interval(guardPace, pace.Guard, nodes) - since
@@ -60,38 +67,18 @@ func (w *watch) planGuardLocked() (look bool, hold time.Duration) {
 
 // gapBase returns the position after which a gap may be a loss.
 func (w *watch) gapBase() mark {
-	base := w.returned
+	base := w.out.returned
 	if w.relist {
 		base.advance(w.info.Last, nanos(w.info.ServerTime))
 	}
 	return base
 }
 
-// tooYoungToGo reports whether retention can't have removed a message that was written after writtenAt.
-func (w *watch) tooYoungToGo(writtenAt, now int64) bool {
-	life := w.shortestLife.Load()
-	return protocol.GapHoldsNoEviction(protocol.GapAge{AgeOnly: life > 0, MaxAge: life, Noted: life, WrittenAt: writtenAt, Now: now})
-}
-
-// shortestLife returns the time for which a log keeps each current value at least.
-func shortestLife(r kv.Retention) time.Duration {
-	const shortestTTL = time.Second // the server refuses less
-	switch {
-	case r.EvictsByLimit:
-		return 0
-	case !r.EvictsInside:
-		return r.MaxAge
-	case r.MaxAge > 0:
-		return min(r.MaxAge, shortestTTL)
-	}
-	return shortestTTL
-}
-
 // guard checks the log's first revision before updates after a gap are returned, so that evicted messages cause an
 // expiry instead of being skipped. The check is exact for the whole bucket. In a filtered watch other keys leave gaps
 // too, so it assumes a loss whenever the first revision has passed the last one returned.
-func (w *watch) guard(ctx context.Context, gapped bool) error {
-	if !gapped || !w.mustGuard(w.outEnd.rev) {
+func (w *watch) guard(ctx context.Context) error {
+	if !w.mustGuard(w.out.end.rev) {
 		return nil
 	}
 	ctx, cancel := w.b.deadline(ctx)
@@ -104,7 +91,7 @@ func (w *watch) guard(ctx context.Context, gapped bool) error {
 	case err != nil:
 		return &lostError{bucket: w.b.name, why: "a gap in the revisions can't be checked", err: err}
 	}
-	w.checkAt, w.clock = time.Now(), serverClock{nanos(info.TimeStamp), asked}
+	w.gaps.checkedAt, w.gaps.clock = time.Now(), serverClock{nanos(info.TimeStamp), asked}
 	return w.overrun(ctx, info)
 }
 
@@ -117,11 +104,11 @@ func (w *watch) overrun(ctx context.Context, now *jetstream.StreamInfo) error {
 	}
 	base := w.gapBase()
 	var err error = &kv.ExpiredError{Bucket: w.b.name, Cursor: kv.CursorAt(base.rev), First: now.State.FirstSeq}
-	if !protocol.LiveGapIsExpiry(w.evicts.Load(), base.rev, now.State.FirstSeq) || w.tooYoungToGo(base.nano, nanos(now.TimeStamp)) {
+	if !protocol.LiveGapIsExpiry(w.risk.Possible(), base.rev, now.State.FirstSeq) || w.risk.TooYoung(base.nano, nanos(now.TimeStamp)) {
 		err = w.b.checkPinned(ctx, now, kv.CursorAt(base.rev), base.nano)
 	}
 	if w.req.OnGap == kv.GapReported && errors.Is(err, kv.ErrCursorExpired) {
-		w.outSkipped, err = true, nil
+		w.out.skipped, err = true, nil
 	}
 	return err
 }

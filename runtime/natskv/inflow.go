@@ -2,23 +2,45 @@ package natskv
 
 import (
 	"fmt"
-	"strconv"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
 // pullExpires is how long the server keeps a request.
 const pullExpires = 30 * time.Second
 
+// inflow is the receiving side of a watch: all that the subscription and the probe pass to the reader. watch.mu guards it.
+type inflow struct {
+	acks     jsapi.AckParser
+	updates  []kv.Update
+	bytes    int    // of updates
+	last     mark   // the last delivery; initially the cursor
+	gapped   bool   // a revision was skipped since the last gap check
+	paused   bool   // nothing more is requested until the reader makes room
+	activity uint64 // incremented on each message and when pulling restarts
+	snapshot snapshot
+	lost     error // why the watch has ended
+
+	// cutAt is when pulling restarted after an interruption. The next delivery, or a later probe, clears it.
+	cutAt  time.Time
+	behind bool // updates follow an interruption
+
+	position     jsapi.Position // from the last heartbeat
+	messageReady bool           // a position request found a message ready for delivery
+	probing      bool           // a probe is running
+	probed       *probeResult   // of the last probe, until the reader applies it
+}
+
 // onMessage is the subscription's handler. Calls are serialized.
 func (w *watch) onMessage(m *nats.Msg) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.activity++
-	if w.lost != nil {
+	w.in.activity++
+	if w.in.lost != nil {
 		return
 	}
 	if n := len(w.b.prefix); len(m.Subject) > n && m.Subject[:n] == w.b.prefix {
@@ -31,36 +53,35 @@ func (w *watch) onMessage(m *nats.Msg) {
 // deliverLocked buffers one delivery. A gap in the consumer sequence means a lost message, and ends the watch before
 // the reader can move past it.
 func (w *watch) deliverLocked(m *nats.Msg, key string) {
-	w.behind, w.cutAt = w.behind || !w.cutAt.IsZero(), time.Time{}
-	ack, ok := w.parser.parse(m.Reply)
-	if w.snapshot.active() {
-		w.snapshot.delivered(m.Size())
+	w.in.behind, w.in.cutAt = w.in.behind || !w.in.cutAt.IsZero(), time.Time{}
+	ack, ok := w.in.acks.Parse(m.Reply)
+	if w.in.snapshot.active() {
+		w.in.snapshot.delivered(m.Size())
 	} else {
-		w.puller.Delivered(m, ack.pending)
+		w.puller.Delivered(m, ack.Pending)
 	}
 	switch {
 	case !ok:
-		w.received++
-	case ack.consumerSeq != w.received+1:
-		w.loseLocked(fmt.Sprintf("delivery %d came after %d", ack.consumerSeq, w.received), nil)
+		w.in.last.received++
+	case ack.ConsumerSeq != w.in.last.received+1:
+		w.loseLocked(fmt.Sprintf("delivery %d came after %d", ack.ConsumerSeq, w.in.last.received), nil)
 		return
-	case ack.streamSeq <= w.lastRev:
-		w.loseLocked(fmt.Sprintf("revision %d came after %d", ack.streamSeq, w.lastRev), nil)
+	case ack.StreamSeq <= w.in.last.rev:
+		w.loseLocked(fmt.Sprintf("revision %d came after %d", ack.StreamSeq, w.in.last.rev), nil)
 		return
 	default:
-		w.received = ack.consumerSeq
-		w.gapped = w.gapped || ack.streamSeq != w.lastRev+1
-		w.lastRev, w.lastNano, w.pending = ack.streamSeq, ack.unixNano, ack.pending
+		w.in.gapped = w.in.gapped || ack.StreamSeq != w.in.last.rev+1
+		w.in.last = mark{received: ack.ConsumerSeq, rev: ack.StreamSeq, pending: ack.Pending, nano: ack.UnixNano}
 	}
 	if w.exact || w.req.Scope.Contains(key) {
-		w.in = append(w.in, kv.Update{
-			Key: key, Value: m.Data, Version: kv.Revision(ack.streamSeq), UnixNano: ack.unixNano, Op: kv.OpPut, Reason: kv.ReasonUser,
+		w.in.updates = append(w.in.updates, kv.Update{
+			Key: key, Value: m.Data, Version: kv.Revision(ack.StreamSeq), UnixNano: ack.UnixNano, Op: kv.OpPut, Reason: kv.ReasonUser,
 		})
-		w.inBytes += len(key) + len(m.Data)
+		w.in.bytes += len(key) + len(m.Data)
 		if m.Header != nil || len(m.Data) == 0 {
-			w.b.applyHeaders(&w.in[len(w.in)-1], m.Header, statedSize(m.Header, m.Data))
+			w.b.applyHeaders(&w.in.updates[len(w.in.updates)-1], m.Header, statedSize(m.Header, m.Data))
 		}
-		if len(w.in) == 1 {
+		if len(w.in.updates) == 1 {
 			w.signal()
 		}
 	}
@@ -70,11 +91,11 @@ func (w *watch) deliverLocked(m *nats.Msg, key string) {
 // pullLocked keeps a request open unless a full batch waits for the reader.
 func (w *watch) pullLocked() {
 	c := &w.b.cfg.Watch
-	if w.paused = len(w.in) > c.Batch || w.inBytes > c.MaxBytes; w.paused || w.lost != nil {
+	if w.in.paused = len(w.in.updates) > c.Batch || w.in.bytes > c.MaxBytes; w.in.paused || w.in.lost != nil {
 		return
 	}
 	var err error
-	if w.snapshot.active() {
+	if w.in.snapshot.active() {
 		err = w.pullSnapshotLocked()
 	} else {
 		err = w.puller.Pull(c.Batch, c.MaxBytes)
@@ -86,39 +107,29 @@ func (w *watch) pullLocked() {
 
 // statusLocked handles a heartbeat, the end of a request, or the end of the consumer.
 func (w *watch) statusLocked(m *nats.Msg) {
-	code, text := first(m.Header, headerStatus), first(m.Header, headerDescription)
+	code, text := jsapi.Status(m)
 	switch {
-	case code == "100":
-		w.heartbeatLocked(m.Header)
-	case code == "503":
+	case code == jsapi.StatusHeartbeat:
+		w.heartbeatLocked(m)
+	case code == jsapi.StatusNoResponders:
 		w.loseLocked("the consumer is gone", nats.ErrNoResponders)
 	case !w.puller.Status(m): // consumer deleted, leadership change, server shutdown, ...
 		w.loseLocked(fmt.Sprintf("status %q %s", code, text), nil)
 	case m.Subject == w.inbox+positionReply:
-		w.messageReady = code == "409"
+		w.in.messageReady = code == jsapi.StatusConflict
 	default:
 		w.endSnapshotLocked()
 		w.pullLocked()
 	}
 }
 
-// heartbeatLocked records the consumer's position. Heartbeats arrive in order with deliveries.
-func (w *watch) heartbeatLocked(h nats.Header) {
-	delivered, ok := headerNumber(h, "Nats-Last-Consumer")
-	if !ok {
-		return
-	}
-	if delivered > w.received {
-		w.loseLocked(fmt.Sprintf("the server delivered %d messages, %d arrived", delivered, w.received), nil)
-		return
-	}
-	if scanned, ok := headerNumber(h, "Nats-Last-Stream"); ok && scanned > w.position.scanned {
-		w.position = position{scanned: scanned, delivered: delivered}
+// heartbeatLocked records the consumer's position.
+func (w *watch) heartbeatLocked(m *nats.Msg) {
+	p, err := jsapi.Heartbeat(m, w.in.last.received)
+	if err != nil {
+		w.loseLocked(err.Error(), nil)
+	} else if p.Scanned > w.in.position.Scanned {
+		w.in.position = p
 		notify(w.positionMoved)
 	}
-}
-
-func headerNumber(h nats.Header, name string) (uint64, bool) {
-	n, err := strconv.ParseUint(first(h, name), 10, 64)
-	return n, err == nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"syscall"
 	"testing"
 	"time"
 
@@ -21,7 +22,7 @@ func idleWatch(cfg BucketConfig, scope kv.Scope) *watch {
 	w.puller = pullbudget.New(new(nats.Conn), pullbudget.Config{})
 	w.puller.Close()
 	w.probeEvery = time.Hour
-	w.probed = unprobed
+	w.plan.received = unprobed
 	return w
 }
 
@@ -143,7 +144,7 @@ func TestHeadersDecideTheKind(t *testing.T) {
 
 func TestSilenceEndsTheWatch(t *testing.T) {
 	w := idleWatch(BucketConfig{Watch: WatchConfig{Heartbeat: 20 * time.Millisecond}}, kv.AllKeys())
-	w.lastActivityAt, w.dataAt, w.probedAt = time.Now(), time.Now(), time.Now()
+	w.alive.at, w.plan.dataAt, w.plan.probedAt = time.Now(), time.Now(), time.Now()
 	if _, err := next(t, w); !errors.Is(err, kv.ErrWatchLost) {
 		t.Fatalf("error %v", err)
 	}
@@ -152,11 +153,11 @@ func TestSilenceEndsTheWatch(t *testing.T) {
 func TestRequestThatEndsDuringASnapshot(t *testing.T) {
 	for scanned, wantLost := range map[string]bool{"8": true, "9": false} {
 		w := idleWatch(BucketConfig{}, kv.AllKeys())
-		w.snapshot = snapshot{left: 3, open: 3, end: 9}
+		w.in.snapshot = snapshot{left: 3, open: 3, end: 9}
 		w.onMessage(delivery(5, 1, 2))
 		w.onMessage(status("100", "Idle Heartbeat", "Nats-Last-Consumer", "1", "Nats-Last-Stream", scanned))
 		w.onMessage(status("408", "Request Timeout"))
-		if lost := errors.Is(w.lost, kv.ErrWatchLost); lost != wantLost {
+		if lost := errors.Is(w.in.lost, kv.ErrWatchLost); lost != wantLost {
 			t.Errorf("consumer at %s of 9: lost %t, want %t", scanned, lost, wantLost)
 		}
 	}
@@ -174,8 +175,8 @@ func BenchmarkTakeIn(b *testing.B) {
 	b.ReportAllocs()
 	defer reportCPU(b, n, cpuTime(b))
 	for b.Loop() {
-		w.inflow = inflow{parser: w.parser, in: w.in}
-		w.returned, w.reportedRev = mark{}, 0
+		w.in = inflow{acks: w.in.acks, updates: w.in.updates}
+		w.out.returned, w.out.reported.rev = mark{}, 0
 		for _, m := range msgs {
 			w.onMessage(m)
 		}
@@ -198,7 +199,22 @@ func TestIdleWatchKeepsNoLargeBuffer(t *testing.T) {
 			t.Fatalf("%d updates, want %d: %v", len(d.Updates), want, err)
 		}
 	}
-	if room := cap(w.in) + cap(w.out); room > maxIdleRoom {
+	if room := cap(w.in.updates) + cap(w.out.updates); room > maxIdleRoom {
 		t.Errorf("room for %d updates", room)
 	}
+}
+
+// cpuTime returns the process's CPU time, which is more reliable than the wall clock on shared cores.
+func cpuTime(b *testing.B) time.Duration {
+	b.Helper()
+	var u syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
+		b.Fatal(err)
+	}
+	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+}
+
+func reportCPU(b *testing.B, each int, since time.Duration) {
+	b.Helper()
+	b.ReportMetric(float64(cpuTime(b)-since)/float64(b.N)/float64(each), "cpu-ns/each")
 }

@@ -113,7 +113,7 @@ func (w *watch) startRemoval() {
 	w.removedAt = time.Now()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.lost == nil {
-		w.probing.Go(func() { w.b.api.removeLeftovers(w.probes, w.b.stream) })
+	if w.in.lost == nil {
+		w.workers.Go(func() { w.b.api.removeLeftovers(w.background, w.b.stream) })
 	}
 }

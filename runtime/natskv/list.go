@@ -73,8 +73,8 @@ func (b *Bucket) list(ctx context.Context, scope kv.Scope, kind openKind, visit 
 
 // listUpTo visits the updates up to head, and returns false if visit did.
 func (w *watch) listUpTo(ctx context.Context, head uint64, visit func(*kv.Update) bool) (more bool, err error) {
-	w.goal, w.probed = head, unprobed
-	for d := (kv.Delivery{Frontier: w.reportedRev}); d.Frontier < head || d.Pending > 0; {
+	w.plan.goal.rev, w.plan.received = head, unprobed
+	for d := (kv.Delivery{Frontier: w.out.reported.rev}); d.Frontier < head || d.Pending > 0; {
 		if d, err = w.listed(ctx, d); err != nil {
 			return false, err
 		}

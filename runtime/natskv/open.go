@@ -56,7 +56,7 @@ func (b *Bucket) open(ctx context.Context, req kv.OpenRequest, kind openKind) (_
 		return nil, err
 	}
 	w := b.newWatch(req, before)
-	w.info.Identity, w.clock = identity, serverClock{nanos(before.TimeStamp), asked}
+	w.info.Identity, w.gaps.clock = identity, serverClock{nanos(before.TimeStamp), asked}
 	w.listing = kind != openWatch
 	state, err := b.api.createConsumer(ctx, &before.Config, w.consumerConfig(&before.Config, kind == openKeys))
 	if err != nil {
@@ -77,18 +77,18 @@ func (b *Bucket) open(ctx context.Context, req kv.OpenRequest, kind openKind) (_
 	if !w.relist && !b.ignoresGaps(req, after) {
 		// The consumer's start reveals a clamp that the stream's bounds may not show yet.
 		first := max(after.State.FirstSeq, state.Delivered.Stream+1)
-		if !b.resumeIsWhole(req, first, after) && !b.gapIsYoung(after, w.lastNano, req.Known.AgeLimit) {
+		if !b.resumeIsWhole(req, first, after) && !b.gapIsYoung(after, w.in.last.nano, req.Known.AgeLimit) {
 			return nil, &kv.ExpiredError{Bucket: b.name, Cursor: req.After, First: first}
 		}
-		if err := b.checkPinned(ctx, after, req.After, w.returned.nano); err != nil {
+		if err := b.checkPinned(ctx, after, req.After, w.out.returned.nano); err != nil {
 			return nil, err
 		}
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.pending = state.NumPending
+	w.in.last.pending = state.NumPending
 	if w.relist && (before.Config.MaxMsgsPerSubject != 1 || after.Config.MaxMsgsPerSubject != 1) {
-		w.snapshot = snapshot{
+		w.in.snapshot = snapshot{
 			left: state.NumPending, end: after.State.LastSeq, window: 1,
 			size:     messageOverhead + int(after.State.Bytes/max(after.State.Msgs, 1)),
 			maxBatch: min(b.cfg.Watch.Batch, cmp.Or(state.Config.MaxBatch, math.MaxInt)),
@@ -107,8 +107,8 @@ func (w *watch) attach(consumer string) (err error) {
 	w.consumer, w.info.Consumer = consumer, consumer
 	w.nextSubject = w.b.api.prefix + "CONSUMER.MSG.NEXT." + w.b.stream + "." + consumer
 	w.puller = pullbudget.New(nc, pullbudget.Config{Subject: w.nextSubject, Inbox: w.inbox, Expires: max(pullExpires, 3*heartbeat), Heartbeat: heartbeat})
-	w.probes, w.stopProbes = natsperm.Watch(context.Background(), nc, w.inbox+".*", w.nextSubject)
-	context.AfterFunc(w.probes, func() { w.lose("pull", context.Cause(w.probes)) })
+	w.background, w.stopBackground = natsperm.Watch(context.Background(), nc, w.inbox+".*", w.nextSubject)
+	context.AfterFunc(w.background, func() { w.lose("pull", context.Cause(w.background)) })
 	w.status = nc.StatusChanged(nats.CONNECTED, nats.CLOSED)
 	if w.sub, err = nc.Subscribe(w.inbox+".*", w.onMessage); err != nil {
 		return err
@@ -263,20 +263,18 @@ func (b *Bucket) newWatch(req kv.OpenRequest, info *jetstream.StreamInfo) *watch
 		positionMoved: make(chan struct{}, 1),
 		wake:          make(chan struct{}, 1),
 	}
-	w.evicts.Store(w.info.Retention.EvictsCurrentValues)
-	w.ageLimit.Store(w.info.Retention.AgeLimit.Nanoseconds())
-	w.shortestLife.Store(shortestLife(w.info.Retention).Nanoseconds())
+	w.risk.Reset(w.info.Retention)
 	if info.Config.Replicas > 1 { // another replica can take over, so look for failures more often
 		w.probeEvery /= 2
 	}
 	_, w.exact = req.Scope.Filters()
-	w.lastRev, w.lastNano = req.After.Revision(), writtenNano(&req)
-	w.returned.rev, w.returned.nano = w.lastRev, w.lastNano
-	if w.info.Last == w.returned.rev {
-		w.returned.advance(w.info.Last, nanos(w.info.ServerTime))
+	start := mark{rev: req.After.Revision(), nano: writtenNano(&req)}
+	head := mark{rev: w.info.Last, nano: nanos(w.info.ServerTime)}
+	w.in.last, w.out.returned, w.out.reported.nano = start, start, head.nano
+	if head.rev == start.rev {
+		w.out.returned.advance(head.rev, head.nano)
 	}
-	w.goal, w.goalNano, w.reportedNano = w.info.Last, nanos(w.info.ServerTime), nanos(w.info.ServerTime)
-	w.lastActivityAt, w.dataAt, w.probedAt, w.probed = now, now, now, unprobed
+	w.plan, w.alive.at = probePlan{goal: head, received: unprobed, probedAt: now, dataAt: now}, now
 	return w
 }
 

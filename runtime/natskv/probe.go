@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
@@ -27,53 +28,78 @@ const (
 	positionReply = ".position"
 	// The heartbeat interval of position requests starts at positionFirst and doubles up to positionLast.
 	positionFirst, positionLast = 2 * time.Millisecond, 64 * time.Millisecond
-	// watermarkEvery is the longest interval between the watermarks of an idle watch.
-	watermarkEvery = time.Minute
 	// unprobed is a delivery count that matches no probe.
 	unprobed = math.MaxUint64
 )
-
-// position records that the consumer had sent delivered messages when it had read the log up to scanned.
-type position struct{ scanned, delivered uint64 }
 
 // probeResult holds the log's head, the consumer's position and the log's bounds, read in that order.
 type probeResult struct {
 	head     uint64
 	headNano int64 // server time when head was read, or 0 if unknown
-	position
+	jsapi.Position
 	idle   bool                  // the consumer had nothing more to deliver
 	bounds *jetstream.StreamInfo // nil when the head needs no guard
 	at     time.Time
 }
 
-// startProbe starts reading the positions of the log and the consumer, if the buffer is empty and deliveries alone
-// don't establish the frontier. It does so at once if a hydrating watch has nothing pending, and otherwise
-// periodically.
+// probePlan is what decides when the next probe starts. It belongs to the reader.
+type probePlan struct {
+	goal      mark      // the frontier that the reader is waiting for: a head of the log, and when it was read
+	probedAt  time.Time // when the last probe began; zero after a reconnect
+	received  uint64    // the deliveries received by then, or unprobed
+	dataAt    time.Time // when updates were last returned
+	offeredAt time.Time // when an offered head was last taken
+}
+
+// probeKind selects what a probe reads before the consumer's position.
+type probeKind uint8
+
+const (
+	probeNone      probeKind = iota
+	probeGoal                // nothing: the goal is its head
+	probeHead                // the log's head
+	probeReconnect           // the log's head, and whether the consumer still exists
+)
+
+func (w *watch) belowGoal() bool { return w.out.reported.rev < w.plan.goal.rev }
+
+// startProbe starts a probe if one is due. None is while there are updates to return.
 func (w *watch) startProbe() {
 	now := time.Now()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.probeOn || w.lost != nil || len(w.in) > 0 {
+	if w.in.probing || w.in.lost != nil || len(w.in.updates) > 0 {
 		return
 	}
-	hydrating, reconnected := w.reportedRev < w.goal, w.probedAt.IsZero()
-	since := now.Sub(w.probedAt)
+	kind := w.dueProbeLocked(now)
+	if kind == probeNone {
+		return
+	}
+	w.in.probing, w.plan.probedAt, w.plan.received = true, now, w.in.last.received
+	var c probeResult
+	if kind == probeGoal {
+		c.head, c.headNano = w.plan.goal.rev, w.plan.goal.nano
+	}
+	w.workers.Go(func() { w.probe(c, kind == probeReconnect) })
+}
+
+// dueProbeLocked returns the probe that is due at now.
+func (w *watch) dueProbeLocked(now time.Time) probeKind {
+	p, last := &w.plan, w.in.last
+	quiet := min(now.Sub(p.probedAt), now.Sub(p.dataAt))
+	stalled := quiet >= hydrateProbeEvery
+	backlogJustEnded := last.pending == 0 && last.received != p.received
 	switch {
-	case reconnected:
-		hydrating = false
-	case hydrating && w.pending == 0 && w.probed != w.received:
-	case (hydrating || w.pending > 0) && since >= hydrateProbeEvery && now.Sub(w.dataAt) >= hydrateProbeEvery:
-	case min(since, now.Sub(w.dataAt), now.Sub(w.offeredAt)) >= w.probeInterval():
-		hydrating = false
-	default:
-		return
+	case p.probedAt.IsZero():
+		return probeReconnect
+	case w.belowGoal() && (backlogJustEnded || stalled):
+		return probeGoal
+	case last.pending > 0 && stalled: // the pending messages may have been removed
+		return probeHead
+	case min(quiet, now.Sub(p.offeredAt)) >= w.probeInterval():
+		return probeHead
 	}
-	w.probeOn, w.probedAt, w.probed = true, now, w.received
-	c := probeResult{}
-	if hydrating {
-		c.head, c.headNano = w.goal, w.goalNano
-	}
-	w.probing.Go(func() { w.probe(c, reconnected) })
+	return probeNone
 }
 
 // probeInterval returns the time between the probes of an idle watch.
@@ -100,36 +126,36 @@ func (w *watch) offer(info *jetstream.StreamInfo) {
 // takeOffer makes the offered head the watch's goal. It waits for a goal that is not reached yet, so that goals can't
 // outrun the probes.
 func (w *watch) takeOffer() {
-	if w.reportedRev < w.goal {
+	if w.belowGoal() {
 		return
 	}
 	head := w.offered.Swap(nil)
 	if head == nil {
 		return
 	}
-	if w.offeredAt = time.Now(); head.rev <= w.returned.rev {
-		w.returned.advance(head.rev, head.nano)
+	if w.plan.offeredAt = time.Now(); head.rev <= w.out.returned.rev {
+		w.out.returned.advance(head.rev, head.nano)
 	} else {
-		w.goal, w.goalNano, w.probed = head.rev, head.nano, unprobed
+		w.plan.goal, w.plan.received = *head, unprobed
 	}
 }
 
 // probe completes c and passes it to the reader. It reads the log's head unless c has one.
 func (w *watch) probe(c probeResult, reconnected bool) {
-	err := w.ask(w.probes, &c, reconnected)
+	err := w.ask(w.background, &c, reconnected)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.probeOn = false
+	w.in.probing = false
 	switch code := apiCode(err); {
 	case err == nil:
-		w.probeResult = &c
+		w.in.probed = &c
 	case code == codeStreamNotFound:
 		w.loseLocked("the bucket is gone", kv.ErrBucketNotFound)
 	case code == codeConsumerNotFound:
 		w.loseLocked("the consumer is gone", err)
 	case err == errReplaced:
 		w.loseLocked("the bucket was re-created", nil)
-	case err != errDelivering && !errors.Is(err, nats.ErrDisconnected) && w.probes.Err() == nil:
+	case err != errDelivering && !errors.Is(err, nats.ErrDisconnected) && w.background.Err() == nil:
 		w.loseLocked("the log's end can't be checked", err)
 	}
 	w.signal()
@@ -151,12 +177,12 @@ func (w *watch) ask(ctx context.Context, c *probeResult, reconnected bool) (err 
 		}
 		c.head, c.headNano = info.State.LastSeq, nanos(info.TimeStamp)
 	}
-	if c.position, err = w.awaitPosition(ctx, c.head, reconnected); err != nil {
+	if c.Position, err = w.awaitPosition(ctx, c.head, reconnected); err != nil {
 		return err
 	}
 	c.at = time.Now()
-	if last := w.lastDelivery(); last.scanned >= c.head {
-		c.position, c.idle = last, fresh && last.scanned == c.head
+	if last := w.lastDelivery(); last.Scanned >= c.head {
+		c.Position, c.idle = last, fresh && last.Scanned == c.head
 		return nil
 	}
 	c.idle = true
@@ -167,10 +193,10 @@ func (w *watch) ask(ctx context.Context, c *probeResult, reconnected bool) (err 
 }
 
 // lastDelivery returns the position that the last delivery proves.
-func (w *watch) lastDelivery() position {
+func (w *watch) lastDelivery() jsapi.Position {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return position{scanned: w.lastRev, delivered: w.received}
+	return jsapi.Position{Scanned: w.in.last.rev, Delivered: w.in.last.received}
 }
 
 // boundsOrLose is bounds, and ends the watch of a replicated bucket if no leader answers in time.
@@ -187,7 +213,7 @@ func (w *watch) boundsOrLose(ctx context.Context) (*jetstream.StreamInfo, error)
 
 // awaitPosition waits until the consumer has read the log up to head. It ends the watch if the consumer does not get
 // there and delivers nothing: its server is down, or its replica is cut off.
-func (w *watch) awaitPosition(ctx context.Context, head uint64, reconnected bool) (position, error) {
+func (w *watch) awaitPosition(ctx context.Context, head uint64, reconnected bool) (jsapi.Position, error) {
 	a, last := w.b.api, w.lastDelivery()
 	scope := w.req.Scope.String()
 	stored, _ := a.reach.stalls.Load(scope)
@@ -202,15 +228,15 @@ func (w *watch) awaitPosition(ctx context.Context, head uint64, reconnected bool
 	}))()
 	if reconnected { // a server that has restarted does not answer pull requests for the consumers that it lost
 		if err := a.request(ctx, "CONSUMER.INFO."+w.b.stream+"."+w.consumer, nil, nil); err != nil {
-			return position{}, err
+			return jsapi.Position{}, err
 		}
 	}
 	for heartbeat := positionFirst; ; heartbeat = min(2*heartbeat, positionLast) {
 		p, err := w.requestPosition(head, last, heartbeat)
 		if err != nil {
-			return position{}, err
+			return jsapi.Position{}, err
 		}
-		if p.scanned >= head {
+		if p.Scanned >= head {
 			a.reach.stalls.Delete(scope)
 			return p, nil
 		}
@@ -218,38 +244,38 @@ func (w *watch) awaitPosition(ctx context.Context, head uint64, reconnected bool
 		case <-w.positionMoved:
 		case <-time.After(4 * heartbeat):
 		case <-ctx.Done():
-			return position{}, ctx.Err()
+			return jsapi.Position{}, ctx.Err()
 		}
 	}
 }
 
 // requestPosition returns the consumer's known position, and asks for a heartbeat if that is below head. Only a heartbeat
-// has the position: CONSUMER.INFO omits what a filter skipped, and its pending count lags the log. The request has room
+// has the Position: CONSUMER.INFO omits what a filter skipped, and its pending count lags the log. The request has room
 // for one byte, so it never takes a message.
-func (w *watch) requestPosition(head uint64, last position, heartbeat time.Duration) (position, error) {
+func (w *watch) requestPosition(head uint64, last jsapi.Position, heartbeat time.Duration) (jsapi.Position, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.lost != nil {
-		return position{}, w.lost
+	if w.in.lost != nil {
+		return jsapi.Position{}, w.in.lost
 	}
-	ready := w.messageReady
-	w.messageReady = false
+	ready := w.in.messageReady
+	w.in.messageReady = false
 	switch {
-	case last.scanned >= head:
+	case last.Scanned >= head:
 		return last, nil
-	case w.position.scanned >= head:
-		return w.position, nil
-	case w.received != last.delivered:
-		return position{}, errDelivering
-	case w.snapshot.active(): // its request has frequent heartbeats, and must be the only one
-		return w.position, nil
+	case w.in.position.Scanned >= head:
+		return w.in.position, nil
+	case w.in.last.received != last.Delivered:
+		return jsapi.Position{}, errDelivering
+	case w.in.snapshot.active(): // its request has frequent heartbeats, and must be the only one
+		return w.in.position, nil
 	case ready && heartbeat == positionLast: // the pull request was lost, or waits for its turn
 		w.puller.Reset()
 		w.pullLocked()
-		return position{}, errDelivering
+		return jsapi.Position{}, errDelivering
 	}
 	body := fmt.Appendf(nil, `{"batch":1,"max_bytes":1,"expires":%d,"idle_heartbeat":%d}`, 4*heartbeat, heartbeat)
-	return w.position, w.b.api.nc.PublishRequest(w.nextSubject, w.inbox+positionReply, body)
+	return w.in.position, w.b.api.nc.PublishRequest(w.nextSubject, w.inbox+positionReply, body)
 }
 
 // bounds reads the stream info, checks that the stream was not replaced, and records its retention.
@@ -265,52 +291,59 @@ func (w *watch) bounds(ctx context.Context) (*jetstream.StreamInfo, error) {
 	return info, nil
 }
 
-// noteSettings records the size of the fleet, and the strictest retention so far.
+// noteSettings records the size of the fleet and the log's retention.
 func (w *watch) noteSettings(info *jetstream.StreamInfo) {
-	r := w.b.retention(info)
 	w.nodes.Store(int64(info.State.Consumers))
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.evicts.Store(w.evicts.Load() || r.EvictsCurrentValues)
-	w.ageLimit.Store(min(w.ageLimit.Load(), r.AgeLimit.Nanoseconds()))
-	w.shortestLife.Store(min(w.shortestLife.Load(), shortestLife(r).Nanoseconds()))
+	w.risk.Note(w.b.retention(info))
 }
 
-// applyProbe advances the frontier once the reader has every delivery that the last probe counted.
+// applyProbe moves the frontier to the head that the last probe read, if that is proven.
 func (w *watch) applyProbe(ctx context.Context) error {
-	w.mu.Lock()
-	c := w.probeResult
-	if c != nil && w.returned.received >= c.delivered {
-		w.probeResult = nil
-		if w.received == c.delivered && c.idle { // the last delivery's count is out of date
-			w.pending, w.outEnd.pending = 0, 0
-		}
-	}
-	w.mu.Unlock()
-	if c == nil || w.returned.received < c.delivered {
+	c, returned := w.takeProbeResult(), &w.out.returned
+	if c == nil {
 		return nil
 	}
-	if c.head <= w.returned.rev { // any later message was written after the head was read
-		w.returned.advance(c.head, c.headNano)
+	if c.head <= returned.rev { // only the watermark can move: any later message was written after the head was read
+		returned.advance(c.head, c.headNano)
 		return nil
 	}
-	p := protocol.Progress{Head: c.head, Scanned: c.scanned, Delivered: c.delivered, Received: w.returned.received, Current: w.returned.rev}
+	p := protocol.Progress{Head: c.head, Scanned: c.Scanned, Delivered: c.Delivered, Received: returned.received, Current: returned.rev}
 	if !protocol.FrontierIsProven(p) {
 		return nil
 	}
-	if c.bounds != nil {
+	if c.bounds != nil { // the revisions up to the head are a gap like any other
 		if err := w.overrun(ctx, c.bounds); err != nil {
 			return err
 		}
 	}
-	w.returned.advance(c.head, c.headNano)
+	returned.advance(c.head, c.headNano)
+	w.reportCut(c.at)
+	return nil
+}
+
+// takeProbeResult returns the last probe's result, once: when the reader has returned every delivery that it counted.
+func (w *watch) takeProbeResult() *probeResult {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.outBehind = w.outBehind || !w.cutAt.IsZero()
-	if c.at.After(w.cutAt) {
-		w.cutAt = time.Time{}
+	c := w.in.probed
+	if c == nil || w.out.returned.received < c.Delivered {
+		return nil
 	}
-	return nil
+	w.in.probed = nil
+	if c.idle && w.in.last.received == c.Delivered { // the last delivery's count is out of date
+		w.in.last.pending, w.out.end.pending = 0, 0
+	}
+	return c
+}
+
+// reportCut marks a frontier as behind if pulling was interrupted. Only a probe that ended after the interruption clears it.
+func (w *watch) reportCut(probedAt time.Time) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.out.behind = w.out.behind || !w.in.cutAt.IsZero()
+	if probedAt.After(w.in.cutAt) {
+		w.in.cutAt = time.Time{}
+	}
 }
 
 // nanos returns t in Unix nanoseconds, or 0 for the zero time.

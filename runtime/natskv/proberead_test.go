@@ -54,7 +54,7 @@ func TestWhatALogOnceAllowedStaysKnown(t *testing.T) {
 		if _, err := w.bounds(ctx); err != nil {
 			t.Fatal(err)
 		}
-		return w.evicts.Load(), time.Duration(w.ageLimit.Load())
+		return w.risk.Possible(), w.risk.AgeLimit()
 	}
 	w := begin()
 	if evicts, _ := read(w); evicts {

@@ -38,7 +38,7 @@ func (s *snapshot) delivered(size int) {
 }
 
 func (w *watch) pullSnapshotLocked() error {
-	s := &w.snapshot
+	s := &w.in.snapshot
 	if s.open > 0 {
 		return nil
 	}
@@ -51,8 +51,8 @@ func (w *watch) pullSnapshotLocked() error {
 
 // endSnapshotLocked handles a request that has ended, or may have, before it was fulfilled.
 func (w *watch) endSnapshotLocked() {
-	if w.snapshot.active() && max(w.lastRev, w.position.scanned) < w.snapshot.end {
+	if w.in.snapshot.active() && max(w.in.last.rev, w.in.position.Scanned) < w.in.snapshot.end {
 		w.loseLocked("a pull request ended while the current values were being read", nil)
 	}
-	w.snapshot = snapshot{}
+	w.in.snapshot = snapshot{}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/internal/sys/backoff"
 )
@@ -40,13 +41,7 @@ type Client struct {
 
 // NewClient returns a Client that repeats unanswered requests for retryFor. With 0 it sends each once.
 func NewClient(nc *nats.Conn, js jetstream.JetStream, retryFor time.Duration) *Client {
-	c := &Client{nc: nc, js: js, prefix: "$JS.API.", retryFor: retryFor, gets: make(chan struct{}, maxGets)}
-	switch o := js.Options(); {
-	case o.APIPrefix != "":
-		c.prefix = strings.TrimSuffix(o.APIPrefix, ".") + "."
-	case o.Domain != "":
-		c.prefix = "$JS." + o.Domain + ".API."
-	}
+	c := &Client{nc: nc, js: js, prefix: jsapi.Prefix(js), retryFor: retryFor, gets: make(chan struct{}, maxGets)}
 	inbox := nc.NewRespInbox()
 	c.replies = inbox[:strings.LastIndexByte(inbox, '.')] + ".*"
 	return c

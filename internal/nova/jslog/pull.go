@@ -3,10 +3,6 @@ package jslog
 import (
 	"context"
 	"errors"
-	"fmt"
-	"math"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -14,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nuid"
 
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/internal/nats/pullbudget"
 )
@@ -71,6 +68,7 @@ type inflow struct {
 	in       chan *nats.Msg
 
 	mu    sync.Mutex
+	acks  jsapi.AckParser
 	bytes int // of the payloads in the queue
 }
 
@@ -93,9 +91,9 @@ func (f *inflow) arrived(m *nats.Msg) {
 	defer f.pullLocked()
 	switch status := statusOf(m); {
 	case status == "":
-		d, _ := deliveryOf(m.Reply) // the reader reports a bad one
-		f.puller.Delivered(m, d.pending)
-	case f.puller.Status(m), status == statusHeartbeat && len(f.in) > 0:
+		d, _ := f.acks.Parse(m.Reply) // the reader reports a bad one
+		f.puller.Delivered(m, d.Pending)
+	case f.puller.Status(m), status == jsapi.StatusHeartbeat && len(f.in) > 0:
 		return
 	}
 	select {
@@ -125,8 +123,6 @@ func (f *inflow) close() {
 	f.unwatch()
 }
 
-const statusHeartbeat = "100"
-
 // statusOf returns the code of a status message, and "" for a delivery.
 func statusOf(m *nats.Msg) string {
 	if len(m.Data) > 0 {
@@ -137,50 +133,9 @@ func statusOf(m *nats.Msg) string {
 
 // lost returns an error unless a status is a heartbeat that agrees with the count of deliveries.
 func lost(m *nats.Msg, delivered uint64) error {
-	if status := statusOf(m); status != statusHeartbeat {
-		return errors.New("status " + status + " " + m.Header.Get("Description"))
+	if code, text := jsapi.Status(m); code != jsapi.StatusHeartbeat {
+		return errors.New("status " + code + " " + text)
 	}
-	if sent, err := strconv.ParseUint(m.Header.Get("Nats-Last-Consumer"), 10, 64); err == nil && sent > delivered {
-		return fmt.Errorf("the consumer sent %d messages, but %d arrived", sent, delivered)
-	}
-	return nil
-}
-
-// delivery is the metadata in a message's reply subject.
-type delivery struct {
-	streamSeq, consumerSeq uint64
-	unixNano               int64
-	pending                uint64
-}
-
-// deliveryOf parses $JS.ACK.<stream>.<consumer>.<delivered>.<sseq>.<dseq>.<ts>.<pending>. Newer servers put a domain and an
-// account before the stream, and may append tokens.
-func deliveryOf(reply string) (d delivery, ok bool) {
-	rest, ok := strings.CutPrefix(reply, "$JS.ACK.")
-	if !ok {
-		return d, false
-	}
-	skip := 3 // stream, consumer, delivered
-	if n := strings.Count(rest, "."); n >= 8 {
-		skip += 2
-	} else if n != 6 {
-		return d, false
-	}
-	for range skip {
-		_, rest, _ = strings.Cut(rest, ".")
-	}
-	var at uint64
-	for _, to := range []*uint64{&d.streamSeq, &d.consumerSeq, &at} {
-		var number string
-		number, rest, _ = strings.Cut(rest, ".")
-		v, err := strconv.ParseUint(number, 10, 64)
-		if err != nil || v == 0 || v > math.MaxInt64 {
-			return delivery{}, false
-		}
-		*to = v
-	}
-	d.unixNano = int64(at)
-	rest, _, _ = strings.Cut(rest, ".")
-	d.pending, _ = strconv.ParseUint(rest, 10, 64) // only sizes the next request
-	return d, true
+	_, err := jsapi.Heartbeat(m, delivered)
+	return err
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
@@ -155,16 +156,16 @@ func (f *Frames) message(ctx context.Context, m *nats.Msg) (s Stored, ok bool, e
 	if statusOf(m) != "" {
 		return s, false, f.check(ctx, m)
 	}
-	d, ok := deliveryOf(m.Reply)
+	d, ok := new(jsapi.AckParser).Parse(m.Reply)
 	if !ok {
 		return s, false, fmt.Errorf("read %s: %w: a delivery has the reply subject %q", f.l.addr, ErrDamaged, m.Reply)
 	}
-	if d.consumerSeq != f.delivered+1 || d.streamSeq < f.next {
-		return s, false, f.replaceConsumer(ctx, fmt.Errorf("delivery %d comes after %d", d.consumerSeq, f.delivered))
+	if d.ConsumerSeq != f.delivered+1 || d.StreamSeq < f.next {
+		return s, false, f.replaceConsumer(ctx, fmt.Errorf("delivery %d comes after %d", d.ConsumerSeq, f.delivered))
 	}
-	f.delivered, f.next = d.consumerSeq, d.streamSeq+1
-	f.last, f.pause, f.differs = Mark{d.streamSeq, d.unixNano}, 0, false
-	return Stored{Seq: d.streamSeq, Payload: m.Data, Time: time.Unix(0, d.unixNano)}, true, nil
+	f.delivered, f.next = d.ConsumerSeq, d.StreamSeq+1
+	f.last, f.pause, f.differs = Mark{d.StreamSeq, d.UnixNano}, 0, false
+	return Stored{Seq: d.StreamSeq, Payload: m.Data, Time: time.Unix(0, d.UnixNano)}, true, nil
 }
 
 // check handles a status message. Anything but a heartbeat of a consumer that has delivered all frames replaces the consumer.

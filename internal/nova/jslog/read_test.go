@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
@@ -259,25 +258,5 @@ func TestFramesEndWithTheirContext(t *testing.T) {
 	time.AfterFunc(time.Millisecond, cancel)
 	if _, err := f.Next(ctx); !errors.Is(err, context.Canceled) { // without a server to begin again at
 		t.Fatal(err)
-	}
-}
-
-// TestDeliveries: a reply subject is read in its old and its new form.
-func TestDeliveries(t *testing.T) {
-	for _, s := range []string{
-		"$JS.ACK.NOVA=demo=events.c.1.12.3.1790000000000000000.5",
-		"$JS.ACK.hub.account.NOVA=demo=events.c.1.12.3.1790000000000000000.5",
-		"$JS.ACK.hub.account.NOVA=demo=events.c.1.12.3.1790000000000000000.5.random",
-		"$JS.ACK._.account.S.c.1.18446744073709551616.3.4.5.random",
-		"$JS.ACK.S.c.1.12.3.4", "$JS.ACK.S.c.1.0.3.4.5", "$JS.ACK.S.c.1.x.3.4.5", "$JS.ACK.a.S.c.1.2.3.4.5", "inbox", "",
-	} {
-		d, ok := deliveryOf(s)
-		want := strings.Contains(s, "=events")
-		if ok != want || ok && d != (delivery{12, 3, 1790000000000000000, 5}) {
-			t.Errorf("%q is %+v, %v", s, d, ok)
-		}
-	}
-	if n := testing.AllocsPerRun(100, func() { deliveryOf("$JS.ACK.hub.account.S.c.1.12.3.1790000000000000000.5.random") }); n > 0 {
-		t.Errorf("%v allocations", n)
 	}
 }

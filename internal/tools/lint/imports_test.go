@@ -42,11 +42,13 @@ var lower = map[string][]string{
 	}, streamLog...),
 	"internal/cli":               {},
 	"internal/nats/natsdial":     {},
+	"internal/nats/jsapi":        {},
+	"internal/fold/eviction":     {"runtime/kv", "runtime/protocol"},
 	"internal/nats/natsperm":     {},
 	"internal/fold/machine":      {"runtime/kv", "runtime/protocol"},
 	"internal/fold/expiry":       {"runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/nats/pace":         {},
-	"internal/fold/follower":     {"internal/fold/expiry", "internal/nats/pace", "internal/fold/machine", "internal/store/turns", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
+	"internal/fold/follower":     {"internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/fold/machine", "internal/store/turns", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/nats/pullbudget":   {},
 	"internal/fold/resident":     {},
 	"internal/fold/rowcodec":     belowRowCodec,
@@ -61,7 +63,7 @@ var lower = map[string][]string{
 	"runtime/kv":                 {"runtime/protocol"},
 	"runtime/kv/kvtest":          {"runtime/kv", "runtime/protocol"},
 	"runtime/schema":             {"runtime/keyenc", "gen/go/fold/v1"},
-	"runtime/natskv":             {"internal/nats/natsdial", "internal/nats/pace", "internal/nats/natsperm", "internal/nats/pullbudget", "runtime/kv", "runtime/protocol"},
+	"runtime/natskv":             {"internal/fold/eviction", "internal/nats/natsdial", "internal/nats/pace", "internal/nats/jsapi", "internal/nats/natsperm", "internal/nats/pullbudget", "runtime/kv", "runtime/protocol"},
 	"runtime/lease":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store/storetest":    {"runtime/store", "runtime/kv", "runtime/protocol"},
@@ -93,13 +95,13 @@ var lower = map[string][]string{
 var anywhere = []string{"internal/sys/backoff", "internal/sys/disk"}
 
 // streamLog is jslog and what it depends on.
-var streamLog = []string{"internal/nova/jslog", "internal/nova/frame", "internal/nova", "internal/nats/natsperm", "internal/nats/pullbudget", "runtime/protocol"}
+var streamLog = []string{"internal/nova/jslog", "internal/nova/frame", "internal/nova", "internal/nats/jsapi", "internal/nats/natsperm", "internal/nats/pullbudget", "runtime/protocol"}
 
 var belowRowCodec = []string{"gen/go/fold/v1", "internal/fold/wire", "runtime/keyenc", "runtime/schema", "runtime/store", "runtime/kv", "runtime/protocol"}
 
 var belowRuntime = []string{
 	"internal/fold/index", "internal/fold/migrate", "internal/fold/projection", "internal/fold/resident", "internal/fold/rowcodec",
-	"gen/go/fold/v1", "internal/fold/follower", "internal/fold/expiry", "internal/nats/pace", "internal/fold/machine", "internal/store/turns", "internal/fold/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
+	"gen/go/fold/v1", "internal/fold/follower", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/fold/machine", "internal/store/turns", "internal/fold/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
 	"runtime/schema", "runtime/store", "runtime/artifact", "runtime/artifact/objects", "runtime/repair",
 }
 

@@ -1,16 +1,16 @@
-package natskv
+package jsapi
 
 import (
 	"math"
 	"strings"
 )
 
-// ackInfo is the metadata in a delivery's reply subject. The zero value means unknown.
-type ackInfo struct {
-	streamSeq   uint64 // the revision
-	consumerSeq uint64
-	unixNano    int64
-	pending     uint64
+// Ack is the metadata in a delivery's reply subject. The zero value means unknown.
+type Ack struct {
+	StreamSeq   uint64
+	ConsumerSeq uint64
+	UnixNano    int64
+	Pending     uint64 // the matching messages that the consumer has left
 }
 
 // ackTokensLegacy counts the tokens of $JS.ACK.<stream>.<consumer>.<delivered>.<sseq>.<dseq>.<ts>.<pending>; the
@@ -21,21 +21,21 @@ const (
 	ackPrefix       = "$JS.ACK."
 )
 
-// ackParser parses the reply subjects of one consumer. It caches their common prefix, so a delivery costs one
+// AckParser parses the reply subjects of one consumer. It caches their common prefix, so a delivery costs one
 // comparison and five numbers. The zero value is ready to use. It never allocates.
-type ackParser struct {
+type AckParser struct {
 	head   string // prefix of a valid subject, through the dot before <delivered>
 	modern bool
 }
 
-// parse parses a reply subject. It returns false and no position if reply is not an ack subject.
-func (p *ackParser) parse(reply string) (info ackInfo, ok bool) {
+// Parse parses a reply subject. It returns false and no position if reply is not an ack subject.
+func (p *AckParser) Parse(reply string) (info Ack, ok bool) {
 	if n := len(p.head); n > 0 && len(reply) > n && reply[:n] == p.head {
 		return parseAckNumbers(reply, n, p.modern)
 	}
 	head, modern, ok := splitAckHead(reply)
 	if !ok {
-		return ackInfo{}, false
+		return Ack{}, false
 	}
 	if info, ok = parseAckNumbers(reply, len(head), modern); ok {
 		p.head, p.modern = head, modern
@@ -68,20 +68,20 @@ func splitAckHead(reply string) (head string, modern, ok bool) {
 }
 
 // parseAckNumbers parses <delivered>.<sseq>.<dseq>.<ts>.<pending> at s[at:]. Only the modern form allows more tokens.
-func parseAckNumbers(s string, at int, modern bool) (info ackInfo, ok bool) {
+func parseAckNumbers(s string, at int, modern bool) (info Ack, ok bool) {
 	r := numbers{s: s, at: at, ok: true}
 	if len(s)-at > 2 && s[at] == '1' && s[at+1] == '.' {
 		r.at += 2 // without acknowledgements each message is delivered once
 	} else {
 		r.next()
 	}
-	info.streamSeq, info.consumerSeq = r.next(), r.next()
+	info.StreamSeq, info.ConsumerSeq = r.next(), r.next()
 	ts := r.time()
-	info.pending = r.last(modern)
-	if !r.ok || info.streamSeq == 0 || info.streamSeq == math.MaxUint64 || info.consumerSeq == 0 || ts > math.MaxInt64 {
-		return ackInfo{}, false
+	info.Pending = r.last(modern)
+	if !r.ok || info.StreamSeq == 0 || info.StreamSeq == math.MaxUint64 || info.ConsumerSeq == 0 || ts > math.MaxInt64 {
+		return Ack{}, false
 	}
-	info.unixNano = int64(ts)
+	info.UnixNano = int64(ts)
 	return info, true
 }
 

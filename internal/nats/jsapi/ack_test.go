@@ -1,17 +1,15 @@
-package natskv
+package jsapi
 
 import (
 	"fmt"
 	"math"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
-	"time"
 )
 
 func TestAckSubjects(t *testing.T) {
-	want := ackInfo{streamSeq: 42, consumerSeq: 7, unixNano: 1700000000000000001, pending: 3}
+	want := Ack{StreamSeq: 42, ConsumerSeq: 7, UnixNano: 1700000000000000001, Pending: 3}
 	good := []string{
 		"$JS.ACK.KV_b.c1.1.42.7.1700000000000000001.3",
 		"$JS.ACK.hub.AcCt.KV_b.c1.1.42.7.1700000000000000001.3",
@@ -19,9 +17,9 @@ func TestAckSubjects(t *testing.T) {
 		"$JS.ACK._.AcCt.KV_b.c1.1.42.7.1700000000000000001.3.a.b",
 	}
 	for _, s := range good {
-		var p ackParser
+		var p AckParser
 		for range 2 { // the second time with the head kept
-			got, ok := p.parse(s)
+			got, ok := p.Parse(s)
 			if !ok || got != want {
 				t.Errorf("parse(%q) = %+v, %v", s, got, ok)
 			}
@@ -44,17 +42,17 @@ func TestAckSubjects(t *testing.T) {
 		"$JS.ACK.KV_b.c1.1.42.7.1.-3", "$JS.ACK.a.b.c.d.e.f.g", // no numbers
 	}
 	for _, s := range bad {
-		var p ackParser
-		if _, ok := p.parse(good[0]); !ok {
+		var p AckParser
+		if _, ok := p.Parse(good[0]); !ok {
 			t.Fatal("good subject refused")
 		}
-		if got, ok := p.parse(s); ok || got != (ackInfo{}) {
+		if got, ok := p.Parse(s); ok || got != (Ack{}) {
 			t.Errorf("parse(%q) = %+v, %v, want nothing", s, got, ok)
 		}
 	}
-	var p ackParser
+	var p AckParser
 	top := fmt.Sprintf("$JS.ACK.s.c.1.%d.1.1.0", uint64(math.MaxUint64-1))
-	if got, ok := p.parse(top); !ok || got.streamSeq != math.MaxUint64-1 {
+	if got, ok := p.Parse(top); !ok || got.StreamSeq != math.MaxUint64-1 {
 		t.Errorf("parse(%q) = %+v, %v", top, got, ok)
 	}
 }
@@ -78,25 +76,25 @@ func TestDigits(t *testing.T) {
 }
 
 func TestAckParserFollowsANewConsumer(t *testing.T) {
-	var p ackParser
+	var p AckParser
 	for _, c := range []string{"c1", "c1", "c2", "longer", "c1"} {
-		got, ok := p.parse("$JS.ACK.KV_b." + c + ".1.42.7.5.3")
-		if !ok || got.streamSeq != 42 {
+		got, ok := p.Parse("$JS.ACK.KV_b." + c + ".1.42.7.5.3")
+		if !ok || got.StreamSeq != 42 {
 			t.Fatalf("consumer %s: %+v, %v", c, got, ok)
 		}
 	}
 }
 
 // splitAck is the simple parser that the real one is measured and checked against.
-func splitAck(reply string) (ackInfo, bool) {
+func splitAck(reply string) (Ack, bool) {
 	tokens := strings.Split(reply, ".")
 	if len(tokens) < ackTokensLegacy || tokens[0] != "$JS" || tokens[1] != "ACK" {
-		return ackInfo{}, false
+		return Ack{}, false
 	}
 	at := 5
 	if len(tokens) > ackTokensLegacy {
 		if len(tokens) < ackTokensModern {
-			return ackInfo{}, false
+			return Ack{}, false
 		}
 		at = 7
 	}
@@ -104,11 +102,11 @@ func splitAck(reply string) (ackInfo, bool) {
 	for i := range n {
 		v, err := strconv.ParseUint(tokens[at-1+i], 10, 64)
 		if err != nil {
-			return ackInfo{}, false
+			return Ack{}, false
 		}
 		n[i] = v
 	}
-	return ackInfo{streamSeq: n[1], consumerSeq: n[2], unixNano: int64(n[3]), pending: n[4]}, true
+	return Ack{StreamSeq: n[1], ConsumerSeq: n[2], UnixNano: int64(n[3]), Pending: n[4]}, true
 }
 
 func FuzzAckSubject(f *testing.F) {
@@ -116,9 +114,9 @@ func FuzzAckSubject(f *testing.F) {
 	f.Add("$JS.ACK.hub.AcCt.KV_b.c1.1.42.7.1700000000000000001.3.x")
 	f.Add("$JS.ACK.hub.AcCt.KV_b.c1.1.42.7.17000000000000000010000000000.3.x")
 	f.Fuzz(func(t *testing.T, reply string) {
-		var p ackParser
-		cold, ok := p.parse(reply)
-		warm, warmOK := p.parse(reply)
+		var p AckParser
+		cold, ok := p.Parse(reply)
+		warm, warmOK := p.Parse(reply)
 		if ok != warmOK || cold != warm {
 			t.Fatalf("cold %+v %v, warm %+v %v", cold, ok, warm, warmOK)
 		}
@@ -126,7 +124,7 @@ func FuzzAckSubject(f *testing.F) {
 			return
 		}
 		want, wantOK := splitAck(reply)
-		if !wantOK || cold != want || cold.streamSeq == 0 {
+		if !wantOK || cold != want || cold.StreamSeq == 0 {
 			t.Fatalf("parse(%q) = %+v, split says %+v %v", reply, cold, want, wantOK)
 		}
 	})
@@ -143,11 +141,10 @@ func ackSubjects() []string {
 func BenchmarkAckParse10k(b *testing.B) {
 	subjects := ackSubjects()
 	b.ReportAllocs()
-	defer reportCPU(b, len(subjects), cpuTime(b))
 	for b.Loop() {
-		var p ackParser
+		var p AckParser
 		for _, s := range subjects {
-			if _, ok := p.parse(s); !ok {
+			if _, ok := p.Parse(s); !ok {
 				b.Fatal(s)
 			}
 		}
@@ -157,7 +154,6 @@ func BenchmarkAckParse10k(b *testing.B) {
 func BenchmarkAckParseSplit10k(b *testing.B) {
 	subjects := ackSubjects()
 	b.ReportAllocs()
-	defer reportCPU(b, len(subjects), cpuTime(b))
 	for b.Loop() {
 		for _, s := range subjects {
 			if _, ok := splitAck(s); !ok {
@@ -167,17 +163,9 @@ func BenchmarkAckParseSplit10k(b *testing.B) {
 	}
 }
 
-// cpuTime returns the process's CPU time, which is more reliable than the wall clock on shared cores.
-func cpuTime(b *testing.B) time.Duration {
-	b.Helper()
-	var u syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
-		b.Fatal(err)
+func TestAckParserDoesNotAllocate(t *testing.T) {
+	parse := func() { new(AckParser).Parse("$JS.ACK.hub.account.S.c.1.12.3.1790000000000000000.5.random") }
+	if n := testing.AllocsPerRun(100, parse); n > 0 {
+		t.Errorf("%v allocations", n)
 	}
-	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
-}
-
-func reportCPU(b *testing.B, each int, since time.Duration) {
-	b.Helper()
-	b.ReportMetric(float64(cpuTime(b)-since)/float64(b.N)/float64(each), "cpu-ns/each")
 }

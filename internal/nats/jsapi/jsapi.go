@@ -1,0 +1,56 @@
+// Package jsapi reads JetStream's wire formats for the two adapters, natskv and jslog: the prefix of the API's subjects,
+// the reply subject of a delivery, and the status messages of a pull consumer. Package pullbudget sends their pull requests.
+package jsapi
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+)
+
+// The codes of the status messages that a reader acts on.
+const (
+	StatusHeartbeat    = "100"
+	StatusConflict     = "409"
+	StatusNoResponders = "503"
+)
+
+// Prefix returns the prefix of the API's subjects, with its final dot.
+func Prefix(js jetstream.JetStream) string {
+	switch o := js.Options(); {
+	case o.Domain != "":
+		return "$JS." + o.Domain + ".API."
+	case o.APIPrefix != "":
+		return strings.TrimSuffix(o.APIPrefix, ".") + "."
+	}
+	return jetstream.DefaultAPIPrefix
+}
+
+// Status returns the code and description of a status message. A publisher can set the same headers, so the caller must
+// first rule out that m is a delivery.
+func Status(m *nats.Msg) (code, text string) {
+	return m.Header.Get("Status"), m.Header.Get("Description")
+}
+
+// Position records that a consumer had sent Delivered messages when it had read the stream up to Scanned.
+type Position struct{ Scanned, Delivered uint64 }
+
+// Heartbeat returns the position in a heartbeat, or zeros where it has none. Heartbeats arrive in order with deliveries, so
+// it returns an error if the server has sent more messages than the reader has received.
+func Heartbeat(m *nats.Msg, received uint64) (Position, error) {
+	delivered, err := strconv.ParseUint(m.Header.Get("Nats-Last-Consumer"), 10, 64)
+	if err != nil {
+		return Position{}, nil
+	}
+	if delivered > received {
+		return Position{}, fmt.Errorf("the server delivered %d messages, %d arrived", delivered, received)
+	}
+	scanned, err := strconv.ParseUint(m.Header.Get("Nats-Last-Stream"), 10, 64)
+	if err != nil {
+		return Position{}, nil
+	}
+	return Position{Scanned: scanned, Delivered: delivered}, nil
+}

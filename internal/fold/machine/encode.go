@@ -9,31 +9,31 @@ import (
 // AppendState appends an encoding of the state. Machines with the same Config and encoding behave alike, except for
 // timer durations and the errors that they stop with.
 func (m *M) AppendState(out []byte) []byte {
-	out = append(out, byte(m.phase), byte(m.stage),
-		bits(m.seenEvicting, m.relisting, m.hydrated, m.bulk, m.bulked, m.windowArmed, m.windowOver, m.receiving),
-		bits(m.retryArmed, m.ended, m.ended && m.end != nil, m.repairing, m.decided, m.reopen, m.newLog, m.stopWith != nil),
-		bits(m.auditing, m.auditing && m.auditStale, m.auditArmed, m.auditDue, m.unproven, m.caughtUp, m.headKnown, m.auditAsked))
+	w, r, a := &m.watch, &m.repair, &m.audit
+	out = append(out, byte(m.phase)|byte(m.stage)<<4, byte(r.step)|byte(a.step)<<3|byte(m.queue.window)<<6,
+		bits(m.hydrated, m.retryArmed, m.stopWith != nil, r.step == repairNeeded && r.err != nil, a.step == auditRunning && a.stale, a.asked, a.unproven),
+		bits(w.headKnown, w.relisting, w.caughtUp, w.bulk, w.bulked, w.receiving))
 	out = appendCursor(appendCursor(out, m.committed), m.seen)
 	out = appendAudit(appendAudit(out, m.pendingAudit), m.storedAudit)
-	for _, n := range []int{m.failures, m.transient, m.draining} {
+	for _, n := range []int{m.failures, m.transient, m.queue.draining} {
 		out = binary.AppendUvarint(out, uint64(n))
 	}
-	if m.headKnown && !m.caughtUp {
-		out = binary.AppendUvarint(out, m.head)
+	if w.headKnown && !w.caughtUp {
+		out = binary.AppendUvarint(out, w.head)
 	}
-	if m.ended {
-		out = append(out, byte(m.endKind))
+	if r.step == repairNeeded {
+		out = append(out, byte(r.end))
 	}
-	if m.repairing || m.decided {
-		out = appendAudit(out, m.since)
+	if r.step == repairRunning || r.step == repairDecided {
+		out = appendAudit(out, r.since)
 	}
-	if m.decided || m.reopen {
-		o := &m.outcome
+	if r.step >= repairDecided {
+		o := &r.outcome
 		out = appendAudit(appendCursor(append(out, bits(o.Relist, o.NewLog)), o.Cursor), o.PendingAudit)
 	}
-	out = binary.AppendUvarint(out, uint64(len(m.pending)))
-	for i := range m.pending {
-		out = appendBatch(out, &m.pending[i])
+	out = binary.AppendUvarint(out, uint64(len(m.queue.batches)))
+	for i := range m.queue.batches {
+		out = appendBatch(out, &m.queue.batches[i])
 	}
 	if m.stage == stageIdle {
 		return out

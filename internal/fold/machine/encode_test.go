@@ -1,6 +1,7 @@
 package machine_test
 
 import (
+	"go/token"
 	"math/rand/v2"
 	"reflect"
 	"testing"
@@ -158,7 +159,13 @@ func TestEqualStatesBehaveAlike(t *testing.T) {
 
 // TestStateHasAllFields: a new field must be in AppendState, unless it has no effect where it is omitted.
 func TestStateHasAllFields(t *testing.T) {
-	if n := reflect.TypeFor[machine.M]().NumField(); n != 43 {
+	n := 0
+	for f := range reflect.TypeFor[machine.M]().Fields() {
+		if n++; f.Type.Kind() == reflect.Struct && !token.IsExported(f.Type.Name()) { // a group of fields
+			n += f.Type.NumField() - 1
+		}
+	}
+	if n != 35 {
 		t.Errorf("the machine has %d fields; see to AppendState, and count again", n)
 	}
 }

@@ -61,55 +61,58 @@ func (p Phase) String() string {
 
 // M is the machine's state. Copy it with Clone.
 type M struct {
-	cfg   Config
-	phase Phase
+	cfg      Config
+	phase    Phase
+	stopWith error // the error to stop with after the last commit
+	hydrated bool  // has caught up at least once
 
+	// seen is what a re-opened watch resumes after. Every cursor that is committed takes SeenEvicting from it.
+	seen         kv.Cursor
 	committed    kv.Cursor       // in the store, or, without one, hooks returned
-	seen         kv.Cursor       // received: what a re-opened watch resumes after
-	seenEvicting bool            // cursors carry SeenEvicting from now on
-	pendingAudit kv.PendingAudit // the pending audit, including what is not committed yet; storedAudit is the committed one
-	storedAudit  kv.PendingAudit
-	head         uint64 // the log's end when the current watch began
-	headKnown    bool
-	relisting    bool // the current watch began with every current value
-	caughtUp     bool // with the current watch's head
-	hydrated     bool // has caught up at least once
-	bulk         bool // far behind, until caught up
-	bulked       bool // a bulk flush was committed since it last caught up
+	pendingAudit kv.PendingAudit // including what is not committed yet
+	storedAudit  kv.PendingAudit // as committed
 
-	pending        []Batch
-	pendingUpdates int
-	pendingBytes   int
-	windowArmed    bool
-	windowOver     bool
-	draining       int // pending batches that do not wait for a window
-
-	receiving  bool // a Receive is outstanding
-	openTries  int  // since something was last received
+	// The flush in progress.
 	flush      Flush
 	stage      stage
 	failures   int
 	transient  int // how many of the failures do not count towards MaxFailures
 	retryArmed bool
 
-	ended     bool // no watch without a repair; set until the queue is flushed
-	end       error
-	endKind   End
-	repairing bool            // a Repair is outstanding
-	since     kv.PendingAudit // audit reasons that arose since the repair started
-	decided   bool            // outcome is adopted after the flush in progress
-	outcome   Repaired        // of the last repair
-	reopen    bool            // a watch opens there once it is committed
-	newLog    bool            // the log's identity must be committed with it
-	stopWith  error           // the error to stop with after the last commit
-
-	auditing   bool // an Audit is outstanding
-	auditStale bool // a repair or a new watch started since, so the audit's result is ignored
-	auditArmed bool
-	auditDue   bool
-	auditAsked bool // an audit is wanted, whatever is pending
-	unproven   bool // no listing can clear the pending audit
+	watch  watchState
+	queue  queue
+	repair repairState
+	audit  auditState
 }
+
+// watchState describes the current watch.
+type watchState struct {
+	head      uint64 // the log's end when it began
+	headKnown bool
+	relisting bool // it began with every current value
+	caughtUp  bool // with head
+	bulk      bool // far behind, until caught up
+	bulked    bool // a bulk flush was committed since the fold last caught up
+	receiving bool // a Receive is outstanding
+	openTries int  // since something was last received
+}
+
+// queue holds the batches that wait for a flush.
+type queue struct {
+	batches        []Batch
+	updates, bytes int
+	window         window
+	draining       int // batches that do not wait for the window
+}
+
+// window is the state of the timer that delays a flush; see Config.Windowed.
+type window uint8
+
+const (
+	windowUnset window = iota
+	windowArmed
+	windowOver
+)
 
 type stage uint8
 
@@ -122,14 +125,14 @@ const (
 
 // New returns a machine that resumes from a committed cursor and pending audit, and its first effects.
 func New(cfg Config, resume kv.Cursor, pendingAudit kv.PendingAudit) (*M, []Effect) {
-	m := &M{cfg: cfg, committed: resume, seen: resume, seenEvicting: resume.SeenEvicting, pendingAudit: pendingAudit, storedAudit: pendingAudit}
+	m := &M{cfg: cfg, committed: resume, seen: resume, pendingAudit: pendingAudit, storedAudit: pendingAudit}
 	return m, m.proceed(m.begin(nil))
 }
 
 // Clone returns an independent copy.
 func (m *M) Clone() *M {
 	c := *m
-	c.pending = slices.Clone(m.pending)
+	c.queue.batches = slices.Clone(m.queue.batches)
 	c.flush.Batches = slices.Clone(m.flush.Batches)
 	return &c
 }
@@ -159,7 +162,7 @@ func (m *M) Step(in Input, out []Effect) []Effect {
 	case Received:
 		m.received(in.Batch)
 	case WatchEnded:
-		m.receiving = false
+		m.watch.receiving = false
 		if m.phase == PhaseWatching {
 			out = append(out, CloseWatch{})
 			out = m.watchGone(in.End, in.Err, out)
@@ -168,7 +171,7 @@ func (m *M) Step(in Input, out []Effect) []Effect {
 		m.retention(in.Evicted)
 		m.needAudit(in.AuditReasons, in.Head)
 		m.listed(in.Whole)
-		m.auditAsked = m.auditAsked || in.Audit
+		m.audit.asked = m.audit.asked || in.Audit
 	case Injected:
 		m.injected(in.Batch)
 	case HooksDone:
@@ -178,18 +181,18 @@ func (m *M) Step(in Input, out []Effect) []Effect {
 	case Repaired:
 		out = m.repaired(in, out)
 	case RepairFailed:
-		m.repairing = false
+		m.repair.step = repairNone
 		out = m.watchGone(EndTransient, in.Err, out)
 	case Audited:
 		out = m.audited(in, out)
 	case TimerFired:
 		out = m.timer(in.Timer, out)
 	case Drain:
-		m.draining = len(m.pending)
+		m.queue.draining = len(m.queue.batches)
 	case Shutdown:
 		out = m.shutdown(out)
 	case DeadlinePassed:
-		return m.stop(&ShutdownError{Committed: m.committed, Pending: m.pendingUpdates + m.flush.Updates}, out)
+		return m.stop(&ShutdownError{Committed: m.committed, Pending: m.queue.updates + m.flush.Updates}, out)
 	}
 	return m.proceed(out)
 }
@@ -199,11 +202,11 @@ func (m *M) opened(in Opened, out []Effect) []Effect {
 		return append(out, CloseWatch{})
 	}
 	m.phase = PhaseWatching
-	m.head, m.headKnown, m.caughtUp = in.Head, true, false
+	m.watch.head, m.watch.headKnown, m.watch.caughtUp = in.Head, true, false
 	m.retention(in.Evicted)
 	m.needAudit(in.AuditReasons, in.Head)
-	m.auditStale = true // the log may have been rewound and rewritten meanwhile
-	m.bulk = !m.cfg.Windowed && in.Backlog >= uint64(m.cfg.BulkUpdates)
+	m.audit.stale = true // the log may have been rewound and rewritten meanwhile
+	m.watch.bulk = !m.cfg.Windowed && in.Backlog >= uint64(m.cfg.BulkUpdates)
 	return m.noteCaughtUp(out)
 }
 
@@ -214,18 +217,18 @@ func (m *M) watchGone(end End, err error, out []Effect) []Effect {
 	}
 	if end == EndTransient {
 		m.phase = PhaseWaiting
-		out = append(out, Arm{Timer: TimerOpen, Attempt: m.openTries})
-		m.openTries++
+		out = append(out, Arm{Timer: TimerOpen, Attempt: m.watch.openTries})
+		m.watch.openTries++
 		return out
 	}
 	m.phase = PhaseRepairing
-	m.ended, m.end, m.endKind = true, err, end
+	m.needRepair(end, err)
 	return out
 }
 
 func (m *M) received(b Batch) {
-	m.receiving = false
-	m.openTries = 0
+	m.watch.receiving = false
+	m.watch.openTries = 0
 	rev := protocol.NextCursor(protocol.CursorStep{Current: m.seen.Revision(), High: b.High.Seq(), Frontier: b.Frontier})
 	m.seen = moved(m.seen, rev, b)
 	m.retention(b.Evicted)
@@ -234,9 +237,9 @@ func (m *M) received(b Batch) {
 }
 
 func (m *M) enqueue(b Batch) {
-	m.pending = append(m.pending, b)
-	m.pendingUpdates += b.Updates
-	m.pendingBytes += b.Bytes
+	m.queue.batches = append(m.queue.batches, b)
+	m.queue.updates += b.Updates
+	m.queue.bytes += b.Bytes
 }
 
 // moved returns c at revision rev, with the time of the batch's last message if that is at rev.
@@ -254,66 +257,13 @@ func moved(c kv.Cursor, rev uint64, b Batch) kv.Cursor {
 	return c
 }
 
-func (m *M) hooksDone(in HooksDone, out []Effect) []Effect {
-	if in.Err != nil {
-		return m.failed(in.Err, in.Fatal, in.Transient, out)
-	}
-	m.failures, m.transient = 0, 0
-	if in.Extend {
-		m.stage = stageExtended
-		return out
-	}
-	if m.cfg.HasStore {
-		m.stage = stageStore
-		return append(out, ApplyStore{Flush: m.flush})
-	}
-	return m.flushDone(out)
-}
-
-func (m *M) storeDone(in StoreDone, out []Effect) []Effect {
-	if in.Err != nil {
-		return m.failed(in.Err, in.Fatal, in.Transient, out)
-	}
-	return m.flushDone(out)
-}
-
-func (m *M) failed(err error, fatal, transient bool, out []Effect) []Effect {
-	m.failures++
-	if transient {
-		m.transient++
-	}
-	if fatal {
-		return m.stop(err, out)
-	}
-	if m.failures-m.transient >= m.cfg.MaxFailures {
-		what := FailedHooks
-		if m.stage == stageStore {
-			what = FailedStore
-		}
-		return m.stop(&FailStopError{What: what, Failures: m.failures, Cursor: m.committed, Err: err}, out)
-	}
-	m.retryArmed = true
-	return append(out, Arm{Timer: TimerRetry, Attempt: m.failures - 1})
-}
-
-func (m *M) flushDone(out []Effect) []Effect {
-	moved := m.committed != m.flush.Cursor
-	m.committed, m.storedAudit = m.flush.Cursor, m.flush.PendingAudit
-	m.bulked = m.bulked || m.flush.Bulk
-	m.failures, m.transient = 0, 0
-	m.stage = stageIdle
-	out = append(out, Committed{Flush: m.flush, Moved: moved})
-	m.flush = Flush{}
-	return m.noteCaughtUp(out)
-}
-
 func (m *M) noteCaughtUp(out []Effect) []Effect {
-	if m.caughtUp || !m.headKnown || !protocol.Hydrated(m.committed.Revision(), m.head) {
+	if m.watch.caughtUp || !m.watch.headKnown || !protocol.Hydrated(m.committed.Revision(), m.watch.head) {
 		return out
 	}
-	relisted := m.relisting || m.pendingAudit.Why&kv.AuditListing != 0
-	out = append(out, CaughtUp{Cursor: m.committed, First: !m.hydrated, Bulk: m.bulked, Relisted: relisted})
-	m.caughtUp, m.hydrated, m.bulk, m.bulked = true, true, false, false
+	relisted := m.watch.relisting || m.pendingAudit.Why&kv.AuditListing != 0
+	out = append(out, CaughtUp{Cursor: m.committed, First: !m.hydrated, Bulk: m.watch.bulked, Relisted: relisted})
+	m.watch.caughtUp, m.hydrated, m.watch.bulk, m.watch.bulked = true, true, false, false
 	return out
 }
 
@@ -325,9 +275,11 @@ func (m *M) timer(t Timer, out []Effect) []Effect {
 			out = m.begin(out)
 		}
 	case TimerWindow:
-		m.windowArmed, m.windowOver = false, len(m.pending) > 0
+		if m.queue.window = windowUnset; len(m.queue.batches) > 0 {
+			m.queue.window = windowOver
+		}
 	case TimerAudit:
-		m.auditArmed, m.auditDue = false, true
+		m.audit.step = auditDue
 	case TimerRetry:
 		if !m.retryArmed {
 			break
@@ -355,95 +307,41 @@ func (m *M) stop(err error, out []Effect) []Effect {
 	return append(out, CloseWatch{}, Stop{Cursor: m.committed, Err: err})
 }
 
-// proceed starts whatever the state allows.
+// proceed starts whatever the state allows. Updates come first: everything else that commits, repairs or stops waits until
+// they are flushed.
 func (m *M) proceed(out []Effect) []Effect {
 	if m.phase == PhaseStopped {
 		return out
 	}
-	if m.stage == stageIdle && m.shouldFlush() || m.stage == stageExtended && (len(m.pending) > 0 || !m.catchingUp(m.flush.Cursor)) {
+	if m.flushDue() {
 		out = m.startFlush(out)
 	}
-	if m.stage == stageIdle && len(m.pending) == 0 {
+	if m.flushed() {
 		out = m.commitState(out)
 	}
-	if m.cfg.Windowed && len(m.pending) > 0 && !m.windowArmed && !m.windowOver && m.phase != PhaseStopping {
-		m.windowArmed = true
-		out = append(out, Arm{Timer: TimerWindow})
-	}
-	idle := m.stage == stageIdle && len(m.pending) == 0 && !m.receiving
-	switch {
-	case m.phase == PhaseStopping && idle:
-		return m.stop(m.stopWith, out)
-	case m.ended && idle:
-		m.ended = false
-		if !m.cfg.CanRepair {
-			return m.stop(m.end, out)
+	out = m.armWindow(out)
+	if m.flushed() && !m.watch.receiving {
+		switch needed := m.repair.step == repairNeeded; {
+		case m.phase == PhaseStopping:
+			return m.stop(m.stopWith, out)
+		case needed && !m.cfg.CanRepair:
+			m.repair.step = repairNone
+			return m.stop(m.repair.err, out)
+		case needed:
+			out = m.startRepair(out)
 		}
-		out = m.repair(out)
 	}
-	out = m.audit(out)
-	if m.phase == PhaseWatching && !m.receiving && m.queueHasRoom() {
-		m.receiving = true
-		updates, bytes := m.limits()
-		out = append(out, Receive{Max: updates, MaxBytes: bytes, Gather: m.bulk})
-	}
-	return out
+	out = m.scheduleAudit(out)
+	return m.receive(out)
 }
 
-func (m *M) shouldFlush() bool {
-	if len(m.pending) == 0 {
-		return false
-	}
+// receive asks the watch for more while the queue has room.
+func (m *M) receive(out []Effect) []Effect {
 	updates, bytes := m.limits()
-	if m.pendingUpdates >= updates || m.pendingBytes >= bytes || m.phase != PhaseWatching {
-		return true
+	room := m.queue.updates < max(updates, m.cfg.QueueUpdates) && m.queue.bytes < max(bytes, m.cfg.QueueBytes)
+	if m.phase != PhaseWatching || m.watch.receiving || !room {
+		return out
 	}
-	return !m.cfg.Windowed || m.windowOver || m.draining > 0
-}
-
-// catchingUp reports whether a watch that began far behind still has updates after c.
-func (m *M) catchingUp(c kv.Cursor) bool {
-	return m.bulk && m.phase == PhaseWatching && !protocol.Hydrated(c.Revision(), m.head)
-}
-
-// limits returns the current bounds of one flush.
-func (m *M) limits() (updates, bytes int) {
-	if m.bulk && !m.cfg.Extends {
-		return m.cfg.BulkUpdates, m.cfg.BulkBytes
-	}
-	return m.cfg.MaxUpdates, m.cfg.MaxBytes
-}
-
-func (m *M) queueHasRoom() bool {
-	updates, bytes := m.limits()
-	return m.pendingUpdates < max(updates, m.cfg.QueueUpdates) && m.pendingBytes < max(bytes, m.cfg.QueueBytes)
-}
-
-// startFlush dequeues as many batches as fit in one flush, and at least one.
-func (m *M) startFlush(out []Effect) []Effect {
-	updates, bytes := m.limits()
-	f := Flush{Cursor: m.committed, PendingAudit: m.pendingAudit, Bulk: m.bulk}
-	if m.stage == stageExtended {
-		f.Cursor = m.flush.Cursor
-	}
-	f.Cursor.SeenEvicting = m.seenEvicting
-	n := 0
-	for _, b := range m.pending {
-		if n > 0 && (b.Alone || m.pending[n-1].Alone || f.Updates+b.Updates > updates || f.Bytes+b.Bytes > bytes) {
-			break
-		}
-		n++
-		f.Batches = append(f.Batches, b.ID)
-		f.Updates += b.Updates
-		f.Bytes += b.Bytes
-		rev := protocol.NextCursor(protocol.CursorStep{Current: f.Cursor.Revision(), High: b.High.Seq(), Frontier: b.Frontier})
-		f.Cursor = moved(f.Cursor, rev, b)
-	}
-	m.pending = slices.Delete(m.pending, 0, n)
-	m.pendingUpdates -= f.Updates
-	m.pendingBytes -= f.Bytes
-	f.Updates, f.Bytes, f.MayExtend = f.Updates+m.flush.Updates, f.Bytes+m.flush.Bytes, m.cfg.Extends && m.catchingUp(f.Cursor)
-	m.windowOver, m.draining = false, max(m.draining-n, 0)
-	m.flush, m.stage, m.failures = f, stageHooks, 0
-	return append(out, RunHooks{Flush: f})
+	m.watch.receiving = true
+	return append(out, Receive{Max: updates, MaxBytes: bytes, Gather: m.watch.bulk})
 }

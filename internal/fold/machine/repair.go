@@ -5,58 +5,99 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
+// repairState tracks a repair from the end of a watch to the opening of the next.
+type repairState struct {
+	step    repairStep
+	end     End // why it is needed
+	err     error
+	since   kv.PendingAudit // audit reasons that arose since it started
+	outcome Repaired
+}
+
+// repairStep lists the steps of a repair, in order.
+type repairStep uint8
+
+const (
+	repairNone       repairStep = iota
+	repairNeeded                // it starts once the queue is flushed
+	repairRunning               // a Repair is outstanding
+	repairDecided               // its outcome is adopted once its changes are flushed
+	repairCommitting            // a watch opens once the outcome is committed
+)
+
+// auditState tracks the next audit, or the running one.
+type auditState struct {
+	step     auditStep
+	stale    bool // a repair or a new watch started since it did, so its result is ignored
+	asked    bool // an audit is wanted, whatever is pending
+	unproven bool // no listing can clear the pending audit
+}
+
+// auditStep lists the steps of an audit, in order.
+type auditStep uint8
+
+const (
+	auditNone    auditStep = iota
+	auditArmed             // its timer runs
+	auditDue               // it starts once a watch has caught up
+	auditRunning           // an Audit is outstanding
+)
+
 // Repairing reports whether a Repair is outstanding.
-func (m *M) Repairing() bool { return m.repairing }
+func (m *M) Repairing() bool { return m.repair.step == repairRunning }
 
 // TakingOver reports whether the outstanding ApplyStore commits a repair's outcome.
-func (m *M) TakingOver() bool { return m.reopen }
+func (m *M) TakingOver() bool { return m.repair.step == repairCommitting }
 
 // SeenEvicting reports whether an eviction of current values has been seen, even if that is not committed yet.
-func (m *M) SeenEvicting() bool { return m.seenEvicting }
+func (m *M) SeenEvicting() bool { return m.seen.SeenEvicting }
 
 // PendingAudit returns the committed pending audit, and whether no listing can clear it.
 func (m *M) PendingAudit() (pendingAudit kv.PendingAudit, unproven bool) {
-	return m.storedAudit, m.unproven && m.storedAudit.Why != 0
+	return m.storedAudit, m.audit.unproven && m.storedAudit.Why != 0
 }
 
 // begin opens a watch after the last revision received. Without a cursor a repair runs first.
 func (m *M) begin(out []Effect) []Effect {
 	if m.seen.IsNone() && m.cfg.CanRepair {
-		m.ended, m.end, m.endKind = true, nil, EndNoCursor
+		m.needRepair(EndNoCursor, nil)
 		return out
 	}
 	return m.openWatch(OpenWatch{After: m.seen}, out)
 }
 
-func (m *M) repair(out []Effect) []Effect {
-	m.repairing, m.since, m.auditStale = true, kv.PendingAudit{}, true
-	return append(out, Repair{Committed: m.committed, PendingAudit: m.pendingAudit, End: m.endKind, Err: m.end})
+func (m *M) needRepair(end End, err error) {
+	m.repair.step, m.repair.end, m.repair.err = repairNeeded, end, err
+}
+
+func (m *M) startRepair(out []Effect) []Effect {
+	m.repair.step, m.repair.since, m.audit.stale = repairRunning, kv.PendingAudit{}, true
+	return append(out, Repair{Committed: m.committed, PendingAudit: m.pendingAudit, End: m.repair.end, Err: m.repair.err})
 }
 
 func (m *M) openWatch(w OpenWatch, out []Effect) []Effect {
-	m.relisting = w.Relist || w.After.IsNone()
+	m.watch.relisting = w.Relist || w.After.IsNone()
 	return append(out, w)
 }
 
 // retention records, permanently, that the log has evicted current values.
 func (m *M) retention(evicted bool) {
-	m.seenEvicting = m.seenEvicting || evicted
-	m.seen.SeenEvicting = m.seenEvicting
+	m.seen.SeenEvicting = m.seen.SeenEvicting || evicted
 }
 
 // needAudit adds reasons to the pending audit. Those that arise during a repair remain after it.
 func (m *M) needAudit(why kv.AuditReason, at uint64) {
-	m.since = m.since.Add(why, at)
-	if !protocol.GapMovesAudit(m.seenEvicting && m.pendingAudit.Why&kv.AuditListing != 0, why&kv.AuditListing != 0) {
+	m.repair.since = m.repair.since.Add(why, at)
+	if !protocol.GapMovesAudit(m.seen.SeenEvicting && m.pendingAudit.Why&kv.AuditListing != 0, why&kv.AuditListing != 0) {
 		at = 0
 	}
 	m.pendingAudit = m.pendingAudit.Add(why, at)
-	m.auditAsked = m.auditAsked || why != 0 && m.cfg.AuditsUnproven && (m.unproven || m.auditing)
+	m.audit.asked = m.audit.asked || why != 0 && m.cfg.AuditsUnproven && (m.audit.unproven || m.audit.step == auditRunning)
 }
 
 // listed clears AuditListing once a re-list has finished without any eviction.
 func (m *M) listed(whole bool) {
-	if !whole || m.seenEvicting || m.phase != PhaseWatching || !m.caughtUp {
+	if !whole || m.seen.SeenEvicting || m.phase != PhaseWatching || !m.watch.caughtUp {
 		return
 	}
 	if m.pendingAudit.Why &^= kv.AuditListing; m.pendingAudit.Why == 0 {
@@ -66,7 +107,7 @@ func (m *M) listed(whole bool) {
 
 // repaired records a repair's outcome. A flush may be in progress, so commitState adopts it later.
 func (m *M) repaired(in Repaired, out []Effect) []Effect {
-	m.repairing = false
+	m.repair.step = repairNone
 	if m.phase == PhaseStopping {
 		return out
 	}
@@ -75,20 +116,21 @@ func (m *M) repaired(in Repaired, out []Effect) []Effect {
 		return out
 	}
 	m.phase = PhaseOpening
-	m.headKnown = false
-	m.unproven = false
+	m.watch.headKnown = false
+	m.audit.unproven = false
 	m.retention(in.Cursor.SeenEvicting)
-	m.decided, m.outcome = true, in
+	m.repair.step, m.repair.outcome = repairDecided, in
 	return out
 }
 
 // takeOver adopts a repair's outcome, which is committed atomically before the next watch opens. Only here can the
 // cursor go back: to none, when the fold moves to another log.
 func (m *M) takeOver() {
-	m.seen = m.outcome.Cursor
-	m.seen.SeenEvicting = m.seenEvicting
-	m.pendingAudit = m.outcome.PendingAudit.Add(m.since.Why, m.since.At)
-	m.decided, m.reopen, m.newLog = false, true, m.outcome.NewLog
+	r, evicted := &m.repair, m.seen.SeenEvicting
+	m.seen = r.outcome.Cursor
+	m.retention(evicted)
+	m.pendingAudit = r.outcome.PendingAudit.Add(r.since.Why, r.since.At)
+	r.step = repairCommitting
 }
 
 // injected queues changes for a flush of their own. They never move the cursor, whatever their versions.
@@ -100,44 +142,45 @@ func (m *M) injected(b Batch) {
 // commitState commits a changed cursor or pending audit when there are no updates to carry it, and then opens the watch
 // that follows a repair.
 func (m *M) commitState(out []Effect) []Effect {
-	if m.phase != PhaseOpening {
-		m.decided, m.reopen = false, false
-	}
-	if m.decided {
+	r, newLog := &m.repair, false
+	switch {
+	case r.step >= repairDecided && m.phase != PhaseOpening: // a shutdown drops the outcome
+		r.step = repairNone
+	case r.step == repairDecided:
 		m.takeOver()
+		newLog = r.outcome.NewLog
 	}
 	want := m.committed
-	if m.reopen {
+	if r.step == repairCommitting {
 		want = m.seen
 	}
-	want.SeenEvicting = m.seenEvicting
+	want.SeenEvicting = m.seen.SeenEvicting
 	switch {
-	case want != m.committed || m.pendingAudit != m.storedAudit || m.newLog:
-		m.newLog = false
+	case want != m.committed || m.pendingAudit != m.storedAudit || newLog:
 		m.flush, m.stage = Flush{Cursor: want, PendingAudit: m.pendingAudit}, stageStore
 		if m.cfg.HasStore {
 			return append(out, ApplyStore{Flush: m.flush})
 		}
 		return m.flushDone(out)
-	case m.reopen:
-		m.reopen = false
-		return m.openWatch(OpenWatch{After: m.seen, Relist: m.outcome.Relist}, out)
+	case r.step == repairCommitting:
+		r.step = repairNone
+		return m.openWatch(OpenWatch{After: m.seen, Relist: r.outcome.Relist}, out)
 	}
 	return out
 }
 
 func (m *M) audited(in Audited, out []Effect) []Effect {
-	m.auditing = false
-	m.auditAsked = m.auditAsked || m.cfg.AuditsUnproven && (m.auditStale || in.Err != nil)
+	m.audit.step = auditNone
+	m.audit.asked = m.audit.asked || m.cfg.AuditsUnproven && (m.audit.stale || in.Err != nil)
 	switch {
-	case m.auditStale:
+	case m.audit.stale:
 	case in.Contradiction != nil:
 		if m.phase == PhaseWatching {
 			out = append(out, CloseWatch{})
 			return m.watchGone(EndLogChanged, in.Contradiction, out)
 		}
 	case in.Unproven:
-		m.unproven = true
+		m.audit.unproven = true
 		if in.Settled != 0 && protocol.AuditSettles(in.Settled, m.pendingAudit.At) {
 			m.settled(in.Inherited)
 		}
@@ -155,19 +198,24 @@ func (m *M) settled(inherited kv.AuditReason) {
 	m.pendingAudit = kv.PendingAudit{}.Add(inherited, m.seen.Revision())
 }
 
-// audit arms the timer of a pending audit, and starts the audit when it is due.
-func (m *M) audit(out []Effect) []Effect {
-	wanted := m.cfg.CanRepair && (m.storedAudit.Why != 0 && !m.unproven || m.auditAsked) && m.phase == PhaseWatching && m.caughtUp
-	m.auditDue = m.auditDue && (m.storedAudit.Why != 0 || m.auditAsked) // a later audit waits for its own timer
-	switch {
-	case !wanted || m.auditing || m.auditArmed:
-	case m.auditDue:
-		m.auditing, m.auditDue, m.auditStale = true, false, false
-		m.auditAsked = m.cfg.AuditsUnproven && m.pendingAudit != m.storedAudit
-		out = append(out, Audit{Committed: m.committed, PendingAudit: m.storedAudit})
-	default:
-		m.auditArmed = true
+// scheduleAudit arms the timer of a pending audit, and starts the audit when it is due.
+func (m *M) scheduleAudit(out []Effect) []Effect {
+	a, pending := &m.audit, m.storedAudit.Why != 0
+	if a.step == auditDue && !pending && !a.asked { // a later audit waits for its own timer
+		a.step = auditNone
+	}
+	wanted := pending && !a.unproven || a.asked
+	if !wanted || !m.cfg.CanRepair || m.phase != PhaseWatching || !m.watch.caughtUp {
+		return out
+	}
+	switch a.step {
+	case auditNone:
+		a.step = auditArmed
 		out = append(out, Arm{Timer: TimerAudit})
+	case auditDue:
+		a.step, a.stale = auditRunning, false
+		a.asked = m.cfg.AuditsUnproven && m.pendingAudit != m.storedAudit
+		out = append(out, Audit{Committed: m.committed, PendingAudit: m.storedAudit})
 	}
 	return out
 }

@@ -1,0 +1,132 @@
+package machine
+
+import (
+	"slices"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+// flushed reports whether no flush is in progress and no batch waits for one.
+func (m *M) flushed() bool { return m.stage == stageIdle && len(m.queue.batches) == 0 }
+
+// flushDue reports whether a flush can start, or an extended one go on.
+func (m *M) flushDue() bool {
+	q := &m.queue
+	if m.stage == stageExtended {
+		return len(q.batches) > 0 || !m.catchingUp(m.flush.Cursor)
+	}
+	if m.stage != stageIdle || len(q.batches) == 0 {
+		return false
+	}
+	updates, bytes := m.limits()
+	full := q.updates >= updates || q.bytes >= bytes
+	return !m.cfg.Windowed || q.window == windowOver || full || q.draining > 0 || m.phase != PhaseWatching
+}
+
+// armWindow starts the timer of the batches that wait.
+func (m *M) armWindow(out []Effect) []Effect {
+	if !m.cfg.Windowed || len(m.queue.batches) == 0 || m.queue.window != windowUnset || m.phase == PhaseStopping {
+		return out
+	}
+	m.queue.window = windowArmed
+	return append(out, Arm{Timer: TimerWindow})
+}
+
+// catchingUp reports whether a watch that began far behind still has updates after c.
+func (m *M) catchingUp(c kv.Cursor) bool {
+	return m.watch.bulk && m.phase == PhaseWatching && !protocol.Hydrated(c.Revision(), m.watch.head)
+}
+
+// limits returns the current bounds of one flush.
+func (m *M) limits() (updates, bytes int) {
+	if m.watch.bulk && !m.cfg.Extends {
+		return m.cfg.BulkUpdates, m.cfg.BulkBytes
+	}
+	return m.cfg.MaxUpdates, m.cfg.MaxBytes
+}
+
+// startFlush dequeues as many batches as fit in one flush, and at least one.
+func (m *M) startFlush(out []Effect) []Effect {
+	updates, bytes := m.limits()
+	f := Flush{Cursor: m.committed, PendingAudit: m.pendingAudit, Bulk: m.watch.bulk}
+	if m.stage == stageExtended {
+		f.Cursor = m.flush.Cursor
+	}
+	f.Cursor.SeenEvicting = m.seen.SeenEvicting
+	n := 0
+	for _, b := range m.queue.batches {
+		if n > 0 && (b.Alone || m.queue.batches[n-1].Alone || f.Updates+b.Updates > updates || f.Bytes+b.Bytes > bytes) {
+			break
+		}
+		n++
+		f.Batches = append(f.Batches, b.ID)
+		f.Updates += b.Updates
+		f.Bytes += b.Bytes
+		rev := protocol.NextCursor(protocol.CursorStep{Current: f.Cursor.Revision(), High: b.High.Seq(), Frontier: b.Frontier})
+		f.Cursor = moved(f.Cursor, rev, b)
+	}
+	m.queue.batches = slices.Delete(m.queue.batches, 0, n)
+	m.queue.updates -= f.Updates
+	m.queue.bytes -= f.Bytes
+	f.Updates, f.Bytes, f.MayExtend = f.Updates+m.flush.Updates, f.Bytes+m.flush.Bytes, m.cfg.Extends && m.catchingUp(f.Cursor)
+	m.queue.draining = max(m.queue.draining-n, 0)
+	if m.queue.window == windowOver {
+		m.queue.window = windowUnset
+	}
+	m.flush, m.stage, m.failures = f, stageHooks, 0
+	return append(out, RunHooks{Flush: f})
+}
+
+func (m *M) hooksDone(in HooksDone, out []Effect) []Effect {
+	if in.Err != nil {
+		return m.failed(in.Err, in.Fatal, in.Transient, out)
+	}
+	m.failures, m.transient = 0, 0
+	if in.Extend {
+		m.stage = stageExtended
+		return out
+	}
+	if m.cfg.HasStore {
+		m.stage = stageStore
+		return append(out, ApplyStore{Flush: m.flush})
+	}
+	return m.flushDone(out)
+}
+
+func (m *M) storeDone(in StoreDone, out []Effect) []Effect {
+	if in.Err != nil {
+		return m.failed(in.Err, in.Fatal, in.Transient, out)
+	}
+	return m.flushDone(out)
+}
+
+func (m *M) failed(err error, fatal, transient bool, out []Effect) []Effect {
+	m.failures++
+	if transient {
+		m.transient++
+	}
+	if fatal {
+		return m.stop(err, out)
+	}
+	if m.failures-m.transient >= m.cfg.MaxFailures {
+		what := FailedHooks
+		if m.stage == stageStore {
+			what = FailedStore
+		}
+		return m.stop(&FailStopError{What: what, Failures: m.failures, Cursor: m.committed, Err: err}, out)
+	}
+	m.retryArmed = true
+	return append(out, Arm{Timer: TimerRetry, Attempt: m.failures - 1})
+}
+
+func (m *M) flushDone(out []Effect) []Effect {
+	moved := m.committed != m.flush.Cursor
+	m.committed, m.storedAudit = m.flush.Cursor, m.flush.PendingAudit
+	m.watch.bulked = m.watch.bulked || m.flush.Bulk
+	m.failures, m.transient = 0, 0
+	m.stage = stageIdle
+	out = append(out, Committed{Flush: m.flush, Moved: moved})
+	m.flush = Flush{}
+	return m.noteCaughtUp(out)
+}

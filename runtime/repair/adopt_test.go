@@ -64,7 +64,7 @@ func TestAdoptMakesTheFoldWhatTheNewLogLists(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				want := Outcome{Cursor: kv.Cursor{SeenEvicting: c.memo}, Known: kv.LogIdentity{CreatedUnixNano: info.Created.UnixNano()}, Relist: true, Listed: info.Last}
+				want := Outcome{Cursor: kv.Cursor{SeenEvicting: c.memo}, Known: kv.LogIdentity{CreatedUnixNano: info.Created.UnixNano()}, Relist: true, Listed: info.Last, Adopted: true}
 				if c.wantAudit {
 					want.Owed = kv.PendingAudit{}.Add(kv.AuditListing, info.Last)
 				}

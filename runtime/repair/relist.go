@@ -75,7 +75,7 @@ func (p *Repairer) adopt(ctx context.Context, q Request, info kv.LogInfo, r *Rep
 		return Outcome{}, err
 	}
 	retention := after.Retention.Protocol()
-	out := Outcome{Known: kv.LogIdentity{CreatedUnixNano: created(after)}, Relist: true, Listed: info.Last}
+	out := Outcome{Known: kv.LogIdentity{CreatedUnixNano: created(after)}, Relist: true, Listed: info.Last, Adopted: true}
 	r.Evicted = r.Evicted || protocol.HasEvicted(retention) || agedOut
 	out.Cursor.SeenEvicting = q.Cursor.SeenEvicting || r.Evicted
 	truth := protocol.ListingTruth(retention, agedOut)

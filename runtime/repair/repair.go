@@ -158,6 +158,8 @@ type Outcome struct {
 	Listed uint64
 	// Unmarked, after a restore, is the artifact's store.MetaUnmarked, or 0. It is for the next AuditRequest.MarkUpTo.
 	Unmarked uint64
+	// Adopted is true if the bucket's rows have replaced the fold's, because of Options.AdoptNewLog or a Permit.
+	Adopted bool
 }
 
 // Repairer repairs and audits one fold. Only Progress may be called concurrently.
@@ -227,68 +229,90 @@ func (p *Repairer) Repair(ctx context.Context, q Request, r *Report) (Outcome, e
 	return out, fmt.Errorf("repair (%v): %w", q.Cause, err)
 }
 
+// repair brings the request up to date with the log, and then runs the first of these that applies: an adoption that an operator
+// has permitted, a plain start, a new start of the first load, or the plan of protocol.PlanRepair.
 func (p *Repairer) repair(ctx context.Context, q Request, r *Report) (Outcome, error) {
 	info, err := p.log.Info(ctx)
 	if err != nil {
 		return Outcome{}, fmt.Errorf("read the log's settings: %w", err)
 	}
 	r.saw(info)
-	if q.Cause == protocol.CauseNoCursor || q.Cause == protocol.CauseExpired {
-		// No watch has checked the log's identity, or the log may have changed since one did.
-		seen := protocol.LogSeen{NotedCreated: q.Known.CreatedUnixNano, Created: created(info), Cursor: q.Cursor.Revision(), Last: info.Last}
-		answer := protocol.LogIsSame(seen)
-		r.decide("log_is_same", answer.String(), "noted_created", seen.NotedCreated, "created", seen.Created, "cursor", seen.Cursor, "last", seen.Last)
-		if answer.Changed() {
-			if err := p.confirmChanged(ctx, q.Cursor, q.Known); err != nil {
-				return Outcome{}, err
-			}
-			q.Cause = protocol.CauseReplaced
-			if answer == protocol.LogRewound {
-				q.Cause = protocol.CauseRewound
-			}
-			q.Err = &kv.LogChangedError{Bucket: info.Bucket, Replaced: answer == protocol.LogReplaced, Cursor: q.Cursor, Last: info.Last,
-				NotedCreated: time.Unix(0, q.Known.CreatedUnixNano), Created: info.Created}
-		}
+	if err := p.checkIdentity(ctx, &q, info, r); err != nil {
+		return Outcome{}, err
 	}
 	// Only eviction expires a first watch, and the limit may have been removed since.
-	firstExpired := q.Cursor.IsNone() && errors.Is(q.Err, kv.ErrCursorExpired)
-	if r.Evicted = firstExpired || protocol.HasEvicted(info.Retention.Protocol()); r.Evicted {
-		q.Cursor.SeenEvicting = true
-	}
+	r.Evicted = q.firstWatchExpired() || protocol.HasEvicted(info.Retention.Protocol())
+	q.Cursor.SeenEvicting = q.Cursor.SeenEvicting || r.Evicted
 	if p.permitted(q, info, r) {
 		r.plan(protocol.PlanAdopt)
 		return p.adopt(ctx, q, info, r)
 	}
+	in := p.planInput(q, listingTruth(q, info, r))
+	hasData, err := p.hasData()
+	switch {
+	case err != nil:
+		return Outcome{}, err
+	case q.Cause == protocol.CauseNoCursor && !startNeedsRepair(in, hasData, r):
+		return Outcome{Cursor: q.Cursor, Known: q.Known, Owed: q.Owed, Relist: true}, nil
+	case q.Cause == protocol.CauseExpired && q.firstWatchExpired() && startsOver(in, hasData, q.Cursor, r):
+		return beginIncomplete(q, info, protocol.PlanRelist, r), nil
+	case hasData && p.mayBeAdopting(q):
+		in.Cause = protocol.CauseReplaced
+	}
+	return p.run(ctx, in, q, info, r)
+}
+
+func (q *Request) firstWatchExpired() bool {
+	return q.Cursor.IsNone() && errors.Is(q.Err, kv.ErrCursorExpired)
+}
+
+// checkIdentity changes q's cause and error if the log was replaced or rewound. No watch may have checked that, or the log may
+// have changed since one did.
+func (p *Repairer) checkIdentity(ctx context.Context, q *Request, info kv.LogInfo, r *Report) error {
+	if q.Cause != protocol.CauseNoCursor && q.Cause != protocol.CauseExpired {
+		return nil
+	}
+	seen := protocol.LogSeen{NotedCreated: q.Known.CreatedUnixNano, Created: created(info), Cursor: q.Cursor.Revision(), Last: info.Last}
+	answer := protocol.LogIsSame(seen)
+	r.decide("log_is_same", answer.String(), "noted_created", seen.NotedCreated, "created", seen.Created, "cursor", seen.Cursor, "last", seen.Last)
+	if !answer.Changed() {
+		return nil
+	}
+	if err := p.confirmChanged(ctx, q.Cursor, q.Known); err != nil {
+		return err
+	}
+	if q.Cause = protocol.CauseReplaced; answer == protocol.LogRewound {
+		q.Cause = protocol.CauseRewound
+	}
+	q.Err = &kv.LogChangedError{Bucket: info.Bucket, Replaced: answer == protocol.LogReplaced, Cursor: q.Cursor, Last: info.Last,
+		NotedCreated: time.Unix(0, q.Known.CreatedUnixNano), Created: info.Created}
+	return nil
+}
+
+// listingTruth decides whether a row that the bucket does not list may be deleted.
+func listingTruth(q Request, info kv.LogInfo, r *Report) protocol.Truth {
 	truth := protocol.ListingTruth(info.Retention.Protocol(), q.Cursor.SeenEvicting)
 	r.decide("listing_truth", truth.String(), "evicts", info.Retention.EvictsCurrentValues, "known", !info.Retention.Unknown,
 		"first", info.Retention.First, "seen_evicting", q.Cursor.SeenEvicting)
 	if truth = protocol.TruthFor(q.Tables.Mirror, truth); q.Tables.Mirror {
 		r.decide("truth_for", truth.String(), "mirror", true)
 	}
-	hasData, err := p.hasData()
-	if err != nil {
-		return Outcome{}, err
-	}
-	if q.Cause == protocol.CauseNoCursor {
-		needed := protocol.CursorlessStartNeedsRepair(p.o.Mode, p.o.Source != nil, hasData, truth)
-		r.decide("cursorless_start_needs_repair", fmt.Sprint(needed), "mode", p.o.Mode.String(), "source", p.o.Source != nil,
-			"has_data", hasData, "truth", truth.String())
-		if !needed {
-			return Outcome{Cursor: q.Cursor, Known: q.Known, Owed: q.Owed, Relist: true}, nil
-		}
-	}
-	if firstExpired && q.Cause == protocol.CauseExpired {
-		again := protocol.ExpiryStartsOver(p.o.Mode, p.o.Source != nil, hasData, q.Cursor.Revision())
-		r.decide("expiry_starts_over", fmt.Sprint(again), "mode", p.o.Mode.String(), "source", p.o.Source != nil, "has_data", hasData)
-		if again {
-			return beginIncomplete(q, info, protocol.PlanRelist, r), nil
-		}
-	}
-	in := p.planInput(q, truth)
-	if hasData && p.mayBeAdopting(q) {
-		in.Cause = protocol.CauseReplaced
-	}
-	return p.run(ctx, in, q, info, r)
+	return truth
+}
+
+// startNeedsRepair decides whether a fold without a cursor needs more than the bucket's current values.
+func startNeedsRepair(in protocol.PlanInput, hasData bool, r *Report) bool {
+	needed := protocol.CursorlessStartNeedsRepair(in.Mode, in.Source, hasData, in.Truth)
+	r.decide("cursorless_start_needs_repair", fmt.Sprint(needed), "mode", in.Mode.String(), "source", in.Source,
+		"has_data", hasData, "truth", in.Truth.String())
+	return needed
+}
+
+// startsOver decides whether a fold whose first watch has expired reads the bucket again.
+func startsOver(in protocol.PlanInput, hasData bool, cursor kv.Cursor, r *Report) bool {
+	again := protocol.ExpiryStartsOver(in.Mode, in.Source, hasData, cursor.Revision())
+	r.decide("expiry_starts_over", fmt.Sprint(again), "mode", in.Mode.String(), "source", in.Source, "has_data", hasData)
+	return again
 }
 
 func (p *Repairer) planInput(q Request, truth protocol.Truth) protocol.PlanInput {

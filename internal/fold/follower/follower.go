@@ -1,15 +1,3 @@
-// Package follower follows a log into a store. It is the shell around machine.M: it turns the machine's effects into
-// calls, and their results into inputs. It sees raw updates only; a Handler gives them meaning.
-//
-// A Batch is a group of updates, and a flush runs the hooks of one or more batches and commits them. An update crosses
-// three goroutines:
-//
-//	receiver (watch.go)     reads it into a Batch; Handler.Parse
-//	worker   (flush.go)     Handler.RunHooks, then commits updates and cursor atomically
-//	loop     (follower.go)  Handler.Publish, then publishes the new Status
-//
-// The loop owns the state. Other goroutines post events to its inbox, and read or wait for the Status that it publishes
-// after each step (status.go). Repairs and audits (repair.go) send their changes through the same flushes (inject.go).
 package follower
 
 import (
@@ -84,9 +72,7 @@ type event struct {
 	report   *repair.Report  // of a repair or an audit that has ended
 	refusal  error           // without an input: see awaitRemedy
 	queuedAt uint64          // without an input or a refusal: the log's head, when the fold begins to wait for its turn
-	identity *kv.LogIdentity // with Repaired
-	listed   uint64          // with Repaired: see repair.Outcome
-	unmarked uint64          // the same
+	outcome  *repair.Outcome // with a Repaired that has no error
 	from     injector        // with Injected
 	swept    bool            // without an input: the first sweep of a watch has ended
 	lost     bool            // with Opened and Received: deletes up to there may have been evicted unseen

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/eviction"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -24,7 +25,7 @@ type logState struct {
 
 	latest  atomic.Pointer[reading]              // of this log; never nil
 	markers atomic.Pointer[protocol.MarkerRules] // as last read
-	evicts  atomic.Bool                          // the log could evict current values when the last watch opened, or at a poll since
+	risk    eviction.Risk                        // since the last watch opened, and on until the next does
 
 	mu       sync.Mutex
 	identity kv.LogIdentity // its slice is replaced, never written to
@@ -63,7 +64,7 @@ func (l *logState) opened(r *reading) {
 	i := r.info
 	l.latest.Store(r)
 	l.markers.Store(new(i.Markers))
-	l.evicts.Store(i.Retention.EvictsCurrentValues)
+	l.risk.Reset(i.Retention)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.keysAtOpen.Store(i.Subjects)
@@ -78,9 +79,7 @@ func (l *logState) opened(r *reading) {
 func (l *logState) read(r *reading) bool {
 	i := r.info
 	l.markers.Store(new(i.Markers))
-	if i.Retention.EvictsCurrentValues {
-		l.evicts.Store(true)
-	}
+	l.risk.Note(i.Retention)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.identity.CreatedUnixNano != i.Created.UnixNano() {

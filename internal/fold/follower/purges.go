@@ -58,6 +58,7 @@ func (f *Follower) pollLog() {
 	})
 }
 
+// check reads the log, compares it with the fold's rows and the previous reading, and requests an audit if that shows a purge.
 func (d *purgeDetector) check() error {
 	f := d.f
 	d.noteAgeLimit(f.log.getIdentity().AgeLimit)
@@ -67,23 +68,16 @@ func (d *purgeDetector) check() error {
 	}
 	info := r.info
 	d.noteAgeLimit(info.Retention.AgeLimit.Nanoseconds())
-	if !d.canPurge() && (f.sweeper == nil || !info.Markers.MessageTTL) {
+	mirrorsTTLs := f.sweeper != nil && info.Markers.MessageTTL
+	if !d.canPurge() && !mirrorsTTLs {
 		return nil
 	}
+	// Until the fold has caught up, an old row may just not have been overwritten yet.
 	if err := f.waitCaughtUp(info.Last); err != nil {
 		return err
 	}
-	snap, err := f.cfg.Store.Snapshot()
+	oldest, keeps, err := d.sampleRows(info)
 	if err != nil {
-		return err
-	}
-	keeps := !info.Retention.EvictsCurrentValues && !info.Retention.Unknown && !snap.Cursor().SeenEvicting
-	signs, unproven := protocol.PurgeSigns{First: info.First}, f.Status().Unproven
-	signs.OldestRow, err = oldestRow(f.ctx, snap, f.cfg.Scope, func(key string, r store.Record) bool {
-		// Once doubts are unproven, the sign would only repeat them.
-		return keeps || !unproven && f.cfg.Tables.KindOf(key) == protocol.RowKept && d.tooYoungToAgeOut(r, info)
-	})
-	if err = errors.Join(err, snap.Close()); err != nil {
 		return err
 	}
 	// An audit that is under way may have listed the bucket before the purge, and would clear a new mark. The counts keep the
@@ -91,15 +85,39 @@ func (d *purgeDetector) check() error {
 	if f.audits.running.Load() {
 		return nil
 	}
-	if keeps {
-		signs.KeysBefore, signs.Keys = max(d.keys, f.log.keysAtOpen.Swap(0)), info.Subjects
-	}
-	if keeps || f.sweeper != nil {
-		signs.RemovedAudited, signs.Removed = d.removed, info.Last-info.Messages
-	}
-	d.keys = signs.Keys
+	signs := d.countSigns(info, keeps)
+	signs.First, signs.OldestRow = info.First, oldest
 	d.act(protocol.CheckPurge(signs), signs.Removed, info.Last, keeps)
 	return nil
+}
+
+// sampleRows returns the lowest revision among some rows that eviction cannot have removed from the log, or 0. keeps is true
+// if that holds for all rows, since the log has never evicted and cannot now.
+func (d *purgeDetector) sampleRows(info kv.LogInfo) (oldest uint64, keeps bool, err error) {
+	f := d.f
+	snap, err := f.cfg.Store.Snapshot()
+	if err != nil {
+		return 0, false, err
+	}
+	keeps = !info.Retention.EvictsCurrentValues && !info.Retention.Unknown && !snap.Cursor().SeenEvicting
+	unproven := f.Status().Unproven // the sign would only repeat such doubts
+	oldest, err = oldestRow(f.ctx, snap, f.cfg.Scope, func(key string, r store.Record) bool {
+		return keeps || !unproven && f.cfg.Tables.KindOf(key) == protocol.RowKept && d.tooYoungToAgeOut(r, info)
+	})
+	return oldest, keeps, errors.Join(err, snap.Close())
+}
+
+// countSigns returns the log's counts beside the earlier ones, and keeps the key count for the next check. Eviction changes
+// them too, so on a log that evicts they serve only for the routine audit of mirrored rows.
+func (d *purgeDetector) countSigns(info kv.LogInfo, keeps bool) (s protocol.PurgeSigns) {
+	if keeps {
+		s.KeysBefore, s.Keys = max(d.keys, d.f.log.keysAtOpen.Swap(0)), info.Subjects
+	}
+	if keeps || d.f.sweeper != nil {
+		s.RemovedAudited, s.Removed = d.removed, info.Last-info.Messages
+	}
+	d.keys = s.Keys
+	return s
 }
 
 // canPurge reports whether the bucket allows purges. It assumes so until the settings are read.

@@ -133,7 +133,7 @@ func (f *Follower) startRepair(e machine.Repair) {
 		ev := event{report: report}
 		switch {
 		case err == nil:
-			ev.identity, ev.listed, ev.unmarked = &out.Known, out.Listed, out.Unmarked
+			ev.outcome = &out
 			// Adopting a rewound log can change nothing but the samples.
 			changed := out.Known.CreatedUnixNano != q.Known.CreatedUnixNano || !slices.Equal(out.Known.Samples, q.Known.Samples)
 			ev.in = machine.Repaired{Cursor: out.Cursor, PendingAudit: out.Owed, Relist: out.Relist, NewLog: changed}
@@ -167,20 +167,42 @@ func (f *Follower) repaired(in machine.Repaired, ev event) machine.Input {
 		return failed
 	}
 	f.repairs.futile++
-	if in.Err == nil && f.loading(f.repairs.startedAt) {
-		f.loadTo = ev.report.Last
-	}
+	f.clearRefusal()
 	if ev.report.Artifact != "" {
 		f.mirrorAudited.Store(false)
 	}
-	if in.Err == nil && ev.report.Plan != "" { // it has removed or marked the fold's own rows
-		f.unmarkedTo = ev.unmarked
+	if in.Err == nil {
+		f.noteOutcome(ev.outcome, ev.report)
 	}
-	f.repairs.identity, f.repairs.listed = ev.identity, ev.listed
-	f.repairs.adopted = ev.report.Plan == protocol.PlanAdopt.String()
-	f.clearRefusal()
-	f.logReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone, "repair", in.Err)
+	if in.Err == nil && ev.outcome.Adopted {
+		f.logAdoption(ev.report)
+	} else {
+		f.logReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone, "repair", in.Err)
+	}
 	return in
+}
+
+// noteOutcome keeps the parts of a repair's outcome that the machine does not see.
+func (f *Follower) noteOutcome(out *repair.Outcome, report *repair.Report) {
+	if f.loading(f.repairs.startedAt) {
+		f.loadTo = report.Last
+	}
+	if hadWork(report) { // it has removed or marked the fold's own rows
+		f.unmarkedTo = out.Unmarked
+	}
+	f.repairs.identity, f.repairs.listed, f.repairs.adopted = &out.Known, out.Listed, out.Adopted
+}
+
+// hadWork reports whether a repair or an audit got as far as a plan. A first start needs none.
+func hadWork(r *repair.Report) bool { return r.Plan != "" }
+
+func (f *Follower) logAdoption(r *repair.Report) {
+	if f.cfg.Repair.AdoptNewLog {
+		f.cfg.Logger.Warn("fold: local data replaced from a new log; unset AdoptNewLog now", "report", r)
+	} else {
+		f.cfg.Logger.Warn("fold: local data replaced from the bucket, as fold adopt-log permitted", "report", r)
+	}
+	keepReport(&f.draft.Repair, r, f.cfg.Events.RepairDone)
 }
 
 func (f *Follower) repairFailed(in machine.RepairFailed, ev event) {
@@ -229,17 +251,12 @@ func (f *Follower) adoptIdentity() {
 
 // logReport logs a report, keeps it for Status and passes it to the callback, unless there was nothing to do.
 func (f *Follower) logReport(latest **repair.Report, r *repair.Report, callback func(*repair.Report), what string, err error) {
-	if r == nil || r.Plan == "" && err == nil {
+	if r == nil || !hadWork(r) && err == nil {
 		return
 	}
-	switch {
-	case err != nil:
+	if err != nil {
 		f.cfg.Logger.Error("fold: "+what+" failed", "report", r, "hint", hintOf(err))
-	case r.Plan == protocol.PlanAdopt.String() && !f.cfg.Repair.AdoptNewLog:
-		f.cfg.Logger.Warn("fold: local data replaced from the bucket, as fold adopt-log permitted", "report", r)
-	case r.Plan == protocol.PlanAdopt.String():
-		f.cfg.Logger.Warn("fold: local data replaced from a new log; unset AdoptNewLog now", "report", r)
-	default:
+	} else {
 		f.cfg.Logger.Info("fold: "+what+" done", "report", r)
 	}
 	keepReport(latest, r, callback)

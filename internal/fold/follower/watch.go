@@ -15,32 +15,35 @@ import (
 // closeTimeout bounds the deletion of a watch's consumer.
 const closeTimeout = 2 * time.Second
 
-// openWatch is one open watch and its receive goroutine.
+// openWatch is one open watch and its receiver.
 type openWatch struct {
+	// Shared with the loop and the sweeper.
+	reading  *reading // of the log when it opened
+	after    kv.Cursor
+	requests chan machine.Receive // at most one is outstanding
+	ctx      context.Context      // ends when it is closed
+	cancel   context.CancelFunc
+	skipped  atomic.Uint64 // gaps.skipped, for the sweep
+	turn     *turns.Turn   // held until the fold has caught up; may be nil
+
+	// Owned by the receiver.
 	w            kv.Watch
-	reading      *reading // of the log when it opened
-	after        kv.Cursor
-	requests     chan machine.Receive // at most one is outstanding
-	ctx          context.Context      // ends when it is closed
-	cancel       context.CancelFunc
 	err          error  // why the watch ended; reported at the next request
 	reported     uint64 // the highest revision reported to the machine
+	watermark    kv.Watermark
 	order        orderFilter
+	gaps         gapDetector
 	warned       bool // about updates out of order
 	sawTTL       bool // on a log that was stated to have none
 	urgent, lost bool // of the batch being received, as in event
 	behind       bool // it was interrupted, and has not delivered the backlog yet
-	watermark    kv.Watermark
-	gaps         gapDetector
-	skipped      atomic.Uint64 // gaps.skipped, for the sweep
-	turn         *turns.Turn   // held until the fold has caught up; may be nil
 }
 
 // open starts a receiver, which opens a watch and posts the result.
 func (f *Follower) open(e machine.OpenWatch) {
 	req := kv.OpenRequest{Scope: f.cfg.Scope, After: e.After, Known: f.log.getIdentity(), Stood: f.watermark, OnGap: OnGap(f.cfg.Repair.Mode, f.cfg.Tables), Abandoned: f.abandoned}
 	// Lost stays 0 if the log could evict: evicted values are gone even if its settings have changed since.
-	if !f.lostAt.IsZero() && !f.log.evicts.Load() {
+	if !f.lostAt.IsZero() && !f.log.risk.Possible() {
 		req.Lost = max(time.Since(f.lostAt), 1)
 	}
 	if e.Relist {
@@ -118,11 +121,11 @@ func (f *Follower) receive(ctx context.Context, ow *openWatch) {
 	}
 }
 
-// next answers one request: it collects deliveries into a batch and parses each as it arrives. If an error follows a
-// delivery, next returns the batch and reports the error at the next request.
+// next answers one request with a batch, or with the end of the watch. If an error follows a delivery, next returns the batch
+// and reports the error at the next request.
 func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) event {
 	if ow.err != nil {
-		return event{in: machine.WatchEnded{End: endOf(ow.err), Err: ow.err}, watermark: ow.watermark}
+		return ow.ended()
 	}
 	if f.pending.Load() == 0 { // the batch may wait for a long time
 		f.pool.dropLarge()
@@ -130,50 +133,64 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 	batch := f.pool.get()
 	var s machine.Batch
 	for {
-		from, bytes := len(batch.Updates), s.Bytes
-		d, err := ow.w.Next(ctx, kv.Delivery{Updates: batch.Updates}, r.Max-from, r.MaxBytes-s.Bytes)
-		if err != nil {
-			if ow.err = err; from == 0 && s.Frontier == 0 && s.AuditReasons == 0 {
-				return event{in: machine.WatchEnded{End: endOf(err), Err: err}, watermark: ow.watermark}
-			}
+		d, err := ow.w.Next(ctx, kv.Delivery{Updates: batch.Updates}, r.Max-s.Updates, r.MaxBytes-s.Bytes)
+		if ow.err = err; err != nil {
 			break
 		}
-		batch.Updates = d.Updates
-		s.AuditReasons |= f.dropOld(ow, batch, from)
-		if d.Stood != (kv.Watermark{}) {
-			ow.watermark = d.Stood
-		}
-		s.AuditReasons |= f.observeGaps(ow, batch.Updates[from:], &d)
-		for i := range batch.Updates[from:] {
-			u := &batch.Updates[from+i]
-			if u.Version.Seq() > s.High.Seq() {
-				s.High, s.HighMillis = u.Version, uint64(max(u.UnixNano, 0))/1e6
-			}
-			if kv.Reserved(u.Key) { // only advances the cursor
-				s.Frontier = max(s.Frontier, u.Version.Seq())
-				if u.Version.Seq() > 0 && u.UnixNano > 0 {
-					batch.reserved = kv.Sample{Revision: u.Version.Seq(), UnixNano: u.UnixNano}
-				}
-				continue
-			}
-			s.Bytes += u.Size()
-			s.Evicted = s.Evicted || u.Op == kv.OpAgedOut || u.TTL > 0 && f.unexpectedTTL(ow, u)
-		}
-		ow.turn.Received(len(batch.Updates)-from, s.Bytes-bytes)
-		batch.filter(from, func(u *kv.Update) bool { return !kv.Reserved(u.Key) })
-		s.Frontier, s.Evicted = max(s.Frontier, d.Frontier), s.Evicted || d.Skipped
-		f.parse(batch, from)
-		f.pending.Store(d.Pending)
-		enough := len(batch.Updates) >= r.Max || s.Bytes >= r.MaxBytes || d.Pending == 0
-		if (len(batch.Updates) > 0 || s.Frontier > ow.reported || s.AuditReasons&kv.AuditIdentity != 0) && (!r.Gather || enough) {
+		f.addDelivery(ow, batch, &s, &d)
+		news := s.Updates > 0 || s.Frontier > ow.reported || s.AuditReasons&kv.AuditIdentity != 0
+		gathering := r.Gather && d.Pending > 0 && s.Updates < r.Max && s.Bytes < r.MaxBytes
+		if news && !gathering {
 			break
 		}
 	}
+	if ow.err != nil && s.Updates == 0 && s.Frontier == 0 && s.AuditReasons == 0 {
+		return ow.ended()
+	}
 	ow.reported = max(ow.reported, s.High.Seq(), s.Frontier)
-	s.Updates = len(batch.Updates)
 	ev := event{in: machine.Received{Batch: s}, batch: batch, urgent: ow.urgent, lost: ow.lost}
 	ow.urgent, ow.lost = false, false
 	return ev
+}
+
+func (ow *openWatch) ended() event {
+	return event{in: machine.WatchEnded{End: endOf(ow.err), Err: ow.err}, watermark: ow.watermark}
+}
+
+// addDelivery checks and parses the updates that d has appended to those of batch, and adds them to the summary s.
+func (f *Follower) addDelivery(ow *openWatch, batch *Batch, s *machine.Batch, d *kv.Delivery) {
+	from, bytes := s.Updates, s.Bytes
+	batch.Updates = d.Updates
+	if d.Stood != (kv.Watermark{}) {
+		ow.watermark = d.Stood
+	}
+	s.AuditReasons |= f.dropOld(ow, batch, from)
+	s.AuditReasons |= f.observeGaps(ow, batch.Updates[from:], d)
+	f.summarize(ow, batch, s, from)
+	ow.turn.Received(len(batch.Updates)-from, s.Bytes-bytes)
+	batch.filter(from, func(u *kv.Update) bool { return !kv.Reserved(u.Key) })
+	s.Updates, s.Frontier, s.Evicted = len(batch.Updates), max(s.Frontier, d.Frontier), s.Evicted || d.Skipped
+	f.parse(batch, from)
+	f.pending.Store(d.Pending)
+}
+
+// summarize adds the revisions, sizes and evictions of batch.Updates[from:] to s. A reserved key only advances the cursor.
+func (f *Follower) summarize(ow *openWatch, batch *Batch, s *machine.Batch, from int) {
+	for i := from; i < len(batch.Updates); i++ {
+		u := &batch.Updates[i]
+		rev := u.Version.Seq()
+		if rev > s.High.Seq() {
+			s.High, s.HighMillis = u.Version, uint64(max(u.UnixNano, 0))/1e6
+		}
+		if kv.Reserved(u.Key) {
+			if s.Frontier = max(s.Frontier, rev); rev > 0 && u.UnixNano > 0 {
+				batch.reserved = kv.Sample{Revision: rev, UnixNano: u.UnixNano}
+			}
+			continue
+		}
+		s.Bytes += u.Size()
+		s.Evicted = s.Evicted || u.Op == kv.OpAgedOut || u.TTL > 0 && f.unexpectedTTL(ow, u)
+	}
 }
 
 // observeGaps returns the reasons for an audit that a delivery gives, and notes whether that is urgent.
@@ -196,7 +213,8 @@ func (f *Follower) unexpectedTTL(ow *openWatch, u *kv.Update) bool {
 	if ow.reading.info.Retention.EvictsInside {
 		return false
 	}
-	if f.log.evicts.Store(true); !ow.sawTTL {
+	f.log.risk.Note(kv.Retention{EvictsCurrentValues: true, EvictsInside: true})
+	if !ow.sawTTL {
 		ow.sawTTL = true
 		f.cfg.Logger.Warn("fold: a message has an unexpected TTL, so the bucket now counts as evicting", "key", u.Key, "revision", u.Version.Seq())
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"sync/atomic"
 
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -48,7 +49,9 @@ type Batch struct {
 	index  map[string]int // of the operation on a key
 	count  int            // of operations, those with errors too
 	errs   []error
-	fence  *fencing // of the first writer
+	// fence and reader are those of the first writer.
+	fence  *fencing
+	reader *atomic.Pointer[Fold]
 
 	used      bool
 	committed bool
@@ -116,7 +119,7 @@ func (b *Batch) Commit(ctx context.Context) error {
 		return fmt.Errorf("commit batch: %w", err)
 	}
 	b.committed, b.last = true, version.Seq()
-	return nil
+	return awaitWritten(ctx, b.reader, b.last, b.batch.Ops...)
 }
 
 // Revision returns the revision of the last operation, or Seq(0) if the batch is empty or not committed. A fold that has
@@ -124,7 +127,8 @@ func (b *Batch) Commit(ctx context.Context) error {
 func (b *Batch) Revision() Revision { return Seq(b.last) }
 
 // add adds an operation, or records its error.
-func (b *Batch) add(of kv.Bucket, by *fencing, op kv.BatchOp, err error) {
+func (b *Batch) add(w *writer, op kv.BatchOp, err error) {
+	of, by := w.bucket, w.fence
 	if b.used {
 		return // Commit returns ErrBatchUsed
 	}
@@ -148,7 +152,7 @@ func (b *Batch) add(of kv.Bucket, by *fencing, op kv.BatchOp, err error) {
 		return
 	}
 	if b.fence == nil {
-		b.fence = by
+		b.fence, b.reader = by, w.reader
 	}
 	b.index[op.Key] = i
 	b.batch.Ops = append(b.batch.Ops, op)

@@ -8,6 +8,7 @@ import (
 	"hash/maphash"
 	"log/slog"
 	"strings"
+	"sync/atomic"
 
 	"google.golang.org/protobuf/proto"
 
@@ -32,6 +33,10 @@ type Builder struct {
 	errs    []error
 	// refoldRows is the number of rows that a migration checks per batch.
 	refoldRows int
+	// wholeSchema is true if a Binder registers every table, so that some may lie outside the scope.
+	wholeSchema bool
+	// running is the fold, once Start has succeeded.
+	running atomic.Pointer[Fold]
 }
 
 // NewBuilder returns a builder for a fold of the bucket into the store. Start reports invalid options.
@@ -114,7 +119,7 @@ func (b *Builder) checkTable(t *schema.Table) error {
 	if t.Bucket != b.logical {
 		return &BucketError{What: "table " + t.GoName, Has: t.Bucket, Want: b.logical, hint: hintTableOfFold}
 	}
-	if !scopeIntersects(b.o.Scope, t) {
+	if !b.wholeSchema && !scopeIntersects(b.o.Scope, t) {
 		return fmt.Errorf("its keys %q are all outside of the fold's scope %v", t.Key(), b.o.Scope)
 	}
 	for _, other := range b.tables {
@@ -160,6 +165,7 @@ func (b *Builder) Start(ctx context.Context) (*Fold, error) {
 	cfg := f.followerConfig(b.bucket, b.bucket)
 	f.sink.describeMirrored(&cfg)
 	f.begin(cfg)
+	b.running.Store(f)
 	return f, nil
 }
 

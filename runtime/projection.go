@@ -102,14 +102,8 @@ func ProjectedUnorderedTable[K Key, V proto.Message](b *ProjectionBuilder, d *De
 }
 
 func (b *ProjectionBuilder) add(d *desc) (v *view) {
-	var opts []TableOption
-	for _, c := range b.o.Tables {
-		if c.d == d {
-			opts = append(opts, c.opts...)
-		}
-	}
 	if b.descs = append(b.descs, d); b.err == nil {
-		v, b.err = b.b.register(d, opts)
+		v, b.err = b.b.register(d, optionsOf(b.o.Tables, d))
 	}
 	return v
 }
@@ -121,6 +115,9 @@ type Projection struct {
 	codec   *rowcodec.Stream
 	decider *projection.Decider
 }
+
+// Base returns the projection's fold. It is for the module's root package.
+func (p *Projection) Base() *Fold { return p.Fold }
 
 // Project starts a projection, as [Builder.Start] starts a fold. Generated code wraps it.
 //

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"reflect"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -27,6 +28,7 @@ type writer struct {
 	desc   *desc
 	o      writerOptions
 	fence  *fencing
+	reader *atomic.Pointer[Fold] // the fold that writes wait for, or nil
 }
 
 func newWriter(b Bucket, d *desc, opts []WriterOption) *writer {
@@ -78,7 +80,7 @@ func (w *writer) write(ctx context.Context, kind kv.BatchKind, k anyKey, m proto
 
 func (w *writer) writeIn(b *Batch, kind kv.BatchKind, k anyKey, m proto.Message, at anyKey, seq uint64) {
 	_, op, err := w.putOp(kind, k, m, at, seq)
-	b.add(w.bucket, w.fence, op, err)
+	b.add(w, op, err)
 }
 
 // putOp returns the key of m and the operation that writes it. If k is not nil, m must agree with it. at and seq are the
@@ -159,7 +161,7 @@ func (w *writer) send(ctx context.Context, k anyKey, op kv.BatchOp) (anyKey, uin
 	if err != nil {
 		return nil, 0, fmt.Errorf("write %s: %w", w.name(), err)
 	}
-	return k, version.Seq(), nil
+	return k, version.Seq(), awaitWritten(ctx, w.reader, version.Seq(), op)
 }
 
 func (w *writer) delete(ctx context.Context, k anyKey, opts []DeleteOption) (anyKey, uint64, error) {
@@ -175,12 +177,12 @@ func (w *writer) delete(ctx context.Context, k anyKey, opts []DeleteOption) (any
 	if err != nil {
 		return nil, 0, fmt.Errorf("delete %s: %w", w.name(), err)
 	}
-	return k, version.Seq(), nil
+	return k, version.Seq(), awaitWritten(ctx, w.reader, version.Seq(), op)
 }
 
 func (w *writer) deleteIn(b *Batch, k anyKey, opts []DeleteOption) {
 	op, err := w.deleteOp(k, opts)
-	b.add(w.bucket, w.fence, op, err)
+	b.add(w, op, err)
 }
 
 func (w *writer) deleteOp(k anyKey, opts []DeleteOption) (op kv.BatchOp, err error) {
@@ -225,7 +227,7 @@ func (w *writer) mutate(ctx context.Context, k anyKey, f mutateFunc) (anyKey, ui
 			return nil, 0, err
 		}
 		written, seq, err := w.send(ctx, k, op)
-		if !errors.Is(err, kv.ErrConflict) {
+		if seq != 0 || !errors.Is(err, kv.ErrConflict) {
 			return written, seq, err
 		}
 		if attempt+1 >= w.o.attempts {

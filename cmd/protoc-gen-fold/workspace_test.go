@@ -84,6 +84,8 @@ import (
 )
 
 func Test(t *testing.T) {
+	var tables hostsv1fold.EdgeTables // of both files
+	_, _ = tables.Host, tables.ZoneState
 	host := &hostsv1.Host{}
 	host.SetZone(hostsv1.Zone_ZONE_EAST)
 	host.SetKind(1)
@@ -124,8 +126,9 @@ func TestBufWorkspace(t *testing.T) {
 		outputs = append(outputs, generated(t, dir))
 	}
 	want := []string{
-		"gen/hosts/v1/hosts.pb.go", "gen/hosts/v1/hostsv1fold/hosts.fold.go", "gen/hosts/v1/hostsv1fold/zone.fold.go", "gen/hosts/v1/zone.pb.go", "gen/kinds/v1/kind.pb.go",
-		"gen/sites/v1/site.pb.go", "gen/sites/v1/sitesv1fold/site.fold.go",
+		"gen/hosts/v1/hosts.pb.go", "gen/hosts/v1/hostsv1fold/all.buckets.fold.go", "gen/hosts/v1/hostsv1fold/hosts.fold.go",
+		"gen/hosts/v1/hostsv1fold/zone.fold.go", "gen/hosts/v1/zone.pb.go", "gen/kinds/v1/kind.pb.go",
+		"gen/sites/v1/site.pb.go", "gen/sites/v1/sitesv1fold/all.buckets.fold.go", "gen/sites/v1/sitesv1fold/site.fold.go",
 	}
 	if diff := cmp.Diff(want, slices.Sorted(maps.Keys(outputs[0]))); diff != "" {
 		t.Errorf("files (-want +got):\n%s", diff)

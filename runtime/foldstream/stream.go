@@ -19,7 +19,10 @@ import (
 
 // Stream is a stream whose records are messages of type E. It is safe for concurrent use. Its errors are those of package
 // client.
-type Stream[E proto.Message] struct{ log streamLog }
+type Stream[E proto.Message] struct {
+	log    streamLog
+	source fold.StreamLog // set by Of
+}
 
 // New returns the stream at addr. It does not contact the server. If addr or E's stream option is invalid, each use fails.
 func New[E proto.Message](c *client.Client, addr string) *Stream[E] {
@@ -30,11 +33,23 @@ func New[E proto.Message](c *client.Client, addr string) *Stream[E] {
 	} else if err == nil {
 		_, err = nova.ParseAddr(addr)
 	}
-	return &Stream[E]{streamLog{c: c, addr: addr, codec: codec, err: err}}
+	return &Stream[E]{log: streamLog{c: c, addr: addr, codec: codec, err: err}}
 }
 
 // Log returns the stream as the source of a projection. It is for generated code.
-func (s *Stream[E]) Log() fold.StreamLog { return &projectionLog{streamLog: s.log} }
+func (s *Stream[E]) Log() fold.StreamLog {
+	if s.source != nil {
+		return s.source
+	}
+	return &projectionLog{streamLog: s.log}
+}
+
+// Of returns a stream that serves only as the source of a projection. It is for package foldtest.
+func Of[E proto.Message](source fold.StreamLog) *Stream[E] {
+	s := New[E](nil, source.Name())
+	s.source = source
+	return s
+}
 
 // Info returns the stream's creation time, retention and bounds, as the Live option of package rounds needs them.
 func (s *Stream[E]) Info(ctx context.Context) (kv.LogInfo, error) { return s.log.Info(ctx) }

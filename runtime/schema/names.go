@@ -35,6 +35,9 @@ func fieldGoName(name string) string {
 	return "X" + b.String()
 }
 
+// BucketGoName returns the generated name of a bucket's schema: AppConfig for "app-config".
+func BucketGoName(bucket string) string { return fieldGoName(strings.ReplaceAll(bucket, "-", "_")) }
+
 // messageGoName returns protoc-gen-go's name for the message: Outer_Inner for a nested one.
 func messageGoName(md protoreflect.MessageDescriptor) string {
 	name := string(md.FullName())

@@ -367,6 +367,7 @@ func (f *Follower) becomeHydrated() {
 	}
 	cursor := f.m.Committed()
 	f.cfg.Logger.Info("fold: hydrated", "cursor", cursor.String())
+	saveEmpty(f.cfg.Store, cursor.IsNone())
 	if fn := f.cfg.Events.BeforeHydrated; fn != nil {
 		fn()
 	}

@@ -61,7 +61,7 @@ func (f *Follower) load() (err error) {
 		// As a mirror it dropped or skipped what a table now keeps.
 		f.draft.PendingAudit = f.draft.PendingAudit.Add(kv.AuditListing, cursor.Revision())
 	}
-	f.draft.Resumed = !f.loading(cursor)
+	f.draft.Resumed = !f.loading(cursor) || cursor.IsNone() && wasEmpty(s)
 	f.mirrorAudited.Store(cursor.IsNone() || stored[metaMirrored] == f.mirroredAt(cursor))
 	f.deletes.since.Store(cursor.Revision())
 	f.abandoned = lastConsumer(s)

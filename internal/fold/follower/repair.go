@@ -215,7 +215,14 @@ func (f *Follower) repairFailed(in machine.RepairFailed, ev event) {
 	}
 	f.draft.WatchErr = in.Err
 	keepReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone)
-	f.cfg.Logger.Warn("fold: repair failed; retrying", "err", in.Err)
+	if !f.m.Committed().IsNone() {
+		f.cfg.Logger.Warn("fold: repair failed; retrying", "err", in.Err)
+		return
+	}
+	f.cfg.Logger.Warn("fold: the first load can't begin; retrying", "err", in.Err)
+	if fn := f.cfg.Events.WatchLost; fn != nil {
+		fn(in.Err)
+	}
 }
 
 // errEvictedSince fails a repair or an audit that assumed a complete listing, once an eviction has been seen.

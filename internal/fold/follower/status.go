@@ -1,6 +1,7 @@
 package follower
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -106,7 +107,7 @@ func (p *published) set(s Status) {
 		s.LastApply = time.Now()
 	}
 	if p.advanced != nil && (s.Cursor != old.Cursor || s.Hydrated != old.Hydrated || s.flushed != old.flushed ||
-		s.denied != old.denied || s.logChanged != old.logChanged) {
+		s.denied != old.denied || s.logChanged != old.logChanged || s.Failures != old.Failures || s.Resumable != old.Resumable) {
 		close(p.advanced)
 		p.advanced = nil
 	}
@@ -178,4 +179,19 @@ func (f *Follower) Drain(ctx context.Context) {
 		_ = f.wait(ctx, func(s *Status) bool { return s.flushed >= last })
 	case <-ctx.Done():
 	}
+}
+
+// WaitAppliedOrFailing is WaitApplied, but also returns the error of a follower that waits for an operator, or whose batch
+// has failed this many times in a row.
+func (f *Follower) WaitAppliedOrFailing(ctx context.Context, rev uint64, failures int) (failing error) {
+	err := f.wait(ctx, func(s *Status) bool {
+		if s.Cursor.Revision() >= rev && !s.logChanged {
+			return true
+		}
+		if failing = s.Err; failing == nil && s.Failures >= failures {
+			failing = s.FlushErr
+		}
+		return failing != nil
+	})
+	return cmp.Or(err, failing)
 }

@@ -22,6 +22,7 @@ func TestEveryErrorIsDocumented(t *testing.T) {
 			documented[name] = true
 		}
 	}
+	exported := map[string]bool{} // the root package and runtime are both named fold
 	for at, p := range packages(t) {
 		if p.Name == "main" || under(at, "examples", "gen") || slices.Contains(strings.Split(at, "/"), "internal") {
 			continue
@@ -30,11 +31,13 @@ func TestEveryErrorIsDocumented(t *testing.T) {
 			if name = p.Name + "." + name; !documented[name] {
 				t.Errorf("%s lacks %s", page, name)
 			}
-			delete(documented, name)
+			exported[name] = true
 		}
 	}
 	for name := range documented {
-		t.Errorf("%s lists %s, which is not an exported error", page, name)
+		if !exported[name] {
+			t.Errorf("%s lists %s, which is not an exported error", page, name)
+		}
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 
 // testKits are packages for tests: of this repository, and of those who write an adapter or a store.
 var testKits = []string{
-	"runtime/kv/kvtest", "runtime/store/storetest", "runtime/artifact/objects/objectstest",
+	"foldtest", "runtime/kv/kvtest", "runtime/store/storetest", "runtime/artifact/objects/objectstest",
 	"internal/testkit", "internal/fold/wire/internal/wiretest", "internal/tools/lint",
 	validateTest,
 }
@@ -255,6 +255,10 @@ func TestMetricsAreHooks(t *testing.T) {
 	}
 }
 
+func TestTheRootPackageHasNoStreamClient(t *testing.T) {
+	report(t, heavy(packages(t)["."], map[string][]string{"streams": {module + "/client", "connectrpc.com"}}))
+}
+
 func TestRuntimeHasNoMetricsOrHTTP(t *testing.T) {
 	report(t, heavy(packages(t)["runtime"], map[string][]string{"foldprom": {"github.com/prometheus"}, "foldhttp": {"net/http", "html/template"}}))
 }
@@ -275,7 +279,7 @@ func forUsers(at string, p *pkg) bool {
 	if under(at, testKits...) || p.Name == "main" {
 		return false
 	}
-	return under(at, "runtime", "gen", "client", "proto") || hasGenerated(p)
+	return at == "." || under(at, "runtime", "gen", "client", "proto") || hasGenerated(p)
 }
 
 func heavy(p *pkg, banned map[string][]string) (problems []string) {

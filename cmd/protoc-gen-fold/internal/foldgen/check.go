@@ -152,6 +152,7 @@ func overlapProblem(at, other *table, witness string) schema.Problem {
 // checkNames finds Go names that a package would declare twice.
 func (m *model) checkNames(d *diagnostics) {
 	taken := map[protogen.GoIdent]string{}
+	m.taken = taken
 	for _, f := range m.plugin.Files {
 		declared(f, func(ident protogen.GoIdent, what protoreflect.Descriptor) {
 			taken[ident] = fmt.Sprintf("%s (%s)", what.FullName(), place(what, sourcePath(what)))

@@ -118,7 +118,7 @@ func TestDiagnosticsOfLegalSchemas(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if files, text := generate(req); text != "" || len(files) != 1 {
+		if files, text := generate(req); text != "" || len(files) != 2 {
 			t.Errorf("%s: %d files, %s", option, len(files), text)
 		}
 	}
@@ -177,7 +177,7 @@ func TestDocs(t *testing.T) {
 			t.Errorf("%s\n%v", block[1], err)
 			continue
 		}
-		if files, text := generate(req); text != "" || len(files) != 1 {
+		if files, text := generate(req); text != "" || len(files) == 0 {
 			t.Errorf("%s\n%d files, %s", block[1], len(files), text)
 		}
 	}

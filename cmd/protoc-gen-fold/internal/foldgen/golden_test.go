@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"golang.org/x/tools/txtar"
 	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/pluginpb"
@@ -103,7 +104,8 @@ func sameInAnyOrder(t *testing.T, req *pluginpb.CodeGeneratorRequest, want map[s
 		}
 		maps.Copy(single, got)
 	}
-	if diff := cmp.Diff(want, single); diff != "" {
+	spansFiles := cmpopts.IgnoreMapEntries(func(name, _ string) bool { return path.Base(name) == "all.buckets.fold.go" })
+	if diff := cmp.Diff(want, single, spansFiles); diff != "" {
 		t.Errorf("files alone give another output (-together +alone):\n%s", diff)
 	}
 }

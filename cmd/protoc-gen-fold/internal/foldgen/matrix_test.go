@@ -143,6 +143,12 @@ func checkSize(t *testing.T, name, code string) {
 		}
 	}
 	tables += strings.Count(code, "fold.InTx(")
+	if bound := strings.Count(code, "ReadWriter{"); bound > 0 { // the file of the buckets
+		if lines := strings.Count(code, "\n"); lines > 10+20*bound {
+			t.Errorf("%s has %d lines for %d tables", name, lines, bound)
+		}
+		return
+	}
 	streams := strings.Count(code, "foldstream.New[") + strings.Count(code, "fold.Project(") // and projections
 	if lines, limit := strings.Count(code, "\n"), 100*tables+25*indexes+40*streams; limit == 0 || lines > limit {
 		t.Errorf("%s has %d lines for %d tables and %d indexes, at most %d", name, lines, tables, indexes, limit)
@@ -170,6 +176,11 @@ func typeCheck(t *testing.T, req *pluginpb.CodeGeneratorRequest, got map[string]
 	packages := map[string][]*ast.File{}
 	fset := token.NewFileSet()
 	paths := importPaths(t, req)
+	for name := range got {
+		if base := path.Base(name); base != "all.buckets.fold.go" {
+			paths[strings.TrimSuffix(name, base)+"all.buckets.fold.go"] = paths[name]
+		}
+	}
 	for name, code := range merged(got, goCode(t, req)) {
 		if strings.HasSuffix(name, "_protoopaque.pb.go") { // the same API again, under a build tag
 			continue

@@ -25,6 +25,8 @@ type model struct {
 	files []*file
 	// tables are all tables that compile, those of imported files included.
 	tables []*table
+	// taken says what declares each Go name. check fills it.
+	taken map[protogen.GoIdent]string
 }
 
 // file is a proto file with tables, and the Go file that it becomes.

@@ -82,7 +82,7 @@ func TestGoPackageThatCannotBeImported(t *testing.T) {
 			t.Fatalf("%s: %q", goPackage, problems)
 		}
 		for _, fixed := range []*pluginpb.CodeGeneratorRequest{mustCompile(t, sources{"t.proto": protoFile(offer[1], rowTable)}), with(req, offer[2])} {
-			if files, problems := generate(fixed); len(files) != 1 {
+			if files, problems := generate(fixed); len(files) != 2 {
 				t.Errorf("%s: the hint leads to %s", goPackage, problems)
 			}
 		}

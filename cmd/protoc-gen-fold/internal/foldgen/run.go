@@ -95,7 +95,7 @@ func generate(plugin *protogen.Plugin, o options) error {
 			return err
 		}
 	}
-	return nil
+	return m.emitBuckets()
 }
 
 func checkSuffix(suffix string) error {

@@ -1,0 +1,35 @@
+package follower
+
+import (
+	"os"
+
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// The first load of a log that was never written leaves no cursor, so a file beside the store records it. If anything about
+// that file fails, the next start counts as a first one again.
+
+// emptyFile returns that file, or "" for a store without a path.
+func emptyFile(s store.Store) string {
+	if s == nil {
+		return ""
+	}
+	if _, err := os.Stat(s.Info().Path); err != nil {
+		return ""
+	}
+	return store.SidePath(s.Info().Path, "empty")
+}
+
+// saveEmpty records whether the store's last load left it without a cursor.
+func saveEmpty(s store.Store, empty bool) {
+	if empty {
+		_ = os.WriteFile(emptyFile(s), nil, 0o600)
+	} else {
+		_ = os.Remove(emptyFile(s))
+	}
+}
+
+func wasEmpty(s store.Store) bool {
+	_, err := os.Stat(emptyFile(s))
+	return err == nil
+}

@@ -1,0 +1,45 @@
+package fold
+
+import (
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// The types of package runtime that most programs name.
+type (
+	// Snapshot is a read view of all tables at one revision. Close it before the DB.
+	Snapshot = runtime.Snapshot
+	// Batch writes several rows atomically.
+	Batch = runtime.Batch
+	// Rejection says why a value was refused.
+	Rejection = runtime.Rejection
+	// WrittenError reports a write that is in the bucket, but that this node does not read.
+	WrittenError = runtime.WrittenError
+)
+
+// OpPut is the Op of an event that has a value. Any other removes the row.
+const OpPut = runtime.OpPut
+
+// ErrConflict matches the error of a Create whose row exists, and of an Update whose row has changed.
+var ErrConflict = kv.ErrConflict
+
+// Hint returns advice for the operator about err, or "".
+func Hint(err error) string { return runtime.Hint(err) }
+
+// Reject returns the error with which an apply hook refuses the value of one event, and lets the node go on.
+func Reject[K runtime.Key, V proto.Message](e runtime.Event[K, V], why error) error {
+	return runtime.Reject(e, why)
+}
+
+// RejectRecord returns the error with which a projection's apply refuses its record, and lets the node go on.
+func RejectRecord(why error) error { return runtime.RejectRecord(why) }
+
+// Limit stops a listing after n rows.
+func Limit(n int) runtime.ReadOption { return runtime.Limit(n) }
+
+// WithTTL has the server remove each written value after d; see [DB.With].
+func WithTTL(d time.Duration) runtime.WriterOption { return runtime.WithTTL(d) }

@@ -1,0 +1,137 @@
+package fold
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+// Connect is nats.Connect for a node that must stay up. It succeeds while no server is reachable, reconnects for ever,
+// and leaves a server that stops answering. opts add credentials, TLS and the like. Close the connection after the DB.
+func Connect(ctx context.Context, url string, opts ...nats.Option) (*nats.Conn, error) {
+	conn, err := natskv.Connect(ctx, natskv.ConnectOptions{URL: url, Background: true, Extra: opts})
+	if err != nil {
+		return nil, err
+	}
+	js, err := conn.JetStream()
+	if err != nil {
+		return nil, err
+	}
+	return js.Conn(), nil
+}
+
+// DB is the local copy of one bucket. It is safe for concurrent use.
+type DB[T any] struct {
+	*Node
+	// Tables has a field for each table. Reads are local. A write returns once this node reads it; if the write is in
+	// the bucket but this node rejects it or can't apply it, the error is a [*WrittenError].
+	Tables T
+
+	nc     *nats.Conn // nil with Config.Buckets
+	bucket kv.Bucket
+	schema runtime.Schema[T]
+	binder *runtime.Binder
+}
+
+// Open opens the local copy of a bucket in dir, which it creates if needed, and follows the bucket until Close. Each bucket
+// needs a directory of its own, and one process can have it open.
+//
+// If the store has been loaded before, Open returns without waiting for NATS, and the rows may be stale until the node has
+// caught up; WaitHydrated waits for that. Otherwise Open waits for the first load, until ctx ends. It then fails if the
+// bucket does not exist, unless [CreateBucket] is given. ctx bounds only Open itself.
+//
+// The node retries a failing hook or commit for as long as it fails, and goes on after the bucket has evicted updates
+// that it missed. The fold command reaches it through a private socket in dir.
+func Open[T any](ctx context.Context, nc *nats.Conn, dir string, schema runtime.Schema[T], opts ...Option) (*DB[T], error) {
+	db := &DB[T]{nc: nc, schema: schema}
+	if err := db.open(ctx, dir, opts); err != nil {
+		return nil, fmt.Errorf("open %s: %w", dir, err)
+	}
+	return db, nil
+}
+
+func (db *DB[T]) open(ctx context.Context, dir string, opts []Option) (err error) {
+	c := &Config{BucketName: db.schema.Bucket()}
+	c.Bucket, c.Repair.Mode = db.schema.Bucket(), runtime.RepairContinue
+	switch err := configure(c, opts); {
+	case err != nil:
+		return err
+	case db.schema.Bucket() == "":
+		return errors.New("no schema; pass the one that is generated for the bucket")
+	case c.Version != "":
+		return errors.New("option Version is for projections")
+	}
+	if c.Buckets == nil {
+		if c.Buckets, err = natsBuckets(db.nc, c); err != nil {
+			return err
+		}
+	}
+	if db.bucket, err = c.Buckets(c.BucketName, c.NATS, c.create); err != nil {
+		return err
+	}
+	db.Node, err = startNode(ctx, dir, c, missingBucket, func(store runtime.Store) (*runtime.Fold, error) {
+		b := runtime.NewBuilder(db.bucket, store, c.Options)
+		db.binder = runtime.NewBinder(b, c.tables)
+		db.Tables = db.schema.Bind(db.binder)
+		for _, bind := range c.also {
+			bind(db.binder)
+		}
+		if err := db.binder.Err(); err != nil {
+			return nil, err
+		}
+		return b.Start(ctx)
+	})
+	return err
+}
+
+// natsBuckets returns the default of Config.Buckets.
+func natsBuckets(nc *nats.Conn, c *Config) (func(string, BucketConfig, bool) (kv.Bucket, error), error) {
+	js, err := jetStream(nc, c.Domain)
+	if err != nil {
+		return nil, err
+	}
+	if !nc.Opts.AllowReconnect || nc.Opts.MaxReconnect >= 0 {
+		c.Logger.Warn("fold: this connection gives up during a long outage, and the node then gets no more updates; " +
+			"connect with fold.Connect, or with nats.MaxReconnects(-1)")
+	}
+	return func(name string, cfg BucketConfig, create bool) (kv.Bucket, error) {
+		if create {
+			return natskv.Lazy(js, name, cfg)
+		}
+		return natskv.LazyBind(js, name, cfg)
+	}, nil
+}
+
+func jetStream(nc *nats.Conn, domain string) (jetstream.JetStream, error) {
+	switch {
+	case nc == nil || nc.IsClosed():
+		return nil, fmt.Errorf("the NATS connection is nil or closed: %w", natskv.ErrNotConnected)
+	case domain != "":
+		return jetstream.NewWithDomain(nc, domain)
+	}
+	return jetstream.New(nc)
+}
+
+func missingBucket(err error) error {
+	if !errors.Is(err, kv.ErrBucketNotFound) {
+		return nil
+	}
+	return fmt.Errorf("%w; to create it, pass fold.CreateBucket(fold.BucketConfig{})", err)
+}
+
+// At returns the tables as of a snapshot, for consistent reads of several rows or tables.
+func (db *DB[T]) At(s *Snapshot) T { return db.schema.Bind(db.binder.At(s)) }
+
+// With returns the tables with other options for their writes, such as [WithTTL]. Keep the result for repeated use.
+func (db *DB[T]) With(opts ...runtime.WriterOption) T { return db.schema.Bind(db.binder.With(opts...)) }
+
+// NewBatch returns an empty atomic write. Add to it with a table's PutIn and DeleteIn. Its Commit returns once this node
+// reads all of it. It needs nats-server 2.12.
+func (db *DB[T]) NewBatch() *Batch { return runtime.NewBatch(db.bucket) }

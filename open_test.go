@@ -1,0 +1,243 @@
+package fold_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net/http/httptest"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold"
+	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/runtime/foldhttp"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+type testDB = fold.DB[naturalv1fold.TestTables]
+
+var (
+	create  = fold.CreateBucket(fold.BucketConfig{})
+	shop    = &naturalv1.Site{Tenant: "acme", Host: "shop.example.com"}
+	shopKey = naturalv1fold.SiteKey{Tenant: "acme", Host: "shop.example.com"}
+)
+
+func bounded(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func logToTest(t *testing.T) fold.Option {
+	return fold.Logger(slog.New(slog.NewTextHandler(t.Output(), nil)))
+}
+
+func connect(t *testing.T, s *natstest.Server) *nats.Conn {
+	t.Helper()
+	nc, err := fold.Connect(bounded(t), s.URL())
+	must(t, err)
+	t.Cleanup(nc.Close)
+	return nc
+}
+
+func open(t *testing.T, s *natstest.Server, dir string, opts ...fold.Option) *testDB {
+	t.Helper()
+	db, err := fold.Open(bounded(t), connect(t, s), dir, naturalv1fold.Test, append([]fold.Option{logToTest(t)}, opts...)...)
+	must(t, err)
+	t.Cleanup(func() { must(t, db.Close()) })
+	return db
+}
+
+func wantShop(t *testing.T, db *testDB, want bool) {
+	t.Helper()
+	if got, err := db.Tables.Site.Has(bounded(t), shopKey); got != want || err != nil {
+		t.Fatalf("Has returns %v, %v; want %v", got, err, want)
+	}
+}
+
+func get(t *testing.T, n *fold.Node, path string, others ...*fold.Node) (int, string) {
+	t.Helper()
+	h, w := n.Handler(), httptest.NewRecorder()
+	if others != nil {
+		h = fold.Handler(n, others...)
+	}
+	h.ServeHTTP(w, httptest.NewRequest("GET", path, nil))
+	body, err := io.ReadAll(w.Body)
+	must(t, err)
+	return w.Code, string(body)
+}
+
+func TestRestartWithoutNATS(t *testing.T) {
+	for name, rows := range map[string]bool{"rows": true, "a bucket that was never written": false} {
+		t.Run(name, func(t *testing.T) {
+			s, dir := natstest.New(t), filepath.Join(t.TempDir(), "data", "test")
+			db := open(t, s, dir, create)
+			if rows {
+				_, err := db.Tables.Site.Put(bounded(t), shop)
+				must(t, err)
+			}
+			must(t, db.Close())
+			s.Stop()
+
+			db = open(t, s, dir, create)
+			wantShop(t, db, rows)
+			if code, body := get(t, db.Node, "/readyz"); code != 200 {
+				t.Errorf("/readyz returns %d, %s", code, body)
+			}
+			must(t, s.Restart())
+			must(t, db.WaitHydrated(bounded(t)))
+			must(t, db.Tables.Site.Delete(bounded(t), shopKey))
+			wantShop(t, db, false)
+		})
+	}
+}
+
+func TestANewNodeWaitsForNATS(t *testing.T) {
+	s := natstest.New(t)
+	writer := open(t, s, t.TempDir(), create)
+	_, err := writer.Tables.Site.Put(bounded(t), shop)
+	must(t, errors.Join(err, writer.Close()))
+	s.Stop()
+
+	// The first attempt is given up, and leaves a store that the second must still load.
+	dir := t.TempDir()
+	ctx, cancel := context.WithCancel(bounded(t))
+	_, err = fold.Open(ctx, connect(t, s), dir, naturalv1fold.Test, logToTest(t), func(c *fold.Config) {
+		c.Events.WatchLost = func(error) { cancel() }
+	})
+	if !errors.Is(err, context.Canceled) {
+		t.Fatalf("Open returns %v", err)
+	}
+	lost, restarted := make(chan struct{}, 1), make(chan error)
+	go func() { <-lost; restarted <- s.Restart() }()
+	db := open(t, s, dir, func(c *fold.Config) {
+		c.Events.WatchLost = func(error) {
+			select {
+			case lost <- struct{}{}:
+			default:
+			}
+		}
+	})
+	must(t, <-restarted)
+	wantShop(t, db, true)
+}
+
+func TestOpenCreatesABucketOnlyWhenTold(t *testing.T) {
+	s, dir := natstest.New(t), t.TempDir()
+	nc := connect(t, s)
+	js, err := jetstream.New(nc)
+	must(t, err)
+	wantNoBucket := func() {
+		t.Helper()
+		if _, err := js.KeyValue(bounded(t), "test"); !errors.Is(err, jetstream.ErrBucketNotFound) {
+			t.Fatalf("looking for the bucket returns %v", err)
+		}
+	}
+	_, err = fold.Open(bounded(t), nc, dir, naturalv1fold.Test, logToTest(t))
+	if !errors.Is(err, kv.ErrBucketNotFound) || !strings.Contains(err.Error(), "fold.CreateBucket") {
+		t.Fatalf("Open returns %v", err)
+	}
+	wantNoBucket()
+
+	db := open(t, s, dir, create)
+	_, err = db.Tables.Site.Put(bounded(t), shop)
+	must(t, errors.Join(err, db.Close(), js.DeleteKeyValue(bounded(t), "test")))
+	db = open(t, s, dir, create)
+	if _, err := db.Tables.Site.Put(bounded(t), shop); !errors.Is(err, kv.ErrBucketNotFound) {
+		t.Errorf("Put returns %v", err)
+	}
+	wantShop(t, db, true)
+	wantNoBucket()
+}
+
+func TestSeveralBucketsShareAHandler(t *testing.T) {
+	s, dir := natstest.New(t), t.TempDir()
+	live := open(t, s, filepath.Join(dir, "live"), create)
+	staging := open(t, s, filepath.Join(dir, "staging"), create, func(c *fold.Config) { c.BucketName = "staging" })
+	_, err := staging.Tables.Site.Put(bounded(t), shop)
+	must(t, err)
+	wantShop(t, staging, true)
+	wantShop(t, live, false)
+	if _, body := get(t, live.Node, "/metrics", staging.Node); !strings.Contains(body, `bucket="test"`) || !strings.Contains(body, `bucket="staging"`) {
+		t.Errorf("/metrics lacks a bucket:\n%s", body)
+	}
+	report, err := foldhttp.NewClient(filepath.Join(dir, "staging")).Status(bounded(t))
+	if err != nil || len(report.Folds) != 1 {
+		t.Errorf("the socket returns %+v, %v", report, err)
+	}
+}
+
+func TestAnEvictedCursorDoesNotStopTheNode(t *testing.T) {
+	s, dir := natstest.New(t), t.TempDir()
+	evicting := fold.CreateBucket(fold.BucketConfig{MaxAge: time.Hour})
+	db, writer := open(t, s, dir, evicting), open(t, s, t.TempDir())
+	_, err := db.Tables.Site.Put(bounded(t), shop)
+	must(t, errors.Join(err, db.Close()))
+	for number := range int32(2) {
+		_, err = writer.Tables.Port.Put(bounded(t), &naturalv1.Port{Number: number, Host: "a"})
+		must(t, err)
+	}
+	js, err := jetstream.New(connect(t, s))
+	must(t, err)
+	stream, err := js.Stream(bounded(t), "KV_test")
+	must(t, err)
+	must(t, stream.Purge(bounded(t), jetstream.WithPurgeSequence(3)))
+
+	db = open(t, s, dir)
+	_, err = db.Tables.Port.Put(bounded(t), &naturalv1.Port{Number: 9, Host: "a"})
+	must(t, err)
+	wantShop(t, db, true)
+}
+
+func TestOpenRefusesWhatCannotWork(t *testing.T) {
+	s := natstest.New(t)
+	nc, closed, taken := connect(t, s), connect(t, s), t.TempDir()
+	closed.Close()
+	open(t, s, taken, create)
+	for want, c := range map[string]struct {
+		nc  *nats.Conn
+		dir string
+		opt fold.Option
+	}{
+		"nil or closed": {closed, t.TempDir(), nil}, "is nil": {nil, t.TempDir(), nil}, "no directory": {nc, "", nil},
+		"lock":            {nc, taken, nil},
+		"for projections": {nc, t.TempDir(), fold.Version("2")},
+		"prefix":          {nc, t.TempDir(), fold.Scope("a b")},
+	} {
+		if _, err := fold.Open(bounded(t), c.nc, c.dir, naturalv1fold.Test, c.opt); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("Open returns %v, want %q", err, want)
+		}
+	}
+}
+
+func TestOpenWarnsOfAConnectionThatGivesUp(t *testing.T) {
+	s := natstest.New(t)
+	plain, err := nats.Connect(s.URL())
+	must(t, err)
+	defer plain.Close()
+	for nc, want := range map[*nats.Conn]bool{plain: true, connect(t, s): false} {
+		var log bytes.Buffer
+		db, err := fold.Open(bounded(t), nc, t.TempDir(), naturalv1fold.Test, create, fold.Logger(slog.New(slog.NewTextHandler(&log, nil))))
+		must(t, err)
+		must(t, db.Close())
+		if got := strings.Contains(log.String(), "gives up"); got != want {
+			t.Errorf("warned: %v, want %v\n%s", got, want, &log)
+		}
+	}
+}

@@ -1,0 +1,93 @@
+package fold
+
+import (
+	"context"
+	"log/slog"
+
+	"google.golang.org/protobuf/proto"
+
+	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/foldhttp"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/typedfold/fold/runtime/store/pebblestore"
+)
+
+// Option changes the defaults of [Open] and [OpenProjection]. For a setting that no function here covers, write one:
+//
+//	func(c *fold.Config) { c.Domain = "hub" }
+type Option func(*Config)
+
+// Config holds every setting. Options receive it with the defaults filled in.
+type Config struct {
+	// Options are those of the fold. KeepRetrying is set, and for a bucket Repair.Mode is RepairContinue. Validator also
+	// checks writes.
+	runtime.Options
+	// BucketName is the bucket's name on the server; default: the name in the schema.
+	BucketName string
+	// Domain is the JetStream domain; default: the server's own.
+	Domain string
+	// NATS configures the access to the bucket, and the bucket itself if [CreateBucket] creates it.
+	NATS BucketConfig
+	// Store configures the local store.
+	Store pebblestore.Options
+	// HTTP configures [Node.Handler] and the socket. Ready is foldhttp.StaleOK: a node is ready if it has rows to serve.
+	HTTP foldhttp.Options
+	// Version names what a projection's apply computes; see [Version].
+	Version string
+	// Buckets, if not nil, opens buckets instead of NATS, as in package foldtest. It must not wait for a server.
+	Buckets func(name string, cfg BucketConfig, create bool) (kv.Bucket, error)
+
+	create bool
+	tables []runtime.TableConfig
+	also   []func(*runtime.Binder)
+	errs   []error
+}
+
+// BucketConfig holds the settings of a new bucket, such as Replicas and MaxAge.
+type BucketConfig = natskv.BucketConfig
+
+// CreateBucket creates the bucket if it does not exist. A node that has followed the bucket before never does, since
+// its rows would then be the only copy.
+func CreateBucket(cfg BucketConfig) Option { return func(c *Config) { c.create, c.NATS = true, cfg } }
+
+// Logger sets where state changes and failures are logged; default slog.Default(). Values are never logged.
+func Logger(l *slog.Logger) Option { return func(c *Config) { c.Logger = l } }
+
+// Scope follows only the keys that begin with one of the prefixes, such as RouteByTenant("acme").String(). Tables
+// outside of it read as empty. A store keeps the scope that it was filled under.
+func Scope(prefixes ...string) Option {
+	return func(c *Config) {
+		var err error
+		c.Scope, err = kv.Prefixes(prefixes...)
+		c.errs = append(c.errs, err)
+	}
+}
+
+// Resident keeps a table's rows decoded in memory too, so that Peek reads them without I/O or allocation.
+func Resident[K runtime.Key, V proto.Message](table *runtime.Desc[K, V]) Option {
+	return func(c *Config) { c.tables = append(c.tables, runtime.ForTable(table, runtime.Resident())) }
+}
+
+// Hooks sets the functions that follow a table; either may be nil. load is called once, during Open, with the rows on disk.
+// apply is called with each batch of changes before its commit, at least once. If it fails, the batch is retried; to refuse
+// one row and go on, return [Reject]. A write with apply's context does not wait for this node.
+func Hooks[K runtime.Key, V proto.Message](
+	table *runtime.Desc[K, V],
+	load func(context.Context, runtime.Rows[K, V]) error,
+	apply func(context.Context, []runtime.Event[K, V]) error,
+) Option {
+	hooks := runtime.WithHooks(runtime.Hooks[K, V]{Load: load, Apply: apply})
+	return func(c *Config) { c.tables = append(c.tables, runtime.ForTable(table, hooks)) }
+}
+
+// Also adds the tables that another Go package declares for the same bucket. Open stores them in *tables.
+func Also[T any](schema runtime.Schema[T], tables *T) Option {
+	return func(c *Config) {
+		c.also = append(c.also, func(b *runtime.Binder) { *tables = schema.Bind(b) })
+	}
+}
+
+// Version names what a projection's apply computes. Change it whenever apply would compute other rows from existing
+// records: the old rows are then served while new ones are built beside them.
+func Version(v string) Option { return func(c *Config) { c.Version = v } }

@@ -1,0 +1,178 @@
+package fold_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/foldtest"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v2/foldtestv2fold"
+	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
+)
+
+func onSites(apply func(context.Context, []naturalv1fold.SiteEvent) error) fold.Option {
+	return fold.Hooks(naturalv1fold.SiteDesc, nil, apply)
+}
+
+// slowly delays each batch, so that a write which did not wait would return before its row can be read.
+var slowly = onSites(func(context.Context, []naturalv1fold.SiteEvent) error { time.Sleep(time.Second); return nil })
+
+func TestEveryWriteReturnsOnceItIsRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, ctx := foldtest.Open(t, naturalv1fold.Test, slowly, fold.Resident(naturalv1fold.SiteDesc)), t.Context()
+		sites := db.Tables.Site
+		for name, write := range map[string]func() error{
+			"Put":    func() error { _, err := sites.Put(ctx, shop); return err },
+			"Create": func() error { _, err := sites.Create(ctx, shop); return err },
+			"Mutate": func() error {
+				_, err := sites.Mutate(ctx, shopKey, func(*naturalv1.Site, bool) (*naturalv1.Site, error) { return shop, nil })
+				return err
+			},
+			"Commit": func() error {
+				b := db.NewBatch()
+				db.Tables.Port.PutIn(b, &naturalv1.Port{Number: 1, Host: "a"})
+				sites.PutIn(b, shop)
+				return b.Commit(ctx)
+			},
+		} {
+			must(t, write())
+			if _, ok := sites.Peek(shopKey); !ok {
+				t.Errorf("%s returns before the row is read", name)
+			}
+			must(t, sites.Delete(ctx, shopKey))
+			wantShop(t, db, false)
+		}
+	})
+}
+
+func TestAWriteReportsItsRejection(t *testing.T) {
+	db := foldtest.Open(t, naturalv1fold.Test, onSites(func(_ context.Context, events []naturalv1fold.SiteEvent) (err error) {
+		for _, e := range events {
+			if e.Op == fold.OpPut && e.Key.Tenant == "acme" {
+				err = errors.Join(err, fold.Reject(e, errors.New("secret reason")))
+			}
+		}
+		return err
+	}))
+	check := func(err error, last, rejected uint64) {
+		t.Helper()
+		written, _ := errors.AsType[*fold.WrittenError](err)
+		rej, _ := errors.AsType[*fold.Rejection](err)
+		if written == nil || written.Revision.Seq() != last || rej == nil || rej.Revision != rejected || rej.Err.Error() != "secret reason" {
+			t.Fatalf("the write returns %v", err)
+		}
+		if strings.Contains(err.Error(), "secret") || !strings.Contains(fold.Hint(err), "write a valid one") {
+			t.Errorf("error %q, hint %q", err, fold.Hint(err))
+		}
+	}
+	rev, err := db.Tables.Site.Put(bounded(t), shop)
+	check(err, 1, 1)
+	if rev.Seq() != 1 {
+		t.Errorf("the revision is %d", rev.Seq())
+	}
+	b := db.NewBatch()
+	db.Tables.Site.PutIn(b, shop)
+	db.Tables.Site.PutIn(b, &naturalv1.Site{Tenant: "other", Host: "a"})
+	check(b.Commit(bounded(t)), 3, 2)
+	must(t, db.Tables.Site.Delete(bounded(t), shopKey))
+}
+
+func TestAWriteDoesNotWaitForEver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var broken atomic.Bool
+		errBroken := errors.New("broken")
+		broken.Store(true)
+		db := foldtest.Open(t, naturalv1fold.Test, onSites(func(_ context.Context, events []naturalv1fold.SiteEvent) error {
+			if broken.Load() {
+				return errBroken
+			}
+			if events[0].Op != fold.OpPut {
+				time.Sleep(time.Minute)
+			}
+			return nil
+		}))
+		rev, err := db.Tables.Site.Put(t.Context(), shop)
+		if !errors.As(err, new(*fold.WrittenError)) || !errors.Is(err, errBroken) {
+			t.Fatalf("Put returns %v", err)
+		}
+		time.Sleep(time.Hour) // far more failures than stop a fold of package runtime
+		broken.Store(false)
+		must(t, db.WaitApplied(bounded(t), rev))
+		wantShop(t, db, true)
+
+		if err := db.Tables.Site.Delete(t.Context(), shopKey); !errors.As(err, new(*fold.WrittenError)) || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Delete returns %v", err)
+		}
+		time.Sleep(time.Minute)
+	})
+}
+
+func TestAHookCanWrite(t *testing.T) {
+	var db *testDB
+	db = foldtest.Open(t, naturalv1fold.Test, onSites(func(ctx context.Context, events []naturalv1fold.SiteEvent) error {
+		_, err := db.Tables.Port.Put(ctx, &naturalv1.Port{Number: 443, Host: events[0].Key.Host})
+		return err
+	}))
+	rev, err := db.Tables.Site.Put(bounded(t), shop)
+	must(t, err)
+	_, err = db.Tables.Port.Put(bounded(t), &naturalv1.Port{Number: 80, Host: shop.GetHost()})
+	must(t, err)
+	if n, err := db.Tables.Port.CountByHost(bounded(t), shop.GetHost()); n != 2 || err != nil || rev.Seq() != 1 {
+		t.Errorf("%d ports, %v", n, err)
+	}
+}
+
+func TestScope(t *testing.T) {
+	db := foldtest.Open(t, naturalv1fold.Test, fold.Scope(naturalv1fold.SiteByTenant("acme").String()))
+	for _, site := range []*naturalv1.Site{shop, {Tenant: "other", Host: "a"}} {
+		_, err := db.Tables.Site.Put(bounded(t), site)
+		must(t, err)
+	}
+	_, err := db.Tables.Port.Put(bounded(t), &naturalv1.Port{Number: 1, Host: "a"})
+	must(t, err)
+	sites, err1 := db.Tables.Site.Count(bounded(t), naturalv1fold.SiteAll())
+	ports, err2 := db.Tables.Port.Count(bounded(t), naturalv1fold.PortAll())
+	if must(t, errors.Join(err1, err2)); sites != 1 || ports != 0 {
+		t.Errorf("%d sites and %d ports", sites, ports)
+	}
+}
+
+func TestAtAndWith(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		shared := foldtest.Shared()
+		db := foldtest.Open(t, naturalv1fold.Test, shared, fold.CreateBucket(fold.BucketConfig{MarkerTTL: time.Hour}))
+		snap, err := db.Snapshot()
+		must(t, err)
+		defer snap.Close()
+		_, err = db.With(fold.WithTTL(time.Minute)).Site.Put(t.Context(), shop)
+		must(t, err)
+		if ok, err := db.At(snap).Site.Has(t.Context(), shopKey); ok || err != nil {
+			t.Errorf("the snapshot has the later row: %v", err)
+		}
+		wantShop(t, foldtest.Open(t, naturalv1fold.Test, shared), true)
+		time.Sleep(2 * time.Minute)
+		wantShop(t, foldtest.Open(t, naturalv1fold.Test, shared), false)
+	})
+}
+
+func TestTablesOfAnotherPackage(t *testing.T) {
+	var more naturalv1fold.TestTables
+	db := foldtest.Open(t, foldtestv2fold.Test, fold.Also(naturalv1fold.Test, &more), fold.Resident(naturalv1fold.SiteDesc))
+	_, err := more.Site.Put(bounded(t), shop)
+	must(t, err)
+	if _, ok := more.Site.Peek(shopKey); !ok || len(db.Status().Tables) != 3 {
+		t.Errorf("Peek returns %v; tables: %+v", ok, db.Status().Tables)
+	}
+
+	_, err = fold.Open(bounded(t), nil, t.TempDir(), naturalv1fold.Test, foldtest.Shared(), fold.Resident(foldtestv1fold.RouteDesc))
+	if err == nil || !strings.Contains(err.Error(), "foldtest.v1.Route, which is not in the schema") {
+		t.Errorf("Open returns %v", err)
+	}
+}

@@ -29,6 +29,8 @@ type Fold struct {
 	rebuildTimers atomic.Pointer[follower.Watchdog]
 	rebuilding    atomic.Pointer[follower.Follower] // that rebuild's follower
 
+	fleet atomic.Pointer[FleetStatus]
+
 	closing  sync.Once
 	closeErr error
 	onClose  closeFuncs

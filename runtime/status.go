@@ -107,6 +107,8 @@ type Status struct {
 	// Hint is advice for the operator on the first of Error, FlushError and WatchError that is set.
 	Hint  string      `json:"hint,omitempty"`
 	Store StoreStatus `json:"store"`
+	// Fleet is set if the fold has joined a fleet. It must not be modified.
+	Fleet *FleetStatus `json:"fleet,omitempty"`
 }
 
 // StoreStatus describes a fold's store. The sizes are 0 while a commit is stuck.
@@ -145,7 +147,7 @@ func (f *Fold) Status() Status {
 	if f.rebuilder != nil {
 		s.Head = max(s.Head, f.rebuilder.PolledTail.Load())
 	}
-	s.Resumed, s.Closed = v.Resumed, f.shut.Load()
+	s.Resumed, s.Closed, s.Fleet = v.Resumed, f.shut.Load(), f.fleet.Load()
 	s.Unconfirmed = v.Unconfirmed
 	s.Store.FreeBytes, s.Store.TotalBytes = free, total
 	s.BehindSince, s.WatchUp = v.BehindSince, v.Phase == machine.PhaseWatching

@@ -26,14 +26,17 @@ func (p *program) permissionsVerb() *cobra.Command {
 		`Print the subjects that a NATS user must be allowed, as a block for the user's entry in the server's configuration,
 or as an nsc command. It does not contact a server.
 
-  reader   runs folds, and reads and lists keys
-  writer   also writes keys, and can fence
-  owner    also creates the bucket and turns on atomic publish
-  fencer   reads and installs the fencing token, but can't write rows or run a fold`, 0, &f.json,
+  reader     runs folds, and reads and lists keys
+  writer     also writes keys, and can fence
+  owner      also creates the bucket and its roster, and turns on atomic publish
+  fencer     reads and installs the fencing token, but can't write rows or run a fold
+  node       joins the fleet; add it to the role that runs the fold
+  observer   runs fold wait, fold top --bucket and fold verify --fleet
+  operator   also forgets nodes`, 0, &f.json,
 		func(context.Context, []string) error { return p.permissions(f) })
 	flags := c.Flags()
 	flags.StringSliceVar(&f.Buckets, "bucket", nil, "comma-separated bucket `names`")
-	flags.StringSliceVar(&f.roles, "role", nil, "comma-separated `roles`: reader, writer, owner or fencer")
+	flags.StringSliceVar(&f.roles, "role", nil, "comma-separated `roles`, as listed above")
 	flags.StringVar(&f.format, "format", "server", "output `format`: server or nsc")
 	flags.StringVar(&f.name, "user", "", "`name` of an existing user to whose permissions nsc adds these (default: add the user BUCKET-ROLE)")
 	flags.StringVar(&f.Domain, "domain", "", "JetStream `domain` that the user's client names")

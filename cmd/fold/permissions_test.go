@@ -25,11 +25,17 @@ func TestPermissionsPage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	table := "|---|\n"
-	for _, r := range natsperm.Rights("edge") {
-		table += fmt.Sprintf("| `%s` | %s | %s |\n", r.Subject, strings.NewReplacer("[", "", "]", "", " ", ", ").Replace(fmt.Sprint(r.Roles)), r.Purpose)
+	table := func(rights []natsperm.Right) string {
+		text := "|---|\n"
+		for _, r := range rights {
+			text += fmt.Sprintf("| `%s` | %s | %s |\n", r.Subject, strings.NewReplacer("[", "", "]", "", " ", ", ").Replace(fmt.Sprint(r.Roles)), r.Purpose)
+		}
+		return text + "\n"
 	}
-	for _, want := range []string{table + "\n", printedPermissions(t, "edge", "reader"), printedPermissions(t, "edge", "fencer", "--format", "nsc")} {
+	for _, want := range []string{
+		table(natsperm.Rights("edge")), table(natsperm.FleetRights("edge")),
+		printedPermissions(t, "edge", "reader"), printedPermissions(t, "edge", "fencer", "--format", "nsc"),
+	} {
 		if !strings.Contains(string(page), want) {
 			t.Errorf("docs/reference/permissions.md does not show\n%s", want)
 		}

@@ -20,6 +20,7 @@ import (
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/fleet"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -104,6 +105,13 @@ func (u roleUser) work(ctx context.Context, t *testing.T, js, admin jetstream.Je
 			if _, err := natskv.Open(ctx, js, u.name, cfg); err != nil {
 				return err
 			}
+		}
+		nodes, err := fleet.Open(ctx, js, u.name)
+		if err == nil {
+			err = nodes.Create(ctx)
+		}
+		if err != nil {
+			return err
 		}
 	}
 	b, err := natskv.Open(ctx, admin, u.name, natskv.BucketConfig{})

@@ -18,7 +18,8 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// exitSuperseded is the exit code for an artifact that was not published because a newer one exists.
+// exitSuperseded is the exit code for an artifact that was not published because a newer one exists, and for a
+// write that was overwritten.
 const exitSuperseded = 4
 
 // program is one run of the command.
@@ -49,6 +50,7 @@ func (p *program) root() *cobra.Command {
 	root.AddCommand(p.statusVerb(), p.topVerb(), p.rowsVerb(), p.putBackVerb(), p.adoptLogVerb())
 	root.AddCommand(p.repairVerb(), p.inspectVerb(), p.verifyVerb(), p.artifactsVerb(),
 		p.importVerb(), p.exportVerb(), p.convertVerb(), p.diffVerb(), p.fenceVerb(), p.tokenVerb())
+	root.AddCommand(p.waitVerb(), p.fleetVerb())
 	root.AddCommand(p.schemaVerb())
 	root.AddCommand(p.permissionsVerb())
 	return root

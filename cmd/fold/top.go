@@ -21,6 +21,7 @@ import (
 
 type topFlags struct {
 	probeFlags
+	nodes    fleetFlags
 	interval time.Duration
 	count    uint
 }
@@ -28,25 +29,36 @@ type topFlags struct {
 func (p *program) topVerb() *cobra.Command {
 	f := &topFlags{}
 	var c *cobra.Command
-	c = p.verb("top DIR|URL...", "Watch folds, one per line, those with problems first",
+	c = p.verb("top DIR|URL... | --bucket BUCKET", "Watch folds, one per line, those with problems first",
 		`Show the state, lag, update rate, running call, failures and first problem of each fold. On a terminal the view
 refreshes: the arrow keys select a fold to see its details, and q quits. Otherwise, or with --count or --json, print
-plain tables or lines of JSON.`, 1, &f.json, func(ctx context.Context, args []string) error {
+plain tables or lines of JSON.
+
+With --bucket, ask the nodes that have joined the bucket's fleet instead, and show one line for each cause: how many
+nodes have it, their rows, how many revisions they lag, and their version.`, 1, &f.json, func(ctx context.Context, args []string) (err error) {
 			if f.timeout <= 0 || f.interval <= 0 {
 				return cli.Usage("use a duration such as 2s", "--timeout and --interval must be positive, got %v and %v", f.timeout, f.interval)
 			}
-			if p.screen && p.keyboard != nil && !f.json && !c.Flags().Changed("count") {
-				return p.topScreen(ctx, f, args)
-			}
+			screen := p.screen && p.keyboard != nil && !f.json && !c.Flags().Changed("count")
 			p.AllowClosedPipe = true
-			if err := p.topPlain(ctx, f, args); !errors.Is(err, syscall.EPIPE) {
-				return err
+			switch {
+			case len(args) == 0:
+				err = p.topFleet(ctx, f, screen)
+			case screen:
+				err = p.topScreen(ctx, f, args)
+			default:
+				err = p.topPlain(ctx, f, args)
 			}
-			return nil
+			if errors.Is(err, syscall.EPIPE) {
+				return nil
+			}
+			return err
 		})
 	c.Flags().DurationVar(&f.interval, "interval", time.Second, "time between two refreshes")
 	c.Flags().UintVarP(&f.count, "count", "n", 1, "`number` of plain tables to print; 0 is no limit")
 	f.probeFlags.add(c)
+	f.nodes.add(c, true)
+	f.nodes.replaceArgs(c, func() bool { return f.nodes.bucket != "" })
 	return c
 }
 

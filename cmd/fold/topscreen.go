@@ -42,6 +42,10 @@ func (p *program) topScreen(ctx context.Context, f *topFlags, args []string) err
 			return probed{i, probe(ctx, args[i], f.timeout, false)}
 		}
 	}
+	return p.runScreen(ctx, m)
+}
+
+func (p *program) runScreen(ctx context.Context, m tea.Model) error {
 	_, err := tea.NewProgram(m, tea.WithContext(ctx), tea.WithInput(p.keyboard), tea.WithOutput(p.Stdout), tea.WithoutSignalHandler(), tea.WithFPS(20)).Run()
 	if errors.Is(err, context.Canceled) {
 		return nil
@@ -84,6 +88,13 @@ func (m *topModel) lines() ([]topLine, int) {
 	return lines, max(slices.IndexFunc(lines, func(l topLine) bool { return m.selected != nil && l.id == *m.selected }), 0)
 }
 
+func (h health) style() ansi.Style {
+	if h == healthy {
+		return ansi.Style{}
+	}
+	return ansi.Style{}.ForegroundColor([]ansi.Color{unready: ansi.Red, troubled: ansi.Yellow}[h])
+}
+
 func (m *topModel) View() tea.View {
 	lines, at := m.lines()
 	var count [healthy + 1]int
@@ -101,10 +112,7 @@ func (m *topModel) View() tea.View {
 	shown := min(len(lines), max(m.height-len(details)-3, m.height/3))
 	first := min(max(at-shown/2, 0), len(lines)-shown)
 	for i := first; i < first+shown; i++ {
-		style, mark := ansi.Style{}, "  "
-		if h := lines[i].health; h != healthy {
-			style = style.ForegroundColor([]ansi.Color{unready: ansi.Red, troubled: ansi.Yellow}[h])
-		}
+		style, mark := lines[i].health.style(), "  "
 		if i == at {
 			style, mark = style.Bold(), "> "
 		}

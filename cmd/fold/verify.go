@@ -20,9 +20,9 @@ import (
 
 type verifyFlags struct {
 	commonFlags
-	serverFlags
 	key, generation, scratch, schema string
-	replay                           bool
+	replay, fleet                    bool
+	nodes                            fleetFlags
 }
 
 // verified is the result of a check that passed.
@@ -61,7 +61,7 @@ func artifactOf(m *artifact.Manifest) artifactFacts {
 
 func (p *program) verifyVerb() *cobra.Command {
 	f := &verifyFlags{}
-	c := p.verb("verify DIR|URL", "Check an artifact, in a folder or in an object store",
+	c := p.verb("verify DIR|URL | --fleet --bucket BUCKET", "Check an artifact, or compare the rows of running nodes",
 		`Check every file of an artifact against its manifest, then open its store read-only and scan it. From an object
 store, download the newest generation, or --generation, to a temporary folder.
 
@@ -71,15 +71,24 @@ are also compared with the rows' values in both directions.
 With --replay, DIR is the store of a running projection that uses package foldhttp. Its process applies the stream's
 records again and compares the rows, which finds an apply that reads a clock, a random number or a map's order.
 
-Exit with 1 if the artifact is invalid or the rows differ.`, 1, &f.json, func(ctx context.Context, args []string) error {
-			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.verify(ctx, f, args[0], prog) })
+With --fleet, the nodes that have joined the bucket's fleet compare their rows by hashes. Writes may go on meanwhile.
+
+Exit with 1 if the artifact is invalid or the rows differ, and with 3 if a node could not be compared.`, 1, &f.json, func(ctx context.Context, args []string) error {
+			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
+				if f.fleet {
+					return p.verifyFleet(ctx, f, prog)
+				}
+				return p.verify(ctx, f, args[0], prog)
+			})
 		})
 	addKey(c, &f.key)
 	c.Flags().StringVar(&f.generation, "generation", "", "the `name` of a generation, as fold artifacts lists it (default the newest)")
 	c.Flags().StringVar(&f.scratch, "scratch", "", "`folder` for the download (default the system's)")
 	c.Flags().StringVar(&f.schema, "schema", "", "`file` of the tables' descriptors, as buf build -o writes it")
 	c.Flags().BoolVar(&f.replay, "replay", false, "check a running projection against its stream")
-	f.serverFlags.add(c)
+	c.Flags().BoolVar(&f.fleet, "fleet", false, "compare the nodes of --bucket with each other")
+	f.nodes.add(c, true)
+	f.nodes.replaceArgs(c, func() bool { return f.fleet })
 	f.commonFlags.add(c, time.Hour)
 	return c
 }

@@ -76,6 +76,8 @@ func parse(nc *nats.Conn, err error) *Error {
 		e.Allow = inboxes + ">"
 	} else if api := consumerAPI.FindString(subject); api != "" {
 		e.Allow = api + ">"
+	} else if strings.HasPrefix(subject, fleetPrefix) {
+		e.Allow = parent(subject) + "*"
 	}
 	return e
 }

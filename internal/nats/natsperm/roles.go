@@ -17,6 +17,9 @@ const (
 	Fencer Role = "fencer" // reads and installs the fencing token
 )
 
+// Roles returns all roles.
+func Roles() []Role { return []Role{Reader, Writer, Owner, Fencer, Node, Observer, Operator} }
+
 // Right is a subject that some roles publish to.
 type Right struct {
 	Subject string
@@ -74,7 +77,7 @@ var (
 func (u User) Validate() error {
 	switch {
 	case len(u.Buckets) == 0 || len(u.Roles) == 0: // NATS takes an empty allow list for no restriction
-		return fmt.Errorf("a bucket and a role (%s, %s, %s or %s) are required", Reader, Writer, Owner, Fencer)
+		return fmt.Errorf("a bucket and a role are required; the roles are %v", Roles())
 	case u.Domain != "" && !plainName.MatchString(u.Domain):
 		return fmt.Errorf("domain %q must consist of A-Z a-z 0-9 _ -", u.Domain)
 	case !plainSubject.MatchString(u.InboxPrefix):
@@ -86,8 +89,8 @@ func (u User) Validate() error {
 		}
 	}
 	for _, role := range u.Roles {
-		if !slices.Contains([]Role{Reader, Writer, Owner, Fencer}, role) {
-			return fmt.Errorf("role %q is not %s, %s, %s or %s", role, Reader, Writer, Owner, Fencer)
+		if !slices.Contains(Roles(), role) {
+			return fmt.Errorf("role %q is not one of %v", role, Roles())
 		}
 	}
 	return nil
@@ -98,18 +101,27 @@ func (u User) Permissions() (Permissions, error) {
 	if err := u.Validate(); err != nil {
 		return Permissions{}, err
 	}
-	var publish []string
+	var publish, subscribe []string
 	for _, bucket := range u.Buckets {
-		for _, right := range Rights(bucket) {
-			if !slices.ContainsFunc(right.Roles, func(r Role) bool { return slices.Contains(u.Roles, r) }) {
-				continue
-			}
-			publish = append(publish, right.Subject)
-			if u.Domain != "" {
-				publish = append(publish, inDomain(u.Domain, right.Subject))
+		subscribe = append(subscribe, u.granted(subscriptions(bucket))...)
+		for _, subject := range u.granted(slices.Concat(Rights(bucket), FleetRights(bucket))) {
+			publish = append(publish, subject)
+			if u.Domain != "" && !strings.HasPrefix(subject, fleetPrefix) {
+				publish = append(publish, inDomain(u.Domain, subject))
 			}
 		}
 	}
 	slices.Sort(publish)
-	return Permissions{Publish: slices.Compact(publish), Subscribe: []string{u.InboxPrefix + ".>"}}, nil
+	slices.Sort(subscribe)
+	return Permissions{Publish: slices.Compact(publish), Subscribe: append(slices.Compact(subscribe), u.InboxPrefix+".>")}, nil
+}
+
+// granted returns the subjects of the rights that one of the user's roles has.
+func (u User) granted(rights []Right) (subjects []string) {
+	for _, right := range rights {
+		if slices.ContainsFunc(right.Roles, func(r Role) bool { return slices.Contains(u.Roles, r) }) {
+			subjects = append(subjects, right.Subject)
+		}
+	}
+	return subjects
 }

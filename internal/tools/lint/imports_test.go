@@ -87,8 +87,13 @@ var lower = map[string][]string{
 	validateTest + "/gen/validatetest/v1/*": append([]string{"runtime", validateTest + "/gen/validatetest/v1"}, belowRuntime...),
 	"runtime/foldprom":                      belowMetrics,
 	"runtime/foldhttp":                      append([]string{"runtime/foldprom", "internal/fold/problem", "internal/sys/statuspage", "internal/sys/unixsock"}, belowMetrics...),
-	"runtime/foldstream":                    append([]string{"runtime", "client", "gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nova", "internal/nova/rpcerr"}, belowRuntime...),
-	"runtime/*":                             append([]string{"runtime"}, belowRuntime...),
+	"internal/sys/buildinfo":                {},
+	"runtime/fleet": append([]string{
+		"runtime", "runtime/natskv", "internal/fold/problem", "internal/sys/buildinfo", "internal/sys/statuspage",
+		"internal/nats/natsdial", "internal/nats/natsperm", "internal/nats/pullbudget",
+	}, belowRuntime...),
+	"runtime/foldstream": append([]string{"runtime", "client", "gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nova", "internal/nova/rpcerr"}, belowRuntime...),
+	"runtime/*":          append([]string{"runtime"}, belowRuntime...),
 }
 
 // anywhere are the packages that every package but a pure one may depend on.

@@ -1,0 +1,204 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/runtime/fleet"
+)
+
+// fleetFlags are the flags of the commands that ask a bucket's nodes.
+type fleetFlags struct {
+	serverFlags
+	bucket string
+	where  []string
+}
+
+func (f *fleetFlags) add(c *cobra.Command, selects bool) {
+	c.Flags().StringVar(&f.bucket, "bucket", "", "`name` of the bucket whose fleet to ask")
+	if selects {
+		c.Flags().StringArrayVar(&f.where, "where", nil, "only the nodes with this `label=value`; may be given more than once")
+	}
+	f.serverFlags.add(c)
+}
+
+// replaceArgs makes a command take no arguments if it is to ask a fleet, and otherwise neither --bucket nor --where.
+func (f *fleetFlags) replaceArgs(c *cobra.Command, asks func() bool) {
+	others := c.Args
+	c.Args = func(c *cobra.Command, args []string) error {
+		if asks() {
+			return cli.Args(0, 0, "no DIR or URL for a fleet")(c, args)
+		} else if f.bucket != "" || f.where != nil {
+			return cli.Usage("see "+c.CommandPath()+" --help", "--bucket and --where apply only to a fleet")
+		}
+		return others(c, args)
+	}
+}
+
+// with opens the fleet within a timeout, and calls do.
+func (f *fleetFlags) with(ctx context.Context, p *program, timeout time.Duration, do func(*fleet.Fleet, []fleet.Selector) error) error {
+	if f.bucket == "" {
+		return cli.Usage("for example: --bucket edge", "--bucket is required")
+	}
+	var where []fleet.Selector
+	for _, text := range f.where {
+		label, value, ok := strings.Cut(text, "=")
+		if !ok || label == "" {
+			return cli.Usage("for example: --where region=eu", "invalid --where %q", text)
+		}
+		where = append(where, fleet.Where(label, value))
+	}
+	opening, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	conn, _, err := f.bind(opening, p.env, f.bucket)
+	defer func() { _ = conn.Shutdown(context.WithoutCancel(ctx)) }()
+	if err != nil {
+		return err
+	}
+	js, err := conn.JetStream()
+	if err != nil {
+		return err
+	}
+	fl, err := fleet.Open(opening, js, f.bucket)
+	if err != nil {
+		return err
+	}
+	return do(fl, where)
+}
+
+func (p *program) fleetVerb() *cobra.Command {
+	c := &cobra.Command{Use: "fleet", Short: "Create a bucket's roster, or forget nodes that are gone", Args: cobra.NoArgs}
+	c.RunE = func(c *cobra.Command, _ []string) error { return c.Help() }
+	c.AddCommand(p.createRosterVerb(), p.forgetVerb())
+	return c
+}
+
+func (p *program) createRosterVerb() *cobra.Command {
+	f, common := &fleetFlags{}, &commonFlags{}
+	c := p.verb("create --bucket BUCKET", "Create the roster of a bucket's fleet",
+		`Create the bucket BUCKET-fleet, in which the nodes register, unless it exists. The first node does that itself if its
+NATS user may.`, 0, &common.json, func(ctx context.Context, _ []string) error {
+			return p.work(ctx, common, func(ctx context.Context, _ *progress) error {
+				return f.with(ctx, p, common.timeout, func(fl *fleet.Fleet, _ []fleet.Selector) error {
+					err := fl.Create(ctx)
+					if err == nil {
+						p.Print(map[string]string{"bucket": f.bucket}, func(w io.Writer) { fmt.Fprintf(w, "The fleet of bucket %q has a roster.\n", f.bucket) })
+					}
+					return err
+				})
+			})
+		})
+	f.add(c, false)
+	common.add(c, time.Minute)
+	return c
+}
+
+func (p *program) forgetVerb() *cobra.Command {
+	f, common, missing := &fleetFlags{}, &commonFlags{}, false
+	c := p.verb("forget --bucket BUCKET NODE... | --missing", "Remove dead nodes from the roster",
+		`Remove nodes that are gone for good, so that fold wait no longer waits for them. A node that answers is refused, and
+one that comes back joins again. A node that is only cut off may still serve old rows.`, 0, &common.json, func(ctx context.Context, names []string) error {
+			if missing == (len(names) > 0) {
+				return cli.Usage("fold top --bucket shows the missing nodes", "give either the names of nodes or --missing")
+			}
+			return p.work(ctx, common, func(ctx context.Context, _ *progress) error {
+				return f.with(ctx, p, common.timeout, func(fl *fleet.Fleet, _ []fleet.Selector) error { return p.forget(ctx, fl, names) })
+			})
+		})
+	c.Args = cobra.ArbitraryArgs
+	c.Flags().BoolVar(&missing, "missing", false, "forget every node that does not answer")
+	f.add(c, false)
+	common.add(c, time.Minute)
+	return c
+}
+
+// forget forgets the named nodes, or without names the missing ones.
+func (p *program) forget(ctx context.Context, fl *fleet.Fleet, names []string) error {
+	if len(names) == 0 {
+		nodes, err := fl.Nodes(ctx)
+		if err != nil {
+			return err
+		}
+		for _, n := range nodes {
+			if n.Missing {
+				names = append(names, n.Name)
+			}
+		}
+	}
+	if len(names) > 0 {
+		if err := fl.Forget(ctx, names...); err != nil {
+			return err
+		}
+	}
+	p.Print(map[string][]string{"forgotten": append([]string{}, names...)}, func(w io.Writer) {
+		fmt.Fprintf(w, "Forgot %s%s\n", plural(len(names), "node"), strings.TrimSuffix(": "+fit(names, 60), ": "))
+	})
+	return nil
+}
+
+// verifyFleet is fold verify --fleet.
+func (p *program) verifyFleet(ctx context.Context, f *verifyFlags, prog *progress) error {
+	if f.replay || cmp.Or(f.key, f.generation, f.scratch, f.schema) != "" {
+		return cli.Usage("leave out the flags for artifacts, and --replay", "--fleet compares running nodes")
+	}
+	return f.nodes.with(ctx, p, f.timeout, func(fl *fleet.Fleet, where []fleet.Selector) error {
+		prog.step("comparing the nodes")
+		c, err := fl.Verify(ctx, where...)
+		if err != nil {
+			return err
+		}
+		p.Print(c, func(w io.Writer) { printComparison(w, c) })
+		if len(c.Differences) > 0 {
+			return errReported
+		} else if len(c.Skipped) > 0 {
+			return &cli.Error{Code: cli.ExitUnreachable, Err: errReported}
+		}
+		return nil
+	})
+}
+
+func printComparison(w io.Writer, c *fleet.Comparison) {
+	if len(c.Differences) == 0 && len(c.Compared) > 0 {
+		fmt.Fprintf(w, "The rows of %s agree.\n", plural(len(c.Compared), "node"))
+	} else if len(c.Differences) > 0 {
+		fmt.Fprintf(w, "The rows of %s differ:\n", plural(len(c.Compared), "node"))
+	}
+	for _, d := range c.Differences {
+		what := fmt.Sprintf("revision %d instead of %d", d.Have, d.Want)
+		switch {
+		case d.Have == d.Want:
+			what = fmt.Sprintf("a wrong value at revision %d", d.Have)
+		case d.Have == 0:
+			what = fmt.Sprintf("no row instead of revision %d", d.Want)
+		case d.Want == 0:
+			what = fmt.Sprintf("revision %d instead of no row", d.Have)
+		}
+		fmt.Fprintf(w, "  %s: %s, on %s\n", cli.Quote(d.Key), what, fit(d.Nodes, 40))
+	}
+	if c.More {
+		fmt.Fprintln(w, "  The comparison stopped here; more keys may differ.")
+	}
+	if len(c.Differences) > 0 {
+		fmt.Fprintln(w, "hint: write those keys again, or replace the stores of those nodes")
+	}
+	if len(c.Skipped) > 0 {
+		fmt.Fprintf(w, "Not compared: %s\nhint: they are missing, not live, behind or busy, or alone in their scope\n", fit(namesOf(c.Skipped), 66))
+	}
+}
+
+// reported adds the hint of err to a text result, and returns errReported with an exit code.
+func (p *program) reported(err error, code int) error {
+	var h interface{ Hint() string }
+	if !p.JSON && errors.As(err, &h) {
+		fmt.Fprintln(p.Result, "hint:", h.Hint())
+	}
+	return &cli.Error{Code: code, Err: errReported}
+}

@@ -1,0 +1,300 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	tea "charm.land/bubbletea/v2"
+	"github.com/charmbracelet/x/ansi"
+
+	"github.com/typedfold/fold/internal/cli"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/fleet"
+)
+
+// lineWidth is the width of plain output about a fleet.
+const lineWidth = 80
+
+// cause is what some nodes have in common.
+type cause struct {
+	health health
+	text   string
+	alert  string // names its section of the runbook, or is empty
+}
+
+// alertTexts say in a few words what an alert means. An alert that a newer node reports is shown by its name.
+var alertTexts = map[string]string{
+	"FoldStopped": "stopped", "FoldHookStuck": "stuck in a call", "FoldFlushFailing": "commits fail", "FoldWatchDown": "gets no updates",
+	"FoldBehind": "over a minute behind", "FoldMassDelete": "mass delete", "FoldMassChange": "mass change", "FoldRejected": "rejected keys",
+	"FoldUnmatched": "keys of no table", "FoldDiskLow": "disk low", "FoldUnconfirmed": "unconfirmed rows", "FoldAuditPending": "audit pending",
+	"FoldNotInFleet": "heartbeats fail",
+}
+
+// causesOf returns at least one cause, the most urgent one first.
+func causesOf(n fleet.Node) (causes []cause) {
+	if n.Missing {
+		return []cause{{unready, cmp.Or(strings.Join(n.Problems, ""), "missing"), "FoldNodesMissing"}}
+	}
+	for _, p := range n.Problems {
+		alert, detail, _ := strings.Cut(p, ":")
+		c := cause{troubled, cmp.Or(alertTexts[alert], alert) + strings.TrimSuffix(":"+detail, ":"), alert}
+		if slices.Contains([]string{"FoldStopped", "FoldHookStuck", "FoldFlushFailing", "FoldWatchDown"}, alert) {
+			c.health = unready
+		}
+		if alert == "FoldNotInFleet" && n.Duplicate {
+			continue
+		}
+		causes = append(causes, c)
+	}
+	if n.Duplicate {
+		causes = append(causes, cause{troubled, "duplicate name", "FoldNotInFleet"})
+	}
+	if n.State != fold.StateLive && (len(causes) == 0 || causes[0].health != unready) {
+		causes = slices.Insert(causes, 0, cause{unready, string(n.State), ""})
+	}
+	if len(causes) == 0 {
+		return []cause{{healthy, "live", ""}}
+	}
+	return causes
+}
+
+// fleetFrame is one frame of fold top --bucket.
+type fleetFrame struct {
+	Bucket string       `json:"bucket"`
+	Time   time.Time    `json:"time"`
+	Nodes  []fleet.Node `json:"nodes"`
+	err    error
+}
+
+// lines returns the frame's text, with the health that colors each line. A node is counted under each of its causes.
+func (f fleetFrame) lines(width int) (lines []string, tones []health) {
+	groups, count, newest := map[cause][]fleet.Node{}, [healthy + 1]int{}, uint64(0)
+	for _, n := range f.Nodes {
+		causes := causesOf(n)
+		for _, c := range causes {
+			groups[c] = append(groups[c], n)
+		}
+		count[causes[0].health]++
+		newest = max(newest, n.Applied)
+	}
+	causes := slices.SortedFunc(maps.Keys(groups), func(a, b cause) int {
+		return cmp.Or(cmp.Compare(a.health, b.health), cmp.Compare(len(groups[b]), len(groups[a])), cmp.Compare(a.text, b.text))
+	})
+	add := func(h health, format string, args ...any) {
+		lines, tones = append(lines, ansi.Truncate(cli.Cell(fmt.Sprintf(format, args...)), width, "…")), append(tones, h)
+	}
+	add(healthy, "%s: %d not ready, %d with problems, %d fine; revision %d", f.Bucket, count[unready], count[troubled], count[healthy], newest)
+	table := [][]string{{"NODES", "CAUSE", "ROWS", "LAG", "VERSION"}}
+	for _, c := range causes {
+		table = append(table, groupCells(c, groups[c], newest))
+	}
+	rows := align(table)
+	add(healthy, "%sSUCH AS", rows[0])
+	for i, c := range causes {
+		add(c.health, "%s%s", rows[i+1], fit(namesOf(groups[c]), width-ansi.StringWidth(rows[i+1])))
+	}
+	add(healthy, "")
+	add(healthy, "versions: %s", fit(versionsOf(f.Nodes, true), width-10))
+	for _, c := range causes {
+		if note := f.note(c, groups[c], width); note != "" {
+			add(healthy, "%s", note)
+		}
+	}
+	if len(causes) > 0 && causes[0].alert != "" {
+		add(healthy, "runbook: docs/guides/operating.md#%s", strings.ToLower(causes[0].alert))
+	}
+	return lines, tones
+}
+
+// note returns a line with the details of a cause, or "".
+func (f fleetFrame) note(c cause, nodes []fleet.Node, width int) string {
+	switch c.alert {
+	case "FoldNodesMissing":
+		var names []string
+		for _, n := range nodes {
+			names = append(names, fmt.Sprintf("%s (%s)", n.Name, elapsed(n.Heartbeat, f.Time)))
+		}
+		return "last heartbeat: " + fit(names, width-16)
+	case "FoldRejected":
+		return fmt.Sprintf("rejected: %s in %s", nodes[0].Code, cli.Quote(nodes[0].Key))
+	}
+	return ""
+}
+
+// groupCells summarizes the nodes with one cause. It sorts them so that those with the fewest rows, or else the most lag, come first.
+func groupCells(c cause, nodes []fleet.Node, newest uint64) []string {
+	var counts []uint64
+	lag := uint64(0)
+	for _, n := range nodes {
+		if lag = max(lag, newest-n.Applied); n.Rows != nil {
+			counts = append(counts, *n.Rows)
+		}
+	}
+	slices.SortStableFunc(nodes, func(a, b fleet.Node) int {
+		return cmp.Or(cmp.Compare(*cmp.Or(a.Rows, &newest), *cmp.Or(b.Rows, &newest)), cmp.Compare(a.Applied, b.Applied))
+	})
+	cells := []string{fmt.Sprintf("%5d", len(nodes)), ansi.Truncate(cli.Cell(c.text), 24, "…"), "-", "-", ""}
+	if len(counts) > 0 {
+		cells[2] = strings.Join(slices.Compact([]string{fmt.Sprint(slices.Min(counts)), fmt.Sprint(slices.Max(counts))}), "-")
+	}
+	if !nodes[0].Missing {
+		cells[3] = fmt.Sprint(lag)
+	}
+	versions := versionsOf(nodes, false)
+	if cells[4] = cmp.Or(cli.Cell(versions[0]), "-"); len(versions) > 1 {
+		cells[4] = "mixed"
+	} else if over := ansi.StringWidth(cells[4]) - 10; over > 0 {
+		cells[4] = ansi.TruncateLeft(cells[4], over+1, "…") // a pseudo-version ends with its commit
+	}
+	return cells
+}
+
+// versionsOf returns the nodes' versions, the most common one first.
+func versionsOf(nodes []fleet.Node, counted bool) []string {
+	count := map[string]int{}
+	for _, n := range nodes {
+		count[n.Version]++
+	}
+	versions := slices.SortedFunc(maps.Keys(count), func(a, b string) int { return cmp.Or(cmp.Compare(count[b], count[a]), cmp.Compare(a, b)) })
+	for i, v := range versions {
+		if counted {
+			versions[i] = fmt.Sprintf("%s (%d)", v, count[v])
+		}
+	}
+	return versions
+}
+
+// align pads each cell to the width of its column, and two spaces.
+func align(table [][]string) []string {
+	rows := make([]string, len(table))
+	for column := range table[0] {
+		width := 0
+		for _, cells := range table {
+			width = max(width, ansi.StringWidth(cells[column]))
+		}
+		for i, cells := range table {
+			rows[i] += cells[column] + strings.Repeat(" ", width+2-ansi.StringWidth(cells[column]))
+		}
+	}
+	return rows
+}
+
+func namesOf(nodes []fleet.Node) (names []string) {
+	for _, n := range nodes {
+		names = append(names, n.Name)
+	}
+	return names
+}
+
+// fit joins as many names as fit in width, and at least one, followed by the number of the others.
+func fit(names []string, width int) (text string) {
+	shown := ""
+	for i, name := range names {
+		shown = strings.TrimPrefix(shown+", "+cli.Cell(name), ", ")
+		more := strings.TrimSuffix(fmt.Sprintf(" +%d", len(names)-i-1), " +0")
+		if i > 0 && ansi.StringWidth(shown+more) > width {
+			break
+		}
+		text = ansi.Truncate(shown, max(width-len(more), 1), "…") + more
+	}
+	return text
+}
+
+func plural(n int, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return fmt.Sprint(n, " ", noun)
+}
+
+// topFleet is fold top --bucket.
+func (p *program) topFleet(ctx context.Context, f *topFlags, screen bool) error {
+	return f.nodes.with(ctx, p, f.timeout, func(fl *fleet.Fleet, where []fleet.Selector) error {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		ask := func() fleetFrame {
+			ctx, cancel := context.WithTimeout(ctx, f.timeout)
+			defer cancel()
+			nodes, err := fl.Nodes(ctx, where...)
+			return fleetFrame{f.nodes.bucket, time.Now(), append([]fleet.Node{}, nodes...), err}
+		}
+		frame := ask()
+		if screen && frame.err == nil {
+			next := func() tea.Msg { sleep(ctx, f.interval); return ask() }
+			return p.runScreen(ctx, &fleetModel{frame: frame, next: next, width: lineWidth, height: 24})
+		}
+		for n := uint(1); frame.err == nil; n++ {
+			if err := p.printFrame(frame, f.json, n > 1); err != nil || n == f.count || !sleep(ctx, f.interval) {
+				return err
+			}
+			frame = ask()
+		}
+		if errors.Is(ctx.Err(), context.Canceled) {
+			return nil
+		}
+		return frame.err
+	})
+}
+
+func (p *program) printFrame(frame fleetFrame, asJSON, separate bool) error {
+	lines, _ := frame.lines(lineWidth)
+	text := strings.Join(lines, "\n")
+	if asJSON {
+		b, err := json.Marshal(frame)
+		if err != nil {
+			return err
+		}
+		text = cli.EscapeJSON(string(b))
+	} else if separate {
+		text = "\n" + text
+	}
+	_, err := fmt.Fprintln(p.Stdout, text)
+	return err
+}
+
+// fleetModel is the screen of fold top --bucket.
+type fleetModel struct {
+	frame         fleetFrame
+	next          tea.Cmd
+	width, height int
+}
+
+func (m *fleetModel) Init() tea.Cmd { return m.next }
+
+func (m *fleetModel) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
+	switch msg := msg.(type) {
+	case fleetFrame:
+		if m.frame.err = msg.err; msg.err == nil {
+			m.frame = msg
+		}
+		return m, m.next
+	case tea.WindowSizeMsg:
+		m.width, m.height = max(msg.Width, 20), max(msg.Height, 4)
+	case tea.KeyPressMsg:
+		if key := msg.String(); key == "q" || key == "esc" || key == "ctrl+c" {
+			return m, tea.Quit
+		}
+	}
+	return m, nil
+}
+
+func (m *fleetModel) View() tea.View {
+	lines, tones := m.frame.lines(m.width)
+	for i, h := range tones {
+		lines[i] = h.style().Styled(lines[i])
+	}
+	lines[1] = ansi.Style{}.Bold().Styled(lines[1])
+	if err := m.frame.err; err != nil {
+		lines[0] = unready.style().Styled(ansi.Truncate(cli.Cell(fmt.Sprintf("%s out of date: %v", elapsed(m.frame.Time, time.Now()), err)), m.width, "…"))
+	}
+	v := tea.NewView(strings.Join(append(lines, "q: quit")[:min(len(lines)+1, m.height)], "\n"))
+	v.AltScreen = true
+	return v
+}

@@ -1,0 +1,252 @@
+// Package fleet shows what all the nodes that follow a bucket have: who serves a write, who is missing, whose rows differ.
+//
+//	fl, err := fleet.Open(ctx, js, "edge") // before the write
+//	rev, err := routes.Put(ctx, row)
+//	report, err := fl.Wait(ctx, rev, fleet.Where("region", "eu"))
+//
+// A node takes part through [Join], or the option of that name in the module's root package. It keeps an entry in the
+// roster, a small bucket beside the data, and answers questions over core NATS. Answers have keys, codes and hashes, never
+// values, and no question changes a node. Asking needs no fold.
+package fleet
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+var (
+	// ErrNoNodes means that the roster does not exist, or has no node that was asked for.
+	ErrNoNodes = errors.New("no nodes")
+	// ErrNotServed means that a node does not serve a write. The Report says which, and why.
+	ErrNotServed = errors.New("not served")
+	// ErrSuperseded means that a write was overwritten, was deleted or has expired.
+	ErrSuperseded = errors.New("superseded")
+)
+
+// Node describes one node. Its texts come from that node, so escape them for the output.
+type Node struct {
+	Name    string            `json:"name"`
+	Labels  map[string]string `json:"labels,omitempty"`
+	Version string            `json:"version,omitempty"`
+	// Heartbeat is when the node last wrote to the roster, by the server's clock. It is zero if the roster lacks the node.
+	Heartbeat time.Time `json:"heartbeat,omitzero"`
+	// Missing is true if the node did not answer. The fields after Duplicate are then empty.
+	Missing bool `json:"missing,omitempty"`
+	// Duplicate is true if another process that answered has the same name.
+	Duplicate bool `json:"duplicate,omitempty"`
+
+	// Applied is the node's cursor.
+	Applied uint64 `json:"applied,string"`
+	// State, Scope and Problems are left out for a node that serves the write of a Wait. Scope is empty for all keys.
+	State fold.State `json:"state,omitempty"`
+	Scope string     `json:"scope,omitempty"`
+	// Problems are names of alerts, the most urgent one first. "FoldStopped" may be followed by ": " and the cause.
+	Problems []string `json:"problems,omitempty"`
+	// Rows is a recent count of the keys in the node's store, or nil if there is none yet. Wait leaves it out.
+	Rows *uint64 `json:"rows,omitempty"`
+	// Key is a key that the node does not serve. Code is the fold.RejectCode if it rejected the value.
+	Key  string `json:"key,omitempty"`
+	Code string `json:"code,omitempty"`
+
+	instance string
+	serving  protocol.Serving
+}
+
+func (e entry) node() Node {
+	return Node{Name: e.Name, Labels: e.Labels, Version: e.Version, Heartbeat: e.written, instance: e.Instance}
+}
+
+// Selector selects nodes. A node must match all the selectors of a call.
+type Selector struct{ label, value string }
+
+// Where selects the nodes that have a label with a value.
+func Where(label, value string) Selector { return Selector{label, value} }
+
+// Fleet asks the nodes of one bucket. It is safe for concurrent use, and needs no closing.
+type Fleet struct {
+	*origin
+	roster roster
+	opened kv.LogInfo
+}
+
+// Open returns the fleet of a bucket, or of the bucket that it mirrors. Call it before the writes that you will wait for:
+// it records which log they go to.
+func Open(ctx context.Context, js jetstream.JetStream, bucket string) (*Fleet, error) {
+	o, err := findOrigin(ctx, js, bucket)
+	f := &Fleet{origin: o}
+	if err == nil {
+		f.roster, err = o.roster(false)
+	}
+	if err == nil {
+		f.opened, err = o.data.Info(ctx)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("open fleet: %w", err)
+	}
+	return f, nil
+}
+
+// Create creates the roster if it does not exist. That is needed only if the nodes may not create it.
+func (f *Fleet) Create(ctx context.Context) error {
+	r, err := f.origin.roster(true)
+	if err == nil {
+		_, err = r.Info(ctx)
+	}
+	return rosterError(err)
+}
+
+// Nodes asks the nodes for their state, and returns them in the order of their names. A node is missing if it has not
+// answered after a second, or after 2 ms for each node if that is longer.
+func (f *Fleet) Nodes(ctx context.Context, where ...Selector) ([]Node, error) {
+	ctx, in, stop, err := f.listen(ctx, everyone)
+	if err != nil {
+		return nil, fmt.Errorf("ask the nodes: %w", err)
+	}
+	defer stop()
+	r, err := f.round(ctx, in, question{Kind: askStatus}, where)
+	if err != nil {
+		return nil, fmt.Errorf("ask the nodes: %w", err)
+	}
+	return r.nodes(), nil
+}
+
+// Forget removes the named nodes from the roster, so that they no longer count as missing. It removes none if one is
+// unknown or answers. A node that comes back joins again.
+func (f *Fleet) Forget(ctx context.Context, names ...string) error {
+	entries, _, err := f.roster.read(ctx)
+	if err != nil {
+		return fmt.Errorf("forget: %w", err)
+	}
+	nodes, err := f.Nodes(ctx)
+	if err != nil {
+		return fmt.Errorf("forget: %w", err)
+	}
+	var gone []entry
+	for _, name := range names {
+		known, before := false, len(gone)
+		for _, e := range entries {
+			if e.Name != name {
+				continue
+			}
+			if known = true; !slices.ContainsFunc(nodes, func(n Node) bool { return n.instance == e.Instance && !n.Missing }) {
+				gone = append(gone, e)
+			}
+		}
+		if !known {
+			return advised{fmt.Errorf("forget: %w with the name %q", ErrNoNodes, name), "fold top --bucket " + f.bucket + " shows the missing nodes"}
+		} else if len(gone) == before {
+			return advised{fmt.Errorf("forget: node %q is running", name), "stop it; a node that closes its fold leaves the roster by itself"}
+		}
+	}
+	for _, e := range gone {
+		if err := f.roster.remove(ctx, e); err != nil {
+			return fmt.Errorf("forget node %q: %w", e.Name, err)
+		}
+	}
+	return nil
+}
+
+const (
+	minRound, roundShare = time.Second, 2 * time.Millisecond
+	// A roster that is younger than two heartbeats may lack running nodes, so their answers get youngWait to arrive.
+	youngWait = 250 * time.Millisecond
+)
+
+// round is one question to all nodes, with the answers so far.
+type round struct {
+	where []Selector
+	// all has the processes that are in the roster or have answered, by instance.
+	all map[string]*Node
+	// unsettled counts the selected ones that are missing or behind.
+	unsettled int
+	end       time.Time
+}
+
+// round asks all nodes, and collects answers until each has given its last one or the time is up. The result is nil only if
+// the roster was not read.
+func (f *Fleet) round(ctx context.Context, in inbox, q question, where []Selector) (*round, error) {
+	if err := in.send(q, everyone); err != nil {
+		return nil, err
+	}
+	entries, info, err := f.roster.read(ctx)
+	if err != nil {
+		return nil, cmp.Or(context.Cause(ctx), err)
+	}
+	now := time.Now()
+	r := &round{where: where, all: map[string]*Node{}, end: now.Add(max(minRound, roundShare*time.Duration(len(entries))))}
+	for _, e := range entries {
+		n := e.node()
+		if n.Missing = true; e.Instance == "" {
+			n.Problems = []string{"invalid roster entry"}
+		}
+		r.set(cmp.Or(e.Instance, "="+e.key), n)
+	}
+	least := now
+	if cmp.Or(info.ServerTime, now).Sub(info.Created) < 2*minHeartbeat {
+		least = now.Add(youngWait)
+	}
+	for {
+		deadline := r.end
+		if r.unsettled == 0 {
+			deadline = least
+		}
+		a, err := in.next(ctx, deadline)
+		if a == nil {
+			return r, err
+		}
+		if n := a.Node; !a.Failed {
+			if listed := r.all[a.Instance]; listed != nil {
+				n.Heartbeat = listed.Heartbeat
+			}
+			n.instance, n.serving, n.Missing = a.Instance, a.Serving, false
+			r.set(a.Instance, n)
+		}
+	}
+}
+
+func (r *round) set(id string, n Node) {
+	unsettled := func(n *Node) bool {
+		return n != nil && r.selects(n) && (n.Missing || n.serving == protocol.ServingBehind)
+	}
+	if unsettled(r.all[id]) {
+		r.unsettled--
+	}
+	if r.all[id] = &n; unsettled(&n) {
+		r.unsettled++
+	}
+}
+
+// selects is true for an invalid entry, whose labels are unknown.
+func (r *round) selects(n *Node) bool {
+	return n.instance == "" || !slices.ContainsFunc(r.where, func(s Selector) bool {
+		value, ok := n.Labels[s.label]
+		return !ok || value != s.value
+	})
+}
+
+// nodes returns the selected nodes, and any others that have the name of one.
+func (r *round) nodes() (nodes []Node) {
+	selected, answers := map[string]bool{}, map[string]int{}
+	for _, n := range r.all {
+		if selected[n.Name] = selected[n.Name] || r.selects(n); !n.Missing {
+			answers[n.Name]++
+		}
+	}
+	for _, n := range r.all {
+		if n.Duplicate = answers[n.Name] > 1 && !n.Missing; selected[n.Name] {
+			nodes = append(nodes, *n)
+		}
+	}
+	slices.SortFunc(nodes, func(a, b Node) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.instance, b.instance)) })
+	return nodes
+}

@@ -1,0 +1,169 @@
+package fleet
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+func TestADeadNodeIsMissingUntilItIsBackOrForgotten(t *testing.T) {
+	natstest.Long(t)
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{})
+	w.node("a", nodeConfig{})
+	w.node("dead", nodeConfig{}).kill(t)
+	w.node("back", nodeConfig{}).kill(t)
+	check(t, w.node("left", nodeConfig{}).Close())
+	rev := w.put("a", "1")
+	w.expectTimeout(rev, "1 applied, 2 missing")
+
+	w.node("back", nodeConfig{})
+	if r := w.expectTimeout(rev, "2 applied, 1 missing"); r.Missing[0].Name != "dead" || r.Missing[0].Heartbeat.IsZero() {
+		t.Errorf("missing: %+v", r.Missing)
+	}
+	if err := w.Forget(w.ctx, "dead", "a"); err == nil || !strings.Contains(err.Error(), "running") {
+		t.Errorf("forgetting a running node: %v", err)
+	}
+	check(t, w.Forget(w.ctx, "dead"))
+	w.expect(rev, nil, "2 applied")
+	info, err := w.roster.Info(w.ctx)
+	if check(t, err); info.Messages != 2 {
+		t.Errorf("the roster has %d messages for 2 nodes", info.Messages)
+	}
+}
+
+func TestAnInvalidRosterEntryHoldsUpEveryWait(t *testing.T) {
+	natstest.Long(t)
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{})
+	w.node("a", nodeConfig{})
+	_, err := w.roster.Put(w.ctx, "junk", []byte(`{"name": "junk", "instance": "a.>"}`), kv.PutOptions{})
+	check(t, err)
+	rev := w.put("a", "1")
+	w.expectTimeout(rev, "1 applied, 1 missing")
+	check(t, w.Forget(w.ctx, "junk"))
+	w.expect(rev, nil, "1 applied")
+}
+
+func TestTwoNodesWithOneName(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{})
+	first := w.node("twin", nodeConfig{labels: map[string]string{"region": "eu"}})
+	second := w.node("twin", nodeConfig{})
+	rev := w.put("a", "1")
+	w.expect(rev, ErrNotServed, "0 applied, 2 with a duplicate name")
+	w.expect(rev, ErrNotServed, "0 applied, 2 with a duplicate name", Where("region", "eu"))
+	w.eventually("the second node warns", func() bool { return strings.Contains(second.log.String(), "another process has the name") })
+	check(t, first.Close())
+	w.expect(rev, nil, "1 applied")
+	check(t, second.Close())
+	w.expect(rev, ErrNoNodes, "0 applied")
+}
+
+func TestANodeJoinsWhenNATSIsBack(t *testing.T) {
+	natstest.Long(t)
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{})
+	rev := w.put("a", "1")
+	w.srv.Stop()
+	n := w.start("a", nodeConfig{})
+	if s := n.Status().Fleet; s.Error == "" {
+		t.Errorf("without a server: %+v", s)
+	}
+	check(t, w.srv.Restart())
+	w.eventually("the node has joined", func() bool { return n.Status().Fleet.Error == "" && w.js.Conn().IsConnected() })
+	w.expect(rev, nil, "1 applied")
+}
+
+func TestJoinRefusesBadMembers(t *testing.T) {
+	many := map[string]string{}
+	for i := range maxLabels + 1 {
+		many[fmt.Sprint(i)] = ""
+	}
+	for _, m := range []Member{
+		{Name: "a b"}, {Name: "a.>"}, {Name: "a=B"}, {Name: "a..b"}, {Name: "a\n"}, {Name: "_fold.a"}, {Name: strings.Repeat("a", 129)},
+		{Name: "a", Labels: many}, {Name: "a", Labels: map[string]string{"": "b"}}, {Name: "a", Labels: map[string]string{"b": strings.Repeat("c", 129)}},
+	} {
+		if err := Join(t.Context(), nil, "test", nil, m); err == nil {
+			t.Errorf("%+v has joined", m)
+		}
+	}
+}
+
+// No question makes a node write to the bucket, and no message of the fleet has a value.
+func TestQuestionsChangeNothingAndRevealNoValue(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{})
+	nc := w.js.Conn()
+	traffic, err := nc.SubscribeSync("_FOLD.>")
+	check(t, err)
+	w.node("a", nodeConfig{})
+	b := w.node("b", nodeConfig{})
+	good := w.put("a", "secret")
+	w.expect(w.putRaw("route.t.b", "\x0a\x06secret"), ErrNotServed, "0 applied, 2 rejected") // the rejection quotes the tenant
+	plant(t, b, kv.Update{Key: "route.t.a", Op: kv.OpPut, Version: kv.Revision(good.Seq()), Value: []byte("secret")})
+
+	for _, body := range []string{"", `{"kind": "status"}`, `{"kind": "sums", "keys": ["z", "a", ""]}`, `{"kind": "list", "from": "z", "to": "a"}`, `{"kind": "serves"}`, `{"kind": 1}`, `{"kind": "new"}`} {
+		for _, reply := range []string{"$KV.test.route.t.a", "_FOLD.test.reply.A.B", "_FOLD.test.reply.A"} {
+			check(t, nc.PublishRequest(w.ask(everyone), reply, []byte(body)))
+		}
+	}
+	w.eventually("the nodes are compared", func() bool { return len(w.verify().Differences) == 1 })
+	info, err := w.bucket.Info(w.ctx)
+	if check(t, err); info.Last != 2 {
+		t.Errorf("the bucket is at revision %d after 2 writes", info.Last)
+	}
+	for n, _, _ := traffic.Pending(); n > 0; n-- {
+		msg, err := traffic.NextMsgWithContext(w.ctx)
+		if check(t, err); strings.Contains(string(msg.Data), "secret") || strings.HasSuffix(msg.Subject, "A.B") {
+			t.Errorf("%s: %s", msg.Subject, msg.Data)
+		}
+	}
+}
+
+func TestANodeRefusesScansThatDoNotFitItsQueue(t *testing.T) {
+	r, refused := newResponder(nil, entry{}), 0
+	body, err := json.Marshal(question{Kind: askSums})
+	check(t, err)
+	for range 100 {
+		r.answer(t.Context(), request{body: body, reply: func(answer) { refused++ }})
+	}
+	if refused != 100-cap(r.scans) {
+		t.Errorf("%d of 100 refused", refused)
+	}
+}
+
+func TestABudgetAllowsItsBurstAndThenATenth(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, start := budget{burst: 20 * time.Second}, time.Now()
+		work := func(seconds int) time.Duration {
+			for range seconds {
+				began := time.Now()
+				time.Sleep(time.Second)
+				b.spend(t.Context(), began)
+			}
+			return time.Since(start)
+		}
+		if burst, all := work(20), work(100); burst != 20*time.Second || all != 1000*time.Second {
+			t.Errorf("20 s of work took %v, and 120 s took %v", burst, all)
+		}
+	})
+}
+
+func TestHeartbeatsSlowDownWithTheFleet(t *testing.T) {
+	for _, nodes := range []uint64{1, 100, 1000, 100_000} {
+		n := node{}
+		n.status.Nodes = nodes
+		if rate := float64(nodes) / n.interval(errors.New("timeout")).Seconds(); rate > 10 {
+			t.Errorf("%d nodes write %.0f heartbeats a second", nodes, rate)
+		}
+	}
+}

@@ -1,0 +1,232 @@
+package fleet
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold/internal/fold/problem"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+// Anyone who may publish a question can send any number, so a node only reads, and bounds that. Two goroutines answer:
+// one the questions that scan the store, and one the others. Each has a short queue and a budget.
+
+const (
+	maxQueued = 64
+	// A node that is behind answers again if it catches up within holdFor. It does so for maxHeld questions at a time.
+	holdFor = 2 * time.Second
+	maxHeld = 64
+	// budgetShare is the inverse of the share of the time that a goroutine may work, once it has used up its burst.
+	budgetShare           = 10
+	quickBurst, scanBurst = time.Second, 20 * time.Second
+)
+
+// budget slows down the goroutine that owns it.
+type budget struct {
+	burst time.Duration
+	paid  time.Time // when the work so far has been paid for
+}
+
+// spend charges the time since began, and sleeps if that overdraws the budget.
+func (b *budget) spend(ctx context.Context, began time.Time) {
+	if b.paid.Before(began) {
+		b.paid = began
+	}
+	b.paid = b.paid.Add(budgetShare * time.Since(began))
+	if over := time.Until(b.paid) - budgetShare*b.burst; over > 0 {
+		sleep(ctx, over)
+	}
+}
+
+type request struct {
+	question
+	body  []byte
+	reply func(answer)
+}
+
+type responder struct {
+	fold         *fold.Fold
+	self         entry
+	quick, scans chan request
+	held         atomic.Int32
+	rows         rowCount
+	wg           sync.WaitGroup
+}
+
+func newResponder(f *fold.Fold, self entry) *responder {
+	return &responder{fold: f, self: self, quick: make(chan request, maxQueued), scans: make(chan request, 2)}
+}
+
+func (r *responder) start(ctx context.Context) {
+	quick, scans := budget{burst: quickBurst}, budget{burst: scanBurst}
+	serve := func(queue chan request, handle func(request)) {
+		for {
+			select {
+			case q := <-queue:
+				handle(q)
+			case <-ctx.Done():
+				return
+			}
+		}
+	}
+	r.wg.Go(func() { serve(r.scans, func(q request) { r.answerScan(ctx, q, &scans) }) })
+	r.wg.Go(func() {
+		serve(r.quick, func(q request) {
+			defer quick.spend(ctx, time.Now())
+			r.answer(ctx, q)
+		})
+	})
+}
+
+// wait waits until the goroutines have closed their snapshots, or ctx ends.
+func (r *responder) wait(ctx context.Context) {
+	ctx, cancel := context.WithCancel(ctx)
+	go func() { r.wg.Wait(); cancel() }()
+	<-ctx.Done()
+}
+
+// receive answers a ping, and queues a question if there is room.
+func (r *responder) receive(c channel, msg *nats.Msg) {
+	if !c.isReply(msg.Reply) || len(msg.Data) > maxQuestion {
+		return
+	}
+	reply := func(a answer) {
+		a.Instance = r.self.Instance
+		if body, err := json.Marshal(a); err == nil {
+			_ = c.nc.Publish(msg.Reply, body) // without an answer the node shows as missing
+		}
+	}
+	if len(msg.Data) == 0 {
+		reply(answer{})
+		return
+	}
+	select {
+	case r.quick <- request{body: msg.Data, reply: reply}:
+	default:
+	}
+}
+
+func (r *responder) answer(ctx context.Context, q request) {
+	if json.Unmarshal(q.body, &q.question) != nil || len(q.Writes)+len(q.Keys) > maxKeys {
+		return
+	}
+	switch q.Kind {
+	case askStatus:
+		q.reply(answer{Node: r.status(ctx, true)})
+	case askServes:
+		r.answerServes(ctx, q)
+	case askHeld:
+		q.reply(r.answerHeld(q.Keys))
+	case askSplit, askSums, askList:
+		select {
+		case r.scans <- q:
+		default:
+			q.reply(answer{Failed: true})
+		}
+	default:
+		q.reply(answer{Failed: true})
+	}
+}
+
+func (r *responder) answerServes(ctx context.Context, q request) {
+	a := r.serves(ctx, q.Writes)
+	q.reply(a)
+	if a.Serving != protocol.ServingBehind || len(q.Writes) == 0 || r.held.Load() >= maxHeld {
+		return
+	}
+	last := slices.MaxFunc(q.Writes, func(a, b write) int { return cmp.Compare(a.Revision, b.Revision) }).Revision
+	if a.Node.Applied >= last { // in another log
+		return
+	}
+	r.held.Add(1)
+	r.wg.Go(func() {
+		defer r.held.Add(-1)
+		until, cancel := context.WithTimeout(ctx, holdFor)
+		defer cancel()
+		if err := r.fold.WaitApplied(until, kv.Revision(last)); err == nil || errors.Is(err, fold.ErrStopped) && a.Node.State != fold.StateStopped {
+			select {
+			case r.quick <- q:
+			default:
+			}
+		}
+	})
+}
+
+// serves returns the worst result for the writes.
+func (r *responder) serves(ctx context.Context, writes []write) answer {
+	a := answer{Serving: protocol.ServingYes, Node: r.self.node()}
+	a.Node.Applied = r.fold.Cursor().Revision()
+	for _, w := range writes {
+		s := protocol.ServingBehind
+		h, err := r.fold.Held(w.Key)
+		if a.Node.Applied = min(a.Node.Applied, h.Cursor); err == nil {
+			s = protocol.Serves(protocol.Write{Log: w.Log, Revision: w.Revision, UnixNano: w.UnixNano, Removes: w.Removes}, h.Holding)
+		}
+		if s > a.Serving {
+			if a.Serving, a.Node.Key, a.Node.Code = s, w.Key, ""; s == protocol.ServingRejected {
+				a.Node.Code = h.Code.String()
+			}
+		}
+	}
+	if a.Serving != protocol.ServingYes {
+		s := r.status(ctx, false)
+		a.Node.State, a.Node.Scope, a.Node.Problems = s.State, s.Scope, s.Problems
+	}
+	return a
+}
+
+// status describes the node. If full is true it adds the number of rows, and a rejected key.
+func (r *responder) status(ctx context.Context, full bool) Node {
+	s, n := r.fold.Status(), r.self.node()
+	n.State, n.Applied = s.State, s.Applied
+	for _, p := range problem.Of(&s, time.Now()) {
+		n.Problems = append(n.Problems, p.Alert)
+	}
+	n.Problems = slices.Compact(n.Problems)
+	for _, cause := range []error{kv.ErrLogReplaced, kv.ErrLogRewound, kv.ErrCursorExpired} {
+		if s.State == fold.StateStopped && errors.Is(r.fold.Err(), cause) {
+			n.Problems[0] = "FoldStopped: " + cause.Error()
+		}
+	}
+	if s.Stuck != nil && s.Stuck.Part == fold.StuckCommit { // a read may hang too
+		return n
+	}
+	n.Scope = r.scope()
+	if full {
+		n.Rows = r.countRows(ctx)
+	}
+	if full && s.RejectedKeys > 0 {
+		for x, err := range r.fold.Rejected(ctx) {
+			if err == nil {
+				n.Key, n.Code = x.Key, x.Code.String()
+			}
+			break
+		}
+	}
+	return n
+}
+
+func (r *responder) answerHeld(keys []string) (a answer) {
+	for _, key := range keys {
+		h, err := r.fold.Held(key)
+		if err != nil {
+			return answer{Failed: true}
+		}
+		x := held{Cursor: h.Cursor, Revision: h.Revision, Keeps: h.Keeps}
+		if h.Revision != 0 || h.Value != nil {
+			x.Sum = keySum(key, h.Revision, h.Value)
+		}
+		a.Held = append(a.Held, x)
+	}
+	return a
+}

@@ -1,0 +1,324 @@
+package fleet
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// A comparison takes the nodes of one scope. One of them divides the keys into ranges, and each returns a sum for every
+// range. Where the sums differ, one node for each sum lists the range. The keys that differ there are only suspects, since
+// the nodes read at different moments. The bucket's leader then decides which node is wrong, if any.
+
+const (
+	maxDifferences = 100
+	// maxSilence is how long a node may neither answer nor show that it is at work.
+	maxSilence = 15 * time.Second
+	// confirmPause separates the two checks that a difference must survive.
+	confirmPause = time.Second
+	// With more differing ranges than this, most come from writes in flight, and asking for the sums again is the cheaper way.
+	fewRanges = 32
+)
+
+// Comparison is the result of [Fleet.Verify].
+type Comparison struct {
+	// Compared are the nodes whose rows were compared.
+	Compared []Node `json:"compared"`
+	// Skipped are missing, not live, behind or busy, or no other node has their scope.
+	Skipped     []Node       `json:"skipped,omitempty"`
+	Differences []Difference `json:"differences,omitempty"`
+	// More is true if the comparison stopped at 100 keys that differ.
+	More bool `json:"more,omitempty"`
+}
+
+// Difference is a key that is wrong on some nodes.
+type Difference struct {
+	Key   string   `json:"key"`
+	Nodes []string `json:"nodes"`
+	// Have is the revision that they hold, or 0 for no row. Want is the bucket's, or that of most nodes if the bucket has
+	// evicted the key. If the two are equal, the values differ.
+	Have uint64 `json:"have,string"`
+	Want uint64 `json:"want,string"`
+}
+
+// Verify compares the raw rows of the selected nodes that have the same scope, and returns the keys that are wrong. Writes
+// may go on; keys that they change meanwhile are left out. Each node reads its whole store once or twice, and after 20 s of
+// such work slows down to a tenth of a core. A fault that all nodes share is not found.
+func (f *Fleet) Verify(ctx context.Context, where ...Selector) (*Comparison, error) {
+	nodes, err := f.Nodes(ctx, where...)
+	if err == nil && len(nodes) == 0 {
+		err = ErrNoNodes
+	}
+	result, byScope := &Comparison{Compared: []Node{}}, map[string][]Node{}
+	for _, n := range nodes {
+		if n.State == fold.StateLive {
+			byScope[n.Scope] = append(byScope[n.Scope], n)
+		} else {
+			result.Skipped = append(result.Skipped, n)
+		}
+	}
+	for _, scope := range slices.Sorted(maps.Keys(byScope)) {
+		if err == nil {
+			err = (&comparer{Fleet: f, result: result, nodes: byScope[scope]}).run(ctx)
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("verify the fleet of bucket %q: %w", f.bucket, err)
+	}
+	return result, nil
+}
+
+// comparer compares the nodes of one scope.
+type comparer struct {
+	*Fleet
+	result   *Comparison
+	nodes    []Node // those that have answered every question
+	cut      uint64
+	suspects []string
+	wrong    int // keys
+}
+
+func (c *comparer) run(ctx context.Context) error {
+	for _, n := range c.nodes {
+		c.cut = max(c.cut, n.Applied)
+	}
+	bounds, err := c.split(ctx)
+	if err != nil {
+		return err
+	}
+	sums, ranges, err := c.sums(ctx, bounds)
+	if len(ranges) > fewRanges {
+		first := ranges
+		sums, ranges, err = c.sums(ctx, bounds)
+		ranges = slices.DeleteFunc(ranges, func(i int) bool { return !slices.Contains(first, i) })
+	}
+	bounds = slices.Concat([]string{""}, bounds, []string{""})
+	for _, i := range ranges {
+		if err == nil && c.wrong < maxDifferences {
+			err = c.list(ctx, func(n Node) uint64 { return sums[n.instance].Sums[i] }, bounds[i], bounds[i+1])
+		}
+	}
+	if err == nil {
+		err = c.confirm(ctx)
+	}
+	if c.result.More = c.result.More || c.wrong >= maxDifferences; len(c.nodes) < 2 {
+		c.skip(func(Node) bool { return true })
+	}
+	c.result.Compared = append(c.result.Compared, c.nodes...)
+	return err
+}
+
+func (c *comparer) skip(bad func(Node) bool) {
+	c.nodes = slices.DeleteFunc(slices.Clone(c.nodes), func(n Node) bool {
+		if bad(n) {
+			c.result.Skipped = append(c.result.Skipped, n)
+		}
+		return bad(n)
+	})
+}
+
+// gather asks some nodes, and returns their answers by instance. It skips the nodes that give no valid one.
+func (c *comparer) gather(ctx context.Context, q question, nodes []Node, valid func(*answer) bool) (map[string]*answer, error) {
+	pending, answers := map[string]bool{}, map[string]*answer{}
+	for _, n := range nodes {
+		pending[n.instance] = true
+	}
+	instances := slices.Collect(maps.Keys(pending))
+	ctx, in, stop, err := c.listen(ctx, instances...)
+	if err != nil {
+		return nil, err
+	}
+	defer stop()
+	q.Cut = c.cut
+	for err = in.send(q, instances...); err == nil && len(pending) > 0; {
+		var a *answer
+		if a, err = in.next(ctx, time.Now().Add(maxSilence)); a == nil {
+			break
+		}
+		if !a.Working && pending[a.Instance] {
+			if delete(pending, a.Instance); !a.Failed && valid(a) {
+				answers[a.Instance] = a
+			}
+		}
+	}
+	c.skip(func(n Node) bool { return answers[n.instance] == nil && slices.Contains(instances, n.instance) })
+	return answers, err
+}
+
+// split returns the bounds between the ranges, from the node with the most rows.
+func (c *comparer) split(ctx context.Context) ([]string, error) {
+	for len(c.nodes) > 1 {
+		n := slices.MaxFunc(c.nodes, func(a, b Node) int { return cmp.Compare(*cmp.Or(a.Rows, new(c.cut)), *cmp.Or(b.Rows, new(c.cut))) })
+		answers, err := c.gather(ctx, question{Kind: askSplit}, []Node{n}, func(a *answer) bool { return len(a.Keys) < maxRanges })
+		if err != nil {
+			return nil, err
+		} else if a := answers[n.instance]; a != nil {
+			return a.Keys, nil
+		}
+	}
+	return nil, nil
+}
+
+// sums returns the nodes' sums, and the ranges in which they differ.
+func (c *comparer) sums(ctx context.Context, bounds []string) (sums map[string]*answer, ranges []int, err error) {
+	if len(c.nodes) < 2 {
+		return nil, nil, nil
+	}
+	sums, err = c.gather(ctx, question{Kind: askSums, Keys: bounds}, c.nodes, func(a *answer) bool { return len(a.Sums) == len(bounds)+1 })
+	for i := 0; i <= len(bounds) && err == nil; i++ {
+		if slices.ContainsFunc(c.nodes, func(n Node) bool { return sums[n.instance].Sums[i] != sums[c.nodes[0].instance].Sums[i] }) {
+			ranges = append(ranges, i)
+		}
+	}
+	return sums, ranges, err
+}
+
+// list finds the suspects in one range, a page at a time.
+func (c *comparer) list(ctx context.Context, sumOf func(Node) uint64, from, to string) error {
+	for c.wrong < maxDifferences {
+		bySum := map[uint64]Node{}
+		for _, n := range c.nodes {
+			bySum[sumOf(n)] = n
+		}
+		if len(bySum) < 2 {
+			return nil
+		}
+		pages, err := c.gather(ctx, question{Kind: askList, From: from, To: to}, slices.Collect(maps.Values(bySum)),
+			func(a *answer) bool {
+				return len(a.Keys) == len(a.Sums) && (a.Next == "" || keyOrder(a.Next, from) > 0)
+			})
+		if err != nil {
+			return err
+		} else if len(pages) < len(bySum) {
+			continue // with another node of that sum
+		}
+		var keys []string
+		keys, from = differing(pages)
+		for _, key := range keys {
+			if err := c.suspect(ctx, key); err != nil || c.wrong >= maxDifferences {
+				return err
+			}
+		}
+		if from == "" {
+			break
+		}
+	}
+	return nil
+}
+
+func keyOrder(a, b string) int { return bytes.Compare(storeKey(a), storeKey(b)) }
+
+// differing returns the keys in which the pages differ, up to the key at which the shortest one ends.
+func differing(pages map[string]*answer) (keys []string, next string) {
+	type row struct {
+		key string
+		sum uint64
+	}
+	count := map[row]int{}
+	for _, p := range pages {
+		for i, key := range p.Keys {
+			count[row{key, p.Sums[i]}]++
+		}
+		if p.Next != "" && (next == "" || keyOrder(p.Next, next) < 0) {
+			next = p.Next
+		}
+	}
+	for r, n := range count {
+		if n < len(pages) && (next == "" || keyOrder(r.key, next) < 0) {
+			keys = append(keys, r.key)
+		}
+	}
+	slices.SortFunc(keys, keyOrder)
+	return slices.Compact(keys), next
+}
+
+// last reads a key's last message from the leader. It is zero if there is none.
+func (c *comparer) last(ctx context.Context, key string) (kv.Entry, error) {
+	e, err := c.data.Entry(ctx, key)
+	if errors.Is(err, kv.ErrKeyNotFound) || errors.Is(err, kv.ErrInvalidKey) {
+		return kv.Entry{}, nil
+	}
+	return e, err
+}
+
+// suspect notes a key for confirm, unless it was written after the cut.
+func (c *comparer) suspect(ctx context.Context, key string) error {
+	if e, err := c.last(ctx, key); err != nil || e.Version.Seq() > c.cut {
+		return err
+	}
+	if c.suspects = append(c.suspects, key); len(c.suspects) < maxDifferences-c.wrong {
+		return nil
+	}
+	return c.confirm(ctx)
+}
+
+// confirm reports the suspects that are wrong in two checks.
+func (c *comparer) confirm(ctx context.Context) error {
+	found, keys, err := c.check(ctx, c.suspects)
+	if c.suspects = nil; len(keys) > 0 && err == nil {
+		sleep(ctx, confirmPause)
+		found, keys, err = c.check(ctx, keys)
+	}
+	c.result.Differences, c.wrong = append(c.result.Differences, found...), c.wrong+len(keys)
+	return err
+}
+
+// check asks the nodes what they hold, and then the leader. A node that had passed the leader's message must hold it.
+func (c *comparer) check(ctx context.Context, keys []string) (found []Difference, wrong []string, err error) {
+	if len(keys) == 0 {
+		return nil, nil, nil
+	}
+	answers, err := c.gather(ctx, question{Kind: askHeld, Keys: keys}, c.nodes, func(a *answer) bool { return len(a.Held) == len(keys) })
+	for i := 0; i < len(keys) && err == nil; i++ {
+		var e kv.Entry
+		if e, err = c.last(ctx, keys[i]); err != nil || e.Version.Seq() > c.cut {
+			continue
+		}
+		heldBy := func(n Node) held { return answers[n.instance].Held[i] }
+		c.skip(func(n Node) bool { return heldBy(n).Cursor < e.Version.Seq() })
+		want, ok := c.expected(e, heldBy)
+		byRevision := map[uint64][]string{}
+		for _, n := range c.nodes {
+			if h := heldBy(n); ok && h.Sum != want.Sum {
+				byRevision[h.Revision] = append(byRevision[h.Revision], n.Name)
+			}
+		}
+		for _, rev := range slices.Sorted(maps.Keys(byRevision)) {
+			found = append(found, Difference{Key: keys[i], Nodes: byRevision[rev], Have: rev, Want: want.Revision})
+		}
+		if len(byRevision) > 0 {
+			wrong = append(wrong, keys[i])
+		}
+	}
+	return found, wrong, err
+}
+
+// expected returns what a node should hold for a key whose last message is e. For an evicted key that is what most nodes
+// hold. It returns false if their table drops such rows, which each node does in its own time.
+func (c *comparer) expected(e kv.Entry, heldBy func(Node) held) (want held, ok bool) {
+	if e.Op == kv.OpPut {
+		return held{Revision: e.Version.Seq(), Sum: keySum(e.Key, e.Version.Seq(), e.Value)}, true
+	}
+	if evicted := e.Op == kv.OpAgedOut || e.Key == "" && c.opened.Retention.EvictsCurrentValues; !evicted {
+		return held{}, true
+	}
+	votes := map[uint64]int{}
+	for _, n := range c.nodes {
+		h := heldBy(n)
+		if !h.Keeps {
+			return held{}, false
+		}
+		if votes[h.Sum]++; cmp.Or(cmp.Compare(votes[h.Sum], votes[want.Sum]), cmp.Compare(h.Revision, want.Revision)) > 0 {
+			want = h
+		}
+	}
+	return want, true
+}

@@ -1,0 +1,147 @@
+package fleet
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// plant changes a node's store behind its fold.
+func plant(t testing.TB, n *testNode, updates ...kv.Update) {
+	n.gate.Lock()
+	defer n.gate.Unlock()
+	check(t, n.store.Apply(context.Background(), &store.Batch{Updates: updates}, n.store.Cursor()))
+}
+
+func (w *world) verify() *Comparison {
+	w.t.Helper()
+	c, err := w.Verify(w.ctx)
+	check(w.t, err)
+	return c
+}
+
+func routeKey(i int) string { return fmt.Sprint("route.t.", i) }
+
+// routeValue returns the encoding of a valid row for routeKey(i).
+func routeValue(i int, node string) []byte {
+	b, _ := proto.Marshal(&foldtestv1.Route{Tenant: "t", Domain: fmt.Sprint(i), NodeId: node}) // fails only for invalid UTF-8
+	return b
+}
+
+// fill writes the rows from 0 to n-1, at the revisions from 1 to n.
+func (w *world) fill(n int) {
+	for i := range n {
+		_, err := w.js.PublishAsync("$KV.test."+routeKey(i), routeValue(i, "a"))
+		if check(w.t, err); i%1000 == 999 || i == n-1 {
+			select {
+			case <-w.js.PublishAsyncComplete():
+			case <-w.ctx.Done():
+			}
+		}
+	}
+}
+
+// churn overwrites and deletes rows from the first on, until stop is called.
+func (w *world) churn(first, n int) (stop func()) {
+	ctx, cancel := context.WithCancel(w.ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for r := rand.New(rand.NewPCG(1, 2)); ctx.Err() == nil; { // errors end with ctx
+			if i := first + r.IntN(n-first); r.IntN(4) == 0 {
+				_, _ = w.bucket.Delete(ctx, routeKey(i), kv.DeleteOptions{})
+			} else {
+				_, _ = w.bucket.Put(ctx, routeKey(i), routeValue(i, "b"), kv.PutOptions{})
+			}
+		}
+	})
+	return func() { cancel(); wg.Wait() }
+}
+
+func TestVerifyFindsWrongRowsUnderWrites(t *testing.T) {
+	natstest.Long(t)
+	const rows = 10_000
+	w := newWorld(t, natskv.BucketConfig{})
+	w.fill(rows)
+	w.node("a", nodeConfig{})
+	b := w.node("b", nodeConfig{})
+	w.node("late", nodeConfig{Options: fold.Options{Batch: fold.BatchOptions{Window: 100 * time.Millisecond}}})
+	defer w.churn(10, rows)()
+	for range 3 {
+		if c := w.verify(); len(c.Differences) > 0 || len(c.Compared) != 3 {
+			t.Fatalf("nothing is wrong: %+v", c)
+		}
+	}
+	plant(t, b,
+		kv.Update{Key: routeKey(1), Op: kv.OpPut, Version: kv.Revision(2), Value: routeValue(1, "x")},
+		kv.Update{Key: routeKey(2), Op: kv.OpDelete},
+		kv.Update{Key: routeKey(3), Op: kv.OpPut, Version: kv.Revision(1), Value: routeValue(3, "a")},
+		kv.Update{Key: "route.u.1", Op: kv.OpPut, Version: kv.Revision(1 << 40)})
+	want := "[{route.t.1 [b] 2 2} {route.t.2 [b] 0 3} {route.t.3 [b] 1 4} {route.u.1 [b] 1099511627776 0}]"
+	if got := fmt.Sprint(w.verify().Differences); got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}
+
+func TestVerifySkipsNodesThatCannotBeCompared(t *testing.T) {
+	natstest.Long(t)
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{})
+	scope, err := kv.Prefixes("route.u.", "session.", "halted.")
+	check(t, err)
+	w.node("a", nodeConfig{})
+	w.node("b", nodeConfig{})
+	w.node("dead", nodeConfig{}).kill(t)
+	w.node("scoped", nodeConfig{Options: fold.Options{Scope: scope}})
+	slow := w.node("slow", nodeConfig{})
+	slow.gate.Lock()
+	defer slow.gate.Unlock()
+	w.fill(5)
+	w.expect(kv.Revision(5), ErrNotServed, "2 applied, 1 out of scope, 1 behind, 1 missing")
+	if c := w.verify(); len(c.Differences) > 0 || len(c.Compared) != 2 || len(c.Skipped) != 3 {
+		t.Errorf("%+v", c)
+	}
+}
+
+// Where the bucket has evicted the rows, only the other nodes show that one lacks them.
+func TestVerifyFindsANodeWithoutEvictedRows(t *testing.T) {
+	natstest.Long(t)
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{MaxAge: time.Hour})
+	w.node("a", nodeConfig{})
+	empty := w.node("empty", nodeConfig{})
+	var last fold.Revision
+	var lost []kv.Update
+	for i := range maxDifferences + 1 {
+		last, lost = w.put(fmt.Sprint(i), ""), append(lost, kv.Update{Key: routeKey(i), Op: kv.OpDelete})
+	}
+	w.expect(last, nil, "2 applied")
+	s, err := w.js.Stream(w.ctx, "KV_test")
+	check(t, err)
+	check(t, s.Purge(w.ctx))
+	plant(t, empty, lost...)
+	if c := w.verify(); len(c.Differences) != maxDifferences || !c.More || fmt.Sprint(c.Differences[0]) != "{route.t.0 [empty] 0 1}" {
+		t.Errorf("%+v", c)
+	}
+}
+
+func TestPagesAreComparedUpToTheShortest(t *testing.T) {
+	keys, next := differing(map[string]*answer{
+		"a": {Keys: []string{"a.b", "a-", "c"}, Sums: []uint64{1, 2, 3}},
+		"b": {Keys: []string{"a.b", "a.c", "a-"}, Sums: []uint64{1, 4, 5}, Next: "b"},
+	})
+	if got := fmt.Sprint(keys, next); got != "[a.c a-]b" {
+		t.Error(got)
+	}
+}

@@ -1,0 +1,183 @@
+package fleet
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+// expect waits for rev, and checks the error and the summary.
+func (w *world) expect(rev fold.Revision, want error, summary string, where ...Selector) *Report {
+	w.t.Helper()
+	r, err := w.Wait(w.ctx, rev, where...)
+	if !errors.Is(err, want) || r.String() != summary {
+		w.t.Fatalf("got %q and %v, want %q and %v", r, err, summary, want)
+	}
+	return r
+}
+
+// expectTimeout repeats a short wait, which must never succeed, until it ends with the summary.
+func (w *world) expectTimeout(rev fold.Revision, summary string) (r *Report) {
+	w.t.Helper()
+	w.eventually("a wait ends with "+summary, func() bool {
+		var err error
+		if r, err = w.Wait(within(w.t, 1200*time.Millisecond), rev); !errors.Is(err, context.DeadlineExceeded) {
+			w.t.Fatalf("got %q and %v, want a timeout", r, err)
+		}
+		return r.String() == summary && errors.Is(err, ErrNotServed)
+	})
+	return r
+}
+
+func TestWaitSaysYesOnlyForServedWrites(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{History: 5})
+	w.expect(w.put("a", "1"), ErrNoNodes, "0 applied")
+	check(t, w.Create(w.ctx))
+	w.expect(w.put("a", "1"), ErrNoNodes, "0 applied")
+
+	eu := Where("region", "eu")
+	w.node("a", nodeConfig{labels: map[string]string{"region": "eu"}})
+	w.node("b.example", nodeConfig{})
+	first := w.put("a", "2")
+	w.expect(first, nil, "2 applied")
+	w.expect(first, nil, "1 applied", eu)
+	w.expect(first, ErrNoNodes, "0 applied", eu, Where("zone", ""))
+
+	r := w.expect(w.putRaw("route.t.a", "\xff secret"), ErrNotServed, "0 applied, 2 rejected")
+	if n := r.Rejected[0]; n.Name != "a" || n.Key != "route.t.a" || n.Code != "VALUE_DECODE" {
+		t.Errorf("rejected by %+v", n)
+	}
+	w.expect(first, ErrSuperseded, "0 applied") // the nodes keep serving it, and the log has it in its history
+	w.expect(w.putRaw("unknown.key", ""), ErrNotServed, "0 applied, 2 out of scope")
+
+	deleted, err := w.bucket.Delete(w.ctx, "route.t.a", kv.DeleteOptions{})
+	check(t, err)
+	w.expect(deleted, nil, "2 applied")
+	w.expect(kv.Revision(deleted.Seq()+1), kv.ErrLogRewound, "0 applied")
+
+	scope, err := kv.Prefixes("route.other.", "session.", "halted.")
+	check(t, err)
+	w.node("scoped", nodeConfig{Options: fold.Options{Scope: scope}})
+	w.expect(w.put("a", "3"), ErrNotServed, "2 applied, 1 out of scope")
+	w.expect(w.put("a", "4"), nil, "1 applied", eu)
+	w.expect(w.putRaw("halted.1", "\xff"), ErrNotServed, "0 applied, 1 rejected", eu)
+}
+
+func TestWaitForANodeThatIsBehind(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{})
+	w.node("a", nodeConfig{})
+	slow := w.node("slow", nodeConfig{})
+	slow.gate.Lock()
+	overwritten := w.put("a", "1")
+	w.expectTimeout(overwritten, "1 applied, 1 behind")
+
+	questions, err := w.js.Conn().SubscribeSync(w.ask(everyone))
+	check(t, err)
+	done := make(chan error)
+	go func() {
+		_, err := w.Wait(w.ctx, overwritten)
+		done <- err
+	}()
+	_, err = questions.NextMsgWithContext(w.ctx)
+	check(t, err)
+	last := w.put("a", "2")
+	slow.gate.Unlock()
+	if err := <-done; !errors.Is(err, ErrSuperseded) {
+		t.Errorf("overwritten during the wait: %v", err)
+	}
+	w.expect(overwritten, ErrSuperseded, "0 applied")
+	w.expect(last, nil, "2 applied")
+}
+
+func TestWaitSinceChecksEveryWrite(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{})
+	w.node("a", nodeConfig{})
+	w.putRaw("route.t.old", "\xff")
+	mark, err := w.Mark(w.ctx)
+	check(t, err)
+	expect := func(m Mark, want error, keys int) *Report {
+		t.Helper()
+		r, err := w.WaitSince(w.ctx, m)
+		if !errors.Is(err, want) || len(r.Keys) != keys {
+			t.Fatalf("got %v for the keys %v, want %v for %d", err, r.Keys, want, keys)
+		}
+		return r
+	}
+	expect(mark, nil, 0)
+	w.put("a", "1")
+	_, err = fold.Fence(w.ctx, w.bucket, "")
+	check(t, err)
+	expect(mark, nil, 1)
+	w.putRaw("route.t.b", "\xff")
+	w.put("c", "1")
+	if r := expect(mark, ErrNotServed, 3); r.Rejected[0].Key != "route.t.b" {
+		t.Errorf("rejected: %+v", r.Rejected)
+	}
+	w.put("b", "1")
+	if r := expect(mark, ErrSuperseded, 3); len(r.Applied) != 1 || len(r.Superseded) != 1 {
+		t.Errorf("report: %+v", r)
+	}
+	for _, bad := range []Mark{"", "1", "1@", "-1@1", mark + "x"} {
+		if _, err := w.WaitSince(w.ctx, bad); err == nil || !strings.Contains(err.Error(), "not a mark") {
+			t.Errorf("mark %q: %v", bad, err)
+		}
+	}
+}
+
+func TestWaitRefusesAWriteOfAReplacedBucket(t *testing.T) {
+	natstest.Long(t)
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{})
+	stale := w.node("stale", nodeConfig{})
+	mark, err := w.Mark(w.ctx)
+	check(t, err)
+	old, before := w.put("a", "old"), w.Fleet
+	w.expect(w.put("b", "old"), nil, "1 applied")
+
+	check(t, w.js.DeleteKeyValue(w.ctx, "test"))
+	w.create(natskv.BucketConfig{})
+	same := w.put("a", "new")
+	deleted, err := w.bucket.Delete(w.ctx, "route.t.never", kv.DeleteOptions{})
+	check(t, err)
+	w.expectTimeout(same, "0 applied, 1 behind") // its cursor is past both, and it has that key at that revision
+	w.expectTimeout(deleted, "0 applied, 1 behind")
+
+	check(t, stale.Close())
+	w.node("new", nodeConfig{})
+	w.expect(same, nil, "1 applied")
+	after, err := Open(w.ctx, w.js, "test")
+	check(t, err)
+	_, err1 := before.Wait(w.ctx, old)
+	_, err2 := after.Wait(w.ctx, old)
+	_, err3 := after.WaitSince(w.ctx, mark)
+	for i, err := range []error{err1, err2, err3} {
+		if !errors.Is(err, kv.ErrLogReplaced) {
+			t.Errorf("wait %d: %v", i+1, err)
+		}
+	}
+}
+
+func TestNodesOfAMirrorJoinTheOrigin(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{})
+	_, err := w.js.CreateKeyValue(w.ctx, jetstream.KeyValueConfig{Bucket: "copy", Mirror: &jetstream.StreamSource{Name: "test"}})
+	check(t, err)
+	w.put("a", "1")
+	w.node("leaf", nodeConfig{bucket: "copy"})
+	w.expect(w.put("a", "2"), nil, "1 applied")
+	deleted, err := w.bucket.Delete(w.ctx, "route.t.a", kv.DeleteOptions{})
+	check(t, err)
+	w.expect(deleted, nil, "1 applied")
+}

@@ -1,0 +1,178 @@
+package fleet
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"log/slog"
+	"path/filepath"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
+	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/typedfold/fold/runtime/store"
+	"github.com/typedfold/fold/runtime/store/logstore"
+)
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func within(t testing.TB, d time.Duration) context.Context {
+	ctx, cancel := context.WithTimeout(context.Background(), d)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// eventually polls until ok returns true.
+func (w *world) eventually(what string, ok func() bool) {
+	w.t.Helper()
+	for tick := time.Tick(10 * time.Millisecond); !ok(); <-tick {
+		if w.ctx.Err() != nil {
+			w.t.Fatal("timed out waiting until", what)
+		}
+	}
+}
+
+// world is a server with the bucket "test", and a writer that has no fold.
+type world struct {
+	t      testing.TB
+	ctx    context.Context
+	srv    *natstest.Server
+	js     jetstream.JetStream
+	bucket *natskv.Bucket
+	*Fleet
+}
+
+func newWorld(t testing.TB, cfg natskv.BucketConfig) *world {
+	w := &world{t: t, ctx: within(t, 3*time.Minute), srv: natstest.New(t)}
+	w.js = w.connect()
+	w.create(cfg)
+	return w
+}
+
+func (w *world) create(cfg natskv.BucketConfig) {
+	var err error
+	w.bucket, err = natskv.Open(w.ctx, w.js, "test", cfg)
+	check(w.t, err)
+	w.Fleet, err = Open(w.ctx, w.js, "test")
+	check(w.t, err)
+}
+
+func (w *world) connect() jetstream.JetStream {
+	nc, err := w.srv.Connect(nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond), nats.RetryOnFailedConnect(true))
+	check(w.t, err)
+	w.t.Cleanup(nc.Close)
+	js, err := jetstream.New(nc)
+	check(w.t, err)
+	return js
+}
+
+func (w *world) put(domain, node string) fold.Revision {
+	w.t.Helper()
+	rev, err := ft.NewRouteWriter(w.bucket).Put(w.ctx, &foldtestv1.Route{Tenant: "t", Domain: domain, NodeId: node})
+	check(w.t, err)
+	return rev
+}
+
+func (w *world) putRaw(key, value string) fold.Revision {
+	w.t.Helper()
+	rev, err := w.bucket.Put(w.ctx, key, []byte(value), kv.PutOptions{})
+	check(w.t, err)
+	return rev
+}
+
+// testNode is a joined fold with a connection of its own.
+type testNode struct {
+	*fold.Fold
+	nc    *nats.Conn
+	store store.Store
+	log   lockedBuffer
+	// gate holds up the commits while it is locked.
+	gate sync.Mutex
+}
+
+type nodeConfig struct {
+	fold.Options
+	labels map[string]string
+	bucket string
+	store  store.Store
+}
+
+type gatedStore struct {
+	store.Store
+	gate *sync.Mutex
+}
+
+func (s gatedStore) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
+	s.gate.Lock()
+	defer s.gate.Unlock()
+	return s.Store.Apply(ctx, b, c)
+}
+
+// start starts a node without waiting for it.
+func (w *world) start(name string, c nodeConfig) *testNode {
+	w.t.Helper()
+	js := w.connect()
+	n := &testNode{nc: js.Conn(), store: c.store}
+	bucket, err := natskv.LazyBind(js, cmp.Or(c.bucket, "test"), natskv.BucketConfig{})
+	check(w.t, err)
+	if n.store == nil {
+		n.store, err = logstore.Open(filepath.Join(w.t.TempDir(), "fold"), logstore.Options{})
+		check(w.t, err)
+	}
+	c.Bucket, c.Logger = "test", slog.New(slog.NewTextHandler(&n.log, nil))
+	b := fold.NewBuilder(bucket, gatedStore{n.store, &n.gate}, c.Options)
+	_, err1 := ft.RegisterRoute(b)
+	_, err2 := ft.RegisterSession(b)
+	_, err3 := ft.RegisterHalted(b)
+	check(w.t, cmp.Or(err1, err2, err3))
+	n.Fold, err = b.Start(w.ctx)
+	check(w.t, err)
+	w.t.Cleanup(func() { check(w.t, n.Close()) })
+	check(w.t, Join(w.ctx, js, bucket.Name(), n.Fold, Member{Name: name, Labels: c.labels, Logger: c.Logger}))
+	return n
+}
+
+func (w *world) node(name string, c nodeConfig) *testNode {
+	w.t.Helper()
+	n := w.start(name, c)
+	check(w.t, n.WaitHydrated(w.ctx))
+	w.eventually(name+" is in the roster", func() bool { return !n.Status().Fleet.Heartbeat.IsZero() })
+	return n
+}
+
+// kill ends a node without letting it leave.
+func (n *testNode) kill(t testing.TB) {
+	n.nc.Close()
+	check(t, n.Close())
+}
+
+type lockedBuffer struct {
+	mu sync.Mutex
+	b  bytes.Buffer
+}
+
+func (l *lockedBuffer) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.b.Write(p)
+}
+
+func (l *lockedBuffer) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.b.String()
+}

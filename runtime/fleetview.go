@@ -1,0 +1,87 @@
+package fold
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// FleetStatus describes a fold's membership of a fleet; see package fleet.
+type FleetStatus struct {
+	Name    string            `json:"name"`
+	Labels  map[string]string `json:"labels,omitempty"`
+	Version string            `json:"version"`
+	// Nodes is the size of the roster at the last heartbeat, which was at Heartbeat.
+	Nodes     uint64    `json:"nodes"`
+	Heartbeat time.Time `json:"heartbeat,omitzero"`
+	// Error is why the node is not a proper member, or empty.
+	Error string `json:"error,omitempty"`
+	Hint  string `json:"hint,omitempty"`
+}
+
+// ReportFleet sets Status.Fleet. It is for package fleet.
+func (f *Fold) ReportFleet(s FleetStatus) { f.fleet.Store(&s) }
+
+// Held is the result of Fold.Held.
+type Held struct {
+	protocol.Holding
+	// Value is the key's newest raw value, and Code why it was rejected.
+	Value []byte
+	Code  RejectCode
+	// Keeps is true if the key's table keeps a row that ages out.
+	Keeps bool
+}
+
+// Held returns what the fold holds for a NATS key, whichever table it belongs to. It is for package fleet.
+func (f *Fold) Held(key string) (h Held, err error) {
+	published := f.follower.Status() // first, since Peek sees a commit only when it is published
+	s, err := f.snapshot()
+	if err != nil {
+		return h, fmt.Errorf("read key %q: %w", key, err)
+	}
+	defer func() { err = cmp.Or(err, s.Close()) }()
+	t := f.sink.table(key)
+	h.Follows, h.Keeps = t != nil && f.o.Scope.Contains(key), t != nil && !t.drops()
+	h.Cursor = min(published.Cursor.Revision(), s.Cursor().Revision())
+	if err := h.read(s, key); err != nil {
+		return h, fmt.Errorf("read key %q: %w", key, err)
+	}
+	if halt, ok := errors.AsType[*HaltError](published.Err); ok && halt.Rejection.Key == key { // it was never stored
+		h.Revision, h.UnixNano, h.Value, h.Rejected, h.Code = halt.Rejection.Revision, 0, nil, true, halt.Rejection.Code
+	}
+	return h, nil
+}
+
+func (h *Held) read(g store.Getter, key string) error {
+	log, err := store.LogOf(g)
+	if err != nil {
+		return err
+	}
+	if h.Log = log.CreatedUnixNano; len(log.Samples) > 0 {
+		h.Newest = log.Samples[len(log.Samples)-1].UnixNano
+	}
+	var data, why store.Value
+	defer data.Release()
+	defer why.Release()
+	if ok, err := g.Get(store.AppendKey(nil, store.SpaceData, key), &data); err != nil || !ok {
+		return err
+	}
+	rec, err := store.ParseRecord(data.Bytes)
+	if err != nil {
+		return err
+	}
+	h.Revision, h.UnixNano, h.Value = rec.Version.Seq(), rec.UnixNano, bytes.Clone(rec.Value)
+	if h.Rejected, err = g.Get(store.AppendKey(nil, store.SpaceRejected, key), &why); err != nil || !h.Rejected {
+		return err
+	}
+	r, err := parseRejection(why.Bytes)
+	if err == nil {
+		h.Code = r.Code
+	}
+	return err
+}

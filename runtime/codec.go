@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/fold/index"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -15,7 +16,8 @@ import (
 type codec struct {
 	*rowcodec.Table
 	*keyFuncs
-	validator Validator // nil except in the copy of a table or writer that validates
+	validator Validator    // nil except in the copy of a table or writer that validates
+	patterns  *index.Table // the indexes that find the longest match; nil if there are none
 }
 
 // ValidKey reports whether key can be parsed.

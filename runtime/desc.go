@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/fold/index"
 	"github.com/typedfold/fold/internal/fold/resident"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
@@ -129,7 +130,7 @@ func (d *desc) init(f keyFuncs) {
 		if err != nil {
 			return nil, err
 		}
-		return &codec{Table: t, keyFuncs: &d.keyFuncs}, nil
+		return &codec{Table: t, keyFuncs: &d.keyFuncs, patterns: index.Patterns(t)}, nil
 	})
 	// The upgrade keeps proto.GetExtension working on code that was generated with an older options.proto. It panics if
 	// the message has no descriptor yet; tables work without it.

@@ -15,10 +15,11 @@ import (
 type query struct {
 	*view
 	readOptions
-	ctx    context.Context
-	bounds store.IterOptions
-	index  string // "" for a scan of the rows
-	err    error  // set if the arguments are invalid
+	ctx      context.Context
+	bounds   store.IterOptions
+	index    string        // "" for a scan of the rows
+	patterns *patternQuery // replaces bounds in an index that finds the longest match
+	err      error         // set if the arguments are invalid
 }
 
 func (v *view) list(ctx context.Context, p rawPrefix, opts []ReadOption) *query {
@@ -80,22 +81,39 @@ func (q *query) each(yield func(*reader, error) bool) {
 	defer r.release()
 	r.keysOnly = q.keysOnly
 	n, more := 0, true
-	err := q.scan(func(g store.Getter, it store.Iterator) (bool, error) {
-		if found, err := q.loadAt(r, g, it); err != nil || !found {
-			return true, err
-		}
+	found := func() bool {
 		n++
 		more = yield(r, nil)
-		return more && n != q.limit, nil
-	})
+		return more && n != q.limit
+	}
+	var err error
+	if q.patterns != nil {
+		err = q.eachMatch(r, found)
+	} else {
+		err = q.scan(func(g store.Getter, it store.Iterator) (bool, error) {
+			ok, err := q.loadAt(r, g, it)
+			return err != nil || !ok || found(), err
+		})
+	}
 	if err != nil && more {
 		yield(&reader{key: q.t.newKey()}, err)
 	}
 }
 
 // scan calls f at each store key within the bounds, with the snapshot that it iterates over.
-func (q *query) scan(f func(store.Getter, store.Iterator) (more bool, err error)) (err error) {
-	if q.err != nil || bytes.Compare(q.bounds.Lower, q.bounds.Upper) >= 0 {
+func (q *query) scan(f func(store.Getter, store.Iterator) (more bool, err error)) error {
+	o := q.bounds
+	if o.Reverse = q.reverse; bytes.Compare(o.Lower, o.Upper) >= 0 {
+		return q.err
+	}
+	return q.inSnapshot(func(g store.Getter) error {
+		return store.Each(q.ctx, g, o, func(it store.Iterator) (bool, error) { return f(g, it) })
+	})
+}
+
+// inSnapshot calls f with the view's snapshot, or with one of the live store.
+func (q *query) inSnapshot(f func(store.Getter) error) (err error) {
+	if q.err != nil {
 		return q.err
 	}
 	defer func() {
@@ -107,8 +125,8 @@ func (q *query) scan(f func(store.Getter, store.Iterator) (more bool, err error)
 			err = fmt.Errorf("scan table %s: %w", q.t.Name, err)
 		}
 	}()
-	g, o := q.snap, q.bounds
-	if o.Reverse = q.reverse; g == nil {
+	g := q.snap
+	if g == nil {
 		s, err := q.t.live()
 		if err != nil {
 			return err
@@ -120,7 +138,7 @@ func (q *query) scan(f func(store.Getter, store.Iterator) (more bool, err error)
 		defer func() { _ = snap.Close() }()
 		g = snap
 	}
-	return store.Each(q.ctx, g, o, func(it store.Iterator) (bool, error) { return f(g, it) })
+	return f(g)
 }
 
 // loadAt reads the row under the iterator into r. It returns false for a key of another table, or one without a row.

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/resident"
 	"github.com/typedfold/fold/runtime/store"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
@@ -23,6 +24,7 @@ type tableSink struct {
 	log      *slog.Logger
 	timers   *follower.Watchdog
 	hydrated atomic.Bool
+	gate     resident.Gate
 
 	commits  sync.Mutex // held from BeginCommit to EndCommit
 	rejected rejectedKeys
@@ -38,6 +40,7 @@ func newTableSink(tables []*table, s store.Store, ev Events) *tableSink {
 		first := t.Schema.Pattern[0].Literal
 		k.byToken[first] = append(k.byToken[first], t)
 		t.owns = func(key string) bool { return k.table(key) == t }
+		t.gate = &k.gate
 	}
 	if len(tables) == 1 {
 		k.only = tables[0]
@@ -152,7 +155,10 @@ func (k *tableSink) EndCommit(err error) {
 func (k *tableSink) Publish(batches []*follower.Batch) {
 	hydrating := !k.hydrated.Load()
 	for _, t := range k.tables {
-		t.publish(batches, hydrating)
+		t.publishResidents(batches, false)
+	}
+	for _, t := range k.tables {
+		t.publishEvents(batches, hydrating)
 	}
 	if f := k.events.Rejected; f != nil {
 		for _, b := range batches {

@@ -31,7 +31,9 @@ type table struct {
 	indexes  *index.Table // nil if there are none
 	readers  sync.Pool
 
-	residents *resident.Map // nil unless Resident
+	residents *resident.Map   // nil unless Resident
+	matches   *index.Resident // nil unless Resident with an index that finds the longest match
+	gate      *resident.Gate  // of all the fold's tables
 	seed      maphash.Seed
 	store     store.Store        // set before ready
 	served    *projection.Served // what reads see of it, in a projection
@@ -103,6 +105,11 @@ func (t *table) load(ctx context.Context, s store.Store, timer *follower.CallTim
 func (t *table) setResident(k anyKey, value any) {
 	hash, e := t.newEntry(t.seed, k)
 	e.Value = value
+	if t.matches != nil {
+		key, _ := t.keyText(k) // k was parsed from it
+		old := t.residents.Find(hash, func(other anyKey) bool { return t.equalKeys(other, k) })
+		t.matches.Change(key, old, index.Row{Key: e.Key, Value: value})
+	}
 	t.residents.Store(hash, e)
 }
 
@@ -194,16 +201,26 @@ func (t *table) markRejected(b *follower.Batch, e rowEvent, rej *Rejection) {
 	}
 }
 
-// publish passes committed events to the residents and the watchers.
-func (t *table) publish(batches []*follower.Batch, hydrating bool) {
-	if t.residents != nil {
-		for _, e := range t.events(batches) {
-			if t.changesRow(e.op) {
-				t.setResident(e.key, e.value)
-			}
-		}
-		t.count.shown.Store(int64(t.residents.Len()))
+// publishResidents passes committed events to the residents. Unless the caller holds the gate, it holds it for each event
+// that changes several index entries.
+func (t *table) publishResidents(batches []*follower.Batch, held bool) {
+	if t.residents == nil {
+		return
 	}
+	for _, e := range t.events(batches) {
+		switch {
+		case !t.changesRow(e.op):
+		case held || t.matches == nil:
+			t.setResident(e.key, e.value)
+		default:
+			t.gate.Change(func() { t.setResident(e.key, e.value) })
+		}
+	}
+	t.count.shown.Store(int64(t.residents.Len()))
+}
+
+// publishEvents passes committed events to the watchers.
+func (t *table) publishEvents(batches []*follower.Batch, hydrating bool) {
 	if t.feed.active() {
 		t.feed.committed(t.store.Cursor().Revision())
 		for _, b := range batches {

@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -16,9 +17,26 @@ type Index struct {
 	// GoName is the suffix of the generated methods: "ByNode" in ListByNode.
 	GoName string
 	Unique bool
-	// Fields make up the index tuple, in this order. There is at least one, and at most one is repeated.
+	// Fields make up the index tuple, in this order. There is at least one, and at most one is repeated. Those that hold
+	// patterns come last.
 	Fields []IndexField
 }
+
+// Longest reports whether the index finds the longest match, because a field holds patterns.
+func (ix *Index) Longest() bool {
+	return len(ix.Fields) > 0 && ix.Fields[len(ix.Fields)-1].Match != MatchExact
+}
+
+// Match is how an index compares a field with what is looked up.
+type Match string
+
+// The kinds of match. These texts are stored.
+const (
+	MatchExact Match = ""
+	MatchHost  Match = "HOST"
+	MatchPath  Match = "PATH"
+	MatchCIDR  Match = "CIDR"
+)
 
 // IndexField is one field of an index tuple.
 type IndexField struct {
@@ -34,6 +52,8 @@ type IndexField struct {
 	Repeated bool
 	// Presence is true if the field or a parent message can be unset. Such a row has no entry.
 	Presence bool
+	// Match is the kind of pattern that a string field holds. Entries then have a form of their own, and Enc is not used.
+	Match Match
 }
 
 // GoName returns the field's Go name for parameters: NodeID for node_id, SpecHost for spec.host.
@@ -67,7 +87,7 @@ func (ix *Index) Definition() string {
 		if f.Repeated {
 			b.WriteString("repeated ")
 		}
-		b.WriteString(typeName(f.Field()) + " " + f.Enc.String())
+		b.WriteString(typeName(f.Field()) + " " + cmp.Or(string(f.Match), f.Enc.String()))
 	}
 	return b.String()
 }

@@ -30,7 +30,7 @@ func (c *compiler) indexes() {
 			continue
 		}
 		c.indexTwice(i, &ix)
-		if keyProblems == 0 {
+		if keyProblems == 0 && !ix.Longest() {
 			c.indexOfKey(i, &ix)
 		}
 		c.table.Indexes = append(c.table.Indexes, ix)
@@ -110,33 +110,59 @@ func lowerSnake(s string) string {
 	return snake
 }
 
+// indexPart is a field as an index's option names it.
+type indexPart struct {
+	name  string
+	match Match
+	sub   []int32
+}
+
+// indexParts returns the fields of index i, in the order of its tuple.
+func (c *compiler) indexParts(i int) (parts []indexPart) {
+	option := c.option.GetIndex()[i]
+	for j, name := range option.GetFields() {
+		parts = append(parts, indexPart{name, MatchExact, []int32{tableIndex, int32(i), indexFields, int32(j)}})
+	}
+	pattern := func(name string, match Match, number int32) {
+		if name != "" {
+			parts = append(parts, indexPart{name, match, []int32{tableIndex, int32(i), number}})
+		}
+	}
+	pattern(option.GetHost(), MatchHost, indexHost)
+	pattern(option.GetPath(), MatchPath, indexPath)
+	pattern(option.GetCidr(), MatchCIDR, indexCIDR)
+	return parts
+}
+
 func (c *compiler) indexFields(i int, ix *Index) {
-	names := c.option.GetIndex()[i].GetFields()
+	parts := c.indexParts(i)
 	switch {
-	case len(names) == 0:
+	case len(parts) == 0:
 		c.add([]int32{tableIndex, int32(i)}, "add the fields that rows are looked up by", "%s has no fields", ix.what())
 		return
-	case len(names) > maxIndexFields:
-		c.add([]int32{tableIndex, int32(i), indexFields, maxIndexFields}, "remove the least selective fields", "%s has %d fields; the limit is %d", ix.what(), len(names), maxIndexFields)
+	case len(parts) > maxIndexFields:
+		c.add(parts[maxIndexFields].sub, "remove the least selective fields", "%s has %d fields; the limit is %d", ix.what(), len(parts), maxIndexFields)
 		return
+	case ix.Unique && parts[len(parts)-1].match != MatchExact:
+		c.add([]int32{tableIndex, int32(i), indexUnique}, "leave unique out; rows with the same pattern match in key order",
+			"%s finds the longest match and cannot be unique", ix.what())
 	}
 	repeated := ""
-	for j, name := range names {
-		sub := []int32{tableIndex, int32(i), indexFields, int32(j)}
-		if slices.Contains(names[:j], name) {
-			c.add(sub, "leave one out", "%s has field %q twice", ix.what(), name)
+	for j, p := range parts {
+		if slices.ContainsFunc(parts[:j], func(q indexPart) bool { return q.name == p.name }) {
+			c.add(p.sub, "leave one out", "%s has field %q twice", ix.what(), p.name)
 			continue
 		}
-		f, ok := c.indexField(ix, sub, name)
+		f, ok := c.indexField(ix, p)
 		if !ok {
 			continue
 		}
 		if f.Repeated && repeated != "" {
-			c.add(sub, "leave one out, or declare an index for each", "%s has two repeated fields, %q and %q", ix.what(), repeated, name)
+			c.add(p.sub, "leave one out, or declare an index for each", "%s has two repeated fields, %q and %q", ix.what(), repeated, p.name)
 			continue
 		}
 		if f.Repeated {
-			repeated = name
+			repeated = p.name
 		}
 		ix.Fields = append(ix.Fields, f)
 	}
@@ -150,16 +176,17 @@ func (ix *Index) what() string {
 	return fmt.Sprintf("index %q", ix.Name)
 }
 
-// indexField compiles the field of an index that sub leads to. It has added a problem if it is not ok.
-func (c *compiler) indexField(ix *Index, sub []int32, name string) (f IndexField, ok bool) {
+// indexField compiles one field of an index. It has added a problem if it is not ok.
+func (c *compiler) indexField(ix *Index, part indexPart) (f IndexField, ok bool) {
+	name := part.name
 	report := func(offset int, hint, format string, args ...any) {
-		c.add(sub, hint, "%s: %s", ix.what(), fmt.Sprintf(format, args...))
+		c.add(part.sub, hint, "%s: %s", ix.what(), fmt.Sprintf(format, args...))
 		p := &c.problems[len(c.problems)-1]
 		p.Literal, p.Offset = name, offset
 	}
-	for part := range strings.SplitSeq(name, ".") {
-		if !isFieldName(part) {
-			report(0, fieldFormHint(name), "%q is not a field name or a dotted path of them", name)
+	for segment := range strings.SplitSeq(name, ".") {
+		if !isFieldName(segment) {
+			report(0, fieldFormHint(name, part.match), "%q is not a field name or a dotted path of them", name)
 			return f, false
 		}
 	}
@@ -172,7 +199,7 @@ func (c *compiler) indexField(ix *Index, sub []int32, name string) (f IndexField
 		report(flaw.offset, flaw.hint, "%s", flaw.message)
 		return f, false
 	}
-	f = IndexField{Name: name, Path: path}
+	f = IndexField{Name: name, Path: path, Match: part.match}
 	fd := f.Field()
 	f.Kind, f.Repeated = kindOf(fd), fd.IsList()
 	for _, fd := range path {
@@ -180,6 +207,9 @@ func (c *compiler) indexField(ix *Index, sub []int32, name string) (f IndexField
 	}
 	at := strings.LastIndexByte(name, '.') + 1
 	switch {
+	case f.Match != MatchExact && fd.Kind() != protoreflect.StringKind:
+		report(at, "name a string field that holds the pattern", "field %q is not a string, which %s requires", fd.Name(), strings.ToLower(string(f.Match)))
+		return f, false
 	case fd.IsMap():
 		report(at, indexTypesHint, "field %q is a map and cannot be indexed", fd.Name())
 		return f, false
@@ -219,7 +249,10 @@ func (c *compiler) halfFilled(name string, path []protoreflect.FieldDescriptor) 
 }
 
 // fieldFormHint suggests a fix for a malformed index field, such as "{a}" or "a, b".
-func fieldFormHint(text string) string {
+func fieldFormHint(text string, match Match) string {
+	if match != MatchExact {
+		return "write the name of the field that holds the pattern; each row has its own"
+	}
 	var names []string
 	for name := range strings.SplitSeq(text, ",") {
 		name = strings.TrimSuffix(strings.TrimPrefix(strings.TrimSpace(name), "{"), "}")

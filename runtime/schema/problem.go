@@ -63,6 +63,10 @@ const (
 	partGoName         = 4
 	indexName          = 1
 	indexFields        = 2
+	indexUnique        = 3
+	indexHost          = 4
+	indexPath          = 5
+	indexCIDR          = 6
 	descFileMessage    = 4
 	descFileExtension  = 7
 	descMessageNested  = 3

@@ -157,8 +157,12 @@ func (f *field) fromValue(v protoreflect.Value) value {
 	return value{}
 }
 
-// append encodes a value. It returns false for an invalid Timestamp or Duration.
+// append encodes a value. It returns false for an invalid pattern, Timestamp or Duration.
 func (f *field) append(dst []byte, v value) ([]byte, bool) {
+	if f.Match != schema.MatchExact {
+		dst, err := appendPattern(dst, f.Match, v.text)
+		return dst, err == nil
+	}
 	switch f.Enc {
 	case keyenc.EncESC:
 		return keyenc.AppendESC(dst, v.text), true

@@ -2,7 +2,8 @@
 //
 // An entry refers to the row that reads return, the newest accepted record of its key. Its store key is SpaceIndex, the
 // table's prefix, 16 digits that name the index's key space, the tuple's tokens, and the rest of the row's key, separated
-// by 0x00. Its value is empty. A long token is replaced by its hash.
+// by 0x00. Its value is empty. A long token is replaced by its hash. The token of a host, path or CIDR pattern is a
+// prefix of the token of everything that it matches; see pattern.go.
 package index
 
 import (
@@ -11,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/zeebo/blake3"
+	"golang.org/x/net/idna"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/fold/rowcodec"
@@ -42,6 +44,7 @@ type index struct {
 	prefix   []byte // of its entries
 	fields   []field
 	elements int // position of the repeated field, or -1
+	exact    int // the number of fields that hold no patterns
 }
 
 // Compile returns the indexes of a table, or nil if it has none. If rows is nil, it works from the descriptor alone.
@@ -53,24 +56,8 @@ func Compile(c *rowcodec.Table, rows Rows) (*Table, error) {
 	if rows == nil {
 		rows = dynamicRows{c}
 	}
-	x := &Table{codec: c, rows: rows, prefix: t.Prefix()}
-	var paths rowcodec.Paths
-	onWire := c.ReadsProto()
-	for i := range t.Indexes {
-		ix := index{Index: &t.Indexes[i], elements: -1}
-		for j := range ix.Fields {
-			f := newField(t, &ix.Fields[j], &paths)
-			if f.Repeated {
-				ix.elements, onWire = j, false
-			}
-			ix.fields = append(ix.fields, f)
-		}
-		ix.space = keySpace(string(t.Message), ix.Index)
-		ix.prefix = store.AppendKey(nil, store.SpaceIndex, t.Prefix())
-		ix.prefix = append(append(ix.prefix, ix.space...), 0)
-		x.list = append(x.list, ix)
-	}
-	if onWire {
+	x, paths := newTable(c, rows)
+	if c.ReadsProto() && !slices.ContainsFunc(x.list, func(ix index) bool { return ix.elements >= 0 }) {
 		checker, err := wire.Compile(c.Message.Descriptor(), paths)
 		if err != nil && !errors.Is(err, wire.ErrUncheckable) {
 			return nil, fmt.Errorf("indexes of %s: %w", t.Message, err)
@@ -80,9 +67,37 @@ func Compile(c *rowcodec.Table, rows Rows) (*Table, error) {
 	return x, nil
 }
 
+// newTable returns a table without a checker, and the paths of its fields.
+func newTable(c *rowcodec.Table, rows Rows) (x *Table, paths rowcodec.Paths) {
+	t := c.Schema
+	x = &Table{codec: c, rows: rows, prefix: t.Prefix()}
+	for i := range t.Indexes {
+		ix := index{Index: &t.Indexes[i], elements: -1}
+		for j := range ix.Fields {
+			f := newField(t, &ix.Fields[j], &paths)
+			if f.Repeated {
+				ix.elements = j
+			}
+			if f.Match == schema.MatchExact {
+				ix.exact++
+			}
+			ix.fields = append(ix.fields, f)
+		}
+		ix.space = keySpace(string(t.Message), ix.Index)
+		ix.prefix = store.AppendKey(nil, store.SpaceIndex, t.Prefix())
+		ix.prefix = append(append(ix.prefix, ix.space...), 0)
+		x.list = append(x.list, ix)
+	}
+	return x, paths
+}
+
 // keySpace returns 16 digits of a hash of an index's definition and the message's name: two tables may share a prefix.
 func keySpace(message string, ix *schema.Index) string {
-	sum := blake3.Sum256([]byte(message + "\n" + ix.Definition()))
+	text := message + "\n" + ix.Definition()
+	if slices.ContainsFunc(ix.Fields, func(f schema.IndexField) bool { return f.Match == schema.MatchHost }) {
+		text += "\nUnicode " + idna.UnicodeVersion // another one may give a host another token, so the index is built again
+	}
+	sum := blake3.Sum256([]byte(text))
 	return fmt.Sprintf("%016X", sum[:8])
 }
 
@@ -91,17 +106,26 @@ func (x *Table) mark(ix *index) []byte {
 	return store.MetaKey(store.IndexMark(string(x.codec.Schema.Message), ix.space))
 }
 
-// Lookup returns the prefix of the entries that have a tuple in the named index. x may be nil.
-func (x *Table) Lookup(name string, tuple []byte) ([]byte, error) {
+// named returns the position of an index in the list. x may be nil.
+func (x *Table) named(name string) (int, error) {
 	if x == nil {
-		return nil, fmt.Errorf("no index %q: the table has none", name)
+		return 0, fmt.Errorf("no index %q: the table has none", name)
 	}
 	for i := range x.list {
-		if ix := &x.list[i]; ix.Name == name {
-			return slices.Concat(ix.prefix, tuple, []byte{0}), nil
+		if x.list[i].Name == name {
+			return i, nil
 		}
 	}
-	return nil, fmt.Errorf("table %s has no index %q", x.codec.Name, name)
+	return 0, fmt.Errorf("table %s has no index %q", x.codec.Name, name)
+}
+
+// Lookup returns the prefix of the entries that have a tuple in the named index. x may be nil.
+func (x *Table) Lookup(name string, tuple []byte) ([]byte, error) {
+	i, err := x.named(name)
+	if err != nil {
+		return nil, err
+	}
+	return slices.Concat(x.list[i].prefix, tuple, []byte{0}), nil
 }
 
 // RowKey returns the NATS key of an entry's row. tuple is the length of the entry's prefix, as Lookup returns it.

@@ -22,14 +22,14 @@ func shortToken(b []byte, from int) []byte {
 	return hex.AppendEncode(append(b[:from], '#'), sum[:])
 }
 
-// Tuple converts dot-separated tokens, in place, to their form in an entry.
+// Tuple converts dot-separated tokens to their form in an entry, in place unless one is long.
 func Tuple(tokens []byte) []byte {
 	store.Ordered(tokens)
 	if len(tokens) <= maxToken {
 		return tokens
 	}
-	short := tokens[:0]
-	for i, token := range bytes.Split(tokens, []byte{0}) {
+	var short []byte // of a copy, so that a caller's tokens can stay on its stack
+	for i, token := range bytes.Split(append([]byte(nil), tokens...), []byte{0}) {
 		if i > 0 {
 			short = append(short, 0)
 		}

@@ -134,7 +134,7 @@ func TestIndexMethodsAreFree(t *testing.T) {
 			t.Fatalf("%v has %d methods", typ, typ.NumMethod())
 		}
 		for i := range typ.NumMethod() {
-			if name := typ.Method(i).Name; regexp.MustCompile(`^(List|Count|Get)By[A-Z0-9]`).MatchString(name) {
+			if name := typ.Method(i).Name; regexp.MustCompile(`^(List|Count|Get|Match|Peek|PeekAll)By[A-Z0-9]`).MatchString(name) {
 				t.Errorf("%v has method %s, which an index could have", typ, name)
 			}
 		}

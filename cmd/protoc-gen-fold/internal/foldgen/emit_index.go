@@ -36,6 +36,10 @@ func (e *emitter) indexes() {
 		ix := &e.Indexes[i]
 		params := indexParams(ix)
 		what := indexFieldList(ix)
+		if ix.Longest() {
+			e.matchMethods(ix, params, what)
+			continue
+		}
 		if ix.Unique {
 			e.indexMethod(ix, params, "GetIndex", fmt.Sprintf("Get%s returns the row with this %s, or a *fold.NotUniqueError if there are several.", ix.GoName, what))
 			continue
@@ -68,7 +72,7 @@ func (e *emitter) indexMethod(ix *schema.Index, params []string, function, doc s
 		m.Params(e.id("*Row"), jen.Bool(), jen.Error())
 	}
 	m.BlockFunc(func(g *jen.Group) {
-		args = append(args, fold("NewIndexKey").Call(indexTokens(g, ix, params)...))
+		args = append(args, fold("NewIndexKey").Call(indexTokens(g, ix.Fields, params, jen.Nil())...))
 		if function == "ListIndex" {
 			args = append(args, jen.Id(indexOptions).Op("..."))
 		}
@@ -80,12 +84,12 @@ func (e *emitter) indexMethod(ix *schema.Index, params []string, function, doc s
 const maxTokenLines = 7
 
 // indexTokens returns the expressions for a tuple's tokens and their encoding error. It adds a statement to g per token,
-// or as few as possible if that would exceed maxTokenLines.
-func indexTokens(g *jen.Group, ix *schema.Index, params []string) []jen.Code {
-	spread := len(ix.Fields) > 1 && len(ix.Fields) <= maxTokenLines
-	dst, declared, failing := jen.Nil(), false, false
-	for i := range ix.Fields {
-		f := &ix.Fields[i]
+// or as few as possible if that would exceed maxTokenLines. The tokens are appended to dst.
+func indexTokens(g *jen.Group, fields []schema.IndexField, params []string, dst *jen.Statement) []jen.Code {
+	spread := len(fields) > 1 && len(fields) <= maxTokenLines
+	declared, failing := false, false
+	for i := range fields {
+		f := &fields[i]
 		after := dst
 		if i > 0 {
 			after = jen.Append(dst, jen.LitRune('.'))
@@ -147,6 +151,9 @@ func indexEncoder(f *schema.IndexField) string {
 
 // indexType returns the type of a field's parameter.
 func (e *emitter) indexType(f *schema.IndexField) *jen.Statement {
+	if f.Match == schema.MatchCIDR {
+		return jen.Qual("net/netip", "Addr")
+	}
 	switch f.Kind {
 	case keyenc.KindBytes:
 		return jen.Index().Byte()

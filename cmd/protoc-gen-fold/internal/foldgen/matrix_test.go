@@ -140,6 +140,8 @@ func checkSize(t *testing.T, name, code string) {
 			tables++
 		case f.Recv != nil && (strings.HasPrefix(name, "ListBy") || strings.HasPrefix(name, "GetBy")):
 			indexes++
+		case f.Recv != nil && strings.HasPrefix(name, "MatchBy"):
+			indexes++
 		}
 	}
 	tables += strings.Count(code, "fold.InTx(")

@@ -77,7 +77,11 @@ func setImports(out *jen.File, f *file) {
 		for _, name := range t.names() {
 			taken[name] = true
 		}
+		for _, name := range t.matchNames() {
+			taken[name] = true
+		}
 	}
+	out.ImportName("net/netip", "netip")
 	for _, std := range []string{"context", "iter"} {
 		out.ImportName(std, std)
 		taken[std] = true

@@ -1003,7 +1003,7 @@ type Index struct {
 	// The fields, 1 to 8: names, or dotted paths through singular messages. One of them may be a repeated scalar, at any
 	// place: a row has an entry for each distinct element. A row in which a field with presence is unset has no entry.
 	//
-	// Default: none; one is required.
+	// Default: none; one is required, unless the index has host, path or cidr.
 	// Changed: REINDEX. So is another encoding that the index can use. For another number or type of a field see
 	// docs/guides/schema-changes.md.
 	Fields []string `protobuf:"bytes,2,rep,name=fields,proto3" json:"fields,omitempty"`
@@ -1013,7 +1013,26 @@ type Index struct {
 	//
 	// Default: false; ListBy and CountBy are generated.
 	// Changed: SAFE.
-	Unique        bool `protobuf:"varint,3,opt,name=unique,proto3" json:"unique,omitempty"`
+	Unique bool `protobuf:"varint,3,opt,name=unique,proto3" json:"unique,omitempty"`
+	// A string field that holds a host pattern: "example.com", "*.example.com",
+	// "*" or an IP address. An index with host, path or cidr finds the longest
+	// match: it generates MatchBy, PeekBy and PeekAllBy, which compare the fields
+	// exactly, then the host, then the path, then the address.
+	//
+	// Default: none.
+	// Changed: REINDEX.
+	Host string `protobuf:"bytes,4,opt,name=host,proto3" json:"host,omitempty"`
+	// A string field that holds a path prefix, which matches by whole segments:
+	// "/api" matches "/api/v1" but not "/apis". An empty one is "/".
+	//
+	// Default: none.
+	// Changed: REINDEX.
+	Path string `protobuf:"bytes,5,opt,name=path,proto3" json:"path,omitempty"`
+	// A string field that holds an IP range, such as "10.0.0.0/8", or one address.
+	//
+	// Default: none.
+	// Changed: REINDEX.
+	Cidr          string `protobuf:"bytes,6,opt,name=cidr,proto3" json:"cidr,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1067,6 +1086,27 @@ func (x *Index) GetUnique() bool {
 		return x.Unique
 	}
 	return false
+}
+
+func (x *Index) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *Index) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *Index) GetCidr() string {
+	if x != nil {
+		return x.Cidr
+	}
+	return ""
 }
 
 // Field holds the options of a field.
@@ -1227,11 +1267,14 @@ const file_fold_v1_options_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12$\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x10.fold.v1.KeyTypeR\x04type\x12#\n" +
 	"\x03enc\x18\x03 \x01(\x0e2\x11.fold.v1.EncodingR\x03enc\x12\x17\n" +
-	"\ago_name\x18\x04 \x01(\tR\x06goName\"K\n" +
+	"\ago_name\x18\x04 \x01(\tR\x06goName\"\x87\x01\n" +
 	"\x05Index\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06fields\x18\x02 \x03(\tR\x06fields\x12\x16\n" +
-	"\x06unique\x18\x03 \x01(\bR\x06unique\",\n" +
+	"\x06unique\x18\x03 \x01(\bR\x06unique\x12\x12\n" +
+	"\x04host\x18\x04 \x01(\tR\x04host\x12\x12\n" +
+	"\x04path\x18\x05 \x01(\tR\x04path\x12\x12\n" +
+	"\x04cidr\x18\x06 \x01(\tR\x04cidr\",\n" +
 	"\x05Field\x12#\n" +
 	"\x03enc\x18\x01 \x01(\x0e2\x11.fold.v1.EncodingR\x03enc*\xf3\x01\n" +
 	"\aKeyType\x12\x18\n" +

@@ -370,6 +370,110 @@ func (x *Page) GetHits() uint64 {
 	return 0
 }
 
+type Claimed struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Owner         string                 `protobuf:"bytes,1,opt,name=owner,proto3" json:"owner,omitempty"`
+	Domain        string                 `protobuf:"bytes,2,opt,name=domain,proto3" json:"domain,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Claimed) Reset() {
+	*x = Claimed{}
+	mi := &file_tally_v1_tally_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Claimed) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Claimed) ProtoMessage() {}
+
+func (x *Claimed) ProtoReflect() protoreflect.Message {
+	mi := &file_tally_v1_tally_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Claimed.ProtoReflect.Descriptor instead.
+func (*Claimed) Descriptor() ([]byte, []int) {
+	return file_tally_v1_tally_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Claimed) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *Claimed) GetDomain() string {
+	if x != nil {
+		return x.Domain
+	}
+	return ""
+}
+
+type Claim struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Domain        string                 `protobuf:"bytes,1,opt,name=domain,proto3" json:"domain,omitempty"`
+	Owner         string                 `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Claim) Reset() {
+	*x = Claim{}
+	mi := &file_tally_v1_tally_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Claim) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Claim) ProtoMessage() {}
+
+func (x *Claim) ProtoReflect() protoreflect.Message {
+	mi := &file_tally_v1_tally_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Claim.ProtoReflect.Descriptor instead.
+func (*Claim) Descriptor() ([]byte, []int) {
+	return file_tally_v1_tally_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Claim) GetDomain() string {
+	if x != nil {
+		return x.Domain
+	}
+	return ""
+}
+
+func (x *Claim) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
 var File_tally_v1_tally_proto protoreflect.FileDescriptor
 
 const file_tally_v1_tally_proto_rawDesc = "" +
@@ -407,7 +511,16 @@ const file_tally_v1_tally_proto_rawDesc = "" +
 	"\x04Page\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04hits\x18\x02 \x01(\x04R\x04hits:\x18\xca\xc8\xf2\xb7\f\x12\n" +
-	"\tpage.{id}\xa2\x01\x04hitsBJZHgithub.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1;tallyv1b\x06proto3"
+	"\tpage.{id}\xa2\x01\x04hits\"G\n" +
+	"\aClaimed\x12\x14\n" +
+	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x16\n" +
+	"\x06domain\x18\x02 \x01(\tR\x06domain:\x0e\xd2\xc8\xf2\xb7\f\b\n" +
+	"\x06claims\"i\n" +
+	"\x05Claim\x12\x16\n" +
+	"\x06domain\x18\x01 \x01(\tR\x06domain\x12\x14\n" +
+	"\x05owner\x18\x02 \x01(\tR\x05owner:2\xca\xc8\xf2\xb7\f,\n" +
+	"\x0eclaim.{domain}2\x11\n" +
+	"\aby_host\"\x06domain\xa2\x01\x06claimsBJZHgithub.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1;tallyv1b\x06proto3"
 
 var (
 	file_tally_v1_tally_proto_rawDescOnce sync.Once
@@ -421,7 +534,7 @@ func file_tally_v1_tally_proto_rawDescGZIP() []byte {
 	return file_tally_v1_tally_proto_rawDescData
 }
 
-var file_tally_v1_tally_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_tally_v1_tally_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_tally_v1_tally_proto_goTypes = []any{
 	(*Change)(nil),  // 0: tally.v1.Change
 	(*Counter)(nil), // 1: tally.v1.Counter
@@ -429,10 +542,12 @@ var file_tally_v1_tally_proto_goTypes = []any{
 	(*Note)(nil),    // 3: tally.v1.Note
 	(*Hit)(nil),     // 4: tally.v1.Hit
 	(*Page)(nil),    // 5: tally.v1.Page
-	nil,             // 6: tally.v1.Counter.MergedEntry
+	(*Claimed)(nil), // 6: tally.v1.Claimed
+	(*Claim)(nil),   // 7: tally.v1.Claim
+	nil,             // 8: tally.v1.Counter.MergedEntry
 }
 var file_tally_v1_tally_proto_depIdxs = []int32{
-	6, // 0: tally.v1.Counter.merged:type_name -> tally.v1.Counter.MergedEntry
+	8, // 0: tally.v1.Counter.merged:type_name -> tally.v1.Counter.MergedEntry
 	1, // [1:1] is the sub-list for method output_type
 	1, // [1:1] is the sub-list for method input_type
 	1, // [1:1] is the sub-list for extension type_name
@@ -451,7 +566,7 @@ func file_tally_v1_tally_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tally_v1_tally_proto_rawDesc), len(file_tally_v1_tally_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

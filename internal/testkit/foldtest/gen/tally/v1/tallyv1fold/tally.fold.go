@@ -78,6 +78,26 @@ type (
 	}
 	PageHookFuncs          fold.Hooks[PageKey, *tallyv1.Page]
 	UnimplementedPageHooks struct{}
+	// ClaimKey is the key "claim.{domain}" in the projection of stream "claims".
+	ClaimKey struct{ Domain string }
+	// ClaimTable reads rows from that projection.
+	ClaimTable struct {
+		*fold.Table[ClaimKey, *tallyv1.Claim]
+	}
+	ClaimRow    = fold.Row[ClaimKey, *tallyv1.Claim]
+	ClaimRows   = fold.Rows[ClaimKey, *tallyv1.Claim]
+	ClaimEvent  = fold.Event[ClaimKey, *tallyv1.Claim]
+	ClaimRev    = fold.Rev[ClaimKey]
+	ClaimPrefix = fold.Prefix[ClaimKey]
+	ClaimOption = fold.TableOption
+	// ClaimHooks are called by the fold. Embed UnimplementedClaimHooks, or use ClaimHookFuncs, whose funcs may be nil.
+	ClaimHooks interface {
+		LoadClaim(context.Context, ClaimRows) error     // once, before the first apply: the rows on disk
+		ApplyClaim(context.Context, []ClaimEvent) error // each batch, in revision order, before its commit
+		mustEmbedUnimplementedClaimHooks()
+	}
+	ClaimHookFuncs          fold.Hooks[ClaimKey, *tallyv1.Claim]
+	UnimplementedClaimHooks struct{}
 	// TallyStream appends and reads the records of stream "tally".
 	TallyStream = foldstream.Stream[*tallyv1.Change]
 	TallyRecord = fold.Record[*tallyv1.Change]
@@ -126,6 +146,22 @@ type (
 		*fold.Projection
 		HitsView
 	}
+	// ClaimsStream appends and reads the records of stream "claims".
+	ClaimsStream = foldstream.Stream[*tallyv1.Claimed]
+	ClaimsRecord = fold.Record[*tallyv1.Claimed]
+	// ClaimsTx reads and writes rows while a record is applied.
+	ClaimsTx struct {
+		Claim fold.TxTable[ClaimKey, *tallyv1.Claim]
+	}
+	// ClaimsView reads committed rows.
+	ClaimsView struct {
+		Claim ClaimTable
+	}
+	// ClaimsProjection keeps its tables up to date with stream "claims".
+	ClaimsProjection struct {
+		*fold.Projection
+		ClaimsView
+	}
 )
 
 var (
@@ -140,7 +176,8 @@ var (
 			return fold.FillKey(m).Set(k.Author, 1).End()
 		},
 	})
-	PageDesc = fold.DescOf(ParsePageKey, PageKeyOf)
+	PageDesc  = fold.DescOf(ParsePageKey, PageKeyOf)
+	ClaimDesc = fold.DescOf(ParseClaimKey, ClaimKeyOf)
 )
 
 func (k CounterKey) AppendKey(dst []byte) ([]byte, error) {
@@ -248,6 +285,56 @@ func (h PageHookFuncs) ApplyPage(ctx context.Context, events []PageEvent) error 
 	return fold.CallHook(ctx, h.Apply, events)
 }
 
+func (k ClaimKey) AppendKey(dst []byte) ([]byte, error) {
+	return fold.WriteKey(dst, "claim").ESC(k.Domain).End()
+}
+func ParseClaimKey(key string) (ClaimKey, error) {
+	r := fold.ReadKey(key, "claim")
+	return fold.ParsedKey(&r, ClaimKey{Domain: r.ESC("domain")})
+}
+func ClaimKeyOf(m *tallyv1.Claim) (ClaimKey, error) {
+	return ClaimKey{Domain: m.GetDomain()}, nil
+}
+
+// ClaimAll selects every row of the table.
+func ClaimAll() ClaimPrefix { return fold.PrefixOf(ClaimKey{}, 1) }
+func WithClaimHooks(h ClaimHooks) ClaimOption {
+	return fold.HooksOf[ClaimHookFuncs](h, ClaimHooks.LoadClaim, ClaimHooks.ApplyClaim)
+}
+
+// ParseClaim parses one entry of the bucket. It needs no fold.
+func ParseClaim(r fold.RawEntry) (ClaimEvent, *fold.Rejection)                 { return ClaimDesc.Parse(r) }
+func (k ClaimKey) String() string                                              { return fold.KeyString(k) }
+func (t ClaimTable) At(s *fold.Snapshot) ClaimTable                            { return ClaimTable{t.Table.At(s)} }
+func (UnimplementedClaimHooks) LoadClaim(context.Context, ClaimRows) error     { return nil }
+func (UnimplementedClaimHooks) ApplyClaim(context.Context, []ClaimEvent) error { return nil }
+func (UnimplementedClaimHooks) mustEmbedUnimplementedClaimHooks()              {}
+func (ClaimHookFuncs) mustEmbedUnimplementedClaimHooks()                       {}
+func (h ClaimHookFuncs) LoadClaim(ctx context.Context, rows ClaimRows) error {
+	return fold.CallHook(ctx, h.Load, rows)
+}
+func (h ClaimHookFuncs) ApplyClaim(ctx context.Context, events []ClaimEvent) error {
+	return fold.CallHook(ctx, h.Apply, events)
+}
+
+// MatchByHost yields the rows that match by domain, the most specific first.
+func (t ClaimTable) MatchByHost(ctx context.Context, domain_ string, opts_ ...fold.ReadOption) iter.Seq2[ClaimRow, error] {
+	return fold.MatchIndex[ClaimKey, *tallyv1.Claim](ctx, t.Table, "by_host", fold.IndexKey{}, fold.MatchKey{Host: domain_}, opts_...)
+}
+
+// PeekByHost returns the first row of MatchByHost from memory, as Peek does.
+func (t ClaimTable) PeekByHost(domain_ string) (*tallyv1.Claim, bool) {
+	m, ok := fold.PeekIndex(t.Table, "by_host", fold.IndexKey{}, fold.MatchKey{Host: domain_}).(*tallyv1.Claim)
+	return m, ok
+}
+
+// PeekAllByHost yields the rows of MatchByHost from memory, as Peek does.
+func (t ClaimTable) PeekAllByHost(domain_ string) iter.Seq2[ClaimKey, *tallyv1.Claim] {
+	return func(yield func(ClaimKey, *tallyv1.Claim) bool) {
+		fold.PeekAllIndex(t.Table, "by_host", fold.IndexKey{}, fold.MatchKey{Host: domain_}, func(k, m any) bool { return yield(*k.(*ClaimKey), m.(*tallyv1.Claim)) })
+	}
+}
+
 // NewTallyStream returns the stream at an address such as nova://namespace/name.
 func NewTallyStream(c_ *client.Client, addr_ string) *TallyStream {
 	return foldstream.New[*tallyv1.Change](c_, addr_)
@@ -347,5 +434,39 @@ func (p_ *HitsProjection) At(s *fold.Snapshot) HitsView {
 
 // Decide appends the records that f returns, provided that the rows it read are still current. See fold.Decide.
 func (p_ *HitsProjection) Decide(ctx context.Context, f func(HitsView) ([]*tallyv1.Hit, error)) (fold.Seq, error) {
+	return fold.Decide(ctx, p_.Projection, p_.At, f)
+}
+
+// NewClaimsStream returns the stream at an address such as nova://namespace/name.
+func NewClaimsStream(c_ *client.Client, addr_ string) *ClaimsStream {
+	return foldstream.New[*tallyv1.Claimed](c_, addr_)
+}
+
+// ProjectClaims starts applying the stream's records to the rows in the store. See fold.Project.
+func ProjectClaims(ctx context.Context, s *ClaimsStream, store_ fold.Store, apply_ func(*ClaimsTx, ClaimsRecord) error, opts_ fold.ProjectionOptions) (*ClaimsProjection, error) {
+	b := fold.NewProjectionBuilder(s.Log(), store_, opts_)
+	view_ := ClaimsView{
+		Claim: ClaimTable{fold.ProjectedTable(b, ClaimDesc)},
+	}
+	p_, err := fold.Project(ctx, b, apply_, func(t *fold.Tx) *ClaimsTx {
+		return &ClaimsTx{
+			Claim: fold.InTx(t, ClaimDesc),
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &ClaimsProjection{p_, view_}, nil
+}
+
+// At returns the tables as of a snapshot.
+func (p_ *ClaimsProjection) At(s *fold.Snapshot) ClaimsView {
+	return ClaimsView{
+		Claim: p_.ClaimsView.Claim.At(s),
+	}
+}
+
+// Decide appends the records that f returns, provided that the rows it read are still current. See fold.Decide.
+func (p_ *ClaimsProjection) Decide(ctx context.Context, f func(ClaimsView) ([]*tallyv1.Claimed, error)) (fold.Seq, error) {
 	return fold.Decide(ctx, p_.Projection, p_.At, f)
 }

@@ -195,6 +195,10 @@ type Unordered struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            int32                  `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Owner         *string                `protobuf:"bytes,2,opt,name=owner,proto3,oneof" json:"owner,omitempty"`
+	Hosts         []string               `protobuf:"bytes,3,rep,name=hosts,proto3" json:"hosts,omitempty"`
+	Range         *string                `protobuf:"bytes,4,opt,name=range,proto3,oneof" json:"range,omitempty"`
+	Since         *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=since,proto3" json:"since,omitempty"`
+	Prefix        string                 `protobuf:"bytes,6,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -239,6 +243,34 @@ func (x *Unordered) GetId() int32 {
 func (x *Unordered) GetOwner() string {
 	if x != nil && x.Owner != nil {
 		return *x.Owner
+	}
+	return ""
+}
+
+func (x *Unordered) GetHosts() []string {
+	if x != nil {
+		return x.Hosts
+	}
+	return nil
+}
+
+func (x *Unordered) GetRange() string {
+	if x != nil && x.Range != nil {
+		return *x.Range
+	}
+	return ""
+}
+
+func (x *Unordered) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *Unordered) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
 	}
 	return ""
 }
@@ -332,15 +364,22 @@ const file_index_v1_index_proto_rawDesc = "" +
 	"\aby_same\x12\aspec.id\x12\aspec_id2\x14\n" +
 	"\x06by_raw\x12\bspec.raw\x18\x0128\n" +
 	"\x06by_all\x12\anode_id\x12\x04cert\x12\x04seen\x12\x04left\x12\x04tint\x12\x02on\x12\x03i32\x12\x04tags2\x0f\n" +
-	"\aby_rank\x12\x04rank\"\x9d\x01\n" +
+	"\aby_rank\x12\x04rank\"\xd3\x02\n" +
 	"\tUnordered\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x05R\x02id\x12\x19\n" +
-	"\x05owner\x18\x02 \x01(\tH\x00R\x05owner\x88\x01\x01:[\xca\xc8\xf2\xb7\fU\n" +
+	"\x05owner\x18\x02 \x01(\tH\x00R\x05owner\x88\x01\x01\x12\x14\n" +
+	"\x05hosts\x18\x03 \x03(\tR\x05hosts\x12\x19\n" +
+	"\x05range\x18\x04 \x01(\tH\x01R\x05range\x88\x01\x01\x120\n" +
+	"\x05since\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x16\n" +
+	"\x06prefix\x18\x06 \x01(\tR\x06prefix:\x8b\x01\xca\xc8\xf2\xb7\f\x84\x01\n" +
 	"\x16unordered.{shard}.{id}\x12\v\n" +
 	"\x05shard\x10\x06\x18\x042\x11\n" +
 	"\bby_owner\x12\x05owner2\x1b\n" +
-	"\fowner_and_id\x12\x05owner\x12\x02id\x18\x01B\b\n" +
-	"\x06_ownerBi\xca\xc8\xf2\xb7\f\a\n" +
+	"\fowner_and_id\x12\x05owner\x12\x02id\x18\x012-\n" +
+	"\n" +
+	"by_request\x12\x02id\x12\x05since\"\x05hosts*\x06prefix2\x05rangeB\b\n" +
+	"\x06_ownerB\b\n" +
+	"\x06_rangeBi\xca\xc8\xf2\xb7\f\a\n" +
 	"\x05indexZZgithub.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/index/gen/index/v1;indexv1b\x06proto3"
 
 var (
@@ -370,11 +409,12 @@ var file_index_v1_index_proto_depIdxs = []int32{
 	5, // 2: index.v1.Item.tint:type_name -> tint.v1.Tint
 	2, // 3: index.v1.Item.spec:type_name -> index.v1.Item.Spec
 	5, // 4: index.v1.Item.rank:type_name -> tint.v1.Tint
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	3, // 5: index.v1.Unordered.since:type_name -> google.protobuf.Timestamp
+	6, // [6:6] is the sub-list for method output_type
+	6, // [6:6] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_index_v1_index_proto_init() }

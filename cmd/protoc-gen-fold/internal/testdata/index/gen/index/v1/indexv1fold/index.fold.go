@@ -8,6 +8,7 @@ import (
 	contextpb "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/index/gen/tint/v1"
 	fold "github.com/typedfold/fold/runtime"
 	"iter"
+	"net/netip"
 )
 
 // If this does not compile, upgrade the older of protoc-gen-fold and module github.com/typedfold/fold.
@@ -296,4 +297,28 @@ func (t UnorderedTable) GetByOwnerAndID(ctx context.Context, owner_ string, id_ 
 	dst := fold.AppendESC(nil, owner_)
 	dst = fold.AppendInt(append(dst, '.'), id_)
 	return fold.GetIndex[UnorderedKey, *indexv1.Unordered](ctx, t.UnorderedTable, "owner_and_id", fold.NewIndexKey(dst, nil))
+}
+
+// MatchByRequest yields the rows that match by id, since, element of hosts, prefix and range, the most specific first.
+func (t UnorderedTable) MatchByRequest(ctx context.Context, id_ int32, since_ fold.Time, hosts_ string, prefix_ string, range_ netip.Addr, opts_ ...fold.ReadOption) iter.Seq2[UnorderedRow, error] {
+	dst := fold.AppendInt(nil, id_)
+	dst, err := fold.AppendTime(append(dst, '.'), "since", since_)
+	return fold.MatchIndex[UnorderedKey, *indexv1.Unordered](ctx, t.UnorderedTable, "by_request", fold.NewIndexKey(dst, err), fold.MatchKey{Host: hosts_, Path: prefix_, Addr: range_}, opts_...)
+}
+
+// PeekByRequest returns the first row of MatchByRequest from memory, as Peek does.
+func (t UnorderedTable) PeekByRequest(id_ int32, since_ fold.Time, hosts_ string, prefix_ string, range_ netip.Addr) (*indexv1.Unordered, bool) {
+	dst := fold.AppendInt(make([]byte, 0, 256), id_)
+	dst, err := fold.AppendTime(append(dst, '.'), "since", since_)
+	m, ok := fold.PeekIndex(t.UnorderedTable, "by_request", fold.NewIndexKey(dst, err), fold.MatchKey{Host: hosts_, Path: prefix_, Addr: range_}).(*indexv1.Unordered)
+	return m, ok
+}
+
+// PeekAllByRequest yields the rows of MatchByRequest from memory, as Peek does.
+func (t UnorderedTable) PeekAllByRequest(id_ int32, since_ fold.Time, hosts_ string, prefix_ string, range_ netip.Addr) iter.Seq2[UnorderedKey, *indexv1.Unordered] {
+	return func(yield func(UnorderedKey, *indexv1.Unordered) bool) {
+		dst := fold.AppendInt(make([]byte, 0, 256), id_)
+		dst, err := fold.AppendTime(append(dst, '.'), "since", since_)
+		fold.PeekAllIndex(t.UnorderedTable, "by_request", fold.NewIndexKey(dst, err), fold.MatchKey{Host: hosts_, Path: prefix_, Addr: range_}, func(k, m any) bool { return yield(*k.(*UnorderedKey), m.(*indexv1.Unordered)) })
+	}
 }

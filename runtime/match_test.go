@@ -1,0 +1,286 @@
+package fold_test
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	matchedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1"
+	mf "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1/matchedv1fold"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// matched is a fold whose tables are resident and find the longest match.
+type matched struct {
+	*tables
+	rules mf.RuleTable
+	sites mf.SiteTable
+}
+
+func startMatched(t testing.TB, log *kvtest.Log, s store.Store) matched {
+	t.Helper()
+	b := fold.NewBuilder(log, s, fold.Options{Logger: quiet})
+	rules, err1 := mf.RegisterRule(b, fold.Resident())
+	sites, err2 := mf.RegisterSite(b, fold.Resident())
+	f, err3 := b.Start(bounded(t))
+	if err := errors.Join(err1, err2, err3); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = f.Close() })
+	m := matched{&tables{f: f}, rules, sites}
+	m.caughtUp(t, log)
+	return m
+}
+
+func setRule(t testing.TB, log *kvtest.Log, r *matchedv1.Rule) {
+	set(t, log, mf.RuleKey{ID: r.Id}.String(), r)
+}
+
+func joined(r *rand.Rand, n int, sep string, words ...string) string {
+	parts := make([]string, n)
+	for i := range parts {
+		parts[i] = words[r.IntN(len(words))]
+	}
+	return strings.Join(parts, sep)
+}
+
+func someHost(r *rand.Rand) string { return joined(r, 1+r.IntN(3), ".", "a", "b", "ab", "A", "a-b") }
+
+func someAddr(r *rand.Rand) netip.Addr {
+	b := [16]byte{0: byte(r.IntN(3)) << 6, 1: byte(r.IntN(2)), 3: byte(r.IntN(4)), 15: byte(r.IntN(4))}
+	if r.IntN(2) == 0 {
+		return netip.AddrFrom4([4]byte(b[:4]))
+	}
+	return netip.AddrFrom16(b)
+}
+
+func someRule(r *rand.Rand, id uint32) *matchedv1.Rule {
+	rule := &matchedv1.Rule{Id: id, Tenant: joined(r, r.IntN(2), "", "t"), Path: "/" + joined(r, r.IntN(3), "/", "a", "ab", "a.b", "")}
+	for range r.IntN(4) {
+		rule.Hosts = append(rule.Hosts, []string{someHost(r), "*." + someHost(r), "*." + someHost(r), "*", "not valid"}[r.IntN(5)])
+	}
+	if addr := someAddr(r); r.IntN(5) > 0 {
+		rule.Clients = new(netip.PrefixFrom(addr, min(r.IntN(addr.BitLen()*5/4), addr.BitLen())).Masked().String())
+	}
+	return rule
+}
+
+// scanRules returns the IDs of the rules whose score is not negative, by descending score.
+func scanRules(rules map[uint32]*matchedv1.Rule, score func(*matchedv1.Rule) int) (ids []uint32) {
+	for id, r := range rules {
+		if score(r) >= 0 {
+			ids = append(ids, id)
+		}
+	}
+	slices.SortFunc(ids, func(a, b uint32) int { return cmp.Or(score(rules[b])-score(rules[a]), cmp.Compare(a, b)) })
+	return ids
+}
+
+func urlScore(r *matchedv1.Rule, tenant, host, requested string) int {
+	best := -1
+	for _, pattern := range r.Hosts {
+		if suffix, wild := strings.CutPrefix(strings.ToLower(pattern), "*"); wild && strings.HasSuffix(strings.ToLower(host), suffix) {
+			best = max(best, len(suffix))
+		} else if strings.EqualFold(pattern, host) {
+			best = 1000
+		}
+	}
+	prefix := strings.TrimSuffix(path.Clean(r.Path), "/") + "/"
+	if best < 0 || r.Tenant != tenant || !strings.HasPrefix(path.Clean(requested)+"/", prefix) {
+		return -1
+	}
+	return best*1000 + len(prefix)
+}
+
+// wantMatches compares the three ways to match with the IDs of a scan.
+func wantMatches(t *testing.T, what string, want []uint32, stored mf.RuleRows, all func(func(mf.RuleKey, *matchedv1.Rule) bool), first *matchedv1.Rule) {
+	t.Helper()
+	var fromStore, fromMemory []uint32
+	for _, row := range collect(t, stored) {
+		fromStore = append(fromStore, row.Value.Id)
+	}
+	for k := range all {
+		fromMemory = append(fromMemory, k.ID)
+	}
+	if !slices.Equal(fromStore, want) || !slices.Equal(fromMemory, want) || first.GetId() != append(want, 0)[0] {
+		t.Fatalf("%s: store %v, memory %v, first %v; want %v", what, fromStore, fromMemory, first.GetId(), want)
+	}
+}
+
+func (m matched) compareWithScan(t *testing.T, r *rand.Rand, rules map[uint32]*matchedv1.Rule) {
+	ctx := bounded(t)
+	for range 25 {
+		tenant, host := joined(r, r.IntN(2), "", "t"), someHost(r)
+		requested := "/" + joined(r, r.IntN(5), "/", "a", "a", "ab", "a.b", "", ".", "..", "a\x00")
+		want := scanRules(rules, func(rule *matchedv1.Rule) int { return urlScore(rule, tenant, host, requested) })
+		host += []string{"", ".", ":80", ".:443"}[r.IntN(4)]
+		first, _ := m.rules.PeekByURL(tenant, host, requested)
+		wantMatches(t, fmt.Sprintf("%q %q %q", tenant, host, requested), want,
+			m.rules.MatchByURL(ctx, tenant, host, requested), m.rules.PeekAllByURL(tenant, host, requested), first)
+
+		addr := someAddr(r)
+		want = scanRules(rules, func(rule *matchedv1.Rule) int {
+			if p, err := netip.ParsePrefix(rule.GetClients()); err == nil && p.Contains(addr) {
+				return p.Bits()
+			}
+			return -1
+		})
+		first, _ = m.rules.PeekByClient(addr)
+		wantMatches(t, addr.String(), want, m.rules.MatchByClient(ctx, addr), m.rules.PeekAllByClient(addr), first)
+	}
+}
+
+func TestLongestMatchEqualsAScan(t *testing.T) {
+	eachBackend(t, func(t *testing.T, b backend) {
+		for seed := range uint64(6) {
+			t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+				r, log, dir := rand.New(rand.NewPCG(seed, 0)), newLog(), t.TempDir()
+				rules := map[uint32]*matchedv1.Rule{}
+				m := startMatched(t, log, openStore(t, b, dir))
+				for round := range 12 {
+					for range 40 {
+						id := 1 + r.Uint32N(10+30*uint32(seed))
+						if rules[id] = someRule(r, id); r.IntN(4) > 0 {
+							setRule(t, log, rules[id])
+						} else if err := mf.NewRuleWriter(log).Delete(bounded(t), mf.RuleKey{ID: id}); err != nil {
+							t.Fatal(err)
+						} else {
+							delete(rules, id)
+						}
+					}
+					if round%5 == 4 {
+						m.close(t)
+						m = startMatched(t, log, openStore(t, b, dir))
+					}
+					m.caughtUp(t, log)
+					m.compareWithScan(t, r, rules)
+				}
+				if report, err := m.f.VerifyIndexes(bounded(t)); err != nil || report.Err() != nil {
+					t.Fatal(err, report.Err())
+				}
+			})
+		}
+	})
+}
+
+func TestMatchOnASnapshotAndAfterAFoldWithoutTheIndex(t *testing.T) {
+	ctx, log, dir := bounded(t), newLog(), t.TempDir()
+	origins := func(sites mf.SiteTable, opts ...fold.ReadOption) (all string) {
+		for _, row := range collect(t, sites.MatchByHost(ctx, "a.example.com", opts...)) {
+			all += row.Value.Origin
+		}
+		return all
+	}
+	setSite := func(domain, origin string) {
+		set(t, log, mf.SiteKey{Tenant: "t", Domain: domain}.String(), &matchedv1.Site{Origin: origin})
+	}
+	setSite("*", "3")
+	m := startMatched(t, log, openStore(t, backends[1], dir))
+	m.close(t)
+
+	setSite("*.example.com", "2")
+	f, err := fold.NewBuilder(log, openStore(t, backends[1], dir), fold.Options{Logger: quiet}).Start(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	without := &tables{f: f}
+	without.caughtUp(t, log)
+	without.close(t)
+
+	m = startMatched(t, log, openStore(t, backends[1], dir))
+	snap, err := m.f.Snapshot()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = snap.Close() }()
+	setSite("A.example.com.", "1")
+	m.caughtUp(t, log)
+	if got := []string{origins(m.sites.At(snap)), origins(m.sites), origins(m.sites, fold.Limit(2))}; !slices.Equal(got, []string{"23", "123", "12"}) {
+		t.Errorf("at the snapshot, now, and with a limit: %q", got)
+	}
+	for _, err := range m.sites.MatchByHost(ctx, "a", fold.Reverse()) {
+		if err == nil {
+			t.Error("a match was reversed")
+		}
+	}
+}
+
+func TestWriterRefusesAnInvalidPattern(t *testing.T) {
+	ctx, log := bounded(t), newLog()
+	rules, sites := mf.NewRuleWriter(log), mf.NewSiteWriter(log)
+	errOf := func(_ fold.Revision, err error) error { return err }
+	for field, err := range map[string]error{
+		"hosts":   errOf(rules.Put(ctx, &matchedv1.Rule{Hosts: []string{"a.com", "a.com:80"}})),
+		"path":    errOf(rules.Put(ctx, &matchedv1.Rule{Path: "/api/*"})),
+		"clients": errOf(rules.Put(ctx, &matchedv1.Rule{Clients: new("10.0.0.1/8")})),
+		"domain":  errOf(sites.Put(ctx, &matchedv1.Site{Domain: "a.*.com"})),
+	} {
+		if rej, ok := errors.AsType[*fold.Rejection](err); !ok || rej.Code != fold.Validation || rej.Field != field {
+			t.Errorf("%s: %v", field, err)
+		}
+	}
+	if _, err := rules.Put(ctx, &matchedv1.Rule{}); err != nil {
+		t.Errorf("a row without patterns: %v", err)
+	}
+}
+
+func TestMatchInMemoryAllocatesNothing(t *testing.T) {
+	log := newLog()
+	for id := range uint32(3) {
+		setRule(t, log, &matchedv1.Rule{Id: id, Tenant: "a-b", Hosts: []string{"*.example.com", "*", "::1"}, Path: "/api", Clients: new("10.0.0.0/8")})
+	}
+	m, addr := startMatched(t, log, openStore(t, backends[0], t.TempDir())), netip.MustParseAddr("10.1.2.3")
+	var found int
+	allocs := testing.AllocsPerRun(100, func() {
+		found = 0
+		for _, host := range []string{"A.b.Example.com.:443", "[::1]:80", "192.0.2.1"} {
+			if _, ok := m.rules.PeekByURL("a-b", host, "/x/../api//v1"); ok {
+				found++
+			}
+			for range m.rules.PeekAllByURL("a-b", host, "/api") {
+				found++
+			}
+		}
+		if _, ok := m.rules.PeekByClient(addr); ok {
+			found++
+		}
+	})
+	if found != 13 || allocs > 20*poolSlack {
+		t.Errorf("%d rows, %v allocations", found, allocs)
+	}
+}
+
+// A request that every state of the table has a route for never misses, although its probes take several steps.
+func TestMatchInMemorySeesOneState(t *testing.T) {
+	log := newLog()
+	setRule(t, log, &matchedv1.Rule{Hosts: []string{"*"}})
+	m := startMatched(t, log, openStore(t, backends[0], t.TempDir()))
+	var stop atomic.Bool
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for !stop.Load() {
+			if _, ok := m.rules.PeekByURL("", "a.example.com", "/"); !ok {
+				t.Error("no route")
+				return
+			}
+		}
+	})
+	for i := range 10_000 {
+		setRule(t, log, &matchedv1.Rule{Hosts: [][]string{{"a.example.com"}, {"*"}}[i%2]})
+		if i%4 == 2 || i%7 == 0 {
+			m.caughtUp(t, log)
+		}
+	}
+	stop.Store(true)
+	wg.Wait()
+}

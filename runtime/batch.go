@@ -53,6 +53,8 @@ type Batch struct {
 	fence  *fencing
 	reader *atomic.Pointer[Fold]
 
+	sessions map[int]*Session // by the index of an operation
+
 	used      bool
 	committed bool
 	last      uint64
@@ -60,7 +62,9 @@ type Batch struct {
 
 // NewBatch returns an empty batch. The bucket must support atomic batches, as natskv does on nats-server 2.12 and later;
 // otherwise Commit returns an error.
-func NewBatch(b Bucket) *Batch { return &Batch{bucket: b, index: map[string]int{}} }
+func NewBatch(b Bucket) *Batch {
+	return &Batch{bucket: b, index: map[string]int{}, sessions: map[int]*Session{}}
+}
 
 // Match makes the batch conditional on tail being the last revision of the whole bucket, whatever the table. If it is not,
 // Commit returns a *MatchError. Seq(0) matches a bucket that was never written.
@@ -115,6 +119,7 @@ func (b *Batch) Commit(ctx context.Context) error {
 		version, err = batcher.WriteBatch(ctx, b.batch)
 		return err
 	})
+	b.sentInSessions(version, err)
 	if err != nil {
 		return fmt.Errorf("commit batch: %w", err)
 	}
@@ -156,6 +161,9 @@ func (b *Batch) add(w *writer, op kv.BatchOp, err error) {
 	}
 	b.index[op.Key] = i
 	b.batch.Ops = append(b.batch.Ops, op)
+	if s := w.session(); s != nil {
+		b.sessions[i] = s
+	}
 }
 
 // sameBucket reports whether a and b are equal or, if they are not comparable, have the same name.

@@ -160,6 +160,9 @@ func (b *Builder) Start(ctx context.Context) (*Fold, error) {
 		return nil, fmt.Errorf("start fold: %w", err)
 	}
 	f, err := b.open(ctx)
+	if err == nil {
+		err = f.startCleaner()
+	}
 	if err != nil {
 		return nil, fmt.Errorf("start fold of bucket %q: %w", b.name, err)
 	}
@@ -173,7 +176,7 @@ func (b *Builder) Start(ctx context.Context) (*Fold, error) {
 // open returns a fold that is ready to begin.
 func (b *Builder) open(ctx context.Context) (*Fold, error) {
 	b.started = true
-	f := &Fold{store: b.store, bucket: b.name, o: b.o}
+	f := &Fold{store: b.store, bucket: b.name, source: b.bucket, o: b.o}
 	f.sink = newTableSink(b.tables, b.store, b.o.Events)
 	f.sink.log = b.o.Logger.With("bucket", f.bucket)
 	f.sink.timers = follower.NewWatchdog(cmp.Or(b.o.StuckAfter, DefaultStuckAfter), f.sink.log)

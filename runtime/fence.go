@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -106,9 +107,9 @@ func WithFencingToken(token string) WriterOption {
 // that was confirmed. Of concurrent calls, the last in the log wins. Before a bucket's first Fence, writers without a
 // token write unconditionally, and one that is already writing may continue for a few seconds after it.
 //
-// Fence returns a *FencingTokenError for an invalid token, an *UnsupportedError naming the setting if the bucket could
-// lose its fence record or does not allow batches, or a *NotWrittenError. After these nothing has changed. After an error
-// that matches ErrOutcomeUnknown the token may or may not be installed, and the call may be repeated.
+// Fence returns a *FencingTokenError for an invalid token or that of a [Term], an *UnsupportedError naming the setting if
+// the bucket could lose its fence record or does not allow batches, or a *NotWrittenError. After these nothing has changed.
+// After an error that matches ErrOutcomeUnknown the token may or may not be installed, and the call may be repeated.
 //
 // Fencing is concurrency control, not authorization: it does not stop clients that write without this package.
 func Fence(ctx context.Context, b Bucket, token string) (Seq, error) {
@@ -122,6 +123,9 @@ func Fence(ctx context.Context, b Bucket, token string) (Seq, error) {
 func installFence(ctx context.Context, b Bucket, token string) (kv.Version, error) {
 	if err := kv.ValidFencingToken(token); err != nil {
 		return kv.Version{}, err
+	}
+	if err := elect.CheckManual(token); err != nil {
+		return kv.Version{}, &FencingTokenError{Detail: err.Error()}
 	}
 	fencer, err := fencerOf(b, "fence")
 	if err != nil {
@@ -263,6 +267,16 @@ func (f *fencing) write(ctx context.Context, b Bucket, send func(fence uint64) e
 			return err
 		}
 	}
+}
+
+// delete is b.Delete under the fence.
+func (f *fencing) delete(ctx context.Context, b Bucket, key string, o kv.DeleteOptions) (deleted kv.Version, err error) {
+	err = f.write(ctx, b, func(fence uint64) (err error) {
+		o.Fence = fence
+		deleted, err = b.Delete(ctx, key, o)
+		return err
+	})
+	return deleted, err
 }
 
 // current returns the cached record, or reads it.

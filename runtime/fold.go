@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/fold/projection"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -18,6 +19,8 @@ import (
 type Fold struct {
 	store    store.Store
 	bucket   string
+	source   kv.Bucket      // nil for a projection
+	owned    *owners.Tables // nil unless a table has an owner
 	o        Options
 	sink     *tableSink
 	follower *follower.Follower

@@ -122,6 +122,9 @@ func (w *writer) encode(c *codec, k anyKey, m proto.Message, encode encodeFunc) 
 	if op.Key, err = c.encodeKey(k); err != nil {
 		return op, err
 	}
+	if m, err = w.owned(c, m); err != nil {
+		return op, err
+	}
 	u := &kv.Update{Key: op.Key}
 	if c.Fills() { // a valid key may still not fit the message's fields
 		if err := c.fill(c.New(), k); err != nil {
@@ -161,6 +164,7 @@ func (w *writer) send(ctx context.Context, k anyKey, op kv.BatchOp) (anyKey, uin
 		}
 		return err
 	})
+	w.session().sent(&op, version, err)
 	if err != nil {
 		return nil, 0, fmt.Errorf("write %s: %w", w.name(), err)
 	}
@@ -173,10 +177,12 @@ func (w *writer) delete(ctx context.Context, k anyKey, opts []DeleteOption) (any
 		return nil, 0, err
 	}
 	var version kv.Version
-	err = w.fence.write(ctx, w.bucket, func(fence uint64) (err error) {
-		version, err = w.bucket.Delete(ctx, op.Key, kv.DeleteOptions{At: op.At, Purge: op.Purge, Fence: fence})
-		return err
-	})
+	if s := w.session(); s != nil && op.At.IsUnknown() {
+		version, err = s.s.Release(ctx, op.Key, op.Purge)
+	} else {
+		version, err = w.fence.delete(ctx, w.bucket, op.Key, kv.DeleteOptions{At: op.At, Purge: op.Purge})
+		s.sent(&op, version, err)
+	}
 	if err != nil {
 		return nil, 0, fmt.Errorf("delete %s: %w", w.name(), err)
 	}

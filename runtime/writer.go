@@ -22,6 +22,7 @@ type writerOptions struct {
 	attempts  int
 	validator Validator
 	token     string
+	session   *Session
 }
 
 type writerOption func(*writerOptions)

@@ -83,6 +83,8 @@ type batchWrite struct {
 	check  fenceCheck
 	// forever exempts the messages from the bucket's max age.
 	forever bool
+	// fences is true if the batch is a fence record, so that batch.Fence is no longer current after it.
+	fences bool
 }
 
 // carrier returns the index of the operation that carries the fence check, or -1. It must be an unconditional one,
@@ -106,7 +108,9 @@ func (b *Bucket) send(ctx, lookup context.Context, s *batchWrite) (kv.Version, e
 		s.check = b.checkOf(s.batch.Fence)
 		last, err := b.publishBatch(ctx, lookup, s)
 		if err == nil {
-			b.recordTail(s.batch.Fence, last)
+			if !s.fences {
+				b.recordTail(s.batch.Fence, last)
+			}
 			return kv.Revision(last), nil
 		}
 		again, err := b.batchRefused(ctx, s, err)

@@ -106,14 +106,27 @@ func (b *Bucket) FenceRecord(ctx context.Context) (kv.FenceRecord, error) {
 // InstallFence writes the fence record unconditionally, in one batch. It returns a *kv.UnsupportedError if the bucket
 // could lose the record or does not allow atomic publish. Applications call fold.Fence instead.
 func (b *Bucket) InstallFence(ctx context.Context, token string) (kv.Version, error) {
-	last, err := b.installFence(ctx, token)
+	last, err := b.installFence(ctx, token, nil)
 	if err != nil {
 		return kv.Version{}, fmt.Errorf("install fence: %w", err)
 	}
 	return last, nil
 }
 
-func (b *Bucket) installFence(ctx context.Context, token string) (kv.Version, error) {
+// ReplaceFence is like InstallFence, on condition that the record at revision is current. See [kv.Coordinator].
+func (b *Bucket) ReplaceFence(ctx context.Context, token string, revision uint64) (kv.Version, error) {
+	last, err := b.installFence(ctx, token, &revision)
+	if first, ok := errors.AsType[*kv.ConflictError](err); ok {
+		err = &kv.FenceMovedError{Bucket: b.name, Key: first.Key, Got: first.Current.Seq()}
+	}
+	if err != nil {
+		return kv.Version{}, fmt.Errorf("replace fence: %w", err)
+	}
+	return last, nil
+}
+
+// installFence writes the record, on condition of the one at revision *after if that is not nil.
+func (b *Bucket) installFence(ctx context.Context, token string, after *uint64) (kv.Version, error) {
 	value, err := kv.FenceValue(token)
 	if err != nil {
 		return kv.Version{}, err
@@ -134,10 +147,19 @@ func (b *Bucket) installFence(ctx context.Context, token string) (kv.Version, er
 	if protocol.FenceKeys > b.cfg.MaxBatch {
 		return kv.Version{}, &kv.BatchSizeError{Ops: protocol.FenceKeys, Limit: b.cfg.MaxBatch}
 	}
-	s := batchWrite{name: "install fence", forever: info.Config.AllowMsgTTL, expect: make([]uint64, protocol.FenceKeys)}
+	s := batchWrite{name: "install fence", fences: true, forever: info.Config.AllowMsgTTL, expect: make([]uint64, protocol.FenceKeys)}
 	for i := range s.expect {
 		s.expect[i] = expectAny
 		s.batch.Ops = append(s.batch.Ops, kv.BatchOp{Kind: kv.BatchPut, Key: kv.FenceKey(i), Value: value})
+	}
+	// The first message carries the condition: the server can't check a key that the batch has already written. It checks one
+	// key, since replicas refuse a check of a key that a write in flight is checking.
+	switch {
+	case after == nil:
+	case *after == 0:
+		s.batch.Ops[0].Kind, s.expect[0] = kv.BatchUpdate, 0
+	default:
+		s.batch.Fence = *after
 	}
 	last, err := b.send(ctx, lookup, &s)
 	return last, b.fenceLimitError(err)

@@ -118,6 +118,7 @@ func (c *compiler) run() {
 	c.key()
 	c.codecs()
 	c.indexes()
+	c.owner()
 }
 
 func (c *compiler) checkMessage() {

@@ -38,6 +38,8 @@ type Table struct {
 	// Indexes are the secondary indexes, in the option's order. RetiredIndexes are names that none of them may have.
 	Indexes        []Index
 	RetiredIndexes []string
+	// Owner is the field that names a row's session, or nil.
+	Owner protoreflect.FieldDescriptor
 
 	descriptor protoreflect.MessageDescriptor
 }

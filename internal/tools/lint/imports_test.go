@@ -50,6 +50,8 @@ var lower = map[string][]string{
 	"internal/nats/pace":         {},
 	"internal/fold/follower":     {"internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/fold/machine", "internal/store/turns", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/nats/pullbudget":   {},
+	"internal/sys/elect":         {"internal/nats/pace", "runtime/protocol"},
+	"internal/fold/owners":       {"internal/sys/elect", "internal/nats/pace", "runtime/kv", "runtime/protocol"},
 	"internal/fold/resident":     {},
 	"internal/fold/rowcodec":     belowRowCodec,
 	"internal/fold/index":        append([]string{"internal/fold/resident", "internal/fold/rowcodec"}, belowRowCodec...),
@@ -105,6 +107,7 @@ var streamLog = []string{"internal/nova/jslog", "internal/nova/frame", "internal
 var belowRowCodec = []string{"gen/go/fold/v1", "internal/fold/wire", "runtime/keyenc", "runtime/schema", "runtime/store", "runtime/kv", "runtime/protocol"}
 
 var belowRuntime = []string{
+	"internal/fold/owners", "internal/sys/elect",
 	"internal/fold/index", "internal/fold/migrate", "internal/fold/projection", "internal/fold/resident", "internal/fold/rowcodec",
 	"gen/go/fold/v1", "internal/fold/follower", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/fold/machine", "internal/store/turns", "internal/fold/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
 	"runtime/schema", "runtime/store", "runtime/artifact", "runtime/artifact/objects", "runtime/repair",

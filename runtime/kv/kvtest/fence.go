@@ -21,6 +21,15 @@ func (l *Log) FenceRecord(ctx context.Context) (kv.FenceRecord, error) {
 
 // InstallFence writes the fence record atomically.
 func (l *Log) InstallFence(ctx context.Context, token string) (kv.Version, error) {
+	return l.installFence(ctx, token, nil)
+}
+
+// ReplaceFence writes the fence record if the one at revision is current.
+func (l *Log) ReplaceFence(ctx context.Context, token string, revision uint64) (kv.Version, error) {
+	return l.installFence(ctx, token, &revision)
+}
+
+func (l *Log) installFence(ctx context.Context, token string, after *uint64) (kv.Version, error) {
 	const op = "install fence"
 	value, err := kv.FenceValue(token)
 	if err != nil {
@@ -32,6 +41,9 @@ func (l *Log) InstallFence(ctx context.Context, token string) (kv.Version, error
 		}
 		if l.limits.MaxMessages > 0 {
 			return 0, &kv.UnsupportedError{Op: "fence", Setting: "DiscardOld", Detail: fmt.Sprintf("bucket %q discards its oldest messages", l.opts.Bucket)}
+		}
+		if now := l.fenceRevision(); after != nil && !protocol.TermInstalls(*after, now) {
+			return 0, &kv.FenceMovedError{Bucket: l.opts.Bucket, Key: kv.FenceKey(0), Want: *after, Got: now}
 		}
 		for i := range protocol.FenceKeys {
 			rev = l.write(kv.FenceKey(i), value, header{forever: true})
@@ -74,12 +86,16 @@ func (l *Log) checkFence(revision uint64) error {
 	if revision == 0 {
 		return nil
 	}
-	var now uint64
-	if m := l.lastOf(kv.FenceKey(0)); m != nil {
-		now = m.update.Version.Seq()
-	}
-	if now != revision {
+	if now := l.fenceRevision(); now != revision {
 		return &kv.FenceMovedError{Bucket: l.opts.Bucket, Key: kv.FenceKey(0), Want: revision, Got: now}
 	}
 	return nil
+}
+
+// fenceRevision returns the revision of the fence record, or 0 if there is none.
+func (l *Log) fenceRevision() uint64 {
+	if m := l.lastOf(kv.FenceKey(0)); m != nil {
+		return m.update.Version.Seq()
+	}
+	return 0
 }

@@ -94,6 +94,8 @@ type Log struct {
 	soonest int64               // no message ages out before
 	watches []*watch
 
+	heartbeats *Log // nil until Heartbeats creates it
+
 	faults   []*armedFault
 	calls    [pointCount]int
 	lastInfo kv.LogInfo

@@ -676,7 +676,14 @@ type Table struct {
 	//
 	// Default: none; the rows come from a bucket.
 	// Changed: BREAKING, since the rows come from another source.
-	From          string `protobuf:"bytes,20,opt,name=from,proto3" json:"from,omitempty"`
+	From string `protobuf:"bytes,20,opt,name=from,proto3" json:"from,omitempty"`
+	// The name of a string field that holds the ID of the session that wrote the
+	// row. Such a row is deleted when its session ends. See
+	// docs/guides/sessions.md.
+	//
+	// Default: none; rows stay until they are deleted.
+	// Changed: SAFE. Without it, the rows of sessions that die stay.
+	Owner         string `protobuf:"bytes,21,opt,name=owner,proto3" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -812,6 +819,13 @@ func (x *Table) GetKeys() Keys {
 func (x *Table) GetFrom() string {
 	if x != nil {
 		return x.From
+	}
+	return ""
+}
+
+func (x *Table) GetOwner() string {
+	if x != nil {
+		return x.Owner
 	}
 	return ""
 }
@@ -1239,7 +1253,7 @@ const file_fold_v1_options_proto_rawDesc = "" +
 	"\x04File\x12\x16\n" +
 	"\x06bucket\x18\x01 \x01(\tR\x06bucket\x12.\n" +
 	"\ton_reject\x18\x02 \x01(\x0e2\x11.fold.v1.OnRejectR\bonReject\x12!\n" +
-	"\x04keys\x18\x03 \x01(\x0e2\r.fold.v1.KeysR\x04keys\"\x8a\x04\n" +
+	"\x04keys\x18\x03 \x01(\x0e2\r.fold.v1.KeysR\x04keys\"\xa0\x04\n" +
 	"\x05Table\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12!\n" +
 	"\x04part\x18\x02 \x03(\v2\r.fold.v1.PartR\x04part\x12\x16\n" +
@@ -1257,7 +1271,8 @@ const file_fold_v1_options_proto_rawDesc = "" +
 	"\n" +
 	"on_age_out\x18\r \x01(\x0e2\x11.fold.v1.OnAgeOutR\bonAgeOut\x12!\n" +
 	"\x04keys\x18\x0e \x01(\x0e2\r.fold.v1.KeysR\x04keys\x12\x12\n" +
-	"\x04from\x18\x14 \x01(\tR\x04from\"\x8b\x01\n" +
+	"\x04from\x18\x14 \x01(\tR\x04from\x12\x14\n" +
+	"\x05owner\x18\x15 \x01(\tR\x05owner\"\x8b\x01\n" +
 	"\x06Stream\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12$\n" +
 	"\x05value\x18\x02 \x01(\x0e2\x0e.fold.v1.CodecR\x05value\x12.\n" +

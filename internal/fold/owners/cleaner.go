@@ -1,0 +1,259 @@
+package owners
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"math"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/typedfold/fold/internal/sys/elect"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+const (
+	// Limits of one delivery of a watch.
+	deliveryUpdates, deliveryBytes = 1000, 8 << 20
+	// maxRetryWait is the longest pause after a failure.
+	maxRetryWait = 4 * time.Second
+	// endTimeout bounds the write that ends a session.
+	endTimeout = 5 * time.Second
+)
+
+// cleaner ends silent sessions and deletes their rows. It watches the rows itself, because its node's fold may be scoped,
+// blocked by a hook, or have rejected some of them.
+type cleaner struct {
+	tables *Tables
+	beats  kv.Bucket
+	// delay is how long another cleaner must have made no progress before this one acts.
+	delay time.Duration
+
+	mu       sync.Mutex
+	sessions map[string]*watched // by ID
+	owners   map[string]*watched // by the key of a row
+	counted  time.Time
+}
+
+// watched is a cleaner's view of a session. It may be stale.
+type watched struct {
+	ttl     time.Duration
+	beat    kv.Version // unknown if it has no key
+	ended   bool
+	silence protocol.Silence
+	rows    map[string]kv.Version
+}
+
+func (s *watched) plan() protocol.SessionStep {
+	if len(s.rows) == 0 {
+		return protocol.SessionWaits
+	}
+	return protocol.PlanSession(s.ended, s.silence, int64(s.ttl))
+}
+
+func newCleaner(t *Tables, beats kv.Bucket, delay time.Duration) *cleaner {
+	return &cleaner{tables: t, beats: beats, delay: delay, sessions: map[string]*watched{}, owners: map[string]*watched{}}
+}
+
+// start starts the cleaner's goroutines. running ends early after a permanent error, which is its cause.
+func (c *cleaner) start(ctx context.Context) (running context.Context, stop func()) {
+	running, fail := context.WithCancelCause(ctx)
+	var all sync.WaitGroup
+	for _, task := range []func(context.Context) error{c.watchBeats, c.watchRows, c.sweep} {
+		all.Go(func() { fail(c.repeat(running, task)) })
+	}
+	return running, func() {
+		fail(nil)
+		all.Wait()
+	}
+}
+
+// repeat calls task until ctx ends or its error is permanent.
+func (c *cleaner) repeat(ctx context.Context, task func(context.Context) error) error {
+	for wait := tick; ; {
+		began := time.Now()
+		err := task(ctx)
+		if permanent(err) || ctx.Err() != nil {
+			return err
+		}
+		if err == nil || time.Since(began) > time.Minute {
+			wait = tick
+		}
+		if err != nil {
+			if wait == tick {
+				c.tables.Log.Warn("fold: cleaning up after dead sessions failed; retrying", "err", err)
+			}
+			wait = min(2*wait, maxRetryWait)
+		}
+		if !elect.Sleep(ctx, wait) {
+			return nil
+		}
+	}
+}
+
+// watch calls apply, with mu held, for the last message of each key and for all later ones.
+func (c *cleaner) watch(ctx context.Context, b kv.Bucket, scope kv.Scope, apply func(*kv.Update)) error {
+	w, err := b.Open(ctx, kv.OpenRequest{Scope: scope, OnGap: kv.GapIgnored})
+	if err != nil {
+		return err
+	}
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+		defer cancel()
+		_ = w.Close(ctx) // the server removes an abandoned watch
+	}()
+	for d := (kv.Delivery{}); ; d = (kv.Delivery{Updates: d.Updates[:0]}) {
+		if d, err = w.Next(ctx, d, deliveryUpdates, deliveryBytes); err != nil {
+			return err
+		}
+		c.mu.Lock()
+		for i := range d.Updates {
+			apply(&d.Updates[i])
+		}
+		c.mu.Unlock()
+	}
+}
+
+// session returns the session with the ID, or nil if that is not one of a session. The caller must hold mu.
+func (c *cleaner) session(id string) *watched {
+	s := c.sessions[id]
+	if s != nil {
+		return s
+	}
+	if ttl, ok := sessionIDs.TTL(id); ok {
+		s = &watched{ttl: ttl, rows: map[string]kv.Version{}}
+		c.sessions[strings.Clone(id)] = s
+	}
+	return s
+}
+
+func (c *cleaner) watchBeats(ctx context.Context) error {
+	scope, err := kv.Prefixes(sessionPrefix)
+	if err != nil {
+		return err
+	}
+	return c.watch(ctx, c.beats, scope, func(u *kv.Update) {
+		if s := c.session(strings.TrimPrefix(u.Key, sessionPrefix)); s != nil {
+			s.observe(u)
+		}
+	})
+}
+
+// observe records a message of the session's key.
+func (s *watched) observe(u *kv.Update) {
+	if u.Version != s.beat {
+		s.beat, s.silence = u.Version, protocol.Silence{}
+	}
+	s.ended = s.ended || string(u.Value) == ended
+}
+
+// watchRows keeps what an earlier watch delivered: at worst the delete of such a row fails.
+func (c *cleaner) watchRows(ctx context.Context) error {
+	return c.watch(ctx, c.tables.Bucket, c.tables.Scope, func(u *kv.Update) {
+		c.forget(u.Key)
+		if s := c.session(c.tables.OwnerOf(u)); s != nil {
+			key := strings.Clone(u.Key)
+			c.owners[key], s.rows[key] = s, u.Version
+		}
+	})
+}
+
+// forget drops a row. The caller must hold mu.
+func (c *cleaner) forget(key string) {
+	if s := c.owners[key]; s != nil {
+		delete(s.rows, key)
+		delete(c.owners, key)
+	}
+}
+
+// sweep ends the sessions that are due, and deletes the rows of those that have ended.
+func (c *cleaner) sweep(ctx context.Context) error {
+	due := map[string]*watched{}
+	c.mu.Lock()
+	for id, s := range c.sessions {
+		if s.plan() != protocol.SessionWaits {
+			due[id] = s
+		}
+	}
+	c.mu.Unlock()
+	for before := math.MaxInt; c.delay > 0; {
+		left := c.rowsOf(due)
+		if left == 0 || left >= before || !elect.Sleep(ctx, c.delay) {
+			break
+		}
+		before = left
+	}
+	for id, s := range due {
+		if err := c.end(ctx, id, s); err != nil {
+			return err
+		}
+		if err := c.deleteRows(ctx, s); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *cleaner) rowsOf(sessions map[string]*watched) (n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, s := range sessions {
+		n += len(s.rows)
+	}
+	return n
+}
+
+// end ends the session if that is due and it has had no heartbeat meanwhile.
+func (c *cleaner) end(ctx context.Context, id string, s *watched) error {
+	c.mu.Lock()
+	step, at, rows := s.plan(), s.beat, len(s.rows)
+	c.mu.Unlock()
+	if step != protocol.SessionEnds {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, endTimeout)
+	defer cancel()
+	now := kv.Entry{Update: kv.Update{Value: []byte(ended)}}
+	var err error
+	switch now.Version, err = c.beats.Update(ctx, sessionPrefix+id, now.Value, at, kv.PutOptions{}); {
+	case err == nil:
+		c.tables.Log.Info("fold: deleting the rows of a silent session", "session", id, "rows", rows)
+	case errors.Is(err, kv.ErrConflict): // the watch is behind, or the key is gone
+		now, err = read(ctx, c.beats, sessionPrefix+id)
+	}
+	if err == nil {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		s.observe(&now.Update)
+	}
+	return err
+}
+
+// deleteRows deletes the session's rows if it has ended.
+func (c *cleaner) deleteRows(ctx context.Context, s *watched) error {
+	var rows map[string]kv.Version
+	c.mu.Lock()
+	if s.plan() == protocol.SessionSweeps {
+		rows = maps.Clone(s.rows)
+	}
+	c.mu.Unlock()
+	return each(ctx, rows, func(ctx context.Context, key string, at kv.Version) error {
+		c.mu.Lock()
+		gone := s.rows[key] != at
+		c.mu.Unlock()
+		if gone {
+			return nil
+		}
+		if _, err := c.tables.Delete(ctx, key, kv.DeleteOptions{At: at}); err != nil && !errors.Is(err, kv.ErrConflict) {
+			return err
+		}
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if s.rows[key] == at {
+			c.forget(key)
+		}
+		return nil
+	})
+}

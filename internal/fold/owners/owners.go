@@ -1,0 +1,127 @@
+// Package owners implements sessions, which own rows, and the election of a bucket's writer.
+//
+// Heartbeats are in a second bucket that folds don't follow:
+//
+//	session.<id>           "live", rewritten by its owner, and at last "ended"
+//	cleaner.<tables>.<n>   the name of the process in seat n, or "ended"
+//	leader                 the leader's token, with " ended" once it has resigned
+//
+// A session's key is only ever changed from "live", conditionally, so an end is final. Cleaners delete rows only after it,
+// and only at the revision that named the session. Any number of cleaners is therefore safe; the seats only limit the work.
+package owners
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/typedfold/fold/internal/sys/elect"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+// Bucket is a bucket that supports sessions and elections.
+type Bucket interface {
+	kv.Bucket
+	kv.Coordinator
+}
+
+// Tables describes the owned tables of a bucket. Its functions are called concurrently.
+type Tables struct {
+	Bucket Bucket
+	// Scope covers their keys.
+	Scope kv.Scope
+	// ID is a key token that is equal for processes with the same owned tables.
+	ID string
+	// OwnerOf returns the owner field of a put, or "" if it is not a row of these tables.
+	OwnerOf func(*kv.Update) string
+	// Delete is Bucket.Delete under the bucket's fence.
+	Delete func(ctx context.Context, key string, o kv.DeleteOptions) (kv.Version, error)
+	Log    *slog.Logger
+}
+
+const (
+	sessionPrefix = "session."
+	live, ended   = "live", "ended"
+	// deletesInFlight limits the concurrent deletes of one process.
+	deletesInFlight = 64
+)
+
+// sessionIDs has a minimum TTL that lets a cleaner be late by one tick; see protocol.CountSilence.
+var sessionIDs = elect.Kind{Prefix: "session", MinTTL: 3 * time.Second}
+
+// heartbeats opens the heartbeat bucket on first use, and again after it was deleted. It is for one goroutine.
+type heartbeats struct {
+	of     Bucket
+	create bool
+	open   kv.Bucket
+}
+
+func (h *heartbeats) do(ctx context.Context, f func(kv.Bucket) error) (err error) {
+	if h.open == nil {
+		if h.open, err = h.of.Heartbeats(ctx, h.create); err != nil {
+			return fmt.Errorf("heartbeat bucket: %w", err)
+		}
+	}
+	if err = f(h.open); errors.Is(err, kv.ErrBucketNotFound) {
+		h.open = nil
+	}
+	return err
+}
+
+// read returns the key's last message, or the zero Entry if there is none.
+func read(ctx context.Context, b kv.Bucket, key string) (kv.Entry, error) {
+	e, err := b.Entry(ctx, key)
+	if errors.Is(err, kv.ErrKeyNotFound) {
+		return kv.Entry{}, nil
+	}
+	return e, err
+}
+
+// errLost means that a key no longer has the value that its holder wrote.
+var errLost = errors.New("lost")
+
+// renew replaces the key's value with next if it is still held, and otherwise returns errLost. It reads first, so the outcome
+// of the previous call does not matter.
+func renew(ctx context.Context, b kv.Bucket, key, held, next string) error {
+	e, err := read(ctx, b, key)
+	if err != nil {
+		return err
+	}
+	if !protocol.SessionRenews(!e.Version.IsUnknown(), string(e.Value) != held) {
+		return errLost
+	}
+	_, err = b.Update(ctx, key, []byte(next), e.Version, kv.PutOptions{})
+	return err
+}
+
+// each calls f for the rows, several at a time, and stops at the first error.
+func each(ctx context.Context, rows map[string]kv.Version, f func(ctx context.Context, key string, at kv.Version) error) error {
+	g, running := errgroup.WithContext(ctx)
+	g.SetLimit(deletesInFlight)
+	for key, at := range rows {
+		if running.Err() != nil {
+			break
+		}
+		g.Go(func() error { return f(running, key, at) })
+	}
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	return ctx.Err()
+}
+
+// denied reports whether the server has denied a permission.
+func denied(err error) bool {
+	var d interface{ Denied() bool }
+	return errors.As(err, &d) && d.Denied()
+}
+
+// permanent reports whether err lasts until an operator acts.
+func permanent(err error) bool {
+	return denied(err) || errors.Is(err, kv.ErrUnsupported) || errors.Is(err, kv.ErrFenceRecord)
+}

@@ -1,0 +1,266 @@
+package owners
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/typedfold/fold/internal/sys/elect"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// These divide a session's TTL.
+const (
+	beatsPerTTL   = 4
+	retriesPerTTL = 10
+)
+
+// ErrClosed is returned for a write in a session that was closed.
+var ErrClosed = errors.New("the session is closed")
+
+// Session keeps the heartbeat of one owner. When its ID is lost it takes a new one. It is safe for concurrent use.
+type Session struct {
+	tables *Tables
+	ttl    time.Duration
+	beats  heartbeats
+	// lost asks for a restore.
+	lost                     chan struct{}
+	stopBeating, stopRestore func()
+
+	mu     sync.Mutex
+	ids    []string              // the last is current
+	rows   map[string]kv.Version // those that it may own, with the last acknowledged version
+	closed bool
+
+	closing  sync.Once
+	closeErr error
+}
+
+// Open starts a session. It retries until ctx ends, unless the error is permanent. After each loss restore is called until it
+// returns nil.
+func Open(ctx context.Context, t *Tables, ttl time.Duration, restore func(context.Context) error) (*Session, error) {
+	if err := sessionIDs.Check(ttl); err != nil {
+		return nil, err
+	}
+	s := &Session{tables: t, ttl: ttl, beats: heartbeats{of: t.Bucket, create: true}, lost: make(chan struct{}, 1), rows: map[string]kv.Version{}}
+	for {
+		err := checkBucket(ctx, t.Bucket)
+		if err == nil {
+			err = s.register(ctx)
+		}
+		switch {
+		case err == nil:
+			s.stopBeating = start(s.keep)
+			s.stopRestore = start(func(ctx context.Context) { s.restoreAfterLoss(ctx, restore) })
+			return s, nil
+		case permanent(err):
+			return nil, err
+		case !elect.Sleep(ctx, ttl/retriesPerTTL):
+			return nil, fmt.Errorf("%w; the last attempt failed: %v", context.Cause(ctx), err)
+		}
+	}
+}
+
+// start runs f in a goroutine. stop cancels its context and waits for it.
+func start(f func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { f(ctx) })
+	return func() {
+		cancel()
+		running.Wait()
+	}
+}
+
+// checkBucket returns an error if rows of the bucket can't be owned.
+func checkBucket(ctx context.Context, b Bucket) error {
+	refuse := func(setting, detail, advice string) error {
+		return &kv.UnsupportedError{Op: "session", Setting: setting, Detail: fmt.Sprintf("bucket %q %s", b.Name(), detail), Advice: advice}
+	}
+	info, err := b.Info(ctx)
+	if err != nil {
+		return err
+	}
+	if r := info.Retention; r.MaxAge > 0 || r.EvictsByLimit {
+		return refuse("Retention", "evicts rows, also those of live sessions", "keep owned rows in a bucket that has no max age and does not discard old messages")
+	}
+	fence, err := b.FenceRecord(ctx)
+	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
+		return err
+	}
+	if fence.Token != "" {
+		return refuse("Fence", "admits only the writer that has its fencing token", "keep owned rows and the rows of a fenced writer in two buckets")
+	}
+	return nil
+}
+
+// register takes a new ID.
+func (s *Session) register(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, s.ttl)
+	defer cancel()
+	id := sessionIDs.New(s.ttl)
+	err := s.beats.do(ctx, func(b kv.Bucket) error {
+		_, err := b.Update(ctx, sessionPrefix+id, []byte(live), kv.Version{}, kv.PutOptions{})
+		return err
+	})
+	if err == nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.ids = append(s.ids, id)
+	}
+	return err
+}
+
+// keep sends heartbeats. It never gives up by itself: after an outage the session is as alive as before.
+func (s *Session) keep(ctx context.Context) {
+	for next := s.ttl / beatsPerTTL; elect.Sleep(ctx, next); {
+		id := s.ID()
+		err := s.write(ctx, live)
+		if errors.Is(err, errLost) {
+			if err = s.register(ctx); err == nil {
+				s.tables.Log.Warn("fold: a session was lost, and its rows are deleted unless they are written again", "session", id, "new", s.ID())
+				s.askRestore()
+			}
+		}
+		if err != nil && ctx.Err() == nil && next != s.ttl/retriesPerTTL {
+			s.tables.Log.Warn("fold: a session's heartbeat failed; retrying", "session", id, "err", err)
+		}
+		if next = s.ttl / beatsPerTTL; err != nil {
+			next = s.ttl / retriesPerTTL
+		}
+	}
+}
+
+// write writes a heartbeat, or the session's end.
+func (s *Session) write(ctx context.Context, value string) error {
+	ctx, cancel := context.WithTimeout(ctx, s.ttl/3)
+	defer cancel()
+	return s.beats.do(ctx, func(b kv.Bucket) error { return renew(ctx, b, sessionPrefix+s.ID(), live, value) })
+}
+
+func (s *Session) askRestore() {
+	select {
+	case s.lost <- struct{}{}:
+	default:
+	}
+}
+
+func (s *Session) restoreAfterLoss(ctx context.Context, restore func(context.Context) error) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.lost:
+		}
+		for wait := s.ttl / retriesPerTTL; ; wait = min(2*wait, s.ttl) {
+			if err := restore(ctx); err == nil || !elect.Sleep(ctx, wait) {
+				break
+			}
+		}
+	}
+}
+
+// ID returns the current ID.
+func (s *Session) ID() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.ids[len(s.ids)-1]
+}
+
+// Owner returns the value for the owner field of a row that is about to be written, or ErrClosed.
+func (s *Session) Owner() (string, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		return "", ErrClosed
+	}
+	return s.ids[len(s.ids)-1], nil
+}
+
+// Sent records an operation on an owned table that was stored at version at, or may have been if that is unknown.
+func (s *Session) Sent(op *kv.BatchOp, at kv.Version) {
+	if op.Kind == kv.BatchDelete {
+		if !at.IsUnknown() {
+			s.forget(op.Key, at)
+		}
+		return
+	}
+	s.mu.Lock()
+	if at.Seq() >= s.rows[op.Key].Seq() {
+		s.rows[op.Key] = at
+	}
+	s.mu.Unlock()
+	if s.tables.OwnerOf(&kv.Update{Key: op.Key, Value: op.Value, ContentType: op.Put.ContentType, Op: kv.OpPut}) != s.ID() {
+		s.askRestore() // it may have overwritten what the last restore wrote
+	}
+}
+
+// forget drops the row unless the session has written it after version at.
+func (s *Session) forget(key string, at kv.Version) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.rows[key].Seq() <= at.Seq() {
+		delete(s.rows, key)
+	}
+}
+
+// Release deletes the row if the session owns it. It returns a version at which the session does not.
+func (s *Session) Release(ctx context.Context, key string, purge bool) (kv.Version, error) {
+	s.mu.Lock()
+	wrote := s.rows[key]
+	s.mu.Unlock()
+	for at := wrote; ; {
+		if !at.IsUnknown() {
+			deleted, err := s.tables.Delete(ctx, key, kv.DeleteOptions{At: at, Purge: purge})
+			if err == nil {
+				s.forget(key, deleted)
+			}
+			if !errors.Is(err, kv.ErrConflict) {
+				return deleted, err
+			}
+		}
+		e, err := read(ctx, s.tables.Bucket, key)
+		switch {
+		case err != nil:
+			return kv.Version{}, err
+		case e.Version.IsUnknown() || !s.owns(&e.Update):
+			s.forget(key, wrote)
+			return e.Version, nil
+		case e.Version.Seq() <= at.Seq() && !elect.Sleep(ctx, 50*time.Millisecond): // the read is behind the conflict
+			return kv.Version{}, ctx.Err()
+		}
+		at = e.Version
+	}
+}
+
+func (s *Session) owns(u *kv.Update) bool {
+	owner := s.tables.OwnerOf(u)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Contains(s.ids, owner)
+}
+
+// Close deletes the session's rows and ends it. After an error, a cleaner deletes the rest. Later calls return the result of
+// the first.
+func (s *Session) Close(ctx context.Context) error {
+	s.closing.Do(func() {
+		s.stopRestore()
+		s.mu.Lock()
+		s.closed = true
+		rows := maps.Clone(s.rows)
+		s.mu.Unlock()
+		s.closeErr = each(ctx, rows, func(ctx context.Context, key string, _ kv.Version) error {
+			_, err := s.Release(ctx, key, false)
+			return err
+		})
+		s.stopBeating()
+		if err := s.write(ctx, ended); s.closeErr == nil && !errors.Is(err, errLost) {
+			s.closeErr = err
+		}
+	})
+	return s.closeErr
+}

@@ -1,0 +1,187 @@
+package owners
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+)
+
+// campaign returns a channel that receives the node's term.
+func (n *node) campaign() <-chan *fold.Term {
+	won := make(chan *fold.Term, 1)
+	go func() {
+		if term, err := n.Campaign(n.t.Context(), ttl); err == nil {
+			won <- term
+		}
+	}()
+	return won
+}
+
+func wantWin(t *testing.T, won <-chan *fold.Term, within time.Duration) *fold.Term {
+	t.Helper()
+	select {
+	case term := <-won:
+		return term
+	case <-time.After(within):
+		t.Fatalf("no term within %v", within)
+		return nil
+	}
+}
+
+func wantNoWin(t *testing.T, won <-chan *fold.Term, within time.Duration) {
+	t.Helper()
+	select {
+	case <-won:
+		t.Fatalf("a term within %v", within)
+	case <-time.After(within):
+	}
+}
+
+func (n *node) write(as fold.WriterOption) error {
+	_, err := ownedv1fold.NewPolicyWriter(n.bucket, as).Put(context.Background(), &ownedv1.Policy{Id: "p"})
+	return err
+}
+
+func wantFencedOut(t *testing.T, err error) {
+	t.Helper()
+	if !errors.Is(err, fold.ErrFencedOut) {
+		t.Fatalf("got %v, want ErrFencedOut", err)
+	}
+}
+
+func TestSuccession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLog("policy")
+		a, b := startNode(t, l), startNode(t, l)
+		first := wantWin(t, a.campaign(), time.Second)
+		check(t, a.write(first))
+		last, next := l.Bounds().Last, b.campaign()
+		wantNoWin(t, next, 10*ttl)
+		if l.Bounds().Last != last || first.Context().Err() != nil {
+			t.Fatalf("an idle term wrote %d messages; its context: %v", l.Bounds().Last-last, first.Context().Err())
+		}
+
+		a.down.Store(true)
+		wantNoWin(t, next, ttl/2)
+		second := wantWin(t, next, ttl)
+		if first.Context().Err() == nil {
+			t.Fatal("the term of a leader that is cut off has not ended")
+		}
+		a.down.Store(false)
+		wantFencedOut(t, a.write(first))
+		check(t, b.write(second))
+
+		next = a.campaign()
+		second.Resign()
+		wantWin(t, next, ttl/5)
+		next = b.campaign()
+		check(t, a.Close())
+		wantWin(t, next, ttl/5)
+	})
+}
+
+func TestNewLeaderReadsOldWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLog("policy")
+		check(t, (&node{bucket: link{l, new(faults)}}).write(nil))
+		l.Inject(kvtest.Fault{At: kvtest.PointOpen, Delay: ttl / 2})
+		a := startNode(t, l)
+		wantWin(t, a.campaign(), ttl)
+		if _, ok, err := a.policy.Get(t.Context(), ownedv1fold.PolicyKey{ID: "p"}); !ok {
+			t.Fatalf("the leader does not read an earlier write: %v", err)
+		}
+	})
+}
+
+func TestSlowWinnerDoesNotReplaceTheLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLog("policy")
+		slow, fast := startNode(t, l), startNode(t, l)
+		release := slow.hold(func(op, _ string) bool { return op == "claim" })
+		late := slow.campaign()
+		synctest.Wait()
+		term := wantWin(t, fast.campaign(), time.Second)
+		release()
+		wantNoWin(t, late, 3*ttl)
+		check(t, fast.write(term))
+	})
+}
+
+func TestClaimWithoutAReply(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLog("policy")
+		a := startNode(t, l)
+		l.Inject(kvtest.Fault{At: kvtest.PointWrite, Fail: true}, kvtest.Fault{At: kvtest.PointWrite, Skip: 1, AnswerLost: true})
+		check(t, a.write(wantWin(t, a.campaign(), ttl/2)))
+	})
+}
+
+func TestCandidateWaitsAfterAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLog("policy")
+		a, b := startNode(t, l), startNode(t, l)
+		term := wantWin(t, a.campaign(), time.Second)
+		next := b.campaign()
+		time.Sleep(ttl)
+		heartbeatsOf(t, l).Recreate()
+		b.down.Store(true)
+		time.Sleep(5 * ttl)
+		b.down.Store(false)
+		wantNoWin(t, next, 3*ttl)
+		check(t, errors.Join(term.Context().Err(), a.write(term)))
+	})
+}
+
+func TestManualFence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLog("policy")
+		a := startNode(t, l)
+		must(fold.Fence(t.Context(), l, "gen-41"))
+		next := a.campaign()
+		wantNoWin(t, next, ttl-time.Second)
+		check(t, a.write(fold.WithFencingToken("gen-41")))
+		term := wantWin(t, next, ttl/2)
+		wantFencedOut(t, a.write(fold.WithFencingToken("gen-41")))
+		check(t, a.write(fold.WithFencingToken(term.Token())))
+
+		must(fold.Fence(t.Context(), l, "gen-42"))
+		wantFencedOut(t, a.write(term))
+		time.Sleep(ttl / 3)
+		if term.Context().Err() == nil {
+			t.Fatal("Fence did not end the term")
+		}
+		must(fold.Fence(t.Context(), l, "hold"))
+		next = a.campaign()
+		wantNoWin(t, next, 5*ttl)
+		must(fold.Fence(t.Context(), l, ""))
+		wantWin(t, next, ttl/5)
+		if _, err := fold.Fence(t.Context(), l, term.Token()); !errors.Is(err, fold.ErrFencingToken) {
+			t.Fatalf("Fence with an old term's token: %v", err)
+		}
+	})
+}
+
+func TestCampaignEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLog("policy")
+		a, b := startNode(t, l), startNode(t, l)
+		ctx, cancel := context.WithTimeout(t.Context(), 5*ttl)
+		defer cancel()
+		term := must(a.Campaign(ctx, ttl))
+		time.AfterFunc(ttl, func() { _ = b.Close() })
+		if _, err := b.Campaign(t.Context(), ttl); !errors.Is(err, fold.ErrStopped) {
+			t.Fatalf("a campaign of a fold that is closed: %v", err)
+		}
+		if _, err := a.Campaign(ctx, ttl); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("a campaign past its deadline: %v", err)
+		}
+		<-term.Context().Done()
+	})
+}

@@ -1,0 +1,135 @@
+package owners
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+// Real time needs short TTLs and, on a busy machine, long bounds.
+const (
+	sessionTTL = 3 * time.Second
+	termTTL    = time.Second
+	patience   = time.Minute
+)
+
+func bounded(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+func openBucket(t *testing.T, url, name string, cfg natskv.BucketConfig, options ...nats.Option) *natskv.Bucket {
+	t.Helper()
+	nc := must(natstest.Connect(url, append(options, nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond))...))
+	t.Cleanup(nc.Close)
+	return must(natskv.Open(bounded(t), must(jetstream.New(nc)), name, cfg))
+}
+
+const (
+	childURL  = "OWNER_OF_ROWS_AT"
+	childRows = 10_000
+)
+
+// A process is the only owner and the first cleaner. Its rows survive an outage of NATS, and go after it is killed.
+func TestKilledOwner(t *testing.T) {
+	natstest.Long(t)
+	if url := os.Getenv(childURL); url != "" {
+		startNode(t, openBucket(t, url, "tunnels", natskv.BucketConfig{})).own("a", childRows, sessionTTL)
+		fmt.Println("registered")
+		_, _ = os.Stdin.Read(make([]byte, 1)) // ends with the parent
+		return
+	}
+	t.Parallel()
+	server := natstest.New(t)
+	child := exec.CommandContext(bounded(t), os.Args[0], "-test.run=^TestKilledOwner$")
+	child.Env = append(os.Environ(), childURL+"="+server.URL())
+	must(child.StdinPipe())
+	out := bufio.NewScanner(must(child.StdoutPipe()))
+	check(t, child.Start())
+	defer func() { _, _ = child.Process.Kill(), child.Wait() }()
+	if !out.Scan() || out.Text() != "registered" {
+		t.Fatalf("the owner printed %q", out.Text())
+	}
+	b := openBucket(t, server.URL(), "tunnels", natskv.BucketConfig{})
+	reader := startNode(t, b)
+	check(t, reader.WaitApplied(bounded(t), fold.Seq(childRows)))
+
+	server.Stop()
+	<-time.After(sessionTTL + time.Second)
+	check(t, server.Restart())
+	<-time.After(sessionTTL + 2*time.Second)
+	if last := must(b.Info(bounded(t))).Last; last != childRows || reader.rows() != childRows {
+		t.Fatalf("after an outage the bucket is at revision %d, with %d rows", last, reader.rows())
+	}
+
+	check(t, child.Process.Kill())
+	killed := time.Now()
+	check(t, reader.WaitApplied(bounded(t), fold.Seq(2*childRows)))
+	t.Logf("%d rows were gone %v after the kill; the TTL is %v", childRows, time.Since(killed), sessionTTL)
+	if n := reader.rows(); n != 0 {
+		t.Fatalf("%d rows are left", n)
+	}
+}
+
+func TestServersRunSessionsAndElections(t *testing.T) {
+	natstest.Long(t)
+	t.Parallel()
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		t.Parallel()
+		p := natstest.NewProcess(t, v, "")
+		start := func(name string) *node { return startNode(t, openBucket(t, p.URL(), name, natskv.BucketConfig{})) }
+		a, b := start("tunnels"), start("tunnels")
+		first := a.own("a", 3, sessionTTL)
+		b.own("b", 2, sessionTTL)
+		eventually(t, patience, "the rows arrive", func() bool { return a.rows() == 5 })
+
+		nc := must(p.Connect())
+		defer nc.Close()
+		b.down.Store(true)
+		check(t, must(jetstream.New(nc)).DeleteStream(bounded(t), "KV_tunnels_owners"))
+		eventually(t, patience, "only the live owner's rows are left", func() bool { return first.restored.Load() > 0 && a.rows() == 3 })
+		check(t, first.Close(bounded(t)))
+		eventually(t, patience, "the rows go", func() bool { return a.rows() == 0 })
+
+		c := start("policy")
+		old, err := c.Campaign(bounded(t), termTTL)
+		if !v.AtLeast(12) {
+			wantRefusal(t, err, "AtomicPublish")
+			return
+		}
+		check(t, errors.Join(err, c.write(old)))
+		old.Resign()
+		check(t, c.write(must(c.Campaign(bounded(t), termTTL))))
+		wantFencedOut(t, c.write(old))
+	})
+}
+
+// On one server a fenced update expects the revision of the process's last write instead of the fence record's.
+func TestClaimIsNoWriteOfTheOldTerm(t *testing.T) {
+	ctx, b := bounded(t), openBucket(t, natstest.New(t).URL(), "policy", natskv.BucketConfig{})
+	must(b.ReplaceFence(ctx, "a", 0))
+	old := must(b.FenceRecord(ctx)).Revision
+	must(b.ReplaceFence(ctx, "b", old))
+	if _, err := b.Create(ctx, "row", nil, kv.PutOptions{Fence: old}); !errors.Is(err, kv.ErrFenceMoved) {
+		t.Errorf("a write under the old record: %v", err)
+	}
+	for _, late := range []uint64{0, old} {
+		if _, err := b.ReplaceFence(ctx, "c", late); !errors.Is(err, kv.ErrFenceMoved) || must(b.FenceRecord(ctx)).Token != "b" {
+			t.Errorf("a claim after revision %d: %v", late, err)
+		}
+	}
+}

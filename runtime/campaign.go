@@ -1,0 +1,77 @@
+package fold
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/sys/elect"
+)
+
+// Term is the time for which this process is a bucket's only writer. It is safe for concurrent use. It is a [WriterOption]
+// that presents its token: once another process leads, such a writer's writes fail with a *FencedError.
+type Term struct{ t *elect.Term }
+
+// Campaign blocks until this process leads the bucket. Winning installs a new fencing token, so no write of an earlier leader
+// is stored afterwards, whatever the clocks say. The fold has then applied all that earlier leaders wrote.
+//
+// A candidate takes over when the leader resigns, or sends no heartbeat for its ttl: whole seconds, from 1 s to 10 min. A token
+// that [Fence] installed has no heartbeats, so it ends the term and is replaced after ttl, unless it is "hold".
+//
+// Campaign outlasts outages. It returns an error when ctx ends or the fold stops, for a denied permission, and an
+// *UnsupportedError if the bucket can't be fenced or has a table with an owner.
+func (f *Fold) Campaign(ctx context.Context, ttl time.Duration) (*Term, error) {
+	t, err := f.campaign(ctx, ttl)
+	if err != nil {
+		return nil, fmt.Errorf("campaign for bucket %q: %w", f.bucket, err)
+	}
+	return &Term{t}, nil
+}
+
+func (f *Fold) campaign(ctx context.Context, ttl time.Duration) (*elect.Term, error) {
+	b, err := f.coordinator("campaign")
+	if err != nil {
+		return nil, err
+	}
+	if owned := f.ownedTables(); len(owned) > 0 {
+		return nil, &UnsupportedError{
+			Op: "campaign", Setting: "owner", Detail: fmt.Sprintf("table %s has an owner, and a leader would lock its sessions out", owned[0].Name),
+			Advice: "keep owned rows and the leader's rows in two buckets",
+		}
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	unlink := context.AfterFunc(f.running, func() { cancel(context.Cause(f.running)) })
+	release := func() {
+		unlink()
+		cancel(nil)
+	}
+	for {
+		t, err := owners.Campaign(ctx, b, ttl)
+		if err != nil {
+			release()
+			return nil, err
+		}
+		if f.WaitApplied(t.Context(), Seq(t.Fence())) == nil && f.OnClose(t.Resign) == nil {
+			context.AfterFunc(t.Context(), release)
+			return t, nil
+		}
+		t.Resign()
+		if f.running.Err() != nil {
+			cancel(context.Cause(f.running))
+		}
+	}
+}
+
+// Token returns the term's fencing token, for [WithFencingToken].
+func (t *Term) Token() string { return t.t.Token() }
+
+// Context returns a context that ends with the term: when another token is installed, no heartbeat has succeeded for the TTL,
+// the context of Campaign ends, the fold stops, or Resign is called. context.Cause returns the reason. It may end after another
+// process has taken over, so only fenced writes are exclusive.
+func (t *Term) Context() context.Context { return t.t.Context() }
+
+// Resign ends the term, so that a candidate can take over without waiting for the TTL. It waits up to a second for NATS.
+func (t *Term) Resign() { t.t.Resign() }
+
+func (t *Term) applyWriter(o *writerOptions) { o.token = t.Token() }

@@ -1,0 +1,54 @@
+package natskv
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+var _ kv.Coordinator = (*Bucket)(nil)
+
+const (
+	// heartbeatAge removes the keys of old sessions. After a longer outage, owners must open new ones.
+	heartbeatAge = 7 * 24 * time.Hour
+	// heartbeatBytes is for accounts that require a size limit. It holds half a million sessions.
+	heartbeatBytes = 64 << 20
+)
+
+// Heartbeats opens the bucket <name>_owners, or for a mirror that of its origin. It is created with this bucket's storage,
+// replicas and placement. See [kv.Coordinator].
+func (b *Bucket) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error) {
+	ctx, cancel := b.deadline(ctx)
+	defer cancel()
+	b, err := b.writeTarget(ctx)
+	if err != nil {
+		return nil, err
+	}
+	// Processes that used different heartbeat buckets for the same rows would delete the rows of each other's live sessions.
+	data := b.settings.Load().Config
+	switch {
+	case data.Mirror != nil:
+		return nil, fmt.Errorf("bucket %q: the heartbeats are beside its origin %s, which can't be reached", b.name, data.Mirror.Name)
+	case len(data.Sources) > 0:
+		return nil, b.unsupported("heartbeats", "Sources", "sources rows from other streams", "open sessions and campaign on the bucket that the rows are written to")
+	}
+	cfg := BucketConfig{
+		Description: "Heartbeats of the sessions and the leader of bucket " + b.name,
+		Storage:     data.Storage, Replicas: data.Replicas, Placement: data.Placement, MaxAge: heartbeatAge, AtomicPublish: Off,
+		MaxControlLine: b.cfg.MaxControlLine, Timeout: b.cfg.Timeout,
+	}
+	if data.MaxBytes > 0 {
+		cfg.MaxBytes = heartbeatBytes
+	}
+	beats, err := newBucket(b.js, b.name+kv.HeartbeatSuffix, cfg)
+	if err != nil {
+		return nil, err
+	}
+	beats.creates.Store(create)
+	if err := beats.ready(ctx); err != nil {
+		return nil, err
+	}
+	return beats, nil
+}

@@ -100,7 +100,10 @@ func (s *Session) applyWriter(o *writerOptions) { o.session = s }
 func (f *Fold) coordinator(op string) (owners.Bucket, error) {
 	b, ok := f.source.(owners.Bucket)
 	if !ok {
-		return nil, &UnsupportedError{Op: op, Setting: "kv.Coordinator", Detail: "the fold does not follow a bucket that has heartbeats"}
+		return nil, &UnsupportedError{
+			Op: op, Setting: "kv.Coordinator", Detail: "the fold does not follow a bucket that can have heartbeats",
+			Advice: "to elect the writer of a stream, call Campaign of package client",
+		}
 	}
 	return b, nil
 }

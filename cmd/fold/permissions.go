@@ -32,7 +32,9 @@ or as an nsc command. It does not contact a server.
   fencer     reads and installs the fencing token, but can't write rows or run a fold
   node       joins the fleet; add it to the role that runs the fold
   observer   runs fold wait, fold top --bucket and fold verify --fleet
-  operator   also forgets nodes`, 0, &f.json,
+  operator   also forgets nodes
+  session    opens sessions, and deletes the rows of dead ones; add it to writer
+  leader     campaigns; add it to writer`, 0, &f.json,
 		func(context.Context, []string) error { return p.permissions(f) })
 	flags := c.Flags()
 	flags.StringSliceVar(&f.Buckets, "bucket", nil, "comma-separated bucket `names`")

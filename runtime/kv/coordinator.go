@@ -3,7 +3,7 @@ package kv
 import "context"
 
 // HeartbeatSuffix is added to a bucket's name to name the bucket of its heartbeats.
-const HeartbeatSuffix = "_owners"
+const HeartbeatSuffix = "-owners"
 
 // Coordinator is an optional interface of a Bucket that supports sessions and elections. Applications use it through a
 // fold's OpenSession and Campaign.

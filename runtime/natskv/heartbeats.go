@@ -17,7 +17,7 @@ const (
 	heartbeatBytes = 64 << 20
 )
 
-// Heartbeats opens the bucket <name>_owners, or for a mirror that of its origin. It is created with this bucket's storage,
+// Heartbeats opens the bucket <name>-owners, or for a mirror that of its origin. It is created with this bucket's storage,
 // replicas and placement. See [kv.Coordinator].
 func (b *Bucket) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error) {
 	ctx, cancel := b.deadline(ctx)

@@ -18,7 +18,7 @@ const (
 )
 
 // Roles returns all roles.
-func Roles() []Role { return []Role{Reader, Writer, Owner, Fencer, Node, Observer, Operator} }
+func Roles() []Role { return []Role{Reader, Writer, Owner, Fencer, Node, Observer, Operator, Session, Leader} }
 
 // Right is a subject that some roles publish to.
 type Right struct {
@@ -104,7 +104,7 @@ func (u User) Permissions() (Permissions, error) {
 	var publish, subscribe []string
 	for _, bucket := range u.Buckets {
 		subscribe = append(subscribe, u.granted(subscriptions(bucket))...)
-		for _, subject := range u.granted(slices.Concat(Rights(bucket), FleetRights(bucket))) {
+		for _, subject := range u.granted(slices.Concat(Rights(bucket), FleetRights(bucket), HeartbeatRights(bucket))) {
 			publish = append(publish, subject)
 			if u.Domain != "" && !strings.HasPrefix(subject, fleetPrefix) {
 				publish = append(publish, inDomain(u.Domain, subject))

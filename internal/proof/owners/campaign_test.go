@@ -58,7 +58,7 @@ func wantFencedOut(t *testing.T, err error) {
 
 func TestSuccession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLog("policy")
+		l := newLog("control")
 		a, b := startNode(t, l), startNode(t, l)
 		first := wantWin(t, a.campaign(), time.Second)
 		check(t, a.write(first))
@@ -89,7 +89,7 @@ func TestSuccession(t *testing.T) {
 
 func TestNewLeaderReadsOldWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLog("policy")
+		l := newLog("control")
 		check(t, (&node{bucket: link{l, new(faults)}}).write(nil))
 		l.Inject(kvtest.Fault{At: kvtest.PointOpen, Delay: ttl / 2})
 		a := startNode(t, l)
@@ -102,7 +102,7 @@ func TestNewLeaderReadsOldWrites(t *testing.T) {
 
 func TestSlowWinnerDoesNotReplaceTheLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLog("policy")
+		l := newLog("control")
 		slow, fast := startNode(t, l), startNode(t, l)
 		release := slow.hold(func(op, _ string) bool { return op == "claim" })
 		late := slow.campaign()
@@ -116,7 +116,7 @@ func TestSlowWinnerDoesNotReplaceTheLeader(t *testing.T) {
 
 func TestClaimWithoutAReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLog("policy")
+		l := newLog("control")
 		a := startNode(t, l)
 		l.Inject(kvtest.Fault{At: kvtest.PointWrite, Fail: true}, kvtest.Fault{At: kvtest.PointWrite, Skip: 1, AnswerLost: true})
 		check(t, a.write(wantWin(t, a.campaign(), ttl/2)))
@@ -125,7 +125,7 @@ func TestClaimWithoutAReply(t *testing.T) {
 
 func TestCandidateWaitsAfterAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLog("policy")
+		l := newLog("control")
 		a, b := startNode(t, l), startNode(t, l)
 		term := wantWin(t, a.campaign(), time.Second)
 		next := b.campaign()
@@ -141,7 +141,7 @@ func TestCandidateWaitsAfterAnOutage(t *testing.T) {
 
 func TestManualFence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLog("policy")
+		l := newLog("control")
 		a := startNode(t, l)
 		must(fold.Fence(t.Context(), l, "gen-41"))
 		next := a.campaign()
@@ -170,7 +170,7 @@ func TestManualFence(t *testing.T) {
 
 func TestCampaignEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLog("policy")
+		l := newLog("control")
 		a, b := startNode(t, l), startNode(t, l)
 		ctx, cancel := context.WithTimeout(t.Context(), 5*ttl)
 		defer cancel()

@@ -144,7 +144,7 @@ func (l link) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error) {
 	return link{b.(bucket), l.faults}, nil
 }
 
-// node is a fold of the bucket "tunnels" or "policy".
+// node is a fold of the bucket "tunnels" or "control".
 type node struct {
 	*fold.Fold
 	*faults
@@ -161,7 +161,7 @@ func startNode(t *testing.T, b bucket, options ...fold.Options) *node {
 	o := append(options, fold.Options{})[0]
 	o.KeepRetrying, o.Logger = true, slog.New(slog.NewTextHandler(t.Output(), nil))
 	builder := fold.NewBuilder(n.bucket, must(logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{})), o)
-	if b.Name() == "policy" {
+	if b.Name() == "control" {
 		n.policy = must(ownedv1fold.RegisterPolicy(builder))
 	} else {
 		n.tunnels = must(ownedv1fold.RegisterTunnel(builder))

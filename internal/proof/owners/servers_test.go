@@ -100,12 +100,12 @@ func TestServersRunSessionsAndElections(t *testing.T) {
 		nc := must(p.Connect())
 		defer nc.Close()
 		b.down.Store(true)
-		check(t, must(jetstream.New(nc)).DeleteStream(bounded(t), "KV_tunnels_owners"))
+		check(t, must(jetstream.New(nc)).DeleteStream(bounded(t), "KV_tunnels-owners"))
 		eventually(t, patience, "only the live owner's rows are left", func() bool { return first.restored.Load() > 0 && a.rows() == 3 })
 		check(t, first.Close(bounded(t)))
 		eventually(t, patience, "the rows go", func() bool { return a.rows() == 0 })
 
-		c := start("policy")
+		c := start("control")
 		old, err := c.Campaign(bounded(t), termTTL)
 		if !v.AtLeast(12) {
 			wantRefusal(t, err, "AtomicPublish")
@@ -120,7 +120,7 @@ func TestServersRunSessionsAndElections(t *testing.T) {
 
 // On one server a fenced update expects the revision of the process's last write instead of the fence record's.
 func TestClaimIsNoWriteOfTheOldTerm(t *testing.T) {
-	ctx, b := bounded(t), openBucket(t, natstest.New(t).URL(), "policy", natskv.BucketConfig{})
+	ctx, b := bounded(t), openBucket(t, natstest.New(t).URL(), "control", natskv.BucketConfig{})
 	must(b.ReplaceFence(ctx, "a", 0))
 	old := must(b.FenceRecord(ctx)).Revision
 	must(b.ReplaceFence(ctx, "b", old))

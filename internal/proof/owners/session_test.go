@@ -274,7 +274,7 @@ func TestStandbyLoadIsBounded(t *testing.T) {
 		l, _ := fleet(t, 2)
 		n := startNode(t, crowded{l})
 		const period = 10 * time.Minute
-		baseline := startNode(t, crowded{newLog("policy")}) // a fold's own requests
+		baseline := startNode(t, crowded{newLog("control")}) // a fold's own requests
 		time.Sleep(period)
 		if perSecond := 1000 * float64(n.requests.Load()-baseline.requests.Load()) / period.Seconds(); perSecond > 100 {
 			t.Fatalf("1,000 standbys would send %.0f requests a second", perSecond)
@@ -288,7 +288,7 @@ func TestSessionRefusals(t *testing.T) {
 			_, err := startNode(t, b).OpenSession(t.Context(), ttl, nil)
 			return err
 		}
-		wantRefusal(t, open(newLog("policy"), ttl), "owner")
+		wantRefusal(t, open(newLog("control"), ttl), "owner")
 		wantRefusal(t, open(kvtest.NewLog(kvtest.Options{Bucket: "tunnels", Limits: kvtest.Limits{MaxAge: time.Hour}}), ttl), "Retention")
 		fenced := newLog("tunnels")
 		must(fold.Fence(t.Context(), fenced, "by-hand"))

@@ -145,11 +145,11 @@ const file_owned_v1_owned_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x18\n" +
 	"\asession\x18\x03 \x01(\tR\asession:&\xca\xc8\xf2\xb7\f \n" +
-	"\vtunnel.{id}\x1a\atunnels\xaa\x01\asession\"M\n" +
+	"\vtunnel.{id}\x1a\atunnels\xaa\x01\asession\"N\n" +
 	"\x06Policy\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
-	"\x06writer\x18\x02 \x01(\tR\x06writer:\x1b\xca\xc8\xf2\xb7\f\x15\n" +
-	"\vpolicy.{id}\x1a\x06policyBJZHgithub.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1;ownedv1b\x06proto3"
+	"\x06writer\x18\x02 \x01(\tR\x06writer:\x1c\xca\xc8\xf2\xb7\f\x16\n" +
+	"\vpolicy.{id}\x1a\acontrolBJZHgithub.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1;ownedv1b\x06proto3"
 
 var (
 	file_owned_v1_owned_proto_rawDescOnce sync.Once

@@ -36,7 +36,7 @@ type (
 	}
 	TunnelHookFuncs          fold.Hooks[TunnelKey, *ownedv1.Tunnel]
 	UnimplementedTunnelHooks struct{}
-	// PolicyKey is the key "policy.{id}" in bucket "policy".
+	// PolicyKey is the key "policy.{id}" in bucket "control".
 	PolicyKey struct{ ID string }
 	// PolicyTable reads rows from a fold. Call RegisterPolicy before Builder.Start to get one.
 	PolicyTable struct {

@@ -1,0 +1,24 @@
+package natsperm
+
+const (
+	Session Role = "session" // opens sessions and deletes the rows of dead ones; it needs Writer too
+	Leader  Role = "leader"  // campaigns; it needs Writer too
+)
+
+// HeartbeatRights returns every subject that sessions and elections publish to besides those of Rights.
+func HeartbeatRights(bucket string) []Right {
+	both, session, beats := []Role{Session, Leader}, []Role{Session}, bucket+"-owners"
+	stream := ".KV_" + beats
+	return []Right{
+		{apiPrefix + "STREAM.INFO" + stream, both, "Open the heartbeat bucket"},
+		{apiPrefix + "STREAM.CREATE" + stream, both, "Create it; not needed once it exists"},
+		{apiPrefix + "INFO", both, "Detect features for that"},
+		{apiPrefix + "STREAM.MSG.GET" + stream, both, "Read a heartbeat"},
+		{"$KV." + beats + ".leader", []Role{Leader}, "Write the leader's heartbeat"},
+		{"$KV." + beats + ".>", session, "Write heartbeats, and end silent sessions"},
+		{apiPrefix + "CONSUMER.CREATE" + stream + ".>", session, "Watch the heartbeats as a cleaner"},
+		{apiPrefix + "CONSUMER.MSG.NEXT" + stream + ".>", session, "Fetch them"},
+		{apiPrefix + "CONSUMER.INFO" + stream + ".>", session, "Check the watch after a reconnect"},
+		{apiPrefix + "CONSUMER.DELETE" + stream + ".>", session, "End it"},
+	}
+}

@@ -1,0 +1,13 @@
+package fold
+
+import runtime "github.com/typedfold/fold/runtime"
+
+type (
+	// Session owns rows for as long as its process lives. A DB's OpenSession returns one; pass it to [DB.With].
+	Session = runtime.Session
+	// Term is the time for which this process is a bucket's only writer. A DB's Campaign returns one; pass it to [DB.With].
+	Term = runtime.Term
+)
+
+// ErrFencedOut matches the error of a write whose [Term] is over, or that has none although the bucket has a leader.
+var ErrFencedOut = runtime.ErrFencedOut

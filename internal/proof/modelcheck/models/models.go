@@ -33,6 +33,7 @@ func All() []modelcheck.Case {
 		permitModels(),
 		healModels(),
 		expiryModels(),
+		undoModels(),
 	)
 }
 
@@ -58,5 +59,6 @@ func Mutations() []modelcheck.Mutation {
 		permitMutations(),
 		healMutations(),
 		expiryMutations(),
+		undoMutations(),
 	)
 }

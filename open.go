@@ -60,6 +60,7 @@ func Open[T any](ctx context.Context, nc *nats.Conn, dir string, schema runtime.
 func (db *DB[T]) open(ctx context.Context, dir string, opts []Option) (err error) {
 	c := &Config{BucketName: db.schema.Bucket()}
 	c.Bucket, c.Repair.Mode = db.schema.Bucket(), runtime.RepairContinue
+	Journal(journalAge, journalBytes)(c)
 	switch err := configure(c, opts); {
 	case err != nil:
 		return err

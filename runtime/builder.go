@@ -168,7 +168,12 @@ func (b *Builder) Start(ctx context.Context) (*Fold, error) {
 	}
 	cfg := f.followerConfig(b.bucket, b.bucket)
 	f.sink.describeMirrored(&cfg)
-	f.begin(cfg)
+	if err := b.openJournal(f, &cfg); err != nil {
+		return nil, fmt.Errorf("start fold of bucket %q: open the journal: %w", b.name, err)
+	}
+	if f.begin(cfg); f.sink.journal != nil {
+		f.keepJournal()
+	}
 	b.running.Store(f)
 	return f, nil
 }

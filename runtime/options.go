@@ -116,6 +116,9 @@ type Options struct {
 	// MassDeleteAt is the number of deletes per table and minute that logs a warning and sets TableStatus.MassDelete; default 1000.
 	// The threshold drops to a tenth if the deletes removed at least half of the table's rows. The deletes are still applied.
 	MassDeleteAt uint64
+	// Journal keeps the values that the fold replaces, so that changes can be listed and reverted, and turns on
+	// TableStatus.MassChange. By default there is none.
+	Journal JournalOptions
 }
 
 // Validate returns an error if an option is invalid.
@@ -129,7 +132,7 @@ func (o Options) Validate() error {
 	if err := o.Repair.Validate(); err != nil {
 		return fmt.Errorf("option Repair: %w", err)
 	}
-	return o.Batch.Validate()
+	return cmp.Or(o.Journal.validate(), o.Batch.Validate())
 }
 
 // Applied describes one commit.

@@ -29,13 +29,16 @@ type eventLink struct {
 	update *kv.Update
 	event  *rowEvent
 	next   int
+	// batch is the position of the update's batch in the commit.
+	batch    int
+	injected bool
 }
 
 // appendOps appends the ops that follow from the table's row changes. rejected are the keys whose newest value the commit
 // rejects. The result depends only on the store and the batches, so a failed commit can be repeated.
 func (s *changeSet) appendOps(ops []store.Op, t *table, batches []*follower.Batch, rejected []string, hydrated bool) ([]store.Op, error) {
 	keepOld := t.feed.wantsOld()
-	all := keepOld || t.count.counting || t.entries != nil
+	all := keepOld || t.count.counting || t.entries != nil || t.records()
 	if t.count.delta = 0; !all && len(rejected) == 0 {
 		return ops, nil
 	}
@@ -43,9 +46,11 @@ func (s *changeSet) appendOps(ops []store.Op, t *table, batches []*follower.Batc
 	for _, key := range rejected {
 		s.eventsOf(key, true).rejected = true
 	}
-	for u, e := range t.events(batches) {
-		if k := s.eventsOf(u.Key, keepOld || all && t.changesRow(e.op)); k != nil {
-			s.link(k, u, e)
+	for i, b := range batches {
+		for u, e := range t.updates(b) {
+			if k := s.eventsOf(u.Key, keepOld || all && (u.Rejected || t.changesRow(e.op))); k != nil {
+				s.link(k, eventLink{u, e, -1, i, b.Injected()})
+			}
 		}
 	}
 	if t.entries != nil {
@@ -76,10 +81,19 @@ func (s *changeSet) resolve(c *rowcodec.RowChange, t *table, k *keyEvents, keepO
 		}
 	}
 	c.After = c.Before
+	var newest replaced
+	if t.records() {
+		if newest, err = t.journal.stored(t, k.key, &c.Before); err != nil {
+			return err
+		}
+	}
 	for i := k.first; i >= 0; i = s.links[i].next {
 		e := s.links[i].event
 		if keepOld {
 			e.old = newOldRow(t, k.key, c.After)
+		}
+		if t.records() {
+			t.journal.add(t, &s.links[i], &c.After, &newest)
 		}
 		if e.op == OpPut {
 			c.After = rowcodec.RowOf(s.links[i].update, e.value)
@@ -103,14 +117,14 @@ func (s *changeSet) eventsOf(key string, add bool) *keyEvents {
 	return &s.keys[i]
 }
 
-func (s *changeSet) link(k *keyEvents, u *kv.Update, e *rowEvent) {
+func (s *changeSet) link(k *keyEvents, l eventLink) {
 	if k.last < 0 {
 		k.first = len(s.links)
 	} else {
 		s.links[k.last].next = len(s.links)
 	}
 	k.last = len(s.links)
-	s.links = append(s.links, eventLink{u, e, -1})
+	s.links = append(s.links, l)
 }
 
 func (s *changeSet) reset() {

@@ -29,6 +29,7 @@ type tableSink struct {
 	commits  sync.Mutex // held from BeginCommit to EndCommit
 	rejected rejectedKeys
 	changes  changeSet
+	journal  *recorder // nil without a journal
 	stats    sinkStats
 }
 
@@ -130,6 +131,7 @@ func (k *tableSink) RunHooks(ctx context.Context, batches []*follower.Batch) err
 // BeginCommit appends the ops that are committed with the updates. It locks commits until EndCommit.
 func (k *tableSink) BeginCommit(batches []*follower.Batch, ops []store.Op) (_ []store.Op, err error) {
 	k.commits.Lock()
+	k.journal.begin(batches)
 	ops, rejected, err := k.rejected.appendOps(ops, k.store, batches)
 	if err != nil {
 		return ops, err
@@ -139,10 +141,11 @@ func (k *tableSink) BeginCommit(batches []*follower.Batch, ops []store.Op) (_ []
 			return ops, err
 		}
 	}
-	return ops, nil
+	return k.journal.write(ops), nil
 }
 
 func (k *tableSink) EndCommit(err error) {
+	k.journal.end(err)
 	if err == nil {
 		for _, t := range k.tables {
 			t.count.applied()

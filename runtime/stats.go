@@ -30,6 +30,11 @@ type TableStatus struct {
 	UnknownEnumNames uint64 `json:"unknown_enum_names,omitempty"`
 	// MassDelete is the latest one since Start.
 	MassDelete *MassDelete `json:"mass_delete,omitempty"`
+	// ChangedMinute and ChangedHour are the share of the rows that were overwritten or deleted in that time, and MassChange is
+	// the latest one since Start. They need a journal, and are not kept for a table that drops expired rows.
+	ChangedMinute float64     `json:"changed_minute,omitempty"`
+	ChangedHour   float64     `json:"changed_hour,omitempty"`
+	MassChange    *MassChange `json:"mass_change,omitempty"`
 }
 
 // RepairCount counts the repair attempts with one cause since Start.
@@ -248,6 +253,7 @@ func (k *tableSink) addStats(out *Status) {
 		if stats.deletes.mass.Removed > 0 {
 			ts.MassDelete = new(stats.deletes.mass)
 		}
+		t.addChurn(&ts)
 		out.Rejections += ts.Rejections
 		out.Tables = append(out.Tables, ts)
 	}

@@ -43,6 +43,8 @@ type table struct {
 	entries *index.Writer // nil without indexes
 	count   rowCounter
 	feed    feed
+	journal *recorder // nil if its changes are not recorded
+	churn   churn
 
 	rejectedKeys atomic.Int64
 }

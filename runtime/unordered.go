@@ -3,6 +3,7 @@ package fold
 import (
 	"context"
 	"iter"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 )
@@ -77,4 +78,14 @@ func (t *UnorderedTable[K, V]) Watch(ctx context.Context, prefixes []Prefix[K], 
 // Rejected yields the rejection of each key whose newest value was rejected, in key order.
 func (t *UnorderedTable[K, V]) Rejected(ctx context.Context) iter.Seq2[*Rejection, error] {
 	return t.t.Rejected(ctx)
+}
+
+// Log yields the changes of the rows in a prefix after a time; see Table.Log.
+func (t *UnorderedTable[K, V]) Log(ctx context.Context, p Prefix[K], since time.Time) iter.Seq2[Change[K, V], error] {
+	return t.t.Log(ctx, p, since)
+}
+
+// Revert gives the rows in a prefix their earlier values; see Table.Revert.
+func (t *UnorderedTable[K, V]) Revert(ctx context.Context, p Prefix[K], o RevertOptions) (Reverted[K], error) {
+	return t.t.Revert(ctx, p, o)
 }

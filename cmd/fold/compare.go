@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/spf13/cobra"
+
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -60,6 +62,19 @@ func (p *program) onPair(ctx context.Context, f *changeFlags, path string, prog 
 		return err
 	}
 	return do(&pair{store: s, bucket: b, conn: conn, recorded: facts.Bucket, scope: scope, prog: prog})
+}
+
+func addTokenFlag(c *cobra.Command, token *string) {
+	c.Flags().StringVar(token, "fencing-token", "", "the `token` that is installed on a fenced bucket")
+}
+
+// fence returns the revision of the fence record for writes to expect, or an error if token is not the installed one.
+func (x *pair) fence(ctx context.Context, token string) (uint64, error) {
+	s, err := readToken(ctx, x.bucket)
+	if err == nil && s.FencingToken != token {
+		err = cli.Usage("give --fencing-token what fold token "+s.Bucket+" prints", "bucket %q has the fencing token %q, not %q", s.Bucket, s.FencingToken, token)
+	}
+	return s.Revision, err
 }
 
 // lastMessage describes a key's last message in the bucket. The zero value means that there is none.

@@ -16,14 +16,12 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/fold/journal"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
 )
-
-// putBackWriters is the number of writes in flight. A fenced write is an atomic batch, and a stream allows 50 of those.
-const putBackWriters = 16
 
 type putBackFlags struct {
 	changeFlags
@@ -85,7 +83,7 @@ With --rejected, instead replace each value that the fold rejected with the last
 		return nil
 	})
 	c.Flags().BoolVar(&f.rejected, "rejected", false, "replace rejected values with the last accepted ones")
-	c.Flags().StringVar(&f.token, "fencing-token", "", "the `token` that is installed on a fenced bucket")
+	addTokenFlag(c, &f.token)
 	f.changeFlags.add(c)
 	return c
 }
@@ -181,23 +179,20 @@ func (p *program) putBack(ctx context.Context, f *putBackFlags, path string, x *
 
 // write writes the chosen values, and leaves keys alone that have got another value since the listing.
 func (f *putBackFlags) write(ctx context.Context, x *pair, listed map[string]lastMessage, r *putBackResult) error {
-	fence, err := readToken(ctx, x.bucket)
+	fence, err := x.fence(ctx, f.token)
 	if err != nil {
 		return err
 	}
-	if fence.FencingToken != f.token {
-		return cli.Usage("give --fencing-token what fold token "+r.Bucket+" prints", "bucket %q has the fencing token %q, not %q", r.Bucket, fence.FencingToken, f.token)
-	}
 	var written, changed atomic.Uint64
 	g, scan := errgroup.WithContext(ctx) // writes in flight outlast a failure, so that they are counted
-	g.SetLimit(putBackWriters)
+	g.SetLimit(journal.Writers)
 	err = foldhttp.ScanRows(scan, x.store, f.prefix, func(row foldhttp.Row) error {
 		last := listed[row.Key]
 		v, _ := f.choose(&row, last)
 		if v == nil {
 			return nil
 		}
-		value, o := bytes.Clone(v.Value), kv.PutOptions{ContentType: v.ContentType, Fence: fence.Revision}
+		value, o := bytes.Clone(v.Value), kv.PutOptions{ContentType: v.ContentType, Fence: fence}
 		g.Go(func() error {
 			err := writeAfter(ctx, x.bucket, row.Key, value, last, o)
 			if errors.As(err, new(*kv.ExistsError)) || errors.As(err, new(*kv.ConflictError)) {

@@ -61,13 +61,18 @@ and the value, separated by tabs. With --json, print one object per line. --sche
 			})
 		})
 	c.Args = cli.Args(1, 2, "fold "+use)
-	c.Flags().StringVar(&f.schema, "schema", "", "`file` of the tables' descriptors, as buf build -o writes it")
-	c.Flags().BoolVar(&f.keys, "keys", false, "print no values")
+	f.addValueFlags(c)
 	c.Flags().BoolVar(&f.rejected, "rejected", false, "print only the keys whose newest value was rejected")
 	c.Flags().BoolVar(&f.unconfirmed, "unconfirmed", false, "print only the rows that may have been deleted while the fold missed updates")
 	c.Flags().Uint64Var(&f.limit, "limit", 0, "print at most this `number` of rows (default all)")
 	f.commonFlags.add(c, time.Hour)
 	return c
+}
+
+// addValueFlags adds the flags that control how values are printed.
+func (f *rowsFlags) addValueFlags(c *cobra.Command) {
+	c.Flags().StringVar(&f.schema, "schema", "", "`file` of the tables' descriptors, as buf build -o writes it")
+	c.Flags().BoolVar(&f.keys, "keys", false, "print no values")
 }
 
 // prefixArg returns the optional second argument. It accepts the NATS form "route.>" for "route.".
@@ -177,12 +182,7 @@ func (f *rowsFlags) format(row *foldhttp.Row, tables codecs) (string, error) {
 	case f.keys:
 		return cli.Quote(l.Key), nil
 	}
-	value := cli.EscapeJSON(string(l.Message))
-	if value == "" {
-		if value = string(row.Value); cli.Cell(value) != value || value == "" || value[0] == '"' {
-			value = strconv.Quote(value)
-		}
-	}
+	value := l.text(row.Value)
 	if l.Rejected {
 		value += "\trejected"
 	}
@@ -190,6 +190,17 @@ func (f *rowsFlags) format(row *foldhttp.Row, tables codecs) (string, error) {
 		value += "\tunconfirmed"
 	}
 	return fmt.Sprintf("%s\t%d\t%s", cli.Quote(l.Key), l.Revision, value), nil
+}
+
+// text returns the decoded message, or else the raw value, as one cell.
+func (l *rowLine) text(raw []byte) string {
+	value := cli.EscapeJSON(string(l.Message))
+	if value == "" {
+		if value = string(raw); cli.Cell(value) != value || value == "" || value[0] == '"' {
+			value = strconv.Quote(value)
+		}
+	}
+	return value
 }
 
 func (f *rowsFlags) line(key string, row *foldhttp.Row, tables codecs) *rowLine {

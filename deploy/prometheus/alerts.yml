@@ -53,6 +53,14 @@ groups:
           description: If that was a mistake, put the rows back before the last artifact that has them is pruned.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldmassdelete
 
+      - alert: FoldMassChange
+        expr: time() - max by (bucket, table) (fold_mass_change_timestamp_seconds > 0) < 900
+        labels: {severity: critical}
+        annotations:
+          summary: A large share of table {{ $labels.table }} in bucket {{ $labels.bucket }} was overwritten or deleted
+          description: If that was a mistake, stop the writer and revert it.
+          runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldmasschange
+
       - alert: FoldRejected
         expr: fold_rejected_keys > 0
         for: 1m

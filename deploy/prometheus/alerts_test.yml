@@ -110,6 +110,24 @@ tests:
 
   - interval: 15s
     input_series:
+      - series: fold_mass_change_timestamp_seconds{instance="a", bucket="edge", table="Route"}
+        values: 0x3 55x80
+      - series: fold_mass_change_timestamp_seconds{instance="b", bucket="edge", table="Route"}
+        values: 0x3 55x80
+    alert_rule_test:
+      - {alertname: FoldMassChange, eval_time: 45s}
+      - {alertname: FoldMassChange, eval_time: 16m}
+      - alertname: FoldMassChange
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {bucket: edge, table: Route, severity: critical}
+            exp_annotations:
+              summary: A large share of table Route in bucket edge was overwritten or deleted
+              description: If that was a mistake, stop the writer and revert it.
+              runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldmasschange
+
+  - interval: 15s
+    input_series:
       - series: fold_rejected_keys{instance="a", fold="edge", table="Route"}
         values: 0 1x6 0
     alert_rule_test:

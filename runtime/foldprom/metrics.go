@@ -62,6 +62,18 @@ var metrics = []metric{
 		}
 		return uint64(t.MassDelete.Last.Unix())
 	}),
+	perTable("fold_mass_change_timestamp_seconds", "Unix time of the latest mass change, or 0.", func(t fold.TableStatus) uint64 {
+		if t.MassChange == nil {
+			return 0
+		}
+		return uint64(t.MassChange.Last.Unix())
+	}),
+	define("fold_changed_ratio", "Share of a journaled table's rows that were overwritten or deleted within the window.", func(s *scrape) {
+		for _, t := range s.Tables {
+			s.set(t.ChangedMinute, t.Name, "1m")
+			s.set(t.ChangedHour, t.Name, "1h")
+		}
+	}, "table", "window"),
 	define("fold_rows", "Rows of a resident or counted table.", func(s *scrape) {
 		for _, t := range s.Tables {
 			if t.Rows != nil {

@@ -217,7 +217,7 @@ func (c *compiler) settings() {
 	t.OnReject = enumOption(c, c.md, []int32{tableOnReject}, o.GetOnReject(), t.OnReject)
 	c.keys = enumOption(c, c.md.ParentFile(), []int32{fileKeys}, c.file.GetKeys(), foldv1.Keys_KEYS_ESCAPED)
 	c.keys = enumOption(c, c.md, []int32{tableKeys}, o.GetKeys(), c.keys)
-	t.MaxValueBytes, t.Validate = o.GetMaxValueBytes(), o.GetValidate()
+	t.MaxValueBytes, t.Validate, t.NoJournal = o.GetMaxValueBytes(), o.GetValidate(), o.GetNoJournal()
 }
 
 // key compiles pattern, parts and variables.

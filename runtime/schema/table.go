@@ -33,6 +33,7 @@ type Table struct {
 	OnAgeOut      foldv1.OnAgeOut
 	MaxValueBytes uint32
 	Validate      bool
+	NoJournal     bool
 	// AlsoRead lists the codecs accepted besides Codec, in the order in which they are tried.
 	AlsoRead []foldv1.Codec
 	// Indexes are the secondary indexes, in the option's order. RetiredIndexes are names that none of them may have.

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -15,7 +16,10 @@ type Batch struct {
 	Updates []kv.Update
 	// Parsed belongs to the Handler. It is nil in a new batch. After the commit it is Reset, and reused with the batch.
 	Parsed interface{ Reset() }
+	// Arrival is set unless the batch is injected.
+	Arrival protocol.Arrival
 
+	listed   bool       // it is part of a re-list
 	reserved kv.Sample  // the last message of a reserved key, which Updates omits
 	injected *injection // nil for a batch from the watch
 }

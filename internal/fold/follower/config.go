@@ -18,6 +18,8 @@ type Config struct {
 	Handler Handler
 	// Deriver is set if the store gets updates that are computed from those received.
 	Deriver Deriver
+	// Journal, if set, is called on the worker before each Handler.BeginCommit. The store then records the TTLs of all rows.
+	Journal func(Upcoming)
 	// Store is optional. It supplies the position to resume from; without it Resume and Identity do.
 	Store    store.Store
 	Resume   kv.Cursor

@@ -18,6 +18,7 @@ type flushState struct {
 	batches      []*Batch
 	lastID       uint64 // of its batches
 	mayExtend    bool
+	reloads      bool
 	merged       []kv.Update
 	ops          []store.Op
 	pendingAudit kv.PendingAudit // as last committed
@@ -96,6 +97,9 @@ func (f *Follower) apply(flush machine.Flush) (err error) {
 		if ops, err = f.notes.appendOps(ops, f.cfg.Store, f.cfg.Tables, f.flush.batches); err != nil {
 			return fmt.Errorf("read the marks of unconfirmed rows: %w", err)
 		}
+	}
+	if f.cfg.Journal != nil {
+		f.cfg.Journal(Upcoming{flush.Cursor, f.log.getIdentity().CreatedUnixNano, f.flush.reloads, f.notes.hasTTLs})
 	}
 	defer func() { f.cfg.Handler.EndCommit(err) }()
 	defer func() {

@@ -97,6 +97,7 @@ func New(cfg Config) *Follower {
 		batches:    map[uint64]*Batch{},
 		turns:      turnsOf(&cfg),
 	}
+	f.notes.allTTLs = cfg.Journal != nil
 	f.log.setIdentity(cfg.Identity)
 	f.log.latest.Store(&reading{})
 	if cfg.Store != nil {
@@ -327,7 +328,7 @@ func (f *Follower) do(e machine.Effect) {
 		if f.m.TakingOver() {
 			f.adoptIdentity()
 		}
-		f.flush.want = f.recordsAt(e.Flush.Cursor)
+		f.flush.want, f.flush.reloads = f.recordsAt(e.Flush.Cursor), f.reloads()
 		f.work <- func() machine.Input { return f.applyStore(e.Flush) }
 	case machine.Committed:
 		f.flushCommitted(e)

@@ -15,6 +15,7 @@ import (
 // there are none, an update needs no work. It belongs to the worker, except for unconfirmed.
 type rowNotes struct {
 	hasTTLs     bool
+	allTTLs     bool // those of other rows too, for a journal
 	unconfirmed atomic.Int64
 	delta       int64 // of the commit in progress
 }
@@ -37,7 +38,8 @@ func (n *rowNotes) appendOps(ops []store.Op, g store.Getter, tables repair.Table
 	for _, b := range batches {
 		for i := range b.Updates {
 			u := &b.Updates[i]
-			if (n.hasTTLs || u.TTL != 0) && tables.KindOf(u.Key) == protocol.RowMirrored {
+			forJournal := n.allTTLs && (u.TTL != 0 && u.Op == kv.OpPut || u.Op.Removes())
+			if (n.hasTTLs || u.TTL != 0) && (forJournal || tables.KindOf(u.Key) == protocol.RowMirrored) {
 				ops = n.appendTTL(ops, u)
 			}
 			if n.unconfirmed.Load() > 0 && u.Op != kv.OpAgedOut {

@@ -33,6 +33,7 @@ type openWatch struct {
 	watermark    kv.Watermark
 	order        orderFilter
 	gaps         gapDetector
+	arrivals     arrivals
 	warned       bool // about updates out of order
 	sawTTL       bool // on a log that was stated to have none
 	urgent, lost bool // of the batch being received, as in event
@@ -63,7 +64,7 @@ func (f *Follower) open(e machine.OpenWatch) {
 		ow := &openWatch{w: w, reading: &reading{info, time.Now(), req.After.Revision()}, after: e.After, reported: req.After.Revision(), requests: make(chan machine.Receive, 1), turn: turn}
 		ow.ctx, ow.cancel = context.WithCancel(f.ctx)
 		ow.order.after = req.After.Revision()
-		ow.gaps = newGapDetector(req, info, f.log.markerRules)
+		ow.gaps, ow.arrivals = newGapDetector(req, info, f.log.markerRules), newArrivals(req, info)
 		in := OpenedInput(info, req.After, listed)
 		in.Evicted, in.AuditReasons = f.sawEviction(info), Doubts(f.cfg.Tables, in.AuditReasons)
 		urgent := inherited && f.sweeper != nil && info.Markers.MessageTTL
@@ -165,7 +166,9 @@ func (f *Follower) addDelivery(ow *openWatch, batch *Batch, s *machine.Batch, d 
 		ow.watermark = d.Stood
 	}
 	s.AuditReasons |= f.dropOld(ow, batch, from)
+	skipped := ow.gaps.skipped
 	s.AuditReasons |= f.observeGaps(ow, batch.Updates[from:], d)
+	ow.arrivals.observe(batch, from, d, ow.gaps.skipped != skipped)
 	f.summarize(ow, batch, s, from)
 	ow.turn.Received(len(batch.Updates)-from, s.Bytes-bytes)
 	batch.filter(from, func(u *kv.Update) bool { return !kv.Reserved(u.Key) })

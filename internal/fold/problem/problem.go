@@ -111,6 +111,10 @@ func (p *problems) ofData(f *fold.Status, now time.Time) {
 			}
 			p.add("FoldMassDelete", hint, "%d keys of table %s deleted since %s", d.Removed, t.Name, d.Since.UTC().Format(time.RFC3339))
 		}
+		if c := t.MassChange; c != nil && now.Sub(c.Last) < recent {
+			p.add("FoldMassChange", "fold revert undoes it; to see it: fold log "+shellWord(f.Store.Path)+" --since 1h",
+				"%d of %d rows of table %s overwritten and %d deleted within %s", c.Overwritten, c.Rows, t.Name, c.Removed, c.Within)
+		}
 		if t.RejectedKeys > 0 {
 			p.add("FoldRejected", "write valid values or delete the keys; to see them: fold rows --rejected "+shellWord(f.Store.Path),
 				"rejected keys in table %s: %d", t.Name, t.RejectedKeys)

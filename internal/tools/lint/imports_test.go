@@ -54,6 +54,7 @@ var lower = map[string][]string{
 	"internal/fold/owners":       {"internal/sys/elect", "internal/nats/pace", "runtime/kv", "runtime/protocol"},
 	"internal/fold/resident":     {},
 	"internal/fold/rowcodec":     belowRowCodec,
+	"internal/fold/journal":      append([]string{"internal/fold/rowcodec"}, belowRowCodec...),
 	"internal/fold/index":        append([]string{"internal/fold/resident", "internal/fold/rowcodec"}, belowRowCodec...),
 	"internal/cli/infer":         append([]string{"internal/fold/rowcodec", "internal/cli", "internal/sys/textin"}, belowRowCodec...),
 	"internal/fold/migrate":      append([]string{"internal/fold/resident", "internal/fold/index", "internal/fold/rowcodec"}, belowRowCodec...),
@@ -108,7 +109,7 @@ var belowRowCodec = []string{"gen/go/fold/v1", "internal/fold/wire", "runtime/ke
 
 var belowRuntime = []string{
 	"internal/fold/owners", "internal/sys/elect",
-	"internal/fold/index", "internal/fold/migrate", "internal/fold/projection", "internal/fold/resident", "internal/fold/rowcodec",
+	"internal/fold/index", "internal/fold/journal", "internal/fold/migrate", "internal/fold/projection", "internal/fold/resident", "internal/fold/rowcodec",
 	"gen/go/fold/v1", "internal/fold/follower", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/fold/machine", "internal/store/turns", "internal/fold/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
 	"runtime/schema", "runtime/store", "runtime/artifact", "runtime/artifact/objects", "runtime/repair",
 }

@@ -670,6 +670,13 @@ type Table struct {
 	// Default: the file's, or else KEYS_ESCAPED.
 	// Changed: BREAKING if a variable's encoding changes, and otherwise SAFE.
 	Keys Keys `protobuf:"varint,14,opt,name=keys,proto3,enum=fold.v1.Keys" json:"keys,omitempty"`
+	// Keeps the table's replaced values out of each node's journal. Set it for
+	// secrets, and for rows that change all the time. Changes of the table can
+	// then not be listed or reverted, and it reports no mass change.
+	//
+	// Default: false.
+	// Changed: SAFE. Setting it empties the journal, of other tables too.
+	NoJournal bool `protobuf:"varint,15,opt,name=no_journal,json=noJournal,proto3" json:"no_journal,omitempty"`
 	// The name of a stream in this file or its imports. The table's rows are then
 	// computed from the stream's records, and it has no bucket. The tables of one
 	// file and one stream form a projection.
@@ -814,6 +821,13 @@ func (x *Table) GetKeys() Keys {
 		return x.Keys
 	}
 	return Keys_KEYS_UNSPECIFIED
+}
+
+func (x *Table) GetNoJournal() bool {
+	if x != nil {
+		return x.NoJournal
+	}
+	return false
 }
 
 func (x *Table) GetFrom() string {
@@ -1253,7 +1267,7 @@ const file_fold_v1_options_proto_rawDesc = "" +
 	"\x04File\x12\x16\n" +
 	"\x06bucket\x18\x01 \x01(\tR\x06bucket\x12.\n" +
 	"\ton_reject\x18\x02 \x01(\x0e2\x11.fold.v1.OnRejectR\bonReject\x12!\n" +
-	"\x04keys\x18\x03 \x01(\x0e2\r.fold.v1.KeysR\x04keys\"\xa0\x04\n" +
+	"\x04keys\x18\x03 \x01(\x0e2\r.fold.v1.KeysR\x04keys\"\xbf\x04\n" +
 	"\x05Table\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12!\n" +
 	"\x04part\x18\x02 \x03(\v2\r.fold.v1.PartR\x04part\x12\x16\n" +
@@ -1270,7 +1284,9 @@ const file_fold_v1_options_proto_rawDesc = "" +
 	"\talso_read\x18\f \x03(\x0e2\x0e.fold.v1.CodecR\balsoRead\x12/\n" +
 	"\n" +
 	"on_age_out\x18\r \x01(\x0e2\x11.fold.v1.OnAgeOutR\bonAgeOut\x12!\n" +
-	"\x04keys\x18\x0e \x01(\x0e2\r.fold.v1.KeysR\x04keys\x12\x12\n" +
+	"\x04keys\x18\x0e \x01(\x0e2\r.fold.v1.KeysR\x04keys\x12\x1d\n" +
+	"\n" +
+	"no_journal\x18\x0f \x01(\bR\tnoJournal\x12\x12\n" +
 	"\x04from\x18\x14 \x01(\tR\x04from\x12\x14\n" +
 	"\x05owner\x18\x15 \x01(\tR\x05owner\"\x8b\x01\n" +
 	"\x06Stream\x12\x12\n" +

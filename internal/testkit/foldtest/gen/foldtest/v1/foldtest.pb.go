@@ -374,7 +374,7 @@ func (x *Halted) GetText() string {
 	return ""
 }
 
-// Doc has a tail in its key, and small values.
+// Doc has a tail in its key, small values, and no journal.
 type Doc struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -611,11 +611,11 @@ const file_foldtest_v1_foldtest_proto_rawDesc = "" +
 	"\x06Halted\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text:\x15\xca\xc8\xf2\xb7\f\x0f\n" +
-	"\vhalted.{id}@\x03\"F\n" +
+	"\vhalted.{id}@\x03\"H\n" +
 	"\x03Doc\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
-	"\x04body\x18\x02 \x01(\tR\x04body:\x17\xca\xc8\xf2\xb7\f\x11\n" +
-	"\rdoc.{path...}P@\"K\n" +
+	"\x04body\x18\x02 \x01(\tR\x04body:\x19\xca\xc8\xf2\xb7\f\x13\n" +
+	"\rdoc.{path...}P@x\x01\"K\n" +
 	"\x05Unset\x12\x13\n" +
 	"\x02id\x18\x01 \x01(\rH\x00R\x02id\x88\x01\x01\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text:\x12\xca\xc8\xf2\xb7\f\f\n" +

@@ -1,0 +1,156 @@
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/fold/journal"
+	"github.com/typedfold/fold/runtime/foldhttp"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// pointFlag is a revision or a time.
+type pointFlag struct {
+	protocol.Point
+	set bool
+}
+
+const pointForms = "a duration such as 10m, an RFC 3339 time, or a revision"
+
+func (f *pointFlag) add(c *cobra.Command, name, usage string) {
+	c.Flags().Func(name, usage+": "+pointForms, func(text string) error {
+		f.set = true
+		if n, err := strconv.ParseUint(text, 10, 64); err == nil {
+			f.Point = protocol.Point{Revision: n}
+		} else if d, err := time.ParseDuration(text); err == nil && d > 0 {
+			f.Point = journal.PointAt(time.Now().Add(-d))
+		} else if t, err := time.Parse(time.RFC3339, text); err == nil && !t.IsZero() {
+			f.Point = journal.PointAt(t)
+		} else {
+			return errors.New("use " + pointForms)
+		}
+		return nil
+	})
+}
+
+// String returns the point in a form that means the same later.
+func (f *pointFlag) String() string {
+	if f.UnixNano != 0 {
+		return journal.Stamp(f.UnixNano)
+	}
+	return strconv.FormatUint(f.Revision, 10)
+}
+
+// readJournal reads the journal of a store, or of the running fold that s is a copy of.
+func readJournal(ctx context.Context, s store.Store, prefix string, since protocol.Point) (*journal.History, error) {
+	return journal.Read(ctx, journal.Beside(s.Info().Path), s, s.Cursor(), journal.Query{Prefix: prefix, Since: since})
+}
+
+// changeLine is one line of fold log --json.
+type changeLine struct {
+	Key      string    `json:"key"`
+	Revision uint64    `json:"revision,string"`
+	Time     time.Time `json:"time"`
+	Op       string    `json:"op"`
+	Old      *rowLine  `json:"old,omitempty"`
+	New      *rowLine  `json:"new,omitempty"`
+}
+
+func (p *program) logVerb() *cobra.Command {
+	const use = "log DIR [PREFIX]"
+	f, since := &rowsFlags{}, &pointFlag{}
+	c := p.verb(use, "Print the changes in a fold's journal",
+		`Print the changes that a running fold or a stopped store has in its journal, oldest first: the time, the revision, the
+operation, the key, the old value and the new one, separated by tabs. With --json, print one object per line. --schema decodes
+the values.`, 1, &f.json, func(ctx context.Context, args []string) error {
+			p.AllowClosedPipe = true
+			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
+				prog.paused.Store(true) // reports would mix with the changes
+				return p.printLog(ctx, f, since, args)
+			})
+		})
+	c.Args = cli.Args(1, 2, "fold "+use)
+	since.add(c, "since", "print only the changes after this `point`")
+	f.addValueFlags(c)
+	f.commonFlags.add(c, time.Hour)
+	return c
+}
+
+func (p *program) printLog(ctx context.Context, f *rowsFlags, since *pointFlag, args []string) error {
+	prefix, err := prefixArg(args)
+	if err = cmp.Or(err, checkFolders(args[0])); err != nil {
+		return err
+	}
+	tables, err := codecsOf(ctx, f.schema, args[0])
+	if err != nil {
+		return err
+	}
+	s, err := openOrCopy(ctx, args[0], storeAuto, openStore)
+	if err != nil {
+		return err
+	}
+	h, err := readJournal(ctx, s, prefix, since.Point)
+	if err = errors.Join(err, s.Close()); err != nil {
+		return err
+	}
+	if since.Before(h.From) {
+		fmt.Fprintf(p.Stderr, "note: the journal begins at %s, after revision %d\n", journal.Stamp(h.From.UnixNano), h.From.Revision)
+	}
+	out := bufio.NewWriter(p.Stdout)
+	for _, c := range h.Changes {
+		text, err := f.formatChange(c, tables)
+		if err != nil {
+			return err
+		}
+		fmt.Fprintln(out, text)
+	}
+	if err = out.Flush(); errors.Is(err, syscall.EPIPE) {
+		return nil
+	}
+	return err
+}
+
+func (f *rowsFlags) formatChange(c *journal.Change, tables codecs) (string, error) {
+	l := changeLine{Key: c.Key, Revision: c.At.Revision, Time: time.Unix(0, c.At.UnixNano).UTC(), Op: c.Op.String()}
+	if c.Repaired {
+		l.Op = "repaired"
+	} else if c.Rejected {
+		l.Op = "rejected"
+	}
+	var before, after string
+	l.Old, before = f.journaled(c.Key, &c.Old, tables)
+	l.New, after = f.journaled(c.Key, &c.New, tables)
+	text := fmt.Sprintf("%s\t%d\t%s\t%s", l.Time.Format("2006-01-02T15:04:05.000Z"), l.Revision, l.Op, cli.Quote(l.Key))
+	switch {
+	case f.json:
+		b, err := json.Marshal(l)
+		return cli.EscapeJSON(string(b)), err
+	case f.keys:
+		return text, nil
+	}
+	return text + "\t" + before + "\t" + after, nil
+}
+
+// journaled returns a value as fold rows prints it, or nil and "-" for none.
+func (f *rowsFlags) journaled(key string, v *journal.Value, tables codecs) (*rowLine, string) {
+	if !v.Exists {
+		return nil, "-"
+	}
+	row := &foldhttp.Row{Value: v.Bytes, ContentType: v.ContentType, Revision: v.Written.Revision, Time: time.Unix(0, v.Written.UnixNano).UTC()}
+	l := f.line(key, row, tables)
+	if text := l.text(row.Value); text != "-" {
+		return l, text
+	}
+	return l, `"-"`
+}

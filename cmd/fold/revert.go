@@ -1,0 +1,208 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/fold/journal"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+// revertExamples is how many rows the plan shows. --dry-run shows all.
+const revertExamples = 10
+
+type revertFlags struct {
+	changeFlags
+	to, until pointFlag
+	values    rowsFlags
+	token     string
+}
+
+// revertResult lists the keys of a revert by what happened to them.
+type revertResult struct {
+	Source string   `json:"source"`
+	Bucket string   `json:"bucket"`
+	DryRun bool     `json:"dry_run"`
+	Tables []string `json:"tables"`
+	Scope  string   `json:"scope"`
+	// Cursor is the last revision that the store has, and Head the bucket's.
+	Cursor   uint64   `json:"cursor,string"`
+	Head     uint64   `json:"head,string"`
+	Restored []string `json:"restored,omitempty"`
+	Deleted  []string `json:"deleted,omitempty"`
+	Later    []string `json:"later,omitempty"`
+	Erased   []string `json:"erased,omitempty"`
+	Expired  []string `json:"expired,omitempty"`
+	Rejected []string `json:"rejected,omitempty"`
+	Same     int      `json:"same"`
+	First    uint64   `json:"first,omitempty,string"`
+	Last     uint64   `json:"last,omitempty,string"`
+}
+
+func (p *program) revertVerb() *cobra.Command {
+	const use = "revert DIR [PREFIX] --to POINT"
+	f := &revertFlags{}
+	c := p.verb(use, "Give rows the values that they had earlier, from a fold's journal",
+		`Write the values that a running fold or a stopped store had at an earlier point to the bucket, and delete the rows that were
+created since. The command shows the difference and asks. Each write is conditional: a row that someone else writes meanwhile
+keeps that value, and is named. Nothing is written if the journal does not cover the point.`, 1, &f.json, func(ctx context.Context, args []string) error {
+			prefix, err := prefixArg(args)
+			if err != nil {
+				return err
+			}
+			if !f.to.set {
+				return cli.Usage("give --to "+pointForms+"; fold log shows the changes", "the point to revert to is missing")
+			}
+			if f.until.set && f.until.Point == (protocol.Point{}) {
+				return cli.Usage("leave it out to revert all changes", "--until is 0")
+			}
+			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
+				return p.onPair(ctx, &f.changeFlags, args[0], prog, func(x *pair) error { return p.revert(ctx, f, args[0], prefix, x) })
+			})
+		})
+	c.Args = cli.Args(1, 2, "fold "+use)
+	f.to.add(c, "to", "the `point` whose rows to restore")
+	f.until.add(c, "until", "leave the rows alone that were written after this `point`")
+	addTokenFlag(c, &f.token)
+	f.values.addValueFlags(c)
+	f.changeFlags.add(c)
+	return c
+}
+
+func (p *program) revert(ctx context.Context, f *revertFlags, path, prefix string, x *pair) error {
+	tables, err := codecsOf(ctx, f.values.schema, path)
+	if err != nil {
+		return err
+	}
+	h, err := readJournal(ctx, x.store, prefix, f.to.Point)
+	if err != nil {
+		return err
+	}
+	log, err := x.bucket.Info(ctx)
+	if err != nil {
+		return err
+	}
+	plan, err := h.Plan(log, f.to.Point, f.until.Point)
+	if err != nil {
+		return err
+	}
+	base := revertResult{Source: path, Bucket: x.bucket.Name(), DryRun: f.dryRun, Scope: h.Scope.String(), Cursor: h.Head.Revision, Head: log.Last, Same: plan.Same}
+	for _, t := range h.Tables {
+		base.Tables = append(base.Tables, t.Pattern)
+	}
+	r := base.with(plan, false)
+	if f.dryRun {
+		p.Print(r, func(w io.Writer) {
+			fmt.Fprint(w, f.difference(plan, tables, len(plan.Steps))+r.text("Would write", &f.to))
+		})
+		return nil
+	}
+	if total := r.writes(); total > 0 {
+		if err := p.confirm(ctx, &f.changeFlags, f.difference(plan, tables, revertExamples)+r.text("This writes", &f.to), x.prog); err != nil {
+			return err
+		}
+		fence, err := x.fence(ctx, f.token)
+		if err != nil {
+			return err
+		}
+		err = plan.Write(ctx, x.bucket, func(_ context.Context, send func(uint64) error) error { return send(fence) },
+			func(n int) { x.prog.step(fmt.Sprintf("%d of %d rows written", n, total)) })
+		if r = base.with(plan, true); err != nil {
+			return &cli.Error{Code: codeOf(err), Err: fmt.Errorf("wrote %d of %d rows: %w", r.writes(), total, err), Advice: fmt.Sprintf(
+				"%s; then run the command again with --to %s --until %s, which writes only the rest", cmp.Or(fold.Hint(err), "remove the cause"), &f.to, f.end(r.Cursor))}
+		}
+	}
+	p.Print(r, func(w io.Writer) { fmt.Fprint(w, r.text("Wrote", &f.to)) })
+	return nil
+}
+
+// end returns the --until of a second run that spares the writes since the first.
+func (f *revertFlags) end(cursor uint64) *pointFlag {
+	if f.until.set {
+		return &f.until
+	}
+	return &pointFlag{Point: protocol.Point{Revision: cursor}}
+}
+
+// with returns r with the keys of a plan: all of them, or without those that should have been written and were not.
+func (r revertResult) with(plan *journal.Plan, onlyWritten bool) *revertResult {
+	lists := map[protocol.RevertVerdict]*[]string{
+		protocol.RevertLater: &r.Later, protocol.RevertErased: &r.Erased, protocol.RevertExpired: &r.Expired, protocol.RevertRejected: &r.Rejected,
+	}
+	for _, s := range plan.Steps {
+		switch list := lists[s.Verdict]; {
+		case list != nil:
+			*list = append(*list, s.Key)
+		case onlyWritten && s.Written == 0:
+		case s.Then.Exists:
+			r.Restored = append(r.Restored, s.Key)
+		default:
+			r.Deleted = append(r.Deleted, s.Key)
+		}
+	}
+	r.First, r.Last = plan.Revisions()
+	return &r
+}
+
+func (r *revertResult) writes() int { return len(r.Restored) + len(r.Deleted) }
+
+// difference shows the first rows that a plan writes.
+func (f *revertFlags) difference(plan *journal.Plan, tables codecs, limit int) string {
+	var b strings.Builder
+	n := 0
+	for _, s := range plan.Steps {
+		if s.Verdict != protocol.RevertWrite {
+			continue
+		}
+		if n++; n > limit {
+			continue
+		}
+		if fmt.Fprintln(&b, cli.Quote(s.Key)); !f.values.keys {
+			_, now := f.values.journaled(s.Key, &s.Now, tables)
+			_, then := f.values.journaled(s.Key, &s.Then, tables)
+			fmt.Fprintf(&b, "  now:  %s\n  then: %s\n", now, then)
+		}
+	}
+	if n > limit {
+		fmt.Fprintf(&b, "and %d more, which --dry-run shows\n", n-limit)
+	}
+	return b.String()
+}
+
+func (r *revertResult) text(verb string, to *pointFlag) string {
+	var b strings.Builder
+	when := to.String()
+	if to.UnixNano == 0 {
+		when = "revision " + when
+	}
+	fmt.Fprintf(&b, "%s %d rows to bucket %q, as they were at %s.\n", verb, r.writes(), r.Bucket, when)
+	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	cli.Line(t, "tables", strings.Join(r.Tables, ", "))
+	if r.Scope != fold.AllKeys().String() {
+		cli.Line(t, "scope", r.Scope)
+	}
+	cli.Line(t, "restored", unlessZero(uint64(len(r.Restored)), "were overwritten or deleted"))
+	cli.Line(t, "deleted", unlessZero(uint64(len(r.Deleted)), "were created since"))
+	cli.Line(t, "same", unlessZero(uint64(r.Same), "have that value again already"))
+	left := func(label string, keys []string, why string) {
+		cli.Line(t, label, unlessZero(uint64(len(keys)), "left alone, "+why+": "+strings.Join(keys, ", ")))
+	}
+	left("later", r.Later, "since someone wrote them later")
+	left("erased", r.Erased, "since a purge or an audit erased their journal")
+	left("expired", r.Expired, "since their earlier values have expired")
+	left("rejected", r.Rejected, "since they had no accepted value or have an invalid key")
+	cli.Line(t, "behind", unlessZero(r.Head-r.Cursor, "later revisions of the bucket are not in the store, and are not reverted"))
+	if r.Last != 0 {
+		cli.Line(t, "to undo", fmt.Sprintf("run the command with --to %d --until %d", r.First-1, r.Last))
+	}
+	_ = t.Flush() // to a buffer
+	return b.String()
+}

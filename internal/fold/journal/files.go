@@ -1,0 +1,144 @@
+package journal
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// Files holds the segments of a journal by number. list and read may be called concurrently with every method.
+type Files interface {
+	// list returns the numbers in ascending order.
+	list() ([]uint64, error)
+	read(n uint64) ([]byte, error)
+	// replace creates or replaces a segment atomically.
+	replace(n uint64, data []byte) error
+	append(n uint64, data []byte) error
+	remove(n uint64) error
+	close() error
+}
+
+// Beside returns the files of the store at path. They are in memory if the path is not on disk.
+func Beside(path string) Files {
+	if _, err := os.Stat(path); err != nil {
+		return &memory{segments: map[uint64][]byte{}}
+	}
+	return &folder{dir: store.SidePath(path, "journal")}
+}
+
+// Remove removes all segments.
+func Remove(f Files) error {
+	numbers, err := f.list()
+	for _, n := range numbers {
+		err = errors.Join(err, f.remove(n))
+	}
+	return err
+}
+
+// suffix names the format. A build reads no other.
+const suffix = ".undo1"
+
+type folder struct {
+	dir  string
+	file *os.File // segment open, for append
+	open uint64
+}
+
+func (f *folder) path(n uint64) string {
+	return filepath.Join(f.dir, fmt.Sprintf("%012d%s", n, suffix))
+}
+
+// temporary is the file that replace renames.
+func (f *folder) temporary() string { return filepath.Join(f.dir, "new"+suffix) }
+
+func (f *folder) list() (numbers []uint64, err error) {
+	entries, err := os.ReadDir(f.dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	for _, e := range entries {
+		name, ours := strings.CutSuffix(e.Name(), suffix)
+		if n, err := strconv.ParseUint(name, 10, 64); ours && err == nil {
+			numbers = append(numbers, n)
+		}
+	}
+	return numbers, err
+}
+
+func (f *folder) read(n uint64) ([]byte, error) { return os.ReadFile(f.path(n)) }
+
+func (f *folder) replace(n uint64, data []byte) error {
+	if err := errors.Join(f.close(), os.MkdirAll(f.dir, 0o700), os.WriteFile(f.temporary(), data, 0o600)); err != nil {
+		return err
+	}
+	return os.Rename(f.temporary(), f.path(n))
+}
+
+func (f *folder) append(n uint64, data []byte) (err error) {
+	if f.file == nil || f.open != n {
+		if err := f.close(); err != nil {
+			return err
+		}
+		if f.file, err = os.OpenFile(f.path(n), os.O_WRONLY|os.O_APPEND, 0); err != nil {
+			return err
+		}
+		f.open = n
+	}
+	_, err = f.file.Write(data)
+	return err
+}
+
+func (f *folder) remove(n uint64) error {
+	_ = os.Remove(f.temporary()) // a crash may have left one
+	return errors.Join(f.close(), os.Remove(f.path(n)))
+}
+
+func (f *folder) close() (err error) {
+	if f.file != nil {
+		err, f.file = f.file.Close(), nil
+	}
+	return err
+}
+
+// memory never changes bytes that read has returned.
+type memory struct {
+	mu       sync.Mutex
+	segments map[uint64][]byte
+}
+
+func (m *memory) locked(f func()) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	f()
+	return nil
+}
+
+func (m *memory) list() (numbers []uint64, err error) {
+	err = m.locked(func() { numbers = slices.Sorted(maps.Keys(m.segments)) })
+	return numbers, err
+}
+
+func (m *memory) read(n uint64) (data []byte, err error) {
+	err = m.locked(func() { data = slices.Clip(m.segments[n]) })
+	return data, err
+}
+
+func (m *memory) replace(n uint64, data []byte) error {
+	return m.locked(func() { m.segments[n] = slices.Clone(data) })
+}
+
+func (m *memory) append(n uint64, data []byte) error {
+	return m.locked(func() { m.segments[n] = append(m.segments[n], data...) })
+}
+
+func (m *memory) remove(n uint64) error { return m.locked(func() { delete(m.segments, n) }) }
+func (m *memory) close() error          { return nil }

@@ -1,0 +1,208 @@
+package journal
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// ErrNotCovered means that a journal does not have the changes that were asked for.
+var ErrNotCovered = errors.New("not covered by the journal")
+
+// notCovered matches ErrNotCovered.
+type notCovered struct{ why, hint string }
+
+func (e *notCovered) Error() string        { return ErrNotCovered.Error() + ": " + e.why }
+func (e *notCovered) Is(target error) bool { return target == ErrNotCovered }
+func (e *notCovered) Hint() string         { return e.hint }
+
+// ErrNone is the error for a store without a journal.
+var ErrNone error = &notCovered{"the store has no journal, or was last changed without one",
+	"use the store of another node, or fold put-back with an artifact; a node keeps a journal from the end of its first load or repair"}
+
+// Query selects the keys of a History.
+type Query struct {
+	Prefix string
+	// Pattern and Owns, if set, select one table and its keys.
+	Pattern string
+	Owns    func(key string) bool
+	// Since leaves out the changes up to that point.
+	Since protocol.Point
+}
+
+// History is the part of a journal that a Query selects, as of one state of the store.
+type History struct {
+	// From and Head are where the journal of the tables begins and ends.
+	From, Head protocol.Moment
+	// Log is the creation time of the log.
+	Log    int64
+	Scope  kv.Scope
+	Tables []Table
+	// Changes are in the order of their revisions.
+	Changes []*Change
+	keys    map[string]*keyHistory
+}
+
+// Change is an entry with the row that reads returned after it.
+type Change struct {
+	Entry
+	New Value
+}
+
+type keyHistory struct {
+	changes []*Change
+	newest  Value // in the store, even if it is rejected
+}
+
+// Read reads the journal of a store or a snapshot, which must not change meanwhile. The journal may.
+func Read(ctx context.Context, files Files, g store.Getter, cursor kv.Cursor, q Query) (*History, error) {
+	at, err := positionOf(g, cursor)
+	if err != nil {
+		return nil, err
+	}
+	h := &History{Log: at.Log, keys: map[string]*keyHistory{}}
+	head, err := h.scan(ctx, files, at, &q)
+	if err != nil {
+		return nil, err
+	}
+	if h.Scope, err = kv.ParseScope(head.Scope); err != nil {
+		return nil, err
+	}
+	inScope := h.Scope.IsAll() || slices.ContainsFunc(h.Scope.List(), q.overlaps)
+	for _, t := range head.Tables {
+		if inScope && q.overlaps(t.Prefix) && cmp.Or(q.Pattern, t.Pattern) == t.Pattern {
+			h.Tables = append(h.Tables, t)
+			h.From = protocol.Moment{Revision: max(h.From.Revision, t.Added.Revision), UnixNano: max(h.From.UnixNano, t.Added.UnixNano)}
+		}
+	}
+	if len(h.Tables) == 0 {
+		return nil, &notCovered{fmt.Sprintf("it has no table with keys that begin with %q", q.Prefix),
+			"check the prefix; a table with no_journal and the keys outside the node's scope are left out"}
+	}
+	return h, h.link(g)
+}
+
+func (q *Query) overlaps(prefix string) bool {
+	return strings.HasPrefix(prefix, q.Prefix) || strings.HasPrefix(q.Prefix, prefix)
+}
+
+// scan collects the unbroken run of commits that ends at a position, and returns the header of its last segment.
+func (h *History) scan(ctx context.Context, files Files, at protocol.JournalPosition, q *Query) (last header, err error) {
+	numbers, err := files.list()
+	if err != nil {
+		return last, err
+	}
+	var previous *state
+	found := false
+	for _, n := range numbers {
+		data, err := files.read(n)
+		if err = cmp.Or(ctx.Err(), err); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return last, err
+		}
+		all, head := parseSegment(data)
+		for i, r := range all {
+			switch {
+			case found && !protocol.JournalContinues(r.JournalPosition, at):
+				return last, nil
+			case i > 0:
+				h.collect(&r, q)
+			case previous == nil || !protocol.JournalContinues(previous.JournalPosition, r.JournalPosition):
+				h.From, h.Changes = r.head(), nil
+			}
+			previous, last, h.Head = &r.state, head, r.head()
+			found = protocol.JournalContinues(r.JournalPosition, at)
+		}
+	}
+	if !found {
+		return last, ErrNone
+	}
+	return last, nil
+}
+
+func (h *History) collect(r *record, q *Query) {
+	for e := range r.entries() {
+		if strings.HasPrefix(e.Key, q.Prefix) && q.Since.Before(e.At) && (q.Owns == nil || q.Owns(e.Key)) {
+			e.Old.Bytes = bytes.Clone(e.Old.Bytes)
+			h.Changes = append(h.Changes, &Change{Entry: e})
+		}
+	}
+}
+
+// link leaves out the changes that wait for their erasure, and gives each of the others its new value.
+func (h *History) link(g store.Getter) error {
+	found := purges{}
+	for _, c := range h.Changes {
+		found.add(&c.Entry)
+	}
+	h.Changes = slices.DeleteFunc(h.Changes, func(c *Change) bool { return found.erased(&c.Entry) })
+	slices.SortStableFunc(h.Changes, func(a, b *Change) int { return cmp.Compare(a.At.Revision, b.At.Revision) })
+	for _, c := range h.Changes {
+		k := h.keys[c.Key]
+		if k == nil {
+			k = &keyHistory{}
+			h.keys[c.Key] = k
+		} else {
+			k.changes[len(k.changes)-1].New = c.Old
+		}
+		k.changes = append(k.changes, c)
+	}
+	for key, k := range h.keys {
+		if err := k.load(g, key); err != nil {
+			return fmt.Errorf("key %q: %w", key, err)
+		}
+	}
+	return nil
+}
+
+// load reads the key's current state.
+func (k *keyHistory) load(g store.Getter, key string) error {
+	var loader rowcodec.Loader
+	defer loader.Release()
+	row, err := loader.Load(g, key)
+	if err != nil {
+		return err
+	}
+	row.Value = bytes.Clone(row.Value)
+	k.changes[len(k.changes)-1].New = ValueOf(&row)
+	var v store.Value
+	defer v.Release()
+	if ok, err := g.Get(store.AppendKey(nil, store.SpaceData, key), &v); !ok {
+		return err
+	}
+	newest, err := store.ParseRecord(v.Bytes)
+	newest.Value = bytes.Clone(newest.Value)
+	k.newest = ValueOf(&rowcodec.Row{Record: newest, Exists: true})
+	return err
+}
+
+// ValueOf returns a row's value, without its TTL.
+func ValueOf(r *rowcodec.Row) Value {
+	return Value{Exists: r.Exists, Bytes: r.Value, ContentType: r.ContentType, Written: protocol.Moment{Revision: r.Version.Seq(), UnixNano: r.UnixNano}}
+}
+
+// Equal reports whether both are none, or have the same content.
+func (v *Value) Equal(other *Value) bool {
+	return v.Exists == other.Exists && v.ContentType == other.ContentType && bytes.Equal(v.Bytes, other.Bytes)
+}
+
+// Stamp returns a time as the fold command prints and reads it.
+func Stamp(unixNano int64) string { return time.Unix(0, unixNano).UTC().Format(time.RFC3339Nano) }
+
+// PointAt returns the point of a time. The zero time is revision 0.
+func PointAt(t time.Time) protocol.Point {
+	if t.IsZero() {
+		return protocol.Point{}
+	}
+	return protocol.Point{UnixNano: max(int64(t.Sub(time.Unix(0, 0))), 1)} // Sub saturates
+}

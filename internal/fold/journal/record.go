@@ -1,0 +1,187 @@
+// Package journal keeps the values that a fold has replaced, and plans and writes reverts from them.
+//
+// A journal is a folder of segment files beside the store, so that no export has it. A segment is a header record and then one
+// record for each commit, which is written before the commit. The store counts those commits in a meta record.
+package journal
+
+import (
+	"encoding/binary"
+	"hash/crc32"
+	"iter"
+	"time"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+// Entry is one change of a key.
+type Entry struct {
+	Key string
+	// Op is OpAgedOut if retention removed the row.
+	Op kv.Op
+	// At has the revision after the cursor and the local time if the watch did not deliver the change.
+	At   protocol.Moment
+	Skip protocol.Skip
+	// Repaired is true for a change that an audit made, and Rejected for a put that the table rejected.
+	Repaired, Rejected bool
+	// Old is the row that reads returned before. OldRejected is true if the key's newest value was rejected then.
+	Old         Value
+	OldRejected bool
+	// Drops is true if the table loses a row when its value ages out.
+	Drops bool
+}
+
+// erases reports whether the key's earlier entries must go. The delete that an audit finds may have been a purge.
+func (e *Entry) erases() bool { return e.Op == kv.OpPurge || e.Repaired }
+
+// Value is a row. The zero value is none.
+type Value struct {
+	Exists      bool
+	Bytes       []byte
+	ContentType string
+	Written     protocol.Moment
+	TTL         time.Duration
+}
+
+// state is what holds after a record.
+type state struct {
+	protocol.JournalPosition
+	unixNano int64 // of the latest change
+	skip     protocol.Skip
+}
+
+func (s *state) head() protocol.Moment {
+	return protocol.Moment{Revision: s.Cursor, UnixNano: s.unixNano}
+}
+
+// record is stored as its length and CRC-32C in four bytes each, the state, and the body: a header's JSON or a commit's entries.
+type record struct {
+	state
+	body []byte
+	end  int // its end in the segment
+}
+
+const recordPrefix = 8
+
+func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
+
+func appendRecord(b []byte, s *state, body []byte) []byte {
+	start := len(b)
+	b = append(b, make([]byte, recordPrefix)...)
+	b = appendNumbers(b, s.Commit, s.Cursor, uint64(s.Log), uint64(s.unixNano))
+	b = append(appendSkip(b, s.skip), body...)
+	rest := b[start+recordPrefix:]
+	binary.LittleEndian.PutUint32(b[start:], uint32(len(rest)))
+	binary.LittleEndian.PutUint32(b[start+4:], checksum(rest))
+	return b
+}
+
+// records returns a segment's records, up to one that is incomplete or damaged.
+func records(data []byte) (all []record) {
+	for at := 0; len(data)-at > recordPrefix; {
+		size, rest := uint64(binary.LittleEndian.Uint32(data[at:])), data[at+recordPrefix:]
+		if size == 0 || size > uint64(len(rest)) || checksum(rest[:size]) != binary.LittleEndian.Uint32(data[at+4:]) {
+			break
+		}
+		at += recordPrefix + int(size)
+		d, r := decoder(rest[:size]), record{end: at}
+		r.Commit, r.Cursor, r.Log, r.unixNano, r.skip = d.number(), d.number(), int64(d.number()), int64(d.number()), d.skip()
+		r.body = d
+		all = append(all, r)
+	}
+	return all
+}
+
+const (
+	flagRepaired = 1 << iota
+	flagRejected
+	flagOld
+	flagOldRejected
+	flagDrops
+)
+
+func flag(set bool, f uint64) uint64 {
+	if set {
+		return f
+	}
+	return 0
+}
+
+func appendEntry(b []byte, e *Entry) []byte {
+	flags := flag(e.Repaired, flagRepaired) | flag(e.Rejected, flagRejected) | flag(e.Old.Exists, flagOld) |
+		flag(e.OldRejected, flagOldRejected) | flag(e.Drops, flagDrops)
+	b = appendNumbers(b, uint64(e.Op), flags, e.At.Revision, uint64(e.At.UnixNano))
+	b = appendText(appendSkip(b, e.Skip), e.Key)
+	if e.Old.Exists {
+		b = appendNumbers(b, e.Old.Written.Revision, uint64(e.Old.Written.UnixNano), uint64(e.Old.TTL))
+		b = appendText(appendText(b, e.Old.ContentType), e.Old.Bytes)
+	}
+	return b
+}
+
+// entries yields the entries of a commit. Their values alias it.
+func (r *record) entries() iter.Seq[Entry] {
+	return func(yield func(Entry) bool) {
+		for d := decoder(r.body); len(d) > 0; {
+			e, flags := Entry{Op: kv.Op(d.number())}, d.number()
+			e.Repaired, e.Rejected = flags&flagRepaired != 0, flags&flagRejected != 0
+			e.OldRejected, e.Drops = flags&flagOldRejected != 0, flags&flagDrops != 0
+			e.At, e.Skip, e.Key = d.moment(), d.skip(), string(d.text())
+			if flags&flagOld != 0 {
+				e.Old = Value{Exists: true, Written: d.moment(), TTL: time.Duration(d.number()), ContentType: string(d.text()), Bytes: d.text()}
+			}
+			if !yield(e) {
+				return
+			}
+		}
+	}
+}
+
+func appendNumbers(b []byte, numbers ...uint64) []byte {
+	for _, n := range numbers {
+		b = binary.AppendUvarint(b, n)
+	}
+	return b
+}
+
+func appendText[T string | []byte](b []byte, text T) []byte {
+	return append(binary.AppendUvarint(b, uint64(len(text))), text...)
+}
+
+func appendSkip(b []byte, s protocol.Skip) []byte {
+	if !s.Open {
+		return append(b, 0)
+	}
+	return appendNumbers(b, 1, s.After.Revision, uint64(s.After.UnixNano))
+}
+
+// decoder reads bytes whose checksum matched. Past their end it returns zeros.
+type decoder []byte
+
+func (d *decoder) number() uint64 {
+	n, size := binary.Uvarint(*d)
+	if size <= 0 {
+		size = len(*d)
+	}
+	*d = (*d)[size:]
+	return n
+}
+
+func (d *decoder) text() []byte {
+	n := d.number()
+	n = min(n, uint64(len(*d)))
+	text := (*d)[:n:n]
+	*d = (*d)[n:]
+	return text
+}
+
+func (d *decoder) moment() protocol.Moment {
+	return protocol.Moment{Revision: d.number(), UnixNano: int64(d.number())}
+}
+
+func (d *decoder) skip() protocol.Skip {
+	if d.number() == 0 {
+		return protocol.Skip{}
+	}
+	return protocol.Skip{Open: true, After: d.moment()}
+}

@@ -1,0 +1,94 @@
+package journal
+
+import (
+	"slices"
+	"time"
+
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// TidyEvery is the interval at which to call Tidy.
+const TidyEvery = 10 * time.Second
+
+// Tidy removes the segments that are older than MaxAge, and erases the entries of purged keys.
+func (w *Writer) Tidy() {
+	w.mu.Lock()
+	if len(w.segments) > 0 && w.last().used && time.Since(w.last().opened) >= w.cfg.MaxAge/segments {
+		w.check(w.roll())
+	}
+	w.check(w.dropWhile(func() bool { return time.Since(w.segments[1].opened) >= w.cfg.MaxAge || w.size() > w.cfg.MaxBytes }))
+	all, purged := slices.Clone(w.segments), w.purged
+	w.purged = false
+	w.mu.Unlock()
+	if !purged {
+		return
+	}
+	found := purges{}
+	for _, s := range slices.Backward(all) {
+		// Commits wait only for a segment that has something to erase.
+		if data, err := w.files.read(s.number); err != nil || found.erase(data) != nil {
+			w.rewrite(s, found)
+		}
+	}
+}
+
+func (w *Writer) rewrite(s *segment, found purges) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !slices.Contains(w.segments, s) {
+		return
+	}
+	data, err := w.files.read(s.number)
+	if data = found.erase(data); err == nil && data != nil {
+		s.size, err = int64(len(data)), w.files.replace(s.number, data)
+	}
+	w.check(err)
+}
+
+// purges has the revision of each key's last entry that erases the earlier ones.
+type purges map[string]uint64
+
+func (p purges) add(e *Entry) {
+	if e.erases() {
+		p[e.Key] = max(p[e.Key], e.At.Revision)
+	}
+}
+
+// erased reports whether e precedes such an entry. A sweep's entry has the revision of the next update.
+func (p purges) erased(e *Entry) bool {
+	at := p[e.Key]
+	return e.At.Revision < at || e.At.Revision == at && e.Op == kv.OpAgedOut
+}
+
+// erase adds a segment's purges to p. It returns the segment without its erased entries, or nil if it has none.
+func (p purges) erase(data []byte) (rest []byte) {
+	all := records(data)
+	if len(all) == 0 {
+		return nil
+	}
+	for _, r := range all[1:] {
+		for e := range r.entries() {
+			p.add(&e)
+		}
+	}
+	if len(p) == 0 {
+		return nil
+	}
+	var body []byte
+	rest, changed := slices.Clone(data[:all[0].end]), false
+	for _, r := range all[1:] {
+		body = body[:0]
+		for e := range r.entries() {
+			if p.erased(&e) {
+				changed = true
+			} else {
+				body = appendEntry(body, &e)
+			}
+		}
+		rest = appendRecord(rest, &r.state, body)
+	}
+	if !changed {
+		return nil
+	}
+	return rest
+}

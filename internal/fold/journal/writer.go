@@ -1,0 +1,331 @@
+package journal
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// metaCommit is the store's record of JournalPosition.Commit.
+const metaCommit = "journal"
+
+// segments is the number of parts in which a journal reaches either of its bounds. It is cut by whole parts.
+const segments = 16
+
+// Config configures a Writer.
+type Config struct {
+	MaxAge   time.Duration
+	MaxBytes int64
+	Scope    kv.Scope
+	Tables   []Table
+	Log      *slog.Logger
+}
+
+// Table describes a table whose changes are recorded.
+type Table struct {
+	Pattern string `json:"pattern"`
+	// Prefix is the literal beginning of its keys.
+	Prefix string `json:"prefix"`
+	// Added is set by the Writer if the table was added to an existing journal.
+	Added protocol.Moment `json:"added,omitzero"`
+}
+
+// header is the body of a segment's first record.
+type header struct {
+	Opened time.Time `json:"opened"`
+	Scope  string    `json:"scope"`
+	Tables []Table   `json:"tables"`
+}
+
+type segment struct {
+	number uint64
+	size   int64
+	opened time.Time
+	used   bool // it has a commit
+}
+
+// Writer keeps the journal of a running fold. A journal that can't be written starts again, and never fails a commit.
+//
+// One goroutine calls Begin, Add, Write and End for each commit. Tidy may run concurrently.
+type Writer struct {
+	cfg   Config
+	files Files
+
+	// The commit in progress.
+	next         state
+	restart      bool
+	erasing      bool // an entry erases earlier ones
+	body, record []byte
+	undoTo       int64 // the last segment's size before it, or 0 if nothing was written
+
+	mu       sync.Mutex // held from Write to End
+	now      state
+	segments []*segment // oldest first; none after a failure
+	number   uint64     // the highest that was used
+	purged   bool       // entries may wait for their erasure
+	warned   time.Time
+}
+
+// positionOf returns the position of a store or a snapshot.
+func positionOf(g store.Getter, cursor kv.Cursor) (protocol.JournalPosition, error) {
+	stored, err := store.Meta(g, metaCommit)
+	log, logErr := store.LogOf(g)
+	commit, _ := binary.Uvarint(stored)
+	return protocol.JournalPosition{Commit: commit, Cursor: cursor.Revision(), Log: log.CreatedUnixNano}, errors.Join(err, logErr)
+}
+
+// Open continues the journal of a store. It starts a new one if the store has changed without it, or if a table has left it.
+func Open(files Files, s store.Store, cfg Config) (*Writer, error) {
+	at, err := positionOf(s, s.Cursor())
+	if err != nil {
+		return nil, err
+	}
+	w := &Writer{cfg: cfg, files: files, purged: true}
+	w.now.JournalPosition = at
+	resumed, err := w.resume()
+	if !resumed || err != nil {
+		if len(w.segments) > 0 {
+			cfg.Log.Info("fold: the journal starts again, since the store or its tables changed without it")
+		}
+		w.now.unixNano, w.now.skip = 0, protocol.Skip{Open: at.Cursor != 0}
+		w.check(errors.Join(err, w.startAgain()))
+	}
+	return w, nil
+}
+
+// resume cuts the journal after the record of the store's position, and reports whether it can go on from there.
+func (w *Writer) resume() (found bool, err error) {
+	numbers, err := w.files.list()
+	if err != nil {
+		return false, err
+	}
+	var last header
+	for _, n := range slices.Backward(numbers) {
+		w.number = max(w.number, n)
+		data, err := w.files.read(n)
+		if err != nil {
+			return false, err
+		}
+		all, h := parseSegment(data)
+		s := &segment{n, int64(len(data)), h.Opened, len(all) > 1}
+		w.segments = slices.Insert(w.segments, 0, s)
+		i := slices.IndexFunc(all, func(r record) bool { return protocol.JournalContinues(r.JournalPosition, w.now.JournalPosition) })
+		if found || i < 0 {
+			continue
+		}
+		found, last, w.now = true, h, all[i].state
+		for _, later := range w.segments[1:] {
+			err = errors.Join(err, w.files.remove(later.number))
+		}
+		if w.segments = w.segments[:1]; err != nil {
+			return false, err
+		}
+		if err := w.cut(int64(all[i].end)); err != nil {
+			return false, err
+		}
+	}
+	if !found || last.Scope != w.cfg.Scope.String() || !w.adoptTables(last.Tables) {
+		return false, nil
+	}
+	if !slices.Equal(last.Tables, w.cfg.Tables) {
+		return true, w.roll()
+	}
+	return true, nil
+}
+
+// adoptTables notes since when each table is in the journal. It returns false if one of the earlier tables no longer is.
+func (w *Writer) adoptTables(earlier []Table) bool {
+	kept := 0
+	for i := range w.cfg.Tables {
+		t := &w.cfg.Tables[i]
+		t.Added = protocol.Moment{Revision: w.now.Cursor, UnixNano: max(w.now.unixNano, time.Now().UnixNano())}
+		if j := slices.IndexFunc(earlier, func(e Table) bool { return e.Pattern == t.Pattern }); j >= 0 {
+			t.Added = earlier[j].Added
+			kept++
+		}
+	}
+	return kept == len(earlier)
+}
+
+// parseSegment returns a segment's records, of which the first is the header, or none if that can't be read.
+func parseSegment(data []byte) (all []record, h header) {
+	if all = records(data); len(all) == 0 || json.Unmarshal(all[0].body, &h) != nil {
+		return nil, h
+	}
+	return all, h
+}
+
+// startAgain replaces the journal with one that begins now.
+func (w *Writer) startAgain() error {
+	w.segments, w.now.unixNano = nil, max(w.now.unixNano, time.Now().UnixNano())
+	for i := range w.cfg.Tables {
+		w.cfg.Tables[i].Added = protocol.Moment{}
+	}
+	if err := Remove(w.files); err != nil {
+		return err
+	}
+	return w.roll()
+}
+
+// roll begins a segment.
+func (w *Writer) roll() error {
+	h := header{Opened: time.Now(), Scope: w.cfg.Scope.String(), Tables: w.cfg.Tables}
+	body, err := json.Marshal(h)
+	if err != nil {
+		return err
+	}
+	data := appendRecord(nil, &w.now, body)
+	w.number++
+	w.segments = append(w.segments, &segment{number: w.number, size: int64(len(data)), opened: h.Opened})
+	return w.files.replace(w.number, data)
+}
+
+func (w *Writer) last() *segment { return w.segments[len(w.segments)-1] }
+
+// cut shortens the last segment.
+func (w *Writer) cut(size int64) error {
+	s := w.last()
+	if s.size == size {
+		return nil
+	}
+	data, err := w.files.read(s.number)
+	if err != nil {
+		return err
+	}
+	s.size = size
+	return w.files.replace(s.number, data[:min(size, int64(len(data)))])
+}
+
+// check gives the journal up after an error. The next commit starts another.
+func (w *Writer) check(err error) {
+	if err == nil {
+		return
+	}
+	w.segments = nil
+	_ = Remove(w.files) // the next start tries again
+	if time.Since(w.warned) > time.Minute {
+		w.warned = time.Now()
+		w.cfg.Log.Warn("fold: the journal can't be written, so earlier changes can't be reverted from this node", "err", err)
+	}
+}
+
+// Begin begins a commit that moves the store to a cursor of a log. With restart, the journal starts again after it.
+func (w *Writer) Begin(cursor kv.Cursor, log int64, restart bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.next, w.restart, w.body = w.now, restart || len(w.segments) == 0, w.body[:0]
+	w.next.JournalPosition = protocol.JournalPosition{Commit: w.now.Commit + 1, Cursor: cursor.Revision(), Log: log}
+	if restart {
+		w.next.unixNano, w.next.skip = 0, protocol.Skip{Open: !cursor.IsNone()}
+	}
+}
+
+// Arrived is called for each batch of the commit that the watch delivered, in order. It returns the skip of its entries.
+func (w *Writer) Arrived(a protocol.Arrival, updates []kv.Update) (skip protocol.Skip) {
+	if a.Skip.Open && a.Skip.After.UnixNano == 0 { // the first delivery of a process
+		a.Skip.After.UnixNano = w.next.unixNano
+	}
+	a.CaughtUpBefore = a.CaughtUpBefore && !w.restart
+	skip, w.next.skip = w.next.skip.Next(a)
+	for i := range updates {
+		w.next.unixNano = max(w.next.unixNano, updates[i].UnixNano)
+	}
+	return skip
+}
+
+// Recording reports whether the commit takes entries.
+func (w *Writer) Recording() bool { return !w.restart }
+
+// Add adds an entry. Those of a key must be in order. It sets e.At if that has no revision.
+func (w *Writer) Add(e *Entry) {
+	if e.At.Revision == 0 {
+		e.At = protocol.Moment{Revision: w.next.Cursor + 1, UnixNano: max(w.next.unixNano, time.Now().UnixNano())}
+		w.next.unixNano = e.At.UnixNano
+	}
+	if e.erases() {
+		e.Old, w.erasing = Value{}, true
+	}
+	w.body = appendEntry(w.body, e)
+}
+
+// Write writes the entries, and appends the op that the commit must include. End must follow.
+func (w *Writer) Write(ops []store.Op) []store.Op {
+	w.mu.Lock()
+	w.undoTo = 0
+	if w.restart = w.restart || len(w.segments) == 0; !w.restart {
+		w.record = appendRecord(w.record[:0], &w.next, w.body)
+		w.check(w.append(w.record))
+	}
+	return append(ops, store.Op{Key: store.MetaKey(metaCommit), Value: binary.AppendUvarint(nil, w.next.Commit)})
+}
+
+// append writes a record within MaxBytes. If it does not fit by itself, the journal starts again after it.
+func (w *Writer) append(record []byte) error {
+	size := int64(len(record))
+	if s := w.last(); s.used && s.size+size > w.cfg.MaxBytes/segments {
+		if err := w.roll(); err != nil {
+			return err
+		}
+	}
+	s := w.last()
+	if w.restart = s.size+size > w.cfg.MaxBytes; w.restart {
+		return nil
+	}
+	if err := w.dropWhile(func() bool { return w.size()+size > w.cfg.MaxBytes }); err != nil {
+		return err
+	}
+	w.undoTo, s.size, s.used = s.size, s.size+size, true
+	return w.files.append(s.number, record)
+}
+
+func (w *Writer) size() (n int64) {
+	for _, s := range w.segments {
+		n += s.size
+	}
+	return n
+}
+
+// dropWhile removes the oldest segment, but never the last.
+func (w *Writer) dropWhile(drop func() bool) (err error) {
+	for err == nil && len(w.segments) > 1 && drop() {
+		err = w.files.remove(w.segments[0].number)
+		w.segments = w.segments[1:]
+	}
+	return err
+}
+
+// maxIdleBuffer is the largest buffer that is kept for the next commit.
+const maxIdleBuffer = 256 << 10
+
+// End ends a commit after Write, given its result.
+func (w *Writer) End(commitErr error) {
+	defer w.mu.Unlock()
+	if commitErr == nil {
+		w.now, w.purged = w.next, w.purged || w.erasing
+	}
+	switch {
+	case commitErr == nil && w.restart:
+		w.check(w.startAgain())
+	case commitErr != nil && w.undoTo != 0 && len(w.segments) > 0 && !errors.Is(commitErr, store.ErrPoisoned):
+		w.check(w.cut(w.undoTo))
+	}
+	if w.erasing = false; cap(w.record) > maxIdleBuffer {
+		w.body, w.record = nil, nil
+	}
+}
+
+// Close erases what is due, and closes the files.
+func (w *Writer) Close() {
+	w.Tidy()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.check(w.files.close())
+}

@@ -1,0 +1,26 @@
+package fold_test
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/foldtest"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
+	runtime "github.com/typedfold/fold/runtime"
+)
+
+func TestJournalIsOnByDefault(t *testing.T) {
+	for want, opt := range map[error]fold.Option{nil: nil, runtime.ErrNotCovered: fold.Journal(0, 0)} {
+		db := foldtest.Open(t, naturalv1fold.Test, opt)
+		_, err := db.Tables.Site.Put(bounded(t), shop)
+		must(t, err)
+		before := time.Now()
+		must(t, db.Tables.Site.Delete(bounded(t), shopKey))
+		if _, err = db.Tables.Site.Revert(bounded(t), naturalv1fold.SiteAll(), fold.RevertOptions{To: before}); !errors.Is(err, want) {
+			t.Errorf("Revert returns %v, want %v", err, want)
+		}
+		wantShop(t, db, want == nil)
+	}
+}

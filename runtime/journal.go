@@ -1,0 +1,188 @@
+package fold
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"sync"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/journal"
+	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// JournalOptions bound the journal: the values that a fold has replaced, which [Table.Log], [Table.Revert] and the fold command
+// read. The zero value keeps none, and removes one that the store has. A projection keeps none.
+type JournalOptions struct {
+	// MaxAge is how long a replaced value is kept. It goes within a sixteenth of that and ten seconds more.
+	MaxAge time.Duration
+	// MaxBytes limits the journal's files. The oldest changes go first.
+	MaxBytes int64
+}
+
+// minJournalBytes leaves room for more than the files' headers.
+const minJournalBytes = 64 << 10
+
+func (o JournalOptions) validate() error {
+	if o != (JournalOptions{}) && (o.MaxAge <= 0 || o.MaxBytes < minJournalBytes) {
+		return fmt.Errorf("option Journal has MaxAge %v and MaxBytes %d; give a positive age and at least %d bytes, or 0 for both to keep none",
+			o.MaxAge, o.MaxBytes, minJournalBytes)
+	}
+	return nil
+}
+
+// recorder passes the changes of each commit to a fold's journal.
+type recorder struct {
+	*journal.Writer
+	files  journal.Files
+	fold   *Fold
+	bucket kv.Bucket
+
+	// The commit in progress.
+	upcoming follower.Upcoming
+	skips    []protocol.Skip // by batch
+	written  bool
+}
+
+// openJournal opens or removes the store's journal.
+func (b *Builder) openJournal(f *Fold, follow *follower.Config) (err error) {
+	k, r := f.sink, &recorder{files: journal.Beside(b.store.Info().Path), fold: f, bucket: b.bucket}
+	if b.o.Journal == (JournalOptions{}) {
+		if err := journal.Remove(r.files); err != nil {
+			k.log.Warn("fold: the journal of an earlier run can't be removed", "err", err)
+		}
+		return nil
+	}
+	cfg := journal.Config{MaxAge: b.o.Journal.MaxAge, MaxBytes: b.o.Journal.MaxBytes, Scope: b.o.Scope, Log: k.log}
+	for _, t := range b.tables {
+		if !t.Schema.NoJournal {
+			t.journal, cfg.Tables = r, append(cfg.Tables, journal.Table{Pattern: t.Schema.Key(), Prefix: t.Schema.Prefix()})
+		}
+	}
+	r.Writer, err = journal.Open(r.files, b.store, cfg)
+	k.journal, follow.Journal = r, func(u follower.Upcoming) { r.upcoming = u }
+	return err
+}
+
+// keepJournal does the journal's background work until Close, even if the fold stops.
+func (f *Fold) keepJournal() {
+	ctx, stop := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	wg.Go(func() { f.countRows(ctx) })
+	wg.Go(func() {
+		for sleep := time.NewTicker(journal.TidyEvery); ; {
+			select {
+			case <-sleep.C:
+				f.sink.journal.Tidy()
+				f.sink.warnOfMassChanges()
+			case <-ctx.Done():
+				sleep.Stop()
+				f.sink.journal.Close()
+				return
+			}
+		}
+	})
+	_ = f.OnClose(func() { // nothing can have closed the fold yet
+		stop()
+		wg.Wait()
+	})
+}
+
+// begin, write and end do the journal's part of a commit, if there is a journal.
+func (r *recorder) begin(batches []*follower.Batch) {
+	if r == nil {
+		return
+	}
+	r.Begin(r.upcoming.Cursor, r.upcoming.Log, r.upcoming.Reloads)
+	r.skips = r.skips[:0]
+	for _, b := range batches {
+		var skip protocol.Skip
+		if !b.Injected() {
+			skip = r.Arrived(b.Arrival, b.Updates)
+		}
+		r.skips = append(r.skips, skip)
+	}
+}
+
+func (r *recorder) write(ops []store.Op) []store.Op {
+	if r == nil {
+		return ops
+	}
+	r.written = true
+	return r.Write(ops)
+}
+
+func (r *recorder) end(err error) {
+	if r != nil && r.written {
+		r.written = false
+		r.End(err)
+	}
+}
+
+// records reports whether the commit in progress adds the table's changes to a journal.
+func (t *table) records() bool { return t.journal != nil && t.journal.Recording() }
+
+// updates is events for one batch, and also yields the rejected puts that have no event, each with one whose op is 0.
+func (t *table) updates(b *follower.Batch) iter.Seq2[*kv.Update, *rowEvent] {
+	return func(yield func(*kv.Update, *rowEvent) bool) {
+		events, rejected := t.partOf(b).events, parsedOf(b).rejected
+		for len(events)+len(rejected) > 0 {
+			var e *rowEvent
+			if len(rejected) == 0 || len(events) > 0 && events[0].at <= rejected[0].at {
+				e, events = &events[0], events[1:]
+			} else if rejected[0].table == t {
+				e = &rowEvent{at: rejected[0].at}
+			}
+			if e == nil || len(rejected) > 0 && rejected[0].at == e.at {
+				rejected = rejected[1:]
+			}
+			if e != nil && !yield(&b.Updates[e.at], e) {
+				return
+			}
+		}
+	}
+}
+
+// replaced is what a journal entry needs of a key's newest value, beside the row.
+type replaced struct {
+	rejected bool
+	ttl      time.Duration
+}
+
+// stored returns that for the row in the store.
+func (r *recorder) stored(t *table, key string, row *rowcodec.Row) (p replaced, err error) {
+	newest := row.Record
+	if t.rejectedKeys.Load() > 0 {
+		newest, _, err = store.RowHeader(t.store, key)
+	}
+	if p.rejected = newest.Rejected; err == nil && row.Exists && r.upcoming.HasTTLs {
+		p.ttl, err = store.TTLOf(t.store, key, newest.Version.Seq())
+	}
+	return p, err
+}
+
+// add records an update of a row, and sets p to what it leaves.
+func (r *recorder) add(t *table, l *eventLink, old *rowcodec.Row, p *replaced) {
+	u := l.update
+	e := journal.Entry{
+		Key: u.Key, Op: l.event.op, At: protocol.Moment{Revision: u.Version.Seq(), UnixNano: u.UnixNano}, Skip: r.skips[l.batch],
+		Rejected: u.Rejected, Old: journal.ValueOf(old), OldRejected: p.rejected, Drops: t.drops(),
+	}
+	if e.Old.TTL = p.ttl; u.Rejected {
+		e.Op = OpPut
+	} else if p.ttl = u.TTL; !t.changesRow(e.Op) {
+		p.ttl = e.Old.TTL
+		return
+	}
+	if p.rejected = u.Rejected; l.injected {
+		e.At, e.Repaired = protocol.Moment{}, e.Op != OpAgedOut
+	}
+	if !e.Drops && old.Exists && (u.Rejected || e.Op != OpPut || !e.Old.Equal(&journal.Value{Exists: true, Bytes: u.Value, ContentType: u.ContentType})) {
+		t.churn.Note(u.Key, e.Op != OpPut, u.UnixNano)
+	}
+	r.Add(&e)
+}

@@ -1,0 +1,569 @@
+package fold_test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
+	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+var dayOfJournal = fold.JournalOptions{MaxAge: 24 * time.Hour, MaxBytes: 8 << 20}
+
+// undoNode is a fold with a journal, which a test can stop and start.
+type undoNode struct {
+	*tables
+	t       *testing.T
+	log     *kvtest.Log
+	backend backend
+	dir     string
+	o       fold.Options
+}
+
+func newUndoNode(t *testing.T, b backend, limits kvtest.Limits) *undoNode {
+	log := kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: limits})
+	return &undoNode{t: t, log: log, backend: b, dir: t.TempDir(), o: fold.Options{Journal: dayOfJournal}}
+}
+
+func (n *undoNode) start() *undoNode {
+	n.t.Helper()
+	n.tables = start(n.t, n.log, openStore(n.t, n.backend, n.dir), startOptions{fold: n.o})
+	n.hydrated(n.t)
+	return n
+}
+
+// applied returns the log's last revision once the node has it.
+func (n *undoNode) applied() fold.Seq {
+	n.t.Helper()
+	n.caughtUp(n.t, n.log)
+	return fold.Seq(n.log.Bounds().Last)
+}
+
+// write writes routes of tenant t, given as domain=node, or as domain= to delete one.
+func (n *undoNode) write(routes ...string) {
+	for _, r := range routes {
+		if domain, node, _ := strings.Cut(r, "="); node == "" {
+			n.log.Remove("route.t." + domain)
+		} else {
+			setRoute(n.t, n.log, route("t", domain, node))
+		}
+	}
+}
+
+// set is write, and waits for each, so that the node skips none.
+func (n *undoNode) set(routes ...string) (last fold.Seq) {
+	n.t.Helper()
+	for _, r := range routes {
+		n.write(r)
+		last = n.applied()
+	}
+	return last
+}
+
+func (n *undoNode) rows() string {
+	n.t.Helper()
+	var all []string
+	for _, row := range collect(n.t, n.routes.List(bounded(n.t), ft.RouteAll())) {
+		all = append(all, row.Key.Domain+"="+row.Value.NodeId)
+	}
+	return strings.Join(all, " ")
+}
+
+func (n *undoNode) changes() string {
+	n.t.Helper()
+	var all []string
+	for _, c := range collect(n.t, n.routes.Log(bounded(n.t), ft.RouteAll(), time.Time{})) {
+		all = append(all, fmt.Sprintf("%v:%s:%s>%s", c.Op, c.Key.Domain, c.Old.GetNodeId(), c.New.GetNodeId()))
+	}
+	return strings.Join(all, " ")
+}
+
+// revert reverts all routes, and checks the rows that the node reads at once.
+func (n *undoNode) revert(o fold.RevertOptions, want string) fold.Reverted[ft.RouteKey] {
+	n.t.Helper()
+	r, err := n.routes.Revert(bounded(n.t), ft.RouteAll(), o)
+	if got := n.rows(); err != nil || got != want {
+		n.t.Fatalf("revert with %+v: rows %q, error %v; want %q", o, got, err, want)
+	}
+	return r
+}
+
+func (n *undoNode) refuses(o fold.RevertOptions, why string) {
+	n.t.Helper()
+	before := n.log.Bounds().Last
+	_, err := n.routes.Revert(bounded(n.t), ft.RouteAll(), o)
+	if !errors.Is(err, fold.ErrNotCovered) || !strings.Contains(err.Error(), why) || n.log.Bounds().Last != before {
+		n.t.Fatalf("revert with %+v: error %v after %d writes; want a refusal with %q", o, err, n.log.Bounds().Last-before, why)
+	}
+}
+
+// journal returns the contents of the journal's files.
+func (n *undoNode) journal() []byte { return filesUnder(n.t, n.dir, ".undo1") }
+
+func filesUnder(t *testing.T, dir, suffix string) (all []byte) {
+	t.Helper()
+	err := filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+		if err == nil && e.Type().IsRegular() && strings.HasSuffix(path, suffix) {
+			var data []byte
+			data, err = os.ReadFile(path)
+			all = append(all, data...)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return all
+}
+
+func wantText(t *testing.T, what string, got any, want string) {
+	t.Helper()
+	if fmt.Sprint(got) != want {
+		t.Fatalf("%s: %v, want %s", what, got, want)
+	}
+}
+
+func toRevision(rev fold.Seq) fold.RevertOptions { return fold.RevertOptions{ToRevision: rev} }
+
+func TestRevertAndItsRevert(t *testing.T) {
+	eachBackend(t, func(t *testing.T, b backend) {
+		n := newUndoNode(t, b, kvtest.Limits{})
+		n.write("a=0", "a=1", "b=1", "c=1", "d=1")
+		wantText(t, "the first load's changes", n.start().changes(), "")
+		before := time.Now()
+		n.set("a=2", "a=3", "b=", "c=2", "c=1", "e=2")
+		n.close(t)
+		wantText(t, "changes", n.start().changes(), "put:a:1>2 put:a:2>3 delete:b:1> put:c:1>2 put:c:2>1 put:e:>2")
+
+		dry := n.revert(fold.RevertOptions{To: before, DryRun: true}, "a=3 c=1 d=1 e=2")
+		r := n.revert(fold.RevertOptions{To: before}, "a=1 b=1 c=1 d=1")
+		wantText(t, "dry run", dry, "{[route.t.a route.t.b] [route.t.e] [] [] 0 0}")
+		wantText(t, "result", r, "{[route.t.a route.t.b] [route.t.e] [] [] 12 14}")
+		n.set("b=9")
+		r = n.revert(fold.RevertOptions{ToRevision: r.First - 1, Until: r.Last}, "a=3 b=9 c=1 d=1 e=2")
+		wantText(t, "spared", r.Later, "[route.t.b]")
+		n.refuses(fold.RevertOptions{To: before.Add(-time.Hour)}, "it begins at")
+		n.refuses(toRevision(4), "after revision 5")
+	})
+}
+
+func TestRevertLosesNoWrite(t *testing.T) {
+	for name, at := range map[string]kvtest.Point{"before the read": kvtest.PointRead, "before the write": kvtest.PointWrite} {
+		for _, c := range []struct{ bad, later, want string }{{"a=2", "a=9", "a=9"}, {"a=2", "a=", ""}, {"a=", "a=9", "a=9"}, {"a=", "a=", ""}} {
+			n := newUndoNode(t, backends[0], kvtest.Limits{}).start()
+			good := n.set("a=1")
+			n.set(c.bad)
+			n.log.Inject(kvtest.Fault{At: at, Do: func(*kvtest.Log) { n.write(c.later) }})
+			r, err := n.routes.Revert(bounded(t), ft.RouteAll(), toRevision(good))
+			if n.applied(); err != nil || len(r.Later) != 1 || r.Last != 0 || n.rows() != c.want {
+				t.Errorf("%+v %s: %+v, error %v, rows %q", c, name, r, err, n.rows())
+			}
+		}
+	}
+}
+
+func TestRevertObeysTheFence(t *testing.T) {
+	n := newUndoNode(t, backends[0], kvtest.Limits{}).start()
+	good := n.set("a=1")
+	n.set("a=2")
+	if _, err := fold.Fence(bounded(t), n.log, "owner"); err != nil {
+		t.Fatal(err)
+	}
+	if r, err := n.routes.Revert(bounded(t), ft.RouteAll(), toRevision(good)); !errors.Is(err, fold.ErrFencedOut) || r.Restored != nil {
+		t.Fatalf("without the token: %+v, %v", r, err)
+	}
+	n.revert(fold.RevertOptions{ToRevision: good, FencingToken: "owner"}, "a=1")
+}
+
+func TestRevertAcrossDowntime(t *testing.T) {
+	for _, scope := range []kv.Scope{kv.AllKeys(), mustScope(t, "route.", "se", "d", "halted.")} {
+		n := newUndoNode(t, backends[0], kvtest.Limits{})
+		n.o.Scope, n.o.Batch.Max = scope, 1
+		good := n.start().set("z=1", "a=1", "b=1")
+		n.close(t)
+		n.write("b=2", "a=2")
+		during := time.Now()
+		n.write("c=2", "a=3")
+		n.start().refuses(fold.RevertOptions{To: during}, `perhaps to "route.t.a"`)
+		n.refuses(toRevision(good+2), "down or behind")
+		caughtUp := time.Now()
+		n.set("b=3")
+		n.revert(fold.RevertOptions{To: caughtUp}, "a=3 b=2 c=2 z=1")
+		n.revert(toRevision(good+1), "a=1 b=2 z=1")
+	}
+}
+
+func mustScope(t *testing.T, prefixes ...string) kv.Scope {
+	s, err := kv.Prefixes(prefixes...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func TestJournalStartsAgain(t *testing.T) {
+	for name, change := range map[string]func(*undoNode){
+		"a build without a journal ran": func(n *undoNode) { // it leaves the files alone
+			dir := store.SidePath(n.f.Status().Store.Path, "journal")
+			if err := os.Rename(dir, dir+".aside"); err != nil {
+				n.t.Fatal(err)
+			}
+			n.o.Journal = fold.JournalOptions{}
+			n.start().set("a=3")
+			n.close(n.t)
+			if n.o.Journal = dayOfJournal; os.Rename(dir+".aside", dir) != nil {
+				n.t.Fatal("the journal can't be moved back")
+			}
+		},
+		"the journal was turned off": func(n *undoNode) {
+			n.o.Journal = fold.JournalOptions{}
+			n.start().refuses(toRevision(1), "keeps none")
+			n.close(n.t)
+			wantText(n.t, "bytes left", len(n.journal()), "0")
+			n.o.Journal = dayOfJournal
+		},
+		"a repair listed the bucket": func(n *undoNode) { n.write("b=1", "b=2", "a=3") },
+		"a new log was adopted": func(n *undoNode) {
+			n.log.Recreate()
+			n.write("b=1", "a=3")
+			n.o.Repair.AdoptNewLog = true
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachBackend(t, func(t *testing.T, b backend) {
+				n := newUndoNode(t, b, kvtest.Limits{}).start()
+				n.set("a=first")
+				before := time.Now()
+				n.set("a=2")
+				n.close(t)
+				change(n)
+				n.start().refuses(fold.RevertOptions{To: before}, "it begins at")
+				if bytes.Contains(n.journal(), []byte("first")) {
+					t.Error("an earlier value is still in the files")
+				}
+				rows, since := n.rows(), time.Now()
+				n.set("a=4")
+				n.revert(fold.RevertOptions{To: since}, rows)
+			})
+		})
+	}
+}
+
+func TestRevertRefusesAnotherLog(t *testing.T) {
+	n := newUndoNode(t, backends[0], kvtest.Limits{}).start()
+	good := n.set("a=1")
+	n.set("a=2")
+	n.log.Recreate()
+	n.write("a=7", "a=8")
+	n.refuses(toRevision(good), "re-created")
+}
+
+func TestAddedTableLeavesTheJournal(t *testing.T) {
+	n := newUndoNode(t, backends[0], kvtest.Limits{})
+	b := fold.NewBuilder(n.log, openStore(t, n.backend, n.dir), fold.Options{Journal: dayOfJournal, Logger: quiet})
+	_, err := ft.RegisterRoute(b)
+	f, startErr := b.Start(bounded(t))
+	if err := errors.Join(err, startErr); err != nil {
+		t.Fatal(err)
+	}
+	n.tables = &tables{f: f}
+	n.hydrated(t)
+	good := n.set("a=1")
+	n.set("a=2")
+	n.close(t)
+	if _, err := n.start().settings.Revert(bounded(t), ft.SettingsAll(), toRevision(good)); !errors.Is(err, fold.ErrNotCovered) {
+		t.Errorf("the new table: %v", err)
+	}
+	n.revert(toRevision(good), "a=1")
+}
+
+func TestFailedCommitLeavesNoChange(t *testing.T) {
+	n := newUndoNode(t, backends[0], kvtest.Limits{})
+	failed := false
+	s := &faultStore{Store: openStore(t, n.backend, n.dir), apply: func(_ int, _ *store.Batch, c kv.Cursor) error {
+		if c.Revision() == 2 && !failed {
+			failed = true
+			return store.ErrDiskFull
+		}
+		return nil
+	}}
+	n.tables = start(t, n.log, s, startOptions{fold: n.o})
+	n.hydrated(t)
+	n.set("a=1", "a=2", "a=3")
+	wantText(t, "changes", n.changes(), "put:a:>1 put:a:1>2 put:a:2>3")
+}
+
+func TestUnwritableJournalFailsNoCommit(t *testing.T) {
+	n := newUndoNode(t, backends[0], kvtest.Limits{})
+	blocker := filepath.Join(n.dir, "fold.log.journal")
+	if err := os.WriteFile(blocker, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	n.start().set("a=1", "a=2")
+	if err := os.Remove(blocker); err != nil {
+		t.Fatal(err)
+	}
+	good := n.set("a=3")
+	n.set("a=4")
+	n.refuses(toRevision(good-1), "it begins at")
+	n.revert(toRevision(good), "a=3")
+}
+
+func TestRevertOfRejectedValues(t *testing.T) {
+	n := newUndoNode(t, backends[0], kvtest.Limits{}).start()
+	n.set("a=1", "b=1")
+	set(t, n.log, ft.DroppedKey{ID: 1}.String(), &foldtestv1.Dropped{Id: 1, Text: "good"})
+	n.log.Set("route.t.b", "\xff")
+	n.log.Set("route.t.c", "\xff")
+	good := n.applied()
+	n.log.Set("route.t.a", "\xff")
+	n.log.Set(ft.DroppedKey{ID: 1}.String(), "\xff")
+	n.set("b=2", "c=2")
+	r := n.revert(toRevision(good), "a=1 b=1 c=2")
+	wantText(t, "result", []any{r.Restored, r.Lost}, "[[route.t.a route.t.b] [route.t.c]]")
+	if _, err := n.dropped.Revert(bounded(t), ft.DroppedAll(), toRevision(good)); err != nil {
+		t.Fatal(err)
+	}
+	row, _ := get(t, n.dropped.Table, ft.DroppedKey{ID: 1})
+	wantText(t, "dropped row and rejected keys", []any{row.Value.GetText(), n.f.Status().RejectedKeys}, "[good 0]")
+}
+
+func TestRevertKeepsContentTypeAndTTL(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newUndoNode(t, backends[0], kvtest.Limits{AllowTTL: true})
+		ctx := t.Context()
+		session := func(id int64, user string, ttl time.Duration) {
+			if _, err := ft.NewSessionWriter(n.log, fold.WithTTL(ttl)).Put(ctx, &foldtestv1.Session{Region: "eu", Id: id, User: user}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		session(1, "long", time.Hour)
+		session(2, "short", time.Minute)
+		session(3, "replaced", time.Minute)
+		session(4, "long", time.Hour)
+		setRoute(t, n.log, route("t", "a", "1"))
+		e, _ := n.log.Get(ctx, "route.t.a")
+		if _, err := n.log.Put(ctx, e.Key, e.Value, kv.PutOptions{ContentType: "application/x-protobuf", TTL: time.Hour}); err != nil {
+			t.Fatal(err)
+		}
+		good := n.start().applied()
+		session(1, "bad", time.Hour)
+		session(3, "bad", time.Hour)
+		session(4, "bad", time.Second) // and then swept
+		n.set("a=2")
+		time.Sleep(10 * time.Minute)
+
+		r, err := n.sessions.Revert(bounded(t), ft.SessionAll(), toRevision(good))
+		ids := func(keys []ft.SessionKey) (all []int64) {
+			for _, k := range keys {
+				all = append(all, k.ID)
+			}
+			return all
+		}
+		wantText(t, "restored, lost, error", []any{ids(r.Restored), ids(r.Lost), err}, "[[1 4] [2 3] <nil>]")
+		e, _ = n.log.Get(ctx, r.Restored[0].String())
+		wantText(t, "the rest of the TTL", e.TTL.Round(time.Minute), "50m0s")
+		n.revert(toRevision(good), "a=1")
+		e, _ = n.log.Get(ctx, "route.t.a")
+		wantText(t, "a kept row", []any{e.ContentType, e.TTL}, "[application/x-protobuf 1h0m0s]")
+	})
+}
+
+func TestRevertOfEvictedRows(t *testing.T) {
+	for _, marker := range []bool{false, true} {
+		n := newUndoNode(t, backends[0], kvtest.Limits{Evicts: true}).start()
+		good := n.set("z=1", "a=1")
+		n.set("a=2", "b=2")
+		n.log.AgeOut("route.t.a", marker)
+		n.log.AgeOut("route.t.b", marker)
+		n.applied()
+		n.revert(toRevision(good), "a=1 z=1")
+	}
+}
+
+func TestSecretsStayOutOfTheJournal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newUndoNode(t, backends[0], kvtest.Limits{}).start()
+		for _, body := range []string{"secret", "other"} {
+			set(t, n.log, "doc.a", &foldtestv1.Doc{Path: "a", Body: body})
+			n.applied()
+		}
+		good := n.set("a=secret", "b=kept")
+		n.set("a=secret2", "b=2")
+		time.Sleep(2 * time.Hour) // into another file
+		if _, err := n.log.Delete(t.Context(), "route.t.a", kv.DeleteOptions{Purge: true}); err != nil {
+			t.Fatal(err)
+		}
+		n.applied()
+		n.set("a=3")
+		const want = "put:b:>kept put:b:kept>2 purge:a:> put:a:>3"
+		wantText(t, "changes at once", n.changes(), want)
+		time.Sleep(11 * time.Second)
+		if files := n.journal(); bytes.Contains(files, []byte("secret")) || !bytes.Contains(files, []byte("kept")) {
+			t.Errorf("the files hold %q", files)
+		}
+		wantText(t, "changes after the erasure", n.changes(), want)
+		wantText(t, "lost", n.revert(toRevision(good), "a=3 b=kept").Lost, "[route.t.a]")
+		if _, err := n.docs.Revert(bounded(t), ft.DocAll(), toRevision(good)); !errors.Is(err, fold.ErrNotCovered) {
+			t.Errorf("a table with no_journal: %v", err)
+		}
+	})
+}
+
+func TestJournalIsBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newUndoNode(t, backends[0], kvtest.Limits{})
+		n.o.Journal = fold.JournalOptions{MaxAge: time.Hour, MaxBytes: 64 << 10}
+		value := func(i int) string { return fmt.Sprint(i, strings.Repeat("x", 1000)) }
+		n.start()
+		for i := 1; i <= 200; i++ {
+			if n.set("a=" + value(i)); len(n.journal()) > 64<<10 {
+				t.Fatalf("%d bytes after %d writes", len(n.journal()), i)
+			}
+		}
+		n.refuses(toRevision(130), "it begins at")
+		time.Sleep(59 * time.Minute)
+		n.revert(toRevision(155), "a="+value(155))
+		time.Sleep(time.Hour + time.Hour/16 + 20*time.Second)
+		if files := n.journal(); bytes.Contains(files, []byte("xxx")) {
+			t.Errorf("%d bytes with values are left after MaxAge", len(files))
+		}
+		n.refuses(toRevision(200), "it begins at")
+
+		n.set("a=" + strings.Repeat("y", 70<<10))
+		good := n.set("a=1") // its entry alone is too large
+		n.set("a=2")
+		n.refuses(toRevision(good-1), "it begins at")
+		n.revert(toRevision(good), "a=1")
+	})
+}
+
+// TestRevertMatchesTheLog compares reverts to random revisions with the log's own history, across restarts, lost watches and
+// damaged files.
+func TestRevertMatchesTheLog(t *testing.T) {
+	reverted, refused := 0, 0
+	for seed := range uint64(30) {
+		synctest.Test(t, func(t *testing.T) {
+			rnd, n := rand.New(rand.NewPCG(seed, 0)), newUndoNode(t, backends[0], kvtest.Limits{})
+			n.o.Batch.Max, n.o.Journal.MaxBytes = 1+rnd.IntN(4), 64<<10
+			n.start().set("z=0")
+			write := func() {
+				for range 1 + rnd.IntN(4) {
+					n.write(fmt.Sprintf("%c=%s", 'a'+rnd.IntN(5), []string{"", fmt.Sprint(rnd.Int(), strings.Repeat("x", 500))}[min(rnd.IntN(4), 1)]))
+				}
+			}
+			for range 40 {
+				switch rnd.IntN(8) {
+				case 0:
+					n.close(t)
+					if files, _ := filepath.Glob(n.dir + "/*.journal/*"); rnd.IntN(3) == 0 {
+						_ = os.Truncate(files[rnd.IntN(len(files))], rnd.Int64N(3000))
+					}
+					write()
+					n.start()
+				case 1:
+					n.log.LoseWatches()
+					write()
+				case 2, 3:
+					last := uint64(n.applied())
+					to := last - rnd.Uint64N(min(last, 25))
+					if _, err := n.routes.Revert(bounded(t), ft.RouteAll(), toRevision(fold.Seq(to))); errors.Is(err, fold.ErrNotCovered) {
+						refused++
+					} else if got, want := valuesAt(n.log, n.log.Bounds().Last), valuesAt(n.log, to); err != nil || !slices.Equal(got, want) {
+						t.Fatalf("seed %d: revert from %d to %d: error %v\n got %.40q\nwant %.40q", seed, last, to, err, got, want)
+					} else {
+						reverted++
+					}
+				default:
+					write()
+				}
+				synctest.Wait()
+			}
+		})
+	}
+	if reverted < 100 || refused < 10 {
+		t.Errorf("%d reverts and %d refusals are too few to show anything", reverted, refused)
+	}
+}
+
+func valuesAt(log *kvtest.Log, revision uint64) (all []string) {
+	for key, e := range log.Truth(kv.AllKeys(), revision) {
+		all = append(all, key+string(e.Value))
+	}
+	slices.Sort(all)
+	return all
+}
+
+func TestMassChange(t *testing.T) {
+	each := func(n *undoNode, from, to int, node string) {
+		for i := from; i < to; i++ {
+			n.write(fmt.Sprint("d", i, "=", node))
+		}
+		synctest.Wait()
+	}
+	for name, c := range map[string]struct {
+		rows   int
+		change func(*undoNode)
+		want   string
+	}{
+		"an overwrite of a tenth": {1000, func(n *undoNode) { each(n, 0, 100, "bad") }, "1m 100 0 1000"},
+		"less than that":          {1000, func(n *undoNode) { each(n, 0, 99, "bad") }, ""},
+		"the same values":         {1000, func(n *undoNode) { each(n, 0, 1000, "good") }, ""},
+		"new rows":                {100, func(n *undoNode) { each(n, 100, 1000, "new") }, ""},
+		"a small table":           {19, func(n *undoNode) { each(n, 0, 19, "bad") }, ""},
+		"a few busy rows": {1000, func(n *undoNode) {
+			for i := range 100 {
+				each(n, 0, 10, fmt.Sprint(i))
+			}
+		}, ""},
+		"22 deletes a minute": {4300, func(n *undoNode) {
+			for i := range 20 {
+				time.Sleep(61 * time.Second)
+				each(n, 22*i, 22*i+22, "")
+			}
+		}, "1h 0 440 4300"},
+		"deletes over a day": {1000, func(n *undoNode) {
+			for i := range 24 {
+				time.Sleep(time.Hour)
+				each(n, 30*i, 30*i+15, "")
+			}
+		}, ""},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newUndoNode(t, backends[0], kvtest.Limits{})
+			each(n, 0, c.rows, "good")
+			n.start()
+			synctest.Wait()
+			c.change(n)
+			time.Sleep(2 * time.Minute) // it is found without a call of Status
+			got := ""
+			if m := n.f.Status().Tables[0].MassChange; m != nil {
+				got = fmt.Sprint(m.Within, " ", m.Overwritten, m.Removed, m.Rows)
+			}
+			wantText(t, name, got, c.want)
+		})
+	}
+	synctest.Test(t, func(t *testing.T) {
+		n := newUndoNode(t, backends[0], kvtest.Limits{})
+		each(n, 0, 20_000, "good")
+		n.start()
+		each(n, 0, 10_000, "bad")
+		if s := n.f.Status().Tables[0]; s.ChangedMinute < 0.4 || s.ChangedMinute > 0.6 || s.ChangedHour != s.ChangedMinute {
+			t.Errorf("half of a large table is estimated at %v and %v", s.ChangedMinute, s.ChangedHour)
+		}
+	})
+}

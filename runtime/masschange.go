@@ -1,0 +1,80 @@
+package fold
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/journal"
+)
+
+// MassChange reports that at least 20 rows of a table were overwritten with other values or deleted, and that they were a tenth
+// of it within a minute or a quarter within an hour, or that a tenth was deleted within an hour. Counts above 2,048 are estimates.
+type MassChange struct {
+	// Last is the server's time of the latest change, and Within is "1m" or "1h".
+	Last        time.Time `json:"last"`
+	Within      string    `json:"within"`
+	Overwritten uint64    `json:"overwritten"`
+	Removed     uint64    `json:"removed"`
+	// Rows counts the table's rows and the removed ones.
+	Rows uint64 `json:"rows"`
+}
+
+const minMassChange = 20
+
+// churn follows how much of a table changes.
+type churn struct {
+	journal.Churn
+	mass atomic.Pointer[MassChange]
+	// Used by the journal's goroutine alone.
+	warned   time.Time // MassChange.Last of the last warning
+	warnings throttle
+}
+
+// countRows makes the fold maintain the row counts that mass changes are measured by.
+func (f *Fold) countRows(ctx context.Context) {
+	for f.follower.WaitHydrated(ctx) != nil { // as for a denied watch, which the fold retries
+		select {
+		case <-time.After(journal.TidyEvery):
+		case <-ctx.Done():
+			return
+		}
+	}
+	for _, t := range f.sink.tables {
+		if t.journal != nil && !t.drops() {
+			_, _ = (&view{t: t}).count(ctx, rawPrefix{text: t.Schema.Prefix()}) // reads and commits report a failing store
+		}
+	}
+}
+
+// addChurn fills in the shares and the mass change of a table's status.
+func (t *table) addChurn(s *TableStatus) {
+	if rows := t.count.shown.Load(); rows >= 0 && t.journal != nil {
+		minute, hour := t.churn.Count()
+		s.ChangedHour = t.churn.check(hour, "1h", uint64(rows), 4)
+		s.ChangedMinute = t.churn.check(minute, "1m", uint64(rows), 10)
+	}
+	if m := t.churn.mass.Load(); m != nil {
+		s.MassChange = new(*m)
+	}
+}
+
+// check returns the share of the rows that changed, and notes a mass change if that is one in oneIn or more.
+func (c *churn) check(w journal.Changed, within string, left, oneIn uint64) float64 {
+	rows, changed := left+w.Removed, w.Overwritten+w.Removed
+	if changed >= minMassChange && changed*oneIn >= rows || w.Removed >= minMassChange && w.Removed*10 >= rows {
+		c.mass.Store(&MassChange{Last: w.Last, Within: within, Overwritten: w.Overwritten, Removed: w.Removed, Rows: rows})
+	}
+	return min(float64(changed)/float64(max(rows, 1)), 1)
+}
+
+func (k *tableSink) warnOfMassChanges() {
+	for _, t := range k.tables {
+		var s TableStatus
+		t.addChurn(&s)
+		if m := s.MassChange; m != nil && m.Last.After(t.churn.warned) && t.churn.warnings.allow() {
+			t.churn.warned = m.Last
+			k.log.Warn("fold: mass change", "table", t.Name, "overwritten", m.Overwritten, "removed", m.Removed, "rows", m.Rows, "within", m.Within)
+		}
+	}
+}

@@ -1,0 +1,195 @@
+package fold
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/typedfold/fold/internal/fold/journal"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// ErrNotCovered means that the table has no journal, or that the journal does not have the rows at the requested time.
+var ErrNotCovered = journal.ErrNotCovered
+
+// Change is one change of a row in the journal.
+type Change[K Key, V proto.Message] struct {
+	Key K
+	// Op is OpAgedOut if retention removed the row.
+	Op Op
+	// Rejected is true for a put that the table rejected.
+	Rejected bool
+	// Old and New are the row before and after. Each is nil if there was none, or if it was purged since.
+	Old, New V
+	// Revision and Time are those of the write. For the change of a sweep or an audit they are the next revision and the node's time.
+	Revision Seq
+	Time     time.Time
+}
+
+// Log yields the changes of the rows in a prefix after a time, oldest first. The zero time selects all that the journal has; for
+// an earlier time than that, the error matches ErrNotCovered. Writes that were replaced before the fold received them are missing.
+//
+//go:noinline
+func (t *Table[K, V]) Log(ctx context.Context, p Prefix[K], since time.Time) iter.Seq2[Change[K, V], error] {
+	return func(yield func(Change[K, V], error) bool) {
+		err := t.v.log(ctx, p.raw, since, func(c *journal.Change, k anyKey, before, after any) bool {
+			out := Change[K, V]{Key: *k.(*K), Op: c.Op, Rejected: c.Rejected, Revision: Seq(c.At.Revision), Time: time.Unix(0, c.At.UnixNano)}
+			out.Old, _ = before.(V)
+			out.New, _ = after.(V)
+			return yield(out, nil)
+		})
+		if err != nil {
+			yield(Change[K, V]{}, err)
+		}
+	}
+}
+
+// RevertOptions select the changes that Revert undoes.
+type RevertOptions struct {
+	// To is the time whose rows are restored. If it is zero, they are those at ToRevision, which must then not be 0.
+	To         time.Time
+	ToRevision Seq
+	// Until, if not 0, leaves the rows alone that were written after this revision.
+	Until Seq
+	// DryRun returns what would be done, and writes nothing.
+	DryRun bool
+	// FencingToken is as in WithFencingToken.
+	FencingToken string
+}
+
+// Reverted is the result of Revert. Keys are in the order of their text.
+type Reverted[K Key] struct {
+	// Restored has the rows that got their earlier value, and Deleted those that did not exist then.
+	Restored, Deleted []K
+	// Later has the rows that were left alone because of a write after Until, or during the revert.
+	Later []K
+	// Lost has the rows that were left alone because their earlier value was purged, has expired or was rejected.
+	Lost []K
+	// First and Last are the revisions of the first and the last write, or 0. To undo them, revert to First-1 until Last.
+	First, Last Seq
+}
+
+// Revert gives the rows in a prefix the values that this node read at an earlier time, and returns once the fold has applied
+// that. It writes each row to the bucket, with its content type and TTL, on condition that the row has not been written since. The
+// writes are not atomic; after an error the result lists those that are known to be done.
+//
+// If the journal does not have the rows at that time, nothing is written and the error matches ErrNotCovered.
+//
+//go:noinline
+func (t *Table[K, V]) Revert(ctx context.Context, p Prefix[K], o RevertOptions) (r Reverted[K], err error) {
+	lists := [...]*[]K{listRestored: &r.Restored, listDeleted: &r.Deleted, listLater: &r.Later, listLost: &r.Lost}
+	r.First, r.Last, err = t.v.revert(ctx, p.raw, o, func(list int, k anyKey) { *lists[list] = append(*lists[list], *k.(*K)) })
+	return r, err
+}
+
+// The lists of Reverted.
+const (
+	listRestored = iota
+	listDeleted
+	listLater
+	listLost
+)
+
+// history reads the journal of the rows in a prefix.
+func (v *view) history(ctx context.Context, p rawPrefix, since protocol.Point) (_ *journal.History, err error) {
+	t := v.t
+	live, err := t.live()
+	if err = errors.Join(p.err, err); err != nil {
+		return nil, err
+	}
+	if t.journal == nil {
+		return nil, fmt.Errorf("%w: the fold keeps none, or the table has no_journal", ErrNotCovered)
+	}
+	snap, ok := v.snap.(store.Snapshot)
+	if !ok {
+		if snap, err = live.Snapshot(); err != nil {
+			return nil, err
+		}
+		defer func() { err = errors.Join(err, snap.Close()) }()
+	}
+	owns := func(key string) bool { return t.owns(key) && t.ValidKey(key) }
+	return journal.Read(ctx, t.journal.files, snap, snap.Cursor(), journal.Query{Prefix: p.text, Pattern: t.Schema.Key(), Owns: owns, Since: since})
+}
+
+func (v *view) log(ctx context.Context, p rawPrefix, since time.Time, yield func(c *journal.Change, k anyKey, before, after any) bool) error {
+	h, err := v.history(ctx, p, journal.PointAt(since))
+	if err == nil && !since.IsZero() {
+		err = h.Covers(journal.PointAt(since), 0)
+	}
+	if err != nil {
+		return fmt.Errorf("log of table %s: %w", v.t.Name, err)
+	}
+	k := v.t.newKey()
+	for _, c := range h.Changes {
+		var rows [2]any
+		err := v.t.parseKey(c.Key, k)
+		for i, value := range [...]*journal.Value{&c.Old, &c.New} {
+			if value.Exists && err == nil {
+				rows[i], err = v.t.decode(value.Bytes, value.ContentType, k, nil)
+			}
+		}
+		if err != nil {
+			return fmt.Errorf("log of table %s: key %q at revision %d: %w", v.t.Name, c.Key, c.At.Revision, err)
+		}
+		if !yield(c, k, rows[0], rows[1]) {
+			break
+		}
+	}
+	return nil
+}
+
+func (v *view) revert(ctx context.Context, p rawPrefix, o RevertOptions, add func(list int, k anyKey)) (first, last Seq, err error) {
+	plan, err := v.planRevert(ctx, p, o)
+	if err != nil {
+		return 0, 0, fmt.Errorf("revert table %s: %w", v.t.Name, err)
+	}
+	r, fence := v.t.journal, &fencing{token: o.FencingToken}
+	if !o.DryRun {
+		err = plan.Write(ctx, r.bucket, func(ctx context.Context, send func(uint64) error) error { return fence.write(ctx, r.bucket, send) }, func(int) {})
+	}
+	k := v.t.newKey()
+	for _, s := range plan.Steps {
+		_ = v.t.parseKey(s.Key, k) // the history has only valid keys
+		switch {
+		case s.Verdict == protocol.RevertLater:
+			add(listLater, k)
+		case s.Verdict != protocol.RevertWrite:
+			add(listLost, k)
+		case s.Written == 0 && !o.DryRun:
+		case s.Then.Exists:
+			add(listRestored, k)
+		default:
+			add(listDeleted, k)
+		}
+	}
+	from, to := plan.Revisions()
+	if err == nil && to != 0 && ctx.Value(inHook{}) == nil {
+		err = r.fold.WaitApplied(ctx, Seq(to))
+	}
+	if err != nil {
+		err = fmt.Errorf("revert table %s: %w", v.t.Name, err)
+	}
+	return Seq(from), Seq(to), err
+}
+
+func (v *view) planRevert(ctx context.Context, p rawPrefix, o RevertOptions) (*journal.Plan, error) {
+	if o.To.IsZero() == (o.ToRevision == 0) {
+		return nil, errors.New("give one of the options To and ToRevision")
+	}
+	to := journal.PointAt(o.To)
+	to.Revision = o.ToRevision.Seq()
+	h, err := v.history(ctx, p, to)
+	if err != nil {
+		return nil, err
+	}
+	log, err := v.t.journal.bucket.Info(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return h.Plan(log, to, protocol.Point{Revision: o.Until.Seq()})
+}

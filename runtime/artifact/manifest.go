@@ -88,15 +88,16 @@ func (m *Manifest) Size() int64 {
 	return n
 }
 
-// The JSON form. Nanosecond times are strings, since a reader might parse numbers as floats.
+// The JSON form. Nanosecond times are strings, since a reader might parse numbers as floats. A member is a pointer where Parse
+// must distinguish a missing one from its zero value.
 type (
 	wireManifest struct {
 		Schema  int               `json:"schema_version"`
 		Backend string            `json:"backend"`
-		Format  string            `json:"backend_version"`
-		Cursor  string            `json:"cursor_hex"`
-		Created int64             `json:"created_at_unix"`
-		Bucket  string            `json:"bucket,omitempty"`
+		Format  *string           `json:"backend_version"`
+		Cursor  *string           `json:"cursor_hex"`
+		Created *int64            `json:"created_at_unix"`
+		Bucket  *string           `json:"bucket,omitempty"`
 		Scope   any               `json:"scope,omitempty"`
 		Log     *wireLog          `json:"log,omitempty"`
 		Owed    *wireAudit        `json:"owed,omitempty"`
@@ -105,21 +106,21 @@ type (
 	}
 	wireFile struct {
 		Path string `json:"path"`
-		Size int64  `json:"size"`
+		Size *int64 `json:"size"`
 		Hash string `json:"blake3"`
 	}
 	wireLog struct {
-		Created int64        `json:"created_unix_nano,string"`
-		Age     int64        `json:"age_limit_nano,string,omitempty"`
+		Created *int64       `json:"created_unix_nano,string"`
+		Age     *int64       `json:"age_limit_nano,string,omitempty"`
 		Samples []wireSample `json:"samples"`
 	}
 	wireSample struct {
-		Revision uint64 `json:"revision"`
-		UnixNano int64  `json:"unix_nano,string"`
+		Revision *uint64 `json:"revision"`
+		UnixNano *int64  `json:"unix_nano,string"`
 	}
 	wireAudit struct {
 		Why []string `json:"why"`
-		At  uint64   `json:"at"`
+		At  *uint64  `json:"at"`
 	}
 )
 
@@ -132,8 +133,8 @@ const (
 
 func (m *Manifest) wire() *wireManifest {
 	w := &wireManifest{
-		Schema: Schema, Backend: m.Backend, Format: m.Format, Cursor: hex.EncodeToString(m.Cursor.AppendBytes(nil)),
-		Created: m.Created.Unix(), Bucket: m.Bucket, Schemas: m.Schemas, Files: make([]wireFile, len(m.Files)),
+		Schema: Schema, Backend: m.Backend, Format: &m.Format, Cursor: new(hex.EncodeToString(m.Cursor.AppendBytes(nil))),
+		Created: new(m.Created.Unix()), Bucket: unlessZero(m.Bucket), Schemas: m.Schemas, Files: make([]wireFile, len(m.Files)),
 	}
 	switch {
 	case m.HasScope && m.Scope.IsAll():
@@ -142,18 +143,25 @@ func (m *Manifest) wire() *wireManifest {
 		w.Scope = map[string][]string{scopePrefixes: m.Scope.List()}
 	}
 	if m.Log.CreatedUnixNano != 0 || m.Log.AgeLimit != 0 || len(m.Log.Samples) > 0 {
-		w.Log = &wireLog{Created: m.Log.CreatedUnixNano, Age: m.Log.AgeLimit, Samples: []wireSample{}}
+		w.Log = &wireLog{Created: &m.Log.CreatedUnixNano, Age: unlessZero(m.Log.AgeLimit), Samples: []wireSample{}}
 		for _, s := range m.Log.Samples {
-			w.Log.Samples = append(w.Log.Samples, wireSample(s))
+			w.Log.Samples = append(w.Log.Samples, wireSample{&s.Revision, &s.UnixNano})
 		}
 	}
 	if m.Owed.Why != 0 {
-		w.Owed = &wireAudit{Why: strings.Split(m.Owed.Why.String(), "+"), At: m.Owed.At}
+		w.Owed = &wireAudit{Why: strings.Split(m.Owed.Why.String(), "+"), At: &m.Owed.At}
 	}
 	for i, f := range m.Files {
-		w.Files[i] = wireFile{f.Path, f.Size, f.Hash.String()}
+		w.Files[i] = wireFile{f.Path, &f.Size, f.Hash.String()}
 	}
 	return w
+}
+
+func unlessZero[T comparable](v T) *T {
+	if v == *new(T) {
+		return nil
+	}
+	return &v
 }
 
 // sealed encodes m and parses the result, which sets Bytes.

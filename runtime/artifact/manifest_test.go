@@ -217,6 +217,10 @@ func TestManifestsRefused(t *testing.T) {
 		"sample without time": replaced(t, `"unix_nano": "1700000001000000001"`, `"revision": 4`),
 		"too many samples":    replaced(t, `"samples": [`, `"samples": [`+strings.Repeat(`{"revision":1,"unix_nano":"1"},`, maxSamples)),
 		"schema record twice": replaced(t, `"x.v1.Host":`, `"x.v1.Host": "", "x.v1.Host":`),
+		"no cursor":           replaced(t, `"cursor_hex": "000000000000002a000008030100000000000000",`, ``),
+		"bucket null":         replaced(t, `"hosts"`, `null`),
+		"log without time":    replaced(t, `"created_unix_nano": "1700000000123456789",`, ``),
+		"log time minus zero": replaced(t, `"1700000000123456789"`, `"-0"`),
 		"record as a number":  replaced(t, `"key: n.{id} <&>\n"`, `1`),
 
 		"absolute": file(`/data/sub/a`), "traversal": file(`data/../a`), "out": file(`../data/a`), "dot": file(`data/./a`),

@@ -2,14 +2,18 @@ package artifact
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
-	"strconv"
 	"time"
 	"unicode/utf8"
+
+	jsonv2 "github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -25,14 +29,11 @@ func Parse(b []byte) (Manifest, error) {
 	if !utf8.Valid(b) {
 		return Manifest{}, invalid(ManifestName, "invalid UTF-8")
 	}
-	schema, err := schemaOf(b)
-	if err != nil {
+	if err := checkSchema(b); err != nil {
 		return Manifest{}, err
 	}
 	m := Manifest{raw: b}
-	p := parser{dec: json.NewDecoder(bytes.NewReader(b)), schema: schema}
-	p.dec.UseNumber()
-	if err := p.manifest(&m); err != nil {
+	if err := m.decode(); err != nil {
 		return Manifest{}, invalidFor(err, ManifestName, "cannot be parsed")
 	}
 	if err := m.validate(); err != nil {
@@ -41,205 +42,84 @@ func Parse(b []byte) (Manifest, error) {
 	return m, nil
 }
 
-// schemaOf reads the schema version first, since the rest may be in an unknown schema. It also
+// checkSchema reads the schema version first, since the rest may be in an unknown schema. It also
 // checks that b is a single JSON value.
-func schemaOf(b []byte) (int, error) {
+func checkSchema(b []byte) error {
 	var head struct {
 		Schema int `json:"schema_version"`
 	}
 	if err := json.Unmarshal(b, &head); err != nil {
-		return 0, invalidFor(err, ManifestName, "cannot be parsed")
+		return invalidFor(err, ManifestName, "cannot be parsed")
 	}
 	if head.Schema > Schema {
-		return 0, invalidFor(store.ErrFormat, ManifestName, "schema %d, this build reads 1 to %d", head.Schema, Schema)
+		return invalidFor(store.ErrFormat, ManifestName, "schema %d, this build reads 1 to %d", head.Schema, Schema)
 	}
-	return head.Schema, nil
+	return nil
 }
 
-// parser is a strict, token-based JSON reader.
-type parser struct {
-	dec    *json.Decoder
-	schema int
+const (
+	// maxUnix is the year 9999's end.
+	maxUnix = 253402300799
+	// maxSamples is far more than a fold records.
+	maxSamples = 64
+	// maxTokens bounds the memory of decoding. A file takes eight.
+	maxTokens = 10 * MaxFiles
+)
+
+// loneSurrogates accepts escapes such as \ud800. Parse has checked the bytes themselves.
+var loneSurrogates = jsontext.AllowInvalidUTF8(true)
+
+// checkTokens rejects what decoding would turn into a zero value: null and -0.
+func checkTokens(b []byte) error {
+	dec := jsontext.NewDecoder(bytes.NewBuffer(b), loneSurrogates)
+	for range maxTokens {
+		tok, err := dec.ReadToken()
+		switch {
+		case err == io.EOF:
+			return nil
+		case err != nil:
+			return err
+		case tok.Kind() == 'n' && dec.StackPointer() != "/scope":
+			return fmt.Errorf("%q is null", dec.StackPointer())
+		case tok.String() == "-0" && (tok.Kind() == '0' || jsontext.Pointer("/log").Contains(dec.StackPointer())):
+			return fmt.Errorf("%q is not a canonical integer", dec.StackPointer())
+		}
+	}
+	return fmt.Errorf("%w: more than %d JSON tokens", ErrTooLarge, maxTokens)
 }
 
-// member reads the value of one member of an object.
-type member struct {
-	name     string
-	optional bool
-	read     func() error
-}
-
-func (p *parser) manifest(m *Manifest) error {
-	members := []member{
-		{"schema_version", false, func() error { return p.integer(&m.Schema) }},
-		{"backend", false, func() error { return p.text(&m.Backend) }},
-		{"backend_version", false, func() error { return p.text(&m.Format) }},
-		{"cursor_hex", false, func() error { return p.cursor(&m.Cursor) }},
-		{"created_at_unix", false, func() error { return p.created(&m.Created) }},
-		{"files", false, func() error { return p.files(m) }},
-		{"scope", p.schema != 2, func() error { return p.scope(m) }},
-	}
-	if p.schema >= 3 {
-		members = append(members,
-			member{"bucket", true, func() error { return p.text(&m.Bucket) }},
-			member{"log", true, func() error { return p.log(&m.Log) }},
-			member{"owed", true, func() error { return p.pendingAudit(&m.Owed) }},
-			member{"schemas", true, func() error { return p.schemas(m) }},
-		)
-	}
-	if err := p.object(members); err != nil {
+// decode sets m from m.raw. validate finds the missing members that are no pointers in wireManifest.
+func (m *Manifest) decode() (err error) {
+	if err := checkTokens(m.raw); err != nil {
 		return err
 	}
-	switch {
-	case p.schema == 1 && m.HasScope:
+	var w wireManifest
+	switch err := jsonv2.Unmarshal(m.raw, &w, jsonv2.RejectUnknownMembers(true), loneSurrogates); {
+	case err != nil:
+		return err
+	case w.Format == nil || w.Cursor == nil || w.Created == nil:
+		return errors.New("backend_version, cursor_hex or created_at_unix is missing")
+	case *w.Created < 0 || *w.Created > maxUnix:
+		return fmt.Errorf("time %d is out of range", *w.Created)
+	case w.Schema < 3 && (w.Bucket != nil || w.Log != nil || w.Owed != nil || w.Schemas != nil):
+		return fmt.Errorf("schema %d has no bucket, log, owed or schemas", w.Schema)
+	case w.Schema == 1 && w.Scope != nil:
 		return errors.New("schema 1 has no scope")
-	case p.schema == 2 && !m.HasScope:
+	case w.Schema == 2 && w.Scope == nil:
 		return errors.New("schema 2 must have a scope")
 	}
-	return nil
-}
-
-func (p *parser) object(members []member) error {
-	if err := p.delim('{'); err != nil {
-		return err
+	m.Schema, m.Backend, m.Format, m.Created, m.Schemas = w.Schema, w.Backend, *w.Format, time.Unix(*w.Created, 0).UTC(), w.Schemas
+	if w.Bucket != nil {
+		m.Bucket = *w.Bucket
 	}
-	return p.members(members)
-}
-
-// members reads the rest of an object after its opening brace.
-func (p *parser) members(members []member) error {
-	var seen uint64
-	err := p.each(func(name string) error {
-		i := slices.IndexFunc(members, func(m member) bool { return m.name == name })
-		switch {
-		case i < 0:
-			return fmt.Errorf("unknown member %q in schema %d", name, p.schema)
-		case seen&(1<<i) != 0:
-			return fmt.Errorf("%q appears twice", name)
-		}
-		seen |= 1 << i
-		if err := members[i].read(); err != nil {
-			return fmt.Errorf("%s: %w", name, err)
-		}
-		return nil
-	})
+	cursor, err := lowerHex(*w.Cursor)
+	if err == nil {
+		m.Cursor, err = kv.ParseCursor(cursor)
+	}
 	if err != nil {
-		return err
+		return fmt.Errorf("cursor_hex: %w", err)
 	}
-	for i, m := range members {
-		if !m.optional && seen&(1<<i) == 0 {
-			return fmt.Errorf("%q is missing", m.name)
-		}
-	}
-	return nil
-}
-
-// each calls read for each member after an object's opening brace.
-func (p *parser) each(read func(name string) error) error {
-	for p.dec.More() {
-		var name string
-		if err := p.text(&name); err != nil {
-			return err
-		}
-		if err := read(name); err != nil {
-			return err
-		}
-	}
-	return p.delim('}')
-}
-
-// list calls read for each element of a list.
-func (p *parser) list(read func() error) error {
-	if err := p.delim('['); err != nil {
-		return err
-	}
-	return p.elements(read)
-}
-
-// elements reads the rest of a list after its opening bracket.
-func (p *parser) elements(read func() error) error {
-	for i := 0; p.dec.More(); i++ {
-		if err := read(); err != nil {
-			return fmt.Errorf("element %d: %w", i, err)
-		}
-	}
-	return p.delim(']')
-}
-
-func (p *parser) delim(want json.Delim) error {
-	tok, err := p.dec.Token()
-	if err == nil && tok != want {
-		return fmt.Errorf("got %v, want %v", tok, want)
-	}
-	return err
-}
-
-func (p *parser) text(into *string) error {
-	tok, err := p.dec.Token()
-	if err != nil {
-		return err
-	}
-	s, ok := tok.(string)
-	if !ok {
-		return fmt.Errorf("%v is not a string", tok)
-	}
-	*into = s
-	return nil
-}
-
-// number returns the text of the next number, which must be quoted or not as given.
-func (p *parser) number(quoted bool) (string, error) {
-	tok, err := p.dec.Token()
-	if err != nil {
-		return "", err
-	}
-	if s, ok := tok.(string); ok && quoted {
-		return s, nil
-	}
-	if n, ok := tok.(json.Number); ok && !quoted {
-		return n.String(), nil
-	}
-	return "", fmt.Errorf("%v is not a number, or is quoted incorrectly", tok)
-}
-
-func (p *parser) integer(into *int) error {
-	n, err := p.signed(false)
-	*into = int(n)
-	return err
-}
-
-func (p *parser) signed(quoted bool) (int64, error) {
-	s, err := p.number(quoted)
-	if err != nil {
-		return 0, err
-	}
-	n, err := strconv.ParseInt(s, 10, 64)
-	if err == nil && strconv.FormatInt(n, 10) != s {
-		err = fmt.Errorf("%q is not a canonical integer", s)
-	}
-	return n, err
-}
-
-func (p *parser) unsigned(into *uint64) error {
-	s, err := p.number(false)
-	if err != nil {
-		return err
-	}
-	*into, err = strconv.ParseUint(s, 10, 64)
-	return err
-}
-
-func (p *parser) cursor(c *kv.Cursor) error {
-	var s string
-	if err := p.text(&s); err != nil {
-		return err
-	}
-	b, err := lowerHex(s)
-	if err != nil {
-		return err
-	}
-	*c, err = kv.ParseCursor(b)
-	return err
+	return cmp.Or(m.setFiles(w.Files), m.setScope(w.Scope), m.setLog(w.Log), m.setPendingAudit(w.Owed))
 }
 
 func lowerHex(s string) ([]byte, error) {
@@ -250,147 +130,82 @@ func lowerHex(s string) ([]byte, error) {
 	return b, err
 }
 
-// maxUnix is the year 9999's end.
-const maxUnix = 253402300799
-
-func (p *parser) created(t *time.Time) error {
-	n, err := p.signed(false)
-	if err == nil && (n < 0 || n > maxUnix) {
-		err = fmt.Errorf("time %d is out of range", n)
+func (m *Manifest) setFiles(files []wireFile) error {
+	if len(files) > MaxFiles {
+		return fmt.Errorf("%w: more than %d files", ErrTooLarge, MaxFiles)
 	}
-	*t = time.Unix(n, 0).UTC()
-	return err
-}
-
-func (p *parser) files(m *Manifest) error {
-	return p.list(func() error {
-		if len(m.Files) == MaxFiles {
-			return fmt.Errorf("%w: more than %d files", ErrTooLarge, MaxFiles)
+	for i, f := range files {
+		hash, err := lowerHex(f.Hash)
+		if err != nil || len(hash) != len(Hash{}) || f.Size == nil {
+			return fmt.Errorf("file %d needs a size, and a blake3 of 64 lower-case hexadecimal digits", i)
 		}
-		var f File
-		err := p.object([]member{
-			{"path", false, func() error { return p.text(&f.Path) }},
-			{"size", false, func() (err error) { f.Size, err = p.signed(false); return err }},
-			{"blake3", false, func() error { return p.hash(&f.Hash) }},
-		})
-		m.Files = append(m.Files, f)
-		return err
-	})
+		m.Files = append(m.Files, File{Path: f.Path, Size: *f.Size, Hash: Hash(hash)})
+	}
+	return nil
 }
 
-func (p *parser) hash(h *Hash) error {
-	var s string
-	if err := p.text(&s); err != nil {
-		return err
-	}
-	b, err := lowerHex(s)
-	if err == nil && len(b) != len(h) {
-		err = fmt.Errorf("a hash of %d bytes, not %d", len(b), len(h))
-	}
-	copy(h[:], b)
-	return err
-}
-
-// scope reads "All", {"Prefix": "a."} and {"Prefixes": ["a.", "b."]}, and in schema 2 slipstream's list of prefixes, in
+// setScope reads "All", {"Prefix": "a."} and {"Prefixes": ["a.", "b."]}, and in schema 2 slipstream's list of prefixes, in
 // which "" is the whole bucket. Null is none.
-func (p *parser) scope(m *Manifest) error {
-	tok, err := p.dec.Token()
-	switch {
-	case err != nil || tok == nil:
-		return err
-	case tok == scopeAll:
-		m.HasScope = true
+func (m *Manifest) setScope(scope any) (err error) {
+	if m.HasScope = scope != nil; scope == nil || scope == scopeAll {
 		return nil
-	case tok != json.Delim('{') && (tok != json.Delim('[') || p.schema != 2):
-		return fmt.Errorf("invalid scope %v", tok)
 	}
-	var prefixes []string
-	add := func() error {
-		prefixes = append(prefixes, "")
-		return p.text(&prefixes[len(prefixes)-1])
+	list, ok := scope.([]any)
+	ok = ok && m.Schema == 2
+	if form, _ := scope.(map[string]any); len(form) == 1 && form[scopePrefix] != nil {
+		list, ok = []any{form[scopePrefix]}, true
+	} else if len(form) == 1 {
+		list, ok = form[scopePrefixes].([]any)
 	}
-	if tok == json.Delim('[') {
-		err = p.elements(add)
-	} else {
-		forms := 0
-		err = p.members([]member{
-			{scopePrefix, true, func() error { forms++; return add() }},
-			{scopePrefixes, true, func() error { forms++; return p.list(add) }},
-		})
-		if err == nil && forms != 1 {
-			err = fmt.Errorf("%d forms of scope, want 1", forms)
-		}
+	prefixes := make([]string, len(list))
+	for i := 0; ok && i < len(list); i++ {
+		prefixes[i], ok = list[i].(string)
 	}
-	if err != nil {
-		return err
+	if !ok {
+		return fmt.Errorf("invalid scope %.200q", fmt.Sprint(scope))
 	}
 	m.Scope, err = kv.Prefixes(prefixes...)
-	m.HasScope = true
 	return err
 }
 
-// maxSamples is far more than a fold records.
-const maxSamples = 64
-
-func (p *parser) log(i *kv.LogIdentity) error {
-	sample := func() error {
-		if len(i.Samples) == maxSamples {
-			return fmt.Errorf("more than %d samples", maxSamples)
-		}
-		var s kv.Sample
-		err := p.object([]member{
-			{"revision", false, func() error { return p.unsigned(&s.Revision) }},
-			{"unix_nano", false, func() (err error) { s.UnixNano, err = p.signed(true); return err }},
-		})
-		i.Samples = append(i.Samples, s)
-		return err
+func (m *Manifest) setLog(l *wireLog) error {
+	switch {
+	case l == nil:
+		return nil
+	case l.Created == nil || l.Samples == nil:
+		return errors.New("log: created_unix_nano or samples is missing")
+	case len(l.Samples) > maxSamples:
+		return fmt.Errorf("log: more than %d samples", maxSamples)
+	case l.Age != nil && *l.Age <= 0:
+		return fmt.Errorf("log: age limit %d is not positive", *l.Age)
+	case l.Age != nil:
+		m.Log.AgeLimit = *l.Age
 	}
-	return p.object([]member{
-		{"created_unix_nano", false, func() (err error) { i.CreatedUnixNano, err = p.signed(true); return err }},
-		{"age_limit_nano", true, func() error { return p.ageLimit(&i.AgeLimit) }},
-		{"samples", false, func() error { return p.list(sample) }},
-	})
+	m.Log.CreatedUnixNano = *l.Created
+	for i, s := range l.Samples {
+		if s.Revision == nil || s.UnixNano == nil {
+			return fmt.Errorf("log: sample %d needs a revision and a unix_nano", i)
+		}
+		m.Log.Samples = append(m.Log.Samples, kv.Sample{Revision: *s.Revision, UnixNano: *s.UnixNano})
+	}
+	return nil
 }
 
-func (p *parser) ageLimit(into *int64) (err error) {
-	if *into, err = p.signed(true); err == nil && *into <= 0 {
-		err = fmt.Errorf("limit %d is not positive", *into)
+func (m *Manifest) setPendingAudit(a *wireAudit) error {
+	if a == nil {
+		return nil
 	}
-	return err
-}
-
-func (p *parser) pendingAudit(o *kv.PendingAudit) error {
-	why := func() error {
-		var name string
-		if err := p.text(&name); err != nil {
-			return err
-		}
-		for _, known := range []kv.AuditReason{kv.AuditIdentity, kv.AuditMarkers, kv.AuditListing} {
-			if known.String() == name && o.Why&known == 0 {
-				o.Why |= known
-				return nil
-			}
-		}
-		return fmt.Errorf("unknown or duplicate audit reason %q", name)
+	if a.Why == nil || a.At == nil {
+		return errors.New("owed: why or at is missing")
 	}
-	return p.object([]member{
-		{"why", false, func() error { return p.list(why) }},
-		{"at", false, func() error { return p.unsigned(&o.At) }},
-	})
-}
-
-func (p *parser) schemas(m *Manifest) error {
-	if err := p.delim('{'); err != nil {
-		return err
-	}
-	m.Schemas = map[string]string{}
-	return p.each(func(name string) error {
-		if _, ok := m.Schemas[name]; ok {
-			return fmt.Errorf("%q appears twice", name)
+	m.Owed.At = *a.At
+	known := []kv.AuditReason{kv.AuditIdentity, kv.AuditMarkers, kv.AuditListing}
+	for _, name := range a.Why {
+		i := slices.IndexFunc(known, func(r kv.AuditReason) bool { return r.String() == name })
+		if i < 0 || m.Owed.Why&known[i] != 0 {
+			return fmt.Errorf("unknown or duplicate audit reason %q", name)
 		}
-		var record string
-		err := p.text(&record)
-		m.Schemas[name] = record
-		return err
-	})
+		m.Owed.Why |= known[i]
+	}
+	return nil
 }

@@ -93,7 +93,7 @@ var lower = map[string][]string{
 	"internal/sys/buildinfo":                {},
 	"runtime/fleet": append([]string{
 		"runtime", "runtime/natskv", "internal/fold/problem", "internal/sys/buildinfo", "internal/sys/statuspage",
-		"internal/nats/natsdial", "internal/nats/natsperm", "internal/nats/pullbudget",
+		"internal/nats/natsdial", "internal/nats/natsperm", "internal/nats/jsapi", "internal/nats/pullbudget",
 	}, belowRuntime...),
 	"runtime/foldstream": append([]string{"runtime", "client", "gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nova", "internal/nova/rpcerr"}, belowRuntime...),
 	"runtime/*":          append([]string{"runtime"}, belowRuntime...),

@@ -57,7 +57,7 @@ func (p *Program) Run(ctx context.Context, root *cobra.Command, args []string, f
 	root.SetOut(p.Result)
 	root.SetErr(p.Stderr)
 	root.SetFlagErrorFunc(func(c *cobra.Command, err error) error { return Usage(seeHelp(c), "%s", flagText(err)) })
-	root.SetArgs(args)
+	root.SetArgs(append([]string{}, args...)) // for nil, cobra would read os.Args
 	if c, err := root.ExecuteContextC(ctx); err != nil {
 		if strings.HasPrefix(err.Error(), "unknown command ") { // cobra's error has no type
 			err = Usage("", "%w", err)

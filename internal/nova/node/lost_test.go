@@ -37,7 +37,7 @@ func TestABatchThatCantBeSentLeavesNoneWithoutAnAnswer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b, err := New(nc, js, Options{ForwardTimeout: 200 * time.Millisecond})
+	b, err := New(nc, js, Options{ForwardTimeout: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,6 +61,10 @@ func TestABatchThatCantBeSentLeavesNoneWithoutAnAnswer(t *testing.T) {
 	nc.Close()
 	if err := s.Submit(ctx, one, nil, func(sequencer.Result) { t.Error("what was not sent has no answer") }); err == nil {
 		t.Fatal("a batch was sent over a connection that is closed")
+	}
+	b.o.ForwardTimeout = 10 * time.Millisecond // only now, so that opening the session does not race with it
+	if !f.timer.Reset(0) {
+		t.Fatal("the failed send stopped the session's timer")
 	}
 	select {
 	case r := <-onFenced:

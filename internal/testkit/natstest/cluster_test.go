@@ -4,7 +4,6 @@ import (
 	"net"
 	"strconv"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 )
@@ -12,7 +11,7 @@ import (
 // TestClusterTakesOtherPorts: a route port that is taken before the server binds it costs one retry.
 func TestClusterTakesOtherPorts(t *testing.T) {
 	var taken []net.Listener
-	c := NewCluster(t, 3, Options{StartTimeout: 3 * time.Second, Tune: func(o *server.Options) {
+	c := NewCluster(t, 3, Options{Tune: func(o *server.Options) {
 		if len(taken) > 0 {
 			return
 		}

@@ -117,12 +117,14 @@ func (s *Server) run() error {
 	if err != nil {
 		return fmt.Errorf("natstest: %w", err)
 	}
-	LogTo(srv, &s.log)
+	fatal := LogTo(srv, &s.log)
 	srv.Start()
-	if !srv.ReadyForConnections(s.opts.StartTimeout) {
-		srv.Shutdown()
-		srv.WaitForShutdown()
-		return fmt.Errorf("natstest: server on port %d not ready after %v:\n%s", s.port, s.opts.StartTimeout, &s.log)
+	for began := time.Now(); !srv.ReadyForConnections(100 * time.Millisecond); {
+		if waited := time.Since(began); fatal() || waited > s.opts.StartTimeout {
+			srv.Shutdown()
+			srv.WaitForShutdown()
+			return fmt.Errorf("natstest: server on port %d not ready after %v:\n%s", s.port, waited, &s.log)
+		}
 	}
 	addr, ok := srv.Addr().(*net.TCPAddr)
 	if !ok {

@@ -26,6 +26,10 @@ demo: ## Show a fold survive kill -9, on a NATS server inside the process
 test: testtools ## Run every test; they start the servers that they need
 	$(GO) test -timeout $(TIMEOUT) ./...
 
+.PHONY: quick
+quick: ## Run the fast tests: no server processes, clusters or long searches
+	$(GO) test -short ./...
+
 .PHONY: servers
 servers: ## Run the TestServers tests on every minor version of nats-server; NATS_VERSIONS=2.12.4 for others
 	NATS_VERSIONS=$(or $(NATS_VERSIONS),all) $(GO) run ./internal/testkit/natstest/cmd/servers

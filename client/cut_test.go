@@ -51,7 +51,10 @@ func lostMatchIsAppendedOnce(ctx context.Context, t *testing.T, w *world) {
 	w.holds(ctx, t, "a")
 }
 
-func TestMatchesAreExactlyOnce(t *testing.T) { check(t, matchesAreExactlyOnce) }
+func TestMatchesAreExactlyOnce(t *testing.T) {
+	testkit.Long(t)
+	check(t, matchesAreExactlyOnce)
+}
 
 func matchesAreExactlyOnce(ctx context.Context, t *testing.T, w *world) {
 	const window = 32
@@ -174,7 +177,10 @@ func fenceMayBeRepeated(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestRetryIsRefusedAfterALaterFence(t *testing.T) { check(t, retryIsRefusedAfterALaterFence) }
+func TestRetryIsRefusedAfterALaterFence(t *testing.T) {
+	testkit.Long(t)
+	check(t, retryIsRefusedAfterALaterFence)
+}
 
 func retryIsRefusedAfterALaterFence(ctx context.Context, t *testing.T, w *world) {
 	token := ""

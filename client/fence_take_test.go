@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 func TestFenceWithTheSameTokenChangesNothing(t *testing.T) {
@@ -101,7 +102,10 @@ func concurrentFencesBothReturn(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestEveryNodeReadsTheInstalledToken(t *testing.T) { check(t, everyNodeReadsTheInstalledToken) }
+func TestEveryNodeReadsTheInstalledToken(t *testing.T) {
+	testkit.Long(t)
+	check(t, everyNodeReadsTheInstalledToken)
+}
 
 // everyNodeReadsTheInstalledToken also checks that reading the token causes no refusal and appends nothing.
 func everyNodeReadsTheInstalledToken(ctx context.Context, t *testing.T, w *world) {
@@ -120,7 +124,10 @@ func everyNodeReadsTheInstalledToken(ctx context.Context, t *testing.T, w *world
 	w.holds(ctx, t)
 }
 
-func TestFencedOutErrorIsTyped(t *testing.T) { check(t, fencedOutErrorIsTyped) }
+func TestFencedOutErrorIsTyped(t *testing.T) {
+	testkit.Long(t)
+	check(t, fencedOutErrorIsTyped)
+}
 
 func fencedOutErrorIsTyped(ctx context.Context, t *testing.T, w *world) {
 	p := w.open(ctx, t, w.b)
@@ -133,7 +140,10 @@ func fencedOutErrorIsTyped(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestAnyClientMayFence(t *testing.T) { check(t, anyClientMayFence) }
+func TestAnyClientMayFence(t *testing.T) {
+	testkit.Long(t)
+	check(t, anyClientMayFence)
+}
 
 func anyClientMayFence(ctx context.Context, t *testing.T, w *world) {
 	w.fence(ctx, t, "t")
@@ -143,7 +153,10 @@ func anyClientMayFence(ctx context.Context, t *testing.T, w *world) {
 	w.admits(ctx, t, "other")
 }
 
-func TestTokenIsCheckedBeforeTheMatch(t *testing.T) { check(t, tokenIsCheckedBeforeTheMatch) }
+func TestTokenIsCheckedBeforeTheMatch(t *testing.T) {
+	testkit.Long(t)
+	check(t, tokenIsCheckedBeforeTheMatch)
+}
 
 func tokenIsCheckedBeforeTheMatch(ctx context.Context, t *testing.T, w *world) {
 	w.fence(ctx, t, "good")
@@ -161,6 +174,7 @@ func tokenIsCheckedBeforeTheMatch(ctx context.Context, t *testing.T, w *world) {
 }
 
 func TestPresentingLeavesTheClientUnchanged(t *testing.T) {
+	testkit.Long(t)
 	check(t, presentingLeavesTheClientUnchanged)
 }
 

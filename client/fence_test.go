@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 func TestTokenIsAtMost36Bytes(t *testing.T) { check(t, tokenIsAtMost36Bytes) }
@@ -58,7 +59,10 @@ func unfencedStreamAdmitsOnlyNoToken(ctx context.Context, t *testing.T, w *world
 	w.holds(ctx, t, "a", "a")
 }
 
-func TestOnlyTheInstalledTokenIsAdmitted(t *testing.T) { check(t, onlyTheInstalledTokenIsAdmitted) }
+func TestOnlyTheInstalledTokenIsAdmitted(t *testing.T) {
+	testkit.Long(t)
+	check(t, onlyTheInstalledTokenIsAdmitted)
+}
 
 func onlyTheInstalledTokenIsAdmitted(ctx context.Context, t *testing.T, w *world) {
 	w.fence(ctx, t, "old")
@@ -114,7 +118,10 @@ func (w *world) admits(ctx context.Context, t *testing.T, installed string) {
 	}
 }
 
-func TestRefusalOutlastsRestartsAndTrims(t *testing.T) { check(t, refusalOutlastsRestartsAndTrims) }
+func TestRefusalOutlastsRestartsAndTrims(t *testing.T) {
+	testkit.Long(t)
+	check(t, refusalOutlastsRestartsAndTrims)
+}
 
 func refusalOutlastsRestartsAndTrims(ctx context.Context, t *testing.T, w *world) {
 	w.fence(ctx, t, "t")
@@ -159,7 +166,10 @@ func onlyFenceChangesTheToken(ctx context.Context, t *testing.T, w *world) {
 	}
 }
 
-func TestNoStaleAppendFollowsAFence(t *testing.T) { check(t, noStaleAppendFollowsAFence) }
+func TestNoStaleAppendFollowsAFence(t *testing.T) {
+	testkit.Long(t)
+	check(t, noStaleAppendFollowsAFence)
+}
 
 // noStaleAppendFollowsAFence rotates the token while writers present one each. Between two fences, every record
 // must come from the writer whose token was installed.

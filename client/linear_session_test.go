@@ -142,6 +142,7 @@ func (c *clerks) sessions(clients, rounds int) {
 
 // TestNoFalseSuccessOfSessions runs the check of TestNoFalseSuccess through producers, which resend unanswered batches.
 func TestNoFalseSuccessOfSessions(t *testing.T) {
+	testkit.Long(t)
 	run(t, single.URL(), client.StreamConfig{Memory: true}, func(_ context.Context, t *testing.T, w *world) {
 		c := &clerks{w: w}
 		c.sessions(6, 40)

@@ -411,6 +411,7 @@ func fenceRace(r *rand.Rand, id, i int, tail uint64) act {
 
 // TestNoFalseSuccess checks histories of clients, while leaders are cut off from the log, against a sequential stream.
 func TestNoFalseSuccess(t *testing.T) {
+	testkit.Long(t)
 	for name, choose := range map[string]func(*rand.Rand, int, int, uint64) act{"regular": regular, "match race": matchRace, "fence race": fenceRace} {
 		t.Run(name, func(t *testing.T) {
 			run(t, single.URL(), client.StreamConfig{Memory: true}, func(_ context.Context, t *testing.T, w *world) {
@@ -428,6 +429,7 @@ func TestNoFalseSuccess(t *testing.T) {
 // TestHistoryCheckFindsAStaleAppend plants a bug: fenced clients append under the installed token, as on a server that does not
 // check tokens.
 func TestHistoryCheckFindsAStaleAppend(t *testing.T) {
+	testkit.Long(t)
 	run(t, single.URL(), client.StreamConfig{Memory: true}, func(_ context.Context, t *testing.T, w *world) {
 		c := &clerks{w: w, lie: func(ctx context.Context, c *client.Client, a act) outcome {
 			token, err := c.FencingToken(ctx, w.addr)

@@ -13,6 +13,7 @@ import (
 	"github.com/anishathalye/porcupine"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -175,6 +176,7 @@ func (c *dealers) deal(client int, from, to int, value string, r *rand.Rand) {
 // TestBatchesAreLinearizable: conditional two-row batches of many clients, and reads from the leader, are linearizable as one
 // state, even while connections are cut.
 func TestBatchesAreLinearizable(t *testing.T) {
+	testkit.Long(t)
 	const clients, deals = 6, 40
 	for cuts, storage := range map[int]jetstream.StorageType{0: jetstream.MemoryStorage, 3: jetstream.FileStorage} {
 		t.Run(fmt.Sprintf("%d cuts, %v", cuts, storage), func(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -13,6 +14,7 @@ import (
 
 // TestCloseAmongReaders: readers that never pause don't keep a fold from closing its store, and get an error.
 func TestCloseAmongReaders(t *testing.T) {
+	testkit.Long(t)
 	eachBackend(t, func(t *testing.T, b backend) {
 		log := newLog()
 		setHost(t, log, &indexedv1.Host{Region: "r", Name: "a", NodeId: "n1"})

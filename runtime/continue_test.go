@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -200,6 +201,7 @@ func TestAnUnfinishedFirstLoadIsNotResumed(t *testing.T) {
 }
 
 func TestAuditsStaySpreadAfterAQuietTime(t *testing.T) {
+	testkit.Long(t)
 	withExpiring(t, 1, kvtest.Limits{}, func(e *expiring) {
 		e.routes("a", "b")
 		var nodes []*expiringNode

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -118,6 +119,7 @@ func TestEndToEnd(t *testing.T) {
 }
 
 func TestServerRestartMidWatch(t *testing.T) {
+	testkit.Long(t)
 	srv := natstest.New(t)
 	bucket := openBucket(t, connect(t, srv.URL(), natskv.ConnectOptions{}), natskv.BucketConfig{})
 	w := ft.NewRouteWriter(bucket)
@@ -152,6 +154,7 @@ func TestServerRestartMidWatch(t *testing.T) {
 
 // TestStartWithoutAServer: a node starts from disk while NATS is down, reports that, and catches up by itself later.
 func TestStartWithoutAServer(t *testing.T) {
+	testkit.Long(t)
 	srv, dir := natstest.New(t), t.TempDir()
 	addr := srv.Addr()
 	bucket := openBucket(t, connect(t, srv.URL(), natskv.ConnectOptions{}), natskv.BucketConfig{})
@@ -245,6 +248,7 @@ func TestBucketReplacedOrRewound(t *testing.T) {
 // TestBurstOverFewKeys: a small bucket whose keys are all rewritten faster than they are read moves its head past the
 // watch, by supersession. That is no loss, and no expiry.
 func TestBurstOverFewKeys(t *testing.T) {
+	testkit.Long(t)
 	for _, keys := range []int{1, 20} {
 		t.Run(fmt.Sprint(keys), func(t *testing.T) {
 			srv := natstest.New(t)

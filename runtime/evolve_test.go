@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -225,6 +226,7 @@ func versions(t testing.TB) map[string]*itemSchema {
 
 // TestEvolveEachClass opens one store with a pair of schemas for each kind of change.
 func TestEvolveEachClass(t *testing.T) {
+	testkit.Long(t)
 	v := versions(t)
 	for _, c := range []struct {
 		before, after string
@@ -369,6 +371,7 @@ func TestEvolveRefusesBreakingChanges(t *testing.T) {
 
 // TestEvolveKeepOld: the last accepted value is served as long as the current schema accepts it.
 func TestEvolveKeepOld(t *testing.T) {
+	testkit.Long(t)
 	v := versions(t)
 	eachBackend(t, func(t *testing.T, b backend) {
 		for _, c := range []struct{ after, row string }{

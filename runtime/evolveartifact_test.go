@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
@@ -15,6 +16,7 @@ import (
 
 // TestEvolveRestore restores a node from an artifact that a node with another version of the table has exported.
 func TestEvolveRestore(t *testing.T) {
+	testkit.Long(t)
 	v := versions(t)
 	for _, c := range []struct{ exporter, node, rows string }{
 		{"plain", "plain", "a good@1, b bad@3"},

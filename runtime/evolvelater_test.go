@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/schema"
@@ -98,6 +99,7 @@ var errInjected = errors.New("injected")
 // TestEvolveCutAtEveryApply cuts a refold at each of its applies, before and after the store has it, and starts again
 // with the new schema, the old one and a third.
 func TestEvolveCutAtEveryApply(t *testing.T) {
+	testkit.Long(t)
 	v := versions(t)
 	old, next, third := v["index"], v["validindex"], v["both"]
 	fill := func(log *kvtest.Log) {

@@ -99,6 +99,7 @@ func (m evolvedModel) check(l *foldRun) {
 // and starts that are cut short in between. After each start the judgements are those of a fold that begins then, and
 // the rows those of a model.
 func TestEvolveRandomHistories(t *testing.T) {
+	testkit.Long(t)
 	v := versions(t)
 	var pool []*itemSchema
 	for _, name := range []string{"plain", "json", "both", "fill", "small", "valid", "index", "other", "validindex", "unique"} {
@@ -186,6 +187,7 @@ func writeItem(t *testing.T, log *kvtest.Log, r *rand.Rand) {
 
 // TestEvolveManyRows rechecks many rows: no batch is larger than the bound, and the progress never goes back.
 func TestEvolveManyRows(t *testing.T) {
+	testkit.Long(t)
 	const rows, batches = manyRows, manyRows / 16_384
 	v := versions(t)
 	eachBackend(t, func(t *testing.T, b backend) {

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
@@ -155,6 +156,7 @@ func (f *stoppedFold) artifact(t *testing.T) repair.Source {
 }
 
 func TestExplainIsWhatHappens(t *testing.T) {
+	testkit.Long(t)
 	evicts := kvtest.Limits{Evicts: true}
 	for name, c := range map[string]struct {
 		limits  kvtest.Limits

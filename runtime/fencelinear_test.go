@@ -13,6 +13,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -150,6 +151,7 @@ func (c *fencers) await(n int) {
 // TestFencesAreLinearizable: Fences and writes under changing and recurring tokens are linearizable, even while the log changes
 // leaders.
 func TestFencesAreLinearizable(t *testing.T) {
+	testkit.Long(t)
 	eachFenceRig(t, func(t *testing.T, r *fenceRig) {
 		const clients, acts = 5, 40
 		first := r.bucket(t)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -181,6 +182,7 @@ func (s *scribe) write(ctx context.Context, n int, r *rand.Rand) {
 // acknowledged writes are there, and refused ones are not. Fence returns the end of its own record, so no write of an earlier
 // token follows it.
 func TestFencedLog(t *testing.T) {
+	testkit.Long(t)
 	eachFenceRig(t, func(t *testing.T, r *fenceRig) {
 		const generations, writers, each = 5, 4, 20
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)

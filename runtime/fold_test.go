@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -46,6 +47,7 @@ func TestHydrateThenDelta(t *testing.T) {
 }
 
 func TestReadsBeforeTheServerIsReached(t *testing.T) {
+	testkit.Long(t)
 	dir, log := t.TempDir(), newLog()
 	setRoute(t, log, route("t", "d", "n"))
 	b := backends[1]

@@ -13,6 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/typedfold/fold/internal/testkit"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -30,6 +31,7 @@ var (
 // out, with hooks and stores that fail, restarts, crashes, re-lists and rebuilds, and compares each index with a walk
 // over the rows.
 func TestIndexesFollowRandomHistories(t *testing.T) {
+	testkit.Long(t)
 	first, last := uint64(1), *indexHistories
 	if *indexSeed != 0 {
 		first, last = *indexSeed, *indexSeed

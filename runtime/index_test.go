@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -166,6 +167,7 @@ func builderOf(t testing.TB, log *kvtest.Log, s store.Store) *fold.Builder {
 // TestRebuildAfterACrashAnywhere ends a rebuild at each of its commits: an index that has a mark is whole, and the next
 // start makes the others so.
 func TestRebuildAfterACrashAnywhere(t *testing.T) {
+	testkit.Long(t)
 	eachBackend(t, func(t *testing.T, b backend) {
 		log, dir := newLog(), t.TempDir()
 		fill(log, 150)

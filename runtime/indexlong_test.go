@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -12,6 +13,7 @@ import (
 // TestLongIndexedValues: an indexed value may be as long as a message allows. Its row is found by it and distinguished from
 // others with the same prefix. It does not stop the fold or leave an entry behind.
 func TestLongIndexedValues(t *testing.T) {
+	testkit.Long(t)
 	eachBackend(t, func(t *testing.T, b backend) {
 		log, dir := newLog(), t.TempDir()
 		long := strings.Repeat("é\x00", 1<<15)

@@ -15,6 +15,7 @@ import (
 	"github.com/anishathalye/porcupine"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -335,6 +336,7 @@ func historySeed(t *testing.T) uint64 {
 // TestLinearizable: conditional writes of many clients, and reads of a fold that has caught up with the leader, are linearizable
 // for each key, even while connections are cut. A snapshot equals the bucket at its cursor.
 func TestLinearizable(t *testing.T) {
+	testkit.Long(t)
 	const clients, acts = 8, 120
 	keys := []string{"a", "b", "c"}
 	eachBackend(t, func(t *testing.T, b backend) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -74,6 +75,7 @@ func overtake(t *testing.T, l *live, retention string) overtaken {
 }
 
 func TestLiveAgedOutKeyKeptAndGapWriteRecoveredByRestore(t *testing.T) {
+	testkit.Long(t)
 	eachRetention(t, func(t *testing.T, l *live, retention string) {
 		o := overtake(t, l, retention)
 		o.export(t, o.exporter, "good")
@@ -99,6 +101,7 @@ func TestLiveAgedOutKeyKeptAndGapWriteRecoveredByRestore(t *testing.T) {
 }
 
 func TestLiveRelistRefusedOnAnEvictingBucket(t *testing.T) {
+	testkit.Long(t)
 	eachRetention(t, func(t *testing.T, l *live, retention string) {
 		o := overtake(t, l, retention)
 		o.export(t, o.exporter, "good")
@@ -112,6 +115,7 @@ func TestLiveRelistRefusedOnAnEvictingBucket(t *testing.T) {
 }
 
 func TestLiveStaleArtifactRefused(t *testing.T) {
+	testkit.Long(t)
 	eachRetention(t, func(t *testing.T, l *live, retention string) {
 		o := overtake(t, l, retention)
 		tb := o.node(t, "node", startOptions{fold: fold.Options{Repair: fold.RepairOptions{Source: o.source(), Scratch: o.dir}}})
@@ -134,6 +138,7 @@ func TestLiveStaleArtifactRefused(t *testing.T) {
 // TestLiveEvictionTurnedOffNeverTrustsTheListing: a key that a listing lacks may have aged out while the bucket still evicted,
 // whatever its settings are now.
 func TestLiveEvictionTurnedOffNeverTrustsTheListing(t *testing.T) {
+	testkit.Long(t)
 	// wantNoTrust moves the head past the node's cursor on a bucket that no longer evicts, and starts the node.
 	wantNoTrust := func(t *testing.T, l *live, was fold.Digest) {
 		t.Helper()
@@ -194,6 +199,7 @@ func TestLiveEvictionTurnedOffNeverTrustsTheListing(t *testing.T) {
 // TestLiveBurstTripsTheGuard: 20 MB run through a bucket of 4 MiB while a live node is stalled. It detects that without a
 // restart, and ends equal to the exporter.
 func TestLiveBurstTripsTheGuard(t *testing.T) {
+	testkit.Long(t)
 	eachBackend(t, func(t *testing.T, b backend) {
 		l := newLive(t, b, natskv.BucketConfig{MaxBytes: 4 << 20, DiscardOld: true})
 		exporter := l.node(t, "exporter", startOptions{})

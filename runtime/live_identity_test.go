@@ -13,6 +13,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -91,6 +92,7 @@ func (l *live) fillOld(t *testing.T, n int) fold.Digest {
 }
 
 func TestLiveBucketRecreated(t *testing.T) {
+	testkit.Long(t)
 	const old = 30
 	for name, n := range map[string]int{"empty": 0, "nearly empty": 1, "fewer messages": old / 2, "as many messages": old, "more messages": 2 * old} {
 		t.Run(name, func(t *testing.T) {
@@ -119,6 +121,7 @@ func TestLiveBucketRecreated(t *testing.T) {
 
 // TestLiveBucketRecreatedUnderALiveNode: the node detects it as soon as its watch ends.
 func TestLiveBucketRecreatedUnderALiveNode(t *testing.T) {
+	testkit.Long(t)
 	eachBackend(t, func(t *testing.T, b backend) {
 		l := newLive(t, b, natskv.BucketConfig{})
 		l.put(t, "a", "old")
@@ -141,6 +144,7 @@ func TestLiveBucketRecreatedUnderALiveNode(t *testing.T) {
 
 // TestLiveStreamRestoredFromASnapshot: the server's own backup of the stream, from before the node's cursor, is restored.
 func TestLiveStreamRestoredFromASnapshot(t *testing.T) {
+	testkit.Long(t)
 	for name, more := range map[string]int{"fewer messages": 1, "more messages": 20} {
 		t.Run(name, func(t *testing.T) {
 			eachBackend(t, func(t *testing.T, b backend) {
@@ -276,6 +280,7 @@ func (l *live) save(t *testing.T) string {
 // TestLiveAcknowledgedTailLost: the log lost its end and got new writes. The message that the node applied last is no longer at
 // its revision.
 func TestLiveAcknowledgedTailLost(t *testing.T) {
+	testkit.Long(t)
 	const lost = 6
 	for name, n := range map[string]int{"fewer": 2, "as many": lost, "more": 2 * lost} {
 		t.Run(name, func(t *testing.T) {
@@ -305,6 +310,7 @@ func TestLiveAcknowledgedTailLost(t *testing.T) {
 // TestLiveLostTailThatLeftNoTrace: every message that the node could look up was superseded, so the log looks unchanged. The node
 // resumes with a pending audit, which finds a value that the log has lost.
 func TestLiveLostTailThatLeftNoTrace(t *testing.T) {
+	testkit.Long(t)
 	for name, n := range map[string]int{"as many": 4, "more": 9} {
 		t.Run(name, func(t *testing.T) {
 			eachBackend(t, func(t *testing.T, b backend) {

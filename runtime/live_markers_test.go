@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -20,6 +21,7 @@ var (
 // TestLivePurgeDeletesInsideTheLogLeavesNoZombie: a key that is never rewritten holds the log's head low, so no window rule
 // sees that a delete marker has gone from behind it.
 func TestLivePurgeDeletesInsideTheLogLeavesNoZombie(t *testing.T) {
+	testkit.Long(t)
 	eachBackend(t, func(t *testing.T, b backend) {
 		l := newLive(t, b, natskv.BucketConfig{})
 		l.put(t, "long-lived", "1")
@@ -126,6 +128,7 @@ func TestLiveSealedBucketNeedsNoAudit(t *testing.T) {
 // TestLiveLimitMarkerTTLAgeOutKeepsTheKey: the server removes expired values and writes a marker. That is not a delete, for a
 // running node or for one that was stopped.
 func TestLiveLimitMarkerTTLAgeOutKeepsTheKey(t *testing.T) {
+	testkit.Long(t)
 	eachBackend(t, func(t *testing.T, b backend) {
 		l := newLive(t, b, natskv.BucketConfig{MarkerTTL: time.Hour})
 		l.put(t, "long-lived", "1")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -16,6 +17,7 @@ import (
 
 // A purge of messages that a fold has applied leaves no marker and no gap. Running and stopped folds must lose the rows.
 func TestPurgeOfAppliedRows(t *testing.T) {
+	testkit.Long(t)
 	for name, options := range map[string][]jetstream.StreamPurgeOpt{
 		"All":     nil,
 		"Keep":    {jetstream.WithPurgeKeep(1)},
@@ -46,6 +48,7 @@ func TestPurgeOfAppliedRows(t *testing.T) {
 
 // No audit can remove purged rows from the fold of a bucket that evicts, so Status reports the doubt.
 func TestPurgeOfAnEvictingBucketIsReported(t *testing.T) {
+	testkit.Long(t)
 	l := newLive(t, backends[0], natskv.BucketConfig{MaxAge: time.Hour})
 	l.put(t, "a", "n1")
 	tb := l.node(t, "node", startOptions{fold: fold.Options{Repair: fold.RepairOptions{AuditEvery: time.Millisecond}}})
@@ -62,6 +65,7 @@ func TestPurgeOfAnEvictingBucketIsReported(t *testing.T) {
 
 // A fence record never ages out, so the log's first revision stays below the cursor while later messages age out.
 func TestAgedOutBehindAFenceRecord(t *testing.T) {
+	testkit.Long(t)
 	for name, missed := range map[string]func(*testing.T, *live){
 		"Write":   func(t *testing.T, l *live) { l.put(t, "a", "n2") },
 		"Delete":  func(t *testing.T, l *live) { l.del(t, "a") },

@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -19,6 +20,7 @@ import (
 // apply every acknowledged write while the fault lasts. The longest lag is logged; a wait for one write is bounded
 // below the time-out of a request, so a fold that sits one out fails.
 func TestThreeReplicas(t *testing.T) {
+	testkit.Long(t)
 	for name, fault := range map[string]func(t *testing.T, c *natstest.Cluster, leader int){
 		"LeaderKilled":        func(t *testing.T, c *natstest.Cluster, leader int) { c.Kill(t, leader) },
 		"LeaderPartitioned":   func(t *testing.T, c *natstest.Cluster, leader int) { c.Isolate(t, leader) },

@@ -11,6 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -94,6 +95,7 @@ func TestLiveOfflineDeleteReconciledByRelist(t *testing.T) {
 // TestLiveSupersessionOnlyRestartResumes: every key of a bucket with an age limit is rewritten while the node is away, and
 // nothing can have aged out. The node resumes from the first retained revision.
 func TestLiveSupersessionOnlyRestartResumes(t *testing.T) {
+	testkit.Long(t)
 	for name, rewrites := range map[string]int{
 		"cursor with a time": 5, // the log's head has moved, so the fold has its eviction flag
 		"by its samples":     1,
@@ -137,6 +139,7 @@ func TestLiveSupersessionOnlyRestartResumes(t *testing.T) {
 // TestLivePrefixScopeRestartsOnABusyBucket: what the node follows was evicted long ago, and the rest of the bucket is busy.
 // The frontier keeps its cursor within the log.
 func TestLivePrefixScopeRestartsOnABusyBucket(t *testing.T) {
+	testkit.Long(t)
 	eachBackend(t, func(t *testing.T, b backend) {
 		l := newLive(t, b, natskv.BucketConfig{MaxBytes: 64 << 10, DiscardOld: true, Watch: natskv.WatchConfig{ProbeEvery: 20 * time.Millisecond}})
 		scope, err := fold.Prefixes("route.mine.")
@@ -200,6 +203,7 @@ func TestLivePrefixScopeRestartsOnABusyBucket(t *testing.T) {
 // TestLivePrefixesOverlapAndSplitTokens uses a prefix that covers another, and one that ends inside a token. A re-list deletes
 // what is gone in scope, and nothing outside it.
 func TestLivePrefixesOverlapAndSplitTokens(t *testing.T) {
+	testkit.Long(t)
 	eachBackend(t, func(t *testing.T, b backend) {
 		l := newLive(t, b, natskv.BucketConfig{})
 		scope, err := fold.Prefixes("n.", "n.k", "nod")

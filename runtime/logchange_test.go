@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -135,6 +136,7 @@ func TestBriefLimitDuringARepairRemovesNoRows(t *testing.T) {
 
 // Revision 1 is overwritten before the first watch delivers it, which looks like an eviction.
 func TestExpiryOfTheFirstWatchStartsOver(t *testing.T) {
+	testkit.Long(t)
 	for name, limitsAtRepair := range map[string]kvtest.Limits{"limit stays": evicting, "limit is removed": {}} {
 		t.Run(name, func(t *testing.T) {
 			acrossRestarts(t, evicting, func(t *testing.T, log *kvtest.Log, live func(fold.RepairOptions, func(*tables))) {

@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -29,6 +30,7 @@ var (
 // and crashes. At checkpoints each must equal a small model of the messages that it received, and all must agree on the newest
 // raw values.
 func TestRandomSchedules(t *testing.T) {
+	testkit.Long(t)
 	first, last := uint64(1), *randomCount
 	if *randomSeed != 0 {
 		first, last = *randomSeed, *randomSeed

@@ -24,6 +24,7 @@ import (
 // TestABriefReadIsTheSameRead: a brief read yields the same as a full one, over every protocol, from every start and with every
 // limit, on records of all forms with equal and differing times.
 func TestABriefReadIsTheSameRead(t *testing.T) {
+	testkit.Long(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	r := testkit.Rand(t, 13, 0)

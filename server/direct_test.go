@@ -13,6 +13,7 @@ import (
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
 	"github.com/typedfold/fold/gen/go/nova/v1/novav1connect"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
@@ -20,6 +21,7 @@ import (
 // TestMessagesOfAReadAreCompressed: all messages are compressed if the client asks for it, and only then, and each has its
 // records.
 func TestMessagesOfAReadAreCompressed(t *testing.T) {
+	testkit.Long(t)
 	ctx := timed(t)
 	r := serve(t, natstest.New(t), server.Options{})
 	r.create(ctx)

@@ -15,12 +15,14 @@ import (
 	"connectrpc.com/connect"
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
 
 // TestShutdownLosesNothingAcknowledged ends a node while sessions and single calls append through it.
 func TestShutdownLosesNothingAcknowledged(t *testing.T) {
+	testkit.Long(t)
 	ctx := timed(t)
 	s := natstest.New(t)
 	r, other := serve(t, s, server.Options{}), serve(t, s, server.Options{})
@@ -116,6 +118,7 @@ func TestShutdownLosesNothingAcknowledged(t *testing.T) {
 
 // TestShutdownEndsIdleSessionsAndReads uses an idle session and an idle read.
 func TestShutdownEndsIdleSessionsAndReads(t *testing.T) {
+	testkit.Long(t)
 	ctx := timed(t)
 	r := serve(t, natstest.New(t), server.Options{})
 	r.create(ctx)
@@ -143,6 +146,7 @@ func TestShutdownEndsIdleSessionsAndReads(t *testing.T) {
 // TestSlowReaderIsBounded uses readers that read nothing. Each holds far less than the stream. The measure includes the buffers
 // of the NATS server, which runs in this process.
 func TestSlowReaderIsBounded(t *testing.T) {
+	testkit.Long(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute) // it collects garbage again and again, on a busy machine
 	defer cancel()
 	r := serve(t, natstest.New(t), server.Options{})

@@ -15,6 +15,7 @@ import (
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
 	"github.com/typedfold/fold/gen/go/nova/v1/novav1connect"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
@@ -47,6 +48,7 @@ func operator(t *testing.T) *server.Auth {
 }
 
 func TestABodyThatNeverComes(t *testing.T) {
+	testkit.Long(t)
 	r := serve(t, natstest.New(t), server.Options{Auth: operator(t), UnaryTimeout: 200 * time.Millisecond})
 	head := []string{"Content-Type: application/json", "Content-Length: 9"}
 	for _, path := range []string{appendRPC, records} {
@@ -64,6 +66,7 @@ func TestABodyThatNeverComes(t *testing.T) {
 
 // TestSessionsAndReadsOutliveTheBodyDeadline uses a session that is never opened as its clock.
 func TestSessionsAndReadsOutliveTheBodyDeadline(t *testing.T) {
+	testkit.Long(t)
 	ctx, s := timed(t), natstest.New(t)
 	serve(t, s, server.Options{}).create(ctx)
 	r := serve(t, s, server.Options{UnaryTimeout: time.Second})
@@ -163,6 +166,7 @@ func TestHostIsCheckedWithoutAuth(t *testing.T) {
 
 // TestOneConnectionCarriesAllReads uses a client that, like a gRPC channel, opens no second connection.
 func TestOneConnectionCarriesAllReads(t *testing.T) {
+	testkit.Long(t)
 	const reads = 260
 	ctx := timed(t)
 	r := serve(t, natstest.New(t), server.Options{Reads: reads})
@@ -186,6 +190,7 @@ func TestOneConnectionCarriesAllReads(t *testing.T) {
 }
 
 func TestProbesAndChangesWithoutNATS(t *testing.T) {
+	testkit.Long(t)
 	ctx, s := timed(t), natstest.New(t)
 	r := serve(t, s, server.Options{Auth: operator(t)})
 	token := []string{"Authorization", "Bearer t"}

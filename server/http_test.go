@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
@@ -16,6 +17,7 @@ const records = "/v1/demo/events/records"
 
 // TestHTTP goes through every route.
 func TestHTTP(t *testing.T) {
+	testkit.Long(t)
 	ctx := timed(t)
 	r := serve(t, natstest.New(t), server.Options{})
 	r.want(ctx, 404, `{"code":"not_found"`, "GET", "/v1/demo/events/tail", "")
@@ -56,6 +58,7 @@ func TestHTTP(t *testing.T) {
 }
 
 func TestHTTPReads(t *testing.T) {
+	testkit.Long(t)
 	ctx := timed(t)
 	r := serve(t, natstest.New(t), server.Options{})
 	r.create(ctx)
@@ -120,6 +123,7 @@ func TestHTTPReads(t *testing.T) {
 }
 
 func TestServerSentEvents(t *testing.T) {
+	testkit.Long(t)
 	ctx := timed(t)
 	r := serve(t, natstest.New(t), server.Options{})
 	r.create(ctx)

@@ -8,6 +8,7 @@ import (
 
 	natsserver "github.com/nats-io/nats-server/v2/server"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
@@ -15,6 +16,7 @@ import (
 // TestOpenAsksAgain: a cluster in an election leaves a request unanswered. The node asks again and starts, instead of waiting for
 // that answer until its deadline.
 func TestOpenAsksAgain(t *testing.T) {
+	testkit.Long(t)
 	ctx := timed(t)
 	s := natstest.New(t, natstest.Options{Tune: func(o *natsserver.Options) { o.JetStream = false }})
 	nc, err := s.Connect()

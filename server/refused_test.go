@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
@@ -29,6 +30,7 @@ func TestReplicasNeedServers(t *testing.T) {
 // TestADamagedLogIsNotAskedAgain: if a log's frames are gone, or it has a message that is not a frame, every call fails with a
 // code that clients don't retry.
 func TestADamagedLogIsNotAskedAgain(t *testing.T) {
+	testkit.Long(t)
 	for name, damage := range map[string]func(context.Context, *nats.Conn, jetstream.Stream) error{
 		"no frame": func(ctx context.Context, _ *nats.Conn, s jetstream.Stream) error {
 			return s.Purge(ctx)

@@ -12,6 +12,7 @@ import (
 	"connectrpc.com/connect"
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
@@ -50,6 +51,7 @@ func (l *logText) String() string {
 
 // TestRequestIDs: each answer has its request's ID, as the log does. A client may choose a valid ID itself.
 func TestRequestIDs(t *testing.T) {
+	testkit.Long(t)
 	ctx := timed(t)
 	log := &logText{}
 	r := serve(t, natstest.New(t), server.Options{Logger: slog.New(slog.NewJSONHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))})
@@ -124,6 +126,7 @@ func asConnect(err error, e **connect.Error) bool {
 
 // TestNoSecretIsLogged goes through every kind of call with a bearer token, and with fencing tokens, the right ones and wrong.
 func TestNoSecretIsLogged(t *testing.T) {
+	testkit.Long(t)
 	ctx := timed(t)
 	log := &logText{}
 	auth, err := server.NewAuth(server.Grant{

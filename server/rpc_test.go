@@ -22,6 +22,7 @@ import (
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
 	"github.com/typedfold/fold/gen/go/nova/v1/novav1connect"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
@@ -220,6 +221,7 @@ func TestSessionIsBounded(t *testing.T) {
 }
 
 func TestHealthAndReflection(t *testing.T) {
+	testkit.Long(t)
 	ctx := timed(t)
 	s := natstest.New(t)
 	r := serve(t, s, server.Options{})

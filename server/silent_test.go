@@ -16,6 +16,7 @@ import (
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
 	"github.com/typedfold/fold/internal/nova/frame"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
@@ -64,6 +65,7 @@ func silentLog(t *testing.T, answered ...string) (*natstest.Server, *atomic.Int6
 
 // TestAChangeThatTheLogDoesNotAnswer: the change may have happened, and both protocols report that.
 func TestAChangeThatTheLogDoesNotAnswer(t *testing.T) {
+	testkit.Long(t)
 	ctx := timed(t)
 	s, _ := silentLog(t, "$JS.API.STREAM.MSG.GET")
 	r := serve(t, s, server.Options{UnaryTimeout: 500 * time.Millisecond})
@@ -85,6 +87,7 @@ func TestAChangeThatTheLogDoesNotAnswer(t *testing.T) {
 
 // TestALogThatNeverAnswers: while the log has no leader a read is unavailable, and never reports a position to resume from.
 func TestALogThatNeverAnswers(t *testing.T) {
+	testkit.Long(t)
 	ctx := timed(t)
 	s, _ := silentLog(t)
 	r := serve(t, s, server.Options{UnaryTimeout: 4 * time.Second})
@@ -112,6 +115,7 @@ func TestALogThatNeverAnswers(t *testing.T) {
 
 // TestALogThatIsSilentLater: a read that has found its start, and then gets no consumer, is unavailable.
 func TestALogThatIsSilentLater(t *testing.T) {
+	testkit.Long(t)
 	ctx := timed(t)
 	s, _ := silentLog(t, "$JS.API.STREAM.MSG.GET")
 	r := serve(t, s, server.Options{UnaryTimeout: 2 * time.Second})

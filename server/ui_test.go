@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
@@ -37,6 +38,7 @@ func (r *running) shows(path, token string, wanted []string, hidden ...string) {
 }
 
 func TestUIShowsWhatTheTokenMayRead(t *testing.T) {
+	testkit.Long(t)
 	check := func(err error) {
 		t.Helper()
 		if err != nil {

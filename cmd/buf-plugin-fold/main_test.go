@@ -18,6 +18,8 @@ import (
 	"buf.build/go/bufplugin/check"
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/tools/txtar"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 var update = flag.Bool("update", false, "rewrite what buf is expected to print; commit the result only if the difference is meant")
@@ -33,6 +35,9 @@ func TestSpec(t *testing.T) {
 	}
 }
 
+// pluginDir is set once tools has run.
+var pluginDir string
+
 // tools builds the plugin under its own name and finds buf. It returns the plugin's folder and buf's path.
 var tools = sync.OnceValues(func() (pair [2]string, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
@@ -40,6 +45,7 @@ var tools = sync.OnceValues(func() (pair [2]string, err error) {
 	if pair[0], err = os.MkdirTemp("", "buf-plugin-fold"); err != nil {
 		return pair, err
 	}
+	pluginDir = pair[0]
 	for _, args := range [][]string{
 		{"build", "-o", filepath.Join(pair[0], "buf-plugin-fold"), "."},
 		{"tool", "-modfile=" + root + "/tools/go.mod", "-n", "buf"},
@@ -55,8 +61,8 @@ var tools = sync.OnceValues(func() (pair [2]string, err error) {
 
 func TestMain(m *testing.M) {
 	code := m.Run()
-	if pair, _ := tools(); pair[0] != "" {
-		_ = os.RemoveAll(pair[0])
+	if pluginDir != "" {
+		_ = os.RemoveAll(pluginDir)
 	}
 	os.Exit(code)
 }
@@ -103,6 +109,7 @@ func workspace(t *testing.T, config, proto string) string {
 
 // TestBuf runs buf on each case: the rule in its first line, a schema as it was and is, and what buf prints.
 func TestBuf(t *testing.T) {
+	testkit.Long(t)
 	cases, err := filepath.Glob("testdata/*.txtar")
 	if err != nil {
 		t.Fatal(err)
@@ -170,6 +177,7 @@ func file(archive *txtar.Archive, name string) string {
 
 // TestDocumentedConfig runs buf with the buf.yaml that the documents show.
 func TestDocumentedConfig(t *testing.T) {
+	testkit.Long(t)
 	doc, err := os.ReadFile(filepath.Join(root, "docs/guides/schema-changes.md"))
 	if err != nil {
 		t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -329,6 +330,7 @@ func (m *mute) watch() func([]byte) bool {
 
 // TestFenceWithoutAnAnswer: the error says that the token may be installed, and that the command can be repeated.
 func TestFenceWithoutAnAnswer(t *testing.T) {
+	testkit.Long(t)
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -36,6 +37,7 @@ func TestDocumentOfFences(t *testing.T) {
 // TestDocumentOfWriters runs the shell commands of docs/guides/writers.md with the example's program. A line may end with its
 // expected output, or with "refused" if it must fail.
 func TestDocumentOfWriters(t *testing.T) {
+	testkit.Long(t)
 	text, err := os.ReadFile("../../docs/guides/writers.md")
 	if err != nil {
 		t.Fatal(err)

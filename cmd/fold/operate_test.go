@@ -19,6 +19,7 @@ import (
 	"github.com/charmbracelet/x/ansi"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -101,6 +102,7 @@ func (w *world) replace(t *testing.T) {
 }
 
 func TestVerbsOnLiveStoppedAndExported(t *testing.T) {
+	testkit.Long(t)
 	for kind := range kinds {
 		w, dir, export := abc(t), t.TempDir(), filepath.Join(t.TempDir(), "export")
 		f, path := w.serve(t, kind, dir, fold.Options{})
@@ -193,6 +195,7 @@ func TestPutBackAsksAndYieldsToOtherWriters(t *testing.T) {
 }
 
 func TestAdoptLog(t *testing.T) {
+	testkit.Long(t)
 	for kind := range kinds {
 		w, dir := abc(t), t.TempDir()
 		f, path := w.serve(t, kind, dir, fold.Options{})
@@ -240,6 +243,7 @@ func TestAdoptLog(t *testing.T) {
 }
 
 func TestARefusedRestoreContinuesAfterAnExport(t *testing.T) {
+	testkit.Long(t)
 	w, exports := abc(t), t.TempDir()
 	dir, _ := w.fold(t, storePebble)
 	w.moveOn(t)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store/storetest"
@@ -44,6 +45,7 @@ func (s sink) Write(b []byte) (int, error) { return s(b) }
 
 // TestResultIsPrintedAtTheEnd: the work is cleaned up before the result is printed, even if printing fails.
 func TestResultIsPrintedAtTheEnd(t *testing.T) {
+	testkit.Long(t)
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	w.put(t, "a")
 	path, artifact := w.fold(t, storePebble)

@@ -18,6 +18,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -331,6 +332,7 @@ func TestUsage(t *testing.T) {
 
 // TestUnreachable: a server that is gone, and one that never answers.
 func TestUnreachable(t *testing.T) {
+	testkit.Long(t)
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	w.put(t, "a")
 	path, _ := w.fold(t, storeLog)

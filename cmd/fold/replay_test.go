@@ -10,6 +10,7 @@ import (
 
 	"github.com/typedfold/fold/client"
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
 	tallyv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	"github.com/typedfold/fold/internal/testkit/novatest"
@@ -18,6 +19,7 @@ import (
 )
 
 func TestVerbsOnAProjection(t *testing.T) {
+	testkit.Long(t)
 	ok := func(errs ...error) {
 		t.Helper()
 		if err := errors.Join(errs...); err != nil {

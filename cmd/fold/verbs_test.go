@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/s3test"
 	"github.com/typedfold/fold/runtime/artifact"
@@ -324,6 +325,7 @@ func TestRemoteUsage(t *testing.T) {
 
 // TestObjectStoreUnreachable: a server that never answers, whose URL has a secret.
 func TestObjectStoreUnreachable(t *testing.T) {
+	testkit.Long(t)
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -16,6 +17,7 @@ func nodes(t *testing.T, urls string, n int) []*world {
 	var all []*world
 	for range n {
 		r := start(t, map[string]string{"NOVA_NATS": urls}, nil, "serve", "--listen", "127.0.0.1:0", "--log-level", "warn")
+		r.logOnFailure(t)
 		all = append(all, &world{served: r, env: map[string]string{"NOVA_SERVER": r.printed(t, `nova serves on (\S+)\n`)[1]}})
 	}
 	return all
@@ -33,6 +35,7 @@ func logs(t *testing.T, f func(t *testing.T, ws []*world, create ...string)) {
 
 // TestVerbsThroughEveryNode: each verb does the same through the node that leads the stream and through the other one.
 func TestVerbsThroughEveryNode(t *testing.T) {
+	testkit.Long(t)
 	logs(t, func(t *testing.T, ws []*world, create ...string) {
 		for i, a := range ws {
 			b := ws[1-i] // who leads is who was asked first
@@ -95,6 +98,7 @@ func TestVerbsThroughEveryNode(t *testing.T) {
 // TestOnlyTheInstalledTokenIsAdmitted: the command's plain and conditional appends are admitted only with the installed token,
 // through each node.
 func TestOnlyTheInstalledTokenIsAdmitted(t *testing.T) {
+	testkit.Long(t)
 	logs(t, func(t *testing.T, ws []*world, create ...string) {
 		ws[0].ok(t, "", append([]string{"create", addr}, create...)...)
 		ws[1].ok(t, "", "fence", addr, "old")

@@ -9,12 +9,14 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/deploytest"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // TestDeployments runs nova with the arguments of each file in deploy/, and sends its probes without a token.
 func TestDeployments(t *testing.T) {
+	testkit.Long(t)
 	ca, roots := newAuthority(t, "ours"), x509.NewCertPool()
 	roots.AddCert(ca.cert)
 	kubelet := http.Client{Timeout: bound, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: roots}}}

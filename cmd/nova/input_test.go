@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // asUTF16 encodes ASCII text as Windows PowerShell saves it.
@@ -120,6 +121,7 @@ func TestSecretFilesAsPeopleSaveThem(t *testing.T) {
 }
 
 func TestNumbersMeanWhatWasTyped(t *testing.T) {
+	testkit.Long(t)
 	w := serve(t)
 	holds(t, w.fails(t, cli.ExitUsage, "", "create", addr, "--max-age", "-1h").Error, "negative")
 	w.ok(t, "", "create", addr, "--max-records", "0100")
@@ -130,6 +132,7 @@ func TestNumbersMeanWhatWasTyped(t *testing.T) {
 }
 
 func TestControlCharactersDoNotReachATerminal(t *testing.T) {
+	testkit.Long(t)
 	w := serve(t)
 	w.ok(t, "", "create", addr)
 	const name = "\u009b\x7f\u202e"

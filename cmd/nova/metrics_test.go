@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // scrape reads a page of metrics.
@@ -36,6 +37,7 @@ func scrape(t *testing.T, url, bearer string) (int, string) {
 
 // TestServeMetrics: what was appended is on the page, and nothing else is served there.
 func TestServeMetrics(t *testing.T) {
+	testkit.Long(t)
 	w := serve(t, "--metrics", "127.0.0.1:0")
 	at := w.served.printed(t, `metrics: (\S+)\n`)[1]
 	w.ok(t, "", "create", addr)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 const addr = "nova://demo/events"
@@ -94,6 +95,15 @@ func start(t *testing.T, env map[string]string, in io.Reader, args ...string) *r
 	return r
 }
 
+// logOnFailure prints the command's standard error if the test fails.
+func (r *running) logOnFailure(t *testing.T) {
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("the log of nova serve:\n%s", &r.err)
+		}
+	})
+}
+
 // end stops the command and waits for it.
 func (r *running) end(t *testing.T) int {
 	t.Helper()
@@ -160,13 +170,8 @@ func serve(t *testing.T, args ...string) *world {
 func (w *world) begin(t *testing.T, args ...string) {
 	t.Helper()
 	args = append([]string{"serve", "--listen", "127.0.0.1:0", "--data", w.dir, "--log-level", "warn"}, args...)
-	served := start(t, nil, nil, args...)
-	w.served = served
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("the log of nova serve:\n%s", &served.err)
-		}
-	})
+	w.served = start(t, nil, nil, args...)
+	w.served.logOnFailure(t)
 	w.env["NOVA_SERVER"] = w.served.printed(t, `nova serves on (\S+)\n`)[1]
 }
 
@@ -326,6 +331,7 @@ func (s *sink) Write(b []byte) (int, error) {
 
 // TestBrokenPipe: a closed pipe ends the command with an error, even with --follow.
 func TestBrokenPipe(t *testing.T) {
+	testkit.Long(t)
 	w := serve(t)
 	w.ok(t, "", "create", addr)
 	w.ok(t, strings.Repeat("a line of text\n", 10_000), "append", addr)

@@ -7,10 +7,12 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // A write error closes a stream in nats-server. The node recovers and loses no record, in files or in memory.
 func TestServeOutlivesAWriteError(t *testing.T) {
+	testkit.Long(t)
 	const inMemory = "nova://demo/memory"
 	w := serve(t)
 	w.ok(t, "", "create", addr)

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // interrupting is an input at which the user presses Ctrl-C.
@@ -22,6 +23,7 @@ func (i interrupting) Read([]byte) (int, error) {
 }
 
 func TestRmAsksOnATerminal(t *testing.T) {
+	testkit.Long(t)
 	w := serve(t)
 	rm := func(ctx context.Context, terminal bool, in io.Reader, args ...string) result {
 		var out, errs output

@@ -21,11 +21,13 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // TestServeKeepsRecords: acknowledged records and the fence survive a clean shutdown, which also unlocks the folder.
 func TestServeKeepsRecords(t *testing.T) {
+	testkit.Long(t)
 	w := serve(t)
 	w.ok(t, "", "create", addr)
 	w.ok(t, "a\nb\n", "append", addr)
@@ -51,6 +53,7 @@ func TestServeKeepsRecords(t *testing.T) {
 
 // TestServeEndsUnderLoad: calls in progress are answered, and a follower does not delay the shutdown.
 func TestServeEndsUnderLoad(t *testing.T) {
+	testkit.Long(t)
 	w := serve(t)
 	w.ok(t, "", "create", addr)
 	w.ok(t, "a\n", "append", addr)
@@ -105,6 +108,7 @@ func TestServePrintsItsDurability(t *testing.T) {
 
 // TestServeOnACluster: two nodes on one log, and a stream that is handed over when one ends.
 func TestServeOnACluster(t *testing.T) {
+	testkit.Long(t)
 	s := natstest.New(t, natstest.Options{User: "nova", Password: "geheim"})
 	url := "nats://nova:geheim@" + s.Addr()
 	if r := start(t, nil, nil, "serve", "--listen", "127.0.0.1:0", "--nats", s.URL()); r.wait(t) != cli.ExitUnreachable {
@@ -135,6 +139,7 @@ func TestServeOnACluster(t *testing.T) {
 
 // TestServeWithAuth: each verb of a token, over TLS.
 func TestServeWithAuth(t *testing.T) {
+	testkit.Long(t)
 	dir := t.TempDir()
 	auth := filepath.Join(dir, "auth.json")
 	text := `{"grants":[{"name":"all","token":"t-all","namespaces":{"*":["read","append","fence","admin"]}},{"name":"reader","token":"t-read","namespaces":{"demo":["read"]}}]}`

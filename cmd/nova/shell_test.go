@@ -23,6 +23,7 @@ import (
 	"github.com/typedfold/fold/gen/go/nova/v1/novav1connect"
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // shell runs a command line in which nova is this program, and NOVA_SERVER does not answer.
@@ -38,6 +39,7 @@ func shell(t *testing.T, line string) string {
 }
 
 func TestHintsWorkAsTyped(t *testing.T) {
+	testkit.Long(t)
 	w := serve(t)
 	commands := regexp.MustCompile("`(nova [^`]+)`")
 	typeCommands := func(code int, args ...string) (out string) {
@@ -66,6 +68,7 @@ func TestHintsWorkAsTyped(t *testing.T) {
 }
 
 func TestReadIntoHead(t *testing.T) {
+	testkit.Long(t)
 	w := serve(t)
 	w.ok(t, "", "create", addr)
 	w.ok(t, strings.Repeat(strings.Repeat("x", 1000)+"\n", 2000), "append", addr)
@@ -104,6 +107,7 @@ func (s stalled) AppendSession(ctx context.Context, c *connect.BidiStream[novav1
 }
 
 func TestASignalEndsAWriteThatWaits(t *testing.T) {
+	testkit.Long(t)
 	s := stalled{got: make(chan struct{}, 1)}
 	_, h := novav1connect.NewDataPlaneServiceHandler(s)
 	web := httptest.NewUnstartedServer(h)
@@ -125,6 +129,7 @@ func TestASignalEndsAWriteThatWaits(t *testing.T) {
 }
 
 func TestBehindAnHTTP1Proxy(t *testing.T) {
+	testkit.Long(t)
 	w := serve(t)
 	behind, err := url.Parse(w.env["NOVA_SERVER"])
 	if err != nil {

@@ -30,6 +30,7 @@ func TestMain(m *testing.M) {
 // TestSilentServer: if a server accepts connections and never answers, the command exits with 3 within --timeout, and the outcome
 // of what it sent is unknown.
 func TestSilentServer(t *testing.T) {
+	testkit.Long(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -61,6 +62,7 @@ func TestSilentServer(t *testing.T) {
 // TestKill: acknowledged records survive kill -9. An append to the killed server reports an unknown outcome, or that nothing was
 // written.
 func TestKill(t *testing.T) {
+	testkit.Long(t)
 	w := &world{dir: t.TempDir(), env: map[string]string{}}
 	cmd := exec.CommandContext(bounded(t), os.Args[0], "serve", "--listen", "127.0.0.1:0", "--data", w.dir)
 	cmd.Env, cmd.Stderr = append(os.Environ(), asProgram+"=1"), testkit.NewLog(t, "the killed nova serve")
@@ -100,6 +102,7 @@ func TestKill(t *testing.T) {
 
 // TestAFollowerReportsAnOutage: it prints a notice after a while, and continues when the server is back.
 func TestAFollowerReportsAnOutage(t *testing.T) {
+	testkit.Long(t)
 	w := serve(t)
 	w.ok(t, "", "create", addr)
 	at := strings.TrimPrefix(w.env["NOVA_SERVER"], "http://")

@@ -14,6 +14,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/tools/txtar"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 var update = flag.Bool("update", false, "rewrite what the golden files say of buf; commit the result only if the difference is meant")
@@ -21,6 +23,7 @@ var update = flag.Bool("update", false, "rewrite what the golden files say of bu
 // TestBufGoldenDiagnostics runs buf on each wrong schema of the golden files. Its compiler records fewer positions than the one
 // in the other test. Where that matters, the case has a file "buf" with buf's output.
 func TestBufGoldenDiagnostics(t *testing.T) {
+	testkit.Long(t)
 	cases, err := filepath.Glob("internal/testdata/diagnostics/*.txtar")
 	if err != nil || len(cases) == 0 {
 		t.Fatalf("no cases: %v", err)

@@ -15,6 +15,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/pluginpb"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 const root = "../.."
@@ -86,6 +88,7 @@ func generated(t *testing.T, dir string) map[string]string {
 
 // TestBufGenerate regenerates all of the repository's code in another folder, and compares it with what is committed.
 func TestBufGenerate(t *testing.T) {
+	testkit.Long(t)
 	dir := t.TempDir()
 	if out, err := buf(t, "generate", "--output", dir); err != nil {
 		t.Fatalf("buf generate: %v\n%s", err, out)
@@ -121,6 +124,7 @@ func generateModule(t *testing.T, files map[string]string) (dir, out string, err
 
 // TestBufDiagnostics: a wrong schema fails buf generate, with a position on each line.
 func TestBufDiagnostics(t *testing.T) {
+	testkit.Long(t)
 	_, out, err := generateModule(t, map[string]string{"bad/v1/bad.proto": `syntax = "proto3";
 package bad.v1;
 import "fold/v1/options.proto";
@@ -154,6 +158,7 @@ message Worse {
 
 // TestBufEdition2024: the newest edition is read.
 func TestBufEdition2024(t *testing.T) {
+	testkit.Long(t)
 	dir, out, err := generateModule(t, map[string]string{"e/v1/e.proto": `edition = "2024";
 package e.v1;
 import "fold/v1/options.proto";

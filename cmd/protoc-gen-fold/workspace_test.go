@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // The workspace of a user: schemas in three packages, the options, and no go_package, which managed mode sets.
@@ -108,6 +110,7 @@ func Test(t *testing.T) {
 // TestBufWorkspace: buf generates the same code for all directories at once as for each alone. The code compiles, passes vet and
 // runs.
 func TestBufWorkspace(t *testing.T) {
+	testkit.Long(t)
 	plugin := buildPlugin(t)
 	dir := writeWorkspace(t)
 	var outputs []map[string]string

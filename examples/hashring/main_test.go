@@ -15,6 +15,7 @@ import (
 
 	"github.com/typedfold/fold/examples/hashring/ring"
 	"github.com/typedfold/fold/examples/internal/exampletest"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -149,6 +150,7 @@ func TestWrongCommands(t *testing.T) {
 
 // The bucket is an ordinary KV bucket: the nats tool moves requests by writing to it, and reads what the writer wrote.
 func TestTheNATSToolOnTheSameBucket(t *testing.T) {
+	testkit.Long(t)
 	srv := natstest.New(t)
 	nats := exampletest.NewNATS(t, srv.URL()) // before the clock runs: it may have to be compiled
 	ctx, cancel := context.WithTimeout(t.Context(), 4*exampletest.Bound)

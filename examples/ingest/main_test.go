@@ -12,6 +12,7 @@ import (
 
 	"github.com/typedfold/fold/client"
 	"github.com/typedfold/fold/examples/internal/exampletest"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/novatest"
 )
 
@@ -26,6 +27,7 @@ func TestMain(m *testing.M) {
 
 // TestDemo does what README.md says: the first owner is killed, and nothing is lost or twice.
 func TestDemo(t *testing.T) {
+	testkit.Long(t)
 	commands, err := exampletest.ReadmeCommands("README.md")
 	if err != nil {
 		t.Fatal(err)
@@ -114,6 +116,7 @@ func TestOwnerThatComesBack(t *testing.T) {
 
 // TestWorkersThatEnd: a demonstration whose workers have ended does not wait for them.
 func TestWorkersThatEnd(t *testing.T) {
+	testkit.Long(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	url, stop, err := novatest.Start(ctx)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/examples/internal/exampletest"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/foldhttp"
 )
 
@@ -25,6 +26,7 @@ func TestMain(m *testing.M) {
 
 // TestKills also runs with three accounts, where nearly all decisions conflict.
 func TestKills(t *testing.T) {
+	testkit.Long(t)
 	for _, accounts := range []string{"1000", "3"} {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()

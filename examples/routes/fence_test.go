@@ -10,6 +10,7 @@ import (
 
 	"github.com/typedfold/fold/examples/internal/exampletest"
 	"github.com/typedfold/fold/examples/routes/router"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -18,6 +19,7 @@ import (
 // TestFencingToken: each command that writes presents the token that it is given, and none without; a refusal says what
 // to do in the shell, and nothing was written.
 func TestFencingToken(t *testing.T) {
+	testkit.Long(t)
 	srv := natstest.New(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 4*exampletest.Bound)
 	defer cancel()

@@ -16,6 +16,7 @@ import (
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
 	"github.com/typedfold/fold/examples/routes/router"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -25,6 +26,7 @@ import (
 // The bucket is an ordinary KV bucket: another client reads what the writer writes, and its writes reach the router,
 // good or bad.
 func TestTheNATSToolOnTheSameBucket(t *testing.T) {
+	testkit.Long(t)
 	srv := natstest.New(t)
 	nats := exampletest.NewNATS(t, srv.URL()) // before the clock runs: it may have to be compiled
 	ctx, cancel := context.WithTimeout(t.Context(), 4*exampletest.Bound)

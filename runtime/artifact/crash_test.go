@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store/logstore"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
@@ -71,6 +72,7 @@ func whole(t *testing.T, g *ground, backend, act string) {
 }
 
 func TestEveryStepFails(t *testing.T) {
+	testkit.Long(t)
 	eachBackend(t, func(t *testing.T, backend string) {
 		g := newGround(t, backend)
 		g.export(t, "artifact")
@@ -112,6 +114,7 @@ func TestEveryStepFails(t *testing.T) {
 
 // TestAllIsSyncedBeforeTheRename: each file, each folder, and the folder that has the name, in that order.
 func TestAllIsSyncedBeforeTheRename(t *testing.T) {
+	testkit.Long(t)
 	g := newGround(t, pebblestore.Backend)
 	_, m := g.export(t, "artifact")
 	for act := range acts {
@@ -176,6 +179,7 @@ func child(t *testing.T, backend, act, step string, n int, dir string) *exec.Cmd
 // TestKilledAtEveryStep: afterwards the destination is absent or whole, the store still works, and the next export or import
 // removes the leftovers.
 func TestKilledAtEveryStep(t *testing.T) {
+	testkit.Long(t)
 	eachBackend(t, func(t *testing.T, backend string) {
 		g := newGround(t, backend)
 		g.export(t, "artifact")
@@ -320,6 +324,7 @@ func TestOneOfManyGetsTheName(t *testing.T) {
 
 // TestExportsUnderChurn: an artifact opens at its cursor whatever is applied between its parts.
 func TestExportsUnderChurn(t *testing.T) {
+	testkit.Long(t)
 	eachBackend(t, func(t *testing.T, backend string) {
 		g := newGround(t, backend)
 		for n := uint64(41); n < 60; n++ {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/zeebo/blake3"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -250,6 +251,7 @@ func refused(t *testing.T, g *ground, err, want error, says string) {
 }
 
 func TestAttackedFolders(t *testing.T) {
+	testkit.Long(t)
 	eachBackend(t, func(t *testing.T, backend string) {
 		g := newGround(t, backend)
 		for what, a := range attacks(t, "") {

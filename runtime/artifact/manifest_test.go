@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -242,6 +243,7 @@ func TestManifestsRefused(t *testing.T) {
 
 // TestManifestOfALargeFold: the manifest of a fold of any realistic size can be read.
 func TestManifestOfALargeFold(t *testing.T) {
+	testkit.Long(t)
 	in := three(t)
 	in.Files = nil
 	for i := range MaxFiles {

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/logstore"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
@@ -118,6 +119,7 @@ func largest(m Manifest) (entry int, begins int64) {
 }
 
 func TestHostileStreams(t *testing.T) {
+	testkit.Long(t)
 	eachBackend(t, func(t *testing.T, backend string) {
 		g := newGround(t, backend)
 		dir, m := g.export(t, "artifact")

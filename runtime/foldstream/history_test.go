@@ -16,6 +16,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/testkit"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
@@ -74,6 +75,7 @@ func (w *world) events(lines *bufio.Scanner, text string) (id string, records in
 // TestReadersNoticeLostRecords rewinds NATS from 8 records to 5 under a running nova node, which notices only after another node
 // has given the stream a new tail.
 func TestReadersNoticeLostRecords(t *testing.T) {
+	testkit.Long(t)
 	for _, tail := range []uint64{5, 8, 11} {
 		t.Run(fmt.Sprint(tail), func(t *testing.T) {
 			t.Parallel()
@@ -132,6 +134,7 @@ func TestReadersNoticeLostRecords(t *testing.T) {
 
 // A read continues if the log loses only a frame without records, or if the frames that it has read are trimmed.
 func TestReadersContinueWhenNoRecordIsLost(t *testing.T) {
+	testkit.Long(t)
 	dir := t.TempDir()
 	s := natstest.New(t, natstest.Options{StoreDir: dir})
 	w := worldOn(t, s, client.StreamConfig{})
@@ -159,6 +162,7 @@ func TestReadersContinueWhenNoRecordIsLost(t *testing.T) {
 }
 
 func TestCheckedEventsDoNotSkipTrimmedRecords(t *testing.T) {
+	testkit.Long(t)
 	w := newWorld(t)
 	w.fill(1)
 	id, _ := w.events(bufio.NewScanner(w.get("checked&clamp", new("")).Body), "event: heartbeat")
@@ -197,6 +201,7 @@ func (w *world) restore(nc *nats.Conn) {
 }
 
 func TestRestoredStreamContinues(t *testing.T) {
+	testkit.Long(t)
 	for _, first := range []uint64{0, 10} { // whole, and trimmed right up to the artifact
 		s, dir, exports := natstest.New(t), t.TempDir(), t.TempDir()
 		w := worldOn(t, s, client.StreamConfig{})
@@ -224,6 +229,7 @@ func TestRestoredStreamContinues(t *testing.T) {
 
 // TestCutOffProjectionIsUnready stalls each part of the way from the log without closing it.
 func TestCutOffProjectionIsUnready(t *testing.T) {
+	testkit.Long(t)
 	type way = func(t *testing.T) (w *world, c *client.Client, stall func() (heal func()))
 	toNova := func(o ...client.Option) way {
 		return func(t *testing.T) (*world, *client.Client, func() func()) {

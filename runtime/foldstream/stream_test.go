@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	"github.com/typedfold/fold/internal/testkit/novatest"
@@ -84,6 +85,7 @@ func (w *world) want(p *tf.HitsProjection, hits uint64) {
 func oneHit(tf.HitsView) ([]*pb.Hit, error) { return []*pb.Hit{{}}, nil }
 
 func TestRebuildTrimAndImport(t *testing.T) {
+	testkit.Long(t)
 	w, dir, exports := newWorld(t), t.TempDir(), t.TempDir()
 	for range 6 {
 		var batch []*pb.Hit
@@ -112,6 +114,7 @@ func TestRebuildTrimAndImport(t *testing.T) {
 }
 
 func TestRecreatedStreamStopsARunningProjection(t *testing.T) {
+	testkit.Long(t)
 	w := newWorld(t)
 	p := w.project(w.hits, t.TempDir(), 1)
 	must(p.Decide(w.ctx, oneHit))
@@ -165,6 +168,7 @@ func (b *lossyBody) Read(p []byte) (int, error) {
 }
 
 func TestRacingDecisionsKeepALimit(t *testing.T) {
+	testkit.Long(t)
 	const limit = 60
 	w, full := newWorld(t), errors.New("full")
 	var made atomic.Uint64
@@ -266,6 +270,7 @@ func TestJSONHeadersKeysAndHalt(t *testing.T) {
 }
 
 func TestStartRefuses(t *testing.T) {
+	testkit.Long(t)
 	w, dir := newWorld(t), t.TempDir()
 	check(w.project(w.hits, dir, 1).Close())
 	s := open(dir)
@@ -289,6 +294,7 @@ func TestStartRefuses(t *testing.T) {
 }
 
 func TestDecideAppendsNothingThatWouldHalt(t *testing.T) {
+	testkit.Long(t)
 	w := newWorld(t)
 	p := must(tf.ProjectStrict(w.ctx, tf.NewStrictStream(w.c, addr), open(t.TempDir()), func(_ *tf.StrictTx, r tf.StrictRecord) error {
 		if r.Value.Text == "bad" {

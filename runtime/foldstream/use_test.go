@@ -9,12 +9,14 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	fold "github.com/typedfold/fold/runtime"
 )
 
 func TestDecisionsThatAppendNothing(t *testing.T) {
+	testkit.Long(t)
 	w := newWorld(t)
 	p := w.project(w.hits, t.TempDir(), 1)
 	must(p.Decide(w.ctx, oneHit))
@@ -36,6 +38,7 @@ func TestDecisionsThatAppendNothing(t *testing.T) {
 
 // TestRacingNodesTakeEachSeatOnce decides on an index, among records that delete rows, are rejected or are foreign.
 func TestRacingNodesTakeEachSeatOnce(t *testing.T) {
+	testkit.Long(t)
 	w := newWorld(t)
 	s := tf.NewTallyStream(w.c, addr)
 	apply := func(tx *tf.TallyTx, r tf.TallyRecord) error {

@@ -11,6 +11,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/descriptorpb"
 	"pgregory.net/rapid"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 const tokenBytes = plainBytes + "-_=/"
@@ -143,6 +145,7 @@ func compiled(m Image) *regexp.Regexp { return regexp.MustCompile(`^(?:` + m.pat
 
 // Every token of up to two bytes, and every one of three over the bytes that begin or end something.
 func TestImagesExhaustiveOnShortTokens(t *testing.T) {
+	testkit.Long(t)
 	const edges = "-/_=019:afnpqtyzAFZ.`~ "
 	for _, m := range images() {
 		re := compiled(m)
@@ -298,6 +301,7 @@ func wantCommon(a, b Image) bool {
 }
 
 func TestCommonOfEveryPair(t *testing.T) {
+	testkit.Long(t)
 	all := images()
 	for _, a := range all {
 		for _, b := range all {
@@ -317,6 +321,7 @@ func TestCommonOfEveryPair(t *testing.T) {
 
 // The walk alone finds the same, so a witness that was tried first hides nothing.
 func TestWalkFindsWhatTheWitnessesDo(t *testing.T) {
+	testkit.Long(t)
 	all := images()
 	for _, a := range all {
 		x := newAutomaton(a.pattern())
@@ -332,6 +337,7 @@ func TestWalkFindsWhatTheWitnessesDo(t *testing.T) {
 
 // Two images without a common token really share none.
 func TestCommonMissesNothing(t *testing.T) {
+	testkit.Long(t)
 	all := images()
 	apart := map[[2]int]bool{}
 	for i, a := range all {

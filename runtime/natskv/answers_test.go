@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -34,6 +35,7 @@ func editedInfo(t *testing.T, r *rig, edit func(*jetstream.StreamInfo)) answer {
 
 // The leader is ahead of the consumer's replica, which has nothing pending. The frontier stays, and the watch ends.
 func TestFrontierWaitsForTheConsumer(t *testing.T) {
+	testkit.Long(t)
 	for name, scope := range map[string]kv.Scope{"All": kv.AllKeys(), "Prefix": prefixes(t, "k.")} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -60,6 +62,7 @@ func TestALostPullIsSentAgain(t *testing.T) {
 }
 
 func TestOpenSurvivesBadAnswers(t *testing.T) {
+	testkit.Long(t)
 	r := newEvictingRig(t)
 	old := func(leader string, silence time.Duration) answer {
 		return editedInfo(t, r, func(i *jetstream.StreamInfo) {
@@ -144,6 +147,7 @@ func TestWatchKeepsToTheServersLimits(t *testing.T) {
 }
 
 func TestManyReadersKeepTheirConnection(t *testing.T) {
+	testkit.Long(t)
 	for _, history := range []int{1, 5} {
 		r := newRig(t, natskv.BucketConfig{History: history})
 		fillTwice(t, r.bucket, 100, 200<<10)

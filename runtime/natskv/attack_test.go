@@ -7,12 +7,14 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
 // If the caller gives up while the server is not answering, an open returns soon, not at the operation's own deadline.
 func TestOpenGivenUpReturnsFromASilentServer(t *testing.T) {
+	testkit.Long(t)
 	r := newRig(t, natskv.BucketConfig{})
 	r.put(t, "k", "v")
 	ctx, cancel := context.WithCancel(bounded(t))

@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -118,6 +119,7 @@ func TestBatchOnABucketWithoutAtomicPublish(t *testing.T) {
 }
 
 func TestBatchLimitIsTheServers(t *testing.T) {
+	testkit.Long(t)
 	keys := make([]string, 1500)
 	for i := range keys {
 		keys[i] = "k" + strconv.Itoa(i)

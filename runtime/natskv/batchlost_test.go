@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -22,6 +23,7 @@ func viaProxy(t *testing.T, p *proxy, timeout time.Duration) *natskv.Bucket {
 }
 
 func TestBatchWhoseAnswerIsLost(t *testing.T) {
+	testkit.Long(t)
 	for _, n := range []int{1, 3} {
 		r := newRig(t, natskv.BucketConfig{})
 		r.put(t, "a", "1")
@@ -171,6 +173,7 @@ func TestBatchIsNotSentWhereItIsNotKnown(t *testing.T) {
 
 // An unexplained refusal is retried for a while, and then returned.
 func TestBatchRefusalIsNotBelieved(t *testing.T) {
+	testkit.Long(t)
 	r := newRig(t, natskv.BucketConfig{})
 	at := kv.Revision(r.put(t, "end", "1"))
 	p := newProxy(t, r)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -22,6 +23,7 @@ func TestConformance(t *testing.T) {
 }
 
 func TestConformanceOfAReferenceBucket(t *testing.T) {
+	testkit.Long(t)
 	kvtest.RunConformance(t, func(t *testing.T) kvtest.Target {
 		cfg := natskv.BucketConfig{EmptyPut: natskv.EmptyPutIsTombstone, MessageTTL: natskv.Off}
 		return target(t, cfg, kvtest.Capabilities{EmptyPutIsTombstone: true, PurgeMarkers: true})

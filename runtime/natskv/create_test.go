@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -167,7 +168,12 @@ func TestCreateFallsBackToTheRawAPI(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			p := newProxy(t, newRig(t, natskv.BucketConfig{}), c.answers...)
-			b, err := natskv.Open(bounded(t), p.js, "raw", natskv.BucketConfig{Timeout: 500 * time.Millisecond, History: 3})
+			cfg := natskv.BucketConfig{History: 3}
+			if c.answers[0].reply == "" { // only silence needs a time-out, which real answers must beat too
+				testkit.Long(t)
+				cfg.Timeout = 1500 * time.Millisecond
+			}
+			b, err := natskv.Open(bounded(t), p.js, "raw", cfg)
 			if (err != nil) != c.fails {
 				t.Fatalf("open: %v", err)
 			}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -80,6 +81,7 @@ func TestFenceRefused(t *testing.T) {
 
 // TestFenceOutlivesMaxAge: the record stays when all else has aged out.
 func TestFenceOutlivesMaxAge(t *testing.T) {
+	testkit.Long(t)
 	r := newRig(t, natskv.BucketConfig{MaxAge: time.Second, MessageTTL: natskv.Required})
 	lastOf, err := r.bucket.InstallFence(bounded(t), "a")
 	if err != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -36,6 +37,7 @@ func hangsUp(t *testing.T) string {
 }
 
 func TestRefusedLoginIsTriedAgain(t *testing.T) {
+	testkit.Long(t)
 	s := natstest.New(t, natstest.Options{Token: "right"})
 	var tries atomic.Int32
 	js := jetStreamOf(t, natskv.ConnectOptions{URL: s.URL(), Background: true, Extra: []nats.Option{nats.TokenHandler(func() string {

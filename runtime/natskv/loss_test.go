@@ -11,6 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -133,6 +134,7 @@ func TestWatchEndsWithItsConsumerOrBucket(t *testing.T) {
 }
 
 func TestSlowReaderLosesNothing(t *testing.T) {
+	testkit.Long(t)
 	const n = 20_000
 	r := newRig(t, natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 300, MaxBytes: 4000}})
 	w := r.watch(t, kv.OpenRequest{})
@@ -186,6 +188,7 @@ func TestValueLargerThanARequest(t *testing.T) {
 }
 
 func TestBrokenConnectionUnderFlight(t *testing.T) {
+	testkit.Long(t)
 	const n = 20_000
 	r := newRig(t, natskv.BucketConfig{Timeout: 5 * time.Second, Watch: natskv.WatchConfig{Batch: 2000}})
 	r.fill(t, n, func(i int) string { return fmt.Sprintf("k%d", i) })
@@ -205,6 +208,7 @@ func TestBrokenConnectionUnderFlight(t *testing.T) {
 
 // TestOverrunAfterTheSettingsWereEdited: a log that evicted nothing when the watch began may do so later.
 func TestOverrunAfterTheSettingsWereEdited(t *testing.T) {
+	testkit.Long(t)
 	r := newRig(t, natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 10}})
 	r.put(t, "first", "v")
 	w := r.watch(t, kv.OpenRequest{})
@@ -232,6 +236,7 @@ func TestOverrunAfterTheSettingsWereEdited(t *testing.T) {
 }
 
 func TestOverrunIsAnExpiry(t *testing.T) {
+	testkit.Long(t)
 	for name, scope := range map[string]kv.Scope{"All": kv.AllKeys(), "Prefix": prefixes(t, "k.")} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t, natskv.BucketConfig{DiscardOld: true, MaxBytes: 200_000, Watch: natskv.WatchConfig{Batch: 10, ProbeEvery: 50 * time.Millisecond}})

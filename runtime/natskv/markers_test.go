@@ -6,6 +6,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -128,6 +129,7 @@ func TestMessageTTLUnseals(t *testing.T) {
 
 // A value can vanish from the middle of the log without changing the first revision, so no listing can be trusted.
 func TestAgeingFromInsideIsEviction(t *testing.T) {
+	testkit.Long(t)
 	r := newRig(t, natskv.BucketConfig{MessageTTL: natskv.Required})
 	r.put(t, "anchor", "v")
 	if _, err := r.bucket.Put(bounded(t), "aged", []byte("v"), kv.PutOptions{TTL: time.Second}); err != nil {

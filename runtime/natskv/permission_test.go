@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -74,6 +75,7 @@ func useEverything(ctx context.Context, nc *nats.Conn, v natstest.Version) error
 }
 
 func TestDeniedInboxRecovers(t *testing.T) {
+	testkit.Long(t)
 	user := func(inbox string) []*server.User {
 		return []*server.User{{Username: "u", Password: "p", Permissions: &server.Permissions{Subscribe: &server.SubjectPermission{Allow: []string{inbox}}}}}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -60,6 +61,7 @@ func TestShortenedMarkersAreADifference(t *testing.T) {
 
 // The server closes the connection permanently on a protocol line that is too long.
 func TestLongSubjects(t *testing.T) {
+	testkit.Long(t)
 	for _, line := range []int{1024, 4096, 8192} {
 		cfg := natskv.BucketConfig{MaxControlLine: line}
 		r := newRig(t, cfg, natstest.Options{Tune: func(o *server.Options) { o.MaxControlLine = int32(line) }})

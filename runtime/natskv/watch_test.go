@@ -11,6 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -295,6 +296,7 @@ func TestSamplesDetectARewoundLog(t *testing.T) {
 }
 
 func TestMarkers(t *testing.T) {
+	testkit.Long(t)
 	r := newRig(t, natskv.BucketConfig{MarkerTTL: 2 * time.Second, History: 2})
 	if _, err := r.bucket.Put(bounded(t), "aged", []byte("v"), kv.PutOptions{TTL: time.Second}); err != nil {
 		t.Fatal(err)

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -20,6 +21,7 @@ const (
 )
 
 func TestWrongSequenceErrors(t *testing.T) {
+	testkit.Long(t)
 	r := newRig(t, natskv.BucketConfig{})
 	first := kv.Revision(r.put(t, "k", "v"))
 	open := func(t *testing.T, answers ...answer) (*natskv.Bucket, *proxy) {
@@ -69,13 +71,20 @@ func TestWrongSequenceErrors(t *testing.T) {
 	})
 	t.Run("SilenceIsAnUnknownOutcome", func(t *testing.T) {
 		p := newProxy(t, r)
-		b, err := natskv.Bind(bounded(t), p.js, "b", natskv.BucketConfig{Timeout: 200 * time.Millisecond})
+		ctx, cfg := bounded(t), natskv.BucketConfig{Timeout: 200 * time.Millisecond}
+		b, err := natskv.Bind(ctx, p.js, "b", cfg)
+		for err != nil && ctx.Err() == nil { // the time-out that is meant for the put also limits Bind
+			b, err = natskv.Bind(ctx, p.js, "b", cfg)
+		}
 		if err != nil {
 			t.Fatal(err)
 		}
 		p.answers = []answer{{subject: "$KV.", forward: true}}
 		_, err = b.Put(bounded(t), "silent", nil, kv.PutOptions{})
 		wantErr(t, err, kv.ErrOutcomeUnknown)
+		if _, err := p.js.AccountInfo(ctx); err != nil { // the proxy works in order, so it has forwarded the put by then
+			t.Fatal(err)
+		}
 		if p.count("$KV.") != 1 {
 			t.Fatalf("sent %d times", p.count("$KV."))
 		}
@@ -108,6 +117,7 @@ func TestOneOfManyCreatesWins(t *testing.T) {
 }
 
 func TestCreateAfterEveryKindOfEnd(t *testing.T) {
+	testkit.Long(t)
 	r := newRig(t, natskv.BucketConfig{MarkerTTL: time.Minute})
 	ctx := bounded(t)
 	ends := map[string]func(key string) error{
@@ -134,6 +144,7 @@ func TestCreateAfterEveryKindOfEnd(t *testing.T) {
 }
 
 func TestWritesToAnAbsentBucketAndWithoutServer(t *testing.T) {
+	testkit.Long(t)
 	r := newRig(t, natskv.BucketConfig{Timeout: time.Second})
 	if err := r.js.DeleteStream(bounded(t), "KV_b"); err != nil {
 		t.Fatal(err)

@@ -3,6 +3,8 @@ package protocol
 import (
 	"slices"
 	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // These tests explore every state of a fleet around one pointer: exporters that upload, read the pointer, read the log, and swap;
@@ -273,6 +275,7 @@ func (l exploration) check(t *testing.T) {
 
 // With no grace at all, and logs that are replaced at any moment.
 func TestFleetPublishesAndPrunes(t *testing.T) {
+	testkit.Long(t)
 	r := shipped()
 	r.logs = simLogs
 	r.explore().check(t)
@@ -280,6 +283,7 @@ func TestFleetPublishesAndPrunes(t *testing.T) {
 
 // A log that goes back makes older positions new again, and there the grace is what keeps an upload.
 func TestFleetOnALogThatGoesBack(t *testing.T) {
+	testkit.Long(t)
 	r := shipped()
 	r.goesBack, r.graced = true, true
 	l := r.explore()

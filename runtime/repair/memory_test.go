@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -89,6 +90,7 @@ func (f *countingFolder) Fold(_ context.Context, changes []Change) error {
 
 // TestRelistMemoryDoesNotGrowWithTheFold: neither listing, nor fold, nor what is to be deleted is held.
 func TestRelistMemoryDoesNotGrowWithTheFold(t *testing.T) {
+	testkit.Long(t)
 	grew := func(n int) uint64 {
 		s := fillCounted(t, n)
 		var peak, least uint64

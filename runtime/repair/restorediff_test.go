@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -264,6 +265,7 @@ func eachFold(revs []uint64, do func(map[string]uint64)) {
 // TestRestoreDiffExhaustively goes through every small pair of folds, listing, scope, and cut between two chunks. A
 // row may be ahead of the fold's own cursor, and of the artifact's row.
 func TestRestoreDiffExhaustively(t *testing.T) {
+	testkit.Long(t)
 	scopes := []kv.Scope{kv.AllKeys(), prefixes(t, "a"), prefixes(t, "a.b"), prefixes(t, "a-b", "b")}
 	cases, cuts, deletes := 0, 0, uint64(0)
 	eachFold([]uint64{0, 3, 7}, func(local map[string]uint64) {

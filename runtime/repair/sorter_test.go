@@ -113,6 +113,7 @@ func TestSorterSortsAndKeepsTheLastVersion(t *testing.T) {
 }
 
 func TestSorterHoldsNoMoreThanRunBytes(t *testing.T) {
+	testkit.Long(t)
 	for _, runBytes := range []int{1 << 10, 64 << 10, 1 << 20} {
 		s := newSorter(t.TempDir(), runBytes)
 		for i := range 20 * runBytes / 50 {

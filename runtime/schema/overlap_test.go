@@ -14,6 +14,7 @@ import (
 // TestOverlapAgainstKeys: for random pairs of patterns, Overlap finds every key of a small world that both accept, and
 // both accept every witness.
 func TestOverlapAgainstKeys(t *testing.T) {
+	testkit.Long(t)
 	world := []string{"a", "b", "pa1", "a1", "00", "1", "-", "z-", "_", "/2F", "0000000A", "42", "pa0000000000", "01234567-89ab-cdef-0123-456789abcdef"}
 	keys := [][]string{}
 	for _, x := range world {

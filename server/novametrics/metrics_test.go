@@ -155,6 +155,7 @@ func TestEventsAreCounted(t *testing.T) {
 }
 
 func TestReadyFollowsNATS(t *testing.T) {
+	testkit.Long(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	log, m := natstest.New(t), New()

@@ -15,6 +15,7 @@ import (
 	"github.com/typedfold/fold/client"
 	pb "github.com/typedfold/fold/examples/ledger/gen/shop/v1"
 	sf "github.com/typedfold/fold/examples/ledger/gen/shop/v1/shopv1fold"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/novatest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -28,6 +29,7 @@ func must[T any](v T, err error) T {
 }
 
 func TestEachMailIsSentByOneReplica(t *testing.T) {
+	testkit.Long(t)
 	const addr, orders = "nova://test/shop", 10
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"golang.org/x/text/encoding/unicode"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 func readText(text string) (got string, err error) {
@@ -39,6 +41,7 @@ func TestFileForms(t *testing.T) {
 }
 
 func TestFileErrors(t *testing.T) {
+	testkit.Long(t)
 	const first = "{\"key\":\"a\",\n\"value\":1}\n"
 	for text, want := range map[string]string{
 		first + `{"key":"b"}`:                `line 3: the object has no "value"`,

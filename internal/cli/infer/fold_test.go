@@ -23,12 +23,14 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 	"google.golang.org/protobuf/types/pluginpb"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // TestFoldOfInferredSchemas writes buckets with nats.go, infers their schemas and generates code. A program folds each
 // bucket, and writes its typed rows to a second one. nats.go must then read the same from both.
 func TestFoldOfInferredSchemas(t *testing.T) {
+	testkit.Long(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Minute)
 	defer cancel()
 	srv := natstest.New(t, natstest.Options{})

@@ -152,7 +152,7 @@ func TestEqualStatesBehaveAlike(t *testing.T) {
 			w, _ = w.take(next)
 		}
 	}
-	if alike < 1000 {
+	if alike < testkit.Rounds(1000) {
 		t.Errorf("only %d pairs of unlike machines of one encoding were met", alike)
 	}
 }

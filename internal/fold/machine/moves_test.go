@@ -7,6 +7,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/typedfold/fold/internal/fold/machine"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -311,6 +312,7 @@ func explore(t *testing.T, hundreds int, reach []string, f func(*world)) {
 
 // TestAnyOrder: after anything, a shutdown stops with nothing left behind, or at its deadline.
 func TestAnyOrder(t *testing.T) {
+	testkit.Long(t)
 	explore(t, 100, always, func(w *world) {
 		w.run()
 		if w.stopped {

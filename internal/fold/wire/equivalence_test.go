@@ -15,6 +15,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/wire"
 	"github.com/typedfold/fold/internal/fold/wire/internal/wiretest"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // subject is a message type under test with key paths to every singular field
@@ -185,6 +186,7 @@ func decodedField(m protoreflect.Message, fd protoreflect.FieldDescriptor, has b
 const casesPerSubject = 20_000
 
 func TestEquivalence(t *testing.T) {
+	testkit.Long(t)
 	for _, s := range subjects(t) {
 		md := s.message.ProtoReflect().Descriptor()
 		t.Run(string(md.Name()), func(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -129,6 +130,7 @@ func TestMessageLargerThanTheBudget(t *testing.T) {
 }
 
 func TestLostRequestsGiveUpTheirTurn(t *testing.T) {
+	testkit.Long(t)
 	r := newRig(t, natstest.New(t).Connect)
 	requests, err := r.nc.SubscribeSync("silent")
 	r.must(err)

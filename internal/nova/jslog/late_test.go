@@ -12,12 +12,14 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // TestNoAnswerIsNotTheCallersDeadline: a log without a leader does not answer. The caller gets that error, and a deadline error
 // only once its own deadline has passed.
 func TestNoAnswerIsNotTheCallersDeadline(t *testing.T) {
+	testkit.Long(t)
 	s := natstest.New(t, natstest.Options{Tune: func(o *natsserver.Options) { o.JetStream = false }})
 	nc := connect(t, s.Connect)
 	js, err := jetstream.New(nc)

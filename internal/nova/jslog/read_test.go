@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -187,6 +188,7 @@ func TestFramesOutliveTheirConsumer(t *testing.T) {
 
 // TestAStalledReaderIsBounded: a reader that stalls is sent a bounded number of messages, and loses none.
 func TestAStalledReaderIsBounded(t *testing.T) {
+	testkit.Long(t)
 	r := newReadable(t)
 	f := r.frames()
 	if _, ok, err := f.Ready(r.ctx); ok || err != nil {

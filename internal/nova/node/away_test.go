@@ -11,12 +11,14 @@ import (
 
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // TestALogThatIsAwayIsUnavailable: a node that has not served a stream yet and can't reach its log reports that nothing was
 // written, which differs from a missing stream.
 func TestALogThatIsAwayIsUnavailable(t *testing.T) {
+	testkit.Long(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	n, _ := testNode(t, natstest.New(t))

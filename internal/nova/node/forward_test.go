@@ -9,6 +9,7 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/sequencer"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
@@ -30,6 +31,7 @@ func pair(ctx context.Context, t *testing.T) (leader, other *Stream) {
 
 // TestTokensAreBytes: tokens are compared as bytes, through every node.
 func TestTokensAreBytes(t *testing.T) {
+	testkit.Long(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	leader, other := pair(ctx, t)

@@ -14,6 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/reader"
 	"github.com/typedfold/fold/internal/nova/sequencer"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -86,6 +87,7 @@ func texts(t *testing.T, s *Stream) []string {
 
 // TestForward: a node that does not lead answers like the leader, and takes over when the leader shuts down or dies.
 func TestForward(t *testing.T) {
+	testkit.Long(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	srv := natstest.New(t)

@@ -14,6 +14,7 @@ import (
 
 // TestRetentionKeepsMaxBytes: with frames of uneven sizes, the oldest are removed only as far as MaxBytes remain.
 func TestRetentionKeepsMaxBytes(t *testing.T) {
+	testkit.Long(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for name, memory := range map[string]bool{"files": false, "memory": true} {

@@ -198,6 +198,7 @@ func serverWith(t *testing.T, p natsserver.Permissions) string {
 }
 
 func TestMissingPermissionsAreNamed(t *testing.T) {
+	testkit.Long(t)
 	needed := []string{
 		"$JS.API.STREAM.CREATE.>", "$JS.API.STREAM.UPDATE.>", "$JS.API.STREAM.INFO.>", "$JS.API.STREAM.MSG.GET.>", "$JS.API.STREAM.PURGE.>",
 		"$JS.API.STREAM.LIST", "$JS.API.STREAM.DELETE.>", "$JS.API.CONSUMER.CREATE.>", "$JS.API.CONSUMER.MSG.NEXT.>",
@@ -255,6 +256,7 @@ func TestAccountLimitsAreNamed(t *testing.T) {
 }
 
 func TestManyReadersKeepTheConnection(t *testing.T) {
+	testkit.Long(t)
 	ctx := bounded(t)
 	n := nodeAt(t, natstest.New(t).URL(), nats.NoReconnect())
 	must(t, n.Create(ctx, addr, jslog.Config{Memory: true}))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/typedfold/fold/internal/proof/compat/testdata/old"
 	"github.com/typedfold/fold/internal/proof/compat/testdata/old/oldfold"
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects/dir"
@@ -21,6 +22,7 @@ import (
 )
 
 func TestStoresAndArtifacts(t *testing.T) {
+	testkit.Long(t)
 	for _, backend := range []string{"pebble", "log"} {
 		for _, from := range []string{"store", "artifact", "published"} {
 			t.Run(backend+"/"+from, func(t *testing.T) {

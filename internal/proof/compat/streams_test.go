@@ -10,10 +10,12 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/server"
 )
 
 func TestStreams(t *testing.T) {
+	testkit.Long(t)
 	const events, orders, empty = "nova://shop/events", "nova://shop/orders", "nova://shop/empty"
 	const written = 1700000000000 // the timestamp of all stored records; new ones are 5 ms later
 	now := time.UnixMilli(written + 5)

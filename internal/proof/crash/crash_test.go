@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
@@ -35,6 +36,7 @@ func TestMain(m *testing.M) {
 
 // TestEveryPart does a little of each part.
 func TestEveryPart(t *testing.T) {
+	testkit.Long(t)
 	c, err := parse([]string{"-quick"})
 	if err != nil {
 		t.Fatal(err)
@@ -84,6 +86,7 @@ func reportOf(all *tally, out *strings.Builder) string {
 }
 
 func TestTheLastLineHasTheCounts(t *testing.T) {
+	testkit.Long(t)
 	var out strings.Builder
 	wrong, err := run(t.Context(), []string{"-quick", "-only", "damage/artifact/log"}, &out)
 	if err != nil || wrong || !regexp.MustCompile(`\nclones [1-9]\d* inconsistent 0\n$`).MatchString(out.String()) {
@@ -158,6 +161,7 @@ func (d lazyDisk) cut(percent int, rng *rand.Rand) disk { return lazyDisk{d.disk
 
 // TestLazyStoresAreCaught: a store that does not make durable what it says is found out, with a line to see it again.
 func TestLazyStoresAreCaught(t *testing.T) {
+	testkit.Long(t)
 	cache := &pebblestore.Memory{Bytes: cacheBytes}
 	for name, d := range map[string]disk{"pebble": newPebbleDisk(cache), "log": newLogDisk()} {
 		var out strings.Builder

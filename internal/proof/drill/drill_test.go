@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -30,6 +31,7 @@ func (n *node) follows() {
 }
 
 func TestNATSAway(t *testing.T) {
+	testkit.Long(t)
 	n := started(t)
 	n.incident("FoldWatchDown", 2*time.Second, n.srv.Stop)
 	n.serves("one", "a", "b")
@@ -41,6 +43,7 @@ func TestNATSAway(t *testing.T) {
 }
 
 func TestDiskFull(t *testing.T) {
+	testkit.Long(t)
 	n := started(t)
 	filler := filepath.Join(n.dir, fillerFile)
 	status := n.incident("FoldFlushFailing", 2*time.Second, func() {
@@ -60,6 +63,7 @@ func TestDiskFull(t *testing.T) {
 }
 
 func TestBucketRecreated(t *testing.T) {
+	testkit.Long(t)
 	n := started(t)
 	other := n.newNode()
 	recreate := func() {
@@ -90,6 +94,7 @@ func TestBucketRecreated(t *testing.T) {
 }
 
 func TestMassDelete(t *testing.T) {
+	testkit.Long(t)
 	n := started(t)
 	var many []string
 	for i := range 3000 {
@@ -108,6 +113,7 @@ func TestMassDelete(t *testing.T) {
 }
 
 func TestPurgedBucket(t *testing.T) {
+	testkit.Long(t)
 	n := started(t)
 	n.runbook("Back up a fold", 0)
 	n.put("newer", "a")
@@ -128,6 +134,7 @@ func TestPurgedBucket(t *testing.T) {
 }
 
 func TestPoisonedValue(t *testing.T) {
+	testkit.Long(t)
 	n := started(t)
 	const secret = "hunter2"
 	write := func(key string) func() {
@@ -167,6 +174,7 @@ func (s *site) ageOut() {
 }
 
 func TestDownPastRetention(t *testing.T) {
+	testkit.Long(t)
 	const heading = "The cursor expired"
 	healthy := started(t)
 	exact, lossy := healthy.newNode(), healthy.newNode()
@@ -198,6 +206,7 @@ func TestDownPastRetention(t *testing.T) {
 }
 
 func TestStuckHook(t *testing.T) {
+	testkit.Long(t)
 	n := started(t)
 	status := n.incident("FoldHookStuck", 12*time.Second, func() {
 		n.check(os.WriteFile(filepath.Join(n.dir, hangFile), nil, 0o600))
@@ -212,6 +221,7 @@ func TestStuckHook(t *testing.T) {
 }
 
 func TestRestoreAFold(t *testing.T) {
+	testkit.Long(t)
 	n := started(t)
 	n.runbook("Back up a fold", 0)
 	n.remove("b")
@@ -222,6 +232,7 @@ func TestRestoreAFold(t *testing.T) {
 }
 
 func TestRestoreABucket(t *testing.T) {
+	testkit.Long(t)
 	const heading = "Back up and restore a bucket"
 	n := started(t)
 	n.runbook(heading, 0)

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 var plantName = flag.String("plant", "", "plant this mistake into the schedule of -replay")
@@ -40,6 +42,7 @@ func replay(t *testing.T, dir string) {
 
 // TestScheduleLines: a line is read as what it was written from, for schedules of every story and kind.
 func TestScheduleLines(t *testing.T) {
+	testkit.Long(t)
 	n := 0
 	for _, st := range stories() {
 		for _, u := range units(st, false) {

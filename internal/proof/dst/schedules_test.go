@@ -10,6 +10,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/typedfold/fold/internal/testkit"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -122,6 +123,7 @@ func replayHint(s schedule) string {
 
 // TestSchedules runs each story with each fault. All must converge.
 func TestSchedules(t *testing.T) {
+	testkit.Long(t)
 	dir := scratch(t)
 	if *replayLine != "" {
 		replay(t, dir)

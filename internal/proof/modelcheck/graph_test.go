@@ -205,6 +205,7 @@ func randomWeb(r *rand.Rand, states int, wrong float64) web {
 
 // Reports on small webs are what a slow and plain search finds.
 func TestReportsOfSmallWebs(t *testing.T) {
+	testkit.Long(t)
 	r := testkit.Rand(t, 1, 2)
 	saw, right := map[string]int{}, 0
 	for range 4_000 {

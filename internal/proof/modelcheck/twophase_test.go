@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/proof/modelcheck"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // Two-phase commit from Gray and Lamport, "Consensus on Transaction Commit". Its state counts are published.
@@ -108,6 +109,7 @@ func (s twoPhase) all(n int, state byte) bool {
 }
 
 func TestTwoPhaseCommitHasItsKnownStates(t *testing.T) {
+	testkit.Long(t)
 	for _, c := range []struct {
 		n, states int
 		symmetric bool

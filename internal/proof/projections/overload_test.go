@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -14,6 +15,7 @@ import (
 
 // Decisions take 2 ms of virtual time, and twice as many arrive as can be made.
 func TestOverloadKeepsTheThroughput(t *testing.T) {
+	testkit.Long(t)
 	for _, timeout := range []time.Duration{100 * time.Millisecond, time.Second} {
 		inWorld(t, func(w *world) {
 			p := w.live(w.TempDir(), options("1", 0))

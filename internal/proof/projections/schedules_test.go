@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/fold/projection"
+	"github.com/typedfold/fold/internal/testkit"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -91,6 +92,7 @@ var stories = map[string]func(w *world, dir string) fold.ProjectionOptions{
 // TestSchedules plays each story with each fault at each occasion. After every commit and every start, the rows that are
 // served must be exactly those of one version at their cursor.
 func TestSchedules(t *testing.T) {
+	testkit.Long(t)
 	for name, story := range stories {
 		for _, kind := range faultKinds {
 			t.Run(name+"/"+kind, func(t *testing.T) {

@@ -30,7 +30,6 @@ const bounded = 6 * time.Minute
 
 func run(t *testing.T, o Options) *Report {
 	t.Helper()
-	testkit.Long(t)
 	ctx, cancel := context.WithTimeout(t.Context(), bounded)
 	defer cancel()
 	if o.Dir == "" {
@@ -61,6 +60,7 @@ func run(t *testing.T, o Options) *Report {
 
 // TestChaos injects every kind of fault for some seconds. make stream-chaos does the same for longer.
 func TestChaos(t *testing.T) {
+	testkit.Long(t)
 	t.Parallel()
 	r := run(t, Options{Duration: 9 * time.Second, Gap: 500 * time.Millisecond, Settle: 90 * time.Second})
 	for _, f := range r.Findings {
@@ -88,6 +88,7 @@ func TestChaos(t *testing.T) {
 // TestAPlantedBugIsFound removes the chain and epoch checks from the nodes' writes. What a node sent before it was cut off then
 // lands after its successor's frames.
 func TestAPlantedBugIsFound(t *testing.T) {
+	testkit.Long(t)
 	t.Parallel()
 	stalled := func(node int) fault { return fault{Kind: Stall, Target: node, Up: true, Hold: 6500 * time.Millisecond} }
 	r := run(t, Options{

@@ -17,6 +17,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -352,6 +353,7 @@ func (f *fleet) end() {
 // TestExpiringKeys runs folds beside WatchAll through restarts, cuts and outages, on buckets whose keys expire. The methods of
 // member have the checks. The seeds are fixed: 1, 2 and so on, or from VIRTUAL_SEED on.
 func TestExpiringKeys(t *testing.T) {
+	testkit.Long(t)
 	first := uint64(1)
 	if os.Getenv("VIRTUAL_SEED") != "" {
 		first = seedOf(t)

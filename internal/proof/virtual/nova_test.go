@@ -38,6 +38,7 @@ func streamNode(t *testing.T, h *host, seed uint64) (*plane.Node, func()) {
 // TestAFenceOutlastsTime checks that a refusal holds until the next Fence: through an hour in which retention removes all but the
 // last frame, a trim, and a restart of every node and server.
 func TestAFenceOutlastsTime(t *testing.T) {
+	testkit.Long(t)
 	dir := t.TempDir()
 	bubble(t, func(t *testing.T) {
 		h := &host{dir: dir}

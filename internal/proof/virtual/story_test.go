@@ -16,6 +16,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -424,6 +425,7 @@ func (s *story) end() {
 // TestStories: whatever happens to connections, server, retention and markers, both nodes end as every write minus every
 // delete, each snapshot on the way is the bucket at its cursor, and every watch keeps its promises.
 func TestStories(t *testing.T) {
+	testkit.Long(t)
 	for kind := range kinds {
 		for backend := range stores {
 			t.Run(kind+"/"+backend, func(t *testing.T) {

@@ -32,6 +32,7 @@ func get(v *View, key []byte) ([]byte, bool) {
 }
 
 func TestHitsEqualAMap(t *testing.T) {
+	testkit.Long(t)
 	source := rand.NewChaCha8([32]byte{1})
 	r, c := rand.New(source), newCache(t, 256<<10)
 	views, rows := []*View{c.NewView(), c.NewView()}, []map[string][]byte{{}, {}}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // ratiosOf returns the names of the measurements, and checks that each has a value.
@@ -28,6 +30,7 @@ func nothingLeft(t *testing.T, dir string) {
 
 // TestArtifactsAreMeasured moves an artifact of 2 MiB; it asserts no time.
 func TestArtifactsAreMeasured(t *testing.T) {
+	testkit.Long(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	dir := t.TempDir()
@@ -59,6 +62,7 @@ func TestArtifactsAreMeasured(t *testing.T) {
 
 // TestBigArtifactRoundTrip moves folds of 1 and 10 MiB, and compares the contents; it asserts no memory.
 func TestBigArtifactRoundTrip(t *testing.T) {
+	testkit.Long(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	dir := t.TempDir()

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // TestMain lets the test binary be its own child, as the command is.
@@ -27,6 +29,7 @@ func TestAnUnknownPartIsAnError(t *testing.T) {
 }
 
 func TestEveryPartRuns(t *testing.T) {
+	testkit.Long(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	b := &bench{o: options{keys: 2000, behind: 200, rounds: 1, seconds: 1, dir: t.TempDir()}}
@@ -52,6 +55,7 @@ func TestEveryPartRuns(t *testing.T) {
 // TestRepairsRun measures repairs of small folds; each child checks that it did the repair and ended at the bucket's
 // truth. It asserts no time.
 func TestRepairsRun(t *testing.T) {
+	testkit.Long(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	dir := t.TempDir()
@@ -106,6 +110,7 @@ func TestKeysAreAListOfSizes(t *testing.T) {
 
 // Each child fails if a row that it reads is missing.
 func TestComparisonsRun(t *testing.T) {
+	testkit.Long(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
 	for part, ratios := range map[string]int{"peers": 2, "growth": 3, "folds": 1} {

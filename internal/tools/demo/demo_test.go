@@ -8,6 +8,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // TestMain has the test binary be a router process when the demo starts it as one.
@@ -56,6 +58,7 @@ func leavesNothing(t *testing.T) {
 }
 
 func TestDemoWithoutATerminal(t *testing.T) {
+	testkit.Long(t)
 	leavesNothing(t)
 	var stdout, stderr buffer
 	if err := run(t.Context(), small(), strings.NewReader(""), &stdout, &stderr); err != nil {
@@ -72,6 +75,7 @@ func TestDemoWithoutATerminal(t *testing.T) {
 }
 
 func TestDemoAsJSON(t *testing.T) {
+	testkit.Long(t)
 	var stdout, stderr buffer
 	if err := run(t.Context(), small("--json"), strings.NewReader(""), &stdout, &stderr); err != nil {
 		t.Fatalf("%v\n%s\n%s", err, &stdout, &stderr)

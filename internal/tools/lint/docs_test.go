@@ -15,6 +15,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // block is a fenced block of a document.
@@ -74,6 +76,7 @@ func blocks(t *testing.T, langs ...string) (all []block) {
 // TestGoBlocksCompile builds each Go block as a package of its own. A block is a whole file, so that a reader can paste
 // it.
 func TestGoBlocksCompile(t *testing.T) {
+	testkit.Long(t)
 	all := blocks(t, "go")
 	for _, b := range all {
 		if !strings.HasPrefix(b.text, "package ") {
@@ -129,6 +132,7 @@ func buildBlocks(t *testing.T, all []block) error {
 
 // TestShellBlocksRun checks that the make targets, packages and tools in the documents' commands exist.
 func TestShellBlocksRun(t *testing.T) {
+	testkit.Long(t)
 	targets := makeTargets(read(t, "Makefile"))
 	for _, b := range blocks(t, "sh", "bash", "console") {
 		for i, line := range strings.Split(b.text, "\n") {
@@ -203,6 +207,7 @@ func exists(file string) bool {
 }
 
 func TestCommandsAreJudged(t *testing.T) {
+	testkit.Long(t)
 	own := packages(t)
 	for line, good := range map[string]bool{
 		"make test":                    true,
@@ -258,6 +263,7 @@ func anchors(text string) (all []string) {
 // TestProtoBlocksGenerate compiles each proto block, has the plugin generate from it, and compares its messages with
 // those of the same name that the examples use.
 func TestProtoBlocksGenerate(t *testing.T) {
+	testkit.Long(t)
 	plugin := filepath.Join(t.TempDir(), "protoc-gen-fold")
 	if _, err := goTool("build", "-o", plugin, "./cmd/protoc-gen-fold"); err != nil {
 		t.Fatal(err)

@@ -10,10 +10,13 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // TestOwnRepository generates and builds the README's schema in another module, with the tutorial's buf configuration.
 func TestOwnRepository(t *testing.T) {
+	testkit.Long(t)
 	home, err := filepath.Abs(root)
 	if err != nil {
 		t.Fatal(err)

@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // unwanted are texts that no file holds. They are put together here so that this file does not hold them either.
@@ -27,6 +29,7 @@ func unwantedPatterns() []*regexp.Regexp {
 }
 
 func TestNoUnwantedText(t *testing.T) {
+	testkit.Long(t)
 	patterns := unwantedPatterns()
 	for _, file := range repoFiles(t) {
 		if strings.Contains(file, "/testdata/fuzz/") || filepath.Base(file) == "go.sum" || filepath.Base(file) == "long.go" { // it skips for -short

@@ -13,9 +13,12 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 func TestPack(t *testing.T) {
+	testkit.Long(t)
 	check := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -63,6 +66,7 @@ func TestPack(t *testing.T) {
 }
 
 func TestLicensesOfTheCommands(t *testing.T) {
+	testkit.Long(t)
 	for name, want := range map[string][]string{
 		"fold": {`Go standard library: LICENSE`, `github.com/aws/aws-sdk-go-v2 v\S+: NOTICE.txt`, `github.com/cockroachdb/pebble/v2 v\S+: LICENSE`},
 		"nova": {`github.com/nats-io/nats-server/v2 v\S+: LICENSE\s+Apache License`, `github.com/klauspost/compress v\S+: s2/LICENSE`},
@@ -95,6 +99,7 @@ func TestInvalidArguments(t *testing.T) {
 
 // TestTagsStillWork notices an SDK that renames a tag, or imports a large package in another way.
 func TestTagsStillWork(t *testing.T) {
+	testkit.Long(t)
 	deps, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "-tags", tags, "../../../cmd/fold").Output()
 	if err != nil {
 		t.Fatal(err)

@@ -18,6 +18,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 const (
@@ -50,6 +52,7 @@ func pageSteps(t *testing.T) []step {
 
 // TestTutorial does what the page says.
 func TestTutorial(t *testing.T) {
+	testkit.Long(t)
 	steps := pageSteps(t)
 	dir := t.TempDir()
 	sh := startShell(t, dir)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/s3test"
 	fold "github.com/typedfold/fold/runtime"
@@ -40,6 +41,7 @@ var killedSteps = []string{stepExport, stepUpload, stepImport, stepRestore}
 // TestKilledAtAnyMoment kills a node while it exports, uploads, imports and restores, on a bucket that is written to and evicts.
 // What it leaves must be whole, and after a restart it must equal the bucket.
 func TestKilledAtAnyMoment(t *testing.T) {
+	testkit.Long(t)
 	beNode()
 	seed := *killSeed
 	if seed == 0 {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -210,6 +211,7 @@ func (w countedWatch) Next(ctx context.Context, into kv.Delivery, max, maxBytes 
 
 // TestBootstrapDeliversTheDeltaOnly: a new node gets the artifact, and from the log what came after it and nothing else.
 func TestBootstrapDeliversTheDeltaOnly(t *testing.T) {
+	testkit.Long(t)
 	eachFleet(t, func(f *fleet) {
 		exporter := f.start("exporter", fold.Options{})
 		for i := range 200 {
@@ -240,6 +242,7 @@ func TestBootstrapDeliversTheDeltaOnly(t *testing.T) {
 // TestRoundsRestoreANodeThatWasAway: the bucket evicts all that the node has not seen. It ends as the exporter, by the
 // newest generation, and by an older one that still passes where the newest is damaged.
 func TestRoundsRestoreANodeThatWasAway(t *testing.T) {
+	testkit.Long(t)
 	for _, damaged := range []bool{false, true} {
 		t.Run(fmt.Sprint("damaged=", damaged), func(t *testing.T) {
 			eachFleet(t, func(f *fleet) {
@@ -294,6 +297,7 @@ func TestRoundsRestoreANodeThatWasAway(t *testing.T) {
 // TestRecreatedBucketIsPublishedAgain: the new log's first export replaces the old log's pointer, which no exporter of the
 // old one takes back, and a new node bootstraps from it.
 func TestRecreatedBucketIsPublishedAgain(t *testing.T) {
+	testkit.Long(t)
 	eachFleet(t, func(f *fleet) {
 		old := f.start("old", fold.Options{})
 		f.put("a", "b", "c", "d")

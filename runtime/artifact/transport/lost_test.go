@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -121,6 +122,7 @@ func TestPublishMendsWhatThePointerNames(t *testing.T) {
 // TestForeignPointerStays: two folds that were given one key don't take it from each other in turns. Nothing is uploaded
 // for the second, whatever its revisions are.
 func TestForeignPointerStays(t *testing.T) {
+	testkit.Long(t)
 	for _, c := range []struct {
 		what     string
 		has, new spec

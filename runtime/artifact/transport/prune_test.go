@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -113,6 +114,7 @@ func TestPruneOfAnotherLog(t *testing.T) {
 
 // TestPruneFailsAtEveryCall: after a crash at any call every listed artifact is whole, and the next prune finishes.
 func TestPruneFailsAtEveryCall(t *testing.T) {
+	testkit.Long(t)
 	errCrash := errors.New("crash")
 	for at := 0; ; at++ {
 		crashed := false

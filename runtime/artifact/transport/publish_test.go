@@ -169,6 +169,7 @@ func TestContendedPointer(t *testing.T) {
 // TestPublishFailsAtEveryCall crashes a publication before, in and after each call that it makes. The old artifact or the
 // new one is there whole, nothing else is announced, and the next try succeeds.
 func TestPublishFailsAtEveryCall(t *testing.T) {
+	testkit.Long(t)
 	old, young := export(t, spec{log: logA, rev: 5}), export(t, spec{log: logA, rev: 9})
 	live, errCrash := liveAt(logA, 1, 9), errors.New("crash")
 	calls := 0
@@ -326,6 +327,7 @@ func TestPackedGoesBackToItsBeginningOnly(t *testing.T) {
 // TestFleetRace: 16 exporters publish for 200 rounds, beside downloads and prunes without a grace. Each change of the store is
 // checked as it happens: the pointer never goes back, and its target exists and is never deleted.
 func TestFleetRace(t *testing.T) {
+	testkit.Long(t)
 	const writers, rounds = 16, 200
 	all := make([]exported, rounds+4)
 	for i := range all {

@@ -180,6 +180,7 @@ func TestEveryBit(t *testing.T) {
 
 // TestEveryByteReplaced does the same with whole bytes, over the header and the frame headers.
 func TestEveryByteReplaced(t *testing.T) {
+	testkit.Long(t)
 	w := write(t, smallBatches()...)
 	last := len(w.ends) - 1
 	places := []int{0, headerV3Len}
@@ -297,6 +298,7 @@ func TestLostPagesOfOneGroup(t *testing.T) {
 }
 
 func TestGroupOfManyFrames(t *testing.T) {
+	testkit.Long(t)
 	value := strings.Repeat("v", frameTarget/2)
 	big := &store.Batch{Bulk: true}
 	for i := range 7 {

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/storetest"
@@ -111,6 +112,7 @@ func lossesOf(t *testing.T, m *memFS, durable, high uint64) {
 
 // TestFaultAtEveryCall fails each call to the file system in turn, once or from then on, and tears failing writes.
 func TestFaultAtEveryCall(t *testing.T) {
+	testkit.Long(t)
 	for _, d := range []Durability{Sync, None} {
 		clean := newMemFS()
 		if s, acked := drive(t, clean, d, func(*Store) {}); s == nil || acked != faultBatches || s.Close() != nil {
@@ -169,6 +171,7 @@ func oneFault(t *testing.T, m *memFS, d Durability) {
 }
 
 func TestPowerLossAfterEveryStep(t *testing.T) {
+	testkit.Long(t)
 	for _, d := range []Durability{Sync, Interval, None} {
 		m := newMemFS()
 		s, _ := drive(t, m, d, func(s *Store) {

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/logstore"
 	"github.com/typedfold/fold/runtime/store/storetest"
@@ -37,6 +38,12 @@ func opened(s *logstore.Store, err error) (store.Store, error) {
 	return s, nil
 }
 
-func TestStore(t *testing.T) { storetest.Run(t, harness()) }
+func TestStore(t *testing.T) {
+	testkit.Long(t)
+	storetest.Run(t, harness())
+}
 
-func TestCrash(t *testing.T) { storetest.Crash(t, harness()) }
+func TestCrash(t *testing.T) {
+	testkit.Long(t)
+	storetest.Crash(t, harness())
+}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/storetest"
@@ -103,6 +104,7 @@ func (c *crashTaker) opened(s store.Store) {
 
 // TestPowerLoss cuts the power at file operations of a fold's life, and checks each disk that is left.
 func TestPowerLoss(t *testing.T) {
+	testkit.Long(t)
 	for _, mode := range []storetest.Mode{storetest.ModeSync, storetest.ModeInterval, storetest.ModeNone} {
 		for _, bulk := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s/bulk=%v", mode, bulk), func(t *testing.T) { powerLoss(t, mode, storetest.Script{Seed: 11, Bulk: bulk}) })

@@ -17,6 +17,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/storetest"
 )
@@ -124,6 +125,7 @@ func TestReadsWithoutWriteAccess(t *testing.T) {
 }
 
 func TestSlowDiskIsReported(t *testing.T) {
+	testkit.Long(t)
 	var hang atomic.Bool
 	slow := make(chan struct{})
 	fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -199,6 +201,7 @@ func TestFullDiskWithoutGuard(t *testing.T) {
 }
 
 func TestStatsWhileTheManifestHangs(t *testing.T) {
+	testkit.Long(t)
 	var armed atomic.Pointer[Store]
 	fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind != errorfs.OpFileWrite || !strings.Contains(op.Path, "MANIFEST") {

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/record"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/storetest"
 )
@@ -51,6 +52,7 @@ func mustScan(t *testing.T, file []byte) (bad, good int64) {
 // TestScanManifest damages each place of files of records, some of several blocks, and of sizes that leave no room for a
 // header at a block's end.
 func TestScanManifest(t *testing.T) {
+	testkit.Long(t)
 	for _, sizes := range [][]int{
 		{1}, {1, 0, 3}, {40, 70_000, 20, 500}, {10, 100_000}, {blockBytes - chunkHeader, 5, 6}, {blockBytes - 2*chunkHeader, 0, 5, 5},
 		{blockBytes - chunkHeader - 3, 5, 6}, {blockBytes - chunkHeader - 7, 60, 6}, {0, 0, 0},

@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/storetest"
 )
@@ -17,6 +18,7 @@ import (
 // TestOpenOnADiskThatFailsForGood fails every operation of the file system from one on, for each one of an Open and a
 // Close of a store with compactions to begin: both return, and say so.
 func TestOpenOnADiskThatFailsForGood(t *testing.T) {
+	testkit.Long(t)
 	script := storetest.Script{Seed: 23}
 	whole := &memDisk{MemFS: vfs.NewCrashableMem()}
 	o := crashOptions(storetest.ModeSync, whole)

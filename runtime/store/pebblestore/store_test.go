@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/storetest"
 )
@@ -22,6 +23,12 @@ func testOptions(m storetest.Mode) Options {
 	return Options{Durability: modes[m], FlushInterval: 2 * time.Millisecond, BulkMinUpdates: 2, Memory: &Memory{Bytes: 64 << 20}, BallastBytes: -1}
 }
 
-func TestConformance(t *testing.T) { storetest.Run(t, harness()) }
+func TestConformance(t *testing.T) {
+	testkit.Long(t)
+	storetest.Run(t, harness())
+}
 
-func TestCrash(t *testing.T) { storetest.Crash(t, harness()) }
+func TestCrash(t *testing.T) {
+	testkit.Long(t)
+	storetest.Crash(t, harness())
+}

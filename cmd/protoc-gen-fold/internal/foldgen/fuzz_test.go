@@ -13,6 +13,7 @@ import (
 
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/foldgen"
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 const fuzzProto = `edition = "2023";
@@ -40,6 +41,7 @@ message Other { option (fold.v1.table) = {key: "other.{s}" bucket: "edge"}; stri
 // FuzzOptions gives the plugin arbitrary options. It must answer deterministically with code or diagnostics, and never panic,
 // which Run would report as an internal error.
 func FuzzOptions(f *testing.F) {
+	testkit.Long(f)
 	for _, key := range []string{
 		"row", "row.{s}", "row.{s}.{y}.{b}.{i}.{u}.{k}", "row.{inner.s}", "row.{inner.again.again.s}", "row.{inner.many.s}", "row.{s...}",
 		"row.{map.key}", "row.{d}.{at}.{one}", "{s}", "row..{", "row.}", "row.v{s}", "row.{delimited.s}.{string}.{type}.{a_b}", "other.{s}", "row.{need}",

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 var diagnosticLine = regexp.MustCompile(`^[^\n]+:[1-9][0-9]*:[1-9][0-9]*: fold: .`)
@@ -19,6 +20,7 @@ var diagnosticLine = regexp.MustCompile(`^[^\n]+:[1-9][0-9]*:[1-9][0-9]*: fold: 
 // FuzzIndexes gives the plugin arbitrary indexes, codecs, retired names and changed fields. It must answer deterministically with
 // code or with diagnostics that have a position, and never panic.
 func FuzzIndexes(f *testing.F) {
+	testkit.Long(f)
 	add := func(key, first, second, retired string, value, bind int32, alsoRead, raw, field, edits []byte) {
 		f.Add(key, first, second, retired, value, bind, alsoRead, raw, field, edits)
 	}

@@ -26,12 +26,15 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/pluginpb"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // TestMatrix generates the schemas of each case of testdata/matrix. A case is proto files, what they become, in files
 // named gen/…, and maybe "opt", the plugin's parameters, "managed", the go_package prefix of buf's managed mode, or
 // "edition2024", which gives the files the edition that the compiler of these tests can't read yet.
 func TestMatrix(t *testing.T) {
+	testkit.Long(t)
 	cases, err := filepath.Glob(filepath.Join(testdata, "matrix", "*.txtar"))
 	if err != nil || len(cases) == 0 {
 		t.Fatalf("no cases: %v", err)

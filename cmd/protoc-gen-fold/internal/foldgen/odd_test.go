@@ -4,6 +4,8 @@ import (
 	"go/build/constraint"
 	"strings"
 	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // TestCommentIsNoBuildConstraint: what a schema's comments say never decides whether the generated file is compiled.
@@ -77,6 +79,7 @@ message Route {
 
 // TestIndexOfFieldNamedAsAParameter: whatever a field is called, an index of it compiles.
 func TestIndexOfFieldNamedAsAParameter(t *testing.T) {
+	testkit.Long(t)
 	req, err := compile(sources{"t/v1/t.proto": `syntax = "proto3";
 package t.v1;
 import "fold/v1/options.proto";

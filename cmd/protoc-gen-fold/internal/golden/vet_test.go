@@ -10,10 +10,13 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // TestVet runs go vet on the generated packages, which no pattern finds, being test data.
 func TestVet(t *testing.T) {
+	testkit.Long(t)
 	dirs := map[string]bool{}
 	err := filepath.WalkDir("../testdata", func(path string, d fs.DirEntry, err error) error {
 		if err == nil && strings.HasSuffix(path, ".fold.go") {

@@ -4,9 +4,11 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/proof/modelcheck/models"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 func TestModelsHold(t *testing.T) {
+	testkit.Long(t)
 	names := map[string]bool{}
 	for _, c := range models.All() {
 		if names[c.Name] {
@@ -27,6 +29,7 @@ func TestModelsHold(t *testing.T) {
 }
 
 func TestMutationsAreCaught(t *testing.T) {
+	testkit.Long(t)
 	names := map[string]bool{}
 	for _, m := range models.Mutations() {
 		if names[m.Name] {

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // TestMain lets the test binary be its own child, as the command is.
@@ -19,6 +21,7 @@ func TestMain(m *testing.M) {
 
 // TestEveryPartRuns runs each part on tiny inputs, and each child checks what it appended or read. It asserts no time.
 func TestEveryPartRuns(t *testing.T) {
+	testkit.Long(t)
 	for _, memory := range []bool{false, true} {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()

@@ -9,6 +9,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/s3test"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/objectstest"
@@ -16,6 +17,7 @@ import (
 )
 
 func TestConformance(t *testing.T) {
+	testkit.Long(t)
 	server := sync.OnceValue(func() *s3test.Server { return s3test.New(t) })
 	objectstest.RunConformance(t, objectstest.Harness{
 		Place:     func(t *testing.T) string { return server().Bucket(t) },

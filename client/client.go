@@ -22,7 +22,8 @@
 // [*SequenceError].
 //
 // [Client.Fence] is pessimistic: it installs a token, and writers that do not present it get a [*FenceError]. Present a
-// token with [Client.Presenting] or [WithFencingToken]. docs/guides/streams.md explains when to use which.
+// token with [Client.Presenting] or [WithFencingToken]. [Client.Campaign] elects the writer and installs its token.
+// docs/guides/streams.md explains when to use which.
 //
 // # Reading
 //
@@ -91,10 +92,11 @@ type AppendResult struct {
 
 // Client is a client of a nova server. It is safe for concurrent use.
 type Client struct {
-	rpc   novav1connect.DataPlaneServiceClient
-	reads *reads
-	token string // fencing token; see Presenting
-	o     options
+	rpc       novav1connect.DataPlaneServiceClient
+	reads     *reads
+	elections novav1connect.ElectionServiceClient
+	token     string // fencing token; see Presenting
+	o         options
 }
 
 type options struct {
@@ -148,6 +150,7 @@ func New(target string, opts ...Option) (*Client, error) {
 	with := []connect.ClientOption{connect.WithInterceptors(bearer(o.bearer)),
 		connect.WithCodec(codec{}), connect.WithAcceptCompression("gzip", nil, nil)} // gzip would dominate the CPU time
 	c.rpc = novav1connect.NewDataPlaneServiceClient(singleAttempt{o.http, own}, target, with...)
+	c.elections = novav1connect.NewElectionServiceClient(singleAttempt{o.http, own}, target, with...)
 	c.reads = readsOf(singleAttempt{o.http, own}, target, with...)
 	return c, nil
 }

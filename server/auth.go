@@ -19,7 +19,7 @@ type Verb string
 const (
 	VerbRead   Verb = "read"   // read records, tails and the installed fencing token
 	VerbAppend Verb = "append" // append records
-	VerbFence  Verb = "fence"  // install, rotate and clear fencing tokens
+	VerbFence  Verb = "fence"  // install, rotate and clear fencing tokens, and campaign
 	VerbAdmin  Verb = "admin"  // create, trim and delete streams
 )
 

@@ -112,9 +112,12 @@ func newServer(n *node.Node, o Options) *Server {
 // Handler returns the handler for gRPC, Connect, the HTTP API, the status page, health checks and reflection.
 func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
-	_, service := novav1connect.NewDataPlaneServiceHandler(rpc{s},
+	options := connect.WithHandlerOptions(
 		connect.WithInterceptors(interceptor{s}), connect.WithReadMaxBytes(s.o.MaxBody), connect.WithCompressMinBytes(minCompressBytes),
 		connect.WithCodec(codecProto), connect.WithCodec(codecJSON), connect.WithCodec(codecJSONCharset))
+	_, service := novav1connect.NewDataPlaneServiceHandler(rpc{s}, options)
+	_, elections := novav1connect.NewElectionServiceHandler(rpc{s}, options)
+	mux.Handle(novav1connect.ElectionServiceElectProcedure, s.authenticated(novav1connect.ElectionServiceElectProcedure, elections))
 	methods := novav1.File_nova_v1_dataplane_proto.Services().ByName("DataPlaneService").Methods()
 	for i := range methods.Len() {
 		procedure := "/" + novav1connect.DataPlaneServiceName + "/" + string(methods.Get(i).Name())
@@ -122,7 +125,7 @@ func (s *Server) Handler() http.Handler {
 	}
 	mux.Handle("/"+novav1connect.DataPlaneServiceName+"/", http.NotFoundHandler()) // which clients read as unimplemented
 	small := connect.WithReadMaxBytes(maxPublicMessage)
-	names := []string{novav1connect.DataPlaneServiceName}
+	names := []string{novav1connect.DataPlaneServiceName, novav1connect.ElectionServiceName}
 	mux.Handle(grpchealth.NewHandler(health{s, grpchealth.NewStaticChecker(names...)}, small))
 	reflector := grpcreflect.NewStaticReflector(names...)
 	mux.Handle(grpcreflect.NewHandlerV1(reflector, small))

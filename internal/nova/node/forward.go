@@ -48,6 +48,8 @@ type response struct {
 	Token            string `json:",omitempty"`
 	Fence            uint64 `json:",omitempty"`
 	Match            uint64 `json:",omitempty"`
+	Beat             uint64 `json:",omitempty"`
+	Resigned         bool   `json:",omitempty"`
 	Kind             string `json:",omitempty"`
 	Text             string `json:",omitempty"`
 }

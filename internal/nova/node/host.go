@@ -158,6 +158,11 @@ func (v *leaderHost) handle(m *nats.Msg) {
 			tail, err := l.Fence(ctx, string(m.Data))
 			respond(m, responseOf(sequencer.Result{Tail: tail}, err))
 		}()
+	case opElect:
+		go func() {
+			defer cancel()
+			handleElect(ctx, l, m)
+		}()
 	case opReadState, opOpen:
 		go func() {
 			defer cancel()

@@ -15,6 +15,7 @@ import (
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/reader"
 	"github.com/typedfold/fold/internal/nova/sequencer"
+	"github.com/typedfold/fold/internal/sys/elect"
 )
 
 // Stream is a node's handle for one stream. It is safe for concurrent use.
@@ -68,6 +69,7 @@ var errUnanswered = errors.New("no answer from the leader's node")
 type leaderClient interface {
 	Append(ctx context.Context, a sequencer.Append) (sequencer.Result, error)
 	Fence(ctx context.Context, token string) (nova.Position, error)
+	Elect(ctx context.Context, b Ballot) (elect.Seen, error)
 	ReadState(ctx context.Context) (sequencer.State, error)
 	open(ctx context.Context, token string) (session, error)
 }
@@ -353,6 +355,9 @@ func (s *Stream) Append(ctx context.Context, a sequencer.Append) (r sequencer.Re
 func (s *Stream) Fence(ctx context.Context, token string) (tail nova.Position, err error) {
 	if err := nova.CheckToken(token); err != nil {
 		return tail, err
+	}
+	if err := elect.CheckManual(token); err != nil {
+		return tail, fmt.Errorf("%w: the fencing token: %w", nova.ErrInvalid, err)
 	}
 	err = s.withLeader(ctx, func(p leaderClient) error {
 		tail, err = p.Fence(ctx, token)

@@ -164,6 +164,7 @@ type Leader struct {
 	failure   error     // the failure that blocks sending until recovery
 	failedAt  time.Time // first failure since a message was stored
 	tries     int       // recovery attempts since a message was stored
+	beats     heartbeats
 	stopping  bool
 	released  bool
 	buf       []byte
@@ -174,6 +175,7 @@ type item struct {
 	append   *Append
 	appended func(Result)
 	fence    *string
+	vote     *vote
 	onState  func(State, error)
 	stop     bool
 	number   uint64 // in the order of submission, from 1
@@ -345,7 +347,7 @@ func (l *Leader) ask(ctx context.Context, it item) (State, error) {
 	case a := <-got:
 		return a.s, a.err
 	case <-ctx.Done():
-		return State{}, nova.Unavailable(ctx.Err(), it.fence != nil)
+		return State{}, nova.Unavailable(ctx.Err(), it.fence != nil || it.vote != nil)
 	}
 }
 

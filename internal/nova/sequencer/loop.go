@@ -158,6 +158,8 @@ func (l *Leader) admit(it *item) {
 		l.admitAppend(it)
 	case l.stopping:
 		l.refuse(it, nova.NotWritten(ErrStopped))
+	case it.vote != nil:
+		l.admitVote(it)
 	case it.fence != nil && protocol.FenceInstalls(*it.fence, l.cursor.Token):
 		l.admitFence(it)
 	default:

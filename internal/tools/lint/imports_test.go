@@ -35,7 +35,7 @@ var lower = map[string][]string{
 	"internal/nova/reader":    streamLog,
 	"internal/nova/sequencer": streamLog,
 	"internal/nova/node":      append([]string{"internal/nova/sequencer", "internal/nova/reader"}, streamLog...),
-	"client":                  {"gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nova", "internal/nova/rpcerr"},
+	"client":                  {"internal/sys/elect", "internal/nats/pace", "runtime/protocol", "gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nova", "internal/nova/rpcerr"},
 	"server": append([]string{
 		"gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nats/natsdial", "internal/nova/rpcerr",
 		"internal/nova/node", "internal/nova/sequencer", "internal/nova/reader", "internal/sys/textin", "internal/sys/statuspage",
@@ -103,7 +103,7 @@ var lower = map[string][]string{
 var anywhere = []string{"internal/sys/backoff", "internal/sys/disk"}
 
 // streamLog is jslog and what it depends on.
-var streamLog = []string{"internal/nova/jslog", "internal/nova/frame", "internal/nova", "internal/nats/jsapi", "internal/nats/natsperm", "internal/nats/pullbudget", "runtime/protocol"}
+var streamLog = []string{"internal/sys/elect", "internal/nats/pace", "internal/nova/jslog", "internal/nova/frame", "internal/nova", "internal/nats/jsapi", "internal/nats/natsperm", "internal/nats/pullbudget", "runtime/protocol"}
 
 var belowRowCodec = []string{"gen/go/fold/v1", "internal/fold/wire", "runtime/keyenc", "runtime/schema", "runtime/store", "runtime/kv", "runtime/protocol"}
 

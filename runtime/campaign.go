@@ -46,19 +46,37 @@ func (f *Fold) campaign(ctx context.Context, ttl time.Duration) (*elect.Term, er
 		unlink()
 		cancel(nil)
 	}
+	t, err := f.winAndCatchUp(ctx, b, ttl)
+	if err == nil {
+		err = f.OnClose(t.Resign)
+	}
+	if err != nil {
+		release() // ends a term too
+		return nil, err
+	}
+	context.AfterFunc(t.Context(), release)
+	return t, nil
+}
+
+// catchUpTimeout is how long a winner keeps other candidates waiting while its fold catches up.
+const catchUpTimeout = 30 * time.Second
+
+// winAndCatchUp returns a term whose fence the fold has applied. A fold that is far behind catches up before it tries again.
+func (f *Fold) winAndCatchUp(ctx context.Context, b owners.Bucket, ttl time.Duration) (*elect.Term, error) {
 	for {
 		t, err := owners.Campaign(ctx, b, ttl)
 		if err != nil {
-			release()
 			return nil, err
 		}
-		if f.WaitApplied(t.Context(), Seq(t.Fence())) == nil && f.OnClose(t.Resign) == nil {
-			context.AfterFunc(t.Context(), release)
+		wait, cancel := context.WithTimeout(t.Context(), catchUpTimeout)
+		err = f.WaitApplied(wait, Seq(t.Fence()))
+		cancel()
+		if err == nil {
 			return t, nil
 		}
 		t.Resign()
-		if f.running.Err() != nil {
-			cancel(context.Cause(f.running))
+		if err := f.WaitApplied(ctx, Seq(t.Fence())); err != nil {
+			return nil, err
 		}
 	}
 }

@@ -182,9 +182,14 @@ func (w *writer) owned(c *codec, m proto.Message) (proto.Message, error) {
 	if err != nil {
 		return nil, fmt.Errorf("write %s: %w", c.Name, err)
 	}
-	m = proto.Clone(m)
-	m.ProtoReflect().Set(c.Schema.Owner, protoreflect.ValueOfString(id))
-	return m, nil
+	// The copy is shallow, because Mutate recognizes nested messages by their addresses.
+	from, own := m.ProtoReflect(), m.ProtoReflect().New()
+	for fd, v := range from.Range {
+		own.Set(fd, v)
+	}
+	own.SetUnknown(from.GetUnknown())
+	own.Set(c.Schema.Owner, protoreflect.ValueOfString(id))
+	return own.Interface(), nil
 }
 
 // sent passes the result of an operation to the session, which may be nil.

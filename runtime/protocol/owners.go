@@ -26,6 +26,8 @@ type SessionStep uint8
 const (
 	// SessionWaits leaves the session and its rows alone.
 	SessionWaits SessionStep = iota
+	// SessionReads reads the session's key. That a watch has not delivered it does not show that it is absent.
+	SessionReads
 	// SessionEnds marks the session as ended, on condition that its heartbeat is still Silence.Beat. Either that write or the
 	// owner's next heartbeat fails.
 	SessionEnds
@@ -33,13 +35,26 @@ const (
 	SessionSweeps
 )
 
-// PlanSession returns what a cleaner does about a session that has rows. ended is true if the log has stored the session's
-// end. A session that the log has no record of is silent like any other, so that its owner has time to replace it.
-func PlanSession(ended bool, s Silence, ttl int64) SessionStep {
+// SessionSeen is a cleaner's view of a session that has rows. It may be stale.
+type SessionSeen struct {
+	// Known is true once the cleaner has a message of the session's key, or has read that there is none. Silence counts from then.
+	Known bool
+	// Ended is true if the log has stored the session's end.
+	Ended   bool
+	Silence Silence
+	// TTL is in nanoseconds.
+	TTL int64
+}
+
+// PlanSession returns a cleaner's next step. A session without a key is silent like any other, so that its owner has time to
+// replace it.
+func PlanSession(s SessionSeen) SessionStep {
 	switch {
-	case ended:
+	case !s.Known:
+		return SessionReads
+	case s.Ended:
 		return SessionSweeps
-	case s.For >= ttl:
+	case s.Silence.For >= s.TTL:
 		return SessionEnds
 	}
 	return SessionWaits

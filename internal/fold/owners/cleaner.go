@@ -41,6 +41,7 @@ type cleaner struct {
 type watched struct {
 	ttl     time.Duration
 	beat    kv.Version // unknown if it has no key
+	known   bool
 	ended   bool
 	silence protocol.Silence
 	rows    map[string]kv.Version
@@ -50,7 +51,7 @@ func (s *watched) plan() protocol.SessionStep {
 	if len(s.rows) == 0 {
 		return protocol.SessionWaits
 	}
-	return protocol.PlanSession(s.ended, s.silence, int64(s.ttl))
+	return protocol.PlanSession(protocol.SessionSeen{Known: s.known, Ended: s.ended, Silence: s.silence, TTL: int64(s.ttl)})
 }
 
 func newCleaner(t *Tables, beats kv.Bucket, delay time.Duration) *cleaner {
@@ -141,10 +142,10 @@ func (c *cleaner) watchBeats(ctx context.Context) error {
 	})
 }
 
-// observe records a message of the session's key.
+// observe records a message of the session's key, or the zero Update if it has none.
 func (s *watched) observe(u *kv.Update) {
-	if u.Version != s.beat {
-		s.beat, s.silence = u.Version, protocol.Silence{}
+	if !s.known || u.Version != s.beat {
+		s.known, s.beat, s.silence = true, u.Version, protocol.Silence{}
 	}
 	s.ended = s.ended || string(u.Value) == ended
 }
@@ -205,22 +206,23 @@ func (c *cleaner) rowsOf(sessions map[string]*watched) (n int) {
 	return n
 }
 
-// end ends the session if that is due and it has had no heartbeat meanwhile.
-func (c *cleaner) end(ctx context.Context, id string, s *watched) error {
+// end ends the session if that is due and it has had no heartbeat meanwhile. It reads a key that the watch is behind on.
+func (c *cleaner) end(ctx context.Context, id string, s *watched) (err error) {
 	c.mu.Lock()
 	step, at, rows := s.plan(), s.beat, len(s.rows)
 	c.mu.Unlock()
-	if step != protocol.SessionEnds {
+	if step != protocol.SessionEnds && step != protocol.SessionReads {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, endTimeout)
 	defer cancel()
 	now := kv.Entry{Update: kv.Update{Value: []byte(ended)}}
-	var err error
-	switch now.Version, err = c.beats.Update(ctx, sessionPrefix+id, now.Value, at, kv.PutOptions{}); {
-	case err == nil:
-		c.tables.Log.Info("fold: deleting the rows of a silent session", "session", id, "rows", rows)
-	case errors.Is(err, kv.ErrConflict): // the watch is behind, or the key is gone
+	if step == protocol.SessionEnds {
+		if now.Version, err = c.beats.Update(ctx, sessionPrefix+id, now.Value, at, kv.PutOptions{}); err == nil {
+			c.tables.Log.Info("fold: deleting the rows of a silent session", "session", id, "rows", rows)
+		}
+	}
+	if step == protocol.SessionReads || errors.Is(err, kv.ErrConflict) {
 		now, err = read(ctx, c.beats, sessionPrefix+id)
 	}
 	if err == nil {

@@ -6,7 +6,7 @@
 //	cleaner.<tables>.<n>   the name of the process in seat n, or "ended"
 //	leader                 the leader's token, with " ended" once it has resigned
 //
-// A session's key is only ever changed from "live", conditionally, so an end is final. Cleaners delete rows only after it,
+// A heartbeat replaces only "live", conditionally, so a session's end is final. Cleaners delete rows only after it,
 // and only at the revision that named the session. Any number of cleaners is therefore safe; the seats only limit the work.
 package owners
 

@@ -1,6 +1,7 @@
 package owners
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -119,7 +120,7 @@ func (s *Session) register(ctx context.Context) error {
 func (s *Session) keep(ctx context.Context) {
 	for next := s.ttl / beatsPerTTL; elect.Sleep(ctx, next); {
 		id := s.ID()
-		err := s.write(ctx, live)
+		err := s.beat(ctx, id)
 		if errors.Is(err, errLost) {
 			if err = s.register(ctx); err == nil {
 				s.tables.Log.Warn("fold: a session was lost, and its rows are deleted unless they are written again", "session", id, "new", s.ID())
@@ -135,11 +136,10 @@ func (s *Session) keep(ctx context.Context) {
 	}
 }
 
-// write writes a heartbeat, or the session's end.
-func (s *Session) write(ctx context.Context, value string) error {
+func (s *Session) beat(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, s.ttl/3)
 	defer cancel()
-	return s.beats.do(ctx, func(b kv.Bucket) error { return renew(ctx, b, sessionPrefix+s.ID(), live, value) })
+	return s.beats.do(ctx, func(b kv.Bucket) error { return renew(ctx, b, sessionPrefix+id, live, live) })
 }
 
 func (s *Session) askRestore() {
@@ -258,9 +258,10 @@ func (s *Session) Close(ctx context.Context) error {
 			return err
 		})
 		s.stopBeating()
-		if err := s.write(ctx, ended); s.closeErr == nil && !errors.Is(err, errLost) {
-			s.closeErr = err
-		}
+		s.closeErr = cmp.Or(s.closeErr, s.beats.do(ctx, func(b kv.Bucket) error {
+			_, err := b.Put(ctx, sessionPrefix+s.ID(), []byte(ended), kv.PutOptions{})
+			return err
+		}))
 	})
 	return s.closeErr
 }

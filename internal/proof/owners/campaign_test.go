@@ -100,6 +100,17 @@ func TestNewLeaderReadsOldWrites(t *testing.T) {
 	})
 }
 
+func TestStuckFoldDoesNotKeepTheTerm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLog("control")
+		l.Inject(kvtest.Fault{At: kvtest.PointOpen, Delay: -1})
+		stuck := startNode(t, l).campaign()
+		time.Sleep(time.Second)
+		wantWin(t, startNode(t, l).campaign(), time.Minute)
+		wantNoWin(t, stuck, time.Minute)
+	})
+}
+
 func TestSlowWinnerDoesNotReplaceTheLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLog("control")

@@ -1,0 +1,351 @@
+package owners
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/typedfold/fold/client"
+	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
+	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/typedfold/fold/server"
+)
+
+// In a history three candidates, each on its own server, lead and write. A leader's clock is slow: it ignores the end of its term
+// and writes until it is fenced out. Meanwhile servers are cut off, candidates are paused with requests in hand, and a candidate's
+// clock is fast, so that it finds a live leader silent.
+
+// term is what fold.Term and client.Term have in common.
+type term interface {
+	Token() string
+	Resign()
+}
+
+type candidate struct {
+	h        *history
+	campaign func(context.Context) (term, error)
+	write    func(ctx context.Context, token, id string) error
+
+	paused sync.RWMutex
+	// fast hides the heartbeats. pauseAtClaim pauses the next claim until another has won and written.
+	fast, pauseAtClaim atomic.Bool
+}
+
+// written is a write in the log.
+type written struct{ id, token string }
+
+type history struct {
+	ctx  context.Context
+	mu   sync.Mutex
+	read map[string]uint64 // by token: the fence that its claim followed
+	// results holds nil for a write that was acknowledged.
+	results map[string]error
+	terms   map[string]bool // those that wrote
+	ids     atomic.Int64
+}
+
+func (h *history) termCount() int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return len(h.terms)
+}
+
+// pass returns when a request may be sent.
+func (c *candidate) pass() {
+	c.paused.RLock()
+	defer c.paused.RUnlock()
+}
+
+// claim records a claim, and returns when it may be sent.
+func (c *candidate) claim(token string, after uint64) {
+	c.h.mu.Lock()
+	c.h.read[token] = after
+	c.h.mu.Unlock()
+	if c.pauseAtClaim.Load() {
+		for before := c.h.termCount(); c.h.termCount() == before && c.h.ctx.Err() == nil; {
+			<-time.After(20 * time.Millisecond)
+		}
+		c.pauseAtClaim.Store(false)
+	}
+	c.pass()
+}
+
+func (c *candidate) run(t *testing.T) {
+	h := c.h
+	for h.ctx.Err() == nil {
+		won, err := c.campaign(h.ctx)
+		if err != nil {
+			if h.ctx.Err() == nil {
+				t.Errorf("campaign: %v", err)
+			}
+			return
+		}
+		c.fast.Store(false)
+		var writers sync.WaitGroup
+		for range 3 {
+			writers.Go(func() { c.writeUntilFencedOut(won.Token()) })
+		}
+		writers.Wait()
+		won.Resign()
+	}
+}
+
+func fencedOut(err error) bool {
+	return errors.Is(err, fold.ErrFencedOut) || errors.Is(err, client.ErrFencedOut)
+}
+
+func (c *candidate) writeUntilFencedOut(token string) {
+	h := c.h
+	for err := error(nil); !fencedOut(err) && h.ctx.Err() == nil; <-time.After(30 * time.Millisecond) {
+		id := fmt.Sprint("w", h.ids.Add(1))
+		ctx, cancel := context.WithTimeout(h.ctx, 5*time.Second)
+		err = c.write(ctx, token, id)
+		cancel()
+		h.mu.Lock()
+		if h.results[id] = err; err == nil {
+			h.terms[token] = true
+		}
+		h.mu.Unlock()
+	}
+}
+
+// record runs the candidates under faults, each of which lasts until a new term has written.
+func record(t *testing.T, cluster *natstest.Cluster, candidates []*candidate) *history {
+	seed := rand.Uint64()
+	t.Log("seed", seed)
+	random := rand.New(rand.NewPCG(seed, 0))
+	ctx, cancel := context.WithCancel(t.Context())
+	h := &history{ctx: ctx, read: map[string]uint64{}, results: map[string]error{}, terms: map[string]bool{}}
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	var leader atomic.Int32
+	for i, c := range candidates {
+		write := c.write
+		c.h, c.write = h, func(ctx context.Context, token, id string) error {
+			err := write(ctx, token, id)
+			if err == nil {
+				leader.Store(int32(i))
+			}
+			return err
+		}
+		running.Go(func() { c.run(t) })
+	}
+	newTerm := func(what string, before int) {
+		eventually(t, 2*patience, "a new term after "+what, func() bool { return h.termCount() > before })
+		<-time.After(300 * time.Millisecond)
+	}
+	newTerm("the start", 0)
+	faults := []string{"pause", "pause", "partition", "fast clock", "fast clock", "slow winner", "slow winner"}
+	random.Shuffle(len(faults), func(i, j int) { faults[i], faults[j] = faults[j], faults[i] })
+	for _, fault := range faults {
+		at, before := int(leader.Load()), h.termCount()
+		other := candidates[(at+1+random.IntN(2))%3]
+		end := func() {}
+		switch fault {
+		case "pause":
+			candidates[at].paused.Lock()
+			end = candidates[at].paused.Unlock
+		case "partition":
+			end = cluster.Isolate(t, at)
+		case "fast clock":
+			other.fast.Store(true)
+		case "slow winner":
+			other.pauseAtClaim.Store(true)
+			other.fast.Store(true)
+			<-time.After(2 * termTTL)
+			other.fast.Store(false)
+			candidates[at].paused.Lock()
+			end = candidates[at].paused.Unlock
+		}
+		func() {
+			defer end()
+			newTerm(fault, before)
+		}()
+	}
+	return h
+}
+
+// check compares the history with the log's writes, in their order.
+func (h *history) check(t *testing.T, log []written) {
+	stored := map[string]bool{}
+	for i, w := range log {
+		stored[w.id] = true
+		if before := log[max(i-1, 0)]; w.token != before.token && h.read[w.token] <= h.read[before.token] {
+			t.Errorf("%v of the term after fence %d is stored behind %v of the term after fence %d", w, h.read[w.token], before, h.read[before.token])
+		}
+	}
+	refused := 0
+	for id, err := range h.results {
+		if fencedOut(err) {
+			refused++
+		}
+		if err == nil && !stored[id] || fencedOut(err) && stored[id] {
+			t.Errorf("write %s returned %v; stored: %v", id, err, stored[id])
+		}
+	}
+	t.Logf("%d claims, %d terms, %d writes stored, %d fenced out", len(h.read), len(h.terms), len(log), refused)
+	if refused == 0 {
+		t.Error("no old leader was refused")
+	}
+}
+
+// candidateBucket applies a candidate's faults to a bucket.
+type candidateBucket struct {
+	bucket
+	c *candidate
+}
+
+func (b candidateBucket) Put(ctx context.Context, key string, value []byte, o kv.PutOptions) (kv.Version, error) {
+	b.c.pass()
+	return b.bucket.Put(context.WithoutCancel(ctx), key, value, o)
+}
+
+func (b candidateBucket) ReplaceFence(ctx context.Context, token string, after uint64) (kv.Version, error) {
+	b.c.claim(token, after)
+	return b.bucket.ReplaceFence(context.WithoutCancel(ctx), token, after)
+}
+
+func (b candidateBucket) Entry(ctx context.Context, key string) (kv.Entry, error) {
+	if b.c.fast.Load() {
+		return kv.Entry{}, kv.ErrKeyNotFound
+	}
+	return b.bucket.Entry(ctx, key)
+}
+
+func (b candidateBucket) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error) {
+	beats, err := b.bucket.Heartbeats(ctx, create)
+	if err != nil {
+		return nil, err
+	}
+	return candidateBucket{beats.(bucket), b.c}, nil
+}
+
+func TestBucketHistory(t *testing.T) {
+	natstest.Long(t)
+	t.Parallel()
+	cluster := natstest.NewCluster(t, 3)
+	var candidates []*candidate
+	for _, s := range cluster.Servers {
+		c := new(candidate)
+		n := startNode(t, candidateBucket{openBucket(t, s.URL(), "control", natskv.BucketConfig{Replicas: 3, Timeout: 10 * time.Second}), c})
+		var writers sync.Map // by token; a writer remembers the fence that it has read
+		c.campaign = func(ctx context.Context) (term, error) { return n.Campaign(ctx, termTTL) }
+		c.write = func(ctx context.Context, token, id string) error {
+			w, _ := writers.LoadOrStore(token, ownedv1fold.NewPolicyWriter(n.bucket, fold.WithFencingToken(token)))
+			_, err := w.(ownedv1fold.PolicyWriter).Put(ctx, &ownedv1.Policy{Id: id, Writer: token})
+			return err
+		}
+		candidates = append(candidates, c)
+	}
+	h := record(t, cluster, candidates)
+
+	b := openBucket(t, cluster.Servers[0].URL(), "control", natskv.BucketConfig{})
+	var entries []kv.Entry
+	eventually(t, patience, "a listing", func() bool {
+		entries = nil
+		if b.ConfirmLeader(bounded(t)) != nil {
+			return false
+		}
+		for e, err := range b.Scan(bounded(t), kv.AllKeys()) {
+			if entries = append(entries, e); err != nil {
+				return false
+			}
+		}
+		return true
+	})
+	slices.SortFunc(entries, func(a, b kv.Entry) int { return cmp.Compare(a.Version.Seq(), b.Version.Seq()) })
+	var log []written
+	for _, e := range entries {
+		row := new(ownedv1.Policy)
+		check(t, proto.Unmarshal(e.Value, row))
+		log = append(log, written{row.GetId(), row.GetWriter()})
+	}
+	h.check(t, log)
+}
+
+// candidateHTTP applies a candidate's faults to its calls of nova.
+type candidateHTTP struct{ c *candidate }
+
+func (h candidateHTTP) Do(q *http.Request) (*http.Response, error) {
+	body, err := io.ReadAll(q.Body)
+	if err != nil {
+		return nil, err
+	}
+	q.Body = io.NopCloser(bytes.NewReader(body))
+	ballot, elects := new(novav1.ElectRequest), strings.HasSuffix(q.URL.Path, "/Elect")
+	if elects && proto.Unmarshal(body, ballot) == nil && ballot.GetAction() == novav1.ElectAction_ELECT_ACTION_CLAIM {
+		h.c.claim(ballot.GetFencingToken(), ballot.GetAfterFence())
+	}
+	if h.c.pass(); q.Context().Err() != nil {
+		q = q.WithContext(context.WithoutCancel(q.Context()))
+		q.Header.Del("Connect-Timeout-Ms")
+	}
+	r, err := http.DefaultClient.Do(q)
+	if err != nil || !elects || r.StatusCode != http.StatusOK || !h.c.fast.Load() {
+		return r, err
+	}
+	defer r.Body.Close()
+	seen := new(novav1.ElectResponse)
+	if body, err = io.ReadAll(r.Body); err == nil {
+		err = proto.Unmarshal(body, seen)
+	}
+	seen.Beat = 0
+	r.Body = io.NopCloser(bytes.NewReader(must(proto.Marshal(seen))))
+	return r, err
+}
+
+func TestStreamHistory(t *testing.T) {
+	natstest.Long(t)
+	t.Parallel()
+	cluster := natstest.NewCluster(t, 3)
+	var candidates []*candidate
+	var direct *client.Client
+	for _, s := range cluster.Servers {
+		c, url := new(candidate), startNova(t, s.URL(), server.Options{}, nil)
+		nova := must(client.New(url, client.WithHTTPClient(candidateHTTP{c})))
+		c.campaign = func(ctx context.Context) (term, error) { return nova.Campaign(ctx, addr, termTTL) }
+		c.write = func(ctx context.Context, token, id string) error {
+			_, err := nova.Presenting(token).Append(ctx, addr, client.Bodies([]byte(id+" "+token))...)
+			return err
+		}
+		candidates, direct = append(candidates, c), must(client.New(url))
+	}
+	eventually(t, patience, "the stream is created", func() bool {
+		err := direct.CreateStream(bounded(t), addr, client.StreamConfig{Replicas: 3})
+		return err == nil || errors.Is(err, client.ErrExists)
+	})
+	h := record(t, cluster, candidates)
+
+	var log []written
+	eventually(t, patience, "a read", func() bool {
+		log = nil
+		for rec, err := range direct.Read(bounded(t), addr, client.ReadOptions{}) {
+			if err != nil {
+				return false
+			}
+			id, token, _ := strings.Cut(string(rec.Body), " ")
+			log = append(log, written{id, token})
+		}
+		return true
+	})
+	h.check(t, log)
+}

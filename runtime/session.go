@@ -168,8 +168,9 @@ func (w *writer) session() *Session {
 	return w.o.session
 }
 
-// owned returns m, or a copy that names the writer's session.
-func (w *writer) owned(c *codec, m proto.Message) (proto.Message, error) {
+// owned returns m with the writer's session as its owner. It changes m only if that is given, the message that Mutate made.
+// Otherwise the copy is shallow, because Mutate recognizes messages by their addresses.
+func (w *writer) owned(c *codec, m, given proto.Message) (proto.Message, error) {
 	s := w.session()
 	if s == nil {
 		return m, nil
@@ -182,12 +183,14 @@ func (w *writer) owned(c *codec, m proto.Message) (proto.Message, error) {
 	if err != nil {
 		return nil, fmt.Errorf("write %s: %w", c.Name, err)
 	}
-	// The copy is shallow, because Mutate recognizes nested messages by their addresses.
-	from, own := m.ProtoReflect(), m.ProtoReflect().New()
-	for fd, v := range from.Range {
-		own.Set(fd, v)
+	own := m.ProtoReflect()
+	if from := own; m != given {
+		own = from.New()
+		for fd, v := range from.Range {
+			own.Set(fd, v)
+		}
+		own.SetUnknown(from.GetUnknown())
 	}
-	own.SetUnknown(from.GetUnknown())
 	own.Set(c.Schema.Owner, protoreflect.ValueOfString(id))
 	return own.Interface(), nil
 }

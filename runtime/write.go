@@ -100,6 +100,9 @@ func (w *writer) putOp(kind kv.BatchKind, k anyKey, m proto.Message, at anyKey, 
 		}
 		return nil, op, err
 	}
+	if m, err = w.owned(c, m, nil); err != nil {
+		return nil, op, err
+	}
 	op, err = w.encode(c, own, m, c.EncodeWhole)
 	if op.Kind = kind; err == nil && kind == kv.BatchUpdate {
 		op.At, err = w.expect(own, at, seq)
@@ -120,9 +123,6 @@ type encodeFunc func(proto.Message) ([]byte, error)
 // encode returns an operation with the key and the value as a fold accepts them. Its error is a *Rejection.
 func (w *writer) encode(c *codec, k anyKey, m proto.Message, encode encodeFunc) (op kv.BatchOp, err error) {
 	if op.Key, err = c.encodeKey(k); err != nil {
-		return op, err
-	}
-	if m, err = w.owned(c, m); err != nil {
 		return op, err
 	}
 	u := &kv.Update{Key: op.Key}
@@ -271,10 +271,14 @@ func (w *writer) mutateOp(ctx context.Context, c *codec, k anyKey, f mutateFunc)
 		}
 		encode = edit.Encode
 	}
+	given := m
 	if m, err = f(m, exists); err != nil {
 		return op, err
 	}
 	own, err := c.keyToWrite(m, k)
+	if err == nil {
+		m, err = w.owned(c, m, given)
+	}
 	if err != nil {
 		return op, err
 	}

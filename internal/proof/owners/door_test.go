@@ -1,6 +1,7 @@
 package owners
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -10,7 +11,31 @@ import (
 	"github.com/typedfold/fold/foldtest"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
+	"github.com/typedfold/fold/runtime/kv"
 )
+
+func TestSessionKeepsWhatTheSchemaLacks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, l := t.Context(), newLog("tunnels")
+		db := foldtest.Open(t, ownedv1fold.Tunnels, func(c *fold.Config) {
+			c.Buckets = func(string, fold.BucketConfig, bool) (kv.Bucket, error) { return l, nil }
+		})
+		session := must(db.OpenSession(ctx, ttl, func(context.Context, *fold.Session) error {
+			t.Error("the session was restored")
+			return nil
+		}))
+		l.Set("note.a", `{"by":"","other":1}`)
+		must(db.With(session).Note.Mutate(ctx, ownedv1fold.NoteKey{ID: "a"}, func(n *ownedv1.Note, _ bool) (*ownedv1.Note, error) { return n, nil }))
+		if got, want := string(must(l.Get(ctx, "note.a")).Value), `{"by":"`+session.ID()+`","other":1}`; got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+		row := &ownedv1.Note{Id: "b"}
+		if must(db.With(session).Note.Put(ctx, row)); row.GetBy() != "" {
+			t.Error("Put changed its argument")
+		}
+		synctest.Wait()
+	})
+}
 
 func TestInFoldtest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

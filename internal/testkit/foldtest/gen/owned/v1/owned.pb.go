@@ -84,6 +84,58 @@ func (x *Tunnel) GetSession() string {
 	return ""
 }
 
+type Note struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	By            string                 `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Note) Reset() {
+	*x = Note{}
+	mi := &file_owned_v1_owned_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Note) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Note) ProtoMessage() {}
+
+func (x *Note) ProtoReflect() protoreflect.Message {
+	mi := &file_owned_v1_owned_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Note.ProtoReflect.Descriptor instead.
+func (*Note) Descriptor() ([]byte, []int) {
+	return file_owned_v1_owned_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Note) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Note) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
 type Policy struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -94,7 +146,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_owned_v1_owned_proto_msgTypes[1]
+	mi := &file_owned_v1_owned_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -106,7 +158,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_owned_v1_owned_proto_msgTypes[1]
+	mi := &file_owned_v1_owned_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -119,7 +171,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_owned_v1_owned_proto_rawDescGZIP(), []int{1}
+	return file_owned_v1_owned_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Policy) GetId() string {
@@ -145,7 +197,11 @@ const file_owned_v1_owned_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x18\n" +
 	"\asession\x18\x03 \x01(\tR\asession:&\xca\xc8\xf2\xb7\f \n" +
-	"\vtunnel.{id}\x1a\atunnels\xaa\x01\asession\"N\n" +
+	"\vtunnel.{id}\x1a\atunnels\xaa\x01\asession\"K\n" +
+	"\x04Note\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x0e\n" +
+	"\x02by\x18\x02 \x01(\tR\x02by:#\xca\xc8\xf2\xb7\f\x1d\n" +
+	"\tnote.{id}\x1a\atunnels \x04(\x02\xaa\x01\x02by\"N\n" +
 	"\x06Policy\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06writer\x18\x02 \x01(\tR\x06writer:\x1c\xca\xc8\xf2\xb7\f\x16\n" +
@@ -163,10 +219,11 @@ func file_owned_v1_owned_proto_rawDescGZIP() []byte {
 	return file_owned_v1_owned_proto_rawDescData
 }
 
-var file_owned_v1_owned_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_owned_v1_owned_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
 var file_owned_v1_owned_proto_goTypes = []any{
 	(*Tunnel)(nil), // 0: owned.v1.Tunnel
-	(*Policy)(nil), // 1: owned.v1.Policy
+	(*Note)(nil),   // 1: owned.v1.Note
+	(*Policy)(nil), // 2: owned.v1.Policy
 }
 var file_owned_v1_owned_proto_depIdxs = []int32{
 	0, // [0:0] is the sub-list for method output_type
@@ -187,7 +244,7 @@ func file_owned_v1_owned_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_owned_v1_owned_proto_rawDesc), len(file_owned_v1_owned_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   2,
+			NumMessages:   3,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -27,6 +27,7 @@ type (
 var Tunnels = fold.NewSchema("tunnels", func(b *fold.Binder) TunnelsTables {
 	return TunnelsTables{
 		Tunnel: TunnelReadWriter{TunnelTable{fold.BindTable(b, TunnelDesc)}, TunnelWriter{fold.BindWriter(b, TunnelDesc)}},
+		Note:   NoteReadWriter{NoteTable{fold.BindTable(b, NoteDesc)}, NoteWriter{fold.BindWriter(b, NoteDesc)}},
 	}
 })
 
@@ -34,10 +35,16 @@ type (
 	// TunnelsTables are the tables of bucket "tunnels".
 	TunnelsTables struct {
 		Tunnel TunnelReadWriter
+		Note   NoteReadWriter
 	}
 	// TunnelReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
 	TunnelReadWriter struct {
 		TunnelTable
 		TunnelWriter
+	}
+	// NoteReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	NoteReadWriter struct {
+		NoteTable
+		NoteWriter
 	}
 )

@@ -36,6 +36,30 @@ type (
 	}
 	TunnelHookFuncs          fold.Hooks[TunnelKey, *ownedv1.Tunnel]
 	UnimplementedTunnelHooks struct{}
+	// NoteKey is the key "note.{id}" in bucket "tunnels".
+	NoteKey struct{ ID string }
+	// NoteTable reads rows from a fold. Call RegisterNote before Builder.Start to get one.
+	NoteTable struct {
+		*fold.Table[NoteKey, *ownedv1.Note]
+	}
+	// NoteWriter writes rows to a bucket; it needs no fold, and is safe for concurrent use.
+	NoteWriter struct {
+		*fold.Writer[NoteKey, *ownedv1.Note]
+	}
+	NoteRow    = fold.Row[NoteKey, *ownedv1.Note]
+	NoteRows   = fold.Rows[NoteKey, *ownedv1.Note]
+	NoteEvent  = fold.Event[NoteKey, *ownedv1.Note]
+	NoteRev    = fold.Rev[NoteKey]
+	NotePrefix = fold.Prefix[NoteKey]
+	NoteOption = fold.TableOption
+	// NoteHooks are called by the fold. Embed UnimplementedNoteHooks, or use NoteHookFuncs, whose funcs may be nil.
+	NoteHooks interface {
+		LoadNote(context.Context, NoteRows) error     // once, before the first apply: the rows on disk
+		ApplyNote(context.Context, []NoteEvent) error // each batch, in revision order, before its commit
+		mustEmbedUnimplementedNoteHooks()
+	}
+	NoteHookFuncs          fold.Hooks[NoteKey, *ownedv1.Note]
+	UnimplementedNoteHooks struct{}
 	// PolicyKey is the key "policy.{id}" in bucket "control".
 	PolicyKey struct{ ID string }
 	// PolicyTable reads rows from a fold. Call RegisterPolicy before Builder.Start to get one.
@@ -64,6 +88,9 @@ type (
 
 var (
 	TunnelDesc = fold.DescOf(ParseTunnelKey, TunnelKeyOf)
+	NoteDesc   = fold.FillDescOf(ParseNoteKey, NoteKeyOf, func(m *ownedv1.Note, k NoteKey) error {
+		return fold.FillKey(m).Set(k.ID, 1).End()
+	})
 	PolicyDesc = fold.DescOf(ParsePolicyKey, PolicyKeyOf)
 )
 
@@ -103,6 +130,45 @@ func (h TunnelHookFuncs) LoadTunnel(ctx context.Context, rows TunnelRows) error 
 	return fold.CallHook(ctx, h.Load, rows)
 }
 func (h TunnelHookFuncs) ApplyTunnel(ctx context.Context, events []TunnelEvent) error {
+	return fold.CallHook(ctx, h.Apply, events)
+}
+
+func (k NoteKey) AppendKey(dst []byte) ([]byte, error) {
+	return fold.WriteKey(dst, "note").ESC(k.ID).End()
+}
+func ParseNoteKey(key string) (NoteKey, error) {
+	r := fold.ReadKey(key, "note")
+	return fold.ParsedKey(&r, NoteKey{ID: r.ESC("id")})
+}
+func NoteKeyOf(m *ownedv1.Note) (NoteKey, error) {
+	return NoteKey{ID: m.GetId()}, nil
+}
+
+// NoteAll selects every row of the table.
+func NoteAll() NotePrefix { return fold.PrefixOf(NoteKey{}, 1) }
+func RegisterNote(b *fold.Builder, opts_ ...NoteOption) (NoteTable, error) {
+	t, err := fold.Register(b, NoteDesc, opts_...)
+	return NoteTable{t}, err
+}
+func NewNoteWriter(b fold.Bucket, opts_ ...fold.WriterOption) NoteWriter {
+	return NoteWriter{fold.NewWriter(b, NoteDesc, opts_...)}
+}
+func WithNoteHooks(h NoteHooks) NoteOption {
+	return fold.HooksOf[NoteHookFuncs](h, NoteHooks.LoadNote, NoteHooks.ApplyNote)
+}
+
+// ParseNote parses one entry of the bucket. It needs no fold.
+func ParseNote(r fold.RawEntry) (NoteEvent, *fold.Rejection)                { return NoteDesc.Parse(r) }
+func (k NoteKey) String() string                                            { return fold.KeyString(k) }
+func (t NoteTable) At(s *fold.Snapshot) NoteTable                           { return NoteTable{t.Table.At(s)} }
+func (UnimplementedNoteHooks) LoadNote(context.Context, NoteRows) error     { return nil }
+func (UnimplementedNoteHooks) ApplyNote(context.Context, []NoteEvent) error { return nil }
+func (UnimplementedNoteHooks) mustEmbedUnimplementedNoteHooks()             {}
+func (NoteHookFuncs) mustEmbedUnimplementedNoteHooks()                      {}
+func (h NoteHookFuncs) LoadNote(ctx context.Context, rows NoteRows) error {
+	return fold.CallHook(ctx, h.Load, rows)
+}
+func (h NoteHookFuncs) ApplyNote(ctx context.Context, events []NoteEvent) error {
 	return fold.CallHook(ctx, h.Apply, events)
 }
 

@@ -69,12 +69,17 @@ func (db *DB[T]) open(ctx context.Context, dir string, opts []Option) (err error
 	case c.Version != "":
 		return errors.New("option Version is for projections")
 	}
-	if c.Buckets == nil {
+	onNATS := c.Buckets == nil
+	if onNATS {
 		if c.Buckets, err = natsBuckets(db.nc, c); err != nil {
 			return err
 		}
 	}
 	if db.bucket, err = c.Buckets(c.BucketName, c.NATS, c.create); err != nil {
+		return err
+	}
+	startHealing, err := db.healer(dir, c, onNATS)
+	if err != nil {
 		return err
 	}
 	db.Node, err = startNode(ctx, dir, c, missingBucket, func(store runtime.Store) (*runtime.Fold, error) {
@@ -87,7 +92,11 @@ func (db *DB[T]) open(ctx context.Context, dir string, opts []Option) (err error
 		if err := db.binder.Err(); err != nil {
 			return nil, err
 		}
-		return b.Start(ctx)
+		f, err := b.Start(ctx)
+		if err == nil {
+			startHealing(f, store)
+		}
+		return f, err
 	})
 	return err
 }

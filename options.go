@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -37,6 +38,9 @@ type Config struct {
 	Version string
 	// Buckets, if not nil, opens buckets instead of NATS, as in package foldtest. It must not wait for a server.
 	Buckets func(name string, cfg BucketConfig, create bool) (kv.Bucket, error)
+
+	artifacts     bool
+	artifactStore objects.Store // nil for NATS
 
 	create bool
 	tables []runtime.TableConfig

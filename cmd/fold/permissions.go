@@ -34,7 +34,9 @@ or as an nsc command. It does not contact a server.
   observer   runs fold wait, fold top --bucket and fold verify --fleet
   operator   also forgets nodes
   session    opens sessions, and deletes the rows of dead ones; add it to writer
-  leader     campaigns; add it to writer`, 0, &f.json,
+  leader     campaigns; add it to writer
+  restorer   restores the artifacts in NATS; add it to reader
+  exporter   also publishes them`, 0, &f.json,
 		func(context.Context, []string) error { return p.permissions(f) })
 	flags := c.Flags()
 	flags.StringSliceVar(&f.Buckets, "bucket", nil, "comma-separated bucket `names`")

@@ -33,7 +33,7 @@ func TestPermissionsPage(t *testing.T) {
 		return text + "\n"
 	}
 	for _, want := range []string{
-		table(natsperm.Rights("edge")), table(natsperm.FleetRights("edge")),
+		table(natsperm.Rights("edge")), table(natsperm.FleetRights("edge")), table(natsperm.HealRights("edge")),
 		printedPermissions(t, "edge", "reader"), printedPermissions(t, "edge", "fencer", "--format", "nsc"),
 	} {
 		if !strings.Contains(string(page), want) {

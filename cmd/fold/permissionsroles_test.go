@@ -73,6 +73,9 @@ func roleUsers(t *testing.T, v natstest.Version) (users []roleUser, entries stri
 			if subject == "$JS.API.INFO" || strings.HasPrefix(subject, "$JS.hub.") || needsBatches && !v.AtLeast(12) {
 				continue // optional, for the servers of other domains, or unused on this version
 			}
+			if strings.Contains(subject, natsperm.PermitSuffix) || strings.Contains(subject, natsperm.ArtifactsSuffix) {
+				continue // see TestServersHealWithExactRights
+			}
 			u.name = fmt.Sprint(u.role, u.domain, i)
 			u.without = strings.Replace(subject, "BUCKET", u.name, 1)
 			block := strings.Replace(printedPermissions(t, u.name, u.role, flags...), strconv.Quote(u.without), `"none"`, 1)

@@ -8,5 +8,43 @@ const (
 
 // ExportAsk and ExportReply return the prefixes of the subjects on which a bucket's nodes ask each other for an artifact,
 // and reply. One token follows.
-func ExportAsk(bucket string) string   { return "_FOLD." + bucket + ".export." }
-func ExportReply(bucket string) string { return "_FOLD." + bucket + ".exporting." }
+func ExportAsk(bucket string) string   { return fleetPrefix + bucket + ".export." }
+func ExportReply(bucket string) string { return fleetPrefix + bucket + ".exporting." }
+
+const (
+	Restorer Role = "restorer" // asks for artifacts, and downloads them
+	Exporter Role = "exporter" // also publishes them, and so decides the rows of the nodes that restore
+)
+
+// HealRights returns every subject that the artifacts and the permit of a bucket's fleet need. As for the roster, only an
+// owner may create their streams.
+func HealRights(bucket string) []Right {
+	readers, owner, both, exporter := []Role{Reader, Writer, Owner}, []Role{Owner}, []Role{Restorer, Exporter}, []Role{Exporter}
+	permit, name := bucket+PermitSuffix, bucket+ArtifactsSuffix
+	return []Right{
+		{apiPrefix + "STREAM.INFO.KV_" + permit, readers, "Open the permit's bucket"},
+		{apiPrefix + "STREAM.MSG.GET.KV_" + permit, readers, "Read the permit"},
+		{apiPrefix + "STREAM.CREATE.KV_" + permit, owner, "Create its bucket"},
+		{"$KV." + permit + ".>", owner, "Write it"},
+		{ExportAsk(bucket) + "*", both, "Ask for an artifact"},
+		{apiPrefix + "STREAM.INFO.KV_" + name, both, "List the artifacts"},
+		{apiPrefix + "STREAM.MSG.GET.KV_" + name, both, "Read the pointer, manifests and leases"},
+		{apiPrefix + "STREAM.MSG.GET.OBJ_" + name, both, "Download"},
+		{"$KV." + name + ".download.*", []Role{Restorer}, "Take a turn to download"},
+		{ExportReply(bucket) + "*", exporter, "Reply to a request"},
+		{"$KV." + name + ".>", exporter, "Write the pointer, manifests and leases"},
+		{"$O." + name + ".>", exporter, "Upload"},
+		{apiPrefix + "STREAM.INFO.OBJ_" + name, exporter, "Find abandoned uploads"},
+		{apiPrefix + "STREAM.PURGE.KV_" + name, exporter, "Remove old artifacts"},
+		{apiPrefix + "STREAM.PURGE.OBJ_" + name, exporter, "Remove their files"},
+		{apiPrefix + "STREAM.CREATE.KV_" + name, owner, "Create the artifacts' bucket"},
+		{apiPrefix + "STREAM.CREATE.OBJ_" + name, owner, "Create their object store"},
+	}
+}
+
+func healSubscriptions(bucket string) []Right {
+	return []Right{
+		{ExportAsk(bucket) + "*", []Role{Exporter}, "Receive requests for an artifact"},
+		{ExportReply(bucket) + "*", []Role{Restorer, Exporter}, "Receive the replies"},
+	}
+}

@@ -18,7 +18,9 @@ const (
 )
 
 // Roles returns all roles.
-func Roles() []Role { return []Role{Reader, Writer, Owner, Fencer, Node, Observer, Operator, Session, Leader} }
+func Roles() []Role {
+	return []Role{Reader, Writer, Owner, Fencer, Node, Observer, Operator, Session, Leader, Restorer, Exporter}
+}
 
 // Right is a subject that some roles publish to.
 type Right struct {
@@ -103,8 +105,8 @@ func (u User) Permissions() (Permissions, error) {
 	}
 	var publish, subscribe []string
 	for _, bucket := range u.Buckets {
-		subscribe = append(subscribe, u.granted(subscriptions(bucket))...)
-		for _, subject := range u.granted(slices.Concat(Rights(bucket), FleetRights(bucket), HeartbeatRights(bucket))) {
+		subscribe = append(subscribe, u.granted(slices.Concat(subscriptions(bucket), healSubscriptions(bucket)))...)
+		for _, subject := range u.granted(slices.Concat(Rights(bucket), FleetRights(bucket), HeartbeatRights(bucket), HealRights(bucket))) {
 			publish = append(publish, subject)
 			if u.Domain != "" && !strings.HasPrefix(subject, fleetPrefix) {
 				publish = append(publish, inDomain(u.Domain, subject))

@@ -1,0 +1,60 @@
+package fold
+
+import (
+	"context"
+	"errors"
+	"sync"
+
+	"github.com/typedfold/fold/internal/fold/heal"
+	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/artifact/objects"
+	"github.com/typedfold/fold/runtime/store/logstore"
+	"github.com/typedfold/fold/runtime/store/pebblestore"
+)
+
+// Artifacts lets the nodes of a bucket pass on the rows that it has evicted. They take turns to publish a snapshot, and a node
+// that is new or was away for too long asks for one and restores it. Give the option to every node.
+//
+// Without an argument the snapshots are in NATS, in the object store BUCKET-artifacts. Otherwise they are in the one store
+// given, such as that of s3.OpenURL or dir.Open, which the caller closes after the DB. The option has no effect with
+// Config.Buckets.
+func Artifacts(in ...objects.Store) Option {
+	return func(c *Config) {
+		if c.artifacts, c.artifactStore = true, nil; len(in) == 1 && in[0] != nil {
+			c.artifactStore = in[0]
+		} else if len(in) > 0 {
+			c.errs = append(c.errs, errors.New("option Artifacts takes one store, or none for NATS"))
+		}
+	}
+}
+
+// healer sets the source of repairs if the options ask for artifacts. It returns a function that makes the started fold obey
+// the fleet's permit, and export, until it is closed.
+func (db *DB[T]) healer(dir string, c *Config, onNATS bool) (start func(*runtime.Fold, runtime.Store), err error) {
+	if !onNATS {
+		return func(*runtime.Fold, runtime.Store) {}, nil
+	}
+	node := heal.Config{Bucket: c.BucketName, Log: db.bucket, Dir: dir, Logger: c.Logger}
+	if node.JS, err = jetStream(db.nc, c.Domain); err != nil {
+		return nil, err
+	}
+	var artifacts *heal.Artifacts
+	if c.artifacts {
+		if c.Repair.Source != nil {
+			return nil, errors.New("option Artifacts sets Repair.Source; use one of the two")
+		}
+		if artifacts, err = heal.NewArtifacts(node, c.artifactStore, c.Scope, pebblestore.Kind(), logstore.Kind()); err != nil {
+			return nil, err
+		}
+		c.Repair.Source = artifacts.Source
+	}
+	return func(f *runtime.Fold, store runtime.Store) {
+		ctx, cancel := context.WithCancel(context.Background())
+		var wg sync.WaitGroup
+		wg.Go(func() { heal.ObeyPermits(ctx, node, f, store) })
+		if artifacts != nil {
+			wg.Go(func() { artifacts.Export(ctx, f, store) })
+		}
+		_ = f.OnClose(func() { cancel(); wg.Wait() }) // nobody else has f yet, so it is open
+	}, nil
+}

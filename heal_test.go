@@ -1,0 +1,382 @@
+package fold_test
+
+import (
+	"context"
+	"crypto/sha512"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/fold/heal"
+	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/runtime/artifact/objects"
+	"github.com/typedfold/fold/runtime/artifact/objects/dir"
+	"github.com/typedfold/fold/runtime/artifact/objects/natsstore"
+	"github.com/typedfold/fold/runtime/artifact/transport"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/typedfold/fold/runtime/store/pebblestore"
+)
+
+// peers is a bucket that discards old values, and the nodes that follow it with fold.Artifacts.
+type peers struct {
+	*testing.T
+	url     string
+	js      jetstream.JetStream
+	bucket  *natskv.Bucket
+	store   objects.Store // that holds the artifacts
+	option  fold.Option
+	exports atomic.Int64
+}
+
+const peerRows = 545
+
+func newPeers(t *testing.T, url string, login ...nats.Option) *peers {
+	natstest.Long(t)
+	p := &peers{T: t, url: url, option: fold.Artifacts()}
+	var err error
+	p.js, err = jetstream.New(p.connect(login...))
+	must(t, err)
+	p.createBucket()
+	p.store, err = natsstore.Open(p.js, "test-artifacts", objects.Options{})
+	must(t, err)
+	return p
+}
+
+func parallelPeers(t *testing.T) *peers {
+	t.Parallel()
+	return newPeers(t, natstest.New(t).URL())
+}
+
+func (p *peers) createBucket() {
+	var err error
+	p.bucket, err = natskv.Open(bounded(p.T), p.js, "test", natskv.BucketConfig{MaxBytes: 1 << 20, DiscardOld: true})
+	must(p.T, err)
+}
+
+func (p *peers) connect(login ...nats.Option) *nats.Conn {
+	nc, err := fold.Connect(bounded(p.T), p.url, login...)
+	must(p.T, err)
+	p.Cleanup(nc.Close)
+	return nc
+}
+
+// Write receives the nodes' logs.
+func (p *peers) Write(line []byte) (int, error) {
+	if strings.Contains(string(line), "artifact published") {
+		p.exports.Add(1)
+	}
+	return p.Output().Write(line)
+}
+
+func (p *peers) open(nc *nats.Conn, dir string, opts ...fold.Option) (*testDB, error) {
+	opts = append([]fold.Option{p.option, fold.Logger(slog.New(slog.NewTextHandler(p, nil)))}, opts...)
+	db, err := fold.Open(bounded(p.T), nc, dir, naturalv1fold.Test, opts...)
+	if err == nil {
+		p.Cleanup(func() { must(p.T, db.Close()) })
+	}
+	return db, err
+}
+
+func (p *peers) node(dir string, opts ...fold.Option) *testDB {
+	p.Helper()
+	db, err := p.open(p.connect(), dir, opts...)
+	must(p.T, err)
+	return db
+}
+
+func (p *peers) until(what string, done func() bool) {
+	p.Helper()
+	for ctx, tick := bounded(p.T), time.Tick(20*time.Millisecond); !done(); <-tick {
+		if ctx.Err() != nil {
+			p.Fatalf("timed out before %s", what)
+		}
+	}
+}
+
+// site returns a row that does not compress.
+func site(i int) *naturalv1.Site {
+	return &naturalv1.Site{Tenant: fmt.Sprint("t", i%2), Host: fmt.Sprintf("%x.%d", sha512.Sum512(fmt.Append(nil, i)), i)}
+}
+
+func (p *peers) put(from, to int) {
+	for i := from; i < to; i++ {
+		_, err := naturalv1fold.NewSiteWriter(p.bucket).Put(bounded(p.T), site(i))
+		must(p.T, err)
+	}
+}
+
+// evict removes all values once the nodes have read them. On this bucket that is the same to them as an eviction.
+func (p *peers) evict(nodes ...*testDB) {
+	info, err := p.bucket.Info(bounded(p.T))
+	must(p.T, err)
+	for _, n := range nodes {
+		must(p.T, n.WaitApplied(bounded(p.T), kv.Revision(info.Last)))
+	}
+	s, err := p.js.Stream(bounded(p.T), "KV_test")
+	must(p.T, err)
+	must(p.T, s.Purge(bounded(p.T)))
+}
+
+// newest waits for an artifact that ok accepts. It then ends the exporter's lease, as ten seconds would.
+func (p *peers) newest(ok func(transport.Generation) bool) (g transport.Generation) {
+	p.Helper()
+	t, err := transport.New(transport.Options{Store: p.store, Key: "test"})
+	must(p.T, err)
+	p.until("an artifact is published", func() (present bool) {
+		g, present, _ = t.Pointer(bounded(p.T))
+		return present && ok(g)
+	})
+	leases, err := p.js.KeyValue(bounded(p.T), "test-artifacts")
+	must(p.T, err)
+	must(p.T, leases.Delete(bounded(p.T), "export.test"))
+	return g
+}
+
+func whole(g transport.Generation) bool { return g.Manifest.Owed.Why&kv.AuditListing == 0 }
+
+// first returns a node with peerRows rows that the bucket has evicted. Its artifact has expired, and lacks the last row.
+func (p *peers) first(dir string) *testDB {
+	p.put(0, peerRows-1)
+	db := p.node(dir)
+	p.newest(whole)
+	p.until("the round has ended", func() bool { return p.exports.Load() > 0 })
+	p.put(peerRows-1, peerRows)
+	p.evict(db)
+	return db
+}
+
+func (p *peers) wantRows(db *testDB, want, unconfirmed uint64) {
+	p.Helper()
+	got, err := db.Tables.Site.Count(bounded(p.T), naturalv1fold.SiteAll())
+	if s := db.Status(); got != want || err != nil || s.Unconfirmed != unconfirmed {
+		p.Fatalf("%d rows, %d unconfirmed, %v; want %d and %d\nlast repair: %+v", got, s.Unconfirmed, err, want, unconfirmed, s.Repair)
+	}
+}
+
+func TestNewAndExpiredNodesGetTheirPeersRows(t *testing.T) {
+	for _, where := range []string{"nats", "dir"} {
+		t.Run(where, func(t *testing.T) {
+			p, away := parallelPeers(t), t.TempDir()
+			if where == "dir" {
+				s, err := dir.Open(t.TempDir(), dir.Options{})
+				must(t, err)
+				p.store, p.option = s, fold.Artifacts(s)
+			}
+			first := p.first(t.TempDir())
+			second := p.node(away)
+			p.wantRows(second, peerRows, 0)
+			p.newest(whole)
+			p.wantRows(p.node(t.TempDir(), fold.Scope("site.t1.")), peerRows/2, 0)
+
+			must(t, second.Close())
+			must(t, first.Tables.Site.Delete(bounded(t), naturalv1fold.SiteKey{Tenant: "t0", Host: site(0).GetHost()}))
+			p.put(peerRows, peerRows+3)
+			p.evict(first)
+			second = p.node(away)
+			must(t, second.WaitHydrated(bounded(t)))
+			p.wantRows(second, peerRows+2, 0)
+		})
+	}
+}
+
+func TestFirstNodeStartsOnABucketThatHasEvicted(t *testing.T) {
+	p := parallelPeers(t)
+	p.put(0, 5)
+	p.evict()
+	p.put(5, 8)
+	first := p.node(t.TempDir())
+	p.wantRows(first, 3, 0)
+	p.newest(func(g transport.Generation) bool { return !whole(g) })
+	p.put(8, 9)
+	p.evict(first)
+	p.wantRows(p.node(t.TempDir()), 4, 0)
+}
+
+func TestNewNodeWithoutPeersStartsFromTheLastArtifact(t *testing.T) {
+	p := parallelPeers(t)
+	must(t, p.first(t.TempDir()).Close())
+	p.wantRows(p.node(t.TempDir()), peerRows-1, peerRows-1)
+}
+
+// The first node to get the option has none of the evicted rows.
+func TestIncompleteArtifactCostsNoRows(t *testing.T) {
+	p, away, healthy := parallelPeers(t), t.TempDir(), t.TempDir()
+	p.put(0, peerRows)
+	p.option = nil
+	expired, old := p.node(away), p.node(healthy)
+	p.evict(expired, old)
+	must(t, expired.Close())
+	p.put(peerRows, peerRows+1)
+	p.evict(old)
+	must(t, old.Close())
+
+	p.option = fold.Artifacts()
+	p.put(peerRows+1, peerRows+2)
+	empty := p.node(t.TempDir())
+	p.wantRows(empty, 1, 0)
+	p.newest(func(g transport.Generation) bool { return !whole(g) })
+	expired = p.node(away)
+	must(t, expired.WaitHydrated(bounded(t)))
+	if p.wantRows(expired, peerRows+1, peerRows); expired.Status().Repair.Artifact == "" {
+		t.Fatalf("the node has restored no artifact: %+v", expired.Status().Repair)
+	}
+
+	// From now on the healthy node exports, whoever is asked.
+	old = p.node(healthy)
+	p.newest(whole)
+	p.put(peerRows+2, peerRows+3)
+	p.evict(old, empty, expired)
+	p.wantRows(p.node(t.TempDir()), peerRows+3, 0)
+	g := p.newest(whole)
+	p.put(peerRows+3, peerRows+4)
+	p.evict(old, empty, expired)
+	subject := fmt.Sprintf("_FOLD.test.export.test_%d_%d", g.Manifest.Log.CreatedUnixNano, peerRows+2)
+	must(t, p.js.Conn().PublishRequest(subject, "_FOLD.test.exporting.x", []byte(g.Name)))
+	if next := p.newest(func(next transport.Generation) bool { return next.Name != g.Name }); !whole(next) {
+		t.Fatalf("artifact %s, with the pending audit %v, has replaced a whole one", next.Name, next.Manifest.Owed)
+	}
+}
+
+// faulty is a store that calls a function before it reads.
+type faulty struct {
+	objects.Store
+	pointer func() error
+	payload func() (done func())
+}
+
+func (f faulty) ReadPointer(ctx context.Context, key string) ([]byte, objects.Token, error) {
+	if err := f.pointer(); err != nil {
+		return nil, "", err
+	}
+	return f.Store.ReadPointer(ctx, key)
+}
+
+func (f faulty) Get(ctx context.Context, key string) (io.ReadCloser, objects.Info, error) {
+	if f.payload != nil && strings.HasSuffix(key, ".tar") {
+		defer f.payload()()
+	}
+	return f.Store.Get(ctx, key)
+}
+
+func TestNewNodeWaitsForAFailingStoreAndADamagedArtifact(t *testing.T) {
+	p := parallelPeers(t)
+	p.first(t.TempDir())
+	var reads atomic.Int64
+	failing := faulty{Store: p.store, pointer: func() error {
+		if reads.Add(1) <= 2 {
+			return objects.ErrUnavailable
+		}
+		return nil
+	}}
+	p.wantRows(p.node(t.TempDir(), fold.Artifacts(failing)), peerRows, 0)
+
+	g := p.newest(whole)
+	must(t, p.store.Put(bounded(t), "test.payloads/"+g.Name+".tar", strings.NewReader("damaged")))
+	p.wantRows(p.node(t.TempDir()), peerRows, 0)
+}
+
+func TestThousandNodesCauseOneExportAndTakeTurns(t *testing.T) {
+	p := parallelPeers(t)
+	first := p.first(t.TempDir())
+	others := []*testDB{first, p.node(t.TempDir()), p.node(t.TempDir())}
+	p.newest(whole)
+	p.until("the round has ended", func() bool { return p.exports.Load() >= 2 })
+	p.put(peerRows, peerRows+1)
+	p.evict(others...)
+	before := p.exports.Load()
+
+	// A download lasts until a ninth has begun, or for 300 ms.
+	var running, crowded atomic.Int64
+	ninth := make(chan struct{})
+	store := faulty{Store: p.store, pointer: func() error { return nil }, payload: func() func() {
+		if running.Add(1) > 8 && crowded.Add(1) == 1 {
+			close(ninth)
+		}
+		select {
+		case <-ninth:
+		case <-time.After(300 * time.Millisecond):
+		}
+		return func() { running.Add(-1) }
+	}}
+	ctx, errs := bounded(t), make([]error, 1000)
+	sources := make([]*heal.Source, len(errs))
+	var wg sync.WaitGroup
+	for i := range sources {
+		a, err := heal.NewArtifacts(heal.Config{JS: p.js, Bucket: "test", Log: p.bucket, Dir: t.TempDir()}, store, kv.Scope{}, pebblestore.Kind())
+		must(t, err)
+		sources[i] = a.Source
+		wg.Go(func() { errs[i] = a.Source.AskPeers(ctx, kv.Cursor{}) })
+	}
+	wg.Wait()
+	must(t, errors.Join(errs...))
+	all, err := sources[0].Candidates(ctx)
+	must(t, err)
+	for i, s := range sources[:20] {
+		wg.Go(func() {
+			a, err := s.Fetch(ctx, all[0])
+			if errs[i] = err; err == nil {
+				errs[i] = a.Close()
+			}
+		})
+	}
+	wg.Wait()
+	must(t, errors.Join(errs...))
+	if n := p.exports.Load() - before; n != 1 || crowded.Load() > 0 || all[0].Cursor.Revision() != peerRows+1 {
+		t.Fatalf("%d exports, the last at %v; %d downloads beside 8 others", n, all[0].Cursor, crowded.Load())
+	}
+}
+
+func TestNodeWithArtifactsStartsWhileNATSIsDown(t *testing.T) {
+	t.Parallel()
+	s, dir := natstest.New(t), t.TempDir()
+	p := newPeers(t, s.URL())
+	must(t, p.first(dir).Close())
+	s.Stop()
+	p.wantRows(p.node(dir), peerRows, 0)
+	must(t, s.Restart())
+	p.wantRows(p.node(t.TempDir()), peerRows, 0)
+}
+
+func TestRequestsChangeNoRows(t *testing.T) {
+	p := parallelPeers(t)
+	db := p.first(t.TempDir())
+	g, nc := p.newest(whole), p.js.Conn()
+	subject := fmt.Sprintf("_FOLD.test.export.test_%d_any", g.Manifest.Log.CreatedUnixNano)
+	replies, err := nc.SubscribeSync("_FOLD.test.exporting.x")
+	must(t, err)
+	must(t, nc.PublishRequest(subject, "$KV.test.site.t0."+site(0).GetHost(), nil))
+	must(t, nc.PublishRequest(subject, replies.Subject, []byte("\x00 no artifact")))
+	m, err := replies.NextMsgWithContext(bounded(t))
+	must(t, err)
+	rev, err := db.Tables.Site.Put(bounded(t), site(peerRows))
+	if must(t, err); rev.Seq() != peerRows+1 || len(m.Data) > 0 {
+		t.Fatalf("the next write has revision %v, and the reply is %q", rev, m.Data)
+	}
+	p.wantRows(db, peerRows+1, 0)
+}
+
+func TestArtifactsOptionRefusesBadInput(t *testing.T) {
+	nc := connect(t, natstest.New(t))
+	for want, opts := range map[string][]fold.Option{
+		"takes one store":    {fold.Artifacts(nil)},
+		"use one of the two": {fold.Artifacts(), func(c *fold.Config) { c.Repair.Source = &transport.Source{} }},
+		"CreateBucket":       {fold.Artifacts(), logToTest(t)},
+	} {
+		if _, err := fold.Open(bounded(t), nc, t.TempDir(), naturalv1fold.Test, opts...); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}

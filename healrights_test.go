@@ -1,0 +1,110 @@
+package fold_test
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/fold/heal"
+	"github.com/typedfold/fold/internal/nats/natsperm"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/runtime/artifact/objects"
+	"github.com/typedfold/fold/runtime/artifact/objects/natsstore"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// usersOfRoles returns a server's configuration with an admin, and a user for each list of roles.
+func usersOfRoles(t *testing.T, names ...string) string {
+	config := "authorization {users: [\n{user: admin, password: p}\n"
+	for _, name := range names {
+		u := natsperm.User{Buckets: []string{"test"}, InboxPrefix: "_INBOX"}
+		for role := range strings.SplitSeq(name, ",") {
+			u.Roles = append(u.Roles, natsperm.Role(role))
+		}
+		allow, err := u.Permissions()
+		must(t, err)
+		lists, err := json.Marshal(allow)
+		must(t, err)
+		config += fmt.Sprintf("{user: %q, password: p, permissions: %s}\n", name, strings.ReplaceAll(string(lists), `\u003e`, ">"))
+	}
+	return config + "]}"
+}
+
+func TestServersHealWithExactRights(t *testing.T) {
+	t.Parallel()
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		natstest.Long(t)
+		t.Parallel()
+		server := natstest.NewProcess(t, v, usersOfRoles(t, "owner,exporter", "reader,exporter", "reader,restorer", "owner", "reader"))
+		p := newPeers(t, server.URL(), nats.UserInfo("admin", "p"))
+		var denied sync.Map
+		as := func(user string) jetstream.JetStream {
+			js, err := jetstream.New(p.connect(nats.UserInfo(user, "p"), nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { denied.Store(user, err) })))
+			must(t, err)
+			return js
+		}
+		node := func(user string) *testDB {
+			db, err := p.open(as(user).Conn(), t.TempDir())
+			must(t, err)
+			return db
+		}
+		p.put(0, peerRows)
+		owner := node("owner,exporter")
+		p.newest(whole)
+		p.evict(owner)
+		exporter := node("reader,exporter")
+		p.until("the round has ended", func() bool { return p.exports.Load() > 0 })
+		must(t, owner.Close())
+		p.put(peerRows, peerRows+1)
+		p.evict(exporter)
+		restorer := node("reader,restorer")
+		p.wantRows(restorer, peerRows+1, 0)
+
+		// What a prune does, and a restorer must not.
+		for user, want := range map[string]error{"reader,exporter": nil, "reader,restorer": objects.ErrDenied, "reader": objects.ErrDenied} {
+			s, err := natsstore.Open(as(user), "test-artifacts", objects.Options{})
+			must(t, err)
+			for _, err := range []error{
+				s.Put(bounded(t), "x", strings.NewReader(strings.Repeat("x", 1<<17))), s.SwapPointer(bounded(t), "y", nil, ""), s.CleanUploads(bounded(t), "", 0),
+			} {
+				if !errors.Is(err, want) {
+					t.Errorf("%s: got %v, want %v", user, err, want)
+				}
+			}
+			if want == nil {
+				must(t, errors.Join(s.Delete(bounded(t), "x"), s.Delete(bounded(t), "y")))
+			}
+		}
+
+		// A re-created bucket stops the nodes again after they have used one permit.
+		for round := range 2 {
+			must(t, p.js.DeleteKeyValue(bounded(t), "test"))
+			p.createBucket()
+			p.put(0, 3+round)
+			p.until("the nodes stop", func() bool {
+				return errors.Is(exporter.Err(), kv.ErrLogReplaced) && errors.Is(restorer.Err(), kv.ErrLogReplaced)
+			})
+			info, err := p.bucket.Info(bounded(t))
+			must(t, err)
+			if err := heal.PermitFor(info).Write(bounded(t), as("reader,restorer"), "test"); !errors.Is(err, nats.ErrPermissionViolation) {
+				t.Fatalf("a reader's permit: %v", err)
+			}
+			must(t, heal.PermitFor(info).Write(bounded(t), as("owner"), "test"))
+			for _, db := range []*testDB{exporter, restorer} {
+				p.until("the node has adopted the log", func() bool { return db.Status().Ready() == nil && db.Status().Applied == info.Last })
+				p.wantRows(db, info.Last, 0)
+			}
+		}
+		for _, user := range []string{"owner,exporter", "reader,exporter", "owner"} {
+			if err, ok := denied.Load(user); ok {
+				t.Errorf("%s: %v", user, err)
+			}
+		}
+	})
+}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/typedfold/fold/client"
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
+	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -240,7 +241,7 @@ func (b candidateBucket) Heartbeats(ctx context.Context, create bool) (kv.Bucket
 }
 
 func TestBucketHistory(t *testing.T) {
-	natstest.Long(t)
+	testkit.Long(t)
 	t.Parallel()
 	cluster := natstest.NewCluster(t, 3)
 	var candidates []*candidate
@@ -314,7 +315,7 @@ func (h candidateHTTP) Do(q *http.Request) (*http.Response, error) {
 }
 
 func TestStreamHistory(t *testing.T) {
-	natstest.Long(t)
+	testkit.Long(t)
 	t.Parallel()
 	cluster := natstest.NewCluster(t, 3)
 	var candidates []*candidate

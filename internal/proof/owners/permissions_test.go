@@ -12,13 +12,14 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/natsperm"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
 // Each role does its work with exactly the permissions that are printed for it, and a user without it is refused by name.
 func TestRoles(t *testing.T) {
-	natstest.Long(t)
+	testkit.Long(t)
 	t.Parallel()
 	users := "{user: admin, password: p}\n"
 	for name, roles := range map[string][]natsperm.Role{

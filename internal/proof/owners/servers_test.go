@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -46,7 +47,7 @@ const (
 
 // A process is the only owner and the first cleaner. Its rows survive an outage of NATS, and go after it is killed.
 func TestKilledOwner(t *testing.T) {
-	natstest.Long(t)
+	testkit.Long(t)
 	if url := os.Getenv(childURL); url != "" {
 		startNode(t, openBucket(t, url, "tunnels", natskv.BucketConfig{})).own("a", childRows, sessionTTL)
 		fmt.Println("registered")
@@ -86,7 +87,7 @@ func TestKilledOwner(t *testing.T) {
 }
 
 func TestServersRunSessionsAndElections(t *testing.T) {
-	natstest.Long(t)
+	testkit.Long(t)
 	t.Parallel()
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		t.Parallel()

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/server"
 )
@@ -38,7 +39,7 @@ func startNova(t *testing.T, natsURL string, o server.Options, wrap func(http.Ha
 }
 
 func TestStreamCampaign(t *testing.T) {
-	natstest.Long(t)
+	testkit.Long(t)
 	t.Parallel()
 	ctx, log := bounded(t), natstest.New(t)
 	// One of the two nodes forwards to the other.

@@ -152,7 +152,7 @@ func (p *program) printVerified(json bool, at string, v verified) {
 
 // download downloads one generation to a directory.
 func (f *verifyFlags) download(ctx context.Context, env func(string) string, url, to string, prog *progress) (_ string, err error) {
-	t, s, err := f.remote(ctx, env, url, f.key, prog)
+	t, s, err := f.nodes.remote(ctx, env, url, f.key, prog)
 	if err != nil {
 		return "", err
 	}

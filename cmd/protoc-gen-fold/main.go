@@ -1,6 +1,7 @@
 // protoc-gen-fold is a plugin for buf and protoc that generates typed tables over a NATS JetStream KV bucket from
 // messages with the (fold.v1.table) option. For a file routes/v1/routes.proto that has tables it writes
-// routesv1fold/routes.fold.go beside the code of protoc-gen-go.
+// routesv1fold/routes.fold.go beside the code of protoc-gen-go, and for each package all.buckets.fold.go, with the schemas
+// that fold.Open takes. protoc-gen-fold init sets up a project.
 //
 // With buf, a buf.gen.yaml like this one calls it after protoc-gen-go, with the same out and opt:
 //
@@ -26,21 +27,28 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"runtime/debug"
+	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/foldgen"
+	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/scaffold"
 )
 
 const usage = `protoc-gen-fold is a plugin: buf and protoc run it, and talk to it over standard input and output.
 See https://github.com/typedfold/fold for the options of a schema.
 
-  -h, --help     print this text
-  --version      print the version
+  init [DIR [MODULE]]  write a first schema, a program and buf's files into DIR (default .), and generate their code;
+                       outside a Go module, also make one named MODULE (default example.com/ and DIR's name)
+  -h, --help           print this text
+  --version            print the version
 `
 
 func main() {
@@ -61,6 +69,9 @@ func run(args []string, in io.Reader, out io.Writer) error {
 			return err
 		}
 	}
+	if len(args) > 0 && args[0] == "init" {
+		return initProject(args[1:], out)
+	}
 	if len(args) > 0 {
 		return fmt.Errorf("unknown argument %q; options are given by the caller, as opt in buf.gen.yaml", args[0])
 	}
@@ -77,6 +88,21 @@ func run(args []string, in io.Reader, out io.Writer) error {
 		return fmt.Errorf("write response: %w", err)
 	}
 	_, err = out.Write(wire)
+	return err
+}
+
+func initProject(args []string, out io.Writer) error {
+	if len(args) > 2 || slices.ContainsFunc(args, func(a string) bool { return strings.HasPrefix(a, "-") }) {
+		return errors.New("usage: protoc-gen-fold init [DIR [MODULE]]")
+	}
+	args = append(args, "", "")
+	if err := scaffold.Init(context.Background(), args[0], args[1], os.Stderr); err != nil {
+		return fmt.Errorf("init: %w", err)
+	}
+	_, err := io.WriteString(out, `Next, start NATS, then write and read a row:
+  nats-server -js -sd nats -a 127.0.0.1 -p 14222 &
+  go run . 10.0.0.7:80
+`)
 	return err
 }
 

@@ -28,6 +28,7 @@ import (
 // What the stand-ins for commands are told by the environment.
 const (
 	envGo         = "TUTORIAL_GO"          // the path of the real go
+	envBuf        = "TUTORIAL_BUF"         // the package and version of the buf on the PATH
 	envRepository = "FOLD"                 // the path of this repository
 	envNATS       = "TUTORIAL_NATS_ADDR"   // a file with the server's address, which is there while the server runs
 	envRouter     = "TUTORIAL_ROUTER_ADDR" // a file with the router's address
@@ -53,51 +54,17 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// goCommand runs go, but replaces go mod tidy.
+// goCommand runs go. For go generate it runs the buf on the PATH, instead of compiling the same version again.
 func goCommand(args []string) error {
-	if slices.Equal(args, []string{"mod", "tidy"}) {
-		return adopt(os.Getenv(envRepository))
-	}
 	cmd := exec.Command(os.Getenv(envGo), args...)
+	if slices.Equal(args, []string{"generate"}) {
+		if text, err := os.ReadFile("main.go"); err != nil || !bytes.Contains(text, []byte("\n//go:generate go run "+os.Getenv(envBuf)+" generate\n")) {
+			return fmt.Errorf("main.go does not run %s: %v", os.Getenv(envBuf), err)
+		}
+		cmd = exec.Command("buf", "generate")
+	}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr // buf runs its plugins through go tool
 	return cmd.Run()
-}
-
-// adopt adds this repository and its requirements to the module in the working directory.
-func adopt(repository string) error {
-	const mod = "go.mod"
-	text, err := os.ReadFile(mod)
-	if err != nil || bytes.Contains(text, []byte("require")) {
-		return err
-	}
-	required, err := requires(filepath.Join(repository, mod))
-	if err != nil {
-		return err
-	}
-	text = fmt.Appendf(text, "require %s v0.0.0\n", module)
-	for _, r := range required {
-		text = fmt.Appendf(text, "require %s %s\n", r[0], r[1])
-	}
-	sums, err := os.ReadFile(filepath.Join(repository, "go.sum"))
-	if err != nil {
-		return err
-	}
-	return errors.Join(os.WriteFile(mod, text, 0o600), os.WriteFile("go.sum", sums, 0o600))
-}
-
-// requires are the modules of a go.mod file with their versions.
-func requires(file string) (all [][]string, err error) {
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return nil, err
-	}
-	for line := range strings.Lines(string(text)) {
-		line, _, _ = strings.Cut(strings.TrimPrefix(strings.TrimSpace(line), "require "), " //")
-		if words := strings.Fields(line); len(words) == 2 && strings.Contains(words[0], ".") && strings.HasPrefix(words[1], "v") {
-			all = append(all, words)
-		}
-	}
-	return all, nil
 }
 
 // natsServer runs until it is told to end.

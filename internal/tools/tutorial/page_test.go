@@ -62,7 +62,7 @@ func (s step) asksOnly() bool {
 }
 
 func (s step) compiles() bool {
-	return strings.Contains("\n"+s.commands, "\ngo ") || strings.Contains(s.commands, "buf generate")
+	return strings.Contains("\n"+s.commands, "\ngo ") || strings.Contains(s.commands, "git clone")
 }
 
 func (s step) startsServer() bool { return strings.Contains("\n"+s.commands, "\nnats-server ") }

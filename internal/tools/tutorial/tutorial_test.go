@@ -44,32 +44,17 @@ func pageSteps(t *testing.T) []step {
 	if err != nil {
 		t.Fatalf("%s: %v", page, err)
 	}
-	if len(steps) < 20 {
+	if len(steps) < 15 {
 		t.Fatalf("%s has %d steps", page, len(steps))
 	}
 	return steps
 }
 
-// TestTutorial does what the page says.
+// TestTutorial runs the page.
 func TestTutorial(t *testing.T) {
 	testkit.Long(t)
-	steps := pageSteps(t)
-	dir := t.TempDir()
-	sh := startShell(t, dir)
-	for _, s := range steps {
-		began := time.Now()
-		bound := running
-		if s.compiles() {
-			bound = compiling
-		}
-		ctx, cancel := context.WithTimeout(t.Context(), bound)
-		err := sh.do(ctx, dir, s)
-		cancel()
-		if err != nil {
-			t.Fatalf("%s:%d: %v\nstandard error:\n%s", page, s.line, err, sh.errors())
-		}
-		t.Logf("line %d: %v", s.line, time.Since(began).Round(time.Millisecond))
-	}
+	t.Parallel()
+	sh := play(t, pageSteps(t))
 
 	// A tidy go.mod lists the modules that the reader's packages and tools import.
 	ctx, cancel := context.WithTimeout(t.Context(), running)
@@ -84,6 +69,28 @@ func TestTutorial(t *testing.T) {
 	}
 }
 
+// play runs steps in a new shell, with more variables in its environment.
+func play(t *testing.T, steps []step, env ...string) *shell {
+	t.Helper()
+	dir := t.TempDir()
+	sh := startShell(t, dir, env)
+	for _, s := range steps {
+		began := time.Now()
+		bound := running
+		if s.compiles() {
+			bound = compiling
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), bound)
+		err := sh.do(ctx, dir, s)
+		cancel()
+		if err != nil {
+			t.Fatalf("%s:%d: %v\nstandard error:\n%s", page, s.line, err, sh.errors())
+		}
+		t.Logf("line %d: %v", s.line, time.Since(began).Round(time.Millisecond))
+	}
+	return sh
+}
+
 var cloudSDK = regexp.MustCompile(`(?m)^(cloud\.google\.com|google\.golang\.org/api|github\.com/(aws|Azure)|gocloud\.dev)/.*`)
 
 // TestAddresses checks the programs' default addresses, which TestTutorial overrides.
@@ -93,7 +100,7 @@ func TestAddresses(t *testing.T) {
 	for _, s := range pageSteps(t) {
 		all = append(all, addr.FindAllString(s.text, -1)...)
 	}
-	want := fmt.Sprintf("%[1]q %[2]q %[1]q", "nats://"+shownNATS, shownAddr)
+	want := fmt.Sprintf("%q %q", "nats://"+shownNATS, shownAddr)
 	if got := strings.Join(all, " "); got != want {
 		t.Errorf("the programs use %s, want %s", got, want)
 	}
@@ -109,7 +116,7 @@ type shell struct {
 	blocks int
 }
 
-func startShell(t *testing.T, dir string) *shell {
+func startShell(t *testing.T, dir string, env []string) *shell {
 	t.Helper()
 	sh := &shell{
 		lines: make(chan string, 1000), stderr: filepath.Join(dir, "stderr"),
@@ -119,7 +126,7 @@ func startShell(t *testing.T, dir string) *shell {
 	if err != nil {
 		t.Fatal(err)
 	}
-	repository, err := filepath.Abs("../../..")
+	checkout, err := filepath.Abs(repository)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -138,7 +145,10 @@ func startShell(t *testing.T, dir string) *shell {
 	cmd.Env = append(os.Environ(),
 		"PATH="+standIns(t)+string(os.PathListSeparator)+os.Getenv("PATH"), "GOFLAGS=", "GOWORK=off",
 		"EDGE_NATS=nats://"+startProxy(t, sh.nats), "EDGE_LISTEN=127.0.0.1:0",
-		envGo+"="+realGo, envRepository+"="+repository, envNATS+"="+sh.nats, envRouter+"="+sh.router)
+		envGo+"="+realGo, envRepository+"="+checkout, envNATS+"="+sh.nats, envRouter+"="+sh.router,
+		envBuf+"=github.com/bufbuild/buf/cmd/buf@"+goOutput(t, "list", "-modfile=tools/go.mod", "-m", "-f", "{{.Version}}", "github.com/bufbuild/buf"),
+		"GOPROXY="+goProxy(t), "GOSUMDB=off")
+	cmd.Env = append(cmd.Env, env...)
 	if sh.stdin, err = cmd.StdinPipe(); err != nil {
 		t.Fatal(err)
 	}
@@ -171,6 +181,9 @@ func standIns(t *testing.T) string {
 		if err := os.Symlink(self, filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
 		}
+	}
+	if err := os.Symlink(goOutput(t, "tool", "-modfile=tools/go.mod", "-n", "buf"), filepath.Join(dir, "buf")); err != nil {
+		t.Fatal(err)
 	}
 	return dir
 }

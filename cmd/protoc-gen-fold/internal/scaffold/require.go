@@ -1,0 +1,49 @@
+package scaffold
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"runtime"
+	"runtime/debug"
+)
+
+var tools = []string{module + "/cmd/protoc-gen-fold", "google.golang.org/protobuf/cmd/protoc-gen-go"}
+
+// addFold makes the module require fold, unless it does, and adds the two plugins as tools. It returns the options.proto of
+// that version.
+func (p project) addFold() ([]byte, error) {
+	edit := []string{"go", "mod", "edit", "-tool", tools[0], "-tool", tools[1]}
+	if _, err := p.output("go", "list", "-m", module); err != nil {
+		require, err := source()
+		if err != nil {
+			return nil, err
+		}
+		edit = append(edit, require...)
+	}
+	if err := p.run(edit...); err != nil {
+		return nil, err
+	}
+	// This adds what the plugins need to go.mod. go mod tidy would fail if an earlier run has written main.go.
+	if _, err := p.output(append([]string{"go", "list", "-mod=mod", "-deps"}, tools...)...); err != nil {
+		return nil, err
+	}
+	dir, err := p.output("go", "list", "-m", "-f", "{{.Dir}}", module)
+	if err != nil {
+		return nil, err
+	}
+	return os.ReadFile(filepath.Join(dir, "proto", filepath.FromSlash(options)))
+}
+
+// source returns the flags of go mod edit that select the fold which this program was built from: a version, or a checkout.
+func source() ([]string, error) {
+	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Path == module && info.Main.Sum != "" {
+		return []string{"-require", module + "@" + info.Main.Version}, nil
+	}
+	_, file, _, _ := runtime.Caller(0)
+	checkout := filepath.Join(filepath.Dir(file), "..", "..", "..", "..")
+	if _, err := os.Stat(filepath.Join(checkout, "go.mod")); err != nil || !filepath.IsAbs(checkout) {
+		return nil, errors.New("can't find the checkout that this program was built from; run go get " + module + " in the directory, then init again")
+	}
+	return []string{"-require", module + "@v0.0.0", "-replace", module + "=" + checkout}, nil
+}

@@ -1,0 +1,189 @@
+// Package scaffold implements protoc-gen-fold init, which writes a first schema and program and generates their code.
+package scaffold
+
+import (
+	"bytes"
+	"context"
+	"embed"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+const (
+	module  = "github.com/typedfold/fold"
+	options = "fold/v1/options.proto"
+	schema  = "proto/edge/v1/routes.proto"
+	// Buf is the version of buf that runs if none is installed.
+	Buf = "github.com/bufbuild/buf/cmd/buf@v1.74.0"
+)
+
+//go:embed files
+var templates embed.FS
+
+// project is the directory that Init fills.
+type project struct {
+	ctx context.Context
+	dir string
+	log io.Writer
+}
+
+// Init fills dir, which it creates if needed. Unless dir is in a Go module, it makes one, named name or else after dir.
+// It changes no existing file but go.mod and go.sum, and may be run again after a failure. It prints its commands to log.
+func Init(ctx context.Context, dir, name string, log io.Writer) error {
+	dir, err := filepath.Abs(dir)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	p := project{ctx, dir, log}
+	importPath, exists, err := p.importPath(name)
+	if err != nil {
+		return err
+	}
+	files, err := render(importPath)
+	if err == nil {
+		err = p.checkFree(files)
+	}
+	if err == nil && !exists {
+		err = p.run("go", "mod", "init", importPath)
+	}
+	if err == nil {
+		files["third_party/"+options], err = p.addFold()
+	}
+	if err == nil {
+		err = p.write(files)
+	}
+	if err == nil {
+		err = p.generate()
+	}
+	return err
+}
+
+// importPath returns that of the directory, and whether it is in a module already.
+func (p project) importPath(name string) (importPath string, exists bool, err error) {
+	goMod, err := p.output("go", "env", "GOMOD")
+	if err != nil {
+		return "", false, err
+	}
+	if goMod == os.DevNull || goMod == "" {
+		if name == "" {
+			name = "example.com/" + strings.Trim(notInPath.ReplaceAllString(strings.ToLower(filepath.Base(p.dir)), "-"), "-")
+		}
+		return name, false, nil
+	}
+	var mod struct{ Module struct{ Path string } }
+	text, err := p.output("go", "mod", "edit", "-json")
+	if err == nil {
+		err = json.Unmarshal([]byte(text), &mod)
+	}
+	if err != nil {
+		return "", false, err
+	}
+	own := mod.Module.Path
+	rel, err := filepath.Rel(filepath.Dir(goMod), p.dir)
+	switch {
+	case own == module:
+		return "", false, fmt.Errorf(`%s is inside fold's own module; name a directory outside it by its full path, as in init "$PWD"`, p.dir)
+	case name != "" && name != own:
+		return "", false, fmt.Errorf("%s is in module %s already; leave out the name %s", p.dir, own, name)
+	}
+	return path.Join(own, filepath.ToSlash(rel)), true, err
+}
+
+var notInPath = regexp.MustCompile(`[^a-z0-9]+`)
+
+// render returns the files of a project by their paths in it.
+func render(importPath string) (map[string][]byte, error) {
+	files, names := map[string][]byte{}, strings.NewReplacer("PACKAGE", importPath, "BUF", Buf)
+	return files, fs.WalkDir(templates, "files", func(name string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return err
+		}
+		text, err := templates.ReadFile(name)
+		files[strings.TrimSuffix(strings.TrimPrefix(name, "files/"), ".tmpl")] = []byte(names.Replace(string(text)))
+		return err
+	})
+}
+
+// checkFree returns an error unless each file is absent or is what an earlier run wrote.
+func (p project) checkFree(files map[string][]byte) error {
+	var taken []string
+	for name, text := range files {
+		if have, err := os.ReadFile(p.path(name)); !errors.Is(err, fs.ErrNotExist) && !bytes.Equal(have, text) {
+			taken = append(taken, name)
+		}
+	}
+	if generated := "gen/edge"; p.has(generated) && !p.has(schema) {
+		taken = append(taken, generated)
+	}
+	if slices.Sort(taken); len(taken) > 0 {
+		return fmt.Errorf("%s already has %s, and init overwrites nothing; name a new directory, which may be inside this module",
+			p.dir, strings.Join(taken, ", "))
+	}
+	return nil
+}
+
+// write writes the files that are absent.
+func (p project) write(files map[string][]byte) error {
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		if p.has(name) {
+			continue
+		}
+		fmt.Fprintln(p.log, "write", name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(p.path(name)), 0o755), os.WriteFile(p.path(name), files[name], 0o644)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p project) generate() error {
+	buf := []string{"buf"}
+	if _, err := exec.LookPath("buf"); err != nil {
+		fmt.Fprintln(p.log, "buf is not installed, so Go compiles it once, which takes a few minutes")
+		buf = []string{"go", "run", Buf}
+	}
+	if err := p.run(append(buf, "generate", "--path", schema)...); err != nil {
+		return err
+	}
+	return p.run("go", "mod", "tidy")
+}
+
+func (p project) path(name string) string { return filepath.Join(p.dir, filepath.FromSlash(name)) }
+
+func (p project) has(name string) bool {
+	_, err := os.Lstat(p.path(name))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// run prints a command and runs it.
+func (p project) run(args ...string) error {
+	fmt.Fprintln(p.log, strings.Join(args, " "))
+	_, err := p.output(args...)
+	return err
+}
+
+// output runs a command in the directory. Its error has what the command printed.
+func (p project) output(args ...string) (string, error) {
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(p.ctx, args[0], args[1:]...)
+	cmd.Dir, cmd.Stderr = p.dir, &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("%s: %w\n%s", strings.Join(args, " "), err, bytes.TrimSpace(stderr.Bytes()))
+	}
+	return strings.TrimSpace(string(out)), nil
+}

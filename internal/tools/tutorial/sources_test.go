@@ -1,0 +1,184 @@
+//go:build unix
+
+package tutorial
+
+import (
+	"archive/zip"
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
+)
+
+const (
+	repository = "../../.."
+	// fromCheckout and fromRelease are the page's two ways to run init.
+	fromCheckout = `go run -C "$FOLD" ./cmd/protoc-gen-fold init "$PWD"`
+	fromRelease  = "go run " + module + "/cmd/protoc-gen-fold@latest init"
+)
+
+// TestFromAGitURL clones the repository, reads a row, and then runs the README's program with and without NATS.
+func TestFromAGitURL(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	origin := t.TempDir()
+	for name, text := range moduleFiles(t) {
+		writeFile(t, filepath.Join(origin, name), text)
+	}
+	output(t, origin, "git", "init", "-q")
+	output(t, origin, "git", "add", "-A")
+	output(t, origin, "git", "-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false", "commit", "-qm", "all")
+	steps := firstRow(t, `git clone -q "file://`+origin+`" ../fold`+"\n"+strings.Replace(fromCheckout, `"$FOLD"`, "../fold", 1))
+	play(t, append(steps, readmeSteps(t)...))
+}
+
+// TestFromAModuleZip gets fold as a released version, from a module proxy in a directory.
+func TestFromAModuleZip(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	if text, err := os.ReadFile(page); err != nil || !bytes.Contains(text, []byte(fromRelease)) {
+		t.Fatalf("%s lacks %q: %v", page, fromRelease, err)
+	}
+	version, proxy := "v0.0.1-test"+strings.ToLower(rand.Text()), t.TempDir()
+	files := moduleFiles(t)
+	var archive bytes.Buffer
+	z := zip.NewWriter(&archive)
+	for name, text := range files {
+		w, err := z.Create(module + "@" + version + "/" + name)
+		if err == nil {
+			_, err = w.Write(text)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := z.Close(); err != nil {
+		t.Fatal(err)
+	}
+	for name, text := range map[string][]byte{
+		"list": []byte(version + "\n"), version + ".info": []byte(`{"Version":"` + version + `"}`), version + ".mod": files["go.mod"], version + ".zip": archive.Bytes(),
+	} {
+		writeFile(t, filepath.Join(proxy, module, "@v", name), text)
+	}
+	t.Cleanup(func() { uncache(t, version) })
+	steps := append(firstRow(t, strings.Replace(fromRelease, "latest", version, 1)),
+		step{commands: "go list -m " + module, prints: []string{module + " " + version}})
+	play(t, steps, "GOPROXY=file://"+proxy+","+goProxy(t))
+}
+
+// firstRow returns the page's steps up to the first row read, with other commands in place of its init.
+func firstRow(t *testing.T, init string) []step {
+	steps := pageSteps(t)
+	steps = steps[:1+slices.IndexFunc(steps, func(s step) bool { return s.prints != nil })]
+	if !strings.Contains(steps[0].commands, fromCheckout) {
+		t.Fatalf("%s does not begin with %q", page, fromCheckout)
+	}
+	steps[0].commands = strings.Replace(steps[0].commands, fromCheckout, init, 1)
+	commands := 0
+	for _, s := range steps {
+		commands += strings.Count(s.commands, "\n")
+	}
+	if commands > 5 {
+		t.Errorf("the first row takes %d commands", commands)
+	}
+	return steps
+}
+
+// readmeSteps run the README's program on the tables of init, which are the same, while NATS is up and then while it is down.
+func readmeSteps(t *testing.T) []step {
+	text, err := os.ReadFile(filepath.Join(repository, "README.md"))
+	program := regexp.MustCompile("(?s)```go\n(package main\n.*?)```").FindSubmatch(text)
+	if err != nil || program == nil {
+		t.Fatalf("the README has no program: %v", err)
+	}
+	body := regexp.MustCompile(`(?s)\nfunc main\(\) \{\n(.*?\n)\}\n`).FindSubmatch(program[1])
+	if n := bytes.Count(body[1], []byte("\n")); n > 15 {
+		t.Errorf("main has %d lines", n)
+	}
+	if !bytes.Contains(program[1], []byte("nats.DefaultURL")) {
+		t.Fatal("the test can't give the README's program its server")
+	}
+	source := strings.NewReplacer(
+		"nats.DefaultURL", `nats.DefaultURL[:0]+os.Getenv("EDGE_NATS")`,
+		module+"/examples/routes/gen/routes/v1", "example.com/edge/gen/edge/v1", "routesv1fold", "edgev1fold",
+	).Replace(string(program[1]))
+	row := []string{"...10.0.0.9:80..."}
+	return []step{
+		{file: "main.go", text: source},
+		{commands: "rm -r data\ngo run . 10.0.0.9:80", prints: row},
+		{commands: "kill $NATS; wait\ngo run .", prints: row},
+	}
+}
+
+// moduleFiles returns the files that a release of the working tree would have.
+func moduleFiles(t *testing.T) map[string][]byte {
+	files := map[string][]byte{}
+	for name := range strings.SplitSeq(output(t, repository, "git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"), "\x00") {
+		if name == "" || strings.HasPrefix(name, "tools/") { // another module
+			continue
+		}
+		text, err := os.ReadFile(filepath.Join(repository, name))
+		if err == nil {
+			files[name] = text
+		} else if !errors.Is(err, fs.ErrNotExist) {
+			t.Fatal(err)
+		}
+	}
+	return files
+}
+
+// uncache removes a version of this module from the module cache, whose directories are read-only.
+func uncache(t *testing.T, version string) {
+	cache := goOutput(t, "env", "GOMODCACHE")
+	paths, _ := filepath.Glob(filepath.Join(cache, "cache", "download", module, "@v", version+".*"))
+	tree := filepath.Join(cache, module+"@"+version)
+	_ = filepath.WalkDir(tree, func(path string, d fs.DirEntry, err error) error {
+		if err == nil && d.IsDir() {
+			return os.Chmod(path, 0o700)
+		}
+		return err
+	})
+	for _, path := range append(paths, tree) {
+		if err := os.RemoveAll(path); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// goProxy returns a GOPROXY that asks the module cache first.
+func goProxy(t *testing.T) string {
+	return "file://" + filepath.Join(goOutput(t, "env", "GOMODCACHE"), "cache", "download") + "," + goOutput(t, "env", "GOPROXY")
+}
+
+func goOutput(t *testing.T, args ...string) string { return output(t, repository, "go", args...) }
+
+func output(t *testing.T, dir, name string, args ...string) string {
+	t.Helper()
+	var stderr bytes.Buffer
+	ctx, cancel := context.WithTimeout(context.Background(), compiling) // not the test's, which ends before its cleanup
+	defer cancel()
+	cmd := exec.CommandContext(ctx, name, args...)
+	cmd.Dir, cmd.Stderr = dir, &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s %q: %v\n%s", name, args, err, &stderr)
+	}
+	return strings.TrimSpace(string(out))
+}
+
+func writeFile(t *testing.T, path string, text []byte) {
+	t.Helper()
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, text, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+}

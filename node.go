@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net/http"
 
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
@@ -24,10 +23,10 @@ type Node struct {
 }
 
 // Handler returns the handler of /metrics, /readyz, /livez and the status page. It is read-only and shows no values.
-func (n *Node) Handler() http.Handler { return n.http }
+func (n *Node) Handler() *foldhttp.Server { return n.http }
 
 // Handler is [Node.Handler] for several nodes, with the HTTP settings of the first.
-func Handler(first *Node, others ...*Node) http.Handler {
+func Handler(first *Node, others ...*Node) *foldhttp.Server {
 	o := first.cfg.HTTP
 	o.NoSocket, o.Logger = true, slog.New(slog.DiscardHandler) // each node has its socket, and logs its own warnings
 	s := foldhttp.New(o)

@@ -3,24 +3,24 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"io"
-	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/examples/adopt/after"
 	"github.com/typedfold/fold/examples/adopt/before"
 	"github.com/typedfold/fold/examples/internal/quickstart"
 	"github.com/typedfold/fold/runtime/natskv"
-	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
 const bucketName = "flags"
@@ -47,29 +47,22 @@ func main() {
 
 var errDiffer = errors.New("some rows differ or are rejected")
 
-func (c config) run(ctx context.Context, stdout, stderr io.Writer) (err error) {
-	session, err := c.nats.Start(ctx, slog.New(slog.NewTextHandler(stderr, nil)))
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, session.Close(context.WithoutCancel(ctx))) }()
-	js, err := session.JetStream()
-	if err != nil {
-		return err
-	}
-	if session.URL != "" {
-		if err := writeSample(ctx, js); err != nil {
+func (c config) run(ctx context.Context, stdout, stderr io.Writer) error {
+	c.nats.MustConnect = true
+	return c.nats.Run(ctx, func(nc *nats.Conn, embedded, tmp string) error {
+		js, err := jetstream.New(nc)
+		if err != nil {
 			return err
 		}
-		fmt.Fprintf(stdout, "export NATS_URL=%s\n", session.URL)
-	}
-	if c.dir == "" {
-		if c.dir, err = os.MkdirTemp("", "adopt-"); err != nil {
-			return err
+		if embedded != "" {
+			if err := writeSample(ctx, js); err != nil {
+				return err
+			}
+			fmt.Fprintf(stdout, "export NATS_URL=%s\n", embedded)
 		}
-		defer func() { err = errors.Join(err, os.RemoveAll(c.dir)) }()
-	}
-	return c.runBoth(ctx, js, stdout)
+		c.dir = cmp.Or(c.dir, tmp)
+		return c.runBoth(ctx, js, stdout)
+	})
 }
 
 // writeSample creates the bucket with synthetic flags, the last of which the two readers decode differently.
@@ -100,13 +93,9 @@ func (c config) runBoth(ctx context.Context, js jetstream.JetStream, stdout io.W
 	if err != nil {
 		return err
 	}
-	store, err := pebblestore.Open(c.dir, pebblestore.Options{})
+	next, err := after.Follow(ctx, js.Conn(), c.dir)
 	if err != nil {
 		return err
-	}
-	next, err := after.Open(ctx, bucket, store)
-	if err != nil {
-		return errors.Join(err, store.Close())
 	}
 	defer func() { err = errors.Join(err, next.Close()) }()
 	if err := next.WaitHydrated(ctx); err != nil {

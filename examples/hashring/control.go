@@ -6,8 +6,10 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"log/slog"
 	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -19,11 +21,11 @@ import (
 )
 
 // control adds or removes origins in one atomic batch. It needs no fold.
-func control(ctx context.Context, name string, args []string, stdout, stderr io.Writer) (err error) {
-	nats := quickstart.NATS{Name: "hashring-" + name}
+func control(ctx context.Context, name string, args []string, stdout, stderr io.Writer) error {
+	server := quickstart.NATS{Name: "hashring-" + name, MustConnect: true}
 	fs := flag.NewFlagSet(name, flag.ContinueOnError)
 	fs.SetOutput(stderr)
-	nats.Flags(fs)
+	server.Flags(fs)
 	fs.Lookup("server").Usage = "NATS `URL` (required)"
 	timeout := fs.Duration("timeout", 10*time.Second, "how long the command may take")
 	weight := uint(1)
@@ -35,7 +37,7 @@ func control(ctx context.Context, name string, args []string, stdout, stderr io.
 	}
 	args = fs.Args()
 	switch {
-	case nats.Server == "":
+	case server.Server == "":
 		return errors.New("--server is required; serve prints the address of its embedded server")
 	case name == "join" && (len(args) < 3 || len(args)%2 == 0):
 		return errors.New("join: want RING ID ADDRESS, and further pairs of ID ADDRESS, after the flags")
@@ -44,12 +46,11 @@ func control(ctx context.Context, name string, args []string, stdout, stderr io.
 	}
 	ctx, cancel := context.WithTimeout(ctx, *timeout)
 	defer cancel()
-	session, err := nats.Start(ctx, slog.New(slog.NewTextHandler(stderr, nil)))
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, session.Close(ctx)) }()
-	js, err := session.JetStream()
+	return server.Run(ctx, func(nc *nats.Conn, _, _ string) error { return write(ctx, nc, name, args, weight, stdout) })
+}
+
+func write(ctx context.Context, nc *nats.Conn, name string, args []string, weight uint, stdout io.Writer) error {
+	js, err := jetstream.New(nc)
 	if err != nil {
 		return err
 	}

@@ -1,21 +1,19 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"net/http"
-	"os"
 	"time"
 
-	fold "github.com/typedfold/fold/runtime"
-	"github.com/typedfold/fold/runtime/foldhttp"
-	"github.com/typedfold/fold/runtime/natskv"
-	"github.com/typedfold/fold/runtime/store/pebblestore"
+	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold"
 
 	ringv1 "github.com/typedfold/fold/examples/hashring/gen/ring/v1"
 	"github.com/typedfold/fold/examples/hashring/gen/ring/v1/ringv1fold"
@@ -25,113 +23,55 @@ import (
 
 const grace = 10 * time.Second
 
-func serve(ctx context.Context, args []string, stdout, stderr io.Writer) (err error) {
-	nats := quickstart.NATS{Name: "hashring", Background: true}
+func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
+	server := quickstart.NATS{Name: "hashring"}
 	fs := flag.NewFlagSet("serve", flag.ContinueOnError)
 	fs.SetOutput(stderr)
-	nats.Flags(fs)
+	server.Flags(fs)
 	listen := fs.String("listen", "127.0.0.1:8090", "`address` of the HTTP API")
 	data := fs.String("data", "", "`directory` of the store (default: temporary, removed on exit)")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
 	log := slog.New(slog.NewTextHandler(stderr, nil))
-	if *data == "" {
-		if *data, err = os.MkdirTemp("", "hashring-*"); err != nil {
+	return server.Run(ctx, func(nc *nats.Conn, embedded, tmp string) (err error) {
+		rings := ring.NewRings()
+		db, err := open(ctx, nc, cmp.Or(*data, tmp), rings, log)
+		if err != nil {
 			return err
 		}
-		defer func() { err = errors.Join(err, os.RemoveAll(*data)) }()
-	}
-	session, err := nats.Start(ctx, log)
-	if err != nil {
-		return err
-	}
-	defer func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), grace)
-		defer cancel()
-		err = errors.Join(err, session.Close(ctx))
-	}()
-	js, err := session.JetStream()
-	if err != nil {
-		return err
-	}
-	bucket, err := natskv.Lazy(js, ring.Bucket, natskv.BucketConfig{}) // start from disk even if NATS is down
-	if err != nil {
-		return err
-	}
-	n, err := startNode(ctx, bucket, *data, log)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, n.fold.Close()) }()
-	if session.URL != "" {
-		if err := startSample(ctx, bucket); err != nil {
+		defer func() { err = errors.Join(err, db.Close()) }()
+		if embedded != "" {
+			if err := writeSample(ctx, db); err != nil {
+				return err
+			}
+		}
+		mux := http.NewServeMux()
+		mux.Handle("/", rings.Handler())
+		mux.Handle("/-/", http.StripPrefix("/-", db.Handler()))
+		mux.Handle("GET /readyz", db.Handler())
+		srv, err := quickstart.Listen(*listen, log, mux)
+		if err != nil {
 			return err
 		}
-	}
-	return serveHTTP(ctx, *listen, n.handler(), func(addr string) { explain(stdout, addr, session.URL) })
+		explain(stdout, srv.Addr, embedded)
+		<-ctx.Done()
+		return srv.Shutdown(grace)
+	})
 }
 
-// node is a running fold with its table and its hooks.
-type node struct {
-	fold    *fold.Fold
-	origins ringv1fold.OriginTable
-	rings   *ring.Rings
+// open follows the bucket, with hooks that keep the rings up to date.
+func open(ctx context.Context, nc *nats.Conn, dir string, rings *ring.Rings, log *slog.Logger) (*fold.DB[ringv1fold.RingTables], error) {
+	return fold.Open(ctx, nc, dir, ringv1fold.Ring, fold.CreateBucket(fold.BucketConfig{}), fold.Logger(log),
+		fold.Hooks(ringv1fold.OriginDesc, rings.LoadOrigin, rings.ApplyOrigin),
+		func(c *fold.Config) { c.HTTP.Ready = nil }) // not ready without NATS, unless the probe asks for ?stale=ok
 }
 
-// startNode wires bucket, store, table and hooks.
-func startNode(ctx context.Context, bucket fold.Bucket, dir string, log *slog.Logger) (*node, error) {
-	store, err := pebblestore.Open(dir, pebblestore.Options{Logger: log})
-	if err != nil {
-		return nil, err
-	}
-	n := &node{rings: ring.NewRings()}
-	b := fold.NewBuilder(bucket, store, fold.Options{Logger: log, ShutdownTimeout: grace, KeepRetrying: true})
-	if n.origins, err = ringv1fold.RegisterOrigin(b, ringv1fold.WithOriginHooks(n.rings)); err == nil {
-		n.fold, err = b.Start(ctx)
-	}
-	if err != nil {
-		return nil, errors.Join(err, store.Close()) // the fold owns the store only after Start succeeds
-	}
-	return n, nil
-}
-
-// handler serves the rings, /readyz, and under /-/ the status page and metrics.
-func (n *node) handler() http.Handler {
-	mux := http.NewServeMux()
-	mux.Handle("/", n.rings.Handler())
-	ops := foldhttp.Handler(n.fold)
-	mux.Handle("/-/", http.StripPrefix("/-", ops))
-	mux.Handle("GET /readyz", ops)
-	return mux
-}
-
-// serveHTTP serves until ctx is done, then drains requests.
-func serveHTTP(ctx context.Context, addr string, h http.Handler, started func(addr string)) error {
-	l, err := net.Listen("tcp", addr)
-	if err != nil {
-		return err
-	}
-	srv := &http.Server{Handler: h, ReadHeaderTimeout: 10 * time.Second}
-	failed := make(chan error, 1)
-	go func() { failed <- srv.Serve(l) }()
-	started(l.Addr().String())
-	select {
-	case err := <-failed:
-		return err
-	case <-ctx.Done():
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), grace)
-	defer cancel()
-	return srv.Shutdown(ctx)
-}
-
-// startSample fills the embedded server's bucket.
-func startSample(ctx context.Context, bucket fold.Bucket) error {
-	w := ringv1fold.NewOriginWriter(bucket)
-	b := fold.NewBatch(bucket)
+// writeSample fills the embedded server's bucket.
+func writeSample(ctx context.Context, db *fold.DB[ringv1fold.RingTables]) error {
+	b := db.NewBatch()
 	for i := 1; i <= 4; i++ {
-		w.CreateIn(b, &ringv1.Origin{Ring: "cdn", OriginId: fmt.Sprintf("o%d", i), Address: fmt.Sprintf("10.0.0.%d:80", i), Weight: 1})
+		db.Tables.Origin.CreateIn(b, &ringv1.Origin{Ring: "cdn", OriginId: fmt.Sprintf("o%d", i), Address: fmt.Sprintf("10.0.0.%d:80", i), Weight: 1})
 	}
 	return b.Commit(ctx)
 }

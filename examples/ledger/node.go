@@ -12,12 +12,10 @@ import (
 	"os"
 	"time"
 
+	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/client"
 	ledgerv1 "github.com/typedfold/fold/examples/ledger/gen/ledger/v1"
 	"github.com/typedfold/fold/examples/ledger/gen/ledger/v1/ledgerv1fold"
-	fold "github.com/typedfold/fold/runtime"
-	"github.com/typedfold/fold/runtime/foldhttp"
-	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
 const address = "nova://bank/ledger"
@@ -28,21 +26,16 @@ func runNode(ctx context.Context, server, dir string) (err error) {
 	if err != nil {
 		return err
 	}
-	store, err := pebblestore.Open(dir, pebblestore.Options{})
+	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	ledger, err := fold.OpenProjection(ctx, ledgerv1fold.NewLedgerStream(c, address), dir, ledgerv1fold.ProjectLedger, apply,
+		fold.Version(version), fold.Logger(log))
 	if err != nil {
 		return err
 	}
-	o := fold.ProjectionOptions{Version: version}
-	o.KeepRetrying = true
-	o.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	p, err := ledgerv1fold.ProjectLedger(ctx, ledgerv1fold.NewLedgerStream(c, address), store, apply, o)
-	if err != nil {
-		return errors.Join(err, store.Close())
-	}
-	defer func() { err = errors.Join(err, p.Close()) }()
+	defer func() { err = errors.Join(err, ledger.Close()) }()
 
-	mux := http.NewServeMux()
-	mux.Handle("/", foldhttp.Handler(p.Fold))
+	p, mux := ledger.Tables, http.NewServeMux()
+	mux.Handle("/", ledger.Handler())
 	mux.HandleFunc("POST /transfers", func(w http.ResponseWriter, r *http.Request) { serveTransfer(w, r, p) })
 	mux.HandleFunc("GET /books", func(w http.ResponseWriter, r *http.Request) {
 		if b, err := booksOf(r.Context(), p); err != nil {

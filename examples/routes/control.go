@@ -6,11 +6,13 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"log/slog"
 	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -34,7 +36,7 @@ type controlFlags struct {
 }
 
 func control(ctx context.Context, name string, args []string, stdout, stderr io.Writer) error {
-	c := controlFlags{nats: quickstart.NATS{Name: "routes-" + name}}
+	c := controlFlags{nats: quickstart.NATS{Name: "routes-" + name, MustConnect: true}}
 	fs := flag.NewFlagSet(name, flag.ContinueOnError)
 	fs.SetOutput(stderr)
 	c.nats.Flags(fs)
@@ -61,16 +63,11 @@ func control(ctx context.Context, name string, args []string, stdout, stderr io.
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	session, err := c.nats.Start(ctx, slog.New(slog.NewTextHandler(stderr, nil)))
-	if err != nil {
-		return err
-	}
-	err = c.run(ctx, session, name, fs.Args(), stdout)
-	return errors.Join(err, session.Close(ctx))
+	return c.nats.Run(ctx, func(nc *nats.Conn, _, _ string) error { return c.run(ctx, nc, name, fs.Args(), stdout) })
 }
 
-func (c controlFlags) run(ctx context.Context, session *quickstart.Session, name string, args []string, stdout io.Writer) error {
-	js, err := session.JetStream()
+func (c controlFlags) run(ctx context.Context, nc *nats.Conn, name string, args []string, stdout io.Writer) error {
+	js, err := jetstream.New(nc)
 	if err != nil {
 		return err
 	}

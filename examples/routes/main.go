@@ -1,4 +1,4 @@
-// Routes is a small edge router: an HTTP reverse proxy whose routing table is a NATS bucket, held locally.
+// Routes is a tunnel router: an HTTP reverse proxy whose policy, tunnels and fixed routes are NATS buckets, held locally.
 //
 //	go run ./examples/routes                 serve, with a NATS server and two origins inside the process
 //	go run ./examples/routes serve --server nats://host --data ./routes-data
@@ -21,7 +21,9 @@ import (
 const usage = `usage: routes [command] [flags] [arguments]
 
   serve                           the router (the default command)
-  put TENANT DOMAIN ORIGIN        write a route; DOMAIN may be *.name, or *
+  edge SERVICE=ADDRESS...         register tunnels for as long as this process lives
+  controller HOST/PATH=SERVICE... write this policy whenever this process is elected
+  put TENANT DOMAIN ORIGIN        write a fixed route; DOMAIN may be *.name, or *
   move TENANT DOMAIN ORIGIN       send an existing route to another origin
   delete TENANT DOMAIN            remove a route
   list [TENANT]                   what the bucket holds
@@ -56,6 +58,10 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	switch name {
 	case "serve":
 		return serve(ctx, args, stdout, stderr)
+	case "edge":
+		return runNode(ctx, node.edge, args, stdout, stderr)
+	case "controller":
+		return runNode(ctx, node.controller, args, stdout, stderr)
 	case "put", "move", "delete", "list":
 		return control(ctx, name, args, stdout, stderr)
 	case "help":

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -21,8 +21,6 @@ import (
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 )
-
-var quiet = slog.New(slog.DiscardHandler)
 
 // served is a router that runs as the command does.
 type served struct {
@@ -68,6 +66,8 @@ func must(t *testing.T, args ...string) string {
 	return out
 }
 
+var longRunning = regexp.MustCompile(`^go run ./examples/routes (serve|edge|controller) `)
+
 func TestReadme(t *testing.T) {
 	commands, err := exampletest.ReadmeCommands("README.md")
 	if err != nil {
@@ -90,14 +90,17 @@ func TestReadme(t *testing.T) {
 			url = strings.NewReplacer("127.0.0.1:8080", s.front, "127.0.0.1:8081", s.admin).Replace(url)
 			want := map[string]string{
 				"www.example.com": "200 origin red", "any.thing.example.com": "200 origin blue", "old.example.com": "503 ", "nobody.example": "404 ",
-				"": "200 ",
+				"eu.shop.example": "200 origin red", "": "200 ",
 			}[host]
+			if strings.HasSuffix(url, "/api/cart") {
+				want = "200 origin blue"
+			}
 			exampletest.Eventually(t, line+": "+want, func() bool {
 				code, body := exampletest.Fetch(t, url, host)
 				return strings.HasPrefix(fmt.Sprint(code, " ", body), want)
 			})
-		case line == "go run ./examples/routes", strings.HasPrefix(line, "go run ./examples/routes serve "):
-			// The first is what runs here; the second's flags are those of TestServeOnAServerOfItsOwn.
+		case line == "go run ./examples/routes", longRunning.MatchString(line):
+			// The first is what runs here; TestTunnels runs the others.
 		case strings.HasPrefix(line, "go run ./examples/routes "):
 			must(t, strings.Fields(strings.TrimPrefix(line, "go run ./examples/routes "))...)
 		default:
@@ -197,19 +200,15 @@ func TestServeOnAServerOfItsOwn(t *testing.T) {
 // A shutdown lets the request that is under way end.
 func TestShutdownLetsRequestsEnd(t *testing.T) {
 	arrived, release := make(chan struct{}), make(chan struct{})
-	slow := &httpServer{}
-	var err error
-	if slow, err = listen("127.0.0.1:0", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	slow := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		close(arrived)
 		<-release
 		_, _ = io.WriteString(w, "done")
-	}), quiet); err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = slow.srv.Close() }()
+	}))
+	defer slow.Close()
 	srv := natstest.New(t)
 	s := startServe(t, "--server", srv.URL())
-	must(t, "put", "--server", srv.URL(), "acme", "www.example.com", slow.addr)
+	must(t, "put", "--server", srv.URL(), "acme", "www.example.com", slow.URL)
 	exampletest.Eventually(t, "the route is there", func() bool {
 		_, body := exampletest.Fetch(t, "http://"+s.admin+"/statusz", "")
 		return strings.Contains(body, `"applied": "1"`)
@@ -236,17 +235,14 @@ func TestShutdownLetsRequestsEnd(t *testing.T) {
 // A request that does not end is cut off when the grace period is over.
 func TestShutdownHasADeadline(t *testing.T) {
 	arrived, release := make(chan struct{}), make(chan struct{})
-	stuck, err := listen("127.0.0.1:0", http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+	stuck := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
 		close(arrived)
 		<-release
-	}), quiet)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { close(release); _ = stuck.srv.Close() }()
+	}))
+	defer func() { close(release); stuck.Close() }()
 	srv := natstest.New(t)
 	s := startServe(t, "--server", srv.URL(), "--grace", "50ms")
-	must(t, "put", "--server", srv.URL(), "acme", "www.example.com", stuck.addr)
+	must(t, "put", "--server", srv.URL(), "acme", "www.example.com", stuck.URL)
 	exampletest.Eventually(t, "the route is there", func() bool {
 		_, body := exampletest.Fetch(t, "http://"+s.admin+"/statusz", "")
 		return strings.Contains(body, `"applied": "1"`)
@@ -272,7 +268,7 @@ func TestShutdownHasADeadline(t *testing.T) {
 func TestServeRefusesAnAddressInUse(t *testing.T) {
 	srv := natstest.New(t)
 	dir := t.TempDir()
-	err := run(t.Context(), []string{"serve", "--server", srv.URL(), "--listen", srv.Addr(), "--data", dir}, io.Discard, io.Discard)
+	err := run(t.Context(), []string{"serve", "--server", srv.URL(), "--listen", srv.Addr(), "--admin", "127.0.0.1:0", "--data", dir}, io.Discard, io.Discard)
 	if err == nil || !strings.Contains(err.Error(), "address already in use") {
 		t.Errorf("error %v", err)
 	}

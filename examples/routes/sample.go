@@ -4,76 +4,67 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"sync"
+	"time"
 
-	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/examples/internal/quickstart"
+	"github.com/typedfold/fold"
+
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
-	"github.com/typedfold/fold/examples/routes/router"
 )
 
-// sample is the embedded server's demo data: two in-process origins and routes to them.
-type sample struct{ origins []*httptest.Server }
+// startSample fills the embedded server: two origins, routes to them, an edge node and a controller. Call stop even after an error.
+func startSample(ctx context.Context, nc *nats.Conn, dir string, log *slog.Logger) (stop func(), err error) {
+	red, blue := origin("red"), origin("blue")
+	var nodes sync.WaitGroup
+	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop = func() { cancel(); nodes.Wait(); red.Close(); blue.Close() }
+	start := func(name string, role func(node, context.Context) error, pairs map[string]string) {
+		nodes.Go(func() {
+			n := node{nc: nc, name: name, dir: dir + "/" + name, ttl: 10 * time.Second, pairs: pairs, stdout: io.Discard, log: log}
+			if err := role(n, running); err != nil && running.Err() == nil {
+				log.Error("sample: a node has ended", "name", name, "err", err)
+			}
+		})
+	}
+	start("e1", node.edge, map[string]string{"web": red.URL, "api": blue.URL})
+	start("c1", node.controller, map[string]string{"*.shop.example/": "web", "*.shop.example/api": "api"})
 
-var noOrigins = &sample{}
-
-func startSample(ctx context.Context, session *quickstart.Session) (*sample, error) {
-	s := &sample{}
-	for _, name := range []string{"red", "blue"} {
-		s.origins = append(s.origins, httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			fmt.Fprintf(w, "origin %s: %s%s\n", name, r.Host, r.URL.Path)
-		})))
-	}
-	js, err := session.JetStream()
+	db, err := fold.Open(ctx, nc, dir+"/sample", routesv1fold.Edge, fold.Logger(log))
 	if err != nil {
-		return s, err
+		return stop, err
 	}
-	bucket, err := natskv.Open(ctx, js, router.Bucket, natskv.BucketConfig{})
-	if err != nil {
-		return s, err
-	}
-	w := routesv1fold.NewRouteWriter(bucket)
-	for _, r := range []*routesv1.Route{
-		{Tenant: "acme", Domain: "www.example.com", Origin: s.origins[0].URL, Enabled: true, NodeId: "red"},
-		{Tenant: "acme", Domain: "*.example.com", Origin: s.origins[1].URL, Enabled: true, NodeId: "blue"},
-		{Tenant: "acme", Domain: "old.example.com", Origin: s.origins[1].URL, NodeId: "blue"},
-	} {
-		if _, err := w.Create(ctx, r); err != nil {
-			return s, err
-		}
-	}
-	return s, nil
+	defer db.Close()
+	batch := db.NewBatch()
+	db.Tables.Route.PutIn(batch, &routesv1.Route{Tenant: "acme", Domain: "www.example.com", Origin: red.URL, Enabled: true, NodeId: "red"})
+	db.Tables.Route.PutIn(batch, &routesv1.Route{Tenant: "acme", Domain: "*.example.com", Origin: blue.URL, Enabled: true, NodeId: "blue"})
+	db.Tables.Route.PutIn(batch, &routesv1.Route{Tenant: "acme", Domain: "old.example.com", Origin: blue.URL, NodeId: "blue"})
+	return stop, batch.Commit(ctx)
 }
 
-func (s *sample) close() {
-	for _, o := range s.origins {
-		o.Close()
-	}
+func origin(name string) *httptest.Server {
+	return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprintf(w, "origin %s: %s%s\n", name, r.Host, r.URL.Path)
+	}))
 }
 
-// explain prints commands to try.
-func (s *sample) explain(w io.Writer, nats, front, admin string) {
-	if len(s.origins) == 0 {
-		return
-	}
-	fmt.Fprintf(w, `
-An embedded NATS server is on %[1]s
+// tour takes the addresses of NATS, the router and its status page.
+const tour = `
+An embedded NATS server is on %[1]s, with an edge node and a controller.
 
 Try:
 
-  curl -H 'Host: www.example.com' http://%[2]s/           # its own route
-  curl -H 'Host: any.thing.example.com' http://%[2]s/     # the wildcard *.example.com
-  curl -i -H 'Host: old.example.com' http://%[2]s/        # disabled: 503
-  curl -i -H 'Host: nobody.example' http://%[2]s/         # no route: 404
+  curl -H 'Host: eu.shop.example' http://%[2]s/           # the tunnel of the service web
+  curl -H 'Host: eu.shop.example' http://%[2]s/api/cart   # the longer path: the service api
+  curl -H 'Host: www.example.com' http://%[2]s/           # a fixed route
+  curl -i -H 'Host: nobody.example' http://%[2]s/         # nothing: 404
   go run ./examples/routes list --server %[1]s
-  go run ./examples/routes move --server %[1]s acme www.example.com %[4]s
-  go run ./examples/routes delete --server %[1]s acme www.example.com
   curl http://%[3]s/nodes/blue                            # what one node serves, by an index
-  curl http://%[3]s/statusz
 
-Ctrl-C ends it.
-`, nats, front, admin, s.origins[1].URL)
-}
+The status page is at http://%[3]s. Ctrl-C ends it.
+`

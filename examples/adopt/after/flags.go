@@ -4,27 +4,20 @@ package after
 import (
 	"context"
 
+	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/examples/adopt/gen/flags/v1/flagsv1fold"
-	fold "github.com/typedfold/fold/runtime"
 )
 
-type Flags struct {
-	*fold.Fold
-	Rows flagsv1fold.FlagTable
+type DB = fold.DB[flagsv1fold.FlagsTables]
+
+// Follow serves what dir has, and follows the bucket from there until Close.
+func Follow(ctx context.Context, nc *nats.Conn, dir string) (*DB, error) {
+	return fold.Open(ctx, nc, dir, flagsv1fold.Flags, fold.Resident(flagsv1fold.FlagDesc))
 }
 
-// Open serves what the store has, and follows the bucket from there until Close.
-func Open(ctx context.Context, bucket fold.Bucket, store fold.Store) (*Flags, error) {
-	b := fold.NewBuilder(bucket, store, fold.Options{KeepRetrying: true})
-	rows, err := flagsv1fold.RegisterFlag(b, fold.Resident())
-	if err != nil {
-		return nil, err
-	}
-	f, err := b.Start(ctx)
-	return &Flags{f, rows}, err
-}
-
-func (f *Flags) Enabled(app, name string) bool {
-	flag, _ := f.Rows.Peek(flagsv1fold.FlagKey{App: app, Name: name})
+func Enabled(db *DB, app, name string) bool {
+	flag, _ := db.Tables.Flag.Peek(flagsv1fold.FlagKey{App: app, Name: name})
 	return flag.GetEnabled()
 }

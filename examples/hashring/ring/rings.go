@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"sync/atomic"
 
-	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold"
 
 	ringv1 "github.com/typedfold/fold/examples/hashring/gen/ring/v1"
 	"github.com/typedfold/fold/examples/hashring/gen/ring/v1/ringv1fold"

@@ -1,18 +1,19 @@
-// Package quickstart connects the examples to the user's NATS server or to an embedded one. A real
-// service calls natskv.Connect instead.
+// Package quickstart has what the examples need beside fold: a NATS server to try them on, and an HTTP server. A real service calls
+// fold.Connect instead.
 package quickstart
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
-	"log/slog"
+	"os"
 
-	"github.com/nats-io/nats.go/jetstream"
+	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	"github.com/typedfold/fold/runtime/natskv"
 )
 
 // NATS selects the server.
@@ -23,8 +24,8 @@ type NATS struct {
 	CredsFile string
 	// Name is the client's connection name.
 	Name string
-	// Background lets Start succeed while the server is down, and connects later.
-	Background bool
+	// MustConnect makes Run fail if the server is unreachable, as a short command should.
+	MustConnect bool
 }
 
 // Flags adds --server and --creds.
@@ -33,56 +34,33 @@ func (n *NATS) Flags(fs *flag.FlagSet) {
 	fs.StringVar(&n.CredsFile, "creds", "", "NATS credentials `file`")
 }
 
-// Session is a connection, and the embedded server if there is one.
-type Session struct {
-	*natskv.Conn
-	// URL is the embedded server's URL. It is "" for an external one, whose URL may hold a
-	// password.
-	URL string
-
-	embedded *natstest.Server
-}
-
-// Start starts the embedded server if no other is named, and connects.
-func (n NATS) Start(ctx context.Context, log *slog.Logger) (*Session, error) {
-	s := &Session{}
-	url := n.Server
-	if url == "" {
-		srv, err := natstest.Start(natstest.Options{})
-		if err != nil {
-			return nil, fmt.Errorf("start embedded nats-server: %w", err)
-		}
-		s.embedded, s.URL, url = srv, srv.URL(), srv.URL()
-	}
-	conn, err := natskv.Connect(ctx, natskv.ConnectOptions{
-		URL: url, CredsFile: n.CredsFile, Name: n.Name, Background: n.Background,
-		Hooks: natskv.ConnectHooks{
-			Disconnected: func(err error) {
-				if err != nil {
-					log.Warn("nats: disconnected", "err", err)
-				}
-			},
-			Reconnected: func() { log.Info("nats: reconnected") },
-		},
-	})
+// Run calls f with a connection, which may not be up yet, and a temporary directory. embedded is the URL of the embedded
+// server, or "" for an external one, whose URL may hold a password.
+func (n NATS) Run(ctx context.Context, f func(nc *nats.Conn, embedded, tmp string) error) (err error) {
+	tmp, err := os.MkdirTemp("", "fold-example-*")
 	if err != nil {
-		return nil, errors.Join(err, s.stop())
+		return err
 	}
-	s.Conn = conn
-	return s, nil
-}
-
-// JetStream returns the connection's JetStream client.
-func (s *Session) JetStream() (jetstream.JetStream, error) { return s.Conn.JetStream() }
-
-// Close ends the connection within ctx, then the embedded server.
-func (s *Session) Close(ctx context.Context) error {
-	return errors.Join(s.Conn.Shutdown(ctx), s.stop())
-}
-
-func (s *Session) stop() error {
-	if s.embedded == nil {
-		return nil
+	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
+	url, embedded, opts := n.Server, "", []nats.Option{nats.Name(n.Name)}
+	if url == "" {
+		srv, startErr := natstest.Start(natstest.Options{})
+		if startErr != nil {
+			return fmt.Errorf("start embedded nats-server: %w", startErr)
+		}
+		defer func() { err = errors.Join(err, srv.Shutdown()) }()
+		url, embedded = srv.URL(), srv.URL()
 	}
-	return s.embedded.Shutdown()
+	if n.CredsFile != "" {
+		opts = append(opts, nats.UserCredentials(n.CredsFile))
+	}
+	nc, err := fold.Connect(ctx, url, opts...)
+	if err != nil {
+		return err
+	}
+	defer nc.Close()
+	if n.MustConnect && !nc.IsConnected() {
+		return fmt.Errorf("connect: %w", cmp.Or(nc.LastError(), nats.ErrNoServers))
+	}
+	return f(nc, embedded, tmp)
 }

@@ -1,8 +1,9 @@
-// Package router is an HTTP reverse proxy whose routing table is a fold of the bucket "edge": it serves from memory,
-// restarts from its own disk, and follows the bucket as it changes.
+// Package router is an HTTP reverse proxy. A request that matches a rule of the policy goes through a tunnel of the rule's
+// service, and any other to the origin of its host's fixed route. It serves from memory, and restarts from its own disk.
 package router
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,49 +19,48 @@ import (
 	"sync/atomic"
 	"time"
 
-	fold "github.com/typedfold/fold/runtime"
+	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
 
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
+	"github.com/typedfold/fold/examples/routes/gen/tunnels/v1/tunnelsv1fold"
 )
 
-// Bucket is the logical bucket of the routes, as their schema names it.
+// Bucket is the logical bucket of the fixed routes, as their schema names it.
 const Bucket = "edge"
 
-// Router proxies each request to the origin of its host's route. It is safe for concurrent use.
+// Router is the proxy. It is safe for concurrent use.
 type Router struct {
-	fold     *fold.Fold
-	routes   routesv1fold.RouteTable
-	hooks    *hooks
+	fold    *runtime.Fold
+	routes  routesv1fold.RouteTable
+	policy  *fold.DB[tunnelsv1fold.PolicyTables] // nil without FollowTunnels
+	tunnels *fold.DB[tunnelsv1fold.TunnelsTables]
+	pools   pools
+	nodes   []*fold.Node
+
 	proxy    *httputil.ReverseProxy
 	ops      *foldhttp.Server
 	draining atomic.Bool
 }
 
-// Start starts the fold and returns once the stored routes can be served, even if NATS is
-// unreachable. On success the router owns the store.
-func Start(ctx context.Context, bucket fold.Bucket, store fold.Store, o fold.Options) (*Router, error) {
-	log := o.Logger
-	if log == nil {
-		log = slog.Default()
-	}
-	r := &Router{hooks: &hooks{}, proxy: newProxy(log)}
-	b := fold.NewBuilder(bucket, store, o)
-	var err error
-	// Resident, since every request reads it: Peek costs a map look-up, Get a read of the store and a decode.
-	if r.routes, err = routesv1fold.RegisterRoute(b, fold.Resident(), routesv1fold.WithRouteHooks(r.hooks)); err != nil {
+// Open returns a router of the fixed routes, with their store in dir.
+func Open(ctx context.Context, nc *nats.Conn, dir string, log *slog.Logger, opts ...fold.Option) (*Router, error) {
+	strict := func(c *fold.Config) { c.HTTP.Ready = nil } // not ready without NATS, unless the probe asks for ?stale=ok
+	db, err := fold.Open(ctx, nc, dir, routesv1fold.Edge, append(opts, fold.Logger(log), fold.Resident(routesv1fold.RouteDesc), strict)...)
+	if err != nil {
 		return nil, err
 	}
-	if r.fold, err = b.Start(ctx); err != nil {
-		return nil, err
-	}
-	r.ops = foldhttp.New(foldhttp.Options{Logger: log}, r.fold)
+	r := newRouter(log)
+	r.fold, r.routes, r.ops, r.nodes = db.Fold, db.Tables.Route.RouteTable, db.Handler(), []*fold.Node{db.Node}
 	return r, nil
 }
 
 // Fold returns the router's fold.
-func (r *Router) Fold() *fold.Fold { return r.fold }
+func (r *Router) Fold() *runtime.Fold { return r.fold }
 
 // Ops returns the server of the metrics, probes and status page.
 func (r *Router) Ops() *foldhttp.Server { return r.ops }
@@ -71,54 +71,64 @@ func (r *Router) Routes() routesv1fold.RouteTable { return r.routes }
 // Drain makes /readyz fail, so that a load balancer stops sending before the listener closes.
 func (r *Router) Drain() { r.draining.Store(true) }
 
-// Close commits what the fold has received, and closes its store.
-func (r *Router) Close() error { return r.fold.Close() }
+// Close commits what the folds have received, and closes their stores.
+func (r *Router) Close() (err error) {
+	for _, n := range r.nodes {
+		err = errors.Join(err, n.Close())
+	}
+	return errors.Join(err, r.fold.Close())
+}
+
+// target is where a request goes: one of a service's tunnels, or an origin.
+type target struct {
+	tunnels map[string]pool
+	origin  *url.URL
+}
+
+// ServeHTTP responds with 404 if nothing matches, and with 503 for a service without tunnels or a disabled route.
+func (r *Router) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	to, code, why := r.targetOf(req)
+	if code != 0 {
+		http.Error(w, why, code)
+		return
+	}
+	r.proxy.ServeHTTP(w, req.WithContext(context.WithValue(req.Context(), targetKey{}, to)))
+}
 
 type targetKey struct{}
 
-// ServeHTTP answers 404 for a host without a route, and 503 for one whose route is disabled.
-func (r *Router) ServeHTTP(w http.ResponseWriter, req *http.Request) {
-	route := r.route(hostname(req.Host))
-	switch {
+func (r *Router) targetOf(req *http.Request) (to target, code int, why string) {
+	if r.policy != nil {
+		if rule, ok := r.policy.Tables.Rule.PeekByURL(req.Host, req.URL.Path); ok {
+			if to.tunnels = r.tunnelsOf(req.Context(), rule.GetService()); to.tunnels == nil {
+				return to, http.StatusServiceUnavailable, "this service has no tunnel"
+			}
+			return to, 0, ""
+		}
+	}
+	var err error
+	switch route := r.route(req.Host); {
 	case route == nil:
-		http.Error(w, "no route for this host", http.StatusNotFound)
-		return
+		return to, http.StatusNotFound, "no route for this host"
 	case !route.GetEnabled():
-		http.Error(w, "this route is disabled", http.StatusServiceUnavailable)
-		return
+		return to, http.StatusServiceUnavailable, "this route is disabled"
+	default:
+		if to.origin, err = originURL(route.GetOrigin()); err != nil {
+			return to, http.StatusBadGateway, "this route has no usable origin"
+		}
 	}
-	target, err := originURL(route.GetOrigin())
-	if err != nil {
-		http.Error(w, "this route has no usable origin", http.StatusBadGateway)
-		return
-	}
-	r.proxy.ServeHTTP(w, req.WithContext(context.WithValue(req.Context(), targetKey{}, target)))
+	return to, 0, ""
 }
 
-// route returns the most specific route for host. A weighted route passes the rest of its requests
-// to the next match, if there is one.
-func (r *Router) route(host string) *routesv1.Route {
-	var passedOver *routesv1.Route
-	for key := range r.hooks.current.Load().match(host) {
-		// The hook runs before the commit that Peek sees, so a key may have no row yet, or none any more.
-		route, ok := r.routes.Peek(key)
-		if !ok {
-			continue
-		}
+// route returns the most specific route for host. A weighted route passes the rest of its requests to the next match, if there is one.
+func (r *Router) route(host string) (passedOver *routesv1.Route) {
+	for _, route := range r.routes.PeekAllByHost(host) {
 		if w := route.GetWeight(); w == 0 || rand.Uint32N(100) < w {
 			return route
 		}
-		if passedOver == nil {
-			passedOver = route
-		}
+		passedOver = cmp.Or(passedOver, route)
 	}
 	return passedOver
-}
-
-// hostname lowercases a Host header and strips its port and trailing dot, to match route domains.
-func hostname(host string) string {
-	u := url.URL{Host: host}
-	return strings.ToLower(strings.TrimSuffix(u.Hostname(), "."))
 }
 
 var errOrigin = errors.New("origin must be an http or https URL, or host:port")
@@ -139,7 +149,7 @@ func originURL(origin string) (*url.URL, error) {
 
 var hostLabels = regexp.MustCompile(`^[-_a-z0-9]{1,63}(\.[-_a-z0-9]{1,63})*$`)
 
-// isHost reports whether hostname can return host for a request.
+// isHost reports whether host is a name or an address in its usual form.
 func isHost(host string) bool {
 	addr, err := netip.ParseAddr(host)
 	return err == nil && addr.String() == host || len(host) <= 253 && hostLabels.MatchString(host)
@@ -163,15 +173,14 @@ func Validate(route *routesv1.Route) error {
 	return err
 }
 
-func newProxy(log *slog.Logger) *httputil.ReverseProxy {
-	transport := http.DefaultTransport.(*http.Transport).Clone()
-	transport.Proxy = nil // ignore proxy environment variables
-	transport.MaxIdleConns, transport.MaxIdleConnsPerHost = 4096, 64
-	transport.ResponseHeaderTimeout = 30 * time.Second
-	return &httputil.ReverseProxy{
-		Transport: transport,
+func newRouter(log *slog.Logger) *Router {
+	log = cmp.Or(log, slog.Default())
+	return &Router{pools: pools{byService: map[string]map[string]pool{}}, proxy: &httputil.ReverseProxy{
+		Transport: roundTripper{newTransport()},
 		Rewrite: func(p *httputil.ProxyRequest) {
-			p.SetURL(p.In.Context().Value(targetKey{}).(*url.URL))
+			if to := p.In.Context().Value(targetKey{}).(target); to.origin != nil {
+				p.SetURL(to.origin)
+			}
 			p.Out.Host = p.In.Host // the origin sees the host that the client asked for
 			p.SetXForwarded()
 		},
@@ -181,5 +190,21 @@ func newProxy(log *slog.Logger) *httputil.ReverseProxy {
 			}
 			w.WriteHeader(http.StatusBadGateway)
 		},
+	}}
+}
+
+type roundTripper struct{ origins *http.Transport }
+
+func (t roundTripper) RoundTrip(req *http.Request) (*http.Response, error) {
+	if to := req.Context().Value(targetKey{}).(target); to.tunnels != nil {
+		return viaTunnel(to.tunnels, req)
 	}
+	return t.origins.RoundTrip(req)
+}
+
+func newTransport() *http.Transport {
+	t := http.DefaultTransport.(*http.Transport).Clone()
+	t.Proxy = nil // ignore proxy environment variables
+	t.MaxIdleConns, t.MaxIdleConnsPerHost, t.ResponseHeaderTimeout = 4096, 64, 30*time.Second
+	return t
 }

@@ -220,18 +220,6 @@ func TestWeightLeavesTheRestToTheNextRoute(t *testing.T) {
 	}
 }
 
-// A row that the matcher names and the table does not have, as between a hook and its commit, is passed over.
-func TestMatcherAheadOfTheTable(t *testing.T) {
-	e := newEdge(t)
-	o := origin(t, "o")
-	e.put(&routesv1.Route{Tenant: "acme", Domain: "*.example.com", Origin: o.URL, Enabled: true})
-	h := e.router.hooks
-	h.current.Store(h.current.Load().with([]change{put(key("acme", "new.example.com"))}))
-	if code, _ := get(e.router, "new.example.com", "/"); code != 200 {
-		t.Errorf("code %d", code)
-	}
-}
-
 func TestServesItsDiskWhileNATSIsAway(t *testing.T) {
 	ctx := within(t)
 	srv := natstest.New(t)

@@ -1,0 +1,124 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"log/slog"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold"
+
+	"github.com/typedfold/fold/examples/internal/quickstart"
+	tunnelsv1 "github.com/typedfold/fold/examples/routes/gen/tunnels/v1"
+	"github.com/typedfold/fold/examples/routes/gen/tunnels/v1/tunnelsv1fold"
+)
+
+// node is an edge node or a controller.
+type node struct {
+	nc        *nats.Conn
+	name, dir string
+	ttl       time.Duration
+	pairs     map[string]string // the arguments, split at "="
+	stdout    io.Writer
+	log       *slog.Logger
+}
+
+// edge keeps a tunnel registered for each SERVICE=ADDRESS until ctx ends or the process dies.
+func (n node) edge(ctx context.Context) error {
+	db, err := fold.Open(ctx, n.nc, n.dir, tunnelsv1fold.Tunnels, createBucket, fold.Logger(n.log))
+	if err != nil {
+		return err
+	}
+	register := func(ctx context.Context, s *fold.Session) error {
+		for service, address := range n.pairs {
+			if _, err := db.With(s).Tunnel.Put(ctx, &tunnelsv1.Tunnel{Service: service, Node: n.name, Address: address}); err != nil {
+				return err
+			}
+		}
+		fmt.Fprintln(n.stdout, "edge", n.name, "has registered its tunnels")
+		return nil
+	}
+	session, err := db.OpenSession(ctx, n.ttl, register) // it calls register again if the session was lost
+	if err == nil {
+		err = register(ctx, session)
+	}
+	if err == nil {
+		<-ctx.Done()
+	}
+	return errors.Join(err, db.Close()) // Close deletes the tunnels
+}
+
+// controller makes the policy equal to its HOST/PATH=SERVICE arguments whenever it is elected.
+func (n node) controller(ctx context.Context) error {
+	db, err := fold.Open(ctx, n.nc, n.dir, tunnelsv1fold.Policy, createBucket, fold.Logger(n.log))
+	if err != nil {
+		return err
+	}
+	for err == nil || errors.Is(err, fold.ErrFencedOut) {
+		var term *fold.Term
+		if term, err = db.Campaign(ctx, n.ttl); err != nil {
+			break
+		}
+		if err = n.writePolicy(ctx, db.NewBatch(), db.With(term).Rule); err == nil {
+			fmt.Fprintln(n.stdout, "controller", n.name, "leads")
+			<-term.Context().Done()
+		}
+		term.Resign()
+	}
+	if ctx.Err() != nil {
+		err = nil
+	}
+	return errors.Join(err, db.Close())
+}
+
+// writePolicy replaces all rules at once, so that no router sees half of a policy.
+func (n node) writePolicy(ctx context.Context, batch *fold.Batch, rules tunnelsv1fold.RuleReadWriter) error {
+	wanted := map[tunnelsv1fold.RuleKey]bool{}
+	for url, service := range n.pairs {
+		host, path, _ := strings.Cut(url, "/")
+		rules.PutIn(batch, &tunnelsv1.Rule{Host: host, Path: "/" + path, Service: service})
+		wanted[tunnelsv1fold.RuleKey{Host: host, Path: "/" + path}] = true
+	}
+	for key, err := range rules.Keys(ctx, tunnelsv1fold.RuleAll()) {
+		if err != nil {
+			return err
+		}
+		if !wanted[key] {
+			rules.DeleteIn(batch, key)
+		}
+	}
+	return batch.Commit(ctx)
+}
+
+// runNode parses the command line of edge or controller, and runs it with a temporary store.
+func runNode(ctx context.Context, role func(node, context.Context) error, args []string, stdout, stderr io.Writer) (err error) {
+	n := node{pairs: map[string]string{}, stdout: stdout, log: slog.New(slog.NewTextHandler(stderr, nil))}
+	var server quickstart.NATS
+	fs := flag.NewFlagSet("routes", flag.ContinueOnError)
+	fs.SetOutput(stderr)
+	server.Flags(fs)
+	fs.StringVar(&n.name, "name", "", "this node's `name`")
+	fs.DurationVar(&n.ttl, "ttl", 10*time.Second, "how long after its death it is replaced")
+	if err := fs.Parse(args); err != nil {
+		return err
+	}
+	for _, arg := range fs.Args() {
+		left, right, ok := strings.Cut(arg, "=")
+		if n.pairs[left] = right; !ok {
+			return fmt.Errorf("argument %q has no =", arg)
+		}
+	}
+	if server.Server == "" || n.name == "" || len(n.pairs) == 0 {
+		return errors.New("--server, --name and an argument are required")
+	}
+	return server.Run(ctx, func(nc *nats.Conn, _, tmp string) error {
+		n.nc, n.dir = nc, tmp
+		return role(n, ctx)
+	})
+}

@@ -1,0 +1,180 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/typedfold/fold/examples/internal/exampletest"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+)
+
+const asCommand = "ROUTES_TEST_AS_COMMAND"
+
+// TestMain runs the command instead of the tests in a child process.
+func TestMain(m *testing.M) {
+	if os.Getenv(asCommand) == "" {
+		os.Exit(m.Run())
+	}
+	main()
+}
+
+// process is the command in a process of its own. Stopping it sends SIGTERM.
+type process struct {
+	*exampletest.Command
+	kill func()
+}
+
+func startProcess(t *testing.T, socket *os.File, args ...string) process {
+	killed, kill := context.WithCancel(context.Background())
+	c := exampletest.Start(t, func(ctx context.Context, stdout, stderr io.Writer) error {
+		cmd := exec.CommandContext(killed, os.Args[0], args...)
+		cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), asCommand+"=1", "TMPDIR="+t.TempDir()), stdout, stderr
+		if socket != nil {
+			cmd.ExtraFiles = []*os.File{socket}
+		}
+		if err := cmd.Start(); err != nil {
+			return err
+		}
+		defer context.AfterFunc(ctx, func() { _ = cmd.Process.Signal(syscall.SIGTERM) })()
+		return cmd.Wait()
+	})
+	p := process{c, func() { kill(); _ = c.End(t) }}
+	t.Cleanup(func() {
+		if p.kill(); t.Failed() {
+			t.Logf("%q:\n%s%s", args, &c.Stdout, &c.Stderr)
+		}
+	})
+	return p
+}
+
+// TestTunnels kills an edge node and the controller, and replaces the router, all under traffic in which no request may fail.
+func TestTunnels(t *testing.T) {
+	natstest.Long(t)
+	t.TempDir() // its cleanup must follow those of the processes
+	url := natstest.New(t).URL()
+	node := func(role, name string, args ...string) process {
+		return startProcess(t, nil, append([]string{role, "--server", url, "--name", name, "--ttl", "3s"}, args...)...)
+	}
+	red, blue, green := origin("red"), origin("blue"), origin("green")
+	defer func() { red.Close(); blue.Close(); green.Close() }()
+	e1, e2 := node("edge", "e1", "web="+red.URL), node("edge", "e2", "web="+blue.URL, "api="+green.URL)
+	c1 := node("controller", "c1", "*.shop.example/=web", "*.shop.example/old=api")
+	for _, p := range []process{e1, e2, c1} {
+		p.Printed(t, regexp.MustCompile("registered|leads"))
+	}
+	c2 := node("controller", "c2", "*.shop.example/=web", "*.shop.example/api=api")
+
+	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	socket, err := l.File()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _, _ = socket.Close(), l.Close() }()
+	startRouter := func() (_ process, admin string) {
+		p := startProcess(t, socket, "serve", "--server", url, "--listen", "fd:3", "--admin", "127.0.0.1:0", "--tunnels", t.TempDir(), "--grace", "25s")
+		return p, p.Printed(t, addresses)[2]
+	}
+	first, admin := startRouter()
+	front := "http://" + l.Addr().String()
+	served := startTraffic(t, front)
+	reaches := func(path, want string) {
+		t.Helper()
+		exampletest.Eventually(t, path+" reaches "+want, func() bool {
+			_, body := exampletest.Fetch(t, front+path, "EU.shop.example:443")
+			return regexp.MustCompile("^origin (" + want + ")").MatchString(body)
+		})
+	}
+	reaches("/", "red")
+	reaches("/", "blue")
+	reaches("/old/cart", "green")
+
+	e1.kill()
+	red.Close()
+	exampletest.Eventually(t, "the dead node's tunnel is deleted", func() bool {
+		_, metrics := exampletest.Fetch(t, "http://"+admin+"/metrics", "")
+		return regexp.MustCompile(`(?m)^fold_table_rows\{.*table="Tunnel".*\} 2$`).MatchString(metrics)
+	})
+
+	c1.kill()
+	c2.Printed(t, regexp.MustCompile("leads"))
+	reaches("/api/cart", "green")
+	reaches("/old/cart", "blue")
+
+	startRouter()
+	if err := first.End(t); err != nil {
+		t.Errorf("the old router ends with %v", err)
+	}
+	before := served.count.Load()
+	exampletest.Eventually(t, "the new router serves", func() bool { return served.count.Load() > before+100 })
+	served.stop()
+
+	if err := e2.End(t); err != nil {
+		t.Errorf("the edge node ends with %v", err)
+	}
+	exampletest.Eventually(t, "a clean stop deletes the tunnels", func() bool {
+		code, _ := exampletest.Fetch(t, front, "eu.shop.example")
+		return code == http.StatusServiceUnavailable
+	})
+}
+
+type traffic struct {
+	count atomic.Int64
+	stop  func()
+}
+
+// startTraffic sends requests until stop, on new and on reused connections. One that fails fails the test.
+func startTraffic(t *testing.T, url string) *traffic {
+	var senders sync.WaitGroup
+	ctx, cancel := context.WithCancel(t.Context())
+	tr := &traffic{stop: func() { cancel(); senders.Wait() }}
+	t.Cleanup(tr.stop)
+	for _, reuse := range []bool{true, false} {
+		c := &http.Client{Transport: &http.Transport{DisableKeepAlives: !reuse}, Timeout: exampletest.Bound}
+		senders.Go(func() {
+			defer c.CloseIdleConnections()
+			for tick := time.Tick(2 * time.Millisecond); ctx.Err() == nil; <-tick {
+				if err := fetchShop(c, url); err != nil {
+					t.Errorf("after %d requests: %v", tr.count.Load(), err)
+					return
+				}
+				tr.count.Add(1)
+			}
+		})
+	}
+	return tr
+}
+
+func fetchShop(c *http.Client, url string) error {
+	req, err := http.NewRequest(http.MethodGet, url, nil)
+	if err != nil {
+		return err
+	}
+	req.Host = "eu.shop.example"
+	res, err := c.Do(req)
+	if err != nil {
+		return err
+	}
+	defer res.Body.Close()
+	body, err := io.ReadAll(res.Body)
+	if err == nil && !strings.HasPrefix(string(body), "origin ") {
+		err = fmt.Errorf("%s: %s", res.Status, body)
+	}
+	return err
+}

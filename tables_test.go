@@ -176,3 +176,21 @@ func TestTablesOfAnotherPackage(t *testing.T) {
 		t.Errorf("Open returns %v", err)
 	}
 }
+
+func TestLoadHookAfterARestart(t *testing.T) {
+	shared, disk := foldtest.Shared(), foldtest.Disk()
+	db := foldtest.Open(t, naturalv1fold.Test, shared, disk)
+	_, err := db.Tables.Site.Put(bounded(t), shop)
+	must(t, errors.Join(err, db.Close()))
+	var loaded []naturalv1fold.SiteKey
+	foldtest.Open(t, naturalv1fold.Test, shared, disk, fold.Hooks(naturalv1fold.SiteDesc, func(_ context.Context, rows naturalv1fold.SiteRows) error {
+		for row, err := range rows {
+			must(t, err)
+			loaded = append(loaded, row.Key)
+		}
+		return nil
+	}, nil))
+	if len(loaded) != 1 || loaded[0] != shopKey {
+		t.Errorf("the hook gets %v", loaded)
+	}
+}

@@ -56,6 +56,12 @@ func Shared() fold.Option {
 	return func(c *fold.Config) { c.Buckets = open }
 }
 
+// Disk returns an option with which a later call of Open finds the store of an earlier one, as after a restart.
+func Disk() fold.Option {
+	fs := vfs.NewMem()
+	return func(c *fold.Config) { c.Store.FS = fs }
+}
+
 // inMemory keeps the store in memory, and logs warnings to the test.
 func inMemory(t testing.TB) fold.Option {
 	return func(c *fold.Config) {

@@ -36,7 +36,7 @@ func TestClients(t *testing.T) {
 			}
 			_, next := hydrated(t, js)
 			got := map[string]before.Flag{}
-			for row, err := range next.Rows.List(ctx, flagsv1fold.FlagAll()) {
+			for row, err := range next.Tables.Flag.List(ctx, flagsv1fold.FlagAll()) {
 				got[must(row, err).Value.GetName()] = before.Flag{Enabled: row.Value.GetEnabled(), Percent: row.Value.GetPercent()}
 			}
 			want := map[string]before.Flag{"dark_mode": {Enabled: true, Percent: 25}, "retry": {Enabled: true, Percent: 10}}

@@ -31,7 +31,7 @@ func (r report) String() string {
 
 // compare compares every row of the map and the fold. The two advance independently, so it copies the map, waits until the
 // fold is at least as far, and skips a key that differs if the bucket has a newer write to it than the copy.
-func compare(ctx context.Context, bucket fold.Bucket, old *before.Flags, next *after.Flags) (report, error) {
+func compare(ctx context.Context, bucket fold.Bucket, old *before.Flags, next *after.DB) (report, error) {
 	old.RLock()
 	inMap, r := maps.Clone(old.Rows), report{revision: old.Revision}
 	old.RUnlock()
@@ -39,7 +39,7 @@ func compare(ctx context.Context, bucket fold.Bucket, old *before.Flags, next *a
 		return r, err
 	}
 	inFold := map[string]before.Flag{}
-	for row, err := range next.Rows.List(ctx, flagsv1fold.FlagAll()) {
+	for row, err := range next.Tables.Flag.List(ctx, flagsv1fold.FlagAll()) {
 		if err != nil {
 			return r, err
 		}
@@ -62,7 +62,7 @@ func compare(ctx context.Context, bucket fold.Bucket, old *before.Flags, next *a
 			r.differ = append(r.differ, fmt.Sprintf("%q: the map has %s, the fold has %s", key, was, is))
 		}
 	}
-	for rej, err := range next.Rows.Rejected(ctx) {
+	for rej, err := range next.Tables.Flag.Rejected(ctx) {
 		if err != nil {
 			return r, err
 		}

@@ -18,7 +18,6 @@ import (
 	"github.com/typedfold/fold/examples/internal/exampletest"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
-	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
 const guide = "../../docs/guides/adopting.md"
@@ -43,10 +42,10 @@ func connect(t *testing.T, url string) jetstream.JetStream {
 }
 
 // hydrated returns the bucket and a new fold of it.
-func hydrated(t *testing.T, js jetstream.JetStream) (*natskv.Bucket, *after.Flags) {
+func hydrated(t *testing.T, js jetstream.JetStream) (*natskv.Bucket, *after.DB) {
 	ctx := bounded(t)
 	bucket := must(natskv.Bind(ctx, js, bucketName, natskv.BucketConfig{}))
-	next := must(after.Open(ctx, bucket, must(pebblestore.Open(t.TempDir(), pebblestore.Options{}))))
+	next := must(after.Follow(ctx, js.Conn(), t.TempDir()))
 	t.Cleanup(func() { _ = next.Close() })
 	return bucket, must(next, next.WaitHydrated(ctx))
 }
@@ -102,7 +101,7 @@ func TestLagIsNoDifference(t *testing.T) {
 	if r := must(compare(ctx, bucket, old, next)); r.String() != "revision 3: 1 equal, 0 different, 0 rejected, 3 skipped" {
 		t.Error(r)
 	}
-	if !old.Enabled("a", "kept") || !next.Enabled("a", "kept") || next.Enabled("a", "deleted") {
+	if !old.Enabled("a", "kept") || !after.Enabled(next, "a", "kept") || after.Enabled(next, "a", "deleted") {
 		t.Error("Enabled does not follow the rows")
 	}
 }

@@ -168,11 +168,12 @@ func TestTheNATSToolOnTheSameBucket(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	node, err := startNode(ctx, bucket, t.TempDir(), quiet)
+	rings := ring.NewRings()
+	f, err := open(ctx, nc, t.TempDir(), rings, quiet)
 	if err != nil {
 		t.Fatal(err)
 	}
-	f, rings, origins := node.fold, node.rings, node.origins
+	origins := f.Tables.Origin
 	defer func() {
 		if err := f.Close(); err != nil {
 			t.Error(err)

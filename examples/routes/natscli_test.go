@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -48,7 +49,7 @@ func TestTheNATSToolOnTheSameBucket(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := router.Start(ctx, bucket, s, fold.Options{Logger: quiet})
+	r, err := router.Start(ctx, bucket, s, fold.Options{Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"sync"
@@ -20,6 +21,7 @@ import (
 
 	"github.com/typedfold/fold/examples/internal/exampletest"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/runtime/foldhttp"
 )
 
 const asCommand = "ROUTES_TEST_AS_COMMAND"
@@ -87,11 +89,13 @@ func TestTunnels(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _, _ = socket.Close(), l.Close() }()
-	startRouter := func() (_ process, admin string) {
-		p := startProcess(t, socket, "serve", "--server", url, "--listen", "fd:3", "--admin", "127.0.0.1:0", "--tunnels", t.TempDir(), "--grace", "25s")
-		return p, p.Printed(t, addresses)[2]
+	startRouter := func() (_ process, dir string) {
+		dir = t.TempDir()
+		p := startProcess(t, socket, "serve", "--server", url, "--listen", "fd:3", "--admin", "127.0.0.1:0", "--tunnels", dir, "--grace", "25s")
+		p.Printed(t, addresses)
+		return p, dir
 	}
-	first, admin := startRouter()
+	first, dir := startRouter()
 	front := "http://" + l.Addr().String()
 	served := startTraffic(t, front)
 	reaches := func(path, want string) {
@@ -108,8 +112,9 @@ func TestTunnels(t *testing.T) {
 	e1.kill()
 	red.Close()
 	exampletest.Eventually(t, "the dead node's tunnel is deleted", func() bool {
-		_, metrics := exampletest.Fetch(t, "http://"+admin+"/metrics", "")
-		return regexp.MustCompile(`(?m)^fold_table_rows\{.*table="Tunnel".*\} 2$`).MatchString(metrics)
+		tunnels := 0
+		_, err := foldhttp.NewClient(filepath.Join(dir, "tunnels")).Rows(t.Context(), "tunnel.", func(foldhttp.Row) error { tunnels++; return nil })
+		return err == nil && tunnels == 2
 	})
 
 	c1.kill()

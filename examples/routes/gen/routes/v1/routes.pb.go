@@ -128,7 +128,7 @@ var File_routes_v1_routes_proto protoreflect.FileDescriptor
 
 const file_routes_v1_routes_proto_rawDesc = "" +
 	"\n" +
-	"\x16routes/v1/routes.proto\x12\troutes.v1\x1a\x15fold/v1/options.proto\"\x84\x02\n" +
+	"\x16routes/v1/routes.proto\x12\troutes.v1\x1a\x15fold/v1/options.proto\"\x97\x02\n" +
 	"\x05Route\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
 	"\x06domain\x18\x02 \x01(\tR\x06domain\x12\x16\n" +
@@ -136,10 +136,11 @@ const file_routes_v1_routes_proto_rawDesc = "" +
 	"\aenabled\x18\x04 \x01(\bR\aenabled\x12\x16\n" +
 	"\x06weight\x18\x05 \x01(\rR\x06weight\x12\x17\n" +
 	"\anode_id\x18\x06 \x01(\tR\x06nodeId\x12\x17\n" +
-	"\x04cert\x18\a \x01(\fH\x00R\x04cert\x88\x01\x01:F\xca\xc8\xf2\xb7\f@\n" +
+	"\x04cert\x18\a \x01(\fH\x00R\x04cert\x88\x01\x01:Y\xca\xc8\xf2\xb7\fS\n" +
 	"\x17route.{tenant}.{domain}2\x12\n" +
 	"\aby_node\x12\anode_id2\x11\n" +
-	"\aby_cert\x12\x04cert\x18\x01B\a\n" +
+	"\aby_cert\x12\x04cert\x18\x012\x11\n" +
+	"\aby_host\"\x06domainB\a\n" +
 	"\x05_certBN\xca\xc8\xf2\xb7\f\x06\n" +
 	"\x04edgeZ@github.com/typedfold/fold/examples/routes/gen/routes/v1;routesv1b\x06proto3"
 

@@ -96,3 +96,21 @@ func (t RouteTable) CountByNode(ctx context.Context, nodeID_ string) (uint64, er
 func (t RouteTable) GetByCert(ctx context.Context, cert_ []byte) (RouteRow, bool, error) {
 	return fold.GetIndex[RouteKey, *routesv1.Route](ctx, t.Table, "by_cert", fold.NewIndexKey(fold.AppendHex(nil, string(cert_)), nil))
 }
+
+// MatchByHost yields the rows that match by domain, the most specific first.
+func (t RouteTable) MatchByHost(ctx context.Context, domain_ string, opts_ ...fold.ReadOption) iter.Seq2[RouteRow, error] {
+	return fold.MatchIndex[RouteKey, *routesv1.Route](ctx, t.Table, "by_host", fold.IndexKey{}, fold.MatchKey{Host: domain_}, opts_...)
+}
+
+// PeekByHost returns the first row of MatchByHost from memory, as Peek does.
+func (t RouteTable) PeekByHost(domain_ string) (*routesv1.Route, bool) {
+	m, ok := fold.PeekIndex(t.Table, "by_host", fold.IndexKey{}, fold.MatchKey{Host: domain_}).(*routesv1.Route)
+	return m, ok
+}
+
+// PeekAllByHost yields the rows of MatchByHost from memory, as Peek does.
+func (t RouteTable) PeekAllByHost(domain_ string) iter.Seq2[RouteKey, *routesv1.Route] {
+	return func(yield func(RouteKey, *routesv1.Route) bool) {
+		fold.PeekAllIndex(t.Table, "by_host", fold.IndexKey{}, fold.MatchKey{Host: domain_}, func(k, m any) bool { return yield(*k.(*RouteKey), m.(*routesv1.Route)) })
+	}
+}

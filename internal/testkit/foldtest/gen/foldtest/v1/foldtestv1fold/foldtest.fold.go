@@ -168,7 +168,7 @@ type (
 	// DocKey is the key "doc.{path...}" in bucket "test".
 	DocKey struct{ Path string }
 	// DocTable reads rows from a fold. Call RegisterDoc before Builder.Start to get one.
-	// Doc has a tail in its key, and small values.
+	// Doc has a tail in its key, small values, and no journal.
 	DocTable struct {
 		*fold.Table[DocKey, *foldtestv1.Doc]
 	}

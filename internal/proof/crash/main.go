@@ -171,7 +171,8 @@ func (c *choice) parts(t *tally, cache *pebblestore.Memory) (all []part) {
 		return damage{name: name, line: c.line(name), seed: c.seed, tally: t, deep: !c.quick, only: c.place}
 	}
 	d, files := damageTo("log"), &pebbleFiles{damage: damageTo("pebble"), cache: cache}
-	all = append(all, part{d.name, d.logs}, part{files.name, files.run})
+	rows := &rowFile{damage: damageTo("rowfile"), cache: cache}
+	all = append(all, part{d.name, d.logs}, part{files.name, files.run}, part{rows.name, rows.run})
 	for _, store := range []string{"log", "pebble"} {
 		a := &artifacts{damage: damageTo("artifact/" + store), store: store}
 		all = append(all, part{a.name, a.run})

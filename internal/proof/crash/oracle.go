@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
+	"slices"
 	"sync"
 
 	"github.com/typedfold/fold/runtime/kv"
@@ -139,8 +141,40 @@ func (t *oracle) check(s store.Store) error {
 	if err := m.Check(s); err != nil {
 		return fmt.Errorf("at cursor %v: %w", s.Cursor(), err)
 	}
+	return t.gets(s)
+}
+
+// gets checks what Get returns for each row that a batch can write, whether it exists or not.
+func (t *oracle) gets(s store.Store) error {
+	m, err := t.at(s.Cursor())
+	if err != nil {
+		return err
+	}
+	for _, key := range rowKeys() {
+		var v store.Value
+		found, err := s.Get([]byte(key), &v)
+		got := string(v.Bytes)
+		if v.Release(); err != nil {
+			return err
+		}
+		if want, ok := m.Keys[key]; found != ok || got != want {
+			return &rowError{fmt.Sprintf("at cursor %v: Get of %q returns %.20q, %t; want %.20q, %t", s.Cursor(), key, got, found, want, ok)}
+		}
+	}
 	return nil
 }
+
+// rowKeys returns the store keys of the rows that the batches write.
+var rowKeys = sync.OnceValue(func() []string {
+	t, keys := newOracle(0, false), map[string]bool{}
+	for n := range uint64(300) {
+		b, _ := t.batch(n + 1)
+		for i := range b.Updates {
+			keys[string(store.AppendKey(nil, store.SpaceData, b.Updates[i].Key))] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(keys))
+})
 
 // checkAt is like check for a newly opened store, whose revision must be between low and high.
 func (t *oracle) checkAt(s store.Store, low, high uint64) error {

@@ -128,8 +128,8 @@ func (p *pebbleFiles) all(t *oracle, d *pebbleDisk, last uint64) error {
 		if err != nil {
 			return err
 		}
-		if name == "ballast" {
-			continue // nobody reads it
+		if name == "ballast" || path.Ext(name) == ".hash" {
+			continue // nobody reads the one, and rowFile damages the other
 		}
 		kind := strings.Trim(strings.TrimLeft(name, "0123456789"), ".-0123456789")
 		for _, n := range p.places(kind, whole) {

@@ -28,15 +28,16 @@ func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 	s.write.Lock()
 	defer s.write.Unlock()
 	size, err := s.checkApply(ctx, b)
+	if errors.Is(err, store.ErrDiskFull) {
+		s.rows.Drop() // makes room for the next attempt
+	}
 	if err != nil {
 		return fmt.Errorf("pebblestore: apply at %v: %w", c, err)
 	}
 	if err := s.setHydrating(b.Bulk); err != nil {
 		return fmt.Errorf("pebblestore: apply at %v: %w", c, err)
 	}
-	if s.rows != nil {
-		s.invalidate(b)
-	}
+	s.rows.Begin(s.applied.n+1, b)
 	durable := s.opts.Durability == Sync
 	if s.ingests(b, size) {
 		durable = true
@@ -48,14 +49,13 @@ func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 		s.releaseBulk()
 	}
 	if err != nil {
+		s.rows.Drop()
 		s.reloadCursorIfPoisoned(err)
 		return fmt.Errorf("pebblestore: apply %d updates of %d bytes at %v: %w", len(b.Updates), size, c, err)
 	}
-	if s.rows != nil {
-		s.rows.Committed()
-	}
+	s.rows.Committed(s.applied.n+1, b)
 	s.mu.Lock()
-	s.applied = position{n: s.applied.n + 1, cursor: c}
+	s.applied = position{s.applied.n + 1, c, s.writer}
 	if durable {
 		s.durable = s.applied
 	}
@@ -168,7 +168,7 @@ func (s *Store) applyBatch(b *store.Batch, size uint64, c kv.Cursor, n uint64, s
 			return err
 		}
 	}
-	if err := setLink(batch, n); err != nil {
+	if err := setLink(batch, n, s.writer); err != nil {
 		return err
 	}
 	var buf [32]byte

@@ -61,7 +61,7 @@ func (s *Store) applyBulk(ctx context.Context, b *store.Batch, c kv.Cursor, n ui
 	s.bulk.collect(b)
 	s.bulk.sort()
 	return s.log.guard(func() error {
-		if err := s.bulk.writeTable(s.fs, path, b, c, n); err != nil {
+		if err := s.bulk.writeTable(s.fs, path, b, c, n, s.writer); err != nil {
 			_ = s.fs.Remove(path) // otherwise the next bulk batch or Open removes it
 			return err
 		}
@@ -154,14 +154,14 @@ func head(k []byte, shared int) uint64 {
 	return h | binary.BigEndian.Uint64(b[:])>>8
 }
 
-func (w *bulk) writeTable(fs vfs.FS, path string, b *store.Batch, c kv.Cursor, n uint64) (err error) {
+func (w *bulk) writeTable(fs vfs.FS, path string, b *store.Batch, c kv.Cursor, n, writer uint64) (err error) {
 	f, err := fs.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
 	}
 	t := sstable.NewWriter(objstorageprovider.NewFileWritable(f), w.options)
 	defer func() { err = errors.Join(err, t.Close()) }()
-	if err := writeLink(t, n); err != nil {
+	if err := writeLink(t, n, writer); err != nil {
 		return err
 	}
 	for i := range w.runs {

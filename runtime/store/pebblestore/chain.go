@@ -13,6 +13,9 @@ import (
 // sets link 0, the root, which stays. An intact store therefore has two links: the root and the
 // last. If any Pebble file loses earlier batches, a stale link remains or the root is missing.
 //
+// A link's value is a random number that the store draws when it opens. Together with n it identifies the store's content, also
+// among copies of the store and after a crash has lost batch n. Older builds ignore the value, and write none.
+//
 // Links sort before all spaces and are invisible to callers.
 
 const (
@@ -29,9 +32,10 @@ func putLink(dst []byte, n uint64) {
 }
 
 // setLink adds the link of the n-th batch to it.
-func setLink(b *pebble.Batch, n uint64) error {
-	op := b.SetDeferred(linkSize, 0)
+func setLink(b *pebble.Batch, n, writer uint64) error {
+	op := b.SetDeferred(linkSize, 8)
 	putLink(op.Key, n)
+	binary.BigEndian.PutUint64(op.Value, writer)
 	if err := op.Finish(); err != nil {
 		return err
 	}
@@ -47,7 +51,7 @@ func setLink(b *pebble.Batch, n uint64) error {
 }
 
 // writeLink writes the n-th batch's links, which sort first, to its sstable.
-func writeLink(t *sstable.Writer, n uint64) error {
+func writeLink(t *sstable.Writer, n, writer uint64) error {
 	var before, link [linkSize]byte
 	putLink(before[:], n-1)
 	putLink(link[:], n)
@@ -58,33 +62,36 @@ func writeLink(t *sstable.Writer, n uint64) error {
 	if err := write(before[:]); err != nil {
 		return err
 	}
-	return t.Set(link[:], nil)
+	return t.Set(link[:], binary.BigEndian.AppendUint64(nil, writer))
 }
 
-// readChain returns the number of the last batch, or 0 if the store is empty or predates links. It
+// readChain returns the number of the last batch and the value of its link, or 0 for what is missing. It
 // returns a *DamageError if the chain is broken.
-func (s *Store) readChain() (last uint64, err error) {
+func (s *Store) readChain() (last, writer uint64, err error) {
 	it, err := s.db.NewIter(&pebble.IterOptions{UpperBound: firstSpaceKey})
 	if err != nil {
-		return 0, readError("links", err)
+		return 0, 0, readError("links", err)
 	}
 	var links []uint64
 	for ok := it.First(); ok && len(links) <= maxLinksRead; ok = it.Next() {
 		if k := it.Key(); len(k) == linkSize {
-			links = append(links, binary.BigEndian.Uint64(k[1:]))
+			links, writer = append(links, binary.BigEndian.Uint64(k[1:])), 0
+			if v, _ := it.ValueAndErr(); len(v) == 8 { // it.Error has the error
+				writer = binary.BigEndian.Uint64(v)
+			}
 		}
 	}
 	if err := errors.Join(it.Error(), it.Close()); err != nil {
-		return 0, readError("links", err)
+		return 0, 0, readError("links", err)
 	}
 	reason := brokenChain(links)
 	if reason != "" {
-		return 0, &DamageError{Path: s.path, Offset: -1, Reason: reason}
+		return 0, 0, &DamageError{Path: s.path, Offset: -1, Reason: reason}
 	}
 	if len(links) > 0 {
 		last = links[len(links)-1]
 	}
-	return last, nil
+	return last, writer, nil
 }
 
 // maxLinksRead bounds what is read of a broken chain.

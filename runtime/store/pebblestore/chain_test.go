@@ -145,7 +145,7 @@ func TestLinksOfAllBatches(t *testing.T) {
 				if err := s.Apply(t.Context(), b, kv.CursorAt(n)); err != nil {
 					t.Fatal(err)
 				}
-				if last, err := s.readChain(); last != n || err != nil {
+				if last, _, err := s.readChain(); last != n || err != nil {
 					t.Fatalf("after batch %d: %d, %v", n, last, err)
 				}
 			}
@@ -191,7 +191,7 @@ func TestStoreWithoutLinks(t *testing.T) {
 		if err := s.Apply(t.Context(), &store.Batch{}, kv.CursorAt(n)); err != nil {
 			t.Fatal(err)
 		}
-		if last, err := s.readChain(); last != n-5 || err != nil {
+		if last, _, err := s.readChain(); last != n-5 || err != nil {
 			t.Errorf("%d, %v", last, err)
 		}
 		mustClose(t, s)

@@ -101,6 +101,18 @@ func (d *disk) check(size uint64) error {
 	return nil
 }
 
+// spare returns an error if less than twice minFree is free. The row file leaves that much, so that it never stops a commit.
+func (d *disk) spare() error {
+	if d.minFree == 0 {
+		return nil
+	}
+	u, err := d.fs.GetDiskUsage(d.dir)
+	if err == nil && u.AvailBytes/2 < d.minFree {
+		return &DiskFullError{Path: d.dir, Free: u.AvailBytes, Need: 2 * d.minFree}
+	}
+	return err
+}
+
 // onFull is called when a write finds the disk full. The write is then tried once more.
 func (d *disk) onFull() {
 	if !d.releaseBallast() {

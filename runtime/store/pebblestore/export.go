@@ -74,8 +74,9 @@ func (s *Store) clearTarget(dir string) error {
 	return s.fs.Remove(dir)
 }
 
-// Settle resumes the compactions deferred by hydration, flushes, and waits until none is left. A
-// read then checks one sstable per level in use. Settle does not compact everything to the last
+// Settle resumes the compactions deferred by hydration, flushes, and waits until none is left and the row file is
+// built. A read of Pebble then checks one sstable per level in use.
+// Settle does not compact everything to the last
 // level, which would rewrite all data several times to gain a few percent.
 func (s *Store) Settle(ctx context.Context) error {
 	if err := s.refs.acquire(); err != nil {
@@ -115,6 +116,9 @@ func (s *Store) settle(ctx context.Context) error {
 	case <-flushed:
 	case <-ctx.Done():
 		return ctx.Err()
+	}
+	if err := s.rows.Settle(ctx); err != nil {
+		return err
 	}
 	tick := time.NewTicker(settlePoll)
 	defer tick.Stop()

@@ -30,7 +30,7 @@ func readsFormat(format string) bool {
 }
 
 func openExport(dir string) (store.Store, error) {
-	s, err := Open(dir, Options{ReadOnly: true, CacheBytes: exportCacheBytes})
+	s, err := Open(dir, Options{ReadOnly: true, NoRowFile: true, CacheBytes: exportCacheBytes})
 	if err != nil {
 		return nil, err
 	}

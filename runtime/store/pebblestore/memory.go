@@ -1,36 +1,32 @@
 package pebblestore
 
 import (
-	"fmt"
 	"math"
 	"sync"
-	"sync/atomic"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/typedfold/fold/internal/store/rowcache"
 	"github.com/typedfold/fold/internal/store/turns"
 )
 
-// Memory is a budget that stores share for cached rows, cached blocks and memtables. Memory is taken as it is used, and
+// Memory is a budget that stores share for cached blocks and memtables. Memory is taken as it is used, and
 // returned when the last store closes, which a poisoned one never does. A Memory must not be copied or changed once a store uses it.
 //
-// Each store with its fold counts as 768 KiB plus its memtables, and the caches get what the stores leave. A quarter is left
+// Each store with its fold counts as 768 KiB plus its memtables, and the cache gets what the stores leave. A quarter is left
 // for updates in flight and the Go runtime. Once there is more than one store for each 24 MiB, folds that start far behind
 // catch up in turns. Go ends the process if a fold waits for one in another [testing/synctest] bubble, so give parallel
 // tests of that kind a Memory each.
 //
 // The budget is not a hard limit. A fold takes about 6 MiB while it catches up, or ten times that for a large bucket, and folds
-// that are already running take no turns. Resident tables are not counted.
+// that are already running take no turns. Resident tables are not counted, nor are the pages of the row file, which the system
+// takes back when it needs them.
 type Memory struct {
 	// Bytes is the budget, at least 1 MiB. The default is a quarter of the container's (cgroup's) memory limit, or 256 MiB
 	// if there is no limit.
 	Bytes int64
 
-	rows   rowcache.Cache
-	misses atomic.Int64 // of rows
-	turns  turns.Queue
+	turns turns.Queue
 
 	mu        sync.Mutex
 	total     int64
@@ -54,12 +50,11 @@ const (
 	catchUpBytes = 6 << 20
 	// turnBytes is the budget that lets one more fold catch up at the same time.
 	turnBytes = 128 << 20
-	// A budget is divided in sixteenths, so that opening a store rarely resizes the row cache, which empties it.
-	parts, heapParts, blockParts = 16, 4, 3
+	// One part in heapShare of the budget is for updates in flight and the Go runtime.
+	heapShare = 4
 	// blockCost is the memory that a byte of cached blocks takes while blocks are being replaced. With cgo, freed blocks stay
 	// in the malloc arena of each thread; without, they wait for the collector.
 	blockCost = 3
-	missBytes = 4 << 10 // a miss loads about one block
 )
 
 // defaultMemory returns the budget for a container's limit. An error means that there is no limit, or no cgroup.
@@ -81,24 +76,21 @@ type share struct {
 }
 
 // join adds a store. If memTable is 0, it chooses a size: the more stores are open, the smaller.
-func (m *Memory) join(memTable int64) (*share, error) {
+func (m *Memory) join(memTable int64) *share {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.stores == 0 {
 		if m.total = m.Bytes; m.total == 0 {
 			m.total = defaultMemory(memlimit.FromCgroup())
 		}
-		m.blocks, m.unreserve = pebble.NewCache(m.total), func() {}
-		m.misses.Store(0)
+		// Pebble chooses the number of shards by this size, and caches no block that is larger than what tune leaves of a shard.
+		m.blocks, m.unreserve = pebble.NewCache(min(m.total/2+2*memTable, m.total)), func() {}
 		m.turns.SetTurns(int(m.total / turnBytes))
 	}
 	reduced := memTable == 0 && m.memTableOf(m.stores+1) < m.memTableOf(1)
 	orElse(&memTable, m.memTableOf(m.stores+1))
-	if err := m.divide(1, memTable); err != nil {
-		_ = m.divide(-1, memTable) // restores the size that the cache still has
-		return nil, fmt.Errorf("memory budget of %d bytes: %w; lower Memory.Bytes", m.total, err)
-	}
-	return &share{memory: m, blocks: m.blocks, memTable: memTable, reduced: reduced}, nil
+	m.divide(1, memTable)
+	return &share{memory: m, blocks: m.blocks, memTable: memTable, reduced: reduced}
 }
 
 // memTableOf returns the size of the memtables of the n-th store.
@@ -106,18 +98,18 @@ func (m *Memory) memTableOf(n int64) int64 {
 	return min(max(m.total/64/n, minMemTable), defaultMemTableBytes)
 }
 
-func (s *share) leave() error {
+func (s *share) leave() {
 	if s == nil {
-		return nil
+		return
 	}
 	s.memory.mu.Lock()
 	defer s.memory.mu.Unlock()
 	s.memory.allocated -= s.allocated
-	return s.memory.divide(-1, s.memTable)
+	s.memory.divide(-1, s.memTable)
 }
 
-// measured records what the store's memtables take.
-func (s *share) measured(allocated int64) {
+// measured records what the store's memtables take, and returns its part of the block cache.
+func (s *share) measured(allocated int64) int64 {
 	m := s.memory
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -127,6 +119,7 @@ func (s *share) measured(allocated int64) {
 	if m.crowded() {
 		m.tune()
 	}
+	return m.left() / blockCost / m.stores
 }
 
 // turnSource is embedded in Store under a name that is not exported.
@@ -136,67 +129,39 @@ type turnSource = turns.Source
 func (m *Memory) queue() *turns.Queue {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.stores*catchUpBytes <= m.total/parts*heapParts {
+	if m.stores*catchUpBytes <= m.total/heapShare {
 		return nil
 	}
 	return &m.turns
 }
 
-// missed counts a row that Get had to read from Pebble.
-func (m *Memory) missed() {
-	if m.misses.Add(1) == m.missLimit() {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		m.tune()
-	}
-}
-
-// missLimit returns how many misses fill the block cache's own share. Until then, blocks also have the share of rows.
-func (m *Memory) missLimit() int64 { return m.total / parts * blockParts / blockCost / missBytes }
-
-// divide adds or removes a store, and gives the row cache what the stores leave.
-func (m *Memory) divide(stores, memTable int64) error {
+// divide adds or removes a store, and gives the block cache what the stores leave.
+func (m *Memory) divide(stores, memTable int64) {
 	m.stores += stores
 	m.memTables += stores * 2 * memTable
-	if m.stores == 0 {
-		m.unreserve()
-		m.blocks.Unref()
-		m.blocks = nil
-		return m.rows.Resize(0)
+	if m.stores > 0 {
+		m.tune()
+		return
 	}
-	defer m.tune()
-	rows, _ := m.cacheBytes()
-	return m.rows.Resize(int(rows))
+	m.unreserve()
+	m.blocks.Unref()
+	m.blocks = nil
 }
 
-// cacheBytes divides what the stores leave between rows and blocks. Even if that is nothing, they get a part together.
-func (m *Memory) cacheBytes() (rows, blocks int64) {
-	part := m.total / parts
-	taken := (m.memTables + m.stores*storeOverhead + part - 1) / part
-	left := max(parts-heapParts-taken, 1) * part
-	rows = max(left-blockParts*part, left/(blockParts+1))
-	return rows, left - rows
+// left returns what the stores leave for blocks. That is at least a sixteenth of the budget.
+func (m *Memory) left() int64 {
+	return max(m.total-m.total/heapShare-m.memTables-m.stores*storeOverhead, m.total/16)
 }
 
-// crowded reports whether the stores leave blocks less than their own share.
-func (m *Memory) crowded() bool {
-	_, blocks := m.cacheBytes()
-	return blocks < m.total/parts*blockParts
-}
+// crowded reports whether the stores leave less than a quarter of the budget.
+func (m *Memory) crowded() bool { return m.left() < m.total/4 }
 
-// tune sets the size of Pebble's cache, which also counts the memtables, and the page size of the row cache.
+// tune sets the size of Pebble's cache, which also counts the memtables.
 func (m *Memory) tune() {
-	m.rows.SetStores(int(m.stores))
-	rows, blocks := m.cacheBytes()
-	if m.misses.Load() < m.missLimit() {
-		blocks += rows
-	} else {
-		m.rows.UseHugePages()
-	}
 	memTables := m.memTables // blocks may use the room of memtables that have not grown yet
 	if m.crowded() {
 		memTables = m.allocated
 	}
 	m.unreserve() // first, since both reservations together would empty the cache
-	m.unreserve = m.blocks.Reserve(int(max(m.total-memTables-blocks/blockCost, 0)))
+	m.unreserve = m.blocks.Reserve(int(max(m.blocks.MaxSize()-memTables-m.left()/blockCost, 0)))
 }

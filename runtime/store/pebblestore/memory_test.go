@@ -77,12 +77,13 @@ func TestCrowdedCachesShrink(t *testing.T) {
 		s.flusher.Wait()
 		s.measureLoop(ended)
 	}
+	s.rows.Close(nil)
 	for i := range rows {
 		numberedRevision(t, s, i)
 	}
 	blocks := m.blocks.Size()
-	if _, size := m.rows.Usage(); size > 512<<10 || blocks < 256<<10 || blocks > 640<<10 {
-		t.Errorf("%d bytes of rows and %d of blocks, want about 512 KiB each", size, blocks)
+	if blocks < 256<<10 || blocks > 800<<10 {
+		t.Errorf("%d bytes of blocks, want a third of 2 MiB", blocks)
 	}
 	if s.measureLoop(ended); m.blocks.Size() < blocks/2 {
 		t.Errorf("a measurement left %d of %d bytes of blocks", m.blocks.Size(), blocks)

@@ -44,13 +44,16 @@ type Options struct {
 	// FlushInterval is the longest delay of a sync under Interval. The default is 100 ms, or at
 	// most ten syncs per second.
 	FlushInterval time.Duration
-	// Memory is the budget for the store's caches and memtables. By default, all stores of the process share one budget of
+	// Memory is the budget for the store's block cache and memtables. By default, all stores of the process share one budget of
 	// the default size.
 	Memory *Memory
-	// Cache is a block cache to use instead of a Memory. The store takes its own reference, and caches no rows.
+	// Cache is a block cache to use instead of a Memory. The store takes its own reference.
 	Cache *pebble.Cache
-	// CacheBytes gives the store a block cache of its own instead of a Memory. It caches no rows, so Get is slower.
+	// CacheBytes gives the store a block cache of its own instead of a Memory.
 	CacheBytes int64
+	// NoRowFile does without the row file, and removes it. That saves more than half of the store's disk space, and Get takes
+	// several times as long.
+	NoRowFile bool
 	// MemTableBytes is the size of each of two memtables, or up to four while the disk falls behind.
 	// By default it follows Memory, or else is 16 MiB.
 	MemTableBytes uint64

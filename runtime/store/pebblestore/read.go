@@ -18,7 +18,10 @@ func (s *Store) Snapshot() (store.Snapshot, error) {
 	if err := s.refs.acquire(); err != nil {
 		return nil, err
 	}
-	snap := &Snapshot{snap: s.db.NewSnapshot(), refs: &s.refs}
+	s.mu.Lock()
+	n := s.applied.n
+	s.mu.Unlock()
+	snap := &Snapshot{snap: s.db.NewSnapshot(), store: s, n: n}
 	c, _, err := readCursor(snap.snap)
 	if err != nil {
 		return nil, errors.Join(err, snap.Close())
@@ -30,7 +33,8 @@ func (s *Store) Snapshot() (store.Snapshot, error) {
 // Snapshot is a point-in-time view of a Store.
 type Snapshot struct {
 	snap   *pebble.Snapshot
-	refs   *refs
+	store  *Store
+	n      uint64 // it has at least the batches up to this one
 	cursor kv.Cursor
 	closed atomic.Bool
 }
@@ -40,7 +44,10 @@ func (s *Snapshot) Get(key []byte, v *store.Value) (bool, error) {
 	if s.closed.Load() {
 		return false, store.ErrClosed
 	}
-	return get(s.snap, s.refs, key, v)
+	if found, ok := s.store.rows.Get(key, s.n, v); ok {
+		return found, nil
+	}
+	return s.store.get(s.snap, key, v)
 }
 
 // Iter opens an iterator over the view.
@@ -48,7 +55,7 @@ func (s *Snapshot) Iter(o store.IterOptions) (store.Iterator, error) {
 	if s.closed.Load() {
 		return nil, store.ErrClosed
 	}
-	return iter(s.snap, s.refs, o)
+	return iter(s.snap, &s.store.refs, o)
 }
 
 // Cursor returns the cursor at which the snapshot was taken.
@@ -60,24 +67,30 @@ func (s *Snapshot) Close() error {
 		return nil
 	}
 	err := s.snap.Close()
-	s.refs.release()
+	s.store.refs.release()
 	return err
 }
 
-func get(r pebble.Reader, refs *refs, key []byte, v *store.Value) (bool, error) {
-	if err := refs.acquire(); err != nil {
+// get reads from Pebble. It uses an iterator because Pebble's Get ignores the filters of the last level.
+func (s *Store) get(r pebble.Reader, key []byte, v *store.Value) (bool, error) {
+	if err := s.refs.acquire(); err != nil {
 		return false, err
 	}
-	b, closer, err := r.Get(key)
-	if err != nil {
-		refs.release()
-		if errors.Is(err, pebble.ErrNotFound) {
-			return false, nil
+	it, err := r.NewIter(&pebble.IterOptions{UseL6Filters: s.filtersFit.Load()})
+	if err == nil {
+		if it.SeekPrefixGE(key) { // a key is its own prefix
+			if b, err := it.ValueAndErr(); err == nil {
+				v.Hold(b, hold(&s.refs, it))
+				return true, nil
+			}
 		}
+		err = it.Close() // returns the error of the read
+	}
+	s.refs.release()
+	if err != nil {
 		return false, readError("get", err)
 	}
-	v.Hold(b, hold(refs, closer))
-	return true, nil
+	return false, nil
 }
 
 func iter(r pebble.Reader, refs *refs, o store.IterOptions) (store.Iterator, error) {

@@ -1,35 +1,67 @@
 package pebblestore
 
-import "github.com/typedfold/fold/runtime/store"
+import (
+	"encoding/binary"
+	"errors"
+	"math"
 
-func isRow(key []byte) bool { return len(key) > 0 && key[0] == byte(store.SpaceData) }
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/typedfold/fold/internal/store/rowfile"
+	"github.com/typedfold/fold/runtime/store"
+)
 
 // Get fills v with the value of key.
 func (s *Store) Get(key []byte, v *store.Value) (bool, error) {
-	if s.rows == nil || !isRow(key) || s.closed.Load() {
-		return get(s.db, &s.refs, key, v)
+	if found, ok := s.rows.Get(key, math.MaxUint64, v); ok {
+		return found, nil
 	}
-	if s.rows.Get(key, v) {
-		return true, nil
-	}
-	commits := s.rows.Commits()
-	found, err := get(s.db, &s.refs, key, v)
-	if found {
-		s.rows.Add(commits, key, v.Bytes)
-		s.opts.Memory.missed()
-	}
-	return found, err
+	return s.get(s.db, key, v)
 }
 
-// invalidate removes the rows that a batch writes from the cache.
-func (s *Store) invalidate(b *store.Batch) {
-	for i := range b.Updates {
-		s.key = store.AppendKey(s.key[:0], store.SpaceData, b.Updates[i].Key)
-		s.rows.Invalidate(s.key)
+// openRows opens the row file, or removes it if the store does without. memTable is the size of the store's memtables.
+func (s *Store) openRows(memTable uint64) {
+	if s.opts.NoRowFile {
+		rowfile.Remove(s.opts.FS, s.path)
+		return
 	}
-	for i := range b.Ops {
-		if key := b.Ops[i].Key; isRow(key) {
-			s.rows.Invalidate(key)
+	s.rows = rowfile.Open(rowfile.Config{
+		FS: privateFS{s.opts.FS}, Dir: s.path, ReadOnly: s.opts.ReadOnly,
+		Map:         s.opts.FS == vfs.Default || s.opts.FS == readOnlyFS{vfs.Default},
+		BufferBytes: int(4 * min(memTable, 4<<20)),
+		Scan:        s.scanRows, Room: s.disk.spare,
+		Logger: s.opts.Logger.With("component", Backend),
+	}, s.applied.n, s.commitName())
+}
+
+// commitName identifies the store's content, or returns nil if the store is empty or an older build wrote its last batch.
+func (s *Store) commitName() []byte {
+	if s.applied.writer == 0 {
+		return nil
+	}
+	return s.applied.cursor.AppendBytes(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, s.applied.writer), s.applied.n))
+}
+
+// scanRows takes no reference, since Close ends it first.
+func (s *Store) scanRows(add func(key, value []byte) error) error {
+	if err := s.log.fatalError(); err != nil {
+		return err
+	}
+	rows := store.WithPrefix([]byte{byte(store.SpaceData)})
+	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: rows.Lower, UpperBound: rows.Upper})
+	if err != nil {
+		return err
+	}
+	for ok := it.First(); ok; ok = it.Next() {
+		value, err := it.ValueAndErr()
+		if err == nil {
+			err = add(it.Key(), value)
+		}
+		if err != nil {
+			_ = it.Close() // the first error matters
+			return err
 		}
 	}
+	return errors.Join(it.Error(), it.Close())
 }

@@ -3,9 +3,14 @@ package pebblestore
 import (
 	"errors"
 	"fmt"
+	"math"
+	"os"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -57,7 +62,7 @@ func numberedRevision(t *testing.T, g store.Getter, i int) uint64 {
 }
 
 // No Get is older than the cursor, a snapshot, or another row of the same commit that was read before it.
-func TestCachedReadsNeverGoBack(t *testing.T) {
+func TestReadsNeverGoBack(t *testing.T) {
 	const rows = 8
 	s := openWithin(t, &Memory{Bytes: 16 << 20})
 	putNumbered(t, s, rows, 1)
@@ -87,6 +92,9 @@ func TestCachedReadsNeverGoBack(t *testing.T) {
 	})
 	for rev := uint64(2); rev < 2000 && !t.Failed(); rev++ {
 		putNumbered(t, s, rows, rev)
+		if rev%2 == 0 {
+			_ = s.rows.Settle(t.Context()) // or else the changes of one row would always be queued
+		}
 		if got := numberedRevision(t, s, 0); got != rev {
 			t.Errorf("revision %d after the commit of %d", got, rev)
 		}
@@ -95,12 +103,11 @@ func TestCachedReadsNeverGoBack(t *testing.T) {
 	readers.Wait()
 }
 
-func TestRowIsCachedUntilClose(t *testing.T) {
+func TestRowFileIsReadUntilClose(t *testing.T) {
 	s := openWithin(t, nil)
 	putNumbered(t, s, 1, 1)
-	numberedRevision(t, s, 0)
-	if !s.rows.Get(numberedKey(0), new(store.Value)) {
-		t.Error("a row that was read is not cached")
+	if mustSettle(t, s); !fromFile(s, 0) {
+		t.Error("the row is not in the file")
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
@@ -117,8 +124,8 @@ func TestStoresShareABudget(t *testing.T) {
 		for i := range 200 {
 			stores = append(stores, openWithin(t, m))
 			putNumbered(t, stores[i], 1, uint64(i+1))
-			if _, rows := m.rows.Usage(); rows == 0 || int64(rows)+m.memTables+m.stores*storeOverhead > m.Bytes {
-				t.Fatalf("%d stores have %d bytes of rows and %d of memtables", m.stores, rows, m.memTables)
+			if m.left()+m.memTables+m.stores*storeOverhead > m.Bytes {
+				t.Fatalf("%d stores have %d bytes of blocks and %d of memtables", m.stores, m.left(), m.memTables)
 			}
 		}
 		for range 2 {
@@ -129,8 +136,8 @@ func TestStoresShareABudget(t *testing.T) {
 			}
 		}
 	})
-	if _, rows := m.rows.Usage(); rows != 0 || m.blocks != nil || m.memTables != 0 || m.allocated != 0 {
-		t.Errorf("left after the last Close: %d bytes of rows, %d of memtables", rows, m.memTables)
+	if m.blocks != nil || m.memTables != 0 || m.allocated != 0 {
+		t.Errorf("left after the last Close: %d bytes of memtables", m.memTables)
 	}
 }
 
@@ -143,31 +150,173 @@ func TestDefaultMemory(t *testing.T) {
 	}
 }
 
-func TestBlocksGiveUpTheShareOfRows(t *testing.T) {
-	const rows = 4000
-	m := &Memory{Bytes: 16 << 20}
-	s, b := openWithin(t, m), store.Batch{Bulk: true}
-	for i := range rows {
-		b.Updates = append(b.Updates, kv.Update{Key: store.NATSKey(numberedKey(i)), Op: kv.OpPut, Version: kv.Revision(1), Value: make([]byte, 2<<10)})
-	}
-	if err := s.Apply(t.Context(), &b, kv.CursorAt(1)); err != nil {
-		t.Fatal(err)
-	}
-	cachedAfterReading := func(g store.Getter) int64 {
-		for i := range rows {
-			numberedRevision(t, g, i)
-		}
-		return m.blocks.Size()
-	}
-	snap, err := s.Snapshot()
+// fromFile reports whether the row file answers for a row.
+func fromFile(s *Store, i int) bool {
+	_, ok := s.rows.Get(numberedKey(i), math.MaxUint64, new(store.Value))
+	return ok
+}
+
+// inRun opens a store, calls f, and closes it.
+func inRun(t *testing.T, dir string, o Options, f func(s *Store)) {
+	t.Helper()
+	o.BallastBytes = -1
+	s, err := Open(dir, o)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = snap.Close() }()
-	if got := cachedAfterReading(snap); got < 3<<20 || got > 4<<20+m.memTables {
-		t.Errorf("%d bytes of blocks while no row is cached", got)
+	f(s)
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
 	}
-	if got := cachedAfterReading(s); got == 0 || got > 1<<20+m.memTables {
-		t.Errorf("%d bytes of blocks beside cached rows", got)
+}
+
+func mustSettle(t *testing.T, s *Store) {
+	t.Helper()
+	if err := s.Settle(t.Context()); err != nil {
+		t.Fatal(err)
 	}
+}
+
+func rowFiles(dir string) []string {
+	names, _ := filepath.Glob(filepath.Join(dir, "*.hash"))
+	return names
+}
+
+func TestRowFileOutlastsARestart(t *testing.T) {
+	dir, export := t.TempDir(), t.TempDir()
+	inRun(t, dir, Options{}, func(s *Store) {
+		putNumbered(t, s, 2, 1)
+		mustSettle(t, s)
+		putNumbered(t, s, 1, 2) // is still queued at Close
+		if err := s.Export(t.Context(), export); err != nil || len(rowFiles(export)) > 0 {
+			t.Errorf("an export has %q: %v", rowFiles(export), err)
+		}
+	})
+	for _, o := range []Options{{ReadOnly: true}, {}, {CacheBytes: 1 << 20}} {
+		inRun(t, dir, o, func(s *Store) {
+			if !fromFile(s, 0) || !fromFile(s, 7) || numberedRevision(t, s, 0) != 2 {
+				t.Errorf("the file is not used at once with %+v", o)
+			}
+		})
+	}
+	if info, err := os.Stat(rowFiles(dir)[0]); err != nil || info.Mode().Perm() != fileMode {
+		t.Errorf("%v, %v", info.Mode(), err)
+	}
+	for _, o := range []Options{{NoRowFile: true, ReadOnly: true}, {NoRowFile: true}} {
+		inRun(t, dir, o, func(s *Store) {
+			if fromFile(s, 0) || numberedRevision(t, s, 0) != 2 || (len(rowFiles(dir)) > 0) != o.ReadOnly {
+				t.Errorf("%q with %+v", rowFiles(dir), o)
+			}
+		})
+	}
+}
+
+// The stores here agree in their cursor and number of batches, but not in their rows.
+func TestRowFileOfOtherContentIsNotUsed(t *testing.T) {
+	write := func(dir string, olderBuild bool, value string) {
+		inRun(t, dir, Options{}, func(s *Store) {
+			if olderBuild {
+				s.writer = 0
+			}
+			b := store.Batch{Ops: []store.Op{{Key: numberedKey(0), Value: []byte(value)}}}
+			if err := s.Apply(t.Context(), &b, kv.CursorAt(1)); err != nil {
+				t.Fatal(err)
+			}
+			mustSettle(t, s)
+		})
+	}
+	for name, next := range map[string]func(dir string) string{
+		"a later batch":          func(dir string) string { write(dir, false, "new"); return dir },
+		"an older build's batch": func(dir string) string { write(dir, true, "new"); return dir },
+		"another store":          func(string) string { dir := t.TempDir(); write(dir, false, "new"); return dir },
+	} {
+		dir := t.TempDir()
+		write(dir, false, "old")
+		file := rowFiles(dir)[0]
+		old, err := os.ReadFile(file)
+		dir = next(dir)
+		if err := errors.Join(err, os.WriteFile(filepath.Join(dir, filepath.Base(file)), old, fileMode)); err != nil {
+			t.Fatal(err)
+		}
+		inRun(t, dir, Options{}, func(s *Store) {
+			for range 2 {
+				var v store.Value
+				if _, err := s.Get(numberedKey(0), &v); err != nil || string(v.Bytes) != "new" {
+					t.Errorf("after %s: %q, %v", name, v.Bytes, err)
+				}
+				v.Release()
+				if mustSettle(t, s); !fromFile(s, 0) {
+					t.Errorf("after %s no file is built", name)
+				}
+			}
+		})
+	}
+}
+
+func TestFirstLoadBuildsNoRowFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openWithin(t, &Memory{Bytes: 16 << 20})
+		for _, rev := range []uint64{99, 199} {
+			putNumbered(t, s, 10, rev)
+			if time.Sleep(time.Minute); fromFile(s, 100) {
+				t.Error("a file was built between Bulk batches")
+			}
+		}
+		putNumbered(t, s, 10, 200)
+		if time.Sleep(time.Second); !fromFile(s, 0) {
+			t.Error("no file was built after them")
+		}
+	})
+}
+
+// freeFS reports a free space that a test sets.
+type freeFS struct {
+	vfs.FS
+	free *atomic.Uint64
+}
+
+func (f freeFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	return vfs.DiskUsage{AvailBytes: f.free.Load()}, nil
+}
+
+func TestRowFileMakesRoomForCommits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs := freeFS{vfs.NewMem(), new(atomic.Uint64)}
+		fs.free.Store(1 << 30)
+		inRun(t, "/fold", Options{FS: fs, Memory: new(Memory)}, func(s *Store) {
+			for i, c := range []struct {
+				free          uint64
+				commits, file bool
+			}{{1 << 30, true, true}, {1 << 20, false, false}, {300 << 20, true, false}, {600 << 20, true, true}} {
+				fs.free.Store(c.free)
+				err := s.Apply(t.Context(), wideRows(1), kv.CursorAt(uint64(i+1)))
+				time.Sleep(time.Minute)
+				if _, missing := fs.Stat("/fold/rows-a.hash"); (err == nil) != c.commits || (missing == nil) != c.file || numberedRevision(t, s, 0) != 1 {
+					t.Errorf("with %d bytes free: commit: %v; file: %v", c.free, err, missing)
+				}
+			}
+		})
+	})
+}
+
+func TestAbsentKeysUseTheFiltersOfTheLastLevel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inRun(t, "/fold", Options{FS: vfs.NewMem(), Memory: new(Memory), NoRowFile: true}, func(s *Store) {
+			err := errors.Join(s.Apply(t.Context(), wideRows(100), kv.CursorAt(1)), s.db.Compact(t.Context(), []byte{0}, []byte{0xFF}, false))
+			snap, snapErr := s.Snapshot()
+			if err := errors.Join(err, snapErr); err != nil || s.db.Metrics().Levels[6].TablesCount == 0 {
+				t.Fatal("no table in the last level: ", err)
+			}
+			defer func() { _ = snap.Close() }()
+			synctest.Wait()
+			for i := range 100 {
+				if found, err := []store.Getter{s, snap}[i%2].Get(numberedKey(100+i), new(store.Value)); found || err != nil {
+					t.Fatal(found, err)
+				}
+			}
+			if hits := s.db.Metrics().Filter.Hits; hits < 95 {
+				t.Errorf("filters answered %d of 100 reads", hits)
+			}
+		})
+	})
 }

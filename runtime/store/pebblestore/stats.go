@@ -19,7 +19,7 @@ type statsCache struct {
 }
 
 // Stats returns the engine's figures, or zero after Close. While the disk hangs it returns the last figures, within a
-// second. MemoryBytes includes the whole of the caches that the store shares with others.
+// second. MemoryBytes includes the whole of the cache that the store shares with others, and none of the row file's pages.
 func (s *Store) Stats() store.Stats {
 	c := &s.stats
 	c.mu.Lock()
@@ -48,12 +48,9 @@ func (s *Store) readStats() store.Stats {
 	}
 	defer s.refs.release()
 	m := s.db.Metrics()
-	rows := 0
-	if s.share != nil {
-		rows, _ = s.share.memory.rows.Usage()
-	}
+	rows := s.rows.Stats()
 	return store.Stats{
-		DiskBytes:   m.DiskSpaceUsage(),
-		MemoryBytes: m.MemTable.Size + m.MemTable.ZombieSize + uint64(m.BlockCache.Size) + uint64(m.FileCache.Size) + uint64(rows),
+		DiskBytes:   m.DiskSpaceUsage() + rows.DiskBytes,
+		MemoryBytes: m.MemTable.Size + m.MemTable.ZombieSize + uint64(m.BlockCache.Size) + uint64(m.FileCache.Size) + rows.MemoryBytes,
 	}
 }

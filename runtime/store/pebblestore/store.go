@@ -1,6 +1,11 @@
 // Package pebblestore implements store.Store on Pebble, writing the cursor as a key in each batch.
 // It is the default store.
 //
+// # The row file
+//
+// Get reads rows from a mapped hash file beside Pebble's files, which is kept up to date in the background. After a first load, an
+// import, a crash or any damage to it, Get reads from Pebble until the file has been built again. See Options.NoRowFile.
+//
 // # Full or failing disks
 //
 // Apply checks the free space and returns a *DiskFullError well before the disk is full. Reads
@@ -20,6 +25,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -29,7 +35,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/typedfold/fold/internal/store/rowcache"
+	"github.com/typedfold/fold/internal/store/rowfile"
 	"github.com/typedfold/fold/internal/store/turns"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -53,6 +59,7 @@ var (
 type position struct {
 	n      uint64
 	cursor kv.Cursor
+	writer uint64 // the value of its link
 }
 
 // Store keeps a fold in a directory. It is safe for concurrent use; writes are serialized.
@@ -70,14 +77,15 @@ type Store struct {
 	// health stops the timing of disk operations.
 	health io.Closer
 
-	// share and rows are nil for a store with a block cache of its own.
-	share *share
-	rows  *rowcache.View
+	share *share        // nil for a store with a block cache of its own
+	rows  *rowfile.Rows // nil with NoRowFile
+	// filtersFit is set while the block cache has room for the filters of the last level.
+	filtersFit atomic.Bool
 	turnSource
 
-	write sync.Mutex // held while writing or closing
-	bulk  bulk
-	key   []byte
+	write  sync.Mutex // held while writing or closing
+	bulk   bulk
+	writer uint64 // random and not 0; see chain.go
 	// hydrating is set if the last batch was Bulk. It defers compactions.
 	hydrating atomic.Bool
 
@@ -99,7 +107,7 @@ func Open(dir string, o Options) (*Store, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
-	s := &Store{dir: dir, opts: o.withDefaults(), kick: make(chan struct{}, 1), resized: make(chan struct{}, 1)}
+	s := &Store{dir: dir, opts: o.withDefaults(), kick: make(chan struct{}, 1), resized: make(chan struct{}, 1), writer: rand.Uint64() | 1}
 	if err := s.open(); err != nil {
 		return nil, fmt.Errorf("pebblestore: open %s: %w", dir, markDiskFull(err))
 	}
@@ -108,9 +116,10 @@ func Open(dir string, o Options) (*Store, error) {
 	if s.opts.Durability == Interval && !s.opts.ReadOnly {
 		s.flusher.Go(func() { s.flushLoop(ctx) })
 	}
-	if s.share != nil {
-		s.flusher.Go(func() { s.measureLoop(ctx) })
+	if s.rows != nil && !s.opts.ReadOnly {
+		s.flusher.Go(func() { s.rows.Run(ctx) })
 	}
+	s.flusher.Go(func() { s.measureLoop(ctx) })
 	return s, nil
 }
 
@@ -139,7 +148,7 @@ func (s *Store) open() (err error) {
 	defer func() {
 		if err != nil {
 			compactions.stop()
-			_ = s.share.leave()  // the first error matters
+			s.share.leave()
 			_ = s.health.Close() // never fails
 		}
 	}()
@@ -148,14 +157,11 @@ func (s *Store) open() (err error) {
 	}
 	p := s.opts.pebbleOptions(s.fs, compactions)
 	p.ReadOnly = s.opts.ReadOnly
-	p.Lock, p.Logger, p.EventListener = s.lock, s.log, events
+	p.Lock, p.Logger, p.EventListener = s.lock, s.log, s.withSizeEvents(events)
 	if s.opts.Memory != nil {
-		if s.share, err = s.opts.Memory.join(int64(s.opts.MemTableBytes)); err != nil {
-			return err
-		}
-		p.Cache, p.MemTableSize, s.rows = s.share.blocks, uint64(s.share.memTable), s.opts.Memory.rows.NewView()
+		s.share = s.opts.Memory.join(int64(s.opts.MemTableBytes))
+		p.Cache, p.MemTableSize = s.share.blocks, uint64(s.share.memTable)
 		s.turnSource = turns.NewSource(s.opts.Memory.queue)
-		p.EventListener = s.withMemTableEvents(events)
 	} else if p.Cache = s.opts.Cache; p.Cache == nil {
 		p.Cache = pebble.NewCache(s.opts.CacheBytes)
 		defer p.Cache.Unref() // the database has its own reference
@@ -181,6 +187,7 @@ func (s *Store) open() (err error) {
 		return err
 	}
 	s.bulk.init(p, formatVersion.MaxTableFormat())
+	s.openRows(p.MemTableSize)
 	return nil
 }
 
@@ -223,11 +230,11 @@ func (s *Store) recoverCursor() error {
 			return err
 		}
 	}
-	n, err := s.readChain()
+	n, writer, err := s.readChain()
 	if err != nil {
 		return err
 	}
-	s.applied = position{n: n, cursor: c}
+	s.applied = position{n, c, writer}
 	s.durable = s.applied
 	return nil
 }
@@ -382,12 +389,14 @@ func (s *Store) Close() error {
 	s.closed.Store(true)
 	s.stop()
 	s.flusher.Wait()
+	s.rows.Close(s.commitName())
 	err := s.log.guard(func() error {
 		return errors.Join(s.syncNow(), s.db.Close())
 	})
 	_ = s.health.Close() // never fails
 	if !s.log.isFatal() {
-		err = errors.Join(err, s.lock.Close(), s.share.leave())
+		err = errors.Join(err, s.lock.Close())
+		s.share.leave()
 	}
 	if err != nil {
 		return fmt.Errorf("pebblestore: close %s: %w", s.dir, err)

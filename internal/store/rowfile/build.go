@@ -1,0 +1,191 @@
+package rowfile
+
+import (
+	"context"
+	"math/rand/v2"
+	"sync/atomic"
+
+	"github.com/cespare/xxhash/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// placeBytes is the size of a place: the high half of a key's hash, and its slot.
+const placeBytes = 4 + slotBytes
+
+// builder writes a new file while commits go on. What it needs again later it keeps in the file, so that its memory is bounded.
+type builder struct {
+	*file
+	ctx   context.Context
+	owner *Rows
+
+	records, places []byte // not written yet
+	// placed has the places of the rows that were scanned, and changed the records of the commits since.
+	placed, changed []span
+}
+
+// span is a part of the file that is read again.
+type span struct {
+	off  int64
+	size int
+	sum  uint64
+}
+
+// build makes a new file from the store's rows, and replaces the current one.
+func (r *Rows) build(ctx context.Context) (err error) {
+	if err := r.cfg.Room(); err != nil {
+		return err
+	}
+	f := &file{name: r.path(0), seed: rand.Uint64()}
+	if r.file == nil {
+		r.follow(true) // before the scan begins, so that each commit is in the scan or in the queue
+	} else if r.file.name == f.name {
+		f.name = r.path(1)
+	}
+	if f.File, err = r.cfg.FS.Create(f.name, vfs.WriteCategoryUnspecified); err != nil {
+		return err
+	}
+	b := &builder{file: f, ctx: ctx, owner: r}
+	if err := b.run(); err != nil {
+		r.remove(f)
+		return err
+	}
+	r.remove(r.swap(f))
+	return nil
+}
+
+func (b *builder) run() error {
+	if err := b.owner.cfg.Scan(b.add); err != nil {
+		return err
+	}
+	if err := b.flush(); err != nil {
+		return err
+	}
+	if err := b.writeTable(); err != nil {
+		return err
+	}
+	b.owner.mapIn(b.file)
+	for i := 0; i < len(b.changed); i++ { // step adds more
+		records, err := b.load(b.changed[i])
+		if err == nil {
+			err = b.link(records, b.changed[i].off)
+		}
+		if err == nil {
+			err = b.step()
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (b *builder) add(key, value []byte) error {
+	if len(key) > maxKey {
+		return nil
+	}
+	at, hash := len(b.records), xxhash.Sum64(key)
+	b.records = appendRecord(b.records, key, value, false)
+	size := len(b.records) - at
+	b.places = le.AppendUint64(le.AppendUint32(b.places, uint32(hash>>32)), uint64(newSlot(hash, b.end+int64(at), size)))
+	if b.rows, b.live = b.rows+1, b.live+int64(size); len(b.records) < b.owner.cfg.BufferBytes/8 {
+		return nil
+	}
+	return b.flush()
+}
+
+func (b *builder) flush() error {
+	if err := b.write(b.sign(b.records)); err != nil {
+		return err
+	}
+	if err := b.keep(&b.placed, b.places); err != nil {
+		return err
+	}
+	b.records, b.places = b.records[:0], b.places[:0]
+	return b.step()
+}
+
+// step keeps the changes that have been queued, and returns an error if the build must end.
+func (b *builder) step() error {
+	if err := b.ctx.Err(); err != nil {
+		return err
+	}
+	records, commit, err := b.owner.catchUp()
+	if err != nil {
+		return err
+	}
+	b.done.Store(commit)
+	if err := b.keep(&b.changed, b.sign(records)); err != nil {
+		return err
+	}
+	return b.owner.cfg.Room()
+}
+
+func (b *builder) keep(in *[]span, data []byte) error {
+	if len(data) == 0 {
+		return nil
+	}
+	*in = append(*in, span{b.end, len(data), xxhash.Sum64(data)})
+	return b.write(data)
+}
+
+// load returns a span's bytes, which are valid until the next call.
+func (b *builder) load(s span) ([]byte, error) {
+	b.records = append(b.records[:0], make([]byte, s.size)...)
+	if err := b.read(b.records, s.off); err != nil {
+		return nil, err
+	}
+	if xxhash.Sum64(b.records) != s.sum {
+		return nil, errDamaged
+	}
+	return b.records, nil
+}
+
+// writeTable writes the buckets, as many at a time as the buffer holds.
+func (b *builder) writeTable() error {
+	buckets := b.rows/fewRows + 16
+	b.sums = make([]atomic.Uint64, buckets)
+	b.table = (b.end + bucketBytes - 1) / bucketBytes * bucketBytes
+	b.end = b.table + buckets*bucketBytes
+	part := make([]byte, min(buckets, int64(b.owner.cfg.BufferBytes/bucketBytes))*bucketBytes)
+	for from := int64(0); from < buckets; from += int64(len(part) / bucketBytes) {
+		part = part[:min(int64(len(part)), (buckets-from)*bucketBytes)]
+		if err := b.fill(part, from); err != nil {
+			return err
+		}
+		if _, err := b.WriteAt(part, b.table+from*bucketBytes); err != nil {
+			return err
+		}
+		if err := b.step(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// fill sets part to the buckets that begin at from, and sets their checksums.
+func (b *builder) fill(part []byte, from int64) error {
+	clear(part)
+	used := make([]int32, len(part)/bucketBytes) // bytes of each bucket
+	for _, s := range b.placed {
+		places, err := b.load(s)
+		if err != nil {
+			return err
+		}
+		for ; len(places) > 0; places = places[placeBytes:] {
+			i := b.bucketOf(uint64(le.Uint32(places))<<32) - from
+			if uint64(i) >= uint64(len(used)) {
+				continue
+			}
+			if used[i] < bucketBytes {
+				le.PutUint64(part[i*bucketBytes+int64(used[i]):], le.Uint64(places[4:]))
+			}
+			used[i] += slotBytes
+		}
+	}
+	for i, n := range used {
+		if n <= bucketBytes {
+			b.sums[from+int64(i)].Store(bucketSum(part[i*bucketBytes:]))
+		}
+	}
+	return nil
+}

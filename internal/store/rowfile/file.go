@@ -1,0 +1,235 @@
+package rowfile
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"slices"
+	"sync/atomic"
+
+	"github.com/cespare/xxhash/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+var (
+	errDamaged = errors.New("the file is damaged")
+	errClosed  = errors.New("the bucket is closed")
+)
+
+// file is a hash table of rows. It has records, then buckets of slots, then the records of later commits. Only buckets are
+// overwritten. One goroutine writes, while any number call find.
+//
+// Nothing in the file is trusted. The checksums of the buckets are in memory, so a bucket whose write was lost fails like one with a
+// flipped bit. That is why the file is never synced.
+type file struct {
+	vfs.File
+	name string
+	mem  []byte // the mapping, or nil
+
+	seed       uint64
+	table      int64 // offset of the first bucket
+	end        int64
+	rows, live int64 // live is the size of the records that have a slot
+	sums       []atomic.Uint64
+	sealed     []byte // the commit for which it was opened
+
+	done    atomic.Uint64 // the last commit whose changes are all in the file
+	damaged atomic.Bool
+}
+
+// buffer holds what find has read. Only copies are checked and returned, since a mapping can change or vanish at any time.
+type buffer struct {
+	bucket [bucketBytes]byte
+	record record
+}
+
+func (f *file) read(dst []byte, off int64) (err error) {
+	if off+int64(len(dst)) > int64(len(f.mem)) {
+		_, err = f.ReadAt(dst, off)
+		return err
+	}
+	was := debug.SetPanicOnFault(true)
+	defer func() {
+		debug.SetPanicOnFault(was)
+		if recover() != nil { // SIGBUS: the file was truncated, or the disk failed
+			err = errDamaged
+		}
+	}()
+	copy(dst, f.mem[off:])
+	return nil
+}
+
+// bucketOf returns the bucket of a key's hash, of which it uses the high half.
+func (f *file) bucketOf(hash uint64) int64 {
+	return int64(uint64(uint32(hash>>32)*(uint32(f.seed)|1)) * uint64(len(f.sums)) >> 32)
+}
+
+// find reads a key's bucket and record into b. It returns the slot's offset in the bucket, or -1 if the key is absent.
+func (f *file) find(b *buffer, key []byte, hash uint64) (int, error) {
+	i := f.bucketOf(hash)
+	sum := f.sums[i].Load()
+	if sum == closed {
+		return -1, errClosed
+	}
+	if err := f.read(b.bucket[:], f.table+i*bucketBytes); err != nil || sum != bucketSum(b.bucket[:]) {
+		if f.sums[i].Load() != sum {
+			return -1, errClosed // it was written meanwhile
+		}
+		return -1, errors.Join(errDamaged, err)
+	}
+	for at := 0; at < bucketBytes; at += slotBytes {
+		s := slot(le.Uint64(b.bucket[at:]))
+		if s.tag() != slot(hash).tag() || s == 0 {
+			continue
+		}
+		b.record = slices.Grow(b.record[:0], s.size())[:s.size()]
+		if err := f.read(b.record, s.offset()); err != nil || le.Uint64(b.record) != b.record.checksum(f.seed, s.offset()) {
+			return -1, errors.Join(errDamaged, err)
+		}
+		if bytes.Equal(b.record.key(), key) {
+			return at, nil
+		}
+	}
+	return -1, nil
+}
+
+// write appends data.
+func (f *file) write(data []byte) error {
+	if f.end+int64(len(data)) >= 1<<offsetBits {
+		return fmt.Errorf("the file would exceed %d GiB", 1<<(offsetBits-30))
+	}
+	_, err := f.WriteAt(data, f.end)
+	f.end += int64(len(data))
+	return err
+}
+
+// sign sets the checksums of records that are to be appended next.
+func (f *file) sign(records []byte) []byte {
+	for at := 0; at < len(records); {
+		r := first(records[at:])
+		le.PutUint64(r, r.checksum(f.seed, f.end+int64(at)))
+		at += len(r)
+	}
+	return records
+}
+
+// apply writes the changes of the commits up to a number.
+func (f *file) apply(records []byte, commit uint64) error {
+	if f.damaged.Load() {
+		return errDamaged
+	}
+	if off := f.end; len(records) > 0 {
+		if err := f.write(f.sign(records)); err != nil {
+			return err
+		}
+		if err := f.link(records, off); err != nil {
+			return err
+		}
+	}
+	f.done.Store(commit)
+	return nil
+}
+
+// link gives each of the records at off its key's slot, in order.
+func (f *file) link(records []byte, off int64) error {
+	b := new(buffer)
+	for at := 0; at < len(records); {
+		r := first(records[at:])
+		if err := f.linkOne(b, r, off+int64(at)); err != nil {
+			return err
+		}
+		at += len(r)
+	}
+	return nil
+}
+
+func (f *file) linkOne(b *buffer, r record, off int64) error {
+	hash := xxhash.Sum64(r.key())
+	at, err := f.find(b, r.key(), hash)
+	switch {
+	case err == errClosed:
+		f.rows++ // perhaps; counting it brings the next build nearer
+		return nil
+	case err != nil || at < 0 && r.length() == deleted:
+		return err
+	case at >= 0:
+		f.rows, f.live = f.rows-1, f.live-int64(len(b.record))
+	default:
+		at = freeSlot(b.bucket[:])
+	}
+	var s slot
+	if r.length() != deleted {
+		s, f.rows, f.live = newSlot(hash, off, len(r)), f.rows+1, f.live+int64(len(r))
+	}
+	i := f.bucketOf(hash)
+	if f.sums[i].Store(closed); at < 0 {
+		return nil
+	}
+	le.PutUint64(b.bucket[at:], uint64(s))
+	if _, err := f.WriteAt(b.bucket[at:][:slotBytes], f.table+i*bucketBytes+int64(at)); err != nil {
+		return err
+	}
+	f.sums[i].Store(bucketSum(b.bucket[:]))
+	return nil
+}
+
+// worn reports whether the file should be built again: it is crowded, a third of it is dead, or it has outgrown its mapping.
+func (f *file) worn() bool {
+	buckets := int64(len(f.sums))
+	return f.rows > manyRows*buckets || f.end > (f.live+buckets*bucketBytes)*3/2+1<<20 || f.mem != nil && f.end > int64(len(f.mem))
+}
+
+func (f *file) close() {
+	unmap(f.mem)
+	_ = f.Close() // a write that failed late shows as damage
+}
+
+// A seal ends a file that was closed. It has the checksums of the buckets, five numbers, and a checksum of all that, the
+// format and the name of a commit. Later records are appended after it.
+const (
+	sealBytes = 6 * 8
+	format    = "fold rows 1"
+)
+
+func sealSum(seal, commit []byte) uint64 {
+	return xxhash.Sum64(append(le.AppendUint64([]byte(format), xxhash.Sum64(seal)), commit...))
+}
+
+func (f *file) seal(commit []byte) error {
+	seal := make([]byte, 0, 8*len(f.sums)+sealBytes)
+	for i := range f.sums {
+		seal = le.AppendUint64(seal, f.sums[i].Load())
+	}
+	for _, n := range []int64{int64(len(f.sums)), int64(f.seed), f.table, f.rows, f.live} {
+		seal = le.AppendUint64(seal, uint64(n))
+	}
+	return f.write(le.AppendUint64(seal, sealSum(seal, commit)))
+}
+
+// unseal loads the file's seal, and reports whether it is intact and names the commit.
+func (f *file) unseal(commit []byte) bool {
+	info, err := f.Stat()
+	if err != nil || info.Size() < sealBytes {
+		return false
+	}
+	f.end = info.Size()
+	tail := make([]byte, sealBytes)
+	if f.read(tail, f.end-sealBytes) != nil || le.Uint64(tail) > uint64(f.end/bucketBytes) {
+		return false
+	}
+	seal := make([]byte, 8*le.Uint64(tail)+sealBytes)
+	if f.read(seal, f.end-int64(len(seal))) != nil {
+		return false
+	}
+	sums, tail := seal[:len(seal)-sealBytes], seal[len(seal)-sealBytes:]
+	if le.Uint64(tail[40:]) != sealSum(seal[:len(seal)-8], commit) {
+		return false
+	}
+	f.seed, f.table, f.rows, f.live = le.Uint64(tail[8:]), int64(le.Uint64(tail[16:])), int64(le.Uint64(tail[24:])), int64(le.Uint64(tail[32:]))
+	f.sums, f.sealed = make([]atomic.Uint64, len(sums)/8), commit
+	for i := range f.sums {
+		f.sums[i].Store(le.Uint64(sums[8*i:]))
+	}
+	return true
+}

@@ -169,6 +169,11 @@ peers: ## Measure folds beside slipstream and WatchAll, and print the table (nee
 	internal/tools/bench/peers/build.sh .tmp/peers
 	$(GO) run ./internal/tools/bench -only peers -peers .tmp/peers $(FLAGS)
 
+.PHONY: read-bench
+read-bench: ## Measure Get beside LMDB and bbolt, on Linux (needs a C compiler); FLAGS='-rows 10000000' needs 20 GB of disk
+	./internal/tools/bench/peers/reads/build.sh .tmp/reads
+	.tmp/reads $(FLAGS)
+
 .PHONY: growth-bench
 growth-bench: ## Measure stores of 1M, 10M and 50M rows, and 200 folds in one process (needs 15 GB of disk)
 	$(GO) run ./internal/tools/bench -only growth -keys 1000000,10000000,50000000

@@ -47,10 +47,9 @@ type options struct {
 	place   string
 
 	// peers is the folder of the other systems' programs.
-	peers        string
+	peers, other string
 	reads, folds int
 	budget       int64
-	random       bool
 }
 
 func main() {
@@ -68,10 +67,10 @@ func main() {
 	flag.IntVar(&o.payload, "payload", 256, "artifacts: the values of the fold, in MiB")
 	flag.IntVar(&o.big, "big", 5120, "bigartifact: the values of the larger fold, in MiB; the smaller has a tenth")
 	flag.StringVar(&o.peers, "peers", "", "peers: the folder that peers/build.sh filled; without it only Go programs run")
+	flag.StringVar(&o.other, "other", "", "peers: this program as built from another version of fold, for a further column")
 	flag.IntVar(&o.reads, "reads", 500_000, "peers, growth: reads in each pass")
 	flag.IntVar(&o.folds, "folds", 200, "folds: folds in the process, which share the keys")
 	flag.Int64Var(&o.budget, "budget", 0, "peers: the store's memory budget in MiB; negative for a block cache of that size alone (0: the default)")
-	flag.BoolVar(&o.random, "random", false, "fill the bucket with values that do not compress")
 	flag.StringVar(&o.role, "role", "", "internal: what this process measures")
 	flag.StringVar(&o.url, "url", "", "internal: the server")
 	flag.StringVar(&o.bucket, "bucket", "", "internal: the bucket")
@@ -198,7 +197,7 @@ func (b *bench) childOf(ctx context.Context, program, role, dir string, more ...
 	args := []string{
 		"-role", role, "-url", b.url, "-dir", dir, "-keys", fmt.Sprint(b.o.keys), "-behind", fmt.Sprint(b.o.behind),
 		"-live", fmt.Sprint(b.o.seconds), "-bulk", fmt.Sprint(b.o.bulk), "-profile", b.o.profile,
-		"-reads", fmt.Sprint(b.o.reads), "-folds", fmt.Sprint(b.o.folds), fmt.Sprint("-budget=", b.o.budget), fmt.Sprint("-random=", b.o.random),
+		"-reads", fmt.Sprint(b.o.reads), "-folds", fmt.Sprint(b.o.folds), fmt.Sprint("-budget=", b.o.budget),
 	}
 	cmd := exec.CommandContext(ctx, program, slices.Concat(args, more)...)
 	cmd.Env = append(os.Environ(), b.env...)

@@ -68,6 +68,9 @@ func (t figures) print(columns []string) error {
 func (b *bench) peers(ctx context.Context) error {
 	steps := []string{"hydrate", "restart", "get", "live"}
 	sides := []side{{"fold", os.Args[0], nil, slices.Concat(steps, []string{"import"})}, {"watchall", os.Args[0], []string{"-role", "watchall"}, steps[:1]}}
+	if b.o.other != "" {
+		sides = append(sides, side{"other", b.o.other, nil, steps})
+	}
 	slip := filepath.Join(b.o.peers, "release", "slipbench")
 	if _, err := os.Stat(slip); err == nil {
 		sides = append(sides, side{"rocksdb", slip, nil, steps}, side{"rocksdb-window-0", slip, []string{"-window", "0"}, steps[3:]},

@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"encoding/base64"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -148,22 +150,16 @@ func serve(o options) error {
 	return s.Shutdown()
 }
 
-// randomNode makes routeOf fill the value with random letters, which do not compress.
-const randomNode = 0
-
-// routeOf returns key number i, of 25 bytes, and its value, of 200 bytes encoded.
+// routeOf returns key number i, of 25 bytes, and its value, of 200 bytes encoded. Like a router's row, the value has an address with a
+// UUID, a hash and a token, so it hardly compresses.
 func routeOf(i int, node byte) (string, []byte, error) {
 	m := &foldtestv1.Route{Tenant: fmt.Sprintf("t%08d", i/1000), Domain: fmt.Sprintf("d%08d", i), Port: 8080}
-	pad := make([]byte, 200)
-	for j := range pad {
-		pad[j] = 'a' + byte(i*7919+j*31)%26
+	var random [128]byte
+	for r, at := rand.NewPCG(uint64(node), uint64(i)), 0; at < len(random); at += 8 {
+		binary.LittleEndian.PutUint64(random[at:], r.Uint64())
 	}
-	if pad[0] = node; node == randomNode {
-		for j := range pad {
-			pad[j] = 'a' + byte(rand.IntN(26))
-		}
-	}
-	m.NodeId = string(pad[:200-proto.Size(m)-3])
+	text := fmt.Appendf(nil, "%c https://%x-%x-%x-%x-%x.tunnel.example sha256:%x ", node, random[:4], random[4:6], random[6:8], random[8:10], random[10:16], random[16:48])
+	m.NodeId = string(base64.RawURLEncoding.AppendEncode(text, random[48:])[:200-proto.Size(m)-3])
 	key, err := foldtestv1fold.RouteKey{Tenant: m.Tenant, Domain: m.Domain}.AppendKey(nil)
 	if err != nil {
 		return "", nil, err
@@ -175,9 +171,6 @@ func routeOf(i int, node byte) (string, []byte, error) {
 func fill(ctx context.Context, o options, js jetstream.JetStream) (result, error) {
 	if _, err := natskv.Open(ctx, js, bucketName, natskv.BucketConfig{}); err != nil {
 		return result{}, err
-	}
-	if o.random {
-		return publish(ctx, js, o.keys, fillOrder(o.keys), randomNode)
 	}
 	return publish(ctx, js, o.keys, fillOrder(o.keys), '0')
 }

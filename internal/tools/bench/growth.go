@@ -68,7 +68,7 @@ func applyRoutes(ctx context.Context, s store.Store, n, size int, order func(int
 
 // storeFill loads a store as a hydrate does, and reads it during and after the compactions that follow.
 func storeFill(ctx context.Context, o options) (r result, err error) {
-	figures := map[string]float64{}
+	figures, peak := map[string]float64{}, watchOwnMB()
 	err = inStore(o.dir, func(s store.Store) error {
 		m, x := startMeter(), firstPick
 		if err := applyRoutes(ctx, s, o.keys, fold.DefaultBulkMax, fillOrder(o.keys)); err != nil {
@@ -89,8 +89,8 @@ func storeFill(ctx context.Context, o options) (r result, err error) {
 		figures["settled-cpu-us"], figures["settle-s"] = m.done(o.keys).CPU/float64(o.keys)*1e6, time.Since(settling).Seconds()
 		return errors.Join(x.timeReads(o, "cold", figures, read), x.timeReads(o, "uniform", figures, read), x.timeReads(o, "zipf", figures, read))
 	})
-	figures["peak-mb"] = peakMB()
-	return result{Figures: figures, PeakMB: peakMB()}, err
+	figures["peak-mb"] = peak()
+	return result{Figures: figures, PeakMB: peak()}, err
 }
 
 // storeRestart opens a store and applies o.behind updates.
@@ -124,6 +124,7 @@ func (b *bench) manyFolds(ctx context.Context) error {
 // foldsRole hydrates o.folds folds of the bucket at once, and reads every row of each.
 func foldsRole(ctx context.Context, o options, js jetstream.JetStream) (result, error) {
 	var wg sync.WaitGroup
+	peak := watchOwnMB()
 	folds, errs := make([]*fold.Fold, o.folds), make([]error, o.folds)
 	r, err := watched(o, o.folds*o.keys, func() (*artifactPart, error) {
 		for i := range folds {
@@ -140,6 +141,7 @@ func foldsRole(ctx context.Context, o options, js jetstream.JetStream) (result, 
 		wg.Wait()
 		return nil, errors.Join(errs...)
 	})
+	r.PeakMB = peak()
 	for i := 0; i < len(folds) && err == nil; i++ {
 		err = folds[i].Close()
 	}

@@ -1,14 +1,13 @@
 package main
 
 import (
-	"bufio"
 	"fmt"
 	"maps"
 	"os"
 	"runtime"
 	"slices"
-	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 )
@@ -132,24 +131,41 @@ func cpuTime() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// peakMB is the largest resident memory so far, without what is mapped from files where the system tells.
+// statusMB returns a figure of /proc/self/status, or 0.
+func statusMB(name string) (mb float64) {
+	status, _ := os.ReadFile("/proc/self/status")
+	_, text, _ := strings.Cut(string(status), name+":")
+	_, _ = fmt.Sscan(text, &mb)
+	return mb / 1024
+}
+
+// peakMB is the largest resident memory so far.
 func peakMB() float64 {
-	f, err := os.Open("/proc/self/status")
-	if err != nil {
-		var u syscall.Rusage
-		if syscall.Getrusage(syscall.RUSAGE_SELF, &u) != nil {
-			return 0
-		}
-		return float64(u.Maxrss) / 1024
+	var u syscall.Rusage
+	if mb := statusMB("VmHWM"); mb > 0 || syscall.Getrusage(syscall.RUSAGE_SELF, &u) != nil {
+		return mb
 	}
-	defer func() { _ = f.Close() }()
-	for s := bufio.NewScanner(f); s.Scan(); {
-		if text, ok := strings.CutPrefix(s.Text(), "VmHWM:"); ok {
-			kb, _ := strconv.ParseFloat(strings.TrimSuffix(strings.TrimSpace(text), " kB"), 64)
-			return kb / 1024
-		}
+	return float64(u.Maxrss) / 1024
+}
+
+// watchOwnMB samples the resident memory without the files that are mapped from now on, whose pages belong to the page cache. stop
+// returns the largest sample.
+func watchOwnMB() (stop func() float64) {
+	program, peak := statusMB("RssFile"), make(chan float64)
+	if program == 0 {
+		return peakMB
 	}
-	return 0
+	go func() {
+		for most, tick := 0.0, time.Tick(50*time.Millisecond); ; {
+			most = max(most, program+statusMB("RssAnon"))
+			select {
+			case peak <- most:
+				return
+			case <-tick:
+			}
+		}
+	}()
+	return sync.OnceValue(func() float64 { return <-peak })
 }
 
 func median(values []float64) float64 {

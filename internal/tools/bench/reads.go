@@ -116,6 +116,8 @@ func hydratedRoutes(ctx context.Context, o options, js jetstream.JetStream, name
 
 // getRole measures RouteTable.Get from the start of a process.
 func getRole(ctx context.Context, o options, js jetstream.JetStream) (result, error) {
+	peak := watchOwnMB()
+	defer peak()
 	f, read, err := hydratedRoutes(ctx, o, js, bucketName, o.dir, nil)
 	if err != nil {
 		return result{}, err
@@ -134,5 +136,5 @@ func getRole(ctx context.Context, o options, js jetstream.JetStream) (result, er
 	one, err1 := readRate(o, 1, read)
 	two, err2 := readRate(o, 2, read)
 	figures["two-threads/one"] = two / one
-	return result{Figures: figures, PeakMB: peakMB()}, errors.Join(err1, err2, f.Close())
+	return result{Figures: figures, PeakMB: peak()}, errors.Join(err1, err2, f.Close())
 }

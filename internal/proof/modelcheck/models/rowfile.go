@@ -148,7 +148,7 @@ func rowFileMutations() (all []modelcheck.Mutation) {
 	add := func(name, property string, mutate func(*rowFileWorld)) {
 		w := newRowFileWorld()
 		mutate(&w)
-		all = append(all, modelcheck.MutationOf("row-file/"+name, w.model(), modelcheck.Options{}, property, 20))
+		all = append(all, modelcheck.MutationOf("row-file/"+name, w.model(), modelcheck.Options{}, property, 27))
 	}
 	rule := func(name, property string, mayRead func(written, done, asOf uint64) bool) {
 		add(name, property, func(w *rowFileWorld) { w.mayRead = mayRead })

@@ -98,7 +98,10 @@ func (db *DB[T]) open(ctx context.Context, dir string, opts []Option) (err error
 		}
 		return f, err
 	})
-	return err
+	if err != nil {
+		return err
+	}
+	return db.join(ctx)
 }
 
 // natsBuckets returns the default of Config.Buckets.

@@ -8,6 +8,7 @@ import (
 
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/objects"
+	"github.com/typedfold/fold/runtime/fleet"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -42,6 +43,7 @@ type Config struct {
 	artifacts     bool
 	artifactStore objects.Store // nil for NATS
 
+	member *fleet.Member
 	create bool
 	tables []runtime.TableConfig
 	also   []func(*runtime.Binder)

@@ -28,8 +28,8 @@ func OpenProjection[S, Tx, R any, P interface{ Base() *runtime.Fold }](
 ) (*Projection[P], error) {
 	c, p := new(Config), new(Projection[P])
 	err := configure(c, opts)
-	if err == nil && (c.create || c.also != nil || c.artifacts) {
-		err = errors.New("options CreateBucket, Also and Artifacts are for buckets")
+	if err == nil && (c.create || c.also != nil || c.artifacts || c.member != nil) {
+		err = errors.New("options CreateBucket, Also, Artifacts and Join are for buckets")
 	}
 	if err == nil {
 		p.Node, err = startNode(ctx, dir, c, func(error) error { return nil }, func(store runtime.Store) (_ *runtime.Fold, err error) {

@@ -19,7 +19,7 @@ type FleetStatus struct {
 	// Nodes is the size of the roster at the last heartbeat, which was at Heartbeat.
 	Nodes     uint64    `json:"nodes"`
 	Heartbeat time.Time `json:"heartbeat,omitzero"`
-	// Error is why the node is not a proper member, or empty.
+	// Error is why the node has not joined, or why its last heartbeat failed.
 	Error string `json:"error,omitempty"`
 	Hint  string `json:"hint,omitempty"`
 }

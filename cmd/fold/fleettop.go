@@ -34,7 +34,7 @@ var alertTexts = map[string]string{
 	"FoldStopped": "stopped", "FoldHookStuck": "stuck in a call", "FoldFlushFailing": "commits fail", "FoldWatchDown": "gets no updates",
 	"FoldBehind": "over a minute behind", "FoldMassDelete": "mass delete", "FoldMassChange": "mass change", "FoldRejected": "rejected keys",
 	"FoldUnmatched": "keys of no table", "FoldDiskLow": "disk low", "FoldUnconfirmed": "unconfirmed rows", "FoldAuditPending": "audit pending",
-	"FoldNotInFleet": "heartbeats fail",
+	"FoldNotInFleet": "not in the roster",
 }
 
 // causesOf returns at least one cause, the most urgent one first.

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/fold/problem"
 	"github.com/typedfold/fold/internal/sys/statuspage"
 	"github.com/typedfold/fold/runtime/foldhttp"
 )
@@ -107,7 +108,7 @@ func (t *target) print(out io.Writer) {
 		cli.Line(w, "  rejected", unlessZero(s.Rejected, "keys"))
 		cli.Line(w, "  unconfirmed", unlessZero(s.Unconfirmed, "rows"))
 		if s.Audit != nil {
-			cli.Line(w, "  audit", "pending ("+s.Audit.Why+")")
+			cli.Line(w, "  audit", "pending; "+problem.Audit(s.Audit.Why))
 		}
 		if s.Permit {
 			cli.Line(w, "  permit", "to adopt the bucket's log at the next start")
@@ -129,6 +130,9 @@ func (t *target) printFold(out io.Writer, f *foldhttp.FoldReport) {
 		cli.Line(w, "    runbook", p.Runbook)
 	}
 	cli.Line(w, "  process", fmt.Sprintf("%d on %s", t.Report.PID, t.Report.Host))
+	if m := f.Fleet; m != nil {
+		cli.Line(w, "  fleet", fmt.Sprintf("node %s, version %s", m.Name, m.Version))
+	}
 	cli.Line(w, "  revision", fmt.Sprintf("%d of %d, durable %d", f.Applied, f.Head, f.Durable))
 	cli.Line(w, "  behind for", elapsed(f.BehindSince, now))
 	cli.Line(w, "  busy", busyText(f, now))

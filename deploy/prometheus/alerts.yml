@@ -1,55 +1,107 @@
-# Add this file to rule_files. A process that is down reports nothing, so keep your own alert on up == 0.
+# Add this file to rule_files. fold:problem has a series for each node with a problem, which the board shows too. An alert counts
+# the nodes with one problem, and names up to five. With "offset", it counts only those that had it that long ago as well.
 groups:
   - name: fold
     rules:
-      - alert: FoldStopped
+      - record: fold:problem
         expr: fold_state{state="stopped"} == 1
-        for: 1m
+        labels: {problem: FoldStopped}
+      - record: fold:problem
+        expr: fold_flush_busy_seconds > 30
+        labels: {problem: FoldHookStuck}
+      - record: fold:problem
+        expr: fold_flush_failures > 0 unless ignoring (state) fold_state{state="stopped"} == 1
+        labels: {problem: FoldFlushFailing}
+      - record: fold:problem
+        expr: fold_behind_seconds > 60 and fold_flush_failures == 0 and ignoring (state) fold_state{state=~"live|hydrating"} == 1
+        labels: {problem: FoldBehind}
+      - record: fold:problem
+        expr: fold_watch_up == 0 unless ignoring (state) fold_state{state="stopped"} == 1
+        labels: {problem: FoldWatchDown}
+      - record: fold:problem
+        expr: fold_mass_delete_timestamp_seconds > 0 and time() - fold_mass_delete_timestamp_seconds < 900
+        labels: {problem: FoldMassDelete}
+      - record: fold:problem
+        expr: fold_rejected_keys > 0
+        labels: {problem: FoldRejected}
+      # increase() misses what a process counts before its first scrape. The other two terms find a new instance, and one that
+      # was restarted.
+      - record: fold:problem
+        expr: increase(fold_set_aside_total[15m]) > 0 or (fold_set_aside_total > 0 unless last_over_time(fold_set_aside_total[1h] offset 15m)) or (fold_set_aside_total > 0 and ignoring (part) resets(fold_flush_duration_seconds_count{part="commit"}[15m]) > 0)
+        labels: {problem: FoldSetAside}
+      - record: fold:problem
+        expr: increase(fold_unmatched_total[15m]) > 0 or (fold_unmatched_total > 0 unless last_over_time(fold_unmatched_total[1h] offset 15m)) or (fold_unmatched_total > 0 and ignoring (part) resets(fold_flush_duration_seconds_count{part="commit"}[15m]) > 0)
+        labels: {problem: FoldUnmatched}
+      - record: fold:problem
+        expr: fold_store_free_bytes < 512 * 2^20 or fold_store_free_bytes < fold_store_capacity_bytes / 20
+        labels: {problem: FoldDiskLow}
+      - record: fold:problem
+        expr: fold_export_at_risk == 1 or fold_export_failures >= 3
+        labels: {problem: FoldExportOld}
+      - record: fold:problem
+        expr: fold_unconfirmed_rows > 0
+        labels: {problem: FoldUnconfirmed}
+      - record: fold:problem
+        expr: fold_audit_pending == 1
+        labels: {problem: FoldAuditPending}
+      - record: fold:problem
+        expr: fold_fleet_joined == 0 and fold_watch_up == 1
+        labels: {problem: FoldNotInFleet}
+      - record: fold:problem
+        expr: last_over_time(fold_ready[1d]) and on (job, instance) up == 0
+        labels: {problem: FoldNodesMissing}
+
+      - alert: FoldStopped
+        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldStopped"} and fold:problem offset 1m)
         labels: {severity: critical}
         annotations:
-          summary: Fold {{ $labels.fold }} on {{ $labels.instance }} has stopped
+          summary: Fold {{ $labels.fold }} has stopped, on {{ $value }} of its nodes
+          nodes: &nodes '{{ range $i, $n := printf "count by (instance) (fold:problem{problem=%q, job=%q, fold=%q})" $labels.problem $labels.job $labels.fold | query | sortByLabel "instance" }}{{ if lt $i 5 }}{{ if $i }} {{ end }}{{ $n.Labels.instance }}{{ end }}{{ end }}'
           description: It serves stale reads. fold status shows the error and a hint.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldstopped
 
       - alert: FoldHookStuck
-        expr: fold_flush_busy_seconds > 30
+        expr: count by (job, bucket, fold, problem, part) (fold:problem{problem="FoldHookStuck"})
         labels: {severity: critical}
         annotations:
-          summary: Fold {{ $labels.fold }} on {{ $labels.instance }} is stuck in a {{ $labels.part }}
+          summary: Fold {{ $labels.fold }} is stuck in a {{ $labels.part }}, on {{ $value }} of its nodes
+          nodes: *nodes
           description: Nothing is applied until the call returns.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldhookstuck
 
       - alert: FoldFlushFailing
-        expr: fold_flush_failures > 0 unless ignoring (state) fold_state{state="stopped"} == 1
-        for: 1m
+        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldFlushFailing"} and fold:problem offset 1m)
         labels: {severity: critical}
         annotations:
-          summary: Fold {{ $labels.fold }} on {{ $labels.instance }} cannot commit
+          summary: Fold {{ $labels.fold }} cannot commit, on {{ $value }} of its nodes
+          nodes: *nodes
           description: A hook or the store keeps failing. fold status shows the error.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldflushfailing
 
       - alert: FoldBehind
-        expr: fold_behind_seconds > 60 and fold_flush_failures == 0 and ignoring (state) fold_state{state=~"live|hydrating"} == 1
+        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldBehind"})
         labels: {severity: warning}
         annotations:
-          summary: Fold {{ $labels.fold }} on {{ $labels.instance }} is more than a minute behind
+          summary: Fold {{ $labels.fold }} is more than a minute behind, on {{ $value }} of its nodes
+          nodes: *nodes
           description: It applies updates, but has a backlog.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldbehind
 
       - alert: FoldWatchDown
-        expr: fold_watch_up == 0 unless ignoring (state) fold_state{state="stopped"} == 1
-        for: 2m
+        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldWatchDown"} and fold:problem offset 2m)
         labels: {severity: critical}
         annotations:
-          summary: Fold {{ $labels.fold }} on {{ $labels.instance }} receives no updates
+          summary: Fold {{ $labels.fold }} receives no updates, on {{ $value }} of its nodes
+          nodes: *nodes
           description: NATS is unreachable, or a repair is running. Reads may be stale.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldwatchdown
 
       - alert: FoldMassDelete
-        expr: fold_mass_delete_timestamp_seconds > 0 and time() - fold_mass_delete_timestamp_seconds < 900
+        expr: count by (job, bucket, fold, problem, table) (fold:problem{problem="FoldMassDelete"})
         labels: {severity: critical}
         annotations:
-          summary: Fold {{ $labels.fold }} on {{ $labels.instance }} applied a mass delete in table {{ $labels.table }}
+          summary: Fold {{ $labels.fold }} applied a mass delete in table {{ $labels.table }}, on {{ $value }} of its nodes
+          nodes: *nodes
           description: If that was a mistake, put the rows back before the last artifact that has them is pruned.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldmassdelete
 
@@ -62,67 +114,86 @@ groups:
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldmasschange
 
       - alert: FoldRejected
-        expr: fold_rejected_keys > 0
-        for: 1m
+        expr: count by (job, bucket, fold, problem, table) (fold:problem{problem="FoldRejected"} and fold:problem offset 1m)
         labels: {severity: warning}
         annotations:
-          summary: Fold {{ $labels.fold }} on {{ $labels.instance }} has rejected values in table {{ $labels.table }}
+          summary: Fold {{ $labels.fold }} has rejected values in table {{ $labels.table }}, on {{ $value }} of its nodes
+          nodes: *nodes
           description: These rows are stale or missing. /rejected lists their keys.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldrejected
 
-      # increase() misses what a process counts before its first scrape. The other two terms find a new instance, and one that
-      # was restarted.
       - alert: FoldSetAside
-        expr: increase(fold_set_aside_total[15m]) > 0 or (fold_set_aside_total > 0 unless last_over_time(fold_set_aside_total[1h] offset 15m)) or (fold_set_aside_total > 0 and ignoring (part) resets(fold_flush_duration_seconds_count{part="commit"}[15m]) > 0)
+        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldSetAside"})
         labels: {severity: warning}
         annotations:
-          summary: Projection {{ $labels.fold }} on {{ $labels.instance }} has set records aside
+          summary: Projection {{ $labels.fold }} has set records aside, on {{ $value }} of its nodes
+          nodes: *nodes
           description: They have no effect on its rows. /rejected lists their numbers.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldsetaside
 
       - alert: FoldUnmatched
-        expr: increase(fold_unmatched_total[15m]) > 0 or (fold_unmatched_total > 0 unless last_over_time(fold_unmatched_total[1h] offset 15m)) or (fold_unmatched_total > 0 and ignoring (part) resets(fold_flush_duration_seconds_count{part="commit"}[15m]) > 0)
+        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldUnmatched"})
         labels: {severity: info}
         annotations:
-          summary: Fold {{ $labels.fold }} on {{ $labels.instance }} receives keys of no table
+          summary: Fold {{ $labels.fold }} receives keys of no table, on {{ $value }} of its nodes
+          nodes: *nodes
           description: A writer uses another schema. The status page shows the keys.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldunmatched
 
       - alert: FoldDiskLow
-        expr: fold_store_free_bytes < 512 * 2^20 or fold_store_free_bytes < fold_store_capacity_bytes / 20
-        for: 1m
+        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldDiskLow"} and fold:problem offset 1m)
         labels: {severity: warning}
         annotations:
-          summary: Fold {{ $labels.fold }} on {{ $labels.instance }} is running out of disk
+          summary: Fold {{ $labels.fold }} is running out of disk, on {{ $value }} of its nodes
+          nodes: *nodes
           description: Less than 5% or 512 MiB is free. By default, commits fail below 256 MiB.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#folddisklow
 
       - alert: FoldExportOld
-        expr: fold_export_at_risk == 1 or fold_export_failures >= 3
-        for: 1m
+        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldExportOld"} and fold:problem offset 1m)
         labels: {severity: warning}
         annotations:
-          summary: Fold {{ $labels.fold }} on {{ $labels.instance }} has no recent export
+          summary: Fold {{ $labels.fold }} has no recent export, on {{ $value }} of its nodes
+          nodes: *nodes
           description: A node that falls behind the bucket's retention may not be restorable.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldexportold
 
       - alert: FoldUnconfirmed
-        expr: fold_unconfirmed_rows > 0
-        for: 5m
+        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldUnconfirmed"} and fold:problem offset 5m)
         labels: {severity: warning}
         annotations:
-          summary: Fold {{ $labels.fold }} on {{ $labels.instance }} serves rows that may have been deleted or changed
+          summary: Fold {{ $labels.fold }} serves rows that may have been deleted or changed, on {{ $value }} of its nodes
+          nodes: *nodes
           description: It missed updates that the bucket has evicted. An artifact from another node settles them.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldunconfirmed
 
       - alert: FoldAuditPending
-        expr: fold_audit_pending == 1
-        for: 1h
+        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldAuditPending"} and fold:problem offset 1h)
         labels: {severity: warning}
         annotations:
-          summary: Fold {{ $labels.fold }} on {{ $labels.instance }} has had a pending audit for an hour
+          summary: Fold {{ $labels.fold }} has had a pending audit for an hour, on {{ $value }} of its nodes
+          nodes: *nodes
           description: It may have missed a delete.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldauditpending
+
+      - alert: FoldNotInFleet
+        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldNotInFleet"} and fold:problem offset 5m)
+        labels: {severity: warning}
+        annotations:
+          summary: Fold {{ $labels.fold }} has not joined its fleet, on {{ $value }} of its nodes
+          nodes: *nodes
+          description: fold wait may not wait for these nodes. fold status shows the reason.
+          runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldnotinfleet
+
+      # The roster has more nodes than are scraped, or else a target that had a fold is down.
+      - alert: FoldNodesMissing
+        expr: min by (bucket) (fold_fleet_nodes) - count by (bucket) (fold_fleet_joined) > 0 or count by (bucket) (fold:problem{problem="FoldNodesMissing"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Bucket {{ $labels.bucket }} is missing {{ $value }} of its nodes
+          description: They are dead, or cut off and serving old rows. fold top --bucket names them.
+          runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldnodesmissing
 
   - name: nova
     rules:

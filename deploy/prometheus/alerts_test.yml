@@ -13,9 +13,10 @@ tests:
       - alertname: FoldStopped
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {instance: a, fold: edge, state: stopped, severity: critical}
+          - exp_labels: {problem: FoldStopped, fold: edge, severity: critical}
             exp_annotations:
-              summary: Fold edge on a has stopped
+              summary: Fold edge has stopped, on 1 of its nodes
+              nodes: a
               description: It serves stale reads. fold status shows the error and a hint.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldstopped
 
@@ -29,9 +30,10 @@ tests:
       - alertname: FoldHookStuck
         eval_time: 45s
         exp_alerts:
-          - exp_labels: {instance: a, fold: edge, part: hook, severity: critical}
+          - exp_labels: {problem: FoldHookStuck, fold: edge, part: hook, severity: critical}
             exp_annotations:
-              summary: Fold edge on a is stuck in a hook
+              summary: Fold edge is stuck in a hook, on 1 of its nodes
+              nodes: a
               description: Nothing is applied until the call returns.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldhookstuck
 
@@ -47,9 +49,10 @@ tests:
       - alertname: FoldFlushFailing
         eval_time: 1m15s
         exp_alerts:
-          - exp_labels: {instance: a, fold: edge, severity: critical}
+          - exp_labels: {problem: FoldFlushFailing, fold: edge, severity: critical}
             exp_annotations:
-              summary: Fold edge on a cannot commit
+              summary: Fold edge cannot commit, on 1 of its nodes
+              nodes: a
               description: A hook or the store keeps failing. fold status shows the error.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldflushfailing
 
@@ -68,9 +71,10 @@ tests:
       - alertname: FoldBehind
         eval_time: 1m15s
         exp_alerts:
-          - exp_labels: {instance: a, fold: edge, severity: warning}
+          - exp_labels: {problem: FoldBehind, fold: edge, severity: warning}
             exp_annotations:
-              summary: Fold edge on a is more than a minute behind
+              summary: Fold edge is more than a minute behind, on 1 of its nodes
+              nodes: a
               description: It applies updates, but has a backlog.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldbehind
 
@@ -86,9 +90,10 @@ tests:
       - alertname: FoldWatchDown
         eval_time: 2m15s
         exp_alerts:
-          - exp_labels: {instance: a, fold: edge, severity: critical}
+          - exp_labels: {problem: FoldWatchDown, fold: edge, severity: critical}
             exp_annotations:
-              summary: Fold edge on a receives no updates
+              summary: Fold edge receives no updates, on 1 of its nodes
+              nodes: a
               description: NATS is unreachable, or a repair is running. Reads may be stale.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldwatchdown
 
@@ -102,9 +107,10 @@ tests:
       - alertname: FoldMassDelete
         eval_time: 1m
         exp_alerts:
-          - exp_labels: {instance: a, fold: edge, table: Route, severity: critical}
+          - exp_labels: {problem: FoldMassDelete, fold: edge, table: Route, severity: critical}
             exp_annotations:
-              summary: Fold edge on a applied a mass delete in table Route
+              summary: Fold edge applied a mass delete in table Route, on 1 of its nodes
+              nodes: a
               description: If that was a mistake, put the rows back before the last artifact that has them is pruned.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldmassdelete
 
@@ -136,9 +142,10 @@ tests:
       - alertname: FoldRejected
         eval_time: 1m15s
         exp_alerts:
-          - exp_labels: {instance: a, fold: edge, table: Route, severity: warning}
+          - exp_labels: {problem: FoldRejected, fold: edge, table: Route, severity: warning}
             exp_annotations:
-              summary: Fold edge on a has rejected values in table Route
+              summary: Fold edge has rejected values in table Route, on 1 of its nodes
+              nodes: a
               description: These rows are stale or missing. /rejected lists their keys.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldrejected
 
@@ -152,9 +159,10 @@ tests:
       - alertname: FoldSetAside
         eval_time: 1m
         exp_alerts:
-          - exp_labels: {instance: a, fold: ledger, severity: warning}
+          - exp_labels: {problem: FoldSetAside, fold: ledger, severity: warning}
             exp_annotations:
-              summary: Projection ledger on a has set records aside
+              summary: Projection ledger has set records aside, on 1 of its nodes
+              nodes: a
               description: They have no effect on its rows. /rejected lists their numbers.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldsetaside
 
@@ -168,9 +176,10 @@ tests:
       - alertname: FoldUnmatched
         eval_time: 21m
         exp_alerts:
-          - exp_labels: {instance: a, fold: edge, severity: info}
+          - exp_labels: {problem: FoldUnmatched, fold: edge, severity: info}
             exp_annotations:
-              summary: Fold edge on a receives keys of no table
+              summary: Fold edge receives keys of no table, on 1 of its nodes
+              nodes: a
               description: A writer uses another schema. The status page shows the keys.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldunmatched
 
@@ -185,7 +194,7 @@ tests:
       - {series: 'fold_set_aside_total{instance="c"}', values: 1x3 stale _x5 1x30}
       - {series: 'fold_unmatched_total{instance="c"}', values: 1x3 stale _x5 1x30}
     promql_expr_test:
-      - expr: count by (instance) (ALERTS{alertname=~"FoldSetAside|FoldUnmatched"})
+      - expr: count by (instance) (fold:problem{problem=~"FoldSetAside|FoldUnmatched"})
         eval_time: 21m
         exp_samples: [{labels: '{instance="a"}', value: 2}, {labels: '{instance="b"}', value: 2}]
       - {expr: 'ALERTS{alertname=~"FoldSetAside|FoldUnmatched"}', eval_time: 19m}
@@ -203,17 +212,19 @@ tests:
       - alertname: FoldDiskLow
         eval_time: 1m15s
         exp_alerts:
-          - exp_labels: {instance: a, fold: edge, severity: warning}
+          - exp_labels: {problem: FoldDiskLow, fold: edge, severity: warning}
             exp_annotations:
-              summary: Fold edge on a is running out of disk
+              summary: Fold edge is running out of disk, on 1 of its nodes
+              nodes: a
               description: Less than 5% or 512 MiB is free. By default, commits fail below 256 MiB.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#folddisklow
       - alertname: FoldDiskLow
         eval_time: 5m
         exp_alerts:
-          - exp_labels: {instance: a, fold: edge, severity: warning}
+          - exp_labels: {problem: FoldDiskLow, fold: edge, severity: warning}
             exp_annotations:
-              summary: Fold edge on a is running out of disk
+              summary: Fold edge is running out of disk, on 1 of its nodes
+              nodes: a
               description: Less than 5% or 512 MiB is free. By default, commits fail below 256 MiB.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#folddisklow
 
@@ -229,17 +240,19 @@ tests:
       - alertname: FoldExportOld
         eval_time: 1m15s
         exp_alerts:
-          - exp_labels: {instance: a, fold: edge, severity: warning}
+          - exp_labels: {problem: FoldExportOld, fold: edge, severity: warning}
             exp_annotations:
-              summary: Fold edge on a has no recent export
+              summary: Fold edge has no recent export, on 1 of its nodes
+              nodes: a
               description: A node that falls behind the bucket's retention may not be restorable.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldexportold
       - alertname: FoldExportOld
         eval_time: 5m
         exp_alerts:
-          - exp_labels: {instance: a, fold: edge, severity: warning}
+          - exp_labels: {problem: FoldExportOld, fold: edge, severity: warning}
             exp_annotations:
-              summary: Fold edge on a has no recent export
+              summary: Fold edge has no recent export, on 1 of its nodes
+              nodes: a
               description: A node that falls behind the bucket's retention may not be restorable.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldexportold
 
@@ -252,9 +265,10 @@ tests:
       - alertname: FoldUnconfirmed
         eval_time: 5m15s
         exp_alerts:
-          - exp_labels: {instance: a, fold: edge, severity: warning}
+          - exp_labels: {problem: FoldUnconfirmed, fold: edge, severity: warning}
             exp_annotations:
-              summary: Fold edge on a serves rows that may have been deleted or changed
+              summary: Fold edge serves rows that may have been deleted or changed, on 1 of its nodes
+              nodes: a
               description: It missed updates that the bucket has evicted. An artifact from another node settles them.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldunconfirmed
 
@@ -267,11 +281,54 @@ tests:
       - alertname: FoldAuditPending
         eval_time: 1h15s
         exp_alerts:
-          - exp_labels: {instance: a, fold: edge, severity: warning}
+          - exp_labels: {problem: FoldAuditPending, fold: edge, severity: warning}
             exp_annotations:
-              summary: Fold edge on a has had a pending audit for an hour
+              summary: Fold edge has had a pending audit for an hour, on 1 of its nodes
+              nodes: a
               description: It may have missed a delete.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldauditpending
+
+  # One alert for three nodes. d and e restart one after the other, which is no outage.
+  - interval: 1m
+    input_series:
+      - {series: 'fold_watch_up{instance="a", fold="edge"}', values: 1x9 0x9}
+      - {series: 'fold_watch_up{instance="b", fold="edge"}', values: 1x9 0x9}
+      - {series: 'fold_watch_up{instance="c", fold="edge"}', values: 1x9 0x9}
+      - {series: 'fold_watch_up{instance="d", fold="edge"}', values: 1 0 0 1x16}
+      - {series: 'fold_watch_up{instance="e", fold="edge"}', values: 1x2 0 0 1x14}
+    alert_rule_test:
+      - {alertname: FoldWatchDown, eval_time: 4m30s}
+      - alertname: FoldWatchDown
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {problem: FoldWatchDown, fold: edge, severity: critical}
+            exp_annotations:
+              summary: Fold edge receives no updates, on 3 of its nodes
+              nodes: a b c
+              description: NATS is unreachable, or a repair is running. Reads may be stale.
+              runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldwatchdown
+
+  # At 2m, b of "edge" leaves cleanly, b of "fleet" vanishes, the target of "alone" goes down, and c loses its name.
+  - interval: 1m
+    input_series:
+      - {series: 'fold_fleet_nodes{instance="a", bucket="edge"}', values: 2x2 1x9}
+      - {series: 'fold_fleet_joined{instance="a", bucket="edge"}', values: 1x12}
+      - {series: 'fold_fleet_joined{instance="b", bucket="edge"}', values: 1 1 stale}
+      - {series: 'fold_fleet_nodes{instance="a", bucket="fleet"}', values: 2x12}
+      - {series: 'fold_fleet_joined{instance="a", bucket="fleet"}', values: 1x12}
+      - {series: 'fold_fleet_joined{instance="b", bucket="fleet"}', values: 1 1 stale}
+      - {series: 'fold_ready{instance="d", bucket="alone"}', values: 1 1 stale}
+      - {series: 'up{instance="d"}', values: 1 1 0x10}
+      - {series: 'fold_fleet_joined{instance="c", bucket="twins"}', values: 1 1 0x10}
+      - {series: 'fold_watch_up{instance="c", bucket="twins"}', values: 1x12}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 6m}
+      - expr: count by (alertname, bucket) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="FoldNodesMissing", bucket="fleet"}', value: 1}
+          - {labels: '{alertname="FoldNodesMissing", bucket="alone"}', value: 1}
+          - {labels: '{alertname="FoldNotInFleet", bucket="twins"}', value: 1}
 
   - interval: 15s
     input_series:

@@ -51,6 +51,7 @@ type world struct {
 	t      testing.TB
 	ctx    context.Context
 	srv    *natstest.Server
+	url    string
 	js     jetstream.JetStream
 	bucket *natskv.Bucket
 	*Fleet
@@ -58,6 +59,7 @@ type world struct {
 
 func newWorld(t testing.TB, cfg natskv.BucketConfig) *world {
 	w := &world{t: t, ctx: within(t, 3*time.Minute), srv: natstest.New(t)}
+	w.url = w.srv.URL()
 	w.js = w.connect()
 	w.create(cfg)
 	return w
@@ -72,7 +74,7 @@ func (w *world) create(cfg natskv.BucketConfig) {
 }
 
 func (w *world) connect() jetstream.JetStream {
-	nc, err := w.srv.Connect(nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond), nats.RetryOnFailedConnect(true))
+	nc, err := natstest.Connect(w.url, nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond), nats.RetryOnFailedConnect(true))
 	check(w.t, err)
 	w.t.Cleanup(nc.Close)
 	js, err := jetstream.New(nc)
@@ -109,6 +111,7 @@ type nodeConfig struct {
 	labels map[string]string
 	bucket string
 	store  store.Store
+	alone  bool // it does not join
 }
 
 type gatedStore struct {
@@ -142,7 +145,9 @@ func (w *world) start(name string, c nodeConfig) *testNode {
 	n.Fold, err = b.Start(w.ctx)
 	check(w.t, err)
 	w.t.Cleanup(func() { check(w.t, n.Close()) })
-	check(w.t, Join(w.ctx, js, bucket.Name(), n.Fold, Member{Name: name, Labels: c.labels, Logger: c.Logger}))
+	if !c.alone {
+		check(w.t, Join(w.ctx, js, bucket.Name(), n.Fold, Member{Name: name, Labels: c.labels, Logger: c.Logger}))
+	}
 	return n
 }
 

@@ -20,9 +20,11 @@ const rejectedOnPage = 10
 
 func newPage() *statuspage.Page {
 	return statuspage.New("fold status", pageBody, map[string]any{
-		"age":   func(t time.Time) string { return duration(time.Since(t)) },
-		"clock": func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
-		"key":   visible,
+		"age":     func(t time.Time) string { return duration(time.Since(t)) },
+		"clock":   func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
+		"key":     visible,
+		"outcome": outcome,
+		"seconds": wholeSeconds,
 	})
 }
 

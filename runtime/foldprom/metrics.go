@@ -3,10 +3,12 @@ package foldprom
 import (
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/typedfold/fold/internal/sys/buildinfo"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -107,6 +109,18 @@ var metrics = []metric{
 		}
 	}),
 
+	define("fold_build_info", "1, with the versions of the program and of the fold library.", versions, "version", "library"),
+	define("fold_fleet_joined", "1 if the node's last heartbeat succeeded.", func(s *scrape) {
+		if s.Fleet != nil {
+			s.set(flag(s.Fleet.Error == ""))
+		}
+	}),
+	define("fold_fleet_nodes", "Nodes in the roster at that heartbeat, dead ones included.", func(s *scrape) {
+		if s.Fleet != nil && s.Fleet.Error == "" {
+			s.set(float64(s.Fleet.Nodes))
+		}
+	}),
+
 	define("fold_export_age_seconds", "Age of the newest published artifact.", func(s *scrape) {
 		if s.export != nil && s.export.Outlook.HasNewest {
 			s.set(age(s.export.Outlook.Newest.Manifest.Created))
@@ -131,6 +145,16 @@ func states(s *scrape) {
 	} {
 		s.set(flag(s.State == state), string(state))
 	}
+}
+
+var buildVersions = sync.OnceValues(buildinfo.Versions)
+
+func versions(s *scrape) {
+	program, library := buildVersions()
+	if s.Fleet != nil {
+		program = strings.ToValidUTF8(s.Fleet.Version, "\uFFFD")
+	}
+	s.set(1, program, library)
 }
 
 func busy(s *scrape) {

@@ -46,7 +46,7 @@ func Of(f *fold.Status, now time.Time) []Problem {
 		p.add("FoldDiskLow", "make room on the file system of "+s.Path, "%s free of %s", statuspage.Bytes(s.FreeBytes), statuspage.Bytes(s.TotalBytes))
 	}
 	if m := f.Fleet; m != nil && m.Error != "" && f.WatchUp {
-		p.add("FoldNotInFleet", cmp.Or(m.Hint, "the node keeps trying"), "the node is not a proper member of its fleet: %s", m.Error)
+		p.add("FoldNotInFleet", cmp.Or(m.Hint, "the node keeps trying"), "the node has not joined its fleet: %s", m.Error)
 	}
 	switch {
 	case f.Unconfirmed > 0:

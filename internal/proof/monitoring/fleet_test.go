@@ -180,6 +180,7 @@ func startFleet(t *testing.T) (*httptest.Server, map[string]node) {
 		"recreated": startNode(t, sealed, fold.Options{}, nil),
 		"misused":   startNode(t, kvtest.Limits{MaxAge: time.Hour}, fold.Options{}, nil),
 	}
+	nodes["healthy"].ReportFleet(fold.FleetStatus{Name: "edge-1", Version: "v1.4.2", Nodes: 5, Labels: map[string]string{"region": markup}})
 	nova, _ := startNova(t)
 	h := foldhttp.New(foldhttp.Options{Gatherer: nova})
 	for name, n := range nodes {

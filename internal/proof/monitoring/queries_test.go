@@ -65,7 +65,7 @@ func (q query) legendLabels() (names []string) {
 func (q query) missing(scrape string) (names []string) {
 	const target = `,instance="a",job="a"`
 	used := ""
-	for _, selector := range matches(`\b((?:fold|nova)_\w+)(\{.*?\})?`, q.Expr) {
+	for _, selector := range matches(`\b((?:fold|nova)[_:]\w+)(\{.*?\})?`, q.Expr) {
 		series := matches(`(?m)^`+selector[1]+`[{ ].*`, scrape)
 		if series == nil {
 			names = append(names, selector[1])
@@ -106,7 +106,14 @@ func TestFleet(t *testing.T) {
 	})
 	t.Run("queries", func(t *testing.T) {
 		all := boardQueries(t)
-		for _, rule := range strings.Split(read(t, "deploy/prometheus/alerts.yml"), "- alert: ")[1:] {
+		rules, scrape := read(t, "deploy/prometheus/alerts.yml"), scrape
+		for _, m := range matches(`record: fold:problem\n +expr: (.*)\n +labels: \{problem: (\w+)`, rules) {
+			all = append(all, query{Expr: m[1]})
+			for _, series := range matches(`(?m)^`+matches(`fold_\w+`, m[1])[0][0]+`\{(.*)`, scrape) {
+				scrape += fmt.Sprintf("fold:problem{problem=%q,%s\n", m[2], series[1])
+			}
+		}
+		for _, rule := range strings.Split(rules, "- alert: ")[1:] {
 			all = append(all, query{matches(`expr: (.*)`, rule)[0][1], rule})
 			if name := strings.Fields(rule)[0]; !strings.Contains(rule, "#"+strings.ToLower(name)+"\n") || !strings.Contains(reference, name) {
 				t.Errorf("%s has no link to its runbook section, or is not documented", name)
@@ -128,7 +135,11 @@ func TestFleet(t *testing.T) {
 			if strings.Contains(page, "<img") || strings.Contains(page, "\u202e") {
 				t.Errorf("%s has a key as markup", route)
 			}
-			for _, want := range []string{"route.t." + html.EscapeString(markup), "150 keys", "hook of Route", "Last repair", "Newest export"} {
+			if jargon := matches(`listing_truth|plan_repair|\d{18}|\.\d+Z`, page); jargon != nil {
+				t.Errorf("%s has %q", route, jargon)
+			}
+			for _, want := range []string{"route.t." + html.EscapeString(markup), "150 keys", "hook of Route", "Last repair", "Newest export",
+				"deleted and created again", "edge-1, one of 5", "region=" + html.EscapeString(markup)} {
 				if !strings.Contains(page, want) {
 					t.Errorf("%s lacks %q:\n%s", route, want, page)
 				}
@@ -146,6 +157,8 @@ func wantValues(t *testing.T, scrape string) {
 		{"fold_flush_duration_seconds_sum", `"healthy",part="commit"`, positive},
 		{"fold_store_free_bytes", `"healthy"`, positive},
 		{"fold_mass_delete_timestamp_seconds", `"healthy",table="Route"`, "0"},
+		{"fold_fleet_nodes", `"healthy"`, "5"},
+		{"fold_build_info", `"healthy",library=".+",version="v1.4.2"`, "1"},
 		{"fold_ready", `"stuck"`, "0"},
 		{"fold_watch_up", `"stuck"`, "1"},
 		{"fold_behind_seconds", `"stuck"`, positive},

@@ -114,7 +114,7 @@ var belowRuntime = []string{
 	"runtime/schema", "runtime/store", "runtime/artifact", "runtime/artifact/objects", "runtime/repair",
 }
 
-var belowMetrics = append([]string{"runtime", "runtime/artifact/rounds", "runtime/artifact/transport", "runtime/lease"}, belowRuntime...)
+var belowMetrics = append([]string{"runtime", "internal/sys/buildinfo", "runtime/artifact/rounds", "runtime/artifact/transport", "runtime/lease"}, belowRuntime...)
 
 // cloudStores are the packages of object stores. Only they may pull in Go CDK and cloud SDKs; a main imports those that
 // it opens.

@@ -1,0 +1,33 @@
+package fold
+
+import (
+	"context"
+	"errors"
+
+	"github.com/typedfold/fold/runtime/fleet"
+)
+
+// Join makes the node a member of its bucket's fleet, which package fleet, fold wait, fold top --bucket and fold verify
+// --fleet then reach through NATS. The name must be unique; "" is the host's name. Labels select nodes, and may be nil.
+//
+// If NATS is down or denies the role "node" of fold permissions, the node runs on and keeps trying. The option has no effect
+// with Config.Buckets.
+func Join(name string, labels map[string]string) Option {
+	return func(c *Config) { c.member = &fleet.Member{Name: name, Labels: labels} }
+}
+
+// join joins the fleet if the options ask for it. It closes the node if the name or a label is invalid.
+func (db *DB[T]) join(ctx context.Context) error {
+	c := db.cfg
+	if c.member == nil || db.nc == nil {
+		return nil
+	}
+	js, err := jetStream(db.nc, c.Domain)
+	if c.member.Logger = c.Logger; err == nil {
+		err = fleet.Join(ctx, js, c.BucketName, db.Fold, *c.member)
+	}
+	if err != nil {
+		return errors.Join(err, db.Close())
+	}
+	return nil
+}

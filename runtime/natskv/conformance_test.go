@@ -17,6 +17,7 @@ import (
 )
 
 func TestConformance(t *testing.T) {
+	testkit.Long(t)
 	kvtest.RunConformance(t, func(t *testing.T) kvtest.Target {
 		return target(t, natskv.BucketConfig{MarkerTTL: time.Minute}, kvtest.Capabilities{TTL: true, AgeOut: true, PurgeMarkers: true})
 	})

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -27,7 +29,9 @@ func TestServersWriteThroughAnElection(t *testing.T) {
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		t.Parallel()
 		leader, followers := replicatedOn(t, v)
-		r := rigOn(t, natskv.ConnectOptions{URL: followers[0].URL()}, natskv.BucketConfig{Timeout: 2 * time.Minute})
+		// With other servers to try, a long election makes one write reconnect, which leaves the other's outcome unknown.
+		stay := natskv.ConnectOptions{URL: followers[0].URL(), Extra: []nats.Option{nats.IgnoreDiscoveredServers()}}
+		r := rigOn(t, stay, natskv.BucketConfig{Timeout: 2 * time.Minute})
 		leader.Kill()
 		followers[1].Stop()
 		wantErr(t, poll(bounded(t), func() (bool, error) { // until the last server has noticed

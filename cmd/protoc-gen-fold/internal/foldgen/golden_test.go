@@ -27,6 +27,7 @@ const testdata = "../testdata"
 // TestGolden generates each case of testdata and compares with what is committed there, which package golden compiles
 // and runs.
 func TestGolden(t *testing.T) {
+	testkit.Long(t)
 	cases, err := filepath.Glob(filepath.Join(testdata, "*", "proto"))
 	if err != nil || len(cases) == 0 {
 		t.Fatalf("no cases in %s: %v", testdata, err)

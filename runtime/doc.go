@@ -1,4 +1,9 @@
-// Package fold keeps a local, durable, typed copy of a NATS JetStream key-value bucket.
+// Package fold, at path runtime, is the layer below the module's root package, for generated code and special needs.
+// Start with Open in the root package, which has the defaults for production. Use this one for another store, a writer without
+// a local copy, or the options and errors that the root does not name. Beside the root, import it as runtime.
+//
+// Unlike Open, the zero [Options] stop a fold after 16 failed commits and when updates that it missed were evicted, and keep
+// no journal. Start does not wait for a first load or open a socket, and a [Writer] does not wait for a fold.
 //
 // A table is a protobuf message with the options of fold/v1/options.proto. For each table, protoc-gen-fold generates a
 // key type, a table, a writer and a Register function on top of the generic types of this package.
@@ -46,7 +51,7 @@
 // The following names are exported for the output of protoc-gen-fold. Programs use the generated wrappers instead.
 //
 //   - Table descriptions: [Desc], [DescConfig], [NewDesc], [DescOf], [FillDescOf] and the SupportsGen constants.
-//   - Registration: the Register functions, [HooksOf] and [CallHook].
+//   - Registration: the Register functions, [HooksOf] and [CallHook]; [NewSchema], [Binder] and the Bind functions.
 //   - Key encoding: the Append, Read and Then functions, [KeyWriter], [WriteKey], [KeyReader], [ParsedKey], [EnumValue],
 //     [NewPrefix] and [PrefixOf].
 //   - Key fields: [KeyFields], [RequiredFields], [RequireKeyFields], [FieldsKey], [KeyFiller], [FillKey] and [SetKeyField].

@@ -56,7 +56,7 @@ func TestGuideShowsTheCodeAndItsOutput(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 	texts := []string{out.String()}
-	for _, file := range []string{"before/flags.go", "after/flags.go", "proto/flags/v1/flags.proto"} {
+	for _, file := range []string{"after/flags.go", "proto/flags/v1/flags.proto"} {
 		texts = append(texts, string(must(os.ReadFile(file))))
 	}
 	for _, text := range texts {

@@ -1,10 +1,10 @@
 // Package keyenc encodes values as single NATS tokens. Every value has exactly one token, and
 // decoders reject any token that the encoder would not produce. With ordered encodings, keys sort
-// like their value tuples when '.' is treated as 0x00.
+// like their value tuples when '.' is treated as 0x00. It is not for applications, which use the
+// generated key types.
 //
 // Encoders append to dst and cannot fail unless documented. Decoder errors are of type *TokenError.
-// A decoded string without escapes aliases the token. All functions are pure and safe for
-// concurrent use.
+// A decoded string without escapes aliases the token. All functions are pure and safe for concurrent use.
 package keyenc
 
 import (

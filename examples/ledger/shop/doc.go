@@ -1,2 +1,2 @@
-// Package shop confirms each order by email, as docs/guides/projections.md shows.
+// Package shop confirms each order by email, as docs/guides/projections.md describes.
 package shop

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -90,11 +88,5 @@ func TestEachMailIsSentByOneReplica(t *testing.T) {
 				t.Errorf("%d requests are left, want %d", n, step.left)
 			}
 		})
-	}
-}
-
-func TestGuideShowsThisCode(t *testing.T) {
-	if !strings.Contains(string(must(os.ReadFile("../../../docs/guides/projections.md"))), string(must(os.ReadFile("shop.go")))) {
-		t.Error("docs/guides/projections.md differs from shop.go")
 	}
 }

@@ -22,16 +22,21 @@ func TestEveryErrorIsDocumented(t *testing.T) {
 			documented[name] = true
 		}
 	}
-	exported := map[string]bool{} // the root package and runtime are both named fold
+	exported := map[string]bool{}
 	for at, p := range packages(t) {
 		if p.Name == "main" || under(at, "examples", "gen") || slices.Contains(strings.Split(at, "/"), "internal") {
 			continue
 		}
+		// The page calls package runtime by its folder, and lists a shared name under the first package that has it.
+		qualifiers := map[string][]string{"runtime": {"runtime", "fold"}, "runtime/kv": {"kv", "runtime", "fold"}}[at]
+		if qualifiers == nil {
+			qualifiers = []string{p.Name}
+		}
 		for _, name := range exportedErrors(t, p) {
-			if name = p.Name + "." + name; !documented[name] {
-				t.Errorf("%s lacks %s", page, name)
+			if !slices.ContainsFunc(qualifiers, func(q string) bool { return documented[q+"."+name] }) {
+				t.Errorf("%s lacks %s.%s", page, qualifiers[0], name)
 			}
-			exported[name] = true
+			exported[qualifiers[0]+"."+name] = true
 		}
 	}
 	for name := range documented {

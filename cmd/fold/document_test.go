@@ -49,11 +49,11 @@ func TestDocumentOfArtifacts(t *testing.T) {
 	}
 }
 
-// reference returns the text of the command's reference pages.
+// reference returns the text of the command's reference pages, and of the samples that they link to.
 func reference(t *testing.T) (text string) {
 	t.Helper()
-	for _, page := range []string{"fold.md", "fold-json.md"} {
-		b, err := os.ReadFile("../../docs/reference/" + page)
+	for _, page := range []string{"../../docs/reference/fold.md", "../../docs/reference/fold-json.md", "testdata/outputs.txt"} {
+		b, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)
 		}

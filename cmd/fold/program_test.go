@@ -463,7 +463,7 @@ func shows(t *testing.T, document, out string, pairs ...string) {
 		out = regexp.MustCompile(v.pattern).ReplaceAllString(out, v.stands)
 	}
 	if !strings.Contains(document, "\n"+out+"```\n") {
-		t.Errorf("docs/reference/fold*.md does not show\n%s", out)
+		t.Errorf("neither docs/reference/fold*.md nor testdata/outputs.txt shows\n%s", out)
 	}
 }
 
@@ -479,7 +479,7 @@ func TestDocument(t *testing.T) {
 	}
 	r := run(t, nil, "repair", "--json")
 	if !strings.Contains(text, "\n"+r.out+"```\n") {
-		t.Errorf("docs/reference/fold*.md does not show\n%s", r.out)
+		t.Errorf("neither docs/reference/fold*.md nor testdata/outputs.txt shows\n%s", r.out)
 	}
 	for _, c := range (&program{}).root().Commands() {
 		if name := c.Name(); name != "help" && name != "completion" && !strings.Contains(text, "fold "+name) {

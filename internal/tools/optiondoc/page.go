@@ -18,11 +18,8 @@ const intro = `<!-- Generated from the comments in proto/fold/v1/options.proto b
 # Options
 
 Every schema option, with its default and the effect of changing it. The guides are [Schemas](../guides/schema.md) and
-[Schema changes](../guides/schema-changes.md).
+[Schema changes](../guides/schema-changes.md), which defines SAFE, REINDEX, REFOLD and BREAKING.
 `
-
-// syntaxPath is where a file's first statement is in its descriptor. The file's own comment stands before it.
-var syntaxPath = protoreflect.SourcePath{12}
 
 // page is the reference of the options in dir's options.proto. It fails when something there has no comment.
 func page(ctx context.Context, dir string) (string, error) {
@@ -67,13 +64,6 @@ func (w *writer) collect() {
 
 func (w *writer) write() {
 	w.out.WriteString(intro)
-	// The first paragraph is of the file itself.
-	_, rules, ok := strings.Cut(linesOf(w.file.SourceLocations().ByPath(syntaxPath)), "\n\n")
-	if !ok {
-		w.problems = append(w.problems, errors.New("the file's comment has no second paragraph"))
-	}
-	w.out.WriteString("\n## When a schema changes\n")
-	w.text(rules)
 	w.out.WriteString("\n## Where options go\n\n| Option | On | Meaning |\n|---|---|---|\n")
 	for i := range w.file.Extensions().Len() {
 		x := w.file.Extensions().Get(i)

@@ -60,13 +60,6 @@ enum Kind {
 		t.Fatal(err)
 	}
 	const want = `
-## When a schema changes
-
-Rules:
-
-- ONE: a rule
-  of two lines.
-
 ## Where options go
 
 | Option | On | Meaning |
@@ -103,7 +96,6 @@ Kind is a kind.
 		"fold.v1.Table.one_thing has no comment": strings.Replace(head+rest, "  // The kinds, [a-z_]+ as by_kind | {x...}.\n  //\n  // Default: KIND_ONE, of\n  // one_thing.\n  // Changed: \"ONE\".\n", "", 1),
 		"fold.v1.KIND_ONE has no comment":        strings.Replace(head+rest, "  // One, a fold.Time.\n", "", 1),
 		`begins with "Changed:"`:                 strings.Replace(head+rest, "Changed:", "Changes:", 1),
-		"no second paragraph":                    strings.ReplaceAll(head, "//\n", "") + rest,
 	} {
 		if _, err := pageText(text); err == nil || !strings.Contains(err.Error(), name) {
 			t.Errorf("error %v, want one that says %q", err, name)

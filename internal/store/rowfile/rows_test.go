@@ -33,6 +33,7 @@ type mapStore struct {
 	keys     map[string]bool // all that were ever written
 	n        uint64
 	scans    int
+	checks   int    // of the room
 	scanning func() // called at each row of a scan
 	full     error
 }
@@ -70,6 +71,7 @@ func (s *mapStore) close() {
 func (s *mapStore) room() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.checks++
 	return s.full
 }
 
@@ -309,17 +311,17 @@ func TestFailedBuildsBackOff(t *testing.T) {
 	inBubble(t, func(t *testing.T, s *mapStore) {
 		s.scanning = func() { s.full = errors.New("no room") }
 		s.fill(100, "a")
-		tries := 0
-		s.Rows.cfg.Room = func() error { tries++; return s.full }
 		for range 3600 {
 			s.commit(put(0, "b"))
 			time.Sleep(time.Second)
 			synctest.Wait()
 		}
-		if files, _ := os.ReadDir(s.cfg.Dir); tries > 16 || len(files) > 0 || len(s.queue) > 0 {
-			t.Errorf("%d attempts in an hour left %d files and %d bytes in the queue", tries, len(files), len(s.queue))
-		}
 		s.mu.Lock()
+		s.Rows.mu.Lock()
+		if files, _ := os.ReadDir(s.cfg.Dir); s.checks > 18 || len(files) > 0 || len(s.queue) > 0 {
+			t.Errorf("%d attempts in an hour left %d files and %d bytes in the queue", s.checks, len(files), len(s.queue))
+		}
+		s.Rows.mu.Unlock()
 		s.scanning, s.full = nil, nil
 		s.mu.Unlock()
 		s.mustRecover()

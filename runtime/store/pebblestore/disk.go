@@ -101,7 +101,7 @@ func (d *disk) check(size uint64) error {
 	return nil
 }
 
-// spare returns an error if less than twice minFree is free. The row file leaves that much, so that it never stops a commit.
+// spare returns an error if less than twice minFree is free. A build of the row file leaves that much for commits.
 func (d *disk) spare() error {
 	if d.minFree == 0 {
 		return nil

@@ -67,9 +67,10 @@ func (t figures) print(columns []string) error {
 // peers measures each side in turn, round by round.
 func (b *bench) peers(ctx context.Context) error {
 	steps := []string{"hydrate", "restart", "get", "live"}
-	sides := []side{{"fold", os.Args[0], nil, slices.Concat(steps, []string{"import"})}, {"watchall", os.Args[0], []string{"-role", "watchall"}, steps[:1]}}
+	own := slices.Concat(steps[:2], []string{"settle", "restart-settled"}, steps[2:]) // slipstream settles in its step "get"
+	sides := []side{{"fold", os.Args[0], nil, slices.Concat(own, []string{"import"})}, {"watchall", os.Args[0], []string{"-role", "watchall"}, steps[:1]}}
 	if b.o.other != "" {
-		sides = append(sides, side{"other", b.o.other, nil, steps})
+		sides = append(sides, side{"other", b.o.other, nil, own})
 	}
 	slip := filepath.Join(b.o.peers, "release", "slipbench")
 	if _, err := os.Stat(slip); err == nil {
@@ -115,9 +116,9 @@ func (b *bench) peerStep(ctx context.Context, s side, step, dir string) (map[str
 	switch step {
 	case "live":
 		return b.peerLive(ctx, s, dir+"-live")
-	case "get", "import":
+	case "get", "import", "settle":
 		role = step
-	case "restart":
+	case "restart", "restart-settled":
 		if _, err := b.child(ctx, "update", dir); err != nil {
 			return nil, err
 		}
@@ -200,6 +201,13 @@ func followRole(ctx context.Context, o options, js jetstream.JetStream) (result,
 	case <-f.Done():
 		return result{}, f.Err()
 	}
+}
+
+// settleRole does what a fold does in the background after a load.
+func settleRole(ctx context.Context, o options) (result, error) {
+	m := startMeter()
+	err := inStore(filepath.Join(o.dir, "fold"), func(s store.Store) error { return s.Settle(ctx) })
+	return m.done(o.keys), err
 }
 
 // importRole exports a fold, and measures a new node from the import of that artifact until it has caught up.

@@ -94,6 +94,7 @@ func runRole(ctx context.Context, o options) error {
 // localRoles need no server.
 var localRoles = map[string]func(context.Context, options) (result, error){
 	"transfer":      transferRole,
+	"settle":        settleRole,
 	"store-fill":    storeFill,
 	"store-restart": storeRestart,
 	"big-fill":      bigFill,

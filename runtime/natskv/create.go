@@ -40,14 +40,20 @@ func (b *Bucket) create(ctx context.Context) (*jetstream.StreamInfo, error) {
 		err = b.api.request(ctx, "STREAM.CREATE."+b.stream, cfg, new(jetstream.StreamInfo))
 	}
 	if ctx.Err() == nil && (errors.Is(err, errUnparsable) || isNoAnswer(err)) {
-		if err = b.api.request(ctx, "STREAM.CREATE."+b.stream, cfg, nil); errors.Is(err, errUnparsable) {
-			err = nil
-		}
+		err = b.api.request(ctx, "STREAM.CREATE."+b.stream, cfg, nil)
+	}
+	created := err == nil
+	if errors.Is(err, errUnparsable) {
+		err = nil
 	}
 	if err != nil && !isAlreadyThere(err) {
 		return nil, b.createRefused(err)
 	}
 	info, lookup := b.api.streamInfo(ctx, b.stream)
+	// In a cluster, a server that has not applied the creation yet can answer the lookup.
+	for until := time.Now().Add(leaderWait); created && apiCode(lookup) == codeStreamNotFound && time.Now().Before(until) && backoff.Sleep(ctx, noLeaderPause) == nil; {
+		info, lookup = b.api.streamInfo(ctx, b.stream)
+	}
 	if lookup != nil && err != nil {
 		return nil, errors.Join(b.createRefused(err), lookup)
 	}

@@ -149,6 +149,7 @@ func TestProviderWithoutUnlimitedBuckets(t *testing.T) {
 
 func TestCreateFallsBackToTheRawAPI(t *testing.T) {
 	const exists = `{"error":{"code":400,"err_code":10058,"description":"stream name already in use"}}`
+	const notFound = `{"error":{"code":404,"err_code":10059,"description":"stream not found"}}`
 	const full = `{"error":{"code":400,"err_code":10027,"description":"maximum number of streams reached"}}`
 	for _, c := range []struct {
 		name    string
@@ -162,6 +163,7 @@ func TestCreateFallsBackToTheRawAPI(t *testing.T) {
 		{"BothUnreadableButStored", []answer{{subject: "STREAM.CREATE", reply: "?", forward: true}, {subject: "STREAM.CREATE", reply: "?"}}, 2, false},
 		{"BothUnreadableAndNotStored", []answer{{subject: "STREAM.CREATE", reply: "?"}, {subject: "STREAM.CREATE", reply: "?"}}, 2, true},
 		{"SomebodyElseMadeIt", []answer{{subject: "STREAM.CREATE", reply: exists, forward: true}}, 1, false},
+		{"NotFoundAtFirst", []answer{{subject: "STREAM.INFO", reply: notFound}, {subject: "STREAM.INFO", reply: notFound}}, 1, false},
 		{"AtTheLimitButThere", []answer{{subject: "STREAM.CREATE", reply: full, forward: true}}, 1, false},
 		{"AtTheLimit", []answer{{subject: "STREAM.CREATE", reply: full}}, 1, true},
 		{"Refused", []answer{{subject: "STREAM.CREATE", reply: `{"error":{"code":403,"err_code":1,"description":"no"}}`}}, 1, true},

@@ -135,11 +135,11 @@ func TestSeveralAtOnce(t *testing.T) {
 func TestWrongCommands(t *testing.T) {
 	for _, args := range [][]string{
 		{"join", "cdn", "o1", "10.0.0.1:80"}, // which server?
-		{"join", "--server", "nats://127.0.0.1:1", "cdn", "o1"},
-		{"join", "--server", "nats://127.0.0.1:1", "cdn", "o1", "10.0.0.1:80", "o2"},
-		{"leave", "--server", "nats://127.0.0.1:1", "cdn"},
+		{"join", "--server", "nats://" + exampletest.HangsUp(t), "cdn", "o1"},
+		{"join", "--server", "nats://" + exampletest.HangsUp(t), "cdn", "o1", "10.0.0.1:80", "o2"},
+		{"leave", "--server", "nats://" + exampletest.HangsUp(t), "cdn"},
 		{"leave", "--weight", "1", "cdn", "o1"},
-		{"join", "--server", "nats://127.0.0.1:1", "cdn", "o1", "10.0.0.1:80"}, // nobody there
+		{"join", "--server", "nats://" + exampletest.HangsUp(t), "cdn", "o1", "10.0.0.1:80"}, // nobody there
 		{"no-such-command"},
 	} {
 		if err := run(t.Context(), args, io.Discard, io.Discard); err == nil {

@@ -156,8 +156,8 @@ func TestControlCommands(t *testing.T) {
 		at("put", "--weight", "101", "acme", "www.example.com", "127.0.0.1:1"),
 		at("put", "--create", "--rev", "1", "acme", "www.example.com", "127.0.0.1:1"),
 		at("delete", "acme"),
-		{"put", "acme", "www.example.com", "127.0.0.1:1"}, // which server?
-		{"list", "--server", "nats://127.0.0.1:1"},        // nobody there
+		{"put", "acme", "www.example.com", "127.0.0.1:1"},        // which server?
+		{"list", "--server", "nats://" + exampletest.HangsUp(t)}, // nobody there
 		{"no-such-command"},
 	} {
 		if out, err := command(t, args...); err == nil {
@@ -306,7 +306,7 @@ func TestNoSecretIsShown(t *testing.T) {
 		t.Fatal(err)
 	}
 	var out exampletest.Output
-	for _, url := range []string{with("hunter3", srv.Addr()), with("hunter3", "127.0.0.1:1")} {
+	for _, url := range []string{with("hunter3", srv.Addr()), with("hunter3", exampletest.HangsUp(t))} {
 		if err := run(t.Context(), []string{"list", "--server", url}, &out, &out); err == nil {
 			t.Errorf("%s: no error", url)
 		} else {

@@ -15,6 +15,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/examples/internal/exampletest"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -150,7 +151,7 @@ func TestRoutesRequests(t *testing.T) {
 	e.put(&routesv1.Route{Tenant: "acme", Domain: "*.example.com", Origin: strings.TrimPrefix(blue.URL, "http://"), Enabled: true})
 	e.put(&routesv1.Route{Tenant: "acme", Domain: "old.example.com", Origin: red.URL})
 	e.put(&routesv1.Route{Tenant: "acme", Domain: "broken.example.com", Origin: "ftp://user:secret@x", Enabled: true})
-	e.put(&routesv1.Route{Tenant: "acme", Domain: "dead.example.com", Origin: "127.0.0.1:1", Enabled: true})
+	e.put(&routesv1.Route{Tenant: "acme", Domain: "dead.example.com", Origin: exampletest.HangsUp(t), Enabled: true})
 	for _, c := range []struct {
 		host, path string
 		code       int

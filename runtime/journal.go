@@ -59,7 +59,7 @@ func (b *Builder) openJournal(f *Fold, follow *follower.Config) (err error) {
 	}
 	cfg := journal.Config{MaxAge: b.o.Journal.MaxAge, MaxBytes: b.o.Journal.MaxBytes, Scope: b.o.Scope, Log: k.log}
 	for _, t := range b.tables {
-		if !t.Schema.NoJournal {
+		if !t.Schema.NoJournal && t.Schema.Owner == nil { // a revert would delete the rows of live sessions, and restore those of dead ones
 			t.journal, cfg.Tables = r, append(cfg.Tables, journal.Table{Pattern: t.Schema.Key(), Prefix: t.Schema.Prefix()})
 		}
 	}

@@ -103,7 +103,7 @@ func (v *view) history(ctx context.Context, p rawPrefix, since protocol.Point) (
 		return nil, err
 	}
 	if t.journal == nil {
-		return nil, fmt.Errorf("%w: the fold keeps none, or the table has no_journal", ErrNotCovered)
+		return nil, fmt.Errorf("%w: the fold keeps none, or the table has no_journal or an owner", ErrNotCovered)
 	}
 	snap, ok := v.snap.(store.Snapshot)
 	if !ok {

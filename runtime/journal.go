@@ -88,7 +88,12 @@ func (f *Fold) keepJournal() {
 	})
 	_ = f.OnClose(func() { // nothing can have closed the fold yet
 		stop()
-		wg.Wait()
+		done := make(chan struct{})
+		go func() { wg.Wait(); close(done) }()
+		select {
+		case <-done:
+		case <-time.After(f.o.ShutdownTimeout): // a commit hangs
+		}
 	})
 }
 

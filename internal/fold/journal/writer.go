@@ -45,6 +45,9 @@ type header struct {
 	Tables []Table   `json:"tables"`
 }
 
+// maxHeader is far more than the header of a thousand tables takes.
+const maxHeader = 256 << 10
+
 type segment struct {
 	number uint64
 	size   int64
@@ -114,9 +117,12 @@ func (w *Writer) resume() (found bool, err error) {
 		if err != nil {
 			return false, err
 		}
+		size := int64(len(data))
+		if found { // the header is enough
+			data = data[:min(size, maxHeader)]
+		}
 		all, h := parseSegment(data)
-		s := &segment{n, int64(len(data)), h.Opened, len(all) > 1}
-		w.segments = slices.Insert(w.segments, 0, s)
+		w.segments = slices.Insert(w.segments, 0, &segment{n, size, h.Opened, len(all) > 1})
 		i := slices.IndexFunc(all, func(r record) bool { return protocol.JournalContinues(r.JournalPosition, w.now.JournalPosition) })
 		if found || i < 0 {
 			continue

@@ -424,6 +424,21 @@ func TestSecretsStayOutOfTheJournal(t *testing.T) {
 	})
 }
 
+func TestJournalOfAKeyThatAnAuditRemoves(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newUndoNode(t, backends[0], kvtest.Limits{}).start()
+		good := n.set("b=1", "a=secret")
+		last := n.set("b=2", "a=secret2")
+		time.Sleep(time.Minute)
+		n.log.RemoveMessage(last.Seq())
+		time.Sleep(2 * time.Hour)
+		wantText(t, "lost", n.revert(toRevision(good), "b=1").Lost, "[route.t.a]")
+		if bytes.Contains(n.journal(), []byte("secret")) {
+			t.Error("a value is still in the files")
+		}
+	})
+}
+
 func TestJournalIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newUndoNode(t, backends[0], kvtest.Limits{})

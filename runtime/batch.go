@@ -41,8 +41,8 @@ var (
 // like, and send them with Commit. If an operation is invalid, Commit returns the error and sends nothing. A batch is for
 // one goroutine and one Commit.
 //
-// The batch is atomic in the bucket. A fold applies its operations in order with nothing in between, but may show the
-// first shortly before the last. After WaitApplied with the batch's Revision it shows all of them.
+// The batch is atomic in the bucket. A fold commits its operations together, except while it catches up; see
+// docs/guides/reading.md. After WaitApplied with the batch's Revision it shows all of them.
 type Batch struct {
 	bucket kv.Bucket
 	batch  kv.Batch

@@ -3,12 +3,14 @@ package fold
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/resident"
+	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
@@ -157,9 +159,7 @@ func (k *tableSink) EndCommit(err error) {
 
 func (k *tableSink) Publish(batches []*follower.Batch) {
 	hydrating := !k.hydrated.Load()
-	for _, t := range k.tables {
-		t.publishResidents(batches, false)
-	}
+	k.publishResidents(batches)
 	for _, t := range k.tables {
 		t.publishEvents(batches, hydrating)
 	}
@@ -174,6 +174,22 @@ func (k *tableSink) Publish(batches []*follower.Batch) {
 		k.stats.count(b, k.tables)
 		k.warn(b)
 	}
+}
+
+// publishResidents updates the resident tables, all at once if the updates include an atomic batch.
+func (k *tableSink) publishResidents(batches []*follower.Batch) {
+	publish := func(held bool) {
+		for _, t := range k.tables {
+			t.publishResidents(batches, held)
+		}
+	}
+	for _, b := range batches {
+		if slices.ContainsFunc(b.Updates, func(u kv.Update) bool { return u.BatchSeq != 0 }) {
+			k.gate.Change(func() { publish(true) })
+			return
+		}
+	}
+	publish(false)
 }
 
 // stop ends every Watch with err.

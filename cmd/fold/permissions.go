@@ -30,6 +30,7 @@ or as an nsc command. It does not contact a server.
   writer     also writes keys, and can fence
   owner      also creates the bucket and its roster, and turns on atomic publish
   fencer     reads and installs the fencing token, but can't write rows or run a fold
+  syncer     lets a reader call Sync on a replicated bucket
   node       joins the fleet; add it to the role that runs the fold
   observer   runs fold wait, fold top --bucket and fold verify --fleet
   operator   also forgets nodes

@@ -53,7 +53,7 @@ type Batch struct {
 // Batcher is an optional interface of a Bucket that supports atomic batches.
 type Batcher interface {
 	// WriteBatch writes all operations or none, in order and at consecutive revisions, and returns the last revision. A
-	// watcher may briefly see only the first part of a batch.
+	// watch may deliver a batch in several parts; see Update.BatchSeq.
 	//
 	// A *BatchError identifies the operation that failed. After an error nothing was written, unless it matches
 	// ErrOutcomeUnknown. An empty batch writes nothing, and its Match is not checked.

@@ -151,6 +151,7 @@ type storedMsg struct {
 type msgGetRequest struct {
 	Seq     uint64 `json:"seq,omitempty"`
 	LastFor string `json:"last_by_subj,omitempty"`
+	NextFor string `json:"next_by_subj,omitempty"` // the first from Seq on
 }
 
 // message reads one message from the stream's leader; found is false when there is none.

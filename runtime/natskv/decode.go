@@ -28,7 +28,7 @@ const (
 	rollupSubject  = "sub"
 )
 
-// applyHeaders sets u's operation, reason, content type and TTL from a message's headers and size. The common case of no
+// applyHeaders sets u's operation, reason, content type, TTL and place in a batch from a message's headers and size. The common case of no
 // headers is fast.
 func (b *Bucket) applyHeaders(u *kv.Update, h nats.Header, size int) {
 	emptyPut := b.cfg.EmptyPut
@@ -56,6 +56,10 @@ func (b *Bucket) applyHeaders(u *kv.Update, h nats.Header, size int) {
 		marker, u.Reason = protocol.MarkerRemove, kv.ReasonRemove
 	}
 	u.ContentType = first(h, headerContentType)
+	if first(h, headerBatchID) != "" {
+		seq, _ := strconv.ParseUint(first(h, headerBatchSeq), 10, 16) // the maximum if it is larger
+		u.BatchSeq, u.BatchEnd = uint16(seq), first(h, headerBatchCommit) != ""
+	}
 	u.Op = kindToOp(protocol.EventKindOf(op, marker, size == 0, emptyPut == EmptyPutIsTombstone))
 	if ttl := ttlOf(h); ttl != 0 && !b.ignoresTTL.Load() {
 		if u.TTL = ttl; ttl > 0 {

@@ -118,7 +118,10 @@ func (w *watch) probeInterval() time.Duration {
 func (w *watch) offer(info *jetstream.StreamInfo) {
 	if info.Created.UnixNano() == w.createdNano {
 		w.noteSettings(info)
-		w.offered.Store(&mark{rev: info.State.LastSeq, nano: nanos(info.TimeStamp)})
+		head := &mark{rev: info.State.LastSeq, nano: nanos(info.TimeStamp)}
+		for old := w.offered.Load(); (old == nil || old.rev <= head.rev) && !w.offered.CompareAndSwap(old, head); {
+			old = w.offered.Load() // of concurrent offers the highest stays, since its caller may wait for it
+		}
 		w.signal()
 	}
 }

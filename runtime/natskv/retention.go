@@ -20,10 +20,15 @@ func (b *Bucket) Info(ctx context.Context) (kv.LogInfo, error) {
 	if err != nil {
 		return kv.LogInfo{}, fmt.Errorf("log info: %w", asBucketError(b.name, err))
 	}
+	b.offer(info)
+	return b.logInfo(info), nil
+}
+
+// offer passes stream info to the open watches.
+func (b *Bucket) offer(info *jetstream.StreamInfo) {
 	for w := range b.watches.Range {
 		w.(*watch).offer(info)
 	}
-	return b.logInfo(info), nil
 }
 
 func (b *Bucket) logInfo(info *jetstream.StreamInfo) kv.LogInfo {

@@ -33,6 +33,7 @@ type Follower struct {
 
 	// Shared between goroutines.
 	published     published
+	syncs         syncRounds
 	log           logState
 	pool          batchPool
 	lastID        atomic.Uint64 // of the last batch queued

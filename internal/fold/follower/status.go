@@ -45,7 +45,8 @@ type Status struct {
 	// Resumable means that Err is a refused repair, and that the loop still runs.
 	Resumable bool
 
-	flushed uint64 // ID of the last committed batch
+	watch   *reading // of the open watch, or nil
+	flushed uint64   // ID of the last committed batch
 	// denied is the latest watch error that was a denial. Each has its own address.
 	denied *error
 	// logChanged means that Cursor is a revision of a log that was replaced or rewound. It lasts until a watch opens.
@@ -87,6 +88,9 @@ func (f *Follower) updateStatus() {
 	if s.Resumable = s.Err != nil; s.Resumable {
 		s.Phase = machine.PhaseStopped
 	}
+	if s.watch = nil; f.watch != nil {
+		s.watch = f.watch.reading
+	}
 	s.PendingAudit, s.Unproven = f.m.PendingAudit()
 	s.Unconfirmed = uint64(f.notes.unconfirmed.Load())
 	s.Pending, s.Markers = f.pending.Load(), f.log.markers.Load()
@@ -107,7 +111,7 @@ func (p *published) set(s Status) {
 		s.LastApply = time.Now()
 	}
 	if p.advanced != nil && (s.Cursor != old.Cursor || s.Hydrated != old.Hydrated || s.flushed != old.flushed ||
-		s.denied != old.denied || s.logChanged != old.logChanged || s.Failures != old.Failures || s.Resumable != old.Resumable) {
+		s.denied != old.denied || s.logChanged != old.logChanged || s.watch != old.watch || s.Failures != old.Failures || s.Resumable != old.Resumable) {
 		close(p.advanced)
 		p.advanced = nil
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/machine"
+	"github.com/typedfold/fold/internal/fold/whole"
 	"github.com/typedfold/fold/internal/store/turns"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
@@ -50,6 +51,7 @@ func (f *Follower) open(e machine.OpenWatch) {
 	if e.Relist {
 		req.After = kv.Cursor{}
 	}
+	loading := req.After.IsNone() && !f.hydrated
 	listed, adopted, queue := f.repairs.listed, f.repairs.adopted, f.turns
 	// The store does not record that its pending audit was urgent.
 	inherited := f.draft.PendingAudit.Why&kv.AuditMarkers != 0 && e.After.SeenEvicting && f.audits.ended.IsZero()
@@ -61,7 +63,7 @@ func (f *Follower) open(e machine.OpenWatch) {
 		}
 		info := w.Info()
 		saveConsumer(f.cfg.Store, info.Consumer)
-		ow := &openWatch{w: w, reading: &reading{info, time.Now(), req.After.Revision()}, after: e.After, reported: req.After.Revision(), requests: make(chan machine.Receive, 1), turn: turn}
+		ow := &openWatch{w: whole.New(w, f.cfg.Watcher, req.After, loading, f.cfg.Logger), reading: &reading{info, time.Now(), req.After.Revision()}, after: e.After, reported: req.After.Revision(), requests: make(chan machine.Receive, 1), turn: turn}
 		ow.ctx, ow.cancel = context.WithCancel(f.ctx)
 		ow.order.after = req.After.Revision()
 		ow.gaps, ow.arrivals = newGapDetector(req, info, f.log.markerRules), newArrivals(req, info)

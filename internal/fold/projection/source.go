@@ -31,6 +31,12 @@ func (s Source) Info(ctx context.Context) (kv.LogInfo, error) {
 	return info, err
 }
 
+// Head implements kv.Syncer.
+func (s Source) Head(ctx context.Context) (_ kv.LogInfo, wrote bool, err error) {
+	info, err := s.Info(ctx)
+	return info, false, err
+}
+
 // openTimeout bounds the wait for a read's first record, which the stream had a moment before.
 const openTimeout = 15 * time.Second
 

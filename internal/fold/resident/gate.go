@@ -23,6 +23,14 @@ func (g *Gate) Change(f func()) {
 	f()
 }
 
+// Pass waits for a change in progress. It is enough before a single Find: once that has seen a part of a change, later ones
+// see all of it.
+func (g *Gate) Pass() {
+	if g.changes.Load()%2 != 0 {
+		g.Read(func() {})
+	}
+}
+
 // Read calls f, which reads Maps, and calls it again if it overlapped a change. The last call sees no part of a change
 // without the rest.
 func (g *Gate) Read(f func()) {

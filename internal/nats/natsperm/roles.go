@@ -15,11 +15,12 @@ const (
 	Writer Role = "writer" // also writes
 	Owner  Role = "owner"  // also creates the bucket and turns on atomic publish
 	Fencer Role = "fencer" // reads and installs the fencing token
+	Syncer Role = "syncer" // with Reader, calls Sync on a replicated bucket
 )
 
 // Roles returns all roles.
 func Roles() []Role {
-	return []Role{Reader, Writer, Owner, Fencer, Node, Observer, Operator, Session, Leader, Restorer, Exporter}
+	return []Role{Reader, Writer, Owner, Fencer, Syncer, Node, Observer, Operator, Session, Leader, Restorer, Exporter}
 }
 
 // Right is a subject that some roles publish to.
@@ -41,6 +42,7 @@ func Rights(bucket string) []Right {
 		{apiPrefix + "CONSUMER.DELETE" + stream + ".>", readers, "End it"},
 		{"$KV." + bucket + ".>", []Role{Writer, Owner}, "Write and delete keys"},
 		{"$KV." + bucket + "._fold.>", []Role{Fencer}, "Install and confirm the fencing token"},
+		{"$KV." + bucket + "._fold.check.*", []Role{Syncer}, "Confirm the head of a replicated bucket for Sync"},
 		{apiPrefix + "STREAM.CREATE" + stream, []Role{Owner}, "Create the bucket"},
 		{apiPrefix + "STREAM.UPDATE" + stream, []Role{Owner}, "Turn on atomic publish"},
 		{apiPrefix + "INFO", []Role{Owner}, "Detect features; if it is denied, the server's version is used"},

@@ -30,7 +30,7 @@ func TestLongestMatchInAProjection(t *testing.T) {
 			p := must(fold.Project(w.ctx, b, func(tx *tf.ClaimsTx, r tf.ClaimsRecord) error {
 				return tx.Claim.Put(&pb.Claim{Domain: r.Value.Domain, Owner: r.Value.Owner + version})
 			}, func(t *fold.Tx) *tf.ClaimsTx { return &tf.ClaimsTx{Claim: fold.InTx(t, tf.ClaimDesc)} }))
-			check(p.WaitApplied(w.ctx, fold.Seq(w.tail())))
+			check(p.Sync(w.ctx))
 			var stored, resident string
 			for row, err := range table.MatchByHost(w.ctx, "a.example.com") {
 				stored += must(row, err).Value.Owner

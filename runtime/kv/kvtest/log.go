@@ -183,11 +183,14 @@ type header struct {
 	ttl         time.Duration
 	forever     bool // a TTL of never: MaxAge does not count
 	contentType string
+	batchSeq    uint16
+	batchEnd    bool
 }
 
 // write appends one message and applies the limits, as the stream's leader does in one step.
 func (l *Log) write(key string, value []byte, h header) uint64 {
 	u := kv.Update{Key: key, Value: slices.Clone(value), ContentType: h.contentType, Version: kv.Revision(l.last() + 1), UnixNano: l.tick()}
+	u.BatchSeq, u.BatchEnd = h.batchSeq, h.batchEnd
 	if u.TTL = h.ttl; h.forever {
 		u.TTL = -1
 	}

@@ -1,0 +1,167 @@
+package models
+
+import (
+	"github.com/typedfold/fold/internal/proof/modelcheck"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+// In the whole-batches model a watch follows a log that keeps the last message of each of three keys. The last key is out of
+// its scope. A batch has two messages, and both the watch and a read of the head may come between them.
+
+const (
+	wholeShown = "whoever sees a write of a batch sees the others, or later ones"
+	wholeEnds  = "the fold can always show the log's last state"
+	wholeMoves = "a batch is shown although the watch has skipped a part of it"
+
+	wholeKeys, wholeOutside, wholeMessages = 3, 2, 5
+)
+
+// wholeMessage is a write of a key. part is its position in a batch, or 0.
+type wholeMessage struct{ key, part uint8 }
+
+type wholeState struct {
+	log         [wholeMessages + 1]wholeMessage // by revision
+	last        uint8
+	w           protocol.Whole
+	got, shown  [wholeOutside]uint8 // the revision of each key in scope
+	cursor      uint8
+	head        uint8 // as read, while asking
+	asking      bool
+	skippedPart bool
+}
+
+// wholeWorld has the mutations.
+type wholeWorld struct {
+	forge                            func(was protocol.Whole, w *protocol.Whole)
+	headIsWhole, neverAsks, keepHeld bool
+}
+
+func (s *wholeState) inBatch() bool { return s.log[s.last].part == 1 }
+
+// latest returns the revision of a key's message.
+func (s *wholeState) latest(key uint8) (rev uint8) {
+	for rev = s.last; rev > 0 && s.log[rev].key != key; {
+		rev--
+	}
+	return rev
+}
+
+// following returns the first message in scope after the frontier, or 0.
+func (s *wholeState) following() uint8 {
+	for rev := uint8(s.w.Frontier) + 1; rev <= s.last; rev++ {
+		if key := s.log[rev].key; key != wholeOutside && s.latest(key) == rev {
+			return rev
+		}
+	}
+	return 0
+}
+
+// wholeAction is a step of the watch, or a write if it has no name.
+type wholeAction struct {
+	name string
+	wholeMessage
+}
+
+func (m wholeWorld) next(was wholeState, a wholeAction) (wholeState, bool) {
+	s := was
+	switch {
+	case a.name == "":
+		room := s.last < wholeMessages && (a.part != 1 || s.last+1 < wholeMessages)
+		if room && s.inBatch() == (a.part == 2) && (a.part != 2 || a.key != s.log[s.last].key) {
+			s.last++
+			s.log[s.last] = a.wholeMessage
+		}
+		return s, s != was
+	case a.name == "lose the watch":
+		if !m.keepHeld {
+			s.got = s.shown
+		}
+		s.w, s.asking, s.head = protocol.StartWhole(uint64(s.cursor), uint64(s.last)), false, 0
+	case a.name == "read the head" && !s.asking && s.w.ShouldAsk() && !m.neverAsks:
+		s.asking, s.head = true, s.last
+	case a.name == "look ahead" && s.asking && m.headIsWhole:
+		s.w, s.asking, s.head = s.w.Answered(uint64(s.head), uint64(s.head) > s.w.Frontier), false, 0
+	case a.name == "look ahead" && s.asking && !s.inBatch():
+		s.w, s.asking, s.head = s.w.Answered(uint64(s.head), s.following() != 0), false, 0
+	case a.name == "deliver" && !s.asking:
+		s.deliver()
+	}
+	if m.forge != nil {
+		m.forge(was.w, &s.w)
+	}
+	if s.w.Visible() {
+		s.shown, s.cursor = s.got, uint8(s.w.Frontier)
+	}
+	return s, s != was
+}
+
+func (s *wholeState) deliver() {
+	rev := s.following()
+	if rev == 0 {
+		s.w = s.w.Reached(uint64(s.last))
+		return
+	}
+	message := s.log[rev]
+	s.skippedPart = s.skippedPart || message.part == 2 && s.w.Frontier+1 < uint64(rev)
+	s.got[message.key], s.w = rev, s.w.Received(uint64(rev), message.part != 0, message.part == 2)
+}
+
+func (s wholeState) showsWholeBatches() bool {
+	for _, rev := range s.shown {
+		other := rev + 1
+		if part := s.log[rev].part; part == 0 {
+			continue
+		} else if part == 2 {
+			other = rev - 1
+		}
+		if other > s.last || s.log[other].key != wholeOutside && s.shown[s.log[other].key] < other {
+			return false
+		}
+	}
+	return true
+}
+
+func (s wholeState) current() bool { return s.shown == [wholeOutside]uint8{s.latest(0), s.latest(1)} }
+
+func (m wholeWorld) model() modelcheck.Model[wholeState, wholeAction] {
+	return modelcheck.Model[wholeState, wholeAction]{
+		Name: "whole-batches", Init: []wholeState{{w: protocol.StartWhole(0, 0)}}, Next: m.next,
+		Actions: func(_ wholeState, out []wholeAction) []wholeAction {
+			for i := range uint8(3 * wholeKeys) {
+				out = append(out, wholeAction{wholeMessage: wholeMessage{key: i % wholeKeys, part: i / wholeKeys}})
+			}
+			return append(out, wholeAction{name: "deliver"}, wholeAction{name: "read the head"}, wholeAction{name: "look ahead"}, wholeAction{name: "lose the watch"})
+		},
+		Encode: func(s wholeState, out []byte) []byte {
+			for _, message := range s.log {
+				out = append(out, message.key<<2|message.part)
+			}
+			return append(out, s.last, s.cursor, s.head, s.got[0], s.got[1], s.shown[0], s.shown[1], byte(s.w.Frontier), byte(s.w.Goal),
+				flags(s.asking, s.skippedPart, s.w.Open, s.w.Gap, s.w.Covered, s.w.Batched))
+		},
+		Properties: []modelcheck.Property[wholeState]{
+			modelcheck.Always(wholeShown, wholeState.showsWholeBatches),
+			modelcheck.Reachable(wholeEnds, wholeState.current),
+			modelcheck.Sometimes(wholeMoves, func(s wholeState) bool { return s.skippedPart && s.current() }),
+		},
+	}
+}
+
+func wholeModels() []modelcheck.Case {
+	return []modelcheck.Case{modelcheck.CaseOf(wholeWorld{}.model(), modelcheck.Options{})}
+}
+
+func wholeMutations() (all []modelcheck.Mutation) {
+	add := func(name, property string, w wholeWorld) {
+		all = append(all, modelcheck.MutationOf("whole-batches/"+name, w.model(), modelcheck.Options{}, property, 12))
+	}
+	add("a batch is shown before its last message", wholeShown, wholeWorld{forge: func(_ protocol.Whole, w *protocol.Whole) { w.Open = false }})
+	add("a skipped message is not waited for", wholeShown, wholeWorld{forge: func(_ protocol.Whole, w *protocol.Whole) { w.Gap = false }})
+	add("a head covers later gaps too", wholeShown, wholeWorld{forge: func(was protocol.Whole, w *protocol.Whole) {
+		w.Gap = w.Gap && !(was.Covered && was.Frontier < was.Goal && w.Frontier >= was.Goal)
+	}})
+	add("the head never lies inside a batch", wholeShown, wholeWorld{headIsWhole: true})
+	add("a lost watch passes on what it holds", wholeShown, wholeWorld{keepHeld: true})
+	add("the log is never asked", wholeEnds, wholeWorld{neverAsks: true})
+	return all
+}

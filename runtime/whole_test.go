@@ -1,0 +1,223 @@
+package fold_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
+	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+// bank moves amounts between the routes of tenant "in" by atomic batches, so that their sum is always 0. Some batches
+// also write tenant "out", first or last.
+type bank struct {
+	bucket   fold.Bucket
+	r        *rand.Rand
+	balances [6]int
+}
+
+func (b *bank) transfer(ctx context.Context) (fold.Revision, error) {
+	w, batch := ft.NewRouteWriter(b.bucket), fold.NewBatch(b.bucket)
+	outside, accounts := b.r.IntN(4), b.r.Perm(len(b.balances))[:2+b.r.IntN(3)]
+	if outside == 0 {
+		w.PutIn(batch, route("out", "x", "0"))
+	}
+	b.balances[accounts[0]] -= len(accounts)
+	for _, i := range accounts {
+		b.balances[i]++
+		w.PutIn(batch, route("in", fmt.Sprint(i), fmt.Sprint(b.balances[i])))
+	}
+	if outside == 1 {
+		w.PutIn(batch, route("out", "x", "0"))
+	}
+	err := batch.Commit(ctx)
+	return batch.Revision(), err
+}
+
+func amount(r *foldtestv1.Route) int {
+	n, _ := strconv.Atoi(r.GetNodeId())
+	return n
+}
+
+// audited starts a fold that checks the bank's sum after each call of its hook, and at each commit in a snapshot.
+func audited(t *testing.T, bucket fold.Bucket, scoped bool) (tb *tables, commits *atomic.Int64) {
+	balances, commits, started := map[ft.RouteKey]int{}, new(atomic.Int64), make(chan struct{})
+	defer close(started)
+	hook := ft.WithRouteHooks(ft.RouteHookFuncs{Apply: func(_ context.Context, events []ft.RouteEvent) error {
+		sum := 0
+		for _, e := range events {
+			balances[e.Key] = amount(e.New)
+		}
+		for _, n := range balances {
+			sum += n
+		}
+		if sum != 0 {
+			t.Errorf("a hook saw the sum %d at revision %d", sum, events[len(events)-1].Rev.Seq())
+		}
+		return nil
+	}})
+	o := fold.Options{Logger: quiet, Batch: fold.BatchOptions{Max: 2}, OnApplied: func(fold.Applied) {
+		<-started
+		sum := 0
+		for row := range tb.routes.List(context.Background(), ft.RouteAll()) {
+			sum += amount(row.Value)
+		}
+		if commits.Add(1); sum != 0 {
+			t.Errorf("a read saw the sum %d at %v", sum, tb.f.Cursor())
+		}
+	}}
+	if scoped {
+		o.Scope, _ = fold.Prefixes("route.in.")
+	}
+	b := fold.NewBuilder(bucket, openStore(t, backends[0], t.TempDir()), o)
+	routes, err1 := ft.RegisterRoute(b, hook)
+	f, err2 := b.Start(bounded(t))
+	if err := errors.Join(err1, err2); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = f.Close() })
+	tb = &tables{f: f, routes: routes}
+	tb.hydrated(t)
+	return tb, commits
+}
+
+func TestBatchesShowWhole(t *testing.T) {
+	for seed := range uint64(20) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				ctx, r := bounded(t), rand.New(rand.NewPCG(seed, 0))
+				log := kvtest.NewLog(kvtest.Options{Bucket: "test", Prefetch: r.IntN(3)})
+				tb, commits := audited(t, log, seed%2 == 1)
+				for range 200 { // slow deliveries are overtaken by overwrites
+					log.Inject(kvtest.Fault{At: kvtest.PointNext, Skip: r.IntN(200), Delay: time.Duration(r.IntN(20)) * time.Millisecond, Limit: 1, Fail: r.IntN(20) == 0})
+				}
+				b := bank{bucket: log, r: r}
+				for i := range 100 {
+					rev, err := b.transfer(ctx)
+					if time.Sleep(time.Duration(r.IntN(10)) * time.Millisecond); err == nil && i%10 == 9 {
+						err = tb.f.WaitApplied(ctx, rev)
+					}
+					if err != nil {
+						t.Fatal(err)
+					}
+				}
+				if commits.Load() < 10 {
+					t.Errorf("%d commits", commits.Load())
+				}
+			})
+		})
+	}
+}
+
+// Every delivery comes after a gap, and the log is never quiet.
+func TestAWatchThatNeverCatchesUpStillCommits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, log := bounded(t), newLog()
+		tb := start(t, log, openStore(t, backends[0], t.TempDir()), startOptions{})
+		tb.hydrated(t)
+		b := bank{bucket: log, r: rand.New(rand.NewPCG(1, 0))}
+		write := func(*kvtest.Log) {
+			for range 5 {
+				_, _ = b.transfer(ctx)
+			}
+		}
+		write(log)
+		log.Inject(kvtest.Fault{At: kvtest.PointDelivery, Times: 1 << 20, Do: write, Delay: 50 * time.Millisecond},
+			kvtest.Fault{At: kvtest.PointInfo, Times: 1 << 20, Delay: 100 * time.Millisecond})
+		if err := tb.f.WaitApplied(ctx, fold.Seq(200)); err != nil {
+			t.Fatal(err)
+		}
+	})
+}
+
+// Each batch gives all rows the next number, so a later Peek never returns a lower one.
+func TestPeekSeesWholeBatches(t *testing.T) {
+	ctx, log := bounded(t), newLog()
+	tb := start(t, log, openStore(t, backends[0], t.TempDir()), startOptions{routes: []fold.TableOption{fold.Resident()}})
+	const rows = 500
+	var stop atomic.Bool
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer stop.Store(true)
+	wg.Go(func() {
+		for !stop.Load() {
+			first, _ := tb.routes.Peek(routeKey("in", "0"))
+			if last, _ := tb.routes.Peek(routeKey("in", fmt.Sprint(rows-1))); amount(last) < amount(first) {
+				t.Errorf("the first row of batch %d, then the last of batch %d", amount(first), amount(last))
+				return
+			}
+		}
+	})
+	for n := range 100 {
+		w, batch := ft.NewRouteWriter(log), fold.NewBatch(log)
+		for i := range rows {
+			w.PutIn(batch, route("in", fmt.Sprint(i), fmt.Sprint(n)))
+		}
+		if err := batch.Commit(ctx); err != nil {
+			t.Fatal(err)
+		}
+		tb.caughtUp(t, log)
+	}
+}
+
+func TestBatchesShowWholeOnAServer(t *testing.T) {
+	natstest.Long(t)
+	ctx, server := bounded(t), natstest.New(t)
+	nc, err := server.Connect()
+	bucket := bucketOn(t, nc, err, natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 3}})
+	all, _ := audited(t, bucket, false)
+	scoped, _ := audited(t, bucket, true)
+	b := bank{bucket: bucket, r: rand.New(rand.NewPCG(1, 0))}
+	for i := range 400 {
+		rev, err := b.transfer(ctx)
+		if err == nil && i%50 == 49 {
+			err = errors.Join(all.f.WaitApplied(ctx, rev), scoped.f.Sync(ctx))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// A stream without atomic publish may store a message with the headers of a batch that never ends.
+func TestABatchWithoutAnEndIsShown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log := newLog()
+		tb := start(t, endless{log}, openStore(t, backends[0], t.TempDir()), startOptions{})
+		tb.hydrated(t)
+		setRoute(t, log, route("in", "a", "1"))
+		tb.caughtUp(t, log)
+		wantRoute(t, tb, "in", "a", "1")
+	})
+}
+
+// endless marks each update as the first of a batch. Its watches have no kv.Lookahead.
+type endless struct{ *kvtest.Log }
+
+type endlessWatch struct{ kv.Watch }
+
+func (e endless) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) {
+	w, err := e.Log.Open(ctx, req)
+	return endlessWatch{w}, err
+}
+
+func (w endlessWatch) Next(ctx context.Context, into kv.Delivery, limit, maxBytes int) (kv.Delivery, error) {
+	d, err := w.Watch.Next(ctx, into, limit, maxBytes)
+	for i := len(into.Updates); i < len(d.Updates); i++ {
+		d.Updates[i].BatchSeq = 1
+	}
+	return d, err
+}

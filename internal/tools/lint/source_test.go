@@ -17,7 +17,8 @@ var programs = []string{"cmd", "examples", "internal/tools/bench", "internal/too
 
 // allowed lists the exceptions for library code, by file, function and call, each with its reason.
 var allowed = map[string]string{
-	"runtime/table.go Peek panic": "Peek has no error to return, and \"not there\" would be a lie; its comment says so",
+	"runtime/table.go Peek panic":      "Peek has no error to return, and \"not there\" would be a lie; its comment says so",
+	"runtime/match.go peekMatch panic": "PeekBy methods follow the rules of Peek: a misuse must not look like a missing route",
 }
 
 const maxLines = 500

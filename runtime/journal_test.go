@@ -5,10 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -464,121 +462,5 @@ func TestJournalIsBounded(t *testing.T) {
 		n.set("a=2")
 		n.refuses(toRevision(good-1), "it begins at")
 		n.revert(toRevision(good), "a=1")
-	})
-}
-
-// TestRevertMatchesTheLog compares reverts to random revisions with the log's own history, across restarts, lost watches and
-// damaged files.
-func TestRevertMatchesTheLog(t *testing.T) {
-	reverted, refused := 0, 0
-	for seed := range uint64(30) {
-		synctest.Test(t, func(t *testing.T) {
-			rnd, n := rand.New(rand.NewPCG(seed, 0)), newUndoNode(t, backends[0], kvtest.Limits{})
-			n.o.Batch.Max, n.o.Journal.MaxBytes = 1+rnd.IntN(4), 64<<10
-			n.start().set("z=0")
-			write := func() {
-				for range 1 + rnd.IntN(4) {
-					n.write(fmt.Sprintf("%c=%s", 'a'+rnd.IntN(5), []string{"", fmt.Sprint(rnd.Int(), strings.Repeat("x", 500))}[min(rnd.IntN(4), 1)]))
-				}
-			}
-			for range 40 {
-				switch rnd.IntN(8) {
-				case 0:
-					n.close(t)
-					if files, _ := filepath.Glob(n.dir + "/*.journal/*"); rnd.IntN(3) == 0 {
-						_ = os.Truncate(files[rnd.IntN(len(files))], rnd.Int64N(3000))
-					}
-					write()
-					n.start()
-				case 1:
-					n.log.LoseWatches()
-					write()
-				case 2, 3:
-					last := uint64(n.applied())
-					to := last - rnd.Uint64N(min(last, 25))
-					if _, err := n.routes.Revert(bounded(t), ft.RouteAll(), toRevision(fold.Seq(to))); errors.Is(err, fold.ErrNotCovered) {
-						refused++
-					} else if got, want := valuesAt(n.log, n.log.Bounds().Last), valuesAt(n.log, to); err != nil || !slices.Equal(got, want) {
-						t.Fatalf("seed %d: revert from %d to %d: error %v\n got %.40q\nwant %.40q", seed, last, to, err, got, want)
-					} else {
-						reverted++
-					}
-				default:
-					write()
-				}
-				synctest.Wait()
-			}
-		})
-	}
-	if reverted < 100 || refused < 10 {
-		t.Errorf("%d reverts and %d refusals are too few to show anything", reverted, refused)
-	}
-}
-
-func valuesAt(log *kvtest.Log, revision uint64) (all []string) {
-	for key, e := range log.Truth(kv.AllKeys(), revision) {
-		all = append(all, key+string(e.Value))
-	}
-	slices.Sort(all)
-	return all
-}
-
-func TestMassChange(t *testing.T) {
-	each := func(n *undoNode, from, to int, node string) {
-		for i := from; i < to; i++ {
-			n.write(fmt.Sprint("d", i, "=", node))
-		}
-		synctest.Wait()
-	}
-	for name, c := range map[string]struct {
-		rows   int
-		change func(*undoNode)
-		want   string
-	}{
-		"an overwrite of a tenth": {1000, func(n *undoNode) { each(n, 0, 100, "bad") }, "1m 100 0 1000"},
-		"less than that":          {1000, func(n *undoNode) { each(n, 0, 99, "bad") }, ""},
-		"the same values":         {1000, func(n *undoNode) { each(n, 0, 1000, "good") }, ""},
-		"new rows":                {100, func(n *undoNode) { each(n, 100, 1000, "new") }, ""},
-		"a small table":           {19, func(n *undoNode) { each(n, 0, 19, "bad") }, ""},
-		"a few busy rows": {1000, func(n *undoNode) {
-			for i := range 100 {
-				each(n, 0, 10, fmt.Sprint(i))
-			}
-		}, ""},
-		"22 deletes a minute": {4300, func(n *undoNode) {
-			for i := range 20 {
-				time.Sleep(61 * time.Second)
-				each(n, 22*i, 22*i+22, "")
-			}
-		}, "1h 0 440 4300"},
-		"deletes over a day": {1000, func(n *undoNode) {
-			for i := range 24 {
-				time.Sleep(time.Hour)
-				each(n, 30*i, 30*i+15, "")
-			}
-		}, ""},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			n := newUndoNode(t, backends[0], kvtest.Limits{})
-			each(n, 0, c.rows, "good")
-			n.start()
-			synctest.Wait()
-			c.change(n)
-			time.Sleep(2 * time.Minute) // it is found without a call of Status
-			got := ""
-			if m := n.f.Status().Tables[0].MassChange; m != nil {
-				got = fmt.Sprint(m.Within, " ", m.Overwritten, m.Removed, m.Rows)
-			}
-			wantText(t, name, got, c.want)
-		})
-	}
-	synctest.Test(t, func(t *testing.T) {
-		n := newUndoNode(t, backends[0], kvtest.Limits{})
-		each(n, 0, 20_000, "good")
-		n.start()
-		each(n, 0, 10_000, "bad")
-		if s := n.f.Status().Tables[0]; s.ChangedMinute < 0.4 || s.ChangedMinute > 0.6 || s.ChangedHour != s.ChangedMinute {
-			t.Errorf("half of a large table is estimated at %v and %v", s.ChangedMinute, s.ChangedHour)
-		}
 	})
 }

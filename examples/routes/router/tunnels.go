@@ -42,7 +42,7 @@ func (r *Router) tunnelsOf(ctx context.Context, service string) map[string]pool 
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	_ = r.tunnels.WaitHydrated(ctx) // without NATS, this node's rows are all there is
+	_ = r.tunnels.Sync(ctx) // without NATS, this node's rows are all there is
 	return r.pools.of(service)
 }
 

@@ -82,7 +82,9 @@ func (f fleetFrame) lines(width int) (lines []string, tones []health) {
 			groups[c] = append(groups[c], n)
 		}
 		count[causes[0].health]++
-		newest = max(newest, n.Applied)
+		if n.State != fold.StateStopped { // its revision may be of an earlier bucket
+			newest = max(newest, n.Applied)
+		}
 	}
 	causes := slices.SortedFunc(maps.Keys(groups), func(a, b cause) int {
 		return cmp.Or(cmp.Compare(a.health, b.health), cmp.Compare(len(groups[b]), len(groups[a])), cmp.Compare(a.text, b.text))
@@ -90,7 +92,8 @@ func (f fleetFrame) lines(width int) (lines []string, tones []health) {
 	add := func(h health, format string, args ...any) {
 		lines, tones = append(lines, ansi.Truncate(cli.Cell(fmt.Sprintf(format, args...)), width, "…")), append(tones, h)
 	}
-	add(healthy, "%s: %d not ready, %d with problems, %d fine; revision %d", f.Bucket, count[unready], count[troubled], count[healthy], newest)
+	add(healthy, "%s: %d not ready, %d with problems, %d fine%s", f.Bucket, count[unready], count[troubled], count[healthy],
+		strings.TrimSuffix(fmt.Sprint("; revision ", newest), "; revision 0"))
 	table := [][]string{{"NODES", "CAUSE", "ROWS", "LAG", "VERSION"}}
 	for _, c := range causes {
 		table = append(table, groupCells(c, groups[c], newest))
@@ -133,7 +136,7 @@ func groupCells(c cause, nodes []fleet.Node, newest uint64) []string {
 	var counts []uint64
 	lag := uint64(0)
 	for _, n := range nodes {
-		if lag = max(lag, newest-n.Applied); n.Rows != nil {
+		if lag = max(lag, newest-min(n.Applied, newest)); n.Rows != nil {
 			counts = append(counts, *n.Rows)
 		}
 	}
@@ -144,7 +147,7 @@ func groupCells(c cause, nodes []fleet.Node, newest uint64) []string {
 	if len(counts) > 0 {
 		cells[2] = strings.Join(slices.Compact([]string{fmt.Sprint(slices.Min(counts)), fmt.Sprint(slices.Max(counts))}), "-")
 	}
-	if !nodes[0].Missing {
+	if !nodes[0].Missing && c.alert != "FoldStopped" {
 		cells[3] = fmt.Sprint(lag)
 	}
 	versions := versionsOf(nodes, false)

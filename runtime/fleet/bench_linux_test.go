@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -38,15 +39,26 @@ func benchWorld(b *testing.B) (*world, func() time.Duration) {
 
 func pause(w *world, d time.Duration) { <-within(w.t, d).Done() }
 
+// startAll starts nodes, 50 at a time, and waits until they are live and have joined.
+func startAll(w *world, nodes int, c nodeConfig) {
+	var wg sync.WaitGroup
+	for first := range 50 {
+		wg.Go(func() {
+			for i := first; i < nodes; i += 50 {
+				w.node(fmt.Sprint("n", i), c)
+			}
+		})
+	}
+	wg.Wait()
+}
+
 // BenchmarkWait reports the median times from a Put until the last node has applied it, and from then until Wait returns.
 func BenchmarkWait(b *testing.B) {
 	for _, nodes := range []int{100, 1000} {
 		b.Run(fmt.Sprint(nodes), func(b *testing.B) {
 			w, _ := benchWorld(b)
 			var applied atomic.Int64
-			for i := range nodes {
-				w.node(fmt.Sprint("n", i), nodeConfig{Options: fold.Options{OnApplied: func(fold.Applied) { applied.Store(time.Now().UnixNano()) }}})
-			}
+			startAll(w, nodes, nodeConfig{Options: fold.Options{OnApplied: func(fold.Applied) { applied.Store(time.Now().UnixNano()) }}})
 			pause(w, 2*minHeartbeat) // until the roster is no longer young
 			var arrival, answer []time.Duration
 			for b.Loop() {
@@ -68,10 +80,8 @@ func BenchmarkWait(b *testing.B) {
 func BenchmarkIdle(b *testing.B) {
 	alone, aloneCPU := benchWorld(b)
 	joined, joinedCPU := benchWorld(b)
-	for i := range 1000 {
-		alone.start("", nodeConfig{alone: true})
-		joined.node(fmt.Sprint("n", i), nodeConfig{})
-	}
+	startAll(alone, 1000, nodeConfig{alone: true})
+	startAll(joined, 1000, nodeConfig{})
 	pause(joined, time.Minute) // until the intervals fit the fleet's size
 	began, without, with := time.Now(), aloneCPU(), joinedCPU()
 	for b.Loop() {

@@ -123,11 +123,14 @@ func Join(ctx context.Context, js jetstream.JetStream, bucket string, f *fold.Fo
 }
 
 func (n *node) run(ctx context.Context, tried func()) {
-	for ctx.Err() == nil {
+	for retry := time.Second; ctx.Err() == nil; {
 		pause, err := time.Second, error(nats.ErrDisconnected)
 		if n.js.Conn().IsConnected() {
 			err = n.beat(ctx)
 			pause = n.interval(err)
+			if n.written.key == "" && retry < pause && !errors.Is(err, nats.ErrPermissionViolation) { // no wait includes it yet
+				pause, retry = retry, 3*retry
+			}
 		}
 		if ctx.Err() == nil {
 			n.report(err)
@@ -230,7 +233,10 @@ func (n *node) register(ctx context.Context) (err error) {
 		n.mayCreate, err = false, kv.ErrBucketNotFound
 	}
 	if errors.Is(err, kv.ErrBucketNotFound) {
-		n.roster, n.written = roster{}, entry{}
+		wasOpen := n.written.key != ""
+		if n.roster, n.written = (roster{}), (entry{}); wasOpen { // a new handle creates it
+			return n.register(ctx)
+		}
 		return advised{errors.New("the fleet has no roster"), "as the bucket's owner, run: fold fleet create --bucket " + n.origin.bucket}
 	} else if err != nil {
 		return rosterError(err)

@@ -53,6 +53,25 @@ func TestAnInvalidRosterEntryHoldsUpEveryWait(t *testing.T) {
 	w.expect(rev, nil, "1 applied")
 }
 
+// The next heartbeat repairs the roster: it creates one that was deleted, and moves a node to its name once that is free.
+func TestHeartbeatsRepairTheRoster(t *testing.T) {
+	natstest.Long(t)
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{})
+	first, second := w.node("twin", nodeConfig{}), w.node("twin", nodeConfig{})
+	check(t, first.Close())
+	check(t, w.js.DeleteKeyValue(w.ctx, "test-fleet"))
+	rev := w.put("a", "1")
+	if _, err := w.Wait(w.ctx, rev); err == nil && second.Status().Fleet.Error != "" {
+		t.Error("yes without a roster")
+	}
+	w.eventually("the node has its name", func() bool { return second.Status().Fleet.Error == "" })
+	w.expect(rev, nil, "1 applied")
+	if log := second.log.String(); strings.Count(log, "not a member") != 1 {
+		t.Errorf("want one warning:\n%s", log)
+	}
+}
+
 func TestTwoNodesWithOneName(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, natskv.BucketConfig{})

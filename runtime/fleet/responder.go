@@ -52,6 +52,7 @@ type request struct {
 	question
 	body  []byte
 	reply func(answer)
+	again bool // it was answered before
 }
 
 type responder struct {
@@ -141,19 +142,17 @@ func (r *responder) answer(ctx context.Context, q request) {
 func (r *responder) answerServes(ctx context.Context, q request) {
 	a := r.serves(ctx, q.Writes)
 	q.reply(a)
-	if a.Serving != protocol.ServingBehind || len(q.Writes) == 0 || r.held.Load() >= maxHeld {
+	if a.Serving != protocol.ServingBehind || q.again || r.held.Load() >= maxHeld {
 		return
 	}
 	last := slices.MaxFunc(q.Writes, func(a, b write) int { return cmp.Compare(a.Revision, b.Revision) }).Revision
-	if a.Node.Applied >= last { // in another log
-		return
-	}
+	q.again = true
 	r.held.Add(1)
 	r.wg.Go(func() {
 		defer r.held.Add(-1)
 		until, cancel := context.WithTimeout(ctx, holdFor)
 		defer cancel()
-		if err := r.fold.WaitApplied(until, kv.Revision(last)); err == nil || errors.Is(err, fold.ErrStopped) && a.Node.State != fold.StateStopped {
+		if err := r.fold.WaitApplied(until, kv.Revision(last)); err == nil || errors.Is(err, fold.ErrStopped) {
 			select {
 			case r.quick <- q:
 			default:

@@ -155,7 +155,7 @@ func (w *world) node(name string, c nodeConfig) *testNode {
 	w.t.Helper()
 	n := w.start(name, c)
 	check(w.t, n.WaitHydrated(w.ctx))
-	w.eventually(name+" is in the roster", func() bool { return !n.Status().Fleet.Heartbeat.IsZero() })
+	w.eventually(name+" is in the roster", func() bool { return c.alone || !n.Status().Fleet.Heartbeat.IsZero() })
 	return n
 }
 

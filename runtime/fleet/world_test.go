@@ -39,7 +39,8 @@ func within(t testing.TB, d time.Duration) context.Context {
 // eventually polls until ok returns true.
 func (w *world) eventually(what string, ok func() bool) {
 	w.t.Helper()
-	for tick := time.Tick(10 * time.Millisecond); !ok(); <-tick {
+	for d := 10 * time.Millisecond; !ok(); d = min(2*d, time.Second) {
+		sleep(w.ctx, d)
 		if w.ctx.Err() != nil {
 			w.t.Fatal("timed out waiting until", what)
 		}

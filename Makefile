@@ -19,7 +19,7 @@ help: ## Print the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-14s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
 
 .PHONY: demo
-demo: ## Show a fold survive kill -9, on a NATS server inside the process
+demo: ## Show routers survive kill -9 and undo a bad change, on a NATS server inside the process
 	$(GO) run ./internal/tools/demo
 
 .PHONY: test

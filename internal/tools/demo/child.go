@@ -10,22 +10,24 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	fold "github.com/typedfold/fold/runtime"
-	"github.com/typedfold/fold/runtime/natskv"
-	"github.com/typedfold/fold/runtime/store"
-	"github.com/typedfold/fold/runtime/store/pebblestore"
+	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
-	"github.com/typedfold/fold/examples/routes/router"
+	runtime "github.com/typedfold/fold/runtime"
 )
 
 // message is one line of a router process's stdout.
 type message struct {
-	// Type is ready, progress, hydrated, holding, held or digest.
+	// Type is ready, progress, hydrated, holding, held, digest or reverted.
 	Type string `json:"type"`
 	// Address takes requests (ready).
 	Address string `json:"address,omitempty"`
@@ -42,7 +44,7 @@ type message struct {
 	// First and Last are the revisions of the batch that is held (held).
 	First uint64 `json:"first,omitempty"`
 	Last  uint64 `json:"last,omitempty"`
-	// Digest is over the whole fold, Rows the number of routes in it (digest).
+	// Digest is over the whole fold, Rows the number of routes in it (digest) or of those that were restored (reverted).
 	Digest string `json:"digest,omitempty"`
 	Rows   uint64 `json:"rows,omitempty"`
 }
@@ -51,6 +53,7 @@ type message struct {
 const (
 	commandHold   = "hold"   // stop in the middle of the next batch, and say so before (holding) and then (held)
 	commandDigest = "digest" // answer with a digest
+	commandRevert = "revert" // revert the routes to the revision that follows
 )
 
 const progressEvery = 20 * time.Millisecond
@@ -60,11 +63,11 @@ type child struct {
 	mu  sync.Mutex // guards out
 	out *json.Encoder
 
-	store            store.Store
+	db               *fold.DB[routesv1fold.EdgeTables]
+	opened           chan struct{} // closed once resumed is set
 	resumed          uint64
 	hold             atomic.Bool
 	applied, durable atomic.Uint64
-	updates          atomic.Uint64
 	replayed, back   atomic.Uint64
 }
 
@@ -75,40 +78,38 @@ func (c *child) send(m message) error {
 }
 
 func (c *child) progress(kind string) message {
-	// Ask the store, since no apply reports a sync that follows the last one.
-	applied := c.applied.Load()
-	durable := min(c.store.Durable().Revision(), applied)
-	return message{Type: kind, Applied: applied, Durable: durable, Updates: c.updates.Load(),
-		Replayed: c.replayed.Load(), Back: c.back.Load()}
+	s := c.db.Status()
+	return message{Type: kind, Applied: s.Applied, Durable: s.Durable, Updates: s.Updates, Replayed: c.replayed.Load(), Back: c.back.Load()}
 }
 
-// heldStore stops a commit half-way when it is asked to: the batch's hooks have returned, and nothing of it is in the
-// store.
-type heldStore struct {
-	fold.Store
-	c *child
-}
-
-func (s *heldStore) Apply(ctx context.Context, b *store.Batch, cursor fold.Cursor) error {
-	if n := len(b.Updates); n > 0 && s.c.hold.Load() {
-		held := s.c.progress("held")
-		held.First, held.Last = b.Updates[0].Version.Seq(), b.Updates[n-1].Version.Seq()
-		if err := s.c.send(held); err != nil {
+// apply is the router's hook. It rejects a route whose origin has no port. When asked to, it stops a batch before its commit.
+func (c *child) apply(ctx context.Context, events []routesv1fold.RouteEvent) (err error) {
+	<-c.opened
+	if c.hold.Load() {
+		held := c.progress("held")
+		held.First, held.Last = events[0].Rev.Seq(), events[len(events)-1].Rev.Seq()
+		if err := c.send(held); err != nil {
 			return err
 		}
 		<-ctx.Done() // the kill comes first
 		return ctx.Err()
 	}
-	if err := s.Store.Apply(ctx, b, cursor); err != nil {
-		return err
-	}
-	for i := range b.Updates {
-		if b.Updates[i].Version.Seq() <= s.c.resumed {
-			s.c.replayed.Add(1)
+	for _, e := range events {
+		if e.Rev.Seq() <= c.resumed {
+			c.replayed.Add(1)
+		}
+		if _, _, bad := net.SplitHostPort(e.New.GetOrigin()); e.New != nil && bad != nil {
+			err = errors.Join(err, fold.Reject(e, errors.New("the origin has no port")))
 		}
 	}
-	s.c.updates.Add(uint64(len(b.Updates)))
-	return nil
+	return err
+}
+
+// ServeHTTP answers /TENANT/DOMAIN with the route's origin.
+func (c *child) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	tenant, domain, _ := strings.Cut(r.URL.Path[1:], "/")
+	route, _ := c.db.Tables.Route.Peek(routesv1fold.RouteKey{Tenant: tenant, Domain: domain})
+	_, _ = io.WriteString(w, route.GetOrigin())
 }
 
 func runChild(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) (err error) {
@@ -125,26 +126,17 @@ func runChild(ctx context.Context, args []string, stdin io.Reader, stdout, stder
 	}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	conn, err := natskv.Connect(ctx, natskv.ConnectOptions{URL: *server, Name: "demo-router"})
+	nc, err := fold.Connect(ctx, *server)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, conn.Shutdown(context.WithoutCancel(ctx))) }()
-	js, err := conn.JetStream()
-	if err != nil {
+	defer nc.Close()
+	c := &child{out: json.NewEncoder(stdout), opened: make(chan struct{})}
+	if err := c.open(ctx, nc, *dir, log); err != nil {
 		return err
 	}
-	bucket, err := natskv.Bind(ctx, js, router.Bucket, natskv.BucketConfig{})
-	if err != nil {
-		return err
-	}
-	c := &child{out: json.NewEncoder(stdout)}
-	r, err := c.start(ctx, bucket, *dir, log)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, r.Close()) }()
-	front := httpFront{h: r}
+	defer func() { err = errors.Join(err, c.db.Close()) }()
+	front := httpFront{h: c}
 	if err := front.listen(); err != nil {
 		return err
 	}
@@ -156,30 +148,34 @@ func runChild(ctx context.Context, args []string, stdin io.Reader, stdout, stder
 	defer wg.Wait()
 	defer stop()
 	wg.Go(func() { c.report(ctx, stop) })
-	return c.obey(ctx, stdin, r)
-}
-
-func (c *child) start(ctx context.Context, bucket fold.Bucket, dir string, log *slog.Logger) (*router.Router, error) {
-	s, err := pebblestore.Open(dir, pebblestore.Options{Logger: log})
-	if err != nil {
-		return nil, err
-	}
-	c.store, c.resumed = s, s.Cursor().Revision()
-	c.applied.Store(c.resumed)
-	c.durable.Store(c.resumed)
-	r, err := router.Start(ctx, bucket, &heldStore{Store: s, c: c}, fold.Options{
-		Logger:    log,
-		OnApplied: c.onApplied,
-		// A failed write to stdout means that the parent is gone; report ends the process then.
-		Events: fold.Events{Hydrated: func(fold.Cursor) { _ = c.send(c.progress("hydrated")) }},
+	wg.Go(func() {
+		if c.db.WaitHydrated(ctx) == nil {
+			_ = c.send(c.progress("hydrated")) // if the parent is gone, report ends the process
+		}
 	})
-	if err != nil {
-		return nil, errors.Join(err, s.Close())
-	}
-	return r, nil
+	return c.obey(ctx, stdin)
 }
 
-func (c *child) onApplied(a fold.Applied) {
+// open opens the routes. After a restart the hook waits until the cursor on disk has been read.
+func (c *child) open(ctx context.Context, nc *nats.Conn, dir string, log *slog.Logger) (err error) {
+	_, absent := os.Stat(dir)
+	if absent != nil {
+		close(c.opened)
+	}
+	c.db, err = fold.Open(ctx, nc, dir, routesv1fold.Edge,
+		fold.Join(filepath.Base(dir), nil), fold.Logger(log),
+		fold.Resident(routesv1fold.RouteDesc), fold.Hooks(routesv1fold.RouteDesc, nil, c.apply),
+		func(cfg *fold.Config) { cfg.OnApplied = c.onApplied })
+	if absent == nil {
+		if err == nil {
+			c.resumed = c.db.Cursor().Revision()
+		}
+		close(c.opened)
+	}
+	return err
+}
+
+func (c *child) onApplied(a runtime.Applied) {
 	if a.Cursor.Revision() < c.applied.Load() || a.Durable.Revision() < c.durable.Load() {
 		c.back.Add(1)
 	}
@@ -211,30 +207,41 @@ func (c *child) report(ctx context.Context, stop func()) {
 }
 
 // obey carries out the parent's commands until it closes stdin.
-func (c *child) obey(ctx context.Context, stdin io.Reader, r *router.Router) error {
+func (c *child) obey(ctx context.Context, stdin io.Reader) error {
 	lines := bufio.NewScanner(stdin)
 	for lines.Scan() && ctx.Err() == nil {
-		switch lines.Text() {
+		var m message
+		var err error
+		switch command, argument, _ := strings.Cut(lines.Text(), " "); command {
 		case commandHold:
 			c.hold.Store(true)
-			if err := c.send(message{Type: "holding"}); err != nil {
-				return err
-			}
+			m.Type = "holding"
 		case commandDigest:
-			m, err := digest(ctx, r)
-			if err != nil {
-				return err
-			}
-			if err := c.send(m); err != nil {
-				return err
-			}
+			m, err = c.digest(ctx)
+		case commandRevert:
+			m, err = c.revert(ctx, argument)
+		}
+		if err != nil {
+			return err
+		}
+		if err := c.send(m); err != nil {
+			return err
 		}
 	}
 	return lines.Err()
 }
 
-func digest(ctx context.Context, r *router.Router) (m message, err error) {
-	snap, err := r.Fold().Snapshot()
+func (c *child) revert(ctx context.Context, revision string) (message, error) {
+	to, err := strconv.ParseUint(revision, 10, 64)
+	if err != nil {
+		return message{}, err
+	}
+	r, err := c.db.Tables.Route.Revert(ctx, routesv1fold.RouteAll(), fold.RevertOptions{ToRevision: runtime.Seq(to)})
+	return message{Type: "reverted", Rows: uint64(len(r.Restored))}, err
+}
+
+func (c *child) digest(ctx context.Context) (m message, err error) {
+	snap, err := c.db.Snapshot()
 	if err != nil {
 		return m, err
 	}
@@ -243,7 +250,7 @@ func digest(ctx context.Context, r *router.Router) (m message, err error) {
 	if err != nil {
 		return m, err
 	}
-	rows, err := r.Routes().At(snap).Count(ctx, routesv1fold.RouteAll())
+	rows, err := c.db.At(snap).Route.Count(ctx, routesv1fold.RouteAll())
 	if err != nil {
 		return m, err
 	}

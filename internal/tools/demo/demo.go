@@ -5,17 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"path/filepath"
 	"sync/atomic"
 	"time"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
-	"github.com/typedfold/fold/examples/routes/router"
 )
 
 // demo is one run.
@@ -25,6 +25,7 @@ type demo struct {
 	stderr io.Writer
 	dir    string
 	server *natstest.Server
+	js     jetstream.JetStream
 	bucket *natskv.Bucket
 	writer *writer
 	seeded uint64                  // the last revision of the seeding
@@ -72,7 +73,7 @@ func (d *demo) play(ctx context.Context) (err error) {
 		err = errors.Join(err, d.shutDownRouters(ctx))
 	}()
 	defer d.show.stopLive()
-	for _, act := range []func(context.Context) error{d.seed, d.startRouters, d.killInMidBatch, d.writeOn, d.restart, d.settle, d.replay} {
+	for _, act := range []func(context.Context) error{d.seed, d.startRouters, d.killInMidBatch, d.writeOn, d.restart, d.settle, d.replay, d.changeRoutes} {
 		if err := act(ctx); err != nil {
 			return err
 		}
@@ -80,7 +81,7 @@ func (d *demo) play(ctx context.Context) (err error) {
 	return nil
 }
 
-// setUp starts the server, the origin of the stable routes, and the writer's connection.
+// setUp starts the server and the writer's connection.
 func (d *demo) setUp(ctx context.Context) (stop func() error, err error) {
 	if d.server, err = natstest.Start(natstest.Options{StoreDir: filepath.Join(d.dir, "nats")}); err != nil {
 		return nil, err
@@ -89,25 +90,14 @@ func (d *demo) setUp(ctx context.Context) (stop func() error, err error) {
 	if err != nil {
 		return nil, errors.Join(err, d.server.Shutdown())
 	}
-	origin := httpFront{h: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprintln(w, r.Host) })}
-	stop = func() error {
-		err := conn.Shutdown(context.WithoutCancel(ctx))
-		if origin.srv != nil {
-			err = errors.Join(err, origin.srv.Close())
-		}
-		return errors.Join(err, d.server.Shutdown())
-	}
-	if err := origin.listen(); err != nil {
+	stop = func() error { return errors.Join(conn.Shutdown(context.WithoutCancel(ctx)), d.server.Shutdown()) }
+	if d.js, err = conn.JetStream(); err != nil {
 		return nil, errors.Join(err, stop())
 	}
-	js, err := conn.JetStream()
-	if err != nil {
+	if d.bucket, err = natskv.Open(ctx, d.js, routesv1fold.Edge.Bucket(), natskv.BucketConfig{}); err != nil {
 		return nil, errors.Join(err, stop())
 	}
-	if d.bucket, err = natskv.Open(ctx, js, router.Bucket, natskv.BucketConfig{}); err != nil {
-		return nil, errors.Join(err, stop())
-	}
-	d.writer = &writer{w: routesv1fold.NewRouteWriter(d.bucket), origin: origin.addr, routes: d.c.routes}
+	d.writer = &writer{w: routesv1fold.NewRouteWriter(d.bucket), routes: d.c.routes}
 	return stop, nil
 }
 
@@ -171,7 +161,7 @@ func (d *demo) waitWritten(ctx context.Context) error {
 	return nil
 }
 
-// killInMidBatch ends router b between a batch's hooks and its commit.
+// killInMidBatch ends router b in a batch's hook, before its commit.
 func (d *demo) killInMidBatch(ctx context.Context) error {
 	b := d.b.Load()
 	// What it has hydrated is durable by now or in a moment; a kill before would be one of an empty fold.
@@ -297,7 +287,7 @@ func (d *demo) shutDownRouters(ctx context.Context) error {
 	d.pb.end()
 	_ = d.writer.finish() // its error, or an earlier one, was already reported
 	var errs []error
-	for _, p := range []*process{d.a.Load(), d.b.Load(), d.fresh.Load()} {
+	for _, p := range d.routers() {
 		if p != nil && !p.killed() {
 			errs = append(errs, p.shutdown(ctx))
 		}

@@ -64,7 +64,7 @@ func TestDemoWithoutATerminal(t *testing.T) {
 	if err := run(t.Context(), small(), strings.NewReader(""), &stdout, &stderr); err != nil {
 		t.Fatalf("%v\n%s\n%s", err, &stdout, &stderr)
 	}
-	for _, want := range []string{"killed with SIGKILL in the middle of the batch", "updates arrived, in place of", "equal digests"} {
+	for _, want := range []string{"killed with SIGKILL in the middle of the batch", "updates arrived, in place of", "equal digests", "0 applied, 3 rejected", "100 routes are back on 3"} {
 		if !strings.Contains(stdout.String(), want) {
 			t.Errorf("stdout lacks %q:\n%s", want, &stdout)
 		}
@@ -134,6 +134,7 @@ func good() results {
 		Kill:  killResult{Killed: true, HeldFirst: 701, HeldLast: 705, Applied: 700, Durable: 690, Resumed: 695},
 		Delta: deltaResult{Updates: 180}, Full: fullResult{Updates: 520},
 		A: node, B: node, C: node,
+		Invalid: changeResult{Rejected: 3, Serving: 3}, Wrong: changeResult{Applied: 3, Serving: 3}, Undo: changeResult{Applied: 3, Serving: 3}, Reverted: stable,
 	}
 }
 
@@ -154,6 +155,9 @@ func TestEachPromiseCanFail(t *testing.T) {
 		"all at the head":                        func(r *results) { r.B.Cursor-- },
 		"equal digests":                          func(r *results) { r.B.Digest = strings.Repeat("cd", 32) },
 		"equal digests: does not":                func(r *results) { r.A.Digest, r.B.Digest, r.C.Digest = "", "", "" },
+		"is rejected":                            func(r *results) { r.Invalid.Serving-- },
+		"seen to arrive":                         func(r *results) { r.Wrong.Applied-- },
+		"is undone":                              func(r *results) { r.Reverted-- },
 		"nothing lost":                           func(r *results) { r.B.Rows++ },
 		"every request served":                   func(r *results) { r.A.Failed = 1 },
 		"every request served: does not":         func(r *results) { r.B.Served = 0 },

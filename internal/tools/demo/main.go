@@ -1,6 +1,6 @@
-// Demo shows a fold survive kill -9: an embedded NATS server, a writer, and two routers as processes of their own. One
-// is killed in the middle of a batch and started again, and what it then receives is compared with a full replay. It
-// ends by itself; its exit code says whether everything held.
+// Demo runs an embedded NATS server, a writer, and routers on fold.Open as processes of their own. One is killed in the middle
+// of a batch and started again, and what it then receives is compared with a full replay. Then the routers reject one bad
+// change, accept another, and undo it. It ends by itself; its exit code says whether everything held.
 //
 //	go run ./internal/tools/demo
 //	go run ./internal/tools/demo --json

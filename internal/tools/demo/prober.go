@@ -39,7 +39,7 @@ func (p *prober) begin(ctx context.Context, address string) {
 }
 
 func (p *prober) send(ctx context.Context, address string) {
-	switch ok := probe(ctx, address); {
+	switch ok := originAt(ctx, address, rand.IntN(stable)) == goodOrigin; {
 	case ok:
 		p.served.Add(1)
 	case ctx.Err() == nil:
@@ -55,16 +55,17 @@ func (p *prober) end() {
 	p.wg.Wait()
 }
 
-func probe(ctx context.Context, address string) bool {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/", nil)
+// originAt returns the origin that a router has for route i, or "".
+func originAt(ctx context.Context, address string, i int) string {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/"+tenant(i)+"/"+domain(i), nil)
 	if err != nil {
-		return false
+		return ""
 	}
-	req.Host = domain(rand.IntN(stable))
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
-		return false
+		return ""
 	}
-	_, err = io.Copy(io.Discard, resp.Body)
-	return resp.Body.Close() == nil && err == nil && resp.StatusCode == http.StatusOK
+	defer resp.Body.Close()
+	origin, _ := io.ReadAll(resp.Body) // a part of one is not the expected origin either
+	return string(origin)
 }

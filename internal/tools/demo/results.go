@@ -24,6 +24,11 @@ type results struct {
 	A    nodeResult `json:"a"`
 	B    nodeResult `json:"b"`
 	C    nodeResult `json:"c"`
+	// Invalid is a change that the routers should reject, Wrong one that they can't, and Undo its revert of Reverted routes.
+	Invalid  changeResult `json:"invalid"`
+	Wrong    changeResult `json:"wrong"`
+	Undo     changeResult `json:"undo"`
+	Reverted uint64       `json:"reverted"`
 }
 
 // check is one promise.
@@ -74,7 +79,7 @@ func (r *results) judge() {
 	k := &r.Kill
 	r.Checks = nil
 	r.check("killed in mid-batch", k.Killed && k.HeldFirst > k.Applied,
-		"SIGKILL between the hooks and the commit of revisions %s to %s", count(k.HeldFirst), count(k.HeldLast))
+		"SIGKILL in the hook, before the commit of revisions %s to %s", count(k.HeldFirst), count(k.HeldLast))
 	r.check("cursor never claims what was not applied", k.Resumed > 0 && k.Resumed <= k.Applied && k.Resumed < k.HeldFirst,
 		"resumed at %s; %s was applied, %s was not", count(k.Resumed), count(k.Applied), count(k.HeldFirst))
 	r.check("cursor did not go back", k.Resumed >= k.Durable && r.Back == 0,
@@ -89,6 +94,11 @@ func (r *results) judge() {
 		"%s routes on each; the writer left %s", count(r.B.Rows), count(r.Rows))
 	r.check("every request served", r.A.Failed == 0 && r.B.Failed == 0 && r.A.Served > 0 && r.B.Served > 0,
 		"a %s, b %s, failed %d", count(r.A.Served), count(r.B.Served), r.A.Failed+r.B.Failed)
+	all := changeResult{Applied: 3, Serving: 3}
+	r.check("an invalid route is rejected", r.Invalid == changeResult{Rejected: 3, Serving: 3},
+		"by %d routers; %d still serve the old one", r.Invalid.Rejected, r.Invalid.Serving)
+	r.check("a wrong deploy is seen to arrive", r.Wrong == all, "%d routers confirm it, %d serve it", r.Wrong.Applied, r.Wrong.Serving)
+	r.check("and is undone", r.Undo == all && r.Reverted == stable, "%d routes are back on %d routers", r.Reverted, r.Undo.Serving)
 	r.OK = r.err() == nil
 }
 

@@ -17,6 +17,8 @@ const (
 	workers = 8
 	// stable routes are updated and never deleted, so that requests for them must always succeed.
 	stable = 100
+	// goodOrigin is that of the stable routes. Nothing connects to an origin.
+	goodOrigin = "10.0.0.7:80"
 )
 
 // writer changes routes at a steady rate, as often as it was granted, and knows how many there are. The grants make
@@ -24,7 +26,6 @@ const (
 // restart takes.
 type writer struct {
 	w      routesv1fold.RouteWriter
-	origin string // serves the stable routes
 	routes int
 
 	grants  chan struct{}
@@ -39,10 +40,11 @@ type writer struct {
 	err  error
 }
 
+func tenant(i int) string { return fmt.Sprintf("t%02d", i%50) }
 func domain(i int) string { return fmt.Sprintf("d%06d.example.com", i) }
 
 func (w *writer) route(i int) *routesv1.Route {
-	r := &routesv1.Route{Tenant: fmt.Sprintf("t%02d", i%50), Domain: domain(i), Enabled: true, Origin: w.origin}
+	r := &routesv1.Route{Tenant: tenant(i), Domain: domain(i), Enabled: true, Origin: goodOrigin}
 	if i >= stable {
 		r.Origin = fmt.Sprintf("10.%d.%d.%d:8080", rand.IntN(256), rand.IntN(256), rand.IntN(256))
 	}

@@ -77,7 +77,7 @@ func TestBucketRecreated(t *testing.T) {
 	n.serves("one", "a", "b")
 	n.contains(n.runbook("The bucket was re-created or restored", 0), "Wrote 1 of the 2 rows")
 	for _, n := range []*node{n, other} {
-		n.contains(n.runbook("The bucket was re-created or restored", 1), "has adopted", "removing 0 of")
+		n.contains(n.runbook("The bucket was re-created or restored", 2), "has adopted", "removing 0 of")
 		n.serves("one", "a")
 		n.serves("two", "b")
 	}
@@ -243,7 +243,7 @@ func TestRestoreABucket(t *testing.T) {
 		n.runbook(heading, 1)
 	})
 	n.runbook("The bucket was re-created or restored", 0)
-	n.contains(n.runbook("The bucket was re-created or restored", 1), "1 rows go back")
+	n.contains(n.runbook("The bucket was re-created or restored", 2), "1 rows go back")
 	n.serves("one", "a", "b")
 	n.serves("two", "c")
 	n.follows()

@@ -28,6 +28,9 @@ import (
 func router() error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	go func() { _, _ = io.Copy(io.Discard, os.Stdin); stop() }()
+	if os.Getenv("DRILL_NODE") != "" {
+		return fleetRouter(ctx)
+	}
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
 	conn, err := natskv.Connect(ctx, natskv.ConnectOptions{URL: os.Getenv("NATS_URL"), Background: true})
 	if err != nil {
@@ -60,13 +63,18 @@ func router() error {
 		route, _ := routes.Peek(routesv1fold.RouteKey{Tenant: "acme", Domain: r.PathValue("domain")})
 		fmt.Fprint(w, route.GetOrigin())
 	})
+	return errors.Join(serve(ctx, mux), f.Close())
+}
+
+// serve prints the address at which it serves h, until ctx ends.
+func serve(ctx context.Context, h http.Handler) error {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err == nil {
 		fmt.Println(l.Addr())
-		go func() { _ = http.Serve(l, mux) }()
+		go func() { _ = http.Serve(l, h) }()
 		<-ctx.Done()
 	}
-	return errors.Join(err, f.Close())
+	return err
 }
 
 // Files in the router's working directory that cause faults.

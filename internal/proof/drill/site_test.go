@@ -86,14 +86,19 @@ func newSite(t *testing.T) *site {
 	t.Parallel()
 	s := &site{T: t}
 	s.check(install())
-	s.srv, s.shared = natstest.New(t, natstest.Options{StartTimeout: slack}), t.TempDir()
+	s.connect(natstest.New(t, natstest.Options{StartTimeout: slack}))
+	return s
+}
+
+// connect makes srv the site's server, and creates the bucket on it.
+func (s *site) connect(srv *natstest.Server) {
+	s.srv, s.shared = srv, s.TempDir()
 	nc, err := s.srv.Connect(nats.Timeout(slack), nats.MaxReconnects(-1))
 	s.check(err)
-	t.Cleanup(nc.Close)
+	s.Cleanup(nc.Close)
 	s.js, err = jetstream.New(nc)
 	s.check(err)
 	s.createBucket()
-	return s
 }
 
 func (s *site) check(err error) {
@@ -149,7 +154,7 @@ type node struct {
 	url string
 }
 
-func (s *site) newNode() *node {
+func (s *site) newNode(env ...string) *node {
 	n := &node{site: s, dir: s.TempDir()}
 	supervisor := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if err := errors.Join(r.ParseForm(), n.systemctl(strings.Join(r.Form["arg"], " "))); err != nil {
@@ -160,6 +165,7 @@ func (s *site) newNode() *node {
 		"PATH=" + bin, "HOME=" + n.dir, "DRILL_SUPERVISOR=" + supervisor.URL, "NATS_URL=" + s.srv.URL(), "NATS_TIMEOUT=1m",
 		"STORE=" + filepath.Join(n.dir, "it's a fold"), "BACKUP=" + s.shared, "ARTIFACTS=file://" + filepath.Join(s.shared, "artifacts"),
 	}
+	n.env = append(n.env, env...)
 	s.Cleanup(func() {
 		supervisor.Close()
 		if _ = n.systemctl("kill --signal=QUIT router"); s.Failed() {
@@ -230,12 +236,19 @@ func (n *node) address() string {
 
 func (n *node) get(path string) string {
 	n.Helper()
-	r, err := (&http.Client{Timeout: slack}).Get(n.address() + path)
+	body, err := n.fetch(path)
 	n.check(err)
+	return body
+}
+
+func (n *node) fetch(path string) (string, error) {
+	r, err := (&http.Client{Timeout: slack}).Get(n.address() + path)
+	if err != nil {
+		return "", err
+	}
 	defer r.Body.Close()
 	b, err := io.ReadAll(r.Body)
-	n.check(err)
-	return string(b)
+	return string(b), err
 }
 
 // serves waits until the router sends the domains to the origin; "" is no route.
@@ -301,11 +314,20 @@ func (s *site) section(heading string) string {
 // runbook runs shell block i under a heading of the guide, and returns its output.
 func (n *node) runbook(heading string, i int) string {
 	n.Helper()
+	return n.runbookWith(heading, i, "", 0)
+}
+
+// runbookWith is runbook with the assignment of a variable, if any, and the exit code to expect.
+func (n *node) runbookWith(heading string, i int, assignment string, code int) string {
+	n.Helper()
 	blocks := regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(n.section(heading), -1)
 	if i >= len(blocks) {
 		n.Fatalf("%q has only %d shell blocks", heading, len(blocks))
 	}
-	return n.sh(blocks[i][1])
+	if code != 0 {
+		return n.sh(fmt.Sprintf("%s\n(%s) && exit 1 || [ $? = %d ]", assignment, blocks[i][1], code))
+	}
+	return n.sh(strings.TrimSpace(assignment + "\n" + blocks[i][1]))
 }
 
 func (n *node) sh(script string) string {

@@ -248,6 +248,9 @@ func TestIncompleteArtifactCostsNoRows(t *testing.T) {
 	if next := p.newest(func(next transport.Generation) bool { return next.Name != g.Name }); !whole(next) {
 		t.Fatalf("artifact %s, with the pending audit %v, has replaced a whole one", next.Name, next.Manifest.Owed)
 	}
+	p.until("the incomplete nodes have settled", func() bool { return !strings.Contains(empty.Status().Owed+expired.Status().Owed, "listing") })
+	p.wantRows(empty, peerRows+4, 0)
+	p.wantRows(expired, peerRows+4, 0)
 }
 
 // faulty is a store that calls a function before it reads.

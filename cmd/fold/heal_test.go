@@ -2,8 +2,10 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"testing"
 
@@ -13,6 +15,8 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/objects/natsstore"
+	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/typedfold/fold/runtime/store"
 )
 
 func TestVerbsTakeAStoreInNATS(t *testing.T) {
@@ -76,5 +80,48 @@ func TestAdoptLogForAFleet(t *testing.T) {
 	until(t, func() bool { return late.Status().Ready() == nil && late.Status().Applied == 2 })
 	if got := w.expect(t, 0, "rows", downDir, "--keys"); got != "route.t.a\nroute.t.d\n" {
 		t.Fatalf("the node that was down has %q", got)
+	}
+}
+
+func TestFleetPermitCoversOneRestoreOfABackup(t *testing.T) {
+	natstest.Long(t)
+	t.Parallel()
+	data, dir := filepath.Join(t.TempDir(), "data"), t.TempDir()
+	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{StoreDir: data})
+	restart := func(meanwhile func() error) {
+		reconnects := w.js.Conn().Stats().Reconnects
+		w.srv.Stop()
+		must(t, errors.Join(meanwhile(), w.srv.Restart()))
+		until(t, func() bool { return w.js.Conn().Stats().Reconnects > reconnects && w.js.Conn().IsConnected() })
+	}
+	streams, backup := filepath.Join(data, "jetstream", "$G", "streams", "KV_test"), t.TempDir()
+	restore := func() error { return errors.Join(os.RemoveAll(streams), os.CopyFS(streams, os.DirFS(backup))) }
+	w.put(t, "a")
+	restart(func() error { return os.CopyFS(backup, os.DirFS(streams)) })
+	w.put(t, "b", "c")
+	f := w.node(t, dir)
+	restart(restore)
+	until(t, func() bool { return errors.Is(f.Err(), fold.ErrLogRewound) })
+	holdsAll(t, w.expect(t, 0, "adopt-log", "--fleet", dir, "-y"), "has adopted", "removing 2 of its 3")
+
+	// The log is again the one that the permit names, but the node has a write that the operator never saw.
+	w.put(t, "d")
+	until(t, func() bool { return f.Status().Applied == 2 })
+	restart(restore)
+	until(t, func() bool { return errors.Is(f.Err(), fold.ErrLogRewound) })
+	permits, err := w.js.KeyValue(bounded(t), "test-permit")
+	must(t, err)
+	entry, err := permits.Get(bounded(t), "adopt-log")
+	must(t, err)
+	var permit heal.Permit
+	must(t, json.Unmarshal(entry.Value(), &permit))
+	info, err := w.bucket.Info(bounded(t))
+	must(t, err)
+	snap, err := f.Snapshot()
+	must(t, err)
+	known, err := store.LogOf(snap.Raw())
+	must(t, errors.Join(err, snap.Close()))
+	if permit.Revision != info.Last || permit.Applies(f.Cursor(), known, info) {
+		t.Fatalf("permit %+v applies again, at revision %d", permit, info.Last)
 	}
 }

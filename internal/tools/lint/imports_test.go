@@ -82,7 +82,7 @@ var lower = map[string][]string{
 	},
 	"runtime/artifact/objects":              {},
 	"runtime/artifact/objects/*":            {"runtime/artifact/objects", "runtime/artifact/objects/blobstore"},
-	"runtime/artifact/objects/natsstore":    {"runtime/artifact/objects", "internal/nats/natsperm", "internal/sys/backoff"},
+	"runtime/artifact/objects/natsstore":    {"runtime/artifact/objects", "internal/nats/natsperm", "internal/nats/jsapi"},
 	"runtime/repair":                        {"runtime/store", "runtime/kv", "runtime/protocol"},
 	"runtime":                               belowRuntime,
 	validateTest:                            {},

@@ -8,12 +8,12 @@ import (
 	"maps"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 )
@@ -29,12 +29,7 @@ type api struct {
 }
 
 func newAPI(js jetstream.JetStream) api {
-	a, o := api{nc: js.Conn(), prefix: jetstream.DefaultAPIPrefix}, js.Options()
-	if o.Domain != "" {
-		a.prefix = "$JS." + o.Domain + ".API."
-	} else if o.APIPrefix != "" {
-		a.prefix = strings.TrimSuffix(o.APIPrefix, ".") + "."
-	}
+	a := api{nc: js.Conn(), prefix: jsapi.Prefix(js)}
 	if a.prefix != jetstream.DefaultAPIPrefix {
 		a.kvPrefix = a.prefix
 	}

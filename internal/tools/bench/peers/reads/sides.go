@@ -4,6 +4,7 @@ package main
 
 import (
 	"fmt"
+	"io"
 	"log"
 	"log/slog"
 	"math"
@@ -96,13 +97,14 @@ func files(pattern string) (names []string, mb float64) {
 	return names, mb
 }
 
-// evictHalf takes every other 2 MiB of the side's files out of the page cache.
-func evictHalf() {
+// cache reads the side's files into the page cache. For the step "evict" it then takes every other 2 MiB out again.
+func cache() {
 	names, _ := files("*.[hs]*") // the row file and the tables
 	for _, name := range names {
 		f := must(os.Open(name))
+		must(io.Copy(io.Discard, f))
 		check(f.Sync())
-		for at := int64(0); at < must(f.Stat()).Size(); at += 4 << 20 {
+		for at := int64(0); *step == "evict" && at < must(f.Stat()).Size(); at += 4 << 20 {
 			check(unix.Fadvise(int(f.Fd()), at, 2<<20, unix.FADV_DONTNEED))
 		}
 		check(f.Close())
@@ -160,10 +162,8 @@ func measure() results {
 		out["s"], out["row-file-mb"] = time.Since(began).Seconds(), mb
 		check(s.Close())
 		_, out["tables-mb"] = files("*.sst")
-	case "evict":
-		evictHalf()
-		fallthrough
 	default:
+		cache()
 		out.read()
 	}
 	return out

@@ -218,6 +218,7 @@ func TestOpenRefusesWhatCannotWork(t *testing.T) {
 		"nil or closed": {closed, t.TempDir(), nil}, "is nil": {nil, t.TempDir(), nil}, "no directory": {nc, "", nil},
 		"lock":            {nc, taken, nil},
 		"for projections": {nc, t.TempDir(), fold.Version("2")},
+		"give it first":   {nc, t.TempDir(), func(c *fold.Config) { c.NATS.NoTTLs = true; create(c) }},
 		"prefix":          {nc, t.TempDir(), fold.Scope("a b")},
 	} {
 		if _, err := fold.Open(bounded(t), c.nc, c.dir, naturalv1fold.Test, c.opt); err == nil || !strings.Contains(err.Error(), want) {

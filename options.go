@@ -2,7 +2,9 @@ package fold
 
 import (
 	"context"
+	"errors"
 	"log/slog"
+	"reflect"
 
 	"google.golang.org/protobuf/proto"
 
@@ -55,7 +57,15 @@ type BucketConfig = natskv.BucketConfig
 
 // CreateBucket creates the bucket if it does not exist. A node that has followed the bucket before never does, since
 // its rows would then be the only copy.
-func CreateBucket(cfg BucketConfig) Option { return func(c *Config) { c.create, c.NATS = true, cfg } }
+// cfg replaces Config.NATS, so give it before options that change that.
+func CreateBucket(cfg BucketConfig) Option {
+	return func(c *Config) {
+		if !c.create && !reflect.DeepEqual(c.NATS, BucketConfig{}) {
+			c.errs = append(c.errs, errors.New("option CreateBucket would undo an earlier change of Config.NATS; give it first"))
+		}
+		c.create, c.NATS = true, cfg
+	}
+}
 
 // Logger sets where state changes and failures are logged; default slog.Default(). Values are never logged.
 func Logger(l *slog.Logger) Option { return func(c *Config) { c.Logger = l } }

@@ -23,6 +23,9 @@ import (
 	_ "github.com/typedfold/fold/examples/ledger/gen/ledger/v1"
 	_ "github.com/typedfold/fold/examples/ledger/gen/shop/v1"
 	_ "github.com/typedfold/fold/examples/routes/gen/routes/v1"
+	_ "github.com/typedfold/fold/examples/routes/gen/tunnels/v1"
+
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
 const (
@@ -107,14 +110,14 @@ func unlike(at string, m protoreflect.MessageDescriptor) (problems []string) {
 			problems = append(problems, fmt.Sprintf("%s: field %s is not the example's", at, f.FullName()))
 		}
 	}
-	if a, b := tableOption(have), tableOption(m); a != b {
+	if a, b := tableOption(have, true), tableOption(m, true); a != b && tableOption(have, false) != b { // a document may leave out the indexes
 		problems = append(problems, fmt.Sprintf("%s: the table of %s is %s; the example's is %s", at, m.FullName(), b, a))
 	}
 	return problems
 }
 
 // tableOption returns a message's options in a form that two compilers' results share.
-func tableOption(m protoreflect.MessageDescriptor) string {
+func tableOption(m protoreflect.MessageDescriptor, indexes bool) string {
 	wire, err := proto.MarshalOptions{Deterministic: true}.Marshal(m.Options())
 	if err != nil {
 		return err.Error()
@@ -122,6 +125,9 @@ func tableOption(m protoreflect.MessageDescriptor) string {
 	o := new(descriptorpb.MessageOptions)
 	if err := proto.Unmarshal(wire, o); err != nil {
 		return err.Error()
+	}
+	if table, _ := proto.GetExtension(o, foldv1.E_Table).(*foldv1.Table); table != nil && !indexes {
+		table.Index = nil
 	}
 	out, err := proto.MarshalOptions{Deterministic: true}.Marshal(o)
 	if err != nil {

@@ -16,10 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/novatest"
 )
 
-const (
-	readings = "nova://ingest/readings"
-	owners   = "nova://ingest/owners"
-)
+const readings = "nova://ingest/readings"
 
 // asWorker is set for the processes that demo starts.
 const asWorker = "INGEST_WORKER"
@@ -35,10 +32,8 @@ func demo(ctx context.Context, items uint64, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	for _, addr := range []string{readings, owners} {
-		if err := c.CreateStream(ctx, addr, client.StreamConfig{}); err != nil {
-			return err
-		}
+	if err := c.CreateStream(ctx, readings, client.StreamConfig{}); err != nil {
+		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // stops the remaining workers

@@ -37,7 +37,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	url := fs.String("server", "", "`URL` of a nova server; without it, the demo runs")
 	name := fs.String("worker", "", "`name` of this worker")
 	items := fs.Uint64("items", 3000, "how many items the source has")
-	ttl := fs.Duration("ttl", time.Second, "time without a renewal after which a term expires")
+	ttl := fs.Duration("ttl", time.Second, "time without a renewal after which a term expires, rounded up to whole seconds")
 	pace := fs.Duration("pace", time.Millisecond, "pause between two items")
 	if err := fs.Parse(args); err != nil {
 		return err
@@ -52,14 +52,10 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	for _, addr := range []string{readings, owners} {
-		if err := c.CreateStream(ctx, addr, client.StreamConfig{}); err != nil && !errors.Is(err, client.ErrExists) {
-			return err
-		}
+	if err := c.CreateStream(ctx, readings, client.StreamConfig{}); err != nil && !errors.Is(err, client.ErrExists) {
+		return err
 	}
-	w := &worker{
-		c: c, addr: readings, items: *items, pace: *pace, say: out,
-		elect: &election{c: c, addr: owners, name: *name, ttl: *ttl},
-	}
+	seconds := (*ttl + time.Second - 1).Truncate(time.Second)
+	w := &worker{c: c, addr: readings, name: *name, ttl: seconds, items: *items, pace: *pace, say: out}
 	return w.run(ctx)
 }

@@ -42,8 +42,8 @@ func TestDemo(t *testing.T) {
 		t.Fatalf("%v\n%s", err, &out)
 	}
 	text := out.String()
-	owned := regexp.MustCompile(`(?m)^([ab]) owns (term-\d+)$`).FindAllStringSubmatch(text, -1)
-	killed := regexp.MustCompile(`kill -9 ([ab]), the owner by term-\d+`).FindStringSubmatch(text)
+	owned := regexp.MustCompile(`(?m)^([ab]) owns (term-1-\w+)$`).FindAllStringSubmatch(text, -1)
+	killed := regexp.MustCompile(`kill -9 ([ab]), the owner by term-1-\w+`).FindStringSubmatch(text)
 	if len(owned) < 2 || killed == nil || owned[0][1] != killed[1] || owned[len(owned)-1][1] == killed[1] {
 		t.Errorf("owners %q, killed %q:\n%s", owned, killed, text)
 	}
@@ -71,45 +71,34 @@ func TestOwnerThatComesBack(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, addr := range []string{readings, owners} {
-		if err := c.CreateStream(ctx, addr, client.StreamConfig{Memory: true}); err != nil {
-			t.Fatal(err)
-		}
+	if err := c.CreateStream(ctx, readings, client.StreamConfig{Memory: true}); err != nil {
+		t.Fatal(err)
 	}
 	workerOf := func(name string, items uint64) *worker {
-		return &worker{
-			c: c, addr: readings, items: items, say: io.Discard,
-			elect: &election{c: c, addr: owners, name: name, ttl: 200 * time.Millisecond},
-		}
+		return &worker{c: c, addr: readings, name: name, ttl: time.Second, items: items, say: io.Discard}
 	}
-	first, err := workerOf("a", 0).elect.win(ctx)
+	first, err := c.Campaign(ctx, readings, time.Second)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.Fence(ctx, readings, first.token()); err != nil {
-		t.Fatal(err)
-	}
-	p, err := c.OpenStream(ctx, readings, client.WithFencingToken(first.token()))
+	p, err := c.OpenStream(ctx, readings, client.WithFencingToken(first.Token()))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := workerOf("a", 10).ingest(ctx, p, 0, 0); err != nil {
 		t.Fatal(err)
 	}
-	// It is paused: it renews nothing, and another one takes over.
+	first.Resign() // its producer goes on, like that of a worker that was paused
 	if err := workerOf("b", 20).run(ctx); err != nil {
 		t.Fatal(err)
 	}
 	if err := workerOf("a", 30).ingest(ctx, p, 20, 20); !errors.Is(err, client.ErrFencedOut) {
 		t.Errorf("the first owner comes back: %v", err)
 	}
-	if err := first.hold(ctx); !errors.Is(err, errLost) {
-		t.Errorf("the first owner renews: %v", err)
-	}
 	if err := p.Close(ctx); err != nil {
 		t.Error(err)
 	}
-	if err := check(ctx, c, 20, first.token(), io.Discard); err != nil {
+	if err := check(ctx, c, 20, first.Token(), io.Discard); err != nil {
 		t.Error(err)
 	}
 }

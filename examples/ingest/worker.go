@@ -13,9 +13,10 @@ import (
 
 // worker copies items from a source to a stream exactly once while it is the owner.
 type worker struct {
-	c     *client.Client
-	addr  string
-	elect *election
+	c    *client.Client
+	addr string
+	name string
+	ttl  time.Duration
 	// items is the number of items in the source, which can be replayed from any item.
 	items uint64
 	pace  time.Duration
@@ -31,12 +32,12 @@ const header = "item"
 // run works until every item is in the stream.
 func (w *worker) run(ctx context.Context) error {
 	for {
-		t, err := w.elect.win(ctx)
+		t, err := w.c.Campaign(ctx, w.addr, w.ttl)
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(w.say, "%s owns %s\n", w.elect.name, t.token())
-		err = w.own(ctx, t)
+		fmt.Fprintf(w.say, "%s owns %s\n", w.name, t.Token())
+		err = w.own(t)
 		switch {
 		case err == nil:
 			return nil
@@ -44,23 +45,16 @@ func (w *worker) run(ctx context.Context) error {
 			return ctx.Err()
 		}
 		// After any error, even a mismatch or a lost ack, the next term resumes from the stream.
-		fmt.Fprintf(w.say, "%s is no longer the owner: %v\n", w.elect.name, err)
+		fmt.Fprintf(w.say, "%s is no longer the owner: %v\n", w.name, err)
 	}
 }
 
 // own ingests during one term.
-func (w *worker) own(ctx context.Context, t *term) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	held := make(chan struct{})
-	go func() {
-		defer close(held)
-		cancel(t.hold(ctx))
-	}()
-	defer func() { cancel(nil); <-held }()
-
-	// After Fence, earlier owners cannot append, and all their records are below the tail.
-	tail, err := w.c.Fence(ctx, w.addr, t.token())
+func (w *worker) own(t *client.Term) error {
+	defer t.Resign()
+	ctx := t.Context()
+	// Earlier owners can no longer append, so all their records are below the tail.
+	tail, err := w.c.Tail(ctx, w.addr)
 	if err != nil {
 		return err
 	}
@@ -68,8 +62,8 @@ func (w *worker) own(ctx context.Context, t *term) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(w.say, "%s resumes with item %d at %d\n", w.elect.name, item, tail.SeqNum)
-	p, err := w.c.OpenStream(ctx, w.addr, client.WithFencingToken(t.token()))
+	fmt.Fprintf(w.say, "%s resumes with item %d at %d\n", w.name, item, tail.SeqNum)
+	p, err := w.c.OpenStream(ctx, w.addr, client.WithFencingToken(t.Token()))
 	if err != nil {
 		return err
 	}
@@ -123,4 +117,15 @@ func (w *worker) ingest(ctx context.Context, p *client.Producer, item, next uint
 		waiting = waiting[1:]
 	}
 	return nil
+}
+
+func pause(ctx context.Context, d time.Duration) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }

@@ -161,7 +161,7 @@ func (b *Builder) Start(ctx context.Context) (*Fold, error) {
 	}
 	f, err := b.open(ctx)
 	if err == nil {
-		err = f.startCleaner()
+		err = f.findOwned()
 	}
 	if err != nil {
 		return nil, fmt.Errorf("start fold of bucket %q: %w", b.name, err)
@@ -174,6 +174,7 @@ func (b *Builder) Start(ctx context.Context) (*Fold, error) {
 	if f.begin(cfg); f.sink.journal != nil {
 		f.keepJournal()
 	}
+	f.startCleaner()
 	b.running.Store(f)
 	return f, nil
 }

@@ -47,14 +47,19 @@ func (f *Fold) campaign(ctx context.Context, ttl time.Duration) (*elect.Term, er
 		cancel(nil)
 	}
 	t, err := f.winAndCatchUp(ctx, b, ttl)
+	var forget func()
 	if err == nil {
-		err = f.OnClose(t.Resign)
+		forget, err = f.closeWith(t.Resign)
 	}
 	if err != nil {
 		release() // ends a term too
 		return nil, err
 	}
-	context.AfterFunc(t.Context(), release)
+	context.AfterFunc(t.Context(), func() {
+		release()
+		t.Resign() // until it returns, Close must wait too
+		forget()
+	})
 	return t, nil
 }
 

@@ -46,17 +46,43 @@ func (f *Fold) OnClose(fn func()) error {
 	return nil
 }
 
+// closeWith is like OnClose, for what may end before the fold does. Close calls such functions first, and concurrently. cancel
+// takes fn back.
+func (f *Fold) closeWith(fn func()) (cancel func(), err error) {
+	c := &f.onClose
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.done {
+		return func() {}, fmt.Errorf("fold of bucket %q: %w", f.bucket, store.ErrClosed)
+	}
+	if c.open == nil {
+		c.open = map[*func()]bool{}
+	}
+	c.open[&fn] = true
+	return func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		delete(c.open, &fn)
+	}, nil
+}
+
 type closeFuncs struct {
 	mu    sync.Mutex
 	funcs []func()
+	open  map[*func()]bool // of closeWith
 	done  bool
 }
 
 func (c *closeFuncs) run() {
 	c.mu.Lock()
-	funcs := c.funcs
-	c.funcs, c.done = nil, true
+	funcs, open := c.funcs, c.open
+	c.funcs, c.open, c.done = nil, nil, true
 	c.mu.Unlock()
+	var all sync.WaitGroup
+	for fn := range open {
+		all.Go(*fn)
+	}
+	all.Wait()
 	for _, fn := range funcs {
 		fn()
 	}

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -26,6 +27,8 @@ var ErrSessionClosed = owners.ErrClosed
 type Session struct {
 	s *owners.Session
 	f *Fold
+	// forget keeps the fold from closing it again.
+	forget func()
 }
 
 // OpenSession starts a session with one heartbeat, however many rows it writes. If none arrives for ttl while NATS is
@@ -33,7 +36,7 @@ type Session struct {
 // ends; ctx bounds nothing else. Closing the fold closes the session.
 //
 // A process that was paused or cut off for longer finds its session ended. The Session then continues under a new ID, and
-// calls restore, which should write the rows again, until that returns nil. restore may be nil, and must not call Close.
+// calls restore, which should write the rows again, until that returns nil. restore may be nil.
 //
 // It returns an *UnsupportedError if no table has an owner, or if the bucket is fenced or evicts rows.
 func (f *Fold) OpenSession(ctx context.Context, ttl time.Duration, restore func(context.Context, *Session) error) (*Session, error) {
@@ -71,14 +74,15 @@ func (s *Session) open(ctx context.Context, ttl time.Duration, restore func(cont
 		return err
 	}
 	closeSession := func() {
+		<-opened
 		ctx, cancel := context.WithTimeout(context.Background(), f.o.ShutdownTimeout)
 		defer cancel()
 		if err := s.Close(ctx); err != nil {
 			f.sink.log.Warn("fold: a session's rows stay until its TTL has passed", "err", err)
 		}
 	}
-	if err = f.OnClose(closeSession); err != nil {
-		closeSession()
+	if s.forget, err = f.closeWith(closeSession); err != nil {
+		err = errors.Join(err, s.s.Close(ctx))
 	}
 	return err
 }
@@ -86,8 +90,10 @@ func (s *Session) open(ctx context.Context, ttl time.Duration, restore func(cont
 // ID returns the value of the owner field in the rows that the session writes now.
 func (s *Session) ID() string { return s.s.ID() }
 
-// Close deletes the session's rows and ends it. After an error, another node deletes those that are left.
+// Close deletes the session's rows and ends it. After an error, a cleaner deletes those that are left. It ends the context of
+// a running restore, and waits up to a second for it to return.
 func (s *Session) Close(ctx context.Context) error {
+	defer s.forget()
 	if err := s.s.Close(ctx); err != nil {
 		return fmt.Errorf("close session %s: %w", s.ID(), err)
 	}
@@ -118,8 +124,8 @@ func (f *Fold) ownedTables() (all []*codec) {
 	return all
 }
 
-// startCleaner offers this node as a cleaner of dead sessions' rows, if a table has an owner.
-func (f *Fold) startCleaner() error {
+// findOwned sets f.owned if a table has an owner.
+func (f *Fold) findOwned() error {
 	tables := f.ownedTables()
 	b, ok := f.source.(owners.Bucket)
 	if !ok || len(tables) == 0 {
@@ -142,7 +148,14 @@ func (f *Fold) startCleaner() error {
 			return fence.delete(ctx, b, key, o)
 		},
 	}
-	return f.OnClose(owners.Clean(f.owned))
+	return nil
+}
+
+// startCleaner offers this node as a cleaner of dead sessions' rows, if a table has an owner.
+func (f *Fold) startCleaner() {
+	if f.owned != nil {
+		_ = f.OnClose(owners.Clean(f.owned)) // nobody can have closed the fold yet
+	}
 }
 
 // ownerOf returns the owner field of u, or "" if u is not a put that one of the tables can decode.
@@ -168,6 +181,18 @@ func (w *writer) session() *Session {
 	return w.o.session
 }
 
+// check returns an error if the session, which may be nil, is not one of the writer's bucket and table.
+func (s *Session) check(w *writer, c *codec) error {
+	switch {
+	case s == nil:
+	case w.bucket.Name() != s.f.bucket:
+		return fmt.Errorf("write %s to bucket %q: the session is one of bucket %q", c.Name, w.bucket.Name(), s.f.bucket)
+	case !slices.ContainsFunc(s.f.sink.tables, func(t *table) bool { return t.Schema.Message == c.Schema.Message }):
+		return fmt.Errorf("write %s: the session's fold does not have this table", c.Name)
+	}
+	return nil
+}
+
 // owned returns m with the writer's session as its owner. It changes m only if that is given, the message that Mutate made.
 // Otherwise the copy is shallow, because Mutate recognizes messages by their addresses.
 func (w *writer) owned(c *codec, m, given proto.Message) (proto.Message, error) {
@@ -175,9 +200,14 @@ func (w *writer) owned(c *codec, m, given proto.Message) (proto.Message, error) 
 	if s == nil {
 		return m, nil
 	}
-	registered := slices.ContainsFunc(s.f.sink.tables, func(t *table) bool { return t.Schema.Message == c.Schema.Message })
-	if !registered || w.bucket.Name() != s.f.bucket {
-		return nil, fmt.Errorf("write %s: the session belongs to a fold of bucket %q that does not have this table", c.Name, s.f.bucket)
+	if err := s.check(w, c); err != nil {
+		return nil, err
+	}
+	if w.o.ttl > 0 && c.Schema.OnAgeOut != foldv1.OnAgeOut_ON_AGE_OUT_DROP {
+		return nil, fmt.Errorf("write %s: %w", c.Name, &UnsupportedError{
+			Op: "session", Setting: "on_age_out", Detail: "folds would keep the expired row, and the session's end could not delete it",
+			Advice: "write it without a TTL, or add on_age_out: ON_AGE_OUT_DROP to the table's option",
+		})
 	}
 	id, err := s.s.Owner()
 	if err != nil {

@@ -196,6 +196,9 @@ func (w *writer) deleteIn(b *Batch, k anyKey, opts []DeleteOption) {
 
 func (w *writer) deleteOp(k anyKey, opts []DeleteOption) (op kv.BatchOp, err error) {
 	c, err := w.codec()
+	if err == nil {
+		err = w.session().check(w, c)
+	}
 	if err != nil {
 		return op, err
 	}

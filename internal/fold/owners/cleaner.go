@@ -21,6 +21,9 @@ const (
 	maxRetryWait = 4 * time.Second
 	// endTimeout bounds the write that ends a session.
 	endTimeout = 5 * time.Second
+	// reconnectTime is how much later than the cleaner an owner can be back after an outage: natskv's connection waits for up
+	// to 5 s between two attempts, and the heartbeat is retried after that. It matters only for the shortest TTLs.
+	reconnectTime = 6500 * time.Millisecond
 )
 
 // cleaner ends silent sessions and deletes their rows. It watches the rows itself, because its node's fold may be scoped,
@@ -35,6 +38,8 @@ type cleaner struct {
 	sessions map[string]*watched // by ID
 	owners   map[string]*watched // by the key of a row
 	counted  time.Time
+	reached  time.Time // since when NATS has been available
+	failed   bool      // the last heartbeat
 }
 
 // watched is a cleaner's view of a session. It may be stale.
@@ -47,15 +52,13 @@ type watched struct {
 	rows    map[string]kv.Version
 }
 
-func (s *watched) plan() protocol.SessionStep {
-	if len(s.rows) == 0 {
+// plan returns the next step for s. The caller must hold mu.
+func (c *cleaner) plan(s *watched) protocol.SessionStep {
+	step := protocol.PlanSession(protocol.SessionSeen{Known: s.known, Ended: s.ended, Silence: s.silence, TTL: int64(s.ttl)})
+	if len(s.rows) == 0 || step == protocol.SessionEnds && time.Since(c.reached) < reconnectTime {
 		return protocol.SessionWaits
 	}
-	return protocol.PlanSession(protocol.SessionSeen{Known: s.known, Ended: s.ended, Silence: s.silence, TTL: int64(s.ttl)})
-}
-
-func newCleaner(t *Tables, beats kv.Bucket, delay time.Duration) *cleaner {
-	return &cleaner{tables: t, beats: beats, delay: delay, sessions: map[string]*watched{}, owners: map[string]*watched{}}
+	return step
 }
 
 // start starts the cleaner's goroutines. running ends early after a permanent error, which is its cause.
@@ -174,7 +177,7 @@ func (c *cleaner) sweep(ctx context.Context) error {
 	due := map[string]*watched{}
 	c.mu.Lock()
 	for id, s := range c.sessions {
-		if s.plan() != protocol.SessionWaits {
+		if c.plan(s) != protocol.SessionWaits {
 			due[id] = s
 		}
 	}
@@ -186,15 +189,7 @@ func (c *cleaner) sweep(ctx context.Context) error {
 		}
 		before = left
 	}
-	for id, s := range due {
-		if err := c.end(ctx, id, s); err != nil {
-			return err
-		}
-		if err := c.deleteRows(ctx, s); err != nil {
-			return err
-		}
-	}
-	return nil
+	return errors.Join(each(ctx, due, c.end), c.deleteRows(ctx, due))
 }
 
 func (c *cleaner) rowsOf(sessions map[string]*watched) (n int) {
@@ -209,7 +204,7 @@ func (c *cleaner) rowsOf(sessions map[string]*watched) (n int) {
 // end ends the session if that is due and it has had no heartbeat meanwhile. It reads a key that the watch is behind on.
 func (c *cleaner) end(ctx context.Context, id string, s *watched) (err error) {
 	c.mu.Lock()
-	step, at, rows := s.plan(), s.beat, len(s.rows)
+	step, at, rows := c.plan(s), s.beat, len(s.rows)
 	c.mu.Unlock()
 	if step != protocol.SessionEnds && step != protocol.SessionReads {
 		return nil
@@ -233,17 +228,19 @@ func (c *cleaner) end(ctx context.Context, id string, s *watched) (err error) {
 	return err
 }
 
-// deleteRows deletes the session's rows if it has ended.
-func (c *cleaner) deleteRows(ctx context.Context, s *watched) error {
-	var rows map[string]kv.Version
+// deleteRows deletes the rows of those sessions that have ended.
+func (c *cleaner) deleteRows(ctx context.Context, sessions map[string]*watched) error {
+	rows := map[string]kv.Version{}
 	c.mu.Lock()
-	if s.plan() == protocol.SessionSweeps {
-		rows = maps.Clone(s.rows)
+	for _, s := range sessions {
+		if c.plan(s) == protocol.SessionSweeps {
+			maps.Copy(rows, s.rows)
+		}
 	}
 	c.mu.Unlock()
 	return each(ctx, rows, func(ctx context.Context, key string, at kv.Version) error {
 		c.mu.Lock()
-		gone := s.rows[key] != at
+		gone := !c.has(key, at)
 		c.mu.Unlock()
 		if gone {
 			return nil
@@ -253,9 +250,15 @@ func (c *cleaner) deleteRows(ctx context.Context, s *watched) error {
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if s.rows[key] == at {
+		if c.has(key, at) {
 			c.forget(key)
 		}
 		return nil
 	})
+}
+
+// has reports whether the row is owned and still at that version. The caller must hold mu.
+func (c *cleaner) has(key string, at kv.Version) bool {
+	s := c.owners[key]
+	return s != nil && s.rows[key] == at
 }

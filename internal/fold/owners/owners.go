@@ -15,6 +15,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -42,13 +43,16 @@ type Tables struct {
 	// Delete is Bucket.Delete under the bucket's fence.
 	Delete func(ctx context.Context, key string, o kv.DeleteOptions) (kv.Version, error)
 	Log    *slog.Logger
+
+	sessions atomic.Int32  // those that are open
+	opened   chan struct{} // wakes the standby when there is a first one
 }
 
 const (
 	sessionPrefix = "session."
 	live, ended   = "live", "ended"
-	// deletesInFlight limits the concurrent deletes of one process.
-	deletesInFlight = 64
+	// inFlight limits the concurrent requests of a cleaner, or of a session that is closing.
+	inFlight = 64
 )
 
 // sessionIDs has a minimum TTL that lets a cleaner be late by one tick; see protocol.CountSilence.
@@ -99,20 +103,28 @@ func renew(ctx context.Context, b kv.Bucket, key, held, next string) error {
 	return err
 }
 
-// each calls f for the rows, several at a time, and stops at the first error.
-func each(ctx context.Context, rows map[string]kv.Version, f func(ctx context.Context, key string, at kv.Version) error) error {
+// each calls f for the map's entries, several at a time, and stops at the first error.
+func each[V any](ctx context.Context, all map[string]V, f func(ctx context.Context, key string, v V) error) error {
 	g, running := errgroup.WithContext(ctx)
-	g.SetLimit(deletesInFlight)
-	for key, at := range rows {
+	g.SetLimit(inFlight)
+	for key, v := range all {
 		if running.Err() != nil {
 			break
 		}
-		g.Go(func() error { return f(running, key, at) })
+		g.Go(func() error { return f(running, key, v) })
 	}
 	if err := g.Wait(); err != nil {
 		return err
 	}
 	return ctx.Err()
+}
+
+// signal wakes the receiver of c, which has room for one signal.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
 }
 
 // denied reports whether the server has denied a permission.

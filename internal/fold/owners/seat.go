@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	mathrand "math/rand/v2"
 	"time"
 
 	"github.com/typedfold/fold/internal/nats/pace"
@@ -21,13 +22,17 @@ const (
 	seatTTL = 2 * time.Second
 	// roundShare is the time that each node of the fleet adds between one node's rounds of reads: ten rounds a second in all.
 	roundShare = 100 * time.Millisecond
+	// assumedNodes is the fleet's size until it has been read.
+	assumedNodes = 50
 	// refusedWait is the pause of a node that can't be a cleaner.
 	refusedWait = 10 * time.Minute
 )
 
 // Clean competes for a cleaner's seat, and deletes the rows of ended sessions while it has one. stop gives the seat up.
+// It must be called before Open.
 func Clean(t *Tables) (stop func()) {
-	s := &standby{tables: t, name: rand.Text(), beats: heartbeats{of: t.Bucket}}
+	t.opened = make(chan struct{}, 1)
+	s := &standby{tables: t, name: rand.Text(), beats: heartbeats{of: t.Bucket}, nodes: assumedNodes}
 	return start(s.run)
 }
 
@@ -39,16 +44,23 @@ type standby struct {
 }
 
 func (s *standby) run(ctx context.Context) {
-	for logged := false; ctx.Err() == nil; {
+	for logged, first := false, true; ctx.Err() == nil; first = false {
 		err := s.round(ctx)
-		wait := pace.Interval(tick, roundShare, s.nodes)
+		wait := pace.Jitter(pace.Interval(tick, roundShare, s.nodes))
+		if first { // spreads the rounds of nodes that start together
+			wait = mathrand.N(wait)
+		}
 		if permanent(err) {
 			if !logged {
 				s.tables.Log.Info("fold: this node does not delete the rows of dead sessions", "err", err)
 			}
-			wait, logged = refusedWait, true
+			wait, logged = pace.Jitter(refusedWait), true
 		}
-		elect.Sleep(ctx, wait)
+		select {
+		case <-ctx.Done():
+		case <-s.tables.opened:
+		case <-time.After(wait):
+		}
 	}
 }
 
@@ -61,7 +73,16 @@ func (s *standby) round(ctx context.Context) error {
 		return err
 	}
 	s.nodes = info.Consumers
+	reached := time.Now()
 	return s.beats.do(ask, func(b kv.Bucket) error {
+		if s.tables.sessions.Load() > 0 {
+			// Each node with a session has a key there. Counting only those keeps the takeover quick among many readers.
+			beats, err := b.Info(ask)
+			if err != nil {
+				return err
+			}
+			s.nodes = min(s.nodes, int(beats.Subjects))
+		}
 		seat, at, err := s.vacancy(ask, b)
 		if seat < 0 {
 			return err
@@ -69,7 +90,7 @@ func (s *standby) round(ctx context.Context) error {
 		if _, err := b.Update(ask, s.key(seat), []byte(s.name), at, kv.PutOptions{}); err != nil {
 			return err
 		}
-		return s.serve(ctx, b, seat)
+		return s.serve(ctx, b, seat, reached)
 	})
 }
 
@@ -101,15 +122,18 @@ func (s *standby) vacancy(ctx context.Context, b kv.Bucket) (seat int, at kv.Ver
 	return -1, at, ctx.Err()
 }
 
-// serve cleans until the seat is lost, ctx ends, or an error shows that another node should do it.
-func (s *standby) serve(ctx context.Context, b kv.Bucket, seat int) error {
+// serve cleans until the seat is lost, ctx ends, or an error shows that another node should do it. NATS has been
+// available since reached.
+func (s *standby) serve(ctx context.Context, b kv.Bucket, seat int, reached time.Time) error {
 	write := func(ctx context.Context, value string) error {
 		ctx, cancel := context.WithTimeout(ctx, seatTTL)
 		defer cancel()
 		return renew(ctx, b, s.key(seat), s.name, value)
 	}
-	// The second cleaner acts later, and normally finds nothing left to do.
-	c := newCleaner(s.tables, b, time.Duration(seat)*time.Second)
+	c := &cleaner{
+		tables: s.tables, beats: b, sessions: map[string]*watched{}, owners: map[string]*watched{}, counted: time.Now(), reached: reached,
+		delay: time.Duration(seat) * time.Second, // the second cleaner acts later, and normally finds nothing left to do
+	}
 	serving, stop := c.start(ctx)
 	defer stop()
 	for elect.Sleep(serving, tick) {
@@ -130,6 +154,10 @@ func (c *cleaner) count(reached bool) {
 	defer c.mu.Unlock()
 	elapsed := time.Since(c.counted)
 	c.counted = time.Now()
+	if c.failed || elapsed > seatTTL {
+		c.reached = c.counted
+	}
+	c.failed = !reached
 	for id, s := range c.sessions {
 		if !reached {
 			s.silence = protocol.Silence{}

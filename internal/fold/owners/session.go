@@ -20,6 +20,9 @@ const (
 	retriesPerTTL = 10
 )
 
+// closeWait bounds the waits of Close that its context does not.
+const closeWait = time.Second
+
 // ErrClosed is returned for a write in a session that was closed.
 var ErrClosed = errors.New("the session is closed")
 
@@ -57,6 +60,9 @@ func Open(ctx context.Context, t *Tables, ttl time.Duration, restore func(contex
 		case err == nil:
 			s.stopBeating = start(s.keep)
 			s.stopRestore = start(func(ctx context.Context) { s.restoreAfterLoss(ctx, restore) })
+			if t.sessions.Add(1) == 1 {
+				signal(t.opened)
+			}
 			return s, nil
 		case permanent(err):
 			return nil, err
@@ -124,7 +130,7 @@ func (s *Session) keep(ctx context.Context) {
 		if errors.Is(err, errLost) {
 			if err = s.register(ctx); err == nil {
 				s.tables.Log.Warn("fold: a session was lost, and its rows are deleted unless they are written again", "session", id, "new", s.ID())
-				s.askRestore()
+				signal(s.lost)
 			}
 		}
 		if err != nil && ctx.Err() == nil && next != s.ttl/retriesPerTTL {
@@ -140,13 +146,6 @@ func (s *Session) beat(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, s.ttl/3)
 	defer cancel()
 	return s.beats.do(ctx, func(b kv.Bucket) error { return renew(ctx, b, sessionPrefix+id, live, live) })
-}
-
-func (s *Session) askRestore() {
-	select {
-	case s.lost <- struct{}{}:
-	default:
-	}
 }
 
 func (s *Session) restoreAfterLoss(ctx context.Context, restore func(context.Context) error) {
@@ -195,7 +194,7 @@ func (s *Session) Sent(op *kv.BatchOp, at kv.Version) {
 	}
 	s.mu.Unlock()
 	if s.tables.OwnerOf(&kv.Update{Key: op.Key, Value: op.Value, ContentType: op.Put.ContentType, Op: kv.OpPut}) != s.ID() {
-		s.askRestore() // it may have overwritten what the last restore wrote
+		signal(s.lost) // it may have overwritten what the last restore wrote
 	}
 }
 
@@ -248,7 +247,16 @@ func (s *Session) owns(u *kv.Update) bool {
 // the first.
 func (s *Session) Close(ctx context.Context) error {
 	s.closing.Do(func() {
-		s.stopRestore()
+		s.tables.sessions.Add(-1)
+		restored := make(chan struct{})
+		go func() {
+			defer close(restored)
+			s.stopRestore()
+		}()
+		select {
+		case <-restored:
+		case <-time.After(closeWait): // restore may be waiting for the caller
+		}
 		s.mu.Lock()
 		s.closed = true
 		rows := maps.Clone(s.rows)
@@ -258,6 +266,11 @@ func (s *Session) Close(ctx context.Context) error {
 			return err
 		})
 		s.stopBeating()
+		if ctx.Err() != nil { // once the end is stored, a cleaner deletes the rest without waiting for the TTL
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), closeWait)
+			defer cancel()
+		}
 		s.closeErr = cmp.Or(s.closeErr, s.beats.do(ctx, func(b kv.Bucket) error {
 			_, err := b.Put(ctx, sessionPrefix+s.ID(), []byte(ended), kv.PutOptions{})
 			return err

@@ -63,3 +63,59 @@ func TestInFoldtest(t *testing.T) {
 		}
 	})
 }
+
+func named(name string) fold.Option { return func(c *fold.Config) { c.BucketName = name } }
+
+func wantTunnel(t *testing.T, table ownedv1fold.TunnelTable, id string, want bool) {
+	t.Helper()
+	synctest.Wait()
+	if _, ok, err := table.Get(t.Context(), ownedv1fold.TunnelKey{ID: id}); ok != want || err != nil {
+		t.Fatalf("tunnel %s exists: %v, %v; want %v", id, ok, err, want)
+	}
+}
+
+func TestSessionOfAnotherBucket(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, fleet := t.Context(), foldtest.Shared()
+		eu, us := foldtest.Open(t, ownedv1fold.Tunnels, fleet, named("eu")), foldtest.Open(t, ownedv1fold.Tunnels, fleet, named("us"))
+		session := must(eu.OpenSession(ctx, ttl, nil))
+		must(eu.With(session).Tunnel.Put(ctx, tunnel("a", 0)))
+		if _, err := us.With(session).Tunnel.Put(ctx, tunnel("a", 0)); err == nil {
+			t.Error("Put succeeded")
+		}
+		short, cancel := context.WithTimeout(ctx, ttl)
+		defer cancel()
+		if err := us.With(session).Tunnel.Delete(short, ownedv1fold.TunnelKey{ID: "a0"}); err == nil {
+			t.Error("Delete succeeded")
+		}
+		wantTunnel(t, eu.Tables.Tunnel.TunnelTable, "a0", true)
+	})
+}
+
+// The table keeps rows that expire, and no delete would follow.
+func TestOwnedRowWithATTLIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, db := t.Context(), foldtest.Open(t, ownedv1fold.Tunnels, fold.CreateBucket(fold.BucketConfig{MarkerTTL: time.Minute}))
+		_, err := db.With(must(db.OpenSession(ctx, ttl, nil)), fold.WithTTL(time.Minute)).Tunnel.Put(ctx, tunnel("a", 0))
+		wantRefusal(t, err, "on_age_out")
+	})
+}
+
+func TestOneOfManyScopedCandidatesLeads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db := foldtest.Open(t, ownedv1fold.Control, fold.Scope("policy.z"), named("renamed"))
+		won := make(chan *fold.Term, 50)
+		for range cap(won) {
+			go func() {
+				if term, err := db.Campaign(t.Context(), ttl); err == nil {
+					won <- term
+				}
+			}()
+		}
+		for range 3 {
+			term := wantWin(t, won, ttl)
+			wantNoWin(t, won, 2*ttl)
+			term.Resign()
+		}
+	})
+}

@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -132,5 +133,32 @@ func TestClaimIsNoWriteOfTheOldTerm(t *testing.T) {
 		if _, err := b.ReplaceFence(ctx, "c", late); !errors.Is(err, kv.ErrFenceMoved) || must(b.FenceRecord(ctx)).Token != "b" {
 			t.Errorf("a claim after revision %d: %v", late, err)
 		}
+	}
+}
+
+// The owner writes through a mirror, and a node of the origin cleans up after it. Both name a JetStream domain.
+func TestSessionThroughAMirrorInADomain(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	ctx, nc := bounded(t), must(natstest.Connect(natstest.New(t, natstest.Options{Domain: "hub"}).URL()))
+	t.Cleanup(nc.Close)
+	js := must(jetstream.NewWithDomain(nc, "hub"))
+	origin := startNode(t, must(natskv.Open(ctx, js, "tunnels", natskv.BucketConfig{})))
+	must(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "edge", Mirror: &jetstream.StreamSource{Name: "tunnels"}}))
+	edge := startNode(t, must(natskv.Bind(ctx, js, "edge", natskv.BucketConfig{})), fold.Options{Bucket: "tunnels"})
+	own := func(name string) *fold.Session {
+		s := must(edge.OpenSession(ctx, sessionTTL, nil))
+		must(ownedv1fold.NewTunnelWriter(edge.bucket, s, fold.WithLogicalBucket("tunnels")).Put(ctx, tunnel(name, 0)))
+		return s
+	}
+	closed := own("closed")
+	own("dead")
+	eventually(t, patience, "the rows arrive", func() bool { return origin.rows() == 2 })
+	check(t, closed.Close(ctx))
+	eventually(t, patience, "the closed session's row goes", func() bool { return origin.rows() == 1 })
+	edge.down.Store(true)
+	eventually(t, patience, "the dead session's row goes", func() bool { return origin.rows() == 0 })
+	if _, err := js.Stream(ctx, "KV_edge-owners"); !errors.Is(err, jetstream.ErrStreamNotFound) {
+		t.Errorf("heartbeats beside the mirror: %v", err)
 	}
 }

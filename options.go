@@ -3,8 +3,10 @@ package fold
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"reflect"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -45,11 +47,13 @@ type Config struct {
 	artifacts     bool
 	artifactStore objects.Store // nil for NATS
 
-	member *fleet.Member
-	create bool
-	tables []runtime.TableConfig
-	also   []func(*runtime.Binder)
-	errs   []error
+	member   *fleet.Member
+	create   bool
+	tables   []runtime.TableConfig
+	also     []func(*runtime.Binder)
+	prefixes []string
+	hooked   []any // the descriptions of the tables that have hooks
+	errs     []error
 }
 
 // BucketConfig holds the settings of a new bucket, such as Replicas and MaxAge.
@@ -75,7 +79,8 @@ func Logger(l *slog.Logger) Option { return func(c *Config) { c.Logger = l } }
 func Scope(prefixes ...string) Option {
 	return func(c *Config) {
 		var err error
-		c.Scope, err = kv.Prefixes(prefixes...)
+		c.prefixes = append(c.prefixes, prefixes...)
+		c.Scope, err = kv.Prefixes(c.prefixes...)
 		c.errs = append(c.errs, err)
 	}
 }
@@ -87,14 +92,20 @@ func Resident[K runtime.Key, V proto.Message](table *runtime.Desc[K, V]) Option 
 
 // Hooks sets the functions that follow a table; either may be nil. load is called once, during Open, with the rows on disk.
 // apply is called with each batch of changes before its commit, at least once. If it fails, the batch is retried; to refuse
-// one row and go on, return [Reject]. A write with apply's context does not wait for this node.
+// one row and go on, return [Reject]. A write with apply's context does not wait for any node. Both hooks can run
+// before Open has returned the DB.
 func Hooks[K runtime.Key, V proto.Message](
 	table *runtime.Desc[K, V],
 	load func(context.Context, runtime.Rows[K, V]) error,
 	apply func(context.Context, []runtime.Event[K, V]) error,
 ) Option {
 	hooks := runtime.WithHooks(runtime.Hooks[K, V]{Load: load, Apply: apply})
-	return func(c *Config) { c.tables = append(c.tables, runtime.ForTable(table, hooks)) }
+	return func(c *Config) {
+		if slices.Contains(c.hooked, any(table)) {
+			c.errs = append(c.errs, fmt.Errorf("option Hooks is given twice for table %T; call both from one pair of hooks", *new(V)))
+		}
+		c.hooked, c.tables = append(c.hooked, table), append(c.tables, runtime.ForTable(table, hooks))
+	}
 }
 
 // Also adds the tables that another Go package declares for the same bucket. Open stores them in *tables.

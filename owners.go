@@ -9,5 +9,5 @@ type (
 	Term = runtime.Term
 )
 
-// ErrFencedOut matches the error of a write whose [Term] is over, or that has none although the bucket has a leader.
+// ErrFencedOut matches the error of a write whose [Term] another has replaced, or that has none although the bucket has a leader.
 var ErrFencedOut = runtime.ErrFencedOut

@@ -3,6 +3,8 @@ package fold_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	goruntime "runtime"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -130,7 +132,7 @@ func TestAHookCanWrite(t *testing.T) {
 }
 
 func TestScope(t *testing.T) {
-	db := foldtest.Open(t, naturalv1fold.Test, fold.Scope(naturalv1fold.SiteByTenant("acme").String()))
+	db := foldtest.Open(t, naturalv1fold.Test, fold.Scope(naturalv1fold.SiteByTenant("acme").String()), fold.Scope("site.more."))
 	for _, site := range []*naturalv1.Site{shop, {Tenant: "other", Host: "a"}} {
 		_, err := db.Tables.Site.Put(bounded(t), site)
 		must(t, err)
@@ -193,4 +195,46 @@ func TestLoadHookAfterARestart(t *testing.T) {
 	if len(loaded) != 1 || loaded[0] != shopKey {
 		t.Errorf("the hook gets %v", loaded)
 	}
+}
+
+func TestMistakesAreRefused(t *testing.T) {
+	db, other := foldtest.Open(t, naturalv1fold.Test), foldtest.Open(t, naturalv1fold.Test)
+	snap, err := other.Snapshot()
+	must(t, err)
+	defer snap.Close()
+	_, foreign := db.At(snap).Site.Has(bounded(t), shopKey)
+	_, noTerm := db.With((*fold.Term)(nil)).Site.Put(bounded(t), shop)
+	must(t, db.Close())
+	_, closed := db.Tables.Site.Put(bounded(t), shop)
+	_, twice := fold.Open(bounded(t), nil, t.TempDir(), naturalv1fold.Test, foldtest.Shared(), slowly, slowly)
+	for want, err := range map[string]error{"another DB": foreign, "is nil": noTerm, "closed": closed, "twice": twice} {
+		if err == nil || !strings.Contains(err.Error(), want) || errors.As(err, new(*fold.WrittenError)) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+// fatalT records the first fatal error, and ends the goroutine as a test does.
+type fatalT struct {
+	*testing.T
+	fatal chan string
+}
+
+func (t fatalT) Fatal(args ...any) { t.fatal <- fmt.Sprint(args...); goruntime.Goexit() }
+
+func TestFoldtestReportsAHookThatFailsTheFirstLoad(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		shared, inner := foldtest.Shared(), fatalT{t, make(chan string)}
+		_, err := foldtest.Open(t, naturalv1fold.Test, shared).Tables.Site.Put(t.Context(), shop)
+		must(t, err)
+		go foldtest.Open(inner, naturalv1fold.Test, shared, onSites(func(context.Context, []naturalv1fold.SiteEvent) error { return errors.New("broken") }))
+		select {
+		case text := <-inner.fatal:
+			if !strings.Contains(text, "broken") {
+				t.Errorf("Open fails with %q", text)
+			}
+		case <-time.After(time.Minute):
+			t.Error("Open still waits")
+		}
+	})
 }

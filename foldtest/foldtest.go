@@ -9,6 +9,7 @@
 package foldtest
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"sync"
@@ -31,9 +32,12 @@ const dir = "foldtest.memory"
 // The bucket allows TTLs if fold.CreateBucket says so.
 func Open[T any](t testing.TB, schema runtime.Schema[T], opts ...fold.Option) *fold.DB[T] {
 	t.Helper()
-	db, err := fold.Open(t.Context(), nil, dir, schema, append([]fold.Option{inMemory(t), Shared()}, opts...)...)
+	ctx, fail := context.WithCancelCause(t.Context())
+	defer fail(nil)
+	noRetry := func(c *fold.Config) { c.Events.FlushFailed = func(err error, _ int) { fail(err) } } // of the first load
+	db, err := fold.Open(ctx, nil, dir, schema, append([]fold.Option{inMemory(t), Shared(), noRetry}, opts...)...)
 	if err != nil {
-		t.Fatal(err)
+		t.Fatal(errors.Join(err, context.Cause(ctx)))
 	}
 	closeAtEnd(t, db.Node)
 	return db

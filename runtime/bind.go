@@ -2,10 +2,13 @@ package fold
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
+
+	"github.com/typedfold/fold/runtime/store"
 )
 
 // Schema describes the tables of one bucket. Generated code declares one for each bucket of a package, and T is a struct
@@ -74,10 +77,24 @@ func (b *Binder) view(d *desc) *view {
 		v, err = b.b.register(d, optionsOf(b.tables, d))
 		b.views[d], b.err = v, cmp.Or(b.err, err)
 	}
-	if b.snap != nil {
-		return v.at(b.snap.s)
+	switch {
+	case b.snap == nil:
+		return v
+	case b.snap.of != b.b.running.Load():
+		return v.at(foreignSnapshot{})
 	}
-	return v
+	return v.at(b.snap.s)
+}
+
+// foreignSnapshot fails each read. A snapshot of another fold would report that rows are absent.
+type foreignSnapshot struct{}
+
+var errForeignSnapshot = errors.New("the snapshot belongs to another DB")
+
+func (foreignSnapshot) Get([]byte, *store.Value) (bool, error) { return false, errForeignSnapshot }
+
+func (foreignSnapshot) Iter(store.IterOptions) (store.Iterator, error) {
+	return nil, errForeignSnapshot
 }
 
 func (b *Binder) writer(d *desc) *writer {

@@ -33,7 +33,7 @@ import (
 // [ErrOutcomeUnknown]. An [*AppendedError] means that the records are in the stream. After any other error they are not.
 func Decide[E proto.Message, V any](ctx context.Context, p *Projection, at func(*Snapshot) V, f func(V) ([]E, error)) (Seq, error) {
 	return p.decide(ctx, func(s store.Snapshot) ([][]byte, error) {
-		records, err := f(at(&Snapshot{s}))
+		records, err := f(at(&Snapshot{s: s}))
 		if err != nil {
 			return nil, err
 		}

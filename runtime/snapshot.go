@@ -12,7 +12,10 @@ import (
 )
 
 // Snapshot is a read view of all tables at one cursor. It must be closed before the fold.
-type Snapshot struct{ s store.Snapshot }
+type Snapshot struct {
+	s  store.Snapshot
+	of *Fold
+}
 
 // Snapshot returns a view of the current state.
 func (f *Fold) Snapshot() (*Snapshot, error) {
@@ -20,7 +23,7 @@ func (f *Fold) Snapshot() (*Snapshot, error) {
 	if err != nil {
 		return nil, fmt.Errorf("snapshot: %w", err)
 	}
-	return &Snapshot{s: s}, nil
+	return &Snapshot{s: s, of: f}, nil
 }
 
 func (f *Fold) snapshot() (store.Snapshot, error) {

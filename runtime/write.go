@@ -28,13 +28,16 @@ type writer struct {
 	desc   *desc
 	o      writerOptions
 	fence  *fencing
+	err    error                 // of an option
 	reader *atomic.Pointer[Fold] // the fold that writes wait for, or nil
 }
 
 func newWriter(b Bucket, d *desc, opts []WriterOption) *writer {
 	w := &writer{bucket: b, desc: d}
 	for _, opt := range opts {
-		if opt != nil {
+		if v := reflect.ValueOf(opt); v.Kind() == reflect.Pointer && v.IsNil() {
+			w.err = fmt.Errorf("its option %T is nil", opt)
+		} else if opt != nil {
 			opt.applyWriter(&w.o)
 		}
 	}
@@ -53,6 +56,9 @@ func (w *writer) codec() (*codec, error) {
 	}
 	if w.bucket == nil {
 		return nil, fmt.Errorf("write %s: no bucket", c.Name)
+	}
+	if err := cmp.Or(w.err, closedError(w.reader)); err != nil {
+		return nil, fmt.Errorf("write %s: %w", c.Name, err)
 	}
 	if logical := cmp.Or(w.o.bucket, w.bucket.Name()); c.Schema.Bucket != logical {
 		return nil, &BucketError{What: "table " + c.Name, Has: c.Schema.Bucket, Want: logical, hint: hintTableOfWriter}

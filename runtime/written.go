@@ -41,6 +41,16 @@ func (e *WrittenError) Hint() string {
 // inHook is the key that marks the context of an Apply hook.
 type inHook struct{}
 
+// closedError returns store.ErrClosed if a writer's fold has been closed. It has then no way to wait for its writes.
+func closedError(reader *atomic.Pointer[Fold]) error {
+	if reader != nil {
+		if f := reader.Load(); f != nil && f.shut.Load() {
+			return store.ErrClosed
+		}
+	}
+	return nil
+}
+
 // awaitWritten waits until the fold has applied ops, of which the last has revision last. It does not wait if there is no
 // fold yet, for keys outside its scope, or in a hook, which the fold itself waits for.
 func awaitWritten(ctx context.Context, reader *atomic.Pointer[Fold], last uint64, ops ...kv.BatchOp) error {

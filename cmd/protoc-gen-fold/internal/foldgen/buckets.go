@@ -13,7 +13,8 @@ import (
 )
 
 // bucketsFile is the name of the file with the schemas of a package's buckets. It is apart from the tables because a bucket's
-// tables may span proto files, which may also be generated one at a time.
+// tables may span proto files. If those are generated one at a time the package still compiles, but a schema has only the
+// tables of the last run.
 const bucketsFile = "all.buckets.fold.go"
 
 // emitBuckets writes a bucketsFile for each Go package that has tables of a bucket.

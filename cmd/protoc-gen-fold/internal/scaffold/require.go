@@ -25,7 +25,7 @@ func (p project) addFold() ([]byte, error) {
 		return nil, err
 	}
 	// This adds what the plugins need to go.mod. go mod tidy would fail if an earlier run has written main.go.
-	if _, err := p.output(append([]string{"go", "list", "-mod=mod", "-deps"}, tools...)...); err != nil {
+	if _, err := p.output(append([]string{"go", "list", "-deps"}, tools...)...); err != nil {
 		return nil, err
 	}
 	dir, err := p.output("go", "list", "-m", "-f", "{{.Dir}}", module)

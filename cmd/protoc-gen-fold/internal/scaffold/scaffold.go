@@ -3,6 +3,7 @@ package scaffold
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"embed"
 	"encoding/json"
@@ -64,6 +65,7 @@ func Init(ctx context.Context, dir, name string, log io.Writer) error {
 		files["third_party/"+options], err = p.addFold()
 	}
 	if err == nil {
+		files[".gitignore"] = []byte("/data/\n/nats/\n")
 		err = p.write(files)
 	}
 	if err == nil {
@@ -80,7 +82,7 @@ func (p project) importPath(name string) (importPath string, exists bool, err er
 	}
 	if goMod == os.DevNull || goMod == "" {
 		if name == "" {
-			name = "example.com/" + strings.Trim(notInPath.ReplaceAllString(strings.ToLower(filepath.Base(p.dir)), "-"), "-")
+			name = "example.com/" + cmp.Or(strings.Trim(notInPath.ReplaceAllString(strings.ToLower(filepath.Base(p.dir)), "-"), "-"), "edge")
 		}
 		return name, false, nil
 	}
@@ -126,8 +128,9 @@ func (p project) checkFree(files map[string][]byte) error {
 			taken = append(taken, name)
 		}
 	}
-	if generated := "gen/edge"; p.has(generated) && !p.has(schema) {
-		taken = append(taken, generated)
+	if !p.has(schema) { // main.go would not compile beside another package's files
+		others, _ := fs.Glob(os.DirFS(p.dir), "*.go")
+		taken = append(taken, slices.DeleteFunc(append(others, "gen/edge"), func(name string) bool { return name == "main.go" || !p.has(name) })...)
 	}
 	if slices.Sort(taken); len(taken) > 0 {
 		return fmt.Errorf("%s already has %s, and init overwrites nothing; name a new directory, which may be inside this module",
@@ -159,7 +162,22 @@ func (p project) generate() error {
 	if err := p.run(append(buf, "generate", "--path", schema)...); err != nil {
 		return err
 	}
-	return p.run("go", "mod", "tidy")
+	if err := p.run("go", "mod", "tidy"); err != nil {
+		return err
+	}
+	if p.hasAbove("vendor/modules.txt") {
+		fmt.Fprintln(p.log, "This module is vendored, so run: go mod vendor")
+	}
+	if p.hasAbove("go.work") {
+		fmt.Fprintln(p.log, "If this module is new to the workspace, run: go work use .")
+	}
+	return nil
+}
+
+// hasAbove reports whether the directory or one above it has a file.
+func (p project) hasAbove(name string) bool {
+	parent := filepath.Dir(p.dir)
+	return p.has(name) || parent != p.dir && project{dir: parent}.hasAbove(name)
 }
 
 func (p project) path(name string) string { return filepath.Join(p.dir, filepath.FromSlash(name)) }
@@ -181,6 +199,7 @@ func (p project) output(args ...string) (string, error) {
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(p.ctx, args[0], args[1:]...)
 	cmd.Dir, cmd.Stderr = p.dir, &stderr
+	cmd.Env = append(cmd.Environ(), "GOWORK=off", "GOFLAGS="+os.Getenv("GOFLAGS")+" -mod=mod") // work on go.mod alone
 	out, err := cmd.Output()
 	if err != nil {
 		return "", fmt.Errorf("%s: %w\n%s", strings.Join(args, " "), err, bytes.TrimSpace(stderr.Bytes()))

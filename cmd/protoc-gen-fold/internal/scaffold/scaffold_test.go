@@ -11,7 +11,7 @@ import (
 // Package tutorial runs Init to its end. These tests end before it needs a module proxy.
 
 func TestInitOverwritesNothing(t *testing.T) {
-	for _, name := range []string{"main.go", "buf.yaml", "buf.gen.yaml", schema, "gen/edge/v1/routes.pb.go"} {
+	for _, name := range []string{"main.go", "lib.go", "buf.yaml", "buf.gen.yaml", schema, "gen/edge/v1/routes.pb.go"} {
 		dir := t.TempDir()
 		p := project{t.Context(), dir, io.Discard}
 		if err := p.write(map[string][]byte{name: []byte("mine")}); err != nil {

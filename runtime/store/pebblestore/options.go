@@ -51,7 +51,7 @@ type Options struct {
 	Cache *pebble.Cache
 	// CacheBytes gives the store a block cache of its own instead of a Memory.
 	CacheBytes int64
-	// NoRowFile does without the row file, and removes it. That saves more than half of the store's disk space, and Get takes
+	// NoRowFile does without the row file, and removes it. That saves about half of the store's disk space, and Get takes
 	// several times as long.
 	NoRowFile bool
 	// MemTableBytes is the size of each of two memtables, or up to four while the disk falls behind.

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -59,7 +60,7 @@ func BenchmarkWait(b *testing.B) {
 			w, _ := benchWorld(b)
 			var applied atomic.Int64
 			startAll(w, nodes, nodeConfig{Options: fold.Options{OnApplied: func(fold.Applied) { applied.Store(time.Now().UnixNano()) }}})
-			pause(w, 2*minHeartbeat) // until the roster is no longer young
+			pause(w, 2*pace.Interval(minHeartbeat, pace.Heartbeat, nodes)) // until the roster is no longer young
 			var arrival, answer []time.Duration
 			for b.Loop() {
 				began := time.Now()

@@ -19,6 +19,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/pace"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -158,9 +159,15 @@ func (f *Fleet) Forget(ctx context.Context, names ...string) error {
 
 const (
 	minRound, roundShare = time.Second, 2 * time.Millisecond
-	// A roster that is younger than two heartbeats may lack running nodes, so their answers get youngWait to arrive.
+	// youngWait is the time that the nodes which a young roster lacks have for their answers.
 	youngWait = 250 * time.Millisecond
 )
+
+// young reports whether a roster may still lack running nodes, as after it was lost. It fills at the pace of the
+// heartbeats, so it stays younger than two of them until it is whole.
+func young(age time.Duration, entries int) bool {
+	return age < 2*pace.Interval(minHeartbeat, pace.Heartbeat, entries)
+}
 
 // round is one question to all nodes, with the answers so far.
 type round struct {
@@ -175,6 +182,7 @@ type round struct {
 // round asks all nodes, and collects answers until each has given its last one or the time is up. The result is nil only if
 // the roster was not read.
 func (f *Fleet) round(ctx context.Context, in inbox, q question, where []Selector) (*round, error) {
+	sent := time.Now()
 	if err := in.send(q, everyone); err != nil {
 		return nil, err
 	}
@@ -192,8 +200,8 @@ func (f *Fleet) round(ctx context.Context, in inbox, q question, where []Selecto
 		r.set(cmp.Or(e.Instance, "="+e.key), n)
 	}
 	least := now
-	if cmp.Or(info.ServerTime, now).Sub(info.Created) < 2*minHeartbeat {
-		least = now.Add(youngWait)
+	if young(cmp.Or(info.ServerTime, now).Sub(info.Created), len(entries)) {
+		least = now.Add(max(youngWait-now.Sub(sent), 0))
 	}
 	for {
 		deadline := r.end

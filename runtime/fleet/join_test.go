@@ -148,6 +148,21 @@ func TestQuestionsChangeNothingAndRevealNoValue(t *testing.T) {
 	}
 }
 
+// A ping has no budget, so one message must not make every node answer.
+func TestNodesIgnoreAPingToAll(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{})
+	w.node("a", nodeConfig{})
+	ctx, in, stop, err := w.listen(w.ctx, everyone)
+	check(t, err)
+	defer stop()
+	check(t, w.nc.PublishRequest(w.ask(everyone), in.sub.Subject, nil))
+	check(t, in.send(question{Kind: askStatus}, everyone))
+	if a, err := in.next(ctx, time.Now().Add(time.Minute)); a == nil || a.Node.Name != "a" {
+		t.Errorf("the first answer is %+v and %v, want the status", a, err)
+	}
+}
+
 func TestANodeRefusesScansThatDoNotFitItsQueue(t *testing.T) {
 	r, refused := newResponder(nil, entry{}), 0
 	body, err := json.Marshal(question{Kind: askSums})
@@ -181,7 +196,7 @@ func TestHeartbeatsSlowDownWithTheFleet(t *testing.T) {
 	for _, nodes := range []uint64{1, 100, 1000, 100_000} {
 		n := node{}
 		n.status.Nodes = nodes
-		if rate := float64(nodes) / n.interval(errors.New("timeout")).Seconds(); rate > 10 {
+		if rate := float64(nodes) / n.interval(errors.New("timeout")).Seconds(); rate > 5 {
 			t.Errorf("%d nodes write %.0f heartbeats a second", nodes, rate)
 		}
 	}

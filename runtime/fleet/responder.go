@@ -96,7 +96,7 @@ func (r *responder) wait(ctx context.Context) {
 	<-ctx.Done()
 }
 
-// receive answers a ping, and queues a question if there is room.
+// receive answers a ping to this node, and queues a question if there is room.
 func (r *responder) receive(c channel, msg *nats.Msg) {
 	if !c.isReply(msg.Reply) || len(msg.Data) > maxQuestion {
 		return
@@ -107,7 +107,7 @@ func (r *responder) receive(c channel, msg *nats.Msg) {
 			_ = c.nc.Publish(msg.Reply, body) // without an answer the node shows as missing
 		}
 	}
-	if len(msg.Data) == 0 {
+	if len(msg.Data) == 0 && msg.Subject != c.ask(everyone) {
 		reply(answer{})
 		return
 	}

@@ -75,7 +75,8 @@ func (r *Report) sort(nodes []Node) {
 // behind or missing when ctx ends. It matches [ErrSuperseded] if the key has changed since, even if some nodes served the
 // write before. It matches [ErrNoNodes] for an empty fleet, and kv.ErrLogReplaced if the bucket was re-created since Open.
 //
-// A write from before Open is taken to be of the current bucket, unless that replaced another within the last hour.
+// A write from before Open is taken to be of the current bucket, unless that replaced another within the last hour. A
+// revision can't show that the bucket was restored from a backup and has reused it, so check Report.Keys where that may be.
 func (f *Fleet) Wait(ctx context.Context, rev fold.Revision, where ...Selector) (*Report, error) {
 	w := &waiter{Fleet: f, log: f.opened.Created.UnixNano(), where: where, report: &Report{}}
 	err := f.checkRevision(ctx, rev.Seq())
@@ -261,11 +262,11 @@ func (w *waiter) read(ctx context.Context, after, last uint64) error {
 		switch size += len(e.Key); {
 		case e.Key == "":
 			w.report.Superseded = append(w.report.Superseded, after+1+uint64(i))
-		case !kv.Reserved(e.Key):
+		case !kv.Reserved(e.Key) && e.Op != kv.OpAgedOut:
 			w.writes = append(w.writes, write{Key: e.Key, Log: w.log, Revision: e.Version.Seq(), UnixNano: e.UnixNano, Removes: e.Op != kv.OpPut})
 			w.report.Keys = append(w.report.Keys, e.Key)
 		case !w.many:
-			return advised{errors.New("that is a record of the fence, not the write of a row"), "wait for all the writes since a mark"}
+			return advised{errors.New("that is a record of the fence or the marker of an expiry, not the write of a row"), "wait for all the writes since a mark"}
 		}
 	}
 	if size > maxKeyBytes {

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -180,4 +181,40 @@ func TestNodesOfAMirrorJoinTheOrigin(t *testing.T) {
 	deleted, err := w.bucket.Delete(w.ctx, "route.t.a", kv.DeleteOptions{})
 	check(t, err)
 	w.expect(deleted, nil, "1 applied")
+}
+
+// The server writes a marker when a key ages out. The nodes keep the row, so they would never serve that as a delete.
+func TestWaitSinceLeavesOutAgeOutMarkers(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{})
+	w.node("a", nodeConfig{})
+	w.expect(w.put("old", "1"), nil, "1 applied")
+	mark, err := w.Mark(w.ctx)
+	check(t, err)
+	marker, err := w.js.PublishMsg(w.ctx, &nats.Msg{Subject: "$KV.test.route.t.old", Header: nats.Header{"Nats-Marker-Reason": {"MaxAge"}}})
+	check(t, err)
+	w.put("a", "1")
+	if r, err := w.WaitSince(within(t, 20*time.Second), mark); err != nil || len(r.Keys) != 1 {
+		t.Fatalf("got %q and %v for the keys %v", r, err, r.Keys)
+	}
+	if _, err := w.Wait(w.ctx, kv.Revision(marker.Sequence)); err == nil || !strings.Contains(err.Error(), "not the write of a row") {
+		t.Errorf("waiting for the marker: %v", err)
+	}
+}
+
+// A lost roster fills at the pace of the heartbeats. Until it is whole, nodes that it lacks must have time to answer.
+func TestARosterIsYoungUntilEveryNodeHasWritten(t *testing.T) {
+	for _, nodes := range []int{1, 100, 1000, 100_000} {
+		n := node{}
+		n.status.Nodes = uint64(nodes)
+		longest := n.interval(nil) * 6 / 5 // with jitter
+		for written := range nodes {
+			if age := longest / time.Duration(nodes) * time.Duration(written+1); !young(age, written) {
+				t.Fatalf("a roster with %d of %d nodes counts as whole after %v", written, nodes, age)
+			}
+		}
+		if young(2*longest, nodes) {
+			t.Errorf("a roster of %d nodes is still young after %v", nodes, 2*longest)
+		}
+	}
 }

@@ -29,7 +29,7 @@ const (
 	pingTimeout = time.Second
 )
 
-// The kinds of questions. A message without a body is a ping.
+// The kinds of questions. A message to one node without a body is a ping.
 const (
 	askStatus = "status"
 	askServes = "serves" // Writes

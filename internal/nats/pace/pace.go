@@ -15,8 +15,8 @@ const (
 	Probe = 50 * time.Millisecond
 	// ReplicatedProbe replaces Probe where a leader can fail: 100 a second.
 	ReplicatedProbe = 10 * time.Millisecond
-	// Heartbeat paces the writes to a fleet's roster: 10 a second.
-	Heartbeat = 100 * time.Millisecond
+	// Heartbeat paces the writes to a fleet's roster: 5 a second.
+	Heartbeat = 200 * time.Millisecond
 	// Guard paces the checks that updates after a gap wait for: 500 a second.
 	Guard = 2 * time.Millisecond
 )

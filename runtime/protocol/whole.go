@@ -63,6 +63,12 @@ func (w Whole) Answered(head uint64, follows bool) Whole {
 	return w.settled()
 }
 
+// GaveUp returns the state after the updates so far were shown without proof. Only a later batch is waited for again.
+func (w Whole) GaveUp() Whole {
+	w.Open, w.Batched = false, false
+	return w
+}
+
 func (w Whole) settled() Whole {
 	w.Gap = w.Gap && !(w.Covered && w.Frontier >= w.Goal)
 	w.Batched = w.Batched && !w.Visible()

@@ -95,11 +95,11 @@ func (w *Watch) Next(ctx context.Context, into kv.Delivery, limit, limitBytes in
 			n += had
 			w.hold(d)
 		}
+		if frontier == 0 && !w.state.Visible() {
+			n, frontier = w.catchUp()
+		}
 		if w.state.Visible() {
 			return w.releaseAll(into), nil
-		}
-		if frontier == 0 {
-			n, frontier = w.catchUp()
 		}
 		if frontier != 0 {
 			return w.release(into, n, frontier), nil
@@ -183,27 +183,30 @@ func (w *Watch) ask(ctx context.Context) error {
 }
 
 // catchUp returns how many updates to pass on although they are not known to be whole, and their frontier or 0. It keeps the
-// newest batch unless the hold is overdue and no more of that batch is to come.
+// newest batch unless the hold is overdue and no more of that batch is to come. If a limit leaves nothing to keep, it gives up
+// on the batches so far, so that the plain writes after them are not held too.
 func (w *Watch) catchUp() (n int, frontier uint64) {
 	held := w.held.Updates
-	if len(held) == 0 {
-		held = make([]kv.Update, 1) // only the frontier is held
-	}
-	last := &held[len(held)-1]
-	overdue := w.answers >= maxAnswers && time.Since(w.since) >= maxHold
-	if overdue && !w.warned {
-		w.warned = true
-		w.logger.Warn("fold: updates are overwritten faster than they arrive, so an atomic batch may show in part", "held", len(w.held.Updates))
-	}
-	if overdue && !(w.state.Open && last.Version.Seq() == w.state.Frontier) {
-		return len(w.held.Updates), w.state.Frontier
+	var last kv.Update // zero if only the frontier is held
+	if len(held) > 0 {
+		last = held[len(held)-1]
 	}
 	first := last.Version.Seq() + 1 - min(uint64(last.BatchSeq), last.Version.Seq())
-	for n = len(w.held.Updates); n > 0 && held[n-1].Version.Seq() >= first; {
+	for n = len(held); n > 0 && held[n-1].Version.Seq() >= first; {
 		n--
 	}
+	overdue := w.answers >= maxAnswers && time.Since(w.since) >= maxHold
+	full := n >= maxUpdates || w.bytes-size(held[n:]) >= maxBytes
+	if overdue && !w.warned {
+		w.warned = true
+		w.logger.Warn("fold: the watch keeps skipping revisions of a busy bucket, so an atomic batch was delayed and may show in part", "held", len(held))
+	}
+	arriving := w.state.Open && last.Version.Seq() == w.state.Frontier
 	loading := w.state.Frontier < w.loadTo
-	if n > 0 && (overdue || loading || n >= maxUpdates || w.bytes-size(held[n:]) >= maxBytes) {
+	switch {
+	case overdue && !arriving, full && n == len(held) && !loading:
+		w.state = w.state.GaveUp()
+	case n > 0 && (overdue || full || loading):
 		return n, held[n-1].Version.Seq()
 	}
 	return 0, 0

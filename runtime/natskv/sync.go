@@ -2,7 +2,10 @@ package natskv
 
 import (
 	"context"
+	"errors"
 	"fmt"
+
+	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
@@ -31,6 +34,9 @@ func (b *Bucket) Head(ctx context.Context) (_ kv.LogInfo, wrote bool, err error)
 		if info.Config.Replicas > 1 {
 			_, h := deleteHeader(false)
 			if proof, err = b.writeCheck(ctx, "confirm the head", nil, h, 0); err != nil {
+				if errors.Is(err, nats.ErrPermissionViolation) {
+					err = fmt.Errorf("bucket %q is replicated, so a reader also needs the role syncer: %w", b.name, err)
+				}
 				return kv.LogInfo{}, true, err
 			}
 			wrote = true

@@ -1,0 +1,95 @@
+package fresh
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/nats/natsperm"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/typedfold/fold/runtime/store/logstore"
+)
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+// withUsers adds an admin, and users with exactly the permissions that are printed for their roles.
+func withUsers(o *server.Options) {
+	o.Users = []*server.User{{Username: "admin", Password: "p"}}
+	for name, roles := range map[string][]natsperm.Role{"reader": {natsperm.Reader}, "syncer": {natsperm.Reader, natsperm.Syncer}} {
+		allow := must(natsperm.User{Buckets: []string{"one", "three"}, Roles: roles, InboxPrefix: "_INBOX"}.Permissions())
+		o.Users = append(o.Users, &server.User{Username: name, Password: "p", Permissions: &server.Permissions{
+			Publish: &server.SubjectPermission{Allow: allow.Publish}, Subscribe: &server.SubjectPermission{Allow: allow.Subscribe},
+		}})
+	}
+}
+
+func TestSyncMarkers(t *testing.T) {
+	cluster := natstest.NewCluster(t, 3, natstest.Options{Tune: withUsers})
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	connect := func(user string) jetstream.JetStream {
+		nc := must(cluster.Connect(0, nats.UserInfo(user, "p"), nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
+			if user != "reader" && errors.Is(err, nats.ErrPermissionViolation) {
+				t.Errorf("user %s: %v", user, err)
+			}
+		})))
+		t.Cleanup(nc.Close)
+		return must(jetstream.New(nc))
+	}
+	follow := func(user, name string) *fold.Fold {
+		bucket := must(natskv.Bind(ctx, connect(user), name, natskv.BucketConfig{}))
+		s := must(logstore.Open(t.TempDir()+"/fold.log", logstore.Options{Durability: logstore.None}))
+		f := must(fold.NewBuilder(bucket, s, fold.Options{Logger: slog.New(slog.DiscardHandler)}).Start(ctx))
+		t.Cleanup(func() { _ = f.Close() })
+		return f
+	}
+	admin := connect("admin")
+	must(natskv.Open(ctx, admin, "one", natskv.BucketConfig{}))
+	bucket := must(natskv.Open(ctx, admin, "three", natskv.BucketConfig{Replicas: 3}))
+
+	if err := follow("reader", "one").Sync(ctx); err != nil {
+		t.Errorf("a reader of one replica: %v", err)
+	}
+	reader, syncer := follow("reader", "three"), follow("syncer", "three")
+	err := reader.Sync(ctx)
+	if denied, ok := errors.AsType[*natskv.PermissionError](err); !ok || !strings.Contains(denied.Subject, "_fold.check.") || !strings.Contains(err.Error(), "role syncer") {
+		t.Errorf("a reader of three replicas: %v", err)
+	}
+
+	must(bucket.InstallFence(ctx, "token"))
+	fence := must(bucket.FenceRecord(ctx)).Revision
+	plain := must(admin.KeyValue(ctx, "three"))
+	var written uint64
+	for range 10 {
+		written = must(bucket.Put(ctx, "a", []byte("1"), kv.PutOptions{Fence: fence})).Seq()
+		if err := syncer.Sync(ctx); err != nil || syncer.Cursor().Revision() <= written {
+			t.Fatalf("at %v after the write at %d: %v", syncer.Cursor(), written, err)
+		}
+	}
+	if err := reader.WaitApplied(ctx, fold.Seq(written)); err != nil {
+		t.Errorf("the reader after its denial: %v", err)
+	}
+	if keys := must(plain.Keys(ctx)); slices.ContainsFunc(keys, func(k string) bool { return strings.HasPrefix(k, "_fold.check.") }) {
+		t.Errorf("another client lists %q", keys)
+	}
+	_, err = bucket.WriteBatch(ctx, kv.Batch{Match: &written, Ops: []kv.BatchOp{{Kind: kv.BatchPut, Key: "a", Value: []byte("2")}}})
+	if _, ok := errors.AsType[*kv.MatchError](err); !ok {
+		t.Errorf("Match across a marker: %v", err)
+	}
+}

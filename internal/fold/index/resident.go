@@ -1,6 +1,7 @@
 package index
 
 import (
+	"bytes"
 	"hash/maphash"
 	"sync"
 	"sync/atomic"
@@ -37,7 +38,8 @@ type residentIndex struct {
 // node is a tuple up to one of its patterns that some row has. A change replaces it, except for a change of entries.
 type node struct {
 	entry resident.Entry // refers to the node itself
-	tuple string
+	tuple []byte         // in room if it fits, which saves a lookup one of its three cache misses
+	room  [56]byte
 	// These are for a whole tuple.
 	first    Row
 	firstKey string                  // the rest of its entry, which sorts as its key
@@ -55,7 +57,7 @@ func NewResident(x *Table) *Resident {
 	for i := range x.list {
 		ix := residentIndex{index: &x.list[i], alone: *x}
 		ix.alone.list = x.list[i : i+1]
-		ix.nodes = resident.New(func(a, b any) bool { return a.(*node).tuple == b.(*node).tuple })
+		ix.nodes = resident.New(func(a, b any) bool { return bytes.Equal(a.(*node).tuple, b.(*node).tuple) })
 		ix.lengths = make([][maxPattern + 1]atomic.Int32, len(ix.fields)-ix.exact)
 		r.indexes = append(r.indexes, ix)
 	}
@@ -89,7 +91,7 @@ func (r *Resident) Change(key string, old any, row Row) {
 
 // set adds an entry if delta is 1, removes it if that is -1, and otherwise replaces its row.
 func (r *Resident) set(ix *residentIndex, entry []byte, row Row, delta int) {
-	text := string(entry[len(ix.prefix):])
+	text := entry[len(ix.prefix):]
 	for field, from, end := 0, 0, 0; field < len(ix.fields); field, from = field+1, end {
 		for end = from + 1; text[end-1] != 0; {
 			end++
@@ -97,12 +99,13 @@ func (r *Resident) set(ix *residentIndex, entry []byte, row Row, delta int) {
 		if field < ix.exact {
 			continue
 		}
-		hash := maphash.String(r.seed, text[:end])
-		old, _ := ix.nodes.Find(hash, func(key any) bool { return key.(*node).tuple == text[:end] }).(*node)
-		n, empty := &node{tuple: text[:end]}, false
+		hash := maphash.Bytes(r.seed, text[:end])
+		old, _ := ix.nodes.Find(hash, func(key any) bool { return bytes.Equal(key.(*node).tuple, text[:end]) }).(*node)
+		n, empty := new(node), false
+		n.tuple = append(n.room[:0], text[:end]...)
 		switch {
 		case field == len(ix.fields)-1:
-			empty = n.setRows(old, text[end:], row)
+			empty = n.setRows(old, string(text[end:]), row)
 		case old == nil:
 			n.entries = delta
 		default:
@@ -190,7 +193,7 @@ func (l *lookup) probe(from, field int, all bool) {
 			continue
 		}
 		l.tuple = append(append(l.tuple[:from], token[:n]...), 0)
-		found, ok := l.ix.nodes.Find(maphash.Bytes(l.seed, l.tuple), func(key any) bool { return key.(*node).tuple == string(l.tuple) }).(*node)
+		found, ok := l.ix.nodes.Find(maphash.Bytes(l.seed, l.tuple), func(key any) bool { return bytes.Equal(key.(*node).tuple, l.tuple) }).(*node)
 		if ok && field == len(l.ix.lengths)-1 {
 			l.found = append(l.found, found)
 		} else if ok {

@@ -74,7 +74,12 @@ func (f *folder) list() (numbers []uint64, err error) {
 	return numbers, err
 }
 
-func (f *folder) read(n uint64) ([]byte, error) { return os.ReadFile(f.path(n)) }
+func (f *folder) read(n uint64) ([]byte, error) {
+	if info, err := os.Stat(f.path(n)); err == nil && info.Size() > maxSegment {
+		return nil, fmt.Errorf("%s is damaged: it has %d bytes, and a segment at most %d", f.path(n), info.Size(), maxSegment)
+	}
+	return os.ReadFile(f.path(n))
+}
 
 func (f *folder) replace(n uint64, data []byte) error {
 	if err := errors.Join(f.close(), os.MkdirAll(f.dir, 0o700), os.WriteFile(f.temporary(), data, 0o600)); err != nil {

@@ -13,7 +13,9 @@ const TidyEvery = 10 * time.Second
 // Tidy removes the segments that are older than MaxAge, and erases the entries of purged keys.
 func (w *Writer) Tidy() {
 	w.mu.Lock()
-	if len(w.segments) > 0 && w.last().used && time.Since(w.last().opened) >= w.cfg.MaxAge/segments {
+	if len(w.segments) == 0 { // after a failure, which may have left the files in place
+		w.check(w.startAgain())
+	} else if w.last().used && time.Since(w.last().opened) >= w.cfg.MaxAge/segments {
 		w.check(w.roll())
 	}
 	w.check(w.dropWhile(func() bool { return time.Since(w.segments[1].opened) >= w.cfg.MaxAge || w.size() > w.cfg.MaxBytes }))
@@ -24,25 +26,25 @@ func (w *Writer) Tidy() {
 		return
 	}
 	found := purges{}
-	for _, s := range slices.Backward(all) {
-		// Commits wait only for a segment that has something to erase.
-		if data, err := w.files.read(s.number); err != nil || found.erase(data) != nil {
-			w.rewrite(s, found)
+	for i, s := range slices.Backward(all) {
+		data, err := w.files.read(s.number)
+		rest := found.erase(data)
+		if rest == nil && err == nil {
+			continue
 		}
+		w.mu.Lock()
+		if i == len(all)-1 { // only that one can have changed since it was read
+			data, err = w.files.read(s.number)
+			rest = found.erase(data)
+		}
+		if slices.Contains(w.segments, s) {
+			if err == nil && rest != nil {
+				s.size, err = int64(len(rest)), w.files.replace(s.number, rest)
+			}
+			w.check(err)
+		}
+		w.mu.Unlock()
 	}
-}
-
-func (w *Writer) rewrite(s *segment, found purges) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if !slices.Contains(w.segments, s) {
-		return
-	}
-	data, err := w.files.read(s.number)
-	if data = found.erase(data); err == nil && data != nil {
-		s.size, err = int64(len(data)), w.files.replace(s.number, data)
-	}
-	w.check(err)
 }
 
 // purges has the revision of each key's last entry that erases the earlier ones.

@@ -17,8 +17,11 @@ import (
 // metaCommit is the store's record of JournalPosition.Commit.
 const metaCommit = "journal"
 
-// segments is the number of parts in which a journal reaches either of its bounds. It is cut by whole parts.
+// segments is the least number of parts in which a journal reaches either of its bounds. It is cut by whole parts.
 const segments = 16
+
+// maxSegment bounds a segment whatever MaxBytes is, since a segment is read whole.
+const maxSegment = 256 << 20
 
 // Config configures a Writer.
 type Config struct {
@@ -99,7 +102,8 @@ func Open(files Files, s store.Store, cfg Config) (*Writer, error) {
 			cfg.Log.Info("fold: the journal starts again, since the store or its tables changed without it")
 		}
 		w.now.unixNano, w.now.skip = 0, protocol.Skip{Open: at.Cursor != 0}
-		w.check(errors.Join(err, w.startAgain()))
+		w.check(err)
+		w.check(w.startAgain())
 	}
 	return w, nil
 }
@@ -210,7 +214,7 @@ func (w *Writer) cut(size int64) error {
 	return w.files.replace(s.number, data[:min(size, int64(len(data)))])
 }
 
-// check gives the journal up after an error. The next commit starts another.
+// check gives the journal up after an error. The next commit or Tidy starts another.
 func (w *Writer) check(err error) {
 	if err == nil {
 		return
@@ -276,13 +280,13 @@ func (w *Writer) Write(ops []store.Op) []store.Op {
 // append writes a record within MaxBytes. If it does not fit by itself, the journal starts again after it.
 func (w *Writer) append(record []byte) error {
 	size := int64(len(record))
-	if s := w.last(); s.used && s.size+size > w.cfg.MaxBytes/segments {
+	if s := w.last(); s.used && s.size+size > min(w.cfg.MaxBytes, maxSegment)/segments {
 		if err := w.roll(); err != nil {
 			return err
 		}
 	}
 	s := w.last()
-	if w.restart = s.size+size > w.cfg.MaxBytes; w.restart {
+	if w.restart = s.size+size > min(w.cfg.MaxBytes, maxSegment); w.restart {
 		return nil
 	}
 	if err := w.dropWhile(func() bool { return w.size()+size > w.cfg.MaxBytes }); err != nil {

@@ -149,8 +149,8 @@ func TestRevertAndItsRevert(t *testing.T) {
 
 		dry := n.revert(fold.RevertOptions{To: before, DryRun: true}, "a=3 c=1 d=1 e=2")
 		r := n.revert(fold.RevertOptions{To: before}, "a=1 b=1 c=1 d=1")
-		wantText(t, "dry run", dry, "{[route.t.a route.t.b] [route.t.e] [] [] 0 0}")
-		wantText(t, "result", r, "{[route.t.a route.t.b] [route.t.e] [] [] 12 14}")
+		wantText(t, "dry run", dry, "{[route.t.a route.t.b] [route.t.e] [] [] [] 0 0}")
+		wantText(t, "result", r, "{[route.t.a route.t.b] [route.t.e] [] [] [] 12 14}")
 		n.set("b=9")
 		r = n.revert(fold.RevertOptions{ToRevision: r.First - 1, Until: r.Last}, "a=3 b=9 c=1 d=1 e=2")
 		wantText(t, "spared", r.Later, "[route.t.b]")
@@ -189,19 +189,25 @@ func TestRevertObeysTheFence(t *testing.T) {
 
 func TestRevertAcrossDowntime(t *testing.T) {
 	for _, scope := range []kv.Scope{kv.AllKeys(), mustScope(t, "route.", "se", "d", "halted.")} {
-		n := newUndoNode(t, backends[0], kvtest.Limits{})
-		n.o.Scope, n.o.Batch.Max = scope, 1
-		good := n.start().set("z=1", "a=1", "b=1")
-		n.close(t)
-		n.write("b=2", "a=2")
-		during := time.Now()
-		n.write("c=2", "a=3")
-		n.start().refuses(fold.RevertOptions{To: during}, `perhaps to "route.t.a"`)
-		n.refuses(toRevision(good+2), "down or behind")
-		caughtUp := time.Now()
-		n.set("b=3")
-		n.revert(fold.RevertOptions{To: caughtUp}, "a=3 b=2 c=2 z=1")
-		n.revert(toRevision(good+1), "a=1 b=2 z=1")
+		synctest.Test(t, func(t *testing.T) {
+			n := newUndoNode(t, backends[0], kvtest.Limits{})
+			n.o.Scope, n.o.Batch.Max = scope, 1
+			good := n.start().set("z=1", "a=1", "b=1")
+			n.close(t)
+			n.write("b=2", "a=2")
+			time.Sleep(31 * time.Second)
+			during := time.Now()
+			time.Sleep(time.Second)
+			n.write("c=2", "a=3")
+			n.start().refuses(fold.RevertOptions{To: during}, `perhaps to "route.t.a"`)
+			n.refuses(toRevision(good+2), "down or behind")
+			time.Sleep(time.Second)
+			caughtUp := time.Now()
+			time.Sleep(time.Second)
+			n.set("b=3")
+			n.revert(fold.RevertOptions{To: caughtUp}, "a=3 b=2 c=2 z=1")
+			n.revert(toRevision(good+1), "a=1 b=2 z=1")
+		})
 	}
 }
 

@@ -70,6 +70,9 @@ type Reverted[K Key] struct {
 	Later []K
 	// Lost has the rows that were left alone because their earlier value was purged, has expired or was rejected.
 	Lost []K
+	// Unsure has the rows of Restored and Deleted whose state may be from up to 30 seconds before To, since the node skipped
+	// writes at that time. With ToRevision there are none: such a revert is refused.
+	Unsure []K
 	// First and Last are the revisions of the first and the last write, or 0. To undo them, revert to First-1 until Last.
 	First, Last Seq
 }
@@ -82,7 +85,7 @@ type Reverted[K Key] struct {
 //
 //go:noinline
 func (t *Table[K, V]) Revert(ctx context.Context, p Prefix[K], o RevertOptions) (r Reverted[K], err error) {
-	lists := [...]*[]K{listRestored: &r.Restored, listDeleted: &r.Deleted, listLater: &r.Later, listLost: &r.Lost}
+	lists := [...]*[]K{listRestored: &r.Restored, listDeleted: &r.Deleted, listLater: &r.Later, listLost: &r.Lost, listUnsure: &r.Unsure}
 	r.First, r.Last, err = t.v.revert(ctx, p.raw, o, func(list int, k anyKey) { *lists[list] = append(*lists[list], *k.(*K)) })
 	return r, err
 }
@@ -93,6 +96,7 @@ const (
 	listDeleted
 	listLater
 	listLost
+	listUnsure
 )
 
 // history reads the journal of the rows in a prefix.
@@ -165,6 +169,9 @@ func (v *view) revert(ctx context.Context, p rawPrefix, o RevertOptions, add fun
 			add(listRestored, k)
 		default:
 			add(listDeleted, k)
+		}
+		if s.Unsure && s.Verdict == protocol.RevertWrite && (s.Written != 0 || o.DryRun) {
+			add(listUnsure, k)
 		}
 	}
 	from, to := plan.Revisions()

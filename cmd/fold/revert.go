@@ -42,6 +42,7 @@ type revertResult struct {
 	Erased   []string `json:"erased,omitempty"`
 	Expired  []string `json:"expired,omitempty"`
 	Rejected []string `json:"rejected,omitempty"`
+	Unsure   []string `json:"unsure,omitempty"`
 	Same     int      `json:"same"`
 	First    uint64   `json:"first,omitempty,string"`
 	Last     uint64   `json:"last,omitempty,string"`
@@ -141,11 +142,16 @@ func (r revertResult) with(plan *journal.Plan, onlyWritten bool) *revertResult {
 		switch list := lists[s.Verdict]; {
 		case list != nil:
 			*list = append(*list, s.Key)
+			continue
 		case onlyWritten && s.Written == 0:
+			continue
 		case s.Then.Exists:
 			r.Restored = append(r.Restored, s.Key)
 		default:
 			r.Deleted = append(r.Deleted, s.Key)
+		}
+		if s.Unsure {
+			r.Unsure = append(r.Unsure, s.Key)
 		}
 	}
 	r.First, r.Last = plan.Revisions()
@@ -191,6 +197,7 @@ func (r *revertResult) text(verb string, to *pointFlag) string {
 	}
 	cli.Line(t, "restored", unlessZero(uint64(len(r.Restored)), "were overwritten or deleted"))
 	cli.Line(t, "deleted", unlessZero(uint64(len(r.Deleted)), "were created since"))
+	cli.Line(t, "unsure", unlessZero(uint64(len(r.Unsure)), "of those may be as they were up to 30s earlier, since the node skipped writes; --json names them"))
 	cli.Line(t, "same", unlessZero(uint64(r.Same), "have that value again already"))
 	left := func(label string, keys []string, why string) {
 		cli.Line(t, label, unlessZero(uint64(len(keys)), "left alone, "+why+": "+strings.Join(keys, ", ")))

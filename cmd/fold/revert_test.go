@@ -219,6 +219,20 @@ func TestServersRevert500Routes(t *testing.T) {
 	})
 }
 
+func TestRevertNamesUnsureRows(t *testing.T) {
+	w, dir := abc(t), t.TempDir()
+	f, _, path := w.journaling(t, storeLog, dir)
+	must(t, f.Close())
+	before := time.Now().Format(time.RFC3339Nano)
+	w.route(t, "a", "skipped")
+	w.route(t, "a", "bad")
+	f, _, _ = w.journaling(t, storeLog, dir)
+	w.awaitAll(t, f)
+	holdsAll(t, w.expect(t, 1, "revert", path, "--to=4", "-y"), "--to 3 for the state before")
+	holdsAll(t, w.expect(t, 0, "revert", path, "--to", before, "--dry-run", "--json"), `"unsure"`)
+	holdsAll(t, w.expect(t, 0, "revert", path, "--to", before, "-y"), "Wrote 1 rows", "unsure:")
+}
+
 func TestRevertOfAFencedBucket(t *testing.T) {
 	w := abc(t)
 	f, _, path := w.journaling(t, storeLog, t.TempDir())

@@ -18,6 +18,15 @@ import (
 // Writers is the number of writes in flight. A fenced write is an atomic batch, and a stream allows 50 of those.
 const Writers = 16
 
+// slack is how much older than the requested time a restored value may be, where the node has skipped writes. Without it one
+// hot key, or a restart of a few seconds, would make the node refuse the whole revert. A revision is always exact.
+const slack = 30 * time.Second
+
+// withinSlack reports whether to is a time at which a key may have had a skipped value, but at most slack after it had not.
+func withinSlack(s protocol.Skip, to protocol.Point) bool {
+	return s.Open && to.UnixNano != 0 && to.After(s.After) && to.UnixNano-s.After.UnixNano <= int64(slack)
+}
+
 // Step is what a revert does to one key.
 type Step struct {
 	Key string
@@ -25,6 +34,8 @@ type Step struct {
 	Verdict protocol.RevertVerdict
 	// Now is the key's newest value, and Then the one to restore.
 	Now, Then Value
+	// Unsure is true if the key may have had a newer value than Then, which the node skipped.
+	Unsure bool
 	// Written is the revision of the write, or 0.
 	Written uint64
 
@@ -59,6 +70,9 @@ func (h *History) Plan(log kv.LogInfo, to, until protocol.Point) (*Plan, error) 
 				OldIsCurrent: c.Old.Equal(&k.newest) && (c.Old.Exists || !c.OldRejected), OldRejected: c.OldRejected && !c.Old.Exists,
 				OldExpired: !expires.IsZero() && !expires.After(now),
 			}
+			if withinSlack(c.Skip, to) {
+				changes[i].Skip = protocol.Skip{}
+			}
 		}
 		switch first, verdict := protocol.PlanRevert(changes, to, until); verdict {
 		case protocol.RevertUntouched:
@@ -71,7 +85,9 @@ func (h *History) Plan(log kv.LogInfo, to, until protocol.Point) (*Plan, error) 
 			if verdict == protocol.RevertWrite && kv.WritableKey(key) != nil { // published to the bucket's subject directly
 				verdict = protocol.RevertRejected
 			}
-			p.Steps = append(p.Steps, &Step{Key: key, Verdict: verdict, Now: k.newest, Then: c.Old, expires: expiry(c, log)})
+			p.Steps = append(p.Steps, &Step{
+				Key: key, Verdict: verdict, Now: k.newest, Then: c.Old, Unsure: withinSlack(c.Skip, to), expires: expiry(c, log),
+			})
 		}
 	}
 	return p, nil

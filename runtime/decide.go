@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/typedfold/fold/internal/fold/machine"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/runtime/store"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/typedfold/fold/internal/fold/projection"
+	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/runtime/store"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/index"
-	"github.com/typedfold/fold/internal/fold/projection"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/schema"

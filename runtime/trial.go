@@ -7,8 +7,8 @@ import (
 	"runtime/debug"
 
 	"github.com/typedfold/fold/internal/fold/index"
-	"github.com/typedfold/fold/internal/fold/projection"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/nats/natsperm"
+	"github.com/typedfold/fold/internal/natsperm"
 )
 
 func printedPermissions(t *testing.T, bucket, role string, flags ...string) string {

@@ -21,7 +21,6 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
-	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
 // The bucket is an ordinary KV bucket: another client reads what the writer writes, and its writes reach the router,
@@ -45,11 +44,7 @@ func TestTheNATSToolOnTheSameBucket(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := pebblestore.Open(t.TempDir(), pebblestore.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	r, err := router.Start(ctx, bucket, s, fold.Options{Logger: slog.New(slog.DiscardHandler)})
+	r, err := router.Open(ctx, nc, t.TempDir(), slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}

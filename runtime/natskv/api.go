@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/jsapi"
-	"github.com/typedfold/fold/internal/nats/natsperm"
+	"github.com/typedfold/fold/internal/natsperm"
 )
 
 // api sends JetStream API requests over one connection, each with a deadline.

@@ -39,8 +39,8 @@ type Router struct {
 	routes  routesv1fold.RouteTable
 	policy  *fold.DB[tunnelsv1fold.PolicyTables] // nil without FollowTunnels
 	tunnels *fold.DB[tunnelsv1fold.TunnelsTables]
-	pools   pools
-	nodes   []*fold.Node
+	pools   *pools
+	edge    *fold.Node // of the fixed routes
 
 	proxy    *httputil.ReverseProxy
 	ops      *foldhttp.Server
@@ -55,7 +55,7 @@ func Open(ctx context.Context, nc *nats.Conn, dir string, log *slog.Logger, opts
 		return nil, err
 	}
 	r := newRouter(log)
-	r.fold, r.routes, r.ops, r.nodes = db.Fold, db.Tables.Route.RouteTable, db.Handler(), []*fold.Node{db.Node}
+	r.fold, r.routes, r.ops, r.edge = db.Fold, db.Tables.Route.RouteTable, db.Handler(), db.Node
 	return r, nil
 }
 
@@ -73,8 +73,8 @@ func (r *Router) Drain() { r.draining.Store(true) }
 
 // Close commits what the folds have received, and closes their stores.
 func (r *Router) Close() (err error) {
-	for _, n := range r.nodes {
-		err = errors.Join(err, n.Close())
+	if r.policy != nil {
+		err = errors.Join(r.policy.Close(), r.tunnels.Close())
 	}
 	return errors.Join(err, r.fold.Close())
 }
@@ -175,7 +175,7 @@ func Validate(route *routesv1.Route) error {
 
 func newRouter(log *slog.Logger) *Router {
 	log = cmp.Or(log, slog.Default())
-	return &Router{pools: pools{byService: map[string]map[string]pool{}}, proxy: &httputil.ReverseProxy{
+	return &Router{pools: &pools{byService: map[string]map[string]pool{}}, proxy: &httputil.ReverseProxy{
 		Transport: roundTripper{newTransport()},
 		Rewrite: func(p *httputil.ProxyRequest) {
 			if to := p.In.Context().Value(targetKey{}).(target); to.origin != nil {

@@ -18,19 +18,17 @@ import (
 )
 
 // FollowTunnels adds the controller's rules and the edge nodes' tunnels, with their stores under dir. Call it before serving.
-func (r *Router) FollowTunnels(ctx context.Context, nc *nats.Conn, dir string, opts ...fold.Option) (err error) {
-	r.policy, err = fold.Open(ctx, nc, filepath.Join(dir, "policy"), tunnelsv1fold.Policy, append(opts, fold.Resident(tunnelsv1fold.RuleDesc))...)
+func (r *Router) FollowTunnels(ctx context.Context, nc *nats.Conn, dir string, opts ...fold.Option) error {
+	policy, err := fold.Open(ctx, nc, filepath.Join(dir, "policy"), tunnelsv1fold.Policy, append(opts, fold.Resident(tunnelsv1fold.RuleDesc))...)
 	if err != nil {
 		return err
 	}
-	r.nodes = append(r.nodes, r.policy.Node)
-	r.tunnels, err = fold.Open(ctx, nc, filepath.Join(dir, "tunnels"), tunnelsv1fold.Tunnels,
+	tunnels, err := fold.Open(ctx, nc, filepath.Join(dir, "tunnels"), tunnelsv1fold.Tunnels,
 		append(opts, fold.Hooks(tunnelsv1fold.TunnelDesc, r.pools.load, r.pools.apply))...)
 	if err != nil {
-		return err
+		return errors.Join(err, policy.Close())
 	}
-	r.nodes = append(r.nodes, r.tunnels.Node)
-	r.ops = fold.Handler(r.nodes[0], r.nodes[1:]...)
+	r.policy, r.tunnels, r.ops = policy, tunnels, fold.Handler(r.edge, policy.Node, tunnels.Node)
 	return nil
 }
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/machine"
+	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"

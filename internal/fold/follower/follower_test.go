@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/machine"
+	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"

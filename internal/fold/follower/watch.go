@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/machine"
 	"github.com/typedfold/fold/internal/fold/whole"
+	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/store/turns"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"

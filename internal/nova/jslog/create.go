@@ -15,7 +15,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nuid"
 
-	"github.com/typedfold/fold/internal/nats/natsperm"
+	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/sys/backoff"
 )

@@ -44,12 +44,12 @@ var lower = map[string][]string{
 	"internal/nats/natsdial":     {},
 	"internal/nats/jsapi":        {},
 	"internal/fold/eviction":     {"runtime/kv", "runtime/protocol"},
-	"internal/nats/natsperm":     {},
-	"internal/fold/machine":      {"runtime/kv", "runtime/protocol"},
+	"internal/natsperm":          {},
+	"internal/machine":           {"runtime/kv", "runtime/protocol"},
 	"internal/fold/expiry":       {"runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/nats/pace":         {},
 	"internal/fold/whole":        {"internal/nats/pace", "runtime/kv", "runtime/protocol"},
-	"internal/fold/follower":     {"internal/fold/whole", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/fold/machine", "internal/store/turns", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
+	"internal/fold/follower":     {"internal/fold/whole", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/turns", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/nats/pullbudget":   {},
 	"internal/sys/elect":         {"internal/nats/pace", "runtime/protocol"},
 	"internal/fold/owners":       {"internal/sys/elect", "internal/nats/pace", "runtime/kv", "runtime/protocol"},
@@ -59,7 +59,7 @@ var lower = map[string][]string{
 	"internal/fold/index":        append([]string{"internal/fold/resident", "internal/fold/rowcodec"}, belowRowCodec...),
 	"internal/cli/infer":         append([]string{"internal/fold/rowcodec", "internal/cli", "internal/sys/textin"}, belowRowCodec...),
 	"internal/fold/migrate":      append([]string{"internal/fold/resident", "internal/fold/index", "internal/fold/rowcodec"}, belowRowCodec...),
-	"internal/fold/projection":   append([]string{"internal/fold/rowcodec", "runtime/repair"}, belowRowCodec...),
+	"internal/projection":        append([]string{"internal/fold/rowcodec", "runtime/repair"}, belowRowCodec...),
 	"internal/store/turns":       {},
 	"internal/fold/wire":         {},
 	"runtime/protocol":           {},
@@ -67,7 +67,7 @@ var lower = map[string][]string{
 	"runtime/kv":                 {"runtime/protocol"},
 	"runtime/kv/kvtest":          {"runtime/kv", "runtime/protocol"},
 	"runtime/schema":             {"runtime/keyenc", "gen/go/fold/v1"},
-	"runtime/natskv":             {"internal/fold/eviction", "internal/nats/natsdial", "internal/nats/pace", "internal/nats/jsapi", "internal/nats/natsperm", "internal/nats/pullbudget", "runtime/kv", "runtime/protocol"},
+	"runtime/natskv":             {"internal/fold/eviction", "internal/nats/natsdial", "internal/nats/pace", "internal/nats/jsapi", "internal/natsperm", "internal/nats/pullbudget", "runtime/kv", "runtime/protocol"},
 	"runtime/lease":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store/storetest":    {"runtime/store", "runtime/kv", "runtime/protocol"},
@@ -82,7 +82,7 @@ var lower = map[string][]string{
 	},
 	"runtime/artifact/objects":              {},
 	"runtime/artifact/objects/*":            {"runtime/artifact/objects", "runtime/artifact/objects/blobstore"},
-	"runtime/artifact/objects/natsstore":    {"runtime/artifact/objects", "internal/nats/natsperm", "internal/nats/jsapi"},
+	"runtime/artifact/objects/natsstore":    {"runtime/artifact/objects", "internal/natsperm", "internal/nats/jsapi"},
 	"runtime/repair":                        {"runtime/store", "runtime/kv", "runtime/protocol"},
 	"runtime":                               belowRuntime,
 	validateTest:                            {},
@@ -94,7 +94,7 @@ var lower = map[string][]string{
 	"internal/sys/buildinfo":                {},
 	"runtime/fleet": append([]string{
 		"runtime", "runtime/natskv", "internal/fold/problem", "internal/sys/buildinfo", "internal/sys/statuspage",
-		"internal/nats/natsdial", "internal/nats/natsperm", "internal/nats/jsapi", "internal/nats/pullbudget",
+		"internal/nats/natsdial", "internal/natsperm", "internal/nats/jsapi", "internal/nats/pullbudget",
 	}, belowRuntime...),
 	"runtime/foldstream": append([]string{"runtime", "client", "gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nova", "internal/nova/rpcerr"}, belowRuntime...),
 	"runtime/*":          append([]string{"runtime"}, belowRuntime...),
@@ -104,14 +104,14 @@ var lower = map[string][]string{
 var anywhere = []string{"internal/sys/backoff", "internal/sys/disk"}
 
 // streamLog is jslog and what it depends on.
-var streamLog = []string{"internal/sys/elect", "internal/nats/pace", "internal/nova/jslog", "internal/nova/frame", "internal/nova", "internal/nats/jsapi", "internal/nats/natsperm", "internal/nats/pullbudget", "runtime/protocol"}
+var streamLog = []string{"internal/sys/elect", "internal/nats/pace", "internal/nova/jslog", "internal/nova/frame", "internal/nova", "internal/nats/jsapi", "internal/natsperm", "internal/nats/pullbudget", "runtime/protocol"}
 
 var belowRowCodec = []string{"gen/go/fold/v1", "internal/fold/wire", "runtime/keyenc", "runtime/schema", "runtime/store", "runtime/kv", "runtime/protocol"}
 
 var belowRuntime = []string{
 	"internal/fold/owners", "internal/sys/elect",
-	"internal/fold/index", "internal/fold/journal", "internal/fold/migrate", "internal/fold/projection", "internal/fold/resident", "internal/fold/rowcodec",
-	"gen/go/fold/v1", "internal/fold/whole", "internal/fold/follower", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/fold/machine", "internal/store/turns", "internal/fold/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
+	"internal/fold/index", "internal/fold/journal", "internal/fold/migrate", "internal/projection", "internal/fold/resident", "internal/fold/rowcodec",
+	"gen/go/fold/v1", "internal/fold/whole", "internal/fold/follower", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/turns", "internal/fold/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
 	"runtime/schema", "runtime/store", "runtime/artifact", "runtime/artifact/objects", "runtime/repair",
 }
 
@@ -159,10 +159,10 @@ func TestKernelsArePure(t *testing.T) {
 	own := packages(t)
 	report(t, impure(own["runtime/protocol"], append([]string{"time"}, system...)))
 	// The machine has durations, so it imports time; it never asks what time it is.
-	machine := own["internal/fold/machine"]
+	machine := own["internal/machine"]
 	report(t, impure(machine, system))
 	for _, name := range machine.GoFiles {
-		file := "internal/fold/machine/" + name
+		file := "internal/machine/" + name
 		report(t, clockCalls(file, read(t, file)))
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/typedfold/fold/internal/fold/machine"
+	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

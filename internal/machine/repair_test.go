@@ -4,7 +4,7 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/typedfold/fold/internal/fold/machine"
+	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

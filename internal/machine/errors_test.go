@@ -10,13 +10,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/typedfold/fold/internal/fold/machine"
+	"github.com/typedfold/fold/internal/machine"
 )
 
 // Package fold exports these errors as aliases. go doc shows no fields for an alias, so its comment must list them.
 func TestAliasesDocumentTheFields(t *testing.T) {
 	fset := token.NewFileSet()
-	file, err := parser.ParseFile(fset, "../../../runtime/errors.go", nil, parser.ParseComments)
+	file, err := parser.ParseFile(fset, "../../runtime/errors.go", nil, parser.ParseComments)
 	if err != nil {
 		t.Fatal(err)
 	}

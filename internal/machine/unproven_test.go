@@ -3,7 +3,7 @@ package machine_test
 import (
 	"testing"
 
-	"github.com/typedfold/fold/internal/fold/machine"
+	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

@@ -9,7 +9,7 @@ import (
 )
 
 // mapFile maps n bytes of a file for reading, which may be more than it has yet. It returns nil if the system refuses.
-func mapFile(fd uintptr, n int64) []byte {
+func mapFile(fd uintptr, n int64, readAhead bool) []byte {
 	if n > math.MaxInt {
 		return nil
 	}
@@ -17,7 +17,9 @@ func mapFile(fd uintptr, n int64) []byte {
 	if err != nil {
 		return nil
 	}
-	_ = unix.Madvise(mem, unix.MADV_RANDOM) // when memory is short, reading ahead would evict rows that are in use
+	if !readAhead {
+		_ = unix.Madvise(mem, unix.MADV_RANDOM) // only a hint
+	}
 	return mem
 }
 

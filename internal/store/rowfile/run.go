@@ -194,10 +194,11 @@ func (r *Rows) open(name string) *file {
 	return f
 }
 
-// mapIn maps a file, with room to grow.
+// mapIn maps a file, with room to grow. Reading ahead brings a cold file back many times faster, but if the file does not fit
+// in memory it evicts rows that are in use.
 func (r *Rows) mapIn(f *file) {
 	if r.cfg.Map {
-		f.mem = mapFile(f.Fd(), 3*f.end+4<<20)
+		f.mem = mapFile(f.Fd(), 3*f.end+4<<20, uint64(f.end) <= r.cfg.MemoryLimit/2)
 	}
 }
 

@@ -65,6 +65,12 @@ func defaultMemory(limit uint64, err error) int64 {
 	return int64(min(max(limit/4, minMemory), math.MaxInt))
 }
 
+// memoryLimit returns the container's limit, or else the machine's memory, or 0 if neither is known.
+func memoryLimit() uint64 {
+	limit, _ := memlimit.ApplyFallback(memlimit.FromCgroup, memlimit.FromSystem)()
+	return limit
+}
+
 // share is one store's part of a Memory.
 type share struct {
 	memory   *Memory

@@ -29,6 +29,7 @@ func (s *Store) openRows(memTable uint64) {
 	s.rows = rowfile.Open(rowfile.Config{
 		FS: privateFS{s.opts.FS}, Dir: s.path, ReadOnly: s.opts.ReadOnly,
 		Map:         s.opts.FS == vfs.Default || s.opts.FS == readOnlyFS{vfs.Default},
+		MemoryLimit: memoryLimit(),
 		BufferBytes: int(4 * min(memTable, 4<<20)),
 		Scan:        s.scanRows, Room: s.disk.spare,
 		Logger: s.opts.Logger.With("component", Backend),

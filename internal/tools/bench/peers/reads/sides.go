@@ -97,15 +97,16 @@ func files(pattern string) (names []string, mb float64) {
 	return names, mb
 }
 
-// cache reads the side's files into the page cache. For the step "evict" it then takes every other 2 MiB out again.
+// cache reads the side's files into the page cache. For the steps that start cold, it takes them out instead.
 func cache() {
 	names, _ := files("*.[hs]*") // the row file and the tables
 	for _, name := range names {
 		f := must(os.Open(name))
-		must(io.Copy(io.Discard, f))
 		check(f.Sync())
-		for at := int64(0); *step == "evict" && at < must(f.Stat()).Size(); at += 4 << 20 {
-			check(unix.Fadvise(int(f.Fd()), at, 2<<20, unix.FADV_DONTNEED))
+		if *step == "cold" || *step == "limited" {
+			check(unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
+		} else {
+			must(io.Copy(io.Discard, f))
 		}
 		check(f.Close())
 	}
@@ -195,11 +196,16 @@ func (out results) read() {
 		k := keyOf(i)
 		return func() *routesv1.Route { return get(k) }
 	}
-	if *step == "evict" {
-		out.pass("uniform", max(*rows/1000, 1), uniform, byKey) // so few that most pages stay evicted
+	if *step == "limited" {
+		for range 2 { // the first round fills the memory
+			out.pass("uniform", max(*reads/5, 1), uniform, byKey)
+			out.pass("zipf", max(*reads/5, 1), zipf, byKey)
+		}
 		return
 	}
-	out.pass("restarted", *reads, uniform, byKey)
+	if out.pass("restarted", *reads, uniform, byKey); *step == "cold" {
+		return
+	}
 	for i := range min(*rows, 1_000_000) {
 		get(keyOf(i))
 	}

@@ -1,9 +1,11 @@
 package fold_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"strconv"
 	"sync"
@@ -11,6 +13,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
 
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
@@ -24,14 +28,18 @@ import (
 // bank moves amounts between the routes of tenant "in" by atomic batches, so that their sum is always 0. Some batches
 // also write tenant "out", first or last.
 type bank struct {
-	bucket   fold.Bucket
-	r        *rand.Rand
-	balances [6]int
+	bucket      fold.Bucket
+	r           *rand.Rand
+	balances    [6]int
+	endsOutside bool // always
 }
 
 func (b *bank) transfer(ctx context.Context) (fold.Revision, error) {
 	w, batch := ft.NewRouteWriter(b.bucket), fold.NewBatch(b.bucket)
 	outside, accounts := b.r.IntN(4), b.r.Perm(len(b.balances))[:2+b.r.IntN(3)]
+	if b.endsOutside {
+		outside = 1
+	}
 	if outside == 0 {
 		w.PutIn(batch, route("out", "x", "0"))
 	}
@@ -52,6 +60,16 @@ func amount(r *foldtestv1.Route) int {
 	return n
 }
 
+// noGivingUp is a log that fails the test if a fold shows updates that it can't prove to be whole.
+type noGivingUp struct{ t *testing.T }
+
+func (n noGivingUp) Write(line []byte) (int, error) {
+	if bytes.Contains(line, []byte("may show in part")) {
+		n.t.Errorf("%s", line)
+	}
+	return len(line), nil
+}
+
 // audited starts a fold that checks the bank's sum after each call of its hook, and at each commit in a snapshot.
 func audited(t *testing.T, bucket fold.Bucket, scoped bool) (tb *tables, commits *atomic.Int64) {
 	balances, commits, started := map[ft.RouteKey]int{}, new(atomic.Int64), make(chan struct{})
@@ -69,7 +87,7 @@ func audited(t *testing.T, bucket fold.Bucket, scoped bool) (tb *tables, commits
 		}
 		return nil
 	}})
-	o := fold.Options{Logger: quiet, Batch: fold.BatchOptions{Max: 2}, OnApplied: func(fold.Applied) {
+	o := fold.Options{Bucket: "test", Logger: slog.New(slog.NewTextHandler(noGivingUp{t}, nil)), Batch: fold.BatchOptions{Max: 2}, OnApplied: func(fold.Applied) {
 		<-started
 		sum := 0
 		for row := range tb.routes.List(context.Background(), ft.RouteAll()) {
@@ -185,6 +203,78 @@ func TestBatchesShowWholeOnAServer(t *testing.T) {
 		rev, err := b.transfer(ctx)
 		if err == nil && i%50 == 49 {
 			err = errors.Join(all.f.WaitApplied(ctx, rev), scoped.f.Sync(ctx))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestBatchesShowWholeThroughAMirror(t *testing.T) {
+	natstest.Long(t)
+	ctx, server := bounded(t), natstest.New(t)
+	nc, err := server.Connect()
+	b := bank{bucket: bucketOn(t, nc, err, natskv.BucketConfig{}), r: rand.New(rand.NewPCG(1, 0))}
+	js, err := jetstream.New(nc)
+	if err == nil {
+		_, err = js.CreateStream(ctx, jetstream.StreamConfig{Name: "KV_copy", Mirror: &jetstream.StreamSource{Name: "KV_test"}, MaxMsgsPerSubject: 1})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	mirror, err := natskv.Bind(ctx, js, "copy", natskv.BucketConfig{Watch: natskv.WatchConfig{Batch: 1}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	all, _ := audited(t, mirror, false)
+	audited(t, mirror, true)
+	for range 100 {
+		rev, err := b.transfer(ctx)
+		if err == nil {
+			err = all.f.WaitApplied(ctx, rev) // so that the mirror itself skips nothing
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// outpacing is a bucket to which a batch is written during each call of Info, as if the round trip were long.
+type outpacing struct {
+	*natskv.Bucket
+	write func()
+}
+
+func (o outpacing) Info(ctx context.Context) (kv.LogInfo, error) {
+	o.write()
+	return o.Bucket.Info(ctx)
+}
+
+// The scope is never quiet for a round trip, and each batch ends outside it. The fold must still prove that it has whole batches.
+func TestABusyScopeShowsBatchesWithoutGivingUp(t *testing.T) {
+	natstest.Long(t)
+	ctx, server := bounded(t), natstest.New(t)
+	nc, err := server.Connect()
+	bucket := bucketOn(t, nc, err, natskv.BucketConfig{})
+	var mu sync.Mutex
+	b := bank{bucket: bucket, r: rand.New(rand.NewPCG(1, 0)), endsOutside: true}
+	transfer := func() (fold.Revision, error) {
+		mu.Lock()
+		defer mu.Unlock()
+		return b.transfer(ctx)
+	}
+	var busy atomic.Bool
+	defer busy.Store(false)
+	tb, _ := audited(t, outpacing{bucket, func() {
+		if busy.Load() {
+			_, _ = transfer() // fails only once the test has ended
+		}
+	}}, true)
+	busy.Store(true)
+	for range 10 {
+		rev, err := transfer()
+		if err == nil {
+			err = tb.f.WaitApplied(ctx, fold.Seq(rev.Seq()-1))
 		}
 		if err != nil {
 			t.Fatal(err)

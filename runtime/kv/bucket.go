@@ -49,6 +49,9 @@ type LogInfo struct {
 	Subjects uint64
 	// Consumers counts the log's readers, on all nodes, or is 0 if unknown.
 	Consumers int
+	// Mirror is true if the log copies another. Lag estimates how many messages it has yet to copy.
+	Mirror bool
+	Lag    uint64
 	// Bytes is the size of the messages on the server. MaxBytes and MaxMessages are the limits at which the log
 	// discards its oldest messages, 0 for no limit. Both are 0 if it may discard messages for another reason, or if
 	// that is unknown.
@@ -111,6 +114,9 @@ type Delivery struct {
 	// Frontier, if not 0, is a revision at or below which every update in scope has been delivered, in Updates or
 	// earlier. It may be past the last update.
 	Frontier uint64
+	// Drained, if not 0, is a revision at which the log once ended with nothing in scope left to deliver. The updates up to it
+	// are in Updates or came earlier. Only Updates may have later ones.
+	Drained uint64
 	// Pending is the server's estimate of matching messages still to come.
 	Pending uint64
 	// Behind is true if delivery was interrupted for a while before these updates. A scoped watch cannot detect

@@ -13,6 +13,6 @@ type Syncer interface {
 // the whole log is quiet.
 type Lookahead interface {
 	// HasAfter reports whether the log has a message in scope after a revision. It sees all of an atomic batch or none, and
-	// may be called during Next.
+	// may be called during Next. If it returns true, the watch should try to set Delivery.Drained soon.
 	HasAfter(ctx context.Context, rev uint64) (bool, error)
 }

@@ -85,9 +85,10 @@ type Update struct {
 	// Rejected is set by a fold whose table rejected the update. It is stored with the row.
 	Rejected bool
 	// BatchEnd marks the last message of an atomic batch. BatchSeq is the message's position in its batch, from 1, or 0
-	// outside one. Only a watch needs to set them.
+	// outside one. BatchLen is the number of its messages, or 0 if unknown. Only a watch needs to set them.
 	BatchEnd bool
 	BatchSeq uint16
+	BatchLen uint16
 }
 
 // Time returns UnixNano as a time, or the zero time if it is unknown.

@@ -20,9 +20,11 @@ import (
 // Headers of an atomic batch. Its messages share an ID and are numbered from 1. The last one makes the server check and
 // store them all, including these headers.
 const (
-	headerBatchID      = "Nats-Batch-Id"
-	headerBatchSeq     = "Nats-Batch-Sequence"
-	headerBatchCommit  = "Nats-Batch-Commit"
+	headerBatchID     = "Nats-Batch-Id"
+	headerBatchSeq    = "Nats-Batch-Sequence"
+	headerBatchCommit = "Nats-Batch-Commit"
+	// headerBatchPlace is ours: "2/5" on the second of five messages. A mirror keeps it, and removes the server's headers.
+	headerBatchPlace   = "Fold-Batch"
 	headerExpectedLast = "Nats-Expected-Last-Sequence"
 
 	batchCommit = "1"
@@ -115,6 +117,7 @@ func (o *batchAttempt) build(s *batchWrite) error {
 		}
 		h[headerBatchID] = []string{o.id}
 		h[headerBatchSeq] = []string{strconv.Itoa(number)}
+		h[headerBatchPlace] = []string{strconv.Itoa(number) + "/" + strconv.Itoa(n)}
 		if number == 1 && s.batch.Match != nil {
 			h[headerExpectedLast] = []string{strconv.FormatUint(*s.batch.Match, 10)}
 		}

@@ -20,6 +20,7 @@ const (
 	headerMsgSize      = "Nats-Msg-Size"
 	headerTTL          = "Nats-TTL"
 	headerRollup       = "Nats-Rollup"
+	headerStreamSource = "Nats-Stream-Source"
 	headerExpectedSeq  = "Nats-Expected-Last-Subject-Sequence"
 	headerExpectedOf   = "Nats-Expected-Last-Subject-Sequence-Subject"
 
@@ -56,15 +57,33 @@ func (b *Bucket) applyHeaders(u *kv.Update, h nats.Header, size int) {
 		marker, u.Reason = protocol.MarkerRemove, kv.ReasonRemove
 	}
 	u.ContentType = first(h, headerContentType)
-	if first(h, headerBatchID) != "" {
-		seq, _ := strconv.ParseUint(first(h, headerBatchSeq), 10, 16) // the maximum if it is larger
-		u.BatchSeq, u.BatchEnd = uint16(seq), first(h, headerBatchCommit) != ""
-	}
+	b.applyBatchHeaders(u, h)
 	u.Op = kindToOp(protocol.EventKindOf(op, marker, size == 0, emptyPut == EmptyPutIsTombstone))
 	if ttl := ttlOf(h); ttl != 0 && !b.ignoresTTL.Load() {
 		if u.TTL = ttl; ttl > 0 {
 			b.sawTTL.Store(true)
 		}
+	}
+}
+
+// applyBatchHeaders sets u's place in an atomic batch. A source interleaves batches with other messages, and a mirror with a filter
+// may never get the last message of one, so their copies count as plain writes.
+func (b *Bucket) applyBatchHeaders(u *kv.Update, h nats.Header) {
+	number := func(text string) uint16 {
+		n, _ := strconv.ParseUint(text, 10, 16) // the maximum if it is larger
+		return uint16(n)
+	}
+	seq, length, ours := strings.Cut(first(h, headerBatchPlace), "/")
+	switch {
+	case first(h, headerBatchID) != "":
+		u.BatchSeq, u.BatchEnd = number(first(h, headerBatchSeq)), first(h, headerBatchCommit) != ""
+	case ours && b.copiesAll.Load() && first(h, headerStreamSource) == "":
+		u.BatchSeq, u.BatchEnd = number(seq), seq == length
+	default:
+		return
+	}
+	if ours && number(length) < math.MaxUint16 {
+		u.BatchLen = number(length)
 	}
 }
 

@@ -29,6 +29,7 @@ type inflow struct {
 	cutAt  time.Time
 	behind bool // updates follow an interruption
 
+	drained      uint64         // for kv.Delivery, until the buffers are swapped
 	position     jsapi.Position // from the last heartbeat
 	messageReady bool           // a position request found a message ready for delivery
 	probing      bool           // a probe is running
@@ -117,6 +118,7 @@ func (w *watch) statusLocked(m *nats.Msg) {
 		w.loseLocked(fmt.Sprintf("status %q %s", code, text), nil)
 	case m.Subject == w.inbox+positionReply:
 		w.in.messageReady = code == jsapi.StatusConflict
+	case m.Subject == w.inbox+drainedReply:
 	default:
 		w.endSnapshotLocked()
 		w.pullLocked()
@@ -128,7 +130,12 @@ func (w *watch) heartbeatLocked(m *nats.Msg) {
 	p, err := jsapi.Heartbeat(m, w.in.last.received)
 	if err != nil {
 		w.loseLocked(err.Error(), nil)
-	} else if p.Scanned > w.in.position.Scanned {
+		return
+	}
+	if m.Subject == w.inbox+drainedReply {
+		w.drainedLocked(p)
+	}
+	if p.Scanned > w.in.position.Scanned {
 		w.in.position = p
 		notify(w.positionMoved)
 	}

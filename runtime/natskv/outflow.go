@@ -17,12 +17,13 @@ const watermarkEvery = time.Minute
 // outflow is the returning side of a watch. It belongs to the reader.
 type outflow struct {
 	updates  []kv.Update
-	at       int  // updates[at:] is not returned yet
-	end      mark // inflow.last when the buffers were swapped
-	behind   bool // updates, or the frontier after them, follow an interruption
-	skipped  bool // updates, or the frontier after them, may follow an eviction
-	returned mark // Next has returned every update up to here
-	reported mark // the frontier, pending count and watermark of the last delivery
+	at       int    // updates[at:] is not returned yet
+	end      mark   // inflow.last when the buffers were swapped
+	behind   bool   // updates, or the frontier after them, follow an interruption
+	skipped  bool   // updates, or the frontier after them, may follow an eviction
+	emptyAt  uint64 // inflow.drained, until it is reported
+	returned mark   // Next has returned every update up to here
+	reported mark   // the frontier, pending count and watermark of the last delivery
 	timer    *time.Timer
 	err      error // sticky error of Next
 }
@@ -84,7 +85,8 @@ func (w *watch) swapLocked() {
 		o.updates, in.updates = nil, nil
 	}
 	o.at, o.end, o.behind, o.skipped = 0, in.last, in.behind, false
-	in.bytes, in.behind = 0, false
+	o.emptyAt = in.drained
+	in.bytes, in.behind, in.drained = 0, false, 0
 	if in.paused { // pulling had stopped for a slow reader
 		in.activity++
 		in.cutAt = time.Now()
@@ -114,10 +116,10 @@ func (o *outflow) moveTo(dst []kv.Update, limit, maxBytes int) []kv.Update {
 	return dst
 }
 
-// hasProgress reports whether a delivery without updates is due: the frontier has moved, the backlog has ended, or the last
-// watermark is old.
+// hasProgress reports whether a delivery without updates is due: the frontier has moved, the backlog has ended, the
+// consumer was drained, or the last watermark is old.
 func (o *outflow) hasProgress(watermarkInterval time.Duration) bool {
-	return o.returned.rev > o.reported.rev ||
+	return o.returned.rev > o.reported.rev || o.emptyAt != 0 ||
 		o.end.pending == 0 && o.reported.pending > 0 ||
 		o.returned.nano-o.reported.nano >= watermarkInterval.Nanoseconds()
 }
@@ -127,7 +129,10 @@ func (o *outflow) report(d *kv.Delivery) {
 	o.reported = mark{rev: o.returned.rev, nano: o.returned.nano, pending: o.end.pending + uint64(len(o.updates)-o.at)}
 	d.Frontier, d.Pending = o.reported.rev, o.reported.pending
 	d.Stood = kv.Watermark{Revision: o.reported.rev, UnixNano: o.reported.nano}
-	d.Behind, d.Skipped = o.behind, o.skipped
+	d.Behind, d.Skipped, d.Drained = o.behind, o.skipped, 0
+	if o.drained() || o.updates[o.at].Version.Seq() > o.emptyAt {
+		d.Drained, o.emptyAt = o.emptyAt, 0
+	}
 }
 
 // watermarkInterval returns the time between the watermarks of an idle watch. A watch can resume past overwritten

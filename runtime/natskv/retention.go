@@ -33,7 +33,13 @@ func (b *Bucket) offer(info *jetstream.StreamInfo) {
 
 func (b *Bucket) logInfo(info *jetstream.StreamInfo) kv.LogInfo {
 	maxBytes, maxMessages := limits(&info.Config)
+	var lag uint64
+	if info.Mirror != nil {
+		lag = info.Mirror.Lag
+	}
 	return kv.LogInfo{
+		Mirror:    info.Config.Mirror != nil,
+		Lag:       lag,
 		Bucket:    b.name,
 		Created:   info.Created,
 		First:     info.State.FirstSeq,

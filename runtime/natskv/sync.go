@@ -4,12 +4,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
+)
+
+const (
+	// drainedReply is the last token of the reply subject of requestDrained.
+	drainedReply   = ".drained"
+	drainedExpires = 10 * time.Millisecond
 )
 
 var (
@@ -63,8 +71,29 @@ func (w *watch) HasAfter(ctx context.Context, rev uint64) (bool, error) {
 			return false, &lostError{bucket: w.b.name, why: "the end of a batch can't be checked", err: err}
 		}
 		if found {
+			w.requestDrained()
 			return true, nil
 		}
 	}
 	return false, nil
+}
+
+// requestDrained asks for a heartbeat as soon as the consumer has nothing to deliver. The request has room for one byte, so
+// it never takes a message. It ends unanswered if two are ready.
+func (w *watch) requestDrained() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.in.snapshot.active() { // whose request must be the only one
+		body := fmt.Appendf(nil, `{"batch":1,"max_bytes":1,"expires":%d,"idle_heartbeat":1}`, drainedExpires)
+		_ = w.b.api.nc.PublishRequest(w.nextSubject, w.inbox+drainedReply, body) // like a lost one, it is sent again
+	}
+}
+
+// drainedLocked handles an answer to requestDrained. The server sends heartbeats when the consumer has read to the end of the
+// stream, and also when a bulk request or a request for the consumer's info arrives. The pending count rules those out.
+func (w *watch) drainedLocked(p jsapi.Position) {
+	if w.in.last.pending == 0 && !w.puller.Waiting() && !w.in.snapshot.active() {
+		w.in.drained = p.Scanned
+		w.signal()
+	}
 }

@@ -10,6 +10,8 @@ type Whole struct {
 	Frontier uint64
 	// Goal is the log's head as last read.
 	Goal uint64
+	// End is the revision at which the last message's batch ends, or 0 if that is unknown.
+	End uint64
 	// Open means that the last message belongs to a batch that has more.
 	Open bool
 	// Gap means that a skipped message may have been overwritten by one after Frontier.
@@ -38,9 +40,28 @@ func (w Whole) Received(rev uint64, batched, last bool) Whole {
 		return w
 	}
 	w = w.Reached(rev - 1)
-	w.Frontier, w.Open, w.Batched = rev, batched && !last, w.Batched || batched
+	w.Frontier, w.End, w.Open, w.Batched = rev, 0, batched && !last, w.Batched || batched
 	return w.settled()
 }
+
+// Expects returns the state after the last message has stated how many more its batch has.
+func (w Whole) Expects(more uint64) Whole {
+	w.End = w.Frontier + more
+	return w
+}
+
+// Drained returns the state after the log has stated that it ended at head, with nothing in scope left to deliver. No
+// message in scope may have been received since. That needs no quiet round trip, but head may lie inside a batch.
+func (w Whole) Drained(head uint64) Whole {
+	if head < w.Frontier {
+		return w
+	}
+	w.Gap, w.Open = false, w.Open && (w.End == 0 || head < w.End)
+	return w.settled()
+}
+
+// Copied reports whether a mirror with this head and lag can answer for its origin. It stores a batch like any other messages.
+func (w Whole) Copied(head, lag uint64) bool { return lag == 0 && head >= w.End }
 
 // Reached returns the state after the watch has skipped to a revision.
 func (w Whole) Reached(frontier uint64) Whole {
@@ -65,7 +86,7 @@ func (w Whole) Answered(head uint64, follows bool) Whole {
 
 // GaveUp returns the state after the updates so far were shown without proof. Only a later batch is waited for again.
 func (w Whole) GaveUp() Whole {
-	w.Open, w.Batched = false, false
+	w.End, w.Open, w.Batched = 0, false, false
 	return w
 }
 

@@ -75,7 +75,7 @@ func (w *Watch) Next(ctx context.Context, into kv.Delivery, limit, limitBytes in
 			if err != nil {
 				return into, err
 			}
-			if n, frontier = w.observe(d.Updates[from:], d.Frontier); w.state.Visible() {
+			if n, frontier = w.observe(d, from); w.state.Visible() {
 				return d, nil
 			}
 			fresh := d.Updates[from:]
@@ -91,7 +91,7 @@ func (w *Watch) Next(ctx context.Context, into kv.Delivery, limit, limitBytes in
 			if w.state.Visible() {
 				w.since = time.Now()
 			}
-			n, frontier = w.observe(d.Updates, d.Frontier)
+			n, frontier = w.observe(d, 0)
 			n += had
 			w.hold(d)
 		}
@@ -107,15 +107,27 @@ func (w *Watch) Next(ctx context.Context, into kv.Delivery, limit, limitBytes in
 	}
 }
 
-// observe advances the state. It returns the last whole point among the updates: how many precede it, and its revision or 0.
-func (w *Watch) observe(updates []kv.Update, reached uint64) (n int, frontier uint64) {
-	for i := range updates {
+// observe advances the state by d, whose new updates begin at from. It returns the last whole point among those: how many
+// precede it, and its revision or 0.
+func (w *Watch) observe(d kv.Delivery, from int) (n int, frontier uint64) {
+	updates := d.Updates[from:]
+	for i := 0; ; i++ {
+		if d.Drained != 0 && !w.state.Visible() && (i == len(updates) || updates[i].Version.Seq() > d.Drained) {
+			if w.state = w.state.Drained(d.Drained); w.state.Visible() {
+				n, frontier = i, w.state.Frontier
+			}
+		}
+		if i == len(updates) {
+			break
+		}
 		u := &updates[i]
 		if w.state = w.state.Received(u.Version.Seq(), u.BatchSeq != 0, u.BatchEnd); w.state.Visible() {
 			n, frontier = i+1, w.state.Frontier
+		} else if u.BatchLen > u.BatchSeq {
+			w.state = w.state.Expects(uint64(u.BatchLen - u.BatchSeq))
 		}
 	}
-	w.state = w.state.Reached(reached)
+	w.state = w.state.Reached(d.Frontier)
 	return n, frontier
 }
 
@@ -145,7 +157,7 @@ func (w *Watch) await(ctx context.Context, limit, limitBytes int) (kv.Delivery, 
 	}
 	var due <-chan time.Time
 	if w.state.ShouldAsk() {
-		wait := pace.Interval(askEvery, pace.Guard, w.nodes) - time.Since(w.askedAt)
+		wait := pace.Interval(min(askEvery+time.Since(w.since)/8, time.Second), pace.Guard, w.nodes) - time.Since(w.askedAt)
 		if w.state.Open {
 			wait = max(wait, restWait-time.Since(w.since))
 		}
@@ -171,14 +183,20 @@ func (w *Watch) ask(ctx context.Context) error {
 	if !info.Created.Equal(w.Info().Created) {
 		return fmt.Errorf("bucket %q was re-created: %w", info.Bucket, kv.ErrWatchLost)
 	}
+	w.askedAt, w.nodes = time.Now(), info.Consumers
+	if w.answers++; info.Mirror && !w.state.Copied(info.Last, info.Lag) {
+		if info.Last < w.state.End && info.Last > w.loadTo {
+			w.answers = 0 // it waits for its origin, and only a first load gives up on that
+		}
+		return nil
+	}
 	follows := info.Last > w.state.Frontier
 	if ahead, ok := w.Watch.(kv.Lookahead); ok && (follows || w.state.Open) {
 		if follows, err = ahead.HasAfter(ctx, w.state.Frontier); err != nil {
 			return err
 		}
 	}
-	w.state, w.askedAt, w.nodes = w.state.Answered(info.Last, follows), time.Now(), info.Consumers
-	w.answers++
+	w.state = w.state.Answered(info.Last, follows)
 	return nil
 }
 
@@ -199,9 +217,9 @@ func (w *Watch) catchUp() (n int, frontier uint64) {
 	full := n >= maxUpdates || w.bytes-size(held[n:]) >= maxBytes
 	if overdue && !w.warned {
 		w.warned = true
-		w.logger.Warn("fold: the watch keeps skipping revisions of a busy bucket, so an atomic batch was delayed and may show in part", "held", len(held))
+		w.logger.Warn("fold: the watch has not caught up with the bucket for 5 s, so an atomic batch may show in part", "held", len(held))
 	}
-	arriving := w.state.Open && last.Version.Seq() == w.state.Frontier
+	arriving := w.state.Open && last.Version.Seq() == w.state.Frontier && w.state.Frontier > w.loadTo
 	loading := w.state.Frontier < w.loadTo
 	switch {
 	case overdue && !arriving, full && n == len(held) && !loading:

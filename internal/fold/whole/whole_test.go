@@ -1,6 +1,7 @@
 package whole_test
 
 import (
+	"context"
 	"log/slog"
 	"testing"
 	"testing/synctest"
@@ -48,6 +49,90 @@ func TestOneBatchDelaysABusyWatchOnce(t *testing.T) {
 		}
 		if len(delays) != 1 {
 			t.Errorf("deliveries were held for %v, want one delay", delays)
+		}
+	})
+}
+
+// cutMirror is a mirror that has lost its origin after the first message of a batch of two.
+type cutMirror struct{ *kvtest.Log }
+
+// cutWatch marks the first two revisions as a batch.
+type cutWatch struct{ kv.Watch }
+
+func (m cutMirror) Info(ctx context.Context) (kv.LogInfo, error) {
+	info, err := m.Log.Info(ctx)
+	info.Mirror = true
+	return info, err
+}
+
+func (w cutWatch) Next(ctx context.Context, into kv.Delivery, limit, maxBytes int) (kv.Delivery, error) {
+	d, err := w.Watch.Next(ctx, into, limit, maxBytes)
+	for i := range d.Updates {
+		if u := &d.Updates[i]; u.Version.Seq() <= 2 {
+			u.BatchSeq, u.BatchLen, u.BatchEnd = uint16(u.Version.Seq()), 2, u.Version.Seq() == 2
+		}
+	}
+	return d, err
+}
+
+// A live fold waits for the rest of the batch however long that takes. A first load does not, or the node could not start.
+func TestAMirrorThatIsCutOffInsideABatch(t *testing.T) {
+	for loading, want := range map[bool]int{false: 2, true: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, log := t.Context(), kvtest.NewLog(kvtest.Options{Bucket: "test"})
+			log.Set("a", "1")
+			inner, err := log.Open(ctx, kv.OpenRequest{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer func() { _ = inner.Close(ctx) }()
+			defer time.AfterFunc(time.Hour, func() { log.Set("b", "1") }).Stop()
+			w := whole.New(cutWatch{inner}, cutMirror{log}, kv.Cursor{}, loading, slog.New(slog.DiscardHandler))
+			if d, err := w.Next(ctx, kv.Delivery{}, 100, 1<<20); err != nil || len(d.Updates) != want {
+				t.Errorf("loading is %v: got %d updates, %v; want %d", loading, len(d.Updates), err, want)
+			}
+		})
+	}
+}
+
+// laggingMirror is a mirror that has skipped a message. It gets the one that overwrote it after the second call of Info.
+type laggingMirror struct {
+	*kvtest.Log
+	asked *int
+}
+
+func (m laggingMirror) Info(ctx context.Context) (kv.LogInfo, error) {
+	info, err := m.Log.Info(ctx)
+	if *m.asked++; *m.asked <= 2 {
+		info.Lag = 1
+	}
+	if info.Mirror = true; *m.asked == 2 {
+		m.Set("a", "2")
+	}
+	return info, err
+}
+
+func TestAMirrorThatLagsIsWaitedFor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, log := t.Context(), kvtest.NewLog(kvtest.Options{Bucket: "test"})
+		scope, err := kv.Prefixes("a", "b")
+		if err != nil {
+			t.Fatal(err)
+		}
+		inner, err := log.Open(ctx, kv.OpenRequest{Scope: scope})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = inner.Close(ctx) }()
+		w := whole.New(cutWatch{inner}, laggingMirror{log, new(int)}, kv.Cursor{}, false, slog.New(slog.DiscardHandler))
+		log.Set("skipped", "1")
+		log.Set("b", "1")
+		var d kv.Delivery
+		for err == nil && len(d.Updates) == 0 {
+			d, err = w.Next(ctx, d, 100, 1<<20)
+		}
+		if err != nil || len(d.Updates) != 2 {
+			t.Errorf("got %d updates, %v; want b and a", len(d.Updates), err)
 		}
 	})
 }

@@ -54,7 +54,7 @@ func (l *Log) writeBatch(ctx context.Context, b kv.Batch) (kv.Version, error) {
 		case op.Kind == kv.BatchDelete:
 			h = header{op: protocol.KVOperationDel}
 		}
-		h.batchSeq, h.batchEnd = uint16(i+1), i == len(b.Ops)-1
+		h.batchSeq, h.batchLen = uint16(i+1), uint16(len(b.Ops))
 		rev = l.write(op.Key, op.Value, h)
 	}
 	if e.answerLost {

@@ -184,13 +184,13 @@ type header struct {
 	forever     bool // a TTL of never: MaxAge does not count
 	contentType string
 	batchSeq    uint16
-	batchEnd    bool
+	batchLen    uint16
 }
 
 // write appends one message and applies the limits, as the stream's leader does in one step.
 func (l *Log) write(key string, value []byte, h header) uint64 {
 	u := kv.Update{Key: key, Value: slices.Clone(value), ContentType: h.contentType, Version: kv.Revision(l.last() + 1), UnixNano: l.tick()}
-	u.BatchSeq, u.BatchEnd = h.batchSeq, h.batchEnd
+	u.BatchSeq, u.BatchLen, u.BatchEnd = h.batchSeq, h.batchLen, h.batchSeq != 0 && h.batchSeq == h.batchLen
 	if u.TTL = h.ttl; h.forever {
 		u.TTL = -1
 	}

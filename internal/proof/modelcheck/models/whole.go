@@ -6,7 +6,8 @@ import (
 )
 
 // In the whole-batches model a watch follows a log that keeps the last message of each of three keys. The last key is out of
-// its scope. A batch has two messages, and both the watch and a read of the head may come between them.
+// its scope. A batch has two messages, and both the watch and a read of the head may come between them. In a mirror, a
+// lookahead may too.
 
 const (
 	wholeShown = "whoever sees a write of a batch sees the others, or later ones"
@@ -34,6 +35,9 @@ type wholeState struct {
 type wholeWorld struct {
 	forge                            func(was protocol.Whole, w *protocol.Whole)
 	headIsWhole, neverAsks, keepHeld bool
+	// mirror and noLength, for batches that don't state theirs, are variants.
+	mirror, noLength                        bool
+	trustsMirror, drainedEarly, drainedEnds bool
 }
 
 func (s *wholeState) inBatch() bool { return s.log[s.last].part == 1 }
@@ -81,10 +85,15 @@ func (m wholeWorld) next(was wholeState, a wholeAction) (wholeState, bool) {
 		s.asking, s.head = true, s.last
 	case a.name == "look ahead" && s.asking && m.headIsWhole:
 		s.w, s.asking, s.head = s.w.Answered(uint64(s.head), uint64(s.head) > s.w.Frontier), false, 0
-	case a.name == "look ahead" && s.asking && !s.inBatch():
+	case a.name == "look ahead" && s.asking && m.mirror && !m.trustsMirror && !s.w.Copied(uint64(s.head), 0):
+		s.asking, s.head = false, 0
+	case a.name == "look ahead" && s.asking && (m.mirror || !s.inBatch()):
 		s.w, s.asking, s.head = s.w.Answered(uint64(s.head), s.following() != 0), false, 0
 	case a.name == "deliver" && !s.asking:
-		s.deliver()
+		s.deliver(!m.noLength)
+	case a.name == "drain" && !s.asking && (s.following() == 0 || m.drainedEarly):
+		s.w.Open = s.w.Open && !m.drainedEnds
+		s.w = s.w.Drained(uint64(s.last))
 	}
 	if m.forge != nil {
 		m.forge(was.w, &s.w)
@@ -95,7 +104,7 @@ func (m wholeWorld) next(was wholeState, a wholeAction) (wholeState, bool) {
 	return s, s != was
 }
 
-func (s *wholeState) deliver() {
+func (s *wholeState) deliver(withLength bool) {
 	rev := s.following()
 	if rev == 0 {
 		s.w = s.w.Reached(uint64(s.last))
@@ -104,6 +113,9 @@ func (s *wholeState) deliver() {
 	message := s.log[rev]
 	s.skippedPart = s.skippedPart || message.part == 2 && s.w.Frontier+1 < uint64(rev)
 	s.got[message.key], s.w = rev, s.w.Received(uint64(rev), message.part != 0, message.part == 2)
+	if message.part == 1 && withLength {
+		s.w = s.w.Expects(1)
+	}
 }
 
 func (s wholeState) showsWholeBatches() bool {
@@ -124,19 +136,26 @@ func (s wholeState) showsWholeBatches() bool {
 func (s wholeState) current() bool { return s.shown == [wholeOutside]uint8{s.latest(0), s.latest(1)} }
 
 func (m wholeWorld) model() modelcheck.Model[wholeState, wholeAction] {
+	name := "whole-batches"
+	if m.mirror {
+		name += "-mirror"
+	} else if m.noLength {
+		name += "-no-length"
+	}
 	return modelcheck.Model[wholeState, wholeAction]{
-		Name: "whole-batches", Init: []wholeState{{w: protocol.StartWhole(0, 0)}}, Next: m.next,
+		Name: name, Init: []wholeState{{w: protocol.StartWhole(0, 0)}}, Next: m.next,
 		Actions: func(_ wholeState, out []wholeAction) []wholeAction {
 			for i := range uint8(3 * wholeKeys) {
 				out = append(out, wholeAction{wholeMessage: wholeMessage{key: i % wholeKeys, part: i / wholeKeys}})
 			}
-			return append(out, wholeAction{name: "deliver"}, wholeAction{name: "read the head"}, wholeAction{name: "look ahead"}, wholeAction{name: "lose the watch"})
+			return append(out, wholeAction{name: "deliver"}, wholeAction{name: "read the head"}, wholeAction{name: "look ahead"}, wholeAction{name: "lose the watch"},
+				wholeAction{name: "drain"})
 		},
 		Encode: func(s wholeState, out []byte) []byte {
 			for _, message := range s.log {
 				out = append(out, message.key<<2|message.part)
 			}
-			return append(out, s.last, s.cursor, s.head, s.got[0], s.got[1], s.shown[0], s.shown[1], byte(s.w.Frontier), byte(s.w.Goal),
+			return append(out, s.last, s.cursor, s.head, s.got[0], s.got[1], s.shown[0], s.shown[1], byte(s.w.Frontier), byte(s.w.Goal), byte(s.w.End),
 				flags(s.asking, s.skippedPart, s.w.Open, s.w.Gap, s.w.Covered, s.w.Batched))
 		},
 		Properties: []modelcheck.Property[wholeState]{
@@ -147,8 +166,11 @@ func (m wholeWorld) model() modelcheck.Model[wholeState, wholeAction] {
 	}
 }
 
-func wholeModels() []modelcheck.Case {
-	return []modelcheck.Case{modelcheck.CaseOf(wholeWorld{}.model(), modelcheck.Options{})}
+func wholeModels() (all []modelcheck.Case) {
+	for _, w := range []wholeWorld{{}, {mirror: true}, {noLength: true}} {
+		all = append(all, modelcheck.CaseOf(w.model(), modelcheck.Options{}))
+	}
+	return all
 }
 
 func wholeMutations() (all []modelcheck.Mutation) {
@@ -162,6 +184,9 @@ func wholeMutations() (all []modelcheck.Mutation) {
 	}})
 	add("the head never lies inside a batch", wholeShown, wholeWorld{headIsWhole: true})
 	add("a lost watch passes on what it holds", wholeShown, wholeWorld{keepHeld: true})
-	add("the log is never asked", wholeEnds, wholeWorld{neverAsks: true})
+	add("the log is never asked", wholeEnds, wholeWorld{neverAsks: true, noLength: true})
+	add("a mirror answers before it has copied the batch", wholeShown, wholeWorld{mirror: true, trustsMirror: true})
+	add("a watch counts as drained with a message to deliver", wholeShown, wholeWorld{drainedEarly: true})
+	add("a drained watch has the whole batch", wholeShown, wholeWorld{drainedEnds: true})
 	return all
 }

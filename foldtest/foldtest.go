@@ -60,17 +60,20 @@ func Shared() fold.Option {
 	return func(c *fold.Config) { c.Buckets = open }
 }
 
-// Disk returns an option with which a later call of Open finds the store of an earlier one, as after a restart.
+// Disk returns an option with which a later call of Open finds the store of an earlier one, as after a restart. It also
+// keeps the store of fold.OpenProjection in memory.
 func Disk() fold.Option {
 	fs := vfs.NewMem()
-	return func(c *fold.Config) { c.Store.FS = fs }
+	return func(c *fold.Config) {
+		c.Store.FS, c.Store.MinFreeBytes, c.Store.BallastBytes = fs, -1, -1
+		c.HTTP.NoSocket = true
+	}
 }
 
 // inMemory keeps the store in memory, and logs warnings to the test.
 func inMemory(t testing.TB) fold.Option {
 	return func(c *fold.Config) {
-		c.Store.FS, c.Store.MinFreeBytes, c.Store.BallastBytes = vfs.NewMem(), -1, -1
-		c.HTTP.NoSocket = true
+		Disk()(c)
 		c.ShutdownTimeout = time.Second // for a test that ends with a failing hook
 		c.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 	}

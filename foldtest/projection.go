@@ -15,6 +15,9 @@ import (
 // Projection is a fold.Projection of a stream in memory.
 type Projection[P any, E proto.Message] struct {
 	*fold.Projection[P]
+	// Stream is the stream in memory, for Campaign, Fence, appends and further projections. Its Read and Info fail.
+	Stream *foldstream.Stream[E]
+
 	stream *stream
 	failed context.Context // ends with the first error of apply
 }
@@ -34,11 +37,12 @@ func OpenProjection[E proto.Message, Tx any, P interface{ Base() *runtime.Fold }
 	failed, fail := context.WithCancelCause(context.Background())
 	t.Cleanup(func() { fail(nil) })
 	p := &Projection[P, E]{stream: newStream(zero.ProtoReflect().Type()), failed: failed}
+	p.Stream = foldstream.Of[E](p.stream)
 	opts = append([]fold.Option{inMemory(t), func(c *fold.Config) {
 		c.Events.FlushFailed = func(err error, _ int) { fail(err) }
 	}}, opts...)
 	var err error
-	if p.Projection, err = fold.OpenProjection(t.Context(), foldstream.Of[E](p.stream), dir, project, apply, opts...); err != nil {
+	if p.Projection, err = fold.OpenProjection(t.Context(), p.Stream, dir, project, apply, opts...); err != nil {
 		t.Fatal(err)
 	}
 	closeAtEnd(t, p.Node)
@@ -46,7 +50,7 @@ func OpenProjection[E proto.Message, Tx any, P interface{ Base() *runtime.Fold }
 }
 
 // Append appends the records and returns once they are applied. It returns the error of apply, or a *fold.Rejection for
-// each record that apply has refused. Their Time is that of the call.
+// each record that apply has refused. Their Time is that of the call. No fence stops it.
 func (p *Projection[P, E]) Append(ctx context.Context, records ...E) error {
 	end, err := appendRecords(p.stream, records)
 	if err != nil {

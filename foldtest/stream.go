@@ -2,14 +2,15 @@ package foldtest
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/typedfold/fold/client"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
-	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -17,7 +18,8 @@ import (
 // stream implements projection.Log in memory.
 type stream struct {
 	codec   *rowcodec.Stream
-	err     error // of compiling the codec
+	client  *client.Client
+	err     error // of making those
 	created time.Time
 
 	mu      sync.Mutex
@@ -27,12 +29,15 @@ type stream struct {
 
 func newStream(record protoreflect.MessageType) *stream {
 	s := &stream{created: time.Now(), grown: make(chan struct{})}
-	s.codec, s.err = rowcodec.CompileStream(record)
+	if s.codec, s.err = rowcodec.CompileStream(record); s.err == nil {
+		s.client, s.err = client.New("http://foldtest.invalid", client.WithHTTPClient(newServer(s)))
+	}
 	return s
 }
 
 func (s *stream) Name() string                     { return "nova://foldtest/memory" }
 func (s *stream) Codec() (*rowcodec.Stream, error) { return s.codec, s.err }
+func (s *stream) Client() *client.Client           { return s.client }
 func (s *stream) Close()                           {}
 
 // current returns the records, and a channel that is closed when there are more.
@@ -71,26 +76,17 @@ func (s *stream) Read(ctx context.Context, after uint64, follow bool, f func(kv.
 	}
 }
 
-func (s *stream) Append(_ context.Context, match uint64, id string, bodies [][]byte) (protocol.DecideAnswer, uint64, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if tail := uint64(len(s.records)); tail != match {
-		return protocol.DecideMissed, tail, kv.ErrConflict
-	}
-	s.add(string(projection.AppendHeader(nil, projection.DecisionHeader, []byte(id))), bodies)
-	return protocol.DecideAppended, 0, nil
+// Append is not called: package foldstream appends through Client.
+func (s *stream) Append(context.Context, uint64, string, [][]byte) (protocol.DecideAnswer, uint64, error) {
+	return protocol.DecideRefused, 0, errors.ErrUnsupported
 }
 
-// add appends the bodies, the first with these headers, and returns the new tail. The caller holds mu.
-func (s *stream) add(headers string, bodies [][]byte) uint64 {
+// add appends a record. The caller holds mu.
+func (s *stream) add(headers string, body []byte) {
 	now := time.Now().Truncate(time.Millisecond).UnixNano() // as precise as nova's
-	for _, body := range bodies {
-		s.records = append(s.records, kv.Update{Key: headers, Value: body, Version: kv.Revision(uint64(len(s.records) + 1)), UnixNano: now, Op: kv.OpPut})
-		headers = ""
-	}
+	s.records = append(s.records, kv.Update{Key: headers, Value: body, Version: kv.Revision(uint64(len(s.records) + 1)), UnixNano: now, Op: kv.OpPut})
 	close(s.grown)
 	s.grown = make(chan struct{})
-	return uint64(len(s.records))
 }
 
 func appendRecords[E proto.Message](s *stream, records []E) (tail uint64, err error) {
@@ -100,5 +96,8 @@ func appendRecords[E proto.Message](s *stream, records []E) (tail uint64, err er
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.add("", bodies), nil
+	for _, body := range bodies {
+		s.add("", body)
+	}
+	return uint64(len(s.records)), nil
 }

@@ -48,6 +48,16 @@ func (l *projectionLog) Append(ctx context.Context, match uint64, id string, bod
 	return answerOf(l.c.AppendMatch(ctx, l.addr, match, records...))
 }
 
+// splitLog reads from one log and appends to another.
+type splitLog struct {
+	projection.Log
+	to *projectionLog
+}
+
+func (l splitLog) Append(ctx context.Context, match uint64, id string, bodies [][]byte) (protocol.DecideAnswer, uint64, error) {
+	return l.to.Append(ctx, match, id, bodies)
+}
+
 func answerOf(_ *client.AppendResult, err error) (_ protocol.DecideAnswer, tail uint64, _ error) {
 	missed, _ := errors.AsType[*client.SequenceError](err)
 	fenced, _ := errors.AsType[*client.FenceError](err)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -38,15 +39,23 @@ func New[E proto.Message](c *client.Client, addr string) *Stream[E] {
 
 // Log returns the stream as the source of a projection. It is for generated code.
 func (s *Stream[E]) Log() fold.StreamLog {
-	if s.source != nil {
+	switch {
+	case s.source == nil:
+		return &projectionLog{streamLog: s.log}
+	case s.log.c == nil:
 		return s.source
 	}
-	return &projectionLog{streamLog: s.log}
+	return splitLog{s.source, &projectionLog{streamLog: s.log, noProducer: true}}
 }
 
-// Of returns a stream that serves only as the source of a projection. It is for package foldtest.
+// Of returns a stream whose projections read source. If that has a method Client, all else goes through its result. It is for
+// package foldtest.
 func Of[E proto.Message](source fold.StreamLog) *Stream[E] {
-	s := New[E](nil, source.Name())
+	var c *client.Client
+	if served, ok := source.(interface{ Client() *client.Client }); ok {
+		c = served.Client()
+	}
+	s := New[E](c, source.Name())
 	s.source = source
 	return s
 }
@@ -120,6 +129,14 @@ func (s *Stream[E]) Presenting(token string) *Stream[E] {
 		own.log.c = s.log.c.Presenting(token)
 	}
 	return &own
+}
+
+// Campaign blocks until this process leads the stream, as [client.Client.Campaign] does. Pass the term's token to Presenting.
+func (s *Stream[E]) Campaign(ctx context.Context, ttl time.Duration) (*client.Term, error) {
+	if s.log.err != nil {
+		return nil, s.log.err
+	}
+	return s.log.c.Campaign(ctx, s.log.addr, ttl)
 }
 
 // Fence installs a fencing token and returns the tail, as [client.Client.Fence] does.

@@ -22,6 +22,13 @@ const fenceAttempts = 8
 // unfencedTTL is how long a writer without a token caches the absence of a fence record.
 const unfencedTTL = 5 * time.Second
 
+// A write checks only the revision of its fence record, and a re-created or rewound bucket can give that to another record.
+// A leader's writer therefore caches its record for termFenceTTL, and a new leader waits for termSettles before it writes.
+const (
+	termFenceTTL = 100 * time.Millisecond
+	termSettles  = 250 * time.Millisecond
+)
+
 var (
 	// ErrFencedOut means that the writer's token is not the installed one.
 	ErrFencedOut = errors.New("fenced out")
@@ -284,7 +291,7 @@ func (f *fencing) current(ctx context.Context, fencer kv.Fencer) (fenceRead, err
 	f.mu.Lock()
 	known, readAt, fenced := f.known, f.readAt, f.fenced
 	f.mu.Unlock()
-	if !readAt.IsZero() && (known.Present || time.Since(readAt) < unfencedTTL) {
+	if !readAt.IsZero() && f.fresh(known, time.Since(readAt)) {
 		return fenceRead{FenceSeen: known}, nil
 	}
 	began := time.Now()
@@ -303,6 +310,18 @@ func (f *fencing) current(ctx context.Context, fencer kv.Fencer) (fenceRead, err
 		}
 	}
 	return seen, err
+}
+
+// fresh reports whether a cached record of this age may be used.
+func (f *fencing) fresh(known protocol.FenceSeen, age time.Duration) bool {
+	if !known.Present {
+		return age < unfencedTTL
+	}
+	if age < termFenceTTL {
+		return true
+	}
+	_, elected := elect.Tokens.TTL(f.token)
+	return !elected
 }
 
 // forget drops the cached record if it is still seen.

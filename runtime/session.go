@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -36,9 +37,11 @@ type Session struct {
 // ends; ctx bounds nothing else. Closing the fold closes the session.
 //
 // A process that was paused or cut off for longer finds its session ended. The Session then continues under a new ID, and
-// calls restore, which should write the rows again, until that returns nil. restore may be nil.
+// calls restore, which should write the rows again, until that returns nil. It does the same once the fold has adopted a
+// re-created or rewound bucket. restore may be nil.
 //
-// It returns an *UnsupportedError if no table has an owner, or if the bucket is fenced or evicts rows.
+// It returns an *UnsupportedError if no table has an owner, the bucket is fenced or evicts rows, or the account has no room for
+// its heartbeats.
 func (f *Fold) OpenSession(ctx context.Context, ttl time.Duration, restore func(context.Context, *Session) error) (*Session, error) {
 	s := &Session{f: f}
 	if err := s.open(ctx, ttl, restore); err != nil {
@@ -149,6 +152,28 @@ func (f *Fold) findOwned() error {
 		},
 	}
 	return nil
+}
+
+// reportLogChanges passes a change of the log on to the sessions, if a table has an owner.
+func (f *Fold) reportLogChanges(e *follower.Events) {
+	if f.owned == nil {
+		return
+	}
+	repairStarted, watchOpened := e.RepairStarted, e.WatchOpened
+	e.RepairStarted = func(reason error) {
+		if errors.Is(reason, kv.ErrLogReplaced) || errors.Is(reason, kv.ErrLogRewound) {
+			f.owned.LogChanged()
+		}
+		if repairStarted != nil {
+			repairStarted(reason)
+		}
+	}
+	e.WatchOpened = func(after kv.Cursor, info kv.LogInfo) {
+		f.owned.WatchOpened()
+		if watchOpened != nil {
+			watchOpened(after, info)
+		}
+	}
 }
 
 // startCleaner offers this node as a cleaner of dead sessions' rows, if a table has an owner.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -106,16 +108,26 @@ func (b *Bucket) FenceRecord(ctx context.Context) (kv.FenceRecord, error) {
 // InstallFence writes the fence record unconditionally, in one batch. It returns a *kv.UnsupportedError if the bucket
 // could lose the record or does not allow atomic publish. Applications call fold.Fence instead.
 func (b *Bucket) InstallFence(ctx context.Context, token string) (kv.Version, error) {
-	last, err := b.installFence(ctx, token, nil)
+	last, err := b.installFence(ctx, token, nil, 0)
 	if err != nil {
 		return kv.Version{}, fmt.Errorf("install fence: %w", err)
 	}
 	return last, nil
 }
 
+// maxPadding limits the messages that precede a record of ReplaceFence.
+const maxPadding = 255
+
 // ReplaceFence is like InstallFence, on condition that the record at revision is current. See [kv.Coordinator].
+//
+// It writes a random number of check keys first. A re-created or rewound bucket would otherwise give the record the revision
+// of an earlier one, and so accept a write that has been in flight since then.
 func (b *Bucket) ReplaceFence(ctx context.Context, token string, revision uint64) (kv.Version, error) {
-	last, err := b.installFence(ctx, token, &revision)
+	padding := rand.N(1 + max(0, min(maxPadding, b.cfg.MaxBatch-protocol.FenceKeys)))
+	last, err := b.installFence(ctx, token, &revision, padding)
+	if errors.Is(err, kv.ErrUnsupported) || errors.As(err, new(*kv.BatchSizeError)) { // there may be room for the record alone
+		last, err = b.installFence(ctx, token, &revision, 0)
+	}
 	if first, ok := errors.AsType[*kv.ConflictError](err); ok {
 		err = &kv.FenceMovedError{Bucket: b.name, Key: first.Key, Got: first.Current.Seq()}
 	}
@@ -125,8 +137,8 @@ func (b *Bucket) ReplaceFence(ctx context.Context, token string, revision uint64
 	return last, nil
 }
 
-// installFence writes the record, on condition of the one at revision *after if that is not nil.
-func (b *Bucket) installFence(ctx context.Context, token string, after *uint64) (kv.Version, error) {
+// installFence writes padding check keys and the record, on condition of the one at revision *after if that is not nil.
+func (b *Bucket) installFence(ctx context.Context, token string, after *uint64, padding int) (kv.Version, error) {
 	value, err := kv.FenceValue(token)
 	if err != nil {
 		return kv.Version{}, err
@@ -147,21 +159,25 @@ func (b *Bucket) installFence(ctx context.Context, token string, after *uint64) 
 	if protocol.FenceKeys > b.cfg.MaxBatch {
 		return kv.Version{}, &kv.BatchSizeError{Ops: protocol.FenceKeys, Limit: b.cfg.MaxBatch}
 	}
-	s := batchWrite{name: "install fence", fences: true, forever: info.Config.AllowMsgTTL, expect: make([]uint64, protocol.FenceKeys)}
-	for i := range s.expect {
-		s.expect[i] = expectAny
+	s := batchWrite{name: "install fence", fences: true, forever: info.Config.AllowMsgTTL}
+	for i := range padding {
+		s.batch.Ops = append(s.batch.Ops, kv.BatchOp{Kind: kv.BatchPut, Key: kv.CheckKey(i), Value: proofValue})
+	}
+	for i := range protocol.FenceKeys {
 		s.batch.Ops = append(s.batch.Ops, kv.BatchOp{Kind: kv.BatchPut, Key: kv.FenceKey(i), Value: value})
 	}
-	// The first message carries the condition: the server can't check a key that the batch has already written. It checks one
+	s.expect = slices.Repeat([]uint64{expectAny}, len(s.batch.Ops))
+	// The condition precedes the other fence keys: the server can't check a key that the batch has already written. It checks one
 	// key, since replicas refuse a check of a key that a write in flight is checking.
 	switch {
 	case after == nil:
 	case *after == 0:
-		s.batch.Ops[0].Kind, s.expect[0] = kv.BatchUpdate, 0
+		s.batch.Ops[padding].Kind, s.expect[padding] = kv.BatchUpdate, 0
 	default:
 		s.batch.Fence = *after
 	}
 	last, err := b.send(ctx, lookup, &s)
+	b.tail.Store(nil) // it may be from an earlier log, in which a record had the same revision
 	return last, b.fenceLimitError(err)
 }
 

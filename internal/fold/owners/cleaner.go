@@ -153,8 +153,15 @@ func (s *watched) observe(u *kv.Update) {
 	s.ended = s.ended || string(u.Value) == ended
 }
 
-// watchRows keeps what an earlier watch delivered: at worst the delete of such a row fails.
+// watchRows forgets the rows when its watch ends: in a re-created or rewound bucket, others may have their revisions.
 func (c *cleaner) watchRows(ctx context.Context) error {
+	defer func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		for key := range c.owners {
+			c.forget(key)
+		}
+	}()
 	return c.watch(ctx, c.tables.Bucket, c.tables.Scope, func(u *kv.Update) {
 		c.forget(u.Key)
 		if s := c.session(c.tables.OwnerOf(u)); s != nil {

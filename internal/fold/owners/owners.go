@@ -46,7 +46,15 @@ type Tables struct {
 
 	sessions atomic.Int32  // those that are open
 	opened   chan struct{} // wakes the standby when there is a first one
+	// changes counts the reports of a changed log, and followed is its value when the fold last opened a watch.
+	changes, followed atomic.Uint64
 }
+
+// LogChanged records that the bucket was re-created or rewound, so that the sessions' revisions mean nothing there.
+func (t *Tables) LogChanged() { t.changes.Add(1) }
+
+// WatchOpened records that the fold follows the bucket as it is now. After LogChanged, every session is then lost.
+func (t *Tables) WatchOpened() { t.followed.Store(t.changes.Load()) }
 
 const (
 	sessionPrefix = "session."

@@ -38,6 +38,7 @@ type Session struct {
 	mu     sync.Mutex
 	ids    []string              // the last is current
 	rows   map[string]kv.Version // those that it may own, with the last acknowledged version
+	log    uint64                // Tables.followed when the current ID was taken
 	closed bool
 
 	closing  sync.Once
@@ -109,7 +110,7 @@ func checkBucket(ctx context.Context, b Bucket) error {
 func (s *Session) register(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, s.ttl)
 	defer cancel()
-	id := sessionIDs.New(s.ttl)
+	id, log := sessionIDs.New(s.ttl), s.tables.followed.Load()
 	err := s.beats.do(ctx, func(b kv.Bucket) error {
 		_, err := b.Update(ctx, sessionPrefix+id, []byte(live), kv.Version{}, kv.PutOptions{})
 		return err
@@ -118,6 +119,12 @@ func (s *Session) register(ctx context.Context) error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.ids = append(s.ids, id)
+		if log != s.log {
+			s.log = log
+			for key := range s.rows {
+				s.rows[key] = kv.Version{}
+			}
+		}
 	}
 	return err
 }
@@ -142,7 +149,11 @@ func (s *Session) keep(ctx context.Context) {
 	}
 }
 
+// beat returns errLost in a changed log too: that may lack rows of this ID, or have some that were deleted.
 func (s *Session) beat(ctx context.Context, id string) error {
+	if s.log != s.tables.followed.Load() { // only this goroutine writes s.log
+		return errLost
+	}
 	ctx, cancel := context.WithTimeout(ctx, s.ttl/3)
 	defer cancel()
 	return s.beats.do(ctx, func(b kv.Bucket) error { return renew(ctx, b, sessionPrefix+id, live, live) })
@@ -210,9 +221,13 @@ func (s *Session) forget(key string, at kv.Version) {
 // Release deletes the row if the session owns it. It returns a version at which the session does not.
 func (s *Session) Release(ctx context.Context, key string, purge bool) (kv.Version, error) {
 	s.mu.Lock()
-	wrote := s.rows[key]
+	wrote, sameLog := s.rows[key], s.log == s.tables.changes.Load()
 	s.mu.Unlock()
-	for at := wrote; ; {
+	var at kv.Version
+	if sameLog { // otherwise another owner's row may have that revision
+		at = wrote
+	}
+	for {
 		if !at.IsUnknown() {
 			deleted, err := s.tables.Delete(ctx, key, kv.DeleteOptions{At: at, Purge: purge})
 			if err == nil {

@@ -5,7 +5,7 @@ import runtime "github.com/typedfold/fold/runtime"
 type (
 	// Session owns rows for as long as its process lives. A DB's OpenSession returns one; pass it to [DB.With].
 	Session = runtime.Session
-	// Term is the time for which this process is a bucket's only writer. A DB's Campaign returns one; pass it to [DB.With].
+	// Term is the time for which this process is a bucket's only writer. A DB's Lead and Campaign provide one; pass it to [DB.With].
 	Term = runtime.Term
 )
 

@@ -85,6 +85,6 @@ func (e election) Beat(ctx context.Context, token string, resign bool) error {
 	return err
 }
 
-func (election) Permanent(err error) bool {
-	return errors.Is(err, ErrNotFound) || errors.As(err, new(*ServerError)) || errors.As(err, new(*InvalidError))
+func (election) Retries(err error) bool {
+	return !errors.Is(err, ErrNotFound) && !errors.As(err, new(*ServerError)) && !errors.As(err, new(*InvalidError))
 }

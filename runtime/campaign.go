@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/elect"
 )
 
@@ -20,13 +21,38 @@ type Term struct{ t *elect.Term }
 // that [Fence] installed has no heartbeats, so it ends the term and is replaced after ttl, unless it is "hold".
 //
 // Campaign outlasts outages. It returns an error when ctx ends or the fold stops, for a denied permission, and an
-// *UnsupportedError if the bucket can't be fenced or has a table with an owner.
+// *UnsupportedError if the bucket can't be fenced, has owned rows, or the account has no room for its heartbeats.
 func (f *Fold) Campaign(ctx context.Context, ttl time.Duration) (*Term, error) {
 	t, err := f.campaign(ctx, ttl)
 	if err != nil {
 		return nil, fmt.Errorf("campaign for bucket %q: %w", f.bucket, err)
 	}
 	return &Term{t}, nil
+}
+
+// Lead campaigns again and again, and calls work in each term that this process wins. The context of work ends with the term.
+// If work returns nil, the process stays the leader until the term ends. If it fails during its term, Lead logs the error,
+// resigns, and leaves the election to the other candidates for ttl.
+//
+// Lead returns only with an error of [Fold.Campaign], which is that of ctx once it has ended.
+func (f *Fold) Lead(ctx context.Context, ttl time.Duration, work func(context.Context, *Term) error) error {
+	for {
+		term, err := f.Campaign(ctx, ttl)
+		if err != nil {
+			return err
+		}
+		if err := work(term.Context(), term); err != nil && term.Context().Err() == nil {
+			f.sink.log.Warn("fold: the leader's work failed; resigning", "err", withoutValue(err))
+			term.Resign()
+			select {
+			case <-time.After(ttl):
+			case <-ctx.Done():
+			case <-f.running.Done():
+			}
+		}
+		<-term.Context().Done()
+		term.Resign()
+	}
 }
 
 func (f *Fold) campaign(ctx context.Context, ttl time.Duration) (*elect.Term, error) {
@@ -39,6 +65,9 @@ func (f *Fold) campaign(ctx context.Context, ttl time.Duration) (*elect.Term, er
 			Op: "campaign", Setting: "owner", Detail: fmt.Sprintf("table %s has an owner, and a leader would lock its sessions out", owned[0].Name),
 			Advice: "keep owned rows and the leader's rows in two buckets",
 		}
+	}
+	if err := context.Cause(f.running); err != nil {
+		return nil, err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	unlink := context.AfterFunc(f.running, func() { cancel(context.Cause(f.running)) })
@@ -69,12 +98,14 @@ const catchUpTimeout = 30 * time.Second
 // winAndCatchUp returns a term whose fence the fold has applied. A fold that is far behind catches up before it tries again.
 func (f *Fold) winAndCatchUp(ctx context.Context, b owners.Bucket, ttl time.Duration) (*elect.Term, error) {
 	for {
-		t, err := owners.Campaign(ctx, b, ttl)
+		t, err := owners.Campaign(ctx, b, ttl, f.sink.log)
 		if err != nil {
 			return nil, err
 		}
 		wait, cancel := context.WithTimeout(t.Context(), catchUpTimeout)
-		err = f.WaitApplied(wait, Seq(t.Fence()))
+		if err = backoff.Sleep(wait, termSettles); err == nil {
+			err = f.WaitApplied(wait, Seq(t.Fence()))
+		}
 		cancel()
 		if err == nil {
 			return t, nil

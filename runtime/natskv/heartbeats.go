@@ -2,7 +2,9 @@ package natskv
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/typedfold/fold/runtime/kv"
@@ -48,7 +50,30 @@ func (b *Bucket) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error)
 	}
 	beats.creates.Store(create)
 	if err := beats.ready(ctx); err != nil {
-		return nil, err
+		return nil, beats.noRoom(err)
 	}
 	return beats, nil
+}
+
+// The limits for which JetStream refuses to create a stream, by their error codes.
+var limitsByCode = map[uint16]string{10027: "max_streams", 10028: "max_mem", 10047: "max_file", 10122: "max_stream_bytes"}
+
+// codeNoPeers is how a cluster reports that too few of its servers have room, or are up.
+const codeNoPeers = 10005
+
+// noRoom returns an error that names the limit which kept the bucket from being created, or else err.
+func (b *Bucket) noRoom(err error) error {
+	api, ok := errors.AsType[*APIError](err)
+	if !ok {
+		return err
+	}
+	limit := limitsByCode[api.ErrCode]
+	if api.ErrCode == codeNoPeers && !strings.Contains(api.Description, "offline") {
+		limit = "Placement"
+	}
+	if limit == "" {
+		return err
+	}
+	return b.unsupported("create bucket", limit, "can't be created: "+api.Description,
+		fmt.Sprintf("make room for it, or create a smaller one: `nats kv add %s --replicas %d --ttl %v --max-bucket-size 1MB`", b.name, max(1, b.cfg.Replicas), b.cfg.MaxAge))
 }

@@ -3,6 +3,8 @@ package owners
 import (
 	"context"
 	"errors"
+	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/typedfold/fold/internal/sys/elect"
@@ -11,15 +13,19 @@ import (
 
 const leaderKey = "leader"
 
-// Campaign is elect.Campaign for a bucket.
-func Campaign(ctx context.Context, b Bucket, ttl time.Duration) (*elect.Term, error) {
-	return elect.Campaign(ctx, &election{bucket: b, beats: heartbeats{of: b, create: true}}, ttl)
+// Campaign is elect.Campaign for a bucket. It logs the errors that it retries, one a minute.
+func Campaign(ctx context.Context, b Bucket, ttl time.Duration, log *slog.Logger) (*elect.Term, error) {
+	return elect.Campaign(ctx, &election{bucket: b, beats: heartbeats{of: b, create: true}, log: log}, ttl)
 }
 
 // election implements elect.Target.
 type election struct {
 	bucket Bucket
 	beats  heartbeats
+	log    *slog.Logger
+
+	unfenced bool // the last Read found no token
+	warned   time.Time
 }
 
 func resignation(token string) string { return token + " " + ended }
@@ -34,15 +40,38 @@ func (e *election) Read(ctx context.Context) (elect.Seen, error) {
 		beat, err = read(ctx, b, leaderKey)
 		return err
 	})
+	e.unfenced = fence.Token == ""
 	resigned := string(beat.Value) == resignation(fence.Token)
 	return elect.Seen{Token: fence.Token, Fence: fence.Revision, Beat: beat.Version.Seq(), Resigned: resigned}, err
 }
 
 func (e *election) Claim(ctx context.Context, token string, after uint64) error {
+	if e.unfenced { // sessions don't open on a bucket that has a token
+		if err := e.beats.do(ctx, func(b kv.Bucket) error { return checkNoSessions(ctx, b) }); err != nil {
+			return err
+		}
+	}
 	if _, err := e.bucket.ReplaceFence(ctx, token, after); !errors.Is(err, kv.ErrFenceMoved) {
 		return err
 	}
 	return nil
+}
+
+// checkNoSessions returns an error if the heartbeat bucket has other keys than the leader's. The candidate's own fold may
+// lack the owned tables. It counts the keys, since the role leader can't list them.
+func checkNoSessions(ctx context.Context, beats kv.Bucket) error {
+	info, err := beats.Info(ctx)
+	if err != nil {
+		return err
+	}
+	leader, err := read(ctx, beats, leaderKey) // after the count, which may include a rival's first heartbeat
+	if err != nil || info.Subjects == 0 || info.Subjects == 1 && !leader.Version.IsUnknown() {
+		return err
+	}
+	return &kv.UnsupportedError{
+		Op: "campaign", Setting: "owner", Detail: fmt.Sprintf("bucket %q has heartbeats of sessions, and a leader would lock those out", beats.Name()),
+		Advice: fmt.Sprintf("keep owned rows and the leader's rows in two buckets; if no node has a table with an owner any more, run `nats kv del %s`", beats.Name()),
+	}
 }
 
 func (e *election) Beat(ctx context.Context, token string, resign bool) error {
@@ -55,4 +84,13 @@ func (e *election) Beat(ctx context.Context, token string, resign bool) error {
 	})
 }
 
-func (e *election) Permanent(err error) bool { return permanent(err) }
+func (e *election) Retries(err error) bool {
+	if permanent(err) {
+		return false
+	}
+	if !errors.Is(err, context.Canceled) && time.Since(e.warned) >= time.Minute {
+		e.warned = time.Now()
+		e.log.Warn("fold: a campaign's request failed; retrying", "err", err)
+	}
+	return true
+}

@@ -179,6 +179,39 @@ func TestManualFence(t *testing.T) {
 	})
 }
 
+func TestLead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLog("control")
+		a, b := startNode(t, l), startNode(t, l)
+		won, results, ended := make(chan *fold.Term, 9), make(chan error, 9), make(chan error)
+		go func() {
+			ended <- a.Lead(t.Context(), ttl, func(_ context.Context, term *fold.Term) error {
+				won <- term
+				return <-results
+			})
+		}()
+		results <- nil
+		first := wantWin(t, won, time.Second)
+		wantNoWin(t, won, 3*ttl)
+		check(t, errors.Join(first.Context().Err(), a.write(first)))
+
+		must(fold.Fence(t.Context(), l, ""))
+		wantWin(t, won, ttl/2)
+		next := b.campaign()
+		results <- errors.New("the work has failed")
+		other := wantWin(t, next, ttl/5)
+		other.Resign()
+		wantNoWin(t, won, ttl/2)
+		results <- nil
+		wantWin(t, won, ttl)
+
+		check(t, a.Close())
+		if err := <-ended; !errors.Is(err, fold.ErrStopped) {
+			t.Errorf("Lead on a fold that is closed: %v", err)
+		}
+	})
+}
+
 func TestCampaignEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLog("control")

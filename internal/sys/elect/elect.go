@@ -30,8 +30,8 @@ type Target interface {
 	// Claim installs token if protocol.TermInstalls allows it. It is no error if it does not.
 	Claim(ctx context.Context, token string, after uint64) error
 	Beat(ctx context.Context, token string, resign bool) error
-	// Permanent reports whether retrying after err is useless.
-	Permanent(err error) bool
+	// Retries is called with each error of a candidate, and reports whether to try again.
+	Retries(err error) bool
 }
 
 // These divide the TTL.
@@ -60,7 +60,7 @@ func Campaign(ctx context.Context, target Target, ttl time.Duration) (*Term, err
 		switch {
 		case err == nil && step == protocol.TermLeads:
 			return begin(ctx, target, c.seen, ttl), nil
-		case err != nil && target.Permanent(err):
+		case err != nil && !target.Retries(err):
 			return nil, err
 		case ctx.Err() == nil:
 			failure = err

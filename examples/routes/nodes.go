@@ -15,8 +15,10 @@ import (
 	"github.com/typedfold/fold"
 
 	"github.com/typedfold/fold/examples/internal/quickstart"
+	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	tunnelsv1 "github.com/typedfold/fold/examples/routes/gen/tunnels/v1"
 	"github.com/typedfold/fold/examples/routes/gen/tunnels/v1/tunnelsv1fold"
+	"github.com/typedfold/fold/examples/routes/router"
 )
 
 // node is an edge node or a controller.
@@ -31,6 +33,11 @@ type node struct {
 
 // edge keeps a tunnel registered for each SERVICE=ADDRESS until ctx ends or the process dies.
 func (n node) edge(ctx context.Context) error {
+	for service, address := range n.pairs { // routers accept the same addresses as for a route
+		if err := router.Validate(&routesv1.Route{Tenant: n.name, Domain: "*", Origin: address}); err != nil {
+			return fmt.Errorf("service %s: %w", service, err)
+		}
+	}
 	db, err := fold.Open(ctx, n.nc, n.dir, tunnelsv1fold.Tunnels, createBucket, fold.Logger(n.log))
 	if err != nil {
 		return err
@@ -60,17 +67,13 @@ func (n node) controller(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for err == nil || errors.Is(err, fold.ErrFencedOut) {
-		var term *fold.Term
-		if term, err = db.Campaign(ctx, n.ttl); err != nil {
-			break
-		}
-		if err = n.writePolicy(ctx, db.NewBatch(), db.With(term).Rule); err == nil {
+	err = db.Lead(ctx, n.ttl, func(ctx context.Context, term *fold.Term) error {
+		err := n.writePolicy(ctx, db.NewBatch(), db.With(term).Rule)
+		if err == nil {
 			fmt.Fprintln(n.stdout, "controller", n.name, "leads")
-			<-term.Context().Done()
 		}
-		term.Resign()
-	}
+		return err
+	})
 	if ctx.Err() != nil {
 		err = nil
 	}
@@ -103,16 +106,18 @@ func runNode(ctx context.Context, role func(node, context.Context) error, args [
 	fs := flag.NewFlagSet("routes", flag.ContinueOnError)
 	fs.SetOutput(stderr)
 	server.Flags(fs)
-	fs.StringVar(&n.name, "name", "", "this node's `name`")
+	fs.Lookup("server").Usage = "NATS `URL` (required)"
+	fs.StringVar(&n.name, "name", "", "this node's `name` (required)")
 	fs.DurationVar(&n.ttl, "ttl", 10*time.Second, "how long after its death it is replaced")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
 	for _, arg := range fs.Args() {
-		left, right, ok := strings.Cut(arg, "=")
-		if n.pairs[left] = right; !ok {
-			return fmt.Errorf("argument %q has no =", arg)
+		left, right, _ := strings.Cut(arg, "=")
+		if left == "" || right == "" || n.pairs[left] != "" {
+			return fmt.Errorf("argument %q: want a name that no other has, =, and a value, after the flags", arg)
 		}
+		n.pairs[left] = right
 	}
 	if server.Server == "" || n.name == "" || len(n.pairs) == 0 {
 		return errors.New("--server, --name and an argument are required")

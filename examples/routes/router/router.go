@@ -39,10 +39,11 @@ type Router struct {
 	routes  routesv1fold.RouteTable
 	policy  *fold.DB[tunnelsv1fold.PolicyTables] // nil without FollowTunnels
 	tunnels *fold.DB[tunnelsv1fold.TunnelsTables]
-	pools   *pools
+	pools   pools
 	edge    *fold.Node // of the fixed routes
 
-	proxy    *httputil.ReverseProxy
+	log      *slog.Logger
+	origins  *http.Transport
 	ops      *foldhttp.Server
 	draining atomic.Bool
 }
@@ -79,45 +80,45 @@ func (r *Router) Close() (err error) {
 	return errors.Join(err, r.fold.Close())
 }
 
-// target is where a request goes: one of a service's tunnels, or an origin.
-type target struct {
-	tunnels map[string]pool
-	origin  *url.URL
-}
-
 // ServeHTTP responds with 404 if nothing matches, and with 503 for a service without tunnels or a disabled route.
 func (r *Router) ServeHTTP(w http.ResponseWriter, req *http.Request) {
-	to, code, why := r.targetOf(req)
-	if code != 0 {
-		http.Error(w, why, code)
-		return
-	}
-	r.proxy.ServeHTTP(w, req.WithContext(context.WithValue(req.Context(), targetKey{}, to)))
-}
-
-type targetKey struct{}
-
-func (r *Router) targetOf(req *http.Request) (to target, code int, why string) {
 	if r.policy != nil {
 		if rule, ok := r.policy.Tables.Rule.PeekByURL(req.Host, req.URL.Path); ok {
-			if to.tunnels = r.tunnelsOf(req.Context(), rule.GetService()); to.tunnels == nil {
-				return to, http.StatusServiceUnavailable, "this service has no tunnel"
-			}
-			return to, 0, ""
+			r.serveService(w, req, rule.GetService())
+			return
 		}
 	}
-	var err error
-	switch route := r.route(req.Host); {
+	route := r.route(req.Host)
+	origin, err := originURL(route.GetOrigin())
+	switch {
 	case route == nil:
-		return to, http.StatusNotFound, "no route for this host"
+		http.Error(w, "no route for this host", http.StatusNotFound)
 	case !route.GetEnabled():
-		return to, http.StatusServiceUnavailable, "this route is disabled"
+		http.Error(w, "this route is disabled", http.StatusServiceUnavailable)
+	case err != nil:
+		http.Error(w, "this route has no usable origin", http.StatusBadGateway)
 	default:
-		if to.origin, err = originURL(route.GetOrigin()); err != nil {
-			return to, http.StatusBadGateway, "this route has no usable origin"
-		}
+		r.forward(w, req, origin, r.origins)
 	}
-	return to, 0, ""
+}
+
+// forward proxies the request to origin.
+func (r *Router) forward(w http.ResponseWriter, req *http.Request, origin *url.URL, via http.RoundTripper) {
+	proxy := httputil.ReverseProxy{
+		Transport: via,
+		Rewrite: func(p *httputil.ProxyRequest) {
+			p.SetURL(origin)
+			p.Out.Host = p.In.Host // the origin sees the host that the client asked for
+			p.SetXForwarded()
+		},
+		ErrorHandler: func(w http.ResponseWriter, req *http.Request, err error) {
+			if req.Context().Err() == nil {
+				r.log.Warn("router: origin failed", "host", req.Host, "err", err)
+			}
+			w.WriteHeader(http.StatusBadGateway)
+		},
+	}
+	proxy.ServeHTTP(w, req)
 }
 
 // route returns the most specific route for host. A weighted route passes the rest of its requests to the next match, if there is one.
@@ -174,32 +175,7 @@ func Validate(route *routesv1.Route) error {
 }
 
 func newRouter(log *slog.Logger) *Router {
-	log = cmp.Or(log, slog.Default())
-	return &Router{pools: &pools{byService: map[string]map[string]pool{}}, proxy: &httputil.ReverseProxy{
-		Transport: roundTripper{newTransport()},
-		Rewrite: func(p *httputil.ProxyRequest) {
-			if to := p.In.Context().Value(targetKey{}).(target); to.origin != nil {
-				p.SetURL(to.origin)
-			}
-			p.Out.Host = p.In.Host // the origin sees the host that the client asked for
-			p.SetXForwarded()
-		},
-		ErrorHandler: func(w http.ResponseWriter, req *http.Request, err error) {
-			if req.Context().Err() == nil {
-				log.Warn("router: origin failed", "host", req.Host, "err", err)
-			}
-			w.WriteHeader(http.StatusBadGateway)
-		},
-	}}
-}
-
-type roundTripper struct{ origins *http.Transport }
-
-func (t roundTripper) RoundTrip(req *http.Request) (*http.Response, error) {
-	if to := req.Context().Value(targetKey{}).(target); to.tunnels != nil {
-		return viaTunnel(to.tunnels, req)
-	}
-	return t.origins.RoundTrip(req)
+	return &Router{log: cmp.Or(log, slog.Default()), origins: newTransport()}
 }
 
 func newTransport() *http.Transport {

@@ -3,6 +3,8 @@ package router
 import (
 	"context"
 	"errors"
+	"io"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"net/url"
@@ -32,27 +34,33 @@ func (r *Router) FollowTunnels(ctx context.Context, nc *nats.Conn, dir string, o
 	return nil
 }
 
-// tunnelsOf returns a service's tunnels by node. On a miss it catches up first, in case one has just registered. Concurrent
-// calls of Sync share a round trip, so a flood of misses does not reach NATS.
-func (r *Router) tunnelsOf(ctx context.Context, service string) map[string]pool {
-	if tunnels := r.pools.of(service); tunnels != nil {
-		return tunnels
+// serveService forwards a request through a tunnel of the service. If there is none it catches up first, in case one has just
+// registered. Concurrent calls of Sync share a round trip, so a flood of such requests does not reach NATS.
+func (r *Router) serveService(w http.ResponseWriter, req *http.Request, name string) {
+	tunnels := r.pools.of(name)
+	if len(tunnels) == 0 {
+		ctx, cancel := context.WithTimeout(req.Context(), time.Second)
+		defer cancel()
+		_ = r.tunnels.Sync(ctx) // without NATS, this node's rows are all there is
+		tunnels = r.pools.of(name)
 	}
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	_ = r.tunnels.Sync(ctx) // without NATS, this node's rows are all there is
-	return r.pools.of(service)
+	if len(tunnels) == 0 {
+		http.Error(w, "this service has no tunnel", http.StatusServiceUnavailable)
+		return
+	}
+	r.forward(w, req, &url.URL{}, tunnels) // RoundTrip picks the address
 }
 
 // pools holds what a table can't: the open connections of each tunnel. Its hooks may be given a batch twice.
-type pools struct {
-	mu        sync.RWMutex
-	byService map[string]map[string]pool // then by node
-}
+type pools struct{ byService sync.Map }
 
-type pool struct {
+// service is the tunnels of one service. It is replaced and never changed, since requests use it without a lock.
+type service []tunnel
+
+type tunnel struct {
+	node   string
 	target *url.URL
-	*http.Transport
+	pool   *http.Transport
 }
 
 func (p *pools) load(_ context.Context, rows tunnelsv1fold.TunnelRows) error {
@@ -81,38 +89,43 @@ func (p *pools) apply(_ context.Context, events []tunnelsv1fold.TunnelEvent) err
 
 // set replaces the pool of a tunnel, or removes it if target is nil.
 func (p *pools) set(k tunnelsv1fold.TunnelKey, target *url.URL) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	nodes := map[string]pool{} // a copy, since requests range over the old one
-	for node, old := range p.byService[k.Service] {
-		if node != k.Node {
-			nodes[node] = old
+	var next service
+	for _, t := range p.of(k.Service) {
+		if t.node == k.Node {
+			t.pool.CloseIdleConnections()
 		} else {
-			old.CloseIdleConnections()
+			next = append(next, t)
 		}
 	}
 	if target != nil {
-		nodes[k.Node] = pool{target, newTransport()}
+		next = append(next, tunnel{k.Node, target, newTransport()})
 	}
-	if p.byService[k.Service] = nodes; len(nodes) == 0 {
-		delete(p.byService, k.Service)
+	if len(next) == 0 {
+		p.byService.Delete(k.Service)
+	} else {
+		p.byService.Store(k.Service, next)
 	}
 }
 
-func (p *pools) of(service string) map[string]pool {
-	p.mu.RLock()
-	defer p.mu.RUnlock()
-	return p.byService[service]
+func (p *pools) of(name string) service {
+	v, _ := p.byService.Load(name)
+	tunnels, _ := v.(service)
+	return tunnels
 }
 
-// viaTunnel sends a request through any of a service's tunnels. A dead node's tunnels stay until its session ends, so it tries the
-// next one if that is safe.
-func viaTunnel(tunnels map[string]pool, req *http.Request) (res *http.Response, err error) {
-	for _, t := range tunnels {
-		req.URL.Scheme, req.URL.Host = t.target.Scheme, t.target.Host
-		res, err = t.RoundTrip(req)
+// RoundTrip sends a request through a random tunnel. A dead node's tunnels stay until its session ends, so it tries another
+// if the request was not sent, or is safe to repeat.
+func (s service) RoundTrip(req *http.Request) (res *http.Response, err error) {
+	for _, i := range rand.Perm(len(s)) {
+		out := req.Clone(req.Context())
+		out.URL.Scheme, out.URL.Host = s[i].target.Scheme, s[i].target.Host
+		if req.Body != nil {
+			out.Body = io.NopCloser(req.Body) // a failed attempt closes it; the proxy does so at the end
+		}
+		res, err = s[i].pool.RoundTrip(out)
 		op, _ := errors.AsType[*net.OpError](err)
-		if unsent := op != nil && op.Op == "dial"; err == nil || req.Body != nil || !unsent && req.Method != http.MethodGet {
+		unsent, repeatable := op != nil && op.Op == "dial", req.Method == http.MethodGet && req.Body == nil
+		if err == nil || !unsent && !repeatable {
 			break
 		}
 	}

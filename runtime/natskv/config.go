@@ -88,7 +88,7 @@ type BucketConfig struct {
 	MaxControlLine int
 	// EmptyPut selects how this process interprets empty puts.
 	EmptyPut EmptyPut
-	// Timeout bounds each operation; default 30 s.
+	// Timeout bounds each operation; default 30 s. Opening a watch may take 5 s more for each million keys.
 	Timeout time.Duration
 	// Watch tunes watches and listings.
 	Watch WatchConfig

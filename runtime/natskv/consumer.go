@@ -74,9 +74,14 @@ func (b *Bucket) newConsumerConfig(stream *jetstream.StreamConfig, scope kv.Scop
 // abandonTimeout bounds the clean-up after an open that failed or was cancelled.
 const abandonTimeout = time.Second
 
+// keyWalk returns how long a server may take to visit each of a stream's subjects. It does that when it creates a consumer, and
+// again before the first delivery, without sending heartbeats. Asking again sooner would only start it over.
+func keyWalk(subjects uint64) time.Duration { return time.Duration(subjects) * 5 * time.Microsecond }
+
 // createConsumer creates a consumer with a random name. A cluster may place it on a replica that is down, so on a
 // replicated stream each attempt uses a new name, and all but the first to answer are deleted.
-func (a api) createConsumer(ctx context.Context, stream *jetstream.StreamConfig, c consumerConfig) (consumerState, error) {
+func (a api) createConsumer(ctx context.Context, info *jetstream.StreamInfo, c consumerConfig) (consumerState, error) {
+	stream := &info.Config
 	// Wait a little longer than ctx: the server could handle the deletion before the creation.
 	later, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
@@ -91,6 +96,9 @@ func (a api) createConsumer(ctx context.Context, stream *jetstream.StreamConfig,
 		maxNames = 4 // the server builds a list of all keys for each
 	default:
 		every, maxNames = resendEvery/2, math.MaxInt
+	}
+	if c.DeliverPolicy == deliverLastPerSubject {
+		every += keyWalk(info.State.NumSubjects) / 2
 	}
 	var mu sync.Mutex
 	var names []string

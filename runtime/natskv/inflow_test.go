@@ -150,6 +150,25 @@ func TestSilenceEndsTheWatch(t *testing.T) {
 	}
 }
 
+// A server visits every key before the first delivery. A watch that gave up meanwhile would never load a large bucket.
+func TestTheFirstDeliveryOfALargeBucketMayTakeLong(t *testing.T) {
+	w := idleWatch(BucketConfig{}, kv.AllKeys())
+	w.info.Subjects = 10_000_000
+	lostAfter := func(silence time.Duration) bool {
+		w.checkAlive()
+		w.alive.at = time.Now().Add(-silence)
+		w.checkAlive()
+		return w.in.lost != nil
+	}
+	w.alive.at = time.Now()
+	if lostAfter(30 * time.Second) {
+		t.Fatalf("before the first delivery: %v", w.in.lost)
+	}
+	if w.onMessage(delivery(1, 1, 0)); !lostAfter(30 * time.Second) {
+		t.Error("the same silence after it did not end the watch")
+	}
+}
+
 func TestRequestThatEndsDuringASnapshot(t *testing.T) {
 	for scanned, wantLost := range map[string]bool{"8": true, "9": false} {
 		w := idleWatch(BucketConfig{}, kv.AllKeys())

@@ -90,7 +90,8 @@ func (w *watch) listUpTo(ctx context.Context, head uint64, visit func(*kv.Update
 
 // listed is Next with the timeout listStall.
 func (w *watch) listed(ctx context.Context, d kv.Delivery) (kv.Delivery, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, listStall, fmt.Errorf("no delivery for %v", listStall))
+	patience := listStall + keyWalk(w.info.Subjects)
+	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("no delivery for %v", patience))
 	defer cancel()
 	d.Updates = d.Updates[:0]
 	d, err := w.Next(ctx, d, 1000, 8<<20)

@@ -37,7 +37,8 @@ func (b *Bucket) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error)
 }
 
 func (b *Bucket) open(ctx context.Context, req kv.OpenRequest, kind openKind) (_ *watch, err error) {
-	ctx, cancel := b.deadline(ctx)
+	caller := ctx
+	ctx, cancel := b.deadline(caller)
 	defer cancel()
 	if !req.After.IsNone() {
 		b.MustExist()
@@ -55,10 +56,12 @@ func (b *Bucket) open(ctx context.Context, req kv.OpenRequest, kind openKind) (_
 	if err != nil {
 		return nil, err
 	}
+	ctx, cancel = context.WithTimeout(caller, b.cfg.Timeout-time.Since(asked)+keyWalk(before.State.NumSubjects))
+	defer cancel()
 	w := b.newWatch(req, before)
 	w.info.Identity, w.gaps.clock = identity, serverClock{nanos(before.TimeStamp), asked}
 	w.listing = kind != openWatch
-	state, err := b.api.createConsumer(ctx, &before.Config, w.consumerConfig(&before.Config, kind == openKeys))
+	state, err := b.api.createConsumer(ctx, before, w.consumerConfig(&before.Config, kind == openKeys))
 	if err != nil {
 		return nil, fmt.Errorf("create consumer: %w", asBucketError(b.name, err))
 	}
@@ -86,7 +89,7 @@ func (b *Bucket) open(ctx context.Context, req kv.OpenRequest, kind openKind) (_
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.in.last.pending = state.NumPending
+	w.in.last.pending, w.alive.at = state.NumPending, time.Now()
 	if w.relist && (before.Config.MaxMsgsPerSubject != 1 || after.Config.MaxMsgsPerSubject != 1) {
 		w.in.snapshot = snapshot{
 			left: state.NumPending, end: after.State.LastSeq, window: 1,
@@ -139,7 +142,7 @@ func (b *Bucket) quorumAgrees(ctx context.Context, info *jetstream.StreamInfo, r
 	if info.Config.Replicas <= 1 {
 		return true, nil
 	}
-	state, err := b.api.createConsumer(ctx, &info.Config, b.newConsumerConfig(&info.Config, req.Scope, "new"))
+	state, err := b.api.createConsumer(ctx, info, b.newConsumerConfig(&info.Config, req.Scope, "new"))
 	if err != nil {
 		return false, err
 	}

@@ -225,6 +225,9 @@ func (w *watch) awaitPosition(ctx context.Context, head uint64, reconnected bool
 	if w.listing || !a.reach.isReplicated() { // a new consumer would start over, or be on the same server
 		patience = max(patience, listStall/2)
 	}
+	w.mu.Lock()
+	patience += w.startupLocked()
+	w.mu.Unlock()
 	defer a.onStall(patience, sync.OnceFunc(func() {
 		a.reach.stalls.Store(scope, stalls+1)
 		w.lose(fmt.Sprintf("the consumer has not reached revision %d within %v", head, patience), nil)

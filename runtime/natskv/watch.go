@@ -174,9 +174,17 @@ func (w *watch) checkAlive() {
 	if w.in.activity != w.alive.activity || w.in.paused || w.puller.Waiting() {
 		w.alive.activity, w.alive.at = w.in.activity, now
 	}
-	if quiet := now.Sub(w.alive.at); quiet > 5*w.b.cfg.Watch.Heartbeat/2 {
+	if quiet := now.Sub(w.alive.at); quiet > 5*w.b.cfg.Watch.Heartbeat/2+w.startupLocked() {
 		w.loseLocked(fmt.Sprintf("no message or heartbeat for %v", quiet.Round(time.Millisecond)), nil)
 	}
+}
+
+// startupLocked returns how much longer than usual the server may be silent, because it has not answered the first request yet.
+func (w *watch) startupLocked() time.Duration {
+	if w.in.last.received > 0 || w.in.position.Scanned > 0 {
+		return 0
+	}
+	return keyWalk(w.info.Subjects)
 }
 
 // onConnection handles a status change. A reconnect drops the open pull requests, so it pulls again and schedules a

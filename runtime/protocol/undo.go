@@ -1,5 +1,7 @@
 package protocol
 
+import "slices"
+
 // Moment is a place in a log: a revision, and a server time at which it was written or was still the last.
 type Moment struct {
 	Revision uint64
@@ -136,6 +138,22 @@ func PlanRevert(changes []KeyChange, to, until Point) (first int, v RevertVerdic
 		return first, RevertRejected
 	}
 	return first, RevertWrite
+}
+
+// PlanRevertNear is like PlanRevert, but for a time it accepts a value that the key had up to slack nanoseconds earlier. unsure
+// is true if the watch may have skipped a newer one. A revision is always exact.
+func PlanRevertNear(changes []KeyChange, to, until Point, slack int64) (first int, v RevertVerdict, unsure bool) {
+	if first, v = PlanRevert(changes, to, until); v == RevertUntouched {
+		return first, v, false
+	}
+	s := changes[first].Skip
+	if !s.Open || to.UnixNano == 0 || !to.After(s.After) || to.UnixNano-s.After.UnixNano > slack {
+		return first, v, false
+	}
+	changes = slices.Clone(changes)
+	changes[first].Skip = Skip{}
+	first, v = PlanRevert(changes, to, until)
+	return first, v, true
 }
 
 // RevertSeen is what a revert reads before it writes a key.

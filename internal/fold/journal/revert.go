@@ -22,11 +22,6 @@ const Writers = 16
 // hot key, or a restart of a few seconds, would make the node refuse the whole revert. A revision is always exact.
 const slack = 30 * time.Second
 
-// withinSlack reports whether to is a time at which a key may have had a skipped value, but at most slack after it had not.
-func withinSlack(s protocol.Skip, to protocol.Point) bool {
-	return s.Open && to.UnixNano != 0 && to.After(s.After) && to.UnixNano-s.After.UnixNano <= int64(slack)
-}
-
 // Step is what a revert does to one key.
 type Step struct {
 	Key string
@@ -70,11 +65,8 @@ func (h *History) Plan(log kv.LogInfo, to, until protocol.Point) (*Plan, error) 
 				OldIsCurrent: c.Old.Equal(&k.newest) && (c.Old.Exists || !c.OldRejected), OldRejected: c.OldRejected && !c.Old.Exists,
 				OldExpired: !expires.IsZero() && !expires.After(now),
 			}
-			if withinSlack(c.Skip, to) {
-				changes[i].Skip = protocol.Skip{}
-			}
 		}
-		switch first, verdict := protocol.PlanRevert(changes, to, until); verdict {
+		switch first, verdict, unsure := protocol.PlanRevertNear(changes, to, until, int64(slack)); verdict {
 		case protocol.RevertUntouched:
 		case protocol.RevertSame:
 			p.Same++
@@ -86,7 +78,7 @@ func (h *History) Plan(log kv.LogInfo, to, until protocol.Point) (*Plan, error) 
 				verdict = protocol.RevertRejected
 			}
 			p.Steps = append(p.Steps, &Step{
-				Key: key, Verdict: verdict, Now: k.newest, Then: c.Old, Unsure: withinSlack(c.Skip, to), expires: expiry(c, log),
+				Key: key, Verdict: verdict, Now: k.newest, Then: c.Old, Unsure: unsure, expires: expiry(c, log),
 			})
 		}
 	}

@@ -13,6 +13,7 @@ import (
 const (
 	unWrites = 3 // before the revert
 	unKeys   = 2 // the revert is of key 0
+	unSlack  = 1 // of a revert to a time
 )
 
 // unMessage is a write. Its value is its time, which is its revision unless the log was rewound.
@@ -54,11 +55,11 @@ type unState struct {
 	endCursor, endCommit uint8
 	skip                 unSkip
 
-	phase       unPhase
-	value, at   uint8 // what the revert writes, and the revision that it expects
-	late, evict bool  // the key was written after the plan; the log evicts
-	wrong, lost bool
-	wrote       bool
+	phase              unPhase
+	value, at          uint8 // what the revert writes, and the revision that it expects
+	late, evict        bool  // the key was written after the plan; the log evicts
+	wrong, lost        bool
+	wrote, unsure, far bool // far: the value is older than the slack allows
 }
 
 type unVerb uint8
@@ -67,6 +68,7 @@ const (
 	unPut unVerb = iota
 	unDelete
 	unPlan
+	unPlanTime
 	unDeliver
 	unCrash
 	unOldBuild
@@ -79,13 +81,15 @@ const (
 
 type unAction struct {
 	verb unVerb
-	n    uint8 // a key, or the revision to revert to
+	n    uint8 // a key, or the revision or time to revert to
 }
 
 type unForge struct {
 	arrival       func(*protocol.Arrival)
 	position      func(journal, store *protocol.JournalPosition)
 	covers        func(from *protocol.Moment, last *uint64)
+	near          func(to *protocol.Point, slack *int64)
+	sure          bool
 	seen          func(*protocol.RevertSeen)
 	unconditional bool
 	neverAgain    bool
@@ -93,7 +97,9 @@ type unForge struct {
 
 // Properties of the journal and of reverts.
 const (
-	unTrue    = "a revert that is not refused leaves the key as it was"
+	unTrue    = "a revert that is neither refused nor unsure leaves the key as it was"
+	unNear    = "an unsure revert is to a time, and leaves the key as it was at most the slack before"
+	unUnsure  = "an unsure revert writes"
 	unKeeps   = "a revert overwrites no later write"
 	unWell    = "the journal covers the present again"
 	unReverts = "a revert writes"
@@ -107,7 +113,7 @@ func unModel(w unForge) modelcheck.Model[unState, unAction] {
 				out = append(out, unAction{unPut, n}, unAction{unDelete, n})
 			}
 			for to := range uint8(unWrites + 1) {
-				out = append(out, unAction{unPlan, to})
+				out = append(out, unAction{unPlan, to}, unAction{unPlanTime, to})
 			}
 			for v := unDeliver; v <= unStep; v++ {
 				out = append(out, unAction{verb: v})
@@ -116,6 +122,8 @@ func unModel(w unForge) modelcheck.Model[unState, unAction] {
 		},
 		Properties: []modelcheck.Property[unState]{
 			modelcheck.Always(unTrue, func(s unState) bool { return !s.wrong }),
+			modelcheck.Always(unNear, func(s unState) bool { return !s.far }),
+			modelcheck.Sometimes(unUnsure, func(s unState) bool { return s.wrote && s.unsure }),
 			modelcheck.Always(unKeeps, func(s unState) bool { return !s.lost }),
 			modelcheck.Sometimes(unReverts, func(s unState) bool { return s.wrote }),
 			modelcheck.Reachable(unWell, func(s unState) bool {
@@ -141,7 +149,7 @@ func unEncode(s unState, out []byte) []byte {
 		out = append(out, e.old, e.skip.after, bits(e.used, e.skip.open))
 	}
 	return append(out, s.last, s.cursor, s.commit, s.row, s.from, s.endCursor, s.endCommit, s.skip.after, byte(s.phase), s.value, s.at,
-		bits(s.skip.open, s.late, s.evict, s.wrong, s.lost, s.wrote))
+		bits(s.skip.open, s.late, s.evict, s.wrong, s.lost, s.wrote, s.unsure, s.far))
 }
 
 func unMoment(revision uint8) protocol.Moment {
@@ -216,7 +224,9 @@ func (w unForge) next(s unState, a unAction) (unState, bool) {
 		}
 		s.log[r].gone = true
 	case unPlan:
-		return w.plan(s, a.n)
+		return w.plan(s, a.n, protocol.Point{Revision: uint64(a.n)})
+	case unPlanTime:
+		return w.plan(s, a.n, protocol.Point{UnixNano: int64(a.n)})
 	case unStep:
 		return w.step(s)
 	default:
@@ -265,8 +275,8 @@ func (s *unState) apply(r uint8) {
 }
 
 // plan plans the revert of key 0 from a running or a stopped node.
-func (w unForge) plan(s unState, to uint8) (unState, bool) {
-	from, last, point := unMoment(s.from), uint64(s.last), protocol.Point{Revision: uint64(to)}
+func (w unForge) plan(s unState, to uint8, point protocol.Point) (unState, bool) {
+	from, last := unMoment(s.from), uint64(s.last)
 	if w.covers != nil {
 		w.covers(&from, &last)
 	}
@@ -279,14 +289,27 @@ func (w unForge) plan(s unState, to uint8) (unState, bool) {
 			changes = append(changes, protocol.KeyChange{At: unMoment(uint8(r)), OldAt: unMoment(e.old), Skip: e.skip.kernel(), OldIsCurrent: e.old == s.row})
 		}
 	}
-	switch first, verdict := protocol.PlanRevert(changes, point, protocol.Point{}); verdict {
+	asked, slack := point, int64(unSlack)
+	if w.near != nil {
+		w.near(&asked, &slack)
+	}
+	first, verdict, unsure := protocol.PlanRevertNear(changes, asked, protocol.Point{}, slack)
+	left := s.row
+	switch verdict {
 	case protocol.RevertWrite:
 		s.phase, s.value = unPlanned, uint8(changes[first].OldAt.Revision)
-		s.wrong = s.value != s.truth(to)
-	case protocol.RevertUntouched, protocol.RevertSame: // a write after the cursor is not the revert's to undo
-		s.phase, s.wrong = unDone, s.row != s.truth(to) && s.lastOf(0, s.last) <= max(s.cursor, to)
+		left = s.value
+	case protocol.RevertUntouched, protocol.RevertSame:
+		if s.phase = unDone; s.lastOf(0, s.last) > max(s.cursor, to) { // a write after the cursor is not the revert's to undo
+			return s, true
+		}
 	default:
 		return s, false
+	}
+	if s.unsure = unsure && !w.sure; s.unsure {
+		s.far = point.UnixNano == 0 || left != s.truth(to) && left != s.truth(to-unSlack)
+	} else {
+		s.wrong = left != s.truth(to)
 	}
 	return s, true
 }
@@ -337,6 +360,9 @@ func undoMutations() (all []modelcheck.Mutation) {
 	add("the cursor of an older build is not compared", unTrue, unForge{position: func(j, s *position) { j.Cursor = s.Cursor }}, unKeeps)
 	add("dropped entries still count as covered", unTrue, unForge{covers: func(from *protocol.Moment, _ *uint64) { *from = protocol.Moment{} }})
 	add("a node that is behind covers the present", unTrue, unForge{covers: func(_ *protocol.Moment, last *uint64) { *last = 0 }})
+	add("the slack has no limit", unNear, unForge{near: func(_ *protocol.Point, slack *int64) { *slack = 9 }})
+	add("a revision has slack too", unNear, unForge{near: func(to *protocol.Point, _ *int64) { to.UnixNano += int64(to.Revision) }})
+	add("a skipped value is not reported", unTrue, unForge{sure: true})
 	add("the journal does not start again", unWell, unForge{neverAgain: true})
 	add("the write is unconditional", unKeeps, unForge{unconditional: true})
 	add("a later marker is not seen", unKeeps, unForge{seen: func(s *seen) { s.Head = protocol.Moment{Revision: 9, UnixNano: 9} }})

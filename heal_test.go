@@ -383,3 +383,23 @@ func TestArtifactsOptionRefusesBadInput(t *testing.T) {
 		}
 	}
 }
+
+func TestNewNodeAsksAgainForAnArtifactWhoseObjectIsLost(t *testing.T) {
+	for name, lose := range map[string]func(*peers, jetstream.Stream) error{
+		"purged": func(p *peers, s jetstream.Stream) error { return s.Purge(bounded(p.T)) },
+		"deleted": func(p *peers, _ jetstream.Stream) error {
+			return p.js.DeleteObjectStore(bounded(p.T), "test-artifacts")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := parallelPeers(t)
+			p.first(t.TempDir())
+			p.wantRows(p.node(t.TempDir()), peerRows, 0)
+			p.newest(whole)
+			s, err := p.js.Stream(bounded(t), "OBJ_test-artifacts")
+			must(t, err)
+			must(t, lose(p, s))
+			p.wantRows(p.node(t.TempDir()), peerRows, 0)
+		})
+	}
+}

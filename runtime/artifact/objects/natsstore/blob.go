@@ -57,6 +57,12 @@ func (s *store) upload(ctx context.Context, key string, r io.Reader) (_ entry, e
 	if b.First, err = s.publishJSON(ctx, s.metaSubject(b.name()), meta, nil); err != nil {
 		return entry{}, err
 	}
+	// A JetStream domain redirects the API and the keys, but not the subjects of objects.
+	if _, err := s.last(ctx, s.blobs, s.metaSubject(b.name())); errors.Is(err, objects.ErrNotFound) {
+		return entry{}, errors.New("the upload reached a store of that name in another JetStream domain; connect to the domain of the store")
+	} else if err != nil {
+		return entry{}, err
+	}
 	digest := sha256.New()
 	for chunk := new(bytes.Buffer); ; meta.Chunks++ {
 		chunk.Reset()
@@ -164,6 +170,8 @@ func (d *download) Read(p []byte) (int, error) {
 	return n, nil
 }
 
+var errNoChunk = fmt.Errorf("%w: a chunk is missing", objects.ErrUnavailable)
+
 func (d *download) next() error {
 	m, err := d.s.message(d.ctx, d.s.blobs, map[string]any{"seq": d.seq, "next_by_subj": d.s.chunkSubject(d.e.Blob)})
 	if err != nil && !errors.Is(err, objects.ErrNotFound) {
@@ -172,7 +180,7 @@ func (d *download) next() error {
 	header, _ := nats.DecodeHeadersMsg(m.Header)
 	offset, err := strconv.ParseInt(header.Get(offsetHeader), 10, 64)
 	if err != nil || offset < 0 || offset > d.at { // the retry shows whether the object was deleted or replaced
-		return fmt.Errorf("%w: byte %d of %d is missing", objects.ErrUnavailable, d.at, d.e.Size)
+		return fmt.Errorf("%w at byte %d of %d", errNoChunk, d.at, d.e.Size)
 	}
 	d.seq, d.left = m.Seq+1, m.Data[min(d.at-offset, int64(len(m.Data))):]
 	return nil

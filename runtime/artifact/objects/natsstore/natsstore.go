@@ -152,7 +152,14 @@ func (s *store) GetFrom(ctx context.Context, key string, offset int64) (io.ReadC
 	if err != nil {
 		return nil, objects.Info{}, err
 	}
-	return io.NopCloser(s.content(ctx, e, offset)), e.info(), nil
+	r := s.content(ctx, e, offset)
+	// The key outlives an object that was purged, or lost with its stream. A caller would retry that for ever.
+	if _, err := r.Read(nil); errors.Is(err, errNoChunk) || errors.Is(err, objects.ErrNoBucket) {
+		if now, err := s.entry(ctx, key); err == nil && now.token() == e.token() {
+			return nil, objects.Info{}, objects.ErrNotFound
+		}
+	}
+	return io.NopCloser(r), e.info(), nil
 }
 
 func (s *store) ReadPointer(ctx context.Context, key string) ([]byte, objects.Token, error) {

@@ -98,6 +98,9 @@ func NewRev[K Key](key K, seq uint64) Rev[K] { return Rev[K]{key: key, seq: seq}
 // Key returns the key that the revision belongs to.
 func (r Rev[K]) Key() K { return r.key }
 
+// KeyString returns [KeyString] of the key, for code that takes the revisions of any table.
+func (r Rev[K]) KeyString() string { return KeyString(r.key) }
+
 // Seq returns the stream sequence, or 0 for no revision.
 func (r Rev[K]) Seq() uint64 { return r.seq }
 

@@ -93,6 +93,9 @@ func TestFleetCommands(t *testing.T) {
 	w.put(t, "a", "b")
 	expect("wait --since "+mark, cli.ExitOK, "2 writes: 3 applied\n")
 	expect("wait 3 --where id=b --json", cli.ExitOK, `"served": true`)
+	expect("wait --current --since 0"+mark[1:], cli.ExitOK, "2 writes: 3 applied\n")
+	expect("wait --since 0"+mark[1:], exitSuperseded, "--current")
+	expect("wait 3", cli.ExitOK, "route.t.b: 3 applied\n  revision 3, written at 2")
 	expect("wait 1", exitSuperseded, "1 write superseded")
 	expect("verify --fleet", cli.ExitOK, "The rows of 3 nodes agree.")
 
@@ -112,7 +115,7 @@ func TestFleetCommands(t *testing.T) {
 	expect("fleet forget a", cli.ExitFailed, "is running")
 	expect("fleet forget --missing", cli.ExitOK, "Forgot 1 node: c\n")
 	expect("wait 2", cli.ExitOK, "route.t.a: 2 applied\n")
-	for _, bad := range []string{"wait", "wait 0", "wait x", "wait 1 --mark", "wait 1 --where x", "top dir", "verify dir", "verify --fleet dir", "verify --fleet --replay", "fleet forget", "fleet forget a --missing"} {
+	for _, bad := range []string{"wait", "wait 0", "wait x", "wait 1 --mark", "wait 1 --current", "wait 1 --where x", "top dir", "verify dir", "verify --fleet dir", "verify --fleet --replay", "fleet forget", "fleet forget a --missing"} {
 		expect(bad, cli.ExitUsage, "hint")
 	}
 }

@@ -19,9 +19,9 @@ import (
 
 type waitFlags struct {
 	commonFlags
-	nodes fleetFlags
-	mark  bool
-	since string
+	nodes         fleetFlags
+	mark, current bool
+	since         string
 }
 
 // waited is the result of fold wait.
@@ -42,7 +42,8 @@ func (p *program) waitVerb() *cobra.Command {
   fold wait --bucket edge --since "$mark"
 
 Exit with 1 if a node rejected a write, does not follow its key or shares its name, if there is no node, or if the
-bucket was re-created. Exit with 3 if a node is behind or missing at the timeout, and with 4 if a write was overwritten.`,
+bucket was re-created or restored. Exit with 3 if a node is behind or missing at the timeout, and with 4 if a write was
+overwritten. Sync overwrites a record of a replicated bucket, so add --current if nodes call it.`,
 		1, &f.json, func(ctx context.Context, args []string) (err error) {
 			var rev uint64
 			if len(args) > 0 {
@@ -52,6 +53,8 @@ bucket was re-created. Exit with 3 if a node is behind or missing at the timeout
 				return cli.Usage("give the revision that the write returned, or use --mark and --since", "invalid revision %q", args[0])
 			} else if given := []bool{rev > 0, f.mark, f.since != ""}; len(slices.DeleteFunc(given, func(b bool) bool { return !b })) != 1 {
 				return cli.Usage("see fold wait --help", "give one of a revision, --mark and --since")
+			} else if f.current && f.since == "" {
+				return cli.Usage("add --since MARK", "--current applies only to the writes since a mark")
 			}
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
 				prog.step("waiting for the nodes")
@@ -61,6 +64,7 @@ bucket was re-created. Exit with 3 if a node is behind or missing at the timeout
 	c.Args = cli.Args(0, 1, "fold "+use)
 	c.Flags().BoolVar(&f.mark, "mark", false, "print a mark for --since, and don't wait")
 	c.Flags().StringVar(&f.since, "since", "", "wait for all the writes after this `mark`")
+	c.Flags().BoolVar(&f.current, "current", false, "with --since, wait only for the last write of each key")
 	f.nodes.add(c, true)
 	f.commonFlags.add(c, 30*time.Second)
 	return c
@@ -75,6 +79,8 @@ func (p *program) wait(ctx context.Context, f *waitFlags, fl *fleet.Fleet, rev u
 			p.Print(map[string]fleet.Mark{"mark": m}, func(w io.Writer) { fmt.Fprintln(w, m) })
 		}
 		return err
+	case f.current:
+		r, err = fl.WaitCurrent(ctx, fleet.Mark(f.since), where...)
 	case f.since != "":
 		r, err = fl.WaitSince(ctx, fleet.Mark(f.since), where...)
 	default:
@@ -105,6 +111,9 @@ func (r waited) print(w io.Writer) {
 	}
 	if len(r.Keys) > 0 || len(r.Superseded) == 0 {
 		fmt.Fprintf(w, "%s: %v\n", what, r.Report)
+	}
+	if len(r.Writes) == 1 {
+		fmt.Fprintf(w, "  revision %d, written at %s\n", r.Writes[0].Revision, r.Writes[0].Time.Format(time.RFC3339Nano))
 	}
 	if n := len(r.Superseded); n > 0 {
 		fmt.Fprintf(w, "%s superseded, the first at revision %d\n", plural(n, "write"), r.Superseded[0])

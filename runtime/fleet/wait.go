@@ -5,12 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
-	"golang.org/x/sync/errgroup"
 
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -19,9 +17,11 @@ import (
 
 // Report is the result of a wait. Each node is in one list.
 type Report struct {
-	// Keys are those of the writes that are still current, and Superseded the revisions of the others.
+	// Keys are those of the writes that are still current, and Superseded the revisions of the others, or of the first 2,000.
 	Keys       []string `json:"keys"`
 	Superseded []uint64 `json:"superseded,omitempty"`
+	// Writes identifies the write of each of Keys. The result is about exactly these.
+	Writes []Write `json:"writes,omitempty"`
 
 	// Applied serve every current write.
 	Applied []Node `json:"applied"`
@@ -37,6 +37,14 @@ type Report struct {
 	Missing []Node `json:"missing,omitempty"`
 }
 
+// Write identifies a write. A revision alone does not, since a bucket that was re-created or restored uses it again.
+type Write struct {
+	Key      string `json:"key"`
+	Revision uint64 `json:"revision,string"`
+	// Time is when the server stored it.
+	Time time.Time `json:"time"`
+}
+
 // String summarizes the report, as in "97 applied, 2 rejected, 1 missing".
 func (r *Report) String() string {
 	parts := []string{fmt.Sprint(len(r.Applied), " applied")}
@@ -49,7 +57,7 @@ func (r *Report) String() string {
 }
 
 func (r *Report) sort(nodes []Node) {
-	*r = Report{Keys: r.Keys, Superseded: r.Superseded, Applied: []Node{}}
+	*r = Report{Keys: r.Keys, Superseded: r.Superseded, Writes: r.Writes, Applied: []Node{}}
 	for _, n := range nodes {
 		list := &r.Behind
 		switch {
@@ -73,12 +81,16 @@ func (r *Report) sort(nodes []Node) {
 //
 // The error matches [ErrNotServed] if a node rejected the write, does not follow its key or shares its name, and if one is
 // behind or missing when ctx ends. It matches [ErrSuperseded] if the key has changed since, even if some nodes served the
-// write before. It matches [ErrNoNodes] for an empty fleet, and kv.ErrLogReplaced if the bucket was re-created since Open.
+// write before. It matches [ErrNoNodes] for an empty fleet, kv.ErrLogReplaced if the bucket was re-created since Open, and
+// kv.ErrLogRewound if it was restored to a state before Open, or rev is from a table and now belongs to another key.
 //
-// A write from before Open is taken to be of the current bucket, unless that replaced another within the last hour. A
-// revision can't show that the bucket was restored from a backup and has reused it, so check Report.Keys where that may be.
+// A revision does not identify a write if the bucket was re-created before Open, or restored to a state after it. Report.Writes
+// has the key and the time of the write that the result is about.
 func (f *Fleet) Wait(ctx context.Context, rev fold.Revision, where ...Selector) (*Report, error) {
-	w := &waiter{Fleet: f, log: f.opened.Created.UnixNano(), where: where, report: &Report{}}
+	w := &waiter{Fleet: f, from: positionOf(f.opened), where: where, report: &Report{}}
+	if typed, ok := rev.(interface{ KeyString() string }); ok {
+		w.key = typed.KeyString()
+	}
 	err := f.checkRevision(ctx, rev.Seq())
 	if err == nil {
 		err = w.run(ctx, rev.Seq()-1, rev.Seq())
@@ -106,47 +118,81 @@ func (f *Fleet) checkRevision(ctx context.Context, rev uint64) error {
 	return rosterError(err)
 }
 
-// Mark is a position in a bucket, with the bucket's identity. It is text that a script can keep.
+// Mark is a position in a bucket, with the bucket's identity and the server's time. It is text that a script can keep.
 type Mark string
 
-// Mark returns the bucket's current end, for [Fleet.WaitSince].
+// position is the content of a Mark.
+type position struct {
+	log int64
+	protocol.Moment
+}
+
+func positionOf(info kv.LogInfo) position {
+	p := position{info.Created.UnixNano(), protocol.Moment{Revision: info.Last}}
+	if !info.ServerTime.IsZero() {
+		p.UnixNano = info.ServerTime.UnixNano()
+	}
+	return p
+}
+
+func (p position) mark() Mark { return Mark(fmt.Sprintf("%d@%d@%d", p.Revision, p.log, p.UnixNano)) }
+
+func (m Mark) position() (p position, err error) {
+	full := m
+	if strings.Count(string(m), "@") == 1 { // an older build's, without a time
+		full += "@0"
+	}
+	if _, err := fmt.Sscanf(string(full), "%d@%d@%d", &p.Revision, &p.log, &p.UnixNano); err != nil || full != p.mark() {
+		return p, advised{fmt.Errorf("wait: %.80q is not a mark", m), "fold wait --mark prints one"}
+	}
+	return p, nil
+}
+
+// Mark returns the bucket's current end, for [Fleet.WaitSince] and [Fleet.WaitCurrent].
 func (f *Fleet) Mark(ctx context.Context) (Mark, error) {
 	info, err := f.data.Info(ctx)
 	if err != nil {
 		return "", fmt.Errorf("mark: %w", err)
 	}
-	return Mark(fmt.Sprintf("%d@%d", info.Last, info.Created.UnixNano())), nil
+	return positionOf(info).mark(), nil
 }
 
 // WaitSince is like [Fleet.Wait] for all the writes since a mark, by any writer: a batch, or a whole deployment. There may
-// be 2,000. If some are superseded it still waits for the others, and then returns [ErrSuperseded].
+// be 2,000. If some are superseded it still waits for the others, and then returns [ErrSuperseded]. The bucket does not show
+// whose an overwritten revision was, so that includes the records that Sync writes to a replicated bucket.
 func (f *Fleet) WaitSince(ctx context.Context, m Mark, where ...Selector) (*Report, error) {
-	w := &waiter{Fleet: f, where: where, report: &Report{}, many: true}
-	var after uint64
-	if _, err := fmt.Sscanf(string(m), "%d@%d", &after, &w.log); err != nil || string(m) != fmt.Sprintf("%d@%d", after, w.log) {
-		return w.report, advised{fmt.Errorf("wait: %.60q is not a mark", m), "fold wait --mark prints one"}
+	return (&waiter{Fleet: f, where: where, report: &Report{}, many: true}).since(ctx, m)
+}
+
+// WaitCurrent is like [Fleet.WaitSince] for the last write of each key that was written since the mark, whoever made it. It
+// returns [ErrSuperseded] only if one of those is overwritten during the wait.
+func (f *Fleet) WaitCurrent(ctx context.Context, m Mark, where ...Selector) (*Report, error) {
+	return (&waiter{Fleet: f, where: where, report: &Report{}, many: true, current: true}).since(ctx, m)
+}
+
+func (w *waiter) since(ctx context.Context, m Mark) (_ *Report, err error) {
+	if w.from, err = m.position(); err != nil {
+		return w.report, err
 	}
-	info, err := f.data.Info(ctx)
+	info, err := w.data.Info(ctx)
 	if err == nil {
-		err = w.run(ctx, after, info.Last)
+		err = w.run(ctx, w.from.Revision, info.Last)
 	}
 	if err != nil {
-		err = fmt.Errorf("wait for the writes after revision %d of bucket %q: %w", after, f.bucket, err)
+		err = fmt.Errorf("wait for the writes after revision %d of bucket %q: %w", w.from.Revision, w.bucket, err)
 	}
 	return w.report, err
 }
 
-// leaderReads is how many entries are read from the leader at once.
-const leaderReads = 16
-
-// waiter is one call of Wait or WaitSince.
+// waiter is one call of Wait, WaitSince or WaitCurrent.
 type waiter struct {
 	*Fleet
-	log    int64 // that the caller wrote to
-	many   bool
-	where  []Selector
-	writes []write // those that were current at the last check
-	report *Report
+	from          position // of the bucket before the caller's writes
+	key           string   // of the caller's write, if known
+	many, current bool
+	where         []Selector
+	writes        []write // those that were current at the last check
+	report        *Report
 }
 
 func (w *waiter) run(ctx context.Context, after, last uint64) error {
@@ -201,7 +247,7 @@ func (w *waiter) ask(ctx context.Context, in inbox, first bool) (end bool, err e
 	if seen.Log, err = w.check(ctx); err != nil {
 		return false, err
 	}
-	seen.WrittenIn, seen.Superseded = w.log, len(w.report.Superseded) > 0
+	seen.WrittenIn, seen.Superseded = w.from.log, len(w.report.Superseded) > 0
 	if len(w.writes) == 0 && seen.Superseded {
 		w.report.sort(nil)
 	}
@@ -211,8 +257,11 @@ func (w *waiter) ask(ctx context.Context, in inbox, first bool) (end bool, err e
 	case answer == protocol.FleetOtherLog:
 		return true, errOtherLog
 	case answer == protocol.FleetSuperseded:
-		return true, advised{fmt.Errorf("%w: the bucket no longer has revision %d as the last of its key", ErrSuperseded, w.report.Superseded[0]),
-			"the key was written again, or has expired; if its current value is not yours, write again"}
+		hint := "the key was written again, or has expired; if its current value is not yours, write again"
+		if w.many && !w.current {
+			hint += ". It may also be a record of Sync: add --current to wait for the keys' current values"
+		}
+		return true, advised{fmt.Errorf("%w: the bucket no longer has revision %d as the last of its key", ErrSuperseded, w.report.Superseded[0]), hint}
 	case len(w.writes) < asked:
 		return false, errAskAgain
 	case answer == protocol.FleetNo && len(seen.Nodes) == len(w.report.Applied):
@@ -238,75 +287,4 @@ func (w *waiter) notServed() error {
 		hint = "start the missing nodes, or if they are gone for good: fold fleet forget --bucket " + w.bucket + " --missing"
 	}
 	return advised{fmt.Errorf("%w: %v", ErrNotServed, r), hint}
-}
-
-// read reads the writes in a range of revisions from the leader.
-func (w *waiter) read(ctx context.Context, after, last uint64) error {
-	info, err := w.data.Info(ctx)
-	switch {
-	case err != nil:
-		return err
-	case info.Created.UnixNano() != w.log:
-		return errOtherLog
-	case max(after, last) > info.Last:
-		return fmt.Errorf("the bucket ends at revision %d: %w, or the write went to another bucket", info.Last, kv.ErrLogRewound)
-	case last-after > maxKeys:
-		return advised{fmt.Errorf("there are %d writes; the limit is %d", last-after, maxKeys), "write in steps, and take a mark before each"}
-	}
-	entries := make([]kv.Entry, last-after)
-	if err := readAll(ctx, entries, func(ctx context.Context, i int) (kv.Entry, error) { return w.data.EntryAt(ctx, after+1+uint64(i)) }); err != nil {
-		return err
-	}
-	size := 0
-	for i, e := range entries {
-		switch size += len(e.Key); {
-		case e.Key == "":
-			w.report.Superseded = append(w.report.Superseded, after+1+uint64(i))
-		case !kv.Reserved(e.Key) && e.Op != kv.OpAgedOut:
-			w.writes = append(w.writes, write{Key: e.Key, Log: w.log, Revision: e.Version.Seq(), UnixNano: e.UnixNano, Removes: e.Op != kv.OpPut})
-			w.report.Keys = append(w.report.Keys, e.Key)
-		case !w.many:
-			return advised{errors.New("that is a record of the fence or the marker of an expiry, not the write of a row"), "wait for all the writes since a mark"}
-		}
-	}
-	if size > maxKeyBytes {
-		return advised{fmt.Errorf("the keys have %d bytes; the limit is %d", size, maxKeyBytes), "write in steps, and take a mark before each"}
-	}
-	return nil
-}
-
-// check drops the writes that are no longer the last of their keys. It then returns the bucket's log.
-func (w *waiter) check(ctx context.Context) (log int64, err error) {
-	entries := make([]kv.Entry, len(w.writes))
-	if err := readAll(ctx, entries, func(ctx context.Context, i int) (kv.Entry, error) { return w.data.Entry(ctx, w.writes[i].Key) }); err != nil {
-		return 0, err
-	}
-	asked := w.writes
-	w.writes, w.report.Keys = nil, []string{}
-	for i, x := range asked {
-		if e := entries[i]; e.Version.Seq() == x.Revision && e.UnixNano == x.UnixNano {
-			w.writes, w.report.Keys = append(w.writes, x), append(w.report.Keys, x.Key)
-		} else {
-			w.report.Superseded = append(w.report.Superseded, x.Revision)
-		}
-	}
-	slices.Sort(w.report.Superseded)
-	info, err := w.data.Info(ctx)
-	return info.Created.UnixNano(), err
-}
-
-// readAll fills entries. One that the bucket lacks stays zero.
-func readAll(ctx context.Context, entries []kv.Entry, read func(context.Context, int) (kv.Entry, error)) error {
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(leaderReads)
-	for i := range entries {
-		g.Go(func() (err error) {
-			if entries[i], err = read(ctx, i); errors.Is(err, kv.ErrKeyNotFound) {
-				return nil
-			}
-			entries[i].Value = nil
-			return err
-		})
-	}
-	return g.Wait()
 }

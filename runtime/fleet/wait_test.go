@@ -3,6 +3,7 @@ package fleet
 import (
 	"context"
 	"errors"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -121,6 +122,7 @@ func TestWaitSinceChecksEveryWrite(t *testing.T) {
 	_, err = fold.Fence(w.ctx, w.bucket, "")
 	check(t, err)
 	expect(mark, nil, 1)
+	expect(mark[:strings.LastIndex(string(mark), "@")], nil, 1) // an older build's
 	w.putRaw("route.t.b", "\xff")
 	w.put("c", "1")
 	if r := expect(mark, ErrNotServed, 3); r.Rejected[0].Key != "route.t.b" {
@@ -130,10 +132,97 @@ func TestWaitSinceChecksEveryWrite(t *testing.T) {
 	if r := expect(mark, ErrSuperseded, 3); len(r.Applied) != 1 || len(r.Superseded) != 1 {
 		t.Errorf("report: %+v", r)
 	}
-	for _, bad := range []Mark{"", "1", "1@", "-1@1", mark + "x"} {
+	for _, bad := range []Mark{"", "1", "1@", "-1@1", mark + "x", mark + "@1"} {
 		if _, err := w.WaitSince(w.ctx, bad); err == nil || !strings.Contains(err.Error(), "not a mark") {
 			t.Errorf("mark %q: %v", bad, err)
 		}
+	}
+}
+
+func TestWaitCurrentLeavesOutOverwrittenRecords(t *testing.T) {
+	t.Parallel()
+	for _, history := range []int{1, 5} {
+		w := newWorld(t, natskv.BucketConfig{History: history})
+		w.node("a", nodeConfig{})
+		mark, err := w.Mark(w.ctx)
+		check(t, err)
+		w.put("a", "1")
+		for range maxKeys + 100 { // as Sync does on a replicated bucket
+			check(t, w.js.Conn().PublishMsg(&nats.Msg{Subject: "$KV.test." + kv.CheckKey(0), Header: nats.Header{"KV-Operation": {"DEL"}}}))
+		}
+		w.put("b", "1")
+		last := w.put("a", "2")
+		if r, err := w.WaitSince(w.ctx, mark); !errors.Is(err, ErrSuperseded) || len(r.Applied) != 1 {
+			t.Errorf("all writes: %v, %v", r, err)
+		}
+		r, err := w.WaitCurrent(w.ctx, mark)
+		if err != nil || len(r.Writes) != 2 || r.Writes[1].Key != "route.t.a" || r.Writes[1].Revision != last.Seq() {
+			t.Errorf("the current writes: %v, %v", r.Writes, err)
+		}
+		w.putRaw("route.t.b", "\xff")
+		if r, err := w.WaitCurrent(w.ctx, mark); !errors.Is(err, ErrNotServed) || len(r.Rejected) != 1 {
+			t.Errorf("a rejected value: %v, %v", r, err)
+		}
+		// The wait has read the bucket's end just before that write.
+		late := &waiter{Fleet: w.Fleet, from: positionOf(w.opened), report: &Report{}, many: true, current: true}
+		if err := late.run(w.ctx, 0, last.Seq()); !errors.Is(err, ErrNotServed) {
+			t.Errorf("a key that moves past the end: %v", err)
+		}
+	}
+}
+
+// backup copies the server's files, and returns a function that restores them.
+func (w *world) backup() (restore func()) {
+	dir, copied := w.srv.Server().StoreDir(), w.t.TempDir()
+	w.srv.Stop()
+	check(w.t, os.CopyFS(copied, os.DirFS(dir)))
+	start := func() {
+		check(w.t, w.srv.Restart())
+		w.eventually("the writer is back", func() bool { _, err := w.bucket.Info(within(w.t, time.Second)); return err == nil })
+	}
+	start()
+	return func() {
+		w.srv.Stop()
+		check(w.t, errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(copied))))
+		start()
+	}
+}
+
+func TestWaitRefusesRevisionsThatARestoredBucketUsesAgain(t *testing.T) {
+	natstest.Long(t)
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{})
+	w.put("old", "1")
+	restore := w.backup()
+	for range 40 {
+		w.put("lost", "1")
+	}
+	before, err := Open(w.ctx, w.js, "test")
+	check(t, err)
+	mark, err := w.Mark(w.ctx)
+	check(t, err)
+	mine := w.put("mine", "1")
+	bare := kv.Revision(mine.Seq())
+	restore()
+
+	// The revisions just before the mark are overwritten, so that only an early one shows the restore.
+	w.putRaw("route.t.bad", "\xff")
+	for w.put("other", "1").Seq() < mine.Seq() {
+	}
+	w.node("new", nodeConfig{})
+	_, err1 := before.Wait(w.ctx, bare)
+	_, err2 := w.WaitSince(w.ctx, mark)
+	_, err3 := w.WaitCurrent(w.ctx, mark)
+	_, err4 := w.Wait(w.ctx, mine) // opened before the backup, so only the key shows it
+	for i, err := range []error{err1, err2, err3, err4} {
+		if !errors.Is(err, kv.ErrLogRewound) {
+			t.Errorf("wait %d: %v", i+1, err)
+		}
+	}
+	e, err := w.bucket.Entry(w.ctx, "route.t.other")
+	check(t, err)
+	if r := w.expect(bare, nil, "1 applied"); len(r.Writes) != 1 || r.Writes[0].Key != e.Key || !r.Writes[0].Time.Equal(e.Time()) {
+		t.Errorf("a fleet that was opened before the backup reports %v", r.Writes)
 	}
 }
 

@@ -8,14 +8,23 @@ import (
 )
 
 // EntryAt reads the message with a revision from the leader. It returns kv.ErrKeyNotFound if the log does not have it.
-func (b *Bucket) EntryAt(ctx context.Context, revision uint64) (e kv.Entry, err error) {
+func (b *Bucket) EntryAt(ctx context.Context, revision uint64) (kv.Entry, error) {
+	return b.entryBy(ctx, msgGetRequest{Seq: revision})
+}
+
+// EntryFrom is like [Bucket.EntryAt] for the first message that the log has at or after a revision.
+func (b *Bucket) EntryFrom(ctx context.Context, revision uint64) (kv.Entry, error) {
+	return b.entryBy(ctx, msgGetRequest{Seq: max(revision, 1), NextFor: ">"})
+}
+
+func (b *Bucket) entryBy(ctx context.Context, req msgGetRequest) (e kv.Entry, err error) {
 	if err := b.ready(ctx); err != nil {
 		return e, err
 	}
 	var msg storedMsg
 	found := false
-	if revision != 0 {
-		msg, found, err = b.api.message(ctx, b.stream, msgGetRequest{Seq: revision})
+	if req.Seq != 0 {
+		msg, found, err = b.api.message(ctx, b.stream, req)
 	}
 	if err == nil && !found {
 		err = kv.ErrKeyNotFound
@@ -24,7 +33,7 @@ func (b *Bucket) EntryAt(ctx context.Context, revision uint64) (e kv.Entry, err 
 		e.Update, err = b.decodeStored(msg)
 	}
 	if err != nil {
-		return kv.Entry{}, fmt.Errorf("entry at revision %d: %w", revision, asBucketError(b.name, err))
+		return kv.Entry{}, fmt.Errorf("entry at revision %d: %w", req.Seq, asBucketError(b.name, err))
 	}
 	return e, nil
 }

@@ -10,6 +10,13 @@ type Write struct {
 	Removes bool
 }
 
+// MarkHolds reports whether every message that was written after a mark, and that the log still has, has a higher revision than
+// the mark. newest is the last message that the log has up to that revision, or zero. It is younger than the mark if the log was
+// rewound and has used the revisions again. A mark without a time holds.
+func MarkHolds(mark, newest Moment) bool {
+	return mark.UnixNano == 0 || newest.UnixNano <= mark.UnixNano
+}
+
 // Holding is the state of one key on one node.
 type Holding struct {
 	// Follows is true if the key is in the node's scope, and belongs to one of its tables.

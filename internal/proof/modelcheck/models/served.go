@@ -207,7 +207,7 @@ var (
 )
 
 func servedModels() []modelcheck.Case {
-	return []modelcheck.Case{modelcheck.CaseOf(servedOne.model(), modelcheck.Options{}), modelcheck.CaseOf(servedTwo.model(), modelcheck.Options{})}
+	return []modelcheck.Case{modelcheck.CaseOf(servedOne.model(), modelcheck.Options{}), modelcheck.CaseOf(servedTwo.model(), modelcheck.Options{}), markCase()}
 }
 
 func servedMutations() (all []modelcheck.Mutation) {
@@ -245,5 +245,5 @@ func servedMutations() (all []modelcheck.Mutation) {
 			s.Nodes[i].Name = fmt.Sprint(i)
 		}
 	})
-	return all
+	return append(all, markMutations()...)
 }

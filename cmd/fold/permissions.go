@@ -24,7 +24,8 @@ func (p *program) permissionsVerb() *cobra.Command {
 	f := &permissionsFlags{}
 	c := p.verb("permissions --bucket BUCKET --role ROLE", "Print the NATS permissions that a role needs on a bucket",
 		`Print the subjects that a NATS user must be allowed, as a block for the user's entry in the server's configuration,
-or as an nsc command. It does not contact a server.
+or as an nsc command. It does not contact a server. For users whom you don't trust, --format accounts prints an account
+from which these roles can't change the bucket: reader, syncer, node, observer and restorer.
 
   reader     runs folds, and reads and lists keys
   writer     also writes keys, and can fence
@@ -42,7 +43,7 @@ or as an nsc command. It does not contact a server.
 	flags := c.Flags()
 	flags.StringSliceVar(&f.Buckets, "bucket", nil, "comma-separated bucket `names`")
 	flags.StringSliceVar(&f.roles, "role", nil, "comma-separated `roles`, as listed above")
-	flags.StringVar(&f.format, "format", "server", "output `format`: server or nsc")
+	flags.StringVar(&f.format, "format", "server", "output `format`: server, nsc or accounts")
 	flags.StringVar(&f.name, "user", "", "`name` of an existing user to whose permissions nsc adds these (default: add the user BUCKET-ROLE)")
 	flags.StringVar(&f.Domain, "domain", "", "JetStream `domain` that the user's client names")
 	flags.StringVar(&f.InboxPrefix, "inbox-prefix", "_INBOX", "`prefix` of the user's reply subjects")
@@ -58,8 +59,8 @@ func (p *program) permissions(f *permissionsFlags) error {
 	switch {
 	case err != nil:
 		return cli.Usage("for example: fold permissions --bucket edge --role reader", "%w", err)
-	case f.format != "server" && f.format != "nsc":
-		return cli.Usage("use --format server, --format nsc or --json", "unknown format %q", f.format)
+	case f.format != "server" && f.format != "nsc" && f.format != "accounts":
+		return cli.Usage("use --format server, nsc or accounts, or --json", "unknown format %q", f.format)
 	case f.name != "" && f.format != "nsc":
 		return cli.Usage("add --format nsc, or leave --user out", "--user applies only to nsc")
 	case strings.ContainsFunc(f.name, func(r rune) bool { return !unicode.IsPrint(r) }):
@@ -68,6 +69,12 @@ func (p *program) permissions(f *permissionsFlags) error {
 		p.PrintJSON(allow)
 	case f.format == "nsc":
 		f.printNSC(p.Result, allow)
+	case f.format == "accounts":
+		accounts, err := f.Accounts()
+		if err != nil {
+			return cli.Usage("leave that role out, and print its permissions without --format", "%w", err)
+		}
+		fmt.Fprint(p.Result, accounts)
 	default:
 		fmt.Fprintf(p.Result, "permissions: {\n  publish: {allow: [\n    \"%s\"\n  ]}\n  subscribe: {allow: [\"%s\"]}\n}\n",
 			strings.Join(allow.Publish, "\"\n    \""), strings.Join(allow.Subscribe, `", "`))

@@ -73,7 +73,7 @@ func roleUsers(t *testing.T, v natstest.Version) (users []roleUser, entries stri
 			if subject == "$JS.API.INFO" || strings.HasPrefix(subject, "$JS.hub.") || needsBatches && !v.AtLeast(12) {
 				continue // optional, for the servers of other domains, or unused on this version
 			}
-			if strings.Contains(subject, natsperm.PermitSuffix) || strings.Contains(subject, natsperm.ArtifactsSuffix) {
+			if strings.Contains(subject, natsperm.PermitSuffix) || strings.Contains(subject, natsperm.ArtifactsSuffix) || strings.Contains(subject, natsperm.TurnsSuffix) {
 				continue // see TestServersHealWithExactRights
 			}
 			u.name = fmt.Sprint(u.role, u.domain, i)

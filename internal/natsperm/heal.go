@@ -1,8 +1,9 @@
 package natsperm
 
-// The names of a bucket's artifacts and of its fleet's permit are the bucket's own with these suffixes.
+// The names of a bucket's artifacts, of the turns to download them and of its fleet's permit are the bucket's own with these suffixes.
 const (
 	ArtifactsSuffix = "-artifacts"
+	TurnsSuffix     = "-turns"
 	PermitSuffix    = "-permit"
 )
 
@@ -20,7 +21,7 @@ const (
 // owner may create their streams.
 func HealRights(bucket string) []Right {
 	readers, owner, both, exporter := []Role{Reader, Writer, Owner}, []Role{Owner}, []Role{Restorer, Exporter}, []Role{Exporter}
-	permit, name := bucket+PermitSuffix, bucket+ArtifactsSuffix
+	permit, name, turns := bucket+PermitSuffix, bucket+ArtifactsSuffix, bucket+TurnsSuffix
 	return []Right{
 		{apiPrefix + "STREAM.INFO.KV_" + permit, readers, "Open the permit's bucket"},
 		{apiPrefix + "STREAM.MSG.GET.KV_" + permit, readers, "Read the permit"},
@@ -30,7 +31,9 @@ func HealRights(bucket string) []Right {
 		{apiPrefix + "STREAM.INFO.KV_" + name, both, "List the artifacts"},
 		{apiPrefix + "STREAM.MSG.GET.KV_" + name, both, "Read the pointer, manifests and leases"},
 		{apiPrefix + "STREAM.MSG.GET.OBJ_" + name, both, "Download"},
-		{"$KV." + name + ".download.*", []Role{Restorer}, "Take a turn to download"},
+		{apiPrefix + "STREAM.INFO.KV_" + turns, both, "Open the turns to download"},
+		{apiPrefix + "STREAM.MSG.GET.KV_" + turns, both, "Read one"},
+		{"$KV." + turns + ".>", both, "Take it"},
 		{ExportReply(bucket) + "*", exporter, "Reply to a request"},
 		{"$KV." + name + ".>", exporter, "Write the pointer, manifests and leases"},
 		{"$O." + name + ".>", exporter, "Upload"},
@@ -39,6 +42,7 @@ func HealRights(bucket string) []Right {
 		{apiPrefix + "STREAM.PURGE.OBJ_" + name, exporter, "Remove their files"},
 		{apiPrefix + "STREAM.CREATE.KV_" + name, owner, "Create the artifacts' bucket"},
 		{apiPrefix + "STREAM.CREATE.OBJ_" + name, owner, "Create their object store"},
+		{apiPrefix + "STREAM.CREATE.KV_" + turns, owner, "Create the turns' bucket"},
 	}
 }
 

@@ -108,7 +108,7 @@ func (u User) Permissions() (Permissions, error) {
 	var publish, subscribe []string
 	for _, bucket := range u.Buckets {
 		subscribe = append(subscribe, u.granted(slices.Concat(subscriptions(bucket), healSubscriptions(bucket)))...)
-		for _, subject := range u.granted(slices.Concat(Rights(bucket), FleetRights(bucket), HeartbeatRights(bucket), HealRights(bucket))) {
+		for _, subject := range u.granted(published(bucket)) {
 			publish = append(publish, subject)
 			if u.Domain != "" && !strings.HasPrefix(subject, fleetPrefix) {
 				publish = append(publish, inDomain(u.Domain, subject))
@@ -118,6 +118,10 @@ func (u User) Permissions() (Permissions, error) {
 	slices.Sort(publish)
 	slices.Sort(subscribe)
 	return Permissions{Publish: slices.Compact(publish), Subscribe: append(slices.Compact(subscribe), u.InboxPrefix+".>")}, nil
+}
+
+func published(bucket string) []Right {
+	return slices.Concat(Rights(bucket), FleetRights(bucket), HeartbeatRights(bucket), HealRights(bucket))
 }
 
 // granted returns the subjects of the rights that one of the user's roles has.

@@ -53,8 +53,9 @@ type Artifacts struct {
 
 	store  objects.Store
 	inNATS bool
-	leases *natskv.Bucket
-	holder string
+	// The turns to download have a bucket of their own, since whoever may write one key can erase all by a rollup header.
+	leases, turns *natskv.Bucket
+	holder        string
 	// own holds the artifacts of the node's scope.
 	own *series
 }
@@ -70,6 +71,9 @@ func NewArtifacts(c Config, s objects.Store, scope kv.Scope, kinds ...store.Kind
 	a := &Artifacts{Config: c, store: s, inNATS: s == nil, holder: rand.Text()}
 	name := c.Bucket + natsperm.ArtifactsSuffix
 	if a.leases, err = natskv.LazyBind(c.JS, name, natskv.BucketConfig{}); err != nil {
+		return nil, err
+	}
+	if a.turns, err = natskv.LazyBind(c.JS, c.Bucket+natsperm.TurnsSuffix, natskv.BucketConfig{}); err != nil {
 		return nil, err
 	}
 	if a.inNATS {
@@ -97,8 +101,18 @@ func NewArtifacts(c Config, s objects.Store, scope kv.Scope, kinds ...store.Kind
 // scratch is on the store's file system, so that an export links the files.
 func (a *Artifacts) scratch() string { return filepath.Join(a.Dir, "artifacts") }
 
-func (a *Artifacts) lease(key string) (*lease.Lease, error) {
-	return lease.New(lease.Options{Bucket: a.leases, Key: key, Holder: a.holder})
+func (a *Artifacts) lease(in *natskv.Bucket, key string) (*lease.Lease, error) {
+	return lease.New(lease.Options{Bucket: in, Key: key, Holder: a.holder})
+}
+
+// openBeside opens a small bucket whose name is another's with a suffix. It creates it with the other's replicas.
+func openBeside(ctx context.Context, js jetstream.JetStream, bucket, suffix string) (*natskv.Bucket, error) {
+	data, err := js.Stream(ctx, "KV_"+bucket)
+	if err != nil {
+		return nil, fmt.Errorf("read the settings of bucket %q: %w", bucket, err)
+	}
+	like := data.CachedInfo().Config
+	return natskv.Open(ctx, js, bucket+suffix, natskv.BucketConfig{Replicas: like.Replicas, Placement: like.Placement, MaxBytes: 64 << 10, AtomicPublish: natskv.Off})
 }
 
 // newest describes the artifact that a pointer refers to.

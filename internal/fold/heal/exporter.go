@@ -235,7 +235,7 @@ func (e *exporter) round(ctx context.Context, own role, n newest) (again time.Du
 	if err := natsstore.Create(ctx, e.JS, e.Bucket+natsperm.ArtifactsSuffix, e.Bucket); err != nil {
 		return minLease, err
 	}
-	l, err := e.lease("export." + e.own.key)
+	l, err := e.lease(e.leases, "export."+e.own.key)
 	if err != nil {
 		return 0, err
 	}
@@ -273,6 +273,7 @@ func (e *exporter) export(ctx context.Context, dir string, own role, n newest) (
 		}
 		e.tested = true
 	}
+	_, _ = openBeside(ctx, e.JS, e.Bucket, natsperm.TurnsSuffix) // without it, nodes download without taking turns
 	m, err = e.fold.Export(ctx, dir)
 	if err == nil && (e.role() != own || role{m.Log.CreatedUnixNano, doubtOf(m.Owed)} != own) {
 		err = errOutdated

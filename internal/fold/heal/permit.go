@@ -42,13 +42,7 @@ func PermitFor(info kv.LogInfo) Permit {
 
 // Write replaces the permit of a bucket's nodes. The first one creates its own bucket, with the same number of replicas.
 func (p Permit) Write(ctx context.Context, js jetstream.JetStream, bucket string) error {
-	data, err := js.Stream(ctx, "KV_"+bucket)
-	if err != nil {
-		return fmt.Errorf("write permit: read the settings of bucket %q: %w", bucket, err)
-	}
-	like := data.CachedInfo().Config
-	cfg := natskv.BucketConfig{Replicas: like.Replicas, Placement: like.Placement, MaxBytes: 64 << 10, AtomicPublish: natskv.Off}
-	b, err := natskv.Open(ctx, js, bucket+natsperm.PermitSuffix, cfg)
+	b, err := openBeside(ctx, js, bucket, natsperm.PermitSuffix)
 	if err != nil {
 		return fmt.Errorf("write permit: %w", err)
 	}

@@ -207,7 +207,7 @@ func (s *Source) awaitTurn(ctx context.Context, from *series) (done func(), err 
 		return func() {}, err
 	}
 	for n := 0; ; n++ {
-		turn, err := s.a.lease(fmt.Sprint("download.", rand.N(downloads)))
+		turn, err := s.a.lease(s.a.turns, fmt.Sprint("download.", rand.N(downloads)))
 		if err != nil {
 			return nil, err
 		}

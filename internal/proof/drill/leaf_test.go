@@ -126,6 +126,8 @@ func TestLeafLayout(t *testing.T) {
 		t.Fatalf("a write at a site has revision %v, the hub %d: %v", rev, l.head(), err)
 	}
 	l.uploadStaysAtItsSite()
+	l.replyReachesTheHub()
+	l.check(db.WaitApplied(l.ctx(), kv.Revision(l.head())))
 
 	// The bucket is re-created, and so is the site's mirror.
 	l.check(l.js.DeleteKeyValue(l.ctx(), "edge"))
@@ -136,7 +138,7 @@ func TestLeafLayout(t *testing.T) {
 	l.mirror(eu)
 	l.await("the node stops", 0, func() bool { return errors.Is(db.Err(), kv.ErrLogReplaced) })
 	l.await("the mirror has the row", 0, func() bool { return strings.Contains(site.sh("nats kv ls edge"), "route.acme.a") })
-	l.contains(site.sh("fold adopt-log --fleet --yes '"+store+"'"), "has adopted", "removing 2 of its 3")
+	l.contains(site.sh("fold adopt-log --fleet --yes '"+store+"'"), "has adopted", "removing 3 of its 4")
 }
 
 func (l *layout) uploadStaysAtItsSite() {
@@ -156,6 +158,26 @@ func (l *layout) uploadStaysAtItsSite() {
 	if l.check(err); other.CachedInfo().State.LastSeq != 0 {
 		l.Errorf("the other site has stored %d messages of the upload", other.CachedInfo().State.LastSeq)
 	}
+
+	// An upload to the hub's store would stay at the site too, and leave a key without its object.
+	l.check(natsstore.Create(l.ctx(), l.js, "backup", "edge"))
+	hub, err := jetstream.NewWithDomain(sites[0].Conn(), "hub")
+	l.check(err)
+	s, err = natsstore.Open(hub, "backup", objects.Options{})
+	l.check(err)
+	if err := s.Put(l.ctx(), "a", strings.NewReader(strings.Repeat("x", 1<<20))); err == nil || !strings.Contains(err.Error(), "another JetStream domain") {
+		l.Errorf("an upload from a site to the hub: %v", err)
+	}
+}
+
+// replyReachesTheHub shows that a site does not stand in for a second account: a request that each joined node may send writes to the bucket.
+func (l *layout) replyReachesTheHub() {
+	nc, err := l.leaves[0].Connect()
+	l.check(err)
+	defer nc.Close()
+	before := l.head()
+	l.check(nc.PublishRequest("$JS.hub.API.STREAM.INFO.KV_edge", "$KV.edge.reply", nil))
+	l.await("the hub stores the response", 0, func() bool { return l.head() > before })
 }
 
 // TestLeavesSpareTheHub counts what the hub does for 500 writes. LEAF_NODES is the size of the fleet.

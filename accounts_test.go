@@ -1,0 +1,314 @@
+package fold_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/fold/heal"
+	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/runtime/artifact/objects"
+	"github.com/typedfold/fold/runtime/artifact/objects/natsstore"
+	"github.com/typedfold/fold/runtime/fleet"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+func untrusted(roles string) natsperm.User {
+	u := natsperm.User{Buckets: []string{"test"}, Domain: natsperm.DefaultDomain, InboxPrefix: "_INBOX"}
+	for role := range strings.SplitSeq(roles, ",") {
+		u.Roles = append(u.Roles, natsperm.Role(role))
+	}
+	return u
+}
+
+// twoAccounts returns a server's configuration with the accounts for some roles. DATA has the user admin. NODES has the user
+// node with the permissions of the roles, and the user free without any limit.
+func twoAccounts(t *testing.T, roles string) string {
+	u, dir := untrusted(roles), t.TempDir()
+	accounts, err := u.Accounts()
+	must(t, err)
+	allow, err := u.Permissions()
+	must(t, err)
+	var lists bytes.Buffer
+	e := json.NewEncoder(&lists)
+	e.SetEscapeHTML(false)
+	must(t, e.Encode(allow))
+	for name, text := range map[string]string{
+		"accounts.conf": accounts,
+		"data.conf":     "users: [{user: admin, password: p}]",
+		"nodes.conf":    fmt.Sprintf("users: [{user: free, password: p}, {user: node, password: p, permissions: %s}]", &lists),
+	} {
+		must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+	}
+	return fmt.Sprintf("include ../%s/accounts.conf", filepath.Base(dir)) // the server's folder is beside dir
+}
+
+// guard sends requests whose responses go to the subjects of the streams that decide a node's rows.
+type guard struct {
+	*peers
+	nc     *nats.Conn
+	prefix string // of the API
+	allow  []string
+}
+
+var guarded = []string{"KV_test", "KV_test-permit", "KV_test-artifacts", "OBJ_test-artifacts"}
+
+func newGuard(t *testing.T, url, user, roles, prefix string) *guard {
+	g := &guard{peers: newPeers(t, url, nats.UserInfo("admin", "p")), prefix: prefix}
+	g.nc = g.connect(nats.UserInfo(user, "p"), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
+	u := untrusted(roles)
+	u.Domain = ""
+	allow, err := u.Permissions()
+	must(t, err)
+	g.allow = allow.Publish
+	g.put(0, 1)
+	info, err := g.bucket.Info(bounded(t))
+	must(t, err)
+	must(t, heal.PermitFor(info).Write(bounded(t), g.js, "test"))
+	must(t, natsstore.Create(bounded(t), g.js, "test-artifacts", "test"))
+	must(t, g.store.Put(bounded(t), "a", strings.NewReader(strings.Repeat("x", 1<<17))))
+	_, err = g.js.CreateKeyValue(bounded(t), jetstream.KeyValueConfig{Bucket: "test-turns"})
+	must(t, err)
+	nodes, err := fleet.Open(bounded(t), g.js, "test")
+	must(t, err)
+	must(t, nodes.Create(bounded(t)))
+	return g
+}
+
+// imported returns the form of a subject that the user publishes to.
+func (g *guard) imported(subject string) string {
+	if g.prefix == jetstream.DefaultAPIPrefix || strings.HasPrefix(subject, "_FOLD.") {
+		return subject
+	}
+	return g.prefix + strings.TrimPrefix(subject, jetstream.DefaultAPIPrefix)
+}
+
+// literal fills in the wildcard of an allowed subject.
+func (g *guard) literal(allowed string) string {
+	return g.imported(strings.NewReplacer("*", "c", ">", "c").Replace(allowed))
+}
+
+// targets returns subjects that change a guarded stream, and those that the user may publish to.
+func (g *guard) targets() (all []string) {
+	for _, s := range []string{"$KV.test.site.t0.x", "$KV.test-permit.adopt-log", "$KV.test-artifacts.object.x", "$O.test-artifacts.C.x", "$JS.API.STREAM.PURGE.KV_test"} {
+		all = append(all, s, g.imported(s))
+	}
+	for _, allowed := range g.allow {
+		all = append(all, g.literal(allowed))
+	}
+	return slices.Compact(all)
+}
+
+// changes returns the guarded streams that send changes.
+func (g *guard) changes(send func()) (changed []string) {
+	states := func() (all []string) {
+		for _, name := range guarded {
+			s, err := g.js.Stream(bounded(g.T), name)
+			must(g.T, err)
+			state := s.CachedInfo().State
+			all = append(all, fmt.Sprint(state.Msgs, state.FirstSeq, state.LastSeq))
+		}
+		return all
+	}
+	before := states()
+	send()
+	must(g.T, g.nc.FlushWithContext(bounded(g.T)))
+	<-time.After(300 * time.Millisecond) // a response that goes elsewhere can't be awaited
+	for i, state := range states() {
+		if state != before[i] {
+			changed = append(changed, guarded[i])
+		}
+	}
+	return changed
+}
+
+func (g *guard) request(subject, body string) string {
+	reply, err := g.nc.RequestWithContext(bounded(g.T), g.imported(subject), []byte(body))
+	must(g.T, err)
+	return string(reply.Data)
+}
+
+// replies names each target as the reply subject of each allowed subject.
+func (g *guard) replies() {
+	for _, allowed := range g.allow {
+		for _, target := range g.targets() {
+			must(g.T, g.nc.PublishRequest(g.literal(allowed), target, nil))
+		}
+	}
+}
+
+// deliveries has consumers of the bucket and of the roster deliver to each target, by push and by pull.
+func (g *guard) deliveries() {
+	g.request("$KV.test-fleet.n", "a value of the user's choice")
+	for _, stream := range []string{"KV_test", "KV_test-fleet"} {
+		for i, target := range g.targets() {
+			const create = `{"stream_name": %q, "config": {"ack_policy": "none", "mem_storage": true, "deliver_subject": %q}}`
+			_, err := g.nc.SubscribeSync(target) // a push consumer needs a subscriber
+			must(g.T, err)
+			g.request(fmt.Sprintf("$JS.API.CONSUMER.CREATE.%s.push%d", stream, i), fmt.Sprintf(create, stream, target))
+			if reply := g.request(fmt.Sprintf("$JS.API.CONSUMER.CREATE.%s.pull%d", stream, i), fmt.Sprintf(create, stream, "")); strings.Contains(reply, `"error"`) {
+				g.Fatal(reply)
+			}
+			must(g.T, g.nc.PublishRequest(g.imported(fmt.Sprintf("$JS.API.CONSUMER.MSG.NEXT.%s.pull%d", stream, i)), target, []byte("1")))
+		}
+	}
+}
+
+// headers publishes to each target with the headers that make the server purge a stream, or send a trace.
+func (g *guard) headers() {
+	for _, subject := range g.targets() {
+		for _, h := range []nats.Header{{"Nats-Rollup": {"all"}}, {"Nats-Trace-Dest": {"$KV.test.site.t0.x"}}} {
+			must(g.T, g.nc.PublishMsg(&nats.Msg{Subject: subject, Header: h}))
+		}
+	}
+}
+
+// The user has no limit but its account's imports.
+func TestServersKeepAnotherAccountFromChangingRows(t *testing.T) {
+	t.Parallel()
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		t.Parallel()
+		const roles = "reader,node,observer,restorer"
+		g := newGuard(t, natstest.NewProcess(t, v, twoAccounts(t, roles)).URL(), "free", roles, "$JS.data.API.")
+		if changed := g.changes(func() { g.deliveries(); g.replies(); g.headers() }); changed != nil {
+			t.Errorf("it has changed %v", changed)
+		}
+	})
+}
+
+func TestServersLetAReaderOfOneAccountChangeRows(t *testing.T) {
+	t.Parallel()
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		t.Parallel()
+		const roles = "reader,node,observer"
+		g := newGuard(t, natstest.NewProcess(t, v, usersOfRoles(t, roles)).URL(), roles, roles, jetstream.DefaultAPIPrefix)
+		g.allow = []string{"$JS.API.STREAM.INFO.KV_test"}
+		g.until("the reader has changed each stream", func() bool { return slices.Equal(g.changes(g.replies), guarded) })
+		g.until("a delivery has changed a stream", func() bool { return g.changes(g.deliveries) != nil })
+	})
+}
+
+func TestServersKeepASyncerFromChangingRowsWithoutRollups(t *testing.T) {
+	t.Parallel()
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		t.Parallel()
+		const roles = "reader,node,observer,syncer"
+		g := newGuard(t, natstest.NewProcess(t, v, twoAccounts(t, roles)).URL(), "free", roles, "$JS.data.API.")
+		rows := func() (all string) {
+			s, err := g.js.Stream(bounded(t), "KV_test")
+			must(t, err)
+			info, err := s.Info(bounded(t), jetstream.WithSubjectFilter(">"))
+			must(t, err)
+			maps.DeleteFunc(info.State.Subjects, func(subject string, _ uint64) bool { return strings.HasPrefix(subject, "$KV.test._fold.check.") })
+			_, err = g.bucket.EntryAt(bounded(t), 1)
+			return fmt.Sprint(len(info.State.Subjects), err == nil)
+		}
+		g.allowRollups(false)
+		if changed := g.changes(func() { g.deliveries(); g.replies(); g.headers() }); len(changed) != 1 || rows() != "1 true" {
+			t.Errorf("it has changed %v, and the rows are %s", changed, rows())
+		}
+		g.allowRollups(true)
+		g.headers()
+		g.until("a rollup has erased the bucket", func() bool { return rows() == "0 false" })
+	})
+}
+
+func (p *peers) allowRollups(allow bool) {
+	s, err := p.js.Stream(bounded(p.T), "KV_test")
+	must(p.T, err)
+	c := s.CachedInfo().Config
+	c.AllowRollup = allow
+	_, err = p.js.UpdateStream(bounded(p.T), c)
+	must(p.T, err)
+}
+
+func TestServersRunTheRolesFromAnotherAccount(t *testing.T) {
+	t.Parallel()
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		t.Parallel()
+		servers := natstest.NewProcesses(t, v, 3, twoAccounts(t, "reader,syncer,node,observer,restorer")+"\nno_auth_user: admin")
+		p, ctx := &peers{T: t, url: servers.URL(), option: fold.Artifacts()}, bounded(t)
+		var err error
+		p.js, err = jetstream.New(p.connect())
+		must(t, err)
+		p.bucket, err = natskv.Open(ctx, p.js, "test", natskv.BucketConfig{Replicas: 3, MaxBytes: 1 << 20, DiscardOld: true})
+		must(t, err)
+		p.store, err = natsstore.Open(p.js, "test-artifacts", objects.Options{})
+		must(t, err)
+		p.allowRollups(false)
+		p.put(0, peerRows-1)
+		exporter := p.node(t.TempDir(), fold.Join("trusted", nil))
+		p.until("the round has ended", func() bool { return p.exports.Load() > 0 })
+		p.newest(whole)
+		p.put(peerRows-1, peerRows)
+		p.evict(exporter)
+
+		nc := p.connect(nats.UserInfo("node", "p"), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
+		imported := func(c *fold.Config) { c.Domain = natsperm.DefaultDomain }
+		db, err := p.open(nc, t.TempDir(), fold.Join("far", map[string]string{"account": "nodes"}), imported)
+		must(t, err)
+		p.wantRows(db, peerRows, 0)
+		if _, err := p.js.KeyValue(ctx, "test-turns"); err != nil {
+			t.Errorf("the turns: %v", err)
+		}
+		p.put(peerRows, peerRows+1)
+		must(t, db.Sync(ctx))
+		p.wantRows(db, peerRows+1, 0)
+		p.until("both have joined", func() bool { return db.Status().Fleet.Error == "" && exporter.Status().Fleet.Error == "" })
+
+		far, err := jetstream.NewWithDomain(nc, natsperm.DefaultDomain)
+		must(t, err)
+		wait := func(js jetstream.JetStream, want string, where ...fleet.Selector) {
+			nodes, err := fleet.Open(ctx, js, "test")
+			must(t, err)
+			rev, err := exporter.Tables.Site.Put(ctx, site(0))
+			must(t, err)
+			if r, err := nodes.Wait(ctx, rev, where...); err != nil || r.String() != want {
+				t.Fatalf("got %v and %v, want %s", r, err, want)
+			}
+		}
+		wait(p.js, "2 applied")
+		wait(far, "1 applied", fleet.Where("account", "nodes"))
+		must(t, db.Close())
+		wait(p.js, "1 applied")
+		must(t, exporter.Close())
+		p.auditsAPurge(nc, imported)
+	})
+}
+
+// auditsAPurge checks that a node removes a purged row of a new bucket that evicts nothing.
+func (p *peers) auditsAPurge(nc *nats.Conn, option fold.Option) {
+	ctx, dir := bounded(p.T), p.TempDir()
+	err := p.js.DeleteKeyValue(ctx, "test")
+	must(p.T, err)
+	p.bucket, err = natskv.Open(ctx, p.js, "test", natskv.BucketConfig{})
+	must(p.T, err)
+	p.put(0, 3)
+	p.option = func(c *fold.Config) { c.Repair.AuditEvery = time.Second }
+	db, err := p.open(nc, dir, option)
+	must(p.T, err)
+	p.wantRows(db, 3, 0)
+	must(p.T, db.Close())
+	s, err := p.js.Stream(ctx, "KV_test")
+	must(p.T, err)
+	must(p.T, s.Purge(ctx, jetstream.WithPurgeSequence(2)))
+	db, err = p.open(nc, dir, option)
+	must(p.T, err)
+	p.until("an audit has removed the row", func() bool {
+		n, err := db.Tables.Site.Count(ctx, naturalv1fold.SiteAll())
+		return n == 2 && err == nil
+	})
+}

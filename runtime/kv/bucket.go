@@ -49,9 +49,10 @@ type LogInfo struct {
 	Subjects uint64
 	// Consumers counts the log's readers, on all nodes, or is 0 if unknown.
 	Consumers int
-	// Mirror is true if the log copies another. Lag estimates how many messages it has yet to copy.
-	Mirror bool
-	Lag    uint64
+	// Mirror is true if the log copies another. Lag estimates how many messages it has yet to copy. Connected is true if
+	// the other log has sent a message or a heartbeat in the last few seconds.
+	Mirror, Connected bool
+	Lag               uint64
 	// Bytes is the size of the messages on the server. MaxBytes and MaxMessages are the limits at which the log
 	// discards its oldest messages, 0 for no limit. Both are 0 if it may discard messages for another reason, or if
 	// that is unknown.

@@ -48,9 +48,9 @@ type Bucket struct {
 	// ignoresTTL is set while the stream copies messages from others without applying their TTLs. Any other stream that has a
 	// message with one allows them. sawTTL is set once such a message is read.
 	ignoresTTL, sawTTL atomic.Bool
-	// copiesAll is set if the stream is a mirror without a filter.
-	copiesAll atomic.Bool
-	watches   sync.Map // the open ones, as keys
+	// filtered is set if the stream mirrors only some keys of its origin.
+	filtered atomic.Bool
+	watches  sync.Map // the open ones, as keys
 	// maxSubject is the longest subject that can be sent. The server closes the connection on a longer one.
 	maxSubject int
 	// origin is the bucket that this one mirrors. depth counts the mirrors between this one and the caller's.
@@ -231,7 +231,7 @@ func (b *Bucket) adopt(ctx context.Context, info *jetstream.StreamInfo) error {
 	}
 	b.cacheSettings(info)
 	b.ignoresTTL.Store(!info.Config.AllowMsgTTL && (info.Config.Mirror != nil || len(info.Config.Sources) > 0))
-	b.copiesAll.Store(info.Config.Mirror != nil && len(storedSubjects(info.Config.Mirror)) == 0)
+	b.filtered.Store(info.Config.Mirror != nil && !copiesAllKeys(info.Config.Mirror))
 	b.single = info.Config.Replicas <= 1
 	b.differences = differences(b.cfg, b.cfg.streamConfig(b.name), info.Config)
 	b.opened.Store(true)

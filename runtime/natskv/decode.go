@@ -67,20 +67,19 @@ func (b *Bucket) applyHeaders(u *kv.Update, h nats.Header, size int) {
 }
 
 // applyBatchHeaders sets u's place in an atomic batch. A source interleaves batches with other messages, and a mirror with a filter
-// may never get the last message of one, so their copies count as plain writes.
+// may never get the last message of one, so our header does not apply to their copies. Before 2.12 those keep the server's.
 func (b *Bucket) applyBatchHeaders(u *kv.Update, h nats.Header) {
 	number := func(text string) uint16 {
 		n, _ := strconv.ParseUint(text, 10, 16) // the maximum if it is larger
 		return uint16(n)
 	}
 	seq, length, ours := strings.Cut(first(h, headerBatchPlace), "/")
+	ours = ours && !b.filtered.Load() && first(h, headerStreamSource) == ""
 	switch {
 	case first(h, headerBatchID) != "":
 		u.BatchSeq, u.BatchEnd = number(first(h, headerBatchSeq)), first(h, headerBatchCommit) != ""
-	case ours && b.copiesAll.Load() && first(h, headerStreamSource) == "":
+	case ours:
 		u.BatchSeq, u.BatchEnd = number(seq), seq == length
-	default:
-		return
 	}
 	if ours && number(length) < math.MaxUint16 {
 		u.BatchLen = number(length)

@@ -1,8 +1,10 @@
 package natskv
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -31,15 +33,16 @@ func (b *Bucket) offer(info *jetstream.StreamInfo) {
 	}
 }
 
+// originSilence is how long a connected mirror may receive nothing. Its origin sends a heartbeat every second.
+const originSilence = 3 * time.Second
+
 func (b *Bucket) logInfo(info *jetstream.StreamInfo) kv.LogInfo {
 	maxBytes, maxMessages := limits(&info.Config)
-	var lag uint64
-	if info.Mirror != nil {
-		lag = info.Mirror.Lag
-	}
+	mirror := cmp.Or(info.Mirror, &jetstream.StreamSourceInfo{Active: -1}) // -1 means never
 	return kv.LogInfo{
 		Mirror:    info.Config.Mirror != nil,
-		Lag:       lag,
+		Connected: mirror.Active >= 0 && mirror.Active < originSilence,
+		Lag:       mirror.Lag,
 		Bucket:    b.name,
 		Created:   info.Created,
 		First:     info.State.FirstSeq,

@@ -124,6 +124,17 @@ func storedSubjects(s *jetstream.StreamSource) (subjects []string) {
 	return subjects
 }
 
+// copiesAllKeys reports whether a mirror copies every key of its origin, whatever subject it stores them under.
+func copiesAllKeys(m *jetstream.StreamSource) bool {
+	all := func(filter string) bool {
+		return filter == "" || strings.HasSuffix(filter, ">") && strings.Count(filter, ".") <= 2 // as in $KV.<bucket>.>
+	}
+	if len(m.SubjectTransforms) == 0 {
+		return all(m.FilterSubject)
+	}
+	return slices.ContainsFunc(m.SubjectTransforms, func(t jetstream.SubjectTransformConfig) bool { return all(t.Source) })
+}
+
 // commonPrefix returns the $KV.<bucket>. that all subjects share. Without one, a reader would miss keys.
 func (b *Bucket) commonPrefix(setting string, subjects []string) (string, error) {
 	first, _ := splitSubject(subjects[0])

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -18,6 +20,8 @@ const (
 	// drainedReply is the last token of the reply subject of requestDrained.
 	drainedReply   = ".drained"
 	drainedExpires = 10 * time.Millisecond
+	// lookaheadReads limits the concurrent requests of HasAfter.
+	lookaheadReads = 64
 )
 
 var (
@@ -62,20 +66,37 @@ func (b *Bucket) Head(ctx context.Context) (_ kv.LogInfo, wrote bool, err error)
 	}
 }
 
-// HasAfter implements kv.Lookahead. The server does not answer STREAM.MSG.GET while it stores a batch.
-func (w *watch) HasAfter(ctx context.Context, rev uint64) (bool, error) {
-	filters, _ := w.req.Scope.Filters()
-	for _, filter := range filters {
-		_, found, err := w.b.api.message(ctx, w.b.stream, msgGetRequest{Seq: rev + 1, NextFor: w.b.prefix + filter})
-		if err != nil {
+// HasAfter implements kv.Lookahead.
+func (w *watch) HasAfter(ctx context.Context, rev uint64) (found bool, err error) {
+	if found = w.lastDelivery().Scanned > rev; !found {
+		if found, err = w.storedAfter(ctx, rev); err != nil {
 			return false, &lostError{bucket: w.b.name, why: "the end of a batch can't be checked", err: err}
 		}
-		if found {
-			w.requestDrained()
-			return true, nil
-		}
 	}
-	return false, nil
+	if found {
+		w.requestDrained()
+	}
+	return found, nil
+}
+
+// storedAfter reports whether a message after rev matches one of the watch's filters. STREAM.MSG.GET takes one filter, and the
+// server does not answer it while it stores a batch.
+func (w *watch) storedAfter(ctx context.Context, rev uint64) (bool, error) {
+	var found atomic.Bool
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(lookaheadReads)
+	filters, _ := w.req.Scope.Filters()
+	for _, filter := range filters {
+		g.Go(func() error {
+			_, ok, err := w.b.api.message(ctx, w.b.stream, msgGetRequest{Seq: rev + 1, NextFor: w.b.prefix + filter})
+			if ok {
+				found.Store(true)
+			}
+			return err
+		})
+	}
+	err := g.Wait()
+	return found.Load(), err
 }
 
 // requestDrained asks for a heartbeat as soon as the consumer has nothing to deliver. The request has room for one byte, so

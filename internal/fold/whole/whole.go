@@ -185,8 +185,8 @@ func (w *Watch) ask(ctx context.Context) error {
 	}
 	w.askedAt, w.nodes = time.Now(), info.Consumers
 	if w.answers++; info.Mirror && !w.state.Copied(info.Last, info.Lag) {
-		if info.Last < w.state.End && info.Last > w.loadTo {
-			w.answers = 0 // it waits for its origin, and only a first load gives up on that
+		if info.Last < w.state.End && info.Last > w.loadTo { // a first load does not wait for the origin
+			w.awaitOrigin(info)
 		}
 		return nil
 	}
@@ -199,6 +199,18 @@ func (w *Watch) ask(ctx context.Context) error {
 	w.state = w.state.Answered(info.Last, follows)
 	return nil
 }
+
+// awaitOrigin handles a mirror that lacks the end of a batch. The hold lasts for as long as the mirror lags or is cut off.
+// Otherwise its origin lacks the end too, because of a filter or because it was removed.
+func (w *Watch) awaitOrigin(mirror kv.LogInfo) {
+	if mirror.Lag > 0 || !mirror.Connected {
+		w.answers = 0
+	} else if w.overdue() {
+		w.state = w.state.Expects(0)
+	}
+}
+
+func (w *Watch) overdue() bool { return w.answers >= maxAnswers && time.Since(w.since) >= maxHold }
 
 // catchUp returns how many updates to pass on although they are not known to be whole, and their frontier or 0. It keeps the
 // newest batch unless the hold is overdue and no more of that batch is to come. If a limit leaves nothing to keep, it gives up
@@ -213,7 +225,7 @@ func (w *Watch) catchUp() (n int, frontier uint64) {
 	for n = len(held); n > 0 && held[n-1].Version.Seq() >= first; {
 		n--
 	}
-	overdue := w.answers >= maxAnswers && time.Since(w.since) >= maxHold
+	overdue := w.overdue()
 	full := n >= maxUpdates || w.bytes-size(held[n:]) >= maxBytes
 	if overdue && !w.warned {
 		w.warned = true

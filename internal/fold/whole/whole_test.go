@@ -54,14 +54,17 @@ func TestOneBatchDelaysABusyWatchOnce(t *testing.T) {
 }
 
 // cutMirror is a mirror that has lost its origin after the first message of a batch of two.
-type cutMirror struct{ *kvtest.Log }
+type cutMirror struct {
+	*kvtest.Log
+	connected bool // it has not, and the origin lacks the second too
+}
 
 // cutWatch marks the first two revisions as a batch.
 type cutWatch struct{ kv.Watch }
 
 func (m cutMirror) Info(ctx context.Context) (kv.LogInfo, error) {
 	info, err := m.Log.Info(ctx)
-	info.Mirror = true
+	info.Mirror, info.Connected = true, m.connected
 	return info, err
 }
 
@@ -87,12 +90,35 @@ func TestAMirrorThatIsCutOffInsideABatch(t *testing.T) {
 			}
 			defer func() { _ = inner.Close(ctx) }()
 			defer time.AfterFunc(time.Hour, func() { log.Set("b", "1") }).Stop()
-			w := whole.New(cutWatch{inner}, cutMirror{log}, kv.Cursor{}, loading, slog.New(slog.DiscardHandler))
+			w := whole.New(cutWatch{inner}, cutMirror{Log: log}, kv.Cursor{}, loading, slog.New(slog.DiscardHandler))
 			if d, err := w.Next(ctx, kv.Delivery{}, 100, 1<<20); err != nil || len(d.Updates) != want {
 				t.Errorf("loading is %v: got %d updates, %v; want %d", loading, len(d.Updates), err, want)
 			}
 		})
 	}
+}
+
+// A mirror of a mirror with a filter never gets the end of a batch that ends outside that filter.
+func TestAMirrorWhoseOriginLacksTheEndOfABatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		log := kvtest.NewLog(kvtest.Options{Bucket: "test"})
+		inner, err := log.Open(ctx, kv.OpenRequest{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = inner.Close(ctx) }()
+		w := whole.New(cutWatch{inner}, cutMirror{Log: log, connected: true}, kv.Cursor{}, false, slog.New(slog.DiscardHandler))
+		log.Set("a", "1")
+		var d kv.Delivery
+		for err == nil && len(d.Updates) == 0 {
+			d, err = w.Next(ctx, d, 100, 1<<20)
+		}
+		if err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // laggingMirror is a mirror that has skipped a message. It gets the one that overwrote it after the second call of Info.

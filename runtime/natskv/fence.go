@@ -120,7 +120,7 @@ const maxPadding = 255
 
 // ReplaceFence is like InstallFence, on condition that the record at revision is current. See [kv.Coordinator].
 //
-// It writes a random number of check keys first. A re-created or rewound bucket would otherwise give the record the revision
+// It writes check keys a random number of times first. A re-created or rewound bucket would otherwise give the record the revision
 // of an earlier one, and so accept a write that has been in flight since then.
 func (b *Bucket) ReplaceFence(ctx context.Context, token string, revision uint64) (kv.Version, error) {
 	padding := rand.N(1 + max(0, min(maxPadding, b.cfg.MaxBatch-protocol.FenceKeys)))
@@ -160,8 +160,8 @@ func (b *Bucket) installFence(ctx context.Context, token string, after *uint64, 
 		return kv.Version{}, &kv.BatchSizeError{Ops: protocol.FenceKeys, Limit: b.cfg.MaxBatch}
 	}
 	s := batchWrite{name: "install fence", fences: true, forever: info.Config.AllowMsgTTL}
-	for i := range padding {
-		s.batch.Ops = append(s.batch.Ops, kv.BatchOp{Kind: kv.BatchPut, Key: kv.CheckKey(i), Value: proofValue})
+	for i := range padding { // on the keys that other checks use, so that it takes no more room than those
+		s.batch.Ops = append(s.batch.Ops, kv.BatchOp{Kind: kv.BatchPut, Key: kv.CheckKey(i % protocol.FenceKeys), Value: proofValue})
 	}
 	for i := range protocol.FenceKeys {
 		s.batch.Ops = append(s.batch.Ops, kv.BatchOp{Kind: kv.BatchPut, Key: kv.FenceKey(i), Value: value})

@@ -18,6 +18,7 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/typedfold/fold/runtime/protocol"
 )
 
 var adopts = fold.Options{Repair: fold.RepairOptions{AdoptNewLog: true}}
@@ -78,6 +79,18 @@ func TestClaimsInRecreatedBucketsDiffer(t *testing.T) {
 		check(t, must(jetstream.New(nc)).DeleteStream(ctx, "KV_control"))
 	}
 	t.Error("four buckets in a row stored a write under the fence of an earlier one")
+}
+
+func TestClaimsLeaveOnlyFenceAndCheckKeys(t *testing.T) {
+	ctx, b := bounded(t), openBucket(t, natstest.New(t).URL(), "control", natskv.BucketConfig{})
+	var revision uint64
+	for i := range 10 {
+		must(b.ReplaceFence(ctx, fmt.Sprint(i), revision))
+		revision = must(b.FenceRecord(ctx)).Revision
+	}
+	if got := must(b.Info(ctx)).Subjects; got > 2*protocol.FenceKeys {
+		t.Errorf("%d keys, want at most %d", got, 2*protocol.FenceKeys)
+	}
 }
 
 func TestClaimInANearlyFullBucket(t *testing.T) {

@@ -24,13 +24,31 @@ type election struct {
 	beats  heartbeats
 	log    *slog.Logger
 
-	unfenced bool // the last Read found no token
+	isOrigin bool // checkOrigin has succeeded
+	sawToken bool // in any Read
 	warned   time.Time
 }
 
 func resignation(token string) string { return token + " " + ended }
 
+// checkOrigin refuses a mirror. A claim would be refused too, but a standby makes none until the leader has died.
+func checkOrigin(ctx context.Context, b Bucket) error {
+	info, err := b.Info(ctx)
+	if err != nil || !info.Mirror {
+		return err
+	}
+	return &kv.UnsupportedError{
+		Op: "campaign", Setting: "Mirror", Detail: fmt.Sprintf("bucket %q is a mirror", b.Name()), Advice: "campaign on the bucket that it mirrors",
+	}
+}
+
 func (e *election) Read(ctx context.Context) (elect.Seen, error) {
+	if !e.isOrigin {
+		if err := checkOrigin(ctx, e.bucket); err != nil {
+			return elect.Seen{}, err
+		}
+		e.isOrigin = true
+	}
 	fence, err := e.bucket.FenceRecord(ctx)
 	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
 		return elect.Seen{}, err
@@ -40,13 +58,13 @@ func (e *election) Read(ctx context.Context) (elect.Seen, error) {
 		beat, err = read(ctx, b, leaderKey)
 		return err
 	})
-	e.unfenced = fence.Token == ""
+	e.sawToken = e.sawToken || fence.Token != ""
 	resigned := string(beat.Value) == resignation(fence.Token)
 	return elect.Seen{Token: fence.Token, Fence: fence.Revision, Beat: beat.Version.Seq(), Resigned: resigned}, err
 }
 
 func (e *election) Claim(ctx context.Context, token string, after uint64) error {
-	if e.unfenced { // sessions don't open on a bucket that has a token
+	if !e.sawToken { // otherwise sessions were locked out already
 		if err := e.beats.do(ctx, func(b kv.Bucket) error { return checkNoSessions(ctx, b) }); err != nil {
 			return err
 		}
@@ -69,7 +87,7 @@ func checkNoSessions(ctx context.Context, beats kv.Bucket) error {
 		return err
 	}
 	return &kv.UnsupportedError{
-		Op: "campaign", Setting: "owner", Detail: fmt.Sprintf("bucket %q has heartbeats of sessions, and a leader would lock those out", beats.Name()),
+		Op: "campaign", Setting: "owner", Detail: fmt.Sprintf("bucket %q has heartbeats of sessions or their cleaners, and a leader would lock those out", beats.Name()),
 		Advice: fmt.Sprintf("keep owned rows and the leader's rows in two buckets; if no node has a table with an owner any more, run `nats kv del %s`", beats.Name()),
 	}
 }

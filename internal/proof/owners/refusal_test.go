@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
@@ -83,5 +84,23 @@ func TestOwnedTableDoesNotStopAnElection(t *testing.T) {
 		time.Sleep(ttl)
 		first.Resign()
 		must(f.Campaign(t.Context(), ttl)).Resign()
+
+		must(fold.Fence(t.Context(), l, "hold"))
+		defer time.AfterFunc(ttl, func() { must(fold.Fence(t.Context(), l, "")) }).Stop()
+		must(f.Campaign(t.Context(), ttl)).Resign()
 	})
+}
+
+// A standby must not find out only when the leader has died.
+func TestCampaignOnAMirrorIsRefusedWhileAnotherLeads(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), patience/6)
+	defer cancel()
+	url := natstest.New(t).URL()
+	must(withoutOwnedTable(t, openBucket(t, url, "control", natskv.BucketConfig{})).Campaign(t.Context(), ttl))
+	nc := must(natstest.Connect(url))
+	t.Cleanup(nc.Close)
+	js := must(jetstream.New(nc))
+	must(js.CreateStream(ctx, jetstream.StreamConfig{Name: "KV_copy", Mirror: &jetstream.StreamSource{Name: "KV_control"}, MaxMsgsPerSubject: 1}))
+	_, err := withoutOwnedTable(t, must(natskv.Bind(ctx, js, "copy", natskv.BucketConfig{}))).Campaign(ctx, ttl)
+	wantRefusal(t, err, "Mirror")
 }

@@ -97,16 +97,19 @@ func files(pattern string) (names []string, mb float64) {
 	return names, mb
 }
 
-// cache reads the side's files into the page cache. For the steps that start cold, it takes them out instead.
-func cache() {
-	names, _ := files("*.[hs]*") // the row file and the tables
+// cache reads the side's files into the page cache, or takes them out.
+func cache(warm bool) {
+	names, _ := files("*.[hs]*") // the tables, then the row file
 	for _, name := range names {
-		f := must(os.Open(name))
+		f, err := os.Open(name)
+		if err != nil {
+			continue // a compaction has removed it
+		}
 		check(f.Sync())
-		if *step == "cold" || *step == "limited" {
-			check(unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
-		} else {
+		if warm {
 			must(io.Copy(io.Discard, f))
+		} else {
+			check(unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
 		}
 		check(f.Close())
 	}
@@ -164,7 +167,6 @@ func measure() results {
 		check(s.Close())
 		_, out["tables-mb"] = files("*.sst")
 	default:
-		cache()
 		out.read()
 	}
 	return out
@@ -185,8 +187,15 @@ func open() (get getFunc, routes *routesv1fold.RouteTable, done func() error) {
 }
 
 func (out results) read() {
+	cold := *step == "cold" || *step == "limited"
+	if cold {
+		cache(false)
+	}
 	get, routes, done := open()
 	defer func() { check(done()) }()
+	if !cold {
+		cache(true) // as late as possible, since some machines evict pages that were idle for seconds
+	}
 	r := rand.New(rand.NewPCG(5, 5))
 	uniform := func() int { return r.IntN(*rows) }
 	zipf := func() int {

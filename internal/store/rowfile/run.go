@@ -19,6 +19,8 @@ var errDropped = errors.New("changes are missing from the queue")
 const (
 	// gather is how long changes wait, so that many small commits are written together.
 	gather = 10 * time.Millisecond
+	// headStart is how long a fold that catches up may have the processor and the disk to itself.
+	headStart = time.Second
 	// The pause after a failure doubles from minPause to maxPause.
 	minPause, maxPause = time.Second, 10 * time.Minute
 )
@@ -78,18 +80,27 @@ func (r *Rows) Run(ctx context.Context) {
 // await waits until there is work. It returns the channel of a call of Settle, if that is the reason.
 func (r *Rows) await(ctx context.Context, retry <-chan time.Time) (settled chan struct{}) {
 	var gathered <-chan time.Time
-	for wake := r.wake; ; wake, retry, gathered = nil, nil, time.After(gather) {
+	for wake, waited := r.wake, time.Duration(0); ; wake, retry, gathered, waited = nil, nil, time.After(gather), waited+gather {
 		select {
 		case <-wake:
 		case <-retry:
 		case <-gathered:
-			return nil
+			if waited >= headStart || !r.catchingUp() {
+				return nil
+			}
 		case settled = <-r.settle:
 			return settled
 		case <-ctx.Done():
 			return nil
 		}
 	}
+}
+
+// catchingUp reports whether the last commit was part of a backlog, and the queue has room for more of it.
+func (r *Rows) catchingUp() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.loading && r.following && len(r.queue) < r.cfg.BufferBytes/4
 }
 
 func (r *Rows) needsBuild() bool {

@@ -82,6 +82,9 @@ func (e *FencedError) Hint() string {
 	if e.Installed == "" {
 		return "nobody owns the bucket; to own it, pick a fresh token, install it with fold.Fence, and pass it to fold.WithFencingToken"
 	}
+	if _, elected := elect.Tokens.TTL(e.Installed); elected {
+		return "the bucket's writer is elected: write with the term of Lead or Campaign; if no candidate runs any more: fold fence " + e.Bucket + " --clear"
+	}
 	return "another writer has taken over; to take over from it, pick a fresh token, install it with fold.Fence, and pass it to fold.WithFencingToken"
 }
 

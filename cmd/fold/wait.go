@@ -43,7 +43,7 @@ func (p *program) waitVerb() *cobra.Command {
 
 Exit with 1 if a node rejected a write, does not follow its key or shares its name, if there is no node, or if the
 bucket was re-created or restored. Exit with 3 if a node is behind or missing at the timeout, and with 4 if a write was
-overwritten. Sync overwrites a record of a replicated bucket, so add --current if nodes call it.`,
+overwritten. Elections overwrite records, and so does Sync on a replicated bucket; add --current for those.`,
 		1, &f.json, func(ctx context.Context, args []string) (err error) {
 			var rev uint64
 			if len(args) > 0 {

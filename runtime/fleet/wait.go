@@ -259,7 +259,7 @@ func (w *waiter) ask(ctx context.Context, in inbox, first bool) (end bool, err e
 	case answer == protocol.FleetSuperseded:
 		hint := "the key was written again, or has expired; if its current value is not yours, write again"
 		if w.many && !w.current {
-			hint += ". It may also be a record of Sync: add --current to wait for the keys' current values"
+			hint += ". It may also be a record of Sync or of an election: add --current to wait for the keys' current values"
 		}
 		return true, advised{fmt.Errorf("%w: the bucket no longer has revision %d as the last of its key", ErrSuperseded, w.report.Superseded[0]), hint}
 	case len(w.writes) < asked:
@@ -278,7 +278,7 @@ func (w *waiter) notServed() error {
 	r, hint := w.report, "fold top --bucket "+w.bucket+" shows what holds the nodes up"
 	switch {
 	case len(r.Rejected) > 0:
-		hint = "write a valid value; on a node, fold rows --rejected shows why this one is not"
+		hint = "write a valid key and value; on a node, fold rows --rejected prints the value, and the table's method Rejected has the details"
 	case len(r.OutOfScope) > 0:
 		hint = "check the key, or select by a label the nodes that follow it"
 	case len(r.Duplicate) > 0:

@@ -39,7 +39,7 @@ type Router struct {
 	routes  routesv1fold.RouteTable
 	policy  *fold.DB[tunnelsv1fold.PolicyTables] // nil without FollowTunnels
 	tunnels *fold.DB[tunnelsv1fold.TunnelsTables]
-	pools   pools
+	pools   *pools
 	edge    *fold.Node // of the fixed routes
 
 	log      *slog.Logger
@@ -175,7 +175,7 @@ func Validate(route *routesv1.Route) error {
 }
 
 func newRouter(log *slog.Logger) *Router {
-	return &Router{log: cmp.Or(log, slog.Default()), origins: newTransport()}
+	return &Router{log: cmp.Or(log, slog.Default()), origins: newTransport(), pools: new(pools)}
 }
 
 func newTransport() *http.Transport {

@@ -3,6 +3,7 @@ package owners
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -60,6 +61,9 @@ func TestInFoldtest(t *testing.T) {
 		must(b.With(must(b.Campaign(ctx, ttl))).Policy.Put(ctx, &ownedv1.Policy{Id: "p"}))
 		if _, err := a.With(first).Policy.Put(ctx, &ownedv1.Policy{Id: "p"}); !errors.Is(err, fold.ErrFencedOut) {
 			t.Fatalf("a write of the old leader: %v", err)
+		}
+		if _, err := a.Tables.Policy.Put(ctx, &ownedv1.Policy{Id: "p"}); !strings.Contains(fold.Hint(err), "Lead or Campaign") {
+			t.Fatalf("a write without a term: %v, with the hint %q", err, fold.Hint(err))
 		}
 	})
 }

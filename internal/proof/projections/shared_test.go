@@ -349,8 +349,8 @@ func TestSharedDecisionsAreLinearizable(t *testing.T) {
 			w.answer = func(land landFunc) protocol.DecideAnswer { appends.Add(1); return badLink(random, land) }
 			var results sync.Map
 			var wg sync.WaitGroup
-			for node := range 2 {
-				p := w.live(w.TempDir(), options("1", 0))
+			nodes := []*tf.TallyProjection{w.live(w.TempDir(), options("1", 0)), w.live(w.TempDir(), options("1", 0))} // live needs a quiet stream
+			for node, p := range nodes {
 				for c := range 8 {
 					wg.Go(func() {
 						for i := range 15 {

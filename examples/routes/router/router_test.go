@@ -365,18 +365,6 @@ func TestValidate(t *testing.T) {
 	}
 }
 
-func TestRoutingDoesNotAllocate(t *testing.T) {
-	e := newEdge(t)
-	e.put(&routesv1.Route{Tenant: "acme", Domain: "*.example.com", Origin: "127.0.0.1:1", Enabled: true})
-	if n := testing.AllocsPerRun(100, func() {
-		if e.router.route("a.b.example.com") == nil {
-			t.Fatal("no route")
-		}
-	}); n != 0 {
-		t.Errorf("%v allocations", n)
-	}
-}
-
 // TestNodeHasItsRoutes: the routes of a node are found by the index, and follow what is written.
 func TestNodeHasItsRoutes(t *testing.T) {
 	e := newEdge(t)

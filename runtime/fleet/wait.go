@@ -164,7 +164,7 @@ func (f *Fleet) WaitSince(ctx context.Context, m Mark, where ...Selector) (*Repo
 	return (&waiter{Fleet: f, where: where, report: &Report{}, many: true}).since(ctx, m)
 }
 
-// WaitCurrent is like [Fleet.WaitSince] for the last write of each key that was written since the mark, whoever made it. It
+// WaitCurrent waits like [Fleet.WaitSince] for the last write of each key that was written since the mark, whoever made it. It
 // returns [ErrSuperseded] only if one of those is overwritten during the wait.
 func (f *Fleet) WaitCurrent(ctx context.Context, m Mark, where ...Selector) (*Report, error) {
 	return (&waiter{Fleet: f, where: where, report: &Report{}, many: true, current: true}).since(ctx, m)

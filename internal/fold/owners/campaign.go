@@ -13,7 +13,7 @@ import (
 
 const leaderKey = "leader"
 
-// Campaign is elect.Campaign for a bucket. It logs the errors that it retries, one a minute.
+// Campaign runs elect.Campaign on a bucket. It logs the errors that it retries, one a minute.
 func Campaign(ctx context.Context, b Bucket, ttl time.Duration, log *slog.Logger) (*elect.Term, error) {
 	return elect.Campaign(ctx, &election{bucket: b, beats: heartbeats{of: b, create: true}, log: log}, ttl)
 }

@@ -71,47 +71,6 @@ func (f *Fold) stopped(cursor Cursor, err error) {
 	}
 }
 
-// WaitHydrated blocks until the fold has applied everything that the bucket held when its watch opened. It returns an
-// error matching [ErrStopped] if the fold stops first. If the server denies the watch a permission, WaitHydrated returns
-// that error; the fold keeps retrying, so it may be called again.
-func (f *Fold) WaitHydrated(ctx context.Context) error {
-	if err := f.follower.WaitHydrated(ctx); err != nil {
-		return fmt.Errorf("wait hydrated: %w", f.waitError(err))
-	}
-	return nil
-}
-
-// WaitApplied blocks until reads reflect every update up to rev, such as the revision that a write returned. It returns
-// an error matching [ErrStopped] if the fold stops first. An update that the fold rejected counts as applied; see
-// [Fold.Rejected]. In a projection it also waits for the rebuild of a new Version.
-//
-// Revisions start again in a re-created or rewound bucket, so a new write may be mistaken for the earlier one with the same
-// revision. That can't happen while the fold is stopped by the change, or once it has adopted the bucket.
-func (f *Fold) WaitApplied(ctx context.Context, rev Revision) (err error) {
-	if f.rebuilder.StartedOutdated() {
-		err = f.follower.WaitHydrated(ctx)
-	}
-	if err == nil {
-		err = f.follower.WaitApplied(ctx, rev.Seq())
-	}
-	if err != nil {
-		return fmt.Errorf("wait for revision %d: %w", rev.Seq(), f.waitError(err))
-	}
-	return nil
-}
-
-// waitError adds the fold's state to the error of a wait.
-func (f *Fold) waitError(err error) error {
-	if errors.Is(err, follower.ErrStopped) {
-		s := f.follower.Status()
-		return &StoppedError{Cursor: s.Cursor, Err: s.Err}
-	}
-	if hint := Hint(err); hint != "" { // a denial, which the state would repeat
-		return fmt.Errorf("%w (%s)", err, hint)
-	}
-	return fmt.Errorf("%w (%s)", err, f.Status().progress())
-}
-
 // Done returns a channel that is closed when the fold has stopped. [Fold.Err] then returns the reason.
 func (f *Fold) Done() <-chan struct{} { return f.follower.Done() }
 
@@ -119,7 +78,8 @@ func (f *Fold) Done() <-chan struct{} { return f.follower.Done() }
 // everything received.
 func (f *Fold) Err() error { return f.follower.Status().Err }
 
-// Cursor returns the committed cursor, which is what reads see.
+// Cursor returns the committed cursor. Reads see nothing after it. They may lack an earlier write whose key was written
+// again; [Fold.WaitApplied] waits for those too.
 func (f *Fold) Cursor() Cursor { return f.store.Cursor() }
 
 // Close commits the updates received so far and closes the store. If the commit takes longer than

@@ -58,7 +58,6 @@ func (t *table) runHook(ctx context.Context, batches []*follower.Batch, hydratin
 		ev.old, ev.at, ev.hydrating = h, int32(len(h.events)), hydrating
 		h.events, h.keys = append(h.events, ev), append(h.keys, u.Key)
 	}
-	ctx = context.WithValue(ctx, inHook{}, true)
 	err := h.apply(ctx, h.events)
 	if rejected := rejectionsIn(err); rejected != nil {
 		r := redelivery{hookRun: h, log: log, rejected: make([]*Rejection, n), skip: make([]bool, n)}

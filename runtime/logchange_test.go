@@ -27,7 +27,7 @@ func TestWaitAppliedAfterTheLogChanged(t *testing.T) {
 	}{
 		"stops":           {fold.Options{}, fold.ErrStopped},
 		"repair is off":   {fold.Options{Repair: fold.RepairOptions{Mode: fold.RepairOff}}, fold.ErrStopped},
-		"awaits a permit": {fold.Options{KeepRetrying: true}, context.DeadlineExceeded},
+		"awaits a permit": {fold.Options{KeepRetrying: true}, fold.ErrStopped},
 		"adopts":          {fold.Options{Repair: fold.RepairOptions{AdoptNewLog: true}}, nil},
 	} {
 		for how, change := range changes {

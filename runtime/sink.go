@@ -118,6 +118,8 @@ func (k *tableSink) RunHooks(ctx context.Context, batches []*follower.Batch) err
 			}
 		}
 	}
+	ctx, returned := withHookCall(ctx, k)
+	defer returned()
 	for _, t := range k.tables {
 		if t.hooks.apply == nil {
 			continue

@@ -43,6 +43,9 @@ type Status struct {
 	// Applied is the committed cursor, Durable the one that survives a crash.
 	Applied uint64 `json:"applied,string"`
 	Durable uint64 `json:"durable,string"`
+	// Settled is the revision up to which reads see every write, or a later value of its key. It is below Applied while the
+	// newer value of an overwritten key may still be on its way.
+	Settled uint64 `json:"settled,string"`
 	// Head is the highest revision that the bucket is known to have.
 	Head uint64 `json:"head,string"`
 	// Pending is the server's latest count of undelivered updates.
@@ -148,7 +151,7 @@ func (f *Fold) Status() Status {
 		s.Head = max(s.Head, f.rebuilder.PolledTail.Load())
 	}
 	s.Resumed, s.Closed, s.Fleet = v.Resumed, f.shut.Load(), f.fleet.Load()
-	s.Unconfirmed = v.Unconfirmed
+	s.Settled, s.Unconfirmed = v.Settled, v.Unconfirmed
 	s.Store.FreeBytes, s.Store.TotalBytes = free, total
 	s.BehindSince, s.WatchUp = v.BehindSince, v.Phase == machine.PhaseWatching
 	if c := timers.Busy(); c.Kind != "" {

@@ -155,8 +155,11 @@ func TestAWatchThatNeverCatchesUpStillCommits(t *testing.T) {
 		write(log)
 		log.Inject(kvtest.Fault{At: kvtest.PointDelivery, Times: 1 << 20, Do: write, Delay: 50 * time.Millisecond},
 			kvtest.Fault{At: kvtest.PointInfo, Times: 1 << 20, Delay: 100 * time.Millisecond})
-		if err := tb.f.WaitApplied(ctx, fold.Seq(200)); err != nil {
-			t.Fatal(err)
+		for tb.f.Cursor().Revision() < 200 {
+			if ctx.Err() != nil {
+				t.Fatalf("the cursor stays at %v", tb.f.Cursor())
+			}
+			time.Sleep(time.Second)
 		}
 	})
 }

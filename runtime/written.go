@@ -1,12 +1,15 @@
 package fold
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -16,6 +19,8 @@ const (
 	writtenTimeout  = 30 * time.Second
 	writtenFailures = 3
 )
+
+var errWriteLost = errors.New("the bucket removed it before this node received it")
 
 // WrittenError reports a write that is in the bucket, but that this node does not read. The write's revision is returned
 // with it. Err is the [*Rejection] of the value, or why the wait ended.
@@ -35,11 +40,11 @@ func (e *WrittenError) Hint() string {
 	if _, ok := errors.AsType[*Rejection](e.Err); ok {
 		return "the bucket holds the value, and other nodes may reject it too; write a valid one, or delete the row"
 	}
+	if errors.Is(e.Err, errWriteLost) {
+		return "the write has expired or was purged, or the bucket was re-created; write it again if it is still wanted"
+	}
 	return "the bucket holds the write, so don't repeat it; this node applies it when it catches up"
 }
-
-// inHook is the key that marks the context of an Apply hook.
-type inHook struct{}
 
 // closedError returns store.ErrClosed if a writer's fold has been closed. It has then no way to wait for its writes.
 func closedError(reader *atomic.Pointer[Fold]) error {
@@ -67,26 +72,70 @@ func awaitWritten(ctx context.Context, reader *atomic.Pointer[Fold], last uint64
 		if !f.o.Scope.Contains(op.Key) {
 			continue
 		}
-		if err := f.awaitKey(ctx, op.Key, last-uint64(len(ops)-1-i)); err != nil {
+		if err := f.awaitKey(ctx, &op, last-uint64(len(ops)-1-i)); err != nil {
 			return &WrittenError{Revision: Seq(last), Err: err}
 		}
 	}
 	return nil
 }
 
-// awaitKey waits for the write of key at rev, and returns its rejection if the key still has that.
-func (f *Fold) awaitKey(ctx context.Context, key string, rev uint64) error {
-	if err := f.follower.WaitAppliedOrFailing(ctx, rev, writtenFailures); err != nil {
+// awaitKey waits until reads see the write op, which has revision rev, or a later value of its key. It returns the rejection
+// that keeps them from it, if there is one.
+func (f *Fold) awaitKey(ctx context.Context, op *kv.BatchOp, rev uint64) error {
+	w := settle.Write{Revision: rev, Removes: op.Kind == kv.BatchDelete}
+	var readAt uint64 // a cursor at which the store had the write; Peek has it once that is published
+	err := f.follower.WaitFor(ctx, rev, func(s *follower.Status) (bool, error) {
+		w.Cursor, w.Settled = s.Cursor.Revision(), s.Settled
+		if readAt == 0 && w.Cursor >= rev && !s.LogChanged() {
+			row, _, err := store.RowHeader(f.store, op.Key)
+			if err != nil {
+				return false, err
+			}
+			w.Stored = row.Version.Seq()
+			if settle.IsLost(w) {
+				return false, errWriteLost
+			}
+			if settle.IsRead(w) {
+				readAt = cmp.Or(w.Stored, f.store.Cursor().Revision())
+			}
+		}
+		if readAt != 0 && w.Cursor >= readAt {
+			return true, nil
+		}
+		if s.Failures >= writtenFailures {
+			return false, s.FlushErr
+		}
+		return false, nil
+	})
+	if err != nil {
 		return f.waitError(err)
 	}
-	var v store.Value
-	found, err := f.store.Get(store.AppendKey(nil, store.SpaceRejected, key), &v)
-	if err != nil || !found {
+	return f.rejectionHiding(op.Key, w)
+}
+
+// rejectionHiding returns the rejection of a write of key. It returns that of a later value if reads get neither of the two.
+func (f *Fold) rejectionHiding(key string, w settle.Write) error {
+	var why, accepted store.Value
+	defer why.Release()
+	defer accepted.Release()
+	if found, err := f.store.Get(store.AppendKey(nil, store.SpaceRejected, key), &why); err != nil || !found {
 		return err
 	}
-	defer v.Release()
-	rej, err := parseRejection(v.Bytes)
-	if err == nil && rej.Revision == rev {
+	rej, err := parseRejection(why.Bytes)
+	if err != nil {
+		return err
+	}
+	if rej.Revision == w.Revision {
+		return rej
+	}
+	switch found, err := f.store.Get(store.AppendKey(nil, store.SpaceAccepted, key), &accepted); {
+	case err != nil, !found && w.Removes:
+		return err
+	case !found:
+		return rej
+	}
+	row, err := store.ParseRecord(accepted.Bytes)
+	if err == nil && row.Version.Seq() < w.Revision {
 		return rej
 	}
 	return err

@@ -53,6 +53,8 @@ type LogInfo struct {
 	// the other log has sent a message or a heartbeat in the last few seconds.
 	Mirror, Connected bool
 	Lag               uint64
+	// Batches is true if the log may hold atomic batches.
+	Batches bool
 	// Bytes is the size of the messages on the server. MaxBytes and MaxMessages are the limits at which the log
 	// discards its oldest messages, 0 for no limit. Both are 0 if it may discard messages for another reason, or if
 	// that is unknown.
@@ -123,6 +125,9 @@ type Delivery struct {
 	// Behind is true if delivery was interrupted for a while before these updates. A scoped watch cannot detect
 	// messages that were written and removed in that time.
 	Behind bool
+	// KeptUp is true if the watch had no lag to speak of when it skipped the revisions before these updates. Those were then
+	// overwritten, so they are no reason for an audit.
+	KeptUp bool
 	// Skipped is true under GapReported if messages up to Frontier may have been evicted before their delivery.
 	Skipped bool
 	// Stood is the watermark of Frontier. An idle watch delivers it periodically, without updates.

@@ -29,7 +29,7 @@ type inflow struct {
 	cutAt  time.Time
 	behind bool // updates follow an interruption
 
-	drained      uint64         // for kv.Delivery, until the buffers are swapped
+	drain        drainState
 	position     jsapi.Position // from the last heartbeat
 	messageReady bool           // a position request found a message ready for delivery
 	probing      bool           // a probe is running
@@ -104,6 +104,7 @@ func (w *watch) pullLocked() {
 	if err != nil {
 		w.loseLocked("pull", err)
 	}
+	w.requestDrainedLocked()
 }
 
 // statusLocked handles a heartbeat, the end of a request, or the end of the consumer.
@@ -119,6 +120,7 @@ func (w *watch) statusLocked(m *nats.Msg) {
 	case m.Subject == w.inbox+positionReply:
 		w.in.messageReady = code == jsapi.StatusConflict
 	case m.Subject == w.inbox+drainedReply:
+		w.drainedEndedLocked(code)
 	default:
 		w.endSnapshotLocked()
 		w.pullLocked()
@@ -132,9 +134,7 @@ func (w *watch) heartbeatLocked(m *nats.Msg) {
 		w.loseLocked(err.Error(), nil)
 		return
 	}
-	if m.Subject == w.inbox+drainedReply {
-		w.drainedLocked(p)
-	}
+	w.drainedLocked(p)
 	if p.Scanned > w.in.position.Scanned {
 		w.in.position = p
 		notify(w.positionMoved)

@@ -21,7 +21,7 @@ type outflow struct {
 	end      mark   // inflow.last when the buffers were swapped
 	behind   bool   // updates, or the frontier after them, follow an interruption
 	skipped  bool   // updates, or the frontier after them, may follow an eviction
-	emptyAt  uint64 // inflow.drained, until it is reported
+	emptyAt  uint64 // drainState.at, until it is reported
 	returned mark   // Next has returned every update up to here
 	reported mark   // the frontier, pending count and watermark of the last delivery
 	timer    *time.Timer
@@ -85,8 +85,8 @@ func (w *watch) swapLocked() {
 		o.updates, in.updates = nil, nil
 	}
 	o.at, o.end, o.behind, o.skipped = 0, in.last, in.behind, false
-	o.emptyAt = in.drained
-	in.bytes, in.behind, in.drained = 0, false, 0
+	o.emptyAt = in.drain.at
+	in.bytes, in.behind, in.drain.at = 0, false, 0
 	if in.paused { // pulling had stopped for a slow reader
 		in.activity++
 		in.cutAt = time.Now()

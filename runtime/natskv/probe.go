@@ -118,12 +118,16 @@ func (w *watch) probeInterval() time.Duration {
 func (w *watch) offer(info *jetstream.StreamInfo) {
 	if info.Created.UnixNano() == w.createdNano {
 		w.noteSettings(info)
-		head := &mark{rev: info.State.LastSeq, nano: nanos(info.TimeStamp)}
-		for old := w.offered.Load(); (old == nil || old.rev <= head.rev) && !w.offered.CompareAndSwap(old, head); {
-			old = w.offered.Load() // of concurrent offers the highest stays, since its caller may wait for it
-		}
-		w.signal()
+		w.offerHead(&mark{rev: info.State.LastSeq, nano: nanos(info.TimeStamp)})
 	}
+}
+
+// offerHead passes the reader a revision that the log has reached.
+func (w *watch) offerHead(head *mark) {
+	for old := w.offered.Load(); (old == nil || old.rev <= head.rev) && !w.offered.CompareAndSwap(old, head); {
+		old = w.offered.Load() // of concurrent offers the highest stays, since its caller may wait for it
+	}
+	w.signal()
 }
 
 // takeOffer makes the offered head the watch's goal. It waits for a goal that is not reached yet, so that goals can't

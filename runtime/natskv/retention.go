@@ -43,6 +43,7 @@ func (b *Bucket) logInfo(info *jetstream.StreamInfo) kv.LogInfo {
 		Mirror:    info.Config.Mirror != nil,
 		Connected: mirror.Active >= 0 && mirror.Active < originSilence,
 		Lag:       mirror.Lag,
+		Batches:   info.Config.AllowAtomicPublish || info.Config.Mirror != nil,
 		Bucket:    b.name,
 		Created:   info.Created,
 		First:     info.State.FirstSeq,

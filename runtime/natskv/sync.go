@@ -5,21 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
-	"time"
 
 	"github.com/nats-io/nats.go"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
 const (
-	// drainedReply is the last token of the reply subject of requestDrained.
-	drainedReply   = ".drained"
-	drainedExpires = 10 * time.Millisecond
 	// lookaheadReads limits the concurrent requests of HasAfter.
 	lookaheadReads = 64
 )
@@ -74,7 +69,7 @@ func (w *watch) HasAfter(ctx context.Context, rev uint64) (found bool, err error
 		}
 	}
 	if found {
-		w.requestDrained()
+		w.AskDrained(0)
 	}
 	return found, nil
 }
@@ -97,24 +92,4 @@ func (w *watch) storedAfter(ctx context.Context, rev uint64) (bool, error) {
 	}
 	err := g.Wait()
 	return found.Load(), err
-}
-
-// requestDrained asks for a heartbeat as soon as the consumer has nothing to deliver. The request has room for one byte, so
-// it never takes a message. It ends unanswered if two are ready.
-func (w *watch) requestDrained() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if !w.in.snapshot.active() { // whose request must be the only one
-		body := fmt.Appendf(nil, `{"batch":1,"max_bytes":1,"expires":%d,"idle_heartbeat":1}`, drainedExpires)
-		_ = w.b.api.nc.PublishRequest(w.nextSubject, w.inbox+drainedReply, body) // like a lost one, it is sent again
-	}
-}
-
-// drainedLocked handles an answer to requestDrained. The server sends heartbeats when the consumer has read to the end of the
-// stream, and also when a bulk request or a request for the consumer's info arrives. The pending count rules those out.
-func (w *watch) drainedLocked(p jsapi.Position) {
-	if w.in.last.pending == 0 && !w.puller.Waiting() && !w.in.snapshot.active() {
-		w.in.drained = p.Scanned
-		w.signal()
-	}
 }

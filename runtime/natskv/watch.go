@@ -199,7 +199,7 @@ func (w *watch) onConnection(s nats.Status) {
 		w.in.activity++
 		w.endSnapshotLocked()
 		w.puller.Reset()
-		w.in.cutAt = time.Now()
+		w.in.cutAt, w.in.drain.open = time.Now(), false
 		w.pullLocked()
 		w.plan.probedAt = time.Time{}
 		w.plan.received = unprobed

@@ -14,7 +14,7 @@ type SyncSeen struct {
 	// round began.
 	Head    uint64
 	SameLog bool
-	// CursorThen is the fold's cursor when the round began, and Cursor the present one.
+	// CursorThen is the fold's cursor when the round began. Cursor is the revision up to which its reads are now complete.
 	CursorThen, Cursor uint64
 	// SameWatch means that the watch is still open.
 	SameWatch bool

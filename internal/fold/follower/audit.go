@@ -104,7 +104,7 @@ func (f *Follower) startAudit(e machine.Audit) {
 	a.stop = cancel
 	auditor := f.newRepairer(a.id)
 	q := repair.AuditRequest{
-		Cursor: e.Committed, Known: f.log.getIdentity(), Owed: e.PendingAudit, WaitApplied: f.WaitApplied,
+		Cursor: e.Committed, Known: f.log.getIdentity(), Owed: e.PendingAudit, WaitApplied: f.waitCursor,
 		Fits: f.cfg.Fits, Tables: f.cfg.Tables, MarkUpTo: a.marks, DeletesSince: f.deletes.since.Load,
 	}
 	f.wg.Go(func() {

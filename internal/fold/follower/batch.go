@@ -19,6 +19,7 @@ type Batch struct {
 	// Arrival is set unless the batch is injected.
 	Arrival protocol.Arrival
 
+	settled  uint64     // the settled revision once it is committed, or 0
 	listed   bool       // it is part of a re-list
 	reserved kv.Sample  // the last message of a reserved key, which Updates omits
 	injected *injection // nil for a batch from the watch

@@ -136,10 +136,22 @@ func (f *Follower) noteCommit(flush machine.Flush) {
 	}
 }
 
+// settledAt returns the settled revision once the flush in progress is committed with a cursor.
+func (f *Follower) settledAt(cursor kv.Cursor) uint64 {
+	if f.cfg.Deriver != nil { // a stream overwrites nothing
+		return cursor.Revision()
+	}
+	settled := f.draft.Settled
+	for _, b := range f.flush.batches {
+		settled = max(settled, b.settled)
+	}
+	return min(settled, cursor.Revision())
+}
+
 // flushCommitted reports a committed flush and recycles its batches.
 func (f *Follower) flushCommitted(c machine.Committed) {
 	w := &f.flush
-	f.draft.flushed = max(f.draft.flushed, w.lastID)
+	f.draft.flushed, f.draft.Settled = max(f.draft.flushed, w.lastID), f.settledAt(c.Flush.Cursor)
 	f.cfg.Handler.Publish(w.batches)
 	if f.cfg.Store == nil {
 		f.log.sample(w.batches)

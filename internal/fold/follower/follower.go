@@ -57,7 +57,9 @@ type Follower struct {
 	audits    auditState
 	loadErr   error  // of reading the store in New
 	loadTo    uint64 // the revision at which the store's first load ends
-	hydrated  bool   // the machine has caught up, and the rows that expired meanwhile are gone
+	goal      uint64 // the settled revision at which the latest watch has caught up
+	loaded    bool   // the machine has caught up once, and the rows that expired meanwhile are gone
+	hydrated  bool   // the fold was loaded, and had settled at its goal
 	abandoned string // the consumer of the store's last process, until a watch has opened
 
 	unmarkedTo uint64 // see store.MetaUnmarked
@@ -72,6 +74,7 @@ type event struct {
 
 	report   *repair.Report  // of a repair or an audit that has ended
 	refusal  error           // without an input: see awaitRemedy
+	permit   repair.Permit   // with a refusal: the one that the repair had
 	queuedAt uint64          // without an input or a refusal: the log's head, when the fold begins to wait for its turn
 	outcome  *repair.Outcome // with a Repaired that has no error
 	from     injector        // with Injected
@@ -93,7 +96,7 @@ func New(cfg Config) *Follower {
 		done:       make(chan struct{}),
 		work:       make(chan func() machine.Input, 1),
 		workerDone: make(chan struct{}),
-		draft:      Status{Phase: machine.PhaseOpening, Since: time.Now(), Cursor: cfg.Resume},
+		draft:      Status{Phase: machine.PhaseOpening, Since: time.Now(), Cursor: cfg.Resume, Settled: cfg.Resume.Revision()},
 		sweeper:    newSweeper(&cfg),
 		batches:    map[uint64]*Batch{},
 		turns:      turnsOf(&cfg),
@@ -231,7 +234,7 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 		if ev.refusal != nil {
 			f.refused(ev)
 		} else if ev.swept {
-			f.becomeHydrated()
+			f.becomeLoaded()
 		} else { // a watch did open, so earlier failures are over
 			f.clearRefusal()
 			f.draft.WatchErr, f.draft.Head = nil, max(f.draft.Head, ev.queuedAt)
@@ -286,8 +289,12 @@ func (f *Follower) opened(ow *openWatch) {
 		f.draft.Head = 0 // the log may have been replaced
 	}
 	f.draft.Head = max(f.draft.Head, info.Last)
-	if f.loading(f.m.Committed()) {
+	if f.loading(f.m.Committed(), f.draft.Settled) {
 		f.loadTo = info.Last
+	}
+	f.goal = 0
+	if ow.whole != nil {
+		f.goal = ow.whole.Goal()
 	}
 	if fn := f.cfg.Events.WatchOpened; fn != nil {
 		fn(ow.after, info)
@@ -329,10 +336,11 @@ func (f *Follower) do(e machine.Effect) {
 		if f.m.TakingOver() {
 			f.adoptIdentity()
 		}
-		f.flush.want, f.flush.reloads = f.recordsAt(e.Flush.Cursor), f.reloads()
+		f.flush.want, f.flush.reloads = f.recordsAt(e.Flush.Cursor, f.settledAt(e.Flush.Cursor)), f.reloads()
 		f.work <- func() machine.Input { return f.applyStore(e.Flush) }
 	case machine.Committed:
 		f.flushCommitted(e)
+		f.checkHydrated()
 	case machine.CaughtUp:
 		f.caughtUp(e)
 	case machine.Arm:
@@ -350,7 +358,7 @@ func (f *Follower) caughtUp(e machine.CaughtUp) {
 	}
 	f.removePermit()
 	if f.sweeper == nil || !f.startSweeping(e.Cursor) {
-		f.becomeHydrated()
+		f.becomeLoaded()
 	}
 	if f.unmarkedTo != 0 {
 		f.wg.Go(f.askAudit)
@@ -363,8 +371,14 @@ func (f *Follower) caughtUp(e machine.CaughtUp) {
 	}
 }
 
-func (f *Follower) becomeHydrated() {
-	if f.hydrated {
+func (f *Follower) becomeLoaded() {
+	f.loaded = true
+	f.checkHydrated()
+}
+
+// checkHydrated makes the fold hydrated if it has become so.
+func (f *Follower) checkHydrated() {
+	if f.hydrated || !f.loaded || f.draft.Settled < f.goal {
 		return
 	}
 	cursor := f.m.Committed()

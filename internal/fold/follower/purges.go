@@ -164,7 +164,7 @@ func (d *purgeDetector) slotReached() bool {
 func (f *Follower) waitCaughtUp(revision uint64) error {
 	ctx, cancel := context.WithTimeout(f.ctx, purgePoll)
 	defer cancel()
-	return f.WaitApplied(ctx, revision)
+	return f.waitCursor(ctx, revision)
 }
 
 func (d *purgeDetector) noteAgeLimit(limit int64) {

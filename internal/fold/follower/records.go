@@ -1,7 +1,6 @@
 package follower
 
 import (
-	"cmp"
 	"fmt"
 	"strconv"
 
@@ -10,15 +9,17 @@ import (
 )
 
 const (
-	// metaLoading holds the revision at which the store's first load ends, in decimal, while the cursor is below it.
+	// metaLoading holds the revision at which the store's first load ends, in decimal, until it has.
 	metaLoading = "loading"
+	// metaSettled holds the settled revision, in decimal, while that is below the cursor.
+	metaSettled = "settled"
 	// metaMirrored holds Config.MirroredID once those tables have no stale row from earlier, and the TTLs of all rows are recorded.
 	// It ends with the cursor, so it is void after a run of a version that does not record TTLs.
 	metaMirrored = "mirrored"
 )
 
 // recordNames are the store's meta records that follow from the follower's state.
-var recordNames = [...]string{store.MetaMirror, metaMirrored, metaLoading, store.MetaUnmarked}
+var recordNames = [...]string{store.MetaMirror, metaMirrored, metaLoading, store.MetaUnmarked, metaSettled}
 
 // records holds their values in that order. "" is none.
 type records [len(recordNames)]string
@@ -43,8 +44,11 @@ func (f *Follower) load() (err error) {
 		}
 		f.flush.stored[i], stored[name] = string(value), string(value)
 	}
-	for name, revision := range map[string]*uint64{metaLoading: &f.loadTo, store.MetaUnmarked: &f.unmarkedTo} {
-		if *revision, err = strconv.ParseUint(cmp.Or(stored[name], "0"), 10, 64); err != nil {
+	for name, revision := range map[string]*uint64{metaLoading: &f.loadTo, store.MetaUnmarked: &f.unmarkedTo, metaSettled: &f.draft.Settled} {
+		if stored[name] == "" {
+			continue
+		}
+		if *revision, err = strconv.ParseUint(stored[name], 10, 64); err != nil {
 			return fmt.Errorf("%w: record %q: %w", store.ErrCorrupt, name, err)
 		}
 	}
@@ -57,20 +61,24 @@ func (f *Follower) load() (err error) {
 		return err
 	}
 	cursor := s.Cursor()
+	if stored[metaSettled] == "" || f.draft.Settled > cursor.Revision() {
+		f.draft.Settled = cursor.Revision()
+	}
 	if f.draft.PendingAudit = f.flush.pendingAudit; stored[store.MetaMirror] != "" && !f.cfg.Tables.Mirror && cursor.SeenEvicting {
 		// As a mirror it dropped or skipped what a table now keeps.
 		f.draft.PendingAudit = f.draft.PendingAudit.Add(kv.AuditListing, cursor.Revision())
 	}
-	f.draft.Resumed = !f.loading(cursor) || cursor.IsNone() && wasEmpty(s)
+	f.goal = f.loadTo
+	f.draft.Resumed = !f.loading(cursor, f.draft.Settled) || cursor.IsNone() && wasEmpty(s)
 	f.mirrorAudited.Store(cursor.IsNone() || stored[metaMirrored] == f.mirroredAt(cursor))
 	f.deletes.since.Store(cursor.Revision())
 	f.abandoned = lastConsumer(s)
 	return f.notes.load(s)
 }
 
-// loading reports whether a store at cursor lacks part of what the log held at its first load.
-func (f *Follower) loading(cursor kv.Cursor) bool {
-	return cursor.IsNone() || cursor.Revision() < f.loadTo
+// loading reports whether a store at a cursor and a settled revision lacks part of what the log held at its first load.
+func (f *Follower) loading(cursor kv.Cursor, settled uint64) bool {
+	return cursor.IsNone() || cursor.Revision() < f.loadTo || settled < min(f.loadTo, f.goal)
 }
 
 func (f *Follower) mirroredAt(cursor kv.Cursor) string {
@@ -80,22 +88,25 @@ func (f *Follower) mirroredAt(cursor kv.Cursor) string {
 	return f.cfg.MirroredID + "\n" + strconv.FormatUint(cursor.Revision(), 10)
 }
 
-// recordsAt returns the records to commit with a cursor.
-func (f *Follower) recordsAt(cursor kv.Cursor) records {
-	var mirror, mirrored, loading, unmarked string
+// recordsAt returns the records to commit with a cursor and a settled revision.
+func (f *Follower) recordsAt(cursor kv.Cursor, settled uint64) records {
+	var mirror, mirrored, loading, unmarked, unsettled string
 	if f.cfg.Tables.Mirror {
 		mirror = "1"
 	}
 	if f.mirrorAudited.Load() {
 		mirrored = f.mirroredAt(cursor)
 	}
-	if !cursor.IsNone() && f.loading(cursor) {
+	if !cursor.IsNone() && f.loading(cursor, settled) {
 		loading = strconv.FormatUint(f.loadTo, 10)
 	}
 	if f.unmarkedTo != 0 {
 		unmarked = strconv.FormatUint(f.unmarkedTo, 10)
 	}
-	return records{mirror, mirrored, loading, unmarked}
+	if settled < cursor.Revision() {
+		unsettled = strconv.FormatUint(settled, 10)
+	}
+	return records{mirror, mirrored, loading, unmarked, unsettled}
 }
 
 // commitRecords stores the records without waiting for an update. If the watch ends first, the next commit stores them.

@@ -35,7 +35,7 @@ func (f *Follower) permit() repair.Permit {
 // awaitRemedy reports a refusal, and ends the repair once another attempt may succeed. tried is the permit that the
 // refused attempt had, and refusals the number of those before it.
 func (f *Follower) awaitRemedy(err error, report *repair.Report, tried repair.Permit, refusals int) {
-	f.post(event{refusal: err, report: report})
+	f.post(event{refusal: err, report: report, permit: tried})
 	var again <-chan time.Time
 	if e, ok := errors.AsType[*repair.RefusedError](err); ok && e.Plan == protocol.PlanRestore {
 		again = time.After(backoff.Double(time.Second, refusals, maxRestorePause))
@@ -64,7 +64,7 @@ func (f *Follower) refused(ev event) {
 		f.logReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone, "repair", ev.refusal)
 		f.cfg.Logger.Error("fold: stopped", "cursor", f.draft.Cursor.String(), "err", ev.refusal, "hint", hintOf(ev.refusal))
 	}
-	f.draft.Err = ev.refusal
+	f.draft.Err, f.draft.refusedPermit = ev.refusal, ev.permit
 	f.draft.noteLogChange(ev.refusal)
 }
 

@@ -184,7 +184,7 @@ func (f *Follower) repaired(in machine.Repaired, ev event) machine.Input {
 
 // noteOutcome keeps the parts of a repair's outcome that the machine does not see.
 func (f *Follower) noteOutcome(out *repair.Outcome, report *repair.Report) {
-	if f.loading(f.repairs.startedAt) {
+	if f.loading(f.repairs.startedAt, f.draft.Settled) {
 		f.loadTo = report.Last
 	}
 	if hadWork(report) { // it has removed or marked the fold's own rows
@@ -251,7 +251,7 @@ func (f *Follower) superseded(from injector) error {
 func (f *Follower) adoptIdentity() {
 	if f.repairs.identity != nil {
 		f.log.setIdentity(*f.repairs.identity)
-		f.draft.Head = 0 // it may be another log's
+		f.draft.Head, f.draft.Settled = 0, 0 // they may be another log's
 		f.repairs.identity, f.lostAt, f.watermark = nil, time.Time{}, kv.Watermark{}
 	}
 }

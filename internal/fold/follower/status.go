@@ -1,12 +1,11 @@
 package follower
 
 import (
-	"cmp"
-	"context"
 	"errors"
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/whole"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -24,6 +23,8 @@ type Status struct {
 	// Cursor is the committed cursor, and LastApply when it last changed.
 	Cursor    kv.Cursor
 	LastApply time.Time
+	// Settled is the revision up to which the committed rows show every write, or a later value of its key.
+	Settled uint64
 	// Head is the log's highest known revision, and Pending the server's latest count of undelivered updates.
 	Head, Pending uint64
 	// BehindSince is when the oldest revision after Cursor became known, or zero.
@@ -45,8 +46,10 @@ type Status struct {
 	// Resumable means that Err is a refused repair, and that the loop still runs.
 	Resumable bool
 
-	watch   *reading // of the open watch, or nil
-	flushed uint64   // ID of the last committed batch
+	watch         *reading      // of the open watch, or nil
+	whole         *whole.Watch  // that watch, unless it is of a stream
+	refusedPermit repair.Permit // the one that the refused repair had, while Resumable
+	flushed       uint64        // ID of the last committed batch
 	// denied is the latest watch error that was a denial. Each has its own address.
 	denied *error
 	// logChanged means that Cursor is a revision of a log that was replaced or rewound. It lasts until a watch opens.
@@ -88,8 +91,9 @@ func (f *Follower) updateStatus() {
 	if s.Resumable = s.Err != nil; s.Resumable {
 		s.Phase = machine.PhaseStopped
 	}
-	if s.watch = nil; f.watch != nil {
-		s.watch = f.watch.reading
+	s.watch, s.whole = nil, nil
+	if f.watch != nil {
+		s.watch, s.whole = f.watch.reading, f.watch.whole
 	}
 	s.PendingAudit, s.Unproven = f.m.PendingAudit()
 	s.Unconfirmed = uint64(f.notes.unconfirmed.Load())
@@ -110,8 +114,9 @@ func (p *published) set(s Status) {
 	if s.Cursor != old.Cursor {
 		s.LastApply = time.Now()
 	}
-	if p.advanced != nil && (s.Cursor != old.Cursor || s.Hydrated != old.Hydrated || s.flushed != old.flushed ||
-		s.denied != old.denied || s.logChanged != old.logChanged || s.watch != old.watch || s.Failures != old.Failures || s.Resumable != old.Resumable) {
+	if p.advanced != nil && (s.Cursor != old.Cursor || s.Settled != old.Settled || s.Hydrated != old.Hydrated || s.flushed != old.flushed ||
+		s.denied != old.denied || s.logChanged != old.logChanged || s.watch != old.watch || s.Failures != old.Failures ||
+		s.Resumable != old.Resumable || s.refusedPermit != old.refusedPermit) {
 		close(p.advanced)
 		p.advanced = nil
 	}
@@ -131,71 +136,12 @@ func (p *published) check(reached func(*Status) bool) <-chan struct{} {
 	return p.advanced
 }
 
-// ErrStopped ends a wait for something that the follower did not reach before it stopped.
-var ErrStopped = errors.New("follower stopped")
-
-// wait blocks until reached is true, which may depend on Cursor, Hydrated and the unexported fields only.
-func (f *Follower) wait(ctx context.Context, reached func(*Status) bool) error {
-	for {
-		advanced := f.published.check(reached)
-		if advanced == nil {
-			return nil
-		}
-		select {
-		case <-advanced:
-		case <-f.done:
-			if f.published.check(reached) != nil {
-				return ErrStopped
-			}
-		case <-ctx.Done():
-			return ctx.Err()
-		}
+// next returns the status, and a channel that is closed when a wait may be over.
+func (p *published) next() (Status, <-chan struct{}) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.advanced == nil {
+		p.advanced = make(chan struct{})
 	}
-}
-
-// WaitHydrated blocks until Status.Hydrated is true. It fails with ErrStopped, the error of ctx, or the next denial of a
-// watch. An earlier denial does not count, since the permission may have been granted.
-func (f *Follower) WaitHydrated(ctx context.Context) error {
-	earlier := f.Status().denied
-	err := f.wait(ctx, func(s *Status) bool { return s.Hydrated || s.denied != earlier })
-	if s := f.Status(); err == nil && !s.Hydrated && s.denied != earlier {
-		return *s.denied
-	}
-	return err
-}
-
-// WaitApplied blocks until the committed cursor has reached rev. After a log change is noticed, it also waits for the next
-// watch to open. It fails with ErrStopped or the error of ctx.
-func (f *Follower) WaitApplied(ctx context.Context, rev uint64) error {
-	return f.wait(ctx, func(s *Status) bool { return s.Cursor.Revision() >= rev && !s.logChanged })
-}
-
-// Drain flushes what was received and waits for the commit. It gives up when ctx or the loop ends, or at the watchdog's
-// limit.
-func (f *Follower) Drain(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, f.cfg.Watchdog.Worker.limit)
-	defer cancel()
-	stop := context.AfterFunc(f.ctx, cancel)
-	defer stop()
-	last := f.lastID.Load()
-	select {
-	case f.inbox <- event{in: machine.Drain{}}:
-		_ = f.wait(ctx, func(s *Status) bool { return s.flushed >= last })
-	case <-ctx.Done():
-	}
-}
-
-// WaitAppliedOrFailing is WaitApplied, but also returns the error of a follower that waits for an operator, or whose batch
-// has failed this many times in a row.
-func (f *Follower) WaitAppliedOrFailing(ctx context.Context, rev uint64, failures int) (failing error) {
-	err := f.wait(ctx, func(s *Status) bool {
-		if s.Cursor.Revision() >= rev && !s.logChanged {
-			return true
-		}
-		if failing = s.Err; failing == nil && s.Failures >= failures {
-			failing = s.FlushErr
-		}
-		return failing != nil
-	})
-	return cmp.Or(err, failing)
+	return p.status, p.advanced
 }

@@ -156,7 +156,7 @@ func (f *Follower) sweep(ow *openWatch, r *reading) error {
 	}
 	for readings := 1; ; readings++ {
 		wait, cancel := context.WithTimeout(ow.ctx, sweepWait)
-		err := f.WaitApplied(wait, r.info.Last)
+		err := f.waitCursor(wait, r.info.Last)
 		if cancel(); err != nil {
 			return err
 		}

@@ -32,19 +32,16 @@ type syncRound struct {
 	err    error
 }
 
-// Sync blocks until the committed cursor covers every write that was acknowledged before the call. It fails with
-// ErrStopped, the error of ctx, or that of reading the head.
+// Sync blocks until the settled revision covers every write that was acknowledged before the call. It fails like
+// WaitSettled, with the next denial of a watch, or with the error of reading the head.
 func (f *Follower) Sync(ctx context.Context) error {
 	log, ok := f.cfg.Watcher.(kv.Syncer)
 	if !ok {
 		return &kv.UnsupportedError{Op: "read the head", Setting: "kv.Syncer", Detail: fmt.Sprintf("a %T does not implement it", f.cfg.Watcher),
 			Advice: "use a bucket of package natskv or kvtest, or pass Head on to one"}
 	}
-	if err := f.WaitHydrated(ctx); err != nil {
-		return err
-	}
 	for {
-		if err := f.wait(ctx, func(s *Status) bool { return s.watch != nil }); err != nil {
+		if err := f.waitWatching(ctx); err != nil {
 			return err
 		}
 		r, begun := f.joinRound(log)
@@ -60,9 +57,9 @@ func (f *Follower) Sync(ctx context.Context) error {
 			return r.err
 		}
 		var step protocol.SyncStep
-		err := f.wait(ctx, func(s *Status) bool {
+		err := f.WaitFor(ctx, r.head.Last, func(s *Status) (bool, error) {
 			step = protocol.NextSyncStep(r.seen(begun, s))
-			return step != protocol.SyncWait
+			return step != protocol.SyncWait, nil
 		})
 		if err != nil || step == protocol.SyncDone {
 			return err
@@ -70,11 +67,22 @@ func (f *Follower) Sync(ctx context.Context) error {
 	}
 }
 
+// waitWatching blocks until the follower is hydrated and has a watch.
+func (f *Follower) waitWatching(ctx context.Context) error {
+	earlier := f.Status().denied
+	return f.WaitFor(ctx, 0, func(s *Status) (bool, error) {
+		if !s.Hydrated && s.denied != earlier {
+			return false, *s.denied
+		}
+		return s.Hydrated && s.watch != nil, nil
+	})
+}
+
 func (r *syncRound) seen(begun uint64, s *Status) protocol.SyncSeen {
 	same := r.watch != nil && r.watch == s.watch
 	return protocol.SyncSeen{
 		Round: r.number, Begun: begun, Head: r.head.Last, SameLog: same && r.head.Created.Equal(r.watch.info.Created),
-		CursorThen: r.cursor, Cursor: s.Cursor.Revision(), SameWatch: same,
+		CursorThen: r.cursor, Cursor: s.Settled, SameWatch: same,
 	}
 }
 

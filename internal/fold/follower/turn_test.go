@@ -199,7 +199,7 @@ func TestRunningFoldsAndExpiringCursorsDoNotWait(t *testing.T) {
 		for i := range turns.MinBacklog {
 			last = l.Set(fmt.Sprint("k.", i), "v")
 		}
-		if err := f.WaitApplied(t.Context(), last); err != nil || time.Since(began) >= time.Second {
+		if err := f.WaitSettled(t.Context(), last); err != nil || time.Since(began) >= time.Second {
 			t.Errorf("a lost watch is back after %v: %v", time.Since(began), err)
 		}
 		l.SetLimits(kvtest.Limits{MaxAge: time.Hour})

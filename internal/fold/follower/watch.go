@@ -26,11 +26,13 @@ type openWatch struct {
 	cancel   context.CancelFunc
 	skipped  atomic.Uint64 // gaps.skipped, for the sweep
 	turn     *turns.Turn   // held until the fold has caught up; may be nil
+	whole    *whole.Watch  // nil for a stream, which overwrites nothing
 
 	// Owned by the receiver.
 	w            kv.Watch
 	err          error  // why the watch ended; reported at the next request
 	reported     uint64 // the highest revision reported to the machine
+	settled      uint64 // the settled revision that was reported last
 	watermark    kv.Watermark
 	order        orderFilter
 	gaps         gapDetector
@@ -52,7 +54,7 @@ func (f *Follower) open(e machine.OpenWatch) {
 		req.After = kv.Cursor{}
 	}
 	loading := req.After.IsNone() && !f.hydrated
-	listed, adopted, queue := f.repairs.listed, f.repairs.adopted, f.turns
+	listed, adopted, queue, settled := f.repairs.listed, f.repairs.adopted, f.turns, f.draft.Settled
 	// The store does not record that its pending audit was urgent.
 	inherited := f.draft.PendingAudit.Why&kv.AuditMarkers != 0 && e.After.SeenEvicting && f.audits.ended.IsZero()
 	f.wg.Go(func() {
@@ -63,7 +65,14 @@ func (f *Follower) open(e machine.OpenWatch) {
 		}
 		info := w.Info()
 		saveConsumer(f.cfg.Store, info.Consumer)
-		ow := &openWatch{w: whole.New(w, f.cfg.Watcher, req.After, loading, f.cfg.Logger), reading: &reading{info, time.Now(), req.After.Revision()}, after: e.After, reported: req.After.Revision(), requests: make(chan machine.Receive, 1), turn: turn}
+		ow := &openWatch{
+			w: w, reading: &reading{info, time.Now(), req.After.Revision()}, after: e.After, reported: req.After.Revision(),
+			settled: settled, requests: make(chan machine.Receive, 1), turn: turn,
+		}
+		if f.cfg.Deriver == nil {
+			ow.whole = whole.New(w, f.cfg.Watcher, req.After, loading, f.cfg.Logger)
+			ow.w = ow.whole
+		}
 		ow.ctx, ow.cancel = context.WithCancel(f.ctx)
 		ow.order.after = req.After.Revision()
 		ow.gaps, ow.arrivals = newGapDetector(req, info, f.log.markerRules), newArrivals(req, info)
@@ -135,26 +144,35 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 	}
 	batch := f.pool.get()
 	var s machine.Batch
-	for {
+	ready := ow.settledMore() // as when the watch has opened at the head
+	if ready {
+		f.parse(batch, 0)
+	}
+	for !ready {
 		d, err := ow.w.Next(ctx, kv.Delivery{Updates: batch.Updates}, r.Max-s.Updates, r.MaxBytes-s.Bytes)
 		if ow.err = err; err != nil {
 			break
 		}
 		f.addDelivery(ow, batch, &s, &d)
-		news := s.Updates > 0 || s.Frontier > ow.reported || s.AuditReasons&kv.AuditIdentity != 0
+		news := s.Updates > 0 || s.Frontier > ow.reported || s.AuditReasons&kv.AuditIdentity != 0 || ow.settledMore()
 		gathering := r.Gather && d.Pending > 0 && s.Updates < r.Max && s.Bytes < r.MaxBytes
-		if news && !gathering {
-			break
-		}
+		ready = news && !gathering
 	}
 	if ow.err != nil && s.Updates == 0 && s.Frontier == 0 && s.AuditReasons == 0 {
 		return ow.ended()
 	}
 	ow.reported = max(ow.reported, s.High.Seq(), s.Frontier)
+	if ow.whole != nil {
+		ow.settled = max(ow.settled, ow.whole.Settled())
+	}
+	batch.settled = ow.settled
 	ev := event{in: machine.Received{Batch: s}, batch: batch, urgent: ow.urgent, lost: ow.lost}
 	ow.urgent, ow.lost = false, false
 	return ev
 }
+
+// settledMore reports whether the settled revision has risen since it was reported.
+func (ow *openWatch) settledMore() bool { return ow.whole != nil && ow.whole.Settled() > ow.settled }
 
 func (ow *openWatch) ended() event {
 	return event{in: machine.WatchEnded{End: endOf(ow.err), Err: ow.err}, watermark: ow.watermark}

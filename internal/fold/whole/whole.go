@@ -1,15 +1,16 @@
-// Package whole holds back the updates of a watch until they show no atomic batch in part. protocol.Whole decides when that
-// is. A watch that ends drops what it holds, so the next one receives it again.
+// Package whole holds back the updates of a watch until they show no atomic batch in part, and finds the revision up to which
+// they are settled. protocol.Whole and package settle decide both. A watch that ends drops what it holds, so the next one
+// receives it again.
 package whole
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"slices"
+	"sync/atomic"
 	"time"
 
-	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -21,30 +22,42 @@ const (
 	// Both must pass, so that waiting for a server that is away never counts as catching up.
 	maxHold    = 5 * time.Second
 	maxAnswers = 3
-)
-
-// The least time before the log is asked.
-const (
-	// restWait lets the rest of a batch arrive, which it usually does.
-	restWait = 10 * time.Millisecond
-	askEvery = time.Millisecond
+	// maxSilence is the most that one pause between deliveries adds to the time that a backlog has taken.
+	maxSilence = time.Second
 )
 
 // Watch is a kv.Watch whose deliveries end at whole points. They may exceed the limits of Next.
 type Watch struct {
 	kv.Watch
-	log    kv.Watcher
-	logger *slog.Logger
-	loadTo uint64 // the revision at which the first load ends, or 0
+	log     kv.Watcher
+	logger  *slog.Logger
+	loadTo  uint64 // the revision at which the first load ends, or 0
+	batches bool   // the log may have atomic batches
+
+	// Safe for any goroutine.
+	drainer  drainer // nil if the inner watch is none
+	wanted   atomic.Uint64
+	wake     chan struct{} // buffered signal that wanted has risen
+	received atomic.Uint64
 
 	state   protocol.Whole
-	held    kv.Delivery // the updates after the last whole point, and the latest of the other fields
-	bytes   int         // of those updates
-	since   time.Time   // when the hold began
-	answers int         // of the log during the hold
-	askedAt time.Time
-	nodes   int
-	warned  bool
+	settled uint64 // of the updates that were passed on
+	drained uint64 // the latest Delivery.Drained
+	mirror  mirrorState
+	backlog uint64 // the updates that are known to follow the frontier
+	// sawBatch means that rows are written in batches, so that any skipped revisions may have held one.
+	sawBatch bool
+	// gaveUp means that a hold has passed its limits, and that the watch has not caught up since.
+	gaveUp bool
+
+	held      kv.Delivery   // the updates after the last whole point, and the latest of the other fields
+	bytes     int           // of those updates
+	since     time.Time     // when the hold began
+	flowing   time.Duration // how long updates have been arriving during the hold
+	arrivedAt time.Time     // when the last of them did
+	warned    bool
+
+	asks    askState
 	pending chan result // of a call of the inner Next that has not been collected, or nil
 }
 
@@ -57,48 +70,78 @@ type result struct {
 // held back until its end.
 func New(w kv.Watch, log kv.Watcher, after kv.Cursor, loading bool, logger *slog.Logger) *Watch {
 	info := w.Info()
-	x := &Watch{Watch: w, log: log, logger: logger, state: protocol.StartWhole(after.Revision(), info.Last), nodes: info.Consumers}
+	x := &Watch{Watch: w, log: log, logger: logger, state: protocol.StartWhole(after.Revision(), info.Last), wake: make(chan struct{}, 1)}
+	x.drainer, _ = w.(drainer)
+	x.asks.nodes, x.mirror.is, x.batches = info.Consumers, info.Mirror, info.Batches
+	x.mirror.note(info)
+	x.settled = settle.Revision(0, x.state)
+	x.wanted.Store(x.Goal())
+	x.Seek(0) // from now on the watch also settles while it is idle
 	if loading {
 		x.loadTo = info.Last
 	}
 	return x
 }
 
-// Next implements kv.Watch. All calls must have the same context.
+// Goal returns the settled revision at which the watch has caught up with what the log held when it opened. It is 0 for a
+// mirror that lags, so that a node can start while the mirror is cut off from its origin.
+func (w *Watch) Goal() uint64 {
+	if info := w.Info(); !info.Mirror || info.Lag == 0 {
+		return info.Last
+	}
+	return 0
+}
+
+// Settled returns the settled revision of a fold that has committed all that Next has returned. It belongs to the caller of Next.
+func (w *Watch) Settled() uint64 {
+	if w.mirror.is {
+		return settle.OfMirror(w.settled, w.mirror.copied)
+	}
+	return w.settled
+}
+
+// Received counts the updates that have arrived, held ones included. Any goroutine may call it.
+func (w *Watch) Received() uint64 { return w.received.Load() }
+
+// Next implements kv.Watch. It also returns, without updates, when only Settled has risen. All calls must have the same context.
 func (w *Watch) Next(ctx context.Context, into kv.Delivery, limit, limitBytes int) (kv.Delivery, error) {
 	for {
 		var n int
 		var frontier uint64
-		if w.state.Visible() && w.pending == nil { // nothing is held, so updates go straight to the caller
+		w.askDrained()
+		if w.shows() && w.pending == nil && !w.mayAskLog() { // updates go straight to the caller
 			from := len(into.Updates)
 			d, err := w.Watch.Next(ctx, into, limit, limitBytes)
 			if err != nil {
 				return into, err
 			}
-			if n, frontier = w.observe(d, from); w.state.Visible() {
+			n, frontier = w.observe(d, from)
+			if w.shows() {
 				return d, nil
 			}
 			fresh := d.Updates[from:]
-			into.Updates, d.Updates, w.since = d.Updates[:from], fresh, time.Now()
+			into.Updates, d.Updates = d.Updates[:from], fresh
+			w.beginHold()
 			w.hold(d)
 			clear(fresh)
 		} else {
+			showed := w.shows()
 			d, err := w.await(ctx, limit, limitBytes)
 			if err != nil {
 				return into, err
 			}
-			had := len(w.held.Updates)
-			if w.state.Visible() {
-				w.since = time.Now()
+			if showed {
+				w.beginHold()
 			}
+			had := len(w.held.Updates)
 			n, frontier = w.observe(d, 0)
 			n += had
 			w.hold(d)
 		}
-		if frontier == 0 && !w.state.Visible() {
+		if frontier == 0 && !w.shows() {
 			n, frontier = w.catchUp()
 		}
-		if w.state.Visible() {
+		if w.shows() {
 			return w.releaseAll(into), nil
 		}
 		if frontier != 0 {
@@ -107,32 +150,79 @@ func (w *Watch) Next(ctx context.Context, into kv.Delivery, limit, limitBytes in
 	}
 }
 
+// shows reports whether the updates so far may be passed on.
+//
+// A batch whose rows were all overwritten leaves only a gap. The watch must be behind for that, which the count of pending
+// updates shows. That count can lag, so the watch does not rely on it once it has seen a batch.
+func (w *Watch) shows() bool {
+	mayHide := w.backlog > 0 || w.sawBatch
+	return settle.Shows(w.state, mayHide && w.batches && !w.gaveUp && w.state.Frontier > w.loadTo)
+}
+
 // observe advances the state by d, whose new updates begin at from. It returns the last whole point among those: how many
 // precede it, and its revision or 0.
 func (w *Watch) observe(d kv.Delivery, from int) (n int, frontier uint64) {
 	updates := d.Updates[from:]
-	for i := 0; ; i++ {
-		if d.Drained != 0 && !w.state.Visible() && (i == len(updates) || updates[i].Version.Seq() > d.Drained) {
-			if w.state = w.state.Drained(d.Drained); w.state.Visible() {
-				n, frontier = i, w.state.Frontier
-			}
-		}
-		if i == len(updates) {
-			break
-		}
+	w.received.Add(uint64(len(updates)))
+	if d.Drained != 0 && w.mirror.acceptsDrained(w.state) {
+		w.drained = max(w.drained, d.Drained)
+	}
+	for i := range updates {
 		u := &updates[i]
-		if w.state = w.state.Received(u.Version.Seq(), u.BatchSeq != 0, u.BatchEnd); w.state.Visible() {
-			n, frontier = i+1, w.state.Frontier
-		} else if u.BatchLen > u.BatchSeq {
+		w.backlog = d.Pending + uint64(len(updates)-i-1)
+		if u.Version.Seq() > w.drained && w.drain(w.drained) {
+			n, frontier = i, w.state.Frontier
+		}
+		w.state = w.state.Received(u.Version.Seq(), u.BatchSeq != 0, u.BatchEnd)
+		w.sawBatch = w.sawBatch || u.BatchSeq != 0 && !kv.Reserved(u.Key)
+		if w.state.Open && u.BatchLen > u.BatchSeq {
 			w.state = w.state.Expects(uint64(u.BatchLen - u.BatchSeq))
 		}
+		if w.notePoint() {
+			n, frontier = i+1, w.state.Frontier
+		}
 	}
-	w.state = w.state.Reached(d.Frontier)
+	if w.drain(d.Frontier) {
+		n, frontier = len(updates), w.state.Frontier
+	}
+	w.state, w.backlog = w.state.Reached(d.Frontier), d.Pending
+	w.notePoint()
 	return n, frontier
 }
 
+// drain applies the last Delivery.Drained, if no update has followed it. The watch has delivered everything up to reached.
+// It reports whether that gives a new whole point.
+func (w *Watch) drain(reached uint64) bool {
+	if w.drained == 0 || w.drained < w.state.Frontier {
+		return false
+	}
+	before := w.state
+	w.state = w.state.Reached(min(reached, w.drained)).Drained(w.drained)
+	return w.notePoint() && w.state != before
+}
+
+// notePoint reports whether the state is a whole point. Next passes on every such point, so its settled revision counts.
+func (w *Watch) notePoint() bool {
+	if !w.shows() {
+		return false
+	}
+	w.settled = settle.Revision(w.settled, w.state)
+	w.gaveUp = w.gaveUp && w.state.Gap
+	return true
+}
+
+func (w *Watch) beginHold() {
+	now := time.Now()
+	w.since, w.arrivedAt, w.flowing = now, now, 0
+}
+
 func (w *Watch) hold(d kv.Delivery) {
+	if len(d.Updates) > 0 {
+		now := time.Now()
+		w.flowing, w.arrivedAt = w.flowing+min(now.Sub(w.arrivedAt), maxSilence), now
+	}
 	w.bytes += size(d.Updates)
+	d.KeptUp = (d.KeptUp || len(d.Updates) == 0) && (w.held.KeptUp || len(w.held.Updates) == 0)
 	d.Updates = append(w.held.Updates, d.Updates...)
 	d.Frontier, d.Behind, d.Skipped = max(d.Frontier, w.held.Frontier), d.Behind || w.held.Behind, d.Skipped || w.held.Skipped
 	w.held = d
@@ -145,72 +235,7 @@ func size(updates []kv.Update) (n int) {
 	return n
 }
 
-// await returns the next delivery. If it is time to ask the log first, it does so and returns an empty one.
-func (w *Watch) await(ctx context.Context, limit, limitBytes int) (kv.Delivery, error) {
-	if w.pending == nil {
-		pending := make(chan result, 1)
-		w.pending = pending
-		go func() {
-			d, err := w.Watch.Next(ctx, kv.Delivery{}, limit, limitBytes)
-			pending <- result{d, err}
-		}()
-	}
-	var due <-chan time.Time
-	if w.state.ShouldAsk() {
-		wait := pace.Interval(min(askEvery+time.Since(w.since)/8, time.Second), pace.Guard, w.nodes) - time.Since(w.askedAt)
-		if w.state.Open {
-			wait = max(wait, restWait-time.Since(w.since))
-		}
-		timer := time.NewTimer(wait)
-		defer timer.Stop()
-		due = timer.C
-	}
-	select {
-	case r := <-w.pending:
-		w.pending = nil
-		return r.Delivery, r.err
-	case <-due:
-		return kv.Delivery{Pending: w.held.Pending, Stood: w.held.Stood}, w.ask(ctx)
-	}
-}
-
-// ask reads the log's head, and whether anything follows the frontier.
-func (w *Watch) ask(ctx context.Context) error {
-	info, err := w.log.Info(ctx)
-	if err != nil {
-		return err
-	}
-	if !info.Created.Equal(w.Info().Created) {
-		return fmt.Errorf("bucket %q was re-created: %w", info.Bucket, kv.ErrWatchLost)
-	}
-	w.askedAt, w.nodes = time.Now(), info.Consumers
-	if w.answers++; info.Mirror && !w.state.Copied(info.Last, info.Lag) {
-		if info.Last < w.state.End && info.Last > w.loadTo { // a first load does not wait for the origin
-			w.awaitOrigin(info)
-		}
-		return nil
-	}
-	follows := info.Last > w.state.Frontier
-	if ahead, ok := w.Watch.(kv.Lookahead); ok && (follows || w.state.Open) {
-		if follows, err = ahead.HasAfter(ctx, w.state.Frontier); err != nil {
-			return err
-		}
-	}
-	w.state = w.state.Answered(info.Last, follows)
-	return nil
-}
-
-// awaitOrigin handles a mirror that lacks the end of a batch. The hold lasts for as long as the mirror lags or is cut off.
-// Otherwise its origin lacks the end too, because of a filter or because it was removed.
-func (w *Watch) awaitOrigin(mirror kv.LogInfo) {
-	if mirror.Lag > 0 || !mirror.Connected {
-		w.answers = 0
-	} else if w.overdue() {
-		w.state = w.state.Expects(0)
-	}
-}
-
-func (w *Watch) overdue() bool { return w.answers >= maxAnswers && time.Since(w.since) >= maxHold }
+func (w *Watch) overdue() bool { return w.asks.answers >= maxAnswers && time.Since(w.since) >= maxHold }
 
 // catchUp returns how many updates to pass on although they are not known to be whole, and their frontier or 0. It keeps the
 // newest batch unless the hold is overdue and no more of that batch is to come. If a limit leaves nothing to keep, it gives up
@@ -227,6 +252,12 @@ func (w *Watch) catchUp() (n int, frontier uint64) {
 	}
 	overdue := w.overdue()
 	full := n >= maxUpdates || w.bytes-size(held[n:]) >= maxBytes
+	if w.state.Visible() { // no batch has arrived, and one may only be hidden
+		if overdue || full || w.flowing >= maxHold || w.backlog >= maxUpdates {
+			w.gaveUp = true
+		}
+		return 0, 0
+	}
 	if overdue && !w.warned {
 		w.warned = true
 		w.logger.Warn("fold: the watch has not caught up with the bucket for 5 s, so an atomic batch may show in part", "held", len(held))
@@ -235,7 +266,7 @@ func (w *Watch) catchUp() (n int, frontier uint64) {
 	loading := w.state.Frontier < w.loadTo
 	switch {
 	case overdue && !arriving, full && n == len(held) && !loading:
-		w.state = w.state.GaveUp()
+		w.state, w.gaveUp = w.state.GaveUp(), true
 	case n > 0 && (overdue || full || loading):
 		return n, held[n-1].Version.Seq()
 	}
@@ -246,7 +277,7 @@ func (w *Watch) catchUp() (n int, frontier uint64) {
 func (w *Watch) releaseAll(into kv.Delivery) kv.Delivery {
 	d := w.held
 	d.Updates = append(into.Updates, d.Updates...)
-	w.held, w.bytes, w.answers = kv.Delivery{}, 0, 0
+	w.held, w.bytes, w.asks.answers = kv.Delivery{}, 0, 0
 	return d
 }
 
@@ -261,6 +292,7 @@ func (w *Watch) release(into kv.Delivery, n int, frontier uint64) kv.Delivery {
 		d.Pending += uint64(len(w.held.Updates) - n)
 	}
 	w.bytes -= size(part)
-	w.held.Updates, w.since, w.answers = slices.Delete(w.held.Updates, 0, n), time.Now(), 0
+	w.held.Updates, w.asks.answers = slices.Delete(w.held.Updates, 0, n), 0
+	w.beginHold()
 	return d
 }

@@ -48,8 +48,9 @@ var lower = map[string][]string{
 	"internal/machine":           {"runtime/kv", "runtime/protocol"},
 	"internal/fold/expiry":       {"runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/nats/pace":         {},
-	"internal/fold/whole":        {"internal/nats/pace", "runtime/kv", "runtime/protocol"},
-	"internal/fold/follower":     {"internal/fold/whole", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/turns", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
+	"internal/fold/settle":       {"runtime/protocol"},
+	"internal/fold/whole":        {"internal/fold/settle", "internal/nats/pace", "runtime/kv", "runtime/protocol"},
+	"internal/fold/follower":     {"internal/fold/settle", "internal/fold/whole", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/turns", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/nats/pullbudget":   {},
 	"internal/sys/elect":         {"internal/nats/pace", "runtime/protocol"},
 	"internal/fold/owners":       {"internal/sys/elect", "internal/nats/pace", "runtime/kv", "runtime/protocol"},
@@ -111,7 +112,7 @@ var belowRowCodec = []string{"gen/go/fold/v1", "internal/fold/wire", "runtime/ke
 var belowRuntime = []string{
 	"internal/fold/owners", "internal/sys/elect",
 	"internal/fold/index", "internal/fold/journal", "internal/fold/migrate", "internal/projection", "internal/fold/resident", "internal/fold/rowcodec",
-	"gen/go/fold/v1", "internal/fold/whole", "internal/fold/follower", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/turns", "internal/fold/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
+	"gen/go/fold/v1", "internal/fold/settle", "internal/fold/whole", "internal/fold/follower", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/turns", "internal/fold/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
 	"runtime/schema", "runtime/store", "runtime/artifact", "runtime/artifact/objects", "runtime/repair",
 }
 

@@ -1,0 +1,126 @@
+package follower
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/runtime/repair"
+)
+
+// ErrStopped ends a wait for something that the follower did not reach before it stopped.
+var ErrStopped = errors.New("follower stopped")
+
+// While a scoped follower is below a revision that somebody waits for, it looks for that after pauses that double between these.
+const seekFirst, seekLast = 2 * time.Millisecond, time.Second
+
+// wait blocks until reached is true, which may depend only on the fields that published.set compares.
+func (f *Follower) wait(ctx context.Context, reached func(*Status) bool) error {
+	for {
+		advanced := f.published.check(reached)
+		if advanced == nil {
+			return nil
+		}
+		select {
+		case <-advanced:
+		case <-f.done:
+			if f.published.check(reached) != nil {
+				return ErrStopped
+			}
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// WaitHydrated blocks until Status.Hydrated is true. It fails with ErrStopped, the error of ctx, or the next denial of a
+// watch. An earlier denial does not count, since the permission may have been granted.
+func (f *Follower) WaitHydrated(ctx context.Context) error {
+	earlier := f.Status().denied
+	err := f.wait(ctx, func(s *Status) bool { return s.Hydrated || s.denied != earlier })
+	if s := f.Status(); err == nil && !s.Hydrated && s.denied != earlier {
+		return *s.denied
+	}
+	return err
+}
+
+// waitCursor blocks until the committed cursor has reached rev. After a log change is noticed, it also waits for the next
+// watch to open. It fails with ErrStopped or the error of ctx.
+func (f *Follower) waitCursor(ctx context.Context, rev uint64) error {
+	return f.wait(ctx, func(s *Status) bool { return s.Cursor.Revision() >= rev && !s.logChanged })
+}
+
+// WaitSettled blocks until the settled revision has reached rev. After a log change is noticed, it also waits for the next
+// watch to open. It fails with the error of ctx, and with ErrStopped also if the follower waits for an operator.
+func (f *Follower) WaitSettled(ctx context.Context, rev uint64) error {
+	return f.WaitFor(ctx, rev, func(s *Status) (bool, error) { return s.Settled >= rev && !s.logChanged, nil })
+}
+
+// WaitFor calls check with each new status, until that returns true or an error. Meanwhile it has the watch settle at rev. It
+// fails like WaitSettled.
+func (f *Follower) WaitFor(ctx context.Context, rev uint64, check func(*Status) (bool, error)) error {
+	var seek <-chan time.Time
+	for seeks, ended := 0, false; ; {
+		s, advanced := f.published.next()
+		if ok, err := check(&s); ok || err != nil {
+			return err
+		}
+		if ended || f.needsOperator(&s) {
+			return ErrStopped
+		}
+		switch {
+		case s.whole == nil:
+		case s.Cursor.Revision() >= rev:
+			s.whole.Settle(rev)
+		case seek == nil && !f.cfg.Scope.IsAll():
+			seek = time.After(backoff.Double(seekFirst, seeks, seekLast))
+		}
+		select {
+		case <-advanced:
+		case <-seek:
+			seek, seeks = nil, seeks+1
+			if s.whole != nil {
+				s.whole.Seek(rev)
+			}
+		case <-f.done:
+			ended = true
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// needsOperator reports whether the follower has stopped at a refused repair. It is about to go on if it has a new permit.
+func (f *Follower) needsOperator(s *Status) bool {
+	if !s.Resumable {
+		return false
+	}
+	p := f.permit()
+	return p == s.refusedPermit || p == repair.Permit{}
+}
+
+// Stopped reports whether the follower has ended, or applies nothing until an operator acts.
+func (f *Follower) Stopped() bool {
+	s := f.Status()
+	return s.Phase == machine.PhaseStopped && !s.Resumable || f.needsOperator(&s)
+}
+
+// LogChanged reports whether the revisions of s are those of a log that was replaced or rewound.
+func (s *Status) LogChanged() bool { return s.logChanged }
+
+// Drain flushes what was received and waits for the commit. It gives up when ctx or the loop ends, or at the watchdog's
+// limit.
+func (f *Follower) Drain(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, f.cfg.Watchdog.Worker.limit)
+	defer cancel()
+	stop := context.AfterFunc(f.ctx, cancel)
+	defer stop()
+	last := f.lastID.Load()
+	select {
+	case f.inbox <- event{in: machine.Drain{}}:
+		_ = f.wait(ctx, func(s *Status) bool { return s.flushed >= last })
+	case <-ctx.Done():
+	}
+}

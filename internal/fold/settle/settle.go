@@ -1,0 +1,52 @@
+// Package settle decides up to which revision the reads of a fold are complete. Its functions are pure, and the models call
+// them too.
+//
+// A bucket keeps only the last message of a key. So a watch skips a write that is overwritten before its delivery, and the
+// cursor passes that write while the newer value is still on its way. A revision is settled when the rows show every write up
+// to it, or a later value of its key.
+package settle
+
+import "github.com/typedfold/fold/runtime/protocol"
+
+// Shows reports whether the updates up to the watch's frontier may be committed. mayHide means that the skipped revisions may
+// have held a whole atomic batch. Of the writes that overwrote its rows, the first would show a part of that batch.
+func Shows(w protocol.Whole, mayHide bool) bool { return w.Visible() && !(w.Gap && mayHide) }
+
+// Revision returns the settled revision once the updates up to the watch's frontier are committed. before is the earlier one.
+func Revision(before uint64, w protocol.Whole) uint64 {
+	if w.Gap || !w.Visible() {
+		return before
+	}
+	return max(before, w.Frontier)
+}
+
+// OfMirror returns the settled revision of a fold that follows a mirror. own is the result of Revision. A mirror skips
+// overwritten messages too, so only a head that it had without any lag counts. copied is the latest such head.
+func OfMirror(own, copied uint64) uint64 { return min(own, copied) }
+
+// Write is an acknowledged write of one key, beside what a fold has committed.
+type Write struct {
+	Revision uint64
+	// Removes is true for a delete or a purge.
+	Removes bool
+	// Stored is the revision of the key's value in the store, or 0 if it has none.
+	Stored uint64
+	// Cursor and Settled were read before Stored.
+	Cursor, Settled uint64
+}
+
+// IsRead reports whether the store shows the write, or a later value of its key. Usually the key itself proves that. Only an
+// absent row needs the settled revision: the write was skipped, and then either deleted or replaced by one that is on its way.
+func IsRead(w Write) bool {
+	switch {
+	case w.Cursor < w.Revision:
+		return false
+	case w.Stored == 0:
+		return w.Removes || w.Settled >= w.Revision
+	}
+	return w.Stored >= w.Revision
+}
+
+// IsLost reports whether the store will never show the write. The bucket removed it before its delivery, and left no later
+// message of its key.
+func IsLost(w Write) bool { return w.Settled >= w.Revision && !IsRead(w) }

@@ -1,0 +1,186 @@
+package whole
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+// A watch that has skipped revisions needs proof that their newer values have arrived. It has two ways to get that. It asks
+// its consumer to report when it has nothing left, which takes one round trip and no API request. If that does not help, it
+// asks the log for its head, at a pace that bounds the load of a fleet. It asks only while updates are held or somebody waits.
+
+// The least time before the log is asked.
+const (
+	// restWait lets the rest of a batch arrive, which it usually does.
+	restWait = 10 * time.Millisecond
+	// drainWait lets the consumer answer.
+	drainWait = 250 * time.Millisecond
+	askEvery  = time.Millisecond
+)
+
+// drainer is a watch that sets Delivery.Drained on request.
+type drainer interface {
+	// AskDrained asks for the next Delivery.Drained. If that has reached goal, the watch also moves its frontier there. It does
+	// not wait, and any goroutine may call it.
+	AskDrained(goal uint64)
+}
+
+// askState paces the questions to the log.
+type askState struct {
+	neededAt time.Time // since when proof is needed, or zero
+	askedAt  time.Time
+	answers  int // during the hold
+	nodes    int
+}
+
+// mirrorState is what is known of a mirror's origin.
+type mirrorState struct {
+	is     bool
+	copied uint64 // the latest head that the mirror had without any lag
+	// current means that the mirror has had no lag since the hold began, and has the end of the held batch.
+	current bool
+}
+
+func (m *mirrorState) note(info kv.LogInfo) {
+	if info.Lag == 0 {
+		m.copied = max(m.copied, info.Last)
+	}
+}
+
+// acceptsDrained reports whether the end of the log counts as that of its origin, as far as a held batch is concerned.
+func (m *mirrorState) acceptsDrained(w protocol.Whole) bool { return !m.is || w.Visible() || m.current }
+
+// Settle makes the watch find out soon whether a revision that it has passed is settled. Any goroutine may call it.
+func (w *Watch) Settle(rev uint64) {
+	for wanted := w.wanted.Load(); wanted < rev; wanted = w.wanted.Load() {
+		if !w.wanted.CompareAndSwap(wanted, rev) {
+			continue
+		}
+		w.Seek(0)
+		select {
+		case w.wake <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// Seek makes a scoped watch pass a revision soon, if the log has it and it is out of scope. Any goroutine may call it.
+func (w *Watch) Seek(rev uint64) {
+	if w.drainer != nil {
+		w.drainer.AskDrained(rev)
+	}
+}
+
+// needsProof reports whether updates are held, or somebody waits for a revision that the watch has passed.
+func (w *Watch) needsProof() bool {
+	wanted := w.wanted.Load()
+	return !w.shows() || w.Settled() < wanted && wanted <= w.state.Frontier
+}
+
+// askDrained asks the consumer if proof is needed. It does not for the rest of a batch, which is usually on its way.
+func (w *Watch) askDrained() {
+	if !w.needsProof() {
+		w.asks.neededAt, w.mirror.current = time.Time{}, false
+		return
+	}
+	if w.asks.neededAt.IsZero() {
+		w.asks.neededAt = time.Now()
+	}
+	if w.state.Gap && !w.state.Open && w.mirror.acceptsDrained(w.state) {
+		w.Seek(0)
+	}
+}
+
+// mayAskLog reports whether a question to the log may become due before the next delivery, although nothing is held.
+func (w *Watch) mayAskLog() bool {
+	if w.backlog > 0 || w.Settled() >= w.state.Frontier {
+		return false
+	}
+	return w.drainer == nil || w.mirror.is || w.needsProof()
+}
+
+// await returns the next delivery. If it is time to ask the log first, it does so and returns an empty one.
+func (w *Watch) await(ctx context.Context, limit, limitBytes int) (kv.Delivery, error) {
+	if w.pending == nil {
+		pending := make(chan result, 1)
+		w.pending = pending
+		go func() {
+			d, err := w.Watch.Next(ctx, kv.Delivery{}, limit, limitBytes)
+			pending <- result{d, err}
+		}()
+	}
+	var due <-chan time.Time
+	if !w.asks.neededAt.IsZero() && w.state.Frontier >= w.state.Goal {
+		timer := time.NewTimer(w.untilAsk())
+		defer timer.Stop()
+		due = timer.C
+	}
+	var err error
+	select {
+	case r := <-w.pending:
+		w.pending = nil
+		return r.Delivery, r.err
+	case <-w.wake:
+	case <-due:
+		err = w.ask(ctx)
+	}
+	return kv.Delivery{Pending: w.backlog, Stood: w.held.Stood}, err
+}
+
+// untilAsk returns the time until the log may be asked.
+func (w *Watch) untilAsk() time.Duration {
+	waited := time.Since(w.asks.neededAt)
+	var least time.Duration
+	switch {
+	case w.state.Open:
+		least = restWait
+	case w.drainer != nil && !w.mirror.is:
+		least = drainWait
+	}
+	paced := pace.Interval(min(askEvery+waited/8, time.Second), pace.Guard, w.asks.nodes) - time.Since(w.asks.askedAt)
+	return max(paced, least-waited)
+}
+
+// ask reads the log's head, and whether anything follows the frontier.
+func (w *Watch) ask(ctx context.Context) error {
+	info, err := w.log.Info(ctx)
+	if err != nil {
+		return err
+	}
+	if !info.Created.Equal(w.Info().Created) {
+		return fmt.Errorf("bucket %q was re-created: %w", info.Bucket, kv.ErrWatchLost)
+	}
+	w.asks.askedAt, w.asks.nodes = time.Now(), info.Consumers
+	w.asks.answers++
+	w.mirror.note(info)
+	w.mirror.current = w.state.Copied(info.Last, info.Lag)
+	if info.Mirror && !w.mirror.current && !w.state.Visible() {
+		if info.Last < w.state.End && info.Last > w.loadTo { // a first load does not wait for the origin
+			w.awaitOrigin(info)
+		}
+		return nil
+	}
+	follows := info.Last > w.state.Frontier
+	if ahead, ok := w.Watch.(kv.Lookahead); ok && (follows || w.state.Open) {
+		if follows, err = ahead.HasAfter(ctx, w.state.Frontier); err != nil {
+			return err
+		}
+	}
+	w.state = w.state.Answered(info.Last, follows)
+	return nil
+}
+
+// awaitOrigin handles a mirror that lacks the end of a batch. The hold lasts for as long as the mirror lags or is cut off.
+// Otherwise its origin lacks the end too, because of a filter or because it was removed.
+func (w *Watch) awaitOrigin(mirror kv.LogInfo) {
+	if mirror.Lag > 0 || !mirror.Connected {
+		w.asks.answers = 0
+	} else if w.overdue() {
+		w.state = w.state.Expects(0)
+	}
+}

@@ -1,0 +1,144 @@
+package fold
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/follower"
+)
+
+// ErrInHook means that a hook called something that waits for the hook's own fold, which in turn waits for the hook.
+var ErrInHook error = inHookError{}
+
+type inHookError struct{}
+
+func (inHookError) Error() string { return "called from a hook, which the fold is waiting for" }
+
+// Hint returns advice for the programmer.
+func (inHookError) Hint() string {
+	return "the hook's events are committed after it returns; make the call in a goroutine with a context of its own, and don't wait for that in the hook"
+}
+
+// hookGrace is how long a hook may take to return once a wait has its context. The wait may run in a goroutine that the hook
+// does not wait for.
+const hookGrace = 500 * time.Millisecond
+
+// inHook is the key of the *hookCall in the context of an Apply hook.
+type inHook struct{}
+
+// hookCall is one run of a fold's hooks.
+type hookCall struct {
+	sink     *tableSink
+	returned chan struct{}
+
+	once      sync.Once
+	graceEnds time.Time
+}
+
+// withHookCall returns the context for the hooks of s, and a function to call when they have returned.
+func withHookCall(ctx context.Context, s *tableSink) (_ context.Context, returned func()) {
+	call := &hookCall{sink: s, returned: make(chan struct{})}
+	return context.WithValue(ctx, inHook{}, call), func() { close(call.returned) }
+}
+
+// leaveHook returns ErrInHook if ctx is that of one of the fold's hooks, and the hook does not return.
+func (f *Fold) leaveHook(ctx context.Context) error {
+	call, _ := ctx.Value(inHook{}).(*hookCall)
+	if call == nil || call.sink != f.sink {
+		return nil
+	}
+	call.once.Do(func() { call.graceEnds = time.Now().Add(hookGrace) })
+	select {
+	case <-call.returned:
+	case <-ctx.Done():
+	case <-time.After(time.Until(call.graceEnds)):
+	}
+	select {
+	case <-call.returned:
+		return nil
+	default:
+		return ErrInHook
+	}
+}
+
+// checkCanWait returns an error if a call that needs the fold to apply something would never return: a *StoppedError, or
+// ErrInHook.
+func (f *Fold) checkCanWait(ctx context.Context) error {
+	if f.follower.Stopped() {
+		return f.waitError(follower.ErrStopped)
+	}
+	return f.leaveHook(ctx)
+}
+
+// WaitHydrated blocks until reads see everything that the bucket held when the fold's watch opened, or later values. It returns
+// an error matching [ErrStopped] if the fold ends first, and [ErrInHook] in a hook. If the server denies the watch a permission,
+// WaitHydrated returns that error; the fold keeps retrying, so it may be called again.
+func (f *Fold) WaitHydrated(ctx context.Context) (err error) {
+	if !f.follower.Status().Hydrated {
+		err = f.leaveHook(ctx)
+	}
+	if err == nil {
+		err = f.follower.WaitHydrated(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("wait hydrated: %w", f.waitError(err))
+	}
+	return nil
+}
+
+// WaitApplied blocks until reads see every write up to rev, such as the revision that a write returned, or a later value of its
+// key. That is when Status.Settled has reached rev. An update that the fold rejected counts as applied; see [Fold.Rejected]. In
+// a projection it also waits for the rebuild of a new Version.
+//
+// If the fold has not reached rev, it returns an error matching [ErrStopped] once the fold has stopped, and [ErrInHook] in a hook.
+//
+// Revisions start again in a re-created or rewound bucket, so a new write may be mistaken for the earlier one with the same
+// revision. That can't happen while the fold is stopped by the change, or once it has adopted the bucket.
+func (f *Fold) WaitApplied(ctx context.Context, rev Revision) (err error) {
+	if f.follower.Status().Settled < rev.Seq() {
+		err = f.leaveHook(ctx)
+	}
+	if err == nil && f.rebuilder.StartedOutdated() {
+		err = f.follower.WaitHydrated(ctx)
+	}
+	if err == nil {
+		err = f.follower.WaitSettled(ctx, rev.Seq())
+	}
+	if err != nil {
+		return fmt.Errorf("wait for revision %d: %w", rev.Seq(), f.waitError(err))
+	}
+	return nil
+}
+
+// Sync blocks until reads see every write that was acknowledged to anyone before the call, or a later value of its key.
+// Concurrent callers share round trips, and a fold spaces those out while many nodes call Sync, so it may be called on every
+// miss. Give ctx a deadline: Sync waits while the fold has no watch.
+//
+// On a replicated bucket each round trip stores a marker, which needs the role syncer and counts for Batch.Match. Sync
+// returns an error matching kv.ErrUnsupported for a bucket that mirrors or sources another, [ErrStopped] if the fold has
+// stopped, and [ErrInHook] in a hook.
+func (f *Fold) Sync(ctx context.Context) error {
+	err := f.leaveHook(ctx)
+	if err == nil {
+		err = f.follower.Sync(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("sync: %w", f.waitError(err))
+	}
+	return nil
+}
+
+// waitError adds the fold's state to the error of a wait.
+func (f *Fold) waitError(err error) error {
+	if errors.Is(err, follower.ErrStopped) {
+		s := f.follower.Status()
+		return &StoppedError{Cursor: s.Cursor, Err: s.Err}
+	}
+	if hint := Hint(err); hint != "" { // as of a denial, which the state would repeat
+		return fmt.Errorf("%w (%s)", err, hint)
+	}
+	return fmt.Errorf("%w (%s)", err, f.Status().progress())
+}

@@ -27,6 +27,9 @@ type FleetStatus struct {
 // ReportFleet sets Status.Fleet. It is for package fleet.
 func (f *Fold) ReportFleet(s FleetStatus) { f.fleet.Store(&s) }
 
+// Received returns a page of the record of which kinds of messages the fold has received. It is for package fleet.
+func (f *Fold) Received(page uint64) []byte { return f.follower.Receipts.Page(page) }
+
 // Held is the result of Fold.Held.
 type Held struct {
 	protocol.Holding

@@ -78,6 +78,7 @@ func TestFleetCommands(t *testing.T) {
 	}
 	w.put(t, "a")
 	expect("wait 1", cli.ExitFailed, "no nodes")
+	expect("wait", cli.ExitFailed, "no nodes")
 	expect("top", cli.ExitFailed, "fold fleet create")
 	var nodes []*fleetNode
 	for _, name := range []string{"a", "b", "c"} {
@@ -92,9 +93,11 @@ func TestFleetCommands(t *testing.T) {
 	mark := strings.TrimSpace(expect("wait --mark", cli.ExitOK, "1@"))
 	w.put(t, "a", "b")
 	expect("wait --since "+mark, cli.ExitOK, "2 writes: 3 applied\n")
+	expect("wait", cli.ExitOK, "up to revision 3: 3 applied\n")
+	expect("wait --json", cli.ExitOK, `"head": "3"`)
 	expect("wait 3 --where id=b --json", cli.ExitOK, `"served": true`)
 	expect("wait --current --since 0"+mark[1:], cli.ExitOK, "2 writes: 3 applied\n")
-	expect("wait --since 0"+mark[1:], exitSuperseded, "--current")
+	expect("wait --since 0"+mark[1:], exitSuperseded, "2 writes: 3 applied\n1 write superseded, the first at revision 1\n")
 	expect("wait 3", cli.ExitOK, "route.t.b: 3 applied\n  revision 3, written at 2")
 	expect("wait 1", exitSuperseded, "1 write superseded")
 	expect("verify --fleet", cli.ExitOK, "The rows of 3 nodes agree.")
@@ -108,6 +111,7 @@ func TestFleetCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 	expect("wait 4", cli.ExitFailed, "rejected route.t.b (VALUE_DECODE): a, b, c\n")
+	expect("wait", cli.ExitFailed, "up to revision 4: 0 applied, 3 rejected\n  rejected route.t.b (VALUE_DECODE): a, b, c\nhint")
 
 	nodes[2].nc.Close()
 	expect("wait 2 --timeout 2s", cli.ExitUnreachable, "missing: c\n")
@@ -115,7 +119,11 @@ func TestFleetCommands(t *testing.T) {
 	expect("fleet forget a", cli.ExitFailed, "is running")
 	expect("fleet forget --missing", cli.ExitOK, "Forgot 1 node: c\n")
 	expect("wait 2", cli.ExitOK, "route.t.a: 2 applied\n")
-	for _, bad := range []string{"wait", "wait 0", "wait x", "wait 1 --mark", "wait 1 --current", "wait 1 --where x", "top dir", "verify dir", "verify --fleet dir", "verify --fleet --replay", "fleet forget", "fleet forget a --missing"} {
+	if _, err := w.bucket.Put(bounded(t), "route.t.c", []byte("\xff"), kv.PutOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	expect("wait", cli.ExitFailed, "up to 2 keys, such as:\n    route.t.b\n    route.t.c\n")
+	for _, bad := range []string{"wait 0", "wait x", "wait 1 --mark", "wait 1 --current", "wait 1 --where x", "top dir", "verify dir", "verify --fleet dir", "verify --fleet --replay", "fleet forget", "fleet forget a --missing"} {
 		expect(bad, cli.ExitUsage, "hint")
 	}
 }

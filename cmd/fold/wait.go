@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,30 +30,33 @@ type waited struct {
 	Served bool `json:"served"`
 	*fleet.Report
 	Error string `json:"error,omitempty"`
+
+	all bool // the wait is about no writes in particular
 }
 
 func (p *program) waitVerb() *cobra.Command {
-	const use = "wait --bucket BUCKET REVISION | --mark | --since MARK"
+	const use = "wait --bucket BUCKET [REVISION | --mark | --since MARK]"
 	f := &waitFlags{}
-	c := p.verb(use, "Wait until every node serves a write",
-		`Wait until every node of the bucket's fleet serves the write with that revision, or all the writes since a mark:
+	c := p.verb(use, "Wait until every node serves what the bucket holds",
+		`Wait until every node of the bucket's fleet serves what the bucket holds now:
 
-  mark=$(fold wait --bucket edge --mark)
   ./deploy-routes
-  fold wait --bucket edge --since "$mark"
+  fold wait --bucket edge
 
-Exit with 1 if a node rejected a write, does not follow its key or shares its name, if there is no node, or if the
-bucket was re-created or restored. Exit with 3 if a node is behind or missing at the timeout, and with 4 if a write was
-overwritten. Elections overwrite records, and so does Sync on a replicated bucket; add --current for those.`,
+Exit with 1 if a node rejects the present value of a key or shares its name, if there is no node, or if the bucket was
+re-created or restored. Exit with 3 if a node is behind, is missing or has unconfirmed rows at the timeout.
+
+With a revision, wait for that write alone. With --since, also check each write after a mark. Both exit with 1 if a node
+does not follow the key of such a write, and with 4 if one was overwritten.`,
 		1, &f.json, func(ctx context.Context, args []string) (err error) {
 			var rev uint64
 			if len(args) > 0 {
 				rev, err = strconv.ParseUint(args[0], 10, 64)
 			}
 			if err != nil || len(args) > 0 && rev == 0 {
-				return cli.Usage("give the revision that the write returned, or use --mark and --since", "invalid revision %q", args[0])
-			} else if given := []bool{rev > 0, f.mark, f.since != ""}; len(slices.DeleteFunc(given, func(b bool) bool { return !b })) != 1 {
-				return cli.Usage("see fold wait --help", "give one of a revision, --mark and --since")
+				return cli.Usage("leave it out, or give the revision that the write returned", "invalid revision %q", args[0])
+			} else if given := []bool{rev > 0, f.mark, f.since != ""}; len(slices.DeleteFunc(given, func(b bool) bool { return !b })) > 1 {
+				return cli.Usage("see fold wait --help", "give at most one of a revision, --mark and --since")
 			} else if f.current && f.since == "" {
 				return cli.Usage("add --since MARK", "--current applies only to the writes since a mark")
 			}
@@ -63,8 +67,8 @@ overwritten. Elections overwrite records, and so does Sync on a replicated bucke
 		})
 	c.Args = cli.Args(0, 1, "fold "+use)
 	c.Flags().BoolVar(&f.mark, "mark", false, "print a mark for --since, and don't wait")
-	c.Flags().StringVar(&f.since, "since", "", "wait for all the writes after this `mark`")
-	c.Flags().BoolVar(&f.current, "current", false, "with --since, wait only for the last write of each key")
+	c.Flags().StringVar(&f.since, "since", "", "also check each write after this `mark`")
+	c.Flags().BoolVar(&f.current, "current", false, "with --since, check only the last write of each key")
 	f.nodes.add(c, true)
 	f.commonFlags.add(c, 30*time.Second)
 	return c
@@ -83,10 +87,12 @@ func (p *program) wait(ctx context.Context, f *waitFlags, fl *fleet.Fleet, rev u
 		r, err = fl.WaitCurrent(ctx, fleet.Mark(f.since), where...)
 	case f.since != "":
 		r, err = fl.WaitSince(ctx, fleet.Mark(f.since), where...)
-	default:
+	case rev > 0:
 		r, err = fl.Wait(ctx, kv.Revision(rev), where...)
+	default:
+		r, err = fl.WaitAll(ctx, where...)
 	}
-	result, code := waited{Served: err == nil, Report: r}, cli.ExitFailed
+	result, code := waited{Served: err == nil, Report: r, all: rev == 0 && f.since == ""}, cli.ExitFailed
 	switch {
 	case errors.Is(err, fleet.ErrSuperseded):
 		code = exitSuperseded
@@ -109,7 +115,10 @@ func (r waited) print(w io.Writer) {
 	if len(r.Keys) == 1 {
 		what = cli.Quote(r.Keys[0])
 	}
-	if len(r.Keys) > 0 || len(r.Superseded) == 0 {
+	if r.all {
+		what = fmt.Sprint("up to revision ", r.Head)
+	}
+	if len(r.Keys) > 0 || len(r.Superseded) == 0 || r.Head > 0 {
 		fmt.Fprintf(w, "%s: %v\n", what, r.Report)
 	}
 	if len(r.Writes) == 1 {
@@ -119,10 +128,34 @@ func (r waited) print(w io.Writer) {
 		fmt.Fprintf(w, "%s superseded, the first at revision %d\n", plural(n, "write"), r.Superseded[0])
 	}
 	printGroups(w, r.Rejected, func(n fleet.Node) string { return fmt.Sprintf("rejected %s (%s)", cli.Quote(n.Key), n.Code) })
+	printRejectedKeys(w, r.Rejected)
 	printGroups(w, r.OutOfScope, func(n fleet.Node) string { return "not following " + cli.Quote(n.Key) })
 	printGroups(w, r.Duplicate, func(fleet.Node) string { return "duplicate name" })
-	printGroups(w, r.Behind, func(n fleet.Node) string { return "behind (" + causesOf(n)[0].text + ")" })
+	printGroups(w, r.Behind, func(n fleet.Node) string { return "behind (" + cmp.Or(n.Reason, causesOf(n)[0].text) + ")" })
 	printGroups(w, r.Missing, func(fleet.Node) string { return "missing" })
+	auditing := slices.DeleteFunc(slices.Clone(r.Applied), func(n fleet.Node) bool { return !slices.Contains(n.Problems, "FoldAuditPending") })
+	printGroups(w, auditing, func(fleet.Node) string { return "applied, with an audit pending" })
+}
+
+// maxRejectedKeys is how many rejected keys fold wait prints.
+const maxRejectedKeys = 10
+
+// printRejectedKeys names the keys that the nodes reject, if there are several.
+func printRejectedKeys(w io.Writer, nodes []fleet.Node) {
+	var keys []string
+	var most uint64
+	for _, n := range nodes {
+		keys, most = append(keys, n.Rejected...), max(most, n.RejectedKeys)
+	}
+	slices.Sort(keys)
+	keys = slices.Compact(keys)
+	if most <= 1 {
+		return
+	}
+	fmt.Fprintf(w, "  a node rejects up to %d keys, such as:\n", most)
+	for _, key := range keys[:min(len(keys), maxRejectedKeys)] {
+		fmt.Fprintf(w, "    %s\n", cli.Quote(key))
+	}
 }
 
 // printGroups prints one line for the nodes with each reason.

@@ -1,8 +1,8 @@
 // Package fleet shows what all the nodes that follow a bucket have: who serves a write, who is missing, whose rows differ.
 //
-//	fl, err := fleet.Open(ctx, js, "edge") // before the write
-//	rev, err := routes.Put(ctx, row)
-//	report, err := fl.Wait(ctx, rev, fleet.Where("region", "eu"))
+//	fl, err := fleet.Open(ctx, js, "edge")
+//	_, err = routes.Put(ctx, row)
+//	report, err := fl.WaitAll(ctx, fleet.Where("region", "eu"))
 //
 // A node takes part through [Join], or the option of that name in the module's root package. It keeps an entry in the
 // roster, a small bucket beside the data, and answers questions over core NATS. Answers have keys, codes and hashes, never
@@ -58,9 +58,17 @@ type Node struct {
 	// Key is a key that the node does not serve. Code is the fold.RejectCode if it rejected the value.
 	Key  string `json:"key,omitempty"`
 	Code string `json:"code,omitempty"`
+	// Rejected has the first ten keys whose present values the node rejects, or fewer if they are long. RejectedKeys counts
+	// them all, or is 0 if the node does not tell. Only a wait with a Report.Head sets them.
+	Rejected     []string `json:"rejected,omitempty"`
+	RejectedKeys uint64   `json:"rejected_keys,omitempty"`
+	// Reason says in a few words why a wait does not count a node although its cursor has reached Report.Head.
+	Reason string `json:"reason,omitempty"`
 
 	instance string
 	serving  protocol.Serving
+	older    bool   // it runs a release that does not answer about a head
+	haltedAt uint64 // see answer
 }
 
 func (e entry) node() Node {
@@ -174,7 +182,7 @@ type round struct {
 	where []Selector
 	// all has the processes that are in the roster or have answered, by instance.
 	all map[string]*Node
-	// unsettled counts the selected ones that are missing or behind.
+	// unsettled counts the selected ones that are missing, or are behind and may answer again.
 	unsettled int
 	end       time.Time
 }
@@ -217,6 +225,10 @@ func (f *Fleet) round(ctx context.Context, in inbox, q question, where []Selecto
 				n.Heartbeat = listed.Heartbeat
 			}
 			n.instance, n.serving, n.Missing = a.Instance, a.Serving, false
+			n.haltedAt = a.HaltedAt
+			if q.Head != nil && !a.OnHead {
+				n.older, n.serving = true, protocol.ServingBehind
+			}
 			r.set(a.Instance, n)
 		}
 	}
@@ -224,7 +236,7 @@ func (f *Fleet) round(ctx context.Context, in inbox, q question, where []Selecto
 
 func (r *round) set(id string, n Node) {
 	unsettled := func(n *Node) bool {
-		return n != nil && r.selects(n) && (n.Missing || n.serving == protocol.ServingBehind)
+		return n != nil && r.selects(n) && (n.Missing || n.serving == protocol.ServingBehind && !n.older && n.haltedAt == 0)
 	}
 	if unsettled(r.all[id]) {
 		r.unsettled--
@@ -240,6 +252,16 @@ func (r *round) selects(n *Node) bool {
 		value, ok := n.Labels[s.label]
 		return !ok || value != s.value
 	})
+}
+
+// answered returns the selected nodes that have answered.
+func (r *round) answered() (nodes []*Node) {
+	for _, n := range r.all {
+		if !n.Missing && r.selects(n) {
+			nodes = append(nodes, n)
+		}
+	}
+	return nodes
 }
 
 // nodes returns the selected nodes, and any others that have the name of one.

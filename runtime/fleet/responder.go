@@ -1,7 +1,6 @@
 package fleet
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -13,9 +12,11 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/fold/problem"
+	"github.com/typedfold/fold/internal/fold/served"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
 )
 
 // Anyone who may publish a question can send any number, so a node only reads, and bounds that. Two goroutines answer:
@@ -29,6 +30,8 @@ const (
 	// budgetShare is the inverse of the share of the time that a goroutine may work, once it has used up its burst.
 	budgetShare           = 10
 	quickBurst, scanBurst = time.Second, 20 * time.Second
+	// An answer names at most maxRejected rejected keys. Those after the first must fit in maxRejectedBytes.
+	maxRejected, maxRejectedBytes = 10, 1 << 10
 )
 
 // budget slows down the goroutine that owns it.
@@ -126,6 +129,8 @@ func (r *responder) answer(ctx context.Context, q request) {
 		q.reply(answer{Node: r.status(ctx, true)})
 	case askServes:
 		r.answerServes(ctx, q)
+	case askReceived:
+		q.reply(answer{Received: r.fold.Received(q.Page)})
 	case askHeld:
 		q.reply(r.answerHeld(q.Keys))
 	case askSplit, askSums, askList:
@@ -140,12 +145,20 @@ func (r *responder) answer(ctx context.Context, q request) {
 }
 
 func (r *responder) answerServes(ctx context.Context, q request) {
-	a := r.serves(ctx, q.Writes)
+	var a answer
+	var last uint64
+	if q.Head != nil {
+		a, last = r.servesHead(ctx, *q.Head), q.Head.Revision
+	} else {
+		a = r.serves(ctx, q.Writes)
+		for _, w := range q.Writes {
+			last = max(last, w.Revision)
+		}
+	}
 	q.reply(a)
 	if a.Serving != protocol.ServingBehind || q.again || r.held.Load() >= maxHeld {
 		return
 	}
-	last := slices.MaxFunc(q.Writes, func(a, b write) int { return cmp.Compare(a.Revision, b.Revision) }).Revision
 	q.again = true
 	r.held.Add(1)
 	r.wg.Go(func() {
@@ -159,6 +172,77 @@ func (r *responder) answerServes(ctx context.Context, q request) {
 			}
 		}
 	})
+}
+
+// servesHead answers whether the node serves its part of everything up to a head.
+func (r *responder) servesHead(ctx context.Context, head served.Head) answer {
+	// The store is read before the status. If the fold adopts another log in between, the node then seems to be behind.
+	at, scope, unread := r.stored()
+	s := r.fold.Status()
+	a := answer{OnHead: true, Serving: protocol.ServingBehind, Node: r.describe(&s)}
+	a.Node.Scope = scope
+	if halt, ok := errors.AsType[*fold.HaltError](r.fold.Err()); ok {
+		a.Node.Key, a.Node.Code, a.HaltedAt = halt.Rejection.Key, halt.Rejection.Code.String(), halt.Rejection.Revision
+		return a
+	}
+	if unread != nil {
+		return a
+	}
+	at.Settled, at.Watching = s.Settled, s.WatchUp
+	at.Unconfirmed = at.Unconfirmed || s.Unconfirmed > 0
+	if served.Reached(head, at) {
+		if err := r.listRejected(ctx, &a.Node); err != nil {
+			return a
+		}
+		at.Rejects = len(a.Node.Rejected) > 0
+	}
+	a.Serving = served.Serves(head, at)
+	switch a.Serving {
+	case protocol.ServingRejected:
+		a.Node.RejectedKeys = max(s.RejectedKeys, uint64(len(a.Node.Rejected)))
+	case protocol.ServingOther:
+		a.Node.Reason = reasonUnconfirmed
+	}
+	return a
+}
+
+// stored returns what the store knows of the node's place in the log, and its scope.
+func (r *responder) stored() (at served.Node, scope string, err error) {
+	if s := r.fold.Status().Stuck; s != nil && s.Part == fold.StuckCommit {
+		return at, "", errors.New("a commit hangs, so a read may hang too")
+	}
+	err = r.read(func(s *fold.Snapshot) error {
+		log, err := store.LogOf(s.Raw())
+		if err != nil {
+			return err
+		}
+		at.Log = log.CreatedUnixNano
+		if n := len(log.Samples); n > 0 {
+			at.Newest = protocol.Moment{Revision: log.Samples[n-1].Revision, UnixNano: log.Samples[n-1].UnixNano}
+		}
+		unmarked, err := store.Meta(s.Raw(), store.MetaUnmarked) // an audit has yet to mark the unconfirmed rows
+		at.Unconfirmed = len(unmarked) > 0
+		return err
+	})
+	return at, r.scope(), err
+}
+
+// listRejected adds the first rejected keys to n.
+func (r *responder) listRejected(ctx context.Context, n *Node) error {
+	size := 0
+	for x, err := range r.fold.Rejected(ctx) {
+		if err != nil {
+			return err
+		}
+		size += len(x.Key)
+		if len(n.Rejected) == 0 {
+			n.Key, n.Code = x.Key, x.Code.String()
+		} else if len(n.Rejected) == maxRejected || size > maxRejectedBytes {
+			break
+		}
+		n.Rejected = append(n.Rejected, x.Key)
+	}
+	return nil
 }
 
 // serves returns the worst result for the writes.
@@ -184,11 +268,11 @@ func (r *responder) serves(ctx context.Context, writes []write) answer {
 	return a
 }
 
-// status describes the node. If full is true it adds the number of rows, and a rejected key.
-func (r *responder) status(ctx context.Context, full bool) Node {
-	s, n := r.fold.Status(), r.self.node()
+// describe returns the node with its state and its problems. It does not read the store.
+func (r *responder) describe(s *fold.Status) Node {
+	n := r.self.node()
 	n.State, n.Applied = s.State, s.Applied
-	for _, p := range problem.Of(&s, time.Now()) {
+	for _, p := range problem.Of(s, time.Now()) {
 		n.Problems = append(n.Problems, p.Alert)
 	}
 	n.Problems = slices.Compact(n.Problems)
@@ -197,6 +281,13 @@ func (r *responder) status(ctx context.Context, full bool) Node {
 			n.Problems[0] = "FoldStopped: " + cause.Error()
 		}
 	}
+	return n
+}
+
+// status describes the node. If full is true it adds the number of rows, and a rejected key.
+func (r *responder) status(ctx context.Context, full bool) Node {
+	s := r.fold.Status()
+	n := r.describe(&s)
 	if s.Stuck != nil && s.Stuck.Part == fold.StuckCommit { // a read may hang too
 		return n
 	}

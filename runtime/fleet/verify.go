@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -127,28 +126,13 @@ func (c *comparer) skip(bad func(Node) bool) {
 
 // gather asks some nodes, and returns their answers by instance. It skips the nodes that give no valid one.
 func (c *comparer) gather(ctx context.Context, q question, nodes []Node, valid func(*answer) bool) (map[string]*answer, error) {
-	pending, answers := map[string]bool{}, map[string]*answer{}
+	var instances []string
 	for _, n := range nodes {
-		pending[n.instance] = true
+		instances = append(instances, n.instance)
 	}
-	instances := slices.Collect(maps.Keys(pending))
-	ctx, in, stop, err := c.listen(ctx, instances...)
-	if err != nil {
-		return nil, err
-	}
-	defer stop()
 	q.Cut = c.cut
-	for err = in.send(q, instances...); err == nil && len(pending) > 0; {
-		var a *answer
-		if a, err = in.next(ctx, time.Now().Add(maxSilence)); a == nil {
-			break
-		}
-		if !a.Working && pending[a.Instance] {
-			if delete(pending, a.Instance); !a.Failed && valid(a) {
-				answers[a.Instance] = a
-			}
-		}
-	}
+	answers, err := c.collect(ctx, q, instances, instances, maxSilence)
+	maps.DeleteFunc(answers, func(_ string, a *answer) bool { return !valid(a) })
 	c.skip(func(n Node) bool { return answers[n.instance] == nil && slices.Contains(instances, n.instance) })
 	return answers, err
 }
@@ -238,15 +222,6 @@ func differing(pages map[string]*answer) (keys []string, next string) {
 	}
 	slices.SortFunc(keys, keyOrder)
 	return slices.Compact(keys), next
-}
-
-// last reads a key's last message from the leader. It is zero if there is none.
-func (c *comparer) last(ctx context.Context, key string) (kv.Entry, error) {
-	e, err := c.data.Entry(ctx, key)
-	if errors.Is(err, kv.ErrKeyNotFound) || errors.Is(err, kv.ErrInvalidKey) {
-		return kv.Entry{}, nil
-	}
-	return e, err
 }
 
 // suspect notes a key for confirm, unless it was written after the cut.

@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/fold/served"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -17,13 +19,16 @@ import (
 
 // Report is the result of a wait. Each node is in one list.
 type Report struct {
+	// Head is the revision up to which the nodes were asked about every write. It is 0 after Wait.
+	Head uint64 `json:"head,omitempty,string"`
 	// Keys are those of the writes that are still current, and Superseded the revisions of the others, or of the first 2,000.
+	// WaitAll is about no writes in particular, and leaves both empty.
 	Keys       []string `json:"keys"`
 	Superseded []uint64 `json:"superseded,omitempty"`
-	// Writes identifies the write of each of Keys. The result is about exactly these.
+	// Writes identifies the write of each of Keys.
 	Writes []Write `json:"writes,omitempty"`
 
-	// Applied serve every current write.
+	// Applied serve every current write, and their part of everything up to Head.
 	Applied []Node `json:"applied"`
 	// Rejected have rejected Node.Key, and do not serve that value.
 	Rejected []Node `json:"rejected,omitempty"`
@@ -31,7 +36,7 @@ type Report struct {
 	OutOfScope []Node `json:"out_of_scope,omitempty"`
 	// Duplicate share a name.
 	Duplicate []Node `json:"duplicate,omitempty"`
-	// Behind have answered, but do not serve Node.Key yet.
+	// Behind have answered, but do not serve Node.Key yet, or have not reached Head, or have a Node.Reason.
 	Behind []Node `json:"behind,omitempty"`
 	// Missing are in the roster, and have not answered.
 	Missing []Node `json:"missing,omitempty"`
@@ -57,7 +62,7 @@ func (r *Report) String() string {
 }
 
 func (r *Report) sort(nodes []Node) {
-	*r = Report{Keys: r.Keys, Superseded: r.Superseded, Writes: r.Writes, Applied: []Node{}}
+	*r = Report{Head: r.Head, Keys: r.Keys, Superseded: r.Superseded, Writes: r.Writes, Applied: []Node{}}
 	for _, n := range nodes {
 		list := &r.Behind
 		switch {
@@ -76,6 +81,28 @@ func (r *Report) sort(nodes []Node) {
 	}
 }
 
+// WaitAll blocks until every selected node serves what the bucket holds now: each write that was acknowledged before the
+// call, or a later value of its key. A node with a scope serves its part. The report is never nil.
+//
+// The error matches [ErrNotServed] if a node rejects the present value of any key or shares its name, and if one is behind,
+// is missing or has unconfirmed rows when ctx ends. It matches [ErrNoNodes] for an empty fleet, and kv.ErrLogReplaced or
+// kv.ErrLogRewound if the bucket is re-created or restored during the call.
+//
+// It writes nothing. On a replicated bucket it takes up to 1.5 s to confirm that the leader has not been replaced.
+func (f *Fleet) WaitAll(ctx context.Context, where ...Selector) (*Report, error) {
+	w := f.newWaiter(where)
+	end, err := w.readHead(ctx)
+	if err == nil {
+		w.from = positionOf(end)
+		w.await(nil)
+		err = w.run(ctx)
+	}
+	if err != nil {
+		err = fmt.Errorf("wait for the nodes of bucket %q: %w", f.bucket, err)
+	}
+	return w.report, err
+}
+
 // Wait blocks until every selected node serves the write that returned rev. The error is nil only if there is such a
 // node, each has had exactly that write in its tables, and it is still the key's last one. The report is never nil.
 //
@@ -87,13 +114,17 @@ func (r *Report) sort(nodes []Node) {
 // A revision does not identify a write if the bucket was re-created before Open, or restored to a state after it. Report.Writes
 // has the key and the time of the write that the result is about.
 func (f *Fleet) Wait(ctx context.Context, rev fold.Revision, where ...Selector) (*Report, error) {
-	w := &waiter{Fleet: f, from: positionOf(f.opened), where: where, report: &Report{}}
+	w := f.newWaiter(where)
+	w.from = positionOf(f.opened)
 	if typed, ok := rev.(interface{ KeyString() string }); ok {
 		w.key = typed.KeyString()
 	}
 	err := f.checkRevision(ctx, rev.Seq())
 	if err == nil {
-		err = w.run(ctx, rev.Seq()-1, rev.Seq())
+		err = w.readOne(ctx, rev.Seq())
+	}
+	if err == nil {
+		err = w.run(ctx)
 	}
 	if err != nil {
 		err = fmt.Errorf("wait for revision %d of bucket %q: %w", rev.Seq(), f.bucket, err)
@@ -113,9 +144,13 @@ func (f *Fleet) checkRevision(ctx context.Context, rev uint64) error {
 	info, err := f.roster.Info(ctx)
 	if err == nil && info.Created.Before(f.opened.Created) {
 		return advised{fmt.Errorf("%w at %s, and the revision may be from before that", kv.ErrLogReplaced, f.opened.Created.UTC().Format(time.RFC3339)),
-			"take a mark before the write, and wait for what was written since: fold wait --mark, then fold wait --since MARK"}
+			f.hintWaitAll()}
 	}
 	return rosterError(err)
+}
+
+func (f *Fleet) hintWaitAll() string {
+	return "to wait for what the bucket holds now, give no revision or mark: fold wait --bucket " + f.bucket
 }
 
 // Mark is a position in a bucket, with the bucket's identity and the server's time. It is text that a script can keep.
@@ -150,33 +185,42 @@ func (m Mark) position() (p position, err error) {
 
 // Mark returns the bucket's current end, for [Fleet.WaitSince] and [Fleet.WaitCurrent].
 func (f *Fleet) Mark(ctx context.Context) (Mark, error) {
-	info, err := f.data.Info(ctx)
+	info, err := f.confirmedEnd(ctx)
 	if err != nil {
 		return "", fmt.Errorf("mark: %w", err)
 	}
 	return positionOf(info).mark(), nil
 }
 
-// WaitSince is like [Fleet.Wait] for all the writes since a mark, by any writer: a batch, or a whole deployment. There may
-// be 2,000. If some are superseded it still waits for the others, and then returns [ErrSuperseded]. The bucket does not show
-// whose an overwritten revision was, so that includes the records that Sync writes to a replicated bucket.
+// WaitSince is like [Fleet.WaitAll], and also checks each write since a mark, by any writer, as [Fleet.Wait] does. So every
+// selected node must follow those keys. If some of the writes are superseded it still waits for the nodes, and then returns
+// [ErrSuperseded].
+//
+// The messages that folds write for Sync, fences and elections are not writes. The bucket does not show whose an
+// overwritten revision was. It counts if a node received it as a user's write, or if no node received it and the bucket
+// has no later message of a fold.
 func (f *Fleet) WaitSince(ctx context.Context, m Mark, where ...Selector) (*Report, error) {
-	return (&waiter{Fleet: f, where: where, report: &Report{}, many: true}).since(ctx, m)
+	return f.newWaiter(where).since(ctx, m)
 }
 
-// WaitCurrent waits like [Fleet.WaitSince] for the last write of each key that was written since the mark, whoever made it. It
+// WaitCurrent is like [Fleet.WaitSince] for the last write of each key that was written since the mark, whoever made it. It
 // returns [ErrSuperseded] only if one of those is overwritten during the wait.
 func (f *Fleet) WaitCurrent(ctx context.Context, m Mark, where ...Selector) (*Report, error) {
-	return (&waiter{Fleet: f, where: where, report: &Report{}, many: true, current: true}).since(ctx, m)
+	w := f.newWaiter(where)
+	w.current = true
+	return w.since(ctx, m)
 }
 
 func (w *waiter) since(ctx context.Context, m Mark) (_ *Report, err error) {
 	if w.from, err = m.position(); err != nil {
 		return w.report, err
 	}
-	info, err := w.data.Info(ctx)
+	end, err := w.readHead(ctx)
 	if err == nil {
-		err = w.run(ctx, w.from.Revision, info.Last)
+		err = w.readSince(ctx, end)
+	}
+	if err == nil {
+		err = w.run(ctx)
 	}
 	if err != nil {
 		err = fmt.Errorf("wait for the writes after revision %d of bucket %q: %w", w.from.Revision, w.bucket, err)
@@ -184,21 +228,32 @@ func (w *waiter) since(ctx context.Context, m Mark) (_ *Report, err error) {
 	return w.report, err
 }
 
-// waiter is one call of Wait, WaitSince or WaitCurrent.
+// waiter is one call of WaitAll, Wait, WaitSince or WaitCurrent.
 type waiter struct {
 	*Fleet
-	from          position // of the bucket before the caller's writes
-	key           string   // of the caller's write, if known
-	many, current bool
-	where         []Selector
-	writes        []write // those that were current at the last check
-	report        *Report
+	where  []Selector
+	report *Report
+
+	from    position     // of the bucket before the caller's writes
+	head    *served.Head // nil for Wait
+	key     string       // of the caller's write, if known
+	current bool
+
+	writes []write // those that were current at the last check
+	// onWrites has each instance's latest answer about them.
+	onWrites map[string]protocol.Serving
+	// gaps are the revisions since the mark that the log no longer has, and lastOwn is its last message on a reserved key.
+	gaps    []gap
+	lastOwn uint64
+	older   olderNodes
 }
 
-func (w *waiter) run(ctx context.Context, after, last uint64) error {
-	if err := w.read(ctx, after, last); err != nil {
-		return err
-	}
+func (f *Fleet) newWaiter(where []Selector) *waiter {
+	return &waiter{Fleet: f, where: where, report: &Report{}, onWrites: map[string]protocol.Serving{}, older: olderNodes{complete: map[string]bool{}}}
+}
+
+// run asks the nodes until the result is known.
+func (w *waiter) run(ctx context.Context) error {
 	ctx, in, stop, err := w.listen(ctx, everyone)
 	if err != nil {
 		return err
@@ -208,7 +263,7 @@ func (w *waiter) run(ctx context.Context, after, last uint64) error {
 	for first := true; ctx.Err() == nil; first = false {
 		next := time.Now().Add(minRound)
 		end, err := w.ask(ctx, in, first)
-		if end || errors.Is(err, nats.ErrPermissionViolation) || errors.Is(err, kv.ErrBucketNotFound) || w.nc.IsClosed() {
+		if end || errors.Is(err, nats.ErrPermissionViolation) || errors.Is(err, kv.ErrBucketNotFound) || errors.Is(err, kv.ErrLogRewound) || w.nc.IsClosed() {
 			return cmp.Or(err, context.Cause(ctx))
 		}
 		if ctx.Err() == nil {
@@ -229,27 +284,29 @@ var errAskAgain = errors.New("ask again")
 
 // ask runs one round, and reports whether that ends the wait.
 func (w *waiter) ask(ctx context.Context, in inbox, first bool) (end bool, err error) {
-	var seen protocol.FleetSeen
-	asked := len(w.writes)
-	if asked > 0 || len(w.report.Superseded) == 0 {
-		r, err := w.round(ctx, in, question{Kind: askServes, Writes: w.writes}, w.where)
+	var nodes []Node
+	if w.head != nil || len(w.writes) > 0 {
+		r, err := w.survey(ctx, in)
 		if r == nil || err != nil && !first { // keep the report of a whole round
 			return false, err
 		}
-		nodes := r.nodes()
-		if w.report.sort(nodes); err != nil {
+		nodes = r.nodes()
+		if err != nil {
+			w.report.sort(nodes)
 			return false, err
 		}
-		for _, n := range nodes {
-			seen.Nodes = append(seen.Nodes, protocol.NodeSeen{Name: n.Name, Listed: !n.Heartbeat.IsZero(), Serving: n.serving})
-		}
 	}
-	if seen.Log, err = w.check(ctx); err != nil {
+	asked := len(w.writes)
+	seen, err := w.see(ctx, nodes)
+	if err != nil && !first {
 		return false, err
 	}
-	seen.WrittenIn, seen.Superseded = w.from.log, len(w.report.Superseded) > 0
-	if len(w.writes) == 0 && seen.Superseded {
-		w.report.sort(nil)
+	if w.head == nil && len(w.writes) == 0 {
+		nodes = nil
+	}
+	w.report.sort(nodes)
+	if err != nil {
+		return false, err
 	}
 	switch answer := protocol.FleetServes(seen); {
 	case answer == protocol.FleetYes:
@@ -258,8 +315,8 @@ func (w *waiter) ask(ctx context.Context, in inbox, first bool) (end bool, err e
 		return true, errOtherLog
 	case answer == protocol.FleetSuperseded:
 		hint := "the key was written again, or has expired; if its current value is not yours, write again"
-		if w.many && !w.current {
-			hint += ". It may also be a record of Sync or of an election: add --current to wait for the keys' current values"
+		if w.head != nil {
+			hint += "; " + w.hintWaitAll()
 		}
 		return true, advised{fmt.Errorf("%w: the bucket no longer has revision %d as the last of its key", ErrSuperseded, w.report.Superseded[0]), hint}
 	case len(w.writes) < asked:
@@ -272,19 +329,52 @@ func (w *waiter) ask(ctx context.Context, in inbox, first bool) (end bool, err e
 	return false, nil
 }
 
+// see reads from the leader what a decision needs besides the nodes' answers.
+func (w *waiter) see(ctx context.Context, nodes []Node) (seen protocol.FleetSeen, err error) {
+	// Reading each key again is of no use while nodes are only behind or missing.
+	pending := protocol.FleetServes(protocol.FleetSeen{Nodes: seenOf(nodes)}) == protocol.FleetNotYet
+	holdsOther := slices.ContainsFunc(nodes, func(n Node) bool { return w.onWrites[n.instance] == protocol.ServingOther })
+	if w.head == nil || !pending || holdsOther {
+		if err := w.dropSuperseded(ctx); err != nil {
+			return seen, err
+		}
+	}
+	if seen.Log, err = w.checkEnd(ctx, nodes); err != nil {
+		return seen, err
+	}
+	seen.WrittenIn, seen.Nodes = w.from.log, seenOf(nodes)
+	if len(w.gaps) > 0 && protocol.FleetServes(seen) == protocol.FleetYes {
+		err = w.explainGaps(ctx, nodes)
+	}
+	seen.Superseded = len(w.report.Superseded) > 0
+	return seen, err
+}
+
+func seenOf(nodes []Node) (seen []protocol.NodeSeen) {
+	for _, n := range nodes {
+		seen = append(seen, protocol.NodeSeen{Name: n.Name, Listed: !n.Heartbeat.IsZero(), Serving: n.serving})
+	}
+	return seen
+}
+
 var errOtherLog = advised{fmt.Errorf("%w: the bucket was re-created, and the write is gone", kv.ErrLogReplaced), "open the fleet again or take a new mark, and write again"}
 
 func (w *waiter) notServed() error {
 	r, hint := w.report, "fold top --bucket "+w.bucket+" shows what holds the nodes up"
 	switch {
 	case len(r.Rejected) > 0:
-		hint = "write a valid key and value; on a node, fold rows --rejected prints the value, and the table's method Rejected has the details"
+		hint = "write a valid key and value, or delete the key; on a node, fold rows --rejected prints the value, and the table's method Rejected has the details"
 	case len(r.OutOfScope) > 0:
 		hint = "check the key, or select by a label the nodes that follow it"
 	case len(r.Duplicate) > 0:
 		hint = "give each node a name of its own"
 	case len(r.Missing) > 0:
 		hint = "start the missing nodes, or if they are gone for good: fold fleet forget --bucket " + w.bucket + " --missing"
+	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonUnconfirmed }):
+		hint = "a node has missed updates, and may serve rows that were deleted; on it, fold rows --unconfirmed lists them: " +
+			"write or delete those keys, or publish an artifact from another node"
+	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonOlder }):
+		hint = "upgrade those nodes, or wait again when fewer keys are being written"
 	}
 	return advised{fmt.Errorf("%w: %v", ErrNotServed, r), hint}
 }

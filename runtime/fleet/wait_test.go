@@ -117,6 +117,12 @@ func TestWaitSinceChecksEveryWrite(t *testing.T) {
 		}
 		return r
 	}
+	if r := expect(mark, ErrNotServed, 0); r.Rejected[0].Key != "route.t.old" {
+		t.Errorf("rejected before the mark: %+v", r.Rejected)
+	}
+	w.put("old", "1")
+	mark, err = w.Mark(w.ctx)
+	check(t, err)
 	expect(mark, nil, 0)
 	w.put("a", "1")
 	_, err = fold.Fence(w.ctx, w.bucket, "")
@@ -162,11 +168,6 @@ func TestWaitCurrentLeavesOutOverwrittenRecords(t *testing.T) {
 		w.putRaw("route.t.b", "\xff")
 		if r, err := w.WaitCurrent(w.ctx, mark); !errors.Is(err, ErrNotServed) || len(r.Rejected) != 1 {
 			t.Errorf("a rejected value: %v, %v", r, err)
-		}
-		// The wait has read the bucket's end just before that write.
-		late := &waiter{Fleet: w.Fleet, from: positionOf(w.opened), report: &Report{}, many: true, current: true}
-		if err := late.run(w.ctx, 0, last.Seq()); !errors.Is(err, ErrNotServed) {
-			t.Errorf("a key that moves past the end: %v", err)
 		}
 	}
 }

@@ -6,11 +6,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/fold/served"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -27,22 +29,33 @@ const (
 	everyone = "all"
 	// pingTimeout is how long a process may take to show that it runs.
 	pingTimeout = time.Second
+	// replySilence is how long askEach waits for the next answer.
+	replySilence = 3 * time.Second
+	// maxAddressed is how many nodes get a question one by one. For more, it goes to all, and the server copies it.
+	maxAddressed = 16
+	// A write or a held key takes at most writeBytes besides its key, and the rest of a message at most envelopeBytes.
+	writeBytes, envelopeBytes = 128, 512
 )
 
 // The kinds of questions. A message to one node without a body is a ping.
 const (
-	askStatus = "status"
-	askServes = "serves" // Writes
-	askHeld   = "held"   // Keys
-	askSplit  = "split"
-	askSums   = "sums" // Cut, and Keys as the bounds between ranges
-	askList   = "list" // Cut, From and To
+	askStatus   = "status"
+	askServes   = "serves"   // Writes, or Head
+	askReceived = "received" // Page
+	askHeld     = "held"     // Keys
+	askSplit    = "split"
+	askSums     = "sums" // Cut, and Keys as the bounds between ranges
+	askList     = "list" // Cut, From and To
 )
 
 type question struct {
 	Kind   string   `json:"kind"`
 	Writes []write  `json:"writes,omitempty"`
 	Keys   []string `json:"keys,omitempty"`
+	// Head asks about everything up to it. An older release ignores it, and answers without OnHead.
+	Head *served.Head `json:"head,omitempty"`
+	// Page is the number of a page of receipts.
+	Page uint64 `json:"page,omitempty"`
 	// Cut leaves out the rows with a higher revision.
 	Cut uint64 `json:"cut,omitempty"`
 	// From is the first key of a range and To the one after it. Empty is no bound.
@@ -63,6 +76,11 @@ type answer struct {
 	Instance string           `json:"instance"`
 	Node     Node             `json:"node"`
 	Serving  protocol.Serving `json:"serving,omitempty"`
+	// OnHead means that Serving is about the question's Head.
+	OnHead bool `json:"on_head,omitempty"`
+	// HaltedAt is the revision of Node.Key if the fold has stopped because it rejected that value.
+	HaltedAt uint64      `json:"halted_at,omitempty"`
+	Received served.Page `json:"received,omitempty"`
 	// Working means that the answer follows, and Failed that the node is busy or can't read its store.
 	Working bool `json:"working,omitempty"`
 	Failed  bool `json:"failed,omitempty"`
@@ -101,6 +119,79 @@ func isToken(s string) bool {
 	return s != "" && len(s) <= 64 && !strings.ContainsFunc(s, func(r rune) bool { return (r < 'A' || r > 'Z') && (r < '0' || r > '9') })
 }
 
+// maxBytes returns the size of the largest question.
+func (c channel) maxBytes() int {
+	if limit := c.nc.MaxPayload(); limit > 0 { // it is 0 before the first connection
+		return int(min(limit, maxQuestion))
+	}
+	return maxQuestion
+}
+
+// pages divides writes into parts that each fit in a question, and whose answers fit in a message.
+func (c channel) pages(writes []write) iter.Seq[[]write] {
+	return func(yield func([]write) bool) {
+		room := c.maxBytes() - envelopeBytes
+		first, size := 0, 0
+		for i, w := range writes {
+			key, _ := json.Marshal(w.Key) // a string always encodes
+			cost := len(key) + writeBytes
+			if i > first && (i-first == maxKeys || size+cost > room) {
+				if !yield(writes[first:i]) {
+					return
+				}
+				first, size = i, 0
+			}
+			size += cost
+		}
+		if first < len(writes) {
+			yield(writes[first:])
+		}
+	}
+}
+
+// askEach asks some nodes a question that needs no scan. It returns their first answers by instance, without the failed ones.
+func (c channel) askEach(ctx context.Context, q question, nodes []*Node) (map[string]*answer, error) {
+	var instances []string
+	for _, n := range nodes {
+		instances = append(instances, n.instance)
+	}
+	if len(instances) > maxAddressed {
+		return c.collect(ctx, q, []string{everyone}, instances, replySilence)
+	}
+	return c.collect(ctx, q, instances, instances, replySilence)
+}
+
+// collect sends a question to the recipients, and returns the first answer of each instance unless it failed. It gives up
+// on the others after a silence.
+func (c channel) collect(ctx context.Context, q question, recipients, instances []string, silence time.Duration) (map[string]*answer, error) {
+	pending, answers := map[string]bool{}, map[string]*answer{}
+	for _, i := range instances {
+		pending[i] = true
+	}
+	ctx, in, stop, err := c.listen(ctx, recipients...)
+	if err != nil {
+		return nil, err
+	}
+	defer stop()
+	if err := in.send(q, recipients...); err != nil {
+		return nil, err
+	}
+	for len(pending) > 0 {
+		a, err := in.next(ctx, time.Now().Add(silence))
+		if a == nil {
+			return answers, err
+		}
+		if a.Working || !pending[a.Instance] {
+			continue
+		}
+		delete(pending, a.Instance)
+		if !a.Failed {
+			answers[a.Instance] = a
+		}
+	}
+	return answers, nil
+}
+
 // inbox receives the answers to some questions.
 type inbox struct {
 	channel
@@ -124,8 +215,8 @@ func (c channel) listen(ctx context.Context, instances ...string) (_ context.Con
 
 func (in inbox) send(q question, instances ...string) error {
 	body, err := json.Marshal(q)
-	if len(body) > maxQuestion {
-		return fmt.Errorf("the keys take %d bytes; at most %d fit in a question", len(body), maxQuestion)
+	if limit := in.maxBytes(); len(body) > limit {
+		return fmt.Errorf("the keys take %d bytes; at most %d fit in a question", len(body), limit)
 	}
 	for _, i := range instances {
 		if err == nil {

@@ -58,8 +58,12 @@ type world struct {
 	*Fleet
 }
 
-func newWorld(t testing.TB, cfg natskv.BucketConfig) *world {
-	w := &world{t: t, ctx: within(t, 3*time.Minute), srv: natstest.New(t)}
+func newWorld(t testing.TB, cfg natskv.BucketConfig, options ...natstest.Options) *world {
+	return worldOn(t, natstest.New(t, options...), cfg)
+}
+
+func worldOn(t testing.TB, srv *natstest.Server, cfg natskv.BucketConfig) *world {
+	w := &world{t: t, ctx: within(t, 3*time.Minute), srv: srv}
 	w.url = w.srv.URL()
 	w.js = w.connect()
 	w.create(cfg)

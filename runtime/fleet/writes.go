@@ -1,16 +1,17 @@
 package fleet
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/typedfold/fold/internal/fold/served"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -18,53 +19,103 @@ import (
 // leaderReads is how many entries are read from the leader at once.
 const leaderReads = 16
 
-const inSteps = "write in steps, and take a mark before each"
+// message is a message of the log, without its value. The zero value stands for none.
+type message struct {
+	write
+	byUser bool
+}
 
-// read reads the writes in a range of revisions from the leader.
-func (w *waiter) read(ctx context.Context, after, last uint64) error {
-	info, err := w.data.Info(ctx)
+func (w *waiter) messageOf(e kv.Entry) message {
+	if e.Key == "" {
+		return message{}
+	}
+	x := write{Key: e.Key, Log: w.from.log, Revision: e.Version.Seq(), UnixNano: e.UnixNano, Removes: e.Op != kv.OpPut}
+	return message{x, served.ReceiptOf(&e.Update) == served.UserWrite}
+}
+
+func rewoundTo(last uint64) error {
+	return fmt.Errorf("the bucket ends at revision %d: %w, or the write went to another bucket", last, kv.ErrLogRewound)
+}
+
+// readOne reads the write with a revision from the leader.
+func (w *waiter) readOne(ctx context.Context, revision uint64) error {
+	end, err := w.data.Info(ctx)
+	if err == nil && revision > end.Last { // a leader that was replaced may lack it
+		end, err = w.confirmedEnd(ctx)
+	}
 	switch {
 	case err != nil:
 		return err
-	case info.Created.UnixNano() != w.from.log:
+	case end.Created.UnixNano() != w.from.log:
 		return errOtherLog
-	case max(after, last) > info.Last:
-		return fmt.Errorf("the bucket ends at revision %d: %w, or the write went to another bucket", info.Last, kv.ErrLogRewound)
+	case revision > end.Last:
+		return rewoundTo(end.Last)
 	}
-	entries, err := w.retained(ctx, after, last)
+	m, err := w.next(ctx, revision, revision)
+	switch {
+	case err != nil:
+		return err
+	case m.Key == "":
+		w.await(nil)
+		w.report.supersede(revision)
+	case w.key != "" && w.key != m.Key:
+		return advised{fmt.Errorf("%w: that revision is now of key %q, not %q", kv.ErrLogRewound, m.Key, w.key), errOtherLog.hint}
+	case !m.byUser:
+		return advised{errors.New("that is a record of the fence or the marker of an expiry, not the write of a row"), w.hintWaitAll()}
+	default:
+		w.await([]write{m.write})
+	}
+	return w.checkRewind(ctx, end.First)
+}
+
+// readSince reads the writes between the mark and the head from the leader, whose log is in the state end.
+func (w *waiter) readSince(ctx context.Context, end kv.LogInfo) error {
+	after := w.from.Revision
+	switch {
+	case end.Created.UnixNano() != w.from.log:
+		return errOtherLog
+	case after > end.Last:
+		return rewoundTo(end.Last)
+	}
+	messages, err := w.retained(ctx, after, end.Last)
 	if err != nil {
 		return err
 	}
 	newest := map[string]uint64{}
-	for _, e := range entries {
-		newest[e.Key] = e.Version.Seq()
+	for _, m := range messages {
+		newest[m.Key] = m.Revision
 	}
 	var writes []write
-	size := 0
-	for _, e := range entries {
-		w.lacks(after, e.Version.Seq()-1)
-		switch after = e.Version.Seq(); {
-		case w.key != "" && w.key != e.Key:
-			return advised{fmt.Errorf("%w: that revision is now of key %q, not %q", kv.ErrLogRewound, e.Key, w.key), errOtherLog.hint}
-		case w.current && newest[e.Key] != after:
-		case !kv.Reserved(e.Key) && e.Op != kv.OpAgedOut:
-			size += len(e.Key)
-			writes = append(writes, write{Key: e.Key, Log: w.from.log, Revision: after, UnixNano: e.UnixNano, Removes: e.Op != kv.OpPut})
-		case !w.many:
-			return advised{errors.New("that is a record of the fence or the marker of an expiry, not the write of a row"), "wait for all the writes since a mark"}
+	for _, m := range messages {
+		w.noteGap(after+1, m.Revision-1)
+		after = m.Revision
+		switch {
+		case kv.Reserved(m.Key):
+			w.lastOwn = m.Revision
+		case !m.byUser:
+		case newest[m.Key] == m.Revision:
+			writes = append(writes, m.write)
+		case !w.current:
+			w.report.supersede(m.Revision)
 		}
 	}
-	if w.lacks(after, last); size > maxKeyBytes {
-		return advised{fmt.Errorf("the keys have %d bytes; the limit is %d", size, maxKeyBytes), inSteps}
-	}
+	w.noteGap(after+1, end.Last)
 	w.await(writes)
-	return w.checkRewind(ctx, info.First)
+	if len(w.gaps) > 0 { // a message that was overwritten meanwhile has moved past the head
+		follows, err := w.data.ReservedAfter(ctx, end.Last)
+		if err != nil {
+			return err
+		}
+		if follows {
+			w.lastOwn = math.MaxUint64
+		}
+	}
+	return w.checkRewind(ctx, end.First)
 }
 
-// lacks reports the revisions in a range as superseded.
-func (w *waiter) lacks(after, last uint64) {
-	for ; after < last && !w.current && len(w.report.Superseded) < maxKeys; after++ {
-		w.report.Superseded = append(w.report.Superseded, after+1)
+func (w *waiter) noteGap(first, last uint64) {
+	if first <= last && !w.current {
+		w.gaps = append(w.gaps, gap{first, last})
 	}
 }
 
@@ -76,44 +127,36 @@ func (w *waiter) await(writes []write) {
 	}
 }
 
-// retained returns the messages that the log has in a range of revisions, in order and without their values.
-func (w *waiter) retained(ctx context.Context, after, last uint64) ([]kv.Entry, error) {
-	var parts [leaderReads + 1][]kv.Entry
-	var writes atomic.Int64
-	read := func(ctx context.Context, part int, after, last uint64) error {
-		for after < last {
-			e, err := w.next(ctx, after+1, last)
-			if e.Key == "" {
-				return err
-			}
-			if !kv.Reserved(e.Key) && writes.Add(1) > maxKeys {
-				return advised{fmt.Errorf("there are more than %d writes", maxKeys), inSteps}
-			}
-			parts[part], after = append(parts[part], e), e.Version.Seq()
-		}
-		return nil
-	}
+// retained returns the messages that the log has in a range of revisions, in order.
+func (w *waiter) retained(ctx context.Context, after, last uint64) ([]message, error) {
+	var parts [leaderReads][]message
 	g, failed := errgroup.WithContext(ctx)
 	size := (last-after)/leaderReads + 1
-	for i := range leaderReads {
+	for i := range parts {
 		from := after + uint64(i)*size
-		g.Go(func() error { return read(failed, i, from, min(from+size, last)) })
+		to := min(from+size, last)
+		g.Go(func() error {
+			for from < to {
+				m, err := w.next(failed, from+1, to)
+				if m.Key == "" {
+					return err
+				}
+				parts[i], from = append(parts[i], m), m.Revision
+			}
+			return nil
+		})
 	}
 	err := g.Wait()
-	if err == nil && w.current { // a key that was overwritten meanwhile has moved past last
-		err = read(ctx, leaderReads, last, math.MaxUint64)
-	}
 	return slices.Concat(parts[:]...), err
 }
 
-// next returns the first message that the log has from first to last, without its value, or the zero entry.
-func (w *waiter) next(ctx context.Context, first, last uint64) (kv.Entry, error) {
+// next returns the first message that the log has from first to last.
+func (w *waiter) next(ctx context.Context, first, last uint64) (message, error) {
 	e, err := w.data.EntryFrom(ctx, first)
 	if errors.Is(err, kv.ErrKeyNotFound) || e.Version.Seq() > last {
-		return kv.Entry{}, nil
+		return message{}, nil
 	}
-	e.Value = nil
-	return e, err
+	return w.messageOf(e), err
 }
 
 // checkRewind returns an error if the log, whose first revision is given, has used a revision up to w.from again.
@@ -122,13 +165,13 @@ func (w *waiter) checkRewind(ctx context.Context, first uint64) error {
 	var newest protocol.Moment
 	for lo, hi, step := max(first, 1), w.from.Revision, uint64(1); lo <= hi; step = min(2*step, hi) {
 		at := hi - min(step-1, (hi-lo)/2)
-		switch e, err := w.next(ctx, at, hi); {
+		switch m, err := w.next(ctx, at, hi); {
 		case err != nil:
 			return err
-		case e.Key == "":
+		case m.Key == "":
 			hi = at - 1
 		default:
-			newest, lo = protocol.Moment{Revision: e.Version.Seq(), UnixNano: e.UnixNano}, e.Version.Seq()+1
+			newest, lo = protocol.Moment{Revision: m.Revision, UnixNano: m.UnixNano}, m.Revision+1
 		}
 	}
 	if !protocol.MarkHolds(w.from.Moment, newest) {
@@ -137,33 +180,35 @@ func (w *waiter) checkRewind(ctx context.Context, first uint64) error {
 	return nil
 }
 
-// check drops the writes that are no longer the last of their keys. It then returns the bucket's log.
-func (w *waiter) check(ctx context.Context) (log int64, err error) {
+// dropSuperseded drops the writes that are no longer the last of their keys.
+func (w *waiter) dropSuperseded(ctx context.Context) error {
 	g, failed := errgroup.WithContext(ctx)
 	g.SetLimit(leaderReads)
 	current := make([]bool, len(w.writes))
 	for i, x := range w.writes {
+		if failed.Err() != nil {
+			break
+		}
 		g.Go(func() error {
 			e, err := w.data.Entry(failed, x.Key)
-			if current[i] = e.Version.Seq() == x.Revision && e.UnixNano == x.UnixNano; errors.Is(err, kv.ErrKeyNotFound) {
+			current[i] = e.Version.Seq() == x.Revision && e.UnixNano == x.UnixNano
+			if errors.Is(err, kv.ErrKeyNotFound) {
 				return nil
 			}
 			return err
 		})
 	}
-	if err := g.Wait(); err != nil {
-		return 0, err
+	if err := cmp.Or(g.Wait(), context.Cause(ctx)); err != nil {
+		return err
 	}
 	var left []write
 	for i, x := range w.writes {
 		if current[i] {
 			left = append(left, x)
 		} else {
-			w.report.Superseded = append(w.report.Superseded, x.Revision)
+			w.report.supersede(x.Revision)
 		}
 	}
 	w.await(left)
-	slices.Sort(w.report.Superseded)
-	info, err := w.data.Info(ctx)
-	return info.Created.UnixNano(), err
+	return nil
 }

@@ -2,6 +2,7 @@ package natskv
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/typedfold/fold/runtime/kv"
@@ -15,6 +16,18 @@ func (b *Bucket) EntryAt(ctx context.Context, revision uint64) (kv.Entry, error)
 // EntryFrom is like [Bucket.EntryAt] for the first message that the log has at or after a revision.
 func (b *Bucket) EntryFrom(ctx context.Context, revision uint64) (kv.Entry, error) {
 	return b.entryBy(ctx, msgGetRequest{Seq: max(revision, 1), NextFor: ">"})
+}
+
+// ReservedAfter reports whether the leader has a message on a reserved key after a revision. It is for package fleet.
+func (b *Bucket) ReservedAfter(ctx context.Context, revision uint64) (bool, error) {
+	if err := b.ready(ctx); err != nil {
+		return false, err
+	}
+	_, err := b.entryBy(ctx, msgGetRequest{Seq: revision + 1, NextFor: b.prefix + "_fold.>"})
+	if errors.Is(err, kv.ErrKeyNotFound) {
+		return false, nil
+	}
+	return err == nil, err
 }
 
 func (b *Bucket) entryBy(ctx context.Context, req msgGetRequest) (e kv.Entry, err error) {

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/served"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/store/turns"
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -17,6 +18,9 @@ import (
 
 // Follower follows one log. Its methods are safe for concurrent use.
 type Follower struct {
+	// Receipts has the kinds of the latest messages that the watches delivered.
+	Receipts served.Receipts
+
 	cfg       Config
 	repairer  Repairer // nil without repairs
 	storePath string   // where a permit may be; "" if none applies

@@ -65,6 +65,7 @@ func (f *Follower) open(e machine.OpenWatch) {
 		}
 		info := w.Info()
 		saveConsumer(f.cfg.Store, info.Consumer)
+		f.Receipts.Resume(info.Created.UnixNano(), req.After.Revision())
 		ow := &openWatch{
 			w: w, reading: &reading{info, time.Now(), req.After.Revision()}, after: e.After, reported: req.After.Revision(),
 			settled: settled, requests: make(chan machine.Receive, 1), turn: turn,
@@ -190,6 +191,7 @@ func (f *Follower) addDelivery(ow *openWatch, batch *Batch, s *machine.Batch, d 
 	s.AuditReasons |= f.observeGaps(ow, batch.Updates[from:], d)
 	ow.arrivals.observe(batch, from, d, ow.gaps.skipped != skipped)
 	f.summarize(ow, batch, s, from)
+	f.Receipts.Add(batch.Updates[from:])
 	ow.turn.Received(len(batch.Updates)-from, s.Bytes-bytes)
 	batch.filter(from, func(u *kv.Update) bool { return !kv.Reserved(u.Key) })
 	s.Updates, s.Frontier, s.Evicted = len(batch.Updates), max(s.Frontier, d.Frontier), s.Evicted || d.Skipped

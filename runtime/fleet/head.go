@@ -1,0 +1,101 @@
+package fleet
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/fold/served"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// A leader that was replaced goes on answering reads for some seconds, with an old head. Sync rules that out by storing a
+// message, which an observer may not do. But a leader reports when it last heard from each replica, and it calls them once
+// a second. So a wait reads the head from a leader that a majority has answered since the wait began.
+
+const (
+	// contactPoll is the pause between two readings of the leader's contacts.
+	contactPoll = 100 * time.Millisecond
+	// contactTimeout bounds one reading.
+	contactTimeout = 2 * time.Second
+	// stepDownTime is how long the leader must stay one after that. An answer also counts as a contact if it was held up
+	// on its way, or tells of a newer leader. In both cases the old leader is about to step down.
+	stepDownTime = 250 * time.Millisecond
+)
+
+// confirmedEnd returns the log's state. It covers every write that was acknowledged before the call.
+func (o *origin) confirmedEnd(ctx context.Context) (kv.LogInfo, error) {
+	began := time.Now()
+	followed := "" // the leader of the previous reading, if a majority had answered it
+	for {
+		// This waits for an election, and moves the connection away from a server that is cut off.
+		end, err := o.data.Info(ctx)
+		if err != nil {
+			return end, err
+		}
+		elapsed := time.Since(began)
+		info, err := o.streamInfo(ctx)
+		leader := ""
+		if err == nil {
+			end.Created, end.First, end.Last, end.ServerTime = info.Created, info.State.FirstSeq, info.State.LastSeq, info.TimeStamp
+			leader = followedLeader(info, elapsed)
+			if info.Config.Replicas <= 1 || leader != "" && leader == followed {
+				return end, nil
+			}
+		}
+		followed = leader
+		if followed == "" {
+			sleep(ctx, contactPoll)
+		} else {
+			sleep(ctx, stepDownTime)
+		}
+		if ctx.Err() != nil {
+			return end, advised{fmt.Errorf("the bucket's leader has not heard from a majority of its replicas: %w", context.Cause(ctx)),
+				"nats stream info KV_" + o.bucket + " shows the replicas"}
+		}
+	}
+}
+
+func (o *origin) streamInfo(ctx context.Context) (*jetstream.StreamInfo, error) {
+	ctx, cancel := context.WithTimeout(ctx, contactTimeout)
+	defer cancel()
+	s, err := o.js.Stream(ctx, "KV_"+o.bucket)
+	if err != nil {
+		return nil, err
+	}
+	return s.CachedInfo(), nil
+}
+
+// followedLeader identifies the leader and its term, if a majority has answered it within elapsed. Otherwise it returns "".
+func followedLeader(info *jetstream.StreamInfo, elapsed time.Duration) string {
+	c := info.Cluster
+	if c == nil || c.Leader == "" {
+		return ""
+	}
+	silences := make([]time.Duration, max(len(c.Replicas), info.Config.Replicas-1))
+	for i := range silences {
+		silences[i] = math.MaxInt64
+		if i < len(c.Replicas) && c.Replicas[i].Active > 0 { // 0 stands for no contact at all
+			silences[i] = c.Replicas[i].Active
+		}
+	}
+	if !served.Followed(elapsed, silences) {
+		return ""
+	}
+	return fmt.Sprint(c.Leader, " ", c.LeaderSince)
+}
+
+// readHead reads the confirmed head, which the nodes must reach. It returns the log's state.
+func (w *waiter) readHead(ctx context.Context) (kv.LogInfo, error) {
+	end, err := w.confirmedEnd(ctx)
+	if err != nil {
+		return end, err
+	}
+	last, err := w.next(ctx, end.Last, end.Last)
+	w.head = &served.Head{Log: end.Created.UnixNano(), Revision: end.Last, UnixNano: last.UnixNano}
+	w.report.Head = end.Last
+	return end, err
+}

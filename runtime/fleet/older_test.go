@@ -1,0 +1,103 @@
+package fleet
+
+import (
+	"context"
+	"encoding/json"
+	"sync"
+	"testing"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+// olderNode starts a node that knows neither heads nor receipts.
+func (w *world) olderNode(name string, c nodeConfig) *testNode {
+	c.alone = true
+	n := w.node(name, c)
+	self, err := Member{Name: name}.entry()
+	check(w.t, err)
+	r := newResponder(n.Fold, self)
+	ctx, stop := context.WithCancel(w.ctx)
+	r.start(ctx)
+	w.t.Cleanup(func() { stop(); r.wait(w.ctx) })
+	for _, instance := range []string{everyone, self.Instance} {
+		_, err := n.nc.Subscribe(w.ask(instance), func(msg *nats.Msg) {
+			var q question
+			if json.Unmarshal(msg.Data, &q) == nil {
+				q.Head = nil
+				if q.Kind == askReceived {
+					q.Kind = "unknown"
+				}
+				msg.Data, _ = json.Marshal(q)
+			}
+			r.receive(channel{n.nc, "test"}, msg)
+		})
+		check(w.t, err)
+	}
+	check(w.t, n.nc.FlushWithContext(w.ctx))
+	check(w.t, w.Create(w.ctx))
+	value, err := json.Marshal(self)
+	check(w.t, err)
+	_, err = w.roster.Put(w.ctx, name, value, kv.PutOptions{})
+	check(w.t, err)
+	return n
+}
+
+func TestWaitsDecideForOlderNodes(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{})
+	w.node("new", nodeConfig{})
+	old := w.olderNode("old", nodeConfig{})
+	w.expectOf(w.WaitAll, nil, "2 applied")
+
+	w.putRaw("route.t.a", "\xff")
+	check(t, old.WaitApplied(w.ctx, w.put("b", "1")))
+	if r := w.expectOf(w.WaitAll, ErrNotServed, "0 applied, 2 rejected"); r.Rejected[1].Key != "route.t.a" {
+		t.Errorf("rejected by %+v", r.Rejected[1])
+	}
+
+	since, _ := w.marked()
+	old.gate.Lock()
+	unlock := sync.OnceFunc(old.gate.Unlock)
+	defer unlock()
+	w.put("a", "1")
+	w.writeOwn()
+	w.writeOwn()
+	w.expectTimeoutOf(w.WaitAll, "1 applied, 1 behind")
+	unlock()
+	w.expectOf(since, nil, "2 applied")
+
+	w.keepWriting("route.t.x", "route.t.y", "unknown.key")
+	for range 3 {
+		w.expectOf(w.WaitAll, nil, "2 applied")
+	}
+}
+
+// Its cursor has reached the head, but a key that was written since may have had a write that it skipped.
+func TestAnOlderNodeMustShowTheKeysWrittenSinceTheHead(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{})
+	old := w.olderNode("old", nodeConfig{})
+	w.put("gone", "1")
+	check(t, old.WaitApplied(w.ctx, w.put("a", "1")))
+	wait := w.waitAllAt()
+	old.gate.Lock()
+	unlock := sync.OnceFunc(old.gate.Unlock)
+	defer unlock()
+	w.put("a", "2")
+	_, err := w.bucket.Delete(w.ctx, "route.t.gone", kv.DeleteOptions{})
+	check(t, err)
+	if r := w.expectTimeoutOf(wait, "0 applied, 1 behind"); r.Behind[0].Reason != reasonOlder {
+		t.Errorf("behind: %+v", r.Behind)
+	}
+	unlock()
+	w.expectOf(wait, nil, "1 applied")
+
+	check(t, w.js.DeleteKeyValue(w.ctx, "test"))
+	w.create(natskv.BucketConfig{})
+	for w.put("a", "new").Seq() < old.Cursor().Revision() {
+	}
+	w.expectTimeoutOf(w.WaitAll, "0 applied, 1 behind")
+}

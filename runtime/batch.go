@@ -60,7 +60,7 @@ type Batch struct {
 	last      uint64
 }
 
-// NewBatch returns an empty batch. The bucket must support atomic batches, as natskv does on nats-server 2.12 and later;
+// NewBatch returns an empty batch. The bucket must support atomic batches, as natskv does on nats-server 2.12.1 and later;
 // otherwise Commit returns an error.
 func NewBatch(b Bucket) *Batch {
 	return &Batch{bucket: b, index: map[string]int{}, sessions: map[int]*Session{}}
@@ -114,7 +114,7 @@ func (b *Batch) Commit(ctx context.Context) error {
 		})
 	}
 	var version kv.Version
-	err := b.fence.write(ctx, b.bucket, func(fence uint64) (err error) {
+	err := b.fence.write(ctx, b.bucket, func(ctx context.Context, fence uint64) (err error) {
 		b.batch.Fence = fence
 		version, err = batcher.WriteBatch(ctx, b.batch)
 		return err

@@ -1,10 +1,14 @@
 package fold
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/firstfence"
+	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/elect"
@@ -15,13 +19,15 @@ import (
 type Term struct{ t *elect.Term }
 
 // Campaign blocks until this process leads the bucket. Winning installs a new fencing token, so no write of an earlier leader
-// is stored afterwards, whatever the clocks say. The fold has then applied all that earlier leaders wrote.
+// is stored afterwards, whatever the clocks say. The fold has then applied all that was written before. On a bucket that was never
+// fenced, winning takes six seconds more, as [Fence] does.
 //
 // A candidate takes over when the leader resigns, or sends no heartbeat for its ttl: whole seconds, from 1 s to 10 min. A token
 // that [Fence] installed has no heartbeats, so it ends the term and is replaced after ttl, unless it is "hold".
 //
-// Campaign outlasts outages. It returns an error when ctx ends or the fold stops, for a denied permission, and an
-// *UnsupportedError if the bucket can't be fenced, has owned rows, or the account has no room for its heartbeats.
+// Campaign outlasts outages. It returns an error when ctx ends and for a denied permission, a *StoppedError if the fold has
+// stopped or stops, and [ErrInHook] in a hook. It returns an *UnsupportedError if the bucket can't be fenced, has owned rows, or
+// the account has no room for its heartbeats.
 func (f *Fold) Campaign(ctx context.Context, ttl time.Duration) (*Term, error) {
 	t, err := f.campaign(ctx, ttl)
 	if err != nil {
@@ -34,10 +40,20 @@ func (f *Fold) Campaign(ctx context.Context, ttl time.Duration) (*Term, error) {
 // If work returns nil, the process stays the leader until the term ends. If it fails during its term, Lead logs the error,
 // resigns, and leaves the election to the other candidates for ttl.
 //
-// Lead returns only with an error of [Fold.Campaign], which is that of ctx once it has ended.
+// Lead returns only with an error of [Fold.Campaign], which is that of ctx once it has ended. It fails at once on a fold that has
+// stopped. If the fold stops later and can continue (Status.Resumable), the term ends, and Lead campaigns again once it does.
 func (f *Fold) Lead(ctx context.Context, ttl time.Duration, work func(context.Context, *Term) error) error {
+	if err := f.checkCanWait(ctx); err != nil {
+		return fmt.Errorf("lead bucket %q: %w", f.bucket, err)
+	}
 	for {
 		term, err := f.Campaign(ctx, ttl)
+		if errors.Is(err, ErrStopped) && f.running.Err() == nil { // the fold waits for an operator
+			if err := backoff.Sleep(ctx, resumePoll); err != nil {
+				return fmt.Errorf("lead bucket %q: %w", f.bucket, context.Cause(ctx))
+			}
+			continue
+		}
 		if err != nil {
 			return err
 		}
@@ -55,6 +71,21 @@ func (f *Fold) Lead(ctx context.Context, ttl time.Duration, work func(context.Co
 	}
 }
 
+// resumePoll is how often Lead looks whether a stopped fold has continued.
+const resumePoll = 250 * time.Millisecond
+
+// whileFollowing returns a context that also ends when the fold stops, even if it can continue. The cause is then a *StoppedError.
+func (f *Fold) whileFollowing(ctx context.Context) (_ context.Context, release func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	go func() {
+		err := f.follower.WaitFor(ctx, 0, func(*follower.Status) (bool, error) { return false, nil })
+		if errors.Is(err, follower.ErrStopped) {
+			cancel(f.waitError(err))
+		}
+	}()
+	return ctx, func() { cancel(nil) }
+}
+
 func (f *Fold) campaign(ctx context.Context, ttl time.Duration) (*elect.Term, error) {
 	b, err := f.coordinator("campaign")
 	if err != nil {
@@ -66,15 +97,10 @@ func (f *Fold) campaign(ctx context.Context, ttl time.Duration) (*elect.Term, er
 			Advice: "keep owned rows and the leader's rows in two buckets",
 		}
 	}
-	if err := context.Cause(f.running); err != nil {
+	if err := f.checkCanWait(ctx); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	unlink := context.AfterFunc(f.running, func() { cancel(context.Cause(f.running)) })
-	release := func() {
-		unlink()
-		cancel(nil)
-	}
+	ctx, release := f.whileFollowing(ctx)
 	t, err := f.winAndCatchUp(ctx, b, ttl)
 	var forget func()
 	if err == nil {
@@ -98,31 +124,42 @@ const catchUpTimeout = 30 * time.Second
 // winAndCatchUp returns a term whose fence the fold has applied. A fold that is far behind catches up before it tries again.
 func (f *Fold) winAndCatchUp(ctx context.Context, b owners.Bucket, ttl time.Duration) (*elect.Term, error) {
 	for {
-		t, err := owners.Campaign(ctx, b, ttl, f.sink.log)
+		t, err := owners.Campaign(ctx, b, ttl, func() uint64 { return f.follower.Status().Cursor.Revision() }, f.sink.log)
 		if err != nil {
 			return nil, err
 		}
-		wait, cancel := context.WithTimeout(t.Context(), catchUpTimeout)
-		if err = backoff.Sleep(wait, termSettles); err == nil {
-			err = f.WaitApplied(wait, Seq(t.Fence()))
-		}
-		cancel()
+		last, err := f.catchUp(t, b)
 		if err == nil {
 			return t, nil
 		}
 		t.Resign()
-		if err := f.WaitApplied(ctx, Seq(t.Fence())); err != nil {
-			return nil, err
+		if err := f.WaitApplied(ctx, last); err != nil {
+			return nil, cmp.Or(context.Cause(ctx), err)
 		}
 	}
+}
+
+// catchUp waits until the term's fence holds, and the fold has applied all that other writers have stored. It returns the
+// revision to wait for, also with an error.
+func (f *Fold) catchUp(t *elect.Term, b owners.Bucket) (Seq, error) {
+	ctx, cancel := context.WithTimeout(t.Context(), catchUpTimeout)
+	defer cancel()
+	if err := backoff.Sleep(ctx, termSettles); err != nil {
+		return Seq(t.Fence()), err
+	}
+	last, err := firstfence.Settle(ctx, b, t.Fence())
+	if err != nil {
+		return Seq(last), err
+	}
+	return Seq(last), f.WaitApplied(ctx, Seq(last))
 }
 
 // Token returns the term's fencing token, for [WithFencingToken].
 func (t *Term) Token() string { return t.t.Token() }
 
 // Context returns a context that ends with the term: when another token is installed, no heartbeat has succeeded for the TTL,
-// the context of Campaign ends, the fold stops, or Resign is called. context.Cause returns the reason. It may end after another
-// process has taken over, so only fenced writes are exclusive.
+// the context of Campaign ends, the fold stops (even if it can continue), or Resign is called. context.Cause returns the reason.
+// It may end after another process has taken over, so only fenced writes are exclusive.
 func (t *Term) Context() context.Context { return t.t.Context() }
 
 // Resign ends the term, so that a candidate can take over without waiting for the TTL. It waits up to a second for NATS.

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/firstfence"
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -18,9 +19,6 @@ const MaxFencingToken = kv.MaxFencingToken
 
 // fenceAttempts limits the attempts of a write or a Fence while the fence record keeps changing.
 const fenceAttempts = 8
-
-// unfencedTTL is how long a writer without a token caches the absence of a fence record.
-const unfencedTTL = 5 * time.Second
 
 // A write checks only the revision of its fence record, and a re-created or rewound bucket can give that to another record.
 // A leader's writer therefore caches its record for termFenceTTL, and a new leader waits for termSettles before it writes.
@@ -112,35 +110,65 @@ func WithFencingToken(token string) WriterOption {
 // WithFencingToken. The empty token admits only writers without one. To take over, install a fresh token and write with
 // it; there is no need to read the old one.
 //
-// Fence returns the bucket's last revision right after the change. Writes at or below it were stored under an earlier
-// token, and none above it will be. If the token is already installed, nothing changes, and the revision is one at which
-// that was confirmed. Of concurrent calls, the last in the log wins. Before a bucket's first Fence, writers without a
-// token write unconditionally, and one that is already writing may continue for a few seconds after it.
+// Fence returns a revision above which only writes with the token are stored, until the next Fence. It is the bucket's last one
+// at some moment of the call. If the token is already installed, nothing changes. Of concurrent calls, the last in the log wins.
+//
+// On NATS, a token takes six seconds from the bucket's first Fence to hold, and Fence waits for that. Writers that had found no
+// fence stop in that time, and their writes arrive, unless a link that was quick holds one back for over four seconds. The empty
+// token needs no wait, so installing it when the bucket is set up avoids both the wait and that exception.
 //
 // Fence returns a *FencingTokenError for an invalid token or that of a [Term], an *UnsupportedError naming the setting if
-// the bucket could lose its fence record or does not allow batches, or a *NotWrittenError. After these nothing has changed.
-// After an error that matches ErrOutcomeUnknown the token may or may not be installed, and the call may be repeated.
+// the bucket could lose its fence record or does not allow batches, or a *NotWrittenError. After these nothing has changed,
+// unless the error matches ErrOutcomeUnknown. Then the token may or may not hold, and the call may be repeated.
 //
 // Fencing is concurrency control, not authorization: it does not stop clients that write without this package.
 func Fence(ctx context.Context, b Bucket, token string) (Seq, error) {
-	last, err := installFence(ctx, b, token)
+	last, err := fenceBucket(ctx, b, token)
 	if err != nil {
 		return 0, fmt.Errorf("fence: %w", err)
 	}
-	return Seq(last.Seq()), nil
+	return Seq(last), nil
 }
 
-func installFence(ctx context.Context, b Bucket, token string) (kv.Version, error) {
+func fenceBucket(ctx context.Context, b Bucket, token string) (uint64, error) {
 	if err := kv.ValidFencingToken(token); err != nil {
-		return kv.Version{}, err
+		return 0, err
 	}
 	if err := elect.CheckManual(token); err != nil {
-		return kv.Version{}, &FencingTokenError{Detail: err.Error()}
+		return 0, &FencingTokenError{Detail: err.Error()}
 	}
 	fencer, err := fencerOf(b, "fence")
 	if err != nil {
-		return kv.Version{}, err
+		return 0, err
 	}
+	installed, err := installFence(ctx, fencer, token)
+	if err != nil || token == "" { // the empty token admits the writers that have found no record
+		return installed.Seq(), err
+	}
+	last, err := firstfence.Settle(ctx, fencer, installed.Seq())
+	if err != nil {
+		return 0, &unsettledError{err}
+	}
+	return last, nil
+}
+
+// unsettledError means that a token is installed, but may not hold yet. It matches ErrOutcomeUnknown.
+type unsettledError struct{ err error }
+
+func (e *unsettledError) Error() string {
+	return "the token is installed, but may not hold yet: " + e.err.Error()
+}
+
+func (e *unsettledError) Is(target error) bool { return target == ErrOutcomeUnknown }
+
+func (e *unsettledError) Unwrap() error { return e.err }
+
+func (e *unsettledError) Hint() string {
+	return "call Fence again with the same token; allow ten seconds for the first fence of a bucket"
+}
+
+// installFence stores the record, or proves that the current one has the token.
+func installFence(ctx context.Context, fencer kv.Fencer, token string) (kv.Version, error) {
 	for attempt := 0; ; attempt++ {
 		seen, err := readFence(ctx, fencer, token)
 		if err != nil {
@@ -148,6 +176,15 @@ func installFence(ctx context.Context, b Bucket, token string) (kv.Version, erro
 		}
 		if protocol.PlanFence(seen.FenceSeen) == protocol.FenceWrites {
 			return fencer.InstallFence(ctx, token)
+		}
+		if token != "" { // the settings may have changed since it was installed
+			err = firstfence.Check(ctx, fencer)
+		}
+		if errors.Is(err, firstfence.ErrAgesOut) {
+			return fencer.InstallFence(ctx, token)
+		}
+		if err != nil {
+			return kv.Version{}, err
 		}
 		last, moved, err := prove(ctx, fencer, seen)
 		if err != nil || moved == nil {
@@ -223,19 +260,20 @@ func fenceBackoff(ctx context.Context, op string, attempt int, last error) error
 
 // fencing is one writer's token and cached fence record. It is safe for concurrent use.
 type fencing struct {
-	token string
+	token   string
+	absence firstfence.Absence // only without a token
 
 	mu     sync.Mutex
-	known  protocol.FenceSeen // the record that holds the token, or that there was none
+	known  protocol.FenceSeen // the record that holds the token
 	readAt time.Time          // when it was read; zero: not known
 	fenced bool               // the last record that was known was present; forget keeps this
 }
 
 // write calls send with the fence record's revision to expect, or 0 for none, and retries if the record has changed.
-func (f *fencing) write(ctx context.Context, b Bucket, send func(fence uint64) error) error {
+func (f *fencing) write(ctx context.Context, b Bucket, send func(ctx context.Context, fence uint64) error) error {
 	fencer, err := fencerOf(b, "write")
 	if err != nil && f.token == "" {
-		return send(0)
+		return send(ctx, 0)
 	}
 	if err == nil {
 		err = kv.ValidFencingToken(f.token)
@@ -253,9 +291,13 @@ func (f *fencing) write(ctx context.Context, b Bucket, send func(fence uint64) e
 		case protocol.FencedAbsent:
 			return &NoFenceError{Bucket: b.Name(), Presented: f.token}
 		case protocol.FencedUnchecked:
-			return send(0)
+			err := f.absence.Send(ctx, func(ctx context.Context) error { return send(ctx, 0) })
+			if !errors.Is(err, firstfence.ErrReadAgain) {
+				return err
+			}
+			moved = err
 		case protocol.FencedWrite:
-			err := send(seen.Revision)
+			err := send(ctx, seen.Revision)
 			if err == nil || !errors.Is(err, kv.ErrFenceMoved) && !errors.Is(err, kv.ErrNotWritten) {
 				return err
 			}
@@ -281,7 +323,7 @@ func (f *fencing) write(ctx context.Context, b Bucket, send func(fence uint64) e
 
 // delete is b.Delete under the fence.
 func (f *fencing) delete(ctx context.Context, b Bucket, key string, o kv.DeleteOptions) (deleted kv.Version, err error) {
-	err = f.write(ctx, b, func(fence uint64) (err error) {
+	err = f.write(ctx, b, func(ctx context.Context, fence uint64) (err error) {
 		o.Fence = fence
 		deleted, err = b.Delete(ctx, key, o)
 		return err
@@ -294,8 +336,11 @@ func (f *fencing) current(ctx context.Context, fencer kv.Fencer) (fenceRead, err
 	f.mu.Lock()
 	known, readAt, fenced := f.known, f.readAt, f.fenced
 	f.mu.Unlock()
-	if !readAt.IsZero() && f.fresh(known, time.Since(readAt)) {
+	if !readAt.IsZero() && f.fresh(time.Since(readAt)) {
 		return fenceRead{FenceSeen: known}, nil
+	}
+	if !fenced && f.absence.Known() {
+		return fenceRead{}, nil
 	}
 	began := time.Now()
 	seen, err := readFence(ctx, fencer, f.token)
@@ -305,21 +350,27 @@ func (f *fencing) current(ctx context.Context, fencer kv.Fencer) (fenceRead, err
 			seen, err = readFence(ctx, fencer, f.token)
 		}
 	}
-	if err == nil && (seen.Holds || !seen.Present && f.token == "") {
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		if seen.Revision >= f.known.Revision {
-			f.known, f.readAt, f.fenced = seen.FenceSeen, began, seen.Present
-		}
+	if err == nil {
+		f.remember(seen.FenceSeen, began)
 	}
 	return seen, err
 }
 
-// fresh reports whether a cached record of this age may be used.
-func (f *fencing) fresh(known protocol.FenceSeen, age time.Duration) bool {
-	if !known.Present {
-		return age < unfencedTTL
+// remember caches the result of a read that began at the given time, if it admits the writer.
+func (f *fencing) remember(seen protocol.FenceSeen, began time.Time) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch {
+	case !seen.Present && f.token == "":
+		f.absence.Saw(began)
+		f.fenced = f.known.Present
+	case seen.Holds && seen.Revision >= f.known.Revision:
+		f.known, f.readAt, f.fenced = seen, began, true
 	}
+}
+
+// fresh reports whether a cached record of this age may be used.
+func (f *fencing) fresh(age time.Duration) bool {
 	if age < termFenceTTL {
 		return true
 	}

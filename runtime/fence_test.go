@@ -358,8 +358,8 @@ func TestFenceRecordLost(t *testing.T) {
 	}
 }
 
-// TestFirstFence: writers without a token don't check the fence of a bucket that was never fenced. They poll for one, and check
-// it from then on.
+// TestFirstFence: writers without a token read the record of a bucket that was never fenced only now and then. The simulated
+// bucket locks them out at once all the same.
 func TestFirstFence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &lagging{Log: newLog()}
@@ -376,15 +376,11 @@ func TestFirstFence(t *testing.T) {
 		if _, err := fold.Fence(t.Context(), b, "a"); err != nil {
 			t.Fatal(err)
 		}
-		if err := put(); err != nil {
+		if err := put(); !errors.Is(err, fold.ErrFencedOut) {
 			t.Errorf("a writer that has just looked: %v", err)
 		}
 		if _, err := ft.NewRouteWriter(b).Put(t.Context(), route("t", "a", "1")); !errors.Is(err, fold.ErrFencedOut) {
 			t.Errorf("a writer that looks now: %v", err)
-		}
-		time.Sleep(6 * time.Second) // of the bubble's clock
-		if err := put(); !errors.Is(err, fold.ErrFencedOut) {
-			t.Errorf("a writer that looked a while ago: %v", err)
 		}
 		if _, err := fold.Fence(t.Context(), b, ""); err != nil {
 			t.Fatal(err)

@@ -154,7 +154,10 @@ func (v *view) revert(ctx context.Context, p rawPrefix, o RevertOptions, add fun
 	}
 	r, fence := v.t.journal, &fencing{token: o.FencingToken}
 	if !o.DryRun {
-		err = plan.Write(ctx, r.bucket, func(ctx context.Context, send func(uint64) error) error { return fence.write(ctx, r.bucket, send) }, func(int) {})
+		fenced := func(ctx context.Context, send func(context.Context, uint64) error) error {
+			return fence.write(ctx, r.bucket, send)
+		}
+		err = plan.Write(ctx, r.bucket, fenced, func(int) {})
 	}
 	k := v.t.newKey()
 	for _, s := range plan.Steps {

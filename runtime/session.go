@@ -41,7 +41,7 @@ type Session struct {
 // re-created or rewound bucket. restore may be nil.
 //
 // It returns an *UnsupportedError if no table has an owner, the bucket is fenced or evicts rows, or the account has no room for
-// its heartbeats.
+// its heartbeats. It returns a *StoppedError if the fold has stopped, or stops while it waits for NATS.
 func (f *Fold) OpenSession(ctx context.Context, ttl time.Duration, restore func(context.Context, *Session) error) (*Session, error) {
 	s := &Session{f: f}
 	if err := s.open(ctx, ttl, restore); err != nil {
@@ -61,6 +61,11 @@ func (s *Session) open(ctx context.Context, ttl time.Duration, restore func(cont
 			Advice: `add a string field to the table, and name it in its option: owner: "session"`,
 		}
 	}
+	if f.follower.Stopped() { // a hook may open a session, since that does not wait for the fold
+		return f.waitError(follower.ErrStopped)
+	}
+	ctx, release := f.whileFollowing(ctx)
+	defer release()
 	opened := make(chan struct{})
 	defer close(opened)
 	s.s, err = owners.Open(ctx, f.owned, ttl, func(ctx context.Context) error {

@@ -159,7 +159,7 @@ func (w *writer) encode(c *codec, k anyKey, m proto.Message, encode encodeFunc) 
 // send sends a put, create or update under the bucket's fence, and returns k and its new revision.
 func (w *writer) send(ctx context.Context, k anyKey, op kv.BatchOp) (anyKey, uint64, error) {
 	var version kv.Version
-	err := w.fence.write(ctx, w.bucket, func(fence uint64) (err error) {
+	err := w.fence.write(ctx, w.bucket, func(ctx context.Context, fence uint64) (err error) {
 		switch op.Put.Fence = fence; op.Kind {
 		case kv.BatchCreate:
 			version, err = w.bucket.Create(ctx, op.Key, op.Value, op.Put)

@@ -6,10 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/fold/firstfence"
+	"github.com/typedfold/fold/internal/fold/journal"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
@@ -68,13 +71,39 @@ func addTokenFlag(c *cobra.Command, token *string) {
 	c.Flags().StringVar(token, "fencing-token", "", "the `token` that is installed on a fenced bucket")
 }
 
-// fence returns the revision of the fence record for writes to expect, or an error if token is not the installed one.
-func (x *pair) fence(ctx context.Context, token string) (uint64, error) {
-	s, err := readToken(ctx, x.bucket)
-	if err == nil && s.FencingToken != token {
-		err = cli.Usage("give --fencing-token what fold token "+s.Bucket+" prints", "bucket %q has the fencing token %q, not %q", s.Bucket, s.FencingToken, token)
+// fence returns the function through which a command writes, or an error if token is not the installed one. Its writes fail once
+// another token is installed, also if that is the bucket's first.
+func (x *pair) fence(ctx context.Context, token string) (journal.Fenced, error) {
+	var absence firstfence.Absence
+	read := func(ctx context.Context) (uint64, error) {
+		began := time.Now()
+		s, err := readToken(ctx, x.bucket)
+		switch {
+		case err != nil:
+		case s.FencingToken != token:
+			err = cli.Usage("give --fencing-token what fold token "+s.Bucket+" prints", "bucket %q has the fencing token %q, not %q", s.Bucket, s.FencingToken, token)
+		case !s.Fenced:
+			absence.Saw(began)
+		}
+		return s.Revision, err
 	}
-	return s.Revision, err
+	first, err := read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return func(ctx context.Context, send func(context.Context, uint64) error) error {
+		fence := first
+		for fence == 0 {
+			err := absence.Send(ctx, func(ctx context.Context) error { return send(ctx, 0) })
+			if !errors.Is(err, firstfence.ErrReadAgain) {
+				return err
+			}
+			if fence, err = read(ctx); err != nil {
+				return err
+			}
+		}
+		return send(ctx, fence)
+	}, nil
 }
 
 // lastMessage describes a key's last message in the bucket. The zero value means that there is none.

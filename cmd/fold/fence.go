@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/fold/firstfence"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -54,7 +55,7 @@ type fenced struct {
 	Bucket string `json:"bucket"`
 	// FencingToken is the installed token, or "".
 	FencingToken string `json:"fencing_token"`
-	// Tail is the log's last revision right after the fence.
+	// Tail is the revision above which the token holds.
 	Tail uint64 `json:"tail,string"`
 }
 
@@ -66,8 +67,8 @@ func (p *program) fenceVerb() *cobra.Command {
 (fold.WithFencingToken) can write; after --clear, only those that present none. Use a new token for each owner:
 UTF-8, at most 36 bytes. Installing the current token changes nothing.
 
-The command prints the log's last revision after the fence. Writes up to it were admitted under the previous token,
-and no later write will be. Fencing is concurrency control, not authorization.`, 2, &f.json, func(ctx context.Context, args []string) error {
+The command prints a revision above which only writes with the token are stored. On a bucket that was never fenced
+it takes six seconds, in which running writers find the fence. Fencing is concurrency control, not authorization.`, 2, &f.json, func(ctx context.Context, args []string) error {
 			return p.fence(ctx, f, args)
 		})
 	c.Args = cli.Args(1, 2, "fold "+use)
@@ -145,6 +146,9 @@ The result comes from the stream's leader. A partitioned leader may return a sta
 					return err
 				}
 				p.printToken(f.json, s)
+				if s.FencingToken != "" {
+					p.warnOfLoss(ctx, b)
+				}
 				return nil
 			})
 		})
@@ -163,6 +167,18 @@ func readToken(ctx context.Context, b *natskv.Bucket) (tokenState, error) {
 		return tokenState{}, err
 	}
 	return tokenState{Bucket: b.Name(), Fenced: true, FencingToken: rec.Token, Revision: rec.Revision}, nil
+}
+
+// warnOfLoss reports settings that were changed after the token was installed, and under which the bucket can lose it.
+func (p *program) warnOfLoss(ctx context.Context, b *natskv.Bucket) {
+	err := b.CheckFence(ctx)
+	no, unsupported := errors.AsType[*kv.UnsupportedError](err)
+	switch {
+	case errors.Is(err, firstfence.ErrAgesOut):
+		fmt.Fprintf(p.Stderr, "warning: %v; install the token again with fold fence\n", err)
+	case unsupported && no.Setting != "Mirror": // a mirror shows the token of its origin
+		fmt.Fprintf(p.Stderr, "warning: %s; %s; then install the token again with fold fence\n", no.Detail, no.Hint())
+	}
 }
 
 func (p *program) printToken(json bool, s tokenState) {

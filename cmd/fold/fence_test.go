@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"maps"
@@ -10,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/testkit"
@@ -135,6 +137,49 @@ func TestClearOfABucketWithoutAFence(t *testing.T) {
 	}
 	if err := w.write(t, ""); err != nil {
 		t.Error(err)
+	}
+}
+
+// put-back and revert write through pair.fence, which reads the record before their first write.
+func TestFirstFenceStopsACommandThatWrites(t *testing.T) {
+	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
+	fenced, err := (&pair{bucket: w.bucket}).fence(bounded(t), "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	put := func(ctx context.Context, fence uint64) error {
+		_, err := w.bucket.Put(ctx, "row", nil, kv.PutOptions{Fence: fence})
+		return err
+	}
+	if err := fenced(bounded(t), put); err != nil {
+		t.Fatal(err)
+	}
+	w.ok(t, "fence", "test", "hold")
+	before := w.last(t)
+	if err := fenced(bounded(t), put); err == nil || w.last(t) != before {
+		t.Errorf("a write after the fence: %v", err)
+	}
+}
+
+func TestTokenWarnsOfAMaxAgeThatWasAddedLater(t *testing.T) {
+	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
+	if _, err := w.bucket.InstallFence(bounded(t), "hold"); err != nil {
+		t.Fatal(err)
+	}
+	stream, err := w.js.Stream(bounded(t), "KV_test")
+	if err != nil {
+		t.Fatal(err)
+	}
+	config := stream.CachedInfo().Config
+	config.MaxAge = time.Hour
+	for markers, want := range []string{"--subject-del-markers-ttl", "the max age will remove it"} {
+		config.SubjectDeleteMarkerTTL = time.Duration(markers) * time.Second
+		if _, err := w.js.UpdateStream(bounded(t), config); err != nil {
+			t.Fatal(err)
+		}
+		if r := w.on(t, "token", "test"); r.code != cli.ExitOK || r.out != "hold\n" || !strings.Contains(r.err, want) {
+			t.Errorf("code %d, %s%s; want a warning with %q", r.code, r.out, r.err, want)
+		}
 	}
 }
 

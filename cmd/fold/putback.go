@@ -179,7 +179,7 @@ func (p *program) putBack(ctx context.Context, f *putBackFlags, path string, x *
 
 // write writes the chosen values, and leaves keys alone that have got another value since the listing.
 func (f *putBackFlags) write(ctx context.Context, x *pair, listed map[string]lastMessage, r *putBackResult) error {
-	fence, err := x.fence(ctx, f.token)
+	fenced, err := x.fence(ctx, f.token)
 	if err != nil {
 		return err
 	}
@@ -192,9 +192,11 @@ func (f *putBackFlags) write(ctx context.Context, x *pair, listed map[string]las
 		if v == nil {
 			return nil
 		}
-		value, o := bytes.Clone(v.Value), kv.PutOptions{ContentType: v.ContentType, Fence: fence}
+		value, contentType := bytes.Clone(v.Value), v.ContentType
 		g.Go(func() error {
-			err := writeAfter(ctx, x.bucket, row.Key, value, last, o)
+			err := fenced(ctx, func(ctx context.Context, fence uint64) error {
+				return writeAfter(ctx, x.bucket, row.Key, value, last, kv.PutOptions{ContentType: contentType, Fence: fence})
+			})
 			if errors.As(err, new(*kv.ExistsError)) || errors.As(err, new(*kv.ConflictError)) {
 				changed.Add(1)
 				return nil

@@ -110,12 +110,11 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path, prefix strin
 		if err := p.confirm(ctx, &f.changeFlags, f.difference(plan, tables, revertExamples)+r.text("This writes", &f.to), x.prog); err != nil {
 			return err
 		}
-		fence, err := x.fence(ctx, f.token)
+		fenced, err := x.fence(ctx, f.token)
 		if err != nil {
 			return err
 		}
-		err = plan.Write(ctx, x.bucket, func(_ context.Context, send func(uint64) error) error { return send(fence) },
-			func(n int) { x.prog.step(fmt.Sprintf("%d of %d rows written", n, total)) })
+		err = plan.Write(ctx, x.bucket, fenced, func(n int) { x.prog.step(fmt.Sprintf("%d of %d rows written", n, total)) })
 		if r = base.with(plan, true); err != nil {
 			return &cli.Error{Code: codeOf(err), Err: fmt.Errorf("wrote %d of %d rows: %w", r.writes(), total, err), Advice: fmt.Sprintf(
 				"%s; then run the command again with --to %s --until %s, which writes only the rest", cmp.Or(fold.Hint(err), "remove the cause"), &f.to, f.end(r.Cursor))}

@@ -25,6 +25,11 @@ const batchReads = 16
 // Transient cluster errors are retried, as for a single write. If the reply is lost, WriteBatch looks the batch up by
 // its ID within ctx, and returns an *OutcomeUnknownError if it is not found.
 func (b *Bucket) WriteBatch(ctx context.Context, batch kv.Batch) (kv.Version, error) {
+	fence, err := b.fenceToExpect(ctx, batch.Fence)
+	if err != nil {
+		return kv.Version{}, fmt.Errorf("write batch: %w", err)
+	}
+	batch.Fence = fence
 	last, err := b.writeBatch(ctx, batch)
 	if err != nil {
 		return kv.Version{}, fmt.Errorf("write batch: %w", err)
@@ -85,6 +90,8 @@ type batchWrite struct {
 	forever bool
 	// fences is true if the batch is a fence record, so that batch.Fence is no longer current after it.
 	fences bool
+	// settled is the value of headerSettled for a fence record, or "".
+	settled string
 }
 
 // carrier returns the index of the operation that carries the fence check, or -1. It must be an unconditional one,
@@ -98,6 +105,19 @@ func (s *batchWrite) lead() int {
 		return 1
 	}
 	return 0
+}
+
+// failsOn2120 reports whether nats-server 2.12.0 would get the batch wrong. That release takes every message of a batch to
+// have the key of the last one. So it checks a condition against another row, and its replicas accept a write under the old
+// fence record while they store a new one.
+func (s *batchWrite) failsOn2120(replicas int) bool {
+	conditional := slices.ContainsFunc(s.expect, func(revision uint64) bool { return revision != expectAny })
+	return conditional && s.lead()+len(s.batch.Ops) > 1 || s.fences && replicas > 1
+}
+
+func (b *Bucket) refusedBy2120(op string) error {
+	return b.unsupported(op, "ServerVersion", "is served by nats-server 2.12.0, which checks the messages of a batch against the wrong key",
+		"upgrade every nats-server that holds the bucket to 2.12.1 or later")
 }
 
 // send publishes a batch with retries. The bucket must be open and allow atomic publish. lookup bounds the search for a
@@ -128,10 +148,15 @@ func preconditionOf(op *kv.BatchOp) precondition {
 	switch {
 	case op.Kind == kv.BatchCreate:
 		return createOf(op.Key)
-	case op.Kind == kv.BatchUpdate, op.Kind == kv.BatchDelete && !op.At.IsUnknown():
+	case isConditional(op):
 		return expectAt(op.Key, op.At)
 	}
 	return atAny
+}
+
+// isConditional reports whether op has a precondition on its own key.
+func isConditional(op *kv.BatchOp) bool {
+	return op.Kind == kv.BatchCreate || op.Kind == kv.BatchUpdate || op.Kind == kv.BatchDelete && !op.At.IsUnknown()
 }
 
 // checkAtomicPublish returns an error unless the stream allows atomic publish. An old server would store the messages
@@ -196,7 +221,12 @@ func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (ag
 		return false, &kv.BatchSizeError{Ops: len(batch.Ops), Limit: statedLimit(err)}
 	case codeTTLDisabled, codeTTLInvalid:
 		return false, b.blame(batch, err, func(op *kv.BatchOp) bool { return op.Put.TTL != 0 })
+	case codeBatchHeaderRefused:
+		return false, b.refusedBy2120(s.name)
 	case codeRollupRefused:
+		if strings.Contains(err.Error(), "batch rollup sub invalid") { // it takes the key to be written twice, which Validate excludes
+			return false, b.refusedBy2120(s.name)
+		}
 		return false, b.blame(batch, err, func(op *kv.BatchOp) bool { return op.Purge })
 	}
 	if leaderless(err) {

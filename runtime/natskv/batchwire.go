@@ -26,6 +26,9 @@ const (
 	// headerBatchPlace is ours: "2/5" on the second of five messages. A mirror keeps it, and removes the server's headers.
 	headerBatchPlace   = "Fold-Batch"
 	headerExpectedLast = "Nats-Expected-Last-Sequence"
+	// headerMsgID keeps a batch from nats-server 2.12.0, the only release that refuses this header in a batch. The server that
+	// would commit the batch decides, so the versions of the others don't matter, nor does a change of the leader.
+	headerMsgID = "Nats-Msg-Id"
 
 	batchCommit = "1"
 )
@@ -72,8 +75,14 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 	if err := o.sub.SetPendingLimits(-1, -1); err != nil { // at most one reply per message
 		return 0, fmt.Errorf("nothing stored: subscribe: %w", err)
 	}
+	if err := b.checkInTime(ctx); err != nil {
+		return 0, err
+	}
 	if err := o.begin(ctx); err != nil {
 		return 0, err
+	}
+	if err := b.checkCommitInTime(ctx); err != nil {
+		return 0, fmt.Errorf("nothing stored: %w", err)
 	}
 	last, err = o.commit(ctx)
 	if apiCode(err) == codeBatchIncomplete && errors.Is(b.api.nc.LastError(), nats.ErrPermissionViolation) {
@@ -114,6 +123,12 @@ func (o *batchAttempt) build(s *batchWrite) error {
 		}
 		if s.forever {
 			h[headerTTL] = []string{ttlNever}
+		}
+		if s.settled != "" && key == kv.FenceKey(0) {
+			h[headerSettled] = []string{s.settled}
+		}
+		if number == 1 && s.failsOn2120(o.b.settings.Load().Config.Replicas) {
+			h[headerMsgID] = []string{o.id}
 		}
 		h[headerBatchID] = []string{o.id}
 		h[headerBatchSeq] = []string{strconv.Itoa(number)}

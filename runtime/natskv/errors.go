@@ -72,6 +72,7 @@ const (
 	codeTTLDisabled          = 10166
 	codeBatchesOff           = 10174
 	codeBatchIncomplete      = 10176
+	codeBatchHeaderRefused   = 10177
 	codeBatchTooLarge        = 10199
 	codeTooManyBatches       = 10210
 )

@@ -1,6 +1,7 @@
 package natskv
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/fold/firstfence"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -28,6 +30,7 @@ var proofValue = []byte("0")
 type fenceCheck struct {
 	key    int
 	expect uint64
+	absent bool // the key must have no message
 }
 
 // checkOf returns a check of the record at revision fence, or none if that is 0. It rotates through the fence keys.
@@ -36,10 +39,13 @@ func (b *Bucket) checkOf(fence uint64) fenceCheck {
 		return fenceCheck{}
 	}
 	key, expect := protocol.FenceCheck(fence, b.checks.Add(1))
+	if fence == noRecord {
+		return fenceCheck{key: key, absent: true}
+	}
 	return fenceCheck{key: key, expect: expect}
 }
 
-func (c fenceCheck) enabled() bool { return c.expect != 0 }
+func (c fenceCheck) enabled() bool { return c.expect != 0 || c.absent }
 
 // header returns h with the expected sequence added: that of the fence key if c is enabled, and otherwise expect, for
 // the message's own key. It does not modify h.
@@ -80,6 +86,9 @@ func (b *Bucket) checkMoved(ctx context.Context, c fenceCheck) error {
 	refused := protocol.CheckRefused{Expected: c.expect}
 	if found {
 		refused.Found = now.Version.Seq()
+	}
+	if c.absent && !found {
+		return nil
 	}
 	if protocol.CheckMoved(refused) {
 		return &kv.FenceMovedError{Bucket: b.name, Key: key, Want: c.expect, Got: refused.Found}
@@ -146,20 +155,25 @@ func (b *Bucket) installFence(ctx context.Context, token string, after *uint64, 
 	lookup := ctx
 	ctx, cancel := b.deadline(ctx)
 	defer cancel()
-	if err := b.ready(ctx); err != nil {
-		return kv.Version{}, err
-	}
-	info, err := b.readSettings(ctx)
+	standing, err := b.readStandingFence(ctx)
 	if err != nil {
 		return kv.Version{}, err
 	}
-	if err := b.checkFenceable(&info.Config); err != nil {
+	config := &standing.info.Config
+	err = b.checkFenceable(config)
+	if err == nil && token != "" { // a bucket that loses the empty token admits the same writers
+		err = b.checkOutlivesRestart(config)
+	}
+	if err != nil {
 		return kv.Version{}, err
 	}
 	if protocol.FenceKeys > b.cfg.MaxBatch {
 		return kv.Version{}, &kv.BatchSizeError{Ops: protocol.FenceKeys, Limit: b.cfg.MaxBatch}
 	}
-	s := batchWrite{name: "install fence", fences: true, forever: info.Config.AllowMsgTTL}
+	s := batchWrite{name: "install fence", fences: true, forever: config.AllowMsgTTL}
+	if last, remaining := standing.settled(); remaining == 0 {
+		s.settled = strconv.FormatUint(last, 10)
+	}
 	for i := range padding { // on the keys that other checks use, so that it takes no more room than those
 		s.batch.Ops = append(s.batch.Ops, kv.BatchOp{Kind: kv.BatchPut, Key: kv.CheckKey(i % protocol.FenceKeys), Value: proofValue})
 	}
@@ -217,8 +231,7 @@ func (b *Bucket) checkFenceable(c *jetstream.StreamConfig) error {
 	case !c.AllowAtomicPublish:
 		return b.noBatches("fence", nil)
 	case c.MaxAge > 0 && !c.AllowMsgTTL:
-		return refuse("MessageTTL", fmt.Sprintf("would lose its fence record after %v", c.MaxAge),
-			"open a new bucket with natskv.BucketConfig.MessageTTL, or "+edit+" --allow-msg-ttl`; or set no max age")
+		return refuse("MessageTTL", fmt.Sprintf("would lose its fence record after %v", c.MaxAge), b.keepRecordAdvice())
 	case discardsOld(c):
 		return refuse("DiscardOld", fmt.Sprintf("discards its oldest messages at %d bytes or %d messages, its fence record among them", c.MaxBytes, c.MaxMsgs),
 			edit+" --discard new`, or set no limit")
@@ -227,6 +240,38 @@ func (b *Bucket) checkFenceable(c *jetstream.StreamConfig) error {
 			"re-create the bucket without discard-new-per-subject")
 	}
 	return b.checkKeyStored(c, kv.FenceKey(0))
+}
+
+// checkOutlivesRestart returns an error if a restart of the server could remove the record. When it opens a file store, the
+// server removes all that is older than the max age, also what is exempt, unless the stream has age-out markers.
+func (b *Bucket) checkOutlivesRestart(c *jetstream.StreamConfig) error {
+	if c.MaxAge == 0 || c.SubjectDeleteMarkerTTL > 0 || c.Storage == jetstream.MemoryStorage {
+		return nil
+	}
+	detail := fmt.Sprintf("has a max age of %v and no age-out markers, so a restart of nats-server would remove its fence record", c.MaxAge)
+	return b.unsupported("fence", "MarkerTTL", detail, b.keepRecordAdvice())
+}
+
+func (b *Bucket) keepRecordAdvice() string {
+	return "run `nats stream edit " + b.stream + " --allow-msg-ttl --subject-del-markers-ttl 1s`, or create the bucket with " +
+		"natskv.BucketConfig.MarkerTTL; or set no max age"
+}
+
+// CheckFence returns a *kv.UnsupportedError if the bucket's present settings can't keep a fencing token. It also returns an
+// error if they can, but the stored record would age out and must be installed again. It writes nothing.
+func (b *Bucket) CheckFence(ctx context.Context) error {
+	standing, err := b.readStandingFence(ctx)
+	if err != nil {
+		return fmt.Errorf("check fence: %w", err)
+	}
+	config := &standing.info.Config
+	if err := cmp.Or(b.checkFenceable(config), b.checkOutlivesRestart(config)); err != nil {
+		return err
+	}
+	if config.MaxAge > 0 && standing.msg.Seq != 0 && first(standing.header, headerTTL) != ttlNever {
+		return fmt.Errorf("bucket %q: %w", b.name, firstfence.ErrAgesOut)
+	}
+	return nil
 }
 
 // ProveFence verifies that the fence record at revision is current, by a conditional write to a reserved key. See

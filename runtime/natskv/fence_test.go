@@ -23,8 +23,9 @@ func TestFenceRefused(t *testing.T) {
 		setting string
 		hint    string
 	}{
-		"max age":            {natskv.BucketConfig{MaxAge: time.Hour}, nil, "MessageTTL", "--allow-msg-ttl"},
-		"max age and a TTL":  {natskv.BucketConfig{MaxAge: time.Hour, MessageTTL: natskv.Required}, nil, "", ""},
+		"max age":            {natskv.BucketConfig{MaxAge: time.Hour}, nil, "MessageTTL", "--allow-msg-ttl --subject-del-markers-ttl"},
+		"max age and a TTL":  {natskv.BucketConfig{MaxAge: time.Hour, MessageTTL: natskv.Required}, nil, "MarkerTTL", "--subject-del-markers-ttl"},
+		"max age in memory":  {natskv.BucketConfig{MaxAge: time.Hour, MessageTTL: natskv.Required, Storage: jetstream.MemoryStorage}, nil, "", ""},
 		"markers":            {natskv.BucketConfig{MaxAge: time.Hour, MarkerTTL: time.Minute}, nil, "", ""},
 		"sealed":             {natskv.BucketConfig{Sealed: true}, nil, "", ""},
 		"discard old, bytes": {natskv.BucketConfig{MaxBytes: 1 << 20, DiscardOld: true}, nil, "DiscardOld", "--discard new"},
@@ -82,7 +83,7 @@ func TestFenceRefused(t *testing.T) {
 // TestFenceOutlivesMaxAge: the record stays when all else has aged out.
 func TestFenceOutlivesMaxAge(t *testing.T) {
 	testkit.Long(t)
-	r := newRig(t, natskv.BucketConfig{MaxAge: time.Second, MessageTTL: natskv.Required})
+	r := newRig(t, natskv.BucketConfig{MaxAge: time.Second, MarkerTTL: time.Second})
 	lastOf, err := r.bucket.InstallFence(bounded(t), "a")
 	if err != nil {
 		t.Fatal(err)

@@ -17,40 +17,26 @@ const expectAny = ^uint64(0)
 
 // Put writes the key's value and returns its new version.
 func (b *Bucket) Put(ctx context.Context, key string, value []byte, o kv.PutOptions) (kv.Version, error) {
-	return b.write(ctx, "put", key, value, putHeader(o), atAny, o)
+	return b.write(ctx, "put", kv.BatchOp{Kind: kv.BatchPut, Key: key, Value: value, Put: o})
 }
 
 // Create is like [Bucket.Put], but returns a *kv.ExistsError if the key has a value. A key that was deleted, was purged
 // or aged out can be created again.
 func (b *Bucket) Create(ctx context.Context, key string, value []byte, o kv.PutOptions) (kv.Version, error) {
-	if fence := o.Fence; fence != 0 {
-		o.Fence = 0
-		return b.writeFencedCAS(ctx, "create", kv.BatchOp{Kind: kv.BatchCreate, Key: key, Value: value, Put: o}, fence)
-	}
-	return b.write(ctx, "create", key, value, putHeader(o), createOf(key), o)
+	return b.write(ctx, "create", kv.BatchOp{Kind: kv.BatchCreate, Key: key, Value: value, Put: o})
 }
 
 // Update is like [Bucket.Put], but returns a *kv.ConflictError if the key's version is not at. The zero version expects
 // a key that was never written.
 func (b *Bucket) Update(ctx context.Context, key string, value []byte, at kv.Version, o kv.PutOptions) (kv.Version, error) {
-	if fence := o.Fence; fence != 0 {
-		o.Fence = 0
-		return b.writeFencedCAS(ctx, "update", kv.BatchOp{Kind: kv.BatchUpdate, Key: key, Value: value, At: at, Put: o}, fence)
-	}
-	return b.write(ctx, "update", key, value, putHeader(o), expectAt(key, at), o)
+	return b.write(ctx, "update", kv.BatchOp{Kind: kv.BatchUpdate, Key: key, Value: value, At: at, Put: o})
 }
 
 // Delete writes a delete marker and returns its version. It returns a *kv.ConflictError if o.At is set and is not the
 // key's version.
 func (b *Bucket) Delete(ctx context.Context, key string, o kv.DeleteOptions) (kv.Version, error) {
-	op, h := deleteHeader(o.Purge)
-	switch {
-	case o.At.IsUnknown():
-		return b.write(ctx, op, key, nil, h, atAny, kv.PutOptions{Fence: o.Fence})
-	case o.Fence != 0:
-		return b.writeFencedCAS(ctx, op, kv.BatchOp{Kind: kv.BatchDelete, Key: key, At: o.At, Purge: o.Purge}, o.Fence)
-	}
-	return b.write(ctx, op, key, nil, h, expectAt(key, o.At), kv.PutOptions{})
+	name, _ := deleteHeader(o.Purge)
+	return b.write(ctx, name, kv.BatchOp{Kind: kv.BatchDelete, Key: key, At: o.At, Purge: o.Purge, Put: kv.PutOptions{Fence: o.Fence}})
 }
 
 // deleteHeader returns the operation name and headers of a delete or purge.
@@ -98,17 +84,27 @@ func expectAt(key string, at kv.Version) precondition {
 	}
 }
 
-// write publishes one message, retrying until it is stored or fails permanently. A wrong-sequence error can be
-// spurious, so it counts as a conflict only if a read from the leader shows another revision. The message checks either
+// write stores op under the fence in op.Put, retrying until it is stored or fails permanently. A wrong-sequence error can be
+// spurious, so it counts as a conflict only if a read from the leader shows another revision. One message checks either
 // its own key or the fence record, not both.
-func (b *Bucket) write(ctx context.Context, op, key string, value []byte, h nats.Header, decide precondition, o kv.PutOptions) (kv.Version, error) {
+func (b *Bucket) write(ctx context.Context, name string, op kv.BatchOp) (kv.Version, error) {
+	fence, err := b.fenceToExpect(ctx, op.Put.Fence)
+	if err != nil {
+		return kv.Version{}, fmt.Errorf("%s: %w", name, err)
+	}
+	op.Put.Fence = 0
+	if fence != 0 && isConditional(&op) {
+		return b.writeFencedCAS(ctx, name, op, fence)
+	}
 	ctx, cancel := b.deadline(ctx)
 	defer cancel()
-	b, err := b.admit(ctx, key, o)
+	b, err = b.admit(ctx, op.Key, op.Put)
 	if err != nil {
-		return kv.Version{}, fmt.Errorf("%s: %w", op, err)
+		return kv.Version{}, fmt.Errorf("%s: %w", name, err)
 	}
-	return b.confirmed(ctx, op, key, func() (kv.Version, error) { return b.writeAt(ctx, op, key, value, h, decide, o.Fence) })
+	return b.confirmed(ctx, name, op.Key, func() (kv.Version, error) {
+		return b.writeAt(ctx, name, op.Key, op.Value, opHeader(&op), preconditionOf(&op), fence)
+	})
 }
 
 // admit checks a single write before anything is sent, and returns the bucket to send it to.
@@ -178,6 +174,9 @@ func (b *Bucket) recheckKey(ctx context.Context, key string, decide precondition
 
 // publish sends the message once and reads the acknowledgement.
 func (b *Bucket) publish(ctx context.Context, op, key string, value []byte, h nats.Header) (uint64, error) {
+	if err := b.checkInTime(ctx); err != nil {
+		return 0, err
+	}
 	ctx, stop := b.whileLeading(ctx)
 	defer stop()
 	reply, err := b.api.exchange(ctx, &nats.Msg{Subject: b.putPrefix + key, Data: value, Header: h})

@@ -128,7 +128,7 @@ func (h *History) skipped(c *Change) error {
 }
 
 // Fenced calls send with the revision of the fence record to expect, or 0 for none.
-type Fenced func(ctx context.Context, send func(fence uint64) error) error
+type Fenced func(ctx context.Context, send func(ctx context.Context, fence uint64) error) error
 
 // Write carries the plan out. A step whose key was written meanwhile becomes RevertLater. After an error, the steps that
 // have no revision may or may not be written. progress is called after each write, by one goroutine at a time.
@@ -177,9 +177,9 @@ func (s *Step) write(ctx context.Context, b kv.Bucket, fenced Fenced, seen proto
 		return kv.ErrConflict
 	}
 	at := last.Version
-	send := func(write func(fence uint64) (kv.Version, error)) error {
-		return fenced(ctx, func(fence uint64) error {
-			v, err := write(fence)
+	send := func(write func(ctx context.Context, fence uint64) (kv.Version, error)) error {
+		return fenced(ctx, func(ctx context.Context, fence uint64) error {
+			v, err := write(ctx, fence)
 			if err == nil {
 				at = v
 			}
@@ -187,7 +187,7 @@ func (s *Step) write(ctx context.Context, b kv.Bucket, fenced Fenced, seen proto
 		})
 	}
 	put := func(v *Value, ttl time.Duration) error {
-		return send(func(fence uint64) (kv.Version, error) {
+		return send(func(ctx context.Context, fence uint64) (kv.Version, error) {
 			return b.Update(ctx, s.Key, v.Bytes, at, kv.PutOptions{ContentType: v.ContentType, TTL: ttl, Fence: fence})
 		})
 	}
@@ -201,7 +201,7 @@ func (s *Step) write(ctx context.Context, b kv.Bucket, fenced Fenced, seen proto
 			err = put(&s.Now, 0)
 		}
 		if err == nil {
-			err = send(func(fence uint64) (kv.Version, error) {
+			err = send(func(ctx context.Context, fence uint64) (kv.Version, error) {
 				return b.Delete(ctx, s.Key, kv.DeleteOptions{At: at, Fence: fence})
 			})
 		}

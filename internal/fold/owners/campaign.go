@@ -7,47 +7,62 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/firstfence"
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
 const leaderKey = "leader"
 
-// Campaign runs elect.Campaign on a bucket. It logs the errors that it retries, one a minute.
-func Campaign(ctx context.Context, b Bucket, ttl time.Duration, log *slog.Logger) (*elect.Term, error) {
-	return elect.Campaign(ctx, &election{bucket: b, beats: heartbeats{of: b, create: true}, log: log}, ttl)
+// Campaign runs elect.Campaign on a bucket. It logs the errors that it retries, one a minute. cursor returns the revision that
+// the candidate's fold has reached.
+func Campaign(ctx context.Context, b Bucket, ttl time.Duration, cursor func() uint64, log *slog.Logger) (*elect.Term, error) {
+	return elect.Campaign(ctx, &election{bucket: b, cursor: cursor, beats: heartbeats{of: b, create: true}, log: log}, ttl)
 }
 
 // election implements elect.Target.
 type election struct {
 	bucket Bucket
+	cursor func() uint64
 	beats  heartbeats
 	log    *slog.Logger
 
-	isOrigin bool // checkOrigin has succeeded
+	checked  bool // checkElectable has succeeded
 	sawToken bool // in any Read
 	warned   time.Time
 }
 
 func resignation(token string) string { return token + " " + ended }
 
-// checkOrigin refuses a mirror. A claim would be refused too, but a standby makes none until the leader has died.
-func checkOrigin(ctx context.Context, b Bucket) error {
+// checkElectable refuses a bucket that can't have heartbeats or keep a token. A claim would be refused too, but a standby makes
+// none until the leader has died.
+func (e *election) checkElectable(ctx context.Context) error {
+	b := e.bucket
 	info, err := b.Info(ctx)
-	if err != nil || !info.Mirror {
+	if err != nil {
 		return err
 	}
-	return &kv.UnsupportedError{
-		Op: "campaign", Setting: "Mirror", Detail: fmt.Sprintf("bucket %q is a mirror", b.Name()), Advice: "campaign on the bucket that it mirrors",
+	if info.Mirror {
+		return &kv.UnsupportedError{
+			Op: "campaign", Setting: "Mirror", Detail: fmt.Sprintf("bucket %q is a mirror", b.Name()), Advice: "campaign on the bucket that it mirrors",
+		}
 	}
+	if err := e.beats.do(ctx, func(kv.Bucket) error { return nil }); err != nil {
+		return err
+	}
+	err = firstfence.Check(ctx, b)
+	if errors.Is(err, firstfence.ErrAgesOut) { // a claim stores a new record
+		return nil
+	}
+	return err
 }
 
 func (e *election) Read(ctx context.Context) (elect.Seen, error) {
-	if !e.isOrigin {
-		if err := checkOrigin(ctx, e.bucket); err != nil {
+	if !e.checked {
+		if err := e.checkElectable(ctx); err != nil {
 			return elect.Seen{}, err
 		}
-		e.isOrigin = true
+		e.checked = true
 	}
 	fence, err := e.bucket.FenceRecord(ctx)
 	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
@@ -64,6 +79,9 @@ func (e *election) Read(ctx context.Context) (elect.Seen, error) {
 }
 
 func (e *election) Claim(ctx context.Context, token string, after uint64) error {
+	if err := e.checkNotAhead(ctx); err != nil {
+		return err
+	}
 	if !e.sawToken { // otherwise sessions were locked out already
 		if err := e.beats.do(ctx, func(b kv.Bucket) error { return checkNoSessions(ctx, b) }); err != nil {
 			return err
@@ -73,6 +91,17 @@ func (e *election) Claim(ctx context.Context, token string, after uint64) error 
 		return err
 	}
 	return nil
+}
+
+// checkNotAhead returns an error if the fold has revisions that the bucket lacks. A candidate finds a re-created or rewound bucket
+// vacant before its fold notices the change. It would fence that bucket, and take its old rows for caught up.
+func (e *election) checkNotAhead(ctx context.Context) error {
+	cursor := e.cursor()
+	info, err := e.bucket.Info(ctx)
+	if err == nil && info.Last < cursor {
+		return fmt.Errorf("bucket %q ends at revision %d, below the fold's %d; it may have been re-created or rewound", e.bucket.Name(), info.Last, cursor)
+	}
+	return err
 }
 
 // checkNoSessions returns an error if the heartbeat bucket has other keys than the leader's. The candidate's own fold may

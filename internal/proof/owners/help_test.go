@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/firstfence"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -136,6 +137,13 @@ func (l link) ReplaceFence(ctx context.Context, token string, after uint64) (kv.
 	return through(ctx, l.faults, "claim", "", func(ctx context.Context) (kv.Version, error) { return l.bucket.ReplaceFence(ctx, token, after) })
 }
 
+func (l link) CheckFence(ctx context.Context) error { return firstfence.Check(ctx, l.bucket) }
+
+func (l link) SettleFence(ctx context.Context) (kv.Version, error) {
+	last, err := firstfence.Settle(ctx, l.bucket, 0)
+	return kv.Revision(last), err
+}
+
 func (l link) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error) {
 	b, err := through(ctx, l.faults, "open", "", func(ctx context.Context) (kv.Bucket, error) { return l.bucket.Heartbeats(ctx, create) })
 	if err != nil {
@@ -152,15 +160,17 @@ type node struct {
 	bucket  link
 	tunnels ownedv1fold.TunnelTable
 	policy  ownedv1fold.PolicyTable
+
+	storePath string
 }
 
 func startNode(t *testing.T, b bucket, options ...fold.Options) *node {
 	t.Helper()
-	n := &node{t: t, faults: new(faults)}
+	n := &node{t: t, faults: new(faults), storePath: filepath.Join(t.TempDir(), "fold")}
 	n.bucket = link{b, n.faults}
 	o := append(options, fold.Options{})[0]
 	o.KeepRetrying, o.Logger = true, slog.New(slog.NewTextHandler(t.Output(), nil))
-	builder := fold.NewBuilder(n.bucket, must(logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{})), o)
+	builder := fold.NewBuilder(n.bucket, must(logstore.Open(n.storePath, logstore.Options{})), o)
 	if b.Name() == "control" {
 		n.policy = must(ownedv1fold.RegisterPolicy(builder))
 	} else {

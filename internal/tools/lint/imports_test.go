@@ -44,6 +44,7 @@ var lower = map[string][]string{
 	"internal/nats/natsdial":     {},
 	"internal/nats/jsapi":        {},
 	"internal/fold/eviction":     {"runtime/kv", "runtime/protocol"},
+	"internal/fold/firstfence":   {"runtime/kv", "runtime/protocol"},
 	"internal/natsperm":          {},
 	"internal/machine":           {"runtime/kv", "runtime/protocol"},
 	"internal/fold/expiry":       {"runtime/store", "runtime/kv", "runtime/protocol"},
@@ -54,7 +55,7 @@ var lower = map[string][]string{
 	"internal/fold/follower":     {"internal/fold/served", "internal/fold/settle", "internal/fold/whole", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/turns", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/nats/pullbudget":   {},
 	"internal/sys/elect":         {"internal/nats/pace", "runtime/protocol"},
-	"internal/fold/owners":       {"internal/sys/elect", "internal/nats/pace", "runtime/kv", "runtime/protocol"},
+	"internal/fold/owners":       {"internal/fold/firstfence", "internal/sys/elect", "internal/nats/pace", "runtime/kv", "runtime/protocol"},
 	"internal/fold/resident":     {},
 	"internal/fold/rowcodec":     belowRowCodec,
 	"internal/fold/journal":      append([]string{"internal/fold/rowcodec"}, belowRowCodec...),
@@ -67,9 +68,9 @@ var lower = map[string][]string{
 	"runtime/protocol":           {},
 	"runtime/keyenc":             {},
 	"runtime/kv":                 {"runtime/protocol"},
-	"runtime/kv/kvtest":          {"runtime/kv", "runtime/protocol"},
+	"runtime/kv/kvtest":          {"internal/fold/firstfence", "runtime/kv", "runtime/protocol"},
 	"runtime/schema":             {"runtime/keyenc", "gen/go/fold/v1"},
-	"runtime/natskv":             {"internal/fold/eviction", "internal/nats/natsdial", "internal/nats/pace", "internal/nats/jsapi", "internal/natsperm", "internal/nats/pullbudget", "runtime/kv", "runtime/protocol"},
+	"runtime/natskv":             {"internal/fold/firstfence", "internal/fold/eviction", "internal/nats/natsdial", "internal/nats/pace", "internal/nats/jsapi", "internal/natsperm", "internal/nats/pullbudget", "runtime/kv", "runtime/protocol"},
 	"runtime/lease":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store/storetest":    {"runtime/store", "runtime/kv", "runtime/protocol"},
@@ -111,7 +112,7 @@ var streamLog = []string{"internal/sys/elect", "internal/nats/pace", "internal/n
 var belowRowCodec = []string{"gen/go/fold/v1", "internal/fold/wire", "runtime/keyenc", "runtime/schema", "runtime/store", "runtime/kv", "runtime/protocol"}
 
 var belowRuntime = []string{
-	"internal/fold/owners", "internal/sys/elect",
+	"internal/fold/owners", "internal/fold/firstfence", "internal/sys/elect",
 	"internal/fold/index", "internal/fold/journal", "internal/fold/migrate", "internal/projection", "internal/fold/resident", "internal/fold/rowcodec",
 	"gen/go/fold/v1", "internal/fold/served", "internal/fold/settle", "internal/fold/whole", "internal/fold/follower", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/turns", "internal/fold/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",
 	"runtime/schema", "runtime/store", "runtime/artifact", "runtime/artifact/objects", "runtime/repair",

@@ -33,7 +33,7 @@ func (l *Log) writeBatch(ctx context.Context, b kv.Batch) (kv.Version, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.expire()
-	if err := l.checkFence(b.Fence); err != nil {
+	if err := l.checkFence(ctx, b.Fence); err != nil {
 		return kv.Version{}, err
 	}
 	if b.Match != nil && *b.Match != l.last() {

@@ -187,7 +187,7 @@ func (l *Log) change(ctx context.Context, op, key string, o kv.PutOptions, do fu
 	if o.TTL > 0 && !l.limits.AllowTTL {
 		return kv.Version{}, &kv.UnsupportedError{Op: op, Setting: "allow_msg_ttl", Detail: "the bucket does not allow per-message TTLs"}
 	}
-	if err := l.checkFence(o.Fence); err != nil {
+	if err := l.checkFence(ctx, o.Fence); err != nil {
 		return kv.Version{}, fmt.Errorf("%s: %w", op, err)
 	}
 	rev, err := do(l.lastOf(key))

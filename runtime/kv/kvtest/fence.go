@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/typedfold/fold/internal/fold/firstfence"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -39,6 +40,10 @@ func (l *Log) installFence(ctx context.Context, token string, after *uint64) (kv
 		if l.limits.MaxAge > 0 && !l.limits.AllowTTL {
 			return 0, &kv.UnsupportedError{Op: "fence", Setting: "MessageTTL", Detail: fmt.Sprintf("bucket %q would lose its fence record after %v", l.opts.Bucket, l.limits.MaxAge)}
 		}
+		if l.limits.MaxAge > 0 && l.limits.MarkerTTL == 0 && token != "" {
+			detail := fmt.Sprintf("bucket %q has a max age and no age-out markers, so a restart of nats-server would remove its fence record", l.opts.Bucket)
+			return 0, &kv.UnsupportedError{Op: "fence", Setting: "MarkerTTL", Detail: detail}
+		}
 		if l.limits.MaxMessages > 0 {
 			return 0, &kv.UnsupportedError{Op: "fence", Setting: "DiscardOld", Detail: fmt.Sprintf("bucket %q discards its oldest messages", l.opts.Bucket)}
 		}
@@ -55,7 +60,7 @@ func (l *Log) installFence(ctx context.Context, token string, after *uint64) (kv
 // ProveFence writes a check key if the record at revision is current.
 func (l *Log) ProveFence(ctx context.Context, revision uint64) (kv.Version, error) {
 	return l.reserved(ctx, "prove fence", func() (uint64, error) {
-		if err := l.checkFence(revision); err != nil {
+		if err := l.checkFence(ctx, revision); err != nil {
 			return 0, err
 		}
 		return l.write(kv.CheckKey(0), []byte("0"), header{}), nil
@@ -81,9 +86,11 @@ func (l *Log) reserved(ctx context.Context, op string, do func() (uint64, error)
 	return kv.Revision(rev), nil
 }
 
-// checkFence returns an error unless revision is 0 or that of the current fence record.
-func (l *Log) checkFence(revision uint64) error {
-	if revision == 0 {
+// checkFence returns an error unless revision is 0 or that of the current fence record. A write that relies on finding no
+// record is checked too. So the first fence holds at once, and tests don't have to wait for it as they do with NATS.
+func (l *Log) checkFence(ctx context.Context, revision uint64) error {
+	_, expectsNone := firstfence.ReadOf(ctx)
+	if revision == 0 && !expectsNone {
 		return nil
 	}
 	if now := l.fenceRevision(); now != revision {

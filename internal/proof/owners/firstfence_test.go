@@ -1,0 +1,233 @@
+package owners
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/fold/firstfence"
+	"github.com/typedfold/fold/internal/testkit"
+	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+// tokenlessWrite writes the row id.
+type tokenlessWrite func(ctx context.Context, b fold.Bucket, w ownedv1fold.PolicyWriter, id string) error
+
+var tokenlessWrites = map[string]tokenlessWrite{
+	"put": func(ctx context.Context, _ fold.Bucket, w ownedv1fold.PolicyWriter, id string) error {
+		_, err := w.Put(ctx, &ownedv1.Policy{Id: id})
+		return err
+	},
+	"create": func(ctx context.Context, _ fold.Bucket, w ownedv1fold.PolicyWriter, id string) error {
+		_, err := w.Create(ctx, &ownedv1.Policy{Id: id})
+		return err
+	},
+	"delete": func(ctx context.Context, _ fold.Bucket, w ownedv1fold.PolicyWriter, id string) error {
+		return w.Delete(ctx, ownedv1fold.PolicyKey{ID: id})
+	},
+	"batch": func(ctx context.Context, b fold.Bucket, w ownedv1fold.PolicyWriter, id string) error {
+		batch := fold.NewBatch(b)
+		w.CreateIn(batch, &ownedv1.Policy{Id: id})
+		w.CreateIn(batch, &ownedv1.Policy{Id: id + "-too"})
+		return batch.Commit(ctx)
+	},
+}
+
+// lastRow returns the highest revision of a key that is not reserved.
+func lastRow(t *testing.T, url string) uint64 {
+	nc := must(natstest.Connect(url))
+	defer nc.Close()
+	stream := must(must(jetstream.New(nc)).Stream(bounded(t), "KV_control"))
+	return must(stream.GetLastMsgForSubject(bounded(t), "$KV.control.policy.>")).Sequence
+}
+
+// writeAsOlderRelease writes unchecked for as long as earlier releases do after they have found no record.
+func writeAsOlderRelease(t *testing.T, b *natskv.Bucket) {
+	pace := time.NewTicker(20 * time.Millisecond)
+	defer pace.Stop()
+	for began := time.Now(); time.Since(began) < firstfence.OlderSendWithin; <-pace.C {
+		if _, err := b.Put(bounded(t), "policy.older", nil, kv.PutOptions{}); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+func TestFirstFenceHoldsWhenItReturns(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	// Each returns a revision that no row may be above.
+	for name, fence := range map[string]func(*testing.T, *natskv.Bucket) uint64{
+		"fence": func(t *testing.T, b *natskv.Bucket) uint64 { return must(fold.Fence(bounded(t), b, "a")).Seq() },
+		"fence right after the empty one": func(t *testing.T, b *natskv.Bucket) uint64 {
+			must(fold.Fence(bounded(t), b, ""))
+			return must(fold.Fence(bounded(t), b, "a")).Seq()
+		},
+		"fence that is repeated after its deadline": func(t *testing.T, b *natskv.Bucket) uint64 {
+			short, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+			defer cancel()
+			if _, err := fold.Fence(short, b, "a"); !errors.Is(err, fold.ErrOutcomeUnknown) || fold.Hint(err) == "" {
+				t.Errorf("a first fence without the time to wait: %v", err)
+			}
+			return must(fold.Fence(bounded(t), b, "a")).Seq()
+		},
+		"campaign": func(t *testing.T, b *natskv.Bucket) uint64 {
+			n := startNode(t, b)
+			must(n.Campaign(bounded(t), time.Minute))
+			return n.Cursor().Revision()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			url := natstest.New(t).URL()
+			b := openBucket(t, url, "control", natskv.BucketConfig{})
+			var writers sync.WaitGroup
+			for kind, write := range tokenlessWrites {
+				w := ownedv1fold.NewPolicyWriter(b)
+				check(t, write(bounded(t), b, w, kind))
+				writers.Go(func() { writeUntilFencedOut(t, b, w, kind, write) })
+			}
+			writers.Go(func() { writeAsOlderRelease(t, b) })
+			holdsAbove := fence(t, b)
+			writers.Wait()
+			if last := lastRow(t, url); last > holdsAbove {
+				t.Errorf("a row was written at revision %d, above %d", last, holdsAbove)
+			}
+		})
+	}
+}
+
+func writeUntilFencedOut(t *testing.T, b fold.Bucket, w ownedv1fold.PolicyWriter, kind string, write tokenlessWrite) {
+	ctx, pace := bounded(t), time.NewTicker(100*time.Millisecond)
+	defer pace.Stop()
+	var err error
+	for i := 0; err == nil; i++ {
+		<-pace.C
+		err = write(ctx, b, w, fmt.Sprint(kind, i))
+	}
+	if !errors.Is(err, fold.ErrFencedOut) {
+		t.Errorf("%s: %v", kind, err)
+	}
+}
+
+func TestOnlyTheFirstFenceWaits(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	b := openBucket(t, natstest.NewCluster(t, 3).Servers[0].URL(), "control", natskv.BucketConfig{Replicas: 3})
+	quickly := func(token string) {
+		ctx, cancel := context.WithTimeout(t.Context(), firstfence.Settles-time.Second)
+		defer cancel()
+		last, err := fold.Fence(ctx, b, token)
+		if err != nil || last.Seq() != must(b.Info(ctx)).Last {
+			t.Fatalf("token %q: revision %d, %v", token, last, err)
+		}
+	}
+	quickly("")
+	must(fold.Fence(bounded(t), b, "a"))
+	for _, token := range []string{"a", "b", "c", "c"} {
+		quickly(token)
+	}
+}
+
+// The write is held back until the fence has returned, however long that takes.
+func TestFirstFenceStopsAWriteOnASlowLink(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	url := natstest.New(t).URL()
+	b := openBucket(t, url, "control", natskv.BucketConfig{})
+	var waits, releases []func()
+	var writers sync.WaitGroup
+	for kind, write := range tokenlessWrites {
+		far, link := openOverSlowLink(t, url)
+		link.setDelay(firstfence.SendWithin)
+		wait, release := link.holdAt(t, "policy.late")
+		waits, releases = append(waits, wait), append(releases, release)
+		writers.Go(func() {
+			w := ownedv1fold.NewPolicyWriter(far)
+			if err := write(bounded(t), far, w, "early-"+kind); err != nil {
+				t.Errorf("%s before the fence: %v", kind, err)
+			}
+			if err := write(bounded(t), far, w, "late-"+kind); !errors.Is(err, fold.ErrFencedOut) {
+				t.Errorf("%s: %v", kind, err)
+			}
+		})
+	}
+	for _, wait := range waits {
+		wait()
+	}
+	holdsAbove := must(fold.Fence(bounded(t), b, "a"))
+	for _, release := range releases {
+		release()
+	}
+	writers.Wait()
+	if last := lastRow(t, url); last > holdsAbove.Seq() {
+		t.Errorf("a row was written at revision %d, above %d", last, holdsAbove)
+	}
+}
+
+func TestFirstFenceStopsABatchThatHasBegun(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	url := natstest.New(t).URL()
+	b := openBucket(t, url, "control", natskv.BucketConfig{})
+	far, link := openOverSlowLink(t, url)
+	wait, release := link.holdAt(t, "policy.late")
+	result := make(chan error, 1)
+	go func() { result <- tokenlessWrites["batch"](bounded(t), far, ownedv1fold.NewPolicyWriter(far), "late") }()
+	wait()
+	must(fold.Fence(bounded(t), b, "a"))
+	release()
+	wantFencedOut(t, <-result)
+}
+
+// The client would keep the write and send it when it is connected again.
+func TestFirstFenceStopsAWriteDuringAnOutage(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	url := natstest.New(t).URL()
+	b := openBucket(t, url, "control", natskv.BucketConfig{})
+	link := new(slowLink)
+	nc := must(natstest.Connect(url, nats.SetCustomDialer(link)))
+	defer nc.Close()
+	w := ownedv1fold.NewPolicyWriter(must(natskv.Bind(bounded(t), must(jetstream.New(nc)), "control", natskv.BucketConfig{})))
+	must(w.Put(bounded(t), &ownedv1.Policy{Id: "early"}))
+	link.refuse.Store(true)
+	check(t, nc.ForceReconnect())
+	result := make(chan error, 1)
+	go func() {
+		_, err := w.Put(bounded(t), &ownedv1.Policy{Id: "late"})
+		result <- err
+	}()
+	must(fold.Fence(bounded(t), b, "a"))
+	link.refuse.Store(false)
+	wantFencedOut(t, <-result)
+}
+
+// A server without batches would check the row's own key for the fence's, and refuse to overwrite it.
+func TestServersTakeWritesOverASlowLink(t *testing.T) {
+	t.Parallel()
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		t.Parallel()
+		url := natstest.NewProcess(t, v, "").URL()
+		near := ownedv1fold.NewPolicyWriter(openBucket(t, url, "control", natskv.BucketConfig{}))
+		row := &ownedv1.Policy{Id: "p"}
+		must(near.Put(bounded(t), row))
+		far, link := openOverSlowLink(t, url)
+		link.setDelay(firstfence.SendWithin)
+		w := ownedv1fold.NewPolicyWriter(far)
+		at, err := w.Put(bounded(t), row)
+		check(t, err)
+		_, err = w.Update(bounded(t), row, at)
+		check(t, err)
+	})
+}

@@ -1,0 +1,133 @@
+package owners
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+	"github.com/typedfold/fold/runtime/repair"
+	"github.com/typedfold/fold/runtime/store/logstore"
+)
+
+func wantStopped(t *testing.T, what string, err error) {
+	t.Helper()
+	if !errors.As(err, new(*fold.StoppedError)) {
+		t.Errorf("%s: got %v, want a *StoppedError", what, err)
+	}
+}
+
+// recreate replaces the log, and returns once the nodes have stopped. They can continue.
+func recreate(t *testing.T, l *kvtest.Log, nodes ...*node) {
+	t.Helper()
+	l.Recreate()
+	time.Sleep(time.Minute)
+	for _, n := range nodes {
+		if !n.Status().Resumable {
+			t.Fatalf("the fold does not wait for an operator: %v", n.Err())
+		}
+	}
+}
+
+func TestCallsOnAStoppedFoldFailAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		control, tunnels := newLog("control"), newLog("tunnels")
+		candidate, edge := startNode(t, control), startNode(t, tunnels)
+		check(t, candidate.write(nil))
+		must(ownedv1fold.NewTunnelWriter(tunnels).Put(t.Context(), tunnel("a", 0)))
+		synctest.Wait()
+		recreate(t, control, candidate)
+		recreate(t, tunnels, edge)
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		began := time.Now()
+		_, err := candidate.Campaign(ctx, ttl)
+		wantStopped(t, "Campaign", err)
+		wantStopped(t, "Lead", candidate.Lead(ctx, ttl, func(context.Context, *fold.Term) error { return nil }))
+		_, err = edge.OpenSession(ctx, ttl, nil)
+		wantStopped(t, "OpenSession", err)
+		if took, written := time.Since(began), control.Bounds().Last; took > 0 || written > 0 {
+			t.Errorf("the calls took %v, and wrote %d messages", took, written)
+		}
+	})
+}
+
+// The folds notice the new bucket only after the standby has found it vacant.
+func TestTermAndCampaignEndWhenTheFoldStops(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLog("control")
+		leader, standby := startNode(t, l), startNode(t, l)
+		term := must(leader.Campaign(t.Context(), 10*time.Minute))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		ended := make(chan error)
+		go func() {
+			_, err := standby.Campaign(ctx, ttl)
+			ended <- err
+		}()
+		synctest.Wait()
+		l.Inject(kvtest.Fault{At: kvtest.PointOpen, Times: 2, Delay: ttl})
+		recreate(t, l, leader, standby)
+		wantStopped(t, "the term's context", context.Cause(term.Context()))
+		wantStopped(t, "the standby", <-ended)
+		if written := l.Bounds().Last; written > 0 {
+			t.Errorf("%d messages were written to the new bucket", written)
+		}
+	})
+}
+
+func TestLeadContinuesWithTheFold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLog("control")
+		n, won := startNode(t, l), make(chan *fold.Term, 2)
+		go func() {
+			_ = n.Lead(t.Context(), ttl, func(_ context.Context, term *fold.Term) error { // it ends with the test
+				won <- term
+				return nil
+			})
+		}()
+		wantWin(t, won, time.Second)
+		old := must(l.Info(t.Context()))
+		recreate(t, l, n)
+		wantNoWin(t, won, time.Hour)
+
+		permit := repair.Permit{FromLog: old.Created.UnixNano(), FromRevision: n.Cursor().Revision(), ToLog: must(l.Info(t.Context())).Created.UnixNano()}
+		check(t, permit.Write(n.storePath))
+		check(t, n.write(wantWin(t, won, time.Minute)))
+	})
+}
+
+func TestCampaignInAHookFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, results := newLog("control"), make(chan error, 2)
+		var f *fold.Fold
+		builder := fold.NewBuilder(l, must(logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{})), fold.Options{})
+		apply := func(ctx context.Context, _ []fold.Event[ownedv1fold.PolicyKey, *ownedv1.Policy]) error {
+			ctx, cancel := context.WithTimeout(ctx, ttl)
+			defer cancel()
+			_, err := f.Campaign(ctx, ttl)
+			results <- err
+			results <- f.Lead(ctx, ttl, func(context.Context, *fold.Term) error { return nil })
+			return nil
+		}
+		must(ownedv1fold.RegisterPolicy(builder, fold.WithHooks(fold.Hooks[ownedv1fold.PolicyKey, *ownedv1.Policy]{Apply: apply})))
+		f = must(builder.Start(t.Context()))
+		defer func() { check(t, f.Close()) }()
+		row := must(ownedv1fold.NewPolicyWriter(l).Put(t.Context(), &ownedv1.Policy{Id: "p"}))
+		for range 2 {
+			if err := <-results; !errors.Is(err, fold.ErrInHook) || fold.Hint(err) == "" {
+				t.Errorf("got %v, want ErrInHook and its hint", err)
+			}
+		}
+		if last := l.Bounds().Last; last != row.Seq() {
+			t.Errorf("the log is at revision %d, and was at %d", last, row.Seq())
+		}
+	})
+}

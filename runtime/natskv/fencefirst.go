@@ -1,0 +1,145 @@
+package natskv
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/fold/firstfence"
+	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// This file has both sides of a bucket's first fence: the writes that rely on finding no record, and the wait for them.
+
+var _ firstfence.Bucket = (*Bucket)(nil)
+
+// noRecord stands for the revision of the fence record in a write that expects the bucket to have none.
+const noRecord = ^uint64(0)
+
+// headerSettled is ours, on the first key of a record that replaced a settled one. No unchecked write is above its revision.
+const headerSettled = "Fold-Settled"
+
+// fenceToExpect returns fence, or noRecord for a write that has found no record over a slow link.
+func (b *Bucket) fenceToExpect(ctx context.Context, fence uint64) (uint64, error) {
+	read, _ := firstfence.ReadOf(ctx)
+	if !read.SlowLink {
+		return fence, nil
+	}
+	ctx, cancel := b.deadline(ctx)
+	defer cancel()
+	b, err := b.writeTarget(ctx)
+	if err == nil && b.recentSettings() == nil {
+		_, err = b.readSettings(ctx)
+	}
+	if err != nil {
+		return 0, fmt.Errorf("nothing stored: %w", err)
+	}
+	if !b.settings.Load().Config.AllowAtomicPublish { // it can't be fenced, and nats-server 2.10 would check the row's key instead
+		return fence, nil
+	}
+	return noRecord, nil
+}
+
+// checkInTime returns firstfence.ErrReadAgain if an unchecked write would be sent too long after the read that it relies on.
+// Without a connection, the client would keep the message until it has one.
+func (b *Bucket) checkInTime(ctx context.Context) error {
+	read, ok := firstfence.ReadOf(ctx)
+	if ok && !read.SlowLink && (read.Expired() || b.api.nc.IsReconnecting()) {
+		return firstfence.ErrReadAgain
+	}
+	return nil
+}
+
+// checkCommitInTime is checkInTime for the last message of a batch. It reads the record itself if need be, because an abandoned
+// batch counts toward the server's limit for ten seconds.
+func (b *Bucket) checkCommitInTime(ctx context.Context) error {
+	if b.checkInTime(ctx) == nil {
+		return nil
+	}
+	read := firstfence.Read{Began: time.Now()}
+	_, found, err := b.entry(ctx, kv.FenceKey(0))
+	if err == nil && (found || read.Expired()) {
+		return firstfence.ErrReadAgain
+	}
+	return err
+}
+
+// standingFence is the stored fence record, and the state of the stream after it was read.
+type standingFence struct {
+	msg    storedMsg // zero if there is no record
+	header nats.Header
+	info   *jetstream.StreamInfo
+}
+
+func (b *Bucket) readStandingFence(ctx context.Context) (s standingFence, err error) {
+	ctx, cancel := b.deadline(ctx)
+	defer cancel()
+	if err := b.ready(ctx); err != nil {
+		return s, err
+	}
+	request := msgGetRequest{LastFor: b.prefix + kv.FenceKey(0)}
+	s.msg, _, err = b.api.message(ctx, b.stream, request)
+	for b.readAgain(ctx, err) {
+		s.msg, _, err = b.api.message(ctx, b.stream, request)
+	}
+	if err != nil {
+		return s, asBucketError(b.name, err)
+	}
+	if len(s.msg.Header) > 0 {
+		s.header, _ = nats.DecodeHeadersMsg(s.msg.Header) // without headers it counts as a first record
+	}
+	s.info, err = b.readSettings(ctx)
+	return s, err
+}
+
+// settled returns how much longer unchecked writes may arrive. If that is 0, none of them is above last.
+func (s standingFence) settled() (last uint64, remaining time.Duration) {
+	var record firstfence.Record
+	if s.msg.Seq != 0 {
+		record.Age = s.info.TimeStamp.Sub(s.msg.Time)
+	}
+	last, err := strconv.ParseUint(first(s.header, headerSettled), 10, 64)
+	record.Settled = err == nil
+	if !record.Settled {
+		last = s.info.State.LastSeq
+	}
+	return last, firstfence.Remaining(record)
+}
+
+// SettleFence waits until the installed token also holds against writers that have found no fence record, which takes six
+// seconds from the bucket's first one. It returns a revision that none of their writes is above. Applications call fold.Fence
+// or Campaign instead.
+func (b *Bucket) SettleFence(ctx context.Context) (kv.Version, error) {
+	last, err := b.settleFence(ctx)
+	if err != nil {
+		return kv.Version{}, fmt.Errorf("wait for writers that have not seen the first fence, up to %v: %w", firstfence.Settles, err)
+	}
+	return kv.Revision(last), nil
+}
+
+func (b *Bucket) settleFence(ctx context.Context) (uint64, error) {
+	standing, err := b.readStandingFence(ctx)
+	if err != nil {
+		return 0, err
+	}
+	last, remaining := standing.settled()
+	if remaining == 0 {
+		return last, nil
+	}
+	if err := backoff.Sleep(ctx, remaining); err != nil {
+		return 0, err
+	}
+	if err := b.ConfirmLeader(ctx); err != nil {
+		return 0, err
+	}
+	info, err := b.readSettings(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return info.State.LastSeq, nil
+}

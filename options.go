@@ -37,7 +37,8 @@ type Config struct {
 	NATS BucketConfig
 	// Store configures the local store.
 	Store pebblestore.Options
-	// HTTP configures [Node.Handler] and the socket. Ready is foldhttp.StaleOK: a node is ready if it has rows to serve.
+	// HTTP configures [Node.Handler] and the socket. Ready is foldhttp.StaleOK: a node is ready once it has caught up, or
+	// if it can't and has stored rows to serve.
 	HTTP foldhttp.Options
 	// Version names what a projection's apply computes; see [Version].
 	Version string

@@ -22,6 +22,8 @@ const (
 	NotReadyNotHydrated NotReadyReason = "not hydrated"
 	// NotReadyWatchDown means that the server is unreachable, or that a repair runs.
 	NotReadyWatchDown NotReadyReason = "watch down"
+	// NotReadyCatchingUp means that the fold is reading what it missed while its watch was down.
+	NotReadyCatchingUp NotReadyReason = "catching up"
 )
 
 // NotReadyError is the error of Status.Ready.
@@ -35,8 +37,8 @@ func (e *NotReadyError) Error() string {
 	return fmt.Sprintf("fold not ready: %s: %s", e.Reason, e.Detail)
 }
 
-// Ready returns nil if the fold is hydrated and is applying the bucket's changes, and otherwise a *NotReadyError. A fold
-// that is not ready still serves reads, which may be stale. Ready does not judge lag: compare Applied with Head for that.
+// Ready returns nil if the fold has caught up and is applying the bucket's changes, and otherwise a *NotReadyError. A fold
+// that is not ready still serves reads, which may be stale. Ready does not judge later lag: compare Applied with Head for that.
 func (s Status) Ready() error {
 	var reason NotReadyReason
 	switch {
@@ -50,6 +52,8 @@ func (s Status) Ready() error {
 		reason = NotReadyNotHydrated
 	case s.State != StateLive:
 		reason = NotReadyWatchDown
+	case s.CatchingUp:
+		reason = NotReadyCatchingUp
 	default:
 		return nil
 	}

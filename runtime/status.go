@@ -54,6 +54,11 @@ type Status struct {
 	LastApply time.Time `json:"last_apply,omitzero"`
 	// Resumed is true if the store had a cursor at Start, and its first load was complete.
 	Resumed bool `json:"resumed"`
+	// Starting is true while a fold that has resumed catches up for the first time. It ends early, and for good, if the fold
+	// makes no progress for some seconds, as when NATS is down.
+	Starting bool `json:"starting,omitempty"`
+	// CatchingUp is true from when a watch opens until reads see what the bucket held then.
+	CatchingUp bool `json:"catching_up,omitempty"`
 	// Closed is true once Close has made reads fail.
 	Closed bool `json:"closed,omitempty"`
 	// BehindSince is when the oldest revision that is not applied yet became known, or zero if there is none. It says
@@ -151,6 +156,7 @@ func (f *Fold) Status() Status {
 		s.Head = max(s.Head, f.rebuilder.PolledTail.Load())
 	}
 	s.Resumed, s.Closed, s.Fleet = v.Resumed, f.shut.Load(), f.fleet.Load()
+	s.Starting, s.CatchingUp = v.Starting, v.CatchingUp
 	s.Settled, s.Unconfirmed = v.Settled, v.Unconfirmed
 	s.Store.FreeBytes, s.Store.TotalBytes = free, total
 	s.BehindSince, s.WatchUp = v.BehindSince, v.Phase == machine.PhaseWatching

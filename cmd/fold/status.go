@@ -32,7 +32,8 @@ func (p *program) statusVerb() *cobra.Command {
 	var wait time.Duration
 	c := p.verb("status DIR|URL...", "Show the state of folds, their problems and what to do",
 		`Show running folds, by their store or by the URL of their foldhttp handler, and stopped stores and artifacts.
-Exit with 1 if a fold is not ready or not running, and with 3 if one does not answer.`, 1, &f.json, func(ctx context.Context, args []string) error {
+Exit with 1 if a fold is not ready or not running, and with 3 if one does not answer. With --wait, a fold is ready
+only if it has caught up and applies updates, even if its /readyz accepts stale rows.`, 1, &f.json, func(ctx context.Context, args []string) error {
 			if f.timeout <= 0 || wait < 0 {
 				return cli.Usage("use a duration such as 1m", "--timeout and --wait must be positive, got %v and %v", f.timeout, wait)
 			}
@@ -50,7 +51,7 @@ Exit with 1 if a fold is not ready or not running, and with 3 if one does not an
 			}
 			return nil
 		})
-	c.Flags().DurationVar(&wait, "wait", 0, "wait up to this long for all folds to be ready")
+	c.Flags().DurationVar(&wait, "wait", 0, "wait up to this long for all folds to have caught up")
 	f.add(c)
 	return c
 }
@@ -62,8 +63,27 @@ func (p *program) awaitReady(ctx context.Context, args []string, timeout, wait t
 	defer prog.start()()
 	for end := time.Now().Add(wait); ; {
 		s := probeAll(ctx, args, timeout, wait == 0)
+		if wait > 0 {
+			s.judgeStrictly()
+		}
 		if s.code() == cli.ExitOK || !time.Now().Before(end) || !sleep(ctx, pollInterval) {
 			return s
+		}
+	}
+}
+
+// judgeStrictly counts a fold as ready only if it has caught up and applies updates, whatever rule its process has for /readyz.
+func (s survey) judgeStrictly() {
+	for i := range s.Targets {
+		t := &s.Targets[i]
+		if t.Report == nil {
+			continue
+		}
+		for j := range t.Report.Folds {
+			f := &t.Report.Folds[j]
+			if err := f.Ready(); err != nil {
+				f.NotReady, t.code = err.Error(), max(t.code, cli.ExitFailed)
+			}
 		}
 	}
 }

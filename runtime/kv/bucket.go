@@ -49,6 +49,10 @@ type LogInfo struct {
 	Subjects uint64
 	// Consumers counts the log's readers, on all nodes, or is 0 if unknown.
 	Consumers int
+	// Askers estimates how many of them are calling Syncer.Head, the caller included. Only that sets it; 0 counts as all.
+	Askers int
+	// Reserved counts the retained messages of reserved keys. It may be left 0, as Syncer.Head does.
+	Reserved uint64
 	// Mirror is true if the log copies another. Lag estimates how many messages it has yet to copy. Connected is true if
 	// the other log has sent a message or a heartbeat in the last few seconds.
 	Mirror, Connected bool

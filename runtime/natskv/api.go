@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/jsapi"
+	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/natsperm"
 )
 
@@ -22,10 +23,11 @@ type api struct {
 	timeout   time.Duration
 	reach     *reach
 	leftovers *leftovers
+	crowd     *pace.Crowd
 }
 
 func newAPI(js jetstream.JetStream, timeout time.Duration) api {
-	return api{nc: js.Conn(), prefix: jsapi.Prefix(js), timeout: timeout, reach: new(reach), leftovers: new(leftovers)}
+	return api{nc: js.Conn(), prefix: jsapi.Prefix(js), timeout: timeout, reach: new(reach), leftovers: new(leftovers), crowd: new(pace.Crowd)}
 }
 
 func (a api) isDefault() bool { return a.prefix == jetstream.DefaultAPIPrefix }
@@ -123,15 +125,22 @@ func (a api) whileConnected(ctx context.Context) (_ context.Context, stop func()
 
 // streamInfo returns the answer of a leader that is in contact with its replicas, through another server if need be.
 func (a api) streamInfo(ctx context.Context, stream string) (*jetstream.StreamInfo, error) {
+	return a.streamInfoWith(ctx, stream, nil)
+}
+
+// streamInfoWith is streamInfo with a body for the request.
+func (a api) streamInfoWith(ctx context.Context, stream string, body any) (*jetstream.StreamInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	defer a.onStall(min(leaderWait, a.timeout*3/4), a.tryAnotherServer)()
 	return resend(ctx, a, resendEvery, func(ctx context.Context) (*jetstream.StreamInfo, error) {
 		var info jetstream.StreamInfo
-		_, err := a.send(ctx, "STREAM.INFO."+stream, nil, &info)
+		asked := time.Now()
+		_, err := a.send(ctx, "STREAM.INFO."+stream, body, &info)
 		if err != nil {
 			return nil, err
 		}
+		a.crowd.Answered(time.Since(asked), time.Now())
 		if a.reach.note(&info); !fromLeader(&info) {
 			return nil, errNoQuorum
 		}

@@ -2,6 +2,7 @@ package natskv
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"strings"
@@ -38,6 +39,7 @@ type Bucket struct {
 	putPrefix   string // of the subjects that writes go to
 	cfg         BucketConfig
 	differences []Difference
+	asker       string // see headerAsker
 
 	js      jetstream.JetStream
 	opened  atomic.Bool
@@ -214,6 +216,7 @@ func bucketOf(js jetstream.JetStream, stream string, cfg BucketConfig) *Bucket {
 	b := &Bucket{
 		api: newAPI(js, cfg.Timeout), name: strings.TrimPrefix(stream, streamPrefix), stream: stream, cfg: cfg, js: js,
 		maxSubject: cfg.MaxControlLine - len(js.Conn().NewInbox()) - lineOverhead,
+		asker:      rand.Text()[:12],
 		opening:    make(chan struct{}, 1),
 	}
 	b.opening <- struct{}{}

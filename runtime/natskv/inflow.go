@@ -29,6 +29,9 @@ type inflow struct {
 	cutAt  time.Time
 	behind bool // updates follow an interruption
 
+	late   bool // the last delivery arrived long after it was written, or predates the watch
+	lagged bool // a revision was skipped next to such a delivery, since the buffers were swapped
+
 	drain        drainState
 	position     jsapi.Position // from the last heartbeat
 	messageReady bool           // a position request found a message ready for delivery
@@ -71,6 +74,9 @@ func (w *watch) deliverLocked(m *nats.Msg, key string) {
 		w.loseLocked(fmt.Sprintf("revision %d came after %d", ack.StreamSeq, w.in.last.rev), nil)
 		return
 	default:
+		late := w.isLate(ack.StreamSeq, ack.UnixNano)
+		w.in.lagged = w.in.lagged || ack.StreamSeq != w.in.last.rev+1 && (late || w.in.late)
+		w.in.late = late
 		w.in.gapped = w.in.gapped || ack.StreamSeq != w.in.last.rev+1
 		w.in.last = mark{received: ack.ConsumerSeq, rev: ack.StreamSeq, pending: ack.Pending, nano: ack.UnixNano}
 	}
@@ -80,6 +86,7 @@ func (w *watch) deliverLocked(m *nats.Msg, key string) {
 		})
 		w.in.bytes += len(key) + len(m.Data)
 		if m.Header != nil || len(m.Data) == 0 {
+			w.b.noteMarker(m.Header)
 			w.b.applyHeaders(&w.in.updates[len(w.in.updates)-1], m.Header, statedSize(m.Header, m.Data))
 		}
 		if len(w.in.updates) == 1 {
@@ -87,6 +94,22 @@ func (w *watch) deliverLocked(m *nats.Msg, key string) {
 		}
 	}
 	w.pullLocked()
+}
+
+// A delivery is late after keepUp. Where messages can expire it is after keepUpEvicting, the shortest TTL.
+const keepUp, keepUpEvicting = time.Minute, time.Second
+
+// isLate reports whether a delivery shows that the watch lags the log.
+func (w *watch) isLate(rev uint64, written int64) bool {
+	if rev < w.info.Last {
+		return true
+	}
+	limit := keepUp
+	if w.risk.Possible() {
+		limit = keepUpEvicting
+	}
+	clock := w.clock.Load()
+	return clock.nano == 0 || clock.now()-written > limit.Nanoseconds()
 }
 
 // pullLocked keeps a request open unless a full batch waits for the reader.

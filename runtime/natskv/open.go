@@ -123,7 +123,7 @@ func (w *watch) attach(consumer string) (err error) {
 func (b *Bucket) checkLog(ctx context.Context, req kv.OpenRequest) (*jetstream.StreamInfo, protocol.LogAnswer, error) {
 	var c protocol.Confirmation
 	for {
-		info, err := b.api.streamInfo(ctx, b.stream)
+		info, err := b.infoWithReserved(ctx)
 		if err != nil {
 			return nil, 0, asBucketError(b.name, err)
 		}
@@ -273,6 +273,8 @@ func (b *Bucket) newWatch(req kv.OpenRequest, info *jetstream.StreamInfo) *watch
 	_, w.exact = req.Scope.Filters()
 	start := mark{rev: req.After.Revision(), nano: writtenNano(&req)}
 	head := mark{rev: w.info.Last, nano: nanos(w.info.ServerTime)}
+	w.clock.Store(&serverClock{head.nano, now})
+	w.in.late = start.rev < head.rev
 	w.in.last, w.out.returned, w.out.reported.nano = start, start, head.nano
 	if head.rev == start.rev {
 		w.out.returned.advance(head.rev, head.nano)

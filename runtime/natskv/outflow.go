@@ -20,6 +20,7 @@ type outflow struct {
 	at       int    // updates[at:] is not returned yet
 	end      mark   // inflow.last when the buffers were swapped
 	behind   bool   // updates, or the frontier after them, follow an interruption
+	lagged   bool   // see inflow
 	skipped  bool   // updates, or the frontier after them, may follow an eviction
 	emptyAt  uint64 // drainState.at, until it is reported
 	returned mark   // Next has returned every update up to here
@@ -85,7 +86,7 @@ func (w *watch) swapLocked() {
 		o.updates, in.updates = nil, nil
 	}
 	o.at, o.end, o.behind, o.skipped = 0, in.last, in.behind, false
-	o.emptyAt = in.drain.at
+	o.emptyAt, o.lagged, in.lagged = in.drain.at, in.lagged, false
 	in.bytes, in.behind, in.drain.at = 0, false, 0
 	if in.paused { // pulling had stopped for a slow reader
 		in.activity++
@@ -130,6 +131,7 @@ func (o *outflow) report(d *kv.Delivery) {
 	d.Frontier, d.Pending = o.reported.rev, o.reported.pending
 	d.Stood = kv.Watermark{Revision: o.reported.rev, UnixNano: o.reported.nano}
 	d.Behind, d.Skipped, d.Drained = o.behind, o.skipped, 0
+	d.KeptUp = !o.behind && !o.lagged
 	if o.drained() || o.updates[o.at].Version.Seq() > o.emptyAt {
 		d.Drained, o.emptyAt = o.emptyAt, 0
 	}

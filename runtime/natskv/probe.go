@@ -304,6 +304,7 @@ func (w *watch) bounds(ctx context.Context) (*jetstream.StreamInfo, error) {
 // noteSettings records the size of the fleet and the log's retention.
 func (w *watch) noteSettings(info *jetstream.StreamInfo) {
 	w.nodes.Store(int64(info.State.Consumers))
+	w.clock.Store(&serverClock{nanos(info.TimeStamp), time.Now()})
 	w.risk.Note(w.b.retention(info))
 }
 

@@ -13,17 +13,25 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
+// reservedKeys matches the keys that this library writes for itself.
+const reservedKeys = "_fold.*.*"
+
 // Info reads the log's identity and bounds from its leader.
 func (b *Bucket) Info(ctx context.Context) (kv.LogInfo, error) {
 	if err := b.ready(ctx); err != nil {
 		return kv.LogInfo{}, err
 	}
-	info, err := b.api.streamInfo(ctx, b.stream)
+	info, err := b.infoWithReserved(ctx)
 	if err != nil {
 		return kv.LogInfo{}, fmt.Errorf("log info: %w", asBucketError(b.name, err))
 	}
 	b.offer(info)
 	return b.logInfo(info), nil
+}
+
+// infoWithReserved reads the stream's info, with the number of messages of each reserved key.
+func (b *Bucket) infoWithReserved(ctx context.Context) (*jetstream.StreamInfo, error) {
+	return b.api.streamInfoWith(ctx, b.stream, map[string]string{"subjects_filter": b.prefix + reservedKeys})
 }
 
 // offer passes stream info to the open watches.
@@ -39,7 +47,12 @@ const originSilence = 3 * time.Second
 func (b *Bucket) logInfo(info *jetstream.StreamInfo) kv.LogInfo {
 	maxBytes, maxMessages := limits(&info.Config)
 	mirror := cmp.Or(info.Mirror, &jetstream.StreamSourceInfo{Active: -1}) // -1 means never
+	var reserved uint64
+	for _, messages := range info.State.Subjects {
+		reserved += messages
+	}
 	return kv.LogInfo{
+		Reserved:  reserved,
 		Mirror:    info.Config.Mirror != nil,
 		Connected: mirror.Active >= 0 && mirror.Active < originSilence,
 		Lag:       mirror.Lag,

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -15,6 +17,8 @@ import (
 )
 
 const (
+	// headerAsker is ours: a random name of the sender of a marker.
+	headerAsker = "Fold-Asker"
 	// lookaheadReads limits the concurrent requests of HasAfter.
 	lookaheadReads = 64
 )
@@ -25,7 +29,7 @@ var (
 )
 
 // Head implements kv.Syncer. In a replicated bucket it stores a delete marker on a reserved key, since nats-server confirms
-// no read with a quorum. It refuses a mirror.
+// no read with a quorum. It refuses a bucket that mirrors or sources another.
 func (b *Bucket) Head(ctx context.Context) (_ kv.LogInfo, wrote bool, err error) {
 	ctx, cancel := b.deadline(ctx)
 	defer cancel()
@@ -33,31 +37,60 @@ func (b *Bucket) Head(ctx context.Context) (_ kv.LogInfo, wrote bool, err error)
 		return kv.LogInfo{}, false, err
 	}
 	for info := b.settings.Load().StreamInfo; ; {
-		if m := info.Config.Mirror; m != nil {
-			return kv.LogInfo{}, wrote, b.unsupported("sync", "Mirror", "lags stream "+m.Name+", which acknowledges the writes",
-				"follow the bucket that it mirrors, or pass the revision of a write to WaitApplied")
-		}
 		var proof kv.Version
-		if info.Config.Replicas > 1 {
-			_, h := deleteHeader(false)
-			if proof, err = b.writeCheck(ctx, "confirm the head", nil, h, 0); err != nil {
-				if errors.Is(err, nats.ErrPermissionViolation) {
-					err = fmt.Errorf("bucket %q is replicated, so a reader also needs the role syncer: %w", b.name, err)
-				}
-				return kv.LogInfo{}, true, err
-			}
+		if info.Config.Replicas > 1 && b.checkOwnsWrites(&info.Config) == nil {
 			wrote = true
+			if proof, err = b.storeMarker(ctx); err != nil {
+				return kv.LogInfo{}, wrote, err
+			}
 		}
+		asked := time.Now()
 		if info, err = b.readSettings(ctx); err != nil {
 			return kv.LogInfo{}, wrote, fmt.Errorf("read the head: %w", err)
 		}
-		if info.Config.Mirror == nil && protocol.HeadIsConfirmed(info.Config.Replicas > 1, proof.Seq(), info.State.LastSeq) {
+		if err := b.checkOwnsWrites(&info.Config); err != nil {
+			return kv.LogInfo{}, wrote, err
+		}
+		if protocol.HeadIsConfirmed(info.Config.Replicas > 1, proof.Seq(), info.State.LastSeq) {
 			b.offer(info)
-			return b.logInfo(info), wrote, nil
+			head := b.logInfo(info)
+			head.Askers = b.api.crowd.Asked(time.Since(asked), head.Consumers, wrote, time.Now())
+			return head, wrote, nil
 		}
 		if err := backoff.Sleep(ctx, writeWaitFirst); err != nil {
 			return kv.LogInfo{}, wrote, fmt.Errorf("bucket %q: confirm the head: %w", b.name, err)
 		}
+	}
+}
+
+// checkOwnsWrites returns an error if another stream acknowledges writes that this one copies later.
+func (b *Bucket) checkOwnsWrites(c *jetstream.StreamConfig) error {
+	switch {
+	case c.Mirror != nil:
+		return b.unsupported("sync", "Mirror", "lags stream "+c.Mirror.Name+", which acknowledges the writes",
+			"follow the bucket that it mirrors, or pass the revision of a write to WaitApplied")
+	case len(c.Sources) > 0:
+		return b.unsupported("sync", "Sources", "lags its source, stream "+c.Sources[0].Name+", which acknowledges writes",
+			"follow the bucket that it sources; for a write to this bucket itself, pass its revision to WaitApplied")
+	}
+	return nil
+}
+
+// storeMarker stores the marker of Head. It names its sender, so that folds can count the nodes that ask.
+func (b *Bucket) storeMarker(ctx context.Context) (kv.Version, error) {
+	_, h := deleteHeader(false)
+	h[headerAsker] = []string{b.asker}
+	proof, err := b.writeCheck(ctx, "confirm the head", nil, h, 0)
+	if errors.Is(err, nats.ErrPermissionViolation) {
+		err = fmt.Errorf("bucket %q is replicated, so a reader also needs the role syncer: %w", b.name, err)
+	}
+	return proof, err
+}
+
+// noteMarker counts the sender of a message, if that is another node's marker.
+func (b *Bucket) noteMarker(h nats.Header) {
+	if asker := first(h, headerAsker); asker != "" && asker != b.asker && len(asker) == len(b.asker) {
+		b.api.crowd.Marker(asker, time.Now())
 	}
 }
 

@@ -67,11 +67,12 @@ type watch struct {
 	// Safe for any goroutine.
 	puller         *pullbudget.Puller
 	risk           eviction.Risk
-	nodes          atomic.Int64         // the log's consumers, as last read
-	offered        atomic.Pointer[mark] // the log's head, as another caller read it
-	wake           chan struct{}        // buffered signal to the reader
-	positionMoved  chan struct{}        // buffered signal to the probe
-	background     context.Context      // of probes and of the removal of leftovers
+	nodes          atomic.Int64                // the log's consumers, as last read
+	offered        atomic.Pointer[mark]        // the log's head, as another caller read it
+	clock          atomic.Pointer[serverClock] // as last read; never nil
+	wake           chan struct{}               // buffered signal to the reader
+	positionMoved  chan struct{}               // buffered signal to the probe
+	background     context.Context             // of probes and of the removal of leftovers
 	stopBackground context.CancelFunc
 	workers        sync.WaitGroup // their goroutines
 

@@ -43,6 +43,8 @@ type Follower struct {
 	lastID        atomic.Uint64 // of the last batch queued
 	pending       atomic.Uint64 // the server's latest count of undelivered updates
 	mirrorAudited atomic.Bool   // see metaMirrored
+	starting      atomic.Bool   // see Status.Starting
+	queued        atomic.Bool   // it waits for other folds to catch up first
 	notes         rowNotes
 	deletes       recentDeletes
 	sweeper       *sweeper // nil without mirrored rows
@@ -113,6 +115,7 @@ func New(cfg Config) *Follower {
 		f.draft.Unconfirmed = uint64(f.notes.unconfirmed.Load())
 	}
 	f.published.status = f.draft
+	f.starting.Store(f.draft.Resumed)
 	if b, ok := cfg.Watcher.(interface{ MustExist() }); ok && (!f.draft.Cursor.IsNone() || f.log.getIdentity().CreatedUnixNano != 0) {
 		b.MustExist()
 	}
@@ -153,6 +156,9 @@ func (f *Follower) run() (err error) {
 	}
 	go f.worker()
 	f.startPolling()
+	if f.draft.Resumed {
+		f.wg.Go(f.watchStart)
+	}
 	err = f.loop()
 	f.cancel()
 	if t := f.audits.timer; t != nil {

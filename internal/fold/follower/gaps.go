@@ -10,6 +10,9 @@ import (
 
 // gapDetector finds revisions that a watch skipped: each may have been a delete marker that is gone. A filtered watch
 // skips all other keys, so there only lag counts: a watch that keeps up gets each message while it is the log's last.
+//
+// Busy keys and the markers of Sync are overwritten before even a watch that keeps up gets them. Such gaps are no reason for an
+// audit. If one was a purge after all, the poller finds it like the purge of a row that was applied.
 type gapDetector struct {
 	filtered bool
 	floor    uint64 // gaps up to here are normal in a re-list
@@ -37,7 +40,7 @@ func newGapDetector(req kv.OpenRequest, info kv.LogInfo, markers func() protocol
 
 // observe returns the reasons for an audit that a delivery and its updates give.
 func (g *gapDetector) observe(updates []kv.Update, d *kv.Delivery) kv.AuditReason {
-	missing, agedOut := false, false
+	missing, agedOut, overwritten := false, false, d.KeptUp
 	reasons := kv.AuditReason(0)
 	since := g.lastNano
 	for i := range updates {
@@ -56,7 +59,7 @@ func (g *gapDetector) observe(updates []kv.Update, d *kv.Delivery) kv.AuditReaso
 		}
 	}
 	if d.Frontier >= g.next {
-		missing = missing || !g.filtered
+		missing, overwritten = missing || !g.filtered, false
 		g.next = d.Frontier + 1
 	}
 	if g.filtered && d.Frontier > g.floor {
@@ -67,6 +70,9 @@ func (g *gapDetector) observe(updates []kv.Update, d *kv.Delivery) kv.AuditReaso
 		return reasons
 	}
 	g.skipped = g.next - 1
+	if overwritten && !g.filtered && !agedOut {
+		return reasons
+	}
 	gap := protocol.Gap{Missing: true, Markers: protocol.MarkersCanVanish(g.markers(), sinceNano(since)), AgedOut: agedOut}
 	if protocol.GapNeedsAudit(gap) {
 		reasons |= kv.AuditMarkers

@@ -29,6 +29,8 @@ type purgeDetector struct {
 	f       *Follower
 	keys    uint64 // the log's key count at the previous check
 	removed uint64 // the log's count of removed messages when the last audit was requested
+	// quiet is the latest reading at which no message had been removed since that request, or zero.
+	quiet kv.LogInfo
 	// The next routine audit is due phase intervals after slot.
 	slot  time.Time
 	phase float64
@@ -87,7 +89,7 @@ func (d *purgeDetector) check() error {
 	}
 	signs := d.countSigns(info, keeps)
 	signs.First, signs.OldestRow = info.First, oldest
-	d.act(protocol.CheckPurge(signs), signs.Removed, info.Last, keeps)
+	d.act(protocol.CheckPurge(signs), signs.Removed, info, keeps)
 	return nil
 }
 
@@ -127,18 +129,45 @@ func (d *purgeDetector) canPurge() bool {
 }
 
 // act requests the audit that a verdict calls for.
-func (d *purgeDetector) act(v protocol.PurgeVerdict, removed, head uint64, keeps bool) {
+func (d *purgeDetector) act(v protocol.PurgeVerdict, removed uint64, info kv.LogInfo, keeps bool) {
 	routine := d.slotReached() && v == protocol.PurgePossible
+	if v == protocol.PurgeNone || routine && d.onlyReservedChanged(info) {
+		d.removed, d.quiet = removed, info
+		return
+	}
 	if !routine && v != protocol.PurgeSeen {
 		return
 	}
-	d.removed = removed
+	d.removed, d.quiet = removed, info
 	d.f.audits.now.Store(routine)
-	in := machine.RetentionRead{AuditReasons: kv.AuditMarkers, Head: head}
+	in := machine.RetentionRead{AuditReasons: kv.AuditMarkers, Head: info.Last}
 	if routine && !keeps { // for the mirrored rows; it is no reason to doubt the kept ones
 		in = machine.RetentionRead{Audit: true}
 	}
 	d.f.post(event{in: in})
+}
+
+// maxReservedReads bounds the requests of onlyReservedChanged. An audit is about as cheap as more would be.
+const maxReservedReads = 2 * protocol.FenceKeys
+
+// onlyReservedChanged reports whether the log has removed nothing but the library's own messages since the quiet reading. That
+// holds if it has as many other messages as then, and none of them is newer.
+func (d *purgeDetector) onlyReservedChanged(now kv.LogInfo) bool {
+	log, ok := d.f.cfg.Watcher.(interface {
+		EntryFrom(context.Context, uint64) (kv.Entry, error)
+	})
+	then := d.quiet
+	if !ok || !now.Created.Equal(then.Created) || now.Last < then.Last || now.Messages-now.Reserved != then.Messages-then.Reserved {
+		return false
+	}
+	for rev, reads := then.Last, 0; rev < now.Last; reads++ {
+		e, err := log.EntryFrom(d.f.ctx, rev+1)
+		if err != nil || !kv.Reserved(e.Key) || reads == maxReservedReads {
+			return false
+		}
+		rev = e.Version.Seq()
+	}
+	return true
 }
 
 // slotReached reports whether it is this node's turn for a routine audit. A turn that is not needed passes, so that the first

@@ -20,6 +20,10 @@ type Status struct {
 	Hydrated bool
 	// Resumed reports whether the store had a cursor at the start, and its first load was complete.
 	Resumed bool
+	// Starting means that it has resumed, is not hydrated yet, and has been making progress.
+	Starting bool
+	// CatchingUp means that the open watch has not yet settled at the head that the log had when it opened.
+	CatchingUp bool
 	// Cursor is the committed cursor, and LastApply when it last changed.
 	Cursor    kv.Cursor
 	LastApply time.Time
@@ -75,6 +79,7 @@ func (f *Follower) Status() Status {
 	f.published.mu.Lock()
 	defer f.published.mu.Unlock()
 	s := f.published.status
+	s.Starting = f.starting.Load() && !s.Hydrated && s.Phase != machine.PhaseStopped
 	if s.Head <= s.Cursor.Revision() && f.pending.Load() == 0 { // pending updates can vanish without a step of the loop
 		s.BehindSince = time.Time{}
 	}
@@ -95,6 +100,7 @@ func (f *Follower) updateStatus() {
 	if f.watch != nil {
 		s.watch, s.whole = f.watch.reading, f.watch.whole
 	}
+	s.CatchingUp = s.watch != nil && (s.Settled < f.goal || s.Cursor.Revision() < s.watch.info.Last)
 	s.PendingAudit, s.Unproven = f.m.PendingAudit()
 	s.Unconfirmed = uint64(f.notes.unconfirmed.Load())
 	s.Pending, s.Markers = f.pending.Load(), f.log.markers.Load()

@@ -1,6 +1,7 @@
 package follower
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -116,7 +117,8 @@ func (f *Follower) runRounds(log kv.Syncer) {
 		r.watch, r.cursor = status.watch, status.Cursor.Revision()
 		var wrote bool
 		r.head, wrote, r.err = log.Head(f.ctx)
-		s.notBefore = time.Now().Add(pace.Syncs(max(r.head.Consumers, f.log.latest.Load().info.Consumers), wrote))
+		consumers := cmp.Or(r.head.Consumers, f.log.latest.Load().info.Consumers)
+		s.notBefore = time.Now().Add(pace.Jitter(pace.Syncs(cmp.Or(r.head.Askers, consumers), consumers, wrote)))
 		close(r.done)
 
 		s.mu.Lock()

@@ -32,7 +32,10 @@ func (f *Follower) openInTurn(q *turns.Queue, req kv.OpenRequest, adopted bool) 
 	CloseWatch(f.ctx, w)
 	f.cfg.Logger.Info("fold: waiting for other folds to catch up first", "backlog", opened.Backlog)
 	f.post(event{queuedAt: opened.Head})
-	if err = turn.Wait(f.ctx); err == nil {
+	f.queued.Store(true)
+	err = turn.Wait(f.ctx)
+	f.queued.Store(false)
+	if err == nil {
 		w, err = f.openUnlessPermitted(req, adopted)
 	}
 	if err != nil {

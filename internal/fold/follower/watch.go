@@ -38,6 +38,7 @@ type openWatch struct {
 	gaps         gapDetector
 	arrivals     arrivals
 	warned       bool // about updates out of order
+	hurried      bool // it has made an audit urgent because the log has reserved keys
 	sawTTL       bool // on a log that was stated to have none
 	urgent, lost bool // of the batch being received, as in event
 	behind       bool // it was interrupted, and has not delivered the backlog yet
@@ -227,6 +228,10 @@ func (f *Follower) observeGaps(ow *openWatch, updates []kv.Update, d *kv.Deliver
 	ow.behind = away && d.Pending > 0
 	byTTL := why&kv.AuditMarkers != 0 && away && f.log.markerRules().MessageTTL
 	ow.urgent = ow.urgent || byTTL && f.sweeper != nil
+	// The library's own messages leave gaps in a bucket whose rows never change. A node that was away does not show that doubt for long.
+	if why&kv.AuditMarkers != 0 && !ow.hurried && ow.reading.info.Reserved > 0 && !f.log.risk.Possible() {
+		ow.urgent, ow.hurried = true, true
+	}
 	if d.Skipped || byTTL && ow.reading.info.Retention.EvictsInside && OnGap(f.cfg.Repair.Mode, f.cfg.Tables) == kv.GapReported {
 		ow.lost, why = true, why&^kv.AuditMarkers|kv.AuditListing
 	}

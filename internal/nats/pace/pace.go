@@ -1,5 +1,6 @@
 // Package pace stretches the intervals of a fold with the size of its fleet, so that the load of all folds on a bucket's
-// leader has a bound. The size is the number of the bucket's consumers.
+// leader has a bound. The size is the number of the bucket's consumers. What a node does only on request is paced by the number of
+// nodes that do it.
 package pace
 
 import (
@@ -34,13 +35,3 @@ func Listings(nodes int, keys uint64) time.Duration {
 
 // Jitter returns a random time within a fifth of d, which keeps nodes that started together from staying in step.
 func Jitter(d time.Duration) time.Duration { return d - d/5 + rand.N(2*d/5+1) }
-
-// Syncs returns the pause between a node's readings of the confirmed head. The fleet makes at most 1,000 a second. If each
-// stores a message, which every node receives, it also causes at most 100,000 deliveries a second.
-func Syncs(nodes int, stores bool) time.Duration {
-	n := time.Duration(nodes)
-	if stores {
-		return n * max(time.Millisecond, n*10*time.Microsecond)
-	}
-	return n * time.Millisecond
-}

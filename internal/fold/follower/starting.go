@@ -1,0 +1,73 @@
+package follower
+
+import (
+	"time"
+
+	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/runtime/repair"
+)
+
+// A follower that resumes from a store has rows at once, but they may be old. It is starting until it has caught up, or finds
+// that it can't. It does not become starting again, since an outage would then take every node out of service at once.
+
+const (
+	startPoll = 250 * time.Millisecond
+	// startPatience is how long a starting follower may make no progress. It is counted in polls, so that the time for which the
+	// process was suspended does not count.
+	startPatience = 5 * time.Second
+	// busyPatience replaces it while a hook, a commit or a repair runs, since those show no progress for longer.
+	busyPatience = 30 * time.Second
+)
+
+// progress changes whenever a follower gets closer to the log. A watch that opens again and again is no progress.
+type progress struct {
+	opened            bool
+	received, flushed uint64
+	repair            repair.Progress
+}
+
+// watchStart ends Status.Starting.
+func (f *Follower) watchStart() {
+	defer f.starting.Store(false)
+	var last progress
+	var idle time.Duration
+	for !endsWithin(f.ctx.Done(), startPoll) {
+		s := f.Status()
+		if !s.Starting || s.Err != nil {
+			return
+		}
+		now := f.progressSince(last, &s)
+		idle += startPoll
+		if now != last || f.queued.Load() {
+			last, idle = now, 0
+		}
+		if idle >= f.patience(&s) {
+			f.cfg.Logger.Warn("fold: not catching up with the bucket; serving the stored rows, which may be stale", "cursor", s.Cursor.String(), "waited", idle)
+			return
+		}
+	}
+}
+
+// progressSince returns last, advanced by what the status shows.
+func (f *Follower) progressSince(last progress, s *Status) progress {
+	last.opened, last.flushed = last.opened || s.watch != nil, s.flushed
+	if s.whole != nil && s.whole.Received() > 0 {
+		last.received = s.whole.Received()
+	}
+	if p, running := f.RepairProgress(); running {
+		last.repair = p
+	}
+	return last
+}
+
+// patience returns how long a follower with this status may make no progress.
+func (f *Follower) patience(s *Status) time.Duration {
+	repairing := s.Phase == machine.PhaseRepairing
+	switch {
+	case repairing && f.cfg.Deriver != nil: // a projection serves its old rows during a rebuild
+		return 0
+	case repairing, s.Failures == 0 && f.cfg.Watchdog.Busy().Kind != "":
+		return busyPatience
+	}
+	return startPatience
+}

@@ -97,8 +97,12 @@ func TestRestartWithoutNATS(t *testing.T) {
 
 			db = open(t, s, dir, create)
 			wantShop(t, db, rows)
-			if code, body := get(t, db.Node, "/readyz"); code != 200 {
-				t.Errorf("/readyz returns %d, %s", code, body)
+			for ctx, code := bounded(t), 0; code != 200; code, _ = get(t, db.Node, "/readyz") {
+				select {
+				case <-ctx.Done():
+					t.Fatalf("/readyz returns %d", code)
+				case <-time.After(50 * time.Millisecond):
+				}
 			}
 			must(t, s.Restart())
 			must(t, db.WaitHydrated(bounded(t)))

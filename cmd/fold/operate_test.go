@@ -242,6 +242,20 @@ func TestAdoptLog(t *testing.T) {
 	}
 }
 
+// The process accepts stale rows, as fold.Open does. With --wait that is not enough.
+func TestStatusWaitsByTheStrictRule(t *testing.T) {
+	testkit.Long(t)
+	w := abc(t)
+	f, path := w.serve(t, storePebble, t.TempDir(), fold.Options{KeepRetrying: true})
+	lenient := httptest.NewServer(foldhttp.New(foldhttp.Options{Ready: foldhttp.StaleOK, NoSocket: true}, f))
+	defer lenient.Close()
+	w.expect(t, 0, "status", "--wait=1m", path, lenient.URL)
+	w.replace(t)
+	until(t, func() bool { return f.Err() != nil })
+	w.expect(t, 0, "status", lenient.URL)
+	holdsAll(t, w.expect(t, 1, "status", "--wait=1ms", lenient.URL), "is stopped", "not ready")
+}
+
 func TestARefusedRestoreContinuesAfterAnExport(t *testing.T) {
 	testkit.Long(t)
 	w, exports := abc(t), t.TempDir()

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -54,13 +55,24 @@ func (b *Bucket) Head(ctx context.Context) (_ kv.LogInfo, wrote bool, err error)
 		if protocol.HeadIsConfirmed(info.Config.Replicas > 1, proof.Seq(), info.State.LastSeq) {
 			b.offer(info)
 			head := b.logInfo(info)
-			head.Askers = b.api.crowd.Asked(time.Since(asked), head.Consumers, wrote, time.Now())
+			reading := pace.Reading{Took: time.Since(asked), Consumers: head.Consumers, Marker: proof.Seq(), SeesMarkers: b.watchesAllKeys()}
+			head.Askers = b.api.crowd.Asked(reading, time.Now())
 			return head, wrote, nil
 		}
 		if err := backoff.Sleep(ctx, writeWaitFirst); err != nil {
 			return kv.LogInfo{}, wrote, fmt.Errorf("bucket %q: confirm the head: %w", b.name, err)
 		}
 	}
+}
+
+// watchesAllKeys reports whether an open watch has no scope.
+func (b *Bucket) watchesAllKeys() bool {
+	for w := range b.watches.Range {
+		if w.(*watch).req.Scope.IsAll() {
+			return true
+		}
+	}
+	return false
 }
 
 // checkOwnsWrites returns an error if another stream acknowledges writes that this one copies later.

@@ -37,11 +37,11 @@ type openWatch struct {
 	order        orderFilter
 	gaps         gapDetector
 	arrivals     arrivals
-	warned       bool // about updates out of order
-	hurried      bool // it has made an audit urgent because the log has reserved keys
-	sawTTL       bool // on a log that was stated to have none
-	urgent, lost bool // of the batch being received, as in event
-	behind       bool // it was interrupted, and has not delivered the backlog yet
+	warned       bool      // about updates out of order
+	hurriedAt    time.Time // when it last made an audit urgent; see gapMayBeOurs
+	sawTTL       bool      // on a log that was stated to have none
+	urgent, lost bool      // of the batch being received, as in event
+	behind       bool      // it was interrupted, and has not delivered the backlog yet
 }
 
 // open starts a receiver, which opens a watch and posts the result.
@@ -228,14 +228,22 @@ func (f *Follower) observeGaps(ow *openWatch, updates []kv.Update, d *kv.Deliver
 	ow.behind = away && d.Pending > 0
 	byTTL := why&kv.AuditMarkers != 0 && away && f.log.markerRules().MessageTTL
 	ow.urgent = ow.urgent || byTTL && f.sweeper != nil
-	// The library's own messages leave gaps in a bucket whose rows never change. A node that was away does not show that doubt for long.
-	if why&kv.AuditMarkers != 0 && !ow.hurried && ow.reading.info.Reserved > 0 && !f.log.risk.Possible() {
-		ow.urgent, ow.hurried = true, true
+	if why&kv.AuditMarkers != 0 && f.gapMayBeOurs() && time.Since(ow.hurriedAt) >= hurryEvery {
+		ow.urgent, ow.hurriedAt = true, time.Now()
 	}
 	if d.Skipped || byTTL && ow.reading.info.Retention.EvictsInside && OnGap(f.cfg.Repair.Mode, f.cfg.Tables) == kv.GapReported {
 		ow.lost, why = true, why&^kv.AuditMarkers|kv.AuditListing
 	}
 	return why
+}
+
+// hurryEvery keeps a watch that is always behind from auditing all the time.
+const hurryEvery = time.Minute
+
+// gapMayBeOurs reports whether the library's own messages may have left a gap, and an audit can clear that doubt. They leave gaps
+// even in a bucket whose rows never change, so a node that was away should not show the doubt for long.
+func (f *Follower) gapMayBeOurs() bool {
+	return f.log.latest.Load().info.Reserved > 0 && !f.log.risk.Possible()
 }
 
 // unexpectedTTL reports whether u has a TTL although the log was stated to have none.

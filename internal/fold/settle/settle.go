@@ -20,9 +20,27 @@ func Revision(before uint64, w protocol.Whole) uint64 {
 	return max(before, w.Frontier)
 }
 
-// OfMirror returns the settled revision of a fold that follows a mirror. own is the result of Revision. A mirror skips
-// overwritten messages too, so only a head that it had without any lag counts. copied is the latest such head.
-func OfMirror(own, copied uint64) uint64 { return min(own, copied) }
+// Mirror is the position of a watch of a mirror. A mirror skips overwritten messages too, so the newer value of a key may not
+// have reached it yet.
+type Mirror struct {
+	// Own is the result of Revision, which takes the mirror for the bucket.
+	Own uint64
+	// Copied is a head that the mirror had without any lag.
+	Copied uint64
+	// Skipped is the highest revision that the fold may have skipped.
+	Skipped uint64
+}
+
+// OfMirror returns the settled revision of a fold that follows a mirror. before is the earlier one.
+func OfMirror(before uint64, m Mirror) uint64 {
+	switch {
+	case m.Own < m.Copied:
+		return before
+	case m.Skipped <= m.Copied:
+		return max(before, m.Own)
+	}
+	return max(before, m.Copied)
+}
 
 // Write is an acknowledged write of one key, beside what a fold has committed.
 type Write struct {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -40,16 +41,24 @@ type askState struct {
 
 // mirrorState is what is known of a mirror's origin.
 type mirrorState struct {
-	is     bool
-	copied uint64 // the latest head that the mirror had without any lag
+	is bool
+	settle.Mirror
+	settled uint64
 	// current means that the mirror has had no lag since the hold began, and has the end of the held batch.
 	current bool
 }
 
+// note records a reading of the mirror. It keeps a head that the watch has yet to reach, so that heads can't outrun the watch.
 func (m *mirrorState) note(info kv.LogInfo) {
-	if info.Lag == 0 {
-		m.copied = max(m.copied, info.Last)
+	if info.Lag == 0 && m.Own >= m.Copied {
+		m.Copied = max(m.Copied, info.Last)
 	}
+}
+
+// reach records the watch's own settled revision.
+func (m *mirrorState) reach(own uint64) {
+	m.Own = own
+	m.settled = settle.OfMirror(m.settled, m.Mirror)
 }
 
 // acceptsDrained reports whether the end of the log counts as that of its origin, as far as a held batch is concerned.

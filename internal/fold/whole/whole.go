@@ -74,7 +74,8 @@ func New(w kv.Watch, log kv.Watcher, after kv.Cursor, loading bool, logger *slog
 	x.drainer, _ = w.(drainer)
 	x.asks.nodes, x.mirror.is, x.batches = info.Consumers, info.Mirror, info.Batches
 	x.mirror.note(info)
-	x.settled = settle.Revision(0, x.state)
+	x.mirror.Skipped = after.Revision()
+	x.notePoint()
 	x.wanted.Store(x.Goal())
 	x.Seek(0) // from now on the watch also settles while it is idle
 	if loading {
@@ -95,7 +96,7 @@ func (w *Watch) Goal() uint64 {
 // Settled returns the settled revision of a fold that has committed all that Next has returned. It belongs to the caller of Next.
 func (w *Watch) Settled() uint64 {
 	if w.mirror.is {
-		return settle.OfMirror(w.settled, w.mirror.copied)
+		return w.mirror.settled
 	}
 	return w.settled
 }
@@ -173,6 +174,7 @@ func (w *Watch) observe(d kv.Delivery, from int) (n int, frontier uint64) {
 		if u.Version.Seq() > w.drained && w.drain(w.drained) {
 			n, frontier = i, w.state.Frontier
 		}
+		w.skipTo(max(u.Version.Seq(), 1) - 1)
 		w.state = w.state.Received(u.Version.Seq(), u.BatchSeq != 0, u.BatchEnd)
 		w.sawBatch = w.sawBatch || u.BatchSeq != 0 && !kv.Reserved(u.Key)
 		if w.state.Open && u.BatchLen > u.BatchSeq {
@@ -185,9 +187,17 @@ func (w *Watch) observe(d kv.Delivery, from int) (n int, frontier uint64) {
 	if w.drain(d.Frontier) {
 		n, frontier = len(updates), w.state.Frontier
 	}
-	w.state, w.backlog = w.state.Reached(d.Frontier), d.Pending
+	w.skipTo(d.Frontier)
+	w.backlog = d.Pending
 	w.notePoint()
 	return n, frontier
+}
+
+// skipTo moves the frontier over revisions that were not delivered.
+func (w *Watch) skipTo(rev uint64) {
+	if rev > w.state.Frontier {
+		w.state, w.mirror.Skipped = w.state.Reached(rev), rev
+	}
 }
 
 // drain applies the last Delivery.Drained, if no update has followed it. The watch has delivered everything up to reached.
@@ -197,7 +207,8 @@ func (w *Watch) drain(reached uint64) bool {
 		return false
 	}
 	before := w.state
-	w.state = w.state.Reached(min(reached, w.drained)).Drained(w.drained)
+	w.skipTo(min(reached, w.drained))
+	w.state = w.state.Drained(w.drained)
 	return w.notePoint() && w.state != before
 }
 
@@ -207,6 +218,7 @@ func (w *Watch) notePoint() bool {
 		return false
 	}
 	w.settled = settle.Revision(w.settled, w.state)
+	w.mirror.reach(w.settled)
 	w.gaveUp = w.gaveUp && w.state.Gap
 	return true
 }

@@ -2,6 +2,7 @@ package whole_test
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"testing"
 	"testing/synctest"
@@ -161,4 +162,76 @@ func TestAMirrorThatLagsIsWaitedFor(t *testing.T) {
 			t.Errorf("got %d updates, %v; want b and a", len(d.Updates), err)
 		}
 	})
+}
+
+// batchingWatch is a watch of a log that allows batches.
+type batchingWatch struct{ kv.Watch }
+
+func (w batchingWatch) Info() kv.LogInfo {
+	info := w.Watch.Info()
+	info.Batches = true
+	return info
+}
+
+// While the watch was away, a batch wrote a and b, and both were written again. Either of those alone would show half of the batch.
+// A backlog that takes too long is passed on in parts, so that a slow link makes progress.
+func TestABacklogWithAGapIsPassedOnInOnePiece(t *testing.T) {
+	for fillers, inOnePiece := range map[int]bool{10: true, 1000: false} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, log := t.Context(), kvtest.NewLog(kvtest.Options{Bucket: "test"})
+			after := kv.CursorAt(log.Set("first", "0"))
+			if _, err := log.WriteBatch(ctx, kv.Batch{Ops: []kv.BatchOp{{Kind: kv.BatchPut, Key: "a"}, {Kind: kv.BatchPut, Key: "b"}}}); err != nil {
+				t.Fatal(err)
+			}
+			log.Set("a", "1")
+			for i := range fillers {
+				log.Set(fmt.Sprint("filler.", i), "0")
+			}
+			last := log.Set("b", "1")
+			log.Inject(kvtest.Fault{At: kvtest.PointDelivery, Times: 1 << 20, Delay: 100 * time.Millisecond})
+			inner, err := log.Open(ctx, kv.OpenRequest{After: after})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer func() { _ = inner.Close(ctx) }()
+			w := whole.New(batchingWatch{inner}, log, after, false, slog.New(slog.DiscardHandler))
+			d, err := w.Next(ctx, kv.Delivery{}, 1, 1<<20)
+			if err != nil || len(d.Updates) == 0 || (d.Frontier == last) != inOnePiece {
+				t.Errorf("%d fillers: %d updates up to revision %d of %d, %v", fillers, len(d.Updates), d.Frontier, last, err)
+			}
+			if !inOnePiece && w.Settled() > after.Revision() {
+				t.Errorf("settled at %d without the row b", w.Settled())
+			}
+		})
+	}
+}
+
+// The mirror has skipped revision 1. It gets the newer value of that key only after the watch has read all that it has.
+func TestAMirrorThatLagsIsNotSettled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, log := t.Context(), kvtest.NewLog(kvtest.Options{Bucket: "test"})
+		inner, err := log.Open(ctx, kv.OpenRequest{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = inner.Close(ctx) }()
+		w := whole.New(mirrorWatch{inner}, laggingMirror{log, new(int)}, kv.Cursor{}, false, slog.New(slog.DiscardHandler))
+		log.RemoveMessage(log.Set("a", "1"))
+		log.Set("b", "1")
+		var d kv.Delivery
+		for w.Settle(1); err == nil && w.Settled() < 1; {
+			d, err = w.Next(ctx, d, 100, 1<<20)
+		}
+		if err != nil || len(d.Updates) != 2 {
+			t.Errorf("settled with %d updates, %v; want b and a", len(d.Updates), err)
+		}
+	})
+}
+
+type mirrorWatch struct{ kv.Watch }
+
+func (w mirrorWatch) Info() kv.LogInfo {
+	info := w.Watch.Info()
+	info.Mirror = true
+	return info
 }

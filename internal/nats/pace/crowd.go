@@ -26,6 +26,8 @@ const (
 	restWindow = 30 * time.Second
 	// The estimate from answer times rises by one factor after two slow answers in a row, and falls by the other after a quick one.
 	crowdRises, crowdFalls = 4, 0.95
+	// slowWeight is how many times each other node may count while the server is too slow for the usual rate of markers.
+	slowWeight = 8
 )
 
 // Crowd estimates how many nodes are reading a bucket's confirmed head, for Syncs. A node that receives the others' markers counts
@@ -42,6 +44,7 @@ type Crowd struct {
 	wasSlow          bool
 	slowed           float64 // the estimate from answer times
 	askedAt          time.Time
+	marker           uint64 // the revision of this node's last one
 }
 
 // Marker records a marker of another node.
@@ -75,23 +78,46 @@ func (c *Crowd) Answered(took time.Duration, now time.Time) {
 	c.rest = min(c.rest, took)
 }
 
-// Asked records this node's reading of the confirmed head, whose last request took so long. It returns the number of nodes that
-// are asking, this one included, which is at most that of the bucket's consumers.
-func (c *Crowd) Asked(took time.Duration, consumers int, stores bool, now time.Time) int {
+// Reading is one reading of the confirmed head by this node.
+type Reading struct {
+	// Took is how long the server took for its last request.
+	Took      time.Duration
+	Consumers int
+	// Marker is the revision of the marker that it stored, or 0.
+	Marker uint64
+	// SeesMarkers is true if the node receives those of the others.
+	SeesMarkers bool
+}
+
+// Asked records a reading, and returns the number of nodes that count as asking, this one included.
+func (c *Crowd) Asked(r Reading, now time.Time) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	window := min(askingFor+2*Syncs(c.askers, consumers, stores), askingAtMost)
+	window := min(askingFor+2*Syncs(c.askers, r.Consumers, r.Marker != 0), askingAtMost)
 	c.forget(now.Add(-window))
 	if now.Sub(c.askedAt) > window {
 		c.slowed = 0
 	}
-	slow := took > 2*min(c.rest, c.restBefore)+slowBy
+	slow := r.Took > 2*min(c.rest, c.restBefore)+slowBy
 	if slow && c.wasSlow {
-		c.slowed = min(max(c.slowed, 1)*crowdRises, float64(consumers))
+		c.slowed = max(c.slowed, 1) * crowdRises
 	} else if !slow {
 		c.slowed *= crowdFalls
 	}
-	c.wasSlow, c.askedAt = slow, now
-	c.askers = max(min(max(len(c.markers)+1, int(c.slowed)), consumers), 1)
+	c.slowed = min(c.slowed, float64(c.mostSlowed(r)))
+	c.wasSlow, c.askedAt, c.marker = slow, now, r.Marker
+	c.askers = max(min(len(c.markers)+1, r.Consumers), int(c.slowed), 1)
 	return c.askers
+}
+
+// mostSlowed returns the limit of the estimate from answer times. A slow server does not slow down a node that is known to ask alone.
+func (c *Crowd) mostSlowed(r Reading) int {
+	if r.Marker == 0 {
+		return r.Consumers
+	}
+	others := uint64(len(c.markers))
+	if !r.SeesMarkers { // any revision since its own last marker may be another's
+		others = r.Marker - min(c.marker+1, r.Marker)
+	}
+	return 1 + slowWeight*int(min(others, uint64(r.Consumers)))
 }

@@ -93,3 +93,36 @@ func TestSyncMarkers(t *testing.T) {
 		t.Errorf("Match across a marker: %v", err)
 	}
 }
+
+func TestSyncIsRefusedOnABucketThatSourcesAnother(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	nc := must(natstest.New(t).Connect())
+	defer nc.Close()
+	js := must(jetstream.New(nc))
+	must(natskv.Open(ctx, js, "hub", natskv.BucketConfig{}))
+	site := must(natskv.Open(ctx, js, "site", natskv.BucketConfig{}))
+	f := startFold(t, site, fold.Options{})
+	if err := f.Sync(ctx); err != nil {
+		t.Fatal(err)
+	}
+	config := must(js.Stream(ctx, "KV_site")).CachedInfo().Config
+	config.Sources = []*jetstream.StreamSource{{Name: "KV_hub"}}
+	must(js.UpdateStream(ctx, config))
+	if refusal, ok := errors.AsType[*kv.UnsupportedError](f.Sync(ctx)); !ok || refusal.Setting != "Sources" {
+		t.Errorf("with a source: %v", refusal)
+	}
+	config.Sources = nil
+	must(js.UpdateStream(ctx, config))
+	if err := f.Sync(ctx); err != nil {
+		t.Errorf("after the source was removed: %v", err)
+	}
+}
+
+func startFold(t *testing.T, bucket *natskv.Bucket, o fold.Options) *fold.Fold {
+	o.Logger = slog.New(slog.DiscardHandler)
+	s := must(logstore.Open(t.TempDir()+"/fold.log", logstore.Options{Durability: logstore.None}))
+	f := must(fold.NewBuilder(bucket, s, o).Start(t.Context()))
+	t.Cleanup(func() { _ = f.Close() })
+	return f
+}

@@ -1,6 +1,7 @@
 package models
 
 import (
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -11,6 +12,7 @@ import (
 
 const (
 	wholeShown = "whoever sees a write of a batch sees the others, or later ones"
+	wholeLater = "whoever sees a later value of a row of a batch sees its other rows, or later ones"
 	wholeEnds  = "the fold can always show the log's last state"
 	wholeMoves = "a batch is shown although the watch has skipped a part of it"
 
@@ -35,6 +37,7 @@ type wholeState struct {
 type wholeWorld struct {
 	forge                            func(was protocol.Whole, w *protocol.Whole)
 	headIsWhole, neverAsks, keepHeld bool
+	gapHidesNothing                  bool
 	// mirror and noLength, for batches that don't state theirs, are variants.
 	mirror, noLength                        bool
 	trustsMirror, drainedEarly, drainedEnds bool
@@ -98,7 +101,7 @@ func (m wholeWorld) next(was wholeState, a wholeAction) (wholeState, bool) {
 	if m.forge != nil {
 		m.forge(was.w, &s.w)
 	}
-	if s.w.Visible() {
+	if settle.Shows(s.w, s.following() != 0 && !m.gapHidesNothing) {
 		s.shown, s.cursor = s.got, uint8(s.w.Frontier)
 	}
 	return s, s != was
@@ -133,6 +136,17 @@ func (s wholeState) showsWholeBatches() bool {
 	return true
 }
 
+// showsOverwrittenBatches also covers a batch of which the fold has received no message.
+func (s wholeState) showsOverwrittenBatches() bool {
+	for rev := uint8(1); rev < s.last; rev++ {
+		first, second := s.log[rev], s.log[rev+1]
+		if first.part == 1 && first.key != wholeOutside && second.key != wholeOutside && (s.shown[first.key] >= rev) != (s.shown[second.key] > rev) {
+			return false
+		}
+	}
+	return true
+}
+
 func (s wholeState) current() bool { return s.shown == [wholeOutside]uint8{s.latest(0), s.latest(1)} }
 
 func (m wholeWorld) model() modelcheck.Model[wholeState, wholeAction] {
@@ -160,6 +174,7 @@ func (m wholeWorld) model() modelcheck.Model[wholeState, wholeAction] {
 		},
 		Properties: []modelcheck.Property[wholeState]{
 			modelcheck.Always(wholeShown, wholeState.showsWholeBatches),
+			modelcheck.Always(wholeLater, wholeState.showsOverwrittenBatches),
 			modelcheck.Reachable(wholeEnds, wholeState.current),
 			modelcheck.Sometimes(wholeMoves, func(s wholeState) bool { return s.skippedPart && s.current() }),
 		},
@@ -174,8 +189,8 @@ func wholeModels() (all []modelcheck.Case) {
 }
 
 func wholeMutations() (all []modelcheck.Mutation) {
-	add := func(name, property string, w wholeWorld) {
-		all = append(all, modelcheck.MutationOf("whole-batches/"+name, w.model(), modelcheck.Options{}, property, 12))
+	add := func(name, property string, w wholeWorld, ignore ...string) {
+		all = append(all, modelcheck.MutationOf("whole-batches/"+name, w.model(), modelcheck.Options{Ignore: ignore}, property, 12))
 	}
 	add("a batch is shown before its last message", wholeShown, wholeWorld{forge: func(_ protocol.Whole, w *protocol.Whole) { w.Open = false }})
 	add("a skipped message is not waited for", wholeShown, wholeWorld{forge: func(_ protocol.Whole, w *protocol.Whole) { w.Gap = false }})
@@ -183,7 +198,9 @@ func wholeMutations() (all []modelcheck.Mutation) {
 		w.Gap = w.Gap && !(was.Covered && was.Frontier < was.Goal && w.Frontier >= was.Goal)
 	}})
 	add("the head never lies inside a batch", wholeShown, wholeWorld{headIsWhole: true})
-	add("a lost watch passes on what it holds", wholeShown, wholeWorld{keepHeld: true})
+	// A watch that has given up on its backlog shows gaps, so only the hold protects the batch.
+	add("a lost watch passes on what it holds", wholeShown, wholeWorld{keepHeld: true, gapHidesNothing: true}, wholeLater)
+	add("a gap hides no batch", wholeLater, wholeWorld{gapHidesNothing: true})
 	add("the log is never asked", wholeEnds, wholeWorld{neverAsks: true, noLength: true})
 	add("a mirror answers before it has copied the batch", wholeShown, wholeWorld{mirror: true, trustsMirror: true})
 	add("a watch counts as drained with a message to deliver", wholeShown, wholeWorld{drainedEarly: true})

@@ -1,0 +1,119 @@
+package virtual
+
+import (
+	"log/slog"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/testkit"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/typedfold/fold/runtime/store"
+	"github.com/typedfold/fold/runtime/store/logstore"
+)
+
+// The sleeps in this file are in synctest bubbles.
+
+// markedBucket is a bucket of two rows that gets the markers of Sync, and a fold of it.
+type markedBucket struct {
+	writer, reader *client
+	js             jetstream.JetStream
+	fold           *fold.Fold
+	store          store.Store
+	audits         atomic.Int64
+}
+
+func onMarkedBucket(t *testing.T, test func(t *testing.T, b *markedBucket)) {
+	testkit.Long(t)
+	dir := t.TempDir()
+	bubble(t, func(t *testing.T) {
+		h := &host{dir: filepath.Join(dir, "server")}
+		h.start(t)
+		defer h.stop()
+		b := &markedBucket{writer: dial(t, h, 1, natskv.BucketConfig{}), reader: dial(t, h, 2, natskv.BucketConfig{})}
+		defer b.writer.close(t)
+		defer b.reader.close(t)
+		var err error
+		b.js, err = b.writer.conn.JetStream()
+		must(t, err)
+		for _, key := range []string{"a", "b"} {
+			_, err := b.writer.bucket.Put(bounded(t), key, []byte("1"), kv.PutOptions{})
+			must(t, err)
+		}
+		b.store, err = logstore.Open(filepath.Join(dir, "fold.log"), logstore.Options{Durability: logstore.None})
+		must(t, err)
+		o := fold.Options{Logger: slog.New(slog.DiscardHandler)}
+		o.Events.AuditDone = func(*fold.RepairReport) { b.audits.Add(1) }
+		b.fold, err = fold.NewBuilder(b.reader.bucket, b.store, o).Start(bounded(t))
+		must(t, err)
+		defer func() { must(t, b.fold.Close()) }()
+		time.Sleep(time.Minute)
+		test(t, b)
+	})
+}
+
+// storm writes markers without waiting, so that most are overwritten before their delivery.
+func (b *markedBucket) storm(t *testing.T) {
+	for range 300 {
+		_, err := b.js.PublishMsgAsync(&nats.Msg{Subject: "$KV.test." + kv.CheckKey(0), Header: nats.Header{"KV-Operation": {"DEL"}}})
+		must(t, err)
+	}
+	<-b.js.PublishAsyncComplete()
+}
+
+func TestMarkersCauseNoAudit(t *testing.T) {
+	onMarkedBucket(t, func(t *testing.T, b *markedBucket) {
+		for range 8 {
+			b.storm(t)
+			must(t, b.fold.Sync(bounded(t)))
+			if owed := b.fold.Status().Owed; owed != "" {
+				t.Fatalf("the audit %q is pending", owed)
+			}
+			time.Sleep(3 * time.Minute)
+		}
+		if n := b.audits.Load(); n != 0 {
+			t.Errorf("%d audits", n)
+		}
+	})
+}
+
+// The new row keeps the bucket's counts as they were, so only the routine audit can find the purge.
+func TestMarkersHideNoPurge(t *testing.T) {
+	onMarkedBucket(t, func(t *testing.T, b *markedBucket) {
+		b.storm(t)
+		stream, err := b.js.Stream(bounded(t), "KV_test")
+		must(t, err)
+		must(t, stream.Purge(bounded(t), jetstream.WithPurgeSubject("$KV.test.b")))
+		_, err = b.writer.bucket.Put(bounded(t), "c", []byte("1"), kv.PutOptions{})
+		must(t, err)
+		b.storm(t)
+		time.Sleep(11 * time.Minute)
+		if _, found, err := store.RowHeader(b.store, "b"); found || err != nil {
+			t.Errorf("the purged row is still there after %d audits: %v", b.audits.Load(), err)
+		}
+	})
+}
+
+func TestMarkersDuringAnAbsenceLeaveNoLastingDoubt(t *testing.T) {
+	onMarkedBucket(t, func(t *testing.T, b *markedBucket) {
+		b.storm(t)
+		time.Sleep(time.Minute)
+		for _, away := range []time.Duration{time.Second, time.Minute} {
+			b.reader.line.cut()
+			b.storm(t)
+			time.Sleep(away)
+			b.reader.line.restore()
+			time.Sleep(20 * time.Second)
+			must(t, b.fold.Sync(bounded(t)))
+			if owed := b.fold.Status().Owed; owed != "" {
+				t.Errorf("away for %v: the audit %q is pending", away, owed)
+			}
+		}
+	})
+}

@@ -91,7 +91,7 @@ func awaitNode(ctx context.Context, path string, prog *progress) error {
 		switch {
 		case err != nil:
 			return fmt.Errorf("the permit is written; wait for the fold: %w", err)
-		case s.State == fold.StateLive && s.Applied >= s.Head:
+		case s.State == fold.StateLive && !s.CatchingUp && s.Applied >= s.Head:
 			return nil
 		case s.State == fold.StateStopped && time.Since(began) > fleetWait:
 			return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("the permit is written, and the fold is still stopped after %v", fleetWait),

@@ -203,7 +203,7 @@ func awaitAdoption(ctx context.Context, path string, permit repair.Permit, prog 
 		switch {
 		case err != nil:
 			return fmt.Errorf("the permit is written; wait for the fold: %w", err)
-		case s.State == fold.StateLive && (left != permit || s.Applied >= s.Head):
+		case s.State == fold.StateLive && !s.CatchingUp && (left != permit || s.Applied >= s.Head):
 			return nil
 		case s.State == fold.StateStopped && (!s.Resumable || sawPermit(s.Repair, permit)):
 			return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("the fold did not adopt the log: %s", s.Error),

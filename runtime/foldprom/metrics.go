@@ -40,7 +40,7 @@ var metrics = []metric{
 	define("fold_state", "1 for the fold's current state, 0 for the others.", states, "state"),
 	define("fold_ready", "1 if Status.Ready returns nil.", func(s *scrape) { s.set(flag(s.Ready() == nil)) }),
 	define("fold_watch_up", "1 if a watch of the bucket is open.", func(s *scrape) { s.set(flag(s.WatchUp)) }),
-	define("fold_applied_revision", "The revision that reads see.", func(s *scrape) { s.set(float64(s.Applied)) }),
+	define("fold_applied_revision", "The committed cursor.", func(s *scrape) { s.set(float64(s.Applied)) }),
 	define("fold_durable_revision", "The revision that survives a crash.", func(s *scrape) { s.set(float64(s.Durable)) }),
 	define("fold_head_revision", "The bucket's highest known revision.", func(s *scrape) { s.set(float64(s.Head)) }),
 	define("fold_pending_updates", "The server's latest count of undelivered updates.", func(s *scrape) { s.set(float64(s.Pending)) }),

@@ -27,7 +27,7 @@
 //  1. Rows and cursor change together. One Store.Apply holds the updates, everything derived from them, the cursor, the
 //     log's identity and the pending audit. After a crash the store is at an earlier commit, and the watch resumes there.
 //  2. Hooks run before the commit, so they see an update at least once. Status shows a cursor only after its commit and
-//     Publish, so whoever WaitApplied wakes can read the rows.
+//     Publish, so whoever a wait wakes can read the rows. The settled revision comes with a batch, and shows with its commit.
 //  3. A doubt is committed no later than the cursor that passes it. A gap that may have held a delete marker adds a reason
 //     to the pending audit in the same batch. Only a comparison with the log, or an artifact, clears it.
 //  4. Injected changes never move the cursor. A repair's outcome is committed after all of its changes, so a repair that is

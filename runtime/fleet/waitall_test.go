@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -19,6 +20,8 @@ import (
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/typedfold/fold/runtime/store"
+	"github.com/typedfold/fold/runtime/store/logstore"
 )
 
 type waitFunc func(context.Context, ...Selector) (*Report, error)
@@ -160,6 +163,53 @@ func TestWaitsRequireWhatCameBeforeTheMark(t *testing.T) {
 	unlock()
 	for _, wait := range waits {
 		w.expectOf(wait, nil, "1 applied")
+	}
+}
+
+// slowStore does not commit a revision until it is released.
+type slowStore struct {
+	store.Store
+	revision uint64
+	released chan struct{}
+}
+
+func (s slowStore) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
+	if c.Revision() >= s.revision {
+		<-s.released
+	}
+	return s.Store.Apply(ctx, b, c)
+}
+
+func TestWaitAllForAWriteThatTheCursorSkipped(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{AtomicPublish: natskv.Off})
+	w.put("a", "1")
+	head := w.put("b", "1")
+	wait := w.waitAllAt()
+	again := w.put("a", "2")
+
+	inner, err := logstore.Open(filepath.Join(t.TempDir(), "fold"), logstore.Options{})
+	check(t, err)
+	slow := slowStore{inner, again.Seq(), make(chan struct{})}
+	release := sync.OnceFunc(func() { close(slow.released) })
+	defer release()
+	n := w.start("a", nodeConfig{store: slow, Options: fold.Options{Batch: fold.BatchOptions{Max: 1}}})
+	w.eventually("the cursor is at the head", func() bool { return n.Cursor().Revision() == head.Seq() })
+	w.expectTimeoutOf(wait, "0 applied, 1 behind") // it has no row for the first key
+	release()
+	w.expectOf(wait, nil, "1 applied")
+}
+
+func TestWaitAllForANodeThatMissedUpdates(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{})
+	n := w.node("a", nodeConfig{})
+	w.put("a", "1")
+	w.expectOf(w.WaitAll, nil, "1 applied")
+	missed := &store.Batch{Ops: []store.Op{{Key: store.MetaKey(store.MetaUnmarked), Value: []byte("1")}}}
+	check(t, n.store.Apply(w.ctx, missed, n.Cursor()))
+	if r := w.expectTimeoutOf(w.WaitAll, "0 applied, 1 behind"); r.Behind[0].Reason != reasonUnconfirmed {
+		t.Errorf("behind: %+v", r.Behind)
 	}
 }
 

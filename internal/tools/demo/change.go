@@ -80,14 +80,10 @@ func (d *demo) openFleet(ctx context.Context) (*fleet.Fleet, error) {
 
 // change calls write, asks the fleet what became of it, and counts the routers that send the first route to want.
 func (d *demo) change(ctx context.Context, nodes *fleet.Fleet, what, want string, write func() error) (r changeResult, err error) {
-	mark, err := nodes.Mark(ctx)
-	if err != nil {
-		return r, err
-	}
 	if err := write(); err != nil {
 		return r, err
 	}
-	report, err := nodes.WaitSince(ctx, mark)
+	report, err := nodes.WaitAll(ctx)
 	if err != nil && !errors.Is(err, fleet.ErrNotServed) {
 		return r, err
 	}

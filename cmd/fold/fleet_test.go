@@ -261,7 +261,7 @@ func (u roleUser) askFleet(t *testing.T, p *natstest.Process) string {
 	u.prepareFleet(t, p)
 	joinedNode(t, adminUser.connect(t, p), u.name, "a", nil)
 	joinedNode(t, adminUser.connect(t, p), u.name, "b", nil)
-	commands := []string{"wait 1", "top", "verify --fleet"}
+	commands := []string{"wait", "wait 1", "top", "verify --fleet"}
 	if u.role == "operator" {
 		joinedNode(t, adminUser.connect(t, p), u.name, "dead", nil).nc.Close()
 		commands = append([]string{"fleet forget dead"}, commands...)

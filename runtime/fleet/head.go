@@ -40,7 +40,8 @@ func (o *origin) confirmedEnd(ctx context.Context) (kv.LogInfo, error) {
 		info, err := o.streamInfo(ctx)
 		leader := ""
 		if err == nil {
-			end.Created, end.First, end.Last, end.ServerTime = info.Created, info.State.FirstSeq, info.State.LastSeq, info.TimeStamp
+			end.Created, end.ServerTime = info.Created, info.TimeStamp
+			end.First, end.Last, end.Messages = info.State.FirstSeq, info.State.LastSeq, info.State.Msgs
 			leader = followedLeader(info, elapsed)
 			if info.Config.Replicas <= 1 || leader != "" && leader == followed {
 				return end, nil
@@ -96,6 +97,6 @@ func (w *waiter) readHead(ctx context.Context) (kv.LogInfo, error) {
 	}
 	last, err := w.next(ctx, end.Last, end.Last)
 	w.head = &served.Head{Log: end.Created.UnixNano(), Revision: end.Last, UnixNano: last.UnixNano}
-	w.report.Head = end.Last
+	w.report.Head, w.messages = end.Last, end.Messages
 	return end, err
 }

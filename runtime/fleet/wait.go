@@ -234,10 +234,11 @@ type waiter struct {
 	where  []Selector
 	report *Report
 
-	from    position     // of the bucket before the caller's writes
-	head    *served.Head // nil for Wait
-	key     string       // of the caller's write, if known
-	current bool
+	from     position     // of the bucket before the caller's writes
+	head     *served.Head // nil for Wait
+	messages uint64       // in the log at the head
+	key      string       // of the caller's write, if known
+	current  bool
 
 	writes []write // those that were current at the last check
 	// onWrites has each instance's latest answer about them.

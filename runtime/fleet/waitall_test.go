@@ -323,6 +323,37 @@ func TestWaitSinceHasNoLimit(t *testing.T) {
 	}
 }
 
+func TestWaitCurrentNoticesChangesDuringTheWait(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{})
+	n := w.node("a", nodeConfig{})
+	stream, err := w.js.Stream(w.ctx, "KV_test")
+	check(t, err)
+	for name, change := range map[string]func(){
+		"overwritten": func() { w.put("a", "2") },
+		"removed":     func() { check(t, stream.Purge(w.ctx, jetstream.WithPurgeSubject("$KV.test.route.t.a"))) },
+	} {
+		_, current := w.marked()
+		questions, err := w.js.Conn().SubscribeSync(w.ask(everyone))
+		check(t, err)
+		n.gate.Lock()
+		w.put("a", "1")
+		w.put("b", "1")
+		done := make(chan error)
+		go func() {
+			_, err := current(w.ctx)
+			done <- err
+		}()
+		_, err = questions.NextMsgWithContext(w.ctx)
+		change()
+		n.gate.Unlock()
+		check(t, err)
+		if err := <-done; !errors.Is(err, ErrSuperseded) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
 // writeOwn writes a reserved key, as Sync does on a replicated bucket.
 func (w *world) writeOwn() fold.Revision {
 	ack, err := w.js.PublishMsg(w.ctx, &nats.Msg{Subject: "$KV.test." + kv.CheckKey(0), Header: nats.Header{"KV-Operation": {"DEL"}}})

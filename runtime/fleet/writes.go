@@ -182,6 +182,12 @@ func (w *waiter) checkRewind(ctx context.Context, first uint64) error {
 
 // dropSuperseded drops the writes that are no longer the last of their keys.
 func (w *waiter) dropSuperseded(ctx context.Context) error {
+	if w.head != nil && len(w.writes) > 0 {
+		end, err := w.data.Info(ctx)
+		if err != nil || end.Last == w.head.Revision && end.Messages == w.messages { // nothing was written or has expired
+			return err
+		}
+	}
 	g, failed := errgroup.WithContext(ctx)
 	g.SetLimit(leaderReads)
 	current := make([]bool, len(w.writes))

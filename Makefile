@@ -160,6 +160,11 @@ stream-chaos: ## Kill, stall and cut three nats-servers and three nova nodes und
 	$(GO) build -o .tmp/streamchaos ./internal/proof/streamchaos/cmd/streamchaos
 	.tmp/streamchaos -seed $(or $(SEED),1) -time $(or $(TIME),2m)
 
+.PHONY: life
+life: ## Run every feature at once on three nats-servers and ten nodes, through seeded events, and judge the guarantees; SEED=n, TIME=80s
+	$(GO) build -o .tmp/life ./internal/proof/life/cmd/life
+	.tmp/life -seed $(or $(SEED),1) -time $(or $(TIME),80s)
+
 .PHONY: bench
 bench: ## Measure what the README and the decisions quote; the last lines are the ratios
 	$(GO) run ./internal/tools/bench

@@ -1,0 +1,56 @@
+package life
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/typedfold/fold/internal/proof/life/record"
+)
+
+// The rows of an import. A narrow link takes about a second for each thousand.
+const (
+	smallImport = 1000
+	largeImport = 4000
+	// mostImported keeps a long life from growing a bucket that a new node can't load in time.
+	mostImported = 30_000
+)
+
+// importWhileRoom adds rows that the nodes without a scope must read, unless the bucket has enough of them.
+func (w *world) importWhileRoom(ctx context.Context, count int) error {
+	if w.imported.Add(int64(count)) > mostImported {
+		return nil
+	}
+	w.logf("import %d rows", count)
+	return w.importRows(ctx, "import", count)
+}
+
+func importMany(ctx context.Context, w *world, _ choice) error {
+	return w.importWhileRoom(ctx, largeImport)
+}
+
+// deploy writes rows, and runs fold wait until it passes. A node that is away makes it time out, as it would in a pipeline.
+func deploy(ctx context.Context, w *world, _ choice) error {
+	if err := errors.Join(w.importWhileRoom(ctx, smallImport), w.putAll(ctx, record.DeployKeys)); err != nil {
+		return err
+	}
+	w.logf("deploy, and wait for the fleet")
+	return await(ctx, "fold wait to pass", func(ctx context.Context) error {
+		return w.during(record.Record{Kind: record.FleetWait}, func() error {
+			_, err := w.fold(ctx, operator, "wait", "--timeout", "15s", "--bucket", record.Edge)
+			return err
+		})
+	})
+}
+
+// writeInvalidValue leaves a value that does not decode in the bucket until a node has rejected it.
+func writeInvalidValue(ctx context.Context, w *world, c choice) error {
+	n := c.take(w.nodes)
+	defer n.mu.Unlock()
+	w.logf("write an invalid value, and delete it once %s has rejected it", n.name())
+	if err := w.insist(ctx, record.Row{Key: record.BadKey, Invalid: true}); err != nil {
+		return err
+	}
+	err := n.awaitView(ctx, "reject the value", func(v record.View) bool { return slices.Contains(v.Rejected, record.BadKey) })
+	return errors.Join(err, sleep(ctx, shortestFault), w.insist(ctx, record.Row{Key: record.BadKey, Deleted: true}))
+}

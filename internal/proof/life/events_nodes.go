@@ -1,0 +1,153 @@
+package life
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/typedfold/fold/internal/proof/life/judge"
+	"github.com/typedfold/fold/internal/proof/life/record"
+)
+
+// take returns the chosen one of the nodes, as soon as no other event has it. The caller must unlock it.
+func (c choice) take(nodes []*node) *node {
+	n := nodes[c.pick%len(nodes)]
+	n.mu.Lock()
+	return n
+}
+
+// restartNode is a step of a rolling restart. NATS is well, and the node has much to catch up with over a narrow link.
+//
+// On a busy machine a node may make no progress, and is then rightly ready with old rows. That shows nothing, so the
+// restart is repeated.
+func restartNode(ctx context.Context, w *world, c choice) error {
+	w.cluster.Lock()
+	defer w.cluster.Unlock()
+	n := c.take(slices.DeleteFunc(slices.Clone(w.nodes), func(n *node) bool { return n.quality != narrow }))
+	defer n.mu.Unlock()
+	const mostRestarts = 4
+	for range mostRestarts {
+		w.logf("restart %s", n.name())
+		if err := n.stop(ctx); err != nil {
+			return err
+		}
+		if err := errors.Join(w.importWhileRoom(ctx, smallImport), w.putAll(ctx, record.BusyKeys)); err != nil {
+			return err
+		}
+		if err := w.startNode(ctx, n); err != nil || n.whenReady.Hydrated {
+			return err
+		}
+	}
+	return nil
+}
+
+func killNode(ctx context.Context, w *world, c choice) error {
+	n := c.take(w.nodes)
+	defer n.mu.Unlock()
+	w.logf("kill %s for %v", n.name(), c.length)
+	n.kill()
+	if err := sleep(ctx, c.length); err != nil {
+		return err
+	}
+	return w.startNode(ctx, n)
+}
+
+func pauseNode(ctx context.Context, w *world, c choice) error {
+	n := c.take(w.nodes)
+	defer n.mu.Unlock()
+	length := 2 * c.length // some pauses outlast a session
+	w.logf("pause %s for %v", n.name(), length)
+	return n.process.pauseFor(ctx, length)
+}
+
+// pauseLeader pauses the elected node for longer than its TTL, so that it wakes up beside its successor.
+func pauseLeader(ctx context.Context, w *world, c choice) error {
+	var leader *node
+	err := await(ctx, "a leader", func(ctx context.Context) error {
+		for _, n := range w.nodes {
+			ctx, cancel := context.WithTimeout(ctx, lostRequest)
+			var leads bool
+			err := n.ask(ctx, "/leads", &leads)
+			if cancel(); err == nil && leads {
+				leader = n
+				return nil
+			}
+		}
+		return errors.New("no node leads")
+	})
+	if err != nil {
+		return err
+	}
+	leader.mu.Lock()
+	defer leader.mu.Unlock()
+	length := 3*time.Second + c.length
+	w.logf("pause the leader %s for %v", leader.name(), length)
+	return leader.process.pauseFor(ctx, length)
+}
+
+func cutNodeOff(ctx context.Context, w *world, c choice) error {
+	n := c.take(w.nodes)
+	defer n.mu.Unlock()
+	w.logf("cut %s off for %v", n.name(), c.length)
+	return w.withoutNATS(ctx, n, refusing, func() error { return sleep(ctx, c.length) })
+}
+
+// startWithoutNATS kills a node, and starts it while its servers refuse connections or do not answer.
+func startWithoutNATS(ctx context.Context, w *world, c choice) error {
+	n := c.take(w.nodes)
+	defer n.mu.Unlock()
+	state, how := refusing, "refuses"
+	if c.pick/len(w.nodes)%2 == 1 {
+		state, how = silent, "is silent"
+	}
+	w.logf("kill %s, and start it while NATS %s", n.name(), how)
+	n.kill()
+	return w.withoutNATS(ctx, n, state, func() error { return w.startNode(ctx, n) })
+}
+
+// withoutNATS cuts a node off until do has returned and the node has noticed.
+func (w *world) withoutNATS(ctx context.Context, n *node, state linkState, do func() error) error {
+	return w.during(record.Record{Kind: record.CutOff, Node: n.name()}, func() error {
+		n.setLinks(state)
+		defer n.setLinks(carrying)
+		if err := do(); err != nil {
+			return err
+		}
+		return n.awaitView(ctx, "report the outage", func(v record.View) bool { return !v.WatchUp })
+	})
+}
+
+// replaceNode kills a node, and starts one with a new name and an empty disk, as a scheduler replaces a pod.
+func replaceNode(ctx context.Context, w *world, c choice) error {
+	n := c.take(w.nodes)
+	defer n.mu.Unlock()
+	dead := n.name()
+	n.kill()
+	n.disk++
+	w.logf("replace %s with %s", dead, n.name())
+	if err := w.startNode(ctx, n); err != nil {
+		return err
+	}
+	// A dead node stays in the roster, where it fails every fold wait and shows in fold top. So an operator forgets it.
+	for _, bucket := range record.Buckets {
+		if err := await(ctx, "the fleet to forget "+dead, func(ctx context.Context) error { return w.forget(ctx, bucket, dead) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// forget removes a node from a roster. It is no error if the roster lacks it: the node may have died before it joined, or an
+// earlier try may have lost its answer.
+func (w *world) forget(ctx context.Context, bucket, name string) error {
+	_, err := w.fold(ctx, operator, "fleet", "forget", "--timeout", "10s", "--bucket", bucket, name)
+	if err == nil {
+		return nil
+	}
+	members, topErr := w.top(ctx, bucket)
+	if topErr == nil && !slices.ContainsFunc(members, func(m judge.Member) bool { return m.Name == name }) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,134 @@
+package judge
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/typedfold/fold/internal/proof/life/record"
+)
+
+// Ending is the state of a life after its last event, when nobody writes any more.
+type Ending struct {
+	Buckets Buckets
+	// Nodes has each node that lives.
+	Nodes []record.State
+	// Fleets has the nodes that fold top shows for each bucket.
+	Fleets map[string][]Member
+	// Leaders names the nodes that believe that they lead, and have proved it with a write.
+	Leaders []string
+}
+
+// Member is a node in the output of fold top --bucket --json.
+type Member struct {
+	Name               string
+	Missing, Duplicate bool
+	Problems           []string
+}
+
+// Faults describes what is not as it must be in the end.
+func (e Ending) Faults() (faults []string) {
+	if len(e.Leaders) != 1 {
+		faults = append(faults, fmt.Sprintf("%d leaders work: %v", len(e.Leaders), e.Leaders))
+	}
+	for _, n := range e.Nodes {
+		for _, bucket := range record.Buckets {
+			var scope record.Scope
+			if bucket == record.Edge {
+				scope = n.Scope
+			}
+			if d := difference(e.Buckets[bucket], scope, n.Rows[bucket]); d != "" {
+				faults = append(faults, fmt.Sprintf("%s differs from the bucket %s: %s", n.Process, bucket, d))
+			}
+		}
+		if d := difference(e.Buckets[record.Edge], n.Scope, n.Hooked); d != "" {
+			faults = append(faults, fmt.Sprintf("the hooks of %s differ from the bucket: %s", n.Process, d))
+		}
+	}
+	return slices.Concat(faults, e.ownerFaults(), e.fleetFaults(), e.auditFaults())
+}
+
+// difference describes one way in which rows differ from the part of a bucket that is in scope, or returns "".
+func difference(bucket map[string]record.Row, scope record.Scope, rows []record.Row) string {
+	has := map[string]bool{}
+	for _, row := range rows {
+		has[row.Key] = true
+		switch want, ok := bucket[row.Key]; {
+		case !ok || !scope.Has(row.Key):
+			return fmt.Sprintf("%s at revision %d is one too many", row.Key, row.Rev)
+		case row.Rev != want.Rev || row.Stamp != want.Stamp:
+			return fmt.Sprintf("%s is %q at revision %d, not %q at %d", row.Key, row.Stamp, row.Rev, want.Stamp, want.Rev)
+		}
+	}
+	for key, want := range bucket {
+		if scope.Has(key) && !has[key] {
+			return fmt.Sprintf("%s at revision %d is missing", key, want.Rev)
+		}
+	}
+	return ""
+}
+
+// ownerFaults checks that the bucket tunnels has the rows of the live sessions, and no others.
+func (e Ending) ownerFaults() (faults []string) {
+	tunnels, live := e.Buckets[record.Tunnels], map[string]bool{}
+	for _, n := range e.Nodes {
+		for id := 0; n.Owner && id < record.RowsPerOwner; id++ {
+			key := fmt.Sprintf("tunnel.%s.%d", n.Process, id)
+			live[key] = true
+			if row, ok := tunnels[key]; !ok {
+				faults = append(faults, fmt.Sprintf("the live owner %s lacks its row %s", n.Process, key))
+			} else if row.Stamp != n.Session {
+				faults = append(faults, fmt.Sprintf("%s belongs to session %q, and its owner has %q", key, row.Stamp, n.Session))
+			}
+		}
+	}
+	for key := range tunnels {
+		if !live[key] {
+			faults = append(faults, fmt.Sprintf("the row %s of a dead owner is left", key))
+		}
+	}
+	return faults
+}
+
+// pendingAudit is the one problem that fold top may still show, for the reasons that auditFaults allows. No option makes
+// an audit come within a minute: the pause before one grows with the bucket's consumers and keys, and is at least 50 times
+// as long as the last audit took.
+const pendingAudit = "FoldAuditPending"
+
+// auditFaults checks that each pending audit is of the kind that is normal after an absence.
+func (e Ending) auditFaults() (faults []string) {
+	for _, n := range e.Nodes {
+		for bucket, audit := range n.Audits {
+			if audit.Unproven || strings.Contains(audit.Reasons, "listing") {
+				faults = append(faults, fmt.Sprintf("%s doubts its rows of %s: %+v", n.Process, bucket, audit))
+			}
+		}
+	}
+	return faults
+}
+
+// fleetFaults checks that fold top shows each live node, and no problem but a pending audit.
+func (e Ending) fleetFaults() (faults []string) {
+	for _, bucket := range record.Buckets {
+		shown := map[string]bool{}
+		for _, m := range e.Fleets[bucket] {
+			shown[m.Name] = true
+			problems := slices.DeleteFunc(slices.Clone(m.Problems), func(p string) bool { return p == pendingAudit })
+			if m.Missing {
+				problems = append(problems, "missing")
+			}
+			if m.Duplicate {
+				problems = append(problems, "duplicate")
+			}
+			if len(problems) > 0 {
+				faults = append(faults, fmt.Sprintf("fold top --bucket %s shows %s: %s", bucket, m.Name, strings.Join(problems, ", ")))
+			}
+		}
+		for _, n := range e.Nodes {
+			if !shown[n.Node] {
+				faults = append(faults, fmt.Sprintf("fold top --bucket %s does not show %s", bucket, n.Node))
+			}
+		}
+	}
+	return faults
+}

@@ -1,0 +1,67 @@
+package judge
+
+import (
+	"slices"
+	"time"
+
+	"github.com/typedfold/fold/internal/proof/life/record"
+)
+
+// readsOwn checks that a node reads what its call has written, or later values.
+func readsOwn(kind record.Kind) func(*history, *Result) {
+	return func(h *history, result *Result) {
+		for _, call := range h.succeeded(kind) {
+			result.Cases++
+			for _, written := range call.Wrote {
+				read, _ := call.View.Row(written.Key)
+				if stale := h.olderThan(written, read, call.View.End); stale != "" {
+					result.fail("%s %s: its %s returned nil, and %s", clock(call.End), call.Process, kind, stale)
+					break
+				}
+			}
+		}
+	}
+}
+
+func readsWhatWasWaitedFor(h *history, result *Result) {
+	for _, call := range h.succeeded(record.WaitApplied) {
+		result.Cases++
+		upTo := func(w write) bool { return w.Rev <= call.Revision }
+		if stale := h.lacks(h.byProcess[call.Process], call.View, upTo); stale != "" {
+			result.fail("%s %s: WaitApplied(%d) returned nil, and %s", clock(call.End), call.Process, call.Revision, stale)
+		}
+	}
+}
+
+func syncIsFresh(h *history, result *Result) {
+	for _, call := range h.succeeded(record.Sync) {
+		result.Cases++
+		if stale := h.lacks(h.byProcess[call.Process], call.View, acknowledgedBefore(call.Start)); stale != "" {
+			result.fail("%s %s: Sync returned nil, and %s", clock(call.End), call.Process, stale)
+		}
+	}
+}
+
+// fleetWaitIsTrue checks the first read of each node after fold wait has passed. That later reads are no older is another check.
+func fleetWaitIsTrue(h *history, result *Result) {
+	for _, wait := range h.byKind[record.FleetWait] {
+		if wait.Err != "" {
+			continue
+		}
+		for _, p := range h.processes {
+			next := slices.IndexFunc(p.views, func(v *record.View) bool { return v.Start.After(wait.End) })
+			if next < 0 || !p.joinedBefore(wait.Start) {
+				continue
+			}
+			result.Cases++
+			if stale := h.lacks(p, p.views[next], acknowledgedBefore(wait.Start)); stale != "" {
+				result.fail("%s %s: fold wait exited with 0, and %s", clock(wait.End), p, stale)
+			}
+		}
+	}
+}
+
+// joinedBefore reports whether the process had written to the roster by then. A wait does not know of one that had not.
+func (p *process) joinedBefore(t time.Time) bool {
+	return slices.ContainsFunc(p.views, func(v *record.View) bool { return v.InFleet && v.End.Before(t) })
+}

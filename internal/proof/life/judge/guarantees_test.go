@@ -1,0 +1,107 @@
+package judge
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const root = "../../../.."
+
+// otherTests names the tests of the guarantees that a life does not check, or checks only in part. Each is a folder and a function.
+var otherTests = map[string][]string{
+	"Crash":                        {"internal/proof/crash TestEveryPart", "runtime/store/pebblestore TestPowerLoss"},
+	"Expired cursor":               {"internal/proof/dst TestSchedules", "runtime TestCursorExpired", ". TestNewAndExpiredNodesGetTheirPeersRows"},
+	"Bucket re-created or rewound": {"runtime TestBucketReplacedOrRewound", "internal/proof/drill TestBucketRecreated"},
+	"Deletes":                      {"internal/proof/dst TestFailure_DeleteMarkerVanished", "runtime TestMarkerGoneWhileAScopeWasCutOff"},
+	"Projection":                   {"internal/proof/projections TestSchedules", "internal/proof/projections TestDecideSchedules"},
+	"Schema change":                {"runtime TestEvolveEachClass", "runtime TestEvolveRefusesBreakingChanges"},
+	"Scope":                        {"runtime TestRefusesForeignStores"},
+	"Full disk":                    {"runtime/store/pebblestore TestLowSpaceStopsWritesOnly", "internal/proof/drill TestDiskFull"},
+	"Locking":                      {"runtime/store/pebblestore TestConformance"},
+}
+
+// subjects returns the first column of the table under the heading Guarantees.
+func subjects(document string) (list []string) {
+	_, section, _ := strings.Cut(document, "\n## Guarantees\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	_, rows, _ := strings.Cut(section, "|---")
+	for line := range strings.Lines(rows) {
+		if cells, isRow := strings.CutPrefix(line, "| "); isRow {
+			subject, _, _ := strings.Cut(cells, "|")
+			list = append(list, strings.TrimSpace(subject))
+		}
+	}
+	return list
+}
+
+// unchecked returns the subjects that have neither a check nor another test.
+func unchecked(subjects []string) []string {
+	return slices.DeleteFunc(subjects, func(subject string) bool {
+		for _, c := range checks {
+			if c.subject == subject {
+				return true
+			}
+		}
+		return len(otherTests[subject]) > 0
+	})
+}
+
+func TestEveryGuaranteeIsChecked(t *testing.T) {
+	document, err := os.ReadFile(filepath.Join(root, "docs/concepts.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	all := subjects(string(document))
+	if len(all) < 10 {
+		t.Fatalf("docs/concepts.md has only the guarantees %q", all)
+	}
+	for _, subject := range unchecked(all) {
+		t.Errorf("the guarantee %q needs an entry in checks or in otherTests", subject)
+	}
+}
+
+func TestAGuaranteeWithoutACheckIsFound(t *testing.T) {
+	const document = `
+## Guarantees
+
+| Subject | Guaranteed |
+|---|---|
+| Cursor | It has a check. |
+| Locking | It has another test. |
+| Luck | It has neither. |
+
+## Other tables
+
+| Weather | It is no guarantee. |
+`
+	if got := unchecked(subjects(document)); !slices.Equal(got, []string{"Luck"}) {
+		t.Errorf("unchecked: %q", got)
+	}
+}
+
+func TestOtherTestsExist(t *testing.T) {
+	for subject, tests := range otherTests {
+		for _, test := range tests {
+			if dir, name, _ := strings.Cut(test, " "); !hasTest(t, dir, name) {
+				t.Errorf("%s: %s has no test %s", subject, dir, name)
+			}
+		}
+	}
+}
+
+func hasTest(t *testing.T, dir, name string) bool {
+	files, err := filepath.Glob(filepath.Join(root, dir, "*_test.go"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return slices.ContainsFunc(files, func(file string) bool {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return strings.Contains(string(text), "\nfunc "+name+"(t *testing.T)")
+	})
+}

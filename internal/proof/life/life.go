@@ -1,0 +1,91 @@
+// Package life runs every feature of fold at once, on three nats-servers and ten nodes, through the events of a fleet's life.
+// Package judge then checks the guarantees. docs/internals/testing.md describes it.
+//
+// The nodes are this program again, so its main function must call node.Main first.
+package life
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/typedfold/fold/internal/proof/life/judge"
+	"github.com/typedfold/fold/internal/proof/life/record"
+)
+
+// Options configure a life.
+type Options struct {
+	// Seed decides the events and the calls, but not their timing.
+	Seed uint64
+	// Time is how long new events begin. Each event happens at least once, even if it is 0.
+	Time time.Duration
+	// Settle is how long the world may take to be well after the last event; default a minute.
+	Settle time.Duration
+	// Progress gets a line for each event, if it is not nil.
+	Progress io.Writer
+}
+
+// Run plays one life in a temporary folder, which it keeps if the life has failed. The working directory must be within
+// the module, since Run builds the fold command.
+func Run(ctx context.Context, o Options) (*Report, error) {
+	o.Settle, o.Progress = cmp.Or(o.Settle, time.Minute), cmp.Or(o.Progress, io.Discard)
+	dir, err := os.MkdirTemp("", "life")
+	if err != nil {
+		return nil, err
+	}
+	report := &Report{Options: o, Dir: dir}
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	w := &world{Options: o, dir: dir, fail: fail}
+
+	report.Err = w.start(ctx)
+	var buckets judge.Buckets
+	if report.Err == nil {
+		buckets, report.Err = w.live(ctx, report)
+	}
+	report.Err = errors.Join(cmp.Or(context.Cause(ctx), report.Err), w.stop())
+
+	if buckets != nil {
+		records, err := record.ReadAll(filepath.Join(dir, recordsDir))
+		if err != nil {
+			return nil, err
+		}
+		report.Results = judge.History(records, buckets)
+	}
+	if report.Failed() {
+		return report, nil
+	}
+	return report, os.RemoveAll(dir)
+}
+
+// live plays the events and lets the world settle. It returns what the buckets hold in the end.
+func (w *world) live(ctx context.Context, report *Report) (buckets judge.Buckets, err error) {
+	busy, rest := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() { w.keepKeysBusy(busy, rand.New(rand.NewPCG(w.Seed, uint64(len(lanes))))) })
+	w.play(ctx)
+	rest()
+	wg.Wait()
+
+	if ctx.Err() == nil {
+		w.logf("the last event is over")
+		began := time.Now()
+		report.Unsettled, err = w.settle(ctx)
+		report.SettledAfter = time.Since(began)
+	}
+
+	// The records of a life that was cut short are worth judging too.
+	reading, cancel := context.WithTimeout(context.WithoutCancel(ctx), w.Settle)
+	defer cancel()
+	readErr := await(reading, "the rows of the buckets", func(ctx context.Context) (err error) {
+		buckets, err = judge.ReadBuckets(ctx, w.js)
+		return err
+	})
+	return buckets, errors.Join(err, readErr)
+}

@@ -1,0 +1,125 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"time"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/proof/life/record"
+	lifev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
+)
+
+// longestPause is the most that a node waits between two calls.
+const longestPause = 300 * time.Millisecond
+
+// keepCalling makes one random call on the bucket edge after another.
+func (n *node) keepCalling(ctx context.Context, random *rand.Rand) {
+	busyKey := func() string { return record.BusyKeys[random.IntN(len(record.BusyKeys))] }
+	for pause(ctx, time.Duration(random.Int64N(int64(longestPause)))) && !n.quiet.Load() {
+		ctx, cancel := context.WithTimeout(ctx, callTimeout)
+		switch choice := random.IntN(20); {
+		case choice < 3 || n.Role == record.Reader:
+			n.sync(ctx)
+		case choice < 10:
+			n.put(ctx, busyKey())
+		case choice < 13:
+			n.waitApplied(ctx, busyKey())
+		case choice < 17:
+			n.commit(ctx)
+		case choice < 19:
+			n.update(ctx)
+		default:
+			n.createAndDelete(ctx)
+		}
+		cancel()
+	}
+}
+
+// item returns the value for a key such as item.busy.0.
+func item(key, stamp string) *lifev1.Item {
+	group, id, _ := strings.Cut(strings.TrimPrefix(key, "item."), ".")
+	return &lifev1.Item{Group: group, Id: id, Stamp: stamp}
+}
+
+func (n *node) sync(ctx context.Context) {
+	call := record.Record{Kind: record.Sync, Start: time.Now()}
+	n.finish(call, n.edge.Sync(ctx))
+}
+
+func (n *node) put(ctx context.Context, key string) {
+	call, stamp := record.Record{Kind: record.Write, Start: time.Now()}, n.stamp()
+	rev, err := n.edge.Tables.Item.Put(ctx, item(key, stamp))
+	call.Wrote = []record.Row{{Key: key, Rev: rev.Seq(), Stamp: stamp}}
+	n.finish(call, err)
+}
+
+// revision is a revision that came from another client.
+type revision uint64
+
+func (r revision) Seq() uint64 { return uint64(r) }
+
+// waitApplied writes with plain nats.go, and waits for that revision.
+func (n *node) waitApplied(ctx context.Context, key string) {
+	write, stamp := record.Record{Kind: record.PlainWrite, Start: time.Now()}, n.stamp()
+	ack, err := n.js.Publish(ctx, "$KV."+record.Edge+"."+key, fmt.Appendf(nil, `{"stamp":%q}`, stamp))
+	if err != nil {
+		return
+	}
+	write.Wrote = []record.Row{{Key: key, Rev: ack.Sequence, Stamp: stamp}}
+	write.Finish(nil)
+	n.add(write)
+
+	call := record.Record{Kind: record.WaitApplied, Start: time.Now(), Revision: ack.Sequence}
+	n.finish(call, n.edge.WaitApplied(ctx, revision(ack.Sequence)))
+}
+
+func (n *node) commit(ctx context.Context) {
+	call, stamp := record.Record{Kind: record.Commit, Start: time.Now()}, n.stamp()
+	items, batch := n.edge.Tables.Item, n.edge.NewBatch()
+	for _, key := range record.BatchKeys {
+		items.PutIn(batch, item(key, stamp))
+	}
+	err := batch.Commit(ctx)
+	for _, key := range record.BatchKeys {
+		value := item(key, stamp)
+		rev, _ := items.RevIn(batch, lifev1fold.ItemKey{Group: value.Group, ID: value.Id})
+		call.Wrote = append(call.Wrote, record.Row{Key: key, Rev: rev.Seq(), Stamp: stamp})
+	}
+	n.finish(call, err)
+}
+
+// update replaces the counter at the revision that this node reads. It waits in between, so that nodes get in each other's way.
+func (n *node) update(ctx context.Context) {
+	value := item(record.CounterKey, n.stamp())
+	old, ok, err := n.edge.Tables.Item.GetRow(ctx, lifev1fold.ItemKey{Group: value.Group, ID: value.Id})
+	if err != nil || !ok || !pause(ctx, longestPause/2) {
+		return // the views show a read that fails, and a row that is missing
+	}
+	call := record.Record{Kind: record.Write, Start: time.Now(), Revision: old.Rev.Seq()}
+	rev, err := n.edge.Tables.Item.Update(ctx, value, old.Rev)
+	call.Wrote = []record.Row{{Key: record.CounterKey, Rev: rev.Seq(), Stamp: value.Stamp}}
+	call.Refused = errors.Is(err, fold.ErrConflict)
+	n.finish(call, err)
+}
+
+// createAndDelete gives a new key a short life.
+func (n *node) createAndDelete(ctx context.Context) {
+	stamp := n.stamp()
+	key := lifev1fold.ItemKey{Group: "brief", ID: stamp}
+	call := record.Record{Kind: record.Write, Start: time.Now()}
+	rev, err := n.edge.Tables.Item.Create(ctx, &lifev1.Item{Group: key.Group, Id: key.ID, Stamp: stamp})
+	call.Wrote = []record.Row{{Key: key.String(), Rev: rev.Seq(), Stamp: stamp}}
+	n.finish(call, err)
+
+	now := time.Now()
+	n.add(record.Record{Kind: record.Deleting, Start: now, End: now, Wrote: []record.Row{{Key: key.String(), Deleted: true}}})
+	call = record.Record{Kind: record.Write, Start: now}
+	rev, err = n.edge.Tables.Item.DeleteRev(ctx, key)
+	call.Wrote = []record.Row{{Key: key.String(), Rev: rev.Seq(), Deleted: true}}
+	n.finish(call, err)
+}

@@ -1,0 +1,175 @@
+// Package node is the program that each node of a life runs. It uses fold as an application does: through the root package
+// and generated code. It writes down what it calls and what it reads, and judges nothing.
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/proof/life/record"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
+)
+
+const (
+	// callTimeout bounds each call that needs NATS.
+	callTimeout = 10 * time.Second
+	// auditEvery is short, so that audits run during a life.
+	auditEvery = 5 * time.Second
+)
+
+type node struct {
+	record.NodeConfig
+	records *record.File
+	log     *slog.Logger
+	js      jetstream.JetStream
+	hooks   *hooks
+	// whenReady is what the node read when it was first ready.
+	whenReady *record.View
+
+	edge    *fold.DB[lifev1fold.EdgeTables]
+	tunnels *fold.DB[lifev1fold.TunnelsTables]
+	control *fold.DB[lifev1fold.ControlTables]
+
+	serial  atomic.Uint64
+	up      atomic.Bool // all buckets are open, and the node has been ready
+	quiet   atomic.Bool // it starts no more writes
+	session atomic.Pointer[fold.Session]
+	leader  atomic.Pointer[leader]
+}
+
+// Main runs this process as a node, if it was started as one, until it gets SIGTERM.
+func Main() (isNode bool, err error) {
+	config := os.Getenv(record.NodeEnv)
+	if config == "" {
+		return false, nil
+	}
+	n := &node{log: slog.New(slog.NewTextHandler(os.Stderr, nil))}
+	if err := json.Unmarshal([]byte(config), &n.NodeConfig); err != nil {
+		return true, fmt.Errorf("read %s: %w", record.NodeEnv, err)
+	}
+	if n.records, err = record.Create(n.Records, n.Process); err != nil {
+		return true, err
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	defer stop()
+	return true, errors.Join(n.run(ctx), n.records.Close())
+}
+
+func (n *node) run(ctx context.Context) error {
+	server, err := n.serve()
+	if err != nil {
+		return err
+	}
+	defer server.Close()
+
+	now := time.Now()
+	n.add(record.Record{Kind: record.Started, Start: now, End: now, Scope: n.Scope})
+	nc, err := fold.Connect(ctx, n.Servers, nats.UserInfo(string(n.Role), n.Password), nats.Name(n.Process))
+	if err != nil {
+		return err
+	}
+	defer nc.Close()
+	if n.js, err = jetstream.New(nc); err != nil {
+		return err
+	}
+	if err := n.open(ctx, nc); err != nil {
+		return err
+	}
+	n.up.Store(true)
+	n.work(ctx)
+	return errors.Join(n.edge.Close(), n.tunnels.Close(), n.control.Close())
+}
+
+// open opens the buckets side by side, and waits until the node is ready.
+func (n *node) open(ctx context.Context, nc *nats.Conn) error {
+	var wg sync.WaitGroup
+	var edgeErr, tunnelsErr, controlErr error
+	wg.Go(func() {
+		n.edge, edgeErr = fold.Open(ctx, nc, filepath.Join(n.Store, record.Edge), lifev1fold.Edge, n.edgeOptions()...)
+		if edgeErr == nil {
+			edgeErr = n.awaitReady(ctx)
+		}
+	})
+	wg.Go(func() {
+		n.tunnels, tunnelsErr = fold.Open(ctx, nc, filepath.Join(n.Store, record.Tunnels), lifev1fold.Tunnels, n.options(record.Tunnels)...)
+	})
+	wg.Go(func() {
+		n.control, controlErr = fold.Open(ctx, nc, filepath.Join(n.Store, record.Control), lifev1fold.Control, n.options(record.Control)...)
+	})
+	wg.Wait()
+	return errors.Join(edgeErr, tunnelsErr, controlErr)
+}
+
+// options returns the options of every bucket.
+func (n *node) options(bucket string) []fold.Option {
+	return []fold.Option{
+		fold.Logger(n.log.With("of", bucket)),
+		fold.Join(n.Node, map[string]string{"role": string(n.Role)}),
+		fold.Artifacts(),
+		fold.Journal(time.Hour, 16<<20),
+		func(c *fold.Config) { c.Repair.AuditEvery = auditEvery },
+	}
+}
+
+func (n *node) edgeOptions() []fold.Option {
+	n.hooks = newHooks(n.add)
+	options := append(n.options(record.Edge),
+		fold.Resident(lifev1fold.ItemDesc),
+		fold.Hooks(lifev1fold.ItemDesc, n.hooks.load, n.hooks.apply),
+		n.recordExceptions,
+	)
+	if len(n.Scope) > 0 {
+		options = append(options, fold.Scope(n.Scope...))
+	}
+	return options
+}
+
+// work does what the node's role does, until ctx ends.
+func (n *node) work(ctx context.Context) {
+	var wg sync.WaitGroup
+	wg.Go(func() { n.keepLooking(ctx) })
+	wg.Go(func() { n.keepCalling(ctx, rand.New(rand.NewPCG(n.Seed, 0))) })
+	if n.Role != record.Reader {
+		wg.Go(func() { n.own(ctx) })
+	}
+	switch n.Role {
+	case record.Candidate:
+		wg.Go(func() { n.keepCampaigning(ctx) })
+	case record.Writer:
+		wg.Go(func() { n.keepOrderingWithoutTerm(ctx) })
+	}
+	wg.Wait()
+}
+
+// add writes a record in this process's name.
+func (n *node) add(r record.Record) {
+	r.Node, r.Process = n.Node, n.Process
+	n.records.Add(r)
+}
+
+// stamp returns a text that no other call of any process gets.
+func (n *node) stamp() string { return fmt.Sprintf("%s-%d", n.Process, n.serial.Add(1)) }
+
+// pause waits for d, and reports whether ctx is still live.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}

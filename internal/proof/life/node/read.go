@@ -1,0 +1,150 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"time"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/proof/life/record"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
+)
+
+const (
+	lookEvery  = 100 * time.Millisecond
+	probeEvery = 5 * time.Millisecond
+)
+
+// awaitReady asks /readyz until it answers 200, and records what the node reads then. It calls the handler directly, so
+// that the fold has no time to catch up between the answer and the read.
+func (n *node) awaitReady(ctx context.Context) error {
+	for {
+		call := record.Record{Kind: record.Ready, Start: time.Now()}
+		answer := httptest.NewRecorder()
+		n.edge.Handler().ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "/readyz", nil))
+		if answer.Code == http.StatusOK {
+			n.whenReady = n.finish(call, nil)
+			return nil
+		}
+		if !pause(ctx, probeEvery) {
+			return ctx.Err()
+		}
+	}
+}
+
+func (n *node) keepLooking(ctx context.Context) {
+	for pause(ctx, lookEvery) {
+		n.look()
+	}
+}
+
+// look records a view, and returns it.
+func (n *node) look() *record.View {
+	return n.finish(record.Record{Kind: record.Look, Start: time.Now()}, nil)
+}
+
+// finish records a call that has just returned. After nil it reads a view first, which also has the keys that the call wrote.
+func (n *node) finish(call record.Record, err error) *record.View {
+	call.Finish(err)
+	if err == nil {
+		keys := slices.Clone(record.ViewKeys)
+		for _, row := range call.Wrote {
+			if !slices.Contains(keys, row.Key) {
+				keys = append(keys, row.Key)
+			}
+		}
+		call.View = n.view(keys)
+	}
+	n.add(call)
+	return call.View
+}
+
+func (n *node) view(keys []string) *record.View {
+	v := &record.View{Start: time.Now()}
+	status := n.edge.Status()
+	v.Durable, v.Hydrated, v.WatchUp = status.Durable, status.Hydrated, status.WatchUp
+	v.InFleet = status.Fleet != nil && !status.Fleet.Heartbeat.IsZero()
+	if err := n.readInto(v, keys); err != nil {
+		v.Err = err.Error()
+	}
+	v.End = time.Now()
+	return v
+}
+
+func (n *node) readInto(v *record.View, keys []string) (err error) {
+	ctx := context.Background() // reads are local, and must work while the node shuts down
+	snapshot, err := n.edge.Snapshot()
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, snapshot.Close()) }()
+	v.Cursor = snapshot.Cursor().Revision()
+	items := n.edge.At(snapshot).Item
+	for _, name := range keys {
+		key, err := lifev1fold.ParseItemKey(name)
+		if err != nil {
+			return err
+		}
+		peeked, _ := n.edge.Tables.Item.Peek(key)
+		row, _, err := items.GetRow(ctx, key)
+		if err != nil {
+			return err
+		}
+		v.Rows = append(v.Rows, record.Row{
+			Key: name, Rev: row.Rev.Seq(), Stamp: row.Value.GetStamp(),
+			Hooked: n.hooks.revision(name), Peeked: peeked.GetStamp(),
+		})
+	}
+	for rejection, err := range items.Rejected(ctx) {
+		if err != nil {
+			return err
+		}
+		v.Rejected = append(v.Rejected, rejection.Key)
+	}
+	return nil
+}
+
+// state returns all that the node holds.
+func (n *node) state(ctx context.Context) (record.State, error) {
+	s := record.State{
+		Node: n.Node, Process: n.Process, Scope: n.Scope, Owner: n.Role != record.Reader,
+		Rows: map[string][]record.Row{}, Hooked: n.hooks.all(),
+	}
+	s.Audits = map[string]record.Audit{}
+	for _, db := range []*fold.Node{n.edge.Node, n.tunnels.Node, n.control.Node} {
+		status := db.Status()
+		s.Audits[status.Bucket] = record.Audit{Reasons: status.Owed, Unproven: status.Unproven}
+	}
+	if session := n.session.Load(); session != nil {
+		s.Session = session.ID()
+	}
+	for row, err := range n.edge.Tables.Item.List(ctx, lifev1fold.ItemAll()) {
+		if err != nil {
+			return s, err
+		}
+		s.Rows[record.Edge] = append(s.Rows[record.Edge], record.Row{Key: row.Key.String(), Rev: row.Rev.Seq(), Stamp: row.Value.GetStamp()})
+	}
+	for row, err := range n.tunnels.Tables.Tunnel.List(ctx, lifev1fold.TunnelAll()) {
+		if err != nil {
+			return s, err
+		}
+		s.Rows[record.Tunnels] = append(s.Rows[record.Tunnels], record.Row{Key: row.Key.String(), Rev: row.Rev.Seq(), Stamp: row.Value.GetSession()})
+	}
+	orders, err := n.orders(ctx)
+	s.Rows[record.Control] = orders
+	return s, errors.Join(err, n.records.Err())
+}
+
+// orders returns the rows of the bucket control.
+func (n *node) orders(ctx context.Context) (rows []record.Row, err error) {
+	for row, err := range n.control.Tables.Order.List(ctx, lifev1fold.OrderAll()) {
+		if err != nil {
+			return nil, err
+		}
+		rows = append(rows, record.Row{Key: row.Key.String(), Rev: row.Rev.Seq(), Stamp: row.Value.GetStamp()})
+	}
+	return rows, nil
+}

@@ -1,0 +1,184 @@
+package life
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/typedfold/fold/internal/proof/life/record"
+)
+
+var (
+	near    = quality{}
+	distant = quality{delay: 20 * time.Millisecond}
+	narrow  = quality{delay: 5 * time.Millisecond, bitsPerSecond: 5_000_000}
+)
+
+// site is the place of a node: what it does, and how it reaches NATS.
+type site struct {
+	role    record.Role
+	quality quality
+	scope   record.Scope
+}
+
+var sites = []site{
+	{record.Candidate, near, nil},
+	{record.Candidate, distant, record.NarrowScope},
+	{record.Candidate, narrow, nil},
+	{record.Writer, near, nil},
+	{record.Writer, near, record.NarrowScope},
+	{record.Writer, distant, nil},
+	{record.Writer, narrow, nil},
+	{record.Writer, narrow, nil},
+	{record.Reader, distant, record.NarrowScope},
+	{record.Reader, narrow, nil},
+}
+
+// node is the process at a site, and its store.
+type node struct {
+	site
+	index int
+	links []*link
+	urls  string
+	// addr is that of the process's HTTP server, or nil while there is no process.
+	addr atomic.Pointer[string]
+
+	// An event holds mu for as long as it has the node. It guards the rest.
+	mu      sync.Mutex
+	disk    int // counts the replacements
+	starts  int
+	process *process
+	// whenReady is what the process read when it was first ready.
+	whenReady record.View
+}
+
+// name returns the node's name in the fleet, such as n3a. It changes with the disk.
+func (n *node) name() string { return fmt.Sprintf("n%d%s", n.index, diskName(n.disk)) }
+
+func diskName(disk int) string { return strings.Repeat("z", disk/26) + string(rune('a'+disk%26)) }
+
+func (n *node) kill() {
+	n.addr.Store(nil)
+	n.process.kill()
+}
+
+func (n *node) stop(ctx context.Context) error {
+	n.addr.Store(nil)
+	return n.process.stop(ctx)
+}
+
+func (n *node) setLinks(state linkState) {
+	for _, l := range n.links {
+		l.set(state)
+	}
+}
+
+// startNodes starts the candidates last, so that the first election finds other writers at work.
+func (w *world) startNodes(ctx context.Context) (err error) {
+	for i, s := range sites {
+		n := &node{site: s, index: i}
+		if n.links, n.urls, err = w.linksToServers(s.quality); err != nil {
+			return err
+		}
+		w.nodes = append(w.nodes, n)
+	}
+	for _, candidates := range []bool{false, true} {
+		errs := make([]error, len(w.nodes))
+		var wg sync.WaitGroup
+		for i, n := range w.nodes {
+			if (n.role == record.Candidate) == candidates {
+				wg.Go(func() { errs[i] = w.startNode(ctx, n) })
+			}
+		}
+		wg.Wait()
+		if err := errors.Join(errs...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// startNode starts this program again as a node, and waits until that is ready.
+func (w *world) startNode(ctx context.Context, n *node) error {
+	n.starts++
+	name := fmt.Sprintf("%s-%d", n.name(), n.starts)
+	addressFile := filepath.Join(w.dir, dataDir, name+".addr")
+	config, err := json.Marshal(record.NodeConfig{
+		Node: n.name(), Process: name, Role: n.role, Scope: n.scope,
+		Seed:    w.Seed<<32 | uint64(n.index)<<16 | uint64(n.starts),
+		Servers: n.urls, Password: w.password,
+		Store: filepath.Join(w.dir, dataDir, n.name()), Records: filepath.Join(w.dir, recordsDir), AddressFile: addressFile,
+	})
+	if err != nil {
+		return err
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	cmd := exec.Command(self)
+	cmd.Env = append(os.Environ(), record.NodeEnv+"="+string(config))
+	p, err := startProcess(name, cmd, w.logOf(name), func(err error) {
+		n.addr.Store(nil)
+		w.fail(err)
+	})
+	if err != nil {
+		return err
+	}
+	n.process = p
+	return await(ctx, name+" to be ready", func(ctx context.Context) error {
+		text, err := os.ReadFile(addressFile)
+		addr, whole := strings.CutSuffix(string(text), "\n")
+		if !whole {
+			return errors.Join(errors.New("it has no address yet"), err)
+		}
+		n.addr.Store(&addr)
+		return n.ask(ctx, "/ready", &n.whenReady)
+	})
+}
+
+// ask calls the node's HTTP server.
+func (n *node) ask(ctx context.Context, path string, answer any) error {
+	addr := n.addr.Load()
+	if addr == nil {
+		return fmt.Errorf("node %d does not run", n.index)
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+*addr+path, nil)
+	if err != nil {
+		return err
+	}
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		text, _ := io.ReadAll(response.Body) // the status says enough
+		return fmt.Errorf("node %d: %s: %s: %s", n.index, path, response.Status, strings.TrimSpace(string(text)))
+	}
+	return json.NewDecoder(response.Body).Decode(answer)
+}
+
+// awaitView has the node read until a view is as wanted. The node records each of them.
+func (n *node) awaitView(ctx context.Context, what string, wanted func(record.View) bool) error {
+	return await(ctx, fmt.Sprintf("node %d to %s", n.index, what), func(ctx context.Context) error {
+		var v record.View
+		if err := n.ask(ctx, "/look", &v); err != nil {
+			return err
+		}
+		if !wanted(v) {
+			return fmt.Errorf("not at cursor %d", v.Cursor)
+		}
+		return nil
+	})
+}

@@ -1,0 +1,112 @@
+package life
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/proof/life/record"
+)
+
+// subject returns the subject of a key in the bucket edge.
+func subject(key string) string { return "$KV." + record.Edge + "." + key }
+
+// stamp returns a text that no other write gets.
+func (w *world) stamp() string { return fmt.Sprint("plain-", w.serial.Add(1)) }
+
+// write stores a value, an invalid value or a delete with plain nats.go, and records the call.
+func (w *world) write(ctx context.Context, row record.Row) error {
+	ctx, cancel := context.WithTimeout(ctx, lostRequest)
+	defer cancel()
+	msg := nats.NewMsg(subject(row.Key))
+	switch {
+	case row.Deleted:
+		msg.Header.Set("KV-Operation", "DEL")
+	case row.Invalid:
+		msg.Data = []byte("this is not JSON")
+	default:
+		row.Stamp = w.stamp()
+		msg.Data = fmt.Appendf(nil, `{"stamp":%q}`, row.Stamp)
+	}
+	call := record.Record{Kind: record.PlainWrite, Start: time.Now()}
+	ack, err := w.js.PublishMsg(ctx, msg, jetstream.WithRetryAttempts(0))
+	if call.Finish(err); err == nil {
+		row.Rev = ack.Sequence
+	}
+	call.Wrote = []record.Row{row}
+	w.records.Add(call)
+	return err
+}
+
+// insist repeats a write until it is acknowledged.
+func (w *world) insist(ctx context.Context, row record.Row) error {
+	return await(ctx, "a write of "+row.Key, func(ctx context.Context) error { return w.write(ctx, row) })
+}
+
+func (w *world) putAll(ctx context.Context, keys []string) error {
+	for _, key := range keys {
+		if err := w.insist(ctx, record.Row{Key: key}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// keepKeysBusy overwrites the busy keys in short bursts, until ctx ends.
+func (w *world) keepKeysBusy(ctx context.Context, random *rand.Rand) {
+	const burst, every = 4, 100 * time.Millisecond
+	for sleep(ctx, every) == nil {
+		for range burst {
+			key := record.BusyKeys[random.IntN(len(record.BusyKeys))]
+			_ = w.write(ctx, record.Row{Key: key}) // it is recorded, and may fail while a server is faulty
+		}
+	}
+}
+
+// importRows adds new rows to a group as fast as the bucket takes them. They are not recorded: the end of a life compares them.
+func (w *world) importRows(ctx context.Context, group string, count int) error {
+	const atOnce = 250
+	stamp := w.stamp()
+	value := fmt.Appendf(nil, `{"stamp":%q,"padding":%q}`, stamp, strings.Repeat("x", 300))
+	for from := 0; from < count; from += atOnce {
+		var keys []string
+		for i := from; i < min(from+atOnce, count); i++ {
+			keys = append(keys, fmt.Sprintf("item.%s.%s-%d", group, stamp, i))
+		}
+		err := await(ctx, "an import", func(ctx context.Context) (err error) {
+			keys, err = w.publishAll(ctx, keys, value)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// publishAll gives each key the value, and returns the keys whose write was not acknowledged.
+func (w *world) publishAll(ctx context.Context, keys []string, value []byte) (failed []string, err error) {
+	var acks []jetstream.PubAckFuture
+	for _, key := range keys {
+		ack, err := w.js.PublishAsync(subject(key), value)
+		if err != nil {
+			return keys, err
+		}
+		acks = append(acks, ack)
+	}
+	for i, ack := range acks {
+		select {
+		case <-ack.Ok():
+		case err = <-ack.Err():
+			failed = append(failed, keys[i])
+		case <-ctx.Done():
+			return append(failed, keys[i:]...), ctx.Err()
+		}
+	}
+	return failed, err
+}

@@ -1,0 +1,43 @@
+package record
+
+import "slices"
+
+// The buckets. A leader locks out all other writers, and that includes sessions, so each has its own.
+const (
+	Edge    = "edge"
+	Tunnels = "tunnels"
+	Control = "control"
+)
+
+// Buckets lists the buckets.
+var Buckets = []string{Edge, Tunnels, Control}
+
+// The keys of the bucket edge that the checks follow. None of them is deleted, but for BadKey.
+var (
+	// BusyKeys are overwritten all the time, by nodes and by a plain client.
+	BusyKeys = []string{"item.busy.0", "item.busy.1", "item.busy.2", "item.busy.3"}
+	// BatchKeys are only written together, in one batch and with one stamp.
+	BatchKeys = []string{"item.batch.0", "item.batch.1", "item.batch.2"}
+	// DeployKeys are written before each fold wait.
+	DeployKeys = []string{"item.deploy.0", "item.deploy.1"}
+	// ViewKeys are in every View of the bucket.
+	ViewKeys = slices.Concat(BusyKeys, BatchKeys, DeployKeys, []string{CounterKey, BadKey, OutsideKey})
+)
+
+const (
+	// CounterKey is only written by Update, once it exists.
+	CounterKey = "item.counter.0"
+	// BadKey only gets values that do not decode.
+	BadKey = "item.bad.0"
+	// OutsideKey is outside of NarrowScope.
+	OutsideKey = "item.outside.0"
+)
+
+// NarrowScope is the scope of the nodes that have one. It leaves out OutsideKey and the imports.
+var NarrowScope = Scope{"item.busy.", "item.batch.", "item.deploy.", "item.counter.", "item.bad.", "item.base.", "item.brief."}
+
+// NoTerm is in the key of an order in place of the term, if the writer has none.
+const NoTerm = "none"
+
+// RowsPerOwner is how many rows each session owns in the bucket tunnels.
+const RowsPerOwner = 2

@@ -1,0 +1,138 @@
+// Package record defines what the processes of a life write down for the judge. It imports only the standard library.
+package record
+
+import (
+	"slices"
+	"strings"
+	"time"
+)
+
+// Kind says what a record is about.
+type Kind string
+
+// The calls of the product. Their records have a View that was read right after the call returned nil.
+const (
+	Write       Kind = "write"        // Put, Create, Update or DeleteRev
+	Commit      Kind = "commit"       // a batch
+	Sync        Kind = "sync"         // of the bucket edge
+	WaitApplied Kind = "wait applied" // for Revision
+	Campaign    Kind = "campaign"     // won Term; the View has every row of the bucket control
+	Ready       Kind = "ready"        // the first 200 from /readyz
+)
+
+// What else a node writes down.
+const (
+	Started  Kind = "started"  // the process is about to connect; it follows Scope
+	Load     Kind = "load"     // the hook got the rows in View
+	Apply    Kind = "apply"    // the hook got Revisions
+	Look     Kind = "look"     // a View, without a call before it
+	Deleting Kind = "deleting" // a delete of Wrote is about to be sent; the process may die before it knows the result
+	Order    Kind = "order"    // a write to the bucket control, under Term or under none
+	Repair   Kind = "repair"   // a repair has started
+	Behind   Kind = "behind"   // the fold has logged that it may show a batch in part
+)
+
+// What happens outside the nodes.
+const (
+	PlainWrite  Kind = "plain write"  // by nats.go, without the product
+	FleetWait   Kind = "fleet wait"   // fold wait
+	ServerFault Kind = "server fault" // from the fault until the cluster is whole again
+	CutOff      Kind = "cut off"      // Node has no way to NATS
+)
+
+// Record is one call or one event. All processes run on one machine, so their times can be compared.
+type Record struct {
+	Kind Kind
+	// Node names a store, and Process one run of a program on it.
+	Node, Process string `json:",omitempty"`
+	Start, End    time.Time
+	// Err is empty if the call returned nil. Refused means that the error says that nothing was stored.
+	Err     string `json:",omitempty"`
+	Refused bool   `json:",omitempty"`
+
+	Wrote []Row `json:",omitempty"`
+	// Revision is what WaitApplied waited for, or the revision that an Update required.
+	Revision  uint64   `json:",omitempty"`
+	Revisions []uint64 `json:",omitempty"`
+	Term      string   `json:",omitempty"`
+	Scope     Scope    `json:",omitempty"`
+	View      *View    `json:",omitempty"`
+}
+
+// Finish sets the end and the result of a call.
+func (r *Record) Finish(err error) {
+	r.End = time.Now()
+	if err != nil {
+		r.Err = err.Error()
+	}
+}
+
+// Row is one key, as it was written or read.
+type Row struct {
+	Key string
+	// Rev is 0 for a row that is absent, and for a write whose revision is unknown.
+	Rev uint64 `json:",omitempty"`
+	// Stamp names the call that wrote the value. Of an owned row it is the session's ID.
+	Stamp string `json:",omitempty"`
+
+	// Deleted marks the write of a delete, and Invalid that of a value which does not decode.
+	Deleted, Invalid bool `json:",omitempty"`
+
+	// Hooked is the newest revision of the key that the hooks had got, and Peeked the stamp that Peek returned. Both are
+	// read after the row.
+	Hooked uint64 `json:",omitempty"`
+	Peeked string `json:",omitempty"`
+}
+
+// View is what a node read from one snapshot.
+type View struct {
+	Start, End time.Time
+	Err        string `json:",omitempty"`
+	Cursor     uint64
+	// Rows has each key that was asked for, also one that is absent.
+	Rows     []Row
+	Rejected []string `json:",omitempty"`
+
+	// These are from the status just before the snapshot.
+	Durable                    uint64
+	Hydrated, WatchUp, InFleet bool
+}
+
+// Row returns the row of a key, and whether the view has asked for it.
+func (v *View) Row(key string) (Row, bool) {
+	for _, row := range v.Rows {
+		if row.Key == key {
+			return row, true
+		}
+	}
+	return Row{}, false
+}
+
+// Scope lists the prefixes of the keys that a node follows in the bucket edge. Without any it follows all.
+type Scope []string
+
+// Has reports whether a node follows the key.
+func (s Scope) Has(key string) bool {
+	return len(s) == 0 || slices.ContainsFunc(s, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
+}
+
+// State is all that one node holds.
+type State struct {
+	Node, Process string
+	Scope         Scope
+	// Rows has the rows of each bucket.
+	Rows map[string][]Row
+	// Hooked has the rows of the bucket edge according to the hooks.
+	Hooked []Row
+	// Audits has the pending audit of each bucket.
+	Audits map[string]Audit
+	// Owner is true for a node that owns rows. Session is the ID of its session, once it has one.
+	Owner   bool
+	Session string
+}
+
+// Audit is Status.Owed and Status.Unproven.
+type Audit struct {
+	Reasons  string
+	Unproven bool
+}

@@ -109,7 +109,7 @@ func (w *watch) isLate(rev uint64, written int64) bool {
 		limit = keepUpEvicting
 	}
 	clock := w.clock.Load()
-	return clock.nano == 0 || clock.now()-written > limit.Nanoseconds()
+	return clock == nil || clock.nano == 0 || clock.now()-written > limit.Nanoseconds()
 }
 
 // pullLocked keeps a request open unless a full batch waits for the reader.

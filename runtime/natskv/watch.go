@@ -69,7 +69,7 @@ type watch struct {
 	risk           eviction.Risk
 	nodes          atomic.Int64                // the log's consumers, as last read
 	offered        atomic.Pointer[mark]        // the log's head, as another caller read it
-	clock          atomic.Pointer[serverClock] // as last read; never nil
+	clock          atomic.Pointer[serverClock] // as last read
 	wake           chan struct{}               // buffered signal to the reader
 	positionMoved  chan struct{}               // buffered signal to the probe
 	background     context.Context             // of probes and of the removal of leftovers

@@ -112,12 +112,13 @@ func (c *Crowd) Asked(r Reading, now time.Time) int {
 
 // mostSlowed returns the limit of the estimate from answer times. A slow server does not slow down a node that is known to ask alone.
 func (c *Crowd) mostSlowed(r Reading) int {
-	if r.Marker == 0 {
+	switch {
+	case r.Marker == 0:
 		return r.Consumers
+	case r.SeesMarkers && len(c.markers) == 0:
+		return 1
 	}
-	others := uint64(len(c.markers))
-	if !r.SeesMarkers { // any revision since its own last marker may be another's
-		others = r.Marker - min(c.marker+1, r.Marker)
-	}
+	// Any revision since its own last marker may be another's. A node that lags does not receive them all.
+	others := r.Marker - min(c.marker+1, r.Marker)
 	return 1 + slowWeight*int(min(others, uint64(r.Consumers)))
 }

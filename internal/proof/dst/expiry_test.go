@@ -118,11 +118,10 @@ func (w *world) checkStatus() error {
 }
 
 // checkResumed checks Status.Resumed of a fold that has started at a cursor. The world is locked.
-func (w *world) checkResumed(at kv.Cursor) error {
+func (w *world) checkResumed(at kv.Cursor, unsettled bool) error {
 	want := !at.IsNone() && at.Revision() >= w.firstLoad
-	// A load that has skipped revisions ends only when the fold has found that no newer value is on its way.
-	if settled, err := store.Meta(w.store, "settled"); err != nil || len(settled) > 0 && want {
-		return err
+	if want && unsettled { // a load that has skipped revisions ends only when no newer value can be on its way
+		return nil
 	}
 	// A first load that began later than the story may end later too.
 	if got := w.f.Status().Resumed; got != want && (got || w.firstLoad == 0 || at.Revision() == w.head()) && w.measured && !w.anyRevision() && !w.bent {

@@ -185,6 +185,7 @@ func (w *world) startFold(b kv.Bucket, top store.Store, o fold.Options) (*face, 
 		return nil, err
 	}
 	at := top.Cursor()
+	settled, _ := store.Meta(top, "settled") // Start reports a store that can't be read
 	started := make(chan struct{}) // what runs meanwhile may want the fold before Start has returned
 	var f *fold.Fold
 	var quitting sync.WaitGroup // a second Close would wait for the first one's lock, which stops the bubble's clock
@@ -206,7 +207,7 @@ func (w *world) startFold(b kv.Bucket, top store.Store, o fold.Options) (*face, 
 	}
 	w.mu.Lock()
 	w.f = f
-	w.breaks(w.checkResumed(at))
+	w.breaks(w.checkResumed(at, len(settled) > 0))
 	w.mu.Unlock()
 	return &face{ended: f.Done(), err: f.Err, stop: func() error {
 		w.exports.wait()

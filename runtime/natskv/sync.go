@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
@@ -30,7 +31,7 @@ var (
 )
 
 // Head implements kv.Syncer. In a replicated bucket it stores a delete marker on a reserved key, since nats-server confirms
-// no read with a quorum. It refuses a bucket that mirrors or sources another.
+// no read with a quorum. While many nodes do that, they share their markers. It refuses a bucket that mirrors or sources another.
 func (b *Bucket) Head(ctx context.Context) (_ kv.LogInfo, wrote bool, err error) {
 	ctx, cancel := b.deadline(ctx)
 	defer cancel()
@@ -40,29 +41,72 @@ func (b *Bucket) Head(ctx context.Context) (_ kv.LogInfo, wrote bool, err error)
 	for info := b.settings.Load().StreamInfo; ; {
 		var proof kv.Version
 		if info.Config.Replicas > 1 && b.checkOwnsWrites(&info.Config) == nil {
+			if head, shared, err := b.shareProof(ctx); shared || err != nil {
+				return head, wrote, err
+			}
 			wrote = true
 			if proof, err = b.storeMarker(ctx); err != nil {
 				return kv.LogInfo{}, wrote, err
 			}
 		}
-		asked := time.Now()
-		if info, err = b.readSettings(ctx); err != nil {
-			return kv.LogInfo{}, wrote, fmt.Errorf("read the head: %w", err)
-		}
-		if err := b.checkOwnsWrites(&info.Config); err != nil {
+		var took time.Duration
+		if info, took, err = b.readHead(ctx); err != nil {
 			return kv.LogInfo{}, wrote, err
 		}
 		if protocol.HeadIsConfirmed(info.Config.Replicas > 1, proof.Seq(), info.State.LastSeq) {
-			b.offer(info)
-			head := b.logInfo(info)
-			reading := pace.Reading{Took: time.Since(asked), Consumers: head.Consumers, Marker: proof.Seq(), SeesMarkers: b.watchesAllKeys()}
-			head.Askers = b.api.crowd.Asked(reading, time.Now())
-			return head, wrote, nil
+			return b.confirmedHead(info, took), wrote, nil
 		}
 		if err := backoff.Sleep(ctx, writeWaitFirst); err != nil {
 			return kv.LogInfo{}, wrote, fmt.Errorf("bucket %q: confirm the head: %w", b.name, err)
 		}
 	}
+}
+
+// readHead reads the stream's info, and returns how long that took.
+func (b *Bucket) readHead(ctx context.Context) (*jetstream.StreamInfo, time.Duration, error) {
+	asked := time.Now()
+	info, err := b.readSettings(ctx)
+	if err != nil {
+		return nil, 0, fmt.Errorf("read the head: %w", err)
+	}
+	return info, time.Since(asked), b.checkOwnsWrites(&info.Config)
+}
+
+// confirmedHead passes a confirmed head to the watches, and returns it as the result of Head.
+func (b *Bucket) confirmedHead(info *jetstream.StreamInfo, took time.Duration) kv.LogInfo {
+	b.offer(info)
+	head := b.logInfo(info)
+	reading := pace.Reading{Took: took, Consumers: head.Consumers, Head: head.Last, Replicated: info.Config.Replicas > 1, SeesMarkers: b.watchesAllKeys()}
+	head.Askers = b.api.crowd.Asked(reading, time.Now())
+	return head
+}
+
+// shareProof confirms the head by another's message, if many nodes are asking and one comes soon.
+func (b *Bucket) shareProof(ctx context.Context) (head kv.LogInfo, shared bool, err error) {
+	wait := b.api.crowd.ShareWait(time.Now())
+	if wait == 0 {
+		return head, false, nil
+	}
+	first, _, err := b.readHead(ctx)
+	if err != nil {
+		return head, false, err
+	}
+	if err := backoff.Sleep(ctx, wait); err != nil {
+		return head, false, fmt.Errorf("bucket %q: confirm the head: %w", b.name, err)
+	}
+	second, took, err := b.readHead(ctx)
+	if err != nil {
+		return head, false, err
+	}
+	// Under any other retention, a server may note a message with the time at which it skips it.
+	if second.Config.Retention != jetstream.LimitsPolicy || !settle.SharesProof(answerOf(first), answerOf(second)) {
+		return head, false, nil
+	}
+	return b.confirmedHead(second, took), true, nil
+}
+
+func answerOf(info *jetstream.StreamInfo) settle.Answer {
+	return settle.Answer{Leader: leaderOf(info), At: nanos(info.TimeStamp), LastAt: nanos(info.State.LastTime)}
 }
 
 // watchesAllKeys reports whether an open watch has no scope.

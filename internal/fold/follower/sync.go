@@ -115,10 +115,9 @@ func (f *Follower) runRounds(log kv.Syncer) {
 
 		status := f.Status()
 		r.watch, r.cursor = status.watch, status.Cursor.Revision()
-		var wrote bool
-		r.head, wrote, r.err = log.Head(f.ctx)
-		consumers := cmp.Or(r.head.Consumers, f.log.latest.Load().info.Consumers)
-		s.notBefore = time.Now().Add(pace.Jitter(pace.Syncs(cmp.Or(r.head.Askers, consumers), consumers, wrote)))
+		r.head, _, r.err = log.Head(f.ctx)
+		askers := cmp.Or(r.head.Askers, r.head.Consumers, f.log.latest.Load().info.Consumers)
+		s.notBefore = time.Now().Add(pace.Jitter(pace.Syncs(askers)))
 		close(r.done)
 
 		s.mu.Lock()

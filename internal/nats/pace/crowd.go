@@ -7,15 +7,8 @@ import (
 )
 
 // Syncs returns a node's pause between readings of the confirmed head, while askers nodes read it. A node that asks alone does
-// not pause. Together they make about 1,000 readings a second. If each stores a message, which every consumer receives, they
-// also cause no more than about 100,000 deliveries a second.
-func Syncs(askers, consumers int, stores bool) time.Duration {
-	share := time.Millisecond
-	if stores {
-		share = max(share, time.Duration(consumers)*10*time.Microsecond)
-	}
-	return time.Duration(max(askers-1, 0)) * share
-}
+// not pause. Together they make about 1,000 readings a second.
+func Syncs(askers int) time.Duration { return time.Duration(max(askers-1, 0)) * time.Millisecond }
 
 const (
 	// A node counts as asking for two of its pauses after its last marker, within these bounds.
@@ -26,8 +19,12 @@ const (
 	restWindow = 30 * time.Second
 	// The estimate from answer times rises by one factor after two slow answers in a row, and falls by the other after a quick one.
 	crowdRises, crowdFalls = 4, 0.95
-	// slowWeight is how many times each other node may count while the server is too slow for the usual rate of markers.
-	slowWeight = 8
+	// A marker weighs as much as a reading for each markerConsumers that receive it, which allows 100,000 deliveries a second.
+	markerConsumers = 100
+	// Nodes begin to share markers when so many ask, and stop when fewer than sharesUntil are seen.
+	sharesFrom, sharesUntil = 16, 3
+	// shareWait is how long such a node waits for another's message before it stores a marker. So the fleet stores about ten a second.
+	shareWait = 100 * time.Millisecond
 )
 
 // Crowd estimates how many nodes are reading a bucket's confirmed head, for Syncs. A node that receives the others' markers counts
@@ -38,13 +35,14 @@ type Crowd struct {
 	markers map[string]time.Time // when each sender's last one arrived
 	pruneAt int                  // the size at which old senders are removed
 	askers  int                  // the last estimate
+	sharing bool
 
 	rest, restBefore time.Duration // the quickest answers of this window and of the one before
 	windowEnds       time.Time
 	wasSlow          bool
 	slowed           float64 // the estimate from answer times
 	askedAt          time.Time
-	marker           uint64 // the revision of this node's last one
+	head             uint64 // of this node's last reading
 }
 
 // Marker records a marker of another node.
@@ -83,17 +81,20 @@ type Reading struct {
 	// Took is how long the server took for its last request.
 	Took      time.Duration
 	Consumers int
-	// Marker is the revision of the marker that it stored, or 0.
-	Marker uint64
+	// Head is the revision that it confirmed.
+	Head uint64
+	// Replicated is true if readings need markers.
+	Replicated bool
 	// SeesMarkers is true if the node receives those of the others.
 	SeesMarkers bool
 }
 
-// Asked records a reading, and returns the number of nodes that count as asking, this one included.
+// Asked records a reading, and returns the number of nodes that count as asking, this one included. A node whose markers
+// go to many consumers counts more than once.
 func (c *Crowd) Asked(r Reading, now time.Time) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	window := min(askingFor+2*Syncs(c.askers, r.Consumers, r.Marker != 0), askingAtMost)
+	window := min(askingFor+2*Syncs(c.askers), askingAtMost)
 	c.forget(now.Add(-window))
 	if now.Sub(c.askedAt) > window {
 		c.slowed = 0
@@ -105,20 +106,40 @@ func (c *Crowd) Asked(r Reading, now time.Time) int {
 		c.slowed *= crowdFalls
 	}
 	c.slowed = min(c.slowed, float64(c.mostSlowed(r)))
-	c.wasSlow, c.askedAt, c.marker = slow, now, r.Marker
+	c.wasSlow, c.askedAt, c.head = slow, now, r.Head
 	c.askers = max(min(len(c.markers)+1, r.Consumers), int(c.slowed), 1)
+	c.sharing = r.Replicated && (c.askers >= sharesFrom || c.sharing && c.askers >= sharesUntil)
+	switch {
+	case c.sharing: // most of them now store no marker, so they can't be counted
+		c.askers = max(r.Consumers, 1)
+	case r.Replicated: // every consumer receives each marker
+		c.askers = 1 + (c.askers-1)*max(r.Consumers/markerConsumers, 1)
+	}
 	return c.askers
 }
 
 // mostSlowed returns the limit of the estimate from answer times. A slow server does not slow down a node that is known to ask alone.
 func (c *Crowd) mostSlowed(r Reading) int {
 	switch {
-	case r.Marker == 0:
+	case !r.Replicated:
 		return r.Consumers
 	case r.SeesMarkers && len(c.markers) == 0:
 		return 1
 	}
-	// Any revision since its own last marker may be another's. A node that lags does not receive them all.
-	others := r.Marker - min(c.marker+1, r.Marker)
-	return 1 + slowWeight*int(min(others, uint64(r.Consumers)))
+	// Any revision since its last reading may be a marker. A node that lags does not receive them all.
+	return int(min(r.Head-min(c.head, r.Head), uint64(r.Consumers)))
+}
+
+// ShareWait returns how long a node waits for another's message before it stores a marker. It is 0 unless many nodes ask.
+func (c *Crowd) ShareWait(now time.Time) time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if now.Sub(c.askedAt) > askingFor+2*Syncs(c.askers) { // the last estimate is out of date
+		c.forget(now.Add(-askingFor))
+		c.sharing = len(c.markers) >= sharesFrom
+	}
+	if !c.sharing {
+		return 0
+	}
+	return Jitter(shareWait)
 }

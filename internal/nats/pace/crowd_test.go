@@ -16,8 +16,8 @@ type fleet struct {
 	service, link     time.Duration
 }
 
-// run returns the readings a second, and their median time, in the second half of a minute.
-func (f fleet) run() (rate int, median time.Duration) {
+// run returns the readings a second, and their median time, in the second half of a minute. It also returns the markers a second.
+func (f fleet) run() (rate int, median time.Duration, markers int) {
 	const length = time.Minute
 	start := time.Unix(0, 0)
 	crowds, due := make([]pace.Crowd, f.askers), make([]time.Duration, f.askers)
@@ -26,53 +26,53 @@ func (f fleet) run() (rate int, median time.Duration) {
 	}
 	var free time.Duration // when the server is
 	var head uint64
+	var markedAt time.Duration
 	var times []time.Duration
 	for now := time.Duration(0); now < length; now = slices.Min(due) {
 		node := slices.Index(due, now)
 		free = max(free, now) + f.service
 		took, answered := free+f.link-now, start.Add(free+f.link)
-		for i := range crowds {
-			if f.markers && i != node {
-				crowds[i].Marker(fmt.Sprint(node), answered)
+		wait := crowds[node].ShareWait(answered)
+		if f.markers && now-markedAt >= wait {
+			head, markedAt = head+1, now
+			for i := range crowds {
+				if i != node {
+					crowds[i].Marker(fmt.Sprint(node), answered)
+				}
 			}
 		}
 		crowds[node].Answered(took, answered)
-		reading := pace.Reading{Took: took, Consumers: f.consumers, SeesMarkers: f.markers}
-		if f.markers {
-			head++
-			reading.Marker = head
-		}
-		askers := crowds[node].Asked(reading, answered)
-		due[node] = now + took + pace.Jitter(pace.Syncs(askers, f.consumers, f.markers))
+		askers := crowds[node].Asked(pace.Reading{Took: took, Consumers: f.consumers, Head: head, Replicated: f.markers, SeesMarkers: true}, answered)
+		due[node] = now + wait + took + pace.Jitter(pace.Syncs(askers))
 		if now > length/2 {
 			times = append(times, took)
 		}
 	}
 	slices.Sort(times)
-	return len(times) / int(length/2/time.Second), times[len(times)/2]
+	return len(times) / int(length/2/time.Second), times[len(times)/2], int(head) / int(length/time.Second)
 }
 
 func TestANodeThatAsksAloneDoesNotPause(t *testing.T) {
 	for _, markers := range []bool{false, true} {
 		f := fleet{consumers: 1000, askers: 1, markers: markers, service: time.Millisecond, link: 9 * time.Millisecond}
-		if rate, _ := f.run(); rate < 99 {
+		if rate, _, _ := f.run(); rate < 99 {
 			t.Errorf("markers %v: %d readings a second, of 10 ms each", markers, rate)
 		}
 	}
 }
 
 func TestMarkersBoundTheSum(t *testing.T) {
-	for _, askers := range []int{2, 20, 200} {
+	for askers, mostMarkers := range map[int]int{2: 200, 10: 200, 200: 30} {
 		f := fleet{consumers: 1000, askers: askers, markers: true, service: 10 * time.Microsecond, link: time.Millisecond}
-		if rate, _ := f.run(); rate*f.consumers > 200_000 || rate*f.consumers < 50_000 {
-			t.Errorf("%d nodes cause %d deliveries a second, want about 100,000", askers, rate*f.consumers)
+		if rate, _, markers := f.run(); markers > mostMarkers || rate < 50 || rate > 1000 {
+			t.Errorf("%d nodes make %d readings a second, with %d markers", askers, rate, markers)
 		}
 	}
 }
 
 func TestSlowAnswersKeepTheServerResponsive(t *testing.T) {
 	f := fleet{consumers: 200, askers: 200, service: 400 * time.Microsecond, link: 100 * time.Microsecond}
-	rate, median := f.run()
+	rate, median, _ := f.run()
 	if rest := f.service + f.link; median > 3*rest || rate < 500 {
 		t.Errorf("%d readings a second take %v each, and %v at rest", rate, median, rest)
 	}
@@ -81,13 +81,16 @@ func TestSlowAnswersKeepTheServerResponsive(t *testing.T) {
 func TestACrowdThatHasLeftIsForgotten(t *testing.T) {
 	var c pace.Crowd
 	now := time.Unix(0, 0)
-	reading := pace.Reading{Took: time.Millisecond, Consumers: 1000, Marker: 100, SeesMarkers: true}
+	reading := pace.Reading{Took: time.Millisecond, Consumers: 1000, Head: 100, Replicated: true, SeesMarkers: true}
 	c.Answered(time.Millisecond, now)
 	for i := range 99 {
 		c.Marker(fmt.Sprint(i), now)
 	}
-	if got := c.Asked(reading, now); got != 100 {
-		t.Errorf("%d nodes ask, want 100", got)
+	if got := c.Asked(reading, now); got < 100 || c.ShareWait(now) == 0 {
+		t.Errorf("%d nodes ask, want 100 or more that share markers", got)
+	}
+	if wait := c.ShareWait(now.Add(10 * time.Second)); wait != 0 {
+		t.Errorf("a node waits %v for the markers of others ten seconds later", wait)
 	}
 	if got := c.Asked(reading, now.Add(10*time.Second)); got != 1 {
 		t.Errorf("%d nodes ask ten seconds later, want 1", got)
@@ -108,7 +111,7 @@ func TestASlowServerSlowsOnlyANodeThatMayNotBeAlone(t *testing.T) {
 		now, askers := time.Unix(0, 0), 0
 		crowd.Answered(time.Millisecond, now)
 		for i := range uint64(10) {
-			askers = crowd.Asked(pace.Reading{Took: time.Second, Consumers: 1000, Marker: (i + 1) * (c.between + 1), SeesMarkers: c.sees}, now)
+			askers = crowd.Asked(pace.Reading{Took: time.Second, Consumers: 1000, Head: (i + 1) * (c.between + 1), Replicated: true, SeesMarkers: c.sees}, now)
 		}
 		if (askers > 1) != c.slowed {
 			t.Errorf("%s: %d nodes count as asking", name, askers)

@@ -70,7 +70,7 @@ var lower = map[string][]string{
 	"runtime/kv":                 {"runtime/protocol"},
 	"runtime/kv/kvtest":          {"internal/fold/firstfence", "runtime/kv", "runtime/protocol"},
 	"runtime/schema":             {"runtime/keyenc", "gen/go/fold/v1"},
-	"runtime/natskv":             {"internal/fold/firstfence", "internal/fold/eviction", "internal/nats/natsdial", "internal/nats/pace", "internal/nats/jsapi", "internal/natsperm", "internal/nats/pullbudget", "runtime/kv", "runtime/protocol"},
+	"runtime/natskv":             {"internal/fold/settle", "internal/fold/firstfence", "internal/fold/eviction", "internal/nats/natsdial", "internal/nats/pace", "internal/nats/jsapi", "internal/natsperm", "internal/nats/pullbudget", "runtime/kv", "runtime/protocol"},
 	"runtime/lease":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store/storetest":    {"runtime/store", "runtime/kv", "runtime/protocol"},

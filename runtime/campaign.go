@@ -40,12 +40,9 @@ func (f *Fold) Campaign(ctx context.Context, ttl time.Duration) (*Term, error) {
 // If work returns nil, the process stays the leader until the term ends. If it fails during its term, Lead logs the error,
 // resigns, and leaves the election to the other candidates for ttl.
 //
-// Lead returns only with an error of [Fold.Campaign], which is that of ctx once it has ended. It fails at once on a fold that has
-// stopped. If the fold stops later and can continue (Status.Resumable), the term ends, and Lead campaigns again once it does.
+// Lead returns only with an error of [Fold.Campaign], which is that of ctx once it has ended. If the fold stops and can continue
+// (Status.Resumable), the term ends, and Lead campaigns again once the fold does.
 func (f *Fold) Lead(ctx context.Context, ttl time.Duration, work func(context.Context, *Term) error) error {
-	if err := f.checkCanWait(ctx); err != nil {
-		return fmt.Errorf("lead bucket %q: %w", f.bucket, err)
-	}
 	for {
 		term, err := f.Campaign(ctx, ttl)
 		if errors.Is(err, ErrStopped) && f.running.Err() == nil { // the fold waits for an operator

@@ -54,6 +54,7 @@ func (f *Fold) leaveHook(ctx context.Context) error {
 	select {
 	case <-call.returned:
 	case <-ctx.Done():
+		return ctx.Err()
 	case <-time.After(time.Until(call.graceEnds)):
 	}
 	select {
@@ -76,6 +77,8 @@ func (f *Fold) checkCanWait(ctx context.Context) error {
 // WaitHydrated blocks until reads see everything that the bucket held when the fold's watch opened, or later values. It returns
 // an error matching [ErrStopped] if the fold ends first, and [ErrInHook] in a hook. If the server denies the watch a permission,
 // WaitHydrated returns that error; the fold keeps retrying, so it may be called again.
+//
+// It goes on waiting while Status.Resumable is set. Of a mirror that lags, it waits only for what the mirror holds.
 func (f *Fold) WaitHydrated(ctx context.Context) (err error) {
 	if !f.follower.Status().Hydrated {
 		err = f.leaveHook(ctx)

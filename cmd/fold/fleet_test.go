@@ -79,6 +79,7 @@ func TestFleetCommands(t *testing.T) {
 	w.put(t, "a")
 	expect("wait 1", cli.ExitFailed, "no nodes")
 	expect("wait", cli.ExitFailed, "no nodes")
+	expect("wait --since=", cli.ExitUsage, "empty mark")
 	expect("top", cli.ExitFailed, "fold fleet create")
 	var nodes []*fleetNode
 	for _, name := range []string{"a", "b", "c"} {

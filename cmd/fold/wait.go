@@ -37,7 +37,8 @@ type waited struct {
 func (p *program) waitVerb() *cobra.Command {
 	const use = "wait --bucket BUCKET [REVISION | --mark | --since MARK]"
 	f := &waitFlags{}
-	c := p.verb(use, "Wait until every node serves what the bucket holds",
+	var c *cobra.Command
+	c = p.verb(use, "Wait until every node serves what the bucket holds",
 		`Wait until every node of the bucket's fleet serves what the bucket holds now:
 
   ./deploy-routes
@@ -49,6 +50,9 @@ re-created or restored. Exit with 3 if a node is behind, is missing or has uncon
 With a revision, wait for that write alone. With --since, also check each write after a mark. Both exit with 1 if a node
 does not follow the key of such a write, and with 4 if one was overwritten.`,
 		1, &f.json, func(ctx context.Context, args []string) (err error) {
+			if c.Flags().Changed("since") && f.since == "" { // usually an unset variable
+				return cli.Usage("check that fold wait --mark has succeeded", "--since has an empty mark")
+			}
 			var rev uint64
 			if len(args) > 0 {
 				rev, err = strconv.ParseUint(args[0], 10, 64)

@@ -59,7 +59,7 @@ type Node struct {
 	Key  string `json:"key,omitempty"`
 	Code string `json:"code,omitempty"`
 	// Rejected has the first ten keys whose present values the node rejects, or fewer if they are long. RejectedKeys counts
-	// them all, or is 0 if the node does not tell. Only a wait with a Report.Head sets them.
+	// them all, or is 0 if the node does not report it. Only a wait with a Report.Head sets them.
 	Rejected     []string `json:"rejected,omitempty"`
 	RejectedKeys uint64   `json:"rejected_keys,omitempty"`
 	// Reason says in a few words why a wait does not count a node although its cursor has reached Report.Head.

@@ -13,7 +13,7 @@ import (
 )
 
 // A leader that was replaced goes on answering reads for some seconds, with an old head. Sync rules that out by storing a
-// message, which an observer may not do. But a leader reports when it last heard from each replica, and it calls them once
+// message, which an observer may not do. But a leader reports its last contact with each replica, and it has one once
 // a second. So a wait reads the head from a leader that a majority has answered since the wait began.
 
 const (
@@ -22,7 +22,7 @@ const (
 	// contactTimeout bounds one reading.
 	contactTimeout = 2 * time.Second
 	// stepDownTime is how long the leader must stay one after that. An answer also counts as a contact if it was held up
-	// on its way, or tells of a newer leader. In both cases the old leader is about to step down.
+	// on its way, or names a newer leader. In both cases the old leader is about to step down.
 	stepDownTime = 250 * time.Millisecond
 )
 
@@ -53,8 +53,11 @@ func (o *origin) confirmedEnd(ctx context.Context) (kv.LogInfo, error) {
 		} else {
 			sleep(ctx, stepDownTime)
 		}
+		if ctx.Err() != nil && err != nil {
+			return end, fmt.Errorf("read the bucket's head: %w: %w", err, context.Cause(ctx))
+		}
 		if ctx.Err() != nil {
-			return end, advised{fmt.Errorf("the bucket's leader has not heard from a majority of its replicas: %w", context.Cause(ctx)),
+			return end, advised{fmt.Errorf("the bucket's leader has no contact with a majority of its replicas: %w", context.Cause(ctx)),
 				"nats stream info KV_" + o.bucket + " shows the replicas"}
 		}
 	}
@@ -79,7 +82,7 @@ func followedLeader(info *jetstream.StreamInfo, elapsed time.Duration) string {
 	silences := make([]time.Duration, max(len(c.Replicas), info.Config.Replicas-1))
 	for i := range silences {
 		silences[i] = math.MaxInt64
-		if i < len(c.Replicas) && c.Replicas[i].Active > 0 { // 0 stands for no contact at all
+		if i < len(c.Replicas) && c.Replicas[i].Active > 0 { // 0 means no contact at all
 			silences[i] = c.Replicas[i].Active
 		}
 	}

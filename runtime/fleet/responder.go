@@ -194,7 +194,11 @@ func (r *responder) servesHead(ctx context.Context, head served.Head) answer {
 		if err := r.listRejected(ctx, &a.Node); err != nil {
 			return a
 		}
-		at.Rejects = len(a.Node.Rejected) > 0
+		again, _, err := r.stored() // the commit that settled there may have missed updates
+		if err != nil {
+			return a
+		}
+		at.Rejects, at.Unconfirmed = len(a.Node.Rejected) > 0, at.Unconfirmed || again.Unconfirmed
 	}
 	a.Serving = served.Serves(head, at)
 	switch a.Serving {

@@ -364,15 +364,15 @@ func (w *waiter) notServed() error {
 	r, hint := w.report, "fold top --bucket "+w.bucket+" shows what holds the nodes up"
 	switch {
 	case len(r.Rejected) > 0:
-		hint = "write a valid key and value, or delete the key; on a node, fold rows --rejected prints the value, and the table's method Rejected has the details"
+		hint = "write a valid key and value, or delete the key; on a node, fold rows --rejected \"$STORE\" prints the values"
 	case len(r.OutOfScope) > 0:
 		hint = "check the key, or select by a label the nodes that follow it"
 	case len(r.Duplicate) > 0:
 		hint = "give each node a name of its own"
 	case len(r.Missing) > 0:
-		hint = "start the missing nodes, or if they are gone for good: fold fleet forget --bucket " + w.bucket + " --missing"
+		hint = "start the missing nodes, or reconnect them, since one that is cut off serves old rows; if they get no more requests: fold fleet forget --bucket " + w.bucket + " --missing"
 	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonUnconfirmed }):
-		hint = "a node has missed updates, and may serve rows that were deleted; on it, fold rows --unconfirmed lists them: " +
+		hint = "a node has missed updates, and may serve rows that were deleted; on it, fold rows --unconfirmed \"$STORE\" lists them: " +
 			"write or delete those keys, or publish an artifact from another node"
 	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonOlder }):
 		hint = "upgrade those nodes, or wait again when fewer keys are being written"

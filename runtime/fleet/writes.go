@@ -19,7 +19,7 @@ import (
 // leaderReads is how many entries are read from the leader at once.
 const leaderReads = 16
 
-// message is a message of the log, without its value. The zero value stands for none.
+// message is a message of the log, without its value. The zero value is none.
 type message struct {
 	write
 	byUser bool

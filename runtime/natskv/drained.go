@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/typedfold/fold/internal/nats/jsapi"
 )
 
@@ -28,6 +30,32 @@ type drainState struct {
 	received uint64
 }
 
+// replicaCheck guards against a consumer on a replica that is catching up. Such a replica skips overwritten messages, and gets their
+// newer values later. It has done all its skipping when it reaches the head at which the watch opened. So its end counts only from
+// a head that the leader reports after that.
+type replicaCheck struct {
+	due       bool
+	reachedAt int64  // the server time at which the consumer had reached the first head, or 0
+	floor     uint64 // the later head
+}
+
+// noteReachedLocked records the time if the consumer has just reached the head at which the watch opened.
+func (w *watch) noteReachedLocked() {
+	if c := &w.in.replica; c.due && c.reachedAt == 0 && max(w.in.last.rev, w.in.position.Scanned) >= w.info.Last {
+		c.reachedAt = max(w.clock.Load().now(), 1)
+	}
+}
+
+// noteLeader passes an answer of the leader to the replicaCheck.
+func (w *watch) noteLeader(info *jetstream.StreamInfo) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if c := &w.in.replica; c.due && c.reachedAt != 0 && max(nanos(info.TimeStamp), 1) >= c.reachedAt {
+		*c = replicaCheck{floor: info.State.LastSeq}
+		w.requestDrainedLocked()
+	}
+}
+
 // AskDrained asks for the next kv.Delivery.Drained. If that has reached goal, the watch moves its frontier there. Any
 // goroutine may call it.
 func (w *watch) AskDrained(goal uint64) {
@@ -43,9 +71,10 @@ func (w *watch) AskDrained(goal uint64) {
 
 // mayBeDrainedLocked reports whether a heartbeat would now prove that the consumer has nothing to deliver. The server sends one
 // when the consumer has read to the end of the stream. It also does when a bulk request or a request for the consumer's info
-// arrives, which the pending count rules out. A snapshot's request must be the only one.
+// arrives. So a heartbeat counts only together with a pending count of 0, which is no proof alone either. A snapshot's request
+// must be the only one.
 func (w *watch) mayBeDrainedLocked() bool {
-	return w.in.last.pending == 0 && !w.puller.Waiting() && !w.in.snapshot.active()
+	return w.in.last.pending == 0 && !w.puller.Waiting() && !w.in.snapshot.active() && !w.in.replica.due
 }
 
 // requestDrainedLocked asks for a heartbeat if one is wanted and may be of use. The request has room for one byte, so it never
@@ -71,7 +100,7 @@ func (w *watch) drainedEndedLocked(code string) {
 // drainedLocked handles a heartbeat, whichever request it is for.
 func (w *watch) drainedLocked(p jsapi.Position) {
 	d := &w.in.drain
-	if news := d.wanted || d.asked && p.Scanned > d.latest; !news || !w.mayBeDrainedLocked() {
+	if news := d.wanted || d.asked && p.Scanned > d.latest; !news || !w.mayBeDrainedLocked() || p.Scanned < w.in.replica.floor {
 		return
 	}
 	if w.in.last.rev < d.goal && d.goal <= p.Scanned {

@@ -155,11 +155,11 @@ func (b *Bucket) installFence(ctx context.Context, token string, after *uint64, 
 	lookup := ctx
 	ctx, cancel := b.deadline(ctx)
 	defer cancel()
-	standing, err := b.readStandingFence(ctx)
+	stored, err := b.readStoredFence(ctx)
 	if err != nil {
 		return kv.Version{}, err
 	}
-	config := &standing.info.Config
+	config := &stored.info.Config
 	err = b.checkFenceable(config)
 	if err == nil && token != "" { // a bucket that loses the empty token admits the same writers
 		err = b.checkOutlivesRestart(config)
@@ -171,7 +171,7 @@ func (b *Bucket) installFence(ctx context.Context, token string, after *uint64, 
 		return kv.Version{}, &kv.BatchSizeError{Ops: protocol.FenceKeys, Limit: b.cfg.MaxBatch}
 	}
 	s := batchWrite{name: "install fence", fences: true, forever: config.AllowMsgTTL}
-	if last, remaining := standing.settled(); remaining == 0 {
+	if last, remaining := stored.settled(); remaining == 0 {
 		s.settled = strconv.FormatUint(last, 10)
 	}
 	for i := range padding { // on the keys that other checks use, so that it takes no more room than those
@@ -260,15 +260,15 @@ func (b *Bucket) keepRecordAdvice() string {
 // CheckFence returns a *kv.UnsupportedError if the bucket's present settings can't keep a fencing token. It also returns an
 // error if they can, but the stored record would age out and must be installed again. It writes nothing.
 func (b *Bucket) CheckFence(ctx context.Context) error {
-	standing, err := b.readStandingFence(ctx)
+	stored, err := b.readStoredFence(ctx)
 	if err != nil {
 		return fmt.Errorf("check fence: %w", err)
 	}
-	config := &standing.info.Config
+	config := &stored.info.Config
 	if err := cmp.Or(b.checkFenceable(config), b.checkOutlivesRestart(config)); err != nil {
 		return err
 	}
-	if config.MaxAge > 0 && standing.msg.Seq != 0 && first(standing.header, headerTTL) != ttlNever {
+	if config.MaxAge > 0 && stored.msg.Seq != 0 && first(stored.header, headerTTL) != ttlNever {
 		return fmt.Errorf("bucket %q: %w", b.name, firstfence.ErrAgesOut)
 	}
 	return nil

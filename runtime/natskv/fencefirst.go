@@ -18,7 +18,7 @@ import (
 
 var _ firstfence.Bucket = (*Bucket)(nil)
 
-// noRecord stands for the revision of the fence record in a write that expects the bucket to have none.
+// noRecord replaces the revision of the fence record in a write that expects the bucket to have none.
 const noRecord = ^uint64(0)
 
 // headerSettled is ours, on the first key of a record that replaced a settled one. No unchecked write is above its revision.
@@ -69,14 +69,14 @@ func (b *Bucket) checkCommitInTime(ctx context.Context) error {
 	return err
 }
 
-// standingFence is the stored fence record, and the state of the stream after it was read.
-type standingFence struct {
+// storedFence is the stored fence record, and the state of the stream after it was read.
+type storedFence struct {
 	msg    storedMsg // zero if there is no record
 	header nats.Header
 	info   *jetstream.StreamInfo
 }
 
-func (b *Bucket) readStandingFence(ctx context.Context) (s standingFence, err error) {
+func (b *Bucket) readStoredFence(ctx context.Context) (s storedFence, err error) {
 	ctx, cancel := b.deadline(ctx)
 	defer cancel()
 	if err := b.ready(ctx); err != nil {
@@ -98,7 +98,7 @@ func (b *Bucket) readStandingFence(ctx context.Context) (s standingFence, err er
 }
 
 // settled returns how much longer unchecked writes may arrive. If that is 0, none of them is above last.
-func (s standingFence) settled() (last uint64, remaining time.Duration) {
+func (s storedFence) settled() (last uint64, remaining time.Duration) {
 	var record firstfence.Record
 	if s.msg.Seq != 0 {
 		record.Age = s.info.TimeStamp.Sub(s.msg.Time)
@@ -123,11 +123,11 @@ func (b *Bucket) SettleFence(ctx context.Context) (kv.Version, error) {
 }
 
 func (b *Bucket) settleFence(ctx context.Context) (uint64, error) {
-	standing, err := b.readStandingFence(ctx)
+	stored, err := b.readStoredFence(ctx)
 	if err != nil {
 		return 0, err
 	}
-	last, remaining := standing.settled()
+	last, remaining := stored.settled()
 	if remaining == 0 {
 		return last, nil
 	}

@@ -33,6 +33,7 @@ type inflow struct {
 	lagged bool // a revision was skipped next to such a delivery, since the buffers were swapped
 
 	drain        drainState
+	replica      replicaCheck
 	position     jsapi.Position // from the last heartbeat
 	messageReady bool           // a position request found a message ready for delivery
 	probing      bool           // a probe is running
@@ -52,6 +53,7 @@ func (w *watch) onMessage(m *nats.Msg) {
 	} else {
 		w.statusLocked(m)
 	}
+	w.noteReachedLocked()
 }
 
 // deliverLocked buffers one delivery. A gap in the consumer sequence means a lost message, and ends the watch before

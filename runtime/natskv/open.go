@@ -275,6 +275,7 @@ func (b *Bucket) newWatch(req kv.OpenRequest, info *jetstream.StreamInfo) *watch
 	head := mark{rev: w.info.Last, nano: nanos(w.info.ServerTime)}
 	w.clock.Store(&serverClock{head.nano, now})
 	w.in.late = start.rev < head.rev
+	w.in.replica.due = w.in.late && info.Config.Replicas > 1
 	w.in.last, w.out.returned, w.out.reported.nano = start, start, head.nano
 	if head.rev == start.rev {
 		w.out.returned.advance(head.rev, head.nano)

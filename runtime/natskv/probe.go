@@ -94,6 +94,8 @@ func (w *watch) dueProbeLocked(now time.Time) probeKind {
 		return probeReconnect
 	case w.belowGoal() && (backlogJustEnded || stalled):
 		return probeGoal
+	case w.in.drain.wanted && w.in.replica.reachedAt != 0:
+		return probeHead
 	case last.pending > 0 && stalled: // the pending messages may have been removed
 		return probeHead
 	case min(quiet, now.Sub(p.offeredAt)) >= w.probeInterval():
@@ -306,6 +308,7 @@ func (w *watch) noteSettings(info *jetstream.StreamInfo) {
 	w.nodes.Store(int64(info.State.Consumers))
 	w.clock.Store(&serverClock{nanos(info.TimeStamp), time.Now()})
 	w.risk.Note(w.b.retention(info))
+	w.noteLeader(info)
 }
 
 // applyProbe moves the frontier to the head that the last probe read, if that is proven.

@@ -83,26 +83,27 @@ func (b *Bucket) confirmedHead(info *jetstream.StreamInfo, took time.Duration) k
 
 // shareProof confirms the head by another's message, if many nodes are asking and one comes soon.
 func (b *Bucket) shareProof(ctx context.Context) (head kv.LogInfo, shared bool, err error) {
-	wait := b.api.crowd.ShareWait(time.Now())
-	if wait == 0 {
+	if !b.api.crowd.Shares(time.Now()) {
 		return head, false, nil
 	}
 	first, _, err := b.readHead(ctx)
-	if err != nil {
-		return head, false, err
-	}
-	if err := backoff.Sleep(ctx, wait); err != nil {
-		return head, false, fmt.Errorf("bucket %q: confirm the head: %w", b.name, err)
-	}
-	second, took, err := b.readHead(ctx)
-	if err != nil {
-		return head, false, err
-	}
 	// Under any other retention, a server may note a message with the time at which it skips it.
-	if second.Config.Retention != jetstream.LimitsPolicy || !settle.SharesProof(answerOf(first), answerOf(second)) {
-		return head, false, nil
+	if err != nil || first.Config.Retention != jetstream.LimitsPolicy {
+		return head, false, err
 	}
-	return b.confirmedHead(second, took), true, nil
+	for wait := range pace.ShareWaits {
+		if err := backoff.Sleep(ctx, wait); err != nil {
+			return head, false, fmt.Errorf("bucket %q: confirm the head: %w", b.name, err)
+		}
+		second, took, err := b.readHead(ctx)
+		if err != nil {
+			return head, false, err
+		}
+		if settle.SharesProof(answerOf(first), answerOf(second)) {
+			return b.confirmedHead(second, took), true, nil
+		}
+	}
+	return head, false, nil
 }
 
 func answerOf(info *jetstream.StreamInfo) settle.Answer {

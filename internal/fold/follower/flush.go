@@ -122,6 +122,13 @@ func (f *Follower) apply(flush machine.Flush) (err error) {
 // noteCommit updates what the follower derives from the committed updates.
 func (f *Follower) noteCommit(flush machine.Flush) {
 	f.notes.committed()
+	newest := f.newestRow.Load()
+	for _, b := range f.flush.batches {
+		for i := range b.Updates {
+			newest = max(newest, b.Updates[i].Version.Seq())
+		}
+	}
+	f.newestRow.Store(newest)
 	maySettle := f.cfg.Repair.Mode == repair.Continue && f.cfg.Repair.Source != nil && flush.PendingAudit.Why != 0
 	mayReread := f.sweeper != nil && f.audits.running.Load()
 	f.deletes.committed(f.flush.batches, flush.Cursor.Revision(), maySettle || mayReread)

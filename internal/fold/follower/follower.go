@@ -43,6 +43,8 @@ type Follower struct {
 	lastID        atomic.Uint64 // of the last batch queued
 	pending       atomic.Uint64 // the server's latest count of undelivered updates
 	mirrorAudited atomic.Bool   // see metaMirrored
+	newestRow     atomic.Uint64 // the highest revision of a row that this follower has committed
+	holdsLost     atomic.Int32  // see maxHoldsLost
 	starting      atomic.Bool   // see Status.Starting
 	queued        atomic.Bool   // it waits for other folds to catch up first
 	notes         rowNotes

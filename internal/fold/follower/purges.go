@@ -151,13 +151,16 @@ func (d *purgeDetector) act(v protocol.PurgeVerdict, removed uint64, info kv.Log
 const maxReservedReads = 2 * protocol.FenceKeys
 
 // onlyReservedChanged reports whether the log has removed nothing but the library's own messages since the quiet reading. That
-// holds if it has as many other messages as then, and none of them is newer.
+// holds if it has as many other messages as then, and neither it nor the fold has a newer one.
 func (d *purgeDetector) onlyReservedChanged(now kv.LogInfo) bool {
 	log, ok := d.f.cfg.Watcher.(interface {
 		EntryFrom(context.Context, uint64) (kv.Entry, error)
 	})
 	then := d.quiet
 	if !ok || !now.Created.Equal(then.Created) || now.Last < then.Last || now.Messages-now.Reserved != then.Messages-then.Reserved {
+		return false
+	}
+	if d.f.newestRow.Load() > then.Last { // it may have been purged since
 		return false
 	}
 	for rev, reads := then.Last, 0; rev < now.Last; reads++ {

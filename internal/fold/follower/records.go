@@ -78,7 +78,7 @@ func (f *Follower) load() (err error) {
 
 // loading reports whether a store at a cursor and a settled revision lacks part of what the log held at its first load.
 func (f *Follower) loading(cursor kv.Cursor, settled uint64) bool {
-	return cursor.IsNone() || cursor.Revision() < f.loadTo || settled < min(f.loadTo, f.goal)
+	return cursor.IsNone() || cursor.Revision() < f.loadTo || !f.hydrated && settled < min(f.loadTo, f.goal)
 }
 
 func (f *Follower) mirroredAt(cursor kv.Cursor) string {
@@ -90,7 +90,7 @@ func (f *Follower) mirroredAt(cursor kv.Cursor) string {
 
 // recordsAt returns the records to commit with a cursor and a settled revision.
 func (f *Follower) recordsAt(cursor kv.Cursor, settled uint64) records {
-	var mirror, mirrored, loading, unmarked, unsettled string
+	var mirror, mirrored, loading, unmarked, belowCursor string
 	if f.cfg.Tables.Mirror {
 		mirror = "1"
 	}
@@ -104,9 +104,9 @@ func (f *Follower) recordsAt(cursor kv.Cursor, settled uint64) records {
 		unmarked = strconv.FormatUint(f.unmarkedTo, 10)
 	}
 	if settled < cursor.Revision() {
-		unsettled = strconv.FormatUint(settled, 10)
+		belowCursor = strconv.FormatUint(settled, 10)
 	}
-	return records{mirror, mirrored, loading, unmarked, unsettled}
+	return records{mirror, mirrored, loading, unmarked, belowCursor}
 }
 
 // commitRecords stores the records without waiting for an update. If the watch ends first, the next commit stores them.

@@ -51,8 +51,8 @@ func (f *Follower) watchStart() {
 // progressSince returns last, advanced by what the status shows.
 func (f *Follower) progressSince(last progress, s *Status) progress {
 	last.opened, last.flushed = last.opened || s.watch != nil, s.flushed
-	if s.whole != nil && s.whole.Received() > 0 {
-		last.received = s.whole.Received()
+	if s.whole != nil {
+		last.received = max(last.received, s.whole.Received())
 	}
 	if p, running := f.RepairProgress(); running {
 		last.repair = p

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/whole"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/repair"
@@ -13,10 +14,11 @@ import (
 // ErrStopped ends a wait for something that the follower did not reach before it stopped.
 var ErrStopped = errors.New("follower stopped")
 
-// While a scoped follower is below a revision that somebody waits for, it looks for that after pauses that double between these.
-const seekFirst, seekLast = 2 * time.Millisecond, time.Second
+// remindFirst is the first pause before a wait reminds the watch of its revision, which may be out of scope. The pauses double.
+const remindFirst = 2 * time.Millisecond
 
-// wait blocks until reached is true, which may depend only on the fields that published.set compares.
+// wait blocks until reached is true, which may depend only on the fields that published.set compares. Unlike WaitFor, it goes on
+// waiting while the follower waits for an operator.
 func (f *Follower) wait(ctx context.Context, reached func(*Status) bool) error {
 	for {
 		advanced := f.published.check(reached)
@@ -61,8 +63,8 @@ func (f *Follower) WaitSettled(ctx context.Context, rev uint64) error {
 // WaitFor calls check with each new status, until that returns true or an error. Meanwhile it has the watch settle at rev. It
 // fails like WaitSettled.
 func (f *Follower) WaitFor(ctx context.Context, rev uint64, check func(*Status) (bool, error)) error {
-	var seek <-chan time.Time
-	for seeks, ended := 0, false; ; {
+	var again <-chan time.Time // when to remind the watch
+	for reminders, ended := 0, false; ; {
 		s, advanced := f.published.next()
 		if ok, err := check(&s); ok || err != nil {
 			return err
@@ -70,18 +72,19 @@ func (f *Follower) WaitFor(ctx context.Context, rev uint64, check func(*Status) 
 		if ended || f.needsOperator(&s) {
 			return ErrStopped
 		}
-		switch {
-		case s.whole == nil:
-		case s.Cursor.Revision() >= rev:
+		passed := s.Cursor.Revision() >= rev
+		asking := s.whole != nil && s.Settled < rev && (passed || !f.cfg.Scope.IsAll())
+		if asking && passed {
 			s.whole.Settle(rev)
-		case seek == nil && !f.cfg.Scope.IsAll():
-			seek = time.After(backoff.Double(seekFirst, seeks, seekLast))
+		}
+		if asking && again == nil {
+			again = time.After(backoff.Double(remindFirst, reminders, whole.WantLasts/2))
 		}
 		select {
 		case <-advanced:
-		case <-seek:
-			seek, seeks = nil, seeks+1
-			if s.whole != nil {
+		case <-again:
+			again, reminders = nil, reminders+1
+			if asking && !passed {
 				s.whole.Seek(rev)
 			}
 		case <-f.done:

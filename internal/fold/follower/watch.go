@@ -16,6 +16,10 @@ import (
 // closeTimeout bounds the deletion of a watch's consumer.
 const closeTimeout = 2 * time.Second
 
+// maxHoldsLost is how many watches in a row may end with held updates. After that a backlog is committed in parts, since on a link
+// that keeps breaking it would never arrive in one piece.
+const maxHoldsLost = 3
+
 // openWatch is one open watch and its receiver.
 type openWatch struct {
 	// Shared with the loop and the sweeper.
@@ -74,6 +78,9 @@ func (f *Follower) open(e machine.OpenWatch) {
 		if f.cfg.Deriver == nil {
 			ow.whole = whole.New(w, f.cfg.Watcher, req.After, loading, f.cfg.Logger)
 			ow.w = ow.whole
+			if f.holdsLost.Load() >= maxHoldsLost {
+				ow.whole.PassBacklog()
+			}
 		}
 		ow.ctx, ow.cancel = context.WithCancel(f.ctx)
 		ow.order.after = req.After.Revision()
@@ -161,7 +168,13 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 		ready = news && !gathering
 	}
 	if ow.err != nil && s.Updates == 0 && s.Frontier == 0 && s.AuditReasons == 0 {
+		if ow.whole != nil && ow.whole.Received() > ow.reported {
+			f.holdsLost.Add(1)
+		}
 		return ow.ended()
+	}
+	if ow.settledMore() {
+		f.holdsLost.Store(0)
 	}
 	ow.reported = max(ow.reported, s.High.Seq(), s.Frontier)
 	if ow.whole != nil {

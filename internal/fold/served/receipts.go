@@ -11,7 +11,7 @@ import (
 type Receipt uint8
 
 const (
-	// NotReceived stands for a message that was skipped, is out of scope, or is no longer remembered.
+	// NotReceived is a message that was skipped, is out of scope, or is no longer remembered.
 	NotReceived Receipt = iota
 	// UserWrite is a put, a delete or a purge of a user's key.
 	UserWrite

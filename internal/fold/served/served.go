@@ -17,7 +17,7 @@ type Head struct {
 	UnixNano int64 `json:"time"`
 }
 
-// Node is where a node stands.
+// Node is a node's position in the log.
 type Node struct {
 	// Log is the creation time of the log that it follows, which may be a mirror. It is 0 before the first commit.
 	Log int64
@@ -75,7 +75,7 @@ func ShowsKey(head, held uint64, later protocol.Serving) bool {
 // leader can have acknowledged a write before that call.
 //
 // elapsed is the time from the call's beginning until the leader was asked. silences has, for each other replica, the
-// time since the leader last heard from it.
+// time since the leader's last contact with it.
 func Followed(elapsed time.Duration, silences []time.Duration) bool {
 	following := 1
 	for _, silence := range silences {

@@ -3,6 +3,7 @@ package whole
 import (
 	"context"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/settle"
@@ -48,9 +49,12 @@ type mirrorState struct {
 	current bool
 }
 
+// isCopy reports whether a mirror has all that its origin has. One that is cut off reports its last known lag.
+func isCopy(mirror kv.LogInfo) bool { return mirror.Lag == 0 && mirror.Connected }
+
 // note records a reading of the mirror. It keeps a head that the watch has yet to reach, so that heads can't outrun the watch.
 func (m *mirrorState) note(info kv.LogInfo) {
-	if info.Lag == 0 && m.Own >= m.Copied {
+	if isCopy(info) && m.Own >= m.Copied {
 		m.Copied = max(m.Copied, info.Last)
 	}
 }
@@ -64,17 +68,45 @@ func (m *mirrorState) reach(own uint64) {
 // acceptsDrained reports whether the end of the log counts as that of its origin, as far as a held batch is concerned.
 func (m *mirrorState) acceptsDrained(w protocol.Whole) bool { return !m.is || w.Visible() || m.current }
 
+// WantLasts is how long a call of Settle counts. A caller that waits for longer calls it again.
+const WantLasts = 2 * time.Second
+
+// want is the highest revision that callers are waiting for. It is safe for concurrent use.
+type want struct {
+	mu    sync.Mutex
+	rev   uint64
+	until time.Time
+}
+
+// raise reports whether rev is above what was wanted.
+func (w *want) raise(rev uint64) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	now := time.Now()
+	if now.After(w.until) {
+		w.rev = 0
+	}
+	raised := rev > w.rev
+	w.rev, w.until = max(w.rev, rev), now.Add(WantLasts)
+	return raised
+}
+
+// above reports whether a revision above settled is wanted.
+func (w *want) above(settled uint64) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.rev > settled && !time.Now().After(w.until)
+}
+
 // Settle makes the watch find out soon whether a revision that it has passed is settled. Any goroutine may call it.
 func (w *Watch) Settle(rev uint64) {
-	for wanted := w.wanted.Load(); wanted < rev; wanted = w.wanted.Load() {
-		if !w.wanted.CompareAndSwap(wanted, rev) {
-			continue
-		}
-		w.Seek(0)
-		select {
-		case w.wake <- struct{}{}:
-		default:
-		}
+	if !w.wanted.raise(rev) {
+		return
+	}
+	w.requestDrained()
+	select {
+	case w.wake <- struct{}{}:
+	default:
 	}
 }
 
@@ -85,10 +117,16 @@ func (w *Watch) Seek(rev uint64) {
 	}
 }
 
-// needsProof reports whether updates are held, or somebody waits for a revision that the watch has passed.
+// requestDrained asks the consumer to report when it has nothing left.
+func (w *Watch) requestDrained() { w.Seek(0) }
+
+// needsProof reports whether updates are held, or the watch has passed its goal or a wanted revision without settling there.
 func (w *Watch) needsProof() bool {
-	wanted := w.wanted.Load()
-	return !w.shows() || w.Settled() < wanted && wanted <= w.state.Frontier
+	settled := w.Settled()
+	if !w.shows() || settled < w.goal && w.goal <= w.state.Frontier {
+		return true
+	}
+	return settled < w.state.Frontier && w.wanted.above(settled)
 }
 
 // askDrained asks the consumer if proof is needed. It does not for the rest of a batch, which is usually on its way.
@@ -101,7 +139,7 @@ func (w *Watch) askDrained() {
 		w.asks.neededAt = time.Now()
 	}
 	if w.state.Gap && !w.state.Open && w.mirror.acceptsDrained(w.state) {
-		w.Seek(0)
+		w.requestDrained()
 	}
 }
 

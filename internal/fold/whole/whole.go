@@ -36,7 +36,8 @@ type Watch struct {
 
 	// Safe for any goroutine.
 	drainer  drainer // nil if the inner watch is none
-	wanted   atomic.Uint64
+	wanted   want
+	goal     uint64        // see Goal
 	wake     chan struct{} // buffered signal that wanted has risen
 	received atomic.Uint64
 
@@ -76,8 +77,10 @@ func New(w kv.Watch, log kv.Watcher, after kv.Cursor, loading bool, logger *slog
 	x.mirror.note(info)
 	x.mirror.Skipped = after.Revision()
 	x.notePoint()
-	x.wanted.Store(x.Goal())
-	x.Seek(0) // from now on the watch also settles while it is idle
+	if !info.Mirror || isCopy(info) {
+		x.goal = info.Last
+	}
+	x.requestDrained() // from now on the watch also settles while it is idle
 	if loading {
 		x.loadTo = info.Last
 	}
@@ -86,12 +89,10 @@ func New(w kv.Watch, log kv.Watcher, after kv.Cursor, loading bool, logger *slog
 
 // Goal returns the settled revision at which the watch has caught up with what the log held when it opened. It is 0 for a
 // mirror that lags, so that a node can start while the mirror is cut off from its origin.
-func (w *Watch) Goal() uint64 {
-	if info := w.Info(); !info.Mirror || info.Lag == 0 {
-		return info.Last
-	}
-	return 0
-}
+func (w *Watch) Goal() uint64 { return w.goal }
+
+// PassBacklog makes the watch pass on its first backlog in parts. Call it before Next.
+func (w *Watch) PassBacklog() { w.gaveUp = w.state.Gap }
 
 // Settled returns the settled revision of a fold that has committed all that Next has returned. It belongs to the caller of Next.
 func (w *Watch) Settled() uint64 {
@@ -101,7 +102,7 @@ func (w *Watch) Settled() uint64 {
 	return w.settled
 }
 
-// Received counts the updates that have arrived, held ones included. Any goroutine may call it.
+// Received returns the revision of the last update that has arrived, even if it is held, or 0. Any goroutine may call it.
 func (w *Watch) Received() uint64 { return w.received.Load() }
 
 // Next implements kv.Watch. It also returns, without updates, when only Settled has risen. All calls must have the same context.
@@ -164,7 +165,9 @@ func (w *Watch) shows() bool {
 // precede it, and its revision or 0.
 func (w *Watch) observe(d kv.Delivery, from int) (n int, frontier uint64) {
 	updates := d.Updates[from:]
-	w.received.Add(uint64(len(updates)))
+	if len(updates) > 0 {
+		w.received.Store(updates[len(updates)-1].Version.Seq())
+	}
 	if d.Drained != 0 && w.mirror.acceptsDrained(w.state) {
 		w.drained = max(w.drained, d.Drained)
 	}

@@ -133,7 +133,8 @@ func (m laggingMirror) Info(ctx context.Context) (kv.LogInfo, error) {
 	if *m.asked++; *m.asked <= 2 {
 		info.Lag = 1
 	}
-	if info.Mirror = true; *m.asked == 2 {
+	info.Mirror, info.Connected = true, true
+	if *m.asked == 2 {
 		m.Set("a", "2")
 	}
 	return info, err
@@ -219,7 +220,8 @@ func TestAMirrorThatLagsIsNotSettled(t *testing.T) {
 		log.RemoveMessage(log.Set("a", "1"))
 		log.Set("b", "1")
 		var d kv.Delivery
-		for w.Settle(1); err == nil && w.Settled() < 1; {
+		for err == nil && w.Settled() < 1 {
+			w.Settle(1)
 			d, err = w.Next(ctx, d, 100, 1<<20)
 		}
 		if err != nil || len(d.Updates) != 2 {

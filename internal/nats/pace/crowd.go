@@ -2,19 +2,20 @@ package pace
 
 import (
 	"maps"
+	"math/rand/v2"
 	"sync"
 	"time"
 )
 
 // Syncs returns a node's pause between readings of the confirmed head, while askers nodes read it. A node that asks alone does
-// not pause. Together they make about 1,000 readings a second.
+// not pause. Those that count each other make about 1,000 readings a second together.
 func Syncs(askers int) time.Duration { return time.Duration(max(askers-1, 0)) * time.Millisecond }
 
 const (
 	// A node counts as asking for two of its pauses after its last marker, within these bounds.
 	askingFor, askingAtMost = time.Second, 5 * time.Minute
-	// An answer is slow if it takes twice as long as at rest, and slowBy more.
-	slowBy = time.Millisecond
+	// An answer is slow if it takes a quarter longer than at rest, and slowBy more.
+	slowBy = 1500 * time.Microsecond
 	// restWindow is how long the quickest answer counts as the time at rest, at least. It changes with the server.
 	restWindow = 30 * time.Second
 	// The estimate from answer times rises by one factor after two slow answers in a row, and falls by the other after a quick one.
@@ -23,7 +24,7 @@ const (
 	markerConsumers = 100
 	// Nodes begin to share markers when so many ask, and stop when fewer than sharesUntil are seen.
 	sharesFrom, sharesUntil = 16, 3
-	// shareWait is how long such a node waits for another's message before it stores a marker. So the fleet stores about ten a second.
+	// shareWait is how long such a node waits for another's message, each time.
 	shareWait = 100 * time.Millisecond
 )
 
@@ -99,7 +100,8 @@ func (c *Crowd) Asked(r Reading, now time.Time) int {
 	if now.Sub(c.askedAt) > window {
 		c.slowed = 0
 	}
-	slow := r.Took > 2*min(c.rest, c.restBefore)+slowBy
+	rest := min(c.rest, c.restBefore)
+	slow := r.Took > rest+rest/4+slowBy
 	if slow && c.wasSlow {
 		c.slowed = max(c.slowed, 1) * crowdRises
 	} else if !slow {
@@ -130,16 +132,23 @@ func (c *Crowd) mostSlowed(r Reading) int {
 	return int(min(r.Head-min(c.head, r.Head), uint64(r.Consumers)))
 }
 
-// ShareWait returns how long a node waits for another's message before it stores a marker. It is 0 unless many nodes ask.
-func (c *Crowd) ShareWait(now time.Time) time.Duration {
+// Shares reports whether so many nodes ask that this one should wait for another's message before it stores a marker.
+func (c *Crowd) Shares(now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if now.Sub(c.askedAt) > askingFor+2*Syncs(c.askers) { // the last estimate is out of date
 		c.forget(now.Add(-askingFor))
 		c.sharing = len(c.markers) >= sharesFrom
 	}
-	if !c.sharing {
-		return 0
+	return c.sharing
+}
+
+// ShareWaits yields the waits for another's message, after which a node stores a marker itself. Most nodes wait more than once.
+// Otherwise all would store one while the first is on its way.
+func ShareWaits(yield func(time.Duration) bool) {
+	for _, oneIn := range [...]int{32, 6, 1} {
+		if !yield(Jitter(shareWait)) || rand.N(oneIn) == 0 {
+			return
+		}
 	}
-	return Jitter(shareWait)
 }

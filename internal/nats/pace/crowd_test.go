@@ -32,7 +32,10 @@ func (f fleet) run() (rate int, median time.Duration, markers int) {
 		node := slices.Index(due, now)
 		free = max(free, now) + f.service
 		took, answered := free+f.link-now, start.Add(free+f.link)
-		wait := crowds[node].ShareWait(answered)
+		var wait time.Duration
+		if crowds[node].Shares(answered) {
+			wait = 100 * time.Millisecond
+		}
 		if f.markers && now-markedAt >= wait {
 			head, markedAt = head+1, now
 			for i := range crowds {
@@ -86,11 +89,11 @@ func TestACrowdThatHasLeftIsForgotten(t *testing.T) {
 	for i := range 99 {
 		c.Marker(fmt.Sprint(i), now)
 	}
-	if got := c.Asked(reading, now); got < 100 || c.ShareWait(now) == 0 {
+	if got := c.Asked(reading, now); got < 100 || !c.Shares(now) {
 		t.Errorf("%d nodes ask, want 100 or more that share markers", got)
 	}
-	if wait := c.ShareWait(now.Add(10 * time.Second)); wait != 0 {
-		t.Errorf("a node waits %v for the markers of others ten seconds later", wait)
+	if c.Shares(now.Add(10 * time.Second)) {
+		t.Error("a node waits for the markers of others ten seconds later")
 	}
 	if got := c.Asked(reading, now.Add(10*time.Second)); got != 1 {
 		t.Errorf("%d nodes ask ten seconds later, want 1", got)

@@ -3,9 +3,11 @@ package fresh
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -116,6 +118,35 @@ func TestSyncIsRefusedOnABucketThatSourcesAnother(t *testing.T) {
 	must(js.UpdateStream(ctx, config))
 	if err := f.Sync(ctx); err != nil {
 		t.Errorf("after the source was removed: %v", err)
+	}
+}
+
+// Other nodes keep storing markers. This one then stores few of its own, and still reads each write that precedes its Sync.
+func TestACrowdSharesMarkers(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	nc := must(natstest.NewCluster(t, 3).Connect(0))
+	defer nc.Close()
+	js := must(jetstream.New(nc))
+	bucket := must(natskv.Open(ctx, js, "three", natskv.BucketConfig{Replicas: 3}))
+	f := startFold(t, bucket, fold.Options{})
+	var others sync.WaitGroup
+	defer others.Wait()
+	defer cancel()
+	others.Go(func() {
+		for i := 0; ctx.Err() == nil; i++ {
+			header := nats.Header{"KV-Operation": {"DEL"}, "Fold-Asker": {fmt.Sprintf("%012d", i%100)}}
+			_, _ = js.PublishMsg(ctx, &nats.Msg{Subject: "$KV.three." + kv.CheckKey(1), Header: header}) // the next one will do
+		}
+	})
+	for shared := 0; shared < 5; {
+		written := must(bucket.Put(ctx, "a", []byte("1"), kv.PutOptions{})).Seq()
+		if err := f.Sync(ctx); err != nil || f.Status().Settled < written {
+			t.Fatalf("after %d shared markers, settled at %d after the write at %d: %v", shared, f.Status().Settled, written, err)
+		}
+		if own, _ := bucket.Entry(ctx, kv.CheckKey(0)); own.Version.Seq() < written {
+			shared++
+		}
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// idleConsumers stand for the rest of a large fleet.
+	// idleConsumers simulate the rest of a large fleet.
 	idleConsumers = 300
 	// baseRows keep the few busy rows a small share of their table. Otherwise fold top would report a mass change.
 	baseRows = 1000

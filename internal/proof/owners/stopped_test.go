@@ -50,7 +50,6 @@ func TestCallsOnAStoppedFoldFailAtOnce(t *testing.T) {
 		began := time.Now()
 		_, err := candidate.Campaign(ctx, ttl)
 		wantStopped(t, "Campaign", err)
-		wantStopped(t, "Lead", candidate.Lead(ctx, ttl, func(context.Context, *fold.Term) error { return nil }))
 		_, err = edge.OpenSession(ctx, ttl, nil)
 		wantStopped(t, "OpenSession", err)
 		if took, written := time.Since(began), control.Bounds().Last; took > 0 || written > 0 {

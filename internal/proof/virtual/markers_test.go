@@ -87,16 +87,11 @@ func TestMarkersCauseNoAudit(t *testing.T) {
 func TestMarkersHideNoPurge(t *testing.T) {
 	onMarkedBucket(t, func(t *testing.T, b *markedBucket) {
 		b.storm(t)
-		stream, err := b.js.Stream(bounded(t), "KV_test")
-		must(t, err)
-		must(t, stream.Purge(bounded(t), jetstream.WithPurgeSubject("$KV.test.b")))
-		_, err = b.writer.bucket.Put(bounded(t), "c", []byte("1"), kv.PutOptions{})
+		b.purge(t, "b")
+		_, err := b.writer.bucket.Put(bounded(t), "c", []byte("1"), kv.PutOptions{})
 		must(t, err)
 		b.storm(t)
-		time.Sleep(11 * time.Minute)
-		if _, found, err := store.RowHeader(b.store, "b"); found || err != nil {
-			t.Errorf("the purged row is still there after %d audits: %v", b.audits.Load(), err)
-		}
+		b.wantGone(t, "b")
 	})
 }
 
@@ -116,4 +111,31 @@ func TestMarkersDuringAnAbsenceLeaveNoLastingDoubt(t *testing.T) {
 			}
 		}
 	})
+}
+
+// The row comes and goes between two polls, so the bucket's counts never show it.
+func TestMarkersHideNoPurgeOfANewRow(t *testing.T) {
+	onMarkedBucket(t, func(t *testing.T, b *markedBucket) {
+		rev, err := b.writer.bucket.Put(bounded(t), "c", []byte("1"), kv.PutOptions{})
+		must(t, err)
+		must(t, b.fold.WaitApplied(bounded(t), rev))
+		b.purge(t, "c")
+		b.storm(t)
+		b.wantGone(t, "c")
+	})
+}
+
+func (b *markedBucket) purge(t *testing.T, key string) {
+	stream, err := b.js.Stream(bounded(t), "KV_test")
+	must(t, err)
+	must(t, stream.Purge(bounded(t), jetstream.WithPurgeSubject("$KV.test."+key)))
+}
+
+// wantGone waits for the routine audit, and checks that it has removed a row.
+func (b *markedBucket) wantGone(t *testing.T, key string) {
+	t.Helper()
+	time.Sleep(11 * time.Minute)
+	if _, found, err := store.RowHeader(b.store, key); found || err != nil {
+		t.Errorf("the purged row is still there after %d audits: %v", b.audits.Load(), err)
+	}
 }

@@ -15,7 +15,7 @@ const (
 	Candidate Role = "candidate"
 )
 
-// NodeConfig tells a process which node it is.
+// NodeConfig says which node a process is.
 type NodeConfig struct {
 	Node, Process string
 	Role          Role

@@ -43,8 +43,9 @@ type DB[T any] struct {
 // Open opens the local copy of a bucket in dir, which it creates if needed, and follows the bucket until Close. Each bucket
 // needs a directory of its own, and one process can have it open.
 //
-// If the store has been loaded before, Open returns without waiting for NATS, and the rows may be stale until the node has
-// caught up; WaitHydrated waits for that. Otherwise Open waits for the first load, until ctx ends. It then fails if the
+// If the store has been loaded before, Open returns without waiting for NATS, except up to 3 s with [Join]. The rows may be
+// stale until the node has caught up; WaitHydrated waits for that.
+// Otherwise Open waits for the first load, until ctx ends. It then fails if the
 // bucket does not exist, unless [CreateBucket] is given. ctx bounds only Open itself.
 //
 // The node retries a failing hook or commit for as long as it fails, and goes on after the bucket has evicted updates

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -235,11 +236,11 @@ func TestReadinessAfterARestart(t *testing.T) {
 		fault    kvtest.Fault
 		caughtUp bool
 	}{
-		"NATS is up":        {kvtest.Fault{At: kvtest.PointOpen, Delay: 2 * time.Second}, true},
-		"one attempt fails": {kvtest.Fault{At: kvtest.PointOpen, Fail: true}, true},
-		"NATS is down":      {kvtest.Fault{At: kvtest.PointOpen, Fail: true, Times: 10}, false},
-		"NATS hangs":        {kvtest.Fault{At: kvtest.PointOpen, Delay: 20 * time.Second}, false},
-		"the watch stalls":  {kvtest.Fault{At: kvtest.PointDelivery, Skip: 1, Delay: 20 * time.Second}, false},
+		"NATS is up":           {kvtest.Fault{At: kvtest.PointOpen, Delay: 2 * time.Second}, true},
+		"one attempt fails":    {kvtest.Fault{At: kvtest.PointOpen, Fail: true}, true},
+		"NATS is down":         {kvtest.Fault{At: kvtest.PointOpen, Fail: true, Times: 10}, false},
+		"NATS hangs":           {kvtest.Fault{At: kvtest.PointOpen, Delay: 20 * time.Second}, false},
+		"one value takes long": {kvtest.Fault{At: kvtest.PointDelivery, Skip: 1, Delay: 15 * time.Second}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -269,6 +270,33 @@ func TestReadinessAfterARestart(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The keys are overwritten faster than the node receives them, so it never settles. It must not stay out of service for that.
+func TestANodeThatCannotKeepUpBecomesReady(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		s := newSimulated()
+		s.fill(1)
+		must(t, s.open(t, dir).Close())
+		overwrite := func(l *kvtest.Log) {
+			for i := range 6 {
+				l.Set(fmt.Sprint("busy.", i%3), "x")
+			}
+		}
+		overwrite(s.Log)
+		s.Inject(kvtest.Fault{At: kvtest.PointDelivery, Times: 1 << 20, Do: overwrite})
+		db := s.open(t, dir)
+		time.Sleep(time.Minute)
+		if code, body := get(t, db.Node, "/readyz"); code != 200 || db.Status().Hydrated {
+			t.Errorf("/readyz returns %d, %s; hydrated is %v", code, body, db.Status().Hydrated)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if err := db.WaitHydrated(ctx); err == nil || !strings.Contains(err.Error(), "settled at 1") {
+			t.Errorf("WaitHydrated returns %v", err)
+		}
+	})
 }
 
 func TestTheStrictRuleWaitsForTheBacklogOfANewWatch(t *testing.T) {

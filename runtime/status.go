@@ -216,6 +216,9 @@ func stateOf(p machine.Phase, hydrated bool) State {
 // progress summarizes the status in one line, for error messages.
 func (s Status) progress() string {
 	line := fmt.Sprintf("fold is %s at revision %d of %d", s.State, s.Applied, s.Head)
+	if s.Settled < s.Applied {
+		line += ", settled at " + strconv.FormatUint(s.Settled, 10)
+	}
 	if s.Pending > 0 {
 		line += ", " + strconv.FormatUint(s.Pending, 10) + " pending"
 	}

@@ -15,7 +15,8 @@ const (
 	// startPatience is how long a starting follower may make no progress. It is counted in polls, so that the time for which the
 	// process was suspended does not count.
 	startPatience = 5 * time.Second
-	// busyPatience replaces it while a hook, a commit or a repair runs, since those show no progress for longer.
+	// busyPatience replaces it while a hook, a commit or a repair runs, or a watch is open. Those show no progress for longer: one
+	// large value takes many seconds on a slow link. The watch of a server that hangs ends sooner.
 	busyPatience = 30 * time.Second
 )
 
@@ -50,6 +51,9 @@ func (f *Follower) watchStart() {
 
 // progressSince returns last, advanced by what the status shows.
 func (f *Follower) progressSince(last progress, s *Status) progress {
+	if s.watch != nil && s.Cursor.Revision() >= s.watch.info.Last { // on a link that is too slow for the writes, it never settles
+		return last
+	}
 	last.opened, last.flushed = last.opened || s.watch != nil, s.flushed
 	if s.whole != nil {
 		last.received = max(last.received, s.whole.Received())
@@ -66,7 +70,7 @@ func (f *Follower) patience(s *Status) time.Duration {
 	switch {
 	case repairing && f.cfg.Deriver != nil: // a projection serves its old rows during a rebuild
 		return 0
-	case repairing, s.Failures == 0 && f.cfg.Watchdog.Busy().Kind != "":
+	case repairing, s.Failures == 0 && (s.watch != nil || f.cfg.Watchdog.Busy().Kind != ""):
 		return busyPatience
 	}
 	return startPatience

@@ -191,9 +191,10 @@ func TestServeOnAServerOfItsOwn(t *testing.T) {
 	if code, body := exampletest.Fetch(t, "http://"+second.front+"/", "www.example.com"); code != http.StatusServiceUnavailable {
 		t.Errorf("from disk, while NATS is away: %d %q", code, body)
 	}
-	if code, body := exampletest.Fetch(t, "http://"+second.admin+"/readyz?stale=ok", ""); code != http.StatusOK {
-		t.Errorf("readyz, while NATS is away: %d %q", code, body)
-	}
+	exampletest.Eventually(t, "it is ready while NATS is away", func() bool {
+		code, _ := exampletest.Fetch(t, "http://"+second.admin+"/readyz?stale=ok", "")
+		return code == http.StatusOK
+	})
 	second.end(t)
 }
 

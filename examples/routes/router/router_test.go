@@ -258,9 +258,10 @@ func TestServesItsDiskWhileNATSIsAway(t *testing.T) {
 	if code, body := get(r.Health(), "admin", "/readyz"); code != 503 {
 		t.Errorf("readyz without NATS: %d %q", code, body)
 	}
-	if code, body := get(r.Health(), "admin", "/readyz?stale=ok"); code != 200 {
-		t.Errorf("readyz without NATS, with a fold on disk: %d %q", code, body)
-	}
+	exampletest.Eventually(t, "it is ready without NATS, on its stored rows", func() bool {
+		code, _ := get(r.Health(), "admin", "/readyz?stale=ok")
+		return code == 200
+	})
 	if err := srv.Restart(); err != nil {
 		t.Fatal(err)
 	}

@@ -130,6 +130,9 @@ func TestACrowdSharesMarkers(t *testing.T) {
 	js := must(jetstream.New(nc))
 	bucket := must(natskv.Open(ctx, js, "three", natskv.BucketConfig{Replicas: 3}))
 	f := startFold(t, bucket, fold.Options{})
+	for range 20 { // no more nodes count as asking than the bucket has consumers
+		must(js.CreateConsumer(ctx, "KV_three", jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy, Replicas: 1, InactiveThreshold: time.Hour}))
+	}
 	var others sync.WaitGroup
 	defer others.Wait()
 	defer cancel()

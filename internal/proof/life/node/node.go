@@ -42,7 +42,7 @@ type node struct {
 	whenReady *record.View
 
 	edge    *fold.DB[lifev1fold.EdgeTables]
-	tunnels *fold.DB[lifev1fold.TunnelsTables]
+	tunnels *fold.DB[lifev1fold.RegistryTables]
 	control *fold.DB[lifev1fold.ControlTables]
 
 	serial  atomic.Uint64
@@ -106,7 +106,7 @@ func (n *node) open(ctx context.Context, nc *nats.Conn) error {
 		}
 	})
 	wg.Go(func() {
-		n.tunnels, tunnelsErr = fold.Open(ctx, nc, filepath.Join(n.Store, record.Tunnels), lifev1fold.Tunnels, n.options(record.Tunnels)...)
+		n.tunnels, tunnelsErr = fold.Open(ctx, nc, filepath.Join(n.Store, record.Tunnels), lifev1fold.Registry, n.options(record.Tunnels)...)
 	})
 	wg.Go(func() {
 		n.control, controlErr = fold.Open(ctx, nc, filepath.Join(n.Store, record.Control), lifev1fold.Control, n.options(record.Control)...)

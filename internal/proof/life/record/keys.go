@@ -5,7 +5,7 @@ import "slices"
 // The buckets. A leader locks out all other writers, and that includes sessions, so each has its own.
 const (
 	Edge    = "edge"
-	Tunnels = "tunnels"
+	Tunnels = "registry"
 	Control = "control"
 )
 

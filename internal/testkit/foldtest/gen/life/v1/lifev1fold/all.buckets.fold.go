@@ -42,16 +42,16 @@ type (
 	}
 )
 
-// Tunnels is the schema of bucket "tunnels", for fold.Open.
-var Tunnels = fold.NewSchema("tunnels", func(b *fold.Binder) TunnelsTables {
-	return TunnelsTables{
+// Registry is the schema of bucket "registry", for fold.Open.
+var Registry = fold.NewSchema("registry", func(b *fold.Binder) RegistryTables {
+	return RegistryTables{
 		Tunnel: TunnelReadWriter{TunnelTable{fold.BindTable(b, TunnelDesc)}, TunnelWriter{fold.BindWriter(b, TunnelDesc)}},
 	}
 })
 
 type (
-	// TunnelsTables are the tables of bucket "tunnels".
-	TunnelsTables struct {
+	// RegistryTables are the tables of bucket "registry".
+	RegistryTables struct {
 		Tunnel TunnelReadWriter
 	}
 	// TunnelReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.

@@ -37,7 +37,7 @@ type (
 	}
 	ItemHookFuncs          fold.Hooks[ItemKey, *lifev1.Item]
 	UnimplementedItemHooks struct{}
-	// TunnelKey is the key "tunnel.{process}.{id}" in bucket "tunnels".
+	// TunnelKey is the key "tunnel.{process}.{id}" in bucket "registry".
 	TunnelKey struct{ Process, ID string }
 	// TunnelTable reads rows from a fold. Call RegisterTunnel before Builder.Start to get one.
 	// Tunnel is a row that lives as long as its process.

@@ -141,8 +141,12 @@ func fenceBucket(ctx context.Context, b Bucket, token string) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
+	first, err := awaitEarlierFence(ctx, fencer, token)
+	if err != nil {
+		return 0, err
+	}
 	installed, err := installFence(ctx, fencer, token)
-	if err != nil || token == "" { // the empty token admits the writers that have found no record
+	if err != nil || !first {
 		return installed.Seq(), err
 	}
 	last, err := firstfence.Settle(ctx, fencer, installed.Seq())
@@ -150,6 +154,20 @@ func fenceBucket(ctx context.Context, b Bucket, token string) (uint64, error) {
 		return 0, &unsettledError{err}
 	}
 	return last, nil
+}
+
+// awaitEarlierFence waits until the bucket's record, if it has one, holds against writers that have found none. The revision of the
+// next record is then exact. first is true if there is no record, so that the wait must follow the installation.
+func awaitEarlierFence(ctx context.Context, fencer kv.Fencer, token string) (first bool, err error) {
+	if _, waits := fencer.(firstfence.Bucket); !waits || token == "" { // the empty token admits those writers
+		return false, nil
+	}
+	seen, err := readFence(ctx, fencer, token)
+	if err != nil || !seen.Present {
+		return true, err
+	}
+	_, err = firstfence.Settle(ctx, fencer, 0)
+	return false, err
 }
 
 // unsettledError means that a token is installed, but may not hold yet. It matches ErrOutcomeUnknown.

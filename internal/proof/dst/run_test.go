@@ -186,7 +186,7 @@ func (w *world) startFold(b kv.Bucket, top store.Store, o fold.Options) (*face, 
 	}
 	at := top.Cursor()
 	settled, _ := store.Meta(top, "settled") // Start reports a store that can't be read
-	started := make(chan struct{}) // what runs meanwhile may want the fold before Start has returned
+	started := make(chan struct{})           // what runs meanwhile may want the fold before Start has returned
 	var f *fold.Fold
 	var quitting sync.WaitGroup // a second Close would wait for the first one's lock, which stops the bubble's clock
 	w.mu.Lock()

@@ -46,6 +46,7 @@ func configure(c *Config, opts []Option) error {
 	}
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	c.HTTP.Logger = cmp.Or(c.HTTP.Logger, c.Logger)
+	c.Store.Logger = cmp.Or(c.Store.Logger, c.Logger)
 	return errors.Join(c.errs...)
 }
 

@@ -32,24 +32,26 @@ type span struct {
 
 // build makes a new file from the store's rows, and replaces the current one.
 func (r *Rows) build(ctx context.Context) (err error) {
-	if err := r.cfg.Room(); err != nil {
+	if err := r.prepareBuild(ctx); err != nil {
 		return err
 	}
-	f := &file{name: r.path(0), seed: rand.Uint64()}
-	if r.file == nil {
+	f := &file{name: r.path(0), limit: r.limit, seed: rand.Uint64()}
+	if old := r.file.Load(); old == nil {
 		r.follow(true) // before the scan begins, so that each commit is in the scan or in the queue
-	} else if r.file.name == f.name {
+	} else if old.name == f.name {
 		f.name = r.path(1)
 	}
 	if f.File, err = r.cfg.FS.Create(f.name, vfs.WriteCategoryUnspecified); err != nil {
 		return err
 	}
+	r.countFiles(1)
 	b := &builder{file: f, ctx: ctx, owner: r}
 	if err := b.run(); err != nil {
+		r.expected = max(r.expected, builtSize(f.rows, f.live)*5/4) // the scan may not have ended
 		r.remove(f)
 		return err
 	}
-	r.remove(r.swap(f))
+	r.replace(f)
 	return nil
 }
 
@@ -117,7 +119,7 @@ func (b *builder) step() error {
 	if err := b.keep(&b.changed, b.sign(records)); err != nil {
 		return err
 	}
-	return b.owner.cfg.Room()
+	return b.owner.roomToBuild(0)
 }
 
 func (b *builder) keep(in *[]span, data []byte) error {
@@ -131,7 +133,7 @@ func (b *builder) keep(in *[]span, data []byte) error {
 // load returns a span's bytes, which are valid until the next call.
 func (b *builder) load(s span) ([]byte, error) {
 	b.records = append(b.records[:0], make([]byte, s.size)...)
-	if err := b.read(b.records, s.off); err != nil {
+	if _, err := b.ReadAt(b.records, s.off); err != nil {
 		return nil, err
 	}
 	if xxhash.Sum64(b.records) != s.sum {
@@ -142,10 +144,16 @@ func (b *builder) load(s span) ([]byte, error) {
 
 // writeTable writes the buckets, as many at a time as the buffer holds.
 func (b *builder) writeTable() error {
-	buckets := b.rows/fewRows + 16
+	buckets := bucketsFor(b.rows)
 	b.sums = make([]atomic.Uint64, buckets)
 	b.table = (b.end + bucketBytes - 1) / bucketBytes * bucketBytes
 	b.end = b.table + buckets*bucketBytes
+	if b.end >= b.limit {
+		return errTooLarge
+	}
+	if err := b.owner.roomToBuild(buckets * bucketBytes); err != nil {
+		return err
+	}
 	part := make([]byte, min(buckets, int64(b.owner.cfg.BufferBytes/bucketBytes))*bucketBytes)
 	for from := int64(0); from < buckets; from += int64(len(part) / bucketBytes) {
 		part = part[:min(int64(len(part)), (buckets-from)*bucketBytes)]

@@ -3,9 +3,8 @@ package rowfile
 import (
 	"bytes"
 	"errors"
-	"fmt"
-	"runtime/debug"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/cespare/xxhash/v2"
@@ -24,8 +23,9 @@ var (
 // flipped bit. That is why the file is never synced.
 type file struct {
 	vfs.File
-	name string
-	mem  []byte // the mapping, or nil
+	name   string
+	limit  int64    // of its size
+	mapped *mapping // or nil
 
 	seed       uint64
 	table      int64 // offset of the first bucket
@@ -36,6 +36,12 @@ type file struct {
 
 	done    atomic.Uint64 // the last commit whose changes are all in the file
 	damaged atomic.Bool
+
+	// A reader holds one of these locks, so that readers rarely share a cache line. close takes them all for good.
+	locks [16]struct {
+		_ [40]byte
+		sync.RWMutex
+	}
 }
 
 // buffer holds what find has read. Only copies are checked and returned, since a mapping can change or vanish at any time.
@@ -44,20 +50,12 @@ type buffer struct {
 	record record
 }
 
-func (f *file) read(dst []byte, off int64) (err error) {
-	if off+int64(len(dst)) > int64(len(f.mem)) {
-		_, err = f.ReadAt(dst, off)
-		return err
+func (f *file) read(dst []byte, off int64) error {
+	if f.mapped.read(dst, off) {
+		return nil
 	}
-	was := debug.SetPanicOnFault(true)
-	defer func() {
-		debug.SetPanicOnFault(was)
-		if recover() != nil { // SIGBUS: the file was truncated, or the disk failed
-			err = errDamaged
-		}
-	}()
-	copy(dst, f.mem[off:])
-	return nil
+	_, err := f.ReadAt(dst, off)
+	return err
 }
 
 // bucketOf returns the bucket of a key's hash, of which it uses the high half.
@@ -96,8 +94,8 @@ func (f *file) find(b *buffer, key []byte, hash uint64) (int, error) {
 
 // write appends data.
 func (f *file) write(data []byte) error {
-	if f.end+int64(len(data)) >= 1<<offsetBits {
-		return fmt.Errorf("the file would exceed %d GiB", 1<<(offsetBits-30))
+	if f.end+int64(len(data)) >= f.limit {
+		return errTooLarge
 	}
 	_, err := f.WriteAt(data, f.end)
 	f.end += int64(len(data))
@@ -177,11 +175,15 @@ func (f *file) linkOne(b *buffer, r record, off int64) error {
 // worn reports whether the file should be built again: it is crowded, a third of it is dead, or it has outgrown its mapping.
 func (f *file) worn() bool {
 	buckets := int64(len(f.sums))
-	return f.rows > manyRows*buckets || f.end > (f.live+buckets*bucketBytes)*3/2+1<<20 || f.mem != nil && f.end > int64(len(f.mem))
+	return f.rows > manyRows*buckets || f.end > (f.live+buckets*bucketBytes)*3/2+1<<20 || f.mapped != nil && f.end > int64(len(f.mapped.mem))
 }
 
+// close waits for the file's readers, and closes it.
 func (f *file) close() {
-	unmap(f.mem)
+	for i := range f.locks {
+		f.locks[i].Lock()
+	}
+	f.mapped.close()
 	_ = f.Close() // a write that failed late shows as damage
 }
 

@@ -4,12 +4,14 @@ package rowfile
 
 import (
 	"math"
+	"syscall"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
 
 // mapFile maps n bytes of a file for reading, which may be more than it has yet. It returns nil if the system refuses.
-func mapFile(fd uintptr, n int64, readAhead bool) []byte {
+func mapFile(fd uintptr, n int64) []byte {
 	if n > math.MaxInt {
 		return nil
 	}
@@ -17,14 +19,28 @@ func mapFile(fd uintptr, n int64, readAhead bool) []byte {
 	if err != nil {
 		return nil
 	}
-	if !readAhead {
-		_ = unix.Madvise(mem, unix.MADV_RANDOM) // only a hint
-	}
+	_ = unix.Madvise(mem, unix.MADV_RANDOM) // or else a fault on a page in memory may begin to read others
 	return mem
 }
 
-func unmap(mem []byte) {
-	if mem != nil {
-		_ = unix.Munmap(mem) // fails only for what is not mapped
+// pagesInMemory returns a bit for each page of a group that is in memory, or 0 if the system refuses.
+func pagesInMemory(group []byte) (pages uint32) {
+	var status [groupPages]byte
+	_, _, errno := syscall.Syscall(syscall.SYS_MINCORE, uintptr(unsafe.Pointer(&group[0])), uintptr(len(group)), uintptr(unsafe.Pointer(&status)))
+	if errno != 0 {
+		return 0
 	}
+	for i, s := range status {
+		pages |= uint32(s&1) << i
+	}
+	return pages
+}
+
+// prefetch begins to read pages into memory.
+func prefetch(mem []byte) {
+	_ = unix.Madvise(mem, unix.MADV_WILLNEED) // only a hint
+}
+
+func unmap(mem []byte) {
+	_ = unix.Munmap(mem) // fails only for what is not mapped
 }

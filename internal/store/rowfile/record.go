@@ -63,6 +63,9 @@ const (
 	fewRows, manyRows = 12, 20
 )
 
+// bucketsFor returns the number of buckets of a new file.
+func bucketsFor(rows int64) int64 { return rows/fewRows + 16 }
+
 func newSlot(hash uint64, off int64, size int) slot {
 	return slot(off)<<(sizeBits+tagBits) | slot(size)<<tagBits | slot(hash).tag()
 }

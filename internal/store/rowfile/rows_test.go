@@ -33,9 +33,10 @@ type mapStore struct {
 	keys     map[string]bool // all that were ever written
 	n        uint64
 	scans    int
-	checks   int    // of the room
 	scanning func() // called at each row of a scan
-	full     error
+	broken   error  // of scans
+	disk     uint64 // the space for the files, or 0 for any
+	stored   uint64
 }
 
 // inBubble runs a test with and without a mapping.
@@ -45,6 +46,7 @@ func inBubble(t *testing.T, test func(*testing.T, *mapStore)) {
 			synctest.Test(t, func(t *testing.T) {
 				s := &mapStore{t: t, data: map[string]string{}, keys: map[string]bool{"dnever": true}}
 				s.cfg = Config{FS: vfs.Default, Dir: t.TempDir(), Map: mapped, BufferBytes: 16 << 10, Scan: s.scan, Room: s.room, Logger: slog.New(slog.DiscardHandler)}
+				s.cfg.StoredBytes = func() uint64 { return s.stored }
 				s.open()
 				defer s.close()
 				test(t, s)
@@ -68,16 +70,28 @@ func (s *mapStore) close() {
 	s.Close(s.name())
 }
 
-func (s *mapStore) room() error {
+func (s *mapStore) room(need uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.checks++
-	return s.full
+	if s.disk > 0 && s.used()+need > s.disk {
+		return store.ErrDiskFull
+	}
+	return nil
+}
+
+// used returns the size of the files.
+func (s *mapStore) used() (n uint64) {
+	for i := range names {
+		if info, err := os.Stat(s.path(i)); err == nil {
+			n += uint64(info.Size())
+		}
+	}
+	return n
 }
 
 func (s *mapStore) scan(add func(key, value []byte) error) error {
 	s.mu.Lock()
-	data, scanning := maps.Clone(s.data), s.scanning
+	data, scanning, broken := maps.Clone(s.data), s.scanning, s.broken
 	s.scans++
 	s.mu.Unlock()
 	for key, value := range data {
@@ -88,7 +102,7 @@ func (s *mapStore) scan(add func(key, value []byte) error) error {
 			return err
 		}
 	}
-	return nil
+	return broken
 }
 
 func (s *mapStore) commit(ops ...store.Op) {
@@ -146,7 +160,7 @@ func (s *mapStore) mustRecover() {
 }
 
 func (s *mapStore) bytes() []byte {
-	data, err := os.ReadFile(s.file.name)
+	data, err := os.ReadFile(s.file.Load().name)
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -251,7 +265,7 @@ func TestEveryFlipAndCutIsSeen(t *testing.T) {
 		s.close()
 		s.cfg.ReadOnly = true // so that the damage stays
 		s.Rows = Open(s.cfg, s.n, s.name())
-		name, whole := s.file.name, s.bytes()
+		name, whole := s.file.Load().name, s.bytes()
 		f, err := os.OpenFile(name, os.O_WRONLY, 0)
 		if err != nil || s.unanswered() > 0 {
 			t.Fatal("the sealed file is not used", err)
@@ -265,7 +279,7 @@ func TestEveryFlipAndCutIsSeen(t *testing.T) {
 		for at, b := range whole {
 			_, err := f.WriteAt([]byte{b ^ 1<<(at%8)}, int64(at))
 			check(err)
-			if at >= len(whole)-sealBytes-8*len(s.file.sums) && Open(s.cfg, s.n, s.name()).file != nil {
+			if at >= len(whole)-sealBytes-8*len(s.file.Load().sums) && Open(s.cfg, s.n, s.name()).file.Load() != nil {
 				t.Fatalf("a flip at %d of the seal is not seen", at)
 			}
 			_, _ = f.WriteAt(whole[at:at+1], int64(at))
@@ -286,7 +300,7 @@ func TestLostWritesAreSeen(t *testing.T) {
 		old := s.bytes()
 		s.commit(put(100, "new"), store.Op{Key: put(99, "").Key, Delete: true})
 		s.fill(10, "new")
-		overwrite(t, s.file.name, append(old, s.bytes()[len(old):]...))
+		overwrite(t, s.file.Load().name, append(old, s.bytes()[len(old):]...))
 		if s.unanswered() < 12 {
 			t.Error("an old bucket answers")
 		}
@@ -309,7 +323,7 @@ func TestSnapshotsReadOnlyWhatIsUnchanged(t *testing.T) {
 
 func TestFailedBuildsBackOff(t *testing.T) {
 	inBubble(t, func(t *testing.T, s *mapStore) {
-		s.scanning = func() { s.full = errors.New("no room") }
+		s.broken = errors.New("unreadable")
 		s.fill(100, "a")
 		for range 3600 {
 			s.commit(put(0, "b"))
@@ -318,11 +332,11 @@ func TestFailedBuildsBackOff(t *testing.T) {
 		}
 		s.mu.Lock()
 		s.Rows.mu.Lock()
-		if files, _ := os.ReadDir(s.cfg.Dir); s.checks > 18 || len(files) > 0 || len(s.queue) > 0 {
-			t.Errorf("%d attempts in an hour left %d files and %d bytes in the queue", s.checks, len(files), len(s.queue))
+		if files, _ := os.ReadDir(s.cfg.Dir); s.scans > 18 || len(files) > 0 || len(s.queue) > 0 {
+			t.Errorf("%d attempts in an hour left %d files and %d bytes in the queue", s.scans, len(files), len(s.queue))
 		}
 		s.Rows.mu.Unlock()
-		s.scanning, s.full = nil, nil
+		s.broken = nil
 		s.mu.Unlock()
 		s.mustRecover()
 	})

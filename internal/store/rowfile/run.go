@@ -27,9 +27,10 @@ const (
 
 // pause delays the next build.
 type pause struct {
-	until  time.Time
-	failed time.Time
-	length time.Duration // after the last failure
+	until   time.Time
+	failed  time.Time
+	length  time.Duration // after the last failure
+	forRoom bool          // the pause after that failure ends early when there is room
 }
 
 func (p *pause) atLeast(d time.Duration) {
@@ -45,8 +46,18 @@ func (r *Rows) fail(err error) {
 		p.length = 0
 	}
 	p.failed, p.length = time.Now(), min(max(2*p.length, minPause), maxPause)
-	p.atLeast(p.length)
+	p.forRoom = r.roomToBuild(r.expected) != nil
 	r.cfg.Logger.Warn("the row file has to be built again; reads are slower without one", "dir", r.cfg.Dir, "retry_in", p.length, "err", err)
+}
+
+// untilBuild returns how long the next build has to wait.
+func (r *Rows) untilBuild() time.Duration {
+	p := &r.pause
+	length := p.length
+	if p.forRoom && r.roomToBuild(r.expected) == nil {
+		length = minPause
+	}
+	return max(time.Until(p.until), time.Until(p.failed.Add(length)))
 }
 
 // Run writes changes to the file, and builds a new one when needed, until ctx is done.
@@ -58,23 +69,38 @@ func (r *Rows) Run(ctx context.Context) {
 			return
 		}
 		_, _, _ = r.catchUp() // without a file there is nothing to miss
-		if r.needsBuild() && (settled != nil || !time.Now().Before(r.pause.until)) {
-			began := time.Now()
-			if err := r.build(ctx); err != nil && err != errDropped && ctx.Err() == nil {
-				r.fail(err)
-			}
-			r.pause.atLeast(3 * time.Since(began)) // builds take at most a quarter of a core
+		if r.needsBuild() && (settled != nil || r.untilBuild() <= 0) {
+			r.tryBuild(ctx)
 		}
-		if r.file == nil {
+		if r.file.Load() == nil {
 			r.follow(false)
 		}
-		if retry = nil; r.needsBuild() {
-			retry = time.After(time.Until(r.pause.until))
+		wait := roomEvery
+		if r.needsBuild() {
+			wait = min(wait, r.untilBuild())
 		}
+		retry = time.After(wait)
 		if r.publish(); settled != nil {
 			close(settled)
 		}
 	}
+}
+
+// tryBuild builds a file, and sets the pause before the next build.
+func (r *Rows) tryBuild(ctx context.Context) {
+	began := time.Now()
+	err := r.build(ctx)
+	r.pause.atLeast(3 * time.Since(began)) // builds take at most a quarter of a core
+	if err == nil || err == errDropped || ctx.Err() != nil {
+		return
+	}
+	r.replace(nil) // it is worn, and would grow without bound
+	if !errors.Is(err, errTooLarge) {
+		r.fail(err)
+		return
+	}
+	r.pause.atLeast(tooLargePause)
+	r.cfg.Logger.Warn("the store is too large for a row file; reads are slower without one", "dir", r.cfg.Dir, "retry_in", tooLargePause, "err", err)
 }
 
 // await waits until there is work. It returns the channel of a call of Settle, if that is the reason.
@@ -106,7 +132,8 @@ func (r *Rows) catchingUp() bool {
 func (r *Rows) needsBuild() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return !r.loading && (r.file == nil || r.file.worn())
+	f := r.file.Load()
+	return !r.loading && (f == nil || f.worn())
 }
 
 // Settle ends a load, and waits until the file has all commits or a build has failed. Run must be running.
@@ -137,30 +164,28 @@ func (r *Rows) catchUp() (records []byte, commit uint64, err error) {
 	r.queue = nil
 	r.mu.Unlock()
 	if !following {
-		r.remove(r.swap(nil))
+		r.replace(nil)
 		return nil, 0, errDropped
 	}
-	if f := r.file; f != nil {
-		if err := f.apply(records, commit); err != nil {
-			r.remove(r.swap(nil))
+	if f := r.file.Load(); f != nil {
+		err := r.roomToKeep(len(records))
+		if err == nil {
+			err = f.apply(records, commit)
+		}
+		if err != nil {
+			r.replace(nil)
 			r.fail(err)
 		}
 	}
 	return records, commit, nil
 }
 
-// swap replaces the file, and returns the old one, which no reader uses any more. Either may be nil.
-func (r *Rows) swap(f *file) *file {
-	old := r.file
-	if old == f {
-		return nil
+// replace gives readers another file, which may be nil, and removes the old one.
+func (r *Rows) replace(f *file) {
+	if old := r.file.Swap(f); old != nil {
+		r.expected = builtSize(old.rows, old.live)
+		r.remove(old)
 	}
-	for i := range r.locks {
-		r.locks[i].Lock()
-		defer r.locks[i].Unlock()
-	}
-	r.file = f
-	return old
 }
 
 // publish copies the file's figures for other goroutines.
@@ -168,7 +193,7 @@ func (r *Rows) publish() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.rows, r.usage = 0, store.Stats{}
-	if f := r.file; f != nil {
+	if f := r.file.Load(); f != nil {
 		r.rows, r.usage = f.rows, store.Stats{DiskBytes: uint64(f.end), MemoryBytes: 8 * uint64(len(f.sums))}
 	}
 }
@@ -181,8 +206,9 @@ func (r *Rows) Close(commit []byte) {
 	if !r.cfg.ReadOnly {
 		_, _, _ = r.catchUp() // which removes the file if it fails
 	}
-	if f := r.swap(nil); f != nil && commit != nil && (bytes.Equal(f.sealed, commit) || f.seal(commit) == nil) {
+	if f := r.file.Swap(nil); f != nil && commit != nil && (bytes.Equal(f.sealed, commit) || f.seal(commit) == nil) {
 		f.close()
+		r.countFiles(-1)
 	} else {
 		r.remove(f)
 	}
@@ -192,7 +218,7 @@ func (r *Rows) path(i int) string { return r.cfg.FS.PathJoin(r.cfg.Dir, names[i]
 
 // open returns nil if the file is missing or can't be opened.
 func (r *Rows) open(name string) *file {
-	f := &file{name: name}
+	f := &file{name: name, limit: r.limit}
 	_, err := r.cfg.FS.Stat(name)
 	if err == nil && r.cfg.ReadOnly {
 		f.File, err = r.cfg.FS.Open(name)
@@ -202,14 +228,16 @@ func (r *Rows) open(name string) *file {
 	if err != nil {
 		return nil
 	}
+	r.countFiles(1)
 	return f
 }
 
-// mapIn maps a file, with room to grow. Reading ahead brings a cold file back many times faster, but if the file does not fit
+// mapIn maps a file. Reading ahead brings a cold file back many times faster, but if the file does not fit
 // in memory it evicts rows that are in use.
 func (r *Rows) mapIn(f *file) {
 	if r.cfg.Map {
-		f.mem = mapFile(f.Fd(), 3*f.end+4<<20, uint64(f.end) <= r.cfg.MemoryLimit/2)
+		vfs.RandomReadsOption.Apply(f.File)
+		f.mapped = newMapping(f.Fd(), f.end, uint64(f.end) <= r.cfg.MemoryLimit/2)
 	}
 }
 
@@ -221,6 +249,7 @@ func (r *Rows) remove(f *file) {
 	if f.close(); !r.cfg.ReadOnly {
 		_ = r.cfg.FS.Remove(f.name)
 	}
+	r.countFiles(-1)
 }
 
 // Remove removes the files from the directory of a store that does without them.

@@ -6,9 +6,11 @@ import (
 	"math/rand/v2"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/typedfold/fold/internal/store/rowfile"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -43,8 +45,9 @@ const (
 type disk struct {
 	fs      vfs.FS
 	dir     string
-	minFree uint64 // 0 disables the check
-	ballast uint64 // 0 disables the ballast
+	minFree uint64                       // 0 disables the check
+	ballast uint64                       // 0 disables the ballast
+	rows    atomic.Pointer[rowfile.Rows] // nil without a row file
 
 	mu         sync.Mutex
 	hasBallast bool
@@ -72,9 +75,18 @@ func newDisk(fs vfs.FS, dir string, minFree, ballast int64) (*disk, error) {
 
 func (d *disk) ballastPath() string { return d.fs.PathJoin(d.dir, ballastName) }
 
-// check returns an error if writing size bytes would leave less than minFree. It queries the file
-// system once per second or 16 MiB, and on every call while the disk is full.
+// check returns an error if writing size bytes would leave less than minFree, even without the row file.
 func (d *disk) check(size uint64) error {
+	err := d.checkFree(size)
+	if errors.Is(err, store.ErrDiskFull) {
+		d.rows.Load().GiveWay()
+		return d.checkFree(size)
+	}
+	return err
+}
+
+// checkFree queries the file system once per second or 16 MiB, and on every call while the disk is full.
+func (d *disk) checkFree(size uint64) error {
 	if d.minFree == 0 {
 		return nil
 	}
@@ -101,21 +113,22 @@ func (d *disk) check(size uint64) error {
 	return nil
 }
 
-// spare returns an error if less than twice minFree is free. A build of the row file leaves that much for commits.
-func (d *disk) spare() error {
+// room returns an error if the file system reports less than need free bytes.
+func (d *disk) room(need uint64) error {
 	if d.minFree == 0 {
 		return nil
 	}
 	u, err := d.fs.GetDiskUsage(d.dir)
-	if err == nil && u.AvailBytes/2 < d.minFree {
-		return &DiskFullError{Path: d.dir, Free: u.AvailBytes, Need: 2 * d.minFree}
+	if err == nil && u.AvailBytes < need {
+		return &DiskFullError{Path: d.dir, Free: u.AvailBytes, Need: need}
 	}
-	return err
+	return nil
 }
 
 // onFull is called when a write finds the disk full. The write is then tried once more.
 func (d *disk) onFull() {
-	if !d.releaseBallast() {
+	freed := d.rows.Load().GiveWay()
+	if !d.releaseBallast() && !freed {
 		time.Sleep(diskFullPause)
 	}
 }

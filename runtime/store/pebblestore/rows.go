@@ -26,14 +26,30 @@ func (s *Store) openRows(memTable uint64) {
 		rowfile.Remove(s.opts.FS, s.path)
 		return
 	}
-	s.rows = rowfile.Open(rowfile.Config{
+	c := rowfile.Config{
 		FS: privateFS{s.opts.FS}, Dir: s.path, ReadOnly: s.opts.ReadOnly,
 		Map:         s.opts.FS == vfs.Default || s.opts.FS == readOnlyFS{vfs.Default},
 		MemoryLimit: memoryLimit(),
 		BufferBytes: int(4 * min(memTable, 4<<20)),
-		Scan:        s.scanRows, Room: s.disk.spare,
+		Scan:        s.scanRows, StoredBytes: s.tableBytes,
 		Logger: s.opts.Logger.With("component", Backend),
-	}, s.applied.n, s.commitName())
+	}
+	if s.opts.ReadOnly {
+		s.rows = rowfile.Open(c, s.applied.n, s.commitName())
+		return
+	}
+	c.Reserve, c.Room = s.disk.minFree, s.disk.room
+	s.rows = rowfile.Open(c, s.applied.n, s.commitName())
+	s.disk.rows.Store(s.rows)
+}
+
+// tableBytes returns the size of Pebble's tables, or 0 if the store is poisoned.
+func (s *Store) tableBytes() uint64 {
+	var m *pebble.Metrics
+	if s.log.guard(func() error { m = s.db.Metrics(); return nil }) != nil {
+		return 0
+	}
+	return uint64(m.Total().TablesSize)
 }
 
 // commitName identifies the store's content, or returns nil if the store is empty or an older build wrote its last batch.

@@ -1,0 +1,105 @@
+package rowfile
+
+import (
+	"math/bits"
+	"os"
+	"runtime/debug"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// groupPages is the number of pages that one system call checks.
+	groupPages = 32
+	// checkEvery is how long a page that was found in memory is taken to be there.
+	checkEvery = 250 * time.Millisecond
+	// evictionPause is how long a mapping is not read after one of its pages has left memory, since more are likely to.
+	evictionPause = 5 * time.Second
+)
+
+// mapping reads those pages of a file that are in memory. A goroutine in a page fault can't be stopped, so one that waited for the
+// disk would block the garbage collector, and with it the process. A goroutine in a system call blocks nothing.
+type mapping struct {
+	mem       []byte
+	pageBits  int
+	readAhead bool
+	began     time.Time
+	// groups has the last check of each group: its time in the high half, and a bit for each page in memory in the low half.
+	groups      []atomic.Uint64
+	pausedUntil atomic.Int64 // as a duration since began
+}
+
+// newMapping maps a file of some size, with room to grow. It returns nil if the system refuses, or does not report which pages are
+// in memory.
+func newMapping(fd uintptr, size int64, readAhead bool) *mapping {
+	m := &mapping{pageBits: bits.TrailingZeros(uint(os.Getpagesize())), readAhead: readAhead}
+	groups := (3*size+4<<20)>>m.pageBits/groupPages + 1
+	if m.mem = mapFile(fd, groups*groupPages<<m.pageBits); m.mem == nil {
+		return nil
+	}
+	// The last group is past the end of the file. Linux reports all pages as present if the process may not write the file.
+	if pagesInMemory(m.group(groups-1)) != 0 {
+		m.close()
+		return nil
+	}
+	m.groups = make([]atomic.Uint64, groups)
+	m.began = time.Now().Add(-checkEvery) // so that a check at time 0 has expired
+	return m
+}
+
+func (m *mapping) group(i int64) []byte {
+	return m.mem[i*groupPages<<m.pageBits:][:groupPages<<m.pageBits]
+}
+
+// read fills dst from off, or returns false if the file must be read instead. m may be nil.
+func (m *mapping) read(dst []byte, off int64) bool {
+	end := off + int64(len(dst))
+	if m == nil || end > int64(len(m.mem)) {
+		return false
+	}
+	now := time.Since(m.began)
+	for page := off >> m.pageBits; page<<m.pageBits < end; page++ {
+		if !m.inMemory(page, now) {
+			return false
+		}
+	}
+	return int64(now) >= m.pausedUntil.Load() && copyMapped(dst, m.mem[off:])
+}
+
+// inMemory reports whether a page was in memory at most checkEvery ago.
+func (m *mapping) inMemory(page int64, now time.Duration) bool {
+	i, bit := page/groupPages, uint32(1)<<(page%groupPages)
+	last := m.groups[i].Load()
+	if ticks(now)-uint32(last>>32) < ticks(checkEvery) {
+		return uint32(last)&bit != 0
+	}
+	pages := pagesInMemory(m.group(i))
+	if uint32(last)&^pages != 0 {
+		m.pausedUntil.Store(int64(now + evictionPause))
+	}
+	m.groups[i].Store(uint64(ticks(now))<<32 | uint64(pages))
+	if pages&bit == 0 && m.readAhead {
+		prefetch(m.group(i))
+	}
+	return pages&bit != 0
+}
+
+// ticks returns a duration in units of about 17 ms. It wraps after two years.
+func ticks(d time.Duration) uint32 { return uint32(d >> 24) }
+
+// copyMapped returns false after a SIGBUS: the file was truncated, or the disk failed.
+func copyMapped(dst, src []byte) (ok bool) {
+	was := debug.SetPanicOnFault(true)
+	defer func() {
+		debug.SetPanicOnFault(was)
+		ok = recover() == nil
+	}()
+	copy(dst, src)
+	return true
+}
+
+func (m *mapping) close() {
+	if m != nil {
+		unmap(m.mem)
+	}
+}

@@ -320,3 +320,32 @@ func TestAbsentKeysUseTheFiltersOfTheLastLevel(t *testing.T) {
 		})
 	})
 }
+
+// tightFS has room for commits only without the row file, once tight is set.
+type tightFS struct {
+	vfs.FS
+	tight *atomic.Bool
+}
+
+func (f tightFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	if _, err := f.Stat("/fold/rows-a.hash"); err == nil && f.tight.Load() {
+		return vfs.DiskUsage{AvailBytes: 1 << 20}, nil
+	}
+	return vfs.DiskUsage{AvailBytes: 1 << 30}, nil
+}
+
+func TestRowFileGivesWayBeforeACommitFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs := tightFS{vfs.NewMem(), new(atomic.Bool)}
+		inRun(t, "/fold", Options{FS: fs, Memory: new(Memory)}, func(s *Store) {
+			mustSettle(t, s)
+			fs.tight.Store(true)
+			putNumbered(t, s, 1, 1)
+			fs.tight.Store(false)
+			time.Sleep(5 * time.Second)
+			if !fromFile(s, 0) {
+				t.Error("the file has not returned")
+			}
+		})
+	})
+}

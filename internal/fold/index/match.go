@@ -82,8 +82,15 @@ func (x *Table) Match(ctx context.Context, g store.Getter, name string, tuple []
 		return err
 	}
 	defer func() { err = cmp.Or(err, m.it.Err(), m.it.Close()) }()
+	m.near, _ = m.it.(nearIterator)
 	_, err = m.patterns(prefix, m.ix.exact)
 	return err
+}
+
+// nearIterator is the iterator of a store that keeps deleted keys for a while, and would step over all of them in a seek.
+type nearIterator interface {
+	// KeyBefore returns a key below k such that none lies between them, or nil. The key may be deleted unless exists is true.
+	KeyBefore(k []byte) (key []byte, exists bool)
 }
 
 // storedMatch is one lookup in a store.
@@ -93,13 +100,43 @@ type storedMatch struct {
 	ix    *index
 	g     store.Getter
 	it    store.Iterator // in reverse
+	near  nearIterator   // the same, or nil
 	query Query
 	seen  map[string]bool // nil unless a row can have several patterns
 	f     func(key string) (bool, error)
+
+	entry  []byte // where the iterator is, or nil at its end
+	exists bool   // if false, the entry may be deleted
+}
+
+// seek moves to the last entry below k, which is not an entry itself.
+func (m *storedMatch) seek(k []byte) {
+	if m.near != nil {
+		m.entry, m.exists = m.near.KeyBefore(k)
+	} else {
+		m.moved(m.it.SeekTo(k))
+	}
+}
+
+// previous moves to the entry before the current one.
+func (m *storedMatch) previous() {
+	if m.near != nil {
+		m.entry, m.exists = m.near.KeyBefore(slices.Clone(m.entry))
+	} else {
+		m.moved(m.it.Next())
+	}
+}
+
+func (m *storedMatch) moved(ok bool) {
+	m.entry, m.exists = nil, ok
+	if ok {
+		m.entry = m.it.Key()
+	}
 }
 
 // patterns visits the matching patterns of a field among the entries with a prefix. It seeks the last entry up to a
-// candidate. If that has another pattern, no pattern longer than their common prefix matches, so it skips those.
+// candidate. If that has another pattern, no pattern longer than their common prefix matches, so it skips those. That also
+// holds if the entry is deleted.
 func (m *storedMatch) patterns(prefix []byte, field int) (more bool, err error) {
 	if field == len(m.ix.fields) {
 		return m.rows(prefix)
@@ -110,10 +147,11 @@ func (m *storedMatch) patterns(prefix []byte, field int) (more bool, err error) 
 		if err := m.ctx.Err(); err != nil {
 			return false, err
 		}
-		if !m.it.SeekTo(append(append(prefix, token[:n]...), 0, 0xFF)) || !bytes.HasPrefix(m.it.Key(), prefix) {
+		m.seek(append(append(prefix, token[:n]...), 0, 0xFF))
+		if !bytes.HasPrefix(m.entry, prefix) {
 			return m.it.Err() == nil, nil
 		}
-		found, _, _ := bytes.Cut(m.it.Key()[len(prefix):], []byte{0})
+		found, _, _ := bytes.Cut(m.entry[len(prefix):], []byte{0})
 		common := 0
 		for common < min(n, len(found)) && found[common] == token[common] {
 			common++
@@ -131,13 +169,17 @@ func (m *storedMatch) patterns(prefix []byte, field int) (more bool, err error) 
 
 // rows visits the entries that have a whole tuple. The iterator is at the last of them, which is usually the only one.
 func (m *storedMatch) rows(tuple []byte) (more bool, err error) {
-	last := m.table.RowKey(m.it.Key(), len(tuple))
-	if !m.it.Next() || !bytes.HasPrefix(m.it.Key(), tuple) {
+	if m.exists {
+		last := m.table.RowKey(m.entry, len(tuple))
+		m.previous()
 		if err := m.it.Err(); err != nil {
 			return false, err
 		}
-		return m.row(last)
+		if !bytes.HasPrefix(m.entry, tuple) {
+			return m.row(last)
+		}
 	}
+	more = true // if all are deleted
 	err = store.Each(m.ctx, m.g, store.WithPrefix(tuple), func(it store.Iterator) (_ bool, err error) {
 		more, err = m.row(m.table.RowKey(it.Key(), len(tuple)))
 		return more, err

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	matchedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1"
 	mf "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1/matchedv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -283,4 +284,47 @@ func TestMatchInMemorySeesOneState(t *testing.T) {
 	}
 	stop.Store(true)
 	wg.Wait()
+}
+
+// Each batch gives a row of each table the next number, so a later Peek never returns a lower one.
+func TestPeekSeesWholeBatchesAcrossTables(t *testing.T) {
+	log := newLog()
+	b := fold.NewBuilder(log, openStore(t, backends[0], t.TempDir()), fold.Options{Logger: quiet})
+	rules, err1 := mf.RegisterRule(b, fold.Resident())
+	routes, err2 := ft.RegisterRoute(b, fold.Resident())
+	f, err3 := b.Start(bounded(t))
+	if err := errors.Join(err1, err2, err3); err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = f.Close() }()
+	tb := &tables{f: f}
+	tb.caughtUp(t, log)
+	var hosts []string
+	for i := range 500 {
+		hosts = append(hosts, fmt.Sprint("h", i))
+	}
+	var stop atomic.Bool
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer stop.Store(true)
+	wg.Go(func() {
+		for !stop.Load() {
+			before, _ := routes.Peek(routeKey("in", "0"))
+			rule, _ := rules.Peek(mf.RuleKey{ID: 1})
+			after, _ := routes.Peek(routeKey("in", "0"))
+			if n := len(rule.GetTenant()); n < amount(before) || amount(after) < n {
+				t.Errorf("rows of the batches %d, %d and %d", amount(before), n, amount(after))
+				return
+			}
+		}
+	})
+	for n := range 30 {
+		batch := fold.NewBatch(log)
+		mf.NewRuleWriter(log).PutIn(batch, &matchedv1.Rule{Id: 1, Tenant: strings.Repeat("t", n), Hosts: hosts})
+		ft.NewRouteWriter(log).PutIn(batch, route("in", "0", fmt.Sprint(n)))
+		if err := batch.Commit(bounded(t)); err != nil {
+			t.Fatal(err)
+		}
+		tb.caughtUp(t, log)
+	}
 }

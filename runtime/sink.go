@@ -26,7 +26,6 @@ type tableSink struct {
 	log      *slog.Logger
 	timers   *follower.Watchdog
 	hydrated atomic.Bool
-	gate     resident.Gate
 
 	commits  sync.Mutex // held from BeginCommit to EndCommit
 	rejected rejectedKeys
@@ -43,7 +42,7 @@ func newTableSink(tables []*table, s store.Store, ev Events) *tableSink {
 		first := t.Schema.Pattern[0].Literal
 		k.byToken[first] = append(k.byToken[first], t)
 		t.owns = func(key string) bool { return k.table(key) == t }
-		t.gate = &k.gate
+		t.gate = new(resident.Gate)
 	}
 	if len(tables) == 1 {
 		k.only = tables[0]
@@ -180,18 +179,21 @@ func (k *tableSink) Publish(batches []*follower.Batch) {
 
 // publishResidents updates the resident tables, all at once if the updates include an atomic batch.
 func (k *tableSink) publishResidents(batches []*follower.Batch) {
-	publish := func(held bool) {
-		for _, t := range k.tables {
-			t.publishResidents(batches, held)
+	whole := slices.ContainsFunc(batches, func(b *follower.Batch) bool {
+		return slices.ContainsFunc(b.Updates, func(u kv.Update) bool { return u.BatchSeq != 0 })
+	})
+	var parts []resident.Part
+	for _, t := range k.tables {
+		hasEvents := func(b *follower.Batch) bool { return len(t.partOf(b).events) > 0 }
+		if whole && t.residents != nil && slices.ContainsFunc(batches, hasEvents) {
+			parts = append(parts, resident.Part{Gate: t.gate, Change: func() { t.publishResidents(batches, true) }})
+		} else {
+			t.publishResidents(batches, false)
 		}
 	}
-	for _, b := range batches {
-		if slices.ContainsFunc(b.Updates, func(u kv.Update) bool { return u.BatchSeq != 0 }) {
-			k.gate.Change(func() { publish(true) })
-			return
-		}
+	if len(parts) > 0 {
+		resident.ChangeAll(parts)
 	}
-	publish(false)
 }
 
 // stop ends every Watch with err.

@@ -33,7 +33,7 @@ type table struct {
 
 	residents *resident.Map   // nil unless Resident
 	matches   *index.Resident // nil unless Resident with an index that finds the longest match
-	gate      *resident.Gate  // of all the fold's tables
+	gate      *resident.Gate  // of residents and matches
 	seed      maphash.Seed
 	store     store.Store        // set before ready
 	served    *projection.Served // what reads see of it, in a projection

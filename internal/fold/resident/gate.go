@@ -16,11 +16,45 @@ type Gate struct {
 
 // Change calls f, which changes Maps. It is for one goroutine at a time.
 func (g *Gate) Change(f func()) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.changes.Add(1)
-	defer g.changes.Add(1)
+	g.begin()
+	defer g.end()
 	f()
+}
+
+func (g *Gate) begin() {
+	g.mu.Lock()
+	g.changes.Add(1)
+}
+
+func (g *Gate) end() {
+	g.changes.Add(1)
+	g.mu.Unlock()
+}
+
+// Part is the part of a change that is behind one gate.
+type Part struct {
+	Gate   *Gate
+	Change func()
+}
+
+// ChangeAll makes changes behind different gates appear as one: a reader that has seen one part sees the others too. The parts run
+// concurrently, so that a reader waits only for the one behind its gate.
+func ChangeAll(parts []Part) {
+	if len(parts) == 1 {
+		parts[0].Gate.Change(parts[0].Change)
+		return
+	}
+	for _, p := range parts {
+		p.Gate.begin()
+	}
+	var wg sync.WaitGroup
+	for _, p := range parts {
+		wg.Go(func() {
+			defer p.Gate.end()
+			p.Change()
+		})
+	}
+	wg.Wait()
 }
 
 // Pass waits for a change in progress. It is enough before a single Find: once that has seen a part of a change, later ones

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/runtime/fleet"
 )
 
@@ -21,6 +22,11 @@ func (db *DB[T]) join(ctx context.Context) error {
 	c := db.cfg
 	if c.member == nil || db.nc == nil {
 		return nil
+	}
+	if db.Status().Resumed { // the attempt goes on in the background
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, natsdial.Grace)
+		defer cancel()
 	}
 	js, err := jetStream(db.nc, c.Domain)
 	if c.member.Logger = c.Logger; err == nil {

@@ -85,6 +85,7 @@ func (f *serverFlags) options(env func(string) string) (natskv.ConnectOptions, e
 // dial connects. The caller must shut the connection down, even after an error.
 func (f *serverFlags) dial(ctx context.Context, env func(string) string) (*natskv.Conn, jetstream.JetStream, error) {
 	o, err := f.options(env)
+	o.Hooks.Error = func(error) {} // the operation that fails reports it
 	conn := natskv.NewConn(o)
 	if err != nil {
 		return conn, nil, err

@@ -17,6 +17,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/sys/buildinfo"
@@ -115,6 +116,9 @@ func Join(ctx context.Context, js jetstream.JetStream, bucket string, f *fold.Fo
 		defer close(left)
 		n.run(running, sync.OnceFunc(func() { close(tried) }))
 	}()
+	if f.Status().Resumed && natsdial.Status(js.Conn()) == nats.CONNECTING { // the attempt would wait for the dial
+		return nil
+	}
 	select {
 	case <-tried:
 	case <-ctx.Done():

@@ -14,7 +14,6 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/natsdial"
-	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
@@ -50,6 +49,7 @@ type ConnectOptions struct {
 	// Domain is the JetStream domain; "" is the server's own.
 	Domain string
 	// Background makes Connect succeed even if no server is reachable, and retry indefinitely in the background.
+	// Connect then returns within 250 ms.
 	Background bool
 	// Timeout is how long Connect keeps trying servers that do not answer; default 30 s. Each gets 2 s at first.
 	Timeout time.Duration
@@ -58,7 +58,8 @@ type ConnectOptions struct {
 	MaxSilence time.Duration
 	// Hooks are called on connection events.
 	Hooks ConnectHooks
-	// Extra holds additional nats.go options, such as a custom dialer.
+	// Extra holds additional nats.go options, such as a custom dialer. They override the defaults, and their handlers
+	// run in addition to Hooks.
 	Extra []nats.Option
 }
 
@@ -82,7 +83,7 @@ func (o ConnectOptions) Validate() error {
 type ConnectHooks struct {
 	Disconnected func(err error) // err is nil after a deliberate disconnect
 	Reconnected  func()
-	Error        func(err error)
+	Error        func(err error) // without it or a nats.ErrorHandler, errors go to slog.Default()
 }
 
 // Conn is a NATS connection that can be connected again after Shutdown. It is safe for concurrent use.
@@ -131,7 +132,7 @@ func (c *Conn) Connect(ctx context.Context) error {
 		return fmt.Errorf("connect: %w", ctx.Err())
 	}
 	defer func() { c.dial <- struct{}{} }()
-	if s := c.active.Load(); s != nil && !s.nc.IsClosed() {
+	if s := c.active.Load(); s != nil && natsdial.Status(s.nc) != nats.CLOSED {
 		return nil
 	}
 	if c.borrowed != nil {
@@ -149,7 +150,7 @@ func (c *Conn) Connect(ctx context.Context) error {
 }
 
 func (c *Conn) attach(nc *nats.Conn) error {
-	if nc == nil || nc.IsClosed() {
+	if nc == nil || nc == c.borrowed && natsdial.Status(nc) == nats.CLOSED {
 		return fmt.Errorf("connect: the connection is closed: %w", ErrNotConnected)
 	}
 	var js jetstream.JetStream
@@ -178,8 +179,13 @@ func (o ConnectOptions) connect(ctx context.Context) (*nats.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	timeout := cmp.Or(o.Timeout, 30*time.Second)
-	options = append(options, nats.Timeout(timeout), natsdial.Option(0, o.MaxSilence))
+	timeout := cmp.Or(o.Timeout, defaultConnectTimeout)
+	options = append(options, o.Hooks.install, o.defaultTimes())
+	// A deadline that is near shortens the wait for a server, so that the start can still use it.
+	grace := natsdial.Grace
+	if deadline, ok := ctx.Deadline(); ok {
+		grace = min(grace, time.Until(deadline)/4)
+	}
 	type dialed struct {
 		nc  *nats.Conn
 		err error
@@ -187,9 +193,9 @@ func (o ConnectOptions) connect(ctx context.Context) (*nats.Conn, error) {
 	done := make(chan dialed)
 	go func() {
 		began := time.Now()
-		nc, err := nats.Connect(servers, options...)
+		nc, err := natsdial.Connect(servers, grace, options...)
 		for (os.IsTimeout(err) || errors.Is(err, os.ErrDeadlineExceeded)) && time.Since(began) < timeout && backoff.Sleep(ctx, reconnectDelay(0)) == nil {
-			nc, err = nats.Connect(servers, options...)
+			nc, err = natsdial.Connect(servers, grace, options...)
 		}
 		select {
 		case done <- dialed{nc, err}:
@@ -234,19 +240,7 @@ func (o ConnectOptions) natsOptions() (servers string, options []nats.Option, er
 		nats.Name(name),
 		nats.MaxReconnects(-1),
 		nats.IgnoreAuthErrorAbort(), // a refused login may work again, as when credentials are rotated
-		nats.CustomReconnectDelay(reconnectDelay),
-		nats.DisconnectErrHandler(func(_ *nats.Conn, err error) { call(o.Hooks.Disconnected, err) }),
-		nats.ReconnectHandler(func(*nats.Conn) {
-			if o.Hooks.Reconnected != nil {
-				o.Hooks.Reconnected()
-			}
-		}),
-		nats.ErrorHandler(func(nc *nats.Conn, _ *nats.Subscription, err error) {
-			if natsperm.DeniesReplies(nc, err) { // only a reconnect subscribes again, and the permission may be back by then
-				time.AfterFunc(resendEvery, func() { _ = nc.ForceReconnect() }) // fails only on a closed connection
-			}
-			call(o.Hooks.Error, err)
-		}),
+		unsetTimes,
 	}
 	if o.Background {
 		options = append(options, nats.RetryOnFailedConnect(true))
@@ -283,12 +277,6 @@ func (o ConnectOptions) natsOptions() (servers string, options []nats.Option, er
 		options = append(options, fromURL)
 	}
 	return servers, options, nil
-}
-
-func call(hook func(error), err error) {
-	if hook != nil {
-		hook(err)
-	}
 }
 
 // reconnectDelay backs off from 50 ms to 5 s, with jitter so that nodes don't all reconnect at once.

@@ -1,6 +1,7 @@
-// Package natsdial makes a NATS connection leave a server that has stopped answering.
+// Package natsdial makes a NATS connection start without waiting for the network, survive a server's -ERR, and leave a
+// server that has stopped answering.
 //
-// Short ping limits in nats.go are not enough. A pong waits behind the data of a large pull, so they would cut a slow
+// Short ping limits in nats.go are not enough for that. A pong waits behind the data of a large pull, so they would cut a slow
 // connection that works, and they are not checked while a write to a hung server blocks. This package counts any
 // received byte as a sign of life.
 package natsdial
@@ -42,14 +43,14 @@ func Option(greeting, silence time.Duration) nats.Option {
 		case o.PingInterval <= 0: // without pings a healthy server is silent too
 			return nil
 		case o.PingInterval == nats.DefaultPingInterval:
-			o.PingInterval, o.MaxPingsOut = d.silence/3, maxPingsOut
+			o.PingInterval = d.silence / 3
+			if o.MaxPingsOut == nats.DefaultMaxPingOut {
+				o.MaxPingsOut = maxPingsOut
+			}
 		default:
 			d.silence = max(d.silence, 3*o.PingInterval)
 		}
-		d.tcp = *cmp.Or(o.Dialer, &net.Dialer{Timeout: o.Timeout})
-		if o.AllowMultipathTCP != nil {
-			d.tcp.SetMultipathTCP(*o.AllowMultipathTCP)
-		}
+		d.tcp = *tcpDialer(o)
 		o.CustomDialer = d
 		return nil
 	}
@@ -63,10 +64,7 @@ type dialer struct {
 }
 
 // SkipTLSHandshake forwards the optional method of nats.CustomDialer.
-func (d *dialer) SkipTLSHandshake() bool {
-	s, ok := d.custom.(interface{ SkipTLSHandshake() bool })
-	return ok && s.SkipTLSHandshake()
-}
+func (d *dialer) SkipTLSHandshake() bool { return skipsTLS(d.custom) }
 
 func (d *dialer) Dial(network, address string) (net.Conn, error) {
 	limit, maxUpload := d.greeting, shortUpload

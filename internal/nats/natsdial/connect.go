@@ -1,0 +1,142 @@
+package natsdial
+
+import (
+	"cmp"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nats-io/nats.go"
+)
+
+// Connect is nats.Connect for a connection that survives a server's -ERR. With nats.RetryOnFailedConnect it waits at most
+// grace for a server.
+func Connect(servers string, grace time.Duration, options ...nats.Option) (*nats.Conn, error) {
+	l := &link{created: make(chan struct{})}
+	nc, err := nats.Connect(servers, append(options[:len(options):len(options)], l.install)...)
+	if err != nil {
+		return nil, err
+	}
+	l.nc.Store(nc)
+	close(l.created)
+	if l.first != nil {
+		l.first.wait(grace)
+	}
+	return nc, nil
+}
+
+// Status is nc.Status, but returns nats.CONNECTING if that blocks. Nearly every method of nc blocks while nats.go dials.
+func Status(nc *nats.Conn) nats.Status {
+	status := make(chan nats.Status, 1)
+	go func() { status <- nc.Status() }()
+	for range 20 { // in steps, so that a pause of the process does not use up the wait
+		select {
+		case s := <-status:
+			return s
+		case <-time.After(time.Millisecond):
+		}
+	}
+	return nats.CONNECTING
+}
+
+// link is the dialer of one nats.Conn.
+type link struct {
+	inner   nats.CustomDialer
+	nc      atomic.Pointer[nats.Conn]
+	created chan struct{} // closed when nc is set
+	first   *firstRound   // nil if nats.Connect dials
+
+	handling sync.Mutex // keeps this package and nats.go from calling an error handler at the same time
+	dropped  time.Time  // when a server last closed the socket after an -ERR; used by the read loop
+}
+
+// install is the last option of the connection.
+func (l *link) install(o *nats.Options) error {
+	if o.InProcessServer != nil {
+		return nil
+	}
+	if l.inner = o.CustomDialer; l.inner == nil {
+		l.inner = tcpDialer(o)
+	}
+	o.CustomDialer = l
+	if handle := o.AsyncErrorCB; handle != nil {
+		o.AsyncErrorCB = func(nc *nats.Conn, sub *nats.Subscription, err error) {
+			l.handling.Lock()
+			defer l.handling.Unlock()
+			handle(nc, sub, err)
+		}
+	}
+	if o.RetryOnFailedConnect && o.MaxReconnect != 0 { // with 0, nats.go never dials in the background
+		l.first = newFirstRound(l, o)
+	}
+	return nil
+}
+
+// tcpDialer returns the dialer that nats.go uses unless there is a custom one.
+func tcpDialer(o *nats.Options) *net.Dialer {
+	tcp := *cmp.Or(o.Dialer, &net.Dialer{Timeout: o.Timeout})
+	if o.AllowMultipathTCP != nil {
+		tcp.SetMultipathTCP(*o.AllowMultipathTCP)
+	}
+	return &tcp
+}
+
+func skipsTLS(d nats.CustomDialer) bool {
+	s, ok := d.(interface{ SkipTLSHandshake() bool })
+	return ok && s.SkipTLSHandshake()
+}
+
+// SkipTLSHandshake forwards the optional method of nats.CustomDialer.
+func (l *link) SkipTLSHandshake() bool { return skipsTLS(l.inner) }
+
+func (l *link) Dial(network, address string) (net.Conn, error) {
+	dial := l.inner.Dial
+	if l.first.running() {
+		dial = l.first.dial
+	}
+	c, err := dial(network, address)
+	if err != nil {
+		return nil, err
+	}
+	return &socket{Conn: c, link: l}, nil
+}
+
+// socket installs an errFilter when its handshake is over.
+type socket struct {
+	net.Conn
+	link     *link
+	shaken   bool // the handshake is over, so only the read loop reads
+	filtered bool
+}
+
+// SetDeadline notes the end of the handshake, at which nats.go clears the deadline. It holds the connection's mutex then,
+// so the read loop has not begun.
+func (s *socket) SetDeadline(t time.Time) error {
+	if t.IsZero() && !s.shaken {
+		s.shaken = true
+		s.filter()
+		if s.link.first.running() {
+			s.link.nc.Load().Reconnects = 0 // nats.go has counted this attempt as one
+		}
+	}
+	return s.Conn.SetDeadline(t)
+}
+
+func (s *socket) Read(p []byte) (int, error) {
+	if s.shaken && s.link.first.running() { // the read loop runs only after a handshake that succeeded
+		s.link.first.end()
+	}
+	n, err := s.Conn.Read(p)
+	if s.shaken && !s.filtered { // nats.Connect had not returned the connection at the end of the handshake
+		s.filter()
+	}
+	return n, err
+}
+
+func (s *socket) filter() {
+	if nc := s.link.nc.Load(); nc != nil {
+		s.filtered = true
+		filterErrors(nc, s)
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -50,11 +51,13 @@ type buffer struct {
 	record record
 }
 
-func (f *file) read(dst []byte, off int64) error {
-	if f.mapped.read(dst, off) {
+// read fills dst from off. Reads share now, since the clock is slow; one that may have waited updates it.
+func (f *file) read(dst []byte, off int64, now *time.Duration) error {
+	if f.mapped.read(dst, off, *now) {
 		return nil
 	}
 	_, err := f.ReadAt(dst, off)
+	*now = f.mapped.now()
 	return err
 }
 
@@ -64,13 +67,13 @@ func (f *file) bucketOf(hash uint64) int64 {
 }
 
 // find reads a key's bucket and record into b. It returns the slot's offset in the bucket, or -1 if the key is absent.
-func (f *file) find(b *buffer, key []byte, hash uint64) (int, error) {
+func (f *file) find(b *buffer, key []byte, hash uint64, now time.Duration) (int, error) {
 	i := f.bucketOf(hash)
 	sum := f.sums[i].Load()
 	if sum == closed {
 		return -1, errClosed
 	}
-	if err := f.read(b.bucket[:], f.table+i*bucketBytes); err != nil || sum != bucketSum(b.bucket[:]) {
+	if err := f.read(b.bucket[:], f.table+i*bucketBytes, &now); err != nil || sum != bucketSum(b.bucket[:]) {
 		if f.sums[i].Load() != sum {
 			return -1, errClosed // it was written meanwhile
 		}
@@ -82,7 +85,7 @@ func (f *file) find(b *buffer, key []byte, hash uint64) (int, error) {
 			continue
 		}
 		b.record = slices.Grow(b.record[:0], s.size())[:s.size()]
-		if err := f.read(b.record, s.offset()); err != nil || le.Uint64(b.record) != b.record.checksum(f.seed, s.offset()) {
+		if err := f.read(b.record, s.offset(), &now); err != nil || le.Uint64(b.record) != b.record.checksum(f.seed, s.offset()) {
 			return -1, errors.Join(errDamaged, err)
 		}
 		if bytes.Equal(b.record.key(), key) {
@@ -144,7 +147,7 @@ func (f *file) link(records []byte, off int64) error {
 
 func (f *file) linkOne(b *buffer, r record, off int64) error {
 	hash := xxhash.Sum64(r.key())
-	at, err := f.find(b, r.key(), hash)
+	at, err := f.find(b, r.key(), hash, f.mapped.now())
 	switch {
 	case err == errClosed:
 		f.rows++ // perhaps; counting it brings the next build nearer
@@ -217,11 +220,11 @@ func (f *file) unseal(commit []byte) bool {
 	}
 	f.end = info.Size()
 	tail := make([]byte, sealBytes)
-	if f.read(tail, f.end-sealBytes) != nil || le.Uint64(tail) > uint64(f.end/bucketBytes) {
+	if _, err := f.ReadAt(tail, f.end-sealBytes); err != nil || le.Uint64(tail) > uint64(f.end/bucketBytes) {
 		return false
 	}
 	seal := make([]byte, 8*le.Uint64(tail)+sealBytes)
-	if f.read(seal, f.end-int64(len(seal))) != nil {
+	if _, err := f.ReadAt(seal, f.end-int64(len(seal))); err != nil {
 		return false
 	}
 	sums, tail := seal[:len(seal)-sealBytes], seal[len(seal)-sealBytes:]

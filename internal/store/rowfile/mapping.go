@@ -51,13 +51,20 @@ func (m *mapping) group(i int64) []byte {
 	return m.mem[i*groupPages<<m.pageBits:][:groupPages<<m.pageBits]
 }
 
+// now returns the time to pass to read. m may be nil.
+func (m *mapping) now() time.Duration {
+	if m == nil {
+		return 0
+	}
+	return time.Since(m.began)
+}
+
 // read fills dst from off, or returns false if the file must be read instead. m may be nil.
-func (m *mapping) read(dst []byte, off int64) bool {
+func (m *mapping) read(dst []byte, off int64, now time.Duration) bool {
 	end := off + int64(len(dst))
 	if m == nil || end > int64(len(m.mem)) {
 		return false
 	}
-	now := time.Since(m.began)
 	for page := off >> m.pageBits; page<<m.pageBits < end; page++ {
 		if !m.inMemory(page, now) {
 			return false

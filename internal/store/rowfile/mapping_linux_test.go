@@ -30,7 +30,7 @@ func TestOnlyPagesInMemoryAreReadFromTheMapping(t *testing.T) {
 		check := func(what string, off int64, want bool) {
 			t.Helper()
 			got := make([]byte, 2)
-			if ok := m.read(got, off); ok != want || ok && string(got) != "ab" {
+			if ok := m.read(got, off, m.now()); ok != want || ok && string(got) != "ab" {
 				t.Errorf("%s: got %q, %t", what, got, ok)
 			}
 		}

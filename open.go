@@ -48,6 +48,8 @@ type DB[T any] struct {
 // Otherwise Open waits for the first load, until ctx ends. It then fails if the
 // bucket does not exist, unless [CreateBucket] is given. ctx bounds only Open itself.
 //
+// A damaged store is set aside and loaded again, like a new one. If it may be the only copy, Open returns [ErrOnlyCopy].
+//
 // The node retries a failing hook or commit for as long as it fails, and goes on after the bucket has evicted updates
 // that it missed. The fold command reaches it through a private socket in dir.
 func Open[T any](ctx context.Context, nc *nats.Conn, dir string, schema runtime.Schema[T], opts ...Option) (*DB[T], error) {
@@ -83,7 +85,7 @@ func (db *DB[T]) open(ctx context.Context, dir string, opts []Option) (err error
 	if err != nil {
 		return err
 	}
-	db.Node, err = startNode(ctx, dir, c, missingBucket, func(store runtime.Store) (*runtime.Fold, error) {
+	db.Node, err = db.reloader(dir, c, onNATS).startNode(ctx, missingBucket, func(store runtime.Store) (*runtime.Fold, error) {
 		b := runtime.NewBuilder(db.bucket, store, c.Options)
 		db.binder = runtime.NewBinder(b, c.tables)
 		db.Tables = db.schema.Bind(db.binder)

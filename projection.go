@@ -32,7 +32,7 @@ func OpenProjection[S, Tx, R any, P interface{ Base() *runtime.Fold }](
 		err = errors.New("options CreateBucket, Also, Artifacts and Join are for buckets")
 	}
 	if err == nil {
-		p.Node, err = startNode(ctx, dir, c, func(error) error { return nil }, func(store runtime.Store) (_ *runtime.Fold, err error) {
+		p.Node, err = streamReloader(dir, c, stream).startNode(ctx, func(error) error { return nil }, func(store runtime.Store) (_ *runtime.Fold, err error) {
 			o := runtime.ProjectionOptions{Options: c.Options, Version: c.Version, Tables: c.tables}
 			if p.Tables, err = project(ctx, stream, store, apply, o); err != nil {
 				return nil, err

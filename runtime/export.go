@@ -18,11 +18,13 @@ import (
 // Export writes what is committed. A hook or callback that calls Export holds up that commit, so use another goroutine.
 // Commits, a first Count and a Watch WithOld wait while the store writes its files, but not while those are hashed.
 func (f *Fold) Export(ctx context.Context, dir string) (artifact.Manifest, error) {
-	return export(ctx, f.follower, dir, func(p *artifact.Pending) error {
+	m, err := export(ctx, f.follower, dir, func(p *artifact.Pending) error {
 		f.sink.commits.Lock()
 		defer f.sink.commits.Unlock()
 		return p.Checkpoint(ctx, f.store)
 	})
+	f.noteDamage(err)
+	return m, err
 }
 
 func export(ctx context.Context, f *follower.Follower, dir string, checkpoint func(*artifact.Pending) error) (m artifact.Manifest, err error) {

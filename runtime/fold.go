@@ -61,6 +61,7 @@ func (f *Fold) begin(cfg follower.Config) {
 }
 
 func (f *Fold) stopped(cursor Cursor, err error) {
+	f.noteDamage(err)
 	f.stop(&StoppedError{Cursor: cursor, Err: err})
 	f.sink.stop(context.Cause(f.running))
 	if err != nil {

@@ -14,6 +14,8 @@ type NotReadyReason string
 const (
 	// NotReadyStopped means that the fold has stopped or is closing.
 	NotReadyStopped NotReadyReason = "stopped"
+	// NotReadyDamaged means that a part of the store can't be read; see StoreStatus.Damage.
+	NotReadyDamaged NotReadyReason = "damaged"
 	// NotReadyStuck means that a call has run for longer than Options.StuckAfter.
 	NotReadyStuck NotReadyReason = "stuck"
 	// NotReadyFailing means that the hooks or the commit of the current batch have failed and are being retried.
@@ -44,6 +46,8 @@ func (s Status) Ready() error {
 	switch {
 	case s.State == StateStopped || s.State == StateStopping:
 		return &NotReadyError{Reason: NotReadyStopped, Detail: firstLine(cmp.Or(s.Error, s.progress()))}
+	case s.Store.Damage != "":
+		return &NotReadyError{Reason: NotReadyDamaged, Detail: s.Store.Damage}
 	case s.Stuck != nil:
 		reason = NotReadyStuck
 	case s.Failures > 0:

@@ -129,6 +129,8 @@ type StoreStatus struct {
 	// FreeBytes and TotalBytes describe the file system. TotalBytes is 0 if they are unknown.
 	FreeBytes  uint64 `json:"free_bytes"`
 	TotalBytes uint64 `json:"total_bytes"`
+	// Damage is the first damage that was found in the store since it was opened. The fold is then not ready.
+	Damage string `json:"damage,omitempty"`
 }
 
 // Status returns the fold's current state. It does not contact the server.
@@ -159,6 +161,7 @@ func (f *Fold) Status() Status {
 	s.Starting, s.CatchingUp = v.Starting, v.CatchingUp
 	s.Settled, s.Unconfirmed = v.Settled, v.Unconfirmed
 	s.Store.FreeBytes, s.Store.TotalBytes = free, total
+	s.Store.Damage = f.damageText()
 	s.BehindSince, s.WatchUp = v.BehindSince, v.Phase == machine.PhaseWatching
 	if c := timers.Busy(); c.Kind != "" {
 		s.Busy = &Stuck{Part: StuckPart(c.Kind), Table: c.Table, Since: c.Since}

@@ -34,7 +34,7 @@ var alertTexts = map[string]string{
 	"FoldStopped": "stopped", "FoldHookStuck": "stuck in a call", "FoldFlushFailing": "commits fail", "FoldWatchDown": "gets no updates",
 	"FoldBehind": "over a minute behind", "FoldMassDelete": "mass delete", "FoldMassChange": "mass change", "FoldRejected": "rejected keys",
 	"FoldUnmatched": "keys of no table", "FoldDiskLow": "disk low", "FoldUnconfirmed": "unconfirmed rows", "FoldAuditPending": "audit pending",
-	"FoldNotInFleet": "not in the roster",
+	"FoldNotInFleet": "not in the roster", "FoldStoreDamaged": "store damaged",
 }
 
 // causesOf returns at least one cause, the most urgent one first.
@@ -45,7 +45,7 @@ func causesOf(n fleet.Node) (causes []cause) {
 	for _, p := range n.Problems {
 		alert, detail, _ := strings.Cut(p, ":")
 		c := cause{troubled, cmp.Or(alertTexts[alert], alert) + strings.TrimSuffix(":"+detail, ":"), alert}
-		if slices.Contains([]string{"FoldStopped", "FoldHookStuck", "FoldFlushFailing", "FoldWatchDown"}, alert) {
+		if slices.Contains([]string{"FoldStopped", "FoldHookStuck", "FoldFlushFailing", "FoldWatchDown", "FoldStoreDamaged"}, alert) {
 			c.health = unready
 		}
 		if alert == "FoldNotInFleet" && n.Duplicate {

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/typedfold/fold/internal/store/damage"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -73,7 +74,7 @@ func (p *Pending) Checkpoint(ctx context.Context, s store.Store) error {
 	return p.failed(err)
 }
 
-// Finish verifies the checkpoint's cursor, hashes its files, and renames it to the destination. On
+// Finish verifies the checkpoint's cursor and rows, hashes its files, and renames it to the destination. On
 // error, no artifact is created.
 func (p *Pending) Finish(ctx context.Context) (Manifest, error) {
 	m, err := p.finish(ctx)
@@ -106,6 +107,9 @@ func (p *Pending) finish(ctx context.Context) (Manifest, error) {
 	if m.Cursor != p.cursor {
 		return m, invalid(s.dest, "the copy opens at cursor %v, the store is at %v", m.Cursor, p.cursor)
 	}
+	if err := scanExport(ctx, p.kind, filepath.Join(s.new(), DataName)); err != nil {
+		return m, err
+	}
 	if m.Created = p.created; m.Created.IsZero() {
 		m.Created = time.Now()
 	}
@@ -126,6 +130,15 @@ func (p *Pending) finish(ctx context.Context) (Manifest, error) {
 		return m, err
 	}
 	return m, s.publish(s.new())
+}
+
+// scanExport reads all of the exported store in dir. The hash of a file would cover its damage, and pass it on as valid.
+func scanExport(ctx context.Context, k store.Kind, dir string) error {
+	s, err := k.Open(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(damage.Scan(ctx, s), s.Close())
 }
 
 // inspectExport opens the exported store in dir and returns its metadata.

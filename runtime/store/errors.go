@@ -11,7 +11,7 @@ var (
 		"give each fold its own directory; fold status shows the fold that has this one open")
 	// ErrCorrupt means that files are damaged or missing in a way that no crash explains.
 	ErrCorrupt = withHint("store corrupt",
-		"check the disk; then import an artifact, or start with an empty directory, which loses the values that the bucket has evicted")
+		"check the disk; then restart a node of fold.Open, which loads its rows again; otherwise import an artifact, or start with an empty directory, which loses the values that the bucket has evicted")
 	// ErrFormat means that the files are in a format that this build does not read.
 	ErrFormat = withHint("store format not supported",
 		"check the path; open the store with the build that wrote it, or start with an empty directory")

@@ -74,6 +74,9 @@ func (e *exporter) role() role {
 	if !s.Resumed && !s.Hydrated || s.Applied == 0 || s.Failures > 0 || s.Error != "" || s.State == fold.StateRepairing || s.State == fold.StateStuck {
 		return role{}
 	}
+	if s.Store.Damage != "" {
+		return role{}
+	}
 	log, logErr := store.LogOf(e.local)
 	pending, pendingErr := store.PendingAuditOf(e.local)
 	mirror, mirrorErr := store.Meta(e.local, store.MetaMirror)

@@ -1,8 +1,15 @@
 package pebblestore
 
 import (
+	"errors"
 	"fmt"
+	"io"
+	"strings"
 
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/typedfold/fold/internal/store/damage"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -28,4 +35,66 @@ func (e *DamageError) Unwrap() error { return store.ErrCorrupt }
 // Hint returns advice for the operator.
 func (e *DamageError) Hint() string {
 	return "check the disk; then restore an artifact, or start with an empty directory: the fold fills it from the bucket, except for values that the bucket has evicted"
+}
+
+// damageSource is embedded in Store under a name that is not exported.
+type damageSource = damage.Source
+
+// reportDamage logs the first damage, and leaves a mark for the next start. That may not read the same block for a long time.
+func (s *Store) reportDamage(found error) {
+	s.opts.Logger.Error("the store is damaged", "component", Backend, "store", s.dir, "err", found.Error())
+	if s.opts.ReadOnly {
+		return
+	}
+	if err := s.writeMark(found); err != nil {
+		s.opts.Logger.Error("the damage can't be recorded for the next start", "component", Backend, "store", s.dir, "err", err.Error())
+	}
+}
+
+func (s *Store) writeMark(found error) error {
+	fsys := privateFS{s.opts.FS}
+	f, err := fsys.Create(fsys.PathJoin(s.path, damage.MarkName), vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+	_, _ = fmt.Fprintln(f, found) // on a full disk, an empty mark works too
+	if err := errors.Join(f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	dir, err := fsys.OpenDir(s.path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(dir.Sync(), dir.Close())
+}
+
+// tableFS reports an sstable that was cut while it was open as corrupt. Pebble would return a plain EOF.
+type tableFS struct{ vfs.FS }
+
+func (f tableFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	file, err := f.FS.Open(name, opts...)
+	if err != nil || !strings.HasSuffix(name, ".sst") {
+		return file, err
+	}
+	return tableFile{file}, nil
+}
+
+// Unwrap returns the underlying file system.
+func (f tableFS) Unwrap() vfs.FS { return f.FS }
+
+type tableFile struct{ vfs.File }
+
+func (f tableFile) ReadAt(b []byte, offset int64) (int, error) {
+	n, err := f.File.ReadAt(b, offset)
+	if n < len(b) && errors.Is(err, io.EOF) {
+		err = fmt.Errorf("%w: the table ends before offset %d", pebble.ErrCorruption, offset+int64(len(b)))
+	}
+	return n, err
+}
+
+// isOptionsDamage reports whether Pebble refused the OPTIONS file, which has no checksum. The manifest has one, and Pebble
+// has accepted its comparer by then. These errors have no sentinel, so tests pin their text.
+func isOptionsDamage(err error) bool {
+	return strings.HasPrefix(err.Error(), "pebble: comparer name from file") || strings.HasPrefix(err.Error(), "pebble: merger name from file") ||
+		errors.As(err, new(pebble.ErrMissingWALRecoveryDir))
 }

@@ -13,13 +13,17 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/typedfold/fold/internal/store/damage"
 	"github.com/typedfold/fold/runtime/store"
 )
 
 // logger adapts slog to pebble.Logger. Pebble expects Fatalf to exit the process; this one poisons
 // the store and exits only the goroutine.
 type logger struct {
-	slog *slog.Logger
+	slog   *slog.Logger
+	damage *damage.Flag
+	// lastBackground is when an error of a flush or a compaction was last logged.
+	lastBackground atomic.Pointer[time.Time]
 	// opening makes a failed flush fail Open. Pebble would retry it forever in a tight loop.
 	opening atomic.Bool
 	// closing ends the waits of patientFS.
@@ -47,6 +51,20 @@ func (l *logger) Infof(format string, args ...any) { l.write(slog.LevelDebug, fo
 
 // Errorf logs a non-fatal Pebble error.
 func (l *logger) Errorf(format string, args ...any) { l.write(slog.LevelError, format, args) }
+
+// backgroundPause is the least time between two lines about failed flushes and compactions, which Pebble retries at once.
+const backgroundPause = 10 * time.Second
+
+// background records and logs the error of a flush or a compaction.
+func (l *logger) background(err error) {
+	if pebble.IsCorruptionError(err) {
+		l.damage.Set(fmt.Errorf("%w: %w", store.ErrCorrupt, err))
+	}
+	last, now := l.lastBackground.Load(), time.Now()
+	if (last == nil || now.Sub(*last) >= backgroundPause) && l.lastBackground.CompareAndSwap(last, &now) {
+		l.Errorf("background: %v", err)
+	}
+}
 
 // Fatalf poisons the store and ends the calling goroutine, with its deferred calls.
 func (l *logger) Fatalf(format string, args ...any) {
@@ -158,7 +176,7 @@ func (l *logger) events(user *pebble.EventListener) *pebble.EventListener {
 	var failing atomic.Pointer[time.Time] // when flushes began to fail, or nil
 	own := &pebble.EventListener{
 		BackgroundError: func(err error) {
-			l.Errorf("background: %v", err)
+			l.background(err)
 			if last := flushed.Load(); last == nil || !errors.Is(err, *last) {
 				return
 			}
@@ -173,7 +191,9 @@ func (l *logger) events(user *pebble.EventListener) *pebble.EventListener {
 				runtime.Goexit()
 			}
 		},
-		DataCorruption: func(i pebble.DataCorruptionInfo) { l.Errorf("corruption: %v", i) },
+		DataCorruption: func(i pebble.DataCorruptionInfo) {
+			l.damage.Set(fmt.Errorf("%w: %s: %w", store.ErrCorrupt, i.Path, i.Details))
+		},
 		DiskSlow: func(i pebble.DiskSlowInfo) {
 			l.slog.Warn("slow disk", "component", Backend, "path", i.Path, "operation", i.OpType.String(), "duration", i.Duration)
 		},

@@ -35,6 +35,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/typedfold/fold/internal/store/damage"
 	"github.com/typedfold/fold/internal/store/rowfile"
 	"github.com/typedfold/fold/internal/store/turns"
 	"github.com/typedfold/fold/runtime/kv"
@@ -82,6 +83,7 @@ type Store struct {
 	// filtersFit is set while the block cache has room for the filters of the last level.
 	filtersFit atomic.Bool
 	turnSource
+	damageSource
 
 	write  sync.Mutex // held while writing or closing
 	bulk   bulk
@@ -141,6 +143,8 @@ func (s *Store) open() (err error) {
 		}
 	}()
 	s.log = newLogger(s.opts.Logger, s.opts.flushFailTimeout)
+	s.log.damage = damage.NewFlag(s.reportDamage)
+	s.damageSource = damage.NewSource(s.log.damage)
 	events, compactions := s.log.events(s.opts.Events), newScheduler(&s.hydrating)
 	if err := s.prepareDisk(events.DiskSlow); err != nil {
 		return err
@@ -155,7 +159,7 @@ func (s *Store) open() (err error) {
 	if err := checkManifest(s.fs, s.path); err != nil {
 		return err
 	}
-	p := s.opts.pebbleOptions(s.fs, compactions)
+	p := s.opts.pebbleOptions(tableFS{s.fs}, compactions)
 	p.ReadOnly = s.opts.ReadOnly
 	p.Lock, p.Logger, p.EventListener = s.lock, s.log, s.withSizeEvents(events)
 	if s.opts.Memory != nil {
@@ -320,6 +324,8 @@ func openError(dir string, err error) error {
 		return &DamageError{Path: dir, Offset: -1, Reason: "marker.format-version.* is missing"}
 	case errors.Is(err, pebble.ErrDBDoesNotExist):
 		return fmt.Errorf("%w: %w", os.ErrNotExist, err)
+	case isOptionsDamage(err):
+		return &DamageError{Path: dir, Offset: -1, Reason: "OPTIONS-* is damaged: " + err.Error()}
 	case isOtherFormat(err):
 		return fmt.Errorf("%w: this build reads up to %s: %w", store.ErrFormat, Format, err)
 	}

@@ -1,0 +1,68 @@
+// Package reload sets a damaged store aside so that its node loads the rows again, unless the store may be their only copy.
+//
+//	decide.go    the decision, as a pure function
+//	check.go     asks the log and the peers for its inputs
+//	origin.go    the file that records a store's log and cursor
+//	salvage.go   the same facts from the files of a store that does not open
+//	lost.go      damage with which a store still opens
+//	dir.go       moves the files
+package reload
+
+import "github.com/typedfold/fold/runtime/protocol"
+
+// Verdict says whether a damaged store may be replaced, or why not.
+type Verdict uint8
+
+// The verdicts. Only Reload lets the store be set aside.
+const (
+	NoAnswer Verdict = iota
+	Gone
+	UnknownOrigin
+	Replaced
+	Rewound
+	Evicted
+	Emptied
+	Reload
+)
+
+// Seen is what a node knows of its damaged store and of the log.
+type Seen struct {
+	// Answered is true if the server has said whether the log exists.
+	Answered, Exists bool
+	// OriginKnown is true if the store's log and cursor could be read. Identity compares them with the log.
+	OriginKnown bool
+	Identity    protocol.LogAnswer
+	// Permitted is true if an operator has allowed the node to adopt the changed log.
+	Permitted bool
+	// Mirror is true if the store keeps no row that the log has evicted.
+	Mirror bool
+	// Evicted is true if the log may have evicted current values, by its state now or by the store's cursor.
+	Evicted bool
+	// Artifact is true if a sound artifact has those values.
+	Artifact bool
+	// Emptied is true if the store has a cursor and the log has no message, as after a purge.
+	Emptied bool
+}
+
+// Decide returns Reload only if the rows that the store would keep can all be loaded again.
+func Decide(s Seen) Verdict {
+	switch {
+	case !s.Answered:
+		return NoAnswer
+	case !s.Exists:
+		return Gone
+	case !s.OriginKnown:
+		return UnknownOrigin
+	case s.Identity.Changed() && s.Permitted:
+		return Reload
+	case s.Identity == protocol.LogReplaced:
+		return Replaced
+	case s.Identity == protocol.LogRewound:
+		return Rewound
+	case s.Evicted && !s.Mirror && !s.Artifact:
+		return Evicted
+	case s.Emptied && !s.Evicted:
+		return Emptied
+	}
+	return Reload
+}

@@ -1,0 +1,178 @@
+package reload
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/typedfold/fold/internal/store/damage"
+	"github.com/typedfold/fold/internal/store/rowfile"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// asideName is the folder with the last damaged store. It is inside the store's directory, which may be a mount point.
+const asideName = "damaged-store"
+
+var (
+	// storeFile matches what is set aside. Any other file may be the user's.
+	storeFile = regexp.MustCompile(`^(\d{6,}\.(sst|log|blob)|(MANIFEST|OPTIONS)-\d+|marker\.format-version\..*|journal|empty|adopt-log\.json|` +
+		damage.MarkName + `)$`)
+	// manifestMarker is moved first. Without it, no build opens a part of the store.
+	manifestMarker = regexp.MustCompile(`^marker\.manifest\.`)
+)
+
+// Dir is the directory of a pebblestore.
+type Dir struct {
+	fs   vfs.FS
+	path string
+}
+
+// NewDir returns the directory at path. A nil fsys is the operating system's.
+func NewDir(fsys vfs.FS, path string) Dir {
+	d := Dir{cmp.Or(fsys, vfs.Default), path}
+	if abs, err := filepath.Abs(path); err == nil && d.onDisk() {
+		d.path = abs
+	}
+	return d
+}
+
+// Aside returns the path of the last store that was set aside.
+func (d Dir) Aside() string { return d.join(asideName) }
+
+// Damage returns the damage that an earlier process has found, or that opening the store would make worse, or nil.
+func (d Dir) Damage() error {
+	if text, err := d.read(damage.MarkName); err == nil {
+		detail := strings.TrimPrefix(strings.TrimSpace(string(text)), store.ErrCorrupt.Error()+": ")
+		return fmt.Errorf("%w: found in an earlier run: %s", store.ErrCorrupt, detail)
+	}
+	o, _ := d.readOrigin()
+	if o.Stage == stageMoving {
+		return fmt.Errorf("%w: an earlier run began to set it aside", store.ErrCorrupt)
+	}
+	return d.lostTables(o)
+}
+
+// ClearIfSound removes the mark of an earlier process if the whole store can now be read, and reports whether it did.
+func (d Dir) ClearIfSound(ctx context.Context) bool {
+	if o, _ := d.readOrigin(); d.lostTables(o) != nil {
+		return false
+	}
+	s, err := d.openReadOnly()
+	if err != nil {
+		return false
+	}
+	defer func() { _ = s.Close() }()
+	return damage.Scan(ctx, s) == nil && d.fs.Remove(d.join(damage.MarkName)) == nil
+}
+
+// SetAside moves the store's files to Aside, in place of an earlier store. It returns a *Refusal and changes nothing if the
+// store may be the only copy of its rows. After a crash or another error, Damage is not nil if any file was moved.
+func (d Dir) SetAside(ctx context.Context, from Log) (err error) {
+	lock, err := d.lock()
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, lock.Close()) }()
+	next, _ := d.readOrigin()
+	if next.Stage != stageMoving {
+		o, known := d.findOrigin(ctx)
+		if next, err = from.check(ctx, o, known); err != nil {
+			return err
+		}
+		if err := d.makeRoom(); err != nil {
+			return err
+		}
+		next.Stage = stageMoving
+		if err := d.writeOrigin(next); err != nil {
+			return err
+		}
+	}
+	for _, files := range []*regexp.Regexp{manifestMarker, storeFile} {
+		if err := d.move(files); err != nil {
+			return err
+		}
+	}
+	next.Stage = stageMoved
+	return d.writeOrigin(next)
+}
+
+// lock takes the store's lock under the name that pebblestore uses, since Pebble finds this process's own locks by name.
+func (d Dir) lock() (_ io.Closer, err error) {
+	path := d.path
+	if d.onDisk() {
+		if path, err = filepath.EvalSymlinks(path); err != nil {
+			return nil, err
+		}
+	}
+	lock, err := pebble.LockDirectory(path, d.fs)
+	if err != nil && !errors.As(err, new(*fs.PathError)) {
+		err = fmt.Errorf("%w: %w", store.ErrLocked, err)
+	}
+	return lock, err
+}
+
+// makeRoom removes the earlier damaged store, and the row file, which only repeats the rows.
+func (d Dir) makeRoom() error {
+	rowfile.Remove(d.fs, d.path)
+	if err := d.fs.RemoveAll(d.Aside()); err != nil {
+		return err
+	}
+	return d.sync(d.path)
+}
+
+func (d Dir) move(files *regexp.Regexp) error {
+	if err := errors.Join(d.fs.MkdirAll(d.Aside(), 0o700), d.sync(d.path)); err != nil {
+		return err
+	}
+	names, err := d.fs.List(d.path)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		if !files.MatchString(name) {
+			continue
+		}
+		if err := d.fs.Rename(d.join(name), d.fs.PathJoin(d.Aside(), name)); err != nil {
+			return err
+		}
+	}
+	return errors.Join(d.sync(d.Aside()), d.sync(d.path))
+}
+
+func (d Dir) join(name string) string { return d.fs.PathJoin(d.path, name) }
+
+func (d Dir) onDisk() bool { return vfs.Root(d.fs) == vfs.Default }
+
+func (d Dir) makePrivate(path string) {
+	if d.onDisk() {
+		_ = os.Chmod(path, 0o600) // some file systems have no modes
+	}
+}
+
+// read returns the first 4 KiB of a file.
+func (d Dir) read(name string) ([]byte, error) {
+	f, err := d.fs.Open(d.join(name))
+	if err != nil {
+		return nil, err
+	}
+	text, err := io.ReadAll(io.LimitReader(f, 4<<10))
+	return text, errors.Join(err, f.Close())
+}
+
+func (d Dir) sync(dir string) error {
+	f, err := d.fs.OpenDir(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
+}

@@ -1,0 +1,183 @@
+package fold
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/typedfold/fold/internal/fold/heal"
+	"github.com/typedfold/fold/internal/fold/reload"
+	"github.com/typedfold/fold/internal/projection"
+	"github.com/typedfold/fold/internal/store/damage"
+	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// ErrOnlyCopy means that a damaged store was left in place, because its rows may exist nowhere else. The error says why, and
+// also matches store.ErrCorrupt.
+var ErrOnlyCopy = errors.New("the store is damaged and may be the only copy of its rows")
+
+// reloader starts a node, and replaces its store if that is damaged.
+type reloader struct {
+	dir string
+	c   *Config
+	// log returns where the rows come from. It is called only for a damaged store.
+	log func() (reload.Log, error)
+}
+
+// startNode calls the function startNode, for a second time if it has set a damaged store aside.
+func (r reloader) startNode(ctx context.Context, missing func(error) error, start func(runtime.Store) (*runtime.Fold, error)) (*Node, error) {
+	if r.dir == "" || r.c.Store.ReadOnly {
+		return startNode(ctx, r.dir, r.c, missing, start)
+	}
+	files := reload.NewDir(r.c.Store.FS, r.dir)
+	if found := files.Damage(); found != nil {
+		err := r.setAside(ctx, files, found)
+		if errors.Is(err, ErrOnlyCopy) && files.ClearIfSound(ctx) {
+			r.c.Logger.Warn("fold: the store was damaged in an earlier run, but all of it can be read now", "store", r.dir)
+		} else if err != nil {
+			return nil, err
+		}
+	}
+	for first := true; ; first = false {
+		var opened runtime.Store
+		n, err := startNode(ctx, r.dir, r.c, missing, func(s runtime.Store) (*runtime.Fold, error) {
+			if err := files.Begin(ctx, s); err != nil {
+				return nil, err
+			}
+			opened = s
+			return start(s)
+		})
+		if err == nil {
+			_ = n.OnClose(files.Record(opened)) // nobody else has n yet, so it is open
+			return n, nil
+		}
+		if !first || !isDamaged(opened, err) {
+			return nil, err
+		}
+		if err := r.setAside(ctx, files, err); err != nil {
+			return nil, err
+		}
+		if opened != nil && len(r.c.hooked) > 0 { // a hook would keep the old rows that the new store lacks
+			return nil, &startAgainError{err}
+		}
+	}
+}
+
+// isDamaged reports whether a start failed with a damaged store. s is nil if it did not open.
+func isDamaged(s runtime.Store, err error) bool {
+	if damage.Of(s).Err() != nil {
+		return true
+	}
+	// The user's code may return the error of another store.
+	users := errors.As(err, new(*runtime.HookError)) || errors.As(err, new(*runtime.ApplyError))
+	return errors.Is(err, store.ErrCorrupt) && !users
+}
+
+func (r reloader) setAside(ctx context.Context, files reload.Dir, found error) error {
+	log, err := r.log()
+	if err == nil {
+		log.Scope, log.Repair = r.c.Scope, r.c.Repair
+		err = files.SetAside(ctx, log)
+	}
+	if refusal, ok := errors.AsType[*reload.Refusal](err); ok {
+		return newOnlyCopyError(refusal, log.Stream, found)
+	}
+	if err != nil {
+		return fmt.Errorf("set the damaged store aside: %w; the damage: %w", err, found)
+	}
+	r.c.Logger.Warn("fold: the damaged store was set aside, and its rows are loaded again; check the disk", "kept_in", files.Aside(), "damage", found.Error())
+	return nil
+}
+
+// reloader returns that of a bucket's node.
+func (db *DB[T]) reloader(dir string, c *Config, onNATS bool) reloader {
+	return reloader{dir, c, func() (log reload.Log, err error) {
+		if onNATS {
+			log.Permitted = func(ctx context.Context, cursor kv.Cursor, known kv.LogIdentity, info kv.LogInfo) bool {
+				js, err := jetStream(db.nc, c.Domain)
+				return err == nil && heal.Permitted(ctx, js, cursor, known, info)
+			}
+		}
+		log.Watcher, err = c.Buckets(c.BucketName, c.NATS, false)
+		return log, err
+	}}
+}
+
+// streamReloader returns the reloader of a projection.
+func streamReloader(dir string, c *Config, stream any) reloader {
+	return reloader{dir, c, func() (reload.Log, error) {
+		s, ok := stream.(interface{ Log() runtime.StreamLog })
+		if !ok {
+			return reload.Log{}, fmt.Errorf("%T is not a generated stream", stream)
+		}
+		return reload.Log{Watcher: projection.Source{Log: s.Log()}, Stream: true}, nil
+	}}
+}
+
+// onlyCopyError matches ErrOnlyCopy.
+type onlyCopyError struct {
+	why, found error
+	hint       string
+}
+
+func newOnlyCopyError(r *reload.Refusal, stream bool, found error) error {
+	log := "bucket"
+	if stream {
+		log = "stream"
+	}
+	why, hint := "", "restore the store from a backup or from another node"
+	switch r.Verdict {
+	case reload.NoAnswer:
+		why, hint = "NATS does not answer", "start again once the "+log+" can be read, which loads the rows again"
+		if stream {
+			why = "the stream can't be read"
+		}
+	case reload.Gone:
+		why = "the bucket is gone"
+	case reload.UnknownOrigin:
+		why = "no file says which " + log + " it was loaded from"
+	case reload.Replaced:
+		why = "the " + log + " was replaced"
+	case reload.Rewound:
+		why = "the " + log + " was rewound"
+	case reload.Emptied:
+		why, hint = "the bucket was emptied", "start again once the bucket has its rows back"
+	case reload.Evicted:
+		why = "the bucket may have evicted rows that no peer can give"
+		if stream {
+			why = "the stream was trimmed"
+		} else {
+			hint = "start again with fold.Artifacts while a sound node runs with it, or " + hint
+		}
+	}
+	e := &onlyCopyError{errors.New(why), found, hint + "; to go on with only what the " + log + " has, start with an empty directory"}
+	if r.Err != nil {
+		e.why = fmt.Errorf("%s: %w", why, r.Err)
+	}
+	return e
+}
+
+func (e *onlyCopyError) Error() string {
+	return fmt.Sprintf("%v: %v; the damage: %v", ErrOnlyCopy, e.why, e.found)
+}
+
+func (e *onlyCopyError) Unwrap() []error {
+	return []error{ErrOnlyCopy, store.ErrCorrupt, e.why, e.found}
+}
+
+// Hint returns advice for the operator.
+func (e *onlyCopyError) Hint() string { return e.hint }
+
+// startAgainError ends a start that found damage after hooks may have run.
+type startAgainError struct{ found error }
+
+func (e *startAgainError) Error() string {
+	return fmt.Sprintf("the damaged store was set aside, but hooks may have received some of its rows: %v", e.found)
+}
+
+func (e *startAgainError) Unwrap() []error { return []error{store.ErrCorrupt, e.found} }
+
+// Hint returns advice for the operator.
+func (e *startAgainError) Hint() string { return "restart the process, which loads the rows again" }

@@ -1,0 +1,411 @@
+package fold_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/fold/heal"
+	"github.com/typedfold/fold/internal/fold/problem"
+	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
+	tallyv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/novatest"
+	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+const storedRows = 600
+
+// stored is a bucket that evicts nothing, and a closed store with its rows. Ten of them are only in the write-ahead log.
+type stored struct {
+	*peers
+
+	dir string
+}
+
+func noBallast(c *fold.Config) { c.Store.BallastBytes = -1 }
+func noRowFile(c *fold.Config) { c.Store.NoRowFile = true }
+
+func newStored(t *testing.T) *stored {
+	t.Parallel()
+	s := &stored{dir: t.TempDir()}
+	s.peers = newPeers(t, natstest.New(t).URL())
+	s.option = noBallast
+	s.replaceBucket()
+	s.put(0, storedRows-10)
+	must(t, s.node(s.dir).Close())
+	db := s.node(s.dir)
+	s.put(storedRows-10, storedRows)
+	must(t, db.WaitApplied(bounded(t), kv.Revision(storedRows)))
+	must(t, db.Close())
+	return s
+}
+
+func (s *stored) replaceBucket() {
+	must(s.T, s.js.DeleteKeyValue(bounded(s.T), "test"))
+	var err error
+	s.bucket, err = natskv.Open(bounded(s.T), s.js, "test", natskv.BucketConfig{})
+	must(s.T, err)
+}
+
+func emptyFile(path string) error { return os.Truncate(path, 0) }
+
+// flipAt returns a function that inverts eight bytes at a part of a file's length.
+func flipAt(part float64) func(string) error {
+	return func(path string) error {
+		data, err := os.ReadFile(path)
+		at := int(part * float64(max(len(data)-8, 0)))
+		for i := at; i < min(at+8, len(data)); i++ {
+			data[i] ^= 0xff
+		}
+		return errors.Join(err, os.WriteFile(path, data, 0o600))
+	}
+}
+
+func harm(t *testing.T, dir, pattern string, how func(string) error) {
+	t.Helper()
+	paths, _ := filepath.Glob(filepath.Join(dir, pattern))
+	if len(paths) == 0 {
+		t.Fatalf("no file matches %s", pattern)
+	}
+	for _, path := range paths {
+		must(t, how(path))
+	}
+}
+
+func scanSites(t *testing.T, db *testDB) (n int, _ error) {
+	for _, err := range db.Tables.Site.List(bounded(t), naturalv1fold.SiteAll()) {
+		if err != nil {
+			return n, err
+		}
+		n++
+	}
+	return n, nil
+}
+
+func wantWell(t *testing.T, db *testDB, rows int) {
+	t.Helper()
+	must(t, db.WaitHydrated(bounded(t)))
+	if n, err := scanSites(t, db); n != rows || err != nil || db.Status().Store.Damage != "" {
+		t.Fatalf("%d rows, %v, damage %q; want %d", n, err, db.Status().Store.Damage, rows)
+	}
+	must(t, db.Close())
+}
+
+func wantAside(t *testing.T, dir string, want bool) {
+	t.Helper()
+	if tables, _ := filepath.Glob(filepath.Join(dir, "damaged-store", "*.sst")); len(tables) > 0 != want {
+		t.Fatalf("tables set aside: %v; want some: %v", tables, want)
+	}
+}
+
+func (p *peers) wantKept(dir, why string, opts ...fold.Option) {
+	p.Helper()
+	_, err := p.open(p.connect(), dir, opts...)
+	if !errors.Is(err, fold.ErrOnlyCopy) || !errors.Is(err, store.ErrCorrupt) || !strings.Contains(err.Error(), why) {
+		p.Fatalf("Open returns %v; want ErrOnlyCopy and %q", err, why)
+	}
+	p.Log(err, "\nhint:", fold.Hint(err))
+	wantAside(p.T, dir, false)
+}
+
+func TestDamageToAnyFileHeals(t *testing.T) {
+	s := newStored(t)
+	nc := s.connect()
+	try := func(name, file string, how func(string) error) {
+		t.Run(file+"/"+name, func(t *testing.T) {
+			dir := t.TempDir()
+			must(t, os.CopyFS(dir, os.DirFS(s.dir)))
+			harm(t, dir, file, how)
+			db, err := s.open(nc, dir)
+			must(t, err)
+			if _, err := scanSites(t, db); errors.Is(err, store.ErrCorrupt) {
+				must(t, db.Close())
+				db, err = s.open(nc, dir)
+				must(t, err)
+			}
+			wantWell(t, db, storedRows)
+		})
+	}
+	must(t, fs.WalkDir(os.DirFS(s.dir), ".", func(file string, e fs.DirEntry, err error) error {
+		if err != nil || e.IsDir() {
+			return err
+		}
+		try("missing", file, os.Remove)
+		if info, _ := e.Info(); info.Size() > 0 {
+			try("empty", file, emptyFile)
+			try("cut", file, func(path string) error { return os.Truncate(path, info.Size()/2) })
+			for _, part := range []float64{0, 0.5, 1} {
+				try(fmt.Sprint("flipped at ", part), file, flipAt(part))
+			}
+		}
+		return nil
+	}))
+	for _, key := range []string{"comparer=", "merger=", "wal_dir="} {
+		try(key, "OPTIONS-*", func(path string) error {
+			text, err := os.ReadFile(path)
+			return errors.Join(err, os.WriteFile(path, []byte(strings.Replace(string(text), key, key+"x", 1)), 0o600))
+		})
+	}
+}
+
+func TestOneDamagedStoreIsKeptAndOtherFilesStay(t *testing.T) {
+	s := newStored(t)
+	notes, earlier := filepath.Join(s.dir, "notes.log"), filepath.Join(s.dir, "damaged-store", "999999.sst")
+	must(t, errors.Join(os.Mkdir(filepath.Dir(earlier), 0o700), os.WriteFile(earlier, nil, 0o600), os.WriteFile(notes, nil, 0o600)))
+	harm(t, s.dir, "MANIFEST-*", emptyFile)
+	wantWell(t, s.node(s.dir), storedRows)
+	wantAside(t, s.dir, true)
+	if _, err := os.Stat(earlier); err == nil {
+		t.Error("the earlier damaged store is left")
+	}
+	must(t, os.Remove(notes))
+}
+
+// Earlier releases write no origin, and some no journal.
+func TestEachFileAloneIdentifiesTheLog(t *testing.T) {
+	sources := []string{"origin", "journal", "*.sst", "*.log"}
+	for _, left := range append(sources, "nothing") {
+		t.Run(left, func(t *testing.T) {
+			s, twin := newStored(t), t.TempDir()
+			harm(t, s.dir, "MANIFEST-*", emptyFile)
+			for _, source := range sources {
+				if source != left {
+					harm(t, s.dir, source, os.RemoveAll)
+				}
+			}
+			if left == "nothing" {
+				s.wantKept(s.dir, "no file says which bucket")
+				return
+			}
+			must(t, os.CopyFS(twin, os.DirFS(s.dir)))
+			wantWell(t, s.node(twin), storedRows)
+			s.replaceBucket()
+			s.wantKept(s.dir, "the bucket was replaced")
+		})
+	}
+}
+
+func TestTheOnlyCopyIsKept(t *testing.T) {
+	s := newStored(t)
+	harm(t, s.dir, "MANIFEST-*", emptyFile)
+	s.wantKept(s.dir, "NATS does not answer", func(c *fold.Config) { c.Domain, c.NATS.Timeout = "absent", time.Second })
+	s.evict()
+	s.wantKept(s.dir, "the bucket was emptied")
+	must(t, s.js.DeleteKeyValue(bounded(t), "test"))
+	s.wantKept(s.dir, "the bucket is gone", create)
+	if _, err := s.js.KeyValue(bounded(t), "test"); err == nil {
+		t.Fatal("the node has created the bucket")
+	}
+	s.createBucket()
+	s.put(0, 3)
+	s.wantKept(s.dir, "the bucket was replaced")
+	info, err := s.bucket.Info(bounded(t))
+	must(t, err)
+	must(t, heal.PermitFor(info).Write(bounded(t), s.js, "test"))
+	wantWell(t, s.node(s.dir), 3)
+}
+
+func TestEvictedRowsOfADamagedStoreComeFromPeers(t *testing.T) {
+	p, dir, peer := parallelPeers(t), t.TempDir(), t.TempDir()
+	must(t, p.first(dir).Close())
+	must(t, os.CopyFS(peer, os.DirFS(dir)))
+	harm(t, dir, "MANIFEST-*", emptyFile)
+	p.option = nil
+	p.wantKept(dir, "no peer can give: this node does not restore")
+	p.option = fold.Artifacts()
+	p.wantKept(dir, "no peer can give: artifact") // which lacks the last row
+	p.node(peer)
+	wantWell(t, p.node(dir), peerRows)
+}
+
+// damageLines counts the log lines about a damaged store.
+type damageLines struct{ atomic.Int64 }
+
+func (n *damageLines) Write(line []byte) (int, error) {
+	if strings.Contains(string(line), "the store is damaged") {
+		n.Add(1)
+	}
+	return len(line), nil
+}
+
+func TestARunningNodeReportsDamage(t *testing.T) {
+	scan := func(t *testing.T, db *testDB) error { _, err := scanSites(t, db); return err }
+	for name, c := range map[string]struct {
+		harm func(string) error
+		find func(*testing.T, *testDB) error
+	}{
+		"read":      {flipAt(0.5), scan},
+		"cut table": {emptyFile, scan},
+		"export": {flipAt(0.5), func(t *testing.T, db *testDB) error {
+			_, err := db.Export(bounded(t), filepath.Join(t.TempDir(), "export"))
+			return err
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, lines := newStored(t), new(damageLines)
+			s.dir = s.oneTable()
+			db := s.node(s.dir, noRowFile, fold.Logger(slog.New(slog.NewTextHandler(lines, nil))))
+			must(t, db.WaitHydrated(bounded(t)))
+			harm(t, s.dir, "*.sst", c.harm)
+			for range 2 {
+				if err := c.find(t, db); !errors.Is(err, store.ErrCorrupt) {
+					t.Fatalf("got %v; want ErrCorrupt", err)
+				}
+			}
+			ready, status := httptest.NewRecorder(), db.Status()
+			db.Handler().ServeHTTP(ready, httptest.NewRequest("GET", "/readyz?stale=ok", nil))
+			problems := fmt.Sprint(problem.Of(&status, time.Now()))
+			if ready.Code != http.StatusServiceUnavailable || lines.Load() != 1 || !strings.Contains(problems, "FoldStoreDamaged") {
+				t.Fatalf("/readyz is %d, %d log lines, problems %s", ready.Code, lines.Load(), problems)
+			}
+			if _, err := s.open(s.connect(), s.dir); !errors.Is(err, store.ErrLocked) {
+				t.Fatalf("a second Open returns %v; want ErrLocked", err)
+			}
+			wantAside(t, s.dir, false)
+			must(t, db.Close())
+			wantWell(t, s.node(s.dir, noRowFile), storedRows)
+			wantAside(t, s.dir, true)
+		})
+	}
+}
+
+// oneTable returns a store with all rows in one sstable, so that no compaction reads them.
+func (s *stored) oneTable() string {
+	dir := s.TempDir()
+	for range 2 {
+		must(s.T, s.node(dir, noRowFile).Close())
+	}
+	return dir
+}
+
+func TestACompactionReportsDamage(t *testing.T) {
+	s := newStored(t)
+	dir := s.oneTable()
+	harm(t, dir, "*.sst", flipAt(0.5))
+	db := s.node(dir, noRowFile, func(c *fold.Config) { c.Store.MemTableBytes = 64 << 10 })
+	s.until("the damage is found", func() bool {
+		for range 100 {
+			s.put(0, 1)
+		}
+		return db.Status().Store.Damage != ""
+	})
+	must(t, db.Close())
+	wantWell(t, s.node(dir), storedRows)
+}
+
+func TestAnOnlyCopyOpensOnceItCanBeRead(t *testing.T) {
+	s := newStored(t)
+	dir := s.oneTable()
+	must(t, s.js.DeleteKeyValue(bounded(t), "test"))
+	harm(t, dir, "*.sst", flipAt(0.5))
+	s.wantKept(dir, "the bucket is gone", fold.Resident(naturalv1fold.SiteDesc))
+	s.wantKept(dir, "found in an earlier run")
+	harm(t, dir, "*.sst", flipAt(0.5))
+	if n, err := scanSites(t, s.node(dir)); n != storedRows || err != nil {
+		t.Fatal(n, err)
+	}
+}
+
+func TestDamageFoundWhileTablesLoad(t *testing.T) {
+	s := newStored(t)
+	dir := s.oneTable()
+	harm(t, dir, "*.sst", flipAt(0.5))
+	wantWell(t, s.node(dir, fold.Resident(naturalv1fold.SiteDesc)), storedRows)
+
+	type rows = runtime.Rows[naturalv1fold.SiteKey, *naturalv1.Site]
+	dir = s.oneTable()
+	other := fold.Hooks(naturalv1fold.SiteDesc, func(context.Context, rows) error { return store.ErrCorrupt }, nil)
+	if _, err := s.open(s.connect(), dir, other, noRowFile); err == nil {
+		t.Fatal("Open ignores the hook's error")
+	}
+	wantAside(t, dir, false)
+
+	dir = s.oneTable()
+	harm(t, dir, "*.sst", flipAt(0.5))
+	hooks := fold.Hooks(naturalv1fold.SiteDesc, func(_ context.Context, all rows) error {
+		for _, err := range all {
+			if err != nil {
+				return errors.New("load failed")
+			}
+		}
+		return nil
+	}, nil)
+	if _, err := s.open(s.connect(), dir, hooks); !errors.Is(err, store.ErrCorrupt) || !strings.Contains(fold.Hint(err), "restart") {
+		t.Fatalf("Open returns %v after the hook has received a part of the old rows", err)
+	}
+	wantWell(t, s.node(dir, hooks), storedRows)
+}
+
+func TestDamageThatLooksLikeACrashLosesNoOnlyCopy(t *testing.T) {
+	s := newStored(t)
+	torn, emptied := s.oneTable(), t.TempDir()
+	must(t, s.node(emptied).Close())
+	must(t, s.js.DeleteKeyValue(bounded(t), "test"))
+	harm(t, torn, "MANIFEST-*", flipAt(1))
+	harm(t, emptied, "*.log", emptyFile)
+	for range 2 {
+		s.wantKept(torn, "the bucket is gone", create)
+		s.wantKept(emptied, "the bucket is gone", create)
+	}
+	harm(t, torn, "MANIFEST-*", flipAt(1))
+	if n, err := scanSites(t, s.node(torn)); n != storedRows || err != nil {
+		t.Fatal(n, err)
+	}
+}
+
+func TestADamagedProjectionIsComputedAgain(t *testing.T) {
+	natstest.Long(t)
+	t.Parallel()
+	const addr = "nova://test/reload/tally"
+	ctx, dir := bounded(t), t.TempDir()
+	c, err := client.New(novatest.New(t))
+	must(t, err)
+	must(t, c.CreateStream(ctx, addr, client.StreamConfig{}))
+	stream := tallyv1fold.NewTallyStream(c, addr)
+	_, err = stream.Append(ctx, &tallyv1.Change{Name: "a"}, &tallyv1.Change{Name: "b"})
+	must(t, err)
+	start := func() error {
+		p, err := fold.OpenProjection(ctx, stream, dir, tallyv1fold.ProjectTally, func(tx *tallyv1fold.TallyTx, r tallyv1fold.TallyRecord) error {
+			return tx.Counter.Put(&tallyv1.Counter{Group: "g", Name: r.Value.GetName()})
+		}, logToTest(t), noBallast)
+		if err != nil {
+			return err
+		}
+		if n, err := p.Tables.Counter.Count(ctx, tallyv1fold.CounterAll()); n != 2 || err != nil {
+			t.Errorf("%d rows, %v", n, err)
+		}
+		return p.Close()
+	}
+	for range 2 {
+		must(t, start())
+		harm(t, dir, "MANIFEST-*", os.Remove)
+	}
+	wantKept := func(why string) {
+		if err := start(); !errors.Is(err, fold.ErrOnlyCopy) || !strings.Contains(err.Error(), why) {
+			t.Errorf("got %v; want ErrOnlyCopy and %q", err, why)
+		}
+	}
+	_, err = c.Trim(ctx, addr, 1)
+	must(t, err)
+	wantKept("the stream was trimmed")
+	must(t, errors.Join(c.DeleteStream(ctx, addr), c.CreateStream(ctx, addr, client.StreamConfig{})))
+	wantKept("the stream was replaced")
+}

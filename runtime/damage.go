@@ -1,0 +1,34 @@
+package fold
+
+import (
+	"errors"
+
+	"github.com/typedfold/fold/internal/projection"
+	"github.com/typedfold/fold/internal/store/damage"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// damage returns the flag of the fold's store.
+func (f *Fold) damage() *damage.Flag {
+	if served, ok := f.store.(*projection.Served); ok {
+		return damage.Of(served.Store)
+	}
+	return damage.Of(f.store)
+}
+
+// noteDamage records damage that the store can't see itself: a record that does not parse, or a bad block in its export.
+func (f *Fold) noteDamage(err error) {
+	// The user's code may return the error of another store.
+	users := errors.As(err, new(*HookError)) || errors.As(err, new(*ApplyError))
+	if errors.Is(err, store.ErrCorrupt) && !users {
+		f.damage().Set(err)
+	}
+}
+
+// damageText returns StoreStatus.Damage.
+func (f *Fold) damageText() string {
+	if err := f.damage().Err(); err != nil {
+		return firstLine(err.Error())
+	}
+	return ""
+}

@@ -35,7 +35,7 @@ type Config struct {
 	Domain string
 	// NATS configures the access to the bucket, and the bucket itself if [CreateBucket] creates it.
 	NATS BucketConfig
-	// Store configures the local store.
+	// Store configures the local store. Its Logger defaults to the fold's.
 	Store pebblestore.Options
 	// HTTP configures [Node.Handler] and the socket. Ready is foldhttp.StaleOK: a node is ready once it has caught up, or
 	// if it can't and has stored rows to serve.

@@ -36,6 +36,9 @@ groups:
         expr: fold_store_free_bytes < 512 * 2^20 or fold_store_free_bytes < fold_store_capacity_bytes / 20
         labels: {problem: FoldDiskLow}
       - record: fold:problem
+        expr: fold_store_damaged == 1
+        labels: {problem: FoldStoreDamaged}
+      - record: fold:problem
         expr: fold_export_at_risk == 1 or fold_export_failures >= 3
         labels: {problem: FoldExportOld}
       - record: fold:problem
@@ -146,6 +149,15 @@ groups:
           nodes: *nodes
           description: A writer uses another schema. The status page shows the keys.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldunmatched
+
+      - alert: FoldStoreDamaged
+        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldStoreDamaged"})
+        labels: {severity: critical}
+        annotations:
+          summary: Fold {{ $labels.fold }} has a damaged store, on {{ $value }} of its nodes
+          nodes: *nodes
+          description: The node is not ready. Check its disk, and restart it.
+          runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldstoredamaged
 
       - alert: FoldDiskLow
         expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldDiskLow"} and fold:problem offset 1m)

@@ -22,6 +22,22 @@ tests:
 
   - interval: 15s
     input_series:
+      - series: fold_store_damaged{instance="a", fold="edge"}
+        values: 0x3 1x3
+    alert_rule_test:
+      - {alertname: FoldStoreDamaged, eval_time: 45s}
+      - alertname: FoldStoreDamaged
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {problem: FoldStoreDamaged, fold: edge, severity: critical}
+            exp_annotations:
+              summary: Fold edge has a damaged store, on 1 of its nodes
+              nodes: a
+              description: The node is not ready. Check its disk, and restart it.
+              runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldstoredamaged
+
+  - interval: 15s
+    input_series:
       - series: fold_flush_busy_seconds{instance="a", fold="edge", part="hook"}
         values: 0+15x4 0
     alert_rule_test:

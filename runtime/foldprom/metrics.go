@@ -98,6 +98,7 @@ var metrics = []metric{
 
 	define("fold_store_bytes", "The store's size on disk.", func(s *scrape) { s.set(float64(s.Store.DiskBytes)) }),
 	define("fold_store_memory_bytes", "The store's caches and write buffers.", func(s *scrape) { s.set(float64(s.Store.MemoryBytes)) }),
+	define("fold_store_damaged", "1 once damage was found in the store.", func(s *scrape) { s.set(flag(s.Store.Damage != "")) }),
 	define("fold_store_free_bytes", "Available space on the store's file system.", func(s *scrape) {
 		if s.Store.TotalBytes > 0 {
 			s.set(float64(s.Store.FreeBytes))

@@ -168,6 +168,7 @@ func (b *Builder) Start(ctx context.Context) (*Fold, error) {
 	}
 	cfg := f.followerConfig(b.bucket, b.bucket)
 	f.sink.describeMirrored(&cfg)
+	f.describeTransient(&cfg)
 	f.reportLogChanges(&cfg.Events)
 	if err := b.openJournal(f, &cfg); err != nil {
 		return nil, fmt.Errorf("start fold of bucket %q: open the journal: %w", b.name, err)

@@ -97,7 +97,7 @@ func Open(ctx context.Context, js jetstream.JetStream, name string, cfg BucketCo
 // Lazy is like [Open], but does not contact the server until the bucket is first used. Use it for a node that must
 // start and serve local data while the server is down. Each operation tries to open the bucket until one succeeds.
 //
-// Once a fold with a cursor has been started on it, it is like [LazyBind].
+// Once a fold with a cursor has been started on it, it is like [LazyBind], unless all rows of that fold are owned or expire.
 func Lazy(js jetstream.JetStream, name string, cfg BucketConfig) (*Bucket, error) {
 	return newBucket(js, name, cfg)
 }
@@ -176,7 +176,7 @@ func (b *Bucket) connected(ctx context.Context) error {
 
 // Bind is like [Open], but returns kv.ErrBucketNotFound instead of creating the bucket.
 func Bind(ctx context.Context, js jetstream.JetStream, name string, cfg BucketConfig) (*Bucket, error) {
-	b, err := newBucket(js, name, cfg)
+	b, err := LazyBind(js, name, cfg)
 	if err != nil {
 		return nil, err
 	}

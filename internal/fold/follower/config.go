@@ -37,6 +37,10 @@ type Config struct {
 	Tables       repair.Tables
 	MirroredKeys kv.Scope
 	MirroredID   string
+	// Owned reports whether a row names a session. It is set only if every table has an owner or drops rows; see newlog.go.
+	Owned func(*kv.Update) bool
+	// CreateBucket, if not nil, creates the bucket unless it exists.
+	CreateBucket func(context.Context) error
 
 	// Limits bounds batches and retries. New sets its HasStore, Windowed, Extends, CanRepair and AuditsUnproven.
 	Limits machine.Config

@@ -19,7 +19,7 @@ const (
 )
 
 // recordNames are the store's meta records that follow from the follower's state.
-var recordNames = [...]string{store.MetaMirror, metaMirrored, metaLoading, store.MetaUnmarked, metaSettled}
+var recordNames = [...]string{store.MetaMirror, metaMirrored, metaLoading, store.MetaUnmarked, metaSettled, metaAging}
 
 // records holds their values in that order. "" is none.
 type records [len(recordNames)]string
@@ -106,7 +106,7 @@ func (f *Follower) recordsAt(cursor kv.Cursor, settled uint64) records {
 	if settled < cursor.Revision() {
 		belowCursor = strconv.FormatUint(settled, 10)
 	}
-	return records{mirror, mirrored, loading, unmarked, belowCursor}
+	return records{mirror, mirrored, loading, unmarked, belowCursor, f.agingRecord()}
 }
 
 // commitRecords stores the records without waiting for an update. If the watch ends first, the next commit stores them.

@@ -73,7 +73,7 @@ func (f *Follower) clearRefusal() { f.draft.Err, f.repairs.refusals = nil, 0 }
 // openUnlessPermitted opens a watch, or fails so that a repair starts if a permit applies. A watch can open on a rewound
 // log that only an audit had detected.
 func (f *Follower) openUnlessPermitted(req kv.OpenRequest, adopted bool) (kv.Watch, error) {
-	w, err := f.cfg.Watcher.Open(f.ctx, req)
+	w, err := creatingBucket(f, func() (kv.Watch, error) { return f.cfg.Watcher.Open(f.ctx, req) })
 	if err != nil || adopted || req.After.IsNone() || !f.permit().Applies(req.After, req.Known, w.Info()) {
 		return w, err
 	}

@@ -126,7 +126,7 @@ func (f *Follower) startRepair(e machine.Repair) {
 			_ = backoff.Sleep(f.ctx, retryPause(futile-repairsAtOnce))
 		}
 		report, permit := &repair.Report{}, f.permit()
-		out, err := f.repairer.Repair(f.ctx, q, report)
+		out, err := f.repair(q, report)
 		if report.Evicted {
 			f.post(event{in: machine.RetentionRead{Evicted: true}})
 		}
@@ -197,9 +197,12 @@ func (f *Follower) noteOutcome(out *repair.Outcome, report *repair.Report) {
 func hadWork(r *repair.Report) bool { return r.Plan != "" }
 
 func (f *Follower) logAdoption(r *repair.Report) {
-	if f.cfg.Repair.AdoptNewLog {
+	switch {
+	case f.cfg.Repair.AdoptNewLog:
 		f.cfg.Logger.Warn("fold: local data replaced from a new log; unset AdoptNewLog now", "report", r)
-	} else {
+	case f.cfg.Owned != nil && f.permit() == (repair.Permit{}):
+		f.cfg.Logger.Warn("fold: local data replaced from a new log, since every row was owned or expiring", "report", r)
+	default:
 		f.cfg.Logger.Warn("fold: local data replaced from the bucket, as fold adopt-log permitted", "report", r)
 	}
 	keepReport(&f.draft.Repair, r, f.cfg.Events.RepairDone)

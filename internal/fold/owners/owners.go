@@ -15,6 +15,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -48,13 +49,27 @@ type Tables struct {
 	opened   chan struct{} // wakes the standby when there is a first one
 	// changes counts the reports of a changed log, and followed is its value when the fold last opened a watch.
 	changes, followed atomic.Uint64
+	// wakers has a chan struct{} for each session as its keys. They are signaled when followed changes.
+	wakers sync.Map
 }
 
 // LogChanged records that the bucket was re-created or rewound, so that the sessions' revisions mean nothing there.
 func (t *Tables) LogChanged() { t.changes.Add(1) }
 
 // WatchOpened records that the fold follows the bucket as it is now. After LogChanged, every session is then lost.
-func (t *Tables) WatchOpened() { t.followed.Store(t.changes.Load()) }
+func (t *Tables) WatchOpened() {
+	if changes := t.changes.Load(); t.followed.Swap(changes) != changes {
+		for wake := range t.wakers.Range {
+			signal(wake.(chan struct{}))
+		}
+	}
+}
+
+// IsSession reports whether the value of an owner field is the ID of a session.
+func IsSession(owner string) bool {
+	_, ok := sessionIDs.TTL(owner)
+	return ok
+}
 
 const (
 	sessionPrefix = "session."

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -111,6 +112,9 @@ func (s *Session) register(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, s.ttl)
 	defer cancel()
 	id, log := sessionIDs.New(s.ttl), s.tables.followed.Load()
+	if log != s.log {
+		s.beats.open = nil // it may have been lost with the log
+	}
 	err := s.beats.do(ctx, func(b kv.Bucket) error {
 		_, err := b.Update(ctx, sessionPrefix+id, []byte(live), kv.Version{}, kv.PutOptions{})
 		return err
@@ -131,7 +135,10 @@ func (s *Session) register(ctx context.Context) error {
 
 // keep sends heartbeats. It never gives up by itself: after an outage the session is as alive as before.
 func (s *Session) keep(ctx context.Context) {
-	for next := s.ttl / beatsPerTTL; elect.Sleep(ctx, next); {
+	wake := make(chan struct{}, 1)
+	s.tables.wakers.Store(wake, nil)
+	defer s.tables.wakers.Delete(wake)
+	for next := s.ttl / beatsPerTTL; awaitBeat(ctx, next, wake); {
 		id := s.ID()
 		err := s.beat(ctx, id)
 		if errors.Is(err, errLost) {
@@ -147,6 +154,16 @@ func (s *Session) keep(ctx context.Context) {
 			next = s.ttl / retriesPerTTL
 		}
 	}
+}
+
+// awaitBeat waits for about d, or for a signal. It returns false if ctx has ended.
+func awaitBeat(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
+	select {
+	case <-time.After(pace.Jitter(d)):
+	case <-wake:
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
 }
 
 // beat returns errLost in a changed log too: that may lack rows of this ID, or have some that were deleted.

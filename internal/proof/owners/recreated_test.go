@@ -138,7 +138,7 @@ func TestRowThatARewindBringsBackGoes(t *testing.T) {
 func TestCloseInAChangedLogKeepsTheRowsOfOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLog("tunnels")
-		a := startNode(t, l).own("a", 1, ttl)
+		a := startNode(t, l, fold.Options{Repair: fold.RepairOptions{Mode: fold.RepairOff}}).own("a", 1, ttl)
 		time.Sleep(ttl)
 		l.Recreate()
 		n := startNode(t, l)

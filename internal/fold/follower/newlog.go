@@ -1,0 +1,111 @@
+package follower
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+
+	"github.com/typedfold/fold/internal/fold/spare"
+	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/repair"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// A fold whose rows are all owned or expiring is not the only copy of anything. It adopts a changed log without a permit, and
+// creates a bucket that is gone.
+
+// metaAging holds the creation time of the store's log, in decimal, if that has a maximum age and Config.Owned is set.
+const metaAging = "aging"
+
+// agingRecord returns the value of metaAging. That is the stored one until the log's settings have been read.
+func (f *Follower) agingRecord() string {
+	if f.cfg.Owned == nil {
+		return ""
+	}
+	log, info := f.log.getIdentity(), f.log.latest.Load().info
+	created, ages := strconv.FormatInt(log.CreatedUnixNano, 10), info.Retention.MaxAge > 0
+	if info.Created.UnixNano() != log.CreatedUnixNano {
+		stored, _ := store.Meta(f.cfg.Store, metaAging) // without it, the fold needs a permit
+		ages = string(stored) == created || log.AgeLimit > 0
+	}
+	if !ages {
+		return ""
+	}
+	return created
+}
+
+// allTransient reports whether every table and every stored row is owned or expires. It returns false if a read fails.
+func (f *Follower) allTransient() bool {
+	if f.cfg.Owned == nil || f.cfg.Repair.Mode == repair.Off {
+		return false
+	}
+	all, ages := true, f.agingRecord() != ""
+	err := store.EachRow(f.ctx, f.cfg.Store, kv.AllKeys(), func(key string, r store.Record) (bool, error) {
+		ttl, err := store.TTLOf(f.cfg.Store, key, r.Version.Seq())
+		all = kv.Reserved(key) || spare.Transient(spare.Row{
+			Owned: f.cfg.Owned(&kv.Update{Key: key, Op: kv.OpPut, Value: r.Value, ContentType: r.ContentType}),
+			Drops: f.cfg.Tables.KindOf(key) == protocol.RowMirrored, TTL: int64(ttl), LogAges: ages,
+		})
+		return all, err
+	})
+	return all && err == nil
+}
+
+// repair runs one repair. If that is refused because the log has changed, a fold of transient rows adopts the log.
+func (f *Follower) repair(q repair.Request, report *repair.Report) (repair.Outcome, error) {
+	out, err := creatingBucket(f, func() (repair.Outcome, error) {
+		*report = repair.Report{}
+		return f.repairer.Repair(f.ctx, q, report)
+	})
+	refused, ok := errors.AsType[*repair.RefusedError](err)
+	if !ok || refused.Cause != protocol.CauseReplaced && refused.Cause != protocol.CauseRewound || !f.allTransient() {
+		return out, err
+	}
+	o := f.cfg.Repair
+	o.AdoptNewLog = true
+	*report = repair.Report{}
+	return repair.New(f.cfg.Reader, f.cfg.Store, injector{f: f}, f.cfg.Scope, o).Repair(f.ctx, q, report)
+}
+
+// creatingBucket calls use. If the bucket is gone and the fold may create it, it does so and calls use again.
+func creatingBucket[T any](f *Follower, use func() (T, error)) (T, error) {
+	result, err := use()
+	if !errors.Is(err, kv.ErrBucketNotFound) || f.cfg.CreateBucket == nil || !f.allTransient() {
+		return result, err
+	}
+	if failed := f.createBucket(f.ctx); failed != nil {
+		return result, fmt.Errorf("%w; creating it again: %w", err, failed)
+	}
+	return use()
+}
+
+// createBucket waits for a random time first, so that most nodes of a large fleet find the bucket that another has created.
+func (f *Follower) createBucket(ctx context.Context) error {
+	spread := pace.Interval(1, pace.Guard, f.log.latest.Load().info.Consumers)
+	if err := backoff.Sleep(ctx, rand.N(spread)); err != nil {
+		return err
+	}
+	return f.cfg.CreateBucket(ctx)
+}
+
+// CopyOf describes a store, which may be in use.
+func CopyOf(s store.Store) (_ spare.Copy, err error) {
+	snap, err := s.Snapshot()
+	if err != nil {
+		return spare.Copy{}, err
+	}
+	log, logErr := store.LogOf(snap)
+	audit, auditErr := store.PendingAuditOf(snap)
+	loading, err := store.Meta(snap, metaLoading)
+	cursor := snap.Cursor()
+	c := spare.Copy{
+		Log: log.CreatedUnixNano, Revision: cursor.Revision(), Lacks: audit.Why&kv.AuditListing != 0,
+		Loaded: len(loading) == 0 && (!cursor.IsNone() || wasEmpty(s)),
+	}
+	return c, errors.Join(err, logErr, auditErr, snap.Close())
+}

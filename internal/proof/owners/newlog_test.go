@@ -1,0 +1,151 @@
+package owners
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/testkit"
+	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/typedfold/fold/runtime/store/logstore"
+)
+
+// The rows are back long before the session's next heartbeat.
+func TestOwnedRowsNeedNoPermit(t *testing.T) {
+	eachLogChange(t, func(t *testing.T, change func(*kvtest.Log)) {
+		l := newLog("tunnels")
+		router := startNode(t, l)
+		startNode(t, l).own("a", 10, 10*time.Minute)
+		router.wantRows(time.Second, 10)
+		change(l)
+		later := startNode(t, l)
+		later.own("b", 1, ttl)
+		router.wantRows(30*time.Second, 11)
+		later.wantRows(0, 11)
+	})
+}
+
+func TestOneLastingRowNeedsAPermit(t *testing.T) {
+	withOwner := func(owner string) func(context.Context, *kvtest.Log) {
+		return func(ctx context.Context, l *kvtest.Log) {
+			row := tunnel("b", 0)
+			row.Session = owner
+			must(ownedv1fold.NewTunnelWriter(l).Put(ctx, row))
+		}
+	}
+	for name, write := range map[string]func(context.Context, *kvtest.Log){
+		"no owner":      withOwner(""),
+		"not a session": withOwner("ops"),
+		"no table":      func(_ context.Context, l *kvtest.Log) { l.Set("other.a", "1") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				l := newLog("tunnels")
+				n := startNode(t, l)
+				n.own("z", 1, ttl)
+				write(t.Context(), l)
+				synctest.Wait()
+				rows := n.rows()
+				recreate(t, l, n)
+				n.wantRows(0, rows)
+			})
+		})
+	}
+}
+
+// lostBucket is a fold of a table that drops expired rows, whose bucket is deleted.
+type lostBucket struct {
+	maxAge, ttl                   time.Duration
+	restart, empty, bind, keeping bool
+	creates, follows              bool
+}
+
+func TestExpiringRowsAfterTheBucketIsLost(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	for name, c := range map[string]lostBucket{
+		"maximum age":            {maxAge: time.Hour, creates: true, follows: true},
+		"maximum age, restarted": {maxAge: time.Hour, restart: true, creates: true, follows: true},
+		"TTL, restarted":         {ttl: time.Hour, restart: true, creates: true, follows: true},
+		"never written":          {empty: true, creates: true, follows: true},
+		"may not create":         {ttl: time.Hour, restart: true, bind: true, follows: true},
+		"a row without an end":   {restart: true},
+		"a table that keeps":     {maxAge: time.Hour, restart: true, keeping: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c.run(t)
+		})
+	}
+}
+
+func (c lostBucket) start(t *testing.T, js jetstream.JetStream, path string, lost func(error)) (*fold.Fold, foldtestv1fold.SessionTable) {
+	lazy := natskv.Lazy
+	if c.bind {
+		lazy = natskv.LazyBind
+	}
+	bucket := must(lazy(js, "test", natskv.BucketConfig{MaxAge: c.maxAge, MessageTTL: natskv.Required}))
+	b := fold.NewBuilder(bucket, must(logstore.Open(path, logstore.Options{})), fold.Options{KeepRetrying: true, Events: fold.Events{WatchLost: lost}})
+	table := must(foldtestv1fold.RegisterSession(b))
+	if c.keeping {
+		must(foldtestv1fold.RegisterDropped(b))
+	}
+	f := must(b.Start(t.Context()))
+	t.Cleanup(func() { check(t, f.Close()) })
+	return f, table
+}
+
+func (c lostBucket) run(t *testing.T) {
+	ctx, url, path := bounded(t), natstest.New(t).URL(), filepath.Join(t.TempDir(), "fold")
+	nc := must(natstest.Connect(url))
+	t.Cleanup(nc.Close)
+	js := must(jetstream.New(nc))
+	put := func(id int64) {
+		b := openBucket(t, url, "test", natskv.BucketConfig{MaxAge: c.maxAge, MessageTTL: natskv.Required})
+		must(foldtestv1fold.NewSessionWriter(b, fold.WithTTL(c.ttl)).Put(ctx, &foldtestv1.Session{Region: "eu", Id: id, User: "u"}))
+	}
+	if !c.empty {
+		put(1)
+	}
+	f, table := c.start(t, js, path, nil)
+	has := func(id int64) bool { return must(table.Has(ctx, foldtestv1fold.SessionKey{Region: "eu", ID: id})) }
+	check(t, f.WaitHydrated(ctx))
+	if c.restart {
+		check(t, f.Close())
+	}
+	check(t, js.DeleteStream(ctx, "KV_test"))
+	missed, miss := context.WithCancelCause(ctx)
+	defer miss(nil)
+	if c.restart {
+		f, table = c.start(t, js, path, miss)
+	}
+	exists := func() bool {
+		_, err := js.Stream(ctx, "KV_test")
+		return err == nil
+	}
+	if c.creates {
+		eventually(t, patience, "the bucket is created", exists)
+	} else {
+		<-missed.Done()
+		if err := context.Cause(missed); !errors.Is(err, kv.ErrBucketNotFound) || exists() {
+			t.Fatalf("the watch failed with %v; the bucket exists: %v", err, exists())
+		}
+	}
+	put(2)
+	eventually(t, patience, "the fold follows or stops", func() bool { return has(2) || f.Err() != nil })
+	if has(2) != c.follows || has(1) == c.follows {
+		t.Errorf("it has the old row: %v, and the new one: %v; error: %v", has(1), has(2), f.Err())
+	}
+}

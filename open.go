@@ -8,13 +8,18 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/natsdial"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
 // Connect is nats.Connect for a node that must stay up. It succeeds while no server is reachable, reconnects for ever,
-// and leaves a server that stops answering. opts add credentials, TLS and the like. Close the connection after the DB.
+// and leaves a server that stops answering. opts add credentials, TLS and the like, and override these defaults. Close the
+// connection after the DB.
+//
+// Connect returns within 250 ms, and goes on dialing in the background. The connection's methods wait for a dial in
+// progress. Without a nats.ErrorHandler, asynchronous errors go to slog.Default().
 func Connect(ctx context.Context, url string, opts ...nats.Option) (*nats.Conn, error) {
 	conn, err := natskv.Connect(ctx, natskv.ConnectOptions{URL: url, Background: true, Extra: opts})
 	if err != nil {
@@ -43,7 +48,7 @@ type DB[T any] struct {
 // Open opens the local copy of a bucket in dir, which it creates if needed, and follows the bucket until Close. Each bucket
 // needs a directory of its own, and one process can have it open.
 //
-// If the store has been loaded before, Open returns without waiting for NATS, except up to 3 s with [Join]. The rows may be
+// If the store has been loaded before, Open returns without waiting for NATS, except up to 250 ms with [Join]. The rows may be
 // stale until the node has caught up; WaitHydrated waits for that.
 // Otherwise Open waits for the first load, until ctx ends. It then fails if the
 // bucket does not exist, unless [CreateBucket] is given. ctx bounds only Open itself.
@@ -113,6 +118,9 @@ func natsBuckets(nc *nats.Conn, c *Config) (func(string, BucketConfig, bool) (kv
 	if err != nil {
 		return nil, err
 	}
+	if natsdial.Status(nc) == nats.CLOSED {
+		return nil, errNoConnection
+	}
 	if !nc.Opts.AllowReconnect || nc.Opts.MaxReconnect >= 0 {
 		c.Logger.Warn("fold: this connection gives up during a long outage, and the node then gets no more updates; " +
 			"connect with fold.Connect, or with nats.MaxReconnects(-1)")
@@ -125,10 +133,13 @@ func natsBuckets(nc *nats.Conn, c *Config) (func(string, BucketConfig, bool) (kv
 	}, nil
 }
 
+var errNoConnection = fmt.Errorf("the NATS connection is nil or closed: %w", natskv.ErrNotConnected)
+
+// jetStream does not block while nc dials.
 func jetStream(nc *nats.Conn, domain string) (jetstream.JetStream, error) {
 	switch {
-	case nc == nil || nc.IsClosed():
-		return nil, fmt.Errorf("the NATS connection is nil or closed: %w", natskv.ErrNotConnected)
+	case nc == nil:
+		return nil, errNoConnection
 	case domain != "":
 		return jetstream.NewWithDomain(nc, domain)
 	}

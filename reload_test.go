@@ -374,7 +374,7 @@ func TestDamageThatLooksLikeACrashLosesNoOnlyCopy(t *testing.T) {
 func TestADamagedProjectionIsComputedAgain(t *testing.T) {
 	natstest.Long(t)
 	t.Parallel()
-	const addr = "nova://test/reload/tally"
+	const addr = "nova://test/tally"
 	ctx, dir := bounded(t), t.TempDir()
 	c, err := client.New(novatest.New(t))
 	must(t, err)

@@ -92,8 +92,8 @@ func (f tableFile) ReadAt(b []byte, offset int64) (int, error) {
 	return n, err
 }
 
-// isOptionsDamage reports whether Pebble refused the OPTIONS file, which has no checksum. The manifest has one, and Pebble
-// has accepted its comparer by then. These errors have no sentinel, so tests pin their text.
+// isOptionsDamage reports whether Pebble refused the OPTIONS file, which has no checksum. So it is damaged, or belongs to
+// another program's database. These errors have no sentinel, so tests pin their text.
 func isOptionsDamage(err error) bool {
 	return strings.HasPrefix(err.Error(), "pebble: comparer name from file") || strings.HasPrefix(err.Error(), "pebble: merger name from file") ||
 		errors.As(err, new(pebble.ErrMissingWALRecoveryDir))

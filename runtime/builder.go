@@ -23,14 +23,15 @@ import (
 
 // Builder collects the tables of one bucket's fold. It is for one goroutine and one Start.
 type Builder struct {
-	bucket  kv.Bucket // nil for a projection
-	name    string    // of the bucket or the stream
-	store   store.Store
-	o       Options
-	logical string
-	tables  []*table
-	started bool
-	errs    []error
+	bucket   kv.Bucket // nil for a projection
+	name     string    // of the bucket or the stream
+	store    store.Store
+	o        Options
+	logical  string
+	tables   []*table
+	started  bool
+	errs     []error
+	recovery recovery
 	// refoldRows is the number of rows that a migration checks per batch.
 	refoldRows int
 	// wholeSchema is true if a Binder registers every table, so that some may lie outside the scope.
@@ -151,6 +152,9 @@ func scopeIntersects(s kv.Scope, t *schema.Table) bool {
 // Load hooks, and then follows the bucket in the background. It does not wait for the server, so a node serves what it has
 // on disk while the server is unreachable. ctx bounds only Start itself.
 //
+// With Options.KeepRetrying there is one exception. If a Load hook fails, or the last process ended soon after its start, a stored
+// row may be the cause. Start then catches up first, if the server answers.
+//
 // On success the fold owns the store, and Close closes it. On an error the caller must close the store.
 func (b *Builder) Start(ctx context.Context) (*Fold, error) {
 	if b.started {
@@ -159,6 +163,13 @@ func (b *Builder) Start(ctx context.Context) (*Fold, error) {
 	if err := errors.Join(b.errs...); err != nil {
 		return nil, fmt.Errorf("start fold: %w", err)
 	}
+	if b.o.KeepRetrying {
+		return b.startRecovering(ctx)
+	}
+	return b.start(ctx)
+}
+
+func (b *Builder) start(ctx context.Context) (*Fold, error) {
 	f, err := b.open(ctx)
 	if err == nil {
 		err = f.findOwned()
@@ -186,6 +197,7 @@ func (b *Builder) open(ctx context.Context) (*Fold, error) {
 	b.started = true
 	f := &Fold{store: b.store, bucket: b.name, source: b.bucket, o: b.o}
 	f.sink = newTableSink(b.tables, b.store, b.o.Events)
+	f.sink.attempt.omitFirst = b.recovery.plan.GuardHooks && b.recovery.log != nil
 	f.sink.log = b.o.Logger.With("bucket", f.bucket)
 	f.sink.timers = follower.NewWatchdog(cmp.Or(b.o.StuckAfter, DefaultStuckAfter), f.sink.log)
 	return f, b.prepare(ctx, f)
@@ -213,7 +225,10 @@ func (b *Builder) prepare(ctx context.Context, f *Fold) error {
 				return err
 			}
 		}
-		if err := t.load(ctx, b.store, &f.sink.timers.Worker); err != nil {
+		if err := t.load(ctx, b.store); err != nil {
+			return err
+		}
+		if err := b.runLoad(ctx, t, &f.sink.timers.Worker); err != nil {
 			return err
 		}
 	}

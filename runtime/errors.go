@@ -157,26 +157,6 @@ func (e *HaltError) Hint() string {
 	return "set on_reject to KEEP_OLD or DROP_ROW; or, if the bucket's history is 1, write a valid value to the key and restart"
 }
 
-// HookError reports a hook that returned an error or panicked.
-type HookError struct {
-	Table string
-	// First and Last are the revisions of the batch's events.
-	First, Last uint64
-	// Panicked is true if Err holds a panic's value and stack.
-	Panicked bool
-	Err      error
-}
-
-func (e *HookError) Error() string {
-	verb := "returned"
-	if e.Panicked {
-		verb = "panicked"
-	}
-	return fmt.Sprintf("hook of table %s %s on revisions %d to %d: %v", e.Table, verb, e.First, e.Last, e.Err)
-}
-
-func (e *HookError) Unwrap() error { return e.Err }
-
 // LaggedError ends a Watch whose reader fell behind. It matches ErrLagged.
 type LaggedError struct {
 	Table  string

@@ -70,12 +70,22 @@ type redelivery struct {
 	removals int          // rejected events that were not puts
 }
 
+func newRedelivery(h *hookRun, log *slog.Logger) *redelivery {
+	return &redelivery{hookRun: h, log: log, rejected: make([]*Rejection, len(h.events)), skip: make([]bool, len(h.events))}
+}
+
 // run takes the rejections of the first call, delivers the rest, and then marks the rejected updates in the batches. On an
 // error it leaves them unchanged.
 func (r *redelivery) run(ctx context.Context, batches []*follower.Batch, first []*rejectedEvent) error {
 	if err := r.again(ctx, 0, len(r.events), first); err != nil {
 		return err
 	}
+	r.mark(batches)
+	return nil
+}
+
+// mark records the rejections in the batches, and removes their events.
+func (r *redelivery) mark(batches []*follower.Batch) {
 	if r.removals > 0 {
 		r.log.Warn("fold: hook rejected events that are not puts; they are applied", "table", r.t.Name, "events", r.removals)
 	}
@@ -95,7 +105,6 @@ func (r *redelivery) run(ctx context.Context, batches []*follower.Batch, first [
 		rest = rest[len(events):]
 		slices.SortFunc(parsedOf(b).rejected, func(x, y rejectedUpdate) int { return cmp.Compare(x.at, y.at) })
 	}
-	return nil
 }
 
 // deliver calls the hook with the events from lo up to hi.
@@ -103,7 +112,7 @@ func (r *redelivery) deliver(ctx context.Context, lo, hi int) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	err := r.apply(ctx, slices.DeleteFunc(slices.Clone(r.events[lo:hi]), func(e rawEvent) bool { return r.skip[e.at] }))
+	err := r.apply(ctx, slices.DeleteFunc(slices.Clone(r.events[lo:hi]), func(e rawEvent) bool { return r.skip[e.at] || r.omits(int(e.at)) }))
 	if rejected := rejectionsIn(err); rejected != nil {
 		return r.again(ctx, lo, hi, rejected)
 	}

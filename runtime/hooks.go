@@ -3,7 +3,6 @@ package fold
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"runtime/debug"
 
 	"google.golang.org/protobuf/proto"
@@ -41,11 +40,14 @@ type hookRun struct {
 	events []rawEvent
 	keys   []string // the NATS keys of events
 	prev   []int    // by event: the previous event of the same key, or -1; computed on first use
+	omit   []bool   // by event: the hook does not get it, since it has been replaced; may be nil
 }
 
+func (h *hookRun) omits(at int) bool { return h.omit != nil && h.omit[at] }
+
 // runHook calls the Apply hook if the batches have events of the table.
-func (t *table) runHook(ctx context.Context, batches []*follower.Batch, hydrating bool, log *slog.Logger) error {
-	n := 0
+func (k *tableSink) runHook(ctx context.Context, t *table, batches []*follower.Batch) error {
+	n, hydrating := 0, !k.hydrated.Load()
 	for _, b := range batches {
 		n += len(t.partOf(b).events)
 	}
@@ -58,10 +60,12 @@ func (t *table) runHook(ctx context.Context, batches []*follower.Batch, hydratin
 		ev.old, ev.at, ev.hydrating = h, int32(len(h.events)), hydrating
 		h.events, h.keys = append(h.events, ev), append(h.keys, u.Key)
 	}
+	if k.attempt.searching() {
+		return k.search(ctx, newRedelivery(h, k.log), batches)
+	}
 	err := h.apply(ctx, h.events)
 	if rejected := rejectionsIn(err); rejected != nil {
-		r := redelivery{hookRun: h, log: log, rejected: make([]*Rejection, n), skip: make([]bool, n)}
-		return r.run(ctx, batches, rejected)
+		return newRedelivery(h, k.log).run(ctx, batches, rejected)
 	}
 	return err
 }
@@ -81,7 +85,7 @@ func (h *hookRun) oldOf(at int) (proto.Message, error) {
 		}
 	}
 	for i := h.prev[at]; i >= 0; i = h.prev[i] {
-		if e := &h.events[i]; h.t.changesRow(e.op) {
+		if e := &h.events[i]; h.t.changesRow(e.op) && !h.omits(i) {
 			m, _ := e.value.(proto.Message)
 			return proto.Clone(m), nil
 		}

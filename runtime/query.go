@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"sync/atomic"
 
 	"github.com/typedfold/fold/internal/fold/rowcodec"
 	"github.com/typedfold/fold/runtime/store"
@@ -20,6 +21,8 @@ type query struct {
 	index    string        // "" for a scan of the rows
 	patterns *patternQuery // replaces bounds in an index that finds the longest match
 	err      error         // set if the arguments are invalid
+	// leftAt, if not nil, gets the key of the row at which the caller returns from its loop, or panics.
+	leftAt *atomic.Pointer[string]
 }
 
 func (v *view) list(ctx context.Context, p rawPrefix, opts []ReadOption) *query {
@@ -81,8 +84,18 @@ func (q *query) each(yield func(*reader, error) bool) {
 	defer r.release()
 	r.keysOnly = q.keysOnly
 	n, more := 0, true
+	if q.leftAt != nil {
+		q.leftAt.Store(nil)
+		defer func() {
+			if !more {
+				key, _ := q.t.keyText(r.key) // it was parsed from that
+				q.leftAt.Store(&key)
+			}
+		}()
+	}
 	found := func() bool {
 		n++
+		more = false // in case yield panics
 		more = yield(r, nil)
 		return more && n != q.limit
 	}

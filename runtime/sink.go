@@ -26,6 +26,7 @@ type tableSink struct {
 	log      *slog.Logger
 	timers   *follower.Watchdog
 	hydrated atomic.Bool
+	attempt  hookAttempt
 
 	commits  sync.Mutex // held from BeginCommit to EndCommit
 	rejected rejectedKeys
@@ -112,7 +113,7 @@ func (k *tableSink) Parse(b *follower.Batch, from int) {
 func (k *tableSink) RunHooks(ctx context.Context, batches []*follower.Batch) error {
 	for _, b := range batches {
 		for _, r := range parsedOf(b).rejected {
-			if r.table.Schema.OnReject == foldv1.OnReject_ON_REJECT_HALT {
+			if r.table.Schema.OnReject == foldv1.OnReject_ON_REJECT_HALT && r.rej.Err != errReplaced {
 				return &HaltError{Rejection: r.rej}
 			}
 		}
@@ -124,7 +125,7 @@ func (k *tableSink) RunHooks(ctx context.Context, batches []*follower.Batch) err
 			continue
 		}
 		k.timers.Worker.SetTable(t.Name)
-		if err := t.runHook(ctx, batches, !k.hydrated.Load(), k.log); err != nil {
+		if err := k.runHook(ctx, t, batches); err != nil {
 			return err
 		}
 	}

@@ -87,6 +87,8 @@ type Status struct {
 	// Failures is how many times in a row the current batch has failed, FlushError the last reason.
 	Failures   int    `json:"failures"`
 	FlushError string `json:"flush_error,omitempty"`
+	// FailingKeys has the key of the row that an Apply hook fails on, or the first 20 of its atomic batch; see [HookError.Keys].
+	FailingKeys []string `json:"failing_keys,omitempty"`
 	// Stuck is the call that has run for longer than Options.StuckAfter, if there is one.
 	Stuck *Stuck `json:"stuck,omitempty"`
 	// Busy is the longest-running call, stuck or not.
@@ -183,6 +185,7 @@ func (f *Fold) Status() Status {
 	}
 	if v.FlushErr != nil {
 		s.FlushError, s.Hint = withoutValue(v.FlushErr), Hint(v.FlushErr)
+		s.FailingKeys = failingKeys(v.FlushErr)
 	}
 	if stuck != nil {
 		s.Stuck = &Stuck{Part: StuckPart(stuck.Kind), Table: stuck.Table, Since: stuck.Since}

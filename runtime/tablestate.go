@@ -71,11 +71,11 @@ func (t *table) live() (store.Store, error) {
 	return t.store, nil
 }
 
-// load fills the residents and calls the Load hook with the rows on disk.
-func (t *table) load(ctx context.Context, s store.Store, timer *follower.CallTimer) error {
+// load makes the table readable, after filling its residents with the rows on disk.
+func (t *table) load(ctx context.Context, s store.Store) error {
 	t.store = s
 	defer t.ready.Store(true)
-	if t.residents == nil && t.hooks.load == nil {
+	if t.residents == nil {
 		return nil
 	}
 	snap, err := s.Snapshot()
@@ -83,24 +83,14 @@ func (t *table) load(ctx context.Context, s store.Store, timer *follower.CallTim
 		return fmt.Errorf("load table %s: %w", t.Name, err)
 	}
 	defer func() { _ = snap.Close() }()
-	rows := (&view{t, snap}).all(ctx)
-	if t.residents != nil {
-		for r, err := range rows.each {
-			if err != nil {
-				return fmt.Errorf("load table %s: %w", t.Name, err)
-			}
-			t.setResident(r.key, r.value)
+	for r, err := range (&view{t, snap}).all(ctx).each {
+		if err != nil {
+			return fmt.Errorf("load table %s: %w", t.Name, err)
 		}
-		t.count.shown.Store(int64(t.residents.Len()))
+		t.setResident(r.key, r.value)
 	}
-	if t.hooks.load == nil {
-		return nil
-	}
-	t.ready.Store(true) // the hook may read the table
-	timer.Start(follower.CallHook)
-	timer.SetTable(t.Name)
-	defer timer.Stop()
-	return t.callHook(0, 0, func() error { return t.hooks.load(ctx, rows) })
+	t.count.shown.Store(int64(t.residents.Len()))
+	return nil
 }
 
 // setResident sets the resident row at k, or deletes it if value is nil.
@@ -193,12 +183,13 @@ func (t *table) receive(b *follower.Batch, at int) {
 	}
 }
 
-// markRejected records the rejection of a put, and under DROP_ROW appends the event that removes the row.
+// markRejected records the rejection of a put, and under DROP_ROW appends the event that removes the row. A value that has
+// been replaced leaves the row as it is, as if the watch had skipped it.
 func (t *table) markRejected(b *follower.Batch, e rowEvent, rej *Rejection) {
 	parsed, p, u := parsedOf(b), t.partOf(b), &b.Updates[e.at]
 	u.Rejected = true
 	parsed.rejected = append(parsed.rejected, rejectedUpdate{at: e.at, table: t, rej: rej})
-	if t.Schema.OnReject == foldv1.OnReject_ON_REJECT_DROP_ROW && t.parseKey(u.Key, e.key) == nil {
+	if t.Schema.OnReject == foldv1.OnReject_ON_REJECT_DROP_ROW && rej.Err != errReplaced && t.parseKey(u.Key, e.key) == nil {
 		p.events = append(p.events, rowEvent{at: e.at, op: OpDelete, key: e.key})
 	}
 }

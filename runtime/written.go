@@ -102,7 +102,7 @@ func (f *Fold) awaitKey(ctx context.Context, op *kv.BatchOp, rev uint64) error {
 		if readAt != 0 && w.Cursor >= readAt {
 			return true, nil
 		}
-		if s.Failures >= writtenFailures {
+		if s.Failures >= writtenFailures && !mayCorrect(s.FlushErr, op.Key, rev) {
 			return false, s.FlushErr
 		}
 		return false, nil

@@ -125,6 +125,17 @@ func (f fleetFrame) note(c cause, nodes []fleet.Node, width int) string {
 			names = append(names, fmt.Sprintf("%s (%s)", n.Name, elapsed(n.Heartbeat, f.Time)))
 		}
 		return "last heartbeat: " + fit(names, width-16)
+	case "FoldFlushFailing":
+		var keys []string
+		for _, n := range nodes {
+			for _, key := range n.FailingKeys {
+				keys = append(keys, cli.Quote(key))
+			}
+		}
+		slices.Sort(keys)
+		if len(keys) > 0 {
+			return "a hook fails on: " + strings.Join(slices.Compact(keys), ", ")
+		}
 	case "FoldRejected":
 		return fmt.Sprintf("rejected: %s in %s", nodes[0].Code, cli.Quote(nodes[0].Key))
 	}

@@ -15,7 +15,8 @@ func (m *M) AppendState(out []byte) []byte {
 		bits(w.headKnown, w.relisting, w.caughtUp, w.bulk, w.bulked, w.receiving))
 	out = appendCursor(appendCursor(out, m.committed), m.seen)
 	out = appendAudit(appendAudit(out, m.pendingAudit), m.storedAudit)
-	for _, n := range []int{m.failures, m.transient, m.queue.draining} {
+	// Transient failures have no limit, and change only the pauses once a flush grows.
+	for _, n := range []int{m.failures - m.transient, min(m.transient, m.cfg.GrowAfter+1), m.queue.draining} {
 		out = binary.AppendUvarint(out, uint64(n))
 	}
 	if w.headKnown && !w.caughtUp {
@@ -68,7 +69,7 @@ func appendBatch(out []byte, b *Batch) []byte {
 }
 
 func appendFlush(out []byte, f *Flush) []byte {
-	out = appendAudit(appendCursor(append(out, bits(f.Bulk, f.MayExtend)), f.Cursor), f.PendingAudit)
+	out = appendAudit(appendCursor(append(out, bits(f.Bulk, f.MayExtend, f.Alone)), f.Cursor), f.PendingAudit)
 	for _, n := range []int{f.Updates, f.Bytes, len(f.Batches)} {
 		out = binary.AppendUvarint(out, uint64(n))
 	}

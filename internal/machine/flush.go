@@ -60,11 +60,7 @@ func (m *M) startFlush(out []Effect) []Effect {
 			break
 		}
 		n++
-		f.Batches = append(f.Batches, b.ID)
-		f.Updates += b.Updates
-		f.Bytes += b.Bytes
-		rev := protocol.NextCursor(protocol.CursorStep{Current: f.Cursor.Revision(), High: b.High.Seq(), Frontier: b.Frontier})
-		f.Cursor = moved(f.Cursor, rev, b)
+		f.add(b)
 	}
 	m.queue.batches = slices.Delete(m.queue.batches, 0, n)
 	m.queue.updates -= f.Updates
@@ -76,6 +72,15 @@ func (m *M) startFlush(out []Effect) []Effect {
 	}
 	m.flush, m.stage, m.failures = f, stageHooks, 0
 	return append(out, RunHooks{Flush: f})
+}
+
+// add appends a batch to the flush.
+func (f *Flush) add(b Batch) {
+	f.Batches, f.Alone = append(f.Batches, b.ID), b.Alone
+	f.Updates += b.Updates
+	f.Bytes += b.Bytes
+	rev := protocol.NextCursor(protocol.CursorStep{Current: f.Cursor.Revision(), High: b.High.Seq(), Frontier: b.Frontier})
+	f.Cursor = moved(f.Cursor, rev, b)
 }
 
 func (m *M) hooksDone(in HooksDone, out []Effect) []Effect {

@@ -37,6 +37,8 @@ type Flush struct {
 	Bulk bool
 	// MayExtend allows HooksDone.Extend. It is true only if more updates are certain to follow.
 	MayExtend bool
+	// Alone is true for the flush of such a Batch.
+	Alone bool
 }
 
 // Input is something that happened.
@@ -199,7 +201,7 @@ type Receive struct {
 	Gather        bool
 }
 
-// RunHooks runs the flush's hooks. It is answered by HooksDone.
+// RunHooks runs the flush's hooks. It is answered by HooksDone. A retry may have more batches, after the same first ones.
 type RunHooks struct{ Flush Flush }
 
 // ApplyStore commits the flush. It is answered by StoreDone.

@@ -5,7 +5,8 @@
 // Its invariants:
 //   - A flush's hooks return before its commit begins, and the commit before the cursor is reported.
 //   - Flushes run one at a time, in delivery order.
-//   - A failed flush is retried unchanged before anything newer; hooks that have succeeded do not run again.
+//   - A failed flush is retried before anything newer is committed; hooks that have succeeded do not run again.
+//   - A flush loses no batch. One whose hooks keep failing takes in newer ones (grow.go).
 //   - Only a repair moves the cursor back.
 package machine
 
@@ -34,6 +35,8 @@ type Config struct {
 	QueueUpdates, QueueBytes int
 	// MaxFailures is how many times in a row one flush's hooks or store apply may fail before the loop stops.
 	MaxFailures int
+	// GrowAfter, if not 0, is how many times a flush's hooks fail before it takes in newer batches.
+	GrowAfter int
 	// CanRepair enables audits, and repairs for a watch that cannot resume or a start without a cursor. It needs a
 	// store. Without it such a watch stops the loop with its error.
 	CanRepair bool
@@ -288,6 +291,7 @@ func (m *M) timer(t Timer, out []Effect) []Effect {
 		if m.stage == stageStore {
 			out = append(out, ApplyStore{Flush: m.flush})
 		} else {
+			m.grow()
 			out = append(out, RunHooks{Flush: m.flush})
 		}
 	}
@@ -335,11 +339,11 @@ func (m *M) proceed(out []Effect) []Effect {
 	return m.receive(out)
 }
 
-// receive asks the watch for more while the queue has room.
+// receive asks the watch for more while the queue has room, or the flush in progress has.
 func (m *M) receive(out []Effect) []Effect {
 	updates, bytes := m.limits()
 	room := m.queue.updates < max(updates, m.cfg.QueueUpdates) && m.queue.bytes < max(bytes, m.cfg.QueueBytes)
-	if m.phase != PhaseWatching || m.watch.receiving || !room {
+	if m.phase != PhaseWatching || m.watch.receiving || !room && !m.hasRoomToGrow() {
 		return out
 	}
 	m.watch.receiving = true

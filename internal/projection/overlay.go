@@ -29,6 +29,12 @@ type overlay struct {
 	next uint64                       // the number of the record after them
 }
 
+// Overlay returns a view of snap with ops applied. It is valid until snap is closed.
+func Overlay(snap store.Snapshot, ops []store.Op) store.Getter {
+	o := &overlay{base: &sharedSnapshot{Snapshot: snap}, next: snap.Cursor().Revision()}
+	return o.with(ops, 0)
+}
+
 // with returns o with the effects of more records.
 func (o *overlay) with(ops []store.Op, records int) *overlay {
 	n := &overlay{base: o.base, ops: new(btree.Map[string, store.Op]), next: o.next + uint64(records)}

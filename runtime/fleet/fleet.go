@@ -53,6 +53,8 @@ type Node struct {
 	Scope string     `json:"scope,omitempty"`
 	// Problems are names of alerts, the most urgent one first. "FoldStopped" may be followed by ": " and the cause.
 	Problems []string `json:"problems,omitempty"`
+	// FailingKeys is fold.Status.FailingKeys, or its first ones if they are long.
+	FailingKeys []string `json:"failing_keys,omitempty"`
 	// Rows is a recent count of the keys in the node's store, or nil if there is none yet. Wait leaves it out.
 	Rows *uint64 `json:"rows,omitempty"`
 	// Key is a key that the node does not serve. Code is the fold.RejectCode if it rejected the value.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -272,6 +273,9 @@ func (r *responder) serves(ctx context.Context, writes []write) answer {
 	return a
 }
 
+// maxFailingBytes keeps an answer small if the keys in Node.FailingKeys are long.
+const maxFailingBytes = 1024
+
 // describe returns the node with its state and its problems. It does not read the store.
 func (r *responder) describe(s *fold.Status) Node {
 	n := r.self.node()
@@ -279,7 +283,10 @@ func (r *responder) describe(s *fold.Status) Node {
 	for _, p := range problem.Of(s, time.Now()) {
 		n.Problems = append(n.Problems, p.Alert)
 	}
-	n.Problems = slices.Compact(n.Problems)
+	n.Problems, n.FailingKeys = slices.Compact(n.Problems), s.FailingKeys
+	for len(n.FailingKeys) > 1 && len(strings.Join(n.FailingKeys, "")) > maxFailingBytes {
+		n.FailingKeys = n.FailingKeys[:len(n.FailingKeys)-1]
+	}
 	for _, cause := range []error{kv.ErrLogReplaced, kv.ErrLogRewound, kv.ErrCursorExpired} {
 		if s.State == fold.StateStopped && errors.Is(r.fold.Err(), cause) {
 			n.Problems[0] = "FoldStopped: " + cause.Error()

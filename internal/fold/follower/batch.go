@@ -40,7 +40,8 @@ func (b *Batch) notes() []*repair.Change {
 type Handler interface {
 	// Parse parses b.Updates[from:]. It runs concurrently with all methods on other batches, itself included.
 	Parse(b *Batch, from int)
-	// RunHooks runs the user's hooks, on the worker. After an error it is called again with the same batches.
+	// RunHooks runs the user's hooks, on the worker. After an error it is called again with the same batches. For a
+	// Retrier, newer ones may follow them.
 	RunHooks(ctx context.Context, batches []*Batch) error
 	// BeginCommit appends the operations to commit along with the raw updates, on the worker.
 	BeginCommit(batches []*Batch, ops []store.Op) ([]store.Op, error)

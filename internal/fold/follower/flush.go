@@ -24,6 +24,8 @@ type flushState struct {
 	pendingAudit kv.PendingAudit // as last committed
 	stored, want records         // as last committed, and to commit
 	hooks, store time.Duration
+	attempt      attempt
+	absences     map[string]absence
 }
 
 func (f *Follower) worker() {
@@ -33,13 +35,10 @@ func (f *Follower) worker() {
 	}
 }
 
-// startFlush takes the flush's batches from the queue. It does nothing on a retry.
+// startFlush takes the flush's batches from the queue. On a retry it takes only those that are new.
 func (f *Follower) startFlush(flush machine.Flush) {
-	if len(f.flush.batches) > 0 {
-		return
-	}
-	f.flush.mayExtend = flush.MayExtend
-	for _, id := range flush.Batches {
+	f.flush.mayExtend, f.flush.attempt = flush.MayExtend, f.attemptAt(flush)
+	for _, id := range flush.Batches[len(f.flush.batches):] {
 		f.flush.batches, f.flush.lastID = append(f.flush.batches, f.batches[id]), id
 		delete(f.batches, id)
 	}
@@ -47,6 +46,9 @@ func (f *Follower) startFlush(flush machine.Flush) {
 
 func (f *Follower) runHooks() machine.Input {
 	began := f.cfg.Watchdog.Worker.Start(CallHook)
+	if r := retrierOf(&f.cfg); r != nil {
+		r.BeginAttempt(f.flush.attempt.failures, Asker{f})
+	}
 	extend, err := false, f.prepareInjected()
 	if err == nil && f.cfg.Deriver != nil {
 		extend, err = f.cfg.Deriver.Derive(f.ctx, f.flush.batches, f.flush.mayExtend)
@@ -221,6 +223,6 @@ func (f *Follower) attemptDone(err error) {
 		fn(err, n)
 	}
 	if n <= f.cfg.Limits.MaxFailures || n%logFailureEvery == 0 {
-		f.cfg.Logger.Warn("fold: flush failed", "failures", n, "err", err)
+		f.cfg.Logger.Warn("fold: flush failed", "failures", n, "err", err, "hint", hintOf(err))
 	}
 }

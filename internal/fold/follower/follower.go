@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/badrow"
 	"github.com/typedfold/fold/internal/fold/served"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/store/turns"
@@ -34,6 +35,7 @@ type Follower struct {
 	wg         sync.WaitGroup // all goroutines but the worker
 	work       chan func() machine.Input
 	workerDone chan struct{}
+	askPace    askPace
 
 	// Shared between goroutines.
 	published     published
@@ -97,6 +99,9 @@ func New(cfg Config) *Follower {
 	cfg.Limits.HasStore, cfg.Limits.Windowed, cfg.Limits.Extends = cfg.Store != nil, cfg.Window > 0, cfg.Deriver != nil
 	cfg.Limits.CanRepair = cfg.Store != nil && (cfg.Reader != nil || cfg.NewRepairer != nil)
 	cfg.Limits.AuditsUnproven = cfg.Tables.Kind != nil || cfg.Repair.Mode == repair.Continue
+	if retrierOf(&cfg) != nil {
+		cfg.Limits.GrowAfter = badrow.SearchAfter
+	}
 	f := &Follower{
 		cfg:        cfg,
 		inbox:      make(chan event, 16),

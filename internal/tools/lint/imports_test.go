@@ -49,11 +49,13 @@ var lower = map[string][]string{
 	"internal/machine":           {"runtime/kv", "runtime/protocol"},
 	"internal/fold/expiry":       {"runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/nats/pace":         {},
+	"internal/fold/badrow":       {},
+	"internal/fold/restart":      {"runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/fold/settle":       {"runtime/protocol"},
 	"internal/fold/whole":        {"internal/fold/settle", "internal/nats/pace", "runtime/kv", "runtime/protocol"},
 	"internal/fold/served":       {"runtime/kv", "runtime/protocol"},
 	"internal/fold/spare":        {},
-	"internal/fold/follower":     {"internal/fold/spare", "internal/fold/served", "internal/fold/settle", "internal/fold/whole", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/turns", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
+	"internal/fold/follower":     {"internal/fold/badrow", "internal/fold/spare", "internal/fold/served", "internal/fold/settle", "internal/fold/whole", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/turns", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/nats/pullbudget":   {},
 	"internal/sys/elect":         {"internal/nats/pace", "runtime/protocol"},
 	"internal/fold/owners":       {"internal/fold/firstfence", "internal/sys/elect", "internal/nats/pace", "runtime/kv", "runtime/protocol"},
@@ -113,6 +115,7 @@ var streamLog = []string{"internal/sys/elect", "internal/nats/pace", "internal/n
 var belowRowCodec = []string{"gen/go/fold/v1", "internal/fold/wire", "runtime/keyenc", "runtime/schema", "runtime/store", "runtime/kv", "runtime/protocol"}
 
 var belowRuntime = []string{
+	"internal/fold/badrow", "internal/fold/restart",
 	"internal/fold/spare", "internal/fold/owners", "internal/fold/firstfence", "internal/sys/elect",
 	"internal/fold/index", "internal/fold/journal", "internal/fold/migrate", "internal/projection", "internal/fold/resident", "internal/fold/rowcodec",
 	"gen/go/fold/v1", "internal/fold/served", "internal/fold/settle", "internal/fold/whole", "internal/fold/follower", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/turns", "internal/fold/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/typedfold/fold/internal/machine"
@@ -210,7 +211,7 @@ func (p *process) carry(effects []machine.Effect) {
 			p.asked |= askedStore
 			p.flush = e.Flush
 		case machine.Committed:
-			p.committed(len(e.Flush.Batches))
+			p.committed(e.Flush.Batches)
 		case machine.Repair:
 			p.asked |= askedRepair
 			p.repair = e
@@ -224,10 +225,11 @@ func (p *process) carry(effects []machine.Effect) {
 	}
 }
 
-func (p *process) committed(batches int) {
-	n := copy(p.queue[:], p.queue[batches:p.queued])
-	clear(p.queue[n:])
-	p.queued = uint8(n)
+func (p *process) committed(batches []uint64) {
+	for _, id := range batches {
+		i := slices.Index(p.queue[:p.queued], batch(id))
+		p.queued = uint8(len(slices.Delete(p.queue[:p.queued], i, i+1)))
+	}
 	p.hooked, p.flush = false, machine.Flush{}
 }
 

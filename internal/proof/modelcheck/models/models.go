@@ -15,6 +15,7 @@ import (
 func All() []modelcheck.Case {
 	return slices.Concat(
 		appliedModels(),
+		badRowModels(),
 		repairModels(),
 		publishModels(),
 		leaseModels(),
@@ -51,6 +52,7 @@ func All() []modelcheck.Case {
 func Mutations() []modelcheck.Mutation {
 	return slices.Concat(
 		appliedMutations(),
+		badRowMutations(),
 		repairMutations(),
 		publishMutations(),
 		leaseMutations(),

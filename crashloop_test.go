@@ -1,0 +1,143 @@
+package fold_test
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+)
+
+// The sleeps and the times in this file are those of synctest bubbles.
+
+// storeBadRow leaves a store whose row x is bad, and returns its revision. From then on, each delivery takes a second.
+func (w *itemWorld) storeBadRow() uint64 {
+	w.put("a", "good")
+	rev := w.put("x", "bad")
+	w.put("z", "good")
+	must(w.t, w.open().Close())
+	w.Inject(kvtest.Fault{At: kvtest.PointNext, Times: 1 << 20, Delay: time.Second})
+	return rev
+}
+
+// die ends a node, and leaves its record of starts as the death of the process would.
+func (w *itemWorld) die(db *itemDB) {
+	path := filepath.Join(w.dir, "starting")
+	record, err := os.ReadFile(path)
+	must(w.t, db.Close())
+	if err == nil {
+		must(w.t, os.WriteFile(path, record, 0o600))
+	}
+}
+
+// corrections each replace the row x, which has a revision, and return its new stamp.
+var corrections = map[string]func(*itemWorld, uint64) string{
+	"overwritten":             func(w *itemWorld, _ uint64) string { w.put("x", "new"); return "new" },
+	"among many":              func(w *itemWorld, _ uint64) string { w.putMany("row", 80, "good"); w.put("x", "new"); return "new" },
+	"deleted":                 func(w *itemWorld, _ uint64) string { w.Remove("item.g.x"); return "" },
+	"purged without a marker": func(w *itemWorld, rev uint64) string { w.RemoveMessage(rev); return "" },
+}
+
+func TestAStartWhoseLoadFailsGetsTheCorrection(t *testing.T) {
+	for name, correct := range corrections {
+		t.Run(name, func(t *testing.T) {
+			inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
+				rev := w.storeBadRow()
+				if _, err := w.tryOpen(w.hooks()); err == nil || !strings.Contains(err.Error(), `loading key "item.g.x"`) || w.loads != 1 {
+					t.Fatalf("after %d calls of Load, Open returns %v", w.loads, err)
+				}
+				want := correct(w, rev)
+				w.wantWell(w.open(w.hooks()), want)
+				if got := slices.Concat(w.accepted()...); !slices.Contains(got, "x="+want) {
+					t.Errorf("Apply got %v", got)
+				}
+			})
+		})
+	}
+}
+
+func TestHooksDoNotKeepAValueThatLoadGotAndApplyRejected(t *testing.T) {
+	inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
+		w.storeBadRow()
+		w.put("x", "new")
+		w.put("a", "refused")
+		if _, err := w.tryOpen(w.hooks()); err == nil || !strings.HasSuffix(err.Error(), "start again") {
+			t.Fatalf("Open returns %v", err)
+		}
+		db := w.open(w.hooks())
+		must(t, db.WaitHydrated(bounded(t)))
+		w.wantWell(db, "new")
+	})
+}
+
+func TestAProgramThatDiesOnAStoredRowComesBack(t *testing.T) {
+	for name, correct := range corrections {
+		t.Run(name, func(t *testing.T) {
+			inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
+				want, most := correct(w, w.storeBadRow()), 1
+				if name == "purged without a marker" {
+					most = 4
+				}
+				for deaths := 0; deaths <= most; deaths++ {
+					db := w.open()
+					if w.served(db)["x"] == want {
+						return
+					}
+					w.die(db)
+				}
+				t.Errorf("the row is still bad after %d deaths", most)
+			})
+		})
+	}
+}
+
+func TestAProgramThatClosesOnAStoredRowComesBack(t *testing.T) {
+	inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
+		w.storeBadRow()
+		w.put("x", "new")
+		var read []string
+		for range 4 {
+			db := w.open()
+			read = append(read, w.served(db)["x"])
+			must(t, db.Close())
+		}
+		if want := []string{"bad", "bad", "bad", "new"}; !slices.Equal(read, want) {
+			t.Errorf("the runs read %v, want %v", read, want)
+		}
+	})
+}
+
+func TestHooksThatEndTheProcessGetNoReplacedValue(t *testing.T) {
+	inItemWorld(t, kvtest.Options{History: 5}, func(t *testing.T, w *itemWorld) {
+		w.storeBadRow()
+		w.put("x", "bad")
+		w.putMany("row", 15, "good")
+		w.put("x", "new")
+		must(t, os.WriteFile(filepath.Join(w.dir, "starting"), []byte("died 2, in start 2, closed 0\n"), 0o600))
+		w.wantWell(w.open(w.hooks()), "new")
+		if failed := w.tries - len(w.accepted()); failed != 0 || w.loads != 1 {
+			t.Errorf("Apply failed %d times, and Load was called %d times", failed, w.loads)
+		}
+	})
+}
+
+func TestOnlyAnEarlyDeathDelaysTheNextStart(t *testing.T) {
+	for lived, want := range map[time.Duration]time.Duration{time.Second: 500 * time.Millisecond, time.Minute: 0} {
+		inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
+			w.put("x", "good")
+			db := w.open()
+			time.Sleep(lived)
+			w.die(db)
+			w.Inject(kvtest.Fault{At: kvtest.PointInfo, Times: 1 << 20, Err: errors.New("no answer")})
+			began := time.Now()
+			w.open()
+			if took := time.Since(began); took != want {
+				t.Errorf("after a life of %v, a start without NATS takes %v, want %v", lived, took, want)
+			}
+		})
+	}
+}

@@ -1,0 +1,81 @@
+// Package badrow finds the event on which a table's Apply hook fails, and decides when the fold may go on without it. That is
+// when the bucket has replaced the value. The package does no I/O, and the models call it too.
+package badrow
+
+// Event is one change of a row that a hook is to get.
+type Event struct {
+	Key string
+	// Revision and UnixNano are those of its message, or 0 for the delete of a repair.
+	Revision uint64
+	UnixNano int64
+	// Put and Removes are both false for an event that leaves the row as it is.
+	Put, Removes bool
+	// WholeAt is the position after the last event of its atomic batch, or 0 outside a batch.
+	WholeAt int
+}
+
+// Message is the last message of a key in the log.
+type Message struct {
+	Revision uint64
+	UnixNano int64
+	// Put and Removes are as in Event.
+	Put, Removes bool
+}
+
+// Seen is what a fold knows about the key of an event when it has asked the log.
+type Seen struct {
+	// Last is zero if the log has no message of the key. Absences counts the attempts at which it had none.
+	Last     Message
+	Absences int
+	// AbsenceRemoves is true if a sweep or an audit removes a row that the log lacks. Otherwise the row may be the only copy.
+	AbsenceRemoves bool
+	// LogChanged means that the event is from a log that has been replaced or rewound.
+	LogChanged bool
+	// Cursor is that of the flush, and Growing means that the flush will take in later updates.
+	Cursor  uint64
+	Growing bool
+}
+
+// Replaced reports whether the fold may go on without e, although no later event of the flush replaces it.
+func Replaced(e Event, s Seen) bool {
+	switch {
+	case s.LogChanged:
+		return e.Put
+	case s.Last == Message{}: // one answer may be that of a leader that was replaced
+		return e.Put && s.AbsenceRemoves && s.Absences >= 2
+	case s.Growing && s.Last.Revision > s.Cursor: // waiting for it keeps an atomic batch whole
+		return false
+	}
+	// Revisions repeat in a log that was rewound.
+	later := s.Last.Revision > e.Revision || e.UnixNano != 0 && s.Last.UnixNano > e.UnixNano
+	return later && (s.Last.Put || e.Put && s.Last.Removes)
+}
+
+// successors returns for each event the position of the next one that sets or removes its row, or 0.
+func successors(events []Event) []int {
+	next, byKey := make([]int, len(events)), map[string]int{}
+	for i := len(events) - 1; i >= 0; i-- {
+		e := &events[i]
+		next[i] = byKey[e.Key]
+		if e.Put || e.Removes {
+			byKey[e.Key] = i
+		}
+	}
+	return next
+}
+
+// cuts returns the positions at which a call may end without dividing an atomic batch, in order. If an event of a batch is
+// omitted, its successor takes its place.
+func cuts(events []Event, next []int, omit []bool) (all []int) {
+	wholeAt := 0
+	for i := range events {
+		wholeAt = max(wholeAt, events[i].WholeAt)
+		if omit[i] && i < wholeAt {
+			wholeAt = max(wholeAt, next[i]+1)
+		}
+		if i+1 >= wholeAt {
+			all = append(all, i+1)
+		}
+	}
+	return all
+}

@@ -1,0 +1,30 @@
+package follower
+
+import (
+	"context"
+	"time"
+
+	"github.com/typedfold/fold/internal/sys/backoff"
+)
+
+// WaitStarted blocks while Status.Starting is true, or until ctx ends. If audit is true and the follower has caught up, it then asks for
+// an audit, and waits up to busyPatience for that.
+func (f *Follower) WaitStarted(ctx context.Context, audit bool) {
+	for ctx.Err() == nil && f.Status().Starting {
+		brief, cancel := context.WithTimeout(ctx, startPoll)
+		_ = f.wait(brief, func(s *Status) bool { return s.Hydrated })
+		cancel()
+	}
+	before := f.Status()
+	if !audit || !before.Hydrated || f.auditEvery() < 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, busyPatience)
+	defer cancel()
+	f.askAudit()
+	for s := before; s.Audit == before.Audit && s.watch != nil && s.Failures == 0; s = f.Status() {
+		if backoff.Sleep(ctx, 20*time.Millisecond) != nil {
+			return
+		}
+	}
+}

@@ -1,0 +1,164 @@
+package fold
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/restart"
+	"github.com/typedfold/fold/internal/projection"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
+
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+)
+
+// recovery is the part of a start that gets past a stored row on which the program fails. See package restart.
+type recovery struct {
+	enabled bool
+	plan    restart.Plan
+	// log is the bucket's state, if it was asked for and NATS has answered. The fold then catches up before Start returns.
+	log *kv.LogInfo
+	// ahead has the revisions of the values that Load hooks got from the bucket, by key.
+	ahead map[string]uint64
+}
+
+// startRecovering is start for a fold that keeps retrying.
+func (b *Builder) startRecovering(ctx context.Context) (*Fold, error) {
+	record := restart.Begin(b.store.Info().Path)
+	b.recovery = recovery{enabled: true, plan: record.Before.Plan(), ahead: map[string]uint64{}}
+	if p := b.recovery.plan.Patience; p > 0 && b.reachLog(ctx, p) {
+		b.o.Logger.Warn("fold: the last process ended soon after its start, so this one catches up first", "bucket", b.name)
+	}
+	f, err := b.start(ctx)
+	if err != nil {
+		record.End(record.Before)
+		return nil, err
+	}
+	_ = f.OnClose(func() { record.End(record.Before.Closing(f.follower.Status().Hydrated)) }) // nobody else has f yet
+	if b.recovery.log != nil {
+		f.follower.WaitStarted(ctx, b.recovery.plan.Audit)
+	}
+	if err := b.recovery.checkAhead(ctx, f); err != nil {
+		return nil, errors.Join(fmt.Errorf("start fold of bucket %q: %w", b.name, err), f.Close())
+	}
+	b.recovery = recovery{}
+	record.Started()
+	return f, nil
+}
+
+// reachLog reports whether the store has rows to correct, and NATS answers within patience.
+func (b *Builder) reachLog(ctx context.Context, patience time.Duration) bool {
+	if b.recovery.log != nil || b.store.Cursor().IsNone() {
+		return b.recovery.log != nil
+	}
+	if lazy, ok := b.bucket.(interface{ MustExist() }); ok { // the question must not create a bucket that was lost
+		lazy.MustExist()
+	}
+	if info, ok := restart.Reach(ctx, b.bucket, patience); ok {
+		b.recovery.log = &info
+	}
+	return b.recovery.log != nil
+}
+
+// runLoad calls the table's Load hook with the stored rows. If that fails and the bucket has changed some of them, it calls the
+// hook again with those changes. Apply still gets them, as after any crash.
+func (b *Builder) runLoad(ctx context.Context, t *table, timer *follower.CallTimer) error {
+	if t.hooks.load == nil {
+		return nil
+	}
+	snap, err := b.store.Snapshot()
+	if err != nil {
+		return fmt.Errorf("load table %s: %w", t.Name, err)
+	}
+	defer func() { _ = snap.Close() }()
+	if b.recovery.plan.GuardHooks && b.recovery.log != nil {
+		if ops, err := b.corrections(ctx, t, snap); err == nil {
+			return t.callLoad(ctx, projection.Overlay(snap, ops), timer)
+		}
+	}
+	failure := t.callLoad(ctx, snap, timer)
+	if failure == nil || !b.recovery.enabled || errors.Is(failure, store.ErrCorrupt) || !b.reachLog(ctx, restart.FullPatience) {
+		return failure
+	}
+	ops, err := b.corrections(ctx, t, snap)
+	if err != nil {
+		return errors.Join(failure, fmt.Errorf("read newer rows from the bucket: %w", err))
+	}
+	if len(ops) == 0 {
+		return failure
+	}
+	b.o.Logger.Warn("fold: the Load hook failed; calling it again with the bucket's newer rows", "bucket", b.name, "rows", len(ops), "err", failure)
+	return t.callLoad(ctx, projection.Overlay(snap, ops), timer)
+}
+
+// callLoad calls the Load hook with the table's rows in g.
+func (t *table) callLoad(ctx context.Context, g store.Getter, timer *follower.CallTimer) error {
+	rows := (&view{t, g}).all(ctx)
+	rows.leftAt = new(atomic.Pointer[string])
+	timer.Start(follower.CallHook)
+	timer.SetTable(t.Name)
+	defer timer.Stop()
+	err := t.callHook(0, 0, func() error { return t.hooks.load(ctx, rows) })
+	if e, ok := errors.AsType[*HookError](err); ok {
+		e.load = true
+		if key := rows.leftAt.Load(); key != nil {
+			e.keys = &[]string{*key}
+		}
+	}
+	return err
+}
+
+// corrections returns the ops that give a table's rows in snap the bucket's current values.
+func (b *Builder) corrections(ctx context.Context, t *table, snap store.Snapshot) (ops []store.Op, _ error) {
+	info, cursor := b.recovery.log, snap.Cursor()
+	switch known, err := store.LogOf(snap); {
+	case err != nil:
+		return nil, err
+	case known.CreatedUnixNano != info.Created.UnixNano():
+		return nil, ErrLogReplaced
+	case info.Last < cursor.Revision():
+		return nil, ErrLogRewound
+	}
+	audited := b.o.Repair.AuditEvery >= 0 && protocol.ListingTruth(info.Retention.Protocol(), cursor.SeenEvicting) == protocol.TruthYes
+	changes, err := restart.Changes(ctx, b.bucket, snap, restart.Table{
+		Scope: b.o.Scope, Bounds: t.Bounds(t.Schema.Prefix()), Owns: t.owns, Drops: t.drops(), AbsenceRemoves: t.drops() || audited,
+	})
+	if err != nil {
+		return nil, err
+	}
+	checker := &storedChecker{t: t, key: t.newKey()}
+	for i := range changes {
+		u := &changes[i]
+		key := store.AppendKey(nil, store.SpaceData, u.Key)
+		switch {
+		case u.Op == OpPut && checker.accepts(u):
+			ops = append(ops, store.Op{Key: key, Value: store.AppendRecord(nil, u)})
+			b.recovery.ahead[u.Key] = u.Version.Seq()
+		case u.Op != OpPut || t.Schema.OnReject == foldv1.OnReject_ON_REJECT_DROP_ROW:
+			ops = append(ops, store.Op{Key: key, Delete: true})
+			b.recovery.plan.Audit = b.recovery.plan.Audit || u.Version.IsUnknown()
+		}
+	}
+	return ops, nil
+}
+
+// checkAhead returns an error if Apply has rejected a value that Load got from the bucket. The hooks' state would keep that value.
+func (r *recovery) checkAhead(ctx context.Context, f *Fold) error {
+	if len(r.ahead) == 0 {
+		return nil
+	}
+	for rej, err := range f.Rejected(context.WithoutCancel(ctx)) {
+		if err != nil {
+			return err
+		}
+		if r.ahead[rej.Key] == rej.Revision {
+			return fmt.Errorf("the Load hook got a value of key %q that Apply then rejected; the store has caught up, so start again", rej.Key)
+		}
+	}
+	return nil
+}

@@ -77,13 +77,14 @@ var lower = map[string][]string{
 	"runtime/lease":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store/storetest":    {"runtime/store", "runtime/kv", "runtime/protocol"},
+	"internal/store/damage":      {"runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/store/rowfile":     {"runtime/store", "runtime/kv", "runtime/protocol"},
-	"runtime/store/pebblestore":  {"internal/store/rowfile", "internal/store/turns", "runtime/store", "runtime/kv", "runtime/protocol"},
+	"runtime/store/pebblestore":  {"internal/store/damage", "internal/store/rowfile", "internal/store/turns", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"runtime/store/*":            {"runtime/store", "runtime/kv", "runtime/protocol"},
-	"runtime/artifact":           {"runtime/artifact/objects", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
-	"runtime/artifact/transport": {"runtime/artifact", "runtime/artifact/objects", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
+	"runtime/artifact":           {"internal/store/damage", "runtime/artifact/objects", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
+	"runtime/artifact/transport": {"internal/store/damage", "runtime/artifact", "runtime/artifact/objects", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"runtime/artifact/rounds": {
-		"runtime/artifact/transport", "runtime/lease",
+		"runtime/artifact/transport", "runtime/lease", "internal/store/damage",
 		"runtime/artifact", "runtime/artifact/objects", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol",
 	},
 	"runtime/artifact/objects":              {},
@@ -115,6 +116,7 @@ var streamLog = []string{"internal/sys/elect", "internal/nats/pace", "internal/n
 var belowRowCodec = []string{"gen/go/fold/v1", "internal/fold/wire", "runtime/keyenc", "runtime/schema", "runtime/store", "runtime/kv", "runtime/protocol"}
 
 var belowRuntime = []string{
+	"internal/store/damage",
 	"internal/fold/badrow", "internal/fold/restart",
 	"internal/fold/spare", "internal/fold/owners", "internal/fold/firstfence", "internal/sys/elect",
 	"internal/fold/index", "internal/fold/journal", "internal/fold/migrate", "internal/projection", "internal/fold/resident", "internal/fold/rowcodec",

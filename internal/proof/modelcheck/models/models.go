@@ -45,6 +45,7 @@ func All() []modelcheck.Case {
 		healModels(),
 		expiryModels(),
 		undoModels(),
+		reloadModels(),
 	)
 }
 
@@ -82,5 +83,6 @@ func Mutations() []modelcheck.Mutation {
 		healMutations(),
 		expiryMutations(),
 		undoMutations(),
+		reloadMutations(),
 	)
 }

@@ -40,11 +40,12 @@ type foldRun struct {
 
 // runOptions configures a run. The zero value is an ordinary one.
 type runOptions struct {
-	events fold.Events
-	repair fold.RepairOptions
-	rows   int                                            // that a refold looks at in one batch; 0 is the default
-	apply  func(n int, b *store.Batch, c kv.Cursor) error // before each apply within Start
-	under  *store.Store                                   // gets the store below
+	events  fold.Events
+	repair  fold.RepairOptions
+	journal fold.JournalOptions
+	rows    int                                            // that a refold looks at in one batch; 0 is the default
+	apply   func(n int, b *store.Batch, c kv.Cursor) error // before each apply within Start
+	under   *store.Store                                   // gets the store below
 }
 
 // tryRun opens the store in dir with one version of the table, or without the table if that is nil.
@@ -64,7 +65,7 @@ func tryRun(t testing.TB, b backend, dir string, log *kvtest.Log, s *itemSchema,
 			return o.apply(n, batch, c)
 		}}
 	}
-	builder := fold.NewBuilder(log, st, fold.Options{Logger: quiet, Events: o.events, Repair: o.repair})
+	builder := fold.NewBuilder(log, st, fold.Options{Logger: quiet, Events: o.events, Repair: o.repair, Journal: o.journal})
 	if o.rows > 0 {
 		builder.SetRefoldRows(o.rows)
 	}
@@ -319,9 +320,13 @@ func TestEvolveEnumNames(t *testing.T) {
 		l.caughtUp()
 		l.sameAsFresh(b)
 		l.end()
-		for name, line := range map[string]string{"kinds": "- name KIND_AUTO of kind: 2", "renumbered": "+ name KIND_ON of kind: 2", "renamed": "- name KIND_ON of kind: 1"} {
+		for name, line := range map[string]string{"renumbered": "+ name KIND_ON of kind: 2", "renamed": "- name KIND_ON of kind: 1"} {
 			refusedAt(t, b, dir, log, v[name], line)
 		}
+		l = begin(t, b, dir, log, v["kinds"], runOptions{}) // a rollback
+		l.caughtUp()
+		l.sameAsFresh(b)
+		l.end()
 	})
 }
 
@@ -355,7 +360,6 @@ func TestEvolveRefusesBreakingChanges(t *testing.T) {
 		refusedAt(t, b, dir, log, v["pattern"], "- key: item.{id}", "+ key: item.{text}")
 		refusedAt(t, b, dir, log, v["encoding"], "- var id: string ESC", "+ var id: string VERBATIM")
 		refusedAt(t, b, dir, log, v["kinds"], "+ var kind: enum item.v1.Kind ENUM_NAME")
-		refusedAt(t, b, dir, log, v["index"], "+ index by_n: ", "- retired_index: by_n")
 		// A line of a newer version.
 		s := openStore(t, b, dir)
 		newer := v["retired"].table.Record() + "shards: 4\n"

@@ -1,6 +1,7 @@
 package fold
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"iter"
@@ -59,9 +60,26 @@ func (b *Builder) openJournal(f *Fold, follow *follower.Config) (err error) {
 	}
 	cfg := journal.Config{MaxAge: b.o.Journal.MaxAge, MaxBytes: b.o.Journal.MaxBytes, Scope: b.o.Scope, Log: k.log}
 	for _, t := range b.tables {
-		if !t.Schema.NoJournal && t.Schema.Owner == nil { // a revert would delete the rows of live sessions, and restore those of dead ones
-			t.journal, cfg.Tables = r, append(cfg.Tables, journal.Table{Pattern: t.Schema.Key(), Prefix: t.Schema.Prefix()})
+		if t.Schema.NoJournal || t.Schema.Owner != nil { // a revert would delete the rows of live sessions, and restore those of dead ones
+			cfg.Excluded = append(cfg.Excluded, t.Schema.Key())
+			continue
 		}
+		t.journal, cfg.Tables = r, append(cfg.Tables, journal.Table{Pattern: t.Schema.Key(), Prefix: t.Schema.Prefix(), Drops: t.drops()})
+		empty := true
+		err := t.EachStored(context.Background(), b.store, nil, func(string, store.Iterator) (bool, error) {
+			empty = false
+			return false, nil
+		})
+		if err != nil {
+			return err
+		}
+		if empty {
+			cfg.Empty = append(cfg.Empty, t.Schema.Key())
+		}
+	}
+	cfg.Excludes = func(key string) bool {
+		t := k.table(key)
+		return t != nil && t.journal == nil
 	}
 	r.Writer, err = journal.Open(r.files, b.store, cfg)
 	k.journal, follow.Journal = r, func(u follower.Upcoming) { r.upcoming = u }
@@ -102,7 +120,8 @@ func (r *recorder) begin(batches []*follower.Batch) {
 	if r == nil {
 		return
 	}
-	r.Begin(r.upcoming.Cursor, r.upcoming.Log, r.upcoming.Reloads)
+	from, err := r.source()
+	r.Begin(r.upcoming.Cursor, r.upcoming.Log, from)
 	r.skips = r.skips[:0]
 	for _, b := range batches {
 		var skip protocol.Skip
@@ -111,6 +130,84 @@ func (r *recorder) begin(batches []*follower.Batch) {
 		}
 		r.skips = append(r.skips, skip)
 	}
+	if err == nil && r.Recording() {
+		err = r.addFormer(batches)
+	}
+	if err != nil {
+		r.Abandon(err)
+	}
+}
+
+func (r *recorder) source() (journal.Source, error) {
+	if !r.upcoming.Reloads {
+		return journal.Live, nil
+	}
+	if loading, err := follower.Loading(r.fold.store); loading || err != nil {
+		return journal.FirstLoad, err
+	}
+	return journal.Repair, nil
+}
+
+// addFormer records the updates of the tables that only an earlier program had. The store takes their values unchecked.
+func (r *recorder) addFormer(batches []*follower.Batch) error {
+	latest := map[string]*kv.Update{} // in this commit
+	for i, b := range batches {
+		for _, at := range parsedOf(b).unmatched {
+			u := &b.Updates[at]
+			t := r.Former(u.Key)
+			if t == nil || u.Op == OpAgedOut {
+				continue
+			}
+			old, err := r.formerValue(u.Key, latest[u.Key])
+			if err != nil {
+				return fmt.Errorf("read key %q for the journal: %w", u.Key, err)
+			}
+			latest[u.Key] = u
+			e := journal.Entry{Key: u.Key, Op: u.Op, Skip: r.skips[i], Old: old, Drops: t.Drops}
+			if r.place(&e, u, b.Injected()) {
+				r.Add(&e)
+			}
+		}
+	}
+	return nil
+}
+
+// formerValue returns the value that an update left, or the stored one if that is nil.
+func (r *recorder) formerValue(key string, u *kv.Update) (v journal.Value, err error) {
+	if u != nil {
+		if u.Op == OpPut {
+			v = journal.ValueOf(new(rowcodec.RowOf(u, nil)))
+			v.TTL = u.TTL
+		}
+		return v, nil
+	}
+	var loader rowcodec.Loader
+	defer loader.Release()
+	row, err := loader.Load(r.fold.store, key)
+	row.Value = bytes.Clone(row.Value)
+	v = journal.ValueOf(&row)
+	if row.Exists && r.upcoming.HasTTLs {
+		v.TTL, err = store.TTLOf(r.fold.store, key, row.Version.Seq())
+	}
+	return v, err
+}
+
+// place sets an entry's place in the log, if its update has one. It returns false if a re-list repeats what the store has.
+func (r *recorder) place(e *journal.Entry, u *kv.Update, injected bool) bool {
+	if !injected && !r.Repeats(u.Version.Seq()) {
+		e.At = protocol.Moment{Revision: u.Version.Seq(), UnixNano: u.UnixNano}
+		return true
+	}
+	e.Repaired = e.Op != OpAgedOut
+	switch {
+	case injected || e.Op == kv.OpPurge:
+		return true
+	case e.Rejected:
+		return !e.OldRejected
+	case e.Op == OpPut:
+		return e.Old.Written.Revision != u.Version.Seq()
+	}
+	return e.Old.Exists
 }
 
 func (r *recorder) write(ops []store.Op) []store.Op {
@@ -174,7 +271,7 @@ func (r *recorder) stored(t *table, key string, row *rowcodec.Row) (p replaced, 
 func (r *recorder) add(t *table, l *eventLink, old *rowcodec.Row, p *replaced) {
 	u := l.update
 	e := journal.Entry{
-		Key: u.Key, Op: l.event.op, At: protocol.Moment{Revision: u.Version.Seq(), UnixNano: u.UnixNano}, Skip: r.skips[l.batch],
+		Key: u.Key, Op: l.event.op, Skip: r.skips[l.batch],
 		Rejected: u.Rejected, Old: journal.ValueOf(old), OldRejected: p.rejected, Drops: t.drops(),
 	}
 	if e.Old.TTL = p.ttl; u.Rejected {
@@ -183,11 +280,12 @@ func (r *recorder) add(t *table, l *eventLink, old *rowcodec.Row, p *replaced) {
 		p.ttl = e.Old.TTL
 		return
 	}
-	if p.rejected = u.Rejected; l.injected {
-		e.At, e.Repaired = protocol.Moment{}, e.Op != OpAgedOut
+	p.rejected = u.Rejected
+	if !r.place(&e, u, l.injected) {
+		return
 	}
 	if !e.Drops && old.Exists && (u.Rejected || e.Op != OpPut || !e.Old.Equal(&journal.Value{Exists: true, Bytes: u.Value, ContentType: u.ContentType})) {
-		t.churn.Note(u.Key, e.Op != OpPut, u.UnixNano)
+		t.churn.Note(u.Key, e.Op != OpPut, e.Unmarked(), u.UnixNano)
 	}
 	r.Add(&e)
 }

@@ -16,6 +16,8 @@ type MassChange struct {
 	Within      string    `json:"within"`
 	Overwritten uint64    `json:"overwritten"`
 	Removed     uint64    `json:"removed"`
+	// Purged counts the removed rows that an audit or a repair found missing, as after a purge of the stream.
+	Purged uint64 `json:"purged,omitempty"`
 	// Rows counts the table's rows and the removed ones.
 	Rows uint64 `json:"rows"`
 }
@@ -63,7 +65,7 @@ func (t *table) addChurn(s *TableStatus) {
 func (c *churn) check(w journal.Changed, within string, left, oneIn uint64) float64 {
 	rows, changed := left+w.Removed, w.Overwritten+w.Removed
 	if changed >= minMassChange && changed*oneIn >= rows || w.Removed >= minMassChange && w.Removed*10 >= rows {
-		c.mass.Store(&MassChange{Last: w.Last, Within: within, Overwritten: w.Overwritten, Removed: w.Removed, Rows: rows})
+		c.mass.Store(&MassChange{Last: w.Last, Within: within, Overwritten: w.Overwritten, Removed: w.Removed, Purged: w.Unmarked, Rows: rows})
 	}
 	return min(float64(changed)/float64(max(rows, 1)), 1)
 }

@@ -17,6 +17,9 @@ import (
 // ErrNotCovered means that the table has no journal, or that the journal does not have the rows at the requested time.
 var ErrNotCovered = journal.ErrNotCovered
 
+// ErrRevertIncomplete means that Revert wrote what it could, and that some selected rows are not restored.
+var ErrRevertIncomplete = journal.ErrIncomplete
+
 // Change is one change of a row in the journal.
 type Change[K Key, V proto.Message] struct {
 	Key K
@@ -24,9 +27,11 @@ type Change[K Key, V proto.Message] struct {
 	Op Op
 	// Rejected is true for a put that the table rejected.
 	Rejected bool
-	// Old and New are the row before and after. Each is nil if there was none, or if it was purged since.
+	// Old and New are the row before and after. Each is nil if there was none, if its key was purged since, or if
+	// the table's present schema can't decode it.
 	Old, New V
-	// Revision and Time are those of the write. For the change of a sweep or an audit they are the next revision and the node's time.
+	// Revision and Time are those of the write. For the change of a sweep, an audit or a repair they are the next
+	// revision and the node's time.
 	Revision Seq
 	Time     time.Time
 }
@@ -56,6 +61,9 @@ type RevertOptions struct {
 	ToRevision Seq
 	// Until, if not 0, leaves the rows alone that were written after this revision.
 	Until Seq
+	// Purged restores only the rows that left the bucket without a marker after that point, as in a purge of the stream. They get
+	// the last value that the node had. Rows that were written since are left alone.
+	Purged bool
 	// DryRun returns what would be done, and writes nothing.
 	DryRun bool
 	// FencingToken is as in WithFencingToken.
@@ -66,7 +74,7 @@ type RevertOptions struct {
 type Reverted[K Key] struct {
 	// Restored has the rows that got their earlier value, and Deleted those that did not exist then.
 	Restored, Deleted []K
-	// Later has the rows that were left alone because of a write after Until, or during the revert.
+	// Later has the rows that were left alone because of a write after Until, or one that the fold had not applied.
 	Later []K
 	// Lost has the rows that were left alone because their earlier value was purged, has expired or was rejected.
 	Lost []K
@@ -81,7 +89,9 @@ type Reverted[K Key] struct {
 // that. It writes each row to the bucket, with its content type and TTL, on condition that the row has not been written since. The
 // writes are not atomic; after an error the result lists those that are known to be done.
 //
-// If the journal does not have the rows at that time, nothing is written and the error matches ErrNotCovered.
+// If the journal does not have the rows at that time, nothing is written and the error matches ErrNotCovered. That includes
+// a point past the bucket's end, and a prefix with neither rows nor changes. If a row is Lost, or is Later although the options
+// select it, the others are written and the error matches ErrRevertIncomplete. A dry run returns the same errors.
 //
 //go:noinline
 func (t *Table[K, V]) Revert(ctx context.Context, p Prefix[K], o RevertOptions) (r Reverted[K], err error) {
@@ -99,46 +109,56 @@ const (
 	listUnsure
 )
 
-// history reads the journal of the rows in a prefix.
-func (v *view) history(ctx context.Context, p rawPrefix, since protocol.Point) (_ *journal.History, err error) {
+// withHistory calls use with the journal of the rows in a prefix, while their snapshot is open.
+func (v *view) withHistory(ctx context.Context, p rawPrefix, since protocol.Point, use func(*journal.History) error) (err error) {
 	t := v.t
 	live, err := t.live()
 	if err = errors.Join(p.err, err); err != nil {
-		return nil, err
+		return err
 	}
 	if t.journal == nil {
-		return nil, fmt.Errorf("%w: the fold keeps none, or the table has no_journal or an owner", ErrNotCovered)
+		return fmt.Errorf("%w: the fold keeps none, or the table has no_journal or an owner", ErrNotCovered)
 	}
 	snap, ok := v.snap.(store.Snapshot)
 	if !ok {
 		if snap, err = live.Snapshot(); err != nil {
-			return nil, err
+			return err
 		}
 		defer func() { err = errors.Join(err, snap.Close()) }()
 	}
 	owns := func(key string) bool { return t.owns(key) && t.ValidKey(key) }
-	return journal.Read(ctx, t.journal.files, snap, snap.Cursor(), journal.Query{Prefix: p.text, Pattern: t.Schema.Key(), Owns: owns, Since: since})
+	h, err := journal.Read(ctx, t.journal.files, snap, snap.Cursor(), journal.Query{Prefix: p.text, Pattern: t.Schema.Key(), Owns: owns, Since: since})
+	if err != nil {
+		return err
+	}
+	return use(h)
 }
 
 func (v *view) log(ctx context.Context, p rawPrefix, since time.Time, yield func(c *journal.Change, k anyKey, before, after any) bool) error {
-	h, err := v.history(ctx, p, journal.PointAt(since))
-	if err == nil && !since.IsZero() {
-		err = h.Covers(journal.PointAt(since), 0)
-	}
+	var changes []*journal.Change
+	err := v.withHistory(ctx, p, journal.PointAt(since), func(h *journal.History) error {
+		changes = h.Changes
+		if since.IsZero() {
+			return nil
+		}
+		return h.Covers(journal.PointAt(since), 0)
+	})
 	if err != nil {
 		return fmt.Errorf("log of table %s: %w", v.t.Name, err)
 	}
 	k := v.t.newKey()
-	for _, c := range h.Changes {
-		var rows [2]any
-		err := v.t.parseKey(c.Key, k)
-		for i, value := range [...]*journal.Value{&c.Old, &c.New} {
-			if value.Exists && err == nil {
-				rows[i], err = v.t.decode(value.Bytes, value.ContentType, k, nil)
-			}
-		}
-		if err != nil {
+	for _, c := range changes {
+		if err := v.t.parseKey(c.Key, k); err != nil {
 			return fmt.Errorf("log of table %s: key %q at revision %d: %w", v.t.Name, c.Key, c.At.Revision, err)
+		}
+		var rows [2]any
+		for i, value := range [...]*journal.Value{&c.Old, &c.New} {
+			if !value.Exists {
+				continue
+			}
+			if row, err := v.t.decode(value.Bytes, value.ContentType, k, nil); err == nil { // another release may have accepted it
+				rows[i] = row
+			}
 		}
 		if !yield(c, k, rows[0], rows[1]) {
 			break
@@ -181,25 +201,27 @@ func (v *view) revert(ctx context.Context, p rawPrefix, o RevertOptions, add fun
 	if err == nil && to != 0 && ctx.Value(inHook{}) == nil {
 		err = r.fold.WaitApplied(ctx, Seq(to))
 	}
+	if err == nil {
+		err = plan.Err()
+	}
 	if err != nil {
 		err = fmt.Errorf("revert table %s: %w", v.t.Name, err)
 	}
 	return Seq(from), Seq(to), err
 }
 
-func (v *view) planRevert(ctx context.Context, p rawPrefix, o RevertOptions) (*journal.Plan, error) {
+func (v *view) planRevert(ctx context.Context, p rawPrefix, o RevertOptions) (plan *journal.Plan, err error) {
 	if o.To.IsZero() == (o.ToRevision == 0) {
 		return nil, errors.New("give one of the options To and ToRevision")
 	}
+	if o.Until != 0 && o.Until < o.ToRevision {
+		return nil, fmt.Errorf("option Until, %d, is before ToRevision, %d", o.Until, o.ToRevision)
+	}
 	to := journal.PointAt(o.To)
 	to.Revision = o.ToRevision.Seq()
-	h, err := v.history(ctx, p, to)
-	if err != nil {
-		return nil, err
-	}
-	log, err := v.t.journal.bucket.Info(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return h.Plan(log, to, protocol.Point{Revision: o.Until.Seq()})
+	err = v.withHistory(ctx, p, to, func(h *journal.History) (err error) {
+		plan, err = h.Plan(ctx, v.t.journal.bucket, journal.Selection{Until: protocol.Point{Revision: o.Until.Seq()}, Purged: o.Purged})
+		return err
+	})
+	return plan, err
 }

@@ -81,7 +81,7 @@ func schemaErrors(conflicts []migrate.Conflict) error {
 func migrationTables(tables []*table) (all []migrate.Table) {
 	for _, t := range tables {
 		c := &storedChecker{t: t, key: t.newKey()}
-		all = append(all, migrate.Table{Codec: t.Table, Owns: t.owns, Accepts: c.accepts, Recheck: c.recheck})
+		all = append(all, migrate.Table{Codec: t.Table, Owns: t.owns, Accepts: c.accepts, Recheck: c.recheck, ValidKey: t.ValidKey})
 	}
 	return all
 }
@@ -95,7 +95,7 @@ type storedChecker struct {
 
 func (c *storedChecker) accepts(u *kv.Update) bool { return c.t.check(u, c.key, &c.scratch) == nil }
 
-func (c *storedChecker) recheck(u *kv.Update, stored []byte) (_ []byte, err error) {
+func (c *storedChecker) recheck(u *kv.Update, stored []byte, mayHalt bool) (_ []byte, err error) {
 	rej := c.t.check(u, c.key, &c.scratch)
 	if rej == nil && stored != nil { // no hook runs here, so a hook's rejection stays
 		if rej, err = parseRejection(stored); err != nil || rej.Code != Hook {
@@ -105,7 +105,7 @@ func (c *storedChecker) recheck(u *kv.Update, stored []byte) (_ []byte, err erro
 	switch {
 	case rej == nil:
 		return nil, nil
-	case c.t.Schema.OnReject == foldv1.OnReject_ON_REJECT_HALT:
+	case mayHalt && c.t.Schema.OnReject == foldv1.OnReject_ON_REJECT_HALT:
 		return nil, &HaltError{Rejection: rej, Stored: true}
 	}
 	return rej.AppendBinary(nil)

@@ -24,6 +24,7 @@ type revertFlags struct {
 	to, until pointFlag
 	values    rowsFlags
 	token     string
+	purged    bool
 }
 
 // revertResult lists the keys of a revert by what happened to them.
@@ -46,6 +47,10 @@ type revertResult struct {
 	Same     int      `json:"same"`
 	First    uint64   `json:"first,omitempty,string"`
 	Last     uint64   `json:"last,omitempty,string"`
+	// Incomplete is why some selected rows are not restored.
+	Incomplete string `json:"incomplete,omitempty"`
+
+	undoable bool // no revision names the state after a purge
 }
 
 func (p *program) revertVerb() *cobra.Command {
@@ -54,7 +59,8 @@ func (p *program) revertVerb() *cobra.Command {
 	c := p.verb(use, "Give rows the values that they had earlier, from a fold's journal",
 		`Write the values that a running fold or a stopped store had at an earlier point to the bucket, and delete the rows that were
 created since. The command shows the difference and asks. Each write is conditional: a row that someone else writes meanwhile
-keeps that value, and is named. Nothing is written if the journal does not cover the point.`, 1, &f.json, func(ctx context.Context, args []string) error {
+keeps that value, and is named. Nothing is written if the journal does not cover the point. The exit code is 1 unless
+every selected row is restored.`, 1, &f.json, func(ctx context.Context, args []string) error {
 			prefix, err := prefixArg(args)
 			if err != nil {
 				return err
@@ -65,6 +71,9 @@ keeps that value, and is named. Nothing is written if the journal does not cover
 			if f.until.set && f.until.Point == (protocol.Point{}) {
 				return cli.Usage("leave it out to revert all changes", "--until is 0")
 			}
+			if f.until.set && (f.until.UnixNano == 0) == (f.to.UnixNano == 0) && f.until.Before(protocol.Moment(f.to.Point)) {
+				return cli.Usage("swap them: --to is the earlier point", "--until %s is before --to %s", &f.until, &f.to)
+			}
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
 				return p.onPair(ctx, &f.changeFlags, args[0], prog, func(x *pair) error { return p.revert(ctx, f, args[0], prefix, x) })
 			})
@@ -72,6 +81,7 @@ keeps that value, and is named. Nothing is written if the journal does not cover
 	c.Args = cli.Args(1, 2, "fold "+use)
 	f.to.add(c, "to", "the `point` whose rows to restore")
 	f.until.add(c, "until", "leave the rows alone that were written after this `point`")
+	c.Flags().BoolVar(&f.purged, "purged", false, "restore only the rows that a purge of the stream removed after --to")
 	addTokenFlag(c, &f.token)
 	f.values.addValueFlags(c)
 	f.changeFlags.add(c)
@@ -87,27 +97,21 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path, prefix strin
 	if err != nil {
 		return err
 	}
-	log, err := x.bucket.Info(ctx)
+	x.prog.step("listing the bucket")
+	plan, err := h.Plan(ctx, x.bucket, journal.Selection{Until: f.until.Point, Purged: f.purged})
 	if err != nil {
 		return err
 	}
-	plan, err := h.Plan(log, f.to.Point, f.until.Point)
-	if err != nil {
-		return err
-	}
-	base := revertResult{Source: path, Bucket: x.bucket.Name(), DryRun: f.dryRun, Scope: h.Scope.String(), Cursor: h.Head.Revision, Head: log.Last, Same: plan.Same}
+	base := revertResult{Source: path, Bucket: x.bucket.Name(), DryRun: f.dryRun, Scope: h.Scope.String(), Cursor: h.Head.Revision, Head: plan.Log.Last, Same: plan.Same}
 	for _, t := range h.Tables {
 		base.Tables = append(base.Tables, t.Pattern)
 	}
 	r := base.with(plan, false)
 	if f.dryRun {
-		p.Print(r, func(w io.Writer) {
-			fmt.Fprint(w, f.difference(plan, tables, len(plan.Steps))+r.text("Would write", &f.to))
-		})
-		return nil
+		return p.reportRevert(r, f.difference(plan, tables, len(plan.Steps))+r.text("Would write", f), plan.Err())
 	}
 	if total := r.writes(); total > 0 {
-		if err := p.confirm(ctx, &f.changeFlags, f.difference(plan, tables, revertExamples)+r.text("This writes", &f.to), x.prog); err != nil {
+		if err := p.confirm(ctx, &f.changeFlags, f.difference(plan, tables, revertExamples)+r.text("This writes", f), x.prog); err != nil {
 			return err
 		}
 		fenced, err := x.fence(ctx, f.token)
@@ -116,12 +120,27 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path, prefix strin
 		}
 		err = plan.Write(ctx, x.bucket, fenced, func(n int) { x.prog.step(fmt.Sprintf("%d of %d rows written", n, total)) })
 		if r = base.with(plan, true); err != nil {
+			again := fmt.Sprintf("--to %s --until %s", &f.to, f.end(r.Cursor))
+			if plan.RestoresPurged() { // they count as removed after the cursor
+				again = "--to " + f.to.String()
+			}
 			return &cli.Error{Code: codeOf(err), Err: fmt.Errorf("wrote %d of %d rows: %w", r.writes(), total, err), Advice: fmt.Sprintf(
-				"%s; then run the command again with --to %s --until %s, which writes only the rest", cmp.Or(fold.Hint(err), "remove the cause"), &f.to, f.end(r.Cursor))}
+				"%s; then run the command again with %s, which writes only the rest", cmp.Or(fold.Hint(err), "remove the cause"), again)}
 		}
 	}
-	p.Print(r, func(w io.Writer) { fmt.Fprint(w, r.text("Wrote", &f.to)) })
-	return nil
+	return p.reportRevert(r, r.text("Wrote", f), plan.Err())
+}
+
+// reportRevert prints a result, and fails the command if the revert is incomplete.
+func (p *program) reportRevert(r *revertResult, text string, incomplete error) error {
+	if incomplete != nil {
+		r.Incomplete = incomplete.Error()
+	}
+	p.Print(r, func(w io.Writer) { fmt.Fprint(w, text) })
+	if incomplete != nil && p.JSON { // an error would replace the lists of keys
+		return errReported
+	}
+	return incomplete
 }
 
 // end returns the --until of a second run that spares the writes since the first.
@@ -154,6 +173,7 @@ func (r revertResult) with(plan *journal.Plan, onlyWritten bool) *revertResult {
 		}
 	}
 	r.First, r.Last = plan.Revisions()
+	r.undoable = !plan.RestoresPurged()
 	return &r
 }
 
@@ -182,13 +202,15 @@ func (f *revertFlags) difference(plan *journal.Plan, tables codecs, limit int) s
 	return b.String()
 }
 
-func (r *revertResult) text(verb string, to *pointFlag) string {
+func (r *revertResult) text(verb string, f *revertFlags) string {
 	var b strings.Builder
-	when := to.String()
-	if to.UnixNano == 0 {
-		when = "revision " + when
+	when := "at " + f.to.String()
+	if f.purged {
+		when = "before the purge"
+	} else if f.to.UnixNano == 0 {
+		when = "at revision " + f.to.String()
 	}
-	fmt.Fprintf(&b, "%s %d rows to bucket %q, as they were at %s.\n", verb, r.writes(), r.Bucket, when)
+	fmt.Fprintf(&b, "%s %d rows to bucket %q, as they were %s.\n", verb, r.writes(), r.Bucket, when)
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	cli.Line(t, "tables", strings.Join(r.Tables, ", "))
 	if r.Scope != fold.AllKeys().String() {
@@ -202,11 +224,11 @@ func (r *revertResult) text(verb string, to *pointFlag) string {
 		cli.Line(t, label, unlessZero(uint64(len(keys)), "left alone, "+why+": "+strings.Join(keys, ", ")))
 	}
 	left("later", r.Later, "since someone wrote them later")
-	left("erased", r.Erased, "since a purge or an audit erased their journal")
+	left("erased", r.Erased, "since a purge of the key erased their journal")
 	left("expired", r.Expired, "since their earlier values have expired")
 	left("rejected", r.Rejected, "since they had no accepted value or have an invalid key")
 	cli.Line(t, "behind", unlessZero(r.Head-r.Cursor, "later revisions of the bucket are not in the store, and are not reverted"))
-	if r.Last != 0 {
+	if r.Last != 0 && r.undoable {
 		cli.Line(t, "to undo", fmt.Sprintf("run the command with --to %d --until %d", r.First-1, r.Last))
 	}
 	_ = t.Flush() // to a buffer

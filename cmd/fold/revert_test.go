@@ -87,7 +87,7 @@ func TestLogAndRevertOnLiveAndStopped(t *testing.T) {
 		holdsAll(t, w.expect(t, 2, "revert", path, "--to=3"), "--yes")
 		holdsAll(t, w.expect(t, 1, "revert", path, "--to=10m", "-y"), "not covered by the journal", "--to 3 for the earliest")
 		holdsAll(t, w.expect(t, 1, "revert", path, "rout.", "--to=3", "-y"), "check the prefix")
-		for _, bad := range [][]string{{}, {"--to="}, {"--to=-5m"}, {"--to=yesterday"}, {"--to=3", "--until=0"}, {"--to=3", ""}, {"--to=3", "--fencing-token=x"}} {
+		for _, bad := range [][]string{{}, {"--to="}, {"--to=-5m"}, {"--to=yesterday"}, {"--to=3", "--until=0"}, {"--to=3", "--until=2"}, {"--to=3", ""}, {"--to=3", "--fencing-token=x"}} {
 			w.expect(t, 2, append([]string{"revert", path, "-y"}, bad...)...)
 		}
 		public := httptest.NewRecorder()
@@ -105,10 +105,27 @@ func TestLogAndRevertOnLiveAndStopped(t *testing.T) {
 		}
 		w.route(t, "a", "later")
 		holdsAll(t, w.expect(t, 1, "revert", path, "--to=1ms", "-y"), "at revision 7 of 8", "up to date")
-		holdsAll(t, w.expect(t, 0, "revert", path, "--to=3", "-y"), "Wrote 3 rows", "wrote them later: route.t.a\n", "behind:", "--to 8 --until 11")
+		holdsAll(t, w.expect(t, 1, "revert", path, "--to=3", "-y"), "revert incomplete", "Wrote 3 rows", "wrote them later: route.t.a\n", "behind:", "--to 8 --until 11")
 		if a, d := w.entry(t, "route.t.a"), w.entry(t, "route.t.d"); !bytes.Contains(a.Value, []byte("later")) || !d.IsTombstone() {
 			t.Errorf("route a is %q, and d is a %v", a.Value, d.Op)
 		}
+	}
+}
+
+func TestRevertOfAStoppedStore(t *testing.T) {
+	w := abc(t)
+	f, _, path := w.journaling(t, storeLog, t.TempDir())
+	must(t, f.Close())
+	holdsAll(t, w.expect(t, 1, "revert", path, "route.x.", "--to=3", "-y"), "has no row")
+	holdsAll(t, w.expect(t, 1, "revert", path, "--to=4", "-y"), "past the bucket's last")
+	stream, err := w.js.Stream(bounded(t), "KV_test")
+	must(t, err)
+	must(t, stream.Purge(bounded(t)))
+	w.route(t, "a", "later")
+	holdsAll(t, w.expect(t, 1, "revert", path, "--to=3", "--dry-run", "--json"), `"incomplete"`, "route.t.a")
+	holdsAll(t, w.expect(t, 0, "revert", path, "--purged", "--to=1h", "-y"), "Wrote 2 rows")
+	if a, b := w.entry(t, "route.t.a"), w.entry(t, "route.t.b"); !bytes.Contains(a.Value, []byte("later")) || len(b.Value) == 0 {
+		t.Errorf("route a is %q, and b is %q", a.Value, b.Value)
 	}
 }
 
@@ -197,7 +214,7 @@ func TestServersRevert500Routes(t *testing.T) {
 		code := p.run(bounded(t), []string{"revert", path, "route.", "--to", before.Format(time.RFC3339Nano), "--json", "--server", url})
 		writer.Wait()
 		var r revertResult
-		if err := json.Unmarshal(out.Bytes(), &r); err != nil || code != 0 || len(r.Restored)+len(r.Later) != routes || len(r.Deleted) != 10 {
+		if err := json.Unmarshal(out.Bytes(), &r); err != nil || code != 1 || r.Incomplete == "" || len(r.Restored)+len(r.Later) != routes || len(r.Deleted) != 10 {
 			t.Fatalf("code %d, %v\n%s%s", code, err, &out, &errs)
 		}
 		holdsAll(t, errs.String(), "and 500 more", "This writes 510 rows", "Continue?")

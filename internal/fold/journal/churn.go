@@ -20,12 +20,12 @@ type Churn struct {
 }
 
 type lastChange struct {
-	unixNano int64
-	removed  bool
+	unixNano          int64
+	removed, unmarked bool
 }
 
-// Note notes a change at a server time, or now if that is 0.
-func (c *Churn) Note(key string, removed bool, unixNano int64) {
+// Note notes a change at a server time, or now if that is 0. unmarked is as in Entry.
+func (c *Churn) Note(key string, removed, unmarked bool, unixNano int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.rows == nil {
@@ -38,7 +38,7 @@ func (c *Churn) Note(key string, removed bool, unixNano int64) {
 	if unixNano == 0 {
 		unixNano = time.Now().UnixNano()
 	}
-	if c.rows[hash] = (lastChange{unixNano, removed}); len(c.rows) > maxSample {
+	if c.rows[hash] = (lastChange{unixNano, removed, unmarked}); len(c.rows) > maxSample {
 		c.halved++
 		maps.DeleteFunc(c.rows, func(hash uint64, _ lastChange) bool { return !c.follows(hash) })
 	}
@@ -49,6 +49,7 @@ func (c *Churn) follows(hash uint64) bool { return hash>>(64-c.halved) == 0 }
 // Changed counts the rows that changed in a time. Last is when the latest did.
 type Changed struct {
 	Overwritten, Removed uint64
+	Unmarked             uint64 // of those removed
 	Last                 time.Time
 }
 
@@ -62,10 +63,10 @@ func (c *Churn) Count() (minute, hour Changed) {
 		case now.Sub(at) > time.Hour:
 			delete(c.rows, hash)
 		case now.Sub(at) <= time.Minute:
-			minute.add(at, row.removed, 1<<c.halved)
+			minute.add(at, row, 1<<c.halved)
 			fallthrough
 		default:
-			hour.add(at, row.removed, 1<<c.halved)
+			hour.add(at, row, 1<<c.halved)
 		}
 	}
 	if len(c.rows) == 0 {
@@ -74,8 +75,11 @@ func (c *Churn) Count() (minute, hour Changed) {
 	return minute, hour
 }
 
-func (c *Changed) add(at time.Time, removed bool, n uint64) {
-	if removed {
+func (c *Changed) add(at time.Time, row lastChange, n uint64) {
+	if row.unmarked {
+		c.Unmarked += n
+	}
+	if row.removed {
 		c.Removed += n
 	} else {
 		c.Overwritten += n

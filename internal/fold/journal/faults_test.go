@@ -67,7 +67,7 @@ func openWriter(t *testing.T, files Files) *Writer {
 }
 
 func commit(w *Writer, op kv.Op, key string, old []byte) {
-	w.Begin(kv.Cursor{}, 0, false)
+	w.Begin(kv.Cursor{}, 0, Live)
 	w.Add(&Entry{Key: key, Op: op, At: protocol.Moment{Revision: w.next.Commit}, Old: Value{Exists: true, Bytes: old}})
 	w.Write([]store.Op{})
 	w.End(nil)

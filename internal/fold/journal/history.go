@@ -29,7 +29,7 @@ func (e *notCovered) Hint() string         { return e.hint }
 
 // ErrNone is the error for a store without a journal.
 var ErrNone error = &notCovered{"the store has no journal, or was last changed without one",
-	"use the store of another node, or fold put-back with an artifact; a node keeps a journal from the end of its first load or repair"}
+	"use the store of another node, or fold put-back with an artifact; a node keeps a journal from the end of its first load"}
 
 // Query selects the keys of a History.
 type Query struct {
@@ -51,7 +51,15 @@ type History struct {
 	Tables []Table
 	// Changes are in the order of their revisions.
 	Changes []*Change
-	keys    map[string]*keyHistory
+
+	keys      map[string]*keyHistory
+	gaps      []Gap
+	forgotten protocol.Moment // of the last unmarked removal before the journal begins
+	latest    string          // the pattern of the table that sets From, if one does
+
+	query        Query
+	store        store.Getter
+	seenEvicting bool
 }
 
 // Change is an entry with the row that reads returned after it.
@@ -61,8 +69,26 @@ type Change struct {
 }
 
 type keyHistory struct {
-	changes []*Change
-	newest  Value // in the store, even if it is rejected
+	changes   []*Change
+	newest    Value           // in the store, even if it is rejected
+	unapplied protocol.Moment // the key's last write, if the store lacks it
+}
+
+// of returns the history of a key, and adds an empty one if there is none.
+func (h *History) of(key string) *keyHistory {
+	if h.keys[key] == nil {
+		h.keys[key] = &keyHistory{}
+	}
+	return h.keys[key]
+}
+
+// selects reports whether a key of the store or the bucket belongs to the history.
+func (h *History) selects(key string) bool {
+	return h.query.selects(key) && !kv.Reserved(key) && tableOf(h.Tables, key) != nil
+}
+
+func (q *Query) selects(key string) bool {
+	return strings.HasPrefix(key, q.Prefix) && (q.Owns == nil || q.Owns(key))
 }
 
 // Read reads the journal of a store or a snapshot, which must not change meanwhile. The journal may.
@@ -71,7 +97,7 @@ func Read(ctx context.Context, files Files, g store.Getter, cursor kv.Cursor, q 
 	if err != nil {
 		return nil, err
 	}
-	h := &History{Log: at.Log, keys: map[string]*keyHistory{}}
+	h := &History{Log: at.Log, keys: map[string]*keyHistory{}, query: q, store: g, seenEvicting: cursor.SeenEvicting}
 	head, err := h.scan(ctx, files, at, &q)
 	if err != nil {
 		return nil, err
@@ -83,6 +109,9 @@ func Read(ctx context.Context, files Files, g store.Getter, cursor kv.Cursor, q 
 	for _, t := range head.Tables {
 		if inScope && q.overlaps(t.Prefix) && cmp.Or(q.Pattern, t.Pattern) == t.Pattern {
 			h.Tables = append(h.Tables, t)
+			if t.Added.UnixNano > h.From.UnixNano {
+				h.latest = t.Pattern
+			}
 			h.From = protocol.Moment{Revision: max(h.From.Revision, t.Added.Revision), UnixNano: max(h.From.UnixNano, t.Added.UnixNano)}
 		}
 	}
@@ -105,6 +134,7 @@ func (h *History) scan(ctx context.Context, files Files, at protocol.JournalPosi
 	}
 	var previous *state
 	found := false
+	unmarked := map[string]bool{}
 	for _, n := range numbers {
 		data, err := files.read(n)
 		if err = cmp.Or(ctx.Err(), err); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -117,8 +147,9 @@ func (h *History) scan(ctx context.Context, files Files, at protocol.JournalPosi
 				return last, nil
 			case i > 0:
 				h.collect(&r, q)
+				h.noteGap(previous, &r, unmarked)
 			case previous == nil || !protocol.JournalContinues(previous.JournalPosition, r.JournalPosition):
-				h.From, h.Changes = r.head(), nil
+				h.From, h.Changes, h.gaps, h.forgotten = r.head(), nil, nil, head.Unmarked
 			}
 			previous, last, h.Head = &r.state, head, r.head()
 			found = protocol.JournalContinues(r.JournalPosition, at)
@@ -130,9 +161,29 @@ func (h *History) scan(ctx context.Context, files Files, at protocol.JournalPosi
 	return last, nil
 }
 
+// noteGap adds the commit of a repair to its gap. unmarked has the keys that the repair has removed, until their markers follow.
+func (h *History) noteGap(previous *state, r *record, unmarked map[string]bool) {
+	if !r.repairs {
+		return
+	}
+	if !previous.repairs || len(h.gaps) == 0 {
+		h.gaps = append(h.gaps, Gap{From: previous.head()})
+		clear(unmarked)
+	}
+	for e := range r.entries() {
+		if e.Unmarked() && h.query.selects(e.Key) {
+			unmarked[e.Key] = true
+		} else {
+			delete(unmarked, e.Key)
+		}
+	}
+	g := &h.gaps[len(h.gaps)-1]
+	g.To, g.Purged = r.head(), len(unmarked) > 0
+}
+
 func (h *History) collect(r *record, q *Query) {
 	for e := range r.entries() {
-		if strings.HasPrefix(e.Key, q.Prefix) && q.Since.Before(e.At) && (q.Owns == nil || q.Owns(e.Key)) {
+		if q.Since.Before(e.At) && q.selects(e.Key) {
 			e.Old.Bytes = bytes.Clone(e.Old.Bytes)
 			h.Changes = append(h.Changes, &Change{Entry: e})
 		}
@@ -148,11 +199,8 @@ func (h *History) link(g store.Getter) error {
 	h.Changes = slices.DeleteFunc(h.Changes, func(c *Change) bool { return found.erased(&c.Entry) })
 	slices.SortStableFunc(h.Changes, func(a, b *Change) int { return cmp.Compare(a.At.Revision, b.At.Revision) })
 	for _, c := range h.Changes {
-		k := h.keys[c.Key]
-		if k == nil {
-			k = &keyHistory{}
-			h.keys[c.Key] = k
-		} else {
+		k := h.of(c.Key)
+		if len(k.changes) > 0 {
 			k.changes[len(k.changes)-1].New = c.Old
 		}
 		k.changes = append(k.changes, c)

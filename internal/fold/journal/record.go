@@ -22,17 +22,22 @@ type Entry struct {
 	// At has the revision after the cursor and the local time if the watch did not deliver the change.
 	At   protocol.Moment
 	Skip protocol.Skip
-	// Repaired is true for a change that an audit made, and Rejected for a put that the table rejected.
+	// Repaired is true for a change that an audit or a repair made, and Rejected for a put that the table rejected.
 	Repaired, Rejected bool
 	// Old is the row that reads returned before. OldRejected is true if the key's newest value was rejected then.
 	Old         Value
 	OldRejected bool
 	// Drops is true if the table loses a row when its value ages out.
 	Drops bool
+
+	oldErased bool // an earlier version wrote the entry of an audit, and left Old out
 }
 
-// erases reports whether the key's earlier entries must go. The delete that an audit finds may have been a purge.
-func (e *Entry) erases() bool { return e.Op == kv.OpPurge || e.Repaired }
+// erases reports whether the key's earlier entries must go.
+func (e *Entry) erases() bool { return Erases(e.Op) || e.oldErased }
+
+// Unmarked reports whether an audit or a repair removed the row, as they do after a purge of the stream.
+func (e *Entry) Unmarked() bool { return e.Repaired && e.Op == kv.OpDelete }
 
 // Value is a row. The zero value is none.
 type Value struct {
@@ -48,6 +53,7 @@ type state struct {
 	protocol.JournalPosition
 	unixNano int64 // of the latest change
 	skip     protocol.Skip
+	repairs  bool // the last commit was part of a repair
 }
 
 func (s *state) head() protocol.Moment {
@@ -69,7 +75,7 @@ func appendRecord(b []byte, s *state, body []byte) []byte {
 	start := len(b)
 	b = append(b, make([]byte, recordPrefix)...)
 	b = appendNumbers(b, s.Commit, s.Cursor, uint64(s.Log), uint64(s.unixNano))
-	b = append(appendSkip(b, s.skip), body...)
+	b = append(appendSkip(b, s.skip, s.repairs), body...)
 	rest := b[start+recordPrefix:]
 	binary.LittleEndian.PutUint32(b[start:], uint32(len(rest)))
 	binary.LittleEndian.PutUint32(b[start+4:], checksum(rest))
@@ -85,7 +91,8 @@ func records(data []byte) (all []record) {
 		}
 		at += recordPrefix + int(size)
 		d, r := decoder(rest[:size]), record{end: at}
-		r.Commit, r.Cursor, r.Log, r.unixNano, r.skip = d.number(), d.number(), int64(d.number()), int64(d.number()), d.skip()
+		r.Commit, r.Cursor, r.Log, r.unixNano = d.number(), d.number(), int64(d.number()), int64(d.number())
+		r.skip, r.repairs = d.skip()
 		r.body = d
 		all = append(all, r)
 	}
@@ -98,6 +105,7 @@ const (
 	flagOld
 	flagOldRejected
 	flagDrops
+	flagRepairedWithOld
 )
 
 func flag(set bool, f uint64) uint64 {
@@ -109,9 +117,9 @@ func flag(set bool, f uint64) uint64 {
 
 func appendEntry(b []byte, e *Entry) []byte {
 	flags := flag(e.Repaired, flagRepaired) | flag(e.Rejected, flagRejected) | flag(e.Old.Exists, flagOld) |
-		flag(e.OldRejected, flagOldRejected) | flag(e.Drops, flagDrops)
+		flag(e.OldRejected, flagOldRejected) | flag(e.Drops, flagDrops) | flag(e.Repaired && !e.oldErased, flagRepairedWithOld)
 	b = appendNumbers(b, uint64(e.Op), flags, e.At.Revision, uint64(e.At.UnixNano))
-	b = appendText(appendSkip(b, e.Skip), e.Key)
+	b = appendText(appendSkip(b, e.Skip, false), e.Key)
 	if e.Old.Exists {
 		b = appendNumbers(b, e.Old.Written.Revision, uint64(e.Old.Written.UnixNano), uint64(e.Old.TTL))
 		b = appendText(appendText(b, e.Old.ContentType), e.Old.Bytes)
@@ -126,7 +134,10 @@ func (r *record) entries() iter.Seq[Entry] {
 			e, flags := Entry{Op: kv.Op(d.number())}, d.number()
 			e.Repaired, e.Rejected = flags&flagRepaired != 0, flags&flagRejected != 0
 			e.OldRejected, e.Drops = flags&flagOldRejected != 0, flags&flagDrops != 0
-			e.At, e.Skip, e.Key = d.moment(), d.skip(), string(d.text())
+			e.oldErased = e.Repaired && flags&flagRepairedWithOld == 0
+			e.At = d.moment()
+			e.Skip, _ = d.skip()
+			e.Key = string(d.text())
 			if flags&flagOld != 0 {
 				e.Old = Value{Exists: true, Written: d.moment(), TTL: time.Duration(d.number()), ContentType: string(d.text()), Bytes: d.text()}
 			}
@@ -148,11 +159,18 @@ func appendText[T string | []byte](b []byte, text T) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(text))), text...)
 }
 
-func appendSkip(b []byte, s protocol.Skip) []byte {
-	if !s.Open {
+// The flags before a skip. Earlier versions read either as an open skip, so they restore less.
+const (
+	flagSkipOpen = 1 << iota
+	flagRepairs
+)
+
+func appendSkip(b []byte, s protocol.Skip, repairs bool) []byte {
+	flags := flag(s.Open, flagSkipOpen) | flag(repairs, flagRepairs)
+	if flags == 0 {
 		return append(b, 0)
 	}
-	return appendNumbers(b, 1, s.After.Revision, uint64(s.After.UnixNano))
+	return appendNumbers(b, flags, s.After.Revision, uint64(s.After.UnixNano))
 }
 
 // decoder reads bytes whose checksum matched. Past their end it returns zeros.
@@ -179,9 +197,10 @@ func (d *decoder) moment() protocol.Moment {
 	return protocol.Moment{Revision: d.number(), UnixNano: int64(d.number())}
 }
 
-func (d *decoder) skip() protocol.Skip {
-	if d.number() == 0 {
-		return protocol.Skip{}
+func (d *decoder) skip() (s protocol.Skip, repairs bool) {
+	flags := d.number()
+	if flags != 0 {
+		s = protocol.Skip{Open: flags&flagSkipOpen != 0, After: d.moment()}
 	}
-	return protocol.Skip{Open: true, After: d.moment()}
+	return s, flags&flagRepairs != 0
 }

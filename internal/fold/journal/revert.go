@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -35,54 +33,7 @@ type Step struct {
 	Written uint64
 
 	expires time.Time // when Then would have expired, if its table drops rows
-}
-
-// Plan is a revert.
-type Plan struct {
-	// Steps are in key order. Same counts the keys that have their earlier value already.
-	Steps []*Step
-	Same  int
-	h     *History
-}
-
-// Plan returns the revert of the changes after to, which must be the Query's Since, and up to until unless that is zero. The
-// error matches ErrNotCovered if the journal does not have the rows at to.
-func (h *History) Plan(log kv.LogInfo, to, until protocol.Point) (*Plan, error) {
-	if err := h.checkLog(log); err != nil {
-		return nil, err
-	}
-	if err := h.Covers(to, log.Last); err != nil {
-		return nil, err
-	}
-	p, now := &Plan{h: h}, time.Now()
-	for _, key := range slices.Sorted(maps.Keys(h.keys)) {
-		k := h.keys[key]
-		changes := make([]protocol.KeyChange, len(k.changes))
-		for i, c := range k.changes {
-			expires := expiry(c, log)
-			changes[i] = protocol.KeyChange{
-				At: c.At, OldAt: c.Old.Written, Skip: c.Skip, Erased: c.erases(), Expiry: c.Op == kv.OpAgedOut,
-				OldIsCurrent: c.Old.Equal(&k.newest) && (c.Old.Exists || !c.OldRejected), OldRejected: c.OldRejected && !c.Old.Exists,
-				OldExpired: !expires.IsZero() && !expires.After(now),
-			}
-		}
-		switch first, verdict, unsure := protocol.PlanRevertNear(changes, to, until, int64(slack)); verdict {
-		case protocol.RevertUntouched:
-		case protocol.RevertSame:
-			p.Same++
-		case protocol.RevertUncovered:
-			return nil, h.skipped(k.changes[first])
-		default:
-			c := k.changes[first]
-			if verdict == protocol.RevertWrite && kv.WritableKey(key) != nil { // published to the bucket's subject directly
-				verdict = protocol.RevertRejected
-			}
-			p.Steps = append(p.Steps, &Step{
-				Key: key, Verdict: verdict, Now: k.newest, Then: c.Old, Unsure: unsure, expires: expiry(c, log),
-			})
-		}
-	}
-	return p, nil
+	spared  bool      // the Selection leaves the key out
 }
 
 // expiry returns when the row that c replaced would have gone, or zero for never.
@@ -110,6 +61,9 @@ func (h *History) Covers(to protocol.Point, last uint64) error {
 	switch {
 	case protocol.JournalCovers(h.From, h.Head, last, to):
 		return nil
+	case to.Before(h.From) && h.latest != "" && len(h.Tables) > 1:
+		return &notCovered{fmt.Sprintf("for table %s it begins at %s, after revision %d", h.latest, Stamp(h.From.UnixNano), h.From.Revision),
+			fmt.Sprintf("give the prefix of another table, or --to %d for the earliest state of all", h.From.Revision)}
 	case to.Before(h.From):
 		return &notCovered{fmt.Sprintf("it begins at %s, after revision %d", Stamp(h.From.UnixNano), h.From.Revision),
 			fmt.Sprintf("use the store of a node whose journal is older, or --to %d for the earliest state that this one has", h.From.Revision)}

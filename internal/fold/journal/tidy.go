@@ -56,10 +56,10 @@ func (p purges) add(e *Entry) {
 	}
 }
 
-// erased reports whether e precedes such an entry. A sweep's entry has the revision of the next update.
+// erased reports whether e precedes such an entry. The entry of a sweep, an audit or a repair has the revision of the next update.
 func (p purges) erased(e *Entry) bool {
 	at := p[e.Key]
-	return e.At.Revision < at || e.At.Revision == at && e.Op == kv.OpAgedOut
+	return e.At.Revision < at || e.At.Revision == at && (e.Op == kv.OpAgedOut || e.Repaired && !e.erases())
 }
 
 // erase adds a segment's purges to p. It returns the segment without its erased entries, or nil if it has none.
@@ -76,12 +76,20 @@ func (p purges) erase(data []byte) (rest []byte) {
 	if len(p) == 0 {
 		return nil
 	}
+	return without(data, all, p.erased)
+}
+
+// without returns a segment, given with its records, without some entries. It returns nil if there are none.
+func without(data []byte, all []record, erased func(*Entry) bool) []byte {
+	if len(all) == 0 {
+		return nil
+	}
 	var body []byte
 	rest, changed := slices.Clone(data[:all[0].end]), false
 	for _, r := range all[1:] {
 		body = body[:0]
 		for e := range r.entries() {
-			if p.erased(&e) {
+			if erased(&e) {
 				changed = true
 			} else {
 				body = appendEntry(body, &e)

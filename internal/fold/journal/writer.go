@@ -29,23 +29,22 @@ type Config struct {
 	MaxBytes int64
 	Scope    kv.Scope
 	Tables   []Table
+	// Empty has the patterns of the Tables of which the store has no value.
+	Empty []string
+	// Excluded has the patterns of the program's other tables. Excludes reports whether a key belongs to one of them.
+	Excluded []string
+	Excludes func(key string) bool
 	Log      *slog.Logger
-}
-
-// Table describes a table whose changes are recorded.
-type Table struct {
-	Pattern string `json:"pattern"`
-	// Prefix is the literal beginning of its keys.
-	Prefix string `json:"prefix"`
-	// Added is set by the Writer if the table was added to an existing journal.
-	Added protocol.Moment `json:"added,omitzero"`
 }
 
 // header is the body of a segment's first record.
 type header struct {
-	Opened time.Time `json:"opened"`
-	Scope  string    `json:"scope"`
-	Tables []Table   `json:"tables"`
+	Opened   time.Time `json:"opened"`
+	Scope    string    `json:"scope"`
+	Tables   []Table   `json:"tables"`
+	Excluded []string  `json:"excluded,omitempty"`
+	// Unmarked is the moment of the last such entry before the segment.
+	Unmarked protocol.Moment `json:"unmarked,omitzero"`
 }
 
 // maxHeader is far more than the header of a thousand tables takes.
@@ -62,21 +61,25 @@ type segment struct {
 //
 // One goroutine calls Begin, Add, Write and End for each commit. Tidy may run concurrently.
 type Writer struct {
-	cfg   Config
-	files Files
+	cfg    Config
+	files  Files
+	former []Table // constant after Open
 
 	// The commit in progress.
 	next         state
+	before       uint64 // the cursor
 	restart      bool
+	nextUnmarked protocol.Moment
 	erasing      bool // an entry erases earlier ones
 	body, record []byte
 	undoTo       int64 // the last segment's size before it, or 0 if nothing was written
 
 	mu       sync.Mutex // held from Write to End
 	now      state
-	segments []*segment // oldest first; none after a failure
-	number   uint64     // the highest that was used
-	purged   bool       // entries may wait for their erasure
+	unmarked protocol.Moment // of the last such entry
+	segments []*segment      // oldest first; none after a failure
+	number   uint64          // the highest that was used
+	purged   bool            // entries may wait for their erasure
 	warned   time.Time
 }
 
@@ -88,7 +91,7 @@ func positionOf(g store.Getter, cursor kv.Cursor) (protocol.JournalPosition, err
 	return protocol.JournalPosition{Commit: commit, Cursor: cursor.Revision(), Log: log.CreatedUnixNano}, errors.Join(err, logErr)
 }
 
-// Open continues the journal of a store. It starts a new one if the store has changed without it, or if a table has left it.
+// Open continues the journal of a store. It starts a new one if the store has changed without it.
 func Open(files Files, s store.Store, cfg Config) (*Writer, error) {
 	at, err := positionOf(s, s.Cursor())
 	if err != nil {
@@ -99,7 +102,7 @@ func Open(files Files, s store.Store, cfg Config) (*Writer, error) {
 	resumed, err := w.resume()
 	if !resumed || err != nil {
 		if len(w.segments) > 0 {
-			cfg.Log.Info("fold: the journal starts again, since the store or its tables changed without it")
+			cfg.Log.Info("fold: the journal starts again, since the store changed without it")
 		}
 		w.now.unixNano, w.now.skip = 0, protocol.Skip{Open: at.Cursor != 0}
 		w.check(err)
@@ -132,6 +135,7 @@ func (w *Writer) resume() (found bool, err error) {
 			continue
 		}
 		found, last, w.now = true, h, all[i].state
+		w.unmarked = lastUnmarked(h.Unmarked, all[1:i+1])
 		for _, later := range w.segments[1:] {
 			err = errors.Join(err, w.files.remove(later.number))
 		}
@@ -142,27 +146,28 @@ func (w *Writer) resume() (found bool, err error) {
 			return false, err
 		}
 	}
-	if !found || last.Scope != w.cfg.Scope.String() || !w.adoptTables(last.Tables) {
+	if !found || last.Scope != w.cfg.Scope.String() {
 		return false, nil
 	}
-	if !slices.Equal(last.Tables, w.cfg.Tables) {
+	if err := w.adoptTables(&last); err != nil {
+		return false, err
+	}
+	if !slices.Equal(last.Tables, w.cfg.Tables) || !slices.Equal(last.Excluded, w.cfg.Excluded) {
 		return true, w.roll()
 	}
 	return true, nil
 }
 
-// adoptTables notes since when each table is in the journal. It returns false if one of the earlier tables no longer is.
-func (w *Writer) adoptTables(earlier []Table) bool {
-	kept := 0
-	for i := range w.cfg.Tables {
-		t := &w.cfg.Tables[i]
-		t.Added = protocol.Moment{Revision: w.now.Cursor, UnixNano: max(w.now.unixNano, time.Now().UnixNano())}
-		if j := slices.IndexFunc(earlier, func(e Table) bool { return e.Pattern == t.Pattern }); j >= 0 {
-			t.Added = earlier[j].Added
-			kept++
+// lastUnmarked returns the moment of the last such entry in the commits, or else at.
+func lastUnmarked(at protocol.Moment, commits []record) protocol.Moment {
+	for _, r := range commits {
+		for e := range r.entries() {
+			if e.Unmarked() {
+				at = e.At
+			}
 		}
 	}
-	return kept == len(earlier)
+	return at
 }
 
 // parseSegment returns a segment's records, of which the first is the header, or none if that can't be read.
@@ -187,7 +192,7 @@ func (w *Writer) startAgain() error {
 
 // roll begins a segment.
 func (w *Writer) roll() error {
-	h := header{Opened: time.Now(), Scope: w.cfg.Scope.String(), Tables: w.cfg.Tables}
+	h := header{Opened: time.Now(), Scope: w.cfg.Scope.String(), Tables: w.cfg.Tables, Excluded: w.cfg.Excluded, Unmarked: w.unmarked}
 	body, err := json.Marshal(h)
 	if err != nil {
 		return err
@@ -227,14 +232,42 @@ func (w *Writer) check(err error) {
 	}
 }
 
-// Begin begins a commit that moves the store to a cursor of a log. With restart, the journal starts again after it.
-func (w *Writer) Begin(cursor kv.Cursor, log int64, restart bool) {
+// Abandon gives the journal up between Begin and Write, if an error has kept an entry out of it.
+func (w *Writer) Abandon(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.next, w.restart, w.body = w.now, restart || len(w.segments) == 0, w.body[:0]
+	w.check(err)
+}
+
+// Source is where the updates of a commit come from.
+type Source uint8
+
+const (
+	// Live is a watch that follows the log, an audit or a sweep.
+	Live Source = iota
+	// Repair is a repair, or the re-list after it.
+	Repair
+	// FirstLoad is the store's first load of its log.
+	FirstLoad
+)
+
+// Begin begins a commit that moves the store to a cursor of a log.
+func (w *Writer) Begin(cursor kv.Cursor, log int64, from Source) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.next, w.nextUnmarked, w.body = w.now, w.unmarked, w.body[:0]
 	w.next.JournalPosition = protocol.JournalPosition{Commit: w.now.Commit + 1, Cursor: cursor.Revision(), Log: log}
-	if restart {
+	w.before, w.restart, w.next.repairs = w.now.Cursor, len(w.segments) == 0, false
+	switch {
+	case from == Live:
+	case StartsAgain(w.now.JournalPosition, w.next.JournalPosition, from == FirstLoad):
+		w.restart, w.nextUnmarked = true, protocol.Moment{}
 		w.next.unixNano, w.next.skip = 0, protocol.Skip{Open: !cursor.IsNone()}
+	default:
+		w.next.repairs, w.next.unixNano = true, max(w.now.unixNano, time.Now().UnixNano())
+		if !w.next.skip.Open {
+			w.next.skip = protocol.Skip{Open: true, After: w.now.head()}
+		}
 	}
 }
 
@@ -243,7 +276,7 @@ func (w *Writer) Arrived(a protocol.Arrival, updates []kv.Update) (skip protocol
 	if a.Skip.Open && a.Skip.After.UnixNano == 0 { // the first delivery of a process
 		a.Skip.After.UnixNano = w.next.unixNano
 	}
-	a.CaughtUpBefore = a.CaughtUpBefore && !w.restart
+	a.CaughtUpBefore = a.CaughtUpBefore && !w.restart && !w.next.repairs
 	skip, w.next.skip = w.next.skip.Next(a)
 	for i := range updates {
 		w.next.unixNano = max(w.next.unixNano, updates[i].UnixNano)
@@ -254,11 +287,20 @@ func (w *Writer) Arrived(a protocol.Arrival, updates []kv.Update) (skip protocol
 // Recording reports whether the commit takes entries.
 func (w *Writer) Recording() bool { return !w.restart }
 
+// Repeats reports whether a re-list delivers a revision that the store's cursor had passed.
+func (w *Writer) Repeats(revision uint64) bool { return w.next.repairs && revision <= w.before }
+
 // Add adds an entry. Those of a key must be in order. It sets e.At if that has no revision.
 func (w *Writer) Add(e *Entry) {
 	if e.At.Revision == 0 {
 		e.At = protocol.Moment{Revision: w.next.Cursor + 1, UnixNano: max(w.next.unixNano, time.Now().UnixNano())}
 		w.next.unixNano = e.At.UnixNano
+		if w.next.repairs {
+			e.At.Revision, e.Skip = w.before+1, w.next.skip
+		}
+	}
+	if e.Unmarked() {
+		w.nextUnmarked = e.At
 	}
 	if e.erases() {
 		e.Old, w.erasing = Value{}, true
@@ -319,7 +361,7 @@ const maxIdleBuffer = 256 << 10
 func (w *Writer) End(commitErr error) {
 	defer w.mu.Unlock()
 	if commitErr == nil {
-		w.now, w.purged = w.next, w.purged || w.erasing
+		w.now, w.unmarked, w.purged = w.next, w.nextUnmarked, w.purged || w.erasing
 	}
 	switch {
 	case commitErr == nil && w.restart:

@@ -28,8 +28,10 @@ type Table struct {
 	// Accepts reports whether the table accepts a put.
 	Accepts func(*kv.Update) bool
 	// Recheck returns the encoded rejection of a stored put, or nil if it is valid now. stored is its rejection so far, or
-	// nil. An error ends the migration.
-	Recheck func(u *kv.Update, stored []byte) ([]byte, error)
+	// nil. An error ends the migration. mayHalt is false in a rollback, which no rejection may prevent.
+	Recheck func(u *kv.Update, stored []byte, mayHalt bool) ([]byte, error)
+	// ValidKey reports whether the table can read a key that matches its pattern.
+	ValidKey func(key string) bool
 }
 
 // Conflict is a table whose schema is incompatible with the stored one.
@@ -70,7 +72,7 @@ func (m *Migration) Run(ctx context.Context, ops []store.Op) ([]Conflict, error)
 		case rows > 0:
 			refolds = append(refolds, &refold{Migration: m, plan: p, progress: index.Progress{Table: name, Total: rows}})
 		case p.stored != p.now || p.storedFields != p.fields:
-			ops = append(ops, p.record(p.now), p.fieldRecord())
+			ops = append(ops, p.records()...)
 			if p.stored != "" && p.stored != p.now {
 				m.Log.Info("fold: schema changed", "table", name, "class", p.verdict.Class.String())
 			}
@@ -150,6 +152,8 @@ type tablePlan struct {
 	// storedFields and fields are the field records; the former is "" if an older version wrote the store.
 	storedFields, fields string
 	verdict              schema.Verdict
+	earlier              []string // the digests in metaEarlier
+	returns              bool     // the store has had the program's schema before
 }
 
 func (p *tablePlan) message() string { return string(p.table.Codec.Schema.Message) }
@@ -219,6 +223,9 @@ func planTables(ctx context.Context, g store.Getter, tables []Table) (plans []*t
 	for _, t := range tables {
 		p, err := planTable(ctx, g, t, string(t.Codec.Schema.Message))
 		if err != nil {
+			return nil, nil, err
+		}
+		if err := p.allowRollback(ctx, g); err != nil {
 			return nil, nil, err
 		}
 		if p.verdict.Class == schema.Breaking {

@@ -82,7 +82,7 @@ func (r *refold) row(key string, rec *store.Record) (err error) {
 			return err
 		}
 	}
-	rej, err := r.plan.table.Recheck(u, stored)
+	rej, err := r.plan.table.Recheck(u, stored, !r.plan.returns)
 	switch {
 	case err != nil || rej == nil && !rec.Rejected:
 		return err
@@ -159,8 +159,9 @@ func (r *refold) flush(ctx context.Context, last bool) error {
 		}
 	}
 	if last {
-		r.op(r.plan.record(r.plan.now))
-		r.op(r.plan.fieldRecord())
+		for _, op := range r.plan.records() {
+			r.op(op)
+		}
 	}
 	if err := r.Store.Apply(ctx, &r.batch, r.Store.Cursor()); err != nil {
 		return err

@@ -102,6 +102,13 @@ func shellWord(path string) string {
 	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
 }
 
+func massChangeHint(c *fold.MassChange, path string) string {
+	if 2*c.Purged > c.Removed+c.Overwritten {
+		return "if the stream was purged by mistake: fold revert " + shellWord(path) + " --purged --to " + c.Last.Add(-time.Hour).UTC().Format(time.RFC3339)
+	}
+	return "fold revert undoes it; to see it: fold log " + shellWord(path) + " --since 1h"
+}
+
 func (p *problems) ofData(f *fold.Status, now time.Time) {
 	for _, t := range f.Tables {
 		if d := t.MassDelete; d != nil && now.Sub(d.Last) < recent {
@@ -109,10 +116,13 @@ func (p *problems) ofData(f *fold.Status, now time.Time) {
 			if !d.FirstWritten.IsZero() {
 				hint += " --deleted-since " + d.FirstWritten.UTC().Format(time.RFC3339)
 			}
+			if c := t.MassChange; c != nil && c.Purged > 0 && now.Sub(c.Last) < recent { // the journal has newer values than a backup
+				hint = massChangeHint(c, f.Store.Path)
+			}
 			p.add("FoldMassDelete", hint, "%d keys of table %s deleted since %s", d.Removed, t.Name, d.Since.UTC().Format(time.RFC3339))
 		}
 		if c := t.MassChange; c != nil && now.Sub(c.Last) < recent {
-			p.add("FoldMassChange", "fold revert undoes it; to see it: fold log "+shellWord(f.Store.Path)+" --since 1h",
+			p.add("FoldMassChange", massChangeHint(c, f.Store.Path),
 				"%d of %d rows of table %s overwritten and %d deleted within %s", c.Overwritten, c.Rows, t.Name, c.Removed, c.Within)
 		}
 		if t.RejectedKeys > 0 {

@@ -344,7 +344,7 @@ func (w unForge) step(s unState) (unState, bool) {
 }
 
 func undoModels() []modelcheck.Case {
-	return []modelcheck.Case{modelcheck.CaseOf(unModel(unForge{}), modelcheck.Options{})}
+	return []modelcheck.Case{modelcheck.CaseOf(unModel(unForge{}), modelcheck.Options{}), modelcheck.CaseOf(upModel(upForge{}), modelcheck.Options{})}
 }
 
 func undoMutations() (all []modelcheck.Mutation) {
@@ -369,5 +369,5 @@ func undoMutations() (all []modelcheck.Mutation) {
 	add("times are not compared", unKeeps, unForge{seen: func(s *seen) { s.Last.UnixNano = 0 }})
 	add("a purged row is taken for evicted", unKeeps, unForge{seen: func(s *seen) { s.Evicts = true }})
 	add("evicted later writes are not seen", unKeeps, unForge{seen: func(s *seen) { s.First = 0 }})
-	return all
+	return append(all, undoPurgeMutations()...)
 }

@@ -1,0 +1,79 @@
+package journal
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+// ErrIncomplete means that a revert did what it could, and that some rows are not as it was asked to leave them.
+var ErrIncomplete = errors.New("revert incomplete")
+
+// incomplete matches ErrIncomplete.
+type incomplete struct{ reasons, hints []string }
+
+func (e *incomplete) Error() string {
+	return ErrIncomplete.Error() + ": " + strings.Join(e.reasons, "; ")
+}
+func (e *incomplete) Is(target error) bool { return target == ErrIncomplete }
+func (e *incomplete) Hint() string         { return strings.Join(e.hints, "; ") }
+
+func (e *incomplete) add(hint, format string, args ...any) {
+	e.reasons = append(e.reasons, fmt.Sprintf(format, args...))
+	if !slices.Contains(e.hints, hint) {
+		e.hints = append(e.hints, hint)
+	}
+}
+
+// Err returns an error that matches ErrIncomplete unless the plan restores every selected row. Write can change the result.
+func (p *Plan) Err() error {
+	var later, lost int
+	for _, s := range p.Steps {
+		switch {
+		case s.Verdict == protocol.RevertWrite || s.spared:
+		case s.Verdict == protocol.RevertLater:
+			later++
+		default:
+			lost++
+		}
+	}
+	e := &incomplete{}
+	if later > 0 {
+		e.add("to undo the later writes too, stop their writer and repeat the revert on a node that is up to date",
+			"%d rows were written after the node's revision %d", later, p.h.Head.Revision)
+	}
+	if lost > 0 {
+		e.add("write or delete the rows without an earlier value yourself", "the earlier values of %d rows were erased, have expired or were rejected", lost)
+	}
+	if p.selection.Purged {
+		p.addUnknownRows(e)
+	}
+	if len(e.reasons) == 0 {
+		return nil
+	}
+	return e
+}
+
+// addUnknownRows adds the reasons why a purge may have removed more than the plan has.
+func (p *Plan) addUnknownRows(e *incomplete) {
+	const (
+		missed  = "the node missed writes between revisions %d and %d, which may have been purged too"
+		another = "a node that received those writes can restore them: run fold log on its store, and revert to the time before the purge"
+	)
+	h := p.h
+	if h.query.Since.Before(h.forgotten) {
+		e.add("fold put-back writes the other rows from a backup or an artifact",
+			"the journal no longer has the rows that were removed up to %s", Stamp(h.forgotten.UnixNano))
+	}
+	for _, g := range h.gaps {
+		if g.Purged && h.query.Since.Before(g.To) {
+			e.add(another, missed, g.From.Revision, g.To.Revision)
+		}
+	}
+	if p.Log.First > h.Head.Revision+1 {
+		e.add(another, missed, h.Head.Revision, p.Log.First)
+	}
+}

@@ -1,0 +1,137 @@
+package fold_test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+)
+
+func (n *undoNode) purgeStream() {
+	for _, u := range n.log.Retained() {
+		n.log.RemoveMessage(u.Version.Seq())
+	}
+}
+
+// revertPart reverts all routes, and expects some to be left for a reason.
+func (n *undoNode) revertPart(o fold.RevertOptions, why string) fold.Reverted[ft.RouteKey] {
+	n.t.Helper()
+	r, err := n.routes.Revert(bounded(n.t), ft.RouteAll(), o)
+	if !errors.Is(err, fold.ErrRevertIncomplete) || !strings.Contains(err.Error(), why) || fold.Hint(err) == "" {
+		n.t.Fatalf("revert with %+v: error %v; want an incomplete one with %q", o, err, why)
+	}
+	return r
+}
+
+func TestRevertAfterAPurgeOfTheStream(t *testing.T) {
+	audit := func(n *undoNode) {
+		time.Sleep(time.Hour)
+		wantText(n.t, "rows after the purge", n.rows(), "")
+	}
+	for name, purge := range map[string]func(*undoNode){
+		"before the audit":    func(n *undoNode) { n.purgeStream() },
+		"after the audit":     func(n *undoNode) { n.purgeStream(); audit(n) },
+		"audit, then restart": func(n *undoNode) { n.purgeStream(); audit(n); n.close(n.t); n.start() },
+		"restart, then audit": func(n *undoNode) { n.close(n.t); n.purgeStream(); audit(n.start()) },
+	} {
+		for _, onlyPurged := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, " ", onlyPurged), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					n := newUndoNode(t, backends[0], kvtest.Limits{})
+					n.write("a=1", "b=1", "c=1", "gone=1")
+					o, want := toRevision(n.start().set("b=2", "gone=")), "a=1 b=2 c=1"
+					time.Sleep(time.Minute)
+					purge(n)
+					n.set("c=later", "d=later")
+					if onlyPurged {
+						o, want = fold.RevertOptions{To: time.Now().Add(-9 * time.Hour), Purged: true}, "a=1 b=2 c=later d=later"
+					}
+					n.revert(o, want)
+					time.Sleep(time.Hour)
+					wantText(t, "rows after the next audit", n.rows(), want)
+				})
+			})
+		}
+	}
+}
+
+func TestRevertAfterARepairRemovedPurgedRows(t *testing.T) {
+	for _, onlyPurged := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newUndoNode(t, backends[0], kvtest.Limits{}).start()
+			good := n.set("a=1", "b=1")
+			n.close(t)
+			n.write("c=missed", "d=missed")
+			n.purgeStream()
+			n.start().applied()
+			n.close(t)
+			wantText(t, "rows after the repair", n.start().rows(), "")
+			n.refuses(toRevision(good+1), "missed writes between revisions 2 and 4")
+			n.refuses(toRevision(good+2), "missed writes between revisions 2 and 4")
+			if onlyPurged {
+				n.revertPart(fold.RevertOptions{ToRevision: good, Purged: true}, "missed writes")
+				wantText(t, "rows", n.rows(), "a=1 b=1")
+			}
+			n.revert(toRevision(good), "a=1 b=1")
+		})
+	}
+}
+
+// Every key is written while the node is down, so its cursor expires.
+func TestJournalOutlastsARelist(t *testing.T) {
+	n := newUndoNode(t, backends[0], kvtest.Limits{}).start()
+	good := n.set("a=1", "b=1", "c=secret")
+	n.close(t)
+	n.write("a=2", "a=3", "b=", "d=3")
+	if _, err := n.log.Delete(t.Context(), "route.t.c", kv.DeleteOptions{Purge: true}); err != nil {
+		t.Fatal(err)
+	}
+	repaired := n.start().applied()
+	n.refuses(toRevision(good+1), "was repaired")
+	wantText(t, "lost", n.revertPart(toRevision(good), "erased").Lost, "[route.t.c]")
+	wantText(t, "rows", n.rows(), "a=1 b=1")
+	n.revert(toRevision(repaired), "a=3 d=3")
+	n.close(t)
+	if bytes.Contains(n.journal(), []byte("secret")) {
+		t.Error("the value of a key with a purge marker is still in the files")
+	}
+}
+
+func TestRevertOfAPurgeThatOverflowsTheJournal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newUndoNode(t, backends[0], kvtest.Limits{})
+		n.o.Journal.MaxBytes, n.o.Repair.Chunk = 64<<10, 5
+		for i := range 100 {
+			n.write(fmt.Sprint("d", i, "=", strings.Repeat("x", 1000)))
+		}
+		good := n.start().applied()
+		time.Sleep(time.Minute)
+		n.purgeStream()
+		time.Sleep(30 * time.Minute)
+		if m := n.f.Status().Tables[0].MassChange; m == nil || m.Purged != 100 {
+			t.Errorf("the mass change is %+v", m)
+		}
+		n.refuses(toRevision(good), "no longer has")
+		if r := n.revertPart(fold.RevertOptions{ToRevision: good, Purged: true}, "no longer has"); len(r.Restored) < 40 {
+			t.Errorf("%d rows are restored", len(r.Restored))
+		}
+	})
+}
+
+func TestRevertThatRestoresNothingFails(t *testing.T) {
+	n := newUndoNode(t, backends[0], kvtest.Limits{}).start()
+	good := n.set("a=1")
+	n.revert(toRevision(good), "a=1")
+	n.refuses(toRevision(good+1), "past the bucket's last")
+	n.refuses(fold.RevertOptions{To: time.Now().Add(time.Hour)}, "in the future")
+	n.refuses(fold.RevertOptions{ToRevision: good, Purged: true}, "no row that was purged")
+	n.refuses(toRevision(n.set("a=")), "has no row")
+}

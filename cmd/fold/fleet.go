@@ -188,6 +188,7 @@ func printComparison(w io.Writer, c *fleet.Comparison) {
 	}
 	if len(c.Differences) > 0 {
 		fmt.Fprintln(w, "hint: write those keys again, or replace the stores of those nodes")
+		fmt.Fprintln(w, "runbook: docs/guides/operating.md#a-node-has-wrong-rows")
 	}
 	if len(c.Skipped) > 0 {
 		fmt.Fprintf(w, "Not compared: %s\nhint: they are missing, not live, behind or busy, or alone in their scope\n", fit(namesOf(c.Skipped), 66))

@@ -123,13 +123,15 @@ func TestPurgedBucket(t *testing.T) {
 	n.check(err)
 
 	n.check(stream.Purge(n.ctx()))
-	n.contains(n.runbook("The bucket was purged", 0), "Wrote 2 of the 2 rows")
+	n.contains(n.runbook("The bucket was purged", 0), "Wrote 2 rows")
+	n.check(stream.Purge(n.ctx()))
+	n.contains(n.runbook("The bucket was purged", 1), "Wrote 2 of the 2 rows")
 	other := n.newNode()
 	other.serves("newer", "a")
 
 	n.check(stream.Purge(n.ctx()))
 	n.contains(n.sh(`fold put-back "$BACKUP/fold" --deleted-since 1h --yes`), "Wrote 0 of", "2 of them have no delete marker")
-	n.contains(n.runbook("The bucket was purged", 1), "Wrote 2 of the 2 rows")
+	n.contains(n.runbook("The bucket was purged", 2), "Wrote 2 of the 2 rows")
 	other.serves("one", "a", "b")
 }
 

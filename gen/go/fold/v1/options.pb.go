@@ -618,7 +618,7 @@ type Table struct {
 	//
 	// Default: none.
 	// Changed: REINDEX if an index is added, removed, renamed or given other
-	// fields. BREAKING if its name is in the stored schema's retired_index.
+	// fields. The buf plugin refuses a name that was in retired_index.
 	Index []*Index `protobuf:"bytes,6,rep,name=index,proto3" json:"index,omitempty"`
 	// Checks values with the program's validator. An invalid value is an error on
 	// write and a rejection in a fold.
@@ -675,7 +675,7 @@ type Table struct {
 	// then not be listed or reverted, and it reports no mass change.
 	//
 	// Default: false.
-	// Changed: SAFE. Setting it empties the journal, of other tables too.
+	// Changed: SAFE. Setting it erases the table's values from the journal.
 	NoJournal bool `protobuf:"varint,15,opt,name=no_journal,json=noJournal,proto3" json:"no_journal,omitempty"`
 	// The name of a stream in this file or its imports. The table's rows are then
 	// computed from the stream's records, and it has no bucket. The tables of one

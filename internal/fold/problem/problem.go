@@ -41,6 +41,10 @@ func (p *problems) add(alert, hint, format string, args ...any) {
 func Of(f *fold.Status, now time.Time) []Problem {
 	var p problems
 	p.ofProgress(f, now)
+	if f.Store.Damage != "" {
+		p.add("FoldStoreDamaged", "check the disk, and restart the process: fold.Open then loads the rows again, unless this store may be their only copy",
+			"%s", f.Store.Damage)
+	}
 	p.ofData(f, now)
 	if s := f.Store; DiskLow(s) {
 		p.add("FoldDiskLow", "make room on the file system of "+s.Path, "%s free of %s", statuspage.Bytes(s.FreeBytes), statuspage.Bytes(s.TotalBytes))

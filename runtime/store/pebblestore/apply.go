@@ -54,6 +54,7 @@ func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 		return fmt.Errorf("pebblestore: apply %d updates of %d bytes at %v: %w", len(b.Updates), size, c, err)
 	}
 	s.rows.Committed(s.applied.n+1, b)
+	s.tombstones.countDeletes(b)
 	s.mu.Lock()
 	s.applied = position{s.applied.n + 1, c, s.writer}
 	if durable {

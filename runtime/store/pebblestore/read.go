@@ -11,7 +11,7 @@ import (
 )
 
 // Iter opens an iterator over the store as it is now.
-func (s *Store) Iter(o store.IterOptions) (store.Iterator, error) { return iter(s.db, &s.refs, o) }
+func (s *Store) Iter(o store.IterOptions) (store.Iterator, error) { return s.iter(s.db, o) }
 
 // Snapshot returns a view of the current state.
 func (s *Store) Snapshot() (store.Snapshot, error) {
@@ -21,8 +21,8 @@ func (s *Store) Snapshot() (store.Snapshot, error) {
 	s.mu.Lock()
 	n := s.applied.n
 	s.mu.Unlock()
-	snap := &Snapshot{snap: s.db.NewSnapshot(), store: s, n: n}
-	c, _, err := readCursor(snap.snap)
+	snap := &Snapshot{snap: s.snapshots.open(s.db), store: s, n: n}
+	c, _, err := readCursor(snap.snap.Snapshot)
 	if err != nil {
 		return nil, errors.Join(err, snap.Close())
 	}
@@ -32,7 +32,7 @@ func (s *Store) Snapshot() (store.Snapshot, error) {
 
 // Snapshot is a point-in-time view of a Store.
 type Snapshot struct {
-	snap   *pebble.Snapshot
+	snap   numberedSnapshot
 	store  *Store
 	n      uint64 // it has at least the batches up to this one
 	cursor kv.Cursor
@@ -47,7 +47,7 @@ func (s *Snapshot) Get(key []byte, v *store.Value) (bool, error) {
 	if found, ok := s.store.rows.Get(key, s.n, v); ok {
 		return found, nil
 	}
-	return s.store.get(s.snap, key, v)
+	return s.store.get(s.snap.Snapshot, key, v)
 }
 
 // Iter opens an iterator over the view.
@@ -55,7 +55,7 @@ func (s *Snapshot) Iter(o store.IterOptions) (store.Iterator, error) {
 	if s.closed.Load() {
 		return nil, store.ErrClosed
 	}
-	return iter(s.snap, &s.store.refs, o)
+	return s.store.iter(s.snap.Snapshot, o)
 }
 
 // Cursor returns the cursor at which the snapshot was taken.
@@ -66,7 +66,7 @@ func (s *Snapshot) Close() error {
 	if s.closed.Swap(true) {
 		return nil
 	}
-	err := s.snap.Close()
+	err := s.store.snapshots.close(s.snap)
 	s.store.refs.release()
 	return err
 }
@@ -93,27 +93,34 @@ func (s *Store) get(r pebble.Reader, key []byte, v *store.Value) (bool, error) {
 	return false, nil
 }
 
-func iter(r pebble.Reader, refs *refs, o store.IterOptions) (store.Iterator, error) {
-	if err := refs.acquire(); err != nil {
+func (s *Store) iter(r pebble.Reader, o store.IterOptions) (store.Iterator, error) {
+	if err := s.refs.acquire(); err != nil {
 		return nil, err
 	}
 	if bytes.Compare(o.Lower, firstSpaceKey) < 0 {
 		o.Lower = firstSpaceKey
 	}
-	it, err := r.NewIter(&pebble.IterOptions{LowerBound: o.Lower, UpperBound: o.Upper})
+	i := &Iterator{store: s, options: o}
+	options := pebble.IterOptions{LowerBound: o.Lower, UpperBound: o.Upper}
+	if o.Reverse {
+		options.SkipPoint = i.nearest.visit
+	}
+	it, err := r.NewIter(&options)
 	if err != nil {
-		refs.release()
+		s.refs.release()
 		return nil, readError("iter", err)
 	}
-	return &Iterator{it: it, refs: refs, reverse: o.Reverse}, nil
+	i.it = it
+	return i, nil
 }
 
 // Iterator iterates in key order over a fixed view. It is not safe for concurrent use.
 type Iterator struct {
 	it      *pebble.Iterator
-	refs    *refs
+	store   *Store // nil after Close
+	options store.IterOptions
 	seek    []byte
-	reverse bool
+	nearest nearest
 	started bool
 }
 
@@ -122,9 +129,9 @@ func (i *Iterator) Next() bool {
 	started := i.started
 	i.started = true
 	switch {
-	case i.reverse && started:
+	case i.options.Reverse && started:
 		return i.it.Prev()
-	case i.reverse:
+	case i.options.Reverse:
 		return i.it.Last()
 	case started:
 		return i.it.Next()
@@ -135,7 +142,7 @@ func (i *Iterator) Next() bool {
 // SeekTo moves to the first key at or past k in the iteration's direction.
 func (i *Iterator) SeekTo(k []byte) bool {
 	i.started = true
-	if !i.reverse {
+	if !i.options.Reverse {
 		return i.it.SeekGE(k)
 	}
 	i.seek = append(append(i.seek[:0], k...), 0) // the least key past k
@@ -164,11 +171,12 @@ func (i *Iterator) Err() error {
 
 // Close releases the iterator. Further calls do nothing.
 func (i *Iterator) Close() error {
-	if i.refs == nil {
+	if i.store == nil {
 		return nil
 	}
+	i.store.tombstones.countSteps(i.it, i.options)
 	err := i.it.Close()
-	i.refs.release()
-	i.refs = nil
+	i.store.refs.release()
+	i.store = nil
 	return err
 }

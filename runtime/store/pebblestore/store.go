@@ -85,6 +85,9 @@ type Store struct {
 	turnSource
 	damageSource
 
+	snapshots  snapshots
+	tombstones tombstones
+
 	write  sync.Mutex // held while writing or closing
 	bulk   bulk
 	writer uint64 // random and not 0; see chain.go
@@ -121,6 +124,11 @@ func Open(dir string, o Options) (*Store, error) {
 	if s.rows != nil && !s.opts.ReadOnly {
 		s.flusher.Go(func() { s.rows.Run(ctx) })
 	}
+	if !s.opts.ReadOnly {
+		s.flusher.Go(func() { s.compactLoop(ctx) })
+	}
+	s.snapshots.wake = make(chan struct{}, 1)
+	s.flusher.Go(func() { s.snapshots.releaseLoop(ctx, s.log) })
 	s.flusher.Go(func() { s.measureLoop(ctx) })
 	return s, nil
 }

@@ -1,0 +1,80 @@
+package pebblestore
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// comeAndGo writes the keys 0000 to 3000 after a prefix, and deletes all but the first and the last.
+func comeAndGo(t *testing.T, s *Store, prefix string) {
+	var b store.Batch
+	for i := range 3001 {
+		key := fmt.Appendf(nil, "%s%04d", prefix, i)
+		b.Ops = append(b.Ops, store.Op{Key: key}, store.Op{Key: key, Delete: i%3000 != 0})
+	}
+	if err := s.Apply(t.Context(), &b, kv.CursorAt(1)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// stepsOf returns how many steps Pebble takes for read.
+func stepsOf(t *testing.T, s *Store, o store.IterOptions, read func(*Iterator)) int {
+	it, err := s.Iter(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = it.Close() }()
+	read(it.(*Iterator))
+	stats := it.(*Iterator).it.Stats()
+	return stats.ForwardStepCount[pebble.InternalIterCall] + stats.ReverseStepCount[pebble.InternalIterCall]
+}
+
+func TestKeyBeforeStopsAtADeletedKey(t *testing.T) {
+	s := openWithin(t, nil)
+	comeAndGo(t, s, "d")
+	steps := stepsOf(t, s, store.IterOptions{Lower: []byte("d"), Reverse: true}, func(it *Iterator) {
+		for _, c := range []struct {
+			below, want string
+			exists      bool
+		}{{"e", "d3000", true}, {"d3000", "d2999", false}, {"d1500", "d1499", false}, {"d0001", "d0000", true}, {"d0000", "", false}} {
+			if key, exists := it.KeyBefore([]byte(c.below)); string(key) != c.want || exists != c.exists {
+				t.Errorf("got %q, %t; want %+v", key, exists, c)
+			}
+		}
+	})
+	if steps > 10 {
+		t.Errorf("%d steps", steps)
+	}
+}
+
+func TestTombstonesAreCompacted(t *testing.T) {
+	for prefix, reads := range map[string]int{"index entries": 0, "data that is read": 10} {
+		synctest.Test(t, func(t *testing.T) {
+			s := openWithin(t, new(Memory))
+			scan := func() int {
+				return stepsOf(t, s, store.WithPrefix([]byte(prefix)), func(it *Iterator) {
+					if !it.Next() || !it.Next() || it.Next() {
+						t.Errorf("%s: not two keys", prefix)
+					}
+				})
+			}
+			for round := range 3 {
+				comeAndGo(t, s, prefix)
+				for range reads {
+					scan()
+				}
+				time.Sleep(2 * compactEvery)
+				if steps := scan(); steps > 10 {
+					t.Errorf("%s, round %d: %d steps", prefix, round, steps)
+				}
+			}
+		})
+	}
+}

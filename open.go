@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/natsdial"
+	"github.com/typedfold/fold/internal/fold/overlap"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -46,7 +47,7 @@ type DB[T any] struct {
 }
 
 // Open opens the local copy of a bucket in dir, which it creates if needed, and follows the bucket until Close. Each bucket
-// needs a directory of its own, and one process can have it open.
+// needs a directory of its own, and one process can have it open unless [Overlap] is given.
 //
 // If the store has been loaded before, Open returns without waiting for NATS, except up to 250 ms with [Join]. The rows may be
 // stale until the node has caught up; WaitHydrated waits for that.
@@ -86,12 +87,21 @@ func (db *DB[T]) open(ctx context.Context, dir string, opts []Option) (err error
 	if db.bucket, err = c.Buckets(c.BucketName, c.NATS, c.create); err != nil {
 		return err
 	}
-	startHealing, err := db.healer(dir, c, onNATS)
+	db.Node, err = inPlace(ctx, dir, c, func(place *overlap.Place) (*Node, error) { return db.start(ctx, place, c, onNATS) })
 	if err != nil {
 		return err
 	}
-	db.Node, err = db.reloader(dir, c, onNATS).startNode(ctx, missingBucket, func(store runtime.Store) (*runtime.Fold, error) {
-		b := runtime.NewBuilder(db.bucket, store, c.Options)
+	return db.join(ctx)
+}
+
+// start starts the node on its store.
+func (db *DB[T]) start(ctx context.Context, place *overlap.Place, c *Config, onNATS bool) (*Node, error) {
+	startHealing, err := db.healer(place.Path, c, onNATS)
+	if err != nil {
+		return nil, err
+	}
+	return db.reloader(place.Path, c, onNATS).startNode(ctx, missingBucket, func(store runtime.Store) (*runtime.Fold, error) {
+		b := runtime.NewBuilder(db.bucket, place.Wrap(store), c.Options)
 		db.binder = runtime.NewBinder(b, c.tables)
 		db.Tables = db.schema.Bind(db.binder)
 		for _, bind := range c.also {
@@ -106,10 +116,6 @@ func (db *DB[T]) open(ctx context.Context, dir string, opts []Option) (err error
 		}
 		return f, err
 	})
-	if err != nil {
-		return err
-	}
-	return db.join(ctx)
 }
 
 // natsBuckets returns the default of Config.Buckets.

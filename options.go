@@ -50,6 +50,7 @@ type Config struct {
 
 	member   *fleet.Member
 	create   bool
+	overlap  bool
 	tables   []runtime.TableConfig
 	also     []func(*runtime.Binder)
 	prefixes []string
@@ -60,8 +61,8 @@ type Config struct {
 // BucketConfig holds the settings of a new bucket, such as Replicas and MaxAge.
 type BucketConfig = natskv.BucketConfig
 
-// CreateBucket creates the bucket if it does not exist. A node that has followed the bucket before never does, since
-// its rows would then be the only copy.
+// CreateBucket creates the bucket if it does not exist. A node that has followed the bucket before does so only if
+// all its rows are owned or expire, since others would be the only copy.
 // cfg replaces Config.NATS, so give it before options that change that.
 func CreateBucket(cfg BucketConfig) Option {
 	return func(c *Config) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/typedfold/fold/internal/fold/overlap"
 	runtime "github.com/typedfold/fold/runtime"
 )
 
@@ -31,14 +32,17 @@ func OpenProjection[S, Tx, R any, P interface{ Base() *runtime.Fold }](
 	if err == nil && (c.create || c.also != nil || c.artifacts || c.member != nil) {
 		err = errors.New("options CreateBucket, Also, Artifacts and Join are for buckets")
 	}
-	if err == nil {
-		p.Node, err = streamReloader(dir, c, stream).startNode(ctx, func(error) error { return nil }, func(store runtime.Store) (_ *runtime.Fold, err error) {
+	start := func(place *overlap.Place) (*Node, error) {
+		return streamReloader(place.Path, c, stream).startNode(ctx, func(error) error { return nil }, func(store runtime.Store) (_ *runtime.Fold, err error) {
 			o := runtime.ProjectionOptions{Options: c.Options, Version: c.Version, Tables: c.tables}
-			if p.Tables, err = project(ctx, stream, store, apply, o); err != nil {
+			if p.Tables, err = project(ctx, stream, place.Wrap(store), apply, o); err != nil {
 				return nil, err
 			}
 			return p.Tables.Base(), nil
 		})
+	}
+	if err == nil {
+		p.Node, err = inPlace(ctx, dir, c, start)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", dir, err)

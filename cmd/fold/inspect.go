@@ -41,7 +41,7 @@ func (p *program) verb(use, short, long string, n int, json *bool, run func(ctx 
 		Args: cli.Args(n, n, "fold "+use),
 		RunE: func(c *cobra.Command, args []string) error {
 			p.JSON = *json
-			return run(c.Context(), args)
+			return run(c.Context(), findStores(c.Context(), use, args))
 		},
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/fold/overlap"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/objects"
@@ -124,6 +125,8 @@ func (t *target) read(ctx context.Context, arg string, openStopped bool) (err er
 		t.Store, err = summarize(arg)
 		return err
 	}
+	dir := arg
+	arg = overlap.FindRunning(ctx, dir)
 	r, err := foldhttp.NewClient(arg).Status(ctx)
 	if err == nil {
 		t.Kind, t.Report = targetRunning, &r
@@ -147,7 +150,7 @@ func (t *target) read(ctx context.Context, arg string, openStopped bool) (err er
 	if t.Kind, t.code = targetStore, cli.ExitFailed; !openStopped {
 		return nil
 	}
-	t.Store, err = summarize(arg)
+	t.Store, err = summarize(overlap.Find(ctx, dir))
 	return err
 }
 

@@ -19,7 +19,6 @@ import (
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
-	"github.com/typedfold/fold/runtime/store"
 )
 
 // served is a router that runs as the command does.
@@ -278,15 +277,14 @@ func TestServeRefusesAnAddressInUse(t *testing.T) {
 	}
 }
 
-// Two processes never share a fold.
-func TestServeRefusesAFolderInUse(t *testing.T) {
+// Without NATS, the second router would wait for its first load unless it got the rows of the first.
+func TestServeStartsBesideARunningRouter(t *testing.T) {
 	srv := natstest.New(t)
-	dir := t.TempDir()
-	s := startServe(t, "--server", srv.URL(), "--data", dir)
-	err := run(t.Context(), []string{"serve", "--server", srv.URL(), "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--data", dir}, io.Discard, io.Discard)
-	if err == nil || !errors.Is(err, store.ErrLocked) {
-		t.Errorf("error %v", err)
-	}
+	args := []string{"--server", srv.URL(), "--data", t.TempDir(), "--tunnels", t.TempDir()}
+	old := startServe(t, args...)
+	srv.Stop()
+	s := startServe(t, args...)
+	old.end(t)
 	s.end(t)
 }
 

@@ -41,13 +41,13 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 			return err
 		}
 		defer func() { err = errors.Join(err, admin.Shutdown(*grace)) }()
-		r, err := router.Open(ctx, nc, cmp.Or(*data, tmp+"/edge"), log, createBucket)
+		r, err := router.Open(ctx, nc, cmp.Or(*data, tmp+"/edge"), log, createBucket, fold.Overlap())
 		if err != nil {
 			return err
 		}
 		defer func() { err = errors.Join(err, r.Close()) }()
 		if *tunnels != "" || embedded != "" {
-			if err := r.FollowTunnels(ctx, nc, cmp.Or(*tunnels, tmp), fold.Logger(log), createBucket); err != nil {
+			if err := r.FollowTunnels(ctx, nc, cmp.Or(*tunnels, tmp), fold.Logger(log), createBucket, fold.Overlap()); err != nil {
 				return err
 			}
 		}

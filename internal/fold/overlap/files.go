@@ -1,0 +1,256 @@
+package overlap
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/typedfold/fold/internal/fold/reload"
+	"github.com/typedfold/fold/internal/store/damage"
+	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/disk"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+const (
+	folderPrefix = "overlap-"
+	// removedName is what a folder is renamed to before its files are removed.
+	removedName = "overlap-removed"
+	lockName    = "overlap.lock"
+	// inUseName is locked from the choice of a store until it is closed. Pebble's own lock begins later.
+	inUseName   = "in-use.lock"
+	journalName = "journal"
+)
+
+var (
+	// marker makes the home a store. It is removed first and added last.
+	marker = regexp.MustCompile(`^marker\.manifest\.`)
+	// storeFile matches the rest of a store. Any other file in the home may be the user's.
+	storeFile = regexp.MustCompile(`^(\d{6,}\.(sst|log|blob)|(MANIFEST|OPTIONS)-\d+|marker\.format-version\..*|rows-[ab]\.hash|` +
+		`ballast|journal|empty|consumer|origin|starting|adopt-log\.json|` + damage.MarkName + `)$`)
+)
+
+// folders returns the numbers of the folders in home, in ascending order.
+func folders(home string) (numbers []int) {
+	entries, _ := os.ReadDir(home) // opening the store returns the error
+	for _, e := range entries {
+		n, _ := strconv.Atoi(strings.TrimPrefix(e.Name(), folderPrefix))
+		if n > 0 && e.IsDir() && e.Name() == folder("", n) {
+			numbers = append(numbers, n)
+		}
+	}
+	slices.Sort(numbers)
+	return numbers
+}
+
+func folder(home string, n int) string { return filepath.Join(home, folderPrefix+strconv.Itoa(n)) }
+
+func nextFolder(home string) string { return folder(home, slices.Max(append(folders(home), 0))+1) }
+
+// places returns home, and then its folders from the oldest to the newest.
+func places(home string) []string {
+	all := []string{home}
+	for _, n := range folders(home) {
+		all = append(all, folder(home, n))
+	}
+	return all
+}
+
+// stores is places without a home that has no store, unless that is the only place.
+func stores(home string) []string {
+	all := places(home)
+	if len(all) > 1 && !hasStore(home) {
+		return all[1:]
+	}
+	return all
+}
+
+// hasStore reports whether dir may have a store.
+func hasStore(dir string) bool {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return !errors.Is(err, fs.ErrNotExist)
+	}
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return marker.MatchString(e.Name()) })
+}
+
+// lockFile locks a file, which it creates. It returns store.ErrLocked if another has it.
+func lockFile(dir, name string) (io.Closer, error) {
+	f, err := os.OpenFile(filepath.Join(dir, name), os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	got, err := disk.Lock(f, 0)
+	if err == nil && !got {
+		err = store.ErrLocked
+	}
+	if err != nil {
+		_ = f.Close()
+		return nil, err
+	}
+	return f, nil
+}
+
+// lockDir waits for the directory's lock.
+func lockDir(ctx context.Context, home string) (io.Closer, error) {
+	for {
+		lock, err := lockFile(home, lockName)
+		if !errors.Is(err, store.ErrLocked) {
+			return lock, err
+		}
+		if err := backoff.Sleep(ctx, poll); err != nil {
+			return nil, fmt.Errorf("wait for another process that is starting: %w", err)
+		}
+	}
+}
+
+// whileFree calls f with the locks of a store. It returns store.ErrLocked if that is in use.
+func whileFree(path string, f func() error) error {
+	inUse, err := lockFile(path, inUseName)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = inUse.Close() }()
+	// Pebble finds this process's own locks by name, so this must be the name that pebblestore uses.
+	if path, err = filepath.Abs(path); err != nil {
+		return err
+	}
+	if path, err = filepath.EvalSymlinks(path); err != nil {
+		return err
+	}
+	lock, err := pebble.LockDirectory(path, vfs.Default)
+	if errors.As(err, new(*fs.PathError)) {
+		return err
+	} else if err != nil {
+		return fmt.Errorf("%w: %w", store.ErrLocked, err)
+	}
+	return errors.Join(f(), lock.Close())
+}
+
+func checkFree(path string) error { return whileFree(path, func() error { return nil }) }
+
+// remove removes a store unless it is in use.
+func remove(home, path string) error {
+	return whileFree(path, func() error {
+		if path == home {
+			return clearHome(home)
+		}
+		return removeFolder(home, path)
+	})
+}
+
+func clearHome(home string) error {
+	for _, files := range []*regexp.Regexp{marker, storeFile} {
+		err := eachName(home, files, func(name string) error { return os.RemoveAll(filepath.Join(home, name)) })
+		if err = errors.Join(err, syncDir(home)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// removeFolder removes a folder in one step. A damaged store that was set aside in it replaces that of the home.
+func removeFolder(home, path string) error {
+	aside, homeAside := reload.NewDir(nil, path).Aside(), reload.NewDir(nil, home).Aside()
+	if _, err := os.Stat(aside); err == nil {
+		if err := errors.Join(os.RemoveAll(homeAside), os.Rename(aside, homeAside)); err != nil {
+			return err
+		}
+	}
+	removed := filepath.Join(home, removedName)
+	if err := errors.Join(os.RemoveAll(removed), os.Rename(path, removed), syncDir(home)); err != nil {
+		return err
+	}
+	return os.RemoveAll(removed)
+}
+
+// moveHome moves a folder's store into a home that has none. The folder stays whole until the home is.
+func moveHome(home, path string) error {
+	move := func() error {
+		if hasStore(home) { // of a release that does not take the directory's lock
+			return nil
+		}
+		if err := clearHome(home); err != nil {
+			return err
+		}
+		for _, files := range []*regexp.Regexp{storeFile, marker} {
+			err := eachName(path, files, func(name string) error { return link(path, home, name) })
+			if err = errors.Join(err, syncDir(home)); err != nil {
+				return errors.Join(err, clearHome(home))
+			}
+		}
+		return removeFolder(home, path)
+	}
+	return whileFree(home, func() error { return whileFree(path, move) })
+}
+
+// eachName calls f with the names in dir that match, or with all if match is nil.
+func eachName(dir string, match *regexp.Regexp, f func(name string) error) error {
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		if err == nil && (match == nil || match.MatchString(e.Name())) {
+			err = f(e.Name())
+		}
+	}
+	return err
+}
+
+// link links a file, or the files of a folder, into another directory. It copies where the file system has no hard links.
+func link(fromDir, toDir, name string) error {
+	from, to := filepath.Join(fromDir, name), filepath.Join(toDir, name)
+	if info, err := os.Stat(from); err == nil && info.IsDir() {
+		if err := os.Mkdir(to, 0o700); err != nil {
+			return err
+		}
+		return errors.Join(eachName(from, nil, func(name string) error { return link(from, to, name) }), syncDir(to))
+	}
+	if os.Link(from, to) == nil {
+		return nil
+	}
+	return copyFile(fromDir, toDir, name)
+}
+
+func copyFile(fromDir, toDir, name string) error {
+	from, err := os.Open(filepath.Join(fromDir, name))
+	if err != nil {
+		return err
+	}
+	defer func() { _ = from.Close() }()
+	to, err := os.OpenFile(filepath.Join(toDir, name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(to, from)
+	return errors.Join(err, to.Sync(), to.Close())
+}
+
+// makeDir is like MkdirAll, but syncs each parent so that a power loss cannot remove the directory.
+func makeDir(dir string) error {
+	parent := filepath.Dir(filepath.Clean(dir))
+	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) || parent == dir {
+		return err
+	}
+	if err := makeDir(parent); err != nil {
+		return err
+	}
+	return errors.Join(os.MkdirAll(dir, 0o700), syncDir(parent))
+}
+
+func syncDir(dir string) error {
+	f, err := vfs.Default.OpenDir(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
+}

@@ -1,0 +1,282 @@
+// Package overlap lets several processes use one directory, each with a store of its own.
+//
+// One store is in the directory itself, its home. A process that starts beside another gets a copy in the folder overlap-N. A
+// store that nobody uses is removed once another replaces it, and the last process to close moves its store home. No file names
+// the current store: a start compares their contents, so a crash at any step does no harm.
+//
+// Stores are chosen, removed and moved only under the directory's lock.
+package overlap
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/spare"
+	"github.com/typedfold/fold/internal/store/damage"
+	"github.com/typedfold/fold/internal/sys/backoff"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/store"
+	"github.com/typedfold/fold/runtime/store/pebblestore"
+)
+
+const (
+	// tidyEvery is the interval at which a process looks for stores that others have left.
+	tidyEvery = 2 * time.Second
+	// leaveWait bounds the wait of a closing process for the directory's lock. Whoever holds it longer tidies up later.
+	leaveWait = time.Second
+)
+
+// Place is where one process has its store. Call Opened or Failed once.
+type Place struct {
+	// Path is the store's directory.
+	Path string
+
+	home   string
+	log    *slog.Logger
+	inUse  io.Closer // nil if the directory is not shared
+	source string    // the running store that this one was copied from, or ""
+
+	store *pebblestore.Store
+	kept  map[string]spare.Copy // other stores as last read, which saves opening them again
+	leave func(spare.Copy)      // set by Opened
+}
+
+// Take returns the place of the newest store in dir. If a process has one open, Take copies that if beside is true, and
+// otherwise returns store.ErrLocked or leaves that to pebblestore.Open.
+func Take(ctx context.Context, dir string, beside bool, o pebblestore.Options, log *slog.Logger) (*Place, error) {
+	p := &Place{Path: dir, home: dir, log: log, kept: map[string]spare.Copy{}}
+	switch {
+	case dir == "", o.FS != nil && vfs.Root(o.FS) != vfs.Default, !beside && len(folders(dir)) == 0:
+		return p, nil
+	case o.ReadOnly:
+		p.Path = Find(ctx, dir)
+		return p, nil
+	}
+	if err := makeDir(dir); err != nil {
+		return nil, err
+	}
+	lock, err := lockDir(ctx, dir)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = lock.Close() }()
+	if err := p.choose(ctx, beside); err != nil {
+		return nil, err
+	}
+	if p.inUse, err = lockFile(p.Path, inUseName); err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+// choose sets Path, and removes the stores that the one there replaces.
+func (p *Place) choose(ctx context.Context, beside bool) (err error) {
+	var free []string
+	sources := map[string]string{} // of the new copies
+	defer func() {
+		for path := range sources {
+			if (err != nil || path != p.Path) && hasStore(path) {
+				p.warn(remove(p.home, path))
+			}
+		}
+	}()
+	for _, path := range places(p.home) {
+		copied, err := "", checkFree(path)
+		if beside && errors.Is(err, store.ErrLocked) {
+			copied, err = copyUnlessFreed(ctx, p.home, path)
+		}
+		switch {
+		case err != nil:
+			return err
+		case copied != "": // of equal stores, one that a process runs with is known to work
+			free, sources[copied] = slices.Insert(free, 0, copied), path
+		case path != p.home || hasStore(path):
+			free = append(free, path)
+		}
+	}
+	p.warn(os.RemoveAll(filepath.Join(p.home, removedName)))
+	if len(folders(p.home)) == 0 {
+		return nil
+	}
+	var own spare.Copy
+	if p.Path, own, err = newest(free); err != nil {
+		return err
+	}
+	if p.source = sources[p.Path]; p.source != "" {
+		p.log.Info("fold: starting from a copy of the running process's store", "from", p.source, "store", p.Path)
+	}
+	p.tidy(own)
+	p.goHome()
+	return nil
+}
+
+// tidy removes the unused stores that own, the durable state of this one, replaces.
+func (p *Place) tidy(own spare.Copy) {
+	for _, path := range p.others() {
+		if was, known := p.kept[path]; known && !spare.Replaces(own, was) || checkFree(path) != nil {
+			continue
+		}
+		other, err := describe(path)
+		if err == nil && spare.Replaces(own, other) {
+			delete(p.kept, path)
+			err = remove(p.home, path)
+		} else {
+			p.kept[path] = other
+		}
+		if err != nil && !errors.Is(err, store.ErrLocked) {
+			p.warn(err)
+			p.kept[path] = spare.Copy{Log: -1} // nothing replaces it, so only the next process tries again
+		}
+	}
+}
+
+// others returns the other stores of the directory.
+func (p *Place) others() []string {
+	return slices.DeleteFunc(places(p.home), func(path string) bool { return path == p.Path || path == p.home && !hasStore(path) })
+}
+
+// goHome moves the store, which must be closed, if it is the only one.
+func (p *Place) goHome() {
+	if p.Path == p.home || len(p.others()) > 0 {
+		return
+	}
+	p.warn(moveHome(p.home, p.Path))
+	if _, err := os.Stat(p.Path); errors.Is(err, os.ErrNotExist) {
+		p.Path = p.home
+	}
+}
+
+func (p *Place) warn(err error) {
+	if err != nil {
+		p.log.Warn("fold: a store of an overlapping restart stays where it is", "dir", p.home, "err", err)
+	}
+}
+
+// locked calls f with the directory's lock, unless that takes longer than leaveWait.
+func (p *Place) locked(ctx context.Context, f func()) {
+	ctx, cancel := context.WithTimeout(ctx, leaveWait)
+	defer cancel()
+	if lock, err := lockDir(ctx, p.home); err == nil {
+		defer func() { _ = lock.Close() }()
+		f()
+	}
+}
+
+// Wrap returns the store for the fold, given the one that was opened at Path. After Opened, closing it gives up the place.
+func (p *Place) Wrap(s store.Store) store.Store {
+	pebble, ok := s.(*pebblestore.Store)
+	if p.inUse == nil || !ok {
+		return s
+	}
+	p.store = pebble
+	return placedStore{pebble, p}
+}
+
+type placedStore struct {
+	*pebblestore.Store
+	place *Place
+}
+
+func (s placedStore) Close() error {
+	own := s.place.durable(context.Background())
+	err := s.Store.Close()
+	if s.place.leave != nil && !errors.Is(err, store.ErrBusy) {
+		s.place.leave(own)
+	}
+	return err
+}
+
+// durable syncs and describes the open store. For a failed or damaged one it returns the zero value, which replaces no rows.
+func (p *Place) durable(ctx context.Context) spare.Copy {
+	own, err := follower.CopyOf(p.store)
+	if err != nil || p.store.Sync(ctx) != nil || damage.Of(p.store).Err() != nil {
+		return spare.Copy{}
+	}
+	return own
+}
+
+// Failed gives up the place after a start that failed. It removes a copy whose source is still in use.
+func (p *Place) Failed() {
+	if p.inUse == nil {
+		return
+	}
+	defer func() { _ = p.inUse.Close() }()
+	p.locked(context.Background(), func() {
+		_ = p.inUse.Close()
+		if p.source != "" && p.Path != p.home && errors.Is(checkFree(p.source), store.ErrLocked) {
+			p.warn(remove(p.home, p.Path))
+		}
+	})
+}
+
+// Opened keeps the directory tidy until f is closed. Nobody else may have f yet. After a copy, it waits until f has the
+// updates that the running process has applied since, unless f can't catch up or ctx ends.
+func (p *Place) Opened(ctx context.Context, f *fold.Fold) {
+	if p.inUse == nil {
+		return
+	}
+	if p.source != "" {
+		catchUp(ctx, f, p.source)
+	}
+	running, stop := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for backoff.Sleep(running, tidyEvery) == nil {
+			if len(p.others()) > 0 {
+				p.locked(running, func() { p.tidy(p.durable(running)) })
+			}
+		}
+	})
+	_ = f.OnClose(func() { stop(); wg.Wait() }) // it is open
+	p.leave = func(own spare.Copy) {
+		defer func() { _ = p.inUse.Close() }()
+		p.locked(context.Background(), func() {
+			_ = p.inUse.Close()
+			p.tidy(own)
+			p.goHome()
+		})
+	}
+}
+
+// newest returns the newest of some unused stores, and of equal ones the first. One that is damaged or of another format
+// comes last.
+func newest(paths []string) (path string, best spare.Copy, err error) {
+	for i, other := range paths {
+		c, err := describe(other)
+		if err != nil && len(paths) > 1 && !unreadable(err) {
+			return "", best, fmt.Errorf("find the newest store: %w", err)
+		}
+		if i == 0 || spare.Newer(c, best) {
+			path, best = other, c
+		}
+	}
+	return path, best, nil
+}
+
+func unreadable(err error) bool {
+	return errors.Is(err, store.ErrCorrupt) || errors.Is(err, store.ErrFormat) || errors.Is(err, os.ErrNotExist)
+}
+
+// describe reads an unused store. With an error it returns the zero value.
+func describe(path string) (spare.Copy, error) {
+	s, err := pebblestore.Kind().Open(path)
+	if err != nil {
+		return spare.Copy{}, err
+	}
+	c, err := follower.CopyOf(s)
+	if err = errors.Join(err, s.Close()); err != nil {
+		return spare.Copy{}, err
+	}
+	return c, nil
+}

@@ -1,0 +1,199 @@
+package fold_test
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/fold/overlap"
+	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/fleet"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// runningShop returns a node that has the row shop, and its directory.
+func runningShop(t *testing.T, opts ...fold.Option) (*natstest.Server, *testDB, string) {
+	t.Parallel()
+	s, dir := natstest.New(t), filepath.Join(t.TempDir(), "data")
+	db := open(t, s, dir, append(opts, create)...)
+	_, err := db.Tables.Site.Put(bounded(t), shop)
+	must(t, err)
+	return s, db, dir
+}
+
+func namesLike(dir, pattern string) []string {
+	names, _ := filepath.Glob(filepath.Join(dir, pattern)) // the patterns are valid
+	return names
+}
+
+// wantOnlyHome checks that dir has one store, where every release looks for it.
+func wantOnlyHome(t *testing.T, dir string) {
+	t.Helper()
+	if len(namesLike(dir, "overlap-*")) > 0 || len(namesLike(dir, "marker.manifest.*")) != 1 {
+		t.Fatalf("the directory has %v", namesLike(dir, "*"))
+	}
+}
+
+func onSiteLoad(f func() error) fold.Option {
+	return fold.Hooks(naturalv1fold.SiteDesc, func(context.Context, runtime.Rows[naturalv1fold.SiteKey, *naturalv1.Site]) error { return f() }, nil)
+}
+
+func TestOverlapWithoutNATSKeepsRowsAndJournal(t *testing.T) {
+	s, db, dir := runningShop(t)
+	users := filepath.Join(dir, "notes.txt")
+	must(t, os.WriteFile(users, nil, 0o600))
+	before := time.Now()
+	must(t, db.Tables.Site.Delete(bounded(t), shopKey))
+	_, err := db.Tables.Site.Put(bounded(t), site(1))
+	must(t, err)
+	s.Stop()
+	for range 4 {
+		next := open(t, s, dir, fold.Overlap())
+		wantShop(t, next, false)
+		if got, want := next.Cursor(), db.Cursor(); got != want {
+			t.Fatalf("the new process is at %v, the old one at %v", got, want)
+		}
+		if got, want := overlap.Find(bounded(t), dir), next.Status().Store.Path; got != want {
+			t.Errorf("Find returns %s, want %s", got, want)
+		}
+		must(t, db.Close())
+		db = next
+		if _, err := fold.Open(bounded(t), connect(t, s), dir, naturalv1fold.Test); !errors.Is(err, store.ErrLocked) {
+			t.Fatalf("Open without the option returns %v", err)
+		}
+		if all := namesLike(dir, "overlap-[0-9]*"); len(all) > 2 {
+			t.Fatalf("stores pile up: %v", all)
+		}
+	}
+	must(t, db.Close())
+	wantOnlyHome(t, dir)
+	_, err = os.Stat(users)
+	must(t, err)
+
+	must(t, s.Restart())
+	db = open(t, s, dir)
+	_, err = db.Tables.Site.Revert(bounded(t), naturalv1fold.SiteAll(), fold.RevertOptions{To: before})
+	must(t, err)
+	wantShop(t, db, true)
+}
+
+func TestOverlapReplacesTheOldProcess(t *testing.T) {
+	s, old, dir := runningShop(t, fold.Overlap(), fold.Join("a", nil))
+	ctx := bounded(t)
+	db := open(t, s, dir, fold.Overlap(), fold.Join("a", nil))
+	must(t, old.Close())
+	js, err := jetstream.New(connect(t, s))
+	must(t, err)
+	nodes, err := fleet.Open(ctx, js, "test")
+	must(t, err)
+	rev, err := db.Tables.Site.Put(ctx, site(1))
+	must(t, err)
+	report, err := nodes.Wait(ctx, rev)
+	must(t, err)
+	if len(report.Applied) != 1 || report.Applied[0].Name != "a" {
+		t.Errorf("report: %+v", report)
+	}
+	for len(namesLike(dir, "MANIFEST-*")) > 0 {
+		select {
+		case <-ctx.Done():
+			t.Fatal("the old store stays")
+		case <-time.After(50 * time.Millisecond):
+		}
+	}
+}
+
+func TestOverlapHasWhatWasDeletedDuringItsStart(t *testing.T) {
+	s, old, dir := runningShop(t)
+	wantShop(t, open(t, s, dir, fold.Overlap(), onSiteLoad(func() error { return old.Tables.Site.Delete(bounded(t), shopKey) })), false)
+}
+
+func TestOverlapThatFailsLeavesNothing(t *testing.T) {
+	s, _, dir := runningShop(t)
+	s.Stop()
+	broken := errors.New("broken")
+	_, err := fold.Open(bounded(t), connect(t, s), dir, naturalv1fold.Test, fold.Overlap(), logToTest(t), onSiteLoad(func() error { return broken }))
+	if !errors.Is(err, broken) {
+		t.Fatalf("Open returns %v", err)
+	}
+	wantOnlyHome(t, dir)
+}
+
+func TestOverlapWithAProcessWithoutASocket(t *testing.T) {
+	s, _, dir := runningShop(t, func(c *fold.Config) { c.HTTP.NoSocket = true })
+	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+	if _, err := fold.Open(ctx, connect(t, s), dir, naturalv1fold.Test, fold.Overlap()); !errors.Is(err, store.ErrLocked) {
+		t.Fatalf("Open returns %v", err)
+	}
+	wantOnlyHome(t, dir)
+}
+
+func TestOverlapsAtOnceWhileTheOldProcessCloses(t *testing.T) {
+	s, old, dir := runningShop(t)
+	s.Stop()
+	nc, dbs, errs := connect(t, s), make([]*testDB, 3), make([]error, 3)
+	var wg sync.WaitGroup
+	for i := range dbs {
+		wg.Go(func() {
+			dbs[i], errs[i] = fold.Open(bounded(t), nc, dir, naturalv1fold.Test, fold.Overlap(), logToTest(t))
+		})
+	}
+	closed := old.Close()
+	wg.Wait()
+	must(t, errors.Join(append(errs, closed)...))
+	for _, db := range dbs {
+		wantShop(t, db, true)
+		must(t, db.Close())
+	}
+	wantOnlyHome(t, dir)
+}
+
+// Each layout is what a crash leaves at some step. The row is in the stale store only.
+func TestRestartAfterAnOverlapGetsTheNewestRows(t *testing.T) {
+	s, db, stale := runningShop(t)
+	must(t, db.Close())
+	fresh := t.TempDir()
+	db = open(t, s, fresh)
+	must(t, db.Tables.Site.Delete(bounded(t), shopKey))
+	must(t, db.Close())
+	s.Stop()
+	for name, c := range map[string]struct {
+		stores map[string]string
+		lacks  string
+	}{
+		"the new process died":      {stores: map[string]string{".": fresh, "overlap-1": stale}},
+		"the old process died":      {stores: map[string]string{".": stale, "overlap-1": fresh}},
+		"nothing at home":           {stores: map[string]string{"overlap-9": fresh, "overlap-10": stale}},
+		"clearing the home":         {stores: map[string]string{".": stale, "overlap-1": fresh}, lacks: "marker.manifest.*"},
+		"moving home":               {stores: map[string]string{".": fresh, "overlap-1": fresh}, lacks: "[mM]*"},
+		"before the folder is gone": {stores: map[string]string{".": fresh, "overlap-1": fresh}},
+		"removing a folder":         {stores: map[string]string{"overlap-2": fresh, "overlap-removed": stale}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			for folder, from := range c.stores {
+				must(t, os.CopyFS(filepath.Join(dir, folder), os.DirFS(from)))
+			}
+			if c.lacks != "" {
+				for _, file := range namesLike(dir, c.lacks) {
+					must(t, os.Remove(file))
+				}
+			}
+			if found, _ := filepath.Rel(dir, overlap.Find(bounded(t), dir)); c.stores[found] != fresh {
+				t.Errorf("Find returns %s", found)
+			}
+			wantShop(t, open(t, s, dir), false)
+			wantOnlyHome(t, dir)
+		})
+	}
+}

@@ -403,7 +403,7 @@ func TestADamagedProjectionIsComputedAgain(t *testing.T) {
 			t.Errorf("got %v; want ErrOnlyCopy and %q", err, why)
 		}
 	}
-	_, err = c.Trim(ctx, addr, 1)
+	_, err = c.Trim(ctx, addr, 2)
 	must(t, err)
 	wantKept("the stream was trimmed")
 	must(t, errors.Join(c.DeleteStream(ctx, addr), c.CreateStream(ctx, addr, client.StreamConfig{})))

@@ -333,7 +333,7 @@ func openError(dir string, err error) error {
 	case errors.Is(err, pebble.ErrDBDoesNotExist):
 		return fmt.Errorf("%w: %w", os.ErrNotExist, err)
 	case isOptionsDamage(err):
-		return &DamageError{Path: dir, Offset: -1, Reason: "OPTIONS-* is damaged: " + err.Error()}
+		return fmt.Errorf("%w, or %w: OPTIONS-*: %w", store.ErrCorrupt, store.ErrFormat, err)
 	case isOtherFormat(err):
 		return fmt.Errorf("%w: this build reads up to %s: %w", store.ErrFormat, Format, err)
 	}

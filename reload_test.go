@@ -380,8 +380,10 @@ func TestADamagedProjectionIsComputedAgain(t *testing.T) {
 	must(t, err)
 	must(t, c.CreateStream(ctx, addr, client.StreamConfig{}))
 	stream := tallyv1fold.NewTallyStream(c, addr)
-	_, err = stream.Append(ctx, &tallyv1.Change{Name: "a"}, &tallyv1.Change{Name: "b"})
-	must(t, err)
+	for _, name := range []string{"a", "b"} {
+		_, err = stream.Append(ctx, &tallyv1.Change{Name: name})
+		must(t, err)
+	}
 	start := func() error {
 		p, err := fold.OpenProjection(ctx, stream, dir, tallyv1fold.ProjectTally, func(tx *tallyv1fold.TallyTx, r tallyv1fold.TallyRecord) error {
 			return tx.Counter.Put(&tallyv1.Counter{Group: "g", Name: r.Value.GetName()})
@@ -403,8 +405,9 @@ func TestADamagedProjectionIsComputedAgain(t *testing.T) {
 			t.Errorf("got %v; want ErrOnlyCopy and %q", err, why)
 		}
 	}
-	_, err = c.Trim(ctx, addr, 2)
-	must(t, err)
+	if first, err := c.Trim(ctx, addr, 1); first.SeqNum != 1 || err != nil {
+		t.Fatalf("Trim returns %v, %v", first, err)
+	}
 	wantKept("the stream was trimmed")
 	must(t, errors.Join(c.DeleteStream(ctx, addr), c.CreateStream(ctx, addr, client.StreamConfig{})))
 	wantKept("the stream was replaced")

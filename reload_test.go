@@ -311,6 +311,18 @@ func TestACompactionReportsDamage(t *testing.T) {
 	wantWell(t, s.node(dir), storedRows)
 }
 
+func TestAStartBesideADamagedStore(t *testing.T) {
+	s := newStored(t)
+	dir := s.oneTable()
+	old := s.node(dir, noRowFile)
+	harm(t, dir, "*.sst", flipAt(0.5))
+	s.wantKept(dir, "the bucket is gone", fold.Overlap(), func(c *fold.Config) { c.BucketName = "absent" })
+	next := s.node(dir, fold.Overlap())
+	must(t, old.Close())
+	wantWell(t, next, storedRows)
+	wantWell(t, s.node(dir), storedRows)
+}
+
 func TestAnOnlyCopyOpensOnceItCanBeRead(t *testing.T) {
 	s := newStored(t)
 	dir := s.oneTable()

@@ -109,6 +109,9 @@ func applied(ctx context.Context, path string) (uint64, error) {
 
 // copyRunning makes a store from an export of a process, and from the files that go with its rows.
 func copyRunning(ctx context.Context, from, to string) error {
+	if _, err := os.Stat(filepath.Join(from, damage.MarkName)); err == nil {
+		return copyOrigin(from, to)
+	}
 	if _, err := applied(ctx, from); err != nil { // an export has no time limit, so a process that hangs is found first
 		return err
 	}
@@ -136,6 +139,21 @@ func copyRunning(ctx context.Context, from, to string) error {
 		}
 	}
 	if err := syncDir(data); err != nil {
+		return err
+	}
+	return os.Rename(data, to)
+}
+
+// copyOrigin is copyRunning for a damaged store, which can't be exported. With its origin and its mark, package reload loads
+// the rows again unless that store may be their only copy.
+func copyOrigin(from, to string) error {
+	scratch, err := artifact.NewScratch(filepath.Dir(to))
+	if err != nil {
+		return err
+	}
+	defer func() { _ = scratch.Remove() }() // the next copy removes a leftover
+	data := filepath.Join(scratch.Dir(), artifact.DataName)
+	if err := errors.Join(os.Mkdir(data, 0o700), copyFile(from, data, "origin"), copyFile(from, data, damage.MarkName), syncDir(data)); err != nil {
 		return err
 	}
 	return os.Rename(data, to)

@@ -2,11 +2,8 @@ package fold
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/owners"
@@ -44,7 +41,7 @@ func (f *Fold) followerConfig(w kv.Watcher, r RepairLog) follower.Config {
 	o := &f.o
 	cfg := WatchConfig{
 		Watcher: w, Reader: r, Store: f.store, Scope: o.Scope, Repair: o.Repair, Batch: o.Batch, Logger: f.sink.log,
-		OnApplied: o.OnApplied, Events: o.Events, ShutdownTimeout: o.ShutdownTimeout, KeepRetrying: o.KeepRetrying,
+		OnApplied: o.OnApplied, Events: o.Events, ShutdownTimeout: f.share(commitEnds), KeepRetrying: o.KeepRetrying,
 	}.followerConfig(f.sink, f.sink.timers)
 	cfg.Fits = f.sink.fits
 	cfg.Events.BeforeHydrated = func() { f.sink.hydrated.Store(true) }
@@ -82,41 +79,3 @@ func (f *Fold) Err() error { return f.follower.Status().Err }
 // Cursor returns the committed cursor. Reads see nothing after it. They may lack an earlier write whose key was written
 // again; [Fold.WaitApplied] waits for those too.
 func (f *Fold) Cursor() Cursor { return f.store.Cursor() }
-
-// Close commits the updates received so far and closes the store. If the commit takes longer than
-// Options.ShutdownTimeout, Close returns a [*ShutdownError] and the next start receives those updates again. An error that
-// stopped the fold earlier is returned by [Fold.Err], not by Close.
-//
-// Reads in progress get another ShutdownTimeout to finish, and new reads fail. Closing the store fails if a [Snapshot] is
-// still open. Later calls return the result of the first.
-func (f *Fold) Close() error {
-	f.closing.Do(func() {
-		f.follower.Shutdown()
-		<-f.Done()
-		f.onClose.run()
-		err := f.Err()
-		var late *ShutdownError
-		if !errors.As(err, &late) {
-			err = nil
-		}
-		if storeErr := f.closeStore(); storeErr != nil {
-			err = errors.Join(err, fmt.Errorf("close store: %w", storeErr))
-		}
-		f.closeErr = err
-	})
-	return f.closeErr
-}
-
-// closeStore closes the store, retrying for up to ShutdownTimeout while reads keep it busy.
-func (f *Fold) closeStore() error {
-	f.shut.Store(true)
-	f.sink.shut()
-	const every = 5 * time.Millisecond
-	deadline := time.Now().Add(f.o.ShutdownTimeout)
-	err := f.store.Close()
-	for errors.Is(err, store.ErrBusy) && time.Now().Before(deadline) {
-		time.Sleep(every)
-		err = f.store.Close()
-	}
-	return err
-}

@@ -309,7 +309,7 @@ func TestSlowHookAndClose(t *testing.T) {
 				synctest.Wait()
 				began := time.Now()
 				err := tb.f.Close()
-				if took := time.Since(began); took < 5*time.Second || took > 7*time.Second {
+				if took := time.Since(began); took < 3750*time.Millisecond || took > 5*time.Second {
 					t.Errorf("Close took %v", took)
 				}
 				var late *fold.ShutdownError

@@ -35,6 +35,8 @@ func (s *Snapshot) Raw() store.Getter { return s.s }
 
 // OnClose arranges for Close to call fn after the fold has stopped and before the store is closed. If Close is past that
 // point, OnClose returns store.ErrClosed and fn is never called.
+//
+// Close calls the functions in order. Near the end of ShutdownTimeout it calls the rest at once, and then stops waiting.
 func (f *Fold) OnClose(fn func()) error {
 	c := &f.onClose
 	c.mu.Lock()
@@ -73,19 +75,20 @@ type closeFuncs struct {
 	done  bool
 }
 
-func (c *closeFuncs) run() {
+// take returns the functions to call, in order, and refuses new ones.
+func (c *closeFuncs) take() []func() {
 	c.mu.Lock()
 	funcs, open := c.funcs, c.open
 	c.funcs, c.open, c.done = nil, nil, true
 	c.mu.Unlock()
-	var all sync.WaitGroup
-	for fn := range open {
-		all.Go(*fn)
+	closeOpen := func() {
+		var all sync.WaitGroup
+		for fn := range open {
+			all.Go(*fn)
+		}
+		all.Wait()
 	}
-	all.Wait()
-	for _, fn := range funcs {
-		fn()
-	}
+	return append([]func(){closeOpen}, funcs...)
 }
 
 // LogValue implements slog.LogValuer. It omits Rejection.Err, which may quote the value.

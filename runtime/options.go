@@ -96,7 +96,7 @@ type Options struct {
 	// OnApplied is called after each commit that advances the cursor. It runs on the fold's goroutine, and must not
 	// block for long or call Close.
 	OnApplied func(Applied)
-	// ShutdownTimeout bounds Close's wait for the last commit, and separately its wait for reads; default 10 s.
+	// ShutdownTimeout bounds all of [Fold.Close]; default 10 s. The last commit may take three quarters of it.
 	ShutdownTimeout time.Duration
 	// Logger gets state changes and failures, and once a minute an example of a rejected or unmatched key. It never gets
 	// values. The default is slog.Default().

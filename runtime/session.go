@@ -83,7 +83,7 @@ func (s *Session) open(ctx context.Context, ttl time.Duration, restore func(cont
 	}
 	closeSession := func() {
 		<-opened
-		ctx, cancel := context.WithTimeout(context.Background(), f.o.ShutdownTimeout)
+		ctx, cancel := context.WithTimeout(context.Background(), f.o.ShutdownTimeout/2) // leaves time to store the end
 		defer cancel()
 		if err := s.Close(ctx); err != nil {
 			f.sink.log.Warn("fold: a session's rows stay until its TTL has passed", "err", err)

@@ -27,6 +27,7 @@ type Follower struct {
 	storePath string   // where a permit may be; "" if none applies
 	inbox     chan event
 	quit      chan struct{} // closed by Shutdown
+	noWait    chan struct{} // closed by StopWaiting
 	quitOnce  sync.Once
 	done      chan struct{} // closed when Run returns
 
@@ -105,6 +106,7 @@ func New(cfg Config) *Follower {
 	f := &Follower{
 		cfg:        cfg,
 		inbox:      make(chan event, 16),
+		noWait:     make(chan struct{}),
 		quit:       make(chan struct{}),
 		done:       make(chan struct{}),
 		work:       make(chan func() machine.Input, 1),
@@ -137,6 +139,9 @@ func New(cfg Config) *Follower {
 
 // Shutdown asks the follower to commit what it has received and stop. It does not wait.
 func (f *Follower) Shutdown() { f.quitOnce.Do(func() { close(f.quit) }) }
+
+// StopWaiting lets Run return without waiting for its goroutines. Call it at most once, after Shutdown.
+func (f *Follower) StopWaiting() { close(f.noWait) }
 
 // Done returns a channel that is closed when Run returns.
 func (f *Follower) Done() <-chan struct{} { return f.done }
@@ -225,7 +230,16 @@ func (f *Follower) await() {
 		defer close(others)
 		f.wg.Wait()
 	}()
-	if !endsWithin(others, closeTimeout+time.Second) || !endsWithin(f.workerDone, time.Second) {
+	ends := func(done <-chan struct{}, d time.Duration) bool {
+		select {
+		case <-done:
+			return true
+		case <-f.noWait:
+		case <-time.After(d):
+		}
+		return false
+	}
+	if !ends(others, closeTimeout+time.Second) || !ends(f.workerDone, time.Second) {
 		f.cfg.Logger.Warn("fold: a hook, the store or the watcher is still busy after the shutdown deadline")
 	}
 }

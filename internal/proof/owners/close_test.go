@@ -61,9 +61,10 @@ func TestSessionsShareTheShutdownTimeout(t *testing.T) {
 		}))
 		began := time.Now()
 		check(t, a.Close())
-		if took := time.Since(began); took > 3*fold.DefaultShutdownTimeout {
-			t.Fatalf("Close took %v", took)
+		if took := time.Since(began); took > fold.DefaultShutdownTimeout {
+			t.Errorf("Close took %v", took)
 		}
+		time.Sleep(time.Minute) // virtual: the deletes end by themselves
 	})
 }
 

@@ -1,0 +1,134 @@
+package fold_test
+
+import (
+	"net"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/testkit"
+	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/novatest"
+)
+
+// hangingLink is a dialer. Once it hangs, its dials and writes block until the test ends. nats.go holds the connection's
+// mutex during both, so whatever waits for the network waits for ever.
+type hangingLink struct {
+	t     *testing.T
+	hangs atomic.Bool
+}
+
+func (l *hangingLink) block() {
+	if l.hangs.Load() {
+		<-l.t.Context().Done()
+	}
+}
+
+func (l *hangingLink) Dial(network, address string) (net.Conn, error) {
+	l.block()
+	c, err := net.Dial(network, address)
+	return hangingConn{c, l}, err
+}
+
+type hangingConn struct {
+	net.Conn
+	link *hangingLink
+}
+
+func (c hangingConn) Write(p []byte) (int, error) {
+	c.link.block()
+	return c.Conn.Write(p)
+}
+
+// returns fails the test if f fails or hangs.
+func returns(t *testing.T, f func() error) {
+	t.Helper()
+	done := make(chan error, 1)
+	go func() { done <- f() }()
+	select {
+	case err := <-done:
+		must(t, err)
+	case <-bounded(t).Done():
+		t.Fatal("the call hangs")
+	}
+}
+
+func shortShutdown(c *fold.Config) { c.ShutdownTimeout = 2 * time.Second }
+
+func TestCloseAndRestartWhileNATSHangs(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	s, ctx, link := natstest.New(t), bounded(t), &hangingLink{t: t}
+	ownedDir, ledDir := t.TempDir(), t.TempDir()
+	var owned *fold.DB[ownedv1fold.TunnelsTables]
+	var led *fold.DB[ownedv1fold.ControlTables]
+	start := func() error {
+		nc, err := fold.Connect(ctx, s.URL(), nats.SetCustomDialer(link))
+		if err != nil {
+			return err
+		}
+		t.Cleanup(nc.Close)
+		opts := []fold.Option{create, fold.Join("a", nil), fold.Artifacts(), shortShutdown}
+		if owned, err = fold.Open(ctx, nc, ownedDir, ownedv1fold.Tunnels, opts...); err == nil {
+			led, err = fold.Open(ctx, nc, ledDir, ownedv1fold.Control, opts...)
+		}
+		return err
+	}
+	returns(t, start)
+	session, err := owned.OpenSession(ctx, time.Minute, nil)
+	must(t, err)
+	rev, err := owned.With(session).Tunnel.Put(ctx, &ownedv1.Tunnel{Id: "a"})
+	must(t, err)
+	_, err = led.Campaign(ctx, time.Minute)
+	must(t, err)
+
+	link.hangs.Store(true)
+	returns(t, owned.Close)
+	returns(t, led.Close)
+	returns(t, start) // fails unless the stores were closed
+	returns(t, func() error {
+		if got := owned.Status().Applied; got < rev.Seq() {
+			t.Errorf("the store is at revision %d, want %d", got, rev.Seq())
+		}
+		get(t, owned.Node, "/readyz")
+		if code, body := get(t, owned.Node, "/metrics"); code != http.StatusOK {
+			t.Errorf("/metrics: %d %s", code, body)
+		}
+		return owned.Close()
+	})
+	returns(t, led.Close)
+}
+
+func TestProjectionRestartsWhileItsServerIsSilent(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	defer func() { _ = silent.Close() }()
+	const addr = "nova://test/events"
+	dir := t.TempDir()
+	for i, url := range []string{novatest.New(t), "http://" + silent.Addr().String()} {
+		c, err := client.New(url)
+		must(t, err)
+		if i == 0 {
+			must(t, c.CreateStream(bounded(t), addr, client.StreamConfig{}))
+		}
+		returns(t, func() error {
+			p, err := fold.OpenProjection(t.Context(), tallyv1fold.NewTallyStream(c, addr), dir, tallyv1fold.ProjectTally,
+				func(*tallyv1fold.TallyTx, tallyv1fold.TallyRecord) error { return nil }, shortShutdown)
+			if err != nil {
+				return err
+			}
+			get(t, p.Node, "/readyz")
+			return p.Close()
+		})
+	}
+}

@@ -4,7 +4,9 @@ import (
 	"context"
 	"time"
 
+	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/runtime/kv"
 )
 
 // WaitStarted blocks while Status.Starting is true, or until ctx ends. If audit is true and the follower has caught up, it then asks for
@@ -21,7 +23,11 @@ func (f *Follower) WaitStarted(ctx context.Context, audit bool) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, busyPatience)
 	defer cancel()
-	f.askAudit()
+	in := machine.RetentionRead{AuditReasons: kv.AuditMarkers, Head: before.Cursor.Revision()}
+	if before.Cursor.SeenEvicting { // no audit could clear that reason
+		in = machine.RetentionRead{Audit: true}
+	}
+	f.post(event{in: in, urgent: true})
 	for s := before; s.Audit == before.Audit && s.watch != nil && s.Failures == 0; s = f.Status() {
 		if backoff.Sleep(ctx, 20*time.Millisecond) != nil {
 			return

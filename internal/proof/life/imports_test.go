@@ -29,6 +29,7 @@ func ownPackages(t *testing.T, dir, field string) (own []string) {
 func TestImports(t *testing.T) {
 	testkit.Long(t)
 	const records, generated = "./internal/proof/life/record", "./internal/testkit/foldtest/gen/life/v1"
+	const nextRelease = "./internal/testkit/foldtest/gen/life/v2/lifev2fold"
 	for _, rule := range []struct {
 		why, dir, field string
 		want            []string
@@ -38,7 +39,7 @@ func TestImports(t *testing.T) {
 			"the world shares no code with the product", ".", "Deps",
 			[]string{"./internal/proof/life/judge", records, "./internal/testkit", "./internal/testkit/natstest"},
 		},
-		{"a node uses only the root package and generated code", "./node", "Imports", []string{".", records, generated, generated + "/lifev1fold"}},
+		{"a node uses only the root package and generated code", "./node", "Imports", []string{".", records, generated, generated + "/lifev1fold", nextRelease}},
 	} {
 		if got := ownPackages(t, rule.dir, rule.field); !slices.Equal(got, rule.want) {
 			t.Errorf("%s: %s has %q, want %q", rule.why, rule.dir, got, rule.want)

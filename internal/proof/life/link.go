@@ -1,8 +1,11 @@
 package life
 
 import (
+	"bytes"
+	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -20,6 +23,8 @@ type link struct {
 	quality  quality
 	// target returns the address to dial, or "" while no process has it.
 	target func() string
+	// errorDue makes the link add an -ERR to what the server sends, once.
+	errorDue atomic.Bool
 
 	mu    sync.Mutex
 	state linkState
@@ -107,8 +112,22 @@ func (l *link) serve(client net.Conn) {
 	}
 	var wg sync.WaitGroup
 	wg.Go(func() { l.quality.carry(client, server) })
-	wg.Go(func() { l.quality.carry(server, client) })
+	wg.Go(func() { l.quality.carry(server, erringConn{client, &l.errorDue}) })
 	wg.Wait()
+}
+
+// erringConn is a client's connection. If an error is due, it follows the next PONG, where it divides no message.
+type erringConn struct {
+	net.Conn
+	due *atomic.Bool
+}
+
+func (c erringConn) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p)
+	if err == nil && bytes.HasSuffix(p, []byte("PONG\r\n")) && c.due.Swap(false) {
+		_, err = io.WriteString(c.Conn, "-ERR 'Unknown Protocol Operation'\r\n")
+	}
+	return n, err
 }
 
 // packet is some bytes on their way.

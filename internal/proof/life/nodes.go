@@ -58,6 +58,8 @@ type node struct {
 	disk    int // counts the replacements
 	starts  int
 	process *process
+	// nextRelease is record.NodeConfig.NextRelease of the next process.
+	nextRelease bool
 	// whenReady is what the process read when it was first ready.
 	whenReady record.View
 }
@@ -108,16 +110,15 @@ func (w *world) startNodes(ctx context.Context) (err error) {
 	return nil
 }
 
-// startNode starts this program again as a node, and waits until that is ready.
-func (w *world) startNode(ctx context.Context, n *node) error {
+// spawnNode starts this program again as a node. It calls died if that ends by itself.
+func (w *world) spawnNode(n *node, died func(error)) error {
 	n.starts++
 	name := fmt.Sprintf("%s-%d", n.name(), n.starts)
-	addressFile := filepath.Join(w.dir, dataDir, name+".addr")
 	config, err := json.Marshal(record.NodeConfig{
-		Node: n.name(), Process: name, Role: n.role, Scope: n.scope,
+		Node: n.name(), Process: name, Role: n.role, Scope: n.scope, NextRelease: n.nextRelease,
 		Seed:    w.Seed<<32 | uint64(n.index)<<16 | uint64(n.starts),
 		Servers: n.urls, Password: w.password,
-		Store: filepath.Join(w.dir, dataDir, n.name()), Records: filepath.Join(w.dir, recordsDir), AddressFile: addressFile,
+		Store: filepath.Join(w.dir, dataDir, n.name()), Records: filepath.Join(w.dir, recordsDir), AddressFile: w.addressFile(name),
 	})
 	if err != nil {
 		return err
@@ -130,14 +131,26 @@ func (w *world) startNode(ctx context.Context, n *node) error {
 	cmd.Env = append(os.Environ(), record.NodeEnv+"="+string(config))
 	p, err := startProcess(name, cmd, w.logOf(name), func(err error) {
 		n.addr.Store(nil)
-		w.fail(err)
+		died(err)
 	})
 	if err != nil {
 		return err
 	}
 	n.process = p
-	return await(ctx, name+" to be ready", func(ctx context.Context) error {
-		text, err := os.ReadFile(addressFile)
+	return nil
+}
+
+func (w *world) addressFile(process string) string {
+	return filepath.Join(w.dir, dataDir, process+".addr")
+}
+
+// startNode starts a node's process, and waits until that is ready.
+func (w *world) startNode(ctx context.Context, n *node) error {
+	if err := w.spawnNode(n, w.fail); err != nil {
+		return err
+	}
+	return await(ctx, n.process.name+" to be ready", func(ctx context.Context) error {
+		text, err := os.ReadFile(w.addressFile(n.process.name))
 		addr, whole := strings.CutSuffix(string(text), "\n")
 		if !whole {
 			return errors.Join(errors.New("it has no address yet"), err)

@@ -1,6 +1,7 @@
 package life
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -30,7 +31,7 @@ func (w *world) write(ctx context.Context, row record.Row) error {
 	case row.Invalid:
 		msg.Data = []byte("this is not JSON")
 	default:
-		row.Stamp = w.stamp()
+		row.Stamp = cmp.Or(row.Stamp, w.stamp())
 		msg.Data = fmt.Appendf(nil, `{"stamp":%q}`, row.Stamp)
 	}
 	call := record.Record{Kind: record.PlainWrite, Start: time.Now()}

@@ -39,11 +39,19 @@ var lanes = [][]event{
 		{"cut a node off", cutNodeOff},
 		{"start a node without NATS", startWithoutNATS},
 		{"replace a node", replaceNode},
+		{"send an error", sendAnError},
 	},
 	{
 		{"import", importMany},
 		{"deploy", deploy},
 		{"write an invalid value", writeInvalidValue},
+	},
+	{
+		{"break the hooks", breakTheHooks},
+		{"crash on a stored row", crashOnAStoredRow},
+		{"damage a store", damageAStore},
+		{"lose the registry", loseTheRegistry},
+		{"overlap without NATS", overlapWithoutNATS},
 	},
 }
 

@@ -24,6 +24,7 @@ type Member struct {
 	Name               string
 	Missing, Duplicate bool
 	Problems           []string
+	FailingKeys        []string `json:"failing_keys"`
 }
 
 // Faults describes what is not as it must be in the end.

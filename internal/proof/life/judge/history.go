@@ -52,6 +52,9 @@ func newHistory(records []record.Record, buckets Buckets) *history {
 	latest := map[string]*process{} // by node
 	for _, r := range records {
 		h.byKind[r.Kind] = append(h.byKind[r.Kind], r)
+		if r.Kind == record.Damage {
+			delete(latest, r.Node)
+		}
 		if r.Kind == record.Started {
 			p := &process{started: r, earlier: latest[r.Node], byKind: map[record.Kind][]record.Record{}}
 			h.processes = append(h.processes, p)

@@ -21,8 +21,8 @@ func hooksComeFirst(h *history, result *Result) {
 	}
 }
 
-// hooksRunInOrder checks the calls of each process until its first repair, which passes old revisions on again. No hook of a
-// life fails, so no batch is repeated.
+// hooksRunInOrder checks the calls of each process until its first repair, which passes old revisions on again. Otherwise
+// only a call that follows a failed one may repeat revisions.
 func hooksRunInOrder(h *history, result *Result) {
 	for _, p := range h.processes {
 		loads, applies := p.byKind[record.Load], p.byKind[record.Apply]
@@ -33,9 +33,13 @@ func hooksRunInOrder(h *history, result *Result) {
 			result.fail("%s %s: Load must run once, before Apply; it ran %d times in all", clock(applies[0].Start), p, len(loads))
 		}
 		var last uint64
+		failed := p.byKind[record.Failed]
 		for _, apply := range applies {
 			if repairs := p.byKind[record.Repair]; len(repairs) > 0 && repairs[0].Start.Before(apply.End) {
 				break
+			}
+			for len(failed) > 0 && failed[0].Start.Before(apply.Start) {
+				failed, last = failed[1:], 0
 			}
 			result.Cases++
 			for _, rev := range apply.Revisions {

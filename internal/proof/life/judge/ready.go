@@ -34,10 +34,10 @@ func readyMeansCaughtUp(h *history, result *Result) {
 	}
 }
 
-// disturbed reports whether a server was faulty, or the node cut off, at any time between from and to.
+// disturbed reports whether a server was faulty, a row broke the hooks, or the node was cut off, at any time between from and to.
 func (h *history) disturbed(node string, from, to time.Time) bool {
-	return slices.ContainsFunc(slices.Concat(h.byKind[record.ServerFault], h.byKind[record.CutOff]), func(r record.Record) bool {
-		return (r.Kind == record.ServerFault || r.Node == node) && r.Start.Before(to) && r.End.After(from)
+	return slices.ContainsFunc(slices.Concat(h.byKind[record.ServerFault], h.byKind[record.BadRow], h.byKind[record.CutOff]), func(r record.Record) bool {
+		return (r.Kind != record.CutOff || r.Node == node) && r.Start.Before(to) && r.End.After(from)
 	})
 }
 

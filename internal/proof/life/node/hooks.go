@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -10,25 +11,33 @@ import (
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
 )
 
+var errBug = errors.New("this release has a bug")
+
 // hooks keeps a copy of the items, made only of what the hooks get.
 type hooks struct {
 	add func(record.Record)
+	// fragile makes load fail on record.BreaksLoad.
+	fragile bool
 
 	mu   sync.Mutex
 	rows map[string]record.Row // also those that were deleted
 }
 
-func newHooks(add func(record.Record)) *hooks {
-	return &hooks{add: add, rows: map[string]record.Row{}}
+func newHooks(add func(record.Record), fragile bool) *hooks {
+	return &hooks{add: add, fragile: fragile, rows: map[string]record.Row{}}
 }
 
 func (h *hooks) load(_ context.Context, rows lifev1fold.ItemRows) error {
 	call := record.Record{Kind: record.Load, Start: time.Now(), View: &record.View{}}
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	clear(h.rows)
 	for row, err := range rows {
 		if err != nil {
 			return err
+		}
+		if h.fragile && row.Value.GetStamp() == record.BreaksLoad {
+			return errBug
 		}
 		key := row.Key.String()
 		h.rows[key] = record.Row{Key: key, Rev: row.Rev.Seq(), Stamp: row.Value.GetStamp()}
@@ -44,6 +53,10 @@ func (h *hooks) load(_ context.Context, rows lifev1fold.ItemRows) error {
 func (h *hooks) apply(_ context.Context, events []lifev1fold.ItemEvent) error {
 	call := record.Record{Kind: record.Apply, Start: time.Now()}
 	for _, e := range events {
+		if e.New.GetStamp() == record.BreaksApply {
+			h.add(record.Record{Kind: record.Failed, Start: call.Start, End: call.Start})
+			return errBug
+		}
 		call.Revisions = append(call.Revisions, e.Rev.Seq())
 	}
 	call.Finish(nil)

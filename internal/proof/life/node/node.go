@@ -23,6 +23,7 @@ import (
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/proof/life/record"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v2/lifev2fold"
 )
 
 const (
@@ -121,18 +122,22 @@ func (n *node) options(bucket string) []fold.Option {
 		fold.Logger(n.log.With("of", bucket)),
 		fold.Join(n.Node, map[string]string{"role": string(n.Role)}),
 		fold.Artifacts(),
+		fold.Overlap(),
 		fold.Journal(time.Hour, 16<<20),
 		func(c *fold.Config) { c.Repair.AuditEvery = auditEvery },
 	}
 }
 
 func (n *node) edgeOptions() []fold.Option {
-	n.hooks = newHooks(n.add)
+	n.hooks = newHooks(n.add, n.NextRelease)
 	options := append(n.options(record.Edge),
 		fold.Resident(lifev1fold.ItemDesc),
 		fold.Hooks(lifev1fold.ItemDesc, n.hooks.load, n.hooks.apply),
 		n.recordExceptions,
 	)
+	if n.NextRelease {
+		options = append(options, fold.Also(lifev2fold.Edge, new(lifev2fold.EdgeTables)))
+	}
 	if len(n.Scope) > 0 {
 		options = append(options, fold.Scope(n.Scope...))
 	}

@@ -31,6 +31,7 @@ func (n *node) serve() (*http.Server, error) {
 	route("/ready", func(*http.Request) (any, error) { return n.whenReady, nil })
 	route("/look", func(*http.Request) (any, error) { return n.look(), nil })
 	route("/state", func(r *http.Request) (any, error) { return n.state(r.Context()) })
+	route("/sync", func(r *http.Request) (any, error) { return true, n.edge.Sync(r.Context()) })
 	route("/leads", func(*http.Request) (any, error) { return n.leader.Load() != nil, nil })
 	route("/order", n.orderIfLeader)
 	route("/quiet", func(*http.Request) (any, error) {

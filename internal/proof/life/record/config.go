@@ -21,6 +21,8 @@ type NodeConfig struct {
 	Role          Role
 	Scope         Scope
 	Seed          uint64
+	// NextRelease adds a table, and makes Load fail on the stamp BreaksLoad.
+	NextRelease bool
 	// Servers and Password are for NATS.
 	Servers, Password string
 	// Store is the folder of the node's stores, and Records that of its records.

@@ -29,8 +29,16 @@ const (
 	CounterKey = "item.counter.0"
 	// BadKey only gets values that do not decode.
 	BadKey = "item.bad.0"
+	// FragileKey gets the values that break a hook.
+	FragileKey = "item.bad.fragile"
 	// OutsideKey is outside of NarrowScope.
 	OutsideKey = "item.outside.0"
+)
+
+// The stamps on which a hook fails.
+const (
+	BreaksApply = "breaks-apply"
+	BreaksLoad  = "breaks-load"
 )
 
 // NarrowScope is the scope of the nodes that have one. It leaves out OutsideKey and the imports.

@@ -25,6 +25,7 @@ const (
 	Started  Kind = "started"  // the process is about to connect; it follows Scope
 	Load     Kind = "load"     // the hook got the rows in View
 	Apply    Kind = "apply"    // the hook got Revisions
+	Failed   Kind = "failed"   // Apply is about to fail
 	Look     Kind = "look"     // a View, without a call before it
 	Deleting Kind = "deleting" // a delete of Wrote is about to be sent; the process may die before it knows the result
 	Order    Kind = "order"    // a write to the bucket control, under Term or under none
@@ -38,6 +39,8 @@ const (
 	FleetWait   Kind = "fleet wait"   // fold wait
 	ServerFault Kind = "server fault" // from the fault until the cluster is whole again
 	CutOff      Kind = "cut off"      // Node has no way to NATS
+	BadRow      Kind = "bad row"      // from the write of a row that breaks Apply until no node fails on it
+	Damage      Kind = "damage"       // the store of Node is destroyed
 )
 
 // Record is one call or one event. All processes run on one machine, so their times can be compared.

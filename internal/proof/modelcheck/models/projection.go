@@ -153,7 +153,7 @@ func (w pjForge) derive(s *pjState, extend bool) {
 		s.derived += s.stream[c.rev()-1 : c.rev()]
 	}
 	if extend {
-		if s.p.committed(len(s.p.flush.Batches)); w.dropsExtended {
+		if s.p.committed(s.p.flush.Batches); w.dropsExtended {
 			s.derived = ""
 		}
 	}

@@ -96,6 +96,9 @@ func Resident[K runtime.Key, V proto.Message](table *runtime.Desc[K, V]) Option 
 // apply is called with each batch of changes before its commit, at least once. If it fails, the batch is retried; to refuse
 // one row and go on, return [Reject]. A write with apply's context does not wait for any node. Both hooks can run
 // before Open has returned the DB.
+//
+// If a hook fails on a row, overwrite or delete that row in the bucket. apply then goes on without the bad value, and a load that
+// fails is called a second time with the bucket's newer rows.
 func Hooks[K runtime.Key, V proto.Message](
 	table *runtime.Desc[K, V],
 	load func(context.Context, runtime.Rows[K, V]) error,

@@ -85,10 +85,12 @@ func eventOf[K Key, V proto.Message](raw *rawEvent) (e Event[K, V]) {
 
 // Hooks are the functions that a fold calls for a table, one at a time. Each may be nil.
 type Hooks[K Key, V proto.Message] struct {
-	// Load is called once at Start, before anything is applied, with the rows that were on disk.
+	// Load is called once at Start, before anything is applied, with the rows that were on disk. If it fails and
+	// Options.KeepRetrying is set, it may be called again with the bucket's newer rows, which Apply then gets too.
 	Load func(context.Context, iter.Seq2[Row[K, V], error]) error
 	// Apply is called for each batch that has events of the table, in revision order, before the batch is committed. An
 	// error or a panic repeats the batch after a pause, and 16 in a row stop the fold unless Options.KeepRetrying is set.
+	// A retry may have newer events too, or be divided to find the failing row. That row is left out once it is replaced.
 	// To refuse one row and go on with the rest, return Reject. After a crash a batch may be repeated too: hooks are
 	// at-least-once. The slice is valid until Apply returns. ctx ends when the fold stops.
 	Apply func(context.Context, []Event[K, V]) error

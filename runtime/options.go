@@ -31,7 +31,7 @@ const (
 // during the previous commit, so it grows with the load.
 type BatchOptions struct {
 	// Max and MaxBytes bound a batch; defaults 4096 updates and 4 MiB of keys and values. Max is also the default of
-	// RepairOptions.Chunk. They are exceeded to keep an atomic batch whole.
+	// RepairOptions.Chunk. They are exceeded to keep an atomic batch whole, and while a table's hook keeps failing.
 	Max      int
 	MaxBytes int
 	// BulkMax and BulkMaxBytes replace them while the fold catches up from at least BulkMax revisions behind; defaults

@@ -123,8 +123,6 @@ func TestPurgedBucket(t *testing.T) {
 	n.check(err)
 
 	n.check(stream.Purge(n.ctx()))
-	n.contains(n.runbook("The bucket was purged", 0), "Wrote 2 rows")
-	n.check(stream.Purge(n.ctx()))
 	n.contains(n.runbook("The bucket was purged", 1), "Wrote 2 of the 2 rows")
 	other := n.newNode()
 	other.serves("newer", "a")

@@ -13,6 +13,18 @@ import (
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
+func TestPurgedBucketWithAJournal(t *testing.T) {
+	testkit.Long(t)
+	s := newSite(t)
+	s.put("good:80", "a", "b")
+	n := s.newNode("DRILL_NODE=r0")
+	stream, err := s.js.Stream(s.ctx(), "KV_edge")
+	s.check(err)
+	s.check(stream.Purge(s.ctx()))
+	s.contains(n.runbook("The bucket was purged", 0), "Wrote 2 rows")
+	s.newNode("DRILL_NODE=r1").serves("good:80", "a", "b")
+}
+
 func TestNodeWithWrongRows(t *testing.T) {
 	testkit.Long(t)
 	s := newSite(t)

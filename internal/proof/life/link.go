@@ -125,7 +125,7 @@ type erringConn struct {
 func (c erringConn) Write(p []byte) (int, error) {
 	n, err := c.Conn.Write(p)
 	if err == nil && bytes.HasSuffix(p, []byte("PONG\r\n")) && c.due.Swap(false) {
-		_, err = io.WriteString(c.Conn, "-ERR 'Unknown Protocol Operation'\r\n")
+		_, err = io.WriteString(c.Conn, "-ERR 'Maximum Payload Violation'\r\n")
 	}
 	return n, err
 }

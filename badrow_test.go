@@ -325,3 +325,57 @@ func TestABadRowOfALostBucketDoesNotBlockItsAdoption(t *testing.T) {
 		w.wantWell(db, "")
 	})
 }
+
+func TestAFailingHookLosesNoRowOfALostBucket(t *testing.T) {
+	inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
+		w.put("x", "old")
+		db := w.open(w.hooks())
+		w.setDown(true)
+		w.put("x", "new")
+		time.Sleep(time.Minute)
+		w.Recreate()
+		w.putMany("other", 5, "good")
+		time.Sleep(time.Minute)
+		w.setDown(false)
+		time.Sleep(time.Minute)
+		if got := w.served(db); got["x"] != "new" {
+			t.Errorf("the table has %v", got)
+		}
+	})
+}
+
+func TestAFailingHookGetsADeleteWhoseSuccessorIsRejected(t *testing.T) {
+	for _, value := range []string{"{", `{"stamp":"refused"}`} {
+		inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
+			w.put("x", "old")
+			mended := time.Now().Add(2 * time.Minute)
+			db := w.open(fold.Hooks(lifev1fold.ItemDesc, w.load, func(ctx context.Context, events []lifev1fold.ItemEvent) error {
+				if events[0].Op != fold.OpPut && time.Now().Before(mended) {
+					return errors.New("deletes fail")
+				}
+				return w.apply(ctx, events)
+			}))
+			w.Remove("item.g.x")
+			time.Sleep(time.Minute)
+			w.Set("item.g.x", value)
+			time.Sleep(2 * time.Minute)
+			w.wantWell(db, "")
+		})
+	}
+}
+
+func TestAnOmittedValueIsSettledOnlyWithItsCorrection(t *testing.T) {
+	inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
+		w.put("x", "old")
+		db := w.open(w.hooks())
+		bad := w.put("x", "bad")
+		w.putMany("after", 300, "good")
+		time.Sleep(time.Minute)
+		w.Inject(kvtest.Fault{At: kvtest.PointNext, Times: 1 << 20, Delay: time.Second})
+		w.put("x", "new")
+		must(t, db.WaitApplied(bounded(t), runtime.Seq(bad)))
+		if got := w.served(db)["x"]; got != "new" {
+			t.Errorf("the row is %q", got)
+		}
+	})
+}

@@ -54,6 +54,9 @@ type DB[T any] struct {
 // Otherwise Open waits for the first load, until ctx ends. It then fails if the
 // bucket does not exist, unless [CreateBucket] is given. ctx bounds only Open itself.
 //
+// If a load hook fails, or the last process ended soon after its start, a stored row may be the cause. Open then catches up
+// first, if NATS answers.
+//
 // A damaged store is set aside and loaded again, like a new one. If it may be the only copy, Open returns [ErrOnlyCopy].
 //
 // The node retries a failing hook or commit for as long as it fails, and goes on after the bucket has evicted updates

@@ -32,6 +32,8 @@ type Builder struct {
 	started  bool
 	errs     []error
 	recovery recovery
+	// createBucket creates the bucket again, or is nil if the fold may not.
+	createBucket func(context.Context) error
 	// refoldRows is the number of rows that a migration checks per batch.
 	refoldRows int
 	// wholeSchema is true if a Binder registers every table, so that some may lie outside the scope.
@@ -163,6 +165,9 @@ func (b *Builder) Start(ctx context.Context) (*Fold, error) {
 	if err := errors.Join(b.errs...); err != nil {
 		return nil, fmt.Errorf("start fold: %w", err)
 	}
+	if c, ok := b.bucket.(creator); ok { // before anything calls MustExist
+		b.createBucket = c.Creator()
+	}
 	if b.o.KeepRetrying {
 		return b.startRecovering(ctx)
 	}
@@ -179,7 +184,7 @@ func (b *Builder) start(ctx context.Context) (*Fold, error) {
 	}
 	cfg := f.followerConfig(b.bucket, b.bucket)
 	f.sink.describeMirrored(&cfg)
-	f.describeTransient(&cfg)
+	f.describeTransient(&cfg, b.createBucket)
 	f.reportLogChanges(&cfg.Events)
 	if err := b.openJournal(f, &cfg); err != nil {
 		return nil, fmt.Errorf("start fold of bucket %q: open the journal: %w", b.name, err)

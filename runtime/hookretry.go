@@ -60,6 +60,9 @@ func (k *tableSink) search(ctx context.Context, r *redelivery, batches []*follow
 		r.nameKeys(result.Err, result.Failing)
 		return result.Err
 	}
+	if err := r.deliverLastRemovals(ctx, result.Omitted); err != nil {
+		return err
+	}
 	delete(k.attempt.searches, t)
 	r.rejectOmitted(result.Omitted)
 	r.mark(batches)
@@ -111,6 +114,26 @@ func (r *redelivery) nameKeys(err error, failing []int) {
 		keys[j] = r.keys[i]
 	}
 	e.First, e.Last, e.keys = r.events[failing[0]].seq, r.events[failing[len(failing)-1]].seq, &keys
+}
+
+// deliverLastRemovals calls the hook with each omitted removal whose successors it has rejected. It would keep the row otherwise.
+func (r *redelivery) deliverLastRemovals(ctx context.Context, omitted []bool) error {
+	done := map[string]bool{} // the keys of which the hook has a later change
+	for i, e := range slices.Backward(r.events) {
+		if done[r.keys[i]] || !r.t.changesRow(e.op) || omitted[i] && e.op == OpPut {
+			continue
+		}
+		done[r.keys[i]] = true
+		if !omitted[i] {
+			continue
+		}
+		r.omit[i] = false
+		if err := r.deliver(ctx, i, i+1); err != nil {
+			r.nameKeys(err, []int{i})
+			return err
+		}
+	}
+	return nil
 }
 
 // rejectOmitted rejects the puts that the hook did not get, so that no reader sees them. Other events are applied to the table.

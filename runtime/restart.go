@@ -40,10 +40,7 @@ func (b *Builder) startRecovering(ctx context.Context) (*Fold, error) {
 		return nil, err
 	}
 	_ = f.OnClose(func() { record.End(record.Before.Closing(f.follower.Status().Hydrated)) }) // nobody else has f yet
-	if b.recovery.log != nil {
-		f.follower.WaitStarted(ctx, b.recovery.plan.Audit)
-	}
-	if err := b.recovery.checkAhead(ctx, f); err != nil {
+	if err := b.recovery.catchUp(ctx, f); err != nil {
 		return nil, errors.Join(fmt.Errorf("start fold of bucket %q: %w", b.name, err), f.Close())
 	}
 	b.recovery = recovery{}
@@ -125,8 +122,12 @@ func (b *Builder) corrections(ctx context.Context, t *table, snap store.Snapshot
 		return nil, ErrLogRewound
 	}
 	audited := b.o.Repair.AuditEvery >= 0 && protocol.ListingTruth(info.Retention.Protocol(), cursor.SeenEvicting) == protocol.TruthYes
+	scope := b.o.Scope
+	if scope.IsAll() && !t.Schema.Singleton() {
+		scope, _ = kv.Prefixes(t.Schema.Prefix()) // after an error it is all keys
+	}
 	changes, err := restart.Changes(ctx, b.bucket, snap, restart.Table{
-		Scope: b.o.Scope, Bounds: t.Bounds(t.Schema.Prefix()), Owns: t.owns, Drops: t.drops(), AbsenceRemoves: t.drops() || audited,
+		Scope: scope, Bounds: t.Bounds(t.Schema.Prefix()), Owns: t.owns, Drops: t.drops(), AbsenceRemoves: t.drops() || audited,
 	})
 	if err != nil {
 		return nil, err
@@ -147,10 +148,30 @@ func (b *Builder) corrections(ctx context.Context, t *table, snap store.Snapshot
 	return ops, nil
 }
 
-// checkAhead returns an error if Apply has rejected a value that Load got from the bucket. The hooks' state would keep that value.
+// catchUp waits for the started fold, if NATS has answered. It returns an error if the hooks' state may differ from the tables.
+func (r *recovery) catchUp(ctx context.Context, f *Fold) error {
+	if r.log == nil {
+		return nil
+	}
+	if len(r.ahead) == 0 && !r.plan.Audit {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, restart.BriefCatchUp)
+		defer cancel()
+	}
+	if len(r.ahead) > 0 && !f.follower.Status().Resumed {
+		_ = f.follower.WaitHydrated(ctx) // checkAhead reports the state
+	}
+	f.follower.WaitStarted(ctx, r.plan.Audit)
+	return r.checkAhead(ctx, f)
+}
+
+// checkAhead returns an error unless Apply has accepted the values that Load got from the bucket.
 func (r *recovery) checkAhead(ctx context.Context, f *Fold) error {
 	if len(r.ahead) == 0 {
 		return nil
+	}
+	if s := f.Status(); !s.Hydrated {
+		return fmt.Errorf("the Load hook got newer rows than the store has, and the store has not caught up: %s", s.progress())
 	}
 	for rej, err := range f.Rejected(context.WithoutCancel(ctx)) {
 		if err != nil {

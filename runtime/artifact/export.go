@@ -100,15 +100,12 @@ func (p *Pending) finish(ctx context.Context) (Manifest, error) {
 	if err := s.step.at("verify"); err != nil {
 		return Manifest{}, err
 	}
-	m, err := inspectExport(p.kind, filepath.Join(s.new(), DataName))
+	m, err := verifyExport(ctx, p.kind, filepath.Join(s.new(), DataName))
 	if err != nil {
 		return m, err
 	}
 	if m.Cursor != p.cursor {
 		return m, invalid(s.dest, "the copy opens at cursor %v, the store is at %v", m.Cursor, p.cursor)
-	}
-	if err := scanExport(ctx, p.kind, filepath.Join(s.new(), DataName)); err != nil {
-		return m, err
 	}
 	if m.Created = p.created; m.Created.IsZero() {
 		m.Created = time.Now()
@@ -132,13 +129,17 @@ func (p *Pending) finish(ctx context.Context) (Manifest, error) {
 	return m, s.publish(s.new())
 }
 
-// scanExport reads all of the exported store in dir. The hash of a file would cover its damage, and pass it on as valid.
-func scanExport(ctx context.Context, k store.Kind, dir string) error {
+// verifyExport is inspectExport, and also reads every row. The hash of a file would cover its damage, and pass it on as valid.
+func verifyExport(ctx context.Context, k store.Kind, dir string) (Manifest, error) {
 	s, err := k.Open(dir)
 	if err != nil {
-		return err
+		return Manifest{}, err
 	}
-	return errors.Join(damage.Scan(ctx, s), s.Close())
+	m, err := metadataOf(s)
+	if err == nil {
+		err = damage.Scan(ctx, s)
+	}
+	return m, errors.Join(err, s.Close())
 }
 
 // inspectExport opens the exported store in dir and returns its metadata.

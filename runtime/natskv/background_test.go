@@ -67,10 +67,12 @@ func TestSilentServerIsSkippedAtTheStart(t *testing.T) {
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	wantErr(t, err, nil)
 	defer func() { _ = silent.Close() }()
-	connected := make(chan struct{})
-	inBackground(t, silent.Addr().String()+","+hangsUp(t)+","+natstest.New(t).URL(), nats.DontRandomize(), nats.Timeout(time.Hour),
-		nats.ConnectHandler(func(*nats.Conn) { close(connected) }))
-	await(t, connected)
+	servers := silent.Addr().String() + "," + natstest.New(t).URL()
+	for range 12 { // their order is random
+		connected := make(chan struct{})
+		inBackground(t, servers, nats.Timeout(time.Hour), nats.ConnectHandler(func(*nats.Conn) { close(connected) }))
+		await(t, connected)
+	}
 }
 
 func TestRefusedFirstLoginIsReported(t *testing.T) {

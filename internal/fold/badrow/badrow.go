@@ -29,8 +29,8 @@ type Seen struct {
 	Absences int
 	// AbsenceRemoves is true if a sweep or an audit removes a row that the log lacks. Otherwise the row may be the only copy.
 	AbsenceRemoves bool
-	// LogChanged means that the event is from a log that has been replaced or rewound.
-	LogChanged bool
+	// Adopts means that the event's log has been replaced or rewound, and that the fold may give up its rows for those of the new one.
+	Adopts bool
 	// Cursor is that of the flush, and Growing means that the flush will take in later updates.
 	Cursor  uint64
 	Growing bool
@@ -39,16 +39,18 @@ type Seen struct {
 // Replaced reports whether the fold may go on without e, although no later event of the flush replaces it.
 func Replaced(e Event, s Seen) bool {
 	switch {
-	case s.LogChanged:
-		return e.Put
+	case !e.Put: // the hook would keep the row if the newer value is rejected
+		return false
+	case s.Adopts:
+		return true
 	case s.Last == Message{}: // one answer may be that of a leader that was replaced
-		return e.Put && s.AbsenceRemoves && s.Absences >= 2
+		return s.AbsenceRemoves && s.Absences >= 2
 	case s.Growing && s.Last.Revision > s.Cursor: // waiting for it keeps an atomic batch whole
 		return false
 	}
 	// Revisions repeat in a log that was rewound.
 	later := s.Last.Revision > e.Revision || e.UnixNano != 0 && s.Last.UnixNano > e.UnixNano
-	return later && (s.Last.Put || e.Put && s.Last.Removes)
+	return later && (s.Last.Put || s.Last.Removes)
 }
 
 // successors returns for each event the position of the next one that sets or removes its row, or 0.

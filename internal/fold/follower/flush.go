@@ -26,6 +26,8 @@ type flushState struct {
 	hooks, store time.Duration
 	attempt      attempt
 	absences     map[string]absence
+	// replacedAt is the highest revision that replaces a value which this flush or an earlier one may have omitted.
+	replacedAt uint64
 }
 
 func (f *Follower) worker() {
@@ -152,7 +154,9 @@ func (f *Follower) settledAt(cursor kv.Cursor) uint64 {
 	}
 	settled := f.draft.Settled
 	for _, b := range f.flush.batches {
-		settled = max(settled, b.settled)
+		if b.settled >= f.flush.replacedAt { // an omitted value is like one that the watch has skipped
+			settled = max(settled, b.settled)
+		}
 	}
 	return min(settled, cursor.Revision())
 }
@@ -179,7 +183,10 @@ func (f *Follower) flushCommitted(c machine.Committed) {
 	}
 	clear(w.merged)
 	clear(w.ops)
-	*w = flushState{batches: w.batches[:0], merged: w.merged[:0], ops: w.ops[:0], pendingAudit: w.pendingAudit, stored: w.stored}
+	*w = flushState{
+		batches: w.batches[:0], merged: w.merged[:0], ops: w.ops[:0],
+		pendingAudit: w.pendingAudit, stored: w.stored, replacedAt: w.replacedAt,
+	}
 }
 
 // ifSmall returns buf if it is small enough to keep while idle, or else nil.

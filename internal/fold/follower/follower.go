@@ -240,7 +240,7 @@ func (f *Follower) await() {
 		return false
 	}
 	if !ends(others, closeTimeout+time.Second) || !ends(f.workerDone, time.Second) {
-		f.cfg.Logger.Warn("fold: a hook, the store or the watcher is still busy after the shutdown deadline")
+		f.cfg.Logger.Warn("fold: a hook, the store or the watcher is still busy; stopping without it")
 	}
 }
 

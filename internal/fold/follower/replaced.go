@@ -13,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/repair"
 )
 
 // The correction of a bad row usually reaches a failing flush as a newer update. It does not if it is too far behind, if the row
@@ -78,12 +79,13 @@ func (a Asker) Replaced(events []badrow.Event) []bool {
 	at, injected := f.flush.attempt, slices.ContainsFunc(f.flush.batches, (*Batch).Injected)
 	// The rows of a repair may be those of the new log already.
 	logChanged := !injected && (at.logChanged || info.Created.UnixNano() != f.log.getIdentity().CreatedUnixNano)
+	adopts := logChanged && (f.cfg.Repair.AdoptNewLog || f.permit() != repair.Permit{} || f.allTransient())
 	complete := !injected && !at.cursor.SeenEvicting && listingComplete(info)
 	answers := f.lastMessages(events)
 	for i, e := range events {
 		last, answered := answers[e.Key]
 		drops := f.cfg.Tables.KindOf(e.Key) == protocol.RowMirrored
-		seen := badrow.Seen{AbsenceRemoves: drops || complete, LogChanged: logChanged, Cursor: at.cursor.Revision(), Growing: at.growing}
+		seen := badrow.Seen{AbsenceRemoves: drops || complete, Adopts: adopts, Cursor: at.cursor.Revision(), Growing: at.growing}
 		switch {
 		case last.Key != "":
 			seen.Last = badrow.Message{
@@ -91,10 +93,13 @@ func (a Asker) Replaced(events []badrow.Event) []bool {
 				Put: last.Op == kv.OpPut, Removes: last.Op.Removes() || last.Op == kv.OpAgedOut && drops,
 			}
 			delete(f.flush.absences, e.Key)
-		case answered && info.Last >= e.Revision:
+		case answered && !logChanged && info.Last >= e.Revision:
 			seen.Absences = f.noteAbsence(e.Key)
 		}
 		replaced[i] = badrow.Replaced(e, seen)
+		if replaced[i] && !logChanged {
+			f.flush.replacedAt = max(f.flush.replacedAt, seen.Last.Revision)
+		}
 	}
 	return replaced
 }

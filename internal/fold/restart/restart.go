@@ -23,6 +23,8 @@ const (
 	briefPatience = 500 * time.Millisecond
 	FullPatience  = 5 * time.Second
 	thoroughEvery = 4
+	// BriefCatchUp bounds the catch-up of a start that is not thorough. The next start goes on from where it got to.
+	BriefCatchUp = 10 * time.Second
 	// closedEvery is how many runs in a row must close before they have caught up. One alone is normal for a short command.
 	closedEvery = 3
 )
@@ -47,13 +49,17 @@ type Plan struct {
 
 // Plan returns how to start after these runs.
 func (h History) Plan() Plan {
-	switch {
-	case h.Died > 0 && h.Died%thoroughEvery == 0:
-		return Plan{Patience: FullPatience, Audit: true, GuardHooks: h.InStart >= 2}
-	case h.Died > 0, h.Closed > 0 && h.Closed%closedEvery == 0:
-		return Plan{Patience: briefPatience, GuardHooks: h.InStart >= 2}
+	n := h.Died
+	if h.Closed%closedEvery == 0 {
+		n += h.Closed / closedEvery
 	}
-	return Plan{}
+	switch {
+	case n == 0:
+		return Plan{}
+	case n%thoroughEvery == 0:
+		return Plan{Patience: FullPatience, Audit: true, GuardHooks: h.InStart >= 2}
+	}
+	return Plan{Patience: briefPatience, GuardHooks: h.InStart >= 2}
 }
 
 // Starting returns the history after one more run, which dies in its start.

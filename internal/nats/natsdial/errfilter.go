@@ -86,16 +86,22 @@ func survived(text string) bool {
 	return slices.Contains(whole, text) || slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(text, p) })
 }
 
+var errNoFilter = errors.New("with nats.go " + nats.Version + ", a server's -ERR may close this connection for good; use the version in fold's go.mod")
+
 // filterErrors puts an errFilter before the parser of nc. Call it from the read loop, or before that begins.
 //
-// nats.go has no hook above TLS and WebSocket, so this uses its private fields. It does nothing if they have changed.
+// nats.go has no hook above TLS and WebSocket, so this uses its private fields. If they have changed, it reports that.
 func filterErrors(nc *nats.Conn, s *socket) {
 	conn := reflect.ValueOf(nc)
 	reader := field(conn, "br")
 	source, buffer := pointer[io.Reader](field(reader, "r")), pointer[[]byte](field(reader, "buf"))
 	from, to := pointer[int](field(reader, "off")), pointer[int](field(reader, "n"))
 	written := pointer[net.Conn](field(field(conn, "bw"), "conn"))
-	if source == nil || buffer == nil || from == nil || to == nil || written == nil || !nc.Opts.AllowReconnect {
+	if source == nil || buffer == nil || from == nil || to == nil || written == nil {
+		go report(nc, errNoFilter)
+		return
+	}
+	if !nc.Opts.AllowReconnect {
 		return
 	}
 	own := *written

@@ -101,14 +101,15 @@ func (r *firstRound) next(pool []nats.Server, info nats.ServerInfo) (*nats.Serve
 }
 
 // probe dials the servers that are left, if the current one is silent. The first that greets is tried at once. So one
-// hung server does not make Connect return before the connection is up.
+// hung server does not make Connect return before the connection is up. An order that the caller has fixed is kept.
 func (r *firstRound) probe() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var found sync.Once
 	for _, server := range r.left {
-		clientSpeaksFirst := r.link.nc.Load().Opts.TLSHandshakeFirst || strings.HasPrefix(server.URL.Scheme, "ws")
-		if r.greeted || clientSpeaksFirst {
+		o := &r.link.nc.Load().Opts
+		clientSpeaksFirst := o.TLSHandshakeFirst || strings.HasPrefix(server.URL.Scheme, "ws")
+		if r.greeted || clientSpeaksFirst || o.NoRandomize {
 			return
 		}
 		go func() {

@@ -16,8 +16,8 @@ import (
 	"github.com/typedfold/fold/internal/proof/life/record"
 )
 
-// These events make nodes ill, and then remove only the cause. Those that stop a node hold the cluster, since Close returns an
-// error while a hook fails.
+// These events make nodes ill, and then remove only the cause. They share a lane, since Close returns an error while a hook
+// fails. Those whose cure needs NATS hold the cluster.
 
 // breakTheHooks writes a row on which every node's Apply fails, and corrects it once fold top has named its key.
 func breakTheHooks(ctx context.Context, w *world, c choice) error {
@@ -161,18 +161,17 @@ func loseTheRegistry(ctx context.Context, w *world, _ choice) error {
 
 // overlapWithoutNATS starts a process beside the running one while the servers do not answer, and then stops the old one.
 func overlapWithoutNATS(ctx context.Context, w *world, c choice) error {
-	w.cluster.Lock()
-	defer w.cluster.Unlock()
 	n := c.take(w.nodes)
 	defer n.mu.Unlock()
 	w.logf("start a second process of %s while NATS is silent, and stop the first", n.name())
-	return w.withoutNATS(ctx, n, silent, func() error {
+	return w.withoutNATS(ctx, n, refusing, func() error {
 		old := n.process
 		defer old.kill()
 		var last record.View
 		if err := n.awaitView(ctx, "report the outage", func(v record.View) bool { last = v; return !v.WatchUp }); err != nil {
 			return err
 		}
+		n.setLinks(silent)
 		if err := w.startNode(ctx, n); err != nil {
 			return err
 		}

@@ -115,7 +115,7 @@ func (w *world) spawnNode(n *node, died func(error)) error {
 	n.starts++
 	name := fmt.Sprintf("%s-%d", n.name(), n.starts)
 	config, err := json.Marshal(record.NodeConfig{
-		Node: n.name(), Process: name, Role: n.role, Scope: n.scope, NextRelease: n.nextRelease,
+		Node: n.name(), Process: name, Site: n.index, Role: n.role, Scope: n.scope, NextRelease: n.nextRelease,
 		Seed:    w.Seed<<32 | uint64(n.index)<<16 | uint64(n.starts),
 		Servers: n.urls, Password: w.password,
 		Store: filepath.Join(w.dir, dataDir, n.name()), Records: filepath.Join(w.dir, recordsDir), AddressFile: w.addressFile(name),

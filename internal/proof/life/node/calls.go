@@ -34,7 +34,7 @@ func (n *node) keepCalling(ctx context.Context, random *rand.Rand) {
 		case choice < 19:
 			n.update(ctx)
 		default:
-			n.createAndDelete(ctx)
+			n.createAndDelete(ctx, random.IntN(briefKeys))
 		}
 		cancel()
 	}
@@ -107,10 +107,13 @@ func (n *node) update(ctx context.Context) {
 	n.finish(call, err)
 }
 
-// createAndDelete gives a new key a short life.
-func (n *node) createAndDelete(ctx context.Context) {
+// briefKeys is the number of keys that the nodes of one site create and delete. With more, fold top would report a mass change.
+const briefKeys = 8
+
+// createAndDelete gives a key a short life.
+func (n *node) createAndDelete(ctx context.Context, number int) {
 	stamp := n.stamp()
-	key := lifev1fold.ItemKey{Group: "brief", ID: stamp}
+	key := lifev1fold.ItemKey{Group: "brief", ID: fmt.Sprintf("%d-%d", n.Site, number)}
 	call := record.Record{Kind: record.Write, Start: time.Now()}
 	rev, err := n.edge.Tables.Item.Create(ctx, &lifev1.Item{Group: key.Group, Id: key.ID, Stamp: stamp})
 	call.Wrote = []record.Row{{Key: key.String(), Rev: rev.Seq(), Stamp: stamp}}

@@ -93,7 +93,18 @@ func (n *node) run(ctx context.Context) error {
 	}
 	n.up.Store(true)
 	n.work(ctx)
-	return errors.Join(n.edge.Close(), n.tunnels.Close(), n.control.Close())
+	return closeAll(n.edge.Node, n.tunnels.Node, n.control.Node)
+}
+
+// closeAll closes the buckets side by side, since each may take its ShutdownTimeout.
+func closeAll(nodes ...*fold.Node) error {
+	errs := make([]error, len(nodes))
+	var wg sync.WaitGroup
+	for i, n := range nodes {
+		wg.Go(func() { errs[i] = n.Close() })
+	}
+	wg.Wait()
+	return errors.Join(errs...)
 }
 
 // open opens the buckets side by side, and waits until the node is ready.

@@ -18,6 +18,7 @@ const (
 // NodeConfig says which node a process is.
 type NodeConfig struct {
 	Node, Process string
+	Site          int
 	Role          Role
 	Scope         Scope
 	Seed          uint64

@@ -52,10 +52,12 @@ func (s crashLoopState) start(forge crashLoopForge) crashLoopState {
 
 func crashLoopModel(forge crashLoopForge) modelcheck.Model[crashLoopState, string] {
 	type state = crashLoopState
-	const mostStarts = 8
+	const mostStarts = 13
 	var first []state
 	for earlier := range 5 {
-		first = append(first, state{history: restart.History{Closed: earlier}, ends: "with Close"})
+		for _, slow := range []bool{false, true} {
+			first = append(first, state{history: restart.History{Closed: earlier}, ends: "with Close", slow: slow})
+		}
 		for i := range 4 {
 			for _, ends := range []string{"in a hook", "after the start"} {
 				first = append(first, state{history: restart.History{Died: earlier}, ends: ends, slow: i&1 != 0, purged: i&2 != 0})
@@ -73,7 +75,7 @@ func crashLoopModel(forge crashLoopForge) modelcheck.Model[crashLoopState, strin
 
 func crashLoopMutations() (all []modelcheck.Mutation) {
 	add := func(name string, forge crashLoopForge) {
-		all = append(all, modelcheck.MutationOf("crash-loop/"+name, crashLoopModel(forge), modelcheck.Options{}, crashLoopEnds, 10))
+		all = append(all, modelcheck.MutationOf("crash-loop/"+name, crashLoopModel(forge), modelcheck.Options{}, crashLoopEnds, 15))
 	}
 	add("a run that closes is not counted", crashLoopForge{history: func(h *restart.History) { h.Closed = 0 }})
 	add("a death in the start is not counted", crashLoopForge{history: func(h *restart.History) { h.InStart = 0 }})

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
@@ -58,6 +60,18 @@ func TestAStartWhoseLoadFailsGetsTheCorrection(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestLoadGetsTheRowsOfANewLogOnlyIfItMayBeAdopted(t *testing.T) {
+	inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
+		w.storeBadRow()
+		w.Recreate()
+		w.put("y", "good")
+		if _, err := w.tryOpen(w.hooks()); !errors.Is(err, kv.ErrLogReplaced) || w.loads != 1 {
+			t.Fatalf("after %d calls of Load, Open returns %v", w.loads, err)
+		}
+		w.wantWell(w.open(w.hooks(), func(c *fold.Config) { c.Repair.AdoptNewLog = true }), "")
+	})
 }
 
 func TestHooksDoNotKeepAValueThatLoadGotAndApplyRejected(t *testing.T) {

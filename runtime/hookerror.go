@@ -15,8 +15,9 @@ type HookError struct {
 	Panicked bool
 	Err      error
 
-	load bool
-	keys *[]string // a pointer keeps the struct comparable
+	load    bool
+	removal bool      // it fails on one event, which is no put
+	keys    *[]string // a pointer keeps the struct comparable
 }
 
 // Keys returns the NATS key of the row that the hook fails on, or nil if that is not known. The fold finds the row of an Apply hook at
@@ -64,6 +65,8 @@ func (e *HookError) Hint() string {
 	switch hint := Hint(e.Err); {
 	case hint != "" || e.keys == nil:
 		return hint
+	case e.removal:
+		return "the hook fails on a removal, whose Event.New is nil; if that is the cause, fix the hook, or write the row again"
 	case e.load:
 		return "if the row's value is the cause, overwrite or delete it in the bucket, and start again while NATS answers"
 	}

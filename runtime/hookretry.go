@@ -114,6 +114,7 @@ func (r *redelivery) nameKeys(err error, failing []int) {
 		keys[j] = r.keys[i]
 	}
 	e.First, e.Last, e.keys = r.events[failing[0]].seq, r.events[failing[len(failing)-1]].seq, &keys
+	e.removal = len(failing) == 1 && r.events[failing[0]].op != OpPut
 }
 
 // deliverLastRemovals calls the hook with each omitted removal whose successors it has rejected. It would keep the row otherwise.

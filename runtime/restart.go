@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
@@ -23,7 +25,7 @@ type recovery struct {
 	plan    restart.Plan
 	// log is the bucket's state, if it was asked for and NATS has answered. The fold then catches up before Start returns.
 	log *kv.LogInfo
-	// ahead has the revisions of the values that Load hooks got from the bucket, by key.
+	// ahead has the revisions of the values that Load hooks got from the bucket, by key. It is 0 for a removed row.
 	ahead map[string]uint64
 }
 
@@ -110,25 +112,44 @@ func (t *table) callLoad(ctx context.Context, g store.Getter, timer *follower.Ca
 	return err
 }
 
+// describeTable returns what package restart needs to compare a table's rows in snap with the bucket.
+func (b *Builder) describeTable(t *table, snap store.Snapshot) (restart.Table, error) {
+	info, cursor := b.recovery.log, snap.Cursor()
+	audited := b.o.Repair.AuditEvery >= 0 && protocol.ListingTruth(info.Retention.Protocol(), cursor.SeenEvicting) == protocol.TruthYes
+	d := restart.Table{
+		Scope: b.o.Scope, Bounds: t.Bounds(t.Schema.Prefix()), Owns: t.owns,
+		Drops: t.drops(), AbsenceRemoves: t.drops() || audited, After: cursor.Revision(),
+	}
+	if d.Scope.IsAll() && !t.Schema.Singleton() {
+		d.Scope, _ = kv.Prefixes(t.Schema.Prefix()) // after an error it is all keys
+	}
+	known, err := store.LogOf(snap)
+	replaced := known.CreatedUnixNano != info.Created.UnixNano()
+	switch {
+	case err != nil, !replaced && info.Last >= d.After:
+		return d, err
+	case b.mayAdopt():
+		d.After, d.AbsenceRemoves = 0, true
+		return d, nil
+	case replaced:
+		return d, ErrLogReplaced
+	}
+	return d, ErrLogRewound
+}
+
+// mayAdopt reports whether the fold is likely to follow a changed log. If it then does not, checkAhead fails the start.
+func (b *Builder) mayAdopt() bool {
+	permit, _ := repair.ReadPermit(b.store.Info().Path) // an unreadable one permits nothing
+	return b.o.Repair.AdoptNewLog || permit != repair.Permit{} || !slices.ContainsFunc(b.tables, (*table).lasting)
+}
+
 // corrections returns the ops that give a table's rows in snap the bucket's current values.
 func (b *Builder) corrections(ctx context.Context, t *table, snap store.Snapshot) (ops []store.Op, _ error) {
-	info, cursor := b.recovery.log, snap.Cursor()
-	switch known, err := store.LogOf(snap); {
-	case err != nil:
+	described, err := b.describeTable(t, snap)
+	if err != nil {
 		return nil, err
-	case known.CreatedUnixNano != info.Created.UnixNano():
-		return nil, ErrLogReplaced
-	case info.Last < cursor.Revision():
-		return nil, ErrLogRewound
 	}
-	audited := b.o.Repair.AuditEvery >= 0 && protocol.ListingTruth(info.Retention.Protocol(), cursor.SeenEvicting) == protocol.TruthYes
-	scope := b.o.Scope
-	if scope.IsAll() && !t.Schema.Singleton() {
-		scope, _ = kv.Prefixes(t.Schema.Prefix()) // after an error it is all keys
-	}
-	changes, err := restart.Changes(ctx, b.bucket, snap, restart.Table{
-		Scope: scope, Bounds: t.Bounds(t.Schema.Prefix()), Owns: t.owns, Drops: t.drops(), AbsenceRemoves: t.drops() || audited,
-	})
+	changes, err := restart.Changes(ctx, b.bucket, snap, described)
 	if err != nil {
 		return nil, err
 	}
@@ -142,7 +163,10 @@ func (b *Builder) corrections(ctx context.Context, t *table, snap store.Snapshot
 			b.recovery.ahead[u.Key] = u.Version.Seq()
 		case u.Op != OpPut || t.Schema.OnReject == foldv1.OnReject_ON_REJECT_DROP_ROW:
 			ops = append(ops, store.Op{Key: key, Delete: true})
-			b.recovery.plan.Audit = b.recovery.plan.Audit || u.Version.IsUnknown()
+			b.recovery.ahead[u.Key] = 0
+		}
+		if described.After > 0 && u.Version.Seq() <= described.After { // no watch delivers this change
+			b.recovery.plan.Audit = true
 		}
 	}
 	return ops, nil
@@ -177,7 +201,7 @@ func (r *recovery) checkAhead(ctx context.Context, f *Fold) error {
 		if err != nil {
 			return err
 		}
-		if r.ahead[rej.Key] == rej.Revision {
+		if rev := r.ahead[rej.Key]; rev != 0 && rev == rej.Revision {
 			return fmt.Errorf("the Load hook got a value of key %q that Apply then rejected; the store has caught up, so start again", rej.Key)
 		}
 	}

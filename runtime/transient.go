@@ -11,14 +11,16 @@ import (
 
 // describeTransient lets the follower go on in a new log by itself, if every table has an owner or drops the rows that age out.
 func (f *Fold) describeTransient(cfg *follower.Config, createBucket func(context.Context) error) {
-	lasting := func(t *table) bool { return t.Schema.Owner == nil && !t.drops() }
-	if len(f.sink.tables) == 0 || slices.ContainsFunc(f.sink.tables, lasting) {
+	if len(f.sink.tables) == 0 || slices.ContainsFunc(f.sink.tables, (*table).lasting) {
 		return
 	}
 	owned := f.ownedTables()
 	cfg.Owned = func(u *kv.Update) bool { return owners.IsSession(ownerOf(owned, u)) }
 	cfg.CreateBucket = createBucket
 }
+
+// lasting reports whether the table's rows stay although nobody writes them again.
+func (t *table) lasting() bool { return t.Schema.Owner == nil && !t.drops() }
 
 // creator is implemented by *natskv.Bucket.
 type creator interface {

@@ -22,9 +22,17 @@ type Message struct {
 	Put, Removes bool
 }
 
+// Precedes reports whether m is zero or older than e. The log then lacks e.
+func (m Message) Precedes(e Event) bool { return m.Revision < e.Revision && !m.follows(e) }
+
+// follows compares the times too, since revisions repeat in a log that was rewound.
+func (m Message) follows(e Event) bool {
+	return m.Revision > e.Revision || e.UnixNano != 0 && m.UnixNano > e.UnixNano
+}
+
 // Seen is what a fold knows about the key of an event when it has asked the log.
 type Seen struct {
-	// Last is zero if the log has no message of the key. Absences counts the attempts at which it had none.
+	// Last is zero if the log has no message of the key. Absences counts the attempts at which Last preceded the event.
 	Last     Message
 	Absences int
 	// AbsenceRemoves is true if a sweep or an audit removes a row that the log lacks. Otherwise the row may be the only copy.
@@ -43,14 +51,12 @@ func Replaced(e Event, s Seen) bool {
 		return false
 	case s.Adopts:
 		return true
-	case s.Last == Message{}: // one answer may be that of a leader that was replaced
+	case s.Last.Precedes(e): // one answer may be that of a leader that was replaced
 		return s.AbsenceRemoves && s.Absences >= 2
 	case s.Growing && s.Last.Revision > s.Cursor: // waiting for it keeps an atomic batch whole
 		return false
 	}
-	// Revisions repeat in a log that was rewound.
-	later := s.Last.Revision > e.Revision || e.UnixNano != 0 && s.Last.UnixNano > e.UnixNano
-	return later && (s.Last.Put || s.Last.Removes)
+	return s.Last.follows(e) && (s.Last.Put || s.Last.Removes)
 }
 
 // successors returns for each event the position of the next one that sets or removes its row, or 0.

@@ -25,7 +25,7 @@ type flushState struct {
 	stored, want records         // as last committed, and to commit
 	hooks, store time.Duration
 	attempt      attempt
-	absences     map[string]absence
+	absences     map[uint64]absence // by revision
 	// replacedAt is the highest revision that replaces a value which this flush or an earlier one may have omitted.
 	replacedAt uint64
 }

@@ -54,7 +54,7 @@ type attempt struct {
 	growing, logChanged bool
 }
 
-// absence counts the attempts at which the log had no message of a key. last is attempt.failures of the latest.
+// absence counts the attempts at which the log lacked a revision. last is attempt.failures of the latest.
 type absence struct{ count, last int }
 
 // askPace holds the times from which the log may be read and listed again. It belongs to the worker.
@@ -86,15 +86,15 @@ func (a Asker) Replaced(events []badrow.Event) []bool {
 		last, answered := answers[e.Key]
 		drops := f.cfg.Tables.KindOf(e.Key) == protocol.RowMirrored
 		seen := badrow.Seen{AbsenceRemoves: drops || complete, Adopts: adopts, Cursor: at.cursor.Revision(), Growing: at.growing}
+		seen.Last = badrow.Message{
+			Revision: last.Version.Seq(), UnixNano: last.UnixNano,
+			Put: last.Op == kv.OpPut, Removes: last.Op.Removes() || last.Op == kv.OpAgedOut && drops,
+		}
 		switch {
-		case last.Key != "":
-			seen.Last = badrow.Message{
-				Revision: last.Version.Seq(), UnixNano: last.UnixNano,
-				Put: last.Op == kv.OpPut, Removes: last.Op.Removes() || last.Op == kv.OpAgedOut && drops,
-			}
-			delete(f.flush.absences, e.Key)
+		case !seen.Last.Precedes(e):
+			delete(f.flush.absences, e.Revision)
 		case answered && !logChanged && info.Last >= e.Revision:
-			seen.Absences = f.noteAbsence(e.Key)
+			seen.Absences = f.noteAbsence(e.Revision)
 		}
 		replaced[i] = badrow.Replaced(e, seen)
 		if replaced[i] && !logChanged {
@@ -104,15 +104,15 @@ func (a Asker) Replaced(events []badrow.Event) []bool {
 	return replaced
 }
 
-// noteAbsence records that the log has no message of key, and returns at how many attempts that was so.
-func (f *Follower) noteAbsence(key string) int {
+// noteAbsence records that the log lacks a revision, and returns at how many attempts that was so.
+func (f *Follower) noteAbsence(revision uint64) int {
 	if f.flush.absences == nil {
-		f.flush.absences = map[string]absence{}
+		f.flush.absences = map[uint64]absence{}
 	}
-	a, now := f.flush.absences[key], f.flush.attempt.failures
+	a, now := f.flush.absences[revision], f.flush.attempt.failures
 	if a.count == 0 || a.last != now {
 		a = absence{a.count + 1, now}
-		f.flush.absences[key] = a
+		f.flush.absences[revision] = a
 	}
 	return a.count
 }

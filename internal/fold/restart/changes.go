@@ -19,11 +19,13 @@ type Table struct {
 	Owns   func(key string) bool
 	// Drops is true if a row goes when its value ages out, and AbsenceRemoves if it goes when the log has no message of its key.
 	Drops, AbsenceRemoves bool
+	// After is the store's cursor, or 0 if the fold is about to adopt another log.
+	After uint64
 }
 
 // Changes returns the updates that a table's stored rows will get when the fold catches up: the last one of each key. The delete of
 // a key that has left the log without a marker has no version.
-func Changes(ctx context.Context, log kv.Reader, rows store.Snapshot, t Table) ([]kv.Update, error) {
+func Changes(ctx context.Context, log kv.Reader, rows store.Getter, t Table) ([]kv.Update, error) {
 	listed := map[string]kv.KeyVersion{}
 	for last, err := range log.LastVersions(ctx, t.Scope) {
 		if err != nil {
@@ -35,24 +37,30 @@ func Changes(ctx context.Context, log kv.Reader, rows store.Snapshot, t Table) (
 	}
 	written := map[string]bool{}
 	for key, last := range listed {
-		if last.Op == kv.OpPut && last.Version.Seq() > rows.Cursor().Revision() {
+		if last.Op == kv.OpPut && last.Version.Seq() > t.After {
 			written[key] = true
 		}
 	}
-	changes, err := values(ctx, log, t.Scope, written)
-	if err != nil {
-		return nil, err
-	}
-	err = store.Each(ctx, rows, t.Bounds, func(it store.Iterator) (bool, error) {
+	var deletes []kv.Update
+	err := store.Each(ctx, rows, t.Bounds, func(it store.Iterator) (bool, error) {
 		key := store.NATSKey(it.Key())
-		last, found := listed[key]
-		marked := last.Op.Removes() || last.Op == kv.OpAgedOut && t.Drops
-		if marked || !found && t.AbsenceRemoves && t.Owns(key) {
-			changes = append(changes, kv.Update{Key: key, Op: kv.OpDelete, Version: last.Version})
+		switch last, found := listed[key]; {
+		case last.Op.Removes(), last.Op == kv.OpAgedOut && t.Drops, !found && t.AbsenceRemoves && t.Owns(key):
+			deletes = append(deletes, kv.Update{Key: key, Op: kv.OpDelete, Version: last.Version})
+		case last.Op == kv.OpPut && t.Drops: // with a history, a key returns to an older value when its newest expires
+			stored, _, err := store.RowHeader(rows, key)
+			if stored.Version != last.Version {
+				written[key] = true
+			}
+			return true, err
 		}
 		return true, nil
 	})
-	return changes, err
+	if err != nil {
+		return nil, err
+	}
+	puts, err := values(ctx, log, t.Scope, written)
+	return append(puts, deletes...), err
 }
 
 // values returns the current values of those keys that have one.

@@ -3,6 +3,7 @@ package owners
 import (
 	"context"
 	"errors"
+	"os"
 	"path/filepath"
 	"testing"
 	"testing/synctest"
@@ -69,6 +70,7 @@ func TestOneLastingRowNeedsAPermit(t *testing.T) {
 type lostBucket struct {
 	maxAge, ttl                   time.Duration
 	restart, empty, bind, keeping bool
+	died                          bool // soon after its start
 	creates, follows              bool
 }
 
@@ -79,6 +81,7 @@ func TestExpiringRowsAfterTheBucketIsLost(t *testing.T) {
 		"maximum age":            {maxAge: time.Hour, creates: true, follows: true},
 		"maximum age, restarted": {maxAge: time.Hour, restart: true, creates: true, follows: true},
 		"TTL, restarted":         {ttl: time.Hour, restart: true, creates: true, follows: true},
+		"TTL, after a crash":     {ttl: time.Hour, restart: true, died: true, creates: true, follows: true},
 		"never written":          {empty: true, creates: true, follows: true},
 		"may not create":         {ttl: time.Hour, restart: true, bind: true, follows: true},
 		"a row without an end":   {restart: true},
@@ -124,6 +127,9 @@ func (c lostBucket) run(t *testing.T) {
 	check(t, f.WaitHydrated(ctx))
 	if c.restart {
 		check(t, f.Close())
+	}
+	if c.died {
+		check(t, os.WriteFile(path+".starting", []byte("died 1, in start 0, closed 0\n"), 0o600))
 	}
 	check(t, js.DeleteStream(ctx, "KV_test"))
 	missed, miss := context.WithCancelCause(ctx)

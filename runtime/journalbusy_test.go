@@ -64,14 +64,13 @@ func TestJournalAfterARestore(t *testing.T) {
 			Dir: artifacts, Scratch: t.TempDir(), Artifact: artifact.Options{Kinds: storeKinds()},
 		}}
 		good := n.start().applied()
-		wantText(t, "rows", n.rows(), "a=3 c=3")
-		n.refuses(toRevision(before+2), "was repaired")
-		if files := n.journal(); bytes.Contains(files, []byte("peer")) {
+		wantText(t, "rows and changes", []string{n.rows(), n.changes()}, "[a=3 c=3 ]")
+		n.refuses(toRevision(before), "it begins at")
+		if files := n.journal(); bytes.Contains(files, []byte("first")) || bytes.Contains(files, []byte("peer")) {
 			t.Errorf("the files hold %q", files)
 		}
 		n.set("a=4", "b=4", "c=")
 		n.revert(toRevision(good), "a=3 c=3")
-		n.revert(toRevision(before), "a=first b=1")
 	})
 }
 

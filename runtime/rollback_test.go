@@ -84,6 +84,18 @@ func TestRollbackOfAStoreThatTheLaterReleaseCreated(t *testing.T) {
 	log.Remove("item.b.KIND_AUTO")
 	release(t, dir, log, v["more"]).end()
 	release(t, dir, log, v["kinds"]).end()
+
+	with := func(options, field string) *itemSchema {
+		return itemOf(t, field, strings.Replace(fmt.Sprintf(itemTable, options), "string text", field+"; string text", 1))
+	}
+	log, dir = newLog(), t.TempDir()
+	release(t, dir, log, with("", "repeated string tag = 5")).end()
+	release(t, dir, log, with("", "string tag = 5")).end()
+
+	dir = t.TempDir()
+	log.Set("item.a", itemJSON("a", 1, "good"))
+	release(t, dir, log, with(`value: CODEC_PROTOJSON retired_index: "by_n"`, "string machine = 5")).end()
+	release(t, dir, log, with(`value: CODEC_PROTOJSON index: {name: "by_n" fields: "n"}`, "string host = 5")).end()
 }
 
 func TestRollbackKeepsNoSecrets(t *testing.T) {

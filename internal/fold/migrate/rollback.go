@@ -71,16 +71,17 @@ func (p *tablePlan) allowRollback(ctx context.Context, g store.Getter) error {
 // losesNothing is for a store that never had the program's schema, such as one that the later release created. A rollback looks
 // like a mistake there. It reports whether the opposite change is compatible, and every row is read as before.
 func (p *tablePlan) losesNothing(ctx context.Context, g store.Getter) (bool, error) {
-	misreads := func(c schema.LineChange) bool {
-		return c.Class == schema.Breaking && (strings.HasPrefix(c.Name, "field ") || strings.HasPrefix(c.Name, "value "))
-	}
-	if slices.ContainsFunc(p.verdict.Changes, misreads) || schema.Classify(p.now+p.fields, p.stored+p.storedFields).Class == schema.Breaking {
+	noneUsed := func(string) bool { return false } // p.verdict covers the names that stored values have
+	if schema.ClassifyStored(p.now+p.fields, p.stored+p.storedFields, noneUsed).Class == schema.Breaking {
 		return false, nil
 	}
+	misreads := slices.ContainsFunc(p.verdict.Changes, func(c schema.LineChange) bool {
+		return c.Class == schema.Breaking && (strings.HasPrefix(c.Name, "field ") || strings.HasPrefix(c.Name, "value "))
+	})
 	valid := true
 	err := p.table.Codec.EachStored(ctx, g, nil, func(key string, it store.Iterator) (bool, error) {
 		rec, err := rowcodec.RecordAt(it)
-		valid = rec.Rejected || !p.table.Owns(key) || p.table.ValidKey(key)
+		valid = !misreads && (rec.Rejected || !p.table.Owns(key) || p.table.ValidKey(key))
 		return valid, err
 	})
 	return valid && err == nil, err

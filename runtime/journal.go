@@ -142,10 +142,20 @@ func (r *recorder) source() (journal.Source, error) {
 	if !r.upcoming.Reloads {
 		return journal.Live, nil
 	}
+	if r.usesArtifacts() {
+		return journal.Load, nil
+	}
 	if loading, err := follower.Loading(r.fold.store); loading || err != nil {
-		return journal.FirstLoad, err
+		return journal.Load, err
 	}
 	return journal.Repair, nil
+}
+
+// usesArtifacts reports whether a repair takes its rows from an artifact. That passes over the markers, so any key that it
+// removes or replaces may have been purged.
+func (r *recorder) usesArtifacts() bool {
+	o := &r.fold.o.Repair
+	return o.Source != nil && (o.Mode == RepairRestore || r.upcoming.Cursor.SeenEvicting)
 }
 
 // addFormer records the updates of the tables that only an earlier program had. The store takes their values unchecked.
@@ -199,6 +209,7 @@ func (r *recorder) place(e *journal.Entry, u *kv.Update, injected bool) bool {
 		return true
 	}
 	e.Repaired = e.Op != OpAgedOut
+	e.OldErased = e.Repaired && !e.Drops && r.upcoming.Cursor.SeenEvicting && r.usesArtifacts() // an audit against an artifact
 	switch {
 	case injected || e.Op == kv.OpPurge:
 		return true
@@ -285,7 +296,7 @@ func (r *recorder) add(t *table, l *eventLink, old *rowcodec.Row, p *replaced) {
 		return
 	}
 	if !e.Drops && old.Exists && (u.Rejected || e.Op != OpPut || !e.Old.Equal(&journal.Value{Exists: true, Bytes: u.Value, ContentType: u.ContentType})) {
-		t.churn.Note(u.Key, e.Op != OpPut, e.Unmarked(), u.UnixNano)
+		t.churn.Note(u.Key, e.Op != OpPut, e.Unmarked() && !e.OldErased, u.UnixNano)
 	}
 	r.Add(&e)
 }

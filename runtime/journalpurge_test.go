@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -134,4 +135,86 @@ func TestRevertThatRestoresNothingFails(t *testing.T) {
 	n.refuses(fold.RevertOptions{To: time.Now().Add(time.Hour)}, "in the future")
 	n.refuses(fold.RevertOptions{ToRevision: good, Purged: true}, "no row that was purged")
 	n.refuses(toRevision(n.set("a=")), "has no row")
+}
+
+func TestRevertAfterAPurgeOfRowsThatDrop(t *testing.T) {
+	for name, c := range map[string]struct {
+		limits    kvtest.Limits
+		ttl, want time.Duration
+	}{
+		"no limit": {},
+		"max age":  {limits: kvtest.Limits{MaxAge: 5 * time.Hour}},
+		"TTL":      {byTTL, 5 * time.Hour, 5*time.Hour - time.Minute},
+		"no TTL":   {limits: byTTL},
+	} {
+		for _, wait := range []time.Duration{0, time.Hour} {
+			for _, onlyPurged := range []bool{false, true} {
+				t.Run(fmt.Sprint(name, " ", wait, " ", onlyPurged), func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) {
+						n := newUndoNode(t, backends[0], c.limits).start()
+						_, err := ft.NewSessionWriter(n.log, fold.WithTTL(c.ttl)).Put(t.Context(), &foldtestv1.Session{Region: "eu", Id: 1, User: "ann"})
+						wantText(t, "error", err, "<nil>")
+						good, written := n.applied(), n.log.Retained()[0]
+						time.Sleep(time.Minute + time.Millisecond)
+						n.purgeStream()
+						time.Sleep(wait)
+						_, err = n.sessions.Revert(bounded(t), ft.SessionAll(), fold.RevertOptions{ToRevision: good, Purged: onlyPurged})
+						e, getErr := n.log.Get(t.Context(), written.Key)
+						if err != nil || getErr != nil || !bytes.Equal(e.Value, written.Value) || e.TTL.Round(time.Minute) != max(c.want-wait, 0) {
+							t.Errorf("the revert returns %v, and the bucket has %+v, %v", err, e, getErr)
+						}
+					})
+				})
+			}
+		}
+	}
+}
+
+func TestRevertAfterAPurgeOfKeptRowsThatAgeOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newUndoNode(t, backends[0], byAge).start()
+		n.set("old=1")
+		time.Sleep(2 * time.Minute)
+		good := n.set("young=1")
+		n.purgeStream()
+		wantText(t, "restored", n.revert(fold.RevertOptions{ToRevision: good, Purged: true}, "old=1 young=1").Restored, "[route.t.young]")
+	})
+}
+
+func TestRevertWithAnEndReportsPurgedRows(t *testing.T) {
+	n := newUndoNode(t, backends[0], kvtest.Limits{}).start()
+	good := n.set("a=1")
+	n.purgeStream()
+	n.revertPart(fold.RevertOptions{ToRevision: good, Until: n.set("b=1")}, "1 rows were purged")
+	n.revert(fold.RevertOptions{ToRevision: good, Purged: true}, "a=1")
+}
+
+// The node never receives the marker, since the artifact's cursor is past it.
+func TestArtifactLeavesNoPurgedValueInTheJournal(t *testing.T) {
+	for _, byAudit := range []bool{false, true} {
+		withExpiring(t, 1, byAge, func(e *expiring) {
+			healthy := e.node(e.TempDir(), "Route", fold.RepairOptions{})
+			n := newUndoNode(e.T, backends[0], byAge)
+			n.log, n.o.Repair = e.log, fold.RepairOptions{Mode: fold.RepairContinue, Source: e.source()}
+			n.start().set("a=secret", "b=1")
+			n.close(e.T)
+			_, err := e.log.Delete(e.Context(), "route.t.a", kv.DeleteOptions{Purge: true})
+			e.check(err)
+			e.pass(2 * time.Minute)
+			n.write("c=1")
+			if byAudit {
+				n.start()
+				healthy.export("healthy")
+			} else {
+				healthy.export("healthy")
+				n.start()
+			}
+			e.pass(time.Minute)
+			wantText(e.T, "rows", n.rows(), "b=1 c=1")
+			n.close(e.T)
+			if bytes.Contains(n.journal(), []byte("secret")) {
+				e.Errorf("by an audit %v: the value is still in the files", byAudit)
+			}
+		})
+	}
 }

@@ -53,6 +53,7 @@ type History struct {
 	Changes []*Change
 
 	keys      map[string]*keyHistory
+	excluded  []Table // those without a journal
 	gaps      []Gap
 	forgotten protocol.Moment // of the last unmarked removal before the journal begins
 	latest    string          // the pattern of the table that sets From, if one does
@@ -69,9 +70,10 @@ type Change struct {
 }
 
 type keyHistory struct {
-	changes   []*Change
-	newest    Value           // in the store, even if it is rejected
-	unapplied protocol.Moment // the key's last write, if the store lacks it
+	changes []*Change
+	newest  Value // in the store, even if it is rejected
+	lastOp  kv.Op // of the key's last message in the bucket, or 0
+	lastAt  protocol.Moment
 }
 
 // of returns the history of a key, and adds an empty one if there is none.
@@ -104,6 +106,9 @@ func Read(ctx context.Context, files Files, g store.Getter, cursor kv.Cursor, q 
 	}
 	if h.Scope, err = kv.ParseScope(head.Scope); err != nil {
 		return nil, err
+	}
+	for _, pattern := range head.Excluded {
+		h.excluded = append(h.excluded, Table{Pattern: pattern})
 	}
 	inScope := h.Scope.IsAll() || slices.ContainsFunc(h.Scope.List(), q.overlaps)
 	for _, t := range head.Tables {
@@ -213,16 +218,22 @@ func (h *History) link(g store.Getter) error {
 	return nil
 }
 
-// load reads the key's current state.
-func (k *keyHistory) load(g store.Getter, key string) error {
+// served returns the row that reads return for a key, without its TTL.
+func served(g store.Getter, key string) (Value, error) {
 	var loader rowcodec.Loader
 	defer loader.Release()
 	row, err := loader.Load(g, key)
+	row.Value = bytes.Clone(row.Value)
+	return ValueOf(&row), err
+}
+
+// load reads the key's current state.
+func (k *keyHistory) load(g store.Getter, key string) error {
+	row, err := served(g, key)
 	if err != nil {
 		return err
 	}
-	row.Value = bytes.Clone(row.Value)
-	k.changes[len(k.changes)-1].New = ValueOf(&row)
+	k.changes[len(k.changes)-1].New = row
 	var v store.Value
 	defer v.Release()
 	if ok, err := g.Get(store.AppendKey(nil, store.SpaceData, key), &v); !ok {

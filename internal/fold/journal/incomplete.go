@@ -30,9 +30,11 @@ func (e *incomplete) add(hint, format string, args ...any) {
 
 // Err returns an error that matches ErrIncomplete unless the plan restores every selected row. Write can change the result.
 func (p *Plan) Err() error {
-	var later, lost int
+	var later, lost, undated int
 	for _, s := range p.Steps {
 		switch {
+		case s.undated:
+			undated++
 		case s.Verdict == protocol.RevertWrite || s.spared:
 		case s.Verdict == protocol.RevertLater:
 			later++
@@ -44,6 +46,9 @@ func (p *Plan) Err() error {
 	if later > 0 {
 		e.add("to undo the later writes too, stop their writer and repeat the revert on a node that is up to date",
 			"%d rows were written after the node's revision %d", later, p.h.Head.Revision)
+	}
+	if undated > 0 {
+		e.add("to restore the purged rows, repeat the revert with --purged and without --until", "%d rows were purged, perhaps before the end of the range", undated)
 	}
 	if lost > 0 {
 		e.add("write or delete the rows without an earlier value yourself", "the earlier values of %d rows were erased, have expired or were rejected", lost)

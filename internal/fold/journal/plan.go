@@ -9,7 +9,6 @@ import (
 
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
-	"github.com/typedfold/fold/runtime/store"
 )
 
 // Selection narrows a revert, which undoes the changes after the Query's Since.
@@ -31,6 +30,7 @@ type Plan struct {
 	h              *History
 	selection      Selection
 	restoresPurged bool
+	now            time.Time // after the listing, by the later of the local clock and the server's
 }
 
 // RestoresPurged reports whether the plan has a row that left the bucket without a marker.
@@ -39,6 +39,7 @@ func (p *Plan) RestoresPurged() bool { return p.restoresPurged }
 // Plan compares the history with the bucket, and returns the revert. The store that Read was given must still be open. The
 // error matches ErrNotCovered if the journal does not have the rows that were asked for.
 func (h *History) Plan(ctx context.Context, b kv.Bucket, s Selection) (*Plan, error) {
+	began := time.Now()
 	log, err := b.Info(ctx)
 	if err != nil {
 		return nil, err
@@ -51,6 +52,7 @@ func (h *History) Plan(ctx context.Context, b kv.Bucket, s Selection) (*Plan, er
 	if err != nil {
 		return nil, fmt.Errorf("list bucket %q: %w", log.Bucket, err)
 	}
+	p.now = time.Now().Add(max(log.ServerTime.Sub(began), 0))
 	if err := p.compareRows(ctx, listed); err != nil {
 		return nil, err
 	}
@@ -61,7 +63,7 @@ func (h *History) Plan(ctx context.Context, b kv.Bucket, s Selection) (*Plan, er
 	}
 	if s.Purged && len(p.Steps)+p.Same == 0 {
 		return nil, &notCovered{"it has no row that was purged after that point",
-			"try an earlier point or another node; on a bucket that evicts, a node keeps purged rows, and fold put-back writes them"}
+			"try an earlier point or another node; on a bucket that evicts by size, a node keeps purged rows, and fold put-back writes them"}
 	}
 	return p, nil
 }
@@ -97,7 +99,7 @@ func (p *Plan) checkPoint() error {
 	return nil
 }
 
-// list returns the selected keys for which the bucket has a message. It notes the writes that the store lacks.
+// list returns the selected keys for which the bucket has a message. It notes the last message of each key that has changed.
 func (p *Plan) list(ctx context.Context, b kv.Bucket) (map[string]bool, error) {
 	h, listed := p.h, map[string]bool{}
 	scope, err := kv.Prefixes(h.query.Prefix)
@@ -112,68 +114,39 @@ func (p *Plan) list(ctx context.Context, b kv.Bucket) (map[string]bool, error) {
 			continue
 		}
 		listed[k.Key] = true
-		if k.Version.Seq() > h.Head.Revision && k.Op != kv.OpAgedOut {
-			h.of(k.Key).unapplied = protocol.Moment{Revision: k.Version.Seq(), UnixNano: k.UnixNano}
+		if h.keys[k.Key] != nil || k.Version.Seq() > h.Head.Revision {
+			changed := h.of(k.Key)
+			changed.lastOp, changed.lastAt = k.Op, protocol.Moment{Revision: k.Version.Seq(), UnixNano: k.UnixNano}
 		}
 	}
 	return listed, nil
 }
 
-// compareRows adds a removal for each row that the bucket has lost, since the node's next audit will make one. It returns an
-// error if the query selects no key at all.
-func (p *Plan) compareRows(ctx context.Context, listed map[string]bool) error {
-	h, hasRows := p.h, false
-	complete := !p.Log.Retention.EvictsCurrentValues && protocol.ListingTruth(p.Log.Retention.Protocol(), h.seenEvicting) == protocol.TruthYes
-	var purged []string
-	err := store.Each(ctx, h.store, store.WithPrefix(store.AppendKey(nil, store.SpaceData, h.query.Prefix)), func(it store.Iterator) (bool, error) {
-		key := store.NATSKey(it.Key())
-		if !h.selects(key) {
-			return true, nil
-		}
-		hasRows = true
-		if complete && !listed[key] {
-			purged = append(purged, key)
-		}
-		return complete, nil
-	})
-	if err != nil {
-		return err
-	}
-	if !hasRows && len(h.keys) == 0 {
-		return &notCovered{fmt.Sprintf("the node has no row that begins with %q, and no change of one after that point", h.query.Prefix),
-			"check the prefix and the point; fold log shows the keys and the times of the changes"}
-	}
-	at := protocol.Moment{Revision: p.Log.Last + 1, UnixNano: max(h.Head.UnixNano, time.Now().UnixNano()) + 1}
-	for _, key := range purged {
-		k, c := h.of(key), &Change{Entry: Entry{Key: key, Op: kv.OpDelete, At: at, Repaired: true}}
-		k.changes = append(k.changes, c)
-		if err := k.load(h.store, key); err != nil {
-			return fmt.Errorf("key %q: %w", key, err)
-		}
-		c.Old, c.OldRejected = c.New, !c.New.Exists
-		c.New, k.newest = Value{}, Value{}
-	}
-	return nil
-}
-
 // addStep adds what the revert does to a key, if anything.
 func (p *Plan) addStep(key string, k *keyHistory) error {
 	changes, to, until := k.changes, p.h.query.Since, p.selection.Until
+	if k.lastOp == kv.OpPurge && !to.Before(k.lastAt) { // a re-list has repeated the marker
+		return nil
+	}
+	unapplied := k.lastAt.Revision > p.h.Head.Revision && k.lastOp != kv.OpAgedOut
+	sincePurge := p.fromLastPurge(changes)
+	stillPurged := len(sincePurge) == 1 && k.lastOp == 0
 	if p.selection.Purged {
-		changes = p.fromLastPurge(changes)
-		if len(changes) == 0 {
+		changes = sincePurge
+		if len(changes) == 0 || len(changes) == 1 && !stillPurged && !unapplied { // in the latter case the bucket has a marker
 			return nil
 		}
 		to = protocol.Point{Revision: changes[0].At.Revision - 1}
 	}
 	first, verdict, unsure := protocol.PlanRevertNear(p.describe(changes, &k.newest), to, until, int64(slack))
 	s := &Step{Key: key, Verdict: verdict, Now: k.newest, Unsure: unsure, spared: verdict == protocol.RevertLater}
-	unapplied := k.unapplied.Revision != 0
 	switch {
 	case verdict == protocol.RevertUncovered:
 		return p.h.skipped(changes[first])
-	case unapplied && !p.selection.Purged && (until == protocol.Point{} || !until.Before(k.unapplied)):
+	case unapplied && !p.selection.Purged && (until == protocol.Point{} || !until.Before(k.lastAt)):
 		s.Verdict, s.spared = protocol.RevertLater, false
+	case stillPurged && verdict != protocol.RevertSame && p.spansUntil(sincePurge[0]):
+		s.Verdict, s.undated = protocol.RevertLater, true
 	case verdict == protocol.RevertUntouched:
 		return nil
 	case verdict == protocol.RevertSame:
@@ -181,39 +154,25 @@ func (p *Plan) addStep(key string, k *keyHistory) error {
 		return nil
 	case unapplied || p.selection.Purged && len(changes) > 1:
 		s.Verdict, s.spared = protocol.RevertLater, true
+	case verdict == protocol.RevertWrite && k.lastOp == kv.OpPurge: // the node has missed the marker
+		s.Verdict = protocol.RevertErased
 	case verdict == protocol.RevertWrite && kv.WritableKey(key) != nil: // published to the bucket's subject directly
 		s.Verdict = protocol.RevertRejected
 	default:
 		s.Then, s.expires = changes[first].Old, expiry(changes[first], p.Log)
-		p.restoresPurged = p.restoresPurged || len(p.fromLastPurge(changes)) == 1
+		p.restoresPurged = p.restoresPurged || stillPurged
 	}
 	p.Steps = append(p.Steps, s)
 	return nil
 }
 
-// fromLastPurge returns a key's changes from the last one that removed its row without a marker, or none.
-func (p *Plan) fromLastPurge(changes []*Change) []*Change {
-	for i, c := range slices.Backward(changes) {
-		if c.Unmarked() || p.agedOutEarly(c) {
-			return changes[i:]
-		}
-	}
-	return nil
-}
-
-// agedOutEarly reports whether c removed a row that has still not expired. On a bucket that evicts, a purge looks like that.
-func (p *Plan) agedOutEarly(c *Change) bool {
-	return c.Op == kv.OpAgedOut && expiry(c, p.Log).After(time.Now())
-}
-
 func (p *Plan) describe(changes []*Change, newest *Value) []protocol.KeyChange {
-	all, now := make([]protocol.KeyChange, len(changes)), time.Now()
+	all := make([]protocol.KeyChange, len(changes))
 	for i, c := range changes {
-		expires := expiry(c, p.Log)
 		all[i] = protocol.KeyChange{
 			At: c.At, OldAt: c.Old.Written, Skip: c.Skip, Erased: c.erases(), Expiry: c.Op == kv.OpAgedOut && !p.agedOutEarly(c),
 			OldIsCurrent: c.Old.Equal(newest) && (c.Old.Exists || !c.OldRejected), OldRejected: c.OldRejected && !c.Old.Exists,
-			OldExpired: !expires.IsZero() && !expires.After(now),
+			OldExpired: c.Drops && p.tooOld(&c.Old),
 		}
 		if p.selection.Purged { // Err reports the writes that the node missed
 			all[i].Skip = protocol.Skip{}

@@ -29,12 +29,12 @@ type Entry struct {
 	OldRejected bool
 	// Drops is true if the table loses a row when its value ages out.
 	Drops bool
-
-	oldErased bool // an earlier version wrote the entry of an audit, and left Old out
+	// OldErased is true for a Repaired entry whose Old is left out, since the key may have had a purge marker.
+	OldErased bool
 }
 
 // erases reports whether the key's earlier entries must go.
-func (e *Entry) erases() bool { return Erases(e.Op) || e.oldErased }
+func (e *Entry) erases() bool { return Erases(e.Op) || e.OldErased }
 
 // Unmarked reports whether an audit or a repair removed the row, as they do after a purge of the stream.
 func (e *Entry) Unmarked() bool { return e.Repaired && e.Op == kv.OpDelete }
@@ -117,7 +117,7 @@ func flag(set bool, f uint64) uint64 {
 
 func appendEntry(b []byte, e *Entry) []byte {
 	flags := flag(e.Repaired, flagRepaired) | flag(e.Rejected, flagRejected) | flag(e.Old.Exists, flagOld) |
-		flag(e.OldRejected, flagOldRejected) | flag(e.Drops, flagDrops) | flag(e.Repaired && !e.oldErased, flagRepairedWithOld)
+		flag(e.OldRejected, flagOldRejected) | flag(e.Drops, flagDrops) | flag(e.Repaired && !e.OldErased, flagRepairedWithOld)
 	b = appendNumbers(b, uint64(e.Op), flags, e.At.Revision, uint64(e.At.UnixNano))
 	b = appendText(appendSkip(b, e.Skip, false), e.Key)
 	if e.Old.Exists {
@@ -134,7 +134,7 @@ func (r *record) entries() iter.Seq[Entry] {
 			e, flags := Entry{Op: kv.Op(d.number())}, d.number()
 			e.Repaired, e.Rejected = flags&flagRepaired != 0, flags&flagRejected != 0
 			e.OldRejected, e.Drops = flags&flagOldRejected != 0, flags&flagDrops != 0
-			e.oldErased = e.Repaired && flags&flagRepairedWithOld == 0
+			e.OldErased = e.Repaired && flags&(flagRepairedWithOld|flagOld) == 0 // an earlier version clears the former when it rewrites a file
 			e.At = d.moment()
 			e.Skip, _ = d.skip()
 			e.Key = string(d.text())

@@ -34,18 +34,27 @@ type Step struct {
 
 	expires time.Time // when Then would have expired, if its table drops rows
 	spared  bool      // the Selection leaves the key out
+	undated bool      // the row was purged, and it is unknown whether that was before Until
 }
 
 // expiry returns when the row that c replaced would have gone, or zero for never.
 func expiry(c *Change, log kv.LogInfo) time.Time {
-	life := c.Old.TTL
+	if !c.Drops {
+		return time.Time{}
+	}
+	return agesOut(&c.Old, log)
+}
+
+// agesOut returns when a value leaves the bucket by its age, or zero for never.
+func agesOut(v *Value, log kv.LogInfo) time.Time {
+	life := v.TTL
 	if life == 0 {
 		life = log.Retention.MaxAge
 	}
-	if life <= 0 || !c.Old.Exists || !c.Drops {
+	if life <= 0 || !v.Exists {
 		return time.Time{}
 	}
-	return time.Unix(0, c.Old.Written.UnixNano).Add(life)
+	return time.Unix(0, v.Written.UnixNano).Add(life)
 }
 
 func (h *History) checkLog(log kv.LogInfo) error {

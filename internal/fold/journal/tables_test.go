@@ -1,6 +1,11 @@
 package journal
 
-import "testing"
+import (
+	"slices"
+	"testing"
+
+	"github.com/typedfold/fold/runtime/kv"
+)
 
 func TestTableMatches(t *testing.T) {
 	for _, c := range []struct {
@@ -31,5 +36,13 @@ func TestAuditEntryOfAnEarlierVersionIsErased(t *testing.T) {
 		if e.Key != "a" || !e.erases() {
 			t.Errorf("the entry is %+v", e)
 		}
+	}
+}
+
+func TestAuditEntryThatAnEarlierVersionRewroteKeepsItsValue(t *testing.T) {
+	r := record{body: appendEntry(nil, &Entry{Key: "a", Op: kv.OpDelete, Repaired: true, Old: Value{Exists: true}})}
+	r.body[1] &^= flagRepairedWithOld
+	if all := slices.Collect(r.entries()); len(all) != 1 || all[0].erases() {
+		t.Errorf("the entries are %+v", all)
 	}
 }

@@ -43,7 +43,7 @@ type header struct {
 	Scope    string    `json:"scope"`
 	Tables   []Table   `json:"tables"`
 	Excluded []string  `json:"excluded,omitempty"`
-	// Unmarked is the moment of the last such entry before the segment.
+	// Unmarked is the moment of the last unmarked removal before the segment.
 	Unmarked protocol.Moment `json:"unmarked,omitzero"`
 }
 
@@ -76,7 +76,7 @@ type Writer struct {
 
 	mu       sync.Mutex // held from Write to End
 	now      state
-	unmarked protocol.Moment // of the last such entry
+	unmarked protocol.Moment // of the last unmarked removal
 	segments []*segment      // oldest first; none after a failure
 	number   uint64          // the highest that was used
 	purged   bool            // entries may wait for their erasure
@@ -158,7 +158,7 @@ func (w *Writer) resume() (found bool, err error) {
 	return true, nil
 }
 
-// lastUnmarked returns the moment of the last such entry in the commits, or else at.
+// lastUnmarked returns the moment of the last unmarked removal in the commits, or else at.
 func lastUnmarked(at protocol.Moment, commits []record) protocol.Moment {
 	for _, r := range commits {
 		for e := range r.entries() {
@@ -247,8 +247,8 @@ const (
 	Live Source = iota
 	// Repair is a repair, or the re-list after it.
 	Repair
-	// FirstLoad is the store's first load of its log.
-	FirstLoad
+	// Load is the store's first load of its log, or a restore from an artifact.
+	Load
 )
 
 // Begin begins a commit that moves the store to a cursor of a log.
@@ -260,7 +260,7 @@ func (w *Writer) Begin(cursor kv.Cursor, log int64, from Source) {
 	w.before, w.restart, w.next.repairs = w.now.Cursor, len(w.segments) == 0, false
 	switch {
 	case from == Live:
-	case StartsAgain(w.now.JournalPosition, w.next.JournalPosition, from == FirstLoad):
+	case StartsAgain(w.now.JournalPosition, w.next.JournalPosition, from == Load):
 		w.restart, w.nextUnmarked = true, protocol.Moment{}
 		w.next.unixNano, w.next.skip = 0, protocol.Skip{Open: !cursor.IsNone()}
 	default:

@@ -57,7 +57,8 @@ type DB[T any] struct {
 // If a load hook fails, or the last process ended soon after its start, a stored row may be the cause. Open then catches up
 // first, if NATS answers.
 //
-// A damaged store is set aside and loaded again, like a new one. If it may be the only copy, Open returns [ErrOnlyCopy].
+// A damaged store is set aside and loaded again, like a new one. If it may be the only copy, the node serves what can
+// be read and is not ready. If it can't start on that store, Open returns [ErrOnlyCopy].
 //
 // The node retries a failing hook or commit for as long as it fails, and goes on after the bucket has evicted updates
 // that it missed. The fold command reaches it through a private socket in dir.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -12,10 +13,14 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/client"
 	"github.com/typedfold/fold/internal/fold/overlap"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
+	tallyv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/novatest"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 	"github.com/typedfold/fold/runtime/store"
@@ -91,12 +96,20 @@ func TestOverlapReplacesTheOldProcess(t *testing.T) {
 	s, old, dir := runningShop(t, fold.Overlap(), fold.Join("a", nil))
 	ctx := bounded(t)
 	db := open(t, s, dir, fold.Overlap(), fold.Join("a", nil))
-	must(t, old.Close())
 	js, err := jetstream.New(connect(t, s))
 	must(t, err)
 	nodes, err := fleet.Open(ctx, js, "test")
 	must(t, err)
 	rev, err := db.Tables.Site.Put(ctx, site(1))
+	must(t, err)
+	for db.Status().Fleet.Heartbeat.IsZero() && ctx.Err() == nil {
+		<-time.After(20 * time.Millisecond)
+	}
+	if _, err := nodes.WaitAll(ctx); !errors.Is(err, fleet.ErrNotServed) || !strings.Contains(fold.Hint(err), "overlapping restart") {
+		t.Errorf("during the overlap, WaitAll returns %v", err)
+	}
+	must(t, old.Close())
+	_, err = nodes.WaitAll(ctx)
 	must(t, err)
 	report, err := nodes.Wait(ctx, rev)
 	must(t, err)
@@ -196,4 +209,49 @@ func TestRestartAfterAnOverlapGetsTheNewestRows(t *testing.T) {
 			wantOnlyHome(t, dir)
 		})
 	}
+}
+
+// Both processes died after a start beside a damaged store. An earlier attempt has left a folder without a store.
+func TestRestartAfterAnOverlapKeepsTheSoundStore(t *testing.T) {
+	s := newStored(t)
+	dir := s.oneTable()
+	must(t, os.Mkdir(filepath.Join(dir, "overlap-1"), 0o700))
+	must(t, os.CopyFS(filepath.Join(dir, "overlap-2"), os.DirFS(s.dir)))
+	harm(t, dir, "*.sst", flipAt(0.5))
+	must(t, os.WriteFile(filepath.Join(dir, "damage-found"), nil, 0o600))
+	must(t, s.js.DeleteKeyValue(bounded(t), "test"))
+	if n, err := scanSites(t, s.node(dir)); n != storedRows || err != nil {
+		t.Fatal(n, err)
+	}
+	wantOnlyHome(t, dir)
+}
+
+func TestOverlapOfAProjection(t *testing.T) {
+	natstest.Long(t)
+	t.Parallel()
+	const addr = "nova://test/tally"
+	ctx, dir := bounded(t), t.TempDir()
+	c, err := client.New(novatest.New(t))
+	must(t, err)
+	must(t, c.CreateStream(ctx, addr, client.StreamConfig{}))
+	stream := tallyv1fold.NewTallyStream(c, addr)
+	closeOld := func() error { return nil }
+	for i, name := range []string{"a", "b", "c"} {
+		_, err = stream.Append(ctx, &tallyv1.Change{Name: name})
+		must(t, err)
+		p, err := fold.OpenProjection(ctx, stream, dir, tallyv1fold.ProjectTally, func(tx *tallyv1fold.TallyTx, r tallyv1fold.TallyRecord) error {
+			if r.Value.GetName() < name {
+				t.Errorf("process %s applies record %s again", name, r.Value.GetName())
+			}
+			return tx.Counter.Put(&tallyv1.Counter{Group: "g", Name: r.Value.GetName()})
+		}, logToTest(t), noBallast, fold.Overlap())
+		must(t, errors.Join(err, closeOld()))
+		closeOld = p.Close
+		must(t, p.WaitHydrated(ctx))
+		if n, err := p.Tables.Counter.Count(ctx, tallyv1fold.CounterAll()); n != uint64(i+1) || err != nil {
+			t.Errorf("process %s has %d rows, %v", name, n, err)
+		}
+	}
+	must(t, closeOld())
+	wantOnlyHome(t, dir)
 }

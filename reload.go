@@ -26,24 +26,18 @@ type reloader struct {
 	log func() (reload.Log, error)
 }
 
-// startNode calls the function startNode, for a second time if it has set a damaged store aside.
+// startNode calls the function startNode, for a second time if the first has found damage.
 func (r reloader) startNode(ctx context.Context, missing func(error) error, start func(runtime.Store) (*runtime.Fold, error)) (*Node, error) {
 	if r.dir == "" || r.c.Store.ReadOnly {
 		return startNode(ctx, r.dir, r.c, missing, start)
 	}
 	files := reload.NewDir(r.c.Store.FS, r.dir)
-	if found := files.Damage(); found != nil {
-		err := r.setAside(ctx, files, found)
-		if errors.Is(err, ErrOnlyCopy) && files.ClearIfSound(ctx) {
-			r.c.Logger.Warn("fold: the store was damaged in an earlier run, but all of it can be read now", "store", r.dir)
-		} else if err != nil {
-			return nil, err
-		}
-	}
-	for first := true; ; first = false {
-		var opened runtime.Store
+	var opened runtime.Store // set once start has been called
+	try := func(knownDamage error) (*Node, error) {
 		n, err := startNode(ctx, r.dir, r.c, missing, func(s runtime.Store) (*runtime.Fold, error) {
-			if err := files.Begin(ctx, s); err != nil {
+			if knownDamage != nil {
+				damage.Of(s).Set(knownDamage)
+			} else if err := files.Begin(ctx, s); err != nil {
 				return nil, err
 			}
 			opened = s
@@ -51,18 +45,48 @@ func (r reloader) startNode(ctx context.Context, missing func(error) error, star
 		})
 		if err == nil {
 			_ = n.OnClose(files.Record(opened)) // nobody else has n yet, so it is open
-			return n, nil
 		}
-		if !first || !isDamaged(opened, err) {
-			return nil, err
-		}
-		if err := r.setAside(ctx, files, err); err != nil {
-			return nil, err
-		}
-		if opened != nil && len(r.c.hooked) > 0 { // a hook would keep the old rows that the new store lacks
-			return nil, &startAgainError{err}
-		}
+		return n, err
 	}
+
+	found := files.Damage()
+	if found == nil {
+		n, err := try(nil)
+		if err == nil || !isDamaged(opened, err) {
+			return n, err
+		}
+		found = err
+	}
+	kept := r.setAside(ctx, files, found)
+	switch {
+	case kept == nil && opened != nil && len(r.c.hooked) > 0: // a hook would keep the old rows that the new store lacks
+		return nil, &startAgainError{found}
+	case kept == nil:
+		return try(nil)
+	case !errors.Is(kept, ErrOnlyCopy) || opened != nil || !files.Opens():
+		return nil, kept
+	case files.ClearIfSound(ctx, checkRows):
+		r.c.Logger.Warn("fold: the store was damaged in an earlier run, but all of it can be read now", "store", r.dir)
+		return try(nil)
+	}
+	n, err := try(found)
+	if err != nil {
+		return nil, errors.Join(kept, err)
+	}
+	r.c.Logger.Error("fold: serving what can be read of a damaged store; the node is not ready", "store", r.dir, "err", kept.Error(), "hint", Hint(kept))
+	return n, nil
+}
+
+// checkRows returns an error if a record does not parse, or an index entry has no row.
+func checkRows(ctx context.Context, g store.Getter) error {
+	if _, err := runtime.DigestOf(ctx, g); err != nil {
+		return err
+	}
+	report, _, err := runtime.CheckIndexes(ctx, g)
+	if err != nil {
+		return err
+	}
+	return report.Err()
 }
 
 // isDamaged reports whether a start failed with a damaged store. s is nil if it did not open.
@@ -78,7 +102,7 @@ func isDamaged(s runtime.Store, err error) bool {
 func (r reloader) setAside(ctx context.Context, files reload.Dir, found error) error {
 	log, err := r.log()
 	if err == nil {
-		log.Scope, log.Repair = r.c.Scope, r.c.Repair
+		log.Scope, log.Repair, log.Creates = r.c.Scope, r.c.Repair, r.c.create
 		err = files.SetAside(ctx, log)
 	}
 	if refusal, ok := errors.AsType[*reload.Refusal](err); ok {

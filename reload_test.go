@@ -29,6 +29,7 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
+	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
 const storedRows = 600
@@ -42,6 +43,9 @@ type stored struct {
 
 func noBallast(c *fold.Config) { c.Store.BallastBytes = -1 }
 func noRowFile(c *fold.Config) { c.Store.NoRowFile = true }
+
+// noAudit keeps a start from reading the rows into the cache.
+func noAudit(c *fold.Config) { c.Repair.AuditEvery = -1 }
 
 func newStored(t *testing.T) *stored {
 	t.Parallel()
@@ -262,7 +266,7 @@ func TestARunningNodeReportsDamage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s, lines := newStored(t), new(damageLines)
 			s.dir = s.oneTable()
-			db := s.node(s.dir, noRowFile, fold.Logger(slog.New(slog.NewTextHandler(lines, nil))))
+			db := s.node(s.dir, noRowFile, noAudit, fold.Logger(slog.New(slog.NewTextHandler(lines, nil))))
 			must(t, db.WaitHydrated(bounded(t)))
 			harm(t, s.dir, "*.sst", c.harm)
 			for range 2 {
@@ -287,12 +291,23 @@ func TestARunningNodeReportsDamage(t *testing.T) {
 	}
 }
 
+// noTable returns a store with all rows in the write-ahead log. A load sometimes ends with a table, and is then repeated.
+func (s *stored) noTable() (dir string) {
+	s.until("a load writes no table", func() bool {
+		dir = s.TempDir()
+		must(s.T, s.node(dir, noRowFile).Close())
+		return len(namesLike(dir, "*.sst")) == 0
+	})
+	return dir
+}
+
 // oneTable returns a store with all rows in one sstable, so that no compaction reads them.
 func (s *stored) oneTable() string {
-	dir := s.TempDir()
-	for range 2 {
-		must(s.T, s.node(dir, noRowFile).Close())
-	}
+	dir := s.noTable()
+	// Opening writes the table.
+	flushed, err := pebblestore.Open(dir, pebblestore.Options{NoRowFile: true, BallastBytes: -1})
+	must(s.T, err)
+	must(s.T, flushed.Close())
 	return dir
 }
 
@@ -329,7 +344,7 @@ func TestAnOnlyCopyOpensOnceItCanBeRead(t *testing.T) {
 	must(t, s.js.DeleteKeyValue(bounded(t), "test"))
 	harm(t, dir, "*.sst", flipAt(0.5))
 	s.wantKept(dir, "the bucket is gone", fold.Resident(naturalv1fold.SiteDesc))
-	s.wantKept(dir, "found in an earlier run")
+	s.wantKept(dir, "found in an earlier run", fold.Resident(naturalv1fold.SiteDesc))
 	harm(t, dir, "*.sst", flipAt(0.5))
 	if n, err := scanSites(t, s.node(dir)); n != storedRows || err != nil {
 		t.Fatal(n, err)
@@ -368,8 +383,7 @@ func TestDamageFoundWhileTablesLoad(t *testing.T) {
 
 func TestDamageThatLooksLikeACrashLosesNoOnlyCopy(t *testing.T) {
 	s := newStored(t)
-	torn, emptied := s.oneTable(), t.TempDir()
-	must(t, s.node(emptied).Close())
+	torn, emptied := s.oneTable(), s.noTable()
 	must(t, s.js.DeleteKeyValue(bounded(t), "test"))
 	harm(t, torn, "MANIFEST-*", flipAt(1))
 	harm(t, emptied, "*.log", emptyFile)

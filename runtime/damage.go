@@ -25,6 +25,18 @@ func (f *Fold) noteDamage(err error) {
 	}
 }
 
+// noteDamage records the error of a read if it shows damage, such as an index entry without its row.
+func (t *table) noteDamage(err error) {
+	if !errors.Is(err, store.ErrCorrupt) {
+		return
+	}
+	s := t.store
+	if t.served != nil {
+		s = t.served.Store
+	}
+	damage.Of(s).Set(err)
+}
+
 // damageText returns StoreStatus.Damage.
 func (f *Fold) damageText() string {
 	if err := f.damage().Err(); err != nil {

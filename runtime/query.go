@@ -130,6 +130,7 @@ func (q *query) inSnapshot(f func(store.Getter) error) (err error) {
 		return q.err
 	}
 	defer func() {
+		q.t.noteDamage(err)
 		switch {
 		case err == nil || err == q.ctx.Err():
 		case q.index != "":
@@ -220,6 +221,7 @@ func (v *view) rejected(ctx context.Context) iter.Seq2[*Rejection, error] {
 			err = store.Each(ctx, g, store.WithPrefix(store.AppendKey(nil, store.SpaceRejected, v.t.Schema.Prefix())), visit)
 		}
 		if err != nil && more {
+			v.t.noteDamage(err)
 			yield(nil, fmt.Errorf("rejections of table %s: %w", v.t.Name, err))
 		}
 	}

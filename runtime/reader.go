@@ -163,6 +163,7 @@ func (r *reader) read(g store.Getter, space store.Space, f func([]byte) error) (
 	}
 	defer r.stored.Release()
 	if err := f(r.stored.Bytes); err != nil {
+		r.t.noteDamage(err)
 		return false, fmt.Errorf("table %s: %w", r.t.Name, err)
 	}
 	return true, nil

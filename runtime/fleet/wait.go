@@ -368,7 +368,7 @@ func (w *waiter) notServed() error {
 	case len(r.OutOfScope) > 0:
 		hint = "check the key, or select by a label the nodes that follow it"
 	case len(r.Duplicate) > 0:
-		hint = "give each node a name of its own"
+		hint = "give each node a name of its own; during an overlapping restart, wait again once the old process has ended"
 	case len(r.Missing) > 0:
 		hint = "start the missing nodes, or reconnect them, since one that is cut off serves old rows; if they get no more requests: fold fleet forget --bucket " + w.bucket + " --missing"
 	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonUnconfirmed }):

@@ -97,6 +97,7 @@ func (f *Follower) apply(flush machine.Flush) (err error) {
 		ops = append(ops, store.Op{Key: store.MetaKey(store.MetaPendingAudit), Value: flush.PendingAudit.AppendBytes(nil)})
 	}
 	ops = f.flush.stored.appendOps(ops, f.flush.want)
+	ops = f.appendTransient(ops, b.Updates, flush.Cursor)
 	if f.cfg.Deriver == nil {
 		if ops, err = f.notes.appendOps(ops, f.cfg.Store, f.cfg.Tables, f.flush.batches); err != nil {
 			return fmt.Errorf("read the marks of unconfirmed rows: %w", err)

@@ -74,6 +74,8 @@ type Follower struct {
 	abandoned string // the consumer of the store's last process, until a watch has opened
 
 	unmarkedTo uint64 // see store.MetaUnmarked
+
+	transience transientRecord
 }
 
 // event is an input of the machine, with the data that the machine does not see.

@@ -47,13 +47,55 @@ func (f *Follower) allTransient() bool {
 	all, ages := true, f.agingRecord() != ""
 	err := store.EachRow(f.ctx, f.cfg.Store, kv.AllKeys(), func(key string, r store.Record) (bool, error) {
 		ttl, err := store.TTLOf(f.cfg.Store, key, r.Version.Seq())
-		all = kv.Reserved(key) || spare.Transient(spare.Row{
-			Owned: f.cfg.Owned(&kv.Update{Key: key, Op: kv.OpPut, Value: r.Value, ContentType: r.ContentType}),
-			Drops: f.cfg.Tables.KindOf(key) == protocol.RowMirrored, TTL: int64(ttl), LogAges: ages,
-		})
+		all = f.isTransient(&kv.Update{Key: key, Op: kv.OpPut, Value: r.Value, ContentType: r.ContentType, TTL: ttl}, ages)
 		return all, err
 	})
 	return all && err == nil
+}
+
+// isTransient reports whether an update leaves no row that lasts.
+func (f *Follower) isTransient(u *kv.Update, logAges bool) bool {
+	return u.Op != kv.OpPut || kv.Reserved(u.Key) || spare.Transient(spare.Row{
+		Owned: f.cfg.Owned(u), Drops: f.cfg.Tables.KindOf(u.Key) == protocol.RowMirrored, TTL: int64(u.TTL), LogAges: logAges,
+	})
+}
+
+// transientRecord is the state behind spare.MetaTransient. Only commits use it.
+type transientRecord struct {
+	// all is true if every row is transient. After a row that lasts, it stays false until the next scan.
+	all bool
+	// known is false if the next commit must scan the rows. aging is the value of metaAging for which all holds.
+	known bool
+	aging string
+}
+
+// loadTransient saves the first commit its scan if the stored record is valid.
+func (f *Follower) loadTransient(aging string) {
+	if f.cfg.Owned == nil {
+		return
+	}
+	stored, _ := store.Meta(f.cfg.Store, spare.MetaTransient) // without it, the rows are scanned
+	valid := string(stored) == spare.TransientAt(f.cfg.Store.Cursor().Revision())
+	f.transience = transientRecord{all: valid, known: valid, aging: aging}
+}
+
+// appendTransient appends the op that keeps spare.MetaTransient true after a commit.
+func (f *Follower) appendTransient(ops []store.Op, updates []kv.Update, cursor kv.Cursor) []store.Op {
+	if f.cfg.Owned == nil {
+		return ops
+	}
+	r, aging := &f.transience, f.agingRecord()
+	if !r.known || r.aging != aging {
+		*r = transientRecord{all: f.allTransient(), known: true, aging: aging}
+	}
+	for i := 0; r.all && i < len(updates); i++ {
+		r.all = f.isTransient(&updates[i], aging != "")
+	}
+	op := store.Op{Key: store.MetaKey(spare.MetaTransient), Delete: !r.all}
+	if r.all {
+		op.Value = []byte(spare.TransientAt(cursor.Revision()))
+	}
+	return append(ops, op)
 }
 
 // repair runs one repair. If that is refused because the log has changed, a fold of transient rows adopts the log.
@@ -106,6 +148,9 @@ func CopyOf(s store.Store) (_ spare.Copy, err error) {
 	c := spare.Copy{
 		Log: log.CreatedUnixNano, Revision: cursor.Revision(), Lacks: audit.Why&kv.AuditListing != 0,
 		Loaded: len(loading) == 0 && (!cursor.IsNone() || wasEmpty(s)),
+	}
+	if n := len(log.Samples); n > 0 {
+		c.Written = log.Samples[n-1].UnixNano
 	}
 	return c, errors.Join(err, logErr, auditErr, snap.Close())
 }

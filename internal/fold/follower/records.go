@@ -72,6 +72,7 @@ func (f *Follower) load() (err error) {
 	f.draft.Resumed = !f.loading(cursor, f.draft.Settled) || cursor.IsNone() && wasEmpty(s)
 	f.mirrorAudited.Store(cursor.IsNone() || stored[metaMirrored] == f.mirroredAt(cursor))
 	f.deletes.since.Store(cursor.Revision())
+	f.loadTransient(stored[metaAging])
 	f.abandoned = lastConsumer(s)
 	return f.notes.load(s)
 }

@@ -128,6 +128,9 @@ func (p *Place) tidy(own spare.Copy) {
 			continue
 		}
 		other, err := describe(path)
+		if errors.Is(err, os.ErrNotExist) && !hasStore(path) { // a start beside a damaged store ended before it had one
+			err = nil
+		}
 		if err == nil && spare.Replaces(own, other) {
 			delete(p.kept, path)
 			err = remove(p.home, path)
@@ -249,8 +252,7 @@ func (p *Place) Opened(ctx context.Context, f *fold.Fold) {
 	}
 }
 
-// newest returns the newest of some unused stores, and of equal ones the first. One that is damaged or of another format
-// comes last.
+// newest returns the newest of some unused stores, and of equal ones the first. One that does not open comes last.
 func newest(paths []string) (path string, best spare.Copy, err error) {
 	for i, other := range paths {
 		c, err := describe(other)
@@ -278,5 +280,11 @@ func describe(path string) (spare.Copy, error) {
 	if err = errors.Join(err, s.Close()); err != nil {
 		return spare.Copy{}, err
 	}
+	c.Damaged = hasDamageMark(path)
 	return c, nil
+}
+
+func hasDamageMark(path string) bool {
+	_, err := os.Stat(filepath.Join(path, damage.MarkName))
+	return err == nil
 }

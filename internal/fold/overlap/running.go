@@ -109,7 +109,7 @@ func applied(ctx context.Context, path string) (uint64, error) {
 
 // copyRunning makes a store from an export of a process, and from the files that go with its rows.
 func copyRunning(ctx context.Context, from, to string) error {
-	if _, err := os.Stat(filepath.Join(from, damage.MarkName)); err == nil {
+	if hasDamageMark(from) {
 		return copyOrigin(from, to)
 	}
 	if _, err := applied(ctx, from); err != nil { // an export has no time limit, so a process that hangs is found first

@@ -22,6 +22,8 @@ type Log struct {
 	Stream bool
 	Scope  kv.Scope
 	Repair repair.Options
+	// Creates is true if a node with a new store creates a missing bucket.
+	Creates bool
 	// Permitted, if not nil, reports whether a permit allows a store to adopt the log.
 	Permitted func(context.Context, kv.Cursor, kv.LogIdentity, kv.LogInfo) bool
 }
@@ -40,7 +42,7 @@ func (r *Refusal) Error() string {
 // check returns the origin with which a new store begins, or a *Refusal.
 func (l Log) check(ctx context.Context, o origin, known bool) (origin, error) {
 	info, err := l.info(ctx)
-	seen := Seen{OriginKnown: known, Mirror: o.Mirror}
+	seen := Seen{OriginKnown: known, Mirror: o.Mirror, Transient: o.Transient && l.Repair.Mode != repair.Off, Creates: l.Creates}
 	if err == nil && known {
 		seen.Identity, err = l.identify(ctx, o)
 	}
@@ -61,10 +63,10 @@ func (l Log) check(ctx context.Context, o origin, known bool) (origin, error) {
 	if v := Decide(seen); v != Reload {
 		return o, &Refusal{Verdict: v, Err: err}
 	}
-	if l.Stream {
+	if l.Stream || !seen.Exists {
 		return origin{}, nil
 	}
-	return origin{Log: info.Created.UnixNano(), Evicted: seen.Artifact}, nil
+	return origin{Log: info.Created.UnixNano(), Evicted: seen.Artifact, Mirror: o.Mirror}, nil
 }
 
 func (l Log) evicted(o origin, info kv.LogInfo) bool {

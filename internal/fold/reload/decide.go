@@ -34,6 +34,8 @@ type Seen struct {
 	Identity    protocol.LogAnswer
 	// Permitted is true if an operator has allowed the node to adopt the changed log.
 	Permitted bool
+	// Transient is true if all of the store's rows were owned or expiring. Creates is true if the node may create the bucket.
+	Transient, Creates bool
 	// Mirror is true if the store keeps no row that the log has evicted.
 	Mirror bool
 	// Evicted is true if the log may have evicted current values, by its state now or by the store's cursor.
@@ -49,11 +51,13 @@ func Decide(s Seen) Verdict {
 	switch {
 	case !s.Answered:
 		return NoAnswer
+	case !s.Exists && s.Transient && s.Creates:
+		return Reload
 	case !s.Exists:
 		return Gone
 	case !s.OriginKnown:
 		return UnknownOrigin
-	case s.Identity.Changed() && s.Permitted:
+	case s.Identity.Changed() && (s.Permitted || s.Transient):
 		return Reload
 	case s.Identity == protocol.LogReplaced:
 		return Replaced
@@ -61,7 +65,7 @@ func Decide(s Seen) Verdict {
 		return Rewound
 	case s.Evicted && !s.Mirror && !s.Artifact:
 		return Evicted
-	case s.Emptied && !s.Evicted:
+	case s.Emptied && !s.Evicted && !s.Transient:
 		return Emptied
 	}
 	return Reload

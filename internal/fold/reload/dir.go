@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -53,7 +54,8 @@ func (d Dir) Aside() string { return d.join(asideName) }
 func (d Dir) Damage() error {
 	if text, err := d.read(damage.MarkName); err == nil {
 		detail := strings.TrimPrefix(strings.TrimSpace(string(text)), store.ErrCorrupt.Error()+": ")
-		return fmt.Errorf("%w: found in an earlier run: %s", store.ErrCorrupt, detail)
+		const earlier = "found in an earlier run: "
+		return fmt.Errorf("%w: %s%s", store.ErrCorrupt, earlier, strings.TrimPrefix(detail, earlier))
 	}
 	o, _ := d.readOrigin()
 	if o.Stage == stageMoving {
@@ -62,9 +64,10 @@ func (d Dir) Damage() error {
 	return d.lostTables(o)
 }
 
-// ClearIfSound removes the mark of an earlier process if the whole store can now be read, and reports whether it did.
-func (d Dir) ClearIfSound(ctx context.Context) bool {
-	if o, _ := d.readOrigin(); d.lostTables(o) != nil {
+// Opens reports whether a damaged store still has its cursor, and can be opened without losing more.
+func (d Dir) Opens() bool {
+	o, _ := d.readOrigin()
+	if d.lostTables(o) != nil {
 		return false
 	}
 	s, err := d.openReadOnly()
@@ -72,7 +75,17 @@ func (d Dir) ClearIfSound(ctx context.Context) bool {
 		return false
 	}
 	defer func() { _ = s.Close() }()
-	return damage.Scan(ctx, s) == nil && d.fs.Remove(d.join(damage.MarkName)) == nil
+	return !s.Cursor().IsNone()
+}
+
+// ClearIfSound reports whether the whole store can be read and passes check. If so, it removes the mark of an earlier process.
+func (d Dir) ClearIfSound(ctx context.Context, check func(context.Context, store.Getter) error) bool {
+	s, err := d.openReadOnly()
+	if err != nil {
+		return false
+	}
+	defer func() { _ = s.Close() }()
+	return damage.Scan(ctx, s) == nil && check(ctx, s) == nil && d.fs.RemoveAll(d.join(damage.MarkName)) == nil
 }
 
 // SetAside moves the store's files to Aside, in place of an earlier store. It returns a *Refusal and changes nothing if the
@@ -84,7 +97,12 @@ func (d Dir) SetAside(ctx context.Context, from Log) (err error) {
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
 	next, _ := d.readOrigin()
-	if next.Stage != stageMoving {
+	names, err := d.fs.List(d.path)
+	if err != nil {
+		return err
+	}
+	// With a marker, the move has not begun, or an earlier release has made a store here since.
+	if next.Stage != stageMoving || slices.ContainsFunc(names, manifestMarker.MatchString) {
 		o, known := d.findOrigin(ctx)
 		if next, err = from.check(ctx, o, known); err != nil {
 			return err

@@ -148,3 +148,13 @@ func TestAManifestThatACrashHasTornIsNoDamage(t *testing.T) {
 		t.Errorf("torn: %v, damage: %v", d.manifestIsTorn(), d.Damage())
 	}
 }
+
+// An earlier release does not know the origin, and may use the directory for a long time.
+func TestAnOldDecisionDoesNotMoveAWholeStore(t *testing.T) {
+	d, log := filled(t, vfs.NewMem())
+	must(t, d.writeOrigin(origin{Stage: stageMoving}))
+	log.Rewind(1)
+	if err := d.SetAside(t.Context(), Log{Watcher: log}); !errors.As(err, new(*Refusal)) || !d.Opens() {
+		t.Errorf("SetAside returns %v; the store opens: %v", err, d.Opens())
+	}
+}

@@ -28,6 +28,9 @@ func (d Dir) lostTables(o origin) error {
 		return nil // the start returns it
 	}
 	defer func() { _ = s.Close() }()
+	if log, err := store.LogOf(s); err == nil && log.CreatedUnixNano > o.Log {
+		return nil // the store has adopted a log since the origin was written
+	}
 	if at := s.Cursor().Revision(); at < o.Durable {
 		return fmt.Errorf("%w: its manifest is damaged after revision %d, and revision %d was synced", store.ErrCorrupt, at, o.Durable)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/typedfold/fold/internal/fold/spare"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -36,6 +37,8 @@ type origin struct {
 	Doubt   uint64 `json:"doubt,string,omitempty"`
 	Mirror  bool   `json:"mirror,omitempty"`
 	HasRows bool   `json:"has_rows,omitempty"`
+	// Transient is true if all rows were owned or expiring at Revision.
+	Transient bool `json:"transient,omitempty"`
 	// Stage is set while a store is replaced. The other fields then describe the new one.
 	Stage string `json:"stage,omitempty"`
 }
@@ -79,10 +82,12 @@ func originOf(s store.Store) (origin, error) {
 	pending, pendingErr := store.PendingAuditOf(snap)
 	mirror, mirrorErr := store.Meta(snap, store.MetaMirror)
 	hasRows, rowsErr := store.HasAny(snap, store.SpaceData)
+	transient, transientErr := store.Meta(snap, spare.MetaTransient)
 	o := originAt(snap.Cursor(), log)
+	o.Transient = string(transient) == spare.TransientAt(o.Revision)
 	o.Durable = min(s.Durable().Revision(), o.Revision)
 	o.Doubt, o.Mirror, o.HasRows = doubtOf(pending), mirror != nil, hasRows
-	return o, errors.Join(logErr, pendingErr, mirrorErr, rowsErr, snap.Close())
+	return o, errors.Join(logErr, pendingErr, mirrorErr, rowsErr, transientErr, snap.Close())
 }
 
 func doubtOf(pending kv.PendingAudit) uint64 {

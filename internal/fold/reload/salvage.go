@@ -13,20 +13,25 @@ import (
 	"github.com/cockroachdb/pebble/v2/wal"
 
 	"github.com/typedfold/fold/internal/fold/journal"
+	"github.com/typedfold/fold/internal/fold/spare"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
+
+// records are the values of a commit that give an origin. Each is nil if a file lacks it.
+type records struct{ cursor, identity, transient []byte }
 
 // findOrigin returns the newest origin that any file shows, or false if none does. The file origin is behind after a crash, and
 // earlier releases don't write it. But each commit writes the cursor and the log's identity, so Pebble's files have them too.
 // What can't be read is skipped.
 func (d Dir) findOrigin(ctx context.Context) (origin, bool) {
 	newest, known := d.readOrigin()
-	add := func(cursor, identity []byte) {
-		c, cursorErr := kv.ParseCursor(cursor)
-		log, logErr := kv.ParseLogIdentity(identity)
+	add := func(r records) {
+		c, cursorErr := kv.ParseCursor(r.cursor)
+		log, logErr := kv.ParseLogIdentity(r.identity)
 		if o := originAt(c, log); cursorErr == nil && logErr == nil && !c.IsNone() && o.after(newest) {
 			o.Mirror, o.Doubt, o.HasRows = newest.Mirror, newest.Doubt, true
+			o.Transient = string(r.transient) == spare.TransientAt(o.Revision)
 			newest, known = o, true
 		}
 	}
@@ -54,16 +59,16 @@ func (o origin) after(p origin) bool {
 	return order > 0 || order == 0 && o.Evicted && !p.Evicted
 }
 
-// readTable returns the two records in an sstable, or nil for each that it lacks.
-func (d Dir) readTable(ctx context.Context, name string) (cursor, identity []byte) {
+// readTable returns the records in an sstable.
+func (d Dir) readTable(ctx context.Context, name string) records {
 	f, err := d.fs.Open(d.join(name))
 	if err != nil {
-		return nil, nil
+		return records{}
 	}
 	file, err := sstable.NewSimpleReadable(f)
 	if err != nil {
 		_ = f.Close()
-		return nil, nil
+		return records{}
 	}
 	var defaults pebble.Options
 	defaults.FS = d.fs
@@ -71,10 +76,14 @@ func (d Dir) readTable(ctx context.Context, name string) (cursor, identity []byt
 	table, err := sstable.NewReader(ctx, file, defaults.MakeReaderOptions())
 	if err != nil {
 		_ = file.Close()
-		return nil, nil
+		return records{}
 	}
 	defer func() { _ = table.Close() }()
-	return tableValue(table, store.CursorKey()), tableValue(table, store.MetaKey(store.MetaLog))
+	return records{
+		cursor:    tableValue(table, store.CursorKey()),
+		identity:  tableValue(table, store.MetaKey(store.MetaLog)),
+		transient: tableValue(table, store.MetaKey(spare.MetaTransient)),
+	}
 }
 
 func tableValue(table *sstable.Reader, key []byte) []byte {
@@ -91,19 +100,19 @@ func tableValue(table *sstable.Reader, key []byte) []byte {
 	return bytes.Clone(value)
 }
 
-// readWAL returns the last values of the two records in a write-ahead log, up to its first damage.
-func readWAL(log wal.LogicalLog) (cursor, identity []byte) {
-	cursorKey, identityKey := store.CursorKey(), store.MetaKey(store.MetaLog)
+// readWAL returns the last values of the records in a write-ahead log, up to its first damage.
+func readWAL(log wal.LogicalLog) (last records) {
+	cursorKey, identityKey, transientKey := store.CursorKey(), store.MetaKey(store.MetaLog), store.MetaKey(spare.MetaTransient)
 	r := log.OpenForRead()
 	defer func() { _ = r.Close() }()
 	for {
 		record, _, err := r.NextRecord()
 		if err != nil {
-			return cursor, identity
+			return last
 		}
 		batch, err := io.ReadAll(record)
 		if err != nil {
-			return cursor, identity
+			return last
 		}
 		for writes := batchrepr.Read(batch); ; {
 			_, key, value, ok, _ := writes.Next()
@@ -112,9 +121,11 @@ func readWAL(log wal.LogicalLog) (cursor, identity []byte) {
 			}
 			switch {
 			case bytes.Equal(key, cursorKey):
-				cursor = value
+				last.cursor = value
 			case bytes.Equal(key, identityKey):
-				identity = value
+				last.identity = value
+			case bytes.Equal(key, transientKey):
+				last.transient = value
 			}
 		}
 	}

@@ -20,6 +20,7 @@ type reloadState struct {
 	showsLimit bool // the log's state shows an eviction
 
 	mirror, permitted   bool
+	transient, creates  bool // its writer writes the row again; the node may create the bucket
 	sawEviction         bool // the store's cursor records one
 	damaged, originLost bool
 	replaced, lost      bool // the store was set aside; with the only copy
@@ -35,10 +36,13 @@ const (
 // dispensable reports whether a new store would get the row, or a sound one would drop it too.
 func (s reloadState) dispensable() bool {
 	if s.down || s.gone {
-		return false
+		return !s.down && s.transient && s.creates
 	}
 	if s.identity.Changed() {
-		return s.permitted
+		return s.permitted || s.transient
+	}
+	if s.transient && !s.sawEviction && !s.showsLimit {
+		return true
 	}
 	return s.inLog || (s.sawEviction || s.showsLimit) && (s.mirror || s.inArtifact)
 }
@@ -46,10 +50,10 @@ func (s reloadState) dispensable() bool {
 func (s reloadState) seen() reload.Seen {
 	seen := reload.Seen{
 		Answered: !s.down, Exists: !s.gone, OriginKnown: !s.originLost, Permitted: s.permitted, Mirror: s.mirror,
-		Evicted: s.showsLimit || s.sawEviction, Artifact: s.inArtifact, Emptied: s.empty,
+		Evicted: s.showsLimit || s.sawEviction, Artifact: s.inArtifact, Emptied: s.empty, Creates: s.creates,
 	}
 	if !s.originLost {
-		seen.Identity = s.identity
+		seen.Identity, seen.Transient = s.identity, s.transient
 	}
 	return seen
 }
@@ -92,7 +96,12 @@ func (s reloadState) next(a reloadAction, forge func(reloadState, *reload.Seen))
 func reloadModel(forge func(reloadState, *reload.Seen)) modelcheck.Model[reloadState, reloadAction] {
 	return modelcheck.Model[reloadState, reloadAction]{
 		Name: "reload",
-		Init: []reloadState{{inLog: true, identity: protocol.LogSame}, {inLog: true, identity: protocol.LogSame, mirror: true}},
+		Init: []reloadState{
+			{inLog: true, identity: protocol.LogSame, creates: true},
+			{inLog: true, identity: protocol.LogSame, mirror: true},
+			{inLog: true, identity: protocol.LogSame, transient: true},
+			{inLog: true, identity: protocol.LogSame, transient: true, creates: true},
+		},
 		Actions: func(_ reloadState, out []reloadAction) []reloadAction {
 			return append(out, "outage", "delete", "re-create", "rewind", "purge", "evict", "remove the limit", "export", "permit", "damage", "damage all", "start")
 		},
@@ -124,5 +133,7 @@ func reloadMutations() (all []modelcheck.Mutation) {
 	add("no peer is asked", reloadHeals, func(_ reloadState, s *reload.Seen) { s.Artifact = false })
 	add("a mirror needs evicted rows", reloadHeals, func(_ reloadState, s *reload.Seen) { s.Mirror = false })
 	add("the permit is not read", reloadHeals, func(_ reloadState, s *reload.Seen) { s.Permitted = false })
+	add("every row counts as transient", reloadKeeps, func(_ reloadState, s *reload.Seen) { s.Transient = true })
+	add("transient rows need a permit", reloadHeals, func(_ reloadState, s *reload.Seen) { s.Transient = false })
 	return all
 }

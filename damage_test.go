@@ -1,0 +1,169 @@
+package fold_test
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/fold/restart"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
+	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/store"
+	"github.com/typedfold/fold/runtime/store/pebblestore"
+)
+
+func withoutNATS(c *fold.Config) { c.Domain, c.NATS.Timeout = "absent", time.Second }
+
+func wantDamaged(t *testing.T, db *testDB) {
+	t.Helper()
+	if s := db.Status(); s.Store.Damage == "" || s.Ready() == nil {
+		t.Fatalf("damage %q, Ready returns %v", s.Store.Damage, s.Ready())
+	}
+}
+
+func TestADamagedStoreServesUntilItCanBeLoaded(t *testing.T) {
+	s := newStored(t)
+	dir := s.oneTable()
+	harm(t, dir, "*.sst", flipAt(0.5))
+	must(t, os.WriteFile(filepath.Join(dir, "damage-found"), nil, 0o600))
+	db := s.node(dir, withoutNATS)
+	wantDamaged(t, db)
+	readable := 0
+	for i := range storedRows {
+		if has, _ := db.Tables.Site.Has(t.Context(), naturalv1fold.SiteKey{Tenant: site(i).GetTenant(), Host: site(i).GetHost()}); has {
+			readable++
+		}
+	}
+	if readable < storedRows/2 {
+		t.Errorf("%d rows can be read", readable)
+	}
+	must(t, db.Close())
+	wantAside(t, dir, false)
+	wantWell(t, s.node(dir), storedRows)
+}
+
+// spoilRecords replaces each record of a closed store with one that has a valid checksum, and does not parse.
+func spoilRecords(t *testing.T, dir string) {
+	s, err := pebblestore.Open(dir, pebblestore.Options{})
+	must(t, err)
+	var b store.Batch
+	must(t, store.EachValue(t.Context(), s, []byte{byte(store.SpaceData)}, func(key, _ []byte) error {
+		b.Ops = append(b.Ops, store.Op{Key: append([]byte(nil), key...), Value: []byte{0xff}})
+		return nil
+	}))
+	must(t, errors.Join(s.Apply(t.Context(), &b, s.Cursor()), s.Close()))
+}
+
+func TestDamageAtACommit(t *testing.T) {
+	s := newStored(t)
+	dir := s.oneTable()
+	harm(t, dir, "*.sst", flipAt(0.5))
+	db, err := fold.Open(bounded(t), s.connect(), dir, naturalv1fold.Test, logToTest(t), noBallast, noRowFile, noAudit,
+		func(c *fold.Config) { c.ShutdownTimeout = 6 * time.Second })
+	must(t, err)
+	s.put(0, storedRows) // the journal reads the old values
+	s.until("a commit fails", func() bool { return db.Status().FlushError != "" })
+	wantDamaged(t, db)
+	if db.Close() == nil {
+		t.Error("Close returns nil with updates that are not committed")
+	}
+	wantWell(t, s.node(dir), storedRows)
+	wantAside(t, dir, true)
+}
+
+// tunnelStore returns a closed store with two rows, whose bucket is gone. Its origin is from before the second row, as after a crash.
+func tunnelStore(t *testing.T, s *natstest.Server, lasting bool) (string, jetstream.JetStream) {
+	ctx, nc, dir := bounded(t), connect(t, s), t.TempDir()
+	owner, err := fold.Open(ctx, nc, t.TempDir(), ownedv1fold.Tunnels, create, noBallast, logToTest(t))
+	must(t, err)
+	session, err := owner.OpenSession(ctx, time.Minute, func(context.Context, *runtime.Session) error { return nil })
+	must(t, err)
+	_, err = owner.With(session).Tunnel.Put(ctx, &ownedv1.Tunnel{Id: "a"})
+	must(t, err)
+	db, err := fold.Open(ctx, nc, dir, ownedv1fold.Tunnels, noBallast, logToTest(t))
+	must(t, err)
+	origin, err := os.ReadFile(filepath.Join(dir, "origin"))
+	must(t, err)
+	tables := owner.With(session)
+	if lasting {
+		tables = owner.Tables
+	}
+	rev, err := tables.Tunnel.Put(ctx, &ownedv1.Tunnel{Id: "b"})
+	must(t, err)
+	must(t, errors.Join(db.WaitApplied(ctx, rev), db.Close(), owner.Close(), os.WriteFile(filepath.Join(dir, "origin"), origin, 0o600)))
+	js, err := jetstream.New(nc)
+	must(t, err)
+	must(t, js.DeleteKeyValue(ctx, "tunnels"))
+	return dir, js
+}
+
+func TestADamagedStoreOfOwnedRowsNeedsNoPermit(t *testing.T) {
+	for name, c := range map[string]struct{ replaced, lasting bool }{
+		"gone":                    {},
+		"replaced":                {replaced: true},
+		"gone, a lasting row":     {lasting: true},
+		"replaced, a lasting row": {replaced: true, lasting: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := natstest.New(t)
+			dir, js := tunnelStore(t, s, c.lasting)
+			harm(t, dir, "MANIFEST-*", os.Remove)
+			if c.replaced {
+				_, err := js.CreateKeyValue(bounded(t), jetstream.KeyValueConfig{Bucket: "tunnels"})
+				must(t, err)
+			}
+			db, err := fold.Open(bounded(t), js.Conn(), dir, ownedv1fold.Tunnels, create, noBallast, logToTest(t))
+			if err == nil {
+				must(t, db.Close())
+			}
+			if c.lasting && !errors.Is(err, fold.ErrOnlyCopy) || !c.lasting && err != nil {
+				t.Fatalf("Open returns %v", err)
+			}
+		})
+	}
+}
+
+func TestOwnedRowsGetANewBucketAfterAnEarlyCrash(t *testing.T) {
+	t.Parallel()
+	dir, js := tunnelStore(t, natstest.New(t), false)
+	restart.Begin(dir) // a run that never ends
+	db, err := fold.Open(bounded(t), js.Conn(), dir, ownedv1fold.Tunnels, create, noBallast, logToTest(t))
+	must(t, err)
+	must(t, errors.Join(db.WaitHydrated(bounded(t)), db.Close()))
+}
+
+func TestARecordThatDoesNotParseIsDamage(t *testing.T) {
+	for name, read := range map[string]func(*testing.T, *testDB) error{
+		"Get": func(t *testing.T, db *testDB) error {
+			_, _, err := db.Tables.Site.Get(t.Context(), shopKey)
+			return err
+		},
+		"List": func(t *testing.T, db *testDB) error { _, err := scanSites(t, db); return err },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, db, dir := runningShop(t)
+			must(t, db.Close())
+			spoilRecords(t, dir)
+			db = open(t, s, dir, withoutNATS)
+			if err := read(t, db); !errors.Is(err, store.ErrCorrupt) {
+				t.Fatalf("the read returns %v", err)
+			}
+			wantDamaged(t, db)
+			must(t, db.Close())
+			db = open(t, s, dir, withoutNATS)
+			wantDamaged(t, db)
+			must(t, db.Close())
+			wantWell(t, open(t, s, dir), 1)
+		})
+	}
+}

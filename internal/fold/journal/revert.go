@@ -78,7 +78,7 @@ func (h *History) Covers(to protocol.Point, last uint64) error {
 			fmt.Sprintf("use the store of a node whose journal is older, or --to %d for the earliest state that this one has", h.From.Revision)}
 	}
 	return &notCovered{fmt.Sprintf("it ends at %s, at revision %d of %d", Stamp(h.Head.UnixNano), h.Head.Revision, last),
-		"use the store of a node that is up to date"}
+		"use the store of a node that is up to date; if a hook fails on a row, first overwrite or delete the key that fold status names"}
 }
 
 func (h *History) skipped(c *Change) error {

@@ -15,8 +15,12 @@ func (m *M) AppendState(out []byte) []byte {
 		bits(w.headKnown, w.relisting, w.caughtUp, w.bulk, w.bulked, w.receiving))
 	out = appendCursor(appendCursor(out, m.committed), m.seen)
 	out = appendAudit(appendAudit(out, m.pendingAudit), m.storedAudit)
-	// Transient failures have no limit, and change only the pauses once a flush grows.
-	for _, n := range []int{m.failures - m.transient, min(m.transient, m.cfg.GrowAfter+1), m.queue.draining} {
+	transient := m.transient
+	if m.cfg.GrowAfter > 0 { // more of them change only the pauses, and the count in an error
+		transient = min(transient, m.cfg.GrowAfter)
+		out = append(out, bits(m.stage == stageHooks && m.alone))
+	}
+	for _, n := range []int{m.failures - m.transient, transient, m.queue.draining} {
 		out = binary.AppendUvarint(out, uint64(n))
 	}
 	if w.headKnown && !w.caughtUp {
@@ -69,7 +73,7 @@ func appendBatch(out []byte, b *Batch) []byte {
 }
 
 func appendFlush(out []byte, f *Flush) []byte {
-	out = appendAudit(appendCursor(append(out, bits(f.Bulk, f.MayExtend, f.Alone)), f.Cursor), f.PendingAudit)
+	out = appendAudit(appendCursor(append(out, bits(f.Bulk, f.MayExtend)), f.Cursor), f.PendingAudit)
 	for _, n := range []int{f.Updates, f.Bytes, len(f.Batches)} {
 		out = binary.AppendUvarint(out, uint64(n))
 	}

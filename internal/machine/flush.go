@@ -61,6 +61,7 @@ func (m *M) startFlush(out []Effect) []Effect {
 		}
 		n++
 		f.add(b)
+		m.alone = b.Alone
 	}
 	m.queue.batches = slices.Delete(m.queue.batches, 0, n)
 	m.queue.updates -= f.Updates
@@ -76,7 +77,7 @@ func (m *M) startFlush(out []Effect) []Effect {
 
 // add appends a batch to the flush.
 func (f *Flush) add(b Batch) {
-	f.Batches, f.Alone = append(f.Batches, b.ID), b.Alone
+	f.Batches = append(f.Batches, b.ID)
 	f.Updates += b.Updates
 	f.Bytes += b.Bytes
 	rev := protocol.NextCursor(protocol.CursorStep{Current: f.Cursor.Revision(), High: b.High.Seq(), Frontier: b.Frontier})

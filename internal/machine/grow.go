@@ -7,7 +7,7 @@ import "slices"
 
 // grows reports whether the flush in progress takes in newer batches before its next attempt.
 func (m *M) grows() bool {
-	return m.cfg.GrowAfter > 0 && m.stage == stageHooks && m.failures >= m.cfg.GrowAfter && !m.flush.Alone
+	return m.cfg.GrowAfter > 0 && m.stage == stageHooks && m.failures >= m.cfg.GrowAfter && !m.alone
 }
 
 // hasRoomToGrow reports whether the flush in progress grows, and would take in more than what is queued.

@@ -37,8 +37,6 @@ type Flush struct {
 	Bulk bool
 	// MayExtend allows HooksDone.Extend. It is true only if more updates are certain to follow.
 	MayExtend bool
-	// Alone is true for the flush of such a Batch.
-	Alone bool
 }
 
 // Input is something that happened.

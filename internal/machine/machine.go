@@ -81,6 +81,7 @@ type M struct {
 	failures   int
 	transient  int // how many of the failures do not count towards MaxFailures
 	retryArmed bool
+	alone      bool // its batch has Batch.Alone
 
 	watch  watchState
 	queue  queue

@@ -60,8 +60,12 @@ func TestTombstonesAreCompacted(t *testing.T) {
 			s := openWithin(t, new(Memory))
 			scan := func() int {
 				return stepsOf(t, s, store.WithPrefix([]byte(prefix)), func(it *Iterator) {
-					if !it.Next() || !it.Next() || it.Next() {
-						t.Errorf("%s: not two keys", prefix)
+					keys := 0
+					for it.Next() {
+						keys++
+					}
+					if keys != 2 {
+						t.Errorf("%s: %d keys, want 2", prefix, keys)
 					}
 				})
 			}

@@ -73,7 +73,8 @@ func (s *store) upload(ctx context.Context, key string, r io.Reader) (_ entry, e
 			break
 		}
 		header := nats.Header{offsetHeader: {strconv.FormatUint(meta.Size, 10)}}
-		if _, err := s.publish(ctx, &nats.Msg{Subject: s.chunkSubject(b), Header: header, Data: chunk.Bytes()}); err != nil {
+		// Wait for the answer even if ctx ends. The purge in discard could overtake the chunk, and nothing would remove it then.
+		if _, err := s.publish(context.WithoutCancel(ctx), &nats.Msg{Subject: s.chunkSubject(b), Header: header, Data: chunk.Bytes()}); err != nil {
 			return entry{}, err
 		}
 		meta.Size += uint64(n)

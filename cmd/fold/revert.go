@@ -47,7 +47,7 @@ type revertResult struct {
 	Same     int      `json:"same"`
 	First    uint64   `json:"first,omitempty,string"`
 	Last     uint64   `json:"last,omitempty,string"`
-	// Incomplete is why some selected rows are not restored.
+	// Incomplete gives the reason why some selected rows are not restored.
 	Incomplete string `json:"incomplete,omitempty"`
 
 	undoable bool // no revision names the state after a purge

@@ -2,7 +2,7 @@
 // when the bucket has replaced the value. The package does no I/O, and the models call it too.
 package badrow
 
-// Event is one change of a row that a hook is to get.
+// Event describes one change of a row in a flush.
 type Event struct {
 	Key string
 	// Revision and UnixNano are those of its message, or 0 for the delete of a repair.
@@ -30,7 +30,7 @@ func (m Message) follows(e Event) bool {
 	return m.Revision > e.Revision || e.UnixNano != 0 && m.UnixNano > e.UnixNano
 }
 
-// Seen is what a fold knows about the key of an event when it has asked the log.
+// Seen holds the log's answer about the key of an event, and the state of the flush.
 type Seen struct {
 	// Last is zero if the log has no message of the key. Absences counts the attempts at which Last preceded the event.
 	Last     Message

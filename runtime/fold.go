@@ -7,6 +7,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/fold/sidestate"
 	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -30,6 +31,7 @@ type Fold struct {
 	rebuilding    atomic.Pointer[follower.Follower] // that rebuild's follower
 
 	fleet atomic.Pointer[FleetStatus]
+	side  sidestate.State
 
 	closing  sync.Once
 	closeErr error

@@ -119,6 +119,10 @@ type Status struct {
 	Store StoreStatus `json:"store"`
 	// Fleet is set if the fold has joined a fleet. It must not be modified.
 	Fleet *FleetStatus `json:"fleet,omitempty"`
+	// Side lists what fails in the side buckets, apart from the effects of an outage that WatchError describes.
+	Side []SideFailure `json:"side,omitempty"`
+	// Export is set if the node was opened with the option Artifacts.
+	Export *ExportStatus `json:"export,omitempty"`
 }
 
 // StoreStatus describes a fold's store. The sizes are 0 while a commit is stuck.
@@ -197,6 +201,7 @@ func (f *Fold) Status() Status {
 		s.Error, s.Hint, s.Resumable = withoutValue(v.Err), Hint(v.Err), v.Resumable
 	}
 	f.sink.addStats(&s)
+	f.addSide(&s)
 	return s
 }
 

@@ -49,9 +49,7 @@ func Of(f *fold.Status, now time.Time) []Problem {
 	if s := f.Store; DiskLow(s) {
 		p.add("FoldDiskLow", "make room on the file system of "+s.Path, "%s free of %s", statuspage.Bytes(s.FreeBytes), statuspage.Bytes(s.TotalBytes))
 	}
-	if m := f.Fleet; m != nil && m.Error != "" && f.WatchUp {
-		p.add("FoldNotInFleet", cmp.Or(m.Hint, "the node keeps trying"), "the node has not joined its fleet: %s", m.Error)
-	}
+	p.ofSide(f)
 	switch {
 	case f.Unconfirmed > 0:
 		p.add("FoldUnconfirmed", "publish an artifact from a node without this problem; to see the rows: fold rows --unconfirmed "+shellWord(f.Store.Path),

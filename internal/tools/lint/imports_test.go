@@ -45,7 +45,8 @@ var lower = map[string][]string{
 	"internal/nats/jsapi":        {},
 	"internal/fold/eviction":     {"runtime/kv", "runtime/protocol"},
 	"internal/fold/firstfence":   {"runtime/kv", "runtime/protocol"},
-	"internal/natsperm":          {},
+	"internal/natsperm":          sideBuckets,
+	"internal/nats/side":         sideBuckets,
 	"internal/machine":           {"runtime/kv", "runtime/protocol"},
 	"internal/fold/expiry":       {"runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/nats/pace":         {},
@@ -110,6 +111,9 @@ var lower = map[string][]string{
 // anywhere are the packages that every package but a pure one may depend on.
 var anywhere = []string{"internal/sys/backoff", "internal/sys/disk"}
 
+// sideBuckets is package side and what it depends on. It comes with natsperm, which takes the buckets' names from it.
+var sideBuckets = []string{"internal/nats/side", "internal/nats/jsapi", "internal/nats/pace", "runtime/kv", "runtime/protocol"}
+
 // streamLog is jslog and what it depends on.
 var streamLog = []string{"internal/sys/elect", "internal/nats/pace", "internal/nova/jslog", "internal/nova/frame", "internal/nova", "internal/nats/jsapi", "internal/natsperm", "internal/nats/pullbudget", "runtime/protocol"}
 
@@ -156,6 +160,9 @@ func TestImportsGoOneWay(t *testing.T) {
 
 // upward returns the forbidden dependencies of p within the module.
 func upward(p *pkg, allowed []string) (problems []string) {
+	if slices.Contains(allowed, "internal/natsperm") {
+		allowed = slices.Concat(allowed, sideBuckets)
+	}
 	for _, dep := range p.Deps {
 		if d, own := inModule(dep); own && !slices.Contains(allowed, d) && !slices.Contains(anywhere, d) {
 			problems = append(problems, fmt.Sprintf("%s depends on %s; it may depend on %v", p.ImportPath, d, allowed))

@@ -1,0 +1,149 @@
+package side
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/sys/backoff"
+)
+
+const (
+	// requestTimeout bounds one request. A cluster does not answer for a stream that is electing its leader.
+	requestTimeout = 5 * time.Second
+	// settleTimeout bounds the wait until the servers of a cluster show a change, and settlePause is the first pause in it.
+	settleTimeout, settlePause = 10 * time.Second, 20 * time.Millisecond
+)
+
+// request sends body as JSON to a subject of the JetStream API, and decodes the reply into out. Both may be nil. A refusal
+// is a *jetstream.APIError.
+func (s *Set) request(ctx context.Context, subject string, body, out any) (err error) {
+	m := &nats.Msg{Subject: s.prefix + subject}
+	if body != nil {
+		if m.Data, err = json.Marshal(body); err != nil {
+			return err
+		}
+	}
+	return s.exchange(ctx, m, out)
+}
+
+var errUnparsable = errors.New("the answer can't be parsed")
+
+func (s *Set) exchange(ctx context.Context, m *nats.Msg, out any) error {
+	if !s.nc.IsConnected() { // a buffered request could reach a server that has lost the data bucket since
+		return nats.ErrDisconnected
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	reply, err := s.send(ctx, s.nc, m)
+	if err != nil {
+		return err
+	}
+	var refusal struct{ Error *jetstream.APIError }
+	if err := json.Unmarshal(reply.Data, &refusal); err != nil {
+		return fmt.Errorf("%w: %w", errUnparsable, err)
+	}
+	switch {
+	case refusal.Error != nil:
+		return refusal.Error
+	case out == nil:
+		return nil
+	}
+	return json.Unmarshal(reply.Data, out)
+}
+
+func hasCode(err error, code jetstream.ErrorCode) bool {
+	api, ok := errors.AsType[*jetstream.APIError](err)
+	return ok && api.ErrorCode == code
+}
+
+// info returns nil and no error if the stream does not exist.
+func (s *Set) info(ctx context.Context, stream string, body any) (*jetstream.StreamInfo, error) {
+	var info jetstream.StreamInfo
+	switch err := s.request(ctx, "STREAM.INFO."+stream, body, &info); {
+	case hasCode(err, jetstream.JSErrCodeStreamNotFound):
+		return nil, nil
+	case err != nil:
+		return nil, fmt.Errorf("read the settings of stream %s: %w", stream, err)
+	}
+	return &info, nil
+}
+
+// dataInfo returns the data bucket's information, or ErrNoData.
+func (s *Set) dataInfo(ctx context.Context) (*jetstream.StreamInfo, error) {
+	info, err := s.info(ctx, "KV_"+s.data, nil)
+	if info == nil && err == nil {
+		return nil, s.noData()
+	}
+	return info, err
+}
+
+// message is a stored message.
+type message struct {
+	Subject string `json:"subject"`
+	Seq     uint64 `json:"seq"`
+	Header  []byte `json:"hdrs"`
+	Data    []byte `json:"data"`
+}
+
+// message returns the zero value if the stream has no such message.
+func (s *Set) message(ctx context.Context, stream string, which map[string]any) (message, error) {
+	var reply struct{ Message message }
+	err := s.request(ctx, "STREAM.MSG.GET."+stream, which, &reply)
+	if err != nil && !hasCode(err, jetstream.JSErrCodeMessageNotFound) {
+		return message{}, fmt.Errorf("read stream %s: %w", stream, err)
+	}
+	return reply.Message, nil
+}
+
+// update changes some settings of a stream, by their names in JSON. It sends the others back as they came, to preserve
+// those that this client does not know.
+func (s *Set) update(ctx context.Context, stream string, changes map[string]any) error {
+	var reply struct {
+		Config map[string]json.RawMessage `json:"config"`
+	}
+	if err := s.request(ctx, "STREAM.INFO."+stream, nil, &reply); err != nil {
+		return err
+	}
+	config := map[string]any{}
+	for name, value := range reply.Config {
+		config[name] = value
+	}
+	for name, value := range changes {
+		config[name] = value
+	}
+	return s.request(ctx, "STREAM.UPDATE."+stream, config, nil)
+}
+
+// await reads a stream's information until done accepts it, for at most the given time. It reports whether done did.
+func (s *Set) await(ctx context.Context, stream string, within time.Duration, done func(*jetstream.StreamInfo) bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
+	for tries := 0; ; tries++ {
+		if info, _ := s.info(ctx, stream, nil); info != nil && done(info) {
+			return true
+		}
+		if backoff.Sleep(ctx, backoff.Double(settlePause, tries, time.Second)) != nil {
+			return false
+		}
+	}
+}
+
+// replicated reports whether a stream is on as many servers as it should be, and all of those that are up have its messages.
+func replicated(info *jetstream.StreamInfo) bool {
+	c := info.Cluster
+	if c == nil {
+		return true
+	}
+	for _, r := range c.Replicas {
+		if !r.Current && !r.Offline {
+			return false
+		}
+	}
+	return c.Leader != "" && len(c.Replicas)+1 == max(info.Config.Replicas, 1)
+}

@@ -1,0 +1,128 @@
+package side
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/nats/jsapi"
+)
+
+// Send sends a request and returns its reply. It is natsperm.Request, whose package imports this one.
+type Send func(context.Context, *nats.Conn, *nats.Msg) (*nats.Msg, error)
+
+// Set is the side buckets of one data bucket. It keeps no state, and is safe for concurrent use.
+type Set struct {
+	nc     *nats.Conn
+	send   Send
+	prefix string // of the JetStream API
+	data   string
+	store  string // replaces the name of Manifests and Files, unless it is ""
+}
+
+// Of returns the side buckets of a data bucket, without contacting the server.
+func Of(js jetstream.JetStream, data string, send Send) *Set {
+	return &Set{nc: js.Conn(), send: send, prefix: jsapi.Prefix(js), data: data}
+}
+
+// WithStore returns a set whose Manifests and Files have another name.
+func (s *Set) WithStore(name string) *Set {
+	other := *s
+	other.store = name
+	return &other
+}
+
+func (s *Set) bucket(k Kind) string {
+	if s.store != "" && (k == Manifests || k == Files) {
+		return s.store
+	}
+	return k.Bucket(s.data)
+}
+
+func (s *Set) stream(k Kind) string { return k.streamOf(s.bucket(k)) }
+
+// Found is a side bucket that exists.
+type Found struct {
+	Info *jetstream.StreamInfo
+	// Proven is false for a bucket that was made by hand, if it is empty or its values may not be read. Keys may be added
+	// to it, but its settings and its other keys must stay as they are.
+	Proven bool
+}
+
+// Find returns a side bucket, or an error that matches ErrMissing or ErrForeign. The data bucket need not exist.
+func (s *Set) Find(ctx context.Context, k Kind) (Found, error) {
+	info, err := s.info(ctx, s.stream(k), nil)
+	if err != nil {
+		return Found{}, err
+	}
+	if info == nil {
+		return Found{}, s.missing(k)
+	}
+	proven, err := s.recognize(ctx, k, info)
+	if err != nil {
+		return Found{}, err
+	}
+	return Found{Info: info, Proven: proven}, nil
+}
+
+// Ensure is like Find, but creates a side bucket that is missing. It returns ErrNoData if the data bucket is missing too,
+// since any stream blocks the restore of an account. If the user may not create it, the error matches both ErrMissing and
+// nats.ErrPermissionViolation.
+func (s *Set) Ensure(ctx context.Context, k Kind) (Found, error) {
+	if found, err := s.Find(ctx, k); !errors.Is(err, ErrMissing) {
+		return found, err
+	}
+	data, err := s.dataInfo(ctx)
+	if err != nil {
+		return Found{}, err
+	}
+	c := s.config(k, &data.Config)
+	if k == Files {
+		if c.MaxBytes, err = s.filesLimit(ctx, data); err != nil {
+			return Found{}, err
+		}
+	}
+	return s.create(ctx, k, &c)
+}
+
+// createWait bounds the wait until each server of a cluster knows a new stream.
+const createWait = 2 * time.Second
+
+// create relies on a lookup afterwards rather than on the answer: another node may have been first, and some providers
+// answer late or in another format.
+func (s *Set) create(ctx context.Context, k Kind, c *jetstream.StreamConfig) (Found, error) {
+	refused := s.request(ctx, "STREAM.CREATE."+c.Name, c, nil)
+	if refused == nil || errors.Is(refused, errUnparsable) || hasCode(refused, jetstream.JSErrCodeStreamNameInUse) {
+		s.await(ctx, c.Name, createWait, replicated)
+	}
+	found, err := s.Find(ctx, k)
+	if refused != nil && errors.Is(err, ErrMissing) {
+		return Found{}, s.notCreated(k, c, refused)
+	}
+	return found, err
+}
+
+// Remove deletes a side bucket. It returns ErrMissing if there is none, and ErrForeign unless the bucket is proven to be one.
+// Remove Files before Manifests, by which an empty object store is recognised.
+func (s *Set) Remove(ctx context.Context, k Kind) error {
+	found, err := s.Find(ctx, k)
+	if err != nil {
+		return err
+	}
+	if !found.Proven {
+		return s.foreign(k, "it was made by hand, and no value of fold could be read from it")
+	}
+	return s.delete(ctx, s.stream(k))
+}
+
+func (s *Set) delete(ctx context.Context, stream string) error {
+	err := s.request(ctx, "STREAM.DELETE."+stream, nil, nil)
+	if err != nil && !hasCode(err, jetstream.JSErrCodeStreamNotFound) {
+		return fmt.Errorf("delete stream %s: %w", stream, err)
+	}
+	return nil
+}

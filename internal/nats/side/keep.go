@@ -15,7 +15,7 @@ import (
 const (
 	// A node checks its side buckets every checkEvery. In a large fleet it checks less often, so that all nodes together
 	// make one check for each checkShare. While it reports a finding, failingShare applies, so that the report ends soon.
-	checkEvery, checkShare, failingShare = 10 * time.Second, time.Second, 200 * time.Millisecond
+	checkEvery, checkShare, failingShare = 10 * time.Second, time.Second, 50 * time.Millisecond
 	// deniedPause is the time for which a node does not repeat a request that was denied. The server logs each denial.
 	deniedPause = 10 * time.Minute
 )

@@ -1,0 +1,313 @@
+package side_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+)
+
+// account is a connection to an account, and the side buckets of its bucket edge.
+type account struct {
+	*side.Set
+	t  *testing.T
+	js jetstream.JetStream
+}
+
+func connect(t *testing.T, url string) account {
+	t.Helper()
+	a := account{t: t}
+	nc, err := natstest.Connect(url)
+	a.ok(err)
+	t.Cleanup(nc.Close)
+	a.js, err = jetstream.New(nc, jetstream.WithDefaultTimeout(time.Minute))
+	a.ok(err)
+	a.Set = side.Of(a.js, "edge", natsperm.Request)
+	return a
+}
+
+// limited starts a server whose only account has the limits.
+func limited(t *testing.T, v natstest.Version, limits string) account {
+	config := fmt.Sprintf("accounts { A { jetstream { %s }, users: [{user: a, password: a}] } }\nno_auth_user: a", limits)
+	return connect(t, natstest.NewProcess(t, v, config).URL())
+}
+
+func (a account) ok(err error) {
+	a.t.Helper()
+	if err != nil {
+		a.t.Fatal(err)
+	}
+}
+
+func (a account) add(c jetstream.KeyValueConfig) {
+	a.t.Helper()
+	_, err := a.js.CreateOrUpdateKeyValue(a.t.Context(), c)
+	a.ok(err)
+}
+
+func (a account) put(bucket, key, value string) {
+	a.t.Helper()
+	_, err := a.js.Publish(a.t.Context(), "$KV."+bucket+"."+key, []byte(value))
+	a.ok(err)
+}
+
+func (a account) ensure(k side.Kind) *jetstream.StreamInfo {
+	a.t.Helper()
+	found, err := a.Ensure(a.t.Context(), k)
+	a.ok(err)
+	return found.Info
+}
+
+func (a account) info(k side.Kind) *jetstream.StreamInfo {
+	a.t.Helper()
+	s, err := a.js.Stream(a.t.Context(), k.Stream("edge"))
+	a.ok(err)
+	return s.CachedInfo()
+}
+
+func wantHint(t *testing.T, err, sentinel error, command string) {
+	t.Helper()
+	if e, ok := errors.AsType[*side.Error](err); !ok || !errors.Is(err, sentinel) || !strings.HasSuffix(e.Hint(), command) {
+		t.Fatalf("got %#v, want %q with the hint %q", err, sentinel, command)
+	}
+}
+
+func TestServersAllFitASmallAccount(t *testing.T) {
+	t.Parallel()
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		for storage, room := range map[jetstream.StorageType]string{
+			jetstream.FileStorage:   "max_file: 50MB, max_mem: 0",
+			jetstream.MemoryStorage: "max_file: 0, max_mem: 50MB",
+		} {
+			a := limited(t, v, room+", max_streams: 7, max_bytes_required: true")
+			a.add(jetstream.KeyValueConfig{Bucket: "edge", MaxBytes: 20 << 20, Storage: storage})
+			for _, k := range side.Kinds() {
+				var nodes sync.WaitGroup
+				for range 4 {
+					nodes.Go(func() {
+						if found, err := a.Ensure(t.Context(), k); !found.Proven {
+							t.Errorf("%s: %v", k.Stream("edge"), err)
+						}
+					})
+				}
+				nodes.Wait()
+				if all, err := a.Check(t.Context(), k); len(all) > 0 || err != nil {
+					t.Errorf("a new %s has the findings %v, %v", k.Stream("edge"), all, err)
+				}
+			}
+		}
+	})
+}
+
+func TestServersAFullAccountIsNamed(t *testing.T) {
+	t.Parallel()
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		for limit, value := range map[string]string{"max_streams": "1", "max_file": "1MB"} {
+			a := limited(t, v, limit+": "+value)
+			a.add(jetstream.KeyValueConfig{Bucket: "edge", MaxBytes: 1 << 20})
+			_, err := a.Ensure(t.Context(), side.Roster)
+			wantHint(t, err, side.ErrNoRoom, "fold bucket check edge")
+			if !strings.Contains(err.Error(), limit) {
+				t.Errorf("%q does not name %s", err, limit)
+			}
+		}
+	})
+}
+
+func TestNoneIsCreatedWithoutTheDataBucket(t *testing.T) {
+	a := connect(t, natstest.New(t).URL())
+	for _, k := range side.Kinds() {
+		_, err := a.Ensure(t.Context(), k)
+		wantHint(t, err, side.ErrNoData, "fold bucket create edge")
+	}
+	for name := range a.js.StreamNames(t.Context()).Name() {
+		t.Errorf("stream %s was created", name)
+	}
+}
+
+const (
+	nodeEntry = `{"name":"a","instance":"ABC","version":""}`
+	leaseJSON = `{"holder_id":"a","acquired_at_unix":1,"expires_at_unix":2}`
+)
+
+func TestBucketsWithoutTheDescriptionAreJudgedByTheirContents(t *testing.T) {
+	const ours, usable, foreign = "ours", "usable", "foreign"
+	type config = jetstream.KeyValueConfig
+	a := connect(t, natstest.New(t).URL())
+	a.add(config{Bucket: "edge"})
+	for name, c := range map[string]struct {
+		kind   side.Kind
+		config config
+		pairs  []string
+		want   string
+	}{
+		"a roster":                  {side.Roster, config{Description: "Terraform"}, []string{"a", nodeEntry}, ours},
+		"an inventory":              {side.Roster, config{}, []string{"a", `{"name":"a"}`}, foreign},
+		"an inventory with a node":  {side.Roster, config{}, []string{"a", nodeEntry, "b", "rack 1"}, foreign},
+		"a set of names":            {side.Roster, config{}, []string{"a", ""}, foreign},
+		"an empty inventory":        {side.Roster, config{}, nil, foreign},
+		"heartbeats":                {side.Heartbeats, config{}, []string{"session.x", "live", "leader", "leader-5-ABCDEFGHIJKLMNOPQRST ended"}, ours},
+		"empty heartbeats":          {side.Heartbeats, config{}, nil, usable},
+		"empty, with a history":     {side.Heartbeats, config{History: 5}, nil, foreign},
+		"empty, with a description": {side.Heartbeats, config{Description: "Teams"}, nil, foreign},
+		"owners of hosts":           {side.Heartbeats, config{}, []string{"shop", "live"}, foreign},
+		"the leader of a team":      {side.Heartbeats, config{}, []string{"leader", "platform"}, foreign},
+		"a permit":                  {side.Permit, config{}, []string{"adopt-log", `{"format":1,"to_log":"1"}`}, ours},
+		"other permits":             {side.Permit, config{}, []string{"parking", "yes"}, foreign},
+		"turns":                     {side.Turns, config{}, []string{"download.1", leaseJSON}, ours},
+		"released turns":            {side.Turns, config{MaxBytes: 64 << 10}, nil, ours},
+		"manifests":                 {side.Manifests, config{}, []string{"export.edge", leaseJSON, "object.YQ==", `{"size":1,"data":"YQ=="}`}, ours},
+		"builds":                    {side.Manifests, config{}, []string{"v1", `{"size":1}`}, foreign},
+	} {
+		c.config.Bucket = c.kind.Bucket("edge")
+		a.add(c.config)
+		for pair := range slices.Chunk(c.pairs, 2) {
+			a.put(c.config.Bucket, pair[0], pair[1])
+		}
+		before, got := a.info(c.kind), usable
+		switch found, err := a.Ensure(t.Context(), c.kind); {
+		case errors.Is(err, side.ErrForeign):
+			got = foreign
+		case err != nil:
+			t.Fatal(err)
+		case found.Proven:
+			got = ours
+		}
+		if got != c.want {
+			t.Fatalf("%s: the bucket is %s, want %s", name, got, c.want)
+		}
+		err := errors.Join(a.Fix(t.Context(), c.kind), a.Remove(t.Context(), c.kind))
+		if c.want == ours {
+			a.ok(err)
+			continue
+		}
+		if after := a.info(c.kind); !errors.Is(err, side.ErrForeign) || !reflect.DeepEqual(after.Config, before.Config) || after.State.Msgs != before.State.Msgs {
+			t.Errorf("%s: Fix and Remove returned %v, and left %+v", name, err, after)
+		}
+		a.ok(a.js.DeleteKeyValue(t.Context(), c.config.Bucket))
+	}
+}
+
+func TestAUsersObjectStoreIsRecognised(t *testing.T) {
+	a := connect(t, natstest.New(t).URL())
+	store, err := a.js.CreateObjectStore(t.Context(), jetstream.ObjectStoreConfig{Bucket: "edge-artifacts"})
+	a.ok(err)
+	_, err = store.PutString(t.Context(), "edge.tar@ABCDEFGHIJKLMNOPQRSTUVWXYZ", "rows")
+	a.ok(err)
+	if found, err := a.Find(t.Context(), side.Files); !found.Proven {
+		t.Errorf("a store with an artifact is not recognised: %v", err)
+	}
+	_, err = store.PutString(t.Context(), "router-v1.tar", "program")
+	a.ok(err)
+	if err := a.Remove(t.Context(), side.Files); !errors.Is(err, side.ErrForeign) {
+		t.Errorf("Remove of a store with a user's object: %v", err)
+	}
+}
+
+func TestANearlyFullBucketGrows(t *testing.T) {
+	a := connect(t, natstest.New(t).URL())
+	a.add(jetstream.KeyValueConfig{Bucket: "edge"})
+	a.ensure(side.Roster)
+	const nodes = 300
+	for i := range nodes {
+		a.put("edge-fleet", fmt.Sprint(i), strings.Repeat("x", 8000))
+		a.ok(a.Maintain(t.Context(), side.Roster))
+	}
+	if info := a.info(side.Roster); info.Config.MaxBytes != 4<<20 || info.State.Msgs != nodes {
+		t.Errorf("%d entries in a limit of %d, want %d in 4 MiB", info.State.Msgs, info.Config.MaxBytes, nodes)
+	}
+}
+
+func TestOnlyFixChangesTheStorage(t *testing.T) {
+	a := connect(t, natstest.New(t).URL())
+	a.add(jetstream.KeyValueConfig{Bucket: "edge", Storage: jetstream.MemoryStorage})
+	a.ensure(side.Roster)
+	a.put("edge-fleet", "a", nodeEntry)
+	a.put("edge-fleet", "b.c", nodeEntry)
+	a.ok(a.js.DeleteKeyValue(t.Context(), "edge"))
+	a.add(jetstream.KeyValueConfig{Bucket: "edge"})
+
+	wantHint(t, a.Maintain(t.Context(), side.Roster), side.ErrSettings, "fold bucket check edge --fix")
+	a.ok(a.Fix(t.Context(), side.Roster))
+	if info := a.info(side.Roster); info.Config.Storage != jetstream.FileStorage || info.State.Msgs != 2 {
+		t.Errorf("the roster has %v storage and %d entries, want files and 2", info.Config.Storage, info.State.Msgs)
+	}
+}
+
+// eventually retries for as long as a cluster may need for a change. Each try waits for a server.
+func (a account) eventually(try func(context.Context) error) {
+	a.t.Helper()
+	ctx, cancel := context.WithTimeout(a.t.Context(), 2*time.Minute)
+	defer cancel()
+	err := try(ctx)
+	for tick := time.Tick(100 * time.Millisecond); err != nil && ctx.Err() == nil; <-tick {
+		err = try(ctx)
+	}
+	a.ok(err)
+}
+
+func TestServersReplicasAndPlacementFollow(t *testing.T) {
+	t.Parallel()
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		a := connect(t, natstest.NewProcesses(t, v, 3, "server_tags: [ssd]").URL())
+		a.add(jetstream.KeyValueConfig{Bucket: "edge"})
+		a.ensure(side.Roster)
+		a.put("edge-fleet", "a", nodeEntry)
+		ssd := &jetstream.Placement{Tags: []string{"ssd"}}
+		for _, c := range []jetstream.KeyValueConfig{{Bucket: "edge", Replicas: 3, Placement: ssd}, {Bucket: "edge", Replicas: 1}} {
+			a.ok(a.js.DeleteKeyValue(t.Context(), "edge"))
+			a.add(c)
+			a.eventually(func(ctx context.Context) error {
+				if err := a.Fix(ctx, side.Roster); err != nil {
+					return err
+				}
+				found, err := a.Find(ctx, side.Roster)
+				if got := found.Info; err == nil && (got.Config.Replicas != c.Replicas || !reflect.DeepEqual(got.Config.Placement, c.Placement) || got.State.Msgs != 1) {
+					return fmt.Errorf("the roster is %+v, want one entry and the settings of %+v", got, c)
+				}
+				return err
+			})
+		}
+	})
+}
+
+func TestANodeWithoutTheRightReportsUntilTheOwnerHasMended(t *testing.T) {
+	s := natstest.New(t, natstest.Options{Tune: func(o *server.Options) {
+		noUpdates := &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{"$JS.API.STREAM.UPDATE.>", "$JS.API.STREAM.CREATE.>"}}}
+		o.Users = []*server.User{{Username: "owner", Password: "p"}, {Username: "node", Password: "p", Permissions: noUpdates}}
+	}})
+	owner, node := connect(t, "nats://owner:p@"+s.Addr()), connect(t, "nats://node:p@"+s.Addr())
+	owner.add(jetstream.KeyValueConfig{Bucket: "edge"})
+	_, err := node.Ensure(t.Context(), side.Turns)
+	wantHint(t, err, side.ErrMissing, "fold bucket create edge --with artifacts")
+
+	owner.ensure(side.Turns)
+	owner.put("edge-turns", "download.0", strings.Repeat("x", 60<<10))
+	updates := 0
+	check := side.Of(node.js, "edge", func(ctx context.Context, nc *nats.Conn, m *nats.Msg) (*nats.Msg, error) {
+		updates += strings.Count(m.Subject, "UPDATE")
+		return natsperm.Request(ctx, nc, m)
+	}).Checker(side.Turns)
+	now := time.Now()
+	for _, after := range []time.Duration{0, time.Minute, 2 * time.Minute, time.Hour} {
+		wantHint(t, check(t.Context(), now.Add(after)), side.ErrSettings, "fold bucket check edge --fix")
+	}
+	if updates != 2 {
+		t.Errorf("the node tried %d updates, want one at first and one after an hour", updates)
+	}
+	owner.ok(owner.Fix(t.Context(), side.Turns))
+	owner.ok(check(t.Context(), now.Add(time.Hour)))
+}

@@ -3,6 +3,7 @@ package fold
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/runtime/fleet"
@@ -14,13 +15,20 @@ import (
 // If NATS is down or denies the role "node" of fold permissions, the node runs on and keeps trying. The option has no effect
 // with Config.Buckets.
 func Join(name string, labels map[string]string) Option {
-	return func(c *Config) { c.member = &fleet.Member{Name: name, Labels: labels} }
+	return func(c *Config) { c.joins, c.member.Name, c.member.Labels = true, name, labels }
+}
+
+// ForgetAfter limits how long the fleet waits for this node after its last heartbeat. Use it with [Join] where names don't
+// come back, as with pods. A node that is cut off from NATS for that long is forgotten too, although it may serve old rows.
+// See [fleet.Member].
+func ForgetAfter(d time.Duration) Option {
+	return func(c *Config) { c.member.ForgetAfter = d }
 }
 
 // join joins the fleet if the options ask for it. It closes the node if the name or a label is invalid.
 func (db *DB[T]) join(ctx context.Context) error {
 	c := db.cfg
-	if c.member == nil || db.nc == nil {
+	if !c.joins || db.nc == nil {
 		return nil
 	}
 	if db.Status().Resumed { // the attempt goes on in the background
@@ -30,7 +38,7 @@ func (db *DB[T]) join(ctx context.Context) error {
 	}
 	js, err := jetStream(db.nc, c.Domain)
 	if c.member.Logger = c.Logger; err == nil {
-		err = fleet.Join(ctx, js, c.BucketName, db.Fold, *c.member)
+		err = fleet.Join(ctx, js, c.BucketName, db.Fold, c.member)
 	}
 	if err != nil {
 		return errors.Join(err, db.Close())

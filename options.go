@@ -48,7 +48,8 @@ type Config struct {
 	artifacts     bool
 	artifactStore objects.Store // nil for NATS
 
-	member   *fleet.Member
+	joins    bool
+	member   fleet.Member
 	create   bool
 	overlap  bool
 	tables   []runtime.TableConfig

@@ -23,6 +23,7 @@ func inPlace(ctx context.Context, dir string, c *Config, start func(*overlap.Pla
 		place.Failed()
 		return nil, err
 	}
+	c.member.Overlaps = place.Copied()
 	place.Opened(ctx, n.Fold)
 	return n, nil
 }

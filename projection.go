@@ -29,7 +29,7 @@ func OpenProjection[S, Tx, R any, P interface{ Base() *runtime.Fold }](
 ) (*Projection[P], error) {
 	c, p := new(Config), new(Projection[P])
 	err := configure(c, opts)
-	if err == nil && (c.create || c.also != nil || c.artifacts || c.member != nil) {
+	if err == nil && (c.create || c.also != nil || c.artifacts || c.joins) {
 		err = errors.New("options CreateBucket, Also, Artifacts and Join are for buckets")
 	}
 	start := func(place *overlap.Place) (*Node, error) {

@@ -127,12 +127,17 @@ type listener struct {
 	nc      *nats.Conn
 	next    nats.ErrHandler // the handler that the connection had before
 	replies string
+	local   sync.Map // see Local
 
 	mu        sync.Mutex
 	waits     map[*context.CancelCauseFunc][]string
 	noReplies *Error // the server reports this once for each reconnect, so it is kept
 	reconnect uint64 // the count of reconnects at which noReplies was reported
 }
+
+// Local returns a map that the users of one connection share, and that is freed with it. If the connection's owner sets
+// another error handler, the map starts empty again.
+func Local(nc *nats.Conn) *sync.Map { return &listenerOf(nc).local }
 
 // lookup is passed to a listener's handler to get the listener.
 type lookup struct{ found *listener }

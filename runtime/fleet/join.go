@@ -47,6 +47,13 @@ type Member struct {
 	// Labels select nodes; see [Where]. There may be 16, with names and values of up to 128 bytes. The label "version"
 	// replaces the version of the program's main module.
 	Labels map[string]string
+	// ForgetAfter is how long the node is waited for after its last heartbeat, by the server's clock. The other nodes then
+	// remove it from the roster unless it answers. They allow it at least four heartbeats, and time to come back after an
+	// outage. With 0 it is missing until it is back or [Fleet.Forget] removes it.
+	ForgetAfter time.Duration
+	// Overlaps means that this process replaces a running one of the same name. For up to 10 minutes, a wait then covers
+	// both instead of failing. The option Overlap of the module's root package sets it.
+	Overlaps bool
 	// Logger gets one warning when the node can't join; default slog.Default().
 	Logger *slog.Logger
 }

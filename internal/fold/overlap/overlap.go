@@ -80,6 +80,9 @@ func Take(ctx context.Context, dir string, beside bool, o pebblestore.Options, l
 	return p, nil
 }
 
+// Copied reports whether the store began as a copy of a running process's.
+func (p *Place) Copied() bool { return p.source != "" }
+
 // choose sets Path, and removes the stores that the one there replaces.
 func (p *Place) choose(ctx context.Context, beside bool) (err error) {
 	var free []string

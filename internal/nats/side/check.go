@@ -12,7 +12,7 @@ import (
 
 // Finding is a setting of a side bucket that should change.
 type Finding struct {
-	// Setting is its name in a stream's configuration: "num_replicas", "placement", "max_bytes" or "storage".
+	// Setting is its name in a stream's configuration: "num_replicas", "placement", "max_bytes", "storage" or "subject_transform".
 	Setting string
 	// Text says what is wrong.
 	Text string
@@ -21,6 +21,9 @@ type Finding struct {
 
 	want any
 }
+
+// settings are values by their names in a stream's configuration. A finding wants them if one value does not mend it.
+type settings map[string]any
 
 const storageSetting = "storage"
 
@@ -84,7 +87,13 @@ func (s *Set) Check(ctx context.Context, k Kind) ([]Finding, error) {
 	if err != nil {
 		return nil, err
 	}
-	return findings(k, found.Info, &data.Config), nil
+	var first []Finding
+	if k == Files {
+		if first, err = s.filesFindings(ctx, found.Info, data); err != nil {
+			return nil, err
+		}
+	}
+	return append(first, findings(k, found.Info, &data.Config)...), nil
 }
 
 // Maintain mends the findings that an update of the stream can mend, which any number of nodes may do at once. It returns
@@ -143,7 +152,11 @@ func (s *Set) mend(ctx context.Context, k Kind, all []Finding) (left []unmended)
 
 // apply mends one finding, and gives the cluster time to carry that out.
 func (s *Set) apply(ctx context.Context, k Kind, f Finding) error {
-	err := s.update(ctx, s.stream(k), map[string]any{f.Setting: f.want})
+	changes, several := f.want.(settings)
+	if !several {
+		changes = settings{f.Setting: f.want}
+	}
+	err := s.update(ctx, s.stream(k), changes)
 	if err != nil && !errors.Is(err, context.DeadlineExceeded) { // the answer is lost if the stream's leader changes
 		return err
 	}

@@ -25,7 +25,7 @@ func (s *Set) recreate(ctx context.Context, k Kind) error {
 	c := s.config(k, &data.Config)
 	c.MaxBytes = max(c.MaxBytes, 2*int64(old.Info.State.Bytes))
 	if k == Files {
-		if c.MaxBytes, err = s.filesLimit(ctx, data); err != nil {
+		if c, err = s.filesConfig(ctx, data); err != nil {
 			return err
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -15,18 +16,20 @@ import (
 // Send sends a request and returns its reply. It is natsperm.Request, whose package imports this one.
 type Send func(context.Context, *nats.Conn, *nats.Msg) (*nats.Msg, error)
 
-// Set is the side buckets of one data bucket. It keeps no state, and is safe for concurrent use.
+// Set is the side buckets of one data bucket. It is safe for concurrent use.
 type Set struct {
 	nc     *nats.Conn
 	send   Send
 	prefix string // of the JetStream API
 	data   string
 	store  string // replaces the name of Manifests and Files, unless it is ""
+	// accountDenied is when a request for the account's limits was last denied.
+	accountDenied *atomic.Pointer[time.Time]
 }
 
 // Of returns the side buckets of a data bucket, without contacting the server.
 func Of(js jetstream.JetStream, data string, send Send) *Set {
-	return &Set{nc: js.Conn(), send: send, prefix: jsapi.Prefix(js), data: data}
+	return &Set{nc: js.Conn(), send: send, prefix: jsapi.Prefix(js), data: data, accountDenied: new(atomic.Pointer[time.Time])}
 }
 
 // WithStore returns a set whose Manifests and Files have another name.
@@ -80,12 +83,10 @@ func (s *Set) Ensure(ctx context.Context, k Kind) (Found, error) {
 	if err != nil {
 		return Found{}, err
 	}
-	c := s.config(k, &data.Config)
 	if k == Files {
-		if c.MaxBytes, err = s.filesLimit(ctx, data); err != nil {
-			return Found{}, err
-		}
+		return s.createFiles(ctx, data)
 	}
+	c := s.config(k, &data.Config)
 	return s.create(ctx, k, &c)
 }
 

@@ -55,6 +55,8 @@ func (a api) exchange(ctx context.Context, m *nats.Msg, out any) error {
 	reply, err := natsperm.Request(ctx, a.nc, m)
 	if errors.Is(err, nats.ErrPermissionViolation) {
 		return fmt.Errorf("%w: %w", objects.ErrDenied, err)
+	} else if errors.Is(err, nats.ErrNoResponders) {
+		return fmt.Errorf("%w: %w", objects.ErrUnavailable, err)
 	} else if err != nil { // not wrapped, since the deadline is not the caller's
 		return fmt.Errorf("%w: %v", objects.ErrUnavailable, err)
 	}
@@ -85,7 +87,7 @@ func (noBucketError) Error() string { return objects.ErrNoBucket.Error() }
 func (noBucketError) Unwrap() error { return objects.ErrNoBucket }
 
 func (noBucketError) Hint() string {
-	return "check the server and the name; nats kv add NAME and nats object add NAME create a store"
+	return "check the server and the name; fold bucket create BUCKET --with artifacts creates the store BUCKET-artifacts, and nats kv add NAME and nats object add NAME any other"
 }
 
 // codeWriteInFlight is a cluster's refusal of a conditional write while another write of the subject awaits its quorum.
@@ -159,17 +161,4 @@ func (a api) subjects(ctx context.Context, stream, filter string) (all []string,
 			return all, nil
 		}
 	}
-}
-
-// create creates a stream unless it exists, with the replicas and the placement of the stream like.
-func (a api) create(ctx context.Context, c jetstream.StreamConfig, like string) error {
-	var info jetstream.StreamInfo
-	if err := a.request(ctx, "STREAM.INFO."+c.Name, struct{}{}, &info); !errors.Is(err, objects.ErrNoBucket) {
-		return err
-	}
-	if err := a.request(ctx, "STREAM.INFO."+like, struct{}{}, &info); err != nil {
-		return fmt.Errorf("read the settings of %s: %w", like, err)
-	}
-	c.Replicas, c.Placement = info.Config.Replicas, info.Config.Placement
-	return a.request(ctx, "STREAM.CREATE."+c.Name, c, &info)
 }

@@ -45,8 +45,40 @@ func (s *store) metaSubject(name string) string {
 // chunkSize leaves room for headers within the server's max_payload, which is unknown before the first connection.
 func (s *store) chunkSize() int64 { return min(256<<10, max(s.nc.MaxPayload()/2, 1<<10)) }
 
+// route maps the subject under which a message is stored to the one on which it is sent.
+type route func(stored string) string
+
+// route uses the object store's own subjects, if it has some. Stores of the same name in other domains do not receive those.
+func (s *store) route(ctx context.Context) (route, error) {
+	var info jetstream.StreamInfo
+	if err := s.request(ctx, "STREAM.INFO."+s.blobs, struct{}{}, &info); err != nil && !errors.Is(err, objects.ErrDenied) {
+		return nil, err
+	}
+	usual := "$O." + s.name + "."
+	own := usual
+	if t := info.Config.SubjectTransform; t != nil && t.Destination == usual+">" {
+		own = strings.TrimSuffix(t.Source, ">")
+	}
+	return func(stored string) string { return own + strings.TrimPrefix(stored, usual) }, nil
+}
+
+// replaceMeta replaces an object's metadata, provided that its sequence number is expect.
+func (s *store) replaceMeta(ctx context.Context, via route, meta jetstream.ObjectInfo, expect uint64) error {
+	subject := s.metaSubject(meta.Name)
+	_, err := s.publishJSON(ctx, via(subject), meta, &expect)
+	if errors.Is(err, objects.ErrConflict) && via(subject) != subject {
+		// Older clusters check the condition before they map the subject. A store in another domain refuses this write.
+		_, err = s.publishJSON(ctx, subject, meta, &expect)
+	}
+	return err
+}
+
 // upload stores an object. Its metadata is written first, as that of a deleted one, so that CleanUploads finds it.
 func (s *store) upload(ctx context.Context, key string, r io.Reader) (_ entry, err error) {
+	via, err := s.route(ctx)
+	if err != nil {
+		return entry{}, err
+	}
 	b := &blob{Key: key, ID: rand.Text(), Chunk: s.chunkSize()}
 	defer func() {
 		if err != nil {
@@ -54,7 +86,10 @@ func (s *store) upload(ctx context.Context, key string, r io.Reader) (_ entry, e
 		}
 	}()
 	meta := jetstream.ObjectInfo{ObjectMeta: jetstream.ObjectMeta{Name: b.name()}, Bucket: s.name, NUID: b.ID, Deleted: true}
-	if b.First, err = s.publishJSON(ctx, s.metaSubject(b.name()), meta, nil); err != nil {
+	b.First, err = s.publishJSON(ctx, via(s.metaSubject(b.name())), meta, nil)
+	if errors.Is(err, nats.ErrNoResponders) && s.kvPrefix != "" {
+		return entry{}, fmt.Errorf("%w; if the store is in another JetStream domain, connect to that domain", err)
+	} else if err != nil {
 		return entry{}, err
 	}
 	// A JetStream domain redirects the API and the keys, but not the subjects of objects.
@@ -74,13 +109,13 @@ func (s *store) upload(ctx context.Context, key string, r io.Reader) (_ entry, e
 		}
 		header := nats.Header{offsetHeader: {strconv.FormatUint(meta.Size, 10)}}
 		// Wait for the answer even if ctx ends. The purge in discard could overtake the chunk, and nothing would remove it then.
-		if _, err := s.publish(context.WithoutCancel(ctx), &nats.Msg{Subject: s.chunkSubject(b), Header: header, Data: chunk.Bytes()}); err != nil {
+		if _, err := s.publish(context.WithoutCancel(ctx), &nats.Msg{Subject: via(s.chunkSubject(b)), Header: header, Data: chunk.Bytes()}); err != nil {
 			return entry{}, err
 		}
 		meta.Size += uint64(n)
 	}
 	meta.Deleted, meta.Digest = false, jetstream.GetObjectDigestValue(digest)
-	_, err = s.publishJSON(ctx, s.metaSubject(b.name()), meta, &b.First)
+	err = s.replaceMeta(ctx, via, meta, b.First)
 	if errors.Is(err, objects.ErrConflict) {
 		err = fmt.Errorf("%w: the upload was removed as abandoned", objects.ErrUnavailable)
 	}
@@ -101,7 +136,7 @@ func (s *store) remove(ctx context.Context, b *blob) error {
 	return s.purge(ctx, s.blobs, s.metaSubject(b.name()), 0)
 }
 
-// CleanUploads removes the objects that no key refers to.
+// CleanUploads removes the objects that no key refers to. The age of an upload is that of its last chunk.
 func (s *store) CleanUploads(ctx context.Context, prefix string, olderThan time.Duration) error {
 	names, err := s.names(ctx, s.blobs, s.metaSubject(""), prefix)
 	if err != nil {
@@ -129,9 +164,17 @@ func (s *store) clean(ctx context.Context, b *blob, olderThan time.Duration) err
 	if err != nil && !errors.Is(err, objects.ErrNotFound) || e.Blob != nil && e.Blob.ID == b.ID {
 		return err
 	}
+	chunk, err := s.last(ctx, s.blobs, s.chunkSubject(b))
+	if err != nil && !errors.Is(err, objects.ErrNotFound) || time.Since(chunk.Time) < olderThan {
+		return err
+	}
+	via, err := s.route(ctx)
+	if err != nil {
+		return err
+	}
 	// Either this write fails, or the last one of an upload that still runs.
 	meta := jetstream.ObjectInfo{ObjectMeta: jetstream.ObjectMeta{Name: b.name()}, Bucket: s.name, NUID: b.ID, Deleted: true}
-	if _, err := s.publishJSON(ctx, s.metaSubject(b.name()), meta, &seen.Seq); err != nil {
+	if err := s.replaceMeta(ctx, via, meta, seen.Seq); err != nil {
 		return err
 	}
 	return s.remove(ctx, b)

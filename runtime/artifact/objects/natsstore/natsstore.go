@@ -21,8 +21,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 )
 
@@ -111,6 +114,9 @@ func (s *store) SwapPointer(ctx context.Context, key string, value []byte, old o
 	return s.replace(ctx, key, bytes.NewReader(value), &old)
 }
 
+// maxInline is the size up to which Put keeps the content in the bucket, which is small.
+const maxInline = 8 << 10
+
 // replace stores the contents of r at key, provided that its token is *expect or expect is nil.
 func (s *store) replace(ctx context.Context, key string, r io.Reader, expect *objects.Token) error {
 	old, err := s.entry(ctx, key)
@@ -124,6 +130,9 @@ func (s *store) replace(ctx context.Context, key string, r io.Reader, expect *ob
 		}
 	}
 	inline := s.chunkSize() / 4
+	if expect == nil { // a pointer must stay readable when the object store is lost
+		inline = min(inline, maxInline)
+	}
 	head, err := io.ReadAll(io.LimitReader(r, inline+1))
 	if err != nil {
 		return err
@@ -225,21 +234,28 @@ func (s *store) Delete(ctx context.Context, key string) error {
 
 func (s *store) Close() error { return nil }
 
-// Create creates the two streams of a store unless they exist. They get the replicas and the placement of the key-value
-// bucket like.
+// Create creates the two streams of a store unless they exist. They get the storage, replicas and placement of the key-value
+// bucket like, and size limits that leave it room. It returns an error if another program uses a stream of that name.
 func Create(ctx context.Context, js jetstream.JetStream, name, like string) error {
 	s, err := newStore(js, name)
 	if err != nil {
 		return err
 	}
-	for _, c := range []jetstream.StreamConfig{
-		{Name: s.blobs, Subjects: []string{"$O." + name + ".C.>", "$O." + name + ".M.>"}},
-		{Name: s.keys, Subjects: []string{"$KV." + name + ".>"}, MaxMsgsPerSubject: 1, DenyDelete: true},
-	} {
-		c.Discard, c.AllowRollup, c.AllowDirect = jetstream.DiscardNew, true, true
-		if err := s.create(ctx, c, "KV_"+like); err != nil {
-			return &objects.Error{Op: "create", Store: "nats://" + name, Key: c.Name, Err: err}
-		}
+	set := side.Of(js, like, natsperm.Request).WithStore(name)
+	stream := s.keys
+	if _, err = set.Ensure(ctx, side.Manifests); err == nil {
+		stream = s.blobs
+		_, err = set.Ensure(ctx, side.Files)
 	}
-	return nil
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, nats.ErrPermissionViolation):
+		err = fmt.Errorf("%w: %w", objects.ErrDenied, err)
+	case errors.Is(err, side.ErrNoData):
+		err = fmt.Errorf("%w: %w", objects.ErrNoBucket, err)
+	case !errors.As(err, new(*side.Error)):
+		err = fmt.Errorf("%w: %w", objects.ErrUnavailable, err)
+	}
+	return &objects.Error{Op: "create", Store: "nats://" + name, Key: stream, Err: err}
 }

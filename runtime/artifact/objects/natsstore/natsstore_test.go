@@ -115,7 +115,7 @@ func leftovers(ctx context.Context, place string) (int, error) {
 	for o, err := range s.List(ctx, "") {
 		if err != nil {
 			return 0, err
-		} else if o.Size > 64<<10 {
+		} else if o.Size > 8<<10 {
 			n--
 		}
 	}

@@ -59,7 +59,7 @@ func (p *program) onPair(ctx context.Context, f *changeFlags, path string, prog 
 	conn, b, err := f.bind(ctx, p.env, name)
 	defer func() { _ = conn.Shutdown(context.WithoutCancel(ctx)) }()
 	if errors.Is(err, kv.ErrBucketNotFound) {
-		return &cli.Error{Code: cli.ExitFailed, Err: err, Advice: "check the server; if the bucket was deleted, create it with its earlier settings, as with nats kv add"}
+		return &cli.Error{Code: cli.ExitFailed, Err: err, Advice: "check the server; if the bucket was deleted, create it with its earlier settings, as with fold bucket create"}
 	}
 	if err != nil {
 		return err

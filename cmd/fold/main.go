@@ -1,5 +1,5 @@
 // Command fold shows the state and the rows of folds, and recovers them from incidents. It also exports and imports them
-// as artifacts, and fences their buckets.
+// as artifacts, and sets up and fences their buckets.
 package main
 
 import (

@@ -45,7 +45,7 @@ func (p *program) run(ctx context.Context, args []string) int {
 func (p *program) root() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "fold",
-		Short: "Inspect, export and import the folds of NATS KV buckets, and fence the buckets",
+		Short: "Inspect, export and import the folds of NATS KV buckets, and set up and fence the buckets",
 	}
 	root.AddCommand(p.statusVerb(), p.topVerb(), p.rowsVerb(), p.putBackVerb(), p.adoptLogVerb())
 	root.AddCommand(p.repairVerb(), p.inspectVerb(), p.verifyVerb(), p.artifactsVerb(),
@@ -53,7 +53,7 @@ func (p *program) root() *cobra.Command {
 	root.AddCommand(p.waitVerb(), p.fleetVerb())
 	root.AddCommand(p.logVerb(), p.revertVerb())
 	root.AddCommand(p.schemaVerb())
-	root.AddCommand(p.permissionsVerb())
+	root.AddCommand(p.bucketVerb(), p.permissionsVerb())
 	return root
 }
 

@@ -1,5 +1,7 @@
 package natsperm
 
+import "github.com/typedfold/fold/internal/nats/side"
+
 const (
 	Session Role = "session" // opens sessions and deletes the rows of dead ones; it needs Writer too
 	Leader  Role = "leader"  // campaigns; it needs Writer too
@@ -7,8 +9,8 @@ const (
 
 // HeartbeatRights returns every subject that sessions and elections publish to besides those of Rights.
 func HeartbeatRights(bucket string) []Right {
-	both, session, beats := []Role{Session, Leader}, []Role{Session}, bucket+"-owners"
-	stream := ".KV_" + beats
+	both, session, beats := []Role{Session, Leader}, []Role{Session}, side.Heartbeats.Bucket(bucket)
+	stream := "." + side.Heartbeats.Stream(bucket)
 	return []Right{
 		{apiPrefix + "STREAM.INFO" + stream, both, "Open the heartbeat bucket"},
 		{apiPrefix + "STREAM.CREATE" + stream, both, "Create it; not needed once it exists"},

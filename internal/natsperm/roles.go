@@ -13,7 +13,7 @@ type Role string
 const (
 	Reader Role = "reader" // runs folds, and reads and lists keys
 	Writer Role = "writer" // also writes
-	Owner  Role = "owner"  // also creates the bucket and turns on atomic publish
+	Owner  Role = "owner"  // also creates, changes and removes the bucket and its side buckets
 	Fencer Role = "fencer" // reads and installs the fencing token
 	Syncer Role = "syncer" // with Reader, calls Sync on a replicated bucket
 )
@@ -44,8 +44,8 @@ func Rights(bucket string) []Right {
 		{"$KV." + bucket + "._fold.>", []Role{Fencer}, "Install and confirm the fencing token"},
 		{"$KV." + bucket + "._fold.check.*", []Role{Syncer}, "Confirm the head of a replicated bucket for Sync"},
 		{apiPrefix + "STREAM.CREATE" + stream, []Role{Owner}, "Create the bucket"},
-		{apiPrefix + "STREAM.UPDATE" + stream, []Role{Owner}, "Turn on atomic publish"},
-		{apiPrefix + "INFO", []Role{Owner}, "Detect features; if it is denied, the server's version is used"},
+		{apiPrefix + "STREAM.UPDATE" + stream, []Role{Owner}, "Change its settings"},
+		{apiPrefix + "INFO", []Role{Owner}, "Read the account's limits, and detect features"},
 	}
 }
 
@@ -121,7 +121,7 @@ func (u User) Permissions() (Permissions, error) {
 }
 
 func published(bucket string) []Right {
-	return slices.Concat(Rights(bucket), FleetRights(bucket), HeartbeatRights(bucket), HealRights(bucket))
+	return slices.Concat(Rights(bucket), FleetRights(bucket), HeartbeatRights(bucket), HealRights(bucket), SetupRights(bucket))
 }
 
 // granted returns the subjects of the rights that one of the user's roles has.

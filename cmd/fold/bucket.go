@@ -1,0 +1,243 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+	"github.com/spf13/cobra"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/nats/setup"
+	"github.com/typedfold/fold/internal/sys/statuspage"
+)
+
+// setupFlags are the flags of the verbs of fold bucket.
+type setupFlags struct {
+	changeFlags
+	command              *cobra.Command
+	features             []string
+	fix                  bool
+	mirror, mirrorDomain string
+}
+
+func (p *program) bucketVerb() *cobra.Command {
+	c := &cobra.Command{Use: "bucket", Short: "Create, check or remove a bucket with its side buckets", Args: cobra.NoArgs}
+	c.RunE = func(c *cobra.Command, _ []string) error { return c.Help() }
+	c.AddCommand(p.createBucketVerb(), p.checkBucketVerb(), p.removeBucketVerb())
+	return c
+}
+
+// setupWork is the work of one verb.
+type setupWork func(context.Context, *setup.Bucket, setup.Wanted, *progress) (*setup.Report, error)
+
+// setupVerb returns a verb that validates its flags, connects, calls do and prints its report.
+func (p *program) setupVerb(f *setupFlags, use, short, long string, do setupWork) *cobra.Command {
+	f.command = p.verb(use, short, long, 1, &f.json, func(ctx context.Context, args []string) error {
+		f.bucket = args[0]
+		want, err := f.wanted()
+		if err != nil {
+			return cli.Usage("see "+f.command.CommandPath()+" --help", "%w", err)
+		}
+		return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
+			conn, js, err := f.dial(ctx, p.env)
+			defer func() { _ = conn.Shutdown(context.WithoutCancel(ctx)) }()
+			if err != nil {
+				return err
+			}
+			return p.reportSetup(do(ctx, setup.Of(js, f.bucket), want, prog))
+		})
+	})
+	f.command.Args = cli.Args(1, 1, "fold bucket "+use)
+	f.serverFlags.add(f.command)
+	f.commonFlags.add(f.command, 5*time.Minute)
+	return f.command
+}
+
+// addSettings adds a flag for each setting of a new or an existing bucket.
+func (f *setupFlags) addSettings(existing bool) {
+	for _, s := range setup.All() {
+		switch {
+		case s.Later && !existing:
+		case s.Switch:
+			f.command.Flags().Bool(s.Flag, false, s.Usage)
+		default:
+			f.command.Flags().String(s.Flag, "", s.Usage)
+		}
+	}
+}
+
+// wanted validates the flags, and returns what they ask for.
+func (f *setupFlags) wanted() (want setup.Wanted, err error) {
+	flags := f.command.Flags()
+	want = setup.Wanted{Settings: setup.Settings{}, MayEvict: f.yes}
+	for _, s := range setup.All() {
+		if flags.Changed(s.Flag) {
+			want.Settings[s.Flag] = flags.Lookup(s.Flag).Value.String()
+		}
+	}
+	for _, name := range []string{"mirror", "mirror-domain"} {
+		if flags.Changed(name) {
+			if err := setup.ValidateName(flags.Lookup(name).Value.String()); err != nil {
+				return want, fmt.Errorf("--%s: %w", name, err)
+			}
+		}
+	}
+	if len(f.features) > 0 || flags.Changed("with") || flags.Changed("only") {
+		if want.Kinds, err = setup.KindsOf(f.features); err != nil {
+			return want, err
+		}
+	}
+	switch {
+	case flags.Changed("only") && len(want.Kinds) == 0:
+		return want, errors.New("--only needs a feature")
+	case f.mirror != "" && f.mirror == f.bucket && f.mirrorDomain == "":
+		return want, errors.New("a mirror with its origin's name needs --mirror-domain")
+	}
+	return want, cmp.Or(setup.ValidateName(f.bucket), want.Settings.Validate())
+}
+
+func (p *program) createBucketVerb() *cobra.Command {
+	f := &setupFlags{}
+	c := p.setupVerb(f, "create NAME", "Create a bucket and its side buckets",
+		`Create a bucket, and the side buckets of the features in --with, after checking that the account has room for them.
+Without flags the bucket has one replica in files, one value for each key, no limits, and batches if the server has them.
+A mirror takes its limits and TTLs from its origin, and the command waits until it has caught up.
+
+Beside an existing bucket it creates what is missing. It fails if that bucket lacks a setting that is given.`,
+		func(ctx context.Context, b *setup.Bucket, want setup.Wanted, prog *progress) (*setup.Report, error) {
+			var mirror *jetstream.StreamSource
+			prog.step("creating the buckets")
+			if f.mirror != "" || f.mirrorDomain != "" {
+				mirror = setup.MirrorOf(cmp.Or(f.mirror, f.bucket), f.mirrorDomain)
+				prog.step("copying the origin")
+			}
+			return b.Create(ctx, want, mirror)
+		})
+	f.addSettings(false)
+	c.Flags().StringSliceVar(&f.features, "with", setup.Features(), "comma-separated `features` whose side buckets to create, or none")
+	c.Flags().StringVar(&f.mirror, "mirror", "", "make it a mirror of this `bucket` (default NAME, with --mirror-domain)")
+	c.Flags().StringVar(&f.mirrorDomain, "mirror-domain", "", "make it a mirror of a bucket in this JetStream `domain`")
+	return c
+}
+
+func (p *program) checkBucketVerb() *cobra.Command {
+	f := &setupFlags{}
+	c := p.setupVerb(f, "check NAME", "Show what is wrong with a bucket, and mend it or change its settings",
+		`Check the server's version, the bucket's settings, its side buckets, the room in the account, and a mirror against its
+origin. It exits with 1 for a problem, and otherwise with 3 if something could not be checked.
+
+A setting that is given is checked too, so --fix --replicas 3 gives the bucket and its side buckets three replicas.
+Without such flags, --fix changes only side buckets and mirrors.`,
+		func(ctx context.Context, b *setup.Bucket, want setup.Wanted, prog *progress) (*setup.Report, error) {
+			if f.fix {
+				prog.step("changing settings, and waiting for the replicas")
+				return b.Fix(ctx, want)
+			}
+			prog.step("checking")
+			return b.Check(ctx, want)
+		})
+	f.addSettings(true)
+	c.Flags().BoolVar(&f.fix, "fix", false, "mend what can be mended")
+	c.Flags().BoolVarP(&f.yes, "yes", "y", false, "let --fix apply a --max-age, --history or --discard that deletes values")
+	c.Flags().StringSliceVar(&f.features, "with", nil, "comma-separated `features` whose side buckets must exist: "+strings.Join(setup.Features(), ","))
+	return c
+}
+
+func (p *program) removeBucketVerb() *cobra.Command {
+	f := &setupFlags{}
+	c := p.setupVerb(f, "remove NAME", "Delete a bucket and its side buckets",
+		`Delete a bucket with all its rows, and its side buckets with all artifacts, after asking. It keeps another program's
+bucket that has the name of a side bucket. For a mirror, it keeps the origin and the side buckets there.`,
+		func(ctx context.Context, b *setup.Bucket, want setup.Wanted, prog *progress) (*setup.Report, error) {
+			plan, err := b.PlanRemoval(ctx, want.Kinds)
+			if err != nil {
+				return nil, err
+			}
+			if f.dryRun {
+				if !p.JSON {
+					fmt.Fprintln(p.Result, "Nothing was changed. Without --dry-run, the streams that are present are deleted.")
+				}
+				return plan.Report, nil
+			}
+			var question strings.Builder
+			printSetup(&question, plan.Report)
+			question.WriteString("The streams that are present will be deleted with all their contents.\n")
+			if err := p.confirm(ctx, &f.changeFlags, question.String(), prog); err != nil {
+				return nil, err
+			}
+			return plan.Report, plan.Do(ctx)
+		})
+	c.Flags().BoolVarP(&f.yes, "yes", "y", false, "do not ask for confirmation")
+	c.Flags().BoolVar(&f.dryRun, "dry-run", false, "show what would be deleted, and change nothing")
+	c.Flags().StringSliceVar(&f.features, "only", nil, "keep the bucket, and delete only the side buckets of these comma-separated `features`")
+	return c
+}
+
+// reportSetup prints a report, and returns the error for its exit code.
+func (p *program) reportSetup(r *setup.Report, err error) error {
+	var h interface{ Hint() string }
+	if errors.Is(err, nats.ErrPermissionViolation) && errors.As(err, &h) {
+		return &cli.Error{Code: cli.ExitUnreachable, Err: err, Advice: h.Hint()}
+	} else if err != nil {
+		return err
+	}
+	p.Print(r, func(w io.Writer) { printSetup(w, r) })
+	switch {
+	case r.OK:
+		return nil
+	case r.Has(setup.Problem):
+		return errReported
+	}
+	return &cli.Error{Code: cli.ExitUnreachable, Err: errReported}
+}
+
+func printSetup(w io.Writer, r *setup.Report) {
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(table, "STREAM\tFOR\tSTORAGE\tREPLICAS\tUSED\tLIMIT\tSTATE")
+	for _, s := range r.Streams {
+		name, feature, settings := s.Name, s.Feature, "-\t-\t-\t-"
+		if s.Domain != "" {
+			name += " at " + s.Domain
+		}
+		if s.MirrorOf != "" {
+			feature = "mirror"
+		}
+		if s.Replicas > 0 {
+			limit := "none"
+			if s.MaxBytes > 0 {
+				limit = statuspage.Bytes(uint64(s.MaxBytes))
+			}
+			settings = fmt.Sprintf("%s\t%d\t%s\t%s", s.Storage, s.Replicas, statuspage.Bytes(s.Bytes), limit)
+		}
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", cli.Cell(name), feature, settings, s.State)
+	}
+	_ = table.Flush() // w is in memory
+	checked := r.ServerVersion != ""
+	if checked {
+		fmt.Fprintf(w, "\nServer   nats-server %s\n", r.ServerVersion)
+	}
+	if r.Account != nil {
+		fmt.Fprintf(w, "Account  %v\n", r.Account)
+	}
+	if checked || len(r.Findings) > 0 {
+		fmt.Fprintln(w)
+	}
+	for i, f := range r.Findings {
+		fmt.Fprintf(w, "%s: %s\n", f.Level, f.Text)
+		sharedWithNext := i+1 < len(r.Findings) && r.Findings[i+1].Hint == f.Hint
+		if f.Hint != "" && !sharedWithNext {
+			fmt.Fprintf(w, "  hint: %s\n", f.Hint)
+		}
+	}
+	if checked && !r.Has(setup.Problem) && !r.Has(setup.Unchecked) {
+		fmt.Fprintln(w, "No problems.")
+	}
+}

@@ -1,0 +1,199 @@
+// Package setup creates, checks and removes a bucket together with its side buckets, for the command fold bucket.
+package setup
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/nats/jsapi"
+	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+// Bucket is a data bucket, which need not exist.
+type Bucket struct {
+	js           jetstream.JetStream
+	name, stream string
+}
+
+// Of returns a bucket, without contacting the server.
+func Of(js jetstream.JetStream, name string) *Bucket {
+	return &Bucket{js: js, name: name, stream: "KV_" + name}
+}
+
+func (b *Bucket) sides() *side.Set { return side.Of(b.js, b.name, natsperm.Request) }
+
+// domain returns the JetStream domain that the bucket's requests name, or "".
+func (b *Bucket) domain() string { return domainOf(jsapi.Prefix(b.js)) }
+
+func domainOf(apiPrefix string) string {
+	tokens := strings.Split(strings.TrimSuffix(apiPrefix, "."), ".")
+	if len(tokens) == 3 && tokens[0] == "$JS" && tokens[2] == "API" {
+		return tokens[1]
+	}
+	return ""
+}
+
+// command returns a call of fold bucket for this bucket.
+func (b *Bucket) command(verb string, flags ...string) string {
+	words := append([]string{"fold bucket", verb, b.name}, flags...)
+	if domain := b.domain(); domain != "" {
+		words = append(words, "--domain", domain)
+	}
+	return strings.Join(words, " ")
+}
+
+// fixCommand returns a call of fold bucket check --fix.
+func (b *Bucket) fixCommand(flags ...string) string {
+	return b.command("check", append([]string{"--fix"}, flags...)...)
+}
+
+const (
+	// A cluster does not answer during an election, so a request is sent up to requestTries times.
+	requestTimeout, requestTries = 4 * time.Second, 4
+	pollPause                    = 100 * time.Millisecond
+
+	codeClusterUnavailable jetstream.ErrorCode = 10008
+	codeConsumerLimit      jetstream.ErrorCode = 10026
+)
+
+// request sends an idempotent request to the JetStream API. body and out may be nil. A refusal is a *jetstream.APIError.
+func (b *Bucket) request(ctx context.Context, subject string, body, out any) (err error) {
+	m := &nats.Msg{Subject: jsapi.Prefix(b.js) + subject}
+	if body != nil {
+		if m.Data, err = json.Marshal(body); err != nil {
+			return err
+		}
+	}
+	for try := 1; ; try++ {
+		err = b.exchange(ctx, m, out)
+		passing := errors.Is(err, context.DeadlineExceeded) || hasCode(err, codeClusterUnavailable)
+		if !passing || try == requestTries || backoff.Sleep(ctx, time.Duration(try)*time.Second) != nil {
+			return err
+		}
+	}
+}
+
+func (b *Bucket) exchange(ctx context.Context, m *nats.Msg, out any) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	reply, err := natsperm.Request(ctx, b.js.Conn(), m)
+	if err != nil {
+		return err
+	}
+	var refusal struct{ Error *jetstream.APIError }
+	switch err := json.Unmarshal(reply.Data, &refusal); {
+	case err != nil:
+		return fmt.Errorf("parse the answer to %s: %w", m.Subject, err)
+	case refusal.Error != nil:
+		return refusal.Error
+	case out == nil:
+		return nil
+	}
+	return json.Unmarshal(reply.Data, out)
+}
+
+func hasCode(err error, code jetstream.ErrorCode) bool {
+	if api, ok := errors.AsType[*natskv.APIError](err); ok {
+		return api.ErrCode == uint16(code)
+	}
+	api, ok := errors.AsType[*jetstream.APIError](err)
+	return ok && api.ErrorCode == code
+}
+
+// info returns nil and no error if the bucket does not exist.
+func (b *Bucket) info(ctx context.Context) (*jetstream.StreamInfo, error) {
+	var info jetstream.StreamInfo
+	switch err := b.request(ctx, "STREAM.INFO."+b.stream, nil, &info); {
+	case hasCode(err, jetstream.JSErrCodeStreamNotFound):
+		return nil, nil
+	case errors.Is(err, nats.ErrNoResponders):
+		return nil, refuse("check that the server has JetStream, that the domain is right, and that its leaf node is connected",
+			"read %v: %w", b, err)
+	case err != nil:
+		return nil, fmt.Errorf("read %v: %w", b, err)
+	}
+	return &info, nil
+}
+
+func (b *Bucket) String() string {
+	if domain := b.domain(); domain != "" {
+		return fmt.Sprintf("bucket %q in domain %s", b.name, domain)
+	}
+	return fmt.Sprintf("bucket %q", b.name)
+}
+
+// update changes some settings, by their names in JSON. It sends the others back as they came, to preserve those that this
+// client does not know. It returns once the replicas have the bucket's contents.
+func (b *Bucket) update(ctx context.Context, changes map[string]any) error {
+	var reply struct{ Config map[string]json.RawMessage }
+	if err := b.request(ctx, "STREAM.INFO."+b.stream, nil, &reply); err != nil {
+		return err
+	}
+	config := map[string]any{}
+	for name, value := range reply.Config {
+		config[name] = value
+	}
+	for name, value := range changes {
+		config[name] = value
+	}
+	if err := b.request(ctx, "STREAM.UPDATE."+b.stream, config, nil); err != nil {
+		return err
+	}
+	return b.await(ctx, "the replicas to catch up", replicated)
+}
+
+// await reads the bucket's information until done accepts it or ctx ends.
+func (b *Bucket) await(ctx context.Context, what string, done func(*jetstream.StreamInfo) bool) error {
+	for tries := 0; ; tries++ {
+		if info, _ := b.info(ctx); info != nil && done(info) { // a read can fail while the bucket moves
+			return nil
+		}
+		if err := backoff.Sleep(ctx, backoff.Double(pollPause, tries, time.Second)); err != nil {
+			return fmt.Errorf("wait for %s: %w", what, err)
+		}
+	}
+}
+
+// replicated reports whether a stream is on as many servers as it should be, and those that are up have its messages.
+func replicated(info *jetstream.StreamInfo) bool {
+	c := info.Cluster
+	if c == nil {
+		return true
+	}
+	behind := func(r *jetstream.PeerInfo) bool { return !r.Current && !r.Offline }
+	return c.Leader != "" && len(c.Replicas)+1 == max(info.Config.Replicas, 1) && !slices.ContainsFunc(c.Replicas, behind)
+}
+
+// hinted is an error with advice for the operator.
+type hinted struct {
+	error
+	hint string
+}
+
+func (e *hinted) Unwrap() error { return e.error }
+
+func (e *hinted) Hint() string { return e.hint }
+
+func refuse(hint, format string, args ...any) error {
+	return &hinted{fmt.Errorf(format, args...), hint}
+}
+
+// hintOf returns the advice of an error, or "".
+func hintOf(err error) string {
+	var h interface{ Hint() string }
+	if errors.As(err, &h) {
+		return h.Hint()
+	}
+	return ""
+}

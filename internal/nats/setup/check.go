@@ -1,0 +1,251 @@
+package setup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/nats/side"
+)
+
+// Wanted is what a bucket should have, beyond what fold needs of any.
+type Wanted struct {
+	// Settings must be valid.
+	Settings Settings
+	// Kinds are the side buckets that must exist. Others are checked if they do.
+	Kinds []side.Kind
+	// MayEvict lets Fix change a setting so that the server removes values.
+	MayEvict bool
+}
+
+// Check reads the bucket, its side buckets and its account, and changes nothing. It returns an error only if it can't
+// find out whether the bucket exists.
+func (b *Bucket) Check(ctx context.Context, want Wanted) (*Report, error) {
+	info, err := b.info(ctx)
+	if err != nil {
+		return nil, b.advised(err)
+	}
+	r := b.newReport(info)
+	r.ServerVersion = b.serverVersion(info)
+	for _, version := range slices.Compact([]string{r.ServerVersion, b.js.Conn().ConnectedServerVersion()}) {
+		r.add(versionFindings(version)...)
+	}
+	settings := want.Settings.over(defaults())
+	var absent []side.Kind
+	if info == nil {
+		b.checkAbsent(ctx, r)
+	} else {
+		settings = &info.Config
+		r.add(b.wantedFindings(info, want)...)
+		r.add(b.dataFindings(ctx, info)...)
+		absent = b.checkSides(ctx, r, b.checkMirror(ctx, r, info, want), want.Kinds)
+	}
+	if r.Account, err = b.room(ctx, settings, r.Streams); err != nil {
+		r.add(b.unchecked("account", "room", err))
+	} else {
+		r.add(r.Account.findings(absent)...)
+	}
+	r.OK = !r.Has(Problem) && !r.Has(Unchecked)
+	return r, nil
+}
+
+func (b *Bucket) newReport(info *jetstream.StreamInfo) *Report {
+	return &Report{Bucket: b.name, Streams: []Stream{b.describe(b.stream, dataFeature, info)}, Findings: []Finding{}}
+}
+
+// find looks a side bucket up. The error is that of side.Set.Find.
+func (b *Bucket) find(ctx context.Context, k side.Kind) (Stream, side.Found, error) {
+	found, err := b.sides().Find(ctx, k)
+	s := b.describe(k.Stream(b.name), k.Feature(), found.Info)
+	switch {
+	case errors.Is(err, side.ErrForeign):
+		s.State = Foreign
+	case err != nil && !errors.Is(err, side.ErrMissing):
+		s.State = Unknown
+	}
+	return s, found, err
+}
+
+// checkAbsent reports a bucket that does not exist, and the side buckets that are left of it.
+func (b *Bucket) checkAbsent(ctx context.Context, r *Report) {
+	hint := "check the name and the server, and restore the bucket if it was lost; to make a new one, run: " + b.command("create")
+	r.add(b.finding(Problem, "exists", hint, "does not exist"))
+	var orphans []string
+	for _, k := range side.Kinds() {
+		s, found, err := b.find(ctx, k)
+		r.Streams = append(r.Streams, s)
+		if s.State == Unknown {
+			r.add(b.unchecked(s.Name, "exists", err))
+		} else if found.Proven {
+			orphans = append(orphans, s.Name)
+		}
+	}
+	if len(orphans) > 0 {
+		hint := "if the bucket is gone for good and you need none of its artifacts, run: " + b.command("remove")
+		r.add(b.finding(Problem, "orphans", hint, "has left side buckets: %s", strings.Join(orphans, ", ")))
+	}
+}
+
+// home returns the bucket that a side bucket belongs to. root is the bucket that takes b's writes.
+func (b *Bucket) home(k side.Kind, root *Bucket) *Bucket {
+	if k == side.Roster || k == side.Heartbeats {
+		return root
+	}
+	return b
+}
+
+// checkSides checks the side buckets, and returns those that are absent beside b. root is nil if it can't be read.
+func (b *Bucket) checkSides(ctx context.Context, r *Report, root *Bucket, required []side.Kind) (absent []side.Kind) {
+	for _, k := range side.Kinds() {
+		home := b.home(k, root)
+		if home == nil {
+			continue
+		}
+		s, findings := home.checkSide(ctx, k, slices.Contains(required, k))
+		r.Streams = append(r.Streams, s)
+		r.add(findings...)
+		if s.State == Absent && home == b {
+			absent = append(absent, k)
+		}
+	}
+	return absent
+}
+
+func (b *Bucket) checkSide(ctx context.Context, k side.Kind, required bool) (Stream, []Finding) {
+	s, found, err := b.find(ctx, k)
+	switch {
+	case s.State == Unknown:
+		return s, []Finding{b.unchecked(s.Name, "exists", err)}
+	case s.State == Absent && !required:
+		return s, nil
+	case err != nil:
+		f := Finding{Level: Note, Subject: s.Name, Topic: "exists", Text: err.Error(), Hint: hintOf(err)}
+		if required {
+			f.Level = Problem
+		}
+		if s.State == Absent {
+			f.mend = func(ctx context.Context) error { return b.createSide(ctx, k) }
+		}
+		return s, []Finding{f}
+	case !found.Proven:
+		return s, []Finding{{
+			Level: Unchecked, Subject: s.Name, Topic: "settings",
+			Text: fmt.Sprintf("stream %s was made by hand, and no value of fold could be read from it, so its settings are left alone", s.Name),
+			Hint: fmt.Sprintf("check again once a node has written to it; or, if nothing else uses it, run: nats stream rm %s && %s",
+				s.Name, b.command("create", "--with", k.Feature())),
+		}}
+	}
+	wrong, err := b.sides().Check(ctx, k)
+	if err != nil {
+		return s, []Finding{b.unchecked(s.Name, "settings", err)}
+	}
+	findings := replicaFindings(found.Info)
+	for _, w := range wrong {
+		f := Finding{Level: Problem, Subject: s.Name, Topic: w.Setting, Text: w.Text, Hint: "run: " + b.fixCommand()}
+		if w.Minor {
+			f.Level = Note
+		}
+		f.mend = func(ctx context.Context) error {
+			if err := b.sides().Fix(ctx, k); err != nil {
+				return b.advised(err)
+			}
+			return nil
+		}
+		findings = append(findings, f)
+	}
+	return s, findings
+}
+
+// replicaFindings reports the servers of a stream that are down.
+func replicaFindings(info *jetstream.StreamInfo) []Finding {
+	if info.Cluster == nil {
+		return nil
+	}
+	var down []string
+	for _, r := range info.Cluster.Replicas {
+		if r.Offline {
+			down = append(down, r.Name)
+		}
+	}
+	f := Finding{Level: Problem, Subject: info.Config.Name, Topic: "servers", Hint: "start the servers that are down, or reconnect them"}
+	switch {
+	case info.Cluster.Leader == "":
+		f.Text = fmt.Sprintf("stream %s has no leader", f.Subject)
+	case len(down) > 0:
+		f.Text = fmt.Sprintf("stream %s has replicas that are offline: %s", f.Subject, strings.Join(down, ", "))
+	default:
+		return nil
+	}
+	return []Finding{f}
+}
+
+// fixRounds bounds Fix. One change can cause further findings, or make room for one that was refused.
+const fixRounds = 5
+
+// Fix mends what it can, and reports what a check finds afterwards. What it has mended is listed first, as Fixed.
+func (b *Bucket) Fix(ctx context.Context, want Wanted) (*Report, error) {
+	var tried []Finding
+	results := map[string]error{}
+	for round, changed := 0, true; ; round++ {
+		r, err := b.Check(ctx, want)
+		if err != nil && round > 0 {
+			return nil, refuse("run the command again", "some settings may have been changed: %w", err)
+		} else if err != nil {
+			return nil, err
+		}
+		todo := slices.DeleteFunc(slices.Clone(r.Findings), func(f Finding) bool { return f.mend == nil })
+		if len(todo) == 0 || !changed || round == fixRounds {
+			r.recordFixes(tried, results)
+			return r, nil
+		}
+		changed = false
+		for _, f := range todo {
+			if _, again := results[f.key()]; !again {
+				tried = append(tried, f)
+			}
+			results[f.key()] = f.mend(ctx)
+			changed = changed || results[f.key()] == nil
+		}
+	}
+}
+
+// recordFixes adds the results of mending to the report of a later check. A server ignores a setting that it does not
+// know, so a finding is fixed only if it is gone.
+func (r *Report) recordFixes(tried []Finding, results map[string]error) {
+	var earlier []Finding
+	for _, f := range tried {
+		err := results[f.key()]
+		left := slices.IndexFunc(r.Findings, func(g Finding) bool { return g.key() == f.key() })
+		switch {
+		case left >= 0 && err == nil:
+			r.Findings[left].Text += "; the server accepted the change, but does not show it"
+			r.Findings[left].Hint = "run the command again; if that does not help, " + upgrade
+		case left >= 0:
+			r.Findings[left] = r.Findings[left].failed(err)
+		case err != nil: // such as replicas that have not caught up, or contents that were not copied
+			f.Level = Problem
+			earlier = append(earlier, f.failed(err))
+		default:
+			f.Level, f.Hint = Fixed, ""
+			earlier = append(earlier, f)
+		}
+	}
+	r.Findings = slices.Insert(r.Findings, 0, earlier...)
+	r.OK = r.OK && !r.Has(Problem)
+}
+
+// failed returns f with the reason why it was not mended.
+func (f Finding) failed(err error) Finding {
+	if strings.HasPrefix(err.Error(), f.Text) {
+		f.Text = err.Error()
+	} else {
+		f.Text += "; the fix failed: " + err.Error()
+	}
+	f.Hint = cmp.Or(hintOf(err), "remove that cause, and run the command again")
+	return f
+}

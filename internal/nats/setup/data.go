@@ -1,0 +1,135 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+// wantedFindings compares the data bucket with the settings that were asked for.
+func (b *Bucket) wantedFindings(info *jetstream.StreamInfo, want Wanted) (all []Finding) {
+	have, to := &info.Config, want.Settings.over(info.Config)
+	for _, s := range differing(have, to) {
+		name, value := s.field(to)
+		f := b.finding(Problem, name, "run: "+b.fixCommand(s.flag(to)), "has %s, not %s", s.flag(have), s.flag(to))
+		switch {
+		case name == "storage", name == "allow_msg_ttl" && have.AllowMsgTTL:
+			f.Hint = "no server can change that; leave the flag out, or create another bucket and fill it with fold put-back --bucket"
+		case name == "max_bytes" && to.MaxBytes > 0 && to.MaxBytes < int64(info.State.Bytes):
+			f.Hint = fmt.Sprintf("the server would delete rows to fit that; give more than the %s that the bucket holds", size(info.State.Bytes))
+		case evicts(name, have, to) && info.State.Msgs > 0 && !want.MayEvict:
+			f.Hint = "the server will delete values for that; if you agree, run: " + b.fixCommand(s.flag(to), "--yes")
+		default:
+			f.mend = b.changing(have, map[string]any{name: value})
+		}
+		all = append(all, f)
+	}
+	return all
+}
+
+// evicts reports whether the change of one setting makes the server remove values that it would have kept.
+func evicts(name string, from, to *config) bool {
+	switch name {
+	case "max_age":
+		return tighter(to.MaxAge, from.MaxAge)
+	case "max_msgs_per_subject":
+		return tighter(to.MaxMsgsPerSubject, from.MaxMsgsPerSubject)
+	case "discard":
+		return to.Discard == jetstream.DiscardOld
+	}
+	return false
+}
+
+// tighter reports whether limit a is below limit b. A limit of 0 or less is none.
+func tighter[T ~int32 | ~int64](a, b T) bool { return a > 0 && (b <= 0 || a < b) }
+
+// changing returns a function that updates the data bucket, whose settings are have.
+func (b *Bucket) changing(have *config, changes map[string]any) func(context.Context) error {
+	if age, ok := changes["max_age"].(time.Duration); ok && age > 0 && age < have.Duplicates {
+		changes["duplicate_window"] = age // the server refuses a longer one
+	}
+	return func(ctx context.Context) error {
+		if err := b.update(ctx, changes); err != nil {
+			return b.advised(err)
+		}
+		return nil
+	}
+}
+
+// dataFindings checks what fold needs of any data bucket.
+func (b *Bucket) dataFindings(ctx context.Context, info *jetstream.StreamInfo) []Finding {
+	all := replicaFindings(info)
+	if info.Cluster == nil || info.Cluster.Leader != "" { // Bind waits for a leader
+		if _, err := natskv.Bind(ctx, b.js, b.name, natskv.BucketConfig{}); errors.Is(err, kv.ErrUnsupported) {
+			all = append(all, b.finding(Problem, "subjects", hintOf(err), "can't be opened: %v", err))
+		} else if err != nil {
+			all = append(all, b.unchecked(b.stream, "subjects", err))
+		}
+	}
+	return slices.Concat(all, b.limitFindings(info), b.featureFindings(info))
+}
+
+// limitFindings reports the limits that refuse writes or folds, or soon will.
+func (b *Bucket) limitFindings(info *jetstream.StreamInfo) (all []Finding) {
+	c, state := &info.Config, &info.State
+	refuses := c.Discard == jetstream.DiscardNew
+	if refuses && nearlyFull(int64(state.Bytes), c.MaxBytes) {
+		all = append(all, b.finding(Problem, "full", "run: "+b.fixCommand("--max-bytes", sizeFlag(2*c.MaxBytes)),
+			"uses %s of its %s, and refuses writes once it is full", size(state.Bytes), size(c.MaxBytes)))
+	}
+	if refuses && nearlyFull(int64(state.Msgs), c.MaxMsgs) {
+		all = append(all, b.finding(Problem, "full", "run: nats stream edit "+b.stream+" --max-msgs=-1",
+			"has %d of its %d messages, and refuses writes once it is full", state.Msgs, c.MaxMsgs))
+	}
+	if nearlyFull(int64(state.Consumers), int64(c.MaxConsumers)) {
+		all = append(all, b.finding(Problem, "full", "run: "+b.fixCommand("--max-consumers", fmt.Sprint(4*c.MaxConsumers)),
+			"has %d of its %d consumers; each fold needs one, and another during an audit", state.Consumers, c.MaxConsumers))
+	}
+	if c.DiscardNewPerSubject {
+		all = append(all, b.finding(Problem, "discard_new_per_subject", "run: nats stream edit "+b.stream+" --no-discard-per-subject",
+			"refuses to update or delete a key whose history is full"))
+	}
+	if c.Retention != jetstream.LimitsPolicy {
+		all = append(all, b.finding(Problem, "retention", "create another bucket, and fill it with fold put-back --bucket",
+			"has the retention %v, which removes values once they are read", c.Retention))
+	}
+	return all
+}
+
+// featureFindings notes what the bucket's settings rule out.
+func (b *Bucket) featureFindings(info *jetstream.StreamInfo) (all []Finding) {
+	c := &info.Config
+	note := func(topic, purpose, flags, text string) {
+		all = append(all, b.finding(Note, topic, purpose+", run: "+b.fixCommand(flags), "%s", text))
+	}
+	if c.Mirror != nil {
+		return nil
+	}
+	if c.Replicas == 1 && b.domain() == "" && len(b.js.Conn().DiscoveredServers()) >= 2 {
+		note("availability", "to survive the loss of a server", "--replicas 3", "is on only one server of its cluster")
+	}
+	if discardsOld(c) {
+		note("eviction", "to refuse writes instead", "--discard new", "evicts its oldest rows when it is full, and can't be fenced")
+	}
+	if before(b.serverVersion(info), 12, 0) {
+		return all
+	}
+	if !c.AllowAtomicPublish {
+		note("batches", "to allow them", "--batches", "allows no batches, fences or elections")
+	}
+	if c.MaxAge > 0 && c.SubjectDeleteMarkerTTL == 0 && (c.Storage == jetstream.FileStorage || !c.AllowMsgTTL) {
+		note("markers", "for fences and elections", "--marker-ttl 1s", "has a max age and no markers, so it can't keep a fencing token")
+	}
+	return all
+}
+
+func discardsOld(c *config) bool {
+	return c.Discard == jetstream.DiscardOld && (c.MaxBytes > 0 || c.MaxMsgs > 0)
+}

@@ -1,0 +1,214 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// origin returns the bucket that b copies by m, with its information. It returns kv.ErrBucketNotFound if that is absent.
+func (b *Bucket) origin(ctx context.Context, m *jetstream.StreamSource) (_ *Bucket, _ *jetstream.StreamInfo, err error) {
+	origin := &Bucket{js: b.js, name: strings.TrimPrefix(m.Name, "KV_"), stream: m.Name}
+	if prefix := apiOf(m); prefix != "" {
+		if origin.js, err = jetstream.NewWithAPIPrefix(b.js.Conn(), prefix); err != nil {
+			return nil, nil, err
+		}
+	}
+	info, err := origin.info(ctx)
+	switch {
+	case err != nil:
+		return nil, nil, origin.advised(err)
+	case info == nil:
+		return nil, nil, refuse("restore it if it was lost; to make a new one, run: "+origin.command("create"),
+			"the mirror's origin is %v: %w", origin, kv.ErrBucketNotFound)
+	}
+	return origin, info, nil
+}
+
+func apiOf(m *jetstream.StreamSource) string {
+	if m.External == nil {
+		return ""
+	}
+	return m.External.APIPrefix
+}
+
+// root returns the bucket that takes the writes of b, whose settings are c. That is b unless it is a mirror.
+func (b *Bucket) root(ctx context.Context, c *config) (*Bucket, *config, error) {
+	const longestChain = 8
+	for range longestChain + 1 {
+		if c.Mirror == nil {
+			return b, c, nil
+		}
+		origin, info, err := b.origin(ctx, c.Mirror)
+		if err != nil {
+			return nil, nil, err
+		}
+		b, c = origin, &info.Config
+	}
+	return nil, nil, fmt.Errorf("more than %d mirrors in a chain", longestChain)
+}
+
+// originSilence is how long a mirror may receive nothing. Its origin sends a heartbeat every second.
+const originSilence = 10 * time.Second
+
+func connected(mirror *jetstream.StreamInfo) bool {
+	return mirror.Mirror != nil && mirror.Mirror.Active >= 0 && mirror.Mirror.Active < originSilence
+}
+
+// checkMirror compares a mirror with its origin. It returns b's root, or nil if that can't be read.
+func (b *Bucket) checkMirror(ctx context.Context, r *Report, info *jetstream.StreamInfo, want Wanted) (root *Bucket) {
+	c := &info.Config
+	if c.Mirror == nil {
+		return b
+	}
+	if !connected(info) {
+		r.add(b.finding(Problem, "servers", "check that the origin's servers are up, and that the leaf node is connected",
+			"receives nothing from its origin"))
+	}
+	origin, theirs, err := b.origin(ctx, c.Mirror)
+	if err == nil {
+		if otherLog(info, theirs) {
+			r.add(b.finding(Problem, "origin", b.copyAgain(c), "has messages of an earlier log, since its origin was re-created or restored"))
+		} else {
+			r.add(b.comparedWithOrigin(c, &theirs.Config, want.Settings)...)
+		}
+		root, _, err = origin.root(ctx, &theirs.Config)
+	}
+	if err != nil {
+		f := Finding{Level: Problem, Subject: b.stream, Topic: "origin", Text: err.Error(), Hint: hintOf(err)}
+		if !errors.Is(err, kv.ErrBucketNotFound) {
+			f.Level, f.Text = Unchecked, "the mirror's settings, the roster and the heartbeats: "+f.Text
+		}
+		r.add(f)
+	}
+	return root
+}
+
+// comparedWithOrigin returns the mirror's findings. It does not mend one by undoing a setting that was asked for.
+func (b *Bucket) comparedWithOrigin(c, origin *config, want Settings) []Finding {
+	all := b.mirrorFindings(c, origin)
+	for i, f := range all {
+		asked := func(s Setting) bool {
+			name, _ := s.field(c)
+			_, given := want[s.Flag]
+			return given && f.Topic == mirrorTopic+name
+		}
+		if slices.ContainsFunc(All(), asked) {
+			all[i].mend = nil
+		}
+	}
+	return all
+}
+
+// otherLog reports whether a mirror has a message that its origin never had. The origin must have been read last.
+func otherLog(mirror, origin *jetstream.StreamInfo) bool {
+	m, o := &mirror.State, &origin.State
+	if m.LastSeq > o.LastSeq {
+		return true
+	}
+	// A mirror keeps the revisions and the times of its messages, and in one log those rise together.
+	return m.Msgs > 0 && o.Msgs > 0 && o.FirstSeq <= m.FirstSeq && o.FirstTime.After(m.FirstTime) && origin.Created.After(m.FirstTime)
+}
+
+// copyAgain returns the hint to re-create a mirror.
+func (b *Bucket) copyAgain(c *config) string {
+	words := []string{"--mirror", strings.TrimPrefix(c.Mirror.Name, "KV_")}
+	if domain := domainOf(apiOf(c.Mirror)); domain != "" {
+		words = append(words, "--mirror-domain", domain)
+	}
+	usual := defaults()
+	for _, s := range serverSettings() {
+		if s.format(c) != s.format(&usual) {
+			words = append(words, s.flag(c))
+		}
+	}
+	return fmt.Sprintf("to copy the origin again, run: %s && %s", b.command("remove"), b.command("create", words...))
+}
+
+const mirrorTopic = "mirror."
+
+// mirrorFindings reports the settings by which a mirror has other rows than its origin. A server removes values from each
+// of the two by that stream's own settings.
+func (b *Bucket) mirrorFindings(c, origin *config) (all []Finding) {
+	mendable := func(name string, changes map[string]any, format string, args ...any) {
+		f := b.finding(Problem, mirrorTopic+name, "run: "+b.fixCommand(), format, args...)
+		f.mend = b.changing(c, changes)
+		all = append(all, f)
+	}
+	// No update brings back the rows that a mirror has lost.
+	lossy := func(name, flag, format string, args ...any) {
+		hint := fmt.Sprintf("if it has lost none yet, run: %s; otherwise, %s", b.fixCommand(flag), b.copyAgain(c))
+		all = append(all, b.finding(Problem, mirrorTopic+name, hint, format, args...))
+	}
+	if origin.AllowMsgTTL && c.MaxMsgsPerSubject != origin.MaxMsgsPerSubject {
+		mendable("max_msgs_per_subject", map[string]any{"max_msgs_per_subject": origin.MaxMsgsPerSubject},
+			"has other rows than its origin once a TTL ends: its history is %d, and the origin's %d", c.MaxMsgsPerSubject, origin.MaxMsgsPerSubject)
+	}
+	if origin.AllowMsgTTL && !c.AllowMsgTTL {
+		mendable("allow_msg_ttl", map[string]any{"allow_msg_ttl": true}, "keeps expired rows: it ignores the TTLs that its origin allows")
+	}
+	if tighter(origin.MaxAge, c.MaxAge) {
+		mendable("max_age", map[string]any{"max_age": origin.MaxAge}, "keeps expired rows: it lacks its origin's max age of %v", origin.MaxAge)
+	}
+	if tighter(c.MaxAge, origin.MaxAge) {
+		lossy("max_age", "--max-age "+origin.MaxAge.String(), "loses rows after %v, which its origin keeps for longer", c.MaxAge)
+	}
+	smaller := tighter(c.MaxBytes, origin.MaxBytes)
+	switch {
+	case discardsOld(c) && !discardsOld(origin):
+		lossy("discard", "--discard new", "loses its oldest rows when it is full, unlike its origin")
+	case discardsOld(origin) && smaller:
+		lossy("max_bytes", "--max-bytes "+sizeFlag(origin.MaxBytes), "loses rows at %s, which its origin has room for", size(c.MaxBytes))
+	case discardsOld(origin) && (!discardsOld(c) || c.MaxBytes != origin.MaxBytes || c.MaxMsgs != origin.MaxMsgs):
+		mendable("discard", map[string]any{"discard": origin.Discard, "max_bytes": origin.MaxBytes, "max_msgs": origin.MaxMsgs},
+			"keeps the rows that its origin evicts when it is full")
+	case smaller:
+		all = append(all, b.finding(Note, mirrorTopic+"max_bytes", "run: "+b.fixCommand("--max-bytes", sizeFlag(origin.MaxBytes)),
+			"is smaller than its origin, and stops copying at %s", size(c.MaxBytes)))
+	}
+	if tighter(c.MaxMsgSize, origin.MaxMsgSize) {
+		mendable("max_msg_size", map[string]any{"max_msg_size": origin.MaxMsgSize}, "can't copy its origin's values of over %d bytes", c.MaxMsgSize)
+	}
+	if origin.AllowRollup && !c.AllowRollup {
+		mendable("allow_rollup_hdrs", map[string]any{"allow_rollup_hdrs": true}, "allows no rollups, by which its origin purges a key")
+	}
+	return all
+}
+
+// mirrorConfig returns the settings of a new mirror that keeps and removes the same values as its origin. A mirror can have
+// neither markers nor batches of its own; it copies the origin's.
+func (b *Bucket) mirrorConfig(m *jetstream.StreamSource, origin *config) config {
+	return config{
+		Name: b.stream, Mirror: m, Replicas: 1, Storage: origin.Storage, Compression: origin.Compression,
+		MaxMsgsPerSubject: origin.MaxMsgsPerSubject, MaxAge: origin.MaxAge, AllowMsgTTL: origin.AllowMsgTTL,
+		MaxBytes: origin.MaxBytes, MaxMsgs: origin.MaxMsgs, MaxMsgSize: origin.MaxMsgSize, Discard: origin.Discard,
+		MaxConsumers: origin.MaxConsumers,
+		AllowRollup:  origin.AllowRollup, DenyPurge: origin.DenyPurge, DenyDelete: true, AllowDirect: true, MirrorDirect: true,
+	}
+}
+
+// awaitCopy waits until a mirror has what its origin has now. A node that started earlier would be ready with a part of the rows.
+func (b *Bucket) awaitCopy(ctx context.Context, m *jetstream.StreamSource) error {
+	origin, start, err := b.origin(ctx, m)
+	if err != nil {
+		return err
+	}
+	filtered := m.FilterSubject != "" || len(m.SubjectTransforms) > 0
+	return b.await(ctx, "the mirror to catch up", func(info *jetstream.StreamInfo) bool {
+		switch {
+		case !connected(info):
+			return false
+		case info.State.LastSeq >= start.State.LastSeq:
+			return true
+		}
+		now, _ := origin.info(ctx) // its last messages may have been removed
+		return info.Mirror.Lag == 0 && now != nil && (filtered || info.State.Msgs >= now.State.Msgs)
+	})
+}

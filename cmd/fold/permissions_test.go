@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -34,10 +35,18 @@ func TestPermissionsPage(t *testing.T) {
 	}
 	for _, want := range []string{
 		table(natsperm.Rights("edge")), table(natsperm.FleetRights("edge")), table(natsperm.HealRights("edge")),
+		table(natsperm.HeartbeatRights("edge")),
 		printedPermissions(t, "edge", "reader"), printedPermissions(t, "edge", "fencer", "--format", "nsc"),
 	} {
 		if !strings.Contains(string(page), want) {
 			t.Errorf("docs/reference/permissions.md does not show\n%s", want)
+		}
+	}
+	for _, r := range natsperm.SetupRights("edge") {
+		row := fmt.Sprintf("| `%s` | %s |", r.Subject, r.Purpose)
+		forAll := regexp.MustCompile(`(KV|OBJ)_edge-\w+`).ReplaceAllString(row, "SIDE")
+		if !strings.Contains(string(page), row) && !strings.Contains(string(page), forAll) {
+			t.Errorf("docs/reference/permissions.md does not show\n%s", row)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -73,8 +74,8 @@ func roleUsers(t *testing.T, v natstest.Version) (users []roleUser, entries stri
 			if subject == "$JS.API.INFO" || strings.HasPrefix(subject, "$JS.hub.") || needsBatches && !v.AtLeast(12) {
 				continue // optional, for the servers of other domains, or unused on this version
 			}
-			if strings.Contains(subject, natsperm.PermitSuffix) || strings.Contains(subject, natsperm.ArtifactsSuffix) || strings.Contains(subject, natsperm.TurnsSuffix) {
-				continue // see TestServersHealWithExactRights
+			if slices.ContainsFunc(natsperm.SetupRights("BUCKET"), func(r natsperm.Right) bool { return r.Subject == subject }) {
+				continue // see TestServersSetUpAsOwner and TestServersHealWithExactRights
 			}
 			u.name = fmt.Sprint(u.role, u.domain, i)
 			u.without = strings.Replace(subject, "BUCKET", u.name, 1)
@@ -230,7 +231,7 @@ func (u roleUser) checkLimits(ctx context.Context, t *testing.T, js jetstream.Je
 		"$KV." + u.name + ".row":             u.role == "writer" || u.role == "owner",
 		"$KV." + u.name + "._fold.check.0":   u.role != "reader",
 		"$JS.API.STREAM.UPDATE.KV_" + u.name: u.role == "owner",
-		"$JS.API.STREAM.DELETE.KV_" + u.name: false,
+		"$JS.API.STREAM.DELETE.KV_" + u.name: u.role == "owner",
 		"$JS.API.STREAM.INFO.KV_other":       false,
 	} {
 		if _, err := natsperm.Request(ctx, js.Conn(), nats.NewMsg(subject)); errors.Is(err, nats.ErrPermissionViolation) == want {

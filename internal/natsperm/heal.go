@@ -1,5 +1,7 @@
 package natsperm
 
+import "github.com/typedfold/fold/internal/nats/side"
+
 // The names of a bucket's artifacts, of the turns to download them and of its fleet's permit are the bucket's own with these suffixes.
 const (
 	ArtifactsSuffix = "-artifacts"
@@ -17,15 +19,14 @@ const (
 	Exporter Role = "exporter" // also publishes them, and so decides the rows of the nodes that restore
 )
 
-// HealRights returns every subject that the artifacts and the permit of a bucket's fleet need. As for the roster, only an
-// owner may create their streams.
+// HealRights returns every subject that the artifacts and the permit of a bucket's fleet need. Those that create their streams
+// are in SetupRights.
 func HealRights(bucket string) []Right {
 	readers, owner, both, exporter := []Role{Reader, Writer, Owner}, []Role{Owner}, []Role{Restorer, Exporter}, []Role{Exporter}
-	permit, name, turns := bucket+PermitSuffix, bucket+ArtifactsSuffix, bucket+TurnsSuffix
+	permit, name, turns := side.Permit.Bucket(bucket), side.Manifests.Bucket(bucket), side.Turns.Bucket(bucket)
 	return []Right{
 		{apiPrefix + "STREAM.INFO.KV_" + permit, readers, "Open the permit's bucket"},
 		{apiPrefix + "STREAM.MSG.GET.KV_" + permit, readers, "Read the permit"},
-		{apiPrefix + "STREAM.CREATE.KV_" + permit, owner, "Create its bucket"},
 		{"$KV." + permit + ".>", owner, "Write it"},
 		{ExportAsk(bucket) + "*", both, "Ask for an artifact"},
 		{apiPrefix + "STREAM.INFO.KV_" + name, both, "List the artifacts"},
@@ -40,9 +41,7 @@ func HealRights(bucket string) []Right {
 		{apiPrefix + "STREAM.INFO.OBJ_" + name, exporter, "Find abandoned uploads"},
 		{apiPrefix + "STREAM.PURGE.KV_" + name, exporter, "Remove old artifacts"},
 		{apiPrefix + "STREAM.PURGE.OBJ_" + name, exporter, "Remove their files"},
-		{apiPrefix + "STREAM.CREATE.KV_" + name, owner, "Create the artifacts' bucket"},
-		{apiPrefix + "STREAM.CREATE.OBJ_" + name, owner, "Create their object store"},
-		{apiPrefix + "STREAM.CREATE.KV_" + turns, owner, "Create the turns' bucket"},
+		{apiPrefix + "INFO", exporter, "Read the account's limits"},
 	}
 }
 

@@ -18,6 +18,7 @@ func HeartbeatRights(bucket string) []Right {
 		{apiPrefix + "STREAM.MSG.GET" + stream, both, "Read a heartbeat"},
 		{"$KV." + beats + ".leader", []Role{Leader}, "Write the leader's heartbeat"},
 		{"$KV." + beats + ".>", session, "Write heartbeats, and end silent sessions"},
+		{apiPrefix + "STREAM.PURGE" + stream, session, "Remove the keys of ended sessions"},
 		{apiPrefix + "CONSUMER.CREATE" + stream + ".>", session, "Watch the heartbeats as a cleaner"},
 		{apiPrefix + "CONSUMER.MSG.NEXT" + stream + ".>", session, "Fetch them"},
 		{apiPrefix + "CONSUMER.INFO" + stream + ".>", session, "Check the watch after a reconnect"},

@@ -5,7 +5,10 @@ import "github.com/typedfold/fold/internal/nats/side"
 // SetupRights returns the subjects that fold bucket publishes to besides those of Rights.
 func SetupRights(bucket string) []Right {
 	owner := []Role{Owner}
-	rights := []Right{{apiPrefix + "STREAM.DELETE.KV_" + bucket, owner, "Remove the bucket"}}
+	rights := []Right{
+		{apiPrefix + "STREAM.LIST", owner, "Add up the room that the account's streams reserve"},
+		{apiPrefix + "STREAM.DELETE.KV_" + bucket, owner, "Remove the bucket"},
+	}
 	for _, k := range side.Kinds() {
 		stream := k.Stream(bucket)
 		rights = append(rights,

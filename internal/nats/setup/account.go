@@ -52,7 +52,7 @@ func (b *Bucket) room(ctx context.Context, c *config, known []Stream) (*Room, er
 	}
 	r.Exact = others <= 0 || b.domain() == "" && b.js.Conn().ConnectedClusterName() == ""
 	if !r.Exact && r.MaxBytes > 0 {
-		if sum, err := b.sumReserved(ctx, c.Storage); err == nil { // no role may list the streams
+		if sum, err := b.sumReserved(ctx, c.Storage); err == nil {
 			r.Reserved, r.Exact = sum, true
 		}
 	}

@@ -171,8 +171,14 @@ func replicated(info *jetstream.StreamInfo) bool {
 	if c == nil {
 		return true
 	}
-	behind := func(r *jetstream.PeerInfo) bool { return !r.Current && !r.Offline }
+	behind := func(r *jetstream.PeerInfo) bool { return !r.Current && !isDown(r) }
 	return c.Leader != "" && len(c.Replicas)+1 == max(info.Config.Replicas, 1) && !slices.ContainsFunc(c.Replicas, behind)
+}
+
+// isDown reports whether a replica is offline or silent. A cluster takes minutes to mark a server that was killed as offline.
+func isDown(r *jetstream.PeerInfo) bool {
+	const silence = 10 * time.Second
+	return r.Offline || !r.Current && r.Active > silence
 }
 
 // hinted is an error with advice for the operator.

@@ -168,7 +168,7 @@ func replicaFindings(info *jetstream.StreamInfo) []Finding {
 	}
 	var down []string
 	for _, r := range info.Cluster.Replicas {
-		if r.Offline {
+		if isDown(r) {
 			down = append(down, r.Name)
 		}
 	}

@@ -112,7 +112,7 @@ func (b *Bucket) featureFindings(info *jetstream.StreamInfo) (all []Finding) {
 	if c.Mirror != nil {
 		return nil
 	}
-	if c.Replicas == 1 && b.domain() == "" && len(b.js.Conn().DiscoveredServers()) >= 2 {
+	if c.Replicas == 1 && info.Cluster != nil && info.Cluster.Name != "" && len(b.js.Conn().Servers()) >= 3 {
 		note("availability", "to survive the loss of a server", "--replicas 3", "is on only one server of its cluster")
 	}
 	if discardsOld(c) {

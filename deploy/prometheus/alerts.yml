@@ -50,6 +50,10 @@ groups:
       - record: fold:problem
         expr: fold_fleet_joined == 0 and fold_watch_up == 1
         labels: {problem: FoldNotInFleet}
+      # FoldNotInFleet and FoldExportOld cover the other two parts.
+      - record: fold:problem
+        expr: fold_side_failing{part!~"roster|export"} == 1
+        labels: {problem: FoldSideFailing}
       - record: fold:problem
         expr: last_over_time(fold_ready[1d]) and on (job, instance) up == 0
         labels: {problem: FoldNodesMissing}
@@ -203,6 +207,15 @@ groups:
           nodes: *nodes
           description: fold wait may not wait for these nodes. fold status shows the reason.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldnotinfleet
+
+      - alert: FoldSideFailing
+        expr: count by (job, bucket, fold, problem, part) (fold:problem{problem="FoldSideFailing"} and fold:problem offset 2m)
+        labels: {severity: warning}
+        annotations:
+          summary: Fold {{ $labels.fold }} has a problem with a side bucket ({{ $labels.part }}), on {{ $value }} of its nodes
+          nodes: *nodes
+          description: Sessions, elections or repairs may fail. fold status shows the error and a hint.
+          runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldsidefailing
 
       # The roster has more nodes than are scraped, or else a target that had a fold is down.
       - alert: FoldNodesMissing

@@ -348,6 +348,26 @@ tests:
               description: NATS is unreachable, or a repair is running. Reads may be stale.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldwatchdown
 
+  # The heartbeats of a fail from 1m to 5m. The permit of b fails only briefly, and its other parts have their own alerts.
+  - interval: 1m
+    input_series:
+      - {series: 'fold_side_failing{instance="a", fold="edge", part="heartbeats"}', values: 0 1x3 0x3}
+      - {series: 'fold_side_failing{instance="b", fold="edge", part="permit"}', values: 0 1 0x6}
+      - {series: 'fold_side_failing{instance="b", fold="edge", part="roster"}', values: 1x8}
+      - {series: 'fold_side_failing{instance="b", fold="edge", part="export"}', values: 1x8}
+    alert_rule_test:
+      - {alertname: FoldSideFailing, eval_time: 2m}
+      - {alertname: FoldSideFailing, eval_time: 5m}
+      - alertname: FoldSideFailing
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {problem: FoldSideFailing, part: heartbeats, fold: edge, severity: warning}
+            exp_annotations:
+              summary: Fold edge has a problem with a side bucket (heartbeats), on 1 of its nodes
+              nodes: a
+              description: Sessions, elections or repairs may fail. fold status shows the error and a hint.
+              runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldsidefailing
+
   # At 2m, b of "edge" leaves cleanly, b of "fleet" vanishes, the target of "alone" goes down, and c loses its name.
   - interval: 1m
     input_series:

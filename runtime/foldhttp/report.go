@@ -42,7 +42,7 @@ type Problem struct {
 	Runbook string `json:"runbook"`
 }
 
-// ExportReport summarizes a rounds.Status.
+// ExportReport summarizes a rounds.Status, or else Status.Export.
 type ExportReport struct {
 	// Newest and Revision describe the newest published artifact. They are zero if there is none.
 	Newest   time.Time `json:"newest,omitzero"`
@@ -70,6 +70,9 @@ func (s *Server) report(targets []foldprom.Target) Report {
 			f.Export = exportReport(t.Exports.Status())
 		}
 		f.Problems = problemsOf(f, r.Time)
+		if e := f.Status.Export; e != nil && f.Export == nil { // the status has its problems
+			f.Export = &ExportReport{Newest: e.Newest, Revision: e.Revision, AtRisk: e.AtRisk, Failures: e.Failures}
+		}
 	}
 	return r
 }

@@ -23,7 +23,7 @@ type Target struct {
 	Fold *fold.Fold
 	// Name is the label "fold". It defaults to the bucket's name. A name that is in use gets a suffix, as in "edge#2".
 	Name string
-	// Exports is the fold's export scheduler, if it has one.
+	// Exports is the fold's export scheduler, if it has one. The option Artifacts needs none.
 	Exports *rounds.Scheduler
 }
 
@@ -91,7 +91,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 		wg.Go(func() { // on a disk that hangs, each Status takes a second
 			s := &scrape{Status: t.Fold.Status(), name: t.Name, ch: ch}
 			if t.Exports != nil {
-				s.export = new(t.Exports.Status())
+				s.Export = withScheduler(s.Export, t.Exports.Status())
 			}
 			for _, s.metric = range metrics {
 				s.metric.collect(s)
@@ -101,11 +101,20 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	wg.Wait()
 }
 
+// withScheduler describes a scheduler's artifacts. A fold that also has the option Artifacts gets the worse of each problem.
+func withScheduler(own *fold.ExportStatus, s rounds.Status) *fold.ExportStatus {
+	own = cmp.Or(own, &fold.ExportStatus{})
+	e := &fold.ExportStatus{AtRisk: s.AtRisk || own.AtRisk, Failures: max(s.Failures, own.Failures)}
+	if s.Outlook.HasNewest {
+		e.Newest = s.Outlook.Newest.Manifest.Created
+	}
+	return e
+}
+
 // scrape sends the samples of one fold.
 type scrape struct {
 	fold.Status
 	name   string
-	export *rounds.Status
 	metric metric
 	ch     chan<- prometheus.Metric
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/typedfold/fold/internal/fold/sidestate"
 	"github.com/typedfold/fold/internal/sys/buildinfo"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -122,19 +123,25 @@ var metrics = []metric{
 		}
 	}),
 
+	define("fold_side_failing", "1 while that part of the node's work in the side buckets fails.", func(s *scrape) {
+		for _, part := range sidestate.Parts() {
+			s.set(flag(slices.ContainsFunc(s.Side, func(f fold.SideFailure) bool { return f.Part == part })), part)
+		}
+	}, "part"),
+
 	define("fold_export_age_seconds", "Age of the newest published artifact.", func(s *scrape) {
-		if s.export != nil && s.export.Outlook.HasNewest {
-			s.set(age(s.export.Outlook.Newest.Manifest.Created))
+		if s.Export != nil && !s.Export.Newest.IsZero() {
+			s.set(age(s.Export.Newest))
 		}
 	}),
-	define("fold_export_at_risk", "1 if the newest artifact is too old for a restore, or soon will be.", func(s *scrape) {
-		if s.export != nil {
-			s.set(flag(s.export.AtRisk))
+	define("fold_export_at_risk", "1 if the newest artifact is overdue, too old for a restore, or soon will be.", func(s *scrape) {
+		if s.Export != nil {
+			s.set(flag(s.Export.AtRisk))
 		}
 	}),
 	define("fold_export_failures", "Consecutive failed export rounds on this node.", func(s *scrape) {
-		if s.export != nil {
-			s.set(float64(s.export.Failures))
+		if s.Export != nil {
+			s.set(float64(s.Export.Failures))
 		}
 	}),
 }

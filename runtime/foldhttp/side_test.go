@@ -1,0 +1,71 @@
+//go:build unix
+
+package foldhttp
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/problem"
+	"github.com/typedfold/fold/internal/fold/sidestate"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+)
+
+func wantProblems(t *testing.T, f *fold.Fold, want ...string) {
+	t.Helper()
+	s := f.Status()
+	s.Store.TotalBytes = 0 // the test's disk may be low
+	if got := problem.Names(&s, time.Now()); !slices.Equal(got, want) || len(problem.Of(&s, time.Now())) != len(want) {
+		t.Errorf("problems %v, want %q", problem.Of(&s, time.Now()), want)
+	}
+}
+
+func TestSideFailuresShowOnce(t *testing.T) {
+	f := startFold(t, newLog(), filepath.Join(t.TempDir(), "f.log"))
+	s := New(Options{}, f)
+	for _, part := range sidestate.Parts() {
+		f.ReportSide(part, errors.New("no "+part))
+		wantAnswer(t, s, "/", 200, "no "+part)
+		wantAnswer(t, s, "/metrics", 200, fmt.Sprintf(`fold_side_failing{bucket="test",fold="test",part=%q} 1`, part))
+	}
+	f.ReportFleet(fold.FleetStatus{Error: "no roster"})
+	wantAnswer(t, s, "/statusz", 200, "fold bucket check test")
+	wantAnswer(t, s, "/metrics", 200, `fold_export_failures{bucket="test",fold="test"} 1`)
+	wantAnswer(t, s, "/readyz", 200, "")
+	wantProblems(t, f, "FoldSideFailing: download", "FoldExportOld", "FoldSideFailing: heartbeats", "FoldSideFailing: permit",
+		"FoldNotInFleet", "FoldSideFailing: settings")
+
+	f.ReportFleet(fold.FleetStatus{})
+	f.ReportArtifact(time.Now(), 7, false)
+	for _, part := range sidestate.Parts() {
+		f.ReportSide(part, nil)
+	}
+	wantProblems(t, f)
+	wantAnswer(t, s, "/", 200, "ago, revision 7")
+	wantAnswer(t, s, "/metrics", 200, "fold_export_age_seconds{")
+}
+
+func TestAnOutageIsOneProblem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log := newLog()
+		f := startFold(t, log, filepath.Join(t.TempDir(), "f.log"))
+		f.ReportSide(sidestate.Heartbeats, context.DeadlineExceeded)
+		log.Inject(kvtest.Fault{At: kvtest.PointOpen, Fail: true})
+		log.Inject(kvtest.Fault{At: kvtest.PointNext, Fail: true})
+		_, err := log.Delete(t.Context(), "route.t.a", kv.DeleteOptions{})
+		check(t, err)
+		time.Sleep(time.Minute)
+		f.ReportSide(sidestate.Export, errors.New("not connected"))
+		wantProblems(t, f, "FoldWatchDown")
+		f.ReportSide(sidestate.Permit, &kv.UnsupportedError{Advice: "an operator must act"})
+		wantProblems(t, f, "FoldWatchDown", "FoldSideFailing: permit")
+	})
+}

@@ -63,10 +63,8 @@ type Bucket struct {
 	checkingLeader atomic.Bool
 	// checks counts the checks of the fence record that were sent.
 	checks atomic.Uint64
-	// single is true for an unreplicated stream, which checks and stores atomically. tail is the last acknowledged
-	// fenced write.
-	single bool
-	tail   atomic.Pointer[protocol.FenceTail]
+	// tail is the last acknowledged fenced write.
+	tail atomic.Pointer[protocol.FenceTail]
 }
 
 var _ kv.Bucket = (*Bucket)(nil)
@@ -233,9 +231,8 @@ func (b *Bucket) adopt(ctx context.Context, info *jetstream.StreamInfo) error {
 		return err
 	}
 	b.cacheSettings(info)
-	b.ignoresTTL.Store(!info.Config.AllowMsgTTL && (info.Config.Mirror != nil || len(info.Config.Sources) > 0))
+	b.noteTTLs(&info.Config)
 	b.filtered.Store(info.Config.Mirror != nil && !copiesAllKeys(info.Config.Mirror))
-	b.single = info.Config.Replicas <= 1
 	b.differences = differences(b.cfg, b.cfg.streamConfig(b.name), info.Config)
 	b.opened.Store(true)
 	return nil

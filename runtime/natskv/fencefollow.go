@@ -20,7 +20,7 @@ const followTries = 3
 
 // recordTail records that a write under the record at revision fence was stored at seq.
 func (b *Bucket) recordTail(fence, seq uint64) {
-	if fence == 0 || fence == noRecord || !b.single {
+	if fence == 0 || fence == noRecord {
 		return
 	}
 	next := &protocol.FenceTail{Fence: fence, Tail: seq}
@@ -61,7 +61,15 @@ func (b *Bucket) writeFencedCAS(ctx context.Context, name string, op kv.BatchOp,
 // writeAtTail tries the write with an expected last stream sequence. again is true if nothing was stored and no
 // precondition is known to have failed.
 func (b *Bucket) writeAtTail(ctx context.Context, name string, op kv.BatchOp, fence uint64) (_ kv.Version, again bool, _ error) {
-	if !b.single || fence == noRecord {
+	if fence == noRecord {
+		return kv.Version{}, true, nil
+	}
+	if b.recentSettings() == nil { // the bucket may have gained or lost replicas
+		if _, err := b.readSettings(ctx); err != nil {
+			return kv.Version{}, false, fmt.Errorf("%s: nothing stored: %w", name, err)
+		}
+	}
+	if !b.unreplicated() {
 		return kv.Version{}, true, nil
 	}
 	decide := preconditionOf(&op)

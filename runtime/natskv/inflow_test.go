@@ -21,7 +21,7 @@ func idleWatch(cfg BucketConfig, scope kv.Scope) *watch {
 	_, w.exact = scope.Filters()
 	w.puller = pullbudget.New(new(nats.Conn), pullbudget.Config{})
 	w.puller.Close()
-	w.probeEvery = time.Hour
+	b.cfg.Watch.ProbeEvery = time.Hour
 	w.plan.received = unprobed
 	return w
 }

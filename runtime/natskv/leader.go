@@ -90,7 +90,7 @@ func leaderOf(info *jetstream.StreamInfo) string {
 // new leader. The answer of a leader that hung or was cut off would never come.
 func (b *Bucket) whileLeading(ctx context.Context) (_ context.Context, stop func()) {
 	before := b.settings.Load()
-	if before.Config.Replicas <= 1 {
+	if b.unreplicated() {
 		return ctx, func() {}
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -99,6 +99,9 @@ func (b *Bucket) whileLeading(ctx context.Context) (_ context.Context, stop func
 			if b.checkingLeader.CompareAndSwap(false, true) { // one request for all waiting writes
 				_, _ = b.readSettings(ctx) // without an answer the write goes on waiting
 				b.checkingLeader.Store(false)
+			}
+			if b.unreplicated() {
+				return
 			}
 			if now := leaderOf(b.settings.Load().StreamInfo); now != "" && now != leaderOf(before.StreamInfo) {
 				cancel(errLeaderChanged)

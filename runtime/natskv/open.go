@@ -253,7 +253,6 @@ func (b *Bucket) find(ctx context.Context, s kv.Sample, log jetstream.StreamStat
 }
 
 func (b *Bucket) newWatch(req kv.OpenRequest, info *jetstream.StreamInfo) *watch {
-	c := &b.cfg.Watch
 	now := time.Now()
 	w := &watch{
 		b:             b,
@@ -262,14 +261,10 @@ func (b *Bucket) newWatch(req kv.OpenRequest, info *jetstream.StreamInfo) *watch
 		createdNano:   info.Created.UnixNano(),
 		relist:        req.After.IsNone(),
 		inbox:         b.api.nc.NewInbox(),
-		probeEvery:    cmp.Or(c.ProbeEvery, 5*time.Second),
 		positionMoved: make(chan struct{}, 1),
 		wake:          make(chan struct{}, 1),
 	}
 	w.risk.Reset(w.info.Retention)
-	if info.Config.Replicas > 1 { // another replica can take over, so look for failures more often
-		w.probeEvery /= 2
-	}
 	_, w.exact = req.Scope.Filters()
 	start := mark{rev: req.After.Revision(), nano: writtenNano(&req)}
 	head := mark{rev: w.info.Last, nano: nanos(w.info.ServerTime)}

@@ -1,6 +1,7 @@
 package natskv
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -107,13 +108,13 @@ func (w *watch) dueProbeLocked(now time.Time) probeKind {
 // probeInterval returns the time between the probes of an idle watch.
 func (w *watch) probeInterval() time.Duration {
 	if w.b.cfg.Watch.ProbeEvery != 0 {
-		return w.probeEvery
+		return w.probeEvery()
 	}
 	share := pace.Probe
 	if w.b.api.reach.isReplicated() {
 		share = pace.ReplicatedProbe
 	}
-	return pace.Interval(w.probeEvery, share, int(w.nodes.Load()))
+	return pace.Interval(w.probeEvery(), share, int(w.nodes.Load()))
 }
 
 // offer passes a watch the stream info that another caller has read, which saves it a probe.
@@ -366,4 +367,13 @@ func nanos(t time.Time) int64 {
 		return 0
 	}
 	return t.UnixNano()
+}
+
+// probeEvery returns the interval of an idle watch's probes in a small fleet.
+func (w *watch) probeEvery() time.Duration {
+	every := cmp.Or(w.b.cfg.Watch.ProbeEvery, 5*time.Second)
+	if w.b.api.reach.isReplicated() { // another replica can take over, so look for failures more often
+		return every / 2
+	}
+	return every
 }

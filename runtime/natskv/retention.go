@@ -78,12 +78,17 @@ func (b *Bucket) logInfo(info *jetstream.StreamInfo) kv.LogInfo {
 	}
 }
 
+// noteTTLs updates ignoresTTL. A stream that has lost its sources still has their messages.
+func (b *Bucket) noteTTLs(c *jetstream.StreamConfig) {
+	if c.AllowMsgTTL || c.Mirror != nil || len(c.Sources) > 0 {
+		b.ignoresTTL.Store(!c.AllowMsgTTL)
+	}
+}
+
 // retention returns what the stream can evict.
 func (b *Bucket) retention(info *jetstream.StreamInfo) kv.Retention {
 	c := &info.Config
-	if c.AllowMsgTTL { // it can't be turned off
-		b.ignoresTTL.Store(false)
-	}
+	b.noteTTLs(c)
 	ttls := c.AllowMsgTTL && (!b.cfg.NoTTLs || b.sawTTL.Load() || c.SubjectDeleteMarkerTTL > 0)
 	byInterest := c.Retention != jetstream.LimitsPolicy
 	r := kv.Retention{

@@ -27,7 +27,11 @@ func (b *Bucket) cacheSettings(info *jetstream.StreamInfo) {
 
 // recentSettings returns the settings, or nil if they must be read again.
 func (b *Bucket) recentSettings() *settings {
-	if s := b.settings.Load(); time.Since(s.read) < settingsLife && s.reconnects == b.api.nc.Stats().Reconnects {
+	s := b.settings.Load()
+	if (s.Config.Replicas > 1) != b.api.reach.isReplicated() { // a later request has seen the replicas change
+		return nil
+	}
+	if time.Since(s.read) < settingsLife && s.reconnects == b.api.nc.Stats().Reconnects {
 		return s
 	}
 	return nil

@@ -58,7 +58,6 @@ type watch struct {
 	exact       bool // the server's filter matches exactly the scope
 	relist      bool
 	listing     bool // a re-list without live updates
-	probeEvery  time.Duration
 	consumer    string
 	inbox       string
 	nextSubject string
@@ -140,7 +139,7 @@ func (w *watch) Next(ctx context.Context, into kv.Delivery, limit, maxBytes int)
 func (w *watch) await(ctx context.Context) error {
 	w.startProbe()
 	w.startRemoval()
-	wait := min(w.b.cfg.Watch.Heartbeat/2, w.probeEvery, time.Second)
+	wait := min(w.b.cfg.Watch.Heartbeat/2, w.probeEvery(), time.Second)
 	if w.belowGoal() || w.out.reported.pending > 0 {
 		wait = min(wait, hydrateProbeEvery)
 	}

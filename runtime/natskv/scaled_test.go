@@ -1,0 +1,39 @@
+package natskv_test
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+// Only an unreplicated stream may check the fence by its last sequence.
+func TestFencedWritesFollowAChangeOfReplicas(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	r := rigOn(t, natskv.ConnectOptions{URL: natstest.NewCluster(t, 3).Servers[0].URL()}, natskv.BucketConfig{})
+	fence, err := r.bucket.InstallFence(bounded(t), "token")
+	wantErr(t, err, nil)
+	writes := 0
+	for _, replicas := range []int{1, 3, 1} {
+		ctx := bounded(t)
+		s, err := r.js.Stream(ctx, "KV_b")
+		wantErr(t, err, nil)
+		config := s.CachedInfo().Config
+		config.Replicas = replicas
+		_, err = r.js.UpdateStream(ctx, config)
+		wantErr(t, err, nil)
+		wantErr(t, poll(ctx, func() (bool, error) {
+			writes++
+			key := fmt.Sprint("k", writes)
+			if _, err := r.bucket.Create(ctx, key, []byte("v"), kv.PutOptions{Fence: fence.Seq()}); err != nil {
+				return false, nil // the stream is changing its leader
+			}
+			m, err := s.GetLastMsgForSubject(ctx, "$KV.b."+key)
+			return err == nil && (m.Header.Get("Nats-Batch-Id") != "") == (replicas > 1), nil
+		}), nil)
+	}
+}

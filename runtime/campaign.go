@@ -121,7 +121,7 @@ const catchUpTimeout = 30 * time.Second
 // winAndCatchUp returns a term whose fence the fold has applied. A fold that is far behind catches up before it tries again.
 func (f *Fold) winAndCatchUp(ctx context.Context, b owners.Bucket, ttl time.Duration) (*elect.Term, error) {
 	for {
-		t, err := owners.Campaign(ctx, b, ttl, func() uint64 { return f.follower.Status().Cursor.Revision() }, f.sink.log)
+		t, err := owners.Campaign(ctx, b, ttl, func() uint64 { return f.follower.Status().Cursor.Revision() }, &f.heartbeats)
 		if err != nil {
 			return nil, err
 		}

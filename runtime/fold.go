@@ -32,6 +32,8 @@ type Fold struct {
 
 	fleet atomic.Pointer[FleetStatus]
 	side  sidestate.State
+	// heartbeats feeds the part of side that has its name.
+	heartbeats owners.Health
 
 	closing  sync.Once
 	closeErr error
@@ -55,6 +57,7 @@ func (f *Fold) followerConfig(w kv.Watcher, r RepairLog) follower.Config {
 // begin starts the follower.
 func (f *Fold) begin(cfg follower.Config) {
 	f.running, f.stop = context.WithCancelCause(context.Background())
+	f.heartbeats.Report = func(err error) { f.ReportSide(sidestate.Heartbeats, err) }
 	f.follower = follower.New(cfg)
 	go func() { _, _ = f.follower.Run() }() // stopped gets the result
 }

@@ -40,8 +40,9 @@ type Session struct {
 // calls restore, which should write the rows again, until that returns nil. It does the same once the fold has adopted a
 // re-created or rewound bucket. restore may be nil.
 //
-// It returns an *UnsupportedError if no table has an owner, the bucket is fenced or evicts rows, or the account has no room for
-// its heartbeats. It returns a *StoppedError if the fold has stopped, or stops while it waits for NATS.
+// It returns an *UnsupportedError if no table has an owner, the bucket is fenced or evicts rows, the account has no room for
+// its heartbeats, or another program's bucket has their name. It returns a *StoppedError if the fold has stopped, or stops
+// while it waits for NATS.
 func (f *Fold) OpenSession(ctx context.Context, ttl time.Duration, restore func(context.Context, *Session) error) (*Session, error) {
 	s := &Session{f: f}
 	if err := s.open(ctx, ttl, restore); err != nil {
@@ -150,7 +151,7 @@ func (f *Fold) findOwned() error {
 	slices.Sort(names)
 	id, fence := sha256.Sum256([]byte(strings.Join(names, "\n"))), new(fencing)
 	f.owned = &owners.Tables{
-		Bucket: b, Scope: scope, ID: fmt.Sprintf("%x", id[:6]), Log: f.sink.log,
+		Bucket: b, Scope: scope, ID: fmt.Sprintf("%x", id[:6]), Log: f.sink.log, Health: &f.heartbeats,
 		OwnerOf: func(u *kv.Update) string { return ownerOf(tables, u) },
 		Delete: func(ctx context.Context, key string, o kv.DeleteOptions) (kv.Version, error) {
 			return fence.delete(ctx, b, key, o)

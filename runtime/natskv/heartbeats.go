@@ -4,23 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
+	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
 var _ kv.Coordinator = (*Bucket)(nil)
 
-const (
-	// heartbeatAge removes the keys of old sessions. After a longer outage, owners must open new ones.
-	heartbeatAge = 7 * 24 * time.Hour
-	// heartbeatBytes is for accounts that require a size limit. It holds half a million sessions.
-	heartbeatBytes = 64 << 20
-)
-
 // Heartbeats opens the bucket <name>-owners, or for a mirror that of its origin. It is created with this bucket's storage,
-// replicas and placement. See [kv.Coordinator].
+// replicas and placement, and only while this bucket exists. If the account has no room for it, or another program's bucket has
+// its name, the error is a *kv.UnsupportedError. See [kv.Coordinator].
 func (b *Bucket) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error) {
 	ctx, cancel := b.deadline(ctx)
 	defer cancel()
@@ -36,44 +31,112 @@ func (b *Bucket) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error)
 	case len(data.Sources) > 0:
 		return nil, b.unsupported("heartbeats", "Sources", "sources rows from other streams", "open sessions and campaign on the bucket that the rows are written to")
 	}
-	cfg := BucketConfig{
-		Description: "Heartbeats of the sessions and the leader of bucket " + b.name,
-		Storage:     data.Storage, Replicas: data.Replicas, Placement: data.Placement, MaxAge: heartbeatAge, AtomicPublish: Off,
-		MaxControlLine: b.cfg.MaxControlLine, Timeout: b.cfg.Timeout,
-	}
-	if data.MaxBytes > 0 {
-		cfg.MaxBytes = heartbeatBytes
-	}
-	beats, err := newBucket(b.js, b.name+kv.HeartbeatSuffix, cfg)
+	beats, err := LazyBind(b.js, side.Heartbeats.Bucket(b.name), BucketConfig{AtomicPublish: Off, MaxControlLine: b.cfg.MaxControlLine, Timeout: b.cfg.Timeout})
 	if err != nil {
 		return nil, err
 	}
-	beats.creates.Store(create)
+	if err := beats.connected(ctx); err != nil {
+		return nil, err
+	}
+	set := side.Of(b.js, b.name, natsperm.Request)
+	find := set.Find
+	if create {
+		find = set.Ensure
+	}
+	if _, err := find(ctx, side.Heartbeats); err != nil {
+		return nil, asRefusal(err)
+	}
 	if err := beats.ready(ctx); err != nil {
-		return nil, beats.noRoom(err)
+		return nil, err
 	}
-	return beats, nil
+	return &heartbeats{Bucket: beats, set: set, data: b.name}, nil
 }
 
-// The limits for which JetStream refuses to create a stream, by their error codes.
-var limitsByCode = map[uint16]string{10027: "max_streams", 10028: "max_mem", 10047: "max_file", 10122: "max_stream_bytes"}
-
-// codeNoPeers is how a cluster reports that too few of its servers have room, or are up.
-const codeNoPeers = 10005
-
-// noRoom returns an error that names the limit which kept the bucket from being created, or else err.
-func (b *Bucket) noRoom(err error) error {
-	api, ok := errors.AsType[*APIError](err)
-	if !ok {
-		return err
+// asRefusal returns a *kv.UnsupportedError if there can be no heartbeat bucket until an operator acts, and otherwise err.
+func asRefusal(err error) error {
+	e, ok := errors.AsType[*side.Error](err)
+	switch {
+	case ok && errors.Is(e, side.ErrNoRoom):
+		return &kv.UnsupportedError{Op: "create bucket", Setting: e.Limit, Detail: e.Error(), Advice: e.Hint()}
+	case ok && errors.Is(e, side.ErrForeign):
+		return &kv.UnsupportedError{Op: "heartbeats", Setting: "Name", Detail: e.Error(), Advice: e.Hint()}
 	}
-	limit := limitsByCode[api.ErrCode]
-	if api.ErrCode == codeNoPeers && !strings.Contains(api.Description, "offline") {
-		limit = "Placement"
-	}
-	if limit == "" {
-		return err
-	}
-	return b.unsupported("create bucket", limit, "can't be created: "+api.Description,
-		fmt.Sprintf("make room for it, or create a smaller one: `nats kv add %s --replicas %d --ttl %v --max-bucket-size 1MB`", b.name, max(1, b.cfg.Replicas), b.cfg.MaxAge))
+	return err
 }
+
+// heartbeats is the heartbeat bucket of the bucket data. It implements owners.Bounded, which describes its methods.
+type heartbeats struct {
+	*Bucket
+	set  *side.Set
+	data string
+}
+
+// fullError is a write that the heartbeat bucket has no room for.
+type fullError struct{ limitError }
+
+func (*fullError) Full() bool { return true }
+
+func (h *heartbeats) Put(ctx context.Context, key string, value []byte, o kv.PutOptions) (kv.Version, error) {
+	return h.beat(ctx, "put", kv.BatchOp{Kind: kv.BatchPut, Key: key, Value: value, Put: o})
+}
+
+func (h *heartbeats) Update(ctx context.Context, key string, value []byte, at kv.Version, o kv.PutOptions) (kv.Version, error) {
+	return h.beat(ctx, "update", kv.BatchOp{Kind: kv.BatchUpdate, Key: key, Value: value, At: at, Put: o})
+}
+
+// beat is write, with the TTL only if the bucket allows it.
+func (h *heartbeats) beat(ctx context.Context, name string, op kv.BatchOp) (kv.Version, error) {
+	if s := h.recentSettings(); s != nil && !s.Config.AllowMsgTTL {
+		op.Put.TTL = 0
+	}
+	v, err := h.write(ctx, name, op)
+	if op.Put.TTL != 0 && errors.Is(err, kv.ErrUnsupported) {
+		op.Put.TTL = 0
+		v, err = h.write(ctx, name, op)
+	}
+	if isFull(err) {
+		hint := fmt.Sprintf("nodes with the role session make room, if they have the rights that `fold permissions` prints; "+
+			"to enlarge the bucket, run as its owner: fold bucket check %s --fix", h.data)
+		return v, &fullError{limitError{err, hint}}
+	}
+	return v, err
+}
+
+// Room returns an error for a bucket that may be another program's, so that nothing is removed from it.
+func (h *heartbeats) Room(ctx context.Context) (full bool, written time.Time, err error) {
+	found, err := h.set.Find(ctx, side.Heartbeats)
+	if err != nil {
+		return false, written, err
+	}
+	if !found.Proven {
+		return false, written, fmt.Errorf("bucket %q has no heartbeats", h.name)
+	}
+	h.cacheSettings(found.Info)
+	c, s := &found.Info.Config, &found.Info.State
+	spare := max(c.MaxBytes/64, headerRoom) // a cluster also counts the writes in flight
+	full = c.MaxBytes > 0 && int64(s.Bytes) > c.MaxBytes-spare || c.MaxMsgs > 0 && int64(s.Msgs) >= c.MaxMsgs
+	return full, s.LastTime, nil
+}
+
+// Remove prefers a write that expires, since the users of earlier releases have no right to purge.
+func (h *heartbeats) Remove(ctx context.Context, key string, at kv.Version, last []byte) error {
+	if err := kv.WritableKey(key); err != nil { // a wildcard would purge other keys
+		return err
+	}
+	if h.settings.Load().Config.AllowMsgTTL {
+		_, err := h.Bucket.Update(ctx, key, last, at, kv.PutOptions{TTL: time.Second})
+		if errors.Is(err, kv.ErrConflict) {
+			return nil
+		}
+		if !isFull(err) {
+			return err
+		}
+	}
+	err := h.api.request(ctx, "STREAM.PURGE."+h.stream, map[string]any{"filter": h.prefix + key, "seq": at.Seq() + 1}, nil)
+	if err != nil {
+		return asBucketError(h.name, err)
+	}
+	return nil
+}
+
+func (h *heartbeats) Grow(ctx context.Context) error { return h.set.Maintain(ctx, side.Heartbeats) }

@@ -26,10 +26,15 @@ func (b *Bucket) withLimit(err error, size int64) error {
 	case code == codeMessageTooLarge:
 		return &limitError{fmt.Errorf("message of at least %d bytes: %w", size, err),
 			fmt.Sprintf("write a smaller value, or run `nats stream edit %s --max-msg-size %d`, or more", b.stream, size+headerRoom)}
-	case code == codeStoreFailed && strings.Contains(err.Error(), "maximum"):
+	case isFull(err):
 		return &limitError{err, fmt.Sprintf("the bucket is full; `nats stream info %s` shows its limits, and `nats stream edit` raises them", b.stream)}
 	}
 	return err
+}
+
+// isFull reports whether a write was refused because of the stream's limit on its bytes or messages.
+func isFull(err error) bool {
+	return apiCode(err) == codeStoreFailed && strings.Contains(err.Error(), "maximum")
 }
 
 // headerRoom is enough for the headers of any write.

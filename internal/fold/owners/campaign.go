@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/firstfence"
@@ -14,10 +13,56 @@ import (
 
 const leaderKey = "leader"
 
-// Campaign runs elect.Campaign on a bucket. It logs the errors that it retries, one a minute. cursor returns the revision that
-// the candidate's fold has reached.
-func Campaign(ctx context.Context, b Bucket, ttl time.Duration, cursor func() uint64, log *slog.Logger) (*elect.Term, error) {
-	return elect.Campaign(ctx, &election{bucket: b, cursor: cursor, beats: heartbeats{of: b, create: true}, log: log}, ttl)
+// Campaign runs elect.Campaign on a bucket. It reports the failures of the campaign and of the term to health. cursor returns
+// the revision that the candidate's fold has reached.
+func Campaign(ctx context.Context, b Bucket, ttl time.Duration, cursor func() uint64, health *Health) (*elect.Term, error) {
+	e := &election{bucket: b, cursor: cursor, beats: heartbeats{of: b, create: true}}
+	r := &reportedElection{election: e, reads: health.reporter(), writes: health.reporter()}
+	term, err := elect.Campaign(ctx, r, ttl)
+	if err != nil {
+		r.close()
+		return nil, err
+	}
+	context.AfterFunc(term.Context(), r.close)
+	return term, nil
+}
+
+// reportedElection reports the results of an election's requests, except for an error that Campaign returns.
+type reportedElection struct {
+	*election
+	reads, writes *reporter
+	seen          elect.Seen
+	leads         bool
+}
+
+func (r *reportedElection) Read(ctx context.Context) (elect.Seen, error) {
+	seen, err := r.election.Read(ctx)
+	if err == nil && seen != r.seen { // a leader's write was stored, so a failed claim is not sent again
+		r.seen = seen
+		r.writes.report(nil)
+	}
+	return seen, r.report(r.reads, err)
+}
+
+func (r *reportedElection) Claim(ctx context.Context, token string, after uint64) error {
+	return r.report(r.writes, r.election.Claim(ctx, token, after))
+}
+
+func (r *reportedElection) Beat(ctx context.Context, token string, resign bool) error {
+	r.leads = true
+	return r.report(r.writes, r.election.Beat(ctx, token, resign))
+}
+
+func (r *reportedElection) report(to *reporter, err error) error {
+	if r.leads || !permanent(err) {
+		to.report(err)
+	}
+	return err
+}
+
+func (r *reportedElection) close() {
+	r.reads.close()
+	r.writes.close()
 }
 
 // election implements elect.Target.
@@ -25,11 +70,9 @@ type election struct {
 	bucket Bucket
 	cursor func() uint64
 	beats  heartbeats
-	log    *slog.Logger
 
 	checked  bool // checkElectable has succeeded
 	sawToken bool // in any Read
-	warned   time.Time
 }
 
 func resignation(token string) string { return token + " " + ended }
@@ -83,6 +126,7 @@ func (e *election) Claim(ctx context.Context, token string, after uint64) error 
 		return err
 	}
 	if !e.sawToken { // otherwise sessions were locked out already
+		e.beats.open = nil // opening it again refuses a bucket whose keys are another program's
 		if err := e.beats.do(ctx, func(b kv.Bucket) error { return checkNoSessions(ctx, b) }); err != nil {
 			return err
 		}
@@ -117,7 +161,8 @@ func checkNoSessions(ctx context.Context, beats kv.Bucket) error {
 	}
 	return &kv.UnsupportedError{
 		Op: "campaign", Setting: "owner", Detail: fmt.Sprintf("bucket %q has heartbeats of sessions or their cleaners, and a leader would lock those out", beats.Name()),
-		Advice: fmt.Sprintf("keep owned rows and the leader's rows in two buckets; if no node has a table with an owner any more, run `nats kv del %s`", beats.Name()),
+		Advice: fmt.Sprintf("keep owned rows and the leader's rows in two buckets; if no node has a table with an owner any more, "+
+			"run `for k in session cleaner; do nats stream purge KV_%[1]s -f --subject '$KV.%[1]s.'$k'.>'; done`", beats.Name()),
 	}
 }
 
@@ -131,13 +176,4 @@ func (e *election) Beat(ctx context.Context, token string, resign bool) error {
 	})
 }
 
-func (e *election) Retries(err error) bool {
-	if permanent(err) {
-		return false
-	}
-	if !errors.Is(err, context.Canceled) && time.Since(e.warned) >= time.Minute {
-		e.warned = time.Now()
-		e.log.Warn("fold: a campaign's request failed; retrying", "err", err)
-	}
-	return true
-}
+func (e *election) Retries(err error) bool { return !permanent(err) }

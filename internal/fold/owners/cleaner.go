@@ -3,6 +3,7 @@ package owners
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"math"
 	"strings"
@@ -65,8 +66,8 @@ func (c *cleaner) plan(s *watched) protocol.SessionStep {
 func (c *cleaner) start(ctx context.Context) (running context.Context, stop func()) {
 	running, fail := context.WithCancelCause(ctx)
 	var all sync.WaitGroup
-	for _, task := range []func(context.Context) error{c.watchBeats, c.watchRows, c.sweep} {
-		all.Go(func() { fail(c.repeat(running, task)) })
+	for _, do := range []task{c.watchBeats, c.watchRows, c.sweep} {
+		all.Go(func() { fail(c.repeat(running, do)) })
 	}
 	return running, func() {
 		fail(nil)
@@ -74,11 +75,16 @@ func (c *cleaner) start(ctx context.Context) (running context.Context, stop func
 	}
 }
 
-// repeat calls task until ctx ends or its error is permanent.
-func (c *cleaner) repeat(ctx context.Context, task func(context.Context) error) error {
+// task is a part of a cleaner's work. One that runs until it fails calls works once it has started.
+type task func(ctx context.Context, works func()) error
+
+// repeat calls do until ctx ends or its error is permanent.
+func (c *cleaner) repeat(ctx context.Context, do task) error {
+	r := c.tables.Health.reporter()
+	defer r.close()
 	for wait := tick; ; {
 		began := time.Now()
-		err := task(ctx)
+		err := do(ctx, func() { r.report(nil) })
 		if permanent(err) || ctx.Err() != nil {
 			return err
 		}
@@ -86,11 +92,10 @@ func (c *cleaner) repeat(ctx context.Context, task func(context.Context) error) 
 			wait = tick
 		}
 		if err != nil {
-			if wait == tick {
-				c.tables.Log.Warn("fold: cleaning up after dead sessions failed; retrying", "err", err)
-			}
+			err = fmt.Errorf("clean up after dead sessions: %w", err)
 			wait = min(2*wait, maxRetryWait)
 		}
+		c.tables.report(r, err)
 		if !elect.Sleep(ctx, wait) {
 			return nil
 		}
@@ -98,16 +103,13 @@ func (c *cleaner) repeat(ctx context.Context, task func(context.Context) error) 
 }
 
 // watch calls apply, with mu held, for the last message of each key and for all later ones.
-func (c *cleaner) watch(ctx context.Context, b kv.Bucket, scope kv.Scope, apply func(*kv.Update)) error {
+func (c *cleaner) watch(ctx context.Context, b kv.Bucket, scope kv.Scope, opened func(), apply func(*kv.Update)) error {
 	w, err := b.Open(ctx, kv.OpenRequest{Scope: scope, OnGap: kv.GapIgnored})
 	if err != nil {
 		return err
 	}
-	defer func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-		defer cancel()
-		_ = w.Close(ctx) // the server removes an abandoned watch
-	}()
+	defer closeWatch(ctx, w)
+	opened()
 	for d := (kv.Delivery{}); ; d = (kv.Delivery{Updates: d.Updates[:0]}) {
 		if d, err = w.Next(ctx, d, deliveryUpdates, deliveryBytes); err != nil {
 			return err
@@ -133,12 +135,12 @@ func (c *cleaner) session(id string) *watched {
 	return s
 }
 
-func (c *cleaner) watchBeats(ctx context.Context) error {
+func (c *cleaner) watchBeats(ctx context.Context, works func()) error {
 	scope, err := kv.Prefixes(sessionPrefix)
 	if err != nil {
 		return err
 	}
-	return c.watch(ctx, c.beats, scope, func(u *kv.Update) {
+	return c.watch(ctx, c.beats, scope, works, func(u *kv.Update) {
 		if s := c.session(strings.TrimPrefix(u.Key, sessionPrefix)); s != nil {
 			s.observe(u)
 		}
@@ -154,7 +156,7 @@ func (s *watched) observe(u *kv.Update) {
 }
 
 // watchRows forgets the rows when its watch ends: in a re-created or rewound bucket, others may have their revisions.
-func (c *cleaner) watchRows(ctx context.Context) error {
+func (c *cleaner) watchRows(ctx context.Context, works func()) error {
 	defer func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -162,7 +164,7 @@ func (c *cleaner) watchRows(ctx context.Context) error {
 			c.forget(key)
 		}
 	}()
-	return c.watch(ctx, c.tables.Bucket, c.tables.Scope, func(u *kv.Update) {
+	return c.watch(ctx, c.tables.Bucket, c.tables.Scope, works, func(u *kv.Update) {
 		c.forget(u.Key)
 		if s := c.session(c.tables.OwnerOf(u)); s != nil {
 			key := strings.Clone(u.Key)
@@ -180,7 +182,7 @@ func (c *cleaner) forget(key string) {
 }
 
 // sweep ends the sessions that are due, and deletes the rows of those that have ended.
-func (c *cleaner) sweep(ctx context.Context) error {
+func (c *cleaner) sweep(ctx context.Context, _ func()) error {
 	due := map[string]*watched{}
 	c.mu.Lock()
 	for id, s := range c.sessions {
@@ -220,7 +222,7 @@ func (c *cleaner) end(ctx context.Context, id string, s *watched) (err error) {
 	defer cancel()
 	now := kv.Entry{Update: kv.Update{Value: []byte(ended)}}
 	if step == protocol.SessionEnds {
-		if now.Version, err = c.beats.Update(ctx, sessionPrefix+id, now.Value, at, kv.PutOptions{}); err == nil {
+		if now.Version, err = c.beats.Update(ctx, sessionPrefix+id, now.Value, at, endOptions(c.beats)); err == nil {
 			c.tables.Log.Info("fold: deleting the rows of a silent session", "session", id, "rows", rows)
 		}
 	}

@@ -8,6 +8,7 @@
 //
 // A heartbeat replaces only "live", conditionally, so a session's end is final. Cleaners delete rows only after it,
 // and only at the revision that named the session. Any number of cleaners is therefore safe; the seats only limit the work.
+// The keys of past sessions and seats are removed. No heartbeat replaces an absent key either.
 package owners
 
 import (
@@ -44,7 +45,9 @@ type Tables struct {
 	// Delete is Bucket.Delete under the bucket's fence.
 	Delete func(ctx context.Context, key string, o kv.DeleteOptions) (kv.Version, error)
 	Log    *slog.Logger
+	Health *Health
 
+	tidier   tidier
 	sessions atomic.Int32  // those that are open
 	opened   chan struct{} // wakes the standby when there is a first one
 	// changes counts the reports of a changed log, and followed is its value when the fold last opened a watch.
@@ -65,6 +68,15 @@ func (t *Tables) WatchOpened() {
 	}
 }
 
+// report records the result of an attempt of a session or a cleaner. Losing a race for a key is no failure.
+func (t *Tables) report(r *reporter, err error) {
+	if errors.Is(err, errLost) || errors.Is(err, kv.ErrConflict) {
+		err = nil
+	}
+	t.tidier.note(err)
+	r.report(err)
+}
+
 // IsSession reports whether the value of an owner field is the ID of a session.
 func IsSession(owner string) bool {
 	_, ok := sessionIDs.TTL(owner)
@@ -73,6 +85,7 @@ func IsSession(owner string) bool {
 
 const (
 	sessionPrefix = "session."
+	seatPrefix    = "cleaner."
 	live, ended   = "live", "ended"
 	// inFlight limits the concurrent requests of a cleaner, or of a session that is closing.
 	inFlight = 64
@@ -140,6 +153,22 @@ func each[V any](ctx context.Context, all map[string]V, f func(ctx context.Conte
 		return err
 	}
 	return ctx.Err()
+}
+
+// closeWatch closes w even if ctx has ended.
+func closeWatch(ctx context.Context, w kv.Watch) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	_ = w.Close(ctx) // the server removes an abandoned watch
+}
+
+// hintOf returns the hint of err, or "".
+func hintOf(err error) string {
+	var h interface{ Hint() string }
+	if errors.As(err, &h) {
+		return h.Hint()
+	}
+	return ""
 }
 
 // signal wakes the receiver of c, which has room for one signal.

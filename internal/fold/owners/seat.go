@@ -32,27 +32,37 @@ const (
 // It must be called before Open.
 func Clean(t *Tables) (stop func()) {
 	t.opened = make(chan struct{}, 1)
-	s := &standby{tables: t, name: rand.Text(), beats: heartbeats{of: t.Bucket}, nodes: assumedNodes}
-	return start(s.run)
+	s := &standby{tables: t, name: rand.Text(), beats: heartbeats{of: t.Bucket}, nodes: assumedNodes, reporter: t.Health.reporter()}
+	t.tidier.full, t.tidier.beats = make(chan struct{}, 1), heartbeats{of: t.Bucket}
+	t.tidier.nodes.Store(assumedNodes)
+	stopStandby := start(s.run)
+	stopTidier := start(func(ctx context.Context) { t.tidier.run(ctx, t.Health.reporter()) })
+	return func() {
+		stopTidier()
+		stopStandby()
+	}
 }
 
 type standby struct {
-	tables *Tables
-	name   string
-	beats  heartbeats
-	nodes  int
+	tables   *Tables
+	name     string
+	beats    heartbeats
+	nodes    int
+	reporter *reporter
 }
 
 func (s *standby) run(ctx context.Context) {
+	defer s.reporter.close()
 	for logged, first := false, true; ctx.Err() == nil; first = false {
 		err := s.round(ctx)
+		s.report(err)
 		wait := pace.Jitter(pace.Interval(tick, roundShare, s.nodes))
 		if first { // spreads the rounds of nodes that start together
 			wait = mathrand.N(wait)
 		}
 		if permanent(err) {
 			if !logged {
-				s.tables.Log.Info("fold: this node does not delete the rows of dead sessions", "err", err)
+				s.tables.Log.Info("fold: this node does not delete the rows of dead sessions", "err", err, "hint", hintOf(err))
 			}
 			wait, logged = pace.Jitter(refusedWait), true
 		}
@@ -64,6 +74,16 @@ func (s *standby) run(ctx context.Context) {
 	}
 }
 
+// report records the result of a round or of a seat's heartbeat. It is no failure that a node may not be a cleaner, or that no
+// session has created the heartbeat bucket yet.
+func (s *standby) report(err error) {
+	if permanent(err) || errors.Is(err, kv.ErrBucketNotFound) {
+		s.tables.tidier.note(err)
+		err = nil
+	}
+	s.tables.report(s.reporter, err)
+}
+
 // round serves in a seat if one is vacant or falls silent, and otherwise returns after a heartbeat in each.
 func (s *standby) round(ctx context.Context) error {
 	ask, cancel := context.WithTimeout(ctx, 3*seatTTL)
@@ -73,6 +93,7 @@ func (s *standby) round(ctx context.Context) error {
 		return err
 	}
 	s.nodes = info.Consumers
+	s.tables.tidier.nodes.Store(int64(info.Consumers))
 	reached := time.Now()
 	return s.beats.do(ask, func(b kv.Bucket) error {
 		if s.tables.sessions.Load() > 0 {
@@ -94,7 +115,7 @@ func (s *standby) round(ctx context.Context) error {
 	})
 }
 
-func (s *standby) key(seat int) string { return fmt.Sprintf("cleaner.%s.%d", s.tables.ID, seat) }
+func (s *standby) key(seat int) string { return fmt.Sprintf("%s%s.%d", seatPrefix, s.tables.ID, seat) }
 
 // vacancy returns a seat to take and the version of its key, or -1.
 func (s *standby) vacancy(ctx context.Context, b kv.Bucket) (seat int, at kv.Version, err error) {
@@ -136,11 +157,14 @@ func (s *standby) serve(ctx context.Context, b kv.Bucket, seat int, reached time
 	}
 	serving, stop := c.start(ctx)
 	defer stop()
+	s.tables.tidier.seated.Store(true)
+	defer s.tables.tidier.seated.Store(false)
 	for elect.Sleep(serving, tick) {
 		err := write(serving, s.name)
 		if errors.Is(err, errLost) || errors.Is(err, kv.ErrBucketNotFound) || permanent(err) {
 			return err
 		}
+		s.report(err)
 		c.count(err == nil)
 	}
 	_ = write(context.WithoutCancel(ctx), ended) // without it the seat is taken after seatTTL
@@ -156,6 +180,9 @@ func (c *cleaner) count(reached bool) {
 	c.counted = time.Now()
 	if c.failed || elapsed > seatTTL {
 		c.reached = c.counted
+	}
+	if elapsed > seatTTL {
+		c.tables.tidier.interrupted.Store(true)
 	}
 	c.failed = !reached
 	for id, s := range c.sessions {

@@ -53,6 +53,8 @@ func Open(ctx context.Context, t *Tables, ttl time.Duration, restore func(contex
 		return nil, err
 	}
 	s := &Session{tables: t, ttl: ttl, beats: heartbeats{of: t.Bucket, create: true}, lost: make(chan struct{}, 1), rows: map[string]kv.Version{}}
+	r := t.Health.reporter()
+	defer r.close()
 	for {
 		err := checkBucket(ctx, t.Bucket)
 		if err == nil {
@@ -68,7 +70,9 @@ func Open(ctx context.Context, t *Tables, ttl time.Duration, restore func(contex
 			return s, nil
 		case permanent(err):
 			return nil, err
-		case !elect.Sleep(ctx, ttl/retriesPerTTL):
+		}
+		t.report(r, err)
+		if !elect.Sleep(ctx, ttl/retriesPerTTL) {
 			return nil, fmt.Errorf("%w; the last attempt failed: %v", context.Cause(ctx), err)
 		}
 	}
@@ -138,6 +142,8 @@ func (s *Session) keep(ctx context.Context) {
 	wake := make(chan struct{}, 1)
 	s.tables.wakers.Store(wake, nil)
 	defer s.tables.wakers.Delete(wake)
+	r := s.tables.Health.reporter()
+	defer r.close()
 	for next := s.ttl / beatsPerTTL; awaitBeat(ctx, next, wake); {
 		id := s.ID()
 		err := s.beat(ctx, id)
@@ -147,9 +153,7 @@ func (s *Session) keep(ctx context.Context) {
 				signal(s.lost)
 			}
 		}
-		if err != nil && ctx.Err() == nil && next != s.ttl/retriesPerTTL {
-			s.tables.Log.Warn("fold: a session's heartbeat failed; retrying", "session", id, "err", err)
-		}
+		s.tables.report(r, err)
 		if next = s.ttl / beatsPerTTL; err != nil {
 			next = s.ttl / retriesPerTTL
 		}
@@ -304,7 +308,8 @@ func (s *Session) Close(ctx context.Context) error {
 			defer cancel()
 		}
 		s.closeErr = cmp.Or(s.closeErr, s.beats.do(ctx, func(b kv.Bucket) error {
-			_, err := b.Put(ctx, sessionPrefix+s.ID(), []byte(ended), kv.PutOptions{})
+			_, err := b.Put(ctx, sessionPrefix+s.ID(), []byte(ended), endOptions(b))
+			s.tables.tidier.note(err)
 			return err
 		}))
 	})

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/firstfence"
+	"github.com/typedfold/fold/internal/fold/owners"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	fold "github.com/typedfold/fold/runtime"
@@ -148,6 +149,9 @@ func (l link) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error) {
 	b, err := through(ctx, l.faults, "open", "", func(ctx context.Context) (kv.Bucket, error) { return l.bucket.Heartbeats(ctx, create) })
 	if err != nil {
 		return nil, err
+	}
+	if to, ok := b.(owners.Bounded); ok {
+		return boundedLink{link{b.(bucket), l.faults}, to}, nil
 	}
 	return link{b.(bucket), l.faults}, nil
 }

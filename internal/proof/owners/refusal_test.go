@@ -24,7 +24,7 @@ import (
 // Each account has room for one bucket, except the last, whose user may not create the second.
 const limitedAccounts = `accounts {
 	streams: {jetstream: {max_streams: 1}, users: [{user: streams, password: p}]}
-	bytes: {jetstream: {max_file: 2MB, max_mem: 2MB}, users: [{user: bytes, password: p}]}
+	bytes: {jetstream: {max_file: 1100KB, max_mem: 2MB}, users: [{user: bytes, password: p}]}
 	denied: {jetstream: enabled, users: [{user: denied, password: p, permissions: {publish: {deny: "$JS.API.STREAM.CREATE.KV_tunnels-owners"}}}]}
 }`
 

@@ -2,14 +2,16 @@ package models
 
 import (
 	"fmt"
+	"time"
 
+	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
 // The session model has one session, one row and one cleaner. The owner may pause for any time or die, and writes the row at any
 // time. Another owner may take the row until then. The cleaner's views lag, its writes arrive late, its clock ticks at any time, the log has
-// outages, and the session's key may vanish with its bucket.
+// outages, and the session's key may vanish with its bucket. The cleaner also removes the key, with or without rows.
 
 const (
 	seTTL    = 3 // ticks
@@ -62,6 +64,7 @@ type seState struct {
 // seForge injects a bug.
 type seForge struct {
 	endsAlways, deletesAlways, countsOutage, revives, forgets, assumesAbsent bool
+	removesAlways, removesEarly, keepsKeys                                   bool
 }
 
 const (
@@ -69,6 +72,7 @@ const (
 	seTaken   = "a row that another owner took stays"
 	seWhole   = "a session is ended only after a whole TTL of silence with the log available"
 	seCleaned = "a dead owner's row can always be deleted"
+	seLeaves  = "a dead owner's key can always be removed"
 )
 
 func sessionModel(f seForge) modelcheck.Model[seState, string] {
@@ -78,7 +82,7 @@ func sessionModel(f seForge) modelcheck.Model[seState, string] {
 	return modelcheck.Model[seState, string]{
 		Name: "session", Init: []seState{{key: seKey{rev: 1}, revs: 1, beats: 1}},
 		Actions: func(_ seState, out []string) []string {
-			return append(out, "outage", "die", "tick", "beat", "put", "take", "vanish", "watch key", "watch row", "plan", "store end", "store delete")
+			return append(out, "outage", "die", "tick", "beat", "put", "take", "vanish", "watch key", "watch row", "plan", "store end", "store delete", "remove")
 		},
 		Next: func(s seState, a string) (seState, bool) {
 			next := s
@@ -99,6 +103,7 @@ func sessionModel(f seForge) modelcheck.Model[seState, string] {
 		Properties: []modelcheck.Property[seState]{
 			never(seFinal), never(seTaken), never(seWhole),
 			modelcheck.Reachable(seCleaned, func(s seState) bool { return s.dead && s.row.owner != seOurs }),
+			modelcheck.Reachable(seLeaves, func(s seState) bool { return s.dead && s.key.rev == 0 }),
 		},
 	}
 }
@@ -171,7 +176,21 @@ func (s *seState) clean(a string, f seForge) {
 			s.row, s.deleted = seRow{rev: s.row.rev + 1}, true
 		}
 		s.deleteAt = 0
+	case a == "remove" && s.key.rev != 0 && !f.keepsKeys:
+		s.remove(f)
 	}
+}
+
+// remove removes the key up to the revision that the cleaner saw, if that is due.
+func (s *seState) remove(f seForge) {
+	due := owners.Removable(s.sawKey.ended, time.Duration(s.silence.For), seTTL) || f.removesEarly
+	if !due || s.key.rev > s.sawKey.rev && !f.removesAlways {
+		return
+	}
+	if !s.key.ended && s.quiet < seTTL {
+		s.violation = seWhole
+	}
+	s.key = seKey{}
 }
 
 func (s *seState) observe() {
@@ -195,5 +214,8 @@ func sessionMutations() (all []modelcheck.Mutation) {
 	add("a key that was not delivered counts as absent", seWhole, seForge{assumesAbsent: true})
 	add("an owner creates its key again", seFinal, seForge{revives: true})
 	add("a session is swept only once", seCleaned, seForge{forgets: true})
+	add("a key is removed unconditionally", seWhole, seForge{removesAlways: true})
+	add("a key is removed before its TTL", seWhole, seForge{removesEarly: true})
+	add("keys are never removed", seLeaves, seForge{keepsKeys: true})
 	return all
 }

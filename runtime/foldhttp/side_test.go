@@ -58,7 +58,7 @@ func TestAnOutageIsOneProblem(t *testing.T) {
 		log := newLog()
 		f := startFold(t, log, filepath.Join(t.TempDir(), "f.log"))
 		f.ReportSide(sidestate.Heartbeats, context.DeadlineExceeded)
-		log.Inject(kvtest.Fault{At: kvtest.PointOpen, Fail: true})
+		log.Inject(kvtest.Fault{At: kvtest.PointOpen, Times: 1000, Fail: true})
 		log.Inject(kvtest.Fault{At: kvtest.PointNext, Fail: true})
 		_, err := log.Delete(t.Context(), "route.t.a", kv.DeleteOptions{})
 		check(t, err)

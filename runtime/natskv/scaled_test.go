@@ -30,7 +30,8 @@ func TestFencedWritesFollowAChangeOfReplicas(t *testing.T) {
 			writes++
 			key := fmt.Sprint("k", writes)
 			if _, err := r.bucket.Create(ctx, key, []byte("v"), kv.PutOptions{Fence: fence.Seq()}); err != nil {
-				return false, nil // the stream is changing its leader
+				t.Logf("%d replicas: %v", replicas, err) // the stream may be changing its leader
+				return false, nil
 			}
 			m, err := s.GetLastMsgForSubject(ctx, "$KV.b."+key)
 			return err == nil && (m.Header.Get("Nats-Batch-Id") != "") == (replicas > 1), nil

@@ -33,7 +33,7 @@ const (
 func Clean(t *Tables) (stop func()) {
 	t.opened = make(chan struct{}, 1)
 	s := &standby{tables: t, name: rand.Text(), beats: heartbeats{of: t.Bucket}, nodes: assumedNodes, reporter: t.Health.reporter()}
-	t.tidier.full, t.tidier.beats = make(chan struct{}, 1), heartbeats{of: t.Bucket}
+	t.tidier.wake, t.tidier.beats = make(chan struct{}, 1), heartbeats{of: t.Bucket}
 	t.tidier.nodes.Store(assumedNodes)
 	stopStandby := start(s.run)
 	stopTidier := start(func(ctx context.Context) { t.tidier.run(ctx, t.Health.reporter()) })

@@ -60,7 +60,8 @@ func Removable(ended bool, silence, ttl time.Duration) bool { return ended || si
 // tidier removes the keys of past sessions and seats: regularly while its node is a cleaner, and when a write has found the
 // bucket full. That takes no seat, since a full bucket may refuse every write.
 type tidier struct {
-	full   chan struct{}
+	// wake asks for a pass soon.
+	wake   chan struct{}
 	seated atomic.Bool
 	nodes  atomic.Int64
 	// interrupted is set after a possible outage, which starts the count of silence over.
@@ -79,7 +80,7 @@ type keyAt struct {
 // note takes the result of any request of the node for its heartbeats.
 func (t *tidier) note(err error) {
 	if isFull(err) {
-		signal(t.full)
+		signal(t.wake)
 	} else if err != nil {
 		t.interrupted.Store(true)
 	}
@@ -104,13 +105,18 @@ func (t *tidier) run(ctx context.Context, r *reporter) {
 			elect.Sleep(ctx, pause)
 		case denied(err): // the server logs each denial
 			select {
-			case <-t.full:
-				signal(t.full)
+			case <-t.wake:
+				signal(t.wake)
 			case <-time.After(refusedWait):
 			case <-ctx.Done():
 			}
 		case err != nil:
 			elect.Sleep(ctx, fullPause)
+			if t.seated.Load() {
+				signal(t.wake) // the next pass shows whether the failure is over
+			} else {
+				r.report(nil)
+			}
 		}
 	}
 }
@@ -121,7 +127,7 @@ func (t *tidier) await(ctx context.Context, r *reporter) bool {
 		select {
 		case <-ctx.Done():
 			return false
-		case <-t.full:
+		case <-t.wake:
 			spread := min(pace.Interval(tick, roundShare, int(t.nodes.Load())), fullSpread)
 			return backoff.Sleep(ctx, rand.N(spread)) == nil
 		case <-time.After(pace.Jitter(tidyEvery)):

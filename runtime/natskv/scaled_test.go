@@ -15,7 +15,9 @@ func TestFencedWritesFollowAChangeOfReplicas(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
 	r := rigOn(t, natskv.ConnectOptions{URL: natstest.NewCluster(t, 3).Servers[0].URL()}, natskv.BucketConfig{})
-	fence, err := r.bucket.InstallFence(bounded(t), "token")
+	_, err := r.bucket.InstallFence(bounded(t), "token")
+	wantErr(t, err, nil)
+	fence, err := r.bucket.FenceRecord(bounded(t))
 	wantErr(t, err, nil)
 	writes := 0
 	for _, replicas := range []int{1, 3, 1} {
@@ -29,7 +31,7 @@ func TestFencedWritesFollowAChangeOfReplicas(t *testing.T) {
 		wantErr(t, poll(ctx, func() (bool, error) {
 			writes++
 			key := fmt.Sprint("k", writes)
-			if _, err := r.bucket.Create(ctx, key, []byte("v"), kv.PutOptions{Fence: fence.Seq()}); err != nil {
+			if _, err := r.bucket.Create(ctx, key, []byte("v"), kv.PutOptions{Fence: fence.Revision}); err != nil {
 				t.Logf("%d replicas: %v", replicas, err) // the stream may be changing its leader
 				return false, nil
 			}

@@ -188,6 +188,9 @@ func TestNewAndExpiredNodesGetTheirPeersRows(t *testing.T) {
 			second = p.node(away)
 			must(t, second.WaitHydrated(bounded(t)))
 			p.wantRows(second, peerRows+2, 0)
+			if _, err := p.js.Stream(bounded(t), "OBJ_test-artifacts"); (err == nil) != (where == "nats") {
+				t.Errorf("the object store in NATS: %v", err)
+			}
 		})
 	}
 }

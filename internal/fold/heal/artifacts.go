@@ -1,8 +1,10 @@
 // Package heal lets the nodes of a bucket repair each other, and obey one operator's permit.
 //
 // With [Artifacts] every node is an exporter and a repair source. Rows travel only as artifacts, through the object store.
-// Core NATS carries just the request for one, and the reply that a peer exists, so it can cause an export or a wait and
-// nothing else. A request goes to one member of a queue group, and a lease lets one node export at a time.
+// Core NATS carries just the request for one, and the reply that a peer exists or fails, so it can cause an export, or
+// begin or end a wait.
+//
+// A request goes to one member of a queue group, and a lease lets one node export at a time.
 //
 // Exporters differ in their doubt: the revision up to which they may lack evicted updates, which is 0 for a node that
 // missed none. Each listens on a subject for its doubt and on one for all, so a request can go to the best peers first.
@@ -17,11 +19,13 @@ import (
 	"log/slog"
 	"path/filepath"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
@@ -51,6 +55,7 @@ type Artifacts struct {
 	// Source is for the node's repair options.
 	Source *Source
 
+	side   *side.Set
 	store  objects.Store
 	inNATS bool
 	// The turns to download have a bucket of their own, since whoever may write one key can erase all by a rollup header.
@@ -58,6 +63,9 @@ type Artifacts struct {
 	holder        string
 	// own holds the artifacts of the node's scope.
 	own *series
+	// uploaded is when an upload last made progress.
+	uploaded  atomic.Pointer[time.Time]
+	downloads downloadReport
 }
 
 // series is the artifacts of all nodes with one scope.
@@ -68,12 +76,12 @@ type series struct {
 
 // NewArtifacts returns the artifacts in s, or in NATS if s is nil. It contacts neither.
 func NewArtifacts(c Config, s objects.Store, scope kv.Scope, kinds ...store.Kind) (_ *Artifacts, err error) {
-	a := &Artifacts{Config: c, store: s, inNATS: s == nil, holder: rand.Text()}
-	name := c.Bucket + natsperm.ArtifactsSuffix
+	a := &Artifacts{Config: c, side: side.Of(c.JS, c.Bucket, natsperm.Request), store: s, inNATS: s == nil, holder: rand.Text()}
+	name := side.Manifests.Bucket(c.Bucket)
 	if a.leases, err = natskv.LazyBind(c.JS, name, natskv.BucketConfig{}); err != nil {
 		return nil, err
 	}
-	if a.turns, err = natskv.LazyBind(c.JS, c.Bucket+natsperm.TurnsSuffix, natskv.BucketConfig{}); err != nil {
+	if a.turns, err = natskv.LazyBind(c.JS, side.Turns.Bucket(c.Bucket), natskv.BucketConfig{}); err != nil {
 		return nil, err
 	}
 	if a.inNATS {
@@ -87,15 +95,24 @@ func NewArtifacts(c Config, s objects.Store, scope kv.Scope, kinds ...store.Kind
 	}
 	a.Source = &Source{a: a, damaged: map[string]error{}}
 	for _, key := range keys {
-		t, err := transport.New(transport.Options{Store: a.store, Key: key})
+		s, err := a.seriesAt(key)
 		if err != nil {
 			return nil, err
 		}
-		from := transport.Source{Transport: t, Artifact: artifact.Options{Kinds: kinds}, Scratch: a.scratch()}
-		a.Source.series = append(a.Source.series, &series{key, from})
+		s.Artifact = artifact.Options{Kinds: kinds}
+		a.Source.series = append(a.Source.series, s)
 	}
 	a.own = a.Source.series[0]
 	return a, nil
+}
+
+func (a *Artifacts) seriesAt(key string) (*series, error) {
+	t, err := transport.New(transport.Options{Store: a.store, Key: key, Progress: func(p transport.Progress) {
+		if p.Upload {
+			a.uploaded.Store(new(time.Now()))
+		}
+	}})
+	return &series{key, transport.Source{Transport: t, Scratch: a.scratch()}}, err
 }
 
 // scratch is on the store's file system, so that an export links the files.
@@ -105,14 +122,27 @@ func (a *Artifacts) lease(in *natskv.Bucket, key string) (*lease.Lease, error) {
 	return lease.New(lease.Options{Bucket: in, Key: key, Holder: a.holder})
 }
 
-// openBeside opens a small bucket whose name is another's with a suffix. It creates it with the other's replicas.
-func openBeside(ctx context.Context, js jetstream.JetStream, bucket, suffix string) (*natskv.Bucket, error) {
-	data, err := js.Stream(ctx, "KV_"+bucket)
-	if err != nil {
-		return nil, fmt.Errorf("read the settings of bucket %q: %w", bucket, err)
+func leaseKey(s *series) string { return "export." + s.key }
+
+// checkStore returns side.ErrForeign if the pointers would be read from a user's own bucket. Files need no such check
+// before a download, since a manifest has their checksums.
+func (a *Artifacts) checkStore(ctx context.Context) error {
+	if !a.inNATS {
+		return nil
 	}
-	like := data.CachedInfo().Config
-	return natskv.Open(ctx, js, bucket+suffix, natskv.BucketConfig{Replicas: like.Replicas, Placement: like.Placement, MaxBytes: 64 << 10, AtomicPublish: natskv.Off})
+	if _, err := a.side.Find(ctx, side.Manifests); !errors.Is(err, side.ErrMissing) {
+		return err
+	}
+	return nil
+}
+
+// removed reports whether the payload of the artifact n is missing, as when it had to make room.
+func (a *Artifacts) removed(ctx context.Context, s *series, n newest) bool {
+	if !a.inNATS || n.name == "" {
+		return false
+	}
+	_, err := a.store.Stat(ctx, payloadKey(s.key, n.name))
+	return errors.Is(err, objects.ErrNotFound)
 }
 
 // newest describes the artifact that a pointer refers to.
@@ -125,6 +155,8 @@ type newest struct {
 	resume kv.OpenRequest
 	// doubt is 0 for an artifact of another log.
 	doubt uint64
+	// unreadable is true if there is a pointer that this build can't read.
+	unreadable bool
 }
 
 // newest reads the pointer of a series. A store in NATS is missing until the first export.
@@ -133,7 +165,7 @@ func (a *Artifacts) newest(ctx context.Context, s *series, log int64) (newest, e
 	if a.inNATS && errors.Is(err, objects.ErrNoBucket) {
 		return newest{}, nil
 	} else if !ok || g.Err != nil {
-		return newest{}, err
+		return newest{unreadable: ok}, err
 	}
 	m := &g.Manifest
 	n := newest{name: g.Name, at: protocol.Position{Log: m.Log.CreatedUnixNano, Revision: m.Rank()}, created: m.Created}
@@ -156,8 +188,22 @@ func doubtOf(pending kv.PendingAudit) uint64 {
 	return max(pending.At, 1)
 }
 
-// anyPeer is the group of all exporters.
-const anyPeer = "any"
+const (
+	// anyPeer is the group of all exporters, and busyPeer that of those whose export is making progress.
+	anyPeer, busyPeer = "any", "busy"
+	// noArtifact is the name of none, so a request to replace it causes only a reply.
+	noArtifact = "-"
+	// failingText is the reply of an exporter that has failed keepsFailing times in a row.
+	failingText, keepsFailing = "failing", 3
+)
+
+// reply is the result of a request. Its text is "" or failingText, or a name for the exporter in the group busyPeer.
+type reply struct {
+	came bool
+	text string
+}
+
+func (r reply) failing() bool { return r.text == failingText }
 
 // group returns the group of the exporters with a doubt.
 func group(doubt uint64) string { return strconv.FormatUint(doubt, 10) }
@@ -170,26 +216,27 @@ func (a *Artifacts) subject(s *series, log int64, group string) string {
 // replyTimeout is how long a peer has to reply. The server replies at once if there is none.
 const replyTimeout = 2 * time.Second
 
-// ask asks one exporter of a group to replace the artifact with the name, and reports whether one replied.
-func (a *Artifacts) ask(ctx context.Context, s *series, log int64, group, name string) (bool, error) {
-	nc, subject, reply := a.JS.Conn(), a.subject(s, log, group), natsperm.ExportReply(a.Bucket)+rand.Text()
+// ask asks one exporter of a group to replace the artifact with the name.
+func (a *Artifacts) ask(ctx context.Context, s *series, log int64, group, name string) (reply, error) {
+	nc, subject, inbox := a.JS.Conn(), a.subject(s, log, group), natsperm.ExportReply(a.Bucket)+rand.Text()
 	within, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
-	within, stop := natsperm.Watch(within, nc, subject, reply)
+	within, stop := natsperm.Watch(within, nc, subject, inbox)
 	defer stop()
-	sub, err := nc.SubscribeSync(reply)
+	sub, err := nc.SubscribeSync(inbox)
 	if err == nil {
 		defer func() { _ = sub.Unsubscribe() }()
-		err = nc.PublishRequest(subject, reply, []byte(name))
+		err = nc.PublishRequest(subject, inbox, []byte(name))
 	}
+	var m *nats.Msg
 	if err == nil {
-		_, err = sub.NextMsgWithContext(within)
+		m, err = sub.NextMsgWithContext(within)
 	}
 	switch err = natsperm.Cause(within, err); {
 	case err == nil:
-		return true, nil
+		return reply{true, string(m.Data)}, nil
 	case errors.Is(err, nats.ErrNoResponders), errors.Is(err, context.DeadlineExceeded) && nc.IsConnected():
-		return false, ctx.Err()
+		return reply{}, ctx.Err()
 	}
-	return false, fmt.Errorf("ask for an artifact: %w", err)
+	return reply{}, fmt.Errorf("ask for an artifact: %w", err)
 }

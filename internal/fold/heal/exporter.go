@@ -7,17 +7,19 @@ import (
 	"math/rand/v2"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/fold/sidestate"
 	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
-	"github.com/typedfold/fold/runtime/artifact/objects/natsstore"
 	"github.com/typedfold/fold/runtime/artifact/rounds"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
@@ -33,6 +35,11 @@ const (
 	minPeriod, maxPeriod, lookShare = time.Minute, time.Hour, time.Second
 	// A round's lease lasts minLease, or as long as the store takes at leaseRate bytes a second. No export follows until then.
 	minLease, leaseRate = 10 * time.Second, 10 << 20
+	// The lease doubles after each round that was too slow for it, up to maxTimeouts times.
+	maxTimeouts = 6
+	// maxRest is the longest time after a failure in which a node ignores requests. It is below failingWait, so that a peer gets
+	// a new attempt before it gives up.
+	maxRest = 4 * time.Second
 )
 
 // role is the log and the doubt with which a node exports. It is zero if the node is no exporter now.
@@ -49,19 +56,29 @@ type exporter struct {
 	// requests carries the name of the artifact that a peer wants replaced, and changed a change of the node's role.
 	requests chan string
 	changed  chan struct{}
+	// failing is true while the node's rounds keep failing, and writing while it writes an artifact to its disk.
+	failing, writing atomic.Bool
+	// asked is true once the node has received a request, which only an exporter may.
+	asked atomic.Bool
 
 	// The rest belongs to the goroutine of rounds.
 	nodes    int
 	since    uint64 // the node's cursor when it started
 	tested   bool   // the store has passed its self-test
-	denied   bool   // a denied permission was logged
+	restorer bool   // the node lacks the rights of an exporter
 	failures int    // in a row
 	timeouts int    // rounds in a row that were too slow for their lease
+	// unreplaced is the name of the artifact that the last round has failed to replace, or nil.
+	unreplaced *string
+	// notEnlarged is when the node last failed to enlarge the store.
+	notEnlarged time.Time
 }
 
 // Export answers the peers' requests and takes part in the export rounds, until ctx ends. local is the store of f.
 func (a *Artifacts) Export(ctx context.Context, f *fold.Fold, local store.Getter) {
 	e := &exporter{Artifacts: a, fold: f, local: local, requests: make(chan string, 1), changed: make(chan struct{}, 1), since: f.Cursor().Revision()}
+	f.ReportArtifact(time.Time{}, 0, false)
+	a.downloads.attach(f)
 	var wg sync.WaitGroup
 	wg.Go(func() { e.listen(ctx) })
 	e.run(ctx)
@@ -88,14 +105,26 @@ func (e *exporter) role() role {
 
 // listen keeps the node in the groups of its role, and in none while it could not serve a request.
 func (e *exporter) listen(ctx context.Context) {
-	var was role
-	leave := func() {}
-	defer func() { leave() }()
+	var was, wasBusy role
+	leave, leaveBusy := func() {}, func() {}
+	defer func() { leave(); leaveBusy() }()
 	for {
-		if is := e.role(); is != was {
+		is := e.role()
+		if is != was {
 			leave()
-			was, leave = is, e.join(is)
+			was, leave = is, e.join(is, e.accept, group(is.doubt), anyPeer)
 			offer(e.changed, struct{}{})
+		}
+		var busy role
+		if e.progressing() {
+			busy = is
+		}
+		if busy != wasBusy {
+			leaveBusy()
+			wasBusy, leaveBusy = busy, e.join(busy, func(string) string { return e.holder }, busyPeer)
+		}
+		if s := e.fold.Status(); s.State == fold.StateLive && s.Owed == "" { // it needs no artifact
+			e.downloads.note(nil, listing, fetching, awaiting)
 		}
 		if backoff.Sleep(ctx, statusEvery) != nil {
 			return
@@ -103,17 +132,35 @@ func (e *exporter) listen(ctx context.Context) {
 	}
 }
 
-func (e *exporter) join(s role) (leave func()) {
+// progressing reports whether peers should wait for this node's export.
+func (e *exporter) progressing() bool {
+	uploaded := e.uploaded.Load()
+	return !e.failing.Load() && (e.writing.Load() || uploaded != nil && time.Since(*uploaded) < minLease)
+}
+
+// accept takes a request to replace the artifact with the name, and returns the reply.
+func (e *exporter) accept(name string) string {
+	e.asked.Store(true)
+	if name != noArtifact {
+		offer(e.requests, name)
+	}
+	if e.failing.Load() {
+		return failingText
+	}
+	return ""
+}
+
+// join answers the requests to some groups.
+func (e *exporter) join(s role, answer func(name string) string, groups ...string) (leave func()) {
 	var subs []*nats.Subscription
-	for _, g := range []string{group(s.doubt), anyPeer} {
+	for _, g := range groups {
 		if s.log == 0 {
 			break
 		}
 		sub, err := e.JS.Conn().QueueSubscribe(e.subject(e.own, s.log, g), "exporters", func(m *nats.Msg) {
 			// The sender chooses the reply's subject, which could be one that only this node may write to.
 			if strings.HasPrefix(m.Reply, natsperm.ExportReply(e.Bucket)) {
-				offer(e.requests, string(m.Data))
-				_ = m.Respond(nil) // the peer asks again
+				_ = m.Respond([]byte(answer(string(m.Data)))) // the peer asks again
 			}
 		})
 		if err == nil { // or the connection is closed
@@ -155,6 +202,12 @@ func (e *exporter) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+		if request == nil && e.downloads.failing(takingTurn) {
+			e.checkTurns(ctx)
+		}
+		if again == 0 && (err != nil || request == nil && e.downloads.failing(takingTurn)) { // so that the report ends soon after its cause
+			again = minLease
+		}
 		if request == nil || again > 0 {
 			next.Reset(pace.Jitter(pace.Interval(cmp.Or(again, minPeriod), lookShare, e.nodes)))
 		}
@@ -164,19 +217,28 @@ func (e *exporter) run(ctx context.Context) {
 	}
 }
 
-// rest logs a failure, and returns the time in which the node considers no further round.
+// checkTurns creates the turns' bucket if it is missing, and reports whether turns can be taken.
+func (e *exporter) checkTurns(ctx context.Context) {
+	if done, ok := e.tryTurn(ctx); ok {
+		done()
+	}
+}
+
+// rest reports the result of a look, and returns the time in which the node considers no further round.
 func (e *exporter) rest(err error) time.Duration {
 	if err == nil {
-		e.failures = 0
+		if e.unreplaced == nil {
+			e.failures = 0
+			e.failing.Store(false)
+			e.fold.ReportSide(sidestate.Export, nil)
+		}
 		return 100 * time.Millisecond
 	}
 	e.failures++
-	denied := errors.As(err, new(*natsperm.Error))
-	if !denied || !e.denied {
-		e.Logger.Warn("fold: export round failed", "bucket", e.Bucket, "err", err, "hint", fold.Hint(err))
-	}
-	e.denied = e.denied || denied
-	return backoff.Shorten(backoff.Double(time.Second, e.failures, 30*time.Second))
+	// A round that was only too slow gets more time when it is repeated.
+	e.failing.Store(e.failures-min(e.timeouts, maxTimeouts) >= keepsFailing)
+	e.fold.ReportSide(sidestate.Export, err)
+	return backoff.Shorten(backoff.Double(time.Second, e.failures-1, maxRest))
 }
 
 // consider runs a round if one is due and this node is the one to run it. request is nil or the name of the artifact to replace,
@@ -191,25 +253,47 @@ func (e *exporter) consider(ctx context.Context, request *string) (again time.Du
 		return minLease, nil // the fold reports it
 	}
 	e.nodes = info.Consumers
-	n, err := e.newest(ctx, e.own, own.log)
-	if err != nil || request != nil && *request != n.name {
+	if err := e.checkStore(ctx); err != nil {
 		return 0, err
 	}
-	if request == nil && !due(n, own, info) {
-		if own.doubt != 0 && (n.doubt != 0 || n.at.Revision < max(own.doubt, e.since)) { // no artifact can settle the doubt yet
+	n, err := e.newest(ctx, e.own, own.log)
+	if err != nil {
+		return 0, err
+	}
+	if e.unreplaced != nil && *e.unreplaced != n.name { // a peer has replaced it
+		e.unreplaced = nil
+	}
+	if n.doubt != 0 && n.at.Revision >= own.doubt { // the peers have published what they have
+		e.downloads.note(nil, awaiting)
+	}
+	removed := e.removed(ctx, e.own, n)
+	isDue := removed || due(n, own, info)
+	e.fold.ReportArtifact(n.created, n.at.Revision, isDue)
+	if request != nil && *request != n.name {
+		return 0, nil
+	}
+	if request == nil {
+		if err := e.giveWay(ctx, own, n); err != nil {
+			return 0, err
+		}
+	}
+	if request == nil && !isDue && e.unreplaced == nil {
+		if own.doubt != 0 && (n.doubt != 0 || n.at.Revision < max(own.doubt, e.since) || e.Source.damage(n.name) != nil) { // no artifact can settle the doubt yet
 			_, err = e.ask(ctx, e.own, own.log, group(0), n.name)
 		}
 		return 0, err
 	}
 	for _, peer := range []uint64{0, n.doubt} {
 		if protocol.ExportYields(own.doubt, peer, n.doubt) {
-			if asked, err := e.ask(ctx, e.own, own.log, group(peer), n.name); asked || err != nil {
+			if r, err := e.ask(ctx, e.own, own.log, group(peer), n.name); r.came || err != nil {
+				e.unreplaced = nil
 				return 0, err
 			}
 		}
 	}
 	// A node with a doubt gets a request only from a peer that has found the artifact unusable.
-	if !protocol.ExportImproves(own.doubt, n.doubt, request == nil && n.restores(0, info)) {
+	if !protocol.ExportImproves(own.doubt, n.doubt, request == nil && !removed && n.restores(0, info)) {
+		e.unreplaced = nil
 		return 0, nil
 	}
 	within, cancel := context.WithTimeout(ctx, minLease)
@@ -217,7 +301,41 @@ func (e *exporter) consider(ctx context.Context, request *string) (again time.Du
 	if e.fold.WaitApplied(within, kv.Revision(info.Last)) != nil { // as while it reads a log that it has adopted
 		return minLease, nil
 	}
-	return e.round(ctx, own, n)
+	again, err = e.round(ctx, own, n)
+	e.restorer = lacksRole(err)
+	if e.restorer && !e.asked.Load() { // it is not meant to export, which is no failure while a peer does
+		if r, _ := e.ask(ctx, e.own, own.log, anyPeer, n.name); r.came && !e.asked.Load() {
+			e.unreplaced = nil
+			return 0, nil
+		}
+	}
+	if err != nil {
+		e.unreplaced = &n.name
+	}
+	return again, err
+}
+
+// lacksRole reports whether err is the denial of a right that every exporter has.
+func lacksRole(err error) bool {
+	denied, ok := errors.AsType[*natsperm.Error](err)
+	return ok && !strings.Contains(denied.Subject, ".STREAM.CREATE.")
+}
+
+// giveWay removes artifacts from NATS if the data needs their room. The newest one, n, goes only if this node has its rows.
+func (e *exporter) giveWay(ctx context.Context, own role, n newest) error {
+	if !e.inNATS || e.restorer {
+		return nil
+	}
+	limit := forgotten
+	if n.at.Log == own.log && protocol.ExportImproves(own.doubt, n.doubt, true) {
+		limit = orphaned
+	}
+	err := e.trim(ctx, limit)
+	if lacksRole(err) {
+		e.restorer = true
+		return nil
+	}
+	return err
 }
 
 // due reports whether the newest artifact should be replaced although nobody asked.
@@ -235,14 +353,19 @@ var errOutdated = errors.New("the round is no longer needed")
 
 // round replaces the artifact n, unless another node holds the lease.
 func (e *exporter) round(ctx context.Context, own role, n newest) (again time.Duration, err error) {
-	if err := natsstore.Create(ctx, e.JS, e.Bucket+natsperm.ArtifactsSuffix, e.Bucket); err != nil {
+	if _, err := e.side.Ensure(ctx, side.Manifests); err != nil {
 		return minLease, err
 	}
-	l, err := e.lease(e.leases, "export."+e.own.key)
+	if e.inNATS {
+		if _, err := e.side.Ensure(ctx, side.Files); err != nil {
+			return minLease, err
+		}
+	}
+	l, err := e.lease(e.leases, leaseKey(e.own))
 	if err != nil {
 		return 0, err
 	}
-	ttl := max(minLease, time.Duration(e.fold.Status().Store.DiskBytes/leaseRate)*time.Second) << min(e.timeouts, 6)
+	ttl := max(minLease, time.Duration(e.fold.Status().Store.DiskBytes/leaseRate)*time.Second) << min(e.timeouts, maxTimeouts)
 	r := rounds.Round{
 		Lease: l, TTL: ttl, Transport: e.own.Transport, Scratch: e.scratch(), Live: e.Log.Info, Logger: e.Logger,
 		Export: func(ctx context.Context, dir string) (artifact.Manifest, error) { return e.export(ctx, dir, own, n) },
@@ -254,7 +377,12 @@ func (e *exporter) round(ctx context.Context, own role, n newest) (again time.Du
 		if res.Took < ttl/2 {
 			e.timeouts = max(e.timeouts-1, 0)
 		}
-		return 0, nil
+		e.unreplaced = nil
+		e.fold.ReportArtifact(res.Manifest.Created, res.Manifest.Rank(), false)
+		if e.inNATS {
+			err = e.trim(ctx, spare)
+		}
+		return 0, err
 	case errors.Is(err, errOutdated):
 		err = nil
 	case res.Took > ttl:
@@ -276,10 +404,17 @@ func (e *exporter) export(ctx context.Context, dir string, own role, n newest) (
 		}
 		e.tested = true
 	}
-	_, _ = openBeside(ctx, e.JS, e.Bucket, natsperm.TurnsSuffix) // without it, nodes download without taking turns
+	e.checkTurns(ctx)
+	e.writing.Store(true)
 	m, err = e.fold.Export(ctx, dir)
-	if err == nil && (e.role() != own || role{m.Log.CreatedUnixNano, doubtOf(m.Owed)} != own) {
-		err = errOutdated
+	e.writing.Store(false)
+	switch {
+	case err != nil:
+		return m, err
+	case e.role() != own, role{m.Log.CreatedUnixNano, doubtOf(m.Owed)} != own:
+		return m, errOutdated
+	case e.inNATS:
+		return m, e.makeRoom(ctx, m)
 	}
-	return m, err
+	return m, nil
 }

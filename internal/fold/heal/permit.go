@@ -9,7 +9,9 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/fold/sidestate"
 	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	fold "github.com/typedfold/fold/runtime"
@@ -40,9 +42,14 @@ func PermitFor(info kv.LogInfo) Permit {
 	return Permit{Format: permitFormat, Log: transport.End(info).Log, Revision: info.Last, Issued: info.ServerTime.UnixNano()}
 }
 
-// Write replaces the permit of a bucket's nodes. The first one creates its own bucket, with the same number of replicas.
+// Write replaces the permit of a bucket's nodes. The first one creates its own bucket.
 func (p Permit) Write(ctx context.Context, js jetstream.JetStream, bucket string) error {
-	b, err := openBeside(ctx, js, bucket, natsperm.PermitSuffix)
+	set := side.Of(js, bucket, natsperm.Request)
+	if _, err := set.Ensure(ctx, side.Permit); err != nil {
+		return fmt.Errorf("write permit: %w", err)
+	}
+	_ = set.Maintain(ctx, side.Permit) // the permit works with any settings, and fold bucket check shows wrong ones
+	b, err := natskv.LazyBind(js, side.Permit.Bucket(bucket), natskv.BucketConfig{})
 	if err != nil {
 		return fmt.Errorf("write permit: %w", err)
 	}
@@ -71,44 +78,60 @@ const maxPermitPause = 15 * time.Second
 // ObeyPermits looks for the fleet's permit whenever a changed log has stopped f, until ctx ends. It turns one that applies into
 // the store's own permit, which f then uses as it does that of fold adopt-log. local is the store of f.
 func ObeyPermits(ctx context.Context, c Config, f *fold.Fold, local store.Getter) {
-	permits, err := natskv.LazyBind(c.JS, c.Bucket+natsperm.PermitSuffix, natskv.BucketConfig{})
-	if err != nil {
-		c.Logger.Warn("fold: this node will not obey fold adopt-log --fleet", "err", err)
-		return
-	}
 	// A new log has no consumers, so the size of the fleet is read while the old one is there.
-	nodes, looks, warned := 0, 0, false
+	nodes, looks := 0, 0
 	for wait := statusEvery; backoff.Sleep(ctx, wait) == nil; {
 		if stop := f.Err(); !errors.Is(stop, kv.ErrLogReplaced) && !errors.Is(stop, kv.ErrLogRewound) {
 			if nodes == 0 && f.Status().State == fold.StateLive {
 				info, _ := c.Log.Info(ctx) // the fold reports an error
 				nodes = max(info.Consumers, 1)
 			}
-			wait, looks, warned = statusEvery, 0, false
+			if looks > 0 {
+				f.ReportSide(sidestate.Permit, nil) // it needs none any more
+			}
+			wait, looks = statusEvery, 0
 			continue
 		}
-		var err error
 		if looks > 0 { // the first pause spreads the nodes
-			err = obey(ctx, c, permits, f, local)
+			f.ReportSide(sidestate.Permit, obey(ctx, c, f, local))
 		}
 		wait = backoff.Shorten(pace.Interval(backoff.Double(time.Second, looks/3, maxPermitPause), pace.Poll, nodes))
-		if looks++; err != nil && !warned && ctx.Err() == nil {
-			c.Logger.Warn("fold: the permit of fold adopt-log --fleet can't be used", "bucket", c.Bucket, "err", err, "hint", fold.Hint(err))
-			warned = true
-		}
+		looks++
 	}
 }
 
-func obey(ctx context.Context, c Config, permits *natskv.Bucket, f *fold.Fold, local store.Getter) error {
-	e, err := permits.Get(ctx, permitKey)
-	if errors.Is(err, kv.ErrBucketNotFound) || errors.Is(err, kv.ErrKeyNotFound) {
-		return nil
-	} else if err != nil {
-		return err
+// readPermit returns the fleet's permit, or false if there is none.
+func readPermit(ctx context.Context, js jetstream.JetStream, bucket string) (p Permit, ok bool, err error) {
+	permits, err := natskv.LazyBind(js, side.Permit.Bucket(bucket), natskv.BucketConfig{})
+	if err != nil {
+		return p, false, err
 	}
-	var p Permit
-	if json.Unmarshal(e.Value, &p) != nil || p.Format != permitFormat {
-		return fmt.Errorf("key %q of bucket %q is not a permit of format %d", permitKey, permits.Name(), permitFormat)
+	var e kv.Entry
+	if _, err = side.Of(js, bucket, natsperm.Request).Find(ctx, side.Permit); err == nil {
+		e, err = permits.Get(ctx, permitKey)
+	}
+	switch {
+	case errors.Is(err, kv.ErrBucketNotFound), errors.Is(err, kv.ErrKeyNotFound):
+		return p, false, nil
+	case err != nil:
+		return p, false, err
+	case json.Unmarshal(e.Value, &p) != nil || p.Format != permitFormat:
+		return p, false, fmt.Errorf("key %q of bucket %q is not a permit of format %d", permitKey, permits.Name(), permitFormat)
+	}
+	return p, true, nil
+}
+
+// Permitted reports whether the fleet's permit allows a store that is not open to adopt the log. A permit that can't be read
+// allows nothing.
+func Permitted(ctx context.Context, js jetstream.JetStream, cursor kv.Cursor, known kv.LogIdentity, log kv.LogInfo) bool {
+	p, ok, _ := readPermit(ctx, js, log.Bucket)
+	return ok && p.Applies(cursor, known, log)
+}
+
+func obey(ctx context.Context, c Config, f *fold.Fold, local store.Getter) error {
+	p, ok, err := readPermit(ctx, c.JS, c.Bucket)
+	if !ok {
+		return err
 	}
 	info, err := c.Log.Info(ctx)
 	if err != nil {

@@ -9,9 +9,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/lease"
 	"github.com/typedfold/fold/runtime/repair"
 )
 
@@ -19,8 +21,6 @@ const (
 	// A node concludes that it has no peers after aloneAfter and aloneAsks requests without a reply. That is time for them
 	// to reconnect after an outage.
 	aloneAfter, aloneAsks = 5 * time.Second, 4
-	// exportWait is how long a node waits for the export of a peer. One with rows then goes on, and a new one asks again.
-	exportWait = 30 * time.Second
 
 	// downloads is how many nodes download at a time. Each has its turn for downloadTurn, or until it has finished.
 	downloads, downloadTurn = 8, 30 * time.Second
@@ -46,31 +46,54 @@ type Source struct {
 	damaged map[string]error
 	// aloneAt is when AskPeers last found no peer.
 	aloneAt time.Time
+	// gaveUpAt is when it last stopped waiting for an export.
+	gaveUpAt time.Time
+	// These are the failures of look, Candidates and Fetch.
+	looks, lists, fetches streak
+	// skip makes the next call of Candidates return none, so that a repair goes on without the failing store.
+	skip bool
 }
 
 // ScratchDir returns the folder in which a repair sorts.
 func (s *Source) ScratchDir() string { return s.a.scratch() }
 
-// AskPeers returns once there is an artifact that a fold at cursor can restore, or no peer that could export one.
+// AskPeers returns once there is an artifact that a fold at cursor can restore, or no peer that could export one. Peers whose
+// export fails or makes no progress count as none.
 func (s *Source) AskPeers(ctx context.Context, cursor kv.Cursor) error {
+	if cursor.IsNone() && s.skipStore(ctx) {
+		return nil
+	}
 	began := time.Now()
-	silent, replied := 0, began
+	silent, replied, patience := 0, began, newPatience(began)
 	for n := 0; ; n++ {
-		found, asked, err := s.look(ctx, cursor.Revision())
-		if found || err != nil {
+		seen, err := s.look(ctx, cursor.Revision())
+		s.note(ctx, listing, &s.looks, err)
+		if seen.found || errors.Is(err, side.ErrForeign) {
+			return nil
+		} else if err != nil {
 			return err
 		}
-		if silent++; asked {
-			silent, replied = 0, time.Now()
-		}
 		wait := pause(n)
-		if !asked {
+		if seen.reply.came {
+			silent, replied = 0, time.Now()
+			patience.sawReply(replied, seen.reply)
+			if time.Since(began) > failingWait/2 { // most exports are done by then
+				s.watchExport(ctx, seen, patience)
+			}
+			if s.giveUp(patience.ended(replied)) {
+				s.a.downloads.note(noExportError{s.a.Bucket}, awaiting)
+				return nil
+			}
+			if !cursor.IsNone() && time.Since(began) > exportWait { // its rows get no updates while it waits
+				s.a.downloads.note(noExportError{s.a.Bucket}, awaiting)
+				return noExportError{s.a.Bucket}
+			}
+		} else {
+			silent++
 			if s.alone(silent >= aloneAsks && time.Since(replied) >= aloneAfter) {
 				return nil
 			}
 			wait = min(wait, aloneAfter/2)
-		} else if time.Since(began) > exportWait {
-			return errNoExport
 		}
 		if err := backoff.Sleep(ctx, wait); err != nil {
 			return err
@@ -78,7 +101,66 @@ func (s *Source) AskPeers(ctx context.Context, cursor kv.Cursor) error {
 	}
 }
 
-var errNoExport = fmt.Errorf("a peer was asked for an artifact, and has not published one in %v; its log says why if the export failed", exportWait)
+// watchExport looks for signs that the export is under way. One that can't be read is none.
+func (s *Source) watchExport(ctx context.Context, seen sight, p *patience) {
+	if r, _ := s.a.ask(ctx, seen.asked, seen.log, busyPeer, noArtifact); r.came {
+		p.sawProgress(time.Now(), r.text)
+		return
+	}
+	if l, err := s.a.lease(s.a.leases, leaseKey(seen.asked)); err == nil {
+		if record, held, _ := l.Current(ctx); held {
+			p.sawLease(time.Now(), record)
+		}
+	}
+}
+
+// giveUp reports whether the node stops waiting now, or did for the repair just before this one.
+func (s *Source) giveUp(now bool) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if now {
+		s.gaveUpAt = time.Now()
+	}
+	return time.Since(s.gaveUpAt) < aloneAfter
+}
+
+// note records the result of a step.
+func (s *Source) note(ctx context.Context, at step, failures *streak, err error) {
+	if ctx.Err() != nil || errors.As(err, new(logError)) {
+		return
+	}
+	s.a.downloads.note(err, at)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	failures.note(err)
+}
+
+// logError is a failure to read the data bucket, which the fold reports.
+type logError struct{ error }
+
+func (e logError) Unwrap() error { return e.error }
+
+// skipStore reports whether a new node should go on without a store that keeps failing. It may if a peer runs, from which the
+// node gets the rows later. Otherwise the store may have their only copy, and this node's exports would replace it.
+func (s *Source) skipStore(ctx context.Context) bool {
+	s.mu.Lock()
+	failing := s.looks.lasting() || s.lists.lasting() || s.fetches.lasting()
+	s.mu.Unlock()
+	if !failing {
+		return false
+	}
+	info, err := s.a.Log.Info(ctx)
+	hasPeer := err == nil && slices.ContainsFunc(s.series, func(from *series) bool {
+		r, _ := s.a.ask(ctx, from, transport.End(info).Log, anyPeer, noArtifact)
+		return r.came
+	})
+	if hasPeer {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.skip, s.looks, s.lists, s.fetches = true, streak{}, streak{}, streak{}
+	}
+	return hasPeer
+}
 
 // alone reports whether the node has no peers now, or had none for the repair just before this one.
 func (s *Source) alone(now bool) bool {
@@ -90,41 +172,63 @@ func (s *Source) alone(now bool) bool {
 	return time.Since(s.aloneAt) < aloneAfter
 }
 
-// look reports whether there is an artifact to restore. If there is none, or a peer can export a better one, it asks for that.
-func (s *Source) look(ctx context.Context, revision uint64) (found, asked bool, err error) {
+// sight is the result of a look.
+type sight struct {
+	// found is true if there is an artifact to restore.
+	found bool
+	// reply, if one came, is from a peer that was asked for an artifact of this series and log.
+	reply reply
+	asked *series
+	log   int64
+}
+
+// look looks for an artifact to restore. If there is none, or a peer can export a better one, it asks for that.
+func (s *Source) look(ctx context.Context, revision uint64) (seen sight, err error) {
 	info, err := s.a.Log.Info(ctx)
 	if err != nil {
-		return false, false, err
+		return seen, logError{err}
+	}
+	if err := s.a.checkStore(ctx); err != nil {
+		return seen, err
 	}
 	log, doubtful := transport.End(info).Log, false
 	for _, from := range s.series {
 		n, err := s.a.newest(ctx, from, log)
 		if err != nil {
-			return false, false, err
+			return seen, err
 		}
-		usable, err := s.usable(ctx, n, revision, info)
+		usable, err := s.usable(ctx, from, n, revision, info)
 		if err != nil {
-			return false, false, err
+			return seen, logError{err}
 		}
 		if usable && n.doubt == 0 {
-			return true, false, nil
+			return sight{found: true}, nil
 		}
 		groups := []string{group(0)}
 		if doubtful = doubtful || usable; !doubtful {
 			groups = slices.Compact(append(groups, group(n.doubt), anyPeer))
 		}
 		for _, g := range groups {
-			if asked, err := s.a.ask(ctx, from, log, g, n.name); asked || err != nil {
-				return false, asked, err
+			r, err := s.a.ask(ctx, from, log, g, n.name)
+			if err != nil {
+				return seen, err
+			}
+			if r.came {
+				seen = sight{reply: r, asked: from, log: log}
+				break
 			}
 		}
+		if seen.reply.came && !seen.reply.failing() {
+			break
+		}
 	}
-	return doubtful, false, nil
+	seen.found = doubtful && !seen.reply.came
+	return seen, nil
 }
 
 // usable opens a watch after the artifact, since the log's bounds show neither a lost tail nor every eviction.
-func (s *Source) usable(ctx context.Context, n newest, revision uint64, info kv.LogInfo) (bool, error) {
-	if !n.restores(revision, info) || s.damage(n.name) != nil {
+func (s *Source) usable(ctx context.Context, from *series, n newest, revision uint64, info kv.LogInfo) (bool, error) {
+	if !n.restores(revision, info) || s.damage(n.name) != nil || s.a.removed(ctx, from, n) {
 		return false, nil
 	}
 	w, err := s.a.Log.Open(ctx, n.resume)
@@ -144,6 +248,25 @@ func (s *Source) damage(name string) error {
 
 // Candidates implements repair.Source.
 func (s *Source) Candidates(ctx context.Context) ([]repair.Manifest, error) {
+	s.mu.Lock()
+	skip := s.skip
+	s.skip = false
+	s.mu.Unlock()
+	if skip {
+		return nil, nil
+	}
+	all, err := s.candidates(ctx)
+	s.note(ctx, listing, &s.lists, err)
+	if errors.Is(err, side.ErrForeign) {
+		return nil, nil
+	}
+	return all, err
+}
+
+func (s *Source) candidates(ctx context.Context) ([]repair.Manifest, error) {
+	if err := s.a.checkStore(ctx); err != nil {
+		return nil, err
+	}
 	var pointers []string
 	for _, from := range s.series {
 		n, err := s.a.newest(ctx, from, 0)
@@ -186,10 +309,12 @@ func (s *Source) Fetch(ctx context.Context, m repair.Manifest) (repair.Artifact,
 	}
 	done, err := s.awaitTurn(ctx, from)
 	if err != nil {
+		s.note(ctx, fetching, &s.fetches, err)
 		return nil, err
 	}
 	defer done()
 	fetched, err := from.Fetch(ctx, m)
+	s.note(ctx, fetching, &s.fetches, err)
 	if err == nil {
 		return fetched, nil
 	}
@@ -207,19 +332,35 @@ func (s *Source) awaitTurn(ctx context.Context, from *series) (done func(), err 
 		return func() {}, err
 	}
 	for n := 0; ; n++ {
-		turn, err := s.a.lease(s.a.turns, fmt.Sprint("download.", rand.N(downloads)))
-		if err != nil {
-			return nil, err
-		}
-		guard, won, err := turn.TryAcquire(ctx, downloadTurn)
-		switch {
-		case err != nil:
-			return func() {}, ctx.Err()
-		case won:
-			return func() { _, _ = guard.Abandon(ctx) }, nil // it expires otherwise
+		if done, ok := s.a.tryTurn(ctx); ok {
+			return done, ctx.Err()
 		}
 		if err := backoff.Sleep(ctx, pause(n)); err != nil {
 			return nil, err
 		}
 	}
+}
+
+// tryTurn returns false if another node has the turn that it tried. After a failure, which it reports, the node may download.
+func (a *Artifacts) tryTurn(ctx context.Context) (done func(), ok bool) {
+	guard, err := a.acquireTurn(ctx)
+	if err != nil {
+		a.downloads.note(fmt.Errorf("nodes download without taking turns: %w", err), takingTurn)
+		return func() {}, true
+	}
+	a.downloads.note(nil, takingTurn)
+	return func() { _, _ = guard.Abandon(ctx) }, guard != nil // it expires otherwise
+}
+
+// acquireTurn returns nil and no error if another node has the turn.
+func (a *Artifacts) acquireTurn(ctx context.Context) (*lease.Guard, error) {
+	if _, err := a.side.Ensure(ctx, side.Turns); err != nil {
+		return nil, err
+	}
+	turn, err := a.lease(a.turns, fmt.Sprint("download.", rand.N(downloads)))
+	if err != nil {
+		return nil, err
+	}
+	guard, _, err := turn.TryAcquire(ctx, downloadTurn)
+	return guard, err
 }

@@ -116,8 +116,11 @@ func (s *Set) filesFindings(ctx context.Context, files, data *jetstream.StreamIn
 type Room struct {
 	// Used is what the store holds, and Size what it may hold now. Most is the Size to which it may be enlarged.
 	Used, Size, Most int64
-	// Shared is true if the data bucket may need the same room, so that no spare artifacts should be kept.
-	Shared bool
+	// Crowded is true if no spare artifacts should be kept: the data may need their room, or the store must shrink to get
+	// more replicas.
+	Crowded bool
+	// Unknown is true if the store has no size limit, and the user may not read the account's.
+	Unknown bool
 	// Now is the server's time.
 	Now time.Time
 
@@ -140,16 +143,18 @@ func (s *Set) Room(ctx context.Context) (Room, error) {
 		return Room{}, err
 	}
 	r := Room{Used: int64(files.State.Bytes), Now: files.TimeStamp, limit: files.Config.MaxBytes, hold: b.hold}
-	r.Shared = b.hold < Unlimited && data.Config.MaxBytes <= 0 || !known && r.limit <= 0
+	scales := replicasOf(files) != replicasOf(data)
+	r.Crowded = (data.Config.MaxBytes <= 0 || scales) && r.Used > b.most/2
+	r.Unknown = !known && r.limit <= 0
+	// The budget is for the data bucket's replicas, which the store may not have yet.
+	asItIs := func(size int64) int64 { return size * replicasOf(data) / replicasOf(files) }
 	switch {
-	case r.limit <= 0 && !b.needsLimit:
-		r.Size = Unlimited
-	case r.limit <= 0:
-		r.Size = b.most
-	case replicasOf(files) != replicasOf(data):
-		r.Size = min(r.limit, b.most)
+	case r.limit > 0:
+		r.Size = min(r.limit, asItIs(b.hold))
+	case b.needsLimit:
+		r.Size = min(asItIs(b.most), Unlimited)
 	default:
-		r.Size = min(r.limit, b.hold)
+		r.Size = Unlimited
 	}
 	r.Most = r.Size
 	if known && found.Proven {

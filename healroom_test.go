@@ -1,0 +1,250 @@
+package fold_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/fold/heal"
+	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/runtime/artifact/objects"
+	"github.com/typedfold/fold/runtime/artifact/objects/natsstore"
+	"github.com/typedfold/fold/runtime/artifact/transport"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+const filesStream = "OBJ_test-artifacts"
+
+// accountWith returns the configuration of an account with limits. Its user node may not create or update streams.
+func accountWith(limits string) string {
+	return `accounts { A { jetstream {` + limits + `}, users: [{user: admin, password: p},
+		{user: node, password: p, permissions: {publish: {deny: ["$JS.API.STREAM.UPDATE.>", "$JS.API.STREAM.CREATE.>"]}}}] } }
+		no_auth_user: admin`
+}
+
+const hostedLimits = "max_file: 50MB, max_streams: 10, max_bytes_required: true"
+
+func limitedPeers(t *testing.T, limits string) *peers {
+	natstest.Long(t)
+	t.Parallel()
+	return newPeers(t, natstest.NewProcess(t, natstest.Newest, accountWith(limits)).URL())
+}
+
+func (p *peers) sides() *side.Set { return side.Of(p.js, "test", natsperm.Request) }
+
+func (p *peers) streamInfo(name string) *jetstream.StreamInfo {
+	p.Helper()
+	s, err := p.js.Stream(bounded(p.T), name)
+	must(p.T, err)
+	return s.CachedInfo()
+}
+
+func (p *peers) resize(stream string, size int64) {
+	p.Helper()
+	c := p.streamInfo(stream).Config
+	c.MaxBytes = size
+	_, err := p.js.UpdateStream(bounded(p.T), c)
+	must(p.T, err)
+}
+
+// failure waits until a part of the node fails with the text, and returns the hint.
+func (p *peers) failure(db *testDB, part, text string) (hint string) {
+	p.Helper()
+	p.until(fmt.Sprintf("%s fails with %q", part, text), func() bool {
+		for _, f := range db.Status().Side {
+			if f.Part == part && strings.Contains(f.Error, text) {
+				hint = f.Hint
+			}
+		}
+		return hint != ""
+	})
+	return hint
+}
+
+func (p *peers) untilWell(nodes ...*testDB) {
+	p.Helper()
+	for _, db := range nodes {
+		p.until("the node is well", func() bool { return len(db.Status().Side) == 0 && !strings.Contains(db.Status().Owed, "listing") })
+	}
+}
+
+func (p *peers) hasPayload(g transport.Generation) bool {
+	_, err := p.store.Stat(bounded(p.T), "test.payloads/"+g.Name+".tar")
+	return err == nil
+}
+
+// exporterOnly returns a node that may not enlarge the store, and its expired artifact. The store has room for 1.5 of them.
+func (p *peers) exporterOnly() (*testDB, transport.Generation) {
+	dir := p.TempDir()
+	must(p.T, p.first(dir).Close())
+	g := p.newest(whole)
+	p.resize(filesStream, g.Manifest.PackedSize()*3/2)
+	db, err := p.open(p.connect(nats.UserInfo("node", "p")), dir)
+	must(p.T, err)
+	return db, g
+}
+
+func TestStoreForOneArtifactIsEnough(t *testing.T) {
+	p := limitedPeers(t, hostedLimits)
+	first, old := p.exporterOnly()
+	p.wantRows(p.node(t.TempDir()), peerRows, 0)
+	if p.hasPayload(old) {
+		t.Error("the store has two artifacts")
+	}
+	p.untilWell(first)
+}
+
+func TestOwnerEnlargesTheStoreToKeepTheNewestArtifact(t *testing.T) {
+	p := limitedPeers(t, hostedLimits)
+	p.first(t.TempDir())
+	old := p.newest(whole)
+	p.resize(filesStream, old.Manifest.PackedSize()*3/2)
+	p.wantRows(p.node(t.TempDir()), peerRows, 0)
+	if !p.hasPayload(old) {
+		t.Error("the only artifact was removed before the upload")
+	}
+}
+
+func TestNewNodeOpensWhileNoArtifactFits(t *testing.T) {
+	p := limitedPeers(t, hostedLimits)
+	first, _ := p.exporterOnly()
+	p.put(peerRows, 3*peerRows)
+	p.evict(first)
+	second := p.node(t.TempDir())
+	p.wantRows(second, peerRows-1, peerRows-1) // the old artifact was kept
+	p.failure(second, "download", "may lack evicted rows")
+
+	hint := p.failure(first, "export", "does not fit into stream "+filesStream)
+	command := regexp.MustCompile(`nats stream edit (\S+) --max-bytes (\d+)`).FindStringSubmatch(hint)
+	if command == nil {
+		t.Fatalf("the hint is %q", hint)
+	}
+	size, err := strconv.ParseInt(command[2], 10, 64)
+	must(t, err)
+	p.resize(command[1], size)
+	p.untilWell(first, second)
+	p.wantRows(second, 3*peerRows, 0)
+}
+
+func TestArtifactGivesWayToTheData(t *testing.T) {
+	p, dir := limitedPeers(t, "max_file: 8MB"), t.TempDir()
+	must(t, p.first(dir).Close())
+	old := p.newest(whole)
+	p.resize(filesStream, -1) // as earlier releases made it
+	must(t, p.sides().Maintain(bounded(t), side.Files))
+	if limit := p.streamInfo(filesStream).Config.MaxBytes; limit != 2<<20 {
+		t.Fatalf("the store's limit is %d", limit)
+	}
+	p.resize(filesStream, -1)
+	p.resize("KV_test", 6<<20)
+	db := p.node(dir)
+	p.until("the artifact is removed", func() bool { return !p.hasPayload(old) })
+	p.failure(db, "export", "the account leaves it at most 0")
+	p.resize("KV_test", 1<<20)
+	p.untilWell(db)
+	p.wantRows(p.node(t.TempDir()), peerRows, 0)
+}
+
+func TestServersScaleTheArtifactsInASmallAccount(t *testing.T) {
+	t.Parallel()
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		natstest.Long(t)
+		t.Parallel()
+		p := newPeers(t, natstest.NewProcesses(t, v, 3, accountWith(hostedLimits)).URL())
+		first := p.first(t.TempDir())
+		p.resize(filesStream, 30<<20) // too much for three replicas
+		c := p.streamInfo("KV_test").Config
+		c.Replicas = 3
+		_, err := p.js.UpdateStream(bounded(t), c)
+		must(t, err)
+		for _, k := range []side.Kind{side.Turns, side.Manifests, side.Files} {
+			p.until("the side bucket has three replicas", func() bool {
+				return p.sides().Fix(bounded(t), k) == nil && p.streamInfo(k.Stream("test")).Config.Replicas == 3
+			})
+		}
+		p.put(peerRows, peerRows+1)
+		p.evict(first)
+		p.wantRows(p.node(t.TempDir()), peerRows+1, 0)
+	})
+}
+
+func TestUsersOwnBucketsAreNotUsedForHealing(t *testing.T) {
+	for name, part := range map[string]string{"test-artifacts": "export", "test-turns": "download"} {
+		t.Run(name, func(t *testing.T) {
+			p := parallelPeers(t)
+			own, err := p.js.CreateKeyValue(bounded(t), jetstream.KeyValueConfig{Bucket: name})
+			must(t, err)
+			_, err = own.PutString(bounded(t), "mine", "x")
+			must(t, err)
+			p.put(0, peerRows)
+			first := p.node(t.TempDir())
+			p.failure(first, part, "another program's")
+			p.evict(first)
+			p.failure(p.node(t.TempDir()), "download", "another program's")
+			if last := p.streamInfo("KV_" + name).State.LastSeq; last != 1 {
+				t.Fatalf("the bucket has had %d writes", last)
+			}
+			must(t, p.js.DeleteKeyValue(bounded(t), name))
+			p.untilWell(first)
+		})
+	}
+	t.Run("test-permit", func(t *testing.T) {
+		p := parallelPeers(t)
+		p.put(0, 2)
+		p.option = nil
+		db := p.node(t.TempDir())
+		must(t, p.js.DeleteKeyValue(bounded(t), "test"))
+		p.createBucket()
+		p.put(0, 1)
+		info, err := p.bucket.Info(bounded(t))
+		must(t, err)
+		permit := heal.PermitFor(info)
+		own, err := p.js.CreateKeyValue(bounded(t), jetstream.KeyValueConfig{Bucket: "test-permit"})
+		must(t, err)
+		_, err = own.PutString(bounded(t), "mine", "x")
+		must(t, err)
+		if err := permit.Write(bounded(t), p.js, "test"); !errors.Is(err, side.ErrForeign) {
+			t.Fatalf("write: %v", err)
+		}
+		p.failure(db, "permit", "another program's")
+		must(t, p.js.DeleteKeyValue(bounded(t), "test-permit"))
+		must(t, permit.Write(bounded(t), p.js, "test"))
+		p.until("the node has adopted the log", func() bool { return !errors.Is(db.Err(), kv.ErrLogReplaced) && len(db.Status().Side) == 0 })
+	})
+}
+
+// readOnly is a store that refuses uploads.
+type readOnly struct{ objects.Store }
+
+func (readOnly) Put(context.Context, string, io.Reader) error { return objects.ErrDenied }
+
+func TestExportFailureEndsWhenAPeerHasExported(t *testing.T) {
+	p := parallelPeers(t)
+	p.put(0, 3)
+	must(t, natsstore.Create(bounded(t), p.js, "test-artifacts", "test"))
+	failing := p.node(t.TempDir(), fold.Artifacts(readOnly{p.store}))
+	p.failure(failing, "export", "access denied")
+	p.node(t.TempDir())
+	p.untilWell(failing)
+}
+
+func TestNewNodeOpensWithoutAStoreThatKeepsFailing(t *testing.T) {
+	p := parallelPeers(t)
+	p.first(t.TempDir())
+	db := p.node(t.TempDir(), fold.Artifacts(faulty{Store: p.store, pointer: func() error { return objects.ErrUnavailable }}))
+	p.failure(db, "download", "store unavailable")
+	if owed := db.Status().Owed; !strings.Contains(owed, "listing") {
+		t.Fatalf("the pending audit is %q", owed)
+	}
+}

@@ -1,0 +1,71 @@
+package heal
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/typedfold/fold/internal/fold/sidestate"
+	fold "github.com/typedfold/fold/runtime"
+)
+
+// step is a step of getting an artifact. Each fails and recovers by itself.
+type step int
+
+const (
+	listing step = iota
+	fetching
+	awaiting
+	takingTurn
+	steps
+)
+
+// downloadReport passes the failures of the steps to the fold. The first ones can occur before there is a fold.
+type downloadReport struct {
+	mu     sync.Mutex
+	fold   *fold.Fold
+	failed [steps]error
+}
+
+func (d *downloadReport) attach(f *fold.Fold) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.fold = f
+	f.ReportSide(sidestate.Download, cmp.Or(d.failed[:]...))
+}
+
+// note records the result of an attempt at some steps.
+func (d *downloadReport) note(err error, some ...step) {
+	if errors.Is(err, context.Canceled) {
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	changed := err != nil
+	for _, s := range some {
+		changed = changed || d.failed[s] != nil
+		d.failed[s] = err
+	}
+	if changed && d.fold != nil {
+		d.fold.ReportSide(sidestate.Download, cmp.Or(d.failed[:]...))
+	}
+}
+
+func (d *downloadReport) failing(s step) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.failed[s] != nil
+}
+
+// noExportError means that a node has stopped waiting for its peers.
+type noExportError struct{ bucket string }
+
+func (noExportError) Error() string {
+	return "the peers were asked for an artifact and have published none, so this node may lack evicted rows"
+}
+
+func (e noExportError) Hint() string {
+	return fmt.Sprintf("it gets them once an export succeeds; see `fold status` on a peer for the reason, and run `fold bucket check %s`", e.bucket)
+}

@@ -1,0 +1,123 @@
+package heal
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/runtime/artifact/objects"
+	"github.com/typedfold/fold/runtime/artifact/objects/natsstore"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// newExporter returns an exporter without a fold, and with an empty store in NATS.
+func newExporter(t *testing.T) (context.Context, *exporter) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	t.Cleanup(cancel)
+	nc, err := natstest.New(t).Connect()
+	must(t, err)
+	t.Cleanup(nc.Close)
+	js, err := jetstream.New(nc)
+	must(t, err)
+	bucket, err := natskv.Open(ctx, js, "edge", natskv.BucketConfig{})
+	must(t, err)
+	must(t, natsstore.Create(ctx, js, "edge-artifacts", "edge"))
+	a, err := NewArtifacts(Config{JS: js, Bucket: "edge", Log: bucket, Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)}, nil, kv.Scope{})
+	must(t, err)
+	return ctx, &exporter{Artifacts: a}
+}
+
+func nameAt(revision int) string { return fmt.Sprintf("%016x-%016x", revision, 0) }
+
+func TestOnlyAbandonedScopesLoseTheirNewestArtifact(t *testing.T) {
+	ctx, e := newExporter(t)
+	running, gone := &series{key: "edge-00000000000a"}, &series{key: "edge-00000000000b"}
+	_, err := e.JS.Conn().Subscribe(e.subject(running, 1, anyPeer), func(m *nats.Msg) { _ = m.Respond(nil) })
+	must(t, err)
+	n := newest{name: nameAt(5), at: protocol.Position{Log: 1, Revision: 5}}
+	for i, c := range []struct {
+		of       *series
+		revision int
+		first    uint64
+		age      time.Duration
+		want     worth
+	}{
+		{running, 4, 1, 0, spare},
+		{running, 6, 1, 0, needed},
+		{running, 6, 1, abandonAfter, spare},
+		{running, 5, 9, forgetAfter, needed},
+		{gone, 5, 1, time.Hour, needed},
+		{gone, 5, 9, time.Hour, orphaned},
+		{gone, 5, 1, forgetAfter, forgotten},
+		{e.own, 5, 1, 0, replaceable},
+	} {
+		info := kv.LogInfo{Created: time.Unix(0, 1), First: c.first, Last: 10}
+		if got := e.worthOf(ctx, stored{name: nameAt(c.revision)}, c.of, n, info, c.age); got != c.want {
+			t.Errorf("case %d is worth %d, want %d", i, got, c.want)
+		}
+	}
+}
+
+func TestInventoryLeavesOutWhatUsersHavePublished(t *testing.T) {
+	ctx, e := newExporter(t)
+	for _, key := range []string{"edge", "edge-00000000000a", "edge-backup", "other"} {
+		must(t, e.store.Put(ctx, payloadKey(key, nameAt(1)), strings.NewReader("x")))
+	}
+	must(t, e.store.SwapPointer(ctx, pointerKey("edge"), []byte("of a later release"), ""))
+	all, err := e.inventory(ctx, time.Now().Add(time.Hour))
+	must(t, err)
+	remove, _ := plan(all, space{files: side.Unlimited}, orphaned)
+	must(t, e.remove(ctx, remove))
+	var left []string
+	for o, err := range e.store.List(ctx, "") {
+		must(t, err)
+		left = append(left, strings.Split(o.Key, "/")[0])
+	}
+	if want := []string{"edge-backup.payloads", "edge.manifest.json", "edge.payloads", "other.payloads"}; !slices.Equal(left, want) {
+		t.Fatalf("the store has %q, want %q", left, want)
+	}
+}
+
+// during is a reader that calls a function instead of returning bytes.
+type during func()
+
+func (d during) Read([]byte) (int, error) {
+	d()
+	return 0, io.EOF
+}
+
+func TestUploadOfAnotherScopeIsRemovedOnceItIsAbandoned(t *testing.T) {
+	ctx, e := newExporter(t)
+	for later, want := range map[time.Duration]error{0: nil, time.Hour: objects.ErrUnavailable} {
+		clean := during(func() {
+			if _, err := e.cleanUploads(ctx, usage{Room: side.Room{Now: time.Now().Add(later)}}); err != nil {
+				t.Error(err)
+			}
+		})
+		err := e.store.Put(ctx, payloadKey("edge-00000000000a", nameAt(1)), io.MultiReader(bytes.NewReader(make([]byte, 2<<20)), clean))
+		if !errors.Is(err, want) {
+			t.Errorf("cleaned after %v: got %v, want %v", later, err, want)
+		}
+	}
+}

@@ -1,0 +1,44 @@
+package heal
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/typedfold/fold/runtime/lease"
+)
+
+func TestPatienceEndsWithoutProgress(t *testing.T) {
+	for name, c := range map[string]struct {
+		reply string
+		each  func(p *patience, now time.Time)
+		want  int64
+	}{
+		"no sign":      {want: 31},
+		"failing peer": {reply: failingText, want: 11},
+		"an upload of an hour, beside a failing peer": {reply: failingText, want: 3611, each: func(p *patience, now time.Time) {
+			if now.Unix() <= 3600 {
+				p.sawProgress(now, "a")
+			}
+		}},
+		"peers that fail in turn": {want: 110, each: func(p *patience, now time.Time) { p.sawProgress(now, fmt.Sprint(now.Unix()/10)) }},
+		"leases without end": {want: 231, each: func(p *patience, now time.Time) {
+			start := uint64(now.Unix() / 100 * 100)
+			p.sawLease(now, lease.Record{AcquiredAtUnix: start, ExpiresAtUnix: start + 100})
+		}},
+		"a clock that is ahead": {want: 41, each: func(p *patience, now time.Time) {
+			p.sawLease(now, lease.Record{AcquiredAtUnix: 5000, ExpiresAtUnix: 5010})
+		}},
+	} {
+		now := time.Unix(0, 0)
+		for p := newPatience(now); now.Unix() < 10_000 && !p.ended(now); now = now.Add(time.Second) {
+			p.sawReply(now, reply{true, c.reply})
+			if c.each != nil {
+				c.each(p, now)
+			}
+		}
+		if now.Unix() != c.want {
+			t.Errorf("%s: waited %d s, want %d", name, now.Unix(), c.want)
+		}
+	}
+}

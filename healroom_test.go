@@ -161,7 +161,7 @@ func TestServersScaleTheArtifactsInASmallAccount(t *testing.T) {
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		natstest.Long(t)
 		t.Parallel()
-		p := newPeers(t, natstest.NewProcesses(t, v, 3, accountWith(hostedLimits)).URL())
+		p := newPeers(t, natstest.NewProcesses(t, v, 3, accountWith("max_file: 50MB, max_streams: 10")).URL())
 		first := p.first(t.TempDir())
 		p.resize(filesStream, 30<<20) // too much for three replicas
 		c := p.streamInfo("KV_test").Config

@@ -123,9 +123,7 @@ func (e *exporter) listen(ctx context.Context) {
 			leaveBusy()
 			wasBusy, leaveBusy = busy, e.join(busy, func(string) string { return e.holder }, busyPeer)
 		}
-		if s := e.fold.Status(); s.State == fold.StateLive && s.Owed == "" { // it needs no artifact
-			e.downloads.note(nil, listing, fetching, awaiting)
-		}
+		e.downloads.follow(e.fold.Status())
 		if backoff.Sleep(ctx, statusEvery) != nil {
 			return
 		}
@@ -266,16 +264,14 @@ func (e *exporter) consider(ctx context.Context, request *string) (again time.Du
 	if n.doubt != 0 && n.at.Revision >= own.doubt { // the peers have published what they have
 		e.downloads.note(nil, awaiting)
 	}
+	if request == nil {
+		err = e.giveWay(ctx, own, n)
+	}
 	removed := e.removed(ctx, e.own, n)
 	isDue := removed || due(n, own, info)
 	e.fold.ReportArtifact(n.created, n.at.Revision, isDue)
-	if request != nil && *request != n.name {
-		return 0, nil
-	}
-	if request == nil {
-		if err := e.giveWay(ctx, own, n); err != nil {
-			return 0, err
-		}
+	if err != nil || request != nil && *request != n.name {
+		return 0, err
 	}
 	if request == nil && !isDue && e.unreplaced == nil {
 		if own.doubt != 0 && (n.doubt != 0 || n.at.Revision < max(own.doubt, e.since) || e.Source.damage(n.name) != nil) { // no artifact can settle the doubt yet

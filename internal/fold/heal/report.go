@@ -5,10 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 
 	"github.com/typedfold/fold/internal/fold/sidestate"
 	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
 )
 
 // step is a step of getting an artifact. Each fails and recovers by itself.
@@ -27,6 +29,7 @@ type downloadReport struct {
 	mu     sync.Mutex
 	fold   *fold.Fold
 	failed [steps]error
+	live   bool
 }
 
 func (d *downloadReport) attach(f *fold.Fold) {
@@ -34,6 +37,24 @@ func (d *downloadReport) attach(f *fold.Fold) {
 	defer d.mu.Unlock()
 	d.fold = f
 	f.ReportSide(sidestate.Download, cmp.Or(d.failed[:]...))
+}
+
+// follow ends the failures of a fold that needs no artifact any more. It repeats the others when the fold becomes live, since
+// a fold without a watch ignores some.
+func (d *downloadReport) follow(s fold.Status) {
+	live := s.State == fold.StateLive
+	switch {
+	case live && s.Owed == "":
+		d.note(nil, listing, fetching, awaiting)
+	case live && !strings.Contains(s.Owed, kv.AuditListing.String()):
+		d.note(nil, awaiting)
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if live && !d.live {
+		d.fold.ReportSide(sidestate.Download, cmp.Or(d.failed[:]...))
+	}
+	d.live = live
 }
 
 // note records the result of an attempt at some steps.

@@ -294,6 +294,9 @@ func (s *Source) candidates(ctx context.Context) ([]repair.Manifest, error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if !slices.EqualFunc(s.listed, all, func(a, b repair.Manifest) bool { return a.ID == b.ID }) {
+		s.a.downloads.note(nil, fetching) // it was for an earlier artifact
+	}
 	s.listed, s.pointers = all, pointers
 	return all, nil
 }

@@ -163,7 +163,7 @@ func TestServersScaleTheArtifactsInASmallAccount(t *testing.T) {
 		t.Parallel()
 		p := newPeers(t, natstest.NewProcesses(t, v, 3, accountWith("max_file: 50MB, max_streams: 10")).URL())
 		first := p.first(t.TempDir())
-		p.resize(filesStream, 30<<20) // too much for three replicas
+		p.resize(filesStream, 14<<20) // with three replicas, that leaves no room for the other side buckets
 		c := p.streamInfo("KV_test").Config
 		c.Replicas = 3
 		_, err := p.js.UpdateStream(bounded(t), c)
@@ -172,6 +172,9 @@ func TestServersScaleTheArtifactsInASmallAccount(t *testing.T) {
 			p.until("the side bucket has three replicas", func() bool {
 				return p.sides().Fix(bounded(t), k) == nil && p.streamInfo(k.Stream("test")).Config.Replicas == 3
 			})
+		}
+		if limit := p.streamInfo(filesStream).Config.MaxBytes; limit > 5<<20 {
+			t.Errorf("the store still reserves %d bytes", limit)
 		}
 		p.put(peerRows, peerRows+1)
 		p.evict(first)

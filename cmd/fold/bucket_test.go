@@ -1,0 +1,303 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/nats/setup"
+	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/sys/statuspage"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+)
+
+// desk runs fold bucket as one user of a server. js is that of the user admin, who may do anything.
+type desk struct {
+	*testing.T
+	url, user string
+	js        jetstream.JetStream
+}
+
+func newDesk(t *testing.T, url string) desk {
+	d := desk{T: t, url: url, user: "owner"}
+	nc, err := natstest.Connect(url, nats.UserInfo("admin", "p"))
+	d.must(err)
+	t.Cleanup(nc.Close)
+	d.js, err = jetstream.New(nc)
+	d.must(err)
+	return d
+}
+
+func (d desk) must(err error) {
+	d.Helper()
+	if err != nil {
+		d.Fatal(err)
+	}
+}
+
+func (d desk) as(user string) desk {
+	d.user = user
+	return d
+}
+
+// expect runs a verb, checks its exit code and parts of its output, and returns the output.
+func (d desk) expect(code int, args string, parts ...string) string {
+	d.Helper()
+	r := run(d.T, map[string]string{"NATS_URL": d.url, "NATS_USER": d.user, "NATS_PASSWORD": "p"}, strings.Fields("bucket "+args)...)
+	if r.code != code {
+		d.Fatalf("fold bucket %s: code %d, want %d\n%s%s", args, r.code, code, r.out, r.err)
+	}
+	holdsAll(d.T, r.out+r.err, parts...)
+	return r.out + r.err
+}
+
+func (d desk) report(code int, args string) (r setup.Report) {
+	d.Helper()
+	d.must(json.Unmarshal([]byte(d.expect(code, args+" --json")), &r))
+	if r.OK != (code == cli.ExitOK) {
+		d.Errorf("fold bucket %s: ok is %v with code %d", args, r.OK, code)
+	}
+	return r
+}
+
+// follow runs the first fold bucket command of the hints in an output.
+func (d desk) follow(output string) {
+	d.Helper()
+	_, hint, _ := strings.Cut(output, "run: fold bucket ")
+	command, _, _ := strings.Cut(hint, "\n")
+	d.expect(cli.ExitOK, command, "STREAM")
+}
+
+func (d desk) wantStreams(want ...string) {
+	d.Helper()
+	var have []string
+	names := d.js.StreamNames(bounded(d))
+	for name := range names.Name() {
+		have = append(have, name)
+	}
+	d.must(names.Err())
+	slices.Sort(have)
+	if !slices.Equal(have, slices.Sorted(slices.Values(want))) {
+		d.Fatalf("the streams are %v, want %v", have, want)
+	}
+}
+
+func (d desk) info(stream string) *jetstream.StreamInfo {
+	d.Helper()
+	s, err := d.js.Stream(bounded(d), stream)
+	d.must(err)
+	return s.CachedInfo()
+}
+
+func (d desk) put(bucket, key string, size int, opts ...jetstream.PublishOpt) {
+	d.Helper()
+	_, err := d.js.Publish(bounded(d), "$KV."+bucket+"."+key, make([]byte, size), opts...)
+	d.must(err)
+}
+
+func streamsOf(bucket string) []string {
+	all := []string{"KV_" + bucket}
+	for _, k := range side.Kinds() {
+		all = append(all, k.Stream(bucket))
+	}
+	return all
+}
+
+// smallAccount returns a server's configuration. Its users owner and reader have the printed permissions.
+func smallAccount(t *testing.T) string {
+	users := "{user: admin, password: p}\n"
+	for _, role := range []string{"owner", "reader"} {
+		users += fmt.Sprintf("{user: %s, password: p, %s}\n", role, printedPermissions(t, "edge,other", role, "--domain", "hub"))
+	}
+	return "accounts {APP {jetstream {max_file: 50MB, max_mem: 20MB, max_streams: 10, max_bytes_required: true}, users: [\n" + users + "]}}\n"
+}
+
+func TestServersSetUpAsOwner(t *testing.T) {
+	t.Parallel()
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		t.Parallel()
+		d := newDesk(t, natstest.NewProcess(t, v, "jetstream {domain: hub}\n"+smallAccount(t)).URL())
+		d.expect(1, "create edge", "nothing was created", "requires a size limit", "--max-bytes")
+		d.expect(1, "create edge --max-bytes 50MB", "nothing was created", "--max-bytes 45MB or less")
+		d.as("reader").expect(3, "create edge --max-bytes 5MB", "--role owner")
+		d.wantStreams()
+
+		d.expect(0, "create edge --max-bytes 5MB --with fleet")
+		d.wantStreams("KV_edge", "KV_edge-fleet")
+		if d.js.Conn().ConnectedServerVersion() == "2.12.0" {
+			d.expect(1, "check edge", "2.12.1")
+			return
+		}
+		d.expect(0, "check edge", "No problems")
+		d.follow(d.expect(1, "check edge --with sessions --domain hub", "--with sessions --domain hub"))
+		r := d.report(0, "create edge --max-bytes 5MB")
+		if r.Streams[0].State != setup.Present || r.Streams[6].State != setup.Created || r.Account.Streams != 7 {
+			t.Errorf("the second run reports %+v", r)
+		}
+		d.expect(1, "create other --max-bytes 1MB", "7 of its 10 streams", "--with")
+		d.as("reader").expect(3, "check edge", "unchecked", "KV_edge-fleet", "account's limits", "--role owner")
+		d.as("reader").expect(3, "remove edge --yes", "nothing was removed")
+		d.wantStreams(streamsOf("edge")...)
+
+		d.follow(d.expect(1, "create edge --max-bytes 6MB --history 2", "exists with --max-bytes 5MB --history 1"))
+		if c := d.info("KV_edge").Config; c.MaxBytes != 6<<20 || c.MaxMsgsPerSubject != 2 || c.AllowAtomicPublish != v.AtLeast(12) {
+			t.Errorf("the settings are %+v", c)
+		}
+		d.expect(1, "check edge --fix --max-bytes 60MB", "the fix failed", "smaller --max-bytes")
+		d.expect(1, "check edge --fix --replicas 3", "the fix failed")
+		if !v.AtLeast(11) { // it ignores the setting
+			d.expect(1, "check edge --fix --ttls", "upgrade")
+		}
+
+		// The bucket is lost, and comes back in memory.
+		d.put("edge-fleet", "node", 10)
+		d.must(d.js.DeleteStream(bounded(t), "KV_edge"))
+		d.expect(1, "check edge --fix", "does not exist", "has left side buckets", "fold bucket remove edge")
+		d.follow(d.expect(0, "create edge --max-bytes 1MB --storage memory", "file storage, but"))
+		if roster := d.info("KV_edge-fleet"); roster.Config.Storage != jetstream.MemoryStorage || roster.State.Msgs != 1 {
+			t.Errorf("the roster is %+v", roster)
+		}
+		d.report(0, "remove edge --yes --domain hub")
+		d.wantStreams()
+	})
+}
+
+func TestServersChangeReplicas(t *testing.T) {
+	t.Parallel()
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		natstest.Long(t)
+		t.Parallel()
+		// The cluster's own check of its readiness needs an account without limits.
+		config := strings.Replace(smallAccount(t), "accounts {", "no_auth_user: free\naccounts {FREE {jetstream: enabled, users: [{user: free, password: p}]}\n", 1)
+		d := newDesk(t, natstest.NewProcesses(t, v, 3, config).URL())
+		code := cli.ExitOK
+		if d.js.Conn().ConnectedServerVersion() == "2.12.0" {
+			code = cli.ExitFailed
+		}
+		d.expect(0, "create other --replicas 3 --max-bytes 2MB --with none")
+		d.expect(1, "create edge --replicas 3 --max-bytes 14MB --with fleet", "nothing was created", "44.0 MiB left", "each of 3 replicas")
+		d.expect(0, "create edge --max-bytes 4MB", "only one server")
+		d.put("edge", "a", 10)
+		d.expect(code, "check edge --fix --replicas 3 --max-bytes 5MB", "fixed: stream KV_edge-owners has 1 replica")
+		for _, name := range streamsOf("edge") {
+			if info := d.info(name); info.Config.Replicas != 3 || len(info.Cluster.Replicas) != 2 {
+				t.Errorf("%s has %d replicas, and the peers %v", name, info.Config.Replicas, info.Cluster.Replicas)
+			}
+		}
+		d.expect(0, "remove edge --yes")
+		d.wantStreams("KV_other")
+	})
+}
+
+func TestBucketFixKeepsRows(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t, natstest.New(t).URL())
+	d.expect(0, "create edge --max-bytes 10KB --history 2 --batches=false --with none")
+	d.put("edge", "a", 4700)
+	d.put("edge", "a", 4700)
+	d.expect(0, "create edge --with none", "problem:")
+	d.follow(d.expect(1, "check edge --fix", "refuses writes once it is full"))
+	d.follow(d.expect(0, "check edge", "allows no batches"))
+	d.expect(1, "check edge --fix --yes --max-bytes 5KB", "would delete rows")
+	d.expect(1, "check edge --fix --storage memory", "no server can change that")
+	d.expect(1, "check edge --max-bytes 1MB", "--fix --max-bytes 1MB")
+	for _, flag := range []string{"--history 1", "--max-age 1m0s", "--discard old"} {
+		d.expect(1, "check edge --fix "+flag, flag+" --yes")
+	}
+	if info := d.info("KV_edge"); info.State.Msgs != 2 || info.Config.MaxBytes != 20<<10 || info.Config.MaxAge != 0 || !info.Config.AllowAtomicPublish {
+		t.Fatalf("the bucket is %+v", info)
+	}
+	d.follow(d.expect(0, "check edge --fix --yes --max-age 100s --max-consumers 7", "can't keep a fencing token"))
+	if c := d.info("KV_edge").Config; c.MaxAge != 100*time.Second || c.SubjectDeleteMarkerTTL != time.Second || c.MaxConsumers != 7 {
+		t.Errorf("the settings are %+v", c)
+	}
+}
+
+func TestBucketNamesAHalfSetUp(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t, natstest.New(t).URL())
+	_, err := d.js.CreateStream(bounded(t), jetstream.StreamConfig{Name: "obstacle", Subjects: []string{"$KV.edge-owners.x"}})
+	d.must(err)
+	d.expect(1, "create edge", "incomplete after creating KV_edge, KV_edge-fleet:", "creates the rest")
+	d.must(d.js.DeleteStream(bounded(t), "obstacle"))
+	d.expect(0, "create edge")
+	d.wantStreams(streamsOf("edge")...)
+}
+
+func TestBucketRemove(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t, natstest.New(t).URL())
+	_, err := d.js.CreateKeyValue(bounded(t), jetstream.KeyValueConfig{Bucket: "edge-fleet"})
+	d.must(err)
+	d.put("edge-fleet", "truck", 10)
+	d.expect(1, "create edge", "nothing was created", "another program's")
+	d.expect(0, "create edge --with sessions,permit,artifacts")
+	d.expect(0, "check edge --fix", "foreign")
+	d.expect(2, "remove edge", "--yes")
+	d.expect(0, "remove edge --dry-run --yes", "Nothing was changed")
+	var out bytes.Buffer
+	p := &program{env: func(string) string { return "" }, Program: cli.Program{Stdout: &out, Stderr: &out}, progressAfter: time.Minute, keyboard: strings.NewReader("n\n")}
+	if code := p.run(bounded(t), []string{"bucket", "remove", "edge", "-s", d.url}); code != cli.ExitFailed || !strings.Contains(out.String(), "KV_edge-owners") {
+		t.Errorf("after a no: code %d, %s", code, &out)
+	}
+	d.wantStreams(streamsOf("edge")...)
+	d.expect(0, "remove edge --yes --only artifacts")
+	d.wantStreams("KV_edge", "KV_edge-fleet", "KV_edge-owners", "KV_edge-permit")
+
+	deletes, err := d.js.Conn().SubscribeSync("$JS.API.STREAM.DELETE.*")
+	d.must(err)
+	d.must(d.js.Conn().Flush())
+	d.expect(0, "remove edge --yes", "KV_edge-fleet is kept")
+	if first, err := deletes.NextMsgWithContext(bounded(t)); err != nil || first.Subject != "$JS.API.STREAM.DELETE.KV_edge" {
+		t.Errorf("the first request is %v: %v", first, err)
+	}
+	d.expect(1, "remove edge --yes", "nothing to remove")
+	d.wantStreams("KV_edge-fleet")
+	if own := d.info("KV_edge-fleet"); own.State.Msgs != 1 || own.Config.MaxBytes > 0 {
+		t.Errorf("the user's bucket is %+v", own)
+	}
+}
+
+func TestBucketRefusesBadInput(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t, natstest.New(t).URL())
+	for _, args := range []string{
+		"create", "create a b", "check a.b", "remove * --yes", "remove a --yes --only=", "remove a --yes --only none", "nothing",
+		"+ --replicas 0", "+ --history 65", "+ --max-bytes -1", "+ --max-bytes 5XB", "+ --max-bytes=", "+ --max-bytes 0.1", "+ --max-value-size 2GB",
+		"+ --max-bytes 99999999999TB", "+ --max-age 5", "+ --max-age -1h", "+ --storage disk", "+ --marker-ttl 1s --ttls=false",
+		"+ --with=", "+ --with none,fleet", "+ --with roster", "+ --mirror a", "+ --mirror-domain=", "+ --mirror-domain a.b",
+	} {
+		d.expect(cli.ExitUsage, strings.Replace(args, "+", "create a", 1))
+	}
+	d.expect(1, "create "+strings.Repeat("a", 250), "shorter name")
+	d.expect(3, "create a --mirror-domain nowhere", "domain")
+	d.wantStreams()
+}
+
+func TestGuideListsTheSideBuckets(t *testing.T) {
+	table := "|---|\n"
+	for _, k := range side.Kinds() {
+		limit := "by the account's room"
+		if k.MaxBytes() > 0 {
+			limit = statuspage.Bytes(uint64(k.MaxBytes()))
+		}
+		table += fmt.Sprintf("| `%s` | `%s` | %s | %s |\n", k.Feature(), k.Stream("edge"), k.Purpose(), limit)
+	}
+	if page, err := os.ReadFile("../../docs/guides/buckets.md"); err != nil || !strings.Contains(string(page), table+"\n") {
+		t.Errorf("%v: docs/guides/buckets.md does not show\n%s", err, table)
+	}
+	for _, s := range setup.All() {
+		if !strings.Contains(reference(t), "`--"+s.Flag+"`") {
+			t.Errorf("docs/reference/fold.md does not list --%s", s.Flag)
+		}
+	}
+}

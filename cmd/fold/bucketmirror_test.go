@@ -1,0 +1,104 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+)
+
+// hubAndSite starts a hub and a leaf node. At the site, the user local is an owner without rights in the hub's domain.
+func hubAndSite(t *testing.T) (hub, site desk) {
+	srv := natstest.New(t, natstest.Options{Domain: "hub", Tune: func(o *server.Options) { o.LeafNode.Host, o.LeafNode.Port = "127.0.0.1", -1 }})
+	hub = newDesk(t, srv.URL())
+	varz, err := srv.Server().Varz(nil)
+	hub.must(err)
+	users := []*server.User{{Username: "admin", Password: "p"}}
+	for name, domain := range map[string]string{"owner": "hub", "local": ""} {
+		var allow natsperm.Permissions
+		hub.must(json.Unmarshal([]byte(printedPermissions(t, "edge", "owner", "--json", "--domain", domain)), &allow))
+		users = append(users, &server.User{Username: name, Password: "p", Permissions: &server.Permissions{Publish: &server.SubjectPermission{Allow: allow.Publish}}})
+	}
+	site = newDesk(t, natstest.New(t, natstest.Options{Domain: "site", Tune: func(o *server.Options) {
+		o.ServerName, o.Users = "site", users
+		o.LeafNode.Remotes = []*server.RemoteLeafOpts{{URLs: []*url.URL{{Scheme: "nats", Host: fmt.Sprint("127.0.0.1:", varz.LeafNode.Port)}}}}
+	}}).URL())
+	site.until(func() bool {
+		_, err := site.js.Conn().Request("$JS.hub.API.INFO", nil, time.Second)
+		return err == nil
+	})
+	return hub, site
+}
+
+func (d desk) until(done func() bool) {
+	d.Helper()
+	for ctx := bounded(d); !done(); {
+		d.must(backoff.Sleep(ctx, 20*time.Millisecond))
+	}
+}
+
+func TestBucketCreatesAMirror(t *testing.T) {
+	t.Parallel()
+	hub, site := hubAndSite(t)
+	site.expect(1, "create edge --mirror-domain hub", "fold bucket create edge --domain hub")
+	hub.expect(0, "create edge --ttls --max-age 1h --max-bytes 5MB --with none")
+	hub.put("edge", "stays", 10)
+	hub.expect(1, "create edge --mirror-domain hub", "is no mirror")
+	site.expect(1, "create edge --mirror-domain hub --max-age 0", "keeps expired rows")
+	site.expect(1, "create edge --mirror-domain hub --max-age 1m", "loses rows")
+	site.as("local").expect(3, "create edge --mirror-domain hub", "--role owner --bucket edge --domain hub")
+	site.wantStreams()
+
+	for range 2 {
+		site.expect(0, "create edge --mirror-domain hub", "KV_edge-fleet at hub", "No problems")
+		if info := site.info("KV_edge"); info.State.Msgs != 1 || info.Config.MaxAge != time.Hour || info.Config.MaxBytes != 5<<20 {
+			t.Fatalf("the mirror is %+v", info)
+		}
+	}
+	site.wantStreams("KV_edge", "KV_edge-permit", "KV_edge-turns", "KV_edge-artifacts", "OBJ_edge-artifacts")
+	site.as("local").expect(3, "check edge", "unchecked: the mirror's settings")
+	hub.put("edge", "expires", 10, jetstream.WithMsgTTL(time.Second))
+	hub.put("edge", "last", 10)
+	site.until(func() bool {
+		state := site.info("KV_edge").State
+		return state.LastSeq == 3 && state.Msgs == 2
+	})
+
+	hub.must(hub.js.DeleteStream(bounded(t), "KV_edge"))
+	site.expect(1, "check edge", "the mirror's origin")
+	hub.expect(0, "create edge --with none")
+	_, again, _ := strings.Cut(site.expect(1, "check edge --fix", "an earlier log"), "&& ")
+	site.expect(0, "remove edge --yes")
+	site.wantStreams()
+	hub.wantStreams("KV_edge", "KV_edge-fleet", "KV_edge-owners")
+	site.follow("run: " + again)
+}
+
+func TestBucketMendsAMirror(t *testing.T) {
+	t.Parallel()
+	hub, site := hubAndSite(t)
+	hub.expect(0, "create edge --ttls --max-age 1h --max-bytes 1MB --discard old --with none")
+	hub.put("edge", "stays", 10)
+	_, err := site.js.CreateKeyValue(bounded(t), jetstream.KeyValueConfig{Bucket: "edge", History: 5, Mirror: &jetstream.StreamSource{Name: "edge", Domain: "hub"}})
+	site.must(err)
+	site.until(func() bool { return site.info("KV_edge").State.Msgs == 1 })
+	hub.put("edge", "expires", 10, jetstream.WithMsgTTL(2*time.Second))
+	site.until(func() bool { return site.info("KV_edge").State.Msgs == 2 })
+
+	site.expect(1, "create edge --mirror-domain hub --with none", "ignores the TTLs")
+	site.follow(site.expect(1, "check edge", "ignores the TTLs", "max age of 1h", "history is 5", "its origin evicts"))
+	site.until(func() bool { return site.info("KV_edge").State.Msgs == 1 })
+
+	hub.expect(0, "check edge --fix --max-age 2h")
+	site.expect(1, "check edge --fix", "loses rows after 1h", "--fix --max-age 2h0m0s")
+	site.expect(0, "check edge --fix --max-age 2h0m0s")
+}

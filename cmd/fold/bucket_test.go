@@ -15,7 +15,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/nats/setup"
-	"github.com/typedfold/fold/internal/nats/side"
+	sides "github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/sys/statuspage"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
@@ -106,7 +106,7 @@ func (d desk) put(bucket, key string, size int, opts ...jetstream.PublishOpt) {
 
 func streamsOf(bucket string) []string {
 	all := []string{"KV_" + bucket}
-	for _, k := range side.Kinds() {
+	for _, k := range sides.Kinds() {
 		all = append(all, k.Stream(bucket))
 	}
 	return all
@@ -285,7 +285,7 @@ func TestBucketRefusesBadInput(t *testing.T) {
 
 func TestGuideListsTheSideBuckets(t *testing.T) {
 	table := "|---|\n"
-	for _, k := range side.Kinds() {
+	for _, k := range sides.Kinds() {
 		limit := "by the account's room"
 		if k.MaxBytes() > 0 {
 			limit = statuspage.Bytes(uint64(k.MaxBytes()))

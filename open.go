@@ -95,6 +95,9 @@ func (db *DB[T]) open(ctx context.Context, dir string, opts []Option) (err error
 	if err != nil {
 		return err
 	}
+	if onNATS {
+		db.watchMirror(c)
+	}
 	return db.join(ctx)
 }
 
@@ -160,7 +163,7 @@ func missingBucket(err error) error {
 	if !errors.Is(err, kv.ErrBucketNotFound) {
 		return nil
 	}
-	return fmt.Errorf("%w; to create it, pass fold.CreateBucket(fold.BucketConfig{})", err)
+	return fmt.Errorf("%w; to create it, run fold bucket create, or pass fold.CreateBucket(fold.BucketConfig{})", err)
 }
 
 // At returns the tables as of a snapshot, for consistent reads of several rows or tables.

@@ -153,7 +153,7 @@ func TestServersSetUpAsOwner(t *testing.T) {
 			t.Errorf("the settings are %+v", c)
 		}
 		d.expect(1, "check edge --fix --max-bytes 60MB", "the fix failed", "smaller --max-bytes")
-		d.expect(1, "check edge --fix --replicas 3", "the fix failed")
+		d.expect(1, "check edge --fix --replicas 3", "in no cluster")
 		if !v.AtLeast(11) { // it ignores the setting
 			d.expect(1, "check edge --fix --ttls", "upgrade")
 		}

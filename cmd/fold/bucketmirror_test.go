@@ -65,6 +65,7 @@ func TestBucketCreatesAMirror(t *testing.T) {
 		}
 	}
 	site.wantStreams("KV_edge", "KV_edge-permit", "KV_edge-turns", "KV_edge-artifacts", "OBJ_edge-artifacts")
+	site.expect(1, "check edge --fix --replicas 3", "in no cluster")
 	site.as("local").expect(3, "check edge", "unchecked: the mirror's settings")
 	hub.put("edge", "expires", 10, jetstream.WithMsgTTL(time.Second))
 	hub.put("edge", "last", 10)

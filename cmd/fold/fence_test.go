@@ -172,7 +172,7 @@ func TestTokenWarnsOfAMaxAgeThatWasAddedLater(t *testing.T) {
 	}
 	config := stream.CachedInfo().Config
 	config.MaxAge = time.Hour
-	for markers, want := range []string{"--subject-del-markers-ttl", "the max age will remove it"} {
+	for markers, want := range []string{"--marker-ttl", "the max age will remove it"} {
 		config.SubjectDeleteMarkerTTL = time.Duration(markers) * time.Second
 		if _, err := w.js.UpdateStream(bounded(t), config); err != nil {
 			t.Fatal(err)
@@ -270,7 +270,7 @@ func TestFenceRefusals(t *testing.T) {
 		}
 	}
 	f := w.on(t, "fence", "test", "a", "--json").failed(t)
-	if f.Code != cli.ExitFailed || !strings.Contains(f.Hint, "nats stream edit KV_test --allow-batch") || f.Outcome != "" || w.last(t) != 0 {
+	if f.Code != cli.ExitFailed || !strings.Contains(f.Hint, "fold bucket check test --fix --batches") || f.Outcome != "" || w.last(t) != 0 {
 		t.Errorf("no batches: %+v", f)
 	}
 

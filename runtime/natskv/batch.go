@@ -178,8 +178,8 @@ func (b *Bucket) noBatches(op string, cause error) error {
 	}
 	return &kv.UnsupportedError{
 		Op: op, Setting: "AtomicPublish", Detail: detail,
-		Advice: "open the bucket with natskv.BucketConfig.TurnOnAtomicPublish, or run `nats stream edit " + b.stream +
-			" --allow-batch`; it needs nats-server 2.12",
+		Advice: "open the bucket with natskv.BucketConfig.TurnOnAtomicPublish, or run " + b.fixCommand("--batches") +
+			"; it needs nats-server 2.12",
 	}
 }
 

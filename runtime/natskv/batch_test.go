@@ -62,7 +62,7 @@ func TestBatchOnABucketWithoutAtomicPublish(t *testing.T) {
 	_, err := r.bucket.WriteBatch(bounded(t), batch)
 	wantErr(t, err, kv.ErrUnsupported)
 	var no *kv.UnsupportedError
-	if !errors.As(err, &no) || no.Setting != "AtomicPublish" || !strings.Contains(no.Hint(), "TurnOnAtomicPublish") || !strings.Contains(no.Hint(), "nats stream edit KV_b --allow-batch") {
+	if !errors.As(err, &no) || no.Setting != "AtomicPublish" || !strings.Contains(no.Hint(), "TurnOnAtomicPublish") || !strings.Contains(no.Hint(), "fold bucket check b --fix --batches") {
 		t.Errorf("%v, hint %q", err, no.Hint())
 	}
 	if n := last(t, r.bucket); n != 0 {

@@ -121,7 +121,7 @@ func (a api) createConsumer(ctx context.Context, info *jetstream.StreamInfo, c c
 		err = ctx.Err()
 	}
 	if apiCode(err) == codeConsumerLimit {
-		err = &consumerLimitError{stream: stream.Name, err: err}
+		err = &consumerLimitError{command: a.checkCommand(stream.Name, "--fix", fmt.Sprint("--max-consumers ", maxConsumers)), err: err}
 	}
 	return state, err
 }
@@ -145,8 +145,8 @@ func (a api) sendCreate(ctx context.Context, stream string, c consumerConfig) (s
 
 // consumerLimitError means that the server refused one more consumer.
 type consumerLimitError struct {
-	stream string
-	err    error
+	command string // raises the limit
+	err     error
 }
 
 func (e *consumerLimitError) Error() string { return e.err.Error() }
@@ -155,6 +155,6 @@ func (e *consumerLimitError) Unwrap() error { return e.err }
 
 // Hint returns advice for the operator.
 func (e *consumerLimitError) Hint() string {
-	return fmt.Sprintf("each fold needs one consumer, and one more during an audit; raise the limit with `nats stream edit %s --max-consumers %d`, "+
-		"and the account's max_consumers if it has one; where neither is set, the server's default_max_consumers of 1000 applies", e.stream, maxConsumers)
+	return fmt.Sprintf("each fold needs one consumer, and one more during an audit; raise the limit with %s, "+
+		"and the account's max_consumers if it has one; where neither is set, the server's default_max_consumers of 1000 applies", e.command)
 }

@@ -204,9 +204,9 @@ func (b *Bucket) fenceLimitError(err error) error {
 	no := &kv.UnsupportedError{Op: "fence", Detail: fmt.Sprintf("bucket %q has no room for the record's %d messages: %s", b.name, protocol.FenceKeys, api.Description)}
 	switch full := api.ErrCode == codeStoreFailed; {
 	case api.ErrCode == codeMessageTooLarge:
-		no.Setting, no.Advice = "MaxValueSize", fmt.Sprintf("run `nats stream edit %s --max-msg-size 1024`, or more", b.stream)
+		no.Setting, no.Advice = "MaxValueSize", "run "+b.fixCommand("--max-value-size 1024")+", or more"
 	case full && strings.Contains(api.Description, "maximum bytes"):
-		no.Setting, no.Advice = "MaxBytes", fmt.Sprintf("delete rows and run `nats kv compact %s`, or raise the limit: `nats stream edit %s --max-bytes …`", b.name, b.stream)
+		no.Setting, no.Advice = "MaxBytes", fmt.Sprintf("delete rows and run `nats kv compact %s`, or raise the limit: %s", b.name, b.fixCommand("--max-bytes …"))
 	case full && strings.Contains(api.Description, "maximum messages"):
 		no.Setting, no.Advice = "MaxMsgs", fmt.Sprintf("delete rows and run `nats kv compact %s`, or raise the limit: `nats stream edit %s --max-msgs …`", b.name, b.stream)
 	default:
@@ -220,12 +220,11 @@ func (b *Bucket) checkFenceable(c *jetstream.StreamConfig) error {
 	refuse := func(setting, detail, advice string) error {
 		return b.unsupported("fence", setting, detail, advice)
 	}
-	edit := "run `nats stream edit " + b.stream
 	switch {
 	case c.Mirror != nil:
 		return refuse("Mirror", "is a mirror of stream "+c.Mirror.Name, "fence the bucket that it mirrors")
 	case len(c.Sources) > 0:
-		return refuse("Sources", "sources messages from other streams, which bypass the fence", edit+"` and remove its sources")
+		return refuse("Sources", "sources messages from other streams, which bypass the fence", "run `nats stream edit "+b.stream+"` and remove its sources")
 	case c.Retention != jetstream.LimitsPolicy:
 		return refuse("Retention", fmt.Sprintf("has retention %v, which removes consumed messages", c.Retention), "re-create the bucket with the retention \"limits\"")
 	case !c.AllowAtomicPublish:
@@ -234,7 +233,7 @@ func (b *Bucket) checkFenceable(c *jetstream.StreamConfig) error {
 		return refuse("MessageTTL", fmt.Sprintf("would lose its fence record after %v", c.MaxAge), b.keepRecordAdvice())
 	case discardsOld(c):
 		return refuse("DiscardOld", fmt.Sprintf("discards its oldest messages at %d bytes or %d messages, its fence record among them", c.MaxBytes, c.MaxMsgs),
-			edit+" --discard new`, or set no limit")
+			"run "+b.fixCommand("--discard new")+", or set no limit")
 	case c.DiscardNewPerSubject:
 		return refuse("DiscardNewPerSubject", "rejects updates to existing keys, so its fence could never be replaced",
 			"re-create the bucket without discard-new-per-subject")
@@ -253,7 +252,7 @@ func (b *Bucket) checkOutlivesRestart(c *jetstream.StreamConfig) error {
 }
 
 func (b *Bucket) keepRecordAdvice() string {
-	return "run `nats stream edit " + b.stream + " --allow-msg-ttl --subject-del-markers-ttl 1s`, or create the bucket with " +
+	return "run " + b.fixCommand("--marker-ttl 1s") + ", or create the bucket with " +
 		"natskv.BucketConfig.MarkerTTL; or set no max age"
 }
 

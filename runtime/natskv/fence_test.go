@@ -23,8 +23,8 @@ func TestFenceRefused(t *testing.T) {
 		setting string
 		hint    string
 	}{
-		"max age":            {natskv.BucketConfig{MaxAge: time.Hour}, nil, "MessageTTL", "--allow-msg-ttl --subject-del-markers-ttl"},
-		"max age and a TTL":  {natskv.BucketConfig{MaxAge: time.Hour, MessageTTL: natskv.Required}, nil, "MarkerTTL", "--subject-del-markers-ttl"},
+		"max age":            {natskv.BucketConfig{MaxAge: time.Hour}, nil, "MessageTTL", "--marker-ttl"},
+		"max age and a TTL":  {natskv.BucketConfig{MaxAge: time.Hour, MessageTTL: natskv.Required}, nil, "MarkerTTL", "--marker-ttl"},
 		"max age in memory":  {natskv.BucketConfig{MaxAge: time.Hour, MessageTTL: natskv.Required, Storage: jetstream.MemoryStorage}, nil, "", ""},
 		"markers":            {natskv.BucketConfig{MaxAge: time.Hour, MarkerTTL: time.Minute}, nil, "", ""},
 		"sealed":             {natskv.BucketConfig{Sealed: true}, nil, "", ""},
@@ -37,8 +37,8 @@ func TestFenceRefused(t *testing.T) {
 			"DiscardNewPerSubject", "re-create the bucket"},
 		"room for a few messages": {natskv.BucketConfig{}, func(c *jetstream.StreamConfig) { c.MaxMsgs = 50 }, "MaxMsgs", "--max-msgs"},
 		"room for a few bytes":    {natskv.BucketConfig{MaxBytes: 5000}, nil, "MaxBytes", "--max-bytes"},
-		"small values":            {natskv.BucketConfig{MaxValueSize: 40}, nil, "MaxValueSize", "--max-msg-size"},
-		"no batches":              {natskv.BucketConfig{AtomicPublish: natskv.Off}, nil, "AtomicPublish", "--allow-batch"},
+		"small values":            {natskv.BucketConfig{MaxValueSize: 40}, nil, "MaxValueSize", "--max-value-size"},
+		"no batches":              {natskv.BucketConfig{AtomicPublish: natskv.Off}, nil, "AtomicPublish", "--batches"},
 		"sources": {natskv.BucketConfig{}, func(c *jetstream.StreamConfig) {
 			c.Sources = []*jetstream.StreamSource{{Name: "KV_b"}}
 		}, "Sources", "sources"},

@@ -95,7 +95,7 @@ func TestConsumerLimit(t *testing.T) {
 	}
 	_, err := foreign.Open(bounded(t), kv.OpenRequest{})
 	var hinted interface{ Hint() string }
-	if !errors.As(err, &hinted) || !strings.Contains(hinted.Hint(), "KV_foreign --max-consumers") {
+	if !errors.As(err, &hinted) || !strings.Contains(hinted.Hint(), "foreign --fix --max-consumers") {
 		t.Errorf("one consumer too many: %v", err)
 	}
 }

@@ -25,9 +25,9 @@ func (b *Bucket) withLimit(err error, size int64) error {
 			fmt.Sprintf("write a smaller value, or set `max_payload: %d` or more in the configuration of each NATS server", size+headerRoom)}
 	case code == codeMessageTooLarge:
 		return &limitError{fmt.Errorf("message of at least %d bytes: %w", size, err),
-			fmt.Sprintf("write a smaller value, or run `nats stream edit %s --max-msg-size %d`, or more", b.stream, size+headerRoom)}
+			"write a smaller value, or run " + b.fixCommand(fmt.Sprint("--max-value-size ", size+headerRoom)) + ", or more"}
 	case isFull(err):
-		return &limitError{err, fmt.Sprintf("the bucket is full; `nats stream info %s` shows its limits, and `nats stream edit` raises them", b.stream)}
+		return &limitError{err, "the bucket is full; " + b.api.checkCommand(b.stream) + " shows its limits, and raises its size with --fix --max-bytes"}
 	}
 	return err
 }

@@ -96,7 +96,7 @@ func (b *Bucket) checkTTL(c *jetstream.StreamConfig, ttl time.Duration) error {
 		// The origin's settings can't be read, so its server decides.
 	case !c.AllowMsgTTL:
 		return b.unsupported(op, "MessageTTL", "does not allow per-message TTLs, which need nats-server 2.11",
-			"on nats-server 2.11 or later, create the bucket with natskv.BucketConfig.MessageTTL, or run `nats stream edit "+b.stream+" --allow-msg-ttl`")
+			"on nats-server 2.11 or later, create the bucket with natskv.BucketConfig.MessageTTL, or run "+b.fixCommand("--ttls"))
 	case c.MaxAge > 0 && ttl > c.MaxAge:
 		return b.unsupported(op, "MaxAge", fmt.Sprintf("removes every value after %v", c.MaxAge),
 			fmt.Sprintf("use a TTL of at most %v, or raise the bucket's max age", c.MaxAge))

@@ -168,7 +168,7 @@ func TestTooLargeAValueIsNotStored(t *testing.T) {
 	if _, err := r.bucket.Put(bounded(t), "first", make([]byte, 2500), kv.PutOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	for size, want := range map[int]string{6000: "max_payload: 7", 3500: "--max-msg-size 4524", 2500: "the bucket is full"} {
+	for size, want := range map[int]string{6000: "max_payload: 7", 3500: "--max-value-size 4524", 2500: "the bucket is full"} {
 		batch := puts("a", "k")
 		batch.Ops[1].Value = make([]byte, size)
 		_, alone := r.bucket.Put(bounded(t), "k", batch.Ops[1].Value, kv.PutOptions{})

@@ -19,10 +19,13 @@ const (
 	Export     = "export"
 	Download   = "download"
 	Settings   = "settings"
+	Mirror     = "mirror"
 )
 
 // Parts returns all of them.
-func Parts() []string { return []string{Roster, Heartbeats, Permit, Export, Download, Settings} }
+func Parts() []string {
+	return []string{Roster, Heartbeats, Permit, Export, Download, Settings, Mirror}
+}
 
 // messages returns the log messages for the start and the end of a part's failure.
 func messages(part string) (failed, recovered string) {
@@ -35,6 +38,8 @@ func messages(part string) (failed, recovered string) {
 		return "fold: the permit can't be read; retrying", "fold: reading the permit no longer fails"
 	case Export:
 		return "fold: export round failed", "fold: exports no longer fail"
+	case Mirror:
+		return "fold: the mirror's settings differ from its origin's", "fold: the mirror needs no change any more"
 	case Download:
 		return "fold: download of an artifact failed", "fold: downloads no longer fail"
 	}

@@ -29,6 +29,15 @@ func Prefix(js jetstream.JetStream) string {
 	return jetstream.DefaultAPIPrefix
 }
 
+// Domain returns the JetStream domain that a prefix of the API names, or "".
+func Domain(apiPrefix string) string {
+	tokens := strings.Split(strings.TrimSuffix(apiPrefix, "."), ".")
+	if len(tokens) == 3 && tokens[0] == "$JS" && tokens[2] == "API" {
+		return tokens[1]
+	}
+	return ""
+}
+
 // Status returns the code and description of a status message. A publisher can set the same headers, so the caller must
 // first rule out that m is a delivery.
 func Status(m *nats.Msg) (code, text string) {

@@ -34,15 +34,7 @@ func Of(js jetstream.JetStream, name string) *Bucket {
 func (b *Bucket) sides() *side.Set { return side.Of(b.js, b.name, natsperm.Request) }
 
 // domain returns the JetStream domain that the bucket's requests name, or "".
-func (b *Bucket) domain() string { return domainOf(jsapi.Prefix(b.js)) }
-
-func domainOf(apiPrefix string) string {
-	tokens := strings.Split(strings.TrimSuffix(apiPrefix, "."), ".")
-	if len(tokens) == 3 && tokens[0] == "$JS" && tokens[2] == "API" {
-		return tokens[1]
-	}
-	return ""
-}
+func (b *Bucket) domain() string { return jsapi.Domain(jsapi.Prefix(b.js)) }
 
 // command returns a call of fold bucket for this bucket.
 func (b *Bucket) command(verb string, flags ...string) string {
@@ -168,7 +160,7 @@ func (b *Bucket) await(ctx context.Context, what string, done func(*jetstream.St
 // replicated reports whether a stream is on as many servers as it should be, and those that are up have its messages.
 func replicated(info *jetstream.StreamInfo) bool {
 	c := info.Cluster
-	if c == nil {
+	if !clustered(info) {
 		return true
 	}
 	behind := func(r *jetstream.PeerInfo) bool { return !r.Current && !isDown(r) }

@@ -24,6 +24,8 @@ func (b *Bucket) wantedFindings(info *jetstream.StreamInfo, want Wanted) (all []
 			f.Hint = "no server can change that; leave the flag out, or create another bucket and fill it with fold put-back --bucket"
 		case name == "max_bytes" && to.MaxBytes > 0 && to.MaxBytes < int64(info.State.Bytes):
 			f.Hint = fmt.Sprintf("the server would delete rows to fit that; give more than the %s that the bucket holds", size(info.State.Bytes))
+		case name == "num_replicas" && to.Replicas > 1 && !clustered(info): // older servers would accept it, and keep one copy
+			f.Hint = "its server is in no cluster; replicas need as many servers in one"
 		case evicts(name, have, to) && info.State.Msgs > 0 && !want.MayEvict:
 			f.Hint = "the server will delete values for that; if you agree, run: " + b.fixCommand(s.flag(to), "--yes")
 		default:
@@ -32,6 +34,12 @@ func (b *Bucket) wantedFindings(info *jetstream.StreamInfo, want Wanted) (all []
 		all = append(all, f)
 	}
 	return all
+}
+
+// clustered reports whether a stream's server is in a cluster. A leaf node that is in none reports its own name as the cluster's.
+func clustered(info *jetstream.StreamInfo) bool {
+	c := info.Cluster
+	return c != nil && c.Name != "" && (c.Name != c.Leader || len(c.Replicas) > 0)
 }
 
 // evicts reports whether the change of one setting makes the server remove values that it would have kept.
@@ -112,7 +120,7 @@ func (b *Bucket) featureFindings(info *jetstream.StreamInfo) (all []Finding) {
 	if c.Mirror != nil {
 		return nil
 	}
-	if c.Replicas == 1 && info.Cluster != nil && info.Cluster.Name != "" && len(b.js.Conn().Servers()) >= 3 {
+	if c.Replicas == 1 && clustered(info) && len(b.js.Conn().Servers()) >= 3 {
 		note("availability", "to survive the loss of a server", "--replicas 3", "is on only one server of its cluster")
 	}
 	if discardsOld(c) {

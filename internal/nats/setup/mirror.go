@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -120,7 +121,7 @@ func otherLog(mirror, origin *jetstream.StreamInfo) bool {
 // copyAgain returns the hint to re-create a mirror.
 func (b *Bucket) copyAgain(c *config) string {
 	words := []string{"--mirror", strings.TrimPrefix(c.Mirror.Name, "KV_")}
-	if domain := domainOf(apiOf(c.Mirror)); domain != "" {
+	if domain := jsapi.Domain(apiOf(c.Mirror)); domain != "" {
 		words = append(words, "--mirror-domain", domain)
 	}
 	usual := defaults()

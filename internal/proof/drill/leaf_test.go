@@ -87,7 +87,7 @@ func (l *layout) host(srv *natstest.Server) *node {
 func (l *layout) mirror(leaf *natstest.Server) {
 	readme, err := os.ReadFile(root + "/deploy/README.md")
 	l.check(err)
-	l.host(leaf).sh(regexp.MustCompile(`(?m)^nats kv add .*--mirror.*$`).FindString(string(readme)))
+	l.host(leaf).sh(regexp.MustCompile(`(?m)^fold bucket create .*--mirror.*$`).FindString(string(readme)))
 }
 
 func (l *layout) node(srv *natstest.Server, name, dir string, opts ...fold.Option) *fold.DB[routesv1fold.EdgeTables] {
@@ -134,7 +134,7 @@ func TestLeafLayout(t *testing.T) {
 	l.createBucket()
 	l.put("three:80", "a")
 	site := l.host(eu)
-	site.sh("nats kv del edge --force")
+	site.sh("fold bucket remove edge --yes")
 	l.mirror(eu)
 	l.await("the node stops", 0, func() bool { return errors.Is(db.Err(), kv.ErrLogReplaced) })
 	l.await("the mirror has the row", 0, func() bool { return strings.Contains(site.sh("nats kv ls edge"), "route.acme.a") })

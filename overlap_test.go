@@ -5,7 +5,6 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -105,8 +104,8 @@ func TestOverlapReplacesTheOldProcess(t *testing.T) {
 	for db.Status().Fleet.Heartbeat.IsZero() && ctx.Err() == nil {
 		<-time.After(20 * time.Millisecond)
 	}
-	if _, err := nodes.WaitAll(ctx); !errors.Is(err, fleet.ErrNotServed) || !strings.Contains(fold.Hint(err), "overlapping restart") {
-		t.Errorf("during the overlap, WaitAll returns %v", err)
+	if r, err := nodes.WaitAll(ctx); err != nil || len(r.Applied) != 2 {
+		t.Errorf("during the overlap, WaitAll returns %v and %v", r, err)
 	}
 	must(t, old.Close())
 	_, err = nodes.WaitAll(ctx)

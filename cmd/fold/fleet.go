@@ -58,12 +58,8 @@ func (f *fleetFlags) with(ctx context.Context, p *program, timeout time.Duration
 	}
 	opening, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	conn, _, err := f.bind(opening, p.env, f.bucket)
+	conn, js, err := f.dial(opening, p.env)
 	defer func() { _ = conn.Shutdown(context.WithoutCancel(ctx)) }()
-	if err != nil {
-		return err
-	}
-	js, err := conn.JetStream()
 	if err != nil {
 		return err
 	}

@@ -47,7 +47,8 @@ func joinedNode(t *testing.T, js jetstream.JetStream, bucket, name string, label
 	if err != nil {
 		t.Fatal(err)
 	}
-	builder := fold.NewBuilder(b, n.store, fold.Options{Bucket: "test", Logger: slog.New(slog.DiscardHandler)})
+	log := slog.New(slog.NewTextHandler(&n.log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	builder := fold.NewBuilder(b, n.store, fold.Options{Bucket: "test", Logger: log})
 	if _, err = ft.RegisterRoute(builder); err == nil {
 		n.Fold, err = builder.Start(ctx)
 	}
@@ -56,7 +57,7 @@ func joinedNode(t *testing.T, js jetstream.JetStream, bucket, name string, label
 		err = n.WaitHydrated(ctx)
 	}
 	if err == nil {
-		err = fleet.Join(ctx, js, bucket, n.Fold, fleet.Member{Name: name, Labels: labels, Logger: slog.New(slog.NewTextHandler(&n.log, nil))})
+		err = fleet.Join(ctx, js, bucket, n.Fold, fleet.Member{Name: name, Labels: labels, Logger: log})
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -202,7 +203,7 @@ func fleetUsers(t *testing.T) (users []roleUser, entries string) {
 			t.Fatal(err)
 		}
 		for j, subject := range slices.Concat([]string{""}, allow.Publish, allow.Subscribe) {
-			bestEffort := strings.Contains(subject, "CONSUMER.INFO") || strings.Contains(subject, "CONSUMER.DELETE")
+			bestEffort := strings.Contains(subject, "CONSUMER.")
 			tested := u.role == "reader,node" && !strings.Contains(subject, "-fleet") && !strings.HasPrefix(subject, "_FOLD") || // with the reader
 				u.role == "operator" && !strings.Contains(subject, "PURGE") || subject == "_INBOX.>" // with the observer
 			if subject != "" && (bestEffort || tested || u.domain != "") {
@@ -213,6 +214,9 @@ func fleetUsers(t *testing.T) (users []roleUser, entries string) {
 			publish, subscribe, _ := strings.Cut(printedPermissions(t, u.name, u.role, "--domain", u.domain), "subscribe")
 			list := map[bool]*string{true: &publish, false: &subscribe}[j <= len(allow.Publish)]
 			*list = strings.Replace(*list, strconv.Quote(u.without), `"none"`, 1)
+			if u.role == "observer" && strings.HasSuffix(subject, "MSG.GET.KV_BUCKET-fleet") { // earlier releases did not print it
+				u.without = ""
+			}
 			users, entries = append(users, u), entries+fmt.Sprintf("{user: %s, password: p, %ssubscribe%s}\n", u.name, publish, subscribe)
 		}
 	}

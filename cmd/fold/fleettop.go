@@ -35,6 +35,7 @@ var alertTexts = map[string]string{
 	"FoldBehind": "over a minute behind", "FoldMassDelete": "mass delete", "FoldMassChange": "mass change", "FoldRejected": "rejected keys",
 	"FoldUnmatched": "keys of no table", "FoldDiskLow": "disk low", "FoldUnconfirmed": "unconfirmed rows", "FoldAuditPending": "audit pending",
 	"FoldNotInFleet": "not in the roster", "FoldStoreDamaged": "store damaged",
+	"FoldSideFailing": "a side bucket fails", "FoldExportOld": "exports fail or are old",
 }
 
 // causesOf returns at least one cause, the most urgent one first.

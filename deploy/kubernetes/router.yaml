@@ -38,6 +38,8 @@ spec:
             - --listen=:8080
             - --admin=:8081
             - --grace=10s
+            - --join
+            - --forget-after=2m # fold wait then leaves out a pod that was killed and did not come back
             - --data=/var/lib/router/fold
             - --server=nats://nats:4222
             - --creds=/etc/router/nats.creds

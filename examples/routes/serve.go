@@ -31,23 +31,31 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	data := fs.String("data", "", "`directory` of the routes' store (default: temporary, removed on exit)")
 	tunnels := fs.String("tunnels", "", "also follow the policy and the tunnels, with their stores in this `directory`")
 	grace := fs.Duration("grace", 10*time.Second, "how long a shutdown may take")
+	join := fs.Bool("join", false, "join the fleets of the buckets under the host's name, for fold wait and fold top")
+	forgetAfter := fs.Duration("forget-after", 0, "with --join, how long the fleet waits for this node after its last heartbeat (default: until it is back)")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
 	log := slog.New(slog.NewTextHandler(stderr, nil))
+	opts := []fold.Option{fold.Logger(log), createBucket, fold.Overlap()}
+	if *join {
+		opts = append(opts, fold.Join("", nil), fold.ForgetAfter(*forgetAfter))
+	} else if *forgetAfter != 0 {
+		return errors.New("--forget-after needs --join")
+	}
 	return server.Run(ctx, func(nc *nats.Conn, embedded, tmp string) (err error) {
 		admin, err := quickstart.Listen(*adminAddr, log) // /livez succeeds during a long first load
 		if err != nil {
 			return err
 		}
 		defer func() { err = errors.Join(err, admin.Shutdown(*grace)) }()
-		r, err := router.Open(ctx, nc, cmp.Or(*data, tmp+"/edge"), log, createBucket, fold.Overlap())
+		r, err := router.Open(ctx, nc, cmp.Or(*data, tmp+"/edge"), log, opts...)
 		if err != nil {
 			return err
 		}
 		defer func() { err = errors.Join(err, r.Close()) }()
 		if *tunnels != "" || embedded != "" {
-			if err := r.FollowTunnels(ctx, nc, cmp.Or(*tunnels, tmp), fold.Logger(log), createBucket, fold.Overlap()); err != nil {
+			if err := r.FollowTunnels(ctx, nc, cmp.Or(*tunnels, tmp), opts...); err != nil {
 				return err
 			}
 		}

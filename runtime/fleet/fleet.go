@@ -20,6 +20,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/nats/side"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -43,7 +44,7 @@ type Node struct {
 	Heartbeat time.Time `json:"heartbeat,omitzero"`
 	// Missing is true if the node did not answer. The fields after Duplicate are then empty.
 	Missing bool `json:"missing,omitempty"`
-	// Duplicate is true if another process that answered has the same name.
+	// Duplicate is true if another process that answered has the same name, except during an overlapping restart.
 	Duplicate bool `json:"duplicate,omitempty"`
 
 	// Applied is the node's cursor.
@@ -70,11 +71,20 @@ type Node struct {
 	instance string
 	serving  protocol.Serving
 	older    bool   // it runs a release that does not answer about a head
+	overlaps bool   // see answer
 	haltedAt uint64 // see answer
 }
 
 func (e entry) node() Node {
 	return Node{Name: e.Name, Labels: e.Labels, Version: e.Version, Heartbeat: e.written, instance: e.Instance}
+}
+
+// identity returns what no other process that answers may share with n.
+func (n Node) identity() string {
+	if n.overlaps {
+		return n.Name + "=" + n.instance
+	}
+	return n.Name
 }
 
 // Selector selects nodes. A node must match all the selectors of a call.
@@ -86,19 +96,21 @@ func Where(label, value string) Selector { return Selector{label, value} }
 // Fleet asks the nodes of one bucket. It is safe for concurrent use, and needs no closing.
 type Fleet struct {
 	*origin
-	roster roster
+	roster *roster
 	opened kv.LogInfo
 }
 
 // Open returns the fleet of a bucket, or of the bucket that it mirrors. Call it before the writes that you will wait for:
 // it records which log they go to.
+//
+// If the bucket was deleted and its roster is left, Nodes and Forget work, and a wait returns kv.ErrBucketNotFound.
 func Open(ctx context.Context, js jetstream.JetStream, bucket string) (*Fleet, error) {
 	o, err := findOrigin(ctx, js, bucket)
 	f := &Fleet{origin: o}
 	if err == nil {
-		f.roster, err = o.roster(false)
+		f.roster, err = o.roster()
 	}
-	if err == nil {
+	if err == nil && !o.absent {
 		f.opened, err = o.data.Info(ctx)
 	}
 	if err != nil {
@@ -109,11 +121,10 @@ func Open(ctx context.Context, js jetstream.JetStream, bucket string) (*Fleet, e
 
 // Create creates the roster if it does not exist. That is needed only if the nodes may not create it.
 func (f *Fleet) Create(ctx context.Context) error {
-	r, err := f.origin.roster(true)
-	if err == nil {
-		_, err = r.Info(ctx)
+	if _, err := f.roster.set.Ensure(ctx, side.Roster); err != nil {
+		return fmt.Errorf("create the roster: %w", err)
 	}
-	return rosterError(err)
+	return nil
 }
 
 // Nodes asks the nodes for their state, and returns them in the order of their names. A node is missing if it has not
@@ -134,7 +145,7 @@ func (f *Fleet) Nodes(ctx context.Context, where ...Selector) ([]Node, error) {
 // Forget removes the named nodes from the roster, so that they no longer count as missing. It removes none if one is
 // unknown or answers. A node that comes back joins again.
 func (f *Fleet) Forget(ctx context.Context, names ...string) error {
-	entries, _, err := f.roster.read(ctx)
+	entries, info, err := f.roster.read(ctx)
 	if err != nil {
 		return fmt.Errorf("forget: %w", err)
 	}
@@ -160,7 +171,7 @@ func (f *Fleet) Forget(ctx context.Context, names ...string) error {
 		}
 	}
 	for _, e := range gone {
-		if err := f.roster.remove(ctx, e); err != nil {
+		if _, err := f.roster.remove(ctx, e, info.Created); err != nil {
 			return fmt.Errorf("forget node %q: %w", e.Name, err)
 		}
 	}
@@ -169,7 +180,7 @@ func (f *Fleet) Forget(ctx context.Context, names ...string) error {
 
 const (
 	minRound, roundShare = time.Second, 2 * time.Millisecond
-	// youngWait is the time that the nodes which a young roster lacks have for their answers.
+	// youngWait is the time that the nodes which a young or full roster lacks have for their answers.
 	youngWait = 250 * time.Millisecond
 )
 
@@ -210,7 +221,8 @@ func (f *Fleet) round(ctx context.Context, in inbox, q question, where []Selecto
 		r.set(cmp.Or(e.Instance, "="+e.key), n)
 	}
 	least := now
-	if young(cmp.Or(info.ServerTime, now).Sub(info.Created), len(entries)) {
+	full := info.MaxBytes > 0 && info.Bytes+side.MaxEntryBytes > uint64(info.MaxBytes)
+	if full || young(cmp.Or(info.ServerTime, now).Sub(info.Created), len(entries)) {
 		least = now.Add(max(youngWait-now.Sub(sent), 0))
 	}
 	for {
@@ -222,12 +234,15 @@ func (f *Fleet) round(ctx context.Context, in inbox, q question, where []Selecto
 		if a == nil {
 			return r, err
 		}
+		if r.all[a.Instance] == nil && a.Home.elsewhere(f.domain, info.Created) {
+			continue
+		}
 		if n := a.Node; !a.Failed {
 			if listed := r.all[a.Instance]; listed != nil {
 				n.Heartbeat = listed.Heartbeat
 			}
 			n.instance, n.serving, n.Missing = a.Instance, a.Serving, false
-			n.haltedAt = a.HaltedAt
+			n.haltedAt, n.overlaps = a.HaltedAt, a.Overlaps
 			if q.Head != nil && !a.OnHead {
 				n.older, n.serving = true, protocol.ServingBehind
 			}
@@ -270,12 +285,14 @@ func (r *round) answered() (nodes []*Node) {
 func (r *round) nodes() (nodes []Node) {
 	selected, answers := map[string]bool{}, map[string]int{}
 	for _, n := range r.all {
-		if selected[n.Name] = selected[n.Name] || r.selects(n); !n.Missing {
-			answers[n.Name]++
+		selected[n.Name] = selected[n.Name] || r.selects(n)
+		if !n.Missing {
+			answers[n.identity()]++
 		}
 	}
 	for _, n := range r.all {
-		if n.Duplicate = answers[n.Name] > 1 && !n.Missing; selected[n.Name] {
+		n.Duplicate = answers[n.identity()] > 1 && !n.Missing
+		if selected[n.Name] {
 			nodes = append(nodes, *n)
 		}
 	}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/sys/buildinfo"
 	fold "github.com/typedfold/fold/runtime"
@@ -28,6 +29,12 @@ import (
 const (
 	// A node writes its entry every minHeartbeat, or pace.Heartbeat for each node if that is longer.
 	minHeartbeat = 10 * time.Second
+	// A short ForgetAfter lowers minHeartbeat so that it spans beatsToForget intervals, down to fastestHeartbeat.
+	beatsToForget, fastestHeartbeat = 5, time.Second
+	// maxOverlap is how long a process may share its name with the one that it replaces.
+	maxOverlap = 10 * time.Minute
+	// denialWait is the time for the report of a denial to reach the connection's error handler.
+	denialWait = 100 * time.Millisecond
 	// deniedPause is the least time between two attempts that the server denies.
 	deniedPause = time.Minute
 	// beatTimeout bounds a heartbeat. It is shorter than the time after which natskv moves the connection to another
@@ -54,7 +61,7 @@ type Member struct {
 	// Overlaps means that this process replaces a running one of the same name. For up to 10 minutes, a wait then covers
 	// both instead of failing. The option Overlap of the module's root package sets it.
 	Overlaps bool
-	// Logger gets one warning when the node can't join; default slog.Default().
+	// Logger gets a warning if the node can't leave; default slog.Default(). The fold logs the other failures.
 	Logger *slog.Logger
 }
 
@@ -67,15 +74,19 @@ func (m Member) entry() (entry, error) {
 	if len(m.Name) > maxLabelBytes || !nodeName.MatchString(m.Name) || kv.Reserved(m.Name) {
 		return entry{}, fmt.Errorf("node name %.140q: use up to %d of A-Z a-z 0-9 - _ / and single dots between them", m.Name, maxLabelBytes)
 	}
+	if m.ForgetAfter < 0 {
+		return entry{}, fmt.Errorf("ForgetAfter is %v; use a positive time, or 0 for never", m.ForgetAfter)
+	}
 	version, _ := buildinfo.Versions()
 	e := entry{Name: m.Name, Instance: rand.Text(), Labels: maps.Clone(m.Labels), Version: cmp.Or(m.Labels["version"], version)}
+	e.ForgetAfter = m.ForgetAfter
 	for name, value := range m.Labels {
 		if name == "" || max(len(name), len(value)) > maxLabelBytes {
 			return e, fmt.Errorf("label %.140q: its name must have 1 to %d bytes, and its value at most as many", name, maxLabelBytes)
 		}
 	}
-	if b, _ := json.Marshal(e); len(m.Labels) > maxLabels || len(b) > maxEntryBytes-512 {
-		return e, fmt.Errorf("%d labels in %d bytes; at most %d in %d fit", len(m.Labels), len(b), maxLabels, maxEntryBytes-512)
+	if b, _ := json.Marshal(e); len(m.Labels) > maxLabels || len(b) > side.MaxEntryBytes-512 {
+		return e, fmt.Errorf("%d labels in %d bytes; at most %d in %d fit", len(m.Labels), len(b), maxLabels, side.MaxEntryBytes-512)
 	}
 	return e, nil
 }
@@ -87,13 +98,18 @@ type node struct {
 	bucket string
 	log    *slog.Logger
 
-	origin    *origin // nil until the bucket was found
-	roster    roster
-	mayCreate bool
-	subs      []*nats.Subscription
-	written   entry // its key is empty while the node has no entry
-	status    fold.FleetStatus
-	warned    bool
+	began time.Time
+
+	origin  *origin // nil until the bucket was found
+	roster  *roster
+	created time.Time // of the roster, or zero while the node has none
+	subs    []*nats.Subscription
+	written entry // its key is empty while the node has no entry
+	denied  bool  // the last heartbeat lacked a permission
+	swept   sweeper
+	status  fold.FleetStatus
+	// The node does not try to create or to enlarge the roster before these times.
+	createAfter, growAfter time.Time
 }
 
 // Join makes a fold a node of its bucket's fleet until the fold is closed. Close the fold before the connection, so that
@@ -109,7 +125,8 @@ func Join(ctx context.Context, js jetstream.JetStream, bucket string, f *fold.Fo
 	if err != nil {
 		return fmt.Errorf("join the fleet of bucket %q: %w", bucket, err)
 	}
-	n := &node{responder: newResponder(f, self), js: js, bucket: bucket, log: cmp.Or(m.Logger, slog.Default()), mayCreate: true}
+	n := &node{responder: newResponder(f, self), js: js, bucket: bucket, log: cmp.Or(m.Logger, slog.Default()), began: time.Now()}
+	n.overlaps.Store(m.Overlaps)
 	n.status = fold.FleetStatus{Name: self.Name, Labels: self.Labels, Version: self.Version, Error: "joining"}
 	f.ReportFleet(n.status)
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
@@ -135,19 +152,31 @@ func Join(ctx context.Context, js jetstream.JetStream, bucket string, f *fold.Fo
 
 func (n *node) run(ctx context.Context, tried func()) {
 	for retry := time.Second; ctx.Err() == nil; {
+		var reached *jetstream.StreamInfo
 		pause, err := time.Second, error(nats.ErrDisconnected)
 		if n.js.Conn().IsConnected() {
-			err = n.beat(ctx)
+			reached, err = n.beat(ctx)
 			pause = n.interval(err)
-			if n.written.key == "" && retry < pause && !errors.Is(err, nats.ErrPermissionViolation) { // no wait includes it yet
+			switch {
+			case errors.Is(err, nats.ErrPermissionViolation):
+			case n.written.key != "": // other nodes judge the entry by this interval
+				pause = n.written.Every
+			case retry < pause: // no wait includes it yet
 				pause, retry = retry, 3*retry
 			}
 		}
+		next := time.Now().Add(pace.Jitter(pause))
+		var unswept error
+		if reached == nil {
+			n.swept = sweeper{}
+		} else {
+			unswept = n.sweep(ctx, reached, pause)
+		}
 		if ctx.Err() == nil {
-			n.report(err)
+			n.report(err, unswept)
 		}
 		tried()
-		sleep(ctx, pace.Jitter(pause))
+		sleep(ctx, time.Until(next))
 	}
 	tried()
 	n.leave(ctx)
@@ -157,45 +186,73 @@ func (n *node) run(ctx context.Context, tried func()) {
 // not known.
 func (n *node) interval(err error) time.Duration {
 	least, nodes := minHeartbeat, int(n.status.Nodes)
+	if d := n.self.ForgetAfter; d > 0 {
+		least = min(least, max(d/beatsToForget, fastestHeartbeat))
+	}
 	if errors.Is(err, nats.ErrPermissionViolation) {
 		least = deniedPause
 	}
 	if nodes == 0 && n.origin != nil {
-		nodes = n.origin.stream.State.Consumers
+		nodes = n.origin.consumers
 	}
 	return pace.Interval(least, pace.Heartbeat, nodes)
 }
 
-// report publishes the result of a heartbeat. It logs once what an operator has to fix; an outage shows in the fold's own log.
-func (n *node) report(err error) {
+// report publishes the results of a heartbeat and of the sweep after it. The fold reports a lost connection by itself.
+func (n *node) report(err, unswept error) {
 	n.status.Error, n.status.Hint = "", fold.Hint(err)
 	if err != nil {
 		n.status.Error = err.Error()
 	}
-	n.fold.ReportFleet(n.status)
-	if hint := n.status.Hint; hint != "" && !n.warned {
-		n.warned = true
-		n.log.Warn("fold: not a member of the fleet; the fold runs on", "bucket", n.bucket, "node", n.self.Name, "err", err, "hint", hint)
-	} else if err == nil && n.warned {
-		n.warned = false
-		n.log.Info("fold: joined the fleet", "bucket", n.bucket, "node", n.self.Name)
+	if !errors.Is(err, nats.ErrDisconnected) {
+		n.fold.ReportSide("roster", cmp.Or(err, unswept))
 	}
+	n.fold.ReportFleet(n.status)
 }
 
-// beat writes the node's entry, even if it may not answer questions: it then shows as missing.
-func (n *node) beat(ctx context.Context) (err error) {
+// beat writes the node's entry, even if it may not answer questions: it then shows as missing. It returns the roster's
+// state if the node is fit to sweep it.
+func (n *node) beat(ctx context.Context) (reached *jetstream.StreamInfo, err error) {
 	ctx, cancel := context.WithTimeout(ctx, beatTimeout)
 	defer cancel()
-	if n.origin == nil {
-		if n.origin, err = findOrigin(ctx, n.js, n.bucket); err != nil {
-			return err
-		}
+	if time.Since(n.began) > maxOverlap {
+		n.overlaps.Store(false)
 	}
-	subscribed := n.subscribe(ctx)
-	if err = cmp.Or(subscribed, n.register(ctx)); errors.Is(err, nats.ErrPermissionViolation) {
-		return advised{err, "give the NATS user what this prints: fold permissions --role reader,node --bucket " + n.origin.bucket}
+	if err := n.locate(ctx); err != nil {
+		return nil, err
 	}
-	return err
+	n.origin.offer(n.responder)
+	unsubscribed := n.subscribe(ctx)
+	reached, err = n.register(ctx)
+	if unsubscribed != nil {
+		reached, err = nil, unsubscribed
+	}
+	if n.denied = errors.Is(err, nats.ErrPermissionViolation); n.denied {
+		err = advised{err, "give the NATS user what this prints: fold permissions --role reader,node --bucket " + n.origin.bucket}
+	}
+	return reached, err
+}
+
+// locate finds the node's origin. It looks again while the bucket is absent, since that may come back as a mirror.
+func (n *node) locate(ctx context.Context) error {
+	if n.origin != nil && !n.origin.absent {
+		return nil
+	}
+	o, err := findOrigin(ctx, n.js, n.bucket)
+	if err != nil {
+		return err
+	}
+	r, err := o.roster()
+	if err != nil {
+		return err
+	}
+	if n.origin == nil || n.origin.bucket != o.bucket || n.origin.domain != o.domain {
+		n.unsubscribe()
+		n.roster = r
+		n.home.Store(&home{Domain: o.domain})
+	}
+	n.origin = o
+	return nil
 }
 
 // subscribe subscribes to questions, and pings the node itself to check the permissions.
@@ -205,7 +262,8 @@ func (n *node) subscribe(ctx context.Context) (err error) {
 	}
 	c := n.origin.channel
 	subjects := []string{c.ask(everyone), c.ask(n.self.Instance)}
-	ctx, stop := natsperm.Watch(ctx, c.nc, subjects...)
+	reply := natsperm.FleetReply(c.bucket) + n.self.Instance
+	ctx, stop := natsperm.Watch(ctx, c.nc, append(subjects, reply)...)
 	defer stop()
 	defer func() {
 		if err != nil {
@@ -219,10 +277,15 @@ func (n *node) subscribe(ctx context.Context) (err error) {
 		}
 		n.subs = append(n.subs, sub)
 	}
+	if c.nc.Opts.NoEcho { // a ping would not pass the server
+		err := cmp.Or(c.nc.Publish(reply, nil), c.nc.FlushWithContext(ctx))
+		sleep(ctx, denialWait)
+		return cmp.Or(context.Cause(ctx), err)
+	}
 	if answered, err := c.ping(ctx, n.self.Instance); answered || err != nil {
 		return err
 	}
-	sleep(ctx, pingTimeout/10) // the denial of a subscription may be reported after the ping has ended
+	sleep(ctx, denialWait) // the denial of a subscription may be reported after the ping has ended
 	return natsperm.Cause(ctx, errors.New("the node does not receive its own ping"))
 }
 
@@ -231,96 +294,6 @@ func (n *node) unsubscribe() {
 		_ = sub.Unsubscribe() // fails only on a closed connection
 	}
 	n.subs = nil
-}
-
-func (n *node) register(ctx context.Context) (err error) {
-	if n.roster.Bucket == nil {
-		if n.roster, err = n.origin.roster(n.mayCreate); err != nil {
-			return err
-		}
-	}
-	info, err := n.roster.Info(ctx)
-	if denied, ok := errors.AsType[*natsperm.Error](err); ok && denied.Creates() {
-		n.mayCreate, err = false, kv.ErrBucketNotFound
-	}
-	if errors.Is(err, kv.ErrBucketNotFound) {
-		wasOpen := n.written.key != ""
-		if n.roster, n.written = (roster{}), (entry{}); wasOpen { // a new handle creates it
-			return n.register(ctx)
-		}
-		return advised{errors.New("the fleet has no roster"), "as the bucket's owner, run: fold fleet create --bucket " + n.origin.bucket}
-	} else if err != nil {
-		return rosterError(err)
-	}
-	if n.status.Nodes = info.Subjects; n.written.key == n.self.Name {
-		if err := n.write(ctx, n.self.Name, n.written.revision); !errors.Is(err, kv.ErrConflict) {
-			return err
-		}
-	}
-	return n.claim(ctx)
-}
-
-// claim takes the key of the node's name, unless the process that has it answers. The node then writes a second entry.
-func (n *node) claim(ctx context.Context) error {
-	e, err := n.roster.Entry(ctx, n.self.Name)
-	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
-		return rosterError(err)
-	}
-	holder, taken, before := parseEntry(e), false, n.written
-	if holder.Instance != "" && holder.Instance != n.self.Instance {
-		if taken, err = n.origin.ping(ctx, holder.Instance); err != nil {
-			return err
-		}
-	}
-	if !taken {
-		err := n.write(ctx, n.self.Name, holder.revision)
-		if err == nil && before.key == n.self.secondKey() {
-			return n.roster.remove(ctx, before)
-		} else if err == nil && holder.Instance == "" {
-			n.status.Nodes++
-		}
-		if !errors.Is(err, kv.ErrConflict) {
-			return err
-		}
-	}
-	return cmp.Or(n.write(ctx, n.self.secondKey(), 0),
-		error(advised{fmt.Errorf("another process has the name %q", n.self.Name), "give each node a name of its own"}))
-}
-
-// write stores the node's entry. Under the node's name it expects a revision.
-func (n *node) write(ctx context.Context, key string, at uint64) error {
-	value, err := json.Marshal(n.self)
-	var v kv.Version
-	if err == nil && key == n.self.Name {
-		v, err = n.roster.Update(ctx, key, value, kv.CursorAt(at).Version, kv.PutOptions{})
-	} else if err == nil {
-		v, err = n.roster.Put(ctx, key, value, kv.PutOptions{})
-	}
-	if err == nil {
-		n.written, n.status.Heartbeat = entry{key: key, revision: v.Seq()}, time.Now()
-	}
-	return rosterError(err)
-}
-
-// leave removes the node's entries. If that fails, the node is missing until it is back or forgotten.
-func (n *node) leave(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
-	defer cancel()
-	defer n.wait(ctx)
-	defer n.unsubscribe()
-	if n.roster.Bucket == nil || !n.js.Conn().IsConnected() || n.written.key == "" && n.warned {
-		return
-	}
-	for _, key := range []string{n.self.Name, n.self.secondKey()} { // a write that was cut short may have been stored
-		e, err := n.roster.Get(ctx, key)
-		if x := parseEntry(e); err == nil && x.Instance == n.self.Instance {
-			err = n.roster.remove(ctx, x)
-		}
-		if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
-			n.log.Warn("fold: could not leave the fleet; the node will show as missing", "bucket", n.bucket, "node", n.self.Name, "err", err)
-			return
-		}
-	}
 }
 
 func sleep(ctx context.Context, d time.Duration) {

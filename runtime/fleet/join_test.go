@@ -109,7 +109,7 @@ func TestJoinRefusesBadMembers(t *testing.T) {
 	}
 	for _, m := range []Member{
 		{Name: "a b"}, {Name: "a.>"}, {Name: "a=B"}, {Name: "a..b"}, {Name: "a\n"}, {Name: "_fold.a"}, {Name: strings.Repeat("a", 129)},
-		{Name: "a", Labels: many}, {Name: "a", Labels: map[string]string{"": "b"}}, {Name: "a", Labels: map[string]string{"b": strings.Repeat("c", 129)}},
+		{Name: "a", ForgetAfter: -1}, {Name: "a", Labels: many}, {Name: "a", Labels: map[string]string{"": "b"}}, {Name: "a", Labels: map[string]string{"b": strings.Repeat("c", 129)}},
 	} {
 		if err := Join(t.Context(), nil, "test", nil, m); err == nil {
 			t.Errorf("%+v has joined", m)
@@ -156,7 +156,7 @@ func TestNodesIgnoreAPingToAll(t *testing.T) {
 	ctx, in, stop, err := w.listen(w.ctx, everyone)
 	check(t, err)
 	defer stop()
-	check(t, w.nc.PublishRequest(w.ask(everyone), in.sub.Subject, nil))
+	check(t, w.nc.PublishRequest(w.ask(everyone), in.subject, nil))
 	check(t, in.send(question{Kind: askStatus}, everyone))
 	if a, err := in.next(ctx, time.Now().Add(time.Minute)); a == nil || a.Node.Name != "a" {
 		t.Errorf("the first answer is %+v and %v, want the status", a, err)
@@ -168,7 +168,7 @@ func TestANodeRefusesScansThatDoNotFitItsQueue(t *testing.T) {
 	body, err := json.Marshal(question{Kind: askSums})
 	check(t, err)
 	for range 100 {
-		r.answer(t.Context(), request{body: body, reply: func(answer) { refused++ }})
+		r.answer(t.Context(), request{body: body, send: func(answer, int) { refused++ }})
 	}
 	if refused != 100-cap(r.scans) {
 		t.Errorf("%d of 100 refused", refused)
@@ -194,7 +194,7 @@ func TestABudgetAllowsItsBurstAndThenATenth(t *testing.T) {
 
 func TestHeartbeatsSlowDownWithTheFleet(t *testing.T) {
 	for _, nodes := range []uint64{1, 100, 1000, 100_000} {
-		n := node{}
+		n := node{responder: &responder{}}
 		n.status.Nodes = nodes
 		if rate := float64(nodes) / n.interval(errors.New("timeout")).Seconds(); rate > 5 {
 			t.Errorf("%d nodes write %.0f heartbeats a second", nodes, rate)

@@ -55,15 +55,23 @@ func (b *budget) spend(ctx context.Context, began time.Time) {
 type request struct {
 	question
 	body  []byte
-	reply func(answer)
+	limit int // the size of the largest answer
+	send  func(a answer, limit int)
 	again bool // it was answered before
 }
+
+func (q request) reply(a answer) { q.send(a, q.limit) }
+
+// keyRoom returns how many bytes the keys and sums in the answer may take.
+func (q request) keyRoom() int { return min(maxKeyBytes, q.limit-envelopeBytes) }
 
 type responder struct {
 	fold         *fold.Fold
 	self         entry
 	quick, scans chan request
 	held         atomic.Int32
+	home         atomic.Pointer[home]
+	overlaps     atomic.Bool
 	rows         rowCount
 	wg           sync.WaitGroup
 }
@@ -100,23 +108,28 @@ func (r *responder) wait(ctx context.Context) {
 	<-ctx.Done()
 }
 
-// receive answers a ping to this node, and queues a question if there is room.
+// receive handles a message from the server.
 func (r *responder) receive(c channel, msg *nats.Msg) {
-	if !c.isReply(msg.Reply) || len(msg.Data) > maxQuestion {
-		return
+	if c.isReply(msg.Reply) && len(msg.Data) <= maxQuestion {
+		r.handle(c, msg, func(body []byte) { _ = c.nc.Publish(msg.Reply, body) }) // without an answer the node shows as missing
 	}
-	reply := func(a answer) {
-		a.Instance = r.self.Instance
-		if body, err := json.Marshal(a); err == nil {
-			_ = c.nc.Publish(msg.Reply, body) // without an answer the node shows as missing
+}
+
+// handle answers a ping to this node, and queues a question if there is room.
+func (r *responder) handle(c channel, msg *nats.Msg, send func([]byte)) {
+	q := request{body: msg.Data, limit: c.maxBytes()}
+	q.send = func(a answer, limit int) {
+		a.Instance, a.Home, a.Overlaps = r.self.Instance, r.home.Load(), r.overlaps.Load()
+		if body, err := a.encode(limit); err == nil {
+			send(body)
 		}
 	}
 	if len(msg.Data) == 0 && msg.Subject != c.ask(everyone) {
-		reply(answer{})
+		q.reply(answer{})
 		return
 	}
 	select {
-	case r.quick <- request{body: msg.Data, reply: reply}:
+	case r.quick <- q:
 	default:
 	}
 }
@@ -124,6 +137,9 @@ func (r *responder) receive(c channel, msg *nats.Msg) {
 func (r *responder) answer(ctx context.Context, q request) {
 	if json.Unmarshal(q.body, &q.question) != nil || len(q.Writes)+len(q.Keys) > maxKeys {
 		return
+	}
+	if q.MaxBytes > 0 {
+		q.limit = min(q.limit, q.MaxBytes)
 	}
 	switch q.Kind {
 	case askStatus:

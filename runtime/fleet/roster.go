@@ -5,13 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -20,18 +20,15 @@ import (
 // The roster is a bucket with one key for each node: its name, or NAME=INSTANCE while another process has that. A node
 // writes only its own key and watches none, so a heartbeat reaches no other node.
 
-const (
-	maxRosterBytes = 64 << 20
-	maxEntryBytes  = 8 << 10
-	maxMirrors     = 8
-)
-
 // entry is a value of the roster.
 type entry struct {
 	Name     string            `json:"name"`
 	Instance string            `json:"instance"`
 	Labels   map[string]string `json:"labels,omitempty"`
 	Version  string            `json:"version"`
+	// ForgetAfter is the Member's. Every is the time until the next heartbeat, without jitter. Older releases write neither.
+	ForgetAfter time.Duration `json:"forget_after,omitempty"`
+	Every       time.Duration `json:"every,omitempty"`
 
 	key      string
 	revision uint64
@@ -50,69 +47,28 @@ func parseEntry(e kv.Entry) entry {
 
 func (e entry) secondKey() string { return e.Name + "=" + e.Instance }
 
-// origin is a bucket that is not a mirror. Its fleet includes the nodes that follow its mirrors.
-type origin struct {
-	channel
-	js     jetstream.JetStream
-	data   *natskv.Bucket
-	stream *jetstream.StreamInfo
-}
-
-func findOrigin(ctx context.Context, js jetstream.JetStream, bucket string) (*origin, error) {
-	for range maxMirrors {
-		data, err := natskv.Bind(ctx, js, bucket, natskv.BucketConfig{})
-		if err != nil {
-			return nil, err
-		}
-		s, err := js.Stream(ctx, "KV_"+bucket)
-		if err != nil {
-			return nil, fmt.Errorf("bucket %q: %w", bucket, err)
-		}
-		m := s.CachedInfo().Config.Mirror
-		if m == nil {
-			return &origin{channel{js.Conn(), bucket}, js, data, s.CachedInfo()}, nil
-		}
-		if bucket = strings.TrimPrefix(m.Name, "KV_"); m.External != nil && m.External.APIPrefix != "" {
-			if js, err = jetstream.NewWithAPIPrefix(js.Conn(), m.External.APIPrefix); err != nil {
-				return nil, err
-			}
-		}
-	}
-	return nil, fmt.Errorf("more than %d mirrors in a chain", maxMirrors)
-}
-
 type roster struct {
 	*natskv.Bucket
-	js jetstream.JetStream
+	js     jetstream.JetStream
+	set    *side.Set
+	listed atomic.Pointer[listing]
 }
 
-// roster returns the roster without contacting the server. If create is true, its first use creates it beside the data.
-func (o *origin) roster(create bool) (roster, error) {
-	b, err := natskv.Lazy(o.js, natsperm.Roster(o.bucket), natskv.BucketConfig{
-		Description: "The nodes that follow bucket " + o.bucket, MaxBytes: maxRosterBytes, MaxValueSize: maxEntryBytes,
-		Replicas: o.stream.Config.Replicas, Placement: o.stream.Config.Placement, AtomicPublish: natskv.Off,
-	})
-	if err == nil && !create {
-		b.MustExist()
+// roster returns the roster without contacting the server.
+func (o *origin) roster() (*roster, error) {
+	b, err := natskv.LazyBind(o.js, side.Roster.Bucket(o.bucket), natskv.BucketConfig{AtomicPublish: natskv.Off})
+	if err != nil {
+		return nil, err
 	}
-	return roster{b, o.js}, err
+	return &roster{Bucket: b, js: o.js, set: side.Of(o.js, o.bucket, natsperm.Request)}, nil
 }
 
-// read returns the entries. It lists them a second time if the first listing has fewer than the roster has keys.
-func (r roster) read(ctx context.Context) (_ []entry, info kv.LogInfo, err error) {
-	found := map[string]entry{}
-	for range 2 {
-		for e, err := range r.Scan(ctx, kv.AllKeys()) {
-			if err != nil {
-				return nil, info, rosterError(err)
-			}
-			found[e.Key] = parseEntry(e)
-		}
-		if info, err = r.Info(ctx); err != nil || uint64(len(found)) >= info.Subjects {
-			break
-		}
-	}
-	return slices.Collect(maps.Values(found)), info, rosterError(err)
+var errReplaced = errors.New("it was re-created or restored meanwhile")
+
+// isFull reports whether the roster has refused a write for its size limit.
+func isFull(err error) bool {
+	refusal, ok := errors.AsType[*natskv.APIError](err)
+	return ok && strings.Contains(refusal.Description, "maximum bytes")
 }
 
 func rosterError(err error) error {
@@ -124,16 +80,22 @@ func rosterError(err error) error {
 	return nil
 }
 
-// remove removes an entry unless its key has been written since. It purges, since delete markers would pile up where every
-// deployment brings new names.
-func (r roster) remove(ctx context.Context, e entry) error {
-	ctx, stop := natsperm.Watch(ctx, r.js.Conn(), jetstream.DefaultAPIPrefix+"STREAM.PURGE.KV_"+r.Name())
-	defer stop()
-	s, err := r.js.Stream(ctx, "KV_"+r.Name())
-	if err == nil {
-		err = s.Purge(ctx, jetstream.WithPurgeSubject("$KV."+r.Name()+"."+e.key), jetstream.WithPurgeSequence(e.revision+1))
+// remove removes an entry of the roster that was created at a time, unless its key has been written since. It purges, since
+// delete markers would pile up where every deployment brings new names.
+func (r *roster) remove(ctx context.Context, e entry, created time.Time) (removed bool, err error) {
+	found, err := r.set.Find(ctx, side.Roster)
+	switch {
+	case err != nil:
+		return false, err
+	case !found.Info.Created.Equal(created):
+		return false, rosterError(errReplaced)
+	case !found.Proven && e.Instance == "":
+		return false, fmt.Errorf("bucket %q: %w: no node has written its key %q", r.Name(), side.ErrForeign, e.key)
 	}
-	return natsperm.Cause(ctx, err)
+	var reply struct{ Purged uint64 }
+	purge := jetstream.StreamPurgeRequest{Subject: "$KV." + r.Name() + "." + e.key, Sequence: e.revision + 1}
+	err = callAPI(ctx, r.js, "STREAM.PURGE.KV_"+r.Name(), purge, &reply)
+	return reply.Purged > 0, err
 }
 
 // advised adds a hint to an error.

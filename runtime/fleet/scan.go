@@ -64,7 +64,7 @@ func (r *responder) answerScan(ctx context.Context, q request, b *budget) {
 	_ = r.fold.WaitApplied(until, kv.Revision(q.Cut)) // the cursor of a scoped fold may trail although it has every row
 	cancel()
 	var a answer
-	visit := map[string]func(question, *answer) visitor{askSplit: splitter, askSums: summer, askList: lister}[q.Kind](q.question, &a)
+	visit := map[string]func(request, *answer) visitor{askSplit: splitter, askSums: summer, askList: lister}[q.Kind](q, &a)
 	bounds := store.WithPrefix(storeKey(""))
 	if bounds.Lower = storeKey(q.From); q.To != "" {
 		bounds.Upper = storeKey(q.To)
@@ -100,17 +100,17 @@ func (r *responder) answerScan(ctx context.Context, q request, b *budget) {
 type visitor func(key []byte, sum uint64) bool
 
 // splitter returns keys that divide the rows evenly.
-func splitter(_ question, a *answer) visitor {
+func splitter(q request, a *answer) visitor {
 	n, stride, size := 0, 64, 0
 	return func(key []byte, _ uint64) bool {
 		if n++; n%stride != 0 {
 			return true
 		}
-		if a.Keys, size = append(a.Keys, store.NATSKey(key)), size+len(key); len(a.Keys) >= maxRanges || size > maxKeyBytes {
+		if a.Keys, size = append(a.Keys, store.NATSKey(key)), size+len(key)+sumBytes; len(a.Keys) >= maxRanges || size > q.keyRoom() {
 			all := a.Keys
 			a.Keys, size, stride = nil, 0, 2*stride
 			for i := 1; i < len(all); i += 2 {
-				a.Keys, size = append(a.Keys, all[i]), size+len(all[i])
+				a.Keys, size = append(a.Keys, all[i]), size+len(all[i])+sumBytes
 			}
 		}
 		return true
@@ -118,7 +118,7 @@ func splitter(_ question, a *answer) visitor {
 }
 
 // summer returns a sum for each range that the question's keys bound.
-func summer(q question, a *answer) visitor {
+func summer(q request, a *answer) visitor {
 	a.Sums = make([]uint64, len(q.Keys)+1)
 	bounds := make([][]byte, len(q.Keys))
 	for i, key := range q.Keys {
@@ -135,11 +135,14 @@ func summer(q question, a *answer) visitor {
 }
 
 // lister returns a page of keys with their sums.
-func lister(_ question, a *answer) visitor {
+func lister(q request, a *answer) visitor {
 	size := 0
 	return func(key []byte, sum uint64) bool {
-		if size += len(key); len(a.Keys) == maxKeys || size > maxKeyBytes {
+		if size += len(key) + sumBytes; len(a.Keys) == maxKeys || size > q.keyRoom() && len(a.Keys) > 0 {
 			a.Next = store.NATSKey(key)
+			if last := len(a.Keys) - 1; last > 0 && size > q.keyRoom() { // this key does not fit as Next either
+				a.Next, a.Keys, a.Sums = a.Keys[last], a.Keys[:last], a.Sums[:last]
+			}
 			return false
 		}
 		a.Keys, a.Sums = append(a.Keys, store.NATSKey(key)), append(a.Sums, sum)

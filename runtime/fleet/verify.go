@@ -246,11 +246,24 @@ func (c *comparer) confirm(ctx context.Context) error {
 	return err
 }
 
-// check asks the nodes what they hold, and then the leader. A node that had passed the leader's message must hold it.
+// check checks keys, in as many questions as they need.
 func (c *comparer) check(ctx context.Context, keys []string) (found []Difference, wrong []string, err error) {
-	if len(keys) == 0 {
-		return nil, nil, nil
+	writes := make([]write, len(keys))
+	for i, key := range keys {
+		writes[i].Key = key
 	}
+	for page := range c.pages(writes) {
+		differences, wrongKeys, err := c.checkPage(ctx, keys[:len(page)])
+		if err != nil {
+			return nil, nil, err
+		}
+		found, wrong, keys = append(found, differences...), append(wrong, wrongKeys...), keys[len(page):]
+	}
+	return found, wrong, nil
+}
+
+// checkPage asks the nodes what they hold, and then the leader. A node that had passed the leader's message must hold it.
+func (c *comparer) checkPage(ctx context.Context, keys []string) (found []Difference, wrong []string, err error) {
 	answers, err := c.gather(ctx, question{Kind: askHeld, Keys: keys}, c.nodes, func(a *answer) bool { return len(a.Held) == len(keys) })
 	for i := 0; i < len(keys) && err == nil; i++ {
 		var e kv.Entry

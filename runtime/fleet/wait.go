@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/fold/served"
+	"github.com/typedfold/fold/internal/nats/side"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -264,7 +265,7 @@ func (w *waiter) run(ctx context.Context) error {
 	for first := true; ctx.Err() == nil; first = false {
 		next := time.Now().Add(minRound)
 		end, err := w.ask(ctx, in, first)
-		if end || errors.Is(err, nats.ErrPermissionViolation) || errors.Is(err, kv.ErrBucketNotFound) || errors.Is(err, kv.ErrLogRewound) || w.nc.IsClosed() {
+		if end || isFinal(err) || w.nc.IsClosed() {
 			return cmp.Or(err, context.Cause(ctx))
 		}
 		if ctx.Err() == nil {
@@ -278,6 +279,12 @@ func (w *waiter) run(ctx context.Context) error {
 		return fmt.Errorf("%w: %w", context.Cause(ctx), failed)
 	}
 	return fmt.Errorf("%w: %w", w.notServed(), context.Cause(ctx))
+}
+
+// isFinal reports whether another round would fail in the same way.
+func isFinal(err error) bool {
+	return errors.Is(err, nats.ErrPermissionViolation) || errors.Is(err, kv.ErrBucketNotFound) ||
+		errors.Is(err, kv.ErrLogRewound) || errors.Is(err, side.ErrForeign)
 }
 
 // errAskAgain means that the nodes were asked about a write that has been superseded since.
@@ -353,7 +360,7 @@ func (w *waiter) see(ctx context.Context, nodes []Node) (seen protocol.FleetSeen
 
 func seenOf(nodes []Node) (seen []protocol.NodeSeen) {
 	for _, n := range nodes {
-		seen = append(seen, protocol.NodeSeen{Name: n.Name, Listed: !n.Heartbeat.IsZero(), Serving: n.serving})
+		seen = append(seen, protocol.NodeSeen{Name: n.identity(), Listed: !n.Heartbeat.IsZero(), Serving: n.serving})
 	}
 	return seen
 }

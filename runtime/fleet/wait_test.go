@@ -295,7 +295,7 @@ func TestWaitSinceLeavesOutAgeOutMarkers(t *testing.T) {
 // A lost roster fills at the pace of the heartbeats. Until it is whole, nodes that it lacks must have time to answer.
 func TestARosterIsYoungUntilEveryNodeHasWritten(t *testing.T) {
 	for _, nodes := range []int{1, 100, 1000, 100_000} {
-		n := node{}
+		n := node{responder: &responder{}}
 		n.status.Nodes = uint64(nodes)
 		longest := n.interval(nil) * 6 / 5 // with jitter
 		for written := range nodes {

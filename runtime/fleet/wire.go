@@ -4,15 +4,16 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"iter"
 	"strings"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/fold/served"
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -35,6 +36,10 @@ const (
 	maxAddressed = 16
 	// A write or a held key takes at most writeBytes besides its key, and the rest of a message at most envelopeBytes.
 	writeBytes, envelopeBytes = 128, 512
+	// A key with its sum takes at most sumBytes more than the key.
+	sumBytes = 24
+	// An inbox has room for this many answers to a question for one node, or for all.
+	answersOfOne, answersOfAll = 64, 64 << 10
 )
 
 // The kinds of questions. A message to one node without a body is a ping.
@@ -61,6 +66,8 @@ type question struct {
 	// From is the first key of a range and To the one after it. Empty is no bound.
 	From string `json:"from,omitempty"`
 	To   string `json:"to,omitempty"`
+	// MaxBytes is the size of the largest message on the asker's connection, or 0 from an older release.
+	MaxBytes int `json:"max_bytes,omitempty"`
 }
 
 type write struct {
@@ -76,6 +83,9 @@ type answer struct {
 	Instance string           `json:"instance"`
 	Node     Node             `json:"node"`
 	Serving  protocol.Serving `json:"serving,omitempty"`
+	Home     *home            `json:"home,omitempty"`
+	// Overlaps means that the process is about to replace another of its name.
+	Overlaps bool `json:"overlaps,omitempty"`
 	// OnHead means that Serving is about the question's Head.
 	OnHead bool `json:"on_head,omitempty"`
 	// HaltedAt is the revision of Node.Key if the fold has stopped because it rejected that value.
@@ -90,6 +100,20 @@ type answer struct {
 	// Next is the first key that a listing left out.
 	Next string `json:"next,omitempty"`
 	Held []held `json:"held,omitempty"`
+}
+
+// encode returns the answer in at most limit bytes if it can. For that it leaves out details on which no result depends.
+func (a answer) encode(limit int) ([]byte, error) {
+	body, err := json.Marshal(a)
+	if len(body) <= limit {
+		return body, err
+	}
+	n := &a.Node
+	n.FailingKeys, n.Rejected = nil, n.Rejected[:min(len(n.Rejected), 1)]
+	if len(n.Scope) > maxLabelBytes { // equal scopes must stay equal
+		n.Scope = fmt.Sprintf("%.64s... (%x)", n.Scope, xxhash.Sum64String(n.Scope))
+	}
+	return json.Marshal(a)
 }
 
 // held is one key on one node. Sum is 0 if it has no value there.
@@ -195,32 +219,39 @@ func (c channel) collect(ctx context.Context, q question, recipients, instances 
 // inbox receives the answers to some questions.
 type inbox struct {
 	channel
-	sub *nats.Subscription
+	subject  string
+	messages chan *nats.Msg
 }
 
 // listen opens an inbox for questions to some instances. The context also ends if the server denies one of the subjects.
 func (c channel) listen(ctx context.Context, instances ...string) (_ context.Context, _ inbox, stop func(), err error) {
 	subjects := []string{natsperm.FleetReply(c.bucket) + rand.Text()}
+	room := answersOfOne * len(instances)
 	for _, i := range instances {
 		subjects = append(subjects, c.ask(i))
+		if i == everyone {
+			room = answersOfAll
+		}
 	}
 	ctx, unwatch := natsperm.Watch(ctx, c.nc, subjects...)
-	sub, err := c.nc.SubscribeSync(subjects[0])
+	in := inbox{c, subjects[0], make(chan *nats.Msg, room)}
+	sub, err := c.nc.ChanSubscribe(in.subject, in.messages)
 	if err != nil {
 		unwatch()
 		return nil, inbox{}, nil, err
 	}
-	return ctx, inbox{c, sub}, func() { unwatch(); _ = sub.Unsubscribe() }, nil
+	return ctx, in, func() { unwatch(); _ = sub.Unsubscribe() }, nil
 }
 
 func (in inbox) send(q question, instances ...string) error {
+	q.MaxBytes = in.maxBytes()
 	body, err := json.Marshal(q)
 	if limit := in.maxBytes(); len(body) > limit {
 		return fmt.Errorf("the keys take %d bytes; at most %d fit in a question", len(body), limit)
 	}
 	for _, i := range instances {
 		if err == nil {
-			err = in.nc.PublishRequest(in.ask(i), in.sub.Subject, body)
+			err = in.publish(i, body)
 		}
 	}
 	return err
@@ -228,26 +259,35 @@ func (in inbox) send(q question, instances ...string) error {
 
 // next returns the next answer, or nil if none has come by the deadline.
 func (in inbox) next(ctx context.Context, deadline time.Time) (*answer, error) {
-	if n, _, _ := in.sub.Pending(); n > 0 && time.Since(deadline) < time.Second { // it came in time, but the reader was slow
+	if len(in.messages) > 0 && time.Since(deadline) < time.Second { // it came in time, but the reader was slow
 		deadline = time.Now().Add(time.Second)
 	}
-	until, cancel := context.WithDeadline(ctx, deadline)
-	defer cancel()
 	for {
-		msg, err := in.sub.NextMsgWithContext(until)
-		var a answer
-		switch {
-		case ctx.Err() != nil:
-			return nil, context.Cause(ctx)
-		case errors.Is(err, context.DeadlineExceeded):
-			return nil, nil
-		case errors.Is(err, nats.ErrNoResponders):
-		case err != nil:
+		msg, err := in.receive(ctx, deadline)
+		if msg == nil {
 			return nil, err
-		case json.Unmarshal(msg.Data, &a) == nil && isToken(a.Instance):
+		}
+		var a answer
+		if json.Unmarshal(msg.Data, &a) == nil && isToken(a.Instance) {
 			return &a, nil
 		}
 	}
+}
+
+// receive returns the next message, or nil if none has come by the deadline.
+func (in inbox) receive(ctx context.Context, deadline time.Time) (msg *nats.Msg, err error) {
+	select {
+	case msg = <-in.messages:
+	case <-time.After(time.Until(deadline)):
+	case <-ctx.Done():
+	}
+	switch {
+	case ctx.Err() != nil:
+		return nil, context.Cause(ctx)
+	case in.nc.IsClosed():
+		return nil, nats.ErrConnectionClosed
+	}
+	return msg, nil
 }
 
 // ping reports whether an instance runs and is connected.
@@ -257,14 +297,13 @@ func (c channel) ping(ctx context.Context, instance string) (bool, error) {
 		return false, err
 	}
 	defer stop()
-	if err := c.nc.PublishRequest(c.ask(instance), in.sub.Subject, nil); err != nil {
+	if err := in.publish(instance, nil); err != nil {
 		return false, err
 	}
-	until, cancel := context.WithTimeout(ctx, pingTimeout)
-	defer cancel()
-	_, err = in.sub.NextMsgWithContext(until)
-	if errors.Is(err, nats.ErrNoResponders) || errors.Is(err, context.DeadlineExceeded) {
-		return false, context.Cause(ctx)
+	msg, err := in.receive(ctx, time.Now().Add(pingTimeout))
+	if msg == nil {
+		return false, err
 	}
-	return err == nil, natsperm.Cause(ctx, err)
+	code, _ := jsapi.Status(msg)
+	return code != jsapi.StatusNoResponders, nil
 }

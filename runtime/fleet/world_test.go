@@ -78,8 +78,8 @@ func (w *world) create(cfg natskv.BucketConfig) {
 	check(w.t, err)
 }
 
-func (w *world) connect() jetstream.JetStream {
-	nc, err := natstest.Connect(w.url, nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond), nats.RetryOnFailedConnect(true))
+func (w *world) connect(options ...nats.Option) jetstream.JetStream {
+	nc, err := natstest.Connect(w.url, append(options, nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond), nats.RetryOnFailedConnect(true))...)
 	check(w.t, err)
 	w.t.Cleanup(nc.Close)
 	js, err := jetstream.New(nc)
@@ -117,6 +117,10 @@ type nodeConfig struct {
 	bucket string
 	store  store.Store
 	alone  bool // it does not join
+
+	js          jetstream.JetStream // default: a new connection
+	forgetAfter time.Duration
+	overlaps    bool
 }
 
 type gatedStore struct {
@@ -133,7 +137,10 @@ func (s gatedStore) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) erro
 // start starts a node without waiting for it.
 func (w *world) start(name string, c nodeConfig) *testNode {
 	w.t.Helper()
-	js := w.connect()
+	js := c.js
+	if js == nil {
+		js = w.connect()
+	}
 	n := &testNode{nc: js.Conn(), store: c.store}
 	bucket, err := natskv.LazyBind(js, cmp.Or(c.bucket, "test"), natskv.BucketConfig{})
 	check(w.t, err)
@@ -151,7 +158,7 @@ func (w *world) start(name string, c nodeConfig) *testNode {
 	check(w.t, err)
 	w.t.Cleanup(func() { check(w.t, n.Close()) })
 	if !c.alone {
-		check(w.t, Join(w.ctx, js, bucket.Name(), n.Fold, Member{Name: name, Labels: c.labels, Logger: c.Logger}))
+		check(w.t, Join(w.ctx, js, bucket.Name(), n.Fold, Member{Name: name, Labels: c.labels, ForgetAfter: c.forgetAfter, Overlaps: c.overlaps, Logger: c.Logger}))
 	}
 	return n
 }

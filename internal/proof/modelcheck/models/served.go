@@ -207,7 +207,7 @@ var (
 )
 
 func servedModels() []modelcheck.Case {
-	return []modelcheck.Case{modelcheck.CaseOf(servedOne.model(), modelcheck.Options{}), modelcheck.CaseOf(servedTwo.model(), modelcheck.Options{}), markCase()}
+	return []modelcheck.Case{modelcheck.CaseOf(servedOne.model(), modelcheck.Options{}), modelcheck.CaseOf(servedTwo.model(), modelcheck.Options{}), markCase(), forgetCase()}
 }
 
 func servedMutations() (all []modelcheck.Mutation) {
@@ -245,5 +245,5 @@ func servedMutations() (all []modelcheck.Mutation) {
 			s.Nodes[i].Name = fmt.Sprint(i)
 		}
 	})
-	return append(all, markMutations()...)
+	return slices.Concat(all, markMutations(), forgetMutations())
 }

@@ -1,0 +1,175 @@
+package fleet
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// An asker reads the roster message by message, since an account may have no consumer to spare. It keeps the result, and
+// afterwards reads only the heartbeats since.
+
+const (
+	// A listing is read in up to maxParts parts at once, of partEntries entries or more.
+	maxParts, partEntries = 64, 4
+	// listingLife is how long a listing is kept up to date before it is read anew.
+	listingLife = time.Minute
+)
+
+// listing is the roster's content at one time. It is not changed once it is shared.
+type listing struct {
+	info kv.LogInfo
+	// messages has the last message of each key, which may be a delete marker.
+	messages map[string]kv.Entry
+	// began and reconnects are from the last complete reading.
+	began      time.Time
+	reconnects uint64
+	// byConsumer is true if the user may not read single messages, as with the permissions of earlier releases.
+	byConsumer bool
+}
+
+// read returns the roster's entries.
+func (r *roster) read(ctx context.Context) (entries []entry, info kv.LogInfo, err error) {
+	if info, err = r.Info(ctx); err != nil {
+		return nil, info, rosterError(err)
+	}
+	l, err := r.list(ctx, r.listed.Load(), info)
+	if err != nil {
+		r.listed.Store(nil)
+		return nil, info, rosterError(err)
+	}
+	r.listed.Store(l)
+	for _, m := range l.messages {
+		if m.Op == kv.OpPut && !kv.Reserved(m.Key) {
+			entries = append(entries, parseEntry(m))
+		}
+	}
+	return entries, info, nil
+}
+
+// list returns a listing that is at least as new as info. old may be nil.
+func (r *roster) list(ctx context.Context, old *listing, info kv.LogInfo) (*listing, error) {
+	l := &listing{info: info, messages: map[string]kv.Entry{}, began: time.Now(), reconnects: r.js.Conn().Stats().Reconnects}
+	if old == nil || !old.info.Created.Equal(info.Created) || old.info.Last > info.Last || old.reconnects != l.reconnects {
+		if _, err := r.set.Find(ctx, side.Roster); err != nil {
+			return nil, err
+		}
+		l.byConsumer = !r.readsMessages(ctx)
+		return l, r.fill(ctx, l)
+	}
+	l.byConsumer = old.byConsumer
+	switch {
+	case time.Since(old.began) > listingLife:
+	case old.info.Last == info.Last && old.info.Messages == info.Messages:
+		return old, nil
+	case !old.byConsumer:
+		updated := *old
+		updated.info, updated.messages = info, maps.Clone(old.messages)
+		err := r.addSince(ctx, &updated, old.info.Last)
+		if err != nil || uint64(len(updated.messages)) == updated.info.Subjects { // a key that was purged leaves no message
+			return &updated, err
+		}
+	}
+	return l, r.fill(ctx, l)
+}
+
+// readsMessages reports whether the server answers this user's request for a message.
+func (r *roster) readsMessages(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, contactTimeout)
+	defer cancel()
+	err := callAPI(ctx, r.js, "STREAM.MSG.GET.KV_"+r.Name(), map[string]int{"seq": 1}, &struct{}{})
+	return err == nil || errors.Is(err, jetstream.ErrMsgNotFound)
+}
+
+// fill reads all messages. A consumer lists them a second time if the first listing has fewer than the roster has keys.
+func (r *roster) fill(ctx context.Context, l *listing) error {
+	if !l.byConsumer {
+		return r.addSince(ctx, l, 0)
+	}
+	for range 2 {
+		for e, err := range r.Scan(ctx, kv.AllKeys()) {
+			if err != nil {
+				return err
+			}
+			l.messages[e.Key] = e
+		}
+		if info, err := r.Info(ctx); err != nil || uint64(len(l.messages)) >= info.Subjects {
+			return err
+		}
+	}
+	return nil
+}
+
+// addSince adds the messages after a revision. A key that is written meanwhile moves to the end, so it goes on until the
+// listing has each key of one state of the roster.
+func (r *roster) addSince(ctx context.Context, l *listing, after uint64) error {
+	for {
+		messages, err := r.inParts(ctx, after, l.info)
+		if err != nil {
+			return err
+		}
+		for _, e := range messages {
+			l.messages[e.Key] = e
+		}
+		// No message has moved if the reads have found as many as the roster had, or one for each revision.
+		if found := uint64(len(messages)); found == l.info.Messages || found == l.info.Last-after {
+			return nil
+		}
+		info, err := r.Info(ctx)
+		switch {
+		case err != nil:
+			return err
+		case !info.Created.Equal(l.info.Created) || info.Last < l.info.Last:
+			return errReplaced
+		}
+		after, l.info = l.info.Last, info
+	}
+}
+
+// inParts returns the messages after a revision, up to the end in info.
+func (r *roster) inParts(ctx context.Context, after uint64, info kv.LogInfo) ([]kv.Entry, error) {
+	// The entries of running nodes are among the last revisions. The first part also has all before those.
+	recent := min(info.Last-after, 2*info.Messages)
+	count := min(recent/partEntries+1, maxParts)
+	parts := make([][]kv.Entry, count)
+	g, failed := errgroup.WithContext(ctx)
+	for i := range count {
+		from, to := after, info.Last-recent+recent*(i+1)/count
+		g.Go(func() (err error) {
+			parts[i], err = r.between(failed, from, to)
+			return err
+		})
+		after = to
+	}
+	err := g.Wait()
+	return slices.Concat(parts...), err
+}
+
+// between returns the messages after one revision and up to another.
+func (r *roster) between(ctx context.Context, after, last uint64) (all []kv.Entry, err error) {
+	for after < last {
+		e, err := r.after(ctx, after)
+		if e.Key == "" || e.Version.Seq() > last {
+			return all, err
+		}
+		all, after = append(all, e), e.Version.Seq()
+	}
+	return all, nil
+}
+
+// after returns the first message after a revision. It is zero if there is none.
+func (r *roster) after(ctx context.Context, revision uint64) (kv.Entry, error) {
+	e, err := r.EntryFrom(ctx, revision+1)
+	if errors.Is(err, kv.ErrKeyNotFound) {
+		return kv.Entry{}, nil
+	}
+	return e, err
+}

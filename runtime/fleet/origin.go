@@ -1,0 +1,125 @@
+package fleet
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/nats/jsapi"
+	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+const (
+	maxMirrors = 8
+	// apiTimeout bounds a request that does not go through natskv.
+	apiTimeout = 5 * time.Second
+)
+
+// origin is a bucket that is not a mirror. Its fleet includes the nodes that follow its mirrors.
+type origin struct {
+	channel
+	js   jetstream.JetStream
+	data *natskv.Bucket
+	// domain is the JetStream domain as the bucket's server names it, whichever way the client reaches that.
+	domain    string
+	consumers int
+	// absent is true if only the roster was found.
+	absent bool
+}
+
+// findOrigin follows a chain of mirrors. A bucket that does not exist is an origin if it has a roster.
+func findOrigin(ctx context.Context, js jetstream.JetStream, bucket string) (*origin, error) {
+	for range maxMirrors {
+		o := &origin{channel: channel{js.Conn(), bucket}, js: js}
+		m, err := o.lookUp(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if m == nil {
+			return o, nil
+		}
+		bucket = strings.TrimPrefix(m.Name, "KV_")
+		if m.External != nil && m.External.APIPrefix != "" {
+			if js, err = jetstream.NewWithAPIPrefix(js.Conn(), m.External.APIPrefix); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return nil, fmt.Errorf("more than %d mirrors in a chain", maxMirrors)
+}
+
+// lookUp fills in o, and returns what the bucket mirrors, or nil.
+func (o *origin) lookUp(ctx context.Context) (_ *jetstream.StreamSource, err error) {
+	var unbound error
+	o.data, unbound = natskv.Bind(ctx, o.js, o.bucket, natskv.BucketConfig{})
+	if unbound != nil && !errors.Is(unbound, kv.ErrBucketNotFound) {
+		return nil, unbound
+	}
+	var info struct {
+		jetstream.StreamInfo
+		Domain string `json:"domain"`
+	}
+	err = callAPI(ctx, o.js, "STREAM.INFO.KV_"+o.bucket, nil, &info)
+	if unbound != nil && errors.Is(err, jetstream.ErrStreamNotFound) {
+		if err = callAPI(ctx, o.js, "STREAM.INFO."+side.Roster.Stream(o.bucket), nil, &info); err != nil {
+			return nil, unbound
+		}
+		o.absent, info.StreamInfo = true, jetstream.StreamInfo{}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("bucket %q: %w", o.bucket, err)
+	}
+	if unbound != nil {
+		o.data, err = natskv.LazyBind(o.js, o.bucket, natskv.BucketConfig{})
+	}
+	o.domain, o.consumers = info.Domain, info.State.Consumers
+	return info.Config.Mirror, err
+}
+
+// callAPI sends one request to the JetStream API, and decodes the reply into out. A refusal is a *jetstream.APIError.
+func callAPI(ctx context.Context, js jetstream.JetStream, subject string, body, out any) (err error) {
+	msg := &nats.Msg{Subject: jsapi.Prefix(js) + subject}
+	if body != nil {
+		if msg.Data, err = json.Marshal(body); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
+	defer cancel()
+	reply, err := natsperm.Request(ctx, js.Conn(), msg)
+	if err != nil {
+		return err
+	}
+	var refusal struct{ Error *jetstream.APIError }
+	if json.Unmarshal(reply.Data, &refusal) == nil && refusal.Error != nil {
+		return refusal.Error
+	}
+	return json.Unmarshal(reply.Data, out)
+}
+
+// home identifies the fleet of a node that answers. Questions cross leaf connections, so they also reach the nodes of other
+// buckets with the same name.
+type home struct {
+	Domain string `json:"domain"`
+	// Roster is the creation time of the roster that the node last found, at the server's time Seen. Both may be zero.
+	Roster time.Time `json:"roster,omitzero"`
+	Seen   time.Time `json:"seen,omitzero"`
+}
+
+// elsewhere reports whether h is proven to be another fleet than the one with this domain and roster. Domains need not have
+// names, but two rosters that exist at the same time are of two fleets. The home of an older release is nil.
+func (h *home) elsewhere(domain string, roster time.Time) bool {
+	if h == nil || h.Roster.Equal(roster) {
+		return false
+	}
+	return h.Domain != domain || h.Seen.After(roster)
+}

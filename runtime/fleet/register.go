@@ -1,0 +1,164 @@
+package fleet
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// deniedCreatePause is the time until a node that may not create the roster tries again. The server logs each denial.
+const deniedCreatePause = 10 * time.Minute
+
+// register writes the node's entry. It returns the roster's state if the roster has stored the entry, or is only full.
+func (n *node) register(ctx context.Context) (*jetstream.StreamInfo, error) {
+	info, err := n.findRoster(ctx)
+	if err != nil {
+		return nil, err
+	}
+	err = n.renew(ctx)
+	if isFull(err) && time.Now().After(n.growAfter) {
+		n.growAfter = time.Now().Add(deniedPause)
+		_ = n.roster.set.Maintain(ctx, side.Roster) // the next write shows whether it has made room
+		err = n.renew(ctx)
+	}
+	switch {
+	case isFull(err):
+		return info, advised{
+			fmt.Errorf("the roster is full, with %d entries in %d bytes: %w", info.State.Msgs, info.Config.MaxBytes, err),
+			fmt.Sprintf("to enlarge it, run as the bucket's owner: fold bucket check %[1]s --fix; to remove dead nodes: fold fleet forget --bucket %[1]s --missing", n.origin.bucket),
+		}
+	case err != nil:
+		return nil, err
+	case n.written.key == n.self.Name:
+		n.overlaps.Store(false)
+	case !n.overlaps.Load():
+		return info, advised{fmt.Errorf("another process has the name %q", n.self.Name), "give each node a name of its own"}
+	}
+	return info, nil
+}
+
+// findRoster returns the roster's state, and creates the roster if the node may. It precedes each write, since a user's own
+// bucket may have replaced the roster.
+func (n *node) findRoster(ctx context.Context) (*jetstream.StreamInfo, error) {
+	find := n.roster.set.Ensure
+	if time.Now().Before(n.createAfter) {
+		find = n.roster.set.Find
+	}
+	found, err := find(ctx, side.Roster)
+	if errors.Is(err, kv.ErrBucketNotFound) || errors.Is(err, side.ErrForeign) || errors.Is(err, side.ErrNoRoom) {
+		n.created, n.written = time.Time{}, entry{}
+	}
+	if errors.Is(err, side.ErrMissing) {
+		if errors.Is(err, nats.ErrPermissionViolation) {
+			n.createAfter = time.Now().Add(deniedCreatePause)
+		}
+		return nil, advised{errors.New("the fleet has no roster"), "as the bucket's owner, run: fold fleet create --bucket " + n.origin.bucket}
+	}
+	if err != nil {
+		return nil, err
+	}
+	info := found.Info
+	if !info.Created.Equal(n.created) {
+		n.created, n.written, n.swept = info.Created, entry{}, sweeper{}
+	}
+	n.status.Nodes = info.State.NumSubjects
+	n.home.Store(&home{Domain: n.origin.domain, Roster: info.Created, Seen: info.TimeStamp})
+	return info, nil
+}
+
+// renew writes the node's entry, under its name if it can.
+func (n *node) renew(ctx context.Context) error {
+	if n.written.key == n.self.Name {
+		if err := n.write(ctx, n.self.Name, n.written.revision); !errors.Is(err, kv.ErrConflict) {
+			return err
+		}
+	}
+	return n.claim(ctx)
+}
+
+// claim takes the key of the node's name, unless the process that has it answers. The node then writes a second entry.
+func (n *node) claim(ctx context.Context) error {
+	e, err := n.roster.Entry(ctx, n.self.Name)
+	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
+		return rosterError(err)
+	}
+	holder, taken, before := parseEntry(e), false, n.written
+	if holder.Instance != "" && holder.Instance != n.self.Instance {
+		if taken, err = n.origin.ping(ctx, holder.Instance); err != nil {
+			return err
+		}
+	}
+	if !taken {
+		err := n.write(ctx, n.self.Name, holder.revision)
+		if err == nil && before.key == n.self.secondKey() {
+			_, err = n.roster.remove(ctx, before, n.created)
+		} else if err == nil && holder.Instance == "" {
+			n.status.Nodes++
+		}
+		if !errors.Is(err, kv.ErrConflict) {
+			return err
+		}
+	}
+	return n.write(ctx, n.self.secondKey(), 0)
+}
+
+// write stores the node's entry. Under the node's name it expects a revision.
+func (n *node) write(ctx context.Context, key string, at uint64) error {
+	e := n.self
+	e.Every = n.interval(nil)
+	value, err := json.Marshal(e)
+	var v kv.Version
+	if err == nil && key == e.Name {
+		v, err = n.roster.Update(ctx, key, value, kv.CursorAt(at).Version, kv.PutOptions{})
+	} else if err == nil {
+		v, err = n.roster.Put(ctx, key, value, kv.PutOptions{})
+	}
+	if err == nil {
+		e.key, e.revision = key, v.Seq()
+		n.written, n.status.Heartbeat = e, time.Now()
+	}
+	return rosterError(err)
+}
+
+// leave removes the node's entries. If that fails, the node is missing until it is back or forgotten.
+func (n *node) leave(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
+	defer cancel()
+	defer n.wait(ctx)
+	if n.origin == nil {
+		return
+	}
+	defer n.origin.withdraw(n.responder)
+	defer n.unsubscribe()
+	if n.created.IsZero() || !n.js.Conn().IsConnected() || n.written.key == "" && n.denied {
+		return
+	}
+	if err := n.removeOwn(ctx); err != nil && !errors.Is(err, kv.ErrBucketNotFound) {
+		n.log.Warn("fold: could not leave the fleet; the node will show as missing", "bucket", n.bucket, "node", n.self.Name, "err", err)
+	}
+}
+
+func (n *node) removeOwn(ctx context.Context) error {
+	info, err := n.roster.Info(ctx) // the roster may have been moved since the last heartbeat, with its entries
+	if err != nil {
+		return err
+	}
+	for _, key := range []string{n.self.Name, n.self.secondKey()} { // a write that was cut short may have been stored
+		e, err := n.roster.Get(ctx, key)
+		if x := parseEntry(e); err == nil && x.Instance == n.self.Instance {
+			_, err = n.roster.remove(ctx, x, info.Created)
+		}
+		if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
+			return err
+		}
+	}
+	return nil
+}

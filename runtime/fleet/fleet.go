@@ -221,8 +221,7 @@ func (f *Fleet) round(ctx context.Context, in inbox, q question, where []Selecto
 		r.set(cmp.Or(e.Instance, "="+e.key), n)
 	}
 	least := now
-	full := info.MaxBytes > 0 && info.Bytes+side.MaxEntryBytes > uint64(info.MaxBytes)
-	if full || young(cmp.Or(info.ServerTime, now).Sub(info.Created), len(entries)) {
+	if f.roster.mayBeFull(info) || young(cmp.Or(info.ServerTime, now).Sub(info.Created), len(entries)) {
 		least = now.Add(max(youngWait-now.Sub(sent), 0))
 	}
 	for {

@@ -59,9 +59,11 @@ func (r *roster) read(ctx context.Context) (entries []entry, info kv.LogInfo, er
 func (r *roster) list(ctx context.Context, old *listing, info kv.LogInfo) (*listing, error) {
 	l := &listing{info: info, messages: map[string]kv.Entry{}, began: time.Now(), reconnects: r.js.Conn().Stats().Reconnects}
 	if old == nil || !old.info.Created.Equal(info.Created) || old.info.Last > info.Last || old.reconnects != l.reconnects {
-		if _, err := r.set.Find(ctx, side.Roster); err != nil {
+		found, err := r.set.Find(ctx, side.Roster)
+		if err != nil {
 			return nil, err
 		}
+		r.maxBytes.Store(found.Info.Config.MaxBytes)
 		l.byConsumer = !r.readsMessages(ctx)
 		return l, r.fill(ctx, l)
 	}

@@ -49,9 +49,10 @@ func (e entry) secondKey() string { return e.Name + "=" + e.Instance }
 
 type roster struct {
 	*natskv.Bucket
-	js     jetstream.JetStream
-	set    *side.Set
-	listed atomic.Pointer[listing]
+	js       jetstream.JetStream
+	set      *side.Set
+	listed   atomic.Pointer[listing]
+	maxBytes atomic.Int64 // as of the first listing
 }
 
 // roster returns the roster without contacting the server.
@@ -69,6 +70,12 @@ var errReplaced = errors.New("it was re-created or restored meanwhile")
 func isFull(err error) bool {
 	refusal, ok := errors.AsType[*natskv.APIError](err)
 	return ok && strings.Contains(refusal.Description, "maximum bytes")
+}
+
+// mayBeFull reports whether the roster may have refused the entry of a running node.
+func (r *roster) mayBeFull(info kv.LogInfo) bool {
+	limit := r.maxBytes.Load()
+	return limit > 0 && info.Bytes+side.MaxEntryBytes > uint64(limit)
 }
 
 func rosterError(err error) error {

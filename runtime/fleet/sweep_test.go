@@ -147,6 +147,9 @@ func TestAFullRosterGetsWell(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+			if _, info, err := w.roster.read(w.ctx); err != nil || !w.roster.mayBeFull(info) {
+				t.Errorf("a wait would give unlisted nodes no time: %+v, %v", info, err)
+			}
 			n := w.start(strings.Repeat("a", 100), nodeConfig{js: w.connectAs(user), forgetAfter: time.Second})
 			w.eventually("the node has joined", func() bool { return n.Status().Fleet.Error == "" })
 			if log := n.log.String(); strings.Contains(log, "the roster is full") != (user == "limited") {

@@ -1,10 +1,6 @@
 package natsperm
 
-import (
-	"strings"
-
-	"github.com/typedfold/fold/internal/nats/side"
-)
+import "github.com/typedfold/fold/internal/nats/side"
 
 const (
 	Node     Role = "node"     // joins the fleet
@@ -49,6 +45,3 @@ func subscriptions(bucket string) []Right {
 		{FleetReply(bucket) + "*", []Role{Node, Observer, Operator}, "Receive answers"},
 	}
 }
-
-// Creates reports whether the denied request was to create a stream.
-func (e *Error) Creates() bool { return strings.Contains(e.Subject, ".STREAM.CREATE.") }

@@ -166,11 +166,15 @@ func (n *node) run(ctx context.Context, tried func()) {
 			}
 		}
 		next := time.Now().Add(pace.Jitter(pause))
+		var madeRoom bool
 		var unswept error
 		if reached == nil {
 			n.swept = sweeper{}
 		} else {
-			unswept = n.sweep(ctx, reached, pause)
+			madeRoom, unswept = n.sweep(ctx, reached, pause)
+		}
+		if madeRoom && isFull(err) {
+			next = time.Now()
 		}
 		if ctx.Err() == nil {
 			n.report(err, unswept)

@@ -44,23 +44,26 @@ func (s *sweeper) reached(reconnects uint64, pause time.Duration) {
 // late returns the age at which a heartbeat with an interval is overdue, despite its jitter.
 func late(every time.Duration) time.Duration { return every + every/2 }
 
-// sweep removes expired entries. info is from the last heartbeat, and the next one is in pause.
-func (n *node) sweep(ctx context.Context, info *jetstream.StreamInfo, pause time.Duration) error {
+// sweep removes expired entries, and reports whether there were any. info is from the last heartbeat, and the next one is
+// in pause.
+func (n *node) sweep(ctx context.Context, info *jetstream.StreamInfo, pause time.Duration) (madeRoom bool, err error) {
 	n.swept.reached(n.js.Conn().Stats().Reconnects, pause)
 	reachable := time.Since(n.swept.since)
-	if reachable < fastestHeartbeat || info.TimeStamp.Sub(info.State.FirstTime) < late(min(pause, minHeartbeat)) {
-		return nil
+	allRecent := info.TimeStamp.Sub(info.State.FirstTime) < late(min(n.written.Every, minHeartbeat))
+	if reachable < fastestHeartbeat || allRecent {
+		return false, nil
 	}
 	for end := time.Now().Add(pause / 2); time.Now().Before(end); {
 		removed, err := n.sweepOnce(ctx, info, reachable)
+		madeRoom = madeRoom || removed > 0
 		if err != nil {
-			return fmt.Errorf("remove expired nodes from the roster: %w", err)
+			return madeRoom, fmt.Errorf("remove expired nodes from the roster: %w", err)
 		}
 		if removed <= sweepBatch/2 {
 			break
 		}
 	}
-	return nil
+	return madeRoom, nil
 }
 
 // sweepOnce judges one batch, and returns how many entries this node has removed.

@@ -64,7 +64,8 @@ func (w *world) sweepAt(reachable time.Duration, sweeps int) {
 		check(w.t, err)
 		info.TimeStamp = info.TimeStamp.Add(time.Hour)
 		n.swept.since, n.swept.due = time.Now().Add(-reachable), time.Now().Add(time.Hour)
-		check(w.t, n.sweep(w.ctx, info, time.Hour))
+		_, err = n.sweep(w.ctx, info, time.Hour)
+		check(w.t, err)
 	}
 }
 

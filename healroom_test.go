@@ -1,6 +1,7 @@
 package fold_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -249,5 +250,48 @@ func TestNewNodeOpensWithoutAStoreThatKeepsFailing(t *testing.T) {
 	p.failure(db, "download", "store unavailable")
 	if owed := db.Status().Owed; !strings.Contains(owed, "listing") {
 		t.Fatalf("the pending audit is %q", owed)
+	}
+}
+
+// trickling is a store whose uploads read one byte for each signal, until the channel is closed.
+type trickling struct {
+	objects.Store
+	signals chan struct{}
+}
+
+func (s trickling) Put(ctx context.Context, key string, r io.Reader) error {
+	var head bytes.Buffer
+	for range s.signals {
+		if _, err := io.CopyN(&head, r, 1); err != nil {
+			return err
+		}
+	}
+	return s.Store.Put(ctx, key, io.MultiReader(&head, r))
+}
+
+func TestSlowExportShowsItsProgress(t *testing.T) {
+	p := parallelPeers(t)
+	p.put(0, 3)
+	must(t, natsstore.Create(bounded(t), p.js, "test-artifacts", "test"))
+	slow := trickling{p.store, make(chan struct{}, 1)}
+	defer close(slow.signals)
+	slow.signals <- struct{}{}
+	p.evict(p.node(t.TempDir(), fold.Artifacts(slow)))
+	p.until("the upload has begun", func() bool { return len(slow.signals) == 0 })
+
+	// The reply has the exporter's name, and all others are empty.
+	replies, err := p.js.Conn().SubscribeSync("_FOLD.test.exporting.*")
+	must(t, err)
+	a, err := heal.NewArtifacts(heal.Config{JS: p.js, Bucket: "test", Log: p.bucket, Dir: t.TempDir()}, nil, kv.Scope{})
+	must(t, err)
+	ctx := bounded(t)
+	go func() { _ = a.Source.AskPeers(ctx, kv.Cursor{}) }()
+	for {
+		m, err := replies.NextMsgWithContext(ctx)
+		must(t, err)
+		if len(m.Data) > len("failing") {
+			return
+		}
+		slow.signals <- struct{}{}
 	}
 }

@@ -178,7 +178,7 @@ func TestServersChangeReplicas(t *testing.T) {
 		t.Parallel()
 		// The cluster's own check of its readiness needs an account without limits.
 		config := strings.Replace(smallAccount(t), "accounts {", "no_auth_user: free\naccounts {FREE {jetstream: enabled, users: [{user: free, password: p}]}\n", 1)
-		d := newDesk(t, natstest.NewProcesses(t, v, 3, config).URL())
+		d := newDesk(t, natstest.NewProcesses(t, v, 3, config+"server_tags: [ssd]").URL())
 		code := cli.ExitOK
 		if d.js.Conn().ConnectedServerVersion() == "2.12.0" {
 			code = cli.ExitFailed
@@ -193,6 +193,7 @@ func TestServersChangeReplicas(t *testing.T) {
 				t.Errorf("%s has %d replicas, and the peers %v", name, info.Config.Replicas, info.Cluster.Replicas)
 			}
 		}
+		d.expect(code, "check edge --fix --tags ssd", "fixed: stream KV_edge-owners has no placement")
 		d.expect(0, "remove edge --yes")
 		d.wantStreams("KV_other")
 	})

@@ -2,13 +2,6 @@ package natsperm
 
 import "github.com/typedfold/fold/internal/nats/side"
 
-// The names of a bucket's artifacts, of the turns to download them and of its fleet's permit are the bucket's own with these suffixes.
-const (
-	ArtifactsSuffix = "-artifacts"
-	TurnsSuffix     = "-turns"
-	PermitSuffix    = "-permit"
-)
-
 // ExportAsk and ExportReply return the prefixes of the subjects on which a bucket's nodes ask each other for an artifact,
 // and reply. One token follows.
 func ExportAsk(bucket string) string   { return fleetPrefix + bucket + ".export." }

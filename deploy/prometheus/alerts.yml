@@ -50,9 +50,9 @@ groups:
       - record: fold:problem
         expr: fold_fleet_joined == 0 and fold_watch_up == 1
         labels: {problem: FoldNotInFleet}
-      # FoldNotInFleet and FoldExportOld cover the other two parts.
+      # FoldExportOld covers the exports, and FoldNotInFleet the roster of a node that has not joined.
       - record: fold:problem
-        expr: fold_side_failing{part!~"roster|export"} == 1
+        expr: fold_side_failing{part!~"roster|export"} == 1 or (fold_side_failing{part="roster"} == 1 and ignoring (part) fold_fleet_joined == 1)
         labels: {problem: FoldSideFailing}
       - record: fold:problem
         expr: last_over_time(fold_ready[1d]) and on (job, instance) up == 0

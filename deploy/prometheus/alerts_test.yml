@@ -349,12 +349,19 @@ tests:
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldwatchdown
 
   # The heartbeats of a fail from 1m to 5m. The permit of b fails only briefly, and its other parts have their own alerts.
+  # At 6m, b joins its fleet, and its roster still fails.
   - interval: 1m
     input_series:
       - {series: 'fold_side_failing{instance="a", fold="edge", part="heartbeats"}', values: 0 1x3 0x3}
       - {series: 'fold_side_failing{instance="b", fold="edge", part="permit"}', values: 0 1 0x6}
       - {series: 'fold_side_failing{instance="b", fold="edge", part="roster"}', values: 1x8}
       - {series: 'fold_side_failing{instance="b", fold="edge", part="export"}', values: 1x8}
+      - {series: 'fold_fleet_joined{instance="b", fold="edge"}', values: 0x5 1x2}
+    promql_expr_test:
+      - expr: count by (part) (ALERTS{alertname="FoldSideFailing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{part="roster"}', value: 1}
     alert_rule_test:
       - {alertname: FoldSideFailing, eval_time: 2m}
       - {alertname: FoldSideFailing, eval_time: 5m}

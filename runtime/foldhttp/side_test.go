@@ -49,6 +49,8 @@ func TestSideFailuresShowOnce(t *testing.T) {
 		f.ReportSide(part, nil)
 	}
 	wantProblems(t, f)
+	f.ReportSide(sidestate.Roster, errors.New("a dead node was not removed"))
+	wantProblems(t, f, "FoldSideFailing: roster")
 	wantAnswer(t, s, "/", 200, "ago, revision 7")
 	wantAnswer(t, s, "/metrics", 200, "fold_export_age_seconds{")
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/firstfence"
@@ -162,7 +163,7 @@ func checkNoSessions(ctx context.Context, beats kv.Bucket) error {
 	return &kv.UnsupportedError{
 		Op: "campaign", Setting: "owner", Detail: fmt.Sprintf("bucket %q has heartbeats of sessions or their cleaners, and a leader would lock those out", beats.Name()),
 		Advice: fmt.Sprintf("keep owned rows and the leader's rows in two buckets; if no node has a table with an owner any more, "+
-			"run `for k in session cleaner; do nats stream purge KV_%[1]s -f --subject '$KV.%[1]s.'$k'.>'; done`", beats.Name()),
+			"run `fold bucket remove %s --only sessions`", strings.TrimSuffix(beats.Name(), kv.HeartbeatSuffix)),
 	}
 }
 

@@ -28,9 +28,10 @@ func Names(f *fold.Status, now time.Time) (names []string) {
 // ofSide adds what fails in the side buckets. The roster and the exports have alerts of their own.
 func (p *problems) ofSide(f *fold.Status) {
 	const notJoined = "the node has not joined its fleet: %s"
+	joined := f.Fleet != nil && f.Fleet.Error == ""
 	for _, s := range f.Side {
 		switch {
-		case s.Part == sidestate.Roster:
+		case s.Part == sidestate.Roster && !joined: // a member can still fail to remove dead nodes
 			p.add("FoldNotInFleet", s.Hint, notJoined, s.Error)
 		case s.Part == sidestate.Export:
 			p.add("FoldExportOld", s.Hint, "exports fail on this node: %s", s.Error)

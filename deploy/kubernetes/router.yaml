@@ -38,7 +38,7 @@ spec:
             - --listen=:8080
             - --admin=:8081
             - --grace=10s
-            - --join
+            - --join=true
             - --forget-after=2m # fold wait then leaves out a pod that was killed and did not come back
             - --data=/var/lib/router/fold
             - --server=nats://nats:4222

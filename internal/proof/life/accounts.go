@@ -40,9 +40,9 @@ var grants = map[string][]grant{
 	},
 }
 
-// accountsTemplate has limits that a life fits into with room to spare.
+// accountsTemplate has the limits of a small hosted account. Each replica counts against max_file.
 const accountsTemplate = `accounts { LIFE {
-  jetstream { max_file: 2GB, max_memory: 64MB, max_streams: 32, max_consumers: 1000 }
+  jetstream { max_file: 50MB, max_memory: 0, max_streams: 10, max_bytes_required: true, max_consumers: 1000 }
   limits { max_connections: 100, max_payload: 1MB }
   users: %s
 } }`

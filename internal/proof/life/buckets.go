@@ -38,14 +38,8 @@ func (w *world) connect() (err error) {
 
 // createBuckets does what the guides ask of an administrator before the first node starts.
 func (w *world) createBuckets(ctx context.Context) error {
-	for _, bucket := range record.Buckets {
-		err := await(ctx, "the creation of "+bucket, func(ctx context.Context) error {
-			if err := w.createBucket(ctx, bucket); err != nil {
-				return err
-			}
-			_, err := w.fold(ctx, owner, "fleet", "create", "--bucket", bucket)
-			return err
-		})
+	for _, bucket := range slices.Backward(record.Buckets) { // the artifacts of edge get a share of the room that is left
+		err := await(ctx, "the creation of "+bucket, func(ctx context.Context) error { return w.createBucket(ctx, bucket) })
 		if err != nil {
 			return err
 		}
@@ -57,25 +51,17 @@ func (w *world) createBuckets(ctx context.Context) error {
 	return w.addIdleConsumers(ctx)
 }
 
-// createBucket creates a bucket with a history of 1 and atomic batches, and the streams for its artifacts.
+// layouts has the size and the features of each bucket. Together they take all ten streams of the account.
+var layouts = map[string]struct{ maxBytes, with string }{
+	record.Edge:    {"4MB", "fleet,artifacts"},
+	record.Tunnels: {"256KB", "fleet,sessions"},
+	record.Control: {"2MB", "sessions"},
+}
+
+// createBucket creates a bucket and its side buckets.
 func (w *world) createBucket(ctx context.Context, bucket string) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*lostRequest)
-	defer cancel()
-	for _, name := range []string{bucket, bucket + "-artifacts", bucket + "-turns"} {
-		if _, err := w.js.CreateOrUpdateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: name, History: 1, Replicas: serverCount}); err != nil {
-			return err
-		}
-	}
-	if _, err := w.js.CreateOrUpdateObjectStore(ctx, jetstream.ObjectStoreConfig{Bucket: bucket + "-artifacts", Replicas: serverCount}); err != nil {
-		return err
-	}
-	stream, err := w.js.Stream(ctx, "KV_"+bucket)
-	if err != nil {
-		return err
-	}
-	config := stream.CachedInfo().Config
-	config.AllowAtomicPublish = true
-	_, err = w.js.UpdateStream(ctx, config)
+	layout := layouts[bucket]
+	_, err := w.fold(ctx, owner, "bucket", "create", bucket, "--replicas", fmt.Sprint(serverCount), "--max-bytes", layout.maxBytes, "--with", layout.with)
 	return err
 }
 

@@ -49,7 +49,7 @@ func (w *world) ending(ctx context.Context) (e judge.Ending, err error) {
 		}
 	}
 	e.Fleets = map[string][]judge.Member{}
-	for _, bucket := range record.Buckets {
+	for _, bucket := range record.Fleets {
 		if e.Fleets[bucket], err = w.top(ctx, bucket); err != nil {
 			return e, err
 		}

@@ -35,6 +35,10 @@ func deploy(ctx context.Context, w *world, _ choice) error {
 		return err
 	}
 	w.logf("deploy, and wait for the fleet")
+	return w.awaitFleet(ctx)
+}
+
+func (w *world) awaitFleet(ctx context.Context) error {
 	return await(ctx, "fold wait to pass", func(ctx context.Context) error {
 		return w.during(record.Record{Kind: record.FleetWait}, func() error {
 			_, err := w.fold(ctx, operator, "wait", "--timeout", "15s", "--bucket", record.Edge)

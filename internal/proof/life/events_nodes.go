@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/typedfold/fold/internal/proof/life/judge"
 	"github.com/typedfold/fold/internal/proof/life/record"
 )
 
@@ -118,36 +117,18 @@ func (w *world) withoutNATS(ctx context.Context, n *node, state linkState, do fu
 	})
 }
 
-// replaceNode kills a node, and starts one with a new name and an empty disk, as a scheduler replaces a pod.
+// replaceNode kills a node, and starts one with a new name and an empty disk, as a scheduler replaces a pod. Nobody forgets
+// the dead one, and fold wait must pass again by itself.
 func replaceNode(ctx context.Context, w *world, c choice) error {
 	n := c.take(w.nodes)
-	defer n.mu.Unlock()
 	dead := n.name()
 	n.kill()
 	n.disk++
 	w.logf("replace %s with %s", dead, n.name())
-	if err := w.startNode(ctx, n); err != nil {
+	err := w.startNode(ctx, n)
+	n.mu.Unlock()
+	if err != nil {
 		return err
 	}
-	// A dead node stays in the roster, where it fails every fold wait and shows in fold top. So an operator forgets it.
-	for _, bucket := range record.Buckets {
-		if err := await(ctx, "the fleet to forget "+dead, func(ctx context.Context) error { return w.forget(ctx, bucket, dead) }); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// forget removes a node from a roster. It is no error if the roster lacks it: the node may have died before it joined, or an
-// earlier try may have lost its answer.
-func (w *world) forget(ctx context.Context, bucket, name string) error {
-	_, err := w.fold(ctx, operator, "fleet", "forget", "--timeout", "10s", "--bucket", bucket, name)
-	if err == nil {
-		return nil
-	}
-	members, topErr := w.top(ctx, bucket)
-	if topErr == nil && !slices.ContainsFunc(members, func(m judge.Member) bool { return m.Name == name }) {
-		return nil
-	}
-	return err
+	return w.awaitFleet(ctx)
 }

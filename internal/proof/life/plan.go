@@ -28,6 +28,7 @@ var lanes = [][]event{
 		{"restart a server", restartServer},
 		{"kill a server", killServer},
 		{"pause a server", pauseServer},
+		{"change the replicas", changeReplicas},
 	},
 	{
 		{"restart a node", restartNode},

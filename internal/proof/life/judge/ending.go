@@ -110,7 +110,7 @@ func (e Ending) auditFaults() (faults []string) {
 
 // fleetFaults checks that fold top shows each live node, and no problem but a pending audit.
 func (e Ending) fleetFaults() (faults []string) {
-	for _, bucket := range record.Buckets {
+	for _, bucket := range record.Fleets {
 		shown := map[string]bool{}
 		for _, m := range e.Fleets[bucket] {
 			shown[m.Name] = true

@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -31,6 +32,8 @@ const (
 	callTimeout = 10 * time.Second
 	// auditEvery is short, so that audits run during a life.
 	auditEvery = 5 * time.Second
+	// forgetAfter is longer than a heartbeat's interval and the longest pause together.
+	forgetAfter = 35 * time.Second
 )
 
 type node struct {
@@ -129,19 +132,22 @@ func (n *node) open(ctx context.Context, nc *nats.Conn) error {
 
 // options returns the options of every bucket.
 func (n *node) options(bucket string) []fold.Option {
-	return []fold.Option{
+	options := []fold.Option{
 		fold.Logger(n.log.With("of", bucket)),
-		fold.Join(n.Node, map[string]string{"role": string(n.Role)}),
-		fold.Artifacts(),
 		fold.Overlap(),
 		fold.Journal(time.Hour, 16<<20),
 		func(c *fold.Config) { c.Repair.AuditEvery = auditEvery },
 	}
+	if slices.Contains(record.Fleets, bucket) {
+		options = append(options, fold.Join(n.Node, map[string]string{"role": string(n.Role)}), fold.ForgetAfter(forgetAfter))
+	}
+	return options
 }
 
 func (n *node) edgeOptions() []fold.Option {
 	n.hooks = newHooks(n.add, n.NextRelease)
 	options := append(n.options(record.Edge),
+		fold.Artifacts(),
 		fold.Resident(lifev1fold.ItemDesc),
 		fold.Hooks(lifev1fold.ItemDesc, n.hooks.load, n.hooks.apply),
 		n.recordExceptions,

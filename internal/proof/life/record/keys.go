@@ -12,6 +12,9 @@ const (
 // Buckets lists the buckets.
 var Buckets = []string{Edge, Tunnels, Control}
 
+// Fleets lists the buckets whose fleets the nodes join. The account has no stream left for a third roster.
+var Fleets = []string{Edge, Tunnels}
+
 // The keys of the bucket edge that the checks follow. None of them is deleted, but for BadKey.
 var (
 	// BusyKeys are overwritten all the time, by nodes and by a plain client.

@@ -6,6 +6,9 @@ import (
 	"sync"
 
 	"github.com/typedfold/fold/internal/fold/heal"
+	"github.com/typedfold/fold/internal/fold/sidestate"
+	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/natsperm"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -55,6 +58,24 @@ func (db *DB[T]) healer(dir string, c *Config, onNATS bool) (start func(*runtime
 		if artifacts != nil {
 			wg.Go(func() { artifacts.Export(ctx, f, store) })
 		}
+		if kinds := keptSideBuckets(c); len(kinds) > 0 {
+			set := side.Of(node.JS, node.Bucket, natsperm.Request)
+			wg.Go(func() { set.Keep(ctx, func(err error) { f.ReportSide(sidestate.RepairSettings, err) }, kinds...) })
+		}
 		_ = f.OnClose(func() { cancel(); wg.Wait() }) // nobody else has f yet, so it is open
 	}, nil
+}
+
+// keptSideBuckets returns the side buckets for repairs whose settings the node keeps in line. A node that only follows its
+// bucket keeps none, so that it adds no load.
+func keptSideBuckets(c *Config) []side.Kind {
+	switch {
+	case c.artifacts && c.artifactStore == nil:
+		return []side.Kind{side.Permit, side.Turns, side.Manifests, side.Files}
+	case c.artifacts:
+		return []side.Kind{side.Permit, side.Turns, side.Manifests}
+	case c.member != nil:
+		return []side.Kind{side.Permit}
+	}
+	return nil
 }

@@ -97,6 +97,7 @@ func (f *Fold) campaign(ctx context.Context, ttl time.Duration) (*elect.Term, er
 	if err := f.checkCanWait(ctx); err != nil {
 		return nil, err
 	}
+	f.keepHeartbeats(b)
 	ctx, release := f.whileFollowing(ctx)
 	t, err := f.winAndCatchUp(ctx, b, ttl)
 	var forget func()

@@ -34,6 +34,7 @@ type Fold struct {
 	side  sidestate.State
 	// heartbeats feeds the part of side that has its name.
 	heartbeats owners.Health
+	keeping    sync.Once // of keepHeartbeats
 
 	closing  sync.Once
 	closeErr error

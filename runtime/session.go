@@ -82,6 +82,7 @@ func (s *Session) open(ctx context.Context, ttl time.Duration, restore func(cont
 	if err != nil {
 		return err
 	}
+	f.keepHeartbeats(f.owned.Bucket)
 	closeSession := func() {
 		<-opened
 		ctx, cancel := context.WithTimeout(context.Background(), f.o.ShutdownTimeout/2) // leaves time to store the end

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/fold/sidestate"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/runtime/kv"
@@ -13,7 +14,7 @@ import (
 
 // SideFailure is a failure of something that a node does besides following its bucket. Reads are not affected.
 type SideFailure struct {
-	// Part is "roster", "heartbeats", "permit", "export", "download" or "settings".
+	// Part is "roster", "heartbeats", "permit", "export", "download", "settings" or "mirror".
 	Part string `json:"part"`
 	// Failures is the number of attempts in a row that have failed, the first of them at Since.
 	Since    time.Time `json:"since"`
@@ -37,6 +38,7 @@ type ExportStatus struct {
 // ReportSide records the result of an attempt in Status.Side, and logs a change. A nil error ends the part's failure.
 // It is for the packages of this module.
 func (f *Fold) ReportSide(part string, err error) {
+	part, err = f.side.Merge(part, err)
 	switch {
 	case err == nil:
 		f.side.Succeeded(f.sink.log, part)
@@ -49,6 +51,16 @@ func (f *Fold) ReportSide(part string, err error) {
 // true if some node should replace it now. It is for the packages of this module.
 func (f *Fold) ReportArtifact(created time.Time, revision uint64, due bool) {
 	f.side.SawArtifact(created, revision, due)
+}
+
+// keepHeartbeats keeps the heartbeat bucket's settings in line with those of b, from its first call until Close.
+func (f *Fold) keepHeartbeats(b owners.Bucket) {
+	f.keeping.Do(func() {
+		stop := owners.Keep(b, func(err error) { f.ReportSide(sidestate.HeartbeatSettings, err) })
+		if _, err := f.closeWith(stop); err != nil {
+			stop()
+		}
+	})
 }
 
 // sideHint returns the hint of err, unless that is advice for the caller of a write.

@@ -17,6 +17,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/fold/sidestate"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/nats/side"
@@ -151,6 +152,14 @@ func Join(ctx context.Context, js jetstream.JetStream, bucket string, f *fold.Fo
 }
 
 func (n *node) run(ctx context.Context, tried func()) {
+	var keeper sync.WaitGroup
+	defer keeper.Wait()
+	keepRoster := sync.OnceFunc(func() {
+		set := n.roster.set
+		keeper.Go(func() {
+			set.Keep(ctx, func(err error) { n.fold.ReportSide(sidestate.RosterSettings, err) }, side.Roster)
+		})
+	})
 	for retry := time.Second; ctx.Err() == nil; {
 		var reached *jetstream.StreamInfo
 		pause, err := time.Second, error(nats.ErrDisconnected)
@@ -171,6 +180,7 @@ func (n *node) run(ctx context.Context, tried func()) {
 		if reached == nil {
 			n.swept = sweeper{}
 		} else {
+			keepRoster()
 			madeRoom, unswept = n.sweep(ctx, reached, pause)
 		}
 		if madeRoom && isFull(err) {
@@ -209,7 +219,7 @@ func (n *node) report(err, unswept error) {
 		n.status.Error = err.Error()
 	}
 	if !errors.Is(err, nats.ErrDisconnected) {
-		n.fold.ReportSide("roster", cmp.Or(err, unswept))
+		n.fold.ReportSide(sidestate.Roster, cmp.Or(err, unswept))
 	}
 	n.fold.ReportFleet(n.status)
 }

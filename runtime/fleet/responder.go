@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -296,10 +295,7 @@ const maxFailingBytes = 1024
 func (r *responder) describe(s *fold.Status) Node {
 	n := r.self.node()
 	n.State, n.Applied = s.State, s.Applied
-	for _, p := range problem.Of(s, time.Now()) {
-		n.Problems = append(n.Problems, p.Alert)
-	}
-	n.Problems, n.FailingKeys = slices.Compact(n.Problems), s.FailingKeys
+	n.Problems, n.FailingKeys = problem.Names(s, time.Now()), s.FailingKeys
 	for len(n.FailingKeys) > 1 && len(strings.Join(n.FailingKeys, "")) > maxFailingBytes {
 		n.FailingKeys = n.FailingKeys[:len(n.FailingKeys)-1]
 	}

@@ -140,3 +140,8 @@ func (h *heartbeats) Remove(ctx context.Context, key string, at kv.Version, last
 }
 
 func (h *heartbeats) Grow(ctx context.Context) error { return h.set.Maintain(ctx, side.Heartbeats) }
+
+// Keep is for owners.Keep.
+func (h *heartbeats) Keep(ctx context.Context, report func(error)) {
+	h.set.Keep(ctx, report, side.Heartbeats)
+}

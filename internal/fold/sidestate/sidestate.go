@@ -84,6 +84,7 @@ type State struct {
 	mu       sync.Mutex
 	parts    map[string]*part
 	artifact *Artifact
+	settings map[string]error // the last result of each source of the part Settings
 }
 
 // Failed records a failed attempt. It logs each cause once until the part recovers.

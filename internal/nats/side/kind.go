@@ -120,6 +120,7 @@ func (s *Set) config(k Kind, data *jetstream.StreamConfig) jetstream.StreamConfi
 		c.MaxMsgSize = MaxEntryBytes
 	case Heartbeats:
 		c.MaxAge = heartbeatAge
+		c.AllowMsgTTL = true // for the keys of ended sessions; nats-server 2.10 ignores it
 	}
 	c.Subjects = []string{"$KV." + s.bucket(k) + ".>"}
 	c.MaxMsgsPerSubject, c.DenyDelete = 1, true

@@ -11,7 +11,7 @@ import (
 )
 
 // sideProblem is how fold top shows a side bucket that needs an operator.
-const sideProblem = "FoldSideBucketFailing"
+const sideProblem = "FoldSideFailing: settings"
 
 // changeReplicas gives the bucket of the owned rows and its side buckets one replica. A plain client then gives the bucket
 // three again. The nodes may not update streams, so they must report the side buckets, and the owner's command must mend them.

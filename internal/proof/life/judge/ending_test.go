@@ -26,7 +26,6 @@ func goodEnding() Ending {
 		Fleets: map[string][]Member{
 			record.Edge:    {{Name: "n", Problems: []string{pendingAudit}}},
 			record.Tunnels: {{Name: "n"}},
-			record.Control: {{Name: "n"}},
 		},
 		Leaders: []string{"n"},
 	}
@@ -53,8 +52,8 @@ func TestBadEndingsAreFound(t *testing.T) {
 		"shows n: FoldBehind":       func(e *Ending) { e.Fleets[record.Edge][0].Problems = []string{"FoldBehind"} },
 		"Unproven:true":             func(e *Ending) { e.Nodes[0].Audits[record.Edge] = record.Audit{Unproven: true} },
 		"Reasons:listing":           func(e *Ending) { e.Nodes[0].Audits[record.Edge] = record.Audit{Reasons: "listing"} },
-		"shows n: missing":          func(e *Ending) { e.Fleets[record.Control][0].Missing = true },
-		"shows n: duplicate":        func(e *Ending) { e.Fleets[record.Control][0].Duplicate = true },
+		"shows n: missing":          func(e *Ending) { e.Fleets[record.Tunnels][0].Missing = true },
+		"shows n: duplicate":        func(e *Ending) { e.Fleets[record.Tunnels][0].Duplicate = true },
 		"does not show n":           func(e *Ending) { e.Fleets[record.Tunnels] = nil },
 	} {
 		e := goodEnding()

@@ -33,7 +33,7 @@ const (
 	// auditEvery is short, so that audits run during a life.
 	auditEvery = 5 * time.Second
 	// forgetAfter is longer than a heartbeat's interval and the longest pause together.
-	forgetAfter = 35 * time.Second
+	forgetAfter = 25 * time.Second
 )
 
 type node struct {

@@ -74,7 +74,7 @@ func keptSideBuckets(c *Config) []side.Kind {
 		return []side.Kind{side.Permit, side.Turns, side.Manifests, side.Files}
 	case c.artifacts:
 		return []side.Kind{side.Permit, side.Turns, side.Manifests}
-	case c.member != nil:
+	case c.joins:
 		return []side.Kind{side.Permit}
 	}
 	return nil

@@ -78,7 +78,7 @@ func (b *Bucket) checkMirror(ctx context.Context, r *Report, info *jetstream.Str
 		if otherLog(info, theirs) {
 			r.add(b.finding(Problem, "origin", b.copyAgain(c), "has messages of an earlier log, since its origin was re-created or restored"))
 		} else {
-			r.add(b.comparedWithOrigin(c, &theirs.Config, want.Settings)...)
+			r.add(b.comparedWithOrigin(c, &theirs.Config, want)...)
 		}
 		root, _, err = origin.root(ctx, &theirs.Config)
 	}
@@ -93,16 +93,24 @@ func (b *Bucket) checkMirror(ctx context.Context, r *Report, info *jetstream.Str
 }
 
 // comparedWithOrigin returns the mirror's findings. It does not mend one by undoing a setting that was asked for.
-func (b *Bucket) comparedWithOrigin(c, origin *config, want Settings) []Finding {
+func (b *Bucket) comparedWithOrigin(c, origin *config, want Wanted) []Finding {
 	all := b.mirrorFindings(c, origin)
 	for i, f := range all {
 		asked := func(s Setting) bool {
 			name, _ := s.field(c)
-			_, given := want[s.Flag]
+			_, given := want.Settings[s.Flag]
 			return given && f.Topic == mirrorTopic+name
 		}
 		if slices.ContainsFunc(All(), asked) {
 			all[i].mend = nil
+		}
+		// A plain --fix drops the rows that the origin has dropped. It does not cut a history, and a change of another setting
+		// deletes nothing.
+		name := strings.TrimPrefix(f.Topic, mirrorTopic)
+		unasked := len(want.Settings) > 0 || name == "max_msgs_per_subject"
+		if all[i].mend != nil && evicts(name, c, origin) && unasked && !want.MayEvict {
+			all[i].mend = nil
+			all[i].Hint = "the server will delete values for that; if you agree, run: " + b.fixCommand("--yes")
 		}
 	}
 	return all

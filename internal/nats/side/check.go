@@ -42,7 +42,11 @@ func findings(k Kind, side *jetstream.StreamInfo, data *jetstream.StreamConfig) 
 		all = append(all, sizeFindings(k, side)...)
 	}
 	// Earlier releases put the side buckets of a memory bucket in files, where they are as available as it is.
-	differs(storageSetting, data.Storage, storageText(c.Storage), storageText(data.Storage), c.Storage == jetstream.FileStorage)
+	// Artifacts stay there, since they are the only copy of its rows in NATS after a restart.
+	inFiles := c.Storage == jetstream.FileStorage
+	if !inFiles || !k.holdsArtifacts() {
+		differs(storageSetting, data.Storage, storageText(c.Storage), storageText(data.Storage), inFiles)
+	}
 	return all
 }
 
@@ -50,6 +54,9 @@ func findings(k Kind, side *jetstream.StreamInfo, data *jetstream.StreamConfig) 
 func sizeFindings(k Kind, side *jetstream.StreamInfo) []Finding {
 	name, limit, used := side.Config.Name, side.Config.MaxBytes, int64(side.State.Bytes)
 	switch {
+	case limit <= 0 && k == Heartbeats && side.Config.MaxAge > 0:
+		// An earlier release made it, and its age is its bound. Nodes of that release could not make room in a full one.
+		return nil
 	case limit <= 0:
 		// The server drops the oldest messages to fit a new limit, so leave room for those that arrive meanwhile.
 		return []Finding{{Setting: "max_bytes", Text: "stream " + name + " has no size limit", Minor: true, want: k.MaxBytes() + 2*used}}
@@ -152,6 +159,9 @@ func (s *Set) mend(ctx context.Context, k Kind, all []Finding) (left []unmended)
 
 // apply mends one finding, and gives the cluster time to carry that out.
 func (s *Set) apply(ctx context.Context, k Kind, f Finding) error {
+	if _, err := s.prove(ctx, k); err != nil {
+		return err
+	}
 	changes, several := f.want.(settings)
 	if !several {
 		changes = settings{f.Setting: f.want}

@@ -92,6 +92,8 @@ func (k Kind) streamOf(bucket string) string {
 	return "KV_" + bucket
 }
 
+func (k Kind) holdsArtifacts() bool { return k == Manifests || k == Files }
+
 // Purpose says what the side bucket holds.
 func (k Kind) Purpose() string { return specs[k].purpose }
 

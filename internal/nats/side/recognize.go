@@ -18,6 +18,9 @@ import (
 // it, and are recognised by a sample of their contents.
 const sampledKeys, sampledValues = 256, 8
 
+// mostListed is the number of keys that a server lists in one answer.
+const mostListed = 100_000
+
 // recognize reports whether a stream is proven to be the side bucket. It returns ErrForeign if it is something else.
 func (s *Set) recognize(ctx context.Context, k Kind, info *jetstream.StreamInfo) (proven bool, err error) {
 	c := &info.Config
@@ -64,6 +67,13 @@ func (s *Set) sample(ctx context.Context, k Kind, info *jetstream.StreamInfo) (k
 		prefix = "$O." + s.bucket(k) + ".M."
 		filter, offset = prefix+"*", offset/2 // each object has a subject for its chunks too
 	}
+	values := sampledValues
+	if s.readsAll {
+		if info.State.NumSubjects > mostListed {
+			return true, false, s.foreign(k, "it has too many keys to check them all")
+		}
+		offset, values = 0, mostListed
+	}
 	listed, err := s.info(ctx, s.stream(k), map[string]any{"subjects_filter": filter, "offset": offset})
 	if err != nil {
 		return false, false, err
@@ -84,7 +94,7 @@ func (s *Set) sample(ctx context.Context, k Kind, info *jetstream.StreamInfo) (k
 	if len(odd) > sampledValues {
 		return true, false, s.foreign(k, why)
 	}
-	for _, subject := range slices.Concat(odd, spread(usual, sampledValues)) {
+	for _, subject := range slices.Concat(odd, spread(usual, values)) {
 		m, err := s.message(ctx, s.stream(k), map[string]any{"last_by_subj": subject})
 		switch {
 		case errors.Is(err, nats.ErrPermissionViolation) && len(odd) == 0:

@@ -4,17 +4,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
 // recreate gives a side bucket the data bucket's storage, which no update of a stream can do.
 //
-// It copies the manifests, the permit and the roster, in which a node that is cut off must stay. Sessions and leaders start
-// again by themselves. The files of artifacts may be the only copy of some rows, so it refuses to delete them.
+// It copies the permit and the roster, in which a node that is cut off must stay. Sessions and leaders start
+// again by themselves. Artifacts may be the only copy of some rows, so it refuses to delete them.
 func (s *Set) recreate(ctx context.Context, k Kind) error {
-	old, err := s.Find(ctx, k)
+	old, err := s.prove(ctx, k)
 	if err != nil {
 		return err
 	}
@@ -35,13 +38,19 @@ func (s *Set) recreate(ctx context.Context, k Kind) error {
 			return err
 		}
 	}
-	if err := s.delete(ctx, c.Name); err != nil {
+	ctx = context.WithoutCancel(ctx) // from here on, only this process may have the contents
+	create := func(c *jetstream.StreamConfig) error {
+		return insist(ctx, func() error {
+			_, err := s.create(ctx, k, c)
+			return err
+		})
+	}
+	if err := insist(ctx, func() error { return s.delete(ctx, c.Name) }); err != nil {
 		return err
 	}
-	ctx = context.WithoutCancel(ctx) // only this process has the contents now
-	_, refused := s.create(ctx, k, &c)
+	refused := create(&c)
 	if refused != nil {
-		if _, err := s.create(ctx, k, &old.Info.Config); err != nil {
+		if err := create(&old.Info.Config); err != nil {
 			return errors.Join(refused, err)
 		}
 	}
@@ -51,7 +60,7 @@ func (s *Set) recreate(ctx context.Context, k Kind) error {
 // contents returns the values of a key-value bucket, once it is sure that they may be written back.
 func (s *Set) contents(ctx context.Context, k Kind, info *jetstream.StreamInfo) (all []message, err error) {
 	stream := s.stream(k)
-	if k == Files && info.State.Msgs > 0 {
+	if k.holdsArtifacts() && info.State.Msgs > 0 {
 		return nil, &Error{
 			text:    fmt.Sprintf("stream %s has %s, unlike its data bucket, and holds artifacts that can't be moved", stream, storageText(info.Config.Storage)),
 			hint:    fmt.Sprintf("if running nodes have all rows, they will export again; run: nats stream purge %s && %s", stream, s.command("check", "--fix")),
@@ -75,17 +84,33 @@ func (s *Set) contents(ctx context.Context, k Kind, info *jetstream.StreamInfo) 
 	return all, err
 }
 
-// refill writes the newest value of each key, unless a node has written the key since.
+// refill writes the newest value of each key, unless a node has written the key since. The oldest keys come first: they
+// are those of nodes that can't write them again.
 func (s *Set) refill(ctx context.Context, all []message) error {
-	for i := len(all) - 1; i >= 0; i-- {
-		if len(all[i].Data) == 0 { // a delete marker
+	newest := map[string]uint64{}
+	for _, m := range all {
+		newest[m.Subject] = m.Seq
+	}
+	for _, m := range all {
+		if len(m.Data) == 0 || m.Seq != newest[m.Subject] { // a delete marker, or a replaced value
 			continue
 		}
-		if err := s.putIfAbsent(ctx, all[i]); err != nil {
+		if err := insist(ctx, func() error { return s.putIfAbsent(ctx, m) }); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// insist repeats a step that fails, ten times at most, unless a right or room is missing.
+func insist(ctx context.Context, step func() error) (err error) {
+	for range 10 {
+		err = step()
+		if err == nil || errors.Is(err, nats.ErrPermissionViolation) || errors.Is(err, ErrNoRoom) || backoff.Sleep(ctx, time.Second) != nil {
+			break
+		}
+	}
+	return err
 }
 
 // codeWriteInFlight is a cluster's refusal of a conditional write while another write of the key awaits its quorum.

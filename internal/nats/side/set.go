@@ -23,6 +23,8 @@ type Set struct {
 	prefix string // of the JetStream API
 	data   string
 	store  string // replaces the name of Manifests and Files, unless it is ""
+	// readsAll makes Find judge a bucket by all of its contents, not by a sample.
+	readsAll bool
 	// accountDenied is when a request for the account's limits was last denied.
 	accountDenied *atomic.Pointer[time.Time]
 }
@@ -40,7 +42,7 @@ func (s *Set) WithStore(name string) *Set {
 }
 
 func (s *Set) bucket(k Kind) string {
-	if s.store != "" && (k == Manifests || k == Files) {
+	if s.store != "" && k.holdsArtifacts() {
 		return s.store
 	}
 	return k.Bucket(s.data)
@@ -110,14 +112,22 @@ func (s *Set) create(ctx context.Context, k Kind, c *jetstream.StreamConfig) (Fo
 // Remove deletes a side bucket. It returns ErrMissing if there is none, and ErrForeign unless the bucket is proven to be one.
 // Remove Files before Manifests, by which an empty object store is recognised.
 func (s *Set) Remove(ctx context.Context, k Kind) error {
-	found, err := s.Find(ctx, k)
-	if err != nil {
+	if _, err := s.prove(ctx, k); err != nil {
 		return err
 	}
-	if !found.Proven {
-		return s.foreign(k, "it was made by hand, and no value of fold could be read from it")
-	}
 	return s.delete(ctx, s.stream(k))
+}
+
+// prove is Find before a change of the whole stream. A sample is not enough for that, since earlier releases wrote to a
+// user's bucket of such a name.
+func (s *Set) prove(ctx context.Context, k Kind) (Found, error) {
+	thorough := *s
+	thorough.readsAll = true
+	found, err := thorough.Find(ctx, k)
+	if err == nil && !found.Proven {
+		err = s.foreign(k, "it was made by hand, and no value of fold could be read from it")
+	}
+	return found, err
 }
 
 func (s *Set) delete(ctx context.Context, stream string) error {

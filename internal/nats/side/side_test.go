@@ -201,6 +201,40 @@ func TestBucketsWithoutTheDescriptionAreJudgedByTheirContents(t *testing.T) {
 	}
 }
 
+func TestAUsersKeyAmongManyHeartbeatsIsKept(t *testing.T) {
+	a := connect(t, natstest.New(t).URL())
+	a.add(jetstream.KeyValueConfig{Bucket: "edge"})
+	a.add(jetstream.KeyValueConfig{Bucket: "edge-owners"})
+	a.put("edge-owners", "billing", "team 1")
+	for i := range 300 {
+		a.put("edge-owners", fmt.Sprint("session.", i), "ended")
+	}
+	for _, err := range []error{a.Fix(t.Context(), side.Heartbeats), a.Remove(t.Context(), side.Heartbeats)} {
+		if !errors.Is(err, side.ErrForeign) {
+			t.Errorf("got %v, want ErrForeign", err)
+		}
+	}
+}
+
+func TestFixDoesNotMoveArtifacts(t *testing.T) {
+	const file, memory = jetstream.FileStorage, jetstream.MemoryStorage
+	for _, c := range []struct {
+		from, to jetstream.StorageType
+		want     error
+	}{{file, memory, nil}, {memory, file, side.ErrSettings}} {
+		a := connect(t, natstest.New(t).URL())
+		a.add(jetstream.KeyValueConfig{Bucket: "edge", Storage: c.from})
+		a.ensure(side.Manifests)
+		a.put("edge-artifacts", "export.edge", leaseJSON)
+		a.ok(a.js.DeleteKeyValue(t.Context(), "edge"))
+		a.add(jetstream.KeyValueConfig{Bucket: "edge", Storage: c.to})
+		err := a.Fix(t.Context(), side.Manifests)
+		if got := a.info(side.Manifests).Config.Storage; got != c.from || !errors.Is(err, c.want) {
+			t.Errorf("the manifests are in %v, and Fix returned %v; want %v and %v", got, err, c.from, c.want)
+		}
+	}
+}
+
 func TestAUsersObjectStoreIsRecognised(t *testing.T) {
 	a := connect(t, natstest.New(t).URL())
 	store, err := a.js.CreateObjectStore(t.Context(), jetstream.ObjectStoreConfig{Bucket: "edge-artifacts"})

@@ -146,8 +146,6 @@ const (
 func TestBucketsWithoutTheDescriptionAreJudgedByTheirContents(t *testing.T) {
 	const ours, usable, foreign = "ours", "usable", "foreign"
 	type config = jetstream.KeyValueConfig
-	a := connect(t, natstest.New(t).URL())
-	a.add(config{Bucket: "edge"})
 	for name, c := range map[string]struct {
 		kind   side.Kind
 		config config
@@ -172,6 +170,8 @@ func TestBucketsWithoutTheDescriptionAreJudgedByTheirContents(t *testing.T) {
 		"manifests":                 {side.Manifests, config{}, []string{"export.edge", leaseJSON, "object.YQ==", `{"size":1,"data":"YQ=="}`}, ours},
 		"builds":                    {side.Manifests, config{}, []string{"v1", `{"size":1}`}, foreign},
 	} {
+		a := connect(t, natstest.New(t).URL())
+		a.add(config{Bucket: "edge"})
 		c.config.Bucket = c.kind.Bucket("edge")
 		a.add(c.config)
 		for pair := range slices.Chunk(c.pairs, 2) {
@@ -197,7 +197,6 @@ func TestBucketsWithoutTheDescriptionAreJudgedByTheirContents(t *testing.T) {
 		if after := a.info(c.kind); !errors.Is(err, side.ErrForeign) || !reflect.DeepEqual(after.Config, before.Config) || after.State.Msgs != before.State.Msgs {
 			t.Errorf("%s: Fix and Remove returned %v, and left %+v", name, err, after)
 		}
-		a.ok(a.js.DeleteKeyValue(t.Context(), c.config.Bucket))
 	}
 }
 

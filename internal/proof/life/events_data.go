@@ -12,8 +12,8 @@ import (
 const (
 	smallImport = 1000
 	largeImport = 4000
-	// mostImported keeps a long life from growing a bucket that a new node can't load in time.
-	mostImported = 30_000
+	// mostImported keeps a long life within the bucket's size limit, which holds about 11,000 rows.
+	mostImported = 9000
 )
 
 // importWhileRoom adds rows that the nodes without a scope must read, unless the bucket has enough of them.

@@ -33,6 +33,8 @@ const (
 	// Unasked, the fleet exports four times per max_age, within these bounds. Each node checks that every minPeriod, or
 	// less often in a large fleet, which then checks once for each lookShare.
 	minPeriod, maxPeriod, lookShare = time.Minute, time.Hour, time.Second
+	// retryShare replaces lookShare after a failure: ten looks a second if every node has one.
+	retryShare = 100 * time.Millisecond
 	// A round's lease lasts minLease, or as long as the store takes at leaseRate bytes a second. No export follows until then.
 	minLease, leaseRate = 10 * time.Second, 10 << 20
 	// The lease doubles after each round that was too slow for it, up to maxTimeouts times.
@@ -206,7 +208,9 @@ func (e *exporter) run(ctx context.Context) {
 		if again == 0 && (err != nil || request == nil && e.downloads.failing(takingTurn)) { // so that the report ends soon after its cause
 			again = minLease
 		}
-		if request == nil || again > 0 {
+		if err != nil || e.unreplaced != nil { // the failure is reported until a look succeeds
+			next.Reset(pace.Jitter(pace.Interval(cmp.Or(again, minLease), retryShare, e.nodes)))
+		} else if request == nil || again > 0 {
 			next.Reset(pace.Jitter(pace.Interval(cmp.Or(again, minPeriod), lookShare, e.nodes)))
 		}
 		if backoff.Sleep(ctx, e.rest(err)) != nil {

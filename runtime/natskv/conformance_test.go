@@ -48,6 +48,11 @@ func targetOf(r *rig, cfg natskv.BucketConfig, can kvtest.Capabilities) kvtest.T
 				if err != nil {
 					return err
 				}
+				if cfg.MarkerTTL > 0 && s.CachedInfo().State.Consumers > 0 {
+					if err := awaitShortestTTL(ctx, s); err != nil {
+						return err
+					}
+				}
 				return s.Purge(ctx, jetstream.WithPurgeSequence(rev))
 			},
 			Recreate: func(ctx context.Context) error {
@@ -75,6 +80,15 @@ func targetOf(r *rig, cfg natskv.BucketConfig, can kvtest.Capabilities) kvtest.T
 			},
 		},
 	}
+}
+
+// awaitShortestTTL waits until a TTL could have removed every message of s. An open watch relies on it that no younger message
+// is evicted, so only then is a purge the same to it as an eviction.
+func awaitShortestTTL(ctx context.Context, s jetstream.Stream) error {
+	return poll(ctx, func() (bool, error) {
+		info, err := s.Info(ctx)
+		return err == nil && info.TimeStamp.Sub(info.State.LastTime) > time.Second, err
+	})
 }
 
 // poll asks until done, within ctx.

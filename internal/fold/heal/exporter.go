@@ -205,18 +205,23 @@ func (e *exporter) run(ctx context.Context) {
 		if request == nil && e.downloads.failing(takingTurn) {
 			e.checkTurns(ctx)
 		}
-		if again == 0 && (err != nil || request == nil && e.downloads.failing(takingTurn)) { // so that the report ends soon after its cause
-			again = minLease
-		}
-		if err != nil || e.unreplaced != nil { // the failure is reported until a look succeeds
-			next.Reset(pace.Jitter(pace.Interval(cmp.Or(again, minLease), retryShare, e.nodes)))
-		} else if request == nil || again > 0 {
-			next.Reset(pace.Jitter(pace.Interval(cmp.Or(again, minPeriod), lookShare, e.nodes)))
+		failing := err != nil || e.unreplaced != nil || request == nil && e.downloads.failing(takingTurn)
+		if failing || request == nil || again > 0 {
+			next.Reset(pace.Jitter(nextLook(again, failing, e.nodes)))
 		}
 		if backoff.Sleep(ctx, e.rest(err)) != nil {
 			return
 		}
 	}
+}
+
+// nextLook returns the time until a node considers a round without a request. again is the result of consider. A failure is
+// reported until a look succeeds, so the next look comes sooner after one.
+func nextLook(again time.Duration, failing bool, nodes int) time.Duration {
+	if failing {
+		return pace.Interval(cmp.Or(again, minLease), retryShare, nodes)
+	}
+	return pace.Interval(cmp.Or(again, minPeriod), lookShare, nodes)
 }
 
 // checkTurns creates the turns' bucket if it is missing, and reports whether turns can be taken.

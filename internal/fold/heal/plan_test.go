@@ -1,6 +1,7 @@
 package heal
 
 import (
+	"slices"
 	"testing"
 	"time"
 )
@@ -34,6 +35,66 @@ func TestPlanRemovesOnlyWhatItMust(t *testing.T) {
 		}
 		if got != c.want || left.positive() == c.fits {
 			t.Errorf("%+v: removes %q, and %v is left", c, got, left)
+		}
+	}
+}
+
+// planFault returns the property of a plan that is broken, or "".
+func planFault(all, remove []stored, short, left space, limit worth) string {
+	best := short
+	for _, a := range all {
+		if a.worth <= limit && a.worth != needed {
+			best = best.minus(a.size)
+		}
+	}
+	for _, a := range remove {
+		short = short.minus(a.size)
+	}
+	couldStay := func(a stored) bool { return !(space{left.files + a.size.files, left.keys + a.size.keys}).positive() }
+	switch {
+	case slices.ContainsFunc(remove, func(a stored) bool { return a.worth > limit || a.worth == needed }):
+		return "removes an artifact that is worth too much"
+	case left != short:
+		return "miscounts"
+	case left.positive() && !best.positive():
+		return "misses room that it could free"
+	case slices.ContainsFunc(remove, couldStay):
+		return "removes an artifact that could stay"
+	}
+	return ""
+}
+
+// firstPlanFault tries a planner on all sets of three artifacts of three sizes.
+func firstPlanFault(planner func([]stored, space, worth) ([]stored, space)) string {
+	var kinds []stored
+	for w := range needed + 1 {
+		for _, size := range []space{{1, 0}, {0, 1}, {2, 1}} {
+			kinds = append(kinds, stored{worth: w, size: size})
+		}
+	}
+	n := len(kinds)
+	for i := range n * n * n {
+		all := []stored{kinds[i%n], kinds[i/n%n], kinds[i/n/n]}
+		for _, short := range []space{{0, 0}, {1, 0}, {-1, 2}, {3, 1}} {
+			for limit := range needed + 1 {
+				remove, left := planner(all, short, limit)
+				if fault := planFault(all, remove, short, left, limit); fault != "" {
+					return fault
+				}
+			}
+		}
+	}
+	return ""
+}
+
+func TestPlanOfEverySmallStore(t *testing.T) {
+	if fault := firstPlanFault(plan); fault != "" {
+		t.Errorf("plan %s", fault)
+	}
+	for limit, want := range map[worth]string{needed: "removes an artifact that is worth too much", spare: "misses room that it could free"} {
+		got := firstPlanFault(func(all []stored, short space, _ worth) ([]stored, space) { return plan(all, short, limit) })
+		if got != want {
+			t.Errorf("a plan that always has limit %d: got fault %q, want %q", limit, got, want)
 		}
 	}
 }

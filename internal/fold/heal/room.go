@@ -26,7 +26,7 @@ const (
 	forLeases = 4 << 10
 )
 
-// These are the keys of package transport.
+// payloadKey, manifestKey and pointerKey return the keys under which package transport stores an artifact.
 func payloadKey(series, name string) string  { return series + ".payloads/" + name + ".tar" }
 func manifestKey(series, name string) string { return series + ".manifests/" + name + ".json" }
 func pointerKey(series string) string        { return series + ".manifest.json" }

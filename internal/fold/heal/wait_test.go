@@ -42,3 +42,15 @@ func TestPatienceEndsWithoutProgress(t *testing.T) {
 		}
 	}
 }
+
+func TestALookComesSoonerAfterAFailure(t *testing.T) {
+	for _, c := range []struct {
+		failing bool
+		nodes   int
+		want    time.Duration
+	}{{false, 3, time.Minute}, {true, 3, 10 * time.Second}, {false, 1000, 1000 * time.Second}, {true, 1000, 100 * time.Second}} {
+		if got := nextLook(0, c.failing, c.nodes); got != c.want {
+			t.Errorf("%+v: got %v", c, got)
+		}
+	}
+}

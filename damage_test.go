@@ -142,6 +142,32 @@ func TestOwnedRowsGetANewBucketAfterAnEarlyCrash(t *testing.T) {
 	must(t, errors.Join(db.WaitHydrated(bounded(t)), db.Close()))
 }
 
+func TestANodeThatAdoptedAnEmptyLogStartsWithoutNATS(t *testing.T) {
+	s := newStored(t)
+	ctx, nc, dir := bounded(t), s.connect(), t.TempDir()
+	db, err := fold.Open(ctx, nc, dir, ownedv1fold.Tunnels, create, noBallast, logToTest(t))
+	must(t, err)
+	must(t, db.Tables.Tunnel.Delete(ctx, ownedv1fold.TunnelKey{ID: "a"}))
+	must(t, db.WaitApplied(ctx, runtime.Seq(1)))
+	must(t, db.Close())
+
+	db, err = fold.Open(ctx, nc, dir, ownedv1fold.Tunnels, create, noBallast, logToTest(t))
+	must(t, err)
+	must(t, db.WaitHydrated(ctx))
+	js, err := jetstream.New(nc)
+	must(t, err)
+	must(t, js.DeleteKeyValue(ctx, "tunnels"))
+	s.until("the node has adopted the new bucket", func() bool { return db.Cursor().IsNone() })
+	must(t, db.Close())
+
+	db, err = fold.Open(ctx, nc, dir, ownedv1fold.Tunnels, withoutNATS, noBallast, logToTest(t))
+	must(t, err)
+	if !db.Status().Resumed {
+		t.Error("the store counts as one that was never loaded")
+	}
+	must(t, db.Close())
+}
+
 func TestARecordThatDoesNotParseIsDamage(t *testing.T) {
 	for name, read := range map[string]func(*testing.T, *testDB) error{
 		"Get": func(t *testing.T, db *testDB) error {

@@ -6,7 +6,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// The first load of a log that was never written leaves no cursor, so a file beside the store records it. If anything about
+// Loading or adopting a log that was never written leaves no cursor, so a file beside the store records it. If anything about
 // that file fails, the next start counts as a first one again.
 
 // emptyFile returns that file, or "" for a store without a path.

@@ -187,6 +187,9 @@ func (f *Follower) noteOutcome(out *repair.Outcome, report *repair.Report) {
 	if f.loading(f.repairs.startedAt, f.draft.Settled) {
 		f.loadTo = report.Last
 	}
+	if out.Adopted && report.Last == 0 { // before the commit that removes the cursor
+		saveEmpty(f.cfg.Store, true)
+	}
 	if hadWork(report) { // it has removed or marked the fold's own rows
 		f.unmarkedTo = out.Unmarked
 	}

@@ -155,16 +155,7 @@ func loseTheRegistry(ctx context.Context, w *world, _ choice) error {
 		if err := w.js.DeleteStream(ctx, "KV_"+record.Tunnels); err != nil && !errors.Is(err, jetstream.ErrStreamNotFound) {
 			return err
 		}
-		if err := w.createBucket(ctx, record.Tunnels); err != nil {
-			return err
-		}
-		// A node that adopts a log without any message has no cursor, and can't start without NATS. Another lane may ask
-		// that of it, so the log gets a delete marker.
-		tunnels, err := w.js.KeyValue(ctx, record.Tunnels)
-		if err != nil {
-			return err
-		}
-		return tunnels.Delete(ctx, "tunnel.none.0")
+		return w.createBucket(ctx, record.Tunnels)
 	})
 }
 

@@ -24,7 +24,7 @@ type setupFlags struct {
 	changeFlags
 	command              *cobra.Command
 	features             []string
-	fix                  bool
+	fix, acceptRoster    bool
 	mirror, mirrorDomain string
 }
 
@@ -77,7 +77,7 @@ func (f *setupFlags) addSettings(existing bool) {
 // wanted validates the flags, and returns what they ask for.
 func (f *setupFlags) wanted() (want setup.Wanted, err error) {
 	flags := f.command.Flags()
-	want = setup.Wanted{Settings: setup.Settings{}, MayEvict: f.yes}
+	want = setup.Wanted{Settings: setup.Settings{}, MayEvict: f.yes, AcceptRoster: f.acceptRoster}
 	for _, s := range setup.All() {
 		if flags.Changed(s.Flag) {
 			want.Settings[s.Flag] = flags.Lookup(s.Flag).Value.String()
@@ -98,6 +98,8 @@ func (f *setupFlags) wanted() (want setup.Wanted, err error) {
 	switch {
 	case flags.Changed("only") && len(want.Kinds) == 0:
 		return want, errors.New("--only needs a feature")
+	case f.acceptRoster && !f.fix:
+		return want, errors.New("--accept-roster needs --fix")
 	case f.mirror != "" && f.mirror == f.bucket && f.mirrorDomain == "":
 		return want, errors.New("a mirror with its origin's name needs --mirror-domain")
 	}
@@ -146,6 +148,7 @@ Without such flags, --fix changes only side buckets and mirrors.`,
 		})
 	f.addSettings(true)
 	c.Flags().BoolVar(&f.fix, "fix", false, "mend what can be mended")
+	c.Flags().BoolVar(&f.acceptRoster, "accept-roster", false, "with --fix, declare that no node is cut off after an interrupted move of the roster")
 	c.Flags().BoolVarP(&f.yes, "yes", "y", false, "let --fix apply a --max-age, --history or --discard that deletes values")
 	c.Flags().StringSliceVar(&f.features, "with", nil, "comma-separated `features` whose side buckets must exist: "+strings.Join(setup.Features(), ","))
 	return c

@@ -187,13 +187,13 @@ func TestServersChangeReplicas(t *testing.T) {
 		d.expect(1, "create edge --replicas 3 --max-bytes 14MB --with fleet", "nothing was created", "44.0 MiB left", "each of 3 replicas")
 		d.expect(0, "create edge --max-bytes 4MB", "only one server")
 		d.put("edge", "a", 10)
-		d.expect(code, "check edge --fix --replicas 3 --max-bytes 5MB", "fixed: stream KV_edge-owners has 1 replica")
+		d.expect(code, "check edge --fix --replicas 3 --max-bytes 5MB", "fixed: changed stream KV_edge-owners from 1 replica to 3 replicas")
 		for _, name := range streamsOf("edge") {
 			if info := d.info(name); info.Config.Replicas != 3 || len(info.Cluster.Replicas) != 2 {
 				t.Errorf("%s has %d replicas, and the peers %v", name, info.Config.Replicas, info.Cluster.Replicas)
 			}
 		}
-		d.expect(code, "check edge --fix --tags ssd", "fixed: stream KV_edge-owners has no placement")
+		d.expect(code, "check edge --fix --tags ssd", "fixed: changed stream KV_edge-owners from no placement to")
 		d.expect(0, "remove edge --yes")
 		d.wantStreams("KV_other")
 	})

@@ -81,7 +81,7 @@ func TestFleetCommands(t *testing.T) {
 	expect("wait 1", cli.ExitFailed, "no nodes")
 	expect("wait", cli.ExitFailed, "no nodes")
 	expect("wait --since=", cli.ExitUsage, "empty mark")
-	expect("top", cli.ExitFailed, "fold fleet create")
+	expect("top", cli.ExitFailed, "run: fold bucket create ")
 	var nodes []*fleetNode
 	for _, name := range []string{"a", "b", "c"} {
 		nc, err := w.srv.Connect()

@@ -46,6 +46,7 @@ func (p *program) waitVerb() *cobra.Command {
 
 Exit with 1 if a node rejects the present value of a key or shares its name, if there is no node, or if the bucket was
 re-created or restored. Exit with 3 if a node is behind, is missing or has unconfirmed rows at the timeout.
+A dead node with ForgetAfter is missing until a running node removes it, or fold fleet forget does.
 
 With a revision, wait for that write alone. With --since, also check each write after a mark. Both exit with 1 if a node
 does not follow the key of such a write, and with 4 if one was overwritten.`,

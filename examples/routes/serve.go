@@ -32,7 +32,7 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	tunnels := fs.String("tunnels", "", "also follow the policy and the tunnels, with their stores in this `directory`")
 	grace := fs.Duration("grace", 10*time.Second, "how long a shutdown may take")
 	join := fs.Bool("join", false, "join the fleets of the buckets under the host's name, for fold wait and fold top")
-	forgetAfter := fs.Duration("forget-after", 0, "with --join, how long the fleet waits for this node after its last heartbeat (default: until it is back)")
+	forgetAfter := fs.Duration("forget-after", 0, "with --join, how long the fleet waits for this node after its last heartbeat; only another running node then removes it (default: until it is back)")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}

@@ -39,12 +39,16 @@ type listing struct {
 // read returns the roster's entries.
 func (r *roster) read(ctx context.Context) (entries []entry, info kv.LogInfo, err error) {
 	if info, err = r.Info(ctx); err != nil {
-		return nil, info, rosterError(err)
+		return nil, info, r.explain(err)
 	}
-	l, err := r.list(ctx, r.listed.Load(), info)
+	old := r.listed.Load()
+	l, err := r.list(ctx, old, info)
+	if err == nil && l != old {
+		err = r.checkSame(ctx, info.Created)
+	}
 	if err != nil {
 		r.listed.Store(nil)
-		return nil, info, rosterError(err)
+		return nil, info, r.explain(err)
 	}
 	r.listed.Store(l)
 	for _, m := range l.messages {
@@ -55,12 +59,27 @@ func (r *roster) read(ctx context.Context) (entries []entry, info kv.LogInfo, er
 	return entries, info, nil
 }
 
+// checkSame returns errReplaced unless the roster is still the one that was created at a time.
+func (r *roster) checkSame(ctx context.Context, created time.Time) error {
+	now, err := r.Info(ctx)
+	if err == nil && !now.Created.Equal(created) {
+		return errReplaced
+	}
+	return err
+}
+
 // list returns a listing that is at least as new as info. old may be nil.
 func (r *roster) list(ctx context.Context, old *listing, info kv.LogInfo) (*listing, error) {
 	l := &listing{info: info, messages: map[string]kv.Entry{}, began: time.Now(), reconnects: r.js.Conn().Stats().Reconnects}
 	if old == nil || !old.info.Created.Equal(info.Created) || old.info.Last > info.Last || old.reconnects != l.reconnects {
 		found, err := r.set.Find(ctx, side.Roster)
 		if err != nil {
+			return nil, err
+		}
+		if err := r.set.CheckComplete(ctx, info.Created); err != nil {
+			return nil, err
+		}
+		if l.info, err = r.Info(ctx); err != nil { // a move may have finished since info was read
 			return nil, err
 		}
 		r.maxBytes.Store(found.Info.Config.MaxBytes)

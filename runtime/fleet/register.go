@@ -60,7 +60,7 @@ func (n *node) findRoster(ctx context.Context) (*jetstream.StreamInfo, error) {
 		if errors.Is(err, nats.ErrPermissionViolation) {
 			n.createAfter = time.Now().Add(deniedCreatePause)
 		}
-		return nil, advised{errors.New("the fleet has no roster"), "as the bucket's owner, run: fold fleet create --bucket " + n.origin.bucket}
+		return nil, advised{errors.New("the fleet has no roster"), n.roster.set.CreateHint(side.Roster)}
 	}
 	if err != nil {
 		return nil, err
@@ -88,7 +88,7 @@ func (n *node) renew(ctx context.Context) error {
 func (n *node) claim(ctx context.Context) error {
 	e, err := n.roster.Entry(ctx, n.self.Name)
 	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
-		return rosterError(err)
+		return n.roster.explain(err)
 	}
 	holder, taken, before := parseEntry(e), false, n.written
 	if holder.Instance != "" && holder.Instance != n.self.Instance {
@@ -125,7 +125,7 @@ func (n *node) write(ctx context.Context, key string, at uint64) error {
 		e.key, e.revision = key, v.Seq()
 		n.written, n.status.Heartbeat = e, time.Now()
 	}
-	return rosterError(err)
+	return n.roster.explain(err)
 }
 
 // leave removes the node's entries. If that fails, the node is missing until it is back or forgotten.

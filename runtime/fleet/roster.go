@@ -78,9 +78,10 @@ func (r *roster) mayBeFull(info kv.LogInfo) bool {
 	return limit > 0 && info.Bytes+side.MaxEntryBytes > uint64(limit)
 }
 
-func rosterError(err error) error {
+// explain adds the context and the hint to an error of the roster. err may be nil.
+func (r *roster) explain(err error) error {
 	if errors.Is(err, kv.ErrBucketNotFound) {
-		return advised{fmt.Errorf("%w: %w", ErrNoNodes, err), "start nodes with the option fold.Join; if they may not create the roster, run fold fleet create"}
+		return advised{fmt.Errorf("%w: %w", ErrNoNodes, err), "start nodes with the option fold.Join; if they may not create the roster, then " + r.set.CreateHint(side.Roster)}
 	} else if err != nil {
 		return fmt.Errorf("roster: %w", err)
 	}
@@ -95,7 +96,7 @@ func (r *roster) remove(ctx context.Context, e entry, created time.Time) (remove
 	case err != nil:
 		return false, err
 	case !found.Info.Created.Equal(created):
-		return false, rosterError(errReplaced)
+		return false, r.explain(errReplaced)
 	case !found.Proven && e.Instance == "":
 		return false, fmt.Errorf("bucket %q: %w: no node has written its key %q", r.Name(), side.ErrForeign, e.key)
 	}

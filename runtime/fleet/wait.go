@@ -147,7 +147,7 @@ func (f *Fleet) checkRevision(ctx context.Context, rev uint64) error {
 		return advised{fmt.Errorf("%w at %s, and the revision may be from before that", kv.ErrLogReplaced, f.opened.Created.UTC().Format(time.RFC3339)),
 			f.hintWaitAll()}
 	}
-	return rosterError(err)
+	return f.roster.explain(err)
 }
 
 func (f *Fleet) hintWaitAll() string {
@@ -378,6 +378,9 @@ func (w *waiter) notServed() error {
 		hint = "give each node a name of its own; during an overlapping restart, wait again once the old process has ended"
 	case len(r.Missing) > 0:
 		hint = "start the missing nodes, or reconnect them, since one that is cut off serves old rows; if they get no more requests: fold fleet forget --bucket " + w.bucket + " --missing"
+		if len(r.Applied)+len(r.Behind) == 0 {
+			hint = "only a running node removes those whose ForgetAfter has passed; " + hint
+		}
 	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonUnconfirmed }):
 		hint = "a node has missed updates, and may serve rows that were deleted; on it, fold rows --unconfirmed \"$STORE\" lists them: " +
 			"write or delete those keys, or publish an artifact from another node"

@@ -167,6 +167,25 @@ func (r *Room) admit(data *config, kinds []side.Kind) error {
 	return refuse(hint, "the account has %s left of its %s of %s storage, and this needs %s", size(free), size(r.MaxBytes), r.Storage, needs)
 }
 
+// admitMove returns an error if the account can't hold a stream of the other storage once that has a size limit of bytes.
+func (r *Room) admitMove(s Stream, bytes int64) error {
+	const hint = "remove or shrink other streams, or raise the account's limits; then run the command again"
+	free := max(r.MaxBytes-max(r.Reserved, r.Bytes), 0)
+	others := r.Streams
+	if r.Tier == "" || r.Tier == fmt.Sprint("R", s.Replicas) {
+		others--
+	}
+	switch {
+	case r.MaxStreams >= 0 && others >= r.MaxStreams:
+		return refuse(hint, "the account has %d of its %d streams", r.Streams, r.MaxStreams)
+	case r.maxStreamBytes > 0 && bytes > r.maxStreamBytes:
+		return refuse(hint, "the account limits each stream to %s, and this needs %s", size(r.maxStreamBytes), size(bytes))
+	case r.MaxBytes >= 0 && bytes*r.copies > free:
+		return refuse(hint, "the account has %s left of its %s of %s storage, and this needs %s", size(free), size(r.MaxBytes), r.Storage, size(bytes*r.copies))
+	}
+	return nil
+}
+
 func (r *Room) admitSettings(data *config) error {
 	otherStorage := "give --storage memory"
 	if data.Storage == jetstream.MemoryStorage {

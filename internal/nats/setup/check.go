@@ -21,6 +21,8 @@ type Wanted struct {
 	Kinds []side.Kind
 	// MayEvict lets Fix change a setting so that the server removes values.
 	MayEvict bool
+	// AcceptRoster lets Fix declare the roster complete after a move that was interrupted.
+	AcceptRoster bool
 }
 
 // Check reads the bucket, its side buckets and its account, and changes nothing. It returns an error only if it can't
@@ -43,7 +45,7 @@ func (b *Bucket) Check(ctx context.Context, want Wanted) (*Report, error) {
 		settings = &info.Config
 		r.add(b.wantedFindings(info, want)...)
 		r.add(b.dataFindings(ctx, info)...)
-		absent = b.checkSides(ctx, r, b.checkMirror(ctx, r, info, want), want.Kinds)
+		absent = b.checkSides(ctx, r, b.checkMirror(ctx, r, info, want), want)
 	}
 	if r.Account, err = b.room(ctx, settings, r.Streams); err != nil {
 		r.add(b.unchecked("account", "room", err))
@@ -100,13 +102,13 @@ func (b *Bucket) home(k side.Kind, root *Bucket) *Bucket {
 }
 
 // checkSides checks the side buckets, and returns those that are absent beside b. root is nil if it can't be read.
-func (b *Bucket) checkSides(ctx context.Context, r *Report, root *Bucket, required []side.Kind) (absent []side.Kind) {
+func (b *Bucket) checkSides(ctx context.Context, r *Report, root *Bucket, want Wanted) (absent []side.Kind) {
 	for _, k := range side.Kinds() {
 		home := b.home(k, root)
 		if home == nil {
 			continue
 		}
-		s, findings := home.checkSide(ctx, k, slices.Contains(required, k))
+		s, findings := home.checkSide(ctx, k, want)
 		r.Streams = append(r.Streams, s)
 		r.add(findings...)
 		if s.State == Absent && home == b {
@@ -116,13 +118,17 @@ func (b *Bucket) checkSides(ctx context.Context, r *Report, root *Bucket, requir
 	return absent
 }
 
-func (b *Bucket) checkSide(ctx context.Context, k side.Kind, required bool) (Stream, []Finding) {
+func (b *Bucket) checkSide(ctx context.Context, k side.Kind, want Wanted) (s Stream, all []Finding) {
 	s, found, err := b.find(ctx, k)
+	if k == side.Roster && (s.State == Present || s.State == Absent) {
+		all = b.rosterFindings(ctx, found.Info, want.AcceptRoster)
+	}
+	required := slices.Contains(want.Kinds, k)
 	switch {
 	case s.State == Unknown:
 		return s, []Finding{b.unchecked(s.Name, "exists", err)}
 	case s.State == Absent && !required:
-		return s, nil
+		return s, all
 	case err != nil:
 		f := Finding{Level: Note, Subject: s.Name, Topic: "exists", Text: err.Error(), Hint: hintOf(err)}
 		if required {
@@ -130,8 +136,9 @@ func (b *Bucket) checkSide(ctx context.Context, k side.Kind, required bool) (Str
 		}
 		if s.State == Absent {
 			f.mend = func(ctx context.Context) error { return b.createSide(ctx, k) }
+			f.done = saying("created stream %s, for %s", s.Name, k.Purpose())
 		}
-		return s, []Finding{f}
+		return s, append(all, f)
 	case !found.Proven:
 		return s, []Finding{{
 			Level: Unchecked, Subject: s.Name, Topic: "settings",
@@ -142,23 +149,9 @@ func (b *Bucket) checkSide(ctx context.Context, k side.Kind, required bool) (Str
 	}
 	wrong, err := b.sides().Check(ctx, k)
 	if err != nil {
-		return s, []Finding{b.unchecked(s.Name, "settings", err)}
+		return s, append(all, b.unchecked(s.Name, "settings", err))
 	}
-	findings := replicaFindings(found.Info)
-	for _, w := range wrong {
-		f := Finding{Level: Problem, Subject: s.Name, Topic: w.Setting, Text: w.Text, Hint: "run: " + b.fixCommand()}
-		if w.Minor {
-			f.Level = Note
-		}
-		f.mend = func(ctx context.Context) error {
-			if err := b.sides().Fix(ctx, k); err != nil {
-				return b.advised(err)
-			}
-			return nil
-		}
-		findings = append(findings, f)
-	}
-	return s, findings
+	return s, slices.Concat(all, replicaFindings(found.Info), b.sideFindings(k, s, wrong))
 }
 
 // replicaFindings reports the servers of a stream that are down.
@@ -204,6 +197,7 @@ func (b *Bucket) Fix(ctx context.Context, want Wanted) (*Report, error) {
 			return r, nil
 		}
 		changed = false
+		want.AcceptRoster = false // it does not apply to a move that fails in this call
 		for _, f := range todo {
 			if _, again := results[f.key()]; !again {
 				tried = append(tried, f)
@@ -231,7 +225,7 @@ func (r *Report) recordFixes(tried []Finding, results map[string]error) {
 			f.Level = Problem
 			earlier = append(earlier, f.failed(err))
 		default:
-			f.Level, f.Hint = Fixed, ""
+			f.Level, f.Text, f.Hint = Fixed, f.done(r.stream(f.Subject)), ""
 			earlier = append(earlier, f)
 		}
 	}

@@ -30,6 +30,7 @@ func (b *Bucket) wantedFindings(info *jetstream.StreamInfo, want Wanted) (all []
 			f.Hint = "the server will delete values for that; if you agree, run: " + b.fixCommand(s.flag(to), "--yes")
 		default:
 			f.mend = b.changing(have, map[string]any{name: value})
+			f.done = saying("changed %v from %s to %s", b, s.flag(have), s.flag(to))
 		}
 		all = append(all, f)
 	}
@@ -63,12 +64,7 @@ func (b *Bucket) changing(have *config, changes map[string]any) func(context.Con
 	if age, ok := changes["max_age"].(time.Duration); ok && age > 0 && age < have.Duplicates {
 		changes["duplicate_window"] = age // the server refuses a longer one
 	}
-	return func(ctx context.Context) error {
-		if err := b.update(ctx, changes); err != nil {
-			return b.advised(err)
-		}
-		return nil
-	}
+	return func(ctx context.Context) error { return b.advised(b.update(ctx, changes)) }
 }
 
 // dataFindings checks what fold needs of any data bucket.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -148,6 +149,11 @@ const mirrorTopic = "mirror."
 func (b *Bucket) mirrorFindings(c, origin *config) (all []Finding) {
 	mendable := func(name string, changes map[string]any, format string, args ...any) {
 		f := b.finding(Problem, mirrorTopic+name, "run: "+b.fixCommand(), format, args...)
+		var values []string
+		for _, setting := range slices.Sorted(maps.Keys(changes)) {
+			values = append(values, fmt.Sprintf("%s=%v", setting, changes[setting]))
+		}
+		f.done = saying("gave %v its origin's %s", b, strings.Join(values, ", "))
 		f.mend = b.changing(c, changes)
 		all = append(all, f)
 	}

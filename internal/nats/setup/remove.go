@@ -54,6 +54,13 @@ func (b *Bucket) PlanRemoval(ctx context.Context, only []side.Kind) (*Removal, e
 	if len(p.names(Present)) == 0 {
 		return nil, refuse("check the name and the server; to see what exists, run: "+b.command("check"), "there is nothing to remove of %v", b)
 	}
+	if info != nil && info.State.Consumers > 0 {
+		hint := "stop them; without the bucket, nodes serve their last rows and get no updates"
+		if len(only) > 0 {
+			hint = "stop those that use these features; they create the side buckets again, or report that they are missing"
+		}
+		p.add(b.finding(Note, "followers", hint, "is still followed by nodes or other programs (consumers: %d)", info.State.Consumers))
+	}
 	p.OK = true
 	return p, nil
 }

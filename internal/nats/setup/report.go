@@ -89,6 +89,24 @@ type Finding struct {
 
 	// mend is nil unless Fix can mend it.
 	mend func(context.Context) error
+	// done says what mend has changed. now is the subject after that.
+	done func(now Stream) string
+}
+
+// saying returns a Finding.done with a fixed text.
+func saying(format string, args ...any) func(Stream) string {
+	text := fmt.Sprintf(format, args...)
+	return func(Stream) string { return text }
+}
+
+// stream returns the zero value if the report has no stream of that name.
+func (r *Report) stream(name string) Stream {
+	for _, s := range r.Streams {
+		if s.Name == name {
+			return s
+		}
+	}
+	return Stream{}
 }
 
 func (f Finding) key() string { return f.Subject + " " + f.Topic }
@@ -133,8 +151,13 @@ const (
 	codeMaxBytesRequired jetstream.ErrorCode = 10113
 )
 
-// advised returns err with the hint of advice.
-func (b *Bucket) advised(err error) error { return &hinted{err, b.advice(err)} }
+// advised returns err with the hint of advice, or nil if err is nil.
+func (b *Bucket) advised(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &hinted{err, b.advice(err)}
+}
 
 func size[T int64 | uint64](n T) string { return statuspage.Bytes(uint64(max(n, 0))) }
 

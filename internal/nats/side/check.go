@@ -16,6 +16,10 @@ type Finding struct {
 	Setting string
 	// Text says what is wrong.
 	Text string
+	// Done says what mending it has changed. It is "" for "max_bytes", whose new value is known only afterwards.
+	Done string
+	// MoveBytes is the room that the bucket needs in the other storage. It is 0 unless Setting is "storage".
+	MoveBytes int64
 	// Minor is true if nothing fails because of it. A node that can't mend such a finding does not report it.
 	Minor bool
 
@@ -33,7 +37,12 @@ func findings(k Kind, side *jetstream.StreamInfo, data *jetstream.StreamConfig) 
 	differs := func(setting string, want any, has, dataHas string, minor bool) {
 		if has != dataHas {
 			text := fmt.Sprintf("stream %s has %s, but %s has %s", c.Name, has, data.Name, dataHas)
-			all = append(all, Finding{Setting: setting, Text: text, Minor: minor, want: want})
+			done := fmt.Sprintf("changed stream %s from %s to %s", c.Name, has, dataHas)
+			f := Finding{Setting: setting, Text: text, Done: done, Minor: minor, want: want}
+			if setting == storageSetting {
+				f.MoveBytes = moveBytes(k, side)
+			}
+			all = append(all, f)
 		}
 	}
 	differs("num_replicas", data.Replicas, replicasText(c.Replicas), replicasText(data.Replicas), false)
@@ -120,9 +129,24 @@ func (s *Set) Fix(ctx context.Context, k Kind) error {
 	if err != nil || len(all) == 0 {
 		return err
 	}
-	if slices.ContainsFunc(all, func(f Finding) bool { return f.Setting == storageSetting }) {
+	if slices.ContainsFunc(all, needsMove) {
 		return s.recreate(ctx, k)
 	}
+	return s.mendAndWait(ctx, k, all)
+}
+
+// Update is like Fix, but leaves the storage as it is.
+func (s *Set) Update(ctx context.Context, k Kind) error {
+	all, err := s.Check(ctx, k)
+	if err != nil || len(all) == 0 {
+		return err
+	}
+	return s.mendAndWait(ctx, k, slices.DeleteFunc(all, needsMove))
+}
+
+func needsMove(f Finding) bool { return f.Setting == storageSetting }
+
+func (s *Set) mendAndWait(ctx context.Context, k Kind, all []Finding) error {
 	if left := s.mend(ctx, k, all); len(left) > 0 {
 		return s.notMended(left[0].Finding, left[0].cause)
 	}

@@ -22,6 +22,8 @@ var (
 	ErrNoRoom = errors.New("no room for the side bucket")
 	// ErrSettings means that a side bucket has a [Finding] that was not mended.
 	ErrSettings = errors.New("the side bucket has the wrong settings")
+	// ErrIncomplete means that a move of the roster to other storage is running, or was interrupted.
+	ErrIncomplete = errors.New("the roster may be incomplete")
 )
 
 // Error is a failure that an operator can mend. It matches one of this package's sentinels, and its cause.
@@ -59,10 +61,13 @@ func (s *Set) domain() string {
 
 const asOwner = "as the bucket's owner, run: "
 
+// CreateHint returns the advice for a side bucket that is missing.
+func (s *Set) CreateHint(k Kind) string { return asOwner + s.command("create", "--with", k.Feature()) }
+
 func (s *Set) missing(k Kind) *Error {
 	return &Error{
 		text:    fmt.Sprintf("bucket %q, for %s, does not exist", s.bucket(k), k.Purpose()),
-		hint:    asOwner + s.command("create", "--with", k.Feature()),
+		hint:    s.CreateHint(k),
 		matches: []error{ErrMissing, kv.ErrBucketNotFound},
 	}
 }

@@ -82,6 +82,7 @@ func (s *Set) filesFindings(ctx context.Context, files, data *jetstream.StreamIn
 		subjects := slices.Compact(append(slices.Clone(c.Subjects), own.Source))
 		all = append(all, Finding{
 			Setting: "subject_transform", Text: "uploads to stream " + c.Name + " also reach stores of that name across leaf nodes", Minor: true,
+			Done: "gave stream " + c.Name + " subjects of its own for uploads",
 			want: settings{"subject_transform": own, "subjects": subjects},
 		})
 	}

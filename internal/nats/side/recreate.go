@@ -26,7 +26,7 @@ func (s *Set) recreate(ctx context.Context, k Kind) error {
 		return err
 	}
 	c := s.config(k, &data.Config)
-	c.MaxBytes = max(c.MaxBytes, 2*int64(old.Info.State.Bytes))
+	c.MaxBytes = moveBytes(k, old.Info)
 	if k == Files {
 		if c, err = s.filesConfig(ctx, data); err != nil {
 			return err
@@ -35,6 +35,14 @@ func (s *Set) recreate(ctx context.Context, k Kind) error {
 	var kept []message
 	if k != Heartbeats && k != Turns {
 		if kept, err = s.contents(ctx, k, old.Info); err != nil {
+			return err
+		}
+	}
+	if k == Roster {
+		if err := s.CheckComplete(ctx, old.Info.Created); err != nil { // a copy of an incomplete roster is incomplete too
+			return err
+		}
+		if err := s.setMark(ctx, markOf(old.Info.Created)); err != nil {
 			return err
 		}
 	}
@@ -54,7 +62,19 @@ func (s *Set) recreate(ctx context.Context, k Kind) error {
 			return errors.Join(refused, err)
 		}
 	}
-	return errors.Join(refused, s.refill(ctx, kept))
+	err = s.refill(ctx, kept)
+	if err == nil && k == Roster {
+		err = insist(ctx, func() error { return s.AcceptRoster(ctx) })
+	}
+	return errors.Join(refused, err)
+}
+
+// moveBytes returns the size limit of a side bucket after a move. The object store gets more if the account has room.
+func moveBytes(k Kind, old *jetstream.StreamInfo) int64 {
+	if k == Files {
+		return leastStore
+	}
+	return max(k.MaxBytes(), 2*int64(old.State.Bytes))
 }
 
 // contents returns the values of a key-value bucket, once it is sure that they may be written back.

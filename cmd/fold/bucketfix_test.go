@@ -105,3 +105,30 @@ func TestBucketRemoveNotesFollowers(t *testing.T) {
 		d.expect(0, "remove edge "+flags, "still followed", "consumers: 1")
 	}
 }
+
+func TestServersSideBucketsGiveWayToTheData(t *testing.T) {
+	t.Parallel()
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		t.Parallel()
+		d := newDesk(t, natstest.NewProcess(t, v, smallAccount(t)).URL())
+		d.expect(0, "create edge --max-bytes 5MB")
+		roster, store := d.info("KV_edge-fleet").Config, d.info("OBJ_edge-artifacts").Config.MaxBytes
+		roster.MaxBytes = 20 << 20 // earlier releases made large ones
+		_, err := d.js.UpdateStream(bounded(t), roster)
+		d.must(err)
+		wantLimits := func(roster, store int64) {
+			t.Helper()
+			r, s := d.info("KV_edge-fleet").Config.MaxBytes, d.info("OBJ_edge-artifacts").Config.MaxBytes
+			if r != roster || s != store {
+				t.Fatalf("the roster has a limit of %d and the store of %d, want %d and %d", r, s, roster, store)
+			}
+		}
+
+		d.expect(1, "check edge --fix --max-bytes 49MB")
+		wantLimits(roster.MaxBytes, store)
+		d.expect(0, "check edge --fix --max-bytes 20MB", "lowered the size limit of stream KV_edge-fleet")
+		wantLimits(1<<20, store)
+		d.expect(0, "check edge --fix --max-bytes 40MB", "lowered the size limit of stream OBJ_edge-artifacts")
+		wantLimits(1<<20, 2<<20)
+	})
+}

@@ -136,7 +136,9 @@ func (r waited) print(w io.Writer) {
 	printRejectedKeys(w, r.Rejected)
 	printGroups(w, r.OutOfScope, func(n fleet.Node) string { return "not following " + cli.Quote(n.Key) })
 	printGroups(w, r.Duplicate, func(fleet.Node) string { return "duplicate name" })
-	printGroups(w, r.Behind, func(n fleet.Node) string { return "behind (" + cmp.Or(n.Reason, causesOf(n)[0].text) + ")" })
+	printGroups(w, r.Behind, func(n fleet.Node) string {
+		return "behind (" + cmp.Or(n.Reason, causesOf(n)[0].text, "not checked in time") + ")"
+	})
 	printGroups(w, r.Missing, func(fleet.Node) string { return "missing" })
 	auditing := slices.DeleteFunc(slices.Clone(r.Applied), func(n fleet.Node) bool { return !slices.Contains(n.Problems, "FoldAuditPending") })
 	printGroups(w, auditing, func(fleet.Node) string { return "applied, with an audit pending" })

@@ -182,7 +182,7 @@ const fixRounds = 5
 
 // Fix mends what it can, and reports what a check finds afterwards. What it has mended is listed first, as Fixed.
 func (b *Bucket) Fix(ctx context.Context, want Wanted) (*Report, error) {
-	var tried []Finding
+	var tried, madeRoom []Finding
 	results := map[string]error{}
 	for round, changed := 0, true; ; round++ {
 		r, err := b.Check(ctx, want)
@@ -194,6 +194,7 @@ func (b *Bucket) Fix(ctx context.Context, want Wanted) (*Report, error) {
 		todo := slices.DeleteFunc(slices.Clone(r.Findings), func(f Finding) bool { return f.mend == nil })
 		if len(todo) == 0 || !changed || round == fixRounds {
 			r.recordFixes(tried, results)
+			r.Findings = slices.Insert(r.Findings, 0, madeRoom...)
 			return r, nil
 		}
 		changed = false
@@ -202,8 +203,13 @@ func (b *Bucket) Fix(ctx context.Context, want Wanted) (*Report, error) {
 			if _, again := results[f.key()]; !again {
 				tried = append(tried, f)
 			}
-			results[f.key()] = f.mend(ctx)
-			changed = changed || results[f.key()] == nil
+			shrunk, err := b.sides().GiveWay(ctx, f.mend)
+			for _, s := range shrunk {
+				text := fmt.Sprintf("lowered the size limit of stream %s from %s to %s, to make room", s.Stream, size(s.From), size(s.To))
+				madeRoom = append(madeRoom, Finding{Level: Fixed, Subject: s.Stream, Topic: "max_bytes", Text: text})
+			}
+			results[f.key()] = err
+			changed = changed || err == nil
 		}
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -32,6 +31,7 @@ type Session struct {
 	tables *Tables
 	ttl    time.Duration
 	beats  heartbeats
+	last   receipt // of the latest heartbeat; it belongs to keep
 	// lost asks for a restore.
 	lost                     chan struct{}
 	stopBeating, stopRestore func()
@@ -119,14 +119,15 @@ func (s *Session) register(ctx context.Context) error {
 	if log != s.log {
 		s.beats.open = nil // it may have been lost with the log
 	}
-	err := s.beats.do(ctx, func(b kv.Bucket) error {
-		_, err := b.Update(ctx, sessionPrefix+id, []byte(live), kv.Version{}, kv.PutOptions{})
+	var first receipt
+	err := s.beats.do(ctx, func(b kv.Bucket) (err error) {
+		first, err = writeBeat(ctx, b, sessionPrefix+id, kv.Version{})
 		return err
 	})
 	if err == nil {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.ids = append(s.ids, id)
+		s.ids, s.last = append(s.ids, id), first
 		if log != s.log {
 			s.log = log
 			for key := range s.rows {
@@ -144,9 +145,9 @@ func (s *Session) keep(ctx context.Context) {
 	defer s.tables.wakers.Delete(wake)
 	r := s.tables.Health.reporter()
 	defer r.close()
-	for next := s.ttl / beatsPerTTL; awaitBeat(ctx, next, wake); {
+	for err := error(nil); s.awaitBeat(ctx, err != nil, wake); {
 		id := s.ID()
-		err := s.beat(ctx, id)
+		err = s.beat(ctx, id, func(err error) { s.tables.report(r, err) })
 		if errors.Is(err, errLost) {
 			if err = s.register(ctx); err == nil {
 				s.tables.Log.Warn("fold: a session was lost, and its rows are deleted unless they are written again", "session", id, "new", s.ID())
@@ -154,30 +155,7 @@ func (s *Session) keep(ctx context.Context) {
 			}
 		}
 		s.tables.report(r, err)
-		if next = s.ttl / beatsPerTTL; err != nil {
-			next = s.ttl / retriesPerTTL
-		}
 	}
-}
-
-// awaitBeat waits for about d, or for a signal. It returns false if ctx has ended.
-func awaitBeat(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
-	select {
-	case <-time.After(pace.Jitter(d)):
-	case <-wake:
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
-}
-
-// beat returns errLost in a changed log too: that may lack rows of this ID, or have some that were deleted.
-func (s *Session) beat(ctx context.Context, id string) error {
-	if s.log != s.tables.followed.Load() { // only this goroutine writes s.log
-		return errLost
-	}
-	ctx, cancel := context.WithTimeout(ctx, s.ttl/3)
-	defer cancel()
-	return s.beats.do(ctx, func(b kv.Bucket) error { return renew(ctx, b, sessionPrefix+id, live, live) })
 }
 
 func (s *Session) restoreAfterLoss(ctx context.Context, restore func(context.Context) error) {

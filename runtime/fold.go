@@ -7,6 +7,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/fold/roles"
 	"github.com/typedfold/fold/internal/fold/sidestate"
 	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/runtime/kv"
@@ -34,7 +35,9 @@ type Fold struct {
 	side  sidestate.State
 	// heartbeats feeds the part of side that has its name.
 	heartbeats owners.Health
-	keeping    sync.Once // of keepHeartbeats
+	// roles has the campaigns and sessions, for Status.
+	roles   roles.Board
+	keeping sync.Once // of keepHeartbeats
 
 	closing  sync.Once
 	closeErr error

@@ -121,7 +121,7 @@ var belowRowCodec = []string{"gen/go/fold/v1", "internal/fold/wire", "runtime/ke
 
 var belowRuntime = []string{
 	"internal/store/damage",
-	"internal/fold/badrow", "internal/fold/restart", "internal/fold/sidestate",
+	"internal/fold/badrow", "internal/fold/restart", "internal/fold/sidestate", "internal/fold/roles",
 	"internal/fold/spare", "internal/fold/owners", "internal/fold/firstfence", "internal/sys/elect",
 	"internal/fold/index", "internal/fold/journal", "internal/fold/migrate", "internal/projection", "internal/fold/resident", "internal/fold/rowcodec",
 	"gen/go/fold/v1", "internal/fold/served", "internal/fold/settle", "internal/fold/whole", "internal/fold/follower", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/turns", "internal/fold/wire", "runtime/keyenc", "runtime/protocol", "runtime/kv",

@@ -1,0 +1,161 @@
+package roles
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+)
+
+// election is what the campaigns of one name share.
+type election struct {
+	campaigns []*Campaign
+	terms     uint64
+
+	// beat is the last heartbeat that was read, and ledUntil the time until which it counts as evidence of a leader.
+	beat     uint64
+	hasRead  bool
+	ledUntil time.Time
+
+	failures uint64
+	workErr  error
+	failedAt time.Time
+}
+
+// Campaign is the handle of one candidate. The methods of a nil Campaign do nothing.
+type Campaign struct {
+	board    *Board
+	name     string
+	election *election
+	term     context.Context // the last one, or nil
+	unfit    error
+	failed   error
+}
+
+// Campaign adds a candidate that stands by. The name of the bucket's fenced election is "".
+func (b *Board) Campaign(name string) *Campaign {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.elections == nil {
+		b.elections = map[string]*election{}
+	}
+	e := b.elections[name]
+	if e == nil {
+		e = &election{ledUntil: time.Now()}
+		b.elections[name] = e
+	}
+	c := &Campaign{board: b, name: name, election: e}
+	e.campaigns = append(e.campaigns, c)
+	return c
+}
+
+func (c *Campaign) update(f func(*election)) {
+	if c == nil {
+		return
+	}
+	c.board.mu.Lock()
+	defer c.board.mu.Unlock()
+	f(c.election)
+}
+
+// Saw records a read of the election. led is false if it is vacant, suspended, or its leader has resigned. beat changes with
+// each heartbeat, and ttl is the leader's. A leader counts until its heartbeat has not changed for one and a half TTLs.
+func (c *Campaign) Saw(led bool, beat uint64, ttl time.Duration) {
+	c.update(func(e *election) {
+		switch {
+		case !led:
+			e.vacate()
+		case !e.hasRead || beat != e.beat:
+			e.ledUntil = time.Now().Add(ttl + ttl/2)
+		}
+		e.beat, e.hasRead = beat, true
+	})
+}
+
+func (e *election) vacate() {
+	if now := time.Now(); e.ledUntil.After(now) {
+		e.ledUntil = now
+	}
+}
+
+// Leads records that the candidate leads until term ends.
+func (c *Campaign) Leads(term context.Context) {
+	c.update(func(e *election) {
+		c.term = term
+		e.terms++
+	})
+	context.AfterFunc(term, func() {
+		c.update(func(e *election) { e.ledUntil, e.hasRead = time.Now(), false })
+	})
+}
+
+// Unfit records why the node does not campaign, or nil once it does.
+func (c *Campaign) Unfit(why error) { c.update(func(*election) { c.unfit = why }) }
+
+// Tried records the result of the candidate's latest attempt to read or claim.
+func (c *Campaign) Tried(err error) { c.update(func(*election) { c.failed = err }) }
+
+// WorkFailed records that the leader's work has failed during its term.
+func (c *Campaign) WorkFailed(err error) {
+	c.update(func(e *election) {
+		e.workErr, e.failedAt = err, time.Now()
+		e.failures++
+	})
+}
+
+// Close removes the candidate. It may be repeated.
+func (c *Campaign) Close() {
+	c.update(func(e *election) {
+		e.campaigns = slices.DeleteFunc(e.campaigns, func(other *Campaign) bool { return other == c })
+		if len(e.campaigns) == 0 && c.board.elections[c.name] == e {
+			delete(c.board.elections, c.name)
+		}
+	})
+}
+
+// Election is the state of a node's campaigns of one name.
+type Election struct {
+	Name  string
+	Leads bool
+	// Unfit is set if none of them can campaign.
+	Unfit error
+	// VacantSince is zero if the node knows of a leader.
+	VacantSince     time.Time
+	Terms, Failures uint64
+	WorkErr         error
+	FailedAt        time.Time
+}
+
+// Elections returns the elections that have a candidate, in the order of their names.
+func (b *Board) Elections() (all []Election) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, name := range slices.Sorted(maps.Keys(b.elections)) {
+		all = append(all, b.elections[name].state(name))
+	}
+	return all
+}
+
+func (e *election) state(name string) Election {
+	s := Election{Name: name, Terms: e.terms, Failures: e.failures, WorkErr: e.workErr, FailedAt: e.failedAt}
+	fit := false
+	for _, c := range e.campaigns {
+		switch {
+		case c.term != nil && c.term.Err() == nil:
+			s.Leads, fit = true, true
+		case c.unfit != nil:
+			s.Unfit = c.unfit
+		case c.failed != nil:
+			s.Unfit = c.failed
+		default:
+			fit = true
+		}
+	}
+	if fit {
+		s.Unfit = nil
+	}
+	if !s.Leads && !e.ledUntil.After(time.Now()) {
+		s.VacantSince = e.ledUntil
+	}
+	return s
+}

@@ -1,0 +1,73 @@
+package roles
+
+import "slices"
+
+// Session is the handle of one session. The methods of a nil Session do nothing.
+type Session struct {
+	board *Board
+	state func() (held bool, rows int)
+	err   error
+}
+
+// Session adds a session. Sessions calls state without a lock of this package; it must not wait for the network.
+func (b *Board) Session(state func() (held bool, rows int)) *Session {
+	if b == nil {
+		return nil
+	}
+	s := &Session{board: b, state: state}
+	s.update(func() { b.sessions = append(b.sessions, s) })
+	return s
+}
+
+func (s *Session) update(f func()) {
+	if s == nil {
+		return
+	}
+	s.board.mu.Lock()
+	defer s.board.mu.Unlock()
+	f()
+}
+
+// Lost records that the session has found its ID ended.
+func (s *Session) Lost() { s.update(func() { s.board.losses++ }) }
+
+// Registered records the result of the latest call of the function that writes the session's rows.
+func (s *Session) Registered(err error) { s.update(func() { s.err = err }) }
+
+// Close removes the session. It may be repeated.
+func (s *Session) Close() {
+	s.update(func() {
+		s.board.sessions = slices.DeleteFunc(s.board.sessions, func(other *Session) bool { return other == s })
+	})
+}
+
+// Sessions is the sum of a node's sessions.
+type Sessions struct {
+	Open, Held, Rows int
+	Losses           uint64
+	// Failing counts the sessions whose registration fails, and Err is the error of one.
+	Failing int
+	Err     error
+}
+
+// Sessions returns the sum of the sessions.
+func (b *Board) Sessions() Sessions {
+	b.mu.Lock()
+	open := slices.Clone(b.sessions)
+	sum := Sessions{Open: len(open), Losses: b.losses}
+	for _, s := range open {
+		if s.err != nil {
+			sum.Failing++
+			sum.Err = s.err
+		}
+	}
+	b.mu.Unlock()
+	for _, s := range open {
+		held, rows := s.state()
+		sum.Rows += rows
+		if held {
+			sum.Held++
+		}
+	}
+	return sum
+}

@@ -10,8 +10,10 @@ import (
 	"github.com/typedfold/fold/internal/fold/firstfence"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/elect"
+	"github.com/typedfold/fold/runtime/kv"
 )
 
 // Term is the time for which this process is a bucket's only writer. It is safe for concurrent use. It is a [WriterOption]
@@ -20,7 +22,7 @@ type Term struct{ t *elect.Term }
 
 // Campaign blocks until this process leads the bucket. Winning installs a new fencing token, so no write of an earlier leader
 // is stored afterwards, whatever the clocks say. The fold has then applied all that was written before. On a bucket that was never
-// fenced, winning takes six seconds more, as [Fence] does.
+// fenced, winning takes six seconds more, as [Fence] does. A fold that is behind, as when its hook fails, catches up before it tries.
 //
 // A candidate takes over when the leader resigns, or sends no heartbeat for its ttl: whole seconds, from 1 s to 10 min. A token
 // that [Fence] installed has no heartbeats, so it ends the term and is replaced after ttl, unless it is "hold".
@@ -29,47 +31,24 @@ type Term struct{ t *elect.Term }
 // stopped or stops, and [ErrInHook] in a hook. It returns an *UnsupportedError if the bucket can't be fenced, has owned rows, or
 // the account has no room for its heartbeats.
 func (f *Fold) Campaign(ctx context.Context, ttl time.Duration) (*Term, error) {
-	t, err := f.campaign(ctx, ttl)
+	c := f.newCandidate("", ttl)
+	t, err := c.campaign(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("campaign for bucket %q: %w", f.bucket, err)
+		c.Role.Close()
+		return nil, c.wrap(err)
+	}
+	forget, err := f.closeWith(t.Resign)
+	context.AfterFunc(t.Context(), func() {
+		c.Role.Close()
+		t.Resign() // until it returns, Close must wait too
+		forget()
+	})
+	if err != nil {
+		t.Cancel(err)
+		return nil, c.wrap(err)
 	}
 	return &Term{t}, nil
 }
-
-// Lead campaigns again and again, and calls work in each term that this process wins. The context of work ends with the term.
-// If work returns nil, the process stays the leader until the term ends. If it fails during its term, Lead logs the error,
-// resigns, and leaves the election to the other candidates for ttl.
-//
-// Lead returns only with an error of [Fold.Campaign], which is that of ctx once it has ended. If the fold stops and can continue
-// (Status.Resumable), the term ends, and Lead campaigns again once the fold does.
-func (f *Fold) Lead(ctx context.Context, ttl time.Duration, work func(context.Context, *Term) error) error {
-	for {
-		term, err := f.Campaign(ctx, ttl)
-		if errors.Is(err, ErrStopped) && f.running.Err() == nil { // the fold waits for an operator
-			if err := backoff.Sleep(ctx, resumePoll); err != nil {
-				return fmt.Errorf("lead bucket %q: %w", f.bucket, context.Cause(ctx))
-			}
-			continue
-		}
-		if err != nil {
-			return err
-		}
-		if err := work(term.Context(), term); err != nil && term.Context().Err() == nil {
-			f.sink.log.Warn("fold: the leader's work failed; resigning", "err", withoutValue(err))
-			term.Resign()
-			select {
-			case <-time.After(ttl):
-			case <-ctx.Done():
-			case <-f.running.Done():
-			}
-		}
-		<-term.Context().Done()
-		term.Resign()
-	}
-}
-
-// resumePoll is how often Lead looks whether a stopped fold has continued.
-const resumePoll = 250 * time.Millisecond
 
 // whileFollowing returns a context that also ends when the fold stops, even if it can continue. The cause is then a *StoppedError.
 func (f *Fold) whileFollowing(ctx context.Context) (_ context.Context, release func()) {
@@ -83,73 +62,153 @@ func (f *Fold) whileFollowing(ctx context.Context) (_ context.Context, release f
 	return ctx, func() { cancel(nil) }
 }
 
-func (f *Fold) campaign(ctx context.Context, ttl time.Duration) (*elect.Term, error) {
-	b, err := f.coordinator("campaign")
-	if err != nil {
+// candidate is one call of Campaign, Lead or Elect.
+type candidate struct {
+	owners.Candidate
+	f *Fold
+}
+
+// newCandidate returns a candidate of the named election, or for "" of the fenced one. The caller must close its Role.
+func (f *Fold) newCandidate(name string, ttl time.Duration) *candidate {
+	c := &candidate{f: f}
+	c.Candidate = owners.Candidate{
+		Name: name, TTL: ttl, Cursor: func() uint64 { return f.follower.Status().Cursor.Revision() }, Applied: c.applied,
+		Health: &f.heartbeats, Wakers: &f.leaders.wakers, Role: f.roles.Campaign(name), Log: f.sink.log,
+	}
+	if name != "" {
+		c.Log = c.Log.With("election", name)
+	}
+	return c
+}
+
+func (c *candidate) wrap(err error) error {
+	if c.Name != "" {
+		return fmt.Errorf("election %q of bucket %q: %w", c.Name, c.f.bucket, err)
+	}
+	return fmt.Errorf("campaign for bucket %q: %w", c.f.bucket, err)
+}
+
+// campaign returns a term whose context also ends when the fold stops.
+func (c *candidate) campaign(ctx context.Context) (_ *elect.Term, err error) {
+	f := c.f
+	if c.Bucket, err = f.coordinator("campaign"); err != nil {
 		return nil, err
 	}
-	if owned := f.ownedTables(); len(owned) > 0 {
+	if owned := f.ownedTables(); len(owned) > 0 && c.Name == "" {
 		return nil, &UnsupportedError{
 			Op: "campaign", Setting: "owner", Detail: fmt.Sprintf("table %s has an owner, and a leader would lock its sessions out", owned[0].Name),
-			Advice: "keep owned rows and the leader's rows in two buckets",
+			Advice: "call Elect, which does not fence, or keep owned rows and the leader's rows in two buckets",
 		}
 	}
 	if err := f.checkCanWait(ctx); err != nil {
 		return nil, err
 	}
-	f.keepHeartbeats(b)
+	f.keepHeartbeats(c.Bucket)
 	ctx, release := f.whileFollowing(ctx)
-	t, err := f.winAndCatchUp(ctx, b, ttl)
-	var forget func()
-	if err == nil {
-		forget, err = f.closeWith(t.Resign)
-	}
+	t, err := c.winAndCatchUp(ctx)
 	if err != nil {
-		release() // ends a term too
+		release()
 		return nil, err
 	}
-	context.AfterFunc(t.Context(), func() {
-		release()
-		t.Resign() // until it returns, Close must wait too
-		forget()
-	})
+	context.AfterFunc(t.Context(), release)
+	c.Role.Leads(t.Beating())
 	return t, nil
 }
 
-// catchUpTimeout is how long a winner keeps other candidates waiting while its fold catches up.
-const catchUpTimeout = 30 * time.Second
+// applied waits until the fold has applied a revision, and its commits succeed.
+func (c *candidate) applied(ctx context.Context, revision uint64) error {
+	err := c.f.follower.WaitFor(ctx, revision, func(s *follower.Status) (bool, error) {
+		return s.Hydrated && s.Failures == 0 && s.Settled >= revision && !s.LogChanged(), nil
+	})
+	if err != nil {
+		return fmt.Errorf("the fold has not applied revision %d (%s)", revision, c.f.Status().progress())
+	}
+	return nil
+}
 
-// winAndCatchUp returns a term whose fence the fold has applied. A fold that is far behind catches up before it tries again.
-func (f *Fold) winAndCatchUp(ctx context.Context, b owners.Bucket, ttl time.Duration) (*elect.Term, error) {
+// winAndCatchUp returns a term in which the fold has applied all that was written before.
+func (c *candidate) winAndCatchUp(ctx context.Context) (*elect.Term, error) {
 	for {
-		t, err := owners.Campaign(ctx, b, ttl, func() uint64 { return f.follower.Status().Cursor.Revision() }, &f.heartbeats)
+		t, err := c.Campaign(ctx)
 		if err != nil {
 			return nil, err
 		}
-		last, err := f.catchUp(t, b)
-		if err == nil {
+		if err = c.catchUp(t); err == nil {
 			return t, nil
 		}
 		t.Resign()
-		if err := f.WaitApplied(ctx, last); err != nil {
+		if ctx.Err() != nil || owners.Permanent(err) {
 			return nil, cmp.Or(context.Cause(ctx), err)
 		}
+		c.Role.Unfit(err)
+		c.Log.Warn("fold: the winner of an election could not catch up; resigning", "err", withoutValue(err))
+		elect.Sleep(ctx, c.TTL/4) // lets another candidate go first
 	}
 }
 
-// catchUp waits until the term's fence holds, and the fold has applied all that other writers have stored. It returns the
-// revision to wait for, also with an error.
-func (f *Fold) catchUp(t *elect.Term, b owners.Bucket) (Seq, error) {
-	ctx, cancel := context.WithTimeout(t.Context(), catchUpTimeout)
+// catchUp waits until the fold has applied all that was written before the term.
+func (c *candidate) catchUp(t *elect.Term) (err error) {
+	ctx, cancel := context.WithTimeout(t.Context(), owners.CatchUpTimeout)
 	defer cancel()
-	if err := backoff.Sleep(ctx, termSettles); err != nil {
-		return Seq(t.Fence()), err
+	go c.cancelIfStalled(ctx, t)
+	if c.Name == "" {
+		err = c.awaitFence(ctx, t.Fence())
+	} else {
+		err = c.awaitHead(ctx)
 	}
-	last, err := firstfence.Settle(ctx, b, t.Fence())
+	return cmp.Or(context.Cause(t.Context()), err)
+}
+
+// awaitHead waits until the fold has applied all that the bucket holds.
+func (c *candidate) awaitHead(ctx context.Context) error {
+	if _, ok := c.Bucket.(kv.Syncer); ok {
+		return c.f.Sync(ctx)
+	}
+	info, err := c.Bucket.Info(ctx)
 	if err != nil {
-		return Seq(last), err
+		return err
 	}
-	return Seq(last), f.WaitApplied(ctx, Seq(last))
+	return c.f.WaitApplied(ctx, Seq(info.Last))
+}
+
+// awaitFence waits until the fence holds, and the fold has applied all that other writers have stored.
+//
+// The leader of a log that was re-created or rewound may write for termSettles after that change. Such a change ends every watch.
+// So the time counts from the opening of the watch that has passed the fence, and has usually passed long ago.
+func (c *candidate) awaitFence(ctx context.Context, fence uint64) error {
+	won := time.Now()
+	last, err := firstfence.Settle(ctx, c.Bucket, fence)
+	if err != nil {
+		return err
+	}
+	if err := c.f.WaitApplied(ctx, Seq(last)); err != nil {
+		return err
+	}
+	unchanged := time.Since(won)
+	if s := c.f.follower.Status(); s.Phase == machine.PhaseWatching {
+		unchanged = max(unchanged, time.Since(s.Since))
+	}
+	return backoff.Sleep(ctx, max(termSettles-unchanged, 0))
+}
+
+// leastStall is how long a leader's hook or commit may take, if the TTL is shorter.
+const leastStall = 5 * time.Second
+
+// cancelIfStalled cancels the term once the fold does not apply its updates. It returns false if ctx ends first.
+func (c *candidate) cancelIfStalled(ctx context.Context, t *elect.Term) bool {
+	limit := max(c.TTL, leastStall) + c.f.o.Batch.Window
+	for elect.Sleep(ctx, leastStall/8) {
+		s := c.f.follower.Status()
+		stalled := !s.BehindSince.IsZero() && min(time.Since(s.BehindSince), time.Since(s.LastApply)) > limit
+		if s.Phase != machine.PhaseWatching { // replacing a watch can take longer than a short TTL
+			stalled = time.Since(s.Since) > max(limit, owners.CatchUpTimeout)
+		}
+		if stalled {
+			t.Cancel(fmt.Errorf("the fold has applied no update for over %v (%s)", limit, c.f.Status().progress()))
+			return true
+		}
+	}
+	return false
 }
 
 // Token returns the term's fencing token, for [WithFencingToken].
@@ -157,7 +216,7 @@ func (t *Term) Token() string { return t.t.Token() }
 
 // Context returns a context that ends with the term: when another token is installed, no heartbeat has succeeded for the TTL,
 // the context of Campaign ends, the fold stops (even if it can continue), or Resign is called. context.Cause returns the reason.
-// It may end after another process has taken over, so only fenced writes are exclusive.
+// It may end after another process has taken over, so only fenced writes are exclusive. In [Fold.Lead] it is the context of work.
 func (t *Term) Context() context.Context { return t.t.Context() }
 
 // Resign ends the term, so that a candidate can take over without waiting for the TTL. It waits up to a second for NATS.

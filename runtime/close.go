@@ -11,6 +11,8 @@ import (
 
 // The steps of Close end at these percentages of ShutdownTimeout, so that one that hangs leaves time for the others.
 const (
+	followEnds  = 50 // the work of leaders, while the fold still follows
+	workEnds    = 75 // the rest of that work
 	commitEnds  = 75 // the last commit
 	watchEnds   = 80 // the follower's goroutines
 	inOrderEnds = 85 // the follower's callbacks; the functions of OnClose, one after the other
@@ -30,6 +32,8 @@ func (f *Fold) share(percent time.Duration) time.Duration {
 // than three quarters of that, Close returns a [*ShutdownError] and the next start receives those updates again. An error
 // that stopped the fold earlier is returned by [Fold.Err], not by Close.
 //
+// Close first ends the context of the work of [Fold.Lead] and [Fold.Elect], and waits for it to return.
+//
 // A server that does not answer is no error: sessions and terms then end with their TTL. New reads fail, and closing the store
 // fails if a read or a [Snapshot] stays open. A slow disk gets at least [DefaultShutdownTimeout], even if the timeout is
 // shorter. Later calls return the result of the first.
@@ -45,7 +49,16 @@ type closer struct {
 }
 
 func (c closer) close() error {
+	s := c.f.follower.Status()
+	leaders := c.f.leaders.cancel(&StoppedError{Cursor: s.Cursor, Err: s.Err})
+	c.waitForLeaders(leaders, followEnds)
 	err := c.stopFollower()
+	if !c.waitForLeaders(leaders, workEnds) {
+		c.f.sink.log.Warn("fold: closing, though a leader has not finished; its term ends with its TTL", "timeout", c.f.o.ShutdownTimeout)
+		for _, l := range leaders {
+			l.giveUp()
+		}
+	}
 	c.callOnClose()
 	closed := make(chan error, 1)
 	go func() { closed <- c.closeStore() }()
@@ -75,6 +88,16 @@ func (c closer) wait(done <-chan struct{}, step time.Duration) bool {
 	case <-time.After(c.left(step)):
 		return false
 	}
+}
+
+// waitForLeaders reports whether the calls of Lead and Elect return before the step ends.
+func (c closer) waitForLeaders(all []*leader, step time.Duration) bool {
+	for _, l := range all {
+		if !c.wait(l.returned, step) {
+			return false
+		}
+	}
+	return true
 }
 
 func (c closer) stopFollower() error {

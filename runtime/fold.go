@@ -39,6 +39,8 @@ type Fold struct {
 	roles   roles.Board
 	keeping sync.Once // of keepHeartbeats
 
+	leaders leaders
+
 	closing  sync.Once
 	closeErr error
 	onClose  closeFuncs

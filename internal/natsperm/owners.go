@@ -17,11 +17,12 @@ func HeartbeatRights(bucket string) []Right {
 		{apiPrefix + "INFO", both, "Detect features for that"},
 		{apiPrefix + "STREAM.MSG.GET" + stream, both, "Read a heartbeat"},
 		{"$KV." + beats + ".leader", []Role{Leader}, "Write the leader's heartbeat"},
+		{"$KV." + beats + ".session.elect.>", []Role{Leader}, "Write that of a named election"},
 		{"$KV." + beats + ".>", session, "Write heartbeats, and end silent sessions"},
 		{apiPrefix + "STREAM.PURGE" + stream, session, "Remove the keys of ended sessions"},
-		{apiPrefix + "CONSUMER.CREATE" + stream + ".>", session, "Watch the heartbeats as a cleaner"},
-		{apiPrefix + "CONSUMER.MSG.NEXT" + stream + ".>", session, "Fetch them"},
-		{apiPrefix + "CONSUMER.INFO" + stream + ".>", session, "Check the watch after a reconnect"},
-		{apiPrefix + "CONSUMER.DELETE" + stream + ".>", session, "End it"},
+		{apiPrefix + "CONSUMER.CREATE" + stream + ".>", both, "Watch the heartbeats as a cleaner or a candidate"},
+		{apiPrefix + "CONSUMER.MSG.NEXT" + stream + ".>", both, "Fetch them"},
+		{apiPrefix + "CONSUMER.INFO" + stream + ".>", both, "Check the watch after a reconnect"},
+		{apiPrefix + "CONSUMER.DELETE" + stream + ".>", both, "End it"},
 	}
 }

@@ -2,15 +2,16 @@
 //
 // The fence is the election's only state: to win is to replace the fence that one has read, conditionally. Heartbeats only
 // keep candidates from trying, so losing them, or any clock being wrong, costs a term and never admits an old leader's write.
+//
+// An election without a fence runs the same loop on a lease; see lease.go.
 package elect
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
+	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
@@ -46,29 +47,47 @@ const resignTimeout = time.Second
 // holdToken suspends the election while it is installed.
 const holdToken = "hold"
 
-var errResigned = errors.New("the leader has resigned")
+// Options adapt a campaign. Each may be left out.
+type Options struct {
+	// Lease means that the target has no fence. Its Beat follows LeaseRenews, and returns ErrReplaced if that refuses.
+	Lease bool
+	// Lingers keeps the heartbeats going after the campaign's context has ended, until Resign or Abandon.
+	Lingers bool
+	// Ready reports whether the candidate may claim. It returns false only after it has waited for patience.
+	Ready func(ctx context.Context, patience time.Duration) (bool, error)
+	// Wake is called before each pause. A signal on its channel ends the pause.
+	Wake func() <-chan struct{}
+	// Saw gets the result of each read of a candidate: whether there is a leader, its heartbeat and its TTL.
+	Saw func(led bool, beat uint64, ttl time.Duration)
+}
 
 // Campaign blocks until this process leads, ctx ends, or the target returns a permanent error. The term ends with ctx too.
 func Campaign(ctx context.Context, target Target, ttl time.Duration) (*Term, error) {
+	return Options{}.Campaign(ctx, target, ttl)
+}
+
+// Campaign is the function Campaign with these options.
+func (o Options) Campaign(ctx context.Context, target Target, ttl time.Duration) (*Term, error) {
 	if err := Tokens.Check(ttl); err != nil {
 		return nil, err
 	}
-	c := candidate{target: target, ttl: ttl, sent: map[string]bool{}}
+	c := &candidate{Options: o, target: target, ttl: ttl, sent: map[string]time.Time{}}
 	var failure error
 	for ctx.Err() == nil {
 		step, err := c.step(ctx)
 		switch {
 		case err == nil && step == protocol.TermLeads:
-			return begin(ctx, target, c.seen, ttl), nil
+			return c.begin(ctx), nil
 		case err != nil && !target.Retries(err):
 			return nil, err
 		case ctx.Err() == nil:
 			failure = err
 		}
 		if err != nil || step != protocol.TermClaims || c.repeated {
-			Sleep(ctx, min(ttl, c.leaderTTL())/readsPerTTL)
+			c.pause(ctx)
 		}
 	}
+	c.withdraw(ctx)
 	if failure != nil {
 		return nil, fmt.Errorf("%w; the last attempt failed: %v", context.Cause(ctx), failure)
 	}
@@ -76,9 +95,10 @@ func Campaign(ctx context.Context, target Target, ttl time.Duration) (*Term, err
 }
 
 type candidate struct {
+	Options
 	target  Target
 	ttl     time.Duration
-	sent    map[string]bool // the tokens of its claims
+	sent    map[string]time.Time // the tokens of its claims, and when they were sent
 	seen    Seen
 	seenAt  time.Time
 	silence protocol.Silence
@@ -94,6 +114,26 @@ func (c *candidate) leaderTTL() time.Duration {
 	return c.ttl
 }
 
+// readEvery returns the interval of the candidate's reads.
+func (c *candidate) readEvery() time.Duration { return min(c.ttl, c.leaderTTL()) / readsPerTTL }
+
+// pause waits until the next read is due, which is at the latest when the leader's TTL runs out.
+func (c *candidate) pause(ctx context.Context) {
+	wait := pace.Jitter(c.readEvery())
+	if left := c.leaderTTL() - time.Duration(c.silence.For); left > 0 {
+		wait = min(wait, left)
+	}
+	var woken <-chan struct{}
+	if c.Wake != nil && c.silence.Counting { // otherwise the last read failed
+		woken = c.Wake()
+	}
+	select {
+	case <-time.After(wait):
+	case <-woken:
+	case <-ctx.Done():
+	}
+}
+
 // step reads the fence, and claims it if that is due.
 func (c *candidate) step(ctx context.Context) (protocol.TermStep, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.ttl)
@@ -103,91 +143,49 @@ func (c *candidate) step(ctx context.Context) (protocol.TermStep, error) {
 		c.silence = protocol.Silence{}
 		return protocol.TermWaits, err
 	}
-	if seen.Fence != c.seen.Fence {
-		c.silence, c.claimed = protocol.Silence{}, false
+	step := c.plan(seen)
+	if step != protocol.TermClaims {
+		return step, nil
+	}
+	if c.Ready != nil {
+		if ready, err := c.Ready(ctx, c.readEvery()); !ready {
+			return step, err
+		}
+	}
+	token := Tokens.New(c.ttl)
+	c.sent[token], c.claimed, c.repeated = time.Now(), true, c.claimed
+	return step, c.target.Claim(ctx, token, seen.Fence)
+}
+
+// plan records a read, and returns the next step.
+func (c *candidate) plan(seen Seen) protocol.TermStep {
+	_, mine := c.sent[seen.Token]
+	if c.Lease {
+		seen = LeaseSeen(c.seen, seen)
+	}
+	if seen.Fence != c.seen.Fence || seen.Token != c.seen.Token {
+		c.silence, c.claimed, c.repeated = protocol.Silence{}, false, false
 	}
 	elapsed := time.Since(c.seenAt)
 	c.seen, c.seenAt = seen, time.Now()
-	ttl := int64(c.leaderTTL())
-	c.silence = protocol.CountSilence(c.silence, seen.Beat, int64(elapsed), ttl)
-	step := protocol.PlanTerm(protocol.TermSeen{
-		Mine: c.sent[seen.Token], Vacant: seen.Token == "" || seen.Resigned, Held: seen.Token == holdToken, Silence: c.silence, TTL: ttl,
-	})
-	if step == protocol.TermClaims {
-		token := Tokens.New(c.ttl)
-		c.sent[token], c.claimed, c.repeated = true, true, c.claimed
-		err = c.target.Claim(ctx, token, seen.Fence)
+	ttl := c.leaderTTL()
+	c.silence = protocol.CountSilence(c.silence, seen.Beat, int64(elapsed), int64(ttl))
+	vacant, held := seen.Token == "" || seen.Resigned, seen.Token == holdToken
+	if c.Saw != nil {
+		c.Saw(!vacant && !held, seen.Beat, ttl)
 	}
-	return step, err
+	return protocol.PlanTerm(protocol.TermSeen{Mine: mine, Vacant: vacant, Held: held, Silence: c.silence, TTL: int64(ttl)})
 }
 
-// Term is the time for which one process leads. It is safe for concurrent use.
-type Term struct {
-	won  Seen
-	ctx  context.Context
-	end  context.CancelCauseFunc
-	done chan struct{}
-}
-
-func begin(ctx context.Context, target Target, won Seen, ttl time.Duration) *Term {
-	t := &Term{won: won, done: make(chan struct{})}
-	t.ctx, t.end = context.WithCancelCause(ctx)
-	go func() {
-		defer close(t.done)
-		if replaced := t.keep(target, ttl); !replaced {
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), resignTimeout)
-			defer cancel()
-			_ = target.Beat(ctx, won.Token, true) // see resignTimeout
-		}
-	}()
-	return t
-}
-
-// keep sends heartbeats until the term ends, and reports whether another fence has ended it.
-func (t *Term) keep(target Target, ttl time.Duration) (replaced bool) {
-	lapse := time.AfterFunc(ttl, func() { t.end(fmt.Errorf("the term has lapsed: no heartbeat succeeded for %v", ttl)) })
-	defer lapse.Stop()
-	for next := time.Duration(0); Sleep(t.ctx, next); {
-		began := time.Now()
-		replaced, err := t.beat(target, ttl)
-		switch {
-		case replaced:
-			t.end(errors.New("the term is over: another token was installed"))
-			return true
-		case err == nil:
-			lapse.Reset(ttl - time.Since(began))
-			next = ttl / beatsPerTTL
-		default:
-			next = ttl / readsPerTTL
-		}
+// withdraw resigns if the last claim of a canceled campaign has won.
+func (c *candidate) withdraw(ctx context.Context) {
+	if !c.claimed {
+		return
 	}
-	return false
-}
-
-// errOlderFence is a read from a stale replica, or of a log that has lost the term's fence.
-var errOlderFence = errors.New("the fence is older than the term")
-
-func (t *Term) beat(target Target, ttl time.Duration) (replaced bool, err error) {
-	ctx, cancel := context.WithTimeout(t.ctx, ttl/2)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), resignTimeout)
 	defer cancel()
-	seen, err := target.Read(ctx)
-	if err != nil || seen.Token != t.won.Token {
-		return err == nil && seen.Fence >= t.won.Fence, cmp.Or(err, errOlderFence)
+	seen, err := c.target.Read(ctx)
+	if _, mine := c.sent[seen.Token]; mine && err == nil {
+		_ = c.target.Beat(ctx, seen.Token, true) // see resignTimeout
 	}
-	return false, target.Beat(ctx, t.won.Token, false)
 }
-
-// Token returns the term's fencing token.
-func (t *Term) Token() string { return t.won.Token }
-
-// Context returns a context that ends with the term.
-func (t *Term) Context() context.Context { return t.ctx }
-
-// Resign ends the term, and waits until the candidates can see that.
-func (t *Term) Resign() {
-	t.end(errResigned)
-	<-t.done
-}
-
-// Fence returns the number of the fence that began the term.
-func (t *Term) Fence() uint64 { return t.won.Fence }

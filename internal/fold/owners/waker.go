@@ -1,0 +1,87 @@
+package owners
+
+import (
+	"context"
+	"math/rand/v2"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/elect"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+const (
+	// fenceTime and leaseTime are about how long a claim takes. Woken candidates start that far apart on average.
+	fenceTime, leaseTime = 25 * time.Millisecond, 2 * time.Millisecond
+	// recountEvery is how often a waker counts its rivals.
+	recountEvery = time.Minute
+)
+
+// Wakers is what the wakers of a node share. The zero value is ready.
+type Wakers struct {
+	// denied is set once a watch was denied, as it is with the role leader of earlier releases. The server logs each denial.
+	denied atomic.Bool
+}
+
+// waker watches an election's key, and wakes a candidate when the leader resigns. The candidate also polls, so a failure costs only time.
+type waker struct {
+	all       *Wakers
+	beats     heartbeats
+	prefix    string // of the key
+	claimTime time.Duration
+	woken     chan struct{}
+}
+
+// start returns the channel of the signals. Its first call starts a watch, which lasts until ctx ends.
+func (w *waker) start(ctx context.Context) <-chan struct{} {
+	if w.woken == nil {
+		w.woken = make(chan struct{}, 1)
+		go w.run(ctx)
+	}
+	return w.woken
+}
+
+func (w *waker) run(ctx context.Context) {
+	for failures := 0; ctx.Err() == nil && !w.all.denied.Load(); failures++ {
+		began := time.Now()
+		if denied(w.beats.do(ctx, func(b kv.Bucket) error { return w.watch(ctx, b) })) {
+			w.all.denied.Store(true)
+		}
+		if time.Since(began) > time.Minute {
+			failures = 0
+		}
+		elect.Sleep(ctx, backoff.Double(time.Second, failures, time.Minute))
+	}
+}
+
+func (w *waker) watch(ctx context.Context, b kv.Bucket) error {
+	scope, err := kv.Prefixes(w.prefix)
+	if err != nil {
+		return err
+	}
+	watch, err := b.Open(ctx, kv.OpenRequest{Scope: scope, OnGap: kv.GapIgnored})
+	if err != nil {
+		return err
+	}
+	defer closeWatch(ctx, watch)
+	var rivals int // at most; the watches of other elections count too
+	var counted time.Time
+	for {
+		if time.Since(counted) >= recountEvery {
+			info, err := b.Info(ctx)
+			if err != nil {
+				return err
+			}
+			rivals, counted = max(info.Consumers-1, 0), time.Now()
+		}
+		d, err := watch.Next(ctx, kv.Delivery{}, deliveryUpdates, deliveryBytes)
+		if err != nil {
+			return err
+		}
+		if n := len(d.Updates); n > 0 && strings.HasSuffix(string(d.Updates[n-1].Value), ended) {
+			time.AfterFunc(rand.N(w.claimTime*time.Duration(rivals)+1), func() { signal(w.woken) })
+		}
+	}
+}

@@ -1,0 +1,150 @@
+package fold
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/elect"
+)
+
+// Lead campaigns again and again, and calls work in each term that this process wins. If work returns nil, the process stays the
+// leader until the term ends. If it fails during its term, Lead logs the error, resigns, and leaves the election to the other
+// candidates for ttl. If it panics or exits its goroutine, Lead resigns and does not recover.
+//
+// The context of work ends when the term is lost. It also ends with ctx and at [Fold.Close]. The process then stays the leader, and
+// can write, until work has returned. Close waits for that for up to three quarters of Options.ShutdownTimeout.
+//
+// The context ends too if the fold stops, or applies none of its pending updates for ttl and at least 5 s. work then has ttl to
+// return. Lead campaigns again once the fold has caught up, also after a stop from which it can continue (Status.Resumable).
+//
+// Lead returns only with an error of [Fold.Campaign], which is that of ctx once it has ended.
+func (f *Fold) Lead(ctx context.Context, ttl time.Duration, work func(context.Context, *Term) error) error {
+	return f.lead(ctx, "", ttl, func(t *elect.Term) error { return work(t.Context(), &Term{t}) })
+}
+
+// Elect is like [Fold.Lead] among the processes that pass the same name, but does not fence the bucket. Any number of elections can
+// share a bucket with sessions and other writers. name is 1 to 255 bytes of UTF-8, without control characters.
+//
+// When work is called, the fold has applied all that was written before the process won. The context of a leader that is cut off
+// ends before another can win. But nothing stops the writes of a leader that was paused or is slow to return, so two leaders can
+// overlap. Make their writes conditional, as Create, Update and Mutate are.
+func (f *Fold) Elect(ctx context.Context, name string, ttl time.Duration, work func(context.Context) error) error {
+	if err := owners.CheckName(name); err != nil {
+		return fmt.Errorf("election of bucket %q: %w", f.bucket, err)
+	}
+	return f.lead(ctx, name, ttl, func(t *elect.Term) error { return work(t.Context()) })
+}
+
+// resumePoll is how often Lead looks whether a stopped fold has continued.
+const resumePoll = 250 * time.Millisecond
+
+func (f *Fold) lead(ctx context.Context, name string, ttl time.Duration, work func(*elect.Term) error) error {
+	c := f.newCandidate(name, ttl)
+	defer c.Role.Close()
+	c.Lingers = true
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	l := &leader{candidate: c, cancel: cancel, returned: make(chan struct{})}
+	l.overdue, l.giveUp = context.WithCancel(context.Background())
+	f.leaders.add(l)
+	defer f.leaders.remove(l)
+	for ctx.Err() == nil {
+		t, err := c.campaign(ctx)
+		switch {
+		case errors.Is(err, ErrStopped) && f.running.Err() == nil: // the fold waits for an operator
+			c.Role.Unfit(ErrStopped)
+			_ = backoff.Sleep(ctx, resumePoll) // the loop checks ctx
+			c.Role.Unfit(nil)
+		case err != nil:
+			return c.wrap(err)
+		case !l.serve(t, work):
+			select {
+			case <-time.After(ttl):
+			case <-ctx.Done():
+			case <-f.running.Done():
+			}
+		}
+	}
+	return c.wrap(context.Cause(ctx))
+}
+
+// leader is one call of Lead or Elect.
+type leader struct {
+	*candidate
+	cancel   context.CancelCauseFunc
+	returned chan struct{}
+	// overdue ends when Close no longer waits for the work.
+	overdue context.Context
+	giveUp  context.CancelFunc
+}
+
+// serve calls work, and resigns once that has returned and the term's context has ended. It returns false if work failed before.
+func (l *leader) serve(t *elect.Term, work func(*elect.Term) error) (ok bool) {
+	defer t.Resign()
+	defer context.AfterFunc(l.overdue, t.Abandon)()
+	go l.stepDownIfUnfit(t)
+	if err := work(t); err != nil && t.Context().Err() == nil {
+		l.Log.Warn("fold: the leader's work failed; resigning", "err", withoutValue(err))
+		l.Role.WorkFailed(err)
+		return false
+	}
+	<-t.Context().Done()
+	return true
+}
+
+// stepDownIfUnfit ends the term of a fold that has stalled or stopped. The work gets only a TTL, since the same cause may block it.
+func (l *leader) stepDownIfUnfit(t *elect.Term) {
+	if l.cancelIfStalled(t.Context(), t) {
+		l.Log.Warn("fold: the leader steps down", "err", context.Cause(t.Context()))
+	} else if !l.f.follower.Stopped() {
+		return
+	}
+	if backoff.Sleep(t.Beating(), l.TTL) == nil {
+		t.Abandon()
+	}
+}
+
+// leaders has a fold's running calls of Lead and Elect.
+type leaders struct {
+	wakers owners.Wakers
+
+	mu      sync.Mutex
+	running map[*leader]bool
+	closed  error
+}
+
+func (all *leaders) add(l *leader) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if all.closed != nil {
+		l.cancel(all.closed)
+	}
+	if all.running == nil {
+		all.running = map[*leader]bool{}
+	}
+	all.running[l] = true
+}
+
+func (all *leaders) remove(l *leader) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	delete(all.running, l)
+	close(l.returned)
+}
+
+// cancel cancels the running calls and all later ones, and returns the former.
+func (all *leaders) cancel(cause error) (running []*leader) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	all.closed = cause
+	for l := range all.running {
+		l.cancel(cause)
+		running = append(running, l)
+	}
+	return running
+}

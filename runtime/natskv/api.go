@@ -6,12 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/jsapi"
+	"github.com/typedfold/fold/internal/nats/lifeline"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/natsperm"
 )
@@ -24,10 +26,16 @@ type api struct {
 	reach     *reach
 	leftovers *leftovers
 	crowd     *pace.Crowd
+	// line is set once the heartbeat bucket was opened. heartbeats is true for that bucket itself.
+	line       *atomic.Pointer[lifeline.Line]
+	heartbeats bool
 }
 
 func newAPI(js jetstream.JetStream, timeout time.Duration) api {
-	return api{nc: js.Conn(), prefix: jsapi.Prefix(js), timeout: timeout, reach: new(reach), leftovers: new(leftovers), crowd: new(pace.Crowd)}
+	return api{
+		nc: js.Conn(), prefix: jsapi.Prefix(js), timeout: timeout,
+		reach: new(reach), leftovers: new(leftovers), crowd: new(pace.Crowd), line: new(atomic.Pointer[lifeline.Line]),
+	}
 }
 
 func (a api) isDefault() bool { return a.prefix == jetstream.DefaultAPIPrefix }
@@ -89,9 +97,9 @@ func parseAnswer(subject string, answer []byte, out any) error {
 	return nil
 }
 
-// exchange sends one message and waits for the reply. It returns early on a disconnect, which loses the reply.
+// exchangeOnce sends one message and waits for the reply. It returns early on a disconnect, which loses the reply.
 // Otherwise a server restart would cost the whole timeout.
-func (a api) exchange(ctx context.Context, msg *nats.Msg) (*nats.Msg, error) {
+func (a api) exchangeOnce(ctx context.Context, msg *nats.Msg) (*nats.Msg, error) {
 	ctx, stop := a.whileConnected(ctx)
 	defer stop()
 	reply, err := natsperm.Request(ctx, a.nc, msg)

@@ -35,6 +35,7 @@ func (b *Bucket) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error)
 	if err != nil {
 		return nil, err
 	}
+	beats.api.heartbeats = true
 	if err := beats.connected(ctx); err != nil {
 		return nil, err
 	}
@@ -49,6 +50,7 @@ func (b *Bucket) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error)
 	if err := beats.ready(ctx); err != nil {
 		return nil, err
 	}
+	useLifeline(b, beats)
 	return &heartbeats{Bucket: beats, set: set, data: b.name}, nil
 }
 
@@ -89,10 +91,10 @@ func (h *heartbeats) beat(ctx context.Context, name string, op kv.BatchOp) (kv.V
 	if s := h.recentSettings(); s != nil && !s.Config.AllowMsgTTL {
 		op.Put.TTL = 0
 	}
-	v, err := h.write(ctx, name, op)
+	v, err := h.writeBeat(ctx, name, op)
 	if op.Put.TTL != 0 && errors.Is(err, kv.ErrUnsupported) {
 		op.Put.TTL = 0
-		v, err = h.write(ctx, name, op)
+		v, err = h.writeBeat(ctx, name, op)
 	}
 	if isFull(err) {
 		hint := fmt.Sprintf("nodes with the role session make room, if they have the rights that `fold permissions` prints; "+

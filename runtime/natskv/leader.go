@@ -75,6 +75,9 @@ func (r *retries) next(ctx context.Context, b *Bucket, why error) error {
 
 // readAgain reports whether a write's read failed only because the connection moved to another server.
 func (b *Bucket) readAgain(ctx context.Context, err error) bool {
+	if b.api.isUrgent(ctx) { // it does not wait for the connection, since a second one may be quicker
+		return errors.Is(err, nats.ErrDisconnected) && backoff.Sleep(ctx, writeWaitFirst) == nil
+	}
 	return errors.Is(err, nats.ErrDisconnected) && ctx.Err() == nil && b.connected(ctx) == nil
 }
 

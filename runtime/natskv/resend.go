@@ -57,7 +57,7 @@ func resend[T any](ctx context.Context, a api, every time.Duration, try func(con
 		select {
 		case <-next.C:
 			calls.Go(func() {
-				if a.pingWithin(ctx, resendEvery/2) {
+				if a.isUrgent(ctx) || a.pingWithin(ctx, resendEvery/2) {
 					call()
 				}
 			})
@@ -141,17 +141,20 @@ func (r *reach) note(info *jetstream.StreamInfo) {
 // tryAnotherServer reconnects if another known server may reach the bucket's leader. A server that is cut
 // off from its cluster keeps its clients, so nothing else would move them. Repeated moves back off to one a minute.
 func (a api) tryAnotherServer() {
-	r := a.reach
+	if a.nc.Opts.AllowReconnect && a.nc.IsConnected() && len(a.nc.Servers()) > 1 && a.reach.startMove() {
+		_ = a.nc.ForceReconnect() // fails only on a closed connection
+	}
+}
+
+// startMove reports whether a move is due, and counts it if so.
+func (r *reach) startMove() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.replicated && !r.cutOff || !a.nc.Opts.AllowReconnect || !a.nc.IsConnected() || len(a.nc.Servers()) < 2 {
-		return
-	}
-	if time.Since(r.movedAt) < backoff.Double(time.Second, r.moves, maxBackoff) {
-		return
+	if !r.replicated && !r.cutOff || time.Since(r.movedAt) < backoff.Double(time.Second, r.moves, maxBackoff) {
+		return false
 	}
 	r.moves, r.movedAt = r.moves+1, time.Now()
-	_ = a.nc.ForceReconnect() // fails only on a closed connection
+	return true
 }
 
 func (r *reach) noteCutOff() {

@@ -22,7 +22,7 @@ type settings struct {
 }
 
 func (b *Bucket) cacheSettings(info *jetstream.StreamInfo) {
-	b.settings.Store(&settings{info, time.Now(), b.api.nc.Stats().Reconnects})
+	b.settings.Store(&settings{info, time.Now(), b.api.reconnects()})
 }
 
 // recentSettings returns the settings, or nil if they must be read again.
@@ -31,7 +31,7 @@ func (b *Bucket) recentSettings() *settings {
 	if (s.Config.Replicas > 1) != b.api.reach.isReplicated() { // a later request has seen the replicas change
 		return nil
 	}
-	if time.Since(s.read) < settingsLife && s.reconnects == b.api.nc.Stats().Reconnects {
+	if time.Since(s.read) < settingsLife && s.reconnects == b.api.reconnects() {
 		return s
 	}
 	return nil

@@ -37,7 +37,7 @@ var lower = map[string][]string{
 	"internal/nova/node":      append([]string{"internal/nova/sequencer", "internal/nova/reader"}, streamLog...),
 	"client":                  {"internal/sys/elect", "internal/nats/pace", "runtime/protocol", "gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nova", "internal/nova/rpcerr"},
 	"server": append([]string{
-		"gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nats/natsdial", "internal/nova/rpcerr",
+		"gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nats/lifeline", "internal/nats/natsdial", "internal/nova/rpcerr",
 		"internal/nova/node", "internal/nova/sequencer", "internal/nova/reader", "internal/sys/textin", "internal/sys/statuspage",
 	}, streamLog...),
 	"internal/cli":               {},
@@ -74,7 +74,7 @@ var lower = map[string][]string{
 	"runtime/kv":                 {"runtime/protocol"},
 	"runtime/kv/kvtest":          {"internal/fold/firstfence", "runtime/kv", "runtime/protocol"},
 	"runtime/schema":             {"runtime/keyenc", "gen/go/fold/v1"},
-	"runtime/natskv":             {"internal/fold/settle", "internal/fold/firstfence", "internal/fold/eviction", "internal/nats/natsdial", "internal/nats/pace", "internal/nats/jsapi", "internal/natsperm", "internal/nats/pullbudget", "runtime/kv", "runtime/protocol"},
+	"runtime/natskv":             {"internal/fold/settle", "internal/fold/firstfence", "internal/fold/eviction", "internal/nats/lifeline", "internal/nats/natsdial", "internal/nats/pace", "internal/nats/jsapi", "internal/natsperm", "internal/nats/pullbudget", "runtime/kv", "runtime/protocol"},
 	"runtime/lease":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store/storetest":    {"runtime/store", "runtime/kv", "runtime/protocol"},
@@ -102,7 +102,7 @@ var lower = map[string][]string{
 	"internal/sys/buildinfo":                {},
 	"runtime/fleet": append([]string{
 		"runtime", "runtime/natskv", "internal/fold/problem", "internal/sys/buildinfo", "internal/sys/statuspage",
-		"internal/nats/natsdial", "internal/natsperm", "internal/nats/jsapi", "internal/nats/pullbudget",
+		"internal/nats/lifeline", "internal/nats/natsdial", "internal/natsperm", "internal/nats/jsapi", "internal/nats/pullbudget",
 	}, belowRuntime...),
 	"runtime/foldstream": append([]string{"runtime", "client", "gen/go/nova/v1", "gen/go/nova/v1/novav1connect", "internal/nova", "internal/nova/rpcerr"}, belowRuntime...),
 	"runtime/*":          append([]string{"runtime"}, belowRuntime...),

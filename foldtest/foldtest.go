@@ -5,7 +5,8 @@
 //	_, err := db.Tables.Route.Put(t.Context(), row) // hooks have run when it returns
 //	route, ok, err := db.Tables.Route.Get(t.Context(), key)
 //
-// Everything but the bucket, the stream and the file system is the code that runs in production.
+// Everything but the bucket, the stream and the file system is the code that runs in production. [Start] opens a node that
+// a test can cut off and crash.
 package foldtest
 
 import (
@@ -32,7 +33,12 @@ const dir = "foldtest.memory"
 // The bucket allows TTLs if fold.CreateBucket says so.
 func Open[T any](t testing.TB, schema runtime.Schema[T], opts ...fold.Option) *fold.DB[T] {
 	t.Helper()
-	ctx, fail := context.WithCancelCause(t.Context())
+	return open(t.Context(), t, schema, opts)
+}
+
+func open[T any](ctx context.Context, t testing.TB, schema runtime.Schema[T], opts []fold.Option) *fold.DB[T] {
+	t.Helper()
+	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	noRetry := func(c *fold.Config) { c.Events.FlushFailed = func(err error, _ int) { fail(err) } } // of the first load
 	db, err := fold.Open(ctx, nil, dir, schema, append([]fold.Option{inMemory(t), Shared(), noRetry}, opts...)...)
@@ -80,9 +86,12 @@ func inMemory(t testing.TB) fold.Option {
 }
 
 func closeAtEnd(t testing.TB, n *fold.Node) {
-	t.Cleanup(func() {
-		if err := n.Close(); err != nil && !errors.As(err, new(*runtime.ShutdownError)) {
-			t.Error(err)
-		}
-	})
+	t.Cleanup(func() { closeNode(t, n) })
+}
+
+func closeNode(t testing.TB, n *fold.Node) {
+	t.Helper()
+	if err := n.Close(); err != nil && !errors.As(err, new(*runtime.ShutdownError)) {
+		t.Error(err)
+	}
 }

@@ -123,6 +123,9 @@ type Status struct {
 	Side []SideFailure `json:"side,omitempty"`
 	// Export is set if the node was opened with the option Artifacts.
 	Export *ExportStatus `json:"export,omitempty"`
+	// Elections are those in which the node is a candidate, in the order of their names.
+	Elections []ElectionStatus `json:"elections,omitempty"`
+	Sessions  SessionStatus    `json:"sessions,omitzero"`
 }
 
 // StoreStatus describes a fold's store. The sizes are 0 while a commit is stuck.
@@ -202,6 +205,7 @@ func (f *Fold) Status() Status {
 	}
 	f.sink.addStats(&s)
 	f.addSide(&s)
+	f.addRoles(&s)
 	return s
 }
 

@@ -36,6 +36,7 @@ var alertTexts = map[string]string{
 	"FoldUnmatched": "keys of no table", "FoldDiskLow": "disk low", "FoldUnconfirmed": "unconfirmed rows", "FoldAuditPending": "audit pending",
 	"FoldNotInFleet": "not in the roster", "FoldStoreDamaged": "store damaged",
 	"FoldSideFailing": "a side bucket fails", "FoldExportOld": "exports fail or are old",
+	"FoldNoLeader": "sees no working leader", "FoldRegistrationFailing": "a registration fails",
 }
 
 // causesOf returns at least one cause, the most urgent one first.
@@ -106,6 +107,7 @@ func (f fleetFrame) lines(width int) (lines []string, tones []health) {
 	}
 	add(healthy, "")
 	add(healthy, "versions: %s", fit(versionsOf(f.Nodes, true), width-10))
+	f.addRoles(width, add)
 	for _, c := range causes {
 		if note := f.note(c, groups[c], width); note != "" {
 			add(healthy, "%s", note)

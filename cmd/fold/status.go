@@ -14,6 +14,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/fold/problem"
+	"github.com/typedfold/fold/internal/fold/roles"
 	"github.com/typedfold/fold/internal/sys/statuspage"
 	"github.com/typedfold/fold/runtime/foldhttp"
 )
@@ -156,6 +157,10 @@ func (t *target) printFold(out io.Writer, f *foldhttp.FoldReport) {
 	cli.Line(w, "  revision", fmt.Sprintf("%d of %d, durable %d", f.Applied, f.Head, f.Durable))
 	cli.Line(w, "  behind for", elapsed(f.BehindSince, now))
 	cli.Line(w, "  busy", busyText(f, now))
+	for _, e := range f.Elections {
+		cli.Line(w, "  election", roles.Label(e.Name)+": "+problem.Election(e))
+	}
+	cli.Line(w, "  sessions", problem.Sessions(f.Sessions))
 	disk := fmt.Sprintf("%s, %s", f.Store.Path, statuspage.Bytes(f.Store.DiskBytes))
 	if f.Store.TotalBytes > 0 {
 		disk += fmt.Sprintf("; %s free", statuspage.Bytes(f.Store.FreeBytes))

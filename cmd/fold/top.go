@@ -110,7 +110,7 @@ type topLine struct {
 func topLines(targets, before []target) (lines []topLine) {
 	for i, t := range targets {
 		if t.Report == nil {
-			l := topLine{lineID{i, 0}, unready, []string{t.Target, "", t.state(), "", "", "", "", "", t.Error}, t.print}
+			l := topLine{lineID{i, 0}, unready, []string{t.Target, "", t.state(), "", "", "", "", "", "", t.Error}, t.print}
 			if t.Store != nil {
 				l.cells[1], l.cells[3] = t.Store.Bucket, revision(t.Store.Cursor)
 			}
@@ -134,7 +134,7 @@ func topLines(targets, before []target) (lines []topLine) {
 			}
 			lines = append(lines, topLine{lineID{i, j}, h, []string{
 				t.Target, f.Name, string(f.State), fmt.Sprint(f.Applied), lag, updateRate(t.Report, before[i].Report, j),
-				busyText(&f, t.Report.Time), fmt.Sprint(f.Failures), problem,
+				busyText(&f, t.Report.Time), fmt.Sprint(f.Failures), rolesCell(&f.Status), problem,
 			}, func(w io.Writer) { t.printFold(w, &f) }})
 		}
 	}
@@ -154,14 +154,23 @@ func updateRate(now, before *foldhttp.Report, i int) string {
 	return fmt.Sprintf("%.0f", float64(b.Updates-a.Updates)/now.Time.Sub(before.Time).Seconds())
 }
 
-// topTable returns a heading and the aligned text of each line.
+// topTable returns a heading and the aligned text of each line. It leaves out the column ROLES if that is empty.
 func topTable(lines []topLine) []string {
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprint(w, "TARGET\tFOLD\tSTATE\tAPPLIED\tLAG\tUPD/S\tBUSY\tFAILS\tPROBLEM")
+	heading := []string{"TARGET", "FOLD", "STATE", "APPLIED", "LAG", "UPD/S", "BUSY", "FAILS", "ROLES", "PROBLEM"}
+	roles := slices.Index(heading, "ROLES")
+	hasRoles := slices.ContainsFunc(lines, func(l topLine) bool { return l.cells[roles] != "" })
+	shown := func(cells []string) []string {
+		if hasRoles {
+			return cells
+		}
+		return slices.Concat(cells[:roles], cells[roles+1:])
+	}
+	fmt.Fprint(w, strings.Join(shown(heading), "\t"))
 	for _, l := range lines {
 		separator := "\n"
-		for _, c := range l.cells {
+		for _, c := range shown(l.cells) {
 			fmt.Fprint(w, separator, cmp.Or(cli.Cell(c), "-"))
 			separator = "\t"
 		}

@@ -55,6 +55,9 @@ groups:
         expr: fold_side_failing{part!~"roster|export"} == 1 or (fold_side_failing{part="roster"} == 1 and ignoring (part) fold_fleet_joined == 1)
         labels: {problem: FoldSideFailing}
       - record: fold:problem
+        expr: fold_session_registrations_failing > 0 and fold_watch_up == 1
+        labels: {problem: FoldRegistrationFailing}
+      - record: fold:problem
         expr: last_over_time(fold_ready[1d]) and on (job, instance) up == 0
         labels: {problem: FoldNodesMissing}
 
@@ -216,6 +219,35 @@ groups:
           nodes: *nodes
           description: Sessions, elections or repairs may fail. fold status shows the error and a hint.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldsidefailing
+
+      - alert: FoldRegistrationFailing
+        expr: count by (job, bucket, fold, problem) (fold:problem{problem="FoldRegistrationFailing"} and fold:problem offset 2m)
+        labels: {severity: warning}
+        annotations:
+          summary: Fold {{ $labels.fold }} has a session that cannot register its rows, on {{ $value }} of its nodes
+          nodes: *nodes
+          description: Its rows may be missing. fold status shows the error.
+          runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldregistrationfailing
+
+      # No candidate sees a leader, or the leaders' work keeps failing, or the candidates of the last day are all gone.
+      # A node without fold_elections is of an older release. It may hold the fence without a metric that says so.
+      - alert: FoldNoLeader
+        expr: max by (bucket, election) (fold_election_has_leader) == 0
+          or (
+            sum by (bucket, election) (increase(fold_election_work_failures_total[2m])) > 0
+            and sum by (bucket, election) (increase(fold_election_work_failures_total[15m])) >= 3
+          )
+          or (
+            max by (bucket, election) (last_over_time(fold_election_has_leader{election!="(others)"}[1d]))
+            unless on (bucket, election) fold_election_has_leader
+            unless on (bucket, election) label_replace(fold_ready unless fold_elections, "election", "(fence)", "", "")
+          )
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: Election {{ $labels.election }} of bucket {{ $labels.bucket }} has no working leader
+          description: The candidates are gone or cannot campaign, or their work keeps failing. fold top --bucket shows them.
+          runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldnoleader
 
       # The roster has more nodes than are scraped, or else a target that had a fold is down.
       - alert: FoldNodesMissing

@@ -412,3 +412,43 @@ tests:
               summary: nova on a is not ready
               description: NATS is unreachable, or a stream cannot be written. /readyz has the reason.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#novanotready
+
+  # Each bucket is one situation.
+  - interval: 1m
+    input_series:
+      - {series: 'fold_election_has_leader{instance="a", bucket="unfit", election="(fence)"}', values: 1 0x8 1x9}
+      - {series: 'fold_election_has_leader{instance="b", bucket="unfit", election="(fence)"}', values: 1 0x18}
+      - {series: 'fold_election_has_leader{instance="a", bucket="unfit", election="dns"}', values: 1x19}
+      - {series: 'fold_election_has_leader{instance="a", bucket="handover", election="(fence)"}', values: 1x3 stale}
+      - {series: 'fold_election_has_leader{instance="b", bucket="handover", election="(fence)"}', values: 1x3 0 1x15}
+      - {series: 'fold_election_has_leader{instance="a", bucket="one-cut-off", election="(fence)"}', values: 0x19}
+      - {series: 'fold_election_has_leader{instance="b", bucket="one-cut-off", election="(fence)"}', values: 1x19}
+      - {series: 'fold_election_has_leader{instance="a", bucket="older-leader", election="(fence)"}', values: 1x19}
+      - {series: 'fold_election_leading{instance="a", bucket="older-leader", election="(fence)"}', values: 0x19}
+      - {series: 'fold_election_has_leader{instance="a", bucket="rolled-back", election="(fence)"}', values: 1 stale}
+      - {series: 'fold_election_has_leader{instance="a", bucket="rolled-back", election="dns"}', values: 1 stale}
+      - {series: 'fold_ready{instance="a", bucket="rolled-back"}', values: 1x19}
+      - {series: 'fold_election_has_leader{instance="a", bucket="gone", election="(fence)"}', values: 1 stale}
+      - {series: 'fold_ready{instance="reader", bucket="gone"}', values: 1x19}
+      - {series: 'fold_elections{instance="reader", bucket="gone"}', values: 0x19}
+      - {series: 'fold_election_has_leader{instance="a", bucket="failing", election="(fence)"}', values: 1x19}
+      - {series: 'fold_election_work_failures_total{instance="a", bucket="failing", election="(fence)"}', values: 0+2x9 18x9}
+      - {series: 'fold_election_has_leader{instance="a", bucket="recovered", election="(fence)"}', values: 1x19}
+      - {series: 'fold_election_work_failures_total{instance="a", bucket="recovered", election="(fence)"}', values: 0 0 4x17}
+      - {series: 'fold_session_registrations_failing{instance="a", bucket="taken"}', values: 0 1x8 0x9}
+      - {series: 'fold_watch_up{instance="a", bucket="taken"}', values: 1x19}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 2m}
+      - expr: count by (alertname, bucket, election) (last_over_time(ALERTS{alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="FoldNoLeader", bucket="unfit", election="(fence)"}', value: 1}
+          - {labels: '{alertname="FoldNoLeader", bucket="failing", election="(fence)"}', value: 1}
+          - {labels: '{alertname="FoldNoLeader", bucket="gone", election="(fence)"}', value: 1}
+          - {labels: '{alertname="FoldNoLeader", bucket="rolled-back", election="dns"}', value: 1}
+          - {labels: '{alertname="FoldRegistrationFailing", bucket="taken"}', value: 1}
+      - expr: count by (alertname, bucket, election) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="FoldNoLeader", bucket="gone", election="(fence)"}', value: 1}
+          - {labels: '{alertname="FoldNoLeader", bucket="rolled-back", election="dns"}', value: 1}

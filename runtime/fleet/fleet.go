@@ -67,6 +67,10 @@ type Node struct {
 	RejectedKeys uint64   `json:"rejected_keys,omitempty"`
 	// Reason says in a few words why a wait does not count a node although its cursor has reached Report.Head.
 	Reason string `json:"reason,omitempty"`
+	// Elections and Sessions are those of fold.Status, without the texts of errors. Wait leaves them out. Elections has at most
+	// 100: first those that the node leads, then those without a leader.
+	Elections []fold.ElectionStatus `json:"elections,omitempty"`
+	Sessions  fold.SessionStatus    `json:"sessions,omitzero"`
 
 	instance string
 	serving  protocol.Serving

@@ -307,10 +307,13 @@ func (r *responder) describe(s *fold.Status) Node {
 	return n
 }
 
-// status describes the node. If full is true it adds the number of rows, and a rejected key.
+// status describes the node. If full is true it adds its elections and sessions, the number of rows, and a rejected key.
 func (r *responder) status(ctx context.Context, full bool) Node {
 	s := r.fold.Status()
 	n := r.describe(&s)
+	if full {
+		n.addRoles(&s)
+	}
 	if s.Stuck != nil && s.Stuck.Part == fold.StuckCommit { // a read may hang too
 		return n
 	}

@@ -113,7 +113,13 @@ func (a answer) encode(limit int) ([]byte, error) {
 	if len(n.Scope) > maxLabelBytes { // equal scopes must stay equal
 		n.Scope = fmt.Sprintf("%.64s... (%x)", n.Scope, xxhash.Sum64String(n.Scope))
 	}
-	return json.Marshal(a)
+	for {
+		body, err = json.Marshal(a)
+		if len(body) <= limit || len(n.Elections) == 0 {
+			return body, err
+		}
+		n.Elections = n.Elections[:len(n.Elections)/2]
+	}
 }
 
 // held is one key on one node. Sum is 0 if it has no value there.

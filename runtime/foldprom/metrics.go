@@ -129,6 +129,21 @@ var metrics = []metric{
 		}
 	}, "part"),
 
+	define("fold_elections", "Elections in which the node is a candidate.", func(s *scrape) { s.set(float64(len(s.Elections))) }),
+	perElection("fold_election_leading", "1 if this node leads.", func(e electionSum) float64 { return e.leading }),
+	perElection("fold_election_unfit", "1 if this node can't campaign.", func(e electionSum) float64 { return e.unfit }),
+	perElection("fold_election_has_leader", "1 if this node leads or sees a leader's heartbeats.", func(e electionSum) float64 { return flag(e.vacant == 0) }),
+	perElection("fold_election_terms_total", "Terms that this node has won.", func(e electionSum) float64 { return e.terms }),
+	perElection("fold_election_work_failures_total", "Terms in which this node's work failed.", func(e electionSum) float64 { return e.failures }),
+
+	define("fold_sessions", "Open sessions. One in doubt may be lost, or has not reached NATS yet.", func(s *scrape) {
+		s.set(float64(s.Sessions.Held), "held")
+		s.set(float64(s.Sessions.InDoubt), "in_doubt")
+	}, "state"),
+	define("fold_session_rows", "Rows that the sessions have written and may still own.", func(s *scrape) { s.set(float64(s.Sessions.Rows)) }),
+	define("fold_session_losses_total", "Times that a session had to take a new ID.", func(s *scrape) { s.set(float64(s.Sessions.Losses)) }),
+	define("fold_session_registrations_failing", "Sessions whose last registration failed.", func(s *scrape) { s.set(float64(s.Sessions.Failing)) }),
+
 	define("fold_export_age_seconds", "Age of the newest published artifact.", func(s *scrape) {
 		if s.Export != nil && !s.Export.Newest.IsZero() {
 			s.set(age(s.Export.Newest))

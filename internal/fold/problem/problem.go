@@ -50,6 +50,7 @@ func Of(f *fold.Status, now time.Time) []Problem {
 		p.add("FoldDiskLow", "make room on the file system of "+s.Path, "%s free of %s", statuspage.Bytes(s.FreeBytes), statuspage.Bytes(s.TotalBytes))
 	}
 	p.ofSide(f)
+	p.ofRoles(f, now)
 	switch {
 	case f.Unconfirmed > 0:
 		p.add("FoldUnconfirmed", "publish an artifact from a node without this problem; to see the rows: fold rows --unconfirmed "+shellWord(f.Store.Path),

@@ -27,7 +27,7 @@ type Campaign struct {
 	board    *Board
 	name     string
 	election *election
-	term     context.Context // the last one, or nil
+	term     context.Context // nil once its end is recorded
 	unfit    error
 	failed   error
 }
@@ -85,7 +85,12 @@ func (c *Campaign) Leads(term context.Context) {
 		e.terms++
 	})
 	context.AfterFunc(term, func() {
-		c.update(func(e *election) { e.ledUntil, e.hasRead = time.Now(), false })
+		c.update(func(e *election) {
+			e.ledUntil, e.hasRead = time.Now(), false
+			if c.term != nil && c.term.Err() != nil {
+				c.term = nil
+			}
+		})
 	})
 }
 
@@ -138,8 +143,11 @@ func (b *Board) Elections() (all []Election) {
 
 func (e *election) state(name string) Election {
 	s := Election{Name: name, Terms: e.terms, Failures: e.failures, WorkErr: e.workErr, FailedAt: e.failedAt}
-	fit := false
+	fit, ledUntil := false, e.ledUntil
 	for _, c := range e.campaigns {
+		if c.term != nil {
+			ledUntil = time.Now()
+		}
 		switch {
 		case c.term != nil && c.term.Err() == nil:
 			s.Leads, fit = true, true
@@ -154,8 +162,8 @@ func (e *election) state(name string) Election {
 	if fit {
 		s.Unfit = nil
 	}
-	if !s.Leads && !e.ledUntil.After(time.Now()) {
-		s.VacantSince = e.ledUntil
+	if !s.Leads && !ledUntil.After(time.Now()) {
+		s.VacantSince = ledUntil
 	}
 	return s
 }

@@ -1,0 +1,33 @@
+package fleet
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/typedfold/fold/internal/fold/roles"
+	fold "github.com/typedfold/fold/runtime"
+)
+
+// maxElections bounds Node.Elections.
+const maxElections = 100
+
+// addRoles sets n.Elections and n.Sessions. The texts of errors stay on the node.
+func (n *Node) addRoles(s *fold.Status) {
+	n.Sessions = s.Sessions
+	n.Sessions.Error = ""
+	for _, e := range s.Elections {
+		e.Reason, e.WorkError = "", ""
+		n.Elections = append(n.Elections, e)
+	}
+	rank := func(e fold.ElectionStatus) int {
+		switch {
+		case e.Role == roles.Leader:
+			return 0
+		case !e.HasLeader:
+			return 1
+		}
+		return 2
+	}
+	slices.SortStableFunc(n.Elections, func(a, b fold.ElectionStatus) int { return cmp.Compare(rank(a), rank(b)) })
+	n.Elections = n.Elections[:min(len(n.Elections), maxElections)]
+}

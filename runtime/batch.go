@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"sync/atomic"
 
+	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -53,7 +54,7 @@ type Batch struct {
 	fence  *fencing
 	reader *atomic.Pointer[Fold]
 
-	sessions map[int]*Session // by the index of an operation
+	sessions map[int]*owners.Session // by the index of an operation
 
 	used      bool
 	committed bool
@@ -63,7 +64,7 @@ type Batch struct {
 // NewBatch returns an empty batch. The bucket must support atomic batches, as natskv does on nats-server 2.12.1 and later;
 // otherwise Commit returns an error.
 func NewBatch(b Bucket) *Batch {
-	return &Batch{bucket: b, index: map[string]int{}, sessions: map[int]*Session{}}
+	return &Batch{bucket: b, index: map[string]int{}, sessions: map[int]*owners.Session{}}
 }
 
 // Match makes the batch conditional on tail being the last revision of the whole bucket, whatever the table. If it is not,
@@ -90,6 +91,8 @@ func (b *Batch) Len() int { return b.count }
 // If the writers' fencing token is not the installed one, a *FencedError takes precedence over the server's other
 // refusals; see Writer for the other errors of fenced writes.
 //
+// A [Session]'s DeleteIn of a row that it does not own is left out, and has no revision.
+//
 // An empty batch succeeds without a request, unless it has a Match, which is an error.
 func (b *Batch) Commit(ctx context.Context) error {
 	switch {
@@ -113,18 +116,57 @@ func (b *Batch) Commit(ctx context.Context) error {
 			Op: "write batch", Setting: "kv.Batcher", Detail: fmt.Sprintf("bucket %q (a %T) can't write batches", b.bucket.Name(), b.bucket),
 		})
 	}
-	var version kv.Version
-	err := b.fence.write(ctx, b.bucket, func(ctx context.Context, fence uint64) (err error) {
-		b.batch.Fence = fence
-		version, err = batcher.WriteBatch(ctx, b.batch)
-		return err
-	})
-	b.sentInSessions(version, err)
+	version, err := b.storeInSessions(ctx, batcher)
 	if err != nil {
 		return fmt.Errorf("commit batch: %w", err)
 	}
 	b.committed, b.last = true, version.Seq()
 	return awaitWritten(ctx, b.reader, b.last, b.batch.Ops...)
+}
+
+// storeInSessions is store by the rules of the operations' sessions. After a success, b has the operations that were stored.
+func (b *Batch) storeInSessions(ctx context.Context, to kv.Batcher) (kv.Version, error) {
+	if len(b.sessions) == 0 {
+		return b.store(ctx, to)
+	}
+	ops := make([]owners.Op, len(b.batch.Ops))
+	for i, op := range b.batch.Ops {
+		ops[i] = owners.Op{BatchOp: op, Session: b.sessions[i]}
+	}
+	version, err := owners.Write(ctx, ops, func(ctx context.Context, ops []kv.BatchOp) (kv.Version, error) {
+		b.batch.Ops = ops
+		if len(ops) == 0 {
+			return kv.Version{}, b.checkMatch(ctx)
+		}
+		return b.store(ctx, to)
+	})
+	clear(b.index)
+	for i, op := range b.batch.Ops {
+		b.index[op.Key] = i
+	}
+	return version, err
+}
+
+// store sends the batch under the bucket's fence.
+func (b *Batch) store(ctx context.Context, to kv.Batcher) (version kv.Version, err error) {
+	err = b.fence.write(ctx, b.bucket, func(ctx context.Context, fence uint64) (err error) {
+		b.batch.Fence = fence
+		version, err = to.WriteBatch(ctx, b.batch)
+		return err
+	})
+	return version, err
+}
+
+// checkMatch checks the Match of a batch whose operations were all left out.
+func (b *Batch) checkMatch(ctx context.Context) error {
+	if b.batch.Match == nil {
+		return nil
+	}
+	info, err := b.bucket.Info(ctx)
+	if err == nil && info.Last != *b.batch.Match {
+		return &MatchError{Bucket: b.bucket.Name(), Want: *b.batch.Match, Got: info.Last}
+	}
+	return err
 }
 
 // Revision returns the revision of the last operation, or Seq(0) if the batch is empty or not committed. A fold that has
@@ -162,7 +204,7 @@ func (b *Batch) add(w *writer, op kv.BatchOp, err error) {
 	b.index[op.Key] = i
 	b.batch.Ops = append(b.batch.Ops, op)
 	if s := w.session(); s != nil {
-		b.sessions[i] = s
+		b.sessions[i] = s.s
 	}
 }
 

@@ -16,20 +16,54 @@ import (
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
 )
 
-// ErrSessionClosed is returned by a write in a [Session] that was closed. Nothing was written.
-var ErrSessionClosed = owners.ErrClosed
+var (
+	// ErrSessionClosed is returned by a write in a [Session] that was closed. Nothing was written.
+	ErrSessionClosed = owners.ErrClosed
+	// ErrSessionNotHeld matches the cause of [Session.Context] while the session may be lost. It also matches the error of a
+	// write that was not sent because the session has had no heartbeat yet.
+	ErrSessionNotHeld = owners.ErrNotHeld
+	// ErrTaken matches the error of a session's Create if another session owns the row. That error wraps an *ExistsError.
+	ErrTaken = owners.ErrTaken
+)
 
 // Session owns rows for as long as its process lives. It is safe for concurrent use.
 //
-// It is a [WriterOption]. In a table that has the option owner, such a writer sets that field of each row that it writes,
-// and its Delete leaves a row alone that the session does not own. DeleteIn and a Delete with [At] don't check the owner.
+// It is a [WriterOption]. In a table that has the option owner, such a writer sets that field of each row that it writes.
+// Its Create and CreateIn replace a row that has an earlier ID of the session. Its Delete and DeleteIn leave a row alone that
+// the session does not own, unless they are given [At].
 type Session struct {
 	s *owners.Session
 	f *Fold
 	// forget keeps the fold from closing it again.
 	forget func()
+}
+
+// StartSession starts a session and returns at once, also without NATS. If the session has no heartbeat for ttl while NATS is
+// available, another node deletes its rows. ttl is in whole seconds, from 3 s to 10 min. Closing the fold closes the session.
+//
+// register should write all rows that the process wants now. It is called whenever the session becomes held, and when
+// something else has deleted one of its rows. After an error it is called again. Calls don't overlap. register may be nil.
+//
+// The context of a call outlives it. It ends with [Session.Context], when the call fails, and before the next call. So work that
+// needs the rows can run under it. During the call, a Create with that context also replaces a row that the session wrote
+// outside the call.
+//
+// A write before the first heartbeat waits up to 10 s for it, and then fails with [ErrSessionNotHeld].
+//
+// StartSession returns an *UnsupportedError if no table has an owner, and a *StoppedError if the fold has stopped. The other
+// refusals of [Fold.OpenSession] are in the log, in Status.Side and in the cause of Session.Context, and the session keeps trying.
+func (f *Fold) StartSession(ttl time.Duration, register func(context.Context, *Session) error) (*Session, error) {
+	s, err := f.newSession(ttl, register, func(s *owners.Session) error {
+		s.Start()
+		return nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("start a session on bucket %q: %w", f.bucket, err)
+	}
+	return s, nil
 }
 
 // OpenSession starts a session with one heartbeat, however many rows it writes. If none arrives for ttl while NATS is
@@ -38,21 +72,26 @@ type Session struct {
 //
 // A process that was paused or cut off for longer finds its session ended. The Session then continues under a new ID, and
 // calls restore, which should write the rows again, until that returns nil. It does the same once the fold has adopted a
-// re-created or rewound bucket. restore may be nil.
+// re-created or rewound bucket. It also calls restore when something else has deleted one of its rows. restore may be nil.
+// Unlike [Fold.StartSession], it leaves the first writes to the caller, and the context of restore ends only with Close.
 //
 // It returns an *UnsupportedError if no table has an owner, the bucket is fenced or evicts rows, the account has no room for
 // its heartbeats, or another program's bucket has their name. It returns a *StoppedError if the fold has stopped, or stops
 // while it waits for NATS.
 func (f *Fold) OpenSession(ctx context.Context, ttl time.Duration, restore func(context.Context, *Session) error) (*Session, error) {
-	s := &Session{f: f}
-	if err := s.open(ctx, ttl, restore); err != nil {
+	s, err := f.newSession(ttl, restore, func(s *owners.Session) error {
+		ctx, release := f.whileFollowing(ctx)
+		defer release()
+		return s.Open(ctx)
+	})
+	if err != nil {
 		return nil, fmt.Errorf("open a session on bucket %q: %w", f.bucket, err)
 	}
 	return s, nil
 }
 
-func (s *Session) open(ctx context.Context, ttl time.Duration, restore func(context.Context, *Session) error) (err error) {
-	f := s.f
+// checkCanOwn returns an error if the fold can't have a session, whatever the server says.
+func (f *Fold) checkCanOwn() error {
 	if _, err := f.coordinator("session"); err != nil {
 		return err
 	}
@@ -65,43 +104,75 @@ func (s *Session) open(ctx context.Context, ttl time.Duration, restore func(cont
 	if f.follower.Stopped() { // a hook may open a session, since that does not wait for the fold
 		return f.waitError(follower.ErrStopped)
 	}
-	ctx, release := f.whileFollowing(ctx)
-	defer release()
-	opened := make(chan struct{})
-	defer close(opened)
-	s.s, err = owners.Open(ctx, f.owned, ttl, func(ctx context.Context) error {
-		if <-opened; restore == nil {
-			return nil
-		}
-		err := restore(ctx, s)
-		if err != nil && ctx.Err() == nil {
-			f.sink.log.Warn("fold: restoring a session's rows failed; retrying", "err", withoutValue(err))
-		}
-		return err
-	})
-	if err != nil {
-		return err
+	return nil
+}
+
+// newSession returns a session that begin has opened or started, and that closes with the fold.
+func (f *Fold) newSession(ttl time.Duration, register func(context.Context, *Session) error, begin func(*owners.Session) error) (_ *Session, err error) {
+	if err := f.checkCanOwn(); err != nil {
+		return nil, err
+	}
+	s, ready := &Session{f: f}, make(chan struct{})
+	defer close(ready)
+	if s.s, err = owners.NewSession(f.owned, ttl, s.registerWith(register, ready)); err != nil {
+		return nil, err
+	}
+	if err := begin(s.s); err != nil {
+		return nil, err
 	}
 	f.keepHeartbeats(f.owned.Bucket)
 	closeSession := func() {
-		<-opened
 		ctx, cancel := context.WithTimeout(context.Background(), f.o.ShutdownTimeout/2) // leaves time to store the end
 		defer cancel()
-		if err := s.Close(ctx); err != nil {
-			f.sink.log.Warn("fold: a session's rows stay until its TTL has passed", "err", err)
+		if err := s.s.Close(ctx); err != nil {
+			f.sink.log.Warn("fold: a session's rows stay until its TTL has passed", "session", s.ID(), "err", err)
 		}
 	}
 	if s.forget, err = f.closeWith(closeSession); err != nil {
-		err = errors.Join(err, s.s.Close(ctx))
+		closeSession()
+		return nil, err
 	}
-	return err
+	return s, nil
 }
+
+// registerWith returns a function that calls register once s is ready, or nil if that is nil. It logs an error that repeats only
+// once, since a standby fails for as long as another has its name.
+func (s *Session) registerWith(register func(context.Context, *Session) error, ready <-chan struct{}) func(context.Context) error {
+	if register == nil {
+		return nil
+	}
+	var logged string
+	return func(ctx context.Context) error {
+		select {
+		case <-ready:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		err := register(ctx, s)
+		switch {
+		case err == nil:
+			logged = ""
+		case ctx.Err() == nil && withoutValue(err) != logged:
+			logged = withoutValue(err)
+			s.f.sink.log.Warn("fold: writing a session's rows failed; retrying", "err", logged, "hint", Hint(err))
+		}
+		return err
+	}
+}
+
+// Context returns a context that ends when the session may be lost. That is nine tenths of the TTL after the last acknowledged
+// heartbeat was sent, so before another node can end the session and free its rows. It also ends on finding that a row which the
+// session wrote with Create was deleted or taken over. Its cause matches [ErrSessionNotHeld] or [ErrSessionClosed].
+//
+// While the session is not held, the context has ended already. Each call checks the clock, so that is also true right after a
+// pause of the process. Once the session is held again there is a new context. It covers only the rows written since.
+func (s *Session) Context() context.Context { return s.s.Context() }
 
 // ID returns the value of the owner field in the rows that the session writes now.
 func (s *Session) ID() string { return s.s.ID() }
 
-// Close deletes the session's rows and ends it. After an error, a cleaner deletes those that are left. It ends the context of
-// a running restore, and waits up to a second for it to return.
+// Close deletes the session's rows and ends it. After an error, a cleaner deletes those that are left. It first ends the session's
+// contexts, and waits up to a second for a running register or restore to return.
 func (s *Session) Close(ctx context.Context) error {
 	defer s.forget()
 	if err := s.s.Close(ctx); err != nil {
@@ -152,7 +223,7 @@ func (f *Fold) findOwned() error {
 	slices.Sort(names)
 	id, fence := sha256.Sum256([]byte(strings.Join(names, "\n"))), new(fencing)
 	f.owned = &owners.Tables{
-		Bucket: b, Scope: scope, ID: fmt.Sprintf("%x", id[:6]), Log: f.sink.log, Health: &f.heartbeats,
+		Bucket: b, Scope: scope, ID: fmt.Sprintf("%x", id[:6]), Log: f.sink.log, Health: &f.heartbeats, Roles: &f.roles, Local: localRows{f},
 		OwnerOf: func(u *kv.Update) string { return ownerOf(tables, u) },
 		Delete: func(ctx context.Context, key string, o kv.DeleteOptions) (kv.Version, error) {
 			return fence.delete(ctx, b, key, o)
@@ -257,20 +328,27 @@ func (w *writer) owned(c *codec, m, given proto.Message) (proto.Message, error) 
 	return own.Interface(), nil
 }
 
-// sent passes the result of an operation to the session, which may be nil.
-func (s *Session) sent(op *kv.BatchOp, at kv.Version, err error) {
-	if s != nil && (err == nil || errors.Is(err, ErrOutcomeUnknown)) {
-		s.s.Sent(op, at)
+// inSession returns op with the writer's session, if it has one.
+func (w *writer) inSession(op kv.BatchOp) owners.Op {
+	if s := w.session(); s != nil {
+		return owners.Op{BatchOp: op, Session: s.s}
 	}
+	return owners.Op{BatchOp: op}
 }
 
-// sentInSessions passes the result of the batch, whose last operation was stored at last, to the sessions of its operations.
-func (b *Batch) sentInSessions(last kv.Version, err error) {
-	for i, s := range b.sessions {
-		var at kv.Version
-		if err == nil {
-			at = kv.Revision(last.Seq() - uint64(len(b.batch.Ops)-1-i))
-		}
-		s.sent(&b.batch.Ops[i], at, err)
+// localRows implements owners.Local.
+type localRows struct{ f *Fold }
+
+func (l localRows) Cursor(lag time.Duration) (revision uint64, current bool) {
+	s := l.f.follower.Status()
+	behind := !s.BehindSince.IsZero() && time.Since(s.BehindSince) > lag
+	return s.Cursor.Revision(), s.Hydrated && !behind && s.Err == nil && s.WatchErr == nil
+}
+
+func (l localRows) Version(key string) (kv.Version, bool) {
+	if !l.f.o.Scope.Contains(key) {
+		return kv.Version{}, false
 	}
+	row, _, err := store.RowHeader(l.f.store, key)
+	return row.Version, err == nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
@@ -81,7 +82,7 @@ func (w *writer) write(ctx context.Context, kind kv.BatchKind, k anyKey, m proto
 	if err != nil {
 		return nil, 0, err
 	}
-	return w.send(ctx, k, op)
+	return w.send(ctx, k, w.inSession(op))
 }
 
 func (w *writer) writeIn(b *Batch, kind kv.BatchKind, k anyKey, m proto.Message, at anyKey, seq uint64) {
@@ -156,8 +157,31 @@ func (w *writer) encode(c *codec, k anyKey, m proto.Message, encode encodeFunc) 
 	return op, nil
 }
 
-// send sends a put, create or update under the bucket's fence, and returns k and its new revision.
-func (w *writer) send(ctx context.Context, k anyKey, op kv.BatchOp) (anyKey, uint64, error) {
+// send sends a put, create or update, and returns k and its new revision.
+func (w *writer) send(ctx context.Context, k anyKey, op owners.Op) (anyKey, uint64, error) {
+	version, err := w.storeInSession(ctx, op)
+	if err != nil {
+		return nil, 0, fmt.Errorf("write %s: %w", w.name(), err)
+	}
+	return k, version.Seq(), awaitWritten(ctx, w.reader, version.Seq(), op.BatchOp)
+}
+
+// storeInSession is store by the rules of the operation's session, if it has one.
+func (w *writer) storeInSession(ctx context.Context, op owners.Op) (kv.Version, error) {
+	switch {
+	case op.Session == nil:
+		return w.store(ctx, op.BatchOp)
+	case op.Kind == kv.BatchDelete && op.At.IsUnknown():
+		return op.Session.Release(ctx, op.Key, op.Purge)
+	}
+	return owners.WriteOne(ctx, op, w.store)
+}
+
+// store sends an operation under the bucket's fence.
+func (w *writer) store(ctx context.Context, op kv.BatchOp) (kv.Version, error) {
+	if op.Kind == kv.BatchDelete {
+		return w.fence.delete(ctx, w.bucket, op.Key, kv.DeleteOptions{At: op.At, Purge: op.Purge})
+	}
 	var version kv.Version
 	err := w.fence.write(ctx, w.bucket, func(ctx context.Context, fence uint64) (err error) {
 		switch op.Put.Fence = fence; op.Kind {
@@ -170,11 +194,7 @@ func (w *writer) send(ctx context.Context, k anyKey, op kv.BatchOp) (anyKey, uin
 		}
 		return err
 	})
-	w.session().sent(&op, version, err)
-	if err != nil {
-		return nil, 0, fmt.Errorf("write %s: %w", w.name(), err)
-	}
-	return k, version.Seq(), awaitWritten(ctx, w.reader, version.Seq(), op)
+	return version, err
 }
 
 func (w *writer) delete(ctx context.Context, k anyKey, opts []DeleteOption) (anyKey, uint64, error) {
@@ -182,13 +202,7 @@ func (w *writer) delete(ctx context.Context, k anyKey, opts []DeleteOption) (any
 	if err != nil {
 		return nil, 0, err
 	}
-	var version kv.Version
-	if s := w.session(); s != nil && op.At.IsUnknown() {
-		version, err = s.s.Release(ctx, op.Key, op.Purge)
-	} else {
-		version, err = w.fence.delete(ctx, w.bucket, op.Key, kv.DeleteOptions{At: op.At, Purge: op.Purge})
-		s.sent(&op, version, err)
-	}
+	version, err := w.storeInSession(ctx, w.inSession(op))
 	if err != nil {
 		return nil, 0, fmt.Errorf("delete %s: %w", w.name(), err)
 	}
@@ -244,7 +258,9 @@ func (w *writer) mutate(ctx context.Context, k anyKey, f mutateFunc) (anyKey, ui
 		if err != nil {
 			return nil, 0, err
 		}
-		written, seq, err := w.send(ctx, k, op)
+		mutation := w.inSession(op)
+		mutation.Exact = true
+		written, seq, err := w.send(ctx, k, mutation)
 		if seq != 0 || !errors.Is(err, kv.ErrConflict) {
 			return written, seq, err
 		}

@@ -22,6 +22,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/typedfold/fold/internal/fold/roles"
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -46,24 +47,32 @@ type Tables struct {
 	Delete func(ctx context.Context, key string, o kv.DeleteOptions) (kv.Version, error)
 	Log    *slog.Logger
 	Health *Health
+	Roles  *roles.Board
+	// Local is the node's fold.
+	Local Local
 
 	tidier   tidier
 	sessions atomic.Int32  // those that are open
 	opened   chan struct{} // wakes the standby when there is a first one
 	// changes counts the reports of a changed log, and followed is its value when the fold last opened a watch.
 	changes, followed atomic.Uint64
-	// wakers has a chan struct{} for each session as its keys. They are signaled when followed changes.
-	wakers sync.Map
+	// open has each *Session that is not closed as a key.
+	open sync.Map
 }
 
 // LogChanged records that the bucket was re-created or rewound, so that the sessions' revisions mean nothing there.
-func (t *Tables) LogChanged() { t.changes.Add(1) }
+func (t *Tables) LogChanged() {
+	t.changes.Add(1)
+	for s := range t.open.Range {
+		s.(*Session).logChanged()
+	}
+}
 
 // WatchOpened records that the fold follows the bucket as it is now. After LogChanged, every session is then lost.
 func (t *Tables) WatchOpened() {
 	if changes := t.changes.Load(); t.followed.Swap(changes) != changes {
-		for wake := range t.wakers.Range {
-			signal(wake.(chan struct{}))
+		for s := range t.open.Range {
+			signal(s.(*Session).wake)
 		}
 	}
 }

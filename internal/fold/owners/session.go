@@ -6,10 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/roles"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -20,11 +21,22 @@ const (
 	retriesPerTTL = 10
 )
 
-// closeWait bounds the waits of Close that its context does not.
-const closeWait = time.Second
+const (
+	// closeWait bounds the waits of Close that its context does not.
+	closeWait = time.Second
+	// The pause before another attempt at the first heartbeat doubles from firstRetry to maxBeginPause. After a refusal, which
+	// the server may log, it grows to maxRefusalPause.
+	firstRetry, maxBeginPause, maxRefusalPause = 250 * time.Millisecond, 2 * time.Second, 30 * time.Second
+	// beginWait bounds an attempt at the first heartbeat, and a write's wait for it.
+	beginWait = 10 * time.Second
+)
 
-// ErrClosed is returned for a write in a session that was closed.
-var ErrClosed = errors.New("the session is closed")
+var (
+	// ErrClosed is returned for a write in a session that was closed.
+	ErrClosed = errors.New("the session is closed")
+	// ErrNotHeld means that a session has not begun, or may be lost.
+	ErrNotHeld = errors.New("the session is not held")
+)
 
 // Session keeps the heartbeat of one owner. When its ID is lost it takes a new one. It is safe for concurrent use.
 type Session struct {
@@ -32,50 +44,149 @@ type Session struct {
 	ttl    time.Duration
 	beats  heartbeats
 	last   receipt // of the latest heartbeat; it belongs to keep
-	// lost asks for a restore.
-	lost                     chan struct{}
-	stopBeating, stopRestore func()
+	hold   hold
+	role   *roles.Session
+	// register writes the rows. It may be nil. again asks for a call.
+	register func(context.Context) error
+	again    chan struct{}
+	// started is true after Start, and false after Open.
+	started bool
+	// answered is closed once the first heartbeat is stored or refused, or the session is closed.
+	answered                                   chan struct{}
+	answer                                     func()
+	wake                                       chan struct{} // asks for a heartbeat
+	stopBeating, stopRegistering, stopChecking func()
 
-	mu     sync.Mutex
-	ids    []string              // the last is current
-	rows   map[string]kv.Version // those that it may own, with the last acknowledged version
-	log    uint64                // Tables.followed when the current ID was taken
-	closed bool
+	mu       sync.Mutex
+	ids      []string       // the last is current
+	rows     map[string]row // those that it may own
+	writing  map[string]int // the number of operations in flight, by key
+	call     *call          // of register, while it runs
+	log      uint64         // Tables.followed when the current ID was taken
+	beginErr error          // nil once the first heartbeat is stored
+	closed   bool
 
 	closing  sync.Once
 	closeErr error
 }
 
-// Open starts a session. It retries until ctx ends, unless the error is permanent. After each loss restore is called until it
-// returns nil.
-func Open(ctx context.Context, t *Tables, ttl time.Duration, restore func(context.Context) error) (*Session, error) {
+// NewSession returns a session, on which the caller must call Open or Start. Whenever rows may be missing, register is called
+// until it returns nil.
+func NewSession(t *Tables, ttl time.Duration, register func(context.Context) error) (*Session, error) {
 	if err := sessionIDs.Check(ttl); err != nil {
 		return nil, err
 	}
-	s := &Session{tables: t, ttl: ttl, beats: heartbeats{of: t.Bucket, create: true}, lost: make(chan struct{}, 1), rows: map[string]kv.Version{}}
-	r := t.Health.reporter()
+	s := &Session{
+		tables: t, ttl: ttl, register: register, beats: heartbeats{of: t.Bucket, create: true},
+		again: make(chan struct{}, 1), wake: make(chan struct{}, 1), answered: make(chan struct{}),
+		ids: []string{sessionIDs.New(ttl)}, rows: map[string]row{}, writing: map[string]int{},
+		beginErr: fmt.Errorf("%w: its first heartbeat has not been stored yet", ErrNotHeld),
+	}
+	s.answer = sync.OnceFunc(func() { close(s.answered) })
+	s.hold.ttl = ttl
+	s.hold.end(s.beginErr)
+	return s, nil
+}
+
+// Open waits for the first heartbeat. It retries until ctx ends, unless the error is permanent.
+func (s *Session) Open(ctx context.Context) error {
+	if err := s.begin(ctx); err != nil {
+		return err
+	}
+	s.run(s.keep)
+	return nil
+}
+
+// Start returns at once, and retries after any error. It also calls register whenever the session becomes held.
+func (s *Session) Start() {
+	s.started = true
+	s.run(func(ctx context.Context) {
+		if s.begin(ctx) == nil {
+			s.keep(ctx)
+		}
+	})
+}
+
+func (s *Session) run(beat func(context.Context)) {
+	s.role = s.tables.Roles.Session(func() (held bool, rows int) { return s.Context().Err() == nil, s.countRows() })
+	s.tables.open.Store(s, nil)
+	s.stopBeating, s.stopRegistering, s.stopChecking = start(beat), start(s.keepRegistered), start(s.checkRows)
+}
+
+// begin stores the first heartbeat.
+func (s *Session) begin(ctx context.Context) error {
+	r := s.tables.Health.reporter()
 	defer r.close()
-	for {
-		err := checkBucket(ctx, t.Bucket)
-		if err == nil {
-			err = s.register(ctx)
+	for tries := 0; ; tries++ {
+		err := s.firstBeat(ctx)
+		if err == nil || permanent(err) && !s.started {
+			return err
 		}
-		switch {
-		case err == nil:
-			s.stopBeating = start(s.keep)
-			s.stopRestore = start(func(ctx context.Context) { s.restoreAfterLoss(ctx, restore) })
-			if t.sessions.Add(1) == 1 {
-				signal(t.opened)
-			}
-			return s, nil
-		case permanent(err):
-			return nil, err
+		s.tables.report(r, err)
+		notHeld := fmt.Errorf("%w: %w", ErrNotHeld, err)
+		if errors.Is(err, kv.ErrOutcomeUnknown) || errors.Is(err, kv.ErrConflict) { // a write that returns it was not sent
+			notHeld = fmt.Errorf("%w: %v", ErrNotHeld, err)
 		}
-		t.report(r, err)
-		if !elect.Sleep(ctx, ttl/retriesPerTTL) {
-			return nil, fmt.Errorf("%w; the last attempt failed: %v", context.Cause(ctx), err)
+		s.setBeginErr(notHeld)
+		s.hold.end(notHeld)
+		longest := maxBeginPause
+		if permanent(err) {
+			longest = maxRefusalPause
+			s.answer()
+		}
+		if !elect.Sleep(ctx, backoff.Double(firstRetry, tries, longest)) {
+			return fmt.Errorf("%w; the last attempt failed: %v", context.Cause(ctx), err)
 		}
 	}
+}
+
+// firstBeat keeps the ID across attempts, since a write that waits has it in its row.
+func (s *Session) firstBeat(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, max(s.ttl, beginWait))
+	defer cancel()
+	if err := checkBucket(ctx, s.tables.Bucket); err != nil {
+		return err
+	}
+	err := s.takeID(ctx, s.ID())
+	if errors.Is(err, errLost) {
+		err = s.takeID(ctx, sessionIDs.New(s.ttl))
+	}
+	if err != nil {
+		return err
+	}
+	if s.tables.sessions.Add(1) == 1 {
+		signal(s.tables.opened)
+	}
+	s.setBeginErr(nil)
+	if s.extendHold() && s.started {
+		signal(s.again)
+	}
+	s.answer()
+	return nil
+}
+
+func (s *Session) setBeginErr(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.beginErr = err
+}
+
+// awaitBegun returns nil once the first heartbeat is stored. Until then the bucket may be one in which no row can be owned.
+func (s *Session) awaitBegun(ctx context.Context) error {
+	select {
+	case <-s.answered:
+	case <-ctx.Done():
+	case <-time.After(beginWait):
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case s.beginErr != nil && s.closed:
+		return ErrClosed
+	case s.beginErr != nil && ctx.Err() != nil:
+		return fmt.Errorf("%w: %w", ctx.Err(), s.beginErr)
+	}
+	return s.beginErr
 }
 
 // start runs f in a goroutine. stop cancels its context and waits for it.
@@ -111,74 +222,103 @@ func checkBucket(ctx context.Context, b Bucket) error {
 	return nil
 }
 
-// register takes a new ID.
-func (s *Session) register(ctx context.Context) error {
+// takeID stores the first heartbeat of id, which no row has yet, and makes it the current ID.
+func (s *Session) takeID(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, s.ttl)
 	defer cancel()
-	id, log := sessionIDs.New(s.ttl), s.tables.followed.Load()
+	log := s.tables.followed.Load()
 	if log != s.log {
 		s.beats.open = nil // it may have been lost with the log
 	}
 	var first receipt
 	err := s.beats.do(ctx, func(b kv.Bucket) (err error) {
 		first, err = writeBeat(ctx, b, sessionPrefix+id, kv.Version{})
+		if errors.Is(err, kv.ErrConflict) { // an earlier attempt was stored
+			first, err = beatOnce(ctx, b, sessionPrefix+id, kv.Version{})
+		}
 		return err
 	})
-	if err == nil {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.ids, s.last = append(s.ids, id), first
-		if log != s.log {
-			s.log = log
-			for key := range s.rows {
-				s.rows[key] = kv.Version{}
-			}
-		}
+	if err != nil {
+		return err
 	}
-	return err
+	s.last = first
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if id != s.currentID() {
+		s.ids = append(s.ids, id)
+	}
+	for key, r := range s.rows { // register decides which are still wanted
+		if log != s.log {
+			r.wrote = kv.Version{}
+		}
+		s.rows[key] = row{wrote: r.wrote}
+	}
+	s.log = log
+	return nil
 }
 
 // keep sends heartbeats. It never gives up by itself: after an outage the session is as alive as before.
 func (s *Session) keep(ctx context.Context) {
-	wake := make(chan struct{}, 1)
-	s.tables.wakers.Store(wake, nil)
-	defer s.tables.wakers.Delete(wake)
 	r := s.tables.Health.reporter()
 	defer r.close()
-	for err := error(nil); s.awaitBeat(ctx, err != nil, wake); {
+	for err := error(nil); s.awaitBeat(ctx, err != nil, s.wake); {
 		id := s.ID()
 		err = s.beat(ctx, id, func(err error) { s.tables.report(r, err) })
-		if errors.Is(err, errLost) {
-			if err = s.register(ctx); err == nil {
-				s.tables.Log.Warn("fold: a session was lost, and its rows are deleted unless they are written again", "session", id, "new", s.ID())
-				signal(s.lost)
-			}
+		switch {
+		case errors.Is(err, errLost):
+			err = s.replaceID(ctx, id)
+		case err == nil && s.extendHold() && s.started:
+			signal(s.again)
+		}
+		if permanent(err) && s.Context().Err() != nil {
+			s.hold.end(fmt.Errorf("%w: %w", ErrNotHeld, err))
 		}
 		s.tables.report(r, err)
 	}
 }
 
-func (s *Session) restoreAfterLoss(ctx context.Context, restore func(context.Context) error) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-s.lost:
-		}
-		for wait := s.ttl / retriesPerTTL; ; wait = min(2*wait, s.ttl) {
-			if err := restore(ctx); err == nil || !elect.Sleep(ctx, wait) {
-				break
-			}
-		}
+// replaceID continues the session after the loss of an ID.
+func (s *Session) replaceID(ctx context.Context, lost string) error {
+	s.hold.end(fmt.Errorf("%w: its ID %s has ended", ErrNotHeld, lost))
+	if err := s.takeID(ctx, sessionIDs.New(s.ttl)); err != nil {
+		return err
 	}
+	s.tables.Log.Warn("fold: a session was lost, and its rows are deleted unless they are written again", "session", lost, "new", s.ID())
+	s.role.Lost()
+	s.extendHold()
+	signal(s.again)
+	return nil
 }
+
+// extendHold passes the latest heartbeat to the hold, and reports whether the session has become held.
+func (s *Session) extendHold() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.sameLog() && s.hold.extend(s.last)
+}
+
+// logChanged ends the hold, since any session can write the rows in the new log.
+func (s *Session) logChanged() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.hold.end(fmt.Errorf("%w: the bucket was re-created or rewound", ErrNotHeld))
+}
+
+// sameLog reports whether the versions in rows are those of the bucket as it is now. The caller must hold mu.
+func (s *Session) sameLog() bool { return s.log == s.tables.changes.Load() }
+
+// Context returns a context that ends when the session may be lost. It has ended if the session is not held now.
+func (s *Session) Context() context.Context { return s.hold.context() }
 
 // ID returns the current ID.
 func (s *Session) ID() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.ids[len(s.ids)-1]
+	return s.currentID()
 }
+
+// currentID is ID for a caller that holds mu.
+func (s *Session) currentID() string { return s.ids[len(s.ids)-1] }
 
 // Owner returns the value for the owner field of a row that is about to be written, or ErrClosed.
 func (s *Session) Owner() (string, error) {
@@ -187,109 +327,54 @@ func (s *Session) Owner() (string, error) {
 	if s.closed {
 		return "", ErrClosed
 	}
-	return s.ids[len(s.ids)-1], nil
-}
-
-// Sent records an operation on an owned table that was stored at version at, or may have been if that is unknown.
-func (s *Session) Sent(op *kv.BatchOp, at kv.Version) {
-	if op.Kind == kv.BatchDelete {
-		if !at.IsUnknown() {
-			s.forget(op.Key, at)
-		}
-		return
-	}
-	s.mu.Lock()
-	if at.Seq() >= s.rows[op.Key].Seq() {
-		s.rows[op.Key] = at
-	}
-	s.mu.Unlock()
-	if s.tables.OwnerOf(&kv.Update{Key: op.Key, Value: op.Value, ContentType: op.Put.ContentType, Op: kv.OpPut}) != s.ID() {
-		signal(s.lost) // it may have overwritten what the last restore wrote
-	}
-}
-
-// forget drops the row unless the session has written it after version at.
-func (s *Session) forget(key string, at kv.Version) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.rows[key].Seq() <= at.Seq() {
-		delete(s.rows, key)
-	}
-}
-
-// Release deletes the row if the session owns it. It returns a version at which the session does not.
-func (s *Session) Release(ctx context.Context, key string, purge bool) (kv.Version, error) {
-	s.mu.Lock()
-	wrote, sameLog := s.rows[key], s.log == s.tables.changes.Load()
-	s.mu.Unlock()
-	var at kv.Version
-	if sameLog { // otherwise another owner's row may have that revision
-		at = wrote
-	}
-	for {
-		if !at.IsUnknown() {
-			deleted, err := s.tables.Delete(ctx, key, kv.DeleteOptions{At: at, Purge: purge})
-			if err == nil {
-				s.forget(key, deleted)
-			}
-			if !errors.Is(err, kv.ErrConflict) {
-				return deleted, err
-			}
-		}
-		e, err := read(ctx, s.tables.Bucket, key)
-		switch {
-		case err != nil:
-			return kv.Version{}, err
-		case e.Version.IsUnknown() || !s.owns(&e.Update):
-			s.forget(key, wrote)
-			return e.Version, nil
-		case e.Version.Seq() <= at.Seq() && !elect.Sleep(ctx, 50*time.Millisecond): // the read is behind the conflict
-			return kv.Version{}, ctx.Err()
-		}
-		at = e.Version
-	}
-}
-
-func (s *Session) owns(u *kv.Update) bool {
-	owner := s.tables.OwnerOf(u)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.Contains(s.ids, owner)
+	return s.currentID(), nil
 }
 
 // Close deletes the session's rows and ends it. After an error, a cleaner deletes the rest. Later calls return the result of
 // the first.
 func (s *Session) Close(ctx context.Context) error {
 	s.closing.Do(func() {
-		s.tables.sessions.Add(-1)
-		restored := make(chan struct{})
+		defer s.role.Close()
+		s.tables.open.Delete(s)
+		s.hold.close()
+		stopped := make(chan struct{})
 		go func() {
-			defer close(restored)
-			s.stopRestore()
+			defer close(stopped)
+			s.stopChecking()
+			s.stopRegistering()
 		}()
 		select {
-		case <-restored:
-		case <-time.After(closeWait): // restore may be waiting for the caller
+		case <-stopped:
+		case <-time.After(closeWait): // register may be waiting for the caller
 		}
 		s.mu.Lock()
 		s.closed = true
 		rows := maps.Clone(s.rows)
 		s.mu.Unlock()
-		s.closeErr = each(ctx, rows, func(ctx context.Context, key string, _ kv.Version) error {
+		s.answer()
+		s.closeErr = each(ctx, rows, func(ctx context.Context, key string, _ row) error {
 			_, err := s.Release(ctx, key, false)
 			return err
 		})
 		s.stopBeating()
-		if ctx.Err() != nil { // once the end is stored, a cleaner deletes the rest without waiting for the TTL
-			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), closeWait)
-			defer cancel()
+		if s.beginErr == nil { // the goroutine that sets it has returned
+			s.tables.sessions.Add(-1)
+			s.closeErr = cmp.Or(s.closeErr, s.storeEnd(ctx))
 		}
-		s.closeErr = cmp.Or(s.closeErr, s.beats.do(ctx, func(b kv.Bucket) error {
-			_, err := b.Put(ctx, sessionPrefix+s.ID(), []byte(ended), endOptions(b))
-			s.tables.tidier.note(err)
-			return err
-		}))
 	})
 	return s.closeErr
+}
+
+// storeEnd tries even if ctx has ended: once the end is stored, a cleaner deletes the rows without waiting for the TTL.
+func (s *Session) storeEnd(ctx context.Context) error {
+	if ctx.Err() != nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), closeWait)
+		defer cancel()
+	}
+	return s.beats.do(ctx, func(b kv.Bucket) error {
+		_, err := b.Put(ctx, sessionPrefix+s.ID(), []byte(ended), endOptions(b))
+		s.tables.tidier.note(err)
+		return err
+	})
 }

@@ -59,7 +59,7 @@ var lower = map[string][]string{
 	"internal/fold/follower":     {"internal/fold/badrow", "internal/fold/spare", "internal/fold/served", "internal/fold/settle", "internal/fold/whole", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/turns", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/nats/pullbudget":   {},
 	"internal/sys/elect":         {"internal/nats/pace", "runtime/protocol"},
-	"internal/fold/owners":       {"internal/fold/firstfence", "internal/sys/elect", "internal/nats/pace", "runtime/kv", "runtime/protocol"},
+	"internal/fold/owners":       {"internal/fold/roles", "internal/fold/firstfence", "internal/sys/elect", "internal/nats/pace", "runtime/kv", "runtime/protocol"},
 	"internal/fold/resident":     {},
 	"internal/fold/rowcodec":     belowRowCodec,
 	"internal/fold/journal":      append([]string{"internal/fold/rowcodec"}, belowRowCodec...),

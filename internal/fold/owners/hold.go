@@ -1,0 +1,93 @@
+package owners
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+)
+
+// HeldFor returns how much longer an owner may rely on its session, which is not positive if it may not. age is the time since it
+// sent the last heartbeat that was acknowledged. A cleaner counts a whole TTL from seeing that heartbeat, which is later.
+// A tenth of the TTL is left for clocks that run at different rates, and for the owner's work to stop.
+func HeldFor(age, ttl time.Duration) time.Duration { return ttl - ttl/10 - age }
+
+// hold has a context for each period in which no cleaner can have ended a session. The first call must be end.
+// It is safe for concurrent use.
+type hold struct {
+	ttl time.Duration
+
+	mu     sync.Mutex
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	last   receipt
+	timer  *time.Timer
+	closed bool
+}
+
+// context returns the context of the current period, or one that has ended.
+func (h *hold) context() context.Context {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.checkClock()
+	return h.ctx
+}
+
+// checkClock ends the period if its time is up. The caller must hold mu.
+func (h *hold) checkClock() {
+	if age := h.last.age(); h.ctx.Err() == nil && HeldFor(age, h.ttl) <= 0 {
+		h.cancel(fmt.Errorf("%w: its last acknowledged heartbeat was sent %v ago, and its TTL is %v", ErrNotHeld, age.Round(time.Millisecond), h.ttl))
+	}
+}
+
+// extend records a heartbeat, and reports whether it has begun a new period.
+func (h *hold) extend(last receipt) (began bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	left := HeldFor(last.age(), h.ttl)
+	if h.closed || left <= 0 {
+		return false
+	}
+	h.last = last
+	if h.timer != nil {
+		h.timer.Stop()
+	}
+	h.timer = time.AfterFunc(left, func() { h.context() })
+	if h.ctx.Err() == nil {
+		return false
+	}
+	h.ctx, h.cancel = context.WithCancelCause(context.Background())
+	return true
+}
+
+// restart ends the current period, if there is one, and begins another with the same heartbeat.
+func (h *hold) restart(cause error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.ctx.Err() == nil {
+		h.cancel(cause)
+		h.ctx, h.cancel = context.WithCancelCause(context.Background())
+	}
+}
+
+// end ends the current period. Between two periods it replaces the cause.
+func (h *hold) end(cause error) { h.finish(cause, false) }
+
+// close ends the last period.
+func (h *hold) close() { h.finish(ErrClosed, true) }
+
+func (h *hold) finish(cause error, closes bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.closed {
+		return
+	}
+	h.closed = closes
+	if h.timer != nil {
+		h.timer.Stop()
+	}
+	if h.ctx == nil || h.ctx.Err() != nil {
+		h.ctx, h.cancel = context.WithCancelCause(context.Background())
+	}
+	h.cancel(cause)
+}

@@ -72,7 +72,7 @@ func (s *Session) beatUntilReply(ctx context.Context, b kv.Bucket, key string, a
 	}
 	var attempts sync.WaitGroup
 	defer attempts.Wait()
-	ctx, cancel := context.WithTimeout(ctx, 2*s.ttl) // for a read and a write
+	ctx, cancel := context.WithTimeout(pace.Urgent(ctx, s.ttl), 2*s.ttl) // for a read and a write
 	defer cancel()
 	results, running := make(chan result), 0
 	attempt := func(at kv.Version) {

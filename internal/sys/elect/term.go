@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/typedfold/fold/internal/nats/pace"
 )
 
 var (
@@ -97,7 +99,7 @@ func (t *Term) keep(lapse *time.Timer) (replaced bool) {
 }
 
 func (t *Term) beat() error {
-	ctx, cancel := context.WithTimeout(t.beating, t.ttl/2)
+	ctx, cancel := context.WithTimeout(pace.Urgent(t.beating, t.ttl), t.ttl/2)
 	defer cancel()
 	if !t.lease {
 		if err := t.checkFence(ctx); err != nil {

@@ -146,13 +146,16 @@ func (s elState) plan(i, fence uint8, expired bool, f elForge) elState {
 }
 
 func electionModels() []modelcheck.Case {
-	return []modelcheck.Case{modelcheck.CaseOf(electionModel(elForge{}), modelcheck.Options{})}
+	return []modelcheck.Case{
+		modelcheck.CaseOf(electionModel(elForge{}), modelcheck.Options{}),
+		modelcheck.CaseOf(namedModel(neForge{}), modelcheck.Options{}),
+	}
 }
 
 func electionMutations() []modelcheck.Mutation {
-	return []modelcheck.Mutation{
+	return append(namedMutations(),
 		modelcheck.MutationOf("election/the winner fences unconditionally", electionModel(elForge{unconditional: true}), modelcheck.Options{}, elOrder, 10),
 		modelcheck.MutationOf("election/a candidate does not recognize its token", electionModel(elForge{needsReply: true}),
 			modelcheck.Options{Ignore: []string{elLate}}, elRecovers, 10),
-	}
+	)
 }

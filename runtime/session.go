@@ -165,7 +165,8 @@ func (s *Session) registerWith(register func(context.Context, *Session) error, r
 // session wrote with Create was deleted or taken over. Its cause matches [ErrSessionNotHeld] or [ErrSessionClosed].
 //
 // While the session is not held, the context has ended already. Each call checks the clock, so that is also true right after a
-// pause of the process. Once the session is held again there is a new context. It covers only the rows written since.
+// pause of the process. Once the session is held again there is a new context. Another session may have got a row
+// meanwhile, so rely on a row only after writing it again.
 func (s *Session) Context() context.Context { return s.s.Context() }
 
 // ID returns the value of the owner field in the rows that the session writes now.

@@ -51,10 +51,7 @@ func (n node) edge(ctx context.Context) error {
 		fmt.Fprintln(n.stdout, "edge", n.name, "has registered its tunnels")
 		return nil
 	}
-	session, err := db.OpenSession(ctx, n.ttl, register) // it calls register again if the session was lost
-	if err == nil {
-		err = register(ctx, session)
-	}
+	_, err = db.StartSession(n.ttl, register) // it calls register whenever the tunnels may be missing
 	if err == nil {
 		<-ctx.Done()
 	}

@@ -201,7 +201,10 @@ func (s *seState) observe() {
 }
 
 func sessionModels() []modelcheck.Case {
-	return []modelcheck.Case{modelcheck.CaseOf(sessionModel(seForge{}), modelcheck.Options{})}
+	return []modelcheck.Case{
+		modelcheck.CaseOf(sessionModel(seForge{}), modelcheck.Options{}),
+		modelcheck.CaseOf(holdModel(hoForge{}), modelcheck.Options{}),
+	}
 }
 
 func sessionMutations() (all []modelcheck.Mutation) {
@@ -217,5 +220,5 @@ func sessionMutations() (all []modelcheck.Mutation) {
 	add("a key is removed unconditionally", seWhole, seForge{removesAlways: true})
 	add("a key is removed before its TTL", seWhole, seForge{removesEarly: true})
 	add("keys are never removed", seLeaves, seForge{keepsKeys: true})
-	return all
+	return append(all, holdMutations()...)
 }

@@ -61,7 +61,7 @@ func NewWriter[K Key, V proto.Message](b Bucket, d *Desc[K, V], opts ...WriterOp
 }
 
 // Create writes the row, or returns an *ExistsError if it exists. A row that was deleted or has aged out of the bucket
-// does not exist.
+// does not exist. A [Session] can create some of its own rows again.
 //
 //go:noinline
 func (w *Writer[K, V]) Create(ctx context.Context, v V) (Rev[K], error) {

@@ -185,6 +185,7 @@ func (b *Builder) start(ctx context.Context) (*Fold, error) {
 	cfg := f.followerConfig(b.bucket, b.bucket)
 	f.sink.describeMirrored(&cfg)
 	f.describeTransient(&cfg, b.createBucket)
+	f.describeTrimmed(&cfg)
 	f.reportLogChanges(&cfg.Events)
 	if err := b.openJournal(f, &cfg); err != nil {
 		return nil, fmt.Errorf("start fold of bucket %q: open the journal: %w", b.name, err)

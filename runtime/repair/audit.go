@@ -19,7 +19,7 @@ type AuditRequest struct {
 	Owed   kv.PendingAudit
 	// WaitApplied waits until the fold has applied everything up to a revision.
 	WaitApplied func(ctx context.Context, revision uint64) error
-	// Fits and Tables are as in Request. A fold with mirrored rows is audited even if no audit is pending.
+	// Fits and Tables are as in Request. A fold with mirrored or owned rows is audited even if no audit is pending.
 	Fits   func(artifact store.Snapshot) (Fit, error)
 	Tables Tables
 	// MarkUpTo, if not 0, marks the kept rows up to this revision that the bucket does not list as unconfirmed.
@@ -82,7 +82,7 @@ func (p *Repairer) audit(ctx context.Context, q AuditRequest, r *Report) (AuditO
 	r.Evicted = protocol.HasEvicted(retention)
 	q.Cursor.SeenEvicting = q.Cursor.SeenEvicting || r.Evicted
 	truth := protocol.ListingTruth(retention, q.Cursor.SeenEvicting)
-	plan := protocol.PlanAudit(q.Owed.Why != 0 || q.Tables.Kind != nil || q.MarkUpTo != 0, protocol.TruthFor(q.Tables.Mirror, truth))
+	plan := protocol.PlanAudit(q.Owed.Why != 0 || q.Tables.followsListing() || q.MarkUpTo != 0, protocol.TruthFor(q.Tables.Mirror, truth))
 	r.Plan = "audit: " + plan.String()
 	r.decide("plan_audit", plan.String(), "owed", q.Owed.String(), "truth", truth.String(), "evicts", retention.Evicts, "known", retention.Known,
 		"first", retention.First, "seen_evicting", q.Cursor.SeenEvicting)
@@ -140,7 +140,7 @@ type auditRun struct {
 }
 
 // usefulUnproven reports whether a listing can change the fold although it is not authoritative.
-func (a *auditRun) usefulUnproven() bool { return a.q.Tables.Kind != nil || a.rule.markUpTo != 0 }
+func (a *auditRun) usefulUnproven() bool { return a.q.Tables.followsListing() || a.rule.markUpTo != 0 }
 
 func (a *auditRun) run(ctx context.Context, info kv.LogInfo) error {
 	first, err := a.list(ctx, info)

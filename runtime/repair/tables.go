@@ -14,6 +14,9 @@ type Tables struct {
 	Kind func(key string) protocol.RowKind
 	// Mirror is true if every table drops them.
 	Mirror bool
+	// OfSession reports whether the fold's row at key names a session. Such a row does not outlive its value, whatever its table
+	// does with others. It is nil if no table has an owner.
+	OfSession func(key string) bool
 }
 
 // KindOf returns the kind of a key's row.
@@ -23,6 +26,9 @@ func (t Tables) KindOf(key string) protocol.RowKind {
 	}
 	return t.Kind(key)
 }
+
+// followsListing reports whether some rows go whenever the bucket does not list them.
+func (t Tables) followsListing() bool { return t.Kind != nil || t.OfSession != nil }
 
 // Note is a Change that leaves the row as it is. Only Tables, the mode Continue and its artifacts cause one.
 type Note uint8
@@ -49,7 +55,11 @@ type unlistedRule struct {
 func (u *unlistedRule) of(ordered []byte, row kv.Version) protocol.Unlisted {
 	kind := protocol.RowKept
 	if u.truth != protocol.TruthYes {
-		kind = u.tables.KindOf(store.NATSKey(dataKey(ordered)))
+		key := store.NATSKey(dataKey(ordered))
+		kind = u.tables.KindOf(key)
+		if kind == protocol.RowKept && u.tables.OfSession != nil && u.tables.OfSession(key) {
+			return protocol.UnlistedDeleted
+		}
 	}
 	return protocol.UnlistedRow(kind, u.truth, u.markUpTo != 0 && row.Seq() <= u.markUpTo)
 }

@@ -52,7 +52,8 @@ type Follower struct {
 	queued        atomic.Bool   // it waits for other folds to catch up first
 	notes         rowNotes
 	deletes       recentDeletes
-	sweeper       *sweeper // nil without mirrored rows
+	sweeper       *sweeper   // nil without mirrored rows
+	trimmed       *trimWatch // nil without owned tables
 
 	// Owned by the loop.
 	m         *machine.M
@@ -101,7 +102,7 @@ func New(cfg Config) *Follower {
 	cfg.Repair.Chunk = cmp.Or(cfg.Repair.Chunk, cfg.Limits.MaxUpdates)
 	cfg.Limits.HasStore, cfg.Limits.Windowed, cfg.Limits.Extends = cfg.Store != nil, cfg.Window > 0, cfg.Deriver != nil
 	cfg.Limits.CanRepair = cfg.Store != nil && (cfg.Reader != nil || cfg.NewRepairer != nil)
-	cfg.Limits.AuditsUnproven = cfg.Tables.Kind != nil || cfg.Repair.Mode == repair.Continue
+	cfg.Limits.AuditsUnproven = cfg.Tables.Kind != nil || cfg.Tables.OfSession != nil || cfg.Repair.Mode == repair.Continue
 	if retrierOf(&cfg) != nil {
 		cfg.Limits.GrowAfter = badrow.SearchAfter
 	}

@@ -20,6 +20,8 @@ const (
 	purgePoll = 10 * time.Second
 	// sealedPolls is how many of those pass between the reads of a log that can't be purged.
 	sealedPolls = 6
+	// A key count that has fallen routineFalls times is no sign of a purge, until it has not fallen for fallsLast.
+	routineFalls, fallsLast = 3, 2 * time.Hour
 	// purgeSample is how many rows one check reads for each prefix of the scope.
 	purgeSample = 256
 )
@@ -36,6 +38,9 @@ type purgeDetector struct {
 	phase float64
 	// ageLimit is the lowest one seen, in nanoseconds, or 0. Rows that it evicted stay evicted when the limit is raised.
 	ageLimit int64
+	// falls counts the checks at which the key count had fallen, with less than fallsLast between them. fell is the latest.
+	falls int
+	fell  time.Time
 }
 
 // pollLog reads the log's state until the loop ends, since a limit that is set and removed again between two reads goes
@@ -64,6 +69,7 @@ func (f *Follower) pollLog() {
 func (d *purgeDetector) check() error {
 	f := d.f
 	d.noteAgeLimit(f.log.getIdentity().AgeLimit)
+	asked := time.Now()
 	r, err := f.readLog(f.ctx)
 	if err != nil {
 		return err
@@ -78,6 +84,7 @@ func (d *purgeDetector) check() error {
 	if err := f.waitCaughtUp(info.Last); err != nil {
 		return err
 	}
+	f.trimmed.reached(asked, info)
 	oldest, keeps, err := d.sampleRows(info)
 	if err != nil {
 		return err
@@ -115,11 +122,24 @@ func (d *purgeDetector) countSigns(info kv.LogInfo, keeps bool) (s protocol.Purg
 	if keeps {
 		s.KeysBefore, s.Keys = max(d.keys, d.f.log.keysAtOpen.Swap(0)), info.Subjects
 	}
-	if keeps || d.f.sweeper != nil {
+	if keeps || d.f.sweeper != nil || d.f.trimmed != nil {
 		s.RemovedAudited, s.Removed = d.removed, info.Last-info.Messages
 	}
 	d.keys = s.Keys
+	if s.Keys < s.KeysBefore && d.fallIsRoutine() {
+		s.KeysBefore = s.Keys
+	}
 	return s
+}
+
+// fallIsRoutine records that the key count has fallen, and reports whether that is left to the routine audit. Cleaners remove
+// markers all the time, also those of tables that this fold does not have.
+func (d *purgeDetector) fallIsRoutine() bool {
+	if time.Since(d.fell) > fallsLast {
+		d.falls = 0
+	}
+	d.falls, d.fell = d.falls+1, time.Now()
+	return d.f.trimmed != nil || d.falls > routineFalls
 }
 
 // canPurge reports whether the bucket allows purges. It assumes so until the settings are read.
@@ -141,7 +161,7 @@ func (d *purgeDetector) act(v protocol.PurgeVerdict, removed uint64, info kv.Log
 	d.removed, d.quiet = removed, info
 	d.f.audits.now.Store(routine)
 	in := machine.RetentionRead{AuditReasons: kv.AuditMarkers, Head: info.Last}
-	if routine && !keeps { // for the mirrored rows; it is no reason to doubt the kept ones
+	if routine && !keeps { // for the mirrored and owned rows; it is no reason to doubt the kept ones
 		in = machine.RetentionRead{Audit: true}
 	}
 	d.f.post(event{in: in})

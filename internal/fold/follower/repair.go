@@ -50,6 +50,10 @@ func (f *Follower) startPolling() {
 	if f.cfg.Repair.Mode == repair.Continue && f.cfg.Repair.Source != nil && !f.cfg.Tables.Mirror {
 		f.awaitArtifacts()
 	}
+	if f.cfg.Tables.OfSession != nil {
+		f.trimmed = newTrimWatch(f)
+		f.wg.Go(f.trimmed.run)
+	}
 	f.pollLog()
 }
 

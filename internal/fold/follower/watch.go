@@ -45,6 +45,7 @@ type openWatch struct {
 	hurriedAt    time.Time // when it last made an audit urgent; see gapMayBeOurs
 	sawTTL       bool      // on a log that was stated to have none
 	urgent, lost bool      // of the batch being received, as in event
+	late         bool      // its last delivery came late; see trimWatch.observe
 	behind       bool      // it was interrupted, and has not delivered the backlog yet
 }
 
@@ -234,7 +235,9 @@ func (f *Follower) summarize(ow *openWatch, batch *Batch, s *machine.Batch, from
 
 // observeGaps returns the reasons for an audit that a delivery gives, and notes whether that is urgent.
 func (f *Follower) observeGaps(ow *openWatch, updates []kv.Update, d *kv.Delivery) kv.AuditReason {
+	skipped, next := ow.gaps.skipped, ow.gaps.next
 	why := Doubts(f.cfg.Tables, ow.gaps.observe(updates, d))
+	f.trimmed.observe(ow, updates, d, ow.gaps.skipped != skipped || ow.gaps.filtered && ow.gaps.next != next)
 	ow.skipped.Store(ow.gaps.skipped)
 	// While the fold was away, a row may have been replaced or deleted by a message whose own TTL has ended since.
 	away := ow.behind || d.Behind || ow.reported < ow.reading.info.Last

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -20,7 +21,7 @@ const (
 	deliveryUpdates, deliveryBytes = 1000, 8 << 20
 	// maxRetryWait is the longest pause after a failure.
 	maxRetryWait = 4 * time.Second
-	// endTimeout bounds the write that ends a session.
+	// endTimeout bounds the write that ends a session, beyond the round trips that it needs.
 	endTimeout = 5 * time.Second
 	// reconnectTime is how much later than the cleaner an owner can be back after an outage: natskv's connection waits for up
 	// to 5 s between two attempts, and the heartbeat is retried after that. It matters only for the shortest TTLs.
@@ -30,27 +31,41 @@ const (
 // cleaner ends silent sessions and deletes their rows. It watches the rows itself, because its node's fold may be scoped,
 // blocked by a hook, or have rejected some of them.
 type cleaner struct {
-	tables *Tables
-	beats  kv.Bucket
+	tables    *Tables
+	beats     kv.Bucket
+	log       trim.Log // may be nil
+	deleteRow deleteFunc
+	onMirror  bool
+	// due wakes the sweep.
+	due chan struct{}
 	// delay is how long another cleaner must have made no progress before this one acts.
 	delay time.Duration
 
-	mu       sync.Mutex
-	sessions map[string]*watched // by ID
-	owners   map[string]*watched // by the key of a row
-	counted  time.Time
-	reached  time.Time // since when NATS has been available
-	failed   bool      // the last heartbeat
+	mu           sync.Mutex
+	sessions     map[string]*watched // by ID
+	owners       map[string]*watched // by the key of a row
+	beatsCreated time.Time           // of the heartbeat bucket
+	counted      time.Time
+	reached      time.Time     // since when NATS has been available
+	failed       bool          // the last heartbeat
+	roundTrip    time.Duration // of the last heartbeat
+
+	markers markers
+	changed time.Time // when the last message of an owned table arrived
+	noRoom  bool      // a delete has found the bucket full
+	lagged  bool      // a message has come late, or predates the watch
+	rewatch func()    // makes the watch of the rows start over
 }
 
 // watched is a cleaner's view of a session. It may be stale.
 type watched struct {
-	ttl     time.Duration
-	beat    kv.Version // unknown if it has no key
-	known   bool
-	ended   bool
-	silence protocol.Silence
-	rows    map[string]kv.Version
+	ttl      time.Duration
+	beat     kv.Version // unknown if it has no key
+	observed time.Time  // when beat arrived
+	known    bool
+	ended    bool
+	silence  protocol.Silence
+	rows     map[string]kv.Version
 }
 
 // plan returns the next step for s. The caller must hold mu.
@@ -66,7 +81,15 @@ func (c *cleaner) plan(s *watched) protocol.SessionStep {
 func (c *cleaner) start(ctx context.Context) (running context.Context, stop func()) {
 	running, fail := context.WithCancelCause(ctx)
 	var all sync.WaitGroup
-	for _, do := range []task{c.watchBeats, c.watchRows, c.sweep} {
+	tasks := []task{c.watchBeats, c.watchRows, c.sweepWhenDue}
+	if c.log != nil {
+		t := &trimmer{cleaner: c, unmarked: map[string]struct{}{}}
+		tasks = append(tasks, t.run)
+	}
+	if c.log != nil && c.onMirror {
+		tasks = append(tasks, c.checkMirror)
+	}
+	for _, do := range tasks {
 		all.Go(func() { fail(c.repeat(running, do)) })
 	}
 	return running, func() {
@@ -103,20 +126,21 @@ func (c *cleaner) repeat(ctx context.Context, do task) error {
 }
 
 // watch calls apply, with mu held, for the last message of each key and for all later ones.
-func (c *cleaner) watch(ctx context.Context, b kv.Bucket, scope kv.Scope, opened func(), apply func(*kv.Update)) error {
+func (c *cleaner) watch(ctx context.Context, b kv.Bucket, scope kv.Scope, opened func(*kv.LogInfo), apply func(*kv.Update, *kv.LogInfo)) error {
 	w, err := b.Open(ctx, kv.OpenRequest{Scope: scope, OnGap: kv.GapIgnored})
 	if err != nil {
 		return err
 	}
 	defer closeWatch(ctx, w)
-	opened()
+	info := w.Info()
+	opened(&info)
 	for d := (kv.Delivery{}); ; d = (kv.Delivery{Updates: d.Updates[:0]}) {
 		if d, err = w.Next(ctx, d, deliveryUpdates, deliveryBytes); err != nil {
 			return err
 		}
 		c.mu.Lock()
 		for i := range d.Updates {
-			apply(&d.Updates[i])
+			apply(&d.Updates[i], &info)
 		}
 		c.mu.Unlock()
 	}
@@ -140,7 +164,18 @@ func (c *cleaner) watchBeats(ctx context.Context, works func()) error {
 	if err != nil {
 		return err
 	}
-	return c.watch(ctx, c.beats, scope, works, func(u *kv.Update) {
+	opened := func(log *kv.LogInfo) {
+		works()
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if !c.beatsCreated.Equal(log.Created) { // the keys that it knows are gone
+			c.beatsCreated = log.Created
+			for _, s := range c.sessions {
+				s.known = false
+			}
+		}
+	}
+	return c.watch(ctx, c.beats, scope, opened, func(u *kv.Update, _ *kv.LogInfo) {
 		if s := c.session(strings.TrimPrefix(u.Key, sessionPrefix)); s != nil {
 			s.observe(u)
 		}
@@ -150,27 +185,44 @@ func (c *cleaner) watchBeats(ctx context.Context, works func()) error {
 // observe records a message of the session's key, or the zero Update if it has none.
 func (s *watched) observe(u *kv.Update) {
 	if !s.known || u.Version != s.beat {
-		s.known, s.beat, s.silence = true, u.Version, protocol.Silence{}
+		s.known, s.beat, s.observed = true, u.Version, time.Now()
+		s.silence = protocol.Silence{Counting: true, Beat: u.Version.Seq()}
 	}
 	s.ended = s.ended || string(u.Value) == ended
 }
 
 // watchRows forgets the rows when its watch ends: in a re-created or rewound bucket, others may have their revisions.
 func (c *cleaner) watchRows(ctx context.Context, works func()) error {
-	defer func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		for key := range c.owners {
-			c.forget(key)
-		}
-	}()
-	return c.watch(ctx, c.tables.Bucket, c.tables.Scope, works, func(u *kv.Update) {
-		c.forget(u.Key)
-		if s := c.session(c.tables.OwnerOf(u)); s != nil {
-			key := strings.Clone(u.Key)
-			c.owners[key], s.rows[key] = s, u.Version
-		}
-	})
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	c.mu.Lock()
+	c.rewatch = cancel
+	c.mu.Unlock()
+	err := c.watch(ctx, c.tables.Bucket, c.tables.Scope, func(*kv.LogInfo) { works() }, c.observeRow)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for key := range c.owners {
+		c.forget(key)
+	}
+	c.markers = markers{}
+	if ctx.Err() != nil {
+		return nil
+	}
+	return err
+}
+
+// observeRow records a message in the scope of the owned tables. The caller must hold mu.
+func (c *cleaner) observeRow(u *kv.Update, log *kv.LogInfo) {
+	c.forget(u.Key)
+	if s := c.session(c.tables.OwnerOf(u)); s != nil {
+		key := strings.Clone(u.Key)
+		c.owners[key], s.rows[key] = s, u.Version
+	}
+	if c.log != nil && c.tables.tidier.trimmed.Has(u.Key) {
+		c.markers.observe(u, log, len(c.owners))
+		c.changed = time.Now()
+		c.lagged = c.lagged || u.Version.Seq() <= log.Last || trim.MayHaveMissed(c.changed.Sub(u.Time()), trim.ShortLife)
+	}
 }
 
 // forget drops a row. The caller must hold mu.
@@ -181,8 +233,24 @@ func (c *cleaner) forget(key string) {
 	}
 }
 
+// sweepWhenDue sweeps until that fails: when a session is due, and otherwise at each tick.
+func (c *cleaner) sweepWhenDue(ctx context.Context, works func()) error {
+	for {
+		if err := c.sweep(ctx); err != nil {
+			return err
+		}
+		works()
+		select {
+		case <-c.due:
+		case <-time.After(tick):
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
 // sweep ends the sessions that are due, and deletes the rows of those that have ended.
-func (c *cleaner) sweep(ctx context.Context, _ func()) error {
+func (c *cleaner) sweep(ctx context.Context) error {
 	due := map[string]*watched{}
 	c.mu.Lock()
 	for id, s := range c.sessions {
@@ -214,11 +282,12 @@ func (c *cleaner) rowsOf(sessions map[string]*watched) (n int) {
 func (c *cleaner) end(ctx context.Context, id string, s *watched) (err error) {
 	c.mu.Lock()
 	step, at, rows := c.plan(s), s.beat, len(s.rows)
+	timeout := endTimeout + 4*c.roundTrip
 	c.mu.Unlock()
 	if step != protocol.SessionEnds && step != protocol.SessionReads {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, endTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	now := kv.Entry{Update: kv.Update{Value: []byte(ended)}}
 	if step == protocol.SessionEnds {
@@ -254,7 +323,7 @@ func (c *cleaner) deleteRows(ctx context.Context, sessions map[string]*watched) 
 		if gone {
 			return nil
 		}
-		if _, err := c.tables.Delete(ctx, key, kv.DeleteOptions{At: at}); err != nil && !errors.Is(err, kv.ErrConflict) {
+		if err := c.deleteAt(ctx, key, at); err != nil {
 			return err
 		}
 		c.mu.Lock()
@@ -264,6 +333,23 @@ func (c *cleaner) deleteRows(ctx context.Context, sessions map[string]*watched) 
 		}
 		return nil
 	})
+}
+
+// deleteAt deletes the row if it is still at that version.
+func (c *cleaner) deleteAt(ctx context.Context, key string, at kv.Version) error {
+	_, err := c.deleteRow(ctx, key, kv.DeleteOptions{At: at})
+	conflict := errors.Is(err, kv.ErrConflict)
+	switch {
+	case conflict && c.onMirror && c.log != nil: // the origin may have removed the marker before the mirror copied it
+		return c.log.Mark(ctx, key)
+	case conflict:
+		return nil
+	case c.log != nil && c.log.IsFull(err):
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.noRoom = true
+	}
+	return err
 }
 
 // has reports whether the row is owned and still at that version. The caller must hold mu.

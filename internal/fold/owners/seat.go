@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	mathrand "math/rand/v2"
+	"slices"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/nats/pace"
-	"github.com/typedfold/fold/internal/sys/elect"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -24,6 +26,12 @@ const (
 	roundShare = 100 * time.Millisecond
 	// assumedNodes is the fleet's size until it has been read.
 	assumedNodes = 50
+	// smallFleet is the size up to which a round reads both seats. In a larger fleet it reads them in turn.
+	smallFleet = 8
+	// The fleet's size is read again after surveyRounds, or after surveyEvery if that is sooner.
+	surveyRounds, surveyEvery = 16, 3 * time.Minute
+	// roundWait bounds a round. It doubles for each that takes too long, up to maxRoundWait.
+	roundWait, maxRoundWait = 3 * seatTTL, time.Minute
 	// refusedWait is the pause of a node that can't be a cleaner.
 	refusedWait = 10 * time.Minute
 )
@@ -33,6 +41,10 @@ const (
 func Clean(t *Tables) (stop func()) {
 	t.opened = make(chan struct{}, 1)
 	s := &standby{tables: t, name: rand.Text(), beats: heartbeats{of: t.Bucket}, nodes: assumedNodes, reporter: t.Health.reporter()}
+	s.deleteRow = t.Delete
+	if log := trim.LogOf(t.Bucket); log != nil && t.tidier.trimmed.Has != nil {
+		s.log, t.Delete = log, waitingForRoom(log, t.Delete)
+	}
 	t.tidier.wake, t.tidier.beats = make(chan struct{}, 1), heartbeats{of: t.Bucket}
 	t.tidier.nodes.Store(assumedNodes)
 	stopStandby := start(s.run)
@@ -44,11 +56,32 @@ func Clean(t *Tables) (stop func()) {
 }
 
 type standby struct {
-	tables   *Tables
-	name     string
-	beats    heartbeats
-	nodes    int
-	reporter *reporter
+	tables    *Tables
+	name      string
+	beats     heartbeats
+	nodes     int
+	reporter  *reporter
+	log       trim.Log   // nil if markers can't be removed
+	deleteRow deleteFunc // fails at once in a full bucket
+
+	info     kv.LogInfo // of the rows' bucket
+	surveyed time.Time  // when info arrived; zero asks for a new one
+	rounds   int
+	timeouts int // of rounds, since the last quick one
+	seen     [seats]seatSeen
+	// NATS was available from reached until lastRound.
+	reached, lastRound time.Time
+}
+
+// seatSeen is a standby's view of a seat.
+type seatSeen struct {
+	version kv.Version
+	since   time.Time // when a reply first had that version
+	late    bool      // its next heartbeat is overdue
+}
+
+func (s *standby) anyLate() bool {
+	return slices.ContainsFunc(s.seen[:], func(seat seatSeen) bool { return seat.late })
 }
 
 func (s *standby) run(ctx context.Context) {
@@ -60,6 +93,9 @@ func (s *standby) run(ctx context.Context) {
 		if first { // spreads the rounds of nodes that start together
 			wait = mathrand.N(wait)
 		}
+		if s.anyLate() {
+			wait = tick
+		}
 		if permanent(err) {
 			if !logged {
 				s.tables.Log.Info("fold: this node does not delete the rows of dead sessions", "err", err, "hint", hintOf(err))
@@ -69,6 +105,7 @@ func (s *standby) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-s.tables.opened:
+			s.surveyed = time.Time{}
 		case <-time.After(wait):
 		}
 	}
@@ -84,96 +121,138 @@ func (s *standby) report(err error) {
 	s.tables.report(s.reporter, err)
 }
 
-// round serves in a seat if one is vacant or falls silent, and otherwise returns after a heartbeat in each.
+// round reads the seats, and serves in one that is vacant or silent.
 func (s *standby) round(ctx context.Context) error {
-	ask, cancel := context.WithTimeout(ctx, 3*seatTTL)
+	began := time.Now()
+	ask, cancel := context.WithTimeout(ctx, backoff.Double(roundWait, s.timeouts, maxRoundWait))
 	defer cancel()
-	info, err := s.tables.Bucket.Info(ask)
-	if err != nil {
-		return err
+	seat, err := s.claim(ask)
+	if ask.Err() != nil {
+		s.timeouts++
+	} else if err == nil && time.Since(began) < tick {
+		s.timeouts = 0
 	}
-	s.nodes = info.Consumers
-	s.tables.tidier.nodes.Store(int64(info.Consumers))
-	reached := time.Now()
-	return s.beats.do(ask, func(b kv.Bucket) error {
-		if s.tables.sessions.Load() > 0 {
-			// Each node with a session has a key there. Counting only those keeps the takeover quick among many readers.
-			beats, err := b.Info(ask)
+	if time.Since(s.lastRound) > seatTTL {
+		s.reached = time.Now()
+	}
+	s.lastRound = time.Now()
+	if err == nil && seat >= 0 {
+		err = s.beats.do(ctx, func(b kv.Bucket) error { return s.serve(ctx, b, seat) })
+	}
+	if err != nil {
+		s.seen, s.lastRound = [seats]seatSeen{}, time.Time{}
+	}
+	return err
+}
+
+// claim takes a seat and returns it, or -1.
+func (s *standby) claim(ctx context.Context) (seat int, err error) {
+	s.rounds++
+	all := s.nodes <= smallFleet || s.anyLate() || s.lastRound.IsZero()
+	if s.rounds%surveyRounds == 0 || time.Since(s.surveyed) > surveyEvery {
+		if err := s.survey(ctx); err != nil {
+			return -1, err
+		}
+	}
+	seat = -1
+	err = s.beats.do(ctx, func(b kv.Bucket) error {
+		for i := range seats {
+			if !all && i != s.rounds%seats {
+				continue
+			}
+			vacant, err := s.look(ctx, b, i)
 			if err != nil {
 				return err
 			}
+			if vacant {
+				seat = i
+				_, err = b.Update(ctx, s.key(i), []byte(s.name), s.seen[i].version, kv.PutOptions{})
+				return err
+			}
+		}
+		return nil
+	})
+	return seat, err
+}
+
+// survey reads the size of the fleet and the server's clock.
+func (s *standby) survey(ctx context.Context) error {
+	info, err := s.tables.Bucket.Info(ctx)
+	if err != nil {
+		return err
+	}
+	s.info, s.surveyed, s.nodes = info, time.Now(), info.Consumers
+	s.tables.tidier.nodes.Store(int64(info.Consumers))
+	if s.tables.sessions.Load() == 0 {
+		return nil
+	}
+	// Each node with a session has a key there. Counting only those keeps the takeover quick among many readers.
+	return s.beats.do(ctx, func(b kv.Bucket) error {
+		beats, err := b.Info(ctx)
+		if err == nil {
 			s.nodes = min(s.nodes, int(beats.Subjects))
 		}
-		seat, at, err := s.vacancy(ask, b)
-		if seat < 0 {
-			return err
-		}
-		if _, err := b.Update(ask, s.key(seat), []byte(s.name), at, kv.PutOptions{}); err != nil {
-			return err
-		}
-		return s.serve(ctx, b, seat, reached)
+		return err
 	})
 }
 
-func (s *standby) key(seat int) string { return fmt.Sprintf("%s%s.%d", seatPrefix, s.tables.ID, seat) }
-
-// vacancy returns a seat to take and the version of its key, or -1.
-func (s *standby) vacancy(ctx context.Context, b kv.Bucket) (seat int, at kv.Version, err error) {
-	first := map[int]kv.Version{} // of the seats that have had no heartbeat since began
-	for began, round := time.Now(), 0; round == 0 || len(first) > 0 && elect.Sleep(ctx, tick); round++ {
-		silent := time.Since(began) >= seatTTL
-		for seat := range seats {
-			was, waiting := first[seat]
-			if round > 0 && !waiting {
-				continue
-			}
-			e, err := read(ctx, b, s.key(seat))
-			switch holder := string(e.Value); {
-			case err != nil:
-				return -1, at, err
-			case holder == "" || holder == ended || holder == s.name || silent && e.Version == was:
-				return seat, e.Version, nil
-			case round == 0:
-				first[seat] = e.Version
-			case e.Version != was:
-				delete(first, seat)
-			}
-		}
+// key returns the key of a seat. Each mirror has its own, since only its nodes see the markers and rows that it has kept.
+func (s *standby) key(seat int) string {
+	if s.info.Mirror {
+		return fmt.Sprintf("%s%s-%x.%d", seatPrefix, s.tables.ID, s.info.Created.UnixNano(), seat)
 	}
-	return -1, at, ctx.Err()
+	return fmt.Sprintf("%s%s.%d", seatPrefix, s.tables.ID, seat)
 }
 
-// serve cleans until the seat is lost, ctx ends, or an error shows that another node should do it. NATS has been
-// available since reached.
-func (s *standby) serve(ctx context.Context, b kv.Bucket, seat int, reached time.Time) error {
-	write := func(ctx context.Context, value string) error {
-		ctx, cancel := context.WithTimeout(ctx, seatTTL)
-		defer cancel()
-		return renew(ctx, b, s.key(seat), s.name, value)
+// look reads a seat, and reports whether it may be taken. Silence counts from a reply to a later request, so the delays of this
+// node's link are no part of it. The server's clock only selects the seats to read again soon.
+func (s *standby) look(ctx context.Context, b kv.Bucket, seat int) (vacant bool, err error) {
+	asked := time.Now()
+	e, err := read(ctx, b, s.key(seat))
+	if err != nil {
+		return false, err
 	}
+	seen := &s.seen[seat]
+	if seen.since.IsZero() || e.Version != seen.version {
+		age := s.info.ServerTime.Add(asked.Sub(s.surveyed)).Sub(e.Time())
+		// A new heartbeat ends the quick reads, even if the servers' clocks differ.
+		quick := asked.Sub(seen.since) < seatTTL || seen.late
+		*seen = seatSeen{version: e.Version, since: time.Now(), late: !quick && (age > 2*tick || s.info.ServerTime.IsZero())}
+	}
+	silence := asked.Sub(seen.since)
+	seen.late = seen.late || silence > 2*tick
+	holder := string(e.Value)
+	return holder == "" || holder == ended || holder == s.name || silence >= seatTTL, nil
+}
+
+// serve cleans until the seat is lost, ctx ends, or an error shows that another node should do it.
+func (s *standby) serve(ctx context.Context, b kv.Bucket, seat int) error {
 	c := &cleaner{
-		tables: s.tables, beats: b, sessions: map[string]*watched{}, owners: map[string]*watched{}, counted: time.Now(), reached: reached,
+		tables: s.tables, beats: b, log: s.log, deleteRow: s.deleteRow, onMirror: s.info.Mirror, due: make(chan struct{}, 1),
+		sessions: map[string]*watched{}, owners: map[string]*watched{}, counted: time.Now(), reached: s.reached,
 		delay: time.Duration(seat) * time.Second, // the second cleaner acts later, and normally finds nothing left to do
 	}
 	serving, stop := c.start(ctx)
 	defer stop()
 	s.tables.tidier.seated.Store(true)
 	defer s.tables.tidier.seated.Store(false)
-	for elect.Sleep(serving, tick) {
-		err := write(serving, s.name)
-		if errors.Is(err, errLost) || errors.Is(err, kv.ErrBucketNotFound) || permanent(err) {
-			return err
-		}
+	h := seatHolder{beats: b, key: s.key(seat), name: s.name}
+	err := h.hold(serving, func(took time.Duration, err error) {
 		s.report(err)
-		c.count(err == nil)
+		c.count(err == nil, took)
+	})
+	if err != nil {
+		return err
 	}
-	_ = write(context.WithoutCancel(ctx), ended) // without it the seat is taken after seatTTL
+	leave, cancel := context.WithTimeout(context.WithoutCancel(ctx), seatTTL)
+	defer cancel()
+	_ = renew(leave, b, h.key, s.name, ended) // without it the seat is taken after seatTTL
 	return context.Cause(serving)
 }
 
 // count adds the time since the last call to each session's silence. reached is true if the cleaner has just stored a
 // heartbeat of its own, which shows that the owners could have.
-func (c *cleaner) count(reached bool) {
+func (c *cleaner) count(reached bool, took time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	elapsed := time.Since(c.counted)
@@ -184,13 +263,17 @@ func (c *cleaner) count(reached bool) {
 	if elapsed > seatTTL {
 		c.tables.tidier.interrupted.Store(true)
 	}
-	c.failed = !reached
+	c.failed, c.roundTrip = !reached, took
 	for id, s := range c.sessions {
 		if !reached {
 			s.silence = protocol.Silence{}
 			continue
 		}
-		s.silence = protocol.CountSilence(s.silence, s.beat.Seq(), int64(elapsed), int64(s.ttl))
+		passed := min(elapsed, c.counted.Sub(s.observed))
+		s.silence = protocol.CountSilence(s.silence, s.beat.Seq(), int64(passed), int64(s.ttl))
+		if c.plan(s) != protocol.SessionWaits {
+			signal(c.due)
+		}
 		if len(s.rows) == 0 && s.silence.For > int64(s.ttl) {
 			delete(c.sessions, id)
 		}

@@ -1,0 +1,48 @@
+package owners
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"time"
+
+	"github.com/typedfold/fold/internal/sys/elect"
+)
+
+// After a check of a mirror, a cleaner pauses for mirrorPause, or for mirrorShare times as long as the check took.
+const (
+	mirrorPause = 30 * time.Second
+	mirrorShare = 20
+)
+
+// checkMirror runs until it fails. A mirror that was behind never gets the markers that its origin has removed meanwhile. So
+// after such a time, each owned row that the origin lacks gets a new marker.
+func (c *cleaner) checkMirror(ctx context.Context, works func()) error {
+	for wait := seatTTL; elect.Sleep(ctx, wait); {
+		rows, began := c.rowsToCheck(), time.Now()
+		err := each(ctx, rows, func(ctx context.Context, key string, _ *watched) error { return c.log.Mark(ctx, key) })
+		if err != nil {
+			c.mu.Lock()
+			c.lagged = true
+			c.mu.Unlock()
+			return fmt.Errorf("compare the mirror with its origin: %w", err)
+		}
+		works()
+		wait = seatTTL
+		if len(rows) > 0 {
+			wait = max(mirrorPause, mirrorShare*time.Since(began))
+		}
+	}
+	return nil
+}
+
+// rowsToCheck returns all rows if a message has come late since the last call.
+func (c *cleaner) rowsToCheck() map[string]*watched {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.lagged {
+		return nil
+	}
+	c.lagged = false
+	return maps.Clone(c.owners)
+}

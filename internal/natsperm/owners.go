@@ -20,6 +20,7 @@ func HeartbeatRights(bucket string) []Right {
 		{"$KV." + beats + ".session.elect.>", []Role{Leader}, "Write that of a named election"},
 		{"$KV." + beats + ".>", session, "Write heartbeats, and end silent sessions"},
 		{apiPrefix + "STREAM.PURGE" + stream, session, "Remove the keys of ended sessions"},
+		{apiPrefix + "STREAM.PURGE.KV_" + bucket, session, "Remove the delete markers of owned rows"},
 		{apiPrefix + "CONSUMER.CREATE" + stream + ".>", both, "Watch the heartbeats as a cleaner or a candidate"},
 		{apiPrefix + "CONSUMER.MSG.NEXT" + stream + ".>", both, "Fetch them"},
 		{apiPrefix + "CONSUMER.INFO" + stream + ".>", both, "Check the watch after a reconnect"},

@@ -46,6 +46,7 @@ func All() []modelcheck.Case {
 		expiryModels(),
 		undoModels(),
 		reloadModels(),
+		trimModels(),
 	)
 }
 
@@ -84,5 +85,6 @@ func Mutations() []modelcheck.Mutation {
 		expiryMutations(),
 		undoMutations(),
 		reloadMutations(),
+		trimMutations(),
 	)
 }

@@ -111,6 +111,7 @@ func filterErrors(nc *nats.Conn, s *socket) {
 	if own != s { // s belongs to a connection that was made from a copy of nc.Opts
 		return
 	}
+	s.own = true
 	in := *source
 	if *from >= 0 { // these bytes arrived with the end of the handshake
 		in = io.MultiReader(bytes.NewReader(bytes.Clone((*buffer)[*from:*to])), in)

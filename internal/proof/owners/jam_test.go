@@ -1,0 +1,50 @@
+package owners
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+// The connection is the user's own. It passes nothing for three TTLs.
+func TestHeartbeatsPassAJammedConnection(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	const ttl = 3 * time.Second
+	for name, hold := range map[string]func(*natstest.Jammer) func(){"download": (*natstest.Jammer).Download, "upload": (*natstest.Jammer).Upload} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, jam := natstest.New(t), new(natstest.Jammer)
+			free, jammed := must(s.Connect()), must(s.Connect(nats.SetCustomDialer(jam)))
+			t.Cleanup(free.Close)
+			t.Cleanup(jammed.Close)
+			open := func(nc *nats.Conn, name string) *natskv.Bucket {
+				return must(natskv.Open(bounded(t), must(jetstream.New(nc)), name, natskv.BucketConfig{}))
+			}
+			hub := startNode(t, open(free, "tunnels"))
+			hub.own("hub", 1, ttl)
+			edge := startNode(t, open(jammed, "tunnels")).own("edge", 1, ttl)
+			term := must(startNode(t, open(jammed, "control")).Campaign(bounded(t), ttl))
+			held := edge.Context()
+
+			defer hold(jam)()
+			select {
+			case <-held.Done():
+				t.Errorf("the session may be lost: %v", context.Cause(held))
+			case <-term.Context().Done():
+				t.Errorf("the term has ended: %v", context.Cause(term.Context()))
+			case <-time.After(3 * ttl):
+			}
+			if rows := hub.rows(); rows != 2 {
+				t.Errorf("%d rows, want 2", rows)
+			}
+		})
+	}
+}

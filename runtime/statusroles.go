@@ -1,6 +1,9 @@
 package fold
 
-import "time"
+import (
+	"errors"
+	"time"
+)
 
 // ElectionStatus describes an election in which this node is a candidate. Its counts start when the node becomes one.
 type ElectionStatus struct {
@@ -36,7 +39,20 @@ type SessionStatus struct {
 	Error   string `json:"error,omitempty"`
 }
 
-// addRoles sets s.Elections and s.Sessions.
+// cannotApply returns why the fold applies no updates, or "".
+func (s *Status) cannotApply() string {
+	switch {
+	case s.Error != "":
+		return s.Error
+	case s.Stuck != nil:
+		return s.Stuck.String()
+	case s.Failures > 0:
+		return s.FlushError
+	}
+	return s.WatchError
+}
+
+// addRoles sets s.Elections and s.Sessions. The other fields must be set.
 func (f *Fold) addRoles(s *Status) {
 	text := func(err error) string {
 		if err == nil {
@@ -45,6 +61,9 @@ func (f *Fold) addRoles(s *Status) {
 		return withoutValue(err)
 	}
 	for _, e := range f.roles.Elections() {
+		if why := s.cannotApply(); why != "" && !e.Leads { // the campaign finds that out only when its claim is due
+			e.Unfit = errors.New(why)
+		}
 		s.Elections = append(s.Elections, ElectionStatus{
 			Name: e.Name, Role: e.Role(), Reason: text(e.Unfit),
 			HasLeader: e.VacantSince.IsZero(), VacantSince: e.VacantSince,

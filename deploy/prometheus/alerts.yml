@@ -229,18 +229,18 @@ groups:
           description: Its rows may be missing. fold status shows the error.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldregistrationfailing
 
-      # No candidate sees a leader, or the leaders' work keeps failing, or the candidates of the last day are all gone.
+      # No candidate sees a leader, or the leaders' work keeps failing, or the candidates of the last day are all gone or cut off.
       # A node without fold_elections is of an older release. It may hold the fence without a metric that says so.
       - alert: FoldNoLeader
-        expr: max by (bucket, election) (fold_election_has_leader) == 0
+        expr: max by (bucket, election) (fold_election_has_leader and ignoring (election) fold_watch_up == 1) == 0
           or (
             sum by (bucket, election) (increase(fold_election_work_failures_total[2m])) > 0
             and sum by (bucket, election) (increase(fold_election_work_failures_total[15m])) >= 3
           )
           or (
             max by (bucket, election) (last_over_time(fold_election_has_leader{election!="(others)"}[1d]))
-            unless on (bucket, election) fold_election_has_leader
-            unless on (bucket, election) label_replace(fold_ready unless fold_elections, "election", "(fence)", "", "")
+            unless on (bucket, election) fold_election_has_leader == 1
+            unless on (bucket, election) label_replace(fold_watch_up == 1 unless fold_elections, "election", "(fence)", "", "")
           )
         for: 3m
         labels: {severity: critical}

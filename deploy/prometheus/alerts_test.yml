@@ -427,9 +427,14 @@ tests:
       - {series: 'fold_election_leading{instance="a", bucket="older-leader", election="(fence)"}', values: 0x19}
       - {series: 'fold_election_has_leader{instance="a", bucket="rolled-back", election="(fence)"}', values: 1 stale}
       - {series: 'fold_election_has_leader{instance="a", bucket="rolled-back", election="dns"}', values: 1 stale}
-      - {series: 'fold_ready{instance="a", bucket="rolled-back"}', values: 1x19}
+      - {series: 'fold_watch_up{instance="a", bucket="rolled-back"}', values: 1x19}
+      - {series: 'fold_election_has_leader{instance="a", bucket="cut-off-from-older", election="(fence)"}', values: 0x19}
+      - {series: 'fold_watch_up{instance="older", bucket="cut-off-from-older"}', values: 1x19}
+      - {series: 'fold_watch_up{instance="a", bucket="unfit"}', values: 1x19}
+      - {series: 'fold_elections{instance="a", bucket="unfit"}', values: 2x19}
+      - {series: 'fold_watch_up{instance="older", bucket="unfit"}', values: 1x19}
       - {series: 'fold_election_has_leader{instance="a", bucket="gone", election="(fence)"}', values: 1 stale}
-      - {series: 'fold_ready{instance="reader", bucket="gone"}', values: 1x19}
+      - {series: 'fold_watch_up{instance="reader", bucket="gone"}', values: 1x19}
       - {series: 'fold_elections{instance="reader", bucket="gone"}', values: 0x19}
       - {series: 'fold_election_has_leader{instance="a", bucket="failing", election="(fence)"}', values: 1x19}
       - {series: 'fold_election_work_failures_total{instance="a", bucket="failing", election="(fence)"}', values: 0+2x9 18x9}

@@ -181,6 +181,13 @@ func startFleet(t *testing.T) (*httptest.Server, map[string]node) {
 		"misused":   startNode(t, kvtest.Limits{MaxAge: time.Hour}, fold.Options{}, nil),
 	}
 	nodes["healthy"].ReportFleet(fold.FleetStatus{Name: "edge-1", Version: "v1.4.2", Nodes: 5, Labels: map[string]string{"region": markup}})
+	go func() {
+		_ = nodes["healthy"].Elect(t.Context(), markup, time.Minute, func(context.Context) error { return nil }) // until the test ends
+	}()
+	eventually(t, "a leader", func() bool {
+		all := nodes["healthy"].Status().Elections
+		return len(all) == 1 && all[0].Role == "leader"
+	})
 	nova, _ := startNova(t)
 	h := foldhttp.New(foldhttp.Options{Gatherer: nova})
 	for name, n := range nodes {

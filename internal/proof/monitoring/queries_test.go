@@ -139,7 +139,7 @@ func TestFleet(t *testing.T) {
 				t.Errorf("%s has %q", route, jargon)
 			}
 			for _, want := range []string{"route.t." + html.EscapeString(markup), "150 keys", "hook of Route", "Last repair", "Newest export",
-				"deleted and created again", "edge-1, one of 5", "region=" + html.EscapeString(markup)} {
+				"deleted and created again", "edge-1, one of 5", "this node leads", "region=" + html.EscapeString(markup)} {
 				if !strings.Contains(page, want) {
 					t.Errorf("%s lacks %q:\n%s", route, want, page)
 				}
@@ -157,6 +157,7 @@ func wantValues(t *testing.T, scrape string) {
 		{"fold_flush_duration_seconds_sum", `"healthy",part="commit"`, positive},
 		{"fold_store_free_bytes", `"healthy"`, positive},
 		{"fold_mass_delete_timestamp_seconds", `"healthy",table="Route"`, "0"},
+		{"fold_election_leading", `"healthy"`, "1"},
 		{"fold_fleet_nodes", `"healthy"`, "5"},
 		{"fold_build_info", `"healthy",library=".+",version="v1.4.2"`, "1"},
 		{"fold_ready", `"stuck"`, "0"},

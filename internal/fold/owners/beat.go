@@ -15,6 +15,9 @@ import (
 // resendsPerTTL divides a session's TTL into the time between two attempts at a heartbeat that has no reply.
 const resendsPerTTL = 5
 
+// The heartbeats of a fleet are sent in at least beatGroups groups per interval, which are at most maxGroupGap apart.
+const beatGroups, maxGroupGap = 10, 250 * time.Millisecond
+
 // receipt describes an acknowledged heartbeat.
 type receipt struct {
 	// version is unknown once a later heartbeat may have been stored.
@@ -29,6 +32,7 @@ func (r receipt) age() time.Duration { return max(time.Since(r.sent), time.Since
 // awaitBeat waits until the next heartbeat is due, or for a signal. It returns false if ctx has ended.
 func (s *Session) awaitBeat(ctx context.Context, failed bool, wake <-chan struct{}) bool {
 	wait := pace.Jitter(s.ttl/beatsPerTTL) - time.Since(s.last.sent)
+	wait = pace.Align(wait, min(s.ttl/beatsPerTTL/beatGroups, maxGroupGap))
 	if failed {
 		wait = pace.Jitter(s.ttl / retriesPerTTL)
 	}

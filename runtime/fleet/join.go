@@ -196,8 +196,8 @@ func (n *node) run(ctx context.Context, tried func()) {
 	n.leave(ctx)
 }
 
-// interval returns the time until the next heartbeat. The bucket's consumers stand in for the roster's size while that is
-// not known.
+// interval returns the time until the next heartbeat. The bucket's consumers stand in for the roster's size until the
+// node has found the roster.
 func (n *node) interval(err error) time.Duration {
 	least, nodes := minHeartbeat, int(n.status.Nodes)
 	if d := n.self.ForgetAfter; d > 0 {
@@ -206,7 +206,7 @@ func (n *node) interval(err error) time.Duration {
 	if errors.Is(err, nats.ErrPermissionViolation) {
 		least = deniedPause
 	}
-	if nodes == 0 && n.origin != nil {
+	if nodes == 0 && n.created.IsZero() && n.origin != nil {
 		nodes = n.origin.consumers
 	}
 	return pace.Interval(least, pace.Heartbeat, nodes)

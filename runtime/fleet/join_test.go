@@ -201,3 +201,14 @@ func TestHeartbeatsSlowDownWithTheFleet(t *testing.T) {
 		}
 	}
 }
+
+func TestConsumersSlowHeartbeatsOnlyUntilTheRosterIsFound(t *testing.T) {
+	n := node{responder: &responder{}, origin: &origin{consumers: 300}}
+	if got := n.interval(nil); got != time.Minute {
+		t.Errorf("without a roster, the interval is %v", got)
+	}
+	n.created = time.Now()
+	if got := n.interval(nil); got != minHeartbeat {
+		t.Errorf("with an empty roster, the interval is %v", got)
+	}
+}

@@ -30,7 +30,9 @@ func TestServersMoveOnlyWhatFits(t *testing.T) {
 		t.Parallel()
 		d := newDesk(t, natstest.NewProcess(t, v, smallAccount(t)).URL())
 		if d.js.Conn().ConnectedServerVersion() == "2.12.0" {
-			t.Skip("each check fails for this version")
+			d.expect(0, "create edge --max-bytes 1MB --with none")
+			d.expect(1, "check edge --fix", "2.12.1") // no setting mends this version
+			return
 		}
 		d.expect(0, "create edge --max-bytes 1MB --storage memory --with sessions")
 		d.follow(d.failedWait("fold bucket create edge --with fleet"))

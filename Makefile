@@ -179,6 +179,10 @@ read-bench: ## Measure Get beside LMDB and bbolt, on Linux (needs a C compiler);
 	./internal/tools/bench/peers/reads/build.sh .tmp/reads
 	.tmp/reads $(FLAGS)
 
+.PHONY: etcd-bench
+etcd-bench: ## Measure elections, sessions and writes beside etcd, on Linux; FLAGS='-only elections'
+	./internal/tools/bench/peers/etcd/run.sh $(FLAGS)
+
 .PHONY: growth-bench
 growth-bench: ## Measure stores of 1M, 10M and 50M rows, and 200 folds in one process (needs 15 GB of disk)
 	$(GO) run ./internal/tools/bench -only growth -keys 1000000,10000000,50000000

@@ -28,7 +28,7 @@ func Second(nc *nats.Conn, server nats.Server, purpose string) (*nats.Conn, erro
 		SignatureCB:  from.SignatureCB,
 
 		Secure:            from.Secure,
-		TLSConfig:         tlsConfigFor(server, from.TLSConfig),
+		TLSConfig:         tlsConfigFor(server, from),
 		TLSCertCB:         from.TLSCertCB,
 		RootCAsCB:         from.RootCAsCB,
 		TLSHandshakeFirst: from.TLSHandshakeFirst,
@@ -53,13 +53,17 @@ func Second(nc *nats.Conn, server nats.Server, purpose string) (*nats.Conn, erro
 	return o.Connect()
 }
 
-// tlsConfigFor returns c with the name that nats.go expects in the server's certificate. For an IP address that the cluster
-// has announced, that is the host name of the server that announced it.
-func tlsConfigFor(server nats.Server, c *tls.Config) *tls.Config {
+// tlsConfigFor returns from.TLSConfig with the name that nats.go expects in the server's certificate. For an IP address that the
+// cluster has announced, that is the host name of the server that announced it. The name is in a private field. If that has
+// changed, the certificate must be valid for the address.
+func tlsConfigFor(server nats.Server, from *nats.Options) *tls.Config {
+	c := from.TLSConfig
 	name := pointer[string](field(reflect.ValueOf(&server), "tlsName"))
 	switch {
 	case name == nil || *name == "":
 		return c
+	case c == nil && server.URL.Scheme == "ws" && !from.Secure: // any configuration turns TLS on for a WebSocket
+		return nil
 	case c == nil:
 		return &tls.Config{ServerName: *name}
 	case c.ServerName == "":

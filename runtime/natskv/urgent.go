@@ -16,8 +16,8 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// This file sends the requests of a heartbeat, which pace.Urgent marks, through a lifeline. Their way must not call a method of
-// the connection, since those block during a dial or an upload.
+// This file sends the requests of a heartbeat, which pace.Urgent marks, through a lifeline. The code that leads here must not
+// call a method of the connection, since those block during a dial or an upload.
 
 // errSentTwice means that one copy of a write was refused, and the other may have been stored.
 var errSentTwice = fmt.Errorf("the write was sent on two connections: %w", nats.ErrDisconnected)

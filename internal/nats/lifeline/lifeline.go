@@ -44,6 +44,7 @@ type Line struct {
 	mainURL string        // of its last server
 	spare   *spare
 	onSpare bool // requests go to the spare first
+	gaveWay bool // no spare is dialed until main is connected again; see giveWay
 
 	dialing  chan struct{} // closed when the dial in progress ends
 	dials    int           // since a request was last answered promptly
@@ -68,7 +69,7 @@ func (l *Line) noteServers() {
 	defer l.mu.Unlock()
 	l.servers = servers
 	if url != "" {
-		l.mainURL = url
+		l.mainURL, l.gaveWay = url, false
 	}
 }
 

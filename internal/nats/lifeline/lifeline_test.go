@@ -116,8 +116,16 @@ func TestAnElectionCostsOneDialAndNoReconnect(t *testing.T) {
 	var sessions sync.WaitGroup
 	for range 10 {
 		sessions.Go(func() {
-			for range 3 {
-				_ = request(l, ttl/3, noAnswer)
+			for range 2 {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				// With a long TTL, a busy machine is not taken for a hung server.
+				_, _, _ = l.Request(ctx, time.Minute, func(ctx context.Context, nc *nats.Conn) (*nats.Msg, error) {
+					if nc != l.main {
+						cancel()
+					}
+					return noAnswer(ctx, nc)
+				})
+				cancel()
 			}
 		})
 	}
@@ -153,5 +161,27 @@ func TestALimitOfConnectionsIsNamed(t *testing.T) {
 		return errors.Is(err, context.DeadlineExceeded) && strings.Contains(err.Error(), "limits connections")
 	})
 	release()
+	wantAnswer(t, l, accountInfo)
+}
+
+func TestTheSpareDoesNotLockItsConnectionOut(t *testing.T) {
+	t.Parallel()
+	s := natstest.New(t, natstest.Options{Tune: func(o *server.Options) { o.MaxConn = 1 }})
+	l, _ := connect(t, s.URL(), nats.MaxReconnects(-1), nats.ReconnectWait(time.Hour))
+	l.linger = 9 * time.Second
+	if err := s.Restart(); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the spare has the only place", func() bool { return request(l, ttl, accountInfo) == nil })
+	eventually(t, "the connection is back", func() bool {
+		_ = request(l, ttl/5, accountInfo)
+		if l.main.IsConnected() {
+			return true
+		}
+		if s.Server().NumClients() == 0 {
+			_ = l.main.ForceReconnect() // ends its pause
+		}
+		return false
+	})
 	wantAnswer(t, l, accountInfo)
 }

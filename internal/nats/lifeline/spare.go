@@ -38,7 +38,7 @@ type spare struct {
 func (l *Line) awaitDial(ctx context.Context, from string, onlyOthers bool, w waits) *nats.Conn {
 	l.mu.Lock()
 	servers := candidates(l.servers, from, onlyOthers)
-	if l.dialing == nil && len(servers) > 0 && time.Now().After(l.nextDial) {
+	if l.dialing == nil && !l.gaveWay && len(servers) > 0 && time.Now().After(l.nextDial) {
 		l.dialing = make(chan struct{})
 		go l.replaceSpare(servers, !onlyOthers, w)
 	}
@@ -99,6 +99,7 @@ func (l *Line) replaceSpare(servers []nats.Server, prefer bool, w waits) {
 	l.spare, l.onSpare = s, prefer
 	go l.keep(ctx, s, w)
 	go l.leaveHungServer(ctx, s, w)
+	go l.giveWay(ctx, s)
 	go closeWith(ctx, s, l.main)
 	go closeWith(ctx, s, s.nc)
 }
@@ -172,6 +173,21 @@ func (l *Line) keep(ctx context.Context, s *spare, w waits) {
 	}
 	l.mu.Unlock()
 	s.nc.Close()
+}
+
+// giveWay closes s if main stays disconnected for a third of linger. Under a limit on connections, s may have taken its place.
+// Heartbeats would then keep s open for ever, on a node that can neither read nor write.
+func (l *Line) giveWay(ctx context.Context, s *spare) {
+	for connected := time.Now(); backoff.Sleep(ctx, l.linger/30) == nil; {
+		if l.main.IsConnected() {
+			connected = time.Now()
+		} else if time.Since(connected) > l.linger/3 {
+			l.mu.Lock()
+			l.gaveWay = true
+			l.mu.Unlock()
+			s.close()
+		}
+	}
 }
 
 // leaveHungServer reconnects main if its server hangs while that of s answers. By default nats.go takes minutes for that,

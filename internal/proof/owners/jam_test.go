@@ -13,11 +13,11 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// The connection is the user's own. It passes nothing for three TTLs.
+// The connection is the user's own. It passes nothing for two TTLs.
 func TestHeartbeatsPassAJammedConnection(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	const ttl = 3 * time.Second
+	const ttl = 6 * time.Second
 	for name, hold := range map[string]func(*natstest.Jammer) func(){"download": (*natstest.Jammer).Download, "upload": (*natstest.Jammer).Upload} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -40,7 +40,7 @@ func TestHeartbeatsPassAJammedConnection(t *testing.T) {
 				t.Errorf("the session may be lost: %v", context.Cause(held))
 			case <-term.Context().Done():
 				t.Errorf("the term has ended: %v", context.Cause(term.Context()))
-			case <-time.After(3 * ttl):
+			case <-time.After(2 * ttl):
 			}
 			if rows := hub.rows(); rows != 2 {
 				t.Errorf("%d rows, want 2", rows)

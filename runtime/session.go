@@ -46,6 +46,7 @@ type Session struct {
 //
 // register should write all rows that the process wants now. It is called whenever the session becomes held, and when
 // something else has deleted one of its rows. After an error it is called again. Calls don't overlap. register may be nil.
+// An error that matches [ErrTaken] counts as waiting for that row, and raises no alert.
 //
 // The context of a call outlives it. It ends with [Session.Context], when the call fails, and before the next call. So work that
 // needs the rows can run under it. During the call, a Create with that context also replaces a row that the session wrote
@@ -136,7 +137,7 @@ func (f *Fold) newSession(ttl time.Duration, register func(context.Context, *Ses
 }
 
 // registerWith returns a function that calls register once s is ready, or nil if that is nil. It logs an error that repeats only
-// once, since a standby fails for as long as another has its name.
+// once.
 func (s *Session) registerWith(register func(context.Context, *Session) error, ready <-chan struct{}) func(context.Context) error {
 	if register == nil {
 		return nil
@@ -152,6 +153,11 @@ func (s *Session) registerWith(register func(context.Context, *Session) error, r
 		switch {
 		case err == nil:
 			logged = ""
+		case errors.Is(err, ErrTaken):
+			if logged != ErrTaken.Error() { // the text of err changes with each revision of the row
+				logged = ErrTaken.Error()
+				s.f.sink.log.Info("fold: a session waits for a row that another owns", "reason", withoutValue(err))
+			}
 		case ctx.Err() == nil && withoutValue(err) != logged:
 			logged = withoutValue(err)
 			s.f.sink.log.Warn("fold: writing a session's rows failed; retrying", "err", logged, "hint", Hint(err))

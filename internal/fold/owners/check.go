@@ -159,6 +159,7 @@ func (c *checker) poll(ctx context.Context, rows map[string]row, hidden []string
 		c.queue, c.passBegan = hidden, now
 	}
 	share := pollRate * int(pause/time.Second) / max(info.Consumers, 10) // the few nodes of a small fleet don't need it all
+	share /= max(int(c.session.tables.sessions.Load()), 1)
 	n := min(max(share, fewRows), len(c.queue))
 	keys, c.queue = append(keys, c.queue[:n]...), c.queue[n:]
 	return keys

@@ -30,6 +30,7 @@ func (s *Session) keepRegistered(ctx context.Context) {
 	}
 	var retry <-chan time.Time
 	var last *call
+	wasTaken := false
 	for failures := 0; ; {
 		select {
 		case <-ctx.Done():
@@ -47,9 +48,16 @@ func (s *Session) keepRegistered(ctx context.Context) {
 			continue
 		}
 		err := s.callRegister(calling, c)
-		if err == nil || calling.Err() == nil {
+		taken := errors.Is(err, ErrTaken)
+		if taken {
+			s.role.Waiting()
+		} else if err == nil || calling.Err() == nil {
 			s.role.Registered(err)
 		}
+		if wasTaken && !taken { // a long wait for a name must not delay the next attempt once it is free
+			failures = 0
+		}
+		wasTaken = taken
 		if err == nil {
 			failures = 0
 			continue

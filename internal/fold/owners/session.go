@@ -340,8 +340,10 @@ func (s *Session) Close(ctx context.Context) error {
 		stopped := make(chan struct{})
 		go func() {
 			defer close(stopped)
-			s.stopChecking()
-			s.stopRegistering()
+			var both sync.WaitGroup // either may be blocked
+			both.Go(s.stopChecking)
+			both.Go(s.stopRegistering)
+			both.Wait()
 		}()
 		select {
 		case <-stopped:

@@ -190,8 +190,9 @@ func (s *Session) checkReplace(ctx context.Context, key string, u *kv.Update) er
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c, r := s.callOf(ctx), s.rows[key]
+	unrecorded := s.writing[key] > 1 && u.Version != r.wrote // it may be from a create of this call that awaits its reply
 	switch {
-	case owner == s.currentID() && (c == nil || r.by == c):
+	case owner == s.currentID() && (c == nil || r.by == c || unrecorded):
 		return &ownedError{exists: exists, own: true}
 	case slices.Contains(s.ids, owner):
 		return nil

@@ -4,9 +4,10 @@ import "slices"
 
 // Session is the handle of one session. The methods of a nil Session do nothing.
 type Session struct {
-	board *Board
-	state func() (held bool, rows int)
-	err   error
+	board   *Board
+	state   func() (held bool, rows int)
+	err     error
+	waiting bool
 }
 
 // Session adds a session. Sessions calls state without a lock of this package; it must not wait for the network.
@@ -32,7 +33,10 @@ func (s *Session) update(f func()) {
 func (s *Session) Lost() { s.update(func() { s.board.losses++ }) }
 
 // Registered records the result of the latest call of the function that writes the session's rows.
-func (s *Session) Registered(err error) { s.update(func() { s.err = err }) }
+func (s *Session) Registered(err error) { s.update(func() { s.err, s.waiting = err, false }) }
+
+// Waiting records that the latest call needs a row that another session owns. That is the normal state of a standby.
+func (s *Session) Waiting() { s.update(func() { s.err, s.waiting = nil, true }) }
 
 // Close removes the session. It may be repeated.
 func (s *Session) Close() {
@@ -43,8 +47,8 @@ func (s *Session) Close() {
 
 // Sessions is the sum of a node's sessions.
 type Sessions struct {
-	Open, Held, Rows int
-	Losses           uint64
+	Open, Held, Waiting, Rows int
+	Losses                    uint64
 	// Failing counts the sessions whose registration fails, and Err is the error of one.
 	Failing int
 	Err     error
@@ -56,6 +60,9 @@ func (b *Board) Sessions() Sessions {
 	open := slices.Clone(b.sessions)
 	sum := Sessions{Open: len(open), Losses: b.losses}
 	for _, s := range open {
+		if s.waiting {
+			sum.Waiting++
+		}
 		if s.err != nil {
 			sum.Failing++
 			sum.Err = s.err

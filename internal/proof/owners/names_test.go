@@ -261,3 +261,48 @@ func TestDeleteInObeysTheOwner(t *testing.T) {
 		n.wantRows(ttl, 4)
 	})
 }
+
+// lateAck is a bucket that returns a second after it has stored a create.
+type lateAck struct{ *kvtest.Log }
+
+func (b lateAck) Create(ctx context.Context, key string, value []byte, o kv.PutOptions) (kv.Version, error) {
+	defer time.Sleep(time.Second)
+	return b.Log.Create(ctx, key, value, o)
+}
+
+func TestConcurrentCreatesInRegisterHaveOneWinner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, nodes := fleet(t, 1)
+		results := make(chan error, 2)
+		must(nodes[0].StartSession(ttl, func(ctx context.Context, s *fold.Session) error {
+			create := func(b kv.Bucket) {
+				_, err := ownedv1fold.NewTunnelWriter(b, s).Create(ctx, tunnel("a", 0))
+				results <- err
+			}
+			time.AfterFunc(time.Second/2, func() { create(l) })
+			create(lateAck{l})
+			return nil
+		}))
+		time.Sleep(ttl)
+		if len(results) != 2 {
+			t.Fatal("register has not run")
+		}
+		wantMatch(t, <-results, kv.ErrKeyExists)
+		check(t, <-results)
+	})
+}
+
+func TestStandbyRetriesAFailedTakeoverSoon(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, nodes := fleet(t, 2)
+		a, b := nodes[0].claim("a", 1, time.Minute), nodes[1].claim("a", 1, time.Minute)
+		time.Sleep(3 * time.Minute)
+		if s := nodes[1].Status().Sessions; s.Failing != 0 {
+			t.Errorf("a standby has the status %+v", s)
+		}
+		check(t, a.Close(t.Context()))
+		l.Inject(kvtest.Fault{At: kvtest.PointWrite, Fail: true})
+		eventually(t, time.Second, "the failure is reported", func() bool { return nodes[1].Status().Sessions.Failing == 1 })
+		eventually(t, 2*time.Second, "the standby serves", b.serves)
+	})
+}

@@ -176,3 +176,24 @@ func TestExpiredRowIsNoLoss(t *testing.T) {
 		})
 	}
 }
+
+func TestSessionsOfANodeShareItsReads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const ttl = 3 * time.Second
+		l, _ := fleet(t, 2)
+		n := ownerNodes["scoped"](t, l)
+		for _, name := range []string{"a", "b", "c", "d"} {
+			n.own(name, 100, ttl)
+		}
+		var reads atomic.Int32
+		n.before.Store(new(func(op, key string) {
+			if op == "entry" && strings.HasPrefix(key, "tunnel.") {
+				reads.Add(1)
+			}
+		}))
+		time.Sleep(ttl / 2)
+		if got := reads.Load(); got == 0 || got > 150 {
+			t.Errorf("%d reads in the first poll, want at most 50 for each second of the TTL", got)
+		}
+	})
+}

@@ -88,8 +88,17 @@ func TestSessionsOfAProcess(t *testing.T) {
 
 		a.Reconnect()
 		time.Sleep(time.Minute)
-		if s := a.Status().Sessions; s.Losses != 1 || s.Failing != 1 || s.Rows != 0 || s.Error == "" {
-			t.Errorf("after the name was taken: %+v", s)
+		want(a.DB, "b", runtime.SessionStatus{Held: 1, Losses: 1, Waiting: 1})
+		wantPage(t, a.Node, "/", "1 waiting for a name")
+		wantPage(t, a.Node, "/metrics", `fold_session_registrations_waiting{bucket="tunnels",fold="tunnels"} 1`)
+		wantAlert(t, a.Node, "FoldRegistrationFailing", false)
+
+		if _, err := a.StartSession(ttl, func(context.Context, *fold.Session) error { return errors.New("broken") }); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(ttl)
+		if s := a.Status().Sessions; s.Failing != 1 || s.Error != "broken" {
+			t.Errorf("with a function that fails: %+v", s)
 		}
 		wantAlert(t, a.Node, "FoldRegistrationFailing", true)
 

@@ -34,7 +34,9 @@ type SessionStatus struct {
 	Rows int `json:"rows"`
 	// Losses is how often a session has had to take a new ID since Start.
 	Losses uint64 `json:"losses"`
-	// Failing counts the sessions whose function to register or restore rows failed at its last call. Error is that of one.
+	// Waiting counts the sessions whose function to register or restore rows returned [ErrTaken] at its last call.
+	Waiting int `json:"waiting,omitempty"`
+	// Failing counts those whose function returned another error. Error is that of one.
 	Failing int    `json:"failing,omitempty"`
 	Error   string `json:"error,omitempty"`
 }
@@ -72,6 +74,7 @@ func (f *Fold) addRoles(s *Status) {
 	}
 	sum := f.roles.Sessions()
 	s.Sessions = SessionStatus{
-		Held: sum.Held, InDoubt: sum.Open - sum.Held, Rows: sum.Rows, Losses: sum.Losses, Failing: sum.Failing, Error: text(sum.Err),
+		Held: sum.Held, InDoubt: sum.Open - sum.Held, Rows: sum.Rows, Losses: sum.Losses,
+		Waiting: sum.Waiting, Failing: sum.Failing, Error: text(sum.Err),
 	}
 }

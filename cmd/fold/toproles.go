@@ -80,6 +80,7 @@ func (f fleetFrame) addRoles(width int, add func(h health, format string, args .
 		sum.InDoubt += s.InDoubt
 		sum.Rows += s.Rows
 		sum.Losses += s.Losses
+		sum.Waiting += s.Waiting
 		sum.Failing += s.Failing
 		if s.InDoubt > 0 {
 			inDoubt = append(inDoubt, n.Name)

@@ -142,6 +142,7 @@ var metrics = []metric{
 	}, "state"),
 	define("fold_session_rows", "Rows that the sessions have written and may still own.", func(s *scrape) { s.set(float64(s.Sessions.Rows)) }),
 	define("fold_session_losses_total", "Times that a session had to take a new ID.", func(s *scrape) { s.set(float64(s.Sessions.Losses)) }),
+	define("fold_session_registrations_waiting", "Sessions that wait for another's row.", func(s *scrape) { s.set(float64(s.Sessions.Waiting)) }),
 	define("fold_session_registrations_failing", "Sessions whose last registration failed.", func(s *scrape) { s.set(float64(s.Sessions.Failing)) }),
 
 	define("fold_export_age_seconds", "Age of the newest published artifact.", func(s *scrape) {

@@ -78,6 +78,9 @@ func Sessions(s fold.SessionStatus) string {
 	if s.InDoubt > 0 {
 		text += fmt.Sprintf(", %d possibly lost", s.InDoubt)
 	}
+	if s.Waiting > 0 {
+		text += fmt.Sprintf(", %d waiting for a name", s.Waiting)
+	}
 	if s.Failing > 0 {
 		text += fmt.Sprintf(", %d failing to register", s.Failing)
 	}

@@ -60,21 +60,27 @@ func pauseNode(ctx context.Context, w *world, c choice) error {
 	return n.process.pauseFor(ctx, length)
 }
 
-// pauseLeader pauses the elected node for longer than its TTL, so that it wakes up beside its successor.
-func pauseLeader(ctx context.Context, w *world, c choice) error {
-	var leader *node
-	err := await(ctx, "a leader", func(ctx context.Context) error {
+// nodeThat waits for a node whose HTTP server answers true at path.
+func (w *world) nodeThat(ctx context.Context, path string) (found *node, err error) {
+	err = await(ctx, "a node that answers true at "+path, func(ctx context.Context) error {
 		for _, n := range w.nodes {
 			ctx, cancel := context.WithTimeout(ctx, lostRequest)
-			var leads bool
-			err := n.ask(ctx, "/leads", &leads)
-			if cancel(); err == nil && leads {
-				leader = n
+			var yes bool
+			err := n.ask(ctx, path, &yes)
+			cancel()
+			if err == nil && yes {
+				found = n
 				return nil
 			}
 		}
-		return errors.New("no node leads")
+		return errors.New("there is none")
 	})
+	return found, err
+}
+
+// pauseLeader pauses the elected node for longer than its TTL, so that it wakes up beside its successor.
+func pauseLeader(ctx context.Context, w *world, c choice) error {
+	leader, err := w.nodeThat(ctx, "/leads")
 	if err != nil {
 		return err
 	}

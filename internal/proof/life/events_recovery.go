@@ -151,11 +151,13 @@ func loseTheRegistry(ctx context.Context, w *world, _ choice) error {
 	w.cluster.Lock()
 	defer w.cluster.Unlock()
 	w.logf("delete the bucket %s, and create it again", record.Tunnels)
-	return await(ctx, "a new "+record.Tunnels, func(ctx context.Context) error {
-		if err := w.js.DeleteStream(ctx, "KV_"+record.Tunnels); err != nil && !errors.Is(err, jetstream.ErrStreamNotFound) {
-			return err
-		}
-		return w.createBucket(ctx, record.Tunnels)
+	return w.during(record.Record{Kind: record.RegistryLost}, func() error {
+		return await(ctx, "a new "+record.Tunnels, func(ctx context.Context) error {
+			if err := w.js.DeleteStream(ctx, "KV_"+record.Tunnels); err != nil && !errors.Is(err, jetstream.ErrStreamNotFound) {
+				return err
+			}
+			return w.createBucket(ctx, record.Tunnels)
+		})
 	})
 }
 

@@ -54,6 +54,12 @@ var lanes = [][]event{
 		{"lose the registry", loseTheRegistry},
 		{"overlap without NATS", overlapWithoutNATS},
 	},
+	{
+		{"start and stop a twin", startAndStopATwin},
+		{"open and close tunnels", openAndCloseTunnels},
+		{"cut the name's owner off", cutTheNameOff},
+		{"pause a follower", pauseFollower},
+	},
 }
 
 // The bounds of a fault's length, and of the time between two events of a lane.

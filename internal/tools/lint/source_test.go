@@ -19,6 +19,8 @@ var programs = []string{"cmd", "examples", "internal/tools/bench", "internal/too
 var allowed = map[string]string{
 	"runtime/table.go Peek panic":      "Peek has no error to return, and \"not there\" would be a lie; its comment says so",
 	"runtime/match.go peekMatch panic": "PeekBy methods follow the rules of Peek: a misuse must not look like a missing route",
+
+	"internal/proof/life/node/elect.go electUntilPanic panic": "a life tests that a leader resigns when its work panics",
 }
 
 const maxLines = 500

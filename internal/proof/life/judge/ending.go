@@ -46,7 +46,7 @@ func (e Ending) Faults() (faults []string) {
 			faults = append(faults, fmt.Sprintf("the hooks of %s differ from the bucket: %s", n.Process, d))
 		}
 	}
-	return slices.Concat(faults, e.ownerFaults(), e.fleetFaults(), e.auditFaults())
+	return slices.Concat(faults, e.ownerFaults(), e.nameFaults(), e.electionFaults(), e.fleetFaults(), e.auditFaults())
 }
 
 // difference describes one way in which rows differ from the part of a bucket that is in scope, or returns "".
@@ -71,7 +71,7 @@ func difference(bucket map[string]record.Row, scope record.Scope, rows []record.
 
 // ownerFaults checks that the bucket tunnels has the rows of the live sessions, and no others.
 func (e Ending) ownerFaults() (faults []string) {
-	tunnels, live := e.Buckets[record.Tunnels], map[string]bool{}
+	tunnels, live := e.Buckets[record.Tunnels], map[string]bool{record.NameKey: true}
 	for _, n := range e.Nodes {
 		for id := 0; n.Owner && id < record.RowsPerOwner; id++ {
 			key := fmt.Sprintf("tunnel.%s.%d", n.Process, id)
@@ -89,6 +89,34 @@ func (e Ending) ownerFaults() (faults []string) {
 		}
 	}
 	return faults
+}
+
+// nameFaults checks that one node has the name, and that the bucket agrees.
+func (e Ending) nameFaults() []string {
+	var sessions []string
+	for _, n := range e.Nodes {
+		if n.NameSession != "" {
+			sessions = append(sessions, n.NameSession)
+		}
+	}
+	if stored := e.Buckets[record.Tunnels][record.NameKey].Stamp; !slices.Equal(sessions, []string{stored}) {
+		return []string{fmt.Sprintf("the sessions %q have the name, and the bucket has %q", sessions, stored)}
+	}
+	return nil
+}
+
+// electionFaults checks that one node leads the election by name.
+func (e Ending) electionFaults() []string {
+	var elected []string
+	for _, n := range e.Nodes {
+		if n.Elected {
+			elected = append(elected, n.Process)
+		}
+	}
+	if len(elected) != 1 {
+		return []string{fmt.Sprintf("%d nodes lead the election by name: %v", len(elected), elected)}
+	}
+	return nil
 }
 
 // pendingAudit is the one problem that fold top may still show, for the reasons that auditFaults allows. No option makes

@@ -12,14 +12,15 @@ import (
 func goodEnding() Ending {
 	item := record.Row{Key: busyKey, Rev: 7, Stamp: "last"}
 	tunnels := []record.Row{{Key: "tunnel.n-1.0", Rev: 1, Stamp: "live"}, {Key: "tunnel.n-1.1", Rev: 2, Stamp: "live"}}
+	name := record.Row{Key: record.NameKey, Rev: 3, Stamp: "first"}
 	return Ending{
 		Buckets: Buckets{
 			record.Edge:    {item.Key: item, record.OutsideKey: {Key: record.OutsideKey, Rev: 1}},
-			record.Tunnels: {tunnels[0].Key: tunnels[0], tunnels[1].Key: tunnels[1]},
+			record.Tunnels: {tunnels[0].Key: tunnels[0], tunnels[1].Key: tunnels[1], name.Key: name},
 		},
 		Nodes: []record.State{{
-			Node: "n", Process: "n-1", Scope: record.NarrowScope, Owner: true, Session: "live",
-			Rows:   map[string][]record.Row{record.Edge: {item}, record.Tunnels: tunnels},
+			Node: "n", Process: "n-1", Scope: record.NarrowScope, Owner: true, Session: "live", NameSession: "first", Elected: true,
+			Rows:   map[string][]record.Row{record.Edge: {item}, record.Tunnels: append(tunnels, name)},
 			Hooked: []record.Row{item},
 			Audits: map[string]record.Audit{record.Edge: {Reasons: "markers"}},
 		}},
@@ -40,6 +41,10 @@ func TestAGoodEndingHasNoFaults(t *testing.T) {
 func TestBadEndingsAreFound(t *testing.T) {
 	for want, spoil := range map[string]func(*Ending){
 		"0 leaders work":            func(e *Ending) { e.Leaders = nil },
+		"0 nodes lead":              func(e *Ending) { e.Nodes[0].Elected = false },
+		"2 nodes lead":              func(e *Ending) { e.Nodes = append(e.Nodes, e.Nodes[0]) },
+		"[] have the name":          func(e *Ending) { e.Nodes[0].NameSession = "" },
+		`["second"] have the name`:  func(e *Ending) { e.Nodes[0].NameSession = "second" },
 		"2 leaders work":            func(e *Ending) { e.Leaders = []string{"n", "m"} },
 		`at revision 6, not "last"`: func(e *Ending) { e.Nodes[0].Rows[record.Edge][0].Rev-- },
 		"at revision 7 is missing":  func(e *Ending) { e.Nodes[0].Rows[record.Edge] = nil },

@@ -47,6 +47,7 @@ var checks = []struct {
 	{"Fleet", "after fold wait, every node serves the bucket", fleetWaitIsTrue},
 	{"Fence", "a new leader reads all earlier writes, and no more are stored", leadersReadEarlierWrites},
 	{"Fence", "no other writer succeeds after Campaign", othersAreFencedOut},
+	{"Names", "no two processes have one name at once", namesAreExclusive},
 }
 
 // History runs every check on the records of a life. buckets is what NATS holds at its end.

@@ -26,6 +26,7 @@ func TestAnEmptyLifeHasNoCases(t *testing.T) {
 }
 
 func tearBatch(s *story)    { s.showEarlier("last look", "first batch") }
+func keepTheName(s *story)  { s.records["first hold"].End = s.tick() }
 func beReadyEarly(s *story) { s.showEarlier("ready n-2", "before sync") }
 
 // lies falsify the honest story. Each names the beginning of the claim whose check must notice.
@@ -74,6 +75,11 @@ var lies = []struct {
 		s.storeOrder("of the old leader")
 	}},
 	{"an old leader writes", "no other writer", func(s *story) { s.storeOrder("of the old leader") }},
+	{"two have the name", "no two processes", keepTheName},
+	{"two have the name long after the registry was lost", "no two processes", func(s *story) {
+		keepTheName(s)
+		s.note(record.RegistryLost, "put")
+	}},
 	{"a writer needs no term", "no other writer", func(s *story) { s.storeOrder("without a term") }},
 }
 
@@ -123,6 +129,7 @@ func TestDocumentedExceptionsPass(t *testing.T) {
 		{"half a batch in the first load", "a live fold shows", tearBatch, func(s *story) { s.records["last look"].View.Hydrated = false }},
 		{"half a batch in a long catch-up", "a live fold shows", tearBatch, func(s *story) { s.note(record.Behind, "after the wait") }},
 		{"half a batch in a repair", "a live fold shows", tearBatch, func(s *story) { s.note(record.Repair, "after the wait") }},
+		{"two have the name across a loss of the registry", "no two processes", keepTheName, func(s *story) { s.note(record.RegistryLost, "first hold") }},
 		{"old rows while a server is faulty", "with NATS", beReadyEarly, func(s *story) { s.note(record.ServerFault, "load of n-2") }},
 		{"old rows after a time without progress", "with NATS", beReadyEarly, func(s *story) {
 			s.records["ready n-2"].End = s.now.Add(time.Minute)

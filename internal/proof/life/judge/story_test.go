@@ -35,6 +35,8 @@ func honestStory() *story {
 	s.tellFaults()
 	s.buckets = Buckets{record.Edge: s.edge, record.Control: {}}
 	s.tellElections()
+	s.add("first hold", record.Held).Process = "n-2"
+	s.add("second hold", record.Held)
 	return s
 }
 

@@ -54,6 +54,8 @@ type node struct {
 	quiet   atomic.Bool // it starts no more writes
 	session atomic.Pointer[fold.Session]
 	leader  atomic.Pointer[leader]
+	name    atomic.Pointer[hold] // the latest hold of record.NameKey
+	elected atomic.Bool          // it leads the election by name
 }
 
 // Main runs this process as a node, if it was started as one, until it gets SIGTERM.
@@ -138,6 +140,9 @@ func (n *node) options(bucket string) []fold.Option {
 		fold.Journal(time.Hour, 16<<20),
 		func(c *fold.Config) { c.Repair.AuditEvery = auditEvery },
 	}
+	if bucket == record.Tunnels { // most of its rows come and go within a minute
+		options = append(options, func(c *fold.Config) { c.MassDeleteAt = 1_000_000 })
+	}
 	if slices.Contains(record.Fleets, bucket) {
 		options = append(options, fold.Join(n.Node, map[string]string{"role": string(n.Role)}), fold.ForgetAfter(forgetAfter))
 	}
@@ -168,10 +173,12 @@ func (n *node) work(ctx context.Context) {
 	wg.Go(func() { n.keepCalling(ctx, rand.New(rand.NewPCG(n.Seed, 0))) })
 	if n.Role != record.Reader {
 		wg.Go(func() { n.own(ctx) })
+		wg.Go(func() { n.keepRecordingTheName(ctx) })
 	}
 	switch n.Role {
 	case record.Candidate:
 		wg.Go(func() { n.keepCampaigning(ctx) })
+		wg.Go(func() { n.keepElecting(ctx) })
 	case record.Writer:
 		wg.Go(func() { n.keepOrderingWithoutTerm(ctx) })
 	}

@@ -2,36 +2,90 @@ package node
 
 import (
 	"context"
+	"errors"
+	"net/http"
 	"strconv"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/proof/life/record"
 	lifev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1"
 )
 
-const sessionTTL = 6 * time.Second
-
-// own opens a session and registers this process's rows once. From then on it is up to the session to keep them.
+// own starts one session for this process's rows, and one for the name that all want. It is up to them to keep their rows.
 func (n *node) own(ctx context.Context) {
-	n.retry(ctx, "open a session", func(ctx context.Context) error {
-		session, err := n.tunnels.OpenSession(ctx, sessionTTL, n.register)
-		if err == nil {
-			n.session.Store(session)
-		}
+	n.retry(ctx, "start a session", func(context.Context) error {
+		session, err := n.tunnels.StartSession(record.SessionTTL, func(ctx context.Context, s *fold.Session) error {
+			return n.register(ctx, s, n.Process, record.RowsPerOwner)
+		})
+		n.session.Store(session)
 		return err
 	})
-	n.retry(ctx, "register", func(ctx context.Context) error { return n.register(ctx, n.session.Load()) })
+	n.retry(ctx, "start the session of the name", func(context.Context) error {
+		_, err := n.tunnels.StartSession(record.SessionTTL, n.takeTheName)
+		return err
+	})
 }
 
-func (n *node) register(ctx context.Context, session *fold.Session) error {
-	tunnels := n.tunnels.With(session).Tunnel
-	for id := range record.RowsPerOwner {
-		if _, err := tunnels.Put(ctx, &lifev1.Tunnel{Process: n.Process, Id: strconv.Itoa(id)}); err != nil {
+// register puts rows in the name of a process.
+func (n *node) register(ctx context.Context, session *fold.Session, process string, rows int) error {
+	const atOnce = 50
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(atOnce)
+	for id := range rows {
+		g.Go(func() error {
+			_, err := n.tunnels.With(session).Tunnel.Put(ctx, &lifev1.Tunnel{Process: process, Id: strconv.Itoa(id)})
 			return err
+		})
+	}
+	return g.Wait()
+}
+
+// visit opens a session, puts the rows that the request names, and closes the session. It returns the session's ID.
+func (n *node) visit(r *http.Request) (any, error) {
+	rows, err := strconv.Atoi(r.FormValue("rows"))
+	if err != nil {
+		return nil, err
+	}
+	session, err := n.tunnels.OpenSession(r.Context(), record.SessionTTL, nil)
+	if err != nil {
+		return nil, err
+	}
+	err = n.register(r.Context(), session, r.FormValue("process"), rows)
+	id := session.ID()
+	return id, errors.Join(err, session.Close(r.Context()))
+}
+
+// hold is a time for which this process has record.NameKey.
+type hold struct {
+	ctx     context.Context
+	session *fold.Session
+	since   time.Time
+}
+
+// lasts reports whether the process still has the name. Session.Context checks the clock, which matters after a pause.
+func (h *hold) lasts() bool {
+	return h != nil && h.session.Context().Err() == nil && h.ctx.Err() == nil
+}
+
+func (n *node) takeTheName(ctx context.Context, session *fold.Session) error {
+	if _, err := n.tunnels.With(session).Tunnel.Create(ctx, &lifev1.Tunnel{Process: record.Name, Id: "0"}); err != nil {
+		return err
+	}
+	n.name.Store(&hold{ctx: ctx, session: session, since: time.Now()})
+	return nil
+}
+
+// keepRecordingTheName records the hold again and again, since the process may be killed at any time.
+func (n *node) keepRecordingTheName(ctx context.Context) {
+	for pause(ctx, 200*time.Millisecond) {
+		h, now := n.name.Load(), time.Now()
+		if h.lasts() {
+			n.add(record.Record{Kind: record.Held, Start: h.since, End: now})
 		}
 	}
-	return nil
 }
 
 // retry calls try until it returns nil or ctx ends.

@@ -111,12 +111,15 @@ func (n *node) readInto(v *record.View, keys []string) (err error) {
 func (n *node) state(ctx context.Context) (record.State, error) {
 	s := record.State{
 		Node: n.Node, Process: n.Process, Scope: n.Scope, Owner: n.Role != record.Reader,
-		Rows: map[string][]record.Row{}, Hooked: n.hooks.all(),
+		Rows: map[string][]record.Row{}, Hooked: n.hooks.all(), Elected: n.elected.Load(),
 	}
 	s.Audits = map[string]record.Audit{}
 	for _, db := range []*fold.Node{n.edge.Node, n.tunnels.Node, n.control.Node} {
 		status := db.Status()
 		s.Audits[status.Bucket] = record.Audit{Reasons: status.Owed, Unproven: status.Unproven}
+	}
+	if h := n.name.Load(); h.lasts() {
+		s.NameSession = h.session.ID()
 	}
 	if session := n.session.Load(); session != nil {
 		s.Session = session.ID()

@@ -33,6 +33,8 @@ func (n *node) serve() (*http.Server, error) {
 	route("/state", func(r *http.Request) (any, error) { return n.state(r.Context()) })
 	route("/sync", func(r *http.Request) (any, error) { return true, n.edge.Sync(r.Context()) })
 	route("/leads", func(*http.Request) (any, error) { return n.leader.Load() != nil, nil })
+	route("/has-name", func(*http.Request) (any, error) { return n.name.Load().lasts(), nil })
+	route("/visit", n.visit)
 	route("/order", n.orderIfLeader)
 	route("/quiet", func(*http.Request) (any, error) {
 		n.quiet.Store(true)

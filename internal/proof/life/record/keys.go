@@ -1,6 +1,9 @@
 package record
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
 
 // The buckets. A leader locks out all other writers, and that includes sessions, so each has its own.
 const (
@@ -49,6 +52,15 @@ var NarrowScope = Scope{"item.busy.", "item.batch.", "item.deploy.", "item.count
 
 // NoTerm is in the key of an order in place of the term, if the writer has none.
 const NoTerm = "none"
+
+// NameKey is the row that every owner tries to create. Name is its variable process.
+const (
+	Name    = "name"
+	NameKey = "tunnel." + Name + ".0"
+)
+
+// SessionTTL is the TTL of every session.
+const SessionTTL = 6 * time.Second
 
 // RowsPerOwner is how many rows each session owns in the bucket tunnels.
 const RowsPerOwner = 2

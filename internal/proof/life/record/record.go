@@ -31,16 +31,18 @@ const (
 	Order    Kind = "order"    // a write to the bucket control, under Term or under none
 	Repair   Kind = "repair"   // a repair has started
 	Behind   Kind = "behind"   // the fold has logged that it may show a batch in part
+	Held     Kind = "held"     // the process has had NameKey from Start to End, without a break
 )
 
 // What happens outside the nodes.
 const (
-	PlainWrite  Kind = "plain write"  // by nats.go, without the product
-	FleetWait   Kind = "fleet wait"   // fold wait
-	ServerFault Kind = "server fault" // from the fault until the cluster is whole again
-	CutOff      Kind = "cut off"      // Node has no way to NATS
-	BadRow      Kind = "bad row"      // from the write of a row that breaks Apply until no node fails on it
-	Damage      Kind = "damage"       // the store of Node is destroyed
+	PlainWrite   Kind = "plain write"   // by nats.go, without the product
+	FleetWait    Kind = "fleet wait"    // fold wait
+	ServerFault  Kind = "server fault"  // from the fault until the cluster is whole again
+	CutOff       Kind = "cut off"       // Node has no way to NATS
+	BadRow       Kind = "bad row"       // from the write of a row that breaks Apply until no node fails on it
+	Damage       Kind = "damage"        // the store of Node is destroyed
+	RegistryLost Kind = "registry lost" // the bucket of the owned rows is replaced with an empty one
 )
 
 // Record is one call or one event. All processes run on one machine, so their times can be compared.
@@ -132,6 +134,10 @@ type State struct {
 	// Owner is true for a node that owns rows. Session is the ID of its session, once it has one.
 	Owner   bool
 	Session string
+	// NameSession is the ID under which the node has NameKey, if it has that.
+	NameSession string
+	// Elected is true while the node leads the election by name.
+	Elected bool
 }
 
 // Audit is Status.Owed and Status.Unproven.

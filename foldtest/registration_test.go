@@ -47,7 +47,7 @@ func TestRegistration(t *testing.T) {
 		}
 		wantOwner("b")
 		if session.Context().Err() == nil {
-			t.Fatal("a still serves the name")
+			t.Fatal("a has not noticed the loss of its session")
 		}
 
 		a.Reconnect()

@@ -33,6 +33,23 @@ func (h *hold) context() context.Context {
 	return h.ctx
 }
 
+// child returns a context that ends with the current period. Its Err checks the clock, since timers are late after a pause of
+// the process.
+func (h *hold) child() (context.Context, context.CancelCauseFunc) {
+	ctx, cancel := context.WithCancelCause(h.context())
+	return clockedContext{ctx, h}, cancel
+}
+
+type clockedContext struct {
+	context.Context
+	hold *hold
+}
+
+func (c clockedContext) Err() error {
+	c.hold.context()
+	return c.Context.Err()
+}
+
 // checkClock ends the period if its time is up. The caller must hold mu.
 func (h *hold) checkClock() {
 	if age := h.last.age(); h.ctx.Err() == nil && HeldFor(age, h.ttl) <= 0 {

@@ -77,7 +77,7 @@ func (s *Session) newCall(ctx context.Context) (context.Context, *call) {
 	}
 	c := &call{cancel: func(error) {}}
 	if s.started {
-		ctx, c.cancel = context.WithCancelCause(s.Context())
+		ctx, c.cancel = s.hold.child()
 	}
 	return context.WithValue(ctx, callKey{s}, c), c
 }

@@ -65,9 +65,9 @@ type hold struct {
 	since   time.Time
 }
 
-// lasts reports whether the process still has the name. Session.Context checks the clock, which matters after a pause.
+// lasts reports whether the process still has the name.
 func (h *hold) lasts() bool {
-	return h != nil && h.session.Context().Err() == nil && h.ctx.Err() == nil
+	return h != nil && h.ctx.Err() == nil
 }
 
 func (n *node) takeTheName(ctx context.Context, session *fold.Session) error {

@@ -81,6 +81,9 @@ func (b *Bucket) checkMirror(ctx context.Context, r *Report, info *jetstream.Str
 		} else {
 			r.add(b.comparedWithOrigin(c, &theirs.Config, want)...)
 		}
+		if mayHaveLeftovers(info, theirs) {
+			r.add(b.checkLeftovers(ctx, origin, want)...)
+		}
 		root, _, err = origin.root(ctx, &theirs.Config)
 	}
 	if err != nil {

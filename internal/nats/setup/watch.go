@@ -22,10 +22,11 @@ const (
 	deniedPause = time.Hour
 )
 
-// WatchMirror compares a mirror's settings with its origin's until ctx ends. After each comparison it calls report with the
+// WatchMirror compares a mirror's settings and keys with its origin's until ctx ends. After each comparison it calls report with the
 // first problem, or with nil. It returns once it finds that the bucket is no mirror. It changes nothing.
 func (b *Bucket) WatchMirror(ctx context.Context, report func(error)) {
 	nodes := 0
+	var leftovers leftoverWatch
 	for pause := pace.Jitter(failingEvery); backoff.Sleep(ctx, pause) == nil; {
 		pause = pace.Jitter(pace.Interval(compareEvery, compareShare, nodes))
 		if natsdial.Status(b.js.Conn()) != nats.CONNECTED {
@@ -45,12 +46,13 @@ func (b *Bucket) WatchMirror(ctx context.Context, report func(error)) {
 			pause = rand.N(pace.Interval(0, failingShare, nodes))
 			continue
 		}
-		switch _, origin, err := b.origin(ctx, info.Config.Mirror); {
+		switch origin, theirs, err := b.origin(ctx, info.Config.Mirror); {
 		case errors.Is(err, nats.ErrPermissionViolation):
 			report(nil)
 			pause = max(pause, pace.Jitter(deniedPause))
 		case err == nil:
-			problem := firstProblem(b.mirrorFindings(&info.Config, &origin.Config))
+			findings := b.mirrorFindings(&info.Config, &theirs.Config)
+			problem := firstProblem(append(findings, leftovers.findings(ctx, b, origin, info, theirs)...))
 			report(problem)
 			if problem != nil {
 				pause = pace.Jitter(pace.Interval(failingEvery, failingShare, nodes))

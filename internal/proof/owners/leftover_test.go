@@ -1,0 +1,66 @@
+package owners
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/fold/trim"
+	"github.com/typedfold/fold/internal/nats/setup"
+	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+func TestMirrorWithoutACleanerReportsDeadRows(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	url, ctx := natstest.New(t).URL(), bounded(t)
+	origin := openBucket(t, url, "hub", natskv.BucketConfig{})
+	for _, key := range []string{"stays", "deleted", "missed"} {
+		must(origin.Put(ctx, key, []byte("v"), kv.PutOptions{}))
+	}
+	must(origin.Delete(ctx, "deleted", kv.DeleteOptions{}))
+	last := must(origin.Put(ctx, "last", []byte("v"), kv.PutOptions{}))
+	nc := must(natstest.Connect(url))
+	t.Cleanup(nc.Close)
+	js := must(jetstream.New(nc))
+	must(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "tunnels", Mirror: &jetstream.StreamSource{Name: "hub"}}))
+	mirror, site := must(natskv.Bind(ctx, js, "tunnels", natskv.BucketConfig{})), setup.Of(js, "tunnels")
+	eventually(t, patience, "the mirror catches up", func() bool { return must(mirror.Info(ctx)).Last == last.Seq() })
+	remove := func(key string) {
+		check(t, origin.Trimmer().Remove(ctx, key, trim.MessageOf(new(must(origin.Entry(ctx, key)).Update))))
+	}
+	wantFix := func(want setup.Wanted, ok bool) {
+		t.Helper()
+		if r := must(site.Fix(ctx, want)); r.OK != ok {
+			t.Fatalf("OK is %v, with the findings %+v", r.OK, r.Findings)
+		}
+	}
+	remove("deleted")
+	wantFix(setup.Wanted{}, true)
+	remove("missed") // as if its marker had come and gone during an outage
+	wantFix(setup.Wanted{}, false)
+
+	var reported atomic.Bool
+	var wg sync.WaitGroup
+	watching, stop := context.WithCancel(ctx)
+	defer wg.Wait()
+	defer stop()
+	wg.Go(func() {
+		site.WatchMirror(watching, func(err error) {
+			reported.Store(err != nil && strings.HasSuffix(fold.Hint(err), "fold bucket check tunnels --fix --yes"))
+		})
+	})
+	eventually(t, patience, "a node reports the row", reported.Load)
+	wantFix(setup.Wanted{MayEvict: true}, true)
+	eventually(t, patience, "the row goes", func() bool { return must(mirror.Entry(ctx, "missed")).Op.Removes() })
+	eventually(t, patience, "the report ends", func() bool { return !reported.Load() })
+	must(mirror.Get(ctx, "stays"))
+}

@@ -19,11 +19,8 @@ func (f *Fold) describeTrimmed(cfg *follower.Config) {
 	if f.owned == nil {
 		return
 	}
-	f.owned.TrimMarkers(owners.Trimmed{
-		Has: func(key string) bool {
-			return slices.ContainsFunc(tables, func(c *codec) bool { return c.Schema.Matches(key) })
-		},
-		AllDrop: cfg.Tables.Mirror,
+	f.owned.TrimMarkers(func(key string) bool {
+		return slices.ContainsFunc(tables, func(c *codec) bool { return c.Schema.Matches(key) })
 	})
 }
 

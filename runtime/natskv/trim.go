@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -34,13 +36,22 @@ func (t trimmer) State(ctx context.Context) (state trim.Bucket, err error) {
 			return state, asBucketError(b.name, err)
 		}
 		c, s := &info.Config, &info.State
-		crowded := c.MaxBytes > 0 && int64(s.Bytes) > c.MaxBytes/2 || c.MaxMsgs > 0 && int64(s.Msgs) > c.MaxMsgs/2
+		state.Last = max(state.Last, s.LastSeq)
 		state.Nodes = max(state.Nodes, s.Consumers)
-		state.Crowded = state.Crowded || crowded
-		state.Doubts = state.Doubts || b.retention(info).EvictsCurrentValues
+		state.Limited = state.Limited || c.MaxBytes > 0 || c.MaxMsgs > 0
+		state.Used = max(state.Used, usedShare(s.Bytes, c.MaxBytes), usedShare(s.Msgs, c.MaxMsgs))
+		state.Evicts = state.Evicts || b.retention(info).EvictsCurrentValues
 		state.Sealed = state.Sealed || c.DenyPurge
 	}
 	return state, nil
+}
+
+// usedShare returns 0 if there is no limit.
+func usedShare(used uint64, limit int64) float64 {
+	if limit <= 0 {
+		return 0
+	}
+	return float64(used) / float64(limit)
 }
 
 func (t trimmer) Remove(ctx context.Context, key string, seen trim.Message) error {
@@ -54,6 +65,7 @@ func (t trimmer) Remove(ctx context.Context, key string, seen trim.Message) erro
 		return err
 	}
 	for _, b := range copies {
+		reconnects := b.api.nc.Stats().Reconnects
 		last, _, err := b.entry(ctx, key)
 		if err != nil {
 			return err
@@ -62,12 +74,23 @@ func (t trimmer) Remove(ctx context.Context, key string, seen trim.Message) erro
 		if !ok {
 			continue
 		}
-		// It is sent only once, since a later copy could reach a re-created bucket.
-		if _, err := b.api.send(ctx, "STREAM.PURGE."+b.stream, map[string]any{"filter": b.prefix + key, "seq": below}, nil); err != nil {
+		if err := b.purgeKey(ctx, key, below, reconnects); err != nil {
 			return asBucketError(b.name, err)
 		}
 	}
 	return nil
+}
+
+// purgeKey removes the key's messages below a revision. reconnects is the connection's count from before the key was read.
+//
+// A purge takes no condition, and a late one could reach a re-created bucket. So it is sent once, and only on the connection
+// of the read. A client that is reconnecting would hold it back for the whole outage.
+func (b *Bucket) purgeKey(ctx context.Context, key string, below, reconnects uint64) error {
+	if !b.api.nc.IsConnected() || b.api.nc.Stats().Reconnects != reconnects {
+		return nats.ErrDisconnected
+	}
+	_, err := b.api.send(ctx, "STREAM.PURGE."+b.stream, map[string]any{"filter": b.prefix + key, "seq": below}, nil)
+	return err
 }
 
 // Mark needs no fence, since it changes no row.

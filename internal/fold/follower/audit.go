@@ -40,6 +40,7 @@ type auditState struct {
 	urgent    bool   // the next audit does not wait for AuditEvery
 	wasUrgent bool   // the running one
 	marks     uint64 // its repair.AuditRequest.MarkUpTo
+	lateGaps  uint64 // the number of the last one before it began
 	failures  int    // in a row
 	ended     time.Time
 	took      time.Duration
@@ -65,7 +66,11 @@ func (f *Follower) fleetListings() time.Duration {
 func (f *Follower) auditPause() time.Duration {
 	a, every := &f.audits, f.auditEvery()
 	if a.urgent {
-		return max(time.Until(a.ended.Add(urgentPause<<min(a.failures, 5))), 0) + rand.N(f.fleetListings()+1)
+		pause := max(time.Until(a.ended.Add(urgentPause<<min(a.failures, 5))), 0)
+		if !f.hydrated && f.late.checking != nil { // the start waits for it, and it costs less than a first load
+			return pause
+		}
+		return pause + rand.N(f.fleetListings()+1)
 	}
 	pause := time.Until(a.ended.Add(max(every, auditShare*a.took)))
 	if pause <= 0 && !a.now.Load() {
@@ -99,6 +104,7 @@ func (f *Follower) startAudit(e machine.Audit) {
 	a.now.Store(false)
 	a.id++
 	a.wasUrgent, a.urgent, a.marks = a.urgent, false, f.unmarkedTo
+	a.lateGaps = f.late.count
 	f.repairs.startedAt = e.Committed
 	ctx, cancel := context.WithCancel(f.ctx)
 	a.stop = cancel
@@ -144,7 +150,8 @@ func (f *Follower) audited(in machine.Audited, ev event) machine.Input {
 	if a.failures++; in.Err == nil || a.stop == nil { // one that was canceled has not failed
 		a.failures = 0
 	}
-	if in.Err == nil && a.stop != nil {
+	succeeded := in.Err == nil && a.stop != nil
+	if succeeded {
 		f.mirrorAudited.Store(true)
 		if f.unmarkedTo != 0 && f.unmarkedTo == a.marks {
 			f.unmarkedTo = 0
@@ -159,6 +166,10 @@ func (f *Follower) audited(in machine.Audited, ev event) machine.Input {
 		a.took = ev.report.Ended.Sub(ev.report.Began)
 	}
 	f.logReport(&f.draft.Audit, ev.report, f.cfg.Events.AuditDone, "audit", in.Err)
+	if succeeded {
+		f.late.caughtUp.Store(new(a.ended.Add(-a.took)))
+		f.gapsChecked(a.lateGaps)
+	}
 	return in
 }
 

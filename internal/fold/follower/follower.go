@@ -52,8 +52,7 @@ type Follower struct {
 	queued        atomic.Bool   // it waits for other folds to catch up first
 	notes         rowNotes
 	deletes       recentDeletes
-	sweeper       *sweeper   // nil without mirrored rows
-	trimmed       *trimWatch // nil without owned tables
+	sweeper       *sweeper // nil without mirrored rows
 
 	// Owned by the loop.
 	m         *machine.M
@@ -67,6 +66,7 @@ type Follower struct {
 	flush     flushState        // lent to the worker for each job
 	repairs   repairState
 	audits    auditState
+	late      lateGaps
 	loadErr   error  // of reading the store in New
 	loadTo    uint64 // the revision at which the store's first load ends
 	goal      uint64 // the settled revision at which the latest watch has caught up
@@ -94,6 +94,8 @@ type event struct {
 	from     injector        // with Injected
 	swept    bool            // without an input: the first sweep of a watch has ended
 	lost     bool            // with Opened and Received: deletes up to there may have been evicted unseen
+	lateFrom uint64          // with Opened and Received: if not 0, cleaners may have removed markers from there on unseen
+	checked  uint64          // without an input: the number of a late gap that needs no audit
 	urgent   bool            // the audit that the input calls for is urgent
 }
 
@@ -155,7 +157,7 @@ func (f *Follower) Run() (kv.Cursor, error) {
 	err := f.run()
 	f.draft.Phase, f.draft.Err, f.draft.Resumable = machine.PhaseStopped, err, false
 	f.draft.noteLogChange(err)
-	f.published.set(f.draft)
+	f.publishDraft()
 	if fn := f.cfg.Events.Stopped; fn != nil {
 		f.cfg.Watchdog.Callback.Start(CallCallback)
 		defer f.cfg.Watchdog.Callback.Stop()
@@ -267,6 +269,8 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 	case nil:
 		if ev.refusal != nil {
 			f.refused(ev)
+		} else if ev.checked != 0 {
+			f.gapsChecked(ev.checked)
 		} else if ev.swept {
 			f.becomeLoaded()
 		} else { // a watch did open, so earlier failures are over
@@ -278,6 +282,7 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 		if f.opened(ev.watch); ev.lost {
 			f.unmarkedTo = in.Head
 		}
+		f.addLateGap(ev.lateFrom)
 	case machine.OpenFailed:
 		f.lost("opening the watch failed", in.Err)
 	case machine.WatchEnded:
@@ -290,6 +295,7 @@ func (f *Follower) handle(ev event) (_ machine.Input, ok bool) {
 		if ev.lost {
 			f.unmarkedTo = f.draft.Head
 		}
+		f.addLateGap(ev.lateFrom)
 		return in, true
 	case machine.Injected:
 		if err := f.superseded(ev.from); err != nil {
@@ -413,6 +419,9 @@ func (f *Follower) becomeLoaded() {
 // checkHydrated makes the fold hydrated if it has become so.
 func (f *Follower) checkHydrated() {
 	if f.hydrated || !f.loaded || f.draft.Settled < f.goal {
+		return
+	}
+	if f.draft.Resumed && f.late.limit(f.draft.Settled) < f.goal {
 		return
 	}
 	cursor := f.m.Committed()

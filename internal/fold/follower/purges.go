@@ -84,7 +84,7 @@ func (d *purgeDetector) check() error {
 	if err := f.waitCaughtUp(info.Last); err != nil {
 		return err
 	}
-	f.trimmed.reached(asked, info)
+	f.late.caughtUp.Store(&asked)
 	oldest, keeps, err := d.sampleRows(info)
 	if err != nil {
 		return err
@@ -122,7 +122,7 @@ func (d *purgeDetector) countSigns(info kv.LogInfo, keeps bool) (s protocol.Purg
 	if keeps {
 		s.KeysBefore, s.Keys = max(d.keys, d.f.log.keysAtOpen.Swap(0)), info.Subjects
 	}
-	if keeps || d.f.sweeper != nil || d.f.trimmed != nil {
+	if keeps || d.f.sweeper != nil || d.f.late.on {
 		s.RemovedAudited, s.Removed = d.removed, info.Last-info.Messages
 	}
 	d.keys = s.Keys
@@ -139,7 +139,7 @@ func (d *purgeDetector) fallIsRoutine() bool {
 		d.falls = 0
 	}
 	d.falls, d.fell = d.falls+1, time.Now()
-	return d.f.trimmed != nil || d.falls > routineFalls
+	return d.f.late.on || d.falls > routineFalls
 }
 
 // canPurge reports whether the bucket allows purges. It assumes so until the settings are read.

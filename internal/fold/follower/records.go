@@ -104,7 +104,7 @@ func (f *Follower) recordsAt(cursor kv.Cursor, settled uint64) records {
 	if f.unmarkedTo != 0 {
 		unmarked = strconv.FormatUint(f.unmarkedTo, 10)
 	}
-	if settled < cursor.Revision() {
+	if settled = f.late.limit(settled); settled < cursor.Revision() {
 		belowCursor = strconv.FormatUint(settled, 10)
 	}
 	return records{mirror, mirrored, loading, unmarked, belowCursor, f.agingRecord()}

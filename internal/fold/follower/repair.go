@@ -50,10 +50,7 @@ func (f *Follower) startPolling() {
 	if f.cfg.Repair.Mode == repair.Continue && f.cfg.Repair.Source != nil && !f.cfg.Tables.Mirror {
 		f.awaitArtifacts()
 	}
-	if f.cfg.Tables.OfSession != nil {
-		f.trimmed = newTrimWatch(f)
-		f.wg.Go(f.trimmed.run)
-	}
+	f.watchLateGaps()
 	f.pollLog()
 }
 
@@ -174,6 +171,7 @@ func (f *Follower) repaired(in machine.Repaired, ev event) machine.Input {
 	f.clearRefusal()
 	if ev.report.Artifact != "" {
 		f.mirrorAudited.Store(false)
+		f.addLateGap(1) // its exporter may have had one
 	}
 	if in.Err == nil {
 		f.noteOutcome(ev.outcome, ev.report)
@@ -262,6 +260,7 @@ func (f *Follower) adoptIdentity() {
 	if f.repairs.identity != nil {
 		f.log.setIdentity(*f.repairs.identity)
 		f.draft.Head, f.draft.Settled, f.flush.replacedAt = 0, 0, 0 // they may be another log's
+		f.restartLateGaps()
 		f.repairs.identity, f.lostAt, f.watermark = nil, time.Time{}, kv.Watermark{}
 	}
 }

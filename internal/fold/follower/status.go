@@ -100,12 +100,20 @@ func (f *Follower) updateStatus() {
 	if f.watch != nil {
 		s.watch, s.whole = f.watch.reading, f.watch.whole
 	}
-	s.CatchingUp = s.watch != nil && (s.Settled < f.goal || s.Cursor.Revision() < s.watch.info.Last)
+	settled := f.late.limit(s.Settled)
+	s.CatchingUp = s.watch != nil && (settled < f.goal || s.Cursor.Revision() < s.watch.info.Last)
 	s.PendingAudit, s.Unproven = f.m.PendingAudit()
 	s.Unconfirmed = uint64(f.notes.unconfirmed.Load())
 	s.Pending, s.Markers = f.pending.Load(), f.log.markers.Load()
 	s.BehindSince = f.lag.since(s.Cursor.Revision(), max(s.Head, s.Cursor.Revision()+s.Pending), time.Now)
-	f.published.set(*s)
+	f.publishDraft()
+}
+
+// publishDraft publishes the draft, whose own settled revision disregards late gaps.
+func (f *Follower) publishDraft() {
+	s := f.draft
+	s.Settled = f.late.limit(s.Settled)
+	f.published.set(s)
 }
 
 // set fills in the times of s, publishes it and wakes the waiters.

@@ -45,7 +45,8 @@ type openWatch struct {
 	hurriedAt    time.Time // when it last made an audit urgent; see gapMayBeOurs
 	sawTTL       bool      // on a log that was stated to have none
 	urgent, lost bool      // of the batch being received, as in event
-	late         bool      // its last delivery came late; see trimWatch.observe
+	late         bool      // its last delivery came late; see observeLateGap
+	lateFrom     uint64    // of the batch being received, as in event
 	behind       bool      // it was interrupted, and has not delivered the backlog yet
 }
 
@@ -91,7 +92,11 @@ func (f *Follower) open(e machine.OpenWatch) {
 		urgent := inherited && f.sweeper != nil && info.Markers.MessageTTL
 		// A re-list takes gaps for normal, so it misses what is evicted between the repair's listing and its delivery.
 		lost := req.OnGap == kv.GapReported && e.Relist && listed != 0 && e.After.SeenEvicting
-		if !f.post(event{in: in, watch: ow, urgent: urgent, lost: lost}) {
+		ev := event{in: in, watch: ow, urgent: urgent, lost: lost}
+		if e.Relist && listed != 0 && info.Last > listed {
+			ev.lateFrom = listed + 1
+		}
+		if !f.post(ev) {
 			ow.close()
 			return
 		}
@@ -182,8 +187,8 @@ func (f *Follower) next(ctx context.Context, ow *openWatch, r machine.Receive) e
 		ow.settled = max(ow.settled, ow.whole.Settled())
 	}
 	batch.settled = ow.settled
-	ev := event{in: machine.Received{Batch: s}, batch: batch, urgent: ow.urgent, lost: ow.lost}
-	ow.urgent, ow.lost = false, false
+	ev := event{in: machine.Received{Batch: s}, batch: batch, urgent: ow.urgent, lost: ow.lost, lateFrom: ow.lateFrom}
+	ow.urgent, ow.lost, ow.lateFrom = false, false, 0
 	return ev
 }
 
@@ -235,9 +240,9 @@ func (f *Follower) summarize(ow *openWatch, batch *Batch, s *machine.Batch, from
 
 // observeGaps returns the reasons for an audit that a delivery gives, and notes whether that is urgent.
 func (f *Follower) observeGaps(ow *openWatch, updates []kv.Update, d *kv.Delivery) kv.AuditReason {
-	skipped, next := ow.gaps.skipped, ow.gaps.next
+	before := ow.gaps
 	why := Doubts(f.cfg.Tables, ow.gaps.observe(updates, d))
-	f.trimmed.observe(ow, updates, d, ow.gaps.skipped != skipped || ow.gaps.filtered && ow.gaps.next != next)
+	f.observeLateGap(ow, &before, updates, d)
 	ow.skipped.Store(ow.gaps.skipped)
 	// While the fold was away, a row may have been replaced or deleted by a message whose own TTL has ended since.
 	away := ow.behind || d.Behind || ow.reported < ow.reading.info.Last

@@ -218,7 +218,7 @@ func (c *cleaner) observeRow(u *kv.Update, log *kv.LogInfo) {
 		key := strings.Clone(u.Key)
 		c.owners[key], s.rows[key] = s, u.Version
 	}
-	if c.log != nil && c.tables.tidier.trimmed.Has(u.Key) {
+	if c.log != nil && c.tables.tidier.inOwnedTable(u.Key) {
 		c.markers.observe(u, log, len(c.owners))
 		c.changed = time.Now()
 		c.lagged = c.lagged || u.Version.Seq() <= log.Last || trim.MayHaveMissed(c.changed.Sub(u.Time()), trim.ShortLife)

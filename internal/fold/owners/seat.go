@@ -42,7 +42,7 @@ func Clean(t *Tables) (stop func()) {
 	t.opened = make(chan struct{}, 1)
 	s := &standby{tables: t, name: rand.Text(), beats: heartbeats{of: t.Bucket}, nodes: assumedNodes, reporter: t.Health.reporter()}
 	s.deleteRow = t.Delete
-	if log := trim.LogOf(t.Bucket); log != nil && t.tidier.trimmed.Has != nil {
+	if log := trim.LogOf(t.Bucket); log != nil && t.tidier.inOwnedTable != nil {
 		s.log, t.Delete = log, waitingForRoom(log, t.Delete)
 	}
 	t.tidier.wake, t.tidier.beats = make(chan struct{}, 1), heartbeats{of: t.Bucket}

@@ -60,8 +60,8 @@ func Removable(ended bool, silence, ttl time.Duration) bool { return ended || si
 // tidier removes the keys of past sessions and seats: regularly while its node is a cleaner, and when a write has found the
 // bucket full. That takes no seat, since a full bucket may refuse every write.
 type tidier struct {
-	// trimmed is for the cleaner, which tidies the bucket of the rows.
-	trimmed Trimmed
+	// inOwnedTable is for the cleaner, which tidies the bucket of the rows.
+	inOwnedTable func(key string) bool
 	// wake asks for a pass soon.
 	wake   chan struct{}
 	seated atomic.Bool

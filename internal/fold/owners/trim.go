@@ -23,16 +23,8 @@ const (
 	roomWait = 3 * trim.ShortLife
 )
 
-// Trimmed describes the delete markers that cleaners remove.
-type Trimmed struct {
-	// Has reports whether a key belongs to an owned table.
-	Has func(key string) bool
-	// AllDrop is true if every table of the fold drops the rows that expire.
-	AllDrop bool
-}
-
-// TrimMarkers makes the node's cleaner remove delete markers. It must be called before Clean.
-func (t *Tables) TrimMarkers(which Trimmed) { t.tidier.trimmed = which }
+// TrimMarkers makes the node's cleaner remove the delete markers of the keys that match. It must be called before Clean.
+func (t *Tables) TrimMarkers(match func(key string) bool) { t.tidier.inOwnedTable = match }
 
 // trimmer is the part of a cleaner that removes delete markers. It is for one goroutine.
 type trimmer struct {
@@ -109,7 +101,6 @@ func (t *trimmer) refresh(ctx context.Context) error {
 	asked := time.Now()
 	state, err := t.log.State(ctx)
 	if err == nil {
-		state.Doubts = state.Doubts && !t.tables.tidier.trimmed.AllDrop
 		t.state, t.readAt = state, asked
 	}
 	return err

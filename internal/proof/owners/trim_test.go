@@ -79,6 +79,8 @@ type stalling struct {
 	stalled *atomic.Bool
 }
 
+func (s stalling) Trimmer() trim.Log { return trim.LogOf(s.bucket) }
+
 type stallingWatch struct {
 	kv.Watch
 	stalled *atomic.Bool
@@ -112,15 +114,19 @@ func TestNodeThatMissedMarkersBecomesEqual(t *testing.T) {
 				o, stalled := noRoutineAudits(), new(atomic.Bool)
 				o.Scope = c.scope
 				away := startNode(t, stalling{l, stalled}, o)
-				stays, goes := nodes[0].own("a-stays", 1, ttl), nodes[0].own("a-goes", 20, ttl)
-				away.wantRows(time.Second, 21)
+				stays, goes := nodes[0].own("a-stays", 1, ttl), nodes[0].own("a-goes", 300, ttl)
+				away.wantRows(time.Second, 301)
 				stalled.Store(true)
 				must(stays.Put(t.Context(), tunnel("a-stays", 1))) // ends the read that is waiting
 				synctest.Wait()
 				check(t, goes.Close(t.Context()))
-				away.wantRows(time.Minute, 22)
+				away.wantRows(time.Minute, 302)
 				l.PurgeMarkers()
 				stalled.Store(false)
+				check(t, away.WaitApplied(bounded(t), fold.Seq(must(l.Info(t.Context())).Last)))
+				if got := away.rows(); got != 2 {
+					t.Errorf("%d rows after WaitApplied, want 2", got)
+				}
 				away.wantRows(30*time.Second, 2)
 				if s := away.Status(); s.Owed != "" && !c.limits.AllowTTL {
 					t.Errorf("pending audit %v", s.Owed)

@@ -14,7 +14,7 @@ type trimmer struct{ l *Log }
 
 func (t trimmer) State(ctx context.Context) (trim.Bucket, error) {
 	info, err := t.l.Info(ctx)
-	return trim.Bucket{Nodes: info.Consumers, Doubts: info.Retention.EvictsCurrentValues, Sealed: !info.Markers.Purge}, err
+	return trim.Bucket{Nodes: info.Consumers, Last: info.Last, Evicts: info.Retention.EvictsCurrentValues, Sealed: !info.Markers.Purge}, err
 }
 
 func (t trimmer) Remove(_ context.Context, key string, seen trim.Message) error {

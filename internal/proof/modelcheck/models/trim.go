@@ -12,10 +12,11 @@ import (
 // The log can be re-created, except while a purge is in flight. Time passes in fifths of a marker's life.
 
 const (
-	trimKeepsRows = "a removal takes no row"
-	trimNoticed   = "a fold that has missed a marker has an audit pending after its next poll"
-	trimQuiet     = "a fold that keeps up requests no audit"
-	trimEnds      = "the marker can always go, and the fold become equal to the log"
+	trimKeepsRows   = "a removal takes no row"
+	trimNoticed     = "a fold that has missed a marker has an audit pending after its next poll"
+	trimQuiet       = "a fold that keeps up requests no audit"
+	trimNotRuledOut = "the log's state never rules out a removal that is due"
+	trimEnds        = "the marker can always go, and the fold become equal to the log"
 
 	trimWrites, trimHorizon = 4, 5
 )
@@ -35,14 +36,29 @@ type trimState struct {
 	sincePoll     int
 	lagged        bool // ever
 	unnoticed     bool
+	ruledOut      bool
 }
 
 type trimAction string
 
 type trimForge struct {
-	below  func(seen, last trim.Message) (uint64, bool)
-	due    func(trim.Bucket, time.Duration, int) bool
-	missed func(took, life time.Duration) bool
+	below   func(seen, last trim.Message) (uint64, bool)
+	due     func(trim.Bucket, time.Duration, int) bool
+	missed  func(took, life time.Duration) bool
+	removed func(trim.Bucket, uint64) bool
+}
+
+// rulesOutDue reports whether a marker is due in some bucket whose later state would spare a fold its audit.
+func (f trimForge) rulesOutDue(revision uint64, age time.Duration) bool {
+	for _, then := range []trim.Bucket{{}, {Limited: true, Used: 1}} {
+		for _, newer := range []int{0, 1, 255, 256} {
+			later := trim.Bucket{Limited: then.Limited, Last: revision + uint64(newer)}
+			if f.due(then, age, newer) && !f.removed(later, revision) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 func (s trimState) next(a trimAction, f trimForge) (trimState, bool) {
@@ -63,6 +79,7 @@ func (s trimState) next(a trimAction, f trimForge) (trimState, bool) {
 		if !s.isRow && f.due(trim.Bucket{Nodes: 1}, fifths(s.age), 1000) {
 			s.seen = s.last
 		}
+		s.ruledOut = s.ruledOut || f.rulesOutDue(s.last.Revision, fifths(s.age))
 	case "the cleaner reads":
 		if below, ok := f.below(s.seen, s.last); ok {
 			s.below = below
@@ -87,7 +104,7 @@ func (s trimState) next(a trimAction, f trimForge) (trimState, bool) {
 }
 
 func trimModel(mutate func(*trimForge)) modelcheck.Model[trimState, trimAction] {
-	forge := trimForge{below: trim.Below, due: trim.Due, missed: trim.MayHaveMissed}
+	forge := trimForge{below: trim.Below, due: trim.Due, missed: trim.MayHaveMissed, removed: trim.MayHaveRemoved}
 	mutate(&forge)
 	return modelcheck.Model[trimState, trimAction]{
 		Name: "trim",
@@ -104,6 +121,7 @@ func trimModel(mutate func(*trimForge)) modelcheck.Model[trimState, trimAction] 
 			modelcheck.Always(trimKeepsRows, func(s trimState) bool { return !s.took }),
 			modelcheck.Always(trimNoticed, func(s trimState) bool { return !s.unnoticed }),
 			modelcheck.Always(trimQuiet, func(s trimState) bool { return s.lagged || !s.audit }),
+			modelcheck.Always(trimNotRuledOut, func(s trimState) bool { return !s.ruledOut }),
 			modelcheck.Reachable(trimEnds, func(s trimState) bool { return s.hasRow == s.isRow && (s.isRow || s.last.Revision == 0) }),
 		},
 	}
@@ -134,6 +152,9 @@ func trimMutations() (all []modelcheck.Mutation) {
 	})
 	add("every poll raises a doubt", trimQuiet, func(f *trimForge) {
 		f.missed = func(took, _ time.Duration) bool { return trim.MayHaveMissed(took, trim.ShortLife) }
+	})
+	add("a bucket with room was never crowded", trimNotRuledOut, func(f *trimForge) {
+		f.removed = func(b trim.Bucket, first uint64) bool { return trim.MayHaveRemoved(trim.Bucket{Last: b.Last}, first) }
 	})
 	add("markers stay", trimEnds, func(f *trimForge) {
 		f.due = func(b trim.Bucket, age time.Duration, _ int) bool { return trim.Due(b, age, 0) }

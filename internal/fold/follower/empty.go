@@ -3,11 +3,13 @@ package follower
 import (
 	"os"
 
+	"github.com/typedfold/fold/internal/store/marks"
 	"github.com/typedfold/fold/runtime/store"
 )
 
 // Loading or adopting a log that was never written leaves no cursor, so a file beside the store records it. If anything about
 // that file fails, the next start counts as a first one again.
+const emptyName = "empty"
 
 // emptyFile returns that file, or "" for a store without a path.
 func emptyFile(s store.Store) string {
@@ -17,12 +19,14 @@ func emptyFile(s store.Store) string {
 	if _, err := os.Stat(s.Info().Path); err != nil {
 		return ""
 	}
-	return store.SidePath(s.Info().Path, "empty")
+	return store.SidePath(s.Info().Path, emptyName)
 }
 
 // saveEmpty records whether the store's last load left it without a cursor.
 func saveEmpty(s store.Store, empty bool) {
-	if empty {
+	if dir := marks.Of(s); dir != nil {
+		_ = dir.Set(emptyName, empty)
+	} else if empty {
 		_ = os.WriteFile(emptyFile(s), nil, 0o600)
 	} else {
 		_ = os.Remove(emptyFile(s))
@@ -30,6 +34,9 @@ func saveEmpty(s store.Store, empty bool) {
 }
 
 func wasEmpty(s store.Store) bool {
+	if dir := marks.Of(s); dir != nil {
+		return dir.Has(emptyName)
+	}
 	_, err := os.Stat(emptyFile(s))
 	return err == nil
 }

@@ -36,6 +36,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/typedfold/fold/internal/store/damage"
+	"github.com/typedfold/fold/internal/store/marks"
 	"github.com/typedfold/fold/internal/store/rowfile"
 	"github.com/typedfold/fold/internal/store/turns"
 	"github.com/typedfold/fold/runtime/kv"
@@ -84,6 +85,7 @@ type Store struct {
 	filtersFit atomic.Bool
 	turnSource
 	damageSource
+	markSource
 
 	snapshots  snapshots
 	tombstones tombstones
@@ -141,6 +143,9 @@ func (s *Store) open() (err error) {
 	}
 	if s.path, err = realPath(s.opts.FS, s.dir); err != nil {
 		return err
+	}
+	if vfs.Root(s.opts.FS) != vfs.Default {
+		s.markSource = marks.NewSource(markDir{s.opts.FS, s.path})
 	}
 	if s.lock, err = lockDirectory(s.path, s.opts.FS); err != nil {
 		return err

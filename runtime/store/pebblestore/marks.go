@@ -1,0 +1,32 @@
+package pebblestore
+
+import (
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/typedfold/fold/internal/store/marks"
+)
+
+type markSource = marks.Source
+
+// markDir implements marks.Dir.
+type markDir struct {
+	fs   vfs.FS
+	path string
+}
+
+func (d markDir) Set(name string, present bool) error {
+	path := d.fs.PathJoin(d.path, name)
+	if !present {
+		return d.fs.Remove(path)
+	}
+	file, err := d.fs.Create(path, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+	return file.Close()
+}
+
+func (d markDir) Has(name string) bool {
+	_, err := d.fs.Stat(d.fs.PathJoin(d.path, name))
+	return err == nil
+}

@@ -9,6 +9,7 @@ package elect
 import (
 	"context"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/typedfold/fold/internal/nats/pace"
@@ -40,6 +41,9 @@ const (
 	beatsPerTTL = 4
 	readsPerTTL = 8
 )
+
+// claimTTLs is for how many TTLs a candidate remembers a claim.
+const claimTTLs = 4
 
 // resignTimeout bounds the wait for a resignation. Without one the next leader waits for the TTL.
 const resignTimeout = time.Second
@@ -152,6 +156,8 @@ func (c *candidate) step(ctx context.Context) (protocol.TermStep, error) {
 			return step, err
 		}
 	}
+	// Claims can fail for days. If one is stored after it was forgotten, it is replaced like the token of a dead leader.
+	maps.DeleteFunc(c.sent, func(_ string, at time.Time) bool { return time.Since(at) > claimTTLs*c.ttl })
 	token := Tokens.New(c.ttl)
 	c.sent[token], c.claimed, c.repeated = time.Now(), true, c.claimed
 	return step, c.target.Claim(ctx, token, seen.Fence)

@@ -76,7 +76,7 @@ func (t *Term) run(lapse *time.Timer) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.ctx), resignTimeout)
 	defer cancel()
-	_ = t.target.Beat(ctx, t.won.Token, true) // see resignTimeout
+	_ = t.target.Beat(pace.Urgent(ctx, t.ttl), t.won.Token, true) // see resignTimeout
 }
 
 // keep sends heartbeats until the term ends, and reports whether another token has ended it.
@@ -94,6 +94,8 @@ func (t *Term) keep(lapse *time.Timer) (replaced bool) {
 		default:
 			next = t.ttl / readsPerTTL
 		}
+		// A heartbeat that got no reply has used half of the TTL, which leaves no time for a pause.
+		next = max(next-time.Since(began), 0)
 	}
 	return false
 }

@@ -1,0 +1,66 @@
+package elect
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/typedfold/fold/internal/nats/pace"
+)
+
+// fakeTarget is an election with one candidate.
+type fakeTarget struct {
+	seen     Seen
+	claimErr error
+}
+
+func (f *fakeTarget) Read(context.Context) (Seen, error) { return f.seen, nil }
+
+func (f *fakeTarget) Retries(error) bool { return true }
+
+func (f *fakeTarget) Claim(_ context.Context, token string, after uint64) error {
+	if f.claimErr == nil {
+		f.seen = Seen{Token: token, Fence: after + 1}
+	}
+	return f.claimErr
+}
+
+func (f *fakeTarget) Beat(ctx context.Context, _ string, resign bool) error {
+	if pace.Urgency(ctx) == 0 {
+		return errors.New("only the second connection works")
+	}
+	f.seen.Resigned = resign
+	return nil
+}
+
+func TestResignationMayUseTheSecondConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		target := new(fakeTarget)
+		term, err := Campaign(t.Context(), target, time.Second)
+		if err != nil {
+			t.Fatal(err)
+		}
+		term.Resign()
+		if !target.seen.Resigned {
+			t.Error("the resignation was not stored")
+		}
+	})
+}
+
+func TestFailedClaimsAreForgotten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		full := errors.New("the bucket is full")
+		c := &candidate{target: &fakeTarget{claimErr: full}, ttl: time.Second, sent: map[string]time.Time{}}
+		for range 1000 {
+			if _, err := c.step(t.Context()); !errors.Is(err, full) {
+				t.Fatalf("got %v, want %v", err, full)
+			}
+			c.pause(t.Context())
+		}
+		if len(c.sent) > 50 {
+			t.Errorf("the candidate keeps %d tokens", len(c.sent))
+		}
+	})
+}

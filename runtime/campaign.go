@@ -115,13 +115,14 @@ func (c *candidate) campaign(ctx context.Context) (_ *elect.Term, err error) {
 	return t, nil
 }
 
-// applied waits until the fold has applied a revision, and its commits succeed.
+// applied waits until the fold has applied a revision, has a watch, and its commits succeed.
 func (c *candidate) applied(ctx context.Context, revision uint64) error {
 	err := c.f.follower.WaitFor(ctx, revision, func(s *follower.Status) (bool, error) {
-		return s.Hydrated && s.Failures == 0 && s.Settled >= revision && !s.LogChanged(), nil
+		follows := s.Phase == machine.PhaseWatching && s.Hydrated && s.Failures == 0 && !s.LogChanged()
+		return follows && s.Settled >= revision, nil
 	})
 	if err != nil {
-		return fmt.Errorf("the fold has not applied revision %d (%s)", revision, c.f.Status().progress())
+		return fmt.Errorf("the fold has no watch, or has not applied revision %d (%s)", revision, c.f.Status().progress())
 	}
 	return nil
 }
@@ -135,6 +136,9 @@ func (c *candidate) winAndCatchUp(ctx context.Context) (*elect.Term, error) {
 		}
 		if err = c.catchUp(t); err == nil {
 			return t, nil
+		}
+		if t.Context().Err() == nil { // the other candidates see a leader, so only this count can raise the alert
+			c.Role.WorkFailed(fmt.Errorf("catch up before the work: %w", err))
 		}
 		t.Resign()
 		if ctx.Err() != nil || owners.Permanent(err) {
@@ -197,11 +201,18 @@ const leastStall = 5 * time.Second
 // cancelIfStalled cancels the term once the fold does not apply its updates. It returns false if ctx ends first.
 func (c *candidate) cancelIfStalled(ctx context.Context, t *elect.Term) bool {
 	limit := max(c.TTL, leastStall) + c.f.o.Batch.Window
+	var watchLost time.Time // Status.Since would start again with each attempt at a repair
 	for elect.Sleep(ctx, leastStall/8) {
 		s := c.f.follower.Status()
-		stalled := !s.BehindSince.IsZero() && min(time.Since(s.BehindSince), time.Since(s.LastApply)) > limit
-		if s.Phase != machine.PhaseWatching { // replacing a watch can take longer than a short TTL
-			stalled = time.Since(s.Since) > max(limit, owners.CatchUpTimeout)
+		var stalled bool
+		switch {
+		case s.Phase == machine.PhaseWatching:
+			watchLost = time.Time{}
+			stalled = !s.BehindSince.IsZero() && min(time.Since(s.BehindSince), time.Since(s.LastApply)) > limit
+		case watchLost.IsZero():
+			watchLost = s.Since
+		default: // replacing a watch can take longer than a short TTL
+			stalled = time.Since(watchLost) > max(limit, owners.CatchUpTimeout)
 		}
 		if stalled {
 			t.Cancel(fmt.Errorf("the fold has applied no update for over %v (%s)", limit, c.f.Status().progress()))

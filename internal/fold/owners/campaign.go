@@ -103,7 +103,11 @@ func hasSessions(ctx context.Context, beats kv.Bucket) (bool, error) {
 	}
 	keys, err := oldestKeys(ctx, beats)
 	if denied(err) {
-		return true, nil
+		return false, &kv.UnsupportedError{
+			Op: "campaign", Setting: "owner",
+			Detail: fmt.Sprintf("bucket %q has heartbeats of sessions or of Elect, and this user may not list them to see which", beats.Name()),
+			Advice: "print the permissions of the role leader again; if the bucket has sessions, a leader would lock those out, so call Elect",
+		}
 	}
 	return slices.ContainsFunc(keys, func(u kv.Update) bool { return u.Key != leaderKey && !strings.HasPrefix(u.Key, namedPrefix) }), err
 }

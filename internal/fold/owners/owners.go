@@ -1,14 +1,15 @@
-// Package owners implements sessions, which own rows, and the election of a bucket's writer.
+// Package owners implements sessions, which own rows, the election of a bucket's writer, and elections by name.
 //
 // Heartbeats are in a second bucket that folds don't follow:
 //
-//	session.<id>           "live", rewritten by its owner, and at last "ended"
-//	cleaner.<tables>.<n>   the name of the process in seat n, or "ended"
-//	leader                 the leader's token, with " ended" once it has resigned
+//	session.<id>                  "live", rewritten by its owner, and at last "ended"
+//	cleaner.<tables>.<n>          the name of the process in seat n, or "ended"
+//	leader                        the leader's token, with " ended" once it has resigned
+//	session.elect.<name>.leader   the same for an election by name
 //
-// A heartbeat replaces only "live", conditionally, so a session's end is final. Cleaners delete rows only after it,
+// A session's heartbeat replaces only "live", conditionally, so a session's end is final. Cleaners delete rows only after it,
 // and only at the revision that named the session. Any number of cleaners is therefore safe; the seats only limit the work.
-// The keys of past sessions and seats are removed. No heartbeat replaces an absent key either.
+// The keys of past sessions and seats are removed. No session's heartbeat replaces an absent key either.
 package owners
 
 import (

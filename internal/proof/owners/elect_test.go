@@ -197,8 +197,8 @@ func TestRolesOfCandidates(t *testing.T) {
 	}
 	p := natstest.NewProcess(t, natstest.Newest, "authorization {users: [\n"+users+"]}")
 	admin := openBucket(t, p.URL(), "control", natskv.BucketConfig{}, nats.UserInfo("admin", "p"))
-	var denials atomic.Int32
 	start := func(user string) *node {
+		var denials atomic.Int32
 		nc := must(p.Connect(nats.UserInfo(user, "p"), nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
 			if user != "earlier" || denials.Add(1) > 2 { // one watch is created and deleted
 				t.Errorf("user %s: %v", user, err)
@@ -208,6 +208,11 @@ func TestRolesOfCandidates(t *testing.T) {
 		return startNode(t, must(natskv.Bind(bounded(t), must(jetstream.New(nc)), "control", natskv.BucketConfig{})))
 	}
 	start("session").contend("other", ttl, nil).wantWin(patience)
+	_, err := start("earlier").Campaign(bounded(t), ttl)
+	wantRefusal(t, err, "owner")
+	if hint := fold.Hint(err); !strings.Contains(hint, "role leader") {
+		t.Errorf("the hint does not name the permissions: %s", hint)
+	}
 	leader := start("leader")
 	var current *contender
 	for _, name := range []string{"job", ""} { // the first fence comes after named elections

@@ -238,3 +238,23 @@ func TestCampaignIsShownUntilItsTermEnds(t *testing.T) {
 		}
 	})
 }
+
+func TestALeaderDoesNotWaitForItsOwnLapsedTerm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const ttl = 5 * time.Minute
+		a := foldtest.Start(t, tunnelsv1fold.Tunnels)
+		var terms atomic.Int32
+		go a.Elect(t.Context(), "controller", ttl, func(context.Context) error {
+			terms.Add(1)
+			return nil
+		})
+		time.Sleep(time.Second)
+		a.CutOff()
+		time.Sleep(ttl)
+		a.Reconnect()
+		time.Sleep(ttl / 2)
+		if got := terms.Load(); got != 2 {
+			t.Errorf("%d terms, want 2", got)
+		}
+	})
+}

@@ -85,6 +85,7 @@ type leader struct {
 
 // serve calls work, and resigns once that has returned and the term's context has ended. It returns false if work failed before.
 func (l *leader) serve(t *elect.Term, work func(*elect.Term) error) (ok bool) {
+	l.Resigned = t.Token() // for the next campaign, which begins after this call
 	defer t.Resign()
 	defer context.AfterFunc(l.overdue, t.Abandon)()
 	go l.stepDownIfUnfit(t)

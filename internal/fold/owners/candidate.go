@@ -20,8 +20,9 @@ type Candidate struct {
 	// Name is that of an election without a fence, or "".
 	Name string
 	TTL  time.Duration
-	// Lingers is as in elect.Options.
-	Lingers bool
+	// Lingers and Resigned are as in elect.Options.
+	Lingers  bool
+	Resigned string
 	// Cursor returns the revision that the node's fold has reached.
 	Cursor func() uint64
 	// Applied waits until the fold has applied a revision. If ctx ends first, its error describes the fold's state.
@@ -50,7 +51,7 @@ func (c *Candidate) Campaign(ctx context.Context) (*elect.Term, error) {
 	watching, stop := context.WithCancel(ctx)
 	defer stop()
 	o := elect.Options{
-		Lease: c.Name != "", Lingers: c.Lingers, Ready: r.ready, Saw: c.Role.Saw,
+		Lease: c.Name != "", Lingers: c.Lingers, Resigned: c.Resigned, Ready: r.ready, Saw: c.Role.Saw,
 		Wake: func() <-chan struct{} { return w.start(watching) },
 	}
 	term, err := o.Campaign(ctx, r, c.TTL)

@@ -57,6 +57,8 @@ type Options struct {
 	Lease bool
 	// Lingers keeps the heartbeats going after the campaign's context has ended, until Resign or Abandon.
 	Lingers bool
+	// Resigned is the token of this candidate's last term, whose work is over. An outage may have lost that resignation.
+	Resigned string
 	// Ready reports whether the candidate may claim. It returns false only after it has waited for patience.
 	Ready func(ctx context.Context, patience time.Duration) (bool, error)
 	// Wake is called before each pause. A signal on its channel ends the pause.
@@ -176,7 +178,7 @@ func (c *candidate) plan(seen Seen) protocol.TermStep {
 	c.seen, c.seenAt = seen, time.Now()
 	ttl := c.leaderTTL()
 	c.silence = protocol.CountSilence(c.silence, seen.Beat, int64(elapsed), int64(ttl))
-	vacant, held := seen.Token == "" || seen.Resigned, seen.Token == holdToken
+	vacant, held := seen.Token == "" || seen.Resigned || seen.Token == c.Resigned, seen.Token == holdToken
 	if c.Saw != nil {
 		c.Saw(!vacant && !held, seen.Beat, ttl)
 	}

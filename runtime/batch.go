@@ -55,6 +55,7 @@ type Batch struct {
 	reader *atomic.Pointer[Fold]
 
 	sessions map[int]*owners.Session // by the index of an operation
+	kept     map[string]uint64       // the revisions of rows that a session did not have to create again
 
 	used      bool
 	committed bool
@@ -91,7 +92,8 @@ func (b *Batch) Len() int { return b.count }
 // If the writers' fencing token is not the installed one, a *FencedError takes precedence over the server's other
 // refusals; see Writer for the other errors of fenced writes.
 //
-// A [Session]'s DeleteIn of a row that it does not own is left out, and has no revision.
+// A [Session]'s DeleteIn of a row that it does not own is left out, and has no revision. A batch that only repeats
+// creates, as described at [Fold.StartSession], writes nothing, and its rows keep their revisions.
 //
 // An empty batch succeeds without a request, unless it has a Match, which is an error.
 func (b *Batch) Commit(ctx context.Context) error {
@@ -121,6 +123,11 @@ func (b *Batch) Commit(ctx context.Context) error {
 		return fmt.Errorf("commit batch: %w", err)
 	}
 	b.committed, b.last = true, version.Seq()
+	for key, revision := range b.kept {
+		if err := awaitWritten(ctx, b.reader, revision, kv.BatchOp{Kind: kv.BatchCreate, Key: key}); err != nil {
+			return err
+		}
+	}
 	return awaitWritten(ctx, b.reader, b.last, b.batch.Ops...)
 }
 
@@ -140,6 +147,12 @@ func (b *Batch) storeInSessions(ctx context.Context, to kv.Batcher) (kv.Version,
 		}
 		return b.store(ctx, to)
 	})
+	b.kept = map[string]uint64{}
+	for _, op := range ops {
+		if !op.Kept.IsUnknown() {
+			b.kept[op.Key] = op.Kept.Seq()
+		}
+	}
 	clear(b.index)
 	for i, op := range b.batch.Ops {
 		b.index[op.Key] = i

@@ -50,7 +50,7 @@ type Session struct {
 //
 // The context of a call outlives it. It ends with [Session.Context], when the call fails, and before the next call. So work that
 // needs the rows can run under it. During the call, a Create with that context also replaces a row that the session wrote
-// outside the call.
+// outside the call. If that row has the same value and no TTL, it may keep its revision.
 //
 // A write before the first heartbeat waits up to 10 s for it, and then fails with [ErrSessionNotHeld].
 //
@@ -168,7 +168,8 @@ func (s *Session) registerWith(register func(context.Context, *Session) error, r
 
 // Context returns a context that ends when the session may be lost. That is nine tenths of the TTL after the last acknowledged
 // heartbeat was sent, so before another node can end the session and free its rows. It also ends on finding that a row which the
-// session wrote with Create was deleted or taken over. Its cause matches [ErrSessionNotHeld] or [ErrSessionClosed].
+// session wrote with Create was deleted or taken over, or that the bucket is gone. It ends after nine tenths of such a row's
+// own TTL too. Its cause matches [ErrSessionNotHeld] or [ErrSessionClosed].
 //
 // While the session is not held, the context has ended already. Each call checks the clock, so that is also true right after a
 // pause of the process. Once the session is held again there is a new context. Another session may have got a row
@@ -232,6 +233,7 @@ func (f *Fold) findOwned() error {
 	f.owned = &owners.Tables{
 		Bucket: b, Scope: scope, ID: fmt.Sprintf("%x", id[:6]), Log: f.sink.log, Health: &f.heartbeats, Roles: &f.roles, Local: localRows{f},
 		OwnerOf: func(u *kv.Update) string { return ownerOf(tables, u) },
+		SameRow: func(a, b *kv.Update) bool { return sameOwnedRow(tables, a, b) },
 		Delete: func(ctx context.Context, key string, o kv.DeleteOptions) (kv.Version, error) {
 			return fence.delete(ctx, b, key, o)
 		},
@@ -244,7 +246,13 @@ func (f *Fold) reportLogChanges(e *follower.Events) {
 	if f.owned == nil {
 		return
 	}
-	repairStarted, watchOpened := e.RepairStarted, e.WatchOpened
+	repairStarted, watchOpened, watchLost := e.RepairStarted, e.WatchOpened, e.WatchLost
+	e.WatchLost = func(err error) {
+		f.owned.WatchLost(err)
+		if watchLost != nil {
+			watchLost(err)
+		}
+	}
 	e.RepairStarted = func(reason error) {
 		if errors.Is(reason, kv.ErrLogReplaced) || errors.Is(reason, kv.ErrLogRewound) {
 			f.owned.LogChanged()
@@ -254,7 +262,7 @@ func (f *Fold) reportLogChanges(e *follower.Events) {
 		}
 	}
 	e.WatchOpened = func(after kv.Cursor, info kv.LogInfo) {
-		f.owned.WatchOpened()
+		f.owned.WatchOpened(info)
 		if watchOpened != nil {
 			watchOpened(after, info)
 		}
@@ -278,6 +286,18 @@ func ownerOf(tables []*codec, u *kv.Update) string {
 		}
 	}
 	return ""
+}
+
+// sameOwnedRow reports whether two puts of a key have equal rows. Their bytes can differ, as in the order of a map.
+func sameOwnedRow(tables []*codec, a, b *kv.Update) bool {
+	for _, c := range tables {
+		if c.Schema.Matches(a.Key) {
+			rowA, errA := c.DecodeNew(a.Value, a.ContentType)
+			rowB, errB := c.DecodeNew(b.Value, b.ContentType)
+			return errA == nil && errB == nil && proto.Equal(rowA, rowB)
+		}
+	}
+	return false
 }
 
 // session returns the writer's session, or nil if it has none or its table has no owner.

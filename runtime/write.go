@@ -239,6 +239,9 @@ func (w *writer) deleteOp(k anyKey, opts []DeleteOption) (op kv.BatchOp, err err
 func (w *writer) revIn(b *Batch, k anyKey) (anyKey, uint64) {
 	buf := getKeyBuffer()
 	key, err := buf.text(w.desc.appendKey(buf.b, k))
+	if revision, ok := b.kept[key]; ok {
+		return k, revision
+	}
 	i, ok := b.index[key]
 	if err != nil || !ok || !b.committed {
 		return nil, 0

@@ -108,6 +108,7 @@ func (c *checker) check(ctx context.Context, rows map[string]row) {
 		c.passBegan = logState{}
 	}
 	if err != nil { // the fold and the heartbeats report an outage
+		s.noteMissing(err)
 		elect.Sleep(ctx, maxPollPause)
 	}
 }
@@ -153,6 +154,7 @@ func (c *checker) poll(ctx context.Context, rows map[string]row, hidden []string
 	}
 	info, err := c.session.tables.Bucket.Info(ctx)
 	if err != nil {
+		c.session.noteMissing(err)
 		return nil
 	}
 	if now := (logState{info.Last, info.Messages}); len(c.queue) == 0 && now != c.passBegan {
@@ -228,7 +230,7 @@ func (s *Session) applyFinding(f finding, l *rowLosses) {
 	r := f.before
 	r.seen, r.seenAt = f.version, time.Now()
 	switch {
-	case !f.exists && !r.expires.IsZero() && !time.Now().Before(r.expires):
+	case !f.exists && !r.expires.IsZero() && !time.Now().Before(r.expires): // the hold has the expiry of a created row
 		delete(s.rows, f.key)
 		return
 	case f.owner == s.currentID():
@@ -246,6 +248,7 @@ func (s *Session) applyFinding(f finding, l *rowLosses) {
 	}
 	if r.created && r.state != rowOwned {
 		l.created, r.created = f.key, false
+		s.hold.setExpiry(f.key, time.Time{})
 	}
 	if f.exists {
 		s.rows[f.key] = r

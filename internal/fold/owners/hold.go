@@ -16,13 +16,16 @@ func HeldFor(age, ttl time.Duration) time.Duration { return ttl - ttl/10 - age }
 // It is safe for concurrent use.
 type hold struct {
 	ttl time.Duration
+	// expired gets a signal when a row's TTL has ended a period. It may be nil.
+	expired chan<- struct{}
 
-	mu     sync.Mutex
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-	last   receipt
-	timer  *time.Timer
-	closed bool
+	mu       sync.Mutex
+	ctx      context.Context
+	cancel   context.CancelCauseFunc
+	last     receipt
+	timer    *time.Timer
+	closed   bool
+	expiries expiries
 }
 
 // context returns the context of the current period, or one that has ended.
@@ -55,6 +58,10 @@ func (h *hold) checkClock() {
 	if age := h.last.age(); h.ctx.Err() == nil && HeldFor(age, h.ttl) <= 0 {
 		h.cancel(fmt.Errorf("%w: its last acknowledged heartbeat was sent %v ago, and its TTL is %v", ErrNotHeld, age.Round(time.Millisecond), h.ttl))
 	}
+	if key := h.expiries.takeDue(); key != "" {
+		h.nextPeriod(fmt.Errorf("%w: the TTL of its row %q is about to pass", ErrNotHeld, key))
+		signal(h.expired)
+	}
 }
 
 // extend records a heartbeat, and reports whether it has begun a new period.
@@ -81,6 +88,11 @@ func (h *hold) extend(last receipt) (began bool) {
 func (h *hold) restart(cause error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.nextPeriod(cause)
+}
+
+// nextPeriod is restart for a caller that holds mu.
+func (h *hold) nextPeriod(cause error) {
 	if h.ctx.Err() == nil {
 		h.cancel(cause)
 		h.ctx, h.cancel = context.WithCancelCause(context.Background())
@@ -100,6 +112,9 @@ func (h *hold) finish(cause error, closes bool) {
 		return
 	}
 	h.closed = closes
+	if closes {
+		h.expiries.clear()
+	}
 	if h.timer != nil {
 		h.timer.Stop()
 	}

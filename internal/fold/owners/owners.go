@@ -44,6 +44,8 @@ type Tables struct {
 	ID string
 	// OwnerOf returns the owner field of a put, or "" if it is not a row of these tables.
 	OwnerOf func(*kv.Update) string
+	// SameRow reports whether two puts of a key decode to equal rows.
+	SameRow func(a, b *kv.Update) bool
 	// Delete is Bucket.Delete under the bucket's fence.
 	Delete func(ctx context.Context, key string, o kv.DeleteOptions) (kv.Version, error)
 	Log    *slog.Logger
@@ -57,6 +59,8 @@ type Tables struct {
 	opened   chan struct{} // wakes the standby when there is a first one
 	// changes counts the reports of a changed log, and followed is its value when the fold last opened a watch.
 	changes, followed atomic.Uint64
+	// watched describes the bucket as it was then. It is nil before the first watch.
+	watched atomic.Pointer[kv.LogInfo]
 	// open has each *Session that is not closed as a key.
 	open sync.Map
 }
@@ -70,11 +74,21 @@ func (t *Tables) LogChanged() {
 }
 
 // WatchOpened records that the fold follows the bucket as it is now. After LogChanged, every session is then lost.
-func (t *Tables) WatchOpened() {
-	if changes := t.changes.Load(); t.followed.Swap(changes) != changes {
-		for s := range t.open.Range {
+func (t *Tables) WatchOpened(info kv.LogInfo) {
+	t.watched.Store(&info)
+	changes := t.changes.Load()
+	changed := t.followed.Swap(changes) != changes
+	for s := range t.open.Range {
+		if wasMissing := s.(*Session).missing.Swap(false); wasMissing || changed {
 			signal(s.(*Session).wake)
 		}
+	}
+}
+
+// WatchLost records why the fold has no watch.
+func (t *Tables) WatchLost(err error) {
+	for s := range t.open.Range {
+		s.(*Session).noteMissing(err)
 	}
 }
 

@@ -4,14 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"time"
 
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/elect"
 )
 
 // maxRegisterPause caps the pause after a failed call of register in a session with a long TTL.
 const maxRegisterPause = 30 * time.Second
+
+// After an outage, a fleet registers one row in each resumeShare.
+const resumeShare = 100 * time.Microsecond
 
 var errRegistersAgain = errors.New("the session writes its rows again")
 
@@ -42,6 +47,9 @@ func (s *Session) keepRegistered(ctx context.Context) {
 		if last != nil {
 			last.cancel(errRegistersAgain)
 		}
+		if s.resumed.Swap(false) && !elect.Sleep(ctx, rand.N(s.resumeSpread(ctx)+1)) {
+			return
+		}
 		calling, c := s.newCall(ctx)
 		last = c
 		if calling.Err() != nil { // the next heartbeat that is stored asks again
@@ -67,6 +75,23 @@ func (s *Session) keepRegistered(ctx context.Context) {
 		retry = time.After(pace.Jitter(pause))
 		failures++
 	}
+}
+
+// resumeSpread returns the time over which a fleet of nodes like this one spreads its calls of register after an outage.
+func (s *Session) resumeSpread(ctx context.Context) time.Duration {
+	rows, nodes := s.countRows(), 1
+	if watched := s.tables.watched.Load(); watched != nil {
+		nodes = max(nodes, watched.Consumers)
+	}
+	if rows > fewRows { // the fleet may have grown since
+		ctx, cancel := context.WithTimeout(ctx, s.ttl/beatsPerTTL)
+		defer cancel()
+		if info, err := s.tables.Bucket.Info(ctx); err == nil {
+			nodes = max(nodes, info.Consumers)
+		}
+	}
+	others := max(nodes*int(s.tables.sessions.Load())-1, 0)
+	return min(time.Duration(others)*time.Duration(rows)*resumeShare, maxRegisterPause)
 }
 
 // newCall returns a call and its context. The call serves all requests until now. ctx ends with Close.

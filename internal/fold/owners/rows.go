@@ -80,10 +80,7 @@ func (s *Session) record(ctx context.Context, op *Op, sent time.Time, at kv.Vers
 		return
 	}
 	owner := s.tables.OwnerOf(&kv.Update{Key: op.Key, Value: op.Value, ContentType: op.Put.ContentType, Op: kv.OpPut})
-	var expires time.Time
-	if op.Put.TTL > 0 {
-		expires = sent.Add(op.Put.TTL - op.Put.TTL/10) // the server's clock may run faster
-	}
+	expires := op.expiry(sent)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := s.rows[op.Key]
@@ -101,6 +98,9 @@ func (s *Session) record(ctx context.Context, op *Op, sent time.Time, at kv.Vers
 	default:
 		r.state, r.wrote, r.seen, r.seenAt, r.expires, r.during = rowOwned, at, at, time.Now(), expires, s.call
 		r.created = r.created || op.creates()
+		if r.created {
+			s.hold.setExpiry(op.Key, expires)
+		}
 		if c := s.callOf(ctx); c != nil {
 			r.by = c
 		}
@@ -117,6 +117,7 @@ func (s *Session) giveUp(key string) {
 	defer s.mu.Unlock()
 	if r, ok := s.rows[key]; ok {
 		s.rows[key] = row{wrote: r.wrote}
+		s.hold.setExpiry(key, time.Time{})
 	}
 }
 
@@ -126,6 +127,7 @@ func (s *Session) forget(key string, at kv.Version) {
 	defer s.mu.Unlock()
 	if s.rows[key].wrote.Seq() <= at.Seq() {
 		delete(s.rows, key)
+		s.hold.setExpiry(key, time.Time{})
 	}
 }
 

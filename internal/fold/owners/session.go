@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/roles"
@@ -51,6 +52,10 @@ type Session struct {
 	again    chan struct{}
 	// started is true after Start, and false after Open.
 	started bool
+	// missing is true from finding that the bucket does not exist until it is back, or the fold follows a new one.
+	missing atomic.Bool
+	// resumed is true from the end of an outage until the next call of register.
+	resumed atomic.Bool
 	// answered is closed once the first heartbeat is stored or refused, or the session is closed.
 	answered                                   chan struct{}
 	answer                                     func()
@@ -99,7 +104,7 @@ func (s *Session) Open(ctx context.Context) error {
 
 // Start returns at once, and retries after any error. It also calls register whenever the session becomes held.
 func (s *Session) Start() {
-	s.started = true
+	s.started, s.hold.expired = true, s.again
 	s.run(func(ctx context.Context) {
 		if s.begin(ctx) == nil {
 			s.keep(ctx)
@@ -252,6 +257,7 @@ func (s *Session) takeID(ctx context.Context, id string) error {
 			r.wrote = kv.Version{}
 		}
 		s.rows[key] = row{wrote: r.wrote}
+		s.hold.setExpiry(key, time.Time{})
 	}
 	s.log = log
 	return nil
@@ -262,12 +268,19 @@ func (s *Session) keep(ctx context.Context) {
 	r := s.tables.Health.reporter()
 	defer r.close()
 	for err := error(nil); s.awaitBeat(ctx, err != nil, s.wake); {
+		if s.started && s.tables.followed.Load() != s.tables.changes.Load() {
+			// It can't be held until the fold follows the changed log. Heartbeats would keep its names there from other sessions.
+			err = errLost
+			s.tables.report(r, nil)
+			continue
+		}
 		id := s.ID()
 		err = s.beat(ctx, id, func(err error) { s.tables.report(r, err) })
 		switch {
 		case errors.Is(err, errLost):
 			err = s.replaceID(ctx, id)
-		case err == nil && s.extendHold() && s.started:
+		case err == nil && s.findBucket(ctx) && s.extendHold() && s.started:
+			s.resumed.Store(true)
 			signal(s.again)
 		}
 		if permanent(err) && s.Context().Err() != nil {
@@ -294,7 +307,7 @@ func (s *Session) replaceID(ctx context.Context, lost string) error {
 func (s *Session) extendHold() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.sameLog() && s.hold.extend(s.last)
+	return s.sameLog() && !s.missing.Load() && s.hold.extend(s.last)
 }
 
 // logChanged ends the hold, since any session can write the rows in the new log.
@@ -302,6 +315,32 @@ func (s *Session) logChanged() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.hold.end(fmt.Errorf("%w: the bucket was re-created or rewound", ErrNotHeld))
+}
+
+// noteMissing ends the hold if err means that the bucket is gone, since anybody can create it and the rows again. The ID
+// stays, because a server that is starting can give the same answer.
+func (s *Session) noteMissing(err error) {
+	if !errors.Is(err, kv.ErrBucketNotFound) {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.missing.Store(true)
+	s.hold.end(fmt.Errorf("%w: %w", ErrNotHeld, err))
+}
+
+// findBucket reports whether the bucket that the fold follows exists. It asks the server only while that is missing.
+func (s *Session) findBucket(ctx context.Context) bool {
+	if !s.missing.Load() {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.ttl/beatsPerTTL)
+	defer cancel()
+	info, err := s.tables.Bucket.Info(ctx)
+	if watched := s.tables.watched.Load(); err == nil && (watched == nil || watched.Created.Equal(info.Created)) {
+		s.missing.Store(false)
+	}
+	return !s.missing.Load()
 }
 
 // sameLog reports whether the versions in rows are those of the bucket as it is now. The caller must hold mu.

@@ -49,6 +49,8 @@ type Op struct {
 	Session *Session
 	// Exact makes a create fail on any row, because its value was computed from there being none.
 	Exact bool
+	// Kept is set by Write if it has left out a create. It is the version of the equal row that the session has.
+	Kept kv.Version
 }
 
 // creates and releases report whether the operation is a create or a delete that depends on the row's owner.
@@ -62,13 +64,18 @@ type step struct {
 	// leftOut is true for a delete of a row that the session does not own. wrote is its last write of that row.
 	leftOut bool
 	wrote   kv.Version
+	// unchanged is true for a create whose row has that value already, at version send.At.
+	unchanged bool
 	// refusal is set for a create that can't succeed.
 	refusal error
 }
 
-// WriteOne is Write for one operation that can't be left out.
+// WriteOne is Write for one operation other than a delete without a version.
 func WriteOne(ctx context.Context, op Op, store func(context.Context, kv.BatchOp) (kv.Version, error)) (kv.Version, error) {
 	version, err := Write(ctx, []Op{op}, func(ctx context.Context, ops []kv.BatchOp) (kv.Version, error) {
+		if len(ops) == 0 {
+			return kv.Version{}, nil
+		}
 		version, err := store(ctx, ops[0])
 		if err != nil {
 			return version, &kv.BatchError{Key: op.Key, Err: err}
@@ -85,6 +92,8 @@ func WriteOne(ctx context.Context, op Op, store func(context.Context, kv.BatchOp
 //
 // A create of a row that the session may replace becomes an update. A delete gets the version of the session's row, or is left
 // out. Both are conditional on the version that showed the owner, so neither can change another's row.
+//
+// If no operation would change a row, all are left out. Otherwise each create is sent, since the others depend on its condition.
 func Write(ctx context.Context, ops []Op, store func(context.Context, []kv.BatchOp) (kv.Version, error)) (kv.Version, error) {
 	steps := make([]step, len(ops))
 	for i, op := range ops {
@@ -100,6 +109,9 @@ func Write(ctx context.Context, ops []Op, store func(context.Context, []kv.Batch
 		if err := prepareSteps(ctx, steps, attempt > 0); err != nil {
 			return kv.Version{}, err
 		}
+		if !slices.ContainsFunc(steps, func(st step) bool { return !st.leftOut && !st.keeps() }) {
+			return keepSteps(ctx, ops, steps, store)
+		}
 		version, err := sendSteps(ctx, steps, store)
 		failed, ok := errors.AsType[*kv.BatchError](err)
 		switch {
@@ -113,7 +125,8 @@ func Write(ctx context.Context, ops []Op, store func(context.Context, []kv.Batch
 	}
 }
 
-// prepareSteps decides how each step is sent. Before a conflict it reads only the rows of deletes whose version is unknown.
+// prepareSteps decides how each step is sent. Before a conflict it reads only the rows of deletes whose version is unknown,
+// and of creates that register repeats.
 func prepareSteps(ctx context.Context, steps []step, conflicted bool) error {
 	toRead := map[string]*step{}
 	for i := range steps {
@@ -122,7 +135,7 @@ func prepareSteps(ctx context.Context, steps []step, conflicted bool) error {
 			st.wrote, known = st.Session.lastWrite(st.Key)
 			st.send.At = st.wrote
 		}
-		if !known || conflicted && (st.creates() || st.releases()) {
+		if !known || st.creates() && st.Session.repeats(ctx, st.Key) || conflicted && (st.creates() || st.releases()) {
 			toRead[st.Key] = st
 		}
 	}
@@ -134,12 +147,13 @@ func prepareSteps(ctx context.Context, steps []step, conflicted bool) error {
 		if err != nil {
 			return fmt.Errorf("read the row's owner: %w", err)
 		}
-		st.send = st.BatchOp
+		st.send, st.unchanged = st.BatchOp, false
 		switch {
 		case st.releases():
 			st.send.At, st.leftOut = e.Version, !st.Session.owns(&e.Update)
 		case e.Op == kv.OpPut:
 			st.send.Kind, st.send.At, st.refusal = kv.BatchUpdate, e.Version, st.Session.checkReplace(ctx, key, &e.Update)
+			st.unchanged = st.refusal == nil && st.equals(&e.Update)
 		}
 		return nil
 	})
@@ -159,6 +173,11 @@ func sendSteps(ctx context.Context, steps []step, store func(context.Context, []
 		}
 	}
 	sent := time.Now()
+	for i := range steps {
+		if st := &steps[i]; st.Session != nil && st.Put.TTL > 0 {
+			st.Session.beforeSend(&st.Op, sent)
+		}
+	}
 	last, err := store(ctx, ops)
 	if failed, ok := errors.AsType[*kv.BatchError](err); ok && indexes[failed.Index] != failed.Index {
 		err = &kv.BatchError{Index: indexes[failed.Index], Key: failed.Key, Err: failed.Err}

@@ -1,0 +1,163 @@
+package rowtext
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/typedfold/fold/internal/sys/textin"
+)
+
+var errTooLarge = fmt.Errorf("larger than the limit of %d MiB; split it into several files", MaxFileBytes>>20)
+
+func hasExtension(path string, extensions ...string) bool {
+	return slices.Contains(extensions, strings.ToLower(filepath.Ext(path)))
+}
+
+// IsJSON reports whether a file is named as JSON or JSON lines.
+func IsJSON(path string) bool { return hasExtension(path, ".json", ".jsonl", ".ndjson") }
+
+// holdsNoRows reports whether a name in a folder is known to be something other than rows.
+func holdsNoRows(name string) bool {
+	return hasExtension(name, ".md", ".proto") || slices.Contains([]string{
+		".git", ".gitignore", ".gitattributes", ".gitkeep", ".keep", ".editorconfig", ".DS_Store", "Thumbs.db", "desktop.ini",
+		"README", "README.txt", "LICENSE", "CODEOWNERS", "OWNERS",
+	}, name)
+}
+
+// ReadPath reads a file, or the YAML and JSON files in and below a folder. It follows links, and reads no file twice.
+// What it can't read is a mistake, and what it leaves out is in Skipped.
+func (r *Reader) ReadPath(path string) {
+	skipped, files := len(r.Skipped), r.files
+	r.walk(path, true)
+	if r.files == files && len(r.Skipped) == skipped {
+		r.Empty = append(r.Empty, path)
+	}
+}
+
+// Covers reports whether ReadPath has read a file or a folder.
+func (r *Reader) Covers(path string) bool { return r.visited[resolve(path)] }
+
+// resolve returns the absolute path without links, as far as there is one. A pipe has none.
+func resolve(path string) string {
+	if abs, err := filepath.Abs(path); err == nil {
+		path = abs
+	}
+	if target, err := filepath.EvalSymlinks(path); err == nil {
+		path = target
+	}
+	return path
+}
+
+// walk reads a path. One that the user named may have any name, and may be a pipe.
+func (r *Reader) walk(path string, named bool) {
+	info, err := os.Stat(path)
+	if err != nil {
+		r.unreadable(path, err)
+		return
+	}
+	isRows := info.Mode().IsRegular() && (IsJSON(path) || hasExtension(path, ".yaml", ".yml"))
+	if !named && !info.IsDir() && !isRows {
+		r.Skipped = append(r.Skipped, path)
+		return
+	}
+	target := resolve(path)
+	if r.visited[target] {
+		r.files++
+		return
+	}
+	if r.visited == nil {
+		r.visited = map[string]bool{}
+	}
+	r.visited[target] = true
+	switch {
+	case info.IsDir():
+		r.readFolder(path)
+	case info.Size() > MaxFileBytes:
+		r.unreadable(path, errTooLarge)
+	default:
+		r.readFile(path)
+	}
+}
+
+func (r *Reader) readFolder(path string) {
+	entries, err := os.ReadDir(path)
+	if err != nil {
+		r.unreadable(path, err)
+	}
+	for _, e := range entries {
+		inner := filepath.Join(path, e.Name())
+		switch {
+		case e.Name() == ".git" || e.Type().IsRegular() && holdsNoRows(e.Name()):
+		case strings.HasPrefix(e.Name(), ".") && !strings.HasPrefix(e.Name(), ".."): // a ConfigMap's files are in ..data
+			r.Skipped = append(r.Skipped, inner)
+		default:
+			r.walk(inner, false)
+		}
+	}
+	if len(entries) == 0 { // such as a submodule that is not checked out
+		r.files++
+		r.Empty = append(r.Empty, path)
+	}
+}
+
+func (r *Reader) readFile(path string) {
+	f, err := os.Open(path)
+	if err != nil {
+		r.unreadable(path, err)
+		return
+	}
+	defer func() { _ = f.Close() }() // it was only read
+	r.Read(path, f)
+}
+
+func (r *Reader) unreadable(path string, err error) {
+	if inner, ok := errors.AsType[*fs.PathError](err); ok {
+		err = inner.Err
+	}
+	r.Add(Mistake{File: path, Reason: err.Error()})
+}
+
+// readText returns an input without its byte order mark, and with LF as its line end.
+func readText(in io.Reader) (string, error) {
+	limited := &io.LimitedReader{R: in, N: MaxFileBytes + 1}
+	decoded, _, err := textin.Open(bufio.NewReader(limited))
+	if err != nil {
+		return "", err
+	}
+	var b strings.Builder
+	_, err = io.Copy(&b, decoded)
+	text := b.String()
+	switch {
+	case limited.N == 0:
+		return "", errTooLarge
+	case err != nil:
+		return "", err
+	case strings.Contains(text, "\x00"):
+		return "", fmt.Errorf("the text has NUL bytes, like UTF-16 without a byte order mark; %w", textin.ErrEncoding)
+	case strings.Contains(text, "\r"):
+		b.Reset()
+		_, err = io.Copy(&b, textin.WithLF(strings.NewReader(text)))
+	}
+	// Files that were joined have further marks.
+	return strings.ReplaceAll(strings.TrimPrefix(b.String(), textin.BOM), "\n"+textin.BOM, "\n"), err
+}
+
+// invalidLine returns the number of the first line that is not UTF-8, or 0.
+func invalidLine(text string) int32 {
+	var number int32
+	for line := range strings.Lines(text) {
+		number++
+		if !utf8.ValidString(line) {
+			return number
+		}
+	}
+	return 0
+}

@@ -1,0 +1,376 @@
+package rowtext
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/typedfold/fold/runtime/schema"
+)
+
+// Reader reads rows from any number of inputs, and collects their mistakes. It is not safe for concurrent use.
+type Reader struct {
+	// Find returns the table of a name.
+	Find func(name string) (Table, error)
+	// Default is the table of rows that name none.
+	Default string
+	Types   Resolver
+	// Each is called for each well-formed row. Its error becomes a mistake at the row, or at the field of a *FieldError.
+	// Joined errors become one mistake each.
+	Each func(Row) error
+	// Partial, if set, is called with the well-formed fields of a row that has mistakes. Of its errors, those about other
+	// fields that the row has are mistakes too.
+	Partial func(Row) error
+
+	// Skipped lists what ReadPath found in folders and did not read, though it may hold rows.
+	Skipped []string
+	// Empty lists the inputs that held no row.
+	Empty []string
+
+	mistakes    Mistakes
+	tables      map[string]Table
+	visited     map[string]bool
+	files, rows int
+	file        string
+	path        []string // of the current field
+}
+
+// Err returns the *Mistakes so far, or nil.
+func (r *Reader) Err() error {
+	if r.mistakes.Count == 0 {
+		return nil
+	}
+	return &r.mistakes
+}
+
+// Add records a mistake.
+func (r *Reader) Add(m Mistake) {
+	r.mistakes.Count++
+	if len(r.mistakes.List) < maxMistakes {
+		m.Field, m.Reason = shorten(m.Field, 200), shorten(m.Reason, 1000)
+		r.mistakes.List = append(r.mistakes.List, m)
+	}
+}
+
+func shorten(text string, limit int) string {
+	if len(text) <= limit {
+		return text
+	}
+	return strings.ToValidUTF8(text[:limit], "") + "..."
+}
+
+// fail records a mistake of the current field.
+func (r *Reader) fail(line int32, format string, args ...any) {
+	if len(r.mistakes.List) == maxMistakes {
+		r.mistakes.Count++
+		return
+	}
+	field := strings.ReplaceAll(strings.Join(r.path, "."), ".[", "[")
+	r.Add(Mistake{File: r.file, Line: int(line), Field: field, Reason: fmt.Sprintf(format, args...)})
+}
+
+func (r *Reader) enter(name string) { r.path = append(r.path, name) }
+func (r *Reader) leave()            { r.path = r.path[:len(r.path)-1] }
+
+// failAt records a mistake of a member of the current field.
+func (r *Reader) failAt(line int32, name, format string, args ...any) {
+	r.enter(name)
+	r.fail(line, format, args...)
+	r.leave()
+}
+
+// Read reads one input. Its content decides the format.
+func (r *Reader) Read(name string, in io.Reader) {
+	r.file = name
+	r.files++
+	text, err := readText(in)
+	if err != nil {
+		r.unreadable(name, err)
+		return
+	}
+	if line := invalidLine(text); line > 0 {
+		r.fail(line, "the text is not UTF-8; save it as UTF-8")
+		return
+	}
+	before := r.rows
+	if !r.readJSON(text) {
+		for n, bad := range yamlDocuments(text) {
+			r.document(n, bad)
+		}
+	}
+	if r.rows == before {
+		r.Empty = append(r.Empty, name)
+	}
+}
+
+// readJSON reads a text, unless it is YAML. That can begin with a bracket too.
+func (r *Reader) readJSON(text string) bool {
+	p := jsonParser{text: text, line: 1}
+	if !p.more() {
+		return true
+	}
+	start := text[p.at:]
+	if start[0] != '{' && start[0] != '[' || strings.Contains(text, "\n---") {
+		return false
+	}
+	n, bad := p.document()
+	quotesNames := strings.HasPrefix(strings.TrimLeft(start, "[{ \t\n"), `"`)
+	if bad != nil && !bad.limit && !IsJSON(r.file) && !quotesNames {
+		return false
+	}
+	for r.document(n, bad); p.more(); {
+		r.document(p.document())
+	}
+	return true
+}
+
+func (r *Reader) document(n node, bad *flaw) {
+	switch {
+	case bad != nil:
+		r.fail(bad.line, "%s", bad.reason)
+	case n.kind == list:
+		for i := range n.kids {
+			r.item(&n.kids[i])
+		}
+	case n.kind != null:
+		r.item(&n)
+	}
+}
+
+// item reads a row, or rows that are listed under the names of their tables.
+func (r *Reader) item(n *node) {
+	if !r.isGroups(n) {
+		r.row(n, r.Default, false)
+		return
+	}
+	for i := range n.kids { // a table may appear twice, as in files that were joined
+		group := &n.kids[i]
+		if group.name == memberComment {
+			continue
+		}
+		if _, err := r.find(group.name); err != nil {
+			r.fail(group.line, "%v", err)
+		} else if group.kind == list {
+			for j := range group.kids {
+				r.row(&group.kids[j], group.name, true)
+			}
+		} else if group.kind != null {
+			r.row(group, group.name, true)
+		}
+	}
+}
+
+func (r *Reader) isGroups(n *node) bool {
+	if n.kind != mapping || len(n.kids) == 0 || n.member(memberTable) != nil {
+		return false
+	}
+	first := &n.kids[0]
+	if r.Default == "" {
+		return !first.scalar() || first.name == memberComment
+	}
+	if t, err := r.find(r.Default); err != nil || first.scalar() || r.field(t.Type.Descriptor(), first.name) != nil {
+		return false
+	}
+	_, err := r.find(first.name)
+	return err == nil
+}
+
+func (r *Reader) find(name string) (Table, error) {
+	if t, ok := r.tables[name]; ok {
+		return t, nil
+	}
+	t, err := r.Find(name)
+	if err != nil {
+		return t, err
+	}
+	if r.tables == nil {
+		r.tables = map[string]Table{}
+	}
+	r.tables[name] = t
+	return t, nil
+}
+
+// tableOf returns the table that a row names, or else the given one. A row that is listed under a table can't name another.
+func (r *Reader) tableOf(n *node, given string, listed bool) (Table, error) {
+	name := given
+	if own := n.member(memberTable); own != nil {
+		name = own.text
+	}
+	if name == "" {
+		return Table{}, errors.New("the row names no table; list it under the table's name, or add the member " + memberTable)
+	}
+	t, err := r.find(name)
+	if err == nil && listed && t.Schema != r.tables[given].Schema {
+		err = fmt.Errorf("a row of %s is listed under %s", name, given)
+	}
+	return t, err
+}
+
+func (r *Reader) row(n *node, table string, listed bool) {
+	r.rows++
+	if n.kind != mapping {
+		r.fail(n.line, "expected a row, which has names with values")
+		return
+	}
+	t, err := r.tableOf(n, table, listed)
+	if err != nil {
+		r.fail(n.line, "%v", err)
+		return
+	}
+	before := r.mistakes.Count
+	row := Row{Table: t.Schema, File: r.file, Line: int(n.line)}
+	var few [16]node
+	fields := few[:0]
+	r.refuseRepeats(n)
+	for i := range n.kids {
+		if !r.special(&n.kids[i], &row) {
+			fields = append(fields, n.kids[i])
+		}
+	}
+	m := t.Type.New()
+	r.rowFields(n, fields, m, &row)
+	switch {
+	case r.mistakes.Count == before:
+		r.report(n, m.Descriptor(), r.Each(row), nil)
+	case r.Partial != nil && row.Message != nil && r.mistakes.Count < maxMistakes:
+		r.report(n, m.Descriptor(), r.Partial(row), r.mistakes.List[before:])
+	}
+}
+
+// rowFields reads the key variables and the message of a row.
+func (r *Reader) rowFields(n *node, fields []node, m protoreflect.Message, row *Row) {
+	hasMessage := !row.Delete && row.Raw == nil
+	switch {
+	case row.Delete && row.Raw != nil:
+		r.fail(n.line, "a row has either %s or %s", memberDelete, memberRaw)
+	case hasMessage && (row.Key != "" || row.ContentType != ""):
+		r.fail(n.line, "%s and %s are for a row with %s; remove them", memberKey, memberContentType, memberRaw)
+	}
+	for i := range row.Table.Vars {
+		v := &row.Table.Vars[i]
+		given := findVar(n, v)
+		missing := given == nil || given.kind == null
+		switch {
+		case hasMessage && !v.KeyOnly():
+			if missing && mustBeGiven(v) {
+				r.failAt(n.line, v.Name, "missing; it is part of the key")
+			}
+			continue
+		case missing && row.Key == "":
+			r.failAt(n.line, v.Name, "missing; it is part of the key")
+		case missing:
+		case !given.scalar():
+			r.failAt(given.line, v.Name, "expected a single value")
+		case row.Vars == nil:
+			row.Vars = map[string]string{v.Name: given.text}
+		default:
+			row.Vars[v.Name] = given.text
+		}
+		fields = slices.DeleteFunc(fields, func(f node) bool { return f.name == v.Name })
+	}
+	if row.Raw != nil && len(fields) > 0 {
+		r.failAt(fields[0].line, fields[0].name, "a row with %s has no fields; remove %[1]s to write them", memberRaw)
+		return
+	}
+	r.fields(fields, m)
+	if hasMessage {
+		row.Message = m.Interface()
+	}
+}
+
+// mustBeGiven reports whether a row must spell out a key field. A string is more often forgotten than empty.
+func mustBeGiven(v *schema.Var) bool {
+	return len(v.Path) == 1 && v.Field().Kind() == protoreflect.StringKind
+}
+
+// findVar returns the member of a row that holds a key variable, or nil.
+func findVar(n *node, v *schema.Var) *node {
+	if direct := n.member(v.Name); direct != nil || v.KeyOnly() {
+		return direct
+	}
+	for _, fd := range v.Path {
+		if n = n.memberOf(fd); n == nil {
+			break
+		}
+	}
+	return n
+}
+
+func (n *node) memberOf(fd protoreflect.FieldDescriptor) *node {
+	if m := n.member(fd.TextName()); m != nil {
+		return m
+	}
+	return n.member(fd.JSONName())
+}
+
+// special reads a member that is not a field, and reports whether n is one.
+func (r *Reader) special(n *node, row *Row) bool {
+	var err error
+	switch n.name {
+	case memberTable, memberError, memberRevision, memberComment:
+		return true
+	case memberDelete:
+		row.Delete, err = parseBool(n.text)
+	case memberKey:
+		row.Key = n.text
+	case memberContentType:
+		row.ContentType = n.text
+	case memberRaw:
+		row.Raw, err = parseBytes(n.text)
+	default:
+		return false
+	}
+	if !n.scalar() {
+		err = errNotScalar
+	}
+	if err != nil {
+		r.failAt(n.line, n.name, "%v", err)
+	}
+	return true
+}
+
+// report records the errors of a row. With known mistakes, it leaves out the errors that may follow from those.
+func (r *Reader) report(row *node, md protoreflect.MessageDescriptor, err error, known []Mistake) {
+	if err == nil {
+		return
+	}
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		for _, one := range joined.Unwrap() {
+			r.report(row, md, one, known)
+		}
+		return
+	}
+	at, field := row, ""
+	if e, ok := errors.AsType[*FieldError](err); ok {
+		at, field, err = r.locate(row, md, e.Field), e.Field, e.Err
+	}
+	sameField := func(m Mistake) bool { return r.field(md, firstStep(m.Field)) == r.field(md, firstStep(field)) }
+	if known == nil || at != row && !slices.ContainsFunc(known, sameField) {
+		r.failAt(at.line, field, "%v", err)
+	}
+}
+
+func firstStep(path string) string { return path[:strings.IndexAny(path+".", ".[")] }
+
+// locate returns the innermost node on a path such as a.b[2].c.
+func (r *Reader) locate(n *node, md protoreflect.MessageDescriptor, path string) *node {
+	for step := range strings.FieldsFuncSeq(path, func(c rune) bool { return strings.ContainsRune(`.[]"`, c) }) {
+		next := n.member(step)
+		if i, err := strconv.Atoi(step); err == nil && n.kind == list && i >= 0 && i < len(n.kids) {
+			next = &n.kids[i]
+		} else if md != nil && r.field(md, step) != nil {
+			fd := r.field(md, step)
+			next, md = n.memberOf(fd), fd.Message()
+		}
+		if next == nil {
+			break
+		}
+		n = next
+	}
+	return n
+}

@@ -1,0 +1,198 @@
+package rowtext
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"strconv"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// yamlDocuments yields the documents of a text. Each is parsed alone, so that a flaw hides nothing in the others.
+func yamlDocuments(text string) iter.Seq2[node, *flaw] {
+	return func(yield func(node, *flaw) bool) {
+		full := fullYAML{budget: aliasBytes + aliasFactor*len(text)}
+		for line, doc := range splitYAML(text) {
+			if strings.Count(doc, "\n")+strings.Count(doc, ",") > maxValues {
+				yield(node{}, tooMany(line))
+				return
+			}
+			var bad *flaw
+			n, ok := parseSimpleYAML(doc, line)
+			if !ok {
+				n, bad = full.parse(doc, line)
+			}
+			if !yield(n, bad) || bad != nil && bad.limit {
+				return
+			}
+		}
+	}
+}
+
+// splitYAML yields the text between document markers, with the number of its first line.
+func splitYAML(text string) iter.Seq2[int32, string] {
+	return func(yield func(int32, string) bool) {
+		start, at := 0, 0
+		first, number := int32(1), int32(1)
+		for line := range strings.Lines(text) {
+			marker := 0
+			if isMarker(line) {
+				marker = len("---")
+			} else if strings.HasPrefix(line, "%YAML ") {
+				marker = len(strings.TrimSuffix(line, "\n"))
+			}
+			if marker > 0 {
+				if !yield(first, text[start:at]) {
+					return
+				}
+				start, first = at+len(line)-len(strings.TrimLeft(line[marker:], " \t")), number
+			}
+			at += len(line)
+			number++
+		}
+		yield(first, text[start:])
+	}
+}
+
+func isMarker(line string) bool {
+	return (strings.HasPrefix(line, "---") || strings.HasPrefix(line, "...")) && (len(line) == 3 || strings.IndexByte(" \t\n", line[3]) >= 0)
+}
+
+// fullYAML parses any YAML with the library, and expands aliases and merge keys.
+type fullYAML struct {
+	budget int   // the bytes that aliases may still add
+	values int   // of the document
+	before int32 // the lines before the document
+}
+
+func (y *fullYAML) parse(doc string, line int32) (node, *flaw) {
+	y.before, y.values = line-1, 0
+	var root yaml.Node
+	d := yaml.NewDecoder(strings.NewReader(doc))
+	if err := d.Decode(&root); errors.Is(err, io.EOF) {
+		return node{}, nil
+	} else if err != nil {
+		return node{}, y.flaw(err)
+	}
+	if err := d.Decode(new(yaml.Node)); err == nil {
+		return node{}, &flaw{line: line, reason: "invalid YAML: put --- on a line of its own"}
+	} else if !errors.Is(err, io.EOF) {
+		return node{}, y.flaw(err)
+	}
+	return y.convert(root.Content[0], 0, false)
+}
+
+// flaw takes the line out of the library's error, which has no type.
+func (y *fullYAML) flaw(err error) *flaw {
+	reason, line := strings.TrimPrefix(err.Error(), "yaml: "), 1
+	if rest, ok := strings.CutPrefix(reason, "line "); ok {
+		var number string
+		number, reason, _ = strings.Cut(rest, ": ")
+		line, _ = strconv.Atoi(number) // the library printed it
+	}
+	at := y.before + int32(line)
+	switch {
+	case strings.Contains(reason, "max depth"):
+		return tooDeep(at)
+	case strings.Contains(reason, "alphabetic or numeric"), strings.Contains(reason, "unknown anchor"):
+		reason += "; quote a value that begins with * or &"
+	case strings.Contains(reason, "cannot start any token"):
+		reason += "; indent with spaces, and quote a value that begins with @ or %"
+	case strings.Contains(reason, "did not find expected"):
+		reason += "; check the indentation and the brackets from this line on"
+	}
+	return &flaw{line: at, reason: "invalid YAML: " + reason}
+}
+
+func (y *fullYAML) convert(from *yaml.Node, depth int, aliased bool) (node, *flaw) {
+	n := node{line: y.before + int32(from.Line)}
+	y.values++
+	if aliased {
+		y.budget -= len(from.Value) + len(", ")
+	}
+	tagged := from.Style&yaml.TaggedStyle != 0
+	switch {
+	case depth > maxDepth:
+		return n, tooDeep(n.line)
+	case y.values > 2*maxValues: // names count here too
+		return n, tooMany(n.line)
+	case y.budget < 0:
+		return n, &flaw{n.line, fmt.Sprintf("aliases add more than the limit of %d MiB and %d times the file's size", aliasBytes>>20, aliasFactor), true}
+	case tagged && !strings.HasPrefix(from.Tag, "!!"):
+		return n, &flaw{line: n.line, reason: "tags are not supported; quote a value that begins with !"}
+	}
+	switch from.Kind {
+	case yaml.AliasNode:
+		target, bad := y.convert(from.Alias, depth, true)
+		target.line = n.line
+		return target, bad
+	case yaml.MappingNode:
+		return y.mapping(from, depth, aliased)
+	case yaml.SequenceNode:
+		n.kind, n.kids = list, make([]node, len(from.Content))
+		for i, item := range from.Content {
+			var bad *flaw
+			if n.kids[i], bad = y.convert(item, depth+1, aliased); bad != nil {
+				return n, bad
+			}
+		}
+		return n, nil
+	}
+	if from.Style == 0 || tagged && from.Tag != "!!str" {
+		return plainNode(from.Value, n.line), nil
+	}
+	n.kind, n.text = quoted, from.Value
+	return n, nil
+}
+
+func (y *fullYAML) mapping(from *yaml.Node, depth int, aliased bool) (node, *flaw) {
+	n := node{kind: mapping, line: y.before + int32(from.Line), kids: make([]node, 0, len(from.Content)/2)}
+	var merged []node
+	for i := 0; i < len(from.Content); i += 2 {
+		key := from.Content[i]
+		name, bad := y.convert(key, depth+1, aliased)
+		if bad != nil {
+			return n, bad
+		}
+		if key.Kind == yaml.ScalarNode {
+			name.text = key.Value // also if it reads as null
+		} else if !name.scalar() {
+			return n, &flaw{line: name.line, reason: "a name must be text; quote a value that begins with {"}
+		}
+		value, bad := y.convert(from.Content[i+1], depth+1, aliased)
+		value.name, value.line = name.text, name.line
+		switch {
+		case bad != nil:
+			return n, bad
+		case key.Tag != "!!merge":
+			n.kids = append(n.kids, value)
+		case value.kind == list:
+			merged = append(merged, value.kids...)
+		default:
+			merged = append(merged, value)
+		}
+	}
+	return merge(n, merged)
+}
+
+// merge adds the members that n lacks, each from the first source that has it.
+func merge(n node, sources []node) (node, *flaw) {
+	has, known := map[string]bool{}, 0
+	for _, source := range sources {
+		if source.kind != mapping {
+			return n, &flaw{line: source.line, reason: "<< needs a mapping, or a list of them"}
+		}
+		for ; known < len(n.kids); known++ {
+			has[n.kids[known].name] = true
+		}
+		for _, member := range source.kids {
+			if !has[member.name] {
+				n.kids = append(n.kids, member)
+			}
+		}
+	}
+	return n, nil
+}

@@ -29,6 +29,8 @@ type DescConfig[K Key, V proto.Message] struct {
 	Bound func(V, K) (K, error)
 	// Fill sets the value's key fields. It is for BIND_FILL tables.
 	Fill func(V, K) error
+	// Zero is the Zero of the message type if V does not determine that, as with package dynamicpb. Otherwise it is nil.
+	Zero V
 }
 
 // Desc describes one table. Generated code declares one per table. It is immutable and safe for concurrent use.
@@ -73,10 +75,9 @@ func (f *keyFuncs) newKey() anyKey {
 // NewDesc returns a table's description. It is for generated code. The table's options are read from V's descriptor on
 // first use, which returns an error if they are invalid.
 func NewDesc[K Key, V proto.Message](cfg DescConfig[K, V]) *Desc[K, V] {
-	var zero V
 	d := new(Desc[K, V])
 	d.d.init(keyFuncs{
-		types:       tableTypes{(*K)(nil), zero},
+		types:       tableTypes{(*K)(nil), cfg.Zero},
 		keyInValues: cfg.KeyOf != nil,
 		parseKey: func(key string, into anyKey) error {
 			k, err := cfg.ParseKey(key)

@@ -27,6 +27,7 @@ type program struct {
 	cli.Program
 	env           func(string) string
 	progressAfter time.Duration
+	stdin         io.Reader
 	// keyboard is the standard input if it is a terminal, and screen reports whether the standard output is one.
 	keyboard io.Reader
 	screen   bool

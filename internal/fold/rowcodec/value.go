@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/typedfold/fold/internal/fold/wire"
 	"github.com/typedfold/fold/runtime/schema"
@@ -230,7 +231,8 @@ func (s *codecs) encode(m proto.Message) ([]byte, error) {
 		}
 		return []byte(v.String()), nil
 	}
-	return proto.Marshal(m)
+	_, dynamic := m.(*dynamicpb.Message) // its fields would be in random order
+	return proto.MarshalOptions{Deterministic: dynamic}.Marshal(m)
 }
 
 // encodeJSON returns m as compact protojson. protojson alone varies its whitespace from build to build.

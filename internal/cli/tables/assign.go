@@ -1,0 +1,182 @@
+package tables
+
+import (
+	"errors"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/typedfold/fold/internal/fold/rowcodec"
+	fold "github.com/typedfold/fold/runtime"
+)
+
+// maxComparisons bounds the work of pairing the changed elements of one list.
+const maxComparisons = 1 << 20
+
+var errUnclearElement = errors.New("an element has fields that the schema lacks, and it is unclear which new element they belong to; " +
+	"change, add and remove elements in separate steps")
+
+// assign gives dst the fields of src. It changes nested messages in place, so that they keep their unknown fields, and
+// Mutate finds the JSON that each was read from. dst may then share parts of src.
+func assign(dst, src protoreflect.Message) error {
+	for fd := range dst.Range {
+		if !src.Has(fd) {
+			dst.Clear(fd)
+		}
+	}
+	for fd, v := range src.Range {
+		var err error
+		switch {
+		case !dst.Has(fd) || fd.Message() == nil || fd.IsMap() && fd.MapValue().Message() == nil:
+			dst.Set(fd, v)
+		case fd.IsMap():
+			err = assignMap(dst.Mutable(fd).Map(), v.Map())
+		case fd.IsList():
+			err = assignList(fd, dst.Mutable(fd).List(), v.List())
+		default:
+			err = assign(dst.Mutable(fd).Message(), v.Message())
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func assignMap(dst, src protoreflect.Map) error {
+	for k := range dst.Range {
+		if !src.Has(k) {
+			dst.Clear(k)
+		}
+	}
+	for k, v := range src.Range {
+		if err := assign(dst.Mutable(k).Message(), v.Message()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// element is a message in a list.
+type element struct {
+	protoreflect.Message
+	index int
+	known string   // the encoding of the fields that the schema has
+	pair  *element // the same element in the other list, or nil
+}
+
+func elementsOf(list protoreflect.List) ([]*element, error) {
+	elements := make([]*element, list.Len())
+	marshal := proto.MarshalOptions{Deterministic: true, AllowPartial: true}.Marshal
+	for i := range elements {
+		m := list.Get(i).Message()
+		known := m.New().Interface()
+		b, err := marshal(m.Interface())
+		if err == nil {
+			err = proto.UnmarshalOptions{DiscardUnknown: true, AllowPartial: true}.Unmarshal(b, known)
+		}
+		if err == nil {
+			b, err = marshal(known)
+		}
+		if err != nil {
+			return nil, err
+		}
+		elements[i] = &element{Message: m, index: i, known: string(b)}
+	}
+	return elements, nil
+}
+
+func unpaired(elements []*element) []*element {
+	return slices.DeleteFunc(slices.Clone(elements), func(e *element) bool { return e.pair != nil })
+}
+
+// assignList keeps each element of dst that clearly continues in src. The others are replaced, which Mutate refuses if that
+// could misplace a JSON member.
+func assignList(fd protoreflect.FieldDescriptor, dst, src protoreflect.List) error {
+	old, err := elementsOf(dst)
+	if err != nil {
+		return err
+	}
+	wanted, err := elementsOf(src)
+	if err != nil {
+		return err
+	}
+	pairEqual(old, wanted)
+	pairSimilar(unpaired(old), unpaired(wanted))
+	if len(unpaired(wanted)) > 0 {
+		for _, e := range unpaired(old) {
+			if _, found := rowcodec.UnknownField(e.Interface()); found {
+				return &fold.Rejection{Code: fold.ValueDecode, Field: string(fd.Name()), Err: errUnclearElement}
+			}
+		}
+	}
+	dst.Truncate(0)
+	for _, e := range wanted {
+		m := e.Message
+		if e.pair != nil {
+			m = e.pair.Message
+			if err := assign(m, e.Message); err != nil {
+				return err
+			}
+		}
+		dst.Append(protoreflect.ValueOfMessage(m))
+	}
+	return nil
+}
+
+// pairEqual pairs the unchanged elements. If only some of several equal ones remain, it is unclear which.
+func pairEqual(old, wanted []*element) {
+	for i, e := range old {
+		if len(old) == len(wanted) && e.known == wanted[i].known {
+			e.pair, wanted[i].pair = wanted[i], e
+		}
+	}
+	group := func(elements []*element) map[string][]*element {
+		groups := map[string][]*element{}
+		for _, e := range unpaired(elements) {
+			groups[e.known] = append(groups[e.known], e)
+		}
+		return groups
+	}
+	after := group(wanted)
+	for known, before := range group(old) {
+		if len(after[known]) < len(before) {
+			continue
+		}
+		for i, e := range before {
+			e.pair, after[known][i].pair = after[known][i], e
+		}
+	}
+}
+
+// pairSimilar pairs changed elements that have kept their place, and are more like each other than like any other.
+func pairSimilar(old, wanted []*element) {
+	if len(old)*len(wanted) > maxComparisons {
+		return
+	}
+	for _, e := range old {
+		if w := mostSimilar(e, wanted); w != nil && w.index == e.index && mostSimilar(w, old) == e {
+			e.pair, w.pair = w, e
+		}
+	}
+}
+
+// mostSimilar returns the candidate that has the most fields in common with e, or nil for a tie.
+func mostSimilar(e *element, candidates []*element) (best *element) {
+	most := -1
+	for _, c := range candidates {
+		common := 0
+		for fd, v := range e.Range {
+			if v.Equal(c.Get(fd)) {
+				common++
+			}
+		}
+		if common > most {
+			best, most = c, common
+		} else if common == most {
+			best = nil
+		}
+	}
+	return best
+}

@@ -1,0 +1,236 @@
+package tables
+
+import (
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/dynamicpb"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/keyenc"
+	"github.com/typedfold/fold/runtime/schema"
+)
+
+// This file makes the calls that protoc-gen-fold's emit_key.go generates. The value of a variable has the type that
+// it would have in a key struct.
+
+// natsKey takes the place of a key struct. It is already encoded.
+type natsKey string
+
+func (k natsKey) AppendKey(dst []byte) ([]byte, error) { return append(dst, k...), nil }
+
+// format returns the key with these values. If they are only the first ones, it returns the prefix of such keys.
+func (t *Table) format(values []any) (string, error) {
+	w := fold.WriteKey(make([]byte, 0, 96), "")
+	for _, token := range t.Schema.Pattern {
+		if token.Var >= len(values) {
+			w = w.Lit("")
+			break
+		}
+		if token.Var < 0 {
+			w = w.Lit(token.Literal)
+		} else {
+			w = writeVar(w, &t.Schema.Vars[token.Var], values[token.Var])
+		}
+	}
+	key, err := w.EndBare(0)
+	return string(key), err
+}
+
+func writeVar(w fold.KeyWriter, v *schema.Var, value any) fold.KeyWriter {
+	switch x := value.(type) {
+	case bool:
+		return w.Bool(x)
+	case [16]byte:
+		return w.UUID(x)
+	case fold.Time:
+		return w.Time(v.Name, x)
+	case fold.Span:
+		return w.Span(v.Name, x)
+	case int32:
+		return writeInteger(w, v, x)
+	case int64:
+		return writeInteger(w, v, x)
+	case uint32:
+		return writeInteger(w, v, x)
+	case uint64:
+		return writeInteger(w, v, x)
+	case protoreflect.Enum:
+		if v.Enc == keyenc.EncEnumName {
+			return w.EnumName(v.Name, x.Descriptor(), x.Number())
+		}
+		return writeInteger(w, v, x.Number())
+	}
+	switch text := value.(string); {
+	case v.Tail && v.Enc == keyenc.EncVerbatim:
+		return w.VerbatimTail(v.Name, text)
+	case v.Tail:
+		return w.Tail(text)
+	case v.Enc == keyenc.EncVerbatim:
+		return w.Verbatim(v.Name, text)
+	case v.Enc == keyenc.EncHex:
+		return w.Hex(text)
+	default:
+		return w.ESC(text)
+	}
+}
+
+func writeInteger[T keyenc.FixedInteger](w fold.KeyWriter, v *schema.Var, n T) fold.KeyWriter {
+	switch v.Enc {
+	case keyenc.EncHex:
+		return w.Lit(string(keyenc.AppendHexInt(nil, n)))
+	case keyenc.EncDecimal:
+		return w.Lit(string(keyenc.AppendDecimal(nil, n)))
+	}
+	return w.Lit(string(keyenc.AppendInt(nil, n)))
+}
+
+// parse returns the value of each variable of key. Its error is a *fold.Rejection.
+func (t *Table) parse(key string) ([]any, error) {
+	r := fold.ReadKey(key)
+	values := make([]any, len(t.Schema.Vars))
+	var badName error
+	for _, token := range t.Schema.Pattern {
+		if token.Var < 0 {
+			r.Lit(token.Literal)
+			continue
+		}
+		v := &t.Schema.Vars[token.Var]
+		if v.Enc != keyenc.EncEnumName {
+			values[token.Var] = readVar(&r, v)
+			continue
+		}
+		n, err := keyenc.ParseEnumName(v.Field().Enum(), r.Verbatim(v.Name))
+		if err != nil {
+			badName = &fold.Rejection{Code: fold.KeySegment, Key: key, Field: v.Name, Err: err}
+		}
+		values[token.Var] = enumOf(v, n)
+	}
+	if err := r.End(); err != nil {
+		return nil, err
+	}
+	return values, badName
+}
+
+func readVar(r *fold.KeyReader, v *schema.Var) any {
+	switch v.Kind {
+	case keyenc.KindBool:
+		return r.Bool(v.Name)
+	case keyenc.KindUUID:
+		return r.UUID(v.Name)
+	case keyenc.KindTimestamp:
+		return r.Time(v.Name)
+	case keyenc.KindDuration:
+		return r.Span(v.Name)
+	case keyenc.KindInt32:
+		return readInteger[int32](r, v)
+	case keyenc.KindInt64:
+		return readInteger[int64](r, v)
+	case keyenc.KindUint32:
+		return readInteger[uint32](r, v)
+	case keyenc.KindUint64:
+		return readInteger[uint64](r, v)
+	case keyenc.KindEnum:
+		return enumOf(v, readInteger[protoreflect.EnumNumber](r, v))
+	}
+	switch {
+	case v.Tail && v.Enc == keyenc.EncVerbatim:
+		return r.VerbatimTail(v.Name)
+	case v.Tail:
+		return r.Tail(v.Name)
+	case v.Enc == keyenc.EncVerbatim:
+		return r.Verbatim(v.Name)
+	case v.Enc == keyenc.EncHex:
+		return r.Hex(v.Name)
+	}
+	return r.ESC(v.Name)
+}
+
+func readInteger[T keyenc.FixedInteger](r *fold.KeyReader, v *schema.Var) T {
+	switch v.Enc {
+	case keyenc.EncHex:
+		return fold.ReadHexInt[T](r, v.Name)
+	case keyenc.EncDecimal:
+		return fold.ReadDecimal[T](r, v.Name)
+	}
+	return fold.ReadInt[T](r, v.Name)
+}
+
+func enumOf(v *schema.Var, n protoreflect.EnumNumber) protoreflect.Enum {
+	return dynamicpb.NewEnumType(v.Field().Enum()).New(n)
+}
+
+// keyOf returns the key of m. values has the key-only variables, and receives the others.
+func (t *Table) keyOf(m proto.Message, values []any) (natsKey, error) {
+	f := fold.RequiredFields(m, t.required...)
+	for i := range t.Schema.Vars {
+		if v := &t.Schema.Vars[i]; !v.KeyOnly() {
+			values[i] = fieldVar(&f, v, m.ProtoReflect())
+		}
+	}
+	if err := f.Err(); err != nil {
+		return "", err
+	}
+	key, err := t.format(values)
+	return natsKey(key), err
+}
+
+func fieldVar(f *fold.KeyFields, v *schema.Var, m protoreflect.Message) any {
+	for _, fd := range v.Path[:len(v.Path)-1] {
+		m = m.Get(fd).Message()
+	}
+	value := m.Get(v.Field())
+	switch v.Kind {
+	case keyenc.KindBytes:
+		return string(value.Bytes())
+	case keyenc.KindEnum:
+		return enumOf(v, value.Enum())
+	case keyenc.KindUUID:
+		if v.Field().Kind() == protoreflect.BytesKind {
+			return f.UUIDBytes(v.Name, value.Bytes())
+		}
+		return f.UUID(v.Name, value.String())
+	case keyenc.KindTimestamp:
+		seconds, nanos := secondsOf(value.Message())
+		return f.Time(v.Name, &timestamppb.Timestamp{Seconds: seconds, Nanos: nanos})
+	case keyenc.KindDuration:
+		seconds, nanos := secondsOf(value.Message())
+		return f.Span(v.Name, &durationpb.Duration{Seconds: seconds, Nanos: nanos})
+	}
+	return value.Interface()
+}
+
+func secondsOf(m protoreflect.Message) (seconds int64, nanos int32) {
+	fields := m.Descriptor().Fields()
+	return m.Get(fields.ByNumber(1)).Int(), int32(m.Get(fields.ByNumber(2)).Int())
+}
+
+// bound returns k with the variables that are fields taken from m.
+func (t *Table) bound(m proto.Message, k natsKey) (natsKey, error) {
+	if !t.Schema.KeyOnly() {
+		return t.keyOf(m, make([]any, len(t.Schema.Vars)))
+	}
+	values, err := t.parse(string(k))
+	if err != nil {
+		return "", err
+	}
+	return t.keyOf(m, values)
+}
+
+// fill sets the key fields of m.
+func (t *Table) fill(m proto.Message, k natsKey) error {
+	values, err := t.parse(string(k))
+	if err != nil {
+		return err
+	}
+	filler := fold.FillKey(m)
+	for i, v := range t.Schema.Vars {
+		path := make([]int32, len(v.Path)) // empty for a key-only variable, which sets nothing
+		for j, fd := range v.Path {
+			path[j] = int32(fd.Number())
+		}
+		filler = filler.Set(values[i], path...)
+	}
+	return filler.End()
+}

@@ -1,0 +1,160 @@
+package tables
+
+import (
+	"encoding/base64"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/typedfold/fold/internal/fold/rowcodec"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/keyenc"
+	"github.com/typedfold/fold/runtime/schema"
+)
+
+// Vars returns the text of each variable of key. That is its ProtoJSON without quotes, or a UUID's 36 characters.
+func (t *Table) Vars(key string) ([]string, error) {
+	values, err := t.parse(key)
+	if err != nil {
+		return nil, err
+	}
+	texts := make([]string, len(values))
+	for i, value := range values {
+		if texts[i], err = varText(&t.Schema.Vars[i], value); err != nil {
+			return nil, err
+		}
+	}
+	return texts, nil
+}
+
+// KeyOnly returns the text of each key-only variable of key. It returns nil if there is none, or if Vars fails.
+func (t *Table) KeyOnly(key string) map[string]string {
+	if !t.Schema.KeyOnly() {
+		return nil
+	}
+	texts, err := t.Vars(key)
+	if err != nil {
+		return nil
+	}
+	named := map[string]string{}
+	for i, v := range t.Schema.Vars {
+		if v.KeyOnly() {
+			named[v.Name] = texts[i]
+		}
+	}
+	return named
+}
+
+func varText(v *schema.Var, value any) (string, error) {
+	switch x := value.(type) {
+	case string:
+		if v.Kind == keyenc.KindBytes {
+			return base64.StdEncoding.EncodeToString([]byte(x)), nil
+		}
+		return x, nil
+	case [16]byte:
+		return string(keyenc.AppendUUID(nil, x)), nil
+	case fold.Time:
+		return jsonString(&timestamppb.Timestamp{Seconds: x.Seconds, Nanos: x.Nanos})
+	case fold.Span:
+		seconds, nanos := rowcodec.SignedSpan(x.Seconds, x.Nanos)
+		return jsonString(&durationpb.Duration{Seconds: seconds, Nanos: nanos})
+	case protoreflect.Enum:
+		if named := x.Descriptor().Values().ByNumber(x.Number()); named != nil {
+			return string(named.Name()), nil
+		}
+		return fmt.Sprint(x.Number()), nil
+	}
+	return fmt.Sprint(value), nil
+}
+
+func jsonString(m proto.Message) (string, error) {
+	text, err := protojson.Marshal(m)
+	return strings.Trim(string(text), `"`), err
+}
+
+// parseVar is the inverse of varText.
+func parseVar(v *schema.Var, text string) (any, error) {
+	expect := func(what string, value any, err error) (any, error) {
+		if err != nil {
+			return nil, fmt.Errorf("expected %s, got %q", what, text)
+		}
+		return value, nil
+	}
+	switch v.Kind {
+	case keyenc.KindBytes:
+		b, err := parseBase64(text)
+		return expect("bytes in base64", string(b), err)
+	case keyenc.KindBool:
+		b, err := strconv.ParseBool(text)
+		return expect("true or false", b, err)
+	case keyenc.KindInt32:
+		n, err := strconv.ParseInt(text, 10, 32)
+		return expect("an int32", int32(n), err)
+	case keyenc.KindInt64:
+		n, err := strconv.ParseInt(text, 10, 64)
+		return expect("an int64", n, err)
+	case keyenc.KindUint32:
+		n, err := strconv.ParseUint(text, 10, 32)
+		return expect("a uint32", uint32(n), err)
+	case keyenc.KindUint64:
+		n, err := strconv.ParseUint(text, 10, 64)
+		return expect("a uint64", n, err)
+	case keyenc.KindUUID:
+		if b, err := parseBase64(text); err == nil && len(b) == 16 && !v.KeyOnly() && v.Field().Kind() == protoreflect.BytesKind {
+			return [16]byte(b), nil // as the field is printed
+		}
+		id, err := keyenc.ParseUUID(strings.ToLower(text))
+		return expect("a UUID of 36 characters", id, err)
+	case keyenc.KindTimestamp:
+		at, err := time.Parse(time.RFC3339Nano, text)
+		return expect("a time such as 2026-01-31T12:00:00Z", fold.TimeOf(at), err)
+	case keyenc.KindDuration:
+		span, err := parseSpan(text)
+		return expect("a duration such as 1.5s", span, err)
+	case keyenc.KindEnum:
+		if named := v.Field().Enum().Values().ByName(protoreflect.Name(text)); named != nil {
+			return enumOf(v, named.Number()), nil
+		}
+		n, err := strconv.ParseInt(text, 10, 32)
+		return expect("one of "+strings.Join(Choices(v), ", "), enumOf(v, protoreflect.EnumNumber(n)), err)
+	}
+	return text, nil
+}
+
+func parseBase64(text string) ([]byte, error) {
+	if strings.ContainsAny(text, "-_") {
+		return base64.RawURLEncoding.DecodeString(strings.TrimRight(text, "="))
+	}
+	return base64.RawStdEncoding.DecodeString(strings.TrimRight(text, "="))
+}
+
+func parseSpan(text string) (fold.Span, error) {
+	var long durationpb.Duration
+	if protojson.Unmarshal([]byte(strconv.Quote(text)), &long) == nil {
+		return new(fold.KeyFields).Span("", &long), nil
+	}
+	d, err := time.ParseDuration(text)
+	return fold.SpanOf(d), err
+}
+
+// Choices returns the values of an enum or bool variable, and nil for any other.
+func Choices(v *schema.Var) (names []string) {
+	switch v.Kind {
+	case keyenc.KindBool:
+		return []string{"true", "false"}
+	case keyenc.KindEnum:
+		values := v.Field().Enum().Values()
+		for i := range values.Len() {
+			names = append(names, string(values.Get(i).Name()))
+		}
+	}
+	return names
+}

@@ -1,0 +1,229 @@
+package tables
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/bufbuild/protocompile"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protodesc"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/descriptorpb"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/sys/textin"
+	"github.com/typedfold/fold/runtime/schema"
+)
+
+// Load reads the schema in a folder of proto files, in one such file, or in an image. It uses no network.
+func Load(ctx context.Context, path string) (*Schema, error) {
+	s, err := load(ctx, path)
+	if err != nil && ctx.Err() == nil {
+		return nil, cli.Usage("--schema takes a folder of proto files, or the image that buf build -o schema.binpb writes", "schema %s: %w", path, err)
+	}
+	return s, err
+}
+
+func load(ctx context.Context, path string) (*Schema, error) {
+	info, err := os.Stat(path)
+	if err != nil {
+		return nil, errors.Unwrap(err)
+	}
+	var image []byte
+	if info.IsDir() || isProto(path) {
+		image, err = build(ctx, path)
+	} else {
+		image, err = os.ReadFile(path)
+	}
+	if err != nil {
+		return nil, err
+	}
+	unmarshal := proto.Unmarshal
+	if bytes.HasPrefix(image, []byte("{")) {
+		unmarshal = protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal
+	}
+	var set descriptorpb.FileDescriptorSet
+	if err := unmarshal(image, &set); err != nil {
+		return nil, fmt.Errorf("not an image: %w", err)
+	}
+	files, err := protodesc.NewFiles(&set)
+	if err != nil {
+		return nil, err
+	}
+	var messages []protoreflect.MessageDescriptor
+	for fd := range files.RangeFiles {
+		messages = append(messages, schema.Tables(fd)...)
+	}
+	if messages == nil {
+		return nil, errors.New("it declares no table")
+	}
+	return newSchema(files, messages)
+}
+
+func isProto(path string) bool { return strings.EqualFold(filepath.Ext(path), ".proto") }
+
+var (
+	tableOption = regexp.MustCompile(`\boption\s*\(\s*\.?(fold\.)?(v1\.)?table\s*\)`)
+	importLine  = regexp.MustCompile(`\bimport\s+(?:public\s+|weak\s+)?["']([^"']+)["']`)
+)
+
+// sources are the proto files under a path.
+type sources struct {
+	texts map[string][]byte // by the name that imports use
+	roots []string          // where to look for other imports
+}
+
+// build returns the image of the tables under path. Files that no table needs may have mistakes, or imports that are not here.
+func build(ctx context.Context, path string) ([]byte, error) {
+	src, err := readSources(ctx, path)
+	if err != nil {
+		return nil, err
+	}
+	var needed, others []string
+	for _, name := range slices.Sorted(maps.Keys(src.texts)) {
+		if tableOption.Match(src.texts[name]) {
+			needed = append(needed, name)
+		} else {
+			others = append(others, name)
+		}
+	}
+	files, err := src.compile(ctx, needed...)
+	if err != nil {
+		return nil, err
+	}
+	if slices.ContainsFunc(files, func(fd protoreflect.FileDescriptor) bool { return fd.Path() == "google/protobuf/any.proto" }) {
+		// An Any may hold a message of a file that no table imports.
+		if all, err := src.compile(ctx, append(needed, others...)...); err == nil {
+			files = all
+		}
+	}
+	var set descriptorpb.FileDescriptorSet
+	for _, fd := range files {
+		set.File = append(set.File, protodesc.ToFileDescriptorProto(fd))
+	}
+	return proto.Marshal(&set) // reading it back gives the options their Go types
+}
+
+func (s *sources) compile(ctx context.Context, names ...string) ([]protoreflect.FileDescriptor, error) {
+	compiled, err := (&protocompile.Compiler{Resolver: s}).Compile(ctx, names...)
+	if err != nil {
+		return nil, err
+	}
+	var files []protoreflect.FileDescriptor
+	for _, fd := range compiled {
+		files = append(files, fd)
+	}
+	return withImports(files), nil
+}
+
+// FindFileByPath looks on disk, and then among the files in this program: fold's, protovalidate's and the well-known types.
+func (s *sources) FindFileByPath(name string) (protocompile.SearchResult, error) {
+	if text, ok := s.texts[name]; ok {
+		return protocompile.SearchResult{Source: bytes.NewReader(text)}, nil
+	}
+	for _, root := range s.roots {
+		path := filepath.Join(root, name)
+		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() && filepath.IsLocal(name) {
+			text, err := textin.ReadFile(path)
+			return protocompile.SearchResult{Source: bytes.NewReader(text)}, err
+		}
+	}
+	if fd, err := protoregistry.GlobalFiles.FindFileByPath(name); err == nil {
+		return protocompile.SearchResult{Proto: protodesc.ToFileDescriptorProto(fd)}, nil
+	}
+	return protocompile.SearchResult{}, fmt.Errorf("import %q was not found", name)
+}
+
+func readSources(ctx context.Context, path string) (*sources, error) {
+	path, err := filepath.Abs(path)
+	if err != nil {
+		return nil, err
+	}
+	modules, err := modulesAround(path)
+	if err != nil {
+		return nil, err
+	}
+	src := &sources{texts: map[string][]byte{}}
+	for _, m := range modules {
+		src.roots = append(src.roots, m.Path)
+		start := m.Path
+		if within(m.Path, path) {
+			start = path
+		} else if !within(path, m.Path) {
+			continue
+		}
+		if err := src.read(ctx, m, start); err != nil {
+			return nil, err
+		}
+	}
+	if len(src.texts) > 0 {
+		return src, nil
+	}
+	return src, src.readLoose(ctx, path)
+}
+
+// read adds the files of a module that are at or under start.
+func (s *sources) read(ctx context.Context, m module, start string) error {
+	from, err := filepath.Rel(m.Path, start)
+	if err != nil {
+		return err
+	}
+	from = filepath.ToSlash(from)
+	return fs.WalkDir(os.DirFS(m.Path), from, func(name string, d fs.DirEntry, err error) error {
+		path := filepath.Join(m.Path, name)
+		switch {
+		case name != from && errors.Is(err, fs.ErrPermission): // such as a node's store
+			return nil
+		case err != nil:
+			return fmt.Errorf("%s: %w", m.Path, err)
+		case name != from && (d.Name()[0] == '.' || d.Name() == "node_modules"):
+			if d.IsDir() {
+				return fs.SkipDir
+			}
+		case !d.IsDir() && isProto(name) && m.has(path):
+			if s.texts[name], err = textin.ReadFile(path); err != nil {
+				return err
+			}
+		}
+		return ctx.Err()
+	})
+}
+
+// readLoose adds the files at or under a path that is in no module. The imports show where their root is.
+func (s *sources) readLoose(ctx context.Context, path string) error {
+	dir := path
+	if isProto(path) {
+		dir = filepath.Dir(path)
+	}
+	if err := s.read(ctx, module{Path: dir}, path); err != nil {
+		return err
+	}
+	s.roots = append(s.roots, ancestors(dir)...)
+	imported := map[string]bool{}
+	for _, text := range s.texts {
+		for _, match := range importLine.FindAllSubmatch(text, -1) {
+			imported[string(match[1])] = true
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.texts)) {
+		for end := filepath.ToSlash(filepath.Join(dir, name)); end != "" && !imported[name]; _, end, _ = strings.Cut(end, "/") {
+			if imported[end] && s.texts[end] == nil {
+				s.texts[end] = s.texts[name]
+				delete(s.texts, name)
+				break
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,59 @@
+package tables
+
+import (
+	"context"
+
+	"google.golang.org/protobuf/proto"
+
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// Encode returns what a generated writer's Put would send. The arguments are those of Key. Its error is a *fold.Rejection.
+func (t *Table) Encode(m proto.Message, keyOnly map[string]string) (kv.BatchOp, error) {
+	key, err := t.Key(m, keyOnly)
+	if err != nil {
+		return kv.BatchOp{}, err
+	}
+	var r recorder
+	_, err = t.writer(&r).PutAt(context.Background(), natsKey(key), m)
+	return r.op, err
+}
+
+// Patch returns what a generated writer's Mutate would send to make old read as m. It keeps what the schema lacks.
+func (t *Table) Patch(old *kv.Update, m proto.Message) (kv.BatchOp, error) {
+	r := recorder{old: old}
+	_, err := t.writer(&r).Mutate(context.Background(), natsKey(old.Key), func(current proto.Message, _ bool) (proto.Message, error) {
+		return current, assign(current.ProtoReflect(), m.ProtoReflect())
+	})
+	return r.op, err
+}
+
+func (t *Table) writer(r *recorder) *fold.KeyedWriter[natsKey, proto.Message] {
+	return fold.NewKeyedWriter(r, t.desc, fold.WithLogicalBucket(t.Schema.Bucket), fold.WithValidator(t))
+}
+
+// recorder is a bucket that keeps one write instead of sending it. It has only the methods that PutAt and Mutate call.
+type recorder struct {
+	kv.Bucket
+	old *kv.Update
+	op  kv.BatchOp
+}
+
+func (r *recorder) Name() string { return "" }
+
+func (r *recorder) Entry(context.Context, string) (kv.Entry, error) {
+	entry := kv.Entry{Update: *r.old}
+	entry.Op = kv.OpPut
+	return entry, nil
+}
+
+func (r *recorder) Put(_ context.Context, key string, value []byte, o kv.PutOptions) (kv.Version, error) {
+	r.op = kv.BatchOp{Kind: kv.BatchPut, Key: key, Value: value, Put: o}
+	return kv.Version{}, nil
+}
+
+func (r *recorder) Update(_ context.Context, key string, value []byte, at kv.Version, o kv.PutOptions) (kv.Version, error) {
+	r.op = kv.BatchOp{Kind: kv.BatchUpdate, Key: key, Value: value, At: at, Put: o}
+	return kv.Version{}, nil
+}

@@ -45,6 +45,17 @@ func NewPrinter(w io.Writer, f Format, types Resolver) *Printer {
 	return &Printer{w: w, format: f, types: types}
 }
 
+// MarkUndo labels the output as an undo file. It must come before the rows, and not in the format JSON.
+func (p *Printer) MarkUndo(label string) error {
+	n := &node{kind: mapping, kids: []node{textNode(memberUndo, label)}}
+	b := appendYAML(nil, n, 0)
+	if p.format == JSONLines {
+		b = append(appendJSON(nil, n), '\n')
+	}
+	_, err := p.w.Write(b)
+	return err
+}
+
 // Print prints a row. If its Message has no text form, it prints Key and Raw, provided that those are set.
 func (p *Printer) Print(r Row) error {
 	members, err := rowMembers(r, p.types)
@@ -154,6 +165,9 @@ func rowMembers(r Row, types Resolver) (members []node, err error) {
 	} else if r.Message == nil {
 		members = append(members, textNode(memberRaw, base64.StdEncoding.EncodeToString(r.Raw)))
 		add(memberContentType, r.ContentType)
+	}
+	if r.TTL > 0 {
+		add(memberTTL, r.TTL.String())
 	}
 	add(memberError, r.Error)
 	if r.Revision != 0 {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -31,6 +32,8 @@ type Reader struct {
 	Skipped []string
 	// Empty lists the inputs that held no row.
 	Empty []string
+	// Undoes lists the labels that Printer.MarkUndo wrote.
+	Undoes []string
 
 	mistakes    Mistakes
 	tables      map[string]Table
@@ -150,7 +153,8 @@ func (r *Reader) item(n *node) {
 	}
 	for i := range n.kids { // a table may appear twice, as in files that were joined
 		group := &n.kids[i]
-		if group.name == memberComment {
+		if group.name == memberUndo {
+			r.Undoes = append(r.Undoes, group.text)
 			continue
 		}
 		if _, err := r.find(group.name); err != nil {
@@ -170,8 +174,11 @@ func (r *Reader) isGroups(n *node) bool {
 		return false
 	}
 	first := &n.kids[0]
+	if first.name == memberUndo {
+		return true
+	}
 	if r.Default == "" {
-		return !first.scalar() || first.name == memberComment
+		return !first.scalar()
 	}
 	if t, err := r.find(r.Default); err != nil || first.scalar() || r.field(t.Type.Descriptor(), first.name) != nil {
 		return false
@@ -312,10 +319,14 @@ func (n *node) memberOf(fd protoreflect.FieldDescriptor) *node {
 func (r *Reader) special(n *node, row *Row) bool {
 	var err error
 	switch n.name {
-	case memberTable, memberError, memberRevision, memberComment:
+	case memberTable, memberError, memberRevision:
 		return true
 	case memberDelete:
 		row.Delete, err = parseBool(n.text)
+	case memberTTL:
+		if row.TTL, err = time.ParseDuration(n.text); err != nil || row.TTL < time.Second || row.TTL%time.Second != 0 {
+			err = errors.New("expected whole seconds, such as 90s or 2h")
+		}
 	case memberKey:
 		row.Key = n.text
 	case memberContentType:

@@ -7,6 +7,7 @@ package rowtext
 import (
 	"fmt"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -37,7 +38,8 @@ const (
 	memberContentType = "$content_type"
 	memberError       = "$error"
 	memberRevision    = "$revision"
-	memberComment     = "$comment"
+	memberTTL         = "$ttl"
+	memberUndo        = "$undo" // of a file, not of a row
 )
 
 // Row is a message, a delete, or a value as it is stored.
@@ -55,6 +57,8 @@ type Row struct {
 	// Raw and ContentType are the stored value.
 	Raw         []byte
 	ContentType string
+	// TTL is the lifetime to write the row with, or 0.
+	TTL time.Duration
 	// Error and Revision are printed if they are set. A Reader ignores them.
 	Error    string
 	Revision uint64

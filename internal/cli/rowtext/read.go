@@ -4,9 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -24,8 +26,11 @@ type Reader struct {
 	// Each is called for each well-formed row. Its error becomes a mistake at the row, or at the field of a *FieldError.
 	// Joined errors become one mistake each.
 	Each func(Row) error
+	// Encode, if set, is called before Each, for several rows at once but never during Find or Each. It may change the row.
+	// Its error is as that of Each, which is then not called.
+	Encode func(*Row) error
 	// Partial, if set, is called with the well-formed fields of a row that has mistakes. Of its errors, those about other
-	// fields that the row has are mistakes too.
+	// fields that the row has are mistakes too. It is called like Encode.
 	Partial func(Row) error
 
 	// Skipped lists what ReadPath found in folders and did not read, though it may hold rows.
@@ -36,6 +41,7 @@ type Reader struct {
 	Undoes []string
 
 	mistakes    Mistakes
+	pending     []pendingRow
 	tables      map[string]Table
 	visited     map[string]bool
 	files, rows int
@@ -106,6 +112,7 @@ func (r *Reader) Read(name string, in io.Reader) {
 			r.document(n, bad)
 		}
 	}
+	r.flush()
 	if r.rows == before {
 		r.Empty = append(r.Empty, name)
 	}
@@ -229,23 +236,68 @@ func (r *Reader) row(n *node, table string, listed bool) {
 		r.fail(n.line, "%v", err)
 		return
 	}
-	before := r.mistakes.Count
-	row := Row{Table: t.Schema, File: r.file, Line: int(n.line)}
+	r.pending = append(r.pending, pendingRow{node: n, table: t})
+	if r.Encode == nil || len(r.pending) == batchRows {
+		r.flush()
+	}
+}
+
+// batchRows is how many rows are converted in parallel.
+const batchRows = 4096
+
+type pendingRow struct {
+	node     *node
+	table    Table
+	row      Row
+	mistakes Mistakes
+}
+
+// flush converts the pending rows on all processors, and passes them to Each in order.
+func (r *Reader) flush() {
+	var wg sync.WaitGroup
+	for part := range slices.Chunk(r.pending, 1+len(r.pending)/runtime.GOMAXPROCS(0)) {
+		wg.Go(func() {
+			own := Reader{Types: r.Types, Encode: r.Encode, Partial: r.Partial, file: r.file}
+			for i := range part {
+				p := &part[i]
+				own.convert(p.node, p.table, &p.row)
+				p.mistakes, own.mistakes = own.mistakes, Mistakes{}
+			}
+		})
+	}
+	wg.Wait()
+	for i := range r.pending {
+		p := &r.pending[i]
+		for _, m := range p.mistakes.List {
+			r.Add(m)
+		}
+		r.mistakes.Count += p.mistakes.Count - len(p.mistakes.List)
+		if p.mistakes.Count == 0 {
+			r.report(p.node, p.table.Type.Descriptor(), r.Each(p.row), nil)
+		}
+	}
+	clear(r.pending)
+	r.pending = r.pending[:0]
+}
+
+// convert fills in a row. The Reader must have no mistakes yet.
+func (r *Reader) convert(n *node, t Table, row *Row) {
+	*row = Row{Table: t.Schema, File: r.file, Line: int(n.line)}
 	var few [16]node
 	fields := few[:0]
 	r.refuseRepeats(n)
 	for i := range n.kids {
-		if !r.special(&n.kids[i], &row) {
+		if !r.special(&n.kids[i], row) {
 			fields = append(fields, n.kids[i])
 		}
 	}
 	m := t.Type.New()
-	r.rowFields(n, fields, m, &row)
+	r.rowFields(n, fields, m, row)
 	switch {
-	case r.mistakes.Count == before:
-		r.report(n, m.Descriptor(), r.Each(row), nil)
-	case r.Partial != nil && row.Message != nil && r.mistakes.Count < maxMistakes:
-		r.report(n, m.Descriptor(), r.Partial(row), r.mistakes.List[before:])
+	case r.mistakes.Count == 0 && r.Encode != nil:
+		r.report(n, m.Descriptor(), r.Encode(row), nil)
+	case r.mistakes.Count > 0 && r.Partial != nil && row.Message != nil:
+		r.report(n, m.Descriptor(), r.Partial(*row), r.mistakes.List)
 	}
 }
 

@@ -141,6 +141,7 @@ func TestMistakes(t *testing.T) {
 		"T: {$table: K, zone: a}":                 {"listed under T"},
 		"T:\n  id: caf\xe9":                       {"f:2: the text is not UTF-8"},
 		"T\x00:\x00":                              {"UTF-16"},
+		"T:\n  id:\u00a0a\n  up: true":            {"no-break spaces"},
 		bomb:                                      {"aliases add more than the limit"},
 		"T: &a [*a]":                              {"limit of 100 levels"},
 		strings.Repeat("[", 1e6):                  {"limit of 100 levels"},
@@ -188,6 +189,26 @@ func TestFolderAccountsForEveryFile(t *testing.T) {
 	const want = "[d/a.YML d/link/b.json] [d/.d.yaml d/c.yaml.txt] [d/empty.yaml d/module] [d/broken d/huge.json]"
 	if got := filepath.ToSlash(fmt.Sprint(read, r.Skipped, r.Empty, failed)); got != want {
 		t.Error(got)
+	}
+}
+
+func TestEncodedRowsKeepTheirOrder(t *testing.T) {
+	last := 0
+	r := newTables(t).reader(func(row Row) error {
+		if row.Line != last+2 || row.Key != fmt.Sprint(row.Line) {
+			t.Fatalf("line %d with key %q follows line %d", row.Line, row.Key, last)
+		}
+		last = row.Line
+		return nil
+	})
+	r.Encode = func(row *Row) error {
+		row.Key = fmt.Sprint(row.Line)
+		return nil
+	}
+	const pairs = batchRows + 1
+	r.Read("f", strings.NewReader("T:\n"+strings.Repeat("- id: a\n- up: true\n", pairs)))
+	if last != 2*pairs || r.mistakes.Count != pairs || len(r.mistakes.List) != maxMistakes {
+		t.Errorf("last line %d, %d mistakes, %d listed", last, r.mistakes.Count, len(r.mistakes.List))
 	}
 }
 

@@ -75,18 +75,18 @@ func (y *fullYAML) parse(doc string, line int32) (node, *flaw) {
 	if err := d.Decode(&root); errors.Is(err, io.EOF) {
 		return node{}, nil
 	} else if err != nil {
-		return node{}, y.flaw(err)
+		return node{}, y.flaw(doc, err)
 	}
 	if err := d.Decode(new(yaml.Node)); err == nil {
 		return node{}, &flaw{line: line, reason: "invalid YAML: put --- on a line of its own"}
 	} else if !errors.Is(err, io.EOF) {
-		return node{}, y.flaw(err)
+		return node{}, y.flaw(doc, err)
 	}
 	return y.convert(root.Content[0], 0, false)
 }
 
 // flaw takes the line out of the library's error, which has no type.
-func (y *fullYAML) flaw(err error) *flaw {
+func (y *fullYAML) flaw(doc string, err error) *flaw {
 	reason, line := strings.TrimPrefix(err.Error(), "yaml: "), 1
 	if rest, ok := strings.CutPrefix(reason, "line "); ok {
 		var number string
@@ -97,6 +97,10 @@ func (y *fullYAML) flaw(err error) *flaw {
 	switch {
 	case strings.Contains(reason, "max depth"):
 		return tooDeep(at)
+	case strings.HasPrefix(doc, "```"):
+		reason = "remove the Markdown fence around the rows"
+	case strings.Contains(doc, ":\u00a0"), strings.Contains(doc, "\n\u00a0"):
+		reason += "; replace the no-break spaces (U+00A0) with spaces"
 	case strings.Contains(reason, "alphabetic or numeric"), strings.Contains(reason, "unknown anchor"):
 		reason += "; quote a value that begins with * or &"
 	case strings.Contains(reason, "cannot start any token"):

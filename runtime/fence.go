@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/firstfence"
+	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -102,9 +103,14 @@ func (e *NoFenceError) Hint() string {
 
 // WithFencingToken makes each write conditional on token being installed. It does not install the token; Fence does. The
 // default is "", no token.
-func WithFencingToken(token string) WriterOption {
-	return writerOption(func(o *writerOptions) { o.token = token })
-}
+func WithFencingToken(token string) WriterOption { return tokenOption(token) }
+
+type tokenOption string
+
+func (t tokenOption) applyWriter(o *writerOptions) { o.token = string(t) }
+
+// Fenced implements plan.Token, with which the fold command writes a plan.
+func (t tokenOption) Fenced(b Bucket) plan.Fenced { return (&fencing{token: string(t)}).on(b) }
 
 // Fence installs a token on the bucket, replacing any other. From then on only writers with that token can write; see
 // WithFencingToken. The empty token admits only writers without one. To take over, install a fresh token and write with
@@ -336,6 +342,13 @@ func (f *fencing) write(ctx context.Context, b Bucket, send func(ctx context.Con
 		if err := fenceBackoff(ctx, "write", attempt, moved); err != nil {
 			return err
 		}
+	}
+}
+
+// on returns write for one bucket.
+func (f *fencing) on(b Bucket) plan.Fenced {
+	return func(ctx context.Context, send func(context.Context, uint64) error) error {
+		return f.write(ctx, b, send)
 	}
 }
 

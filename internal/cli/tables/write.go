@@ -2,9 +2,11 @@ package tables
 
 import (
 	"context"
+	"errors"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/fold/rowcodec"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -24,7 +26,11 @@ func (t *Table) Encode(m proto.Message, keyOnly map[string]string) (kv.BatchOp, 
 func (t *Table) Patch(old *kv.Update, m proto.Message) (kv.BatchOp, error) {
 	r := recorder{old: old}
 	_, err := t.writer(&r).Mutate(context.Background(), natsKey(old.Key), func(current proto.Message, _ bool) (proto.Message, error) {
-		return current, assign(current.ProtoReflect(), m.ProtoReflect())
+		err := rowcodec.Assign(current.ProtoReflect(), m.ProtoReflect())
+		if at, ok := errors.AsType[*rowcodec.PathError](err); ok {
+			err = &fold.Rejection{Code: fold.ValueDecode, Field: at.Path, Err: errors.New(at.Why)}
+		}
+		return current, err
 	})
 	return r.op, err
 }

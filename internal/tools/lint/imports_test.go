@@ -61,6 +61,8 @@ var lower = map[string][]string{
 	"internal/nats/pullbudget":   {},
 	"internal/sys/elect":         {"internal/nats/pace", "runtime/protocol"},
 	"internal/fold/owners":       {"internal/fold/trim", "internal/fold/roles", "internal/fold/firstfence", "internal/sys/elect", "internal/nats/pace", "runtime/kv", "runtime/protocol"},
+	"internal/fold/bulk":         {"runtime/kv", "runtime/protocol"},
+	"internal/fold/plan":         belowPlan,
 	"internal/fold/resident":     {},
 	"internal/fold/rowcodec":     belowRowCodec,
 	"internal/fold/journal":      append([]string{"internal/fold/rowcodec"}, belowRowCodec...),
@@ -76,7 +78,7 @@ var lower = map[string][]string{
 	"runtime/kv":                 {"runtime/protocol"},
 	"runtime/kv/kvtest":          {"internal/fold/trim", "internal/nats/pace", "internal/fold/firstfence", "runtime/kv", "runtime/protocol"},
 	"runtime/schema":             {"runtime/keyenc", "gen/go/fold/v1"},
-	"runtime/natskv":             {"internal/fold/trim", "internal/fold/settle", "internal/fold/firstfence", "internal/fold/eviction", "internal/nats/lifeline", "internal/nats/natsdial", "internal/nats/pace", "internal/nats/jsapi", "internal/natsperm", "internal/nats/pullbudget", "runtime/kv", "runtime/protocol"},
+	"runtime/natskv":             {"internal/fold/bulk", "internal/fold/trim", "internal/fold/settle", "internal/fold/firstfence", "internal/fold/eviction", "internal/nats/lifeline", "internal/nats/natsdial", "internal/nats/pace", "internal/nats/jsapi", "internal/natsperm", "internal/nats/pullbudget", "runtime/kv", "runtime/protocol"},
 	"runtime/lease":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store/storetest":    {"runtime/store", "runtime/kv", "runtime/protocol"},
@@ -121,7 +123,13 @@ var streamLog = []string{"internal/sys/elect", "internal/nats/pace", "internal/n
 
 var belowRowCodec = []string{"gen/go/fold/v1", "internal/fold/wire", "runtime/keyenc", "runtime/schema", "runtime/store", "runtime/kv", "runtime/protocol"}
 
+var belowPlan = append([]string{
+	"internal/fold/bulk", "internal/fold/index", "internal/fold/resident", "internal/fold/rowcodec",
+	"internal/fold/owners", "internal/fold/trim", "internal/fold/roles", "internal/fold/firstfence", "internal/sys/elect", "internal/nats/pace",
+}, belowRowCodec...)
+
 var belowRuntime = []string{
+	"internal/fold/plan", "internal/fold/bulk",
 	"internal/store/damage", "internal/fold/trim",
 	"internal/fold/badrow", "internal/fold/restart", "internal/fold/sidestate", "internal/fold/roles",
 	"internal/fold/spare", "internal/fold/owners", "internal/fold/firstfence", "internal/sys/elect",

@@ -1,25 +1,24 @@
-package tables
+package rowcodec
 
 import (
-	"errors"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
-
-	"github.com/typedfold/fold/internal/fold/rowcodec"
-	fold "github.com/typedfold/fold/runtime"
 )
 
 // maxComparisons bounds the work of pairing the changed elements of one list.
 const maxComparisons = 1 << 20
 
-var errUnclearElement = errors.New("an element has fields that the schema lacks, and it is unclear which new element they belong to; " +
-	"change, add and remove elements in separate steps")
+const unclearElement = "an element has fields that the schema lacks, and it is unclear which new element they belong to; " +
+	"change, add and remove elements in separate steps"
 
-// assign gives dst the fields of src. It changes nested messages in place, so that they keep their unknown fields, and
-// Mutate finds the JSON that each was read from. dst may then share parts of src.
-func assign(dst, src protoreflect.Message) error {
+// Assign gives dst the fields of src. It changes nested messages in place, so that they keep their unknown fields, and
+// Mutate finds the JSON that each was read from. dst may then share parts of src. Its refusal is a *PathError.
+func Assign(dst, src protoreflect.Message) error {
+	if unknown := src.GetUnknown(); len(unknown) > 0 {
+		dst.SetUnknown(unknown)
+	}
 	for fd := range dst.Range {
 		if !src.Has(fd) {
 			dst.Clear(fd)
@@ -35,7 +34,7 @@ func assign(dst, src protoreflect.Message) error {
 		case fd.IsList():
 			err = assignList(fd, dst.Mutable(fd).List(), v.List())
 		default:
-			err = assign(dst.Mutable(fd).Message(), v.Message())
+			err = Assign(dst.Mutable(fd).Message(), v.Message())
 		}
 		if err != nil {
 			return err
@@ -51,7 +50,7 @@ func assignMap(dst, src protoreflect.Map) error {
 		}
 	}
 	for k, v := range src.Range {
-		if err := assign(dst.Mutable(k).Message(), v.Message()); err != nil {
+		if err := Assign(dst.Mutable(k).Message(), v.Message()); err != nil {
 			return err
 		}
 	}
@@ -106,8 +105,8 @@ func assignList(fd protoreflect.FieldDescriptor, dst, src protoreflect.List) err
 	pairSimilar(unpaired(old), unpaired(wanted))
 	if len(unpaired(wanted)) > 0 {
 		for _, e := range unpaired(old) {
-			if _, found := rowcodec.UnknownField(e.Interface()); found {
-				return &fold.Rejection{Code: fold.ValueDecode, Field: string(fd.Name()), Err: errUnclearElement}
+			if _, found := UnknownField(e.Interface()); found {
+				return &PathError{Path: string(fd.Name()), Why: unclearElement}
 			}
 		}
 	}
@@ -116,7 +115,7 @@ func assignList(fd protoreflect.FieldDescriptor, dst, src protoreflect.List) err
 		m := e.Message
 		if e.pair != nil {
 			m = e.pair.Message
-			if err := assign(m, e.Message); err != nil {
+			if err := Assign(m, e.Message); err != nil {
 				return err
 			}
 		}

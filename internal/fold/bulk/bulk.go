@@ -1,0 +1,36 @@
+// Package bulk is the interface through which a plan reads and writes many keys of a NATS bucket quickly.
+package bulk
+
+import (
+	"context"
+	"errors"
+
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// ErrNeedsBatch means that nothing was sent, because the server must check the fence too. That takes an atomic batch.
+var ErrNeedsBatch = errors.New("the writes need an atomic batch")
+
+// Bucket is an optional interface of a kv.Bucket.
+type Bucket interface{ Bulk() Log }
+
+// Log reads and writes many keys.
+type Log interface {
+	// Origin returns the bucket that stores the writes, which is another one for a mirror.
+	Origin(ctx context.Context) (kv.Bucket, error)
+	// MaxBatch returns the most messages of an atomic batch.
+	MaxBatch() int
+	// IsDisconnect reports whether a request failed because the connection broke.
+	IsDisconnect(err error) bool
+	// List is like kv.Reader's LastVersions, with values.
+	List(ctx context.Context, scope kv.Scope, visit func(*kv.Update)) error
+	// Pipeline sends each operation once, on condition of its At, and then waits for the answers. After an error nothing was sent.
+	Pipeline(ctx context.Context, ops []kv.BatchOp) ([]Answer, error)
+}
+
+// Answer is the result of one operation. A failed condition matches kv.ErrNotWritten, since only a read shows whether the
+// key has changed.
+type Answer struct {
+	Revision uint64
+	Err      error
+}

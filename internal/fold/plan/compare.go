@@ -1,0 +1,288 @@
+package plan
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+const (
+	// Keys are read one by one if they are at most fewKeys, or if the bucket has listedPerRead times as many.
+	fewKeys, listedPerRead = 32, 50
+	// maxFilters limits the prefixes of a listing. Beyond it, their common prefix is listed.
+	maxFilters = 64
+	// progressEvery is the number of keys between calls of Request.Progress.
+	progressEvery = 1000
+)
+
+// comparison is the state of Make.
+type comparison struct {
+	*wanted
+	plan   *Plan
+	stored []Stored          // of each wanted row
+	others map[string]Stored // the keys that are under a pruned prefix, or have a wanted unique value
+}
+
+// Make reads the bucket, or a mirror's origin, and returns the differences. It writes nothing, and retains the rows' values.
+func Make(ctx context.Context, b kv.Bucket, r Request) (*Plan, error) {
+	w, err := newWanted(r)
+	if err != nil {
+		return nil, err
+	}
+	if b, err = originOf(ctx, b); err != nil {
+		return nil, err
+	}
+	c := &comparison{wanted: w, plan: &Plan{bucket: b}}
+	err = c.read(ctx)
+	for n := 1; n < attempts && errors.Is(err, kv.ErrWatchLost) && pause(ctx, n) == nil; n++ {
+		err = c.read(ctx)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the rows to compare: %w", err)
+	}
+	for _, p := range r.Prune {
+		c.plan.shares = append(c.plan.shares, LargeChangeError{Prefix: p.Text, Empty: true})
+	}
+	c.plan.shares = append(c.plan.shares, LargeChangeError{})
+	for i := range r.Rows {
+		c.compareWanted(i)
+	}
+	for key, s := range c.others {
+		c.compareOther(key, s)
+	}
+	if err := c.err(); err != nil {
+		return nil, err
+	}
+	slices.Sort(c.plan.Owned)
+	return c.plan, c.plan.arrange(ctx)
+}
+
+// read fills stored and others.
+func (c *comparison) read(ctx context.Context) (err error) {
+	p := c.plan
+	if p.Log, err = p.bucket.Info(ctx); err != nil {
+		return err
+	}
+	if p.Log.Mirror {
+		return &kv.UnsupportedError{
+			Op: "plan", Setting: "Mirror", Detail: fmt.Sprintf("bucket %q is a mirror, which may lag, and its origin can't be read", p.Log.Bucket),
+			Advice: "use the bucket that it mirrors",
+		}
+	}
+	c.stored, c.others = make([]Stored, len(c.Rows)), map[string]Stored{}
+	prefixes, keys := c.toRead()
+	found, err := readEach(ctx, p.bucket, keys)
+	if err != nil {
+		return err
+	}
+	for i, key := range keys {
+		c.note(key, found[i])
+	}
+	if len(prefixes) > 0 {
+		if err := c.list(ctx, prefixes); err != nil {
+			return err
+		}
+	}
+	return p.checkLog(ctx, 0)
+}
+
+// toRead returns the prefixes to list, and the keys to read one by one.
+func (c *comparison) toRead() (prefixes, keys []string) {
+	for _, p := range c.Prune {
+		prefixes = append(prefixes, p.Text)
+	}
+	for t := range c.claims {
+		prefixes = append(prefixes, t.Schema.Prefix())
+	}
+	shared := map[*rowcodec.Table]string{} // by the keys that those prefixes leave out
+	for i, t := range c.tables {
+		key := c.Rows[i].Key
+		if slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(key, p) }) {
+			continue
+		}
+		keys = append(keys, key)
+		if prefix, ok := shared[t]; ok {
+			key = commonPrefix(prefix, key)
+		}
+		shared[t] = key
+	}
+	if len(keys) > fewKeys && uint64(len(keys))*listedPerRead > c.plan.Log.Subjects {
+		prefixes, keys = slices.AppendSeq(prefixes, maps.Values(shared)), nil
+	}
+	if len(prefixes) > maxFilters {
+		prefixes = []string{commonPrefix(slices.Min(prefixes), slices.Max(prefixes))}
+	}
+	return prefixes, keys
+}
+
+// commonPrefix returns the whole tokens with which both a and b begin.
+func commonPrefix(a, b string) string {
+	n := 0
+	for n < min(len(a), len(b)) && a[n] == b[n] {
+		n++
+	}
+	return a[:strings.LastIndexByte(a[:n], '.')+1]
+}
+
+func (c *comparison) list(ctx context.Context, prefixes []string) error {
+	scope, err := kv.Prefixes(prefixes...)
+	if err != nil {
+		return err
+	}
+	read := 0
+	return List(ctx, c.plan.bucket, scope, func(key string, s Stored) {
+		c.note(key, s)
+		if read++; read%progressEvery == 0 && c.Progress != nil {
+			c.Progress(read)
+		}
+	})
+}
+
+// note keeps a key's last message if the plan depends on it.
+func (c *comparison) note(key string, s Stored) {
+	if i, ok := c.byKey[key]; ok {
+		if want := c.Rows[i].Bytes; bytes.Equal(s.Bytes, want) {
+			s.Bytes = want // one copy is enough
+		}
+		c.stored[i] = s
+		return
+	}
+	t := c.tableOf(key)
+	matters := c.isPruned(key, t)
+	c.clashes(t, key, &s, func(int, string) { matters = true })
+	if matters {
+		c.others[key] = s
+	} else {
+		delete(c.others, key)
+	}
+}
+
+func (c *comparison) isPruned(key string, t *rowcodec.Table) bool {
+	return slices.ContainsFunc(c.Prune, func(p Prefix) bool {
+		return p.contains(key, t) && (p.Table == nil || p.Table.Schema.Accepts(key))
+	})
+}
+
+func (c *comparison) compareWanted(i int) {
+	row := &c.Rows[i]
+	change := Change{Key: row.Key, Table: c.tables[i], Row: i, Old: c.stored[i]}
+	seen := Compared{Wanted: !row.Delete, Removable: row.Delete, Exists: change.Old.Exists()}
+	if seen.Wanted {
+		change.New = row.Value
+	}
+	if seen.Wanted && seen.Exists {
+		if row.KeepTTL {
+			change.New.TTL = max(change.Old.TTL, 0)
+		}
+		seen.Equal = change.New.sameBytes(&change.Old.Value)
+		if !row.Exact && change.Table != nil {
+			seen.Equal = (seen.Equal || c.patch(&change)) && change.New.sameTTL(&change.Old.Value)
+			seen.Expires = !row.KeepTTL && (row.TTL > 0 || c.plan.Log.Retention.MaxAge > 0 && drops(change.Table))
+		}
+	}
+	if change.Kind = Decide(seen); change.Kind == None {
+		c.plan.Unchanged++
+		c.noteUnchanged(row.Key, &change.Old)
+	} else {
+		change.Kind = c.propose(change)
+	}
+	c.tally(&change, seen.Wanted)
+}
+
+// patch gives change.New what the old value has and the schema lacks. It reports whether the two are the same row.
+func (c *comparison) patch(change *Change) (same bool) {
+	old := kv.Update{Key: change.Key, Value: change.Old.Bytes, ContentType: change.Old.ContentType, Op: kv.OpPut}
+	if _, err := change.Table.CheckPlainKey(&old); err != nil { // folds reject the row until it has our header
+		return false
+	}
+	value, same, err := change.Table.Replace(&old, change.New.Bytes)
+	switch {
+	case err != nil:
+		c.refuse(change.Row, err)
+	case same:
+		change.New.Bytes, change.New.ContentType = old.Value, old.ContentType
+	default:
+		change.New.Bytes = value
+	}
+	return same
+}
+
+func (c *comparison) compareOther(key string, s Stored) {
+	change := Change{Key: key, Table: c.tableOf(key), Row: -1, Old: s}
+	change.Kind = Decide(Compared{Exists: s.Exists(), Removable: c.isPruned(key, change.Table)})
+	if change.Kind == None {
+		c.noteUnchanged(key, &s)
+		c.checkStays(&change)
+	} else if c.propose(change) != None {
+		c.tally(&change, false)
+	}
+}
+
+func (c *comparison) noteUnchanged(key string, s *Stored) {
+	if s.Revision > c.plan.Newest.Version.Seq() {
+		c.plan.Newest = kv.KeyVersion{Key: key, Version: kv.Revision(s.Revision), Op: s.Op}
+	}
+}
+
+// propose adds a change to the plan and returns its kind, or None if the key is left alone.
+func (c *comparison) propose(change Change) Kind {
+	if c.Filter == nil || c.Filter(&change) {
+		switch session := sessionOf(&change); {
+		case session == "" || c.TakeOwned:
+			c.plan.Changes = append(c.plan.Changes, change)
+			return change.Kind
+		case change.Row < 0:
+			c.plan.Owned = append(c.plan.Owned, change.Key)
+		default:
+			c.refuse(change.Row, fmt.Errorf("%w: %s", ErrOwned, session))
+		}
+	}
+	c.checkStays(&change)
+	return None
+}
+
+// checkStays refuses the wanted rows that have a unique value of a row that stays.
+func (c *comparison) checkStays(stays *Change) {
+	c.clashes(stays.Table, stays.Key, &stays.Old, func(row int, index string) {
+		c.refuse(row, fmt.Errorf("%w: the bucket's row %q has the same value in the unique index %s", ErrDuplicate, stays.Key, index))
+	})
+}
+
+// sessionOf returns the session that owns the old or the new row, or "".
+func sessionOf(c *Change) string {
+	if c.Table == nil || c.Table.Schema.Owner == nil {
+		return ""
+	}
+	for _, v := range []Value{c.Old.Value, c.New} {
+		m, err := c.Table.DecodeNew(v.Bytes, v.ContentType)
+		if owner := m.ProtoReflect().Get(c.Table.Schema.Owner).String(); err == nil && owners.IsSession(owner) {
+			return owner
+		}
+	}
+	return ""
+}
+
+// tally counts a key for CheckSize.
+func (c *comparison) tally(change *Change, wanted bool) {
+	for i := range c.plan.shares {
+		if i < len(c.Prune) && !c.Prune[i].contains(change.Key, change.Table) {
+			continue
+		}
+		s := &c.plan.shares[i]
+		s.Empty = s.Empty && !wanted
+		if change.Old.Exists() {
+			s.Rows++
+		}
+		if change.Kind == Update || change.Kind == Delete {
+			s.Changed++
+		}
+	}
+}

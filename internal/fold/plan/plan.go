@@ -1,0 +1,207 @@
+// Package plan compares wanted rows with a bucket's, and writes each difference on condition of the compared revision.
+package plan
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/bulk"
+	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/runtime/kv"
+
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+)
+
+// Value is an encoded row.
+type Value struct {
+	Bytes       []byte
+	ContentType string
+	TTL         time.Duration
+}
+
+func (v *Value) sameBytes(other *Value) bool {
+	return v.ContentType == other.ContentType && bytes.Equal(v.Bytes, other.Bytes)
+}
+
+// sameTTL compares TTLs in the server's unit.
+func (v *Value) sameTTL(other *Value) bool {
+	seconds := func(d time.Duration) time.Duration { return (max(d, 0) + time.Second - 1) / time.Second }
+	return seconds(v.TTL) == seconds(other.TTL)
+}
+
+// Row is a wanted row. The caller has validated it.
+type Row struct {
+	Key string
+	Value
+	// Delete is true if the key should have no row.
+	Delete bool
+	// Exact compares and writes these very bytes. Otherwise rows are compared as messages, and keep what the schema lacks.
+	Exact bool
+	// KeepTTL lets an existing row keep its TTL. Otherwise a row that expires is renewed, unless it is Exact.
+	KeepTTL bool
+	// Source says where the row is from, for errors.
+	Source string
+}
+
+// Prefix selects the keys of Table that begin with Text, if that is empty or ends in a dot, and otherwise the key Text. Without a
+// Table it selects all keys that begin with Text.
+type Prefix struct {
+	Table *rowcodec.Table
+	Text  string
+}
+
+func (p Prefix) contains(key string, of *rowcodec.Table) bool {
+	if p.Table != nil && p.Text != "" && !strings.HasSuffix(p.Text, ".") {
+		return key == p.Text
+	}
+	return strings.HasPrefix(key, p.Text) && (p.Table == nil || of != nil && of.Schema.Message == p.Table.Schema.Message)
+}
+
+// Request says what a bucket should hold.
+type Request struct {
+	// Tables are those of the rows. A row of none is Exact.
+	Tables []*rowcodec.Table
+	Rows   []Row
+	// Prune selects the rows to delete unless they are in Rows.
+	Prune []Prefix
+	// TakeOwned allows writing and deleting the rows of sessions.
+	TakeOwned bool
+	// AllowDuplicates skips the check of unique indexes.
+	AllowDuplicates bool
+	// Filter, if not nil, is called with each difference. If it returns false, the key is left alone.
+	Filter func(*Change) bool
+	// Progress, if not nil, is called with the number of keys read.
+	Progress func(read int)
+}
+
+// Stored is a key's last message. It is zero if there is none.
+type Stored struct {
+	Value
+	Op       kv.Op
+	Revision uint64
+	UnixNano int64
+}
+
+// Exists reports whether the key has a row.
+func (s Stored) Exists() bool { return s.Op == kv.OpPut }
+
+// Change is one write of a plan.
+type Change struct {
+	Kind  Kind
+	Key   string
+	Table *rowcodec.Table // may be nil
+	// Row is an index of Request.Rows, or -1 for a pruned row.
+	Row int
+	Old Stored
+	New Value
+	// Write sets State and Revision. A Done delete has no revision if the row has expired meanwhile.
+	State    State
+	Revision uint64
+}
+
+// Plan holds the differences between wanted rows and a bucket. It is for one goroutine.
+type Plan struct {
+	// Changes has the puts in key order, and then the deletes.
+	Changes   []Change
+	Unchanged int
+	// Owned has the keys that are not pruned because sessions own them.
+	Owned []string
+	// Atomic is true if Write tries one atomic batch. The caller may clear it.
+	Atomic bool
+	// Log is the bucket's state before it was read.
+	Log kv.LogInfo
+	// Newest is the newest compared message that needs no change.
+	Newest kv.KeyVersion
+
+	bucket kv.Bucket
+	shares []LargeChangeError // of each pruned prefix, and of all rows
+}
+
+// Of returns a plan of changes that the caller has decided on, from reads after log. It sorts and retains changes.
+func Of(ctx context.Context, b kv.Bucket, log kv.LogInfo, changes []Change) (*Plan, error) {
+	p := &Plan{bucket: b, Log: log, Changes: changes}
+	return p, p.arrange(ctx)
+}
+
+// arrange sorts the changes and sets Atomic.
+func (p *Plan) arrange(ctx context.Context) error {
+	for i := range p.Changes {
+		if c := &p.Changes[i]; c.Kind == Delete && c.Old.Revision == 0 {
+			return fmt.Errorf("key %q: a delete needs a revision", c.Key)
+		}
+	}
+	slices.SortFunc(p.Changes, func(a, b Change) int {
+		if (a.Kind == Delete) != (b.Kind == Delete) {
+			return cmp.Compare(a.Kind, b.Kind)
+		}
+		return strings.Compare(a.Key, b.Key)
+	})
+	n, limit := len(p.Changes), p.maxBatch()
+	if f, ok := p.bucket.(kv.Fencer); ok && n == limit {
+		switch _, err := f.FenceRecord(ctx); {
+		case err == nil:
+			limit-- // the fence's check takes a message
+		case !errors.Is(err, kv.ErrKeyNotFound):
+			return err
+		}
+	}
+	p.Atomic = n <= max(limit, 1)
+	return nil
+}
+
+// maxBatch returns the most messages of an atomic batch, or 0 if the bucket allows none.
+func (p *Plan) maxBatch() int {
+	_, isBatcher := p.bucket.(kv.Batcher)
+	switch b, isNATS := p.bucket.(bulk.Bucket); {
+	case !isBatcher, p.Log.Mirror, isNATS && !p.Log.Batches:
+		return 0
+	case isNATS:
+		return b.Bulk().MaxBatch()
+	}
+	return kv.MaxBatch
+}
+
+// Count returns the number of changes of a kind.
+func (p *Plan) Count(k Kind) (n int) {
+	for i := range p.Changes {
+		if p.Changes[i].Kind == k {
+			n++
+		}
+	}
+	return n
+}
+
+// CheckSize returns a *LargeChangeError if the plan empties a pruned prefix, or changes a large share of one or of all compared rows.
+func (p *Plan) CheckSize() error {
+	for _, s := range p.shares {
+		if s.Empty && s.Changed > 0 || isLarge(s.Changed, s.Rows) {
+			return &s
+		}
+	}
+	return nil
+}
+
+// checkLog returns an error unless the bucket is the one that was compared, and has the revision seen.
+func (p *Plan) checkLog(ctx context.Context, seen uint64) error {
+	seen = max(seen, p.Log.Last)
+	switch now, err := p.bucket.Info(ctx); {
+	case err != nil:
+		return err
+	case !now.Created.Equal(p.Log.Created):
+		return staleError{fmt.Errorf("bucket %q was re-created: %w", now.Bucket, kv.ErrLogReplaced)}
+	case now.Last < seen && !now.Mirror:
+		return staleError{fmt.Errorf("bucket %q went back from revision %d to %d: %w", now.Bucket, seen, now.Last, kv.ErrLogRewound)}
+	}
+	return nil
+}
+
+// drops reports whether folds remove the expired rows of t, which may be nil.
+func drops(t *rowcodec.Table) bool {
+	return t != nil && t.Schema.OnAgeOut == foldv1.OnAgeOut_ON_AGE_OUT_DROP
+}

@@ -1,0 +1,146 @@
+package plan
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/typedfold/fold/internal/fold/bulk"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// send sends each change at most once, and records the answers. It returns nil if all are stored.
+func (w *writer) send(ctx context.Context, part []*Change) error {
+	if w.Atomic && len(part) > 1 {
+		return w.sendBatch(ctx, part)
+	}
+	if err := w.sendPipelined(ctx, part); !errors.Is(err, bulk.ErrNeedsBatch) {
+		return err
+	}
+	if w.batchLimit == 0 || len(part) == 1 {
+		return w.sendSingly(ctx, part)
+	}
+	for batch := range slices.Chunk(part, w.batchLimit) {
+		if err := w.sendBatch(ctx, batch); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (w *writer) sendBatch(ctx context.Context, part []*Change) error {
+	var last kv.Version
+	err := w.Fenced(ctx, func(ctx context.Context, fence uint64) (err error) {
+		last, err = w.bucket.(kv.Batcher).WriteBatch(ctx, kv.Batch{Ops: opsOf(part), Fence: fence})
+		return err
+	})
+	for i, c := range part {
+		w.record(c, last.Seq()-uint64(len(part)-1-i), err)
+	}
+	return err
+}
+
+// sendPipelined returns bulk.ErrNeedsBatch if the bucket has no pipeline, or is fenced. A message can't check both its key and the fence.
+func (w *writer) sendPipelined(ctx context.Context, part []*Change) error {
+	b, ok := w.bucket.(bulk.Bucket)
+	if !ok || len(part) == 1 {
+		return bulk.ErrNeedsBatch
+	}
+	var answers []bulk.Answer
+	err := w.Fenced(ctx, func(ctx context.Context, fence uint64) (err error) {
+		if fence != 0 {
+			return bulk.ErrNeedsBatch
+		}
+		answers, err = b.Bulk().Pipeline(ctx, opsOf(part))
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return w.recordAll(part, answers)
+}
+
+func (w *writer) sendSingly(ctx context.Context, part []*Change) error {
+	answers := make([]bulk.Answer, len(part))
+	g, failed := errgroup.WithContext(ctx) // writes in flight outlast a failure, so that they are counted
+	g.SetLimit(requests)
+	for i, op := range opsOf(part) {
+		g.Go(func() error {
+			if failed.Err() != nil {
+				answers[i].Err = kv.ErrNotWritten
+				return nil
+			}
+			if answers[i] = w.sendOne(ctx, op); errors.Is(answers[i].Err, kv.ErrConflict) {
+				return nil
+			}
+			return answers[i].Err
+		})
+	}
+	_ = g.Wait() // answers has the errors
+	return w.recordAll(part, answers)
+}
+
+func (w *writer) sendOne(ctx context.Context, op kv.BatchOp) bulk.Answer {
+	var v kv.Version
+	err := w.Fenced(ctx, func(ctx context.Context, fence uint64) (err error) {
+		if op.Kind == kv.BatchDelete {
+			v, err = w.bucket.Delete(ctx, op.Key, kv.DeleteOptions{At: op.At, Fence: fence})
+			return err
+		}
+		op.Put.Fence = fence
+		v, err = w.bucket.Update(ctx, op.Key, op.Value, op.At, op.Put)
+		return err
+	})
+	return bulk.Answer{Revision: v.Seq(), Err: err}
+}
+
+func opsOf(part []*Change) []kv.BatchOp {
+	ops := make([]kv.BatchOp, len(part))
+	for i, c := range part {
+		ops[i] = c.Op()
+	}
+	return ops
+}
+
+// Op returns the change as a conditional write.
+func (c *Change) Op() kv.BatchOp {
+	op := kv.BatchOp{Kind: kv.BatchDelete, Key: c.Key, At: kv.Revision(c.Old.Revision)}
+	if c.Kind != Delete {
+		op.Kind, op.Value, op.Put = kv.BatchUpdate, c.New.Bytes, kv.PutOptions{TTL: max(c.New.TTL, 0), ContentType: c.New.ContentType}
+	}
+	return op
+}
+
+// recordAll records the answers, and returns the first lasting error, or else the first one.
+func (w *writer) recordAll(part []*Change, answers []bulk.Answer) (err error) {
+	for i, a := range answers {
+		w.record(part[i], a.Revision, a.Err)
+		if a.Err != nil && (err == nil || w.mayPass(err) && !w.mayPass(a.Err)) {
+			err = a.Err
+		}
+	}
+	return err
+}
+
+func (w *writer) record(c *Change, revision uint64, err error) {
+	switch {
+	case err == nil:
+		c.State, c.Revision, w.seen = Done, revision, max(w.seen, revision)
+	case errors.Is(err, kv.ErrOutcomeUnknown):
+		c.State = Unknown
+	}
+}
+
+// mayPass reports whether a write that failed with err may have been stored, or may be stored at another attempt.
+func (w *writer) mayPass(err error) bool {
+	return w.isOutage(err) || errors.Is(err, kv.ErrConflict) || errors.Is(err, kv.ErrOutcomeUnknown) ||
+		errors.Is(err, kv.ErrNotWritten) || errors.Is(err, kv.ErrBatchAbandoned)
+}
+
+// isOutage reports whether err is a timeout or a lost connection.
+func (w *writer) isOutage(err error) bool {
+	b, ok := w.bucket.(bulk.Bucket)
+	return errors.Is(err, context.DeadlineExceeded) || ok && b.Bulk().IsDisconnect(err)
+}

@@ -1,0 +1,106 @@
+package plan
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/typedfold/fold/internal/fold/index"
+	"github.com/typedfold/fold/internal/fold/rowcodec"
+)
+
+// wanted is a request with its rows by key and by unique value.
+type wanted struct {
+	Request
+	byKey    map[string]int
+	byTuple  map[string]int
+	tables   []*rowcodec.Table // of each row
+	uniques  map[*rowcodec.Table]*index.Uniques
+	claims   map[*rowcodec.Table]bool // a row of the table has a unique value
+	problems []*RowError
+}
+
+// Check returns a *RowError for each row that has the key or a unique value of an earlier one.
+func Check(r Request) error {
+	_, err := newWanted(r)
+	return err
+}
+
+func newWanted(r Request) (_ *wanted, err error) {
+	w := &wanted{
+		Request: r, byKey: make(map[string]int, len(r.Rows)), byTuple: map[string]int{}, tables: make([]*rowcodec.Table, len(r.Rows)),
+		uniques: map[*rowcodec.Table]*index.Uniques{}, claims: map[*rowcodec.Table]bool{},
+	}
+	for _, p := range r.Prune {
+		if p.Table != nil && !slices.Contains(w.Tables, p.Table) {
+			w.Tables = append(slices.Clip(w.Tables), p.Table)
+		}
+	}
+	for _, t := range w.Tables {
+		if w.uniques[t], err = index.NewUniques(t); err != nil {
+			return nil, err
+		}
+	}
+	for i := range r.Rows {
+		w.add(i)
+	}
+	return w, w.err()
+}
+
+func (w *wanted) add(i int) {
+	row := &w.Rows[i]
+	if first, twice := w.byKey[row.Key]; twice {
+		w.refuse(i, fmt.Errorf("%w: %s has the same key", ErrDuplicate, cmp.Or(w.Rows[first].Source, fmt.Sprint("row ", first))))
+		return
+	}
+	t := w.tableOf(row.Key)
+	w.byKey[row.Key], w.tables[i] = i, t
+	if row.Delete || w.AllowDuplicates || w.uniques[t] == nil {
+		return
+	}
+	w.uniques[t].Each(row.Key, row.Bytes, row.ContentType, func(name string, tuple []byte) {
+		if first, twice := w.byTuple[string(tuple)]; twice {
+			other := cmp.Or(w.Rows[first].Source, w.Rows[first].Key)
+			w.refuse(i, fmt.Errorf("%w: %s has the same value in the unique index %s", ErrDuplicate, other, name))
+			return
+		}
+		w.byTuple[string(tuple)], w.claims[t] = i, true
+	})
+}
+
+// tableOf returns the table whose pattern matches key, or nil. It checks the key's tokens, which is slow, only to choose among several.
+func (w *wanted) tableOf(key string) (found *rowcodec.Table) {
+	for _, t := range w.Tables {
+		if t.Schema.Matches(key) && (found == nil || t.Schema.Accepts(key)) {
+			found = t
+		}
+	}
+	return found
+}
+
+// clashes calls visit with each wanted row that has a unique value of the stored row.
+func (w *wanted) clashes(t *rowcodec.Table, key string, s *Stored, visit func(row int, index string)) {
+	if !w.claims[t] || !s.Exists() {
+		return
+	}
+	w.uniques[t].Each(key, s.Bytes, s.ContentType, func(name string, tuple []byte) {
+		if row, ok := w.byTuple[string(tuple)]; ok && w.Rows[row].Key != key {
+			visit(row, name)
+		}
+	})
+}
+
+func (w *wanted) refuse(i int, err error) {
+	w.problems = append(w.problems, &RowError{Index: i, Source: w.Rows[i].Source, Key: w.Rows[i].Key, Err: err})
+}
+
+// err returns the problems in the order of their rows, or nil.
+func (w *wanted) err() error {
+	slices.SortStableFunc(w.problems, func(a, b *RowError) int { return cmp.Compare(a.Index, b.Index) })
+	errs := make([]error, len(w.problems))
+	for i, p := range w.problems {
+		errs[i] = p
+	}
+	return errors.Join(errs...)
+}

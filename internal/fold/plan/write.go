@@ -1,0 +1,224 @@
+package plan
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// A plan that is not atomic is sent in parts. A part doubles while it takes at most partDelay longer than the quickest one, and
+// halves otherwise. So a slow link has no long queue, which would hold up heartbeats and outlast a first fence's wait.
+const (
+	minPartBytes, firstPartBytes, maxPartBytes = 2 << 10, 16 << 10, 1 << 20
+	partDelay                                  = 500 * time.Millisecond
+	// messageBytes estimates a message without its key and value.
+	messageBytes = 200
+)
+
+// Fenced calls send with the revision of the fence record to expect, or 0 for none. It may call it again if nothing was stored.
+type Fenced = func(ctx context.Context, send func(ctx context.Context, fence uint64) error) error
+
+// Token is implemented by the result of package runtime's WithFencingToken.
+type Token interface{ Fenced(kv.Bucket) Fenced }
+
+// WriteOptions configure Write.
+type WriteOptions struct {
+	// Fenced is required.
+	Fenced Fenced
+	// SkipConflicts goes on with the other changes after a conflict, which is then no error.
+	SkipConflicts bool
+	// Progress, if not nil, is called after each part.
+	Progress func(done, total int)
+}
+
+// Result counts the changes by their state.
+type Result struct {
+	Written, Conflicts, Unknown int
+	// First and Last are the lowest and the highest revision written, or 0.
+	First, Last uint64
+	// Atomic is false if the changes were sent in parts.
+	Atomic bool
+}
+
+// writer is the state of Write.
+type writer struct {
+	*Plan
+	WriteOptions
+	batchLimit int // operations in a fenced batch; 0 if the bucket allows none
+	partBytes  int
+	quickest   time.Duration
+	seen       uint64 // the highest revision that was read or written
+}
+
+// Write stores the changes that are not Done, and sets their states. The result is valid after an error too.
+func (p *Plan) Write(ctx context.Context, o WriteOptions) (Result, error) {
+	w := &writer{Plan: p, WriteOptions: o, batchLimit: max(p.maxBatch()-1, 0), partBytes: firstPartBytes}
+	var left []*Change
+	for i := range p.Changes {
+		c := &p.Changes[i]
+		if w.seen = max(w.seen, c.Old.Revision, c.Revision); c.State == Conflict {
+			c.State = Pending
+		}
+		if c.State != Done {
+			left = append(left, c)
+		}
+	}
+	err := w.writeAll(ctx, left)
+	r := p.result()
+	switch {
+	case err == nil:
+		return r, nil
+	case r.Unknown > 0:
+		return r, fmt.Errorf("wrote %d of %d changes, %w for %d more: %w", r.Written, len(p.Changes), kv.ErrOutcomeUnknown, r.Unknown, err)
+	}
+	return r, fmt.Errorf("wrote %d of %d changes: %w", r.Written, len(p.Changes), err)
+}
+
+func (p *Plan) result() Result {
+	r := Result{Atomic: p.Atomic}
+	for i := range p.Changes {
+		c := &p.Changes[i]
+		switch c.State {
+		case Done:
+			r.Written++
+		case Conflict:
+			r.Conflicts++
+		case Unknown:
+			r.Unknown++
+		}
+		if c.Revision != 0 {
+			r.First, r.Last = min(cmp.Or(r.First, c.Revision), c.Revision), max(r.Last, c.Revision)
+		}
+	}
+	return r
+}
+
+// writeAll checks the log before and after each part, since a re-created bucket gives the same revisions to other rows.
+func (w *writer) writeAll(ctx context.Context, left []*Change) error {
+	if err := w.checkLog(ctx, w.seen); err != nil {
+		return err
+	}
+	for failures := 0; len(left) > 0; {
+		part, began := w.nextPart(left), time.Now()
+		failure := w.send(ctx, part)
+		w.resize(time.Since(began))
+		if failure != nil && !w.adapt(failure) && !w.mayPass(failure) {
+			return failure
+		}
+		err := w.settle(ctx, part)
+		for n := 1; n < settleAttempts && w.isOutage(err) && pause(ctx, n) == nil; n++ {
+			err = w.settle(ctx, part)
+		}
+		if err != nil {
+			return err
+		}
+		open := unsettled(part)
+		left = left[len(part)-len(open):]
+		copy(left, open)
+		if len(open) < len(part) {
+			failures = 0
+		} else if failures++; failures == attempts || pause(ctx, failures) != nil {
+			return errors.Join(failure, ctx.Err())
+		}
+		if w.Progress != nil {
+			w.Progress(len(w.Changes)-len(left), len(w.Changes))
+		}
+	}
+	return nil
+}
+
+func (w *writer) nextPart(left []*Change) []*Change {
+	if w.Atomic {
+		return left
+	}
+	size := 0
+	for i, c := range left {
+		size += len(c.Key) + len(c.New.Bytes) + messageBytes
+		if i > 0 && size > w.partBytes || !MaySend(c.Kind, left[0].Kind != Delete) {
+			return left[:i]
+		}
+	}
+	return left
+}
+
+func (w *writer) resize(took time.Duration) {
+	if took <= w.quickest+partDelay {
+		w.partBytes = min(2*w.partBytes, maxPartBytes)
+	} else {
+		w.partBytes = max(w.partBytes/2, minPartBytes)
+	}
+	w.quickest = min(cmp.Or(w.quickest, took), took)
+}
+
+// adapt reports whether the server allows smaller batches than the plan expected, and changes to those.
+func (w *writer) adapt(err error) bool {
+	size, tooLarge := errors.AsType[*kv.BatchSizeError](err)
+	no, unsupported := errors.AsType[*kv.UnsupportedError](err)
+	switch {
+	case w.batchLimit == 0:
+		return false
+	case tooLarge:
+		w.batchLimit = max(min(cmp.Or(size.Limit, size.Ops/2), size.Ops)-1, 0)
+	case unsupported && (no.Setting == "AtomicPublish" || no.Setting == "ServerVersion"):
+		w.batchLimit = 0
+	default:
+		return false
+	}
+	w.Atomic = false
+	return true
+}
+
+// settleAttempts limits the tries to learn what a part has stored. Each may take the bucket's timeout.
+const settleAttempts = 3
+
+// settle reads the keys of the changes that were not acknowledged, and sets their states.
+func (w *writer) settle(ctx context.Context, part []*Change) error {
+	open := unsettled(part)
+	keys := make([]string, len(open))
+	for i, c := range open {
+		keys[i] = c.Key
+	}
+	origin, err := originOf(ctx, w.bucket)
+	if err != nil {
+		return err
+	}
+	found, err := readEach(ctx, origin, keys)
+	if err == nil {
+		err = w.checkLog(ctx, w.seen)
+	}
+	if err != nil {
+		return err
+	}
+	var conflict error
+	for i, c := range open {
+		now := &found[i]
+		switch Recheck(Reread{Expected: c.Old.Revision, Found: now.Revision, Existed: c.Old.Exists() || c.Kind == Delete, AsWanted: c.leaves(now)}) {
+		case Pending: // an Unknown one may still arrive
+			c.Old.Revision = now.Revision
+		case Done:
+			w.record(c, now.Revision, nil)
+		default:
+			if c.State = Conflict; conflict == nil && !w.SkipConflicts {
+				conflict = staleError{&kv.ConflictError{Key: c.Key, Expected: kv.Revision(c.Old.Revision), Current: kv.Revision(now.Revision)}}
+			}
+		}
+	}
+	return conflict
+}
+
+// leaves reports whether s is what the change would leave in the bucket.
+func (c *Change) leaves(s *Stored) bool {
+	if c.Kind == Delete {
+		return s.Op.Removes() || !s.Exists() && drops(c.Table)
+	}
+	return s.Exists() && s.Revision > c.Old.Revision && s.sameBytes(&c.New) && s.sameTTL(&c.New)
+}
+
+func unsettled(part []*Change) []*Change {
+	return slices.DeleteFunc(slices.Clone(part), func(c *Change) bool { return c.State == Done || c.State == Conflict })
+}

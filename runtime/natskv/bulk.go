@@ -1,0 +1,192 @@
+package natskv
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold/internal/fold/bulk"
+	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// Bulk returns the reads and writes that plans use. It is for this module.
+func (b *Bucket) Bulk() bulk.Log { return bulkLog{b} }
+
+type bulkLog struct{ b *Bucket }
+
+func (l bulkLog) Origin(ctx context.Context) (kv.Bucket, error) { return l.b.writeTarget(ctx) }
+
+func (l bulkLog) MaxBatch() int { return l.b.cfg.MaxBatch }
+
+func (l bulkLog) IsDisconnect(err error) bool { return errors.Is(err, nats.ErrDisconnected) }
+
+func (l bulkLog) List(ctx context.Context, scope kv.Scope, visit func(*kv.Update)) error {
+	return l.b.list(ctx, scope, openEntries, func(u *kv.Update) bool {
+		visit(u)
+		return true
+	})
+}
+
+func (l bulkLog) Pipeline(ctx context.Context, ops []kv.BatchOp) ([]bulk.Answer, error) {
+	b, err := l.admit(ctx, ops)
+	if err != nil {
+		return nil, err
+	}
+	p := pipeline{b: b, ops: ops, inbox: b.api.nc.NewInbox() + ".", answers: make([]bulk.Answer, len(ops))}
+	subjects := make([]string, len(ops), len(ops)+1)
+	for i := range ops {
+		subjects[i] = b.putPrefix + ops[i].Key
+	}
+	ctx, stop := b.api.whileConnected(ctx)
+	defer stop()
+	ctx, stop = b.whileLeading(ctx)
+	defer stop()
+	ctx, stop = natsperm.Watch(ctx, b.api.nc, append(subjects, p.inbox+"*")...)
+	defer stop()
+	replies := make(chan *nats.Msg, len(ops))
+	sub, err := b.api.nc.ChanSubscribe(p.inbox+"*", replies)
+	if err != nil {
+		return nil, fmt.Errorf("subscribe: %w", err)
+	}
+	defer func() { _ = sub.Unsubscribe() }() // fails only on a closed connection
+	if err := b.checkInTime(ctx); err != nil {
+		return nil, err
+	}
+	p.send(ctx, subjects)
+	err = p.receive(ctx, replies, b.cfg.Timeout)
+	denied, _ := errors.AsType[*PermissionError](err)
+	if denied != nil { // the other keys may be allowed
+		_ = p.receive(context.WithoutCancel(ctx), replies, noLeaderPause)
+	}
+	for i := range p.answers {
+		switch a := &p.answers[i]; {
+		case a.Revision != 0 || a.Err != nil:
+		case denied != nil && denied.Subject == subjects[i]:
+			a.Err = b.writeRefused("write", ops[i].Key, err)
+		default:
+			a.Err = &OutcomeUnknownError{Op: "write", Key: ops[i].Key, Err: err}
+		}
+	}
+	return p.answers, nil
+}
+
+// admit checks the operations before anything is sent, and returns the bucket to send them to.
+func (l bulkLog) admit(ctx context.Context, ops []kv.BatchOp) (*Bucket, error) {
+	ctx, cancel := l.b.deadline(ctx)
+	defer cancel()
+	switch fence, err := l.b.fenceToExpect(ctx, 0); {
+	case err != nil:
+		return nil, err
+	case fence != 0:
+		return nil, bulk.ErrNeedsBatch
+	}
+	b, err := l.b.writeTarget(ctx)
+	for i := 0; i < len(ops) && err == nil; i++ {
+		if err = kv.WritableKey(ops[i].Key); err == nil {
+			err = b.checkWrite(ctx, ops[i].Key, ops[i].Put)
+		}
+	}
+	return b, err
+}
+
+// pipeline is the state of one call of Pipeline.
+type pipeline struct {
+	b       *Bucket
+	ops     []kv.BatchOp
+	inbox   string
+	answers []bulk.Answer
+	waiting int // messages that were sent and have no answer
+}
+
+// send publishes the operations up to the first that can't be sent. The rest get its error.
+func (p *pipeline) send(ctx context.Context, subjects []string) {
+	for i := range p.ops {
+		if err := p.publish(ctx, i, subjects[i]); err != nil {
+			for rest := i; rest < len(p.ops); rest++ {
+				p.answers[rest].Err = err
+			}
+			return
+		}
+		p.waiting++
+	}
+}
+
+func (p *pipeline) publish(ctx context.Context, i int, subject string) error {
+	op := &p.ops[i]
+	if err := errors.Join(context.Cause(ctx), p.b.checkInTime(ctx)); err != nil {
+		return &kv.NotWrittenError{Op: "write", Key: op.Key, Attempts: 1, Err: err}
+	}
+	h := opHeader(op)
+	fenceCheck{}.set(p.b, h, op.At.Seq())
+	switch err := p.b.api.nc.PublishMsg(&nats.Msg{Subject: subject, Reply: p.inbox + strconv.Itoa(i), Header: h, Data: op.Value}); {
+	case err == nil:
+		return nil
+	case errors.Is(err, nats.ErrMaxPayload):
+		return p.refused(op, err)
+	default: // the socket may have taken the message
+		return &OutcomeUnknownError{Op: "write", Key: op.Key, Err: err}
+	}
+}
+
+// receive records answers until all have come, or none has come for patience. So a slow link may take any time.
+func (p *pipeline) receive(ctx context.Context, replies <-chan *nats.Msg, patience time.Duration) error {
+	silence := time.NewTimer(patience)
+	defer silence.Stop()
+	for p.waiting > 0 {
+		select {
+		case msg := <-replies:
+			p.record(msg)
+			for len(replies) > 0 {
+				p.record(<-replies)
+			}
+			silence.Reset(patience)
+		case <-silence.C:
+			return fmt.Errorf("no answer for %v: %w", patience, context.DeadlineExceeded)
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}
+
+func (p *pipeline) record(msg *nats.Msg) {
+	i, err := strconv.Atoi(strings.TrimPrefix(msg.Subject, p.inbox))
+	if err != nil || i < 0 || i >= len(p.ops) || p.answers[i].Revision != 0 || p.answers[i].Err != nil {
+		return
+	}
+	p.waiting--
+	var ack struct {
+		Error *APIError `json:"error"`
+		Seq   uint64    `json:"seq"`
+	}
+	err = json.Unmarshal(msg.Data, &ack)
+	switch a, op := &p.answers[i], &p.ops[i]; {
+	case first(msg.Header, "Status") == "503":
+		a.Err = p.refused(op, nats.ErrNoResponders)
+	case err == nil && ack.Error != nil:
+		a.Err = p.refused(op, ack.Error)
+	case err != nil || ack.Seq == 0:
+		a.Err = &OutcomeUnknownError{Op: "write", Key: op.Key, Err: errUnparsable}
+	default:
+		a.Revision = ack.Seq
+	}
+}
+
+// refused returns the error of an operation that was not stored.
+func (p *pipeline) refused(op *kv.BatchOp, err error) error {
+	const tooManyRequests = 429 // the stream's queue is full
+	api, _ := errors.AsType[*APIError](err)
+	code := apiCode(err)
+	mismatch := code == codeWrongLastSeq || code == codeWrongLastSeqConstant || code == codeLastSeqNotReady
+	if mismatch || leaderless(err) || api != nil && api.Code == tooManyRequests {
+		return &kv.NotWrittenError{Op: "write", Key: op.Key, Attempts: 1, Err: err}
+	}
+	return p.b.writeRefused("write", op.Key, p.b.withLimit(err, messageSize(opHeader(op), op.Value)))
+}

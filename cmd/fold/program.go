@@ -51,6 +51,7 @@ func (p *program) root() *cobra.Command {
 	root.AddCommand(p.statusVerb(), p.topVerb(), p.rowsVerb(), p.putBackVerb(), p.adoptLogVerb())
 	root.AddCommand(p.repairVerb(), p.inspectVerb(), p.verifyVerb(), p.artifactsVerb(),
 		p.importVerb(), p.exportVerb(), p.convertVerb(), p.diffVerb(), p.fenceVerb(), p.tokenVerb())
+	root.AddCommand(p.getVerb(), p.putVerb(), p.editVerb(), p.deleteVerb())
 	root.AddCommand(p.waitVerb(), p.fleetVerb())
 	root.AddCommand(p.logVerb(), p.revertVerb())
 	root.AddCommand(p.schemaVerb())

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldvalidate"
@@ -109,10 +110,13 @@ func (t *Table) Key(m proto.Message, keyOnly map[string]string) (string, error) 
 	return string(key), err
 }
 
-// OwnerOf returns the owner field of m, or "" if the table has none or m is nil.
+// OwnerOf returns the session that owns m, or "". m may be nil.
 func (t *Table) OwnerOf(m proto.Message) string {
 	if t.Schema.Owner == nil || m == nil {
 		return ""
 	}
-	return m.ProtoReflect().Get(t.Schema.Owner).String()
+	if owner := m.ProtoReflect().Get(t.Schema.Owner).String(); owners.IsSession(owner) {
+		return owner
+	}
+	return ""
 }

@@ -1,0 +1,55 @@
+package main
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+type deleteCommand struct {
+	writeCommand
+	key            string
+	ignoreNotFound bool
+}
+
+func (p *program) deleteVerb() *cobra.Command {
+	w := &deleteCommand{}
+	w.program = p
+	c := w.command("delete TABLE FIELD=VALUE...", "Delete one row from the bucket",
+		`Delete the row with the given key:
+
+  fold delete Route tenant=acme domain=shop.example
+
+Every key field is required. To delete many rows, use fold apply --prune, which shows them first.`, w.delete)
+	c.Flags().StringVar(&w.key, "key", "", "the NATS `key` instead of the fields, for a row that fold get prints with $key")
+	c.Flags().BoolVar(&w.ignoreNotFound, "ignore-not-found", false, "write the delete even if the bucket has no such row; nodes may keep one that has expired")
+	return c
+}
+
+func (w *deleteCommand) delete(ctx context.Context, args []string) (err error) {
+	switch {
+	case !w.given("key"):
+		if w.key, err = w.wholeKey(args, "; fold apply --prune deletes many rows, and shows them first"); err != nil {
+			return err
+		}
+	case len(args) > 0:
+		return cli.Usage("leave one out", "give either key fields or --key")
+	case !w.table.Schema.Accepts(w.key) && !w.all.Malformed(w.table, w.key):
+		return cli.Usage("its keys are "+w.table.Schema.Key(), "%q is not a key of table %s", w.key, w.table.Name)
+	}
+	return w.write(ctx, w.key, func(old *kv.Update) (*kv.BatchOp, string, error) {
+		op := &kv.BatchOp{Kind: kv.BatchDelete, Key: w.key}
+		switch {
+		case old == nil && !w.ignoreNotFound:
+			return nil, "", w.noRow(w.key)
+		case old == nil && w.conditional(): // a delete could remove a row that a session has just written
+			return nil, "unchanged", nil
+		case w.conditional():
+			op.At = old.Version
+		}
+		return op, "deleted", nil
+	})
+}

@@ -1,0 +1,198 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"runtime"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/cli/rowtext"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+type editCommand struct {
+	writeCommand
+	old     *kv.Update
+	decoded proto.Message // nil if the value is to be replaced
+	draft   bytes.Buffer  // the file as the editor gets it
+}
+
+func (p *program) editVerb() *cobra.Command {
+	w := &editCommand{}
+	w.program = p
+	return w.command("edit TABLE FIELD=VALUE...", "Change one row of the bucket in an editor",
+		`Open a row as YAML in $VISUAL or $EDITOR, and write it unless someone else has changed it meanwhile:
+
+  fold edit Route tenant=acme domain=shop.example
+
+JSON members and protobuf fields that the schema lacks are kept. An unchanged or empty file writes nothing. After a
+failure the file is kept. The time in the editor does not count towards --timeout.`, w.edit)
+}
+
+func (w *editCommand) edit(ctx context.Context, args []string) error {
+	key, err := w.wholeKey(args, "")
+	if err != nil {
+		return err
+	}
+	if w.editor() == "" && w.keyboard == nil {
+		return cli.Usage("set EDITOR, or use fold put or fold apply", "there is no terminal for an editor")
+	}
+	err = w.withBucket(ctx, func(ctx context.Context, b *natskv.Bucket, _ *progress) (err error) {
+		if w.old, err = w.current(ctx, b, key); err == nil && w.old == nil {
+			return w.noRow(key)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	path, err := w.saveDraft()
+	if err != nil {
+		return err
+	}
+	err = w.editFile(ctx, path)
+	text, readErr := os.ReadFile(path)
+	if err == nil || w.result.Action != "" || readErr == nil && bytes.Equal(text, w.draft.Bytes()) {
+		_ = os.Remove(path) // it holds nothing that could be lost
+		return err
+	}
+	kept := "your version is kept in " + path + ", which fold apply -f reads"
+	return &cli.Error{Code: codeOf(err), Err: err, Advice: strings.TrimPrefix(fold.Hint(err)+"; "+kept, "; ")}
+}
+
+// saveDraft writes the row to a file that only the user can read.
+func (w *editCommand) saveDraft() (path string, err error) {
+	fmt.Fprintf(&w.draft, "# Revision %d in bucket %q. An unchanged or empty file writes nothing.\n", w.old.Version.Seq(), w.bucketOf(w.table))
+	row := w.shown(w.old)
+	w.decoded = row.Message
+	if row.Message == nil {
+		fields, err := rowtext.Fields(row, w.table.Types)
+		if err != nil {
+			return "", err
+		}
+		fmt.Fprintln(&w.draft, "# The value can't be decoded. What you save replaces it.")
+		for _, f := range fields {
+			if strings.HasPrefix(f.Name, "$") {
+				fmt.Fprintf(&w.draft, "# %s: %s\n", f.Name, f.Text)
+			}
+		}
+		row.Error = ""
+		if row.Message, err = w.table.Blank(w.old.Key); err != nil {
+			return "", err
+		}
+	}
+	if err := rowtext.NewPrinter(&w.draft, rowtext.YAMLRow, w.table.Types).Print(row); err != nil {
+		return "", err
+	}
+	file, err := os.CreateTemp(w.env("TMPDIR"), "fold-edit-*.yaml")
+	if err != nil {
+		return "", err
+	}
+	_, err = file.Write(w.draft.Bytes())
+	return file.Name(), cmp.Or(err, file.Close())
+}
+
+// editFile runs the editor until the file is valid or the user gives up, and writes the row.
+func (w *editCommand) editFile(ctx context.Context, path string) error {
+	for {
+		if err := cmp.Or(w.runEditor(path), ctx.Err()); err != nil {
+			return err
+		}
+		op, err := w.edited(path)
+		if err == nil {
+			return w.commit(ctx, op)
+		}
+		if w.confirm(ctx, &changeFlags{}, err.Error()+"\nThe editor can open the file again. ", new(progress)) != nil {
+			return err
+		}
+	}
+}
+
+func (w *editCommand) commit(ctx context.Context, op *kv.BatchOp) error {
+	return w.write(ctx, w.old.Key, func(now *kv.Update) (*kv.BatchOp, string, error) {
+		if op == nil {
+			return nil, "unchanged", nil
+		}
+		// A bucket that was re-created meanwhile can have another value at the same revision.
+		if now == nil || now.Version.Seq() != w.old.Version.Seq() || !bytes.Equal(now.Value, w.old.Value) {
+			return nil, "", failure(hintRowChanged, "%s was changed or deleted during the edit", w.label(w.old.Key))
+		}
+		return op, "edited", nil
+	})
+}
+
+// edited returns the write that the file asks for, or nil.
+func (w *editCommand) edited(path string) (*kv.BatchOp, error) {
+	text, err := os.ReadFile(path)
+	if err != nil || bytes.Equal(text, w.draft.Bytes()) {
+		return nil, err
+	}
+	row, err := w.readOne(path, bytes.NewReader(text))
+	if errors.Is(err, errNoRowGiven) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	key, err := w.table.Key(row.Message, row.Vars)
+	var op kv.BatchOp
+	switch {
+	case err != nil:
+		return nil, err
+	case key != w.old.Key:
+		return nil, failure("to move a row, put the new one and delete the old one", "an edit can't change the key, and the file has %s", w.label(key))
+	case w.decoded == nil:
+		op, err = w.table.Encode(row.Message, row.Vars)
+	default:
+		op, err = w.table.Patch(w.old, row.Message)
+		if err == nil && row.TTL == 0 && (bytes.Equal(op.Value, w.old.Value) || proto.Equal(row.Message, w.decoded)) {
+			return nil, nil
+		}
+	}
+	op.Kind, op.At, op.Put.TTL = kv.BatchUpdate, w.old.Version, nextTTL(row, w.old)
+	return &op, cmp.Or(err, w.checkOwner(key, row.Message))
+}
+
+func (w *editCommand) editor() string {
+	return cmp.Or(strings.TrimSpace(w.env("VISUAL")), strings.TrimSpace(w.env("EDITOR")))
+}
+
+// runEditor returns when the editor has ended. A signal does not kill it, since it may have unsaved text.
+func (w *editCommand) runEditor(path string) error {
+	words := editorWords(w.editor())
+	c := exec.Command(words[0], append(words[1:], path)...)
+	screen := w.Stderr // a redirected output is for the result
+	if w.screen {
+		screen = w.Stdout
+	}
+	c.Stdin, c.Stdout, c.Stderr = w.stdin, screen, w.Stderr
+	if err := c.Run(); err != nil {
+		return failure("nothing was written; VISUAL or else EDITOR names the editor", "run the editor: %w", err)
+	}
+	return nil
+}
+
+// editorWords returns the command line of an editor, without the file. As in git, the setting is a shell command.
+func editorWords(editor string) []string {
+	if _, err := exec.LookPath(editor); err == nil {
+		return []string{editor}
+	}
+	if runtime.GOOS != "windows" {
+		return []string{"sh", "-c", cmp.Or(editor, "vi") + ` "$@"`, "sh"}
+	}
+	if quoted, ok := strings.CutPrefix(editor, `"`); ok {
+		name, rest, _ := strings.Cut(quoted, `"`)
+		return append([]string{name}, strings.Fields(rest)...)
+	}
+	return strings.Fields(cmp.Or(editor, "notepad"))
+}

@@ -1,0 +1,191 @@
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"slices"
+	"strings"
+	"syscall"
+	"text/tabwriter"
+	"time"
+
+	"github.com/charmbracelet/x/ansi"
+	"github.com/spf13/cobra"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/cli/rowtext"
+	"github.com/typedfold/fold/internal/cli/tables"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+// maxCellWidth is where a table cuts the values that are not in the key.
+const maxCellWidth = 60
+
+type getCommand struct {
+	rowCommand
+	output    string
+	revisions bool
+}
+
+func (p *program) getVerb() *cobra.Command {
+	g := &getCommand{rowCommand: rowCommand{program: p}}
+	c := g.command("get TABLE [FIELD=VALUE...]", "Print a table's rows from the bucket",
+		`Print the rows whose key fields have the given values, in key order:
+
+  fold get Route tenant=acme -o yaml
+
+fold apply reads every format but the table. A row that nodes reject has the reason in $error, and a value that can't be
+decoded is in $raw. Exit with 1 if the whole key is given and there is no such row.`, g.get)
+	c.Flags().StringVarP(&g.output, "output", "o", "", "`format`: table, yaml, json or jsonl (default a table on a terminal, and otherwise or with --json jsonl)")
+	c.Flags().BoolVar(&g.revisions, "revisions", false, "add each row's $revision, for --if-revision")
+	g.tableFlags.add(c, 5*time.Minute)
+	return c
+}
+
+func (g *getCommand) get(ctx context.Context, args []string) error {
+	if g.output == "" && g.screen && !g.json {
+		g.output = "table"
+	}
+	format, known := map[string]rowtext.Format{"jsonl": rowtext.JSONLines, "json": rowtext.JSON, "yaml": rowtext.YAML}[cmp.Or(g.output, "jsonl")]
+	switch {
+	case !known && g.output != "table":
+		return cli.Usage("use table, yaml, json or jsonl", "invalid --output %q", g.output)
+	case g.json && (g.output == "table" || g.output == "yaml"):
+		return cli.Usage("leave one out", "--json contradicts --output %s", g.output)
+	}
+	selection, err := g.table.Select(args)
+	if err != nil {
+		return err
+	}
+	var entries []kv.Entry
+	err = g.withBucket(ctx, func(ctx context.Context, b *natskv.Bucket, prog *progress) (err error) {
+		prog.step("reading the bucket")
+		entries, err = g.read(ctx, b, selection, prog)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	g.AllowClosedPipe = true
+	out := bufio.NewWriter(g.Stdout)
+	if g.output == "table" {
+		err = g.printTable(out, g.rows(entries))
+	} else {
+		err = printEach(rowtext.NewPrinter(out, format, g.table.Types), g.rows(entries))
+	}
+	if err = cmp.Or(err, out.Flush()); errors.Is(err, syscall.EPIPE) {
+		return nil
+	}
+	return err
+}
+
+// read returns the selected entries in key order.
+func (g *getCommand) read(ctx context.Context, b kv.Bucket, s *tables.Selection, prog *progress) (entries []kv.Entry, err error) {
+	if s.Whole() {
+		entry, err := b.Get(ctx, s.Prefix)
+		if errors.Is(err, kv.ErrKeyNotFound) {
+			err = g.noRow(s.Prefix)
+		}
+		return []kv.Entry{entry}, err
+	}
+	for entry, err := range b.Scan(ctx, s.Scope()) {
+		if err != nil {
+			return nil, err
+		}
+		prog.listed.Add(1)
+		if s.Contains(entry.Key) || s.Leading && g.all.Malformed(g.table, entry.Key) {
+			entries = append(entries, entry)
+		}
+	}
+	// A key that was written during the listing may be there twice.
+	slices.SortFunc(entries, func(a, b kv.Entry) int {
+		return cmp.Or(compareTokens(a.Key, b.Key), cmp.Compare(b.Version.Seq(), a.Version.Seq()))
+	})
+	return slices.CompactFunc(entries, func(a, b kv.Entry) bool { return a.Key == b.Key }), nil
+}
+
+// compareTokens orders keys token by token, as a store does.
+func compareTokens(a, b string) int {
+	for a != "" && b != "" {
+		var x, y string
+		x, a, _ = strings.Cut(a, ".")
+		y, b, _ = strings.Cut(b, ".")
+		if x != y {
+			return strings.Compare(x, y)
+		}
+	}
+	return strings.Compare(a, b)
+}
+
+func (g *getCommand) rows(entries []kv.Entry) iter.Seq[rowtext.Row] {
+	return func(yield func(rowtext.Row) bool) {
+		for i := range entries {
+			row := g.shown(&entries[i].Update)
+			if g.output != "table" && g.table.Codec.HasUnknownEnumName(row.Message) { // its fields could not be applied
+				row.Message, row.Error = nil, "it has an enum name that the schema lacks"
+			}
+			if g.revisions {
+				row.Revision = entries[i].Version.Seq()
+			}
+			if !yield(row) {
+				return
+			}
+		}
+	}
+}
+
+func printEach(p *rowtext.Printer, rows iter.Seq[rowtext.Row]) error {
+	for row := range rows {
+		if err := p.Print(row); err != nil {
+			return err
+		}
+	}
+	return p.Close()
+}
+
+// printTable prints a column for each key field, and for each other field that some row has.
+func (g *getCommand) printTable(out io.Writer, rows iter.Seq[rowtext.Row]) error {
+	var columns []string
+	for _, v := range g.table.Schema.Vars {
+		columns = append(columns, v.Name)
+	}
+	keys := len(columns)
+	var lines [][]string
+	for row := range rows {
+		fields, err := rowtext.Fields(row, g.table.Types)
+		if err != nil {
+			return err
+		}
+		cells := make([]string, len(columns))
+		for i, name := range columns[:keys] {
+			cells[i] = cli.Quote(row.Vars[name])
+		}
+		for _, f := range fields {
+			if !slices.Contains(columns, f.Name) {
+				columns, cells = append(columns, f.Name), append(cells, "")
+			}
+			if i := slices.Index(columns, f.Name); i >= keys {
+				cells[i] = ansi.Truncate(f.Text, maxCellWidth, "...")
+			} else {
+				cells[i] = f.Text
+			}
+		}
+		lines = append(lines, cells)
+	}
+	if lines == nil {
+		fmt.Fprintf(g.Stderr, "fold: no such rows in bucket %q\n", g.bucketOf(g.table))
+		return nil
+	}
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, strings.ToUpper(strings.Join(columns, "\t")))
+	for _, cells := range lines {
+		fmt.Fprintln(w, strings.Join(cells, "\t")+strings.Repeat("\t", len(columns)-len(cells)))
+	}
+	return w.Flush()
+}

@@ -1,0 +1,111 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/cli/rowtext"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+type putCommand struct {
+	writeCommand
+	file   string
+	create bool
+	ttl    time.Duration
+}
+
+func (p *program) putVerb() *cobra.Command {
+	w := &putCommand{}
+	w.program = p
+	c := w.command("put TABLE [ROW | -f FILE]", "Write one row to the bucket",
+		`Validate a row in JSON or YAML, and write it:
+
+  fold put Route '{"tenant": "acme", "domain": "shop.example", "origin": "10.0.0.7:80"}' --wait
+
+This replaces the whole value, also one that can't be decoded. fold edit and fold apply keep what the schema lacks.`, w.put)
+	c.Flags().StringVarP(&w.file, "file", "f", "", "`file` with the row, or - for the standard input")
+	c.Flags().BoolVar(&w.create, "create", false, "write only if there is no such row")
+	c.Flags().DurationVar(&w.ttl, "ttl", 0, "have the server remove the value after this time; 0 for no TTL (default that of the replaced value)")
+	return c
+}
+
+func (w *putCommand) put(ctx context.Context, args []string) error {
+	switch {
+	case len(args) > 1 || (len(args) == 1) == (w.file != ""):
+		return cli.Usage("for example: fold put "+w.table.Name+` '{"FIELD": "VALUE"}'`, "expected either one row or -f")
+	case w.create && w.ifRevision != 0:
+		return cli.Usage("leave one out", "--create contradicts --if-revision")
+	case w.ttl < 0:
+		return cli.Usage("use a duration such as 1h", "--ttl is negative: %v", w.ttl)
+	}
+	row, err := w.input(ctx, args)
+	if err != nil {
+		return err
+	}
+	op, err := w.table.Encode(row.Message, row.Vars)
+	if err != nil {
+		return err
+	}
+	if err := w.checkOwner(op.Key, row.Message); err != nil {
+		return err
+	}
+	return w.write(ctx, op.Key, func(old *kv.Update) (*kv.BatchOp, string, error) {
+		op.Put.TTL = nextTTL(row, old)
+		if w.given("ttl") {
+			op.Put.TTL = w.ttl
+		}
+		if w.create || w.conditional() && old == nil {
+			op.Kind = kv.BatchCreate
+		} else if w.conditional() {
+			op.Kind, op.At = kv.BatchUpdate, old.Version
+		}
+		if old == nil || w.create {
+			return &op, "created", nil
+		}
+		return &op, "replaced", nil
+	})
+}
+
+// nextTTL returns the row's $ttl, or else the TTL of the value that it replaces.
+func nextTTL(row rowtext.Row, old *kv.Update) time.Duration {
+	if row.TTL != 0 || old == nil {
+		return row.TTL
+	}
+	return max(old.TTL, 0)
+}
+
+// input reads the row from the argument, the file or the standard input.
+func (w *putCommand) input(ctx context.Context, args []string) (rowtext.Row, error) {
+	name, in := "stdin", w.stdin
+	switch {
+	case len(args) == 1 && args[0] != "-":
+		name, in = "row", strings.NewReader(args[0])
+	case len(args) == 0 && w.file != "-":
+		file, err := os.Open(w.file)
+		if err != nil {
+			return rowtext.Row{}, err
+		}
+		defer func() { _ = file.Close() }()
+		name, in = w.file, file
+	}
+	var row rowtext.Row
+	done := make(chan error, 1)
+	go func() { // a read of a pipe can't be canceled
+		var err error
+		row, err = w.readOne(name, in)
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return row, err
+	case <-ctx.Done():
+		return rowtext.Row{}, fmt.Errorf("read %s: %w", name, ctx.Err())
+	}
+}

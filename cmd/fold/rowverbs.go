@@ -1,0 +1,178 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/cli/rowtext"
+	"github.com/typedfold/fold/internal/cli/tables"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+// rowCommand is one run of get, put, edit or delete.
+type rowCommand struct {
+	*program
+	tableFlags
+	all   *tables.Schema
+	table *tables.Table
+}
+
+// command returns a subcommand whose first argument is a table. run gets the other arguments.
+func (r *rowCommand) command(use, short, long string, run func(context.Context, []string) error) *cobra.Command {
+	c := r.verb(use, short, long, 1, &r.json, func(ctx context.Context, args []string) (err error) {
+		if r.all, err = r.loadSchema(ctx, &r.tableFlags); err != nil {
+			return err
+		}
+		if r.table, err = r.all.Table(args[0]); err != nil {
+			return err
+		}
+		return run(ctx, args[1:])
+	})
+	c.Args = cli.Args(1, math.MaxInt, "fold "+use)
+	c.ValidArgsFunction = r.complete
+	return c
+}
+
+// complete offers the tables, then the key fields that are still missing, and the values of enums.
+func (r *rowCommand) complete(c *cobra.Command, args []string, begun string) (words []string, how cobra.ShellCompDirective) {
+	how = cobra.ShellCompDirectiveNoFileComp
+	s, err := r.loadSchema(c.Context(), &r.tableFlags)
+	if err != nil {
+		return nil, how
+	}
+	if len(args) == 0 {
+		for _, t := range s.Tables {
+			if t.Schema.From == "" {
+				words = append(words, t.Name)
+			}
+		}
+	} else if t, err := s.Table(args[0]); err == nil && c.Name() != "put" {
+		for _, v := range t.Schema.Vars {
+			field := v.Name + "="
+			if strings.HasPrefix(begun, field) {
+				for _, choice := range tables.Choices(&v) {
+					words = append(words, field+choice)
+				}
+			} else if !slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, field) }) {
+				words = append(words, field)
+			}
+		}
+		if !strings.Contains(begun, "=") {
+			how |= cobra.ShellCompDirectiveNoSpace
+		}
+	}
+	return slices.DeleteFunc(words, func(word string) bool { return !strings.HasPrefix(word, begun) }), how
+}
+
+// withBucket calls do with the table's bucket, within --timeout.
+func (r *rowCommand) withBucket(ctx context.Context, do func(context.Context, *natskv.Bucket, *progress) error) error {
+	return r.work(ctx, &r.commonFlags, func(ctx context.Context, prog *progress) error {
+		name := r.bucketOf(r.table)
+		conn, b, err := r.bind(ctx, r.env, name)
+		defer func() { _ = conn.Shutdown(context.WithoutCancel(ctx)) }()
+		if errors.Is(err, kv.ErrBucketNotFound) {
+			return failure("check --bucket, --server and --domain, or run fold bucket create "+name, "%w", err)
+		} else if err != nil {
+			return err
+		}
+		return do(ctx, b, prog)
+	})
+}
+
+func failure(hint, format string, args ...any) error {
+	return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf(format, args...), Advice: hint}
+}
+
+// wholeKey returns the key that the arguments name. more is added to the hint for a partial one.
+func (r *rowCommand) wholeKey(args []string, more string) (string, error) {
+	s, err := r.table.Select(args)
+	if err != nil {
+		return "", err
+	}
+	if !s.Whole() {
+		return "", cli.Usage("add "+strings.Join(s.Missing, "=VALUE ")+"=VALUE"+more, "the key lacks %s, so it may match many rows", strings.Join(s.Missing, " and "))
+	}
+	return s.Prefix, nil
+}
+
+// label returns a row's table and key fields.
+func (r *rowCommand) label(key string) string {
+	texts, err := r.table.Vars(key)
+	if err != nil {
+		return r.table.Name + " " + cli.Quote(key)
+	}
+	words := []string{r.table.Name}
+	for i, text := range texts {
+		words = append(words, r.table.Schema.Vars[i].Name+"="+cli.Quote(text))
+	}
+	return strings.Join(words, " ")
+}
+
+func (r *rowCommand) noRow(key string) error {
+	return failure("fold get "+r.table.Name+" lists the rows", "bucket %q has no row %s", r.bucketOf(r.table), r.label(key))
+}
+
+// shown returns a stored value as it is printed. Error is set if nodes reject it.
+func (r *rowCommand) shown(u *kv.Update) rowtext.Row {
+	t := r.table
+	row := rowtext.Row{Table: t.Schema, Name: t.Name, Key: u.Key, Raw: u.Value, ContentType: u.ContentType, Vars: map[string]string{}}
+	texts, err := t.Vars(u.Key)
+	for i, text := range texts {
+		row.Vars[t.Schema.Vars[i].Name] = text
+	}
+	if err == nil {
+		row.Message, err = t.Decode(u)
+	}
+	if err == nil {
+		err = t.Validate(row.Message)
+	}
+	if rejection, ok := errors.AsType[*fold.Rejection](err); ok {
+		err = &fold.Rejection{Code: rejection.Code, Field: rejection.Field, Err: rejection.Err}
+	}
+	if err != nil {
+		row.Error = err.Error()
+	}
+	return row
+}
+
+var errNoRowGiven = errors.New("the input has no row")
+
+// readOne reads the only row of an input.
+func (r *rowCommand) readOne(name string, in io.Reader) (row rowtext.Row, err error) {
+	rows := 0
+	reader := rowtext.Reader{Default: r.table.Name, Types: r.table.Types}
+	reader.Find = func(name string) (rowtext.Table, error) {
+		t, err := r.all.Table(name)
+		if err == nil && t != r.table {
+			err = fmt.Errorf("expected a row of table %s, got one of %s", r.table.Name, t.Name)
+		}
+		return rowtext.Table{Schema: r.table.Schema, Type: r.table.Codec.Message}, err
+	}
+	reader.Each = func(read rowtext.Row) error {
+		row = read
+		rows++
+		return nil
+	}
+	reader.Read(name, in)
+	switch {
+	case reader.Err() != nil:
+		return row, reader.Err()
+	case rows == 0:
+		return row, errNoRowGiven
+	case rows > 1:
+		return row, failure("fold apply writes several rows", "expected one row, got %d", rows)
+	case row.Message == nil:
+		return row, failure("give the row's fields, or use fold apply", "the row has $raw or $delete")
+	}
+	return row, nil
+}

@@ -1,0 +1,232 @@
+//go:build unix
+
+package main
+
+import (
+	"bytes"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+const rowSchema = `syntax = "proto3";
+package rows.v1;
+import "buf/validate/validate.proto";
+import "fold/v1/options.proto";
+import "google/protobuf/any.proto";
+import "rows/v1/part.proto";
+option (fold.v1.file) = {bucket: "test"};
+message Route {
+  option (fold.v1.table) = {key: "route.{tenant}.{domain}" validate: true};
+  string tenant = 1; string domain = 2; string node_id = 3 [(buf.validate.field).string.max_len = 5];
+}
+message Flag {
+  option (fold.v1.table) = {key: "flag.{id}" part: {name: "id" type: KEY_TYPE_UINT32} value: CODEC_JSON};
+  repeated Part parts = 1; google.protobuf.Any extra = 2;
+}
+message Tunnel {
+  option (fold.v1.table) = {key: "tunnel.{id}" owner: "session" bucket: "tunnels"};
+  string id = 1; string session = 2;
+}`
+
+type rowWorld struct {
+	*world
+	t        *testing.T
+	env      map[string]string
+	keyboard io.Reader
+}
+
+func newRowWorld(t *testing.T) *rowWorld {
+	t.Parallel()
+	w := &rowWorld{world: newWorld(t, natskv.BucketConfig{MessageTTL: natskv.Required}, natstest.Options{}), t: t}
+	w.env = map[string]string{"NATS_URL": w.srv.URL(), "FOLD_SCHEMA": t.TempDir(), "TMPDIR": t.TempDir()}
+	w.file("proto/rows/v1/rows.proto", rowSchema)
+	w.file("proto/rows/v1/part.proto", `syntax = "proto3"; package rows.v1; message Part { string name = 1; }`)
+	w.file("proto/api.proto", `import "not/here.proto";`)
+	return w
+}
+
+func (w *rowWorld) must(_ any, err error) {
+	w.t.Helper()
+	if err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func (w *rowWorld) file(name, text string) {
+	path := filepath.Join(w.env["FOLD_SCHEMA"], name)
+	w.must(nil, os.MkdirAll(filepath.Dir(path), 0o700))
+	w.must(nil, os.WriteFile(path, []byte(text), 0o600))
+}
+
+func (w *rowWorld) raw(key, value string) {
+	w.must(w.bucket.Put(bounded(w.t), key, []byte(value), kv.PutOptions{}))
+}
+
+func (w *rowWorld) holds(key, value string) {
+	w.t.Helper()
+	if e, err := w.bucket.Get(bounded(w.t), key); string(e.Value) != value {
+		w.t.Fatalf("%s is %q, want %q: %v", key, e.Value, value, err)
+	}
+}
+
+// expect runs a command, which may end in a row, and checks its exit code and parts of its output.
+func (w *rowWorld) expect(command string, code int, parts ...string) string {
+	w.t.Helper()
+	words, row, hasRow := strings.Cut(command, "{")
+	args := strings.Fields(words)
+	if hasRow {
+		args = append(args, "{"+row)
+	}
+	var out bytes.Buffer
+	p := &program{env: func(name string) string { return w.env[name] }, Program: cli.Program{Stdout: &out, Stderr: &out}, progressAfter: time.Minute}
+	p.keyboard = w.keyboard
+	if got := p.run(bounded(w.t), args); got != code {
+		w.t.Fatalf("fold %s: code %d, want %d\n%s", command, got, code, &out)
+	}
+	holdsAll(w.t, out.String(), parts...)
+	return out.String()
+}
+
+func (w *rowWorld) sed(script string) { w.env["EDITOR"] = "sed -i.bak '" + script + "'" }
+
+func TestRowVerbs(t *testing.T) {
+	w := newRowWorld(t)
+	w.expect(`put Route {"tenant": "t", "domain": "a.b", "node_id": "\u001b[2J"}`, 0, "Route tenant=t domain=a.b created at revision 1")
+	w.expect("put route --json {tenant: t2, domain: a.b}", 0, `"revision": "2"`)
+	w.expect("put Route --create {tenant: t, domain: a.b}", 1, "exists")
+	w.expect("put Route --if-revision 2 {tenant: t, domain: a.b}", 1, "its revision is 1")
+	w.expect("put Route {tenant: t, domain: a.b, node_id: toolong}", 1, "node_id", "VALIDATION")
+	w.expect("put Route --bucket= {tenant: t, domain: a.b}", 2, "--bucket is empty")
+	w.expect("delete Route tenant=t", 2, "add domain=VALUE")
+	w.expect("delete Route --key flag.a1", 2, "not a key of table Route")
+	for _, format := range []string{"table", "yaml", "json", "jsonl"} {
+		if out := w.expect("get Route tenant=t -o "+format, 0, "[2J"); strings.Contains(out, "\x1b") || strings.Contains(out, "t2") {
+			t.Errorf("%q", out)
+		}
+	}
+	w.expect("get Route domain=a.b", 0, `"t"`, `"t2"`)
+	w.expect("put Route --if-revision 1 "+w.expect("get Route tenant=t domain=a.b --revisions", 0, `"$revision":"1"`), 0, "replaced")
+	w.expect("delete Route tenant=t domain=a.b --if-revision 1", 1, "has changed")
+	w.expect("delete Route tenant=t domain=a.b", 0, "deleted")
+	w.expect("delete Route tenant=t domain=a.b", 1, "has no row")
+	w.expect("get Route tenant=t domain=a.b", 1, "has no row")
+	w.expect(`put Flag {"id": 1, "extra": {"@type": "x/rows.v1.Part", "name": "inner"}}`, 0)
+	w.expect("get Flag id=1", 0, "inner")
+}
+
+func TestRowVerbsFindNames(t *testing.T) {
+	w := newRowWorld(t)
+	w.expect("get Ruote", 2, "did you mean Route?")
+	w.expect("get Route tennant=t", 2, "did you mean tenant?")
+	w.expect("get Flag id=x", 2, "expected a uint32")
+	w.expect("get Tunnel", 1, "fold bucket create tunnels")
+	w.expect("__complete get R --schema "+w.env["FOLD_SCHEMA"]+"/missing x", 0, ":4")
+	w.expect("__complete get --schema "+w.env["FOLD_SCHEMA"]+"/proto/rows/v1 R", 0, "Route\n")
+	w.file("buf.yaml", "version: v2\nmodules: [{path: proto, excludes: [proto/old]}]")
+	w.file("proto/old/rows.proto", rowSchema)
+	w.expect("__complete delete Route tenant=t d", 0, "domain=\n")
+}
+
+func TestRowVerbsReplaceUndecodableRows(t *testing.T) {
+	w := newRowWorld(t)
+	w.raw("route.t.a", "\xff")
+	w.raw("route.t.b", "\xff")
+	w.raw("flag.bad", "{}")
+	w.expect("get Route", 0, `"$raw":"/w=="`, "VALUE_DECODE")
+	w.expect("put Route --if-revision 1 {tenant: t, domain: a}", 0)
+	w.env["EDITOR"] = "true"
+	w.expect("edit Route tenant=t domain=b", 0, "unchanged")
+	w.env["VISUAL"] = "echo 'node_id: x' >>"
+	w.expect("edit Route tenant=t domain=b", 0, "edited")
+	w.holds("route.t.b", "\x0a\x01t\x12\x01b\x1a\x01x")
+	w.expect("get Flag", 0, `"$key":"flag.bad"`)
+	w.expect("delete Flag --key flag.bad", 0, "deleted")
+}
+
+func TestRowVerbsKeepWhatTheSchemaLacks(t *testing.T) {
+	w := newRowWorld(t)
+	const value = `{"z": 1.10, "parts": [{"name": "one", "x": "\u00e9"}, {"name": "two", "x": 12345678901234567890}]}`
+	w.raw("flag.a1", value)
+	w.sed("s/one/uno/")
+	w.expect("edit Flag id=1", 0, "edited")
+	w.holds("flag.a1", strings.Replace(value, "one", "uno", 1))
+	w.sed("/uno/d; s/two/dos/")
+	w.expect("edit Flag id=1", 1, "unclear", "is kept in")
+	w.sed("/uno/d")
+	w.expect("edit Flag id=1", 0)
+	w.holds("flag.a1", `{"z": 1.10, "parts": [{"name": "two", "x": 12345678901234567890}]}`)
+	w.raw("route.t.a", "\x0a\x01t\x12\x01a\x1a\x03one\x78\x01")
+	w.sed("s/one/uno/")
+	w.expect("edit Route tenant=t domain=a", 0)
+	w.holds("route.t.a", "\x0a\x01t\x12\x01a\x1a\x03uno\x78\x01")
+	w.sed("s/domain: a/domain: b/")
+	w.expect("edit Route tenant=t domain=a", 1, "can't change the key")
+}
+
+// yesAfter is a keyboard that calls a function, and then answers yes.
+type yesAfter func()
+
+func (f yesAfter) Read(b []byte) (int, error) {
+	f()
+	return copy(b, "y\n"), nil
+}
+
+func TestRowVerbsKeepBothSidesOfAConflict(t *testing.T) {
+	w := newRowWorld(t)
+	w.expect("put Route {tenant: t, domain: a, node_id: one}", 0)
+	w.sed("s/toolong/mine/; s/one/toolong/")
+	w.keyboard = yesAfter(func() { w.raw("route.t.a", "theirs") })
+	_, rest, _ := strings.Cut(w.expect("edit Route tenant=t domain=a", 1, "VALIDATION", "during the edit"), "is kept in ")
+	w.holds("route.t.a", "theirs")
+	path, _, _ := strings.Cut(rest, ",")
+	w.expect("put Route -f "+path, 0)
+	w.expect("get Route", 0, "mine")
+}
+
+func TestRowVerbsObeyTTLsOwnersAndFences(t *testing.T) {
+	w := newRowWorld(t)
+	w.expect("put Route --ttl 1h {tenant: t, domain: a}", 0)
+	w.expect("put Route {tenant: t, domain: a, node_id: one}", 0, "expires in 1h")
+	w.sed("s/one/uno/")
+	w.expect("edit Route tenant=t domain=a", 0)
+	if e, err := w.bucket.Get(bounded(t), "route.t.a"); e.TTL != time.Hour {
+		t.Errorf("TTL %v: %v", e.TTL, err)
+	}
+	owned := "{id: a, session: session-10-XQ3ZK7MJ2WPA5RTB6NCD}"
+	w.expect("put Tunnel --bucket test "+owned, 1, "owned by session")
+	w.expect("put Tunnel --bucket test --force "+owned, 0)
+	w.expect("put Tunnel --bucket test {id: a}", 1, "owned by session")
+	w.expect("delete Tunnel id=a --bucket test", 1, "owned by session")
+	w.must(w.bucket.InstallFence(bounded(t), "new"))
+	w.expect("delete Route tenant=t domain=a", 2, "fold token test")
+	w.expect("put Route --token old {tenant: t, domain: a}", 2, "fold token test")
+	w.expect("delete Route tenant=t domain=a --token new", 0)
+}
+
+func TestRowVerbsDecideAtAMirrorsOrigin(t *testing.T) {
+	w := newRowWorld(t)
+	w.put(t, "a", "b")
+	w.must(w.js.CreateKeyValue(bounded(t), jetstream.KeyValueConfig{Bucket: "copy", Mirror: &jetstream.StreamSource{Name: "test", OptStartSeq: 2}}))
+	w.expect("delete Route tenant=t domain=a --bucket copy --if-revision 1", 0)
+	w.holds("route.t.a", "")
+}
+
+func TestRowVerbsWait(t *testing.T) {
+	natstest.Long(t)
+	w := newRowWorld(t)
+	w.expect("put Route --wait {tenant: t, domain: a}", 1, "created", "no nodes")
+	joinedNode(t, w.js, "test", "a", nil)
+	w.expect("put Route --wait {tenant: t, domain: a}", 0, "1 applied")
+	w.expect("delete Route tenant=t domain=a --wait --json", 0, `"served": true`)
+}

@@ -1,0 +1,227 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/typedfold/fold/internal/cli"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/fleet"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+// writeCommand is one run of put, edit or delete.
+type writeCommand struct {
+	rowCommand
+	token       string
+	wait, force bool
+	where       []string
+	ifRevision  uint64
+	given       func(flag string) bool
+	result      rowResult
+}
+
+// rowResult is the result of put, edit and delete.
+type rowResult struct {
+	Bucket   string  `json:"bucket"`
+	Table    string  `json:"table"`
+	Key      string  `json:"key"`
+	Action   string  `json:"action"`
+	Revision uint64  `json:"revision,string,omitempty"`
+	TTL      string  `json:"ttl,omitempty"`
+	Wait     *waited `json:"wait,omitempty"`
+}
+
+func (w *writeCommand) command(use, short, long string, run func(context.Context, []string) error) *cobra.Command {
+	c := w.rowCommand.command(use, short, long, func(ctx context.Context, args []string) error {
+		switch {
+		case w.given("if-revision") && w.ifRevision == 0:
+			return cli.Usage("give what fold get --revisions prints", "--if-revision must be positive")
+		case w.where != nil && !w.wait:
+			return cli.Usage("add --wait", "--where applies only to a wait")
+		}
+		return run(ctx, args)
+	})
+	flags := c.Flags()
+	w.given = flags.Changed
+	flags.Uint64Var(&w.ifRevision, "if-revision", 0, "write only if the row has this `revision`")
+	flags.BoolVar(&w.force, "force", false, "write even if a session owns the row")
+	flags.BoolVar(&w.wait, "wait", false, "wait until every node serves the write")
+	flags.StringArrayVar(&w.where, "where", nil, "wait only for the nodes with this `label=value`; may be given more than once")
+	addTokenFlag(c, &w.token)
+	flags.StringVar(&w.token, "token", "", "the fencing `token`, the same as --fencing-token")
+	w.tableFlags.add(c, 30*time.Second)
+	return c
+}
+
+// current returns the row's value, or nil. It returns an error if the flags don't allow changing it.
+func (w *writeCommand) current(ctx context.Context, b *natskv.Bucket, key string) (*kv.Update, error) {
+	origin, err := b.Origin(ctx) // a mirror may be behind
+	if err != nil {
+		return nil, err
+	}
+	entry, err := origin.Get(ctx, key)
+	switch {
+	case errors.Is(err, kv.ErrKeyNotFound) && w.ifRevision != 0:
+		return nil, w.noRow(key)
+	case errors.Is(err, kv.ErrKeyNotFound):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case w.ifRevision != 0 && entry.Version.Seq() != w.ifRevision:
+		return nil, failure(hintRowChanged, "%s has changed: its revision is %d, not %d", w.label(key), entry.Version.Seq(), w.ifRevision)
+	}
+	m, _ := w.table.Decode(&entry.Update) // a value that can't be decoded has no owner
+	return &entry.Update, w.checkOwner(key, m)
+}
+
+const hintRowChanged = "nothing was written; fold get --revisions shows the row as it is now"
+
+func (w *writeCommand) checkOwner(key string, m proto.Message) error {
+	if owner := w.table.OwnerOf(m); owner != "" && !w.force {
+		return failure("the row is deleted when that session ends; to write it anyway, add --force", "%s is owned by session %q", w.label(key), owner)
+	}
+	return nil
+}
+
+// conditional reports whether a write depends on the row that current returned.
+func (w *writeCommand) conditional() bool {
+	return w.ifRevision != 0 || w.table.Schema.Owner != nil && !w.force
+}
+
+// decideWrite returns the write for a row whose value is old, and the word that reports it. Both pointers may be nil.
+type decideWrite func(old *kv.Update) (op *kv.BatchOp, action string, err error)
+
+// write changes one row, waits if asked to, and prints the result.
+func (w *writeCommand) write(ctx context.Context, key string, decide decideWrite) error {
+	err := w.withBucket(ctx, func(ctx context.Context, b *natskv.Bucket, prog *progress) error {
+		if !w.wait {
+			return w.change(ctx, b, key, decide)
+		}
+		// The fleet is opened first, so that nothing is written if the user may not wait.
+		nodes := fleetFlags{serverFlags: w.serverFlags, bucket: b.Name(), where: w.where}
+		return nodes.with(ctx, w.program, w.timeout, func(fl *fleet.Fleet, where []fleet.Selector) error {
+			if err := w.change(ctx, b, key, decide); err != nil {
+				return err
+			}
+			prog.step("waiting for the nodes")
+			return w.await(ctx, fl, where)
+		})
+	})
+	if w.result.Action == "" {
+		return err
+	}
+	w.Print(w.result, w.printResult)
+	if err != nil {
+		return w.reported(err, codeOf(err))
+	}
+	return nil
+}
+
+func (w *writeCommand) change(ctx context.Context, b *natskv.Bucket, key string, decide decideWrite) error {
+	old, err := w.current(ctx, b, key)
+	if err != nil {
+		return err
+	}
+	op, action, err := decide(old)
+	if err != nil {
+		return err
+	}
+	result := rowResult{Bucket: b.Name(), Table: string(w.table.Schema.Message), Key: key, Action: action}
+	if op != nil {
+		if result.Revision, err = w.send(ctx, b, *op); err != nil {
+			return err
+		}
+		if op.Put.TTL > 0 {
+			result.TTL = op.Put.TTL.String()
+		}
+	}
+	w.result = result
+	return nil
+}
+
+// send writes under the bucket's fence, and returns the new revision.
+func (w *writeCommand) send(ctx context.Context, b *natskv.Bucket, op kv.BatchOp) (uint64, error) {
+	fenced, err := (&pair{bucket: b}).fence(ctx, w.token)
+	if err != nil {
+		return 0, err
+	}
+	var version kv.Version
+	err = fenced(ctx, func(ctx context.Context, fence uint64) (err error) {
+		op.Put.Fence = fence
+		switch op.Kind {
+		case kv.BatchDelete:
+			version, err = b.Delete(ctx, op.Key, kv.DeleteOptions{At: op.At, Fence: fence})
+		case kv.BatchCreate:
+			version, err = b.Create(ctx, op.Key, op.Value, op.Put)
+		case kv.BatchUpdate:
+			version, err = b.Update(ctx, op.Key, op.Value, op.At, op.Put)
+		default:
+			version, err = b.Put(ctx, op.Key, op.Value, op.Put)
+		}
+		return err
+	})
+	switch {
+	case errors.Is(err, fold.ErrFencedOut), errors.Is(err, fold.ErrNoFence):
+		err = failure("if you may write, give --token what fold token "+b.Name()+" prints", "%w", err)
+	case errors.Is(err, kv.ErrConflict):
+		err = failure(hintRowChanged, "%w", err)
+	}
+	return version.Seq(), err
+}
+
+// await waits for the write, or for all that the bucket holds if there was none.
+func (w *writeCommand) await(ctx context.Context, fl *fleet.Fleet, where []fleet.Selector) (err error) {
+	r := &waited{all: w.result.Revision == 0}
+	if r.all {
+		r.Report, err = fl.WaitAll(ctx, where...)
+	} else {
+		r.Report, err = fl.Wait(ctx, kv.Revision(w.result.Revision), where...)
+	}
+	w.result.Wait, r.Served = r, err == nil
+	code := codeOf(err)
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, fleet.ErrSuperseded):
+		code = exitSuperseded
+	case len(r.Rejected)+len(r.OutOfScope)+len(r.Duplicate) > 0:
+		code = cli.ExitFailed
+	case errors.Is(err, fleet.ErrNotServed):
+		code = cli.ExitUnreachable
+	}
+	r.Error = err.Error()
+	hint := fold.Hint(err)
+	if hint == "" {
+		hint = "fold top --bucket " + w.result.Bucket + " shows the nodes"
+	}
+	return &cli.Error{Code: code, Err: err, Advice: hint}
+}
+
+func (w *writeCommand) printResult(out io.Writer) {
+	r := w.result
+	fmt.Fprintf(out, "%s %s", w.label(r.Key), r.Action)
+	if r.Revision != 0 {
+		fmt.Fprintf(out, " at revision %d", r.Revision)
+	}
+	if r.TTL != "" {
+		fmt.Fprintf(out, ", expires in %s", r.TTL)
+	}
+	fmt.Fprintln(out)
+	if r.Wait == nil {
+		return
+	}
+	if len(r.Wait.Keys) > 0 || r.Wait.Head > 0 {
+		r.Wait.print(out)
+	}
+	if !r.Wait.Served {
+		fmt.Fprintln(out, "the wait failed:", r.Wait.Error)
+	}
+}

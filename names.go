@@ -43,3 +43,8 @@ func Limit(n int) runtime.ReadOption { return runtime.Limit(n) }
 
 // WithTTL has the server remove each written value after d; see [DB.With].
 func WithTTL(d time.Duration) runtime.WriterOption { return runtime.WithTTL(d) }
+
+// NewRev returns a revision of key for Update, such as the Revision of a [Rejection].
+func NewRev[K runtime.Key](key K, revision uint64) runtime.Rev[K] {
+	return runtime.NewRev(key, revision)
+}

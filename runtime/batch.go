@@ -45,11 +45,12 @@ var (
 // The batch is atomic in the bucket. A fold commits its operations together, except while it catches up; see
 // docs/guides/reading.md. After WaitApplied with the batch's Revision it shows all of them.
 type Batch struct {
-	bucket kv.Bucket
-	batch  kv.Batch
-	index  map[string]int // of the operation on a key
-	count  int            // of operations, those with errors too
-	errs   []error
+	bucket  kv.Bucket
+	batch   kv.Batch
+	index   map[string]int // of the operation on a key
+	count   int            // of operations, those with errors too
+	errs    []error
+	writers []*writer // of each operation
 	// fence and reader are those of the first writer.
 	fence  *fencing
 	reader *atomic.Pointer[Fold]
@@ -119,6 +120,9 @@ func (b *Batch) Commit(ctx context.Context) error {
 		})
 	}
 	version, err := b.storeInSessions(ctx, batcher)
+	if failed, ok := errors.AsType[*BatchError](err); ok && failed.Index >= 0 && failed.Index < len(b.writers) {
+		err = b.writers[failed.Index].explainConflict(ctx, err)
+	}
 	if err != nil {
 		return fmt.Errorf("commit batch: %w", err)
 	}
@@ -215,7 +219,7 @@ func (b *Batch) add(w *writer, op kv.BatchOp, err error) {
 		b.fence, b.reader = by, w.reader
 	}
 	b.index[op.Key] = i
-	b.batch.Ops = append(b.batch.Ops, op)
+	b.batch.Ops, b.writers = append(b.batch.Ops, op), append(b.writers, w)
 	if s := w.session(); s != nil {
 		b.sessions[i] = s.s
 	}

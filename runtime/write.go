@@ -82,7 +82,8 @@ func (w *writer) write(ctx context.Context, kind kv.BatchKind, k anyKey, m proto
 	if err != nil {
 		return nil, 0, err
 	}
-	return w.send(ctx, k, w.inSession(op))
+	k, seq, err = w.send(ctx, k, w.inSession(op))
+	return k, seq, w.explainConflict(ctx, err)
 }
 
 func (w *writer) writeIn(b *Batch, kind kv.BatchKind, k anyKey, m proto.Message, at anyKey, seq uint64) {
@@ -204,7 +205,7 @@ func (w *writer) delete(ctx context.Context, k anyKey, opts []DeleteOption) (any
 	}
 	version, err := w.storeInSession(ctx, w.inSession(op))
 	if err != nil {
-		return nil, 0, fmt.Errorf("delete %s: %w", w.name(), err)
+		return nil, 0, fmt.Errorf("delete %s: %w", w.name(), w.explainConflict(ctx, err))
 	}
 	return k, version.Seq(), awaitWritten(ctx, w.reader, version.Seq(), op)
 }

@@ -65,7 +65,7 @@ func (n node) controller(ctx context.Context) error {
 		return err
 	}
 	err = db.Lead(ctx, n.ttl, func(ctx context.Context, term *fold.Term) error {
-		err := n.writePolicy(ctx, db.NewBatch(), db.With(term).Rule)
+		err := n.writePolicy(ctx, db.With(term).Rule)
 		if err == nil {
 			fmt.Fprintln(n.stdout, "controller", n.name, "leads")
 		}
@@ -77,23 +77,20 @@ func (n node) controller(ctx context.Context) error {
 	return errors.Join(err, db.Close())
 }
 
-// writePolicy replaces all rules at once, so that no router sees half of a policy.
-func (n node) writePolicy(ctx context.Context, batch *fold.Batch, rules tunnelsv1fold.RuleReadWriter) error {
-	wanted := map[tunnelsv1fold.RuleKey]bool{}
+// writePolicy writes the rules that differ, and deletes the others. Routers see up to 999 changes at once. Of more, they see the
+// new rules before the old ones go.
+func (n node) writePolicy(ctx context.Context, rules tunnelsv1fold.RuleReadWriter) error {
+	var wanted []*tunnelsv1.Rule
 	for url, service := range n.pairs {
 		host, path, _ := strings.Cut(url, "/")
-		rules.PutIn(batch, &tunnelsv1.Rule{Host: host, Path: "/" + path, Service: service})
-		wanted[tunnelsv1fold.RuleKey{Host: host, Path: "/" + path}] = true
+		wanted = append(wanted, &tunnelsv1.Rule{Host: host, Path: "/" + path, Service: service})
 	}
-	for key, err := range rules.Keys(ctx, tunnelsv1fold.RuleAll()) {
-		if err != nil {
-			return err
-		}
-		if !wanted[key] {
-			rules.DeleteIn(batch, key)
-		}
+	plan, err := rules.Plan(ctx, wanted, tunnelsv1fold.RuleAll())
+	if err != nil {
+		return err
 	}
-	return batch.Commit(ctx)
+	_, err = plan.Apply(ctx, fold.Force()) // the arguments are the whole policy, however much of it is new
+	return err
 }
 
 // runNode parses the command line of edge or controller, and runs it with a temporary store.

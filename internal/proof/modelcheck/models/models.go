@@ -47,6 +47,7 @@ func All() []modelcheck.Case {
 		undoModels(),
 		reloadModels(),
 		trimModels(),
+		planModels(),
 	)
 }
 
@@ -86,5 +87,6 @@ func Mutations() []modelcheck.Mutation {
 		undoMutations(),
 		reloadMutations(),
 		trimMutations(),
+		planMutations(),
 	)
 }

@@ -1,0 +1,150 @@
+package plan_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
+	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+func open(t testing.TB, url string, cfg natskv.BucketConfig, opts ...nats.Option) (*natskv.Bucket, routesv1fold.RouteWriter) {
+	nc := get(natstest.Connect(url, opts...))(t)
+	t.Cleanup(nc.Close)
+	b := get(natskv.Open(t.Context(), get(jetstream.New(nc))(t), "edge", cfg))(t)
+	return b, routesv1fold.NewRouteWriter(b)
+}
+
+// exercise applies small and large plans to an empty bucket.
+func exercise(t *testing.T, w routesv1fold.RouteWriter, batches bool) {
+	p := planned(t, w, routes(0, 200, "a"), "+200 ~0 -0")
+	if force(t, p, nil); p.Atomic != batches {
+		t.Fatalf("Atomic is %v", p.Atomic)
+	}
+	rows := routes(100, 1300, "b")
+	p = planned(t, w, rows, "+1100 ~100 -100")
+	get(w.Put(t.Context(), routes(1299, 1300, "theirs")[0]))(t)
+	force(t, p, fold.ErrConflict)
+	p = planned(t, w, rows, fmt.Sprintf("+%d ~1 -100", 1199-done(p)))
+	force(t, p, nil)
+	planned(t, w, rows, nothing)
+	force(t, planned(t, w, routes(0, 1300, "b"), "+100 ~0 -0"), nil)
+}
+
+func done(p *routePlan) (n int) {
+	for _, c := range p.Changes() {
+		if c.Done {
+			n++
+		}
+	}
+	return n
+}
+
+func TestServersApplyPlans(t *testing.T) {
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		_, w := open(t, natstest.NewProcess(t, v, "").URL(), natskv.BucketConfig{})
+		exercise(t, w, v.AtLeast(12))
+	})
+}
+
+func TestRoleWriter(t *testing.T) {
+	rights := get(natsperm.User{Buckets: []string{"edge"}, Roles: []natsperm.Role{natsperm.Writer}, InboxPrefix: "_INBOX"}.Permissions())(t)
+	s := natstest.New(t, natstest.Options{Tune: func(o *server.Options) {
+		o.NoAuthUser = "admin"
+		o.Users = []*server.User{{Username: "admin", Password: "p"}, {Username: "writer", Password: "p", Permissions: &server.Permissions{
+			Publish: &server.SubjectPermission{Allow: rights.Publish}, Subscribe: &server.SubjectPermission{Allow: rights.Subscribe},
+		}}}
+	}})
+	open(t, s.URL(), natskv.BucketConfig{})
+	_, w := open(t, s.URL(), natskv.BucketConfig{}, nats.UserInfo("writer", "p"))
+	exercise(t, w, true)
+}
+
+func TestFenceAndLowerBatchLimit(t *testing.T) {
+	t.Parallel()
+	s := natstest.New(t, natstest.Options{Tune: func(o *server.Options) { o.JetStreamLimits.MaxBatchSize = 150 }})
+	b, unfenced := open(t, s.URL(), natskv.BucketConfig{})
+	get(b.InstallFence(t.Context(), "a"))(t)
+	force(t, planned(t, unfenced, routes(0, 1100, "a"), "+1100 ~0 -0"), runtime.ErrFencedOut)
+	exercise(t, routesv1fold.NewRouteWriter(b, runtime.WithFencingToken("a")), false)
+}
+
+func TestFullBucket(t *testing.T) {
+	_, w := open(t, natstest.New(t).URL(), natskv.BucketConfig{MaxBytes: 50_000})
+	rows := routes(0, 2000, "a")
+	p := planned(t, w, rows, "+2000 ~0 -0")
+	if _, err := p.Apply(t.Context()); !strings.Contains(fold.Hint(err), "full") || errors.Is(err, runtime.ErrOutcomeUnknown) {
+		t.Fatal(err)
+	}
+	planned(t, w, rows, fmt.Sprintf("+%d ~0 -0", 2000-done(p)))
+}
+
+func TestTTL(t *testing.T) {
+	b, w := open(t, natstest.New(t).URL(), natskv.BucketConfig{MessageTTL: natskv.Required})
+	expiring, rows := routesv1fold.NewRouteWriter(b, fold.WithTTL(time.Hour)), routes(0, 20, "a")
+	force(t, planned(t, expiring, rows, "+20 ~0 -0"), nil)
+	if last := get(planned(t, expiring, rows, nothing).Apply(t.Context()))(t); last != 40 {
+		t.Fatalf("renewed up to revision %d", last)
+	}
+	planned(t, w, rows, "+0 ~20 -0")
+}
+
+// badLink is slow, and breaks once in the middle of a plan, so that answers are lost.
+type badLink struct {
+	writes  atomic.Int32
+	perByte time.Duration
+}
+
+type badConn struct {
+	net.Conn
+	link *badLink
+}
+
+func (l *badLink) Dial(network, address string) (net.Conn, error) {
+	c, err := net.Dial(network, address)
+	return badConn{c, l}, err
+}
+
+func (c badConn) Write(p []byte) (int, error) {
+	<-time.After(time.Duration(len(p)) * c.link.perByte)
+	if strings.Contains(string(p), "HPUB $KV.edge.route.acme.h000500") && c.link.writes.Add(1) == 1 {
+		defer c.Close()
+	}
+	return c.Conn.Write(p)
+}
+
+func TestSlowLinkThatBreaks(t *testing.T) {
+	t.Parallel()
+	link := &badLink{perByte: 3 * time.Microsecond}
+	b, w := open(t, natstest.New(t).URL(), natskv.BucketConfig{}, nats.SetCustomDialer(link))
+	force(t, planned(t, w, routes(0, 1500, "a"), "+1500 ~0 -0"), nil)
+	if info := get(b.Info(t.Context()))(t); info.Subjects < 1500 || link.writes.Load() == 0 {
+		t.Fatalf("%d keys after %d breaks", info.Subjects, link.writes.Load())
+	}
+	planned(t, w, routes(0, 1500, "a"), nothing)
+}
+
+func TestInterrupted(t *testing.T) {
+	_, w := open(t, natstest.New(t).URL(), natskv.BucketConfig{})
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	rows := routes(0, 1500, "a")
+	p := planned(t, w, rows, "+1500 ~0 -0")
+	_, err := p.Apply(ctx, fold.WithProgress(func(int, int) { cancel() }))
+	wantError(t, err, context.Canceled)
+	force(t, planned(t, w, rows, fmt.Sprintf("+%d ~0 -0", 1500-done(p))), nil)
+}

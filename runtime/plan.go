@@ -1,0 +1,243 @@
+package fold
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// LargeChangeError reports a plan that Apply refuses without [Force]. Nothing was written.
+type LargeChangeError = plan.LargeChangeError
+
+var (
+	// ErrDuplicate matches the error of a plan after which two rows would have one key, or one value in a unique index.
+	ErrDuplicate = plan.ErrDuplicate
+	// ErrOwned matches the error of a plan that would write a row of a [Session].
+	ErrOwned = plan.ErrOwned
+)
+
+// Plan holds the differences between wanted rows and the bucket's. It is for one goroutine.
+type Plan[K Key, V proto.Message] struct {
+	// Added, Changed and Deleted count the rows to write. Renewed counts equal rows that are written again because they expire.
+	Added, Changed, Deleted, Renewed, Unchanged int
+	// Owned counts the rows that are not pruned because sessions own them.
+	Owned int
+	// Atomic is true if the plan fits one atomic batch. Apply clears it if the server turns out to allow less.
+	Atomic bool
+
+	w *writer
+	p *plan.Plan
+}
+
+// PlannedChange is one write of a [Plan]. Its messages belong to the caller.
+type PlannedChange[K Key, V proto.Message] struct {
+	Key K
+	// Old is nil if there is no row, and New is nil for a delete.
+	Old, New V
+	// Rejected is set instead of Old if the stored value can't be read.
+	Rejected *Rejection
+	// Done is true once Apply knows that the change is stored.
+	Done bool
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan deletes the other rows under the prefixes prune,
+// except those of sessions. Rows are compared as messages. A changed row keeps the JSON members and fields that the schema lacks.
+//
+// The error has a *Rejection for each invalid row. It may also match [ErrDuplicate] or [ErrOwned].
+//
+//go:noinline
+func (w *Writer[K, V]) Plan(ctx context.Context, rows []V, prune ...Prefix[K]) (*Plan[K, V], error) {
+	b := w.w.newPlan(len(rows))
+	for _, v := range rows {
+		b.add(nil, v)
+	}
+	return planOf[K, V](ctx, b, prune)
+}
+
+// PlanAt compares rows with those in the bucket; see Writer.Plan.
+//
+//go:noinline
+func (w *KeyedWriter[K, V]) PlanAt(ctx context.Context, rows map[K]V, prune ...Prefix[K]) (*Plan[K, V], error) {
+	b := w.w.newPlan(len(rows))
+	for k, v := range rows {
+		b.add(&k, v)
+	}
+	return planOf[K, V](ctx, b, prune)
+}
+
+//go:noinline
+func planOf[K Key, V proto.Message](ctx context.Context, b *planBuilder, prune []Prefix[K]) (*Plan[K, V], error) {
+	for _, p := range prune {
+		b.prune(p.raw)
+	}
+	p, err := b.make(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &Plan[K, V]{
+		Added: p.Count(plan.Add), Changed: p.Count(plan.Update), Deleted: p.Count(plan.Delete), Renewed: p.Count(plan.Renew),
+		Unchanged: p.Unchanged, Owned: len(p.Owned), Atomic: p.Atomic, w: b.w, p: p,
+	}, nil
+}
+
+// Changes returns the puts, and then the deletes.
+//
+//go:noinline
+func (p *Plan[K, V]) Changes() []PlannedChange[K, V] {
+	all := make([]PlannedChange[K, V], len(p.p.Changes))
+	for i := range all {
+		c, raw := &all[i], &p.p.Changes[i]
+		before, after, rej := p.w.decodeChange(raw, &c.Key)
+		c.Old, _ = before.(V)
+		c.New, _ = after.(V)
+		c.Rejected, c.Done = rej, raw.State == plan.Done
+	}
+	return all
+}
+
+// Apply writes each change on condition that its row is still as compared. It returns a revision from which nodes have all the
+// wanted rows. If the writer belongs to a fold, Apply returns once that has applied it; see [WrittenError].
+//
+// It returns a *LargeChangeError unless it has [Force] or the change is small. It returns a *ConflictError if another writer
+// has changed a row. A plan that is not Atomic writes its puts before its deletes, and may be partly stored after an error. A new
+// plan then has the rest.
+//
+//go:noinline
+func (p *Plan[K, V]) Apply(ctx context.Context, opts ...ApplyOption) (Seq, error) {
+	last, err := p.w.apply(ctx, p.p, opts)
+	p.Atomic = p.p.Atomic
+	return last, err
+}
+
+// ApplyOption configures [Plan.Apply].
+type ApplyOption func(*applyOptions)
+
+type applyOptions struct {
+	force    bool
+	progress func(done, total int)
+}
+
+// Force lets Apply change or delete more than 30% of ten or more rows, and prune a prefix under which no row is wanted.
+func Force() ApplyOption { return func(o *applyOptions) { o.force = true } }
+
+// WithProgress has Apply call f after each part that it has sent.
+func WithProgress(f func(done, total int)) ApplyOption {
+	return func(o *applyOptions) { o.progress = f }
+}
+
+// planBuilder collects the request of a plan.
+type planBuilder struct {
+	w       *writer
+	c       *codec // nil if the writer can't make a plan
+	request plan.Request
+	errs    []error
+}
+
+func (w *writer) newPlan(rows int) *planBuilder {
+	c, err := w.validating()
+	if err == nil && w.session() != nil {
+		err = &UnsupportedError{
+			Op: "plan", Setting: "Session", Detail: "a plan does not write the rows of sessions", Advice: "write them with Put, Create or a batch",
+		}
+	}
+	if err != nil {
+		return &planBuilder{w: w, errs: []error{err}}
+	}
+	return &planBuilder{w: w, c: c, request: plan.Request{Tables: []*rowcodec.Table{c.Table}, Rows: make([]plan.Row, 0, rows)}}
+}
+
+func (b *planBuilder) add(k anyKey, m proto.Message) {
+	if b.c == nil {
+		return
+	}
+	_, op, err := b.w.putOp(kv.BatchPut, k, m, nil, 0)
+	if err != nil && k == nil {
+		err = fmt.Errorf("row %d: %w", len(b.request.Rows), err)
+	}
+	if err != nil {
+		b.errs = append(b.errs, err)
+	}
+	b.request.Rows = append(b.request.Rows, plan.Row{Key: op.Key, Value: plan.Value{Bytes: op.Value, ContentType: op.Put.ContentType, TTL: op.Put.TTL}})
+}
+
+func (b *planBuilder) prune(p rawPrefix) {
+	switch {
+	case b.c == nil:
+	case p.err != nil || !strings.HasPrefix(p.text, b.c.Schema.Prefix()):
+		b.errs = append(b.errs, fmt.Errorf("prune %q: %w", p.text, cmp.Or(p.err, errors.New("not a prefix of the table"))))
+	default:
+		b.request.Prune = append(b.request.Prune, plan.Prefix{Table: b.c.Table, Text: p.text})
+	}
+}
+
+func (b *planBuilder) make(ctx context.Context) (p *plan.Plan, err error) {
+	if err = errors.Join(b.errs...); err == nil {
+		p, err = plan.Make(ctx, b.w.bucket, b.request)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("plan %s: %w", b.w.name(), err)
+	}
+	return p, nil
+}
+
+// decodeChange parses the key of a change into k, and returns its messages.
+func (w *writer) decodeChange(change *plan.Change, k anyKey) (before, after any, rej *Rejection) {
+	c, _ := w.desc.compile() // it has compiled for the plan
+	if old := &change.Old; old.Exists() {
+		before, rej = c.parsePut(&kv.Update{Key: change.Key, Value: old.Bytes, ContentType: old.ContentType, Version: kv.Revision(old.Revision)}, k)
+	}
+	if change.Kind != plan.Delete {
+		after, _ = c.parsePut(&kv.Update{Key: change.Key, Value: change.New.Bytes, ContentType: change.New.ContentType}, k) // c has encoded it
+	}
+	return before, after, rej
+}
+
+func (w *writer) apply(ctx context.Context, p *plan.Plan, opts []ApplyOption) (Seq, error) {
+	var o applyOptions
+	for _, opt := range opts {
+		if opt != nil {
+			opt(&o)
+		}
+	}
+	var written plan.Result
+	err := closedError(w.reader)
+	if err == nil && !o.force {
+		err = p.CheckSize()
+	}
+	if err == nil {
+		written, err = p.Write(ctx, plan.WriteOptions{Fenced: w.fence.on(w.bucket), Progress: o.progress})
+	}
+	if err != nil {
+		return 0, fmt.Errorf("apply %s: %w", w.name(), err)
+	}
+	last := Seq(max(written.Last, p.Log.Last, p.Newest.Version.Seq()))
+	return last, w.awaitPlan(ctx, p, last)
+}
+
+// awaitPlan is awaitWritten for each change. It also waits for the unchanged rows, which another writer may have just written.
+func (w *writer) awaitPlan(ctx context.Context, p *plan.Plan, last Seq) error {
+	if w.reader == nil || w.reader.Load() == nil || ctx.Value(inHook{}) != nil || last == 0 {
+		return nil
+	}
+	for i := range p.Changes {
+		if c := &p.Changes[i]; c.Revision != 0 {
+			if err := awaitWritten(ctx, w.reader, c.Revision, c.Op()); err != nil {
+				return err
+			}
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, writtenTimeout)
+	defer cancel()
+	if err := w.reader.Load().WaitApplied(ctx, last); err != nil {
+		return &WrittenError{Revision: last, Err: err}
+	}
+	return nil
+}

@@ -54,7 +54,7 @@ func (p *program) root() *cobra.Command {
 	root.AddCommand(p.getVerb(), p.putVerb(), p.editVerb(), p.deleteVerb())
 	root.AddCommand(p.waitVerb(), p.fleetVerb())
 	root.AddCommand(p.logVerb(), p.revertVerb())
-	root.AddCommand(p.schemaVerb())
+	root.AddCommand(p.schemaVerb(), p.applyVerb())
 	root.AddCommand(p.bucketVerb(), p.permissionsVerb())
 	return root
 }

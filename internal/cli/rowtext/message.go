@@ -6,6 +6,8 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/typedfold/fold/internal/cli"
 )
 
 // field returns the field with a proto name or a JSON name, or the extension [name]. It returns nil if there is none.
@@ -41,7 +43,7 @@ func (r *Reader) fields(members []node, m protoreflect.Message) {
 		n := &members[i]
 		fd := r.field(md, n.name)
 		if fd == nil {
-			r.failAt(n.line, n.name, "%s has no such field; it has %v", md.Name(), nameList[protoreflect.FieldDescriptor]{md.Fields()})
+			r.failAt(n.line, n.name, "%s has no such field; %v", md.Name(), choices[protoreflect.FieldDescriptor]{n.name, md.Fields()})
 			continue
 		}
 		r.enter(n.name)
@@ -66,20 +68,24 @@ func (r *Reader) fields(members []node, m protoreflect.Message) {
 	}
 }
 
-// nameList prints the names of fields or enum values.
-type nameList[D protoreflect.Descriptor] struct {
-	all interface {
+// choices prints the field or enum value that was probably meant, or else all of them.
+type choices[D protoreflect.Descriptor] struct {
+	given string
+	all   interface {
 		Len() int
 		Get(int) D
 	}
 }
 
-func (l nameList[D]) String() string {
+func (l choices[D]) String() string {
 	names := make([]string, l.all.Len())
 	for i := range names {
 		names[i] = string(l.all.Get(i).Name())
 	}
-	return strings.Join(names, ", ")
+	if near := cli.Nearest(l.given, names); near != "" {
+		return "did you mean " + near + "?"
+	}
+	return "it has " + strings.Join(names, ", ")
 }
 
 // holdsNull reports whether null is a value of a field, and not its absence.

@@ -142,6 +142,7 @@ func TestMistakes(t *testing.T) {
 		"T:\n  id: caf\xe9":                       {"f:2: the text is not UTF-8"},
 		"T\x00:\x00":                              {"UTF-16"},
 		"T:\n  id:\u00a0a\n  up: true":            {"no-break spaces"},
+		"T: {id: a, lables: {}, color: red}":      {"did you mean labels?", "did you mean RED?"},
 		bomb:                                      {"aliases add more than the limit"},
 		"T: &a [*a]":                              {"limit of 100 levels"},
 		strings.Repeat("[", 1e6):                  {"limit of 100 levels"},

@@ -115,7 +115,7 @@ func parseEnum(text string, ed protoreflect.EnumDescriptor) (protoreflect.EnumNu
 	i, err := parseWhole(text, strconv.ParseInt, math.MinInt32, math.MaxInt32)
 	number := protoreflect.EnumNumber(i)
 	if err != nil || ed.IsClosed() && ed.Values().ByNumber(number) == nil {
-		return 0, fmt.Errorf("expected one of %v", nameList[protoreflect.EnumValueDescriptor]{ed.Values()})
+		return 0, fmt.Errorf("%s has no such value; %v", ed.Name(), choices[protoreflect.EnumValueDescriptor]{text, ed.Values()})
 	}
 	return number, nil
 }

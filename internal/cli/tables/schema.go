@@ -125,7 +125,7 @@ func namesOf(tables []*Table) (names []string) {
 
 // suggest returns the hint for a word that is none of names.
 func suggest(word string, names []string, intro string) string {
-	if near := Nearest(word, names); near != "" {
+	if near := cli.Nearest(word, names); near != "" {
 		return "did you mean " + near + "?"
 	}
 	return intro + " " + strings.Join(names, ", ")

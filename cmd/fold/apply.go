@@ -1,0 +1,244 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/fold/plan"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/fleet"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+// exitDiffers is the exit code of a dry run that found changes.
+const exitDiffers = 5
+
+type applyFlags struct {
+	tableFlags
+	files, prune, where             []string
+	table, undo, token              string
+	yes, dryRun, check, force, wait bool
+	waitTimeout                     time.Duration
+}
+
+func (p *program) applyVerb() *cobra.Command {
+	f := &applyFlags{}
+	var c *cobra.Command
+	c = p.verb("apply -f PATH...", "Make a bucket's rows match those in files",
+		`Compare the rows in YAML, JSON or JSON lines files with the bucket, show the differences, ask, and write only those:
+
+  fold apply -f routes/ --prune Route:tenant=acme --wait
+
+A file lists rows under their table's name. What fold get prints can be applied too.
+
+  Route:
+    - tenant: acme
+      domain: shop.example
+      origin: 10.0.0.7:80
+
+Nothing is written if a file has a mistake. A row that someone changes after the comparison is not overwritten.
+After an interruption, run the same command again.`, 0, &f.json, func(ctx context.Context, args []string) error {
+			f.files = append(f.files, args...) // as from -f routes/*.yaml
+			if err := f.validate(c); err != nil {
+				return err
+			}
+			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.apply(ctx, f, prog) })
+		})
+	c.Args = cobra.ArbitraryArgs
+	flags := c.Flags()
+	flags.StringArrayVarP(&f.files, "file", "f", nil, "`path` of a file or a folder, or - for the standard input; may be given more than once")
+	flags.StringVar(&f.table, "table", "", "the `table` of the rows that name none")
+	flags.StringArrayVar(&f.prune, "prune", nil, "delete the rows under `TABLE[:FIELD=VALUE,...]` that the files lack; may be given more than once")
+	flags.BoolVarP(&f.yes, "yes", "y", false, "do not ask for confirmation")
+	flags.BoolVar(&f.dryRun, "dry-run", false, "show the plan and write nothing; exit with 5 if it has changes")
+	flags.BoolVar(&f.check, "check", false, "only check the files, without a server")
+	flags.BoolVar(&f.force, "force", false, "allow a large change, a prune despite empty or skipped files, and invalid $raw values")
+	flags.StringVar(&f.undo, "undo", "", "before writing, save a `file` that undoes the change when it is applied")
+	flags.BoolVar(&f.wait, "wait", false, "wait until every node serves the rows, also if none has changed")
+	flags.DurationVar(&f.waitTimeout, "wait-timeout", 30*time.Second, "how long --wait waits")
+	flags.StringArrayVar(&f.where, "where", nil, "wait only for the nodes with this `label=value`; may be given more than once")
+	addTokenFlag(c, &f.token)
+	flags.StringVar(&f.token, "token", "", "the fencing `token`, the same as --fencing-token")
+	f.tableFlags.add(c, time.Hour)
+	return c
+}
+
+func (f *applyFlags) validate(c *cobra.Command) error {
+	switch {
+	case len(f.files) == 0 || slices.Contains(f.files, ""):
+		return cli.Usage("give -f a file, a folder, or - for the standard input", "the path of the rows is missing")
+	case c.Flags().Changed("undo") && (f.undo == "" || f.undo == "-"):
+		return cli.Usage("for example: --undo undo.yaml", "--undo needs the name of a file")
+	case f.check && f.dryRun:
+		return cli.Usage("--dry-run checks the files too", "give either --check or --dry-run")
+	case !f.wait && (f.where != nil || c.Flags().Changed("wait-timeout")):
+		return cli.Usage("add --wait", "--where and --wait-timeout apply only to a wait")
+	case f.waitTimeout <= 0:
+		return cli.Usage("use a duration such as 1m", "--wait-timeout must be positive, got %v", f.waitTimeout)
+	}
+	return nil
+}
+
+// applying is one run of fold apply, from the time that it has a plan.
+type applying struct {
+	*program
+	f      *applyFlags
+	prog   *progress
+	in     *applyInput
+	bucket *natskv.Bucket
+	plan   *plan.Plan
+	result *applyResult
+}
+
+func (p *program) apply(ctx context.Context, f *applyFlags, prog *progress) error {
+	in, err := p.readApplyInput(ctx, f, prog)
+	if err != nil {
+		return p.reportMistakes(err)
+	}
+	if f.check {
+		rows := len(in.request.Rows)
+		p.Print(map[string]int{"rows": rows}, func(w io.Writer) { fmt.Fprintf(w, "%s, no mistakes\n", plural(rows, "row")) })
+		return nil
+	}
+	prog.step("comparing with the bucket")
+	conn, bucket, err := f.bind(ctx, p.env, in.bucket)
+	defer func() { _ = conn.Shutdown(context.WithoutCancel(ctx)) }()
+	if err != nil {
+		return err
+	}
+	a := &applying{program: p, f: f, prog: prog, in: in}
+	if a.bucket, err = bucket.Origin(ctx); err != nil {
+		return err
+	}
+	in.request.Progress = func(read int) { prog.listed.Store(uint64(read)) }
+	if a.plan, err = in.makePlan(ctx, a.bucket); err != nil {
+		return p.reportMistakes(err)
+	}
+	prog.listed.Store(0)
+	a.result = a.describe()
+	return a.report(a.carryOut(ctx))
+}
+
+func (a *applying) carryOut(ctx context.Context) error {
+	if err := a.refusal(); err != nil || a.f.dryRun {
+		return err
+	}
+	if !a.f.wait {
+		return a.write(ctx)
+	}
+	// The fleet is opened first, so that the wait notices a bucket that is re-created after the write.
+	nodes := fleetFlags{serverFlags: a.f.serverFlags, bucket: a.in.bucket, where: a.f.where}
+	return nodes.with(ctx, a.program, a.f.timeout, func(fl *fleet.Fleet, where []fleet.Selector) error {
+		if err := a.write(ctx); err != nil {
+			return err
+		}
+		if err := a.awaitFleet(ctx, fl, where); err != nil {
+			return fmt.Errorf("the rows are applied, but the wait failed: %w", err)
+		}
+		return nil
+	})
+}
+
+// refusal returns the reason why the plan needs --force, or nil.
+func (a *applying) refusal() error {
+	prunes := slices.ContainsFunc(a.plan.Changes, func(c plan.Change) bool { return c.Row < 0 })
+	refused := &cli.Error{Code: cli.ExitFailed, Advice: "nothing was written; if the plan is right, add --force"}
+	switch files := &a.in.reader; {
+	case a.f.force:
+	case prunes && len(files.Skipped) > 0:
+		refused.Err = fmt.Errorf("refusing to prune, since the rows may be in what was skipped: %s", fit(files.Skipped, 400))
+		refused.Advice = "rename or remove what was skipped, or name each file to read with -f; if the plan is right, add --force"
+	case prunes && len(files.Empty) > 0:
+		refused.Err = fmt.Errorf("refusing to prune, since there are no rows in %s", fit(files.Empty, 400))
+	default:
+		refused.Err = a.plan.CheckSize()
+	}
+	if refused.Err == nil {
+		return nil
+	}
+	return refused
+}
+
+// write asks, saves the undo file, and writes the changes.
+func (a *applying) write(ctx context.Context) error {
+	undo, err := a.openUndo()
+	if err != nil {
+		return err
+	}
+	total := len(a.plan.Changes)
+	if total == 0 {
+		return a.saveUndo(undo)
+	}
+	a.result.asked = !a.f.yes && a.keyboard != nil
+	if err := a.confirm(ctx, &changeFlags{yes: a.f.yes}, a.result.planText(), a.prog); err != nil {
+		return err
+	}
+	if err := a.saveUndo(undo); err != nil {
+		return err
+	}
+	written, err := a.plan.Write(ctx, plan.WriteOptions{
+		Fenced:   fold.WithFencingToken(a.f.token).(plan.Token).Fenced(a.bucket),
+		Progress: func(done, total int) { a.prog.step(fmt.Sprintf("%d of %d changes written", done, total)) },
+	})
+	a.result.Written, a.result.First, a.result.Last, a.result.Atomic = written.Written, written.First, written.Last, written.Atomic
+	if err == nil {
+		return nil
+	}
+	advice := cmp.Or(fold.Hint(err), "remove the cause") + "; then run the command again, which writes only the rest"
+	switch {
+	case errors.Is(err, fold.ErrFencedOut), errors.Is(err, fold.ErrNoFence):
+		advice = "if this job may write, give --token what fold token " + a.bucket.Name() + " prints"
+	case errors.Is(err, kv.ErrConflict):
+		advice = "someone wrote after the plan was made, and that value was kept; run the command again for a new plan"
+	case ctx.Err() != nil:
+		advice = "run the command again, which writes only the rest"
+	}
+	return &cli.Error{Code: codeOf(err), Err: err, Advice: advice}
+}
+
+// awaitFleet waits until the nodes serve what the bucket holds, and checks that the bucket still holds the changes.
+func (a *applying) awaitFleet(ctx context.Context, fl *fleet.Fleet, where []fleet.Selector) error {
+	a.prog.step("waiting for the nodes")
+	waiting, cancel := context.WithTimeout(ctx, a.f.waitTimeout)
+	defer cancel()
+	r, err := fl.WaitAll(waiting, where...)
+	switch {
+	case err == nil:
+		err = a.checkNotOverwritten(ctx)
+	case !errors.Is(err, fleet.ErrNotServed):
+		return err
+	case len(r.Rejected)+len(r.Duplicate) == 0:
+		err = &cli.Error{Code: cli.ExitUnreachable, Err: err, Advice: fold.Hint(err)}
+	default:
+		err = &cli.Error{Code: cli.ExitFailed, Err: err, Advice: fold.Hint(err)}
+	}
+	a.result.Wait = &waited{Served: err == nil, Report: r, all: true}
+	return err
+}
+
+// checkNotOverwritten plans again if anyone else has written since the plan was made.
+func (a *applying) checkNotOverwritten(ctx context.Context) error {
+	log, err := a.bucket.Info(ctx)
+	if err != nil || log.Last == a.plan.Log.Last+uint64(a.result.Written) {
+		return err
+	}
+	again, err := plan.Make(ctx, a.bucket, a.in.request)
+	if err != nil {
+		return err
+	}
+	for _, c := range again.Changes {
+		if c.Kind != plan.Renew {
+			return &cli.Error{Code: exitSuperseded, Err: fmt.Errorf("key %q has changed since", c.Key), Advice: "run the command with --dry-run to see what differs now"}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,266 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+const applySchema = `syntax = "proto3";
+package apply.v1;
+import "buf/validate/validate.proto";
+import "fold/v1/options.proto";
+option (fold.v1.file) = {bucket: "test"};
+message Route {
+  option (fold.v1.table) = {key: "route.{tenant}.{domain}"};
+  string tenant = 1; string domain = 2; string node_id = 3;
+}
+message Note {
+  option (fold.v1.table) = {key: "note.{id}" part: {name: "id" type: KEY_TYPE_STRING} value: CODEC_PROTOJSON validate: true};
+  string text = 1 [(buf.validate.field).string.max_len = 3];
+  uint32 size = 2 [(buf.validate.field).uint32.lt = 10];
+}
+message Far {
+  option (fold.v1.table) = {key: "far" bucket: "other"};
+  string text = 1;
+}`
+
+// applyWorld is a bucket, a schema, and a folder that commands call DIR.
+type applyWorld struct {
+	*world
+	t               *testing.T
+	dir             string
+	stdin, keyboard io.Reader
+}
+
+func newApplyWorld(t *testing.T) *applyWorld {
+	t.Parallel()
+	w := &applyWorld{world: newWorld(t, natskv.BucketConfig{}, natstest.Options{}), t: t, dir: t.TempDir()}
+	w.file("proto/a.proto", applySchema)
+	return w
+}
+
+func (w *applyWorld) must(err error) {
+	w.t.Helper()
+	if err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func (w *applyWorld) file(name, text string) {
+	path := filepath.Join(w.dir, name)
+	w.must(os.MkdirAll(filepath.Dir(path), 0o700))
+	w.must(os.WriteFile(path, []byte(text), 0o600))
+}
+
+// routes writes a file with n routes of the tenant t.
+func (w *applyWorld) routes(n int, node string) {
+	var b strings.Builder
+	for i := range n {
+		fmt.Fprintf(&b, "- {tenant: t, domain: d%d, node_id: %s}\n", i, node)
+	}
+	w.file("rows/a.yaml", "Route:\n"+b.String())
+}
+
+func (w *applyWorld) raw(key, value string) {
+	_, err := w.bucket.Put(bounded(w.t), key, []byte(value), kv.PutOptions{})
+	w.must(err)
+}
+
+// expect runs a command, checks its exit code and parts of its output, and returns its standard output.
+func (w *applyWorld) expect(command string, code int, parts ...string) string {
+	w.t.Helper()
+	var out, errs bytes.Buffer
+	env := map[string]string{"NATS_URL": w.srv.URL(), "FOLD_SCHEMA": filepath.Join(w.dir, "proto")}
+	p := &program{env: func(name string) string { return env[name] }, Program: cli.Program{Stdout: &out, Stderr: &errs}, progressAfter: time.Minute}
+	p.stdin, p.keyboard = w.stdin, w.keyboard
+	if got := p.run(bounded(w.t), strings.Fields(strings.ReplaceAll(command, "DIR", w.dir))); got != code {
+		w.t.Fatalf("fold %s: code %d, want %d\n%s%s", command, got, code, &out, &errs)
+	}
+	holdsAll(w.t, out.String()+errs.String(), parts...)
+	return out.String()
+}
+
+// expectNoWrite is expect for a command that must not write.
+func (w *applyWorld) expectNoWrite(command string, code int, parts ...string) string {
+	w.t.Helper()
+	before, err := w.bucket.Info(bounded(w.t))
+	w.must(err)
+	out := w.expect(command, code, parts...)
+	if after, err := w.bucket.Info(bounded(w.t)); err != nil || after.Last != before.Last {
+		w.t.Fatalf("fold %s: the bucket went from revision %d to %d: %v", command, before.Last, after.Last, err)
+	}
+	return out
+}
+
+func (w *applyWorld) values() map[string]string {
+	values := map[string]string{}
+	w.must(plan.List(bounded(w.t), w.bucket, kv.Scope{}, func(key string, s plan.Stored) {
+		if s.Exists() && !kv.Reserved(key) {
+			values[key] = string(s.Bytes)
+		}
+	}))
+	return values
+}
+
+func (w *applyWorld) holds(want map[string]string) {
+	w.t.Helper()
+	if got := w.values(); !maps.Equal(got, want) {
+		w.t.Fatalf("the bucket has %q, want %q", got, want)
+	}
+}
+
+func TestApplyReportsAllMistakes(t *testing.T) {
+	w := newApplyWorld(t)
+	w.file("rows/a.yaml", "Note:\n- id: a\n  text: long\n  size: 10\n- id: b\n  text: long\n  size: x\n- id: c\nFar: {}\n")
+	w.file("rows/b.jsonl", `{"$table":"Note","id":"c"}`+"\n"+`{"$table":"Ruote"}`)
+	for _, flag := range []string{"--yes", "--check"} {
+		w.expectNoWrite("apply -f DIR/rows "+flag, cli.ExitFailed, "7 mistakes", "a.yaml:3: text: ", "a.yaml:4: size: ", "a.yaml:6: text: ",
+			"a.yaml:7: size: ", "a.yaml:9: table Far is in bucket", "b.jsonl:1: ", "a.yaml:8", "b.jsonl:2: ")
+	}
+	w.stdin = strings.NewReader("- id: a\n- id: a\n")
+	w.expectNoWrite("apply -f - --table Note --yes --json", cli.ExitFailed, `"file": "stdin"`, `"line": 2`)
+	w.must(w.srv.Shutdown())
+	w.routes(2, "n")
+	w.expect("apply -f DIR/rows/a.yaml --check", cli.ExitOK, "2 rows, no mistakes")
+}
+
+func TestApplyGuardsAgainstLosingRows(t *testing.T) {
+	w := newApplyWorld(t)
+	const prune = "apply -f DIR/rows --prune Route:tenant=t --yes"
+	w.raw("route.t2.a", "")
+	w.routes(10, "n")
+	w.expectNoWrite("apply -f DIR/rows", cli.ExitUsage, "add --yes")
+	w.expect(prune, cli.ExitOK, "10 to add, 0 to change, 0 to delete")
+	w.routes(10, "m")
+	w.expectNoWrite(prune, cli.ExitFailed, "add --force")
+	w.routes(9, "n")
+	w.expectNoWrite("apply -f DIR/rows", cli.ExitOK, "0 to delete, 9 unchanged")
+	w.expectNoWrite(prune+" --dry-run", exitDiffers, "- Route t d9\n")
+	for _, bad := range []string{"", "Route:", "Route:domain=d9", "Route:t"} {
+		w.expectNoWrite(prune+" --force --prune="+bad, cli.ExitUsage)
+	}
+	for _, name := range []string{"rows/b.yaml", "rows/b.yaml.txt", "rows/.b.yaml"} {
+		w.file(name, "")
+		w.expectNoWrite(prune, cli.ExitFailed, "refusing to prune", filepath.Base(name))
+		w.must(os.Remove(filepath.Join(w.dir, name)))
+	}
+	w.expectNoWrite(prune+" -f DIR/missing --force", cli.ExitFailed, "missing")
+	w.expectNoWrite(prune+" --undo DIR/missing/undo.yaml", cli.ExitFailed, "nothing was written")
+	w.expectNoWrite(prune+" --undo DIR/rows/undo.yaml", cli.ExitUsage, "among the files")
+	w.routes(0, "")
+	w.expectNoWrite(prune, cli.ExitFailed, "no rows")
+	w.expect(prune+" --force", cli.ExitOK)
+	w.holds(map[string]string{"route.t2.a": ""})
+}
+
+// answerAfter is a keyboard that calls a function, and then answers yes.
+type answerAfter func()
+
+func (f answerAfter) Read(b []byte) (int, error) {
+	f()
+	return copy(b, "y\n"), nil
+}
+
+func TestApplyKeepsARowWrittenAfterThePlan(t *testing.T) {
+	w := newApplyWorld(t)
+	w.put(t, "d0")
+	w.routes(1, `"\e[2J"`)
+	w.keyboard = strings.NewReader("\n")
+	w.expectNoWrite("apply -f DIR/rows", cli.ExitFailed, `~ Route t d0   node_id: n -> "\x1b[2J"`, "not confirmed")
+	w.keyboard = answerAfter(func() { w.raw("route.t.d0", "theirs") })
+	w.expect("apply -f DIR/rows", cli.ExitFailed, "a new plan")
+	w.holds(map[string]string{"route.t.d0": "theirs"})
+}
+
+func TestApplyObeysTheFence(t *testing.T) {
+	natstest.Long(t)
+	w := newApplyWorld(t)
+	w.routes(2, "n")
+	w.expect("fence test new", cli.ExitOK)
+	w.expect("apply -f DIR/rows --yes --token old", cli.ExitFailed, "give --token")
+	w.expect("apply -f DIR/rows --yes", cli.ExitFailed, "give --token")
+	w.holds(nil)
+	var r applyResult
+	w.must(json.Unmarshal([]byte(w.expect("apply -f DIR/rows --yes --token new --json", cli.ExitOK)), &r))
+	if r.Written != 2 || len(r.Changes) != 2 || r.Changes[1].Key != "route.t.d1" || r.Changes[1].Action != "add" {
+		t.Errorf("%+v", r)
+	}
+}
+
+func TestApplyUndoRestoresTheBytes(t *testing.T) {
+	w := newApplyWorld(t)
+	w.put(t, "d0", "gone")
+	w.raw("route.t.d1", "\xff")
+	w.raw("route.t.newer", "\x0a\x01t\x12\x05newer\x78\x01") // field 15 is unknown
+	w.raw("note.a", `{"text": "a", "theirs": 1.10}`)
+	w.raw("note.b", `{"theirs": 2}`)
+	before := w.values()
+	w.routes(3, "m")
+	w.file("rows/b.yaml", "Note: {id: a, text: b}")
+	for _, undo := range []string{"DIR/undo.yaml", "DIR/undo.json"} {
+		w.expect("apply -f DIR/rows --prune Route --prune Note --yes --undo "+undo, cli.ExitOK, "1 to add, 3 to change, 3 to delete", "can't be decoded")
+		holdsAll(t, w.values()["note.a"], "1.10", `"b"`)
+		w.expectNoWrite("apply -f DIR/rows/b.yaml --yes --undo "+undo, cli.ExitUsage, "not the undo file of this apply")
+		w.expectNoWrite("apply --yes --force --prune Route -f "+undo, cli.ExitUsage, "leave out --prune")
+		w.expectNoWrite("apply --yes --bucket other -f "+undo, cli.ExitUsage, `is for bucket "test"`)
+		w.expectNoWrite("apply --yes -f "+undo, cli.ExitFailed, "needs --force")
+		w.expect("apply --yes --force -f "+undo, cli.ExitOK)
+		w.holds(before)
+	}
+}
+
+func TestApplyUndoOutlastsASecondRun(t *testing.T) {
+	w := newApplyWorld(t)
+	limit := func(messages int64) {
+		s, err := w.js.Stream(bounded(t), "KV_test")
+		w.must(err)
+		cfg := s.CachedInfo().Config
+		cfg.MaxMsgs = messages
+		_, err = w.js.UpdateStream(bounded(t), cfg)
+		w.must(err)
+	}
+	w.put(t, "d0", "d999", "gone")
+	before := w.values()
+	w.routes(2500, "m")
+	const command = "apply -f DIR/rows --prune Route --yes --undo DIR/undo.yaml"
+	limit(1200)
+	w.expect(command, cli.ExitFailed, "not one atomic batch", "Wrote 1", "only the rest")
+	limit(-1)
+	w.expect(command, cli.ExitOK)
+	w.expectNoWrite(command, cli.ExitOK, "2500 unchanged")
+	w.expect("apply -f DIR/undo.yaml --yes --force", cli.ExitOK)
+	w.holds(before)
+}
+
+func TestApplyWaits(t *testing.T) {
+	natstest.Long(t)
+	w := newApplyWorld(t)
+	const command = "apply -f DIR/rows --wait"
+	w.routes(2, "n")
+	w.expect(command+" --yes", cli.ExitFailed, "Wrote 2", "no nodes")
+	w.expectNoWrite(command, cli.ExitFailed, "no nodes")
+	joinedNode(t, w.js, "test", "a", nil)
+	w.expectNoWrite(command+" --json", cli.ExitOK, `"served": true`)
+	w.routes(3, "n")
+	w.keyboard = answerAfter(func() { w.put(t, "unrelated") })
+	w.expect(command, cli.ExitOK, "1 applied")
+	w.routes(4, "n")
+	w.keyboard = answerAfter(func() { w.raw("route.t.d0", "\x0a\x01t\x12\x02d0") })
+	w.expect(command, exitSuperseded, `"route.t.d0" has changed`)
+	w.raw("route.t.bad", "\xff")
+	w.expect(command+" --yes", cli.ExitFailed, "rejected route.t.bad")
+}

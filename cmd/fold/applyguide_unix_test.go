@@ -1,0 +1,85 @@
+//go:build unix
+
+package main
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+func TestApplyWhatGetPrints(t *testing.T) {
+	w := newApplyWorld(t)
+	w.raw("note.a", `{"text": "no", "theirs": 1}`)
+	w.raw("note.broken", "{")
+	for _, format := range []string{"", "-o yaml", "--json"} {
+		w.raw("note.010", `{"text": "old"}`)
+		printed := run(t, nil, append([]string{"get", "Note", "--schema", w.dir + "/proto", "--server", w.srv.URL()}, strings.Fields(format)...)...)
+		w.file("notes", strings.Replace(printed.out, `old`, `new`, 1))
+		w.expect("apply -f DIR/notes --prune Note --yes", cli.ExitOK, "~ Note 010   text: old -> new\n", "Wrote 1 of 1")
+		w.expectNoWrite("apply -f DIR/notes --prune Note", cli.ExitOK, "3 unchanged")
+	}
+}
+
+// TestApplyGuide runs the commands of docs/guides/git.md in a shell, in which fold is this test.
+func TestApplyGuide(t *testing.T) {
+	if os.Getenv(asProgram) != "" {
+		os.Args = append([]string{"fold"}, flag.Args()...)
+		main()
+	}
+	testkit.Long(t)
+	w := newApplyWorld(t)
+	guide, err := os.ReadFile("../../docs/guides/git.md")
+	w.must(err)
+	schema, err := filepath.Abs("../../examples/routes/proto")
+	w.must(err)
+	self, err := os.Executable()
+	w.must(err)
+	shell := func(script string, code int) string {
+		t.Helper()
+		c := exec.CommandContext(bounded(t), "sh", "-ec", fmt.Sprintf("fold() { %q -test.run='^TestApplyGuide$' -- \"$@\"; }\n%s", self, script))
+		c.Dir, c.Env = w.dir, append(os.Environ(), asProgram+"=1", "NATS_URL="+w.srv.URL(), "FOLD_SCHEMA="+schema)
+		var errs strings.Builder
+		c.Stderr = &errs
+		out, err := c.Output()
+		if c.ProcessState.ExitCode() != code {
+			t.Fatalf("%s: %v\n%s%s", script, err, out, &errs)
+		}
+		return string(out)
+	}
+	w.file("first", "Route:\n- {tenant: acme, domain: shop.example, origin: 10.0.0.7:80, enabled: true}\n- {tenant: acme, domain: old.example}\n")
+	for _, name := range []string{"edge-canary", "edge"} {
+		w.bucket, err = natskv.Open(bounded(t), w.js, name, natskv.BucketConfig{})
+		w.must(err)
+		joinedNode(t, w.js, name, "a", nil)
+		shell("fold apply -f first --yes --bucket "+name, 0)
+	}
+	before, last := w.values(), ""
+	for _, block := range regexp.MustCompile("(?s)```(\\w+)\n(.*?)```").FindAllStringSubmatch(string(guide), -1) {
+		switch language, text := block[1], block[2]; {
+		case language == "yaml":
+			w.file("routes/acme.yaml", text)
+		case language == "text":
+			holdsAll(t, last, text)
+		case strings.Contains(text, "smoke-test"):
+			w.file("smoke-test.sh", "exit 9\n")
+			shell(text, 9)
+			w.holds(before)
+			w.file("smoke-test.sh", "")
+			holdsAll(t, shell(text, 0), "edge-canary: 0 to add", "edge: 1 to add", "1 applied")
+		default:
+			last = shell(text, 0)
+		}
+	}
+	holdsAll(t, last, "edge-canary: 1 to add, 1 to change, 1 to delete")
+	w.holds(before)
+}

@@ -1,0 +1,284 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/cli/rowtext"
+	"github.com/typedfold/fold/internal/cli/tables"
+	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/fold/rowcodec"
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/foldvalidate"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/schema"
+)
+
+// applyInput is what the files and flags of fold apply ask for.
+type applyInput struct {
+	schema  *tables.Schema
+	reader  rowtext.Reader
+	request plan.Request
+	bucket  string
+	force   bool
+	tables  map[*schema.Table]*tables.Table
+	// unwritable holds, by index, the rows that are a mistake unless the bucket has them already.
+	unwritable map[int]error
+}
+
+func newApplyInput(s *tables.Schema) *applyInput {
+	in := &applyInput{schema: s, tables: map[*schema.Table]*tables.Table{}, unwritable: map[int]error{}}
+	in.reader = rowtext.Reader{Types: s.Types, Find: func(name string) (rowtext.Table, error) {
+		t, err := in.use(name)
+		if err != nil {
+			return rowtext.Table{}, errors.New(strings.TrimSuffix(err.Error()+"; "+fold.Hint(err), "; "))
+		}
+		return rowtext.Table{Schema: t.Schema, Type: t.Codec.Message}, nil
+	}}
+	return in
+}
+
+// use adds a table to the request.
+func (in *applyInput) use(name string) (*tables.Table, error) {
+	t, err := in.schema.Table(name)
+	if err != nil || in.tables[t.Schema] != nil {
+		return t, err
+	}
+	if in.bucket = cmp.Or(in.bucket, t.Schema.Bucket); in.bucket != t.Schema.Bucket {
+		return nil, cli.Usage("run one fold apply for each bucket", "table %s is in bucket %q, and the others are in %q", t.Name, t.Schema.Bucket, in.bucket)
+	}
+	in.tables[t.Schema] = t
+	in.request.Tables = append(in.request.Tables, t.Codec)
+	return t, nil
+}
+
+// readApplyInput reads, encodes and validates all rows. It needs no server.
+func (p *program) readApplyInput(ctx context.Context, f *applyFlags, prog *progress) (*applyInput, error) {
+	prog.step("reading the files")
+	s, err := p.loadSchema(ctx, &f.tableFlags)
+	if err != nil {
+		return nil, err
+	}
+	in := newApplyInput(s)
+	in.force, in.reader.Default = f.force, f.table
+	if f.table != "" {
+		if _, err := in.use(f.table); err != nil {
+			return nil, err
+		}
+	}
+	for _, text := range f.prune {
+		if err := in.addPrune(text); err != nil {
+			return nil, err
+		}
+	}
+	if err := p.readApplyFiles(ctx, in, f.files, prog); err != nil {
+		return nil, err
+	}
+	if f.check || in.reader.Err() != nil { // otherwise plan.Make checks
+		if err := cmp.Or(in.addRowErrors(plan.Check(in.request)), in.reader.Err()); err != nil {
+			return nil, err
+		}
+	}
+	in.bucket = cmp.Or(f.bucket, in.bucket)
+	if len(in.request.Rows)+len(f.prune)+len(in.reader.Undoes) == 0 {
+		return nil, fmt.Errorf("there are no rows in %s", fit(f.files, 400))
+	}
+	return in, in.checkUndoUse(f)
+}
+
+func (p *program) readApplyFiles(ctx context.Context, in *applyInput, paths []string, prog *progress) error {
+	in.reader.Encode = in.encode
+	in.reader.Each = func(r rowtext.Row) error {
+		prog.rows.Add(1)
+		in.add(r)
+		return nil
+	}
+	in.reader.Partial = func(r rowtext.Row) error { return byField(in.tables[r.Table].Validate(r.Message)) }
+	done := make(chan struct{})
+	go func() { // a read of a pipe can't be canceled
+		defer close(done)
+		for _, path := range paths {
+			if path == "-" {
+				in.reader.Read("stdin", p.stdin)
+			} else {
+				in.reader.ReadPath(path)
+			}
+		}
+	}()
+	select {
+	case <-ctx.Done():
+		return fmt.Errorf("read the files: %w", ctx.Err())
+	case <-done:
+	}
+	prog.rows.Store(0)
+	in.reader.Skipped = slices.DeleteFunc(in.reader.Skipped, in.reader.Covers)
+	for _, path := range in.reader.Skipped {
+		fmt.Fprintf(p.Stderr, "fold: skipped %s, which is hidden or not a .yaml, .yml, .json, .jsonl or .ndjson file\n", cli.Quote(path))
+	}
+	return nil
+}
+
+// addPrune adds a prefix such as Route:tenant=acme.
+func (in *applyInput) addPrune(text string) error {
+	name, fields, hasFields := strings.Cut(text, ":")
+	t, err := in.use(name)
+	if err != nil {
+		return err
+	}
+	var pairs []string
+	for part := range strings.SplitSeq(fields, ",") {
+		if len(pairs) > 0 && !strings.Contains(part, "=") { // the comma is part of a value
+			pairs[len(pairs)-1] += "," + part
+		} else if hasFields {
+			pairs = append(pairs, part)
+		}
+	}
+	s, err := t.Select(pairs)
+	if err != nil {
+		return fmt.Errorf("--prune: %w", err)
+	}
+	if !s.Leading {
+		return cli.Usage("give "+s.Missing[0]+" too", "--prune %s is not a prefix of the key %s", text, t.Schema.Key())
+	}
+	in.request.Prune = append(in.request.Prune, plan.Prefix{Table: t.Codec, Text: s.Prefix})
+	return nil
+}
+
+// encode validates a row, and sets its key and its stored value.
+func (in *applyInput) encode(r *rowtext.Row) (err error) {
+	if r.Message == nil {
+		r.Key, err = in.keyOf(*r)
+		return byField(err)
+	}
+	op, err := in.tables[r.Table].Encode(r.Message, r.Vars)
+	r.Key, r.Raw, r.ContentType = op.Key, op.Value, op.Put.ContentType
+	return byField(err)
+}
+
+// add adds an encoded row to the request.
+func (in *applyInput) add(r rowtext.Row) {
+	t, m, index := in.tables[r.Table], r.Message, len(in.request.Rows)
+	row := plan.Row{Key: r.Key, Delete: r.Delete, Exact: m == nil && !r.Delete, KeepTTL: r.TTL == 0, Source: r.File + ":" + strconv.Itoa(r.Line)}
+	row.Value = plan.Value{Bytes: r.Raw, ContentType: r.ContentType, TTL: r.TTL}
+	if row.Exact {
+		var err error
+		if m, err = decodeValue(t, row.Key, row.Value); err == nil {
+			_, err = t.Encode(m, t.KeyOnly(row.Key))
+		}
+		if err != nil && !in.force {
+			in.unwritable[index] = fmt.Errorf("nodes would reject the $raw value, so it needs --force: %w", err)
+		}
+	}
+	in.request.Rows = append(in.request.Rows, row)
+}
+
+func decodeValue(t *tables.Table, key string, v plan.Value) (proto.Message, error) {
+	return t.Decode(&kv.Update{Key: key, Value: v.Bytes, ContentType: v.ContentType})
+}
+
+// keyOf returns the NATS key of a row.
+func (in *applyInput) keyOf(r rowtext.Row) (string, error) {
+	t := in.tables[r.Table]
+	if r.Message != nil {
+		return t.Key(r.Message, r.Vars)
+	}
+	var pairs []string
+	for name, text := range r.Vars {
+		pairs = append(pairs, name+"="+text)
+	}
+	slices.Sort(pairs)
+	s, err := t.Select(pairs)
+	switch {
+	case err != nil:
+		return "", err
+	case r.Key == "":
+		return s.Prefix, nil
+	case !s.Contains(r.Key):
+		return "", &rowtext.FieldError{Field: "$key", Err: fmt.Errorf("not a valid key of this row of %s", t.Name)}
+	}
+	return r.Key, nil
+}
+
+// byField converts a writer's refusal to one error for each field at fault.
+func byField(err error) error {
+	if broken, ok := errors.AsType[*foldvalidate.Error](err); ok {
+		var all []error
+		for _, v := range broken.Violations {
+			all = append(all, &rowtext.FieldError{Field: v.Field, Err: errors.New(v.Text)})
+		}
+		if broken.More > 0 {
+			all = append(all, fmt.Errorf("the row breaks %d more rules", broken.More))
+		}
+		return errors.Join(all...)
+	}
+	if rejection, ok := errors.AsType[*fold.Rejection](err); ok && rejection.Err != nil {
+		return &rowtext.FieldError{Field: rejection.Field, Err: rejection.Err}
+	}
+	return err
+}
+
+// makePlan compares the rows with the bucket. The errors of single rows become mistakes.
+func (in *applyInput) makePlan(ctx context.Context, b kv.Bucket) (*plan.Plan, error) {
+	made, err := plan.Make(ctx, b, in.request)
+	if err != nil {
+		return nil, cmp.Or(in.addRowErrors(err), in.reader.Err())
+	}
+	for _, c := range made.Changes {
+		if err := in.unwritable[c.Row]; err != nil {
+			in.addMistake(c.Row, err)
+		}
+	}
+	return made, in.reader.Err()
+}
+
+// addRowErrors records each *plan.RowError in err as a mistake. It returns err if there is anything else in it.
+func (in *applyInput) addRowErrors(err error) error {
+	switch e := err.(type) {
+	case *plan.RowError:
+		if e.Index >= 0 {
+			in.addMistake(e.Index, e.Err)
+			return nil
+		}
+	case interface{ Unwrap() []error }:
+		for _, one := range e.Unwrap() {
+			if in.addRowErrors(one) != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	return err
+}
+
+func (in *applyInput) addMistake(row int, err error) {
+	source := in.request.Rows[row].Source
+	colon := strings.LastIndexByte(source, ':')
+	m := rowtext.Mistake{File: source[:colon], Reason: err.Error()}
+	m.Line, _ = strconv.Atoi(source[colon+1:]) // add printed it
+	if at, ok := err.(*rowcodec.PathError); ok {
+		m.Field, m.Reason = at.Path, at.Why
+	}
+	in.reader.Add(m)
+}
+
+// reportMistakes prints the mistakes of files as a list with --json. It returns other errors as they are.
+func (p *program) reportMistakes(err error) error {
+	mistakes, ok := errors.AsType[*rowtext.Mistakes](err)
+	if !ok {
+		return err
+	}
+	slices.SortStableFunc(mistakes.List, func(a, b rowtext.Mistake) int { return cmp.Or(cmp.Compare(a.File, b.File), a.Line-b.Line) })
+	if !p.JSON {
+		return err
+	}
+	p.PrintJSON(map[string]any{"error": plural(mistakes.Count, "mistake"), "code": cli.ExitFailed, "mistakes": mistakes.List})
+	return errReported
+}

@@ -164,7 +164,7 @@ func TestRevertAndItsRevert(t *testing.T) {
 }
 
 func TestRevertLosesNoWrite(t *testing.T) {
-	for name, at := range map[string]kvtest.Point{"before the read": kvtest.PointRead, "before the write": kvtest.PointWrite} {
+	for name, at := range map[string]kvtest.Point{"before the listing": kvtest.PointList, "before the write": kvtest.PointWrite} {
 		for _, c := range []struct{ bad, later, want string }{{"a=2", "a=9", "a=9"}, {"a=2", "a=", ""}, {"a=", "a=9", "a=9"}, {"a=", "a=", ""}} {
 			n := newUndoNode(t, backends[0], kvtest.Limits{}).start()
 			good := n.set("a=1")

@@ -54,7 +54,8 @@ func (p *program) adoptLogVerb() *cobra.Command {
 	f := &adoptFlags{}
 	c := p.verb("adopt-log DIR", "Let a fold that cannot continue replace its rows with the bucket's, once",
 		`Permit a fold to follow its bucket as it is now, after the bucket was re-created, was restored or evicted updates that
-the fold needed. The fold removes the rows that the bucket lacks: to keep them, run fold put-back first.
+the fold needed. The fold removes the rows that the bucket lacks, and takes its older values: to avoid that,
+run fold restore-bucket first.
 
 A running fold with Options.KeepRetrying continues at once, and any other at its next start. The permit is valid only
 for this log and the fold's present cursor.
@@ -237,6 +238,8 @@ func (a *adoption) String() string {
 		cli.Line(t, "next", "fold top --bucket "+a.Bucket+" shows the nodes that are still stopped")
 	case a.Outcome == adoptPermitted:
 		cli.Line(t, "next", "start or restart its process")
+	case a.Outcome == adoptDryRun && a.Older > 0:
+		cli.Line(t, "hint", "to keep the fold's values and deletes, run fold restore-bucket first")
 	case a.Outcome == adoptDryRun && a.Removed > 0:
 		cli.Line(t, "hint", "to keep these rows, run fold put-back first")
 	}

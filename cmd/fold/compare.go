@@ -12,7 +12,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/fold/firstfence"
-	"github.com/typedfold/fold/internal/fold/journal"
+	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
@@ -73,7 +73,7 @@ func addTokenFlag(c *cobra.Command, token *string) {
 
 // fence returns the function through which a command writes, or an error if token is not the installed one. Its writes fail once
 // another token is installed, also if that is the bucket's first.
-func (x *pair) fence(ctx context.Context, token string) (journal.Fenced, error) {
+func (x *pair) fence(ctx context.Context, token string) (plan.Fenced, error) {
 	var absence firstfence.Absence
 	read := func(ctx context.Context) (uint64, error) {
 		began := time.Now()

@@ -48,7 +48,7 @@ func (p *program) root() *cobra.Command {
 		Use:   "fold",
 		Short: "Inspect, export and import the folds of NATS KV buckets, and set up and fence the buckets",
 	}
-	root.AddCommand(p.statusVerb(), p.topVerb(), p.rowsVerb(), p.putBackVerb(), p.adoptLogVerb())
+	root.AddCommand(p.statusVerb(), p.topVerb(), p.rowsVerb(), p.putBackVerb(), p.restoreBucketVerb(), p.adoptLogVerb())
 	root.AddCommand(p.repairVerb(), p.inspectVerb(), p.verifyVerb(), p.artifactsVerb(),
 		p.importVerb(), p.exportVerb(), p.convertVerb(), p.diffVerb(), p.fenceVerb(), p.tokenVerb())
 	root.AddCommand(p.getVerb(), p.putVerb(), p.editVerb(), p.deleteVerb())

@@ -1,23 +1,18 @@
 package main
 
 import (
-	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"strings"
-	"sync/atomic"
 	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/fold/journal"
-	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
@@ -60,17 +55,15 @@ func (p *program) putBackVerb() *cobra.Command {
 	c := p.verb(use, "Write the rows that a bucket has lost back from a fold or an artifact",
 		`Create each key that a running fold, a stopped store or an artifact has and the bucket lacks. No value is overwritten,
 so the command can be repeated. Keys that were deleted on purpose return too, unless PREFIX or --deleted-since excludes them.
+After a restore from an older backup use fold restore-bucket, which also writes newer values and deletes.
 
 With --rejected, instead replace each value that the fold rejected with the last one that it accepted.`, 1, &f.json, func(ctx context.Context, args []string) error {
 			if err := f.parse(args); err != nil {
 				return err
 			}
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
-				if isArtifact(args[0]) {
-					prog.step("verifying")
-					if _, err := artifact.Verify(ctx, args[0], anyStoreKind()); err != nil {
-						return err
-					}
+				if err := verifyIfArtifact(ctx, args[0], prog); err != nil {
+					return err
 				}
 				return p.onPair(ctx, &f.changeFlags, args[0], prog, func(x *pair) error { return p.putBack(ctx, f, args[0], x) })
 			})
@@ -86,6 +79,15 @@ With --rejected, instead replace each value that the fold rejected with the last
 	addTokenFlag(c, &f.token)
 	f.changeFlags.add(c)
 	return c
+}
+
+func verifyIfArtifact(ctx context.Context, path string, prog *progress) error {
+	if !isArtifact(path) {
+		return nil
+	}
+	prog.step("verifying")
+	_, err := artifact.Verify(ctx, path, anyStoreKind())
+	return err
 }
 
 func (f *putBackFlags) parse(args []string) (err error) {
@@ -159,13 +161,14 @@ func (p *program) putBack(ctx context.Context, f *putBackFlags, path string, x *
 		if err := p.confirm(ctx, &f.changeFlags, r.text("This writes", r.Selected), x.prog); err != nil {
 			return err
 		}
-		// The writes expect listed revisions, which mean nothing in another log.
-		if now, err := x.bucket.Info(ctx); err != nil || !now.Created.Equal(log.Created) {
-			return cmp.Or(err, errors.New("the bucket was re-created after it was listed; nothing was written"))
-		}
-		if err := f.write(ctx, x, listed, r); err != nil {
+		w, err := x.newChunks(ctx, log, f.token, r.Selected)
+		if err != nil {
 			return err
 		}
+		if err := w.write(ctx, func(add func(plan.Change) error) error { return f.eachChange(ctx, x, listed, add) }); err != nil {
+			return err
+		}
+		r.Written, r.Changed = w.written, uint64(len(w.conflicts))
 	}
 	p.Print(r, func(w io.Writer) {
 		if f.dryRun {
@@ -177,55 +180,20 @@ func (p *program) putBack(ctx context.Context, f *putBackFlags, path string, x *
 	return nil
 }
 
-// write writes the chosen values, and leaves keys alone that have got another value since the listing.
-func (f *putBackFlags) write(ctx context.Context, x *pair, listed map[string]lastMessage, r *putBackResult) error {
-	fenced, err := x.fence(ctx, f.token)
-	if err != nil {
-		return err
-	}
-	var written, changed atomic.Uint64
-	g, scan := errgroup.WithContext(ctx) // writes in flight outlast a failure, so that they are counted
-	g.SetLimit(journal.Writers)
-	err = foldhttp.ScanRows(scan, x.store, f.prefix, func(row foldhttp.Row) error {
+// eachChange calls add with the write of each chosen value.
+func (f *putBackFlags) eachChange(ctx context.Context, x *pair, listed map[string]lastMessage, add func(plan.Change) error) error {
+	return foldhttp.ScanRows(ctx, x.store, f.prefix, func(row foldhttp.Row) error {
 		last := listed[row.Key]
 		v, _ := f.choose(&row, last)
 		if v == nil {
 			return nil
 		}
-		value, contentType := bytes.Clone(v.Value), v.ContentType
-		g.Go(func() error {
-			err := fenced(ctx, func(ctx context.Context, fence uint64) error {
-				return writeAfter(ctx, x.bucket, row.Key, value, last, kv.PutOptions{ContentType: contentType, Fence: fence})
-			})
-			if errors.As(err, new(*kv.ExistsError)) || errors.As(err, new(*kv.ConflictError)) {
-				changed.Add(1)
-				return nil
-			}
-			if err == nil {
-				x.prog.step(fmt.Sprintf("%d of %d rows written", written.Add(1), r.Selected))
-			}
-			return err
-		})
-		return nil
-	})
-	err = cmp.Or(g.Wait(), err)
-	if r.Written, r.Changed = written.Load(), changed.Load(); err != nil {
-		return &cli.Error{Code: codeOf(err), Err: fmt.Errorf("wrote %d of %d rows: %w", r.Written, r.Selected, err),
-			Advice: cmp.Or(fold.Hint(err), "remove the cause") + "; then run the command again, which writes only the rest"}
-	}
-	return nil
-}
-
-// writeAfter writes a value on condition that last is still the key's last message, or that the key has no value.
-func writeAfter(ctx context.Context, b kv.Writer, key string, value []byte, last lastMessage, o kv.PutOptions) error {
-	if last.revision != 0 {
-		_, err := b.Update(ctx, key, value, kv.Revision(last.revision), o)
-		if c, ok := errors.AsType[*kv.ConflictError](err); !ok || !c.Current.IsUnknown() || last.op == kv.OpPut {
-			return err
+		c := plan.Change{Kind: plan.Add, Key: row.Key, Old: plan.Stored{Op: last.op, Revision: last.revision}, New: plan.Value{Bytes: v.Value, ContentType: v.ContentType}}
+		if last.op == kv.OpPut {
+			c.Kind = plan.Update
 		}
-	}
-	_, err := b.Create(ctx, key, value, o)
-	return err
+		return add(c)
+	})
 }
 
 func (r *putBackResult) text(verb string, n uint64) string {

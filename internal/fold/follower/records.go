@@ -77,6 +77,22 @@ func (f *Follower) load() (err error) {
 	return f.notes.load(s)
 }
 
+// Loaded reports whether the first load of a store has ended, and if so returns its settled revision.
+func Loaded(s store.Store) (settled uint64, loaded bool, err error) {
+	loading, err := store.Meta(s, metaLoading)
+	if err != nil || len(loading) > 0 || s.Cursor().IsNone() {
+		return 0, false, err
+	}
+	record, err := store.Meta(s, metaSettled)
+	if err != nil || len(record) == 0 {
+		return s.Cursor().Revision(), true, err
+	}
+	if settled, err = strconv.ParseUint(string(record), 10, 64); err != nil {
+		return 0, false, fmt.Errorf("%w: record %q: %w", store.ErrCorrupt, metaSettled, err)
+	}
+	return min(settled, s.Cursor().Revision()), true, nil
+}
+
 // loading reports whether a store at a cursor and a settled revision lacks part of what the log held at its first load.
 func (f *Follower) loading(cursor kv.Cursor, settled uint64) bool {
 	return cursor.IsNone() || cursor.Revision() < f.loadTo || !f.hydrated && settled < min(f.loadTo, f.goal)

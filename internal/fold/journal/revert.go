@@ -1,20 +1,12 @@
 package journal
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"sync"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
-
-// Writers is the number of writes in flight. A fenced write is an atomic batch, and a stream allows 50 of those.
-const Writers = 16
 
 // slack is how much older than the requested time a restored value may be, where the node has skipped writes. Without it one
 // hot key, or a restart of a few seconds, would make the node refuse the whole revert. A revision is always exact.
@@ -90,97 +82,17 @@ func (h *History) skipped(c *Change) error {
 		c.Skip.After.Revision, c.At.Revision, Stamp(c.At.UnixNano), c.Key), hint}
 }
 
-// Fenced calls send with the revision of the fence record to expect, or 0 for none.
-type Fenced func(ctx context.Context, send func(ctx context.Context, fence uint64) error) error
-
-// Write carries the plan out. A step whose key was written meanwhile becomes RevertLater. After an error, the steps that
-// have no revision may or may not be written. progress is called after each write, by one goroutine at a time.
-func (p *Plan) Write(ctx context.Context, b kv.Bucket, fenced Fenced, progress func(written int)) error {
-	log, err := b.Info(ctx)
-	if err != nil {
-		return err
+// RestOfTTL returns the TTL with which to write a value again. expires is zero for a row that its table keeps, which gets all of
+// it. A bucket with a history has a shortest TTL, which is that of its markers.
+func RestOfTTL(ttl time.Duration, expires time.Time, log kv.LogInfo) time.Duration {
+	if expires.IsZero() || ttl <= 0 {
+		return max(ttl, 0)
 	}
-	if err := p.h.checkLog(log); err != nil {
-		return err
+	shortest := time.Second
+	if log.Retention.History {
+		shortest = max(shortest, time.Duration(log.Markers.MarkerTTL))
 	}
-	var mu sync.Mutex
-	written := 0
-	g, failed := errgroup.WithContext(ctx) // writes in flight outlast a failure, so that they are counted
-	g.SetLimit(Writers)
-	for _, s := range p.Steps {
-		if s.Verdict != protocol.RevertWrite || failed.Err() != nil {
-			continue
-		}
-		g.Go(func() error {
-			err := s.write(ctx, b, fenced, protocol.RevertSeen{Head: p.h.Head, Row: s.Now.Written.Revision, Evicts: log.Retention.EvictsCurrentValues, First: log.First})
-			if errors.Is(err, kv.ErrConflict) {
-				s.Verdict = protocol.RevertLater
-				return nil
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			if err == nil {
-				written++
-				progress(written)
-			}
-			return err
-		})
-	}
-	return errors.Join(g.Wait(), ctx.Err())
-}
-
-// write returns an error that matches kv.ErrConflict if the key has been written since the journal ends.
-func (s *Step) write(ctx context.Context, b kv.Bucket, fenced Fenced, seen protocol.RevertSeen) error {
-	last, err := b.Entry(ctx, s.Key)
-	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
-		return err
-	}
-	seen.Last, seen.LastIsPut = protocol.Moment{Revision: last.Version.Seq(), UnixNano: last.UnixNano}, last.Op == kv.OpPut
-	if !protocol.RevertMayWrite(seen) {
-		return kv.ErrConflict
-	}
-	at := last.Version
-	send := func(write func(ctx context.Context, fence uint64) (kv.Version, error)) error {
-		return fenced(ctx, func(ctx context.Context, fence uint64) error {
-			v, err := write(ctx, fence)
-			if err == nil {
-				at = v
-			}
-			return err
-		})
-	}
-	put := func(v *Value, ttl time.Duration) error {
-		return send(func(ctx context.Context, fence uint64) (kv.Version, error) {
-			return b.Update(ctx, s.Key, v.Bytes, at, kv.PutOptions{ContentType: v.ContentType, TTL: ttl, Fence: fence})
-		})
-	}
-	if err = nil; s.Then.Exists {
-		ttl := max(s.Then.TTL, 0)
-		if err = put(&s.Then, s.left(ttl)); errors.As(err, new(*kv.UnsupportedError)) && s.left(ttl) != ttl {
-			err = put(&s.Then, ttl) // the bucket has a shortest TTL
-		}
-	} else {
-		if at.IsUnknown() { // the value was evicted, and a delete can't expect that there is no message
-			err = put(&s.Now, 0)
-		}
-		if err == nil {
-			err = send(func(ctx context.Context, fence uint64) (kv.Version, error) {
-				return b.Delete(ctx, s.Key, kv.DeleteOptions{At: at, Fence: fence})
-			})
-		}
-	}
-	if err == nil {
-		s.Written = at.Seq()
-	}
-	return err
-}
-
-// left returns the rest of a TTL. A row that its table keeps gets all of it again.
-func (s *Step) left(ttl time.Duration) time.Duration {
-	if s.expires.IsZero() || ttl == 0 {
-		return ttl
-	}
-	return min(max(time.Until(s.expires), time.Second), ttl)
+	return min(max(time.Until(expires), shortest), ttl)
 }
 
 // Revisions returns the first and the last revision that Write has written, or zeros.

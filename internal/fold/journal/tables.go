@@ -19,8 +19,8 @@ type Table struct {
 	Added protocol.Moment `json:"added,omitzero"`
 }
 
-// matches reports whether a key has the literals and the length of the pattern.
-func (t *Table) matches(key string) bool {
+// Matches reports whether a key has the literals and the length of the pattern.
+func (t *Table) Matches(key string) bool {
 	more := true
 	for want := range strings.SplitSeq(shape(t.Pattern), ".") {
 		if !more || want == ">" {
@@ -42,7 +42,7 @@ func (t *Table) among(patterns []string) bool {
 // tableOf returns the first table that matches a key, or nil.
 func tableOf(tables []Table, key string) *Table {
 	for i := range tables {
-		if t := &tables[i]; strings.HasPrefix(key, t.Prefix) && t.matches(key) {
+		if t := &tables[i]; strings.HasPrefix(key, t.Prefix) && t.Matches(key) {
 			return t
 		}
 	}

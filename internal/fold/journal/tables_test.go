@@ -15,7 +15,7 @@ func TestTableMatches(t *testing.T) {
 		{"a.{x.y}.b", "a.1.b", true}, {"a.{x.y}.b", "a.1.c", false}, {"a.{x}", "a.1.2", false}, {"a.{x}", "a", false},
 		{"a.{x...}", "a.1.2", true}, {"a.{x...}", "a", false}, {"a", "a", true}, {"a", "ab", false},
 	} {
-		if got := (&Table{Pattern: c.pattern}).matches(c.key); got != c.want {
+		if got := (&Table{Pattern: c.pattern}).Matches(c.key); got != c.want {
 			t.Errorf("%q matches %q: %v", c.pattern, c.key, got)
 		}
 	}

@@ -78,6 +78,9 @@ func (m *Migration) Run(ctx context.Context, ops []store.Op) ([]Conflict, error)
 			}
 		}
 	}
+	if ops, err = m.appendOwned(ops); err != nil {
+		return nil, err
+	}
 	if ops, err = m.appendUnregistered(ctx, ops); err == nil && len(ops) > 0 {
 		err = m.Store.Apply(ctx, &store.Batch{Ops: ops}, m.Store.Cursor())
 	}

@@ -75,7 +75,7 @@ func TestBucketRecreated(t *testing.T) {
 	n.await("the other router stops", 0, stopped)
 	n.put("two", "b")
 	n.serves("one", "a", "b")
-	n.contains(n.runbook("The bucket was re-created or restored", 0), "Wrote 1 of the 2 rows")
+	n.contains(n.runbook("The bucket was re-created or restored", 0), "Wrote 1 changes", "wrote them later: route.acme.b")
 	for _, n := range []*node{n, other} {
 		n.contains(n.runbook("The bucket was re-created or restored", 2), "has adopted", "removing 0 of")
 		n.serves("one", "a")
@@ -231,20 +231,41 @@ func TestRestoreAFold(t *testing.T) {
 	n.serves("", "b")
 }
 
+// The nodes have the only copy of an update, a new route and a delete. One node is down, and a writer goes on after the restore.
 func TestRestoreABucket(t *testing.T) {
 	testkit.Long(t)
-	const heading = "Back up and restore a bucket"
-	n := started(t)
-	n.runbook(heading, 0)
-	n.put("two", "b", "c")
-	n.serves("two", "c")
+	const backup, remedy = "Back up and restore a bucket", "The bucket was re-created or restored"
+	s := newSite(t)
+	s.put("one:80", "a", "b", "same", "updated", "deleted", "later")
+	all := routers{s.newNode("DRILL_NODE=r0"), s.newNode("DRILL_NODE=r1"), s.newNode("DRILL_NODE=r2")}
+	n, down := all[0], all[2]
+	n.runbook(backup, 0)
+	s.remove("deleted")
+	down.serves("", "deleted")
+	s.check(down.systemctl("stop router"))
+	s.put("two:80", "updated", "later", "added")
+	all[:2].serve("two:80", "added")
 	n.incident("FoldStopped", 10*time.Second, func() {
 		n.check(n.js.DeleteKeyValue(n.ctx(), "edge"))
-		n.runbook(heading, 1)
+		n.runbook(backup, 1)
 	})
-	n.runbook("The bucket was re-created or restored", 0)
-	n.contains(n.runbook("The bucket was re-created or restored", 2), "1 rows go back")
-	n.serves("one", "a", "b")
-	n.serves("two", "c")
-	n.follows()
+	s.put("three:80", "later", "new")
+	s.remove("b")
+
+	n.contains(n.runbook(remedy, 0), "Wrote 3 changes", "3 left alone")
+	n.contains(n.runbook(remedy, 0), "Wrote 0 changes")
+	n.contains(n.runbook(remedy, 1), "has adopted", "removing 1 of")
+	s.check(down.systemctl("start router"))
+	all = append(all, s.newNode("DRILL_NODE=r3"))
+	s.put("after:80", "z")
+	all.serve("after:80", "z")
+	for _, n := range all {
+		n.sh(`fold status --wait 1m "$STORE"`)
+	}
+	all.serve("one:80", "a", "same")
+	all.serve("two:80", "updated", "added")
+	all.serve("three:80", "later", "new")
+	all.serve("", "deleted", "b")
+	s.joined(len(all))
+	n.contains(n.runbook(remedy, 3), "4 applied")
 }

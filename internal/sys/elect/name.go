@@ -51,6 +51,17 @@ func (k Kind) TTL(name string) (time.Duration, bool) {
 	return ttl, isKind && err == nil && isRandom && k.Check(ttl) == nil
 }
 
+// In reports whether text contains a name that New can have returned.
+func (k Kind) In(text string) bool {
+	for _, rest := range strings.Split(text, k.Prefix+"-")[1:] {
+		end := min(strings.IndexByte(rest, '-')+1+randomLength, len(rest))
+		if _, ok := k.TTL(k.Prefix + "-" + rest[:end]); ok {
+			return true
+		}
+	}
+	return false
+}
+
 // CheckManual returns an error if token is that of a term. Installing it again would let an old leader's writes back in.
 func CheckManual(token string) error {
 	if _, ok := Tokens.TTL(token); ok {

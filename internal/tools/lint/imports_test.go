@@ -65,7 +65,7 @@ var lower = map[string][]string{
 	"internal/fold/plan":         belowPlan,
 	"internal/fold/resident":     {},
 	"internal/fold/rowcodec":     belowRowCodec,
-	"internal/fold/journal":      append([]string{"internal/fold/rowcodec"}, belowRowCodec...),
+	"internal/fold/journal":      append([]string{"internal/fold/plan"}, belowPlan...),
 	"internal/fold/index":        append([]string{"internal/fold/resident", "internal/fold/rowcodec"}, belowRowCodec...),
 	"internal/cli/infer":         append([]string{"internal/fold/rowcodec", "internal/cli", "internal/sys/textin"}, belowRowCodec...),
 	"internal/fold/migrate":      append([]string{"internal/fold/resident", "internal/fold/index", "internal/fold/rowcodec"}, belowRowCodec...),

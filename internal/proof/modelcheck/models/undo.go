@@ -344,7 +344,11 @@ func (w unForge) step(s unState) (unState, bool) {
 }
 
 func undoModels() []modelcheck.Case {
-	return []modelcheck.Case{modelcheck.CaseOf(unModel(unForge{}), modelcheck.Options{}), modelcheck.CaseOf(upModel(upForge{}), modelcheck.Options{})}
+	return []modelcheck.Case{
+		modelcheck.CaseOf(unModel(unForge{}), modelcheck.Options{}),
+		modelcheck.CaseOf(upModel(upForge{}), modelcheck.Options{}),
+		modelcheck.CaseOf(rbModel(rbForge{}), modelcheck.Options{}),
+	}
 }
 
 func undoMutations() (all []modelcheck.Mutation) {
@@ -369,5 +373,6 @@ func undoMutations() (all []modelcheck.Mutation) {
 	add("times are not compared", unKeeps, unForge{seen: func(s *seen) { s.Last.UnixNano = 0 }})
 	add("a purged row is taken for evicted", unKeeps, unForge{seen: func(s *seen) { s.Evicts = true }})
 	add("evicted later writes are not seen", unKeeps, unForge{seen: func(s *seen) { s.First = 0 }})
+	all = append(all, restoreBucketMutations()...)
 	return append(all, undoPurgeMutations()...)
 }

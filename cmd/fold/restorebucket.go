@@ -1,0 +1,196 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/fold/restore"
+	fold "github.com/typedfold/fold/runtime"
+)
+
+// restoreExamples is how many keys of each kind the text shows. --dry-run and --json show all.
+const restoreExamples = 5
+
+type restoreFlags struct {
+	changeFlags
+	token                       string
+	keepLater, overwrite, force bool
+}
+
+// restoreResult lists the keys of fold restore-bucket by what was planned for them.
+type restoreResult struct {
+	Source  string      `json:"source"`
+	Cursor  cursorFacts `json:"cursor"`
+	Bucket  string      `json:"bucket"`
+	DryRun  bool        `json:"dry_run"`
+	Tables  []string    `json:"tables"`
+	Scope   string      `json:"scope"`
+	Same    uint64      `json:"same"`
+	Add     []string    `json:"add,omitempty"`
+	Change  []string    `json:"change,omitempty"`
+	Delete  []string    `json:"delete,omitempty"`
+	Later   []string    `json:"later,omitempty"`
+	Unsure  []string    `json:"unsure,omitempty"`
+	Owned   []string    `json:"owned,omitempty"`
+	Outside []string    `json:"outside,omitempty"`
+	// The keys of Rejected and Expired count in one of the fields above too.
+	Rejected []string `json:"rejected,omitempty"`
+	Expired  []string `json:"expired,omitempty"`
+	// Each planned write is Written or among the Conflicts.
+	Written   uint64   `json:"written"`
+	Conflicts []string `json:"conflicts,omitempty"`
+	// Incomplete gives the reason why the bucket still differs.
+	Incomplete string `json:"incomplete,omitempty"`
+}
+
+func (p *program) restoreBucketVerb() *cobra.Command {
+	const use = "restore-bucket DIR [PREFIX]"
+	f := &restoreFlags{}
+	c := p.verb(use, "Make a bucket equal to a fold or an artifact, with its newer values and its deletes",
+		`Give the bucket the rows of a running fold, a stopped store or an artifact, and delete the other keys of that store's
+tables and scope. Use it after the bucket was restored from an older backup, and before fold adopt-log. The command
+shows the difference and asks, and it can be repeated.
+
+A key that was written later than the store's copy, as after the restore, is left alone and named. The exit code is
+then 1, unless --keep-later accepts those writes or --overwrite undoes them.`, 1, &f.json, func(ctx context.Context, args []string) error {
+			prefix, err := prefixArg(args)
+			if err != nil {
+				return err
+			}
+			if f.keepLater && f.overwrite {
+				return cli.Usage("give only one of them", "--keep-later and --overwrite are both given")
+			}
+			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
+				if err := verifyIfArtifact(ctx, args[0], prog); err != nil {
+					return err
+				}
+				return p.onPair(ctx, &f.changeFlags, args[0], prog, func(x *pair) error { return p.restoreBucket(ctx, f, args[0], prefix, x) })
+			})
+		})
+	c.Args = cli.Args(1, 2, "fold "+use)
+	c.Flags().BoolVar(&f.keepLater, "keep-later", false, "succeed although keys that were written later are left alone")
+	c.Flags().BoolVar(&f.overwrite, "overwrite", false, "also undo later writes, and delete keys without proof that they were deleted")
+	c.Flags().BoolVar(&f.force, "force", false, "let --yes delete most of the rows")
+	addTokenFlag(c, &f.token)
+	f.changeFlags.add(c)
+	return c
+}
+
+func (p *program) restoreBucket(ctx context.Context, f *restoreFlags, path, prefix string, x *pair) error {
+	x.prog.step("reading the bucket")
+	c, err := restore.Compare(ctx, x.store, x.bucket, restore.Options{Scope: x.scope, Prefix: prefix, Overwrite: f.overwrite})
+	if err != nil {
+		return err
+	}
+	x.prog.step("comparing")
+	r := &restoreResult{Source: path, Cursor: cursorOf(x.store.Cursor()), Bucket: x.bucket.Name(), DryRun: f.dryRun, Tables: c.Tables(), Scope: x.scope.String()}
+	if err := c.Each(ctx, r.note); err != nil {
+		return err
+	}
+	total := uint64(len(r.Add) + len(r.Change) + len(r.Delete))
+	if f.dryRun {
+		return p.reportRestore(f, r, r.text("Would write", total))
+	}
+	// The backup may have been restored to undo a purge or a mass delete, which the store has followed.
+	if rows := int(r.Same) + len(r.Change) + len(r.Delete); f.yes && !f.force && 2*len(r.Delete) > rows {
+		return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("this would delete %d of %d rows; nothing was changed", len(r.Delete), rows),
+			Advice: "see them with --dry-run; add --force to delete them, or use fold put-back, which only adds rows"}
+	}
+	if total > 0 {
+		if err := p.confirm(ctx, &f.changeFlags, r.text("This writes", total), x.prog); err != nil {
+			return err
+		}
+		w, err := x.newChunks(ctx, c.Log, f.token, total)
+		if err != nil {
+			return err
+		}
+		if err := w.write(ctx, func(add func(plan.Change) error) error { return c.EachChange(ctx, add) }); err != nil {
+			return err
+		}
+		r.Written, r.Conflicts = w.written, w.conflicts
+	}
+	return p.reportRestore(f, r, r.text("Wrote", r.Written))
+}
+
+func (r *restoreResult) note(s restore.Step) error {
+	lists := [...]*[]string{
+		restore.Add: &r.Add, restore.Change: &r.Change, restore.Delete: &r.Delete,
+		restore.Later: &r.Later, restore.Unsure: &r.Unsure, restore.Owned: &r.Owned, restore.Outside: &r.Outside,
+	}
+	if list := lists[s.Verdict]; list != nil {
+		*list = append(*list, s.Key)
+	} else {
+		r.Same++
+	}
+	if s.Rejected {
+		r.Rejected = append(r.Rejected, s.Key)
+	}
+	if s.Expired {
+		r.Expired = append(r.Expired, s.Key)
+	}
+	return nil
+}
+
+// reportRestore prints a result, and fails the command if the bucket differs in a way that the flags don't accept.
+func (p *program) reportRestore(f *restoreFlags, r *restoreResult, text string) error {
+	var reasons, hints []string
+	differ := func(keys []string, why, hint string) {
+		if len(keys) > 0 {
+			reasons, hints = append(reasons, fmt.Sprint(len(keys), " keys ", why)), append(hints, hint)
+		}
+	}
+	if !f.keepLater {
+		differ(r.Later, "were written later", "add --keep-later to accept the later writes, or --overwrite to undo them")
+	}
+	differ(r.Unsure, "have no value in the store, and may not have been deleted", "use another node, write or delete the unsure keys yourself, or delete them with --overwrite")
+	differ(r.Conflicts, "changed during the run", "run the command again")
+	if len(reasons) > 0 {
+		r.Incomplete = "the bucket differs from the store: " + strings.Join(reasons, "; ")
+	}
+	p.Print(r, func(w io.Writer) { fmt.Fprint(w, text) })
+	switch {
+	case r.Incomplete == "":
+		return nil
+	case p.JSON: // an error would replace the lists of keys
+		return errReported
+	}
+	return &cli.Error{Code: cli.ExitFailed, Err: errors.New(r.Incomplete), Advice: strings.Join(hints, "; ")}
+}
+
+func (r *restoreResult) text(verb string, n uint64) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s %d changes to bucket %q from %s (cursor %s).\n", verb, n, r.Bucket, r.Source, revision(r.Cursor))
+	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	cli.Line(t, "tables", strings.Join(r.Tables, ", "))
+	if r.Scope != fold.AllKeys().String() {
+		cli.Line(t, "scope", r.Scope)
+	}
+	cli.Line(t, "same", unlessZero(r.Same, "need no write"))
+	line := func(label string, keys []string, why string) {
+		shown, more := keys, ""
+		if len(keys) > restoreExamples && !r.DryRun {
+			shown, more = keys[:restoreExamples], ", ..."
+		}
+		cli.Line(t, label, unlessZero(uint64(len(keys)), why+": "+strings.Join(shown, ", ")+more))
+	}
+	line("add", r.Add, "that the bucket lacks")
+	line("change", r.Change, "that get the store's value")
+	line("delete", r.Delete, "that the store lacks")
+	line("later", r.Later, "left alone, since someone wrote them later")
+	line("unsure", r.Unsure, "left alone, since the store has neither a value nor proof of a delete")
+	line("owned", r.Owned, "left to their sessions")
+	line("outside", r.Outside, "left alone, since they are of no table or are invalid keys")
+	line("rejected", r.Rejected, "whose newest values are not written, since the fold rejected them")
+	line("expired", r.Expired, "whose values are not written, since they have expired")
+	line("conflicts", r.Conflicts, "not written, since they changed meanwhile")
+	_ = t.Flush() // to a buffer
+	return b.String()
+}

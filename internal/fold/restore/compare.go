@@ -1,0 +1,253 @@
+package restore
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/journal"
+	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// Options select the keys of a restore.
+type Options struct {
+	// Scope is the store's, and Prefix narrows it.
+	Scope  kv.Scope
+	Prefix string
+	// Overwrite is as in Decide.
+	Overwrite bool
+}
+
+// Comparison is a store and a listing of its bucket. It holds the bucket's keys in memory, and no values.
+type Comparison struct {
+	// Log is the bucket's state before the listing.
+	Log kv.LogInfo
+
+	source   *source
+	options  Options
+	listed   map[string]*message
+	unstored []string // the keys that have a value in the bucket and no row in the store, in order
+	began    time.Time
+	newLog   int64 // as in IsLater
+}
+
+// message is a key's last message in the bucket. The zero value means that there is none.
+type message struct {
+	at            protocol.Moment
+	ttl           time.Duration
+	digest        [sha256.Size]byte
+	op            kv.Op
+	owned, stored bool
+}
+
+func digestOf(value []byte, contentType string) [sha256.Size]byte {
+	sum := sha256.Sum256(value)
+	return sha256.Sum256(append(sum[:], contentType...))
+}
+
+// Step is the verdict for one key.
+type Step struct {
+	Key     string
+	Verdict Verdict
+	// Rejected is true if the store has rejected the key's newest value. Expired is true if its value is too old to be written.
+	Rejected, Expired bool
+
+	last  *message
+	value plan.Value // for Add and Change
+}
+
+// Compare lists the bucket. s must stay open and unchanged while the result is used.
+func Compare(ctx context.Context, s store.Store, b kv.Bucket, o Options) (*Comparison, error) {
+	src, err := readSource(ctx, s, b.Name())
+	if err != nil {
+		return nil, err
+	}
+	c := &Comparison{source: src, options: o, listed: map[string]*message{}, began: time.Now()}
+	if c.Log, err = b.Info(ctx); err != nil {
+		return nil, err
+	}
+	if created := c.Log.Created.UnixNano(); created != src.log {
+		c.newLog = created
+	}
+	if err := c.list(ctx, b); err != nil {
+		return nil, fmt.Errorf("list bucket %q: %w", b.Name(), err)
+	}
+	return c, c.match(ctx)
+}
+
+// Tables returns the key patterns within which the restore deletes.
+func (c *Comparison) Tables() []string {
+	patterns := []string{}
+	for _, t := range c.source.tables {
+		patterns = append(patterns, t.Pattern)
+	}
+	return patterns
+}
+
+func (c *Comparison) selects(key string) bool {
+	return strings.HasPrefix(key, c.options.Prefix) && !kv.Reserved(key)
+}
+
+func (c *Comparison) list(ctx context.Context, b kv.Bucket) error {
+	return plan.List(ctx, b, c.options.Scope, func(key string, s plan.Stored) {
+		m := &message{at: protocol.Moment{Revision: s.Revision, UnixNano: s.UnixNano}, op: s.Op}
+		if s.Exists() {
+			m.ttl, m.digest, m.owned = s.TTL, digestOf(s.Bytes, s.ContentType), c.source.rulesOf(key).owned(s.Bytes)
+		}
+		c.listed[strings.Clone(key)] = m
+	})
+}
+
+func momentOf(r store.Record) protocol.Moment {
+	return protocol.Moment{Revision: r.Version.Seq(), UnixNano: r.UnixNano}
+}
+
+// match finds the keys that the store lacks. It returns an error if the bucket only shares its name with the store's.
+func (c *Comparison) match(ctx context.Context) error {
+	var related, selected bool
+	head := &c.source.head
+	err := store.EachRow(ctx, c.source, c.options.Scope, func(key string, r store.Record) (bool, error) {
+		head.UnixNano = max(head.UnixNano, r.UnixNano)
+		selected = selected || c.selects(key)
+		if m := c.listed[key]; m != nil {
+			m.stored = true
+			related = related || m.at == momentOf(r)
+		}
+		return true, nil
+	})
+	if err != nil {
+		return err
+	}
+	if !related && c.newLog != 0 && c.newLog < head.UnixNano {
+		return &refusal{fmt.Sprintf("the store is of another bucket %q: this one has none of its messages, and was created at %s, before the store's last write at %s",
+			c.Log.Bucket, journal.Stamp(c.newLog), journal.Stamp(head.UnixNano)),
+			"check --server and the servers' clocks; fold put-back copies rows to any bucket"}
+	}
+	for key, m := range c.listed {
+		if m.op == kv.OpPut && !m.stored && c.selects(key) {
+			c.unstored = append(c.unstored, key)
+		}
+	}
+	slices.Sort(c.unstored)
+	if c.options.Prefix != "" && !selected && len(c.unstored) == 0 {
+		return &refusal{fmt.Sprintf("no key in the store's scope begins with %q", c.options.Prefix), "check the prefix; fold rows --keys shows the store's keys"}
+	}
+	return nil
+}
+
+// Each calls f for the store's rows, and then for the keys that only the bucket has. Every call of Each has the same verdicts.
+func (c *Comparison) Each(ctx context.Context, f func(Step) error) error {
+	err := store.EachRow(ctx, c.source, c.options.Scope, func(key string, r store.Record) (bool, error) {
+		if !c.selects(key) {
+			return true, nil
+		}
+		s, err := c.stepOfRow(key, r)
+		if err != nil {
+			return false, fmt.Errorf("key %q: %w", key, err)
+		}
+		return true, f(s)
+	})
+	if err != nil {
+		return err
+	}
+	for _, key := range c.unstored {
+		m := c.listed[key]
+		k := c.describe(m, c.source.head, c.source.rulesOf(key))
+		k.Doubt = m.at.Revision <= c.source.doubt
+		if err := f(Step{Key: key, Verdict: c.decide(key, k), last: m}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// EachChange calls f with each write. Its value is valid until f returns.
+func (c *Comparison) EachChange(ctx context.Context, f func(plan.Change) error) error {
+	return c.Each(ctx, func(s Step) error {
+		change := plan.Change{Key: s.Key, Old: plan.Stored{Op: s.last.op, Revision: s.last.at.Revision}}
+		switch s.Verdict {
+		case Add:
+			change.Kind, change.New = plan.Add, s.value
+		case Change:
+			change.Kind, change.New = plan.Update, s.value
+		case Delete:
+			change.Kind = plan.Delete
+		default:
+			return nil
+		}
+		return f(change)
+	})
+}
+
+// describe returns the bucket's side of a key. The marker of a value that has aged out is nobody's write.
+func (c *Comparison) describe(m *message, known protocol.Moment, r rules) Key {
+	return Key{Present: m.op == kv.OpPut, BucketOwned: m.owned, InTable: r.inTable, Later: m.op != kv.OpAgedOut && IsLater(m.at, known, c.newLog)}
+}
+
+func (c *Comparison) decide(key string, k Key) Verdict {
+	v := Decide(k, c.options.Overwrite)
+	if v != Same && kv.WritableKey(key) != nil { // published to the bucket's subject directly
+		return Outside
+	}
+	return v
+}
+
+func (c *Comparison) stepOfRow(key string, r store.Record) (s Step, err error) {
+	m, rules, known := c.listed[key], c.source.rulesOf(key), momentOf(r)
+	if m == nil {
+		m = &message{}
+	}
+	if known.Revision == 0 || known.UnixNano == 0 {
+		known = c.source.head
+	}
+	k := c.describe(m, known, rules)
+	s = Step{Key: key, last: m, Rejected: r.Rejected}
+	if r.Rejected {
+		k.Equal = m.digest == digestOf(r.Value, r.ContentType) // nodes with a newer schema may accept it
+		var ok bool
+		if r, ok, err = c.source.accepted(key); err != nil {
+			return s, err
+		}
+		if !ok || k.Equal {
+			k.Doubt = true
+			s.Verdict = c.decide(key, k)
+			return s, nil
+		}
+	}
+	ttl, err := store.TTLOf(c.source, key, r.Version.Seq())
+	if err != nil {
+		return s, err
+	}
+	expires := c.expiry(r, ttl, rules)
+	s.Expired = !expires.IsZero() && !expires.After(c.began)
+	s.value = plan.Value{Bytes: r.Value, ContentType: r.ContentType, TTL: journal.RestOfTTL(ttl, expires, c.Log)}
+
+	// An earlier write of the same bytes would expire at another time.
+	renewed := !k.Later && m.at.UnixNano < r.UnixNano && (m.ttl > 0 || ttl > 0 || c.Log.Retention.MaxAge > 0)
+	k.Equal = m.digest == digestOf(r.Value, r.ContentType) && !renewed
+	k.StoreOwned = rules.owned(r.Value)
+	k.Wanted = !s.Expired && !k.StoreOwned
+	s.Verdict = c.decide(key, k)
+	return s, nil
+}
+
+// expiry returns when a row ends, by the local clock, or zero for never.
+func (c *Comparison) expiry(r store.Record, ttl time.Duration, rules rules) time.Time {
+	if ttl == 0 {
+		ttl = c.Log.Retention.MaxAge
+	}
+	if rules.keeps || ttl <= 0 || r.UnixNano == 0 {
+		return time.Time{}
+	}
+	at := time.Unix(0, r.UnixNano).Add(ttl)
+	if c.Log.ServerTime.IsZero() {
+		return at
+	}
+	return c.began.Add(at.Sub(c.Log.ServerTime))
+}

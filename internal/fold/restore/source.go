@@ -1,0 +1,119 @@
+package restore
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/journal"
+	"github.com/typedfold/fold/internal/fold/migrate"
+	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/schema"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// refusal is the reason why a store can't be the source of a restore.
+type refusal struct{ why, hint string }
+
+func (e *refusal) Error() string { return e.why + "; nothing was changed" }
+func (e *refusal) Hint() string  { return e.hint }
+
+type table struct {
+	journal.Table
+	owned bool
+}
+
+// source is a store with what it records about itself.
+type source struct {
+	store.Store
+	tables []table
+	// log is the creation time of the store's log. The store has applied all of it up to head.
+	log  int64
+	head protocol.Moment
+	// doubt is the revision up to which values may have been evicted before the store read them.
+	doubt uint64
+}
+
+// readSource returns an error unless s is a complete copy of its part of the named bucket.
+func readSource(ctx context.Context, s store.Store, bucket string) (*source, error) {
+	const onlyAdds = "fold put-back writes this store's rows, and overwrites and deletes nothing"
+	recorded, err := store.Meta(s, store.MetaBucket)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(recorded) == 0:
+		return nil, &refusal{"the store does not record its bucket", onlyAdds}
+	case string(recorded) != bucket:
+		return nil, &refusal{fmt.Sprintf("the store is of bucket %q, not %q", recorded, bucket), "leave out --bucket; " + onlyAdds}
+	}
+	settled, loaded, err := follower.Loaded(s)
+	if err != nil {
+		return nil, err
+	}
+	if !loaded {
+		return nil, &refusal{"the store's first load is incomplete, so it lacks rows that were not deleted", "use another node or an artifact; " + onlyAdds}
+	}
+	identity, err := store.LogOf(s)
+	if err != nil {
+		return nil, err
+	}
+	src := &source{Store: s, log: identity.CreatedUnixNano, head: protocol.Moment{Revision: settled}}
+	for _, sample := range identity.Samples { // the last message is always among them
+		src.head.UnixNano = max(src.head.UnixNano, sample.UnixNano)
+	}
+	pending, err := store.PendingAuditOf(s)
+	if err != nil {
+		return nil, err
+	}
+	if pending.Why&kv.AuditListing != 0 {
+		src.doubt = pending.At
+	}
+	return src, src.readTables(ctx)
+}
+
+// readTables reads the tables of the program that last had the store open.
+func (s *source) readTables(ctx context.Context) error {
+	return store.EachValue(ctx, s, store.MetaKey(store.MetaSchema), func(_, record []byte) error {
+		lines := map[string]string{}
+		for line := range strings.SplitSeq(string(record), "\n") {
+			name, value, _ := strings.Cut(line, ": ")
+			if value == schema.AgainUnregistered {
+				return nil
+			}
+			lines[name] = value
+		}
+		owner, err := store.Meta(s, migrate.MetaOwned+lines["message"])
+		s.tables = append(s.tables, table{journal.Table{Pattern: lines["key"], Drops: lines["on_age_out"] == "DROP"}, len(owner) > 0})
+		return err
+	})
+}
+
+// rules are what the tables that match a key have in their options.
+type rules struct{ inTable, keeps, hasOwner bool }
+
+func (s *source) rulesOf(key string) (r rules) {
+	for i := range s.tables {
+		if t := &s.tables[i]; t.Matches(key) {
+			r = rules{inTable: true, keeps: r.keeps || !t.Drops, hasOwner: r.hasOwner || t.owned}
+		}
+	}
+	return r
+}
+
+// owned reports whether a value belongs to a session. Every codec stores the owner field's text as it is.
+func (r rules) owned(value []byte) bool { return r.hasOwner && owners.ContainsSession(value) }
+
+// accepted returns the last accepted record of a key whose newest one was rejected.
+func (s *source) accepted(key string) (r store.Record, ok bool, err error) {
+	var v store.Value
+	defer v.Release()
+	ok, err = s.Get(store.AppendKey(nil, store.SpaceAccepted, key), &v)
+	if ok && err == nil {
+		r, err = store.ParseRecord(bytes.Clone(v.Bytes))
+	}
+	return r, ok, err
+}

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/typedfold/fold"
+	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/runtime/fleet"
 )
 
@@ -29,14 +31,7 @@ func (d *demo) changeRoutes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	send := func(n int, origin string) (err error) {
-		for i := 0; i < n && err == nil; i++ {
-			r := d.writer.route(i)
-			r.Origin = origin
-			_, err = d.writer.w.Put(ctx, r)
-		}
-		return err
-	}
+	send := func(n int, origin string) error { return d.apply(ctx, n, origin) }
 	if d.res.Invalid, err = d.change(ctx, nodes, "an origin without a port is written", goodOrigin, func() error { return send(1, "10.0.0.7") }); err != nil {
 		return err
 	}
@@ -54,6 +49,33 @@ func (d *demo) changeRoutes(ctx context.Context) error {
 		d.res.Reverted = m.Rows
 		return err
 	})
+	return err
+}
+
+// apply applies the stable routes as fold apply does, with another origin for the first n. It forces a plan that is refused as large.
+func (d *demo) apply(ctx context.Context, n int, origin string) error {
+	routes := make([]*routesv1.Route, stable)
+	for i := range routes {
+		routes[i] = d.writer.route(i)
+	}
+	for _, r := range routes[:n] {
+		r.Origin = origin
+	}
+	plan, err := d.writer.w.Plan(ctx, routes)
+	if err != nil {
+		return err
+	}
+	if plan.Changed != n {
+		return fmt.Errorf("the plan changes %d routes, not %d", plan.Changed, n)
+	}
+	last := plan.Changes()[n-1]
+	d.show.say("apply %d routes: %d to change, %d unchanged", stable, plan.Changed, plan.Unchanged)
+	d.show.say("  ~ Route %s %s   origin: %s -> %s", last.Key.Tenant, last.Key.Domain, last.Old.GetOrigin(), last.New.GetOrigin())
+	_, err = plan.Apply(ctx)
+	if large, ok := errors.AsType[*fold.LargeChangeError](err); ok {
+		d.show.say("  refused: %v; the deploy forces it", large)
+		_, err = plan.Apply(ctx, fold.Force())
+	}
 	return err
 }
 

@@ -27,7 +27,7 @@ var grants = map[string][]grant{
 	operator: {{allBuckets, "operator"}},
 	string(record.Reader): {
 		{allBuckets, "reader,node,restorer"},
-		{record.Edge, "syncer"},
+		{record.Edge + "," + record.Tunnels, "syncer"},
 	},
 	string(record.Writer): {
 		{allBuckets, "writer,node,exporter"},

@@ -100,8 +100,13 @@ func cutNodeOff(ctx context.Context, w *world, c choice) error {
 
 // startWithoutNATS kills a node, and starts it while its servers refuse connections or do not answer.
 func startWithoutNATS(ctx context.Context, w *world, c choice) error {
+	w.registry.Lock()
+	defer w.registry.Unlock()
 	n := c.take(w.nodes)
 	defer n.mu.Unlock()
+	if err := n.awaitRegistry(ctx); err != nil {
+		return err
+	}
 	state, how := refusing, "refuses"
 	if c.pick/len(w.nodes)%2 == 1 {
 		state, how = silent, "is silent"
@@ -109,6 +114,12 @@ func startWithoutNATS(ctx context.Context, w *world, c choice) error {
 	w.logf("kill %s, and start it while NATS %s", n.name(), how)
 	n.kill()
 	return w.withoutNATS(ctx, n, state, func() error { return w.startNode(ctx, n) })
+}
+
+// awaitRegistry waits until the node has the current bucket of the owned rows on its disk. In the first load of a new bucket it
+// rightly does not start without NATS.
+func (n *node) awaitRegistry(ctx context.Context) error {
+	return await(ctx, n.name()+" to store the registry", func(ctx context.Context) error { return n.ask(ctx, "/store-registry", new(bool)) })
 }
 
 // withoutNATS cuts a node off until do has returned and the node has noticed.

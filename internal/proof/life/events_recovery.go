@@ -150,6 +150,8 @@ func damageAStore(ctx context.Context, w *world, c choice) error {
 func loseTheRegistry(ctx context.Context, w *world, _ choice) error {
 	w.cluster.Lock()
 	defer w.cluster.Unlock()
+	w.registry.Lock()
+	defer w.registry.Unlock()
 	w.logf("delete the bucket %s, and create it again", record.Tunnels)
 	return w.during(record.Record{Kind: record.RegistryLost}, func() error {
 		return await(ctx, "a new "+record.Tunnels, func(ctx context.Context) error {
@@ -165,6 +167,9 @@ func loseTheRegistry(ctx context.Context, w *world, _ choice) error {
 func overlapWithoutNATS(ctx context.Context, w *world, c choice) error {
 	n := c.take(w.nodes)
 	defer n.mu.Unlock()
+	if err := n.awaitRegistry(ctx); err != nil {
+		return err
+	}
 	w.logf("start a second process of %s while NATS is silent, and stop the first", n.name())
 	return w.withoutNATS(ctx, n, refusing, func() error {
 		old := n.process

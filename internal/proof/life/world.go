@@ -49,7 +49,10 @@ type world struct {
 
 	// cluster is held by an event that disturbs a server, and by one that needs all of them. Take it before a node.
 	cluster sync.Mutex
-	logging sync.Mutex
+	// registry is held by an event that replaces the bucket of the owned rows, and by one that it must not meet. Take it after
+	// cluster, and before a node.
+	registry sync.Mutex
+	logging  sync.Mutex
 }
 
 // start brings up the servers, the buckets and the nodes. Call stop even if it fails.

@@ -50,7 +50,7 @@ func fleetWaitIsTrue(h *history, result *Result) {
 		}
 		for _, p := range h.processes {
 			next := slices.IndexFunc(p.views, func(v *record.View) bool { return v.Start.After(wait.End) })
-			if next < 0 || !p.joinedBefore(wait.Start) {
+			if next < 0 || !p.joinedBefore(wait.Start) || mayBeForgotten(p.views[next-1], wait.End) {
 				continue
 			}
 			result.Cases++
@@ -61,7 +61,13 @@ func fleetWaitIsTrue(h *history, result *Result) {
 	}
 }
 
+// mayBeForgotten reports whether the roster may have lost a node by t, given its last view until then.
+func mayBeForgotten(last *record.View, t time.Time) bool {
+	const slowestAcknowledgement = 3 * time.Second
+	return t.Sub(last.Heartbeat) > record.ForgetAfter-slowestAcknowledgement
+}
+
 // joinedBefore reports whether the process had written to the roster by then. A wait does not know of one that had not.
 func (p *process) joinedBefore(t time.Time) bool {
-	return slices.ContainsFunc(p.views, func(v *record.View) bool { return v.InFleet && v.End.Before(t) })
+	return slices.ContainsFunc(p.views, func(v *record.View) bool { return !v.Heartbeat.IsZero() && v.End.Before(t) })
 }

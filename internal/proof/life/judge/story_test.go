@@ -126,7 +126,7 @@ func (s *story) plain(name string, row record.Row) {
 func (s *story) call(name string, kind record.Kind, wrote ...record.Row) *record.Record {
 	r := s.add(name, kind)
 	r.Wrote = wrote
-	r.View = &record.View{Start: s.tick(), End: s.tick(), Cursor: s.revision, Durable: s.revision, Hydrated: true, WatchUp: true, InFleet: true}
+	r.View = &record.View{Start: s.tick(), End: s.tick(), Cursor: s.revision, Durable: s.revision, Hydrated: true, WatchUp: true, Heartbeat: s.now}
 	for _, key := range append(slices.Clone(record.ViewKeys), briefKey) {
 		row := record.Row{Key: key}
 		if stored := s.edge[key]; record.NarrowScope.Has(key) {

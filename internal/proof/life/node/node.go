@@ -32,8 +32,6 @@ const (
 	callTimeout = 10 * time.Second
 	// auditEvery is short, so that audits run during a life.
 	auditEvery = 5 * time.Second
-	// forgetAfter is longer than a heartbeat's interval and the longest pause together.
-	forgetAfter = 25 * time.Second
 )
 
 type node struct {
@@ -144,7 +142,7 @@ func (n *node) options(bucket string) []fold.Option {
 		options = append(options, func(c *fold.Config) { c.MassDeleteAt = 1_000_000 })
 	}
 	if slices.Contains(record.Fleets, bucket) {
-		options = append(options, fold.Join(n.Node, map[string]string{"role": string(n.Role)}), fold.ForgetAfter(forgetAfter))
+		options = append(options, fold.Join(n.Node, map[string]string{"role": string(n.Role)}), fold.ForgetAfter(record.ForgetAfter))
 	}
 	return options
 }

@@ -58,6 +58,20 @@ func (n *node) visit(r *http.Request) (any, error) {
 	return id, errors.Join(err, session.Close(r.Context()))
 }
 
+// storeRegistry returns once all that the bucket of the owned rows has now is durable on this node.
+func (n *node) storeRegistry(ctx context.Context) error {
+	if err := n.tunnels.Sync(ctx); err != nil {
+		return err
+	}
+	synced := n.tunnels.Cursor().Revision()
+	for n.tunnels.Status().Durable < synced {
+		if !pause(ctx, 100*time.Millisecond) {
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
 // hold is a time for which this process has record.NameKey.
 type hold struct {
 	ctx     context.Context

@@ -66,7 +66,9 @@ func (n *node) view(keys []string) *record.View {
 	v := &record.View{Start: time.Now()}
 	status := n.edge.Status()
 	v.Durable, v.Hydrated, v.WatchUp = status.Durable, status.Hydrated, status.WatchUp
-	v.InFleet = status.Fleet != nil && !status.Fleet.Heartbeat.IsZero()
+	if status.Fleet != nil {
+		v.Heartbeat = status.Fleet.Heartbeat
+	}
 	if err := n.readInto(v, keys); err != nil {
 		v.Err = err.Error()
 	}

@@ -34,6 +34,7 @@ func (n *node) serve() (*http.Server, error) {
 	route("/sync", func(r *http.Request) (any, error) { return true, n.edge.Sync(r.Context()) })
 	route("/leads", func(*http.Request) (any, error) { return n.leader.Load() != nil, nil })
 	route("/has-name", func(*http.Request) (any, error) { return n.name.Load().lasts(), nil })
+	route("/store-registry", func(r *http.Request) (any, error) { return true, n.storeRegistry(r.Context()) })
 	route("/visit", n.visit)
 	route("/order", n.orderIfLeader)
 	route("/quiet", func(*http.Request) (any, error) {

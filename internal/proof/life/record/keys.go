@@ -59,6 +59,9 @@ const (
 	NameKey = "tunnel." + Name + ".0"
 )
 
+// ForgetAfter is longer than the interval of a node's heartbeats and the longest pause together.
+const ForgetAfter = 25 * time.Second
+
 // SessionTTL is the TTL of every session.
 const SessionTTL = 6 * time.Second
 

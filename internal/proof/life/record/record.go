@@ -99,8 +99,10 @@ type View struct {
 	Rejected []string `json:",omitempty"`
 
 	// These are from the status just before the snapshot.
-	Durable                    uint64
-	Hydrated, WatchUp, InFleet bool
+	Durable           uint64
+	Hydrated, WatchUp bool
+	// Heartbeat is the time of the last one in the roster.
+	Heartbeat time.Time `json:",omitzero"`
 }
 
 // Row returns the row of a key, and whether the view has asked for it.

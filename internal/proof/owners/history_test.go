@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/client"
@@ -247,7 +248,9 @@ func TestBucketHistory(t *testing.T) {
 	var candidates []*candidate
 	for _, s := range cluster.Servers {
 		c := new(candidate)
-		n := startNode(t, candidateBucket{openBucket(t, s.URL(), "control", natskv.BucketConfig{Replicas: 3, Timeout: 10 * time.Second}), c})
+		// A leader that knows another server keeps its term through a partition.
+		own := openBucket(t, s.URL(), "control", natskv.BucketConfig{Replicas: 3, Timeout: 10 * time.Second}, nats.IgnoreDiscoveredServers())
+		n := startNode(t, candidateBucket{own, c})
 		var writers sync.Map // by token; a writer remembers the fence that it has read
 		c.campaign = func(ctx context.Context) (term, error) { return n.Campaign(ctx, termTTL) }
 		c.write = func(ctx context.Context, token, id string) error {

@@ -12,6 +12,8 @@ import (
 const (
 	// ShortLife is the least time that a marker stays, in a bucket that is short of room.
 	ShortLife = 4 * time.Second
+	// longLife is the least time that a marker stays in a bucket that evicts and has room.
+	longLife = 24 * time.Hour
 	// spare is the least number of markers that a bucket with room keeps.
 	spare = 256
 	// Shares of a size limit; see Due.
@@ -31,7 +33,7 @@ type Bucket struct {
 	Limited bool
 	Used    float64
 	// Evicts is true if values can expire in the bucket. No audit then finds a missed delete of a row without an owner, and
-	// those of earlier releases find none at all. So its markers stay until writes are about to fail.
+	// those of earlier releases find none at all. So its markers stay for longLife, or until writes are about to fail.
 	Evicts bool
 	// Sealed is true if the bucket refuses removals.
 	Sealed bool
@@ -43,7 +45,7 @@ func Due(b Bucket, age time.Duration, newer int) bool {
 	switch {
 	case b.Sealed, newer == 0:
 		return false
-	case b.Evicts && b.Used <= nearlyFull:
+	case b.Evicts && b.Used <= nearlyFull && age < longLife:
 		return false
 	case b.Used > crowded:
 		return age >= ShortLife

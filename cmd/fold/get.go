@@ -149,13 +149,19 @@ func printEach(p *rowtext.Printer, rows iter.Seq[rowtext.Row]) error {
 	return p.Close()
 }
 
-// printTable prints a column for each key field, and for each other field that some row has.
+// printTable prints a column for each field, those of the key first. Members such as $error get one if some row has them.
 func (g *getCommand) printTable(out io.Writer, rows iter.Seq[rowtext.Row]) error {
 	var columns []string
 	for _, v := range g.table.Schema.Vars {
 		columns = append(columns, v.Name)
 	}
 	keys := len(columns)
+	declared := g.table.Codec.Message.Descriptor().Fields()
+	for i := range declared.Len() {
+		if name := declared.Get(i).TextName(); !slices.Contains(columns, name) {
+			columns = append(columns, name)
+		}
+	}
 	var lines [][]string
 	for row := range rows {
 		fields, err := rowtext.Fields(row, g.table.Types)

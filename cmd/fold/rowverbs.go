@@ -140,7 +140,7 @@ func (r *rowCommand) shown(u *kv.Update) rowtext.Row {
 		err = &fold.Rejection{Code: rejection.Code, Field: rejection.Field, Err: rejection.Err}
 	}
 	if err != nil {
-		row.Error = err.Error()
+		row.Error = strings.ReplaceAll(err.Error(), "\u00a0", " ") // protobuf varies its spaces
 	}
 	return row
 }

@@ -209,8 +209,8 @@ func TestRowVerbsObeyTTLsOwnersAndFences(t *testing.T) {
 	w.expect("put Tunnel --bucket test {id: a}", 1, "owned by session")
 	w.expect("delete Tunnel id=a --bucket test", 1, "owned by session")
 	w.must(w.bucket.InstallFence(bounded(t), "new"))
-	w.expect("delete Route tenant=t domain=a", 2, "fold token test")
-	w.expect("put Route --token old {tenant: t, domain: a}", 2, "fold token test")
+	w.expect("delete Route tenant=t domain=a", 1, "fold token test")
+	w.expect("put Route --token old {tenant: t, domain: a}", 1, "fold token test")
 	w.expect("delete Route tenant=t domain=a --token new", 0)
 }
 

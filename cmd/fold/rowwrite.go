@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/fold/plan"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 	"github.com/typedfold/fold/runtime/kv"
@@ -105,7 +106,7 @@ func (w *writeCommand) write(ctx context.Context, key string, decide decideWrite
 		if !w.wait {
 			return w.change(ctx, b, key, decide)
 		}
-		// The fleet is opened first, so that nothing is written if the user may not wait.
+		// The fleet is opened first, so that the wait detects a bucket that is re-created after the write.
 		nodes := fleetFlags{serverFlags: w.serverFlags, bucket: b.Name(), where: w.where}
 		return nodes.with(ctx, w.program, w.timeout, func(fl *fleet.Fleet, where []fleet.Selector) error {
 			if err := w.change(ctx, b, key, decide); err != nil {
@@ -149,12 +150,9 @@ func (w *writeCommand) change(ctx context.Context, b *natskv.Bucket, key string,
 
 // send writes under the bucket's fence, and returns the new revision.
 func (w *writeCommand) send(ctx context.Context, b *natskv.Bucket, op kv.BatchOp) (uint64, error) {
-	fenced, err := (&pair{bucket: b}).fence(ctx, w.token)
-	if err != nil {
-		return 0, err
-	}
+	fenced := fold.WithFencingToken(w.token).(plan.Token).Fenced(b)
 	var version kv.Version
-	err = fenced(ctx, func(ctx context.Context, fence uint64) (err error) {
+	err := fenced(ctx, func(ctx context.Context, fence uint64) (err error) {
 		op.Put.Fence = fence
 		switch op.Kind {
 		case kv.BatchDelete:

@@ -25,6 +25,8 @@ const (
 	// fromCheckout and fromRelease are the page's two ways to run init.
 	fromCheckout = `go run -C "$FOLD" ./cmd/protoc-gen-fold init "$PWD"`
 	fromRelease  = "go run " + module + "/cmd/protoc-gen-fold@latest init"
+	// fromGo is the page's way to write the first row without the fold command.
+	fromGo = "go run . 10.0.0.7:80"
 )
 
 // TestFromAGitURL clones the repository, reads a row, and then runs the README's program with and without NATS.
@@ -76,7 +78,7 @@ func TestFromAModuleZip(t *testing.T) {
 	play(t, steps, "GOPROXY=file://"+proxy+","+goProxy(t))
 }
 
-// firstRow returns the page's steps up to the first row read, with other commands in place of its init.
+// firstRow returns the page's steps up to the first row read, with other commands in place of its init, and the row written from Go.
 func firstRow(t *testing.T, init string) []step {
 	steps := pageSteps(t)
 	steps = steps[:1+slices.IndexFunc(steps, func(s step) bool { return s.prints != nil })]
@@ -84,6 +86,11 @@ func firstRow(t *testing.T, init string) []step {
 		t.Fatalf("%s does not begin with %q", page, fromCheckout)
 	}
 	steps[0].commands = strings.Replace(steps[0].commands, fromCheckout, init, 1)
+	if text, err := os.ReadFile(page); err != nil || !bytes.Contains(text, []byte(fromGo)) {
+		t.Fatalf("%s lacks %q: %v", page, fromGo, err)
+	}
+	last := &steps[len(steps)-1]
+	last.commands, last.prints = fromGo+"\n", last.prints[1:]
 	commands := 0
 	for _, s := range steps {
 		commands += strings.Count(s.commands, "\n")

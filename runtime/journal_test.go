@@ -165,7 +165,10 @@ func TestRevertAndItsRevert(t *testing.T) {
 
 func TestRevertLosesNoWrite(t *testing.T) {
 	for name, at := range map[string]kvtest.Point{"before the listing": kvtest.PointList, "before the write": kvtest.PointWrite} {
-		for _, c := range []struct{ bad, later, want string }{{"a=2", "a=9", "a=9"}, {"a=2", "a=", ""}, {"a=", "a=9", "a=9"}, {"a=", "a=", ""}} {
+		for _, c := range []struct{ bad, later, want string }{
+			{"a=2", "a=9", "a=9"}, {"a=2", "a=", ""}, {"a=", "a=9", "a=9"}, {"a=", "a=", ""},
+			{"a=2", "a=1", "a=1"}, // the value that the revert would write
+		} {
 			n := newUndoNode(t, backends[0], kvtest.Limits{}).start()
 			good := n.set("a=1")
 			n.set(c.bad)

@@ -23,9 +23,11 @@ const (
 // has written since the listing is left alone.
 type chunks struct {
 	*pair
-	log    kv.LogInfo // before the listing
+	log    kv.LogInfo // before the listing, but Last includes the written chunks
 	fenced plan.Fenced
 	total  uint64
+	// equalConflicts is as in plan.WriteOptions.
+	equalConflicts bool
 
 	pending []plan.Change
 	bytes   int
@@ -73,10 +75,11 @@ func (w *chunks) flush(ctx context.Context) error {
 	}
 	w.pending, w.bytes = nil, 0
 	p.Atomic = false
-	r, err := p.Write(ctx, plan.WriteOptions{Fenced: w.fenced, SkipConflicts: true, Progress: func(done, _ int) {
+	r, err := p.Write(ctx, plan.WriteOptions{Fenced: w.fenced, SkipConflicts: true, EqualConflicts: w.equalConflicts, Progress: func(done, _ int) {
 		w.prog.step(fmt.Sprintf("%d of %d rows written", w.written+uint64(done), w.total))
 	}})
 	w.written += uint64(r.Written)
+	w.log.Last = max(w.log.Last, r.Last) // the next chunk fails if the bucket has lost this one
 	for _, c := range p.Changes {
 		if c.State == plan.Conflict {
 			w.conflicts = append(w.conflicts, c.Key)

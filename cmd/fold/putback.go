@@ -165,6 +165,7 @@ func (p *program) putBack(ctx context.Context, f *putBackFlags, path string, x *
 		if err != nil {
 			return err
 		}
+		w.equalConflicts = true
 		if err := w.write(ctx, func(add func(plan.Change) error) error { return f.eachChange(ctx, x, listed, add) }); err != nil {
 			return err
 		}

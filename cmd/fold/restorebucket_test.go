@@ -75,4 +75,20 @@ func TestChunksHoldFewValuesAndOutlastAMarker(t *testing.T) {
 	if c.written != rows+1 || w.entry(t, "big.7").Value[0] != 7 || string(w.entry(t, "route.t.a").Value) != "back" {
 		t.Errorf("wrote %d rows, conflicts %v", c.written, c.conflicts)
 	}
+	if last := w.last(t); c.log.Last != last {
+		t.Errorf("another chunk would accept a bucket that went back from revision %d to %d", last, c.log.Last)
+	}
+}
+
+func TestPutBackCountsOnlyItsOwnWrites(t *testing.T) {
+	w := abc(t)
+	_, export := w.fold(t, storePebble)
+	w.replace(t)
+	var out bytes.Buffer
+	p := &program{env: func(string) string { return "" }, Program: cli.Program{Stdout: &out, Stderr: &out}, progressAfter: time.Hour}
+	p.keyboard = typist{func() { w.expect(t, 0, "put-back", export, "route.t.a", "-y") }, "y"}
+	if code := p.run(bounded(t), []string{"put-back", export, "--server", w.srv.URL()}); code != 0 {
+		t.Errorf("code %d", code)
+	}
+	holdsAll(t, out.String(), "This writes 3", "Wrote 2 of")
 }

@@ -42,7 +42,11 @@ func (p *Plan) Write(ctx context.Context, b kv.Bucket, fenced plan.Fenced, progr
 			return err
 		}
 		round.Atomic = false
-		r, err := round.Write(ctx, plan.WriteOptions{Fenced: fenced, SkipConflicts: true, Progress: func(done, _ int) { progress(min(written+done, len(steps))) }})
+		r, err := round.Write(ctx, plan.WriteOptions{
+			Fenced: fenced, SkipConflicts: true,
+			EqualConflicts: true, // or else the next round could delete another writer's row
+			Progress:       func(done, _ int) { progress(min(written+done, len(steps))) },
+		})
 		changes = noteOutcomes(steps, round.Changes)
 		if err != nil {
 			return cmp.Or(errors.Unwrap(err), err) // without the counts of this round

@@ -32,6 +32,8 @@ type WriteOptions struct {
 	Fenced Fenced
 	// SkipConflicts goes on with the other changes after a conflict, which is then no error.
 	SkipConflicts bool
+	// EqualConflicts makes another writer's equal write a conflict. After a lost answer, such a write still counts as ours.
+	EqualConflicts bool
 	// Progress, if not nil, is called after each part.
 	Progress func(done, total int)
 }
@@ -197,7 +199,8 @@ func (w *writer) settle(ctx context.Context, part []*Change) error {
 	var conflict error
 	for i, c := range open {
 		now := &found[i]
-		switch Recheck(Reread{Expected: c.Old.Revision, Found: now.Revision, Existed: c.Old.Exists() || c.Kind == Delete, AsWanted: c.leaves(now)}) {
+		asWanted := c.leaves(now) && (!w.EqualConflicts || c.State == Unknown)
+		switch Recheck(Reread{Expected: c.Old.Revision, Found: now.Revision, Existed: c.Old.Exists() || c.Kind == Delete, AsWanted: asWanted}) {
 		case Pending: // an Unknown one may still arrive
 			c.Old.Revision = now.Revision
 		case Done:

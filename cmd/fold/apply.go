@@ -61,7 +61,7 @@ After an interruption, run the same command again.`, 0, &f.json, func(ctx contex
 	flags.BoolVarP(&f.yes, "yes", "y", false, "do not ask for confirmation")
 	flags.BoolVar(&f.dryRun, "dry-run", false, "show the plan and write nothing; exit with 5 if it has changes")
 	flags.BoolVar(&f.check, "check", false, "only check the files, without a server")
-	flags.BoolVar(&f.force, "force", false, "allow a large change, a prune despite empty or skipped files, and invalid $raw values")
+	flags.BoolVar(&f.force, "force", false, "allow a large change, a prune despite empty or skipped files, invalid $raw values, and losing a TTL of never")
 	flags.StringVar(&f.undo, "undo", "", "before writing, save a `file` that undoes the change when it is applied")
 	flags.BoolVar(&f.wait, "wait", false, "wait until every node serves the rows, also if none has changed")
 	flags.DurationVar(&f.waitTimeout, "wait-timeout", 30*time.Second, "how long --wait waits")

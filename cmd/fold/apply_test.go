@@ -264,3 +264,15 @@ func TestApplyWaits(t *testing.T) {
 	w.raw("route.t.bad", "\xff")
 	w.expect(command+" --yes", cli.ExitFailed, "rejected route.t.bad")
 }
+
+func TestApplyDeletesOnlyUnderAPrunedPrefix(t *testing.T) {
+	w := newApplyWorld(t)
+	w.put(t, "d0", "gone")
+	w.routes(1, "n")
+	w.file("rows/b.yaml", "Route:\n- {tenant: t, domain: gone, $delete: true}")
+	w.file("undo.yaml", "$undo: test 0")
+	for _, flags := range []string{"", "--check", "--force", "--prune Route:tenant=t2", "--prune Note", "-f DIR/undo.yaml"} {
+		w.expectNoWrite("apply --yes "+flags+" -f DIR/rows", cli.ExitFailed, "b.yaml:2: $delete: allowed only")
+	}
+	w.expect("apply --yes -f DIR/rows --prune Route:tenant=t", cli.ExitOK, "- Route t gone", "Wrote 1 of 1")
+}

@@ -30,6 +30,7 @@ type applyInput struct {
 	bucket  string
 	force   bool
 	tables  map[*schema.Table]*tables.Table
+	pruned  []*tables.Selection
 	// unwritable holds, by index, the rows that are a mistake unless the bucket has them already.
 	unwritable map[int]error
 }
@@ -98,6 +99,9 @@ func (p *program) readApplyFiles(ctx context.Context, in *applyInput, paths []st
 	in.reader.Encode = in.encode
 	in.reader.Each = func(r rowtext.Row) error {
 		prog.rows.Add(1)
+		if r.Delete && !r.InUndoFile && !in.isPruned(r.Key) {
+			return &rowtext.FieldError{Field: "$delete", Err: errors.New("allowed only under a --prune prefix, or in an undo file; fold delete deletes one row")}
+		}
 		in.add(r)
 		return nil
 	}
@@ -149,7 +153,13 @@ func (in *applyInput) addPrune(text string) error {
 		return cli.Usage("give "+s.Missing[0]+" too", "--prune %s is not a prefix of the key %s", text, t.Schema.Key())
 	}
 	in.request.Prune = append(in.request.Prune, plan.Prefix{Table: t.Codec, Text: s.Prefix})
+	in.pruned = append(in.pruned, s)
 	return nil
+}
+
+// isPruned reports whether key is under a prefix of --prune.
+func (in *applyInput) isPruned(key string) bool {
+	return slices.ContainsFunc(in.pruned, func(s *tables.Selection) bool { return s.Contains(key) })
 }
 
 // encode validates a row, and sets its key and its stored value.
@@ -166,8 +176,9 @@ func (in *applyInput) encode(r *rowtext.Row) (err error) {
 // add adds an encoded row to the request.
 func (in *applyInput) add(r rowtext.Row) {
 	t, m, index := in.tables[r.Table], r.Message, len(in.request.Rows)
-	row := plan.Row{Key: r.Key, Delete: r.Delete, Exact: m == nil && !r.Delete, KeepTTL: r.TTL == 0, Source: r.File + ":" + strconv.Itoa(r.Line)}
+	row := plan.Row{Key: r.Key, Delete: r.Delete, Exact: m == nil && !r.Delete, Source: r.File + ":" + strconv.Itoa(r.Line)}
 	row.Value = plan.Value{Bytes: r.Raw, ContentType: r.ContentType, TTL: r.TTL}
+	row.KeepTTL = r.TTL == 0 && !r.InUndoFile // an undo file has $ttl for each row that had one
 	if row.Exact {
 		var err error
 		if m, err = decodeValue(t, row.Key, row.Value); err == nil {
@@ -234,6 +245,11 @@ func (in *applyInput) makePlan(ctx context.Context, b kv.Bucket) (*plan.Plan, er
 	for _, c := range made.Changes {
 		if err := in.unwritable[c.Row]; err != nil {
 			in.addMistake(c.Row, err)
+		}
+		if c.Kind == plan.Update && c.Old.TTL < 0 && c.New.TTL == 0 && !in.force {
+			if err := checkNeverExpires(made.Log); err != nil {
+				in.addMistake(c.Row, fmt.Errorf("%w, so it needs --force", err))
+			}
 		}
 	}
 	return made, in.reader.Err()

@@ -7,6 +7,7 @@ import (
 	"io"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/cli/rowtext"
@@ -102,11 +103,26 @@ func (a *applying) describeChange(c *plan.Change) applyChange {
 	case errBefore != nil:
 		shown.Note = "replaces a value that can't be decoded"
 	default:
-		if shown.Fields = rowtext.Diff(before, after, t.Types); shown.Fields == nil {
+		shown.Fields = rowtext.Diff(before, after, t.Types)
+		if c.Old.TTL != c.New.TTL {
+			shown.Fields = append(shown.Fields, rowtext.Change{Field: "$ttl", Old: ttlText(c.Old.TTL), New: ttlText(c.New.TTL)})
+		}
+		if shown.Fields == nil {
 			shown.Note = "differs in how it is stored"
 		}
 	}
 	return shown
+}
+
+// ttlText returns a TTL as a plan shows it, or "" for none.
+func ttlText(ttl time.Duration) string {
+	switch {
+	case ttl < 0:
+		return "never"
+	case ttl == 0:
+		return ""
+	}
+	return ttl.String()
 }
 
 func (c *applyChange) print(w io.Writer) {

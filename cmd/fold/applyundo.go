@@ -35,7 +35,7 @@ func (in *applyInput) checkUndoUse(f *applyFlags) error {
 	for _, label := range in.reader.Undoes {
 		bucket, _, _ := strings.Cut(label, " ")
 		if in.bucket = cmp.Or(in.bucket, bucket); in.bucket != bucket {
-			return cli.Usage("give --bucket "+bucket+", or remove the file's line with $undo", "the undo file is for bucket %q, not %q", bucket, in.bucket)
+			return cli.Usage("give --bucket "+bucket+", or change the bucket's name in the file's line with $undo", "the undo file is for bucket %q, not %q", bucket, in.bucket)
 		}
 		if len(f.prune) > 0 {
 			return cli.Usage("leave out --prune", "an undo file holds only the changed rows, so --prune would delete the others")

@@ -74,7 +74,7 @@ func codeOf(err error) int {
 // isUnreachable reports whether NATS, JetStream or an object store was unavailable, denied access or timed out.
 func isUnreachable(err error) bool {
 	for _, e := range []error{natskv.ErrNotConnected, nats.ErrNoServers, nats.ErrNoResponders, nats.ErrTimeout, nats.ErrAuthorization,
-		nats.ErrConnectionClosed, nats.ErrDisconnected, context.DeadlineExceeded, objects.ErrUnavailable, objects.ErrDenied} {
+		nats.ErrPermissionViolation, nats.ErrConnectionClosed, nats.ErrDisconnected, context.DeadlineExceeded, objects.ErrUnavailable, objects.ErrDenied} {
 		if errors.Is(err, e) {
 			return true
 		}

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/cli"
@@ -46,13 +48,20 @@ type rowWorld struct {
 	keyboard io.Reader
 }
 
-func newRowWorld(t *testing.T) *rowWorld {
-	t.Parallel()
-	w := &rowWorld{world: newWorld(t, natskv.BucketConfig{MessageTTL: natskv.Required}, natstest.Options{}), t: t}
-	w.env = map[string]string{"NATS_URL": w.srv.URL(), "FOLD_SCHEMA": t.TempDir(), "TMPDIR": t.TempDir()}
+func newRowWorld(t *testing.T) *rowWorld { return newRowWorldWith(t, natstest.Options{}) }
+
+func newRowWorldWith(t *testing.T, o natstest.Options) *rowWorld {
+	w := &rowWorld{t: t, env: map[string]string{"FOLD_SCHEMA": t.TempDir(), "TMPDIR": t.TempDir()}}
 	w.file("proto/rows/v1/rows.proto", rowSchema)
 	w.file("proto/rows/v1/part.proto", `syntax = "proto3"; package rows.v1; message Part { string name = 1; }`)
 	w.file("proto/api.proto", `import "not/here.proto";`)
+	// The first load of a schema with an Any writes to protobuf's registry, so it must come before t.Parallel.
+	// protovalidate.New takes the registry's read lock twice, and would deadlock with that write.
+	p := &program{env: func(name string) string { return w.env[name] }}
+	w.must(p.loadSchema(bounded(t), &tableFlags{}))
+	t.Parallel()
+	w.world = newWorld(t, natskv.BucketConfig{MessageTTL: natskv.Required}, o)
+	w.env["NATS_URL"] = w.srv.URL()
 	return w
 }
 
@@ -229,4 +238,56 @@ func TestRowVerbsWait(t *testing.T) {
 	joinedNode(t, w.js, "test", "a", nil)
 	w.expect("put Route --wait {tenant: t, domain: a}", 0, "1 applied")
 	w.expect("delete Route tenant=t domain=a --wait --json", 0, `"served": true`)
+}
+
+// applyOf saves a row of Route, and returns the command that applies it.
+func (w *rowWorld) applyOf(row string) string {
+	w.file("rows.yaml", "Route: "+row)
+	return "apply --yes -f " + filepath.Join(w.env["FOLD_SCHEMA"], "rows.yaml")
+}
+
+func TestRowVerbsReportADeniedWrite(t *testing.T) {
+	w := newRowWorldWith(t, natstest.Options{Tune: func(o *server.Options) {
+		limits := &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{"$KV.test.route.>"}}}
+		o.Users, o.NoAuthUser = []*server.User{{Username: "u", Password: "p", Permissions: limits}}, "u"
+	}})
+	w.expect("put Route {tenant: t, domain: a}", cli.ExitUnreachable, "no permission")
+	w.expect("delete Route tenant=t domain=a --ignore-not-found", cli.ExitUnreachable, "no permission")
+	w.expect(w.applyOf("{tenant: t, domain: a}"), cli.ExitUnreachable, "no permission")
+}
+
+func TestRowVerbsDoNotMakeAPermanentRowExpire(t *testing.T) {
+	w := newRowWorld(t)
+	const value, row = "\x0a\x01t\x12\x01a\x1a\x03one", "{tenant: t, domain: a}"
+	putPermanent := func() {
+		w.must(w.js.PublishMsg(bounded(t), &nats.Msg{Subject: "$KV.test.route.t.a", Data: []byte(value), Header: nats.Header{"Nats-TTL": {"never"}}}))
+	}
+	putPermanent()
+	w.expect("put Route "+row, 0) // the bucket has no max age yet
+	stream, err := w.js.Stream(bounded(t), "KV_test")
+	w.must(nil, err)
+	cfg := stream.CachedInfo().Config
+	cfg.MaxAge = time.Hour
+	w.must(w.js.UpdateStream(bounded(t), cfg))
+	w.sed("s/one/uno/")
+	for _, command := range []string{"put Route " + row, "edit Route tenant=t domain=a", w.applyOf(row)} {
+		putPermanent()
+		w.expect(command, 1, "would expire after 1h", "--force")
+		w.holds("route.t.a", value)
+		w.expect(strings.Replace(command, " ", " --force ", 1), 0)
+	}
+	putPermanent()
+	w.expect(w.applyOf("{tenant: t, domain: a, node_id: one}"), 0, "1 unchanged")
+	w.expect("delete Route tenant=t domain=a", 0)
+}
+
+func TestApplyShowsAndUndoesANewTTL(t *testing.T) {
+	w := newRowWorld(t)
+	undo := filepath.Join(t.TempDir(), "undo.yaml")
+	w.expect("put Route {tenant: t, domain: a}", 0)
+	w.expect(w.applyOf("{tenant: t, domain: a, $ttl: 1h}")+" --undo "+undo, 0, "$ttl: (unset) -> 1h")
+	w.expect("apply --yes -f "+undo, 0)
+	if e, err := w.bucket.Get(bounded(t), "route.t.a"); err != nil || e.TTL != 0 {
+		t.Errorf("TTL %v: %v", e.TTL, err)
+	}
 }

@@ -53,7 +53,7 @@ func (w *writeCommand) command(use, short, long string, run func(context.Context
 	flags := c.Flags()
 	w.given = flags.Changed
 	flags.Uint64Var(&w.ifRevision, "if-revision", 0, "write only if the row has this `revision`")
-	flags.BoolVar(&w.force, "force", false, "write even if a session owns the row")
+	flags.BoolVar(&w.force, "force", false, "write even if a session owns the row, or it loses a TTL of never")
 	flags.BoolVar(&w.wait, "wait", false, "wait until every node serves the write")
 	flags.StringArrayVar(&w.where, "where", nil, "wait only for the nodes with this `label=value`; may be given more than once")
 	addTokenFlag(c, &w.token)
@@ -137,6 +137,9 @@ func (w *writeCommand) change(ctx context.Context, b *natskv.Bucket, key string,
 	}
 	result := rowResult{Bucket: b.Name(), Table: string(w.table.Schema.Message), Key: key, Action: action}
 	if op != nil {
+		if err := w.checkTTL(ctx, b, old, op); err != nil {
+			return err
+		}
 		if result.Revision, err = w.send(ctx, b, *op); err != nil {
 			return err
 		}
@@ -146,6 +149,35 @@ func (w *writeCommand) change(ctx context.Context, b *natskv.Bucket, key string,
 	}
 	w.result = result
 	return nil
+}
+
+// checkTTL refuses a write that makes a permanent value expire, unless the user has asked for that.
+func (w *writeCommand) checkTTL(ctx context.Context, b *natskv.Bucket, old *kv.Update, op *kv.BatchOp) error {
+	replaces := old != nil && (op.Kind == kv.BatchPut || op.Kind == kv.BatchUpdate)
+	if !replaces || old.TTL >= 0 || op.Put.TTL != 0 || w.force || w.given("ttl") {
+		return nil
+	}
+	origin, err := b.Origin(ctx)
+	if err != nil {
+		return err
+	}
+	log, err := origin.Info(ctx)
+	if err != nil {
+		return err
+	}
+	if err := checkNeverExpires(log); err != nil {
+		return failure("nothing was written; to let the row expire, add --force", "%s: %w", w.label(op.Key), err)
+	}
+	return nil
+}
+
+// checkNeverExpires returns an error if a value without a TTL expires in the bucket. It is for a write that replaces a
+// value with the TTL "never", which kv.PutOptions can't express.
+func checkNeverExpires(log kv.LogInfo) error {
+	if log.Retention.MaxAge == 0 {
+		return nil
+	}
+	return fmt.Errorf(`the row has the TTL "never", which fold can't write, and the new value would expire after %v`, log.Retention.MaxAge)
 }
 
 // send writes under the bucket's fence, and returns the new revision.

@@ -46,6 +46,7 @@ type Reader struct {
 	visited     map[string]bool
 	files, rows int
 	file        string
+	inUndoFile  bool
 	path        []string // of the current field
 }
 
@@ -95,7 +96,7 @@ func (r *Reader) failAt(line int32, name, format string, args ...any) {
 
 // Read reads one input. Its content decides the format.
 func (r *Reader) Read(name string, in io.Reader) {
-	r.file = name
+	r.file, r.inUndoFile = name, false
 	r.files++
 	text, err := readText(in)
 	if err != nil {
@@ -162,6 +163,7 @@ func (r *Reader) item(n *node) {
 		group := &n.kids[i]
 		if group.name == memberUndo {
 			r.Undoes = append(r.Undoes, group.text)
+			r.inUndoFile = true
 			continue
 		}
 		if _, err := r.find(group.name); err != nil {
@@ -236,7 +238,8 @@ func (r *Reader) row(n *node, table string, listed bool) {
 		r.fail(n.line, "%v", err)
 		return
 	}
-	r.pending = append(r.pending, pendingRow{node: n, table: t})
+	row := Row{Table: t.Schema, File: r.file, Line: int(n.line), InUndoFile: r.inUndoFile}
+	r.pending = append(r.pending, pendingRow{node: n, table: t, row: row})
 	if r.Encode == nil || len(r.pending) == batchRows {
 		r.flush()
 	}
@@ -282,7 +285,6 @@ func (r *Reader) flush() {
 
 // convert fills in a row. The Reader must have no mistakes yet.
 func (r *Reader) convert(n *node, t Table, row *Row) {
-	*row = Row{Table: t.Schema, File: r.file, Line: int(n.line)}
 	var few [16]node
 	fields := few[:0]
 	r.refuseRepeats(n)

@@ -65,6 +65,8 @@ type Row struct {
 	// File and Line are where the row was read.
 	File string
 	Line int
+	// InUndoFile is true if the row comes after its file's $undo.
+	InUndoFile bool
 }
 
 // Table is a table with the type of its rows.

@@ -266,7 +266,8 @@ func TestARunningNodeReportsDamage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s, lines := newStored(t), new(damageLines)
 			s.dir = s.oneTable()
-			db := s.node(s.dir, noRowFile, noAudit, fold.Logger(slog.New(slog.NewTextHandler(lines, nil))))
+			noJournal := fold.Journal(0, 0) // with one, a start may count the rows, which reads them into the cache
+			db := s.node(s.dir, noRowFile, noAudit, noJournal, fold.Logger(slog.New(slog.NewTextHandler(lines, nil))))
 			must(t, db.WaitHydrated(bounded(t)))
 			harm(t, s.dir, "*.sst", c.harm)
 			for range 2 {

@@ -61,7 +61,7 @@ After an interruption, run the same command again.`, 0, &f.json, func(ctx contex
 	flags.BoolVarP(&f.yes, "yes", "y", false, "do not ask for confirmation")
 	flags.BoolVar(&f.dryRun, "dry-run", false, "show the plan and write nothing; exit with 5 if it has changes")
 	flags.BoolVar(&f.check, "check", false, "only check the files, without a server")
-	flags.BoolVar(&f.force, "force", false, "allow a large change, a prune despite empty or skipped files, invalid $raw values, and losing a TTL of never")
+	flags.BoolVar(&f.force, "force", false, "allow a large change, a prune despite empty or skipped files, invalid $raw values, duplicates in an undo, and losing a TTL of never")
 	flags.StringVar(&f.undo, "undo", "", "before writing, save a `file` that undoes the change when it is applied")
 	flags.BoolVar(&f.wait, "wait", false, "wait until every node serves the rows, also if none has changed")
 	flags.DurationVar(&f.waitTimeout, "wait-timeout", 30*time.Second, "how long --wait waits")
@@ -69,6 +69,13 @@ After an interruption, run the same command again.`, 0, &f.json, func(ctx contex
 	addTokenFlag(c, &f.token)
 	flags.StringVar(&f.token, "token", "", "the fencing `token`, the same as --fencing-token")
 	f.tableFlags.add(c, time.Hour)
+	rows := func() *rowCommand { return &rowCommand{program: p, tableFlags: f.tableFlags} }
+	completeFlag(c, "table", func(c *cobra.Command, _ []string, begun string) ([]string, cobra.ShellCompDirective) {
+		return rows().complete(c, nil, begun)
+	})
+	completeFlag(c, "prune", func(c *cobra.Command, _ []string, begun string) ([]string, cobra.ShellCompDirective) {
+		return rows().completePrefix(c, begun)
+	})
 	return c
 }
 
@@ -112,11 +119,16 @@ func (p *program) apply(ctx context.Context, f *applyFlags, prog *progress) erro
 	prog.step("comparing with the bucket")
 	conn, bucket, err := f.bind(ctx, p.env, in.bucket)
 	defer func() { _ = conn.Shutdown(context.WithoutCancel(ctx)) }()
-	if err != nil {
+	if errors.Is(err, kv.ErrBucketNotFound) {
+		return cmp.Or(in.checkUndoBucket(in.bucket), err)
+	} else if err != nil {
 		return err
 	}
 	a := &applying{program: p, f: f, prog: prog, in: in}
 	if a.bucket, err = bucket.Origin(ctx); err != nil {
+		return err
+	}
+	if err := in.checkUndoBucket(a.bucket.Name()); err != nil {
 		return err
 	}
 	in.request.Progress = func(read int) { prog.listed.Store(uint64(read)) }
@@ -176,13 +188,13 @@ func (a *applying) write(ctx context.Context) error {
 	}
 	total := len(a.plan.Changes)
 	if total == 0 {
-		return a.saveUndo(undo)
+		return a.saveUndoOfPlan(undo)
 	}
 	a.result.asked = !a.f.yes && a.keyboard != nil
 	if err := a.confirm(ctx, &changeFlags{yes: a.f.yes}, a.result.planText(), a.prog); err != nil {
 		return err
 	}
-	if err := a.saveUndo(undo); err != nil {
+	if err := a.saveUndoOfPlan(undo); err != nil {
 		return err
 	}
 	written, err := a.plan.Write(ctx, plan.WriteOptions{
@@ -193,6 +205,7 @@ func (a *applying) write(ctx context.Context) error {
 	if err == nil {
 		return nil
 	}
+	a.trimUndo(undo)
 	advice := cmp.Or(fold.Hint(err), "remove the cause") + "; then run the command again, which writes only the rest"
 	switch {
 	case errors.Is(err, fold.ErrFencedOut), errors.Is(err, fold.ErrNoFence):
@@ -214,6 +227,8 @@ func (a *applying) awaitFleet(ctx context.Context, fl *fleet.Fleet, where []flee
 	switch {
 	case err == nil:
 		err = a.checkNotOverwritten(ctx)
+	case errors.Is(err, fleet.ErrNoNodes):
+		return failure(noNodesHint(err), "%w", err)
 	case !errors.Is(err, fleet.ErrNotServed):
 		return err
 	case len(r.Rejected)+len(r.Duplicate) == 0:

@@ -33,6 +33,10 @@ message Note {
   string text = 1 [(buf.validate.field).string.max_len = 3];
   uint32 size = 2 [(buf.validate.field).uint32.lt = 10];
 }
+message Host {
+  option (fold.v1.table) = {key: "host.{id}" value: CODEC_PROTOJSON index: {name: "ip" fields: "ip" unique: true}};
+  string id = 1; string ip = 2;
+}
 message Far {
   option (fold.v1.table) = {key: "far" bucket: "other"};
   string text = 1;
@@ -199,6 +203,8 @@ func TestApplyObeysTheFence(t *testing.T) {
 	if r.Written != 2 || len(r.Changes) != 2 || r.Changes[1].Key != "route.t.d1" || r.Changes[1].Action != "add" {
 		t.Errorf("%+v", r)
 	}
+	w.routes(3, "n")
+	w.expect("apply -f DIR/rows --yes --token new --undo DIR/undo.yaml", cli.ExitOK, "--force --token 'new'\n")
 }
 
 func TestApplyUndoRestoresTheBytes(t *testing.T) {
@@ -251,7 +257,7 @@ func TestApplyWaits(t *testing.T) {
 	w := newApplyWorld(t)
 	const command = "apply -f DIR/rows --wait"
 	w.routes(2, "n")
-	w.expect(command+" --yes", cli.ExitFailed, "Wrote 2", "no nodes")
+	w.expect(command+" --yes", cli.ExitFailed, "Wrote 2", "no nodes", "leave out --wait, or start nodes with the option fold.Join; if")
 	w.expectNoWrite(command, cli.ExitFailed, "no nodes")
 	joinedNode(t, w.js, "test", "a", nil)
 	w.expectNoWrite(command+" --json", cli.ExitOK, `"served": true`)
@@ -275,4 +281,35 @@ func TestApplyDeletesOnlyUnderAPrunedPrefix(t *testing.T) {
 		w.expectNoWrite("apply --yes "+flags+" -f DIR/rows", cli.ExitFailed, "b.yaml:2: $delete: allowed only")
 	}
 	w.expect("apply --yes -f DIR/rows --prune Route:tenant=t", cli.ExitOK, "- Route t gone", "Wrote 1 of 1")
+}
+
+func TestApplyUndoLeavesOutWhatWasNotWritten(t *testing.T) {
+	w := newApplyWorld(t)
+	const command, undo = "apply -f DIR/rows --undo DIR/undo.yaml", "apply -f DIR/undo.yaml --yes --force"
+	w.routes(1, "n")
+	w.keyboard = answerAfter(func() { w.raw("route.t.d0", "theirs") })
+	w.expect(command, cli.ExitFailed, "a new plan")
+	w.expectNoWrite(undo, cli.ExitOK)
+
+	// A failed run keeps what an earlier one saved for the same key.
+	w.expect(command+" --yes", cli.ExitOK)
+	w.raw("route.t.d0", "later")
+	w.keyboard = answerAfter(func() { w.raw("route.t.d0", "latest") })
+	w.expect(command, cli.ExitFailed, "a new plan")
+	w.expect(undo, cli.ExitOK)
+	w.holds(map[string]string{"route.t.d0": "theirs"})
+}
+
+func TestApplyUndoRestoresDuplicates(t *testing.T) {
+	w := newApplyWorld(t)
+	w.raw("host.a", `{"id":"a","ip":"x"}`)
+	w.raw("host.b", `{"id":"b","ip":"x"}`)
+	before := w.values()
+	w.file("rows/a.yaml", "Host: {id: b, ip: z}")
+	w.expect("apply -f DIR/rows --yes --undo DIR/undo.yaml", cli.ExitOK)
+	w.expectNoWrite("apply -f DIR/undo.yaml --yes", cli.ExitFailed, "needs --force")
+	w.file("rows/a.yaml", "Host: {id: c, ip: x}")
+	w.expectNoWrite("apply -f DIR/undo.yaml -f DIR/rows --yes --force", cli.ExitFailed, "unique index")
+	w.expect("apply -f DIR/undo.yaml --yes --force", cli.ExitOK)
+	w.holds(before)
 }

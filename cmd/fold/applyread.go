@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -33,6 +34,10 @@ type applyInput struct {
 	pruned  []*tables.Selection
 	// unwritable holds, by index, the rows that are a mistake unless the bucket has them already.
 	unwritable map[int]error
+	// compares is true if the rows will be compared with a bucket.
+	compares bool
+	// undoRows counts the rows from undo files.
+	undoRows int
 }
 
 func newApplyInput(s *tables.Schema) *applyInput {
@@ -69,7 +74,7 @@ func (p *program) readApplyInput(ctx context.Context, f *applyFlags, prog *progr
 		return nil, err
 	}
 	in := newApplyInput(s)
-	in.force, in.reader.Default = f.force, f.table
+	in.force, in.compares, in.reader.Default = f.force, !f.check, f.table
 	if f.table != "" {
 		if _, err := in.use(f.table); err != nil {
 			return nil, err
@@ -83,6 +88,7 @@ func (p *program) readApplyInput(ctx context.Context, f *applyFlags, prog *progr
 	if err := p.readApplyFiles(ctx, in, f.files, prog); err != nil {
 		return nil, err
 	}
+	in.request.AllowDuplicates = f.force && in.isUndo()
 	if f.check || in.reader.Err() != nil { // otherwise plan.Make checks
 		if err := cmp.Or(in.addRowErrors(plan.Check(in.request)), in.reader.Err()); err != nil {
 			return nil, err
@@ -92,8 +98,16 @@ func (p *program) readApplyInput(ctx context.Context, f *applyFlags, prog *progr
 	if len(in.request.Rows)+len(f.prune)+len(in.reader.Undoes) == 0 {
 		return nil, fmt.Errorf("there are no rows in %s", fit(f.files, 400))
 	}
+	for i, s := range in.pruned {
+		if !slices.ContainsFunc(in.request.Rows, func(r plan.Row) bool { return s.Contains(r.Key) }) {
+			fmt.Fprintf(p.Stderr, "fold: --prune %q matches no row of the files\n", f.prune[i])
+		}
+	}
 	return in, in.checkUndoUse(f)
 }
+
+// isUndo reports whether all rows are from undo files.
+func (in *applyInput) isUndo() bool { return in.undoRows == len(in.request.Rows) }
 
 func (p *program) readApplyFiles(ctx context.Context, in *applyInput, paths []string, prog *progress) error {
 	in.reader.Encode = in.encode
@@ -164,13 +178,30 @@ func (in *applyInput) isPruned(key string) bool {
 
 // encode validates a row, and sets its key and its stored value.
 func (in *applyInput) encode(r *rowtext.Row) (err error) {
+	if in.hasInvalidKey(r) {
+		return nil
+	}
 	if r.Message == nil {
 		r.Key, err = in.keyOf(*r)
 		return byField(err)
 	}
-	op, err := in.tables[r.Table].Encode(r.Message, r.Vars)
+	encode := in.tables[r.Table].Encode
+	if in.mayBeInvalid(r) { // add validates it
+		encode = in.tables[r.Table].EncodeUnvalidated
+	}
+	op, err := encode(r.Message, r.Vars)
 	r.Key, r.Raw, r.ContentType = op.Key, op.Value, op.Put.ContentType
 	return byField(err)
+}
+
+// mayBeInvalid reports whether fold get marked the row as invalid. That is no mistake as long as it needs no write.
+func (in *applyInput) mayBeInvalid(r *rowtext.Row) bool {
+	return in.compares && r.HasError && !r.Delete
+}
+
+// hasInvalidKey reports whether r is what fold get prints for an invalid key.
+func (in *applyInput) hasInvalidKey(r *rowtext.Row) bool {
+	return in.mayBeInvalid(r) && r.Message == nil && r.Vars == nil && r.Key != "" && in.schema.Malformed(in.tables[r.Table], r.Key)
 }
 
 // add adds an encoded row to the request.
@@ -178,8 +209,16 @@ func (in *applyInput) add(r rowtext.Row) {
 	t, m, index := in.tables[r.Table], r.Message, len(in.request.Rows)
 	row := plan.Row{Key: r.Key, Delete: r.Delete, Exact: m == nil && !r.Delete, Source: r.File + ":" + strconv.Itoa(r.Line)}
 	row.Value = plan.Value{Bytes: r.Raw, ContentType: r.ContentType, TTL: r.TTL}
-	row.KeepTTL = r.TTL == 0 && !r.InUndoFile // an undo file has $ttl for each row that had one
-	if row.Exact {
+	row.KeepTTL = r.TTL == 0 && !r.NoTTL && !r.InUndoFile // an undo file has $ttl for each row that had one
+	if r.InUndoFile {
+		in.undoRows++
+	}
+	switch {
+	case in.hasInvalidKey(&r):
+		in.unwritable[index] = fmt.Errorf("$key: not a valid key of %s", t.Name)
+	case m != nil && in.mayBeInvalid(&r):
+		in.unwritable[index] = t.Validate(m)
+	case row.Exact:
 		var err error
 		if m, err = decodeValue(t, row.Key, row.Value); err == nil {
 			_, err = t.Encode(m, t.KeyOnly(row.Key))
@@ -242,6 +281,9 @@ func (in *applyInput) makePlan(ctx context.Context, b kv.Bucket) (*plan.Plan, er
 	if err != nil {
 		return nil, cmp.Or(in.addRowErrors(err), in.reader.Err())
 	}
+	if err := in.addTTLChanges(ctx, b, made); err != nil {
+		return nil, err
+	}
 	for _, c := range made.Changes {
 		if err := in.unwritable[c.Row]; err != nil {
 			in.addMistake(c.Row, err)
@@ -253,6 +295,51 @@ func (in *applyInput) makePlan(ctx context.Context, b kv.Bucket) (*plan.Plan, er
 		}
 	}
 	return made, in.reader.Err()
+}
+
+// addTTLChanges adds the $raw rows that differ only in their TTL. plan.Make compares only their values.
+func (in *applyInput) addTTLChanges(ctx context.Context, b kv.Bucket, made *plan.Plan) error {
+	changed := make([]bool, len(in.request.Rows))
+	for _, c := range made.Changes {
+		if c.Row >= 0 {
+			changed[c.Row] = true
+		}
+	}
+	// A plan to delete the rows reads them in bulk. It is never written.
+	read := plan.Request{Tables: in.request.Tables, TakeOwned: true}
+	indexes := map[string]int{}
+	for i, row := range in.request.Rows {
+		if row.Exact && !row.KeepTTL && !changed[i] {
+			read.Rows = append(read.Rows, plan.Row{Key: row.Key, Delete: true})
+			indexes[row.Key] = i
+		}
+	}
+	if read.Rows == nil {
+		return nil
+	}
+	stored, err := plan.Make(ctx, b, read)
+	if err != nil {
+		return err
+	}
+	for _, c := range stored.Changes {
+		c.Kind, c.Row = plan.Update, indexes[c.Key]
+		c.New = in.request.Rows[c.Row].Value
+		if max(c.Old.TTL, 0) == c.New.TTL || !bytes.Equal(c.Old.Bytes, c.New.Bytes) {
+			continue
+		}
+		t := in.tables[c.Table.Schema]
+		if m, _ := decodeValue(t, c.Key, c.New); t.OwnerOf(m) != "" {
+			in.addMistake(c.Row, plan.ErrOwned)
+		}
+		made.Changes = append(made.Changes, c)
+		made.Unchanged--
+	}
+	arranged, err := plan.Of(ctx, b, made.Log, made.Changes)
+	if err != nil {
+		return err
+	}
+	made.Changes, made.Atomic = arranged.Changes, arranged.Atomic
+	return nil
 }
 
 // addRowErrors records each *plan.RowError in err as a mistake. It returns err if there is anything else in it.
@@ -281,6 +368,9 @@ func (in *applyInput) addMistake(row int, err error) {
 	m.Line, _ = strconv.Atoi(source[colon+1:]) // add printed it
 	if at, ok := err.(*rowcodec.PathError); ok {
 		m.Field, m.Reason = at.Path, at.Why
+	}
+	if errors.Is(err, plan.ErrDuplicate) && in.isUndo() && !in.force {
+		m.Reason += "; restoring a duplicate unique value needs --force"
 	}
 	in.reader.Add(m)
 }

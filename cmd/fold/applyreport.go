@@ -41,7 +41,8 @@ type applyResult struct {
 	Code      int           `json:"code,omitempty"`
 	Outcome   string        `json:"outcome,omitempty"`
 
-	asked bool // the question has shown the plan
+	asked     bool   // the question has shown the plan
+	undoFlags string // of the command that applies Undo
 }
 
 type applyChange struct {
@@ -60,6 +61,10 @@ func (a *applying) describe() *applyResult {
 	r := &applyResult{
 		Bucket: a.bucket.Name(), DryRun: a.f.dryRun, Atomic: a.plan.Atomic, Unchanged: a.plan.Unchanged,
 		Changes: []applyChange{}, Owned: a.plan.Owned, Skipped: a.in.reader.Skipped,
+	}
+	r.undoFlags = "--bucket " + a.in.bucket + " --force"
+	if a.f.token != "" {
+		r.undoFlags += " --token '" + strings.ReplaceAll(a.f.token, "'", `'\''`) + "'"
 	}
 	for i := range a.plan.Changes {
 		c := &a.plan.Changes[i]
@@ -104,12 +109,12 @@ func (a *applying) describeChange(c *plan.Change) applyChange {
 		shown.Note = "replaces a value that can't be decoded"
 	default:
 		shown.Fields = rowtext.Diff(before, after, t.Types)
-		if c.Old.TTL != c.New.TTL {
-			shown.Fields = append(shown.Fields, rowtext.Change{Field: "$ttl", Old: ttlText(c.Old.TTL), New: ttlText(c.New.TTL)})
-		}
-		if shown.Fields == nil {
-			shown.Note = "differs in how it is stored"
-		}
+	}
+	if c.Old.TTL != c.New.TTL {
+		shown.Fields = append(shown.Fields, rowtext.Change{Field: "$ttl", Old: ttlText(c.Old.TTL), New: ttlText(c.New.TTL)})
+	}
+	if shown.Fields == nil && shown.Note == "" {
+		shown.Note = "differs in how it is stored"
 	}
 	return shown
 }
@@ -175,7 +180,7 @@ func (r *applyResult) print(w io.Writer) {
 		fmt.Fprintf(w, "Wrote %d of %s, up to revision %d.\n", r.Written, plural(r.total(), "change"), r.Last)
 	}
 	if r.Undo != "" && r.Written > 0 {
-		fmt.Fprintf(w, "To undo: fold apply -f %q --bucket %s --force\n", r.Undo, r.Bucket)
+		fmt.Fprintf(w, "To undo: fold apply -f %q %s\n", r.Undo, r.undoFlags)
 	}
 	if r.Wait != nil {
 		fmt.Fprint(w, "Nodes, ")

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"iter"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -21,10 +22,10 @@ import (
 	"github.com/typedfold/fold/internal/fold/plan"
 )
 
-// undoFile is the content of an undo file that is not saved yet.
+// undoFile is what an undo file holds besides the changes of this run.
 type undoFile struct {
-	text    bytes.Buffer
-	printer *rowtext.Printer
+	label   string
+	earlier []rowtext.Row // saved by earlier runs, each with its Key
 }
 
 // checkUndoUse refuses the uses of undo files that lose rows.
@@ -34,11 +35,19 @@ func (in *applyInput) checkUndoUse(f *applyFlags) error {
 	}
 	for _, label := range in.reader.Undoes {
 		bucket, _, _ := strings.Cut(label, " ")
-		if in.bucket = cmp.Or(in.bucket, bucket); in.bucket != bucket {
-			return cli.Usage("give --bucket "+bucket+", or change the bucket's name in the file's line with $undo", "the undo file is for bucket %q, not %q", bucket, in.bucket)
-		}
+		in.bucket = cmp.Or(in.bucket, bucket)
 		if len(f.prune) > 0 {
 			return cli.Usage("leave out --prune", "an undo file holds only the changed rows, so --prune would delete the others")
+		}
+	}
+	return nil
+}
+
+// checkUndoBucket refuses the undo files of other buckets. origin is the bucket that stores the writes to in.bucket.
+func (in *applyInput) checkUndoBucket(origin string) error {
+	for _, label := range in.reader.Undoes {
+		if bucket, _, _ := strings.Cut(label, " "); bucket != origin && bucket != in.bucket {
+			return cli.Usage("give --bucket "+bucket+", or change the bucket's name in the file's line with $undo", "the undo file is for bucket %q, not %q", bucket, in.bucket)
 		}
 	}
 	return nil
@@ -49,7 +58,7 @@ func (a *applying) undoLabel() string {
 	h := sha256.New()
 	fmt.Fprintln(h, a.plan.Log.Created.UnixNano())
 	for _, r := range a.in.request.Rows {
-		fmt.Fprintln(h, r.Key, r.Delete, len(r.Bytes))
+		fmt.Fprintln(h, r.Key, r.Delete, r.TTL, r.KeepTTL, len(r.Bytes))
 		h.Write(r.Bytes)
 	}
 	for _, prefix := range a.in.request.Prune {
@@ -58,20 +67,12 @@ func (a *applying) undoLabel() string {
 	return fmt.Sprintf("%s %x", a.bucket.Name(), h.Sum(nil)[:12])
 }
 
-// openUndo begins the undo file, or returns nil if there is to be none. It keeps what an earlier run saved of the rows that
-// this run does not write.
+// openUndo reads what earlier runs saved. It returns nil if there is to be no undo file.
 func (a *applying) openUndo() (*undoFile, error) {
 	if a.f.undo == "" {
 		return nil, nil
 	}
-	u, format, label := &undoFile{}, rowtext.YAML, a.undoLabel()
-	if rowtext.IsJSON(a.f.undo) {
-		format = rowtext.JSONLines
-	}
-	u.printer = rowtext.NewPrinter(&u.text, format, a.in.schema.Types)
-	if err := u.printer.MarkUndo(label); err != nil {
-		return nil, err
-	}
+	u := &undoFile{label: a.undoLabel()}
 	switch info, err := os.Lstat(a.f.undo); {
 	case errors.Is(err, fs.ErrNotExist):
 		return u, nil
@@ -82,52 +83,89 @@ func (a *applying) openUndo() (*undoFile, error) {
 	case info.Size() == 0: // as from mktemp
 		return u, nil
 	}
-	return u, a.keepEarlier(u, label)
+	return u, a.readEarlier(u)
 }
 
-func (a *applying) keepEarlier(u *undoFile, label string) error {
-	replaced := make(map[string]bool, len(a.plan.Changes))
-	for _, c := range a.plan.Changes {
-		replaced[c.Key] = c.Kind != plan.Renew
-	}
+func (a *applying) readEarlier(u *undoFile) error {
 	earlier := newApplyInput(a.in.schema)
-	earlier.reader.Each = func(r rowtext.Row) error {
-		key, err := earlier.keyOf(r)
-		if err != nil || replaced[key] {
-			return err
-		}
+	earlier.reader.Each = func(r rowtext.Row) (err error) {
 		r.Name = earlier.tables[r.Table].Name
-		return u.printer.Print(r)
+		r.Key, err = earlier.keyOf(r)
+		u.earlier = append(u.earlier, r)
+		return err
 	}
 	earlier.reader.ReadPath(a.f.undo)
-	if !slices.Equal(earlier.reader.Undoes, []string{label}) {
+	if !slices.Equal(earlier.reader.Undoes, []string{u.label}) {
 		return cli.Usage("give --undo another name, or remove the file", "%s exists, and is not the undo file of this apply", a.f.undo)
 	}
 	return earlier.reader.Err()
 }
 
-// saveUndo adds the rows that the plan replaces, and returns once the file is on disk.
-func (a *applying) saveUndo(u *undoFile) (err error) {
+// saveUndoOfPlan saves the undo of every change, before any is written.
+func (a *applying) saveUndoOfPlan(u *undoFile) error {
 	if u == nil {
 		return nil
 	}
-	a.prog.step("saving the undo file")
-	for i := 0; i < len(a.plan.Changes) && err == nil; i++ {
-		if c := &a.plan.Changes[i]; c.Kind != plan.Renew {
-			err = u.printer.Print(undoRow(a.in.tables[c.Table.Schema], c))
-		}
-		if u.text.Len() > rowtext.MaxFileBytes {
-			err = fmt.Errorf("it exceeds the limit of %d MiB; apply the rows in parts", rowtext.MaxFileBytes>>20)
-		}
-	}
-	if err == nil {
-		err = replaceDurably(a.f.undo, u.text.Bytes())
-	}
-	if err != nil {
+	if err := a.saveUndo(u, plan.Pending); err != nil {
 		return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("save %s: %w", a.f.undo, err), Advice: "nothing was written; --undo needs a folder that exists and is writable"}
 	}
 	a.result.Undo = a.f.undo
 	return nil
+}
+
+// trimUndo removes the changes that were certainly not written. Undoing those would replace the rows of other writers.
+func (a *applying) trimUndo(u *undoFile) {
+	if u == nil {
+		return
+	}
+	if err := a.saveUndo(u, plan.Done, plan.Unknown); err != nil {
+		fmt.Fprintf(a.Stderr, "fold: %s also undoes changes that were not written, since it could not be saved again: %v\n", cli.Quote(a.f.undo), err)
+	}
+}
+
+// saveUndo saves the undo of the changes in the given states, and the earlier rows of all other keys.
+// It returns once the file is on disk.
+func (a *applying) saveUndo(u *undoFile, states ...plan.State) error {
+	a.prog.step("saving the undo file")
+	format := rowtext.YAML
+	if rowtext.IsJSON(a.f.undo) {
+		format = rowtext.JSONLines
+	}
+	var text bytes.Buffer
+	printer := rowtext.NewPrinter(&text, format, a.in.schema.Types)
+	if err := printer.MarkUndo(u.label); err != nil {
+		return err
+	}
+	for row := range a.undoRows(u, states) {
+		if err := printer.Print(row); err != nil {
+			return err
+		}
+		if text.Len() > rowtext.MaxFileBytes {
+			return fmt.Errorf("it exceeds the limit of %d MiB; apply the rows in parts", rowtext.MaxFileBytes>>20)
+		}
+	}
+	return replaceDurably(a.f.undo, text.Bytes())
+}
+
+func (a *applying) undoRows(u *undoFile, states []plan.State) iter.Seq[rowtext.Row] {
+	return func(yield func(rowtext.Row) bool) {
+		replaced := map[string]bool{}
+		for i := range a.plan.Changes {
+			c := &a.plan.Changes[i]
+			if c.Kind == plan.Renew || !slices.Contains(states, c.State) {
+				continue
+			}
+			replaced[c.Key] = true
+			if !yield(undoRow(a.in.tables[c.Table.Schema], c)) {
+				return
+			}
+		}
+		for _, row := range u.earlier {
+			if !replaced[row.Key] && !yield(row) {
+				return
+			}
+		}
+	}
 }
 
 // undoRow returns the row that takes a change back.

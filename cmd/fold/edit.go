@@ -155,7 +155,8 @@ func (w *editCommand) edited(path string) (*kv.BatchOp, error) {
 		op, err = w.table.Encode(row.Message, row.Vars)
 	default:
 		op, err = w.table.Patch(w.old, row.Message)
-		if err == nil && row.TTL == 0 && (bytes.Equal(op.Value, w.old.Value) || proto.Equal(row.Message, w.decoded)) {
+		setsTTL := row.TTL != 0 || row.NoTTL && w.old.TTL > 0
+		if err == nil && !setsTTL && (bytes.Equal(op.Value, w.old.Value) || proto.Equal(row.Message, w.decoded)) {
 			return nil, nil
 		}
 	}

@@ -44,6 +44,7 @@ fold apply reads every format but the table. A row that nodes reject has the rea
 decoded is in $raw. Exit with 1 if the whole key is given and there is no such row.`, g.get)
 	c.Flags().StringVarP(&g.output, "output", "o", "", "`format`: table, yaml, json or jsonl (default a table on a terminal, and otherwise or with --json jsonl)")
 	c.Flags().BoolVar(&g.revisions, "revisions", false, "add each row's $revision, for --if-revision")
+	completeFlag(c, "output", cobra.FixedCompletions([]string{"table", "yaml", "json", "jsonl"}, cobra.ShellCompDirectiveNoFileComp))
 	g.tableFlags.add(c, 5*time.Minute)
 	return c
 }

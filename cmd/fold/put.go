@@ -75,7 +75,7 @@ func (w *putCommand) put(ctx context.Context, args []string) error {
 
 // nextTTL returns the row's $ttl, or else the TTL of the value that it replaces.
 func nextTTL(row rowtext.Row, old *kv.Update) time.Duration {
-	if row.TTL != 0 || old == nil {
+	if row.TTL != 0 || row.NoTTL || old == nil {
 		return row.TTL
 	}
 	return max(old.TTL, 0)

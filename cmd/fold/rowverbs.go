@@ -74,6 +74,25 @@ func (r *rowCommand) complete(c *cobra.Command, args []string, begun string) (wo
 	return slices.DeleteFunc(words, func(word string) bool { return !strings.HasPrefix(word, begun) }), how
 }
 
+func completeFlag(c *cobra.Command, flag string, complete cobra.CompletionFunc) {
+	_ = c.RegisterFlagCompletionFunc(flag, complete) // it fails only for an unknown or repeated flag
+}
+
+// completePrefix completes TABLE[:FIELD=VALUE,...].
+func (r *rowCommand) completePrefix(c *cobra.Command, begun string) ([]string, cobra.ShellCompDirective) {
+	var args []string
+	last := begun
+	if table, fields, ok := strings.Cut(begun, ":"); ok {
+		args = append([]string{table}, strings.Split(fields, ",")...)
+		args, last = args[:len(args)-1], args[len(args)-1]
+	}
+	words, how := r.complete(c, args, last)
+	for i, word := range words {
+		words[i] = strings.TrimSuffix(begun, last) + word
+	}
+	return words, how | cobra.ShellCompDirectiveNoSpace
+}
+
 // withBucket calls do with the table's bucket, within --timeout.
 func (r *rowCommand) withBucket(ctx context.Context, do func(context.Context, *natskv.Bucket, *progress) error) error {
 	return r.work(ctx, &r.commonFlags, func(ctx context.Context, prog *progress) error {

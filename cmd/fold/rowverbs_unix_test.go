@@ -145,6 +145,10 @@ func TestRowVerbsFindNames(t *testing.T) {
 	w.file("buf.yaml", "version: v2\nmodules: [{path: proto, excludes: [proto/old]}]")
 	w.file("proto/old/rows.proto", rowSchema)
 	w.expect("__complete delete Route tenant=t d", 0, "domain=\n")
+	w.expect("__complete apply --table R", 0, "Route\n")
+	w.expect("__complete apply --prune R", 0, "Route\n")
+	w.expect("__complete apply --prune Route:tenant=t,", 0, "Route:tenant=t,domain=\n")
+	w.expect("__complete get Route -o y", 0, "yaml\n")
 }
 
 func TestRowVerbsReplaceUndecodableRows(t *testing.T) {
@@ -229,12 +233,19 @@ func TestRowVerbsDecideAtAMirrorsOrigin(t *testing.T) {
 	w.must(w.js.CreateKeyValue(bounded(t), jetstream.KeyValueConfig{Bucket: "copy", Mirror: &jetstream.StreamSource{Name: "test", OptStartSeq: 2}}))
 	w.expect("delete Route tenant=t domain=a --bucket copy --if-revision 1", 0)
 	w.holds("route.t.a", "")
+
+	undo := filepath.Join(t.TempDir(), "undo.yaml")
+	w.expect(w.applyOf("{tenant: t, domain: a}")+" --bucket copy --undo "+undo, 0, "--bucket copy --force")
+	w.must(natskv.Open(bounded(t), w.js, "other", natskv.BucketConfig{}))
+	w.expect("apply --yes --bucket other -f "+undo, cli.ExitUsage, `is for bucket "test"`)
+	w.expect("apply --yes --bucket copy -f "+undo, 0)
+	w.holds("route.t.a", "")
 }
 
 func TestRowVerbsWait(t *testing.T) {
 	natstest.Long(t)
 	w := newRowWorld(t)
-	w.expect("put Route --wait {tenant: t, domain: a}", 1, "created", "no nodes")
+	w.expect("put Route --wait {tenant: t, domain: a}", 1, "created", "no nodes", "leave out --wait", "fold.Join")
 	joinedNode(t, w.js, "test", "a", nil)
 	w.expect("put Route --wait {tenant: t, domain: a}", 0, "1 applied")
 	w.expect("delete Route tenant=t domain=a --wait --json", 0, `"served": true`)
@@ -290,4 +301,52 @@ func TestApplyShowsAndUndoesANewTTL(t *testing.T) {
 	if e, err := w.bucket.Get(bounded(t), "route.t.a"); err != nil || e.TTL != 0 {
 		t.Errorf("TTL %v: %v", e.TTL, err)
 	}
+}
+
+func TestRowVerbsRemoveATTL(t *testing.T) {
+	w := newRowWorld(t)
+	const value, row = "\x0a\x01t\x12\x01a\x78\x01", "{tenant: t, domain: a, $ttl: 0}" // field 15 is unknown, so the undo has $raw
+	removes := func(command string, parts ...string) {
+		t.Helper()
+		w.expect(command, 0, parts...)
+		if e, err := w.bucket.Get(bounded(t), "route.t.a"); err != nil || e.TTL != 0 {
+			t.Errorf("%s: TTL %v: %v", command, e.TTL, err)
+		}
+	}
+	undo := filepath.Join(t.TempDir(), "undo.yaml")
+	w.raw("route.t.a", value)
+	w.expect(w.applyOf("{tenant: t, domain: a, $ttl: 1h}")+" --undo "+undo, 0)
+	removes("apply --yes -f "+undo, "$ttl: 1h0m0s -> (unset)", "0 unchanged")
+	w.expect("apply -f "+undo, 0, "1 unchanged")
+	w.holds("route.t.a", value)
+	w.env["EDITOR"] = "echo '$ttl: 0' >>"
+	for _, command := range []string{"put Route " + row, "edit Route tenant=t domain=a", w.applyOf(row)} {
+		w.expect("put Route --ttl 1h {tenant: t, domain: a}", 0)
+		removes(command)
+	}
+}
+
+func TestApplyWarnsOfAPruneThatMatchesNoRow(t *testing.T) {
+	w := newRowWorld(t)
+	for tenant, want := range map[string]bool{"acme": false, "acm": true, "": true} {
+		out := w.expect(w.applyOf("{tenant: acme, domain: a}")+" --prune Route:tenant="+tenant, 0)
+		if strings.Contains(out, "matches no row of the files") != want {
+			t.Errorf("tenant %q: %s", tenant, out)
+		}
+	}
+}
+
+func TestApplyAcceptsInvalidRowsThatNeedNoWrite(t *testing.T) {
+	w := newRowWorld(t)
+	w.raw("flag.bad", "{}")
+	w.raw("route.t.a", "\x0a\x01t\x12\x01a\x1a\x07toolong")
+	printed := w.expect("get Flag", 0) + w.expect("get Route", 0)
+	command := "apply --yes --prune Flag --prune Route -f " + filepath.Join(w.env["FOLD_SCHEMA"], "printed")
+	w.file("printed", printed)
+	w.expect(command, 0, "2 unchanged")
+	w.expect(command+" --check", 1, "2 mistakes")
+	w.file("printed", strings.NewReplacer("toolong", "longer", "flag.bad", "flag.worse").Replace(printed))
+	w.expect(command+" --force", 1, "2 mistakes", "$key", "node_id")
+	w.file("printed", strings.ReplaceAll(printed, "toolong", "fits"))
+	w.expect(command, 0, "Wrote 1 of 1")
 }

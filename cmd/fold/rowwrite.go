@@ -229,10 +229,20 @@ func (w *writeCommand) await(ctx context.Context, fl *fleet.Fleet, where []fleet
 	}
 	r.Error = err.Error()
 	hint := fold.Hint(err)
-	if hint == "" {
+	if errors.Is(err, fleet.ErrNoNodes) {
+		hint = noNodesHint(err)
+	} else if hint == "" {
 		hint = "fold top --bucket " + w.result.Bucket + " shows the nodes"
 	}
 	return &cli.Error{Code: code, Err: err, Advice: hint}
+}
+
+// noNodesHint returns the advice for a --wait that failed with fleet.ErrNoNodes.
+func noNodesHint(err error) string {
+	if errors.Is(err, kv.ErrBucketNotFound) { // there is no roster, and the hint names fold.Join
+		return "leave out --wait, or " + fold.Hint(err)
+	}
+	return "leave out --wait, or start nodes with the option fold.Join; " + fold.Hint(err)
 }
 
 func (w *writeCommand) printResult(out io.Writer) {

@@ -166,7 +166,7 @@ func rowMembers(r Row, types Resolver) (members []node, err error) {
 		members = append(members, textNode(memberRaw, base64.StdEncoding.EncodeToString(r.Raw)))
 		add(memberContentType, r.ContentType)
 	}
-	if r.TTL > 0 {
+	if r.TTL > 0 || r.NoTTL {
 		add(memberTTL, r.TTL.String())
 	}
 	add(memberError, r.Error)

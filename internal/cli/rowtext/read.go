@@ -373,14 +373,18 @@ func (n *node) memberOf(fd protoreflect.FieldDescriptor) *node {
 func (r *Reader) special(n *node, row *Row) bool {
 	var err error
 	switch n.name {
-	case memberTable, memberError, memberRevision:
+	case memberError:
+		row.HasError = true
+		return true
+	case memberTable, memberRevision:
 		return true
 	case memberDelete:
 		row.Delete, err = parseBool(n.text)
 	case memberTTL:
-		if row.TTL, err = time.ParseDuration(n.text); err != nil || row.TTL < time.Second || row.TTL%time.Second != 0 {
-			err = errors.New("expected whole seconds, such as 90s or 2h")
+		if row.TTL, err = time.ParseDuration(n.text); err != nil || row.TTL < 0 || row.TTL%time.Second != 0 {
+			err = errors.New("expected whole seconds, such as 90s or 2h, or 0 for no TTL")
 		}
+		row.NoTTL = row.TTL == 0
 	case memberKey:
 		row.Key = n.text
 	case memberContentType:

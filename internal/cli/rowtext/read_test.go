@@ -104,6 +104,7 @@ var valueCases = [][2]string{
 	{"more:\n- tags:\n  - x\n- {}\nnumbered: {-1: {a: ''}}", `"more":[{"tags":["x"]},{}],"numbered":{"-1":{"a":""}}`},
 	{`id: "\e[2J\u202e\x9b"`, `"id":"\u001b[2J\u202e\u009b"`},
 	{"$delete: true", `"$delete":true`},
+	{"$raw: ''\n$ttl: 0", `"$raw":"","$ttl":"0s"`},
 	{"$raw: ''\n$content_type: x\n$ttl: 90s", `"$raw":"","$content_type":"x","$ttl":"1m30s"`},
 }
 

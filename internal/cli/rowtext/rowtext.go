@@ -59,9 +59,13 @@ type Row struct {
 	ContentType string
 	// TTL is the lifetime to write the row with, or 0.
 	TTL time.Duration
+	// NoTTL is true for a $ttl of 0, which removes the row's TTL.
+	NoTTL bool
 	// Error and Revision are printed if they are set. A Reader ignores them.
 	Error    string
 	Revision uint64
+	// HasError is true if the row was read with an $error.
+	HasError bool
 	// File and Line are where the row was read.
 	File string
 	Line int

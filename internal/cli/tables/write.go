@@ -13,19 +13,32 @@ import (
 
 // Encode returns what a generated writer's Put would send. The arguments are those of Key. Its error is a *fold.Rejection.
 func (t *Table) Encode(m proto.Message, keyOnly map[string]string) (kv.BatchOp, error) {
+	return t.encode(m, keyOnly, t)
+}
+
+// EncodeUnvalidated is Encode without protovalidate's rules.
+func (t *Table) EncodeUnvalidated(m proto.Message, keyOnly map[string]string) (kv.BatchOp, error) {
+	return t.encode(m, keyOnly, noRules{})
+}
+
+type noRules struct{}
+
+func (noRules) Validate(proto.Message) error { return nil }
+
+func (t *Table) encode(m proto.Message, keyOnly map[string]string, v fold.Validator) (kv.BatchOp, error) {
 	key, err := t.Key(m, keyOnly)
 	if err != nil {
 		return kv.BatchOp{}, err
 	}
 	var r recorder
-	_, err = t.writer(&r).PutAt(context.Background(), natsKey(key), m)
+	_, err = t.writer(&r, v).PutAt(context.Background(), natsKey(key), m)
 	return r.op, err
 }
 
 // Patch returns what a generated writer's Mutate would send to make old read as m. It keeps what the schema lacks.
 func (t *Table) Patch(old *kv.Update, m proto.Message) (kv.BatchOp, error) {
 	r := recorder{old: old}
-	_, err := t.writer(&r).Mutate(context.Background(), natsKey(old.Key), func(current proto.Message, _ bool) (proto.Message, error) {
+	_, err := t.writer(&r, t).Mutate(context.Background(), natsKey(old.Key), func(current proto.Message, _ bool) (proto.Message, error) {
 		err := rowcodec.Assign(current.ProtoReflect(), m.ProtoReflect())
 		if at, ok := errors.AsType[*rowcodec.PathError](err); ok {
 			err = &fold.Rejection{Code: fold.ValueDecode, Field: at.Path, Err: errors.New(at.Why)}
@@ -35,8 +48,8 @@ func (t *Table) Patch(old *kv.Update, m proto.Message) (kv.BatchOp, error) {
 	return r.op, err
 }
 
-func (t *Table) writer(r *recorder) *fold.KeyedWriter[natsKey, proto.Message] {
-	return fold.NewKeyedWriter(r, t.desc, fold.WithLogicalBucket(t.Schema.Bucket), fold.WithValidator(t))
+func (t *Table) writer(r *recorder, v fold.Validator) *fold.KeyedWriter[natsKey, proto.Message] {
+	return fold.NewKeyedWriter(r, t.desc, fold.WithLogicalBucket(t.Schema.Bucket), fold.WithValidator(v))
 }
 
 // recorder is a bucket that keeps one write instead of sending it. It has only the methods that PutAt and Mutate call.

@@ -113,9 +113,9 @@ func TestShortAbsenceNeedsNoAudit(t *testing.T) {
 	})
 }
 
-// A node of an earlier release would keep the rows for good.
+// They stay for a day, since a node of an earlier release that misses one keeps the row for good.
 func TestMarkersStayInABucketWithTTLs(t *testing.T) {
-	if trim.Due(trim.Bucket{Evicts: true, Limited: true, Used: 0.8}, 1000*time.Hour, 1e6) {
+	if trim.Due(trim.Bucket{Evicts: true, Limited: true, Used: 0.8}, 23*time.Hour, 1e6) {
 		t.Error("a marker is due although there is room")
 	}
 	if !trim.Due(trim.Bucket{Evicts: true, Limited: true, Used: 0.95}, trim.ShortLife, 1) {

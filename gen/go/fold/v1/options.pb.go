@@ -41,7 +41,8 @@ const (
 )
 
 // KeyType is the type of a key-only variable, and selects its Go type in the
-// key struct. KEY_TYPE_UUID also applies to fields.
+// key struct. KEY_TYPE_UUID, KEY_TYPE_HOST and KEY_TYPE_PATH also apply to
+// fields.
 type KeyType int32
 
 const (
@@ -67,6 +68,14 @@ const (
 	KeyType_KEY_TYPE_TIMESTAMP KeyType = 9
 	// fold.Span: seconds and nanoseconds.
 	KeyType_KEY_TYPE_DURATION KeyType = 10
+	// string: a host or a host pattern, as in an index. Writes and reads convert
+	// it to one spelling, so "Shop.example." is "shop.example". Its default
+	// encoding is ENCODING_ESC, also under KEYS_NATURAL.
+	KeyType_KEY_TYPE_HOST KeyType = 11
+	// string: a path pattern, as in an index. Writes and reads convert it to one
+	// spelling, so "/api/" is "/api". Its default encoding is ENCODING_ESC, also
+	// under KEYS_NATURAL.
+	KeyType_KEY_TYPE_PATH KeyType = 12
 )
 
 // Enum value maps for KeyType.
@@ -83,6 +92,8 @@ var (
 		8:  "KEY_TYPE_UUID",
 		9:  "KEY_TYPE_TIMESTAMP",
 		10: "KEY_TYPE_DURATION",
+		11: "KEY_TYPE_HOST",
+		12: "KEY_TYPE_PATH",
 	}
 	KeyType_value = map[string]int32{
 		"KEY_TYPE_UNSPECIFIED": 0,
@@ -96,6 +107,8 @@ var (
 		"KEY_TYPE_UUID":        8,
 		"KEY_TYPE_TIMESTAMP":   9,
 		"KEY_TYPE_DURATION":    10,
+		"KEY_TYPE_HOST":        11,
+		"KEY_TYPE_PATH":        12,
 	}
 )
 
@@ -941,10 +954,12 @@ type Part struct {
 	// Changed: SAFE together with the variable in the pattern.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// The type of a key-only variable. KEY_TYPE_UUID also applies to a string or
-	// bytes field that holds a UUID.
+	// bytes field that holds a UUID. KEY_TYPE_HOST and KEY_TYPE_PATH also apply to
+	// a string field.
 	//
 	// Default: the field's type.
 	// Changed: BREAKING. REFOLD from 32 to 64 bits, except with ENCODING_HEX.
+	// REFOLD between a string and a host or path, if the encoding stays.
 	Type KeyType `protobuf:"varint,2,opt,name=type,proto3,enum=fold.v1.KeyType" json:"type,omitempty"`
 	// The variable's encoding. It overrides the field's.
 	//
@@ -1307,7 +1322,7 @@ const file_fold_v1_options_proto_rawDesc = "" +
 	"\x04path\x18\x05 \x01(\tR\x04path\x12\x12\n" +
 	"\x04cidr\x18\x06 \x01(\tR\x04cidr\",\n" +
 	"\x05Field\x12#\n" +
-	"\x03enc\x18\x01 \x01(\x0e2\x11.fold.v1.EncodingR\x03enc*\xf3\x01\n" +
+	"\x03enc\x18\x01 \x01(\x0e2\x11.fold.v1.EncodingR\x03enc*\x99\x02\n" +
 	"\aKeyType\x12\x18\n" +
 	"\x14KEY_TYPE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fKEY_TYPE_STRING\x10\x01\x12\x12\n" +
@@ -1320,7 +1335,9 @@ const file_fold_v1_options_proto_rawDesc = "" +
 	"\rKEY_TYPE_UUID\x10\b\x12\x16\n" +
 	"\x12KEY_TYPE_TIMESTAMP\x10\t\x12\x15\n" +
 	"\x11KEY_TYPE_DURATION\x10\n" +
-	"*@\n" +
+	"\x12\x11\n" +
+	"\rKEY_TYPE_HOST\x10\v\x12\x11\n" +
+	"\rKEY_TYPE_PATH\x10\f*@\n" +
 	"\x04Keys\x12\x14\n" +
 	"\x10KEYS_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fKEYS_ESCAPED\x10\x01\x12\x10\n" +

@@ -73,6 +73,7 @@ var lower = map[string][]string{
 	"internal/store/marks":       {},
 	"internal/store/turns":       {},
 	"internal/fold/wire":         {},
+	"internal/fold/secret":       {},
 	"runtime/protocol":           {},
 	"runtime/keyenc":             {},
 	"runtime/kv":                 {"runtime/protocol"},
@@ -113,7 +114,7 @@ var lower = map[string][]string{
 }
 
 // anywhere are the packages that every package but a pure one may depend on.
-var anywhere = []string{"internal/sys/backoff", "internal/sys/disk"}
+var anywhere = []string{"internal/fold/secret", "internal/sys/backoff", "internal/sys/disk"}
 
 // sideBuckets is package side and what it depends on. It comes with natsperm, which takes the buckets' names from it.
 var sideBuckets = []string{"internal/nats/side", "internal/nats/jsapi", "internal/nats/pace", "runtime/kv", "runtime/protocol"}

@@ -1060,22 +1060,31 @@ type Index struct {
 	// A string field that holds a host pattern: "example.com", "*.example.com",
 	// "*" or an IP address. An index with host, path or cidr finds the longest
 	// match: it generates MatchBy, PeekBy and PeekAllBy, which compare the fields
-	// exactly, then the host, then the path, then the address.
+	// exactly, then the host, then the path, then the address. A value with an
+	// invalid pattern is an error on write and a rejection in a fold.
 	//
 	// Default: none.
-	// Changed: REINDEX.
+	// Changed: REINDEX, and the stored values are rechecked.
 	Host string `protobuf:"bytes,4,opt,name=host,proto3" json:"host,omitempty"`
 	// A string field that holds a path prefix, which matches by whole segments:
-	// "/api" matches "/api/v1" but not "/apis". An empty one is "/".
+	// "/api" matches "/api/v1" but not "/apis". An empty one is "/". After an
+	// equals sign the path is exact: "=/api" matches only "/api".
 	//
 	// Default: none.
-	// Changed: REINDEX.
+	// Changed: REINDEX, and the stored values are rechecked.
 	Path string `protobuf:"bytes,5,opt,name=path,proto3" json:"path,omitempty"`
 	// A string field that holds an IP range, such as "10.0.0.0/8", or one address.
 	//
 	// Default: none.
-	// Changed: REINDEX.
-	Cidr          string `protobuf:"bytes,6,opt,name=cidr,proto3" json:"cidr,omitempty"`
+	// Changed: REINDEX, and the stored values are rechecked.
+	Cidr string `protobuf:"bytes,6,opt,name=cidr,proto3" json:"cidr,omitempty"`
+	// Makes a wildcard in host match one label, as in a certificate or an
+	// Ingress: "*.example.com" matches "a.example.com" but not "a.b.example.com".
+	// "*" alone still matches every host.
+	//
+	// Default: false; a wildcard matches one or more labels.
+	// Changed: SAFE; the entries stay the same.
+	OneLabel      bool `protobuf:"varint,7,opt,name=one_label,json=oneLabel,proto3" json:"one_label,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1150,6 +1159,13 @@ func (x *Index) GetCidr() string {
 		return x.Cidr
 	}
 	return ""
+}
+
+func (x *Index) GetOneLabel() bool {
+	if x != nil {
+		return x.OneLabel
+	}
+	return false
 }
 
 // Field holds the options of a field.
@@ -1313,14 +1329,15 @@ const file_fold_v1_options_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12$\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x10.fold.v1.KeyTypeR\x04type\x12#\n" +
 	"\x03enc\x18\x03 \x01(\x0e2\x11.fold.v1.EncodingR\x03enc\x12\x17\n" +
-	"\ago_name\x18\x04 \x01(\tR\x06goName\"\x87\x01\n" +
+	"\ago_name\x18\x04 \x01(\tR\x06goName\"\xa4\x01\n" +
 	"\x05Index\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06fields\x18\x02 \x03(\tR\x06fields\x12\x16\n" +
 	"\x06unique\x18\x03 \x01(\bR\x06unique\x12\x12\n" +
 	"\x04host\x18\x04 \x01(\tR\x04host\x12\x12\n" +
 	"\x04path\x18\x05 \x01(\tR\x04path\x12\x12\n" +
-	"\x04cidr\x18\x06 \x01(\tR\x04cidr\",\n" +
+	"\x04cidr\x18\x06 \x01(\tR\x04cidr\x12\x1b\n" +
+	"\tone_label\x18\a \x01(\bR\boneLabel\",\n" +
 	"\x05Field\x12#\n" +
 	"\x03enc\x18\x01 \x01(\x0e2\x11.fold.v1.EncodingR\x03enc*\x99\x02\n" +
 	"\aKeyType\x12\x18\n" +

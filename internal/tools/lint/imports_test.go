@@ -63,6 +63,7 @@ var lower = map[string][]string{
 	"internal/fold/owners":       {"internal/fold/trim", "internal/fold/roles", "internal/fold/firstfence", "internal/sys/elect", "internal/nats/pace", "runtime/kv", "runtime/protocol"},
 	"internal/fold/bulk":         {"runtime/kv", "runtime/protocol"},
 	"internal/fold/plan":         belowPlan,
+	"internal/fold/pattern":      {},
 	"internal/fold/resident":     {},
 	"internal/fold/rowcodec":     belowRowCodec,
 	"internal/fold/journal":      append([]string{"internal/fold/plan"}, belowPlan...),
@@ -114,7 +115,7 @@ var lower = map[string][]string{
 }
 
 // anywhere are the packages that every package but a pure one may depend on.
-var anywhere = []string{"internal/fold/secret", "internal/sys/backoff", "internal/sys/disk"}
+var anywhere = []string{"internal/fold/pattern", "internal/fold/secret", "internal/sys/backoff", "internal/sys/disk"}
 
 // sideBuckets is package side and what it depends on. It comes with natsperm, which takes the buckets' names from it.
 var sideBuckets = []string{"internal/nats/side", "internal/nats/jsapi", "internal/nats/pace", "runtime/kv", "runtime/protocol"}

@@ -32,7 +32,7 @@ func (f *Fold) share(percent time.Duration) time.Duration {
 // than three quarters of that, Close returns a [*ShutdownError] and the next start receives those updates again. An error
 // that stopped the fold earlier is returned by [Fold.Err], not by Close.
 //
-// Close first ends the context of the work of [Fold.Lead] and [Fold.Elect], and waits for it to return.
+// Close first ends the context of the work of [Fold.Lead], [Fold.Elect] and [Table.Reconcile], and waits for it to return.
 //
 // A server that does not answer is no error: sessions and terms then end with their TTL. New reads fail, and closing the store
 // fails if a read or a [Snapshot] stays open. A slow disk gets at least [DefaultShutdownTimeout], even if the timeout is
@@ -90,7 +90,7 @@ func (c closer) wait(done <-chan struct{}, step time.Duration) bool {
 	}
 }
 
-// waitForLeaders reports whether the calls of Lead and Elect return before the step ends.
+// waitForLeaders reports whether the calls of Lead, Elect and Reconcile return before the step ends.
 func (c closer) waitForLeaders(all []*leader, step time.Duration) bool {
 	for _, l := range all {
 		if !c.wait(l.returned, step) {

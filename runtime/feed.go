@@ -8,11 +8,12 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/typedfold/fold/internal/fold/reconcile"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// feed passes a table's committed events to its watchers.
+// feed passes a table's committed events to its watchers and reconcilers.
 type feed struct {
 	mu      sync.Mutex
 	subs    map[*subscription]struct{}
@@ -20,6 +21,9 @@ type feed struct {
 	olds    atomic.Int32 // of them, how many want old values
 	stopped bool
 	err     error
+
+	fold        atomic.Pointer[Fold] // nil until it has begun
+	reconcilers reconcile.Group
 }
 
 type feedItem struct {
@@ -35,6 +39,10 @@ type subscription struct {
 	old      bool
 	limit    int
 	table    string
+
+	// A reconciler has an inbox in place of the queue. It gets the keys of the events that change a row.
+	inbox      *reconcile.Inbox
+	changesRow func(Op) bool
 
 	mu    sync.Mutex
 	queue []feedItem
@@ -104,7 +112,21 @@ func (f *feed) publish(updates []kv.Update, events []rowEvent, hydrating bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for s := range f.subs {
-		s.push(updates, events, hydrating)
+		if s.inbox != nil {
+			s.pushKeys(updates, events)
+		} else {
+			s.push(updates, events, hydrating)
+		}
+	}
+}
+
+func (s *subscription) pushKeys(updates []kv.Update, events []rowEvent) {
+	for _, e := range events {
+		if e.op == OpPut {
+			s.inbox.Add(updates[e.at].Key, reconcile.Put)
+		} else if s.changesRow(e.op) {
+			s.inbox.Add(updates[e.at].Key, reconcile.Removed)
+		}
 	}
 }
 

@@ -65,6 +65,9 @@ func (f *Fold) begin(cfg follower.Config) {
 	f.running, f.stop = context.WithCancelCause(context.Background())
 	f.heartbeats.Report = func(err error) { f.ReportSide(sidestate.Heartbeats, err) }
 	f.follower = follower.New(cfg)
+	for _, t := range f.sink.tables {
+		t.feed.fold.Store(f)
+	}
 	go func() { _, _ = f.follower.Run() }() // stopped gets the result
 }
 

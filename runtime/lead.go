@@ -73,7 +73,7 @@ func (f *Fold) lead(ctx context.Context, name string, ttl time.Duration, work fu
 	return c.wrap(context.Cause(ctx))
 }
 
-// leader is one call of Lead or Elect.
+// leader is one call of Lead or Elect. A call of Reconcile has one without a candidate, for Close.
 type leader struct {
 	*candidate
 	cancel   context.CancelCauseFunc
@@ -110,7 +110,7 @@ func (l *leader) stepDownIfUnfit(t *elect.Term) {
 	}
 }
 
-// leaders has a fold's running calls of Lead and Elect.
+// leaders has a fold's running calls of Lead, Elect and Reconcile.
 type leaders struct {
 	wakers owners.Wakers
 

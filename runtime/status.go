@@ -126,6 +126,8 @@ type Status struct {
 	// Elections are those in which the node is a candidate, in the order of their names.
 	Elections []ElectionStatus `json:"elections,omitempty"`
 	Sessions  SessionStatus    `json:"sessions,omitzero"`
+	// Reconcilers has an entry for each table on which Reconcile runs.
+	Reconcilers []ReconcileStatus `json:"reconcilers,omitempty"`
 }
 
 // StoreStatus describes a fold's store. The sizes are 0 while a commit is stuck.
@@ -206,6 +208,7 @@ func (f *Fold) Status() Status {
 	f.sink.addStats(&s)
 	f.addSide(&s)
 	f.addRoles(&s)
+	f.addReconcilers(&s)
 	return s
 }
 

@@ -1,0 +1,68 @@
+package reconcile
+
+import (
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"time"
+)
+
+// Again is the error with which a function succeeds and asks for another call after this time.
+type Again time.Duration
+
+func (a Again) Error() string { return fmt.Sprintf("call again after %v", time.Duration(a)) }
+
+// leastAgain keeps a function that asks for a time in the past from spinning.
+const leastAgain = 10 * time.Millisecond
+
+// requested returns the time that err asks for. It returns 0 if any part of err is a failure.
+func requested(err error) (after time.Duration) {
+	switch err := err.(type) {
+	case Again:
+		return max(time.Duration(err), leastAgain)
+	case interface{ Unwrap() error }:
+		return requested(err.Unwrap())
+	case interface{ Unwrap() []error }:
+		for i, part := range err.Unwrap() {
+			if d := requested(part); i == 0 || d < after {
+				after = d
+			}
+		}
+	}
+	return after
+}
+
+// Result is how a function ended.
+type Result struct {
+	Outcome
+	// Skipped is true if the job needed no call.
+	Skipped bool
+	// Error describes a failure, and Stack a panic.
+	Error, Stack string
+}
+
+var errGoexit = errors.New("the function ended its goroutine")
+
+// Call calls f. A panic or a runtime.Goexit is a failure. describe returns the text of an error that may be shown.
+func Call(f func() error, describe func(error) string) (r Result) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		returned := false
+		defer func() {
+			if p := recover(); p != nil {
+				r.Failed, r.Error, r.Stack = true, describe(fmt.Errorf("panic: %v", p)), string(debug.Stack())
+			} else if !returned {
+				r.Failed, r.Error = true, errGoexit.Error()
+			}
+		}()
+		err := f()
+		r.Again = requested(err)
+		if err != nil && r.Again == 0 {
+			r.Failed, r.Error = true, describe(err)
+		}
+		returned = true
+	}()
+	<-done
+	return r
+}

@@ -54,7 +54,7 @@ func (c closer) close() error {
 	c.waitForLeaders(leaders, followEnds)
 	err := c.stopFollower()
 	if !c.waitForLeaders(leaders, workEnds) {
-		c.f.sink.log.Warn("fold: closing, though a leader has not finished; its term ends with its TTL", "timeout", c.f.o.ShutdownTimeout)
+		c.f.sink.log.Warn("fold: closing, though a leader or a reconciler has not finished; a term ends with its TTL", "timeout", c.f.o.ShutdownTimeout)
 		for _, l := range leaders {
 			l.giveUp()
 		}

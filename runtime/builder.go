@@ -105,7 +105,7 @@ func (b *Builder) register(d *desc, opts []TableOption) (*view, error) {
 	if err := c.prepare(); err != nil {
 		return nil, fmt.Errorf("register table %s: its validator: %w", c.Name, err)
 	}
-	t := &table{codec: *c, position: len(b.tables), owns: c.Schema.Matches, hooks: o.hooks}
+	t := &table{codec: *c, position: len(b.tables), owns: c.Schema.Matches, hooks: o.hooks, derivations: o.derivations}
 	t.Table = c.WithLogger(b.o.Logger)
 	if t.indexes, err = index.Compile(t.Table, &t.codec); err != nil {
 		return nil, fmt.Errorf("register table %s: %w", c.Name, err)
@@ -174,7 +174,8 @@ func (b *Builder) Start(ctx context.Context) (*Fold, error) {
 	return b.start(ctx)
 }
 
-func (b *Builder) start(ctx context.Context) (*Fold, error) {
+func (b *Builder) start(ctx context.Context) (_ *Fold, err error) {
+	defer b.releaseDerivations(&err)
 	f, err := b.open(ctx)
 	if err == nil {
 		err = f.findOwned()
@@ -210,7 +211,13 @@ func (b *Builder) open(ctx context.Context) (*Fold, error) {
 }
 
 func (b *Builder) prepare(ctx context.Context, f *Fold) error {
+	if err := b.claimDerivations(); err != nil {
+		return err
+	}
 	if err := b.checkStore(ctx); err != nil {
+		return err
+	}
+	if err := b.deriveStored(ctx, f.sink); err != nil {
 		return err
 	}
 	if err := b.indexBuild().Run(ctx); err != nil {

@@ -1,7 +1,6 @@
 package fold
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -10,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/secret"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
@@ -21,7 +21,7 @@ import (
 // The error may be wrapped, and errors.Join refuses several events at once. Joined with any other error it fails the batch.
 // Only an OpPut can be refused: any other event is left out of the next call, but is applied to the table, with a warning.
 func Reject[K Key, V proto.Message](e Event[K, V], err error) error {
-	rej := &Rejection{Code: Hook, Key: KeyString(e.Key), Revision: e.Rev.seq, Err: err}
+	rej := &Rejection{Code: Hook, Key: KeyString(e.Key), Revision: e.Rev.seq, Err: secret.Scrub(err, e.New)}
 	return &rejectedEvent{rej: rej, run: e.old, at: e.at, put: e.Op == OpPut}
 }
 
@@ -91,19 +91,9 @@ func (r *redelivery) mark(batches []*follower.Batch) {
 	}
 	rest := r.rejected
 	for _, b := range batches {
-		part := r.t.partOf(b)
-		events := part.events
-		part.events = events[:0]
-		for i, e := range events {
-			if rest[i] == nil {
-				part.events = append(part.events, e)
-			} else {
-				r.t.markRejected(b, e, rest[i])
-			}
-		}
-		clear(events[len(part.events):])
-		rest = rest[len(events):]
-		slices.SortFunc(parsedOf(b).rejected, func(x, y rejectedUpdate) int { return cmp.Compare(x.at, y.at) })
+		n := len(r.t.partOf(b).events)
+		r.t.rejectEvents(b, func(i int, _ *rowEvent) *Rejection { return rest[i] })
+		rest = rest[n:]
 	}
 }
 
@@ -157,7 +147,7 @@ func (r *redelivery) take(e *rejectedEvent) error {
 		return nil
 	}
 	rej := *e.rej
-	rej.Table = r.t.Name
+	rej.Table, rej.Err = r.t.Name, r.scrub(rej.Err, r.events[e.at])
 	r.rejected[e.at] = &rej
 	switch r.t.Schema.OnReject {
 	case foldv1.OnReject_ON_REJECT_HALT:

@@ -2,6 +2,7 @@ package fold
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"runtime/debug"
 
@@ -74,7 +75,11 @@ func (h *hookRun) apply(ctx context.Context, events []rawEvent) error {
 	if len(events) == 0 {
 		return nil
 	}
-	return h.t.callHook(events[0].seq, events[len(events)-1].seq, func() error { return h.t.hooks.apply(ctx, events) })
+	err := h.t.callHook(events[0].seq, events[len(events)-1].seq, func() error { return h.t.hooks.apply(ctx, events) })
+	if e, ok := errors.AsType[*HookError](err); ok && rejectionsIn(err) == nil {
+		e.Err = h.scrub(e.Err, events...)
+	}
+	return err
 }
 
 func (h *hookRun) oldOf(at int) (proto.Message, error) {

@@ -201,6 +201,11 @@ func (v *view) count(ctx context.Context, p rawPrefix) (uint64, error) {
 //go:noinline
 func (v *view) rejected(ctx context.Context) iter.Seq2[*Rejection, error] {
 	return func(yield func(*Rejection, error) bool) {
+		for _, rej := range v.t.valueless.sorted() {
+			if !yield(rej, nil) {
+				return
+			}
+		}
 		more := true
 		visit := func(it store.Iterator) (bool, error) {
 			if !v.t.owns(store.NATSKey(it.Key())) {

@@ -104,7 +104,7 @@ func (t *table) callLoad(ctx context.Context, g store.Getter, timer *follower.Ca
 	defer timer.Stop()
 	err := t.callHook(0, 0, func() error { return t.hooks.load(ctx, rows) })
 	if e, ok := errors.AsType[*HookError](err); ok {
-		e.load = true
+		e.load, e.Err = true, t.scrubLoad(ctx, g, e.Err)
 		if key := rows.leftAt.Load(); key != nil {
 			e.keys = &[]string{*key}
 		}
@@ -158,7 +158,7 @@ func (b *Builder) corrections(ctx context.Context, t *table, snap store.Snapshot
 		u := &changes[i]
 		key := store.AppendKey(nil, store.SpaceData, u.Key)
 		switch {
-		case u.Op == OpPut && checker.accepts(u):
+		case u.Op == OpPut && checker.accepts(u) && t.derives(u):
 			ops = append(ops, store.Op{Key: key, Value: store.AppendRecord(nil, u)})
 			b.recovery.ahead[u.Key] = u.Version.Seq()
 		case u.Op != OpPut || t.Schema.OnReject == foldv1.OnReject_ON_REJECT_DROP_ROW:

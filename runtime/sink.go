@@ -109,8 +109,13 @@ func (k *tableSink) Parse(b *follower.Batch, from int) {
 	}
 }
 
-// RunHooks calls the Apply hooks, unless a rejection halts the fold.
+// RunHooks computes the derived values, and then calls the Apply hooks unless a rejection halts the fold.
 func (k *tableSink) RunHooks(ctx context.Context, batches []*follower.Batch) error {
+	for _, t := range k.tables {
+		if err := k.deriveEvents(ctx, t, batches); err != nil {
+			return err
+		}
+	}
 	for _, b := range batches {
 		for _, r := range parsedOf(b).rejected {
 			if r.table.Schema.OnReject == foldv1.OnReject_ON_REJECT_HALT && r.rej.Err != errReplaced {
@@ -141,6 +146,9 @@ func (k *tableSink) BeginCommit(batches []*follower.Batch, ops []store.Op) (_ []
 		return ops, err
 	}
 	for _, t := range k.tables {
+		if ops, err = t.appendWithheldOps(ops, batches, rejected[t]); err != nil {
+			return ops, err
+		}
 		if ops, err = k.changes.appendOps(ops, t, batches, rejected[t], k.hydrated.Load()); err != nil {
 			return ops, err
 		}
@@ -163,6 +171,7 @@ func (k *tableSink) Publish(batches []*follower.Batch) {
 	hydrating := !k.hydrated.Load()
 	k.publishResidents(batches)
 	for _, t := range k.tables {
+		k.publishValueless(t, batches)
 		t.publishEvents(batches, hydrating)
 	}
 	if f := k.events.Rejected; f != nil {

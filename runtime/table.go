@@ -2,7 +2,6 @@ package fold
 
 import (
 	"context"
-	"hash/maphash"
 	"iter"
 
 	"google.golang.org/protobuf/proto"
@@ -68,8 +67,7 @@ func (t *Table[K, V]) Peek(k K) (V, bool) {
 	if s.residents == nil || t.v.snap != nil || !s.ready.Load() {
 		panic(t.v.peekMisuse())
 	}
-	s.gate.Pass()
-	v, ok := s.residents.Find(maphash.Comparable(s.seed, k), func(key anyKey) bool { return *key.(*K) == k }).(V)
+	v, ok := residentMessage(findResident(s, k)).(V)
 	return v, ok
 }
 

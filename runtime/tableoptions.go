@@ -10,9 +10,10 @@ import (
 type TableOption interface{ applyTable(*tableOptions) }
 
 type tableOptions struct {
-	resident  bool
-	hooks     rawHooks
-	validator Validator
+	resident    bool
+	hooks       rawHooks
+	validator   Validator
+	derivations []*derivation
 }
 
 type tableOption func(*tableOptions)

@@ -1,11 +1,13 @@
 package fold
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"hash/maphash"
 	"iter"
 	"reflect"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -39,6 +41,10 @@ type table struct {
 	served    *projection.Served // what reads see of it, in a projection
 	ready     atomic.Bool        // the store can be read
 	shut      atomic.Bool        // the fold is closing its store
+
+	derivations []*derivation
+	rechecked   bool           // a derive.Recheck has run, so there may be withheld records
+	valueless   *valuelessRows // nil unless the table is projected and has derivations
 
 	entries *index.Writer // nil without indexes
 	count   rowCounter
@@ -78,31 +84,29 @@ func (t *table) load(ctx context.Context, s store.Store) error {
 	if t.residents == nil {
 		return nil
 	}
-	snap, err := s.Snapshot()
-	if err != nil {
-		return fmt.Errorf("load table %s: %w", t.Name, err)
-	}
-	defer func() { _ = snap.Close() }()
-	for r, err := range (&view{t, snap}).all(ctx).each {
-		if err != nil {
+	if len(t.derivations) == 0 { // deriveStored has filled the others
+		if err := t.eachStored(ctx, func(r *reader) { t.setResident(r.key, r.value) }); err != nil {
 			return fmt.Errorf("load table %s: %w", t.Name, err)
 		}
-		t.setResident(r.key, r.value)
 	}
 	t.count.shown.Store(int64(t.residents.Len()))
 	return nil
 }
 
-// setResident sets the resident row at k, or deletes it if value is nil.
-func (t *table) setResident(k anyKey, value any) {
-	hash, e := t.newEntry(t.seed, k)
-	e.Value = value
-	if t.matches != nil {
-		key, _ := t.keyText(k) // k was parsed from it
-		old := t.residents.Find(hash, func(other anyKey) bool { return t.equalKeys(other, k) })
-		t.matches.Change(key, old, index.Row{Key: e.Key, Value: value})
+// eachStored calls f with each row on disk.
+func (t *table) eachStored(ctx context.Context, f func(*reader)) error {
+	snap, err := t.store.Snapshot()
+	if err != nil {
+		return err
 	}
-	t.residents.Store(hash, e)
+	defer func() { _ = snap.Close() }()
+	for r, err := range (&view{t, snap}).all(ctx).each {
+		if err != nil {
+			return err
+		}
+		f(r)
+	}
+	return nil
 }
 
 // tableBatch is one table's part of a batch.
@@ -121,6 +125,7 @@ type rowEvent struct {
 	unknownEnum bool          // the value has an enum name that the schema lacks
 	key         anyKey        // valid if the table decodes
 	value       proto.Message // of a put, if the table decodes
+	derived     *derivedRow   // of a put, set before the hooks if the table has derivations
 	old         *oldRow       // set at the commit if a watcher needs it
 }
 
@@ -194,6 +199,22 @@ func (t *table) markRejected(b *follower.Batch, e rowEvent, rej *Rejection) {
 	}
 }
 
+// rejectEvents rejects each of the table's events in b for which why returns a rejection. why gets the event's position too.
+func (t *table) rejectEvents(b *follower.Batch, why func(i int, e *rowEvent) *Rejection) {
+	part := t.partOf(b)
+	events := part.events
+	part.events = events[:0]
+	for i := range events {
+		if rej := why(i, &events[i]); rej != nil {
+			t.markRejected(b, events[i], rej)
+		} else {
+			part.events = append(part.events, events[i])
+		}
+	}
+	clear(events[len(part.events):])
+	slices.SortFunc(parsedOf(b).rejected, func(x, y rejectedUpdate) int { return cmp.Compare(x.at, y.at) })
+}
+
 // publishResidents passes committed events to the residents. Unless the caller holds the gate, it holds it for each event
 // that changes several index entries.
 func (t *table) publishResidents(batches []*follower.Batch, held bool) {
@@ -204,9 +225,9 @@ func (t *table) publishResidents(batches []*follower.Batch, held bool) {
 		switch {
 		case !t.changesRow(e.op):
 		case held || t.matches == nil:
-			t.setResident(e.key, e.value)
+			t.setResident(e.key, e.held())
 		default:
-			t.gate.Change(func() { t.setResident(e.key, e.value) })
+			t.gate.Change(func() { t.setResident(e.key, e.held()) })
 		}
 	}
 	t.count.shown.Store(int64(t.residents.Len()))

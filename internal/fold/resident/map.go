@@ -59,6 +59,17 @@ func (m *Map) Find(hash uint64, matches func(key any) bool) any {
 	}
 }
 
+// AppendAll appends all entries to dst, in no particular order. It may run concurrently with Store.
+func (m *Map) AppendAll(dst []*Entry) []*Entry {
+	slots := *m.slots.Load()
+	for i := range slots {
+		if e := slots[i].entry.Load(); e != nil {
+			dst = append(dst, e)
+		}
+	}
+	return dst
+}
+
 // Store replaces the row at e.Key with e, or deletes it if e.Value is nil.
 func (m *Map) Store(hash uint64, e *Entry) {
 	slots := *m.slots.Load()

@@ -1,11 +1,11 @@
 package restore
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"strings"
 
+	"github.com/typedfold/fold/internal/fold/derive"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/journal"
 	"github.com/typedfold/fold/internal/fold/migrate"
@@ -107,13 +107,12 @@ func (s *source) rulesOf(key string) (r rules) {
 // owned reports whether a value belongs to a session. Every codec stores the owner field's text as it is.
 func (r rules) owned(value []byte) bool { return r.hasOwner && owners.ContainsSession(value) }
 
-// accepted returns the last accepted record of a key whose newest one was rejected.
+// accepted returns the last accepted record of a key whose newest one was rejected, even if it is withheld from reads.
 func (s *source) accepted(key string) (r store.Record, ok bool, err error) {
-	var v store.Value
-	defer v.Release()
-	ok, err = s.Get(store.AppendKey(nil, store.SpaceAccepted, key), &v)
-	if ok && err == nil {
-		r, err = store.ParseRecord(bytes.Clone(v.Bytes))
+	encoded, _, err := derive.LastGood(s, key)
+	if err != nil || encoded == nil {
+		return r, false, err
 	}
-	return r, ok, err
+	r, err = store.ParseRecord(encoded)
+	return r, true, err
 }

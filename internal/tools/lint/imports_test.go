@@ -69,6 +69,7 @@ var lower = map[string][]string{
 	"internal/fold/journal":      append([]string{"internal/fold/plan"}, belowPlan...),
 	"internal/fold/index":        append([]string{"internal/fold/resident", "internal/fold/rowcodec"}, belowRowCodec...),
 	"internal/cli/infer":         append([]string{"internal/fold/rowcodec", "internal/cli", "internal/sys/textin"}, belowRowCodec...),
+	"internal/fold/derive":       append([]string{"internal/fold/rowcodec"}, belowRowCodec...),
 	"internal/fold/migrate":      append([]string{"internal/fold/resident", "internal/fold/index", "internal/fold/rowcodec"}, belowRowCodec...),
 	"internal/projection":        append([]string{"internal/fold/rowcodec", "runtime/repair"}, belowRowCodec...),
 	"internal/store/marks":       {},
@@ -132,7 +133,7 @@ var belowPlan = append([]string{
 
 var belowRuntime = []string{
 	"internal/fold/plan", "internal/fold/bulk",
-	"internal/store/damage", "internal/fold/trim",
+	"internal/store/damage", "internal/fold/trim", "internal/fold/derive",
 	"internal/fold/badrow", "internal/fold/restart", "internal/fold/sidestate", "internal/fold/roles",
 	"internal/fold/spare", "internal/fold/owners", "internal/fold/firstfence", "internal/sys/elect",
 	"internal/fold/index", "internal/fold/journal", "internal/fold/migrate", "internal/projection", "internal/fold/resident", "internal/fold/rowcodec",

@@ -1,0 +1,56 @@
+package fold
+
+import (
+	"errors"
+	"iter"
+
+	"google.golang.org/protobuf/proto"
+
+	runtime "github.com/typedfold/fold/runtime"
+)
+
+// Derived holds a value for each row of a table; see [Derive]. It is safe for concurrent use.
+//
+// It is empty before Open, and keeps its values after Close. A later Open can use it again, but two open DBs can't share it.
+type Derived[K runtime.Key, T any] struct {
+	values *runtime.Derived[K, T]
+	config runtime.TableConfig
+}
+
+// Derive returns the values that f computes from the rows of a table. Pass its Option to Open:
+//
+//	certs := fold.Derive(CertDesc, func(c *Cert) (tls.Certificate, error) { return tls.X509KeyPair(c.Chain, c.Key) })
+//	db, err := fold.Open(ctx, nc, dir, Edge, certs.Option())
+//	cert, ok := certs.Get(CertKey{Host: host})
+//
+// f is called once for each new value, before the apply hook and the commit, and during Open for each stored row. It is called
+// concurrently, and must not change the row. The node waits for it, so it should neither use the network nor write to the DB.
+//
+// An error or a panic rejects that row alone, under the table's on_reject: by default the last good row and its value stay.
+// A stored row on which f fails is rejected too, and Open succeeds. Each Open tries the rejected rows again.
+// In a projection the row stays, because later records read it. It has no value, and the table's Rejected lists it.
+func Derive[K runtime.Key, V proto.Message, T any](table *runtime.Desc[K, V], f func(row V) (T, error)) *Derived[K, T] {
+	d := new(Derived[K, T])
+	if table != nil && f != nil {
+		d.values, d.config = runtime.NewDerived(table, f)
+	}
+	return d
+}
+
+// Option returns the option with which [Open] or [OpenProjection] maintains the values. It includes [Resident].
+func (d *Derived[K, T]) Option() Option {
+	return func(c *Config) {
+		if d == nil || d.values == nil {
+			c.errs = append(c.errs, errors.New("a derived value has no table or no function; pass both to fold.Derive"))
+			return
+		}
+		c.tables = append(c.tables, d.config)
+	}
+}
+
+// Get returns the value of the row at key, or false if there is none. It does not allocate, and never waits for the function.
+// The value changes together with the row that Peek returns. All callers share it.
+func (d *Derived[K, T]) Get(key K) (T, bool) { return d.values.Get(key) }
+
+// All yields each key with its value, in no particular order. It sees an atomic batch whole or not at all.
+func (d *Derived[K, T]) All() iter.Seq2[K, T] { return d.values.All }

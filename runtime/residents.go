@@ -1,0 +1,42 @@
+package fold
+
+import (
+	"hash/maphash"
+
+	"github.com/typedfold/fold/internal/fold/index"
+)
+
+// findResident returns what the residents hold at k, or nil. That is a *derivedRow if the table has derived values, and
+// otherwise the message.
+func findResident[K Key](t *table, k K) any {
+	t.gate.Pass()
+	return t.residents.Find(maphash.Comparable(t.seed, k), func(key anyKey) bool { return *key.(*K) == k })
+}
+
+// residentMessage returns the message in a result of findResident.
+func residentMessage(held any) any {
+	if row, ok := held.(*derivedRow); ok {
+		return row.message
+	}
+	return held
+}
+
+// setResident sets what the residents hold at k, or deletes the row if held is nil.
+func (t *table) setResident(k anyKey, held any) {
+	hash, e := t.newEntry(t.seed, k)
+	e.Value = held
+	if t.matches != nil {
+		key, _ := t.keyText(k) // k was parsed from it
+		old := t.residents.Find(hash, func(other anyKey) bool { return t.equalKeys(other, k) })
+		t.matches.Change(key, residentMessage(old), index.Row{Key: e.Key, Value: residentMessage(held)})
+	}
+	t.residents.Store(hash, e)
+}
+
+// held returns what the residents hold after the event.
+func (e *rowEvent) held() any {
+	if e.derived != nil {
+		return e.derived
+	}
+	return e.value
+}

@@ -119,6 +119,9 @@ func (b *Batch) Commit(ctx context.Context) error {
 			Op: "write batch", Setting: "kv.Batcher", Detail: fmt.Sprintf("bucket %q (a %T) can't write batches", b.bucket.Name(), b.bucket),
 		})
 	}
+	if err := b.checkTwins(ctx); err != nil {
+		return fmt.Errorf("commit batch: %w", err)
+	}
 	version, err := b.storeInSessions(ctx, batcher)
 	if failed, ok := errors.AsType[*BatchError](err); ok && failed.Index >= 0 && failed.Index < len(b.writers) {
 		err = b.writers[failed.Index].explainConflict(ctx, err)

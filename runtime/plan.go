@@ -19,6 +19,7 @@ type LargeChangeError = plan.LargeChangeError
 
 var (
 	// ErrDuplicate matches the error of a plan after which two rows would have one key, or one value in a unique index.
+	// It also matches the *Rejection of a new row whose key is another spelling of a row's host, path or range.
 	ErrDuplicate = plan.ErrDuplicate
 	// ErrOwned matches the error of a plan that would write a row of a [Session].
 	ErrOwned = plan.ErrOwned
@@ -39,6 +40,7 @@ type Plan[K Key, V proto.Message] struct {
 
 // PlannedChange is one write of a [Plan]. Its messages belong to the caller.
 type PlannedChange[K Key, V proto.Message] struct {
+	// Key is zero for a pruned row whose host or path is not canonical. Rejected then has the NATS key.
 	Key K
 	// Old is nil if there is no row, and New is nil for a delete.
 	Old, New V
@@ -181,6 +183,9 @@ func (b *planBuilder) prune(p rawPrefix) {
 func (b *planBuilder) make(ctx context.Context) (p *plan.Plan, err error) {
 	if err = errors.Join(b.errs...); err == nil {
 		p, err = plan.Make(ctx, b.w.bucket, b.request)
+	}
+	if err == nil {
+		err = b.w.checkPlannedTwins(ctx, p)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("plan %s: %w", b.w.name(), err)

@@ -87,6 +87,7 @@ func (r *reader) getRow(ctx context.Context) (*reader, error) {
 	if err != nil {
 		return r.result(false, err)
 	}
+	r.t.respellKey(r.key) // it becomes the row's Key, and may fill its fields
 	return r.result(r.load(g))
 }
 

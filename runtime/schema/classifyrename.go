@@ -82,11 +82,19 @@ func (r recordLines) renamed(key string, names map[string]string) recordLines {
 	return out
 }
 
-// classifyVar classifies another type or encoding of a key variable. Its line is a type, an enum's name, and an encoding.
+// classifyVar classifies another type or encoding of a key variable. Its line is a type, an enum's name or a spelling, and
+// an encoding.
 func (l *LineChange) classifyVar(before, after recordLines) {
 	l.Class, l.Reason = Breaking, "the variable's tokens in existing keys would be misread"
 	was, is := strings.Fields(l.Old), strings.Fields(l.New)
-	if len(was) < 2 || len(is) < 2 || was[len(was)-1] != is[len(is)-1] {
+	if len(was) < 2 || len(is) < 2 {
+		return
+	}
+	if was[0] == is[0] && min(len(was), len(is)) == 2 && isSpelled(was) != isSpelled(is) {
+		l.classifySpelling(was, is, after.values["bucket"])
+		return
+	}
+	if was[len(was)-1] != is[len(is)-1] {
 		return
 	}
 	l.Reason = "the variable has another type"

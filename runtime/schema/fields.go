@@ -56,7 +56,7 @@ func (c *compiler) keyOnly(seg segment, p part, v *Var) {
 		return
 	}
 	problems := len(c.problems)
-	v.Kind = keyenc.Kind(enumOption(c, c.md, p.path(partType), p.GetType(), 0)) // the numbers are the same
+	v.Kind, v.Spelling = kindOfType(enumOption(c, c.md, p.path(partType), p.GetType(), 0))
 	if len(c.problems) > problems {
 		return
 	}
@@ -216,8 +216,9 @@ func (c *compiler) partType(p part, v *Var) {
 		return
 	}
 	typ := enumOption(c, c.md, p.path(partType), p.GetType(), 0)
-	switch {
-	case keyenc.Kind(typ) == v.Kind: // the numbers are the same
+	switch kind, spelling := kindOfType(typ); {
+	case kind == v.Kind:
+		v.Spelling = spelling
 	case typ == foldv1.KeyType_KEY_TYPE_UUID && v.isText():
 		v.Kind = keyenc.KindUUID
 	default:
@@ -260,7 +261,7 @@ func (c *compiler) encoding(seg segment, p part, v *Var) {
 	problems := len(c.problems)
 	v.ExplicitEnc = enc != foldv1.Encoding_ENCODING_UNSPECIFIED
 	byDefault := v.Kind.Default()
-	if c.keys == foldv1.Keys_KEYS_NATURAL {
+	if c.keys == foldv1.Keys_KEYS_NATURAL && v.Spelling == MatchExact { // VERBATIM can't write a dot or a wildcard
 		byDefault = v.Kind.Natural()
 	}
 	if enc = enumOption(c, at, sub, enc, foldv1.Encoding(byDefault)); len(c.problems) > problems {

@@ -26,6 +26,9 @@ func (t *Table) Record() string {
 		if v.Tail {
 			typ = "tail"
 		}
+		if v.Spelling != MatchExact {
+			typ += " " + string(v.Spelling)
+		}
 		line("var "+v.Name, typ+" "+v.Enc.String())
 		if v.Enc == keyenc.EncEnumName {
 			recordNames(line, v)

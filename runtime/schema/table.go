@@ -75,6 +75,8 @@ type Var struct {
 	Presence bool
 	// ExplicitEnc is true if the schema names Enc, and false if Enc is the default of the type.
 	ExplicitEnc bool
+	// Spelling is MatchHost or MatchPath for a string that keys hold in one spelling, and otherwise MatchExact.
+	Spelling Match
 }
 
 // KeyOnly reports whether no field of the message holds the variable.

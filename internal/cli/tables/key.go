@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/typedfold/fold/internal/fold/rowcodec"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/keyenc"
 	"github.com/typedfold/fold/runtime/schema"
@@ -62,7 +63,7 @@ func writeVar(w fold.KeyWriter, v *schema.Var, value any) fold.KeyWriter {
 		}
 		return writeInteger(w, v, x.Number())
 	}
-	switch text := value.(string); {
+	switch text := rowcodec.Canonical(v.Spelling, value.(string)); {
 	case v.Tail && v.Enc == keyenc.EncVerbatim:
 		return w.VerbatimTail(v.Name, text)
 	case v.Tail:
@@ -87,7 +88,30 @@ func writeInteger[T keyenc.FixedInteger](w fold.KeyWriter, v *schema.Var, n T) f
 }
 
 // parse returns the value of each variable of key. Its error is a *fold.Rejection.
-func (t *Table) parse(key string) ([]any, error) {
+func (t *Table) parse(key string) ([]any, error) { return t.parseWith(key, readCanonical) }
+
+// readCanonical is readVar, and refuses a host or a path in another spelling.
+func readCanonical(r *fold.KeyReader, v *schema.Var) any {
+	value := readVar(r, v)
+	switch v.Spelling {
+	case schema.MatchHost:
+		return r.Host(v.Name, value.(string))
+	case schema.MatchPath:
+		return r.Path(v.Name, value.(string))
+	}
+	return value
+}
+
+// readAnySpelling is readVar, and converts a host or a path to its canonical spelling.
+func readAnySpelling(r *fold.KeyReader, v *schema.Var) any {
+	value := readVar(r, v)
+	if v.Spelling != schema.MatchExact {
+		return rowcodec.Canonical(v.Spelling, value.(string))
+	}
+	return value
+}
+
+func (t *Table) parseWith(key string, read func(*fold.KeyReader, *schema.Var) any) ([]any, error) {
 	r := fold.ReadKey(key)
 	values := make([]any, len(t.Schema.Vars))
 	var badName error
@@ -98,7 +122,7 @@ func (t *Table) parse(key string) ([]any, error) {
 		}
 		v := &t.Schema.Vars[token.Var]
 		if v.Enc != keyenc.EncEnumName {
-			values[token.Var] = readVar(&r, v)
+			values[token.Var] = read(&r, v)
 			continue
 		}
 		n, err := keyenc.ParseEnumName(v.Field().Enum(), r.Verbatim(v.Name))

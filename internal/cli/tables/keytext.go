@@ -126,7 +126,7 @@ func parseVar(v *schema.Var, text string) (any, error) {
 		n, err := strconv.ParseInt(text, 10, 32)
 		return expect("one of "+strings.Join(Choices(v), ", "), enumOf(v, protoreflect.EnumNumber(n)), err)
 	}
-	return text, nil
+	return rowcodec.Canonical(v.Spelling, text), nil
 }
 
 func parseBase64(text string) ([]byte, error) {

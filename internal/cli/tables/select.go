@@ -92,7 +92,8 @@ func (s *Selection) Whole() bool { return len(s.Missing) == 0 }
 // Scope returns the keys to list. It may include keys that Contains does not.
 func (s *Selection) Scope() kv.Scope { return s.scope }
 
-// Contains reports whether key is valid in the table, and has the given values.
+// Contains reports whether key is valid in the table, and has the given values. Under Prefix, that includes a key that
+// nodes reject for its spelling, so that it can be listed, pruned and restored.
 func (s *Selection) Contains(key string) bool {
 	switch {
 	case s.Whole():
@@ -100,6 +101,6 @@ func (s *Selection) Contains(key string) bool {
 	case !strings.HasPrefix(key, s.Prefix) || kv.Reserved(key):
 		return false
 	}
-	values, err := s.table.parse(key)
+	values, err := s.table.parseWith(key, readAnySpelling)
 	return err == nil && slices.EqualFunc(s.values, values, func(want, got any) bool { return want == nil || want == got })
 }

@@ -39,7 +39,7 @@ func (t *Table) encode(m proto.Message, keyOnly map[string]string, v fold.Valida
 func (t *Table) Patch(old *kv.Update, m proto.Message) (kv.BatchOp, error) {
 	r := recorder{old: old}
 	_, err := t.writer(&r, t).Mutate(context.Background(), natsKey(old.Key), func(current proto.Message, _ bool) (proto.Message, error) {
-		err := rowcodec.Assign(current.ProtoReflect(), m.ProtoReflect())
+		err := rowcodec.Assign(current.ProtoReflect(), t.Codec.Respell(m, nil).ProtoReflect())
 		if at, ok := errors.AsType[*rowcodec.PathError](err); ok {
 			err = &fold.Rejection{Code: fold.ValueDecode, Field: at.Path, Err: errors.New(at.Why)}
 		}

@@ -75,6 +75,9 @@ func (c *Table) CheckPlainKey(u *kv.Update) (field string, err error) {
 
 // WithFixes adds the possible fixes to the error of parsing a variable. They go into its text, which is all that is stored.
 func (c *Table) WithFixes(field string, err error) error {
+	if spelling, ok := errors.AsType[*spellingError](err); ok {
+		return fmt.Errorf("%w; to remove this row, run: fold delete %s --key %s", err, c.Schema.Message, spelling.key)
+	}
 	var bad *keyenc.TokenError
 	for i := range c.Schema.Vars {
 		if v := &c.Schema.Vars[i]; v.Name == field && errors.As(err, &bad) {
@@ -152,7 +155,7 @@ func otherEncoding(v *schema.Var, token string) string {
 			continue
 		}
 		option := partWith(v, enc)
-		if !v.ExplicitEnc && enc == v.Kind.Natural() {
+		if !v.ExplicitEnc && enc == v.Kind.Natural() && v.Spelling == schema.MatchExact {
 			option = "keys: KEYS_NATURAL (for this variable only, " + option + ")"
 		}
 		return "; if all keys are plain, declare " + option + " and use an empty store"
@@ -166,7 +169,9 @@ func otherEncoding(v *schema.Var, token string) string {
 // partWith returns the option that gives v an encoding.
 func partWith(v *schema.Var, enc keyenc.Encoding) string {
 	typ := ""
-	if v.KeyOnly() {
+	if v.Spelling != schema.MatchExact {
+		typ = " type: KEY_TYPE_" + string(v.Spelling)
+	} else if v.KeyOnly() {
 		typ = " type: KEY_TYPE_" + strings.ToUpper(v.Kind.String())
 	}
 	return fmt.Sprintf("part: {name: %q%s enc: ENCODING_%v}", v.Name, typ, enc)

@@ -30,6 +30,7 @@ type Table struct {
 	slots       []Slots       // by key variable
 	hexText     bool          // a string variable is in HEX, so a valid token may be invalid UTF-8
 	unconfirmed bool          // isUnconfirmed is true of some variable
+	spelled     bool          // a variable is a host or a path
 }
 
 // Compile returns the codec that a message's table options describe.
@@ -46,6 +47,7 @@ func Compile(mt protoreflect.MessageType) (*Table, error) {
 	c := &Table{Schema: t, Name: t.GoName, Message: mt, codecs: compileCodecs(t, mt)}
 	for i := range t.Vars {
 		c.hexText = c.hexText || t.Vars[i].Kind == keyenc.KindString && t.Vars[i].Enc == keyenc.EncHex
+		c.spelled = c.spelled || t.Vars[i].Spelling != schema.MatchExact
 		c.unconfirmed = c.unconfirmed || c.isUnconfirmed(&t.Vars[i])
 	}
 	if !c.codecs.reads(foldv1.Codec_CODEC_PROTO) {

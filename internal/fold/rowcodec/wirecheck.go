@@ -36,7 +36,7 @@ func (c *Table) Passes(u *kv.Update, s *Scratch, validKey func(string) bool) boo
 		return false
 	case c.Fills() && (c.hexText || strings.IndexByte(u.Key, 'z') >= 0):
 		return false // non-ASCII bytes, which begin with 'z' in ESC, may be invalid UTF-8
-	case !c.Fills() && !c.Schema.KeyOnly():
+	case !c.Fills() && !c.Schema.KeyOnly() && !c.spelled:
 		return true // checkWire has compared every token with its field
 	}
 	return validKey(u.Key)

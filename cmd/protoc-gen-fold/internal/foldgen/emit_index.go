@@ -72,7 +72,7 @@ func (e *emitter) indexMethod(ix *schema.Index, params []string, function, doc s
 		m.Params(e.id("*Row"), jen.Bool(), jen.Error())
 	}
 	m.BlockFunc(func(g *jen.Group) {
-		args = append(args, fold("NewIndexKey").Call(indexTokens(g, ix.Fields, params, jen.Nil())...))
+		args = append(args, fold("NewIndexKey").Call(e.indexTokens(g, ix.Fields, params, jen.Nil())...))
 		if function == "ListIndex" {
 			args = append(args, jen.Id(indexOptions).Op("..."))
 		}
@@ -85,7 +85,7 @@ const maxTokenLines = 7
 
 // indexTokens returns the expressions for a tuple's tokens and their encoding error. It adds a statement to g per token,
 // or as few as possible if that would exceed maxTokenLines. The tokens are appended to dst.
-func indexTokens(g *jen.Group, fields []schema.IndexField, params []string, dst *jen.Statement) []jen.Code {
+func (e *emitter) indexTokens(g *jen.Group, fields []schema.IndexField, params []string, dst *jen.Statement) []jen.Code {
 	spread := len(fields) > 1 && len(fields) <= maxTokenLines
 	declared, failing := false, false
 	for i := range fields {
@@ -99,15 +99,15 @@ func indexTokens(g *jen.Group, fields []schema.IndexField, params []string, dst 
 			g.List(jen.Id("dst"), jen.Err()).Op("=").Add(fold(strings.Replace(indexEncoder(f), "Append", "Then", 1)).
 				Call(dst, jen.Err(), jen.Lit(f.Name), jen.Id(params[i])))
 		case f.Enc == keyenc.EncTime:
-			g.List(jen.Id("dst"), jen.Err()).Op(":=").Add(indexToken(f, after, params[i]))
+			g.List(jen.Id("dst"), jen.Err()).Op(":=").Add(e.indexToken(f, after, params[i]))
 			failing, declared = true, true
 		case spread && declared:
-			g.Id("dst").Op("=").Add(indexToken(f, after, params[i]))
+			g.Id("dst").Op("=").Add(e.indexToken(f, after, params[i]))
 		case spread:
-			g.Id("dst").Op(":=").Add(indexToken(f, after, params[i]))
+			g.Id("dst").Op(":=").Add(e.indexToken(f, after, params[i]))
 			declared = true
 		default:
-			dst = indexToken(f, after, params[i])
+			dst = e.indexToken(f, after, params[i])
 			continue
 		}
 		dst = jen.Id("dst")
@@ -119,18 +119,23 @@ func indexTokens(g *jen.Group, fields []schema.IndexField, params []string, dst 
 }
 
 // indexToken returns the call that appends the field's token to dst.
-func indexToken(f *schema.IndexField, dst *jen.Statement, param string) *jen.Statement {
+func (e *emitter) indexToken(f *schema.IndexField, dst *jen.Statement, param string) *jen.Statement {
 	args := []jen.Code{dst}
 	if f.Enc == keyenc.EncTime {
 		args = append(args, jen.Lit(f.Name))
 	}
-	return fold(indexEncoder(f)).Call(append(args, indexArgument(f, param))...)
+	return fold(indexEncoder(f)).Call(append(args, e.indexArgument(f, param))...)
 }
 
 // indexArgument converts a parameter for its encoder.
-func indexArgument(f *schema.IndexField, param string) *jen.Statement {
+func (e *emitter) indexArgument(f *schema.IndexField, param string) *jen.Statement {
 	if f.Kind == keyenc.KindBytes {
 		return jen.String().Call(jen.Id(param))
+	}
+	for i := range e.Vars {
+		if v := &e.Vars[i]; v.Name == f.Name {
+			return canonical(v, jen.Id(param))
+		}
 	}
 	return jen.Id(param)
 }

@@ -40,7 +40,7 @@ func (e *emitter) desc() *jen.Statement {
 func (e *emitter) key() {
 	c := newChain(fold("WriteKey").Call(jen.Id("dst"), jen.Lit(strings.Join(e.literals(-1), "."))))
 	for i, v := range e.Vars {
-		e.write(c, i, jen.Id("k").Dot(v.GoName))
+		e.write(c, i, canonical(&v, jen.Id("k").Dot(v.GoName)))
 		if literals := e.literals(i); len(literals) > 0 {
 			c.call("Lit", jen.Lit(strings.Join(literals, ".")))
 		}
@@ -220,8 +220,22 @@ func (e *emitter) read(i int) *jen.Statement {
 		}
 		return fold("Read"+name).Types(e.goType(i)).Call(r, jen.Lit(v.Name))
 	default:
-		return r.Dot(name).Call(jen.Lit(v.Name))
+		r.Dot(name).Call(jen.Lit(v.Name))
 	}
+	if check, ok := spellingName[v.Spelling]; ok {
+		return jen.Id("r").Dot(check).Call(jen.Lit(v.Name), r)
+	}
+	return r
+}
+
+var spellingName = map[schema.Match]string{schema.MatchHost: "Host", schema.MatchPath: "Path"}
+
+// canonical converts a value of v to its one spelling, if v is a host or a path.
+func canonical(v *schema.Var, value *jen.Statement) *jen.Statement {
+	if name, ok := spellingName[v.Spelling]; ok {
+		return fold("Canonical" + name).Call(value)
+	}
+	return value
 }
 
 // keyOf is the body of the function that takes the key from a message.
@@ -306,7 +320,7 @@ func (e *emitter) getter(i int) *jen.Statement {
 	if v.Kind == keyenc.KindBytes {
 		return jen.String().Call(get)
 	}
-	return get
+	return canonical(v, get)
 }
 
 // fill is the function that sets the key fields of a message that has none on the wire.

@@ -70,7 +70,7 @@ func (e *emitter) matchArguments(g *jen.Group, ix *schema.Index, params []string
 	exact := slices.IndexFunc(ix.Fields, func(f schema.IndexField) bool { return f.Match != schema.MatchExact })
 	tuple := fold("IndexKey").Values()
 	if exact > 0 {
-		tuple = fold("NewIndexKey").Call(indexTokens(g, ix.Fields[:exact], params, dst)...)
+		tuple = fold("NewIndexKey").Call(e.indexTokens(g, ix.Fields[:exact], params, dst)...)
 	}
 	var values []jen.Code
 	for i := exact; i < len(ix.Fields); i++ {

@@ -64,7 +64,7 @@ func (c *codec) parse(u *kv.Update, k anyKey) (proto.Message, *Rejection) {
 	return c.parsePut(u, k)
 }
 
-// parsePut checks the key, the value, that they agree, and that the validator accepts the value.
+// parsePut checks the key, the value, that they agree, that the validator accepts the value, and last its patterns.
 func (c *codec) parsePut(u *kv.Update, k anyKey) (proto.Message, *Rejection) {
 	if err := c.parseKey(u.Key, k); err != nil {
 		rej := c.reject(u, KeySegment, err)
@@ -87,12 +87,18 @@ func (c *codec) parsePut(u *kv.Update, k anyKey) (proto.Message, *Rejection) {
 			return nil, c.reject(u, KeyValueMismatch, err)
 		}
 	}
-	return m, c.validate(u, m)
+	if rej := c.validate(u, m); rej != nil {
+		return m, rej
+	}
+	if bad := c.patterns.Check(m); bad != nil {
+		return nil, c.rejectPattern(u, bad)
+	}
+	return m, nil
 }
 
 // check returns the same rejection as parse, but decodes only values that the wire check can't accept. It may overwrite k.
 func (c *codec) check(u *kv.Update, k anyKey, s *rowcodec.Scratch) *Rejection {
-	if u.Op == kv.OpPut && c.validator == nil && c.Passes(u, s, c.ValidKey) {
+	if u.Op == kv.OpPut && c.validator == nil && c.Passes(u, s, c.ValidKey) && c.patterns.Passes(u, s) {
 		if _, err := c.CheckPlainKey(u); err == nil {
 			return nil
 		}

@@ -67,6 +67,9 @@ func someAddr(r *rand.Rand) netip.Addr {
 
 func someRule(r *rand.Rand, id uint32) *matchedv1.Rule {
 	rule := &matchedv1.Rule{Id: id, Tenant: joined(r, r.IntN(2), "", "t"), Path: "/" + joined(r, r.IntN(3), "/", "a", "ab", "a.b", "")}
+	if r.IntN(3) == 0 {
+		rule.Path = "=" + rule.Path
+	}
 	for range r.IntN(4) {
 		rule.Hosts = append(rule.Hosts, []string{someHost(r), "*." + someHost(r), "*." + someHost(r), "*", "not valid"}[r.IntN(5)])
 	}
@@ -87,20 +90,35 @@ func scanRules(rules map[uint32]*matchedv1.Rule, score func(*matchedv1.Rule) int
 	return ids
 }
 
-func urlScore(r *matchedv1.Rule, tenant, host, requested string) int {
+// cleanPath is what the guide tells a proxy to forward.
+func cleanPath(requested string) string {
+	p := path.Clean("/" + requested)
+	if p != "/" && strings.HasSuffix(requested, "/") {
+		p += "/"
+	}
+	return p
+}
+
+func urlScore(r *matchedv1.Rule, tenant, host, requested string, oneLabel bool) int {
 	best := -1
 	for _, pattern := range r.Hosts {
 		if suffix, wild := strings.CutPrefix(strings.ToLower(pattern), "*"); wild && strings.HasSuffix(strings.ToLower(host), suffix) {
-			best = max(best, len(suffix))
+			if !oneLabel || pattern == "*" || strings.Count(pattern, ".") == strings.Count(host, ".") {
+				best = max(best, len(suffix))
+			}
 		} else if strings.EqualFold(pattern, host) {
 			best = 1000
 		}
 	}
 	prefix := strings.TrimSuffix(path.Clean(r.Path), "/") + "/"
-	if best < 0 || r.Tenant != tenant || !strings.HasPrefix(path.Clean(requested)+"/", prefix) {
-		return -1
+	switch whole, exact := strings.CutPrefix(r.Path, "="); {
+	case best < 0 || r.Tenant != tenant:
+	case exact && cleanPath(whole) == cleanPath(requested):
+		return best*1000 + 999
+	case !exact && strings.HasPrefix(path.Clean(requested)+"/", prefix):
+		return best*1000 + len(prefix)
 	}
-	return best*1000 + len(prefix)
+	return -1
 }
 
 // wantMatches compares the three ways to match with the IDs of a scan.
@@ -123,11 +141,15 @@ func (m matched) compareWithScan(t *testing.T, r *rand.Rand, rules map[uint32]*m
 	for range 25 {
 		tenant, host := joined(r, r.IntN(2), "", "t"), someHost(r)
 		requested := "/" + joined(r, r.IntN(5), "/", "a", "a", "ab", "a.b", "", ".", "..", "a\x00")
-		want := scanRules(rules, func(rule *matchedv1.Rule) int { return urlScore(rule, tenant, host, requested) })
+		want := scanRules(rules, func(rule *matchedv1.Rule) int { return urlScore(rule, tenant, host, requested, false) })
+		wantOneLabel := scanRules(rules, func(rule *matchedv1.Rule) int { return urlScore(rule, rule.Tenant, host, requested, true) })
 		host += []string{"", ".", ":80", ".:443"}[r.IntN(4)]
 		first, _ := m.rules.PeekByURL(tenant, host, requested)
 		wantMatches(t, fmt.Sprintf("%q %q %q", tenant, host, requested), want,
 			m.rules.MatchByURL(ctx, tenant, host, requested), m.rules.PeekAllByURL(tenant, host, requested), first)
+		first, _ = m.rules.PeekByIngress(host, requested)
+		wantMatches(t, fmt.Sprintf("one label %q %q", host, requested), wantOneLabel,
+			m.rules.MatchByIngress(ctx, host, requested), m.rules.PeekAllByIngress(host, requested), first)
 
 		addr := someAddr(r)
 		want = scanRules(rules, func(rule *matchedv1.Rule) int {
@@ -151,8 +173,14 @@ func TestLongestMatchEqualsAScan(t *testing.T) {
 				for round := range 12 {
 					for range 40 {
 						id := 1 + r.Uint32N(10+30*uint32(seed))
-						if rules[id] = someRule(r, id); r.IntN(4) > 0 {
-							setRule(t, log, rules[id])
+						if r.IntN(4) > 0 {
+							rule := someRule(r, id)
+							if slices.Contains(rule.Hosts, "not valid") {
+								m.caughtUp(t, log) // with the rule that stays
+							} else {
+								rules[id] = rule
+							}
+							setRule(t, log, rule)
 						} else if err := mf.NewRuleWriter(log).Delete(bounded(t), mf.RuleKey{ID: id}); err != nil {
 							t.Fatal(err)
 						} else {
@@ -240,6 +268,7 @@ func TestMatchInMemoryAllocatesNothing(t *testing.T) {
 	for id := range uint32(3) {
 		setRule(t, log, &matchedv1.Rule{Id: id, Tenant: "a-b", Hosts: []string{"*.example.com", "*", "::1"}, Path: "/api", Clients: new("10.0.0.0/8")})
 	}
+	setRule(t, log, &matchedv1.Rule{Id: 3, Hosts: []string{"*.example.com"}, Path: "=/login/"})
 	m, addr := startMatched(t, log, openStore(t, backends[0], t.TempDir())), netip.MustParseAddr("10.1.2.3")
 	var found int
 	allocs := testing.AllocsPerRun(100, func() {
@@ -252,11 +281,14 @@ func TestMatchInMemoryAllocatesNothing(t *testing.T) {
 				found++
 			}
 		}
+		if _, ok := m.rules.PeekByIngress("a.example.com", "/login/"); ok {
+			found++
+		}
 		if _, ok := m.rules.PeekByClient(addr); ok {
 			found++
 		}
 	})
-	if found != 13 || allocs > 20*poolSlack {
+	if found != 14 || allocs > 20*poolSlack {
 		t.Errorf("%d rows, %v allocations", found, allocs)
 	}
 }

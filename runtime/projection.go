@@ -173,6 +173,7 @@ func (b *ProjectionBuilder) start(ctx context.Context) (*Projection, error) {
 	p := &Projection{Fold: f, codec: b.codec}
 	tried := b.o.CacheBytes / 4 // a shared batch is tried at four times
 	t := &trial{recordApplier: b.newApplier(f, b.lock, tried), sink: f.sink, entries: map[*table]*index.Writer{}}
+	t.tx.tried = true
 	p.decider = &projection.Decider{
 		Log: b.log, Snapshot: p.currentSnapshot, Wait: p.waitFor, LiveSince: p.liveSince, History: r.History, Try: t.try, MaxBytes: tried,
 	}

@@ -47,6 +47,7 @@ func (b *ProjectionBuilder) newApplier(f *Fold, lock applyLock, cacheBytes int) 
 		applyLock: lock, stream: f.bucket, codec: b.codec, value: b.codec.Message.New().Interface(), logger: f.sink.log, unknown: map[string]bool{},
 		tx: Tx{rows: projection.NewRows(f.store, cacheBytes), tables: f.sink.tables},
 	}
+	a.tx.rows.ReadsRejected = f.sink.rejectedForPattern()
 	a.apply = b.bind(&a.tx)
 	return a
 }
@@ -54,11 +55,14 @@ func (b *ProjectionBuilder) newApplier(f *Fold, lock applyLock, cacheBytes int) 
 // run applies a record for which Rows.Begin was called. If it returns a rejection, the record has no effect and is to be set
 // aside. final means that a retry would fail too.
 func (a *recordApplier) run(u *kv.Update) (_ *Rejection, final bool, err error) {
+	a.tx.refused = nil
 	unknown, err := a.codec.DecodeKnown(u.Value, a.value)
 	if err != nil {
 		err = &rejectedRecord{Rejection{Code: ValueDecode, Err: err}}
 	} else if err = a.apply(u, a.value); a.tx.rows.Err() != nil {
 		return nil, false, a.tx.rows.Err()
+	} else if err == nil && a.tx.refused != nil {
+		return nil, true, a.tx.refused
 	} else if err == nil {
 		return a.notUnderstood(u, unknown), false, nil
 	}

@@ -88,6 +88,9 @@ func (k *recordSink) RunHooks(ctx context.Context, _ []*follower.Batch) error {
 		return err
 	}
 	for _, r := range parsedOf(k.rows[0]).rejected { // later records have read the row
+		if r.rej.forPattern() { // they go on reading it: see Rows.ReadsRejected
+			continue
+		}
 		if !k.rebuilt || r.rej.Code == Hook {
 			return &ApplyError{Stream: k.stream, SeqNum: r.rej.Revision - 1, final: true, Err: fmt.Errorf("a projected row cannot be rejected: %w", r.rej)}
 		}

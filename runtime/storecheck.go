@@ -81,7 +81,7 @@ func schemaErrors(conflicts []migrate.Conflict) error {
 func migrationTables(tables []*table) (all []migrate.Table) {
 	for _, t := range tables {
 		c := &storedChecker{t: t, key: t.newKey()}
-		all = append(all, migrate.Table{Codec: t.Table, Owns: t.owns, Accepts: c.accepts, Recheck: c.recheck, ValidKey: t.ValidKey})
+		all = append(all, migrate.Table{Codec: t.Table, Owns: t.owns, Accepts: c.accepts, Recheck: c.recheck, RejectPatterns: c.rejectPatterns, ValidKey: t.ValidKey})
 	}
 	return all
 }
@@ -105,6 +105,7 @@ func (c *storedChecker) recheck(u *kv.Update, stored []byte, mayHalt bool) (_ []
 	switch {
 	case rej == nil:
 		return nil, nil
+	case rej.forPattern(): // earlier releases accepted it, and their stores must open
 	case mayHalt && c.t.Schema.OnReject == foldv1.OnReject_ON_REJECT_HALT:
 		return nil, &HaltError{Rejection: rej, Stored: true}
 	}

@@ -17,6 +17,9 @@ type Tx struct {
 	rows   *projection.Rows
 	tables []*table
 	open   bool // apply is running
+
+	tried   bool       // the records are those of a decision, and not yet in the stream
+	refused *Rejection // the first pattern of such a record that a writer refuses
 }
 
 // TxTable reads and writes one table while a record is applied. Reads see all earlier writes, including the record's own.
@@ -38,7 +41,8 @@ func (t TxTable[K, V]) Get(k K) (V, bool, error) {
 	return v, ok, err
 }
 
-// Put stores a copy of the row under its key. If the table would reject it, the error is a [*Rejection].
+// Put stores a copy of the row under its key. If the table would reject it, the error is a [*Rejection]. An invalid
+// pattern is no error here: apply still reads that row, but for all other readers it is rejected.
 //
 //go:noinline
 func (t TxTable[K, V]) Put(v V) error { return t.t.put(v, false) }
@@ -138,6 +142,11 @@ func (t *txTable) put(m proto.Message, keyed bool) error {
 	}
 	if code, err := t.encode(m, k, own); err != nil {
 		return t.reject(&kv.Update{Key: string(t.text)}, code, err)
+	}
+	if t.tx.tried && t.tx.refused == nil {
+		if bad := t.patterns.CheckWrite(m); bad != nil {
+			t.tx.refused = t.rejectPattern(&kv.Update{Key: string(t.text)}, bad)
+		}
 	}
 	t.tx.rows.Write(t.text, t.value, t.ContentType(rowcodec.AsString(t.text)), true)
 	return nil

@@ -148,11 +148,11 @@ func (w *writer) encode(c *codec, k anyKey, m proto.Message, encode encodeFunc) 
 	if err := c.CheckSize(op.Value); err != nil {
 		return op, c.reject(u, ValueTooLarge, err)
 	}
-	if field, err := c.patterns.CheckPatterns(op.Key, m); err != nil {
-		return op, c.reject(u, Validation, &Rejection{Code: Validation, Field: field, Err: err})
-	}
 	if rej := c.validate(u, m); rej != nil {
 		return op, rej
+	}
+	if bad := c.patterns.CheckWrite(m); bad != nil {
+		return op, c.rejectPattern(u, bad)
 	}
 	op.Put = kv.PutOptions{TTL: w.o.ttl, ContentType: c.ContentType(op.Key)}
 	return op, nil

@@ -19,6 +19,10 @@ import (
 //
 // Reads give the same results wherever the flushes begin and end, so nodes that batch differently compute the same rows.
 type Rows struct {
+	// ReadsRejected reports whether Get returns a stored value although it is rejected. It must be true for a value that is
+	// written here and rejected at its commit, or reads would depend on where the flushes end. It may be nil.
+	ReadsRejected func(*kv.Update) bool
+
 	store  store.Getter
 	loader rowcodec.Loader
 	cache  rowTable
@@ -53,7 +57,11 @@ func NewRows(s store.Getter, limit int) *Rows {
 func (r *Rows) Reset() { r.Use(r.store) }
 
 // Use is Reset for other rows.
-func (r *Rows) Use(s store.Getter) { *r = *NewRows(s, r.limit) }
+func (r *Rows) Use(s store.Getter) {
+	next := NewRows(s, r.limit)
+	next.ReadsRejected = r.ReadsRejected
+	*r = *next
+}
 
 // updateBytes is about the memory that committing a row takes besides its key and value.
 const updateBytes = 200
@@ -129,9 +137,25 @@ func (r *Rows) Get(key []byte) (value []byte, contentType string, ok bool, err e
 }
 
 func (r *Rows) load(key []byte) (rowcodec.Row, error) {
-	stored, err := r.loader.Load(r.store, rowcodec.AsString(key))
+	stored, err := r.loadStored(rowcodec.AsString(key))
 	r.err = cmp.Or(r.err, err)
 	return stored, err
+}
+
+func (r *Rows) loadStored(key string) (rowcodec.Row, error) {
+	if r.ReadsRejected == nil {
+		return r.loader.Load(r.store, key)
+	}
+	var newest store.Value
+	defer newest.Release()
+	if ok, err := r.store.Get(store.AppendKey(nil, store.SpaceData, key), &newest); err != nil || !ok {
+		return rowcodec.Row{}, err
+	}
+	rec, err := store.ParseRecord(bytes.Clone(newest.Bytes))
+	if err != nil || !rec.Rejected || r.ReadsRejected(rowcodec.PutOf(key, &rec)) {
+		return rowcodec.Row{Record: rec, Exists: err == nil}, err
+	}
+	return r.loader.Load(r.store, key)
 }
 
 // Write sets the row at a NATS key to a copy of value, or removes it if exists is false.

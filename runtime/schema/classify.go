@@ -261,6 +261,8 @@ func (l *LineChange) classifyIndex(before recordLines) {
 		l.fix = "give the index a name that is not in retired_index"
 	case l.InOld && l.InNew && was == is:
 		l.Class, l.Reason = Safe, "uniqueness does not change the index's entries"
+	case endsInPattern(was) || endsInPattern(is):
+		l.Class, l.Reason = Refold, "a value is rejected if the index finds an invalid pattern in it"
 	case !l.InOld:
 		l.Class, l.Reason = Reindex, "the index has to be built"
 	case !l.InNew:
@@ -268,6 +270,12 @@ func (l *LineChange) classifyIndex(before recordLines) {
 	default:
 		l.Class, l.Reason = Reindex, "the index has to be rebuilt"
 	}
+}
+
+// endsInPattern reports whether an index with this definition finds the longest match.
+func endsInPattern(definition string) bool {
+	last := Match(definition[strings.LastIndexByte(definition, ' ')+1:])
+	return last == MatchHost || last == MatchPath || last == MatchCIDR
 }
 
 // classifyAgeOut classifies a change of on_age_out. An age-out is delivered only once, and KEEP

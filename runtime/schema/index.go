@@ -20,6 +20,8 @@ type Index struct {
 	// Fields make up the index tuple, in this order. There is at least one, and at most one is repeated. Those that hold
 	// patterns come last.
 	Fields []IndexField
+	// OneLabel limits the wildcards of hosts to one label. It changes lookups, and no entries.
+	OneLabel bool
 }
 
 // Longest reports whether the index finds the longest match, because a field holds patterns.
@@ -64,7 +66,7 @@ func (f *IndexField) Field() protoreflect.FieldDescriptor { return f.Path[len(f.
 
 // Definition returns the index tuple as one canonical line. For each field it has the name, the
 // field numbers along the path ("?" marks those that can be unset), the type and the encoding, as
-// in "spec.host(2?.1) string ESC". It omits Name and Unique. Indexes of one message with equal
+// in "spec.host(2?.1) string ESC". It omits Name, Unique and OneLabel. Indexes of one message with equal
 // definitions have the same entries.
 func (ix *Index) Definition() string {
 	var b strings.Builder

@@ -23,9 +23,12 @@ func (c *compiler) indexes() {
 	keyProblems := len(c.problems) // indexOfKey needs a valid key
 	for i, option := range c.option.GetIndex() {
 		problems := len(c.problems)
-		ix := Index{Name: option.GetName(), GoName: indexGoName(option.GetName()), Unique: option.GetUnique()}
+		ix := Index{Name: option.GetName(), GoName: indexGoName(option.GetName()), Unique: option.GetUnique(), OneLabel: option.GetOneLabel()}
 		c.indexName(i)
 		c.indexFields(i, &ix)
+		if ix.OneLabel && option.GetHost() == "" {
+			c.add([]int32{tableIndex, int32(i), indexOneLabel}, "add host, or leave one_label out", "%s has one_label, but no host", ix.what())
+		}
 		if len(c.problems) > problems {
 			continue
 		}

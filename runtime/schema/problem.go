@@ -67,6 +67,7 @@ const (
 	indexHost          = 4
 	indexPath          = 5
 	indexCIDR          = 6
+	indexOneLabel      = 7
 	descFileMessage    = 4
 	descFileExtension  = 7
 	descMessageNested  = 3

@@ -65,8 +65,10 @@ func (b *Build) Run(ctx context.Context) error {
 // marks returns the prefixes of the indexes that are built, and removes all other marks: those of removed or redefined
 // indexes, and those of unregistered tables, whose entries this fold would not maintain.
 func (b *Build) marks(ctx context.Context) (map[string]bool, error) {
-	want := map[string]*index{} // by mark
+	want := map[string]*index{}  // by mark
+	checked := map[string]bool{} // the marks that a migration has set
 	for _, x := range b.Tables {
+		checked[string(store.MetaKey(checkedMark(x.codec.Schema)))] = hasPatterns(x.codec.Schema)
 		for i := range x.list {
 			want[string(x.mark(&x.list[i]))] = &x.list[i]
 		}
@@ -75,7 +77,7 @@ func (b *Build) marks(ctx context.Context) (map[string]bool, error) {
 	err := store.EachValue(ctx, b.Store, store.MetaKey(store.MetaIndex), func(key, definition []byte) error {
 		if ix := want[string(key)]; ix != nil && string(definition) == ix.Definition() {
 			built[string(ix.prefix)] = true
-		} else {
+		} else if !checked[string(key)] {
 			b.add(store.Op{Key: bytes.Clone(key), Delete: true})
 		}
 		return nil

@@ -3,7 +3,7 @@
 // An entry refers to the row that reads return, the newest accepted record of its key. Its store key is SpaceIndex, the
 // table's prefix, 16 digits that name the index's key space, the tuple's tokens, and the rest of the row's key, separated
 // by 0x00. Its value is empty. A long token is replaced by its hash. The token of a host, path or CIDR pattern is a
-// prefix of the token of everything that it matches; see pattern.go.
+// prefix of the token of everything that it matches; see package pattern.
 package index
 
 import (

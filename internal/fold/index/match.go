@@ -7,45 +7,8 @@ import (
 	"fmt"
 	"slices"
 
-	"google.golang.org/protobuf/proto"
-
-	"github.com/typedfold/fold/internal/fold/rowcodec"
 	"github.com/typedfold/fold/runtime/store"
 )
-
-// Patterns returns the indexes of a table that find the longest match, or nil if it has none. The result works on decoded
-// rows only.
-func Patterns(c *rowcodec.Table) *Table {
-	x, _ := newTable(c, nil)
-	if x.list = slices.DeleteFunc(x.list, func(ix index) bool { return !ix.Longest() }); len(x.list) == 0 {
-		return nil
-	}
-	return x
-}
-
-// CheckPatterns returns the first field of a row that holds an invalid pattern, and what is wrong with it. x may be nil.
-func (x *Table) CheckPatterns(key string, m proto.Message) (field string, err error) {
-	if x == nil {
-		return "", nil
-	}
-	source := valueSource{message: m.ProtoReflect()}
-	for i := range x.list {
-		for _, f := range x.list[i].fields[x.list[i].exact:] {
-			elements := 1
-			if f.Repeated {
-				elements = f.elements(source.message)
-			}
-			for e := range elements {
-				if v, ok := f.read(key, source, e); ok {
-					if _, err := appendPattern(nil, f.Match, v.text); err != nil {
-						return f.Name, err
-					}
-				}
-			}
-		}
-	}
-	return "", nil
-}
 
 // longest returns the position of the named index, which must find the longest match. x may be nil.
 func (x *Table) longest(name string) (int, error) {
@@ -156,13 +119,13 @@ func (m *storedMatch) patterns(prefix []byte, field int) (more bool, err error) 
 		for common < min(n, len(found)) && found[common] == token[common] {
 			common++
 		}
-		if common == len(found) {
+		if common == len(found) && m.ix.atMost(kind, token, common) == common {
 			if more, err := m.patterns(append(append(prefix, found...), 0), field+1); !more || err != nil {
 				return false, err
 			}
 			common--
 		}
-		n = atMost(kind, token, min(common, n-1))
+		n = m.ix.atMost(kind, token, min(common, n-1))
 	}
 	return true, nil
 }

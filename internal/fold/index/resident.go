@@ -9,6 +9,7 @@ import (
 	"github.com/tidwall/btree"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/fold/pattern"
 	"github.com/typedfold/fold/internal/fold/resident"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
 )
@@ -32,7 +33,7 @@ type residentIndex struct {
 	alone Table // has only this index
 	nodes *resident.Map
 	// lengths counts the nodes of each pattern field by the length of their token, so that a lookup skips unused lengths.
-	lengths [][maxPattern + 1]atomic.Int32
+	lengths [][pattern.MaxToken + 1]atomic.Int32
 }
 
 // node is a tuple up to one of its patterns that some row has. A change replaces it, except for a change of entries.
@@ -57,8 +58,9 @@ func NewResident(x *Table) *Resident {
 	for i := range x.list {
 		ix := residentIndex{index: &x.list[i], alone: *x}
 		ix.alone.list = x.list[i : i+1]
+		ix.alone.checker = nil // resident rows are decoded
 		ix.nodes = resident.New(func(a, b any) bool { return bytes.Equal(a.(*node).tuple, b.(*node).tuple) })
-		ix.lengths = make([][maxPattern + 1]atomic.Int32, len(ix.fields)-ix.exact)
+		ix.lengths = make([][pattern.MaxToken + 1]atomic.Int32, len(ix.fields)-ix.exact)
 		r.indexes = append(r.indexes, ix)
 	}
 	return r
@@ -188,7 +190,7 @@ func (r *Resident) find(gate *resident.Gate, name string, tuple []byte, q *Query
 // probe appends the matching nodes that begin with tuple[:from], for one pattern field and those after it.
 func (l *lookup) probe(from, field int, all bool) {
 	kind, token := l.ix.fields[l.ix.exact+field].Match, l.tokens[field]
-	for n := len(token); n >= 0 && (all || len(l.found) == 0); n = atMost(kind, token, n-1) {
+	for n := len(token); n >= 0 && (all || len(l.found) == 0); n = l.ix.atMost(kind, token, n-1) {
 		if l.ix.lengths[field][n].Load() == 0 {
 			continue
 		}

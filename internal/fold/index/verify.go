@@ -149,6 +149,9 @@ func markedIndexes(ctx context.Context, g store.Getter) (marks []markedIndex, er
 		if !ok {
 			return fmt.Errorf("%w: index mark %q", store.ErrCorrupt, key)
 		}
+		if space == checkedSpace {
+			return nil
+		}
 		record, err := store.Meta(g, store.MetaSchema+message)
 		if err != nil {
 			return err

@@ -30,6 +30,8 @@ type Table struct {
 	// Recheck returns the encoded rejection of a stored put, or nil if it is valid now. stored is its rejection so far, or
 	// nil. An error ends the migration. mayHalt is false in a rollback, which no rejection may prevent.
 	Recheck func(u *kv.Update, stored []byte, mayHalt bool) ([]byte, error)
+	// RejectPatterns returns the encoded rejection of a stored put that has an invalid pattern, and nil for any other.
+	RejectPatterns func(*kv.Update) []byte
 	// ValidKey reports whether the table can read a key that matches its pattern.
 	ValidKey func(key string) bool
 }
@@ -65,11 +67,14 @@ func (m *Migration) Run(ctx context.Context, ops []store.Op) ([]Conflict, error)
 	}
 	var refolds []*refold
 	for _, p := range plans {
+		if err := p.planPatterns(m.Store); err != nil {
+			return nil, err
+		}
 		rows, err := p.rowsToCheck(ctx, m.Store)
 		switch name := p.table.Codec.Name; {
 		case err != nil:
 			return nil, fmt.Errorf("count rows of table %s: %w", name, err)
-		case rows > 0:
+		case rows > 0 || p.unchecked && p.stored != "": // even without rows, a rollback may have left entries
 			refolds = append(refolds, &refold{Migration: m, plan: p, progress: index.Progress{Table: name, Total: rows}})
 		case p.stored != p.now || p.storedFields != p.fields:
 			ops = append(ops, p.records()...)
@@ -157,6 +162,7 @@ type tablePlan struct {
 	verdict              schema.Verdict
 	earlier              []string // the digests in metaEarlier
 	returns              bool     // the store has had the program's schema before
+	unchecked            bool     // accepted rows may have invalid patterns
 }
 
 func (p *tablePlan) message() string { return string(p.table.Codec.Schema.Message) }

@@ -3,6 +3,7 @@ package migrate
 import (
 	"bytes"
 	"context"
+	"strings"
 
 	"github.com/typedfold/fold/internal/fold/index"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
@@ -31,6 +32,8 @@ type refold struct {
 	value    store.Value
 
 	nowRejected, nowAccepted uint64 // rows whose result changed
+	lost                     uint64 // rows that were served and no longer are
+	firstLost                string
 }
 
 func (r *refold) run(ctx context.Context) error {
@@ -66,6 +69,10 @@ func (r *refold) run(ctx context.Context) error {
 	}
 	r.Log.Info("fold: stored rows rechecked", "table", r.progress.Table, "rows", r.progress.Done, "class", r.plan.verdict.Class.String(),
 		"rejected_now", r.nowRejected, "accepted_now", r.nowAccepted)
+	if r.lost > 0 {
+		r.Log.Warn("fold: stored rows are now rejected, and no longer served", "table", r.progress.Table, "rows", r.lost, "first", r.firstLost,
+			"hint", "fold get "+r.progress.Table+" shows the error of each; correct or delete them")
+	}
 	return nil
 }
 
@@ -90,6 +97,7 @@ func (r *refold) row(key string, rec *store.Record) (err error) {
 		r.nowAccepted++
 		r.rejected--
 	case !rec.Rejected: // it was the last accepted value, so there is no other to serve
+		r.lose(key)
 		r.nowRejected++
 		r.rejected++
 	default:
@@ -115,9 +123,18 @@ func (r *refold) checkAccepted(key string, accKey []byte) error {
 		return err
 	}
 	if t := r.plan.table; t.Codec.Schema.OnReject == foldv1.OnReject_ON_REJECT_DROP_ROW || !t.Accepts(rowcodec.PutOf(key, &rec)) {
+		r.lose(key)
 		r.op(store.Op{Key: accKey, Delete: true})
 	}
 	return nil
+}
+
+// lose counts a row that is no longer served.
+func (r *refold) lose(key string) {
+	if r.lost == 0 {
+		r.firstLost = strings.Clone(key)
+	}
+	r.lost++
 }
 
 // get returns a copy of a stored value, or nil if there is none.

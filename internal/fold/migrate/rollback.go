@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/typedfold/fold/internal/fold/index"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
 	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
@@ -34,7 +35,7 @@ func digest(record, fields string) string {
 
 // records returns the ops that replace the table's stored schema with the program's.
 func (p *tablePlan) records() []store.Op {
-	ops := []store.Op{p.record(p.now), p.fieldRecord()}
+	ops := append(index.MarkChecked(p.table.Codec.Schema), p.record(p.now), p.fieldRecord())
 	replaced := digest(p.stored, p.storedFields)
 	if unmarked(p.stored) == "" || replaced == digest(p.now, p.fields) {
 		return ops

@@ -147,6 +147,24 @@ func (t RuleTable) PeekAllByClient(clients_ netip.Addr) iter.Seq2[RuleKey, *matc
 	}
 }
 
+// MatchByIngress yields the rows that match by element of hosts and path, the most specific first.
+func (t RuleTable) MatchByIngress(ctx context.Context, hosts_ string, path_ string, opts_ ...fold.ReadOption) iter.Seq2[RuleRow, error] {
+	return fold.MatchIndex[RuleKey, *matchedv1.Rule](ctx, t.Table, "by_ingress", fold.IndexKey{}, fold.MatchKey{Host: hosts_, Path: path_}, opts_...)
+}
+
+// PeekByIngress returns the first row of MatchByIngress from memory, as Peek does.
+func (t RuleTable) PeekByIngress(hosts_ string, path_ string) (*matchedv1.Rule, bool) {
+	m, ok := fold.PeekIndex(t.Table, "by_ingress", fold.IndexKey{}, fold.MatchKey{Host: hosts_, Path: path_}).(*matchedv1.Rule)
+	return m, ok
+}
+
+// PeekAllByIngress yields the rows of MatchByIngress from memory, as Peek does.
+func (t RuleTable) PeekAllByIngress(hosts_ string, path_ string) iter.Seq2[RuleKey, *matchedv1.Rule] {
+	return func(yield func(RuleKey, *matchedv1.Rule) bool) {
+		fold.PeekAllIndex(t.Table, "by_ingress", fold.IndexKey{}, fold.MatchKey{Host: hosts_, Path: path_}, func(k, m any) bool { return yield(*k.(*RuleKey), m.(*matchedv1.Rule)) })
+	}
+}
+
 func (k SiteKey) AppendKey(dst []byte) ([]byte, error) {
 	return fold.WriteKey(dst, "served").ESC(k.Tenant).ESC(k.Domain).End()
 }

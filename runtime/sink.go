@@ -12,8 +12,6 @@ import (
 	"github.com/typedfold/fold/internal/fold/resident"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
-
-	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
 // tableSink is the follower.Handler that passes updates to a fold's tables.
@@ -118,7 +116,7 @@ func (k *tableSink) RunHooks(ctx context.Context, batches []*follower.Batch) err
 	}
 	for _, b := range batches {
 		for _, r := range parsedOf(b).rejected {
-			if r.table.Schema.OnReject == foldv1.OnReject_ON_REJECT_HALT && r.rej.Err != errReplaced {
+			if r.halts() {
 				return &HaltError{Rejection: r.rej}
 			}
 		}

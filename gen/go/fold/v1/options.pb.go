@@ -1064,19 +1064,19 @@ type Index struct {
 	// invalid pattern is an error on write and a rejection in a fold.
 	//
 	// Default: none.
-	// Changed: REINDEX, and the stored values are rechecked.
+	// Changed: REFOLD, as is adding or removing such an index.
 	Host string `protobuf:"bytes,4,opt,name=host,proto3" json:"host,omitempty"`
 	// A string field that holds a path prefix, which matches by whole segments:
 	// "/api" matches "/api/v1" but not "/apis". An empty one is "/". After an
 	// equals sign the path is exact: "=/api" matches only "/api".
 	//
 	// Default: none.
-	// Changed: REINDEX, and the stored values are rechecked.
+	// Changed: REFOLD, as is adding or removing such an index.
 	Path string `protobuf:"bytes,5,opt,name=path,proto3" json:"path,omitempty"`
 	// A string field that holds an IP range, such as "10.0.0.0/8", or one address.
 	//
 	// Default: none.
-	// Changed: REINDEX, and the stored values are rechecked.
+	// Changed: REFOLD, as is adding or removing such an index.
 	Cidr string `protobuf:"bytes,6,opt,name=cidr,proto3" json:"cidr,omitempty"`
 	// Makes a wildcard in host match one label, as in a certificate or an
 	// Ingress: "*.example.com" matches "a.example.com" but not "a.b.example.com".

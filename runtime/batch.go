@@ -169,6 +169,8 @@ func (b *Batch) storeInSessions(ctx context.Context, to kv.Batcher) (kv.Version,
 
 // store sends the batch under the bucket's fence.
 func (b *Batch) store(ctx context.Context, to kv.Batcher) (version kv.Version, err error) {
+	sent := reconcileCallOf(ctx).writing(b.bucket, b.batch.Ops...)
+	defer func() { sent(version, err) }()
 	err = b.fence.write(ctx, b.bucket, func(ctx context.Context, fence uint64) (err error) {
 		b.batch.Fence = fence
 		version, err = to.WriteBatch(ctx, b.batch)

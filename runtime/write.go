@@ -179,12 +179,13 @@ func (w *writer) storeInSession(ctx context.Context, op owners.Op) (kv.Version, 
 }
 
 // store sends an operation under the bucket's fence.
-func (w *writer) store(ctx context.Context, op kv.BatchOp) (kv.Version, error) {
+func (w *writer) store(ctx context.Context, op kv.BatchOp) (version kv.Version, err error) {
+	sent := reconcileCallOf(ctx).writing(w.bucket, op)
+	defer func() { sent(version, err) }()
 	if op.Kind == kv.BatchDelete {
 		return w.fence.delete(ctx, w.bucket, op.Key, kv.DeleteOptions{At: op.At, Purge: op.Purge})
 	}
-	var version kv.Version
-	err := w.fence.write(ctx, w.bucket, func(ctx context.Context, fence uint64) (err error) {
+	err = w.fence.write(ctx, w.bucket, func(ctx context.Context, fence uint64) (err error) {
 		switch op.Put.Fence = fence; op.Kind {
 		case kv.BatchCreate:
 			version, err = w.bucket.Create(ctx, op.Key, op.Value, op.Put)
@@ -299,6 +300,7 @@ func (w *writer) mutateOp(ctx context.Context, c *codec, k anyKey, f mutateFunc)
 			return op, fmt.Errorf("mutate %s: the current value: %w", w.name(), c.reject(&entry.Update, ValueDecode, err))
 		}
 		encode = edit.Encode
+		reconcileCallOf(ctx).mutating(w.bucket, key, m, entry.Version)
 	}
 	given := m
 	if m, err = f(m, exists); err != nil {

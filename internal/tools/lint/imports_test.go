@@ -57,6 +57,7 @@ var lower = map[string][]string{
 	"internal/fold/served":       {"runtime/kv", "runtime/protocol"},
 	"internal/fold/trim":         {"internal/nats/pace", "runtime/kv", "runtime/protocol"},
 	"internal/fold/spare":        {},
+	"internal/fold/reconcile":    {},
 	"internal/fold/follower":     {"internal/fold/trim", "internal/fold/badrow", "internal/fold/spare", "internal/fold/served", "internal/fold/settle", "internal/fold/whole", "internal/fold/eviction", "internal/fold/expiry", "internal/nats/pace", "internal/machine", "internal/store/marks", "internal/store/turns", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/nats/pullbudget":   {},
 	"internal/sys/elect":         {"internal/nats/pace", "runtime/protocol"},
@@ -133,7 +134,7 @@ var belowPlan = append([]string{
 
 var belowRuntime = []string{
 	"internal/fold/plan", "internal/fold/bulk",
-	"internal/store/damage", "internal/fold/trim", "internal/fold/derive",
+	"internal/store/damage", "internal/fold/trim", "internal/fold/reconcile", "internal/fold/derive",
 	"internal/fold/badrow", "internal/fold/restart", "internal/fold/sidestate", "internal/fold/roles",
 	"internal/fold/spare", "internal/fold/owners", "internal/fold/firstfence", "internal/sys/elect",
 	"internal/fold/index", "internal/fold/journal", "internal/fold/migrate", "internal/projection", "internal/fold/resident", "internal/fold/rowcodec",

@@ -48,6 +48,7 @@ func All() []modelcheck.Case {
 		reloadModels(),
 		trimModels(),
 		planModels(),
+		reconcileModels(),
 	)
 }
 
@@ -88,5 +89,6 @@ func Mutations() []modelcheck.Mutation {
 		reloadMutations(),
 		trimMutations(),
 		planMutations(),
+		reconcileMutations(),
 	)
 }

@@ -22,14 +22,15 @@ const rejectedOnPage = 10
 
 func newPage() *statuspage.Page {
 	return statuspage.New("fold status", pageBody, map[string]any{
-		"age":      func(t time.Time) string { return duration(time.Since(t)) },
-		"clock":    func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
-		"key":      visible,
-		"outcome":  outcome,
-		"seconds":  wholeSeconds,
-		"election": problem.Election,
-		"label":    roles.Label,
-		"sessions": problem.Sessions,
+		"age":        func(t time.Time) string { return duration(time.Since(t)) },
+		"clock":      func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
+		"key":        visible,
+		"outcome":    outcome,
+		"seconds":    wholeSeconds,
+		"election":   problem.Election,
+		"label":      roles.Label,
+		"sessions":   problem.Sessions,
+		"reconciler": problem.Reconciler,
 	})
 }
 

@@ -145,6 +145,21 @@ var metrics = []metric{
 	define("fold_session_registrations_waiting", "Sessions that wait for another's row.", func(s *scrape) { s.set(float64(s.Sessions.Waiting)) }),
 	define("fold_session_registrations_failing", "Sessions whose last registration failed.", func(s *scrape) { s.set(float64(s.Sessions.Failing)) }),
 
+	perReconciler("fold_reconcile_failing_keys", "Keys whose last call has failed.",
+		func(r fold.ReconcileStatus) float64 { return float64(r.Failing) }),
+	perReconciler("fold_reconcile_queued_keys", "Keys that wait for their first call, or have changed.",
+		func(r fold.ReconcileStatus) float64 { return float64(r.Queued) }),
+	perReconciler("fold_reconcile_busy_seconds", "How long the longest-running call has run.",
+		func(r fold.ReconcileStatus) float64 { return age(r.BusySince) }),
+	perReconciler("fold_reconcile_first_pass_done", "1 once each initial key has been tried.",
+		func(r fold.ReconcileStatus) float64 { return flag(r.FirstPassDone) }),
+	perReconciler("fold_reconcile_after_first_pass_failing", "1 if the last call of AfterFirstPass has failed.",
+		func(r fold.ReconcileStatus) float64 { return flag(r.AfterFirstPass != nil) }),
+	perReconciler("fold_reconcile_calls_total", "Calls for keys.",
+		func(r fold.ReconcileStatus) float64 { return float64(r.Calls) }),
+	perReconciler("fold_reconcile_failures_total", "Calls for keys that failed.",
+		func(r fold.ReconcileStatus) float64 { return float64(r.Failures) }),
+
 	define("fold_export_age_seconds", "Age of the newest published artifact.", func(s *scrape) {
 		if s.Export != nil && !s.Export.Newest.IsZero() {
 			s.set(age(s.Export.Newest))

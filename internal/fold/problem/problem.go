@@ -51,6 +51,7 @@ func Of(f *fold.Status, now time.Time) []Problem {
 	}
 	p.ofSide(f)
 	p.ofRoles(f, now)
+	p.ofReconcilers(f, now)
 	switch {
 	case f.Unconfirmed > 0:
 		p.add("FoldUnconfirmed", "publish an artifact from a node without this problem; to see the rows: fold rows --unconfirmed "+shellWord(f.Store.Path),

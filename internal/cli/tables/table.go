@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	"github.com/typedfold/fold/internal/fold/index"
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
 	fold "github.com/typedfold/fold/runtime"
@@ -26,7 +27,8 @@ type Table struct {
 	Types  *dynamicpb.Types
 
 	desc     *fold.Desc[natsKey, proto.Message]
-	required []string // the key fields that can be unset
+	patterns *index.Table // nil if no index has any
+	required []string     // the key fields that can be unset
 	rules    func() (*foldvalidate.Validator, error)
 }
 
@@ -35,7 +37,7 @@ func newTable(md protoreflect.MessageDescriptor, types *dynamicpb.Types) (*Table
 	if err != nil {
 		return nil, err
 	}
-	t := &Table{Name: string(md.Name()), Schema: codec.Schema, Codec: codec, Types: types}
+	t := &Table{Name: string(md.Name()), Schema: codec.Schema, Codec: codec, Types: types, patterns: index.Patterns(codec)}
 	for _, v := range t.Schema.Vars {
 		if v.Presence {
 			t.required = append(t.required, v.Name)
@@ -60,8 +62,16 @@ func newTable(md protoreflect.MessageDescriptor, types *dynamicpb.Types) (*Table
 	return t, nil
 }
 
-// Validate checks m against protovalidate's rules, if the table has validate: true. The first call compiles them.
+// Validate checks the rules and the patterns of m, as a node does.
 func (t *Table) Validate(m proto.Message) error {
+	if err := t.checkRules(m); err != nil {
+		return err
+	}
+	return patternRejection(t.patterns.Check(m))
+}
+
+// checkRules checks m against protovalidate's rules, if the table has validate: true. The first call compiles them.
+func (t *Table) checkRules(m proto.Message) error {
 	if !t.Schema.Validate {
 		return nil
 	}
@@ -77,6 +87,9 @@ func (t *Table) Decode(u *kv.Update) (proto.Message, error) {
 	put := *u
 	put.Op = kv.OpPut
 	event, rejection := t.desc.Parse(put)
+	if rejection != nil && isPatternError(rejection) { // Validate reports it, and the row can be shown and edited
+		return t.decodeUnchecked(u)
+	}
 	if rejection != nil {
 		return nil, rejection
 	}

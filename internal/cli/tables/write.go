@@ -16,9 +16,13 @@ func (t *Table) Encode(m proto.Message, keyOnly map[string]string) (kv.BatchOp, 
 	return t.encode(m, keyOnly, t)
 }
 
-// EncodeUnvalidated is Encode without protovalidate's rules.
+// EncodeUnvalidated is Encode without protovalidate's rules and the checks of patterns.
 func (t *Table) EncodeUnvalidated(m proto.Message, keyOnly map[string]string) (kv.BatchOp, error) {
-	return t.encode(m, keyOnly, noRules{})
+	op, err := t.encode(m, keyOnly, noRules{})
+	if isPatternError(err) {
+		return t.encodeUnchecked(m, keyOnly)
+	}
+	return op, err
 }
 
 type noRules struct{}

@@ -187,6 +187,7 @@ func (b *Builder) start(ctx context.Context) (_ *Fold, err error) {
 	f.sink.describeMirrored(&cfg)
 	f.describeTransient(&cfg, b.createBucket)
 	f.describeTrimmed(&cfg)
+	f.describeErasures(&cfg)
 	f.reportLogChanges(&cfg.Events)
 	if err := b.openJournal(f, &cfg); err != nil {
 		return nil, fmt.Errorf("start fold of bucket %q: open the journal: %w", b.name, err)
@@ -194,6 +195,7 @@ func (b *Builder) start(ctx context.Context) (_ *Fold, err error) {
 	if f.begin(cfg); f.sink.journal != nil {
 		f.keepJournal()
 	}
+	f.keepErasing()
 	f.startCleaner()
 	b.running.Store(f)
 	return f, nil

@@ -42,6 +42,8 @@ type recorder struct {
 	files  journal.Files
 	fold   *Fold
 	bucket kv.Bucket
+	// redacted is table.redacted, by the position of the table.
+	redacted []bool
 
 	// The commit in progress.
 	upcoming follower.Upcoming
@@ -60,6 +62,7 @@ func (b *Builder) openJournal(f *Fold, follow *follower.Config) (err error) {
 	}
 	cfg := journal.Config{MaxAge: b.o.Journal.MaxAge, MaxBytes: b.o.Journal.MaxBytes, Scope: b.o.Scope, Log: k.log}
 	for _, t := range b.tables {
+		r.redacted = append(r.redacted, t.redacted())
 		if t.Schema.NoJournal || t.Schema.Owner != nil { // a revert would delete the rows of live sessions, and restore those of dead ones
 			cfg.Excluded = append(cfg.Excluded, t.Schema.Key())
 			continue
@@ -294,6 +297,9 @@ func (r *recorder) add(t *table, l *eventLink, old *rowcodec.Row, p *replaced) {
 	p.rejected = u.Rejected
 	if !r.place(&e, u, l.injected) {
 		return
+	}
+	if r.redacted[t.position] {
+		e.AssumePurge(l.injected)
 	}
 	if !e.Drops && old.Exists && (u.Rejected || e.Op != OpPut || !e.Old.Equal(&journal.Value{Exists: true, Bytes: u.Value, ContentType: u.ContentType})) {
 		t.churn.Note(u.Key, e.Op != OpPut, e.Unmarked() && !e.OldErased, u.UnixNano)

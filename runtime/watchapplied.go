@@ -122,6 +122,8 @@ func WatchApplied[T any](ctx context.Context, c WatchConfig, parse func(*kv.Upda
 	}
 	stop := context.AfterFunc(ctx, f.Shutdown)
 	defer stop()
+	stopErasing := eraseDuringWatch(c.Store, c.Logger)
+	defer stopErasing()
 	cursor, err := f.Run()
 	if err == nil && c.Store != nil && !cursor.IsNone() {
 		labels.commits.Lock()

@@ -13,6 +13,7 @@ type deleteCommand struct {
 	writeCommand
 	key            string
 	ignoreNotFound bool
+	purge          bool
 }
 
 func (p *program) deleteVerb() *cobra.Command {
@@ -26,6 +27,7 @@ func (p *program) deleteVerb() *cobra.Command {
 Every key field is required. To delete many rows, use fold apply --prune, which shows them first.`, w.delete)
 	c.Flags().StringVar(&w.key, "key", "", "the NATS `key` instead of the fields, for a row that fold get prints with $key")
 	c.Flags().BoolVar(&w.ignoreNotFound, "ignore-not-found", false, "write the delete even if the bucket has no such row; nodes may keep one that has expired")
+	c.Flags().BoolVar(&w.purge, "purge", false, "also erase the key's earlier values, from the bucket and from the nodes' files; this can't be reverted")
 	return c
 }
 
@@ -41,14 +43,21 @@ func (w *deleteCommand) delete(ctx context.Context, args []string) (err error) {
 		return cli.Usage("its keys are "+w.table.Schema.Key(), "%q is not a key of table %s", w.key, w.table.Name)
 	}
 	return w.write(ctx, w.key, func(old *kv.Update) (*kv.BatchOp, string, error) {
-		op := &kv.BatchOp{Kind: kv.BatchDelete, Key: w.key}
+		op := &kv.BatchOp{Kind: kv.BatchDelete, Key: w.key, Purge: w.purge}
 		switch {
+		case old == nil && w.purge && !w.ignoreNotFound:
+			return nil, "", failure("to erase the values of a row that was deleted, add --ignore-not-found", "the bucket has no row %s", w.label(w.key))
+		case old == nil && w.purge && w.conditional():
+			return nil, "", failure("to purge it anyway, add --force", "a purge of %s could remove a row that a session has just written", w.label(w.key))
 		case old == nil && !w.ignoreNotFound:
 			return nil, "", w.noRow(w.key)
 		case old == nil && w.conditional(): // a delete could remove a row that a session has just written
 			return nil, "unchanged", nil
 		case w.conditional():
 			op.At = old.Version
+		}
+		if w.purge {
+			return op, "purged", nil
 		}
 		return op, "deleted", nil
 	})

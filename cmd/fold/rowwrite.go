@@ -188,7 +188,7 @@ func (w *writeCommand) send(ctx context.Context, b *natskv.Bucket, op kv.BatchOp
 		op.Put.Fence = fence
 		switch op.Kind {
 		case kv.BatchDelete:
-			version, err = b.Delete(ctx, op.Key, kv.DeleteOptions{At: op.At, Fence: fence})
+			version, err = b.Delete(ctx, op.Key, kv.DeleteOptions{At: op.At, Purge: op.Purge, Fence: fence})
 		case kv.BatchCreate:
 			version, err = b.Create(ctx, op.Key, op.Value, op.Put)
 		case kv.BatchUpdate:

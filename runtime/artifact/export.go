@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/store/damage"
+	"github.com/typedfold/fold/internal/store/erase"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -74,7 +75,7 @@ func (p *Pending) Checkpoint(ctx context.Context, s store.Store) error {
 	return p.failed(err)
 }
 
-// Finish verifies the checkpoint's cursor and rows, hashes its files, and renames it to the destination. On
+// Finish erases purged values from the checkpoint, verifies its cursor and rows, hashes its files, and renames it to the destination. On
 // error, no artifact is created.
 func (p *Pending) Finish(ctx context.Context) (Manifest, error) {
 	m, err := p.finish(ctx)
@@ -131,7 +132,7 @@ func (p *Pending) finish(ctx context.Context) (Manifest, error) {
 
 // verifyExport is inspectExport, and also reads every row. The hash of a file would cover its damage, and pass it on as valid.
 func verifyExport(ctx context.Context, k store.Kind, dir string) (Manifest, error) {
-	s, err := k.Open(dir)
+	s, err := openErased(ctx, k, dir)
 	if err != nil {
 		return Manifest{}, err
 	}
@@ -140,6 +141,26 @@ func verifyExport(ctx context.Context, k store.Kind, dir string) (Manifest, erro
 		err = damage.Scan(ctx, s)
 	}
 	return m, errors.Join(err, s.Close())
+}
+
+// openErased opens an export, after erasing the purged values that its store had not erased yet. Doing that in the copy holds up
+// no commit, and waits for no reader.
+func openErased(ctx context.Context, k store.Kind, dir string) (store.Store, error) {
+	s, err := k.Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	q := erase.Of(s)
+	if q == nil || q.Closed == nil || !q.Due(erase.Urgent) && !q.Due(erase.Routine) {
+		return s, nil
+	}
+	if err := s.Close(); err != nil {
+		return nil, err
+	}
+	if err := q.Closed(ctx); err != nil {
+		return nil, err
+	}
+	return k.Open(dir)
 }
 
 // inspectExport opens the exported store in dir and returns its metadata.

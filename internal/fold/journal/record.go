@@ -36,6 +36,18 @@ type Entry struct {
 // erases reports whether the key's earlier entries must go.
 func (e *Entry) erases() bool { return Erases(e.Op) || e.OldErased }
 
+// AssumePurge makes the entry of a secret erase the key's earlier values, if the node may have missed a purge marker before it.
+// It uses the two forms of such an entry that earlier releases read.
+func (e *Entry) AssumePurge(injected bool) {
+	switch {
+	case !injected && !e.Repaired && !e.Skip.Open, e.erases():
+	case e.Repaired || e.Op == kv.OpPut:
+		e.Repaired, e.OldErased = true, true
+	default:
+		e.Op = kv.OpPurge
+	}
+}
+
 // Unmarked reports whether an audit or a repair removed the row, as they do after a purge of the stream.
 func (e *Entry) Unmarked() bool { return e.Repaired && e.Op == kv.OpDelete }
 

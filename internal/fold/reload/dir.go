@@ -21,9 +21,6 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// asideName is the folder with the last damaged store. It is inside the store's directory, which may be a mount point.
-const asideName = "damaged-store"
-
 var (
 	// storeFile matches what is set aside. Any other file may be the user's.
 	storeFile = regexp.MustCompile(`^(\d{6,}\.(sst|log|blob)|(MANIFEST|OPTIONS)-\d+|marker\.format-version\..*|journal|empty|adopt-log\.json|` +
@@ -48,7 +45,7 @@ func NewDir(fsys vfs.FS, path string) Dir {
 }
 
 // Aside returns the path of the last store that was set aside.
-func (d Dir) Aside() string { return d.join(asideName) }
+func (d Dir) Aside() string { return d.join(damage.AsideName) }
 
 // Damage returns the damage that an earlier process has found, or that opening the store would make worse, or nil.
 func (d Dir) Damage() error {

@@ -20,11 +20,12 @@ const (
 	Download   = "download"
 	Settings   = "settings"
 	Mirror     = "mirror"
+	Erase      = "erase"
 )
 
 // Parts returns all of them.
 func Parts() []string {
-	return []string{Roster, Heartbeats, Permit, Export, Download, Settings, Mirror}
+	return []string{Roster, Heartbeats, Permit, Export, Download, Settings, Mirror, Erase}
 }
 
 // messages returns the log messages for the start and the end of a part's failure.
@@ -40,6 +41,8 @@ func messages(part string) (failed, recovered string) {
 		return "fold: export round failed", "fold: exports no longer fail"
 	case Mirror:
 		return "fold: the mirror's settings differ from its origin's", "fold: the mirror needs no change any more"
+	case Erase:
+		return "fold: purged values are still in the node's files; retrying", "fold: erasing purged values no longer fails"
 	case Download:
 		return "fold: download of an artifact failed", "fold: downloads no longer fail"
 	}

@@ -12,6 +12,9 @@ import (
 // MarkName is the file in a store's directory that holds the first damage found while the store was open.
 const MarkName = "damage-found"
 
+// AsideName is the folder with the last damaged store. It is inside the store's directory, which may be a mount point.
+const AsideName = "damaged-store"
+
 // Flag holds the first damage that was found in a store. It is safe for concurrent use. A nil Flag is never set.
 type Flag struct {
 	report func(error)

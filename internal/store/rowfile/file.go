@@ -17,11 +17,11 @@ var (
 	errClosed  = errors.New("the bucket is closed")
 )
 
-// file is a hash table of rows. It has records, then buckets of slots, then the records of later commits. Only buckets are
-// overwritten. One goroutine writes, while any number call find.
+// file is a hash table of rows. It has records, then buckets of slots, then the records of later commits. Only buckets and
+// erased records are overwritten. One goroutine writes, while any number call find.
 //
 // Nothing in the file is trusted. The checksums of the buckets are in memory, so a bucket whose write was lost fails like one with a
-// flipped bit. That is why the file is never synced.
+// flipped bit. That is why only Erase syncs the file.
 type file struct {
 	vfs.File
 	name   string
@@ -86,6 +86,9 @@ func (f *file) find(b *buffer, key []byte, hash uint64, now time.Duration) (int,
 		}
 		b.record = slices.Grow(b.record[:0], s.size())[:s.size()]
 		if err := f.read(b.record, s.offset(), &now); err != nil || le.Uint64(b.record) != b.record.checksum(f.seed, s.offset()) {
+			if f.sums[i].Load() != sum {
+				return -1, errClosed // it was replaced and erased meanwhile
+			}
 			return -1, errors.Join(errDamaged, err)
 		}
 		if bytes.Equal(b.record.key(), key) {

@@ -69,6 +69,7 @@ func (r *Rows) Run(ctx context.Context) {
 			return
 		}
 		_, _, _ = r.catchUp() // without a file there is nothing to miss
+		r.runErasures(ctx)
 		if r.needsBuild() && (settled != nil || r.untilBuild() <= 0) {
 			r.tryBuild(ctx)
 		}

@@ -28,6 +28,7 @@ func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 	if err := s.prepareAppend(context.WithoutCancel(ctx)); err != nil {
 		return err
 	}
+	s.erasures.Commit(b.Updates)
 	end, err := s.append(b, c)
 	if err != nil {
 		return s.undoAppend(ioError("append to", s.path, err))

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/store/erase"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -24,6 +25,9 @@ type Store struct {
 	o    Options
 	lock io.Closer
 	rec  Recovery
+
+	eraseSource
+	erasures *erase.Queue
 
 	// write is held by Apply, Settle and Close. The lock order is write, syncing, mu.
 	write   sync.Mutex
@@ -100,6 +104,7 @@ func Open(path string, o Options) (*Store, error) {
 		}
 		return nil, errors.Join(err, lock.Close())
 	}
+	s.openErasures()
 	return s, nil
 }
 

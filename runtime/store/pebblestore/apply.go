@@ -37,6 +37,10 @@ func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 	if err := s.setHydrating(b.Bulk); err != nil {
 		return fmt.Errorf("pebblestore: apply at %v: %w", c, err)
 	}
+	unsaved := s.erasing.queue.Commit(b.Updates)
+	if unsaved {
+		b = s.withErasures(b)
+	}
 	s.rows.Begin(s.applied.n+1, b)
 	durable := s.opts.Durability == Sync
 	if s.ingests(b, size) {
@@ -52,6 +56,9 @@ func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 		s.rows.Drop()
 		s.reloadCursorIfPoisoned(err)
 		return fmt.Errorf("pebblestore: apply %d updates of %d bytes at %v: %w", len(b.Updates), size, c, err)
+	}
+	if unsaved {
+		s.erasing.queue.Saved()
 	}
 	s.rows.Committed(s.applied.n+1, b)
 	s.tombstones.countDeletes(b)

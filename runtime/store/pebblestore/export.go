@@ -13,6 +13,8 @@ import (
 
 // Export writes a checkpoint into dir. On the same file system it uses hard links, so it is cheap
 // and takes no extra space until the store changes. Apply blocks meanwhile.
+//
+// The files may still have values that were purged a moment ago. Package artifact erases those.
 func (s *Store) Export(ctx context.Context, dir string) error {
 	if err := s.export(ctx, dir); err != nil {
 		return fmt.Errorf("pebblestore: export to %s: %w", dir, err)
@@ -40,7 +42,7 @@ func (s *Store) export(ctx context.Context, dir string) error {
 	return s.log.guard(func() error {
 		// Until its tables first change, Pebble has not opened its manifest for writing, and a
 		// checkpoint would copy none of it. Even an empty flush counts as a change.
-		if !s.log.manifest.Load() {
+		if s.log.manifest.Load() == 0 {
 			if err := s.db.Flush(); err != nil {
 				return err
 			}

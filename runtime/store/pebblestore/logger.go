@@ -28,8 +28,8 @@ type logger struct {
 	opening atomic.Bool
 	// closing ends the waits of patientFS.
 	closing atomic.Bool
-	// manifest is set once Pebble has written a manifest since Open.
-	manifest atomic.Bool
+	// manifest is the number of the last manifest that Pebble has written since Open, or 0.
+	manifest atomic.Uint64
 	// flushFull is set while flushes fail on a full disk.
 	flushFull atomic.Bool
 	// flushTimeout is how long flushes may keep failing before the store is poisoned.
@@ -199,7 +199,7 @@ func (l *logger) events(user *pebble.EventListener) *pebble.EventListener {
 		},
 		ManifestCreated: func(i pebble.ManifestCreateInfo) {
 			if i.Err == nil {
-				l.manifest.Store(true)
+				l.manifest.Store(uint64(i.FileNum))
 			}
 		},
 		FlushEnd: func(i pebble.FlushInfo) {

@@ -157,8 +157,9 @@ const formatVersion = pebble.FormatValueSeparation
 // (BenchmarkApply) and reading them back.
 func (o *Options) pebbleOptions(fs vfs.FS, compactions *scheduler) *pebble.Options {
 	p := &pebble.Options{
-		FS:                 fs,
-		FormatMajorVersion: formatVersion,
+		FS:                  fs,
+		FormatMajorVersion:  formatVersion,
+		MaxManifestFileSize: manifestBytes,
 		// 16 MiB: a larger skiplist costs more for each insert and read (64 MiB: a tenth more CPU, and four times the
 		// memory), smaller ones the same CPU and more tables.
 		MemTableSize: o.MemTableBytes,

@@ -86,9 +86,11 @@ type Store struct {
 	turnSource
 	damageSource
 	markSource
+	eraseSource
 
 	snapshots  snapshots
 	tombstones tombstones
+	erasing    erasing
 
 	write  sync.Mutex // held while writing or closing
 	bulk   bulk
@@ -196,6 +198,9 @@ func (s *Store) open() (err error) {
 	if err == nil {
 		err = s.recoverCursor()
 	}
+	if err == nil {
+		err = s.loadErasures()
+	}
 	if err != nil {
 		// Guarded: once something has poisoned the store, Pebble's Close may wait for a flush that never ends.
 		if closed := s.log.guard(s.db.Close); !isPoison(err) {
@@ -222,7 +227,7 @@ func (s *Store) prepareDisk(slow func(vfs.DiskSlowInfo)) (err error) {
 	}
 	// Pebble adds these checks only to a file system that it chooses itself.
 	s.fs, s.health = vfs.WithDiskHealthChecks(privateFS{s.opts.FS}, s.opts.DiskSlowThreshold, nil, slow)
-	s.fs = walFS{orderedFS{patientFS{vfs.OnDiskFull(s.fs, s.disk.onFull), s.log}}, s.log}
+	s.fs = walFS{orderedFS{patientFS{vfs.OnDiskFull(s.fs, s.disk.onFull), s.log}}, s.log, &s.erasing.passes}
 	return nil
 }
 

@@ -1,6 +1,8 @@
 package pebblestore
 
 import (
+	"errors"
+	"os"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -15,7 +17,8 @@ const walCategory = "pebble-wal"
 // After an error nothing more is written to that log and no later log is created, so the files are as after a crash.
 type walFS struct {
 	vfs.FS
-	log *logger
+	log     *logger
+	erasing *atomic.Int32 // the number of passes that run
 }
 
 func (f walFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
@@ -23,7 +26,20 @@ func (f walFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 }
 
 func (f walFS) ReuseForWrite(from, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	return f.open(c, func() (vfs.File, error) { return f.FS.ReuseForWrite(from, name, c) })
+	return f.open(c, func() (vfs.File, error) { return f.reuse(from, name, c) })
+}
+
+// reuse creates an empty log instead if a pass runs, or has removed the old one.
+func (f walFS) reuse(from, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	if f.erasing.Load() > 0 {
+		_ = f.FS.Remove(from) // the pass tries again, and reports a failure
+		return f.FS.Create(name, c)
+	}
+	file, err := f.FS.ReuseForWrite(from, name, c)
+	if errors.Is(err, os.ErrNotExist) {
+		return f.FS.Create(name, c)
+	}
+	return file, err
 }
 
 func (f walFS) open(c vfs.DiskWriteCategory, open func() (vfs.File, error)) (vfs.File, error) {

@@ -347,6 +347,7 @@ func undoModels() []modelcheck.Case {
 	return []modelcheck.Case{
 		modelcheck.CaseOf(unModel(unForge{}), modelcheck.Options{}),
 		modelcheck.CaseOf(upModel(upForge{}), modelcheck.Options{}),
+		eraseCase(),
 		modelcheck.CaseOf(rbModel(rbForge{}), modelcheck.Options{}),
 	}
 }
@@ -374,5 +375,6 @@ func undoMutations() (all []modelcheck.Mutation) {
 	add("a purged row is taken for evicted", unKeeps, unForge{seen: func(s *seen) { s.Evicts = true }})
 	add("evicted later writes are not seen", unKeeps, unForge{seen: func(s *seen) { s.First = 0 }})
 	all = append(all, restoreBucketMutations()...)
+	all = append(all, eraseMutations()...)
 	return append(all, undoPurgeMutations()...)
 }

@@ -1,0 +1,99 @@
+package erase
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+func purge(q *Queue, key string) bool { return q.Commit([]kv.Update{{Key: key, Op: kv.OpPurge}}) }
+
+func TestQueueIsBoundedAndLosesNoKey(t *testing.T) {
+	q, r := NewQueue(Backend{}), rand.New(rand.NewPCG(1, 2))
+	var keys []string
+	writes := 0
+	for i := range 20_000 {
+		key := fmt.Sprintf("t%d.%x%s", r.IntN(3), r.Uint32(), strings.Repeat("x", r.IntN(200)))
+		keys = append(keys, key)
+		if purge(q, key) {
+			writes++
+			q.Saved()
+		}
+		if i == 30 {
+			q.Take(Routine) // a pass that never ends
+		}
+	}
+	next := NewQueue(Backend{})
+	next.Load(q.Record())
+	spans := next.Take(Routine)
+	if len(spans) > maxSpans || writes > 1000 || spans.Contains([]byte("dother")) {
+		t.Errorf("%d writes of the record, which ends as %q", writes, spans)
+	}
+	for _, key := range keys {
+		if !spans.Contains(store.AppendKey(nil, store.SpaceData, key)) {
+			t.Fatalf("%s is lost", key)
+		}
+	}
+}
+
+func TestPurgeDuringAPassNeedsAnother(t *testing.T) {
+	q := NewQueue(Backend{})
+	purge(q, "a")
+	q.Take(Routine)
+	purge(q, "a")
+	q.Done(Routine)
+	if !q.Due(Routine) {
+		t.Error("nothing is due")
+	}
+}
+
+func TestUnreadableRecordErasesEverywhere(t *testing.T) {
+	for _, record := range []string{"\x00", "\x07\x01d\x01e", "\x00\x09d", "\x00\x01e\x01d"} {
+		q := NewQueue(Backend{})
+		q.Load([]byte(record))
+		if !q.Take(Urgent).Contains([]byte("dany")) {
+			t.Errorf("the record %q is ignored", record)
+		}
+	}
+}
+
+type queueStore struct {
+	store.Store
+	Source
+}
+
+func (*queueStore) Stats() store.Stats { return store.Stats{} }
+
+func TestSteadyPurgesTakeABoundedShareOfTheTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const took = 3 * time.Second
+		var worked [classes]time.Duration
+		q := NewQueue(Backend{})
+		q.Pass = func(_ context.Context, c Class) (time.Duration, error) {
+			q.Take(c)
+			time.Sleep(took)
+			q.Done(c)
+			worked[c] += took
+			return took, nil
+		}
+		stop := (&Worker{Store: &queueStore{Source: NewSource(q)}, Report: func(error) {}}).Start()
+		for i := range 3600 {
+			q.Stage(Urgent, Row(fmt.Sprint("secret.", i)))
+			purge(q, fmt.Sprint("row.", i))
+			time.Sleep(time.Second)
+		}
+		stop()
+		for c, limit := range [classes]time.Duration{time.Hour / 10, time.Hour / 100} {
+			if worked[c] > limit || worked[c] < limit/2 {
+				t.Errorf("class %d has worked for %v of an hour, want nearly %v", c, worked[c], limit)
+			}
+		}
+	})
+}

@@ -1,0 +1,127 @@
+package fold
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+
+	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/secret"
+	"github.com/typedfold/fold/internal/fold/sidestate"
+	"github.com/typedfold/fold/internal/store/damage"
+	"github.com/typedfold/fold/internal/store/erase"
+	"github.com/typedfold/fold/runtime/artifact"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// erasingSink is a tableSink that also names the keys whose earlier values must leave the store's files.
+type erasingSink struct {
+	*tableSink
+	queue *erase.Queue
+	// scoped is true if the watch skips other keys, so that a gap shows nothing.
+	scoped bool
+	// kinds and indexes are by the position of the table.
+	kinds   []erase.Table
+	indexes []erase.Span
+}
+
+// redacted reports whether a field of the table has debug_redact.
+func (t *table) redacted() bool { return secret.Has(t.Message.Descriptor()) }
+
+// describeErasures makes each commit fill the store's queue of erasures, if it has one.
+func (f *Fold) describeErasures(cfg *follower.Config) {
+	k := &erasingSink{tableSink: f.sink, queue: erase.Of(f.store), scoped: !f.o.Scope.IsAll()}
+	if k.queue == nil {
+		return
+	}
+	for _, t := range k.tables {
+		k.kinds = append(k.kinds, erase.Table{Redacted: t.redacted(), NoJournal: t.Schema.NoJournal})
+		k.indexes = append(k.indexes, erase.Prefix(store.AppendKey(nil, store.SpaceIndex, t.Schema.Prefix())))
+	}
+	cfg.Handler = k
+}
+
+func (k *erasingSink) BeginCommit(batches []*follower.Batch, ops []store.Op) ([]store.Op, error) {
+	ops, err := k.tableSink.BeginCommit(batches, ops) // first, since its lock keeps other commits out
+	for _, b := range batches {
+		for _, t := range k.tables {
+			k.stage(t, b)
+		}
+	}
+	return ops, err
+}
+
+func (k *erasingSink) stage(t *table, b *follower.Batch) {
+	mayHaveMissed := b.Injected() || erase.MayHaveMissed(b.Arrival) || k.scoped && k.kinds[t.position].Redacted
+	for u := range t.updates(b) {
+		c, erases := erase.Decide(k.kinds[t.position], u.Op, u.Reason, mayHaveMissed)
+		if !erases {
+			continue
+		}
+		k.queue.Stage(c, erase.Row(u.Key))
+		if t.indexes != nil { // the entries of earlier values may be anywhere in them
+			k.queue.Stage(c, k.indexes[t.position])
+		}
+	}
+}
+
+// keepErasing erases purged values until Close, even if the fold stops.
+func (f *Fold) keepErasing() {
+	w := &erase.Worker{Store: f.store, Leftovers: f.removeLeftovers, Report: reportErasure(&f.side, f.sink.log)}
+	_ = f.OnClose(w.Start()) // nothing can have closed the fold yet
+}
+
+// eraseDuringWatch is keepErasing for WatchApplied. s may be nil.
+func eraseDuringWatch(s store.Store, log *slog.Logger) (stop func()) {
+	w := &erase.Worker{Store: s, Report: reportErasure(new(sidestate.State), log)}
+	return w.Start()
+}
+
+func reportErasure(side *sidestate.State, log *slog.Logger) func(error) {
+	return func(err error) {
+		switch {
+		case err == nil:
+			side.Succeeded(log, sidestate.Erase)
+		case errors.Is(err, store.ErrBusy):
+			side.Failed(log, sidestate.Erase, err, "close each Snapshot and end each listing soon, or restart the process; the node keeps trying")
+		case errors.Is(err, store.ErrDiskFull):
+			side.Failed(log, sidestate.Erase, err, "free disk space; the node keeps trying")
+		default:
+			side.Failed(log, sidestate.Erase, err, cmp.Or(Hint(err), "check the node's disk; the node keeps trying"))
+		}
+	}
+}
+
+// removeLeftovers removes the exports and downloads of dead processes. For a secret it also removes the damaged store, in which
+// nothing can be erased, once its rows have been loaded again.
+func (f *Fold) removeLeftovers(c erase.Class) (err error) {
+	path := f.store.Info().Path
+	if !isDir(path) {
+		return nil
+	}
+	for _, dir := range []string{path, filepath.Join(path, "artifacts")} {
+		if isDir(dir) {
+			err = errors.Join(err, artifact.CleanStages(dir))
+		}
+	}
+	aside := filepath.Join(path, damage.AsideName)
+	if c != erase.Urgent || !isDir(aside) {
+		return err
+	}
+	if loading, failed := follower.Loading(f.store); loading || failed != nil {
+		return cmp.Or(err, failed, erase.ErrLater)
+	}
+	if err := os.RemoveAll(aside); err != nil {
+		return fmt.Errorf("remove the damaged store: %w", err)
+	}
+	f.sink.log.Info("fold: removed the damaged store, which may have held a purged secret", "dir", aside)
+	return err
+}
+
+func isDir(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.IsDir()
+}

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -187,6 +188,53 @@ func TestEraseOfIndexEntriesAndRejections(t *testing.T) {
 	if openPurging(t, p.dir, Options{}).erasing.queue.Due(erase.Routine) {
 		t.Error("the finished work is due again after a restart")
 	}
+}
+
+// The rows fill several chunks of the row file's search, and the purged keys are more than the queue has spans.
+func TestEraseDuringCommitsReadsAndExports(t *testing.T) {
+	t.Parallel()
+	p := openPurging(t, t.TempDir(), Options{MemTableBytes: 256 << 10})
+	var puts, purges store.Batch
+	for i := range 4000 {
+		u := kv.Update{Key: fmt.Sprint("k.", i), Op: kv.OpPut, Value: []byte(strings.Repeat("kept", 200))}
+		if i%5 == 0 {
+			u.Value = []byte(strings.Repeat(squeezed, 5))
+			purges.Updates = append(purges.Updates, kv.Update{Key: u.Key, Op: kv.OpPurge})
+		}
+		puts.Updates = append(puts.Updates, u)
+	}
+	p.commit(puts)
+	p.check(p.Settle(t.Context()))
+	p.erasing.queue.Stage(erase.Urgent, erase.Row("k.0"))
+	p.erasing.queue.Stage(erase.Urgent, erase.Prefix([]byte("ik")))
+	p.commit(purges)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	var ended atomic.Int32
+	for _, c := range []erase.Class{erase.Urgent, erase.Routine} {
+		wg.Go(func() {
+			defer ended.Add(1)
+			if _, err := p.erase(t.Context(), c); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	for i := 0; i < 200 && ended.Load() < 2; i++ {
+		snap, err := p.Snapshot()
+		p.check(err)
+		p.change(kv.OpPut, "k.1", "kept")
+		p.check(snap.Close())
+		if i%10 == 0 {
+			dir := filepath.Join(t.TempDir(), "copy")
+			p.check(p.Export(t.Context(), dir))
+			p.check(openPurging(t, dir, Options{ReadOnly: true}).Close())
+		}
+	}
+	wg.Wait()
+	p.wantOnDisk(squeezed, false)
+	p.check(p.Settle(t.Context()))
+	p.wantRow("k.1", "kept")
+	p.wantRow("k.3999", "kept")
 }
 
 // A checkpoint has what a crash would leave.

@@ -16,7 +16,7 @@ type (
 	ReconcileFailure = runtime.ReconcileFailure
 )
 
-// Workers sets on how many keys Reconcile works at once. The default is 4. Keys that have failed get at most half of the workers.
+// Workers sets on how many keys Reconcile works at once. The default is 4. Retries take at most half of the workers, or one.
 func Workers(n int) ReconcileOption { return runtime.Workers(n) }
 
 // RetryBackoff sets the pause of Reconcile after a key's first failure, and the limit up to which it doubles. The defaults are

@@ -57,6 +57,7 @@ func (q *Queue) readyAt(id laneID) time.Duration {
 	switch {
 	case l.Len() == 0 || q.running >= q.limits.Workers:
 		return Never
+	case id == laneChangedFailing && l.running == 0: // a correction does not wait for slow retries
 	case id >= laneChangedFailing && failing >= max(q.limits.Workers/2, 1): // the other half is for good keys
 		return Never
 	case id == laneRetry:

@@ -36,7 +36,7 @@ var alertTexts = map[string]string{
 	"FoldUnmatched": "keys of no table", "FoldDiskLow": "disk low", "FoldUnconfirmed": "unconfirmed rows", "FoldAuditPending": "audit pending",
 	"FoldNotInFleet": "not in the roster", "FoldStoreDamaged": "store damaged",
 	"FoldSideFailing": "a side bucket fails", "FoldExportOld": "exports fail or are old",
-	"FoldNoLeader": "sees no working leader", "FoldRegistrationFailing": "a registration fails",
+	"FoldNoLeader": "sees no working leader", "FoldRegistrationFailing": "a registration fails", "FoldReconcileFailing": "Reconcile fails or hangs",
 }
 
 // causesOf returns at least one cause, the most urgent one first.

@@ -161,6 +161,12 @@ func (t *target) printFold(out io.Writer, f *foldhttp.FoldReport) {
 		cli.Line(w, "  election", roles.Label(e.Name)+": "+problem.Election(e))
 	}
 	cli.Line(w, "  sessions", problem.Sessions(f.Sessions))
+	for _, r := range f.Reconcilers {
+		cli.Line(w, "  reconcile", r.Table+": "+problem.Reconciler(r, now))
+		for _, failure := range r.FailingKeys {
+			cli.Line(w, "    failing", problem.ReconcileFailure(failure))
+		}
+	}
 	disk := fmt.Sprintf("%s, %s", f.Store.Path, statuspage.Bytes(f.Store.DiskBytes))
 	if f.Store.TotalBytes > 0 {
 		disk += fmt.Sprintf("; %s free", statuspage.Bytes(f.Store.FreeBytes))

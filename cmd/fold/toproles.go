@@ -95,7 +95,7 @@ func (f fleetFrame) addRoles(width int, add func(h health, format string, args .
 	}
 }
 
-// rolesCell returns the column ROLES of fold top, or "" for a fold without elections and sessions.
+// rolesCell returns the column ROLES of fold top, or "" for a fold without elections, sessions and reconcilers.
 func rolesCell(s *fold.Status) string {
 	names := map[string][]string{}
 	for _, e := range s.Elections {
@@ -112,6 +112,13 @@ func rolesCell(s *fold.Status) string {
 	}
 	if open := s.Sessions.Held + s.Sessions.InDoubt; open > 0 {
 		parts = append(parts, fmt.Sprintf("sessions: %d of %d held", s.Sessions.Held, open))
+	}
+	for _, r := range s.Reconcilers {
+		part := "reconciles " + r.Table
+		if r.Failing > 0 {
+			part += fmt.Sprintf(", %d failing", r.Failing)
+		}
+		parts = append(parts, part)
 	}
 	return strings.Join(parts, "; ")
 }

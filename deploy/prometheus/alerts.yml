@@ -58,6 +58,9 @@ groups:
         expr: fold_session_registrations_failing > 0 and fold_watch_up == 1
         labels: {problem: FoldRegistrationFailing}
       - record: fold:problem
+        expr: fold_reconcile_failing_keys > 0 or fold_reconcile_after_first_pass_failing == 1 or fold_reconcile_busy_seconds > 600
+        labels: {problem: FoldReconcileFailing}
+      - record: fold:problem
         expr: last_over_time(fold_ready[1d]) and on (job, instance) up == 0
         labels: {problem: FoldNodesMissing}
 
@@ -228,6 +231,16 @@ groups:
           nodes: *nodes
           description: Its rows may be missing. fold status shows the error.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldregistrationfailing
+
+      - alert: FoldReconcileFailing
+        expr: count by (job, bucket, fold, problem, table) (fold:problem{problem="FoldReconcileFailing"})
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Reconcile of table {{ $labels.table }} of fold {{ $labels.fold }} fails or hangs, on {{ $value }} of its nodes
+          nodes: *nodes
+          description: The outside work of some rows is not done. fold status shows the keys and their errors.
+          runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldreconcilefailing
 
       # No candidate sees a leader, or the leaders' work keeps failing, or the candidates of the last day are all gone or cut off.
       # A node without fold_elections is of an older release. It may hold the fence without a metric that says so.

@@ -413,6 +413,21 @@ tests:
               description: NATS is unreachable, or a stream cannot be written. /readyz has the reason.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#novanotready
 
+  - interval: 1m
+    input_series:
+      - {series: 'fold_reconcile_failing_keys{instance="a", table="failing"}', values: 3x30}
+      - {series: 'fold_reconcile_failing_keys{instance="a", table="recovered"}', values: 3x10 0x19}
+      - {series: 'fold_reconcile_after_first_pass_failing{instance="a", table="orphans"}', values: 1x30}
+      - {series: 'fold_reconcile_busy_seconds{instance="a", table="hung"}', values: 0+60x30}
+      - {series: 'fold_reconcile_busy_seconds{instance="a", table="slow"}', values: 300x30}
+    promql_expr_test:
+      - expr: count by (alertname, table) (last_over_time(ALERTS{alertstate="firing"}[30m]))
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="FoldReconcileFailing", table="failing"}', value: 1}
+          - {labels: '{alertname="FoldReconcileFailing", table="orphans"}', value: 1}
+          - {labels: '{alertname="FoldReconcileFailing", table="hung"}', value: 1}
+
   # Each bucket is one situation.
   - interval: 1m
     input_series:

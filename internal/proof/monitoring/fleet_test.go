@@ -71,7 +71,8 @@ func fetch(t testing.TB, url string) string {
 // node is a fold of two tables, with a simulated bucket of its own.
 type node struct {
 	*fold.Fold
-	log *kvtest.Log
+	log    *kvtest.Log
+	routes ft.RouteTable
 }
 
 func startNode(t testing.TB, limits kvtest.Limits, o fold.Options, hook func() error) node {
@@ -85,7 +86,7 @@ func startNode(t testing.TB, limits kvtest.Limits, o fold.Options, hook func() e
 	if hook != nil {
 		hooks.Apply = func(context.Context, []ft.RouteEvent) error { return hook() }
 	}
-	_, err = ft.RegisterRoute(b, fold.Resident(), ft.WithRouteHooks(hooks))
+	routes, err := ft.RegisterRoute(b, fold.Resident(), ft.WithRouteHooks(hooks))
 	check(t, err)
 	_, err = ft.RegisterSettings(b)
 	check(t, err)
@@ -93,7 +94,7 @@ func startNode(t testing.TB, limits kvtest.Limits, o fold.Options, hook func() e
 	check(t, err)
 	t.Cleanup(func() { _ = f.Close() })
 	eventually(t, "hydration", func() bool { return f.Status().Hydrated })
-	return node{f, log}
+	return node{f, log, routes}
 }
 
 func (n node) put(t testing.TB, routes int) {
@@ -188,6 +189,10 @@ func startFleet(t *testing.T) (*httptest.Server, map[string]node) {
 		all := nodes["healthy"].Status().Elections
 		return len(all) == 1 && all[0].Role == "leader"
 	})
+	go func() {
+		_ = nodes["healthy"].routes.Reconcile(t.Context(), func(context.Context, ft.RouteKey, *foldtestv1.Route) error { return nil })
+	}()
+	eventually(t, "a reconciler", func() bool { return len(nodes["healthy"].Status().Reconcilers) == 1 })
 	nova, _ := startNova(t)
 	h := foldhttp.New(foldhttp.Options{Gatherer: nova})
 	for name, n := range nodes {

@@ -1,0 +1,141 @@
+package reconcile
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/typedfold/fold/internal/sys/backoff"
+	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
+	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+)
+
+type editFunc = func(*route, bool) (*route, error)
+
+func unchanged(row *route, _ bool) (*route, error) { return row, nil }
+
+// writeBack edits the newest value of a row, in one of several ways.
+func (w *world) writeBack(ctx context.Context, how string, key ft.RouteKey, edit editFunc) error {
+	routes := w.Tables.Route
+	row, exists, err := routes.GetRow(ctx, key)
+	if err == nil {
+		_, err = edit(row.Value, exists)
+	}
+	switch {
+	case err != nil:
+	case how == "Mutate":
+		_, err = routes.Mutate(ctx, key, edit)
+	case how == "Put":
+		_, err = routes.Put(ctx, row.Value)
+	case how == "Update":
+		_, err = routes.Update(ctx, row.Value, row.Rev)
+	case how == "Batch":
+		b := w.NewBatch()
+		routes.UpdateIn(b, row.Value, row.Rev)
+		w.Tables.Settings.PutIn(b, &foldtestv1.Settings{})
+		err = b.Commit(ctx)
+	}
+	return err
+}
+
+func forEachWrite(t *testing.T, test func(t *testing.T, w *world, write func(context.Context) error)) {
+	for _, how := range []string{"Mutate", "Put", "Update", "Batch"} {
+		for name, edit := range map[string]editFunc{"equal": unchanged, "stamped": stamp} {
+			t.Run(how+"/"+name, func(t *testing.T) {
+				inWorld(t, func(t *testing.T, w *world) {
+					w.put("a", 1)
+					test(t, w, func(ctx context.Context) error { return w.writeBack(ctx, how, keyOf("a"), edit) })
+				})
+			})
+		}
+	}
+}
+
+func TestAStatusDoesNotLoop(t *testing.T) {
+	forEachWrite(t, func(t *testing.T, w *world, write func(context.Context) error) {
+		w.start(t.Context(), func(ctx context.Context, key ft.RouteKey, row *route) error {
+			return errors.Join(write(ctx), w.record(ctx, key, row), write(ctx))
+		})
+		pass(time.Minute)
+		w.wantCalls("in a minute", "a=1")
+		wantBetween(t, "the last revision", w.log.Bounds().Last, 3, 5)
+	})
+}
+
+func TestAStatusKeepsTheBackoff(t *testing.T) {
+	forEachWrite(t, func(t *testing.T, w *world, write func(context.Context) error) {
+		w.start(t.Context(), func(ctx context.Context, _ ft.RouteKey, _ *route) error { return cmp.Or(write(ctx), errOutside) })
+		pass(time.Minute)
+		wantBetween(t, "calls", w.status().Calls, 6, 7)
+	})
+}
+
+func TestAMergedChangeIsNotLost(t *testing.T) {
+	forEachWrite(t, func(t *testing.T, w *world, write func(context.Context) error) {
+		w.start(t.Context(), func(ctx context.Context, key ft.RouteKey, row *route) error {
+			return errors.Join(w.record(ctx, key, row), backoff.Sleep(ctx, time.Second), write(ctx), write(ctx))
+		})
+		w.put("a", 2)
+		pass(time.Minute)
+		w.wantCalls("in a minute", "a=1 a=2")
+	})
+}
+
+func TestAnErasedStatusIsWrittenAgain(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.put("a", 1)
+		w.start(t.Context(), func(ctx context.Context, key ft.RouteKey, _ *route) error {
+			return errors.Join(w.writeBack(ctx, "Mutate", key, stamp), backoff.Sleep(ctx, time.Second))
+		})
+		w.put("a", 1)
+		pass(time.Minute)
+		want(t, "calls", w.status().Calls, 2)
+	})
+}
+
+func TestAnOwnDeleteGetsOneCall(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.put("a", 1)
+		w.start(t.Context(), func(ctx context.Context, key ft.RouteKey, row *route) error {
+			return errors.Join(w.record(ctx, key, row), w.Tables.Route.Delete(ctx, key))
+		})
+		pass(time.Minute)
+		w.wantCalls("in a minute", "a=0 a=1")
+	})
+}
+
+func TestTwoControllersDoNotSpin(t *testing.T) {
+	for name, c := range map[string]struct {
+		edit   editFunc
+		result error
+		most   uint64
+	}{
+		"equal":   {unchanged, nil, 2},
+		"stamped": {stamp, nil, 2 * (300 + 20)},
+		"failing": {stamp, errOutside, 60},
+	} {
+		inWorld(t, func(t *testing.T, w *world) {
+			w.put("a", 1)
+			for range 2 {
+				w.start(t.Context(), func(ctx context.Context, key ft.RouteKey, _ *route) error {
+					return cmp.Or(w.writeBack(ctx, "Mutate", key, c.edit), c.result)
+				})
+			}
+			pass(5 * time.Minute)
+			wantBetween(t, name+" calls", w.status().Calls, 2, c.most)
+		})
+	}
+}
+
+func TestAWriteWithAnotherContextDoesNotSpin(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.put("a", 1)
+		w.start(t.Context(), func(_ context.Context, key ft.RouteKey, _ *route) error {
+			return w.writeBack(t.Context(), "Mutate", key, stamp)
+		})
+		pass(time.Minute)
+		wantBetween(t, "calls", w.status().Calls, 1, 80)
+	})
+}

@@ -132,7 +132,7 @@ func At[K Key](rev Rev[K]) DeleteOption {
 	return deleteOption(func(o *deleteOptions) { o.seq, o.key = rev.seq, &rev.key })
 }
 
-// Purge removes the key's history in the bucket too.
+// Purge removes the key's earlier values too: from the bucket, and soon after from the files of each running node.
 func Purge() DeleteOption { return deleteOption(func(o *deleteOptions) { o.purge = true }) }
 
 // Delete removes the row. Deleting a row that does not exist is not an error, except with At.

@@ -87,13 +87,15 @@ var lower = map[string][]string{
 	"runtime/store":              {"runtime/kv", "runtime/protocol"},
 	"runtime/store/storetest":    {"runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/store/damage":      {"runtime/store", "runtime/kv", "runtime/protocol"},
+	"internal/store/erase":       {"runtime/store", "runtime/kv", "runtime/protocol"},
+	"runtime/store/logstore":     {"internal/store/erase", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"internal/store/rowfile":     {"runtime/store", "runtime/kv", "runtime/protocol"},
-	"runtime/store/pebblestore":  {"internal/store/damage", "internal/store/rowfile", "internal/store/marks", "internal/store/turns", "runtime/store", "runtime/kv", "runtime/protocol"},
+	"runtime/store/pebblestore":  {"internal/store/damage", "internal/store/erase", "internal/store/rowfile", "internal/store/marks", "internal/store/turns", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"runtime/store/*":            {"runtime/store", "runtime/kv", "runtime/protocol"},
-	"runtime/artifact":           {"internal/store/damage", "runtime/artifact/objects", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
-	"runtime/artifact/transport": {"internal/store/damage", "runtime/artifact", "runtime/artifact/objects", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
+	"runtime/artifact":           {"internal/store/damage", "internal/store/erase", "runtime/artifact/objects", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
+	"runtime/artifact/transport": {"internal/store/damage", "internal/store/erase", "runtime/artifact", "runtime/artifact/objects", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol"},
 	"runtime/artifact/rounds": {
-		"runtime/artifact/transport", "runtime/lease", "internal/store/damage",
+		"runtime/artifact/transport", "runtime/lease", "internal/store/damage", "internal/store/erase",
 		"runtime/artifact", "runtime/artifact/objects", "runtime/repair", "runtime/store", "runtime/kv", "runtime/protocol",
 	},
 	"runtime/artifact/objects":              {},
@@ -134,7 +136,7 @@ var belowPlan = append([]string{
 
 var belowRuntime = []string{
 	"internal/fold/plan", "internal/fold/bulk",
-	"internal/store/damage", "internal/fold/trim", "internal/fold/reconcile", "internal/fold/derive",
+	"internal/store/damage", "internal/store/erase", "internal/fold/trim", "internal/fold/reconcile", "internal/fold/derive",
 	"internal/fold/badrow", "internal/fold/restart", "internal/fold/sidestate", "internal/fold/roles",
 	"internal/fold/spare", "internal/fold/owners", "internal/fold/firstfence", "internal/sys/elect",
 	"internal/fold/index", "internal/fold/journal", "internal/fold/migrate", "internal/projection", "internal/fold/resident", "internal/fold/rowcodec",

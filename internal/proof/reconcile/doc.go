@@ -1,2 +1,2 @@
-// Package reconcile tests a table's Reconcile through the public API, on virtual time.
+// Package reconcile tests a table's Reconcile through the public API, mostly on virtual time.
 package reconcile

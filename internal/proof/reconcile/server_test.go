@@ -1,0 +1,41 @@
+package reconcile
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold"
+	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+)
+
+func TestAStatusDoesNotLoopOnAServer(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	nc, err := nats.Connect(natstest.New(t).URL())
+	check(t, err)
+	defer nc.Close()
+	db, err := fold.Open(ctx, nc, t.TempDir(), ft.Test, fold.CreateBucket(fold.BucketConfig{}), fold.Scope("route."))
+	check(t, err)
+	defer db.Close()
+	for _, domain := range []string{"a", "b", "c", "d"} {
+		_, err := db.Tables.Route.Put(ctx, &route{Tenant: "t", Domain: domain})
+		check(t, err)
+	}
+	var calls atomic.Int64
+	err = db.Tables.Route.Reconcile(ctx, func(ctx context.Context, key ft.RouteKey, _ *route) error {
+		calls.Add(1)
+		_, err := db.Tables.Route.Mutate(ctx, key, stamp) // a call for this change would go before the rest of the first pass
+		return err
+	}, fold.Workers(1), fold.AfterFirstPass(func(context.Context) error {
+		cancel()
+		return nil
+	}))
+	want(t, "canceled", errors.Is(err, context.Canceled), true)
+	want(t, "calls", calls.Load(), 4)
+}

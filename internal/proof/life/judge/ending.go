@@ -2,6 +2,7 @@ package judge
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -46,7 +47,7 @@ func (e Ending) Faults() (faults []string) {
 			faults = append(faults, fmt.Sprintf("the hooks of %s differ from the bucket: %s", n.Process, d))
 		}
 	}
-	return slices.Concat(faults, e.ownerFaults(), e.nameFaults(), e.electionFaults(), e.fleetFaults(), e.auditFaults())
+	return slices.Concat(faults, e.copyFaults(), e.ownerFaults(), e.nameFaults(), e.electionFaults(), e.fleetFaults(), e.auditFaults())
 }
 
 // difference describes one way in which rows differ from the part of a bucket that is in scope, or returns "".
@@ -67,6 +68,26 @@ func difference(bucket map[string]record.Row, scope record.Scope, rows []record.
 		}
 	}
 	return ""
+}
+
+// copyFaults checks that each node's derived values, and what its Reconcile has done, equal its rows.
+func (e Ending) copyFaults() (faults []string) {
+	for _, n := range e.Nodes {
+		stamps := map[string]string{}
+		for _, row := range n.Rows[record.Edge] {
+			stamps[row.Key] = row.Stamp
+		}
+		if !maps.Equal(n.Derived, stamps) {
+			faults = append(faults, fmt.Sprintf("the %d derived values of %s differ from its %d rows", len(n.Derived), n.Process, len(stamps)))
+		}
+		if !maps.Equal(n.Reconciled, stamps) {
+			faults = append(faults, fmt.Sprintf("the %d reconciled keys of %s differ from its %d rows", len(n.Reconciled), n.Process, len(stamps)))
+		}
+		if n.Overlaps > 0 {
+			faults = append(faults, fmt.Sprintf("%s has worked on a key twice at once, %d times", n.Process, n.Overlaps))
+		}
+	}
+	return faults
 }
 
 // ownerFaults checks that the bucket tunnels has the rows of the live sessions, and no others.

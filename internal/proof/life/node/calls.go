@@ -122,7 +122,11 @@ func (n *node) createAndDelete(ctx context.Context, number int) {
 	now := time.Now()
 	n.add(record.Record{Kind: record.Deleting, Start: now, End: now, Wrote: []record.Row{{Key: key.String(), Deleted: true}}})
 	call = record.Record{Kind: record.Write, Start: now}
-	rev, err = n.edge.Tables.Item.DeleteRev(ctx, key)
+	if number == 0 { // the table has a secret field, so every node erases this row from its files
+		rev, err = n.edge.Tables.Item.DeleteRev(ctx, key, fold.Purge())
+	} else {
+		rev, err = n.edge.Tables.Item.DeleteRev(ctx, key)
+	}
 	call.Wrote = []record.Row{{Key: key.String(), Rev: rev.Seq(), Deleted: true}}
 	n.finish(call, err)
 }

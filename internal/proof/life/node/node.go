@@ -40,6 +40,8 @@ type node struct {
 	log     *slog.Logger
 	js      jetstream.JetStream
 	hooks   *hooks
+	stamps  *fold.Derived[lifev1fold.ItemKey, string]
+	outside outside
 	// whenReady is what the node read when it was first ready.
 	whenReady *record.View
 
@@ -149,10 +151,12 @@ func (n *node) options(bucket string) []fold.Option {
 
 func (n *node) edgeOptions() []fold.Option {
 	n.hooks = newHooks(n.add, n.NextRelease)
+	n.stamps = fold.Derive(lifev1fold.ItemDesc, stampOf)
 	options := append(n.options(record.Edge),
 		fold.Artifacts(),
 		fold.Resident(lifev1fold.ItemDesc),
 		fold.Hooks(lifev1fold.ItemDesc, n.hooks.load, n.hooks.apply),
+		n.stamps.Option(),
 		n.recordExceptions,
 	)
 	if n.NextRelease {
@@ -168,6 +172,7 @@ func (n *node) edgeOptions() []fold.Option {
 func (n *node) work(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { n.keepLooking(ctx) })
+	wg.Go(func() { n.reconcile(ctx) })
 	wg.Go(func() { n.keepCalling(ctx, rand.New(rand.NewPCG(n.Seed, 0))) })
 	if n.Role != record.Reader {
 		wg.Go(func() { n.own(ctx) })

@@ -115,6 +115,8 @@ func (n *node) state(ctx context.Context) (record.State, error) {
 		Node: n.Node, Process: n.Process, Scope: n.Scope, Owner: n.Role != record.Reader,
 		Rows: map[string][]record.Row{}, Hooked: n.hooks.all(), Elected: n.elected.Load(),
 	}
+	s.Derived = n.derived()
+	s.Reconciled, s.Overlaps = n.outside.state()
 	s.Audits = map[string]record.Audit{}
 	for _, db := range []*fold.Node{n.edge.Node, n.tunnels.Node, n.control.Node} {
 		status := db.Status()

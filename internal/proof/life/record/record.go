@@ -131,6 +131,10 @@ type State struct {
 	Rows map[string][]Row
 	// Hooked has the rows of the bucket edge according to the hooks.
 	Hooked []Row
+	// Derived has the stamps of the bucket edge according to a derived value, by key. Reconciled has them according to Reconcile.
+	Derived, Reconciled map[string]string
+	// Overlaps counts the calls of Reconcile's function that began during another call for the same key.
+	Overlaps int
 	// Audits has the pending audit of each bucket.
 	Audits map[string]Audit
 	// Owner is true for a node that owns rows. Session is the ID of its session, once it has one.

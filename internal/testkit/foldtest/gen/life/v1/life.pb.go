@@ -221,12 +221,12 @@ var File_life_v1_life_proto protoreflect.FileDescriptor
 
 const file_life_v1_life_proto_rawDesc = "" +
 	"\n" +
-	"\x12life/v1/life.proto\x12\alife.v1\x1a\x15fold/v1/options.proto\"\x81\x01\n" +
+	"\x12life/v1/life.proto\x12\alife.v1\x1a\x15fold/v1/options.proto\"\x86\x01\n" +
 	"\x04Item\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x14\n" +
-	"\x05stamp\x18\x03 \x01(\tR\x05stamp\x12\x18\n" +
-	"\apadding\x18\x04 \x01(\tR\apadding:#\xca\xc8\xf2\xb7\f\x1d\n" +
+	"\x05stamp\x18\x03 \x01(\tR\x05stamp\x12\x1d\n" +
+	"\apadding\x18\x04 \x01(\tB\x03\x80\x01\x01R\apadding:#\xca\xc8\xf2\xb7\f\x1d\n" +
 	"\x11item.{group}.{id}\x1a\x04edge \x04(\x02\"\x83\x01\n" +
 	"\x06Tunnel\x12\x18\n" +
 	"\aprocess\x18\x01 \x01(\tR\aprocess\x12\x0e\n" +

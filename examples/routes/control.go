@@ -18,6 +18,7 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 
 	"github.com/typedfold/fold/examples/internal/quickstart"
+	"github.com/typedfold/fold/examples/routes/gen/domains/v1/domainsv1fold"
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
 	"github.com/typedfold/fold/examples/routes/router"
@@ -75,25 +76,36 @@ func (c controlFlags) run(ctx context.Context, nc *nats.Conn, name string, args 
 	if err != nil {
 		return err
 	}
-	want := map[string]string{"put": "TENANT DOMAIN ORIGIN", "move": "TENANT DOMAIN ORIGIN", "delete": "TENANT DOMAIN"}[name]
+	want := map[string]string{"put": "TENANT DOMAIN ORIGIN", "move": "TENANT DOMAIN ORIGIN", "delete": "TENANT DOMAIN", "claim": "TENANT DOMAIN"}[name]
 	if name != "list" && len(args) != len(strings.Fields(want)) {
 		return fmt.Errorf("%s: want %s, after the flags", name, want)
 	}
 	if name == "list" {
 		return list(ctx, bucket, args, stdout)
 	}
-	return withFenceHint(c.write(ctx, routesv1fold.NewRouteWriter(bucket, fold.WithFencingToken(c.token)), name, args, stdout))
+	return withFenceHint(c.write(ctx, bucket, name, args, stdout))
 }
 
-func (c controlFlags) write(ctx context.Context, w routesv1fold.RouteWriter, name string, args []string, stdout io.Writer) (err error) {
+func (c controlFlags) write(ctx context.Context, bucket fold.Bucket, name string, args []string, stdout io.Writer) (err error) {
+	token := fold.WithFencingToken(c.token)
+	w := routesv1fold.NewRouteWriter(bucket, token)
+	domains := claims{bucket, domainsv1fold.NewDomainWriter(bucket, token)}
 	var rev routesv1fold.RouteRev
 	switch name {
 	case "put":
-		rev, err = c.put(ctx, w, args)
+		rev, err = c.put(ctx, w, domains, args)
 	case "move":
 		rev, err = move(ctx, w, args)
 	case "delete":
-		return c.delete(ctx, w, routesv1fold.RouteKey{Tenant: args[0], Domain: args[1]})
+		if err := c.delete(ctx, w, routesv1fold.RouteKey{Tenant: args[0], Domain: args[1]}); err != nil {
+			return err
+		}
+		return domains.release(ctx, args[0], args[1])
+	case "claim":
+		if err := router.ValidateDomain(args[0], args[1]); err != nil {
+			return err
+		}
+		return domains.claim(ctx, args[0], args[1])
 	}
 	if err == nil {
 		fmt.Fprintf(stdout, "%s %s at revision %d\n", rev.Key().Tenant, rev.Key().Domain, rev.Seq())
@@ -102,8 +114,8 @@ func (c controlFlags) write(ctx context.Context, w routesv1fold.RouteWriter, nam
 }
 
 // put writes a whole route: unconditionally (Put), if it is absent (Create), or at a known revision
-// (Update).
-func (c controlFlags) put(ctx context.Context, w routesv1fold.RouteWriter, args []string) (routesv1fold.RouteRev, error) {
+// (Update). It claims the domain of a route that may be new.
+func (c controlFlags) put(ctx context.Context, w routesv1fold.RouteWriter, domains claims, args []string) (routesv1fold.RouteRev, error) {
 	route := &routesv1.Route{Tenant: args[0], Domain: args[1], Origin: args[2], Enabled: !c.disabled, Weight: uint32(min(c.weight, 1000)), NodeId: c.node}
 	if err := router.Validate(route); err != nil {
 		return routesv1fold.RouteRev{}, err
@@ -114,10 +126,14 @@ func (c controlFlags) put(ctx context.Context, w routesv1fold.RouteWriter, args 
 		return routesv1fold.RouteRev{}, err
 	case c.create && c.rev != 0:
 		return routesv1fold.RouteRev{}, errors.New("--create and --rev are mutually exclusive: a new route has no revision")
-	case c.create:
-		return w.Create(ctx, route)
 	case c.rev != 0:
 		return w.Update(ctx, route, fold.NewRev(key, c.rev))
+	}
+	if err := domains.claim(ctx, key.Tenant, key.Domain); err != nil {
+		return routesv1fold.RouteRev{}, err
+	}
+	if c.create {
+		return w.Create(ctx, route)
 	}
 	return w.Put(ctx, route)
 }

@@ -23,9 +23,11 @@ const usage = `usage: routes [command] [flags] [arguments]
   serve                           the router (the default command)
   edge SERVICE=ADDRESS...         register tunnels for as long as this process lives
   controller HOST/PATH=SERVICE... write this policy whenever this process is elected
-  put TENANT DOMAIN ORIGIN        write a fixed route; DOMAIN may be *.name, or *
+  issuer                          keep a certificate for each domain whenever this process is elected
+  claim TENANT DOMAIN             give a domain to a tenant, unless another has it
+  put TENANT DOMAIN ORIGIN        claim the domain and write a fixed route; DOMAIN may be *.name, or *
   move TENANT DOMAIN ORIGIN       send an existing route to another origin
-  delete TENANT DOMAIN            remove a route
+  delete TENANT DOMAIN            remove a route, and free its domain
   list [TENANT]                   what the bucket holds
 
 Each command has -h.
@@ -62,7 +64,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		return runNode(ctx, node.edge, args, stdout, stderr)
 	case "controller":
 		return runNode(ctx, node.controller, args, stdout, stderr)
-	case "put", "move", "delete", "list":
+	case "issuer":
+		return runIssuer(ctx, args, stdout, stderr)
+	case "claim", "put", "move", "delete", "list":
 		return control(ctx, name, args, stdout, stderr)
 	case "help":
 		_, err := io.WriteString(stdout, usage)

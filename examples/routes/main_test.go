@@ -65,7 +65,7 @@ func must(t *testing.T, args ...string) string {
 	return out
 }
 
-var longRunning = regexp.MustCompile(`^go run ./examples/routes (serve|edge|controller) `)
+var longRunning = regexp.MustCompile(`^go run ./examples/routes (serve|edge|controller|issuer) `)
 
 func TestReadme(t *testing.T) {
 	commands, err := exampletest.ReadmeCommands("README.md")
@@ -79,6 +79,13 @@ func TestReadme(t *testing.T) {
 		line := strings.Join(words, " ")
 		line = strings.NewReplacer("$NATS", nats, "127.0.0.1:8080", s.front, "127.0.0.1:8081", s.admin).Replace(line)
 		switch {
+		case strings.HasPrefix(line, "curl --cacert "):
+			m := s.Printed(t, regexp.MustCompile(`--cacert (\S+) --connect-to ::(\S+) `))
+			exampletest.Eventually(t, line, func() bool {
+				body, _ := fetchTLS(t, m[1], m[2], words[len(words)-1])
+				return strings.HasPrefix(body, "origin ")
+			})
+		case strings.HasPrefix(line, "openssl "): // TestTLS makes these files in Go
 		case strings.HasPrefix(line, "curl "):
 			host, url := "", words[len(words)-1]
 			for _, w := range words {
@@ -99,7 +106,7 @@ func TestReadme(t *testing.T) {
 				return strings.HasPrefix(fmt.Sprint(code, " ", body), want)
 			})
 		case line == "go run ./examples/routes", longRunning.MatchString(line):
-			// The first is what runs here; TestTunnels runs the others.
+			// The first is what runs here; TestTunnels and TestTLS run the others.
 		case strings.HasPrefix(line, "go run ./examples/routes "):
 			must(t, strings.Fields(strings.TrimPrefix(line, "go run ./examples/routes "))...)
 		default:
@@ -117,7 +124,7 @@ func TestControlCommands(t *testing.T) {
 	srv := natstest.New(t)
 	at := func(args ...string) []string { return append([]string{args[0], "--server", srv.URL()}, args[1:]...) }
 	out := must(t, at("put", "acme", "www.example.com", "127.0.0.1:9000")...)
-	if out != "acme www.example.com at revision 1\n" {
+	if out != "acme www.example.com at revision 2\n" {
 		t.Errorf("put: %q", out)
 	}
 	_, err := command(t, at("put", "--create", "acme", "www.example.com", "127.0.0.1:9000")...)
@@ -133,16 +140,16 @@ func TestControlCommands(t *testing.T) {
 	if _, err = command(t, at("delete", "--rev", "1", "acme", "www.example.com")...); !errors.As(err, &conflict) {
 		t.Errorf("delete at an old revision: %v", err)
 	}
-	must(t, at("put", "--rev", "2", "--weight", "10", "--disabled", "acme", "www.example.com", "127.0.0.1:9002")...)
+	must(t, at("put", "--rev", "3", "--weight", "10", "--disabled", "acme", "www.example.com", "127.0.0.1:9002")...)
 	must(t, at("move", "acme", "www.example.com", "127.0.0.1:9003")...)
 	must(t, at("put", "zeta", "*", "127.0.0.1:9004")...)
-	if out := must(t, at("list", "acme")...); !regexp.MustCompile(`(?m)^acme +www\.example\.com +127\.0\.0\.1:9003 +false +10 +4$`).MatchString(out) {
+	if out := must(t, at("list", "acme")...); !regexp.MustCompile(`(?m)^acme +www\.example\.com +127\.0\.0\.1:9003 +false +10 +5$`).MatchString(out) {
 		t.Errorf("move changed more than the origin, or list is wrong:\n%s", out)
 	}
 	if out := must(t, at("list")...); !strings.Contains(out, "zeta") || strings.Contains(must(t, at("list", "acme")...), "zeta") {
 		t.Errorf("list:\n%s", out)
 	}
-	must(t, at("delete", "--rev", "4", "acme", "www.example.com")...)
+	must(t, at("delete", "--rev", "5", "acme", "www.example.com")...)
 	must(t, at("delete", "zeta", "*")...)
 	if out := must(t, at("list")...); strings.Count(out, "\n") != 1 {
 		t.Errorf("list of nothing:\n%s", out)
@@ -211,7 +218,7 @@ func TestShutdownLetsRequestsEnd(t *testing.T) {
 	must(t, "put", "--server", srv.URL(), "acme", "www.example.com", slow.URL)
 	exampletest.Eventually(t, "the route is there", func() bool {
 		_, body := exampletest.Fetch(t, "http://"+s.admin+"/statusz", "")
-		return strings.Contains(body, `"applied": "1"`)
+		return strings.Contains(body, `"applied": "2"`)
 	})
 	answer := make(chan string, 1)
 	go func() {
@@ -245,7 +252,7 @@ func TestShutdownHasADeadline(t *testing.T) {
 	must(t, "put", "--server", srv.URL(), "acme", "www.example.com", stuck.URL)
 	exampletest.Eventually(t, "the route is there", func() bool {
 		_, body := exampletest.Fetch(t, "http://"+s.admin+"/statusz", "")
-		return strings.Contains(body, `"applied": "1"`)
+		return strings.Contains(body, `"applied": "2"`)
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

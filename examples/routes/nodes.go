@@ -21,7 +21,7 @@ import (
 	"github.com/typedfold/fold/examples/routes/router"
 )
 
-// node is an edge node or a controller.
+// node is an edge node, a controller or an issuer.
 type node struct {
 	nc        *nats.Conn
 	name, dir string
@@ -93,16 +93,22 @@ func (n node) writePolicy(ctx context.Context, rules tunnelsv1fold.RuleReadWrite
 	return err
 }
 
-// runNode parses the command line of edge or controller, and runs it with a temporary store.
-func runNode(ctx context.Context, role func(node, context.Context) error, args []string, stdout, stderr io.Writer) (err error) {
-	n := node{pairs: map[string]string{}, stdout: stdout, log: slog.New(slog.NewTextHandler(stderr, nil))}
-	var server quickstart.NATS
+// flags returns the flags that every node has.
+func (n *node) flags(server *quickstart.NATS, stderr io.Writer) *flag.FlagSet {
 	fs := flag.NewFlagSet("routes", flag.ContinueOnError)
 	fs.SetOutput(stderr)
 	server.Flags(fs)
 	fs.Lookup("server").Usage = "NATS `URL` (required)"
-	fs.StringVar(&n.name, "name", "", "this node's `name` (required)")
 	fs.DurationVar(&n.ttl, "ttl", 10*time.Second, "how long after its death it is replaced")
+	return fs
+}
+
+// runNode parses the command line of edge or controller, and runs it with a temporary store.
+func runNode(ctx context.Context, role func(node, context.Context) error, args []string, stdout, stderr io.Writer) (err error) {
+	n := node{pairs: map[string]string{}, stdout: stdout, log: slog.New(slog.NewTextHandler(stderr, nil))}
+	var server quickstart.NATS
+	fs := n.flags(&server, stderr)
+	fs.StringVar(&n.name, "name", "", "this node's `name` (required)")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}

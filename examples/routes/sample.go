@@ -7,6 +7,8 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"sync"
 	"time"
 
@@ -14,11 +16,14 @@ import (
 
 	"github.com/typedfold/fold"
 
+	domainsv1 "github.com/typedfold/fold/examples/routes/gen/domains/v1"
+	"github.com/typedfold/fold/examples/routes/gen/domains/v1/domainsv1fold"
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
 )
 
-// startSample fills the embedded server: two origins, routes to them, an edge node and a controller. Call stop even after an error.
+// startSample fills the embedded server: two origins, routes to them, an edge node, a controller and an issuer.
+// Call stop even after an error.
 func startSample(ctx context.Context, nc *nats.Conn, dir string, log *slog.Logger) (stop func(), err error) {
 	red, blue := origin("red"), origin("blue")
 	var nodes sync.WaitGroup
@@ -34,18 +39,33 @@ func startSample(ctx context.Context, nc *nats.Conn, dir string, log *slog.Logge
 	}
 	start("e1", node.edge, map[string]string{"web": red.URL, "api": blue.URL})
 	start("c1", node.controller, map[string]string{"*.shop.example/": "web", "*.shop.example/api": "api"})
+	ca, err := newAuthority()
+	if err != nil {
+		return stop, err
+	}
+	if err := os.WriteFile(sampleCA(dir), ca.certPEM(), 0o600); err != nil {
+		return stop, err
+	}
+	start("i1", func(n node, ctx context.Context) error { return n.issuer(ctx, ca) }, nil)
 
-	db, err := fold.Open(ctx, nc, dir+"/sample", routesv1fold.Edge, fold.Logger(log))
+	var domains domainsv1fold.EdgeTables
+	db, err := fold.Open(ctx, nc, dir+"/sample", routesv1fold.Edge, fold.Also(domainsv1fold.Edge, &domains), fold.Logger(log))
 	if err != nil {
 		return stop, err
 	}
 	defer db.Close()
 	batch := db.NewBatch()
+	for _, host := range []string{"www.example.com", "*.example.com", "old.example.com", "*.shop.example"} {
+		domains.Domain.PutIn(batch, &domainsv1.Domain{Host: host, Tenant: "acme"})
+	}
 	db.Tables.Route.PutIn(batch, &routesv1.Route{Tenant: "acme", Domain: "www.example.com", Origin: red.URL, Enabled: true, NodeId: "red"})
 	db.Tables.Route.PutIn(batch, &routesv1.Route{Tenant: "acme", Domain: "*.example.com", Origin: blue.URL, Enabled: true, NodeId: "blue"})
 	db.Tables.Route.PutIn(batch, &routesv1.Route{Tenant: "acme", Domain: "old.example.com", Origin: blue.URL, NodeId: "blue"})
 	return stop, batch.Commit(ctx)
 }
+
+// sampleCA returns the file with the certificate of the sample's authority.
+func sampleCA(dir string) string { return filepath.Join(dir, "ca.pem") }
 
 func origin(name string) *httptest.Server {
 	return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -53,9 +73,9 @@ func origin(name string) *httptest.Server {
 	}))
 }
 
-// tour takes the addresses of NATS, the router and its status page.
+// tour takes the addresses of NATS, the router, its status page and its TLS listener, and the file of sampleCA.
 const tour = `
-An embedded NATS server is on %[1]s, with an edge node and a controller.
+An embedded NATS server is on %[1]s, with an edge node, a controller and an issuer of certificates.
 
 Try:
 
@@ -63,6 +83,7 @@ Try:
   curl -H 'Host: eu.shop.example' http://%[2]s/api/cart   # the longer path: the service api
   curl -H 'Host: www.example.com' http://%[2]s/           # a fixed route
   curl -i -H 'Host: nobody.example' http://%[2]s/         # nothing: 404
+  curl --cacert %[5]s --connect-to ::%[4]s https://www.example.com/
   go run ./examples/routes list --server %[1]s
   curl http://%[3]s/nodes/blue                            # what one node serves, by an index
 

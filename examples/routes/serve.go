@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/typedfold/fold"
 
@@ -30,11 +31,19 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	adminAddr := fs.String("admin", "127.0.0.1:8081", "`address` for the status page, /metrics, /livez, /readyz and /statusz")
 	data := fs.String("data", "", "`directory` of the routes' store (default: temporary, removed on exit)")
 	tunnels := fs.String("tunnels", "", "also follow the policy and the tunnels, with their stores in this `directory`")
+	tlsAddr := fs.String("tls", "", "also follow the certificates, and take HTTPS requests at this `address`, or fd:4 for an inherited socket")
+	certs := fs.String("certs", "", "with --tls, `directory` of the certificates' store (default: temporary, removed on exit)")
 	grace := fs.Duration("grace", 10*time.Second, "how long a shutdown may take")
 	join := fs.Bool("join", false, "join the fleets of the buckets under the host's name, for fold wait and fold top")
 	forgetAfter := fs.Duration("forget-after", 0, "with --join, how long the fleet waits for this node after its last heartbeat; only another running node then removes it (default: until it is back)")
 	if err := fs.Parse(args); err != nil {
 		return err
+	}
+	if server.Server == "" {
+		*tlsAddr = cmp.Or(*tlsAddr, "127.0.0.1:0")
+	}
+	if *certs != "" && *tlsAddr == "" {
+		return errors.New("--certs needs --tls")
 	}
 	log := slog.New(slog.NewTextHandler(stderr, nil))
 	opts := []fold.Option{fold.Logger(log), createBucket, fold.Overlap()}
@@ -66,17 +75,43 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 				return err
 			}
 		}
+		var fronts []*quickstart.Server
+		defer func() { err = errors.Join(err, shutdown(fronts, *grace)) }()
+		if *tlsAddr != "" {
+			config, err := r.FollowCerts(ctx, nc, cmp.Or(*certs, tmp+"/certs"), opts...)
+			if err != nil {
+				return err
+			}
+			secure, err := quickstart.ListenTLS(*tlsAddr, config, log, r)
+			if err != nil {
+				return err
+			}
+			fronts, *tlsAddr = append(fronts, secure), secure.Addr
+		}
 		front, err := quickstart.Listen(*listen, log, r)
 		if err != nil {
 			return err
 		}
+		fronts = append(fronts, front)
 		admin.Serve(r.Health())
 		fmt.Fprintf(stdout, "requests on http://%s, health on http://%s\n", front.Addr, admin.Addr)
+		if *tlsAddr != "" {
+			fmt.Fprintf(stdout, "TLS on %s\n", *tlsAddr)
+		}
 		if embedded != "" {
-			fmt.Fprintf(stdout, tour, embedded, front.Addr, admin.Addr)
+			fmt.Fprintf(stdout, tour, embedded, front.Addr, admin.Addr, *tlsAddr, sampleCA(tmp))
 		}
 		<-ctx.Done()
 		r.Drain()
-		return front.Shutdown(*grace)
+		return nil
 	})
+}
+
+// shutdown stops the servers side by side, so that they share one grace period.
+func shutdown(servers []*quickstart.Server, grace time.Duration) error {
+	var all errgroup.Group
+	for _, s := range servers {
+		all.Go(func() error { return s.Shutdown(grace) })
+	}
+	return all.Wait()
 }

@@ -1,6 +1,7 @@
 package quickstart
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -22,20 +23,37 @@ type Server struct {
 	busy     sync.WaitGroup // the accept loop and the connections
 }
 
-// Listen serves at an address, or for "fd:3" on the socket that systemd or another parent has passed. Without a handler, only
+// Listen serves at an address, or for "fd:3" and "fd:4" on a socket that systemd or another parent has passed. Without a handler, only
 // /livez succeeds until Serve.
-func Listen(addr string, log *slog.Logger, handler ...http.Handler) (_ *Server, err error) {
-	s := new(Server)
-	if addr == "fd:3" {
-		file := os.NewFile(3, addr)
-		defer file.Close()
-		s.listener, err = net.FileListener(file)
-	} else {
-		s.listener, err = net.Listen("tcp", addr)
-	}
+func Listen(addr string, log *slog.Logger, handler ...http.Handler) (*Server, error) {
+	l, err := listen(addr)
 	if err != nil {
 		return nil, err
 	}
+	return start(l, log, handler...), nil
+}
+
+// ListenTLS is Listen for HTTPS.
+func ListenTLS(addr string, config *tls.Config, log *slog.Logger, handler http.Handler) (*Server, error) {
+	l, err := listen(addr)
+	if err != nil {
+		return nil, err
+	}
+	return start(tls.NewListener(l, config), log, handler), nil
+}
+
+func listen(addr string) (net.Listener, error) {
+	fd, inherited := map[string]uintptr{"fd:3": 3, "fd:4": 4}[addr]
+	if !inherited {
+		return net.Listen("tcp", addr)
+	}
+	file := os.NewFile(fd, addr)
+	defer file.Close()
+	return net.FileListener(file)
+}
+
+func start(l net.Listener, log *slog.Logger, handler ...http.Handler) *Server {
+	s := &Server{listener: l}
 	for _, h := range handler {
 		s.Serve(h)
 	}
@@ -49,7 +67,7 @@ func Listen(addr string, log *slog.Logger, handler ...http.Handler) (_ *Server, 
 			log.Error("http: no longer accepting", "addr", s.Addr, "err", err)
 		}
 	})
-	return s, nil
+	return s
 }
 
 // Serve sets the handler.

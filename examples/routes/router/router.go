@@ -13,6 +13,7 @@ import (
 	"net/http/httputil"
 	"net/netip"
 	"net/url"
+	"path"
 	"regexp"
 	"strconv"
 	"strings"
@@ -25,6 +26,7 @@ import (
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
 
+	"github.com/typedfold/fold/examples/routes/gen/domains/v1/domainsv1fold"
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
 	"github.com/typedfold/fold/examples/routes/gen/tunnels/v1/tunnelsv1fold"
@@ -37,10 +39,12 @@ const Bucket = "edge"
 type Router struct {
 	fold    *runtime.Fold
 	routes  routesv1fold.RouteTable
+	domains *domainsv1fold.DomainTable           // nil after Start
 	policy  *fold.DB[tunnelsv1fold.PolicyTables] // nil without FollowTunnels
 	tunnels *fold.DB[tunnelsv1fold.TunnelsTables]
 	pools   *pools
-	edge    *fold.Node // of the fixed routes
+	edge    *fold.Node   // of the fixed routes
+	others  []*fold.Node // of FollowTunnels and FollowCerts
 
 	log      *slog.Logger
 	origins  *http.Transport
@@ -51,13 +55,23 @@ type Router struct {
 // Open returns a router of the fixed routes, with their store in dir.
 func Open(ctx context.Context, nc *nats.Conn, dir string, log *slog.Logger, opts ...fold.Option) (*Router, error) {
 	strict := func(c *fold.Config) { c.HTTP.Ready = nil } // not ready without NATS, unless the probe asks for ?stale=ok
-	db, err := fold.Open(ctx, nc, dir, routesv1fold.Edge, append(opts, fold.Logger(log), fold.Resident(routesv1fold.RouteDesc), strict)...)
+	var claims domainsv1fold.EdgeTables
+	opts = append(opts, fold.Logger(log), strict, fold.Resident(routesv1fold.RouteDesc),
+		fold.Also(domainsv1fold.Edge, &claims), fold.Resident(domainsv1fold.DomainDesc))
+	db, err := fold.Open(ctx, nc, dir, routesv1fold.Edge, opts...)
 	if err != nil {
 		return nil, err
 	}
 	r := newRouter(log)
 	r.fold, r.routes, r.ops, r.edge = db.Fold, db.Tables.Route.RouteTable, db.Handler(), db.Node
+	r.domains = &claims.Domain.DomainTable
 	return r, nil
+}
+
+// add includes nodes in the status page, and in Close.
+func (r *Router) add(nodes ...*fold.Node) {
+	r.others = append(r.others, nodes...)
+	r.ops = fold.Handler(r.edge, r.others...)
 }
 
 // Fold returns the router's fold.
@@ -74,8 +88,8 @@ func (r *Router) Drain() { r.draining.Store(true) }
 
 // Close commits what the folds have received, and closes their stores.
 func (r *Router) Close() (err error) {
-	if r.policy != nil {
-		err = errors.Join(r.policy.Close(), r.tunnels.Close())
+	for _, n := range r.others {
+		err = errors.Join(err, n.Close())
 	}
 	return errors.Join(err, r.fold.Close())
 }
@@ -83,6 +97,7 @@ func (r *Router) Close() (err error) {
 // ServeHTTP responds with 404 if nothing matches, and with 503 for a service without tunnels or a disabled route.
 func (r *Router) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	if r.policy != nil {
+		req = withCleanPath(req)
 		if rule, ok := r.policy.Tables.Rule.PeekByURL(req.Host, req.URL.Path); ok {
 			r.serveService(w, req, rule.GetService())
 			return
@@ -100,6 +115,21 @@ func (r *Router) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	default:
 		r.forward(w, req, origin, r.origins)
 	}
+}
+
+// withCleanPath returns req with the path that rules are matched against: decoded, and without ".", ".." or "//". An origin
+// must get that path. Otherwise /admin/%2e%2e/x would miss the rule for /admin here, and reach the handler of /admin there.
+func withCleanPath(req *http.Request) *http.Request {
+	clean := path.Clean("/" + req.URL.Path)
+	if clean != "/" && strings.HasSuffix(req.URL.Path, "/") {
+		clean += "/"
+	}
+	if clean == req.URL.Path && req.URL.RawPath == "" {
+		return req
+	}
+	req = req.Clone(req.Context())
+	req.URL.Path, req.URL.RawPath, req.URL.Opaque = clean, "", ""
+	return req
 }
 
 // forward proxies the request to origin.
@@ -124,12 +154,25 @@ func (r *Router) forward(w http.ResponseWriter, req *http.Request, origin *url.U
 // route returns the most specific route for host. A weighted route passes the rest of its requests to the next match, if there is one.
 func (r *Router) route(host string) (passedOver *routesv1.Route) {
 	for _, route := range r.routes.PeekAllByHost(host) {
+		if r.ofAnotherTenant(route) {
+			continue
+		}
 		if w := route.GetWeight(); w == 0 || rand.Uint32N(100) < w {
 			return route
 		}
 		passedOver = cmp.Or(passedOver, route)
 	}
 	return passedOver
+}
+
+// ofAnotherTenant reports whether the route's domain belongs to a tenant other than the route's. The put command refuses such a
+// route, but any NATS client can write one.
+func (r *Router) ofAnotherTenant(route *routesv1.Route) bool {
+	if r.domains == nil {
+		return false
+	}
+	claim, ok := r.domains.Peek(domainsv1fold.DomainKey{Host: route.GetDomain()})
+	return ok && claim.GetTenant() != route.GetTenant()
 }
 
 var errOrigin = errors.New("origin must be an http or https URL, or host:port")
@@ -159,19 +202,26 @@ func isHost(host string) bool {
 // Validate returns an error if a route cannot be served. Writers should call it: any client can
 // write a route, so the router only skips bad ones.
 func Validate(route *routesv1.Route) error {
-	domain := route.GetDomain()
-	host := strings.TrimPrefix(domain, "*.")
-	switch {
-	case route.GetTenant() == "":
-		return errors.New("tenant is required")
-	case domain != "*" && !isHost(host):
-		return fmt.Errorf("domain %q: want a lower-case ASCII host name (xn-- for other letters) without a scheme, port or path, "+
-			"*.name for all under it, or * for any", domain)
-	case route.GetWeight() > 100:
+	if err := ValidateDomain(route.GetTenant(), route.GetDomain()); err != nil {
+		return err
+	}
+	if route.GetWeight() > 100 {
 		return fmt.Errorf("weight %d: want a percentage, or 0 for all", route.GetWeight())
 	}
 	_, err := originURL(route.GetOrigin())
 	return err
+}
+
+// ValidateDomain is the part of Validate that checks the tenant and the domain.
+func ValidateDomain(tenant, domain string) error {
+	switch {
+	case tenant == "":
+		return errors.New("tenant is required")
+	case domain != "*" && !isHost(strings.TrimPrefix(domain, "*.")):
+		return fmt.Errorf("domain %q: want a lower-case ASCII host name (xn-- for other letters) without a scheme, port or path, "+
+			"*.name for all under it, or * for any", domain)
+	}
+	return nil
 }
 
 func newRouter(log *slog.Logger) *Router {

@@ -30,7 +30,8 @@ func (r *Router) FollowTunnels(ctx context.Context, nc *nats.Conn, dir string, o
 	if err != nil {
 		return errors.Join(err, policy.Close())
 	}
-	r.policy, r.tunnels, r.ops = policy, tunnels, fold.Handler(r.edge, policy.Node, tunnels.Node)
+	r.policy, r.tunnels = policy, tunnels
+	r.add(policy.Node, tunnels.Node)
 	return nil
 }
 

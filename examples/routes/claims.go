@@ -1,0 +1,111 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	fold "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
+
+	domainsv1 "github.com/typedfold/fold/examples/routes/gen/domains/v1"
+	"github.com/typedfold/fold/examples/routes/gen/domains/v1/domainsv1fold"
+	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
+)
+
+var errTaken = errors.New("the domain belongs to another tenant")
+
+// claims gives each domain to the first tenant that asks for it.
+type claims struct {
+	bucket  fold.Bucket
+	domains domainsv1fold.DomainWriter
+}
+
+// claim gives domain to tenant, or returns errTaken. Of two concurrent calls of Create, only one succeeds.
+func (c claims) claim(ctx context.Context, tenant, domain string) error {
+	for {
+		claim, exists, err := c.get(ctx, domain)
+		switch {
+		case err != nil:
+			return err
+		case exists && claim.New.GetTenant() == tenant:
+			return nil
+		case exists:
+			return taken(claim.New.GetTenant(), domain)
+		}
+		if err := c.checkFree(ctx, tenant, domain); err != nil {
+			return err
+		}
+		if _, err := c.domains.Create(ctx, &domainsv1.Domain{Host: domain, Tenant: tenant}); !errors.Is(err, kv.ErrConflict) {
+			return err
+		}
+	}
+}
+
+// release frees domain, if it belongs to tenant.
+func (c claims) release(ctx context.Context, tenant, domain string) error {
+	claim, exists, err := c.get(ctx, domain)
+	if err != nil || !exists || claim.New.GetTenant() != tenant || claim.Key.Host != domain {
+		return err // with another spelling, the caller has not deleted the route that put wrote
+	}
+	return c.domains.Delete(ctx, claim.Key, fold.At(claim.Rev))
+}
+
+// get reads the claim of domain from the bucket.
+func (c claims) get(ctx context.Context, domain string) (claim domainsv1fold.DomainEvent, exists bool, _ error) {
+	key, err := domainsv1fold.DomainKey{Host: domain}.AppendKey(nil)
+	if err != nil {
+		return claim, false, nil // nobody can claim what is no host name
+	}
+	entry, err := c.bucket.Get(ctx, string(key))
+	if errors.Is(err, kv.ErrKeyNotFound) {
+		return claim, false, nil
+	} else if err != nil {
+		return claim, false, err
+	}
+	claim, rejection := domainsv1fold.ParseDomain(entry.Update)
+	if rejection != nil {
+		return claim, false, rejection
+	}
+	return claim, true, nil
+}
+
+// checkFree returns errTaken if domain would take requests from another tenant. That tenant may have a wildcard above it, or a
+// route that was written without a claim. The most specific of those decides, as it does for a request.
+func (c claims) checkFree(ctx context.Context, tenant, domain string) error {
+	scope, err := fold.Prefixes(routesv1fold.RouteAll().String(), domainsv1fold.DomainAll().String())
+	if err != nil {
+		return err
+	}
+	tenants := map[string]string{} // by domain
+	for entry, err := range c.bucket.Scan(ctx, scope) {
+		if err != nil {
+			return err
+		}
+		if claim, rej := domainsv1fold.ParseDomain(entry.Update); rej == nil {
+			tenants[claim.Key.Host] = claim.New.GetTenant()
+		} else if route, rej := routesv1fold.ParseRoute(entry.Update); rej == nil && tenants[route.Key.Domain] == "" {
+			tenants[route.Key.Domain] = route.Key.Tenant
+		}
+	}
+	for name := domain; name != ""; name = wildcardAbove(name) {
+		if has := tenants[name]; has == tenant {
+			return nil
+		} else if has != "" {
+			return taken(has, name)
+		}
+	}
+	return nil
+}
+
+// wildcardAbove returns *.example.com for www.example.com and for *.eu.example.com, and "" for a name of one label.
+// It never returns *, which is the route for the names that no tenant has.
+func wildcardAbove(name string) string {
+	if _, parent, ok := strings.Cut(strings.TrimPrefix(name, "*."), "."); ok {
+		return "*." + parent
+	}
+	return ""
+}
+
+func taken(tenant, domain string) error { return fmt.Errorf("%w: %q has %s", errTaken, tenant, domain) }

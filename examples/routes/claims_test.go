@@ -1,0 +1,88 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/typedfold/fold"
+	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
+	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
+	"github.com/typedfold/fold/examples/routes/router"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+)
+
+func TestADomainHasOneTenant(t *testing.T) {
+	t.Parallel()
+	ctx, srv, red := t.Context(), natstest.New(t), origin("red")
+	defer red.Close()
+	nc, err := fold.Connect(ctx, srv.URL())
+	check(t, err)
+	defer nc.Close()
+	quiet := slog.New(slog.DiscardHandler)
+	other, err := fold.Open(ctx, nc, t.TempDir(), routesv1fold.Edge, createBucket, fold.Logger(quiet)) // it writes no claims
+	check(t, err)
+	defer other.Close()
+	_, err = other.Tables.Route.Put(ctx, &routesv1.Route{Tenant: "zeta", Domain: "unclaimed.example"})
+	check(t, err)
+
+	for _, step := range []struct {
+		verb, tenant, domain string
+		want                 error
+	}{
+		{"put", "zeta", "*", nil},
+		{"put", "zeta", "shop.example", nil},
+		{"put", "zeta", "shop.example", nil},
+		{"put", "acme", "shop.example", errTaken},
+		{"delete", "acme", "shop.example", nil},
+		{"claim", "acme", "shop.example", errTaken},
+		{"put", "acme", "unclaimed.example", errTaken},
+		{"put", "zeta", "unclaimed.example", nil},
+		{"claim", "acme", "*.acme.example", nil},
+		{"put", "zeta", "a.b.acme.example", errTaken},
+		{"put", "zeta", "*.b.acme.example", errTaken},
+		{"put", "acme", "www.acme.example", nil},
+		{"delete", "acme", "*.acme.example", nil},
+		{"put", "zeta", "*.acme.example", nil},
+		{"delete", "acme", "no host", nil},
+	} {
+		args := []string{step.verb, "--server", srv.URL(), step.tenant, step.domain}
+		if step.verb == "put" {
+			args = append(args, red.URL)
+		}
+		if _, err := command(t, args...); !errors.Is(err, step.want) {
+			t.Errorf("%v: %v", step, err)
+		}
+	}
+
+	var tenants sync.WaitGroup
+	var winners atomic.Int32
+	for i := range 8 {
+		tenants.Go(func() {
+			if _, err := command(t, "put", "--server", srv.URL(), fmt.Sprint("t", i), "race.example", red.URL); err == nil {
+				winners.Add(1)
+			}
+		})
+	}
+	tenants.Wait()
+	if winners.Load() != 1 {
+		t.Errorf("%d tenants got one domain", winners.Load())
+	}
+
+	// The key of acme's route comes first, so the router would take it.
+	_, err = other.Tables.Route.Put(ctx, &routesv1.Route{Tenant: "acme", Domain: "Shop.example"})
+	check(t, err)
+	r, err := router.Open(ctx, nc, t.TempDir(), quiet)
+	check(t, err)
+	defer r.Close()
+	answer := httptest.NewRecorder()
+	r.ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "http://shop.example/", nil))
+	if got := answer.Body.String(); got != "origin red: shop.example/\n" {
+		t.Errorf("the answer for zeta's domain: %q", got)
+	}
+}

@@ -1,0 +1,36 @@
+package router
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold"
+
+	domainsv1 "github.com/typedfold/fold/examples/routes/gen/domains/v1"
+	"github.com/typedfold/fold/examples/routes/gen/domains/v1/domainsv1fold"
+)
+
+// FollowCerts adds the certificates, with their store in dir, and returns the configuration of a listener that serves them.
+// Call it before serving. A certificate that does not parse is rejected, and its host keeps the one before it.
+func (r *Router) FollowCerts(ctx context.Context, nc *nats.Conn, dir string, opts ...fold.Option) (*tls.Config, error) {
+	parsed := fold.Derive(domainsv1fold.CertDesc, func(row *domainsv1.Cert) (*tls.Certificate, error) {
+		cert, err := tls.X509KeyPair(row.GetCertPem(), row.GetKeyPem())
+		return &cert, err
+	})
+	db, err := fold.Open(ctx, nc, dir, domainsv1fold.Certs, append(opts, parsed.Option())...)
+	if err != nil {
+		return nil, err
+	}
+	r.add(db.Node)
+	return &tls.Config{GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+		for key := range db.Tables.Cert.PeekAllByHost(hello.ServerName) {
+			if cert, ok := parsed.Get(key); ok {
+				return cert, nil
+			}
+		}
+		return nil, fmt.Errorf("no certificate for %q", hello.ServerName)
+	}}, nil
+}

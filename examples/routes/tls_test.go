@@ -1,0 +1,154 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/typedfold/fold/examples/internal/exampletest"
+	domainsv1 "github.com/typedfold/fold/examples/routes/gen/domains/v1"
+	"github.com/typedfold/fold/examples/routes/gen/domains/v1/domainsv1fold"
+	"github.com/typedfold/fold/foldtest"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+)
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// fetchTLS gets url from addr on a new connection, and trusts only the authority in caFile.
+func fetchTLS(t *testing.T, caFile, addr, url string) (string, error) {
+	t.Helper()
+	ca, err := os.ReadFile(caFile)
+	check(t, err)
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(ca)
+	client := http.Client{Timeout: exampletest.Bound, Transport: &http.Transport{
+		TLSClientConfig:   &tls.Config{RootCAs: roots},
+		DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, network, addr)
+		},
+	}}
+	res, err := client.Get(url)
+	if err != nil {
+		return "", err
+	}
+	defer res.Body.Close()
+	body, err := io.ReadAll(res.Body)
+	return string(body), err
+}
+
+func TestTLS(t *testing.T) {
+	t.Parallel()
+	srv, red := natstest.New(t), origin("red")
+	defer red.Close()
+	ca, err := newAuthority()
+	check(t, err)
+	key, err := x509.MarshalPKCS8PrivateKey(ca.root.PrivateKey)
+	check(t, err)
+	certFile, keyFile := filepath.Join(t.TempDir(), "ca.pem"), filepath.Join(t.TempDir(), "ca.key")
+	check(t, os.WriteFile(certFile, ca.certPEM(), 0o600))
+	check(t, os.WriteFile(keyFile, encodePEM("PRIVATE KEY", key), 0o600))
+	startIssuer := func() *exampletest.Command {
+		return exampletest.Start(t, func(ctx context.Context, stdout, stderr io.Writer) error {
+			return run(ctx, []string{"issuer", "--server", srv.URL(), "--ca-cert", certFile, "--ca-key", keyFile}, stdout, stderr)
+		})
+	}
+	args := []string{"--server", srv.URL(), "--tls", "127.0.0.1:0", "--data", t.TempDir(), "--certs", t.TempDir()}
+	s := startServe(t, args...)
+	expect := func(host string, served bool) {
+		t.Helper()
+		addr := s.Printed(t, regexp.MustCompile(`TLS on (\S+)\n`))[1]
+		exampletest.Eventually(t, "the answer for "+host, func() bool {
+			body, err := fetchTLS(t, certFile, addr, "https://"+host+"/page")
+			if served {
+				return body == "origin red: "+host+"/page\n"
+			}
+			alert, _ := errors.AsType[*net.OpError](err)
+			return alert != nil && alert.Op == "remote error" // the router has offered no certificate
+		})
+	}
+
+	first := startIssuer()
+	must(t, "put", "--server", srv.URL(), "acme", "*.example.com", red.URL)
+	must(t, "put", "--server", srv.URL(), "acme", "old.example", red.URL)
+	expect("www.example.com", true)
+	expect("old.example", true)
+	expect("two.labels.example.com", false)
+
+	// The next issuer finds what has changed while none was running.
+	check(t, first.End(t))
+	must(t, "delete", "--server", srv.URL(), "acme", "old.example")
+	must(t, "claim", "--server", srv.URL(), "acme", "two.labels.example.com")
+	second := startIssuer()
+	expect("two.labels.example.com", true)
+	expect("old.example", false)
+	check(t, second.End(t))
+
+	s.end(t)
+	srv.Stop()
+	s = startServe(t, args...)
+	expect("www.example.com", true)
+	s.end(t)
+}
+
+func TestIssuerRenewsAndReplaces(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ca, err := newAuthority()
+		check(t, err)
+		aging, err := ca.issue("shop.example")
+		check(t, err)
+		<-time.After(certLifetime - renewBefore - 2*time.Minute)
+
+		is := issuer{domains: foldtest.Open(t, domainsv1fold.Edge), certs: foldtest.Open(t, domainsv1fold.Certs)}
+		is.issue = func(host string) (*domainsv1.Cert, error) {
+			if host == "fails.example" {
+				return nil, errors.New("rate limited")
+			}
+			return ca.issue(host)
+		}
+		ctx, certs, key := t.Context(), is.certs.Tables.Cert, domainsv1fold.CertKey{Host: "shop.example"}
+		for _, host := range []string{"fails.example", key.Host} {
+			_, err = is.domains.Tables.Domain.Put(ctx, &domainsv1.Domain{Host: host, Tenant: "acme"})
+			check(t, err)
+		}
+		_, err = certs.Put(ctx, aging)
+		check(t, err)
+		go func() { _ = is.run(ctx) }() // it ends with the test
+
+		last := aging
+		expectAfter := func(d time.Duration, replaced bool) {
+			t.Helper()
+			<-time.After(d)
+			now, _, err := certs.Get(ctx, key)
+			check(t, err)
+			if got := !bytes.Equal(now.GetKeyPem(), last.GetKeyPem()); got != replaced || untilRenewal(now) <= 0 {
+				t.Fatalf("replaced: %t, want %t; renewal in %v", got, replaced, untilRenewal(now))
+			}
+			last = now
+		}
+		expectAfter(time.Minute, false)
+		expectAfter(2*time.Minute, true)
+		expectAfter(time.Minute, false)
+		check(t, certs.Delete(ctx, key))
+		expectAfter(time.Minute, true)
+		_, err = certs.Put(ctx, &domainsv1.Cert{Host: key.Host, CertPem: []byte("no PEM")})
+		check(t, err)
+		expectAfter(time.Minute, true)
+	})
+}

@@ -73,15 +73,11 @@ func blocks(t *testing.T, langs ...string) (all []block) {
 	return all
 }
 
-// TestGoBlocksCompile builds each Go block as a package of its own. A block is a whole file, so that a reader can paste
-// it.
+// TestGoBlocksCompile builds each Go block that is a whole file as a package of its own. TestSamplesAreRun checks the others.
 func TestGoBlocksCompile(t *testing.T) {
 	testkit.Long(t)
-	all := blocks(t, "go")
+	all := slices.DeleteFunc(blocks(t, "go"), block.isSample)
 	for _, b := range all {
-		if !strings.HasPrefix(b.text, "package ") {
-			t.Errorf("%s: the block is no whole Go file", b.at())
-		}
 		if strings.Contains(b.text, "/internal/") {
 			t.Errorf("%s: the block imports an internal package, which a reader can't", b.at())
 		}

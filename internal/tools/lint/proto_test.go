@@ -22,6 +22,7 @@ import (
 	_ "github.com/typedfold/fold/examples/hashring/gen/ring/v1"
 	_ "github.com/typedfold/fold/examples/ledger/gen/ledger/v1"
 	_ "github.com/typedfold/fold/examples/ledger/gen/shop/v1"
+	_ "github.com/typedfold/fold/examples/routes/gen/domains/v1"
 	_ "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	_ "github.com/typedfold/fold/examples/routes/gen/tunnels/v1"
 

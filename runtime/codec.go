@@ -83,6 +83,9 @@ func (c *codec) parsePut(u *kv.Update, k anyKey) (proto.Message, *Rejection) {
 		if err == nil && own != k {
 			err = c.mismatch(u.Key, own)
 		}
+		if err == nil {
+			err = c.checkFieldSpelling(m)
+		}
 		if err != nil {
 			return nil, c.reject(u, KeyValueMismatch, err)
 		}

@@ -7,10 +7,15 @@ import (
 )
 
 // findResident returns what the residents hold at k, or nil. That is a *derivedRow if the table has derived values, and
-// otherwise the message.
+// otherwise the message. Residents have canonical keys, so k is converted only after a miss.
 func findResident[K Key](t *table, k K) any {
 	t.gate.Pass()
-	return t.residents.Find(maphash.Comparable(t.seed, k), func(key anyKey) bool { return *key.(*K) == k })
+	equal := func(key anyKey) bool { return *key.(*K) == k }
+	held := t.residents.Find(maphash.Comparable(t.seed, k), equal)
+	if held == nil && t.respellKey(&k) {
+		held = t.residents.Find(maphash.Comparable(t.seed, k), equal)
+	}
+	return held
 }
 
 // residentMessage returns the message in a result of findResident.

@@ -108,7 +108,7 @@ func (w *writer) putOp(kind kv.BatchKind, k anyKey, m proto.Message, at anyKey, 
 		}
 		return nil, op, err
 	}
-	if m, err = w.owned(c, m, nil); err != nil {
+	if m, err = w.owned(c, c.Respell(m, nil), nil); err != nil {
 		return nil, op, err
 	}
 	op, err = w.encode(c, own, m, c.EncodeWhole)
@@ -120,7 +120,7 @@ func (w *writer) putOp(kind kv.BatchKind, k anyKey, m proto.Message, at anyKey, 
 
 // expect returns the version for a conditional write of k, or a *RevError if the revision is not one of k.
 func (w *writer) expect(k, at anyKey, seq uint64) (kv.Version, error) {
-	if seq == 0 || reflect.TypeOf(at) != reflect.TypeOf(k) || !w.desc.equalKeys(k, at) {
+	if seq == 0 || reflect.TypeOf(at) != reflect.TypeOf(k) || !w.desc.sameKey(k, at) {
 		return kv.Version{}, w.desc.revError(w.name(), k, at, seq)
 	}
 	return kv.Revision(seq), nil
@@ -160,6 +160,9 @@ func (w *writer) encode(c *codec, k anyKey, m proto.Message, encode encodeFunc) 
 
 // send sends a put, create or update, and returns k and its new revision.
 func (w *writer) send(ctx context.Context, k anyKey, op owners.Op) (anyKey, uint64, error) {
+	if err := w.checkTwins(ctx, &op.BatchOp); err != nil {
+		return nil, 0, err
+	}
 	version, err := w.storeInSession(ctx, op)
 	if err != nil {
 		return nil, 0, fmt.Errorf("write %s: %w", w.name(), err)
@@ -230,6 +233,7 @@ func (w *writer) deleteOp(k anyKey, opts []DeleteOption) (op kv.BatchOp, err err
 			opt.applyDelete(&o)
 		}
 	}
+	c.respellKey(k)
 	op.Kind, op.Purge = kv.BatchDelete, o.purge
 	if op.Key, err = c.encodeKey(k); err == nil && o.key != nil {
 		op.At, err = w.expect(k, o.key, o.seq)
@@ -239,6 +243,9 @@ func (w *writer) deleteOp(k anyKey, opts []DeleteOption) (op kv.BatchOp, err err
 
 // revIn returns k and the revision that b gave it, or nil.
 func (w *writer) revIn(b *Batch, k anyKey) (anyKey, uint64) {
+	if c, err := w.desc.compile(); err == nil {
+		c.respellKey(k)
+	}
 	buf := getKeyBuffer()
 	key, err := buf.text(w.desc.appendKey(buf.b, k))
 	if revision, ok := b.kept[key]; ok {
@@ -308,7 +315,7 @@ func (w *writer) mutateOp(ctx context.Context, c *codec, k anyKey, f mutateFunc)
 	}
 	own, err := c.keyToWrite(m, k)
 	if err == nil {
-		m, err = w.owned(c, m, given)
+		m, err = w.owned(c, c.Respell(m, given), given)
 	}
 	if err != nil {
 		return op, err
@@ -327,7 +334,8 @@ func pause(ctx context.Context, attempt int) error {
 	return backoff.Sleep(ctx, rand.N(backoff.Double(time.Millisecond, attempt, 128*time.Millisecond)))
 }
 
-// keyToWrite is keyOf for a caller's message. k is nil if the caller gave no key.
+// keyToWrite is keyOf for a caller's message. k is nil if the caller gave no key. Otherwise *k gets its canonical
+// spelling.
 func (c *codec) keyToWrite(m proto.Message, k anyKey) (anyKey, error) {
 	switch {
 	case m == c.types.value: // a nil V; ProtoReflect().IsValid() is slow on a new message
@@ -336,12 +344,14 @@ func (c *codec) keyToWrite(m proto.Message, k anyKey) (anyKey, error) {
 		return nil, c.refuse(KeySegment, errKeyOnly)
 	case k == nil:
 		k = c.newKey()
+	default:
+		c.respellKey(k)
 	}
 	own, err := c.keyOf(m, k)
 	if err != nil {
 		return nil, c.refuse(KeySegment, err)
 	}
-	return own, nil
+	return own, c.checkSpelledKey(own)
 }
 
 // encodeKey returns the NATS key to write k at.

@@ -38,9 +38,11 @@ import (
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1/matchedv1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/spelled/v1/spelledv1fold"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/keyenc"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/schema"
 )
 
 // TestCommandWritesAsGeneratedCode gives random rows to the fold command's tables and to generated writers.
@@ -147,6 +149,9 @@ func TestCommandWritesAsGeneratedCode(t *testing.T) {
 	compareWriters(t, ownedv1fold.TunnelDesc)
 	compareWriters(t, ownedv1fold.NoteDesc)
 	compareWriters(t, ownedv1fold.PolicyDesc)
+	compareWriters(t, spelledv1fold.SiteDesc)
+	compareWriters(t, spelledv1fold.PageDesc)
+	compareWriters(t, spelledv1fold.ZoneDesc)
 }
 
 // lastPut is a bucket that keeps the last put.
@@ -189,10 +194,14 @@ func compareWrites(t *testing.T, mt protoreflect.MessageType, generated func(*ta
 		for range 100 {
 			m, dynamic, keyOnly := mt.New().Interface(), table.Codec.New(), map[string]string{}
 			populate(r, m.ProtoReflect(), 0)
-			proto.Merge(dynamic, m)
 			for _, v := range table.Schema.Vars {
 				keyOnly[v.Name] = someVarText(r, v.Kind)
+				if texts := spellings[v.Spelling]; texts != nil && r.IntN(4) > 0 {
+					keyOnly[v.Name] = texts[r.IntN(len(texts))]
+					setText(m.ProtoReflect(), v.Path, keyOnly[v.Name])
+				}
 			}
+			proto.Merge(dynamic, m)
 			key, _ := table.Key(dynamic, keyOnly) // Encode returns the error too
 			got, err := table.Encode(dynamic, keyOnly)
 			b := &lastPut{name: table.Schema.Bucket}
@@ -235,6 +244,22 @@ func checkReadsBack(t *testing.T, table *tables.Table, u *kv.Update) {
 	}
 	if key, err := table.Key(m, table.KeyOnly(u.Key)); key != u.Key {
 		t.Fatalf("%s is read as %s: %v", u.Key, key, err)
+	}
+}
+
+var spellings = map[schema.Match][]string{
+	schema.MatchHost: {"a.example", "A.Example.", "*.B\u00fccher.example", "*", "[2001:DB8:0::1]", "a.example:80"},
+	schema.MatchPath: {"", "/", "/api/", "//a//B", "=/a//", "=/a", "/a/../b"},
+}
+
+// setText sets the string field at path, if that is not empty.
+func setText(m protoreflect.Message, path []protoreflect.FieldDescriptor, text string) {
+	for _, fd := range path {
+		if fd.Message() != nil {
+			m = m.Mutable(fd).Message()
+		} else {
+			m.Set(fd, protoreflect.ValueOfString(text))
+		}
 	}
 }
 

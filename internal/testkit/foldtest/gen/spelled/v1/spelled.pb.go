@@ -459,8 +459,8 @@ const file_spelled_v1_spelled_proto_rawDesc = "" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x16\n" +
 	"\x06visits\x18\x02 \x01(\rR\x06visits:'\xca\xc8\xf2\xb7\f!\n" +
 	"\ftotal.{host}\x12\b\n" +
-	"\x04host\x10\v\xa2\x01\x06visitsBZ\xca\xc8\xf2\xb7\f\x06\n" +
-	"\x04testZLgithub.com/typedfold/fold/internal/testkit/foldtest/gen/spelled/v1;spelledv1b\x06proto3"
+	"\x04host\x10\v\xa2\x01\x06visitsB]\xca\xc8\xf2\xb7\f\t\n" +
+	"\aspelledZLgithub.com/typedfold/fold/internal/testkit/foldtest/gen/spelled/v1;spelledv1b\x06proto3"
 
 var (
 	file_spelled_v1_spelled_proto_rawDescOnce sync.Once

@@ -4,9 +4,9 @@ package spelledv1fold
 
 import fold "github.com/typedfold/fold/runtime"
 
-// Test is the schema of bucket "test", for fold.Open.
-var Test = fold.NewSchema("test", func(b *fold.Binder) TestTables {
-	return TestTables{
+// Spelled is the schema of bucket "spelled", for fold.Open.
+var Spelled = fold.NewSchema("spelled", func(b *fold.Binder) SpelledTables {
+	return SpelledTables{
 		Site:  SiteReadWriter{SiteTable{fold.BindTable(b, SiteDesc)}, SiteWriter{fold.BindWriter(b, SiteDesc)}},
 		Page:  PageReadWriter{PageTable{fold.BindTable(b, PageDesc)}, PageWriter{fold.BindKeyedWriter(b, PageDesc)}},
 		Zone:  ZoneReadWriter{ZoneTable{fold.BindTable(b, ZoneDesc)}, ZoneWriter{fold.BindWriter(b, ZoneDesc)}},
@@ -15,8 +15,8 @@ var Test = fold.NewSchema("test", func(b *fold.Binder) TestTables {
 })
 
 type (
-	// TestTables are the tables of bucket "test".
-	TestTables struct {
+	// SpelledTables are the tables of bucket "spelled".
+	SpelledTables struct {
 		Site  SiteReadWriter
 		Page  PageReadWriter
 		Zone  ZoneReadWriter

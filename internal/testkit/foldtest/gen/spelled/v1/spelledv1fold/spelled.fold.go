@@ -15,7 +15,7 @@ import (
 const _ = fold.SupportsGen1
 
 type (
-	// SiteKey is the key "site.{host}.{path}" in bucket "test".
+	// SiteKey is the key "site.{host}.{path}" in bucket "spelled".
 	SiteKey struct{ Host, Path string }
 	// SiteTable reads rows from a fold. Call RegisterSite before Builder.Start to get one.
 	SiteTable struct {
@@ -39,7 +39,7 @@ type (
 	}
 	SiteHookFuncs          fold.Hooks[SiteKey, *spelledv1.Site]
 	UnimplementedSiteHooks struct{}
-	// PageKey is the key "page.{host}.at.{path...}" in bucket "test".
+	// PageKey is the key "page.{host}.at.{path...}" in bucket "spelled".
 	PageKey struct{ Host, Path string }
 	// PageTable reads rows from a fold. Call RegisterPage before Builder.Start to get one.
 	// Page has a key-only host, and a path that the key fills.
@@ -64,7 +64,7 @@ type (
 	}
 	PageHookFuncs          fold.Hooks[PageKey, *spelledv1.Page]
 	UnimplementedPageHooks struct{}
-	// ZoneKey is the key "zone.{spec.host...}" in bucket "test".
+	// ZoneKey is the key "zone.{spec.host...}" in bucket "spelled".
 	ZoneKey struct{ SpecHost string }
 	// ZoneTable reads rows from a fold. Call RegisterZone before Builder.Start to get one.
 	// Zone has a nested host in JSON, and keys as other clients write them.
@@ -89,7 +89,7 @@ type (
 	}
 	ZoneHookFuncs          fold.Hooks[ZoneKey, *spelledv1.Zone]
 	UnimplementedZoneHooks struct{}
-	// LooseKey is the key "loose.{tenant}.{host}.{id}.{path...}" in bucket "test".
+	// LooseKey is the key "loose.{tenant}.{host}.{id}.{path...}" in bucket "spelled".
 	LooseKey struct {
 		Tenant, Host string
 		ID           uint32

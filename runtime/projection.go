@@ -186,6 +186,9 @@ func (b *ProjectionBuilder) open(ctx context.Context, in *Builder) (*Fold, error
 	if err := projection.MarkIncomplete(ctx, in.store, in.name, b.tableNames()); err != nil {
 		return nil, err
 	}
+	if err := b.hideEarlierReasons(ctx, in.store); err != nil {
+		return nil, err
+	}
 	return in.open(ctx)
 }
 

@@ -56,6 +56,7 @@ func (b *ProjectionBuilder) newApplier(f *Fold, lock applyLock, cacheBytes int) 
 // aside. final means that a retry would fail too.
 func (a *recordApplier) run(u *kv.Update) (_ *Rejection, final bool, err error) {
 	a.tx.refused = nil
+	a.tx.secrets = nil
 	unknown, err := a.codec.DecodeKnown(u.Value, a.value)
 	if err != nil {
 		err = &rejectedRecord{Rejection{Code: ValueDecode, Err: err}}
@@ -68,9 +69,9 @@ func (a *recordApplier) run(u *kv.Update) (_ *Rejection, final bool, err error) 
 	}
 	rejected, ok := errors.AsType[*rejectedRecord](err)
 	if !ok {
-		return nil, false, err
+		return nil, false, a.scrub(err)
 	}
-	rej := &Rejection{Code: rejected.Code, Revision: u.Version.Seq(), Err: rejected.Err}
+	rej := &Rejection{Code: rejected.Code, Revision: u.Version.Seq(), Err: a.scrub(rejected.Err)}
 	if a.codec.Schema.Halts {
 		return nil, true, rej
 	}

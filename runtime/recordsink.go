@@ -133,7 +133,7 @@ func (k *recordSink) applySome(ctx context.Context, batches []*follower.Batch) (
 	k.tx.open = true
 	defer func() {
 		if p := recover(); p != nil {
-			err = &ApplyError{Stream: k.stream, SeqNum: committed + k.applied, Panicked: true, Err: fmt.Errorf("panic: %v\n%s", p, debug.Stack())}
+			err = &ApplyError{Stream: k.stream, SeqNum: committed + k.applied, Panicked: true, Err: k.scrub(fmt.Errorf("panic: %v\n%s", p, debug.Stack()))}
 		}
 		if k.tx.open = false; err != nil {
 			k.tx.rows.Rollback()

@@ -30,7 +30,7 @@ const (
 	ValueDecode
 	// ValueTooLarge means that the value exceeds the table's limit.
 	ValueTooLarge
-	// Validation means that the validator rejected the value, or on write that an index's pattern is invalid.
+	// Validation means that the validator rejected the value, or that a pattern of an index is invalid.
 	Validation
 	// Hook means that a hook rejected the value.
 	Hook

@@ -43,7 +43,10 @@ func (b *Builder) checkStore(ctx context.Context) error {
 	}
 	m := migrate.Migration{Store: s, Tables: migrationTables(b.tables), Log: b.o.Logger, OnProgress: b.onProgress, BatchRows: b.refoldRows}
 	conflicts, err := m.Run(ctx, batch.Ops)
-	return cmp.Or(err, schemaErrors(conflicts))
+	if err := cmp.Or(err, schemaErrors(conflicts)); err != nil {
+		return err
+	}
+	return b.recordSecrets(ctx)
 }
 
 // checkMeta compares a meta record with want, or adds it to the batch if the store has none.

@@ -51,7 +51,7 @@ func (t *trial) try(ctx context.Context, in projection.Trial) ([]store.Op, error
 func (t *trial) applyOne(u *kv.Update) (failure *ApplyError) {
 	defer func() {
 		if p := recover(); p != nil {
-			failure = &ApplyError{Panicked: true, Err: fmt.Errorf("panic: %v\n%s", p, debug.Stack())}
+			failure = &ApplyError{Panicked: true, Err: t.scrub(fmt.Errorf("panic: %v\n%s", p, debug.Stack()))}
 		}
 	}()
 	t.tx.rows.Begin(u)

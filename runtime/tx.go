@@ -17,6 +17,8 @@ type Tx struct {
 	rows   *projection.Rows
 	tables []*table
 	open   bool // apply is running
+	// secrets are the rows with secrets that apply has used for the current record.
+	secrets []proto.Message
 
 	tried   bool       // the records are those of a decision, and not yet in the stream
 	refused *Rejection // the first pattern of such a record that a writer refuses
@@ -118,6 +120,7 @@ func (t *txTable) get() (any, error) {
 	if err != nil {
 		return nil, fmt.Errorf("table %s: key %q: %w", t.Name, t.text, err)
 	}
+	t.noteSecrets(m)
 	return m, nil
 }
 
@@ -129,6 +132,7 @@ func (t *txTable) put(m proto.Message, keyed bool) error {
 	if !keyed && !t.keyInValues {
 		return fmt.Errorf("table %s: the message does not hold the whole key; use PutAt", t.Name)
 	}
+	t.noteSecrets(m)
 	own, err := t.keyToWrite(m, t.key)
 	if err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/fold/secret"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -112,7 +113,7 @@ func (c *codec) validate(u *kv.Update, m proto.Message) *Rejection {
 		return nil
 	}
 	rej := c.reject(u, Validation, err)
-	rej.Code = Validation
+	rej.Code, rej.Err = Validation, secret.Scrub(rej.Err, m)
 	return rej
 }
 

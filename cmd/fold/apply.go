@@ -66,6 +66,7 @@ After an interruption, run the same command again.`, 0, &f.json, func(ctx contex
 	flags.BoolVar(&f.wait, "wait", false, "wait until every node serves the rows, also if none has changed")
 	flags.DurationVar(&f.waitTimeout, "wait-timeout", 30*time.Second, "how long --wait waits")
 	flags.StringArrayVar(&f.where, "where", nil, "wait only for the nodes with this `label=value`; may be given more than once")
+	addSecretsFlag(c, &f.showSecrets)
 	addTokenFlag(c, &f.token)
 	flags.StringVar(&f.token, "token", "", "the fencing `token`, the same as --fencing-token")
 	f.tableFlags.add(c, time.Hour)

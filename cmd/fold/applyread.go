@@ -34,6 +34,8 @@ type applyInput struct {
 	pruned  []*tables.Selection
 	// unwritable holds, by index, the rows that are a mistake unless the bucket has them already.
 	unwritable map[int]error
+	// kept holds, by index, the rows with placeholders. The request lacks their values until makePlan.
+	kept map[int]*keptRow
 	// compares is true if the rows will be compared with a bucket.
 	compares bool
 	// undoRows counts the rows from undo files.
@@ -41,13 +43,13 @@ type applyInput struct {
 }
 
 func newApplyInput(s *tables.Schema) *applyInput {
-	in := &applyInput{schema: s, tables: map[*schema.Table]*tables.Table{}, unwritable: map[int]error{}}
+	in := &applyInput{schema: s, tables: map[*schema.Table]*tables.Table{}, unwritable: map[int]error{}, kept: map[int]*keptRow{}}
 	in.reader = rowtext.Reader{Types: s.Types, Find: func(name string) (rowtext.Table, error) {
 		t, err := in.use(name)
 		if err != nil {
 			return rowtext.Table{}, errors.New(strings.TrimSuffix(err.Error()+"; "+fold.Hint(err), "; "))
 		}
-		return rowtext.Table{Schema: t.Schema, Type: t.Codec.Message}, nil
+		return textTable(t), nil
 	}}
 	return in
 }
@@ -89,8 +91,8 @@ func (p *program) readApplyInput(ctx context.Context, f *applyFlags, prog *progr
 		return nil, err
 	}
 	in.request.AllowDuplicates = f.force && in.isUndo()
-	if f.check || in.reader.Err() != nil { // otherwise plan.Make checks
-		if err := cmp.Or(in.addRowErrors(plan.Check(in.request)), in.reader.Err()); err != nil {
+	if f.check || in.reader.Err() != nil || len(in.kept) > 0 { // otherwise plan.Make checks
+		if err := cmp.Or(in.addRowErrors(plan.Check(in.checkable())), in.reader.Err()); err != nil {
 			return nil, err
 		}
 	}
@@ -176,17 +178,17 @@ func (in *applyInput) isPruned(key string) bool {
 	return slices.ContainsFunc(in.pruned, func(s *tables.Selection) bool { return s.Contains(key) })
 }
 
-// encode validates a row, and sets its key and its stored value.
+// encode validates a row, and sets its key and its stored value. Of a row with placeholders it sets only the key.
 func (in *applyInput) encode(r *rowtext.Row) (err error) {
 	if in.hasInvalidKey(r) {
 		return nil
 	}
-	if r.Message == nil {
+	if r.Message == nil || r.Keeps {
 		r.Key, err = in.keyOf(*r)
 		return byField(err)
 	}
 	encode := in.tables[r.Table].Encode
-	if in.mayBeInvalid(r) { // add validates it
+	if in.mayBeInvalid(r) { // planRow validates it
 		encode = in.tables[r.Table].EncodeUnvalidated
 	}
 	op, err := encode(r.Message, r.Vars)
@@ -206,14 +208,21 @@ func (in *applyInput) hasInvalidKey(r *rowtext.Row) bool {
 
 // add adds an encoded row to the request.
 func (in *applyInput) add(r rowtext.Row) {
-	t, m, index := in.tables[r.Table], r.Message, len(in.request.Rows)
-	row := plan.Row{Key: r.Key, Delete: r.Delete, Exact: m == nil && !r.Delete, Source: r.File + ":" + strconv.Itoa(r.Line)}
-	row.Value = plan.Value{Bytes: r.Raw, ContentType: r.ContentType, TTL: r.TTL}
-	row.KeepTTL = r.TTL == 0 && !r.NoTTL && !r.InUndoFile // an undo file has $ttl for each row that had one
 	if r.InUndoFile {
 		in.undoRows++
 	}
+	in.request.Rows = append(in.request.Rows, in.planRow(len(in.request.Rows), r))
+}
+
+// planRow returns an encoded row as the request has it at index, and notes whether it can be written.
+func (in *applyInput) planRow(index int, r rowtext.Row) plan.Row {
+	t, m := in.tables[r.Table], r.Message
+	row := plan.Row{Key: r.Key, Delete: r.Delete, Exact: m == nil && !r.Delete, Source: r.File + ":" + strconv.Itoa(r.Line)}
+	row.Value = plan.Value{Bytes: r.Raw, ContentType: r.ContentType, TTL: r.TTL}
+	row.KeepTTL = r.TTL == 0 && !r.NoTTL && !r.InUndoFile // an undo file has $ttl for each row that had one
 	switch {
+	case r.Keeps:
+		in.kept[index] = &keptRow{Row: r}
 	case in.hasInvalidKey(&r):
 		in.unwritable[index] = fmt.Errorf("$key: not a valid key of %s", t.Name)
 	case m != nil && in.mayBeInvalid(&r):
@@ -227,7 +236,7 @@ func (in *applyInput) add(r rowtext.Row) {
 			in.unwritable[index] = fmt.Errorf("nodes would reject the $raw value, so it needs --force: %w", err)
 		}
 	}
-	in.request.Rows = append(in.request.Rows, row)
+	return row
 }
 
 func decodeValue(t *tables.Table, key string, v plan.Value) (proto.Message, error) {
@@ -277,6 +286,9 @@ func byField(err error) error {
 
 // makePlan compares the rows with the bucket. The errors of single rows become mistakes.
 func (in *applyInput) makePlan(ctx context.Context, b kv.Bucket) (*plan.Plan, error) {
+	if err := in.completeKept(ctx, b); err != nil {
+		return nil, err
+	}
 	made, err := plan.Make(ctx, b, in.request)
 	if err != nil {
 		return nil, cmp.Or(in.addRowErrors(err), in.reader.Err())
@@ -285,6 +297,7 @@ func (in *applyInput) makePlan(ctx context.Context, b kv.Bucket) (*plan.Plan, er
 		return nil, err
 	}
 	for _, c := range made.Changes {
+		in.checkKept(&c)
 		if err := in.unwritable[c.Row]; err != nil {
 			in.addMistake(c.Row, err)
 		}
@@ -365,7 +378,7 @@ func (in *applyInput) addMistake(row int, err error) {
 	source := in.request.Rows[row].Source
 	colon := strings.LastIndexByte(source, ':')
 	m := rowtext.Mistake{File: source[:colon], Reason: err.Error()}
-	m.Line, _ = strconv.Atoi(source[colon+1:]) // add printed it
+	m.Line, _ = strconv.Atoi(source[colon+1:]) // planRow printed it
 	if at, ok := err.(*rowcodec.PathError); ok {
 		m.Field, m.Reason = at.Path, at.Why
 	}

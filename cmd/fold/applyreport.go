@@ -107,6 +107,8 @@ func (a *applying) describeChange(c *plan.Change) applyChange {
 		shown.Note = "the new value can't be decoded"
 	case errBefore != nil:
 		shown.Note = "replaces a value that can't be decoded"
+	case a.f.hides(t):
+		shown.Fields = rowtext.HiddenDiff(t.Schema, before, after, t.Types)
 	default:
 		shown.Fields = rowtext.Diff(before, after, t.Types)
 	}
@@ -145,6 +147,9 @@ func (c *applyChange) print(w io.Writer) {
 	}
 	for _, field := range c.Fields {
 		fmt.Fprintf(w, "%s%s: %s -> %s", separator, field.Field, cmp.Or(field.Old, "(unset)"), cmp.Or(field.New, "(unset)"))
+		if field.Secret {
+			fmt.Fprint(w, " (a secret changes)")
+		}
 	}
 	if c.Note != "" {
 		fmt.Fprint(w, separator, c.Note)

@@ -20,6 +20,7 @@ import (
 	"github.com/typedfold/fold/internal/cli/rowtext"
 	"github.com/typedfold/fold/internal/cli/tables"
 	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/fold/secret"
 )
 
 // undoFile is what an undo file holds besides the changes of this run.
@@ -190,6 +191,9 @@ func losslessMessage(t *tables.Table, key string, v plan.Value, vars map[string]
 	}
 	wire, err := proto.Marshal(m)
 	if err != nil || (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(wire, m) != nil {
+		return nil
+	}
+	if t.Codec.HasSecrets() && bytes.Contains(wire, []byte(secret.Placeholder)) { // it would be read as "keep the stored value"
 		return nil
 	}
 	if op, err := t.Encode(m, vars); err != nil || !bytes.Equal(op.Value, v.Bytes) {

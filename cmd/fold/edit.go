@@ -31,13 +31,15 @@ type editCommand struct {
 func (p *program) editVerb() *cobra.Command {
 	w := &editCommand{}
 	w.program = p
-	return w.command("edit TABLE FIELD=VALUE...", "Change one row of the bucket in an editor",
+	c := w.command("edit TABLE FIELD=VALUE...", "Change one row of the bucket in an editor",
 		`Open a row as YAML in $VISUAL or $EDITOR, and write it unless someone else has changed it meanwhile:
 
   fold edit Route tenant=acme domain=shop.example
 
 JSON members and protobuf fields that the schema lacks are kept. An unchanged or empty file writes nothing. After a
 failure the file is kept. The time in the editor does not count towards --timeout.`, w.edit)
+	addSecretsFlag(c, &w.showSecrets)
+	return c
 }
 
 func (w *editCommand) edit(ctx context.Context, args []string) error {
@@ -76,6 +78,9 @@ func (w *editCommand) saveDraft() (path string, err error) {
 	fmt.Fprintf(&w.draft, "# Revision %d in bucket %q. An unchanged or empty file writes nothing.\n", w.old.Version.Seq(), w.bucketOf(w.table))
 	row := w.shown(w.old)
 	w.decoded = row.Message
+	if row.Hide && row.Message != nil {
+		fmt.Fprintln(&w.draft, "# A hidden secret keeps its stored value. --show-secrets shows it.")
+	}
 	if row.Message == nil {
 		fields, err := rowtext.Fields(row, w.table.Types)
 		if err != nil {
@@ -142,6 +147,9 @@ func (w *editCommand) edited(path string) (*kv.BatchOp, error) {
 	if errors.Is(err, errNoRowGiven) {
 		return nil, nil
 	} else if err != nil {
+		return nil, err
+	}
+	if row.Message, err = row.Complete(w.decoded); err != nil {
 		return nil, err
 	}
 	key, err := w.table.Key(row.Message, row.Vars)

@@ -45,6 +45,7 @@ decoded is in $raw. Exit with 1 if the whole key is given and there is no such r
 	c.Flags().StringVarP(&g.output, "output", "o", "", "`format`: table, yaml, json or jsonl (default a table on a terminal, and otherwise or with --json jsonl)")
 	c.Flags().BoolVar(&g.revisions, "revisions", false, "add each row's $revision, for --if-revision")
 	completeFlag(c, "output", cobra.FixedCompletions([]string{"table", "yaml", "json", "jsonl"}, cobra.ShellCompDirectiveNoFileComp))
+	addSecretsFlag(c, &g.showSecrets)
 	g.tableFlags.add(c, 5*time.Minute)
 	return c
 }

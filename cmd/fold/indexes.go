@@ -131,5 +131,5 @@ func tablesOf(path string) ([]protoreflect.MessageDescriptor, error) {
 	if len(tables) == 0 {
 		return nil, cli.Usage(hint, "%s declares no table", path)
 	}
-	return tables, nil
+	return tables, registerForAny(files)
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/fold/journal"
+	"github.com/typedfold/fold/internal/fold/rowcodec"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -101,6 +102,9 @@ func (p *program) printLog(ctx context.Context, f *rowsFlags, since *pointFlag, 
 		return err
 	}
 	h, err := readJournal(ctx, s, prefix, since.Point)
+	if err == nil {
+		tables.secrets, err = rowcodec.LoadSecretKeys(ctx, s)
+	}
 	if err = errors.Join(err, s.Close()); err != nil {
 		return err
 	}
@@ -148,6 +152,7 @@ func (f *rowsFlags) journaled(key string, v *journal.Value, tables codecs) (*row
 		return nil, "-"
 	}
 	row := &foldhttp.Row{Value: v.Bytes, ContentType: v.ContentType, Revision: v.Written.Revision, Time: time.Unix(0, v.Written.UnixNano).UTC()}
+	row.Secret = tables.secrets.Contains(key)
 	l := f.line(key, row, tables)
 	if text := l.text(row.Value); text != "-" {
 		return l, text

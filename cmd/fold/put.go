@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/cli/rowtext"
@@ -49,21 +50,29 @@ func (w *putCommand) put(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	op, err := w.table.Encode(row.Message, row.Vars)
+	var op kv.BatchOp
+	if row.Keeps {
+		op.Key, err = w.table.Key(row.Message, row.Vars)
+	} else {
+		op, err = w.encode(row, nil)
+	}
 	if err != nil {
 		return err
 	}
-	if err := w.checkOwner(op.Key, row.Message); err != nil {
-		return err
-	}
+	conditional := w.conditional() || row.Keeps // a secret that is replaced meanwhile must not come back
 	return w.write(ctx, op.Key, func(old *kv.Update) (*kv.BatchOp, string, error) {
+		if row.Keeps {
+			if op, err = w.encode(row, old); err != nil {
+				return nil, "", err
+			}
+		}
 		op.Put.TTL = nextTTL(row, old)
 		if w.given("ttl") {
 			op.Put.TTL = w.ttl
 		}
-		if w.create || w.conditional() && old == nil {
+		if w.create || conditional && old == nil {
 			op.Kind = kv.BatchCreate
-		} else if w.conditional() {
+		} else if conditional {
 			op.Kind, op.At = kv.BatchUpdate, old.Version
 		}
 		if old == nil || w.create {
@@ -71,6 +80,23 @@ func (w *putCommand) put(ctx context.Context, args []string) error {
 		}
 		return &op, "replaced", nil
 	})
+}
+
+// encode returns the write of a row. Its placeholders get the values of old, which may be nil.
+func (w *putCommand) encode(row rowtext.Row, old *kv.Update) (kv.BatchOp, error) {
+	var stored proto.Message
+	if old != nil {
+		stored, _ = w.table.Decode(old) // Complete refuses nil
+	}
+	m, err := row.Complete(stored)
+	if err != nil {
+		return kv.BatchOp{}, err
+	}
+	op, err := w.table.Encode(m, row.Vars)
+	if err != nil {
+		return op, err
+	}
+	return op, w.checkOwner(op.Key, m)
 }
 
 // nextTTL returns the row's $ttl, or else the TTL of the value that it replaces.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/fold/journal"
+	"github.com/typedfold/fold/internal/fold/rowcodec"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -91,6 +92,9 @@ every selected row is restored.`, 1, &f.json, func(ctx context.Context, args []s
 func (p *program) revert(ctx context.Context, f *revertFlags, path, prefix string, x *pair) error {
 	tables, err := codecsOf(ctx, f.values.schema, path)
 	if err != nil {
+		return err
+	}
+	if tables.secrets, err = rowcodec.LoadSecretKeys(ctx, x.store); err != nil {
 		return err
 	}
 	h, err := readJournal(ctx, x.store, prefix, f.to.Point)

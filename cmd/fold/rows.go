@@ -19,7 +19,9 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/cli/rowtext"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/internal/fold/secret"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -29,10 +31,11 @@ type rowsFlags struct {
 	schema         string
 	keys, rejected bool
 	unconfirmed    bool
+	showSecrets    bool
 	limit          uint64
 }
 
-// rowLine is one line of fold rows --json. Without --keys it has one of Message, Value and Bytes.
+// rowLine is one line of fold rows --json. Without --keys it has one of Message, Value, Bytes and Redacted.
 type rowLine struct {
 	Key         string          `json:"key"`
 	Revision    uint64          `json:"revision,string"`
@@ -42,6 +45,7 @@ type rowLine struct {
 	Message     json.RawMessage `json:"message,omitempty"`
 	Value       *string         `json:"value,omitempty"`
 	Bytes       []byte          `json:"value_base64,omitempty"`
+	Redacted    bool            `json:"redacted,omitempty"`
 	DecodeError string          `json:"decode_error,omitempty"`
 	Rejected    bool            `json:"rejected,omitempty"`
 	Accepted    *rowLine        `json:"accepted,omitempty"`
@@ -73,6 +77,7 @@ and the value, separated by tabs. With --json, print one object per line. --sche
 func (f *rowsFlags) addValueFlags(c *cobra.Command) {
 	c.Flags().StringVar(&f.schema, "schema", "", "`file` of the tables' descriptors, as buf build -o writes it")
 	c.Flags().BoolVar(&f.keys, "keys", false, "print no values")
+	addSecretsFlag(c, &f.showSecrets)
 }
 
 // prefixArg returns the optional second argument. It accepts the NATS form "route.>" for "route.".
@@ -133,7 +138,10 @@ func eachRow(ctx context.Context, path, prefix string, do func(foldhttp.Row) err
 }
 
 // codecs are the tables that a store has, and the others of a schema. Tables of different buckets may match the same key.
-type codecs struct{ own, others []*rowcodec.Table }
+type codecs struct {
+	own, others []*rowcodec.Table
+	secrets     rowcodec.SecretKeys // of the store, for the values in its journal
+}
 
 // find returns the table of a key, or nil. Of a.{id} and a.meta, which can both match, it prefers one whose encodings fit.
 func (c codecs) find(key string) (first *rowcodec.Table) {
@@ -194,6 +202,9 @@ func (f *rowsFlags) format(row *foldhttp.Row, tables codecs) (string, error) {
 
 // text returns the decoded message, or else the raw value, as one cell.
 func (l *rowLine) text(raw []byte) string {
+	if l.Redacted {
+		return secret.Placeholder
+	}
 	value := cli.EscapeJSON(string(l.Message))
 	if value == "" {
 		if value = string(raw); cli.Cell(value) != value || value == "" || value[0] == '"' {
@@ -211,11 +222,19 @@ func (f *rowsFlags) line(key string, row *foldhttp.Row, tables codecs) *rowLine 
 	if row.Accepted != nil {
 		l.Accepted = f.line(key, row.Accepted, tables)
 	}
-	if err := l.decode(row, tables); err != nil {
+	t := tables.find(key)
+	hide := !f.showSecrets && t != nil && t.HasSecrets()
+	if row.Secret && !f.showSecrets && !hide { // there is no schema, or an older one than the store's
+		l.Redacted = true
+		return l
+	}
+	if err := l.decode(row, t, hide); err != nil {
 		l.DecodeError = err.Error()
 	}
 	switch {
 	case l.Message != nil:
+	case hide:
+		l.Redacted = true
 	case utf8.Valid(row.Value):
 		l.Value = new(string(row.Value))
 	default:
@@ -224,15 +243,18 @@ func (f *rowsFlags) line(key string, row *foldhttp.Row, tables codecs) *rowLine 
 	return l
 }
 
-// decode sets Table and Message if a table matches the key.
-func (l *rowLine) decode(row *foldhttp.Row, tables codecs) error {
-	t := tables.find(l.Key)
+// decode sets Table and Message unless t is nil.
+func (l *rowLine) decode(row *foldhttp.Row, t *rowcodec.Table, hide bool) (err error) {
 	if t == nil {
 		return nil
 	}
 	m := t.New()
 	l.Table = string(t.Schema.Message)
 	if err := t.Decode(row.Value, row.ContentType, m); err != nil {
+		return err
+	}
+	if hide {
+		l.Message, err = rowtext.HiddenJSON(t.Schema, m, nil)
 		return err
 	}
 	text, err := protojson.MarshalOptions{UseProtoNames: true, AllowPartial: true}.Marshal(m)

@@ -145,6 +145,7 @@ func (r *rowCommand) noRow(key string) error {
 func (r *rowCommand) shown(u *kv.Update) rowtext.Row {
 	t := r.table
 	row := rowtext.Row{Table: t.Schema, Name: t.Name, Key: u.Key, Raw: u.Value, ContentType: u.ContentType, Vars: map[string]string{}}
+	row.Hide = r.hides(t)
 	texts, err := t.Vars(u.Key)
 	for i, text := range texts {
 		row.Vars[t.Schema.Vars[i].Name] = text
@@ -175,7 +176,7 @@ func (r *rowCommand) readOne(name string, in io.Reader) (row rowtext.Row, err er
 		if err == nil && t != r.table {
 			err = fmt.Errorf("expected a row of table %s, got one of %s", r.table.Name, t.Name)
 		}
-		return rowtext.Table{Schema: r.table.Schema, Type: r.table.Codec.Message}, err
+		return textTable(r.table), err
 	}
 	reader.Each = func(read rowtext.Row) error {
 		row = read

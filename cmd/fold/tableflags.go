@@ -20,6 +20,7 @@ type tableFlags struct {
 	commonFlags
 	serverFlags
 	schema, bucket string
+	showSecrets    bool
 }
 
 func (f *tableFlags) add(c *cobra.Command, timeout time.Duration) {
@@ -54,17 +55,22 @@ func (p *program) loadSchema(ctx context.Context, f *tableFlags) (*tables.Schema
 	if err != nil {
 		return nil, err
 	}
-	if _, err := s.Files.FindDescriptorByName("google.protobuf.Any"); err != nil {
-		return s, nil
+	return s, registerForAny(s.Files)
+}
+
+// registerForAny registers the messages of a schema that uses Any.
+func registerForAny(files *protoregistry.Files) error {
+	if _, err := files.FindDescriptorByName("google.protobuf.Any"); err != nil {
+		return nil
 	}
 	registering.Lock()
 	defer registering.Unlock()
-	for fd := range s.Files.RangeFiles {
+	for fd := range files.RangeFiles {
 		if err := register(fd.Messages()); err != nil {
-			return nil, err
+			return err
 		}
 	}
-	return s, nil
+	return nil
 }
 
 // registering makes register's look-up and addition one step.

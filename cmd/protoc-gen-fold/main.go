@@ -83,7 +83,13 @@ func run(args []string, in io.Reader, out io.Writer) error {
 	if err != nil {
 		return fmt.Errorf("read request: %w", err)
 	}
-	wire, err = proto.Marshal(foldgen.Run(req))
+	res := foldgen.Run(req)
+	if res.Error == nil {
+		for _, text := range foldgen.Warnings(req) {
+			fmt.Fprintln(os.Stderr, text)
+		}
+	}
+	wire, err = proto.Marshal(res)
 	if err != nil {
 		return fmt.Errorf("write response: %w", err)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/typedfold/fold/internal/fold/rowcodec"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -24,12 +25,18 @@ type Row struct {
 	Accepted *Row `json:"accepted,omitempty"`
 	// Unconfirmed is true if the key may have been deleted; see fold.Fold.Unconfirmed.
 	Unconfirmed bool `json:"unconfirmed,omitempty"`
+	// Secret is true if the key's table has a field with debug_redact. Value is complete nevertheless.
+	Secret bool `json:"secret,omitempty"`
 }
 
 // ScanRows calls f with each row of a store or snapshot whose key begins with prefix, in key order. The values are valid
 // until f returns.
 func ScanRows(ctx context.Context, g store.Getter, prefix string, f func(Row) error) error {
 	marked, err := store.HasAny(g, store.SpaceUnconfirmed)
+	if err != nil {
+		return err
+	}
+	secrets, err := rowcodec.LoadSecretKeys(ctx, g)
 	if err != nil {
 		return err
 	}
@@ -41,6 +48,7 @@ func ScanRows(ctx context.Context, g store.Getter, prefix string, f func(Row) er
 		if err != nil {
 			return err
 		}
+		row.Secret = secrets.Contains(row.Key)
 		if !row.Rejected {
 			return f(*row)
 		}
@@ -52,6 +60,9 @@ func ScanRows(ctx context.Context, g store.Getter, prefix string, f func(Row) er
 		}
 		if err != nil {
 			return err
+		}
+		if ok {
+			row.Accepted.Secret = row.Secret
 		}
 		return f(*row)
 	})

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	"github.com/typedfold/fold/internal/fold/secret"
 	fold "github.com/typedfold/fold/runtime"
 )
 
@@ -85,7 +86,7 @@ func (v *Validator) Validate(m proto.Message) error {
 	switch {
 	case errors.As(err, &broken):
 		out.add(md, broken.Violations)
-	case redacted(md, nil): // an evaluation error may quote the value
+	case secret.Has(md): // an evaluation error may quote the value
 		out.Violations = []Violation{{Text: "a rule could not be evaluated"}}
 	default:
 		out.Violations = []Violation{{Text: clip(err.Error(), maxText)}}

@@ -8,7 +8,8 @@ import (
 	"buf.build/gen/go/bufbuild/protovalidate/protocolbuffers/go/buf/validate"
 	"buf.build/go/protovalidate"
 	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/types/descriptorpb"
+
+	"github.com/typedfold/fold/internal/fold/secret"
 )
 
 // Size limits of an Error, since each element of a long list can be a violation.
@@ -57,9 +58,9 @@ func (e *Error) Error() string {
 
 func (e *Error) add(md protoreflect.MessageDescriptor, all []*protovalidate.Violation) {
 	for _, v := range all[:min(len(all), maxViolations)] {
-		path, secret := pathOf(md, v.Proto.GetField())
+		path, hidden := pathOf(md, v.Proto.GetField())
 		out := Violation{Field: clip(path, maxText), Rule: v.Proto.GetRuleId()}
-		if text := v.Proto.GetMessage(); text != "" && !secret {
+		if text := v.Proto.GetMessage(); text != "" && !hidden {
 			out.Text = clip(text, maxText)
 		} else {
 			out.Text = "breaks rule " + out.Rule
@@ -69,9 +70,9 @@ func (e *Error) add(md protoreflect.MessageDescriptor, all []*protovalidate.Viol
 	e.More = len(all) - len(e.Violations)
 }
 
-// pathOf formats a field path. secret is true if a field on or below the path is redacted, so that
+// pathOf formats a field path. hidden is true if a field on or below the path is redacted, so that
 // the rule's message must not be shown. Keys of redacted maps are omitted.
-func pathOf(md protoreflect.MessageDescriptor, path *validate.FieldPath) (text string, secret bool) {
+func pathOf(md protoreflect.MessageDescriptor, path *validate.FieldPath) (text string, hidden bool) {
 	var b strings.Builder
 	at := md
 	for i, element := range path.GetElements() {
@@ -84,8 +85,8 @@ func pathOf(md protoreflect.MessageDescriptor, path *validate.FieldPath) (text s
 			fd = at.Fields().ByNumber(protoreflect.FieldNumber(element.GetFieldNumber()))
 		}
 		// Treat unknown fields, such as extensions, as redacted.
-		secret = secret || fd == nil || isRedacted(fd)
-		if !secret || element.WhichSubscript() == validate.FieldPathElement_Index_case {
+		hidden = hidden || fd == nil || secret.Marked(fd)
+		if !hidden || element.WhichSubscript() == validate.FieldPathElement_Index_case {
 			b.WriteString(subscript(element))
 		}
 		at = nil
@@ -93,7 +94,7 @@ func pathOf(md protoreflect.MessageDescriptor, path *validate.FieldPath) (text s
 			at = messageOf(fd)
 		}
 	}
-	return b.String(), secret || at != nil && redacted(at, nil)
+	return b.String(), hidden || at != nil && secret.Has(at)
 }
 
 func messageOf(fd protoreflect.FieldDescriptor) protoreflect.MessageDescriptor {
@@ -117,30 +118,6 @@ func subscript(e *validate.FieldPathElement) string {
 		return fmt.Sprintf("[%q]", e.GetStringKey())
 	}
 	return ""
-}
-
-func isRedacted(fd protoreflect.FieldDescriptor) bool {
-	o, ok := fd.Options().(*descriptorpb.FieldOptions)
-	return ok && o.GetDebugRedact()
-}
-
-// redacted reports whether some field of the message, or of a message in it, is marked debug_redact.
-func redacted(md protoreflect.MessageDescriptor, seen map[protoreflect.FullName]bool) bool {
-	if seen == nil {
-		seen = map[protoreflect.FullName]bool{}
-	}
-	if seen[md.FullName()] {
-		return false
-	}
-	seen[md.FullName()] = true
-	fields := md.Fields()
-	for i := range fields.Len() {
-		fd := fields.Get(i)
-		if isRedacted(fd) || fd.Message() != nil && redacted(fd.Message(), seen) {
-			return true
-		}
-	}
-	return false
 }
 
 // clip truncates s to n bytes at a character boundary, and marks the cut with an ellipsis.

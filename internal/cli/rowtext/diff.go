@@ -1,9 +1,12 @@
 package rowtext
 
 import (
+	"bytes"
+
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/runtime/schema"
 )
 
 // Field is a member of a row. Text is one line without control characters.
@@ -34,41 +37,66 @@ type Change struct {
 	Field string `json:"field"`
 	Old   string `json:"old,omitempty"`
 	New   string `json:"new,omitempty"`
+	// Secret is true if the values behind the placeholders differ.
+	Secret bool `json:"secret,omitempty"`
 }
 
 // Diff returns the fields that differ, with dotted paths into messages and maps. A message that is nil or has no text form
 // counts as empty.
 func Diff(before, after proto.Message, types Resolver) []Change {
-	a, _ := messageMembers(before, types)
-	b, _ := messageMembers(after, types)
-	return diffMembers(nil, "", a, b)
+	return place{types: types}.diff(before, after)
 }
 
-func diffMembers(changes []Change, prefix string, before, after []node) []Change {
-	left := make(map[string]*node, len(before))
-	for i := range before {
-		left[before[i].name] = &before[i]
+// HiddenDiff is Diff for two rows of t, with the placeholder for each secret. after is not nil.
+func HiddenDiff(t *schema.Table, before, after proto.Message, types Resolver) []Change {
+	return rowPlace(t, after.ProtoReflect().Descriptor(), types).diff(before, after)
+}
+
+func (p place) diff(before, after proto.Message) []Change {
+	a, _ := messageMembers(before, p.types)
+	b, _ := messageMembers(after, p.types)
+	return diffMembers(nil, "", side{p, &node{kind: mapping, kids: a}}, side{p, &node{kind: mapping, kids: b}})
+}
+
+// side is the old or the new value of a field. Each has its own place, since the type in an Any can change.
+type side struct {
+	place
+	n *node // nil if the field is not set
+}
+
+func (s side) kid(i int) side { return side{s.below(s.n, &s.n.kids[i]), &s.n.kids[i]} }
+
+func (s side) showsMembers() bool { return s.n != nil && s.n.kind == mapping && !s.secret() }
+
+func diffMembers(changes []Change, prefix string, before, after side) []Change {
+	left := make(map[string]side, len(before.n.kids))
+	for i, kid := range before.n.kids {
+		left[kid.name] = before.kid(i)
 	}
-	for i := range after {
-		a, b := left[after[i].name], &after[i]
-		delete(left, b.name)
-		c := Change{Field: prefix + cli.Quote(b.name)}
-		switch {
-		case a != nil && a.kind != b.kind: // 1 differs from "1"
-			c.Old, c.New = string(appendJSON(nil, a)), string(appendJSON(nil, b))
-		case a != nil && a.kind == mapping:
-			changes = diffMembers(changes, c.Field+".", a.kids, b.kids)
-		default:
-			c.Old, c.New = oneLine(a), oneLine(b)
-		}
-		if c.Old != c.New {
-			changes = append(changes, c)
-		}
+	for i, kid := range after.n.kids {
+		changes = diffField(changes, prefix+cli.Quote(kid.name), left[kid.name], after.kid(i))
+		delete(left, kid.name)
 	}
-	for i := range before {
-		if a := left[before[i].name]; a != nil {
-			changes = append(changes, Change{Field: prefix + cli.Quote(a.name), Old: oneLine(a)})
+	for _, kid := range before.n.kids {
+		if a, ok := left[kid.name]; ok {
+			changes = diffField(changes, prefix+cli.Quote(kid.name), a, side{})
 		}
 	}
 	return changes
+}
+
+func diffField(changes []Change, path string, before, after side) []Change {
+	if before.showsMembers() && after.showsMembers() {
+		return diffMembers(changes, path+".", before, after)
+	}
+	a, b := before.hide(before.n), after.hide(after.n)
+	c := Change{Field: path, Old: oneLine(a), New: oneLine(b)}
+	if a != nil && b != nil && a.kind != b.kind { // 1 differs from "1"
+		c.Old, c.New = string(appendJSON(nil, a)), string(appendJSON(nil, b))
+	}
+	c.Secret = !bytes.Equal(before.appendSecrets(nil, before.n), after.appendSecrets(nil, after.n))
+	if c.Old == c.New && !c.Secret {
+		return changes
+	}
+	return append(changes, c)
 }

@@ -8,15 +8,20 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/fold/secret"
 )
 
 // field returns the field with a proto name or a JSON name, or the extension [name]. It returns nil if there is none.
 func (r *Reader) field(md protoreflect.MessageDescriptor, name string) protoreflect.FieldDescriptor {
+	return findField(r.Types, md, name)
+}
+
+func findField(types Resolver, md protoreflect.MessageDescriptor, name string) protoreflect.FieldDescriptor {
 	if fd := md.Fields().ByTextName(name); fd != nil {
 		return fd
 	}
-	if r.Types != nil && strings.HasPrefix(name, "[") {
-		x, err := r.Types.FindExtensionByName(protoreflect.FullName(strings.Trim(name, "[]")))
+	if types != nil && strings.HasPrefix(name, "[") {
+		x, err := types.FindExtensionByName(protoreflect.FullName(strings.Trim(name, "[]")))
 		if err == nil && x.TypeDescriptor().ContainingMessage().FullName() == md.FullName() {
 			return x.TypeDescriptor()
 		}
@@ -30,7 +35,7 @@ func (r *Reader) refuseRepeats(n *node) {
 	for i := range n.kids {
 		member := &n.kids[i]
 		if line, ok := lines[member.name]; ok {
-			r.failAt(member.line, member.name, "given twice, also on line %d", line)
+			r.failAt(member.line, r.shownName(member), "given twice, also on line %d", line)
 		}
 		lines[member.name] = member.line
 	}
@@ -43,10 +48,13 @@ func (r *Reader) fields(members []node, m protoreflect.Message) {
 		n := &members[i]
 		fd := r.field(md, n.name)
 		if fd == nil {
-			r.failAt(n.line, n.name, "%s has no such field; %v", md.Name(), choices[protoreflect.FieldDescriptor]{n.name, md.Fields()})
+			r.failAt(n.line, r.shownName(n), "%s has no such field; %v", md.Name(), choices[protoreflect.FieldDescriptor]{n.name, md.Fields()})
 			continue
 		}
 		r.enter(n.name)
+		if r.hasSecrets && secret.Marked(fd) {
+			r.hideBelow()
+		}
 		switch earlier, oneof := names[fd.Number()], fd.ContainingOneof(); {
 		case earlier == n.name: // refuseRepeats reports it
 		case earlier != "":
@@ -163,6 +171,9 @@ func (r *Reader) message(n *node, m protoreflect.Message) {
 	case "FieldMask":
 		r.viaJSON(n, m, "paths in lowerCamelCase, with commas between them")
 	case "Any":
+		if r.hasSecrets {
+			r.hideBelow()
+		}
 		r.viaJSON(n, m, `"@type" with a message of the schema, and that message's fields`)
 	case "Struct", "Value", "ListValue":
 		r.viaJSON(n, m, "the JSON form of google.protobuf."+name)

@@ -13,6 +13,8 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/typedfold/fold/internal/fold/secret"
 )
 
 // Format is a way to print rows.
@@ -130,7 +132,12 @@ func messageMembers(m proto.Message, types Resolver) ([]node, error) {
 func rowMembers(r Row, types Resolver) (members []node, err error) {
 	var fields []node
 	if r.Message != nil {
-		if fields, err = messageMembers(r.Message, types); err != nil {
+		if r.Hide {
+			fields, err = hiddenMembers(r.Table, r.Message, types)
+		} else {
+			fields, err = messageMembers(r.Message, types)
+		}
+		if err != nil {
 			if r.Key == "" || r.Raw == nil {
 				return nil, fmt.Errorf("print %s: %w", r.Table.Message.Name(), err)
 			}
@@ -163,7 +170,7 @@ func rowMembers(r Row, types Resolver) (members []node, err error) {
 	if r.Delete {
 		members = append(members, node{kind: literal, name: memberDelete, text: "true"})
 	} else if r.Message == nil {
-		members = append(members, textNode(memberRaw, base64.StdEncoding.EncodeToString(r.Raw)))
+		members = append(members, textNode(memberRaw, r.rawText()))
 		add(memberContentType, r.ContentType)
 	}
 	if r.TTL > 0 || r.NoTTL {
@@ -174,6 +181,13 @@ func rowMembers(r Row, types Resolver) (members []node, err error) {
 		add(memberRevision, strconv.FormatUint(r.Revision, 10))
 	}
 	return members, nil
+}
+
+func (row Row) rawText() string {
+	if row.Hide {
+		return secret.Placeholder
+	}
+	return base64.StdEncoding.EncodeToString(row.Raw)
 }
 
 func appendJSON(b []byte, n *node) []byte {

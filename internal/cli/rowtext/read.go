@@ -1,6 +1,7 @@
 package rowtext
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +14,7 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/typedfold/fold/internal/fold/secret"
 	"github.com/typedfold/fold/runtime/schema"
 )
 
@@ -29,8 +31,8 @@ type Reader struct {
 	// Encode, if set, is called before Each, for several rows at once but never during Find or Each. It may change the row.
 	// Its error is as that of Each, which is then not called.
 	Encode func(*Row) error
-	// Partial, if set, is called with the well-formed fields of a row that has mistakes. Of its errors, those about other
-	// fields that the row has are mistakes too. It is called like Encode.
+	// Partial, if set, is called with the well-formed fields of a row that has mistakes or placeholders. Of its errors,
+	// those about other fields that the row has are mistakes too. It is called like Encode.
 	Partial func(Row) error
 
 	// Skipped lists what ReadPath found in folders and did not read, though it may hold rows.
@@ -48,6 +50,8 @@ type Reader struct {
 	file        string
 	inUndoFile  bool
 	path        []string // of the current field
+	shownSteps  int      // of path, if the rest is inside a secret; otherwise 0
+	hasSecrets  bool     // of the current row's table
 }
 
 // Err returns the *Mistakes so far, or nil.
@@ -80,12 +84,19 @@ func (r *Reader) fail(line int32, format string, args ...any) {
 		r.mistakes.Count++
 		return
 	}
-	field := strings.ReplaceAll(strings.Join(r.path, "."), ".[", "[")
+	shown := r.path[:cmp.Or(r.shownSteps, len(r.path))]
+	field := strings.ReplaceAll(strings.Join(shown, "."), ".[", "[")
 	r.Add(Mistake{File: r.file, Line: int(line), Field: field, Reason: fmt.Sprintf(format, args...)})
 }
 
 func (r *Reader) enter(name string) { r.path = append(r.path, name) }
-func (r *Reader) leave()            { r.path = r.path[:len(r.path)-1] }
+
+func (r *Reader) leave() {
+	if r.shownSteps == len(r.path) {
+		r.shownSteps = 0
+	}
+	r.path = r.path[:len(r.path)-1]
+}
 
 // failAt records a mistake of a member of the current field.
 func (r *Reader) failAt(line int32, name, format string, args ...any) {
@@ -166,7 +177,9 @@ func (r *Reader) item(n *node) {
 			r.inUndoFile = true
 			continue
 		}
-		if _, err := r.find(group.name); err != nil {
+		if group.kind == null && strings.ContainsAny(group.name, ":= ") { // the name may hold a secret
+			r.fail(group.line, "expected a name, a colon, a space and a value")
+		} else if _, err := r.find(group.name); err != nil {
 			r.fail(group.line, "%v", err)
 		} else if group.kind == list {
 			for j := range group.kids {
@@ -287,6 +300,7 @@ func (r *Reader) flush() {
 func (r *Reader) convert(n *node, t Table, row *Row) {
 	var few [16]node
 	fields := few[:0]
+	r.hasSecrets = t.HasSecrets
 	r.refuseRepeats(n)
 	for i := range n.kids {
 		if !r.special(&n.kids[i], row) {
@@ -298,8 +312,11 @@ func (r *Reader) convert(n *node, t Table, row *Row) {
 	switch {
 	case r.mistakes.Count == 0 && r.Encode != nil:
 		r.report(n, m.Descriptor(), r.Encode(row), nil)
+		if row.kept != nil && r.Partial != nil && !row.HasError {
+			r.report(n, m.Descriptor(), r.Partial(*row), row.kept.incomplete())
+		}
 	case r.mistakes.Count > 0 && r.Partial != nil && row.Message != nil:
-		r.report(n, m.Descriptor(), r.Partial(*row), r.mistakes.List)
+		r.report(n, m.Descriptor(), r.Partial(*row), append(row.kept.incomplete(), r.mistakes.List...))
 	}
 }
 
@@ -317,6 +334,8 @@ func (r *Reader) rowFields(n *node, fields []node, m protoreflect.Message, row *
 		given := findVar(n, v)
 		missing := given == nil || given.kind == null
 		switch {
+		case !missing && isPlaceholder(given) && slices.ContainsFunc(v.Path, secret.Marked):
+			r.failAt(given.line, v.Name, "give the value; it is part of the key")
 		case hasMessage && !v.KeyOnly():
 			if missing && mustBeGiven(v) {
 				r.failAt(n.line, v.Name, "missing; it is part of the key")
@@ -335,8 +354,11 @@ func (r *Reader) rowFields(n *node, fields []node, m protoreflect.Message, row *
 		fields = slices.DeleteFunc(fields, func(f node) bool { return f.name == v.Name })
 	}
 	if row.Raw != nil && len(fields) > 0 {
-		r.failAt(fields[0].line, fields[0].name, "a row with %s has no fields; remove %[1]s to write them", memberRaw)
+		r.failAt(fields[0].line, r.shownName(&fields[0]), "a row with %s has no fields; remove %[1]s to write them", memberRaw)
 		return
+	}
+	if r.hasSecrets {
+		fields = rowPlace(row.Table, m.Descriptor(), r.Types).setAside(fields, row)
 	}
 	r.fields(fields, m)
 	if hasMessage {
@@ -390,6 +412,10 @@ func (r *Reader) special(n *node, row *Row) bool {
 	case memberContentType:
 		row.ContentType = n.text
 	case memberRaw:
+		if isPlaceholder(n) {
+			row.Raw, row.Keeps = []byte{}, true
+			return true
+		}
 		row.Raw, err = parseBytes(n.text)
 	default:
 		return false

@@ -44,8 +44,8 @@ func newTables(t testing.TB) testTables {
 	md := files[0].Messages().Get(0)
 	id := schema.Var{Name: "id", Path: []protoreflect.FieldDescriptor{md.Fields().Get(0)}}
 	return testTables{
-		"T": {&schema.Table{Message: "T", Vars: []schema.Var{id}}, dynamicpb.NewMessageType(md)},
-		"K": {&schema.Table{Message: "K", Vars: []schema.Var{{Name: "zone"}}}, dynamicpb.NewMessageType(md)},
+		"T": {&schema.Table{Message: "T", Vars: []schema.Var{id}}, dynamicpb.NewMessageType(md), false},
+		"K": {&schema.Table{Message: "K", Vars: []schema.Var{{Name: "zone"}}}, dynamicpb.NewMessageType(md), false},
 	}
 }
 
@@ -218,7 +218,7 @@ func TestDiff(t *testing.T) {
 	var rows []Row
 	r := newTables(t).reader(func(row Row) error { rows = append(rows, row); return nil })
 	r.Read("f", strings.NewReader("T:\n- {id: a, up: true, labels: {x: 1, y: 2}, free: 1}\n- {id: a, port: 1, labels: {x: 1, y: \"\\n\"}, free: '1'}"))
-	want := []Change{{"port", "", "1"}, {"labels.y", "2", `"\n"`}, {"free", "1", `"1"`}, {"up", "true", ""}}
+	want := []Change{{"port", "", "1", false}, {"labels.y", "2", `"\n"`, false}, {"free", "1", `"1"`, false}, {"up", "true", "", false}}
 	if got := Diff(rows[0].Message, rows[1].Message, nil); !slices.Equal(got, want) {
 		t.Error(got)
 	}

@@ -71,12 +71,20 @@ type Row struct {
 	Line int
 	// InUndoFile is true if the row comes after its file's $undo.
 	InUndoFile bool
+	// Hide prints the placeholder in place of each secret, and of Raw.
+	Hide bool
+	// Keeps is true if the row was read with placeholders, and must not be written as it is. Message lacks those fields, which
+	// Complete adds. Without a Message, the stored value is meant in place of Raw.
+	Keeps bool
+	kept  *kept
 }
 
 // Table is a table with the type of its rows.
 type Table struct {
 	Schema *schema.Table
 	Type   protoreflect.MessageType
+	// HasSecrets is true if a row can hold a field with debug_redact.
+	HasSecrets bool
 }
 
 // Resolver finds extensions, and the types inside Any. Nil means those that are linked.

@@ -93,6 +93,9 @@ func (y *fullYAML) flaw(doc string, err error) *flaw {
 		number, reason, _ = strings.Cut(rest, ": ")
 		line, _ = strconv.Atoi(number) // the library printed it
 	}
+	if strings.Contains(reason, "unknown anchor") { // its name may be a secret that begins with *
+		reason = "unknown anchor"
+	}
 	at := y.before + int32(line)
 	switch {
 	case strings.Contains(reason, "max depth"):

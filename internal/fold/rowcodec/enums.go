@@ -11,6 +11,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+
+	"github.com/typedfold/fold/internal/fold/secret"
 )
 
 // An enum name that the schema lacks is read as one of unknownNumbers numbers from firstUnknown down. Indexes store them.
@@ -102,7 +104,7 @@ func (s *codecs) unknownEnumName(m proto.Message) error {
 		if !isUnknownName(fd.Enum(), n) {
 			return nil
 		}
-		return &PathError{Path: strings.TrimPrefix(v.Path[1:].String(), "."),
+		return &PathError{Path: secret.ScrubText(strings.TrimPrefix(v.Path[1:].String(), "."), m),
 			Why: "it was read from an enum name that the schema lacks; add the name to the enum, or set another value"}
 	})
 }

@@ -14,6 +14,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
+
+	"github.com/typedfold/fold/internal/fold/secret"
 )
 
 // TrimJSON returns value without a byte order mark and surrounding white space.
@@ -144,7 +146,11 @@ func (a *adapter) member(quotedName []byte, md protoreflect.MessageDescriptor, f
 	case isFilled:
 		a.replace(quotedName, `"[]"`) // no field or extension has this name
 	case fd != nil:
+		earlier := a.unknown
 		a.value(fd, fd.Message(), below)
+		if a.unknown != earlier && secret.Marked(fd) {
+			a.unknown = new(fd.TextName() + "." + secret.Placeholder)
+		}
 		return
 	case a.unknown == nil:
 		a.unknown = new(unquote(quotedName))

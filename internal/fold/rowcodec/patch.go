@@ -46,7 +46,7 @@ func (c *Table) Edit(value []byte, contentType string, m proto.Message) (*Edit, 
 	}
 	var err error
 	if e.root, err = parseTree(text); err != nil {
-		return nil, err
+		return nil, c.codecs.jsonError(err)
 	}
 	root, _ := c.codecs.rootOf(e.codec, m)
 	e.bind(e.root, root)
@@ -80,6 +80,11 @@ func (s *codecs) rootOf(c foldv1.Codec, m proto.Message) (item, bool) {
 // Encode returns the value to write for m, which may be the message that Edit was given. It returns a *PathError if that
 // would lose or misplace something that the schema lacks.
 func (e *Edit) Encode(m proto.Message) ([]byte, error) {
+	value, err := e.encode(m)
+	return value, scrub(err, m)
+}
+
+func (e *Edit) encode(m proto.Message) ([]byte, error) {
 	written := e.table.Schema.Codec
 	if e.root == nil || e.codec != written {
 		return e.convert(m)

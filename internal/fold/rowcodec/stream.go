@@ -1,6 +1,7 @@
 package rowcodec
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -9,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/typedfold/fold/internal/fold/secret"
 	"github.com/typedfold/fold/internal/fold/wire"
 	"github.com/typedfold/fold/runtime/schema"
 
@@ -33,7 +35,8 @@ func CompileStream(mt protoreflect.MessageType) (*Stream, error) {
 
 // NewStream returns the codec of a compiled stream option.
 func NewStream(s *schema.Stream, mt protoreflect.MessageType) *Stream {
-	return &Stream{Schema: s, Message: mt, codecs: codecs{all: []foldv1.Codec{s.Codec}, binary: wire.NewCodec(mt)}}
+	c := codecs{all: []foldv1.Codec{s.Codec}, binary: wire.NewCodec(mt), hasSecrets: lazySecrets(mt.Descriptor())}
+	return &Stream{Schema: s, Message: mt, codecs: c}
 }
 
 // Decode resets dst and decodes a record's body into it.
@@ -51,6 +54,11 @@ func (s *Stream) DecodeKnown(body []byte, dst proto.Message) (unknown string, er
 	unknown = strict.Error()
 	if _, name, ok := strings.Cut(unknown, "): "); ok { // without the position, which differs from record to record
 		unknown = name
+	}
+	if s.HasSecrets() { // the error may quote a value
+		a := newAdapter(body, false)
+		a.value(nil, s.Message.Descriptor(), nil)
+		unknown = fmt.Sprintf("unknown name %q", *cmp.Or(a.unknown, new(secret.Placeholder)))
 	}
 	return Clip(unknown, 200), s.Decode(body, dst)
 }

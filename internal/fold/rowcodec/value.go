@@ -44,6 +44,8 @@ type codecs struct {
 	untyped bool
 	// noEnums is true if the message is known to contain no enum.
 	noEnums bool
+	// hasSecrets reports whether the message can hold a field with debug_redact.
+	hasSecrets func() bool
 	// filled are the paths of the fields that the key fills.
 	filled fieldPaths
 	// contentType is what writers send, "" for no header.
@@ -84,6 +86,7 @@ func compileCodecs(t *schema.Table, mt protoreflect.MessageType) codecs {
 	if s.reads(foldv1.Codec_CODEC_JSON) || s.reads(foldv1.Codec_CODEC_JSON_VALUE) {
 		s.untyped = mayContain(md, isUntyped, map[protoreflect.FullName]bool{})
 	}
+	s.hasSecrets = lazySecrets(md)
 	s.noEnums = !mayContain(md, hasEnum, map[protoreflect.FullName]bool{})
 	return s
 }
@@ -186,11 +189,11 @@ var errNotUTF8 = errors.New("a string value is not valid UTF-8")
 func (s *codecs) decodeAs(c foldv1.Codec, value []byte, dst proto.Message) error {
 	switch c {
 	case foldv1.Codec_CODEC_PROTOJSON:
-		return s.decodeJSON(value, false, dst)
+		return s.jsonError(s.decodeJSON(value, false, dst))
 	case foldv1.Codec_CODEC_JSON:
-		return s.decodePlain(value, nil, dst)
+		return s.jsonError(s.decodePlain(value, nil, dst))
 	case foldv1.Codec_CODEC_JSON_VALUE:
-		return s.decodePlain(value, s.payload, dst)
+		return s.jsonError(s.decodePlain(value, s.payload, dst))
 	case foldv1.Codec_CODEC_RAW:
 		return s.decodeRaw(value, dst)
 	}
@@ -220,7 +223,8 @@ func (s *codecs) encode(m proto.Message) ([]byte, error) {
 	case foldv1.Codec_CODEC_PROTOJSON:
 		return encodeJSON(m)
 	case foldv1.Codec_CODEC_JSON, foldv1.Codec_CODEC_JSON_VALUE:
-		return s.encodePlain(m, s.all[0])
+		value, err := s.encodePlain(m, s.all[0])
+		return value, scrub(err, m)
 	case foldv1.Codec_CODEC_RAW:
 		v := m.ProtoReflect().Get(s.payload)
 		if !s.rawText() {
@@ -239,7 +243,7 @@ func (s *codecs) encode(m proto.Message) ([]byte, error) {
 func encodeJSON(m proto.Message) ([]byte, error) {
 	spaced, err := protojson.Marshal(m)
 	if err != nil {
-		return nil, err
+		return nil, scrub(err, m)
 	}
 	var out bytes.Buffer
 	out.Grow(len(spaced))

@@ -1,0 +1,107 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/typedfold/fold/internal/cli/rowtext"
+	"github.com/typedfold/fold/internal/cli/tables"
+	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+func addSecretsFlag(c *cobra.Command, show *bool) {
+	c.Flags().BoolVar(show, "show-secrets", false, "show the values of fields with debug_redact")
+}
+
+// hides reports whether the rows of t are printed with placeholders.
+func (f *tableFlags) hides(t *tables.Table) bool { return !f.showSecrets && t.Codec.HasSecrets() }
+
+// textTable returns t as a rowtext.Reader takes it.
+func textTable(t *tables.Table) rowtext.Table {
+	return rowtext.Table{Schema: t.Schema, Type: t.Codec.Message, HasSecrets: t.Codec.HasSecrets()}
+}
+
+// keptRow is a row of fold apply that has placeholders.
+type keptRow struct {
+	rowtext.Row
+	from plan.Stored // the value that completes it
+}
+
+// checkable returns the request for plan.Check. Of a row with placeholders only the key is known, as of a delete.
+func (in *applyInput) checkable() plan.Request {
+	r := in.request
+	r.Rows = slices.Clone(r.Rows)
+	for i := range in.kept {
+		r.Rows[i].Delete = true
+	}
+	return r
+}
+
+// completeKept replaces the placeholders with the bucket's values, and encodes those rows.
+func (in *applyInput) completeKept(ctx context.Context, b kv.Bucket) error {
+	if len(in.kept) == 0 {
+		return nil
+	}
+	// A plan to delete the rows reads them in bulk. It is never written.
+	read := plan.Request{Tables: in.request.Tables, TakeOwned: true}
+	indexes := slices.Sorted(maps.Keys(in.kept))
+	for _, i := range indexes {
+		read.Rows = append(read.Rows, plan.Row{Key: in.kept[i].Key, Delete: true})
+	}
+	stored, err := plan.Make(ctx, b, read)
+	if err != nil {
+		return err
+	}
+	for _, c := range stored.Changes {
+		in.kept[indexes[c.Row]].from = c.Old
+	}
+	for _, i := range indexes {
+		row, err := in.complete(in.kept[i])
+		if mistakes, ok := errors.AsType[*rowtext.Mistakes](err); ok {
+			for _, m := range mistakes.List {
+				in.reader.Add(m)
+			}
+		} else if err != nil {
+			in.addMistake(i, err)
+		} else {
+			in.request.Rows[i] = in.planRow(i, row)
+		}
+	}
+	return in.reader.Err()
+}
+
+func (in *applyInput) complete(k *keptRow) (row rowtext.Row, err error) {
+	row = k.Row
+	row.Keeps = false
+	if row.Message == nil {
+		if !k.from.Exists() {
+			return row, &rowtext.FieldError{Field: "$raw", Err: rowtext.ErrNothingToKeep}
+		}
+		row.Raw, row.ContentType = k.from.Bytes, k.from.ContentType
+		return row, nil
+	}
+	var stored proto.Message
+	if k.from.Exists() {
+		stored, _ = decodeValue(in.tables[row.Table], row.Key, k.from.Value) // Complete refuses nil
+	}
+	if row.Message, err = row.Complete(stored); err != nil {
+		return row, err
+	}
+	err = in.encode(&row)
+	return row, err
+}
+
+// checkKept refuses a change whose row was written after completeKept read it. It could bring back a replaced secret.
+func (in *applyInput) checkKept(c *plan.Change) {
+	k := in.kept[c.Row]
+	if k != nil && (!c.Old.Exists() || !bytes.Equal(c.Old.Bytes, k.from.Bytes)) {
+		in.addMistake(c.Row, errors.New("the row changed while its secrets were read; run the command again"))
+	}
+}

@@ -16,6 +16,7 @@ func All() []modelcheck.Case {
 	return slices.Concat(
 		appliedModels(),
 		badRowModels(),
+		derivedModels(),
 		repairModels(),
 		publishModels(),
 		leaseModels(),
@@ -57,6 +58,7 @@ func Mutations() []modelcheck.Mutation {
 	return slices.Concat(
 		appliedMutations(),
 		badRowMutations(),
+		derivedMutations(),
 		repairMutations(),
 		publishMutations(),
 		leaseMutations(),

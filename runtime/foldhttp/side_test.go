@@ -40,7 +40,7 @@ func TestSideFailuresShowOnce(t *testing.T) {
 	wantAnswer(t, s, "/statusz", 200, "fold bucket check test")
 	wantAnswer(t, s, "/metrics", 200, `fold_export_failures{bucket="test",fold="test"} 1`)
 	wantAnswer(t, s, "/readyz", 200, "")
-	wantProblems(t, f, "FoldSideFailing: download", "FoldExportOld", "FoldSideFailing: heartbeats", "FoldSideFailing: mirror",
+	wantProblems(t, f, "FoldSideFailing: download", "FoldSideFailing: erase", "FoldExportOld", "FoldSideFailing: heartbeats", "FoldSideFailing: mirror",
 		"FoldSideFailing: permit", "FoldNotInFleet", "FoldSideFailing: settings")
 
 	f.ReportFleet(fold.FleetStatus{})

@@ -87,7 +87,7 @@ func (v *Verifier) findExtra(ctx context.Context, x *Table, ix *index) error {
 		v.Entries++
 		tuple, ok := ix.tupleLen(it.Key())
 		if !ok {
-			v.OnProblem(x.codec.Name, ix.Name, string(it.Key()), Extra)
+			v.OnProblem(x.codec.Name, ix.Name, string(ix.prefix), Extra) // the rest may be a secret
 			return true, nil
 		}
 		key := x.RowKey(it.Key(), tuple)
@@ -122,7 +122,7 @@ func (v *Verifier) CheckKeys(ctx context.Context) error {
 		m := &marks[at]
 		tokens := strings.Split(entry[len(m.prefix):], "\x00")
 		if len(tokens) <= m.fields {
-			v.OnProblem(m.table, m.name, entry, Extra)
+			v.OnProblem(m.table, m.name, m.prefix, Extra) // the rest may be a secret
 			return true, nil
 		}
 		key := m.rows + strings.Join(tokens[m.fields:], ".")

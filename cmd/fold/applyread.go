@@ -192,6 +192,9 @@ func (in *applyInput) encode(r *rowtext.Row) (err error) {
 		encode = in.tables[r.Table].EncodeUnvalidated
 	}
 	op, err := encode(r.Message, r.Vars)
+	if in.compares && tables.NodesAccept(err) { // no mistake if the bucket has it already; planRow notes it
+		op, err = in.tables[r.Table].EncodeUnvalidated(r.Message, r.Vars)
+	}
 	r.Key, r.Raw, r.ContentType = op.Key, op.Value, op.Put.ContentType
 	return byField(err)
 }
@@ -226,13 +229,17 @@ func (in *applyInput) planRow(index int, r rowtext.Row) plan.Row {
 	case in.hasInvalidKey(&r):
 		in.unwritable[index] = fmt.Errorf("$key: not a valid key of %s", t.Name)
 	case m != nil && in.mayBeInvalid(&r):
-		in.unwritable[index] = t.Validate(m)
+		in.unwritable[index] = cmp.Or(t.Validate(m), t.CheckPatterns(m))
+	case m != nil:
+		if err := t.CheckPatterns(m); err != nil {
+			in.unwritable[index] = err
+		}
 	case row.Exact:
 		var err error
 		if m, err = decodeValue(t, row.Key, row.Value); err == nil {
 			_, err = t.Encode(m, t.KeyOnly(row.Key))
 		}
-		if err != nil && !in.force {
+		if err != nil && !in.force && !tables.NodesAccept(err) {
 			in.unwritable[index] = fmt.Errorf("nodes would reject the $raw value, so it needs --force: %w", err)
 		}
 	}

@@ -116,6 +116,7 @@ func (t *txTable) get() (any, error) {
 	if !ok {
 		return nil, err
 	}
+	t.respellKey(t.key) // it may fill the row's fields
 	m, err := t.decode(value, contentType, t.key, nil)
 	if err != nil {
 		return nil, fmt.Errorf("table %s: key %q: %w", t.Name, t.text, err)
@@ -144,7 +145,7 @@ func (t *txTable) put(m proto.Message, keyed bool) error {
 	if err := t.setText(k); err != nil {
 		return err
 	}
-	if code, err := t.encode(m, k, own); err != nil {
+	if code, err := t.encode(t.Respell(m, nil), k, own); err != nil {
 		return t.reject(&kv.Update{Key: string(t.text)}, code, err)
 	}
 	if t.tx.tried && t.tx.refused == nil {

@@ -1,0 +1,103 @@
+package foldtest_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/testkit"
+	spelledv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/spelled/v1"
+	spelled "github.com/typedfold/fold/internal/testkit/foldtest/gen/spelled/v1/spelledv1fold"
+	runtime "github.com/typedfold/fold/runtime"
+)
+
+func TestTwinsAreRefused(t *testing.T) {
+	withKeyWorld(t, func(t *testing.T, w *keyWorld) {
+		table, upper, lower := w.Tables.Loose, &spelledv1.Loose{Host: "Shop"}, &spelledv1.Loose{Host: "shop"}
+		refused := func(_ any, err error) {
+			t.Helper()
+			if !errors.Is(err, runtime.ErrDuplicate) || !rejectedAs(err, runtime.KeyNotCanonical, "host") ||
+				!strings.Contains(err.Error(), `spells it "Shop"`) || !strings.Contains(err.Error(), `part: {name: "host" type: KEY_TYPE_HOST}`) {
+				t.Errorf("got %v", err)
+			}
+		}
+		batchOf := func(rows ...*spelledv1.Loose) *fold.Batch {
+			b := w.NewBatch()
+			for _, row := range rows {
+				table.PutIn(b, row)
+			}
+			return b
+		}
+		refused(nil, batchOf(upper, lower).Commit(w.ctx))
+		refused(table.Plan(w.ctx, []*spelledv1.Loose{upper, lower}))
+
+		w.must(table.Create(w.ctx, upper))
+		refused(table.Put(w.ctx, lower))
+		refused(table.Create(w.ctx, lower))
+		refused(table.Mutate(w.ctx, spelled.LooseKey{Host: "shop"}, func(*spelledv1.Loose, bool) (*spelledv1.Loose, error) { return lower, nil }))
+		refused(nil, batchOf(lower).Commit(w.ctx))
+		refused(table.Plan(w.ctx, []*spelledv1.Loose{lower}))
+
+		// A batch and a plan can change the spelling.
+		b := batchOf(lower)
+		table.DeleteIn(b, spelled.LooseKey{Host: "Shop"})
+		w.must(nil, b.Commit(w.ctx))
+		p, err := table.Plan(w.ctx, []*spelledv1.Loose{upper}, spelled.LooseAll())
+		w.must(nil, err)
+		w.must(p.Apply(w.ctx))
+		refused(table.Plan(w.ctx, []*spelledv1.Loose{lower})) // its key now has a delete marker
+
+		// Twins that exist can be written and deleted.
+		w.raw(spelled.LooseKey{Host: "shop"}.String(), lower)
+		w.must(table.Put(w.ctx, lower))
+		w.must(nil, batchOf(upper, lower).Commit(w.ctx))
+		w.must(nil, table.Delete(w.ctx, spelled.LooseKey{Host: "Shop"}))
+	})
+}
+
+// In a hook, the node still has the row that was just deleted.
+func TestTwinThatTheBucketHasDeleted(t *testing.T) {
+	var table spelled.LooseReadWriter
+	hook := func(ctx context.Context, _ []spelled.SiteEvent) error {
+		if err := table.Delete(ctx, spelled.LooseKey{Host: "Shop"}); err != nil {
+			return err
+		}
+		_, err := table.Put(ctx, &spelledv1.Loose{Host: "shop"})
+		return err
+	}
+	withKeyWorld(t, func(_ *testing.T, w *keyWorld) {
+		table = w.Tables.Loose
+		w.must(table.Put(w.ctx, &spelledv1.Loose{Host: "Shop"}))
+		w.must(w.Tables.Site.Put(w.ctx, siteAt(shopKey, "")))
+	}, fold.Hooks(spelled.SiteDesc, nil, hook))
+}
+
+func TestTwinsAgreeWithAMap(t *testing.T) {
+	random := testkit.Rand(t, 41, 5)
+	pick := func(from ...string) string { return from[random.IntN(len(from))] }
+	withKeyWorld(t, func(t *testing.T, w *keyWorld) {
+		stored := map[spelled.LooseKey]spelled.LooseKey{} // by the canonical key
+		for range 1500 {
+			k := spelled.LooseKey{
+				Tenant: pick("t", "T", "tt"), Host: pick("a", "A", "a.", "*.a"), ID: random.Uint32N(4), Path: pick("", "/", "/x", "/x/", "=/x", "=/x/"),
+			}
+			canonical := k
+			canonical.Host, canonical.Path = runtime.CanonicalHost(k.Host), runtime.CanonicalPath(k.Path)
+			have, exists := stored[canonical]
+			if exists && random.IntN(3) == 0 {
+				w.must(nil, w.Tables.Loose.Delete(w.ctx, have))
+				delete(stored, canonical)
+				continue
+			}
+			_, err := w.Tables.Loose.Put(w.ctx, &spelledv1.Loose{Tenant: k.Tenant, Host: k.Host, Id: k.ID, Path: k.Path})
+			if !exists || have == k {
+				w.must(nil, err)
+				stored[canonical] = k
+			} else if !errors.Is(err, runtime.ErrDuplicate) || !strings.Contains(err.Error(), have.String()) {
+				t.Fatalf("%v beside %v: %v", k, have, err)
+			}
+		}
+	})
+}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -85,8 +86,9 @@ func (c claims) checkFree(ctx context.Context, tenant, domain string) error {
 		}
 		if claim, rej := domainsv1fold.ParseDomain(entry.Update); rej == nil {
 			tenants[claim.Key.Host] = claim.New.GetTenant()
-		} else if route, rej := routesv1fold.ParseRoute(entry.Update); rej == nil && tenants[route.Key.Domain] == "" {
-			tenants[route.Key.Domain] = route.Key.Tenant
+		} else if route, rej := routesv1fold.ParseRoute(entry.Update); rej == nil {
+			host := fold.CanonicalHost(route.Key.Domain) // routers serve a route in any spelling
+			tenants[host] = cmp.Or(tenants[host], route.Key.Tenant)
 		}
 	}
 	for name := domain; name != ""; name = wildcardAbove(name) {

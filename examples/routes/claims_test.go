@@ -24,12 +24,14 @@ func TestADomainHasOneTenant(t *testing.T) {
 	nc, err := fold.Connect(ctx, srv.URL())
 	check(t, err)
 	defer nc.Close()
-	quiet := slog.New(slog.DiscardHandler)
-	other, err := fold.Open(ctx, nc, t.TempDir(), routesv1fold.Edge, createBucket, fold.Logger(quiet)) // it writes no claims
+	quiet, dir := slog.New(slog.DiscardHandler), t.TempDir()
+	other, err := fold.Open(ctx, nc, dir, routesv1fold.Edge, createBucket, fold.Logger(quiet)) // it writes no claims
 	check(t, err)
 	defer other.Close()
-	_, err = other.Tables.Route.Put(ctx, &routesv1.Route{Tenant: "zeta", Domain: "unclaimed.example"})
-	check(t, err)
+	for _, domain := range []string{"unclaimed.example", "Capital.example"} {
+		_, err = other.Tables.Route.Put(ctx, &routesv1.Route{Tenant: "zeta", Domain: domain})
+		check(t, err)
+	}
 
 	for _, step := range []struct {
 		verb, tenant, domain string
@@ -43,6 +45,10 @@ func TestADomainHasOneTenant(t *testing.T) {
 		{"claim", "acme", "shop.example", errTaken},
 		{"put", "acme", "unclaimed.example", errTaken},
 		{"put", "zeta", "unclaimed.example", nil},
+		{"put", "acme", "capital.example", errTaken},
+		{"put", "zeta", "::1", nil},
+		{"put", "acme", "::1", errTaken},
+		{"put", "zeta", "_a-.example", nil},
 		{"claim", "acme", "*.acme.example", nil},
 		{"put", "zeta", "a.b.acme.example", errTaken},
 		{"put", "zeta", "*.b.acme.example", errTaken},
@@ -77,7 +83,8 @@ func TestADomainHasOneTenant(t *testing.T) {
 	// The key of acme's route comes first, so the router would take it.
 	_, err = other.Tables.Route.Put(ctx, &routesv1.Route{Tenant: "acme", Domain: "Shop.example"})
 	check(t, err)
-	r, err := router.Open(ctx, nc, t.TempDir(), quiet)
+	check(t, other.Close())
+	r, err := router.Open(ctx, nc, dir, quiet) // an upgrade: the store was written without the table of claims
 	check(t, err)
 	defer r.Close()
 	answer := httptest.NewRecorder()

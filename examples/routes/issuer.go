@@ -34,8 +34,12 @@ type issuer struct {
 func (is issuer) run(ctx context.Context) error {
 	both, ctx := errgroup.WithContext(ctx)
 	both.Go(func() error {
-		return is.domains.Tables.Domain.Reconcile(ctx, func(ctx context.Context, key domainsv1fold.DomainKey, _ *domainsv1.Domain) error {
-			_, err := is.ensure(ctx, key.Host)
+		return is.domains.Tables.Domain.Reconcile(ctx, func(ctx context.Context, key domainsv1fold.DomainKey, domain *domainsv1.Domain) error {
+			has, err := is.certs.Tables.Cert.Has(ctx, domainsv1fold.CertKey{Host: key.Host})
+			if err != nil || has && domain != nil {
+				return err // only the other Reconcile renews, so that the two don't both order a certificate
+			}
+			_, err = is.ensure(ctx, key.Host)
 			return err
 		})
 	})

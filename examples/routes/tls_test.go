@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -90,6 +91,8 @@ func TestTLS(t *testing.T) {
 	expect("www.example.com", true)
 	expect("old.example", true)
 	expect("two.labels.example.com", false)
+	must(t, "put", "--server", srv.URL(), "acme", "127.0.0.1", red.URL)
+	expect("127.0.0.1", true)
 
 	// The next issuer finds what has changed while none was running.
 	check(t, first.End(t))
@@ -105,6 +108,35 @@ func TestTLS(t *testing.T) {
 	s = startServe(t, args...)
 	expect("www.example.com", true)
 	s.end(t)
+}
+
+func TestANewIssuerOrdersEachCertificateOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ca, err := newAuthority()
+		check(t, err)
+		due, err := ca.issue("due.example")
+		check(t, err)
+		<-time.After(certLifetime)
+
+		var orders atomic.Int32
+		is := issuer{domains: foldtest.Open(t, domainsv1fold.Edge), certs: foldtest.Open(t, domainsv1fold.Certs)}
+		is.issue = func(host string) (*domainsv1.Cert, error) {
+			orders.Add(1)
+			<-time.After(time.Second)
+			return ca.issue(host)
+		}
+		for _, host := range []string{"due.example", "new.example"} {
+			_, err = is.domains.Tables.Domain.Put(t.Context(), &domainsv1.Domain{Host: host, Tenant: "acme"})
+			check(t, err)
+		}
+		_, err = is.certs.Tables.Cert.Put(t.Context(), due)
+		check(t, err)
+		go func() { _ = is.run(t.Context()) }() // it ends with the test
+		<-time.After(time.Minute)
+		if orders.Load() != 2 {
+			t.Errorf("%d orders for 2 domains", orders.Load())
+		}
+	})
 }
 
 func TestIssuerRenewsAndReplaces(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"net"
 
 	"github.com/nats-io/nats.go"
 
@@ -26,11 +27,21 @@ func (r *Router) FollowCerts(ctx context.Context, nc *nats.Conn, dir string, opt
 	}
 	r.add(db.Node)
 	return &tls.Config{GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-		for key := range db.Tables.Cert.PeekAllByHost(hello.ServerName) {
+		host := requestedHost(hello)
+		for key := range db.Tables.Cert.PeekAllByHost(host) {
 			if cert, ok := parsed.Get(key); ok {
 				return cert, nil
 			}
 		}
-		return nil, fmt.Errorf("no certificate for %q", hello.ServerName)
+		return nil, fmt.Errorf("no certificate for %q", host)
 	}}, nil
+}
+
+// requestedHost returns the name that a client has sent, or else the address that it has reached. No name is sent for an IP address.
+func requestedHost(hello *tls.ClientHelloInfo) string {
+	if hello.ServerName != "" || hello.Conn == nil {
+		return hello.ServerName
+	}
+	host, _, _ := net.SplitHostPort(hello.Conn.LocalAddr().String()) // empty for a Unix socket
+	return host
 }

@@ -44,9 +44,16 @@ func (s search) message(md protoreflect.MessageDescriptor) bool {
 	})
 }
 
+// grpcHandshake is the package of gRPC's internal handshake, which has a secret. Many programs link it, the fold command
+// too, and no row holds it.
+const grpcHandshake = "grpc.gcp"
+
+// registered returns the types that an Any in a row can hold.
 func registered() (all []protoreflect.MessageDescriptor) {
 	protoregistry.GlobalTypes.RangeMessages(func(mt protoreflect.MessageType) bool {
-		all = append(all, mt.Descriptor())
+		if md := mt.Descriptor(); md.FullName().Parent() != grpcHandshake {
+			all = append(all, md)
+		}
 		return true
 	})
 	return all

@@ -74,6 +74,9 @@ func (g *getCommand) get(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
+	if g.hides(g.table) && !g.screen && len(entries) > 0 {
+		fmt.Fprintln(g.Stderr, "fold: secrets are hidden, so this is no backup; --show-secrets prints them")
+	}
 	g.AllowClosedPipe = true
 	out := bufio.NewWriter(g.Stdout)
 	if g.output == "table" {

@@ -17,8 +17,11 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/typedfold/fold/internal/cli/tables"
+	"github.com/typedfold/fold/internal/fold/secret"
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
@@ -213,6 +216,7 @@ func TestSecretsTestListsEveryVerb(t *testing.T) {
 }
 
 func TestSecretsAreInNoOutput(t *testing.T) {
+	testkit.Long(t)
 	w, shelf := newSecretWorld(t), newShelf(t)
 	logFile, err := os.Create(filepath.Join(w.dir, "log"))
 	must(t, err)
@@ -230,6 +234,8 @@ func TestSecretsAreInNoOutput(t *testing.T) {
 	w.awaitAll(t, f)
 	w.raw("login.b", planted) // so that it has an accepted value too
 	w.awaitAll(t, f)
+	peer, _ := w.start(t.TempDir(), log)
+	must(t, fleet.Join(bounded(t), w.js, "test", peer, fleet.Member{Name: "peer", Logger: log}))
 	w.file("change.yaml", "Login: {id: a, word: "+planted+"-new}")
 	w.file("duplicate.yaml", "Login: {id: c, word: "+planted+"}")
 	w.file("invalid.yaml", "Login: {id: c, word: "+planted+"!}")
@@ -290,7 +296,8 @@ func TestSecretsAreKeptByPlaceholders(t *testing.T) {
 		t.Helper()
 		w.holds("login.a", `{"id":"a","note":"`+note+`","word":"`+word+`"}`)
 	}
-	printed := w.expect("get Login -o yaml", 0, `word: "[REDACTED]"`, `$raw: "[REDACTED]"`) + w.expect("get Pem -o yaml", 0)
+	w.expect("get Login -o yaml", 0, `word: "[REDACTED]"`, `$raw: "[REDACTED]"`, "no backup")
+	printed := succeeds(t, w.env, "get", "Login", "-o", "yaml").out + succeeds(t, w.env, "get", "Pem", "-o", "yaml").out
 	w.file("rows.yaml", printed)
 	w.expect(apply, 0, "0 to change, 0 to delete, 7 unchanged")
 	w.file("rows.yaml", strings.Replace(printed, "note: old", "note: applied", 1))
@@ -348,6 +355,12 @@ func TestSecretsThatAreReplacedDoNotComeBack(t *testing.T) {
 	must(t, err)
 	_, err = in.makePlan(bounded(t), rotating{w.bucket})
 	holdsAll(t, fmt.Sprint(err), "changed while its secrets were read")
+}
+
+func TestSecretsOfDependenciesDoNotCount(t *testing.T) {
+	if secret.Has(new(anypb.Any).ProtoReflect().Descriptor()) {
+		t.Error("a linked message has debug_redact, so the command treats every table with an Any as having secrets")
+	}
 }
 
 type panicking struct{}

@@ -233,7 +233,7 @@ func TestGeneratedCodeImportsTheRuntimeOnly(t *testing.T) {
 		}
 		checked++
 		allowed := []string{"runtime"}
-		if slices.Contains([]string{"ledgerv1fold", "shopv1fold", "tallyv1fold"}, p.Name) { // they declare streams
+		if slices.Contains([]string{"ledgerv1fold", "shopv1fold", "spelledv1fold", "tallyv1fold"}, p.Name) { // they declare streams
 			allowed = append(allowed, "runtime/foldstream", "client")
 		}
 		for _, i := range p.Imports {

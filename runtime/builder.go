@@ -187,7 +187,7 @@ func (b *Builder) start(ctx context.Context) (_ *Fold, err error) {
 	f.sink.describeMirrored(&cfg)
 	f.describeTransient(&cfg, b.createBucket)
 	f.describeTrimmed(&cfg)
-	f.describeErasures(&cfg)
+	f.describeErasures(ctx, &cfg)
 	f.reportLogChanges(&cfg.Events)
 	if err := b.openJournal(f, &cfg); err != nil {
 		return nil, fmt.Errorf("start fold of bucket %q: open the journal: %w", b.name, err)

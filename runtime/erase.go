@@ -2,6 +2,7 @@ package fold
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -21,6 +22,7 @@ import (
 type erasingSink struct {
 	*tableSink
 	queue *erase.Queue
+	first erase.FirstList
 	// scoped is true if the watch skips other keys, so that a gap shows nothing.
 	scoped bool
 	// kinds and indexes are by the position of the table.
@@ -32,7 +34,7 @@ type erasingSink struct {
 func (t *table) redacted() bool { return secret.Has(t.Message.Descriptor()) }
 
 // describeErasures makes each commit fill the store's queue of erasures, if it has one.
-func (f *Fold) describeErasures(cfg *follower.Config) {
+func (f *Fold) describeErasures(ctx context.Context, cfg *follower.Config) {
 	k := &erasingSink{tableSink: f.sink, queue: erase.Of(f.store), scoped: !f.o.Scope.IsAll()}
 	if k.queue == nil {
 		return
@@ -41,23 +43,40 @@ func (f *Fold) describeErasures(cfg *follower.Config) {
 		k.kinds = append(k.kinds, erase.Table{Redacted: t.redacted(), NoJournal: t.Schema.NoJournal})
 		k.indexes = append(k.indexes, erase.Prefix(store.AppendKey(nil, store.SpaceIndex, t.Schema.Prefix())))
 	}
+	k.first.Open = isUnused(ctx, f.store)
 	cfg.Handler = k
+}
+
+// isUnused reports whether a store is known to have no cursor and no rows.
+func isUnused(ctx context.Context, s store.Store) bool {
+	if !s.Cursor().IsNone() {
+		return false
+	}
+	hasRows := false
+	err := store.Each(ctx, s, store.WithPrefix([]byte{byte(store.SpaceData)}), func(store.Iterator) (bool, error) {
+		hasRows = true
+		return false, nil
+	})
+	return err == nil && !hasRows
 }
 
 func (k *erasingSink) BeginCommit(batches []*follower.Batch, ops []store.Op) ([]store.Op, error) {
 	ops, err := k.tableSink.BeginCommit(batches, ops) // first, since its lock keeps other commits out
 	for _, b := range batches {
+		firstTo := k.first.Next(b.ListedTo)
 		for _, t := range k.tables {
-			k.stage(t, b)
+			k.stage(t, b, firstTo)
 		}
 	}
 	return ops, err
 }
 
-func (k *erasingSink) stage(t *table, b *follower.Batch) {
+// stage adds a table's keys to the queue. firstTo is the result of erase.FirstList.Next.
+func (k *erasingSink) stage(t *table, b *follower.Batch, firstTo uint64) {
 	mayHaveMissed := b.Injected() || erase.MayHaveMissed(b.Arrival) || k.scoped && k.kinds[t.position].Redacted
 	for u := range t.updates(b) {
-		c, erases := erase.Decide(k.kinds[t.position], u.Op, u.Reason, mayHaveMissed)
+		first := firstTo != 0 && u.Version.Seq() <= firstTo
+		c, erases := erase.Decide(k.kinds[t.position], u.Op, u.Reason, mayHaveMissed && !first)
 		if !erases {
 			continue
 		}

@@ -151,7 +151,7 @@ func openErased(ctx context.Context, k store.Kind, dir string) (store.Store, err
 		return nil, err
 	}
 	q := erase.Of(s)
-	if q == nil || q.Closed == nil || !q.Due(erase.Urgent) && !q.Due(erase.Routine) {
+	if q == nil || q.Closed == nil || !q.Pending() {
 		return s, nil
 	}
 	if err := s.Close(); err != nil {

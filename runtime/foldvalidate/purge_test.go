@@ -201,3 +201,18 @@ func TestStatusShowsASnapshotThatKeepsAPurgedSecret(t *testing.T) {
 		}
 	})
 }
+
+func TestFirstLoadErasesNothing(t *testing.T) {
+	withSecretNode(t, "pebble", func(n *secretNode) {
+		n.away(func() {
+			n.dir = n.t.TempDir()
+			n.check(os.Mkdir(filepath.Join(n.dir, "damaged-store"), 0o700))
+		})
+		time.Sleep(time.Minute)
+		_, err := os.Stat(filepath.Join(n.dir, "damaged-store")) // a pass would remove it
+		n.check(err)
+		n.remove(true)
+		time.Sleep(20 * time.Second)
+		n.want(n.dir, purgedWord, false)
+	})
+}

@@ -97,3 +97,23 @@ func TestSteadyPurgesTakeABoundedShareOfTheTime(t *testing.T) {
 		}
 	})
 }
+
+func TestFirstListEndsWithAnyOtherBatch(t *testing.T) {
+	for _, c := range []struct {
+		empty          bool
+		listedTo, want [3]uint64
+	}{
+		{true, [3]uint64{7, 7, 7}, [3]uint64{7, 7, 7}},
+		{true, [3]uint64{7, 9, 9}, [3]uint64{7}},
+		{true, [3]uint64{7, 0, 7}, [3]uint64{7}},
+		{true, [3]uint64{0, 7, 7}, [3]uint64{}},
+		{false, [3]uint64{7, 7, 7}, [3]uint64{}},
+	} {
+		f := FirstList{Open: c.empty}
+		for i, to := range c.listedTo {
+			if got := f.Next(to); got != c.want[i] {
+				t.Errorf("%+v: batch %d returns %d", c, i, got)
+			}
+		}
+	}
+}

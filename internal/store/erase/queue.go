@@ -120,6 +120,9 @@ func (q *Queue) Due(c Class) bool {
 	return len(q.waiting[c])+len(q.taken[c]) > 0
 }
 
+// Pending reports whether any class needs a pass.
+func (q *Queue) Pending() bool { return q.Due(Urgent) || q.Due(Routine) }
+
 // Record returns the queue as it is stored, or nil if it is empty. Each span is its class and its bounds. A bound begins with its
 // length as a varint.
 func (q *Queue) Record() (record []byte) {

@@ -138,6 +138,9 @@ func (s *Store) append(b *store.Batch, c kv.Cursor) (int64, error) {
 			s.group.put(o.Key, o.Value)
 		}
 	}
+	if s.erasures.Pending() {
+		s.group.delete([]byte(purgeMark))
+	}
 	return s.group.end(c)
 }
 

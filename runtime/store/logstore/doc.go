@@ -23,7 +23,8 @@
 // first group (kind 'B', the base) is the compacted state when the file was written. Each later
 // group (kind 'A') is one Apply. A group takes effect only if its last frame is complete, which
 // makes a batch and its cursor atomic. Flag 2, on the first frame of an 'A' group, means that all
-// earlier bytes were durable when the frame was written.
+// earlier bytes were durable when the frame was written. A delete of the key "\x00purged" means that
+// the file may have purged values.
 //
 // # Recovery
 //

@@ -10,12 +10,15 @@ import (
 // eraseSource is embedded in Store under a name that is not exported.
 type eraseSource = erase.Source
 
-// openErasures sets up the erasure of purged values. The log does not record which changes were purges, so any that an earlier
-// run has appended may be one.
+// purgeMark is a key that never has a value. A group deletes it if an erasure is due, and a rewrite drops that record together with
+// the purged values. To earlier releases it is an ordinary delete.
+const purgeMark = "\x00purged"
+
+// openErasures sets up the erasure of purged values, including those that an earlier run has left.
 func (s *Store) openErasures() {
 	s.erasures = erase.NewQueue(erase.Backend{Pass: s.erase})
 	s.eraseSource = erase.NewSource(s.erasures)
-	if s.size > s.base && s.format == versionV3 && !s.o.ReadOnly {
+	if s.table.marked && !s.o.ReadOnly {
 		s.erasures.AddAll()
 	}
 }

@@ -27,6 +27,8 @@ func probe(key []byte) entry { return entry{buf: key, klen: len(key)} }
 type table struct {
 	tree *btree.BTreeG[entry]
 	live int64
+	// marked is true if the log had purgeMark when it was read.
+	marked bool
 }
 
 func newTable() table {
@@ -57,6 +59,7 @@ func (t *table) put(key, value []byte) {
 }
 
 func (t *table) delete(key []byte) {
+	t.marked = t.marked || string(key) == purgeMark
 	if old, ok := t.tree.Delete(probe(key)); ok {
 		t.live -= old.size()
 	}

@@ -1,6 +1,7 @@
 package fold_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -270,5 +271,13 @@ func TestDeriveInAProjection(t *testing.T) {
 			}
 		}
 		must(t, p.Close())
+
+		failing := fold.Hooks(tallyv1fold.CounterDesc, func(context.Context, tallyv1fold.CounterRows) error { return errUnusable }, nil)
+		for range 2 { // a start that fails must not keep the values in use
+			_, err := fold.OpenProjection(bounded(t), p.Stream, "foldtest.memory", tallyv1fold.ProjectTally, add, disk, shares.Option(), failing)
+			if !errors.Is(err, errUnusable) {
+				t.Errorf("OpenProjection returns %v", err)
+			}
+		}
 	})
 }

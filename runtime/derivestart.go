@@ -61,6 +61,15 @@ func isDerivedRejection(stored []byte) bool {
 	return err == nil && rej.ofDerivedValue()
 }
 
+// untilDerived returns the rejection of a put that a migration has found valid, or nil if the table has no derived values.
+// The last good row then stays until deriveStored has tried the put.
+func (t *table) untilDerived(u *kv.Update) *Rejection {
+	if len(t.derivations) == 0 {
+		return nil
+	}
+	return t.derivedRejection(u.Key, u.Version.Seq(), errors.New("not computed since the schema changed"))
+}
+
 // keyedRow is a row on its way into the residents.
 type keyedRow struct {
 	key anyKey

@@ -101,14 +101,18 @@ func (c *storedChecker) accepts(u *kv.Update) bool { return c.t.check(u, c.key, 
 func (c *storedChecker) recheck(u *kv.Update, stored []byte, mayHalt bool) (_ []byte, err error) {
 	rej := c.t.check(u, c.key, &c.scratch)
 	if rej == nil && stored != nil { // no hook runs here, so a hook's rejection stays
-		if rej, err = parseRejection(stored); err != nil || rej.Code != Hook {
+		if rej, err = parseRejection(stored); err != nil {
 			return nil, err
+		}
+		if rej.Code != Hook {
+			rej = c.t.untilDerived(u)
 		}
 	}
 	switch {
 	case rej == nil:
 		return nil, nil
 	case rej.forPattern(): // earlier releases accepted it, and their stores must open
+	case rej.ofDerivedValue(): // deriveStored decides, and never halts
 	case mayHalt && c.t.Schema.OnReject == foldv1.OnReject_ON_REJECT_HALT:
 		return nil, &HaltError{Rejection: rej, Stored: true}
 	}

@@ -82,7 +82,7 @@ func crashOnAStoredRow(ctx context.Context, w *world, c choice) error {
 	if err := w.startNode(ctx, n); err != nil {
 		return err
 	}
-	changes, err := w.fold(ctx, "", "log", w.edgeStore(n), record.FragileKey)
+	changes, err := w.fold(ctx, "", "log", "--show-secrets", w.edgeStore(n), record.FragileKey)
 	if err == nil && !strings.Contains(string(changes), stamp) {
 		err = fmt.Errorf("after the rollback, the journal of %s lacks the value %s:\n%s", n.name(), stamp, changes)
 	}

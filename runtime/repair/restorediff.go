@@ -116,7 +116,7 @@ func (d *difference) row(l, a *side, order int, artifact store.Getter) error {
 	switch protocol.RestoreKey(local, remote, same, false) {
 	case protocol.RestoreTake:
 		if a.record.Rejected { // the accepted record is applied too, so detect corruption now
-			if _, _, err := acceptedOf(artifact, a.it.Key()); err != nil {
+			if _, _, err := lastGoodOf(artifact, a.it.Key()); err != nil {
 				return artifactError(err)
 			}
 		}

@@ -1,7 +1,9 @@
 package repair
 
 import (
+	"bytes"
 	"context"
+	"encoding/binary"
 	"fmt"
 
 	"github.com/typedfold/fold/runtime/kv"
@@ -71,7 +73,7 @@ func putsOf(puts []Change, ordered []byte, expect kv.Version, local, remote stor
 		return puts, fmt.Errorf("read artifact: %w: key missing from snapshot", store.ErrCorrupt)
 	}
 	if newest.Rejected {
-		accepted, ok, err := acceptedOf(remote, key)
+		accepted, ok, err := lastGoodOf(remote, key)
 		if err != nil {
 			return puts, fmt.Errorf("read artifact: %w", err)
 		}
@@ -106,6 +108,28 @@ func recordOf(g store.Getter, key []byte) (r store.Record, ok bool, err error) {
 func acceptedOf(g store.Getter, key []byte) (store.Record, bool, error) {
 	in := append([]byte{byte(store.SpaceAccepted)}, key[1:]...)
 	return recordOf(g, in)
+}
+
+// spaceWithheld is derive.SpaceWithheld, which documents its values. This package can't import that one.
+const spaceWithheld = 'w'
+
+// lastGoodOf is acceptedOf, but also returns an older record on which the exporter's derived value failed. This node may be able to use it.
+func lastGoodOf(g store.Getter, key []byte) (r store.Record, ok bool, err error) {
+	if r, ok, err = acceptedOf(g, key); err != nil || ok {
+		return r, ok, err
+	}
+	var v store.Value
+	if ok, err = g.Get(append([]byte{spaceWithheld}, key[1:]...), &v); err != nil || !ok {
+		return r, false, err
+	}
+	defer v.Release()
+	newest, _, err := recordOf(g, key)
+	record, current := bytes.CutPrefix(v.Bytes, binary.BigEndian.AppendUint64(nil, newest.Version.Seq()))
+	if err != nil || !current {
+		return r, false, err
+	}
+	r, err = store.ParseRecord(bytes.Clone(record))
+	return r, err == nil && r.Version != newest.Version, err
 }
 
 // servedSeq returns the revision of the value that reads of key return, or 0 if there is none.

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/fold/derive"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -243,5 +244,30 @@ func TestRestoreWithoutCandidates(t *testing.T) {
 	}
 	if !maps.Equal(contents(t, f.store), map[string]string{}) {
 		t.Error("rows came from nowhere")
+	}
+}
+
+func TestRestoreTakesWithheldRows(t *testing.T) {
+	for name, c := range map[string]struct {
+		withheld, under uint64
+		want            []uint64
+	}{
+		"an older value":   {6, 8, []uint64{6, 8}},
+		"the newest value": {8, 8, []uint64{8}},
+		"a void record":    {6, 7, []uint64{8}},
+	} {
+		_, local := artifactOf(kv.AllKeys(), kv.CursorAt(1))
+		_, remote := artifactOf(kv.AllKeys(), kv.CursorAt(10))
+		keepOld{newest: 8, rejected: true}.into(remote, "a")
+		op := derive.WithholdOp("a", c.under, store.AppendRecord(nil, &kv.Update{Key: "a", Version: kv.Revision(c.withheld)}))
+		remote.rows[string(op.Key)] = op.Value
+		puts, err := putsOf(nil, op.Key[1:], kv.Revision(0), local, remote)
+		var got []uint64
+		for _, put := range puts {
+			got = append(got, put.Version.Seq())
+		}
+		if err != nil || !slices.Equal(got, c.want) {
+			t.Errorf("%s: restores revisions %v, %v; want %v", name, got, err, c.want)
+		}
 	}
 }

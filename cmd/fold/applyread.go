@@ -36,6 +36,8 @@ type applyInput struct {
 	unwritable map[int]error
 	// kept holds, by index, the rows with placeholders. The request lacks their values until makePlan.
 	kept map[int]*keptRow
+	// asText holds the indexes of the rows that have the placeholder in a field without debug_redact.
+	asText map[int]bool
 	// compares is true if the rows will be compared with a bucket.
 	compares bool
 	// undoRows counts the rows from undo files.
@@ -44,6 +46,7 @@ type applyInput struct {
 
 func newApplyInput(s *tables.Schema) *applyInput {
 	in := &applyInput{schema: s, tables: map[*schema.Table]*tables.Table{}, unwritable: map[int]error{}, kept: map[int]*keptRow{}}
+	in.asText = map[int]bool{}
 	in.reader = rowtext.Reader{Types: s.Types, Find: func(name string) (rowtext.Table, error) {
 		t, err := in.use(name)
 		if err != nil {
@@ -213,6 +216,8 @@ func (in *applyInput) hasInvalidKey(r *rowtext.Row) bool {
 func (in *applyInput) add(r rowtext.Row) {
 	if r.InUndoFile {
 		in.undoRows++
+	} else if r.PlaceholderAsText {
+		in.asText[len(in.request.Rows)] = true
 	}
 	in.request.Rows = append(in.request.Rows, in.planRow(len(in.request.Rows), r))
 }
@@ -305,6 +310,7 @@ func (in *applyInput) makePlan(ctx context.Context, b kv.Bucket) (*plan.Plan, er
 	}
 	for _, c := range made.Changes {
 		in.checkKept(&c)
+		in.checkAsText(&c)
 		if err := in.unwritable[c.Row]; err != nil {
 			in.addMistake(c.Row, err)
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/cli/rowtext"
 	"github.com/typedfold/fold/internal/cli/tables"
 	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/fold/secret"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -103,5 +104,15 @@ func (in *applyInput) checkKept(c *plan.Change) {
 	k := in.kept[c.Row]
 	if k != nil && (!c.Old.Exists() || !bytes.Equal(c.Old.Bytes, k.from.Bytes)) {
 		in.addMistake(c.Row, errors.New("the row changed while its secrets were read; run the command again"))
+	}
+}
+
+// checkAsText refuses a change that adds the placeholder to a stored value. The input was probably printed with a schema
+// that marks the field, and the change would destroy the secret.
+func (in *applyInput) checkAsText(c *plan.Change) {
+	text := []byte(secret.Placeholder)
+	if in.asText[c.Row] && !in.force && bytes.Count(c.New.Bytes, text) > bytes.Count(c.Old.Bytes, text) {
+		in.addMistake(c.Row, errors.New(secret.Placeholder+" is in a field without debug_redact; "+
+			"use the schema that printed the row, or add --force to write it as text"))
 	}
 }

@@ -380,3 +380,16 @@ func TestSecretsAreNotPrintedByWriters(t *testing.T) {
 		}
 	}
 }
+
+func TestSecretsSurviveASchemaWithoutTheMark(t *testing.T) {
+	w := newSecretWorld(t)
+	apply := "apply -y -f " + w.dir + "/rows.yaml"
+	w.file("vault.proto", strings.ReplaceAll(secretSchema, "debug_redact = true", "debug_redact = false"))
+	w.file("rows.yaml", `Login: {id: a, note: old, word: "[REDACTED]"}`)
+	w.expect(apply, 1, "rows.yaml:1", "without debug_redact")
+	w.holds("login.a", `{"id":"a","note":"old","word":"`+planted+`"}`)
+	w.expect(apply+" --force", 0)
+	w.file("rows.yaml", `Login: {id: a, note: new, word: "[REDACTED]"}`)
+	w.expect(apply, 0)
+	w.holds("login.a", `{"id":"a","note":"new","word":"[REDACTED]"}`)
+}

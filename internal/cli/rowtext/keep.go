@@ -28,6 +28,11 @@ func isPlaceholder(n *node) bool {
 	return strings.TrimSpace(n.text) == secret.Placeholder
 }
 
+// hasPlaceholder reports whether one of the nodes is the placeholder, at any depth.
+func hasPlaceholder(nodes []node) bool {
+	return slices.ContainsFunc(nodes, func(n node) bool { return n.text == secret.Placeholder || hasPlaceholder(n.kids) })
+}
+
 // isKept reports whether n is the placeholder of a secret. In any other field that is ordinary text.
 func (p place) isKept(n *node) bool { return p.marked && isPlaceholder(n) }
 

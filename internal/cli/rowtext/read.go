@@ -362,6 +362,7 @@ func (r *Reader) rowFields(n *node, fields []node, m protoreflect.Message, row *
 	}
 	r.fields(fields, m)
 	if hasMessage {
+		row.PlaceholderAsText = hasPlaceholder(fields)
 		row.Message = m.Interface()
 	}
 }

@@ -77,6 +77,8 @@ type Row struct {
 	// Complete adds. Without a Message, the stored value is meant in place of Raw.
 	Keeps bool
 	kept  *kept
+	// PlaceholderAsText is true if a field that is no secret was read with the placeholder as its value.
+	PlaceholderAsText bool
 }
 
 // Table is a table with the type of its rows.

@@ -97,6 +97,10 @@ func (k *tableSink) recheckDerived(ctx context.Context, t *table) error {
 		},
 	}
 	err := r.Run(ctx)
+	if r.Withheld > 0 {
+		k.log.Warn("fold: stored rows are not served, since their derived values fail", "table", t.Name, "rows", r.Withheld,
+			"hint", "fold rows --rejected shows the errors; the next start tries the rows again")
+	}
 	if r.Recovered > 0 {
 		k.log.Info("fold: serving rows whose derived values failed in an earlier run", "table", t.Name, "rows", r.Recovered)
 	}

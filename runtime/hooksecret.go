@@ -12,11 +12,9 @@ import (
 // scrubRows is the most rows that are decoded at once to scrub the error of a Load hook.
 const scrubRows = 1024
 
-func (t *table) hasSecrets() bool { return secret.Has(t.types.value.ProtoReflect().Descriptor()) }
-
 // scrub hides the secrets of the events' new and old rows in an error of the Apply hook.
 func (h *hookRun) scrub(err error, events ...rawEvent) error {
-	if !h.t.hasSecrets() {
+	if !h.t.HasSecrets() {
 		return err
 	}
 	var rows []proto.Message
@@ -30,7 +28,7 @@ func (h *hookRun) scrub(err error, events ...rawEvent) error {
 
 // scrubLoad hides the secrets of the table's rows in g in an error of the Load hook.
 func (t *table) scrubLoad(ctx context.Context, g store.Getter, failure error) error {
-	if !t.hasSecrets() {
+	if !t.HasSecrets() {
 		return failure
 	}
 	var rows []proto.Message

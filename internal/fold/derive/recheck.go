@@ -44,6 +44,8 @@ type Recheck struct {
 
 	// Recovered counts the values that Run has found rejected or withheld, and that are served now.
 	Recovered int
+	// Withheld counts the rows that an earlier run has served, and that are not served now.
+	Withheld int
 }
 
 // storedKey is one key during a Recheck.
@@ -225,7 +227,10 @@ func (r *Recheck) report(keys []*storedKey) {
 		}
 		switch {
 		case k.verdict == WithholdNewest:
+			r.Withheld++
 			r.Rejected(k.failure)
+		case k.verdict == WithholdLastGood:
+			r.Withheld++
 		case k.verdict == ServeNewest && k.rejection != nil, k.verdict == ServeLastGood && k.withheld:
 			r.Recovered++
 		}

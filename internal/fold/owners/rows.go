@@ -140,7 +140,8 @@ func (s *Session) lastWrite(key string) (wrote kv.Version, usable bool) {
 	return wrote, !wrote.IsUnknown() && s.sameLog()
 }
 
-// Release deletes the row if the session owns it. It returns a version at which the session does not.
+// Release deletes the row if the session owns it. It returns a version at which the session does not. For a purge,
+// see mayDelete.
 func (s *Session) Release(ctx context.Context, key string, purge bool) (kv.Version, error) {
 	defer s.beginWrite(key)()
 	s.giveUp(key)
@@ -160,12 +161,13 @@ func (s *Session) Release(ctx context.Context, key string, purge bool) (kv.Versi
 			}
 		}
 		e, err := read(ctx, s.tables.Bucket, key)
-		switch {
-		case err != nil:
+		if err != nil {
 			return kv.Version{}, err
-		case e.Version.IsUnknown() || !s.owns(&e.Update):
+		}
+		switch may, refusal := s.mayDelete(key, &e.Update, purge); {
+		case !may:
 			s.forget(key, wrote)
-			return e.Version, nil
+			return e.Version, refusal
 		case e.Version.Seq() <= at.Seq() && !elect.Sleep(ctx, staleReadPause):
 			return kv.Version{}, ctx.Err()
 		}

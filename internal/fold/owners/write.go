@@ -66,7 +66,7 @@ type step struct {
 	wrote   kv.Version
 	// unchanged is true for a create whose row has that value already, at version send.At.
 	unchanged bool
-	// refusal is set for a create that can't succeed.
+	// refusal is set for a create or a purge that can't succeed.
 	refusal error
 }
 
@@ -150,7 +150,8 @@ func prepareSteps(ctx context.Context, steps []step, conflicted bool) error {
 		st.send, st.unchanged = st.BatchOp, false
 		switch {
 		case st.releases():
-			st.send.At, st.leftOut = e.Version, !st.Session.owns(&e.Update)
+			may, refusal := st.Session.mayDelete(key, &e.Update, st.Purge)
+			st.send.At, st.leftOut, st.refusal = e.Version, !may, refusal
 		case e.Op == kv.OpPut:
 			st.send.Kind, st.send.At, st.refusal = kv.BatchUpdate, e.Version, st.Session.checkReplace(ctx, key, &e.Update)
 			st.unchanged = st.refusal == nil && st.equals(&e.Update)

@@ -1,0 +1,32 @@
+package owners
+
+import (
+	"fmt"
+
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// notPurgedError is a session's purge that might remove another owner's row.
+type notPurgedError struct{ key, why string }
+
+func (e *notPurgedError) Error() string {
+	return fmt.Sprintf("key %q was not purged: %s", e.key, e.why)
+}
+
+func (e *notPurgedError) Hint() string {
+	return "purge it with a writer that has no session; that also removes another owner's row"
+}
+
+// mayDelete reports whether a delete may replace the key's last message, which is zero if there is none. A purge also replaces
+// a marker, since nodes still have the values before it. A purge that can't be sent is an error.
+func (s *Session) mayDelete(key string, last *kv.Update, purge bool) (bool, error) {
+	switch {
+	case !purge:
+		return !last.Version.IsUnknown() && s.owns(last), nil
+	case last.Version.IsUnknown(): // a delete can't be conditional on that
+		return false, &notPurgedError{key, "the bucket has no row or marker of it, and another owner may be creating it"}
+	case last.Op == kv.OpPut && !s.owns(last):
+		return false, &notPurgedError{key, "the session does not own its row"}
+	}
+	return true, nil
+}

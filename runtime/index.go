@@ -112,5 +112,5 @@ func (q *query) unique() (*reader, error) {
 		}
 		return false, cmp.Or(it.Err(), error(e))
 	})
-	return r.result(found, err)
+	return r.result(q.ctx, found, err)
 }

@@ -190,6 +190,7 @@ func (b *planBuilder) make(ctx context.Context) (p *plan.Plan, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("plan %s: %w", b.w.name(), err)
 	}
+	b.w.notePlannedSecrets(ctx, b.c, p)
 	return p, nil
 }
 
@@ -218,7 +219,9 @@ func (w *writer) apply(ctx context.Context, p *plan.Plan, opts []ApplyOption) (S
 		err = p.CheckSize()
 	}
 	if err == nil {
+		sent := reconcileCallOf(ctx).applying(w, p)
 		written, err = p.Write(ctx, plan.WriteOptions{Fenced: w.fence.on(w.bucket), Progress: o.progress})
+		sent()
 	}
 	if err != nil {
 		return 0, fmt.Errorf("apply %s: %w", w.name(), err)

@@ -75,7 +75,7 @@ func (v *view) nearest(ctx context.Context, p rawPrefix, k anyKey, reverse bool)
 		found, err = q.loadAt(r, g, it)
 		return !found, err
 	})
-	return r.result(found, err)
+	return r.result(ctx, found, err)
 }
 
 // each yields the rows. An error comes last, with an empty row.
@@ -95,6 +95,7 @@ func (q *query) each(yield func(*reader, error) bool) {
 	}
 	found := func() bool {
 		n++
+		q.t.noteSecrets(q.ctx, r.value)
 		more = false // in case yield panics
 		more = yield(r, nil)
 		return more && n != q.limit

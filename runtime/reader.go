@@ -70,8 +70,9 @@ func (r *reader) release() {
 }
 
 // result returns r if it has a row, and otherwise releases it.
-func (r *reader) result(found bool, err error) (*reader, error) {
+func (r *reader) result(ctx context.Context, found bool, err error) (*reader, error) {
 	if found && err == nil {
+		r.t.noteSecrets(ctx, r.value)
 		return r, nil
 	}
 	r.release()
@@ -81,14 +82,15 @@ func (r *reader) result(found bool, err error) (*reader, error) {
 // getRow reads the row at r.key, and returns as result does.
 func (r *reader) getRow(ctx context.Context) (*reader, error) {
 	if err := ctx.Err(); err != nil {
-		return r.result(false, err)
+		return r.result(ctx, false, err)
 	}
 	g, err := r.getter()
 	if err != nil {
-		return r.result(false, err)
+		return r.result(ctx, false, err)
 	}
 	r.t.respellKey(r.key) // it becomes the row's Key, and may fill its fields
-	return r.result(r.load(g))
+	found, err := r.load(g)
+	return r.result(ctx, found, err)
 }
 
 // getValue returns the value at r.key, or nil, and releases r.

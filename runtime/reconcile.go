@@ -70,7 +70,7 @@ func AfterFirstPass(f func(context.Context) error) ReconcileOption {
 	}
 	return reconcileOption(func(c *reconcile.Config) {
 		c.Cleanup = func(ctx context.Context) reconcile.Result {
-			return reconcile.Call(func() error { return f(ctx) }, withoutValue)
+			return callHidingSecrets(ctx, nil, f)
 		}
 	})
 }

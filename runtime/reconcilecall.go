@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/fold/reconcile"
-	"github.com/typedfold/fold/internal/fold/secret"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -34,13 +34,14 @@ func (r *reconciler) work(ctx context.Context, job reconcile.Job) reconcile.Resu
 	if ctx.Err() != nil {
 		return reconcile.Result{Skipped: true}
 	}
-	describe := withoutValue
+	var secrets []proto.Message
 	if r.hasSecrets && row != nil {
-		given := proto.Clone(row) // the function may change row
-		describe = func(err error) string { return secret.ScrubText(withoutValue(err), given, row) }
+		secrets = []proto.Message{proto.Clone(row), row} // the function may change row
 	}
 	call := &reconcileCall{r: r, key: job.Key, seen: seen, given: revision, latest: revision}
-	result := reconcile.Call(func() error { return r.f(context.WithValue(ctx, inReconcile{}, call), key, row) }, describe)
+	result := callHidingSecrets(context.WithValue(ctx, inReconcile{}, call), secrets, func(ctx context.Context) error {
+		return r.f(ctx, key, row)
+	})
 
 	call.mu.Lock()
 	result.Seen, result.Wrote = call.seen, call.wrote
@@ -113,7 +114,7 @@ func (c *reconcileCall) isOwn(b kv.Bucket, key string) bool {
 	return key == c.key && sameBucket(b, c.r.fold.source)
 }
 
-// mutating records the row that Mutate has read, so that another writer's rewrite of an equal row is not taken for a change.
+// mutating records the row that Mutate or a plan has read, so that another writer's rewrite of an equal row is not taken for a change.
 func (c *reconcileCall) mutating(b kv.Bucket, key string, row proto.Message, at kv.Version) {
 	if c == nil || !c.isOwn(b, key) {
 		return
@@ -147,6 +148,29 @@ func (c *reconcileCall) writing(b kv.Bucket, ops ...kv.BatchOp) (sent func(kv.Ve
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.seen, c.latest = reconcile.AfterWrite(c.seen, base, written), last.Seq()-after
+	}
+}
+
+// applying is writing for a plan. Its result must be called after the write, even if that fails.
+func (c *reconcileCall) applying(w *writer, p *plan.Plan) (sent func()) {
+	if c == nil || len(p.Changes) == 0 {
+		return func() {}
+	}
+	own := slices.IndexFunc(p.Changes, func(change plan.Change) bool { return c.isOwn(w.bucket, change.Key) })
+	change := &p.Changes[max(own, 0)] // a change of another row only counts as a write
+	if change.State == plan.Done {
+		return func() {}
+	}
+	codec, _ := w.desc.compile() // it has compiled for the plan
+	before, _, _ := w.decodeChange(change, codec.newKey())
+	if row, ok := before.(proto.Message); ok {
+		c.mutating(w.bucket, change.Key, row, kv.Revision(change.Old.Revision))
+	}
+	stored := c.writing(w.bucket, change.Op())
+	return func() {
+		if change.Revision != 0 {
+			stored(kv.Revision(change.Revision), nil)
+		}
 	}
 }
 

@@ -78,6 +78,9 @@ func (w *writer) validating() (*codec, error) {
 
 // write writes m and returns its key and revision. The arguments are those of putOp.
 func (w *writer) write(ctx context.Context, kind kv.BatchKind, k anyKey, m proto.Message, at anyKey, seq uint64) (anyKey, uint64, error) {
+	if c, err := w.desc.compile(); err == nil {
+		c.noteSecrets(ctx, m)
+	}
 	k, op, err := w.putOp(kind, k, m, at, seq)
 	if err != nil {
 		return nil, 0, err
@@ -310,7 +313,11 @@ func (w *writer) mutateOp(ctx context.Context, c *codec, k anyKey, f mutateFunc)
 		reconcileCallOf(ctx).mutating(w.bucket, key, m, entry.Version)
 	}
 	given := m
-	if m, err = f(m, exists); err != nil {
+	c.noteSecrets(ctx, given)
+	m, err = f(m, exists)
+	c.noteSecrets(ctx, given) // f may have changed it
+	c.noteSecrets(ctx, m)
+	if err != nil {
 		return op, err
 	}
 	own, err := c.keyToWrite(m, k)

@@ -2,11 +2,13 @@ package foldvalidate_test
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"log/slog"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -45,4 +47,39 @@ func TestReconcileHidesSecrets(t *testing.T) {
 			t.Errorf("the log and the status show: %s", text)
 		}
 	})
+}
+
+func TestReconcileHidesTheSecretsThatACallUses(t *testing.T) {
+	for _, how := range []string{"Get", "List", "Mutate", "Put"} {
+		synctest.Test(t, func(t *testing.T) {
+			db := foldtest.Open(t, vt.Test, func(c *fold.Config) { c.Validator = acceptAll{} })
+			table, key, other := db.Tables.Secret, vt.SecretKey{ID: "b"}, &vtv1.Secret{Id: "b", Password: "open sesame"}
+			for _, row := range []*vtv1.Secret{{Id: "a"}, other} {
+				if _, err := table.Put(t.Context(), row); err != nil {
+					t.Fatal(err)
+				}
+			}
+			use := func(ctx context.Context) error {
+				switch how {
+				case "Get":
+					_, _, _ = table.Get(ctx, key)
+				case "List":
+					for range table.List(ctx, vt.SecretAll()) {
+					}
+				case "Mutate":
+					_, _ = table.Mutate(ctx, key, func(*vtv1.Secret, bool) (*vtv1.Secret, error) { return nil, context.Canceled })
+				case "Put":
+					_, _ = table.Put(ctx, other)
+				}
+				return fmt.Errorf("log in with %s", other.GetPassword())
+			}
+			each := func(ctx context.Context, _ vt.SecretKey, _ *vtv1.Secret) error { return use(ctx) }
+			go func() { _ = table.Reconcile(t.Context(), each, fold.AfterFirstPass(use)) }()
+			time.Sleep(400 * time.Millisecond)
+			text, err := json.Marshal(db.Status().Reconcilers)
+			if err != nil || strings.Count(string(text), "log in with [REDACTED]") != 3 {
+				t.Errorf("after %s, the status is %s, %v", how, text, err)
+			}
+		})
+	}
 }

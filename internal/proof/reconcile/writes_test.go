@@ -31,6 +31,12 @@ func (w *world) writeBack(ctx context.Context, how string, key ft.RouteKey, edit
 		_, err = routes.Put(ctx, row.Value)
 	case how == "Update":
 		_, err = routes.Update(ctx, row.Value, row.Rev)
+	case how == "Plan":
+		p, err := routes.Plan(ctx, []*route{row.Value})
+		if err == nil {
+			_, err = p.Apply(ctx)
+		}
+		return err
 	case how == "Batch":
 		b := w.NewBatch()
 		routes.UpdateIn(b, row.Value, row.Rev)
@@ -41,8 +47,11 @@ func (w *world) writeBack(ctx context.Context, how string, key ft.RouteKey, edit
 }
 
 func forEachWrite(t *testing.T, test func(t *testing.T, w *world, write func(context.Context) error)) {
-	for _, how := range []string{"Mutate", "Put", "Update", "Batch"} {
+	for _, how := range []string{"Mutate", "Put", "Update", "Batch", "Plan"} {
 		for name, edit := range map[string]editFunc{"equal": unchanged, "stamped": stamp} {
+			if how == "Plan" && name == "equal" { // it writes nothing
+				continue
+			}
 			t.Run(how+"/"+name, func(t *testing.T) {
 				inWorld(t, func(t *testing.T, w *world) {
 					w.put("a", 1)

@@ -8,9 +8,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/derive"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/journal"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
+	"github.com/typedfold/fold/internal/fold/secret"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -47,7 +49,8 @@ type recorder struct {
 
 	// The commit in progress.
 	upcoming follower.Upcoming
-	skips    []protocol.Skip // by batch
+	skips    []protocol.Skip  // by batch
+	missed   []journal.Missed // by batch
 	written  bool
 }
 
@@ -125,13 +128,14 @@ func (r *recorder) begin(batches []*follower.Batch) {
 	}
 	from, err := r.source()
 	r.Begin(r.upcoming.Cursor, r.upcoming.Log, from)
-	r.skips = r.skips[:0]
+	r.skips, r.missed = r.skips[:0], r.missed[:0]
 	for _, b := range batches {
 		var skip protocol.Skip
 		if !b.Injected() {
 			skip = r.Arrived(b.Arrival, b.Updates)
 		}
 		r.skips = append(r.skips, skip)
+		r.missed = append(r.missed, journal.MissedBefore(skip, b.Arrival, b.OpenedAt, b.Updates))
 	}
 	if err == nil && r.Recording() {
 		err = r.addFormer(batches)
@@ -197,6 +201,9 @@ func (r *recorder) formerValue(key string, u *kv.Update) (v journal.Value, err e
 	var loader rowcodec.Loader
 	defer loader.Release()
 	row, err := loader.Load(r.fold.store, key)
+	if err == nil && !row.Exists {
+		row, err = derive.WithheldRow(r.fold.store, key)
+	}
 	row.Value = bytes.Clone(row.Value)
 	v = journal.ValueOf(&row)
 	if row.Exists && r.upcoming.HasTTLs {
@@ -269,11 +276,14 @@ type replaced struct {
 	ttl      time.Duration
 }
 
-// stored returns that for the row in the store.
+// stored returns that for the row in the store. If the key has a withheld row, it sets row to that.
 func (r *recorder) stored(t *table, key string, row *rowcodec.Row) (p replaced, err error) {
 	newest := row.Record
 	if t.rejectedKeys.Load() > 0 {
 		newest, _, err = store.RowHeader(t.store, key)
+	}
+	if err == nil && newest.Rejected && !row.Exists {
+		*row, err = derive.WithheldRow(t.store, key)
 	}
 	if p.rejected = newest.Rejected; err == nil && row.Exists && r.upcoming.HasTTLs {
 		p.ttl, err = store.TTLOf(t.store, key, newest.Version.Seq())
@@ -298,11 +308,29 @@ func (r *recorder) add(t *table, l *eventLink, old *rowcodec.Row, p *replaced) {
 	if !r.place(&e, u, l.injected) {
 		return
 	}
-	if r.redacted[t.position] {
-		e.AssumePurge(l.injected)
+	if r.redacted[t.position] && r.mayFollowPurge(t, l, &e) {
+		e.AssumePurge()
 	}
 	if !e.Drops && old.Exists && (u.Rejected || e.Op != OpPut || !e.Old.Equal(&journal.Value{Exists: true, Bytes: u.Value, ContentType: u.ContentType})) {
 		t.churn.Note(u.Key, e.Op != OpPut, e.Unmarked() && !e.OldErased, u.UnixNano)
 	}
 	r.Add(&e)
+}
+
+// mayFollowPurge reports whether a change of a row with secrets counts as following a purge that the node has missed.
+func (r *recorder) mayFollowPurge(t *table, l *eventLink, e *journal.Entry) bool {
+	switch missed := r.missed[l.batch]; {
+	case l.injected || e.Repaired || missed == journal.MissedWhileAway:
+		return true
+	case missed != journal.MissedOwnWrite || e.At.Revision <= e.Skip.After.Revision:
+		return false
+	case !e.Old.Exists || l.event.op != OpPut:
+		return true
+	}
+	old, err := t.DecodeNew(e.Old.Bytes, e.Old.ContentType)
+	if err != nil {
+		return true
+	}
+	written, err := t.DecodeNew(l.update.Value, l.update.ContentType)
+	return err != nil || !secret.Keeps(written, old)
 }

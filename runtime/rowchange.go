@@ -82,8 +82,9 @@ func (s *changeSet) resolve(c *rowcodec.RowChange, t *table, k *keyEvents, keepO
 	}
 	c.After = c.Before
 	var newest replaced
+	lastGood := c.Before // unlike c.After, it may be withheld from reads
 	if t.records() {
-		if newest, err = t.journal.stored(t, k.key, &c.Before); err != nil {
+		if newest, err = t.journal.stored(t, k.key, &lastGood); err != nil {
 			return err
 		}
 	}
@@ -93,12 +94,13 @@ func (s *changeSet) resolve(c *rowcodec.RowChange, t *table, k *keyEvents, keepO
 			e.old = newOldRow(t, k.key, c.After)
 		}
 		if t.records() {
-			t.journal.add(t, &s.links[i], &c.After, &newest)
+			t.journal.add(t, &s.links[i], &lastGood, &newest)
 		}
 		if e.op == OpPut {
 			c.After = rowcodec.RowOf(s.links[i].update, e.value)
+			lastGood = c.After
 		} else if t.changesRow(e.op) {
-			c.After = rowcodec.Row{}
+			c.After, lastGood = rowcodec.Row{}, rowcodec.Row{}
 		}
 	}
 	return nil

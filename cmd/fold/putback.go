@@ -113,6 +113,9 @@ func (f *putBackFlags) choose(row *foldhttp.Row, last lastMessage) (value *foldh
 	switch {
 	// Revisions start again in a re-created bucket, so the time must match too.
 	case f.rejected && row.Rejected && last == lastMessage{row.Revision, row.Time.UnixNano(), kv.OpPut}:
+		if value != nil && value.Revision == row.Revision { // the node withholds the value that the bucket has
+			return nil, true
+		}
 	case last.op == kv.OpPut:
 		return nil, true
 	case f.rejected, !f.since.IsZero() && (!last.op.Removes() || time.Unix(0, last.unixNano).Before(f.since)):

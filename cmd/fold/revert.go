@@ -228,7 +228,7 @@ func (r *revertResult) text(verb string, f *revertFlags) string {
 		cli.Line(t, label, unlessZero(uint64(len(keys)), "left alone, "+why+": "+strings.Join(keys, ", ")))
 	}
 	left("later", r.Later, "since someone wrote them later")
-	left("erased", r.Erased, "since a purge of the key erased their journal")
+	left("erased", r.Erased, "since a purge of the key erased their journal, or a missed write that may have been one")
 	left("expired", r.Expired, "since their earlier values have expired")
 	left("rejected", r.Rejected, "since they had no accepted value or have an invalid key")
 	cli.Line(t, "behind", unlessZero(r.Head-r.Cursor, "later revisions of the bucket are not in the store, and are not reverted"))

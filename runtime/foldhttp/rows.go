@@ -8,6 +8,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/typedfold/fold/internal/fold/derive"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
 	fold "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
@@ -20,7 +21,8 @@ type Row struct {
 	ContentType string    `json:"content_type,omitempty"`
 	Revision    uint64    `json:"revision,string"`
 	Time        time.Time `json:"time,omitzero"`
-	// Rejected is true if the table rejected Value. Accepted is then what reads return, or nil.
+	// Rejected is true if the table rejected Value. Accepted is then the last accepted value, or nil. Reads return
+	// that unless its derived value fails.
 	Rejected bool `json:"rejected,omitempty"`
 	Accepted *Row `json:"accepted,omitempty"`
 	// Unconfirmed is true if the key may have been deleted; see fold.Fold.Unconfirmed.
@@ -52,16 +54,14 @@ func ScanRows(ctx context.Context, g store.Getter, prefix string, f func(Row) er
 		if !row.Rejected {
 			return f(*row)
 		}
-		var v store.Value
-		defer v.Release()
-		ok, err := g.Get(store.AppendKey(nil, store.SpaceAccepted, row.Key), &v)
-		if ok && err == nil {
-			row.Accepted, err = parseRow(row.Key, v.Bytes)
+		accepted, _, err := derive.LastGood(g, row.Key)
+		if accepted != nil && err == nil {
+			row.Accepted, err = parseRow(row.Key, accepted)
 		}
 		if err != nil {
 			return err
 		}
-		if ok {
+		if accepted != nil {
 			row.Accepted.Secret = row.Secret
 		}
 		return f(*row)

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
+	"github.com/typedfold/fold/internal/fold/rowcodec"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -43,6 +44,16 @@ func Withheld(g store.Getter, key string) ([]byte, error) {
 		return nil, err
 	}
 	return value[revisionBytes:], nil
+}
+
+// WithheldRow is Withheld with the record parsed.
+func WithheldRow(g store.Getter, key string) (rowcodec.Row, error) {
+	encoded, err := Withheld(g, key)
+	if err != nil || encoded == nil {
+		return rowcodec.Row{}, err
+	}
+	record, err := store.ParseRecord(encoded)
+	return rowcodec.Row{Record: record, Exists: err == nil}, err
 }
 
 // LastGood returns the encoded last accepted record of a rejected key, or nil.

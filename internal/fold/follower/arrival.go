@@ -50,6 +50,7 @@ func newArrivals(req kv.OpenRequest, info kv.LogInfo) arrivals {
 // observe adds a delivery, whose updates are b.Updates[from:]. gap is true if the gapDetector found one in it.
 func (a *arrivals) observe(b *Batch, from int, d *kv.Delivery, gap bool) {
 	b.listed = b.listed || a.relist && a.at.Revision < a.head
+	b.OpenedAt = a.head
 	if a.relist {
 		b.ListedTo = a.head
 	}

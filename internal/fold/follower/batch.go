@@ -20,6 +20,8 @@ type Batch struct {
 	Arrival protocol.Arrival
 	// ListedTo is the log's last revision when the batch's watch opened, if that began with a re-list. Otherwise it is 0.
 	ListedTo uint64
+	// OpenedAt is the log's last revision when the batch's watch opened.
+	OpenedAt uint64
 
 	settled  uint64     // the settled revision once it is committed, or 0
 	listed   bool       // it is part of a re-list

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/derive"
 	"github.com/typedfold/fold/internal/fold/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -218,18 +219,21 @@ func (h *History) link(g store.Getter) error {
 	return nil
 }
 
-// served returns the row that reads return for a key, without its TTL.
-func served(g store.Getter, key string) (Value, error) {
+// lastGood returns a key's last accepted row, served or withheld, without its TTL.
+func lastGood(g store.Getter, key string) (Value, error) {
 	var loader rowcodec.Loader
 	defer loader.Release()
 	row, err := loader.Load(g, key)
+	if err == nil && !row.Exists {
+		row, err = derive.WithheldRow(g, key)
+	}
 	row.Value = bytes.Clone(row.Value)
 	return ValueOf(&row), err
 }
 
 // load reads the key's current state.
 func (k *keyHistory) load(g store.Getter, key string) error {
-	row, err := served(g, key)
+	row, err := lastGood(g, key)
 	if err != nil {
 		return err
 	}

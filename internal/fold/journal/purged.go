@@ -50,7 +50,7 @@ func (p *Plan) addRemoval(key string) (err error) {
 	default:
 		return nil
 	}
-	if c.Old, err = served(h.store, key); err != nil {
+	if c.Old, err = lastGood(h.store, key); err != nil {
 		return err
 	}
 	if c.Old.TTL, err = store.TTLOf(h.store, key, c.Old.Written.Revision); err != nil {

@@ -24,7 +24,7 @@ type Entry struct {
 	Skip protocol.Skip
 	// Repaired is true for a change that an audit or a repair made, and Rejected for a put that the table rejected.
 	Repaired, Rejected bool
-	// Old is the row that reads returned before. OldRejected is true if the key's newest value was rejected then.
+	// Old is the last accepted row before. OldRejected is true if the key's newest value was rejected then.
 	Old         Value
 	OldRejected bool
 	// Drops is true if the table loses a row when its value ages out.
@@ -36,11 +36,11 @@ type Entry struct {
 // erases reports whether the key's earlier entries must go.
 func (e *Entry) erases() bool { return Erases(e.Op) || e.OldErased }
 
-// AssumePurge makes the entry of a secret erase the key's earlier values, if the node may have missed a purge marker before it.
+// AssumePurge makes the entry of a secret erase the key's earlier values, since the node may have missed a purge marker before it.
 // It uses the two forms of such an entry that earlier releases read.
-func (e *Entry) AssumePurge(injected bool) {
+func (e *Entry) AssumePurge() {
 	switch {
-	case !injected && !e.Repaired && !e.Skip.Open, e.erases():
+	case e.erases():
 	case e.Repaired || e.Op == kv.OpPut:
 		e.Repaired, e.OldErased = true, true
 	default:

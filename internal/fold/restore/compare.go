@@ -210,11 +210,13 @@ func (c *Comparison) stepOfRow(key string, r store.Record) (s Step, err error) {
 	s = Step{Key: key, last: m, Rejected: r.Rejected}
 	if r.Rejected {
 		k.Equal = m.digest == digestOf(r.Value, r.ContentType) // nodes with a newer schema may accept it
+		newest := r.Version
 		var ok bool
 		if r, ok, err = c.source.accepted(key); err != nil {
 			return s, err
 		}
-		if !ok || k.Equal {
+		s.Rejected = !ok || r.Version != newest // a withheld value may be the newest one
+		if !ok || s.Rejected && k.Equal {
 			k.Doubt = true
 			s.Verdict = c.decide(key, k)
 			return s, nil

@@ -67,7 +67,7 @@ var lower = map[string][]string{
 	"internal/fold/pattern":      {},
 	"internal/fold/resident":     {},
 	"internal/fold/rowcodec":     belowRowCodec,
-	"internal/fold/journal":      append([]string{"internal/fold/plan"}, belowPlan...),
+	"internal/fold/journal":      append([]string{"internal/fold/derive", "internal/fold/plan"}, belowPlan...),
 	"internal/fold/index":        append([]string{"internal/fold/resident", "internal/fold/rowcodec"}, belowRowCodec...),
 	"internal/cli/infer":         append([]string{"internal/fold/rowcodec", "internal/cli", "internal/sys/textin"}, belowRowCodec...),
 	"internal/fold/derive":       append([]string{"internal/fold/rowcodec"}, belowRowCodec...),

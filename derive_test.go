@@ -97,7 +97,9 @@ func (w *itemWorld) wantDerived(db *itemDB, s *stamps, want stampsByID, rejected
 	if listed != rejected || int(status.RejectedKeys) != rejected || int(status.Tables[0].RejectedKeys) != rejected {
 		t.Fatalf("Rejected lists %d keys, the status has %d and its table %d; want %d", listed, status.RejectedKeys, status.Tables[0].RejectedKeys, rejected)
 	}
-	must(t, status.Ready())
+	if len(want) > 0 || rejected < 2 { // TestDeriveFailsOnEveryStoredRow has the other case
+		must(t, status.Ready())
+	}
 }
 
 func TestDeriveRejectsOneRow(t *testing.T) {

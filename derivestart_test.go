@@ -24,6 +24,7 @@ import (
 	tallyv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
@@ -103,6 +104,23 @@ func TestDeriveAcrossRandomPrograms(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestDeriveFailsOnEveryStoredRow(t *testing.T) {
+	bucket, disk := foldtest.Shared(), foldtest.Disk()
+	db := foldtest.Open(t, routesv1fold.Edge, bucket, disk)
+	putOrigin(t, db, "a.example.com", "a!")
+	putOrigin(t, db, "b.example.com", "b!")
+	for i, unusable := range []string{"!", "!", "a", "", "!"} {
+		must(t, db.Close())
+		db = foldtest.Open(t, routesv1fold.Edge, bucket, disk, deriveOrigins(unusable).Option())
+		must(t, db.WaitHydrated(bounded(t)))
+		if err := foldhttp.StaleOK(db.Status()); (err != nil) != (unusable == "!") {
+			t.Errorf("start %d, with a function that fails on %q: readiness is %v", i, unusable, err)
+		}
+	}
+	putOrigin(t, db, "c.example.com", "c")
+	must(t, foldhttp.StaleOK(db.Status()))
 }
 
 func TestDeriveAtStartKeepsIndexesTrue(t *testing.T) {

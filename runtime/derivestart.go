@@ -97,6 +97,7 @@ func (k *tableSink) recheckDerived(ctx context.Context, t *table) error {
 		},
 	}
 	err := r.Run(ctx)
+	t.emptied.Store(r.Withheld > 1 && len(t.derivations) > 0 && t.residents.Len() == 0)
 	if r.Withheld > 0 {
 		k.log.Warn("fold: stored rows are not served, since their derived values fail", "table", t.Name, "rows", r.Withheld,
 			"hint", "fold rows --rejected shows the errors; the next start tries the rows again")

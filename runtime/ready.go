@@ -3,6 +3,7 @@ package fold
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
@@ -16,6 +17,8 @@ const (
 	NotReadyStopped NotReadyReason = "stopped"
 	// NotReadyDamaged means that a part of the store can't be read; see StoreStatus.Damage.
 	NotReadyDamaged NotReadyReason = "damaged"
+	// NotReadyUnusable means that a derived value fails on every stored row of a table; see TableStatus.Unusable.
+	NotReadyUnusable NotReadyReason = "unusable"
 	// NotReadyStuck means that a call has run for longer than Options.StuckAfter.
 	NotReadyStuck NotReadyReason = "stuck"
 	// NotReadyFailing means that the hooks or the commit of the current batch have failed and are being retried.
@@ -43,11 +46,16 @@ func (e *NotReadyError) Error() string {
 // that is not ready still serves reads, which may be stale. Ready does not judge later lag: compare Applied with Head for that.
 func (s Status) Ready() error {
 	var reason NotReadyReason
+	unusable := slices.IndexFunc(s.Tables, func(t TableStatus) bool { return t.Unusable })
 	switch {
 	case s.State == StateStopped || s.State == StateStopping:
 		return &NotReadyError{Reason: NotReadyStopped, Detail: firstLine(cmp.Or(s.Error, s.progress()))}
 	case s.Store.Damage != "":
 		return &NotReadyError{Reason: NotReadyDamaged, Detail: s.Store.Damage}
+	case unusable >= 0:
+		t := s.Tables[unusable]
+		return &NotReadyError{Reason: NotReadyUnusable, Detail: fmt.Sprintf(
+			"table %s serves none of its %d rows, since their derived values fail; correct the program and restart it", t.Name, t.RejectedKeys)}
 	case s.Stuck != nil:
 		reason = NotReadyStuck
 	case s.Failures > 0:

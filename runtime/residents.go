@@ -36,6 +36,9 @@ func (t *table) setResident(k anyKey, held any) {
 		t.matches.Change(key, residentMessage(old), index.Row{Key: e.Key, Value: residentMessage(held)})
 	}
 	t.residents.Store(hash, e)
+	if held != nil && t.emptied.Load() {
+		t.emptied.Store(false)
+	}
 }
 
 // held returns what the residents hold after the event.

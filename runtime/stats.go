@@ -26,6 +26,9 @@ type TableStatus struct {
 	Rejections uint64 `json:"rejections"`
 	// RejectedKeys is the number of keys whose latest value is rejected.
 	RejectedKeys uint64 `json:"rejected_keys"`
+	// Unusable means that a derived value fails on all of the several rows that an earlier run has served. That points to the
+	// program, so the fold is not ready until it accepts a row or the rejected ones are gone.
+	Unusable bool `json:"unusable,omitempty"`
 	// UnknownEnumNames counts the accepted updates since Start whose JSON has an enum name that the schema lacks.
 	UnknownEnumNames uint64 `json:"unknown_enum_names,omitempty"`
 	// MassDelete is the latest one since Start.
@@ -253,6 +256,7 @@ func (k *tableSink) addStats(out *Status) {
 		if stats.deletes.mass.Removed > 0 {
 			ts.MassDelete = new(stats.deletes.mass)
 		}
+		ts.Unusable = t.emptied.Load() && ts.RejectedKeys > 1
 		t.addChurn(&ts)
 		out.Rejections += ts.Rejections
 		out.Tables = append(out.Tables, ts)

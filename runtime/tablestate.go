@@ -44,6 +44,7 @@ type table struct {
 
 	derivations []*derivation
 	rechecked   bool           // a derive.Recheck has run, so there may be withheld records
+	emptied     atomic.Bool    // that Recheck has withheld several rows, and no row has been served since the start
 	valueless   *valuelessRows // nil unless the table is projected and has derivations
 
 	entries *index.Writer // nil without indexes

@@ -40,9 +40,11 @@ type Options struct {
 }
 
 // StaleOK is a readiness rule that accepts an open fold with data to serve, however old: one that has caught up once, or that
-// started from a store whose first load was complete and can't catch up; see fold.Status.Starting. It refuses a damaged store.
+// started from a store whose first load was complete and can't catch up; see fold.Status.Starting. It refuses a damaged store
+// and an unusable table.
 func StaleOK(s fold.Status) error {
-	if (s.Hydrated || s.Resumed && !s.Starting) && !s.Closed && s.Store.Damage == "" {
+	unusable := slices.ContainsFunc(s.Tables, func(t fold.TableStatus) bool { return t.Unusable })
+	if (s.Hydrated || s.Resumed && !s.Starting) && !s.Closed && s.Store.Damage == "" && !unusable {
 		return nil
 	}
 	return s.Ready()

@@ -55,6 +55,7 @@ func TestADomainHasOneTenant(t *testing.T) {
 		{"put", "acme", "www.acme.example", nil},
 		{"delete", "acme", "*.acme.example", nil},
 		{"put", "zeta", "*.acme.example", nil},
+		{"claim", "acme", "routeless.example", nil},
 		{"delete", "acme", "no host", nil},
 	} {
 		args := []string{step.verb, "--server", srv.URL(), step.tenant, step.domain}
@@ -88,6 +89,11 @@ func TestADomainHasOneTenant(t *testing.T) {
 	check(t, err)
 	defer r.Close()
 	answer := httptest.NewRecorder()
+	r.ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "http://routeless.example/", nil))
+	if answer.Code != http.StatusNotFound {
+		t.Errorf("zeta's wildcard answers for acme's domain: %q", answer.Body)
+	}
+	answer = httptest.NewRecorder()
 	r.ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "http://shop.example/", nil))
 	if got := answer.Body.String(); got != "origin red: shop.example/\n" {
 		t.Errorf("the answer for zeta's domain: %q", got)

@@ -109,7 +109,8 @@ func untilRenewal(row *domainsv1.Cert) time.Duration {
 func (n node) issuer(ctx context.Context, ca *authority) (err error) {
 	is := issuer{issue: ca.issue}
 	opts := []fold.Option{createBucket, fold.Logger(n.log)}
-	if is.domains, err = fold.Open(ctx, n.nc, filepath.Join(n.dir, "edge"), domainsv1fold.Edge, opts...); err != nil {
+	onlyDomains := fold.Scope(domainsv1fold.DomainAll().String())
+	if is.domains, err = fold.Open(ctx, n.nc, filepath.Join(n.dir, "edge"), domainsv1fold.Edge, append(opts, onlyDomains)...); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, is.domains.Close()) }()

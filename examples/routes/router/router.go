@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"math/rand/v2"
 	"net/http"
 	"net/http/httputil"
@@ -154,7 +155,7 @@ func (r *Router) forward(w http.ResponseWriter, req *http.Request, origin *url.U
 // route returns the most specific route for host. A weighted route passes the rest of its requests to the next match, if there is one.
 func (r *Router) route(host string) (passedOver *routesv1.Route) {
 	for _, route := range r.routes.PeekAllByHost(host) {
-		if r.ofAnotherTenant(route) {
+		if r.intrudes(route, host) {
 			continue
 		}
 		if w := route.GetWeight(); w == 0 || rand.Uint32N(100) < w {
@@ -165,14 +166,22 @@ func (r *Router) route(host string) (passedOver *routesv1.Route) {
 	return passedOver
 }
 
-// ofAnotherTenant reports whether the route's domain belongs to a tenant other than the route's. The put command refuses such a
-// route, but any NATS client can write one.
-func (r *Router) ofAnotherTenant(route *routesv1.Route) bool {
+// intrudes reports whether another tenant has a claim on host that is at least as specific as the route. The route may be a
+// wildcard above that claim, or come from a NATS client that checks no claims.
+func (r *Router) intrudes(route *routesv1.Route, host string) bool {
 	if r.domains == nil {
 		return false
 	}
-	claim, ok := r.domains.Peek(domainsv1fold.DomainKey{Host: route.GetDomain()})
-	return ok && claim.GetTenant() != route.GetTenant()
+	claim, ok := r.domains.PeekByHost(host)
+	return ok && claim.GetTenant() != route.GetTenant() && specificity(claim.GetHost()) >= specificity(route.GetDomain())
+}
+
+// specificity orders the domains that match one host.
+func specificity(domain string) int {
+	if !strings.HasPrefix(domain, "*") {
+		return math.MaxInt
+	}
+	return strings.Count(strings.TrimSuffix(domain, "."), ".")
 }
 
 var errOrigin = errors.New("origin must be an http or https URL, or host:port")
@@ -185,7 +194,7 @@ func originURL(origin string) (*url.URL, error) {
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
 		return nil, errOrigin // without the parser's own text, which may quote a password
 	}
-	if port, err := strconv.ParseUint(u.Port(), 10, 16); u.Port() != "" && (err != nil || port == 0) {
+	if port, err := strconv.ParseUint(u.Port(), 10, 16); (u.Port() != "" || strings.HasSuffix(u.Host, ":")) && (err != nil || port == 0) {
 		return nil, errors.New("origin must have a port from 1 to 65535")
 	}
 	return u, nil

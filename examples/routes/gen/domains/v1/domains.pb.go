@@ -143,12 +143,13 @@ var File_domains_v1_domains_proto protoreflect.FileDescriptor
 const file_domains_v1_domains_proto_rawDesc = "" +
 	"\n" +
 	"\x18domains/v1/domains.proto\x12\n" +
-	"domains.v1\x1a\x15fold/v1/options.proto\"[\n" +
+	"domains.v1\x1a\x15fold/v1/options.proto\"l\n" +
 	"\x06Domain\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x16\n" +
-	"\x06tenant\x18\x02 \x01(\tR\x06tenant:%\xca\xc8\xf2\xb7\f\x1f\n" +
+	"\x06tenant\x18\x02 \x01(\tR\x06tenant:6\xca\xc8\xf2\xb7\f0\n" +
 	"\rdomain.{host}\x12\b\n" +
-	"\x04host\x10\v\x1a\x04edge\"\x8c\x01\n" +
+	"\x04host\x10\v\x1a\x04edge2\x0f\n" +
+	"\aby_host\"\x04host\"\x8c\x01\n" +
 	"\x04Cert\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x19\n" +
 	"\bcert_pem\x18\x02 \x01(\fR\acertPem\x12\x1c\n" +

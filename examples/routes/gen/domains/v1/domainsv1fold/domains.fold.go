@@ -109,6 +109,24 @@ func (h DomainHookFuncs) ApplyDomain(ctx context.Context, events []DomainEvent) 
 	return fold.CallHook(ctx, h.Apply, events)
 }
 
+// MatchByHost yields the rows that match by host, the most specific first.
+func (t DomainTable) MatchByHost(ctx context.Context, host_ string, opts_ ...fold.ReadOption) iter.Seq2[DomainRow, error] {
+	return fold.MatchIndex[DomainKey, *domainsv1.Domain](ctx, t.Table, "by_host", fold.IndexKey{}, fold.MatchKey{Host: host_}, opts_...)
+}
+
+// PeekByHost returns the first row of MatchByHost from memory, as Peek does.
+func (t DomainTable) PeekByHost(host_ string) (*domainsv1.Domain, bool) {
+	m, ok := fold.PeekIndex(t.Table, "by_host", fold.IndexKey{}, fold.MatchKey{Host: host_}).(*domainsv1.Domain)
+	return m, ok
+}
+
+// PeekAllByHost yields the rows of MatchByHost from memory, as Peek does.
+func (t DomainTable) PeekAllByHost(host_ string) iter.Seq2[DomainKey, *domainsv1.Domain] {
+	return func(yield func(DomainKey, *domainsv1.Domain) bool) {
+		fold.PeekAllIndex(t.Table, "by_host", fold.IndexKey{}, fold.MatchKey{Host: host_}, func(k, m any) bool { return yield(*k.(*DomainKey), m.(*domainsv1.Domain)) })
+	}
+}
+
 func (k CertKey) AppendKey(dst []byte) ([]byte, error) {
 	return fold.WriteKey(dst, "cert").ESC(fold.CanonicalHost(k.Host)).End()
 }
